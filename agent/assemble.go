@@ -81,7 +81,9 @@ func (a *Agent) verbs() []wire.Verb {
 }
 
 func (a *Agent) subsystems() admin.Subsystems {
-	d, p, m := a.data, a.clients, a.maintenance
+	d := a.data
+	p := a.clients
+	m := a.maintenance
 	return admin.Subsystems{
 		Store: d.store, Compactions: d.compactions, Jobs: d.jobs, Tables: d.tables, Catalog: d.catalog,
 		Replica: d.replica, Hints: d.hints, Coord: d.coord, Tracer: d.tracer,

@@ -70,7 +70,9 @@ func sampledData(name string, samples []Sample) *KeyspaceData {
 			s.density[n-1] = density
 			return
 		}
-		s.Cuts, s.density, s.cum = append(s.Cuts, at), append(s.density, density), append(s.cum, s.Total)
+		s.Cuts = append(s.Cuts, at)
+		s.density = append(s.density, density)
+		s.cum = append(s.cum, s.Total)
 	}
 	cut(Position{}, 0)
 	for _, x := range samples {
@@ -218,10 +220,14 @@ func (m *Model) spans(c *Circle, p *Placement) bool { return p.Domain == c.Domai
 
 // limitByPartitions names the large partitions, and applies the pigeonhole principle to their copies.
 func (m *Model) limitByPartitions(g *Goal, c *Circle, perWeight float64, worst *limit) (notes []string) {
-	smallest, largest, rest := math.Inf(1), 0.0, 0.0
+	smallest := math.Inf(1)
+	largest := 0.0
+	rest := 0.0
 	for _, v := range c.Nodes {
 		ideal := float64(perWeight * m.weight(v))
-		smallest, largest, rest = min(smallest, ideal), max(largest, ideal), rest+ideal
+		smallest = min(smallest, ideal)
+		largest = max(largest, ideal)
+		rest += ideal
 	}
 	var copies []float64
 	for _, p := range m.Places {

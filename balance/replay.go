@@ -153,7 +153,9 @@ type Effect struct {
 // changes.
 func (r *Replay) Apply(a Action, see func(RangeChange)) Effect {
 	for _, v := range r.Touched {
-		r.Gain[v], r.Loss[v], r.mark[v] = Bytes{}, Bytes{}, 0
+		r.Gain[v] = Bytes{}
+		r.Loss[v] = Bytes{}
+		r.mark[v] = 0
 	}
 	r.Touched = r.Touched[:0]
 	var e Effect

@@ -101,7 +101,9 @@ func newVerifier(p *Plan, r *Ring) (*verifier, error) {
 		if !stale {
 			return nil, unfit
 		}
-		goal.Join, goal.Leave, goal.Weights = nil, nil, nil
+		goal.Join = nil
+		goal.Leave = nil
+		goal.Weights = nil
 		members = r
 	}
 	m, err := NewModel(members)
@@ -140,7 +142,9 @@ func newVerifier(p *Plan, r *Ring) (*verifier, error) {
 
 func (j *verifier) fail(step int, format string, args ...any) {
 	if j.v.Valid {
-		j.v.Valid, j.v.Step, j.v.Reason = false, step, fmt.Sprintf(format, args...)
+		j.v.Valid = false
+		j.v.Step = step
+		j.v.Reason = fmt.Sprintf(format, args...)
 	}
 }
 
@@ -154,7 +158,9 @@ func (j *verifier) run(p *Plan) {
 	}
 	after, balanced := j.ownership(j.owning)
 	j.v.Ownership.After, j.v.Ownership.Stats.After = after.shares, after.stats
-	j.v.Balanced, j.v.Mode, j.v.DeviationBound = balanced, after.mode, after.bound
+	j.v.Balanced = balanced
+	j.v.Mode = after.mode
+	j.v.DeviationBound = after.bound
 	j.v.Warnings = append(j.v.Warnings, after.notes...)
 	j.v.Bytes, j.v.Distance = j.m.show(j.bytes), show(j.distance.Big(), 0)
 	j.v.RackScore = j.m.rackScore(j.r)

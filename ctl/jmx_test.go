@@ -185,7 +185,9 @@ func startTour(t *testing.T, release string) (first *peer.Cassandra, login strin
 	o := peer.Options{Release: release, Tokens: []string{"0"}, Rack: "rack1", UnsyncedSchema: true,
 		JMX: peer.JMX{Password: true, TLS: release != peer.Release}}
 	first = peer.Start(t, o)
-	o.Seed, o.Tokens, o.Rack = first, []string{secondToken}, "rack2"
+	o.Seed = first
+	o.Tokens = []string{secondToken}
+	o.Rack = "rack2"
 	// There is nothing to stream, and on a busy machine a bootstrap fails if gossip takes longer than the ring delay.
 	o.YAML, o.RingDelay = "auto_bootstrap: false\n", 30*time.Second
 	second := peer.Start(t, o)
@@ -280,13 +282,16 @@ func compareWithNodetool(t *testing.T, c *peer.Cassandra, login string, live fun
 		return outputs
 	}
 	input := strings.ReplaceAll(login+strings.Join(tourReports(), "\n"+login), "~", "")
-	before, theirs, after := all(), strings.Split(c.Java(t, "testdata/cassandra/Nodetool.java", input), "\f"), all()
+	before := all()
+	theirs := strings.Split(c.Java(t, "testdata/cassandra/Nodetool.java", input), "\f")
+	after := all()
 	numbers := regexp.MustCompile(` *(\d[\d.]*( bytes| KiB)?|NaN) *`) // the padding depends on the number
 	shape := func(line string) string { return numbers.ReplaceAllString(line, "#") }
 	decays := regexp.MustCompile(`latency|per slice|^(\d\d%|Min|Max) |^[A-Z_2]+ |^Message type`)
 	for i, line := range tourReports() {
-		first, want, last := strings.Split(before[i], "\n"), strings.Split(theirs[i], "\n"),
-			strings.Split(after[i], "\n")
+		first := strings.Split(before[i], "\n")
+		want := strings.Split(theirs[i], "\n")
+		last := strings.Split(after[i], "\n")
 		if len(want) != len(first) || len(last) != len(first) {
 			t.Errorf("%s: ctl prints\n%s\nnodetool prints\n%s", line, before[i], theirs[i])
 			continue

@@ -93,7 +93,10 @@ func (r *reader) types(line, input string) string {
 		cmd = exec.Command("make", append([]string{"-f", makefile, "-o", "build"}, args...)...)
 	}
 	var out bytes.Buffer
-	cmd.Dir, cmd.Stdin, cmd.Stdout, cmd.Stderr = r.dir, strings.NewReader(input), &out, &out
+	cmd.Dir = r.dir
+	cmd.Stdin = strings.NewReader(input)
+	cmd.Stdout = &out
+	cmd.Stderr = &out
 	cmd.Env = append(os.Environ(), "HOME="+r.dir, "XDG_CONFIG_HOME="+r.dir,
 		"HELENUS_WRITE_REQUEST_TIMEOUT=5m", "HELENUS_READ_REQUEST_TIMEOUT=5m", "HELENUS_RANGE_REQUEST_TIMEOUT=5m")
 	if err := r.host.Start(cmd); err != nil {

@@ -22,7 +22,9 @@ type appliers struct {
 }
 
 func (a *appliers) init(s *Store) {
-	a.store, a.pool, a.parts = s, workers.New(s.opts.Workers), make([][]commitlog.Waiter, s.opts.Workers)
+	a.store = s
+	a.pool = workers.New(s.opts.Workers)
+	a.parts = make([][]commitlog.Waiter, s.opts.Workers)
 	a.batch.Do = func(part int) {
 		a.completeAll(a.parts[part], nil)
 		clear(a.parts[part])

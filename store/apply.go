@@ -59,7 +59,9 @@ type writeTarget struct {
 // Apply starts a write and reports its outcome to w.Owner. It blocks only while the memtables or the commit log are
 // full.
 func (s *Store) Apply(w *PendingWrite) {
-	w.store, w.durable, w.Err = s, w.Durable, nil
+	w.store = s
+	w.durable = w.Durable
+	w.Err = nil
 	w.targets, w.ids = w.targets[:0], w.ids[:0]
 	w.skipped = nil
 	if err := w.findTargets(); err != nil {

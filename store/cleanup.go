@@ -107,7 +107,9 @@ func (t *table) nextCleanupStep(
 	}
 	defer t.compactionMutex.Unlock()
 	t.mu.Lock()
-	claimed, free, busy := t.pauseCount, t.pausers == 0, t.busyLocked()
+	claimed := t.pauseCount
+	free := t.pausers == 0
+	busy := t.busyLocked()
 	t.mu.Unlock()
 	if !free {
 		return step, nil

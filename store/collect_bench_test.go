@@ -32,9 +32,14 @@ func BenchmarkCollection(b *testing.B) {
 	def := definition(b, 0, 864000)
 	o := tiny(vfs.NewReal(), commitlog.Periodic, rand.New(rand.NewPCG(1, 1)))
 	dir := b.TempDir()
-	o.DataDir, o.LogDir, o.ManualCompaction, o.Log = dir+"/data", dir+"/log", true, slog.New(slog.DiscardHandler)
-	o.Budget, o.CacheBytes, o.MemtableBytes, o.LogBytesMax = budget.New("test", cached+4*buffered), cached+1<<20,
-		2*buffered, 1<<40
+	o.DataDir = dir + "/data"
+	o.LogDir = dir + "/log"
+	o.ManualCompaction = true
+	o.Log = slog.New(slog.DiscardHandler)
+	o.Budget = budget.New("test", cached+4*buffered)
+	o.CacheBytes = cached + 1<<20
+	o.MemtableBytes = 2 * buffered
+	o.LogBytesMax = 1 << 40
 	o.CommitLog = commitlog.Options{Mode: commitlog.Periodic, Period: time.Hour}
 	s, err := Open(o, schemaOf(def), 1)
 	must(b, err)

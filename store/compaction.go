@@ -322,7 +322,10 @@ func (c *compaction) runSteps(ctx context.Context) error {
 			job.TxnID = c.t.newTxnID()
 		}
 		if splitAt != nil {
-			job.Borders, job.MaxBytes, job.Level, job.LevelOf = splitAt, 0, inputs[0].Level(), nil
+			job.Borders = splitAt
+			job.MaxBytes = 0
+			job.Level = inputs[0].Level()
+			job.LevelOf = nil
 		}
 		outputs, err := c.runStep(ctx, job)
 		if err != nil {

@@ -67,7 +67,11 @@ func TestConcurrentCompactions(t *testing.T) {
 			<-release
 		}
 		return vfstest.Fault{}
-	}), func(o *Options) { o.ManualCompaction, o.Compactors, o.MemtableBytes = false, 2, 64<<20 })
+	}), func(o *Options) {
+		o.ManualCompaction = false
+		o.Compactors = 2
+		o.MemtableBytes = 64 << 20
+	})
 	flush := func(key int) {
 		must(t, put(t, s, def, key, key+1))
 		must(t, s.Flush(ctx, def.ID))

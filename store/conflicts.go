@@ -71,7 +71,9 @@ func (r *Received) Read(ctx context.Context, c *row.Command, visit func(row.Part
 // EachConflict finds the partitions that both the table and the received SSTables have, with different contents. It
 // calls visit with mutations of about bytesMax that together hold the received versions. visit may write to the store.
 func (r *Received) EachConflict(ctx context.Context, bytesMax int, visit func(mutation []byte) error) (err error) {
-	in, t, received := r.in, r.in.t, r.files
+	in := r.in
+	t := r.in.t
+	received := r.files
 	// Read no memtable: its memory would stay in use while visit waits for some.
 	if err := t.flush(ctx); err != nil {
 		return err

@@ -30,7 +30,10 @@ func (o *chargedOwner) WriteDone(w *PendingWrite) {
 
 func withWorkers(workers int) func(*Options) {
 	return func(o *Options) {
-		o.Workers, o.Now, o.MemtableBytes, o.LogBytesMax = workers, time.Now, 64<<20, 1<<30
+		o.Workers = workers
+		o.Now = time.Now
+		o.MemtableBytes = 64 << 20
+		o.LogBytesMax = 1 << 30
 		o.CommitLog.SegmentSize, o.CommitLog.BufferSize = 4<<20, 2<<20
 	}
 }
@@ -185,7 +188,9 @@ func TestTablesShareFlushThreads(t *testing.T) {
 			var flushes slowFlushes
 			s, first := openTiny(t, vfstest.NewMem(), func(o *Options) {
 				withWorkers(16)(o)
-				o.Scheduler, o.flushPartBytes, o.FlushThreads = flushes.scheduler(), 1, given
+				o.Scheduler = flushes.scheduler()
+				o.flushPartBytes = 1
+				o.FlushThreads = given
 			})
 			defer s.Close()
 			second := definition(t, 1, 0)

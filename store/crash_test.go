@@ -134,7 +134,9 @@ func (h *history) run(steps int) {
 }
 
 func (h *history) step() {
-	t, s, m := h.t, h.store, h.model
+	t := h.t
+	s := h.store
+	m := h.model
 	ctx := context.Background()
 	def := h.defs[h.r.IntN(len(h.defs))]
 	switch h.r.IntN(20) {

@@ -80,7 +80,10 @@ func TestMissingDirectory(t *testing.T) {
 	must(t, s.Close())
 	open := func(node byte, data, log string, more ...string) string {
 		o := tiny(mem, commitlog.Group, rand.New(rand.NewPCG(1, 1)))
-		o.HostID, o.DataDir, o.LogDir, o.MoreDataDirs = helenus.HostID{node}, data, log, more
+		o.HostID = helenus.HostID{node}
+		o.DataDir = data
+		o.LogDir = log
+		o.MoreDataDirs = more
 		s, err := Open(o, schemaOf(def), 1)
 		if err != nil {
 			return err.Error()

@@ -149,7 +149,9 @@ func (d *pendingDrops) openRecorded(n *dropRecord, set *tableSet) error {
 			errs = append(errs, err)
 			continue
 		}
-		set.byID[t.id], set.sorted, n.tables = t, append(set.sorted, t), append(n.tables, t)
+		set.byID[t.id] = t
+		set.sorted = append(set.sorted, t)
+		n.tables = append(n.tables, t)
 	}
 	return errors.Join(errs...)
 }

@@ -445,7 +445,11 @@ func TestWritesResumeAfterFullDisk(t *testing.T) {
 				return vfstest.Fault{Err: syscall.ENOSPC}
 			}
 			return vfstest.Fault{}
-		}), func(o *Options) { o.Now, o.MemtableBytes, o.LogBytesMax = time.Now, 64<<10, 1<<30 })
+		}), func(o *Options) {
+			o.Now = time.Now
+			o.MemtableBytes = 64 << 10
+			o.LogBytesMax = 1 << 30
+		})
 		defer s.Close()
 		write := func(from, most int) (n int, err error) {
 			for n = from; n < from+most && err == nil; n++ {
@@ -483,7 +487,9 @@ func TestPeriodicWritesSurviveStall(t *testing.T) {
 		mem := vfstest.NewMem()
 		var full atomic.Bool
 		periodic := func(o *Options) {
-			o.Now, o.MemtableBytes, o.LogBytesMax = time.Now, 64<<20, 1<<30
+			o.Now = time.Now
+			o.MemtableBytes = 64 << 20
+			o.LogBytesMax = 1 << 30
 			o.CommitLog.Mode, o.CommitLog.Period = commitlog.Periodic, time.Second
 		}
 		s, def := openTiny(t, vfstest.NewFaulty(mem, func(op vfstest.Op) vfstest.Fault {

@@ -188,7 +188,9 @@ func (t *table) descriptor(maxLocalTime int64) sstable.Descriptor {
 // it is zero during replay.
 func (t *table) writeMemtable(g *tableMemtable, upTo commitlog.Position) ([]*sstable.Table, error) {
 	s := t.store
-	started, stats, def := s.opts.Now(), g.memtable.Stats(), t.def.Load()
+	started := s.opts.Now()
+	stats := g.memtable.Stats()
+	def := t.def.Load()
 	if g.hasDroppedColumns {
 		def = def.WithDropped()
 	}
@@ -295,7 +297,9 @@ func (t *table) writeParts(g *tableMemtable, o sstable.WriterOptions, txn *sstab
 // pickDir returns the directory for a new SSTable: the one with the most free space. Directories on the same volume
 // are used in rotation.
 func (t *table) pickDir() string {
-	best, most, first := t.dirs[0], uint64(0), t.sequence.Load()
+	best := t.dirs[0]
+	most := uint64(0)
+	first := t.sequence.Load()
 	if len(t.dirs) == 1 {
 		return best
 	}

@@ -209,7 +209,9 @@ func (fl *flusher) oldestTables() (tables []*table) {
 // It returns none while most of the memory belongs to flushed memtables that readers still use, unless writers are
 // blocked. A stream of tiny SSTables would slow those readers down, and so feed itself.
 func (fl *flusher) largestTables() (tables []*table) {
-	all, sizes, most := fl.store.sortedTables(), map[*table]int64{}, int64(1)
+	all := fl.store.sortedTables()
+	sizes := map[*table]int64{}
+	most := int64(1)
 	var active int64
 	for _, t := range all {
 		sizes[t] = t.memoryBytes()

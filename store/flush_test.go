@@ -50,7 +50,9 @@ func TestFlushBySize(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s, old := openTiny(t, vfstest.NewMem(), func(o *Options) {
-					o.Now, o.MemtableBytes, o.LogBytesMax = time.Now, tt.memory, tt.log
+					o.Now = time.Now
+					o.MemtableBytes = tt.memory
+					o.LogBytesMax = tt.log
 				})
 				defer s.Close()
 				busy := definition(t, 1, 0)
@@ -80,13 +82,17 @@ func TestFlushBySize(t *testing.T) {
 func TestManySmallTablesCauseNoFlush(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, first := openTiny(t, vfstest.NewMem(), func(o *Options) {
-			o.Now, o.MemtableBytes, o.LogBytesMax = time.Now, 64<<20, 1<<30
+			o.Now = time.Now
+			o.MemtableBytes = 64 << 20
+			o.LogBytesMax = 1 << 30
 		})
 		defer s.Close()
 		defs := []*schema.Table{first}
 		for i := 1; i < 2000; i++ {
 			def := *first
-			def.Name, def.ID[14], def.ID[15] = fmt.Sprint("many", i), byte(i>>8)+1, byte(i)
+			def.Name = fmt.Sprint("many", i)
+			def.ID[14] = byte(i>>8) + 1
+			def.ID[15] = byte(i)
 			defs = append(defs, &def)
 		}
 		must(t, s.SetSchema(schemaOf(defs...), 2))
@@ -131,7 +137,9 @@ func TestSaturatingWrites(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				threads := &slowThreads{}
 				s, def := openTiny(t, vfstest.NewMem(), func(o *Options) {
-					o.Now, o.MemtableBytes, o.LogBytesMax = time.Now, 300<<10, tt.logBytes
+					o.Now = time.Now
+					o.MemtableBytes = 300 << 10
+					o.LogBytesMax = tt.logBytes
 					o.Scheduler, o.ManualCompaction = elastic.New(threads, 2, 2), !tt.compacts
 				})
 				defer s.Close()
@@ -169,7 +177,9 @@ func TestSaturatingWrites(t *testing.T) {
 func TestScanPinsMemtable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, def := openTiny(t, vfstest.NewMem(), func(o *Options) {
-			o.Now, o.MemtableBytes, o.LogBytesMax = time.Now, 1<<20, 1<<30
+			o.Now = time.Now
+			o.MemtableBytes = 1 << 20
+			o.LogBytesMax = 1 << 30
 		})
 		defer s.Close()
 		defer s.table(def.ID).acquireView().release()

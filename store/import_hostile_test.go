@@ -20,10 +20,14 @@ import (
 // TestAttackerSuppliesSSTables imports directories whose files are not what their names say. Each must be refused or
 // made harmless, without hanging and with little memory. ctl load lists and opens them with the same code.
 func TestAttackerSuppliesSSTables(t *testing.T) {
-	ctx, root, fsys := t.Context(), t.TempDir(), vfs.NewReal()
+	ctx := t.Context()
+	root := t.TempDir()
+	fsys := vfs.NewReal()
 	def := definition(t, 0, 864000)
 	o := tiny(fsys, commitlog.Group, rand.New(rand.NewPCG(1, 1)))
-	o.DataDir, o.LogDir, o.ManualCompaction = root+"/data", root+"/log", true
+	o.DataDir = root + "/data"
+	o.LogDir = root + "/log"
+	o.ManualCompaction = true
 	s, err := Open(o, schemaOf(def), 1)
 	must(t, err)
 	defer s.Close()
@@ -38,7 +42,12 @@ func TestAttackerSuppliesSSTables(t *testing.T) {
 		return func(name string) error { _ = os.Remove(name); return os.Symlink(target, name) }
 	}
 	// The offsets count from the end of CompressionInfo.db, which has one chunk.
-	const chunkBytes, dataBytesHigh, chunks, firstChunk = 28, 20, 12, 8
+	const (
+		chunkBytes    = 28
+		dataBytesHigh = 20
+		chunks        = 12
+		firstChunk    = 8
+	)
 	set := func(fromEnd int, value uint32) func(string) error {
 		return func(name string) error {
 			b, err := os.ReadFile(name)

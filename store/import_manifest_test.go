@@ -76,7 +76,9 @@ func TestImportChecksManifest(t *testing.T) {
 func TestImportOfSnapshotResumes(t *testing.T) {
 	dirs := []string{"first", "rest"}
 	for _, corrupt := range dirs {
-		mem, images, watching := vfstest.NewMem(), rand.New(rand.NewPCG(1, 2)), false
+		mem := vfstest.NewMem()
+		images := rand.New(rand.NewPCG(1, 2))
+		watching := false
 		snapshotOf(t, mem, "first", 1, 2, 3)
 		moveFiles(t, mem, "first", "rest", "nb-2-")
 		s, def := openTiny(t, vfstest.NewTraced(mem, nil, func(op vfstest.Op) {

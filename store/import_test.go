@@ -256,10 +256,14 @@ func copyFile(t *testing.T, fsys vfs.FS, from, to string) {
 // TestImportRefusesLiveData tries to reach the SSTables of another table in every way. It needs a real file system for
 // the symbolic links.
 func TestImportRefusesLiveData(t *testing.T) {
-	ctx, root, fsys := t.Context(), t.TempDir(), vfs.NewReal()
+	ctx := t.Context()
+	root := t.TempDir()
+	fsys := vfs.NewReal()
 	mine, theirs := definition(t, 0, 864000), definition(t, 1, 864000)
 	o := tiny(fsys, commitlog.Group, rand.New(rand.NewPCG(1, 1)))
-	o.DataDir, o.LogDir, o.ManualCompaction = root+"/data", root+"/log", true
+	o.DataDir = root + "/data"
+	o.LogDir = root + "/log"
+	o.ManualCompaction = true
 	s, err := Open(o, schemaOf(mine, theirs), 1)
 	must(t, err)
 	defer s.Close()

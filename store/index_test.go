@@ -40,7 +40,9 @@ type indexed struct {
 
 func (h *indexed) options() Options {
 	o := tiny(h.mem, commitlog.Group, h.r)
-	o.ManualCompaction, o.sortedEntriesMax, o.manualIndexing = true, 512<<10, h.manual
+	o.ManualCompaction = true
+	o.sortedEntriesMax = 512 << 10
+	o.manualIndexing = h.manual
 	o.indexFanout = h.fanout
 	return o
 }
@@ -277,7 +279,10 @@ func TestEntriesOfAnotherFile(t *testing.T) {
 func TestManyEntries(t *testing.T) {
 	h := &indexed{t: t, r: rand.New(rand.NewPCG(1, 32)), mem: vfstest.NewMem(), def: definition(t, 0, 864000), epoch: 1}
 	o := h.options()
-	o.MemtableBytes, o.sortedEntriesMax, o.indexFanout, o.manualIndexing = 64<<20, 128<<10, 2, true
+	o.MemtableBytes = 64 << 20
+	o.sortedEntriesMax = 128 << 10
+	o.indexFanout = 2
+	o.manualIndexing = true
 	runs, runsMax := 0, 0
 	o.FS = vfstest.NewFaulty(o.FS, func(op vfstest.Op) vfstest.Fault {
 		if strings.Contains(op.Name, "/sorting-") && strings.HasSuffix(op.Name, "Data.db") {

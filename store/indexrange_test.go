@@ -43,8 +43,13 @@ func liveCell(value []byte) row.Cell {
 // roomy returns options under which only the test flushes, compacts and indexes.
 func roomy(fs vfs.FS) Options {
 	o := tiny(fs, commitlog.Group, rand.New(rand.NewPCG(1, 1)))
-	o.ManualCompaction, o.manualIndexing, o.MemtableBytes, o.LogBytesMax = true, true, 256<<20, 1<<30
-	o.CommitLog.SegmentSize, o.CommitLog.BufferSize, o.CacheBytes = 4<<20, 1<<20, 32<<20
+	o.ManualCompaction = true
+	o.manualIndexing = true
+	o.MemtableBytes = 256 << 20
+	o.LogBytesMax = 1 << 30
+	o.CommitLog.SegmentSize = 4 << 20
+	o.CommitLog.BufferSize = 1 << 20
+	o.CacheBytes = 32 << 20
 	o.pieceBytes = 0
 	return o
 }

@@ -142,7 +142,9 @@ func TestCrossedIndexes(t *testing.T) {
 	def.Indexes = []schema.Index{{Name: "by_v", Column: "v"}, {Name: "by_w", Column: "w"}}
 	def.Finish()
 	o := tiny(vfstest.NewMem(), commitlog.Group, r)
-	o.ManualCompaction, o.MemtableBytes, o.LogBytesMax = true, 64<<20, 1<<30
+	o.ManualCompaction = true
+	o.MemtableBytes = 64 << 20
+	o.LogBytesMax = 1 << 30
 	s, err := Open(o, schemaOf(def), 1)
 	must(t, err)
 	const rows = 4000

@@ -22,7 +22,11 @@ func (canceled) Canceled() error { return errCanceled }
 
 // TestLargeRow: only a read that selects the large column allocates memory for it.
 func TestLargeRow(t *testing.T) {
-	const elements, valueBytes, size = 256, 64 << 10, 16 << 20
+	const (
+		elements   = 256
+		valueBytes = 64 << 10
+		size       = 16 << 20
+	)
 	l := openLargeRows(t)
 	l.put(1, 0, elements, valueBytes)
 	l.refuses("a read of the memtable", size/2, nil)
@@ -79,7 +83,9 @@ func (l largeRows) foreignSSTable(elements, valueBytes int) sstable.WriterOption
 	var u row.Update
 	must(l.t, u.Reset(updates[0], l.def, l.s.opts.Partitioner))
 	o := l.s.table(l.def.ID).forTransfer().NewWriter()
-	o.Dir, o.Descriptor.Version, o.Keys = "/foreign", "nb", 1
+	o.Dir = "/foreign"
+	o.Descriptor.Version = "nb"
+	o.Keys = 1
 	must(l.t, o.FS.MkdirAll(o.Dir))
 	w, err := sstable.NewWriter(o)
 	must(l.t, err)

@@ -50,7 +50,9 @@ func (l largeRows) flush() { must(l.t, l.s.Flush(l.t.Context(), l.def.ID)) }
 
 // read builds a replica's response for the whole table.
 func (l largeRows) read(rowBytesMax int, change func(*row.Command, *row.ResponseOptions)) error {
-	pool, c, o := budget.NewPool(budget.New("responses", 1<<20)), everything(l.def), row.ResponseOptions{Data: true}
+	pool := budget.NewPool(budget.New("responses", 1<<20))
+	c := everything(l.def)
+	o := row.ResponseOptions{Data: true}
 	pool.RowBytesMax, c.Memory = rowBytesMax, new(budget.Claim)
 	c.Memory.SetPool(pool)
 	if change != nil {
@@ -136,7 +138,9 @@ func TestNeighborsOfLargeRow(t *testing.T) {
 		for _, rows := range [][]int32{{1}, {3}, {1, 3}, {2}} {
 			var response row.Response
 			c, pool := byKey(def, 1), budget.NewPool(budget.New("responses", size))
-			pool.RowBytesMax, c.Memory, c.Filter.Slices = size/2, new(budget.Claim), nil
+			pool.RowBytesMax = size / 2
+			c.Memory = new(budget.Claim)
+			c.Filter.Slices = nil
 			c.Memory.SetPool(pool)
 			for _, n := range rows {
 				at := [][]byte{types.AppendInt(nil, n)}
@@ -157,13 +161,20 @@ func TestNeighborsOfLargeRow(t *testing.T) {
 
 // TestPagesOfLargeRow: reading a row in pages returns each cell once, and takes work in proportion to its size.
 func TestPagesOfLargeRow(t *testing.T) {
-	const elements, valueBytes, sizeMiB = 4096, 16 << 10, 64
+	const (
+		elements   = 4096
+		valueBytes = 16 << 10
+		sizeMiB    = 64
+	)
 	l := openLargeRows(t)
 	for from := 0; from < elements; from += elements / 4 {
 		l.put(1, max(0, from-10), from+elements/4, valueBytes)
 		l.flush()
 	}
-	c, work, next, decodedKiB := everything(l.def), new(workCounter), int32(0), 0
+	c := everything(l.def)
+	work := new(workCounter)
+	next := int32(0)
+	decodedKiB := 0
 	c.Filter.PieceBytes, c.Cancel = row.PieceBytes/4, work
 	for more := true; more; more = c.Filter.AfterCell != nil {
 		ps, err := l.s.Read(c, Blocking)
@@ -180,7 +191,9 @@ func TestPagesOfLargeRow(t *testing.T) {
 			}
 			next++
 		}
-		c.Filter.AfterCell, decodedKiB, *work = last, decodedKiB+int(*work), 0 // a KiB counts as a row
+		c.Filter.AfterCell = last
+		decodedKiB += int(*work) // a KiB counts as a row
+		*work = 0
 	}
 	t.Logf("decoded about %d MiB", decodedKiB>>10)
 	if next != elements || decodedKiB>>10 > 3*sizeMiB {

@@ -25,7 +25,10 @@ const testLimit = 1 << 20
 func openLimited(t *testing.T, fs vfs.FS, def *schema.Table, limits sstable.Limits) *Store {
 	t.Helper()
 	o := tiny(fs, commitlog.Group, rand.New(rand.NewPCG(1, 1)))
-	o.ManualCompaction, o.MemtableBytes, o.LogBytesMax, o.limits = true, 256<<20, 0, limits
+	o.ManualCompaction = true
+	o.MemtableBytes = 256 << 20
+	o.LogBytesMax = 0
+	o.limits = limits
 	o.CommitLog = commitlog.Options{SegmentSize: 4 << 20, PreparePause: -1}
 	o.Openers = 2
 	s, err := Open(o, schemaOf(def), 1)
@@ -114,7 +117,9 @@ func TestCompactionRespectsLimits(t *testing.T) {
 			if testing.Short() && c.name != "summary" {
 				t.Skip("runs in make test-long")
 			}
-			mem, def, limits := vfstest.NewMem(), c.table(t), sstable.Limits{ComponentBytes: testLimit}
+			mem := vfstest.NewMem()
+			def := c.table(t)
+			limits := sstable.Limits{ComponentBytes: testLimit}
 			s := openLimited(t, mem, def, limits)
 			c.load(t, s, def, 10)
 			must(t, s.Compact(t.Context(), def.ID))
@@ -140,7 +145,9 @@ func TestCompactionRespectsLimits(t *testing.T) {
 
 // TestSingleOutputsRespectLimits covers the writers that cannot split their output: flush, streaming and cleanup.
 func TestSingleOutputsRespectLimits(t *testing.T) {
-	ctx, def, limits := t.Context(), longKeys.table(t), sstable.Limits{ComponentBytes: testLimit}
+	ctx := t.Context()
+	def := longKeys.table(t)
+	limits := sstable.Limits{ComponentBytes: testLimit}
 	from, to := openLimited(t, vfstest.NewMem(), def, limits), openLimited(t, vfstest.NewMem(), def, limits)
 	defer from.Close()
 	defer to.Close()

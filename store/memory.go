@@ -20,7 +20,9 @@ type memtableMemory struct {
 }
 
 func (m *memtableMemory) init(b *budget.Budget, limit int64) {
-	m.budget, m.limit, m.full = b, limit, make(chan struct{}, 1)
+	m.budget = b
+	m.limit = limit
+	m.full = make(chan struct{}, 1)
 }
 
 // isOverLimit reports whether more than the limit is in use.

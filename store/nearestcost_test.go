@@ -112,7 +112,12 @@ func TestNearestBeyondCache(t *testing.T) {
 	if testing.Short() {
 		t.Skip("1% of a small index is less than the ten rows of a result")
 	}
-	const clusters, warmUp, queries, cacheBytes = 200, 10, 40, 8 << 20
+	const (
+		clusters   = 200
+		warmUp     = 10
+		queries    = 40
+		cacheBytes = 8 << 20
+	)
 	l := newVectorLoad(t, vectorTable(t, 128), clusters, 4, 37_000, cacheBytes)
 	var indexBytes int64
 	for _, f := range l.s.Indexes()[1].Files {
@@ -146,7 +151,11 @@ func TestNearestFailFilter(t *testing.T) {
 }
 
 func testNearestFailFilter(t *testing.T, def *schema.Table) {
-	const clusters, queries, rows = 4, 5, 8000
+	const (
+		clusters = 4
+		queries  = 5
+		rows     = 8000
+	)
 	l := newVectorLoad(t, def, clusters, 2, rows/2, 32<<20)
 	recall := 0.0
 	for from := range clusters {

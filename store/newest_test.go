@@ -27,7 +27,9 @@ func TestNewestRowDecidesRead(t *testing.T) {
 			def.ID[15] = byte(i)
 			h := &settling{t: t, def: def, r: rand.New(rand.NewPCG(seed, uint64(i)))}
 			o := tiny(vfstest.NewMem(), commitlog.Group, h.r)
-			o.ManualCompaction, o.MemtableBytes, o.LogBytesMax = true, 64<<20, 1<<30
+			o.ManualCompaction = true
+			o.MemtableBytes = 64 << 20
+			o.LogBytesMax = 1 << 30
 			h.s, err = Open(o, schemaOf(def), 1)
 			must(t, err)
 			for range 8 {

@@ -168,7 +168,9 @@ func (t *spaceSaving) add(at partitionID, n int64) {
 	case t.counts:
 		s = t.order[0]
 		delete(t.byPartition, s.at)
-		s.at, s.error, s.count = at, s.count, s.count+n
+		s.at = at
+		s.error = s.count
+		s.count += n
 		t.byPartition[at] = s
 	case n <= t.order[0].count:
 		return

@@ -126,7 +126,12 @@ func (t *table) readView(c *row.Command, v *view, mode ReadMode) row.Partitions 
 		return r
 	}
 	r := s.keyReadPool.Get().(*keyRead)
-	r.t, r.c, r.v, r.mode, r.pages, r.filesRead = t, c, v, mode, pagesMax, 0
+	r.t = t
+	r.c = c
+	r.v = v
+	r.mode = mode
+	r.pages = pagesMax
+	r.filesRead = 0
 	r.startMeter()
 	p := s.profile.Load()
 	if r.timed = r.timer.shouldTime() || mode != NonBlocking || r.timedTable != t || p != nil; r.timed {
@@ -235,7 +240,9 @@ func (r *readState) gatherParts(k row.Key) (row.Partition, error) {
 	}
 	if s := r.c.Sources; s != nil {
 		read := len(r.parts) - memtables
-		s.Memtables, s.SSTables, s.Skipped = s.Memtables+memtables, s.SSTables+read, s.Skipped+len(r.files)-read
+		s.Memtables += memtables
+		s.SSTables += read
+		s.Skipped = s.Skipped + len(r.files) - read
 	}
 	if len(r.parts) == 0 {
 		return nil, nil
@@ -383,7 +390,12 @@ func (r *keyRead) Close() error {
 	clear(r.parts)
 	clear(r.peeked)
 	clear(r.files)
-	r.t, r.c, r.v, r.filter, r.meter, r.next = nil, nil, nil, row.Filter{}, row.Meter{}, 0
+	r.t = nil
+	r.c = nil
+	r.v = nil
+	r.filter = row.Filter{}
+	r.meter = row.Meter{}
+	r.next = 0
 	s.keyReadPool.Put(r)
 	return err
 }

@@ -23,7 +23,10 @@ func TestReadRanges(t *testing.T) {
 		t.Run(fmt.Sprintf("%T", p), func(t *testing.T) {
 			r, def := rand.New(rand.NewPCG(1, 2)), definition(t, 0, 0)
 			o := tiny(vfstest.NewMem(), commitlog.Periodic, rand.New(rand.NewPCG(3, 4)))
-			o.Partitioner, o.ManualCompaction, o.MemtableBytes, o.LogBytesMax = p, true, 16<<20, 4<<20
+			o.Partitioner = p
+			o.ManualCompaction = true
+			o.MemtableBytes = 16 << 20
+			o.LogBytesMax = 4 << 20
 			s, err := Open(o, schemaOf(def), 1)
 			must(t, err)
 			defer func() { must(t, s.Close()) }()
@@ -106,7 +109,9 @@ func overwritten(t *testing.T) (*Store, *schema.Table) {
 	def, err := rowtest.ParseTable("k int | | v int, w text")
 	must(t, err)
 	o := tiny(vfstest.NewMem(), commitlog.Periodic, rand.New(rand.NewPCG(3, 4)))
-	o.ManualCompaction, o.MemtableBytes, o.LogBytesMax = true, 16<<20, 4<<20
+	o.ManualCompaction = true
+	o.MemtableBytes = 16 << 20
+	o.LogBytesMax = 4 << 20
 	s, err := Open(o, schemaOf(def), 1)
 	must(t, err)
 	t.Cleanup(func() { must(t, s.Close()) })

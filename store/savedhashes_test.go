@@ -38,7 +38,10 @@ func newHashed(t *testing.T, seed uint64) *hashed {
 
 func (h *hashed) open() {
 	o := tiny(h.disk, commitlog.Periodic, rand.New(rand.NewPCG(h.r.Uint64(), 0)))
-	o.ManualCompaction, o.MemtableBytes, o.LogBytesMax = true, 16<<20, 4<<20 // the test alone flushes
+	// Only the test flushes.
+	o.ManualCompaction = true
+	o.MemtableBytes = 16 << 20
+	o.LogBytesMax = 4 << 20
 	s, err := Open(o, schemaOf(h.def), h.epoch)
 	must(h, err)
 	h.s, s.hasher.Limits = s, repairhash.Limits{}

@@ -16,9 +16,13 @@ func TestSharedMutex(t *testing.T) {
 		var inside atomic.Int64
 		var all sync.WaitGroup
 		for i := range 8 {
-			lock, unlock, weight := m.RLock, m.RUnlock, int64(1)
+			lock := m.RLock
+			unlock := m.RUnlock
+			weight := int64(1)
 			if i%3 == 0 {
-				lock, unlock, weight = m.Lock, m.Unlock, writer
+				lock = m.Lock
+				unlock = m.Unlock
+				weight = writer
 			}
 			all.Go(func() {
 				for n := range 300 {

@@ -26,7 +26,9 @@ func openSharded(t *testing.T, fs vfs.FS, compactors int) (*Store, *schema.Table
 	def := definition(t, 0, 0)
 	def.Options.Compression = map[string]string{"enabled": "false"}
 	o := tiny(fs, commitlog.Periodic, rand.New(rand.NewPCG(1, 1)))
-	o.ManualCompaction, o.MemtableBytes, o.LogBytesMax = true, 64<<20, 1<<30
+	o.ManualCompaction = true
+	o.MemtableBytes = 64 << 20
+	o.LogBytesMax = 1 << 30
 	o.shardBytes, o.Compactors = testShardBytes, compactors
 	s, err := Open(o, schemaOf(def), 1)
 	must(t, err)

@@ -91,7 +91,9 @@ func newSweep(t *testing.T) *sweep {
 func (w *sweep) open(m *vfstest.Mem, log *slog.Logger) *Store {
 	w.t.Helper()
 	o := tiny(m, commitlog.Group, rand.New(rand.NewPCG(1, 1)))
-	o.ManualCompaction, o.LogBytesMax, o.MemtableBytes = true, 1<<30, 8<<20
+	o.ManualCompaction = true
+	o.LogBytesMax = 1 << 30
+	o.MemtableBytes = 8 << 20
 	if log != nil {
 		o.Log = log
 	}

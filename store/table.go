@@ -272,7 +272,9 @@ type timedUpdate struct {
 func (t *table) applyUpdate(g *tableMemtable, update []byte) error {
 	pooled := t.updates.Get().(*timedUpdate)
 	defer t.updates.Put(pooled)
-	u, timer, began := &pooled.Update, &pooled.timer, time.Duration(0)
+	u := &pooled.Update
+	timer := &pooled.timer
+	began := time.Duration(0)
 	timed := timer.shouldTime()
 	if timed {
 		began = t.store.now()

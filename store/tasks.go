@@ -81,7 +81,9 @@ func (p *pendingCount) get(now time.Time, files int, count func() int) int {
 	defer p.mu.Unlock()
 	work, changed := p.n*p.files, max(files-p.files, p.files-files)
 	if work < pendingWorkMin || changed > p.files/10 || now.Sub(p.at).Abs() > time.Duration(work)*pendingReuse {
-		p.n, p.files, p.at = count(), files, now
+		p.n = count()
+		p.files = files
+		p.at = now
 	}
 	return p.n
 }

@@ -31,7 +31,11 @@ import (
 // best where others are at work; what runs in the background is not in them. Run
 // it with -benchtime=1x.
 func BenchmarkWrite(b *testing.B) {
-	const perFlush, flushes, rounds = 2500, 4, 25
+	const (
+		perFlush = 2500
+		flushes  = 4
+		rounds   = 25
+	)
 	defer debug.SetGCPercent(debug.SetGCPercent(400)) // the agent's
 	for _, bench := range []struct {
 		name     string

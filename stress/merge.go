@@ -28,7 +28,9 @@ func (i *Interval) Next(parts []*Interval) Interval {
 		n.Cumulative[k].merge(&i.Cumulative[k])
 	}
 	for _, p := range parts {
-		n.Elapsed, n.Span, n.Behind = max(n.Elapsed, p.Elapsed), max(n.Span, p.Span), n.Behind+p.Behind
+		n.Elapsed = max(n.Elapsed, p.Elapsed)
+		n.Span = max(n.Span, p.Span)
+		n.Behind += p.Behind
 		n.All.merge(&p.All)
 		for k := range p.Kinds {
 			n.Kinds[k].Kind, n.Cumulative[k].Kind = p.Kinds[k].Kind, p.Kinds[k].Kind

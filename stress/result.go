@@ -88,17 +88,22 @@ func (r *Result) ErrorCount() int64 {
 
 // complete derives the summary fields from the tallies and the duration.
 func (r *Result) complete() {
-	r.Operations, r.Partitions, r.Rows = r.All.Operations, r.All.Partitions, r.All.Rows
+	r.Operations = r.All.Operations
+	r.Partitions = r.All.Partitions
+	r.Rows = r.All.Rows
 	r.Rate = float64(r.Operations) / r.Seconds
-	r.Latency, r.Counts, r.Kinds = r.All.Response.latency(), r.All.Response, []KindResult{}
+	r.Latency = r.All.Response.latency()
+	r.Counts = r.All.Response
+	r.Kinds = []KindResult{}
 	for k := range r.Tallies {
 		if n := &r.Tallies[k]; n.Operations+n.Errors > 0 {
 			r.Kinds = append(r.Kinds, KindResult{n.Kind, n.Operations, n.Response.latency()})
 		}
 	}
 	if r.Schedule != nil {
-		r.Schedule.Late, r.Schedule.Lateness, r.Schedule.Service = r.All.Wait.Above(int64(LateAfter)),
-			r.All.Wait.latency(), r.All.Service.latency()
+		r.Schedule.Late = r.All.Wait.Above(int64(LateAfter))
+		r.Schedule.Lateness = r.All.Wait.latency()
+		r.Schedule.Service = r.All.Service.latency()
 	}
 }
 

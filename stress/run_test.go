@@ -67,7 +67,9 @@ func TestStallPercentiles(t *testing.T) {
 			}
 			return action{}
 		}})
-		cfg.Rate, cfg.Duration, cfg.Depth = 1000, 20*time.Second, 2048
+		cfg.Rate = 1000
+		cfg.Duration = 20 * time.Second
+		cfg.Depth = 2048
 		res := mustRun(t, cfg)
 		if !near(res.Latency.P99, 8e5) || !near(res.Latency.P999, 9.8e5) || res.Latency.P50 != 0 ||
 			res.Operations != 20_000 {
@@ -172,7 +174,9 @@ func TestConnectionLoss(t *testing.T) {
 	for _, rate := range []uint64{0, 1000} {
 		synctest.Test(t, func(t *testing.T) {
 			cfg := writes(&fakeNode{answer: func(n int64) action { return action{hangup: n == 100} }})
-			cfg.Connections, cfg.Operations, cfg.Rate = 2, 1000, rate
+			cfg.Connections = 2
+			cfg.Operations = 1000
+			cfg.Rate = rate
 			res := mustRun(t, cfg)
 			if lost := res.Errors["connection"]; res.Operations+lost != 1000 || lost < 1 || lost > 8 {
 				t.Errorf("rate %d: %d succeeded, errors %v", rate, res.Operations, res.Errors)
@@ -200,7 +204,9 @@ func TestNodeStaysDown(t *testing.T) {
 				}
 				return f.dial(ctx, address)
 			}
-			cfg.Duration, cfg.Rate, cfg.Reconnect = 3*time.Second, rate, true
+			cfg.Duration = 3 * time.Second
+			cfg.Rate = rate
+			cfg.Reconnect = true
 			began := time.Now()
 			res := mustRun(t, cfg)
 			if took := time.Since(began); took < 3*time.Second || took > 4*time.Second || res.Operations == 0 ||
@@ -319,7 +325,9 @@ func TestErrorMapper(t *testing.T) {
 			}
 			return action{}
 		}})
-		cfg.Operations, cfg.Retries, cfg.Load = 100, 5, judged{cfg.Load}
+		cfg.Operations = 100
+		cfg.Retries = 5
+		cfg.Load = judged{cfg.Load}
 		if res := mustRun(t, cfg); res.Errors["stale"] != 10 || len(res.Errors) != 1 || res.Retries != 0 {
 			t.Errorf("%v, %d retries", res.Errors, res.Retries)
 		}

@@ -81,7 +81,9 @@ const (
 
 // start starts an operation and sends its first request.
 func (s *slot) start(number uint64, intended, now int64) outcome {
-	s.intended, s.started, s.tries = intended, now, 0
+	s.intended = intended
+	s.started = now
+	s.tries = 0
 	kind, request := s.op.Begin(number)
 	if request == nil {
 		s.run.exhaust()

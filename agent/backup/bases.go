@@ -196,7 +196,9 @@ func (u *uploader) uploadBases(ctx context.Context) {
 		case <-u.scan:
 		}
 		u.mu.Lock()
-		w, s, works := u.writer, u.archived, u.archiveErr == nil
+		w := u.writer
+		s := u.archived
+		works := u.archiveErr == nil
 		u.mu.Unlock()
 		if s == nil || !works {
 			continue

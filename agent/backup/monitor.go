@@ -71,7 +71,9 @@ func (b *Backup) check(ctx context.Context, settings report.BackupSettings, how 
 	case err != nil:
 		h.Problem = fmt.Sprintf("cannot read the backup: %v", err)
 		if last := b.monitor.health.Load(); last != nil {
-			h.Restorable, h.ObjectsSeen, h.Missing = last.Restorable, last.ObjectsSeen, last.Missing
+			h.Restorable = last.Restorable
+			h.ObjectsSeen = last.ObjectsSeen
+			h.Missing = last.Missing
 		}
 	case found.unrestorable, newest == 0 && found.missing != "":
 		h.Restorable, h.Problem = nil, "objects are missing from the bucket, which ctl backup now uploads again: "+
@@ -107,7 +109,10 @@ func (b *Backup) inspect(ctx context.Context, settings report.BackupSettings, ho
 	outdated := m.catalog == nil || m.changed != changed || time.Since(m.opened) > interval
 	relist := how == allObjects || disputed || outdated
 
-	catalog, found, began, err := m.catalog, m.found, b.opts.Clock.Now(), error(nil)
+	catalog := m.catalog
+	found := m.found
+	began := b.opts.Clock.Now()
+	var err error
 	var uploaded []chain.Uploaded
 	if relist {
 		uploaded = b.uploaded(ctx, settings)
@@ -128,7 +133,9 @@ func (b *Backup) inspect(ctx context.Context, settings report.BackupSettings, ho
 	}
 	m.found = found
 	if relist {
-		m.catalog, m.opened, m.changed = catalog, time.Now(), changed
+		m.catalog = catalog
+		m.opened = time.Now()
+		m.changed = changed
 	}
 	return found, nil
 }
@@ -304,7 +311,9 @@ func (b *Backup) prune(ctx context.Context, settings report.BackupSettings) (hor
 			continue
 		}
 		pruned, err := catalog.PruneStopped(ctx, host, horizon, b.opts.Committed.State().Node(host) != nil)
-		sum.Objects, sum.Bytes, errs = sum.Objects+pruned.Objects, sum.Bytes+pruned.Bytes, append(errs, err)
+		sum.Objects += pruned.Objects
+		sum.Bytes += pruned.Bytes
+		errs = append(errs, err)
 	}
 	for _, r := range results {
 		sum.Objects, sum.Bytes = sum.Objects+r.Objects, sum.Bytes+r.Bytes

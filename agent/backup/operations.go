@@ -176,7 +176,9 @@ func (b *Backup) now(ctx context.Context, _ report.BackupJobRequest, p *job.Prog
 		}
 		markers := b.replaceMarkers(ctx)
 		problem := cmp.Or(b.sync(ctx, syncTimeout), markers) // each pass also makes a node look for due base backups
-		pending, newestBase, done := int64(0), int64(0), true
+		pending := int64(0)
+		newestBase := int64(0)
+		done := true
 		for _, n := range b.nodes(ctx, settings, skipDown) {
 			if n.Problem != "" {
 				problem = cmp.Or(problem, fmt.Errorf("%s: %s", n.Address, n.Problem))
@@ -280,7 +282,9 @@ func (b *Backup) list(ctx context.Context, r report.BackupListRequest) (out repo
 		}
 		out.Histories = append(out.Histories, one)
 		if h.Number == out.History {
-			catalog, out.Cluster, out.Windows = h.Catalog, h.Catalog.Cluster.Name, one.Windows
+			catalog = h.Catalog
+			out.Cluster = h.Catalog.Cluster.Name
+			out.Windows = one.Windows
 		}
 	}
 	if catalog == nil {

@@ -131,7 +131,9 @@ func (b *Backup) enable(ctx context.Context, c report.BackupChange) (next report
 		return next, err
 	}
 	// Other changes must work while the bucket is full, because a shorter retention is one remedy for that.
-	old, history, began := SettingsOf(s), next.History, int64(0)
+	old := SettingsOf(s)
+	history := next.History
+	began := int64(0)
 	if c.NewHistory {
 		began = b.opts.Clock.Now().Unix()
 		if old.URL == next.URL && old.Diverged != nil {

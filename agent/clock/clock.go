@@ -86,7 +86,9 @@ var envelope = vfs.Envelope{Kind: "clock", Version: 1, MaxBytes: 1 << 10}
 // Open returns a Clock that stores its bounds in a file.
 func Open(disk vfs.FS, name string, now func() time.Time, log *slog.Logger) (*Clock, error) {
 	c := New(now)
-	c.fs, c.name, c.log = disk, name, log
+	c.fs = disk
+	c.name = name
+	c.log = log
 	text, err := envelope.Read(disk, name)
 	var stamps, ballots int64
 	switch {

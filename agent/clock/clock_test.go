@@ -36,7 +36,9 @@ func open(t *testing.T, disk vfs.FS, m *machine, log *testlog.Buffer) *Clock {
 func TestTimestampsIncreaseAcrossCrash(t *testing.T) {
 	for _, back := range []time.Duration{0, time.Second, time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
-			disk, m, log := vfstest.NewMem(), &machine{}, new(testlog.Buffer)
+			disk := vfstest.NewMem()
+			m := &machine{}
+			log := new(testlog.Buffer)
 			c := open(t, disk, m, log)
 			var last int64
 			for range 100 { // with pauses longer and shorter than the reserve
@@ -70,7 +72,9 @@ func TestTimestampsIncreaseAcrossCrash(t *testing.T) {
 // near the time.
 func TestCorruptBoundFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		disk, m, log := vfstest.NewMem(), &machine{}, new(testlog.Buffer)
+		disk := vfstest.NewMem()
+		m := &machine{}
+		log := new(testlog.Buffer)
 		open(t, disk, m, log).Micros()
 		whole, err := vfs.ReadFile(disk, "/clock", 1<<10)
 		if err != nil {

@@ -71,7 +71,9 @@ func (m *Member) Connect(data *store.Store) (_ *Cluster, err error) {
 	m.Network.Dialer.UseGossip(c.Gossip)
 	m.Seeds.Follow(c)
 	opts := m.Network.WireOptions(m.Lineage)
-	opts.Locate, opts.OtherProtocol, opts.Seconds = c.Gossip.Locate, c.Gossip.Accept, m.Clock
+	opts.Locate = c.Gossip.Locate
+	opts.OtherProtocol = c.Gossip.Accept
+	opts.Seconds = m.Clock
 	if c.Wire, err = wire.New(opts); err != nil {
 		return nil, err
 	}

@@ -108,14 +108,17 @@ func TestShippedFilesLoad(t *testing.T) {
 	for _, name := range []string{"shipped-4.0.yaml", "shipped-4.1.yaml"} {
 		c := shipped(t, name).Config
 		// The settings that these releases ship with non-default values.
-		c.ColumnIndexBytes, c.AllocateRF, c.NodeTLS.TrustFile = now.Config.ColumnIndexBytes, now.Config.AllocateRF,
-			now.Config.NodeTLS.TrustFile
+		c.ColumnIndexBytes = now.Config.ColumnIndexBytes
+		c.AllocateRF = now.Config.AllocateRF
+		c.NodeTLS.TrustFile = now.Config.NodeTLS.TrustFile
 		cassandra := Password{Text: "cassandra"}
 		if c.ClientTLS.KeyPassword != cassandra || c.NodeTLS.KeyPassword != cassandra ||
 			c.NodeTLS.TrustPassword != cassandra {
 			t.Errorf("%s: no passwords of key stores", name)
 		}
-		c.ClientTLS.KeyPassword, c.NodeTLS.KeyPassword, c.NodeTLS.TrustPassword = Password{}, Password{}, Password{}
+		c.ClientTLS.KeyPassword = Password{}
+		c.NodeTLS.KeyPassword = Password{}
+		c.NodeTLS.TrustPassword = Password{}
 		if !reflect.DeepEqual(c, now.Config) {
 			t.Errorf("%s: %+v\nwant %+v", name, c, now.Config)
 		}

@@ -130,7 +130,10 @@ func TestOldNames(t *testing.T) {
 		{"keyspace_count_warn_threshold", "40", "keyspaces_warn_threshold", "35"},
 		{"table_count_warn_threshold", "10", "tables_warn_threshold", "1"},
 	} {
-		old, given, name, want := tt[0], tt[1], tt[2], tt[3]
+		old := tt[0]
+		given := tt[1]
+		name := tt[2]
+		want := tt[3]
 		if gotName, got, err := Current(old, given); gotName != name || got != want || err != nil {
 			t.Errorf("%s: %s = %s, %v", old, gotName, got, err)
 		}

@@ -148,7 +148,9 @@ func (p *confirmedPartition) readAgain(some []row.Slice) error {
 		c.After, c.AfterValues = nil, nil
 	}
 	c.Keys = []row.Key{{Prefix: k.Prefix, Bytes: bytes.Clone(k.Bytes)}}
-	c.Start, c.End, c.Filter.Slices = row.Bound{}, row.Bound{}, some
+	c.Start = row.Bound{}
+	c.End = row.Bound{}
+	c.Filter.Slices = some
 	g, err := o.x.readMore(c, o.mayWait, nil)
 	if err != nil {
 		return err

@@ -203,7 +203,10 @@ func (c *Coordinator) Read(r *Read) {
 		r.Done.ReadDone(r)
 		return
 	}
-	r.c, r.began, r.keepSpares, r.Command.Cancel = c, c.deadlines.now(), false, r
+	r.c = c
+	r.began = c.deadlines.now()
+	r.keepSpares = false
+	r.Command.Cancel = r
 	r.Command.Memory, r.oneByOne = r.Memory, len(r.Command.Keys) == 1
 	c.limitLargeRows(r.Command, r.State)
 	if r.Memory != nil {
@@ -218,7 +221,11 @@ func (c *Coordinator) Read(r *Read) {
 // tombstones, and does not count as a client's.
 func (c *Coordinator) ReadFrom(replicas []*ring.Node, r *Read) {
 	assert.That(len(replicas) > 0, "coord: read from no replicas")
-	r.c, r.began, r.from, r.Consistency, r.oneByOne = c, c.deadlines.now(), replicas, helenus.All, true
+	r.c = c
+	r.began = c.deadlines.now()
+	r.from = replicas
+	r.Consistency = helenus.All
+	r.oneByOne = true
 	r.Command.Cancel, r.Command.Memory = r, r.Memory
 	c.limitLargeRows(r.Command, r.State)
 	c.readReplicas(r)

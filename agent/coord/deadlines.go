@@ -116,7 +116,9 @@ func (d *deadlines) unlinkLocked(op *replicatedWrite) {
 	} else {
 		q.last = op.prev
 	}
-	op.next, op.prev, op.queue = nil, nil, nil
+	op.next = nil
+	op.prev = nil
+	op.queue = nil
 }
 
 // firstLocked returns the write that is due first, or nil if there is none.

@@ -92,7 +92,9 @@ func (v *voting) CallDone(c *wire.Call) {
 func TestPromisesAreHandedOver(t *testing.T) {
 	const ahead = 3 * time.Second
 	run(t, spec{places: "dc1/r1 dc1/r2 dc1/r3", keyspaces: map[string]string{"ks": "3"}}, func(c *nodes) {
-		old, fresh, table := c.all[0], c.all[1], c.table("ks").ID
+		old := c.all[0]
+		fresh := c.all[1]
+		table := c.table("ks").ID
 		early := clock.New(func() time.Time { return time.Now().Add(ahead) })
 		old.acceptor.Store(paxos.New(paxos.Options{Clock: early}))
 		promised := early.Micros()

@@ -31,7 +31,9 @@ func (c *Coordinator) writeWithLaterTimestamp(w *Write) {
 		return
 	}
 	w.Trace.Event("Retrying with a later timestamp: the partition has a newer conditional write")
-	w.Stamp.Micros, w.Stamp.Raised, w.laterBy = later, true, 0
+	w.Stamp.Micros = later
+	w.Stamp.Raised = true
+	w.laterBy = 0
 	w.logged, w.settled = false, nil // the batchlog must have the new timestamp, too
 	c.startWrite(w)
 }

@@ -85,7 +85,9 @@ func (s *partsReader) advance() (bool, error) {
 		if !s.mayWait {
 			return false, errMoreNeeded
 		}
-		x.partReads, x.partsCounted, s.next = x.partReads[:0], 0, 0
+		x.partReads = x.partReads[:0]
+		x.partsCounted = 0
+		s.next = 0
 		err := x.wait(func(signal chan struct{}) error {
 			_, err := x.startBatch(signal)
 			return err
@@ -125,7 +127,9 @@ func (x *replicatedRead) readMore(c row.Command, mayWait bool, only *replicaCall
 		return nil, err
 	}
 	g := x.c.newPartRead()
-	g.command, g.verb, g.bytesMax = c, replica.VerbReadLarge, largeResponseBytes
+	g.command = c
+	g.verb = replica.VerbReadLarge
+	g.bytesMax = largeResponseBytes
 	if x.r.from != nil {
 		g.bytesMax = smallResponseBytes
 	}
@@ -290,8 +294,12 @@ func (o *mergedPart) addReplicaRows(from *replicaCall) {
 		o.sources[n] = new(replicaRows)
 	}
 	s := o.sources[n]
-	s.o, s.call, s.command, s.more, s.last.Bytes = o, from, &o.g.command, from.more &&
-		len(o.g.command.Keys) != 1, s.last.Bytes[:0]
+	s.o = o
+	s.call = from
+	s.command = &o.g.command
+	s.more = from.more &&
+		len(o.g.command.Keys) != 1
+	s.last.Bytes = s.last.Bytes[:0]
 	s.responses.Reset(from.data, s.command, o.x.c.opts.Partitioner)
 }
 
@@ -375,7 +383,10 @@ type replicaRowsPart struct {
 }
 
 func (p *replicaRowsPart) begin(s *replicaRows, first row.Partition) {
-	p.s, p.first, p.at, p.from = s, first, first, &s.responses
+	p.s = s
+	p.first = first
+	p.at = first
+	p.from = &s.responses
 }
 
 // Key implements row.Partition.
@@ -424,8 +435,9 @@ func (p *replicaRowsPart) fetchMore(after, values []byte) error {
 	s := p.s
 	k := p.first.Key()
 	c := *s.command
-	c.Keys, c.Start, c.End = []row.Key{{Prefix: k.Prefix, Bytes: append([]byte(nil), k.Bytes...)}}, row.Bound{},
-		row.Bound{}
+	c.Keys = []row.Key{{Prefix: k.Prefix, Bytes: append([]byte(nil), k.Bytes...)}}
+	c.Start = row.Bound{}
+	c.End = row.Bound{}
 	c.After, c.AfterValues = append([]byte(nil), after...), append([]byte(nil), values...)
 	var g *partRead
 	var err error
@@ -459,5 +471,7 @@ func (p *replicaRowsPart) free() {
 	if p.extra != nil {
 		p.extra.free()
 	}
-	p.tail, p.extra, p.at = nil, nil, nil
+	p.tail = nil
+	p.extra = nil
+	p.at = nil
 }

@@ -40,7 +40,9 @@ func TestPanics(t *testing.T) {
 	runServing(t, spec{places: "dc1/r1 dc1/r2 dc1/r3", keyspaces: map[string]string{"ks": "3"},
 		replica: func(i int, o *replica.Options) {
 			if i == 1 {
-				broken.Source, o.States, o.Panics = o.States, broken, panics
+				broken.Source = o.States
+				o.States = broken
+				o.Panics = panics
 			}
 		}}, func(c *nodes) {
 		if err := c.put(0, helenus.All, "ks", 1, 1, "x"); err != nil {

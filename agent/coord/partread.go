@@ -84,7 +84,12 @@ func (c *Coordinator) newPartRead() *partRead {
 func (g *partRead) prepare(x *replicatedRead, full bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.x, g.full, g.ended, g.released, g.err, g.dataReplica = x, full, false, false, nil, -1
+	g.x = x
+	g.full = full
+	g.ended = false
+	g.released = false
+	g.err = nil
+	g.dataReplica = -1
 	g.encoded = row.AppendCommand(g.encoded[:0], &g.command)
 	g.responses = g.responses[:0]
 }
@@ -153,7 +158,9 @@ func (g *partRead) prepareCallLocked(i int, data bool) *replicaCall {
 	s.request = replica.ReadRequest{Epoch: g.x.r.State.Epoch, Data: data, Digest: !g.full && g.contacts.blockFor > 1,
 		Traced: s.trace != nil, BytesMax: g.bytesMax, Command: g.encoded, AllTombstones: g.x.r.from != nil}
 	s.sent = time.Now()
-	s.call.Verb, s.call.Request, s.call.Timeout = g.verb, &s.request, max(g.deadline.Sub(s.sent), 0)+replica.CallSlack
+	s.call.Verb = g.verb
+	s.call.Request = &s.request
+	s.call.Timeout = max(g.deadline.Sub(s.sent), 0) + replica.CallSlack
 	return s
 }
 
@@ -256,7 +263,9 @@ func (s *replicaCall) noteLocked(call *wire.Call, claimed bool) {
 	v := &g.responses[s.index()]
 	v.waiting = false
 	if call.Err != nil {
-		v.failed, v.reason, v.overloaded = true, replica.ReasonOf(call.Err), wire.KindOf(call.Err) == wire.Overloaded
+		v.failed = true
+		v.reason = replica.ReasonOf(call.Err)
+		v.overloaded = wire.KindOf(call.Err) == wire.Overloaded
 		s.err = call.Err
 		g.c.noteStale(v.reason, s.node, g.x.r.State)
 		return
@@ -265,14 +274,18 @@ func (s *replicaCall) noteLocked(call *wire.Call, claimed bool) {
 	if v.hasDigest = m.HasDigest; v.hasDigest {
 		v.digest = m.Digest
 	}
-	s.more, s.rows, s.tombstones = m.More, m.Rows, m.Tombstones
+	s.more = m.More
+	s.rows = m.Rows
+	s.tombstones = m.Tombstones
 	if !m.HasData {
 		return
 	}
 	if !claimed && g.c.opts.Memory != nil {
 		n := int64(len(m.Data))
 		if !g.c.opts.Memory.Charge(n) {
-			v.failed, v.overloaded, v.hasDigest = true, true, false
+			v.failed = true
+			v.overloaded = true
+			v.hasDigest = false
 			return
 		}
 		g.charged += n
@@ -536,9 +549,17 @@ func (g *partRead) clearLocked() (unused bool) {
 			s.data, g.merged.sources = nil, nil // their cells point into the data
 		}
 		checked.Poison(s.data)
-		s.node, s.data, s.request, s.call.Request, s.call.Response = nil, s.data[:0], replica.ReadRequest{}, nil, nil
+		s.node = nil
+		s.data = s.data[:0]
+		s.request = replica.ReadRequest{}
+		s.call.Request = nil
+		s.call.Response = nil
 	}
-	g.x, g.command, g.key = nil, row.Command{}, [1]row.Key{}
-	g.merged.x, g.merged.ps, g.merged.diff = nil, nil, nil
+	g.x = nil
+	g.command = row.Command{}
+	g.key = [1]row.Key{}
+	g.merged.x = nil
+	g.merged.ps = nil
+	g.merged.diff = nil
 	return true
 }

@@ -24,7 +24,9 @@ func TestStaleTimerIgnoresPreparedRead(t *testing.T) {
 		past := time.Now().Add(-time.Hour)
 		for name, deadline := range map[string]time.Time{"speculation": past.Add(2 * time.Hour), "deadline": past} {
 			g := c.all[0].coord.newPartRead()
-			g.fireAt, g.deadline, g.command = past, deadline, *c.command("ks", 1)
+			g.fireAt = past
+			g.deadline = deadline
+			g.command = *c.command("ks", 1)
 			g.contacts = contacts{nodes: []*ring.Node{{}, {}, {}}, blockFor: 2}
 			g.prepare(&replicatedRead{r: &Read{State: c.state}}, false)
 			if n := g.timerFired(nil); len(n.send) > 0 || n.notify != nil {

@@ -30,7 +30,12 @@ type rangeParts struct {
 
 // splitRange resets the iterator, so that it yields the parts of the range between the two given bounds.
 func (a *rangeParts) splitRange(c *Coordinator, p *ring.Placement, cl helenus.Consistency, start, end row.Bound) {
-	a.c, a.p, a.cl, a.start, a.end, a.done = c, p, cl, start, end, false
+	a.c = c
+	a.p = p
+	a.cl = cl
+	a.start = start
+	a.end = end
+	a.done = false
 	a.tokens = p.Topology.Tokens()
 	a.at, a.last = replica.Span(c.opts.Partitioner, a.tokens, start, end)
 }

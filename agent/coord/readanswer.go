@@ -26,7 +26,10 @@ const (
 // one replica and digests from the others suffice. speaker is the index of the replica whose data represents all
 // replicas, or -1 if there is none.
 func evaluateResponses(answers []replicaResponse, blockFor int, full bool) (state readState, speaker int) {
-	answered, waiting, dataComes, equal := 0, 0, false, true
+	answered := 0
+	waiting := 0
+	dataComes := false
+	equal := true
 	speaker = -1
 	var sum *[16]byte
 	for i := range answers {

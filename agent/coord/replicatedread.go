@@ -122,7 +122,9 @@ func (c *Coordinator) readReplicas(r *Read) {
 func (x *replicatedRead) planKeys() (here bool, err error) {
 	defer assert.Recover(&err)
 	c, keys := x.c, x.r.Command.Keys
-	x.keys, here, x.small = keys, true, x.r.Command.SelectsFewRows()
+	x.keys = keys
+	here = true
+	x.small = x.r.Command.SelectsFewRows()
 	who, remote := &x.contacts, false
 	for i := range keys {
 		replicas := x.p.Replicas(c.opts.Partitioner.Token(keys[i].Bytes))
@@ -334,7 +336,9 @@ func (x *replicatedRead) newPart(n int) (g *partRead, ok bool, err error) {
 	g = x.c.newPartRead()
 	g.command = *x.r.Command
 	if from := x.r.from; from != nil {
-		g.verb, g.bytesMax, g.command.MultiReplica = replica.VerbReadLarge, smallResponseBytes, len(from) > 1
+		g.verb = replica.VerbReadLarge
+		g.bytesMax = smallResponseBytes
+		g.command.MultiReplica = len(from) > 1
 		g.contacts.nodes, g.contacts.blockFor = append(g.contacts.nodes[:0], from...), len(from)
 		g.prepare(x, true)
 		return g, true, nil
@@ -535,7 +539,11 @@ func (x *replicatedRead) notifyOwnerAndUnlock() {
 // recycleUnsent returns a read to the pool that was only planned, so that local reads allocate nothing. Once a read has
 // sent requests, other goroutines refer to it, and it is left to the garbage collector.
 func (x *replicatedRead) recycleUnsent() {
-	x.r, x.p, x.keys = nil, nil, nil
-	x.rangeParts.c, x.rangeParts.p, x.rangeParts.tokens = nil, nil, nil
+	x.r = nil
+	x.p = nil
+	x.keys = nil
+	x.rangeParts.c = nil
+	x.rangeParts.p = nil
+	x.rangeParts.tokens = nil
 	x.c.unsentReads.Put(x)
 }

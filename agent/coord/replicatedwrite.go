@@ -249,7 +249,9 @@ func (op *replicatedWrite) expectResponses() {
 	for i := range op.copies {
 		x := &op.copies[i]
 		if !x.alive && op.level != helenus.Any {
-			x.settled, x.failed, x.reason = true, true, replica.ReasonNodeDown
+			x.settled = true
+			x.failed = true
+			x.reason = replica.ReasonNodeDown
 			op.unsettled--
 			continue
 		}
@@ -420,7 +422,9 @@ func (op *replicatedWrite) sendCopies(timeout time.Duration) {
 // sendCopy sends one copy directly.
 func (op *replicatedWrite) sendCopy(x *replicaCopy, timeout time.Duration) {
 	x.message.Epoch, x.message.Bytes = op.state.Epoch, x.payload
-	x.message.Began, x.message.Stamp, x.message.Durable = op.late, op.stamp, op.durable
+	x.message.Began = op.late
+	x.message.Stamp = op.stamp
+	x.message.Durable = op.durable
 	x.call = wire.Call{Verb: replica.VerbMutation, Request: &x.message, Timeout: timeout + replica.CallSlack, Owner: x}
 	op.c.opts.Wire.Call(target(x.node), &x.call)
 }
@@ -575,7 +579,9 @@ func (op *replicatedWrite) outcomeLocked() *Write {
 			return w
 		}
 	}
-	w.Err, op.w, op.reached = nil, nil, true
+	w.Err = nil
+	op.w = nil
+	op.reached = true
 	return w
 }
 

@@ -94,7 +94,9 @@ func TestTruncateDuringViewBuild(t *testing.T) {
 		for _, hinted := range []bool{true, false} {
 			t.Run(name, func(t *testing.T) {
 				s := viewSpec()
-				s.places, s.keyspaces, s.hinted = "dc1/r1 dc1/r2", map[string]string{"ks": "1"}, hinted
+				s.places = "dc1/r1 dc1/r2"
+				s.keyspaces = map[string]string{"ks": "1"}
+				s.hinted = hinted
 				run(t, s, func(c *nodes) { c.buildDuring(truncate) })
 			})
 		}
@@ -169,7 +171,9 @@ func TestTruncateDuringSlowReplay(t *testing.T) {
 		s := spec{places: "dc1/r1 dc1/r2", keyspaces: map[string]string{"ks": "1", "other": "1"},
 			change: func(_ int, o *Options) { o.Timeouts = func() Timeouts { return test.timeouts } }}
 		check := func(c *nodes) {
-			n, key, keyspace := c.all[0], c.key(test.replica), "other"
+			n := c.all[0]
+			key := c.key(test.replica)
+			keyspace := "other"
 			if err := c.put(0, helenus.One, keyspace, key, 1, "connects"); err != nil {
 				c.Fatal(err)
 			}
@@ -281,7 +285,9 @@ func TestWriteFromTruncatingCoordinator(t *testing.T) {
 // A TRUNCATE removes a batch's rows from the batchlog, so a batch that is planned again needs a new entry.
 func TestBatchIsLoggedAgainAfterTruncate(t *testing.T) {
 	run(t, spec{places: "dc2/r1 dc1/r1 dc1/r2", keyspaces: map[string]string{"ks": "dc1:1"}}, func(c *nodes) {
-		n, first, second := c.all[0], c.key(1), c.key(2)
+		n := c.all[0]
+		first := c.key(1)
+		second := c.key(2)
 		n.hints.off = true
 		finish := c.truncateAt(1)
 		result := make(chan error, 1)

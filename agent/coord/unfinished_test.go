@@ -13,7 +13,9 @@ import (
 // A scan pins its memtables. If it wrote meanwhile, it could wait for their memory forever, and so would all writers.
 func TestDeleteObsoleteRoundsWithFullMemtables(t *testing.T) {
 	run(t, spec{places: "dc1/r1", memtableBytes: 64 << 10}, func(c *nodes) {
-		n, ledger, dropped := c.all[0], c.state.Schema.Find("system", "paxos"), schema.TableID{9}
+		n := c.all[0]
+		ledger := c.state.Schema.Find("system", "paxos")
+		dropped := schema.TableID{9}
 		ballot := n.NewID()
 		var b row.Builder
 		b.Reset()

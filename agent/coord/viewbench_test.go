@@ -13,8 +13,11 @@ func BenchmarkViewWrite(b *testing.B) {
 	for _, views := range []int{0, 1} {
 		b.Run(fmt.Sprint("views=", views), func(b *testing.B) {
 			s := viewSpec()
-			s.places, s.keyspaces, s.periodic, s.latency, s.more = "dc1/r1", map[string]string{"ks": "1"}, true, 0,
-				s.more[:views]
+			s.places = "dc1/r1"
+			s.keyspaces = map[string]string{"ks": "1"}
+			s.periodic = true
+			s.latency = 0
+			s.more = s.more[:views]
 			c := start(b, s)
 			defer c.close()
 			for i := 0; b.Loop(); i++ {

@@ -46,7 +46,9 @@ func (c *Coordinator) UpdateViews(u *replica.ViewUpdate) {
 }
 
 func (t *viewUpdate) sendNext() {
-	c, b, s := t.c, t.left[0], t.c.opts.States.State()
+	c := t.c
+	b := t.left[0]
+	s := t.c.opts.States.State()
 	t.left = t.left[1:]
 	if b.RelayTo != nil {
 		c.batchlog.Relay(b, t.sent)

@@ -58,7 +58,11 @@ func (w *Write) afterAttempt(err error) error {
 // writeLocally writes a mutation that has no other replica than this node.
 func (c *Coordinator) writeLocally(w *Write) {
 	l := c.writes.Get().(*localWrite)
-	l.w, l.local.Epoch, l.local.Mutation, l.local.Began, l.local.Owner = w, w.State.Epoch, w.Mutation, w.late, l
+	l.w = w
+	l.local.Epoch = w.State.Epoch
+	l.local.Mutation = w.Mutation
+	l.local.Began = w.late
+	l.local.Owner = l
 	l.local.Stamp = w.Stamp
 	c.opts.Replica.Write(&l.local)
 }
@@ -72,8 +76,12 @@ type localWrite struct {
 
 // WriteDone implements replica.WriteOwner.
 func (l *localWrite) WriteDone(*replica.LocalWrite) {
-	c, w, err := l.c, l.w, l.local.Err
-	l.w, l.local.Mutation, l.local.Err = nil, nil, nil
+	c := l.c
+	w := l.w
+	err := l.local.Err
+	l.w = nil
+	l.local.Mutation = nil
+	l.local.Err = nil
 	c.writes.Put(l)
 	if err != nil {
 		if w.laterBy = replica.MustBeLaterBy(replica.ReasonOf(err)); w.laterBy > 0 {

@@ -102,7 +102,9 @@ func (s *setup) onEC2(ctx context.Context, command string, args []string) error 
 	if err != nil {
 		return err
 	}
-	s.Address, s.datacenter, s.rack = self.Private.String(), self.Region, self.Zone
+	s.Address = self.Private.String()
+	s.datacenter = self.Region
+	s.rack = self.Zone
 	s.set["ec2_bucket"], s.set["ec2_bucket_region"] = *bucket, *region
 	if err := s.useInstanceStore(ctx, *format); err != nil {
 		return err

@@ -107,7 +107,9 @@ func asServiceUser(file string, dirs []string, work func() error) (err error) {
 		}
 		ids = append(ids, id)
 	}
-	uid, gid, groups := ids[0], ids[1], ids[1:]
+	uid := ids[0]
+	gid := ids[1]
+	groups := ids[1:]
 	for _, dir := range dirs {
 		// The agent creates dir and its siblings, such as the hints directory, so it needs to own the parent. A parent
 		// that has other content, such as /mnt, is left alone; the error of work then says what is missing.

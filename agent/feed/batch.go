@@ -322,7 +322,9 @@ func (b *batch) flush(ctx context.Context) error {
 		p, err = b.encode(b.events)
 		return err
 	})
-	b.events, b.asked, b.began = nil, nil, time.Now()
+	b.events = nil
+	b.asked = nil
+	b.began = time.Now()
 	b.size.Store(0)
 	if err != nil || len(p.events) == 0 {
 		return err

@@ -73,7 +73,9 @@ func (w *window) age(idsMax int) {
 		w.young = nil
 	}
 	if w.young == nil || len(w.young) >= idsMax/2 || time.Since(w.since) > windowAgeMax/2 {
-		w.old, w.young, w.since = w.young, map[changeID]uint32{}, time.Now()
+		w.old = w.young
+		w.young = map[changeID]uint32{}
+		w.since = time.Now()
 	}
 }
 

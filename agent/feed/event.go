@@ -122,7 +122,10 @@ func (x *encoder) nextVersion() string {
 func (x *encoder) encode(e event, now time.Time) sink.Event {
 	version := x.nextVersion()
 	if c := e.control; c != nil {
-		c.Source.Feed, c.Source.Lane, c.Source.Version, c.Millis = x.feed, x.lane.Lane, version, now.UnixMilli()
+		c.Source.Feed = x.feed
+		c.Source.Lane = x.lane.Lane
+		c.Source.Version = version
+		c.Millis = now.UnixMilli()
 		value, err := json.Marshal(c)
 		assert.That(err == nil, "feed: encode %s: %v", c.Op, err)
 		return sink.Event{Topic: sink.ControlTopic, Version: version, Value: value}

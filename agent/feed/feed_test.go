@@ -152,7 +152,10 @@ func FuzzReport(f *testing.F) {
 // TestForgedDefinition covers the check that also applies to the feeds in a backup.
 func TestForgedDefinition(t *testing.T) {
 	var d definition
-	d.Name, d.Tables, d.Lanes, d.IntervalMillis = "f", []string{"ks.t", "system.paxos"}, 1, 100
+	d.Name = "f"
+	d.Tables = []string{"ks.t", "system.paxos"}
+	d.Lanes = 1
+	d.IntervalMillis = 100
 	if d.checkSettings() == nil {
 		t.Error("a restored feed can follow a system table")
 	}

@@ -106,7 +106,9 @@ func (x *imager) image(all *shapes, key []byte, r *row.Row, now int64) image {
 	}
 	x.text = appendKey(x.text[:0], m.shape.keys, x.parts)
 	columns := row.ColumnsOf(t, r.Static)
-	m.shape, m.key, x.live = m.shape.forKey(x.parts, columns), bytes.Clone(x.text), x.live[:0]
+	m.shape = m.shape.forKey(x.parts, columns)
+	m.key = bytes.Clone(x.text)
+	x.live = x.live[:0]
 	for i := range r.Cells {
 		if r.Cells[i].IsLive(now) {
 			x.live = append(x.live, r.Cells[i])

@@ -321,7 +321,9 @@ type payload struct {
 
 // encode gives the events their versions, and applies the limit on their size.
 func (l *lane) encode(events []event) (*payload, error) {
-	p, limits, now := &payload{events: make([]sink.Event, 0, len(events))}, l.def.Limits, l.opts.Clock.Now()
+	p := &payload{events: make([]sink.Event, 0, len(events))}
+	limits := l.def.Limits
+	now := l.opts.Clock.Now()
 	for _, e := range events {
 		if e.mark != nil {
 			*e.mark = l.encoder.nextVersion()

@@ -104,7 +104,9 @@ func (f *Feeds) maintain(s *meta.State, r *record) (changed bool) {
 	diverged, _ := f.opts.Backup.Identity(s)
 	for _, d := range r.feeds {
 		if d.mustPauseFor(diverged) {
-			d.Paused, d.Diverged, changed = byCopy, diverged, true
+			d.Paused = byCopy
+			d.Diverged = diverged
+			changed = true
 			d.endTerms()
 		}
 		for i, now := range d.fingerprintsIn(s) {

@@ -110,7 +110,9 @@ var scenarios = []scenario{
 // search explores breadth first, so the first wrong state ends a shortest trace.
 func search(m model, statesMax int) (count int, trace []string) {
 	start := state{may: m.may, views: [epochs]view{{old: m.replicas, next: m.replicas}}, used: m.replicas}
-	states, parent, seen := []state{start}, []int32{-1}, map[state]struct{}{start: {}}
+	states := []state{start}
+	parent := []int32{-1}
+	seen := map[state]struct{}{start: {}}
 	for i := 0; i < len(states) && len(states) < statesMax; i++ {
 		if why := m.wrong(&states[i]); why != "" {
 			for trace = []string{"=> " + why}; i > 0; i = int(parent[i]) {
@@ -344,7 +346,10 @@ func (m model) topology(s state, emit func(state, event)) {
 			if s.lost&me == 0 && s.may.losses > 0 {
 				t.may.losses--
 				t.lost |= me
-				t.has[i], t.log[i], t.knows[i], t.noted = 0, 0, 0, s.noted&^me
+				t.has[i] = 0
+				t.log[i] = 0
+				t.knows[i] = 0
+				t.noted = s.noted &^ me
 				emit(t, event{"$n is lost", me, 0, 0})
 			}
 			t = s
@@ -361,7 +366,9 @@ func (m model) topology(s state, emit func(state, event)) {
 		}
 		return
 	}
-	t, leaving, to := s, v.old&^v.next, v.next&^v.old
+	t := s
+	leaving := v.old &^ v.next
+	to := v.next &^ v.old
 	if s.streamed {
 		t.streamed = false
 		t.commit(view{v.next, v.next, v.term})
@@ -410,7 +417,9 @@ func (m model) begin(s state, p int, emit func(state, event)) {
 			continue // a report carries its sender's epoch, and the publisher catches up first
 		}
 		for c := range members(s.log[i]) {
-			t, me, cell := s, uint8(1)<<i, uint8(1)<<c
+			t := s
+			me := uint8(1) << i
+			cell := uint8(1) << c
 			if s.publishers[p].window&cell != 0 {
 				t.log[i] &^= cell
 				emit(t, event{"$n reports $c, and $p drops it as a duplicate", me, cell, p})
@@ -480,7 +489,9 @@ func (m model) work(s state, p int, emit func(state, event)) {
 			emit(t, event{"$p repairs $n", me, 0, p})
 			continue
 		}
-		u.toRead, u.got[i], u.row = b.toRead&^me, s.has[i]|responded, b.row|s.has[i]
+		u.toRead = b.toRead &^ me
+		u.row = b.row | s.has[i]
+		u.got[i] = s.has[i] | responded
 		for j := 0; j < nodes && u.toRead == 0; j++ {
 			if u.got[j] != 0 && u.got[j] != u.row|responded && m.fault != noRepair {
 				u.toRepair |= 1 << j

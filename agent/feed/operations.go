@@ -275,7 +275,9 @@ func (f *Feeds) resume(ctx context.Context, q report.FeedResume) (report.Empty, 
 		if d.Paused == byCopy || d.Paused == byRestore || d.mustPauseFor(diverged) {
 			d.requestScan(s.Partitioner, scanRequest{Reason: reasonCopy})
 		}
-		d.Paused, d.Diverged, d.Limits = "", diverged, mergeLimits(q.Limits, d.Limits)
+		d.Paused = ""
+		d.Diverged = diverged
+		d.Limits = mergeLimits(q.Limits, d.Limits)
 		if err := checkLimits(d.Limits); err != nil {
 			return invalid(err)
 		}

@@ -108,8 +108,12 @@ func (r *read) includesDeletion() bool {
 // nextPage moves the command past its page.
 func (r *read) nextPage() {
 	p, c := &r.page, &r.command
-	r.keysOnly, c.Filter, c.Limits.Rows = false, row.Filter{Slices: c.Filter.Slices}, pageRows
-	c.After, c.AfterValues, r.covered = p.after.Order, p.after.Values, p.coverage
+	r.keysOnly = false
+	c.Filter = row.Filter{Slices: c.Filter.Slices}
+	c.Limits.Rows = pageRows
+	c.After = p.after.Order
+	c.AfterValues = p.after.Values
+	r.covered = p.coverage
 	if c.Keys == nil {
 		c.Start = row.KeyBound(p.key, c.After != nil)
 	}
@@ -231,7 +235,9 @@ func orderOf(item *row.Unfiltered) []byte {
 // resolve gives the next targets their current row, which may be nil, for as long as their changes match.
 func (r *targetReader) resolve(current *row.Row, covering row.Deletion, match func(*change) bool) error {
 	for ; len(r.left) > 0 && match(r.left[0].changes[0]); r.left = r.left[1:] {
-		t, expanded, oldest := r.left[0], 0, oldestTombstone(current, covering, r.batch.now)
+		t := r.left[0]
+		expanded := 0
+		oldest := oldestTombstone(current, covering, r.batch.now)
 		for _, c := range t.changes {
 			c.applied, c.since = r.includes(c, current, covering), min(c.second, oldest)
 			c.expansion = expansion(row.ColumnsOf(c.table, c.written.Static), c.written.Cells, r.scratch.expansionMax)

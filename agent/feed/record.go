@@ -271,7 +271,11 @@ func (d *feed) endTerms() {
 	}
 }
 
-func (l *laneState) assign(host string) { l.Publisher, l.Process, l.Term = host, 0, 0 }
+func (l *laneState) assign(host string) {
+	l.Publisher = host
+	l.Process = 0
+	l.Term = 0
+}
 
 // laneRanges divides the ring into equal ranges, in token order. count is a power of two.
 func laneRanges(p token.Partitioner, count int) []token.Range {

@@ -137,7 +137,10 @@ func (b *batch) scanPage(x *scan, reason string) error {
 	t, whole := findTable(b.state, name), laneRanges(p, b.def.Lanes)[b.id.Lane]
 	if t == nil || x.Begin == "" || x.fingerprint != fingerprint(b.state, t) {
 		x.start, _ = row.RangeBounds(whole)
-		x.Begin, x.Token, x.after, x.fingerprint = b.encoder.nextVersion(), "", row.Clustering{}, fingerprint(
+		x.Begin = b.encoder.nextVersion()
+		x.Token = ""
+		x.after = row.Clustering{}
+		x.fingerprint = fingerprint(
 			b.state,
 			t,
 		)
@@ -154,7 +157,9 @@ func (b *batch) scanPage(x *scan, reason string) error {
 	}
 	r := b.newRead(t, replicas)
 	c := &r.command
-	c.Start, c.After, c.AfterValues = x.start, x.after.Order, x.after.Values
+	c.Start = x.start
+	c.After = x.after.Order
+	c.AfterValues = x.after.Values
 	c.Filter.Slices, c.Limits.Rows = row.AllRows(), pageRows
 	_, c.End = row.RangeBounds(token.Range{Right: end})
 	if err := b.runAlone(r); err != nil {
@@ -164,9 +169,13 @@ func (b *batch) scanPage(x *scan, reason string) error {
 	switch {
 	case r.page.more:
 		r.nextPage()
-		x.start, x.after, x.Token = c.Start, r.page.after, p.Format(p.Token(r.page.key.Bytes))
+		x.start = c.Start
+		x.after = r.page.after
+		x.Token = p.Format(p.Token(r.page.key.Bytes))
 	case end != whole.Right:
-		x.start, x.after, x.Token = row.TokenBound(end, false), row.Clustering{}, p.Format(end)
+		x.start = row.TokenBound(end, false)
+		x.after = row.Clustering{}
+		x.Token = p.Format(end)
 	default:
 		b.endTable(x, "scan_end")
 	}
@@ -176,7 +185,9 @@ func (b *batch) scanPage(x *scan, reason string) error {
 func (b *batch) endTable(x *scan, op string) {
 	end := &control{Op: op, Source: sourceOf(x.table(&b.def)), Below: new(x.Begin), Slots: b.def.slotsOf(b.id.Lane)}
 	b.events = append(b.events, event{control: end})
-	x.Tables, x.Begin, x.Token = x.Tables&(x.Tables-1), "", ""
+	x.Tables = x.Tables & (x.Tables - 1)
+	x.Begin = ""
+	x.Token = ""
 }
 
 // segmentEnd returns the last token, up to end, that has the same replicas as start. The minimum token stands for the

@@ -42,8 +42,10 @@ func (a *Admin) pendingHints(context.Context, report.Empty) (report.HintList, er
 			Delivering: f.Delivering,
 		}
 		if n := state.Node(f.Host); n != nil {
-			one.Address, one.Port, one.Datacenter, one.Rack = n.Broadcast.Addr().String(), int(n.Broadcast.Port()),
-				string(n.Datacenter), string(n.Rack)
+			one.Address = n.Broadcast.Addr().String()
+			one.Port = int(n.Broadcast.Port())
+			one.Datacenter = string(n.Datacenter)
+			one.Rack = string(n.Rack)
 		}
 		for _, m := range f.Missed {
 			missed := report.MissedWrites{Since: m.Since}

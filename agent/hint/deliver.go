@@ -120,7 +120,9 @@ func (d *delivery) open() error {
 		// has a successor, remove it.
 		if offset >= size && len(q.segments) > 1 {
 			q.advanceLocked(s, offset, d.created)
-			s, offset, size = q.segments[0], q.offset, q.segments[0].size
+			s = q.segments[0]
+			offset = q.offset
+			size = q.segments[0].size
 		}
 	}
 	h.mu.Unlock()
@@ -171,7 +173,10 @@ func (d *delivery) next() *batch {
 	state, now := h.opts.States.State(), h.opts.Now()
 	b := &batch{Epoch: state.Epoch}
 	sum := 0
-	d.need, d.waits, d.moved, d.movedBytes = 0, false, nil, 0
+	d.need = 0
+	d.waits = false
+	d.moved = nil
+	d.movedBytes = 0
 	for len(b.Hints)+len(d.moved) < d.window && d.movedBytes < h.opts.BatchBytes {
 		rec, size, err := r.next()
 		if err != nil {

@@ -78,7 +78,11 @@ func (q *queue) skipLocked() {
 	for _, s := range q.segments {
 		q.garbage = append(q.garbage, segmentName(q.host, s.number))
 	}
-	q.segments, q.offset, q.bytes, q.oldest, q.earliest = nil, segmentHeader, 0, 0, 0
+	q.segments = nil
+	q.offset = segmentHeader
+	q.bytes = 0
+	q.oldest = 0
+	q.earliest = 0
 	q.unwritten = 0
 	q.skips++
 }
@@ -252,9 +256,14 @@ func (h *Hints) openReader(host helenus.HostID, s *segment, offset, end int64) (
 // flush writes and syncs a queue's buffer, and then runs the callbacks in q.waiting.
 func (h *Hints) flush(q *queue) {
 	h.mu.Lock()
-	buffer, waiting, skips := q.buffer, q.waiting, q.skips
+	buffer := q.buffer
+	waiting := q.waiting
+	skips := q.skips
 	count := q.unwritten
-	q.buffer, q.spare, q.waiting, q.unwritten = q.spare[:0], nil, nil, 0
+	q.buffer = q.spare[:0]
+	q.spare = nil
+	q.waiting = nil
+	q.unwritten = 0
 	discarded := !slices.Contains(q.segments, q.active)
 	h.mu.Unlock()
 	if discarded { // collect is about to remove the file
@@ -386,7 +395,11 @@ func (h *Hints) collect(q *queue) {
 	h.mu.Lock()
 	if n := len(q.segments); n == 1 && len(q.buffer) == 0 && !q.delivering && q.offset >= q.segments[0].size {
 		q.garbage = append(q.garbage, segmentName(q.host, q.segments[0].number))
-		q.segments, q.offset, q.bytes, q.oldest, q.earliest = nil, segmentHeader, 0, 0, 0
+		q.segments = nil
+		q.offset = segmentHeader
+		q.bytes = 0
+		q.oldest = 0
+		q.earliest = 0
 		h.dirty = true
 	}
 	garbage, last := q.garbage, len(q.segments) == 0

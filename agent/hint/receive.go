@@ -113,7 +113,9 @@ func (h *Hints) apply(q *wire.Request, m *batch, size int) {
 	a.left.Store(int64(len(m.Hints)))
 	h.stats.Received.Add(uint64(len(m.Hints)))
 	for i := range a.writes {
-		a.writes[i].Epoch, a.writes[i].Mutation, a.writes[i].Owner = m.Epoch, m.Hints[i], a
+		a.writes[i].Epoch = m.Epoch
+		a.writes[i].Mutation = m.Hints[i]
+		a.writes[i].Owner = a
 		a.writes[i].Began, a.writes[i].Deadline = m.Began[i], q.Deadline()
 		h.opts.Replica.ApplyHint(&a.writes[i])
 	}

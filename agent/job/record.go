@@ -46,7 +46,9 @@ func (r Record[Request, Cursor]) Update(ctx context.Context, edit func(*Request,
 		s := r.Metadata.State()
 		request, cursor, err := r.Load(s)
 		if err != nil && r.Overwrite {
-			request, cursor, err = *new(Request), *new(Cursor), nil
+			request = *new(Request)
+			cursor = *new(Cursor)
+			err = nil
 		}
 		if err == nil {
 			err = edit(&request, &cursor)

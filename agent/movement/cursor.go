@@ -49,7 +49,9 @@ func (c *cursor) open(began meta.Epoch) error {
 	if c.began == began {
 		return nil
 	}
-	c.began, c.copied, c.partial = began, map[schema.TableID][]token.Range{}, map[schema.TableID]bySource{}
+	c.began = began
+	c.copied = map[schema.TableID][]token.Range{}
+	c.partial = map[schema.TableID]bySource{}
 	if c.name == "" {
 		return nil
 	}

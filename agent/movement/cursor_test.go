@@ -87,7 +87,9 @@ func TestCursorKeepsSourcesApart(t *testing.T) {
 	ranges := func(left, right int64) []token.Range {
 		return []token.Range{{Left: token.FromInt64(left), Right: token.FromInt64(right)}}
 	}
-	a, b, all := origin{from: helenus.HostID{1}}, origin{from: helenus.HostID{2}}, ranges(0, 30)
+	a := origin{from: helenus.HostID{1}}
+	b := origin{from: helenus.HostID{2}}
+	all := ranges(0, 30)
 	if err := errors.Join(reopen().add(a, ranges(0, 10), nil), reopen().add(b, all, nil),
 		reopen().add(a, ranges(10, 20), nil)); err != nil {
 		t.Fatal(err)

@@ -213,7 +213,9 @@ func (s *search) move(m moment, emit emit) {
 		t.head = uint8(id)
 		// streamed data belongs to its movement
 		if (s.entries[id].state.Movement == nil) != (e.state.Movement == nil) {
-			t.sent, t.files, t.gone = [nodesMax]set{}, 0, 0
+			t.sent = [nodesMax]set{}
+			t.files = 0
+			t.gone = 0
 		}
 		if change != nil {
 			change(&t)
@@ -276,7 +278,9 @@ func (s *search) nodeSteps(m moment, n int, emit emit) {
 	}
 	if s.rules.forgets || m.lost.size() < s.scene.losses && s.entries[m.head].holds.has(n) {
 		t := m
-		t.knows[n], t.let, t.open = 0, m.let&^bit, m.open&^bit
+		t.knows[n] = 0
+		t.let = m.let &^ bit
+		t.open = m.open &^ bit
 		if s.rules.forgets {
 			emit(t, "$a restarts without metadata", n, 0)
 		} else {
@@ -319,7 +323,9 @@ func (s *search) takesWrite(m moment, n int, emit emit) {
 	}
 	if m.let.has(n) || enters && !source {
 		t := m
-		t.let, t.stored, t.data = m.let&^bit, m.stored|bit, m.data|bit
+		t.let = m.let &^ bit
+		t.stored = m.stored | bit
+		t.data = m.data | bit
 		if s.scene.view && !s.rules.noRelay {
 			t.relays |= bit &^ (plan.writers[0] & plan.writers[1])
 		}
@@ -339,7 +345,10 @@ func (s *search) checkLevel(m moment, emit emit, what string, a int) {
 		enough = enough && (m.stored&e.writers[1]).size() >= e.levels[1]
 	}
 	if enough && !s.scene.view {
-		m.write, m.let, m.stored, m.plan = acknowledged, 0, 0, 0
+		m.write = acknowledged
+		m.let = 0
+		m.stored = 0
+		m.plan = 0
 		what += ", and it is acknowledged"
 	}
 	emit(m, what, a, 0)

@@ -128,7 +128,9 @@ func (m *Mover) planRemoval(s *meta.State, r Removal, wasDown nodeSet) (*Removal
 // endMovement plans how the movement in progress ends, and returns the resulting State. The movement is finished,
 // unless that is impossible or an abort would keep more live replicas.
 func (p *RemovalPlan) endMovement(s *meta.State, usable nodeSet, r Removal) (_ *meta.State, err error) {
-	began, phase, before := s.Movement.Began, s.Movement.Phase, s
+	began := s.Movement.Began
+	phase := s.Movement.Phase
+	before := s
 	if phase != meta.Returning && (len(deadReceivers(s, usable)) > 0 || abortIsWorse(s, usable) < 0) {
 		p.step = meta.AbortMovement{Movement: began}
 		if s, err = meta.Apply(s, p.step); err != nil {

@@ -135,7 +135,9 @@ func (m *Mover) salvage(ctx context.Context, s *meta.State, list []salvage) erro
 		}
 	}
 	for _, r := range routes {
-		from, to, arcs := s.Node(r.from).Broadcast.Addr(), s.Node(r.to).Broadcast.Addr(), token.Normalize(ranges[r])
+		from := s.Node(r.from).Broadcast.Addr()
+		to := s.Node(r.to).Broadcast.Addr()
+		arcs := token.Normalize(ranges[r])
 		m.opts.Log.Info("copying data that may have no other live replica", "keyspace", r.keyspace, "from", from,
 			"to", to)
 		for _, t := range s.Schema.Keyspaces[r.keyspace].SortedTables() {

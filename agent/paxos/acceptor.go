@@ -250,7 +250,9 @@ func (s *prepareOp) refused() bool {
 }
 
 func (s *prepareOp) readRows(mode store.ReadMode) error {
-	s.reply.Newest, s.reply.Future, s.future = row.NoTimestamp, nil, false
+	s.reply.Newest = row.NoTimestamp
+	s.reply.Future = nil
+	s.future = false
 	if s.written != nil {
 		if err := s.readTrackingNewest(s.written, mode, (*row.Newest).Drain); err != nil {
 			return err
@@ -299,7 +301,10 @@ func (s *prepareOp) readTrackingNewest(c *row.Command, mode store.ReadMode, cons
 func (s *prepareOp) end(err error) {
 	if errors.Is(err, budget.ErrNoMemory) {
 		// The partition stays locked. That cannot deadlock, because no request has memory before it has its lock.
-		s.answer, s.before, s.after = row.Response{}, record{}, record{} // nothing pays for them during the wait
+		// What was read is dropped, because no reservation covers it during the wait.
+		s.answer = row.Response{}
+		s.before = record{}
+		s.after = record{}
 		s.a.opts.Replica.AwaitMemory(s.q, &s.memory, s.readAndRespond, s.abandon)
 		return
 	}
@@ -315,7 +320,9 @@ func (s *prepareOp) end(err error) {
 		return
 	}
 	s.leave()
-	r, id, key := &s.before, s.command.Table.ID, s.command.Keys[0].Bytes
+	r := &s.before
+	id := s.command.Table.ID
+	key := s.command.Keys[0].Bytes
 	void := s.a.isVoid(id, r)
 	s.reply = PrepareResponse{
 		Ballot:     r.ballot(),
@@ -327,7 +334,9 @@ func (s *prepareOp) end(err error) {
 		Data:       s.answer.Data,
 	}
 	if r.ballot() == r.accepted && !void {
-		s.reply.Past, s.reply.Update, s.reply.Newest = r.past, r.update, s.newestWith(r.newest)
+		s.reply.Past = r.past
+		s.reply.Update = r.update
+		s.reply.Newest = s.newestWith(r.newest)
 	}
 	s.a.applyRepairs(&s.reply, id, key, r)
 	s.q.Reply(&s.reply)

@@ -121,7 +121,9 @@ var errBusy = errors.New("paxos: too many concurrent requests for Paxos state")
 func (a *Acceptor) scan(m *Range) (*Records, error) {
 	l := a.opts.Ledger
 	c := l.command(m.Table, []byte{0}, a.opts.Partitioner)
-	c.Keys, c.Start, c.End = nil, row.Bound{Open: true}, row.Bound{Open: true}
+	c.Keys = nil
+	c.Start = row.Bound{Open: true}
+	c.End = row.Bound{Open: true}
 	if m.Left != (token.Token{}) {
 		c.Start = row.TokenBound(m.Left, false)
 	}

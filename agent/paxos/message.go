@@ -174,7 +174,9 @@ func (m *Proposal) Decode(b []byte) error {
 	*m = Proposal{Alone: flags&proposalAlone != 0, Epoch: meta.Epoch(c.Uvint())}
 	m.Ballot = c.ID()
 	m.Table = c.ID()
-	m.Key, m.Past, m.Newest = c.Block(), readPast(&c), c.Vint()
+	m.Key = c.Block()
+	m.Past = readPast(&c)
+	m.Newest = c.Vint()
 	m.Update = c.Rest()
 	if c.OK() && (len(m.Key) == 0 || len(m.Update) == 0) {
 		c.Failf("missing key or update")

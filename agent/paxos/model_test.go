@@ -127,7 +127,9 @@ func (m *model) search(seed maphash.Seed) (states int, story []string) {
 		id int32
 	}
 	seen, parents := map[uint64]struct{}{}, []modelParent{}
-	now, later, wrong := []node{{id: -1}}, []node{}, int32(-1)
+	now := []node{{id: -1}}
+	later := []node{}
+	wrong := int32(-1)
 	for len(now) > 0 && wrong < 0 {
 		for i := range now {
 			m.next(&now[i].s, func(n *modelState, by modelStep, returned int) {
@@ -217,7 +219,9 @@ func (m *model) explains(s *modelState, left uint8, value int8, writes uint8) bo
 		if o.before&left != 0 {
 			continue
 		}
-		rest, same, ok := left&^(1<<i), o.result.value == value && o.result.writes == writes, false
+		rest := left &^ (1 << i)
+		same := o.result.value == value && o.result.writes == writes
+		ok := false
 		switch {
 		case p.kind == 'P', p.kind == 'O':
 			ok = m.explains(s, rest, p.to, writes)
@@ -311,7 +315,10 @@ type modelCase struct {
 
 // run gives the shortest run of all plans that breaks a promise.
 func (c *modelCase) run(t *testing.T) (best []string) {
-	plans, states, seed, code := c.plans, 0, maphash.MakeSeed(), askReplica(t)
+	plans := c.plans
+	states := 0
+	seed := maphash.MakeSeed()
+	code := askReplica(t)
 	if testenv.Soak() == 0 {
 		plans = plans[:c.quick]
 	}

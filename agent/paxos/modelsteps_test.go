@@ -148,7 +148,9 @@ func (m *model) next(s *modelState, emit modelEmit) {
 		}
 		if p := m.plan[i]; p.kind == 'O' {
 			n := *s
-			n.o[i].started, n.o[i].phase, n.r[0].data = true, over, effect{value: p.to, time: p.time}
+			n.o[i].started = true
+			n.o[i].phase = over
+			n.r[0].data = effect{value: p.to, time: p.time}
 			emit(&n, modelStep{"is written to $r", int8(i), 0}, -1)
 			return
 		}
@@ -169,7 +171,9 @@ func (m *model) next(s *modelState, emit modelEmit) {
 
 func (m *model) start(s *modelState, i int, epoch int8) {
 	o := &s.o[i]
-	o.started, o.epoch, o.phase = true, epoch, prepares
+	o.started = true
+	o.epoch = epoch
+	o.phase = prepares
 	switch m.plan[i].kind {
 	case 'R':
 		o.phase = asks
@@ -210,7 +214,10 @@ func (m *model) deliver(s *modelState, i int, emit modelEmit) {
 	}
 	if m.retries && !s.o[i].again && s.o[i].phase == proposes && m.plan[i].kind == 'W' {
 		n := *s
-		n.o[i].again, n.o[i].tried, n.o[i].proposed, n.o[i].phase = true, o.mine, false, prepares
+		n.o[i].again = true
+		n.o[i].tried = o.mine
+		n.o[i].proposed = false
+		n.o[i].phase = prepares
 		for r := range n.r {
 			n.r[r].accepted[i] = false
 		}
@@ -248,7 +255,9 @@ func (m *model) plain(s *modelState, i, r int, emit modelEmit) {
 }
 
 func (m *model) question(s *modelState, i, r int, emit modelEmit) {
-	o, p, ballot := &s.o[i], &s.r[r], m.roundOf(s, i)
+	o := &s.o[i]
+	p := &s.r[r]
+	ballot := m.roundOf(s, i)
 	if p.answered[i] || o.phase != asks && (o.phase != prepares || !m.code.promises(p.promised, p.ballot, ballot)) {
 		return
 	}
@@ -270,7 +279,9 @@ func (m *model) repair(s *modelState, i, r int, emit modelEmit) {
 	if !isDue || s.r[r].answered[i] {
 		return
 	}
-	n, what, returned := *s, "finds no later round at $r", -1
+	n := *s
+	what := "finds no later round at $r"
+	returned := -1
 	o, q := &n.o[i], &n.r[r]
 	q.answered[i] = true
 	if o.phase == repairs {
@@ -285,7 +296,9 @@ func (m *model) repair(s *modelState, i, r int, emit modelEmit) {
 		if o.phase == repairs && next == over && !m.noRecheck {
 			o.phase, o.data = rechecks, effect{}
 		} else {
-			o.afterRepair, o.ballot, o.data = 0, 0, effect{}
+			o.afterRepair = 0
+			o.ballot = 0
+			o.data = effect{}
 			returned = enter(&n, i, next)
 		}
 	}
@@ -298,7 +311,10 @@ func (m *model) repairAndEnter(s *modelState, i int, found *modelOperation, next
 		return enter(s, i, next)
 	}
 	o := &s.o[i]
-	o.phase, o.afterRepair, o.ballot, o.data = repairs, next, found.ballot, found.data
+	o.phase = repairs
+	o.afterRepair = next
+	o.ballot = found.ballot
+	o.data = found.data
 	return -1
 }
 
@@ -311,11 +327,16 @@ func enter(s *modelState, i int, phase int8) int {
 }
 
 func (m *model) proposal(s *modelState, i, r int, emit modelEmit) {
-	o, p, ballot := &s.o[i], &s.r[r], m.roundOf(s, i)
+	o := &s.o[i]
+	p := &s.r[r]
+	ballot := m.roundOf(s, i)
 	if first := m.ballotOf(i); o.again && m.code.accepts(p.promised, p.ballot, first) { // a message that is late
 		n := *s
 		q := &n.r[r]
-		q.promised, q.ballot, q.newest, q.open = max(q.promised, first), first, o.tried, true
+		q.promised = max(q.promised, first)
+		q.ballot = first
+		q.newest = o.tried
+		q.open = true
 		q.disk = q.known
 		emit(&n, modelStep{"is accepted by $r, late", int8(i), int8(r)}, -1)
 	}
@@ -325,7 +346,10 @@ func (m *model) proposal(s *modelState, i, r int, emit modelEmit) {
 	n := *s
 	q := &n.r[r]
 	q.epoch = max(q.epoch, o.epoch)
-	q.promised, q.ballot, q.newest, q.open = max(q.promised, ballot), ballot, o.mine, true
+	q.promised = max(q.promised, ballot)
+	q.ballot = ballot
+	q.newest = o.mine
+	q.open = true
 	q.accepted[i] = o.phase == proposes
 	if !m.acceptUnsynced {
 		q.disk = q.known
@@ -339,7 +363,9 @@ func (m *model) proposal(s *modelState, i, r int, emit modelEmit) {
 }
 
 func (m *model) commit(s *modelState, i, r int, emit modelEmit) {
-	o, p, ballot := &s.o[i], &s.r[r], m.roundOf(s, i)
+	o := &s.o[i]
+	p := &s.r[r]
+	ballot := m.roundOf(s, i)
 	if !o.decided || p.data.with(o.mine) == p.data && ballot <= p.ballot && !(ballot == p.ballot && p.open) {
 		return
 	}
@@ -347,7 +373,9 @@ func (m *model) commit(s *modelState, i, r int, emit modelEmit) {
 	q := &n.r[r]
 	q.data = q.data.with(o.mine)
 	if ballot >= q.ballot {
-		q.ballot, q.newest, q.open = ballot, o.mine, false
+		q.ballot = ballot
+		q.newest = o.mine
+		q.open = false
 	}
 	q.disk = q.known
 	emit(&n, modelStep{"is applied by $r", int8(i), int8(r)}, -1)
@@ -365,12 +393,17 @@ func finish(s *modelState, i int) int {
 func (m *model) answer(s *modelState, i int, r *modelReplica) int {
 	o, plan := &s.o[i], m.plan[i]
 	if !o.heard {
-		o.heard, o.agree, o.all, o.common = true, true, true, r.data
+		o.heard = true
+		o.agree = true
+		o.all = true
+		o.common = r.data
 	} else if o.ballot != r.ballot {
 		o.agree, o.all = false, false
 	}
 	if r.ballot > o.ballot {
-		o.ballot, o.newest, o.known = r.ballot, r.newest, false
+		o.ballot = r.ballot
+		o.newest = r.newest
+		o.known = false
 	}
 	if r.ballot == o.ballot {
 		o.known = o.known || !r.open
@@ -382,7 +415,13 @@ func (m *model) answer(s *modelState, i int, r *modelReplica) int {
 	}
 	found := *o
 	o.common = effect{}
-	o.heard, o.agree, o.known, o.all, o.ballot, o.newest, o.data = false, false, false, false, 0, effect{}, effect{}
+	o.heard = false
+	o.agree = false
+	o.known = false
+	o.all = false
+	o.ballot = 0
+	o.newest = effect{}
+	o.data = effect{}
 	for r := range s.r {
 		s.r[r].answered[i] = false
 	}
@@ -437,7 +476,9 @@ func (m *model) complete(s *modelState, i int, found *modelOperation, decided bo
 	if decided {
 		return finish(s, i)
 	}
-	o.mine, o.phase, o.proposed = found.newest, proposes, true
+	o.mine = found.newest
+	o.phase = proposes
+	o.proposed = true
 	return -1
 }
 
@@ -506,7 +547,9 @@ func (m *model) handOver(s *modelState, emit modelEmit) {
 	case s.epoch == beforeMove:
 		n.epoch = duringMove
 		if m.lost {
-			n.r[2].known, n.r[2].disk, n.r[2].out = known{}, known{}, true
+			n.r[2].known = known{}
+			n.r[2].disk = known{}
+			n.r[2].out = true
 		}
 		emit(&n, modelStep{"$r is to take the place of C", -1, 3}, -1)
 		return
@@ -529,7 +572,9 @@ func (m *model) handOver(s *modelState, emit modelEmit) {
 				d.promised = max(d.promised, c.promised)
 			}
 			if c.ballot > d.ballot || c.ballot == d.ballot && !c.open {
-				d.ballot, d.newest, d.open = c.ballot, c.newest, c.open
+				d.ballot = c.ballot
+				d.newest = c.newest
+				d.open = c.open
 			}
 			n.handed, what = n.handed|1<<from, "D has the rounds of $r"
 		}

@@ -82,7 +82,10 @@ func (l *Ledger) command(id schema.TableID, key []byte, p token.Partitioner) *ro
 	s := row.Slice{StartSize: 1, EndSize: 1}
 	_, from := row.AppendBound(nil, l.Table, names, false)
 	_, to := row.AppendBound(nil, l.Table, names, true)
-	s.Start, s.StartValues, s.End, s.EndValues = from.Order, from.Values, to.Order, to.Values
+	s.Start = from.Order
+	s.StartValues = from.Values
+	s.End = to.Order
+	s.EndValues = to.Values
 	return &row.Command{
 		Table:  l.Table,
 		Keys:   []row.Key{{Prefix: p.Prefix(key), Bytes: key}},

@@ -41,7 +41,9 @@ type auditEntry struct {
 func (x *execution) beginAudit() {
 	a, log := &x.audit, x.engine.opts.Audit
 	a.on, a.keyspace = log.Enabled(), x.keyspace()
-	a.admitted, a.running, a.change = !a.on || log.Admit(), false, false
+	a.admitted = !a.on || log.Admit()
+	a.running = false
+	a.change = false
 	a.logsQueries = log.LogsQueries()
 	if len(a.entries) == 0 {
 		return
@@ -99,7 +101,9 @@ func (x *execution) auditChange(tree parse.Statement, role string) {
 	a := &x.audit
 	a.entries = appendAuditEntries(a.entries[:0], tree, a.keyspace, "")
 	a.entries[0].scope = cmp.Or(a.entries[0].scope, role) // a generated name is not in the statement
-	a.on, a.running, a.change = true, true, true
+	a.on = true
+	a.running = true
+	a.change = true
 }
 
 // checkAuditable is the last check before a request takes effect. It fails if the request's records would be lost.
@@ -143,7 +147,9 @@ func (x *execution) endAudit(err *helenus.Error) {
 	if unauthorized || !a.running {
 		if unauthorized || a.admitted {
 			e := x.rejectedEntry()
-			r.Keyspace, r.Scope, r.Operation = e.keyspace, e.scope, e.operation
+			r.Keyspace = e.keyspace
+			r.Scope = e.scope
+			r.Operation = e.operation
 			log.Record(r)
 		}
 		return
@@ -156,7 +162,10 @@ func (x *execution) endAudit(err *helenus.Error) {
 		if err == nil || a.change && mayHaveCommitted(err) {
 			r.Type = x.auditType(e)
 		}
-		r.Keyspace, r.Scope, r.Operation, r.Count = e.keyspace, e.scope, e.operation, 0
+		r.Keyspace = e.keyspace
+		r.Scope = e.scope
+		r.Operation = e.operation
+		r.Count = 0
 		if e.repeats > 0 {
 			r.Count = 1 + e.repeats
 		}

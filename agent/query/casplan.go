@@ -74,7 +74,9 @@ func newCASPlan(plans []*modifyPlan, batch bool) *casPlan {
 			p.shown = append(p.shown, slot)
 		}
 	}
-	all, rows, statics := false, false, false
+	all := false
+	rows := false
+	statics := false
 	var looked []*schema.Column
 	for _, m := range plans {
 		all = all || m.ifExists || m.ifNotExists

@@ -34,7 +34,9 @@ type casRun struct {
 func (m *modifyRun) startConditional(batch bool) error {
 	r := &m.x.casRun
 	m.conditional = r
-	r.x, r.modify, r.plan = m.x, m, m.items[0].plan.cas
+	r.x = m.x
+	r.modify = m
+	r.plan = m.items[0].plan.cas
 	if batch {
 		var plans []*modifyPlan
 		for i := range m.items {
@@ -104,8 +106,10 @@ func (r *casRun) planCommand() error {
 	if len(items) > 1 {
 		mixed = make(mixedConditions)
 	}
-	r.keys, r.slices, r.conditionSlices, r.unreadSlices = r.keys[:0], r.slices[:0], r.conditionSlices[:0],
-		r.unreadSlices[:0]
+	r.keys = r.keys[:0]
+	r.slices = r.slices[:0]
+	r.conditionSlices = r.conditionSlices[:0]
+	r.unreadSlices = r.unreadSlices[:0]
 	for i := range items {
 		p := r.modify.bind(i)
 		keys, err := p.where.keys(x)
@@ -223,7 +227,9 @@ func UnitedSlices(in []row.Slice) []row.Slice {
 	for _, s := range in {
 		if n := len(out); n > 0 && (out[n-1].End == nil || bytes.Compare(s.Start, out[n-1].End) <= 0) {
 			if s.End == nil || (out[n-1].End != nil && bytes.Compare(s.End, out[n-1].End) > 0) {
-				out[n-1].End, out[n-1].EndValues, out[n-1].EndSize = s.End, s.EndValues, s.EndSize
+				out[n-1].End = s.End
+				out[n-1].EndValues = s.EndValues
+				out[n-1].EndSize = s.EndSize
 			}
 			continue
 		}

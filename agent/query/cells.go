@@ -288,7 +288,9 @@ func (r *cellsRun) WriteDone(w *Write) {
 }
 
 func (r *cellsRun) startConditional() error {
-	x, c, p := r.x, r.Command, &r.x.req.Params
+	x := r.x
+	c := r.Command
+	p := &r.x.req.Params
 	if err := checkCommitLevel(p.Consistency, x.state.Schema.Keyspaces[c.Table.Keyspace]); err != nil {
 		return err
 	}
@@ -331,7 +333,9 @@ func (r *cellsRun) CASDone(c *CAS) {
 func (r *cellsRun) build(counters bool, micros int64) ([]byte, error) {
 	m := &r.x.modifyRun
 	m.builder.Reset()
-	m.now, m.timestamp, m.sentBytes = r.x.nowSeconds, micros, 0
+	m.now = r.x.nowSeconds
+	m.timestamp = micros
+	m.sentBytes = 0
 	for i, u := range r.Updates {
 		if m.plan = r.plans[i]; m.plan.counters != counters {
 			continue
@@ -384,7 +388,9 @@ func (m *modifyRun) changeCell(c *Change) error {
 		}
 		cell = row.Cell{Timestamp: m.timestamp, LocalTime: row.NoDeletionTime, Value: c.Value}
 		if m.ttl > 0 { // the cell keeps the client's TTL even if its expiry is capped, as in Cassandra
-			cell.Flags, cell.TTL, cell.LocalTime = row.Expiring, ttl, m.now+int64(m.ttl)
+			cell.Flags = row.Expiring
+			cell.TTL = ttl
+			cell.LocalTime = m.now + int64(m.ttl)
 		}
 	}
 	if c.Column.Kind == schema.Static {

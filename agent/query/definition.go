@@ -95,7 +95,9 @@ func (d *definition) execute(x *execution) {
 			r.Kind = ResultVoid // IF [NOT] EXISTS had nothing to do
 		} else {
 			event, more := d.Result(before, after, change, x.started)
-			r.Kind, r.Change, r.Warnings = ResultSchemaChange, event, slices.Concat(r.Warnings, warnings, more)
+			r.Kind = ResultSchemaChange
+			r.Change = event
+			r.Warnings = slices.Concat(r.Warnings, warnings, more)
 		}
 		x.finish()
 	})

@@ -69,11 +69,15 @@ func (x *execution) start(e *Engine, req *Request) {
 	x.Reset(e.node)
 	x.Meter = e.meter(&x.deadline)
 	x.Memory = req.Memory
-	x.stmt, x.metadataChanged, x.took = nil, false, 0
+	x.stmt = nil
+	x.metadataChanged = false
+	x.took = 0
 	x.timestamp, req.reservedMicros = req.reservedMicros, 0
 	x.viewer = ""
 	x.trim()
-	x.parts, x.bytes, x.keys = x.parts[:0], x.bytes[:0], x.keys[:0]
+	x.parts = x.parts[:0]
+	x.bytes = x.bytes[:0]
+	x.keys = x.keys[:0]
 	req.Result = Result{}
 	x.started = e.opts.Now()
 	x.nowSeconds = x.started.Unix()
@@ -89,7 +93,10 @@ const keptMax = 64 << 10
 // trim drops buffers that have become too large.
 func (x *execution) trim() {
 	if cap(x.bytes) > keptMax || cap(x.parts) > keptMax || cap(x.keys) > keptMax || cap(x.spans) > keptMax {
-		x.bytes, x.parts, x.keys, x.spans = nil, nil, nil, nil
+		x.bytes = nil
+		x.parts = nil
+		x.keys = nil
+		x.spans = nil
 	}
 	m := &x.modifyRun
 	if max(cap(m.buf), m.builder.InputBytes()) > keptMax || cap(m.items) > keptMax/16 {
@@ -97,7 +104,9 @@ func (x *execution) trim() {
 	}
 	m.lists = m.lists[:0]
 	c := &x.casRun
-	c.plan, c.found, c.view = nil, row.Buffered{}, expr.Row{}
+	c.plan = nil
+	c.found = row.Buffered{}
+	c.view = expr.Row{}
 	if r := &x.selectRun; cap(r.view.Scratch) > keptMax || cap(r.slices) > keptMax || r.live.Capacity() > keptMax/16 {
 		*r = selectRun{}
 	}

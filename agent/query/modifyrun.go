@@ -109,8 +109,16 @@ func (p *modifyPlan) start(x *execution) {
 func (x *execution) modify(kind helenus.WriteType) *modifyRun {
 	m := &x.modifyRun
 	clear(m.items)
-	m.x, m.items, m.kind, m.batchTimestamp, m.itemIndex, m.conditional = x, m.items[:0], kind, nil, 0, nil
-	m.lists, m.vanishing, m.batch, m.usesNodeTimestamp = m.lists[:0], nil, false, false
+	m.x = x
+	m.items = m.items[:0]
+	m.kind = kind
+	m.batchTimestamp = nil
+	m.itemIndex = 0
+	m.conditional = nil
+	m.lists = m.lists[:0]
+	m.vanishing = nil
+	m.batch = false
+	m.usesNodeTimestamp = false
 	return m
 }
 

@@ -122,7 +122,9 @@ func (m *modifyRun) listElements(x *execution, col *schema.Column, b []byte, pre
 			}
 			// These bytes of a timeuuid are compared as signed values, so use only seven bits of each to keep the
 			// order.
-			node[5], node[6], node[7] = byte(n>>14&0x7f), byte(n>>7&0x7f), byte(n&0x7f)
+			node[5] = byte(n >> 14 & 0x7f)
+			node[6] = byte(n >> 7 & 0x7f)
+			node[7] = byte(n & 0x7f)
 		} else {
 			x.engine.opts.Rand(node[:])
 			at = x.engine.opts.Clock.Micros()
@@ -265,7 +267,9 @@ func (m *modifyRun) cell(col *schema.Column, path, value []byte) {
 	case value == nil:
 		c.Flags, c.LocalTime = row.Tombstone, m.now
 	case m.ttl > 0:
-		c.Flags, c.TTL, c.LocalTime = row.Expiring, m.ttl, m.now+int64(m.ttl)
+		c.Flags = row.Expiring
+		c.TTL = m.ttl
+		c.LocalTime = m.now + int64(m.ttl)
 	}
 	m.addCell(col, c)
 }

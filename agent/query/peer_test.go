@@ -118,7 +118,10 @@ func (p *peerTarget) answer(res *client.Result) answer {
 	case proto.ResultPrepared:
 		got.kind = ResultPrepared
 		r := &res.Prepared
-		got.id, got.keys, got.params, got.columns = r.ID, r.KeyIndexes, specsOf(r.Params), specsOf(r.Result)
+		got.id = r.ID
+		got.keys = r.KeyIndexes
+		got.params = specsOf(r.Params)
+		got.columns = specsOf(r.Result)
 		if len(r.Result) > 0 {
 			got.resultID = r.ResultID
 		}

@@ -68,7 +68,9 @@ func appendLiterals(dst []string, values []Value, markers []ColumnSpec) (_ []str
 			return dst, true
 		}
 		text, whole := loggedLiteral(markers[i].Type, v)
-		dst, total, truncated = append(dst, text), total+len(text), truncated || !whole
+		dst = append(dst, text)
+		total += len(text)
+		truncated = truncated || !whole
 	}
 	return dst, truncated
 }

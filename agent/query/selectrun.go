@@ -113,7 +113,9 @@ func (r *selectRun) prepare(x *execution, p *selectPlan) error {
 		}
 	}
 	f := &r.command.Filter
-	f.Reversed, f.Statics, f.Regulars = p.reversed, p.wantStatics, p.wantRegulars
+	f.Reversed = p.reversed
+	f.Statics = p.wantStatics
+	f.Regulars = p.wantRegulars
 	f.Elements = nil
 	if p.collections && x.state.Level >= meta.Level2 {
 		f.Elements = p.ElementRanges(&x.Env)
@@ -166,7 +168,9 @@ func (r *selectRun) reset(x *execution, p *selectPlan) {
 		Scratch: r.view.Scratch,
 	}
 	r.command = row.Command{Table: p.Table, Now: x.nowSeconds, Costly: p.costly()}
-	r.predicates, r.pageRows, r.scan = r.predicates[:0], 0, row.Scan{}
+	r.predicates = r.predicates[:0]
+	r.pageRows = 0
+	r.scan = row.Scan{}
 	r.resume = pagingState{}
 	r.pageEnd = pagingState{key: r.pageEnd.key, after: r.pageEnd.after}
 }
@@ -343,7 +347,11 @@ func (r *selectRun) continueFrom(x *execution) error {
 // startResult begins the result, discarding any rows that an earlier attempt wrote.
 func (r *selectRun) startResult(x *execution) {
 	x.req.Out.Begin(r.plan.resultMetadata, x.req.Params.SkipMetadata, x.metadataChanged)
-	r.rows, r.inPartition, r.hasNextPage, r.sorted, r.sortedBytes = 0, 0, false, nil, 0
+	r.rows = 0
+	r.inPartition = 0
+	r.hasNextPage = false
+	r.sorted = nil
+	r.sortedBytes = 0
 	r.group, r.sizeBytes = groupRun{}, 0
 }
 
@@ -589,7 +597,9 @@ func (r *selectRun) keepForSorting(x *execution, order []byte) error {
 func (r *selectRun) finish(x *execution, err error) {
 	r.command.Memory = nil // The read has ended and cannot start again, so the last group must not ask for memory.
 	if err == nil && r.plan.group != nil {
-		x.Memory, x.Cancel, x.deadline = nil, &x.deadline, x.engine.newDeadline()
+		x.Memory = nil
+		x.Cancel = &x.deadline
+		x.deadline = x.engine.newDeadline()
 		err = r.endGroups(x)
 	}
 	if err != nil {

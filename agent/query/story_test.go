@@ -316,7 +316,9 @@ func (s *storyRun) bind(t *testing.T, out *strings.Builder, a ask, d *datadriven
 	}
 	for line := range strings.Lines(rest) {
 		x := a
-		x.verb, x.id, x.text = VerbExecute, prepared.id, p.text
+		x.verb = VerbExecute
+		x.id = prepared.id
+		x.text = p.text
 		var parts []string
 		if line = strings.TrimSpace(line); line != "-" {
 			parts = strings.Split(line, " | ")
@@ -410,7 +412,11 @@ func newNodeTarget(n *node) *nodeTarget {
 
 func (n *nodeTarget) do(a ask) answer {
 	r := &n.request
-	r.Session, r.Verb, r.Text, r.ID, r.BatchKind = &n.session, a.verb, a.text, a.id, a.kind
+	r.Session = &n.session
+	r.Verb = a.verb
+	r.Text = a.text
+	r.ID = a.id
+	r.BatchKind = a.kind
 	r.Params = Params{Consistency: a.cl, SerialConsistency: a.serial, Values: a.values, Names: a.names,
 		PageSize:    a.page,
 		PagingState: a.paging, NowSeconds: a.now, HasNow: true, Timestamp: a.ts, HasTimestamp: a.ts != 0}
@@ -425,7 +431,9 @@ func (n *nodeTarget) do(a ask) answer {
 		got.columns = out.meta.Columns
 	}
 	if p := res.Prepared; p != nil {
-		got.id, got.params, got.keys = p.ID[:], p.Params, p.KeyIndexes
+		got.id = p.ID[:]
+		got.params = p.Params
+		got.keys = p.KeyIndexes
 		if p.Result != nil {
 			got.columns, got.resultID = p.Result.Columns, p.Result.ID[:]
 		}

@@ -106,8 +106,12 @@ func splitBetween(r *parse.Relation) []parse.Relation {
 		return []parse.Relation{*r}
 	}
 	lower, upper := *r, *r
-	lower.Op, lower.Value, lower.Values = parse.Ge, r.Values[0], nil
-	upper.Op, upper.Value, upper.Values = parse.Le, r.Values[1], nil
+	lower.Op = parse.Ge
+	lower.Value = r.Values[0]
+	lower.Values = nil
+	upper.Op = parse.Le
+	upper.Value = r.Values[1]
+	upper.Values = nil
 	return []parse.Relation{lower, upper}
 }
 

@@ -122,7 +122,10 @@ func (x *execution) guardRow(p *Protection, t *schema.Table, r *row.Row) error {
 	}
 	for from := 0; from < len(r.Cells); {
 		col := columns[r.Cells[from].Column]
-		name, to, items, size := col.Name, from, 0, 0
+		name := col.Name
+		to := from
+		items := 0
+		size := 0
 		for ; to < len(r.Cells) && r.Cells[to].Column == r.Cells[from].Column; to++ {
 			c := &r.Cells[to]
 			if c.Flags&row.Tombstone == 0 {
@@ -164,7 +167,9 @@ func (x *execution) guardTerms(p *Protection, t *schema.Table, col *schema.Colum
 		if index.Column != col.Name || !index.IsAttached() {
 			continue
 		}
-		name, threshold, size := "sai_string_term_size", p.StringTermBytes, len(c.Value)
+		name := "sai_string_term_size"
+		threshold := p.StringTermBytes
+		size := len(c.Value)
 		switch {
 		case col.Type.Kind == types.Vector:
 			name, threshold = "sai_vector_term_size", p.VectorTermBytes

@@ -146,7 +146,9 @@ func TestRandomChanges(t *testing.T) {
 			c.fillSingle()
 			r := rand.New(rand.NewPCG(seed, 7))
 			for step := range 80 {
-				i, k, at := r.IntN(3), singleRows-4+r.IntN(8), 10+r.IntN(step+1)
+				i := r.IntN(3)
+				k := singleRows - 4 + r.IntN(8)
+				at := 10 + r.IntN(step+1)
 				switch n := r.IntN(24); {
 				case n < 5:
 					c.flush(i)

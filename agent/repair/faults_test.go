@@ -124,8 +124,9 @@ func (c *nodes) join() (abort func()) {
 	newcomer.HostID = helenus.HostID{0xB0}
 	if c.State().Node(newcomer.HostID) == nil {
 		newcomer.Broadcast = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 99}), 7000)
-		newcomer.Listen, newcomer.Native, newcomer.Tokens = newcomer.Broadcast, newcomer.Broadcast,
-			[]token.Token{{Prefix: 1 << 62}}
+		newcomer.Listen = newcomer.Broadcast
+		newcomer.Native = newcomer.Broadcast
+		newcomer.Tokens = []token.Token{{Prefix: 1 << 62}}
 		c.must(meta.Join{Node: newcomer})
 	}
 	began := c.must(meta.BeginMovement{Joining: []helenus.HostID{newcomer.HostID}}).Movement.Began

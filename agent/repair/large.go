@@ -62,7 +62,9 @@ func (x *session) repairSpan(ctx context.Context, t *schema.Table, key []byte, s
 	sources := make([]row.Partitions, len(x.to))
 	for i := range sources {
 		s := x.newSource(ctx, t, &difference{}, i)
-		s.request.Key, s.request.After, s.request.AfterValues = key, span.After.Order, span.After.Values
+		s.request.Key = key
+		s.request.After = span.After.Order
+		s.request.AfterValues = span.After.Values
 		s.request.Until, s.request.UntilValues = span.Until.Order, span.Until.Values
 		a, partial, err := s.ask(&s.request)
 		if err != nil {

@@ -287,7 +287,9 @@ func (c *nodes) put(i int, text string) {
 func (c *nodes) write(i int, mutation []byte) {
 	c.Helper()
 	w := &written{done: make(chan struct{})}
-	w.Epoch, w.Mutation, w.Owner = c.State().Epoch, mutation, w
+	w.Epoch = c.State().Epoch
+	w.Mutation = mutation
+	w.Owner = w
 	c.all[i].replica.Write(&w.LocalWrite)
 	<-w.done
 	if w.Err != nil {

@@ -316,15 +316,18 @@ func (p *part) Next() (*row.Unfiltered, error) {
 func (p *part) fetchAfter(after, values []byte) error {
 	s, k := p.s, p.Key()
 	q := s.request
-	q.Key, q.After, q.AfterValues = slices.Clone(k.Bytes), slices.Clone(after), slices.Clone(values)
+	q.Key = slices.Clone(k.Bytes)
+	q.After = slices.Clone(after)
+	q.AfterValues = slices.Clone(values)
 	a, partial, err := s.ask(&q)
 	if err != nil {
 		return err
 	}
 	p.command, p.partial = s.command, partial
 	p.command.Start, p.command.End = row.Bound{}, row.Bound{}
-	p.command.Keys, p.command.After, p.command.AfterValues = []row.Key{{Prefix: k.Prefix, Bytes: q.Key}}, q.After,
-		q.AfterValues
+	p.command.Keys = []row.Key{{Prefix: k.Prefix, Bytes: q.Key}}
+	p.command.After = q.After
+	p.command.AfterValues = q.AfterValues
 	p.rest.Reset(a.Data, &p.command, s.x.r.opts.Partitioner)
 	p.from = &p.rest
 	p.at, err = p.rest.Next()

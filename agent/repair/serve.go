@@ -387,7 +387,9 @@ func (r *Repairs) rows(_ context.Context, q *wire.Request) (wire.Message, error)
 	if len(m.Until) > 0 {
 		until := row.RowSlice(t, row.Clustering{Order: m.Until, Values: m.UntilValues})
 		if m.AfterCell == nil {
-			until.Start, until.StartValues, until.StartSize = nil, nil, 0
+			until.Start = nil
+			until.StartValues = nil
+			until.StartSize = 0
 		}
 		c.Filter.Slices = []row.Slice{until}
 	}
@@ -450,7 +452,11 @@ func ascending(ranges []token.Range) []token.Range {
 func (r *Repairs) write(ctx context.Context, q *wire.Request) (wire.Message, error) {
 	m := q.Message.(*writeRequest)
 	w := &written{done: make(chan struct{})}
-	w.Epoch, w.Mutation, w.Repair, w.Durable, w.Owner = m.Epoch, m.Mutation, m.ID, true, w
+	w.Epoch = m.Epoch
+	w.Mutation = m.Mutation
+	w.Repair = m.ID
+	w.Durable = true
+	w.Owner = w
 	r.opts.Replica.Write(&w.LocalWrite)
 	<-w.done // Wait even if ctx is done, because the write uses the request's buffer.
 	if w.Err != nil {

@@ -56,7 +56,9 @@ func (r *Replica) applyWrite(w *LocalWrite) {
 		v.enterQueues()
 		return
 	}
-	w.replica, w.stored.Mutation, w.stored.Owner = r, w.Mutation, w
+	w.replica = r
+	w.stored.Mutation = w.Mutation
+	w.stored.Owner = w
 	w.stored.Essential, w.stored.Durable = w.Essential, w.mustBeDurable()
 	w.stored.SkipDropped = w.SkipDropped
 	r.opts.Store.Apply(&w.stored) // the store also reports a malformed mutation

@@ -200,17 +200,26 @@ func (r *Replica) mutate(q *wire.Request) {
 	if s == nil {
 		s = &servedWrite{r: r}
 	}
-	s.request, s.write.Epoch, s.write.Mutation, s.write.Began, s.write.Owner = q, r.plannedIn(m, q.From), m.Bytes,
-		m.Began, s
-	s.write.Stamp, s.write.Durable, s.write.Deadline = m.Stamp, m.Durable, q.Deadline()
+	s.request = q
+	s.write.Epoch = r.plannedIn(m, q.From)
+	s.write.Mutation = m.Bytes
+	s.write.Began = m.Began
+	s.write.Owner = s
+	s.write.Stamp = m.Stamp
+	s.write.Durable = m.Durable
+	s.write.Deadline = q.Deadline()
 	s.write.SkipDropped = true
 	r.Write(&s.write)
 }
 
 // WriteDone implements WriteOwner.
 func (s *servedWrite) WriteDone(*LocalWrite) {
-	r, q, err := s.r, s.request, s.write.Err
-	s.request, s.write.Mutation, s.write.Err = nil, nil, nil
+	r := s.r
+	q := s.request
+	err := s.write.Err
+	s.request = nil
+	s.write.Mutation = nil
+	s.write.Err = nil
 	r.writePool.Put(s)
 	m := q.Message.(*Mutation)
 	if m.AckTo != (helenus.HostID{}) && len(m.Forward) == 0 {
@@ -244,7 +253,9 @@ func (r *Replica) newForwarded(v wire.VerbID, timeout time.Duration) *forwarded 
 	if p == nil {
 		p = &forwarded{pool: &r.forwardedPool}
 	}
-	p.call.Verb, p.call.Timeout, p.call.Owner = v, timeout, p
+	p.call.Verb = v
+	p.call.Timeout = timeout
+	p.call.Owner = p
 	return p
 }
 

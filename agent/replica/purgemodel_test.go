@@ -150,7 +150,9 @@ func (x *purgeSearch) next(s moment, emit emitter) {
 }
 
 func (x *purgeSearch) run() (story []string) {
-	x.moments, x.parent, x.index = []moment{{}}, []int32{-1}, map[momentKey]int32{new(moment).key(): 0}
+	x.moments = []moment{{}}
+	x.parent = []int32{-1}
+	x.index = map[momentKey]int32{new(moment).key(): 0}
 	for i := 0; i < len(x.moments); i++ {
 		if _, _, wrong := x.moments[i].wrong(); wrong {
 			return x.story(int32(i))
@@ -236,7 +238,9 @@ func TestPurgeProtocol(t *testing.T) {
 //	HELENUS_SOAK=1 go test ./agent/replica -run TestPurgeRules -rewrite
 func TestPurgeRules(t *testing.T) {
 	const file = "testdata/purge.txt"
-	rewrite, all, code := testenv.Rewrite(), testenv.Soak() > 0, decide(t)
+	rewrite := testenv.Rewrite()
+	all := testenv.Soak() > 0
+	code := decide(t)
 	want, err := os.ReadFile(file)
 	if err != nil && !rewrite {
 		t.Fatal(err)

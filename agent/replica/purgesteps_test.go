@@ -294,7 +294,9 @@ func (r *rule) arrivals(s moment, emit emitter) {
 		if l.where == nowhere {
 			continue
 		}
-		t, p, to := s, k/2, int(l.to)
+		t := s
+		p := k / 2
+		to := int(l.to)
 		t.late[k] = lateOne{}
 		emit(t, r.say("the late ", names[p], " for $a is lost"), to, 0)
 		fenced := l.where != copied && r.fenced(&s, to, l.age)
@@ -405,7 +407,9 @@ func (r *rule) bring(s moment, i int, emit emitter) {
 func (r *rule) move(s moment, emit emitter) {
 	if s.moving > 0 {
 		t, i := s, int(s.moving-1)
-		t.moving, t.cargo, t.both = 0, 0, false
+		t.moving = 0
+		t.cargo = 0
+		t.both = false
 		if s.both {
 			t.has[i] = empty
 		} else if r.resumed {
@@ -424,10 +428,17 @@ func (r *rule) move(s moment, emit emitter) {
 		}
 	}
 	for i := range 3 {
-		t, j, k := s, (i+1)%3, (i+2)%3
-		t.moving, t.both, t.cargo, t.unsure[i] = uint8(i+1), true, r.shows(s.has[i]), false
+		t := s
+		j := (i + 1) % 3
+		k := (i + 2) % 3
+		t.moving = uint8(i + 1)
+		t.both = true
+		t.cargo = r.shows(s.has[i])
+		t.unsure[i] = false
 		emit(t, "$a begins to hand over to a new $a", i, 0)
-		t.both, t.has[i], t.cargo = false, empty, max(r.shows(s.has[j]), r.shows(s.has[k]))
+		t.both = false
+		t.cargo = max(r.shows(s.has[j]), r.shows(s.has[k]))
+		t.has[i] = empty
 		if r.resumed && (s.has[j] >= oldDW || s.has[k] >= oldDW) {
 			t.cargo = rowW // the older file came, then the connection broke
 		}

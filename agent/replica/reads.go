@@ -217,7 +217,9 @@ func (r *Replica) serveRead(q *wire.Request) {
 	if q.Message.(*ReadRequest).Traced {
 		s.command.Sources = new(row.Sources)
 	}
-	s.command.Cancel, s.command.Memory, q.ReplyBytesMax = s, &s.memory, ReplyBytesMax(s.command.RowBytesMax)
+	s.command.Cancel = s
+	s.command.Memory = &s.memory
+	q.ReplyBytesMax = ReplyBytesMax(s.command.RowBytesMax)
 	s.start()
 }
 
@@ -348,7 +350,10 @@ func (s *servedRead) finish(err error) {
 	if caught != nil {
 		return // the panic may have left s inconsistent, so do not pool it
 	}
-	s.request, s.state, s.command, s.reply = nil, nil, nil, ReadResponse{}
+	s.request = nil
+	s.state = nil
+	s.command = nil
+	s.reply = ReadResponse{}
 	if large || s.answer.Capacity() > responseKeepBytes {
 		s.answer = row.Response{}
 	}

@@ -43,7 +43,9 @@ func readMessages(t testing.TB) map[string]wire.Message {
 		{Column: table.Column("c"), Op: row.Greater, Values: [][]byte{{0, 0, 0, 2}}}}
 	scan := *c
 	scan.Keys, scan.Start = nil, row.Bound{Key: ks[0].PartitionKey, HasKey: true, Inclusive: true}
-	scan.End, scan.After, scan.AfterValues = row.Bound{Key: row.Key{Prefix: 1 << 63}}, from.Order, from.Values
+	scan.End = row.Bound{Key: row.Key{Prefix: 1 << 63}}
+	scan.After = from.Order
+	scan.AfterValues = from.Values
 	scan.Filter.Reversed, scan.Nearest = true, &row.Nearest{Column: table.Column("v"), To: []byte("vector"), Rows: 5}
 	limited := *c
 	limited.SampleSize, limited.RowBytesMax = row.SampleSize, 64<<20

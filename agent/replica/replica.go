@@ -223,7 +223,9 @@ func (r *Replica) Write(w *LocalWrite) {
 
 // WriteDone implements store.WriteOwner, for Write.
 func (w *LocalWrite) WriteDone(stored *store.PendingWrite) {
-	w.Err, stored.Mutation, stored.Err = stored.Err, nil, nil
+	w.Err = stored.Err
+	stored.Mutation = nil
+	stored.Err = nil
 	w.replica.fence.leave(w.counter)
 	w.Owner.WriteDone(w)
 }

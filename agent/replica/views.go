@@ -228,7 +228,9 @@ func (v *viewedWrite) makeBatches() error {
 		if len(v.update.Batches) > 0 {
 			b.ID = v.r.views.NewID()
 		}
-		v.update.Batches, updates, size = append(v.update.Batches, b), updates[:0], 0
+		v.update.Batches = append(v.update.Batches, b)
+		updates = updates[:0]
+		size = 0
 	}
 	for i := range v.parts {
 		for _, m := range append(v.parts[i].changes, v.parts[i].sourceChanges...) {
@@ -272,7 +274,9 @@ func (c stagedWrite) WriteDone(w *store.PendingWrite) { c <- w.Err }
 // commit applies the base write and the batches in one mutation. If the batches have been staged, the mutation adds
 // only their versions.
 func (v *viewedWrite) commit(staged bool) {
-	v.stored.Mutation, v.stored.Durable, v.stored.Owner = v.w.Mutation, v.w.mustBeDurable(), v
+	v.stored.Mutation = v.w.Mutation
+	v.stored.Durable = v.w.mustBeDurable()
+	v.stored.Owner = v
 	// If the store skips an update, the write fails, and batchlog replay sends the view updates of the others.
 	v.stored.SkipDropped = v.w.SkipDropped
 	if len(v.update.Batches) > 0 {

@@ -81,7 +81,9 @@ func (t *timedConn) readStamped(b []byte) (int, error) {
 		return 0, nil
 	}
 	defer func() { t.last = time.Now() }()
-	t.into, t.blocked, t.stamp = b, false, time.Time{}
+	t.into = b
+	t.blocked = false
+	t.stamp = time.Time{}
 	err := t.raw.Read(t.take)
 	t.into = nil
 	switch {

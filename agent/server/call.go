@@ -59,7 +59,9 @@ func (c *conn) start(e proto.Envelope) {
 		return
 	}
 	k := c.server.calls.Get().(*call)
-	k.conn, k.stream, k.cost = c, e.Stream, cost
+	k.conn = c
+	k.stream = e.Stream
+	k.cost = cost
 	k.body = append(k.body[:0], e.Body...)
 	e.Body = k.body
 	k.warning = warning
@@ -141,7 +143,9 @@ func (k *call) fill(e proto.Envelope) {
 		r.Verb = query.VerbBatch
 		r.BatchKind = query.BatchKind(d.BatchType)
 	}
-	r.Text, r.ID, r.ResultMetadataID = string(d.Text), d.ID, d.ResultID
+	r.Text = string(d.Text)
+	r.ID = d.ID
+	r.ResultMetadataID = d.ResultID
 	k.values = k.values[:0]
 	k.params(&d.Params)
 	if e.Op == proto.OpPrepare {
@@ -294,8 +298,14 @@ func (k *call) release(pool *checked.Pool) {
 	clear(k.names)
 	r := &k.request
 	clear(r.Batch)
-	r.Session, r.Trace, r.Text, r.Result = nil, nil, "", query.Result{}
-	k.conn, k.extras, k.traced, k.warning = nil, proto.Extras{}, nil, ""
+	r.Session = nil
+	r.Trace = nil
+	r.Text = ""
+	r.Result = query.Result{}
+	k.conn = nil
+	k.extras = proto.Extras{}
+	k.traced = nil
+	k.warning = ""
 	pool.Put(k)
 }
 

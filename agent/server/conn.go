@@ -139,7 +139,9 @@ func newConn(s *Server, nc net.Conn) *conn {
 func (c *conn) describe() Client {
 	d := Client{Address: c.session.Client, Requests: c.count.Load()}
 	if s := c.driver.Load(); s != nil { // version was set before driver
-		d.Driver, d.Release, d.Version = s.DriverName, s.DriverVersion, int(c.version)
+		d.Driver = s.DriverName
+		d.Release = s.DriverVersion
+		d.Version = int(c.version)
 		d.TLS, d.Cipher = tlsInfo(c.nc)
 	}
 	if ks := c.keyspace.Load(); ks != nil {

@@ -29,7 +29,9 @@ func (s *Server) drain() {
 		moved uint64
 		since time.Time
 	}
-	began, timeout, seen := time.Now(), s.opts.DrainTimeout(), map[*conn]activity{}
+	began := time.Now()
+	timeout := s.opts.DrainTimeout()
+	seen := map[*conn]activity{}
 	ticker := time.NewTicker(drainPoll)
 	defer ticker.Stop()
 	for now := began; ; now = <-ticker.C {

@@ -95,7 +95,9 @@ func (l *Link) Login(user, password string) error {
 // serveFramed is the readLoop of a Protocol. It also writes the responses.
 func (c *conn) serveFramed() {
 	defer c.end()
-	c.ready, c.unauthenticated, c.throwOnOverload = true, c.server.opts.Auth != nil, c.server.opts.ThrowOnOverload
+	c.ready = true
+	c.unauthenticated = c.server.opts.Auth != nil
+	c.throwOnOverload = c.server.opts.ThrowOnOverload
 	c.slice.cost = framedCost
 	l := &Link{c: c}
 	l.handler = c.server.protocol.Open(l)
@@ -253,7 +255,9 @@ func (l *Link) owe(n int) {
 	c := l.c
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.inFlight, c.bodies, c.unwritten = 0, 0, n
+	c.inFlight = 0
+	c.bodies = 0
+	c.unwritten = n
 	c.force(n)
 	c.charged += n
 	c.settleLocked()

@@ -99,9 +99,13 @@ func (q *queue) isOverloaded(now time.Time) bool { return now.UnixNano() < q.unt
 
 func (q *queue) evaluateLocked(now time.Time, waited time.Duration, requests uint64) (began bool) {
 	since := now.Sub(time.Unix(0, q.until.Load())) // since the last overload ended; negative during one
-	most, crowd, enough := waitMax, int64(crowdMin), badTime
+	most := waitMax
+	crowd := int64(crowdMin)
+	enough := badTime
 	if since < overloadTime {
-		most, crowd, enough = waitMaxAgain, crowdAgain, badTimeAgain
+		most = waitMaxAgain
+		crowd = crowdAgain
+		enough = badTimeAgain
 	}
 	if lasted := now.Sub(q.period); lasted >= queuePeriod {
 		switch {
@@ -120,7 +124,10 @@ func (q *queue) evaluateLocked(now time.Time, waited time.Duration, requests uin
 			began = true
 			q.beginLocked(now, since < overloadTime)
 		}
-		q.period, q.requests, q.late, q.waits = now, requests, 0, 0
+		q.period = now
+		q.requests = requests
+		q.late = 0
+		q.waits = 0
 		q.next.Store(now.Add(queuePeriod).UnixNano())
 	}
 	if waited >= most {

@@ -74,7 +74,9 @@ func (s *shares) renew(now time.Time, t *timeSlice, processors int) {
 	defer s.mu.Unlock()
 	// A reader that was preempted may still be in the previous second.
 	if t.second = now.Unix(); t.second != s.second && t.second != s.second-1 {
-		s.second, s.previous, s.current = t.second, s.current, map[string]roleDemand{}
+		s.second = t.second
+		s.previous = s.current
+		s.current = map[string]roleDemand{}
 	}
 	own := s.current[t.role]
 	own.connections, own.cost = own.connections+1, own.cost+t.cost

@@ -115,10 +115,14 @@ func (f *family) describe() CfDef {
 }
 
 func (def *CfDef) setOptions(o schema.Options) {
-	def.Comment, def.GCGraceSeconds, def.DefaultTTLSeconds = &o.Comment, &o.GCGraceSeconds, &o.DefaultTTLSeconds
+	def.Comment = &o.Comment
+	def.GCGraceSeconds = &o.GCGraceSeconds
+	def.DefaultTTLSeconds = &o.DefaultTTLSeconds
 	def.BloomFilterFPChance, def.FlushPeriodMillis = &o.BloomFilterFPChance, &o.MemtableFlushPeriodMillis
 	def.MinIndexInterval, def.MaxIndexInterval = &o.MinIndexInterval, &o.MaxIndexInterval
-	def.SpeculativeRetry, def.Compression, def.ReadRepairChance = o.SpeculativeRetry, o.Compression, new(0.0)
+	def.SpeculativeRetry = o.SpeculativeRetry
+	def.Compression = o.Compression
+	def.ReadRepairChance = new(0.0)
 
 	take := func(name string) string {
 		defer delete(o.Compaction, name)

@@ -144,7 +144,9 @@ func (p parent) position(name []byte) (at position, err error) {
 			return at, helenus.Invalid("Not enough bytes to read value of component %d", len(at.prefix))
 		}
 		end := 2 + int(binary.BigEndian.Uint16(name))
-		at.prefix, at.side, name = append(at.prefix, name[2:end]), int8(name[end]), name[end+1:]
+		at.prefix = append(at.prefix, name[2:end])
+		at.side = int8(name[end])
+		name = name[end+1:]
 	}
 	return at, validate(p.Clustering, at.prefix)
 }

@@ -80,7 +80,9 @@ func (s *session) tokenSpans(startToken, endToken string) ([]keySpan, error) {
 // scan reads ranges of rows until the reader is full.
 func (s *session) scan(r *reader, spans []keySpan, filters bool, level Level) error {
 	for i := 0; i < len(spans) && !r.full(); i++ {
-		r.earlier, r.command.Start, r.command.End = r.result, spans[i].start, spans[i].end
+		r.earlier = r.result
+		r.command.Start = spans[i].start
+		r.command.End = spans[i].end
 		if err := s.read(r, &query.Cells{Filters: filters}, level); err != nil {
 			return err
 		}

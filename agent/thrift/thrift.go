@@ -297,7 +297,10 @@ func (s *session) execute(r *query.Request, level, serial Level) (query.Result, 
 	}
 	done := make(outcome, 1)
 	r.Params.Consistency, r.Params.SerialConsistency = levels[level], levels[serial]
-	r.Session, r.Memory, r.Trace, r.Owner = s.link.Session(), s.link.Memory(), s.trace, done
+	r.Session = s.link.Session()
+	r.Memory = s.link.Memory()
+	r.Trace = s.trace
+	r.Owner = done
 	s.opts.Engine.Execute(r)
 	result := <-done
 	if r.Verb == query.VerbCells && len(result.Warnings) > 0 { // those of statements may quote their values

@@ -72,7 +72,9 @@ func newRowWriter(now time.Time, ttl time.Duration) *rowWriter {
 	if ttl > 0 {
 		// The nb format cannot store an expiry time after 2038.
 		seconds := max(1, min(int64(ttl.Seconds()), math.MaxInt32-1-now.Unix()))
-		w.cell.Flags, w.cell.TTL, w.cell.LocalTime = row.Expiring, int32(seconds), now.Unix()+seconds
+		w.cell.Flags = row.Expiring
+		w.cell.TTL = int32(seconds)
+		w.cell.LocalTime = now.Unix() + seconds
 	}
 	return w
 }

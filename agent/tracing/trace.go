@@ -139,7 +139,9 @@ func (t *Trace) appendLocked(now time.Time, e Event) {
 func (t *Trace) End(stored func()) {
 	now := t.now()
 	t.mu.Lock()
-	t.part.Ended, t.part.Took, t.part.Stored = true, now.Sub(t.part.Started), stored
+	t.part.Ended = true
+	t.part.Took = now.Sub(t.part.Started)
+	t.part.Stored = stored
 	complete := t.pending == 0
 	t.mu.Unlock()
 	if complete {
@@ -157,7 +159,10 @@ func (t *Trace) Flush() {
 		t.appendLocked(now, Event{Activity: strconv.Itoa(t.dropped) + " further events were not recorded"})
 	}
 	p := t.part
-	t.part.Events, t.part.Stored, t.textBytes, t.dropped = nil, nil, 0, 0
+	t.part.Events = nil
+	t.part.Stored = nil
+	t.textBytes = 0
+	t.dropped = 0
 	t.mu.Unlock()
 	if len(p.Events) > 0 || p.Stored != nil {
 		t.store(p)

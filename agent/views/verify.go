@@ -215,7 +215,9 @@ func (b *Builder) differingRows(ctx context.Context, v *schema.Table, differ map
 		if !pause.For(ctx, b.opts.Pause) {
 			return nil, ctx.Err()
 		}
-		found, kept, now := map[uint64]difference{}, map[uint64]viewRow{}, b.opts.Now().Unix()
+		found := map[uint64]difference{}
+		kept := map[uint64]viewRow{}
+		now := b.opts.Now().Unix()
 		note := func(side int, sign uint64, fix func(*viewRow) ([]byte, error)) func(*viewRow) error {
 			return func(s *viewRow) (err error) {
 				at := s.keyHash()

@@ -233,7 +233,9 @@ func (p *page) begin(t *schema.Table, now int64) {
 
 // Partitions implements replica.ReadOwner.
 func (p *page) Partitions(ps row.Partitions) error {
-	p.updates, p.rows, p.more = nil, 0, false
+	p.updates = nil
+	p.rows = 0
+	p.more = false
 	p.copies = map[string][]*matview.Copy{}
 	// A build passes on the tombstones within rows: a write with an older timestamp may still arrive, and an update of
 	// a view with the table's key columns does not compare cells.
@@ -250,7 +252,9 @@ func (p *page) Partitions(ps row.Partitions) error {
 		if err != nil {
 			return err
 		}
-		p.updates, p.rows, size = append(p.updates, update), p.rows+rows.given, size+len(update)
+		p.updates = append(p.updates, update)
+		p.rows += rows.given
+		size += len(update)
 		if rows.cut || size >= pageBytes {
 			key := part.Key()
 			// A table without clustering columns has one row per partition, and no clustering to resume after.

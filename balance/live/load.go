@@ -41,7 +41,9 @@ func Apply(r *balance.Ring, load *report.RingLoad, g *balance.Goal) error {
 	g.By = cmp.Or(g.By, stored.By)
 	var bytes, unflushed, requests int64
 	for _, n := range load.Nodes {
-		bytes, unflushed, requests = bytes+n.Bytes, unflushed+n.UnflushedBytes, requests+n.Requests
+		bytes += n.Bytes
+		unflushed += n.UnflushedBytes
+		requests += n.Requests
 	}
 	switch count := int64(max(1, len(load.Nodes))); {
 	case g.By == balance.MeasureTokens:

@@ -71,7 +71,9 @@ func (s *search) movesToTarget() (out []balance.Action) {
 // score rates a move as the next one; lower is better. Among moves that waste nothing, the one that helps most wins,
 // because a run can be stopped at any time. ok is false if the move is not allowed now.
 func (q *sequence) score(a balance.Action) (score float64, ok bool) {
-	penalty, waste, bytes := q.try(a), 0.0, q.Bytes
+	penalty := q.try(a)
+	waste := 0.0
+	bytes := q.Bytes
 	gains := map[int32]float64{}
 	for _, t := range q.transfers {
 		temporary := t.curve.bytesOutside(t.span, q.final[t.curve][t.node])
@@ -79,7 +81,9 @@ func (q *sequence) score(a balance.Action) (score float64, ok bool) {
 			waste += t.bytes() - temporary
 			continue
 		}
-		waste, bytes, gains[t.node] = waste+temporary, bytes+t.bytes(), gains[t.node]+t.bytes()
+		waste += temporary
+		bytes += t.bytes()
+		gains[t.node] += t.bytes()
 		returns := q.Goal.OneWay && slices.ContainsFunc(q.lost[t.node], t.overlaps)
 		if returns || !q.fits(t.node, q.growth[t.node]+gains[t.node]) {
 			return 0, false

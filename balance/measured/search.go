@@ -160,7 +160,9 @@ func (s *search) step(v, i int, to balance.Position) {
 	cost := float64(s.weight*penalty) + bytes/s.nodeBytes + float64(s.moveCost*float64(moves))
 	if cost < s.threshold*s.rand.Float64() {
 		s.commit(a)
-		s.tokens[v][i], s.bytes, s.moves = to, s.bytes+bytes, s.moves+moves
+		s.tokens[v][i] = to
+		s.bytes += bytes
+		s.moves += moves
 	}
 }
 

@@ -26,7 +26,9 @@ type work struct {
 func MakePlan(r *balance.Ring, g balance.Goal) (*balance.Plan, error) {
 	p, err := makePlan(r, g)
 	if err == nil && r.Estimated && len(p.Steps) > 0 {
-		p.Summary.Proof, p.Summary.LowerBound, p.Summary.Gap = balance.ProofHeuristic, "0", -1
+		p.Summary.Proof = balance.ProofHeuristic
+		p.Summary.LowerBound = "0"
+		p.Summary.Gap = -1
 	}
 	return p, err
 }

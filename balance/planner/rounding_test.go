@@ -59,7 +59,9 @@ func TestFormulaRingsOfTwoDatacenters(t *testing.T) {
 		for _, float := range []bool{false, true} {
 			r := formulaRing(t, nodes, float)
 			for _, n := range r.Nodes[:nodes] {
-				n.ID, n.DC, n.Tokens = "second-"+n.ID, "dc2", []balance.Position{n.Tokens[0].Add(balance.At(100))}
+				n.ID = "second-" + n.ID
+				n.DC = "dc2"
+				n.Tokens = []balance.Position{n.Tokens[0].Add(balance.At(100))}
 				r.Nodes = append(r.Nodes, n)
 			}
 			r.Keyspaces[0].DCs["dc2"] = 3

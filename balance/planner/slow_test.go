@@ -113,7 +113,9 @@ func (s *slow) run(p *balance.Plan, hash string) slowResult {
 		if regained && p.Goal.Cleanup == balance.CleanupDeferred {
 			fail(i+1, "unsafe deferral")
 		}
-		res.bytes, res.must, res.needed = append(res.bytes, bytes), append(res.must, must), append(res.needed, lost)
+		res.bytes = append(res.bytes, bytes)
+		res.must = append(res.must, must)
+		res.needed = append(res.needed, lost)
 		for _, id := range lost {
 			dirty[id] = true
 		}
@@ -351,7 +353,11 @@ func (s *slow) groupOf(g balance.Goal, n *slowNode) string {
 func (s *slow) even(g balance.Goal, group []int, share func(space, node int) int) bool {
 	dc := s.nodes[group[0]].dc
 	own := make([]int, len(group))
-	total, weights, unit, stored, uniform := 0, 0, 0, false, true
+	total := 0
+	weights := 0
+	unit := 0
+	stored := false
+	uniform := true
 	add := func(k, times int) {
 		for i, v := range group {
 			n := share(k, v) * times

@@ -178,7 +178,9 @@ func (a *annealer) buildSpots(p *problem, acts []balance.Action) {
 	moves := make(map[balance.Position]bool, len(acts))
 	for i, x := range acts {
 		m, rack := &a.moves[i], p.m.RackOf[x.Node]
-		m.when, m.from, m.to = (float64(i)+0.5)/float64(len(acts)), -1, -1
+		m.when = (float64(i) + 0.5) / float64(len(acts))
+		m.from = -1
+		m.to = -1
 		for _, at := range x.From {
 			all = append(all, token{at, annealSpot{move: int32(i), rack: rack}})
 			moves[at] = true
@@ -213,7 +215,9 @@ func (a *annealer) buildSpots(p *problem, acts []balance.Action) {
 // backward over the occupied spots until the nodes that it has passed would take the place of this node as a replica.
 // It raises *seen to the number of spots examined. left is negative if the interval wraps around the start of the ring.
 func (a *annealer) storedInterval(pl *annealPlace, move, spot int32, seen *int32) (left, right float64) {
-	now, rack, wrap := a.moves[move].when, a.spots[spot].rack, 0.0
+	now := a.moves[move].when
+	rack := a.spots[spot].rack
+	wrap := 0.0
 	others, repeats := 0, 0
 	a.racks = a.racks[:0]
 	at := spot
@@ -463,7 +467,9 @@ func (p *problem) annealOutcome(o *outcome, part int) {
 		return
 	}
 	if bytes, ok := p.streamed(acts); ok && bytes < o.Bytes {
-		o.acts, o.Bytes, o.RackScore = acts, bytes, p.scoreAfter(acts)
+		o.acts = acts
+		o.Bytes = bytes
+		o.RackScore = p.scoreAfter(acts)
 	}
 }
 

@@ -53,7 +53,9 @@ func (p *problem) intervalsOf(at []balance.Position) intervals {
 				begin[i] = g[k+len(at)] - total
 			}
 		}
-		out.total, out.begin, out.end = append(out.total, total), append(out.begin, begin), append(out.end, g)
+		out.total = append(out.total, total)
+		out.begin = append(out.begin, begin)
+		out.end = append(out.end, g)
 	}
 	return out
 }
@@ -62,7 +64,10 @@ func (p *problem) intervalsOf(at []balance.Position) intervals {
 // summed over all placements. This is the data that a node keeps when it moves from the one token to the other.
 func (a *intervals) overlap(i int, b *intervals, j int) (sum float64) {
 	for k, total := range a.total {
-		begin, end, from, to := a.begin[k][i], a.end[k][i], b.begin[k][j], b.end[k][j]
+		begin := a.begin[k][i]
+		end := a.end[k][i]
+		from := b.begin[k][j]
+		to := b.end[k][j]
 		if begin < 0 { // the interval wraps around the start of the ring
 			sum += max(0, min(end, to-total)-max(begin, from-total))
 		}
@@ -176,10 +181,14 @@ func (m *matcher) auction(slots int) (most float64) {
 	for bids := 0; len(m.queue) > 0 && bids < auctionBids*movers; bids++ {
 		i := m.queue[len(m.queue)-1]
 		m.queue = m.queue[:len(m.queue)-1]
-		best, second, at := 0.0, 0.0, -1
+		best := 0.0
+		second := 0.0
+		at := -1
 		for _, e := range m.edges(i) {
 			if v := e.keep - m.price[e.slot]; v > best {
-				best, second, at = v, best, e.slot
+				second = best
+				best = v
+				at = e.slot
 			} else if v > second {
 				second = v
 			}
@@ -233,7 +242,10 @@ func circular(sources, sinks []float64, total float64) []int {
 		length float64
 	}
 	var all []stretch
-	i, j, excess, last := 0, 0, 0, 0.0
+	i := 0
+	j := 0
+	excess := 0
+	last := 0.0
 	for i < n || j < n {
 		var x float64
 		if j == n || i < n && sources[i] <= sinks[j] {

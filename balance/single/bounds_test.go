@@ -142,7 +142,9 @@ func TestSampledRotationBound(t *testing.T) {
 		}
 		ring := target{at: make([]balance.Position, n)}
 		for k := range n {
-			ring.kept, ring.free, ring.movers = append(ring.kept, -1), append(ring.free, k), append(ring.movers, k)
+			ring.kept = append(ring.kept, -1)
+			ring.free = append(ring.free, k)
+			ring.movers = append(ring.movers, k)
 		}
 		for range 200 {
 			will := p.rotatedIntervals(&was, rnd.Float64())

@@ -307,7 +307,10 @@ func newChainScratch() any { return new(chainScratch) }
 
 // clear resets the state for a new search in which no rising value exceeds top.
 func (r *chainScratch) clear(top balance.Position) {
-	r.tokens, r.links, r.tails, r.tops = r.tokens[:0], r.links[:0], r.tails[:0], r.tops[:0]
+	r.tokens = r.tokens[:0]
+	r.links = r.links[:0]
+	r.tails = r.tails[:0]
+	r.tops = r.tops[:0]
 	clear(r.heads[:])
 	r.coarse = bits.Len64(top.Hi)
 	r.cell = max(0, bits.Len64(r.top(top))-bits.Len(chainCells-1))

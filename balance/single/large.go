@@ -407,7 +407,9 @@ func (p *problem) boundOverRotations(was *intervals, every int) float64 {
 	}
 	t := target{at: make([]balance.Position, n)}
 	for k := range n {
-		t.kept, t.free, t.movers = append(t.kept, -1), append(t.free, k), append(t.movers, k)
+		t.kept = append(t.kept, -1)
+		t.free = append(t.free, k)
+		t.movers = append(t.movers, k)
 	}
 	least := make([]float64, (len(offsets)+every-1)/every)
 	p.each(len(least), func(i int) {
@@ -469,7 +471,9 @@ func (p *problem) rotatedIntervals(was *intervals, arcs float64) (out intervals)
 			end[i] = float64(arc * (float64(i) + arcs))
 			begin[i] = end[i] - float64(arc*float64(min(pl.Factor, n)))
 		}
-		out.total, out.begin, out.end = append(out.total, was.total[k]), append(out.begin, begin), append(out.end, end)
+		out.total = append(out.total, was.total[k])
+		out.begin = append(out.begin, begin)
+		out.end = append(out.end, end)
 	}
 	return out
 }

@@ -123,7 +123,9 @@ func (o *orderer) rangeCost(c balance.RangeChange) (waste, cost float64) {
 		if at >= 0 {
 			end := o.final.Tokens[at]
 			if d := balance.Distance(c.Left, end, size); done.Less(d) && d.Less(width) {
-				right, last, done = end, false, d
+				right = end
+				last = false
+				done = d
 			}
 			o.buf, _ = c.Place.Replicas(o.p.m, o.final, terms, at, o.buf)
 			if at++; at == len(o.final.Tokens) {

@@ -70,7 +70,9 @@ func (p *problem) solveSmall() (_ solution, ok bool) {
 	searchedAll := complete && s.states <= s.statesMax
 	everyNodeMoves := s.byMoves && best.Moves >= len(p.held) // the shapes cover only rings in which one stays
 	if searchedAll && p.exact && !everyNodeMoves {
-		out.proof, out.bound, out.noBound = balance.ProofExhaustive, best.Bytes, false
+		out.proof = balance.ProofExhaustive
+		out.bound = best.Bytes
+		out.noBound = false
 	}
 	return out, best.found
 }
@@ -103,7 +105,9 @@ func (p *problem) newSmall() *small {
 		}
 	}
 	for i, v := range p.leave {
-		s.node, s.class, s.at = append(s.node, v), append(s.class, -1), append(s.at, p.leaveTokens[i])
+		s.node = append(s.node, v)
+		s.class = append(s.class, -1)
+		s.at = append(s.at, p.leaveTokens[i])
 	}
 	racks := map[int32]uint8{}
 	budgets := p.m.DiskBudgets(p.goal)

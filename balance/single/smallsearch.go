@@ -174,7 +174,9 @@ func (g *searchSpace) holdings(state *smallState, out []uint64) {
 			} else {
 				arc |= (uint64(1)<<len(g.at) - 1) &^ (uint64(2)<<end[count-1] - 1)
 			}
-			used, again, got := uint32(0), pl.Factor-rackCount, 0
+			used := uint32(0)
+			again := pl.Factor - rackCount
+			got := 0
 			for j := 0; j < count && got < want; j++ {
 				v := seq[(i+j)%count]
 				if pl.RackAware && rackCount > 1 {

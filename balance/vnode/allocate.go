@@ -195,7 +195,9 @@ func (a *allocator) find() (best balance.Position, least float64, found bool) {
 	least = math.Inf(1)
 	for _, end := range a.arcs {
 		if at, cost, ok := a.within(end); ok && cost < least {
-			best, least, found = at, cost, true
+			best = at
+			least = cost
+			found = true
 		}
 	}
 	return best, least, found
@@ -237,7 +239,9 @@ func (a *allocator) within(end balance.Position) (at balance.Position, cost floa
 		return at, 0, false
 	}
 	for _, v := range a.seen {
-		a.gains[0][v], a.gains[1][v], a.marked[v] = 0, 0, false
+		a.gains[0][v] = 0
+		a.gains[1][v] = 0
+		a.marked[v] = false
 	}
 	a.seen = a.seen[:0]
 	for k, quarter := range []uint64{1, 3} {

@@ -69,13 +69,17 @@ func TestJoinsAgainstCassandra(t *testing.T) {
 		t.Fatal(err)
 	}
 	var r *balance.Ring
-	racks, events, eventsMax := "", 0, rings.Count(12)
+	racks := ""
+	events := 0
+	eventsMax := rings.Count(12)
 	sums := map[string][2]float64{}
 	for _, line := range strings.Split(strings.TrimSpace(string(data)), "\n") {
 		f := strings.Fields(line)
 		switch f[0] {
 		case "racks":
-			racks, events, r = f[1], 0, joinedRing(t)
+			racks = f[1]
+			events = 0
+			r = joinedRing(t)
 			continue
 		case "start":
 			n := balance.Node{ID: f[1], DC: "dc1", Rack: f[2], Weight: balance.WeightOne}

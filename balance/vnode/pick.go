@@ -53,7 +53,9 @@ func (w *Planner) Pick(acts []balance.Action, limit, norm int) (out []balance.Ac
 	for _, a := range acts {
 		p.circle = append(p.circle, group[a.Node])
 	}
-	p.gain, p.at, p.nodes = make([]float64, len(acts)), make([]int, len(acts)), make([][]int32, len(acts))
+	p.gain = make([]float64, len(acts))
+	p.at = make([]int, len(acts))
+	p.nodes = make([][]int32, len(acts))
 	for i := range p.at {
 		p.at[i] = -1
 	}
@@ -101,7 +103,9 @@ func (p *picker) updateGain(i, picked int) {
 	}
 	c, a := p.circles[p.circle[i]], p.acts[i]
 	c.r.Apply(a, nil)
-	p.at[i], p.gain[i], p.nodes[i] = picked, 0, p.nodes[i][:0]
+	p.at[i] = picked
+	p.gain[i] = 0
+	p.nodes[i] = p.nodes[i][:0]
 	for _, v := range c.r.Touched {
 		now := c.r.Stored[v]
 		p.gain[i] += p.deviation(c, v, now.Add(c.r.Loss[v]).Sub(c.r.Gain[v]).Float()) - p.deviation(c, v, now.Float())

@@ -117,7 +117,9 @@ func (r *rerouter) negative() []int {
 		for k := range r.arcs {
 			a := &r.arcs[k]
 			if a.capacity > r.minBytes && r.dist[a.from]+a.cost < r.dist[a.to]-0.5 {
-				r.dist[a.to], r.via[a.to], changed = r.dist[a.from]+a.cost, k, true
+				r.dist[a.to] = r.dist[a.from] + a.cost
+				r.via[a.to] = k
+				changed = true
 			}
 		}
 		if !changed {

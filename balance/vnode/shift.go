@@ -195,7 +195,9 @@ const shiftsMax = 4
 // single shift helps and detours is true, it tries detour.
 func (s *shifter) run(detours bool) bool {
 	for range shiftsMax * len(s.at) {
-		best, forward, way := -1, false, 0.0
+		best := -1
+		forward := false
+		way := 0.0
 		top, most := 0.0, 0.0
 		for i := range s.at {
 			for _, f := range []bool{true, false} {
@@ -206,7 +208,11 @@ func (s *shifter) run(detours bool) bool {
 				// The ratio is rounded so that similar shifts tie, and the one that helps more wins.
 				per := math.Round(worth / bytes * 4)
 				if per > top || per == top && worth > most {
-					best, forward, way, top, most = i, f, w, per, worth
+					best = i
+					forward = f
+					way = w
+					top = per
+					most = worth
 				}
 			}
 		}

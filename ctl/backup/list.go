@@ -55,7 +55,9 @@ ctl restore KEYSPACE.TABLE --to latest works at once.`,
 func printHistories(w io.Writer, list report.BackupList) {
 	var rows [][]string
 	for _, h := range list.Histories {
-		name, from, to := strconv.Itoa(h.Number), "-", "-"
+		name := strconv.Itoa(h.Number)
+		from := "-"
+		to := "-"
 		if h.Own {
 			name += " (this cluster's)"
 		}

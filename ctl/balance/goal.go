@@ -24,7 +24,9 @@ func (b *balancing) readGoal() error {
 	case g.Frontier < 0:
 		return cli.Usagef("--frontier %d: must not be negative", g.Frontier)
 	}
-	g.Objective, g.MovesMax, g.For = t.objective, t.maxMoves, inParallel
+	g.Objective = t.objective
+	g.MovesMax = t.maxMoves
+	g.For = inParallel
 	for _, part := range []struct {
 		flag, text string
 		into       *balance.Decimal

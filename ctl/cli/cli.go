@@ -96,7 +96,9 @@ type Context struct {
 // Run executes the command line in env.Args, prints any error to env.Err, and returns the exit code.
 func Run(ctx context.Context, env Env, modules ...Module) int {
 	out := &checkedWriter{Writer: env.Out}
-	env.Out, env.Err, env.connections = escape.NewWriter(out), escape.NewWriter(env.Err), newConnections()
+	env.Out = escape.NewWriter(out)
+	env.Err = escape.NewWriter(env.Err)
+	env.connections = newConnections()
 	defer env.connections.close()
 	root, args := Build(env, modules...)
 	root.SetArgs(args)

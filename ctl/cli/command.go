@@ -54,7 +54,9 @@ func InTopic(topic Topic, cmds ...*cobra.Command) []*cobra.Command {
 // sense on its own. examples has one complete command line per line, optionally followed by a # comment; a test checks
 // that each of them parses. If cmd.Long is set, it continues the summary and must not repeat it.
 func Define(use, summary, examples string, cmd *cobra.Command) *cobra.Command {
-	cmd.Use, cmd.Short, cmd.Example = use, summary, indent(examples)
+	cmd.Use = use
+	cmd.Short = summary
+	cmd.Example = indent(examples)
 	cmd.Long = strings.TrimSpace(summary + ".\n\n" + cmd.Long)
 	return cmd
 }

@@ -116,12 +116,17 @@ func (c *Context) onMembers(cmd *cobra.Command) error {
 		g.SetLimit(1)
 	}
 	var mu sync.Mutex // guards all, printed, worst and the output
-	all, printed, worst := make([]*outcome, len(members)), 0, ExitOK
+	all := make([]*outcome, len(members))
+	printed := 0
+	worst := ExitOK
 	for i, m := range members {
 		env := c.Env
 		g.Go(func() error {
 			o := &outcome{member: m}
-			env.Out, env.Err, env.Terminal, env.member = &o.out, &o.err, false, m.HostID
+			env.Out = &o.out
+			env.Err = &o.err
+			env.Terminal = false
+			env.member = m.HostID
 			env.forceJSON, env.gateway = c.Output != "text", gateway
 			code := Run(ctx, env, c.modules...)
 			mu.Lock()

@@ -183,7 +183,9 @@ func startSSHCommand(ctx context.Context, ssh *exec.Cmd) (*sshConn, error) {
 	s := &sshConn{ssh: ssh, loggedIn: sync.OnceFunc(func() { logins.Release(1) })}
 	time.AfterFunc(loginTimeMax, s.loggedIn)
 	// A ControlMaster that ssh leaves in the background may keep standard error open.
-	s.ssh.Stderr, s.ssh.WaitDelay, s.wait = &s.stderr, 100*time.Millisecond, sync.OnceValue(s.ssh.Wait)
+	s.ssh.Stderr = &s.stderr
+	s.ssh.WaitDelay = 100 * time.Millisecond
+	s.wait = sync.OnceValue(s.ssh.Wait)
 	in, inErr := s.ssh.StdinPipe()
 	out, outErr := s.ssh.StdoutPipe()
 	err := errors.Join(inErr, outErr)

@@ -53,7 +53,10 @@ func launchForCCM(c *cli.Context, args []string) error {
 	defer log.Close()
 	agent := exec.Command(args[0], flags...)
 	agent.Env = append(os.Environ(), "JVM_EXTRA_OPTS="+options) // the agent reads or refuses some of them
-	agent.Dir, agent.Stdout, agent.Stderr, agent.SysProcAttr = n.dir, log, log, &syscall.SysProcAttr{Setsid: true}
+	agent.Dir = n.dir
+	agent.Stdout = log
+	agent.Stderr = log
+	agent.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	// ccm shows only what this process prints, and would wait for minutes for a node that has exited.
 	check := exec.Command(args[0], append(flags, "--check")...)
 	check.Dir, check.Env = agent.Dir, agent.Env

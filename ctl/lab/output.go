@@ -62,9 +62,13 @@ func showUp(c *cli.Context, l lab, nodes []*upNode, dry bool) error {
 		case n.wanted && dry:
 			one.State, one.PID = "planned", 0
 		case n.left && !n.wanted:
-			one.State, one.PID, one.Already = "left", 0, true
+			one.State = "left"
+			one.PID = 0
+			one.Already = true
 		case !n.wanted:
-			one.State, one.PID, one.Already = "down", 0, true
+			one.State = "down"
+			one.PID = 0
+			one.Already = true
 		}
 		out.Already = out.Already && one.Already
 		out.Nodes = append(out.Nodes, one)

@@ -221,7 +221,9 @@ func (f *upFlags) firstAddresses(c *cli.Context) (addresses, error) {
 // steps of two, to leave a gap for the TLS port.
 func addressesOf(first addresses, number int, ports bool) addresses {
 	if host, ok := loopback(first.Host, number-1); ok && !ports {
-		first.Host, first.CQLHost, first.AdminHost = host, host, host
+		first.Host = host
+		first.CQLHost = host
+		first.AdminHost = host
 		return first
 	}
 	first.StoragePort += 2 * (number - 1)

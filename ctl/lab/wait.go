@@ -179,7 +179,9 @@ func (n *upNode) retire(ctx context.Context) error {
 
 // markLeft records that a stopped node has left the cluster, so that it is not restarted with its old identity.
 func (n *upNode) markLeft() error {
-	n.left, n.wanted, n.wasRunning = true, false, false
+	n.left = true
+	n.wanted = false
+	n.wasRunning = false
 	if err := os.WriteFile(n.leftFile(), nil, 0o644); err != nil {
 		return fmt.Errorf("record that node %d has left: %w", n.number, err)
 	}

@@ -55,7 +55,9 @@ data on, and all replicas must be up. To resume an interrupted load, run the sam
 				l.JournalDir = filepath.Join(cmp.Or(c.Getenv("XDG_CACHE_HOME"), filepath.Join(home, ".cache")),
 					"helenus")
 			}
-			l.Node, l.BytesPerSec, l.Warnings = c.Node(), int64(throttleMiB)<<20, c.Err
+			l.Node = c.Node()
+			l.BytesPerSec = int64(throttleMiB) << 20
+			l.Warnings = c.Err
 			return run(cmd.Context(), c, l, dirs)
 		},
 	}

@@ -84,7 +84,9 @@ func TestThrottleAndJournal(t *testing.T) {
 // TestConvertedLoadResumes interrupts the load of an SSTable of version da, whose Data.db is that of version oa.
 func TestConvertedLoadResumes(t *testing.T) {
 	const golden = "../../store/sstable/testdata/oa_deletions"
-	dir, temp, journals := t.TempDir(), t.TempDir(), t.TempDir()
+	dir := t.TempDir()
+	temp := t.TempDir()
+	journals := t.TempDir()
 	sets, _, err := sstable.List(vfs.NewReal(), golden)
 	if err != nil {
 		t.Fatal(err)

@@ -105,7 +105,9 @@ func (c *catalog) fill(all map[string][]row) {
 		}
 		return out
 	}
-	userTypes, functions, aggregates := group("types"), group("functions"), group("aggregates")
+	userTypes := group("types")
+	functions := group("functions")
+	aggregates := group("aggregates")
 	for _, r := range all["keyspaces"] {
 		ks := r.Text("keyspace_name")
 		c.keyspaces[ks] = &keyspace{r, userTypes[ks], functions[ks], aggregates[ks]}
@@ -115,7 +117,9 @@ func (c *catalog) fill(all map[string][]row) {
 	triggers, views := group("triggers", "table_name"), group("views", "base_table_name")
 	newTable := func(r row, nameColumn string) *table {
 		t := &table{name: name{r.Text("keyspace_name"), r.Text(nameColumn)}, row: r}
-		t.dropped, t.indexes, t.triggers = dropped[t.String()], indexes[t.String()], triggers[t.String()]
+		t.dropped = dropped[t.String()]
+		t.indexes = indexes[t.String()]
+		t.triggers = triggers[t.String()]
 		t.setColumns(columns[t.String()], masks)
 		return t
 	}

@@ -157,7 +157,9 @@ func (m *command) connect(ctx context.Context) (disconnect func(), err error) {
 	source := j.Node()
 	m.Source.Node, m.Source.CQL = sourceNode{source}, withPort(cmp.Or(m.cqlAddress, host), "9042")
 	m.Source.Member = func(id string) operation.Node { return sourceNode{source.To(id)} }
-	m.Target.Node, m.FS, m.files = c.Node(), vfs.NewReal(), Shell(m.runSSH)
+	m.Target.Node = c.Node()
+	m.FS = vfs.NewReal()
+	m.files = Shell(m.runSSH)
 	m.Target.Member = func(id string) operation.Node { return cli.Member(m.Target.Node, id) }
 	m.Target.Role = c.Access.Username
 	return source.Close, nil

@@ -27,7 +27,10 @@ func TestThroughProxy(t *testing.T) {
 	}
 	application := python + " " + script
 	hosts, source := machine.New(t, 3)
-	target, proxy, operator := hosts[0], hosts[1], hosts[2] // 10.0.0.1 to 3; the source is 10.0.0.4
+	// The hosts are 10.0.0.1 to 3; the source is 10.0.0.4.
+	target := hosts[0]
+	proxy := hosts[1]
+	operator := hosts[2]
 
 	startSource(t, source, operator.Path("source.pem"))
 	target.Run("helenus-agent init --address 10.0.0.1 --set materialized_views_enabled=true " +

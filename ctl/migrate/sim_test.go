@@ -112,7 +112,10 @@ func inSim(t *testing.T, sources, targets int, source, target map[string]string,
 			files[host], r.sourceNodes = Directory{FS: n.Disk()}, append(r.sourceNodes, from.admin(n))
 		}
 		r.connect = func(m *command, _ context.Context) (func(), error) {
-			m.Source, m.Target, m.FS, m.files = from.cluster(), to.cluster(), disk, files
+			m.Source = from.cluster()
+			m.Target = to.cluster()
+			m.FS = disk
+			m.files = files
 			return func() {}, nil
 		}
 		r.login = func(role, password string) (*client.Conn, error) {

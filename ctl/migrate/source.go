@@ -264,7 +264,11 @@ func (m *Migration) finishPaxos(ctx context.Context, s *survey, tables []*table)
 // update for each SERIAL read and failed condition, and never commits it, so finishing those would prolong the pause.
 // Such an update consists of the table's ID, the key after its length, and a flag.
 func isEmptyProposal(proposal, key []byte) bool {
-	const idBytes, lengthBytesMax, emptyFlag = 16, 3, 1
+	const (
+		idBytes        = 16
+		lengthBytesMax = 3
+		emptyFlag      = 1
+	)
 	head, ok := bytes.CutSuffix(proposal, slices.Concat(key, []byte{emptyFlag}))
 	return proposal == nil || ok && len(head) <= idBytes+lengthBytesMax
 }

@@ -216,7 +216,9 @@ func (l *loader) transfer(ctx context.Context, t *table) (snapshotBytes int64, e
 	for _, b := range interleave(byNode) {
 		snapshotBytes += b.bytes()
 		if !journal.Has(b.id) {
-			todo, total, count = append(todo, b), total+b.bytes(), count+len(b.sstables)
+			todo = append(todo, b)
+			total += b.bytes()
+			count += len(b.sstables)
 		}
 	}
 	known.Partial = true

@@ -124,7 +124,10 @@ func (st *state) describe(t *table) string {
 
 // forget records that the table being loaded is empty again.
 func (t *tableState) forget() {
-	t.Snapshot, t.Partial, t.Base, t.BaseBytes = nil, false, time.Time{}, 0
+	t.Snapshot = nil
+	t.Partial = false
+	t.Base = time.Time{}
+	t.BaseBytes = 0
 }
 
 // isBaseUsable reports whether a snapshot of the given time may be loaded on top of the staged copy. That requires the

@@ -106,8 +106,9 @@ func (k *keyspace) typesInOrder() (out []row) {
 
 // maskCall renders a row of system_schema.column_masks.
 func maskCall(r row) string {
-	args, argTypes, nulls := r.Texts("function_argument_values"), r.Texts("function_argument_types"),
-		r.List("function_argument_nulls")
+	args := r.Texts("function_argument_values")
+	argTypes := r.Texts("function_argument_types")
+	nulls := r.List("function_argument_nulls")
 	for i := range min(len(args), len(argTypes)) {
 		if i < len(nulls) && nulls[i] == true {
 			args[i] = "null"
@@ -190,7 +191,9 @@ func (t *table) objects(existing *table) []object {
 		}
 	}
 	for _, r := range t.indexes {
-		options, kind, using := r.TextMap("options"), "", ""
+		options := r.TextMap("options")
+		kind := ""
+		using := ""
 		target := options["target"]
 		if class := options["class_name"]; class != "" {
 			delete(options, "target")

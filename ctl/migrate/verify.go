@@ -199,7 +199,9 @@ func (v *verifier) compareRange(ctx context.Context, r token.Range) (err error) 
 		key := cmp.Or(p[0], p[1]).cloneKey()
 		suspects, held = append(suspects, &suspect{key: key}), held+len(bytes.Join(key.values, nil))
 		if err == nil && (len(suspects) == suspectsMax || held > suspectBytesMax) {
-			err, suspects, held = v.settle(ctx, suspects), nil, 0
+			err = v.settle(ctx, suspects)
+			suspects = nil
+			held = 0
 		}
 	}
 	if err != nil {

@@ -192,10 +192,19 @@ func TestStatusShowsClockSkew(t *testing.T) {
 }
 
 func TestStatusOfSeveralDatacenters(t *testing.T) {
-	a, b, d := member(), member(), member()
-	a.Datacenter, a.Liveness, a.Movement, a.LoadBytes, a.Owns = "zurich", report.Down, report.Joining, nil, nil
+	a := member()
+	b := member()
+	d := member()
+	a.Datacenter = "zurich"
+	a.Liveness = report.Down
+	a.Movement = report.Joining
+	a.LoadBytes = nil
+	a.Owns = nil
 	b.Address, b.Rack = "127.0.9.10", "rack10"
-	d.Address, d.Liveness, d.Movement, d.Owns = "127.0.9.2", report.Unknown, report.Leaving, ptr(0.3333)
+	d.Address = "127.0.9.2"
+	d.Liveness = report.Unknown
+	d.Movement = report.Leaving
+	d.Owns = ptr(0.3333)
 	var out bytes.Buffer
 	c := &cli.Context{PrintPort: true}
 	printStatus(c, &out, report.Ring{Effective: true, Members: []report.Member{a, b, d}})
@@ -370,8 +379,12 @@ func TestFailures(t *testing.T) {
 
 func TestCompactWaits(t *testing.T) {
 	running := report.Job{ID: "j1", Kind: "compact", Target: "ks", State: report.Running}
-	done, failed, missing := running, running, running
-	done.State, failed.State, missing.State = report.Done, report.Failed, report.Failed
+	done := running
+	failed := running
+	missing := running
+	done.State = report.Done
+	failed.State = report.Failed
+	missing.State = report.Failed
 	failed.Error, failed.ErrorKind = "disk full", report.Internal
 	missing.Error, missing.ErrorKind = "no such table", report.NotFound
 	const doneText = "id: j1\nkind: compact\ntarget: ks\nstate: done\n"

@@ -65,9 +65,15 @@ func printPools(w io.Writer, p report.Pools, verbose bool) {
 	t = &cli.Columns{}
 	t.Add("Message type", "Dropped    ", "50%     ", "95%     ", "99%     ", "Max")
 	for _, d := range p.Dropped {
-		p50, p95, p99, most := "N/A", "N/A", "N/A", "N/A"
+		p50 := "N/A"
+		p95 := "N/A"
+		p99 := "N/A"
+		most := "N/A"
 		if h := d.Waited; h != nil {
-			p50, p95, p99, most = javaDouble(h.P50), javaDouble(h.P95), javaDouble(h.P99), javaDouble(h.Max)
+			p50 = javaDouble(h.P50)
+			p95 = javaDouble(h.P95)
+			p99 = javaDouble(h.P99)
+			most = javaDouble(h.Max)
 		}
 		t.Add(d.Kind, strconv.FormatInt(d.Count, 10), p50, p95, p99, most)
 	}

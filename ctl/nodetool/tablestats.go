@@ -284,7 +284,9 @@ type keyspaceStats struct {
 func sumOf(tables []report.TableStats) (k keyspaceStats) {
 	var reading, writing float64
 	for _, t := range tables {
-		k.reads, k.writes, k.pending = k.reads+t.Reads, k.writes+t.Writes, k.pending+t.PendingFlushes
+		k.reads += t.Reads
+		k.writes += t.Writes
+		k.pending += t.PendingFlushes
 		reading, writing = reading+t.ReadMicros, writing+t.WriteMicros
 	}
 	k.readMillis, k.writeMillis = math.NaN(), math.NaN()

@@ -74,14 +74,18 @@ func (j *jsonFormat) next() {
 }
 
 func (j *jsonFormat) open(bracket byte) {
-	j.b, j.depth, j.empty = append(j.b, bracket), j.depth+1, true
+	j.b = append(j.b, bracket)
+	j.depth++
+	j.empty = true
 }
 
 func (j *jsonFormat) close(bracket byte) {
 	j.depth--
 	j.inline = j.inline || j.empty
 	j.space()
-	j.b, j.empty, j.inline = append(j.b, bracket), false, false
+	j.b = append(j.b, bracket)
+	j.empty = false
+	j.inline = false
 }
 
 // openInline opens an object or array that is written on one line.

@@ -126,7 +126,9 @@ func TestPeerDumpCPU(t *testing.T) {
 func (d disk) writeUsers(partitions int) (path string, dataBytes int64) {
 	def, err := rowtest.ParseTable("k text | c int | a bigint, v text, w text, m map<int,text>")
 	d.must(err)
-	by, random, text := token.Murmur3Partitioner{}, rand.New(rand.NewPCG(1, 1)), []byte("partition x\n")
+	by := token.Murmur3Partitioner{}
+	random := rand.New(rand.NewPCG(1, 1))
+	text := []byte("partition x\n")
 	for c := range 200 {
 		text = fmt.Appendf(text,
 			"row %d live=%d a=%d@%[2]d v=n%[4]x@%[2]d w=t%[5]x%[6]x%[7]x%[8]x@%[2]d m[1]=x@%[2]d\n",

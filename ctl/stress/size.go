@@ -167,8 +167,12 @@ func (f *sizeFlags) measure(ctx context.Context, c *cli.Context) (*sizing.Measur
 	if x.Env, err = campaignEnv(ctx, c, &login); err != nil {
 		return nil, err
 	}
-	x.Contact, x.Username, x.Password = cmp.Or(x.Contact, address), login.Mode.User, login.Mode.Password
-	x.Replicas, x.Goals, x.Consistency = f.need.Replicas, f.need.Goals, strings.ToUpper(x.Consistency)
+	x.Contact = cmp.Or(x.Contact, address)
+	x.Username = login.Mode.User
+	x.Password = login.Mode.Password
+	x.Replicas = f.need.Replicas
+	x.Goals = f.need.Goals
+	x.Consistency = strings.ToUpper(x.Consistency)
 	m, err := sizing.Measure(ctx, cluster, x)
 	if err != nil {
 		return nil, cli.Errorf("measure %s: %v", x.Profile.File, err)

@@ -305,7 +305,9 @@ func runStress(ctx context.Context, c *cli.Context, kind string, f *stressFlags)
 	if c.Output != "text" {
 		env.Out, env.Terminal = c.Err, false
 	}
-	f.cfg.Dial, f.cfg.Username, f.cfg.Password = env.Dial, s.Mode.User, s.Mode.Password
+	f.cfg.Dial = env.Dial
+	f.cfg.Username = s.Mode.User
+	f.cfg.Password = s.Mode.Password
 	if kind != "write" {
 		if err := f.loadWritten(ctx); err != nil {
 			return err

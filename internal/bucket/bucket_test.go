@@ -162,7 +162,9 @@ func TestEncryption(t *testing.T) {
 
 // TestDirSurvivesPowerFailure cuts the power before each file operation of a Put and a Delete, and after them.
 func TestDirSurvivesPowerFailure(t *testing.T) {
-	disk, random, content := vfstest.NewMem(), rand.New(rand.NewPCG(1, 2)), strings.Repeat("x", 5000)
+	disk := vfstest.NewMem()
+	random := rand.New(rand.NewPCG(1, 2))
+	content := strings.Repeat("x", 5000)
 	check := func(allowed ...error) {
 		for range 10 {
 			got, err := read(t, NewDir(disk.Crash(random), "/"), "a/b/c")
@@ -233,7 +235,9 @@ func TestDirRemovesStaleFiles(t *testing.T) {
 
 // Whoever can write to the directory plants links to a node's data, and special files.
 func TestDirIsConfined(t *testing.T) {
-	root, data, ctx := t.TempDir(), t.TempDir(), t.Context()
+	root := t.TempDir()
+	data := t.TempDir()
+	ctx := t.Context()
 	live := strings.Repeat("A", 26)
 	must(t, os.WriteFile(filepath.Join(data, live), []byte("rows"), 0o600))
 	must(t, os.Chtimes(filepath.Join(data, live), time.Time{}, time.Now().Add(-2*tempIdleMax)))

@@ -60,7 +60,12 @@ func (r Recipients) Encrypt(w io.Writer) (io.WriteCloser, error) {
 
 // EncryptedBytesMin returns the size of n bytes that are encrypted to one X25519 key. Other recipients take more.
 func EncryptedBytesMin(n int64) int64 {
-	const header, nonce, tag, chunk = 168, 16, 16, 64 << 10
+	const (
+		header = 168
+		nonce  = 16
+		tag    = 16
+		chunk  = 64 << 10
+	)
 	return header + nonce + n + tag*max(1, (n+chunk-1)/chunk)
 }
 

@@ -233,7 +233,9 @@ func TestRules(t *testing.T) {
 		{func(c *Cluster, _ *Node) { c.Nodes, c.Keyspaces[0].Owns["id3"] = c.Nodes[:5], 1 },
 			"warning racks []", "between 1 and 2 nodes"},
 		{func(c *Cluster, n *Node) {
-			c.Keyspaces[0].Owns["id2"], c.Keyspaces[0].Owns["id5"], *c.Nodes[4].LoadBytes = 0.7, 0.3, 60*gib
+			c.Keyspaces[0].Owns["id2"] = 0.7
+			c.Keyspaces[0].Owns["id5"] = 0.3
+			*c.Nodes[4].LoadBytes = 60 * gib
 		}, "warning token-imbalance [10.0.0.2]", "owns 70% of keyspace shop, but its fair share is 50%"},
 		{func(c *Cluster, n *Node) {
 			c.Keyspaces[0].Owns["id2"], n.TokenCount = 1, 32
@@ -252,7 +254,9 @@ func TestRules(t *testing.T) {
 			"warning settings [10.0.0.2]", "read_request_timeout differs: 5s on 5 nodes, 7s on 1 node"},
 		{func(_ *Cluster, n *Node) { n.Settings[4].Value = "false" }, "warning settings [10.0.0.2]", "rolling restart"},
 		{func(_ *Cluster, n *Node) {
-			n.Settings[2].Value, n.Settings[3].Value, n.Settings[4].Value = "24h", "1MiB", "on"
+			n.Settings[2].Value = "24h"
+			n.Settings[3].Value = "1MiB"
+			n.Settings[4].Value = "on"
 		}, "", ""},
 		{func(_ *Cluster, n *Node) { n.Settings = n.Settings[:1] }, "", ""},
 		{func(c *Cluster, _ *Node) {
@@ -349,7 +353,9 @@ func TestSkippedChecksAreListed(t *testing.T) {
 	lab.Keyspaces[0].Options["dc1"] = "1"
 	for i := range lab.Nodes {
 		n := &lab.Nodes[i]
-		n.Address, n.Host.System.SwapBytes, n.Host.System.OpenFilesMax = fmt.Sprint("127.0.0.", i+1), gib, 10240
+		n.Address = fmt.Sprint("127.0.0.", i+1)
+		n.Host.System.SwapBytes = gib
+		n.Host.System.OpenFilesMax = 10240
 		n.Host.Volumes[0].FreeBytes = 150 * gib
 	}
 	if d := Diagnose(lab); len(d.Findings) > 0 || len(d.Skipped) != 1 || !strings.Contains(d.Skipped[0], "swap") {

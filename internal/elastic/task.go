@@ -84,7 +84,9 @@ func (t *Task) awaitSlot() {
 	s.admitLocked()
 	s.mu.Unlock()
 	<-t.granted
-	t.hasSlot, t.since, t.expiry = true, time.Now(), time.AfterFunc(holdMax, s.freeSlot)
+	t.hasSlot = true
+	t.since = time.Now()
+	t.expiry = time.AfterFunc(holdMax, s.freeSlot)
 }
 
 func (s *Scheduler) freeSlot() {

@@ -397,7 +397,9 @@ func (c *compiler) doLoop() statement {
 
 func (c *compiler) forLoop() statement {
 	c.expect("(")
-	first, test, update := sequence(nil), constant(tBoolean, true), sequence(nil)
+	first := sequence(nil)
+	test := constant(tBoolean, true)
+	update := sequence(nil)
 	if c.is("final") || c.atType() {
 		final, t := c.accept("final"), c.typ()
 		if c.peek(1).text == ":" {

@@ -244,7 +244,9 @@ func (f *frame) floatDigits(x float64, precision int, twoDigits bool) *inf.Dec {
 	}
 	unit2 := -min(rest2, margin2, 0)
 	scaled := func(fives, twos int) *big.Int { n := intPower(5, fives); return n.Lsh(n, uint(twos)) }
-	rest, unit, margin := scaled(-exp10, rest2+unit2), scaled(exp10, unit2), scaled(-exp10, margin2+unit2)
+	rest := scaled(-exp10, rest2+unit2)
+	unit := scaled(exp10, unit2)
+	margin := scaled(-exp10, margin2+unit2)
 	restBits := used + rest.BitLen() - int(integer(exp10 >= 0))
 	width := max(restBits, unit2+1+intPower(5, max(exp10, 0)+1).BitLen())
 	rest.Mul(rest, new(big.Int).SetUint64(mantissa))

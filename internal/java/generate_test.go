@@ -283,10 +283,13 @@ func (g *generator) format(depth int) string {
 	flags := pick(g, "", "7", "-7", ".2", "6.3")
 	switch g.IntN(5) {
 	case 0:
-		verb, t, flags = "d", pick(g, tByte, tInt, tLong, "Integer", "BigInteger"),
-			pick(g, "", "+", ",", "08", "-+9", ",012")
+		verb = "d"
+		t = pick(g, tByte, tInt, tLong, "Integer", "BigInteger")
+		flags = pick(g, "", "+", ",", "08", "-+9", ",012")
 	case 1:
-		verb, t, flags = g.word("x X"), pick(g, tByte, tShort, tInt, "Long"), pick(g, "", "08", "-5", "5")
+		verb = g.word("x X")
+		t = pick(g, tByte, tShort, tInt, "Long")
+		flags = pick(g, "", "08", "-5", "5")
 	case 2, 3:
 		verb, t = "f", pick(g, tFloat, tDouble, "Double", "BigDecimal")
 		flags = pick(g, "", "+", ",", "012", "-9") + pick(g, "", ".0", ".1", ".2", ".17", ".30")
@@ -354,12 +357,16 @@ func (g *generator) expr(t typ, depth int) string {
 }
 
 func (g *generator) operation(t typ, depth int) string {
-	op, x, y := "", t, g.narrower(t)
+	op := ""
+	x := t
+	y := g.narrower(t)
 	switch {
 	case t == tString:
 		op, y = "+", pick(g, scalarTypes...)
 	case t == tBoolean && g.IntN(2) == 0:
-		op, x, y = g.word("< <= > >= == !="), pick(g, numericTypes...), g.narrower(tDouble)
+		op = g.word("< <= > >= == !=")
+		x = pick(g, numericTypes...)
+		y = g.narrower(tDouble)
 	case t == tBoolean:
 		op = g.word("&& || & | ^ == != &&!")
 	case !t.numeric():

@@ -30,7 +30,9 @@ func everyChange(t testing.TB) []Change {
 		{Name: "compaction", IsMap: true, Map: map[string]string{"class": "X", "a": "b"}}}
 	ks := founded(t).Schema.Keyspaces["system_auth"]
 	renames := []ddl.Rename{{From: "a", To: "b"}, {From: "c", To: "d"}}
-	yes, no, hash := true, false, "$2a$10$x"
+	yes := true
+	no := false
+	hash := "$2a$10$x"
 	return []Change{
 		Found{ClusterID{1, 2}, "name", "org.apache.cassandra.dht.Murmur3Partitioner", nil},
 		SetSecurity{Security{Version: 2, Chain: [][]byte{{1}}, Secrets: []byte{2}, Rekey: true,
@@ -143,7 +145,9 @@ func definedState(t testing.TB) *State {
 	table := ddl.CreateTable{Keyspace: "ks", Name: "ruled", ID: schema.TableID{5}, KeyClauses: 1,
 		PartitionKey: []string{"k"}, Columns: columns}
 	compact := table
-	compact.Name, compact.ID, compact.Compact = "compact", schema.TableID{6}, true
+	compact.Name = "compact"
+	compact.ID = schema.TableID{6}
+	compact.Compact = true
 	table.Rules = everyRule()
 	for _, c := range []Change{
 		ddl.CreateFunction{Function: everyFunction()}, ddl.CreateAggregate{Aggregate: everyAggregate()}, table,
@@ -199,8 +203,9 @@ func repairedState(t testing.TB) *State {
 	r := Repair{ID: RepairID{1}, Host: s.Nodes[0].HostID, Tables: []schema.TableID{{5}, {4}},
 		Ranges: []token.Range{token.Whole()}, Before: 1700000000, AllReplicas: true}
 	s = must(t, must(t, s, BeginRepair{r}), EndRepair{r.ID, true})
-	r.ID, r.Ranges, r.Before = RepairID{2}, []token.Range{{Left: token.FromInt64(9), Right: token.FromInt64(-9)}},
-		1700001000
+	r.ID = RepairID{2}
+	r.Ranges = []token.Range{{Left: token.FromInt64(9), Right: token.FromInt64(-9)}}
+	r.Before = 1700001000
 	s = must(t, must(t, s, BeginRepair{r}), EndRepair{r.ID, true})
 	r.ID = RepairID{3}
 	return must(t, s, BeginRepair{r})

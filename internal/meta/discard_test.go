@@ -11,8 +11,15 @@ import (
 // TestDiscardRepairTimes checks that a repair time in the future is permanently replaced by an earlier one. Other
 // ranges keep their times, and PaxosFloorAt does not decrease.
 func TestDiscardRepairTimes(t *testing.T) {
-	const first, second, now, future = 1_000_000, 2_000_000, 3_000_000, 4_000_000
-	id, jumped, other := schema.TableID{1}, token.FromInt64(150), token.FromInt64(250)
+	const (
+		first  = 1_000_000
+		second = 2_000_000
+		now    = 3_000_000
+		future = 4_000_000
+	)
+	id := schema.TableID{1}
+	jumped := token.FromInt64(150)
+	other := token.FromInt64(250)
 	s := threeNodes(t, "3")
 	repair := func(n byte, before int64, r token.Range) {
 		s = must(t, must(t, s, repairOf(n, before, r)), EndRepair{RepairID{n}, true})

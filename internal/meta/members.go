@@ -32,7 +32,10 @@ func (c Found) apply(s *State) (*State, error) {
 		return nil, fmt.Errorf("meta: a cluster needs an id and a name")
 	}
 	n := s.clone()
-	n.ClusterID, n.ClusterName, n.Partitioner, n.Security = c.ClusterID, c.ClusterName, p, c.Security
+	n.ClusterID = c.ClusterID
+	n.ClusterName = c.ClusterName
+	n.Partitioner = p
+	n.Security = c.Security
 	return n, nil
 }
 
@@ -108,7 +111,9 @@ func (s *State) exchangeAddress(before, now *Node) {
 	for i, other := range s.Nodes {
 		if other.HostID != now.HostID && other.Broadcast == now.Broadcast {
 			moved := *other
-			moved.Broadcast, moved.Listen, moved.Native = before.Broadcast, before.Listen, before.Native
+			moved.Broadcast = before.Broadcast
+			moved.Listen = before.Listen
+			moved.Native = before.Native
 			s.Nodes[i] = &moved
 		}
 	}

@@ -554,7 +554,9 @@ func (s *State) AfterMovement() *State {
 // finishMovement returns the State in which the new ring is the only one.
 func (s *State) finishMovement() *State {
 	n := s.clone()
-	n.Nodes, n.Movement, n.writersChange = nil, nil, true
+	n.Nodes = nil
+	n.Movement = nil
+	n.writersChange = true
 	defer func() { n.addLeftovers(s.nodesLosingData()) }()
 	for _, node := range s.Nodes {
 		r := s.Movement.relocation(node.HostID)
@@ -566,7 +568,9 @@ func (s *State) finishMovement() *State {
 			continue
 		}
 		settled := *node
-		settled.State, settled.Tokens, settled.Replaces = ring.Normal, r.Tokens, helenus.HostID{}
+		settled.State = ring.Normal
+		settled.Tokens = r.Tokens
+		settled.Replaces = helenus.HostID{}
 		n.Nodes = append(n.Nodes, &settled)
 	}
 	if len(s.ViewBuilds) > 0 {
@@ -591,7 +595,9 @@ func (m *Movement) relocation(id helenus.HostID) *Relocation {
 // it, and nodes that were joining are no longer members. Nodes that received data are marked as needing a cleanup.
 func (s *State) rollBackMovement() *State {
 	n := s.clone()
-	n.Nodes, n.Movement, n.writersChange = nil, nil, true
+	n.Nodes = nil
+	n.Movement = nil
+	n.writersChange = true
 	defer func() { n.addLeftovers(s.receivers()) }()
 	for _, node := range s.Nodes {
 		if s.Movement.relocation(node.HostID) == nil {

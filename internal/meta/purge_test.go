@@ -17,7 +17,11 @@ func gcMode(mode string) ddl.AlterTableOptions {
 
 // TestGCBefore checks which tombstones each mode of tombstone_gc allows to purge when half of the ring is repaired.
 func TestGCBefore(t *testing.T) {
-	const now, grace, proven = 10_000_000, 864000, 9_000_000
+	const (
+		now    = 10_000_000
+		grace  = 864000
+		proven = 9_000_000
+	)
 	s := threeNodes(t, "3")
 	// see RestoreTime
 	s = must(t, must(t, s, repairOf(2, proven-RestoreTime-1, arc(0, 200))), EndRepair{RepairID{2}, true})

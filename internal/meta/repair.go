@@ -177,7 +177,9 @@ func (r *Repair) Covers(table schema.TableID, t token.Token) bool {
 
 func (c BeginRepair) apply(s *State) (*State, error) {
 	r := c.Repair
-	r.Tables, r.Ranges, r.Began = slices.Clone(r.Tables), token.Normalize(r.Ranges), s.Epoch+1
+	r.Tables = slices.Clone(r.Tables)
+	r.Ranges = token.Normalize(r.Ranges)
+	r.Began = s.Epoch + 1
 	slices.SortFunc(r.Tables, compareTables)
 	r.Tables = slices.Compact(r.Tables)
 	switch {

@@ -50,7 +50,9 @@ func (d derivedTimes) with(p RepairWatermark, times token.Times, since int64) Re
 		next = p.with(times, since)
 		d[key] = next
 	}
-	next.Table, next.Earlier, next.Discarded = p.Table, p.Earlier, p.Discarded
+	next.Table = p.Table
+	next.Earlier = p.Earlier
+	next.Discarded = p.Discarded
 	return next
 }
 

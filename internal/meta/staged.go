@@ -112,7 +112,9 @@ func (c Stage) apply(s *State) (*State, error) {
 			ids[def.ID] = true
 			if def.View == nil {
 				t := *def
-				t.Staged, t.Published, t.Indexes = true, false, nil
+				t.Staged = true
+				t.Published = false
+				t.Indexes = nil
 				bare.Tables[t.Name] = t.Finish()
 			}
 		}
@@ -202,7 +204,9 @@ func (s *State) unstage(in *schema.Keyspace) (*schema.Keyspace, error) {
 			}
 			t = *from
 		}
-		t.Staged, t.Published, t.Indexes = false, def.View == nil, def.Indexes
+		t.Staged = false
+		t.Published = def.View == nil
+		t.Indexes = def.Indexes
 		ks.Tables[t.Name] = t.Finish()
 	}
 	return &ks, nil

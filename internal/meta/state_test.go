@@ -221,7 +221,9 @@ func TestMemberChangesAddress(t *testing.T) {
 	s := votedState(t)
 	one, two := s.Node(helenus.HostID{7}), s.Node(helenus.HostID{8})
 	moved := *one
-	moved.Broadcast, moved.Listen, moved.Native = two.Broadcast, two.Listen, two.Native
+	moved.Broadcast = two.Broadcast
+	moved.Listen = two.Listen
+	moved.Native = two.Native
 	next := must(t, s, Register{moved})
 	if a, b := next.Node(helenus.HostID{7}), next.Node(helenus.HostID{8}); a.Broadcast != two.Broadcast ||
 		b.Broadcast != one.Broadcast || b.Native != one.Native ||

@@ -84,7 +84,9 @@ func (s *Snapshot) Min() int64 {
 
 // Merge adds the values of another snapshot.
 func (s *Snapshot) Merge(o *Snapshot) {
-	s.Count, s.Sum, s.Max = s.Count+o.Count, s.Sum+o.Sum, max(s.Max, o.Max)
+	s.Count += o.Count
+	s.Sum += o.Sum
+	s.Max = max(s.Max, o.Max)
 	for i, n := range o.counts {
 		s.counts[i] += n
 	}
@@ -94,7 +96,9 @@ func (s *Snapshot) Merge(o *Snapshot) {
 // is not recorded, to save time.
 func (s *Snapshot) Pad(v, count int64) {
 	if n := count - s.Count; n > 0 {
-		s.Count, s.Sum, s.Max = count, s.Sum+n*v, max(s.Max, v)
+		s.Count = count
+		s.Sum += n * v
+		s.Max = max(s.Max, v)
 		s.counts[bucketOf(v)] += n
 	}
 }

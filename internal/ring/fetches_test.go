@@ -229,7 +229,9 @@ func TestCopiesWithoutDatacenters(t *testing.T) {
 	tok := token.FromInt64(0)
 	for round := range 500 {
 		var nodes []Node
-		factors, next, datacenters := map[string]string{}, byte(0), 2+rnd.IntN(2)
+		factors := map[string]string{}
+		next := byte(0)
+		datacenters := 2 + rnd.IntN(2)
 		join := func(dc string) {
 			next++
 			nodes = append(nodes, node(next, dc, "r", rnd.Int64N(1000)*256+int64(next)))

@@ -62,7 +62,9 @@ func randomPlacements(rnd *rand.Rand, rings int) string {
 	number := func() int64 { return int64(rnd.Uint64()) }
 	for range rings {
 		b.WriteString("ring\n")
-		dcs, racks, tokens := 1+rnd.IntN(3), 1+rnd.IntN(5), 1+rnd.IntN(16)
+		dcs := 1 + rnd.IntN(3)
+		racks := 1 + rnd.IntN(5)
+		tokens := 1 + rnd.IntN(16)
 		for i := range 1 + rnd.IntN(40) {
 			fmt.Fprintf(&b, "node %d dc%d r%d", i+1, 1+rnd.IntN(dcs), 1+rnd.IntN(racks))
 			for range max(1, tokens-rnd.IntN(2)) {

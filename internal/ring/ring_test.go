@@ -102,7 +102,9 @@ func slowNetwork(nodes []Node, dc helenus.Datacenter, rf int, start token.Token)
 		first++
 	}
 	claims = append(slices.Clone(claims[first:]), claims[:first]...)
-	chosen, usedRacks, repeated := map[helenus.HostID]bool{}, map[helenus.Rack]bool{}, 0
+	chosen := map[helenus.HostID]bool{}
+	usedRacks := map[helenus.Rack]bool{}
+	repeated := 0
 	for _, c := range claims {
 		switch {
 		case len(chosen) == min(rf, len(members)) || chosen[c.node.HostID]:

@@ -47,7 +47,9 @@ func Condense(samples []Sample, grain float64, cuts []Token) []Sample {
 func mergeWhile(samples []Sample, joins func(first, next Sample, sum float64) bool) []Sample {
 	out := samples[:0]
 	for len(samples) > 0 {
-		merged, largest, n := samples[0], samples[0].Amount, 1
+		merged := samples[0]
+		largest := samples[0].Amount
+		n := 1
 		for ; n < len(samples) && joins(samples[0], samples[n], merged.Amount); n++ {
 			merged.Amount += samples[n].Amount
 			if samples[n].Amount > largest {

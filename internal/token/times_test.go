@@ -43,8 +43,12 @@ func TestTimes(t *testing.T) {
 				t.Fatalf("%v at %v: %d, want %d", x, at(i), x.At(at(i)), slow[i])
 			}
 		}
-		r, first, last := someRange(), rng.IntN(size), rng.IntN(size)
-		least, between, most := int64(1<<62), int64(1<<62), int64(0)
+		r := someRange()
+		first := rng.IntN(size)
+		last := rng.IntN(size)
+		least := int64(1 << 62)
+		between := int64(1 << 62)
+		most := int64(0)
 		for i := range slow {
 			if r.Contains(at(i)) {
 				least = min(least, slow[i])

@@ -107,7 +107,8 @@ func (w *directWriter) Write(p []byte) (int, error) {
 		if w.err != nil {
 			return 0, w.err
 		}
-		w.filling, w.writing, w.filled = w.writing, w.filling, 0
+		w.filling, w.writing = w.writing, w.filling
+		w.filled = 0
 		w.wg.Go(func() { w.err = w.write(w.writing[:]) })
 	}
 	return len(p), nil

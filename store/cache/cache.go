@@ -124,7 +124,9 @@ func (c *Cache) Insert(k Key, h Handle) Handle {
 		return s.pinLocked(i)
 	}
 	slot := &s.slots[h.slot]
-	slot.key, slot.cached, slot.recent = k, true, true
+	slot.key = k
+	slot.cached = true
+	slot.recent = true
 	s.entries[k] = h.slot
 	return h
 }

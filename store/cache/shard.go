@@ -68,7 +68,9 @@ type hand struct {
 func (s *shard) init(c *Cache) {
 	s.cache = c
 	s.entries, s.views = make(map[Key]int32), make(map[int32]*view)
-	s.slots, s.unused, s.slabs = nil, nil, nil
+	s.slots = nil
+	s.unused = nil
+	s.slabs = nil
 	s.free = [slabClasses][]int32{}
 	s.hands = [slabClasses]hand{}
 	s.use = [slabClasses]classUsage{}

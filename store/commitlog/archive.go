@@ -73,7 +73,10 @@ func (l *Log) setArchiveBytesLocked(limit int64) {
 	a.on.Store(limit > 0)
 	a.bytesMax, a.markBytes = limit, frameSize+timeSize
 	if limit <= 0 {
-		a.bytesMax, a.markBytes, a.upTo, a.gap = 0, 0, Position{}, true
+		a.bytesMax = 0
+		a.markBytes = 0
+		a.upTo = Position{}
+		a.gap = true
 	}
 }
 
@@ -158,7 +161,9 @@ func (l *Log) putTimeLocked(g *group, now reading) {
 	if gap {
 		a.gapAt = pos
 	}
-	a.last, a.markDue, a.gap = now, false, false
+	a.last = now
+	a.markDue = false
+	a.gap = false
 }
 
 // BreakArchive durably records a gap at the end of the log. Call it before the node's data changes in a way that

@@ -348,7 +348,11 @@ func TestArchiveCrashAfterEveryOperation(t *testing.T) {
 				must(t, p.DiscardSync(table(1), p.Appended()))
 			case 4:
 				p.read(false)
-				update(func() { now.after, now.archived, now.durable = p.after, len(written), len(written) })
+				update(func() {
+					now.after = p.after
+					now.archived = len(written)
+					now.durable = len(written)
+				})
 				p.Archived(p.after)
 			default:
 				written = append(written, text)

@@ -33,7 +33,9 @@ func crashHistory(t *testing.T, mode commitlog.Mode, seed uint64) {
 	opts := tiny(mode)
 	opts.GroupWindow, opts.Period = time.Millisecond, time.Millisecond
 	if seed%2 == 0 { // two sectors per block, so that blocks can be torn
-		opts.BlockSize, opts.SegmentSize, opts.BufferSize = 1024, 8192, 3000
+		opts.BlockSize = 1024
+		opts.SegmentSize = 8192
+		opts.BufferSize = 3000
 	}
 	rnd := rand.New(rand.NewPCG(seed, uint64(mode)))
 	images := rand.New(rand.NewPCG(seed, 100))

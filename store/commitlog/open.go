@@ -60,7 +60,9 @@ func (l *Log) scanDir() error {
 	}
 	a := &l.archive
 	a.exists = slices.Contains(names, continuityName)
-	a.mayExist, a.gap, a.markDue = a.exists, a.gap || !a.exists, true
+	a.mayExist = a.exists
+	a.gap = a.gap || !a.exists
+	a.markDue = true
 	var all []foundSegment
 	var headless []*slot
 	for _, name := range names {

@@ -364,7 +364,9 @@ func (l *Log) syncFound() error {
 func (l *Log) start(live []*segment, last Position, first uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.live, l.appended, l.synced = live, last, last
+	l.live = live
+	l.appended = last
+	l.synced = last
 	for _, s := range l.found.free {
 		// Files that do not fit into the pool are deleted when the next segment starts.
 		for _, surplus := range l.addToPoolLocked(s) {

@@ -56,7 +56,10 @@ func (m *model) write(data []int64, timestamp int64, task *Task) {
 			last = &m.tables[len(m.tables)-1]
 			m.data[last.ID] = make([]int64, modelSlots)
 		}
-		last.Last, last.Bytes, last.Keys, m.data[last.ID][slot] = k, last.Bytes+n, last.Keys+100, n
+		last.Last = k
+		last.Bytes += n
+		last.Keys += 100
+		m.data[last.ID][slot] = n
 	}
 }
 

@@ -179,7 +179,9 @@ const now = 1000
 func randomWrites(r *rand.Rand) string {
 	var b strings.Builder
 	for range 1 + r.IntN(8) {
-		k, c, ts := r.IntN(2), r.IntN(2), r.IntN(4)
+		k := r.IntN(2)
+		c := r.IntN(2)
+		ts := r.IntN(4)
 		at, ttl := 950+r.IntN(100), 10+r.IntN(90)
 		fmt.Fprintf(&b, "partition %d", k)
 		if r.IntN(8) == 0 {

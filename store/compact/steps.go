@@ -108,7 +108,9 @@ func NextStep(inputs []*sstable.Table, spaceBytes int64) (step []*sstable.Table,
 	step = sets[0] // if no input crosses a border, as with huge partitions
 	for _, t := range sets[0] {
 		if n := len(spanOf(t).cut(borders)); n > widest {
-			step, splitAt, widest = []*sstable.Table{t}, borders, n
+			step = []*sstable.Table{t}
+			splitAt = borders
+			widest = n
 		}
 	}
 	return step, splitAt

@@ -224,7 +224,9 @@ func (s ownedRanges) borders(shards int) []uint64 {
 
 // density returns the total size of the SSTables divided by the fraction of the node's tokens that they span.
 func (s ownedRanges) density(tables []Info, keys int64) float64 {
-	first, last, own := uint64(math.MaxUint64), uint64(0), int64(0)
+	first := uint64(math.MaxUint64)
+	last := uint64(0)
+	own := int64(0)
 	for i := range tables {
 		first, last = min(first, tables[i].First.Prefix), max(last, tables[i].Last.Prefix)
 		own += tables[i].Keys
@@ -311,7 +313,9 @@ func (u *Unified) overThreshold(level int, tables []Info, s State) (out []overla
 		if len(all[i]) < u.threshold(level) {
 			continue
 		}
-		from, to, taken := i, i+1, all[i]
+		from := i
+		to := i + 1
+		taken := all[i]
 		joins := func(section []Info) bool {
 			with := all[i]
 			if u.Inclusion == Transitive {

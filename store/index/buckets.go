@@ -80,7 +80,9 @@ func (e *rankedEntry) pack(block []byte, base int64) []byte {
 // unpack reads the next entry of a block whose rank is in [from, upTo), and reports whether there was one.
 func (e *rankedEntry) unpack(block *field.Reader, from, upTo int64, by token.Partitioner) bool {
 	for block.Len() > 0 {
-		e.rank, e.Key.Bytes, e.Order = block.Uvint63(), block.Block(), block.Block()
+		e.rank = block.Uvint63()
+		e.Key.Bytes = block.Block()
+		e.Order = block.Block()
 		if from <= e.rank && e.rank < upTo && block.OK() {
 			e.Key.Prefix = by.Prefix(e.Key.Bytes)
 			return true

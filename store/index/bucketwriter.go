@@ -53,7 +53,9 @@ func (w *bucketWriter) Next() (row.Partition, error) {
 	}
 	size := w.s.shape.bucketEntries(w.level)
 	b := &w.bucket
-	b.x, b.key, b.first = w.x, Key(bucketKey(w.level, w.first/size)), w.first
+	b.x = w.x
+	b.key = Key(bucketKey(w.level, w.first/size))
+	b.first = w.first
 	for _, run := range w.runs { // run is a copy, because each level reads it from its start
 		if run.first < w.first || run.first >= w.first+size {
 			continue
@@ -77,7 +79,9 @@ func (w *bucketWriter) nextTerm() (row.Partition, error) {
 		if w.s.shape.levelFor(w.count) > 0 {
 			err = w.writeRun()
 		}
-		p, w.buffer, w.arena = newOneRow(w.x, endTerm, Entry{}, nil), nil, row.Arena{}
+		p = newOneRow(w.x, endTerm, Entry{}, nil)
+		w.buffer = nil
+		w.arena = row.Arena{}
 	}
 	w.term = rankedTerm{Partition: p, w: w, rank: w.count}
 	return &w.term, err
@@ -129,7 +133,9 @@ func (w *bucketWriter) writeRun() (err error) {
 		}
 	}
 	run.end = run.offset + int64(len(w.packed))
-	w.runs, w.buffer, w.bufferedBytes = append(w.runs, run), w.buffer[:0], 0
+	w.runs = append(w.runs, run)
+	w.buffer = w.buffer[:0]
+	w.bufferedBytes = 0
 	w.arena.Reset()
 	_, err = w.file.Write(w.packed)
 	return err

@@ -86,7 +86,9 @@ type Cursor struct {
 // closed even if Open fails.
 func (r *Cursor) Open(t *Set, x *Index, from Source) (err error) {
 	assert.That(r.t == nil, "index: Cursor is opened twice")
-	r.t, r.x, r.from = t, x, from
+	r.t = t
+	r.x = x
+	r.from = from
 	if r.entries, err = r.findEntries(false); err != nil || r.entries == nil {
 		return err
 	}
@@ -330,7 +332,9 @@ func (r *Cursor) filterPartition(k row.Key, filter *row.Filter) error {
 				continue
 			}
 			if bytes.Compare(s.Start, last.Start) < 0 {
-				s.Start, s.StartValues, s.StartSize = last.Start, nil, 0
+				s.Start = last.Start
+				s.StartValues = nil
+				s.StartSize = 0
 			}
 			filter.Slices = append(filter.Slices, s)
 		}

@@ -37,7 +37,9 @@ type Feed struct {
 
 // Begin resets the Feed for index x. The Feed passes each update to the given callback.
 func (f *Feed) Begin(x *Index, to func(u *row.Update) error) {
-	f.x, f.to, f.n = x, to, 0
+	f.x = x
+	f.to = to
+	f.n = 0
 	f.builder.Reset()
 	f.arena.Reset()
 }

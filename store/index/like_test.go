@@ -35,7 +35,9 @@ func TestLikeMissesNothing(t *testing.T) {
 			Regulars:     []*schema.Column{{ID: 1, Name: "v", Kind: schema.Regular, Type: types.Native(types.Text)}},
 			Indexes: []schema.Index{{Name: "i", Column: "v", Using: schema.SASIClass, Custom: true,
 				Options: options}}}).Finish()
-		x, found, missed := New(table, &table.Indexes[0]), 0, 0
+		x := New(table, &table.Indexes[0])
+		found := 0
+		missed := 0
 		for range 20_000 {
 			value, p := text(40), row.Predicate{Column: table.Column("v"), Op: row.Like,
 				Values: [][]byte{[]byte(text(6))}}

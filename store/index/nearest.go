@@ -67,7 +67,10 @@ func (r *Cursor) OpenNearest(t *Set, from Source, read func(*row.Command) (row.P
 	for _, b := range n.best {
 		found = append(found, b.entry)
 	}
-	r.t, r.x, r.from, r.entries = t, n.x, from, newSortedEntries(found)
+	r.t = t
+	r.x = n.x
+	r.from = from
+	r.entries = newSortedEntries(found)
 	return r.readEntry()
 }
 
@@ -216,8 +219,13 @@ func (n *nearestSearch) rankCandidate(e Entry) error {
 // rankRow reads one candidate row and keeps it if it is among the best.
 func (n *nearestSearch) rankRow(e Entry) error {
 	one := *n.c
-	one.Nearest, one.Limits, one.After, one.AfterValues = nil, row.Limits{}, nil, nil
-	one.Keys, one.Start, one.End = []row.Key{e.Key}, row.Bound{}, row.Bound{}
+	one.Nearest = nil
+	one.Limits = row.Limits{}
+	one.After = nil
+	one.AfterValues = nil
+	one.Keys = []row.Key{e.Key}
+	one.Start = row.Bound{}
+	one.End = row.Bound{}
 	if len(e.Order) > 0 {
 		if !slices.ContainsFunc(n.c.FilterFor(e.Key, nil).Slices,
 			func(s row.Slice) bool { return s.Contains(e.Order) }) {

@@ -30,7 +30,9 @@ func (f *rowFilter) complete() bool { return f.starts != nil }
 // even after an error.
 func (f *rowFilter) open(t *Set, x *Index, from Source) (err error) {
 	r := &f.cursor
-	r.t, r.x, r.from = t, x, from
+	r.t = t
+	r.x = x
+	r.from = from
 	r.entries, err = r.findEntries(f.ofPartitions || len(from.Command.Table.Clustering) == 0)
 	return err
 }

@@ -45,7 +45,9 @@ func (f *Feed) newCopy(views []*schema.Table, known *row.Row, deletion row.Delet
 	c := &Copy{base: f.base, views: views, command: f.command, deletion: deletion}
 	var arena row.Arena
 	arena.Row(&c.known, known)
-	c.command.Table, c.command.Now, c.command.AllTimestamps = f.base, f.now, true
+	c.command.Table = f.base
+	c.command.Now = f.now
+	c.command.AllTimestamps = true
 	c.command.Keys = []row.Key{{Prefix: f.keys[0].Prefix, Bytes: arena.Bytes(f.keys[0].Bytes)}}
 	c.command.Filter.Slices, c.command.Filter.PieceBytes = row.AllRows(), row.PieceBytes
 	if len(f.base.Clustering) > 0 {

@@ -44,7 +44,9 @@ type Feed struct {
 // Reset prepares the Feed for the encoded update b of the table base, whose materialized views are views. now is in
 // Unix seconds.
 func (f *Feed) Reset(b []byte, base *schema.Table, views []*schema.Table, p token.Partitioner, now int64) error {
-	f.base, f.views, f.now = base, views, now
+	f.base = base
+	f.views = views
+	f.now = now
 	f.arena.Reset()
 	if err := f.update.Reset(b, base, p); err != nil {
 		return err
@@ -90,7 +92,9 @@ func (f *Feed) setAffectedSlices() error {
 		at := row.Clustering{Order: f.arena.Bytes(u.Marker.Bound.Order), Values: f.arena.Bytes(u.Marker.Bound.Values)}
 		if n := len(slices); n > 0 && !u.Marker.Before.IsLive() {
 			s := &slices[n-1]
-			s.End, s.EndValues, s.EndSize = at.Order, at.Values, u.Marker.Size
+			s.End = at.Order
+			s.EndValues = at.Values
+			s.EndSize = u.Marker.Size
 		}
 		if !u.Marker.After.IsLive() {
 			slices = append(slices, row.Slice{Start: at.Order, StartValues: at.Values, StartSize: u.Marker.Size})
@@ -143,7 +147,12 @@ func (v *version) read(p row.Partition, a *row.Arena) error {
 }
 
 func (v *version) reset() {
-	v.deletion, v.rows, v.markers, v.next, v.marker, v.open = row.Live(), v.rows[:0], v.markers[:0], 0, 0, row.Live()
+	v.deletion = row.Live()
+	v.rows = v.rows[:0]
+	v.markers = v.markers[:0]
+	v.next = 0
+	v.marker = 0
+	v.open = row.Live()
 }
 
 // order returns the Order of the next row, if there is one. It is empty in a table without clustering columns.
@@ -219,7 +228,10 @@ func (f *Feed) finishPiece() {
 // build computes the view updates from the update and the existing rows in ps. It appends a mutation to f.pieces
 // whenever pieceBytesMax is reached, and leaves the remaining updates in f.builder.
 func (f *Feed) build(ps row.Partitions, pieceBytesMax int) error {
-	f.pieces, f.copies, f.builtBytes, f.pieceBytesMax = nil, nil, 0, pieceBytesMax
+	f.pieces = nil
+	f.copies = nil
+	f.builtBytes = 0
+	f.pieceBytesMax = pieceBytesMax
 	f.update.Rewind()
 	if err := f.written.read(&f.update, &f.arena); err != nil {
 		return err

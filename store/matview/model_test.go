@@ -121,8 +121,9 @@ func (x *search) write(row *viewRow, u viewRow) {
 		if u.other > row.other || u.other == row.other && u.value > row.value {
 			row.other, row.value = u.other, u.value
 		}
-		row.marker, row.gone, row.deletion = max(row.marker, u.marker), max(row.gone, u.gone),
-			max(row.deletion, u.deletion)
+		row.marker = max(row.marker, u.marker)
+		row.gone = max(row.gone, u.gone)
+		row.deletion = max(row.deletion, u.deletion)
 	case u.marker > row.marker:
 		*row = u
 	}
@@ -331,7 +332,10 @@ func (x *search) succeed(s moment, by uint8, emit func(t moment, what string)) {
 
 // run searches breadth-first, so the first violation has a shortest trace.
 func (x *search) run() (story []string) {
-	x.seen, x.list, x.parent, x.how = map[moment]int32{{}: 0}, []moment{{}}, []int32{-1}, []string{""}
+	x.seen = map[moment]int32{{}: 0}
+	x.list = []moment{{}}
+	x.parent = []int32{-1}
+	x.how = []string{""}
 	for i := 0; i < len(x.list); i++ {
 		if x.wrong(&x.list[i]) {
 			for at := int32(i); at > 0; at = x.parent[at] {
@@ -344,7 +348,9 @@ func (x *search) run() (story []string) {
 			t.order()
 			if _, ok := x.seen[t]; !ok {
 				x.seen[t] = int32(len(x.list))
-				x.list, x.parent, x.how = append(x.list, t), append(x.parent, int32(i)), append(x.how, what)
+				x.list = append(x.list, t)
+				x.parent = append(x.parent, int32(i))
+				x.how = append(x.how, what)
 			}
 		})
 	}

@@ -57,7 +57,12 @@ func readWhole(p row.Partition) (rows int, number uint32, err error) {
 // newer one, in both directions and by key or scan.
 func TestMutationsAreAtomic(t *testing.T) {
 	table := makeTable(t, "k int | c int | s int static, v int")
-	const keys, rows, generations, readers = 6, 12, 120, 4
+	const (
+		keys        = 6
+		rows        = 12
+		generations = 120
+		readers     = 4
+	)
 	m := New(Options{Partitioner: murmur, Shards: 2, SmallBytesMax: 100, OnHeap: true})
 	var written [keys]row.Key
 	var b row.Builder

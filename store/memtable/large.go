@@ -60,7 +60,9 @@ func (w *largeWriter) resetLists(record []byte) {
 // update or none of it.
 func (w *largeWriter) apply(record []byte, e row.Encoding, p row.Partition, st *Stats) error {
 	w.record, w.e = record, e
-	w.e.Timestamp, w.e.LocalTime, w.e.Form = i64(record, recordBase), i64(record, recordLocal), row.Bare
+	w.e.Timestamp = i64(record, recordBase)
+	w.e.LocalTime = i64(record, recordLocal)
+	w.e.Form = row.Bare
 	w.sequence = uint64(i64(record, largeSequence)) + 1
 	a := &w.s.arena
 	if d := p.Deletion(); d.Supersedes(getDeletion(record[largeDeletion:])) {

@@ -55,12 +55,19 @@ func (r *largeReader) snapshot(a *arena, record []byte, t *schema.Table, prefix 
 	r.deletion = getDeletion(record[largeDeletion:])
 	r.rows = list{a, ref(i64(record, largeRows))}
 	r.marks = list{a, ref(i64(record, largeMarkers))}
-	r.meter, r.piece, r.slices, r.reversed = f.Meter, f.PieceBytes, f.Slices, f.Reversed
+	r.meter = f.Meter
+	r.piece = f.PieceBytes
+	r.slices = f.Slices
+	r.reversed = f.Reversed
 	r.slice = 0
 	if r.reversed {
 		r.slice = len(r.slices) - 1
 	}
-	r.inside, r.row, r.mark, r.lastMark, r.open = false, 0, 0, 0, row.Live()
+	r.inside = false
+	r.row = 0
+	r.mark = 0
+	r.lastMark = 0
+	r.open = row.Live()
 	return ref(i64(record, largeStatic))
 }
 
@@ -189,7 +196,9 @@ func (r *largeReader) nearest() (n ref, isMark bool) {
 	}
 	if r.mark != 0 {
 		if o := r.marks.order(r.mark); n == 0 || r.ahead(o, order) {
-			n, order, isMark = r.mark, o, true
+			n = r.mark
+			order = o
+			isMark = true
 		}
 	}
 	if _, far := r.ends(); n != 0 && len(far) > 0 && !r.ahead(order, far) {

@@ -72,7 +72,9 @@ func (s *scan) Next() (row.Partition, error) {
 			continue
 		}
 		if !s.end.BeforeEnd(k, s.m.partitioner) {
-			s.shard, s.n, s.next = s.endShard, 0, 0
+			s.shard = s.endShard
+			s.n = 0
+			s.next = 0
 			return nil, nil
 		}
 		s.begun, s.last = true, k

@@ -172,7 +172,9 @@ func ReadLargePartition(r *field.Reader) LargePartition {
 	p := LargePartition{Key: r.Block()}
 	for n := r.Count(10); n > 0; n-- {
 		var b row.Block
-		b.End.Order, b.End.Values, b.Sum = r.Block(), r.Block(), r.Uint64()
+		b.End.Order = r.Block()
+		b.End.Values = r.Block()
+		b.Sum = r.Uint64()
 		p.Blocks = append(p.Blocks, b)
 	}
 	return p
@@ -236,7 +238,9 @@ type partitionHash struct {
 }
 
 func (p *partitionHash) add(o *partitionHash) {
-	p.sum, p.partitions, p.bytes = p.sum+o.sum, p.partitions+o.partitions, p.bytes+o.bytes
+	p.sum += o.sum
+	p.partitions += o.partitions
+	p.bytes += o.bytes
 	p.expires, p.deleted = row.Earlier(p.expires, o.expires), row.Earlier(p.deleted, o.deleted)
 	p.large = append(p.large, o.large...)
 }
@@ -270,7 +274,9 @@ func (h *hashing) hashGrid(ctx context.Context, g *Grid) error {
 
 // add adds a partition's hash and size to the totals.
 func (h *Hashes) add(p *partitionHash) {
-	h.Sum, h.Partitions, h.Bytes = h.Sum+p.sum, h.Partitions+p.partitions, h.Bytes+p.bytes
+	h.Sum += p.sum
+	h.Partitions += p.partitions
+	h.Bytes += p.bytes
 	h.LargePartitions = append(h.LargePartitions, p.large...)
 }
 

@@ -367,7 +367,9 @@ func (h *hashing) readStale(ctx context.Context, entries []savedHash, files []*s
 		} else {
 			ranges = append(ranges, span{e.prefix, e.prefix}.tokens())
 		}
-		stale, sources, last = append(stale, e), sources|e.sources, i
+		stale = append(stale, e)
+		sources |= e.sources
+		last = i
 	}
 	if ranges == nil {
 		return false, nil

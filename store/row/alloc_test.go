@@ -13,10 +13,16 @@ func TestAllocations(t *testing.T) {
 	table := modelTable(t)
 	var b Builder
 	var mutation []byte
-	key, c1, c2, value, path := int32Bytes(1), []byte("a"), int32Bytes(1), []byte("v"), int32Bytes(2)
+	key := int32Bytes(1)
+	c1 := []byte("a")
+	c2 := int32Bytes(1)
+	value := []byte("v")
+	path := int32Bytes(2)
 	components := [][]byte{c1, c2}
 	start := components[:1]
-	v, m, s := table.Column("v"), table.Column("m"), table.Column("s")
+	v := table.Column("v")
+	m := table.Column("m")
+	s := table.Column("s")
 	cell := Cell{Timestamp: 5, LocalTime: NoDeletionTime, Value: value}
 	write := func() {
 		b.Reset()

@@ -25,7 +25,9 @@ func nextChunk[T any](last []T, need, limit int) []T {
 
 // Reset makes the memory available for reuse and invalidates all copies.
 func (a *Arena) Reset() {
-	a.bytes, a.cells, a.complex = a.bytes[:0], a.cells[:0], a.complex[:0]
+	a.bytes = a.bytes[:0]
+	a.cells = a.cells[:0]
+	a.complex = a.complex[:0]
 }
 
 // Bytes returns a copy of b. It preserves the difference between nil and empty.

@@ -76,14 +76,18 @@ func SlicesAfter(dst, slices []Slice, after []byte, reversed bool) []Slice {
 				continue
 			}
 			if len(s.End) == 0 || bytes.Compare(s.End, after) > 0 {
-				s.End, s.EndValues, s.EndSize = after, nil, 0
+				s.End = after
+				s.EndValues = nil
+				s.EndSize = 0
 			}
 		} else {
 			if len(s.End) > 0 && bytes.Compare(s.End, after) <= 0 {
 				continue
 			}
 			if len(s.Start) == 0 || bytes.Compare(s.Start, after) < 0 {
-				s.Start, s.StartValues, s.StartSize = after, nil, 0
+				s.Start = after
+				s.StartValues = nil
+				s.StartSize = 0
 			}
 		}
 		dst = append(dst, s)
@@ -142,7 +146,9 @@ func RowSlice(t *schema.Table, at Clustering) Slice {
 		StartSize:   n,
 		EndSize:     n,
 	}
-	s.Start[len(s.Start)-1], s.End[len(s.End)-1], s.EndValues = orderBefore, orderAfter, s.StartValues
+	s.Start[len(s.Start)-1] = orderBefore
+	s.End[len(s.End)-1] = orderAfter
+	s.EndValues = s.StartValues
 	if at.Values == nil {
 		s.StartSize, s.EndSize = 0, 0
 	}

@@ -80,11 +80,17 @@ const scanMax = 8
 // Reset clears the builder and keeps its buffers.
 func (b *Builder) Reset() {
 	if !b.started {
-		b.seed, b.byKey, b.started = maphash.MakeSeed(), make(map[uint64]int32), true
+		b.seed = maphash.MakeSeed()
+		b.byKey = make(map[uint64]int32)
+		b.started = true
 	}
 	clear(b.byKey)
-	b.parts, b.rows, b.ranges = b.parts[:0], b.rows[:0], b.ranges[:0]
-	b.cells, b.complex, b.bytes = b.cells[:0], b.complex[:0], b.bytes[:0]
+	b.parts = b.parts[:0]
+	b.rows = b.rows[:0]
+	b.ranges = b.ranges[:0]
+	b.cells = b.cells[:0]
+	b.complex = b.complex[:0]
+	b.bytes = b.bytes[:0]
 	b.inRow, b.values = false, 0
 }
 
@@ -290,7 +296,9 @@ func (b *Builder) Finish(dst []byte) []byte {
 	b.sort()
 	dst = types.AppendUnsignedVInt(dst, uint64(len(b.parts)))
 	v := &b.view
-	v.b, v.rowTo, v.rangeTo = b, 0, 0
+	v.b = b
+	v.rowTo = 0
+	v.rangeTo = 0
 	for i := range b.parts {
 		v.reset(int32(i))
 		var err error

@@ -31,7 +31,9 @@ func (v *builtPartition) reset(part int32) {
 	for v.rangeTo < len(b.ranges) && b.ranges[v.rangeTo].part == part {
 		v.rangeTo++
 	}
-	v.active, v.open, v.static = v.active[:0], Live(), nil
+	v.active = v.active[:0]
+	v.open = Live()
+	v.static = nil
 	if v.row < v.rowTo && b.rows[v.row].static {
 		v.static = v.mergeGroup(&v.statics, v.part.deletion)
 	}

@@ -65,7 +65,9 @@ type sampledCell struct {
 // Reset returns a view of p with whole rows, which is valid until the next Reset. meter may be nil.
 func (x *Collector) Reset(p Partition, c *Command, meter *Meter) (_ Partition, err error) {
 	x.Release()
-	x.Partition, x.c, x.meter = p, c, meter
+	x.Partition = p
+	x.c = c
+	x.meter = meter
 	if x.static = p.StaticRow(); x.static != nil && x.changes(x.static) {
 		x.static, err = x.collect(&x.statics, x.static)
 	}
@@ -76,13 +78,17 @@ func (x *Collector) Reset(p Partition, c *Command, meter *Meter) (_ Partition, e
 func (x *Collector) Release() {
 	x.release(&x.statics)
 	x.release(&x.rows)
-	x.Partition, x.c, x.meter = nil, nil, nil
+	x.Partition = nil
+	x.c = nil
+	x.meter = nil
 }
 
 func (x *Collector) release(r *collectedRow) {
 	if r.charged > 0 {
 		x.meter.Unbuffer(r.charged)
-		*r, x.live, x.dead = collectedRow{}, sample{}, sample{}
+		*r = collectedRow{}
+		x.live = sample{}
+		x.dead = sample{}
 	}
 }
 
@@ -115,7 +121,9 @@ func (x *Collector) collect(to *collectedRow, r *Row) (*Row, error) {
 	to.row.Cells, to.row.Pieces = cells, nil
 	x.live.reset()
 	x.dead.reset()
-	column, from, arrival := int32(noColumn), 0, 0
+	column := int32(noColumn)
+	from := 0
+	arrival := 0
 	err := r.EachPiece(func(cells []Cell) error {
 		for i := range cells {
 			c := cells[i]
@@ -189,7 +197,9 @@ func (x *sample) add(c *Cell, arrival, size int) (grown int) {
 	}
 	s := &x.cells[at]
 	grown -= len(s.path)
-	s.Cell, s.arrival, s.path = *c, arrival, append(append(s.path[:0], c.Path...), c.PathOrder...)
+	s.Cell = *c
+	s.arrival = arrival
+	s.path = append(append(s.path[:0], c.Path...), c.PathOrder...)
 	s.Path, s.PathOrder = orEmpty(s.path[:len(c.Path)]), orEmpty(s.path[len(c.Path):])
 	x.oldest = pushHeap(x.oldest, at, x.isOlder)
 	return grown + len(s.path)

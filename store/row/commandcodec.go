@@ -215,7 +215,10 @@ func (r *CommandReader) Read(b []byte, find func(schema.TableID) *schema.Table, 
 		return nil, fmt.Errorf("row: decode command for table %s: %w", id, ErrNoTable)
 	}
 	r.command = Command{Table: t, Now: c.Vint()}
-	r.keys, r.slices, r.masks, r.scratch.bytes = r.keys[:0], r.slices[:0], r.masks[:0], r.scratch.bytes[:0]
+	r.keys = r.keys[:0]
+	r.slices = r.slices[:0]
+	r.masks = r.masks[:0]
+	r.scratch.bytes = r.scratch.bytes[:0]
 	out := &r.command
 	if flags&commandKeys != 0 {
 		r.readKeys(&c, p)

@@ -91,7 +91,9 @@ func TestCounterMergeOrder(t *testing.T) {
 	}
 	merge := func(x, y []byte) []byte { return appendMergedContext(nil, x, y) }
 	for range 2000 {
-		a, b, c := random(), random(), random()
+		a := random()
+		b := random()
+		c := random()
 		want := merge(merge(a, b), c)
 		if got := merge(a, merge(c, b)); !bytes.Equal(got, want) {
 			t.Fatalf("%x %x %x: %x, want %x", a, b, c, got, want)
@@ -108,11 +110,13 @@ func countersTable() *schema.Table {
 	table := &schema.Table{ID: schema.TableID{1}, Keyspace: "ks", Name: "t", Options: schema.DefaultOptions()}
 	k, c := &schema.Column{Name: "k", Type: types.Native(types.Int)},
 		&schema.Column{Name: "c", Kind: schema.Clustering, Type: types.Native(types.Int)}
-	s, v, w := &schema.Column{ID: 1, Name: "s", Kind: schema.Static, Type: counter},
-		&schema.Column{ID: 2, Name: "v", Kind: schema.Regular, Type: counter},
-		&schema.Column{ID: 3, Name: "w", Kind: schema.Regular, Position: 1, Type: counter}
-	table.PartitionKey, table.Clustering, table.Statics, table.Regulars = []*schema.Column{k}, []*schema.Column{c},
-		[]*schema.Column{s}, []*schema.Column{v, w}
+	s := &schema.Column{ID: 1, Name: "s", Kind: schema.Static, Type: counter}
+	v := &schema.Column{ID: 2, Name: "v", Kind: schema.Regular, Type: counter}
+	w := &schema.Column{ID: 3, Name: "w", Kind: schema.Regular, Position: 1, Type: counter}
+	table.PartitionKey = []*schema.Column{k}
+	table.Clustering = []*schema.Column{c}
+	table.Statics = []*schema.Column{s}
+	table.Regulars = []*schema.Column{v, w}
 	table.NextColumnID = 4
 	return table.Finish()
 }
@@ -120,8 +124,13 @@ func countersTable() *schema.Table {
 // TestCounterUpdate checks that deltas are added to the node's existing shard for the right row and column.
 func TestCounterUpdate(t *testing.T) {
 	p, table := token.Murmur3Partitioner{}, countersTable()
-	s, v, w := table.Column("s"), table.Column("v"), table.Column("w")
-	me, other, key, b := helenus.HostID{5}, helenus.HostID{6}, types.AppendInt(nil, 1), new(Builder)
+	s := table.Column("s")
+	v := table.Column("v")
+	w := table.Column("w")
+	me := helenus.HostID{5}
+	other := helenus.HostID{6}
+	key := types.AppendInt(nil, 1)
+	b := new(Builder)
 	update := func(say func(cell func(col *schema.Column, value []byte))) []byte {
 		b.Reset()
 		b.Begin(table, key)

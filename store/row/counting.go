@@ -108,7 +108,10 @@ func (u *CounterUpdate) addSlice(t *schema.Table, c Clustering) error {
 	var start, end Clustering
 	u.bytes, start = AppendBound(u.bytes, t, values, false)
 	u.bytes, end = AppendBound(u.bytes, t, values, true)
-	s.Start, s.StartValues, s.End, s.EndValues = start.Order, start.Values, end.Order, end.Values
+	s.Start = start.Order
+	s.StartValues = start.Values
+	s.End = end.Order
+	s.EndValues = end.Values
 	u.slices = append(u.slices, s)
 	return nil
 }

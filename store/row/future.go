@@ -191,7 +191,10 @@ func tombstonesForNewer(write *Row, active Deletion, old *Row) *Row {
 	}
 	for _, c := range old.Cells {
 		if d := write.deletionOf(c.Column, active); !d.IsLive() && c.Timestamp > d.Timestamp && c.Flags&Tombstone == 0 {
-			c.Flags, c.TTL, c.LocalTime, c.Value = Tombstone, 0, d.LocalTime, nil
+			c.Flags = Tombstone
+			c.TTL = 0
+			c.LocalTime = d.LocalTime
+			c.Value = nil
 			out.Cells = append(out.Cells, c)
 		}
 	}

@@ -59,7 +59,12 @@ func liveParts(k *Buffered) map[string]string {
 // TestSupersede checks that the result acts like an update that is later than all existing data, and that a cell gets a
 // future timestamp only if a plain write would have lost.
 func TestSupersede(t *testing.T) {
-	const present, horizon, future, latest = 50, 60, 100, 1000
+	const (
+		present = 50
+		horizon = 60
+		future  = 100
+		latest  = 1000
+	)
 	table := modelTable(t)
 	keep := func(p Partition) *Buffered {
 		k, err := Buffer(p)

@@ -89,8 +89,13 @@ func (h *Hasher) row(e *Encoding, r *Row, now int64) (own token.Murmur3Stream, e
 // Partition consumes p and returns its hash. p must already be merged, and purged as of now (in seconds).
 func (h *Hasher) Partition(t *schema.Table, p Partition, now int64) (uint64, error) {
 	e := Encoding{Table: t}
-	h.sum, h.Blocks, h.blockState = 0, nil, blockState{open: Live()}
-	h.Bytes, h.Expires, h.Deleted, h.spilled = 0, 0, 0, token.Murmur3Stream{}
+	h.sum = 0
+	h.Blocks = nil
+	h.blockState = blockState{open: Live()}
+	h.Bytes = 0
+	h.Expires = 0
+	h.Deleted = 0
+	h.spilled = token.Murmur3Stream{}
 	h.buf = field.AppendBlock(h.buf[:0], p.Key().Bytes)
 	h.buf = e.appendDeletion(h.buf, p.Deletion())
 	h.noteLocalTime(p.Deletion().LocalTime, 0, now)

@@ -89,7 +89,11 @@ type predicateFilter struct {
 }
 
 func (m *predicateFilter) reset(ps *purgedPartitions, c *Command, o *ResponseOptions) {
-	m.ps, m.c, m.scanned, m.tombstones, m.rows = ps, c, 0, 0, false
+	m.ps = ps
+	m.c = c
+	m.scanned = 0
+	m.tombstones = 0
+	m.rows = false
 	m.tombstonesMax, m.scannedMax = o.TombstonesMax, cmp.Or(o.LookedMax, scannedRowsMax)
 	m.own = m.own[:0]
 	for i, p := range c.Predicates {
@@ -112,7 +116,9 @@ func (m *predicateFilter) Next() (Partition, error) {
 			return nil, err
 		}
 		m.scanned++
-		m.p, m.open, m.none = p, Live(), !m.test.partition(p.Key(), p.StaticRow())
+		m.p = p
+		m.open = Live()
+		m.none = !m.test.partition(p.Key(), p.StaticRow())
 		m.peeked = peekedPartition{Partition: (*matchedPartition)(m), ahead: true}
 		if m.peeked.first, err = m.next(); err != nil {
 			return nil, err

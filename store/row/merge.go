@@ -56,8 +56,13 @@ func (m *Merger) Reset(reversed bool, sources []Partition) Partition {
 func (m *Merger) begin(reversed bool, sources []Partition) {
 	m.reversed = reversed
 	m.from = append(m.from[:0], sources...)
-	m.key, m.deletion, m.open = Key{}, Live(), Live()
-	m.inputs, m.heap, m.consumed, m.group = m.inputs[:0], m.heap[:0], m.consumed[:0], m.group[:0]
+	m.key = Key{}
+	m.deletion = Live()
+	m.open = Live()
+	m.inputs = m.inputs[:0]
+	m.heap = m.heap[:0]
+	m.consumed = m.consumed[:0]
+	m.group = m.group[:0]
 	for i, p := range m.from {
 		if i == 0 {
 			m.key = p.Key()
@@ -101,7 +106,10 @@ func (m *Merger) Close() error {
 	}
 	clear(m.from)
 	clear(m.inputs)
-	m.from, m.inputs, m.heap, m.consumed = m.from[:0], m.inputs[:0], m.heap[:0], m.consumed[:0]
+	m.from = m.from[:0]
+	m.inputs = m.inputs[:0]
+	m.heap = m.heap[:0]
+	m.consumed = m.consumed[:0]
 	return first
 }
 

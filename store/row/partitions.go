@@ -150,7 +150,9 @@ func (m *partitionsMerger) Close() error {
 			first = err
 		}
 	}
-	m.from, m.heap, m.consumed = nil, nil, nil
+	m.from = nil
+	m.heap = nil
+	m.consumed = nil
 	return first
 }
 

@@ -242,7 +242,10 @@ func TestSamples(t *testing.T) {
 				if w.cell != nil && replica == 1 && seed%2 == 0 && r.IntN(4) > 0 {
 					dead := Cell{Path: w.cell.Path, Timestamp: w.cell.Timestamp + 1, Flags: Tombstone, LocalTime: 100}
 					if r.IntN(2) == 0 {
-						dead.Flags, dead.TTL, dead.LocalTime, dead.Value = Expiring, 5, 90, []byte("x")
+						dead.Flags = Expiring
+						dead.TTL = 5
+						dead.LocalTime = 90
+						dead.Value = []byte("x")
 					}
 					w.cell = &dead
 				}

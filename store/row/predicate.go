@@ -209,7 +209,9 @@ func (p *Predicate) cell(c *Cell) bool {
 	case p.Element != nil:
 		return t.Elems[0].Compare(c.Path, p.Element) == 0 && p.compares(t.Elems[1], orEmpty(c.Value))
 	}
-	v, elem, part := orEmpty(c.Value), t.Elems[len(t.Elems)-1], "values"
+	v := orEmpty(c.Value)
+	elem := t.Elems[len(t.Elems)-1]
+	part := "values"
 	if p.Op == ContainsKey || t.Kind == types.Set {
 		v, elem = c.Path, t.Elems[0]
 	}

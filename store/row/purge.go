@@ -55,7 +55,9 @@ type purgedRow struct {
 
 // Reset returns a view of p without its purgeable data. The view may be empty, and is valid until the next Reset.
 func (x *Purger) Reset(p Partition) Partition {
-	x.p, x.asked, x.gcBefore = p, false, x.GCBefore.AtPrefix(p.Key().Prefix)
+	x.p = p
+	x.asked = false
+	x.gcBefore = x.GCBefore.AtPrefix(p.Key().Prefix)
 	for _, key := range x.Forced {
 		if bytes.Equal(key, p.Key().Bytes) {
 			x.gcBefore = math.MaxInt64

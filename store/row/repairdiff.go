@@ -62,7 +62,10 @@ type sourceDiff struct {
 
 // Reset starts a diff for a read of t from n sources.
 func (l *RepairDiff) Reset(t *schema.Table, f *Filter, n int) {
-	l.table, l.filter, l.missingOpen, l.err = t, f, 0, nil
+	l.table = t
+	l.filter = f
+	l.missingOpen = 0
+	l.err = nil
 	l.arena.Reset()
 	for len(l.sources) < n {
 		l.sources = append(l.sources, sourceDiff{})
@@ -71,7 +74,9 @@ func (l *RepairDiff) Reset(t *schema.Table, f *Filter, n int) {
 	l.versions = append(l.versions[:0], make([]*Row, n)...)
 	for i := range l.sources {
 		l.sources[i].b.Reset()
-		l.sources[i].some, l.sources[i].size, l.sources[i].rows = false, 0, 0
+		l.sources[i].some = false
+		l.sources[i].size = 0
+		l.sources[i].rows = 0
 		l.sources[i].split = nil
 	}
 }
@@ -95,7 +100,10 @@ func (l *RepairDiff) Take(dst []byte, i int) (mutation []byte, some bool) {
 	}
 	dst = s.b.Finish(slices.Grow(dst, s.size))
 	s.b.Reset()
-	s.some, s.begun, s.size, s.rows = false, false, 0, 0
+	s.some = false
+	s.begun = false
+	s.size = 0
+	s.rows = 0
 	return dst, true
 }
 
@@ -114,7 +122,9 @@ func (s *sourceDiff) splitRow() {
 	s.b.EndRow()
 	s.split = append(s.split, s.b.Finish(make([]byte, 0, s.size)))
 	s.b.Reset()
-	s.begun, s.inRow, s.size = false, false, 0
+	s.begun = false
+	s.inRow = false
+	s.size = 0
 	s.rows--
 }
 
@@ -130,7 +140,9 @@ func (l *RepairDiff) partition(m *Merger) {
 	l.missingOpen, l.last.Size = 0, NoSize
 	for i := range l.sources {
 		s := &l.sources[i]
-		s.begun, s.need, s.known = false, Live(), false
+		s.begun = false
+		s.need = Live()
+		s.known = false
 		if !m.deletion.IsLive() && m.from[i].Deletion() != m.deletion {
 			l.begin(s)
 			s.b.DeletePartition(m.deletion)

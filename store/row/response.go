@@ -88,9 +88,20 @@ type Response struct {
 // Reset clears the response for reuse and keeps its buffers.
 func (a *Response) Reset() {
 	a.Data, a.hashed = a.Data[:0], a.hashed[:0]
-	a.Digest, a.More, a.Rows, a.Tombstones = [16]byte{}, false, 0, 0
-	a.c, a.parts, a.purged.ps, a.purged.peeked, a.purger.p = nil, 0, nil, peekedPartition{}, nil
-	a.match.ps, a.match.c, a.match.p, a.match.peeked, a.match.tombstones = nil, nil, nil, peekedPartition{}, 0
+	a.Digest = [16]byte{}
+	a.More = false
+	a.Rows = 0
+	a.Tombstones = 0
+	a.c = nil
+	a.parts = 0
+	a.purged.ps = nil
+	a.purged.peeked = peekedPartition{}
+	a.purger.p = nil
+	a.match.ps = nil
+	a.match.c = nil
+	a.match.p = nil
+	a.match.peeked = peekedPartition{}
+	a.match.tombstones = 0
 	a.purger.sampled, a.purger.spared = nil, 0
 	clear(a.match.own)
 }
@@ -103,7 +114,9 @@ func (a *Response) Capacity() int { return cap(a.Data) + cap(a.hashed) }
 func (a *Response) Write(ps Partitions, c *Command, o ResponseOptions) error {
 	a.Reset()
 	a.c, a.o = c, o
-	a.purger.Table, a.purger.Now, a.purger.GCBefore = c.Table, c.Now, o.GCBefore
+	a.purger.Table = c.Table
+	a.purger.Now = c.Now
+	a.purger.GCBefore = o.GCBefore
 	a.purger.sampled = c
 	a.purged.ps, a.purged.x = ps, &a.purger
 	from := Partitions(&a.purged)
@@ -296,11 +309,17 @@ func (a *Response) begin(p Partition) {
 	f := a.c.FilterFor(p.Key(), a.slices)
 	a.slices = append(a.slices[:0], f.Slices...)
 	a.normalizeBounds(f.Reversed)
-	a.at, a.entered, a.open, a.emitted = 0, false, Live(), Live()
+	a.at = 0
+	a.entered = false
+	a.open = Live()
+	a.emitted = Live()
 	if f.Reversed {
 		a.at = len(a.slices) - 1
 	}
-	a.deletion, a.rows, a.rowComplete, a.cut = p.Deletion(), 0, false, false
+	a.deletion = p.Deletion()
+	a.rows = 0
+	a.rowComplete = false
+	a.cut = false
 	a.cover, a.deleted = Live(), false
 	static := p.StaticRow()
 	a.nonEmpty = !a.deletion.IsLive() || static != nil

@@ -46,10 +46,14 @@ func randomSlices(r *rand.Rand, t *schema.Table) []Slice {
 			EndValues: b.at.Values, EndSize: b.size})
 	}
 	if len(out) > 0 && r.IntN(4) == 0 {
-		out[0].Start, out[0].StartValues, out[0].StartSize = nil, nil, 0
+		out[0].Start = nil
+		out[0].StartValues = nil
+		out[0].StartSize = 0
 	}
 	if n := len(out); n > 0 && r.IntN(4) == 0 {
-		out[n-1].End, out[n-1].EndValues, out[n-1].EndSize = nil, nil, 0
+		out[n-1].End = nil
+		out[n-1].EndValues = nil
+		out[n-1].EndSize = 0
 	}
 	return out
 }
@@ -406,7 +410,9 @@ func FuzzReadCommand(f *testing.F) {
 		c := randomCommand(r, table)
 		c.Limits = Limits{Rows: r.IntN(3), PerPartition: r.IntN(3)}
 		if r.IntN(2) == 0 {
-			c.Keys, c.Start, c.End = nil, TokenBound(token.FromInt64(5), true), KeyBound(Key{Bytes: []byte("k")}, false)
+			c.Keys = nil
+			c.Start = TokenBound(token.FromInt64(5), true)
+			c.End = KeyBound(Key{Bytes: []byte("k")}, false)
 			c.Filter.Regulars = randomMask(r, len(table.Regulars))
 		} else {
 			_, at := AppendClustering(nil, table, randomClustering(r))

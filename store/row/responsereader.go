@@ -41,7 +41,11 @@ type responsePartition struct {
 
 // Reset starts reading b, a replica's response to c.
 func (a *ResponseReader) Reset(b []byte, c *Command, p token.Partitioner) {
-	a.c, a.p, a.rest, a.begun, a.keys = c, p, b, false, 0
+	a.c = c
+	a.p = p
+	a.rest = b
+	a.begun = false
+	a.keys = 0
 }
 
 // Next implements Partitions.
@@ -113,9 +117,16 @@ func (p *responsePartition) begin(b []byte, c *Command, by token.Partitioner) er
 		cur.Failf("invalid partition key length %d", n)
 	}
 	p.e = Encoding{Table: c.Table, Timestamp: cur.Vint(), LocalTime: cur.Vint()}
-	p.deletion, p.static, p.open = Live(), nil, Live()
+	p.deletion = Live()
+	p.static = nil
+	p.open = Live()
 	p.reversed, p.flat = c.Filter.Reversed, len(c.Table.Clustering) == 0
-	p.rows, p.last, p.values, p.ended, p.cut, p.err = 0, p.last[:0], nil, false, false, nil
+	p.rows = 0
+	p.last = p.last[:0]
+	p.values = nil
+	p.ended = false
+	p.cut = false
+	p.err = nil
 	if flags&responseDeletion != 0 {
 		p.deletion = p.e.readDeletion(&cur)
 	}
@@ -157,7 +168,9 @@ func (p *responsePartition) Close() error { return nil }
 func (p *responsePartition) Next() (*Unfiltered, error) {
 	for !p.ended && p.err == nil {
 		if len(p.rest) > 0 && p.rest[0]&^1 == responseEnd {
-			p.ended, p.cut, p.rest = true, p.rest[0] == responseEndCut, p.rest[1:]
+			p.ended = true
+			p.cut = p.rest[0] == responseEndCut
+			p.rest = p.rest[1:]
 			if !p.open.IsLive() {
 				p.err = errors.New("unclosed range tombstone")
 			}

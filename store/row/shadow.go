@@ -24,7 +24,9 @@ type Shadow struct {
 // Reset returns p without the data that other shadows. Both must be in clustering order. The result is valid until the
 // next Reset. Closing it closes only p.
 func (s *Shadow) Reset(p, other Partition) (_ Partition, err error) {
-	s.Partition, s.other, s.open = p, other, Live()
+	s.Partition = p
+	s.other = other
+	s.open = Live()
 	if s.staticRow = p.StaticRow(); s.staticRow != nil {
 		s.staticRow = s.under(&s.static, s.staticRow, other.StaticRow())
 	}
@@ -126,7 +128,9 @@ func (p *shadowedPieces) Next() ([]Cell, error) {
 // withoutOverwritten removes, in place, the cells that other deletes or has a later version of. Counter cells stay,
 // because their versions add up.
 func withoutOverwritten(cells []Cell, other *Row) []Cell {
-	kept, later, deletions := cells[:0], other.Cells, other.Complex
+	kept := cells[:0]
+	later := other.Cells
+	deletions := other.Complex
 	for i := range cells {
 		c := &cells[i]
 		for len(later) > 0 && compareCells(&later[0], c) < 0 {

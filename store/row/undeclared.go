@@ -25,7 +25,9 @@ func (g *undeclaredGuard) reset(x *Purger, static *Row) {
 	if static == nil || x.Table.Compact != schema.Sparse {
 		return
 	}
-	g.names, g.open, g.ahead = nil, Live(), nil
+	g.names = nil
+	g.open = Live()
+	g.ahead = nil
 	if static.Pieces != nil {
 		g.columns = append(g.columns, x.Table.Statics...)
 		return

@@ -198,7 +198,9 @@ func (u *Update) readStatic(c *field.Reader) {
 
 // Rewind restarts the iteration at the first row.
 func (u *Update) Rewind() {
-	u.rest, u.open, u.started = u.body, Live(), false
+	u.rest = u.body
+	u.open = Live()
+	u.started = false
 }
 
 // Check validates the whole update and rewinds.

@@ -83,8 +83,14 @@ func (v *View) Reset(ps Partitions, c *Command, staticCounts bool, scan *Scan) {
 	}
 	// Reset only the fields that are used throughout the read; the others are set for each partition or row. A View is
 	// large, so clearing all of it would slow down small reads.
-	v.c, v.staticCounts, v.scan, v.ps = c, staticCounts, scan, ps
-	v.rows, v.parts, v.done, v.buf = 0, 0, false, v.buf[:0]
+	v.c = c
+	v.staticCounts = staticCounts
+	v.scan = scan
+	v.ps = ps
+	v.rows = 0
+	v.parts = 0
+	v.done = false
+	v.buf = v.buf[:0]
 	v.test = evaluator{t: c.Table, now: c.Now, predicates: c.Predicates, parts: v.test.parts}
 }
 
@@ -128,7 +134,11 @@ func (v *View) begin(p Partition) (bool, error) {
 	if v.c.Continues(p.Key()) {
 		v.buf = f.Slices
 	}
-	v.p, v.slices, v.returned, v.ahead, v.slice = p, f.Slices, 0, nil, 0
+	v.p = p
+	v.slices = f.Slices
+	v.returned = 0
+	v.ahead = nil
+	v.slice = 0
 	if f.Reversed {
 		v.slice = len(v.slices) - 1
 	}
@@ -250,7 +260,9 @@ func (v *View) visiblePart(r *Row, buf *visibleRow, selected []bool) *Row {
 		return v.visiblePieces(r, buf, selected)
 	}
 	now := v.c.Now
-	live, held, keep := 0, 0, 0
+	live := 0
+	held := 0
+	keep := 0
 	for i := range r.Cells {
 		c := &r.Cells[i]
 		if !c.IsLive(now) {

@@ -158,7 +158,9 @@ func (r *spanReader) read(f *blockFile, from, to int64) ([]byte, error) {
 		if r.ahead && start >= r.from && start <= r.from+had+2*f.blockSize {
 			n = max(n, min(2*had, spanAheadBytes, f.size-start))
 		}
-		r.raw, r.from, r.checked = slices.Grow(r.raw[:0], int(n))[:n], start, span{start, start}
+		r.raw = slices.Grow(r.raw[:0], int(n))[:n]
+		r.from = start
+		r.checked = span{start, start}
 		if err := f.readAt(r.raw, start, false); err != nil {
 			r.raw = r.raw[:0]
 			return nil, err
@@ -291,7 +293,10 @@ const readAheadBytes = 256 << 10
 func (r *readAhead) limit(end, piece int64) { r.end, r.piece = end, piece }
 
 func (w *window) open(f *blockFile, o ReadOptions) {
-	w.f, w.buf, w.pos, w.o = f, nil, 0, o
+	w.f = f
+	w.buf = nil
+	w.pos = 0
+	w.o = o
 	w.ahead.raw, w.ahead.index = w.ahead.raw[:0], -1
 	w.ahead.limit(0, readAheadBytes)
 }
@@ -302,14 +307,19 @@ const joinedKeepBytes = 128 << 10
 func (w *window) close() {
 	w.handle.Release()
 	w.dropJoined()
-	w.buf, w.o, w.meter, w.run = nil, ReadOptions{}, nil, blockRun{}
+	w.buf = nil
+	w.o = ReadOptions{}
+	w.meter = nil
+	w.run = blockRun{}
 }
 
 // dropJoined drops joined if it is large.
 func (w *window) dropJoined() {
 	if w.metered > 0 || cap(w.joined) > joinedKeepBytes {
 		w.meter.Unbuffer(w.metered)
-		w.buf, w.joined, w.metered = nil, nil, 0
+		w.buf = nil
+		w.joined = nil
+		w.metered = 0
 	}
 }
 

@@ -28,7 +28,9 @@ func tableOfCollections(t *testing.T) *Table {
 			text += fmt.Sprintf(" %c[%d]=value@5", "mn"[i/20], 3*i+c)
 		}
 	}
-	by, disk, d := token.Murmur3Partitioner{}, vfstest.NewMem(), Descriptor{Version: NB, ID: SequenceID(1)}
+	by := token.Murmur3Partitioner{}
+	disk := vfstest.NewMem()
+	d := Descriptor{Version: NB, ID: SequenceID(1)}
 	ps, err := rowtest.Parse(def, by, text)
 	if err = errors.Join(err, disk.MkdirAll("/t")); err != nil {
 		t.Fatal(err)

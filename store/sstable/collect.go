@@ -42,7 +42,10 @@ func (c *collector) observe(ts int64, ttl int32, local int64) {
 	m := &c.meta
 	if c.first {
 		c.first = false
-		m.MinTimestamp, m.MaxTimestamp, m.MinLocalTime, m.MaxLocalTime = ts, ts, local, local
+		m.MinTimestamp = ts
+		m.MaxTimestamp = ts
+		m.MinLocalTime = local
+		m.MaxLocalTime = local
 		m.MinTTL, m.MaxTTL = ttl, ttl
 	} else {
 		m.MinTimestamp, m.MaxTimestamp = min(m.MinTimestamp, ts), max(m.MaxTimestamp, ts)
@@ -178,8 +181,10 @@ func (m *Meta) inherit(from *Meta) {
 	m.MinTTL, m.MaxTTL = from.MinTTL, from.MaxTTL
 	m.MinClustering, m.MaxClustering = from.MinClustering, from.MaxClustering
 	m.HasPartitionDeletions, m.legacyShards = from.HasPartitionDeletions, from.legacyShards
-	m.Level, m.RepairedAt, m.PendingRepair, m.Transient = from.Level, from.RepairedAt, from.PendingRepair,
-		from.Transient
+	m.Level = from.Level
+	m.RepairedAt = from.RepairedAt
+	m.PendingRepair = from.PendingRepair
+	m.Transient = from.Transient
 	m.header = from.header
 
 	share := min(1, float64(n)/float64(all))

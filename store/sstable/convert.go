@@ -144,7 +144,9 @@ func (h *header) withThriftNames(def *schema.Table) (*schema.Table, []int32) {
 		return def, nil
 	}
 	other, positions := *def, map[string]int32{}
-	other.Statics, other.Dropped, other.Indexes = nil, nil, nil
+	other.Statics = nil
+	other.Dropped = nil
+	other.Indexes = nil
 	for _, hc := range h.statics {
 		name := schema.DeclaredName(comparator, []byte(hc.name))
 		if c := cmp.Or(def.Column(name), def.Column(hc.name)); c != nil && c.Kind == schema.Static {
@@ -183,7 +185,9 @@ func (c *Converter) Write(o WriterOptions, dataBytes int64) (out Converted, ok b
 	if c.ended {
 		return out, false, nil
 	}
-	o.Table, o.Partitioner, o.Level = c.table, c.partitioner, 0
+	o.Table = c.table
+	o.Partitioner = c.partitioner
+	o.Level = 0
 	if len(c.sources) == 1 {
 		o.Level = c.sources[0].meta.Level
 	}
@@ -298,7 +302,9 @@ func (s *convertedScan) Next() (row.Partition, error) {
 	if s.super {
 		p = &superPartition{Partition: p, from: s.t.Schema(), to: s.c.table, open: row.Live(), deletion: row.Live()}
 	}
-	s.current.Partition, s.current.scan, s.current.started = p, s, false
+	s.current.Partition = p
+	s.current.scan = s
+	s.current.started = false
 	return &s.current, nil
 }
 

@@ -280,7 +280,9 @@ func TestConvertCassandra3(t *testing.T) {
 		Elems: []*types.Type{types.Native(types.Int), types.Native(types.Int)}}
 	udt := func(a *types.Type) func(*schema.Table) {
 		return func(s *schema.Table) {
-			s.Clustering[0].Type, s.Column("a").Type, s.Column("f").Type = point.Freeze(), a, point.Freeze()
+			s.Clustering[0].Type = point.Freeze()
+			s.Column("a").Type = a
+			s.Column("f").Type = point.Freeze()
 			s.Column("l").Type = types.SetOf(point.Freeze(), false)
 			s.Dropped = []schema.DroppedColumn{{Name: "gone", Kind: schema.Regular, DroppedMicros: 20, ID: 9,
 				Type: types.TupleOf(point.Elems...)}}

@@ -20,7 +20,9 @@ func (t *Table) EstimateKeys(r token.Range) int64 {
 
 // keysUpTo estimates the number of partitions whose token prefix is at most prefix.
 func (t *Table) keysUpTo(prefix uint64) float64 {
-	sampled, keys, last := float64(t.summary.count), float64(t.Keys()), t.LastKey().Prefix
+	sampled := float64(t.summary.count)
+	keys := float64(t.Keys())
+	last := t.LastKey().Prefix
 	switch {
 	case t.unreadable != nil || prefix < t.FirstKey().Prefix:
 		return 0

@@ -399,5 +399,7 @@ func (e *Excerpt) Close() {
 	if e.file != nil {
 		_ = e.file.Close() // read-only, so the error does not matter
 	}
-	e.open, e.file, e.content = "", nil, nil
+	e.open = ""
+	e.file = nil
+	e.content = nil
 }

@@ -204,7 +204,9 @@ func TestLargeExcerpts(t *testing.T) {
 	for k := range uncachedBytesMin / 3000 {
 		text = fmt.Appendf(text, "partition %d\nrow w=0x01@1\n", k)
 	}
-	ks, folder, noise := w.parse(string(text)), t.TempDir(), rand.NewChaCha8([32]byte{})
+	ks := w.parse(string(text))
+	folder := t.TempDir()
+	noise := rand.NewChaCha8([32]byte{})
 	for i, k := range ks {
 		value := make([]byte, 4000+20+i%50/49*9000)
 		_, _ = noise.Read(value[:4000])
@@ -212,7 +214,9 @@ func TestLargeExcerpts(t *testing.T) {
 	}
 	options := func() WriterOptions {
 		o := w.options(NB)
-		o.FS, o.Dir, o.Keys = vfs.NewReal(), folder, int64(len(ks))
+		o.FS = vfs.NewReal()
+		o.Dir = folder
+		o.Keys = int64(len(ks))
 		return o
 	}
 	open := func(d Descriptor) *Table {

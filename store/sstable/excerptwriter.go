@@ -308,7 +308,9 @@ func (w *ExcerptWriter) beginBlocks(d *decoder) error {
 func (w *ExcerptWriter) sectionStart(b []byte) error {
 	d := decoder{all: b}
 	n := int(d.u32())
-	w.last, w.skip, w.wanted = int(d.u32()), int(d.u32()), d.i64()
+	w.last = int(d.u32())
+	w.skip = int(d.u32())
+	w.wanted = d.i64()
 	bytes := int64(n-1)*int64(w.block) + int64(w.last)
 	if n < 1 || n > sectionBlocksMax || w.last < 1 || w.last > w.block || w.skip < 0 || w.skip >= w.block ||
 		w.wanted < 1 || w.wanted > w.left ||
@@ -377,7 +379,9 @@ func (w *ExcerptWriter) consumeBlock(stored []byte) error {
 		data = data[:w.wanted]
 	}
 	whole = whole && len(data) == w.block
-	w.skip, w.wanted, w.left = 0, w.wanted-int64(len(data)), w.left-int64(len(data))
+	w.skip = 0
+	w.wanted -= int64(len(data))
+	w.left -= int64(len(data))
 	w.writeBlock(stored, data, w.sameChunking && whole)
 	if err := w.walk.feed(data); err != nil {
 		return err

@@ -107,7 +107,9 @@ func TestGoldenTablesRewritten(t *testing.T) {
 			tab := w.open(d)
 			w.table.Options.Compression = tab.Compression()
 			o := w.options(d.Version)
-			o.Descriptor.ID, o.Keys, o.Bases = "99", tab.Keys(), tab.meta.Bases()
+			o.Descriptor.ID = "99"
+			o.Keys = tab.Keys()
+			o.Bases = tab.meta.Bases()
 			if _, err := Write(o, tab.Scan(allRows(), ReadOptions{})); err != nil {
 				t.Fatal(err)
 			}

@@ -21,8 +21,13 @@ type indexBlocks struct {
 }
 
 func (b *indexBlocks) start(header int64) {
-	b.infos, b.offsets, b.count = b.infos[:0], b.offsets[:0], 0
-	b.header, b.from, b.open, b.any = header, header, row.Live(), false
+	b.infos = b.infos[:0]
+	b.offsets = b.offsets[:0]
+	b.count = 0
+	b.header = header
+	b.from = header
+	b.open = row.Live()
+	b.any = false
 }
 
 // appendPrefix encodes the clustering of a row or the bound of a marker, as it appears in an entry of the promoted

@@ -107,9 +107,13 @@ func (l *largeRow) open(d *rowDecoder, h *head) error {
 	if err := l.consume(&c, d.rowStart(&c, h)); err != nil {
 		return err
 	}
-	l.d.layout, l.d.bases, l.d.row.Liveness = d.layout, d.bases, d.row.Liveness
+	l.d.layout = d.layout
+	l.d.bases = d.bases
+	l.d.row.Liveness = d.row.Liveness
 	l.d.present = append(l.d.present[:0], d.present...)
-	l.start, l.first, l.pieces = l.w.pos, cellOffset{pos: l.w.pos, column: -1}, 0
+	l.start = l.w.pos
+	l.first = cellOffset{pos: l.w.pos, column: -1}
+	l.pieces = 0
 	l.Rewind()
 	return nil
 }
@@ -143,7 +147,9 @@ func (l *largeRow) consume(c *byteCursor, err error) error {
 func (l *largeRow) Rewind() {
 	if l.again = l.pieces == 1; !l.again {
 		l.w.seek(l.first.pos)
-		l.column, l.left, l.hasLast = l.first.column, l.first.left, false
+		l.column = l.first.column
+		l.left = l.first.left
+		l.hasLast = false
 		l.pieces, l.d.row.Complex = 0, l.d.row.Complex[:0]
 	}
 }
@@ -162,7 +168,9 @@ func (l *largeRow) Next() ([]row.Cell, error) {
 
 func (l *largeRow) readPiece() error {
 	l.pieces++
-	l.d.row.Cells, l.d.bytes, l.copied = l.d.row.Cells[:0], l.d.bytes[:0], l.copied[:0]
+	l.d.row.Cells = l.d.row.Cells[:0]
+	l.d.bytes = l.d.bytes[:0]
+	l.copied = l.copied[:0]
 	pieceBytes, copiedBytes := l.p.filter.PieceBytes, 0
 	for read := 0; ; read++ {
 		if err := l.nextColumn(); err != nil {

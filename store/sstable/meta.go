@@ -266,7 +266,9 @@ func decodeMeta(b []byte, v Version, l layout) (*Meta, error) {
 
 // metaParts splits Statistics.db into its components and verifies all checksums, if the version has them.
 func metaParts(b []byte, l layout) (parts [metaKinds][]byte, err error) {
-	d, summed, sumBytes := decoder{all: b}, !l.cassandra3, 0
+	d := decoder{all: b}
+	summed := !l.cassandra3
+	sumBytes := 0
 	if summed {
 		sumBytes = 4
 	}

@@ -204,7 +204,9 @@ func (t loader) readCompression() error {
 	if t.info.dataBytes == 0 {
 		return t.files.corrupt(CompressionInfo, -1, errShort)
 	}
-	f.info, f.size, f.blockSize = t.info, t.info.dataBytes, int64(t.info.ChunkBytes)
+	f.info = t.info
+	f.size = t.info.dataBytes
+	f.blockSize = int64(t.info.ChunkBytes)
 	if f.codec, err = t.info.codec(); err != nil {
 		return t.files.corrupt(CompressionInfo, -1, err)
 	}
@@ -281,7 +283,9 @@ func (t loader) rebuildLookup(wanted []Component) (map[Component][]byte, error) 
 		chance := t.meta.FilterChance
 		keys.f = newFilter(min(t.meta.Partitions(), t.o.Limits.filterKeys(chance)), chance)
 	}
-	s, n, interval := &summaryBuilder{}, int64(0), intervalOf(t.o.Table)
+	s := &summaryBuilder{}
+	n := int64(0)
+	interval := intervalOf(t.o.Table)
 	err := t.eachEntry(func(at int64, e *indexEntry, _ uint64) error {
 		s.sample(n, interval, t.o.Limits, e.key, at)
 		keys.add(e.key)

@@ -79,12 +79,21 @@ const scanKeepBytes = 2 << 20
 
 // openAt positions p at the partition of index entry e. If e has no key, the key is read from Data.
 func (p *partition) openAt(v *schemaView, e *indexEntry, prefix uint64, filter *row.Filter) error {
-	p.d.mapping, p.d.table, p.statics.mapping, p.statics.table = v.mapping, v.table, v.mapping, v.table
+	p.d.mapping = v.mapping
+	p.d.table = v.table
+	p.statics.mapping = v.mapping
+	p.statics.table = v.table
 	p.d.statics, p.d.regulars = filter.Statics, filter.Regulars
 	p.statics.statics, p.statics.regulars = filter.Statics, filter.Regulars
-	p.filter, p.start, p.prefix, p.err = filter, e.dataPos, prefix, nil
+	p.filter = filter
+	p.start = e.dataPos
+	p.prefix = prefix
+	p.err = nil
 	p.anyKey, p.key = e.key == nil, append(p.key[:0], e.key...)
-	p.slice, p.inside, p.open, p.peeked = 0, false, row.Live(), false
+	p.slice = 0
+	p.inside = false
+	p.open = row.Live()
+	p.peeked = false
 	p.block, p.items = -1, p.items[:0]
 	p.index.set(e)
 	p.dropLarge(scanKeepBytes)
@@ -199,7 +208,9 @@ func (p *partition) corrupt(err error) error {
 // item is a row of more than bytesMax.
 func (p *partition) peekHead(d *rowDecoder, h *head, bytesMax int) error {
 	w := &p.w
-	b, ok, err := w.buf, true, error(nil)
+	b := w.buf
+	ok := true
+	var err error
 	if len(b) == 0 {
 		if b, ok, err = w.more(); err != nil {
 			return err
@@ -299,9 +310,13 @@ func (p *partition) dropLarge(keepBytes int) {
 	p.largeStatic.close()
 	p.largeRow, p.largeStatic = nil, nil
 	// Cells beyond the current row's may still point into the buffers.
-	p.d.row, p.d.bytes, p.d.components = row.Row{}, nil, nil
+	p.d.row = row.Row{}
+	p.d.bytes = nil
+	p.d.components = nil
 	p.statics.row, p.statics.bytes = row.Row{}, nil
-	p.head, p.marker, p.bytes = head{}, row.Marker{}, nil
+	p.head = head{}
+	p.marker = row.Marker{}
+	p.bytes = nil
 }
 
 // seekSlice uses the partition's promoted index, if it has one, to skip forward to the block in which the current slice

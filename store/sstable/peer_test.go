@@ -226,7 +226,9 @@ func finishTransaction(t *testing.T, c *peer.Cassandra, tableDir string, commit 
 		t.Fatal(err)
 	}
 	o := w.options(NB)
-	o.FS, o.Dir, o.Txn = real, tableDir, txn
+	o.FS = real
+	o.Dir = tableDir
+	o.Txn = txn
 	if _, err := Write(o, row.BufferedPartitions(false, w.parse("partition 2\nrow 1,a v=1@1\n")...)); err != nil {
 		t.Fatal(err)
 	}

@@ -22,7 +22,9 @@ var errEntry = errors.New("index entry points beyond the end of the file")
 
 // readEntry decodes the entry at the window's position and advances to its promoted index, which the caller must skip.
 func readEntry(w *window, e *indexEntry, dataSize int64) error {
-	b, ok, err := w.buf, true, error(nil)
+	b := w.buf
+	ok := true
+	var err error
 	for {
 		c := byteCursor{b: b}
 		n := c.take(2)
@@ -33,7 +35,9 @@ func readEntry(w *window, e *indexEntry, dataSize int64) error {
 		if !c.bad {
 			at := w.pos
 			w.skip(c.at)
-			e.dataPos, e.promoted, e.size = int64(pos), w.pos, int64(size)
+			e.dataPos = int64(pos)
+			e.promoted = w.pos
+			e.size = int64(size)
 			if pos >= uint64(dataSize) || size > uint64(w.left()) {
 				return w.f.corrupt(at, errEntry)
 			}

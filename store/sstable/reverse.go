@@ -98,10 +98,14 @@ func (p *partition) loadBlock(n int) error {
 		if err != nil {
 			return err
 		}
-		from, size, p.open = p.start+info.offset, info.width, info.open
+		from = p.start + info.offset
+		size = info.width
+		p.open = info.open
 	}
 	p.w.seek(from)
-	p.block, p.from, p.items = n, from, p.items[:0]
+	p.block = n
+	p.from = from
+	p.items = p.items[:0]
 	if size-indexBlockWidthBase > int64(p.wholeBytesMax()) {
 		return p.locateItems(size)
 	}

@@ -182,7 +182,9 @@ func (r *tableRange) checkBounds(prefix uint64, key []byte) (bool, error) {
 	if r.last.any && compareKeys(r.t.o.Partitioner, r.last.prefix, r.last.key, prefix, key) >= 0 {
 		return false, r.p.corrupt(fmt.Errorf("%w: %#x", errIndexOrder, key))
 	}
-	r.last.any, r.last.prefix, r.last.key = true, prefix, append(r.last.key[:0], key...)
+	r.last.any = true
+	r.last.prefix = prefix
+	r.last.key = append(r.last.key[:0], key...)
 	if !r.start.Open {
 		if c := r.compare(prefix, key, r.start); c < 0 || (c == 0 && !r.start.Inclusive) {
 			return false, nil
@@ -228,7 +230,9 @@ func (r *tableRange) Close() error {
 	r.handle.Release()
 	r.p.pooled = true
 	err := r.p.Close()
-	r.p, r.done, r.segment = nil, true, nil
+	r.p = nil
+	r.done = true
+	r.segment = nil
 	return err
 }
 

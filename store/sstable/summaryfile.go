@@ -185,7 +185,9 @@ func (s *summary) decode(page int, dst []byte) error {
 			binary.LittleEndian.PutUint64(dst[8*i:], prefix)
 		}
 		binary.LittleEndian.PutUint64(dst[8*(n+i):], uint64(offset))
-		last, lastPrefix, lastOffset = append(last[:0], key...), prefix, offset
+		last = append(last[:0], key...)
+		lastPrefix = prefix
+		lastOffset = offset
 	}
 	return nil
 }

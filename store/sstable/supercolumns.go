@@ -100,7 +100,9 @@ func (p *superPartition) Next() (*row.Unfiltered, error) {
 		}
 	}
 	cell := *p.rest[0].cell
-	cell.Column, cell.Path, cell.PathOrder = 0, nil, nil
+	cell.Column = 0
+	cell.Path = nil
+	cell.PathOrder = nil
 	if p.to.Regulars[0].Type.Kind == types.Counter {
 		cell.Flags |= row.CounterCell
 	}

@@ -196,7 +196,9 @@ func (t *Table) checkRows() error {
 	p.w.open(t.data, o)
 	p.index.w.open(t.index, o)
 	defer p.release()
-	next, n, sampled := int64(0), int64(0), 0
+	next := int64(0)
+	n := int64(0)
+	sampled := 0
 	samples := t.summary.reader(o)
 	defer samples.close()
 	sample, sampleAt, err := samples.read(0)

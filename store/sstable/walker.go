@@ -139,7 +139,10 @@ func (k *walker) partition(b []byte) (int64, error) {
 	if err := k.w.startPartition(k.key, deletion); err != nil {
 		return 0, err
 	}
-	k.inside, k.static, k.start, k.deletion = true, k.statics, k.at, deletion
+	k.inside = true
+	k.static = k.statics
+	k.start = k.at
+	k.deletion = deletion
 	if !k.statics {
 		k.w.block.start(int64(n + size))
 	}

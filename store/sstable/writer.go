@@ -48,7 +48,9 @@ type WriterOptions struct {
 // Inherit sets the options that follow from the SSTables whose rows are written: the format version, Keys and Bases. If
 // an input may have legacy counter shards, the output says so too, because it then needs a Converter as well.
 func (o *WriterOptions) Inherit(inputs []*Table) {
-	o.Descriptor.Version, o.Keys, o.Bases = NB, 0, inputs[0].meta.Bases()
+	o.Descriptor.Version = NB
+	o.Keys = 0
+	o.Bases = inputs[0].meta.Bases()
 	for _, t := range inputs {
 		// The version decides, because the layout of an unreadable SSTable is not set.
 		if v := t.o.Descriptor.Version; v == OA || v == da { // They can hold expiry times that nb cannot.
@@ -379,7 +381,9 @@ func (w *Writer) meta() *Meta {
 	if w.data.codec != nil && w.data.size() > 0 {
 		m.CompressionRatio = float64(w.data.out.size) / float64(w.data.size())
 	}
-	m.Level, m.RepairedAt, m.legacyShards = w.o.Level, w.o.RepairedAt, w.o.legacyShards
+	m.Level = w.o.Level
+	m.RepairedAt = w.o.RepairedAt
+	m.legacyShards = w.o.legacyShards
 	m.Intervals, m.HostID = w.o.Intervals, w.o.HostID
 	m.FirstKey, m.LastKey = w.summary.first, w.summary.last
 	if w.from != nil {

@@ -54,7 +54,9 @@ func (b *Builder) Add(vector []byte, tag Tag) bool {
 	norm, ok := b.norm(vector)
 	if ok {
 		h := &b.header
-		h.Norm, h.TagMin, h.TagMax = max(h.Norm, float32(norm)), min(h.TagMin, tag), max(h.TagMax, tag)
+		h.Norm = max(h.Norm, float32(norm))
+		h.TagMin = min(h.TagMin, tag)
+		h.TagMax = max(h.TagMax, tag)
 		b.members = append(b.members, member{vector: bytes.Clone(vector), tag: tag, added: len(b.members)})
 	}
 	return ok
@@ -130,7 +132,9 @@ func (m *member) quantize(point []float32, centroid []byte) {
 		negative := math.Float64bits(r) >> 63
 		m.code[memberHeadBytes+i/8] |= byte(negative) << (i % 8)
 		sign := 1 - 2*float64(negative)
-		squares, sr, sc = squares+r*r, sr+sign*r, sc+sign*c
+		squares += r * r
+		sr += sign * r
+		sc += sign * c
 	}
 	word := uint64(m.tag) << tagShift
 	if sr > 0 {
@@ -152,13 +156,17 @@ func (b *Builder) encode(centroids [][]byte) {
 	var pages, lists [][]byte
 	for from, i := 0, 0; from < len(b.members); from = i {
 		first := &b.members[from]
-		list, nearest, farthest := binary.LittleEndian.AppendUint32(nil, uint32(from)), first.radius, first.radius
+		list := binary.LittleEndian.AppendUint32(nil, uint32(from))
+		nearest := first.radius
+		farthest := first.radius
 		for ; i < min(len(b.members), from+membersMax) && b.members[i].centroid == first.centroid; i++ {
 			m := &b.members[i]
 			if i > from && bytes.Equal(m.vector, b.members[i-1].vector) {
 				binary.LittleEndian.PutUint64(m.code, binary.LittleEndian.Uint64(m.code)|duplicate)
 			}
-			list, nearest, farthest = append(list, m.code...), min(nearest, m.radius), max(farthest, m.radius)
+			list = append(list, m.code...)
+			nearest = min(nearest, m.radius)
+			farthest = max(farthest, m.radius)
 		}
 		lists = append(lists, list)
 		if len(pages) == 0 || len(pages[len(pages)-1]) >= pageBytes {

@@ -4,7 +4,10 @@ package vector
 func distanceOf(a []float32, b []byte) float32 {
 	var sums [4]float32
 	for ; len(a) >= 4; a, b = a[4:], b[16:] {
-		d0, d1, d2, d3 := a[0]-floatAt(b), a[1]-floatAt(b[4:]), a[2]-floatAt(b[8:]), a[3]-floatAt(b[12:])
+		d0 := a[0] - floatAt(b)
+		d1 := a[1] - floatAt(b[4:])
+		d2 := a[2] - floatAt(b[8:])
+		d3 := a[3] - floatAt(b[12:])
 		sums[0] += d0 * d0
 		sums[1] += d1 * d1
 		sums[2] += d2 * d2

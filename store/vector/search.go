@@ -83,7 +83,9 @@ func NewSearch(by Similarity, dimension int, to []byte) *Search {
 	if s.norm, ok = s.space.norm(to); !ok {
 		return nil
 	}
-	s.point, s.stretched, s.sums = make([]float32, s.width), make([]float32, s.width), make([][256]float32, s.width/8)
+	s.point = make([]float32, s.width)
+	s.stretched = make([]float32, s.width)
+	s.sums = make([][256]float32, s.width/8)
 	s.query(s.point, to)
 	for i := range s.sums {
 		sums := &s.sums[i]

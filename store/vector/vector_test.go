@@ -183,7 +183,11 @@ func TestRecall(t *testing.T) {
 
 // TestDistantClusters checks the recall in each of many clusters that are far apart.
 func TestDistantClusters(t *testing.T) {
-	const dimension, islands, each = 128, 100, 100
+	const (
+		dimension = 128
+		islands   = 100
+		each      = 100
+	)
 	r := rand.New(rand.NewPCG(5, 5))
 	var middles [islands][dimension]float64
 	for i := range islands * dimension {

@@ -204,7 +204,9 @@ func (t *trials) evaluate(res *stress.Result, trial *report.Trial) {
 		}
 		if o.Goal.LimitsErrors() {
 			errorsAllowed, cause = true, report.Errors
-			shown.Unit, shown.Value, shown.Limit = "%", 100*o.Value, 100*o.Goal.Errors
+			shown.Unit = "%"
+			shown.Value = 100 * o.Value
+			shown.Limit = 100 * o.Goal.Errors
 		}
 		trial.Goals = append(trial.Goals, shown)
 		if !o.Met {

@@ -47,7 +47,9 @@ func (c *Campaign) startWorkers(ctx context.Context) (err error) {
 			if err != nil {
 				return fmt.Errorf("start a worker on %s: %w", host, err)
 			}
-			w.conn, w.orders, w.replies = conn, gob.NewEncoder(conn), gob.NewDecoder(conn)
+			w.conn = conn
+			w.orders = gob.NewEncoder(conn)
+			w.replies = gob.NewDecoder(conn)
 			w.send(own)
 			return nil
 		})

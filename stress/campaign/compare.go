@@ -170,7 +170,10 @@ func Interleaved(
 		if err = s.Refuse("a comparison of two clusters", notInComparisons); err != nil {
 			return runs, err
 		}
-		s.Own.HTML, s.Own.JSON, s.Own.CSV = "", "", "" // the combined reports are written below
+		// The combined reports are written below.
+		s.Own.HTML = ""
+		s.Own.JSON = ""
+		s.Own.CSV = ""
 		s.Duration, s.Partitions = slice, 0
 		s.Log.Interval, s.Log.NoSummary = max(slice/10, 100*time.Millisecond), true
 		if s.Rate.Threads == 0 {
@@ -189,7 +192,9 @@ func Interleaved(
 		}
 		c.out = io.Discard
 	}
-	lines[0].Own.HTML, lines[0].Own.JSON, lines[0].Own.CSV = own.HTML, own.JSON, own.CSV
+	lines[0].Own.HTML = own.HTML
+	lines[0].Own.JSON = own.JSON
+	lines[0].Own.CSV = own.CSV
 	both.runs = runs[:]
 	both.reports()
 	if len(both.unwritten) > 0 {

@@ -106,7 +106,9 @@ func (c *Campaign) readTrace() error {
 	}
 	rows := csv.NewReader(bytes.NewReader(data))
 	rows.FieldsPerRecord, rows.Comment = -1, '#'
-	at, rate, kind := 0, 1, -1
+	at := 0
+	rate := 1
+	kind := -1
 	last := 0.0
 	for line := 1; ; line++ {
 		row, err := rows.Read()
@@ -117,7 +119,9 @@ func (c *Campaign) readTrace() error {
 			return fmt.Errorf("--shape trace: %s: %w", c.Own.Trace, err)
 		}
 		if line == 1 && len(row) > 3 && row[0] == "run" {
-			at, kind, rate = 1, 2, 3
+			at = 1
+			kind = 2
+			rate = 3
 			continue
 		}
 		if kind >= 0 && row[kind] != "total" {

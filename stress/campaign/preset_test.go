@@ -32,7 +32,9 @@ func (c countingConn) Write(b []byte) (int, error) {
 // The built-in workload has one contact point and one request in flight, so only routing can spread it over the nodes.
 func TestPresetRoutesToAllNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, nodes, sent := sim.New(t, 1), []*sim.Node{}, map[string]*atomic.Int64{}
+		s := sim.New(t, 1)
+		nodes := []*sim.Node{}
+		sent := map[string]*atomic.Int64{}
 		for i := range 3 {
 			n, err := s.NewNode(sim.Options{Name: fmt.Sprint("n", i), Address: fmt.Sprint("10.0.0.", i+1),
 				Seeds: []string{"10.0.0.1"}})

@@ -68,7 +68,9 @@ queries:
 				t.Errorf("%s%v", line, err)
 				continue
 			}
-			s.Partitions, s.Duration, s.Nodes.File = 200, 0, "nodes"
+			s.Partitions = 200
+			s.Duration = 0
+			s.Nodes.File = "nodes"
 			if s.Population.Dist.IsZero() {
 				s.Population.High = min(s.Population.High, 200)
 			} else {

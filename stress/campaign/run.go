@@ -303,14 +303,17 @@ func (w *watcher) interval(i stress.Interval) {
 	line := report.Line{Span: i.Span, Elapsed: i.Elapsed, Error: share, Service: w.c.Rate.Throttle > 0}
 	if len(i.Kinds) > 1 {
 		for k := range i.Kinds {
-			line.Kind, line.Tally, line.Total = i.Kinds[k].Kind, &i.Kinds[k],
-				i.Cumulative[k].Operations+i.Cumulative[k].Errors
+			line.Kind = i.Kinds[k].Kind
+			line.Tally = &i.Kinds[k]
+			line.Total = i.Cumulative[k].Operations + i.Cumulative[k].Errors
 			if line.Tally.Operations+line.Tally.Errors > 0 {
 				fmt.Fprintln(w.out, line.String())
 			}
 		}
 	}
-	line.Kind, line.Tally, line.Total = "total", &i.All, i.Operations+i.Errors
+	line.Kind = "total"
+	line.Tally = &i.All
+	line.Total = i.Operations + i.Errors
 	fmt.Fprintln(w.out, line.String())
 	w.c.logs.interval(w.began.Add(i.Elapsed), i)
 	w.series.Add(i)

@@ -115,7 +115,11 @@ func (c *Campaign) accept(ctx context.Context, a *assignment) (err error) {
 	if err != nil {
 		return err
 	}
-	c.Nodes, c.Mode, c.Errors, c.Scratch, c.Population.Share = a.Nodes, a.Mode, a.Errors, a.Scratch, a.Share
+	c.Nodes = a.Nodes
+	c.Mode = a.Mode
+	c.Errors = a.Errors
+	c.Scratch = a.Scratch
+	c.Population.Share = a.Share
 	c.env.Err = io.Discard
 	if a.Driver != "gocql" {
 		c.env.Driver = nil
@@ -132,9 +136,15 @@ func (c *Campaign) accept(ctx context.Context, a *assignment) (err error) {
 // obey runs one load and returns the last reply. It ignores errors of replies, because the input then ends too.
 func (c *Campaign) obey(ctx context.Context, o *runOrder, orders <-chan order, replies *gob.Encoder) (reply, error) {
 	cfg, stop := c.config(), make(chan struct{})
-	cfg.Connections, cfg.InFlight, cfg.Depth = o.Connections, o.InFlight, (o.InFlight+o.Connections-1)/o.Connections
-	cfg.Rate, cfg.Operations, cfg.Shape = o.Rate, o.Operations, o.Shape
-	cfg.Duration, cfg.Interval, cfg.Stop = o.Duration, o.Interval, stop
+	cfg.Connections = o.Connections
+	cfg.InFlight = o.InFlight
+	cfg.Depth = (o.InFlight + o.Connections - 1) / o.Connections
+	cfg.Rate = o.Rate
+	cfg.Operations = o.Operations
+	cfg.Shape = o.Shape
+	cfg.Duration = o.Duration
+	cfg.Interval = o.Interval
+	cfg.Stop = stop
 	running, end := context.WithCancel(ctx)
 	defer end()
 	await := func() {

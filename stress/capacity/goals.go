@@ -55,7 +55,9 @@ func parseGoal(text string) (Goal, error) {
 		if err != nil || share < 0 || share > 1 {
 			return g, wrong
 		}
-		g.Kind, g.Errors, g.errors = strings.TrimSuffix(name, "."), share, true
+		g.Kind = strings.TrimSuffix(name, ".")
+		g.Errors = share
+		g.errors = true
 		return g, nil
 	}
 	var err error

@@ -113,7 +113,9 @@ func (s *Search) Record(rate float64, kept bool) {
 	s.seen = append(s.seen, trial{rate, kept})
 	if s.grid == nil {
 		if kept {
-			s.low, s.high, s.failed = rate, rate*2, 0
+			s.low = rate
+			s.high = rate * 2
+			s.failed = 0
 			return
 		}
 		if s.failed++; s.failed < failures {

@@ -41,7 +41,11 @@ func known(service, limit float64) float64 {
 // TestQueue checks that the capacity of a simulated queue is found within 3% in under ten simulated minutes for every
 // seed, and that the interval has its stated coverage.
 func TestQueue(t *testing.T) {
-	const service, limit, seconds = 2000.0, 0.010, 10.0
+	const (
+		service = 2000.0
+		limit   = 0.010
+		seconds = 10.0
+	)
 	truth := known(service, limit)
 	held := 0
 	for seed := range uint64(20) {

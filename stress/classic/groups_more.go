@@ -171,7 +171,9 @@ func ParseShape(text string) ([]stress.Leg, error) {
 		legs = sine(low, high, period, all)
 	case "spike":
 		low, high := p.rate(), p.rate()
-		long, every, all := p.time(), p.time(), p.time()
+		long := p.time()
+		every := p.time()
+		all := p.time()
 		if long >= every {
 			p.fail("a spike of %s must be shorter than its period of %s", long, every)
 		}

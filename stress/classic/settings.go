@@ -227,7 +227,9 @@ func defaults() *Settings {
 // Preset returns the settings for the built-in load, which must have been checked.
 func Preset(cfg *preset.Config) *Settings {
 	s := defaults()
-	s.Command, s.Preset, s.Nodes.Addresses = "user", cfg, cfg.Addresses
+	s.Command = "user"
+	s.Preset = cfg
+	s.Nodes.Addresses = cfg.Addresses
 	s.Rate.Threads, s.Rate.Fixed = cfg.InFlight, cfg.Rate
 	s.Partitions, s.Duration = int64(min(cfg.Operations, math.MaxInt64)), cfg.Duration
 	s.Log.Interval, s.Errors.Ignore = cfg.Interval, true

@@ -67,7 +67,9 @@ func compareSample(s Sample, alpha float64, random *rand.Rand) Difference {
 	meanA, errorA := mean(a)
 	meanB, errorB := mean(b)
 	delta, sigma := meanB-meanA, math.Hypot(errorA, errorB)
-	d.A, d.B, d.Change = math.Exp(meanA), math.Exp(meanB), math.Expm1(delta)
+	d.A = math.Exp(meanA)
+	d.B = math.Exp(meanB)
+	d.Change = math.Expm1(delta)
 	if sigma == 0 {
 		d.Low, d.High = d.Change, d.Change
 		return d

@@ -90,8 +90,9 @@ func newColumn(name string, t *types.Type, shape Shape, salt int64, depth int) (
 	if depth > nestingMax {
 		return nil, fmt.Errorf("column %s: its type is nested too deeply", name)
 	}
-	c.identity, c.size, c.cluster = orDefault(shape.Population, population), orDefault(shape.Size, sizeText),
-		orDefault(shape.Cluster, "fixed(1)")
+	c.identity = orDefault(shape.Population, population)
+	c.size = orDefault(shape.Size, sizeText)
+	c.cluster = orDefault(shape.Cluster, "fixed(1)")
 	if low, high := Bounds(c.size); low < 0 || high > sizeMax {
 		return nil, fmt.Errorf("column %s: sizes from %d to %d must be within 0 to %d", name, low, high, sizeMax)
 	}

@@ -113,7 +113,8 @@ type exponential struct{ mean float64 }
 
 // exponentialSums are the partial sums of ln(2)^i / i!, up to 1.
 var exponentialSums = func() (sums []float64) {
-	for sum, power, i := 0.0, 1.0, 1; sum < 1; i++ {
+	sum, power := 0.0, 1.0
+	for i := 1; sum < 1; i++ {
 		power *= math.Ln2 / float64(i)
 		sum += power
 		if len(sums) > 0 && sum == sums[len(sums)-1] {

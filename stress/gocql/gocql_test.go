@@ -40,7 +40,9 @@ func TestDriver(t *testing.T) {
 		}{{preset.Insert, Open, helenus.One, ""}, {preset.Select, nil, helenus.One, ""},
 			{preset.Select, Open, helenus.One, ""}, {preset.Select, Open, helenus.Three, "unavailable"}} {
 			clear(cfg.Workload.Mix[:])
-			cfg.Workload.Mix[load.kind], cfg.Driver, cfg.Consistency = 1, load.driver, load.level
+			cfg.Workload.Mix[load.kind] = 1
+			cfg.Driver = load.driver
+			cfg.Consistency = load.level
 			res, err := preset.Run(t.Context(), cfg)
 			if err != nil {
 				t.Fatal(err)

@@ -162,7 +162,9 @@ func (k *insertKind) newAction(o *operation) action {
 		d.Seed(o.random.Int64())
 		return d
 	}
-	a.partitions, a.selects, a.filled = begin(i.Partitions), begin(i.Select.Spec), begin(i.Filled.Spec)
+	a.partitions = begin(i.Partitions)
+	a.selects = begin(i.Select.Spec)
+	a.filled = begin(i.Filled.Spec)
 	a.batched = &proto.Request{
 		Header:    proto.Header{Op: proto.OpBatch},
 		BatchType: [...]proto.BatchType{proto.BatchLogged, proto.BatchUnlogged, proto.BatchCounter}[k.batch],
@@ -179,7 +181,10 @@ func share(r gen.Ratio, d gen.Dist) float64 {
 }
 
 func (a *insertAction) begin() *proto.Request {
-	a.visits, a.count, a.sent, a.cells = a.visits[:0], 0, 0, nil
+	a.visits = a.visits[:0]
+	a.count = 0
+	a.sent = 0
+	a.cells = nil
 	a.buf.reset()
 	i := &a.table.Insert
 	for range a.load.take(max(a.partitions.Next(), 1)) {

@@ -121,7 +121,9 @@ func (a *scanAction) begin() *proto.Request {
 		if !ok {
 			return nil
 		}
-		a.arc, a.last, a.request.Params.PagingState = arc, "", nil
+		a.arc = arc
+		a.last = ""
+		a.request.Params.PagingState = nil
 		a.tokens[0], a.tokens[1] = types.AppendBigInt(a.tokens[0][:0], arc.After),
 			types.AppendBigInt(a.tokens[1][:0], arc.Last)
 		a.request.Params.Values = append(a.request.Params.Values[:0], proto.Value{Bytes: a.tokens[0]},

@@ -76,7 +76,10 @@ func (c *Config) Profile() *profile.Profile {
 // NewLoad returns the operations of the profile. c must have been checked.
 func (c *Config) NewLoad(opt ops.Options) (*ops.Load, error) {
 	w, t := &c.Workload, &c.Workload.Table
-	opt.Script, opt.Level, opt.Unprepared, opt.Inline = w, c.Consistency, c.Unprepared, c.Unprepared
+	opt.Script = w
+	opt.Level = c.Consistency
+	opt.Unprepared = c.Unprepared
+	opt.Inline = c.Unprepared
 	l := ops.NewLoad(opt, &ops.Seeds{})
 	table := &ops.Table{Schema: &profile.Schema{}, NewGenerator: func() (*gen.Table, error) {
 		rows := gen.NewNumberedTable(t, int(t.Rows), t.Columns, t.ColumnBytes)

@@ -43,7 +43,9 @@ func (p *Profile) MoveTo(keyspace string, protected []string) error {
 		}
 		*cql = moved
 	}
-	p.Keyspace, p.KeyspaceCQL, p.Replicas = keyspace, Statement{}, 0
+	p.Keyspace = keyspace
+	p.KeyspaceCQL = Statement{}
+	p.Replicas = 0
 	return nil
 }
 

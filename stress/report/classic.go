@@ -54,7 +54,9 @@ func (l *Line) latency() *stress.Counts {
 }
 
 func (l *Line) String() string {
-	t, c, s := l.Tally, l.latency(), l.Span.Seconds()
+	t := l.Tally
+	c := l.latency()
+	s := l.Span.Seconds()
 	gc := l.GC.values()
 	return fmt.Sprintf(
 		"%-50s%10d,%8.0f,%8.0f,%8.0f,%8.1f,%8.1f,%8.1f,%8.1f,%8.1f,%8.1f,%7.1f,%9.5f,%7d,%7.0f,%8.0f,%8.0f,%8.0f,%8.0f",

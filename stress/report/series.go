@@ -293,13 +293,17 @@ func (s *Series) Phase(from, to float64) (p KindPoint, seconds float64) {
 		p.Rate += i.All.Rate * i.Span
 		p.Errors += i.All.Errors
 		p.Max = max(p.Max, i.All.Max)
-		p50, p99, p999 = append(p50, i.All.P50), append(p99, i.All.P99), append(p999, i.All.P999)
+		p50 = append(p50, i.All.P50)
+		p99 = append(p99, i.All.P99)
+		p999 = append(p999, i.All.P999)
 	}
 	if seconds == 0 {
 		return p, 0
 	}
 	p.Rate /= seconds
 	middle := func(v []float64) float64 { slices.Sort(v); return v[len(v)/2] }
-	p.P50, p.P99, p.P999 = middle(p50), middle(p99), middle(p999)
+	p.P50 = middle(p50)
+	p.P99 = middle(p99)
+	p.P999 = middle(p999)
 	return p, seconds
 }

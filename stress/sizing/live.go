@@ -190,7 +190,10 @@ func (a *Assessment) checkZones(o *Observation) {
 		down[n.HostID] = n.Liveness == report.Down
 	}
 	fragile := func(r report.TokenRange) bool {
-		replicas, up, largest, racks := 0, 0, 0, map[string]int{}
+		replicas := 0
+		up := 0
+		largest := 0
+		racks := map[string]int{}
 		for _, at := range r.Replicas {
 			if at.Datacenter != a.Datacenter {
 				continue
@@ -225,7 +228,9 @@ func (a *Assessment) checkZones(o *Observation) {
 
 // advise says what keeps every resource within its limit until the horizon, and keeps only the worst node of each.
 func (a *Assessment) advise(horizon time.Duration) {
-	factors, worst, known := map[string]float64{}, []Headroom{}, true
+	factors := map[string]float64{}
+	worst := []Headroom{}
+	known := true
 	for _, h := range a.Resources {
 		if _, seen := factors[h.Name]; !seen {
 			worst, known = append(worst, h), known && h.growth != nil

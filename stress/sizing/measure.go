@@ -137,7 +137,9 @@ func (e *experiment) start(ctx context.Context, mix, format string, args ...any)
 	if err != nil {
 		return nil, err
 	}
-	s.Mode.User, s.Mode.Password, s.Own.Clients = e.Username, e.Password, e.Clients
+	s.Mode.User = e.Username
+	s.Mode.Password = e.Password
+	s.Own.Clients = e.Clients
 	s.Scratch = classic.Scratch{Keyspace: e.keyspace, Protected: e.cluster.keyspaces}
 	return campaign.Start(ctx, s, e.Env)
 }
@@ -354,7 +356,9 @@ func (e *experiment) judge(t *trial) error {
 }
 
 func newStep(inFlight int, a, b *trial) Step {
-	both, x, y := stress.Sum([]*stress.Result{a.Result, b.Result}), a.cpuMicros(), b.cpuMicros()
+	both := stress.Sum([]*stress.Result{a.Result, b.Result})
+	x := a.cpuMicros()
+	y := b.cpuMicros()
 	s := Step{InFlight: float64(inFlight), Rate: both.Rate, CPUMicros: (x + y) / 2, CPUSpread: math.Abs(x-y) / (x + y),
 		Latencies: map[string]stress.Latency{"": both.Latency}}
 	for _, k := range both.Kinds {

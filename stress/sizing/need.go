@@ -96,7 +96,9 @@ func (n *Need) dailyGrowth(m *Measurement) float64 {
 
 // bytesAt returns the size of one replica after some time. Under a TTL, the initial rows expire evenly.
 func (n *Need) bytesAt(m *Measurement, after time.Duration) float64 {
-	initial, growth, elapsed := n.Data.bytes(m), n.dailyGrowth(m), days(after)
+	initial := n.Data.bytes(m)
+	growth := n.dailyGrowth(m)
+	elapsed := days(after)
 	if life := days(n.ttl(m)) * expiryLag; life > 0 && growth > 0 {
 		elapsed = min(elapsed, life)
 		initial *= 1 - elapsed/life

@@ -23,7 +23,9 @@ func (p *Plan) Table() [][]string {
 		rows[0] = append(rows[0], p.Currency+"/month")
 	}
 	for _, a := range p.Answers {
-		nodes, fewest, most := strconv.Itoa(a.NodesPerZone), min(a.NodesRange[0], a.NodesPerZone), a.NodesRange[1]
+		nodes := strconv.Itoa(a.NodesPerZone)
+		fewest := min(a.NodesRange[0], a.NodesPerZone)
+		most := a.NodesRange[1]
 		if most == 0 {
 			nodes += " (uncertain)"
 		} else if most = max(most, a.NodesPerZone); fewest < most {

@@ -86,10 +86,14 @@ func observed(replicas int, at func(ago float32) (cpu, disk float32)) *Observati
 		if step/12%7 >= 5 { // a weekend
 			cpu /= 2
 		}
-		s.CPU, s.DiskUsed, s.Reads = append(s.CPU, cpu), append(s.DiskUsed, disk), append(s.Reads, cpu*1e4)
+		s.CPU = append(s.CPU, cpu)
+		s.DiskUsed = append(s.DiskUsed, disk)
+		s.Reads = append(s.Reads, cpu*1e4)
 	}
 	s.ProcessCPU = s.CPU
-	o, h, all := &Observation{}, report.History{StepSeconds: 7200, Series: s}, []report.Replica{}
+	o := &Observation{}
+	h := report.History{StepSeconds: 7200, Series: s}
+	all := []report.Replica{}
 	for _, id := range []string{"a", "b", "c"} {
 		o.Nodes = append(
 			o.Nodes,

@@ -183,6 +183,8 @@ func (c *Console) balance(ctx context.Context, r *http.Request, out *content) er
 			p.Plan = c.plan(ctx, p.Load)
 		}
 	}
-	out.Title, out.Cluster, out.Body = "Balance", cluster.About.Name, p
+	out.Title = "Balance"
+	out.Cluster = cluster.About.Name
+	out.Body = p
 	return nil
 }

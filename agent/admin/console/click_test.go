@@ -40,7 +40,9 @@ func openPage(t *testing.T, browser, url string) *page {
 	_, _ = in.Close(), out.Close() // the browser has its own
 	t.Cleanup(func() {
 		_ = cmd.Process.Kill()
-		_, _, _ = cmd.Wait(), to.Close(), from.Close()
+		_ = cmd.Wait()
+		_ = to.Close()
+		_ = from.Close()
 		if t.Failed() {
 			t.Log(log)
 		}

@@ -195,13 +195,17 @@ func (c *Console) page(name string, fill func(context.Context, *http.Request, *c
 		}
 		name, code := name, http.StatusOK
 		if err := fill(ctx, r, what); err != nil {
-			name, code, what.Title, what.Body = "problem", http.StatusServiceUnavailable, "Temporarily unavailable",
-				err.Error()
+			name = "problem"
+			code = http.StatusServiceUnavailable
+			what.Title = "Temporarily unavailable"
+			what.Body = err.Error()
 			switch report.KindOf(err) {
 			case report.NotFound:
 				code, what.Title = http.StatusNotFound, "Not found"
 			case report.Forbidden:
-				code, what.Title, what.Every = http.StatusForbidden, "Not allowed", 0
+				code = http.StatusForbidden
+				what.Title = "Not allowed"
+				what.Every = 0
 			}
 		}
 		c.render(w, name, code, what)

@@ -27,7 +27,10 @@ var now = time.Date(2026, 12, 21, 7, 0, 0, 0, time.UTC)
 
 // cluster returns a fake cluster with one node up, one joining and one down.
 func cluster() operation.Handlers {
-	load, owns, left, soon := int64(5<<20), 0.5, int64(90), int64(40)
+	load := int64(5 << 20)
+	owns := 0.5
+	left := int64(90)
+	soon := int64(40)
 	tokens := []string{"-9000000000000000000", "0", "4000000000000000000"}
 	ring := report.Ring{Effective: true, Members: []report.Member{
 		{Address: "10.0.0.1", HostID: "one", Datacenter: "dc1", Rack: nasty, Liveness: report.Up,

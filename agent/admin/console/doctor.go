@@ -92,7 +92,10 @@ func (c *Console) doctor(ctx context.Context, _ *http.Request, out *content) err
 	}
 	certificates := c.certificates(ctx, cluster, out.At)
 	p := &doctorPage{c.diagnose(ctx, true), certificates[:min(len(certificates), certificatesMax)], cluster.Missing}
-	out.Title, out.Cluster, out.Body, out.Every = "Doctor", cluster.About.Name, p, int(diagnosisTTL/time.Second)
+	out.Title = "Doctor"
+	out.Cluster = cluster.About.Name
+	out.Body = p
+	out.Every = int(diagnosisTTL / time.Second)
 	return nil
 }
 

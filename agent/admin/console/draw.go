@@ -106,7 +106,11 @@ func ring(nodes []overview.Node, first int, load *ringLoad) template.HTML {
 
 // density draws a histogram of a datacenter's load by token, inward from the token ranges.
 func density(w *strings.Builder, load *ringLoad, dc string) {
-	const barCount, base, heightMax = 120, tokenRadius - 8, 55
+	const (
+		barCount  = 120
+		base      = tokenRadius - 8
+		heightMax = 55
+	)
 	bars, size := make([]float64, barCount), load.Ring.Size().Float()
 	for _, l := range load.Ring.Loads {
 		if l.DC == "" || l.DC == dc {

@@ -15,7 +15,10 @@ import (
 
 const (
 	// These limit the lists on the overview page.
-	busiestMax, slowestMax, latestEventsMax, latestErrorsMax = 4, 5, 6, 5
+	busiestMax      = 4
+	slowestMax      = 5
+	latestEventsMax = 6
+	latestErrorsMax = 5
 	// recordsMax limits the pages of events and of the log.
 	recordsMax = 200
 )
@@ -61,7 +64,9 @@ func (c *Console) overview(ctx context.Context, _ *http.Request, out *content) e
 	overview.Busiest(p.Busiest)
 	p.Busiest = p.Busiest[:min(len(p.Busiest), busiestMax)]
 	p.Slow = slowStatements{cluster.At, cluster.Slow[:min(len(cluster.Slow), slowestMax)]}
-	out.Title, out.Cluster, out.Body = "Overview", cluster.About.Name, p
+	out.Title = "Overview"
+	out.Cluster = cluster.About.Name
+	out.Body = p
 	return nil
 }
 
@@ -92,7 +97,9 @@ func (c *Console) node(ctx context.Context, r *http.Request, out *content) error
 			return err
 		}
 	}
-	out.Title, out.Cluster, out.Body = p.Node.Address, cluster.About.Name, p
+	out.Title = p.Node.Address
+	out.Cluster = cluster.About.Name
+	out.Body = p
 	return nil
 }
 
@@ -125,7 +132,9 @@ func (c *Console) tables(ctx context.Context, r *http.Request, out *content) err
 		}
 		p.Keyspaces = append(p.Keyspaces, one)
 	}
-	out.Title, out.Cluster, out.Body = "Tables", cluster.About.Name, p
+	out.Title = "Tables"
+	out.Cluster = cluster.About.Name
+	out.Body = p
 	return nil
 }
 
@@ -189,7 +198,9 @@ func (c *Console) table(ctx context.Context, r *http.Request, out *content) erro
 		p.Largest.Partitions, p.Largest.Err = c.largePartitions(ctx, largestAt, &p.Table)
 	}
 	p.Charts = tableCharts(cluster)
-	out.Title, out.Cluster, out.Body = name, cluster.About.Name, p
+	out.Title = name
+	out.Cluster = cluster.About.Name
+	out.Body = p
 	return nil
 }
 
@@ -209,7 +220,9 @@ func (c *Console) slow(ctx context.Context, _ *http.Request, out *content) error
 	if err != nil {
 		return err
 	}
-	out.Title, out.Cluster, out.Body = "Slow statements", cluster.About.Name, slowStatements{cluster.At, cluster.Slow}
+	out.Title = "Slow statements"
+	out.Cluster = cluster.About.Name
+	out.Body = slowStatements{cluster.At, cluster.Slow}
 	return nil
 }
 
@@ -243,7 +256,9 @@ func (c *Console) events(ctx context.Context, r *http.Request, out *content) err
 		}
 	}
 	slices.Sort(p.Kinds)
-	out.Title, out.Cluster, out.Body = "Events", cluster.About.Name, p
+	out.Title = "Events"
+	out.Cluster = cluster.About.Name
+	out.Body = p
 	return nil
 }
 
@@ -276,7 +291,9 @@ func (c *Console) log(ctx context.Context, r *http.Request, out *content) error 
 			p.Groups = append(p.Groups, overview.LogGroup{LogRecord: record, Node: p.Node, Count: 1})
 		}
 	}
-	out.Title, out.Cluster, out.Body = "Log", cluster.About.Name, p
+	out.Title = "Log"
+	out.Cluster = cluster.About.Name
+	out.Body = p
 	return nil
 }
 
@@ -316,7 +333,10 @@ func (c *Console) settings(ctx context.Context, r *http.Request, out *content) e
 		}
 	}
 	about, err := operation.DescribeCluster.Ask(ctx, c.opt.Node, report.Empty{})
-	out.Title, out.Cluster, out.Body, out.Every = "Settings", about.Name, p, 0
+	out.Title = "Settings"
+	out.Cluster = about.Name
+	out.Body = p
+	out.Every = 0
 	return err
 }
 

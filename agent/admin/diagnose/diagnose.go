@@ -174,7 +174,9 @@ func (a *Admin) listeners(ctx context.Context) []report.Listener {
 	}
 	if a.opts.Subsystems.ServesThrift() {
 		thrift := out[1] // it is protected like the CQL port
-		thrift.Kind, thrift.Port, thrift.Serving = report.ThriftListener, c.RPCPort, true
+		thrift.Kind = report.ThriftListener
+		thrift.Port = c.RPCPort
+		thrift.Serving = true
 		out = append(out, thrift)
 	}
 	for i := range out {

@@ -224,7 +224,9 @@ func FuzzRestore(f *testing.F) {
 	f.Add([]byte(`{"events":[{"kind":"node"}]}`))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		a := startAt(vfstest.NewMem(), 2)
-		_, _, _ = a.restore(body), a.restoreTrend(body), a.events.restore(body)
+		_ = a.restore(body)
+		_ = a.restoreTrend(body)
+		_ = a.events.restore(body)
 		a.work(2, 3)
 		h := a.ask(t, report.HistoryRequest{})
 		if _, err := json.Marshal(h); err != nil || len(h.Series.Reads) > shortCount {

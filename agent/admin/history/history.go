@@ -212,7 +212,9 @@ func (r *Recorder) history(q report.HistoryRequest) (report.History, error) {
 	case q.Long:
 		t = &chosen.long
 	}
-	out.StepSeconds, out.Step, out.Series = int64(t.step/time.Second), t.last, t.series()
+	out.StepSeconds = int64(t.step / time.Second)
+	out.Step = t.last
+	out.Series = t.series()
 	for name, t := range r.tracked {
 		if name != "" {
 			out.Tables = append(out.Tables, t.activity())
@@ -241,7 +243,10 @@ func (t *tracks) activity() report.TableActivity {
 		out.ReadP99, out.WriteP99 = max(out.ReadP99, p[readP99]), max(out.WriteP99, p[writeP99])
 	}
 	if !known {
-		out.Reads, out.Writes, out.ReadP99, out.WriteP99 = unknown, unknown, unknown, unknown
+		out.Reads = unknown
+		out.Writes = unknown
+		out.ReadP99 = unknown
+		out.WriteP99 = unknown
 		return out
 	}
 	out.Reads, out.Writes = out.Reads/steps, out.Writes/steps

@@ -113,8 +113,9 @@ func between(before, now *reading) (row [nodeColumns]float32) {
 		}
 		return float32(s.Percentile(p)) / 1000
 	}
-	row[reads], row[writes], row[failures] = rate(read.Count), rate(written.Count),
-		rate(int64(now.errors-before.errors))
+	row[reads] = rate(read.Count)
+	row[writes] = rate(written.Count)
+	row[failures] = rate(int64(now.errors - before.errors))
 	row[readP50], row[readP99] = micros(&read, 0.5), micros(&read, 0.99)
 	row[writeP50], row[writeP99] = micros(&written, 0.5), micros(&written, 0.99)
 	row[replicaReads] = rate(now.replica.reads - before.replica.reads)

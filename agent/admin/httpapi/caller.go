@@ -141,7 +141,9 @@ func (s *Server) guard(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 		w.Header().Set("Cache-Control", "no-store")
-		site, origin, secured := r.Header.Get("Sec-Fetch-Site"), r.Header.Get("Origin"), s.opt.Auth != nil
+		site := r.Header.Get("Sec-Fetch-Site")
+		origin := r.Header.Get("Origin")
+		secured := s.opt.Auth != nil
 		var problem *report.Error
 		otherOrigin := origin != "" && origin != originOf(r)
 		otherSite := site != "" && site != "same-origin" && site != "none"

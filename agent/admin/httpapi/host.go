@@ -172,7 +172,9 @@ func traffic(loopback bool) (received, sent uint64, ok bool) {
 			ip, isIP := a.(*net.IPNet)
 			return isIP && !ip.IP.IsLinkLocalUnicast()
 		}) {
-			received, sent, ok = received+counters[at].BytesRecv, sent+counters[at].BytesSent, true
+			received += counters[at].BytesRecv
+			sent += counters[at].BytesSent
+			ok = true
 		}
 	}
 	return received, sent, ok

@@ -32,10 +32,14 @@ type pool struct {
 // pools returns those of Cassandra's thread pools that have a counterpart here. There are only a few, because most work
 // runs in completion callbacks and not in a pool.
 func (a *Admin) pools() []pool {
-	reads, clients, stored := a.opts.Replica.Stats(), a.opts.Server.Stats(), a.opts.Store.Stats()
+	reads := a.opts.Replica.Stats()
+	clients := a.opts.Server.Stats()
+	stored := a.opts.Store.Stats()
 	flushing, unflushed := a.opts.Store.Flushing()
 	stalled, stalls := a.opts.Store.StalledWrites()
-	config, held, backlog := a.opts.Settings.Config(), clients.Holding.Load(), 0
+	config := a.opts.Settings.Config()
+	held := clients.Holding.Load()
+	backlog := 0
 	for _, n := range a.opts.Store.Compactor.Pending() {
 		backlog += n
 	}
@@ -73,7 +77,9 @@ func (a *Admin) Metrics() []metrics.Metric {
 	gauge := func(name, help string, unit metrics.Unit, read func() int64) metrics.Metric {
 		return metrics.GaugeFunc(name, help, unit, func() float64 { return float64(read()) })
 	}
-	cs, ss, st := a.opts.Coord.Stats(), a.opts.Server.Stats(), a.opts.Store.Stats()
+	cs := a.opts.Coord.Stats()
+	ss := a.opts.Server.Stats()
+	st := a.opts.Store.Stats()
 	hs := a.opts.Hints.Stats()
 	all := []metrics.Metric{
 		count("reads", "Reads coordinated.", cs.Reads.Load),

@@ -129,8 +129,10 @@ func (a *Admin) hintsView() []system.Record {
 			r["oldest"], r["newest"] = f.Oldest, f.Newest
 		}
 		if n := a.opts.Members.State().Node(f.Host); n != nil {
-			r["address"], r["port"], r["dc"], r["rack"] = n.Broadcast.Addr(), int(n.Broadcast.Port()),
-				string(n.Datacenter), string(n.Rack)
+			r["address"] = n.Broadcast.Addr()
+			r["port"] = int(n.Broadcast.Port())
+			r["dc"] = string(n.Datacenter)
+			r["rack"] = string(n.Rack)
 			r["status"] = strings.ToUpper(string(report.LivenessOf(a.opts.Members.Alive(f.Host))))
 		}
 		out = append(out, r)

@@ -47,8 +47,10 @@ func (a *Admin) outboundView() (out []system.Record) {
 			}
 		}
 		r := peerRecord(n)
-		r["active_connections"], r["pending_count"], r["pending_bytes"], r["using_bytes"] = up, requests, queued,
-			p.Bytes
+		r["active_connections"] = up
+		r["pending_count"] = requests
+		r["pending_bytes"] = queued
+		r["using_bytes"] = p.Bytes
 		out = append(out, r)
 	}
 	return out
@@ -59,7 +61,9 @@ func (a *Admin) inboundView() (out []system.Record) {
 	for id, s := range a.opts.Wire.Inbound() {
 		if n := state.Node(id); n != nil {
 			r := peerRecord(n)
-			r["received_count"], r["received_bytes"], r["using_bytes"] = s.Received, s.ReceivedBytes, s.MemoryBytes
+			r["received_count"] = s.Received
+			r["received_bytes"] = s.ReceivedBytes
+			r["using_bytes"] = s.MemoryBytes
 			r["scheduled_count"], r["processed_count"] = s.InFlight, s.Received-s.InFlight
 			out = append(out, r)
 		}
@@ -78,8 +82,10 @@ func (a *Admin) batchesView() (out []system.Record) {
 		query.BatchCounter: "counter"} {
 		r := system.Record{"name": "partitions_per_" + name + "_batch"}
 		if s := a.opts.Engine.BatchSizes(kind); s.Count > 0 {
-			r["max"], r["p50th"], r["p99th"], r["p999th"] = s.Max, float64(s.Percentile(0.5)),
-				float64(s.Percentile(0.99)), float64(s.Percentile(0.999))
+			r["max"] = s.Max
+			r["p50th"] = float64(s.Percentile(0.5))
+			r["p99th"] = float64(s.Percentile(0.99))
+			r["p999th"] = float64(s.Percentile(0.999))
 		}
 		out = append(out, r)
 	}
@@ -132,9 +138,13 @@ func (a *Admin) streamingView() (out []system.Record) {
 			"duration_millis":        time.Since(f.Began).Milliseconds(),
 		}
 		if f.Sending {
-			r["bytes_sent"], r["bytes_to_send"], r["files_to_send"] = f.Bytes, f.Total, f.Files
+			r["bytes_sent"] = f.Bytes
+			r["bytes_to_send"] = f.Total
+			r["files_to_send"] = f.Files
 		} else {
-			r["bytes_received"], r["bytes_to_receive"], r["files_to_receive"] = f.Bytes, f.Total, f.Files
+			r["bytes_received"] = f.Bytes
+			r["bytes_to_receive"] = f.Total
+			r["files_to_receive"] = f.Files
 		}
 		if f.Total > 0 {
 			r["progress_percentage"] = min(100, 100*float32(f.Bytes)/float32(f.Total))

@@ -182,7 +182,10 @@ func (a *Admin) collections(context.Context, report.Empty) (report.Collections, 
 	if len(recent) > 0 {
 		out.PauseStdDev = math.Sqrt(squares / float64(len(recent)))
 	}
-	c.at, c.count, c.pause, c.freed = now, gc.NumGC, gc.PauseTotal, freed[0].Value.Uint64()
+	c.at = now
+	c.count = gc.NumGC
+	c.pause = gc.PauseTotal
+	c.freed = freed[0].Value.Uint64()
 	return out, nil
 }
 

@@ -86,7 +86,10 @@ func (r *Relay) Verbs() []wire.Verb {
 		NewResponse: func() wire.Message { return new(response) },
 	}
 	load := operate
-	load.ID, load.Name, load.Access, load.Lane = VerbLoad, "LOAD", wire.JoinAccess, wire.Urgent
+	load.ID = VerbLoad
+	load.Name = "LOAD"
+	load.Access = wire.JoinAccess
+	load.Lane = wire.Urgent
 	load.Handle = func(q *wire.Request) {
 		*q.Message.(*request) = request{operation.BalanceLoad.Name, json.RawMessage("{}"), operation.CallerOf(r.ctx)}
 		r.handle(q)

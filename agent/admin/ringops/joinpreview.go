@@ -88,7 +88,9 @@ func imaginedJoins(s *meta.State, me *meta.Node, r report.JoinRequest) (out []me
 		return nil, report.Errorf(report.NotFound, "no member has the address or host id %s; ctl status lists them",
 			r.Replaces)
 	case r.Replaces != "":
-		join.Replaces, join.Node.Datacenter, racks = dead.HostID, dead.Datacenter, []string{string(dead.Rack)}
+		join.Replaces = dead.HostID
+		join.Node.Datacenter = dead.Datacenter
+		racks = []string{string(dead.Rack)}
 	case len(racks) == 0:
 		racks = []string{string(me.Rack)}
 	case slices.Contains(racks, ""):

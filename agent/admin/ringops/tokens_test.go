@@ -53,7 +53,9 @@ func worst(t *testing.T, s *meta.State, dc helenus.Datacenter, factor int) float
 	if err != nil {
 		t.Fatal(err)
 	}
-	stored, inRack, rackStores := map[*ring.Node]float64{}, map[helenus.Rack]float64{}, map[helenus.Rack]float64{}
+	stored := map[*ring.Node]float64{}
+	inRack := map[helenus.Rack]float64{}
+	rackStores := map[helenus.Rack]float64{}
 	for _, n := range s.Topology.Nodes() {
 		if n.Datacenter == dc {
 			inRack[n.Rack] += float64(len(n.Tokens))

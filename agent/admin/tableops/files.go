@@ -80,7 +80,11 @@ func (a *Admin) importFiles(ctx context.Context, r report.ImportRequest, p *job.
 	if err != nil {
 		return err
 	}
-	o.KeepLevel, o.Copy, o.NoVerify, o.Rows, o.Progress = r.KeepLevel, r.Copy, r.NoVerify, r.Rows, p.Add
+	o.KeepLevel = r.KeepLevel
+	o.Copy = r.Copy
+	o.NoVerify = r.NoVerify
+	o.Rows = r.Rows
+	o.Progress = p.Add
 	o.Owned = a.importableRanges(s, t)
 	p.Begin(a.opts.Store.ImportBytes(r.Directories), "bytes")
 	err = a.opts.Store.Import(ctx, t.ID, r.Directories, o)

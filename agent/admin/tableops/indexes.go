@@ -94,8 +94,10 @@ func (a *Admin) attachedIndexes() (out []system.Record) {
 	a.eachAttached(func(x *index.Stats, r system.Record) {
 		col := x.Table.Column(x.Index.Column)
 		isText := col.Type.Kind == types.Text || col.Type.Kind == types.ASCII
-		r["is_queryable"], r["is_building"], r["is_string"], r["analyzer"] = true, x.Missing > 0, isText,
-			"NoOpAnalyzer{}"
+		r["is_queryable"] = true
+		r["is_building"] = x.Missing > 0
+		r["is_string"] = isText
+		r["analyzer"] = "NoOpAnalyzer{}"
 		if rules := x.Index.Folds(); rules != 0 {
 			r["analyzer"] = fmt.Sprintf("NonTokenizingAnalyzer{caseSensitive=%t, normalized=%t, ascii=%t}",
 				rules&fold.Case == 0, rules&fold.Form != 0, rules&fold.Accent != 0)

@@ -41,7 +41,12 @@ func spreadOf(buckets []store.SizeBucket) report.Histogram {
 		}
 		return float64(buckets[len(buckets)-1].End)
 	}
-	h.Mean, h.P50, h.P75, h.P95, h.P98, h.P99 = sum/float64(h.Count), at(0.5), at(0.75), at(0.95), at(0.98), at(0.99)
+	h.Mean = sum / float64(h.Count)
+	h.P50 = at(0.5)
+	h.P75 = at(0.75)
+	h.P95 = at(0.95)
+	h.P98 = at(0.98)
+	h.P99 = at(0.99)
 	h.Min, h.Max = float64(buckets[0].Begin), at(1)
 	return h
 }
@@ -74,8 +79,10 @@ func (a *Admin) tableStats(_ context.Context, r report.TablesRequest) (report.Ta
 }
 
 func (a *Admin) tableReport(f *store.TableStats) report.TableStats {
-	reads, writes, ranges, files := f.Counters.Reads.Snapshot(), f.Counters.Writes.Snapshot(),
-		f.Counters.Ranges.Snapshot(), f.Counters.Files.Snapshot()
+	reads := f.Counters.Reads.Snapshot()
+	writes := f.Counters.Writes.Snapshot()
+	ranges := f.Counters.Ranges.Snapshot()
+	files := f.Counters.Files.Snapshot()
 	out := report.TableStats{
 		Keyspace:             f.Table.Keyspace,
 		Table:                f.Table.Name,

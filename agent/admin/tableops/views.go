@@ -51,9 +51,9 @@ func (a *Admin) latencyView(of func(*store.Counters) *metrics.Recent) func() []s
 		all, lately := h.Snapshot(), h.Window()
 		seconds := min(a.opts.Now().Sub(a.opts.Started), metrics.RecentSpan).Seconds()
 		r["count"], r["per_second"] = all.Count, rounded(float64(lately.Count)/max(seconds, 1))
-		r["p50th_ms"], r["p99th_ms"], r["max_ms"] = rounded(float64(lately.Percentile(0.5))/1e6),
-			rounded(float64(lately.Percentile(0.99))/1e6),
-			rounded(float64(lately.Max)/1e6)
+		r["p50th_ms"] = rounded(float64(lately.Percentile(0.5)) / 1e6)
+		r["p99th_ms"] = rounded(float64(lately.Percentile(0.99)) / 1e6)
+		r["max_ms"] = rounded(float64(lately.Max) / 1e6)
 	})
 }
 

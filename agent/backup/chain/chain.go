@@ -212,7 +212,10 @@ func (c *chain) add(e entry, m *manifest) {
 			if len(b.Files) > 0 {
 				b.key = b.Files[0].Key
 			}
-			b.manifest, b.index, b.bytes, b.Files = &e, i, TotalSize(b.Files), nil
+			b.manifest = &e
+			b.index = i
+			b.bytes = TotalSize(b.Files)
+			b.Files = nil
 			c.bases[b.Table] = append(c.bases[b.Table], b)
 		}
 		for _, x := range m.Breaks {

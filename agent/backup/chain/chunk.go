@@ -102,7 +102,10 @@ func (b *Batch) Add(r *commitlog.Archived) error {
 		b.open = false
 		return nil
 	case r.Kind == commitlog.Mark && !b.open:
-		b.open, c.after, c.start, c.seal = true, r.Pos, r.Second, r.Second
+		b.open = true
+		c.after = r.Pos
+		c.start = r.Second
+		c.seal = r.Second
 	case r.Kind == commitlog.Mark:
 		c.seal = r.Second
 	case r.Kind == commitlog.Note:
@@ -137,7 +140,9 @@ func (b *Batch) addNote(r *commitlog.Archived) error {
 		b.states = append(b.states,
 			noted{entry{kind: stateEntry, end: r.Pos, start: second, epoch: m.Epoch, content: m.Content}, m})
 		for _, base := range m.Emptied {
-			base.From, base.At, base.Second = r.Pos, r.Pos, second
+			base.From = r.Pos
+			base.At = r.Pos
+			base.Second = second
 			b.manifest.Bases = append(b.manifest.Bases, base)
 		}
 	}

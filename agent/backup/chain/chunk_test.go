@@ -112,8 +112,10 @@ func FuzzDecode(f *testing.F) {
 
 // TestRunsUnderWrongClocks checks which run pruning keeps after the clocks were ahead or behind for a while.
 func TestRunsUnderWrongClocks(t *testing.T) {
-	good, ahead, behind, later := run{start: 1000, seal: 2000}, run{start: 9000, seal: 9060}, run{start: 10, seal: 70},
-		run{start: 2060, seal: 4000}
+	good := run{start: 1000, seal: 2000}
+	ahead := run{start: 9000, seal: 9060}
+	behind := run{start: 10, seal: 70}
+	later := run{start: 2060, seal: 4000}
 	for _, c := range []struct {
 		runs    []run
 		horizon int64

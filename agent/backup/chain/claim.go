@@ -294,7 +294,9 @@ func (w *Writer) putClaim(ctx context.Context) error {
 		number, err = lastClaim(ctx, w.bucket, w.host, c.log)
 	}
 	if err == nil {
-		c.last, c.made, c.pending = max(number, c.last+1), true, nil
+		c.last = max(number, c.last+1)
+		c.made = true
+		c.pending = nil
 	}
 	return err
 }

@@ -146,7 +146,9 @@ func (x *cut) checkCovers(q Query) error {
 		}
 	}
 	// Tables of one placement mostly have the same coverage, which needs to be checked only once.
-	checked, covers, signature := map[string]bool{}, make([]*cover, len(x.sources)), []byte(nil)
+	checked := map[string]bool{}
+	covers := make([]*cover, len(x.sources))
+	var signature []byte
 	for i := range x.layout.Tables {
 		t := &x.layout.Tables[i]
 		if !q.selects(*t) {

@@ -94,9 +94,15 @@ func parseEntry(name string) (e entry, ok bool) {
 	e.number, e.kind = n[0], entryKind(parts[1])
 	switch e.kind {
 	case chunkEntry:
-		e.after, e.end, e.start, e.seal = position(2), position(4), int64(n[6]), int64(n[7])
+		e.after = position(2)
+		e.end = position(4)
+		e.start = int64(n[6])
+		e.seal = int64(n[7])
 	case stateEntry:
-		e.end, e.start, e.epoch, e.content = position(2), int64(n[4]), meta.Epoch(n[5]), meta.Epoch(n[6])
+		e.end = position(2)
+		e.start = int64(n[4])
+		e.epoch = meta.Epoch(n[5])
+		e.content = meta.Epoch(n[6])
 	case manifestEntry:
 		e.hash = n[2]
 	default:

@@ -34,7 +34,9 @@ func (f forgery) upload(t *testing.T, c *Catalog, host helenus.HostID) {
 }
 
 func TestForgedChain(t *testing.T) {
-	a, b, table := helenus.HostID{1}, helenus.HostID{2}, schema.TableID{3}
+	a := helenus.HostID{1}
+	b := helenus.HostID{2}
+	table := schema.TableID{3}
 	valid := func() forgery {
 		f := forgery{state: entry{number: 1, kind: stateEntry, end: position(2), start: 11, epoch: 5, content: 5},
 			layout: layout{Paxos: schema.TableID{1}, Batches: schema.TableID{2},
@@ -50,7 +52,10 @@ func TestForgedChain(t *testing.T) {
 		"nothing":  func(_, _ *forgery) {},
 		"no epoch": func(a, b *forgery) { a.state.epoch, b.state.epoch = 0, 0 },
 		"other system tables": func(_, b *forgery) {
-			b.state.epoch, b.state.content, b.layout.Paxos, b.manifest.Bases[0].Table = 4, 4, table, table
+			b.state.epoch = 4
+			b.state.content = 4
+			b.layout.Paxos = table
+			b.manifest.Bases[0].Table = table
 		},
 		"a path as an SSTable": func(a, _ *forgery) { a.manifest.Bases[2].Files = []File{{ID: "x/y", Size: 1}} },
 	} {

@@ -189,7 +189,9 @@ type Metadata struct {
 // cluster's keys, and of its jobs all but the definitions and topics of changefeeds.
 func NoteMetadata(before, s *meta.State, settings Settings, filled []schema.TableID) []byte {
 	stored := *s
-	stored.Jobs, stored.Security, stored.PagingKey = s.Feeds(), nil, meta.PagingKey{}
+	stored.Jobs = s.Feeds()
+	stored.Security = nil
+	stored.PagingKey = meta.PagingKey{}
 	m := &Metadata{Epoch: s.Epoch, Content: max(s.ContentEpoch, settings.Changed),
 		Layout: pack(nil, codec.Append(nil, layoutOf(s, settings))), State: pack(nil, meta.EncodeState(nil, &stored))}
 	for _, t := range Tables(s) {

@@ -69,7 +69,9 @@ func (s modelStep) String() string {
 
 // exploreStates searches breadth-first, so the first state for which wrong returns a reason ends a shortest run.
 func exploreStates[S comparable](start S, next func(S, successor[S]), wrong func(*S) string) (steps []string, n int) {
-	states, parents, seen := []S{start}, []int{-1}, map[S]struct{}{start: {}}
+	states := []S{start}
+	parents := []int{-1}
+	seen := map[S]struct{}{start: {}}
 	for i := 0; i < len(states); i++ {
 		if reason := wrong(&states[i]); reason != "" {
 			for steps = []string{reason}; i > 0; i = parents[i] {

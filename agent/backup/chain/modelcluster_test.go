@@ -24,9 +24,12 @@ const (
 type nodeSet uint8
 
 const (
-	modelNodes                 = 4
-	nodeA, nodeB, nodeC, nodeD = nodeSet(1), nodeSet(2), nodeSet(4), nodeSet(8)
-	allNodes                   = nodeA | nodeB | nodeC | nodeD
+	modelNodes = 4
+	nodeA      = nodeSet(1)
+	nodeB      = nodeSet(2)
+	nodeC      = nodeSet(4)
+	nodeD      = nodeSet(8)
+	allNodes   = nodeA | nodeB | nodeC | nodeD
 )
 
 func (n nodeSet) has(i int) bool   { return n>>i&1 != 0 }
@@ -258,7 +261,9 @@ func (m *clusterModel) commit(s clusterState, step successor[clusterState]) {
 	if int(s.head)+1 == len(m.epochs) {
 		return
 	}
-	next, then, late := s, m.epochs[s.head+1], false
+	next := s
+	then := m.epochs[s.head+1]
+	late := false
 	next.head++
 	switch {
 	case then.truncated != now.truncated:

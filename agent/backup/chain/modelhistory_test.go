@@ -123,7 +123,9 @@ func (m *historyModel) onNode(s historyState, cluster, i int, step func(historyS
 			for j := range historyNodes { // the grace period has passed
 				o := &next.nodes[original][j]
 				if cluster == theCopy && m.outage && o.admitted && !s.fresh.has(j) && m.violation != noRecheck {
-					o.admitted, o.claimed, o.resuming = false, false, true
+					o.admitted = false
+					o.claimed = false
+					o.resuming = true
 				}
 			}
 		})

@@ -193,7 +193,9 @@ func (m *nodeModel) write(s nodeState, step nodeStep) {
 	}
 	if !s.afterT {
 		next := s
-		next.afterT, next.endAtT, next.truncatedAtT = true, s.end, s.truncation == allDone
+		next.afterT = true
+		next.endAtT = s.end
+		next.truncatedAtT = s.truncation == allDone
 		next.rowsAtT = s.memtable | s.files.rows() | s.noted
 		step(next, "T passes", 0)
 	}
@@ -202,7 +204,9 @@ func (m *nodeModel) write(s nodeState, step nodeStep) {
 func (m *nodeModel) compact(s nodeState, step nodeStep) {
 	if s.memtable != 0 {
 		next := s
-		next.files, next.memtable, next.flushed = s.files.with(s.memtable), 0, s.end
+		next.files = s.files.with(s.memtable)
+		next.memtable = 0
+		next.flushed = s.end
 		step(next, "the memtable is flushed", 0)
 	}
 	if m.purge && s.files.rows()&theDelete != 0 && s.memtable&theRow == 0 {
@@ -225,7 +229,9 @@ func (m *nodeModel) compact(s nodeState, step nodeStep) {
 func (m *nodeModel) ingestFiles(s nodeState, step nodeStep) {
 	if m.leave && s.ingestion == notStarted && !s.away && s.memtable == 0 {
 		next := s
-		next.away, next.files, next.written = true, 0, theRow|theDelete
+		next.away = true
+		next.files = 0
+		next.written = theRow | theDelete
 		step(next, "the range leaves the node; elsewhere the row is deleted and purged", 0)
 	}
 	arriving := s.acceptable(m.ingest)
@@ -237,7 +243,9 @@ func (m *nodeModel) ingestFiles(s nodeState, step nodeStep) {
 	switch {
 	case s.ingestion == allDone || s.ingestion == notStarted && arriving == 0 && !s.away:
 	case (s.ingestion == notStarted) == (m.violation == breakLate):
-		next.files, next.written, next.away = s.files.with(arriving), s.written|arriving, false
+		next.files = s.files.with(arriving)
+		next.written = s.written | arriving
+		next.away = false
 		if s.away {
 			step(next, "the range returns by a stream without SSTables", 0)
 		} else if arriving != 0 {
@@ -259,7 +267,10 @@ func (m *nodeModel) truncateTable(s nodeState, step nodeStep) {
 	switch {
 	case !m.truncate:
 	case s.truncation == notStarted && s.ingestion != halfDone:
-		next.noted, next.memtable, next.files, next.flushed = s.memtable|s.files.rows(), 0, 0, s.end
+		next.noted = s.memtable | s.files.rows()
+		next.memtable = 0
+		next.files = 0
+		next.flushed = s.end
 		step(next, "a TRUNCATE removes all rows", 0)
 	case s.truncation == halfDone:
 		next.noted = 0
@@ -297,7 +308,9 @@ func (m *nodeModel) archive(s nodeState, step nodeStep) {
 	for i, o := range s.sequence {
 		next = s
 		if m.loss && !s.lost && o.kind != noObject {
-			next.sequence[i], next.lost, next.wasCovered = modelObject{}, true, false
+			next.sequence[i] = modelObject{}
+			next.lost = true
+			next.wasCovered = false
 			step(next, [...]string{baseObject: "the manifest of a base backup is lost",
 				notesObject: "the manifest with the break is lost", chunkObject: "a chunk is lost"}[o.kind], 0)
 		}
@@ -314,7 +327,9 @@ func (m *nodeModel) backUp(s nodeState, step nodeStep) {
 		next = s
 		if s.length < m.objects && (s.uploaded || s.pending.files == 0 || m.violation == manifestFirst) {
 			next.upload(modelObject{kind: baseObject, base: s.pending})
-			next.capture, next.pending, next.uploaded = notStarted, modelBase{}, false
+			next.capture = notStarted
+			next.pending = modelBase{}
+			next.uploaded = false
 			step(next, "the manifest is uploaded", 0)
 		}
 		return
@@ -458,7 +473,9 @@ func (s *nodeState) notes(visit func(r logRecord, at uint8, object int)) {
 func (m *nodeModel) newestBase(s *nodeState, r modelRun, evenAfterT bool) (newest modelBase, object int, ok bool) {
 	consider := func(b modelBase, i int) {
 		if (!b.afterT || evenAfterT) && r.after <= b.from && b.at <= r.end && b.at >= newest.at {
-			newest, object, ok = b, i, true
+			newest = b
+			object = i
+			ok = true
 		}
 	}
 	s.notes(func(note logRecord, at uint8, i int) {

@@ -142,7 +142,9 @@ func (w *Writer) reload(ctx context.Context) (named map[string]bool, err error) 
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.chain, w.stored, fresh.accept = fresh, stored, nil
+	w.chain = fresh
+	w.stored = stored
+	fresh.accept = nil
 	return named, nil
 }
 

@@ -85,7 +85,11 @@ func (w *Writer) NewBatch(ctx context.Context, notBefore commitlog.Position) (*B
 	if r == nil || r.end.Compare(notBefore) < 0 {
 		return b, notBefore, nil
 	}
-	b.open, b.chunk.after, b.chunk.end, b.chunk.start, b.chunk.seal = true, r.end, r.end, r.seal, r.seal
+	b.open = true
+	b.chunk.after = r.end
+	b.chunk.end = r.end
+	b.chunk.start = r.seal
+	b.chunk.seal = r.seal
 	return b, r.end, nil
 }
 

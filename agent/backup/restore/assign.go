@@ -95,7 +95,9 @@ func (q *request) assign(
 	for _, ks := range keyspaces {
 		byName[ks.Name] = ks
 	}
-	a, all, tables := attempt{Mask: m}, q.rolesIn(s, byName), stagedTables(byName)
+	a := attempt{Mask: m}
+	all := q.rolesIn(s, byName)
+	tables := stagedTables(byName)
 	for _, n := range s.Nodes {
 		if slices.ContainsFunc(tables, func(t *schema.Table) bool {
 			return all[t.Keyspace].merges[n.HostID] != nil || all[t.Keyspace].copies[n.HostID] != nil
@@ -187,7 +189,9 @@ func (q *request) addBatches(
 	}
 	// These are by node. A node needs space for what it has downloaded or what it has in the end, whichever is more,
 	// and for its part of the largest batch.
-	final, batch, extra := make([]float64, len(a.Nodes)), make([]float64, len(a.Nodes)), make([]float64, len(a.Nodes))
+	final := make([]float64, len(a.Nodes))
+	batch := make([]float64, len(a.Nodes))
+	extra := make([]float64, len(a.Nodes))
 	var collected, redundant, copied float64
 	from, sampled := 0, share(p, q.Sample.restrict([]token.Range{token.Whole()}))
 	for i, t := range tables {
@@ -217,7 +221,10 @@ func (q *request) addBatches(
 			add(report.RestoreMerge, math.Ceil(redundant))
 			add(report.RestoreCopy, copied)
 		}
-		from, collected, redundant, copied = i+1, 0, 0, 0
+		from = i + 1
+		collected = 0
+		redundant = 0
+		copied = 0
 		clear(batch)
 	}
 	for n, host := range a.Nodes {

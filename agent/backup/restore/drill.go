@@ -196,8 +196,10 @@ func (r *Restorer) scheduleDrill(ctx context.Context, s *meta.State) error {
 			return nil //nolint:nilerr // a shutdown, or a run that an operator has just started, is no failed drill
 		}
 		r.opts.Log.Error("cannot start the scheduled restore drill", "error", err)
-		result.State, result.Error, result.Ended, result.Drill = report.Failed, explain(err), new(r.now()),
-			&report.Drill{}
+		result.State = report.Failed
+		result.Error = explain(err)
+		result.Ended = new(r.now())
+		result.Drill = &report.Drill{}
 	}
 	return r.replace(ctx, drillKind, request{}, result)
 }

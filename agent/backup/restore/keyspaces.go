@@ -85,7 +85,9 @@ func (q *request) selected(all *schema.Schema, from *schema.Keyspace) *schema.Ke
 	// A single table brings along only the functions of its masks, and the types that it and they use.
 	used := map[string]bool{}
 	use := func(name string) { used[name] = true }
-	ks.Functions, ks.Aggregates, ks.Types = map[string]*schema.Function{}, nil, maps.Clone(from.Types)
+	ks.Functions = map[string]*schema.Function{}
+	ks.Aggregates = nil
+	ks.Types = maps.Clone(from.Types)
 	for _, c := range t.StoredColumns() {
 		schema.Uses(c.Type, use)
 		if c.Mask == nil || c.Mask.Keyspace != from.Name {
@@ -141,12 +143,17 @@ func (q *request) renamed(from *schema.Keyspace, m mask) *schema.Keyspace {
 	}
 	for _, def := range from.Functions {
 		f := *def
-		f.Keyspace, f.Args, f.Returns = name, to.types(f.Args), to.typ(f.Returns)
+		f.Keyspace = name
+		f.Args = to.types(f.Args)
+		f.Returns = to.typ(f.Returns)
 		ks = ks.WithFunction(&f)
 	}
 	for _, def := range from.Aggregates {
 		a := *def
-		a.Keyspace, a.Args, a.Returns, a.StateType = name, to.types(a.Args), to.typ(a.Returns), to.typ(a.StateType)
+		a.Keyspace = name
+		a.Args = to.types(a.Args)
+		a.Returns = to.typ(a.Returns)
+		a.StateType = to.typ(a.StateType)
 		ks = ks.WithAggregate(&a)
 	}
 	for key, note := range from.Notes {

@@ -111,7 +111,9 @@ func (r *Restorer) dropChain(ctx context.Context, j *run, lost lostChainError) (
 	r.opts.Log.Warn("the restore starts again without the backup of a node", "id", j.ID, "host", lost.host,
 		"error", lost)
 	return r.edit(ctx, j, r.discard, func(q *request, c *cursor) {
-		q.Point, c.attempt, c.Step = point, attempt{}, 0
+		q.Point = point
+		c.attempt = attempt{}
+		c.Step = 0
 		if len(c.Result.Warnings) < 2*warningsMax {
 			c.Result.Warnings = append(c.Result.Warnings, fmt.Sprintf("the backup of node %s is not used, so writes "+
 				"at ONE that reached only that node are missing: %v", lost.host, lost))
@@ -228,8 +230,12 @@ func (r *Restorer) finish(ctx context.Context, j *run, state report.JobState, wh
 		if c.phase() == report.RestoreBuild {
 			state, why = report.Done, ""
 		}
-		c.Result, c.attempt, c.Step = j.Result, attempt{}, 0
-		c.Result.State, c.Result.Error, c.Result.Ended = state, why, new(r.now())
+		c.Result = j.Result
+		c.attempt = attempt{}
+		c.Step = 0
+		c.Result.State = state
+		c.Result.Error = why
+		c.Result.Ended = new(r.now())
 	})
 	if err == nil {
 		r.opts.Log.Log(ctx, levelOf(state), "restore ended", "kind", j.kind, "id", j.ID, "state", state, "reason", why)

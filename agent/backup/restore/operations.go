@@ -103,7 +103,9 @@ func (r *Restorer) status(s *meta.State, j *run) report.Restore {
 	if !j.isRunning() {
 		return out
 	}
-	out.Phase, out.Step, out.Steps = j.phase(), min(j.Step+1, len(j.Steps)), len(j.Steps)
+	out.Phase = j.phase()
+	out.Step = min(j.Step+1, len(j.Steps))
+	out.Steps = len(j.Steps)
 	var inStep, done, total int64
 	hosts, workers := members(s), r.workers(s, j)
 	for i, x := range r.poll(s, hosts, pollRequest{}) {

@@ -136,7 +136,9 @@ func (r *Restorer) describe(d *draft) error {
 	}
 	a, e := d.assign(s, d.src.state, keyspaces, d.plan.Parts, m)
 	p := &d.shown
-	p.From, p.Cluster, p.Time = d.Asked.From, d.src.Cluster.Name, time.Unix(d.Point.Time, 0).UTC()
+	p.From = d.Asked.From
+	p.Cluster = d.src.Cluster.Name
+	p.Time = time.Unix(d.Point.Time, 0).UTC()
 	p.History = d.src.History
 	p.DownloadBytes, p.Warnings = a.Steps[0].Bytes, append(p.Warnings, warnings...)
 	if d.Asked.Roles {

@@ -159,7 +159,10 @@ func (m mask) apply(id schema.TableID) schema.TableID {
 
 func (r *Restorer) newMask() (m mask) {
 	r.opts.Rand(m[:])
-	m[0], m[6], m[8] = m[0]|1, m[6]&0x0f, m[8]&0x3f // it is never zero, and keeps a UUID's version and variant
+	// The mask is never zero, and keeps a UUID's version and variant.
+	m[0] |= 1
+	m[6] &= 0x0f
+	m[8] &= 0x3f
 	return m
 }
 

@@ -94,7 +94,9 @@ func (r *Restorer) work(ctx context.Context, s *meta.State) error {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.progress.Mask, r.progress.Step, r.progress.Finished = j.Mask, j.Step, false
+	r.progress.Mask = j.Mask
+	r.progress.Step = j.Step
+	r.progress.Finished = false
 	if isFatal(err) {
 		var lost lostChainError
 		errors.As(err, &lost)

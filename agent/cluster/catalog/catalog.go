@@ -150,7 +150,9 @@ func (c *Catalog) Run(ctx context.Context) error {
 // CheckCurrent returns an error if this node fails to apply metadata without which it must not serve clients: it would
 // accept revoked passwords and permissions, or return truncated rows.
 func (c *Catalog) CheckCurrent() error {
-	failure, applied, committed := c.failure.Load(), c.State(), c.opts.Cluster.State()
+	failure := c.failure.Load()
+	applied := c.State()
+	committed := c.opts.Cluster.State()
 	harmless := applied.Roles == committed.Roles && applied.LastTruncation() == committed.LastTruncation()
 	if failure == nil || *failure == nil || harmless {
 		return nil

@@ -272,7 +272,10 @@ func (c *core) apply(n *node, d *delta, direct bool, at time.Duration) {
 	located := d.generation > n.generation
 	restartedUnnoticed := located && n.liveness == Up
 	if located {
-		n.generation, n.heartbeat, n.version, n.values = d.generation, 0, 0, d.values
+		n.generation = d.generation
+		n.heartbeat = 0
+		n.version = 0
+		n.values = d.values
 		c.touch(n)
 	}
 	for _, v := range d.values {
@@ -312,7 +315,9 @@ func (c *core) mark(n *node, l Liveness, reason string, at time.Duration) {
 		return
 	}
 	c.events = append(c.events, event{n.target, l, reason, n.liveness == Unknown})
-	n.liveness, n.reason, n.since = l, reason, at
+	n.liveness = l
+	n.reason = reason
+	n.since = at
 	c.touch(n)
 }
 

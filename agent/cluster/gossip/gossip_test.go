@@ -492,7 +492,9 @@ func TestOptions(t *testing.T) {
 		"phi_convict_threshold": func(o *Options) { o.PhiConvictThreshold = -1 },
 		"needs a network":       func(o *Options) { o.Members = nil },
 		"want 16, 24 or 32": func(o *Options) {
-			o.Members, o.Net, o.Key = nil, &fakeNet{}, func() []byte { return make([]byte, 5) }
+			o.Members = nil
+			o.Net = &fakeNet{}
+			o.Key = func() []byte { return make([]byte, 5) }
 		},
 		"":                       func(*Options) {},
 		"gossip: the generation": func(o *Options) { o.Generation = -1 },

@@ -122,7 +122,9 @@ func (w *world) start(i int, generation int64, change ...func(*Options)) {
 		w.t.Fatal(err)
 	}
 	m.mu.Lock()
-	m.Gossip, m.down, m.done = g, false, make(chan error, 1)
+	m.Gossip = g
+	m.down = false
+	m.done = make(chan error, 1)
 	m.mu.Unlock()
 	g.Set(LocalState{Status: fmt.Sprintf("NORMAL,%d", i), Datacenter: "dc1",
 		Rack: helenus.Rack(fmt.Sprintf("r%d", i%3)), Release: helenus.ReleaseVersion,

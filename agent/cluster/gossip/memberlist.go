@@ -109,7 +109,9 @@ const retransmits = 4
 
 func (p *swim) config(cluster wire.ClusterID, t *port) *memberlist.Config {
 	c := memberlist.DefaultLANConfig()
-	c.Name, c.Label, c.Transport = p.self.ID.String(), cluster.String(), t
+	c.Name = p.self.ID.String()
+	c.Label = cluster.String()
+	c.Transport = t
 	c.BindPort, c.AdvertisePort = int(p.self.Addr.Port()), int(p.self.Addr.Port())
 	c.Keyring = p.keys
 	c.RetransmitMult = retransmits
@@ -118,7 +120,10 @@ func (p *swim) config(cluster wire.ClusterID, t *port) *memberlist.Config {
 	c.EnableCompression = false
 	c.DeadNodeReclaimTime = time.Second // a node may come back at another address
 	c.TCPTimeout = 2 * time.Second
-	c.Delegate, c.Events, c.Alive, c.Ping = (*delegate)(p), (*delegate)(p), (*delegate)(p), (*delegate)(p)
+	c.Delegate = (*delegate)(p)
+	c.Events = (*delegate)(p)
+	c.Alive = (*delegate)(p)
+	c.Ping = (*delegate)(p)
 	// memberlist's log is for debugging. This package logs what operators need.
 	c.Logger = slog.NewLogLogger(p.log.Handler(), slog.LevelDebug)
 	return c

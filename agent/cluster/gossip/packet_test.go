@@ -14,7 +14,9 @@ import (
 
 func samples() map[string]*packet {
 	id := func(n byte) helenus.HostID { return helenus.HostID{0: 0xA0, 15: n} }
-	syn, ack, ack2 := new(packet), new(packet), new(packet)
+	syn := new(packet)
+	ack := new(packet)
+	ack2 := new(packet)
 	syn.addDigest(digest{id(1), wallAt, 300})
 	syn.addDigest(digest{id(2), 0, 0})
 	ack.addDigest(digest{id(1), wallAt, 290})

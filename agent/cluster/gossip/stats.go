@@ -60,7 +60,9 @@ func (g *Gossip) Stats() Stats {
 	seeds := g.Seeds()
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	now, n, t := g.now().at, &g.counts, g.core.tally
+	now := g.now().at
+	n := &g.counts
+	t := g.core.tally
 	f := Stats{
 		Seeds:         seeds,
 		Threshold:     g.core.threshold,

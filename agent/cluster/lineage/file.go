@@ -39,7 +39,9 @@ func (l *Lineage) load() error {
 // decode changes l only if it succeeds.
 func (l *Lineage) decode(b []byte) error {
 	r := field.Read(b)
-	self, staleBy, own := helenus.HostID(r.ID()), helenus.HostID(r.ID()), readHistory(&r)
+	self := helenus.HostID(r.ID())
+	staleBy := helenus.HostID(r.ID())
+	own := readHistory(&r)
 	peers := map[helenus.HostID]*peer{}
 	for r.Len() > 0 {
 		host := r.ID()
@@ -51,7 +53,9 @@ func (l *Lineage) decode(b []byte) error {
 	if self != l.opts.Self {
 		return fmt.Errorf("it belongs to host %s", self)
 	}
-	l.staleBy, l.own, l.peers = staleBy, own, peers
+	l.staleBy = staleBy
+	l.own = own
+	l.peers = peers
 	return nil
 }
 

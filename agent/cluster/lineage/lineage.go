@@ -187,7 +187,9 @@ func (l *Lineage) acceptLocked(from helenus.HostID, theirs history) bool {
 		// node's own claim.
 		l.advanceLocked(p, last)
 	case theirs.includes(p.mark):
-		p.mark, p.notified, l.dirty = last, 0, true
+		p.mark = last
+		p.notified = 0
+		l.dirty = true
 	default:
 		return false
 	}

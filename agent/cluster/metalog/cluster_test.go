@@ -708,7 +708,9 @@ func TestSameSeedSameTrace(t *testing.T) {
 		})
 		return sum
 	}
-	one, two, other := run(11), run(11), run(12)
+	one := run(11)
+	two := run(11)
+	other := run(12)
 	if one != two {
 		t.Error("the same seed gave two runs")
 	}

@@ -290,7 +290,10 @@ func (l *Log) info() *nodeInfo {
 		Epoch:       s.Epoch,
 	}
 	if len(s.Nodes) > 0 {
-		f.ClusterName, f.Partitioner, f.Level, f.Cluster = s.ClusterName, s.Partitioner.Name(), s.Level, s.ClusterID
+		f.ClusterName = s.ClusterName
+		f.Partitioner = s.Partitioner.Name()
+		f.Level = s.Level
+		f.Cluster = s.ClusterID
 	}
 	return f
 }

@@ -176,7 +176,9 @@ func TestOneFounder(t *testing.T) {
 			asker := *all[i]
 			asker.Founding, asker.Round = true, 1
 			// It may not have seen those that are lower.
-			p, g, n := promises, granted, next
+			p := promises
+			g := granted
+			n := next
 			p[j] = answerFounding(all[j], p[j], &asker, asker.Host)
 			g[i][j] = p[j].Host == asker.Host
 			n[i]++

@@ -361,7 +361,9 @@ func (g *group) send(m *raftpb.Message) {
 
 // CallDone implements wire.CallOwner.
 func (c *raftCall) CallDone(*wire.Call) {
-	g, taken, epoch := c.g, false, meta.Epoch(0)
+	g := c.g
+	taken := false
+	epoch := meta.Epoch(0)
 	if a, ok := c.Response.(*raftResponse); c.Err == nil && ok {
 		taken, epoch = a.Taken, a.Epoch
 	}

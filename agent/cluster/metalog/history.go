@@ -83,7 +83,9 @@ func (h history) with(e entry) history {
 	}
 	cut := len(h.entries) / 2
 	last := h.entries[cut-1]
-	h.base, h.entries, h.size = point{last.Epoch, last.Hash}, slices.Clone(h.entries[cut:]), 0
+	h.base = point{last.Epoch, last.Hash}
+	h.entries = slices.Clone(h.entries[cut:])
+	h.size = 0
 	for _, e := range h.entries {
 		h.size += len(e.Payload)
 	}

@@ -388,7 +388,9 @@ func (l *Log) extend(entries []entry) error {
 			return err
 		}
 		l.cfg.OnChange(s, next)
-		s, h, fresh = next, h.with(e), append(fresh, e)
+		s = next
+		h = h.with(e)
+		fresh = append(fresh, e)
 	}
 	if len(fresh) == 0 {
 		return nil
@@ -439,7 +441,9 @@ func (l *Log) Close() error {
 	if l.lock != nil {
 		err = errors.Join(err, l.lock.Close())
 	}
-	l.file, l.lock, l.broken = nil, nil, ErrClosed
+	l.file = nil
+	l.lock = nil
+	l.broken = ErrClosed
 	return err
 }
 

@@ -345,7 +345,10 @@ func (p *loop) outcomeOf(err error) *outcome {
 	out.Verdict, out.Message = refused, err.Error()
 	var coded *helenus.Error
 	if errors.As(err, &coded) {
-		out.Coded, out.Code, out.Keyspace, out.Table = true, coded.Code, coded.Keyspace, coded.Table
+		out.Coded = true
+		out.Code = coded.Code
+		out.Keyspace = coded.Keyspace
+		out.Table = coded.Table
 	}
 	return out
 }

@@ -22,7 +22,11 @@ import (
 // messages holds each kind with every field set.
 func messages() map[string]wire.Message {
 	f := newFacts(1, 1, 2)
-	f.Cluster, f.Epoch, f.Round, f.Founding, f.Promised = meta.ClusterID{9}, 300, 7, true, helenus.HostID{2}
+	f.Cluster = meta.ClusterID{9}
+	f.Epoch = 300
+	f.Round = 7
+	f.Founding = true
+	f.Promised = helenus.HostID{2}
 	number := func(v uint64) *uint64 { return &v }
 	yes, no := true, false
 	message := func(kind raftpb.MessageType) *raftpb.Message {
@@ -30,7 +34,9 @@ func messages() map[string]wire.Message {
 			Index:  number(5),
 			Commit: number(6), Vote: number(7), RejectHint: number(8), Reject: &no}
 	}
-	appends, snap, vote := message(raftpb.MsgApp), message(raftpb.MsgSnap), message(raftpb.MsgPreVoteResp)
+	appends := message(raftpb.MsgApp)
+	snap := message(raftpb.MsgSnap)
+	vote := message(raftpb.MsgPreVoteResp)
 	appends.Entries = []*raftpb.Entry{raftEntry(6, 3, ""), raftEntry(7, 3, "data")}
 	snap.Snapshot = newRaftSnapshot(5, 3, point{Epoch: 300, Hash: [32]byte{1}})
 	vote.Context, vote.Reject = []byte("context"), &yes

@@ -28,7 +28,9 @@ func TestSecondCopy(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	term, vote, commit := uint64(7), uint64(2), uint64(1)
+	term := uint64(7)
+	vote := uint64(2)
+	commit := uint64(1)
 	if err := f.save(&raftRecord{Hard: &raftpb.HardState{Term: &term, Vote: &vote, Commit: &commit}}); err != nil {
 		t.Fatal(err)
 	}

@@ -257,7 +257,9 @@ func (p *loop) answerPull(req *pullRequest) (*pullResponse, error) {
 }
 
 func (s *server) piece(out *pullResponse, offset uint64) {
-	out.Snapshot, out.Total, out.Offset = s.at, uint64(len(s.b)), offset
+	out.Snapshot = s.at
+	out.Total = uint64(len(s.b))
+	out.Offset = offset
 	out.Piece = s.b[offset:min(offset+pieceBytes, uint64(len(s.b)))]
 }
 

@@ -32,7 +32,9 @@ func (l *Log) Status() Status {
 	out := p.status
 	p.statusMu.Unlock()
 	s := l.State()
-	out.Epoch, out.Level, out.Member = s.Epoch, s.Level, s.Node(l.self) != nil
+	out.Epoch = s.Epoch
+	out.Level = s.Level
+	out.Member = s.Node(l.self) != nil
 	if l.isSoleVoter() {
 		out.Leader = l.self
 	}
@@ -47,12 +49,17 @@ func (p *loop) publishStatus() {
 	p.statusMu.Lock()
 	defer p.statusMu.Unlock()
 	st := &p.status
-	st.Leader, st.Term, st.Applied, st.Problem = helenus.HostID{}, 0, 0, p.pull.problem
+	st.Leader = helenus.HostID{}
+	st.Term = 0
+	st.Applied = 0
+	st.Problem = p.pull.problem
 	if p.halted != nil {
 		st.Problem = p.halted.Error()
 	}
 	if g := p.group; g != nil {
-		st.Leader, st.Term, st.Applied = g.leader(), g.node.BasicStatus().GetTerm(), g.applied
+		st.Leader = g.leader()
+		st.Term = g.node.BasicStatus().GetTerm()
+		st.Applied = g.applied
 	}
 }
 

@@ -72,7 +72,9 @@ func largeState(t *testing.T, members int) *meta.State {
 		slices.SortFunc(n.Tokens, token.Token.Compare)
 		nodes = append(nodes, &n)
 	}
-	s.Nodes, s.Group, s.Voters = nodes, meta.GroupID{1}, nil
+	s.Nodes = nodes
+	s.Group = meta.GroupID{1}
+	s.Voters = nil
 	for i := range 5 {
 		s.Voters = append(s.Voters, nodes[i*members/5].HostID)
 	}
@@ -171,7 +173,9 @@ func TestHundredNodesJoinThousand(t *testing.T) {
 		var total cost
 		entries, before := 0, cputime.Process(t)
 		stage := func(name string, changes ...meta.Change) {
-			began, cpu, bytes := shared.spent, cputime.Process(t), 0
+			began := shared.spent
+			cpu := cputime.Process(t)
+			bytes := 0
 			for i, c := range changes {
 				bytes += len(meta.EncodeChange(nil, c))
 				b.commit(i%len(s.Nodes), c)
@@ -221,7 +225,9 @@ func newcomers(s *meta.State, count int, rnd *rand.Rand) (joins []meta.Change, i
 		n := *s.Nodes[0]
 		n.HostID = helenus.HostID{255, byte(i), 1}
 		n.Broadcast = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 2, 0, byte(i)}), 7000)
-		n.Listen, n.Rack, n.Tokens = n.Broadcast, helenus.Rack(fmt.Sprint("r", i%3)), randomTokens(rnd, 16)
+		n.Listen = n.Broadcast
+		n.Rack = helenus.Rack(fmt.Sprint("r", i%3))
+		n.Tokens = randomTokens(rnd, 16)
 		slices.SortFunc(n.Tokens, token.Token.Compare)
 		joins, ids = append(joins, meta.Join{Node: n}), append(ids, n.HostID)
 	}

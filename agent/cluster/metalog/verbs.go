@@ -163,7 +163,9 @@ func (q *pendingCall[T]) CallDone(*wire.Call) {
 // ask calls a node. end is called exactly once, possibly before ask returns.
 func ask[T any](l *Log, to wire.Target, v wire.VerbID, request wire.Message, end func(response[T])) {
 	q := &pendingCall[T]{end: end}
-	q.Verb, q.Request, q.Owner = v, request, q
+	q.Verb = v
+	q.Request = request
+	q.Owner = q
 	l.loop.transport.Load().wire.Call(to, &q.Call)
 }
 

@@ -34,7 +34,9 @@ func TestOverWire(t *testing.T) {
 	var logs []*Log
 	for i, ln := range listeners {
 		cfg := testConfig(byte(i + 1))
-		cfg.Node.Broadcast, cfg.Node.Listen, cfg.Seeds = seeds[i], seeds[i], seeds
+		cfg.Node.Broadcast = seeds[i]
+		cfg.Node.Listen = seeds[i]
+		cfg.Seeds = seeds
 		cfg.CommitTimeout = time.Minute // the process may stand still
 		l := mustOpen(t, vfstest.NewMem(), cfg)
 		chance := rand.NewChaCha8([32]byte{byte(i + 10)})

@@ -174,7 +174,9 @@ func (s *Settings) List() []report.Setting {
 			one.Value = v
 		}
 		if h, ok := hot[o.Name]; ok {
-			one.Hot, one.Value, one.Guardrail = true, h.text(s), h.guardrail
+			one.Hot = true
+			one.Value = h.text(s)
+			one.Guardrail = h.guardrail
 			if h.amount != nil {
 				n := h.amount(s)
 				one.Amount = &n

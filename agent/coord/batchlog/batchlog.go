@@ -126,7 +126,9 @@ type batchlogNode struct {
 func (c *Log) Store(b *Entry, s *meta.State, nodes []*ring.Node, id [16]byte, mutation []byte, owner EntryOwner) {
 	assert.That(len(nodes) > 0 && b.c == nil, "batchlog: Store needs nodes and an unused Entry")
 	entry := replica.AppendBatch(nil, s.Schema.Find("system", "batches"), id, mutation)
-	b.c, b.owner, b.id = c, owner, id
+	b.c = c
+	b.owner = owner
+	b.id = id
 	b.nodes, b.open = make([]batchlogNode, len(nodes)), len(nodes)
 	for i, n := range nodes {
 		b.nodes[i] = batchlogNode{c: c, node: n, done: b.responded}

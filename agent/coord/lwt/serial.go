@@ -71,7 +71,10 @@ func (s *serialRows) read() error {
 	}
 	s.next++
 	x := s.c.newPaxosRun(Request{State: s.r.State, Serial: s.r.Serial, Command: &command, Trace: s.r.Trace})
-	x.end, x.giveUp, x.reads, x.enlarged = s.end, s.end, true, s.enlarged
+	x.end = s.end
+	x.giveUp = s.end
+	x.reads = true
+	x.enlarged = s.enlarged
 	f, err := x.readWithoutBallot()
 	if err == nil && f == nil {
 		f, err = x.readWithBallot()

@@ -47,7 +47,9 @@ func (e Env) prepareKafka(o Options) (opener, error) {
 	if parts == nil {
 		return nil, errors.New("invalid sink URL: use kafka://HOST:PORT[,HOST:PORT...][/TOPIC_PREFIX], or kafka+tls://")
 	}
-	secure, brokers, prefix := parts[1] != "", strings.Split(parts[2], ","), cmp.Or(parts[3], o.Feed)
+	secure := parts[1] != ""
+	brokers := strings.Split(parts[2], ",")
+	prefix := cmp.Or(parts[3], o.Feed)
 	login, config, err := e.readCredentials(o.Credentials, secure, "mechanism", "username", "password")
 	if err != nil {
 		return nil, err

@@ -34,9 +34,13 @@ func CheckPartition(p sstable.WrittenPartition, cfg *config.Config, log *slog.Lo
 }
 
 func guardPartition(logger *slog.Logger, p *sstable.WrittenPartition, threshold [2]int, n int64, format string) {
-	log, kind, limit := logger.Error, "failure", threshold[1]
+	log := logger.Error
+	kind := "failure"
+	limit := threshold[1]
 	if !exceeds(n, limit) {
-		log, kind, limit = logger.Warn, "warning", threshold[0]
+		log = logger.Warn
+		kind = "warning"
+		limit = threshold[0]
 	}
 	if exceeds(n, limit) {
 		// Unlike in Cassandra, the key is a field, because only then is it kept from the console and ctl bundle.

@@ -121,7 +121,9 @@ func (b *Rebalancer) order(ctx context.Context, r report.BalanceOrder) (report.B
 	}
 	err = b.change(ctx, func(run *report.Balancing) bool {
 		changes := !run.State.Over() && run.State != state && run.State != report.BalanceAborting
-		run.State, run.Reason, run.Tries = state, "", 0
+		run.State = state
+		run.Reason = ""
+		run.Tries = 0
 		return changes
 	})
 	if err != nil {

@@ -63,7 +63,9 @@ func (b *Rebalancer) prepare(v *view, run *report.Balancing) error {
 	run.Request.Moves = nil
 	goal, err := json.Marshal(v.goal)
 	run.State, run.Started = report.BalanceRunning, b.opts.Now().UTC().Truncate(time.Second)
-	run.Request.Goal, run.Planned, run.Next = string(goal), len(steps), v.remember(steps)
+	run.Request.Goal = string(goal)
+	run.Planned = len(steps)
+	run.Next = v.remember(steps)
 	return err
 }
 

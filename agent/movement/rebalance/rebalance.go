@@ -145,7 +145,11 @@ func (b *Rebalancer) step(ctx context.Context, s *meta.State) error {
 // "return end(...)".
 func (b *Rebalancer) end(run *report.Balancing, state report.BalanceState, reason string) bool {
 	now := b.opts.Now().UTC().Truncate(time.Second)
-	run.State, run.Reason, run.Ended, run.Step, run.Next = state, reason, &now, nil, nil
+	run.State = state
+	run.Reason = reason
+	run.Ended = &now
+	run.Step = nil
+	run.Next = nil
 	b.opts.Log.Info("ring balancing finished", "state", state, "moves", run.Moves, "reason", reason)
 	return true
 }
@@ -181,7 +185,11 @@ func (b *Rebalancer) settle(ctx context.Context, s *meta.State, step *report.Bal
 		now := b.opts.Now().UTC().Truncate(time.Second)
 		ended := *run.Step
 		ended.Ended = &now
-		run.Moves, run.Bytes, run.Tries, run.Reason, run.Step = run.Moves+1, run.Bytes+ended.Bytes, 0, "", nil
+		run.Moves++
+		run.Bytes += ended.Bytes
+		run.Tries = 0
+		run.Reason = ""
+		run.Step = nil
 		run.Next = run.Next[min(1, len(run.Next)):]
 		if s.Level >= meta.Level2 {
 			run.LastMoved = &now
@@ -199,8 +207,9 @@ func (b *Rebalancer) moveFailed(run *report.Balancing, err error) bool {
 		return true
 	}
 	if errors.Is(err, movement.ErrAborted) {
-		run.Step, run.State, run.Reason = nil, report.BalancePaused,
-			"an operator aborted the move: continue with ctl balance resume, or stop with ctl balance abort"
+		run.Step = nil
+		run.State = report.BalancePaused
+		run.Reason = "an operator aborted the move: continue with ctl balance resume, or stop with ctl balance abort"
 		return true
 	}
 	return b.failed(run, err.Error())
@@ -297,7 +306,10 @@ func (b *Rebalancer) next(ctx context.Context, s *meta.State, run *report.Balanc
 	begun := false
 	err = b.change(ctx, func(run *report.Balancing) bool {
 		begun = run.State == report.BalanceRunning && run.Step == nil && run.Moves+1 == step.N
-		run.Step, run.By, run.Reason, run.Next = step, step.By, "", remaining
+		run.Step = step
+		run.By = step.By
+		run.Reason = ""
+		run.Next = remaining
 		return begun
 	})
 	if err != nil || !begun {

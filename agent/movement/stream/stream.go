@@ -242,7 +242,9 @@ func (s *Stream) open(ctx context.Context, q *wire.Request) (wire.Message, error
 		return nil, err
 	}
 	one := newSession(q.From, x, m.Operation)
-	one.began, one.sent, one.total = one.began.Add(-m.Elapsed), m.DoneBytes, one.total+m.DoneBytes
+	one.began = one.began.Add(-m.Elapsed)
+	one.sent = m.DoneBytes
+	one.total += m.DoneBytes
 	if s.opts.Throttle != nil {
 		one.throttle = func(ctx context.Context, bytes int64) error { return s.opts.Throttle(ctx, one.to, bytes) }
 	}

@@ -37,7 +37,9 @@ type Call struct {
 }
 
 func (c *Call) fail(err error) {
-	c.Response, c.Err, c.Served = nil, err, 0
+	c.Response = nil
+	c.Err = err
+	c.Served = 0
 	c.Owner.CallDone(c)
 }
 
@@ -86,7 +88,10 @@ func (w *Wire) callSelf(v *verb, c *Call, timeout time.Duration) {
 		return
 	}
 	r := w.newRequest(v)
-	r.call, r.deadline, r.Message, r.From = c, w.now()+timeout, m, w.opts.Self.ID
+	r.call = c
+	r.deadline = w.now() + timeout
+	r.Message = m
+	r.From = w.opts.Self.ID
 	if assert.Invariants && m != nil && m == c.Request {
 		r.lent = m.AppendTo(nil)
 	}

@@ -143,7 +143,9 @@ func (l *link) serve(nc net.Conn) {
 	now := l.w.now()
 	l.moved.Store(int64(now))
 	l.mu.Lock()
-	l.state, l.upSince, l.lastPing = linkUp, now, now
+	l.state = linkUp
+	l.upSince = now
+	l.lastPing = now
 	l.publishLoadLocked()
 	l.dueLocked(now + l.w.opts.HeartbeatInterval)
 	l.mu.Unlock()
@@ -199,7 +201,9 @@ func (l *link) readLoop(nc net.Conn) error {
 	defer r.release()
 	defer r.endTurn()
 	var scratch []byte
-	gate, peer, verifiedAt := l.w.opts.Gate, peerOf(nc), uint64(0)
+	gate := l.w.opts.Gate
+	peer := peerOf(nc)
+	verifiedAt := uint64(0)
 	peer.Host = l.connectedTo().host
 	for {
 		n, err := nc.Read(r.buffer())
@@ -352,7 +356,11 @@ func (l *link) down(err error) bool {
 	if l.cause != nil {
 		err = l.cause
 	}
-	l.nc, l.stop, l.cause, l.unwritten, l.spare = nil, nil, nil, 0, nil
+	l.nc = nil
+	l.stop = nil
+	l.cause = nil
+	l.unwritten = 0
+	l.spare = nil
 	l.process = process{}
 	if errors.Is(err, errIdle) {
 		l.failures, l.retryAt = 0, longAgo
@@ -366,7 +374,9 @@ func (l *link) down(err error) bool {
 		return again
 	}
 	stood := l.state == linkUp && now-l.upSince >= l.w.opts.SilenceMax
-	l.state, l.refusal, l.endedAt = linkDown, l.errorOf(err), now
+	l.state = linkDown
+	l.refusal = l.errorOf(err)
+	l.endedAt = now
 	switch {
 	case stood:
 		// The connection had been healthy, so reconnect without a backoff: the network may be back already.

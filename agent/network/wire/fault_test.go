@@ -245,7 +245,9 @@ func TestDisconnectRacesWithReconnect(t *testing.T) {
 				for order := range got {
 					p := newPeer(a.Wire, target(2))
 					l := &p.links[Small]
-					l.state, l.upSince, l.failures = linkUp, a.now()-stood, 5
+					l.state = linkUp
+					l.upSince = a.now() - stood
+					l.failures = 5
 					steps := []func(){func() { l.down(errSilent) }, func() { p.peerConnected(nil) }}
 					steps[order]()
 					steps[1-order]()

@@ -359,8 +359,12 @@ func (c *inbound) startHandler(h *header, body []byte, denied bool, came time.Du
 		return nil
 	}
 	r := c.w.newRequest(v)
-	r.conn, r.id, r.cost = c, h.id, requestBytes+n
-	r.came, r.deadline, r.From = came, deadline, c.from
+	r.conn = c
+	r.id = h.id
+	r.cost = requestBytes + n
+	r.came = came
+	r.deadline = deadline
+	r.From = c.from
 	if h.flags&frameLZ4 == 0 {
 		r.body = append(r.body[:0], body...)
 	} else if r.body, err = h.unpack(r.body, body, n); err != nil {
@@ -524,7 +528,9 @@ func (c *inbound) writeLocked() {
 			c.out = c.w.withSecond(c.out, kindPong, &c.second)
 		}
 		if b := c.out; len(b) > 0 {
-			c.out, c.spare, c.unwritten = c.spare[:0], nil, c.unwritten+len(b)
+			c.out = c.spare[:0]
+			c.spare = nil
+			c.unwritten += len(b)
 			held, prepaid := c.queued.Take(), c.prepaid
 			c.sendLocked(b)
 			c.prepaid -= prepaid

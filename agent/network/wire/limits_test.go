@@ -125,7 +125,9 @@ func leaveFree(n *node, bytes int64) (end func()) {
 func TestResponseBeyondTheBudget(t *testing.T) {
 	const limit, size = 1 << 20, 2 << 20
 	two(t, func(o *Options) {
-		o.Budget, o.FrameBytesMax, o.ResponseBytesMax = o.Budget.Child("small", limit), limit, size
+		o.Budget = o.Budget.Child("small", limit)
+		o.FrameBytesMax = limit
+		o.ResponseBytesMax = size
 	}, func(a, b *node) {
 		large := a.ask(b.self, verbPark, nil, 0)
 		time.Sleep(time.Second)

@@ -28,12 +28,17 @@ func newPeer(w *Wire, to Target) *peer {
 	p.links = make([]link, int(laneCount)+w.opts.SmallConnections-1)
 	for i := range p.links {
 		l := &p.links[i]
-		l.w, l.p, l.lane, l.lastCall = w, p, Small, w.now()
+		l.w = w
+		l.p = p
+		l.lane = Small
+		l.lastCall = w.now()
 		if i < int(laneCount) {
 			l.lane = Lane(i)
 		}
 		l.load.Store(notConnected)
-		l.retryAt, l.endedAt, l.heardAt = longAgo, longAgo, longAgo
+		l.retryAt = longAgo
+		l.endedAt = longAgo
+		l.heardAt = longAgo
 		l.overloaded = failed(to, helenus.CodeOverloaded, "too many requests in flight to this peer")
 		l.work = sync.NewCond(&l.mu)
 		l.due.Store(int64(noDeadline))
@@ -308,7 +313,9 @@ func (l *link) takeLocked(now time.Duration) []byte {
 	if now-l.outSince > staleAfter {
 		b = l.sweepLocked(b, now)
 	}
-	l.out, l.spare, l.unwritten = l.spare[:0], nil, len(b)
+	l.out = l.spare[:0]
+	l.spare = nil
+	l.unwritten = len(b)
 	return b
 }
 

@@ -80,7 +80,9 @@ func model(t *testing.T, seed uint64) {
 
 func (m *modelRun) start(i int) {
 	m.nodes[i] = start(m, m.net, i+1, func(o *Options) {
-		o.PeerBytes, o.InFlightMax, o.CompressBytes = 256<<10, 200, 500
+		o.PeerBytes = 256 << 10
+		o.InFlightMax = 200
+		o.CompressBytes = 500
 	})
 }
 

@@ -106,7 +106,11 @@ func (r *frameReader) grow(size int) bool {
 	b := NewBlock(size - headerBytes)
 	n := copy(b.frame, r.buf[r.start:r.end])
 	r.release()
-	r.buf, r.large, r.start, r.end, r.charged = b.frame, b, 0, n, charged
+	r.buf = b.frame
+	r.large = b
+	r.start = 0
+	r.end = n
+	r.charged = charged
 	return true
 }
 

@@ -53,7 +53,9 @@ func (w *Wire) newRequest(v *verb) (r *Request) {
 	if r == nil {
 		r = &Request{w: w}
 	}
-	r.open, r.verb, r.ReplyBytesMax = true, v, 0
+	r.open = true
+	r.verb = v
+	r.ReplyBytesMax = 0
 	return r
 }
 
@@ -99,7 +101,9 @@ func (r *Request) replySelf(c *Call, m Message) {
 		c.fail(errResponse(self, v, err))
 		return
 	}
-	c.Response, c.Err, c.Served = m, nil, 0
+	c.Response = m
+	c.Err = nil
+	c.Served = 0
 	c.Owner.CallDone(c)
 }
 
@@ -188,6 +192,9 @@ func (r *Request) release() {
 	}
 	checked.Poison(r.body)
 	r.enc.shrink()
-	r.Message, r.verb, r.call, r.conn = nil, nil, nil, nil
+	r.Message = nil
+	r.verb = nil
+	r.call = nil
+	r.conn = nil
 	w.requests.Put(r)
 }

@@ -30,7 +30,9 @@ func (s *callSlots) put(c *Call, v *verb, deadline time.Duration) uint64 {
 		s.all = append(s.all, callSlot{})
 	}
 	p := &s.all[i]
-	p.call, p.verb, p.deadline = c, v, deadline
+	p.call = c
+	p.verb = v
+	p.deadline = deadline
 	p.at = uint32(len(s.heap))
 	s.heap = append(s.heap, i)
 	s.up(p.at)

@@ -137,7 +137,9 @@ type collectionExpr struct {
 }
 
 func (e *collectionExpr) Eval(x *Env, r *Row) (Value, error) {
-	values, size, held := make([][]byte, len(e.elems)), 0, x.ChargedBytes()
+	values := make([][]byte, len(e.elems))
+	size := 0
+	held := x.ChargedBytes()
 	for i, el := range e.elems {
 		v, err := el.Eval(x, r)
 		if err != nil {
@@ -231,7 +233,9 @@ type CallExpr struct {
 // Eval implements Expr.
 func (e *CallExpr) Eval(x *Env, r *Row) (Value, error) {
 	var few [4][]byte
-	args, held, work := few[:0], x.ChargedBytes(), 0
+	args := few[:0]
+	held := x.ChargedBytes()
+	work := 0
 	for _, a := range e.Args {
 		v, err := a.Eval(x, r)
 		if err != nil {

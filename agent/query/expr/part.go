@@ -136,7 +136,9 @@ func (c *Compiler) subscriptOf(e parse.Expr, t *types.Type, s *Scope) (subscript
 		}
 		return p, t.Elems[p.field], nil
 	case *parse.Slice:
-		word, verb, p.slice = "Slice", "of type ", true
+		word = "Slice"
+		verb = "of type "
+		p.slice = true
 		terms = []boundTerm{{e.From, &p.from}, {e.To, &p.to}}
 	case *parse.Element:
 		terms = []boundTerm{{e.Key, &p.key}}

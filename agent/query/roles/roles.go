@@ -168,7 +168,9 @@ func (p *Pending) Role() string { return p.login.role }
 // Commit hashes the new password, if any, and passes the change to commit. Both steps block. The returned rows hold the
 // generated password and role name, if the statement asked for them.
 func (p *Pending) Commit(commit func(meta.Change) (*meta.State, error)) (Rows, error) {
-	x, change, login := p.session, p.change, p.login
+	x := p.session
+	change := p.change
+	login := p.login
 	var hash string
 	if login.password != nil {
 		var err error

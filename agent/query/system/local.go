@@ -46,9 +46,12 @@ func (t *Tables) others(f func(*meta.State, *meta.Node) Record) []Record {
 	for _, n := range s.Nodes {
 		if n.HostID != t.env.Self && n.State != ring.Joining {
 			rec := f(s, n)
-			rec["data_center"], rec["rack"], rec["release_version"] = string(n.Datacenter), string(n.Rack), n.Release
-			rec["host_id"], rec["schema_version"], rec["tokens"] = [16]byte(n.HostID), t.schemaOf(s, n),
-				tokenTexts(s, n)
+			rec["data_center"] = string(n.Datacenter)
+			rec["rack"] = string(n.Rack)
+			rec["release_version"] = n.Release
+			rec["host_id"] = [16]byte(n.HostID)
+			rec["schema_version"] = t.schemaOf(s, n)
+			rec["tokens"] = tokenTexts(s, n)
 			rec["peer"], rec["preferred_ip"] = n.Broadcast.Addr(), n.Listen.Addr()
 			out = append(out, rec)
 		}

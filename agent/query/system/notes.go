@@ -20,7 +20,10 @@ func (t *Tables) notes(column string, text func(schema.Note) string) (out []Reco
 				column:          text(n),
 			}
 			if kind == "TYPE" || kind == "FIELD" {
-				r["table_name"], r["column_name"], r["udt_name"], r["field_name"] = "", "", name, part
+				r["table_name"] = ""
+				r["column_name"] = ""
+				r["udt_name"] = name
+				r["field_name"] = part
 			}
 			if kind == "TYPE" {
 				r["object_type"] = "UDT"

@@ -23,7 +23,9 @@ func (t *Tables) views() (out []Record) {
 		rec := tableRecord(view)
 		delete(rec, "table_name")
 		delete(rec, "flags")
-		rec["view_name"], rec["base_table_id"], rec["base_table_name"] = view.Name, [16]byte(base.ID), base.Name
+		rec["view_name"] = view.Name
+		rec["base_table_id"] = [16]byte(base.ID)
+		rec["base_table_name"] = base.Name
 		rec["include_all_columns"], rec["where_clause"] = view.View.AllColumns, view.View.WhereClause()
 		out = append(out, rec)
 	})

@@ -40,7 +40,10 @@ func (a *Admin) coordinated() (out []system.Record) {
 		if e.Err != nil {
 			status, r["failure_cause"] = "failure", strings.ToValidUTF8(e.Err.Error(), "")
 		}
-		r["completed"], r["status"], r["state_"+status+"_timestamp"], r["last_updated_at"] = true, status, e.At, e.At
+		r["completed"] = true
+		r["status"] = status
+		r["state_"+status+"_timestamp"] = e.At
+		r["last_updated_at"] = e.At
 		out, ended[e.ID] = append(out, r), true
 	}
 	for i := range state.Repairs {
@@ -77,7 +80,9 @@ func sessionRecord(state *meta.State, r *meta.Repair, until time.Time) system.Re
 	var names, qualified, ranges, nodes []string
 	for _, id := range r.Tables {
 		if t := state.Schema.Table(id); t != nil {
-			tables, names, qualified = append(tables, t), append(names, t.Name), append(qualified, t.QualifiedName())
+			tables = append(tables, t)
+			names = append(names, t.Name)
+			qualified = append(qualified, t.QualifiedName())
 		}
 	}
 	// An automatic repair may cover several keyspaces that have the same replicas.
@@ -92,6 +97,9 @@ func sessionRecord(state *meta.State, r *meta.Repair, until time.Time) system.Re
 	for _, n := range participants(state, tables, r.Ranges) {
 		nodes = append(nodes, n.String())
 	}
-	out["table_names"], out["tables"], out["ranges"], out["participants"] = names, qualified, ranges, nodes
+	out["table_names"] = names
+	out["tables"] = qualified
+	out["ranges"] = ranges
+	out["participants"] = nodes
 	return out
 }

@@ -168,7 +168,9 @@ func (s *Scheduler) account(ctx context.Context, _ *meta.State) error {
 
 // resign drops the leader's state, which would be stale by the time this node leads again.
 func (s *Scheduler) resign() {
-	s.planner, s.planned, s.underPressure = nil, nil, nil
+	s.planner = nil
+	s.planned = nil
+	s.underPressure = nil
 	clear(s.nodes)
 }
 
@@ -180,7 +182,9 @@ func (s *Scheduler) checkClock() {
 	// from other nodes have none and are compared by wall clock.
 	if max(s.seen.Sub(now), s.seen.Round(0).Sub(now)) > pollInterval {
 		s.planner, s.planned = nil, nil
-		s.endsQueuedAt, s.asked, s.wake = time.Time{}, time.Time{}, time.Time{}
+		s.endsQueuedAt = time.Time{}
+		s.asked = time.Time{}
+		s.wake = time.Time{}
 		clear(s.nodes)
 	}
 	s.seen = now
@@ -267,7 +271,9 @@ func (s *Scheduler) trackLiveness(state *meta.State, now time.Time) (changed boo
 // cluster returns the planner's input: v plus the current time, liveness and busy nodes.
 func (s *Scheduler) cluster(v *view, now time.Time) *plan.Cluster {
 	c := v.base
-	c.Now, c.Nodes, c.Busy = now, map[helenus.HostID]plan.Node{}, map[helenus.HostID]bool{}
+	c.Now = now
+	c.Nodes = map[helenus.HostID]plan.Node{}
+	c.Busy = map[helenus.HostID]bool{}
 	for _, n := range v.state.Nodes {
 		c.Nodes[n.HostID] = plan.Node{Name: n.Broadcast.Addr().String(), Alive: s.opts.Members.Alive(n.HostID)}
 	}
@@ -335,7 +341,9 @@ func (s *Scheduler) addLeaderState(c *plan.Cluster) {
 	}
 	for host, p := range s.nodes {
 		if n, member := c.Nodes[host]; member {
-			n.MissedWritesAt, n.LostWritesAt, n.Overloaded = p.missedWritesAt, p.lostWritesAt, p.overloaded
+			n.MissedWritesAt = p.missedWritesAt
+			n.LostWritesAt = p.lostWritesAt
+			n.Overloaded = p.overloaded
 			c.Nodes[host] = n
 		}
 	}

@@ -338,7 +338,9 @@ func TestScheduleChanges(t *testing.T) {
 			ctx := c.join(m)
 			run = append(run, func() { c.run(ctx, m) })
 		}
-		yes, minute, bad := true, int64(60), 1.5
+		yes := true
+		minute := int64(60)
+		bad := 1.5
 		s := c.all[0].s
 		for _, one := range []struct {
 			change report.RepairScheduleChange

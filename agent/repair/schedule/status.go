@@ -103,7 +103,10 @@ func tableOf(t *schema.Table, c *plan.Cluster, i int, r *plan.Review) report.Rep
 
 // summary describes the repair state of the cluster in one line. It names the most overdue table, if any.
 func summary(v *view, c *plan.Cluster, reviews []plan.Review) string {
-	worst, late, never, repaired := -1, 0, 0, time.Time{}
+	worst := -1
+	late := 0
+	never := 0
+	repaired := time.Time{}
 	for i := range reviews {
 		r := &reviews[i]
 		never += r.Never

@@ -116,7 +116,10 @@ func (s *series) roll(now time.Time) error {
 	if err := s.fs.SyncDir(s.dir); err != nil {
 		return errors.Join(err, file.Close(), s.fs.Remove(next.path))
 	}
-	s.current, s.file, s.started, s.synced = next, file, now, 0
+	s.current = next
+	s.file = file
+	s.started = now
+	s.synced = 0
 	return nil
 }
 

@@ -152,7 +152,10 @@ func (s *summary) endWindowLocked() {
 			s.to.add(r)
 		}
 	}
-	s.timer, s.events, s.parties, s.counts = nil, nil, nil, nil
+	s.timer = nil
+	s.events = nil
+	s.parties = nil
+	s.counts = nil
 	clear(s.rest[:])
 }
 

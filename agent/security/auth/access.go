@@ -58,5 +58,7 @@ func (g *Guard) Restricts() (datacenters, groups bool) {
 
 // restrict copies the role's network restrictions. Unlike permissions, they are not inherited.
 func (r *Rights) restrict(role *meta.Role) {
-	r.name, r.datacenters, r.groups = role.Name, role.Datacenters, role.Groups
+	r.name = role.Name
+	r.datacenters = role.Datacenters
+	r.groups = role.Groups
 }

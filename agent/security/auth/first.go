@@ -92,7 +92,9 @@ func retry(ctx context.Context, try func() error, report func(error)) {
 // password.
 func (g *Guard) tryEnsureSuperuser(ctx context.Context, f SuperuserOptions) error {
 	info, err := f.FS.Stat(f.Dir + "/" + resetFile)
-	reset, file, state := err == nil && !info.IsDir, f.Dir+"/"+PasswordFile, g.opts.States.State()
+	reset := err == nil && !info.IsDir
+	file := f.Dir + "/" + PasswordFile
+	state := g.opts.States.State()
 	b, err := vfs.ReadFile(f.FS, file, 1<<10)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err

@@ -206,7 +206,9 @@ type passwordChange struct {
 // It returns an Overloaded error if the previous change was too recent. Every role may change its own password, and
 // each change costs a hash and an entry in the metadata log.
 func (g *Guard) AllowPasswordChange(role *meta.Role, by string) error {
-	c, interval, now := &g.changes, g.opts.PasswordInterval, time.Now()
+	c := &g.changes
+	interval := g.opts.PasswordInterval
+	now := time.Now()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	maps.DeleteFunc(c.recent, func(_ passwordChange, at time.Time) bool { return now.Sub(at) >= interval })

@@ -63,7 +63,9 @@ func TestWantsCertificate(t *testing.T) {
 
 // A login stays invalid when what it depended on is restored, although nobody checked it in between.
 func TestLoginValidity(t *testing.T) {
-	yes, no, hash := true, false, "new"
+	yes := true
+	no := false
+	hash := "new"
 	add := meta.AddIdentity{Identity: "spiffe://shop/ann", Role: "ann"}
 	for _, c := range []struct {
 		changes               []meta.Change

@@ -112,7 +112,9 @@ func (m *Keeper) enroll(ctx context.Context, nc net.Conn, from wire.Peer, r *joi
 		}
 		m.opts.Enrolled(from.Address, r.Host, r.Token.id())
 	}
-	out.Settings, out.Security, out.Epoch = m.opts.Settings, state.Security, state.Epoch
+	out.Settings = m.opts.Settings
+	out.Security = state.Security
+	out.Epoch = state.Epoch
 	out.Seeds = m.seeds(state, r.Host)
 	if self := state.Node(m.opts.Self); self != nil {
 		out.Datacenter, out.Rack = string(self.Datacenter), string(self.Rack)
@@ -228,7 +230,9 @@ func register(s *meta.Security, key meta.NodeKey, secrets *secrets) error {
 	}
 	if old := s.Node(key.Host); old != nil {
 		key.Instance = cmp.Or(key.Instance, old.Instance)
-		*old, s.Rekey, s.Exposed = key, true, true // someone else may have the old key
+		*old = key
+		s.Rekey = true
+		s.Exposed = true // someone else may have the old key
 	} else {
 		s.Nodes = append(s.Nodes, key)
 	}

@@ -175,7 +175,11 @@ func (m *Keeper) maintain(ctx context.Context, state *meta.State) error {
 // nodes have lost their keys, or if the only node with the secrets is removed while an open cluster is being secured.
 func (m *Keeper) replaceLostSecrets(ctx context.Context, s *meta.Security) error {
 	next := s.Clone()
-	next.Previous, next.Cross, next.Tokens, next.InstanceToken, next.Exposed = nil, nil, nil, nil, false
+	next.Previous = nil
+	next.Cross = nil
+	next.Tokens = nil
+	next.InstanceToken = nil
+	next.Exposed = false
 	authority, err := newAuthority(nil, m.opts.Now())
 	if err == nil {
 		err = rekey(next, authority)

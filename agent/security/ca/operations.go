@@ -274,7 +274,9 @@ func (m *Keeper) rotateCA(ctx context.Context, r report.RotateCARequest) (report
 						"the same root", err)
 			}
 		}
-		s.Previous, s.Tokens, s.InstanceToken = s.Chain, nil, nil // the tokens name the previous CA
+		s.Previous = s.Chain
+		s.Tokens = nil
+		s.InstanceToken = nil // the tokens name the previous CA
 		return rekey(s, next)
 	})
 }

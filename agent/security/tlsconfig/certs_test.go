@@ -13,7 +13,9 @@ import (
 func TestReloadKeepsLastGoodCertificate(t *testing.T) {
 	file := keystore(t, time.Hour)
 	var cfg config.Config
-	cfg.ClientTLS.Enabled, cfg.ClientTLS.KeyFile, cfg.ClientTLS.ClientAuth = true, "good.pem", "false"
+	cfg.ClientTLS.Enabled = true
+	cfg.ClientTLS.KeyFile = "good.pem"
+	cfg.ClientTLS.ClientAuth = "false"
 	cfg.NodeTLS.Internode = config.EncryptNone
 	set, err := Load(&cfg, func(string) ([]byte, error) { return []byte(file), nil }, nil,
 		slog.New(slog.DiscardHandler))

@@ -70,14 +70,18 @@ const expiryWarning = 14 * 24 * time.Hour
 // Load reads the files that client_encryption_options and server_encryption_options name. managed is nil unless
 // certificates are managed.
 func Load(cfg *config.Config, read Files, managed Managed, log *slog.Logger) (*Set, error) {
-	s, clients, nodes := &Set{managed: managed}, cfg.ClientTLS.TLS, cfg.NodeTLS
+	s := &Set{managed: managed}
+	clients := cfg.ClientTLS.TLS
+	nodes := cfg.NodeTLS
 	admin, outbound := clients, nodes.TLS
 	admin.ClientAuth = "false"
 	if managed != nil || admin.Trust+admin.TrustFile != "" {
 		admin.ClientAuth = "optional"
 	}
 	if nodes.OutboundKeyFile != "" {
-		outbound.Key, outbound.KeyFile, outbound.KeyPassword = "", nodes.OutboundKeyFile, nodes.OutboundKeyPassword
+		outbound.Key = ""
+		outbound.KeyFile = nodes.OutboundKeyFile
+		outbound.KeyPassword = nodes.OutboundKeyPassword
 	}
 	encrypts := nodes.Internode != config.EncryptNone
 	for _, kind := range []struct {
@@ -98,7 +102,10 @@ func Load(cfg *config.Config, read Files, managed Managed, log *slog.Logger) (*S
 		if !kind.used {
 			continue
 		}
-		kind.to.setting, kind.to.build, kind.to.managed, kind.to.log = kind.setting, kind.build, managed, log
+		kind.to.setting = kind.setting
+		kind.to.build = kind.build
+		kind.to.managed = managed
+		kind.to.log = log
 		// The managed certificate is not available before the node has opened its metadata. Use an empty certificate in
 		// its place, so that errors in the configured files are reported now.
 		var own *tls.Certificate

@@ -91,7 +91,9 @@ UN  127.0.8.3  46.89 KiB  ?     337cdc5f-7fbb-4f7f-a473-2b1af8c81c89  1300557925
 
 Note: Non-system keyspaces don't have the same replication settings, effective ownership information is meaningless
 `
-	ring, status, gossip := read(t, "ring-5.0.txt"), read(t, "status-5.0.txt"), read(t, "gossipinfo-5.0.txt")
+	ring := read(t, "ring-5.0.txt")
+	status := read(t, "status-5.0.txt")
+	gossip := read(t, "gossipinfo-5.0.txt")
 	for name, text := range map[string]string{
 		"ring": ring, "ring of a keyspace": read(t, "ring-ks-5.0.txt"), "ring with ports": read(t, "ring-pp-5.0.txt"),
 		"ring of vnodes": read(t, "ring-vnodes-5.0.txt"),

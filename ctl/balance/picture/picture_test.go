@@ -80,7 +80,12 @@ func evenly(t *testing.T, r *balance.Ring, mode string) (*balance.Plan, *balance
 func TestPictures(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
-			nodes, tokens, racks, dcs, mode, width := 6, 1, 3, 1, balance.ModePrimary, 0
+			nodes := 6
+			tokens := 1
+			racks := 3
+			dcs := 1
+			mode := balance.ModePrimary
+			width := 0
 			for key, into := range map[string]any{"nodes": &nodes, "tokens": &tokens, "racks": &racks, "dcs": &dcs,
 				"mode": &mode, "width": &width} {
 				d.MaybeScanArgs(t, key, into)

@@ -341,7 +341,9 @@ func freeSpot(spots [][2]float64, f *arrow, placed [][2]float64) (x, y float64) 
 			return px, py
 		}
 		if nearest > most {
-			x, y, most = px, py, nearest
+			x = px
+			y = py
+			most = nearest
 		}
 	}
 	return x, y
@@ -489,8 +491,10 @@ func heatColor(load float64) string {
 		t = max(0, min(1, t))
 		return fmt.Sprintf("#%02x%02x%02x", int(a[0]+(b[0]-a[0])*t), int(a[1]+(b[1]-a[1])*t), int(a[2]+(b[2]-a[2])*t))
 	}
-	blue, green, yellow, red := [3]float64{58, 127, 213}, [3]float64{60, 179, 113}, [3]float64{240, 200, 60},
-		[3]float64{214, 48, 49}
+	blue := [3]float64{58, 127, 213}
+	green := [3]float64{60, 179, 113}
+	yellow := [3]float64{240, 200, 60}
+	red := [3]float64{214, 48, 49}
 	switch {
 	case load < 1:
 		return mix(blue, green, load)

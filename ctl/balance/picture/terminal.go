@@ -140,7 +140,9 @@ func (c *canvas) text(col, row int, text string, color int, bold, force bool) bo
 	}
 	for k, ch := range []rune(text) {
 		i := row*c.cols + col + k
-		c.cells[i], c.color[i], c.bold[i] = ch, color, bold
+		c.cells[i] = ch
+		c.color[i] = color
+		c.bold[i] = bold
 	}
 	return true
 }

@@ -161,7 +161,9 @@ func scale(k *balance.Keyspace, total float64, disk usage) bool {
 
 // estimates reads one node's size estimates, largest partitions and disk usage.
 func (a *nodeReport) estimates(ctx context.Context, s Session) error {
-	a.sizes, a.disks, a.largest = map[string][]rangeSize{}, map[string]usage{}, map[string]largestPartition{}
+	a.sizes = map[string][]rangeSize{}
+	a.disks = map[string]usage{}
+	a.largest = map[string]largestPartition{}
 	rows, err := s.QueryRecords(ctx, "SELECT * FROM system.table_estimates")
 	if err != nil {
 		if rows, err = s.QueryRecords(ctx, "SELECT * FROM system.size_estimates"); err != nil {

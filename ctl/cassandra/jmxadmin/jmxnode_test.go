@@ -64,7 +64,9 @@ func (f *fake) Next(context.Context, time.Duration) ([]jmx.Notification, bool, e
 }
 
 func (f *fake) node(t *testing.T, release string) *Node {
-	f.values["ReleaseVersion"], f.values["LocalHostId"], f.values["Keyspaces"] = release, "one", list{"shop"}
+	f.values["ReleaseVersion"] = release
+	f.values["LocalHostId"] = "one"
+	f.values["Keyspaces"] = list{"shop"}
 	n := New(f, "10.0.0.1:7199", func(member string) (Server, string) { return f, net.JoinHostPort(member, "7199") })
 	t.Cleanup(n.Close)
 	return n
@@ -171,7 +173,11 @@ func TestOldReleaseIsRefused(t *testing.T) {
 }
 
 func TestRingInMotion(t *testing.T) {
-	const a, b, c = "10.0.0.9:7000", "10.0.0.10:7000", "[0:0:0:0:0:0:0:1]:7001"
+	const (
+		a = "10.0.0.9:7000"
+		b = "10.0.0.10:7000"
+		c = "[0:0:0:0:0:0:0:1]:7001"
+	)
 	f := &fake{values: object{
 		"TokenToEndpointWithPortMap": object{"-9223372036854775807": a, "-9223372036854775806": a, "10": a, "9": a,
 			"1": b, "2": c},

@@ -54,13 +54,19 @@ func (s *jobs) start(
 		summary, err := run(ctx, func(done, total int64, unit string) {
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			j.Done, j.Total, j.Unit = done, total, unit
+			j.Done = done
+			j.Total = total
+			j.Unit = unit
 		})
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		j.State, j.Summary, j.Ended = report.Done, summary, new(time.Now())
+		j.State = report.Done
+		j.Summary = summary
+		j.Ended = new(time.Now())
 		if err != nil {
-			j.State, j.Error, j.ErrorKind = report.Failed, err.Error(), report.KindOf(err)
+			j.State = report.Failed
+			j.Error = err.Error()
+			j.ErrorKind = report.KindOf(err)
 		}
 		if errors.As(err, new(*operation.Unreachable)) {
 			j.ErrorKind = report.Unreachable

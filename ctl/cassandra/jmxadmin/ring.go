@@ -229,7 +229,9 @@ func countMembers(c *report.Cluster, members []report.Member) {
 		datacenters[m.Datacenter] = dc
 	}
 	c.Live, c.Unreachable = letters['U'], letters['D']
-	c.Joining, c.Leaving, c.Moving = letters['J'], letters['L'], letters['M']
+	c.Joining = letters['J']
+	c.Leaving = letters['L']
+	c.Moving = letters['M']
 	for _, name := range slices.Sorted(maps.Keys(datacenters)) {
 		c.Datacenters = append(c.Datacenters, datacenters[name])
 	}

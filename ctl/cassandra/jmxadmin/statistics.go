@@ -60,8 +60,12 @@ func (n *Node) info(ctx context.Context, _ report.Empty) (report.Info, error) {
 	b.get(&mode, storageBean, "OperationMode")
 	caches := b.caches()
 	err = b.run(ctx)
-	i.Caches, i.UptimeSeconds, i.Repaired = caches(), i.UptimeSeconds/1000, i.Repaired/100
-	i.HeapUsedBytes, i.HeapMaxBytes, i.Decommissioning = heap["used"], heap["max"], mode == "LEAVING"
+	i.Caches = caches()
+	i.UptimeSeconds = i.UptimeSeconds / 1000
+	i.Repaired = i.Repaired / 100
+	i.HeapUsedBytes = heap["used"]
+	i.HeapMaxBytes = heap["max"]
+	i.Decommissioning = mode == "LEAVING"
 	return i, err
 }
 
@@ -75,7 +79,9 @@ func (b *batch) caches() func() []report.Cache {
 		b.count(&c.Hits, of, "Hits")
 		b.get(&c.SavePeriodSeconds, "org.apache.cassandra.db:type=Caches", scope+"SavePeriodInSeconds")
 	}
-	chunk, network, misses := &list[3], &list[4], new(int64)
+	chunk := &list[3]
+	network := &list[4]
+	misses := new(int64)
 	const chunks, buffers = "Cache,scope=ChunkCache", "BufferPool,scope=networking"
 	b.cache(chunk, chunks, &missing)
 	b.count(misses, chunks, "Misses").optional()
@@ -224,7 +230,9 @@ func (s *stream) transfers() (list []report.Transfer) {
 			t := report.Transfer{Peer: parseEndpoint(session.Peer).address, Table: s.Description + " " + s.ID,
 				Sending: i == 1}
 			for _, p := range parts {
-				t.Files, t.TotalBytes, t.DoneBytes = t.Files+p.Files, t.TotalBytes+p.TotalBytes, t.DoneBytes+p.DoneBytes
+				t.Files += p.Files
+				t.TotalBytes += p.TotalBytes
+				t.DoneBytes += p.DoneBytes
 			}
 			if len(parts) > 0 {
 				list = append(list, t)

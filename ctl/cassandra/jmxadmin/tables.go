@@ -214,7 +214,9 @@ func summarize(buckets []int64) (h report.Histogram) {
 					*into = upper
 				}
 			}
-			seen, h.Max, h.Mean = seen+count, upper, h.Mean+upper*float64(count)/float64(h.Count)
+			seen += count
+			h.Max = upper
+			h.Mean += upper * float64(count) / float64(h.Count)
 		}
 		lower, upper = upper, max(upper+1, math.Round(upper*1.2))
 	}

@@ -90,7 +90,9 @@ func (c *Cluster) Balance(
 			return run, resumable(ctx, err)
 		}
 		move.Ended = new(now())
-		run.Moves, run.Bytes, run.Done = run.Moves+1, run.Bytes+move.Bytes, append(run.Done, move)
+		run.Moves++
+		run.Bytes += move.Bytes
+		run.Done = append(run.Done, move)
 		steps = steps[1:]
 		if ring.Sampled() {
 			if steps, err = b.revise(ctx, &run, steps, limit); err != nil {

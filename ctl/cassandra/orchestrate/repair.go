@@ -267,7 +267,10 @@ func stopRepairs(ctx context.Context, n operation.Node) {
 func (x *repairer) record(e event) error {
 	if e.repaired != nil {
 		x.markRepaired(e.session.Tables, *e.repaired)
-		x.repaired, x.progressed, x.streak, x.unsaved = x.repaired+1, time.Now(), 0, true
+		x.repaired++
+		x.progressed = time.Now()
+		x.streak = 0
+		x.unsaved = true
 		return nil
 	}
 	for _, h := range e.session.Replicas.Hosts {
@@ -284,7 +287,10 @@ func (x *repairer) record(e event) error {
 	if x.streak++; x.streak <= streakMax {
 		x.progressed = time.Now()
 	}
-	x.failures, x.problem, x.ringRead, x.idle = x.failures+1, e.err.Error(), time.Time{}, false
+	x.failures++
+	x.problem = e.err.Error()
+	x.ringRead = time.Time{}
+	x.idle = false
 	return nil
 }
 

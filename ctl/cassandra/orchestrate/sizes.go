@@ -135,7 +135,9 @@ func fit(m *balance.Model, p *balance.Placement, stored []float64) (out []balanc
 	if len(prior) == 0 {
 		prior = []balance.Sample{{At: m.Ring.Size().Sub(balance.At(1))}}
 	}
-	cells, before, replicas := cellsOf(prior, l.Tokens), make([]float64, len(l.Tokens)), make([][]int32, len(l.Tokens))
+	cells := cellsOf(prior, l.Tokens)
+	before := make([]float64, len(l.Tokens))
+	replicas := make([][]int32, len(l.Tokens))
 	for _, c := range cells {
 		before[l.HolderOf(c.right)] += c.bytes
 	}

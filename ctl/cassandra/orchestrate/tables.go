@@ -162,7 +162,9 @@ func isIndex(table string) bool { return strings.Contains(table, ".") }
 // replicaSets groups the wanted ranges that have several replicas by those replicas. It also returns the fraction of
 // the tokens that each node replicates, by host ID.
 func (c *catalog) replicaSets(ranges []report.TokenRange) (*plan.Ring, map[string]float64, error) {
-	ring, shares, sets := &plan.Ring{}, map[string]float64{}, map[string]*plan.Set{}
+	ring := &plan.Ring{}
+	shares := map[string]float64{}
+	sets := map[string]*plan.Set{}
 	unwanted := token.Complement([]token.Range{c.wanted})
 	for _, one := range ranges {
 		if len(one.Replicas) < 2 {
@@ -267,7 +269,9 @@ func (x *repairer) unfinished() bool {
 func (x *repairer) done() float64 {
 	// Even an empty table takes time.
 	const emptyBytes = 1 << 20
-	done, all, shares := 0.0, 1.0, map[token.TimesID]float64{}
+	done := 0.0
+	all := 1.0
+	shares := map[token.TimesID]float64{}
 	for _, t := range x.tables {
 		if _, ok := shares[t.RepairedAt.ID()]; !ok {
 			for _, r := range repairedRanges(t.RepairedAt) {
@@ -320,7 +324,9 @@ func (x *repairer) checkpoint() error {
 				entry.Ranges = append(entry.Ranges,
 					[2]string{x.partitioner.Format(r.Left), x.partitioner.Format(r.Right)})
 			}
-			i, index[t.RepairedAt.ID()], j.Repaired = len(j.Repaired), len(j.Repaired), append(j.Repaired, entry)
+			i = len(j.Repaired)
+			index[t.RepairedAt.ID()] = len(j.Repaired)
+			j.Repaired = append(j.Repaired, entry)
 		}
 		name := x.byID[t.ID]
 		j.Repaired[i].Tables, j.Replication[name.keyspace] = append(j.Repaired[i].Tables, name.String()),

@@ -246,7 +246,9 @@ func (s *Shell) reconnectIfClosed(ctx context.Context) error {
 
 func (s *Shell) request(text string) *proto.Request {
 	r := s.conn.QueryRequest(text)
-	r.Params.Consistency, r.Params.Serial, r.Params.PageSize = s.consistency, s.serial, int32(s.pageRows)
+	r.Params.Consistency = s.consistency
+	r.Params.Serial = s.serial
+	r.Params.PageSize = int32(s.pageRows)
 	r.Params.Flags |= proto.ParamSerial
 	if s.tracing {
 		r.Flags |= proto.FlagTracing

@@ -195,7 +195,10 @@ func (n *Node) ask(ctx context.Context, at operation.Node, q Request, moving boo
 	if err != nil && report.KindOf(err) != report.Unsupported { // tolerate an older release
 		return err
 	}
-	n.Series, n.Activity, n.last, n.step = h.Series, h.Tables, h.Step, h.StepSeconds
+	n.Series = h.Series
+	n.Activity = h.Tables
+	n.last = h.Step
+	n.step = h.StepSeconds
 	n.MemoryBytes = h.MemoryBytes
 	if q.Hosts {
 		if host, err := operation.Host.Ask(ctx, at, report.Empty{}); err == nil {

@@ -328,7 +328,9 @@ func TestWriteCoalescingOnSockets(t *testing.T) {
 	const depth, total = 64, 6400
 	writes, try := 0, c.try
 	c.try = func(b []byte) int { writes++; return try(b) }
-	sent, answered, finished := depth, 0, make(chan struct{})
+	sent := depth
+	answered := 0
+	finished := make(chan struct{})
 	done := func(call *Call) {
 		if answered++; answered == total {
 			close(finished)

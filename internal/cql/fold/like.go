@@ -147,7 +147,9 @@ func joinsWord(r rune, s charClass) bool {
 // nextWord returns the first word of text that contains a letter or digit, following the Unicode word boundary rules
 // (UAX 29). word is empty if there is none.
 func nextWord(text []byte) (word, rest []byte) {
-	from, last, real := -1, other, false
+	from := -1
+	last := other
+	real := false
 	for i := 0; i < len(text); {
 		r, size := utf8.DecodeRune(text[i:])
 		s := classOf(r)

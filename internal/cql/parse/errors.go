@@ -45,7 +45,9 @@ func (p *parser) stop(f failure) {
 	default:
 		f.end = f.at.start + int32(len(p.text(f.at)))
 	}
-	p.failed, p.failure, p.peeked = true, f, false
+	p.failed = true
+	p.failure = f
+	p.peeked = false
 	p.tok.kind = tokStop
 }
 

@@ -89,8 +89,13 @@ func (p *parser) save() state {
 }
 
 func (p *parser) restore(s state) {
-	p.tok, p.ahead, p.peeked, p.depth = s.tok, s.ahead, s.peeked, s.depth
-	p.lexer.pos, p.marks, p.failed = s.pos, p.marks[:s.marks], false
+	p.tok = s.tok
+	p.ahead = s.ahead
+	p.peeked = s.peeked
+	p.depth = s.depth
+	p.lexer.pos = s.pos
+	p.marks = p.marks[:s.marks]
+	p.failed = false
 }
 
 func (p *parser) advance() {

@@ -82,7 +82,9 @@ func HideUnparsed(cql string) string {
 // string is the role's name or is in braces. It returns the end offset of the token before that string, or math.MaxInt
 // if there is none.
 func beforeRoleString(cql string) int {
-	l, inRole, braces := lexer{src: cql}, false, 0
+	l := lexer{src: cql}
+	inRole := false
+	braces := 0
 	for before, t := l.next(), l.next(); before.kind != tokEOF && before.kind != tokStop; before, t = t, l.next() {
 		switch t.kind {
 		case kwRole, kwUser:

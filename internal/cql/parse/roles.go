@@ -162,9 +162,13 @@ func (p *parser) boolean() bool { return strings.EqualFold(p.expectText(tokBoole
 func (p *parser) access(o *RoleOption) {
 	first := p.tok
 	p.advance()
-	all, listed, what := RoleAllDatacenters, RoleDatacenters, kwDatacenters
+	all := RoleAllDatacenters
+	listed := RoleDatacenters
+	what := kwDatacenters
 	if p.accept(kwFrom) {
-		all, listed, what = RoleAllCIDRs, RoleCIDRs, kwCidrs
+		all = RoleAllCIDRs
+		listed = RoleCIDRs
+		what = kwCidrs
 	} else if !p.accept(kwTo) {
 		p.noViableFrom(first)
 	}

@@ -77,8 +77,12 @@ func (d *Decoder) Rest() {
 	if d.Partial() || len(d.segment) > 0 {
 		return
 	}
-	d.buf, d.scratch, d.large = nil, nil, nil
-	d.start, d.end, d.filled = 0, 0, false
+	d.buf = nil
+	d.scratch = nil
+	d.large = nil
+	d.start = 0
+	d.end = 0
+	d.filled = false
 }
 
 // Partial reports whether the Decoder has received a part of an envelope and is waiting for the rest.

@@ -36,7 +36,10 @@ func requests(v Version) []Request {
 	named := Params{Consistency: helenus.One, Serial: helenus.Serial, Values: values[:2],
 		Names: [][]byte{[]byte("a"), []byte("b")}}
 	tail := full
-	tail.Values, tail.PageSize, tail.PagingState, tail.Flags = nil, 0, nil, full.Flags&^ParamSkipMetadata
+	tail.Values = nil
+	tail.PageSize = 0
+	tail.PagingState = nil
+	tail.Flags = full.Flags &^ ParamSkipMetadata
 	op := func(o Opcode) Header { return Header{Op: o} }
 	out := []Request{
 		{Header: op(OpStartup), Options: []Option{{"CQL_VERSION", "3.0.0"}, {"COMPRESSION", "lz4"}}},

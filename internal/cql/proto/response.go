@@ -231,10 +231,16 @@ func (r *reader) event() Event {
 
 func (r *reader) error(v Version) *helenus.Error {
 	e := &helenus.Error{Code: helenus.ErrorCode(r.i32()), Message: r.string()}
-	counts := func() { e.Consistency, e.Alive, e.Required = r.consistency(), int(r.i32()), int(r.i32()) }
+	counts := func() {
+		e.Consistency = r.consistency()
+		e.Alive = int(r.i32())
+		e.Required = int(r.i32())
+	}
 	switch e.Code {
 	case helenus.CodeUnavailable:
-		e.Consistency, e.Required, e.Alive = r.consistency(), int(r.i32()), int(r.i32())
+		e.Consistency = r.consistency()
+		e.Required = int(r.i32())
+		e.Alive = int(r.i32())
 	case helenus.CodeWriteTimeout:
 		counts()
 		e.WriteType = helenus.WriteType(r.string())
@@ -255,7 +261,9 @@ func (r *reader) error(v Version) *helenus.Error {
 	case helenus.CodeCASUnknown:
 		counts()
 	case helenus.CodeFunctionFailure:
-		e.Keyspace, e.Table, e.Args = r.string(), r.string(), r.strings()
+		e.Keyspace = r.string()
+		e.Table = r.string()
+		e.Args = r.strings()
 	case helenus.CodeAlreadyExists:
 		e.Keyspace, e.Table = r.string(), r.string()
 	case helenus.CodeUnprepared:

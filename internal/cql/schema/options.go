@@ -80,7 +80,9 @@ func (o *Options) HasInfiniteRatio() bool { return o.Compression[CompressRatio] 
 
 // Clone returns a copy with its own maps, so that changing it does not affect an older schema.
 func (o Options) Clone() Options {
-	o.Caching, o.Compaction, o.Compression = maps.Clone(o.Caching), maps.Clone(o.Compaction), maps.Clone(o.Compression)
+	o.Caching = maps.Clone(o.Caching)
+	o.Compaction = maps.Clone(o.Compaction)
+	o.Compression = maps.Clone(o.Compression)
 	o.Extensions = maps.Clone(o.Extensions)
 	return o
 }

@@ -220,7 +220,9 @@ func stripped(d *inf.Dec) *inf.Dec {
 		return inf.NewDec(0, 0)
 	}
 	n, scale := new(big.Int).Set(d.UnscaledBig()), d.Scale()
-	ten, rest, quotient := big.NewInt(10), new(big.Int), new(big.Int)
+	ten := big.NewInt(10)
+	rest := new(big.Int)
+	quotient := new(big.Int)
 	for {
 		quotient.QuoRem(n, ten, rest)
 		if rest.Sign() != 0 {

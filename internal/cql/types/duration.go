@@ -31,7 +31,9 @@ func DurationFromBytes(b []byte) (DurationValue, error) {
 		}
 		parts[i], b = v, b[n:]
 	}
-	months, days, nanos := parts[0], parts[1], parts[2]
+	months := parts[0]
+	days := parts[1]
+	nanos := parts[2]
 	if months != int64(int32(months)) {
 		return DurationValue{}, badValue("The duration months must be a 32 bits integer but was: %d", months)
 	}
@@ -227,7 +229,9 @@ func (s *durationSum) isoDateTime(text string) (bool, error) {
 // String returns the short form; the zero duration is 0ns.
 func (d DurationValue) String() string {
 	var b []byte
-	months, days, nanos := uint64(abs(int64(d.Months))), uint64(abs(int64(d.Days))), uint64(abs(d.Nanos))
+	months := uint64(abs(int64(d.Months)))
+	days := uint64(abs(int64(d.Days)))
+	nanos := uint64(abs(d.Nanos))
 	if d.Months < 0 || d.Days < 0 || d.Nanos < 0 {
 		b = append(b, '-')
 	}

@@ -26,7 +26,9 @@ func randomType(r *rand.Rand, depth int) *Type {
 		for i := range 1 + r.IntN(3) {
 			t.Elems = append(t.Elems, elem())
 			if k == UDT {
-				t.Keyspace, t.Name, t.Frozen = "ks", "t", true
+				t.Keyspace = "ks"
+				t.Name = "t"
+				t.Frozen = true
 				t.FieldNames = append(t.FieldNames, string(rune('a'+i)))
 			}
 		}

@@ -190,7 +190,11 @@ func (c CopyTable) apply(s *Catalog) (*Catalog, error) {
 	}
 	source := from.Tables[c.From]
 	t := *source
-	t.Keyspace, t.Name, t.ID, t.Dropped, t.Indexes = c.Keyspace, c.Name, c.ID, nil, nil
+	t.Keyspace = c.Keyspace
+	t.Name = c.Name
+	t.ID = c.ID
+	t.Dropped = nil
+	t.Indexes = nil
 	t.Published = false
 	options, id, err := tableOptions(source.Options.Clone(), c.Properties)
 	if err != nil {

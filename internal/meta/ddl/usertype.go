@@ -191,8 +191,9 @@ func updateFunctionTypes(ks *schema.Keyspace, def *types.Type) *schema.Keyspace 
 	}
 	for _, a := range ks.SortedAggregates() {
 		n := *a
-		n.Args, n.Returns, n.StateType = renewed(a.Args), replaceUserType(a.Returns, def),
-			replaceUserType(a.StateType, def)
+		n.Args = renewed(a.Args)
+		n.Returns = replaceUserType(a.Returns, def)
+		n.StateType = replaceUserType(a.StateType, def)
 		if !slices.Equal(n.Args, a.Args) || n.Returns != a.Returns || n.StateType != a.StateType {
 			ks = ks.WithAggregate(&n)
 		}

@@ -54,7 +54,9 @@ func want(t *testing.T, what string, got, want error) {
 }
 
 func testObject(t *testing.T, b bucket.Bucket, size int) {
-	ctx, name, data := t.Context(), fmt.Sprint("objects/a+b =%/", size), Data(size)
+	ctx := t.Context()
+	name := fmt.Sprint("objects/a+b =%/", size)
+	data := Data(size)
 	// A source that ends early must not be mistaken for one that is complete.
 	broken := io.MultiReader(bytes.NewReader(data), iotest.ErrReader(io.ErrUnexpectedEOF))
 	want(t, "put from a failing source", b.Put(ctx, name, broken), io.ErrUnexpectedEOF)

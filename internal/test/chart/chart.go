@@ -63,7 +63,11 @@ type Panel struct {
 
 // Lines draws panels in two columns. All axes start at zero, and the x axes end at xMax.
 func Lines(title string, series []string, xUnit string, xMax float64, panels []Panel) string {
-	const panelHeight, plotWidth, plotHeight = 180, width/2 - 84, 120
+	const (
+		panelHeight = 180
+		plotWidth   = width/2 - 84
+		plotHeight  = 120
+	)
 	d := newDrawing(title, series, float64((len(panels)+1)/2*panelHeight))
 	for i, p := range panels {
 		left, bottom := 56+float64(i%2)*width/2, headerHeight+float64(i/2*panelHeight)+26+plotHeight
@@ -121,7 +125,11 @@ type Group struct {
 
 // Bars draws horizontal bars on a common linear scale that starts at zero. A range is drawn in a lighter color.
 func Bars(title string, series []string, groups []Group) string {
-	const barHeight, gap, textWidth = 14.0, 9.0, 90.0
+	const (
+		barHeight = 14.0
+		gap       = 9.0
+		textWidth = 90.0
+	)
 	var left, most, height float64
 	for _, g := range groups {
 		left = max(left, margin+letterWidth*float64(len(g.Label)))

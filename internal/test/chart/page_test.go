@@ -28,7 +28,9 @@ func TestBenchmarksPage(t *testing.T) {
 	run, figures := parseFigures(t, read(t, "benchmarks.txt"))
 	page := placeholder.ReplaceAllStringFunc(read(t, "benchmarks.md"), func(block string) string {
 		m := placeholder.FindStringSubmatch(block)
-		start, kind, name := m[1], m[2], m[3]
+		start := m[1]
+		kind := m[2]
+		name := m[3]
 		var text string
 		switch f := figures[name]; {
 		case kind == "run":

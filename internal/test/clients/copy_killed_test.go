@@ -42,7 +42,9 @@ func TestFlightsKilled(t *testing.T) {
 	}
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
-	again, kills, rng := 0, 0, rand.New(rand.NewPCG(seed, 1))
+	again := 0
+	kills := 0
+	rng := rand.New(rand.NewPCG(seed, 1))
 	for part := range parts {
 		rows, output := all[part*len(all)/parts:(part+1)*len(all)/parts], ""
 		for try := 0; len(rows) > 0; try++ {

@@ -144,7 +144,9 @@ func TestThriftRandomCalls(t *testing.T) {
 	keyspace := fmt.Sprint("random", os.Getpid())
 	cassandra := useKeyspace(t, keyspace, 1, peer.AwaitThrift(t, host))[0]
 	nodes := useKeyspace(t, keyspace, 3, addresses...)
-	g, differences, exceptions := thrifttest.NewGenerator(testenv.Seed(0)), 0, 0
+	g := thrifttest.NewGenerator(testenv.Seed(0))
+	differences := 0
+	exceptions := 0
 	var recorded []byte
 	for i := 0; i < calls && differences < 40; i++ {
 		c := g.Next()
@@ -158,7 +160,9 @@ func TestThriftRandomCalls(t *testing.T) {
 		}
 		if errors.Is(errCassandra, io.EOF) && strings.Contains(c.Name, "get") {
 			t.Logf("call %d is not compared, because Cassandra closed the connection: %s", i, c)
-			cassandra, want, errCassandra = thrifttest.Dial(t, peer.AwaitThrift(t, host)), got, nil
+			cassandra = thrifttest.Dial(t, peer.AwaitThrift(t, host))
+			want = got
+			errCassandra = nil
 			cassandra.Must(t, nil, "set_keyspace", keyspace)
 			calls++
 		}

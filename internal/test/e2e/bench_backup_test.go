@@ -115,7 +115,9 @@ func (b *backupBench) insert(without *server) {
 			s := servers[(round+i)%2]
 			cfg := b.config(benchLoad{workload: workload(b.data, preset.Sequential, preset.Insert),
 				level: helenus.Quorum}, s, b.crowd)
-			cfg.Workload.First, cfg.Operations, cfg.Retries = round*each, each, 20
+			cfg.Workload.First = round * each
+			cfg.Operations = each
+			cfg.Retries = 20
 			b.run(s, cfg)
 		}
 	}

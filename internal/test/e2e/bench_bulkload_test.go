@@ -51,7 +51,9 @@ func TestBenchBulkLoad(t *testing.T) {
 			b.agree(s)
 			unix.Sync()
 			// The loader is this process or its child, whose time counts once it has exited.
-			nodes, loader, began := s.cpu(), processCPU(t, os.Getpid()), time.Now()
+			nodes := s.cpu()
+			loader := processCPU(t, os.Getpid())
+			began := time.Now()
 			s.bulkLoad(dir)
 			t.Logf("%d MiB in %.1f s; CPU time of the loader %.1f s, and of the nodes %.1f s", dirBytes(t, dir)>>20,
 				time.Since(began).Seconds(), (processCPU(t, os.Getpid()) - loader).Seconds(),

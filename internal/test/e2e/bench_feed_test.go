@@ -169,7 +169,10 @@ func (b *feedBench) insert(count, rate uint64) stress.Latency {
 		b.ring,
 		b.crowd,
 	)
-	cfg.Workload.First, cfg.Operations, cfg.Rate, cfg.Retries = b.written, count, rate, 20
+	cfg.Workload.First = b.written
+	cfg.Operations = count
+	cfg.Rate = rate
+	cfg.Retries = 20
 	b.written += count
 	result := b.run(b.ring, cfg)
 	b.t.Logf("  %.0f writes/s, latency %+v", result.Rate, result.Latency)
@@ -179,7 +182,9 @@ func (b *feedBench) insert(count, rate uint64) stress.Latency {
 // phase returns the nodes' CPU time for some work, and logs what the webhook has received meanwhile.
 func (b *feedBench) phase(name string, work func()) time.Duration {
 	b.mu.Lock()
-	b.delays, b.scanned, b.scans = nil, 0, 0
+	b.delays = nil
+	b.scanned = 0
+	b.scans = 0
 	b.mu.Unlock()
 	b.ring.flush() // so that no phase pays for the flushes and compactions of another
 	b.ring.awaitIdle()

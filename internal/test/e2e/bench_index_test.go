@@ -70,7 +70,9 @@ type indexFigure struct {
 }
 
 func (b *indexBench) round(keyspace string, atOnce, rows, vectors int) {
-	b.keyspace, b.atOnce, b.figures = keyspace, atOnce, nil
+	b.keyspace = keyspace
+	b.atOnce = atOnce
+	b.figures = nil
 	b.query("CREATE KEYSPACE " + keyspace + " WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}")
 	for _, indexes := range []int{0, 1, 3} {
 		b.writes(rows, indexes)

@@ -48,7 +48,9 @@ func TestBenchJoin(t *testing.T) {
 			s := one.launch(b)
 			empty := processCPU(t, s.nodes[2].pid()) // CPU time of starting an empty node
 			b.store(s, data)
-			before, sent, began := s.cpu(), loopbackBytes(t), time.Now()
+			before := s.cpu()
+			sent := loopbackBytes(t)
+			began := time.Now()
 			joined, log := s.join()
 			serves := time.Since(began)
 			s.nodes = append(s.nodes, joined)

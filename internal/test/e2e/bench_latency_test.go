@@ -70,7 +70,9 @@ func TestBenchLatency(t *testing.T) {
 	all := newFigure(t, fmt.Sprint("latency-table-", *nodesFlag), "Latency on "+suffix+", in ms")
 	work := newFigure(t, fmt.Sprint("latency-work-", *nodesFlag), "work done on "+suffix)
 	eachServer(t, table("disk", cmp.Or(*diskRowsFlag, 600_000), 1), func(b *latencyBench) {
-		b.p99, b.percentiles, b.work = p99, all, work
+		b.p99 = p99
+		b.percentiles = all
+		b.work = work
 		b.load = benchLoad{workload: workload(b.data, preset.Uniform, preset.Insert, preset.Select),
 			level: helenus.Quorum}
 		b.warm(b.load, b.s)
@@ -124,7 +126,9 @@ func (b *latencyBench) beside(name string, work func()) {
 	b.s.rest()
 	syscall.Sync() // what earlier steps wrote or deleted would delay the syncs of this one
 	cfg, stop := b.config(b.load, b.s, shape{3, 256}), make(chan struct{})
-	cfg.Rate, cfg.Duration, cfg.Stop = b.size.rates[0], time.Hour, stop
+	cfg.Rate = b.size.rates[0]
+	cfg.Duration = time.Hour
+	cfg.Stop = stop
 	var load sync.WaitGroup
 	defer load.Wait()
 	defer close(stop)

@@ -84,8 +84,9 @@ func nodeLoads(size benchSize) []benchLoad {
 		few = []shape{{1, 1}, {1, 64}, {8, 64}, {256, 1}}
 		most = []shape{{1, 1}, {1, 16}, {1, 64}, {1, 512}, {8, 1}, {8, 16}, {8, 64}, {256, 1}, {256, 16}}
 	}
-	kept, wide, disk := table("kept", size.keptRows, 1), table("wide", size.widePaths, wideRows),
-		table("disk", size.diskRows, 1)
+	kept := table("kept", size.keptRows, 1)
+	wide := table("wide", size.widePaths, wideRows)
+	disk := table("disk", size.diskRows, 1)
 	mixed := workload(kept, preset.Uniform, preset.Insert, preset.Select)
 	var compacting []uint64
 	if size.compaction {
@@ -219,8 +220,9 @@ func (b *bench) cell(l benchLoad, s *server, sh shape, rate uint64) cell {
 			l.name, sh.connections, sh.depth)
 	}
 	operations := max(1, c.result.Operations+c.result.ErrorCount())
-	c.cpuPerOp, c.readPerOp, c.sentPerOp = used.cpu/time.Duration(operations), float64(used.read)/float64(operations),
-		float64(used.sent)/float64(operations)
+	c.cpuPerOp = used.cpu / time.Duration(operations)
+	c.readPerOp = float64(used.read) / float64(operations)
+	c.sentPerOp = float64(used.sent) / float64(operations)
 	return c
 }
 
@@ -416,7 +418,9 @@ func (b *bench) repeatUntilWarm(name string, s *server, round func() int64) {
 		cpu, compiling := s.cpu(), s.compilerCPU()
 		n := round()
 		s.settle()
-		cpu, compiling, operations = s.cpu()-cpu, s.compilerCPU()-compiling, operations+n
+		cpu = s.cpu() - cpu
+		compiling = s.compilerCPU() - compiling
+		operations += n
 		costs = append(costs, cpu/time.Duration(max(1, n)))
 		if last := len(costs) - 1; costs[last] < costs[best]*95/100 {
 			best = last

@@ -179,7 +179,9 @@ func (s *storm) listen(c *stormConn) {
 		if err != nil {
 			return // closed
 		}
-		stream, refused, size := binary.BigEndian.Uint16(head[2:]), 0, int(binary.BigEndian.Uint32(head[5:]))
+		stream := binary.BigEndian.Uint16(head[2:])
+		refused := 0
+		size := int(binary.BigEndian.Uint32(head[5:]))
 		if proto.Opcode(head[4]) == proto.OpError {
 			refused = 1
 		}
@@ -225,7 +227,9 @@ func (s *storm) collect() (taken [2][]took) {
 // successes during and after it.
 func (s *storm) run(lasts time.Duration, perSecond float64) (goodput float64, atFirst, later time.Duration) {
 	lasts += stormOnset
-	begin, lost, late := time.Since(s.began), 0, time.Duration(0)
+	begin := time.Since(s.began)
+	lost := 0
+	late := time.Duration(0)
 	for n := 0; ; n++ {
 		due := begin + time.Duration(float64(n)/perSecond*float64(time.Second))
 		if due > begin+lasts {

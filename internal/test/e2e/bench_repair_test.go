@@ -75,7 +75,9 @@ const missFor = 65 * time.Second
 
 func (s *server) measureRepair(costs *figure, what string, full bool) {
 	s.rest()
-	cpu, sent, began := s.cpu(), loopbackBytes(s.t), time.Now()
+	cpu := s.cpu()
+	sent := loopbackBytes(s.t)
+	began := time.Now()
 	output := s.repair(full)
 	costs.add(what, s.name, (s.cpu() - cpu).Seconds())
 	s.t.Logf("%s: %.1f s of CPU, %.1f s, %.1f MB between the nodes; %s",

@@ -104,7 +104,9 @@ func sizes() benchSize {
 // adjusted applies the flags that override individual sizes.
 func adjusted(s benchSize) benchSize {
 	s.rounds, s.diskRows = cmp.Or(*roundsFlag, s.rounds), cmp.Or(*diskRowsFlag, s.diskRows)
-	s.cell, s.paced, s.warmFor = cmp.Or(*cellFlag, s.cell), cmp.Or(*pacedFlag, s.paced), cmp.Or(*warmFlag, s.warmFor)
+	s.cell = cmp.Or(*cellFlag, s.cell)
+	s.paced = cmp.Or(*pacedFlag, s.paced)
+	s.warmFor = cmp.Or(*warmFlag, s.warmFor)
 	if rates := benchWords(*ratesFlag); len(rates) > 0 {
 		s.rates = nil
 		for _, r := range rates {
@@ -308,7 +310,11 @@ func saveReport(t *testing.T, text string) {
 // diskCost measures the minimum cost of a durable write on this machine: overwriting and syncing one block.
 func diskCost(t *testing.T) string {
 	t.Helper()
-	const size, block, syncs = 8 << 20, 4096, 2000
+	const (
+		size  = 8 << 20
+		block = 4096
+		syncs = 2000
+	)
 	f, err := vfs.NewReal().Create(filepath.Join(t.TempDir(), "probe"))
 	if err != nil {
 		t.Fatal(err)

@@ -219,7 +219,9 @@ func (l *largeRow) grow(bytes int) {
 	if err != nil {
 		l.t.Fatal(err)
 	}
-	random, value, count := rand.NewChaCha8([32]byte{}), make([]byte, *elementBytes), max(1, 250_000 / *elementBytes)
+	random := rand.NewChaCha8([32]byte{})
+	value := make([]byte, *elementBytes)
+	count := max(1, 250_000 / *elementBytes)
 	for ; bytes > 0; bytes -= count * len(value) {
 		m := binary.BigEndian.AppendUint32(nil, uint32(count))
 		for range count {

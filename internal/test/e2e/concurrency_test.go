@@ -281,7 +281,9 @@ func checkProposals(p *process) {
 		return err == nil
 	})
 	for _, r := range rows {
-		table, key, proposal := r[0], r[1], r[2]
+		table := r[0]
+		key := r[1]
+		proposal := r[2]
 		if proposal != nil &&
 			!(bytes.Contains(proposal, table) && bytes.Contains(proposal, key)) {
 			p.t.Errorf("%s has accepted a foreign proposal for key %#x: %#x", p.host, key, proposal)

@@ -151,7 +151,9 @@ func (p *process) check(registers [][]*register, round int) {
 					round, r.key, r.row, got, len(rows), r.acked, r.deleted, r.tried)
 			}
 			// From here on the value is known again.
-			r.acked, r.tried, r.deleted = max(got, r.acked), max(r.tried, got), len(rows) == 0
+			r.acked = max(got, r.acked)
+			r.tried = max(r.tried, got)
+			r.deleted = len(rows) == 0
 		}
 	}
 	p.t.Logf("round %d: all %d acknowledged writes are present", round, total)

@@ -117,8 +117,14 @@ func (l *lab) newNode(host int) *process {
 		p.onMachine()
 	} else {
 		at := l.net.Hosts[host]
-		p.host, p.cql, p.admin, p.messages = at.Address.String(), 9042, 7199, 7000
-		p.operator, p.run, p.dial, p.dialAdmin = "127.0.0.1", at.Start, l.clients.Dial, at.Dial
+		p.host = at.Address.String()
+		p.cql = 9042
+		p.admin = 7199
+		p.messages = 7000
+		p.operator = "127.0.0.1"
+		p.run = at.Start
+		p.dial = l.clients.Dial
+		p.dialAdmin = at.Dial
 	}
 	if l.clocks {
 		p.withClock()

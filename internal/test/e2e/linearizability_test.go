@@ -192,7 +192,9 @@ func (o *ringOperator) advance() {
 		}
 		o.leaves.kill()
 		o.nodes = slices.DeleteFunc(o.nodes, func(p *process) bool { return p == o.leaves })
-		o.leaves, o.state, o.left = nil, "", o.left+1
+		o.leaves = nil
+		o.state = ""
+		o.left++
 	case !o.isStable():
 	case o.moved < o.left:
 		o.move(o.nodes[o.rng.IntN(len(o.nodes))])
@@ -207,7 +209,9 @@ func (o *ringOperator) advance() {
 		p := o.nodes[o.rng.IntN(len(o.nodes))]
 		var j report.Job
 		if p.call("/decommission", report.LeaveRequest{}, &j) == nil {
-			o.leaves, o.state, o.began = p, p.host+" leaves", time.Now()
+			o.leaves = p
+			o.state = p.host + " leaves"
+			o.began = time.Now()
 		}
 	}
 }
@@ -222,7 +226,9 @@ func (o *ringOperator) move(p *process) {
 		if m.Address == p.host &&
 			p.call("/move", report.MoveRequest{From: m.Tokens[0], To: []string{fmt.Sprint(int64(o.rng.Uint64()))}},
 				&report.Job{}) == nil {
-			o.state, o.began, o.moved = p.host+" moves", time.Now(), o.moved+1
+			o.state = p.host + " moves"
+			o.began = time.Now()
+			o.moved++
 		}
 	}
 }

@@ -143,7 +143,9 @@ func (c *packaged) boot() {
 // install runs the README's commands. The third node keeps its data on two disks.
 func (c *packaged) install() {
 	readme := c.commands("README.md", "Install on real machines", 5)
-	first, second, third := c.nodes[0], c.nodes[1], c.nodes[2]
+	first := c.nodes[0]
+	second := c.nodes[1]
+	third := c.nodes[2]
 	first.Run(readme[0])
 	c.staysDown(first, "helenus-agent init")
 	first.Fail(readme[1]+" --data /home/helenus", "helenus.service has no access to /home")
@@ -294,7 +296,9 @@ func checkContents(t *testing.T, dist string) {
 		}
 		return string(out)
 	}
-	deb, rpm, apk := t.TempDir(), t.TempDir(), t.TempDir()
+	deb := t.TempDir()
+	rpm := t.TempDir()
+	apk := t.TempDir()
 	run("dpkg-deb", "--extract", onlyFile(t, dist, "*.deb"), deb)
 	run("bsdtar", "-xf", onlyFile(t, dist, "*.rpm"), "-C", rpm)
 	run("bsdtar", "-xf", onlyFile(t, dist, "*.apk"), "-C", apk)

@@ -74,7 +74,9 @@ func newProcess(t *testing.T, more string) *process {
 
 // onMachine makes the agent use the machine's own network.
 func (p *process) onMachine() {
-	p.run, p.dial, p.dialAdmin = (*exec.Cmd).Start, new(net.Dialer).DialContext, new(net.Dialer).DialContext
+	p.run = (*exec.Cmd).Start
+	p.dial = new(net.Dialer).DialContext
+	p.dialAdmin = new(net.Dialer).DialContext
 }
 
 func (p *process) config() string { return filepath.Join(p.dir, "helenus.yaml") }

@@ -137,7 +137,9 @@ func (s *site) load(servers []*machine.Machine, nodesStop bool) (finish func()) 
 // loadNodes is like load, with the addresses and credentials of nodes.
 func (s *site) loadNodes(nodes []*process, nodesStop bool) (finish func()) {
 	l := newLoad(s.t, helenus.Quorum, 0, nodes...)
-	l.pause, l.perConnection, l.mixed = 20*time.Millisecond, 100, true
+	l.pause = 20 * time.Millisecond
+	l.perConnection = 100
+	l.mixed = true
 	for _, r := range slices.Concat(l.rows...) {
 		r.mixed = true
 	}
@@ -212,12 +214,16 @@ func (s *site) refused(m *machine.Machine, command string, want ...string) {
 func TestSecureClusterGrowsAndShrinks(t *testing.T) {
 	s := newSite(t, 5)
 	setup := machine.Install(t, readmeFile, s.servers[:3], "")
-	first, second, east := s.servers[0], s.servers[1], s.servers[3:]
+	first := s.servers[0]
+	second := s.servers[1]
+	east := s.servers[3:]
 	s.logIn()
 
 	// Two hosts race for one use of a token.
 	join := "helenus-agent join 10.0.0.2 --dc east "
-	token, outputs, errs := s.token(""), make([]string, 2), make([]error, 2)
+	token := s.token("")
+	outputs := make([]string, 2)
+	errs := make([]error, 2)
 	var joins sync.WaitGroup
 	for i, m := range east {
 		joins.Go(func() { // through different members
@@ -474,7 +480,9 @@ func TestSecureClusterRotatesUnderLoad(t *testing.T) {
 // commands.
 func TestOpenClusterIsSecuredUnderLoad(t *testing.T) {
 	s := newSite(t, 4)
-	nodes, first, late := s.servers[:3], s.servers[0], s.servers[3]
+	nodes := s.servers[:3]
+	first := s.servers[0]
+	late := s.servers[3]
 	steps := machine.Blocks(machine.Section(t, "../../../docs/operations/encryption.md",
 		"Secure a running open cluster"))
 	if len(steps) != 7 {

@@ -366,7 +366,9 @@ func (l *sizedLab) counters() (cpu, reads []float64) {
 func (l *sizedLab) search(m sizedMachine, mix string, guess float64) (best float64, limit string) {
 	low, high := guess/2.5, guess*2.5
 	for range 5 {
-		rate, cpu, disk := math.Sqrt(low*high), 0.0, 0.0
+		rate := math.Sqrt(low * high)
+		cpu := 0.0
+		disk := 0.0
 		cpuBefore, readsBefore := l.counters()
 		res := l.stress("%s fixed=%.0f/s", mix, rate)
 		cpuAfter, readsAfter := l.counters()

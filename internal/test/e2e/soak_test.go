@@ -182,7 +182,10 @@ func (s *soak) visitBulk(kind preset.Kind) {
 
 func (s *soak) runBulk(ctx context.Context) {
 	cfg := s.bulkLoad(preset.Uniform, preset.Insert, preset.Select)
-	cfg.Operations, cfg.Duration, cfg.Rate, cfg.Stop = 0, *soakFlag, *soakRateFlag/2, ctx.Done()
+	cfg.Operations = 0
+	cfg.Duration = *soakFlag
+	cfg.Rate = *soakRateFlag / 2
+	cfg.Stop = ctx.Done()
 	cfg.Sleep = wait // the default spends CPU time on precision
 	res, err := preset.Run(s.t.Context(), cfg)
 	if err != nil {

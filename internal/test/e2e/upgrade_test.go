@@ -40,7 +40,9 @@ func testUpgrade(t *testing.T, from peer.Previous) {
 	if len(steps) != 3 {
 		t.Fatalf("the procedure has %d code blocks; update this test", len(steps))
 	}
-	upgradeAll, upgradeFour, rollBack := steps[0], steps[1], strings.Replace(steps[2], "BUILD", from.Build, 1)
+	upgradeAll := steps[0]
+	upgradeFour := steps[1]
+	rollBack := strings.Replace(steps[2], "BUILD", from.Build, 1)
 	raisesLevel := from.Level < int(meta.CurrentLevel)
 	s := newUpgradeSite(t, from)
 	finishRegisters := s.load(s.servers, true)

@@ -18,7 +18,9 @@ import (
 // coordinator.
 func TestStressWorkers(t *testing.T) {
 	hosts := systemd.New(t, 4)
-	dir, main, workers := buildPrograms(t), hosts[0], hosts[1:]
+	dir := buildPrograms(t)
+	main := hosts[0]
+	workers := hosts[1:]
 	for _, h := range hosts {
 		h.Boot()
 	}

@@ -22,7 +22,11 @@ import (
 	"helenus/internal/test/peer"
 )
 
-const region, bucket, cluster = "us-east-1", "shop-bucket", "shop"
+const (
+	region  = "us-east-1"
+	bucket  = "shop-bucket"
+	cluster = "shop"
+)
 
 // account is an AWS account in moto, with a VPC whose addresses are on the loopback interface.
 type account struct {

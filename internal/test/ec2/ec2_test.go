@@ -75,7 +75,10 @@ func (i *instance) start() {
 	cmd := exec.Command("sh", append([]string{"-c", `"$0" "$@" helenus.yaml && exec "$0" --config helenus.yaml`,
 		i.binary}, args...)...)
 	cmd.Env = []string{"AWS_ENDPOINT_URL=" + i.api, "AWS_EC2_METADATA_SERVICE_ENDPOINT=" + i.metadata}
-	cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = i.dir, log, log, &syscall.SysProcAttr{Setpgid: true}
+	cmd.Dir = i.dir
+	cmd.Stdout = log
+	cmd.Stderr = log
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if err := cmd.Start(); err != nil {
 		i.t.Fatal(err)
 	}
@@ -193,7 +196,9 @@ func TestClusterFormsAndHeals(t *testing.T) {
 	}
 
 	t.Log("three instances boot at once")
-	a, b, c := l.boot(aws.running("a")[0]), l.boot(aws.running("b")[0]), l.boot(aws.running("c")[0])
+	a := l.boot(aws.running("a")[0])
+	b := l.boot(aws.running("b")[0])
+	c := l.boot(aws.running("c")[0])
 	founders := 0
 	for _, i := range []*instance{a, b, c} {
 		i.awaitLog(serving, 1)

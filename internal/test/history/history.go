@@ -106,7 +106,9 @@ func model(longest string) porcupine.Model {
 	return porcupine.Model{
 		Init: func() any { return "" },
 		Step: func(state, input, output any) (bool, any) {
-			now, q, a := state.(string), input.(request), output.(response)
+			now := state.(string)
+			q := input.(request)
+			a := output.(response)
 			if !q.write {
 				return a.value == now, now
 			}

@@ -30,7 +30,9 @@ func listHistory(r *rand.Rand, requests int, overlap int64, readsOneIn int) (ops
 				a = response{outcome: done}
 			}
 			if r.IntN(3) == 0 {
-				a, returned, holds = response{outcome: unknown}, math.MaxInt64, holds && r.IntN(2) == 0
+				a = response{outcome: unknown}
+				returned = math.MaxInt64
+				holds = holds && r.IntN(2) == 0
 			}
 			if holds {
 				list = then
@@ -45,7 +47,9 @@ func listHistory(r *rand.Rand, requests int, overlap int64, readsOneIn int) (ops
 // are swapped.
 func TestShortcuts(t *testing.T) {
 	plain := porcupine.Model{Init: func() any { return "" }, Step: func(state, input, output any) (bool, any) {
-		now, q, a := state.(string), input.(request), output.(response)
+		now := state.(string)
+		q := input.(request)
+		a := output.(response)
 		then, holds := q.after(now)
 		if q.write && holds {
 			return a.outcome != refused, then
@@ -57,7 +61,8 @@ func TestShortcuts(t *testing.T) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		ops := listHistory(r, 10, 2, 3)
 		if a, b := &ops[r.IntN(10)], &ops[r.IntN(10)]; max(a.Return, b.Return) < math.MaxInt64 {
-			a.Call, a.Return, b.Call, b.Return = b.Call, b.Return, a.Call, a.Return
+			a.Call, b.Call = b.Call, a.Call
+			a.Return, b.Return = b.Return, a.Return
 		}
 		want := porcupine.CheckOperations(plain, ops)
 		verdicts[want]++

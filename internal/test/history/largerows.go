@@ -37,7 +37,9 @@ func (w *Writer) writeElements(ctx context.Context, c *client.Conn, r *rand.Rand
 	change, value := "m = m +", fmt.Sprintf(": '%0*d'", elementBytes, w.number)
 	switch r.IntN(5) {
 	case 0:
-		change, value, leaves = "m = m -", "", Value{}
+		change = "m = m -"
+		value = ""
+		leaves = Value{}
 	case 1:
 		change = fmt.Sprintf("v = %d, %s", w.number, change)
 	}

@@ -309,7 +309,9 @@ type Writer struct {
 const (
 	// A writer has writerKeys keys. Those for batches, which are never overwritten, and those for lightweight
 	// transactions begin at these offsets.
-	writerKeys, freshKeys, conditionalKeys = 3 << 22, 1 << 22, 2 << 22
+	writerKeys      = 3 << 22
+	freshKeys       = 1 << 22
+	conditionalKeys = 2 << 22
 
 	incrementsMax = 60 // of one counter
 	// ShortTTL is how long after the last write a Timeline can be checked. By then the short TTLs have expired.

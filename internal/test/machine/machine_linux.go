@@ -176,7 +176,9 @@ func (m *Machine) StartAgent() {
 		for err := error(nil); err == nil; {
 			cmd := m.command(ctx, "setpriv", "--reuid=helenus", "--regid=helenus", "--clear-groups",
 				"--pdeathsig=keep", "helenus-agent", "--set", fmt.Sprintf("memory_limit=%dMiB", MemoryLimit>>20))
-			cmd.Dir, cmd.Stdout, cmd.Stderr = "/", &m.Log, &m.Log
+			cmd.Dir = "/"
+			cmd.Stdout = &m.Log
+			cmd.Stderr = &m.Log
 			cmd.Env = append(cmd.Env, m.Env...)
 			if err = m.Start(cmd); err == nil {
 				m.pid.Store(int64(cmd.Process.Pid))

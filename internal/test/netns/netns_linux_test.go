@@ -84,7 +84,9 @@ const (
 // Packets are dropped silently, also in one direction only, and TCP delivers the data once the partition heals.
 func TestLostPackets(t *testing.T) {
 	n := network(t, 3)
-	a, b, c := n.Hosts[0], n.Hosts[1], n.Hosts[2]
+	a := n.Hosts[0]
+	b := n.Hosts[1]
+	c := n.Hosts[2]
 	address := listen(t, b)
 	for _, tt := range []struct {
 		name      string

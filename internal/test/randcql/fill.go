@@ -57,7 +57,9 @@ func Fill(t testing.TB, address string, o FillOptions) (tables []Table) {
 	for seed := o.Seed; len(tables) < o.Tables; seed++ {
 		c := New(seed)
 		// Wild timestamps may be negative, which sstabledump misprints and which formats oa and da cannot always store.
-		c.varied, c.legacy, c.Wild = true, o.Legacy, false
+		c.varied = true
+		c.legacy = o.Legacy
+		c.Wild = false
 		create, name := c.Table(), fmt.Sprint("t", seed)
 		c.Spelling["t"], c.Conditional = name, false
 		tables = append(tables, Table{name, Spell(c.Spelling, create)})

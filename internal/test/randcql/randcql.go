@@ -154,7 +154,9 @@ func (c *Generator) typ() *types.Type {
 
 // Table makes the columns of a new table.
 func (c *Generator) Table() string {
-	c.columns, c.gone, c.clock = nil, nil, 0
+	c.columns = nil
+	c.gone = nil
+	c.clock = 0
 	clear(c.Spelling)
 	if c.Some(30) {
 		c.Spelling["t"] = `"T_1"`

@@ -96,7 +96,9 @@ func PerRack(r *balance.Ring) {
 	}
 	for i := range r.Keyspaces {
 		k := &r.Keyspaces[i]
-		k.Strategy, k.RF, k.DCs = balance.NetworkStrategy, 0, map[string]int{"d": len(racks)}
+		k.Strategy = balance.NetworkStrategy
+		k.RF = 0
+		k.DCs = map[string]int{"d": len(racks)}
 	}
 }
 
@@ -159,8 +161,9 @@ func mix(rnd *rand.Rand, r *balance.Ring) {
 			r.Nodes[i].DC = []string{"d", "e"}[i%2]
 		}
 		for i := range r.Keyspaces {
-			r.Keyspaces[i].Strategy, r.Keyspaces[i].RF, r.Keyspaces[i].DCs = balance.NetworkStrategy, 0,
-				map[string]int{"d": 1 + rnd.IntN(2), "e": 1}
+			r.Keyspaces[i].Strategy = balance.NetworkStrategy
+			r.Keyspaces[i].RF = 0
+			r.Keyspaces[i].DCs = map[string]int{"d": 1 + rnd.IntN(2), "e": 1}
 		}
 	}
 	if rnd.IntN(4) == 0 {

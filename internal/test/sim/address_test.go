@@ -12,7 +12,11 @@ import (
 // TestChangedAddresses checks that members keep their identity when they restart at other addresses, even if they swap
 // addresses or all addresses change.
 func TestChangedAddresses(t *testing.T) {
-	const a, b, c = "10.0.0.1", "10.0.0.2", "10.0.0.3"
+	const (
+		a = "10.0.0.1"
+		b = "10.0.0.2"
+		c = "10.0.0.3"
+	)
 	for _, test := range []struct {
 		name  string
 		moves int // how many of the three nodes move

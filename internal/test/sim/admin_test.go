@@ -70,7 +70,9 @@ func TestSoleVoterMustBeAlive(t *testing.T) {
 			nodes := slices.SortedFunc(slices.Values(r.nodes), func(a, b *Node) int {
 				return strings.Compare(a.HostID().String(), b.HostID().String())
 			})
-			dead, stays, leaves := nodes[0], nodes[1], nodes[2]
+			dead := nodes[0]
+			stays := nodes[1]
+			leaves := nodes[2]
 			if !late {
 				r.kill(dead)
 			}

@@ -49,7 +49,10 @@ func (r *testCluster) staging(images []*vfstest.Mem) *testCluster {
 	}
 	for i, image := range images {
 		o := r.nodes[i].options
-		o.Name, o.Address, o.Seeds, o.Disk = "staging-"+o.Name, addresses[i], addresses, image.Kill()
+		o.Name = "staging-" + o.Name
+		o.Address = addresses[i]
+		o.Seeds = addresses
+		o.Disk = image.Kill()
 		n, err := r.NewNode(o)
 		if err != nil {
 			r.t.Fatal(err)
@@ -82,7 +85,9 @@ func (r *testCluster) startNewHistory() {
 // wantRestored restores ks.t under another name, and compares its rows.
 func (r restoring) wantRestored(q report.RestoreRequest, want []string) {
 	r.t.Helper()
-	q.Keyspace, q.Table, q.As = "ks", "t", fmt.Sprint("r", r.nodes[0].State().Epoch)
+	q.Keyspace = "ks"
+	q.Table = "t"
+	q.As = fmt.Sprint("r", r.nodes[0].State().Epoch)
 	r.restore(q)
 	r.wantRows("SELECT * FROM ks."+q.As, want)
 }
@@ -121,7 +126,9 @@ func TestBackupAfterRollback(t *testing.T) {
 				r.restart(r.nodes...)
 				r.insert(100, 120)
 				r.exec("DELETE FROM ks.t WHERE k IN (1, 2, 3)")
-				objects, lost, noted = r.Objects, r.lines(allRows), r.point()
+				objects = r.Objects
+				lost = r.lines(allRows)
+				noted = r.point()
 				r.RunFor(15 * time.Second)
 
 				r.die(r.nodes...)

@@ -109,7 +109,9 @@ func inSkewedCluster(t *testing.T, test func(r *testCluster)) {
 
 // shares returns each node's measured bytes as a multiple of the mean, by host ID.
 func (r *testCluster) shares() map[string]float64 {
-	nodes, mean, out := admin[report.RingLoad](r, r.nodes[0], "/balance/load", "").Nodes, 0.0, map[string]float64{}
+	nodes := admin[report.RingLoad](r, r.nodes[0], "/balance/load", "").Nodes
+	mean := 0.0
+	out := map[string]float64{}
 	for _, n := range nodes {
 		mean += float64(n.Bytes) / float64(len(nodes))
 	}

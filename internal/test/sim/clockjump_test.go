@@ -175,7 +175,9 @@ func TestClockJumps(t *testing.T) {
 			inCluster(t, seed, Layout{Nodes: 5}, func(r *testCluster) {
 				r.repairEarlier()
 				now := r.Elapsed()
-				r.load.Clocks, r.load.Keys, r.load.Pause = true, 40, 400*time.Millisecond
+				r.load.Clocks = true
+				r.load.Keys = 40
+				r.load.Pause = 400 * time.Millisecond
 				r.clients(4, now+d)
 				r.Go("repairer", r.repairsUntil(now+d))
 				r.Inject(r.nodes, PlanFaults(r.Rand(), len(r.nodes), now, now+d, ClockJump))

@@ -173,7 +173,9 @@ func (s *Sim) Replica(n *Node, table string, keys []string) (Copy, error) {
 // see Options.Unscheduled.
 func (s *Sim) isolatedCopy(n *Node) (*Node, error) {
 	o := n.options
-	o.Name, o.Unscheduled, o.Disk = n.name+" alone", true, n.disk.Kill()
+	o.Name = n.name + " alone"
+	o.Unscheduled = true
+	o.Disk = n.disk.Kill()
 	return s.NewNode(o)
 }
 

@@ -202,7 +202,9 @@ func TestHintsOutliveTheNextMovement(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 4, FeatureLevel: meta.Level1}, func(r *testCluster) {
 		r.define("CREATE KEYSPACE one WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}",
 			WorkloadTable("one.r"))
-		coordinator, down, keeper := r.nodes[0], r.nodes[1], r.nodes[3]
+		coordinator := r.nodes[0]
+		down := r.nodes[1]
+		keeper := r.nodes[3]
 		r.operate(keeper, "/hints/settings", `{"paused": true}`)
 		r.hintsFor(down, keeper, "one.r", helenus.Any)
 		r.restart(down)
@@ -228,7 +230,9 @@ func TestSeedThatLostItsData(t *testing.T) {
 		lost := r.nodes[0]
 		was, o := lost.HostID(), lost.options
 		r.lose(lost)
-		o.Name, o.Disk, o.Seeds = "empty", nil, []string{o.Address}
+		o.Name = "empty"
+		o.Disk = nil
+		o.Seeds = []string{o.Address}
 		if err := r.Readdress([]*Node{lost}, []string{address(100)}, nil); err != nil {
 			t.Fatal(err)
 		}

@@ -219,7 +219,11 @@ func (r ec2Cluster) launchIn(in, zone string, adjust ...func(*instance)) *instan
 		if err != nil {
 			r.Errorf("%s: %v", n.name, err)
 		}
-		i.with(func() { i.founder, i.entered, i.result = entered.Founder, stopped == nil, entered })
+		i.with(func() {
+			i.founder = entered.Founder
+			i.entered = stopped == nil
+			i.result = entered
+		})
 	})
 	return i
 }
@@ -261,7 +265,9 @@ func (r ec2Cluster) start(all ...*instance) {
 
 // form boots three instances at once, and creates the table of the workload.
 func (r ec2Cluster) form() (a, b, c *instance) {
-	a, b, c = r.launch("a"), r.launch("b"), r.launch("c")
+	a = r.launch("a")
+	b = r.launch("b")
+	c = r.launch("c")
 	r.start(a, b, c)
 	r.regs = NewRegisters(map[helenus.Datacenter]int{region: 3})
 	r.regs.ClockSpread = r.ClockSpread
@@ -359,7 +365,11 @@ func TestEC2FoundsOneCluster(t *testing.T) {
 
 		// A deleted object is not taken for the absence of a cluster, and comes back with another token.
 		var before cloud.Object
-		r.aws.with(func() { before, r.aws.object, r.aws.readOnly = r.aws.object, cloud.Object{}, true })
+		r.aws.with(func() {
+			before = r.aws.object
+			r.aws.object = cloud.Object{}
+			r.aws.readOnly = true
+		})
 		late := r.launch("a")
 		partition := func(cut bool) {
 			for _, member := range []*instance{a, b, c} {

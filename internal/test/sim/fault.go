@@ -90,7 +90,11 @@ func (f Fault) String() string {
 // PlanFaults returns a random schedule of faults for a cluster with the given number of nodes. All faults lie between
 // the elapsed times from and to. They are of the given kinds, or of any kind if none are given.
 func PlanFaults(r *rand.Rand, nodes int, from, to time.Duration, of ...Kind) []Fault {
-	const gapMax, lastsMin, lastsMax = 15 * time.Second, 200 * time.Millisecond, 20 * time.Second
+	const (
+		gapMax   = 15 * time.Second
+		lastsMin = 200 * time.Millisecond
+		lastsMax = 20 * time.Second
+	)
 	var faults []Fault
 	for at := from; ; {
 		at += time.Duration(r.Int64N(int64(gapMax))).Round(time.Millisecond)

@@ -81,7 +81,10 @@ func (r *testCluster) newConsumer() *consumer {
 // createFeed creates the feed f for some tables of ks, and returns its consumer.
 func (r *testCluster) createFeed(q report.FeedSettings, tables ...string) *consumer {
 	c := r.newConsumer()
-	q.Name, q.URL, q.Lanes, q.IntervalMillis = "f", feedURL, feedLanes, cmp.Or(q.IntervalMillis, 500)
+	q.Name = "f"
+	q.URL = feedURL
+	q.Lanes = feedLanes
+	q.IntervalMillis = cmp.Or(q.IntervalMillis, 500)
 	for _, name := range tables {
 		q.Tables = append(q.Tables, "ks."+name)
 	}

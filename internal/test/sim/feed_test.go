@@ -243,7 +243,9 @@ func TestFeedAfterRestore(t *testing.T) {
 		r.RunFor(30 * time.Second)
 		staging.feedCtl("status", 1, "rolled back or cloned")
 		r.feedCtl("status", 0, "running")
-		objects, r.Objects.Before, r.Objects.Stored = r.Objects, nil, nil
+		objects = r.Objects
+		r.Objects.Before = nil
+		r.Objects.Stored = nil
 	})
 	inCluster(t, 2, Layout{Nodes: 3}, func(r *testCluster) {
 		r.Objects = objects

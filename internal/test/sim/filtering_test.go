@@ -46,7 +46,11 @@ type filteredRow struct {
 	marked bool // has a row marker, so it exists without values
 }
 
-const filteredKeys, filteredRows, filteredValues = 6, 5, 3
+const (
+	filteredKeys   = 6
+	filteredRows   = 5
+	filteredValues = 3
+)
 
 func (f *filtering) round(readRepair string) {
 	f.define("CREATE TABLE " + f.table + " (k int, c int, s int static, v int, w int, PRIMARY KEY (k, c)) WITH " +
@@ -133,7 +137,9 @@ func (f *filtering) one() string {
 		f.rows[at] = row
 		return fmt.Sprintf("UPDATE %s SET v = %d", f.table, v) + where + fmt.Sprintf(" AND c = %d", c)
 	}
-	row.v, row.w, row.marked = v, w, true
+	row.v = v
+	row.w = w
+	row.marked = true
 	f.rows[at] = row
 	return fmt.Sprintf("INSERT INTO %s (k, c, v, w) VALUES (%d, %d, %d, %d)", f.table, k, c, v, w)
 }
@@ -161,7 +167,9 @@ func (f *filtering) matching(only int, match func(s int, row *filteredRow) bool)
 
 // check runs all kinds of filters with n, itself a stale replica, as the coordinator.
 func (f *filtering) check(n *Node) {
-	k, x, y := f.rand.IntN(filteredKeys), 1+f.rand.IntN(filteredValues), 1+f.rand.IntN(filteredValues)
+	k := f.rand.IntN(filteredKeys)
+	x := 1 + f.rand.IntN(filteredValues)
+	y := 1 + f.rand.IntN(filteredValues)
 	for _, q := range []struct {
 		where string
 		only  int

@@ -161,7 +161,9 @@ func (f *freezing) interruptFeed() {
 // crash drains the third node, and kills the others while they have hints for it, unflushed writes, a running job, an
 // open Paxos round and a logged batch that no replica has applied.
 func (f *freezing) crash() {
-	first, second, third := f.nodes[0], f.nodes[1], f.nodes[2]
+	first := f.nodes[0]
+	second := f.nodes[1]
+	third := f.nodes[2]
 	f.operate(third, "/drain", "{}")
 	f.stop(third)
 	f.writeRound(3)

@@ -26,7 +26,10 @@ func TestHintsOfLeavingNodes(t *testing.T) {
 					return n.host.addr == a.Replicas[0].Endpoint.Addr()
 				})])
 		}
-		down, keeper, coordinator, gone := order[0], order[1], order[2], order[3]
+		down := order[0]
+		keeper := order[1]
+		coordinator := order[2]
+		gone := order[3]
 		keys := r.hintsFor(down, keeper, "ks.r", helenus.Quorum)
 		r.load.Nodes = order[2:]
 		r.do("operator", func(*Actor) error {

@@ -77,7 +77,9 @@ func TestPartsOfRowTooLarge(t *testing.T) {
 	settings := map[string]string{"native_transport_max_request_data_in_flight": "256KiB",
 		"hinted_handoff_enabled": "false"}
 	inCluster(t, 1, Layout{Nodes: 3, Settings: settings}, func(r *testCluster) {
-		first, absent, value := r.nodes[0], r.nodes[2], strings.Repeat("x", 8<<10)
+		first := r.nodes[0]
+		absent := r.nodes[2]
+		value := strings.Repeat("x", 8<<10)
 		r.define("CREATE TABLE ks.large (k int PRIMARY KEY, v int, w int, m map<int, text>)")
 		r.kill(absent)
 		r.RunFor(convicted)

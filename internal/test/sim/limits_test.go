@@ -98,7 +98,9 @@ func TestRowTooLarge(t *testing.T) {
 	settings := map[string]string{"native_transport_max_request_data_in_flight": "256KiB",
 		"hinted_handoff_enabled": "false"}
 	inCluster(t, 1, Layout{Nodes: 3, Settings: settings}, func(r *testCluster) {
-		first, absent, value := r.nodes[0], r.nodes[2], strings.Repeat("x", 15<<10)
+		first := r.nodes[0]
+		absent := r.nodes[2]
+		value := strings.Repeat("x", 15<<10)
 		r.define("CREATE TABLE ks.large (k int PRIMARY KEY, v int, m map<int, text>)")
 		r.kill(absent)
 		r.RunFor(convicted)
@@ -156,7 +158,9 @@ func TestRowOfUnselectedElements(t *testing.T) {
 	}
 	inCluster(t, 1, Layout{Nodes: 3, Settings: map[string]string{"hinted_handoff_enabled": "false"}},
 		func(r *testCluster) {
-			first, second, third := r.nodes[0], r.nodes[1], r.nodes[2]
+			first := r.nodes[0]
+			second := r.nodes[1]
+			third := r.nodes[2]
 			r.define("CREATE TABLE ks.u (k int PRIMARY KEY, v int, f set<int>) WITH read_repair = 'NONE'")
 			// Only the first node has the elements, only the second has the changes, and the third has nothing.
 			r.kill(third)
@@ -258,7 +262,9 @@ func TestResponsesAboveFrameLimit(t *testing.T) {
 		"read_request_timeout": "30s", "write_request_timeout": "30s"}
 	inCluster(t, 1, Layout{Nodes: 4, Racks: 3, Settings: settings}, func(r *testCluster) {
 		r.define("CREATE TABLE ks.doc (k text, c int, v int, parts map<int, text>, PRIMARY KEY (k, c))")
-		keys, other, value := r.keysOf(2, r.nodes[:3]...), r.nodes[3], strings.Repeat("x", 1<<20)
+		keys := r.keysOf(2, r.nodes[:3]...)
+		other := r.nodes[3]
+		value := strings.Repeat("x", 1<<20)
 		for i := range 34 {
 			r.must(r.nodes[0], helenus.All,
 				fmt.Sprintf("UPDATE ks.doc SET parts[%d] = '%s' WHERE k = '%s' AND c = 0", i, value, keys[0]))

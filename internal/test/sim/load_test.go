@@ -146,7 +146,9 @@ func TestLoadResumes(t *testing.T) {
 func TestLoadIsRefused(t *testing.T) {
 	testenv.NeedLong(t)
 	inLoading(t, Layout{Nodes: 3}, func(l *loading) {
-		first, second, third := l.nodes[0], l.nodes[1], l.nodes[2]
+		first := l.nodes[0]
+		second := l.nodes[1]
+		third := l.nodes[2]
 		during := func(change func(), words string) {
 			second.Hold("/incoming/")
 			third.Hold("/incoming/")

@@ -83,7 +83,9 @@ func (r *testCluster) mustJoin(n *Node, t report.JoinToken) {
 func (r *testCluster) blankNode() *Node {
 	i := len(r.Sim.nodes)
 	o := r.nodes[0].options
-	o.Name, o.Address, o.Disk = fmt.Sprint("n", i+1), address(i), nil
+	o.Name = fmt.Sprint("n", i+1)
+	o.Address = address(i)
+	o.Disk = nil
 	n, err := r.NewNode(o)
 	if err != nil {
 		r.t.Fatal(err)
@@ -379,7 +381,9 @@ func TestAttackerWithClientCertificate(t *testing.T) {
 // A removed node is refused, on new connections and on those that it already has, although its disk has the CA's key.
 func TestAttackerRemovedNode(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 5, Racks: 3, Managed: true}, func(r *testCluster) {
-		target, dead, leaving := r.nodes[0], r.nodes[3], r.nodes[4]
+		target := r.nodes[0]
+		dead := r.nodes[3]
+		leaving := r.nodes[4]
 		deadID, leavingID := dead.HostID(), leaving.HostID()
 		deadCert, leavingCert := r.stolenCertificate(dead), r.stolenCertificate(leaving)
 
@@ -438,8 +442,12 @@ func TestRemovedNodeStops(t *testing.T) {
 
 func TestAttackerWithJoinToken(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 3, Managed: true}, func(r *testCluster) {
-		first, thief, late := r.nodes[0], r.blankNode(), r.blankNode()
-		used, revoked, expired := r.joinToken(first, 1), r.joinToken(r.nodes[1], 1), r.joinToken(first, 1)
+		first := r.nodes[0]
+		thief := r.blankNode()
+		late := r.blankNode()
+		used := r.joinToken(first, 1)
+		revoked := r.joinToken(r.nodes[1], 1)
+		expired := r.joinToken(first, 1)
 
 		// Refusals do not use the token up.
 		mistyped, otherCA := used, used

@@ -186,7 +186,9 @@ func (r *testCluster) allAtQuorums() {
 		if number == 0 {
 			continue
 		}
-		have, all, text := 0, 0, ""
+		have := 0
+		all := 0
+		text := ""
 		for _, c := range copies {
 			held, ok := c.Partitions[key]
 			if !ok {

@@ -80,10 +80,15 @@ func (f *forced) choose() {
 	})
 	at := func(i int) *Node { return order[i%len(order)] }
 	lead := slices.IndexFunc(order, func(n *Node) bool { return n.HostID().String() == m.Leader })
-	f.other, f.stays, f.given, f.aside = at(lead), at(lead+1), at(lead+2), at(lead+3)
+	f.other = at(lead)
+	f.stays = at(lead + 1)
+	f.given = at(lead + 2)
+	f.aside = at(lead + 3)
 	f.first, f.second = f.other, f.stays
 	if silent == f.aside {
-		f.stays, f.given, f.aside = at(lead+3), at(lead+1), at(lead+2)
+		f.stays = at(lead + 3)
+		f.given = at(lead + 1)
+		f.aside = at(lead + 2)
 		f.first, f.second = f.stays, f.other
 	}
 	f.key = f.keysOf(1, f.other, f.stays, f.given)[0]
@@ -121,7 +126,10 @@ func (f *forced) token(n *Node) int64 {
 // join starts a node whose token is `by` less than that of another node, with the given files held.
 func (f *forced) join(before *Node, by int64, held ...string) *Node {
 	i, o := len(f.Sim.nodes), f.nodes[0].options
-	o.Name, o.Address, o.Disk, o.Settings = fmt.Sprint("n", i+1), address(i), nil, maps.Clone(o.Settings)
+	o.Name = fmt.Sprint("n", i+1)
+	o.Address = address(i)
+	o.Disk = nil
+	o.Settings = maps.Clone(o.Settings)
 	o.Settings["initial_token"] = strconv.FormatInt(f.token(before)-by, 10)
 	n, err := f.NewNode(o)
 	if err != nil {

@@ -196,7 +196,9 @@ func TestForcedRemovalKeepsTheLastCopy(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				p, owners, gains := s.Placement("ks"), map[helenus.HostID]int{}, map[helenus.HostID]bool{}
+				p := s.Placement("ks")
+				owners := map[helenus.HostID]int{}
+				gains := map[helenus.HostID]bool{}
 				for i := range rows {
 					at := s.Partitioner.Token(fmt.Append(nil, "k", i))
 					owner := p.OtherRing().Replicas(at)[0].HostID
@@ -207,7 +209,9 @@ func TestForcedRemovalKeepsTheLastCopy(t *testing.T) {
 				}
 				if len(gains) > 1 {
 					i := slices.IndexFunc(r.nodes[1:], func(x *Node) bool { return gains[x.HostID()] })
-					leaver, successor, newOwners = n, r.nodes[1+i], owners
+					leaver = n
+					successor = r.nodes[1+i]
+					newOwners = owners
 				}
 			}
 			if leaver == nil {

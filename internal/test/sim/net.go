@@ -378,7 +378,9 @@ func (d *dialing) end(c net.Conn, err error) bool {
 	if d.over {
 		return false
 	}
-	d.over, d.conn, d.err = true, c, err
+	d.over = true
+	d.conn = c
+	d.err = err
 	close(d.ended)
 	return true
 }

@@ -17,7 +17,9 @@ func (r *testCluster) page(
 	a *Actor, n *Node, text string, size int32, from []byte,
 ) (rows []string, state []byte, err error) {
 	res, err := r.request(a, n, func(req *proto.Request) {
-		req.Params.Consistency, req.Params.PageSize, req.Params.PagingState = helenus.Quorum, size, from
+		req.Params.Consistency = helenus.Quorum
+		req.Params.PageSize = size
+		req.Params.PagingState = from
 	}, text)
 	if err != nil {
 		return nil, nil, err

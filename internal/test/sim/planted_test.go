@@ -300,7 +300,9 @@ func TestPlantedFaults(t *testing.T) {
 			pkg, pattern, elsewhere := strings.Cut(p.found, ":")
 			seeds := []string{""}
 			if strings.HasPrefix(p.found, trialsPrefix) {
-				pkg, pattern, seeds = "internal/test/sim", "^TestFeaturesUnderFaults$", trialSeeds(p.found)
+				pkg = "internal/test/sim"
+				pattern = "^TestFeaturesUnderFaults$"
+				seeds = trialSeeds(p.found)
 			} else if !elsewhere {
 				pkg, pattern = "internal/test/sim", "^TestMovementRules$/^"+strings.ReplaceAll(p.found, " ", "_")+"$"
 			}

@@ -88,7 +88,9 @@ func TestRepair(t *testing.T) {
 func TestRepairOfLargeRows(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 3, Settings: map[string]string{"hinted_handoff_enabled": "false"}},
 		func(r *testCluster) {
-			first, absent, value := r.nodes[0], r.nodes[2], strings.Repeat("x", 15<<10)
+			first := r.nodes[0]
+			absent := r.nodes[2]
+			value := strings.Repeat("x", 15<<10)
 			r.define("CREATE TABLE ks.large (k int PRIMARY KEY, m map<int, text>)")
 			r.kill(absent)
 			r.RunFor(convicted)

@@ -40,7 +40,9 @@ func (r *testCluster) newReplacement(lost *Node, sameAddress bool) *Node {
 	i := len(r.Sim.nodes)
 	o := lost.options
 	o.Seeds = r.withMember(o.Seeds)
-	o.Name, o.Disk, o.Settings = fmt.Sprint("n", i+1), nil, maps.Clone(o.Settings)
+	o.Name = fmt.Sprint("n", i+1)
+	o.Disk = nil
+	o.Settings = maps.Clone(o.Settings)
 	if o.Settings == nil {
 		o.Settings = map[string]string{}
 	}

@@ -140,7 +140,9 @@ func (x *trial) checkHistory(diverged bool) {
 
 // checkBackup destroys the cluster, and restores it onto three nodes at several times.
 func (x *trial) checkBackup() {
-	x.Objects.Before, x.Objects.After, x.Objects.Unreachable = nil, nil, nil
+	x.Objects.Before = nil
+	x.Objects.After = nil
+	x.Objects.Unreachable = nil
 	x.checkHistory(false)
 	x.try(x.anyNode(), "/backup/prune", "{}")
 	x.RunFor(x.upTo(2 * time.Second))
@@ -151,7 +153,9 @@ func (x *trial) checkBackup() {
 		return
 	}
 	clusterIn(x.t, x.seed, Layout{Nodes: 3, Racks: 3, Settings: roomyLog}, func(target *testCluster) {
-		target.Objects, x.testCluster, x.calm = x.Objects, target, false
+		target.Objects = x.Objects
+		x.testCluster = target
+		x.calm = false
 		x.restoreSome()
 		x.discard(x.nodes...) // skips the final repair, which would have nothing to find
 	})
@@ -373,7 +377,9 @@ func (x *trial) awaitRestore(what string) {
 			status.State = report.Running // the node is down
 		}
 	}
-	x.After, x.Objects.Before, x.Objects.After = nil, nil, nil
+	x.After = nil
+	x.Objects.Before = nil
+	x.Objects.After = nil
 	if status.State != report.Done {
 		x.Errorf("%s has not succeeded: %+v\n%s", what, status, quiet(x.nodes[0].Log()))
 	}

@@ -12,7 +12,11 @@ import (
 // TestJoinResumes kills a joining node ten times. Each kill may cost only the units that were in flight, which is one
 // per source.
 func TestJoinResumes(t *testing.T) {
-	const rows, kills, sources = 600, 10, 3
+	const (
+		rows    = 600
+		kills   = 10
+		sources = 3
+	)
 	inCluster(t, 1, Layout{Nodes: sources, Racks: 1}, func(r *testCluster) {
 		r.fillLarge(3, rows)
 		r.throttle("64KiB/s")

@@ -191,7 +191,9 @@ func TestPagingStateHidesMaskedKeys(t *testing.T) {
 		}
 		page := func(c *client.Conn, table string, state []byte) (*client.Result, error) {
 			req := c.QueryRequest("SELECT k FROM ks." + table) // the masked column is not even selected
-			req.Params.PageSize, req.Params.PagingState, req.Params.Consistency = 1, state, helenus.Quorum
+			req.Params.PageSize = 1
+			req.Params.PagingState = state
+			req.Params.Consistency = helenus.Quorum
 			return c.Do(context.Background(), req)
 		}
 		for _, table := range []string{"c", "v"} {

@@ -48,7 +48,9 @@ func (r *testCluster) wantsCounter(key string, want int) {
 // clone creates a node at another address from a copy of n's directories. It does not start the node.
 func (r *testCluster) clone(n *Node) *Node {
 	o := n.options
-	o.Name, o.Address, o.Disk = fmt.Sprint("n", len(r.Sim.nodes)+1), address(len(r.Sim.nodes)), n.Disk().Kill()
+	o.Name = fmt.Sprint("n", len(r.Sim.nodes)+1)
+	o.Address = address(len(r.Sim.nodes))
+	o.Disk = n.Disk().Kill()
 	clone, err := r.NewNode(o)
 	if err != nil {
 		r.t.Fatal(err)

@@ -44,7 +44,9 @@ func (d *disaster) copyInstead(nodes []*Node, faults []Fault) []Fault {
 			d.kill(n)
 		}
 		clone := d.clone(n)
-		clone.mayBeStale, d.processes, d.survivors = true, append(d.processes, clone), 1
+		clone.mayBeStale = true
+		d.processes = append(d.processes, clone)
+		d.survivors = 1
 		d.nodes = append(slices.Clone(d.nodes), clone)
 		d.Restart(clone)
 	}

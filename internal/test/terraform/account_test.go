@@ -266,7 +266,9 @@ func groupARN(region, name string) string {
 func volumeARN(region string) string { return "arn:aws:ec2:" + region + ":123456789012:volume/vol-1" }
 
 func setBody(r *http.Request, body []byte) {
-	r.Body, r.ContentLength, r.TransferEncoding = io.NopCloser(bytes.NewReader(body)), int64(len(body)), nil
+	r.Body = io.NopCloser(bytes.NewReader(body))
+	r.ContentLength = int64(len(body))
+	r.TransferEncoding = nil
 }
 
 // policy is an IAM policy document.

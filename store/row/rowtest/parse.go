@@ -76,7 +76,9 @@ type textParser struct {
 // splitOutside splits s at separators outside quotes and brackets, and omits empty parts.
 func splitOutside(s string, separator byte) []string {
 	var parts []string
-	quoted, depth, from := false, 0, 0
+	quoted := false
+	depth := 0
+	from := 0
 	for i := 0; i <= len(s); i++ {
 		switch {
 		case i == len(s) || (s[i] == separator && !quoted && depth == 0):
@@ -287,7 +289,9 @@ func (p *textParser) mark() error {
 	if !p.open.IsLive() {
 		p.b.DeleteRange(p.start, p.inclusive, prefix, after, p.open)
 	}
-	p.open, p.start, p.inclusive = row.Live(), prefix, !after
+	p.open = row.Live()
+	p.start = prefix
+	p.inclusive = !after
 	if p.words[2] != "-" {
 		p.open, err = parseDeletion(p.words[2])
 	}
