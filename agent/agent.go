@@ -206,7 +206,7 @@ func (a *Agent) ThriftAddress() string { return a.clients.service.ThriftAddress(
 
 // Ready reports whether the node serves clients or, with start_native_transport: false, could serve them.
 func (a *Agent) Ready() bool {
-	return a.Address() != "" || !a.r.Config.StartNative && a.clients.service.Mode() == report.Serving
+	return a.Address() != "" || (!a.r.Config.StartNative && a.clients.service.Mode() == report.Serving)
 }
 
 // HostID returns this node's host ID, which it has even before it is a member.

@@ -85,7 +85,7 @@ func TestCassandra3Tables(t *testing.T) {
 				t.Errorf("%s of %s: got\n%swant\n%s", way, c.name, got, c.want)
 			}
 			left, _ := filepath.Glob(dir + "/me-*")
-			if way == "load" && !strings.Contains(out, c.warning) || (len(left) > 0) != (way == "load") {
+			if (way == "load" && !strings.Contains(out, c.warning)) || (len(left) > 0) != (way == "load") {
 				t.Errorf("%s of %s left %q, and printed\n%s", way, c.name, left, out)
 			}
 		}

@@ -84,7 +84,7 @@ func TestReportsOfOneNode(t *testing.T) {
 		t.Errorf("%+v", c)
 	}
 	for _, ks := range c.Keyspaces {
-		if ks.Name == "system_views" || ks.Name == "ks" && ks.Options["replication_factor"] != "1" {
+		if ks.Name == "system_views" || (ks.Name == "ks" && ks.Options["replication_factor"] != "1") {
 			t.Errorf("%+v", ks)
 		}
 	}

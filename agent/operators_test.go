@@ -368,7 +368,7 @@ func TestAttackerOtherHostOnAdminPort(t *testing.T) {
 	} {
 		w := s.send(tt.role, "GET", tt.target, "", "From", "203.0.113.9:1")
 		if body := w.Body.String(); w.Code != tt.code ||
-			tt.role == "" && (strings.Contains(body, "assembled") || strings.Contains(body, s.HostID().String())) {
+			(tt.role == "" && (strings.Contains(body, "assembled") || strings.Contains(body, s.HostID().String()))) {
 			t.Errorf("%s as %q: %d %.300s", tt.target, tt.role, w.Code, body)
 		}
 	}

@@ -217,7 +217,7 @@ func (p *rolePair) compare(user, text string) bool {
 func isDeliberate(text, ours string) bool {
 	words := strings.Fields(text)
 	revokesItself := words[0] == "REVOKE" && words[1] == words[3] && strings.Contains(ours, "is not a member")
-	return revokesItself || strings.Contains(ours, "Only superusers can") && words[0] != "CREATE"
+	return revokesItself || (strings.Contains(ours, "Only superusers can") && words[0] != "CREATE")
 }
 
 // isRefusedForView reports whether Cassandra has refused a write only because the table has a view. It then also
@@ -228,8 +228,8 @@ func (p *rolePair) isRefusedForView(text, theirs string) bool {
 	if lacks == nil || !regexp.MustCompile(`^(INSERT|UPDATE|DELETE|BEGIN)`).MatchString(text) {
 		return false
 	}
-	return lacks[2] != "" || !strings.HasSuffix(text, "IF EXISTS") &&
-		!strings.HasPrefix(p.run(p.theirs, "cassandra", "SELECT k FROM "+lacks[3]+".m WHERE v = 0"), "error")
+	return lacks[2] != "" || (!strings.HasSuffix(text, "IF EXISTS") &&
+		!strings.HasPrefix(p.run(p.theirs, "cassandra", "SELECT k FROM "+lacks[3]+".m WHERE v = 0"), "error"))
 }
 
 // isUnmaskedByBase reports whether Cassandra has refused to test a masked column of a view, although it lets the role

@@ -321,7 +321,7 @@ func TestPermissionsOfViewsAndMissingObjects(t *testing.T) {
 		{"DROP FUNCTION ks.nope", "doesn't exist"},
 	} {
 		_, err := ann.Query(t.Context(), step.statement)
-		if (err == nil) != (step.want == "") || err != nil && !strings.Contains(err.Error(), step.want) {
+		if (err == nil) != (step.want == "") || (err != nil && !strings.Contains(err.Error(), step.want)) {
 			t.Errorf("%s: %v, want %q", step.statement, err, step.want)
 		}
 	}

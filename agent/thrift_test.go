@@ -397,7 +397,7 @@ func TestAttackerWithThriftFrames(t *testing.T) {
 		_, _ = good.Write(frame)
 		var e thrifttest.Exception
 		err := good.Receive(nil)
-		if err != nil && (!errors.As(err, &e) || e.Field == 0 && !malformed.MatchString(e.Why)) {
+		if err != nil && (!errors.As(err, &e) || (e.Field == 0 && !malformed.MatchString(e.Why))) {
 			t.Fatalf("%x: %v", frame, err)
 		}
 	}

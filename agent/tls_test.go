@@ -137,7 +137,7 @@ func TestTLSFiles(t *testing.T) {
 		"keystore: good.pem, require_client_auth: optional, truststore: good.pem": "",
 	} {
 		err := Check(load(options), env)
-		if want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
+		if (want == "" && err != nil) || (want != "" && (err == nil || !strings.Contains(err.Error(), want))) {
 			t.Errorf("%s: %v, want %q", options, err, want)
 		}
 	}

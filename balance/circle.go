@@ -214,7 +214,7 @@ func (c *Circle) Judge(m *Model, g *Goal, tokens [][]Position, stored []Bytes) J
 			}
 		}
 		off.Abs(off)
-		if off.Sign() == 0 || !whole && off.Cmp(token) < 0 {
+		if off.Sign() == 0 || (!whole && off.Cmp(token) < 0) {
 			continue
 		}
 		limit := new(big.Int).Mul(ideal, tol.Num())

@@ -259,7 +259,7 @@ func (d *differ) addAffected(p *Placement, l, other *Layout, t Terms, at Positio
 	}
 	for n := 0; n < len(other.Tokens); n++ {
 		q := other.Tokens[(k-n+2*len(other.Tokens))%len(other.Tokens)]
-		if q == left && span != d.m.Size || q != left && !Distance(left, q, d.m.Size).Less(span) && q != at {
+		if (q == left && span != d.m.Size) || (q != left && !Distance(left, q, d.m.Size).Less(span) && q != at) {
 			break
 		}
 		d.ends = append(d.ends, q)

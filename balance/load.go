@@ -122,7 +122,7 @@ func (g *Goal) checkMeasure(r *Ring) error {
 
 // NeedsTokenShares reports whether the goal has a setting that makes no sense for measured load.
 func (g *Goal) NeedsTokenShares() bool {
-	racks := g.Racks == RacksRequire || len(g.Objective) > 0 && g.Objective[0] == ByRack
+	racks := g.Racks == RacksRequire || (len(g.Objective) > 0 && g.Objective[0] == ByRack)
 	return racks || g.Mode == ModePrimary || g.Slack > 0 || g.Exhaustive
 }
 

@@ -17,14 +17,14 @@ func (p Position) Compare(q Position) int {
 	switch {
 	case p == q:
 		return 0
-	case p.Hi < q.Hi || p.Hi == q.Hi && p.Lo < q.Lo:
+	case p.Hi < q.Hi || (p.Hi == q.Hi && p.Lo < q.Lo):
 		return -1
 	}
 	return 1
 }
 
 // Less reports whether p is before q.
-func (p Position) Less(q Position) bool { return p.Hi < q.Hi || p.Hi == q.Hi && p.Lo < q.Lo }
+func (p Position) Less(q Position) bool { return p.Hi < q.Hi || (p.Hi == q.Hi && p.Lo < q.Lo) }
 
 // IsZero reports whether p is the smallest token.
 func (p Position) IsZero() bool { return p.Hi|p.Lo == 0 }

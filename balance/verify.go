@@ -466,7 +466,7 @@ func (j *verifier) cleanup(n int, s *Step, a Action, out *StepVerdict, e Effect)
 		out.Cleanup = append(out.Cleanup, j.m.Ring.Nodes[mover].ID)
 	}
 	for _, v := range e.touched {
-		if len(j.r.Tokens[v]) == 0 || a.Kind == JoinNode && v == mover {
+		if len(j.r.Tokens[v]) == 0 || (a.Kind == JoinNode && v == mover) {
 			continue // a departed or new node has nothing to clean up
 		}
 		id := j.m.Ring.Nodes[v].ID

@@ -78,7 +78,7 @@ func TestVolumeIsFormattedOnlyIfNewAndBlank(t *testing.T) {
 	} {
 		var ran []string
 		disks := Disks{root, func(_ context.Context, program string, _ ...string) (string, error) {
-			if program == "mountpoint" || program == "blkid" && c.content == "" {
+			if program == "mountpoint" || (program == "blkid" && c.content == "") {
 				return "", exitStatus(2)
 			} else if program != "blkid" {
 				ran = append(ran, program)

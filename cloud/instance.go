@@ -50,7 +50,7 @@ func NewInstance(o InstanceOptions) (*Instance, error) {
 	if o.URL == "" {
 		o.URL = MetadataURL
 	}
-	if u, err := url.Parse(o.URL); err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" {
+	if u, err := url.Parse(o.URL); err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" {
 		return nil, fmt.Errorf("cloud: invalid metadata service URL %q; expected one like %s", o.URL, MetadataURL)
 	}
 	if o.Dial == nil {

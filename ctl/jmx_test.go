@@ -303,7 +303,7 @@ func compareWithNodetool(t *testing.T, c *peer.Cassandra, login string, live fun
 			}
 			changes := first[k] != last[k] || decays.MatchString(first[k])
 			at := slices.IndexFunc(candidates, func(w string) bool {
-				return w == first[k] || changes && shape(w) == shape(first[k])
+				return w == first[k] || (changes && shape(w) == shape(first[k]))
 			})
 			if at < 0 {
 				t.Errorf("%s: ctl prints %q, but nodetool\n%s", line, first[k], strings.Join(candidates, "\n"))

@@ -170,7 +170,7 @@ func (t *table) chooseCompaction(pick picker, requested bool) (*compaction, erro
 		if !requested && first {
 			t.warnOfSpace(err)
 		}
-		if requested || err == nil && t.store.Compactor.hasWorkerFor(c.bytes) {
+		if requested || (err == nil && t.store.Compactor.hasWorkerFor(c.bytes)) {
 			break
 		}
 		// Exclude the SSTables of this task and pick again, because a smaller task may fit.
@@ -221,7 +221,7 @@ func markBusy(infos []compact.Info, task *compact.Task) {
 func (t *table) registerCompaction(c *compaction, claimed uint64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.view.Load() == nil || !c.requested && t.pauseCount != claimed {
+	if t.view.Load() == nil || (!c.requested && t.pauseCount != claimed) {
 		return false
 	}
 	busy := t.busyLocked()

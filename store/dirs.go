@@ -268,7 +268,7 @@ func (o *Options) moveReservedKeyspaces() error {
 
 // isAbsent reports whether reading a file in DataDir has failed because there is none; see moveReservedKeyspaces.
 func (o *Options) isAbsent(name string, err error) bool {
-	return errors.Is(err, fs.ErrNotExist) || err != nil && vfs.IsDir(o.FS, o.DataDir+"/"+name)
+	return errors.Is(err, fs.ErrNotExist) || (err != nil && vfs.IsDir(o.FS, o.DataDir+"/"+name))
 }
 
 // listTableDirs returns the directories of all tables, including dropped ones. It skips entries that cannot be listed,

@@ -132,7 +132,7 @@ func (s *Store) openDrained(def *schema.Table, was fingerprints) (t *table, repl
 func (was fingerprints) match(files []*sstable.Table) bool {
 	return len(was) == len(files) && !slices.ContainsFunc(files, func(f *sstable.Table) bool {
 		fingerprint, listed := was[f.Descriptor().String()]
-		return !listed || !f.Unreadable() && fingerprint != f.Fingerprint()
+		return !listed || (!f.Unreadable() && fingerprint != f.Fingerprint())
 	})
 }
 

@@ -23,7 +23,7 @@ func TestCrashAfterDrop(t *testing.T) {
 		mu.Lock()
 		defer mu.Unlock()
 		// The first file that is made for the snapshot comes after all that SetSchema does.
-		if noted = noted || dropping && op.Kind == vfstest.OpCreate && strings.HasPrefix(op.Name, "data/ks/"); noted {
+		if noted = noted || (dropping && op.Kind == vfstest.OpCreate && strings.HasPrefix(op.Name, "data/ks/")); noted {
 			images = append(images, mem.Crash(r), mem.Kill())
 		}
 	}), func(o *Options) { o.AutoSnapshot, o.MemtableBytes = true, 64<<20 })
@@ -47,7 +47,7 @@ func TestCrashAfterDrop(t *testing.T) {
 		must(t, err)
 		left := slices.DeleteFunc(everyFile(t, m, "data"), func(name string) bool {
 			return strings.Contains(name, snapshot.DirName) ||
-				!strings.Contains(name, "/ks/") && !strings.Contains(name, dropRecordPrefix)
+				(!strings.Contains(name, "/ks/") && !strings.Contains(name, dropRecordPrefix))
 		})
 		if len(all) != 1 || len(left) > 0 || len(s.Tables()) > 0 {
 			t.Fatalf("crash %d: snapshots %v, %d tables, and left are %v", i, all, len(s.Tables()), left)

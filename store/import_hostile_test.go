@@ -83,7 +83,7 @@ func TestAttackerSuppliesSSTables(t *testing.T) {
 		runtime.ReadMemStats(&before)
 		err := s.Import(ctx, def.ID, []string{dir}, transfer.ImportOptions{})
 		runtime.ReadMemStats(&after)
-		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+		if (err == nil) != (c.want == "") || (err != nil && !strings.Contains(err.Error(), c.want)) {
 			t.Errorf("%q: got %v, want %q", c.component, err, c.want)
 		}
 		if used := after.TotalAlloc - before.TotalAlloc; used > 32<<20 {

@@ -152,7 +152,7 @@ func TestNeighborsOfLargeRow(t *testing.T) {
 			must(t, err)
 			err = errors.Join(response.Write(ps, c, row.ResponseOptions{Data: true}), ps.Close())
 			_, refused := errors.AsType[*row.TooLargeError](err)
-			if large := rows[0] == 2; refused != large || !large && (err != nil || response.Rows != len(rows)) {
+			if large := rows[0] == 2; refused != large || (!large && (err != nil || response.Rows != len(rows))) {
 				t.Errorf("caching %s, rows %v: got %d rows, %v", cached, rows, response.Rows, err)
 			}
 		}

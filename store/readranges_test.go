@@ -75,7 +75,7 @@ func someRanges(r *rand.Rand, p token.Partitioner, keys []string) []token.Range 
 	ends = append(ends, token.Token{})
 	var out []token.Range
 	for i := 1; i < len(ends); i++ {
-		if r.IntN(3) == 0 || out == nil && i == len(ends)-1 {
+		if r.IntN(3) == 0 || (out == nil && i == len(ends)-1) {
 			out = append(out, token.Range{Left: ends[i-1], Right: ends[i]})
 		}
 	}

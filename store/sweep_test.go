@@ -221,7 +221,7 @@ func (w *sweep) damaged(m *vfstest.Mem, name, what string) {
 	if (failed > 0 || lost > 0) && !named {
 		t.Errorf("%s: %d reads fail, %d rows are lost, and nobody says so: %s", what, failed, lost, log.String())
 	}
-	if failed > 0 != (len(s.CorruptFiles()) > 0) || inLog && failed > 0 {
+	if failed > 0 != (len(s.CorruptFiles()) > 0) || (inLog && failed > 0) {
 		t.Errorf("%s: %d reads fail, and these files are corrupt: %v", what, failed, s.CorruptFiles())
 	}
 	if strings.Contains(what, "flipped") && lost > 1 {
@@ -265,8 +265,8 @@ func (w *sweep) scrub(s *Store, what string, failed int) {
 			w.old[name] = got
 		}
 	}
-	if missing > 0 && !strings.Contains(said, "partitions lost") || strings.HasSuffix(what, "Data.db removed") &&
-		!strings.Contains(said, "unknown") {
+	if (missing > 0 && !strings.Contains(said, "partitions lost")) || (strings.HasSuffix(what, "Data.db removed") &&
+		!strings.Contains(said, "unknown")) {
 		w.t.Errorf("%s: %d rows are not right, and the scrub says: %s", what, missing, said)
 	}
 	if missing > failed || len(s.CorruptFiles()) > 0 {

@@ -67,7 +67,7 @@ func TestCounts(t *testing.T) {
 	late = read()
 	late.Since(&early)
 	slices.Sort(values)
-	if top := values[len(values)-1]; late.Total != 5000 || top > largest && late.Max != top {
+	if top := values[len(values)-1]; late.Total != 5000 || (top > largest && late.Max != top) {
 		t.Errorf("%d values up to %d, want 5000 up to %d", late.Total, late.Max, top)
 	}
 	for _, q := range []float64{0, .001, .5, .9, .99, .999, 1} {

@@ -132,7 +132,7 @@ func TestClosedLoop(t *testing.T) {
 			if bound == "operations" {
 				want = 1234
 			}
-			if res.Operations > want || res.Operations < want-50 || bound == "operations" && res.Operations != want ||
+			if res.Operations > want || res.Operations < want-50 || (bound == "operations" && res.Operations != want) ||
 				res.Schedule != nil || res.Operations != f.requests.Load() {
 				t.Errorf("%s: %d operations, %d requests", bound, res.Operations, f.requests.Load())
 			}

@@ -91,7 +91,7 @@ func (s *Schedule) shapedAt(n float64) int64 {
 	t := 0.0
 	switch root := l.From*l.From + 2*slope*rest; {
 	case rest <= 0:
-	case root < 0 || l.From == 0 && l.To == 0:
+	case root < 0 || (l.From == 0 && l.To == 0):
 		return math.MaxInt64 // past the end of the schedule
 	default:
 		t = 2 * rest / (l.From + math.Sqrt(root))

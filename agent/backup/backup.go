@@ -118,11 +118,11 @@ func (b *Backup) Applied(s *meta.State) {
 	b.mu.Lock()
 	b.applied = s
 	b.mu.Unlock()
-	if limit == 0 || before == nil || before.Schema == s.Schema && filled == nil {
+	if limit == 0 || before == nil || (before.Schema == s.Schema && filled == nil) {
 		return
 	}
 	for _, t := range chain.Tables(s) {
-		if old := before.Schema.Table(t.ID); t.Published && (old == nil || old.Staged) ||
+		if old := before.Schema.Table(t.ID); (t.Published && (old == nil || old.Staged)) ||
 			slices.Contains(filled, t.ID) {
 			b.Ingested(t)
 		}

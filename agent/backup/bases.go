@@ -318,7 +318,7 @@ func (u *uploader) due(w *chain.Writer, s *meta.State) (out []schema.TableID) {
 		}
 		base := w.Base(t.ID)
 		if base == nil || base.Truncated < s.TruncatedAt(t.ID) || now-base.Second >= settings.BaseSeconds ||
-			base.Second < cursor.Requested && cursor.Requested <= now ||
+			(base.Second < cursor.Requested && cursor.Requested <= now) ||
 			!base.EncryptedWith(key) ||
 			u.logged[t.ID] > max(logBytesMin, base.Bytes()) { // replaying would take longer than downloading
 			out = append(out, t.ID)

@@ -105,7 +105,7 @@ func (b *Backup) Identity(s *meta.State) (diverged int64, checked bool) {
 	if settings.Diverged != nil {
 		return settings.Diverged.Since.Unix(), true
 	}
-	return 0, !settings.Enabled || u != nil && u.admitted.Load()
+	return 0, !settings.Enabled || (u != nil && u.admitted.Load())
 }
 
 // resume returns nil if an admitted process may go on uploading.
@@ -199,7 +199,7 @@ func (b *Backup) confirm(ctx context.Context, r report.BackupConfirm, last lastC
 		}
 	}
 	majority := slices.ContainsFunc(members, func(n *meta.Node) bool { return surplus[n.Datacenter] > 0 })
-	enough := need == anyMembers || need == aMajority && majority
+	enough := need == anyMembers || (need == aMajority && majority)
 	if err := cmp.Or(errs...); err != nil && !enough {
 		return fmt.Errorf("%w: %w", errUnconfirmed, err)
 	}

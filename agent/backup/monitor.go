@@ -399,7 +399,7 @@ func (b *Backup) Metrics() []metrics.Metric {
 		gauge("backup_diverged", "1 while the backup is stopped because the cluster was rolled back or cloned.",
 			metrics.None, func() (float64, bool) {
 				h, u := b.Health(), b.current()
-				return flag(h != nil && h.Diverged || u != nil && u.divergence() != nil), h != nil
+				return flag((h != nil && h.Diverged) || (u != nil && u.divergence() != nil)), h != nil
 			}),
 		gauge("backup_drill_failing", "1 if the last drill has failed, or the scheduled drills are not running.",
 			metrics.None, func() (float64, bool) {

@@ -287,7 +287,7 @@ func (c *Clock) save(stamps, ballots int64) error {
 // Close stores the last timestamp and ballot as the bounds, so that the next start need not wait.
 func (c *Clock) Close() error {
 	stamp, ballot := c.stamps.last.Load(), c.ballots.last.Load()
-	if c.fs == nil || c.stamps.bound.Load() <= stamp && c.ballots.bound.Load() <= ballot {
+	if c.fs == nil || (c.stamps.bound.Load() <= stamp && c.ballots.bound.Load() <= ballot) {
 		return nil
 	}
 	if err := c.save(stamp, ballot); err != nil {

@@ -49,7 +49,7 @@ func TestTimestampsIncreaseAcrossCrash(t *testing.T) {
 			synctest.Wait()
 			m.ahead.Add(-int64(back))
 			again := open(t, disk.Kill(), m, log)
-			if d := again.StartupWait(); back == 0 && (d <= 0 || d > reserve) || back == time.Hour && d != 0 {
+			if d := again.StartupWait(); (back == 0 && (d <= 0 || d > reserve)) || (back == time.Hour && d != 0) {
 				t.Errorf("the clock %v back: waits for %v", back, d)
 			}
 			if next := again.Micros(); next <= last {

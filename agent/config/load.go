@@ -225,7 +225,7 @@ func (l *loader) check() {
 	}
 	// Without an authenticator, anyone who can connect to the admin port has full control of the cluster.
 	admin, parseErr := netip.ParseAddr(c.AdminAddress)
-	adminIsLocal := c.AdminAddress == "localhost" || parseErr == nil && admin.IsLoopback()
+	adminIsLocal := c.AdminAddress == "localhost" || (parseErr == nil && admin.IsLoopback())
 	if !adminIsLocal && (c.Authenticator == AllowAllAuthenticator || c.AdminAddress == "") {
 		l.fail(from("admin_address"), "admin_address %s is not a loopback address; other hosts may connect only if "+
 			"authenticator is set, for example to PasswordAuthenticator", c.AdminAddress)
@@ -310,7 +310,7 @@ func (l *loader) checkManaged() {
 func nearest(name string, known []string) string {
 	best, found := len(name)/3+1, ""
 	for _, k := range known {
-		if d := distance(name, k); d < best || d == best && found != "" && k < found {
+		if d := distance(name, k); d < best || (d == best && found != "" && k < found) {
 			best, found = d, k
 		}
 	}

@@ -334,5 +334,5 @@ func (r *Read) passPartitions(ps row.Partitions) (err error) {
 
 // alive reports whether requests can be sent to a node. This node is always alive.
 func (c *Coordinator) alive(n *ring.Node) bool {
-	return n.HostID == c.opts.Self || c.opts.Liveness != nil && c.opts.Liveness.Alive(n.HostID)
+	return n.HostID == c.opts.Self || (c.opts.Liveness != nil && c.opts.Liveness.Alive(n.HostID))
 }

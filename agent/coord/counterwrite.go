@@ -107,7 +107,7 @@ func (c *Coordinator) leader(t *Target) *ring.Node {
 	// The leader evaluates a level such as LOCAL_QUORUM against its own datacenter, which should be the client's. So
 	// prefer a leader in this datacenter, even an unhealthy one.
 	local := func(n *ring.Node) bool { return n.Datacenter == c.opts.Datacenter }
-	if len(healthy) == 0 || !slices.ContainsFunc(healthy, local) && slices.ContainsFunc(others, local) {
+	if len(healthy) == 0 || (!slices.ContainsFunc(healthy, local) && slices.ContainsFunc(others, local)) {
 		healthy = others
 	}
 	if len(healthy) == 0 {
@@ -191,7 +191,7 @@ func (p *counterPartition) clientError(err error) error {
 func invitesRetry(err error) bool {
 	coded, ok := errors.AsType[*helenus.Error](err)
 	return wire.KindOf(err) == wire.Overloaded ||
-		ok && (coded.Code == helenus.CodeUnavailable || coded.Code == helenus.CodeOverloaded)
+		(ok && (coded.Code == helenus.CodeUnavailable || coded.Code == helenus.CodeOverloaded))
 }
 
 // ledCounterWrite is a counter update for which this node is the leader.

@@ -84,7 +84,7 @@ func TestCounters(t *testing.T) {
 			synctest.Wait()
 			for i := range c.all {
 				want := int64(4 * 190)
-				if i == 3 || ks == "one" && i > 0 {
+				if i == 3 || (ks == "one" && i > 0) {
 					want = 0
 				}
 				if got := c.counted(i, ks, k); got != want {
@@ -250,9 +250,9 @@ func TestCountResponse(t *testing.T) {
 		if err := got.Decode(b); err != nil {
 			t.Fatal(err)
 		}
-		if e == nil && got.Err != nil ||
-			e != nil && (got.Err.Error() != e.Error() || got.Err.Failures[0] != e.Failures[0] ||
-				got.Err.Required != 2 || got.Err.Alive != 1) {
+		if (e == nil && got.Err != nil) ||
+			(e != nil && (got.Err.Error() != e.Error() || got.Err.Failures[0] != e.Failures[0] ||
+				got.Err.Required != 2 || got.Err.Alive != 1)) {
 			t.Errorf("%v, want %v", got.Err, e)
 		}
 		for n := 1; n < min(len(b), 20); n++ {

@@ -135,7 +135,7 @@ func (d *deadlines) firstLocked() (first *replicatedWrite) {
 // early. It then fires and finds nothing to do.
 func (d *deadlines) wakeLocked(now time.Duration) {
 	first := d.firstLocked()
-	if first == nil || d.wakes != 0 && d.wakes <= first.at {
+	if first == nil || (d.wakes != 0 && d.wakes <= first.at) {
 		return
 	}
 	d.wakes = first.at

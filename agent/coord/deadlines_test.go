@@ -74,8 +74,8 @@ func TestDeadlines(t *testing.T) {
 			time.Sleep(time.Duration(rng.IntN(10)) * time.Millisecond)
 			synctest.Wait()
 			for _, x := range all {
-				if now, ended := c.deadlines.now(), hasEnded(x.op); ended && now < x.end ||
-					!ended && now > x.end+deadlineStep {
+				if now, ended := c.deadlines.now(), hasEnded(x.op); (ended && now < x.end) ||
+					(!ended && now > x.end+deadlineStep) {
 					t.Fatalf("at %v a write that is due at %v has ended: %v", now, x.end, ended)
 				}
 			}

@@ -166,7 +166,7 @@ func (h *history) readAll(k int, cl helenus.Consistency) {
 	slices.Sort(replicas)
 	asked := []int{by} // this node, and others by host id
 	for _, n := range replicas {
-		if n != by && len(asked) < 2 || n != by && cl == helenus.All {
+		if (n != by && len(asked) < 2) || (n != by && cl == helenus.All) {
 			asked = append(asked, n)
 		}
 	}

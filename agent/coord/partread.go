@@ -344,7 +344,7 @@ func (g *partRead) readAllLocked(send []*replicaCall) []*replicaCall {
 // expectsData reports whether some replica has returned data, or has an outstanding request for data.
 func (g *partRead) expectsData() bool {
 	for i := range g.responses {
-		if v := &g.responses[i]; v.hasData || v.waiting && v.expectsData {
+		if v := &g.responses[i]; v.hasData || (v.waiting && v.expectsData) {
 			return true
 		}
 	}
@@ -432,7 +432,7 @@ func (g *partRead) errNotEnough() error {
 		case v.failed:
 			failed++
 			e.Failures = append(e.Failures, helenus.Failure{From: g.replicaCalls[i].node.Endpoint, Reason: v.reason})
-		case v.hasData || v.hasDigest && !g.full:
+		case v.hasData || (v.hasDigest && !g.full):
 			received++
 		}
 		e.DataPresent = e.DataPresent || v.hasData

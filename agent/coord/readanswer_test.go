@@ -9,7 +9,7 @@ import (
 
 // slowDecide says the rules one by one.
 func slowDecide(votes []replicaResponse, blockFor int, full bool) readState {
-	counts := func(v replicaResponse) bool { return v.hasData || !full && v.hasDigest }
+	counts := func(v replicaResponse) bool { return v.hasData || (!full && v.hasDigest) }
 	comes := func(v replicaResponse) bool { return v.waiting && (v.expectsData || !full) }
 	n, more := 0, 0
 	data, dataComes := false, false
@@ -36,7 +36,7 @@ func slowDecide(votes []replicaResponse, blockFor int, full bool) readState {
 	if full {
 		return agreed
 	}
-	if len(sums) > 1 || !data && !dataComes {
+	if len(sums) > 1 || (!data && !dataComes) {
 		return differing
 	}
 	if data {
@@ -71,7 +71,7 @@ func TestJudgeResponses(t *testing.T) {
 		if want := slowDecide(votes, blockFor, full); got != want {
 			t.Fatalf("%+v, block for %d, full %v: %d, want %d", votes, blockFor, full, got, want)
 		}
-		if (one >= 0) != (got == agreed && !full) || one >= 0 && !votes[one].hasData {
+		if (one >= 0) != (got == agreed && !full) || (one >= 0 && !votes[one].hasData) {
 			t.Fatalf("%+v: verdict %d by %d", votes, got, one)
 		}
 	}

@@ -208,7 +208,7 @@ func (c *repairCall) proceed(failure error) {
 	if r.left < r.need {
 		calls = r.speculateLocked()
 	}
-	if x == nil || r.need > 0 && r.left >= r.need {
+	if x == nil || (r.need > 0 && r.left >= r.need) {
 		r.mu.Unlock()
 		r.send(calls)
 		return

@@ -231,7 +231,7 @@ func (x *replicatedRead) hasEnough() bool {
 	for _, g := range x.partReads {
 		bytes += g.bytes()
 	}
-	return wanted > 0 && x.rows >= wanted || bytes >= retainBytes
+	return (wanted > 0 && x.rows >= wanted) || bytes >= retainBytes
 }
 
 // failure returns the first error of the parts that have completed since the previous call. If there is none, it adds
@@ -520,7 +520,7 @@ func (x *replicatedRead) repairError() error {
 
 // notifyOwnerAndUnlock calls ReadDone, once, if everything has ended. It unlocks mu.
 func (x *replicatedRead) notifyOwnerAndUnlock() {
-	if !x.ended || x.ownerNotified || x.err == nil && x.repairs > 0 {
+	if !x.ended || x.ownerNotified || (x.err == nil && x.repairs > 0) {
 		x.mu.Unlock()
 		return
 	}

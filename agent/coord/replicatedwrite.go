@@ -597,7 +597,7 @@ func (op *replicatedWrite) failureLocked(part int) error {
 			return errStale
 		}
 		if !x.failed || !containsPart(x.parts, int32(part)) ||
-			op.level.IsLocal() && x.node.Datacenter != op.c.opts.Datacenter {
+			(op.level.IsLocal() && x.node.Datacenter != op.c.opts.Datacenter) {
 			continue
 		}
 		late, overloaded = late || x.reason == replica.ReasonTimeout, overloaded || x.overloaded

@@ -334,7 +334,7 @@ func (c *nodes) changeRows(seed, round int) {
 func viewChange(chance *rand.Rand, seed, step int) string {
 	now := time.Now().UnixMicro() - int64(chance.IntN(2))*int64(chance.IntN(1e6))
 	kind, old := chance.IntN(10), int64(step+1+chance.IntN(10))
-	if seed%3 == 1 || seed%3 == 2 && kind != 5 {
+	if seed%3 == 1 || (seed%3 == 2 && kind != 5) {
 		now = old
 	}
 	text := fmt.Sprintf("partition %d", chance.IntN(2))

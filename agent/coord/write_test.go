@@ -329,7 +329,7 @@ func (f *faultRun) check(x *faultWrite, key int) {
 	want := map[helenus.Consistency]int{helenus.One: 1, helenus.Two: 2, helenus.Three: 3, helenus.Quorum: 3,
 		helenus.All:      5,
 		helenus.LocalOne: 1, helenus.LocalQuorum: 2, helenus.EachQuorum: 4}[x.w.Consistency]
-	if len(held) < want || x.w.Consistency == helenus.EachQuorum && (at[true] < 2 || at[false] < 2) {
+	if len(held) < want || (x.w.Consistency == helenus.EachQuorum && (at[true] < 2 || at[false] < 2)) {
 		f.Errorf("partition %d, acknowledged at %s, is on %v", key, x.w.Consistency, held)
 	}
 }

@@ -96,8 +96,8 @@ func TestCheck(t *testing.T) {
 			t.Fatal(err)
 		}
 		err := Run(t.Context(), "test", []string{"--config", file, "--check"}, time.Now)
-		if want == "" && err != nil || want != "" &&
-			(err == nil || !strings.HasPrefix(err.Error(), want) || strings.Contains(err.Error(), "secret")) {
+		if (want == "" && err != nil) || (want != "" &&
+			(err == nil || !strings.HasPrefix(err.Error(), want) || strings.Contains(err.Error(), "secret"))) {
 			t.Errorf("%q: %v, want %q", key, err, want)
 		}
 	}
@@ -278,7 +278,7 @@ func TestUsedDirectories(t *testing.T) {
 	for want, data := range map[string][]string{"": {"a", "b", "new"}, "/b is missing": {"a"},
 		"listed first": {"b", "a"}} {
 		err := Run(t.Context(), "test", append(args(data...), "--check-host"), time.Now)
-		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+		if (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("%v: %v, want %q", data, err, want)
 		}
 	}

@@ -242,8 +242,8 @@ func (s *setup) inspect() (*config.Config, error) {
 		{s.given["data"] && !slices.Equal(have.DataDirectories, wanted.DataDirectories),
 			"its data in " + strings.Join(have.DataDirectories, ", ")},
 		{s.given["snitch"] && have.Snitch != wanted.Snitch, "endpoint_snitch: " + have.Snitch},
-		{have.Snitch == gossipingSnitch && (s.given["dc"] && lacks("dc="+s.datacenter) ||
-			s.given["rack"] && lacks("rack="+s.rack)), "another location in " + s.locationFile()},
+		{have.Snitch == gossipingSnitch && ((s.given["dc"] && lacks("dc="+s.datacenter)) ||
+			(s.given["rack"] && lacks("rack="+s.rack))), "another location in " + s.locationFile()},
 		{!reflect.DeepEqual(withSet.Config, *have), "other values than those of --set"},
 	} {
 		if c.differs {
@@ -408,7 +408,7 @@ func findConfig(named string) string {
 // would otherwise create data in the default directory, where a later node would find it.
 func requireConfig(file string, loaded *config.Loaded) error {
 	for _, o := range loaded.Origins {
-		if file != "" || o.Name == "data_file_directories" && o.From != "default" {
+		if file != "" || (o.Name == "data_file_directories" && o.From != "default") {
 			return nil
 		}
 	}

@@ -100,7 +100,7 @@ func independent(todo []*change) []*change {
 		if len(c.table.Clustering) == 0 || c.written.Static {
 			continue
 		}
-		if ranged, seen := hasRange[c.key.Prefix]; ranged || seen && c.span != nil {
+		if ranged, seen := hasRange[c.key.Prefix]; ranged || (seen && c.span != nil) {
 			return todo[:i]
 		}
 		hasRange[c.key.Prefix] = c.span != nil

@@ -353,14 +353,14 @@ func (m model) topology(s state, emit func(state, event)) {
 				emit(t, event{"$n is lost", me, 0, 0})
 			}
 			t = s
-			if s.lost&me != 0 || s.may.moves > 0 && s.lost&v.old == 0 {
+			if s.lost&me != 0 || (s.may.moves > 0 && s.lost&v.old == 0) {
 				if s.lost&me == 0 {
 					t.may.moves--
 				}
 				t.used |= spare
 				t.commit(view{v.old, v.old&^me | spare, v.term})
 				t.knows[bits.TrailingZeros8(spare)] = t.epoch
-				t.scanWanted = s.scanWanted || !majority(^s.lost, v.old) && m.fault != noLossScan
+				t.scanWanted = s.scanWanted || (!majority(^s.lost, v.old) && m.fault != noLossScan)
 				emit(t, event{"a new node begins to take the place of $n", me, 0, 0})
 			}
 		}
@@ -468,12 +468,12 @@ func (m model) work(s state, p int, emit func(state, event)) {
 	giveUp := func(e event) {
 		t := s
 		t.publishers[p].batch = batch{}
-		t.scanWanted = s.scanWanted || b.scan && current
+		t.scanWanted = s.scanWanted || (b.scan && current)
 		emit(t, e)
 	}
 	// A batch that cannot be confirmed ends at once. Its remaining repairs are writes, which may happen anyway.
 	for i := range members(b.toConfirm) {
-		if s.lost>>i&1 != 0 || s.knows[i] > planned && m.fault != noFence {
+		if s.lost>>i&1 != 0 || (s.knows[i] > planned && m.fault != noFence) {
 			giveUp(event{"$n does not confirm the read of $p", 1 << i, 0, p})
 			return
 		}

@@ -102,7 +102,7 @@ func (r *read) purger() row.Purger {
 func (r *read) includesDeletion() bool {
 	c, found := r.deletion, r.page.coverage
 	purgeable := c.written.Deletion.LocalTime < r.purger().GCBefore.AtPrefix(c.key.Prefix)
-	return found.complete || purgeable && !found.undeleted
+	return found.complete || (purgeable && !found.undeleted)
 }
 
 // nextPage moves the command past its page.
@@ -266,7 +266,7 @@ func (r *targetReader) includes(c *change, current *row.Row, covering row.Deleti
 		return true
 	}
 	merged := r.merger.Merge(versions, covering)
-	if merged == nil || current != nil && merged.Equal(current) {
+	if merged == nil || (current != nil && merged.Equal(current)) {
 		return true
 	}
 	before, after := r.purger(), r.purger()
@@ -336,7 +336,7 @@ func (r *pageReader) readPartition(p row.Partition) error {
 	var err error
 	if c := r.deletion; c != nil {
 		r.page.coverage.complete = p.Deletion().Covers(c.written.Deletion.Timestamp)
-	} else if hasStatic := p.StaticRow() != nil || deleted && len(t.Statics) > 0; hasStatic && !r.command.Continues(p.Key()) {
+	} else if hasStatic := p.StaticRow() != nil || (deleted && len(t.Statics) > 0); hasStatic && !r.command.Continues(p.Key()) {
 		err = r.add(p, cmp.Or(p.StaticRow(), deletedRow(p.Deletion(), true)))
 	}
 	for empty := true; err == nil && !r.page.more; empty = false {

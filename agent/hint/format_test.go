@@ -93,7 +93,7 @@ func FuzzSegment(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		_ = checkHeader(b, helenus.HostID{})
 		r, size, need, err := parseRecord(b)
-		if err == nil && !bytes.Equal(appendRecord(nil, r), b[:size]) || errors.Is(err, errShort) && need <= len(b) {
+		if (err == nil && !bytes.Equal(appendRecord(nil, r), b[:size])) || (errors.Is(err, errShort) && need <= len(b)) {
 			t.Errorf("% x: %+v, %d, %d, %v", b, r, size, need, err)
 		}
 	})
@@ -165,7 +165,7 @@ func TestCredits(t *testing.T) {
 			}
 			alone := len(c.given) == 0
 			got := c.give(to, need, max(need, want), now)
-			if got != 0 && got < need || got > max(need, want) || got > c.limit && (!alone && len(c.given) > 1) {
+			if (got != 0 && got < need) || got > max(need, want) || (got > c.limit && (!alone && len(c.given) > 1)) {
 				t.Fatalf("%d of %d to %d given", got, need, want)
 			}
 		}
@@ -173,7 +173,7 @@ func TestCredits(t *testing.T) {
 		for _, g := range c.given {
 			sum += g.bytes
 		}
-		if sum != c.used || c.used > c.limit && len(c.given) > 1 {
+		if sum != c.used || (c.used > c.limit && len(c.given) > 1) {
 			t.Fatalf("%d used of %d, given %+v", c.used, c.limit, c.given)
 		}
 	}

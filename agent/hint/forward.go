@@ -84,7 +84,7 @@ func (h *Hints) hasMoved(s *meta.State, host helenus.HostID, mutation []byte) bo
 		}
 		p, at := s.Placement(t.Keyspace), s.Partitioner.Token(key)
 		if second := p.SecondWriteSet(at); !slices.ContainsFunc(p.Replicas(at), isHost) ||
-			second != nil && !slices.ContainsFunc(second, isHost) {
+			(second != nil && !slices.ContainsFunc(second, isHost)) {
 			return true
 		}
 	}

@@ -97,7 +97,7 @@ func (h *Hints) parseNotesLocked(file []byte) error {
 		return err
 	}
 	for i, q := range n.Queues {
-		if q.Offset < segmentHeader || i > 0 && bytes.Compare(n.Queues[i-1].Host[:], q.Host[:]) >= 0 {
+		if q.Offset < segmentHeader || (i > 0 && bytes.Compare(n.Queues[i-1].Host[:], q.Host[:]) >= 0) {
 			return errors.New("nodes are out of order, or an offset is inside a segment's header")
 		}
 		missed := map[schema.TableID]int64{}

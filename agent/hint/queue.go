@@ -62,7 +62,7 @@ func (q *queue) windowExpired(now time.Time, window time.Duration) bool {
 		return false
 	}
 	from := now.Add(-window).UnixMilli()
-	return q.downSince != 0 && q.downSince < from || q.oldest != 0 && q.waitingSince < from
+	return (q.downSince != 0 && q.downSince < from) || (q.oldest != 0 && q.waitingSince < from)
 }
 
 // lastMissedOf returns the time after which a repair clears the entry of q.missed with the given id.
@@ -405,7 +405,7 @@ func (h *Hints) collect(q *queue) {
 	garbage, last := q.garbage, len(q.segments) == 0
 	q.garbage = nil
 	h.mu.Unlock()
-	if last || q.active != nil && slices.Contains(garbage, segmentName(q.host, q.active.number)) {
+	if last || (q.active != nil && slices.Contains(garbage, segmentName(q.host, q.active.number))) {
 		h.closeFile(q)
 	}
 	for _, name := range garbage {

@@ -114,7 +114,7 @@ func (h *Hints) updateQueues() {
 	var gone []*queue
 	kept := h.queues[:0:0]
 	for _, q := range h.queues {
-		if state.Node(q.host) == nil && (h.forwarder == nil || q.bytes == 0 && !q.delivering) {
+		if state.Node(q.host) == nil && (h.forwarder == nil || (q.bytes == 0 && !q.delivering)) {
 			h.buffered -= int64(len(q.buffer))
 			q.buffer = nil
 			q.skipLocked()

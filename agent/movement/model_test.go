@@ -106,7 +106,7 @@ func (s *search) run() (steps []string, count int) {
 	seen := map[moment]struct{}{all[0].moment: {}}
 	for i := 0; i < len(all); i++ {
 		m := all[i].moment
-		if m.reads && m.empty.size() >= s.entries[m.asked].quorum || s.onlyInView(&m) {
+		if (m.reads && m.empty.size() >= s.entries[m.asked].quorum) || s.onlyInView(&m) {
 			return s.steps(all, i), len(all)
 		}
 		s.next(m, func(m moment, _ string, _, _ int) {
@@ -169,7 +169,7 @@ func (s *search) passes(m *moment, n int, plan uint8, write bool) bool {
 	case planned > knows.Epoch:
 		return s.rules.behind
 	case write:
-		return planned >= knows.WritersEpoch || s.rules.noWriteFence || s.rules.ownPassFence && n == 0
+		return planned >= knows.WritersEpoch || s.rules.noWriteFence || (s.rules.ownPassFence && n == 0)
 	}
 	return planned >= knows.ReadersEpoch || s.rules.noReadFence
 }
@@ -183,7 +183,7 @@ func (s *search) confirms(m *moment, n int, e meta.Epoch) bool {
 }
 
 func (s *search) busy(m *moment, n int) bool {
-	return m.let.has(n) && !s.passes(m, n, m.plan, true) || m.open.has(n) && !s.passes(m, n, m.asked, false)
+	return (m.let.has(n) && !s.passes(m, n, m.plan, true)) || (m.open.has(n) && !s.passes(m, n, m.asked, false))
 }
 
 func (s *search) next(m moment, emit emit) {
@@ -255,7 +255,7 @@ func (s *search) move(m moment, emit emit) {
 func (s *search) export(m moment, f *fetching, emit emit) {
 	for n := range nodesMax {
 		if !(f.sources &^ m.sent[f.to] &^ m.lost).has(n) ||
-			!s.rules.exportAtOnce && !s.confirms(&m, n, s.entries[m.head].state.Movement.Began) {
+			(!s.rules.exportAtOnce && !s.confirms(&m, n, s.entries[m.head].state.Movement.Began)) {
 			continue
 		}
 		t := m
@@ -276,7 +276,7 @@ func (s *search) nodeSteps(m moment, n int, emit emit) {
 		t.knows[n] = path[at]
 		emit(t, "$a learns epoch #b", n, s.number(path[at]))
 	}
-	if s.rules.forgets || m.lost.size() < s.scene.losses && s.entries[m.head].holds.has(n) {
+	if s.rules.forgets || (m.lost.size() < s.scene.losses && s.entries[m.head].holds.has(n)) {
 		t := m
 		t.knows[n] = 0
 		t.let = m.let &^ bit
@@ -321,7 +321,7 @@ func (s *search) takesWrite(m moment, n int, emit emit) {
 		t.let |= bit
 		emit(t, "$a admits the write", n, 0)
 	}
-	if m.let.has(n) || enters && !source {
+	if m.let.has(n) || (enters && !source) {
 		t := m
 		t.let = m.let &^ bit
 		t.stored = m.stored | bit
@@ -364,7 +364,7 @@ func (s *search) servesRead(m moment, n int, emit emit) {
 		emit(t, "$a responds to the read: no data", n, 0)
 	}
 	for _, plan := range s.entries[m.head].path {
-		if m.reads && plan != m.asked || !(s.entries[plan].readers &^ m.empty &^ m.open).has(n) ||
+		if (m.reads && plan != m.asked) || !(s.entries[plan].readers &^ m.empty &^ m.open).has(n) ||
 			!s.passes(&m, n, plan, false) {
 			continue
 		}
@@ -424,7 +424,7 @@ func factor(n int) []meta.Change {
 
 // skip reports whether a scene is too slow for this run. With HELENUS_SOAK all scenes run.
 func (s *scene) skip() bool {
-	return testenv.Soak() == 0 && (s.long || testing.Short() && s != calm)
+	return testenv.Soak() == 0 && (s.long || (testing.Short() && s != calm))
 }
 
 // TestProtocol checks that no order of events loses a write.

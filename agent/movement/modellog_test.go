@@ -233,7 +233,7 @@ func (h *history) fetching(c *ring.RangeFetch) fetching {
 			alive |= ^h.scene.local()
 		}
 		_, err := sourcesAmong(c, nil, alive.hasHost)
-		f.enough[from] = err == nil || h.rules.anySource && set(from)&f.sources != 0
+		f.enough[from] = err == nil || (h.rules.anySource && set(from)&f.sources != 0)
 	}
 	return f
 }
@@ -296,7 +296,7 @@ func (h *history) expandRest(e *entry) {
 		}
 	}
 	for _, id := range s.Movement.Waits {
-		if !copies[id] || h.rules.oldFiles && e.aborts > 0 {
+		if !copies[id] || (h.rules.oldFiles && e.aborts > 0) {
 			s = h.apply(s, meta.Copied{Movement: began, Host: id})
 		}
 	}

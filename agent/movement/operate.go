@@ -148,7 +148,7 @@ func (m *Mover) Replicate(ctx context.Context, c meta.ChangeReplicas) error {
 	return m.awaitEnd(ctx, begun.Epoch, func(s *meta.State) bool {
 		return slices.ContainsFunc(c.Keyspaces,
 			func(k meta.ReplicationChange) bool { return s.ReplicationPending(k.Keyspace) }) ||
-			len(c.Leaving) > 0 && s.Movement != nil && begun.Movement != nil && s.Movement.Began == begun.Movement.Began
+			(len(c.Leaving) > 0 && s.Movement != nil && begun.Movement != nil && s.Movement.Began == begun.Movement.Began)
 	}, func(s *meta.State) error { return replicated(c, begun, s) })
 }
 

@@ -182,7 +182,7 @@ func (m *Mover) rebuildPieces(s *meta.State, r Rebuild, streamed map[string]bool
 	for _, ks := range s.Schema.Sorted() {
 		p := s.Placement(ks.Name)
 		if _, local := p.Strategy.(ring.Local); local || streamed[ks.Name] ||
-			r.Keyspace != "" && r.Keyspace != ks.Name {
+			(r.Keyspace != "" && r.Keyspace != ks.Name) {
 			continue
 		}
 		copies := ring.FetchesToRebuild(p, m.opts.Self, r.From)

@@ -232,7 +232,7 @@ func (m *Mover) Remove(ctx context.Context, r Removal) error {
 		var failed error
 		if err == nil {
 			var next *meta.State
-			continues := p.releases || p.Aborts && p.step != nil
+			continues := p.releases || (p.Aborts && p.step != nil)
 			if next, failed = m.takeStep(ctx, s, r, p); failed == nil && p.last && !continues {
 				return m.awaitRemoval(ctx, r, next)
 			}

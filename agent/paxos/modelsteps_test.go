@@ -204,7 +204,7 @@ func (m *model) deliver(s *modelState, i int, emit modelEmit) {
 			m.plain(s, i, r, emit)
 			continue
 		}
-		stale := o.epoch < s.r[r].epoch && !m.noFence || s.r[r].out
+		stale := (o.epoch < s.r[r].epoch && !m.noFence) || s.r[r].out
 		if !stale {
 			m.question(s, i, r, emit)
 			m.repair(s, i, r, emit)
@@ -240,7 +240,7 @@ func (m *model) plain(s *modelState, i, r int, emit modelEmit) {
 		}
 		return
 	}
-	if p.applied[i] || o.returned && p.data.with(o.mine) == p.data {
+	if p.applied[i] || (o.returned && p.data.with(o.mine) == p.data) {
 		return
 	}
 	n := *s
@@ -258,7 +258,7 @@ func (m *model) question(s *modelState, i, r int, emit modelEmit) {
 	o := &s.o[i]
 	p := &s.r[r]
 	ballot := m.roundOf(s, i)
-	if p.answered[i] || o.phase != asks && (o.phase != prepares || !m.code.promises(p.promised, p.ballot, ballot)) {
+	if p.answered[i] || (o.phase != asks && (o.phase != prepares || !m.code.promises(p.promised, p.ballot, ballot))) {
 		return
 	}
 	n := *s
@@ -275,7 +275,7 @@ func (m *model) question(s *modelState, i, r int, emit modelEmit) {
 // repair delivers a read repair, or the request that follows it. A statement that finds a later round starts again,
 // which the model leaves out.
 func (m *model) repair(s *modelState, i, r int, emit modelEmit) {
-	isDue := s.o[i].phase == repairs || s.o[i].phase == rechecks && s.r[r].ballot <= s.o[i].ballot
+	isDue := s.o[i].phase == repairs || (s.o[i].phase == rechecks && s.r[r].ballot <= s.o[i].ballot)
 	if !isDue || s.r[r].answered[i] {
 		return
 	}
@@ -340,7 +340,7 @@ func (m *model) proposal(s *modelState, i, r int, emit modelEmit) {
 		q.disk = q.known
 		emit(&n, modelStep{"is accepted by $r, late", int8(i), int8(r)}, -1)
 	}
-	if !o.proposed || !m.code.accepts(p.promised, p.ballot, ballot) && !(m.promiseIgnored && p.ballot < ballot) {
+	if !o.proposed || (!m.code.accepts(p.promised, p.ballot, ballot) && !(m.promiseIgnored && p.ballot < ballot)) {
 		return
 	}
 	n := *s
@@ -366,7 +366,7 @@ func (m *model) commit(s *modelState, i, r int, emit modelEmit) {
 	o := &s.o[i]
 	p := &s.r[r]
 	ballot := m.roundOf(s, i)
-	if !o.decided || p.data.with(o.mine) == p.data && ballot <= p.ballot && !(ballot == p.ballot && p.open) {
+	if !o.decided || (p.data.with(o.mine) == p.data && ballot <= p.ballot && !(ballot == p.ballot && p.open)) {
 		return
 	}
 	n := *s
@@ -426,7 +426,7 @@ func (m *model) answer(s *modelState, i int, r *modelReplica) int {
 		s.r[r].answered[i] = false
 	}
 	// Without promises the responses may be of different times: they must agree.
-	decided := found.agree || found.known && o.phase == prepares
+	decided := found.agree || (found.known && o.phase == prepares)
 	now := found.data
 	if !m.updateDropped || decided {
 		now = now.with(found.newest)
@@ -494,7 +494,7 @@ func (m *model) faults(s *modelState, emit modelEmit) {
 			n.r[r].data = p.data.with(effect{value: s.r[from].data.value, time: s.r[from].data.time})
 			emit(&n, modelStep{"a plain read repairs the value at $r", -1, int8(r)}, -1)
 		}
-		if m.purge && p.newest != (effect{}) && (m.purgeAlone && !p.open || settled(s, p.ballot)) {
+		if m.purge && p.newest != (effect{}) && ((m.purgeAlone && !p.open) || settled(s, p.ballot)) {
 			n := *s
 			n.r[r].newest = effect{}
 			n.r[r].disk = n.r[r].known
@@ -509,7 +509,7 @@ func (m *model) restart(s *modelState, r int, emit modelEmit) {
 	n := *s
 	n.crashes++
 	n.r[r].known = s.r[r].disk
-	if m.promiseForgotten || m.clocksGoBack && (m.ballotsGoBack || !m.code.keepsOverJump) {
+	if m.promiseForgotten || (m.clocksGoBack && (m.ballotsGoBack || !m.code.keepsOverJump)) {
 		emit(&n, modelStep{"$r restarts", -1, int8(r)}, -1)
 		return
 	}
@@ -571,7 +571,7 @@ func (m *model) handOver(s *modelState, emit modelEmit) {
 			if !m.promisesStay {
 				d.promised = max(d.promised, c.promised)
 			}
-			if c.ballot > d.ballot || c.ballot == d.ballot && !c.open {
+			if c.ballot > d.ballot || (c.ballot == d.ballot && !c.open) {
 				d.ballot = c.ballot
 				d.newest = c.newest
 				d.open = c.open

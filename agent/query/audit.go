@@ -134,7 +134,7 @@ func (x *execution) auditUser() string { return cmp.Or(x.req.Session.User, "anon
 func (x *execution) endAudit(err *helenus.Error) {
 	a, log := &x.audit, x.engine.opts.Audit
 	unauthorized := err != nil && err.Code == helenus.CodeUnauthorized
-	if log == nil || !a.on && !unauthorized {
+	if log == nil || (!a.on && !unauthorized) {
 		return
 	}
 	r := audit.Record{Type: audit.RequestFailure, User: x.auditUser(), Source: x.req.Session.Client}
@@ -159,7 +159,7 @@ func (x *execution) endAudit(err *helenus.Error) {
 		r.Batch = a.batch
 	}
 	for _, e := range a.entries {
-		if err == nil || a.change && mayHaveCommitted(err) {
+		if err == nil || (a.change && mayHaveCommitted(err)) {
 			r.Type = x.auditType(e)
 		}
 		r.Keyspace = e.keyspace

@@ -102,8 +102,8 @@ func (x *execution) protection() Protection {
 
 // checkGuardrails returns an error if a guardrail forbids a statement.
 func (x *execution) checkGuardrails(s statement) error {
-	if p := x.engine.protection.Load(); p == nil || p.Flags|p.Discouraged&NoIntersectFiltering == 0 &&
-		p.Levels == (Levels{}) {
+	if p := x.engine.protection.Load(); p == nil || (p.Flags|p.Discouraged&NoIntersectFiltering == 0 &&
+		p.Levels == (Levels{})) {
 		return nil // This is the common case: no guardrail is configured, so the role need not be looked up.
 	}
 	p := x.protection()
@@ -130,10 +130,10 @@ func (x *execution) intersects(p *selectPlan) bool {
 		indexed = indexed && indexFor(p.Table, f) != nil
 		if kind := f.column.Kind; kind == schema.Regular || kind == schema.Static {
 			first = cmp.Or(first, f.column)
-			several = several || f.column != first || kind == schema.Static && len(p.where.filters) > 1
+			several = several || f.column != first || (kind == schema.Static && len(p.where.filters) > 1)
 		}
 	}
-	if !several || indexed && p.where.useIndexes(&parse.Select{}) == nil {
+	if !several || (indexed && p.where.useIndexes(&parse.Select{}) == nil) {
 		return false
 	}
 	level, placement := x.req.Params.Consistency, x.state.Placement(p.Table.Keyspace)

@@ -93,7 +93,7 @@ func (w *where) useIndexes(s *parse.Select) error {
 		}
 		attached = attached && x.IsAttached()
 	}
-	if !attached && (several || len(w.filters) > 1 && !isSlice(w.filters[0].op)) {
+	if !attached && (several || (len(w.filters) > 1 && !isSlice(w.filters[0].op))) {
 		return helenus.Invalid("%s", needsFiltering)
 	}
 	return nil

@@ -341,7 +341,7 @@ func TestMetadataIsBounded(t *testing.T) {
 	} {
 		for _, n := range []int{2, 200} {
 			got := to.do(ask{verb: VerbPrepare, text: c[0] + strings.Repeat(c[1]+",", n) + c[1] + c[2]})
-			if (got.err != nil) != (n == 200) || got.err != nil && got.err.Code != helenus.CodeInvalid {
+			if (got.err != nil) != (n == 200) || (got.err != nil && got.err.Code != helenus.CodeInvalid) {
 				t.Errorf("%q, %d times: %.200v", c, n, got.err)
 			}
 		}

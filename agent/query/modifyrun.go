@@ -410,8 +410,8 @@ func (m *modifyRun) evaluateTimes(x *execution, p *modifyPlan) error {
 				return err
 			}
 		}
-		m.usesNodeTimestamp = m.usesNodeTimestamp || m.timestamp == x.timestamp && !x.req.Params.HasTimestamp &&
-			!p.counters
+		m.usesNodeTimestamp = m.usesNodeTimestamp || (m.timestamp == x.timestamp && !x.req.Params.HasTimestamp &&
+			!p.counters)
 	}
 	m.ttl = p.table.Options.DefaultTTLSeconds
 	if p.ttl == nil {

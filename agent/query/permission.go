@@ -144,7 +144,7 @@ func anonymous() error {
 }
 
 func (x *execution) checkTablePermission(p meta.Permissions, t *schema.Table) error {
-	if x.rights().MayTable(p, t.Keyspace, t.Name) || p == meta.MaySelect && isOpen(t) {
+	if x.rights().MayTable(p, t.Keyspace, t.Name) || (p == meta.MaySelect && isOpen(t)) {
 		return nil
 	}
 	return x.checkPermission(p, meta.TableResource(t.Keyspace, t.Name))
@@ -245,7 +245,7 @@ func (x *execution) checkMaskedColumns(t *schema.Table, tests func(*schema.Colum
 
 // testsColumn reports whether the statement compares a column with values that the client chooses.
 func (p *selectPlan) testsColumn(col *schema.Column) bool {
-	return p.where.looksAt(col) || p.nearest != nil && p.nearest.column == col
+	return p.where.looksAt(col) || (p.nearest != nil && p.nearest.column == col)
 }
 
 // testsColumn reports whether the result of a conditional statement depends on a column. That includes the primary key,

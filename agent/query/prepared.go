@@ -112,7 +112,7 @@ func (c *preparedCache) put(p *Prepared) {
 		c.bytes -= c.order.Remove(old.(*list.Element)).(*Prepared).sizeBytes()
 	}
 	for chances := c.order.Len(); c.bytes > c.bytesMax && c.order.Len() > 1; chances-- {
-		if e := c.order.Back(); e == added || chances > 0 && e.Value.(*Prepared).used.Swap(false) {
+		if e := c.order.Back(); e == added || (chances > 0 && e.Value.(*Prepared).used.Swap(false)) {
 			c.order.MoveToFront(e)
 		} else {
 			c.removeLocked(e)

@@ -444,7 +444,7 @@ func (p *pair) world(seed uint64) {
 		if unequal.MatchString(real) || unequal.MatchString(ours) || faulty(a.text) || half ||
 			c.differsByTable(a.text, ours, real) {
 			p.count(&p.known.sum.meant)
-			if isSelect(a.text) || !half && strings.Contains(ours, "error") && strings.Contains(real, "error") {
+			if isSelect(a.text) || (!half && strings.Contains(ours, "error") && strings.Contains(real, "error")) {
 				continue
 			}
 			return // both sides now hold other data

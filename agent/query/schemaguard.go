@@ -200,7 +200,7 @@ func neverExpires(t *schema.Table) bool {
 
 func isPlain(t *schema.Table) bool {
 	o := t.Options.Compression
-	return o["enabled"] == "false" || o["class"] == "" && o["sstable_compression"] == ""
+	return o["enabled"] == "false" || (o["class"] == "" && o["sstable_compression"] == "")
 }
 
 // newIndex describes the index that the change creates, using the name from the statement.

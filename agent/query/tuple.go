@@ -80,7 +80,7 @@ func (c *compiler) tupleText(r *parse.Relation) string {
 func (w *where) placeTuple(r *tupleRelation) error {
 	columns := w.table.Clustering[r.first : r.first+len(r.types)]
 	for _, col := range columns {
-		if by := w.restrictionOf(col); by != free && (by != bySlice || !isSlice(r.op) && r.op != parse.NotIn) {
+		if by := w.restrictionOf(col); by != free && (by != bySlice || (!isSlice(r.op) && r.op != parse.NotIn)) {
 			return errAlreadyRestricted(by, col.Name)
 		}
 	}

@@ -515,7 +515,7 @@ func (c *compiler) elementRelation(w *where, r *parse.Relation) error {
 func (w *where) looksAt(col *schema.Column) bool {
 	on := func(f filter) bool { return f.column == col }
 	return w.restrictionOf(col) != free || slices.ContainsFunc(w.filters, on) || slices.ContainsFunc(w.excluded, on) ||
-		col.Kind == schema.Clustering &&
-			slices.ContainsFunc(w.excludedTuples, func(r *tupleRelation) bool { return r.covers(col) }) ||
-		col.Kind == schema.PartitionKey && w.token != nil
+		(col.Kind == schema.Clustering &&
+			slices.ContainsFunc(w.excludedTuples, func(r *tupleRelation) bool { return r.covers(col) })) ||
+		(col.Kind == schema.PartitionKey && w.token != nil)
 }

@@ -219,7 +219,7 @@ func (c *remoteCells) fetch() ([]row.Cell, error) {
 	}
 	// If the marker of such a row has changed, a newer version has replaced it, whose cells must not get the old
 	// marker.
-	if r == nil || r.Whole && r.Liveness != c.first.Liveness {
+	if r == nil || (r.Whole && r.Liveness != c.first.Liveness) {
 		return nil, nil
 	}
 	if len(partial) > 0 {

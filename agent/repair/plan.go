@@ -37,7 +37,7 @@ type Arcs struct {
 func Group(p *ring.Placement, within []token.Range, wanted func(ring.RangeReplicas) bool) (out []Arcs) {
 	at := map[string]int{}
 	for _, arc := range p.Ranges() {
-		if len(arc.Replicas) == 0 || wanted != nil && !wanted(arc) {
+		if len(arc.Replicas) == 0 || (wanted != nil && !wanted(arc)) {
 			continue
 		}
 		ranges := arc.Range.Unwrap()

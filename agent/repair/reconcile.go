@@ -225,7 +225,7 @@ func (s *source) more() error {
 	if err != nil {
 		return err
 	}
-	if a.Done > uint64(len(q.Ranges)) || a.Done == 0 && len(a.Data) == 0 {
+	if a.Done > uint64(len(q.Ranges)) || (a.Done == 0 && len(a.Data) == 0) {
 		return s.x.failed(s.at, field.ErrShort)
 	}
 	s.left, s.partial = s.left[a.Done:], partial

@@ -27,7 +27,7 @@ func TestSendsOnlyMissingRows(t *testing.T) {
 	run(t, 3, func(c *nodes) {
 		for k := range 2000 {
 			for i := range c.all {
-				if k%100 == 7 && i == 1 || k%100 == 9 && i == 2 {
+				if (k%100 == 7 && i == 1) || (k%100 == 9 && i == 2) {
 					continue // 20 rows each
 				}
 				c.put(i, fmt.Sprintf("partition %d\nrow 1 live=5 v=x@5", k))
@@ -242,7 +242,7 @@ func TestEmptyReplicaStreamsSSTables(t *testing.T) {
 		for k := range 300 {
 			for i, n := range c.all {
 				n.repairs.copyBytes = 300 << 10
-				if i == 0 || i == 1 && k != 7 || i == 2 && k < 3 {
+				if i == 0 || (i == 1 && k != 7) || (i == 2 && k < 3) {
 					c.put(i, fmt.Sprintf("partition %d\nrow 1 live=5 v=%s@5", k, value))
 				}
 			}

@@ -268,7 +268,7 @@ func (x *session) begin(ctx context.Context) (complete bool, err error) {
 	}
 	if x.s.Announced.ID != (meta.RepairID{}) {
 		x.about.ID = x.s.Announced.ID
-		if one := state.Repair(x.about.ID); one == nil || one.AllReplicas && !complete {
+		if one := state.Repair(x.about.ID); one == nil || (one.AllReplicas && !complete) {
 			return false, helenus.Invalid("repair %s was cancelled before it started", x.about.ID)
 		}
 		return complete, nil

@@ -40,7 +40,7 @@ func (c *conditionalTimes) slot(id schema.TableID, key []byte) *atomic.Int64 {
 // correction, and is always replaced.
 func raise(to *atomic.Int64, micros, horizon int64) {
 	for {
-		if t := to.Load(); t >= micros && t <= horizon || to.CompareAndSwap(t, micros) {
+		if t := to.Load(); (t >= micros && t <= horizon) || to.CompareAndSwap(t, micros) {
 			return
 		}
 	}
@@ -74,7 +74,7 @@ func (r *Replica) checkNewer(w *LocalWrite) error {
 		r.noteWrite(w)
 		return nil
 	}
-	if w.Stamp.Micros == 0 || w.Stamp.Micros > r.conditional.newest.Load() && !w.Stamp.Raised {
+	if w.Stamp.Micros == 0 || (w.Stamp.Micros > r.conditional.newest.Load() && !w.Stamp.Raised) {
 		return nil
 	}
 	var latest int64

@@ -140,7 +140,7 @@ func (x *purgeSearch) next(s moment, emit emitter) {
 	x.r.steps(s, func(t moment, what string, a, b int) {
 		answered := !s.del // by a replica to the coordinator
 		for k := 2; k < 4; k++ {
-			answered = answered || s.late[k].where == inFlight && t.late[k].where == nowhere && s.has != t.has
+			answered = answered || (s.late[k].where == inFlight && t.late[k].where == nowhere && s.has != t.has)
 		}
 		if !t.acked && t.del && (answered || !x.told) {
 			t.acked = t.quorum()

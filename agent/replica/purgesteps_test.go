@@ -112,7 +112,7 @@ func (s *moment) reads(i int) bool { return int(s.moving) != i+1 || s.both }
 // knows is which metadata a replica has.
 func (s *moment) knows(i int) int {
 	switch {
-	case s.repair > comparing || s.repair == comparing && s.saw[i] != nothing:
+	case s.repair > comparing || (s.repair == comparing && s.saw[i] != nothing):
 		return repairRuns
 	case s.unsure[i]:
 		return endUnheard
@@ -158,7 +158,7 @@ func (s *moment) quorum() bool {
 	for i, h := range s.has {
 		moves := int(s.moving) == i+1
 		was += int(bit(h >= oldD && s.reads(i)))
-		will += int(bit(h >= oldD && !(moves && s.both) || moves && s.cargo == oldD))
+		will += int(bit((h >= oldD && !(moves && s.both)) || (moves && s.cargo == oldD)))
 	}
 	return was >= 2 && will >= 2
 }
@@ -300,7 +300,7 @@ func (r *rule) arrivals(s moment, emit emitter) {
 		t.late[k] = lateOne{}
 		emit(t, r.say("the late ", names[p], " for $a is lost"), to, 0)
 		fenced := l.where != copied && r.fenced(&s, to, l.age)
-		if l.travels() || !fenced || r.green && int(s.moving) == to+1 && !s.both {
+		if l.travels() || !fenced || (r.green && int(s.moving) == to+1 && !s.both) {
 			text := r.say(carriers[l.where], " brings the ", names[p])
 			if s.both && int(s.moving) == to+1 {
 				u := t

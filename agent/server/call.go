@@ -101,7 +101,7 @@ func (k *call) take(e proto.Envelope) (err error) {
 	}
 	k.fill(e)
 	o := &k.conn.server.opts
-	if asked := e.Flags&proto.FlagTracing != 0; asked || o.Tracer != nil && o.Tracer.Sampled() {
+	if asked := e.Flags&proto.FlagTracing != 0; asked || (o.Tracer != nil && o.Tracer.Sampled()) {
 		k.trace(asked)
 	}
 	return nil

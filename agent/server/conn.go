@@ -405,7 +405,7 @@ func (c *conn) settleLocked() {
 // the connection, which could discard that response.
 func (c *conn) linger() {
 	c.mu.Lock()
-	owesResponse := func() bool { return c.writing || c.out.Len() > 0 || c.tooBig && c.inFlight > 0 }
+	owesResponse := func() bool { return c.writing || c.out.Len() > 0 || (c.tooBig && c.inFlight > 0) }
 	for owesResponse() && !c.closed {
 		c.cond.Wait()
 	}

@@ -178,7 +178,7 @@ func TestOverloadWithManyConnections(t *testing.T) {
 				readers, load, 100*used, at(m.served, 0.5), at(m.served, 0.98), len(m.refused), at(m.refused, 0.5),
 				at(m.refused, 0.98))
 			t.Log(text)
-			if load < 1 && len(m.refused) > 0 || used < 0.8 || at(m.served, 0.98) > 100*time.Millisecond ||
+			if (load < 1 && len(m.refused) > 0) || used < 0.8 || at(m.served, 0.98) > 100*time.Millisecond ||
 				at(m.refused, 0.98) > 100*time.Millisecond || at(m.refused, 0.5) > 50*time.Millisecond {
 				t.Error(text)
 			}

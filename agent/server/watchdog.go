@@ -52,7 +52,7 @@ func (c *conn) check(now time.Time) {
 	}
 	still := now.Sub(c.since)
 	limit := c.server.limits.Load().IdleTimeout
-	starting := c.driver.Load() == nil || c.server.opts.Auth != nil && c.user.Load() == nil
+	starting := c.driver.Load() == nil || (c.server.opts.Auth != nil && c.user.Load() == nil)
 	switch {
 	case writing && still >= writeTimeout:
 		c.server.opts.Log.Info("closing client connection: client is not reading responses", "client", c.session.Client)

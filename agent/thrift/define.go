@@ -167,7 +167,7 @@ func (p *classParser) components(class, use string) (out []*schema.Column, compo
 	depth, from := 0, 0
 	for i, c := range []byte(list) {
 		switch {
-		case c == ',' && depth == 0 || i == len(list)-1:
+		case (c == ',' && depth == 0) || i == len(list)-1:
 			component := strings.TrimSpace(list[from:i])
 			if component == "" {
 				p.err = cmp.Or(p.err, error(helenus.Invalid("The %s %s lacks the type of a component", use, class)))

@@ -25,10 +25,10 @@ type family struct {
 func newFamily(t *schema.Table) *family {
 	layout := t.Options.ThriftLayout()
 	f := &family{Table: t, super: layout == schema.ThriftSuper}
-	if t.Compact == schema.NotCompact && !f.super || t.View != nil {
+	if (t.Compact == schema.NotCompact && !f.super) || t.View != nil {
 		return nil
 	}
-	f.composite = !f.super && len(t.Clustering) > 1 || layout == schema.ThriftComposite
+	f.composite = (!f.super && len(t.Clustering) > 1) || layout == schema.ThriftComposite
 	f.value = t.Regulars[0]
 	f.counters = f.value.Type.Kind == types.Counter
 	return f

@@ -182,7 +182,7 @@ func (b *rowBuilder) merge(p row.Partition) (err error) {
 			next, err = nextWithValue(p)
 			ended = next == nil
 		}
-		if err != nil || ended && len(declared) == 0 {
+		if err != nil || (ended && len(declared) == 0) {
 			break
 		}
 		order := b.compare(declared, next)

@@ -239,7 +239,7 @@ func (s *session) login(r AuthenticationRequest) error {
 
 func (s *session) setKeyspace(name string) error {
 	// A client that has not logged in must not learn which keyspaces exist.
-	if s.link.LoggedIn() && s.state.Schema.Keyspaces[name] == nil || len(name) > nameBytesMax {
+	if (s.link.LoggedIn() && s.state.Schema.Keyspaces[name] == nil) || len(name) > nameBytesMax {
 		return helenus.Invalid("Keyspace '%.256s' does not exist", name)
 	}
 	s.link.Session().Keyspace = name

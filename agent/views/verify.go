@@ -240,7 +240,7 @@ func (b *Builder) differingRows(ctx context.Context, v *schema.Table, differ map
 			return nil, err
 		}
 		maps.DeleteFunc(found, func(at uint64, d difference) bool {
-			return d.hashes == 0 || look > 1 && d != before[at]
+			return d.hashes == 0 || (look > 1 && d != before[at])
 		})
 		before = found
 		if len(found) == 0 || look == confirmPasses {
@@ -294,7 +294,7 @@ func (b *Builder) eachLiveRow(v *schema.Table, update []byte, now int64, f func(
 			return err
 		}
 		r := un.Row
-		if r == nil || v.NeedsMarkers() && !r.Liveness.IsLive(now) {
+		if r == nil || (v.NeedsMarkers() && !r.Liveness.IsLive(now)) {
 			continue
 		}
 		values, err := row.ReadValues(v.ClusteringTypes(), len(v.Clustering), r.Clustering.Values).All(nil)

@@ -104,7 +104,7 @@ func subtractEverywhere(ctx context.Context, n operation.Node, r *balance.Ring, 
 // shares.
 func CheckGoal(goal balance.Goal) error {
 	byLoad := goal.By == balance.MeasureBytes || goal.By == balance.MeasureTraffic
-	if len(goal.Join)+len(goal.Leave) > 0 || goal.BytesMax != "" && !byLoad {
+	if len(goal.Join)+len(goal.Leave) > 0 || (goal.BytesMax != "" && !byLoad) {
 		return report.Errorf(report.Invalid, "a run only moves tokens: start nodes to join them, "+
 			"use ctl decommission to remove them, and use --max-bytes only with plan or for measured load")
 	}

@@ -148,11 +148,11 @@ func TestAnyRing(t *testing.T) {
 			t.Fatal(err)
 		}
 		v, err := balance.Verify(back, r)
-		if err != nil || !v.Valid || !v.Balanced && g.MovesMax == 0 {
+		if err != nil || !v.Valid || (!v.Balanced && g.MovesMax == 0) {
 			t.Errorf("seed %d: %v %+v", seed, err, v.Reason)
 		}
-		if p.Summary.Gap < 0 && p.Summary.Proof != balance.ProofHeuristic ||
-			p.Summary.Gap != 0 && p.Summary.Proof != balance.ProofHeuristic {
+		if (p.Summary.Gap < 0 && p.Summary.Proof != balance.ProofHeuristic) ||
+			(p.Summary.Gap != 0 && p.Summary.Proof != balance.ProofHeuristic) {
 			t.Errorf("seed %d: gap %v, proof %s", seed, p.Summary.Gap, p.Summary.Proof)
 		}
 		if bytes := p.Summary.Bytes.Float(); p.Summary.LowerBound.Float() > bytes*(1+1e-9) {

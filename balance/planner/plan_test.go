@@ -104,7 +104,7 @@ func TestMovesMaxAndDisk(t *testing.T) {
 	}
 	last := before.Ownership.Stats.Before.Worst
 	for k, f := range before.Frontier[:4] {
-		if f.Moves != k || k > 0 && f.Worst >= last {
+		if f.Moves != k || (k > 0 && f.Worst >= last) {
 			t.Fatalf("%+v", before.Frontier)
 		}
 	}

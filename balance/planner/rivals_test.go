@@ -212,7 +212,7 @@ func TestNeverWorseThanRivals(t *testing.T) {
 		for _, v := range rivals {
 			slots, seats := v.least(r)
 			moves, bytes := bring(t, r, slots, seats)
-			if p.Summary.Moves > moves || p.Summary.Moves == moves && p.Summary.Bytes.Float() > bytes*(1+1e-9) {
+			if p.Summary.Moves > moves || (p.Summary.Moves == moves && p.Summary.Bytes.Float() > bytes*(1+1e-9)) {
 				t.Errorf("seed %d, %d nodes, RF %d: plan %d moves, %s bytes; %s %d moves, %.0f bytes",
 					seed, n, rf, p.Summary.Moves, p.Summary.Bytes, v.name, moves, bytes)
 			}

@@ -153,5 +153,5 @@ func worse(now, was *storedPlan, g *balance.Goal) bool {
 	if len(g.Objective) > 0 && g.Objective[0] == balance.ByBytes && now.bytes != was.bytes {
 		return bytesMore
 	}
-	return now.moves > was.moves || now.moves == was.moves && bytesMore
+	return now.moves > was.moves || (now.moves == was.moves && bytesMore)
 }

@@ -99,7 +99,7 @@ func (w *walker) place(at walkState, dc string, factor int, h []uint32) {
 	var racks []string
 	nodes := 0
 	for v, n := range w.s.nodes {
-		if at[v] == 0 || at[v] == walkGone || dc != "" && n.dc != dc {
+		if at[v] == 0 || at[v] == walkGone || (dc != "" && n.dc != dc) {
 			continue
 		}
 		owner[at[v]-1] = v
@@ -510,7 +510,7 @@ type walkHeap []walkItem
 func (h walkHeap) Len() int      { return len(h) }
 func (h walkHeap) Swap(i, j int) { h[i], h[j] = h[j], h[i] }
 func (h walkHeap) Less(i, j int) bool {
-	return h[i].bytes < h[j].bytes || h[i].bytes == h[j].bytes && h[i].moves < h[j].moves
+	return h[i].bytes < h[j].bytes || (h[i].bytes == h[j].bytes && h[i].moves < h[j].moves)
 }
 func (h *walkHeap) Push(x any) { *h = append(*h, x.(walkItem)) }
 func (h *walkHeap) Pop() any {
@@ -552,7 +552,7 @@ func (w *walker) cheapest(ends map[walkEnd]int, take func(rings.Optimum)) {
 // settled reports whether all joining nodes have joined and all leaving nodes have left.
 func (w *walker) settled(at walkState) bool {
 	for v := range w.s.nodes {
-		if at[v] == 0 || w.leaves[v] && at[v] != walkGone {
+		if at[v] == 0 || (w.leaves[v] && at[v] != walkGone) {
 			return false
 		}
 	}

@@ -240,7 +240,7 @@ func (a *annealer) storedInterval(pl *annealPlace, move, spot int32, seen *int32
 				others++
 			}
 		}
-		if others == pl.factor || repeats >= pl.repeats && slices.Contains(a.racks, rack) {
+		if others == pl.factor || (repeats >= pl.repeats && slices.Contains(a.racks, rack)) {
 			*seen = max(*seen, back)
 			return pl.at[at] - wrap, pl.at[spot]
 		}
@@ -335,7 +335,7 @@ func (a *annealer) exponential() float64 {
 func (a *annealer) near(move, far int32) (other int32, ok bool) {
 	m := &a.moves[move]
 	spot := m.from
-	if spot < 0 || m.to >= 0 && a.rnd.IntN(2) == 0 {
+	if spot < 0 || (m.to >= 0 && a.rnd.IntN(2) == 0) {
 		spot = m.to
 	}
 	n := int32(len(a.spots))

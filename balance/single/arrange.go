@@ -65,7 +65,7 @@ func (p *problem) insertRanked(all []arrangement, a arrangement) []arrangement {
 	at := len(all)
 	for at > 0 {
 		c := compare(&all[at-1])
-		if c > 0 || c == 0 && a.estimate >= all[at-1].estimate {
+		if c > 0 || (c == 0 && a.estimate >= all[at-1].estimate) {
 			break
 		}
 		at--

@@ -248,7 +248,7 @@ func circular(sources, sinks []float64, total float64) []int {
 	last := 0.0
 	for i < n || j < n {
 		var x float64
-		if j == n || i < n && sources[i] <= sinks[j] {
+		if j == n || (i < n && sources[i] <= sinks[j]) {
 			x = sources[i]
 			all = append(all, stretch{excess, x - last})
 			excess++

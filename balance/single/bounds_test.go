@@ -108,7 +108,7 @@ func TestLargeNearBest(t *testing.T) {
 		}
 		s := newProblem(w.Model, &w.Goal, w.planCircles()[0], w.Leaving).solveLarge()
 		off := s.Bytes/best.Summary.Bytes.Float() - 1
-		if s.Moves != best.Summary.Moves || best.Summary.Proof == balance.ProofExhaustive && off < -1e-9 {
+		if s.Moves != best.Summary.Moves || (best.Summary.Proof == balance.ProofExhaustive && off < -1e-9) {
 			t.Errorf("seed %d: %d moves, %.0f bytes; %d, %s do", seed, s.Moves, s.Bytes, best.Summary.Moves,
 				best.Summary.Bytes)
 		}

@@ -47,7 +47,7 @@ func (p *problem) chains(limit int) []rotation {
 	if n > sizeHuge {
 		batch = hugeStarts // Huge rings get a single small batch, so a longer chain may be missed.
 	}
-	for from := 0; from < len(y) && (most == 0 || from <= len(y)-most && n <= sizeHuge); from += batch {
+	for from := 0; from < len(y) && (most == 0 || (from <= len(y)-most && n <= sizeHuge)); from += batch {
 		p.each(min(batch, len(y)-from), func(i int) { best[from+i] = p.chainFrom(y, from+i, nil) })
 		for i := from; i < min(from+batch, len(y)); i++ {
 			done[i] = true

@@ -60,7 +60,7 @@ func (w *Planner) orderWithinDisks(acts []balance.Action) (out []balance.Action,
 	todo := slices.Clone(acts)
 	for len(todo) > 0 {
 		next := slices.IndexFunc(todo, func(a balance.Action) bool {
-			if r.Check(a) != nil || a.Kind == balance.LeaveNode && !slices.Equal(a.From, r.Tokens[a.Node]) {
+			if r.Check(a) != nil || (a.Kind == balance.LeaveNode && !slices.Equal(a.From, r.Tokens[a.Node])) {
 				return false
 			}
 			r.Apply(a, nil)

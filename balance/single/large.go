@@ -167,7 +167,7 @@ const (
 )
 
 func (p *problem) rotationsLimit() int {
-	if n := p.slots(); n > sizeHuge || n > sizeMany && !p.axis.uniform {
+	if n := p.slots(); n > sizeHuge || (n > sizeMany && !p.axis.uniform) {
 		return 64
 	}
 	return 400

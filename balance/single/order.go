@@ -165,7 +165,7 @@ func (o *orderer) next() int {
 	best := -1
 	for i := range o.todo {
 		if !o.done[i] && o.possible(i) &&
-			(best < 0 || o.waste[i] < o.waste[best] && !balance.NearlyEqual(o.waste[i], o.waste[best])) {
+			(best < 0 || (o.waste[i] < o.waste[best] && !balance.NearlyEqual(o.waste[i], o.waste[best]))) {
 			best = i
 		}
 	}

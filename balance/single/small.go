@@ -136,7 +136,7 @@ func (s *small) best(shapes []shape) (best outcome) {
 	}
 	goal := s.p.goal
 	racksBeforeBytes := slices.Index(goal.Objective, balance.ByRack) < slices.Index(goal.Objective, balance.ByBytes)
-	byScore := goal.RacksFirst() || s.byMoves && racksBeforeBytes
+	byScore := goal.RacksFirst() || (s.byMoves && racksBeforeBytes)
 	slices.SortStableFunc(shapes, func(a, b shape) int {
 		if a.score != b.score && byScore {
 			return a.score - b.score
@@ -201,7 +201,7 @@ func (s *small) try(x *shape, moves int, best *outcome) {
 	}
 	// x.bound assumes that no node makes an extra move, so it cannot rule out a search that allows them.
 	detour := s.byMoves && moves > x.moves
-	if s.states > s.statesMax || !detour && x.bound > limit*(1+1e-12) {
+	if s.states > s.statesMax || (!detour && x.bound > limit*(1+1e-12)) {
 		return
 	}
 	g := s.searchSpace(x, !s.byMoves || detour)

@@ -340,7 +340,7 @@ func (g *searchSpace) search(limit float64) (best outcome) {
 			}
 			k := g.key(next)
 			if old := reached[k]; old != nil &&
-				(old.bytes < next.bytes || old.bytes == next.bytes && old.moves <= next.moves) {
+				(old.bytes < next.bytes || (old.bytes == next.bytes && old.moves <= next.moves)) {
 				return
 			}
 			reached[k] = next

@@ -72,7 +72,7 @@ func (p *problem) solveByHeuristics() solution {
 // goal requires it, or if the goal balances stored data and the order of racks affects what each node stores.
 func (p *problem) racksMustAlternate() bool {
 	return p.c.Rack < 0 && p.racks() > 1 &&
-		(p.goal.RacksFirst() || p.c.Mode == balance.ModeReplicated && !p.rackIndependent())
+		(p.goal.RacksFirst() || (p.c.Mode == balance.ModeReplicated && !p.rackIndependent()))
 }
 
 // keptIn finds the keepers of the ring with the slots at. kept[i] is the member that currently holds the token at[i],

@@ -40,7 +40,7 @@ func JoinTokens(r *balance.Ring, j balance.Join, count, factor int, seed uint64)
 		joined.Nodes[i].Weight = balance.WeightOne * balance.Weight(len(joined.Nodes[i].Tokens)) / balance.Weight(count)
 	}
 	goal := balance.Goal{NodesDown: true}
-	if len(held) < factor || rackIsNew && len(racks) <= factor {
+	if len(held) < factor || (rackIsNew && len(racks) <= factor) {
 		// The node will store a replica of everything, whatever its tokens, so balance the primary ranges instead.
 		factor, goal.Mode = 1, balance.ModePrimary
 	}

@@ -207,7 +207,7 @@ func (s *shifter) run(detours bool) bool {
 				}
 				// The ratio is rounded so that similar shifts tie, and the one that helps more wins.
 				per := math.Round(worth / bytes * 4)
-				if per > top || per == top && worth > most {
+				if per > top || (per == top && worth > most) {
 					best = i
 					forward = f
 					way = w

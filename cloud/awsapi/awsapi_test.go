@@ -77,7 +77,7 @@ func TestLifecycleHook(t *testing.T) {
 	for _, refused := range []bool{false, true} {
 		for _, err := range []error{c.DelayTermination(t.Context(), "eu-west-1", "shop-a", "i-1"),
 			c.AllowTermination(t.Context(), "eu-west-1", "shop-a", "i-1")} {
-			if (err != nil) != refused || refused && !strings.Contains(err.Error(), "No active Lifecycle Action") {
+			if (err != nil) != refused || (refused && !strings.Contains(err.Error(), "No active Lifecycle Action")) {
 				t.Errorf("refused is %t, but the error is %v", refused, err)
 			}
 		}

@@ -162,8 +162,8 @@ func TestDownloadResumes(t *testing.T) {
 			return true
 		}}
 		got, err := buckettest.Read(t.Context(), f.open(t, time.Minute), "a")
-		if err == nil && (c.want != "" || !bytes.Equal(got, data)) ||
-			err != nil && (c.want == "" || !strings.Contains(err.Error(), c.want)) {
+		if (err == nil && (c.want != "" || !bytes.Equal(got, data))) ||
+			(err != nil && (c.want == "" || !strings.Contains(err.Error(), c.want))) {
 			t.Errorf("%s: got %d bytes and error %v, want %q", name, len(got), err, c.want)
 		}
 	}

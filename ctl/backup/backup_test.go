@@ -74,7 +74,7 @@ func TestFlagsBecomeRequests(t *testing.T) {
 		"enable --encrypt-to /dev/null":   "",
 	} {
 		n := new(cannedNode)
-		if code, _, errs := n.ctl(line); n.sent != want || want == "" && code != cli.ExitUsage {
+		if code, _, errs := n.ctl(line); n.sent != want || (want == "" && code != cli.ExitUsage) {
 			t.Errorf("%s: sent %q, want %q; code %d, %s", line, n.sent, want, code, errs)
 		}
 	}

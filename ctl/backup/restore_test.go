@@ -22,7 +22,7 @@ func TestParseTime(t *testing.T) {
 		"2d": "2026-02-27T14:00:00Z", "": "", "yesterday": "", "-5m": "", "1969-01-01T00:00:00Z": "",
 	} {
 		second, err := parseTime(text, now)
-		if got := formatTime(new(time.Unix(second, 0))); (err != nil) != (want == "") || err == nil && got != want {
+		if got := formatTime(new(time.Unix(second, 0))); (err != nil) != (want == "") || (err == nil && got != want) {
 			t.Errorf("%q is %s, %v; want %q", text, got, err, want)
 		}
 	}

@@ -397,7 +397,7 @@ func (b *balancing) readsPlan(name string) {
 func (b *balancing) planFor(r *balance.Ring) *balance.Plan {
 	p := b.file
 	b.override(&p.Goal)
-	if p.RingHash != "" && p.RingHash != r.Hash() || b.sameSizes(p, r) {
+	if (p.RingHash != "" && p.RingHash != r.Hash()) || b.sameSizes(p, r) {
 		return p
 	}
 	p.Summary = balance.Summary{}

@@ -80,7 +80,7 @@ func (s *source) ring(cmd *cobra.Command, c *cli.Context, g *balance.Goal) (*bal
 	}
 	if s.load != nil {
 		// A command that moves nothing can do without a measurement.
-		optional := cmd.Name() == "show" || g.NodesDown && cmd.Name() != "run"
+		optional := cmd.Name() == "show" || (g.NodesDown && cmd.Name() != "run")
 		if err := applyLoad(r, s.load, g, optional); err != nil {
 			return nil, err
 		}
@@ -166,7 +166,7 @@ func (s *source) setSizes(r *balance.Ring) error {
 	case s.sizes == sizesEstimates && !r.Measured():
 		return fmt.Errorf("--sizes estimates: no node has size estimates yet; " +
 			"run nodetool flush and refreshsizeestimates, or use --sizes token")
-	case s.sizes == sizesLoad || s.sizes == "" && loads && !r.Measured():
+	case s.sizes == sizesLoad || (s.sizes == "" && loads && !r.Measured()):
 		r.SpreadLoads()
 	}
 	return nil

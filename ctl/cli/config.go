@@ -100,7 +100,7 @@ func overridden(flags *pflag.FlagSet, name string) bool {
 	case "password":
 		return flags.Changed("password-file") || flags.Changed("socket")
 	case "username", "password-file":
-		return flags.Changed("socket") || flags.Changed("usercert") && !flags.Changed("username")
+		return flags.Changed("socket") || (flags.Changed("usercert") && !flags.Changed("username"))
 	case "usercert", "userkey":
 		return flags.Changed("socket")
 	}
@@ -152,7 +152,7 @@ func memberName(ctx context.Context, host, entry string) string {
 	if address, near := adminclient.OwnAddress(ctx, host); near {
 		// The node of a machine also listens on 127.0.0.1, unless several nodes share the loopback interface.
 		own, _ := adminclient.OwnAddress(ctx, entry)
-		if address == own || address.String() == defaultHost && own.IsValid() && !own.IsLoopback() {
+		if address == own || (address.String() == defaultHost && own.IsValid() && !own.IsLoopback()) {
 			return ""
 		}
 		return address.String()
@@ -168,7 +168,7 @@ func memberName(ctx context.Context, host, entry string) string {
 // Scripts on a node say -h localhost, or nothing at all to nodetool, and must not end up at a different node because
 // someone has run ctl login there.
 func (c *Context) bypasses(cluster *ctlconfig.Cluster, cmd *cobra.Command) bool {
-	if cluster.SSH != "" || !cmd.Flags().Changed("host") && !c.AsNodetool() {
+	if cluster.SSH != "" || (!cmd.Flags().Changed("host") && !c.AsNodetool()) {
 		return false
 	}
 	host, _, _ := net.SplitHostPort(c.Host) // empty if there is no port

@@ -184,7 +184,7 @@ func (c *Context) Client(address string) (*adminclient.Client, error) {
 	host, _, _ := net.SplitHostPort(address)
 	_, near := adminclient.OwnAddress(context.Background(), host)
 	named := a.Username != "" || o.CertFile+o.KeyFile != ""
-	local := near || a.Socket != "" || c.ssh != "" && !o.Enabled
+	local := near || a.Socket != "" || (c.ssh != "" && !o.Enabled)
 	switch {
 	case named && a.Socket != "":
 		return nil, Usagef("--socket logs in as your operating system user; omit --username and --usercert")
@@ -198,7 +198,7 @@ func (c *Context) Client(address string) (*adminclient.Client, error) {
 		options.Dial = sshForward(c.ssh)
 	}
 	// A password never crosses the network in plaintext.
-	o.Enabled, o.VerifyName = o.Enabled || a.Username != "" && !near, true
+	o.Enabled, o.VerifyName = o.Enabled || (a.Username != "" && !near), true
 	var err error
 	if options.TLS, err = o.Config(c.Getenv); err != nil {
 		return nil, err

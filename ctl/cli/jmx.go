@@ -214,5 +214,5 @@ func mayBeJMX(err error) bool {
 
 func notConnected(err error) bool {
 	var op *net.OpError
-	return errors.Is(err, errSSH) || errors.As(err, &op) && op.Op == "dial"
+	return errors.Is(err, errSSH) || (errors.As(err, &op) && op.Op == "dial")
 }

@@ -96,7 +96,7 @@ func (t *Columns) Write(w io.Writer, delimiter string, alignWith ...*Columns) {
 func ShellQuote(s string) string {
 	plain := s != ""
 	for _, c := range s {
-		plain = plain && (c >= '0' && c <= '9' || c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' ||
+		plain = plain && ((c >= '0' && c <= '9') || (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') ||
 			strings.ContainsRune("-._:", c))
 	}
 	if plain {

@@ -126,8 +126,8 @@ func TestTLSOptions(t *testing.T) {
 			if err == nil {
 				shown, err = handshake(t, pair, config)
 			}
-			if tt.want == "" && err != nil || tt.want != "" &&
-				(err == nil || !strings.Contains(err.Error(), tt.want)) || err == nil && shown != tt.shown {
+			if (tt.want == "" && err != nil) || (tt.want != "" &&
+				(err == nil || !strings.Contains(err.Error(), tt.want))) || (err == nil && shown != tt.shown) {
 				t.Errorf("%v, %d certificates shown", err, shown)
 			}
 		})

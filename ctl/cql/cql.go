@@ -152,7 +152,7 @@ func runShell(ctx context.Context, c *cli.Context, args []string, o cqlOptions) 
 	}
 	succeeded, err := s.Run(ctx)
 	// the shell has printed the error
-	if errors.Is(err, context.Canceled) || err == nil && !succeeded && terminal == nil {
+	if errors.Is(err, context.Canceled) || (err == nil && !succeeded && terminal == nil) {
 		return cli.Exit(cli.ExitFailure, nil)
 	}
 	return err

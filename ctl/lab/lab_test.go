@@ -41,7 +41,7 @@ func playAgent(mode string) int {
 	me := labNode{1, filepath.Dir(os.Args[2])}
 	l := lab{filepath.Dir(me.dir)}
 	me.number, _ = strconv.Atoi(strings.TrimPrefix(filepath.Base(me.dir), "node"))
-	if mode == "die" || mode == "die3" && me.number == 3 {
+	if mode == "die" || (mode == "die3" && me.number == 3) {
 		fmt.Println("FATAL: the disk is made of cheese")
 		return 3
 	}
@@ -495,7 +495,7 @@ func TestUpReportsUnseenNode(t *testing.T) {
 		})}
 		c := &cli.Context{Env: cli.Env{Dial: func(string) operation.Node { return node }}}
 		err := seesAll(context.Background(), c, nodes[0], nodes)
-		if got := fmt.Sprint(err); err != nil && got != tt.want || err == nil && tt.want != "" {
+		if got := fmt.Sprint(err); (err != nil && got != tt.want) || (err == nil && tt.want != "") {
 			t.Errorf("%v, want %q", err, tt.want)
 		}
 	}

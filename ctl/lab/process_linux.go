@@ -34,7 +34,7 @@ func runsSince(stat []byte) (start string, ok bool) {
 	// See proc(5). The second field is the command name in parentheses and may contain any character, so skip past it.
 	// The state is field 3, the thread count is field 20 and the start time is field 22.
 	fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
-	if len(fields) < 20 || fields[0] == "X" || fields[0] == "Z" && (fields[17] == "0" || fields[17] == "1") {
+	if len(fields) < 20 || fields[0] == "X" || (fields[0] == "Z" && (fields[17] == "0" || fields[17] == "1")) {
 		return "", false
 	}
 	return fields[19], true
@@ -103,7 +103,7 @@ func sameAddress(a, b netip.Addr) bool {
 func socketAddress(text string) (netip.AddrPort, error) {
 	address, port, _ := strings.Cut(text, ":")
 	b, err := hex.DecodeString(address)
-	if err != nil || len(b) != 4 && len(b) != 16 {
+	if err != nil || (len(b) != 4 && len(b) != 16) {
 		return netip.AddrPort{}, fmt.Errorf("%q is not an address", text)
 	}
 	for i := 0; i < len(b); i += 4 {

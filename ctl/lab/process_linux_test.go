@@ -38,7 +38,7 @@ func TestRunsSince(t *testing.T) {
 	}{{"S", "1", true}, {"R", "9", true}, {"Z", "1", false}, {"Z", "2", true}, {"Z", "12", true}, {"Z", "0", false},
 		{"X", "2", false}} {
 		start, ok := runsSince(stat(tt.state, tt.threads))
-		if ok != tt.want || ok && start != "4711" {
+		if ok != tt.want || (ok && start != "4711") {
 			t.Errorf("state %s, %s threads: %q, %v", tt.state, tt.threads, start, ok)
 		}
 	}

@@ -40,7 +40,7 @@ func (v *verifier) fix(ctx context.Context, s *suspect) error {
 		secondary = 0
 	}
 	for _, overwrite := range []bool{false, true} {
-		if s.difference = v.difference(p); s.difference == "" || overwrite && !v.Overwrite {
+		if s.difference = v.difference(p); s.difference == "" || (overwrite && !v.Overwrite) {
 			break
 		}
 		if !overwrite && v.digest(p) != s.digest {

@@ -269,8 +269,8 @@ func (p pair) difference(i int, ignoreWriteTime bool) string {
 // sameExpiry reports whether two TTLs can mean the same expiry time. Each was computed during its record's request.
 func (p pair) sameExpiry(a, b int64) bool {
 	gap := time.Duration(a-b) * time.Second
-	return (a == 0) == (b == 0) &&
-		gap >= p[1].sent.Sub(p[0].received)-ttlSlack && gap <= p[1].received.Sub(p[0].sent)+ttlSlack || a == 0 && b == 0
+	return ((a == 0) == (b == 0) &&
+		gap >= p[1].sent.Sub(p[0].received)-ttlSlack && gap <= p[1].received.Sub(p[0].sent)+ttlSlack) || (a == 0 && b == 0)
 }
 
 // digest identifies the difference between two versions of a row. Cells that are equal do not affect it.

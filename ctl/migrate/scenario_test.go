@@ -395,8 +395,8 @@ func (r *rig) migrate(replication string) {
 		r.ctl("load --parallel 1", 2, "interrupted", "Run it again to resume", "- snapshot "+snapshotPrefix,
 			"- compaction of shop.hits is disabled")
 		if out := r.ctl("load", 0, "3 table(s) are complete", "- shop.hits - shop.locks - shop.log"); strings.Contains(
-			out, "Taking snapshot") || !strings.Contains(out, "shop.Users: 0 bytes in 0") &&
-			strings.Contains(out, "shop.Users:") {
+			out, "Taking snapshot") || (!strings.Contains(out, "shop.Users: 0 bytes in 0") &&
+			strings.Contains(out, "shop.Users:")) {
 			r.t.Errorf("the load was not resumed: %s", out)
 		}
 		r.wantSource("hits", "locks", "log")

@@ -270,7 +270,7 @@ func isEmptyProposal(proposal, key []byte) bool {
 		emptyFlag      = 1
 	)
 	head, ok := bytes.CutSuffix(proposal, slices.Concat(key, []byte{emptyFlag}))
-	return proposal == nil || ok && len(head) <= idBytes+lengthBytesMax
+	return proposal == nil || (ok && len(head) <= idBytes+lengthBytesMax)
 }
 
 func (t *table) id() [16]byte {

@@ -54,7 +54,7 @@ max_security_log_size 1073741824
 		var out bytes.Buffer
 		code := cli.Run(context.Background(), cli.Env{Args: strings.Fields(step.line), Out: &out, Err: &out,
 			Dial: func(string) operation.Node { return log.Handlers() }}, Module())
-		if code != step.code || !strings.Contains(out.String(), step.want) || step.want == "" && out.Len() > 0 {
+		if code != step.code || !strings.Contains(out.String(), step.want) || (step.want == "" && out.Len() > 0) {
 			t.Errorf("%s: code %d\n%s", step.line, code, &out)
 		}
 	}

@@ -371,7 +371,7 @@ func TestFailures(t *testing.T) {
 	}
 	for _, tt := range tests {
 		code, out, errs := run(&fakeNode{err: tt.err}, tt.line)
-		if code != tt.code || out != tt.out && tt.out != "" || !strings.Contains(errs, tt.msg) {
+		if code != tt.code || (out != tt.out && tt.out != "") || !strings.Contains(errs, tt.msg) {
 			t.Errorf("%s: code %d, out %q, err %q", tt.line, code, out, errs)
 		}
 	}
@@ -405,7 +405,7 @@ func TestCompactWaits(t *testing.T) {
 			f := &fakeNode{jobs: tt.jobs}
 			code, out, errs := run(f, tt.line)
 			if code != tt.code || !strings.Contains(errs, tt.msg) || len(f.jobs) != 0 ||
-				!strings.HasPrefix(out, tt.out) || tt.out == "" && out != "" {
+				!strings.HasPrefix(out, tt.out) || (tt.out == "" && out != "") {
 				t.Errorf("code %d, %q, %q, %d responses left", code, out, errs, len(f.jobs))
 			}
 		})

@@ -32,7 +32,7 @@ func TestQueryLogCommands(t *testing.T) {
 		var out bytes.Buffer
 		got := cli.Run(t.Context(), cli.Env{Args: strings.Fields(line), Out: &out, Err: &out,
 			Dial: func(string) operation.Node { return log.Handlers() }}, Module())
-		if got != code || !strings.Contains(out.String(), want) || want == "" && out.Len() > 0 {
+		if got != code || !strings.Contains(out.String(), want) || (want == "" && out.Len() > 0) {
 			t.Errorf("%s: code %d\n%s", line, got, &out)
 		}
 	}

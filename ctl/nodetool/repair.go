@@ -116,7 +116,7 @@ func repairCassandra(ctx context.Context, c *cli.Context, r report.RepairRequest
 // range several times.
 func takesPrimaryRanges(r report.RepairRequest, s *cli.Selection) bool {
 	whole := s.Given() && len(s.Racks) == 0 && (len(s.Datacenters) == 0 || r.Local)
-	return whole && len(r.Hosts)+len(r.Datacenters) == 0 || r.Primary && r.StartToken+r.EndToken == ""
+	return (whole && len(r.Hosts)+len(r.Datacenters) == 0) || (r.Primary && r.StartToken+r.EndToken == "")
 }
 
 // withAddresses replaces the host names in hosts with their IP addresses, preferring IPv4. It leaves host IDs alone. It
@@ -147,7 +147,7 @@ func withAddresses(ctx context.Context, hosts []string) []string {
 // on one node after the other, because the cluster allows only one repair of a range at a time. That holds even for
 // repairs that are confined to different datacenters.
 func sharesRanges(r report.RepairRequest, s *cli.Selection) bool {
-	return !takesPrimaryRanges(r, s) || r.Local && len(s.Datacenters) != 1
+	return !takesPrimaryRanges(r, s) || (r.Local && len(s.Datacenters) != 1)
 }
 
 // splitCommas flattens comma-separated flag values.

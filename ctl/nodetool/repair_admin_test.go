@@ -26,7 +26,7 @@ func TestRepairAdmin(t *testing.T) {
 		var f fakeNode
 		code, out, errs := run(&f, tt.line)
 		if asked := fmt.Sprint(f.asked); code != 0 || !strings.Contains(out, tt.out) ||
-			tt.asked != "" && asked != tt.asked {
+			(tt.asked != "" && asked != tt.asked) {
 			t.Errorf("%s: %d, asked %s\n%s%s", tt.line, code, asked, out, errs)
 		}
 	}

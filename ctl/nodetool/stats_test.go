@@ -208,8 +208,8 @@ func TestRequestsAndOutput(t *testing.T) {
 		f := &fakeNode{}
 		code, out, errs := run(f, tt.line)
 		want, open := strings.CutSuffix(tt.out, "...")
-		if code != tt.code || !strings.HasPrefix(out, want) || !open && out != want ||
-			!strings.Contains(errs, tt.err) || tt.err == "" && errs != "" {
+		if code != tt.code || !strings.HasPrefix(out, want) || (!open && out != want) ||
+			!strings.Contains(errs, tt.err) || (tt.err == "" && errs != "") {
 			t.Errorf("%s: code %d\n%s%s", tt.line, code, out, errs)
 		}
 		if tt.asked != "" && (len(f.asked) != 2 || fmt.Sprint(f.asked[1]) != tt.asked) {

@@ -409,7 +409,7 @@ func (s *tableStat) plain(t *report.TableStats, human bool) any {
 	if t.Unmeasured.Has(s.key) {
 		return nil
 	}
-	if s.size || strings.HasPrefix(s.form, "%") && s.key != "sstable_compression_ratio" {
+	if s.size || (strings.HasPrefix(s.form, "%") && s.key != "sstable_compression_ratio") {
 		return strings.TrimSuffix(s.text(t, human), " ms")
 	}
 	if f, ok := s.value(t).(float64); ok {

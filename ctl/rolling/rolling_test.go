@@ -67,7 +67,7 @@ func (r *racks) To(id string) operation.Node {
 			return out, nil
 		}),
 		operation.Version.By(func(context.Context, report.Empty) (report.Version, error) {
-			if r.generation[id] > 0 && id != r.stays || id == r.upgraded {
+			if (r.generation[id] > 0 && id != r.stays) || id == r.upgraded {
 				return report.Version{Build: "v2"}, nil
 			}
 			return report.Version{Build: "v1"}, nil

@@ -47,7 +47,7 @@ func (j *jsonFormat) document(body func() error) error {
 	if err == nil && !j.lines {
 		j.close(']')
 	}
-	if !j.lines || err != nil && j.depth > 0 {
+	if !j.lines || (err != nil && j.depth > 0) {
 		j.text("\n")
 	}
 	return err

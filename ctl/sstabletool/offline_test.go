@@ -301,7 +301,7 @@ func TestCorruption(t *testing.T) {
 				d.must(json.Unmarshal([]byte(d.ok("scrub /t --to /out -o json")), &r))
 				kept, all := withoutPositions(d.ok("dump /out -d")), withoutPositions(intact)
 				if n := int64(len(kept)); n < 200 || n != r[0].Partitions || r[0].Lost != 400-n || n == 400 ||
-					name == "flipped" && len(r[0].LostKeys) != 400-len(kept) {
+					(name == "flipped" && len(r[0].LostKeys) != 400-len(kept)) {
 					t.Errorf("kept %d partitions: %+v", n, r)
 				}
 				if slices.ContainsFunc(kept, func(line string) bool { return !slices.Contains(all, line) }) {

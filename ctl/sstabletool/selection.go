@@ -40,7 +40,7 @@ func (s *selection) each(ctx context.Context, t *sstable.Table, fn func(partitio
 		excluded[text] = true
 	}
 	visit := func(p row.Partition) error {
-		if err := ctx.Err(); err != nil || len(excluded) > 0 && excluded[def.FormatKey(p.Key().Bytes)] {
+		if err := ctx.Err(); err != nil || (len(excluded) > 0 && excluded[def.FormatKey(p.Key().Bytes)]) {
 			return err
 		}
 		return fn(p.(partition))

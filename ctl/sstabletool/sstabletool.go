@@ -55,7 +55,7 @@ func moduleOn(fsys vfs.FS) cli.Module {
 // rewriteArgs translates the syntax of Cassandra's tools that pflag lacks: several keys after one -k or -x that follows
 // the path, and the options -o and -u of sstablepartitions, which are global flags in ctl.
 func rewriteArgs(args []string) []string {
-	if len(args) < 3 || args[0] != "sstable" || args[1] != "dump" && args[1] != "partitions" {
+	if len(args) < 3 || args[0] != "sstable" || (args[1] != "dump" && args[1] != "partitions") {
 		return args
 	}
 	numeric := map[string]string{"-o": "--min-tombstones", "-u": "--current-timestamp"}
@@ -135,13 +135,13 @@ func (x *tool) findAt(path string) ([]transfer.Location, error) {
 		return []transfer.Location{{Dir: filepath.Dir(path), Descriptor: d}}, nil
 	}
 	out, err := transfer.List(x.fs, path)
-	if err != nil || !x.recursive && !x.snapshots && !x.backups {
+	if err != nil || (!x.recursive && !x.snapshots && !x.backups) {
 		return out, err
 	}
 	names, err := x.fs.List(path)
 	for _, name := range names {
 		// Cassandra keeps secondary indexes in hidden directories. Their SSTables are not ordered by token.
-		if name == "snapshots" && !x.snapshots || name == "backups" && !x.backups || name[0] == '.' {
+		if (name == "snapshots" && !x.snapshots) || (name == "backups" && !x.backups) || name[0] == '.' {
 			continue
 		}
 		below := filepath.Join(path, name)

@@ -24,7 +24,7 @@ func TestSize(t *testing.T) {
 			}
 		}
 		code, out, errs := run(sizeSaved + flags + " --top 2 --html " + dir + "/report.html")
-		if (code == 0) != (out != "") || code == 0 && strings.Contains(out, "ranked by cores") != (machines != "") {
+		if (code == 0) != (out != "") || (code == 0 && strings.Contains(out, "ranked by cores") != (machines != "")) {
 			t.Errorf("code %d with the output %q", code, out)
 		}
 		if d.Cmd == "table" {

@@ -55,8 +55,8 @@ func FuzzParseURL(f *testing.F) {
 	} {
 		f.Add(text)
 		u, err := ParseURL(text)
-		if err == nil && u.String() != want ||
-			err != nil && (!strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "SECRET")) {
+		if (err == nil && u.String() != want) ||
+			(err != nil && (!strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "SECRET"))) {
 			f.Errorf("%s: got %s, %v; want %s", text, u, err, want)
 		}
 	}
@@ -147,7 +147,7 @@ func TestEncryption(t *testing.T) {
 		if err == nil {
 			got, err = io.ReadAll(r)
 		}
-		if !errors.Is(err, c.want) || err == nil && !bytes.Equal(got, plain) {
+		if !errors.Is(err, c.want) || (err == nil && !bytes.Equal(got, plain)) {
 			t.Errorf("%s: got %d bytes and error %v, want %v", name, len(got), err, c.want)
 		}
 	}
@@ -169,7 +169,7 @@ func TestDirSurvivesPowerFailure(t *testing.T) {
 		for range 10 {
 			got, err := read(t, NewDir(disk.Crash(random), "/"), "a/b/c")
 			if !slices.ContainsFunc(allowed, func(want error) bool { return errors.Is(err, want) }) ||
-				err == nil && got != content {
+				(err == nil && got != content) {
 				t.Fatalf("read %d bytes with error %v, want one of %v", len(got), err, allowed)
 			}
 		}

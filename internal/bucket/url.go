@@ -50,7 +50,7 @@ func parseS3(u *url.URL) (URL, error) {
 		return URL{}, errors.New(urlForms)
 	}
 	for name, values := range query {
-		if name != "endpoint" && name != "region" || len(values) > 1 {
+		if (name != "endpoint" && name != "region") || len(values) > 1 {
 			return URL{}, fmt.Errorf("unknown or repeated parameter %q; %s", name, urlForms)
 		}
 	}

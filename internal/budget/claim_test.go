@@ -25,7 +25,7 @@ func TestClaims(t *testing.T) {
 			for _, n := range sizes {
 				sum += n
 			}
-			if sum > size && copies*sum > limit && size > 0 || b.Used() > limit {
+			if (sum > size && copies*sum > limit && size > 0) || b.Used() > limit {
 				t.Errorf("%d bytes of responses, %d charged", sum, b.Used())
 			}
 		}

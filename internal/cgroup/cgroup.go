@@ -38,7 +38,7 @@ func Memory(root fs.FS) (groups []Group) {
 		}
 		v1 := source[0] == "cgroup" && hasMemory(source[2])
 		name, ok := own[v1]
-		if !ok || !v1 && source[0] != "cgroup2" {
+		if !ok || (!v1 && source[0] != "cgroup2") {
 			continue
 		}
 		// A container may see only a part of the hierarchy, whose top is then named in the fourth field. If the

@@ -167,7 +167,7 @@ func diskSpace(n *Node) (out []report.Finding) {
 		}
 		// A lab shares its disk with everything else on the machine.
 		used := (v.TotalBytes - v.FreeBytes) * 100 / v.TotalBytes
-		if used >= diskCriticalPercent || used >= diskWarnPercent && !isLoopback(n.Address) {
+		if used >= diskCriticalPercent || (used >= diskWarnPercent && !isLoopback(n.Address)) {
 			out = append(out, report.Finding{
 				Severity: criticalIf(used >= diskCriticalPercent),
 				Problem: fmt.Sprintf("The volume of %s is %d%% full, with %s free.", v.Directory, used,

@@ -79,7 +79,7 @@ func escaped(text []byte, multiline, styled bool) []byte {
 	copied := 0
 	for i := 0; i < len(text); {
 		rest := text[i:]
-		if c := rest[0]; c >= ' ' && c <= '~' || multiline && isLayout(rest) {
+		if c := rest[0]; (c >= ' ' && c <= '~') || (multiline && isLayout(rest)) {
 			i++
 			continue
 		}
@@ -106,5 +106,5 @@ func escaped(text []byte, multiline, styled bool) []byte {
 
 // isLayout reports whether text starts with a tab or a line break.
 func isLayout(text []byte) bool {
-	return text[0] == '\n' || text[0] == '\t' || len(text) > 1 && text[0] == '\r' && text[1] == '\n'
+	return text[0] == '\n' || text[0] == '\t' || (len(text) > 1 && text[0] == '\r' && text[1] == '\n')
 }

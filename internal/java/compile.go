@@ -428,7 +428,7 @@ func (c *compiler) forEach(v variable) statement {
 	of := c.expression()
 	c.expect(")")
 	class, args := of.typ.split()
-	if class != "[]" && !class.extends("Collection") || len(args) == 0 {
+	if (class != "[]" && !class.extends("Collection")) || len(args) == 0 {
 		c.fail("for-each is not applicable to %s", of.typ)
 	}
 	slot, before := c.declare(v), c.path

@@ -277,7 +277,7 @@ func generateDigits(rest, unit, margin *big.Int, exp10, width int, twoDigits boo
 		rest.Mul(rest, ten)
 		wrap(margin.Mul(margin, ten))
 		above := wrap(new(big.Int).Add(rest, margin)).Cmp(tenUnits)
-		low, high = rest.Cmp(margin) < 0, above > 0 || above == 0 && width >= 64
+		low, high = rest.Cmp(margin) < 0, above > 0 || (above == 0 && width >= 64)
 		if n > 0 && margin.Sign() <= 0 {
 			low, high = true, true
 		}
@@ -286,7 +286,7 @@ func generateDigits(rest, unit, margin *big.Int, exp10, width int, twoDigits boo
 		}
 	}
 	half := rest.Lsh(rest, 1).Cmp(tenUnits)
-	if high && (!low || half > 0 || half == 0 && digits%2 == 1) {
+	if high && (!low || half > 0 || (half == 0 && digits%2 == 1)) {
 		digits++
 	}
 	return inf.NewDec(digits, inf.Scale(n-1-exp10))

@@ -151,7 +151,7 @@ func (c *compiler) conditional() operand {
 	y := c.conditional()
 	c.path = c.path.join(after)
 	t := c.conditionalType(x, y)
-	poly := x.poly || y.poly || t != t.unboxed() && (x.typ == tNull || y.typ == tNull)
+	poly := x.poly || y.poly || (t != t.unboxed() && (x.typ == tNull || y.typ == tNull))
 	x, y = converted(x, t), converted(y, t)
 	out := folded(t, func(f *frame) any {
 		f.step(1)
@@ -253,7 +253,7 @@ func (c *compiler) operator(op string, x, y operand) operand {
 		if a.integral() && b.integral() {
 			return apply(t, t, t, calculated)
 		}
-	case a.integral() && b.integral() || strings.Contains("+-*/%", op):
+	case (a.integral() && b.integral()) || strings.Contains("+-*/%", op):
 		t := promoted(a, b)
 		return apply(t, t, t, calculated)
 	}

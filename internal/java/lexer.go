@@ -97,8 +97,8 @@ func scan(src string, i int) (token, int, error) {
 		return scanQuoted(src, i)
 	case r >= '0' && r <= '9', r == '.' && i+1 < len(src) && src[i+1] >= '0' && src[i+1] <= '9':
 		j := i + 1
-		for j < len(src) && (isWordByte(src[j]) || src[j] == '.' || (src[j] == '+' || src[j] == '-') &&
-			strings.IndexByte("eE", src[j-1]) >= 0 && !strings.HasPrefix(src[i:], "0x")) {
+		for j < len(src) && (isWordByte(src[j]) || src[j] == '.' || ((src[j] == '+' || src[j] == '-') &&
+			strings.IndexByte("eE", src[j-1]) >= 0 && !strings.HasPrefix(src[i:], "0x"))) {
 			j++
 		}
 		return token{kind: number, text: src[i:j], start: i}, j, nil
@@ -122,7 +122,7 @@ func scan(src string, i int) (token, int, error) {
 }
 
 func isWordByte(c byte) bool {
-	return c == '_' || c >= '0' && c <= '9' || c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z'
+	return c == '_' || (c >= '0' && c <= '9') || (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z')
 }
 
 var (
@@ -182,7 +182,7 @@ func numberLiteral(s string, negated bool) any {
 		}
 		n, err := strconv.ParseUint(digits, 0, bits)
 		switch limit := uint64(1) << (bits - 1); {
-		case err != nil, s[0] != '0' && (n > limit || n == limit && !negated):
+		case err != nil, s[0] != '0' && (n > limit || (n == limit && !negated)):
 			return nil
 		case long:
 			return int64(n)

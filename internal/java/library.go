@@ -116,8 +116,8 @@ const (
 
 // applicable returns m with its types for a call, or nil if it does not accept the arguments in this phase.
 func (m *method) applicable(owner typ, args []operand, phase int) *resolved {
-	if m.variadic != (phase == variadicPhase) || len(args) != len(m.params) && (!m.variadic ||
-		len(args) < len(m.params)-1) {
+	if m.variadic != (phase == variadicPhase) || (len(args) != len(m.params) && (!m.variadic ||
+		len(args) < len(m.params)-1)) {
 		return nil
 	}
 	if phase == loosePhase && m.signature == "E List.remove(int)" {
@@ -140,7 +140,7 @@ func (m *method) applicable(owner typ, args []operand, phase int) *resolved {
 		} else if t == "Object" && x.typ.printable() {
 			t = x.typ.boxed()
 		}
-		if !ok || t == "Object" || !x.typ.subtype(t) && (phase == strictPhase || !x.typ.convertible(t)) {
+		if !ok || t == "Object" || (!x.typ.subtype(t) && (phase == strictPhase || !x.typ.convertible(t))) {
 			return nil
 		}
 		r.params = append(r.params, t)

@@ -332,7 +332,7 @@ var (
 // Arabic ones. We do not implement that, so such input fails as unsupported.
 func numberText(s str) string {
 	for _, c := range s {
-		if c >= 0x660 && isDigit(c) || c >= 0xff21 && c <= 0xff5a {
+		if (c >= 0x660 && isDigit(c)) || (c >= 0xff21 && c <= 0xff5a) {
 			unsupported("parsing a number with the character U+%04X", c)
 		}
 	}

@@ -42,10 +42,10 @@ func parseRegex(pattern str) *regex {
 	var out strings.Builder
 	for previous := ""; rest != ""; {
 		t := regexToken.FindString(rest)
-		if t == "" || previous == "(" && t[0] == '?' || t[0] == '[' && (t == "[^]" || classRange.MatchString(t)) {
+		if t == "" || (previous == "(" && t[0] == '?') || (t[0] == '[' && (t == "[^]" || classRange.MatchString(t))) {
 			unsupported("the pattern %q at %q", pattern, rest)
 		}
-		r.branches = r.branches || t == "|" || previous == ")" && strings.ContainsAny(t[:1], "*+?{")
+		r.branches = r.branches || t == "|" || (previous == ")" && strings.ContainsAny(t[:1], "*+?{"))
 		previous, rest = t, rest[len(t):]
 		switch {
 		case t == ".":
@@ -136,7 +136,7 @@ func (r *regex) template(to str) string {
 			return "$$"
 		case t[0] == '\\' && len(t) > 1:
 			return t[1:]
-		case len(t) != 2 || int(t[1]-'0') > r.tree.MaxCap() || r.repeatedGroup && t != "$0":
+		case len(t) != 2 || int(t[1]-'0') > r.tree.MaxCap() || (r.repeatedGroup && t != "$0"):
 			unsupported("%q in the replacement %q", t, to)
 		}
 		return "${" + t[1:] + "}"

@@ -197,8 +197,8 @@ func characterMethods() table {
 		"static char Character.toLowerCase(char)": func(c char) char { return mapChar(c, unicode.LowerCase) },
 		"static boolean Character.isDigit(char)":  isDigit,
 		"static boolean Character.isWhitespace(char)": func(c char) bool {
-			return c >= 9 && c <= 13 || c >= 28 && c <= 31 || unicode.Is(unicode.Z, rune(c)) && c != 0xa0 &&
-				c != 0x2007 && c != 0x202f
+			return (c >= 9 && c <= 13) || (c >= 28 && c <= 31) || (unicode.Is(unicode.Z, rune(c)) && c != 0xa0 &&
+				c != 0x2007 && c != 0x202f)
 		},
 	}
 	for name, categories := range map[string][]*unicode.RangeTable{
@@ -249,8 +249,8 @@ func (f *frame) mapCase(s str, to int) str {
 		}
 		special := c == 0x130 || c == 0x3a3
 		if to == unicode.UpperCase {
-			special = slices.Contains(str{0x149, 0x1f0, 0x390, 0x3b0, 0x587}, c) || c >= 0x1e96 && c <= 0x1e9a ||
-				c >= 0x1f50 && c <= 0x1fff || c >= 0xfb00 && c <= 0xfb17
+			special = slices.Contains(str{0x149, 0x1f0, 0x390, 0x3b0, 0x587}, c) || (c >= 0x1e96 && c <= 0x1e9a) ||
+				(c >= 0x1f50 && c <= 0x1fff) || (c >= 0xfb00 && c <= 0xfb17)
 		}
 		switch {
 		case special:

@@ -166,7 +166,7 @@ func (t typ) subtype(u typ) bool {
 
 // convertible reports whether t converts to u in a loose invocation context (JLS 5.3).
 func (t typ) convertible(u typ) bool {
-	return t.subtype(u) || t.boxed() == u || u.primitive() && t.unboxed().subtype(u)
+	return t.subtype(u) || t.boxed() == u || (u.primitive() && t.unboxed().subtype(u))
 }
 
 // scalar reports whether values of t are immutable and have equals implemented, so that they can be keys.
@@ -180,7 +180,7 @@ func (t typ) printable() bool {
 	if class.arity() > 0 {
 		return len(args) > 0 && args[0].printable() && args[len(args)-1].printable()
 	}
-	return t.scalar() && t != "Date" || t == "StringBuilder" || t == "TupleValue" || t == "UDTValue"
+	return (t.scalar() && t != "Date") || t == "StringBuilder" || t == "TupleValue" || t == "UDTValue"
 }
 
 // promoted returns the type in which a binary operator computes on operands of types a and b (JLS 5.6).

@@ -26,7 +26,7 @@ func TestDonorsNeedLevel2(t *testing.T) {
 			t.Errorf("level %d: a decommission has the donors %v", level, s.Movement.Donors)
 		}
 		next, err := Apply(s, ReleaseDonors{s.Movement.CopyEpoch(), []helenus.HostID{leaves}})
-		if (err == nil) != (level == Level2) || err == nil && next.Movement.NeedsDonor(leaves) {
+		if (err == nil) != (level == Level2) || (err == nil && next.Movement.NeedsDonor(leaves)) {
 			t.Errorf("level %d: the release of a donor: %v", level, err)
 		}
 	}

@@ -48,7 +48,7 @@ func TestGCBefore(t *testing.T) {
 		}
 		line := " AND tombstone_gc = {'mode': '" + strings.ToLower(c.mode) + "'}"
 		if got := table.CreateStatement(false); strings.Contains(got, "tombstone_gc") != (c.mode != "") ||
-			c.mode != "" && !strings.Contains(got, line) || !strings.Contains(got, "extensions = {}") {
+			(c.mode != "" && !strings.Contains(got, line)) || !strings.Contains(got, "extensions = {}") {
 			t.Errorf("%q is described as\n%s", c.mode, got)
 		}
 		if back := must(t, next, gcMode("timeout")); len(s.Schema.Find("ks", "t").Options.Extensions) > 0 ||
@@ -123,7 +123,7 @@ func TestGraceWarning(t *testing.T) {
 		next := must(t, old, ddl.AlterTableOptions{Keyspace: "ks", Table: "t",
 			Properties: []ddl.Property{{Name: "gc_grace_seconds", Text: c.grace}}})
 		got := strings.Join(graceWarning(old, next, "ks", "t"), "")
-		if !strings.Contains(got, c.want) || c.want == "" && got != "" {
+		if !strings.Contains(got, c.want) || (c.want == "" && got != "") {
 			t.Errorf("%+v: %q", c, got)
 		}
 	}

@@ -67,7 +67,7 @@ func (c Withdraw) apply(s *State) (*State, error) {
 	switch {
 	case i < 0:
 		return nil, fmt.Errorf("meta: node %s is not a member", c.Host)
-	case s.Nodes[i].State != ring.Joining || s.Movement != nil && s.Movement.relocation(c.Host) != nil:
+	case s.Nodes[i].State != ring.Joining || (s.Movement != nil && s.Movement.relocation(c.Host) != nil):
 		return nil, fmt.Errorf("meta: node %s is not waiting to join", c.Host)
 	}
 	n := s.clone()

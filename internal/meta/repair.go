@@ -404,7 +404,7 @@ func (s *State) sameReplicasAs(old *State, r *Repair) bool {
 			continue
 		}
 		if !ring.SameReplicasIn(was, is, r.Ranges) ||
-			is.OtherRing() != nil && !ring.SameReplicasIn(is, is.OtherRing(), r.Ranges) {
+			(is.OtherRing() != nil && !ring.SameReplicasIn(is, is.OtherRing(), r.Ranges)) {
 			return false
 		}
 	}

@@ -33,7 +33,7 @@ func (c SetSetting) apply(s *State) (*State, error) {
 	switch {
 	case c.Value == nil && !exists:
 		return s, nil
-	case c.Value != nil && (len(c.Name)+len(*c.Value) > settingBytesMax || !exists && len(s.Settings) >= settingsMax):
+	case c.Value != nil && (len(c.Name)+len(*c.Value) > settingBytesMax || (!exists && len(s.Settings) >= settingsMax)):
 		return nil, helenus.Invalid("the cluster stores at most %d settings of %d bytes each", settingsMax,
 			settingBytesMax)
 	}

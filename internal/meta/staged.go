@@ -96,7 +96,7 @@ func (s *State) updateOwner(job SetJob) (*State, error) {
 
 func (c Stage) apply(s *State) (*State, error) {
 	n, err := s.updateOwner(c.Job)
-	if err != nil || len(c.Keyspaces) == 0 && s.Staging == nil {
+	if err != nil || (len(c.Keyspaces) == 0 && s.Staging == nil) {
 		return n, err
 	}
 	staged, ids := map[string]*schema.Keyspace{}, map[schema.TableID]bool{}
@@ -239,7 +239,7 @@ func (r *Roles) with(in *RoleImport, epoch Epoch) *Roles {
 		}
 	}
 	for name, id := range in.Identities {
-		if old, ok := next.identities[name]; !ok || old.Role != id.Role && !isKept(old.Role) {
+		if old, ok := next.identities[name]; !ok || (old.Role != id.Role && !isKept(old.Role)) {
 			next.identities[name] = Identity{Role: id.Role, Generation: epoch}
 		}
 	}

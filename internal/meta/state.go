@@ -224,15 +224,15 @@ func (s *State) sameRing(old *State) bool {
 		(old.Movement == nil) != (s.Movement == nil) {
 		return false
 	}
-	return s.Movement == nil || s.Movement.CopyEpoch() == old.Movement.CopyEpoch() &&
-		s.Movement.Phase == old.Movement.Phase
+	return s.Movement == nil || (s.Movement.CopyEpoch() == old.Movement.CopyEpoch() &&
+		s.Movement.Phase == old.Movement.Phase)
 }
 
 // samePlace reports whether two nodes are equal in everything that the method rings copies. A new release, for example,
 // must not rebuild the ring, which takes 100 MB in a large cluster.
 func samePlace(a, b *Node) bool {
-	return a == b || a.HostID == b.HostID && a.Broadcast == b.Broadcast && a.Datacenter == b.Datacenter &&
-		a.Rack == b.Rack && a.State == b.State && slices.Equal(a.Tokens, b.Tokens)
+	return a == b || (a.HostID == b.HostID && a.Broadcast == b.Broadcast && a.Datacenter == b.Datacenter &&
+		a.Rack == b.Rack && a.State == b.State && slices.Equal(a.Tokens, b.Tokens))
 }
 
 // readsUseNewRing reports whether a movement is in progress and reads have already switched to its new ring.

@@ -115,7 +115,7 @@ func TestSchemaVersion(t *testing.T) {
 	} {
 		next := must(t, s, c.change)
 		if moved := next.SchemaVersion() != s.SchemaVersion(); moved != c.moves ||
-			moved && next.SchemaEpoch != next.Epoch {
+			(moved && next.SchemaEpoch != next.Epoch) {
 			t.Errorf("%#v: the schema's epoch is %d at %d, and was %d", c.change, next.SchemaEpoch, next.Epoch,
 				s.SchemaEpoch)
 		}

@@ -50,7 +50,7 @@ func validateDefinitions(old, next *schema.Schema) error {
 func validateChanged[T any](old, next map[string]*T) (err error) {
 	var first string
 	for name, object := range next {
-		if old[name] == object || err != nil && name > first {
+		if old[name] == object || (err != nil && name > first) {
 			continue
 		}
 		if invalid := validateTree(reflect.ValueOf(object), false); invalid != nil {
@@ -245,7 +245,7 @@ func validateTable(t *schema.Table) error {
 		}
 	}
 	for i, x := range t.Indexes {
-		if !names[x.Column] || i > 0 && t.Indexes[i-1].Name >= x.Name {
+		if !names[x.Column] || (i > 0 && t.Indexes[i-1].Name >= x.Name) {
 			return invalid("index " + x.Name)
 		}
 	}

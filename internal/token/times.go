@@ -242,7 +242,7 @@ func (x Times) Max(y Times) (out Times) {
 
 // add appends a step, unless it has the same time as the tokens before it.
 func (x *Times) add(s Step) {
-	if n := len(x.Steps); n == 0 && s.Time != 0 || n > 0 && x.Steps[n-1].Time != s.Time {
+	if n := len(x.Steps); (n == 0 && s.Time != 0) || (n > 0 && x.Steps[n-1].Time != s.Time) {
 		x.Steps = append(x.Steps, s)
 	}
 }
@@ -251,7 +251,7 @@ func (x *Times) add(s Step) {
 func (x Times) Valid() bool {
 	was := int64(0)
 	for i, s := range x.Steps {
-		if s.Time == was || s.Time < 0 || i > 0 && !x.Steps[i-1].Left.Less(s.Left) {
+		if s.Time == was || s.Time < 0 || (i > 0 && !x.Steps[i-1].Left.Less(s.Left)) {
 			return false
 		}
 		was = s.Time

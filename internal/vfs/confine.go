@@ -48,7 +48,7 @@ func escapes(name string) bool {
 		if element == ".." && inside {
 			return true
 		}
-		inside = inside || element != ".." && element != "." && element != ""
+		inside = inside || (element != ".." && element != "." && element != "")
 	}
 	return false
 }

@@ -127,7 +127,7 @@ func (r *Reserve) draw(name string, needBytes, slackBytes int64) bool {
 	release := max(0, needBytes-int64(u.Free)) + slackBytes
 	// Keep the last quarter of the reserve for small writes, so that a commit log segment cannot take the space that
 	// metadata needs.
-	if err != nil || size == 0 || needBytes > r.sizeBytes/4 && size-release < r.sizeBytes/4 {
+	if err != nil || size == 0 || (needBytes > r.sizeBytes/4 && size-release < r.sizeBytes/4) {
 		return false
 	}
 	size = max(0, size-release)

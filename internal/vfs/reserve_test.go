@@ -40,7 +40,7 @@ func TestReserve(t *testing.T) {
 		{"free space", func() error { return mem.Remove("/1.bulk") }, false},
 		{"refill", r.Refill, false},
 	} {
-		if err := step.do(); vfs.DiskFull(err) != step.full || err != nil && !step.full {
+		if err := step.do(); vfs.DiskFull(err) != step.full || (err != nil && !step.full) {
 			t.Fatalf("%s: %v", step.what, err)
 		}
 	}

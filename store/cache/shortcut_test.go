@@ -56,7 +56,7 @@ func TestShortcutReadsKeepBlocks(t *testing.T) {
 			}
 			insertWord(c, 2+i, otherSize, nil)
 		}
-		if lost > 2 || otherSize == 4<<10 && unused.Read(func(Words) {}) {
+		if lost > 2 || (otherSize == 4<<10 && unused.Read(func(Words) {})) {
 			t.Errorf("beside blocks of %d bytes, the block in use was evicted %d times", otherSize, lost)
 		}
 		c.Close()

@@ -158,7 +158,7 @@ func (l *Log) findSegment(id uint64, all []foundSegment, headless []*slot) (foun
 	for i := range all {
 		switch {
 		case all[i].id != id:
-		case out == nil || listed && all[i].slot.number == known.slot:
+		case out == nil || (listed && all[i].slot.number == known.slot):
 			out = &all[i]
 		case !listed || out.slot.number != known.slot:
 			return foundSegment{}, l.corrupt(all[i], 0,

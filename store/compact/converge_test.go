@@ -49,7 +49,7 @@ func (m *model) write(data []int64, timestamp int64, task *Task) {
 			continue
 		}
 		k := key(int64(slotToken(slot)))
-		if last == nil || task.MaxBytes > 0 && last.Bytes >= task.MaxBytes ||
+		if last == nil || (task.MaxBytes > 0 && last.Bytes >= task.MaxBytes) ||
 			len(span{last.Last.Prefix, k.Prefix}.cut(task.Borders)) > 1 {
 			m.tables = append(m.tables, Info{ID: sstable.Descriptor{ID: sstable.ID(strconv.Itoa(len(m.data)))},
 				First: k, Level: int(task.Level), MaxTimestamp: timestamp, MaxLocalTime: row.NoDeletionTime})

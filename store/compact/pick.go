@@ -175,13 +175,13 @@ func without(tables, some []Info) []Info {
 
 // isShard reports whether an SSTable is so large that it may be one of several outputs of a compaction.
 func (o *Options) isShard(t Info) bool {
-	return t.Full || o.ShardBytes > 0 && t.Bytes >= o.ShardBytes/8
+	return t.Full || (o.ShardBytes > 0 && t.Bytes >= o.ShardBytes/8)
 }
 
 // isPart reports whether an SSTable is large enough to be one of several outputs of a flush or a compaction. The limit
 // is 2 MiB by default, which is about what the smallest part of a parallel flush takes after compression.
 func (o *Options) isPart(t Info) bool {
-	return t.Full || o.ShardBytes > 0 && t.Bytes >= o.ShardBytes/512
+	return t.Full || (o.ShardBytes > 0 && t.Bytes >= o.ShardBytes/512)
 }
 
 const (

@@ -232,7 +232,7 @@ func (j *Job) write(o sstable.WriterOptions, ps row.Partitions) (out []sstable.D
 		if err := errors.Join(w.Append(p), p.Close()); err != nil {
 			return err
 		}
-		if w.Full() || j.MaxBytes > 0 && w.StoredBytes() >= j.MaxBytes {
+		if w.Full() || (j.MaxBytes > 0 && w.StoredBytes() >= j.MaxBytes) {
 			return end()
 		}
 		return nil

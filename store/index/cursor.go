@@ -268,7 +268,7 @@ func (r *Cursor) readEntry() error {
 		if e == nil {
 			return err
 		}
-		if hadEntry && e.compare(r.nextEntry) == 0 ||
+		if (hadEntry && e.compare(r.nextEntry) == 0) ||
 			!r.from.Command.Start.AfterStart(e.Key, r.t.storage.opts.Partitioner) {
 			continue
 		}

@@ -67,7 +67,7 @@ type Vectors struct {
 // of the partition key.
 func New(t *schema.Table, x *schema.Index) *Index {
 	col := t.Column(x.Column)
-	if col == nil || col.Type.Kind == types.Counter || col.Kind == schema.PartitionKey && len(t.PartitionKey) == 1 {
+	if col == nil || col.Type.Kind == types.Counter || (col.Kind == schema.PartitionKey && len(t.PartitionKey) == 1) {
 		return nil
 	}
 	i := &Index{Declared: *x, column: col.ID, kind: col.Kind, at: col.Position, part: x.Part, folds: x.Folds()}
@@ -184,7 +184,7 @@ func (x *Index) Serves(p *row.Predicate) bool {
 
 // servesRanges reports whether Spans may return a range of terms.
 func (x *Index) servesRanges() bool {
-	return x.Vectors == nil && (x.hasTextTerms() || x.folds == 0 && (x.part == "" || x.part == "full"))
+	return x.Vectors == nil && (x.hasTextTerms() || (x.folds == 0 && (x.part == "" || x.part == "full")))
 }
 
 // term appends to dst the term for an indexed value, normalized and truncated to termMax. values has one element, or a

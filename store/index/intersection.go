@@ -242,7 +242,7 @@ func (c *intersection) next() (*Entry, error) {
 			if first == nil {
 				return nil, err
 			}
-			differs := i > 0 && first.head.compare(c.least) != 0 || first.token != c.token
+			differs := (i > 0 && first.head.compare(c.least) != 0) || first.token != c.token
 			c.least.copyFrom(*first.head)
 			c.token = first.token
 			if differs {

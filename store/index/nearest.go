@@ -207,7 +207,7 @@ func (n *nearestSearch) rankCandidate(e Entry) error {
 	by, kept := n.t.storage.opts.Partitioner, len(n.seen)
 	inRange := n.c.Start.AfterStart(e.Key, by) && n.c.End.BeforeEnd(e.Key, by)
 	filtered := n.filter != nil && n.filter.complete()
-	if !inRange || filtered && !n.filter.accepts(tagOf(e)) {
+	if !inRange || (filtered && !n.filter.accepts(tagOf(e))) {
 		return nil
 	}
 	if err := n.rankRow(e); err != nil || n.filter == nil || len(n.seen) > kept {

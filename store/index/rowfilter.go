@@ -57,7 +57,7 @@ func (f *rowFilter) load(n int) error {
 		switch end := &f.cursor.from.Command.End; {
 		case err != nil:
 			return err
-		case e == nil || !end.Open && e.Key.Prefix > end.Key.Prefix:
+		case e == nil || (!end.Open && e.Key.Prefix > end.Key.Prefix):
 			f.finish()
 		case f.ofPartitions:
 			f.tags = append(f.tags, tagOf(Entry{Key: e.Key}))
@@ -90,7 +90,7 @@ func (f *rowFilter) slot(tag vector.Tag) uint64 { return uint64(tag-f.tags[0]) >
 // accepts reports whether the complete filter has the row with a tag, or the row's whole partition.
 func (f *rowFilter) accepts(tag vector.Tag) bool {
 	whole := tag >> tagRowBits << tagRowBits
-	return f.has(tag) || whole != tag && f.has(whole)
+	return f.has(tag) || (whole != tag && f.has(whole))
 }
 
 func (f *rowFilter) has(tag vector.Tag) bool {

@@ -169,7 +169,7 @@ var errNoMoreNeeded = errors.New("no further cell is needed")
 
 // needsCellsAfter reports whether a partial row may have cells that follow c.
 func (f *Feed) needsCellsAfter(c *row.Cell, written *row.Row) bool {
-	return written != nil && len(row.CellsAfter(written.Cells, c)) > 0 ||
+	return (written != nil && len(row.CellsAfter(written.Cells, c)) > 0) ||
 		slices.ContainsFunc(f.views, func(v *schema.Table) bool {
 			return v.View.Added != "" && f.base.Column(v.View.Added).Position > int(c.Column)
 		})

@@ -100,7 +100,7 @@ func (f *Feed) setAffectedSlices() error {
 			slices = append(slices, row.Slice{Start: at.Order, StartValues: at.Values, StartSize: u.Marker.Size})
 		}
 	}
-	if !f.update.Deletion().IsLive() || len(f.base.Clustering) == 0 && len(slices) > 0 {
+	if !f.update.Deletion().IsLive() || (len(f.base.Clustering) == 0 && len(slices) > 0) {
 		slices = row.AllRows()
 	}
 	f.command.Filter.Slices = slices
@@ -272,7 +272,7 @@ func (f *Feed) build(ps row.Partitions, pieceBytesMax int) error {
 func (f *Feed) newRows(end *row.Clustering, around row.Deletion) error {
 	for {
 		order, ok := f.written.order()
-		if !ok || end != nil && bytes.Compare(order, end.Order) >= 0 {
+		if !ok || (end != nil && bytes.Compare(order, end.Order) >= 0) {
 			return nil
 		}
 		if err := f.row(order, nil, around); err != nil {
@@ -426,7 +426,7 @@ func (f *Feed) beginRow(v *schema.Table) {
 // updateSameKey updates a view whose primary key has the same columns as the base table's, so that rows correspond one
 // to one.
 func (f *Feed) updateSameKey(v *schema.Table, c *change) {
-	if c.written == nil && c.deletion.IsLive() || !f.begin(v, nil) {
+	if (c.written == nil && c.deletion.IsLive()) || !f.begin(v, nil) {
 		return
 	}
 	if !c.deletion.IsLive() {
@@ -450,7 +450,7 @@ func (f *Feed) updateAddedKey(v *schema.Table, c *change) (complete bool) {
 	if now != nil {
 		at = now.Value
 	}
-	if complete = !c.partial || now == nil || was != nil && was.Equal(now); complete {
+	if complete = !c.partial || now == nil || (was != nil && was.Equal(now)); complete {
 		f.writeUnderKey(v, now, c.now, c.deletion)
 	}
 	for _, old := range []*row.Cell{was, f.keyCell(v, c.written)} {
@@ -489,7 +489,7 @@ func (f *Feed) isSameViewRow(v *schema.Table, c *row.Cell, keyValue []byte) bool
 		return false
 	}
 	col := v.Column(v.View.Added)
-	return bytes.Equal(c.Value, keyValue) || col.Kind == schema.Clustering && col.Type.Compare(c.Value, keyValue) == 0
+	return bytes.Equal(c.Value, keyValue) || (col.Kind == schema.Clustering && col.Type.Compare(c.Value, keyValue) == 0)
 }
 
 // cells adds the row marker and the columns of the base row r to the view row that is being built. If the row is too

@@ -118,7 +118,7 @@ func (x *search) timestamp(time uint8) uint8 {
 func (x *search) write(row *viewRow, u viewRow) {
 	switch {
 	case x.byCell || u.marker == row.marker:
-		if u.other > row.other || u.other == row.other && u.value > row.value {
+		if u.other > row.other || (u.other == row.other && u.value > row.value) {
 			row.other, row.value = u.other, u.value
 		}
 		row.marker = max(row.marker, u.marker)
@@ -181,7 +181,7 @@ func (x *search) wrong(s *moment) bool {
 		if row.other <= max(row.gone, row.deletion) {
 			row.value = 0
 		}
-		if there != (i == x.row(c)) || there && row.value != c.purged().other {
+		if there != (i == x.row(c)) || (there && row.value != c.purged().other) {
 			return true
 		}
 	}
@@ -209,7 +209,7 @@ func (x *search) purge(s moment, emit func(t moment, what string)) {
 func (x *search) take(s *moment, r int, u cells, by uint8) bool {
 	met, records := s.replicas[r], &s.records[r]
 	i := slices.Index(records[:], record{})
-	if i < 0 || by == 0 && met.merge(u) == met {
+	if i < 0 || (by == 0 && met.merge(u) == met) {
 		return false
 	}
 	s.replicas[r] = met.merge(u)

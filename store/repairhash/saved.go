@@ -252,7 +252,7 @@ func (h *hashing) carryOver(piece *savedHashes, files []*sstable.Table) ([]saved
 	entries, emptied := piece.entries, false
 	for i := range entries {
 		e := &entries[i]
-		if e.sources&gone != 0 || e.detail != plainHash && !h.isStillValid(e) {
+		if e.sources&gone != 0 || (e.detail != plainHash && !h.isStillValid(e)) {
 			e.detail = staleHash
 		}
 		if e.sources&^same == 0 && e.sources != 0 {

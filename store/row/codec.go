@@ -406,7 +406,7 @@ func (p *encodedPieces) Next() ([]Cell, error) {
 	p.scratch.bytes = p.scratch.bytes[:0]
 	from := at.in.Len()
 	for ; p.err == nil && at.left > 0; at.left-- {
-		if n := len(p.row.Cells); n == cellsMax || n > 0 && from-at.in.Len() >= p.pieceBytes {
+		if n := len(p.row.Cells); n == cellsMax || (n > 0 && from-at.in.Len() >= p.pieceBytes) {
 			break
 		}
 		p.e.readCells(&at.in, &p.row, 1, &at.last, &p.scratch)
@@ -515,7 +515,7 @@ func (e *Encoding) readPlain(c *field.Reader, r *Row, out *Cell, last *previousT
 	if col == nil || (col.Kind == schema.Static) != r.Static || col.Kind < schema.Static || col.IsComplex() {
 		return false
 	}
-	if n := len(r.Cells); n > 1 && int(r.Cells[n-2].Column) >= col.Position || last.timestamp <= col.DroppedMicros {
+	if n := len(r.Cells); (n > 1 && int(r.Cells[n-2].Column) >= col.Position) || last.timestamp <= col.DroppedMicros {
 		return false
 	}
 	end := head + int(b[2])

@@ -111,7 +111,7 @@ func (x *Collector) Next() (*Unfiltered, error) {
 // changes reports whether r must be collected.
 func (x *Collector) changes(r *Row) bool {
 	n, f := x.c.SampleSize, &x.c.Filter
-	return r.Pieces != nil || len(f.Elements) > 0 || n > 0 && len(r.Cells) > n && f.hasUnselected(r, n+1)
+	return r.Pieces != nil || len(f.Elements) > 0 || (n > 0 && len(r.Cells) > n && f.hasUnselected(r, n+1))
 }
 
 func (x *Collector) collect(to *collectedRow, r *Row) (*Row, error) {
@@ -207,7 +207,7 @@ func (x *sample) add(c *Cell, arrival, size int) (grown int) {
 
 func (x *sample) isOlder(i, j int32) bool {
 	a, b := &x.cells[i], &x.cells[j]
-	return a.Timestamp < b.Timestamp || a.Timestamp == b.Timestamp && a.arrival > b.arrival
+	return a.Timestamp < b.Timestamp || (a.Timestamp == b.Timestamp && a.arrival > b.arrival)
 }
 
 // endSample adds the samples to the cells of their column, which start at the index from.

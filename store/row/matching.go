@@ -21,7 +21,7 @@ func (c *Command) LeadColumn() *schema.Column {
 		return nil
 	}
 	switch col := c.Predicates[0].Column; {
-	case col.Kind != schema.Regular && col.Kind != schema.Static || col.Type.Kind == types.Counter:
+	case (col.Kind != schema.Regular && col.Kind != schema.Static) || col.Type.Kind == types.Counter:
 		return nil
 	default:
 		return col
@@ -36,7 +36,7 @@ func (c *Command) TestsOnReplica(i int) bool {
 	case schema.PartitionKey, schema.Clustering:
 		return true
 	default:
-		return !c.MultiReplica || i == 0 && c.LeadColumn() != nil || col == c.LeadColumn() && !col.IsComplex()
+		return !c.MultiReplica || (i == 0 && c.LeadColumn() != nil) || (col == c.LeadColumn() && !col.IsComplex())
 	}
 }
 
@@ -123,7 +123,7 @@ func (m *predicateFilter) Next() (Partition, error) {
 		if m.peeked.first, err = m.next(); err != nil {
 			return nil, err
 		}
-		some := m.peeked.first != nil || !m.none && !m.rows && (!p.Deletion().IsLive() || p.StaticRow() != nil)
+		some := m.peeked.first != nil || (!m.none && !m.rows && (!p.Deletion().IsLive() || p.StaticRow() != nil))
 		if some || m.scanLimitReached() {
 			return &m.peeked, nil
 		}

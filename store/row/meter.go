@@ -137,7 +137,7 @@ func (c *Command) SelectsFewRows() bool {
 	if c.Nearest != nil {
 		return false // Vectors are large, so even a few rows are a lot of work.
 	}
-	if n == 0 || c.Limits.Rows > 0 && c.Limits.Rows <= fewRowsMax {
+	if n == 0 || (c.Limits.Rows > 0 && c.Limits.Rows <= fewRowsMax) {
 		return true
 	}
 	for i := range c.Filter.Slices {

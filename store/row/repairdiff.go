@@ -187,7 +187,7 @@ func (l *RepairDiff) diffVersions(merged *Row) {
 		l.err = cmp.Or(l.err, err)
 		return
 	}
-	if merged.Pieces != nil || l.Sink != nil && l.SplitBytes > 0 && merged.Size() > l.SplitBytes {
+	if merged.Pieces != nil || (l.Sink != nil && l.SplitBytes > 0 && merged.Size() > l.SplitBytes) {
 		l.err = cmp.Or(l.err, l.diffPieces(merged))
 		return
 	}
@@ -333,7 +333,7 @@ func (l *RepairDiff) close(s *sourceDiff, reversed bool, at *Marker) {
 	if reversed {
 		from, to = to, from
 	}
-	if from.Size == 0 && from.AfterPrefix || to.Size == 0 && !to.AfterPrefix {
+	if (from.Size == 0 && from.AfterPrefix) || (to.Size == 0 && !to.AfterPrefix) {
 		return // the range is empty
 	}
 	l.begin(s)
@@ -365,7 +365,7 @@ func (l *RepairDiff) diff(s *sourceDiff, merged, version *Row) {
 		return
 	}
 	s.inRow = false
-	if version == nil || merged.Whole && version.Liveness != merged.Liveness {
+	if version == nil || (merged.Whole && version.Liveness != merged.Liveness) {
 		version = &Row{Liveness: NoLiveness(), Deletion: Live()}
 	}
 	mask, columns := l.filter.columns(merged.Static), ColumnsOf(l.table, merged.Static)
@@ -383,7 +383,7 @@ func (l *RepairDiff) diff(s *sourceDiff, merged, version *Row) {
 			at++
 		}
 		needed := l.rowIsDead || wanted(mask, int(d.Column))
-		if !needed || at < len(version.Complex) && version.Complex[at] == d {
+		if !needed || (at < len(version.Complex) && version.Complex[at] == d) {
 			continue
 		}
 		l.beginRow(s, merged)
@@ -395,8 +395,8 @@ func (l *RepairDiff) diff(s *sourceDiff, merged, version *Row) {
 		for at < len(version.Cells) && compareCells(&version.Cells[at], c) < 0 {
 			at++
 		}
-		needed := l.filter.selectsCell(merged.Static, c) || l.rowIsDead && c.Flags&Tombstone != 0
-		if !needed || at < len(version.Cells) && version.Cells[at].Equal(c) {
+		needed := l.filter.selectsCell(merged.Static, c) || (l.rowIsDead && c.Flags&Tombstone != 0)
+		if !needed || (at < len(version.Cells) && version.Cells[at].Equal(c)) {
 			continue
 		}
 		if s.inRow && l.SplitBytes > 0 && s.size > l.SplitBytes {

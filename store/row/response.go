@@ -161,7 +161,7 @@ func (a *Response) seal() {
 
 func (a *Response) full() bool {
 	l := &a.c.Limits
-	return l.Rows > 0 && a.Rows >= l.Rows || l.Partitions > 0 && a.parts >= l.Partitions || a.overLimit()
+	return (l.Rows > 0 && a.Rows >= l.Rows) || (l.Partitions > 0 && a.parts >= l.Partitions) || a.overLimit()
 }
 
 func (a *Response) overLimit() bool {
@@ -199,7 +199,7 @@ func (a *Response) plan() {
 	if a.simpleColumns && len(f.Slices) == 1 {
 		n := len(t.Clustering)
 		s := &f.Slices[0]
-		a.singleRow = n == 0 || s.StartSize == n && s.EndSize == n && bytes.Equal(s.StartValues, s.EndValues)
+		a.singleRow = n == 0 || (s.StartSize == n && s.EndSize == n && bytes.Equal(s.StartValues, s.EndValues))
 	}
 }
 
@@ -398,7 +398,7 @@ func (a *Response) emit(u *Unfiltered, hashFrom int) bool {
 	if reversed {
 		near = a.slices[a.at].End
 	}
-	inside := len(near) == 0 || (bytes.Compare(order, near) > 0) != reversed && !bytes.Equal(order, near)
+	inside := len(near) == 0 || ((bytes.Compare(order, near) > 0) != reversed && !bytes.Equal(order, near))
 	if inside {
 		a.enterSlice()
 	}
@@ -550,7 +550,7 @@ func (a *Response) row(r *Row, hashFrom int) {
 		a.Rows++
 	}
 	n := a.c.Limits.PerPartition
-	if alone || !(live && a.full()) && !(n > 0 && a.rows >= n) && !a.overLimit() {
+	if alone || (!(live && a.full()) && !(n > 0 && a.rows >= n) && !a.overLimit()) {
 		return
 	}
 	a.cut = true

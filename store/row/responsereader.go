@@ -243,7 +243,7 @@ func (p *responsePartition) checkOrder(u *Unfiltered) error {
 	}
 	order := u.order()
 	if d := bytes.Compare(order, p.last); p.rows > 0 &&
-		(p.flat || d == 0 && u.Row != nil || d != 0 && (d < 0) != p.reversed) {
+		(p.flat || (d == 0 && u.Row != nil) || (d != 0 && (d < 0) != p.reversed)) {
 		return errors.New("rows out of order")
 	}
 	p.last = append(p.last[:0], order...)

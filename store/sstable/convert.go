@@ -35,7 +35,7 @@ func ConversionOf(fsys vfs.FS, dir string, d Descriptor) Conversion {
 	switch {
 	case err == nil && m.legacyShards:
 		return ConvertTogether
-	case !d.Version.Native() || err == nil && m.header.isSuper():
+	case !d.Version.Native() || (err == nil && m.header.isSuper()):
 		return ConvertAlone
 	}
 	return NoConversion
@@ -216,7 +216,7 @@ func (c *Converter) Write(o WriterOptions, dataBytes int64) (out Converted, ok b
 
 func (c *Converter) fill(w *Writer, dataBytes int64) error {
 	counters := slices.ContainsFunc(c.sources, func(t *Table) bool { return t.meta.legacyShards })
-	for w.Partitions() == 0 || w.DataBytes() < dataBytes && !w.Full() {
+	for w.Partitions() == 0 || (w.DataBytes() < dataBytes && !w.Full()) {
 		p, err := c.merged.Next()
 		if c.ended = p == nil; c.ended {
 			return err

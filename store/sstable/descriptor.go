@@ -113,7 +113,7 @@ func List(fs vfs.FS, dir string) (sets, incomplete []Descriptor, err error) {
 	found := map[Descriptor]bool{}
 	for _, name := range names {
 		if d, c, ok := ParseFile(name); ok {
-			found[d] = found[d] || c == Data && !vfs.IsDir(fs, vfs.Join(dir, name))
+			found[d] = found[d] || (c == Data && !vfs.IsDir(fs, vfs.Join(dir, name)))
 		}
 	}
 	for d, readable := range found {

@@ -185,7 +185,7 @@ func TestExcerptIsDeterministic(t *testing.T) {
 		if _, err := e.ReadAt(all, 0); err != nil {
 			t.Fatal(err)
 		}
-		if before, ok := ids[e.ID()]; ok != (i%2 == 1) || ok && before != string(all) {
+		if before, ok := ids[e.ID()]; ok != (i%2 == 1) || (ok && before != string(all)) {
 			t.Fatalf("excerpt %d: known %t", i, ok)
 		}
 		ids[e.ID()] = string(all)

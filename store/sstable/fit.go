@@ -30,7 +30,7 @@ func (t *Table) CheckSchema() error {
 			if c != nil && c.DroppedMicros >= t.meta.MaxTimestamp {
 				continue // It was added again, possibly with another type, and no cell in the file is that new.
 			}
-			if ct, _, err := types.ParseClass(hc.class); err != nil || c != nil && !typesCompatible(ct, c.Type) {
+			if ct, _, err := types.ParseClass(hc.class); err != nil || (c != nil && !typesCompatible(ct, c.Type)) {
 				return t.schemaMismatch(def, "column %s is %s in the file", hc.name, hc.class)
 			}
 		}

@@ -179,7 +179,7 @@ func (l *largeRow) readPiece() error {
 		// A short rest joins this piece, so that a row with one large value needs no Pieces.
 		n := len(l.d.row.Cells)
 		full := n >= row.PieceCells(pieceBytes) ||
-			n > 0 && copiedBytes >= pieceBytes && l.end-l.w.pos > int64(pieceBytes)
+			(n > 0 && copiedBytes >= pieceBytes && l.end-l.w.pos > int64(pieceBytes))
 		if full || l.column == len(l.columns) {
 			return l.w.meter.Spend(row.PieceWork(read, copiedBytes))
 		}

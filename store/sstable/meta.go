@@ -274,7 +274,7 @@ func metaParts(b []byte, l layout) (parts [metaKinds][]byte, err error) {
 	}
 	n := d.u32()
 	sum := crc32.ChecksumIEEE(b[:d.at])
-	if summed && d.u32() != sum || n != metaKinds {
+	if (summed && d.u32() != sum) || n != metaKinds {
 		return parts, errors.New("corrupt component count at offset 0")
 	}
 	var offsets [metaKinds + 1]int

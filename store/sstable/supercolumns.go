@@ -43,7 +43,7 @@ func (t *Table) checkSuperTarget(to *schema.Table) error {
 		// Any value but a counter can be kept as a blob.
 		has := to.Regulars[0].Type
 		if !has.IsMultiCell() &&
-			(typesCompatible(value, has) || has.Kind == types.Blob && value.Kind != types.Counter) {
+			(typesCompatible(value, has) || (has.Kind == types.Blob && value.Kind != types.Counter)) {
 			return nil
 		}
 	}

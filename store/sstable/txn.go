@@ -390,7 +390,7 @@ func readCopies(fs vfs.FS, dirs []string, name string) (log *txnLog, text []byte
 			return nil, nil, nil, err
 		}
 		copies = append(copies, dir)
-		if log == nil || l.committed && !log.committed || l.committed == log.committed && len(b) > len(text) {
+		if log == nil || (l.committed && !log.committed) || (l.committed == log.committed && len(b) > len(text)) {
 			log, text = l, b
 		}
 	}

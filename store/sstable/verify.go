@@ -71,7 +71,7 @@ func (t *Table) Verify(full bool) error {
 // CheckValues returns an error if a row exceeds Limits.ValueBytes. Open reads the rows only of an SSTable without
 // Checksums.db, which anybody can write.
 func (t *Table) CheckValues() error {
-	if t.foreign && !t.o.Unverified || t.data.checkValue(0, t.data.size) == nil {
+	if (t.foreign && !t.o.Unverified) || t.data.checkValue(0, t.data.size) == nil {
 		return nil
 	}
 	return t.checkRows()
@@ -260,7 +260,7 @@ func (p *partition) drain() error {
 			return err
 		}
 		order := orderOf(u)
-		if c := bytes.Compare(order, last); !first && (c < 0 || c == 0 && !p.t.layout.cassandra3) {
+		if c := bytes.Compare(order, last); !first && (c < 0 || (c == 0 && !p.t.layout.cassandra3)) {
 			return p.corrupt(errors.New("rows out of order"))
 		}
 		last = append(last[:0], order...)

@@ -66,7 +66,7 @@ func (b *Builder) Add(vector []byte, tag Tag) bool {
 // them.
 func (b *Builder) Full(bytesMax int64) bool {
 	n := len(b.members)
-	return n == vectorsMax || n > 0 && int64(n)*int64(4*b.dimension+b.width/8+memberBytes) >= bytesMax
+	return n == vectorsMax || (n > 0 && int64(n)*int64(4*b.dimension+b.width/8+memberBytes) >= bytesMax)
 }
 
 // Build builds the segment and returns its number of blocks, which is 0 if there are no vectors.

@@ -73,7 +73,7 @@ type Candidate struct {
 
 // Before implements pqueue.Item.
 func (c Candidate) Before(o Candidate) bool {
-	return c.Score > o.Score || c.Score == o.Score && c.exact && !o.exact
+	return c.Score > o.Score || (c.Score == o.Score && c.exact && !o.exact)
 }
 
 // NewSearch returns a search for a vector in CQL encoding, or nil if similarity to that vector is undefined.
@@ -188,7 +188,7 @@ func (s *Search) Next(floor float32) (_ Candidate, ok bool, err error) {
 		switch {
 		case len(s.pending) == 0 && !hasList:
 			return Candidate{}, false, nil
-		case len(s.pending) == 0 || hasList && len(s.pending) < pendingMax && s.lists[0].bound > s.pending[0].Score:
+		case len(s.pending) == 0 || (hasList && len(s.pending) < pendingMax && s.lists[0].bound > s.pending[0].Score):
 			err = s.scan(s.lists.Pop(), floor)
 		case s.Accept != nil && !s.Accept(s.pending[0].tag):
 			s.pending.Pop()

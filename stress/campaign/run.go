@@ -90,7 +90,7 @@ func (c *Campaign) ready(ctx context.Context) error {
 			return err
 		}
 	}
-	if c.Truncate == "once" || c.Truncate == "always" && c.Rate.Threads > 0 {
+	if c.Truncate == "once" || (c.Truncate == "always" && c.Rate.Threads > 0) {
 		if err := c.truncate(ctx); err != nil {
 			return err
 		}
@@ -318,7 +318,7 @@ func (w *watcher) interval(i stress.Interval) {
 	w.c.logs.interval(w.began.Add(i.Elapsed), i)
 	w.series.Add(i)
 	n := w.error.Count()
-	enough := n >= w.c.Least && share < w.c.Uncertainty || n >= w.c.Most
+	enough := (n >= w.c.Least && share < w.c.Uncertainty) || n >= w.c.Most
 	if w.stopWhenStable && !w.stopped && enough {
 		w.stopped = true
 		close(w.stop)
@@ -354,7 +354,7 @@ func (c *Campaign) search(ctx context.Context) error {
 		} else {
 			flat++
 		}
-		if c.Rate.Auto && flat == 3 || threads >= c.Rate.Most {
+		if (c.Rate.Auto && flat == 3) || threads >= c.Rate.Most {
 			break
 		}
 		next := threads * 3 / 2

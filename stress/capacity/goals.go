@@ -148,7 +148,7 @@ func (g *Goal) outcome(r *stress.Result) Outcome {
 			o.Value = max(o.Value, float64(t.Response.Quantile(g.Quantile)))
 		}
 	}
-	o.Met = g.errors && o.Value <= g.Errors || !g.errors && o.Value <= float64(g.Latency)
+	o.Met = (g.errors && o.Value <= g.Errors) || (!g.errors && o.Value <= float64(g.Latency))
 	return o
 }
 
@@ -174,7 +174,7 @@ func (gs Goals) Fit(load []Operation) error {
 			if strings.EqualFold(o.Name, g.Kind) {
 				g.of = append(g.of, o.Name)
 			}
-			if o.Reads && g.Kind == "read" || !o.Reads && g.Kind == "write" {
+			if (o.Reads && g.Kind == "read") || (!o.Reads && g.Kind == "write") {
 				all = append(all, o.Name)
 			}
 		}

@@ -78,7 +78,7 @@ func (s *Search) Next() (rate float64, ok bool) {
 		return s.high, s.trials < s.TrialsMax
 	}
 	e := s.Estimate()
-	if s.trials >= s.TrialsMax || s.narrow >= 8 && max(e.High/e.Rate, e.Rate/e.Low)-1 <= s.Tolerance {
+	if s.trials >= s.TrialsMax || (s.narrow >= 8 && max(e.High/e.Rate, e.Rate/e.Low)-1 <= s.Tolerance) {
 		return 0, false
 	}
 	// Alternate between the median and rates on either side of it. Trials on the sides show how noisy the results are.

@@ -278,7 +278,7 @@ func (s *Settings) completePopulation() error {
 		most = 1_000_000
 	}
 	onlyWrites := s.Command == "write" || s.Command == "counter_write" ||
-		s.Command == "user" && len(s.Mix) == 1 && strings.EqualFold(s.Mix[0].Name, "insert")
+		(s.Command == "user" && len(s.Mix) == 1 && strings.EqualFold(s.Mix[0].Name, "insert"))
 	switch {
 	case s.given.seq && s.given.dist:
 		return usageError("-pop", "-pop: seq= and dist= cannot be combined")
@@ -322,7 +322,7 @@ func (s *Settings) completeRate() error {
 		}
 		return nil
 	}
-	if paced || s.Partitions > 0 && (s.Command == "write" || s.Command == "counter_write") {
+	if paced || (s.Partitions > 0 && (s.Command == "write" || s.Command == "counter_write")) {
 		r.Threads = threadsDefault
 		return nil
 	}

@@ -173,7 +173,7 @@ func appendVarInt(dst []byte, n int64) []byte {
 	var b [8]byte
 	binary.BigEndian.PutUint64(b[:], uint64(n))
 	i := 0
-	for i < 7 && (b[i] == 0 && b[i+1] < 0x80 || b[i] == 0xff && b[i+1] >= 0x80) {
+	for i < 7 && ((b[i] == 0 && b[i+1] < 0x80) || (b[i] == 0xff && b[i+1] >= 0x80)) {
 		i++
 	}
 	return append(dst, b[i:]...)

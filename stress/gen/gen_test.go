@@ -31,7 +31,7 @@ func TestSpecErrors(t *testing.T) {
 		"uniform(-5..9223372036854775807)": "is too long",
 	} {
 		_, err := ParseSpec(text)
-		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+		if (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("%s: %v, want %q", text, err, want)
 		}
 	}

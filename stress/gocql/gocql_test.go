@@ -47,7 +47,7 @@ func TestDriver(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if load.errors == "" && res.Rows != 200 || load.errors != "" && res.Errors[load.errors] != 200 {
+			if (load.errors == "" && res.Rows != 200) || (load.errors != "" && res.Errors[load.errors] != 200) {
 				t.Errorf("kind %v at %s: %+v", load.kind, load.level, res)
 			}
 		}

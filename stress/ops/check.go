@@ -96,7 +96,7 @@ func (c *checker) compare(n int) error {
 func (c *checker) difference(n int) *stress.Mismatch {
 	want := c.rows.Row(n, 1)
 	for i, got := range c.cells {
-		if c.skip[i] || bytes.Equal(got, want[c.columns[i]]) && got != nil {
+		if c.skip[i] || (bytes.Equal(got, want[c.columns[i]]) && got != nil) {
 			continue
 		}
 		if got == nil && c.sparse {

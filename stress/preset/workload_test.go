@@ -292,8 +292,8 @@ func TestAgainstAnAgent(t *testing.T) {
 		expect := func(what string, res *stress.Result, rows int64, errors string) {
 			t.Helper()
 			total := res.Operations + res.ErrorCount()
-			if total != 300 || res.Rows != rows || errors == "" && len(res.Errors) > 0 ||
-				errors != "" && res.Errors[errors] == 0 {
+			if total != 300 || res.Rows != rows || (errors == "" && len(res.Errors) > 0) ||
+				(errors != "" && res.Errors[errors] == 0) {
 				t.Errorf("%s: %+v", what, res)
 			}
 		}

@@ -35,7 +35,7 @@ func (p *Profile) MoveTo(keyspace string, protected []string) error {
 			if name = unquoted(strings.TrimSpace(name)); qualifies && name == p.KeyspaceName() {
 				return keyspace + "."
 			}
-			escapes = escapes || qualifies && slices.Contains(protected, name)
+			escapes = escapes || (qualifies && slices.Contains(protected, name))
 			return text
 		})
 		if escapes || !withinKeyspace.MatchString(moved) {

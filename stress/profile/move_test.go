@@ -13,7 +13,7 @@ func TestMoveTo(t *testing.T) {
 	} {
 		p := &Profile{Keyspace: "shop", TableCQL: Statement{Text: "CREATE TABLE t ()"}, Queries: []Query{{CQL: cql}}}
 		err := p.MoveTo("tmp", []string{"shop", "other"})
-		if (err != nil) != (want == "") || err == nil && p.Queries[0].CQL != want {
+		if (err != nil) != (want == "") || (err == nil && p.Queries[0].CQL != want) {
 			t.Errorf("%s: %s, %v", cql, p.Queries[0].CQL, err)
 		}
 	}

@@ -251,7 +251,7 @@ func (r *reader) statement(into *Statement) func(yaml.Entry) {
 func parsed[T any](r *reader, into *T, parse func(string) (T, error)) func(yaml.Entry) {
 	return func(e yaml.Entry) {
 		s, ok := e.Value.Scalar()
-		if e.Value.IsNull() || ok && strings.TrimSpace(s) == "" {
+		if e.Value.IsNull() || (ok && strings.TrimSpace(s) == "") {
 			return
 		}
 		v, err := parse(strings.TrimSpace(s))

@@ -62,7 +62,7 @@ func TestPageEscapesData(t *testing.T) {
 		runs[0].Points[0].All.Rate != 5 {
 		t.Errorf("%v, %d runs", err, len(runs))
 	}
-	if strings.Contains(page.String(), "http://") && !strings.Contains(page.String(), "http://www.w3.org/2000/svg") ||
+	if (strings.Contains(page.String(), "http://") && !strings.Contains(page.String(), "http://www.w3.org/2000/svg")) ||
 		strings.Contains(page.String(), "https://") {
 		t.Error("the page asks the network")
 	}

@@ -55,7 +55,7 @@ func (m *Machine) hasLocalDisk() bool { return m.Disk.GiB > 0 }
 // priced reports whether every machine and its disk have a price, so that costs can be compared.
 func (c *Catalog) priced() bool {
 	return !slices.ContainsFunc(c.Machines, func(m Machine) bool {
-		return m.HourlyPrice == 0 || !m.hasLocalDisk() && c.Volume.Price.GiB == 0
+		return m.HourlyPrice == 0 || (!m.hasLocalDisk() && c.Volume.Price.GiB == 0)
 	})
 }
 

@@ -40,7 +40,7 @@ func FuzzSolve(f *testing.F) {
 		for _, a := range p.Answers {
 			d := a.Disk
 			valid := d.IOPS >= 3000 && d.IOPS <= 500*d.GiB && d.MiBps >= 125 && d.MiBps <= d.IOPS/4
-			if a.ZoneDown > 0.7001 || machines == BuiltInMachines && a.Volume != "" && !valid {
+			if a.ZoneDown > 0.7001 || (machines == BuiltInMachines && a.Volume != "" && !valid) {
 				t.Errorf("%+v", a)
 			}
 		}

@@ -48,7 +48,7 @@ func TestGrowth(t *testing.T) {
 	for minute := range uint64(5 * 24 * 60) {
 		now, disk.free = now.Add(time.Minute), 1<<39-minute<<20-minute/60%2*50<<30
 		a.Tick()
-		if g := growth(); (g == nil) != (minute < 6*60-1) || g != nil && (*g+1<<19)>>20 != 24*60 {
+		if g := growth(); (g == nil) != (minute < 6*60-1) || (g != nil && (*g+1<<19)>>20 != 24*60) {
 			t.Fatalf("minute %d: growth %v", minute, reflect.Indirect(reflect.ValueOf(g)))
 		}
 	}

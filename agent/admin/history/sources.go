@@ -180,7 +180,7 @@ func memberChange(before *meta.State, n *meta.Node) string {
 		return "began to replace " + before.Node(n.Replaces).Broadcast.Addr().String()
 	case old == nil && n.State == ring.Joining:
 		return "began to join"
-	case old == nil || old.State == ring.Joining && n.State == ring.Normal:
+	case old == nil || (old.State == ring.Joining && n.State == ring.Normal):
 		return fmt.Sprintf("joined the cluster in datacenter %s, rack %s", n.Datacenter, n.Rack)
 	case old.Broadcast != n.Broadcast:
 		return "is the new address of " + old.Broadcast.String()
@@ -202,7 +202,7 @@ func memberChange(before *meta.State, n *meta.Node) string {
 func schemaChanges(before, after *meta.State) (out []string) {
 	verbs := map[string]string{"CREATED": "created", "UPDATED": "altered", "DROPPED": "dropped"}
 	for _, d := range ddl.Diff(before.Schema, after.Schema) {
-		if meta.IsSystemKeyspace(d.Keyspace) || d.Name != "" && after.Schema.Keyspaces[d.Keyspace] == nil {
+		if meta.IsSystemKeyspace(d.Keyspace) || (d.Name != "" && after.Schema.Keyspaces[d.Keyspace] == nil) {
 			continue
 		}
 		name := strings.TrimSuffix(d.Keyspace+"."+d.Name, ".")

@@ -24,7 +24,7 @@ func errNoCredentials() error {
 // hasCredentials reports whether a request has anything that identify could accept.
 func hasCredentials(r *http.Request) bool {
 	return connectionOf(r).user != nil || r.Header.Get("Authorization") != "" ||
-		r.TLS != nil && len(r.TLS.PeerCertificates) > 0
+		(r.TLS != nil && len(r.TLS.PeerCertificates) > 0)
 }
 
 // identify returns the caller of a request, and records the outcome of a login. It does not look at cookies: a console

@@ -56,7 +56,7 @@ func FuzzUnauthenticatedRequest(f *testing.F) {
 		r.RemoteAddr = "127.0.0.1:1"
 		w := httptest.NewRecorder()
 		s.ServeHTTP(w, r)
-		if w.Code/100 == 2 && r.URL.Path != healthPath || len(s.sessions.all) > 0 {
+		if (w.Code/100 == 2 && r.URL.Path != healthPath) || len(s.sessions.all) > 0 {
 			t.Errorf("%d %s", w.Code, w.Body)
 		}
 	})
@@ -70,7 +70,7 @@ func FuzzOwnPath(f *testing.F) {
 	f.Fuzz(func(t *testing.T, target string) {
 		// Browsers drop tabs and line breaks, and read a backslash as a slash.
 		seen := strings.NewReplacer("\t", "", "\n", "", "\r", "", `\`, "/").Replace(ownPath(target))
-		if u, err := url.Parse(seen); !strings.HasPrefix(seen, "/") || err == nil && u.Host != "" {
+		if u, err := url.Parse(seen); !strings.HasPrefix(seen, "/") || (err == nil && u.Host != "") {
 			t.Errorf("%q leads to %q", target, seen)
 		}
 	})

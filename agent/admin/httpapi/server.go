@@ -92,7 +92,7 @@ func New(opt Options, table operation.Handlers) (*Server, error) {
 		switch {
 		case names[op.Name]:
 			return nil, fmt.Errorf("admin: operation %s is registered twice", op.Name)
-		case op.Level == 0 || op.Changes && op.Level < operation.Operate:
+		case op.Level == 0 || (op.Changes && op.Level < operation.Operate):
 			return nil, fmt.Errorf("admin: operation %s has no level, or changes something at a read-only level",
 				op.Name)
 		case !op.Changes && op.HasSecrets():

@@ -280,7 +280,7 @@ func keyspacesToAdd(s *meta.State, names []string) ([]*schema.Keyspace, error) {
 			"no keyspace has NetworkTopologyStrategy; convert one with ctl replication")
 	}
 	return slices.DeleteFunc(slices.Clone(s.Schema.Sorted()), func(ks *schema.Keyspace) bool {
-		return !byDatacenter(ks) || len(names) > 0 && !slices.Contains(names, ks.Name)
+		return !byDatacenter(ks) || (len(names) > 0 && !slices.Contains(names, ks.Name))
 	}), nil
 }
 

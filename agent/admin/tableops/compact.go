@@ -74,7 +74,7 @@ func (a *Admin) compactSelected(ctx context.Context, r report.CompactRequest, pu
 // selectionOf validates a request, and translates it for one table.
 func selectionOf(r report.CompactRequest, t *schema.Table, by token.Partitioner) (sel store.Selection, err error) {
 	ranged, keyed := r.StartToken+r.EndToken != "", len(r.Keys) > 0
-	ambiguous := ranged && keyed || len(r.Files) > 0 && (ranged || keyed)
+	ambiguous := (ranged && keyed) || (len(r.Files) > 0 && (ranged || keyed))
 	if ambiguous {
 		return sel, errors.New("choose the SSTables by a token range, by partition keys or by files, not by several")
 	}

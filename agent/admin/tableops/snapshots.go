@@ -126,7 +126,7 @@ func (a *Admin) clearSnapshots(_ context.Context, r report.ClearSnapshotsRequest
 	return report.Empty{}, a.opts.Store.Snapshots.Clear(func(x *snapshot.Info) bool {
 		return !x.Ephemeral && (r.Name == "" || r.Name == x.Tag) &&
 			(len(r.Keyspaces) == 0 || slices.Contains(r.Keyspaces, x.Keyspace)) &&
-			(r.Before == nil || !x.Created.IsZero() && x.Created.Before(*r.Before))
+			(r.Before == nil || (!x.Created.IsZero() && x.Created.Before(*r.Before)))
 	})
 }
 

@@ -325,7 +325,7 @@ func (c *Catalog) newest(ctx context.Context, q Query) (n newestCut, _ error) {
 			return n, nil
 		}
 		n.laterCause = gap.Error()
-		if x != nil && (newestWhy == "" || !found && q.foundIn(x.layout)) {
+		if x != nil && (newestWhy == "" || (!found && q.foundIn(x.layout))) {
 			newestWhy, found = n.laterCause, q.foundIn(x.layout)
 		}
 	}

@@ -216,7 +216,7 @@ func chooseAmong(histories []HistoryWindows, time int64, v Viewer) (*Catalog, er
 		continues := h.Number == v.History && v.Diverged == 0
 		covers := slices.ContainsFunc(h.Windows, func(w Window) bool { return time == 0 || w.holds(time) })
 		existed := h.Began < time && (continues || time <= h.mayReach(histories))
-		if covers || existed || time == 0 && continues {
+		if covers || existed || (time == 0 && continues) {
 			candidates, restorable = append(candidates, h), restorable || covers
 		}
 	}

@@ -149,7 +149,7 @@ func (c clusterScene) explore(v violation) ([]string, int) {
 	c.epochs = append([]modelEpoch{{old: firstReplicas, new: firstReplicas}}, c.epochs...)
 	m := clusterModel{c, v}
 	return exploreStates(clusterState{}, func(s clusterState, emit successor[clusterState]) {
-		if s.afterT == allNodes || s.afterT != 0 && s.promised == 0 {
+		if s.afterT == allNodes || (s.afterT != 0 && s.promised == 0) {
 			return // the chains cannot change any more, or nothing was promised
 		}
 		step := func(next clusterState, step modelStep) {
@@ -397,7 +397,7 @@ func (m *clusterModel) epochAtT(s *clusterState, chains nodeSet) uint8 {
 // restore merges the chains of an epoch's replicas. It reports false if they are too few.
 func (m *clusterModel) restore(s *clusterState, chains nodeSet, epoch modelEpoch) (rows rowSet, ok bool) {
 	used := chains & epoch.readers()
-	ok = used.isMajority() || m.violation == oneChain && used != 0
+	ok = used.isMajority() || (m.violation == oneChain && used != 0)
 	if m.violation == formerReplicas {
 		used = chains
 	}

@@ -79,7 +79,7 @@ func (c historyScene) explore(v violation) ([]string, int) {
 			emit(next, modelStep{text: "the disks are copied"})
 		}
 		for cluster, name := range []string{"the original", "the copy"} {
-			for i := 0; i < historyNodes && (s.copied || cluster == original && c.running); i++ {
+			for i := 0; i < historyNodes && (s.copied || (cluster == original && c.running)); i++ {
 				m.onNode(s, cluster, i, func(next historyState, text string) {
 					emit(next, modelStep{text: "$a of " + name + " " + text, a: 1 << i})
 				})
@@ -134,7 +134,7 @@ func (m *historyModel) onNode(s historyState, cluster, i int, step func(historyS
 		change("records its claim", func(_ *historyState, n *claimant) { n.recorded |= s.last[i] })
 	}
 	// The original keeps its last claim for after the copy, because admits waits for it.
-	if was.next >= modelClaimsMax || !s.copied && was.next > 0 {
+	if was.next >= modelClaimsMax || (!s.copied && was.next > 0) {
 		return
 	}
 	bit := claimBit(cluster, was.next)
@@ -154,7 +154,7 @@ func (m *historyModel) onNode(s historyState, cluster, i int, step func(historyS
 				n.recorded |= bit
 			}
 			next.claims[i], next.last[i] = n.next, bit
-			next.uploaded[cluster] = s.uploaded[cluster] || was.admitted && diverges
+			next.uploaded[cluster] = s.uploaded[cluster] || (was.admitted && diverges)
 			if cluster == original && diverges {
 				next.fresh |= 1 << i
 			}

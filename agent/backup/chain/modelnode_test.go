@@ -241,7 +241,7 @@ func (m *nodeModel) ingestFiles(s nodeState, step nodeStep) {
 	next := s
 	next.ingestion++
 	switch {
-	case s.ingestion == allDone || s.ingestion == notStarted && arriving == 0 && !s.away:
+	case s.ingestion == allDone || (s.ingestion == notStarted && arriving == 0 && !s.away):
 	case (s.ingestion == notStarted) == (m.violation == breakLate):
 		next.files = s.files.with(arriving)
 		next.written = s.written | arriving
@@ -251,7 +251,7 @@ func (m *nodeModel) ingestFiles(s nodeState, step nodeStep) {
 		} else if arriving != 0 {
 			step(next, "an SSTable with $r is ingested", arriving)
 		}
-	case m.violation == noBreak || m.violation == noEmptyBreak && s.away:
+	case m.violation == noBreak || (m.violation == noEmptyBreak && s.away):
 		step(next, "an ingestion begins", 0)
 	default:
 		next.append(logRecord{isBreak: true})
@@ -334,9 +334,9 @@ func (m *nodeModel) backUp(s nodeState, step nodeStep) {
 		}
 		return
 	}
-	if s.ingestion == halfDone && m.violation != baseAfterBreak ||
-		s.truncation == halfDone && m.violation != baseWhileTruncating ||
-		s.capture == notStarted && s.captures == m.bases {
+	if (s.ingestion == halfDone && m.violation != baseAfterBreak) ||
+		(s.truncation == halfDone && m.violation != baseWhileTruncating) ||
+		(s.capture == notStarted && s.captures == m.bases) {
 		return
 	}
 	next.capture = allDone
@@ -440,7 +440,7 @@ type modelRun struct {
 func (m *nodeModel) runAtT(s *nodeState) (r modelRun, ok bool) {
 	hole := false
 	for _, o := range s.sequence[:s.length] {
-		hole = hole || o.kind == noObject && m.violation != ignoreHoles
+		hole = hole || (o.kind == noObject && m.violation != ignoreHoles)
 		switch {
 		case o.kind != chunkObject:
 			continue
@@ -494,7 +494,7 @@ func (m *nodeModel) newestBase(s *nodeState, r modelRun, evenAfterT bool) (newes
 // restore reports whether the chain covers T, and returns its rows and the SSTables that they need.
 func (m *nodeModel) restore(s *nodeState) (rows rowSet, files fileSet, covered bool) {
 	r, ok := m.runAtT(s)
-	if !ok || !s.afterT || !r.sealed && m.violation != ignoreSeal {
+	if !ok || !s.afterT || (!r.sealed && m.violation != ignoreSeal) {
 		return 0, 0, false
 	}
 	base, _, covered := m.newestBase(s, r, false)

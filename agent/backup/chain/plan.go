@@ -246,7 +246,7 @@ func (c *Catalog) chooseNewest(ctx context.Context, q Query) (*cut, error) {
 		return nil, err
 	}
 	for _, d := range slices.Backward(drops) {
-		if q.foundIn(current) || n.cut != nil && n.time > d.Time {
+		if q.foundIn(current) || (n.cut != nil && n.time > d.Time) {
 			break
 		}
 		if !q.selects(layoutTable{Table: d.Table}) {

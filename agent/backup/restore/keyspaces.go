@@ -20,7 +20,7 @@ import (
 func (q *request) keyspaces(backup, live *meta.State, m mask) (out []*schema.Keyspace, warnings []string, err error) {
 	for _, from := range backup.Schema.Sorted() {
 		if meta.IsSystemKeyspace(from.Name) || slices.Contains(q.Skipped, from.Name) ||
-			q.Asked.Keyspace != "" && q.Asked.Keyspace != from.Name {
+			(q.Asked.Keyspace != "" && q.Asked.Keyspace != from.Name) {
 			continue
 		}
 		for _, t := range from.SortedTables() {
@@ -75,8 +75,8 @@ func (q *request) selected(all *schema.Schema, from *schema.Keyspace) *schema.Ke
 		if t.View != nil {
 			t = all.Table(t.View.Base)
 		}
-		return q.Asked.Table != "" && t.Name != q.Asked.Table ||
-			q.Sample != nil && !slices.Contains(q.Sample.Tables, t.ID)
+		return (q.Asked.Table != "" && t.Name != q.Asked.Table) ||
+			(q.Sample != nil && !slices.Contains(q.Sample.Tables, t.ID))
 	})
 	t := ks.Tables[q.Asked.Table]
 	if t == nil {

@@ -42,7 +42,7 @@ func (r *Restorer) newDraft(ctx context.Context, kind string, q report.RestoreRe
 		return nil, report.Errorf(report.Conflict, "this cluster has no backup; enable one with ctl backup enable, "+
 			"or restore from another with ctl restore --from URL")
 	}
-	if u, err := bucket.ParseURL(q.From); q.From == "" || err == nil && u.String() == own.URL {
+	if u, err := bucket.ParseURL(q.From); q.From == "" || (err == nil && u.String() == own.URL) {
 		q.From = own.URL
 		if _, err := operation.BackupSync.Ask(ctx, r.opts.Node, report.Empty{}); err != nil && own.Enabled {
 			d.warn("the newest writes may not be in the backup yet: %v", err)

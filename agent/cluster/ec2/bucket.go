@@ -53,7 +53,7 @@ func readEntry(ctx context.Context, aws Cloud, cluster string) (e entry, o cloud
 		return e, o, err
 	}
 	// The parser's error is left out, because it may quote the token.
-	if json.Unmarshal(o.Data, &e) != nil || e.Version != entryVersion || !e.isOpen() && e.Instance == "" {
+	if json.Unmarshal(o.Data, &e) != nil || e.Version != entryVersion || (!e.isOpen() && e.Instance == "") {
 		return e, o, fmt.Errorf("cannot parse %s in the bucket; it is corrupt, or from a newer release",
 			entryKey(cluster))
 	}
@@ -77,14 +77,14 @@ func (p *publisher) step(ctx context.Context, s *meta.State) error {
 	if err != nil {
 		return err
 	}
-	ours := e.ClusterID == hex.EncodeToString(s.ClusterID[:]) || !e.isOpen() && meta.FindNode(s, e.Host) != nil
+	ours := e.ClusterID == hex.EncodeToString(s.ClusterID[:]) || (!e.isOpen() && meta.FindNode(s, e.Host) != nil)
 	if stored.Version != "" && !ours {
 		return fmt.Errorf("%s in the bucket belongs to another cluster with the same name; stop one of the two, and "+
 			"delete the object if it is that of the stopped one", entryKey(p.opts.Cluster))
 	}
 	if token, err := ca.ParseToken(e.Token); err == nil && token.IsStanding(s.Security) {
 		p.token = token
-	} else if !p.token.IsStanding(s.Security) || p.written != nil && stored.Version == "" {
+	} else if !p.token.IsStanding(s.Security) || (p.written != nil && stored.Version == "") {
 		// Deleting the object is how an operator rotates the token.
 		if p.token, err = p.opts.Keeper.NewStandingToken(ctx); err != nil {
 			return err

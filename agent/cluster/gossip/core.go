@@ -184,7 +184,7 @@ func (c *core) compare(digests []digest, out *packet, now instant) {
 			c.refute(d.generation, d.version, now)
 		}
 		switch {
-		case d.generation < n.generation || d.generation == n.generation && d.version < n.version:
+		case d.generation < n.generation || (d.generation == n.generation && d.version < n.version):
 			out.addDelta(n.newer(d))
 		case n != c.self && (d.generation > n.generation || d.version > n.version):
 			out.addDigest(n.digest())
@@ -250,7 +250,7 @@ func (c *core) generationMax(now instant) int64 {
 func (c *core) refute(generation int64, version uint64, now instant) bool {
 	s := c.self
 	switch {
-	case generation < s.generation || generation == s.generation && version <= s.version:
+	case generation < s.generation || (generation == s.generation && version <= s.version):
 		return false
 	case generation > c.generationMax(now):
 		c.tally.rejected++
@@ -389,7 +389,7 @@ func (c *core) newView() *View {
 func (c *core) setOwn(o *LocalState) {
 	leaving := textOf(c.self.values, KeyStatus) == StatusShutdown
 	for _, v := range o.texts() {
-		if !leaving || v.key != KeyStatus && v.key != KeyRPCReady {
+		if !leaving || (v.key != KeyStatus && v.key != KeyRPCReady) {
 			c.setValue(v.key, v.text)
 		}
 	}

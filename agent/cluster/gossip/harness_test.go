@@ -280,7 +280,7 @@ func (u *under) end(answer wire.Message, err error) {
 func (u *under) arrive() {
 	w := u.m.w
 	i := slices.IndexFunc(w.nodes, func(n *member) bool {
-		return n.self == u.to || n.self.Addr == u.to.Addr && u.to.ID == (helenus.HostID{})
+		return n.self == u.to || (n.self.Addr == u.to.Addr && u.to.ID == (helenus.HostID{}))
 	})
 	if i < 0 || w.lost(u.m.number, i) {
 		return

@@ -205,7 +205,7 @@ func (l *Lineage) advanceLocked(p *peer, m mark) {
 // checkSelfLocked fences this node if a peer remembers a mark that is not in this node's history.
 func (l *Lineage) checkSelfLocked(by helenus.HostID, m mark) {
 	l.newest = max(l.newest, m.generation)
-	if l.own.includes(m) || l.forced && !l.begun || l.staleBy != (helenus.HostID{}) {
+	if l.own.includes(m) || (l.forced && !l.begun) || l.staleBy != (helenus.HostID{}) {
 		return
 	}
 	l.staleBy, l.dirty = by, true

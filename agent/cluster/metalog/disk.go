@@ -202,7 +202,7 @@ func (l *Log) readSnapshot() (*meta.State, history, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return none, history{}, nil
 	}
-	if errors.Is(err, vfs.ErrCorrupt) || err == nil && len(b) < hashSize {
+	if errors.Is(err, vfs.ErrCorrupt) || (err == nil && len(b) < hashSize) {
 		return none, history{}, fmt.Errorf("cluster: %s is %w: checksum or header mismatch", name, errCorrupt)
 	}
 	if err != nil {

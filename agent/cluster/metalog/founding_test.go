@@ -169,7 +169,7 @@ func TestOneFounder(t *testing.T) {
 			t.Fatalf("two founders after %s", path)
 		}
 		for i := range 3 { // node i asks the next one: first itself
-			if next[i] == 3 || next[i] > 0 && !granted[i][i] {
+			if next[i] == 3 || (next[i] > 0 && !granted[i][i]) {
 				continue
 			}
 			j := (i + next[i]) % 3

@@ -192,7 +192,7 @@ func TestCrash(t *testing.T) {
 			t.Fatalf("after %s, epoch %d acknowledged: %v", im.op, im.acked, err)
 		}
 		s := l.State()
-		if s.Epoch < im.acked || im.acked > 0 && l.Self() != self {
+		if s.Epoch < im.acked || (im.acked > 0 && l.Self() != self) {
 			t.Fatalf("after %s: epoch %d of %d acknowledged, node %s", im.op, s.Epoch, im.acked, l.Self())
 		}
 		if want, known := history[s.Epoch]; im.acked > 0 && (!known || string(meta.EncodeState(nil, s)) != want) {

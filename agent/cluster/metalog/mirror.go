@@ -136,7 +136,7 @@ func (l *Log) reconcile(m mirror) error {
 		switch {
 		case errA == nil && errB == nil && a != nil && b != nil && bytes.Equal(a, b):
 		case a != nil && validBytes(name, a) >= validBytes(name, b):
-			if b != nil && !bytes.HasPrefix(a, b) || len(b) == 0 && b != nil {
+			if (b != nil && !bytes.HasPrefix(a, b)) || (len(b) == 0 && b != nil) {
 				l.cfg.Log.Warn("rewrote the missing or corrupt second copy of a metadata file", "file", m.second(path))
 			}
 			err = vfs.WriteFile(m.FS, m.second(path), a)

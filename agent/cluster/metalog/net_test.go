@@ -99,7 +99,7 @@ func (c *call) fail(k wire.Kind, code helenus.ErrorCode, why string) {
 func (from *port) Call(to wire.Target, c *wire.Call) {
 	n := from.net
 	v, w := from.table[c.Verb], &call{c: c, to: to}
-	if to.ID == from.log.self || to.ID == (helenus.HostID{}) && to.Addr == from.at {
+	if to.ID == from.log.self || (to.ID == (helenus.HostID{}) && to.Addr == from.at) {
 		from.log.serve(from.log.self, c.Request, v.handle, func(m wire.Message, err error) {
 			if err != nil {
 				w.fail(wire.Failed, helenus.CodeServer, err.Error())

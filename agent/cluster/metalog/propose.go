@@ -82,7 +82,7 @@ func (l *Log) propose(ctx context.Context, p *proposal, view func() *meta.State)
 			if ok {
 				return out, nil
 			}
-			if limited.Err() != nil || t.hint != (helenus.HostID{}) && t.hint != id {
+			if limited.Err() != nil || (t.hint != (helenus.HostID{}) && t.hint != id) {
 				break // a voter has named the leader
 			}
 		}

@@ -56,7 +56,7 @@ func (u *puller) noteEpoch(p *loop, from wire.Target, e meta.Epoch) {
 // PollInterval, so that metadata spreads even without gossip.
 func (u *puller) tick(p *loop) {
 	s := p.l.State()
-	if u.busy || s.Node(p.l.self) == nil || u.best <= s.Epoch && time.Since(u.polled) < p.l.cfg.PollInterval {
+	if u.busy || s.Node(p.l.self) == nil || (u.best <= s.Epoch && time.Since(u.polled) < p.l.cfg.PollInterval) {
 		return
 	}
 	u.polled = time.Now()
@@ -134,7 +134,7 @@ func (u *puller) answered(p *loop, to wire.Target, req *pullRequest, a response[
 func (u *puller) use(p *loop, req *pullRequest, a *pullResponse) error {
 	l := p.l
 	entries, whole, err := l.read(req, a, &u.download)
-	if err != nil || len(entries) == 0 && whole == nil {
+	if err != nil || (len(entries) == 0 && whole == nil) {
 		return err
 	}
 	l.writeMu.Lock()
@@ -243,7 +243,7 @@ func (p *loop) answerPull(req *pullRequest) (*pullResponse, error) {
 			out.Entries, out.Last = append(out.Entries, e), e.Hash
 		}
 		return out, nil
-	case known || !recovered && req.Have.Epoch > pub.history.base.Epoch:
+	case known || (!recovered && req.Have.Epoch > pub.history.base.Epoch):
 		return nil, helenus.Invalid("the two nodes' metadata differs at epoch %d: one was recovered or belongs to "+
 			"another cluster; remove the metadata of the wrong one so that it joins again", req.Have.Epoch)
 	}

@@ -52,7 +52,7 @@ func validateRaft(snapshot *raftpb.Snapshot, entries []*raftpb.Entry) error {
 		return errors.New("cluster: malformed raft snapshot")
 	}
 	for i, e := range entries {
-		follows := i == 0 || e.GetIndex() == entries[i-1].GetIndex()+1 && e.GetTerm() >= entries[i-1].GetTerm()
+		follows := i == 0 || (e.GetIndex() == entries[i-1].GetIndex()+1 && e.GetTerm() >= entries[i-1].GetTerm())
 		if e == nil || e.GetType() != raftpb.EntryNormal || !follows {
 			return errors.New("cluster: raft entries are malformed or out of order")
 		}

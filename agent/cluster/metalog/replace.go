@@ -120,7 +120,7 @@ func (l *Log) silent(ctx context.Context, nodes []*meta.Node) (hosts []helenus.H
 		if responses[i] != nil {
 			a := await(ctx, responses[i])
 			var refusal *wire.Error
-			if a.err == nil && a.value.Host == n.HostID || errors.As(a.err, &refusal) && refusal.By == n.HostID {
+			if (a.err == nil && a.value.Host == n.HostID) || (errors.As(a.err, &refusal) && refusal.By == n.HostID) {
 				continue
 			}
 		}

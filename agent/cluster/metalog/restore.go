@@ -114,7 +114,7 @@ func (l *Log) newest(ctx context.Context) (*meta.State, history, error) {
 		missing := slices.SortedFunc(maps.Keys(results), helenus.Endpoint.Compare)
 		missing = slices.DeleteFunc(missing, func(at helenus.Endpoint) bool { return results[at] == "" })
 		decides := s != nil && slices.Equal(s.Voters, []helenus.HostID{l.self})
-		if s != nil && (len(missing) == 0 || !decides && time.Since(began) >= restoreWait) {
+		if s != nil && (len(missing) == 0 || (!decides && time.Since(began) >= restoreWait)) {
 			return s, h, nil
 		}
 		if !pause.For(ctx, entryPause) {
@@ -184,7 +184,7 @@ func (l *Log) revote(ctx context.Context) {
 	for ctx.Err() == nil {
 		forgot := false
 		look := func() {
-			forgot = l.loop.abstains || l.loop.lostVotesIn != (meta.GroupID{}) && l.loop.lostVotesIn == l.State().Group
+			forgot = l.loop.abstains || (l.loop.lostVotesIn != (meta.GroupID{}) && l.loop.lostVotesIn == l.State().Group)
 		}
 		// The loop opens the raft file after each event, and only then detects corruption in it. So post an empty event
 		// before looking at the result.

@@ -28,7 +28,7 @@ func planVoters(s *meta.State, alive, lost func(helenus.HostID) bool) []helenus.
 			continue
 		}
 		members++
-		if s.IsVoter(n.HostID) && !lost(n.HostID) || !s.IsVoter(n.HostID) && alive(n.HostID) {
+		if (s.IsVoter(n.HostID) && !lost(n.HostID)) || (!s.IsVoter(n.HostID) && alive(n.HostID)) {
 			candidates = append(candidates, n)
 		}
 	}
@@ -44,7 +44,7 @@ func planVoters(s *meta.State, alive, lost func(helenus.HostID) bool) []helenus.
 	// voter, even if the new group must be smaller because other candidates are dead.
 	blocks := s.Movement != nil && s.Movement.Phase == meta.Switched &&
 		slices.ContainsFunc(s.Voters, func(id helenus.HostID) bool { return !s.Stays(id) && s.VoteBlocksLeaving(id) })
-	if count < len(s.Voters) && votersOf(members) >= len(s.Voters) && !blocks || len(candidates) == 0 {
+	if (count < len(s.Voters) && votersOf(members) >= len(s.Voters) && !blocks) || len(candidates) == 0 {
 		// there are too few candidates to replace the lost voters, and a smaller group would not be safer
 		return nil
 	}
@@ -56,7 +56,7 @@ func planVoters(s *meta.State, alive, lost func(helenus.HostID) bool) []helenus.
 	}
 	picked := pickVoters(s, candidates, count)
 	intact := healthy && leaving == 0 && count == len(s.Voters)
-	if slices.Equal(picked, s.Voters) || intact && spread(s, picked) >= spread(s, s.Voters) {
+	if slices.Equal(picked, s.Voters) || (intact && spread(s, picked) >= spread(s, s.Voters)) {
 		return nil
 	}
 	return picked

@@ -70,7 +70,7 @@ func (p *properties) parse(data []byte) error {
 			text = text[:len(text)-1] + strings.TrimLeft(lines[i], blanks)
 		}
 		if n := strings.IndexFunc(text, func(r rune) bool {
-			return r >= 0x7f || r < ' ' && r != '\t' && r != '\f'
+			return r >= 0x7f || (r < ' ' && r != '\t' && r != '\f')
 		}); n >= 0 {
 			return p.errorAt(at, "%q contains non-ASCII or control characters; escape them as \\uXXXX", text)
 		}

@@ -139,7 +139,7 @@ func (s *Snitch) Check(members []*ring.Node) error {
 	}
 	for _, n := range members {
 		legacy := legacyRack(n.Rack)
-		if s.legacy != legacy || !s.legacy && legacyDatacenter(n.Datacenter) {
+		if s.legacy != legacy || (!s.legacy && legacyDatacenter(n.Datacenter)) {
 			return fmt.Errorf("snitch: node %s (datacenter %s, rack %s) uses a different naming scheme "+
 				"than this node (datacenter %s, rack %s); set %s in %s to %s",
 				n.HostID, n.Datacenter, n.Rack, s.datacenter, s.rack, keyScheme, rackDCFile,
@@ -262,7 +262,7 @@ func (s *Snitch) propertyFile(_ context.Context, o *Options) error {
 		if dc == "" || rack == "" {
 			return p.errorAt(e.line, "%s is %q, expected DATACENTER:RACK", e.key, e.value)
 		}
-		if own || e.key == keyDefault && !found {
+		if own || (e.key == keyDefault && !found) {
 			s.datacenter, s.rack = helenus.Datacenter(dc), helenus.Rack(rack)
 		}
 		found = found || own

@@ -56,7 +56,7 @@ func TestWatch(t *testing.T) {
 			time.Sleep(2 * watchInterval)
 			synctest.Wait()
 			if got := file.log.String(); strings.Count(got, "\n") > 1 || !strings.Contains(got, step.want) ||
-				step.want == "" && got != "" {
+				(step.want == "" && got != "") {
 				t.Errorf("%q: logged %q, want %q", step.text, got, step.want)
 			}
 		}

@@ -27,7 +27,7 @@ func TestMemoryMustFit(t *testing.T) {
 			t.Fatal(err)
 		}
 		err = CheckMemory(loaded.Config, 8<<30)
-		if (err == nil) != (tt.want == "") || err != nil && !strings.Contains(err.Error(), tt.want) {
+		if (err == nil) != (tt.want == "") || (err != nil && !strings.Contains(err.Error(), tt.want)) {
 			t.Errorf("%v: %v, want %q", tt.settings, err, tt.want)
 		}
 	}

@@ -172,7 +172,7 @@ func (c *Log) ChooseNodes(s *meta.State, id [16]byte) (chosen []*ring.Node) {
 	start := int(binary.BigEndian.Uint32(id[:]) % uint32(max(1, len(live)))) // spread the load
 	taken := func(n *ring.Node, racks bool) bool {
 		for _, x := range chosen {
-			if x == n || racks && x.Rack == n.Rack {
+			if x == n || (racks && x.Rack == n.Rack) {
 				return true
 			}
 		}

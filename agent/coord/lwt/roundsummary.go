@@ -118,7 +118,7 @@ func (f *roundSummary) outcomeOf(b paxos.Ballot) (took, sure bool) {
 // where a replica's response was truncated.
 func (f *roundSummary) partitions(c *row.Command, by token.Partitioner) (row.Partitions, error) {
 	merged, err := f.withUpdate(f.rows, c, by)
-	if err != nil || len(f.rows) == 1 && len(f.update) == 0 {
+	if err != nil || (len(f.rows) == 1 && len(f.update) == 0) {
 		return merged, err // the replicas agree, so their samples are conclusive
 	}
 	return row.CheckSamples(merged, c), nil

@@ -191,7 +191,7 @@ func (x *majorityRead) agreement() (same []*paxos.PrepareResponse, stale bool) {
 		}
 		// Give up if nobody is left to respond, or if a majority has responded without agreeing and the rest are slow.
 		// A full Paxos round is faster than waiting for slow replicas.
-		if x.poll.open == (votes{}) || x.late && x.r.hasMajority() {
+		if x.poll.open == (votes{}) || (x.late && x.r.hasMajority()) {
 			return nil, false
 		}
 		v := x.poll.next(x.askMoreAt)

@@ -99,7 +99,7 @@ func (b *Rebalancer) findSkew(s *meta.State, v *view, previous *report.Skew) (*r
 			k = *previous
 		}
 	}
-	if known := same || k.Fixable && k.Epoch == previous.Epoch; k.Exceeds && !known {
+	if known := same || (k.Fixable && k.Epoch == previous.Epoch); k.Exceeds && !known {
 		p, err := planner.MakePlan(v.ring, v.goal)
 		if err != nil {
 			return previous, err

@@ -250,7 +250,7 @@ func TestThirtyDays(t *testing.T) {
 					c.runFor(time.Hour)
 				}
 				total += c.streamed
-				if c.streamed > 3*token.Total(c.data)/10 || day > 30 && c.streamed > 0 {
+				if c.streamed > 3*token.Total(c.data)/10 || (day > 30 && c.streamed > 0) {
 					t.Errorf("%.0f GB were streamed on day %d", c.streamed/1e9, day)
 				}
 			}

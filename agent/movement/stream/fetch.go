@@ -161,7 +161,7 @@ func IsCorrupt(err error) bool {
 
 func isGone(err error) bool {
 	var e *wire.Error
-	return errors.As(err, &e) && e.Code == codeGone || errors.Is(err, store.ErrTruncated)
+	return (errors.As(err, &e) && e.Code == codeGone) || errors.Is(err, store.ErrTruncated)
 }
 
 // unit fetches and ingests the first unit of f.left.
@@ -258,7 +258,7 @@ func (f *fetch) receive(ctx context.Context, in *store.Incoming, opened *openRes
 // finds one, and err otherwise.
 func (f *fetch) cause(ctx context.Context, session, number uint64, err error) error {
 	var e *wire.Error
-	if transfer.IsCorrupt(err) || errors.As(err, &e) && e.Code == codeUnread {
+	if transfer.IsCorrupt(err) || (errors.As(err, &e) && e.Code == codeUnread) {
 		check := wire.Call{Verb: verbCheck, Request: &readRequest{Session: session, File: number}}
 		if _, found := wire.Do(ctx, f.s.opts.Wire, f.from, check); IsCorrupt(found) {
 			return found

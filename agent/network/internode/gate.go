@@ -118,5 +118,5 @@ func (g Gate) Verify(p wire.Peer) error {
 // loopback addresses the source 127.0.0.1, so those addresses count as one.
 func (Gate) isAt(m *meta.Node, source netip.Addr) bool {
 	return source == m.Broadcast.Addr() || source == m.Listen.Addr() ||
-		source.IsLoopback() && m.Listen.Addr().IsLoopback()
+		(source.IsLoopback() && m.Listen.Addr().IsLoopback())
 }

@@ -71,8 +71,8 @@ func TestAdmit(t *testing.T) {
 			Encryption: c.encryption, Keys: c.keys}).Gate()
 		access, err := gate.Admit(wire.Peer{Host: helenus.HostID{c.claims}, Address: address(c.from),
 			Encrypted: c.shown != nil, Certificate: c.shown})
-		if c.refusal == "" && (err != nil || access != c.access) ||
-			c.refusal != "" && (err == nil || !strings.Contains(err.Error(), c.refusal)) {
+		if (c.refusal == "" && (err != nil || access != c.access)) ||
+			(c.refusal != "" && (err == nil || !strings.Contains(err.Error(), c.refusal))) {
 			t.Errorf("%s: access of %s, error %v", c.name, access, err)
 		}
 	}

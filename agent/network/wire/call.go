@@ -57,7 +57,7 @@ func (w *Wire) Call(to Target, c *Call) {
 		timeout = v.Timeout
 	}
 	v.stats.called.Add(1)
-	if to.ID == w.opts.Self.ID || to.ID == (helenus.HostID{}) && to.Addr == w.opts.Self.Addr {
+	if to.ID == w.opts.Self.ID || (to.ID == (helenus.HostID{}) && to.Addr == w.opts.Self.Addr) {
 		w.callSelf(v, c, timeout)
 		return
 	}

@@ -64,7 +64,7 @@ func TestRefusals(t *testing.T) {
 					errors.As(w.err, &refusal)
 					if strings.Contains(refusal.Reason, testCluster.String()) ||
 						strings.Contains(refusal.Reason, target(2).ID.String()) ||
-						refusal.By != (helenus.HostID{}) && c.name != "own host id" {
+						(refusal.By != (helenus.HostID{}) && c.name != "own host id") {
 						t.Errorf("the refusal reveals an id: %+v", *refusal)
 					}
 					if n := b.Stats().Refused; n != 1 {

@@ -207,7 +207,7 @@ func (w *waiter) want(t testing.TB, kind Kind) {
 	if n := w.ended.Load(); n != 1 {
 		t.Fatalf("the call ended %d times", n)
 	}
-	if KindOf(w.err) != kind || kind == 0 && w.err != nil {
+	if KindOf(w.err) != kind || (kind == 0 && w.err != nil) {
 		t.Fatalf("the call ended with %v, want kind %v", w.err, kind)
 	}
 }

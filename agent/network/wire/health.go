@@ -55,7 +55,7 @@ func (w *Wire) Drain(ctx context.Context) {
 
 func (w *Wire) busy() (busy bool) {
 	carriesData := func(lane Lane) bool { return lane == Small || lane == Large }
-	w.eachLink(func(l *link) { busy = busy || carriesData(l.lane) && l.calls.used() > 0 })
+	w.eachLink(func(l *link) { busy = busy || (carriesData(l.lane) && l.calls.used() > 0) })
 	w.mu.Lock()
 	conns := slices.Clone(w.inbound)
 	w.mu.Unlock()

@@ -215,7 +215,7 @@ func TestFlood(t *testing.T) {
 				time.Sleep(100 * time.Millisecond)
 				most = max(most, b.budget.Used())
 			}
-			if most > int64(5*limit) || verb == verbPark && most < int64(limit)/2 {
+			if most > int64(5*limit) || (verb == verbPark && most < int64(limit)/2) {
 				t.Errorf("verb %d: up to %d bytes charged with a bound of %d", verb, most, limit)
 			}
 			if f := b.Stats(); f.Inbound != 0 || f.HalfOpen != 1 {

@@ -38,7 +38,7 @@ func (w *Wire) readFirstByte(nc net.Conn) (net.Conn, byte, error) {
 		_, err = io.ReadFull(secured, first[:])
 	}
 	var broken net.Error
-	if err != nil && !errors.Is(err, io.EOF) && !errors.As(err, &broken) || alerted(err) {
+	if (err != nil && !errors.Is(err, io.EOF) && !errors.As(err, &broken)) || alerted(err) {
 		err = fmt.Errorf("%w: %w", errRefused, err)
 		// Drain what the peer has sent. Otherwise closing would reset the connection before the peer reads the TLS
 		// alert.

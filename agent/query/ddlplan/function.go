@@ -144,7 +144,7 @@ func (c *Planner) planCreateAggregate(s *parse.CreateAggregate) (*Definition, er
 
 // initialState evaluates INITCOND.
 func (c *Planner) initialState(a *schema.Aggregate, s *parse.CreateAggregate) error {
-	if other := a.StateType.Keyspace; s.InitCond == nil || other != "" && other != a.Keyspace {
+	if other := a.StateType.Keyspace; s.InitCond == nil || (other != "" && other != a.Keyspace) {
 		return nil // the commit rejects a type from another keyspace
 	}
 	before := c.Keyspace

@@ -48,7 +48,7 @@ func (c *Planner) planCreateIndex(s *parse.CreateIndex) (*Definition, error) {
 	switch {
 	case using == schema.SASIClass && features.NoSASI:
 		return nil, helenus.Invalid("SASI indexes are disabled. Enable in cassandra.yaml to use.")
-	case !known || s.Custom && !custom:
+	case !known || (s.Custom && !custom):
 		return nil, helenus.Errorf(helenus.CodeConfig, "Unable to find custom indexer class '%s'", s.Using)
 	case len(s.Properties) > 0 && !custom:
 		return nil, helenus.Invalid("Cannot specify options for a non-CUSTOM index")

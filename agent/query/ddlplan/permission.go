@@ -66,8 +66,8 @@ func (d *Definition) baseOfView(s *meta.State) string {
 // Missing reports whether the statement alters or drops an object that does not exist. It applies to views, indexes,
 // functions and aggregates. Cassandra does not check permissions for such a statement.
 func (d *Definition) Missing(s *meta.State) bool {
-	return d.noIndex || d.view && d.baseOfView(s) == "" ||
-		d.Function != "" && d.Event.Change == "DROPPED" && !d.Function.Exists(s)
+	return d.noIndex || (d.view && d.baseOfView(s) == "") ||
+		(d.Function != "" && d.Event.Change == "DROPPED" && !d.Function.Exists(s))
 }
 
 // permission returns the permission that a change of the schema needs.

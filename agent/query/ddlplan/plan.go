@@ -126,7 +126,7 @@ func (d *Definition) Result(before, after *meta.State, change meta.Change, now t
 // cdcWarnings warns if a statement has turned on the option cdc of a table.
 func cdcWarnings(before, after *schema.Schema, event *SchemaChange) []string {
 	old, t := before.Find(event.Keyspace, event.Name), after.Find(event.Keyspace, event.Name)
-	if t == nil || !t.Options.CDC || old != nil && old.Options.CDC {
+	if t == nil || !t.Options.CDC || (old != nil && old.Options.CDC) {
 		return nil
 	}
 	return []string{"The option cdc is stored, but has no effect. To capture the changes of " + t.QualifiedName() +
@@ -255,7 +255,7 @@ func (c *Planner) keyspaceProperties(name string, in []parse.Property) []ddl.Pro
 			strings.HasSuffix(p.Map["class"], ring.NetworkName)
 		isNew := before == nil
 		lacksFactor := isNew || before.Replication.Options[ring.FactorOption] == ""
-		if isSimple && lacksFactor || isNetwork && isNew {
+		if (isSimple && lacksFactor) || (isNetwork && isNew) {
 			p.Map[ring.FactorOption] = strconv.Itoa(c.KeyspaceFactor)
 		}
 	}
@@ -348,7 +348,7 @@ func filterOfLeveled(in []ddl.Property) []ddl.Property {
 		if p.Name == "bloom_filter_fp_chance" {
 			return in
 		}
-		leveled = leveled || p.Name == "compaction" && strings.HasSuffix(p.Map["class"], "LeveledCompactionStrategy")
+		leveled = leveled || (p.Name == "compaction" && strings.HasSuffix(p.Map["class"], "LeveledCompactionStrategy"))
 	}
 	if leveled {
 		in = append(in, ddl.Property{Name: "bloom_filter_fp_chance", Text: "0.1"})
@@ -387,7 +387,7 @@ func (c *Planner) planCopyTable(s *parse.CreateTable, ks string) (*Definition, e
 func (c *Planner) columnDef(ks, table string, d *parse.ColumnDef) (def ddl.ColumnDef, rule ddl.ColumnRule, err error) {
 	t, err := namedType(d.Type)
 	def = ddl.ColumnDef{Name: d.Name, Type: t, Static: d.Static}
-	if err != nil || !d.Masked && len(d.Checks) == 0 {
+	if err != nil || (!d.Masked && len(d.Checks) == 0) {
 		return def, rule, err
 	}
 	before := c.Keyspace

@@ -530,7 +530,7 @@ func (c *Compiler) mapLiteral(e *parse.MapLit, to ColumnSpec) (Expr, error) {
 // takesTuple reports whether a tuple literal can be a value of t. As in Cassandra, a tuple literal is accepted for a
 // user type in a term (s is nil), but not in a selector.
 func takesTuple(t *types.Type, s *Scope) bool {
-	return t.Kind == types.Tuple || t.Kind == types.UDT && s == nil
+	return t.Kind == types.Tuple || (t.Kind == types.UDT && s == nil)
 }
 
 func (c *Compiler) tupleLiteral(e *parse.TupleLit, to ColumnSpec) (Expr, error) {

@@ -103,7 +103,7 @@ func readable(units []unit, from string, more bool) func([]*types.Type, *types.T
 				}
 			} else {
 				for _, u := range units {
-					if x := n * source.size / u.size; x > 1 || x == 1 && !more {
+					if x := n * source.size / u.size; x > 1 || (x == 1 && !more) {
 						target = u
 						break
 					}

@@ -114,7 +114,7 @@ func (m *Meter) FormatLiteral(t *types.Type, v []byte) (string, error) {
 
 // add adds a value and the separator that follows it.
 func (s *jsonSize) add(m *Meter, t *types.Type, v []byte) error {
-	if m.BytesMax > 0 && s.bytes > m.BytesMax || s.bytes > sizeMax {
+	if (m.BytesMax > 0 && s.bytes > m.BytesMax) || s.bytes > sizeMax {
 		return m.errTooLarge()
 	}
 	s.bytes += len(`null, `)

@@ -148,7 +148,7 @@ func (f *Function) run(x *Env, result, state *java.Value, args [][]byte) error {
 	if !x.UserFunctions {
 		return helenus.Invalid(FunctionsDisabled)
 	}
-	if !f.callable(args) || state != nil && state.IsNull() && !f.used.Function.CalledOnNullInput {
+	if !f.callable(args) || (state != nil && state.IsNull() && !f.used.Function.CalledOnNullInput) {
 		*result = java.Value{}
 		return nil
 	}
@@ -198,8 +198,8 @@ func (f *Function) serialize(v *java.Value) ([]byte, error) {
 // INPUT is skipped if an argument is null, or is an empty value of a type other than text or blob.
 func (f *Function) callable(args [][]byte) bool {
 	def := f.used.Function
-	return def.CalledOnNullInput || !slices.ContainsFunc(args, func(b []byte) bool { return b == nil }) &&
-		!f.hasEmpty(args)
+	return def.CalledOnNullInput || (!slices.ContainsFunc(args, func(b []byte) bool { return b == nil }) &&
+		!f.hasEmpty(args))
 }
 
 func (f *Function) hasEmpty(args [][]byte) bool {

@@ -145,7 +145,7 @@ func (x *Session) showRoles(shown []*meta.Role, users bool) Rows {
 	for _, role := range shown {
 		name, datacenters := []byte(role.Name), []byte("ALL")
 		// As in Cassandra, only LIST USERS shows an inherited status.
-		super := booleanCell(role.Superuser || users && x.isSuperuser(role.Name))
+		super := booleanCell(role.Superuser || (users && x.isSuperuser(role.Name)))
 		switch restricted, _ := x.Auth.Restricts(); {
 		case restricted && !role.Login:
 			datacenters = []byte("n/a")

@@ -104,7 +104,7 @@ func TestRepairRejectsRangesItCannotCover(t *testing.T) {
 		{report.RepairRequest{PaxosOnly: true, Preview: true}, "cannot be combined"},
 	} {
 		_, err := planAt(state, 3, tt.r)
-		if (err == nil) != (tt.want == "") || err != nil && !strings.Contains(err.Error(), tt.want) {
+		if (err == nil) != (tt.want == "") || (err != nil && !strings.Contains(err.Error(), tt.want)) {
 			t.Errorf("%+v: %v, want %q", tt.r, err, tt.want)
 		}
 	}

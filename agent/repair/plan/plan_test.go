@@ -222,8 +222,8 @@ func TestTenDays(t *testing.T) {
 		m.live(10, func() {
 			for _, p := range m.pieces() {
 				if table := m.c.Tables[p.Table]; m.c.Now.Before(m.c.Deadline(&p)) ||
-					table.Interval == day && len(m.downs) > 0 && slices.Contains(p.Replicas.Hosts, down.host) &&
-						m.c.Now.After(down.from) && m.c.Now.Before(down.to.Add(8*time.Hour)) {
+					(table.Interval == day && len(m.downs) > 0 && slices.Contains(p.Replicas.Hosts, down.host) &&
+						m.c.Now.After(down.from) && m.c.Now.Before(down.to.Add(8*time.Hour))) {
 					continue
 				}
 				t.Fatalf(

@@ -53,7 +53,7 @@ func (s *Scheduler) commitBegins(ctx context.Context, runs []*run) ([]*run, meta
 // commitEnds records the queued results once no session is running, or after gatherMax.
 func (s *Scheduler) commitEnds(ctx context.Context) {
 	now := s.opts.Now()
-	if len(s.ends) == 0 || len(s.running) > 0 && now.Sub(s.endsQueuedAt) < gatherMax {
+	if len(s.ends) == 0 || (len(s.running) > 0 && now.Sub(s.endsQueuedAt) < gatherMax) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, commitTimeout)

@@ -357,7 +357,7 @@ func TestScheduleChanges(t *testing.T) {
 				`invalid time window "8-18": expected a form like 22:00-06:00 or Mon-Fri 08:00-18:00 (UTC)`},
 		} {
 			if _, err := s.order(t.Context(), one.change); (err == nil) != (one.err == "") ||
-				err != nil && err.Error() != one.err {
+				(err != nil && err.Error() != one.err) {
 				t.Errorf("%+v: %v", one.change, err)
 			}
 		}

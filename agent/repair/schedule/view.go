@@ -94,7 +94,7 @@ func newView(s *meta.State, previous *view, now time.Time) *view {
 // createdAt returns a table's creation time from its ID, or zero if the ID has none. A restore gives its tables and
 // views random IDs that only look like time-based UUIDs.
 func createdAt(s *meta.State, t *schema.Table) time.Time {
-	restored := t.Published || t.View != nil && s.WasPublished(t.View.Base)
+	restored := t.Published || (t.View != nil && s.WasPublished(t.View.Base))
 	if restored || t.ID[6]>>4 != 1 { // the version of the UUID
 		return time.Time{}
 	}

@@ -190,7 +190,7 @@ func FuzzRecord(f *testing.F) {
 			}
 			return c
 		}, text)
-		if !strings.HasPrefix(valid, got.Operation) || got.Operation != valid && !got.Truncated {
+		if !strings.HasPrefix(valid, got.Operation) || (got.Operation != valid && !got.Truncated) {
 			t.Fatalf("%q became %q", text, got.Operation)
 		}
 	})

@@ -44,7 +44,7 @@ const (
 
 // unauthenticated reports whether the record was caused by a party that has not proved who it is.
 func (r *Record) unauthenticated() bool {
-	return r.Type == LoginError || r.Type == PeerRefused || r.Type == AdminRefused && r.User == ""
+	return r.Type == LoginError || r.Type == PeerRefused || (r.Type == AdminRefused && r.User == "")
 }
 
 // appendJSON appends the record as one line. It does not use encoding/json, because it runs for every statement and

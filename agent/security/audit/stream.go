@@ -143,7 +143,7 @@ func (s *stream) await(done func() bool) bool {
 	for late := false; ; {
 		s.mu.Lock()
 		ok := done()
-		s.stalled = s.stalled || late && !ok
+		s.stalled = s.stalled || (late && !ok)
 		stalled, attempted := s.stalled, s.attempted
 		s.mu.Unlock()
 		if ok || stalled {

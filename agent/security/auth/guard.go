@@ -71,7 +71,7 @@ func (g *Guard) Authorizes() bool { return g.opts.Authorize }
 // WantsCertificate reports whether a CQL client must log in with LoginCertificate instead of a password. cert is the
 // certificate that it presented, or nil.
 func (g *Guard) WantsCertificate(cert *x509.Certificate) bool {
-	return g.opts.Mode == Certificates || g.opts.Mode == CertificatesOrPasswords && cert != nil
+	return g.opts.Mode == Certificates || (g.opts.Mode == CertificatesOrPasswords && cert != nil)
 }
 
 // Login is LoginPassword for the SASL PLAIN token of a CQL client.

@@ -91,7 +91,7 @@ func (g *Guard) matches(ctx context.Context, client netip.Addr, name, hash, pass
 	if err := pass.takeSlot(ctx); err != nil {
 		return false, err
 	}
-	ok = g.verified.has(name, proof) || g.verify(cmp.Or(hash, dummyHash), password) && hash != ""
+	ok = g.verified.has(name, proof) || (g.verify(cmp.Or(hash, dummyHash), password) && hash != "")
 	if ok {
 		g.verified.add(name, hash, proof, client)
 	} else if !known {

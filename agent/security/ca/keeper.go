@@ -207,7 +207,7 @@ func (m *Keeper) distributor(state *meta.State, s *meta.Security) helenus.HostID
 	holds := func(k meta.NodeKey) bool { return len(k.DataKey) > 0 && state.Node(k.Host) != nil }
 	lost := !slices.ContainsFunc(s.Nodes, holds)
 	for _, k := range s.Nodes {
-		if (holds(k) || lost && state.Node(k.Host) != nil) && m.opts.Members.Alive(k.Host) {
+		if (holds(k) || (lost && state.Node(k.Host) != nil)) && m.opts.Members.Alive(k.Host) {
 			return k.Host
 		}
 	}

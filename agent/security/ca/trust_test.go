@@ -188,7 +188,7 @@ func TestApplicantMustFitCluster(t *testing.T) {
 		err := keeper.checkApplicant(state, &meta.Security{}, &joinRequest{Host: helenus.HostID{2},
 			Now: time.Now().Unix(), Address: netip.MustParseAddrPort(tt.applicant),
 			Chosen: map[string]string{"endpoint_snitch": tt.snitch}})
-		if (err == nil) != (tt.want == "") || err != nil && !strings.Contains(err.Error(), tt.want) {
+		if (err == nil) != (tt.want == "") || (err != nil && !strings.Contains(err.Error(), tt.want)) {
 			t.Errorf("%+v: %v", tt, err)
 		}
 	}

@@ -23,7 +23,7 @@ func (r *reader) gossip() error {
 	states := map[string]string{}
 	for r.at++; r.at < len(r.lines); r.at++ {
 		line := r.lines[r.at]
-		if line == "" || line[0] != ' ' && line[0] != '\t' {
+		if line == "" || (line[0] != ' ' && line[0] != '\t') {
 			break
 		}
 		key, value, ok := strings.Cut(strings.TrimSpace(line), ":")

@@ -201,7 +201,7 @@ func (r *reader) statusRow(dc string, f []string, one bool) error {
 	}
 	rest := f[2:]
 	load, used, ok := size(rest[:min(2, len(rest))])
-	if used == 1 && len(rest) > 1 && rest[0] != "?" || !ok {
+	if (used == 1 && len(rest) > 1 && rest[0] != "?") || !ok {
 		return short()
 	}
 	rest = rest[used:]
@@ -213,7 +213,7 @@ func (r *reader) statusRow(dc string, f []string, one bool) error {
 		}
 		count, rest = n, rest[1:]
 	}
-	if len(rest) < 3 || one && len(rest) < 4 {
+	if len(rest) < 3 || (one && len(rest) < 4) {
 		return short()
 	}
 	owns, ok := share(rest[0])
@@ -262,7 +262,7 @@ func size(f []string) (n *big.Int, used int, ok bool) {
 	if len(f) == 0 {
 		return nil, 0, false
 	}
-	if f[len(f)-1] == "?" || f[0] == "?" && len(f) == 2 {
+	if f[len(f)-1] == "?" || (f[0] == "?" && len(f) == 2) {
 		return nil, 1, true
 	}
 	if len(f) < 2 {

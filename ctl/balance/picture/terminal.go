@@ -134,7 +134,7 @@ func (c *canvas) text(col, row int, text string, color int, bold, force bool) bo
 	}
 	for k := -1; k <= n && !force; k++ {
 		if at := col + k; at >= 0 && at < c.cols &&
-			(c.cells[row*c.cols+at] != 0 || k >= 0 && k < n && c.dots[row*c.cols+at] != 0) {
+			(c.cells[row*c.cols+at] != 0 || (k >= 0 && k < n && c.dots[row*c.cols+at] != 0)) {
 			return false
 		}
 	}

@@ -62,8 +62,8 @@ func value(t *testing.T, column string, v any) any {
 		if column == "host_id" {
 			return [16]byte(uuid.MustParse(v))
 		}
-		if a, err := netip.ParseAddr(v); err == nil && strings.Contains(v, ".") &&
-			strings.HasSuffix(column, "address") || column == "peer" {
+		if a, err := netip.ParseAddr(v); (err == nil && strings.Contains(v, ".") &&
+			strings.HasSuffix(column, "address")) || column == "peer" {
 			return a
 		}
 	case json.Number:

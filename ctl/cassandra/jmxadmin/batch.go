@@ -104,7 +104,7 @@ func (s *step) orNote(missing *report.Unmeasured, name string) {
 
 func isMissing(e *jmx.Exception) bool {
 	return e.Has("InstanceNotFoundException", "AttributeNotFoundException", "NoSuchMethodException") ||
-		e.Class == "ReflectionException" && strings.Contains(e.Message, "exists but not with this signature")
+		(e.Class == "ReflectionException" && strings.Contains(e.Message, "exists but not with this signature"))
 }
 
 // run runs the calls that were added since the last run, and returns the first error.
@@ -179,7 +179,7 @@ func (n *Node) failure(call jmx.Call, e *jmx.Exception) error {
 // map, with the keys in their jmx tags. It parses numbers from strings, because Cassandra reports many as text. Null
 // leaves the variable unchanged, and so do NaN and infinity, which JSON cannot represent.
 func assign(to reflect.Value, value any) error {
-	if f, ok := value.(float64); value == nil || ok && (math.IsNaN(f) || math.IsInf(f, 0)) {
+	if f, ok := value.(float64); value == nil || (ok && (math.IsNaN(f) || math.IsInf(f, 0))) {
 		return nil
 	}
 	from := reflect.ValueOf(value)

@@ -234,7 +234,7 @@ func (n *Node) accept(request any, names string) error {
 	v := reflect.ValueOf(request)
 	for _, f := range operation.Fields(v.Type()) {
 		value := v.Field(f.Index)
-		empty := value.IsZero() || value.Kind() == reflect.Slice && value.Len() == 0
+		empty := value.IsZero() || (value.Kind() == reflect.Slice && value.Len() == 0)
 		if !empty && !slices.Contains(strings.Fields(names), f.Name) {
 			return report.Errorf(report.Unsupported, "ctl does not support the option %s on Apache Cassandra %s",
 				f.Name, n.release)

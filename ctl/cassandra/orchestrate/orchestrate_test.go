@@ -213,7 +213,7 @@ func (n modelNode) ring() (out report.Ring) {
 	for i, t := range n.view() {
 		m := report.Member{Address: fmt.Sprint("10.0.0.", i), HostID: hostID(i), Datacenter: "dc1", Rack: "r1",
 			Liveness: report.Up, Movement: report.Normal, Tokens: []string{fmt.Sprint(t)}}
-		if n.down[i] || n.starting[i] && i != n.at {
+		if n.down[i] || (n.starting[i] && i != n.at) {
 			m.Liveness = report.Down
 		}
 		if i == n.moving {

@@ -177,7 +177,7 @@ func checkNoRepair(ctx context.Context, n operation.Node, address string) error 
 	if slices.ContainsFunc(stats.Pools, func(p report.Pool) bool {
 		// A coordinator has a pool for each running repair, named after its number.
 		return strings.HasPrefix(p.Name, "Repair#") ||
-			(p.Name == "Repair-Task" || p.Name == "ValidationExecutor") && (positive(p.Active) || positive(p.Pending))
+			((p.Name == "Repair-Task" || p.Name == "ValidationExecutor") && (positive(p.Active) || positive(p.Pending)))
 	}) {
 		return errors.New("another repair is running on " + address + "; if it hangs, run ctl repair_admin cancel -s " +
 			report.AllRepairs + " there")

@@ -97,7 +97,7 @@ func selectKeyspaces(all []report.Keyspace, name string) (out []report.Keyspace,
 	skipped := []string{"system", "system_schema", "system_traces", "system_distributed", "system_cluster_metadata",
 		"system_accord"}
 	for _, k := range all {
-		if k.Name == name || name == "" && !slices.Contains(skipped, k.Name) {
+		if k.Name == name || (name == "" && !slices.Contains(skipped, k.Name)) {
 			out = append(out, k)
 		}
 	}

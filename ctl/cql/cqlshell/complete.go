@@ -59,7 +59,7 @@ func (s *Shell) learnNames() {
 func identifier(name string) string {
 	plain := name != "" && !unicode.IsDigit(rune(name[0]))
 	for _, r := range name {
-		plain = plain && (r == '_' || r >= 'a' && r <= 'z' || r >= '0' && r <= '9')
+		plain = plain && (r == '_' || (r >= 'a' && r <= 'z') || (r >= '0' && r <= '9'))
 	}
 	if plain {
 		return name

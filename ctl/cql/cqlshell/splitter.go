@@ -106,7 +106,7 @@ func endOf(text string, batch bool) int {
 			i += close + 4
 		case c == ';':
 			i++
-			if !batch || strings.EqualFold(words[0], "APPLY") && strings.EqualFold(words[1], "BATCH") {
+			if !batch || (strings.EqualFold(words[0], "APPLY") && strings.EqualFold(words[1], "BATCH")) {
 				return i
 			}
 		case isWord(c):
@@ -140,7 +140,7 @@ func commentAt(text string, i int) int {
 }
 
 func isWord(c byte) bool {
-	return c == '_' || c >= '0' && c <= '9' || c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= 0x80
+	return c == '_' || (c >= '0' && c <= '9') || (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || c >= 0x80
 }
 
 // firstWord splits text after its first word, skipping leading white space. "?", the alias of HELP, counts as a word.

@@ -121,7 +121,7 @@ func peerOf(uid uint32, groups []uint32, privilegedGroup string) Peer {
 	}
 	if g, err := user.LookupGroup(privilegedGroup); err == nil {
 		gid, err := strconv.ParseUint(g.Gid, 10, 32)
-		p.Privileged = p.Privileged || err == nil && slices.Contains(groups, uint32(gid))
+		p.Privileged = p.Privileged || (err == nil && slices.Contains(groups, uint32(gid)))
 	}
 	return p
 }

@@ -36,8 +36,8 @@ func (c *Cluster) addEvents() {
 		k := key{e.Kind, e.ID, e.Text}
 		if at, ok := latest[k]; ok {
 			first := &c.Events[at]
-			if e.ID != "" || e.Kind == report.NodeEvent && e.Time.Sub(first.Time) < sameEventWithin &&
-				!slices.Contains(first.SeenBy, e.SeenBy[0]) {
+			if e.ID != "" || (e.Kind == report.NodeEvent && e.Time.Sub(first.Time) < sameEventWithin &&
+				!slices.Contains(first.SeenBy, e.SeenBy[0])) {
 				first.SeenBy = append(first.SeenBy, e.SeenBy[0])
 				continue
 			}

@@ -46,7 +46,7 @@ func (r Rules) Fold(text []byte) []byte {
 	}
 	plain := true
 	for _, b := range text {
-		if b >= utf8.RuneSelf || r&Case != 0 && b >= 'A' && b <= 'Z' {
+		if b >= utf8.RuneSelf || (r&Case != 0 && b >= 'A' && b <= 'Z') {
 			plain = false
 			break
 		}

@@ -151,7 +151,7 @@ const excerptTokens = 10
 // excerpt returns the text around the failure, with f.mark in brackets. To match Cassandra, it drops line breaks and
 // measures a string token without its quotes.
 func excerpt(src string, f failure, readEnd int32, markEnd int) string {
-	if f.mark.kind == tokEOF || f.at.kind == tokEOF && !f.behind {
+	if f.mark.kind == tokEOF || (f.at.kind == tokEOF && !f.behind) {
 		return ""
 	}
 	pieces := pieces(src, int(f.at.start))

@@ -27,7 +27,7 @@ func (p *parser) createFunction(replace bool) Statement {
 	p.expect(kwReturns)
 	s.Returns = p.typeExpr()
 	p.expect(kwLanguage)
-	if p.at(tokIdent) || isName(p.tok.kind) && !p.at(tokQuoted) {
+	if p.at(tokIdent) || (isName(p.tok.kind) && !p.at(tokQuoted)) {
 		s.Language = p.text(p.tok)
 		p.advance()
 	} else {

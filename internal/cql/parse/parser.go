@@ -248,7 +248,7 @@ func isColumnName(k kind) bool { return isName(k) || k == tokEmptyQuoted }
 
 // isFunctionName reports whether a token can be the last part of a function's name.
 func isFunctionName(k kind) bool {
-	return isName(k) && !isSpecial(k) || k == kwCount || k == kwToken
+	return (isName(k) && !isSpecial(k)) || k == kwCount || k == kwToken
 }
 
 // nameText returns the text of an identifier: lower case unless quoted.

@@ -57,7 +57,7 @@ func (n QualifiedName) print(w *printer) {
 
 // name writes an identifier.
 func (w *printer) name(s string) {
-	if k := keyword(s); k != tokIdent && !isName(k) || !isPlain(s) {
+	if k := keyword(s); (k != tokIdent && !isName(k)) || !isPlain(s) {
 		w.quotedName(s)
 		return
 	}

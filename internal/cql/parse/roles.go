@@ -224,7 +224,7 @@ func isPermission(k kind) bool {
 // word is a role if TO or FROM follows.
 func (p *parser) atPermission() bool {
 	k := p.tok.kind
-	if k == kwAll || isPermission(k) && !isReserved(k) {
+	if k == kwAll || (isPermission(k) && !isReserved(k)) {
 		next := p.peek()
 		return next != kwTo && next != kwFrom
 	}

@@ -134,7 +134,7 @@ func (p *parser) selectionGroup() Expr {
 		return &Negate{X: p.selectionGroup()}
 	}
 	e := p.primary()
-	if p.failed || !p.at(tokDot) && !p.at(tokLBracket) {
+	if p.failed || (!p.at(tokDot) && !p.at(tokLBracket)) {
 		return e
 	}
 	before := p.save()

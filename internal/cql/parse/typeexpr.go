@@ -154,10 +154,10 @@ func (p *parser) typeName() QualifiedName {
 		first = p.tok
 	}
 	switch k := first.kind; {
-	case (isNative(k) || isSpecial(k) && k != kwKey) && n.Keyspace == "":
+	case (isNative(k) || (isSpecial(k) && k != kwKey)) && n.Keyspace == "":
 		p.advance()
 		p.mismatch(tokDot)
-	case !isName(k) || isNative(k) || isSpecial(k) && k != kwKey:
+	case !isName(k) || isNative(k) || (isSpecial(k) && k != kwKey):
 		p.noViable()
 	default:
 		n.Name = p.name()

@@ -298,7 +298,7 @@ func TestPause(t *testing.T) {
 			wire = wire[n:]
 			for range 3 {
 				e, ok, err := d.Next()
-				if err != nil || ok && (e.Stream != next || int(e.Length) != int(next)) {
+				if err != nil || (ok && (e.Stream != next || int(e.Length) != int(next))) {
 					t.Fatalf("%+v: at %d: %+v %v", m, next, e.Header, err)
 				}
 				if ok {

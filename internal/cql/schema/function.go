@@ -176,7 +176,7 @@ func (k *Keyspace) WithNote(key string, n Note) *Keyspace {
 func (k *Keyspace) NoteStatements(kind, partKind, name string) (out []string) {
 	for _, key := range slices.Sorted(maps.Keys(k.Notes)) {
 		parts := strings.Split(key, "\x00")
-		if parts[1] != name || parts[0] != kind && parts[0] != partKind {
+		if parts[1] != name || (parts[0] != kind && parts[0] != partKind) {
 			continue
 		}
 		on := parts[0] + " " + types.QuoteName(k.Name)

@@ -53,7 +53,7 @@ func (x *Index) SASI(t *types.Type) SASI {
 	switch x.SASIAnalyzer() {
 	case "NonTokenizingAnalyzer":
 		s.Rules = fold.Form
-		if sensitive, given := x.Options["case_sensitive"]; given && !strings.EqualFold(sensitive, "true") ||
+		if sensitive, given := x.Options["case_sensitive"]; (given && !strings.EqualFold(sensitive, "true")) ||
 			is("normalize_lowercase") || is("normalize_uppercase") {
 			s.Rules |= fold.Case
 		}

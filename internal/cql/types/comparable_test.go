@@ -40,7 +40,7 @@ func checkPair(t *testing.T, ts []*Type, rev []bool, a, b []byte) {
 	ea := AppendClustering(nil, ts, rev, [][]byte{a, two})
 	eb := AppendClustering(nil, ts, rev, [][]byte{b, one})
 	cmp := bytes.Compare(ea, eb)
-	if want == 0 && cmp <= 0 || want != 0 && cmp != sign(want) {
+	if (want == 0 && cmp <= 0) || (want != 0 && cmp != sign(want)) {
 		t.Fatalf("%s reversed %v: %x, %x: %d, want %d\n%x\n%x", ts[0], rev[0], a, b, cmp, want, ea, eb)
 	}
 	for _, after := range []bool{false, true} {

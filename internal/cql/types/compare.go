@@ -114,7 +114,7 @@ func (t *Type) uuidWords(v []byte) (hi, lo uint64) {
 // trimVarInt returns the shortest two's complement form of b, without redundant leading 00 or FF bytes. b must not be
 // empty.
 func trimVarInt(b []byte) []byte {
-	for len(b) > 1 && (b[0] == 0 && b[1] < 0x80 || b[0] == 0xff && b[1] >= 0x80) {
+	for len(b) > 1 && ((b[0] == 0 && b[1] < 0x80) || (b[0] == 0xff && b[1] >= 0x80)) {
 		b = b[1:]
 	}
 	return b

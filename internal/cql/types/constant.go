@@ -83,7 +83,7 @@ var assignable = [...]uint8{
 
 // Accepts reports whether constants of that kind can be values of t.
 func (t *Type) Accepts(kind ConstantKind) bool {
-	return int(t.Kind) < len(assignable) && assignable[t.Kind]&(1<<kind) != 0 || t.Kind == Tuple
+	return (int(t.Kind) < len(assignable) && assignable[t.Kind]&(1<<kind) != 0) || t.Kind == Tuple
 }
 
 // ParseConstant converts a constant to a value of type t. text is the literal as written, without the quotes of a

@@ -148,7 +148,7 @@ func (t *Type) encodeSequence(v reflect.Value) ([]byte, error) {
 	default:
 		return nil, fmt.Errorf("unsupported conversion")
 	}
-	if t.Kind == Tuple && v.Len() > len(t.Elems) || t.Kind == Vector && v.Len() != t.Dimension {
+	if (t.Kind == Tuple && v.Len() > len(t.Elems)) || (t.Kind == Vector && v.Len() != t.Dimension) {
 		return nil, fmt.Errorf("wrong number of elements: %d", v.Len())
 	}
 	var elems [][]byte

@@ -88,7 +88,7 @@ func TestEncodeDecode(t *testing.T) {
 			t.Errorf("%s %v: literal %s", c.typ, c.in, lit)
 		}
 		out, err := Decode(typ, b)
-		if err != nil || !reflect.DeepEqual(out, c.out) && !sameDec(out, c.out) {
+		if err != nil || (!reflect.DeepEqual(out, c.out) && !sameDec(out, c.out)) {
 			t.Errorf("%s %v: decoded %#v, %v", c.typ, c.in, out, err)
 		}
 	}
@@ -151,7 +151,7 @@ func TestLiteralsReadBack(t *testing.T) {
 			text = strings.ReplaceAll(strings.Trim(literal, "'"), "''", "'")
 		}
 		back, err := typ.ParseConstant(kind, text)
-		if err != nil || typ.Compare(back, v) != 0 && !bytes.Equal(back, v) && !isMapped(v) {
+		if err != nil || (typ.Compare(back, v) != 0 && !bytes.Equal(back, v) && !isMapped(v)) {
 			t.Fatalf("%s %x: %s: %x, %v", typ, v, literal, back, err)
 		}
 	}

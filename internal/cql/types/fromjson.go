@@ -145,7 +145,7 @@ func (t *Type) FromJSON(zone *time.Location, v any) ([]byte, error) {
 		}
 	case VarInt, Decimal:
 		b, err := t.constantFromJSON(zone, javaText(v))
-		if err != nil || len(b) == 0 && t.Kind == VarInt {
+		if err != nil || (len(b) == 0 && t.Kind == VarInt) {
 			return nil, badValue("Value '%s' is not a valid representation of a %s value", javaText(v), t.Kind)
 		}
 		return b, nil

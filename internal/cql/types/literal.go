@@ -150,7 +150,7 @@ func appendJavaFloat(b []byte, f float64, size int) []byte {
 	case math.IsInf(f, -1):
 		return append(b, "-Infinity"...)
 	}
-	if m := math.Abs(f); m == 0 || m >= 1e-3 && m < 1e7 {
+	if m := math.Abs(f); m == 0 || (m >= 1e-3 && m < 1e7) {
 		b = strconv.AppendFloat(b, f, 'f', -1, size)
 		if f == math.Trunc(f) {
 			b = append(b, ".0"...)

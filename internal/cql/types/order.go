@@ -36,7 +36,7 @@ func (t *Type) SortBytes(v []byte) int {
 
 // needsSorting reports whether values of the type contain a set or map that Sorted must put in order.
 func (t *Type) needsSorting() bool {
-	return t.Kind == Set || t.Kind == Map || t.Kind == List && t.Elems[0].needsSorting()
+	return t.Kind == Set || t.Kind == Map || (t.Kind == List && t.Elems[0].needsSorting())
 }
 
 func (t *Type) isSorted(v []byte) bool {

@@ -45,7 +45,7 @@ func TestTimeUUIDBoundsOfAMillisecond(t *testing.T) {
 		order := [][16]byte{before, first, id, last, after}
 		for i := 1; i < len(order); i++ {
 			a, b := order[i-1][:], order[i][:]
-			if typ.Compare(a, b) > 0 || bytes.Equal(a, b) && i != 2 {
+			if typ.Compare(a, b) > 0 || (bytes.Equal(a, b) && i != 2) {
 				t.Fatalf("%x is not before %x", a, b)
 			}
 		}

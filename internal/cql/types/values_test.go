@@ -68,7 +68,7 @@ func TestValues(t *testing.T) {
 		v := unhex(t, h)
 		err := typ.Validate(v)
 		if want, bad := strings.CutPrefix(rest, "bad "); bad {
-			if err == nil || want != "?" && err.Error() != want {
+			if err == nil || (want != "?" && err.Error() != want) {
 				t.Errorf("%s: %s: %v", typ, line, err)
 			}
 			return

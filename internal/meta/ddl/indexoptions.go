@@ -90,7 +90,7 @@ func checkFolding(col *schema.Column, x *schema.Index) error {
 	case "values":
 		typ = elems[len(elems)-1]
 	}
-	if typ.Kind != types.Text && typ.Kind != types.ASCII || x.Part == "entries" {
+	if (typ.Kind != types.Text && typ.Kind != types.ASCII) || x.Part == "entries" {
 		return invalid("CQL type %s cannot be analyzed.", typ)
 	}
 	return nil

@@ -73,7 +73,7 @@ func CheckMergedFunctions(before, after, in *schema.Keyspace) error {
 			// While a function masks the live columns, it can change only with the permission to alter their table.
 			trusted, now := stillMasks(f, in.Tables[table], before.Tables[table]), after.Functions[f.Signature()]
 			fits := now != nil && now.Returns.String() == f.Returns.String()
-			if !fits || !trusted && !slices.Equal(overloads(after, f.Name), overloads(in, f.Name)) {
+			if !fits || (!trusted && !slices.Equal(overloads(after, f.Name), overloads(in, f.Name))) {
 				return invalid("Cannot add table %s.%s: function %s, which masks a column, exists with another "+
 					"definition; %s", in.Name, table, f.Name, remedy)
 			}
@@ -165,7 +165,7 @@ func (s *Catalog) addTables(ks, in *schema.Keyspace) (*schema.Keyspace, error) {
 			if base := added.Table(t.View.Base); base == nil || base.View != nil {
 				return nil, invalid("Cannot add materialized view %s without its table", t.QualifiedName())
 			}
-			for i := 1; ks.Tables[t.Name] != nil || t.Name != def.Name && in.Tables[t.Name] != nil; i++ {
+			for i := 1; ks.Tables[t.Name] != nil || (t.Name != def.Name && in.Tables[t.Name] != nil); i++ {
 				t.Name = fmt.Sprintf("%s_%d", def.Name, i)
 			}
 		}

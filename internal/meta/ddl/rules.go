@@ -238,7 +238,7 @@ func (c CopyTable) apply(s *Catalog) (*Catalog, error) {
 func (s *Catalog) withNotesOf(c CopyTable, from, to *schema.Keyspace) (*Catalog, error) {
 	for key, n := range from.Notes {
 		parts := strings.Split(key, "\x00")
-		if parts[1] != c.From || parts[0] != "TABLE" && parts[0] != "COLUMN" {
+		if parts[1] != c.From || (parts[0] != "TABLE" && parts[0] != "COLUMN") {
 			continue
 		}
 		if !c.Notes {

@@ -37,7 +37,7 @@ func TestBenchBulkLoad(t *testing.T) {
 			files, _ := filepath.Glob(filepath.Join(data.dir, "*-big-*"))
 			err := os.MkdirAll(dir, 0o700)
 			for _, file := range files {
-				if one.checksums || !strings.HasSuffix(file, "Checksums.db") && !strings.HasSuffix(file, "TOC.txt") {
+				if one.checksums || (!strings.HasSuffix(file, "Checksums.db") && !strings.HasSuffix(file, "TOC.txt")) {
 					err = cmp.Or(err, os.Link(file, filepath.Join(dir, filepath.Base(file))))
 				}
 			}

@@ -197,7 +197,7 @@ func readSmallPartitions(t *testing.T, c *client.Conn, reads int, count int64) e
 			return err
 		}
 		rows, err := res.All()
-		if err != nil || (len(rows) == 1) != (k < count) || len(rows) > 0 && !bytes.Equal(rows[0][0], key) {
+		if err != nil || (len(rows) == 1) != (k < count) || (len(rows) > 0 && !bytes.Equal(rows[0][0], key)) {
 			return errors.Join(err, fmt.Errorf("key %d has the rows %x", k, rows))
 		}
 	}

@@ -178,7 +178,7 @@ func (l *checkedLoad) note(text string, level helenus.Consistency, err error) bo
 	} else if err != nil {
 		outcome = "connection lost"
 	}
-	if err != nil && !history.Explained(err, true) || errors.Is(err, context.DeadlineExceeded) {
+	if (err != nil && !history.Explained(err, true)) || errors.Is(err, context.DeadlineExceeded) {
 		l.t.Errorf("%.200s at %s: %v", text, level, err)
 	}
 	l.mu.Lock()

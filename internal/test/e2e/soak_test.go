@@ -378,7 +378,7 @@ func (s *soak) checkGrowth() {
 			early, late := quarterMedian(line, 1), quarterMedian(line, 3)
 			levels = append(levels, fmt.Sprintf("%.0f to %.0f", early, late))
 			switch {
-			case !judged || g.scope == unchecked || g.scope == ofProcess && n >= soakSteady:
+			case !judged || g.scope == unchecked || (g.scope == ofProcess && n >= soakSteady):
 			case math.IsNaN(early + late):
 				s.t.Errorf("%s: line %d has no samples", g.Title, n+1)
 			case grows(early, late, g.slack):

@@ -226,7 +226,7 @@ func (b *Recorder) note(key int, call int64, q request, a response) {
 		}
 	}
 	b.counts[what]++
-	if a.outcome == never || !q.write && a.outcome != done {
+	if a.outcome == never || (!q.write && a.outcome != done) {
 		return
 	}
 	returned := b.clock

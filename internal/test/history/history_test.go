@@ -54,7 +54,7 @@ func TestShortcuts(t *testing.T) {
 		if q.write && holds {
 			return a.outcome != refused, then
 		}
-		return a.outcome == unknown || a.value == now && q.write == (a.outcome == refused), now
+		return a.outcome == unknown || (a.value == now && q.write == (a.outcome == refused)), now
 	}}
 	verdicts := map[bool]int{}
 	for seed := range uint64(3000) {

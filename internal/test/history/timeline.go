@@ -463,7 +463,7 @@ func (l *Timeline) allows(p Place, v Value, e Expectation) bool {
 	switch p.Table {
 	case counted:
 		for _, w := range writes {
-			if has := v.Number&w.leaves.Number != 0; has && e.forbids(w) || !has && e.requires(w) {
+			if has := v.Number&w.leaves.Number != 0; (has && e.forbids(w)) || (!has && e.requires(w)) {
 				return false
 			}
 			v.Number &^= w.leaves.Number

@@ -53,7 +53,7 @@ func (c *Generator) index() string {
 	x := index{name: fmt.Sprintf("i%d", len(c.indexes)), col: col}
 	switch t := col.typ; {
 	case t.Kind == types.Duration || t.Kind == types.Vector || t.Kind == types.Tuple ||
-		t.Kind == types.UDT && !t.Frozen || c.Compact:
+		(t.Kind == types.UDT && !t.Frozen) || c.Compact:
 		return "" // what none is for, or only one of Cassandra's two kinds
 	case t.IsCollection() && t.Frozen:
 		x.part = "FULL"

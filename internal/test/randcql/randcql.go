@@ -606,7 +606,7 @@ func (c *Generator) insert() string {
 	}
 	text := "INSERT INTO t (" + strings.Join(names, ", ") + ") VALUES (" + strings.Join(values, ", ") + ")"
 	// Among timestamps of the future ours are above them, and Cassandra's are not.
-	if c.Conditional || c.Wild && c.base < futureMicros && c.Some(2) {
+	if c.Conditional || (c.Wild && c.base < futureMicros && c.Some(2)) {
 		text += " IF NOT EXISTS"
 	}
 	return text + c.using()

@@ -121,7 +121,7 @@ func walkSize(rnd *rand.Rand, g balance.Goal, n int) int {
 	switch {
 	case len(g.Objective) > 0 && g.Objective[0] == balance.ByBytes:
 		return []int{8, 9, 10, 12, 12, 10, 9, 8}[n]
-	case g.Mode == balance.ModeReplicated || g.Racks == balance.RacksRequire || n > 5 && g.Tolerance != "":
+	case g.Mode == balance.ModeReplicated || g.Racks == balance.RacksRequire || (n > 5 && g.Tolerance != ""):
 		sizes = []int{10, 12, 14}
 	}
 	return sizes[rnd.IntN(len(sizes))]

@@ -35,7 +35,7 @@ func TestEpochsFindBugs(t *testing.T) {
 			errs = append(errs, e.observe(fmt.Sprint("n", x[0]), meta.Epoch(x[1]), [32]byte{byte(x[2])}))
 		}
 		err := errors.Join(errs...)
-		if s.want == "" && err != nil || s.want != "" && (err == nil || !strings.Contains(err.Error(), s.want)) {
+		if (s.want == "" && err != nil) || (s.want != "" && (err == nil || !strings.Contains(err.Error(), s.want))) {
 			t.Errorf("%v: %v", s.says, err)
 		}
 	}
@@ -73,7 +73,7 @@ func TestConvergenceFindsBugs(t *testing.T) {
 		}, nil, "and 20 more"},
 	} {
 		err := Convergence(copies(s.change), s.owners)
-		if s.want == "" && err != nil || s.want != "" && (err == nil || !strings.Contains(err.Error(), s.want)) {
+		if (s.want == "" && err != nil) || (s.want != "" && (err == nil || !strings.Contains(err.Error(), s.want))) {
 			t.Errorf("want %q: %v", s.want, err)
 		}
 	}
@@ -145,8 +145,8 @@ func TestLeaksFindsBugs(t *testing.T) {
 				}
 				release := l.plant(t, w, n)
 				err = w.Leaks()
-				if l.want == "" && err != nil ||
-					l.want != "" && (err == nil || !strings.Contains(err.Error(), l.want)) {
+				if (l.want == "" && err != nil) ||
+					(l.want != "" && (err == nil || !strings.Contains(err.Error(), l.want))) {
 					t.Errorf("want %q: %v", l.want, err)
 				}
 				release()
@@ -173,7 +173,7 @@ func TestFaults(t *testing.T) {
 				t.Errorf("%s is %+v and %+v", f, f, old)
 			}
 			lines[f.String()] = f
-			if f.At < time.Minute || f.At+f.For > 10*time.Minute || f.two && f.A == f.B || f.A >= 5 || f.B >= 5 {
+			if f.At < time.Minute || f.At+f.For > 10*time.Minute || (f.two && f.A == f.B) || f.A >= 5 || f.B >= 5 {
 				t.Errorf("seed %d: %s", seed, f)
 			}
 		}

@@ -156,7 +156,7 @@ func (m *matrix) write(a *Actor, c *matrixCell, live map[helenus.Datacenter]int)
 	_, err := m.queryAs(a, m.coordinator, c.write, text)
 	c.done = err == nil
 	if ok, required, alive := m.enough(c.write, live); ok != (err == nil) ||
-		!ok && !unavailable(err, c.write, required, alive) {
+		(!ok && !unavailable(err, c.write, required, alive)) {
 		return fmt.Errorf("%s at %s with %v alive: %w; want %v, %d required, %d alive", c.does, c.write, live, err, ok,
 			required, alive)
 	}
@@ -166,7 +166,7 @@ func (m *matrix) write(a *Actor, c *matrixCell, live map[helenus.Datacenter]int)
 func (m *matrix) read(a *Actor, c *matrixCell, live map[helenus.Datacenter]int) error {
 	got, err := m.queryAs(a, m.coordinator, c.read, fmt.Sprintf("SELECT v FROM ks.m WHERE k = '%s'", c.key))
 	ok, required, alive := m.enough(c.read, live)
-	if ok != (err == nil) || !ok && !unavailable(err, c.read, required, alive) {
+	if ok != (err == nil) || (!ok && !unavailable(err, c.read, required, alive)) {
 		return fmt.Errorf("read at %s with %v alive: %w; want %v, %d required, %d alive", c.read, live, err, ok,
 			required, alive)
 	}
@@ -179,7 +179,7 @@ func (m *matrix) read(a *Actor, c *matrixCell, live map[helenus.Datacenter]int) 
 	}
 	dc := m.coordinator.options.Datacenter
 	certain := Overlap(m.by, Level{c.write, dc}, Level{c.read, dc})
-	if !ok || c.done && got == after || (!c.done || !certain) && got == before {
+	if !ok || (c.done && got == after) || ((!c.done || !certain) && got == before) {
 		return nil
 	}
 	return fmt.Errorf("%s at %s (done: %v), read at %s with %v alive: %q", c.does, c.write, c.done, c.read, live, got)

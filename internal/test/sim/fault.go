@@ -115,7 +115,7 @@ func choose(r *rand.Rand, nodes int, of []Kind) Fault {
 		for _, o := range of {
 			wanted = wanted || o == k.kind
 		}
-		if !wanted || nodes < 2 && k.two {
+		if !wanted || (nodes < 2 && k.two) {
 			continue
 		}
 		for range k.weight {
@@ -190,7 +190,7 @@ func (s *Sim) startFault(nodes []*Node, f Fault) {
 		a.SetDiskFull(true)
 	case LoseNode, LoseDatacenter:
 		for _, x := range nodes {
-			if x == a || f.Kind == LoseDatacenter && x.options.Datacenter == a.options.Datacenter {
+			if x == a || (f.Kind == LoseDatacenter && x.options.Datacenter == a.options.Datacenter) {
 				x.Lose()
 			}
 		}
@@ -262,7 +262,7 @@ func (s *Sim) cut(nodes []*Node, f Fault, on bool) {
 			case CutOneWay:
 				blocked = i == f.A && j == f.B
 			case CutBoth:
-				blocked = i == f.A && j == f.B || i == f.B && j == f.A
+				blocked = (i == f.A && j == f.B) || (i == f.B && j == f.A)
 			case Mute:
 				blocked = i == f.A && j != f.A
 			case Deaf:

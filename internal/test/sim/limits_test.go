@@ -36,7 +36,7 @@ func TestTombstoneLimits(t *testing.T) {
 							func(req *proto.Request) { req.Params.Consistency = helenus.Quorum },
 							"SELECT * FROM ks.d WHERE k = '"+keys[i]+"'")
 						if err == nil && (len(res.Warnings) != warnings ||
-							warnings > 0 && !strings.Contains(res.Warnings[0], "20 tombstone cells")) {
+							(warnings > 0 && !strings.Contains(res.Warnings[0], "20 tombstone cells"))) {
 							err = fmt.Errorf("key %d through %s: warnings %q", i, n.name, res.Warnings)
 						}
 						return err

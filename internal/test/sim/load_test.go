@@ -96,7 +96,7 @@ func (l *loading) start() (wait func(words string) load.Progress) {
 	return func(words string) load.Progress {
 		if !l.RunUntil(5*time.Minute, done.Load) {
 			l.Errorf("the load did not finish")
-		} else if (err == nil) != (words == "") || err != nil && !strings.Contains(err.Error(), words) {
+		} else if (err == nil) != (words == "") || (err != nil && !strings.Contains(err.Error(), words)) {
 			l.Errorf("the load ended with %v, want %q", err, words)
 		}
 		return loader.Progress()

@@ -196,7 +196,7 @@ func (r *testCluster) allAtQuorums() {
 			}
 			all++
 			text += fmt.Sprintf(" %s has %s,", c.Node, held)
-			if n, _ := strconv.ParseInt(held, 10, 64); n >= number || n == 0 && g.deletedSince(number) {
+			if n, _ := strconv.ParseInt(held, 10, 64); n >= number || (n == 0 && g.deletedSince(number)) {
 				have++
 			}
 		}

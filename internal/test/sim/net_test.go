@@ -144,7 +144,7 @@ func TestReorder(t *testing.T) {
 			})
 		}
 		h.act(scripts...)
-		if len(order) != 6 || order[0] == 0 && order[1] == 1 && order[2] == 2 && order[3] == 3 {
+		if len(order) != 6 || (order[0] == 0 && order[1] == 1 && order[2] == 2 && order[3] == 3) {
 			t.Errorf("order %v", order)
 		}
 	})
@@ -310,14 +310,14 @@ func TestCrashAndPowerLoss(t *testing.T) {
 				h.At(time.Millisecond, "end", func() { h.all[1].end(silent) })
 				_ = c.SetReadDeadline(time.Now().Add(time.Second))
 				_, err = c.Read(make([]byte, 1))
-				if silent != errors.Is(err, os.ErrDeadlineExceeded) || !silent && !errors.Is(err, syscall.ECONNRESET) {
+				if silent != errors.Is(err, os.ErrDeadlineExceeded) || (!silent && !errors.Is(err, syscall.ECONNRESET)) {
 					return fmt.Errorf("silent %v: read: %w", silent, err)
 				}
 				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 				defer cancel()
 				_, err = h.all[0].Dial(ctx, h.addr(1))
 				if silent != errors.Is(err, context.DeadlineExceeded) ||
-					!silent && !errors.Is(err, syscall.ECONNREFUSED) {
+					(!silent && !errors.Is(err, syscall.ECONNREFUSED)) {
 					return fmt.Errorf("silent %v: dial: %w", silent, err)
 				}
 				if silent { // after a reboot, old connections are reset

@@ -315,7 +315,7 @@ func (l *incarnation) fs(disk *vfstest.Mem) vfs.FS {
 		return disk
 	}
 	return vfstest.NewFaulty(disk, func(op vfstest.Op) (fault vfstest.Fault) {
-		if l.dead.Load() || !op.Mutates() && n.sim.instantReads.Load() {
+		if l.dead.Load() || (!op.Mutates() && n.sim.instantReads.Load()) {
 			return fault
 		}
 		n.sim.wait(&event{name: n.name + " " + op.String(), owner: l,

@@ -83,7 +83,7 @@ func TestNodetoolEffectsAreObserved(t *testing.T) {
 	scripts := readScripts(t)
 	for _, f := range nodetoolFeatures() {
 		// These ask for what is the case anyway, so the scripts check that outcome, but pass without them.
-		if f.flag != nil && strings.HasPrefix(f.flag.Usage, "Always on: ") ||
+		if (f.flag != nil && strings.HasPrefix(f.flag.Usage, "Always on: ")) ||
 			slices.Contains([]string{"refreshsizeestimates", "invalidatecountercache"}, f.String()) {
 			continue
 		}

@@ -149,7 +149,7 @@ func (w *Write) mayBeOlderThan(age time.Duration) bool {
 
 // mayBeTombstone reports whether the write may have left the register empty.
 func (w *Write) mayBeTombstone() bool {
-	return w.outcome != Refused && !w.undone && (w.Delete || w.TTL > 0 && w.mayBeOlderThan(w.TTL))
+	return w.outcome != Refused && !w.undone && (w.Delete || (w.TTL > 0 && w.mayBeOlderThan(w.TTL)))
 }
 
 // mayFollowPurge reports whether a read may return w although a newer write, the one with the number floor, should be

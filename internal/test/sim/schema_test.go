@@ -363,8 +363,8 @@ func (r *testCluster) readByName(a *Actor, n *Node, p *client.Prepared, round in
 			return fmt.Errorf("columns %q, values %q", names, values)
 		}
 	}
-	if !slices.Contains(names, "k") || round >= 1 && slices.Contains(names, "m") ||
-		round == 3 && slices.Contains(names, "b") {
+	if !slices.Contains(names, "k") || (round >= 1 && slices.Contains(names, "m")) ||
+		(round == 3 && slices.Contains(names, "b")) {
 		return fmt.Errorf("columns %q", names)
 	}
 	return nil

@@ -337,7 +337,7 @@ const deadlockTimeout = time.Hour
 // be nil, returns true.
 func (s *Sim) Run(events int, stop func() bool) {
 	for range events {
-		if !s.next(func() bool { return s.idle() || stop != nil && stop() }) {
+		if !s.next(func() bool { return s.idle() || (stop != nil && stop()) }) {
 			return
 		}
 	}

@@ -183,7 +183,7 @@ func (d *describer) shape(encoding, key string, t types.Type) string {
 	if named, ok := t.(*types.Named); ok {
 		for method := range named.Methods() {
 			if name := method.Name(); name == "Marshal"+strings.ToUpper(encoding) ||
-				encoding == "cbor" && name == "MarshalBinary" || encoding == "json" && name == "MarshalText" {
+				(encoding == "cbor" && name == "MarshalBinary") || (encoding == "json" && name == "MarshalText") {
 				return name
 			}
 		}

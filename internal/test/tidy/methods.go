@@ -76,7 +76,7 @@ func Exported(src *Source) []Finding {
 		for _, d := range f.AST.Decls {
 			fn, ok := d.(*ast.FuncDecl)
 			if !ok || f.Test || fn.Doc != nil || !fn.Name.IsExported() ||
-				fn.Recv != nil && (plainMethods[fn.Name.Name] || !ast.IsExported(receiver(fn))) {
+				(fn.Recv != nil && (plainMethods[fn.Name.Name] || !ast.IsExported(receiver(fn)))) {
 				continue
 			}
 			findings = append(findings,

@@ -126,7 +126,7 @@ func moduleOf(imp string) (string, []string) {
 
 func forbidden(pkg, imp string) bool {
 	for _, s := range forbiddenImports[pkg] {
-		if _, ours := own(imp); imp == s || s == "*" && ours {
+		if _, ours := own(imp); imp == s || (s == "*" && ours) {
 			return true
 		}
 	}

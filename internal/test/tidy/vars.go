@@ -41,7 +41,7 @@ func Variables(src *Source) []Finding {
 // are exempt from the latter.
 func Checked(src *Source) (findings []Finding) {
 	src.Files(func(p *Package, f *File) {
-		if top, _, _ := strings.Cut(p.Path, "/"); f.Test || top != "agent" && top != "store" {
+		if top, _, _ := strings.Cut(p.Path, "/"); f.Test || (top != "agent" && top != "store") {
 			return
 		}
 		ast.Inspect(f.AST, func(n ast.Node) bool {

@@ -143,7 +143,7 @@ func words(name string) []string {
 	runes := []rune(name)
 	for i, r := range runes {
 		lowerNext := i+1 < len(runes) && unicode.IsLower(runes[i+1])
-		if r == '_' || unicode.IsUpper(r) && (i > 0 && unicode.IsLower(runes[i-1]) || lowerNext) {
+		if r == '_' || (unicode.IsUpper(r) && ((i > 0 && unicode.IsLower(runes[i-1])) || lowerNext)) {
 			flush()
 		}
 		if r != '_' {
