@@ -193,7 +193,9 @@ func (c *comparison) write(name string, l load, count, workers uint64) error {
 	for i, rs := range results {
 		sum := rs[len(rs)-1]
 		for _, r := range rs[:len(rs)-1] {
-			sum.Rows, sum.Took, sum.Used = sum.Rows+r.Rows, sum.Took+r.Took, sum.Used.plus(r.Used)
+			sum.Rows += r.Rows
+			sum.Took += r.Took
+			sum.Used = sum.Used.plus(r.Used)
 		}
 		sums = append(sums, sum)
 		fmt.Fprintf(&c.states, "- %s, after \"%s\": %.2f bytes of SSTables and %.2f of log per byte of data; %s.\n",
@@ -256,7 +258,7 @@ func (c *comparison) row(name string, rs []result, writes bool) {
 		}
 		return fmt.Sprintf("%.2f : %.2f", a, b)
 	}
-	written, read, hits := "", "", ""
+	var written, read, hits string
 	if writes {
 		written = bytes(func(r result) int64 { return r.Used.Written }, userBytes)
 	} else {

@@ -52,7 +52,9 @@ func parsePlan(args []string) (p plan, rest []string, err error) {
 	case p.block&(p.block-1) != 0:
 		err = fmt.Errorf("-block-kib is %d; it must be a power of two", p.block)
 	}
-	p.cache, p.memtable, p.block = p.cache<<20, p.memtable<<20, p.block<<10
+	p.cache <<= 20
+	p.memtable <<= 20
+	p.block <<= 10
 	return p, flags.Args(), err
 }
 

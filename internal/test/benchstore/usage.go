@@ -88,7 +88,7 @@ func waitQuiet() error {
 // dirBytes returns the disk space used by the files below a directory.
 func dirBytes(dir string) (n int64, err error) {
 	err = filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
-		if errors.Is(err, fs.ErrNotExist) || err == nil && d.IsDir() {
+		if errors.Is(err, fs.ErrNotExist) || (err == nil && d.IsDir()) {
 			return nil
 		}
 		if err != nil {

@@ -146,7 +146,11 @@ func TestConditional(t *testing.T) {
 }
 
 func TestPaging(t *testing.T) {
-	const total, workers, batch = 100_000, 16, 50
+	const (
+		total   = 100_000
+		workers = 16
+		batch   = 50
+	)
 	s, _ := open(t)
 	must(t, s, "CREATE TABLE pg (k int, c int, v text, PRIMARY KEY (k, c))")
 	var wg sync.WaitGroup

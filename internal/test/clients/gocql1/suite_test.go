@@ -74,7 +74,9 @@ func TestSuite(t *testing.T) {
 
 // values checks that values round-trip. The driver does not support dates, times and small integers in protocol v3.
 func values(t *testing.T, s *gocql.Session, name string) {
-	table, marks, want := "CREATE TABLE every_"+name+" (k int PRIMARY KEY", "?", map[string]any{"k": 1}
+	table := "CREATE TABLE every_" + name + " (k int PRIMARY KEY"
+	marks := "?"
+	want := map[string]any{"k": 1}
 	names, bound := []string{"k"}, []any{1}
 	for i, c := range []struct {
 		kind  string
@@ -89,7 +91,9 @@ func values(t *testing.T, s *gocql.Session, name string) {
 			break
 		}
 		column := fmt.Sprint("c", i)
-		table, marks, want[column] = table+", "+column+" "+c.kind, marks+", ?", c.value
+		table += ", " + column + " " + c.kind
+		marks += ", ?"
+		want[column] = c.value
 		names, bound = append(names, column), append(bound, c.value)
 	}
 	must(t, s, table+")")
@@ -114,7 +118,9 @@ func pages(t *testing.T, s *gocql.Session, name string) {
 			t.Fatal(err)
 		}
 	}
-	iter, c, v, n := s.Query("SELECT c, v FROM pages_"+name+" WHERE k = 1").Iter(), 0, "", 0
+	iter := s.Query("SELECT c, v FROM pages_" + name + " WHERE k = 1").Iter()
+	var c, n int
+	var v string
 	for ; iter.Scan(&c, &v); n++ {
 		if c != n || v != strconv.Itoa(n) {
 			t.Fatalf("row %d is %d %s", n, c, v)
