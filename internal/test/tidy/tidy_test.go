@@ -42,6 +42,7 @@ func TestSourceFollowsRules(t *testing.T) {
 		{"names", Names(src)},
 		{"implements", Implements(src)},
 		{"exported", Exported(src)},
+		{"statements", Statements(src)},
 		{"tests", Tests(src)},
 	}
 	for _, r := range rules {
