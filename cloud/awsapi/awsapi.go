@@ -1,7 +1,7 @@
 // Package awsapi is the client for the parts of the EC2, Auto Scaling, Route 53 and S3 APIs that a cluster uses. Client
 // implements ec2.Cloud with the credentials of the instance's IAM role. Bucket stores backups.
 //
-// The SDK's service packages take minutes to compile, so only agent/daemon imports this package.
+// The SDK's service packages are slow to compile, so only agent/daemon imports this package.
 package awsapi
 
 import (
@@ -18,8 +18,6 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/autoscaling"
 	scaling "github.com/aws/aws-sdk-go-v2/service/autoscaling/types"
-	"github.com/aws/aws-sdk-go-v2/service/ec2"
-	compute "github.com/aws/aws-sdk-go-v2/service/ec2/types"
 	"github.com/aws/aws-sdk-go-v2/service/route53"
 	dns "github.com/aws/aws-sdk-go-v2/service/route53/types"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
@@ -69,22 +67,17 @@ func New(o Options) (*Client, error) {
 	return c, nil
 }
 
-func (c *Client) compute(region string) *ec2.Client {
-	return ec2.New(ec2.Options{Region: region, Credentials: c.credentials, BaseEndpoint: c.endpoint,
-		HTTPClient: c.http})
-}
-
 // Tagged returns the running instances of a region that have the cluster's tag.
 func (c *Client) Tagged(ctx context.Context, region, cluster string) ([]cloud.Machine, error) {
-	return c.describe(ctx, region, compute.Filter{Name: new("tag:" + cloud.ClusterTag), Values: []string{cluster}},
-		compute.Filter{Name: new("instance-state-name"), Values: []string{cloud.Running}})
+	return c.describe(ctx, region, filter{"tag:" + cloud.ClusterTag, []string{cluster}},
+		filter{"instance-state-name", []string{cloud.Running}})
 }
 
 // Describe returns those of the given instances that EC2 lists in this account.
 func (c *Client) Describe(ctx context.Context, region string, ids ...string) (out []cloud.Machine, err error) {
 	// Unlike the parameter InstanceIds, a filter does not fail the whole request if one ID is unknown.
 	for some := range slices.Chunk(ids, filterSizeMax) {
-		found, err := c.describe(ctx, region, compute.Filter{Name: new("instance-id"), Values: some})
+		found, err := c.describe(ctx, region, filter{"instance-id", some})
 		if err != nil {
 			return nil, err
 		}
@@ -93,46 +86,43 @@ func (c *Client) Describe(ctx context.Context, region string, ids ...string) (ou
 	return out, nil
 }
 
-func (c *Client) describe(ctx context.Context, region string, by ...compute.Filter) (out []cloud.Machine, err error) {
+func (c *Client) describe(ctx context.Context, region string, by ...filter) (out []cloud.Machine, err error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	for request := (&ec2.DescribeInstancesInput{Filters: by}); ; {
-		page, err := c.compute(region).DescribeInstances(ctx, request)
-		if err != nil {
+	form := filterForm(by...)
+	for {
+		var page struct {
+			Instances []ec2Instance `xml:"reservationSet>item>instancesSet>item"`
+			NextToken string        `xml:"nextToken"`
+		}
+		if err := c.callEC2(ctx, region, "DescribeInstances", form, &page); err != nil {
 			return nil, fmt.Errorf("list the instances in %s: %w", region, err)
 		}
-		for _, r := range page.Reservations {
-			for i := range r.Instances {
-				out = append(out, machineOf(&r.Instances[i]))
-			}
+		for _, i := range page.Instances {
+			out = append(out, i.machine())
 		}
-		request.NextToken = page.NextToken
-		if aws.ToString(page.NextToken) == "" {
+		if page.NextToken == "" {
 			return out, nil
 		}
+		form.Set("NextToken", page.NextToken)
 	}
 }
 
-func machineOf(i *compute.Instance) cloud.Machine {
-	m := cloud.Machine{ID: aws.ToString(i.InstanceId), Cluster: tagValue(i.Tags, cloud.ClusterTag)}
-	if i.Placement != nil {
-		m.Zone = aws.ToString(i.Placement.AvailabilityZone)
-	}
-	if i.State != nil {
-		m.State = string(i.State.Name)
-	}
-	m.Private, _ = netip.ParseAddr(aws.ToString(i.PrivateIpAddress)) // an address that is missing stays invalid
-	m.Public, _ = netip.ParseAddr(aws.ToString(i.PublicIpAddress))
+// ec2Instance is an instance in the response to DescribeInstances.
+type ec2Instance struct {
+	ID      string `xml:"instanceId"`
+	Zone    string `xml:"placement>availabilityZone"`
+	State   string `xml:"instanceState>name"`
+	Private string `xml:"privateIpAddress"`
+	Public  string `xml:"ipAddress"`
+	Tags    []tag  `xml:"tagSet>item"`
+}
+
+func (i ec2Instance) machine() cloud.Machine {
+	m := cloud.Machine{ID: i.ID, Zone: i.Zone, State: i.State, Cluster: tagValue(i.Tags, cloud.ClusterTag)}
+	m.Private, _ = netip.ParseAddr(i.Private) // an address that is missing stays invalid
+	m.Public, _ = netip.ParseAddr(i.Public)
 	return m
-}
-
-func tagValue(tags []compute.Tag, key string) string {
-	for _, tag := range tags {
-		if aws.ToString(tag.Key) == key {
-			return aws.ToString(tag.Value)
-		}
-	}
-	return ""
 }
 
 func (c *Client) scaling(region string) *autoscaling.Client {

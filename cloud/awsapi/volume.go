@@ -4,11 +4,8 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"net/url"
 	"slices"
-
-	"github.com/aws/aws-sdk-go-v2/aws"
-	"github.com/aws/aws-sdk-go-v2/service/ec2"
-	compute "github.com/aws/aws-sdk-go-v2/service/ec2/types"
 
 	"helenus/cloud"
 )
@@ -16,28 +13,41 @@ import (
 // deviceName is the same for all volumes, so that EC2 refuses to attach a second one to an instance.
 const deviceName = "/dev/sdp"
 
+// ec2Volume is a volume in the response to DescribeVolumes.
+type ec2Volume struct {
+	ID           string `xml:"volumeId"`
+	Zone         string `xml:"availabilityZone"`
+	Snapshot     string `xml:"snapshotId"`
+	SourceVolume string `xml:"sourceVolumeId"`
+	Tags         []tag  `xml:"tagSet>item"`
+	Attachments  []struct {
+		Instance string `xml:"instanceId"`
+		State    string `xml:"status"`
+	} `xml:"attachmentSet>item"`
+}
+
 // Volumes returns the volumes of a cluster's present and former nodes in a region. It leaves out those that are deleted
 // or have failed, and copies, which may have the tags of the original but lack its latest writes.
 func (c *Client) Volumes(ctx context.Context, region, cluster string) (out []cloud.Volume, err error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	// Without MaxResults, the response has only one page.
-	listed, err := c.compute(region).DescribeVolumes(ctx, &ec2.DescribeVolumesInput{Filters: []compute.Filter{
-		{Name: new("tag:" + cloud.ClusterTag), Values: []string{cluster}},
-		{Name: new("status"), Values: []string{"creating", "available", "in-use"}},
-	}})
-	if err != nil {
+	form := filterForm(filter{"tag:" + cloud.ClusterTag, []string{cluster}},
+		filter{"status", []string{"creating", "available", "in-use"}})
+	var listed struct {
+		Volumes []ec2Volume `xml:"volumeSet>item"`
+	}
+	if err := c.callEC2(ctx, region, "DescribeVolumes", form, &listed); err != nil {
 		return nil, fmt.Errorf("list the volumes in %s: %w", region, err)
 	}
 	for _, v := range listed.Volumes {
-		volume := cloud.Volume{ID: aws.ToString(v.VolumeId), Zone: aws.ToString(v.AvailabilityZone),
-			Host: tagValue(v.Tags, cloud.HostTag)}
+		volume := cloud.Volume{ID: v.ID, Zone: v.Zone, Host: tagValue(v.Tags, cloud.HostTag)}
 		for _, a := range v.Attachments {
-			if a.State != compute.VolumeAttachmentStateDetached {
-				volume.Instance = aws.ToString(a.InstanceId)
+			if a.State != "detached" {
+				volume.Instance = a.Instance
 			}
 		}
-		isCopy := aws.ToString(v.SnapshotId) != "" || aws.ToString(v.SourceVolumeId) != ""
+		isCopy := v.Snapshot != "" || v.SourceVolume != ""
 		if volume.Host != "" && !isCopy {
 			out = append(out, volume)
 		}
@@ -49,24 +59,26 @@ func (c *Client) Volumes(ctx context.Context, region, cluster string) (out []clo
 func (c *Client) CreateVolume(ctx context.Context, at cloud.Identity, cluster, host string, s cloud.VolumeSpec) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	values := map[string]string{}
-	maps.Copy(values, s.Tags)
-	values[cloud.ClusterTag], values[cloud.HostTag] = cluster, host
-	var tags []compute.Tag
-	for _, key := range slices.Sorted(maps.Keys(values)) {
-		tags = append(tags, compute.Tag{Key: &key, Value: new(values[key])})
+	form := url.Values{
+		"ClientToken":                     {host},
+		"AvailabilityZone":                {at.Zone},
+		"VolumeType":                      {"gp3"},
+		"Size":                            {fmt.Sprint(s.SizeGiB)},
+		"Encrypted":                       {"true"},
+		"TagSpecification.1.ResourceType": {"volume"},
 	}
-	if _, err := c.compute(at.Region).CreateVolume(ctx, &ec2.CreateVolumeInput{
-		ClientToken:       &host,
-		AvailabilityZone:  &at.Zone,
-		VolumeType:        compute.VolumeTypeGp3,
-		Size:              &s.SizeGiB,
-		Iops:              optional(s.IOPS),
-		Throughput:        optional(s.ThroughputMiB),
-		Encrypted:         new(true),
-		KmsKeyId:          optional(s.KMSKey),
-		TagSpecifications: []compute.TagSpecification{{ResourceType: compute.ResourceTypeVolume, Tags: tags}},
-	}); err != nil {
+	setOptional(form, "Iops", s.IOPS)
+	setOptional(form, "Throughput", s.ThroughputMiB)
+	setOptional(form, "KmsKeyId", s.KMSKey)
+	tags := map[string]string{}
+	maps.Copy(tags, s.Tags)
+	tags[cloud.ClusterTag] = cluster
+	tags[cloud.HostTag] = host
+	for i, key := range slices.Sorted(maps.Keys(tags)) {
+		form.Set(fmt.Sprintf("TagSpecification.1.Tag.%d.Key", i+1), key)
+		form.Set(fmt.Sprintf("TagSpecification.1.Tag.%d.Value", i+1), tags[key])
+	}
+	if err := c.callEC2(ctx, at.Region, "CreateVolume", form, &struct{}{}); err != nil {
 		return fmt.Errorf("create a volume in %s: %w", at.Zone, err)
 	}
 	return nil
@@ -77,18 +89,17 @@ func (c *Client) CreateVolume(ctx context.Context, at cloud.Identity, cluster, h
 func (c *Client) AttachVolume(ctx context.Context, to cloud.Identity, id string) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	request := &ec2.AttachVolumeInput{VolumeId: &id, InstanceId: &to.ID, Device: new(deviceName)}
-	if _, err := c.compute(to.Region).AttachVolume(ctx, request); err != nil {
+	form := url.Values{"VolumeId": {id}, "InstanceId": {to.ID}, "Device": {deviceName}}
+	if err := c.callEC2(ctx, to.Region, "AttachVolume", form, &struct{}{}); err != nil {
 		return fmt.Errorf("attach volume %s: %w", id, err)
 	}
 	return nil
 }
 
-// optional returns a parameter that is omitted if it is zero.
-func optional[T comparable](value T) *T {
+// setOptional sets a parameter unless its value is zero.
+func setOptional[T comparable](form url.Values, name string, value T) {
 	var zero T
-	if value == zero {
-		return nil
+	if value != zero {
+		form.Set(name, fmt.Sprint(value))
 	}
-	return &value
 }
