@@ -21,9 +21,9 @@ type Request interface {
 func Handle[R Request](
 	r *Runner, o operation.Operation[R, report.Job], work func(context.Context, R, *Progress) error,
 ) operation.Handler {
-	r.levels[o.Name] = o.Level
+	r.levels[o.Spec.Name] = o.Spec.Level
 	return o.By(func(_ context.Context, request R) (report.Job, error) {
-		return r.Start(o.Name, request.Target(),
+		return r.Start(o.Spec.Name, request.Target(),
 			func(ctx context.Context, p *Progress) error { return work(ctx, request, p) })
 	})
 }
@@ -33,12 +33,12 @@ func Handle[R Request](
 func HandleResumable[R Request](
 	r *Runner, o operation.Operation[R, report.Job], do func(context.Context, R, *Progress) error,
 ) operation.Handler {
-	assert.That(!o.HasSecrets(), "job: the request of %s has a secret, and must not be stored", o.Name)
+	assert.That(!o.Spec.HasSecrets(), "job: the request of %s has a secret, and must not be stored", o.Spec.Name)
 	of := func(request R) work {
 		return func(ctx context.Context, p *Progress) error { return do(ctx, request, p) }
 	}
-	r.levels[o.Name] = o.Level
-	r.resumers[o.Name] = func(text json.RawMessage) (work, error) {
+	r.levels[o.Spec.Name] = o.Spec.Level
+	r.resumers[o.Spec.Name] = func(text json.RawMessage) (work, error) {
 		var request R
 		err := json.Unmarshal(text, &request)
 		return of(request), err
@@ -46,10 +46,10 @@ func HandleResumable[R Request](
 	return o.By(func(_ context.Context, request R) (report.Job, error) {
 		text, err := json.Marshal(request)
 		if err != nil {
-			return report.Job{}, fmt.Errorf("job: encode the request of %s: %w", o.Name, err)
+			return report.Job{}, fmt.Errorf("job: encode the request of %s: %w", o.Spec.Name, err)
 		}
 		return r.start(&entry{
-			job:     report.Job{ID: uuid.NewString(), Kind: o.Name, Target: request.Target()},
+			job:     report.Job{ID: uuid.NewString(), Kind: o.Spec.Name, Target: request.Target()},
 			request: text,
 		}, of(request))
 	})

@@ -76,7 +76,7 @@ func repaired(
 // verifyAsJob verifies a view as a local job, unless it is too large, and waits for the job.
 func (b *Builder) verifyAsJob(ctx context.Context, v *schema.Table) {
 	limited, done := Builder{opts: b.opts, scanBytesMax: watchedBytesMax}, make(chan struct{})
-	_, err := b.opts.Jobs.Start(operation.VerifyView.Name, v.QualifiedName(),
+	_, err := b.opts.Jobs.Start(operation.VerifyView.Spec.Name, v.QualifiedName(),
 		func(ctx context.Context, p *job.Progress) error {
 			defer close(done)
 			p.Begin(0, "rows")

@@ -67,8 +67,8 @@ func TestConfidentialOperationsAvoidPlaintext(t *testing.T) {
 	}))
 	defer impostor.Close()
 	c := New(impostor.Listener.Addr().String())
-	_, rotate := operation.RotateCA.Verified().Ask(t.Context(), c, report.RotateCARequest{Authority: "key"})
-	_, export := operation.Certificates.Verified().Ask(t.Context(), c, report.Empty{})
+	_, rotate := operation.Verified(operation.RotateCA).Ask(t.Context(), c, report.RotateCARequest{Authority: "key"})
+	_, export := operation.Verified(operation.Certificates).Ask(t.Context(), c, report.Empty{})
 	if !errors.Is(rotate, errUnverified) || !errors.Is(export, errUnverified) {
 		t.Errorf("rotate: %v; export: %v", rotate, export)
 	}

@@ -87,7 +87,7 @@ func verifiedIf[Request, Response any](
 	key string, o operation.Operation[Request, Response],
 ) operation.Operation[Request, Response] {
 	if key != "" {
-		return o.Verified()
+		return operation.Verified(o)
 	}
 	return o
 }
@@ -103,7 +103,7 @@ func (f *follower) command() string {
 // attach follows the job with an ID, or the running one if id is empty. It first gives it the key, if there is one.
 func (f *follower) attach(ctx context.Context, n operation.Node, id, key string) error {
 	if key != "" {
-		if _, err := operation.RestoreKey.Verified().Ask(ctx, n, report.RestoreKey{Key: key}); err != nil {
+		if _, err := operation.Verified(operation.RestoreKey).Ask(ctx, n, report.RestoreKey{Key: key}); err != nil {
 			return err
 		}
 	}

@@ -36,7 +36,7 @@ type restoreNode struct {
 
 func (n *restoreNode) Do(_ context.Context, s *operation.Spec, _ any) (any, error) {
 	n.asked = append(n.asked, s.Name)
-	if s.Name == operation.RestorePlan.Name {
+	if s.Name == operation.RestorePlan.Spec.Name {
 		return report.RestorePlan{Tables: []report.RestoreTable{{From: "ks.t", To: "ks.t", Replaces: true}}}, nil
 	}
 	next := n.states[0]
@@ -71,7 +71,7 @@ func TestRestoreCommand(t *testing.T) {
 			code := cli.Run(t.Context(), cli.Env{Args: strings.Fields("restore ks.t --to latest " + c.flags),
 				In: strings.NewReader(c.input), Out: &out, Err: &out, Dial: func(string) operation.Node { return n }},
 				Module())
-			if (code == 0) != c.succeed || slices.Contains(n.asked, operation.Restore.Name) != c.starts ||
+			if (code == 0) != c.succeed || slices.Contains(n.asked, operation.Restore.Spec.Name) != c.starts ||
 				!strings.Contains(out.String(), c.want) {
 				t.Errorf("%q with input %q: code %d after %v, want %q in\n%s", c.flags, c.input, code, n.asked, c.want,
 					&out)

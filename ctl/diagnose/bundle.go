@@ -58,7 +58,7 @@ func encoded[Request, Response any](
 }
 
 func asJSON[Request, Response any](o operation.Operation[Request, Response]) item {
-	return encoded(o.Name+".json", o, func(r Response) ([]byte, error) { return redactedJSON(r) })
+	return encoded(o.Spec.Name+".json", o, func(r Response) ([]byte, error) { return redactedJSON(r) })
 }
 
 // clusterItems and nodeItems list the contents of a bundle, the most valuable first. Before adding a report, read the

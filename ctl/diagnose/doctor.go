@@ -104,7 +104,7 @@ func unavailable(err error) bool {
 func ask[Request, Response any](
 	ctx context.Context, n operation.Node, o operation.Operation[Request, Response], request Request,
 ) (Response, error) {
-	limited, cancel := context.WithTimeout(ctx, o.Deadline+travelTime)
+	limited, cancel := context.WithTimeout(ctx, o.Spec.Deadline+travelTime)
 	defer cancel()
 	response, err := o.Ask(limited, n, request)
 	if errors.Is(err, context.DeadlineExceeded) {

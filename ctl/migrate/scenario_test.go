@@ -211,7 +211,7 @@ func ask[Request, Response any](
 	r.t.Helper()
 	response, err := op.Ask(context.Background(), n, request)
 	if err != nil {
-		r.fatalf("%s: %v", op.Name, err)
+		r.fatalf("%s: %v", op.Spec.Name, err)
 	}
 	return response
 }

@@ -22,7 +22,7 @@ func joinTokenCmd(c *cli.Context) *cobra.Command {
 	var ttl time.Duration
 	var uses int
 	var quiet bool
-	create := call(c, operation.CreateJoinToken.Verified(), func(args []string) (report.JoinTokenRequest, error) {
+	create := call(c, operation.Verified(operation.CreateJoinToken), func(args []string) (report.JoinTokenRequest, error) {
 		return report.JoinTokenRequest{TTLSeconds: int64(ttl / time.Second), Uses: uses}, cli.CheckMaxArgs(args, 0)
 	}, func(w io.Writer, t report.JoinToken) {
 		if quiet {
@@ -71,10 +71,10 @@ func parseID(list string) parser[report.RevokeRequest] {
 func certCmd(c *cli.Context) *cobra.Command {
 	return cli.Parent(
 		cli.Define("ca", "Print the CA certificates that clients should trust, as PEM", "ctl cert ca",
-			call(c, operation.Certificates.Verified(), noArgs,
+			call(c, operation.Verified(operation.Certificates), noArgs,
 				func(w io.Writer, all report.Certificates) { fmt.Fprint(w, all.Trusted) })),
 		cli.Define("list", "List the CA, the nodes' keys and the client certificates", "ctl cert list",
-			call(c, operation.Certificates.Verified(), noArgs, printCertificates)),
+			call(c, operation.Verified(operation.Certificates), noArgs, printCertificates)),
 		cli.Define("issue <role> <file>", "Issue a client certificate that logs in as a role",
 			"ctl cert issue orders orders.pem --lifetime 2160h", issueCmd(c)),
 		cli.Define("revoke <id>", "Revoke a client certificate, or the key of a node that has joined but never started",
@@ -130,7 +130,7 @@ func issueCmd(c *cli.Context) *cobra.Command {
 			if err != nil {
 				return cli.Usagef("%v", err)
 			}
-			issued, err := operation.IssueCertificate.Verified().Ask(cmd.Context(), c.Node(),
+			issued, err := operation.Verified(operation.IssueCertificate).Ask(cmd.Context(), c.Node(),
 				report.IssueRequest{Role: args[0],
 					PublicKey: string(public), LifetimeSeconds: int64(lifetime / time.Second)})
 			if err == nil {
@@ -151,7 +151,7 @@ func issueCmd(c *cli.Context) *cobra.Command {
 func rotateCACmd(c *cli.Context) *cobra.Command {
 	var file string
 	var finish bool
-	cmd := call(c, operation.RotateCA.Verified(), func(args []string) (r report.RotateCARequest, err error) {
+	cmd := call(c, operation.Verified(operation.RotateCA), func(args []string) (r report.RotateCARequest, err error) {
 		r.Finish = finish
 		if file == "" {
 			return r, cli.CheckMaxArgs(args, 0)

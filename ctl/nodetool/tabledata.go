@@ -27,7 +27,7 @@ func addLargePartitions(ctx context.Context, c *cli.Context, tables []report.Tab
 			report.TablesRequest{Keyspace: t.Keyspace, Tables: []string{t.Table}})
 		if report.KindOf(err) == report.Forbidden {
 			fmt.Fprintln(c.Err, "The keys of large partitions are not shown: they need the access level",
-				operation.LargePartitions.Level)
+				operation.LargePartitions.Spec.Level)
 			return nil
 		}
 		if err != nil && report.KindOf(err) != report.NotFound { // otherwise the table has just been dropped

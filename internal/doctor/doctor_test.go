@@ -397,7 +397,7 @@ func TestCollectReportsEveryFailure(t *testing.T) {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		})
-		ctx, cancel := context.WithTimeout(t.Context(), operation.Doctor.Deadline)
+		ctx, cancel := context.WithTimeout(t.Context(), operation.Doctor.Spec.Deadline)
 		defer cancel()
 		c, err := Collect(ctx, here, func(string) (operation.Node, error) { return hung, nil }, time.Now())
 		if err != nil || ctx.Err() != nil {

@@ -262,7 +262,7 @@ func TestOverviewIsCached(t *testing.T) {
 	asked := 0
 	node := cluster()
 	for i := range node {
-		if node[i].Name == operation.Ring.Name || node[i].Name == operation.Doctor.Name {
+		if node[i].Name == operation.Ring.Spec.Name || node[i].Name == operation.Doctor.Spec.Name {
 			run := node[i].Run
 			node[i].Run = func(ctx context.Context, q any) (any, error) { asked++; return run(ctx, q) }
 		}
@@ -279,7 +279,7 @@ func TestOverviewIsCached(t *testing.T) {
 // TestUnknownIsNotZero checks the overview of a cluster whose nodes are up but do not respond.
 func TestUnknownIsNotZero(t *testing.T) {
 	node := slices.DeleteFunc(cluster(), func(h operation.Handler) bool {
-		return h.Name == operation.History.Name || h.Name == operation.Doctor.Name
+		return h.Name == operation.History.Spec.Name || h.Name == operation.Doctor.Spec.Name
 	})
 	node = append(node, operation.History.By(func(context.Context, report.HistoryRequest) (report.History, error) {
 		return report.History{}, report.Errorf(report.Timeout, "too late")
@@ -336,7 +336,7 @@ func TestRingOfManyTokens(t *testing.T) {
 	}
 	node := cluster()
 	for i := range node {
-		if node[i].Name == operation.Ring.Name {
+		if node[i].Name == operation.Ring.Spec.Name {
 			node[i] = answers(operation.Ring, ring)
 		}
 	}

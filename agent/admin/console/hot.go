@@ -59,7 +59,7 @@ var hotKinds = [...]struct {
 
 func (c *Console) hotPartitions(ctx context.Context, _ *http.Request, out *content) error {
 	// The sample is shared between viewers, so it may not pass the check of the operation that takes it.
-	if need := operation.ProfileLoad.Level; operation.CallerOf(ctx).Level < need {
+	if need := operation.ProfileLoad.Spec.Level; operation.CallerOf(ctx).Level < need {
 		return report.Errorf(report.Forbidden, "This page shows partition keys, so it needs the access level %s.", need)
 	}
 	if err := c.hotLock.Acquire(ctx, 1); err != nil {

@@ -207,7 +207,7 @@ func (c *Console) table(ctx context.Context, r *http.Request, out *content) erro
 func (c *Console) largePartitions(
 	ctx context.Context, at *report.Member, t *overview.Table,
 ) ([]report.LargePartition, error) {
-	if need := operation.LargePartitions.Level; operation.CallerOf(ctx).Level < need {
+	if need := operation.LargePartitions.Spec.Level; operation.CallerOf(ctx).Level < need {
 		return nil, report.Errorf(report.Forbidden, "Partition keys need the access level %s.", need)
 	}
 	list, err := operation.LargePartitions.Ask(ctx, c.to(at),

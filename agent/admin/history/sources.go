@@ -69,7 +69,7 @@ func (e *Events) Audited(self helenus.Endpoint, r audit.Record, operations opera
 		event.Text = "Roles or permissions may have been changed"
 	case r.Scope != "": // it was forwarded, and the member that ran it has its own record
 		return
-	case name == operation.ProfileLoad.Name:
+	case name == operation.ProfileLoad.Spec.Name:
 		return // an open page of hot partitions runs this every few seconds
 	case r.Error != "":
 		event.Text = operationText(name, "failed", self)
@@ -100,9 +100,9 @@ func (e *Events) JobFailed(self helenus.Endpoint, j report.Job) {
 
 // commandNames has the words of ctl for the operations whose names in the API are much different.
 var commandNames = map[string]string{
-	operation.ChangeSetting.Name:  "config set",
-	operation.PersistSetting.Name: "config set --persist",
-	operation.UnsetSetting.Name:   "config unset",
+	operation.ChangeSetting.Spec.Name:  "config set",
+	operation.PersistSetting.Spec.Name: "config set --persist",
+	operation.UnsetSetting.Spec.Name:   "config unset",
 }
 
 func operationText(name, outcome string, node helenus.Endpoint) string {

@@ -195,7 +195,7 @@ func TestDeadline(t *testing.T) {
 		began := time.Now()
 		code, body := ask(s, "GET", "/v1/info", "")
 		if took := time.Since(began); code != 504 || !strings.Contains(body, "timeout") ||
-			took != operation.Info.Deadline {
+			took != operation.Info.Spec.Deadline {
 			t.Errorf("%d %s after %s", code, body, took)
 		}
 	})

@@ -173,7 +173,7 @@ func ask[Request, Response any](
 	defer cancel()
 	response, err := o.Ask(limited, n, request)
 	if err != nil && ctx.Err() == nil && limited.Err() != nil {
-		err = report.Errorf(report.Unreachable, "a node did not respond to %s within %s", o.Name, queryTimeout)
+		err = report.Errorf(report.Unreachable, "a node did not respond to %s within %s", o.Spec.Name, queryTimeout)
 	}
 	return response, err
 }

@@ -50,7 +50,7 @@ func (c *Cluster) Repair(ctx context.Context, r report.RepairRequest) (report.Jo
 		events: make(chan event), started: time.Now(), progressed: time.Now(),
 		file: fmt.Sprintf("repair-%.8x.json", sha256.Sum256(
 			fmt.Append(nil, r.Keyspace, r.Tables, r.StartToken, r.SkipPaxos, r.EndToken)))}
-	job := report.Job{Kind: operation.Repair.Name, Target: r.Target(), Started: x.started}
+	job := report.Job{Kind: operation.Repair.Spec.Name, Target: r.Target(), Started: x.started}
 	// Unknown tables and a bad journal are reported at once instead of waited for.
 	if err := x.readTables(ctx); err != nil {
 		return job, err

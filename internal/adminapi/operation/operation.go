@@ -16,7 +16,12 @@ import (
 )
 
 // Operation is a Spec with static request and response types.
-type Operation[Request, Response any] struct{ *Spec }
+//
+// The compiler generates each of its methods several times for each operation, in this package and again in those that
+// use the operation. It therefore has only two short methods, which are not inlined, and does not embed the Spec.
+type Operation[Request, Response any] struct {
+	Spec *Spec
+}
 
 // Spec describes an operation to servers, clients and the OpenAPI generator.
 type Spec struct {
@@ -42,52 +47,73 @@ type Spec struct {
 // deadlineDefault is enough for any operation that does not write much to disk.
 const deadlineDefault = 30 * time.Second
 
-func define[Request, Response any](level Level, name, path, summary string) Operation[Request, Response] {
-	return Operation[Request, Response]{&Spec{Name: name, Path: path, Summary: summary, Deadline: deadlineDefault,
-		Level: level, Request: reflect.TypeFor[Request](), Response: reflect.TypeFor[Response]()}}
-}
-
 // query defines a read-only operation.
-func query[Request, Response any](level Level, name, path, summary string) Operation[Request, Response] {
-	return define[Request, Response](level, name, path, summary)
+func query[Request, Response any](
+	level Level, name, path, summary string, options ...option,
+) Operation[Request, Response] {
+	return Operation[Request, Response]{
+		complete(Spec{}, level, name, path, summary, (*Request)(nil), (*Response)(nil), options)}
 }
 
 // change defines an operation that changes state and has finished when it responds.
-func change[Request, Response any](level Level, name, path, summary string) Operation[Request, Response] {
-	o := define[Request, Response](level, name, path, summary)
-	o.Changes = true
-	return o
+func change[Request, Response any](
+	level Level, name, path, summary string, options ...option,
+) Operation[Request, Response] {
+	return Operation[Request, Response]{
+		complete(Spec{Changes: true}, level, name, path, summary, (*Request)(nil), (*Response)(nil), options)}
 }
 
 // upload defines a change that receives a stream of bytes; see Spec.Upload.
-func upload[Request, Response any](level Level, name, path, summary string) Operation[Request, Response] {
-	o := change[Request, Response](level, name, path, summary)
-	o.Upload = true
-	return o
+func upload[Request, Response any](
+	level Level, name, path, summary string, options ...option,
+) Operation[Request, Response] {
+	return Operation[Request, Response]{
+		complete(Spec{Changes: true, Upload: true}, level, name, path, summary, (*Request)(nil), (*Response)(nil), options)}
 }
 
 // job defines a long operation, which responds with the job that it has started.
-func job[Request any](level Level, name, path, summary string) Operation[Request, report.Job] {
-	o := change[Request, report.Job](level, name, path, summary)
-	o.Job = true
-	return o
+func job[Request any](
+	level Level, name, path, summary string, options ...option,
+) Operation[Request, report.Job] {
+	return Operation[Request, report.Job]{
+		complete(Spec{Changes: true, Job: true}, level, name, path, summary, (*Request)(nil), (*report.Job)(nil), options)}
 }
 
 // step defines a change that is a part of a larger operation.
-func step[Request, Response any](level Level, name, path, summary string) Operation[Request, Response] {
-	o := change[Request, Response](level, name, path, summary)
-	o.Step = true
-	return o
+func step[Request, Response any](
+	level Level, name, path, summary string, options ...option,
+) Operation[Request, Response] {
+	return Operation[Request, Response]{
+		complete(Spec{Changes: true, Step: true}, level, name, path, summary, (*Request)(nil), (*Response)(nil), options)}
 }
+
+// An option changes a Spec while it is being defined.
+type option func(*Spec)
 
 // within overrides the default deadline.
-func (o Operation[Request, Response]) within(deadline time.Duration) Operation[Request, Response] {
-	o.Deadline = deadline
-	return o
+func within(deadline time.Duration) option {
+	return func(s *Spec) { s.Deadline = deadline }
 }
 
-// Verified returns a copy of the operation with Spec.Confidential set.
-func (o Operation[Request, Response]) Verified() Operation[Request, Response] {
+// complete returns a Spec with the fields of kind and the given values. request and response are nil pointers to the
+// operation's types.
+func complete(kind Spec, level Level, name, path, summary string, request, response any, options []option) *Spec {
+	s := &kind
+	s.Level = level
+	s.Name = name
+	s.Path = path
+	s.Summary = summary
+	s.Request = reflect.TypeOf(request).Elem()
+	s.Response = reflect.TypeOf(response).Elem()
+	s.Deadline = deadlineDefault
+	for _, apply := range options {
+		apply(s)
+	}
+	return s
+}
+
+// Verified returns a copy of an operation with Spec.Confidential set.
+func Verified[Request, Response any](o Operation[Request, Response]) Operation[Request, Response] {
 	spec := *o.Spec
 	spec.Confidential = true
 	return Operation[Request, Response]{&spec}
@@ -118,13 +144,20 @@ type Gateway interface {
 const MemberHeader = "Helenus-Member"
 
 // Ask runs the operation on n.
+//
+//go:noinline
 func (o Operation[Request, Response]) Ask(ctx context.Context, n Node, request Request) (Response, error) {
 	response, err := n.Do(ctx, o.Spec, request)
 	typed, ok := response.(Response)
 	if err == nil && !ok {
-		err = fmt.Errorf("%s returned a %T instead of a %T", o.Name, response, typed)
+		err = o.Spec.wrongResponse(response)
 	}
 	return typed, err
+}
+
+//go:noinline
+func (s *Spec) wrongResponse(response any) error {
+	return fmt.Errorf("%s returned a %T instead of a %s", s.Name, response, s.Response)
 }
 
 // Handler is an operation bound to its implementation.
@@ -134,6 +167,8 @@ type Handler struct {
 }
 
 // By binds the operation to its implementation.
+//
+//go:noinline
 func (o Operation[Request, Response]) By(run func(context.Context, Request) (Response, error)) Handler {
 	return Handler{o.Spec, func(ctx context.Context, request any) (any, error) { return run(ctx, request.(Request)) }}
 }

@@ -73,12 +73,12 @@ func TestRedact(t *testing.T) {
 		Uses  int    `json:"uses"`
 	}
 	op := change[request, report.Empty](Administer, "x", "/x", "")
-	arguments, problem := op.Redact(request{Name: "a", Token: "hunter2", Key: []byte("k")},
+	arguments, problem := op.Spec.Redact(request{Name: "a", Token: "hunter2", Key: []byte("k")},
 		report.Errorf(report.NotFound, "no token hunter2"))
 	if arguments != `{"key":"*******","name":"a","token":"*******"}` || problem != "no token *******" {
 		t.Errorf("%s, %s", arguments, problem)
 	}
-	if !op.HasSecrets() || Flush.HasSecrets() {
+	if !op.Spec.HasSecrets() || Flush.Spec.HasSecrets() {
 		t.Error("HasSecrets does not follow the tags")
 	}
 }

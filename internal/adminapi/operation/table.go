@@ -39,10 +39,10 @@ var (
 		"List the replicas of a partition key.")
 	Version = query[report.Empty, report.Version](View, "version", "/version", "Show this node's version.")
 	Drain   = change[report.Empty, report.Empty](Operate, "drain", "/drain",
-		"Stop serving clients and peers, and flush all memtables.").within(flushDeadline)
+		"Stop serving clients and peers, and flush all memtables.", within(flushDeadline))
 	StopDaemon   = change[report.Empty, report.Empty](Operate, "stopdaemon", "/stop", "Shut the node down.")
 	CheckRestart = step[report.Empty, report.RestartCheck](Operate, "check_restart", "/restart/check",
-		"Check that the installed binary and configuration could start this node.").within(time.Minute)
+		"Check that the installed binary and configuration could start this node.", within(time.Minute))
 )
 
 // Changes of the ring. They continue if the node that received the request goes down.
@@ -67,7 +67,7 @@ var (
 	Movement = query[report.Empty, report.DataMovement](View, "movement", "/movement",
 		"Show the progress of the current data movement.")
 	AbortMovement = change[report.Empty, report.DataMovement](Operate, "abort_movement", "/movement/abort",
-		"Abort the current data movement.").within(abortDeadline)
+		"Abort the current data movement.", within(abortDeadline))
 )
 
 // Changes of replication, and the dry run for new nodes. Each job starts one movement; a repeated request waits for
@@ -92,7 +92,7 @@ var (
 // Ring balancing. It continues if the node that received the request goes down.
 var (
 	BalanceRun = change[report.BalanceRequest, report.Balancing](Operate, "balance_run", "/balance/run",
-		"Start moving tokens until the ring is balanced.").within(balanceDeadline)
+		"Start moving tokens until the ring is balanced.", within(balanceDeadline))
 	BalanceStatus = query[report.Empty, report.Balancing](View, "balance_status", "/balance",
 		"Show the progress of ring balancing.")
 	BalanceOrder = change[report.BalanceOrder, report.Balancing](Operate, "balance_order", "/balance/order",
@@ -130,15 +130,15 @@ var (
 // Backup. Any node serves the first group, and calls the second on the members.
 var (
 	BackupEnable = change[report.BackupChange, report.BackupSettings](Administer, "backup_enable", "/backup/enable",
-		"Start backing up the cluster, or change the backup's settings.").within(bucketDeadline)
+		"Start backing up the cluster, or change the backup's settings.", within(bucketDeadline))
 	BackupDisable = change[report.Empty, report.BackupSettings](Administer, "backup_disable", "/backup/disable",
 		"Stop backing up the cluster, and keep the existing backup.")
 	BackupStatus = query[report.Empty, report.BackupStatus](View, "backup_status", "/backup",
-		"Show the newest restorable time and the uploads of each node.").within(bucketDeadline)
+		"Show the newest restorable time and the uploads of each node.", within(bucketDeadline))
 	BackupList = query[report.BackupListRequest, report.BackupList](View, "backup_list", "/backup/list",
-		"List the restore windows, dropped tables and sizes of a backup.").within(bucketDeadline)
+		"List the restore windows, dropped tables and sizes of a backup.", within(bucketDeadline))
 	BackupSync = change[report.Empty, report.Empty](Administer, "backup_sync", "/backup/sync",
-		"Archive the commit logs of all live nodes up to now.").within(bucketDeadline)
+		"Archive the commit logs of all live nodes up to now.", within(bucketDeadline))
 	BackupNow = job[report.BackupJobRequest](Operate, "backup_now", "/backup/now",
 		"Make a base backup on all nodes, and wait until it can be restored.")
 	BackupVerify = job[report.BackupVerifyRequest](Operate, "backup_verify", "/backup/verify",
@@ -149,14 +149,13 @@ var (
 	BackupNode = query[report.Empty, report.BackupNode](View, "backup_node", "/backup/node",
 		"Show the uploads of this node.")
 	BackupProbe = step[report.BackupProbe, report.Empty](Administer, "backup_node_probe", "/backup/node/probe",
-		"Check that this node can upload to a URL (used by backup_enable).").within(bucketDeadline)
+		"Check that this node can upload to a URL (used by backup_enable).", within(bucketDeadline))
 	BackupConfirm = step[report.BackupConfirm, report.BackupConfirmed](Administer, "backup_node_confirm",
-		"/backup/node/confirm", "Check or claim this node's part of the backup (used by starting nodes).").
-		within(bucketDeadline)
+		"/backup/node/confirm", "Check or claim this node's part of the backup (used by starting nodes).", within(bucketDeadline))
 	BackupArchive = step[report.Empty, report.Empty](Administer, "backup_node_archive", "/backup/node/archive",
-		"Archive this node's commit log up to now (used by backup_sync).").within(bucketDeadline)
+		"Archive this node's commit log up to now (used by backup_sync).", within(bucketDeadline))
 	BackupPruneNode = step[report.BackupHorizon, report.BackupPruned](Administer, "backup_node_prune",
-		"/backup/node/prune", "Prune this node's objects (used by backup_prune).").within(repairDeadline)
+		"/backup/node/prune", "Prune this node's objects (used by backup_prune).", within(repairDeadline))
 	BackupAnnounce = step[report.BackupHealth, report.Empty](Administer, "backup_node_health", "/backup/node/health",
 		"Tell this node the newest restorable time (used by the leader).")
 )
@@ -164,9 +163,9 @@ var (
 // Restores and restore drills.
 var (
 	RestorePlan = step[report.RestoreRequest, report.RestorePlan](Administer, "restore_plan", "/restore/plan",
-		"Check a restore and describe what it would do, without starting it.").within(flushDeadline)
+		"Check a restore and describe what it would do, without starting it.", within(flushDeadline))
 	Restore = change[report.RestoreRequest, report.Restore](Administer, "restore", "/restore/start",
-		"Start restoring tables from a backup.").within(flushDeadline)
+		"Start restoring tables from a backup.", within(flushDeadline))
 	RestoreStatus = query[report.RestoreJob, report.Restore](View, "restore_status", "/restore",
 		"Show the progress or result of the latest restore or drill.")
 	RestoreAbort = change[report.RestoreJob, report.Restore](Operate, "restore_abort", "/restore/abort",
@@ -174,7 +173,7 @@ var (
 	RestoreKey = change[report.RestoreKey, report.Empty](Administer, "restore_key", "/restore/key",
 		"Give the running restore or drill its private key again.")
 	Drill = change[report.DrillRequest, report.Restore](Operate, "backup_drill", "/backup/drill",
-		"Start restoring a sample of the backup into scratch space, to check it.").within(flushDeadline)
+		"Start restoring a sample of the backup into scratch space, to check it.", within(flushDeadline))
 )
 
 // Automatic repair. The leader calls RepairRanges and RepairReadiness on other nodes.
@@ -189,7 +188,7 @@ var (
 		"/repair/schedule",
 		"Change, pause or resume the automatic repair schedule.")
 	RepairRanges = step[report.RepairTask, report.RepairOutcome](Operate, "repair_ranges", "/repair/ranges",
-		"Repair some ranges and wait for the result (used by the scheduler).").within(repairDeadline)
+		"Repair some ranges and wait for the result (used by the scheduler).", within(repairDeadline))
 	RepairReadiness = query[report.Empty, report.RepairReadiness](View, "repair_readiness", "/repair/readiness",
 		"Report whether this node is too busy for repair (used by the scheduler).")
 )
@@ -228,7 +227,7 @@ var (
 
 // Batches.
 var ReplayBatches = change[report.Empty, report.Empty](Operate, "replaybatchlog", "/batches/replay",
-	"Replay this node's batch log now.").within(10 * time.Minute)
+	"Replay this node's batch log now.", within(10 * time.Minute))
 
 // Hints.
 var (
@@ -253,7 +252,7 @@ var (
 // Tables, SSTables, snapshots and compactions.
 var (
 	Flush = change[report.TablesRequest, report.Empty](Operate, "flush", "/flush",
-		"Flush the memtables of tables.").within(flushDeadline)
+		"Flush the memtables of tables.", within(flushDeadline))
 	Compact   = job[report.CompactRequest](Operate, "compact", "/compact", "Merge all or some SSTables of tables.")
 	PurgeKeys = job[report.CompactRequest](Administer, "purge_keys", "/compact/purge",
 		"Compact partitions and purge even their recent tombstones, which can resurrect deleted rows.")
@@ -272,17 +271,17 @@ var (
 	Import = job[report.ImportRequest](Administer, "import", "/import",
 		"Import SSTables from directories on the node's machine.")
 	Refresh = change[report.RefreshRequest, report.Empty](Administer, "refresh", "/refresh",
-		"Load the SSTables that were placed in a table's directory.").within(flushDeadline)
+		"Load the SSTables that were placed in a table's directory.", within(flushDeadline))
 	LoadPlan = query[report.LoadPlanRequest, report.LoadPlan](Administer, "load_plan", "/load/plan",
 		"Check that SSTables can be loaded into a table.")
 	Load = upload[report.LoadRequest, report.Empty](Administer, "load", "/load",
-		"Send an excerpt of an SSTable to its replicas, and wait until all have it.").within(loadDeadline)
+		"Send an excerpt of an SSTable to its replicas, and wait until all have it.", within(loadDeadline))
 	LoadFetch = step[report.LoadFetchRequest, report.Empty](Administer, "load_fetch", "/load/fetch",
-		"Fetch this replica's share of an excerpt (used by the node that received it).").within(time.Hour)
+		"Fetch this replica's share of an excerpt (used by the node that received it).", within(time.Hour))
 	LoadStage = change[report.LoadStageRequest, report.Empty](Administer, "load_stage", "/load/stage",
-		"Create, empty or publish hidden copies of tables (used by ctl migrate).").within(flushDeadline)
+		"Create, empty or publish hidden copies of tables (used by ctl migrate).", within(flushDeadline))
 	CheckSchema = step[report.SchemaCheckRequest, report.SchemaCheck](Administer, "check_schema", "/schema/check",
-		"Check whether DDL statements would succeed, without running them.").within(flushDeadline)
+		"Check whether DDL statements would succeed, without running them.", within(flushDeadline))
 	RebuildIndex = job[report.IndexesRequest](Operate, "rebuild_index", "/indexes/rebuild",
 		"Rebuild secondary indexes of a table.")
 	Rewrite = job[report.RewriteRequest](Operate, "rewrite", "/rewrite",
@@ -294,15 +293,15 @@ var (
 	TableTroubles = query[report.Empty, report.TableTroubles](View, "table troubles", "/tables/troubles",
 		"List the tables that suffer from tombstones, expired SSTables or large partitions.")
 	LargePartitions = query[report.TablesRequest, report.LargePartitions](Administer, "large partitions",
-		"/tables/partitions", "List the largest partitions of tables, with their keys.").within(flushDeadline)
+		"/tables/partitions", "List the largest partitions of tables, with their keys.", within(flushDeadline))
 	GetSSTables = query[report.KeyRequest, report.SSTables](Administer, "getsstables", "/sstables",
 		"List the SSTables that may contain a partition.")
 	Snapshot = change[report.SnapshotRequest, report.Empty](Operate, "snapshot", "/snapshots",
-		"Take a snapshot of tables.").within(flushDeadline)
+		"Take a snapshot of tables.", within(flushDeadline))
 	ListSnapshots = query[report.Empty, report.SnapshotList](View, "listsnapshots", "/snapshots",
 		"List the snapshots with their sizes.")
 	ClearSnapshot = change[report.ClearSnapshotsRequest, report.Empty](Operate, "clearsnapshot", "/snapshots/clear",
-		"Delete snapshots.").within(flushDeadline)
+		"Delete snapshots.", within(flushDeadline))
 	AutoCompaction = change[report.AutoCompaction, report.Empty](Operate, "autocompaction", "/compactions/auto",
 		"Enable or disable automatic compaction of tables.")
 	StopCompactions = change[report.StopCompactionsRequest, report.Empty](Operate, "stop", "/compactions/stop",
@@ -323,7 +322,7 @@ var (
 	CompactionHistory = query[report.Empty, report.CompactionHistory](View, "compactionhistory", "/compactions/history",
 		"List finished compactions, newest first.")
 	ProfileLoad = change[report.ProfileRequest, report.Profile](Administer, "profileload", "/profile",
-		"Sample the busiest partitions for a period.").within(profileDeadline)
+		"Sample the busiest partitions for a period.", within(profileDeadline))
 )
 
 // Statistics and jobs.
@@ -368,7 +367,7 @@ var (
 	Usage = query[report.KeyspaceRequest, report.Usage](View, "usage", "/usage",
 		"Show the CPU time, disk writes and traffic of this node since it started.")
 	Pprof = change[report.PprofRequest, report.Pprof](Operate, "pprof", "/pprof",
-		"Profile the node's process for go tool pprof.").within(PprofSecondsMax*time.Second + deadlineDefault)
+		"Profile the node's process for go tool pprof.", within(PprofSecondsMax*time.Second + deadlineDefault))
 )
 
 // Settings.
