@@ -43,6 +43,8 @@ func (c *confirmedMatches) Next() (row.Partition, error) {
 		case c.found.InAllSources():
 			return &c.part, nil
 		case !c.rows:
+			// The predicate is on a static column, so a replica that does not match has left out the whole partition.
+			// It may have rows that no other replica returned, so all slices are read again.
 			c.part.from = nil
 			err = c.part.readAgain(c.o.g.command.Filter.Slices)
 		default:
@@ -52,6 +54,8 @@ func (c *confirmedMatches) Next() (row.Partition, error) {
 			return nil, err
 		}
 		if c.part.again != nil {
+			// The static row and the partition deletion must come from the second read too. The first lacks those of
+			// the replicas that left the partition out.
 			c.part.at = c.part.again
 			return &c.part, nil
 		}
@@ -130,6 +134,8 @@ func (p *confirmedPartition) confirmSome(u *row.Unfiltered) (err error) {
 		if len(some) == 0 {
 			return nil
 		}
+		// The rows arrived in the order of the read, but slices must be in clustering order. Replicas would skip rows
+		// otherwise.
 		if p.c.o.g.command.Filter.Reversed {
 			slices.Reverse(some)
 		}
@@ -144,6 +150,8 @@ func (p *confirmedPartition) confirmSome(u *row.Unfiltered) (err error) {
 func (p *confirmedPartition) readAgain(some []row.Slice) error {
 	o, k := p.c.o, p.at.Key()
 	c := o.g.command.WithoutPredicates()
+	// k becomes the command's first key below, and the paging position applies to that key. The position of another
+	// partition would skip rows of this one.
 	if !c.Continues(k) || p.c.rows {
 		c.After, c.AfterValues = nil, nil
 	}

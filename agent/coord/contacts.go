@@ -25,11 +25,14 @@ func (c *Coordinator) chooseContacts(
 		return err
 	}
 	for _, n := range replicas {
+		// A read counts responses without regard to their datacenter. At a local level, a remote spare would complete a
+		// quorum that need not overlap with the local quorum of a write.
 		if c.alive(n) && (!cl.IsLocal() || n.Datacenter == local) {
 			to.nodes = append(to.nodes, n)
 		}
 	}
 	c.sortByProximity(to.nodes)
+	// The nearest blockFor replicas may all be in a few datacenters, and would then not include a quorum of each.
 	if network, ok := p.Strategy.(*ring.Network); ok && cl == helenus.EachQuorum {
 		to.nodes = quorumOfEach(to.nodes, network)
 	}

@@ -82,6 +82,8 @@ func (s *partsReader) advance() (bool, error) {
 		if x.partsLeft() == 0 {
 			return false, nil
 		}
+		// The parts so far were only estimated to have enough rows. Ending the iteration here would make the owner take
+		// a short result for a complete one.
 		if !s.mayWait {
 			return false, errMoreNeeded
 		}
@@ -135,6 +137,8 @@ func (x *replicatedRead) readMore(c row.Command, mayWait bool, only *replicaCall
 	}
 	full := true
 	if only != nil {
+		// There is no spare. The response continues one replica's input to the merge, so another replica's rows would
+		// be counted and repaired as if they were this one's.
 		g.contacts.nodes, g.contacts.blockFor = append(g.contacts.nodes[:0], only.node), 1
 	} else {
 		replicas := x.p.Replicas(x.c.opts.Partitioner.Token(c.Keys[0].Bytes))
@@ -167,6 +171,8 @@ func (x *replicatedRead) mergeResponses(g *partRead, mayWait bool) *mergedPart {
 	o := &g.merged
 	*o = mergedPart{x: x, g: g, mayWait: mayWait, sources: o.sources[:0], of: o.of[:0]}
 	for i := range g.responses {
+		// After a digest mismatch every response with data is merged. Each may have writes or tombstones that all the
+		// others lack.
 		if v := &g.responses[i]; v.hasData && (g.dataReplica < 0 || g.dataReplica == i) {
 			o.of = append(o.of, i)
 			o.addReplicaRows(g.replicaCalls[i])
@@ -193,6 +199,8 @@ func (o *mergedPart) merge(ps []row.Partitions) row.Partitions {
 		o.diff.Reset(t, &g.command.Filter, len(ps))
 	}
 	var merged row.Partitions
+	// A replica that filters by a column leaves out its newer version of a row if that no longer matches. A plain merge
+	// would then return another replica's stale version.
 	if lead := g.command.LeadColumn(); lead != nil {
 		merged = o.confirmMatches(lead, ps)
 	} else {
@@ -261,6 +269,8 @@ func (o *mergedPart) repair() {
 }
 
 func (o *mergedPart) close(whole bool) error {
+	// Close comes before the repair, because it ends the range deletions that are still open in the diff. In the other
+	// order they would not be sent.
 	err := o.ps.Close()
 	if whole && err == nil {
 		o.repair()
@@ -318,6 +328,8 @@ func (s *replicaRows) Next() (row.Partition, error) {
 			s.part.begin(s, p)
 			return &s.part, nil
 		}
+		// The end of a truncated response is not the end of the replica's data. If the merge went on without this
+		// replica, it would miss the replica's writes and return rows that the replica has deleted.
 		if !s.more {
 			return nil, nil
 		}
@@ -342,6 +354,8 @@ func (s *replicaRows) fetchMore() error {
 			return nil
 		}
 	}
+	// The paging position belongs to a partition that has been read. Left set, it would apply to the first of the
+	// remaining keys and skip rows there.
 	c.After, c.AfterValues = nil, nil
 	g, err := s.ask(c)
 	if err != nil {
@@ -412,6 +426,8 @@ func (p *replicaRowsPart) Next() (*row.Unfiltered, error) {
 		if p.from == nil {
 			break
 		}
+		// The replica counted its own live rows against the limit, but other replicas may have deleted some of them.
+		// The merge can therefore need rows beyond the end of the response.
 		after, values, cut := p.from.Cut()
 		if !cut {
 			break
@@ -438,6 +454,8 @@ func (p *replicaRowsPart) fetchMore(after, values []byte) error {
 	c.Keys = []row.Key{{Prefix: k.Prefix, Bytes: append([]byte(nil), k.Bytes...)}}
 	c.Start = row.Bound{}
 	c.End = row.Bound{}
+	// The position points into the previous response and its reader, which are freed and reset below. The new command
+	// outlives them, so it needs a copy.
 	c.After, c.AfterValues = append([]byte(nil), after...), append([]byte(nil), values...)
 	var g *partRead
 	var err error

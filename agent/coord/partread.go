@@ -155,6 +155,8 @@ func (g *partRead) prepareCallLocked(i int, data bool) *replicaCall {
 	} else {
 		s.trace.Sent("Reading digest from", s.node.Endpoint)
 	}
+	// In the first round, the replica that sends data is asked for a digest too. Otherwise its data would be accepted
+	// without being compared with the other replicas.
 	s.request = replica.ReadRequest{Epoch: g.x.r.State.Epoch, Data: data, Digest: !g.full && g.contacts.blockFor > 1,
 		Traced: s.trace != nil, BytesMax: g.bytesMax, Command: g.encoded, AllTombstones: g.x.r.from != nil}
 	s.sent = time.Now()
@@ -224,6 +226,7 @@ func (s *replicaCall) note(call *wire.Call, took time.Duration, send []*replicaC
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.openCalls--
+	// The owner reads the responses without the mutex once the read has ended, so a late response must not change them.
 	if g.ended {
 		return nextStep{unused: g.clearLocked()}
 	}
@@ -291,6 +294,8 @@ func (s *replicaCall) noteLocked(call *wire.Call, claimed bool) {
 		g.charged += n
 	}
 	v.hasData = true
+	// The message is only lent to this call (see wire.Borrowed), and the rows are merged after its buffer has been
+	// reused.
 	s.data = append(s.data[:0], m.Data...)
 }
 
@@ -320,6 +325,8 @@ func (g *partRead) proceedLocked(send []*replicaCall) nextStep {
 			if g.failedForAll() || len(g.responses) == len(g.contacts.nodes) {
 				return g.endLocked(g.errNotEnough())
 			}
+			// The spare must send data after a mismatch, or if the replica that was to send it has failed. Digests
+			// alone give the read no rows to return.
 			send = append(send, g.addReplicaLocked(g.full || !g.expectsData()))
 			continue
 		}
@@ -334,6 +341,8 @@ func (g *partRead) readAllLocked(send []*replicaCall) []*replicaCall {
 	g.c.stats.Mismatches.Add(1)
 	g.x.r.Trace.Event("Digest mismatch, reading data from all contacted replicas")
 	for i := range g.responses {
+		// A replica whose digest is still outstanding is not asked again. It has only one replicaCall, which is in use
+		// until that request completes.
 		if v := &g.responses[i]; v.hasDigest && !v.hasData && !v.waiting && !v.failed {
 			send = append(send, g.prepareCallLocked(i, true))
 		}
@@ -407,8 +416,8 @@ func (g *partRead) fail(err error) {
 	g.runStep(n)
 }
 
-// endLocked completes the read. The caller must release the mutex and pass the returned step to the method follow,
-// which notifies the owner.
+// endLocked completes the read. The caller must release the mutex and pass the returned step to runStep, which notifies
+// the owner.
 func (g *partRead) endLocked(err error) nextStep {
 	g.ended, g.err = true, err
 	if g.timer != nil {
@@ -425,6 +434,8 @@ func (g *partRead) errNotEnough() error {
 		v := &g.responses[i]
 		switch {
 		case v.failed && v.reason == replica.ReasonStale:
+			// One stale replica outweighs all other failures. The read is then planned again with newer metadata, so
+			// the client sees no error from a change of replicas.
 			return errStale
 		case v.failed && v.overloaded:
 			overloaded++

@@ -66,6 +66,8 @@ func (a *rangeParts) next(to *contacts) (start, end row.Bound, ok bool, err erro
 		if a.keepSpares && len(a.scratch[1].nodes) < max(len(to.nodes), len(a.scratch[0].nodes)) {
 			break
 		}
+		// Only the replicas that all merged ranges have in common remain, even as spares. Any other node lacks a piece
+		// of the part.
 		to.nodes = append(to.nodes[:0], a.scratch[1].nodes...)
 		a.at++
 	}
@@ -74,6 +76,8 @@ func (a *rangeParts) next(to *contacts) (start, end row.Bound, ok bool, err erro
 		a.done = true
 		return start, a.end, true, nil
 	}
+	// A ring range includes the token at which it ends. The next part excludes that token, so its keys are read exactly
+	// once, and from their own replicas.
 	end = row.TokenBound(a.tokens[a.at], true)
 	a.start = row.TokenBound(a.tokens[a.at], false)
 	a.at++

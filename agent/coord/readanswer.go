@@ -34,10 +34,14 @@ func evaluateResponses(answers []replicaResponse, blockFor int, full bool) (stat
 	var sum *[16]byte
 	for i := range answers {
 		o := &answers[i]
+		// After a mismatch, an outstanding digest can no longer help. If it counted, the read would wait for it instead
+		// of asking a spare replica for data.
 		if o.waiting && (o.expectsData || !full) {
 			waiting++
 			dataComes = dataComes || o.expectsData
 		}
+		// After a mismatch only data counts. A replica that has sent just a digest adds nothing to the merge, and may
+		// be the only one with the newest write.
 		if !o.hasData && (full || !o.hasDigest) {
 			continue
 		}
@@ -64,5 +68,6 @@ func evaluateResponses(answers []replicaResponse, blockFor int, full bool) (stat
 	case dataComes:
 		return undecided, -1
 	}
+	// The digests agree, but no replica is going to send the rows. Treating this as a mismatch requests them.
 	return differing, -1
 }

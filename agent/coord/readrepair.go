@@ -62,8 +62,11 @@ func (x *replicatedRead) sendRepairs(o *mergedPart) {
 	}
 	o.diff.ReleaseMemory()
 	r.left = len(calls)
+	// Replicas that lack nothing count towards the consistency level. The read must wait for as many of the others as
+	// are still missing, or a later read could reach only replicas with the older data.
 	if r.need = r.blockFor - (len(o.sources) - len(calls)); r.need > 0 {
 		x.c.stats.BlockingRepairs.Add(1)
+		// The repair is counted before it is sent, because its acknowledgements may arrive before send returns.
 		x.mu.Lock()
 		x.repairs++
 		x.mu.Unlock()
@@ -96,6 +99,8 @@ func (c *repairCall) sendNext() (sent bool) {
 			return false
 		}
 	}
+	// The mutation carries the epoch of the read, so a replica rejects it if the replicas have changed since. A former
+	// replica's acknowledgement would not make the data visible to later reads.
 	c.mutation = replica.Mutation{Epoch: r.epoch, Bytes: c.mutations[c.next]}
 	c.call = wire.Call{Verb: replica.VerbMutation, Request: &c.mutation, Timeout: timeout, Owner: c}
 	c.next++
@@ -118,6 +123,8 @@ func (r *readRepair) watch(o *mergedPart) []*repairCall {
 	t := o.g.command.Table
 	r.lat = r.c.repairs.of(t, t.Options.AdditionalWritePolicy, r.x.r.State)
 	wait := r.lat.Wait(time.Now(), r.c.timeouts().Write)
+	// Only replicas that the read has not contacted are spares. A replica that is already counted must not count again
+	// by acknowledging another replica's repair.
 	others := o.g.contacts.nodes[len(o.g.responses):]
 	if len(others) == 0 || wait < 0 {
 		return nil
@@ -159,6 +166,8 @@ func (r *readRepair) speculateLocked() (calls []*repairCall) {
 	for _, to := range r.others {
 		calls = append(calls, r.newCall(to, mutations))
 	}
+	// Both the timer and a failed call lead here. Each spare is used once, or its two acknowledgements would count as
+	// two replicas.
 	r.others = nil
 	r.left += len(calls)
 	return calls
@@ -166,6 +175,7 @@ func (r *readRepair) speculateLocked() (calls []*repairCall) {
 
 // CallDone implements wire.CallOwner.
 func (c *repairCall) CallDone(call *wire.Call) {
+	// If the timer has fired, it counts this call as failed. The same call must not be counted a second time.
 	if c.expiry != nil && !c.expiry.Stop() {
 		return
 	}
@@ -192,6 +202,8 @@ func (c *repairCall) proceed(failure error) {
 	r.mu.Lock()
 	x := r.x
 	r.left--
+	// sendNext also stops when the time is up. A replica that has applied only some of its mutations is still out of
+	// date, and must not count.
 	if failure == nil && c.next == len(c.mutations) {
 		r.need--
 		c.acked = true
@@ -213,6 +225,8 @@ func (c *repairCall) proceed(failure error) {
 		r.send(calls)
 		return
 	}
+	// The rows have been read, but the read fails if too few replicas have acknowledged the repair. Returning them
+	// would allow a later read to return older data.
 	var err error
 	if r.need > 0 && r.stale {
 		err = errStale

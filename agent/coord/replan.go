@@ -41,6 +41,8 @@ func (c *Coordinator) whenNewerState(planned *meta.State, end time.Duration, the
 		timeout := time.NewTimer(end - c.deadlines.now())
 		defer timeout.Stop()
 		for {
+			// The channel is taken before the state is read. In the other order, metadata that is published in between
+			// would not end the wait.
 			changed := c.opts.States.Changed()
 			if s := c.opts.States.State(); s.Epoch > planned.Epoch {
 				then(s)
@@ -149,6 +151,8 @@ func (c *Coordinator) retryRead(r *Read, err error) bool {
 		c.background.Go(func() { c.awaitMemory(r) })
 		return true
 	}
+	// The replicas sent only a sample of an unselected collection, and the samples do not show whether any element is
+	// live. A guess could return a deleted row or omit a live one.
 	if errors.Is(err, row.ErrUndecided) && r.Command.SampleSize > 0 {
 		r.Command.EnlargeSample()
 		r.Tombstones = 0
@@ -156,6 +160,8 @@ func (c *Coordinator) retryRead(r *Read, err error) bool {
 		c.startRead(r)
 		return true
 	}
+	// Replicas send unselected cells without their values, so those cannot be repaired. If they decide whether a row
+	// exists, the row could appear in one read and be missing from the next.
 	if r.Command.SelectForRepair(err) {
 		r.Tombstones = 0
 		r.Trace.Event("Repeating the read with more columns: a read repair needs them")

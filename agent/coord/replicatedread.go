@@ -132,6 +132,8 @@ func (x *replicatedRead) planKeys() (here bool, err error) {
 			c.stats.Unavailable.Add(1)
 			return false, err
 		}
+		// The whole command goes to the local store only if every key allows it. Otherwise this node would be asked for
+		// keys that it does not replicate, or would stand in for several replicas.
 		here = here && c.isOnlySelf(who) && !x.alwaysSpeculates(who)
 		remote = remote || !contains(replicas, c.opts.Self)
 	}
@@ -165,9 +167,12 @@ func (x *replicatedRead) planRange() (here bool, err error) {
 		c.stats.Unavailable.Add(1)
 		return false, err
 	}
+	// The contacts are those of the first part only. Unless that part is the whole range, the rest may belong to other
+	// nodes.
 	if x.rangeParts.done && c.isOnlySelf(who) && !x.alwaysSpeculates(who) {
 		return true, nil
 	}
+	// The check above has consumed the first part. Start over, or the read would skip its rows.
 	x.rangeParts.splitRange(c, x.p, x.r.Consistency, cmd.Start, cmd.End)
 	return false, nil
 }
@@ -353,6 +358,8 @@ func (x *replicatedRead) newPart(n int) (g *partRead, ok bool, err error) {
 	if x.r.Command.Keys == nil {
 		g.command.Start, g.command.End, ok, err = x.rangeParts.next(&g.contacts)
 	} else if len(x.keys) > 0 {
+		// The paging position applies to the first key of a command, and each part has a command of its own. Left set
+		// for a later key, it would skip rows of that partition too.
 		if !x.r.Command.Continues(x.keys[0]) {
 			g.command.After, g.command.AfterValues = nil, nil
 		}
@@ -373,7 +380,11 @@ func (x *replicatedRead) newPart(n int) (g *partRead, ok bool, err error) {
 		g.discard()
 		return nil, false, err
 	}
+	// Without MultiReplica each replica applies all predicates, and a row is missed if its matching values are on
+	// different replicas. It must be set before prepare encodes the command.
 	g.command.MultiReplica = g.contacts.blockFor > 1
+	// A range is read without digests. Its further partitions are fetched from each source separately (see
+	// replicaRows.fetchMore), so after matching digests they would come from a single replica.
 	g.prepare(x, g.command.Keys == nil)
 	return g, true, nil
 }
@@ -470,6 +481,8 @@ func (x *replicatedRead) pace() {
 func (x *replicatedRead) deliverRows(mayWait bool) error {
 	x.reader.begin(x, mayWait)
 	err := x.r.passPartitions(&x.reader)
+	// The owner may stop in the middle of a part. The repairs of that part must start here, because finish waits only
+	// for repairs that have already started.
 	closeErr := x.reader.end(!errors.Is(err, errMoreNeeded))
 	if err == nil {
 		err = closeErr
@@ -520,6 +533,8 @@ func (x *replicatedRead) repairError() error {
 
 // notifyOwnerAndUnlock calls ReadDone, once, if everything has ended. It unlocks mu.
 func (x *replicatedRead) notifyOwnerAndUnlock() {
+	// A successful read waits for its blocking repairs. Otherwise the client could see a value that too few replicas
+	// have, and its next read at the same consistency level could return an older one.
 	if !x.ended || x.ownerNotified || (x.err == nil && x.repairs > 0) {
 		x.mu.Unlock()
 		return
