@@ -195,6 +195,8 @@ func (r *selectRun) addToGroup(x *execution) error {
 			g.over = true
 			return nil
 		}
+		// The page ends before the position moves to this row, so the next page starts with it. In the other order, the
+		// new group would lose its first row.
 		if r.pageFull(x) {
 			r.hasNextPage = true
 			return nil

@@ -206,9 +206,12 @@ func (r *selectRun) empty() bool {
 // setLimitsForReplicas tells the replicas how many rows are needed, if that is known.
 func (r *selectRun) setLimitsForReplicas() {
 	l := &r.command.Limits
+	// With GROUP BY, PER PARTITION LIMIT counts groups. Applied to rows, it would cut off the input of the aggregates.
 	if r.perPartition < math.MaxInt32 && (r.plan.group == nil || r.plan.distinct) {
 		l.PerPartition = r.perPartition
 	}
+	// These statements combine, reorder or drop rows after reading them. A limit on the rows that are read would leave
+	// out some that belong in the result.
 	if r.plan.group != nil || r.plan.sortBy > 0 || r.plan.nearest != nil || r.x.viewer != "" {
 		return
 	}
@@ -334,8 +337,12 @@ func (r *selectRun) continueFrom(x *execution) error {
 		if s.partitionDone {
 			i++
 		}
+		// The keys of earlier pages are dropped. That also puts an unfinished partition first, which is the only place
+		// where After applies.
 		c.Keys = c.Keys[i:]
 	} else {
+		// The range resumes at the key and not at its token, which other partitions may share. An unfinished partition
+		// is included, or its remaining rows would be skipped.
 		c.Start = row.Bound{Key: at, HasKey: true, Inclusive: !s.partitionDone}
 	}
 	if !s.partitionDone {
@@ -357,6 +364,8 @@ func (r *selectRun) startResult(x *execution) {
 
 // consume reads partitions and writes their rows until the page is full.
 func (r *selectRun) consume(x *execution, ps row.Partitions) error {
+	// The coordinator may call consume again from the first partition. The rows of the previous attempt would otherwise
+	// be returned, or aggregated, twice.
 	r.startResult(x)
 	x.read.Slow = false // the rows that have arrived meanwhile take no more time
 	if r.command.Cancel != nil {
@@ -377,6 +386,8 @@ func (r *selectRun) consume(x *execution, ps row.Partitions) error {
 			continue
 		}
 		r.inPartition, r.group.over = 0, false
+		// The rows that earlier pages returned from this partition count too. Otherwise PER PARTITION LIMIT would start
+		// over on every page.
 		if r.command.Continues(p.Key()) {
 			r.inPartition = r.resume.inPartition
 		}
@@ -402,6 +413,8 @@ func (r *selectRun) partition(x *execution, p row.Partition) error {
 			return err
 		}
 		if u == nil {
+			// A resumed partition has returned rows on an earlier page, so its static row must not become a row of its
+			// own.
 			if n == 0 && v.Static != nil && r.plan.staticRow && !r.command.Continues(v.Key) {
 				v.Row = nil
 				return r.takeRow(x)
@@ -559,9 +572,13 @@ func (r *selectRun) writeRow(x *execution) error {
 // notePagePosition notes where the next page would continue.
 func (r *selectRun) notePagePosition() {
 	s := &r.pageEnd
+	// The key and the clustering are copied, because the paging state is encoded after the iterators have reused their
+	// buffers.
 	s.key = append(s.key[:0], r.view.Key.Bytes...)
 	s.after = s.after[:0]
 	s.inPartition = r.inPartition
+	// A static row, or the row of a table without clustering columns, has no position after which to resume. The next
+	// page must start after its partition, or it could return the row again.
 	s.partitionDone = r.view.Row == nil || len(r.plan.Table.Clustering) == 0 || r.inPartition >= r.perPartition
 	if r.view.Row != nil {
 		s.after = append(s.after, r.view.Row.Clustering.Order...)
@@ -616,6 +633,7 @@ func (r *selectRun) finish(x *execution, err error) {
 	if r.hasNextPage {
 		r.pageEnd.remaining = math.MaxInt32
 		if r.rowsMax != math.MaxInt {
+			// The next page may go to another node, which learns only from the paging state how much of LIMIT is left.
 			r.pageEnd.remaining = r.rowsMax - r.rows
 		}
 		if state, err = x.encodePagingState(&r.pageEnd, r.plan.Table); err != nil {

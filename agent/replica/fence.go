@@ -75,6 +75,8 @@ func (f *fence) drain(ctx context.Context) error {
 	}
 	number := f.begun.Add(1)
 	empty := make(chan struct{}, 1)
+	// The channel is published before the counters are read. In the other order, the last request could leave in
+	// between, and nothing would end the wait.
 	f.waiter.Store(&empty)
 	defer f.waiter.Store(nil)
 	for range 2 {
@@ -87,6 +89,8 @@ func (f *fence) drain(ctx context.Context) error {
 			}
 		}
 	}
+	// Only a drain that has seen both counters at zero is recorded. A canceled one must not let the queued calls return
+	// while old requests are still running.
 	f.completed = number
 	return nil
 }
@@ -112,6 +116,8 @@ func (r *Replica) admit(planned meta.Epoch, changed func(*meta.State) meta.Epoch
 	}
 	r.fence.leave(counter)
 	if foreign, ok := errors.AsType[*notReplicaError](err); ok {
+		// The end of a movement can take a token from this node without changing ReadersEpoch. A read from before that
+		// was routed correctly, so it must be planned again and not be reported as a bug.
 		if planned < s.WritersEpoch {
 			return counter, r.stale(planned, s.WritersEpoch)
 		}
@@ -180,6 +186,8 @@ func (r *Replica) Confirm(ctx context.Context, e meta.Epoch) error {
 			return err
 		}
 	}
+	// The drain comes after the epoch has been applied. In the other order, a request could be admitted under the older
+	// metadata after the drain, and still be running when Confirm returns.
 	return r.fence.drain(ctx)
 }
 

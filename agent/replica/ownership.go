@@ -101,6 +101,8 @@ func (r *Replica) checkCommand(s *meta.State, c *row.Command) error {
 	}
 	tokens := p.Topology.Tokens()
 	first, last := Span(s.Partitioner, tokens, c.Start, c.End)
+	// Every ring range is checked, because a node can replicate both ends of a read and not the middle. It would report
+	// the rows there as absent.
 	for i := first; i <= max(first, last); i++ {
 		if tok := tokens[i%len(tokens)]; !p.Replicates(r.opts.Self, tok) {
 			return &notReplicaError{c.Table, tok}
@@ -125,6 +127,8 @@ func Span(p token.Partitioner, tokens []token.Token, start, end row.Bound) (firs
 	last = len(tokens)
 	if !start.Open {
 		var t token.Token
+		// A read that starts just after a ring token has nothing in the range that ends there, and must not need that
+		// range's replicas. This does not hold after a key, because further keys may have the same token.
 		if first, t = find(&start); first < len(tokens) && !start.HasKey && !start.Inclusive && tokens[first] == t {
 			first++
 		}

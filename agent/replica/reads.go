@@ -152,6 +152,8 @@ func newReadResponse() wire.Message { return new(ReadResponse) }
 // readVerbs returns the verbs by which other nodes read here. Small and large responses use separate lanes, to avoid
 // head-of-line blocking.
 func (r *Replica) readVerbs() []wire.Verb {
+	// A read waits until this node has applied the coordinator's epoch. With older metadata, the node might not know
+	// the table, or that it has become a replica.
 	handle := func(q *wire.Request) { r.atEpoch(q.Message.(*ReadRequest).Epoch, q, (*Replica).serveRead) }
 	return []wire.Verb{
 		{ID: VerbRead, Name: "READ", Lane: wire.Small, Spread: true, Timeout: 5 * time.Second,
@@ -256,6 +258,8 @@ func (s *servedRead) Partitions(ps row.Partitions) error {
 	if m.AllTombstones {
 		tombstonesMax = 0
 	}
+	// GCBefore leaves out the tombstones that compaction may purge. Otherwise replicas that differ only in when they
+	// compacted would have different digests, and read repair would write purged tombstones back.
 	return s.answer.Write(ps, c, row.ResponseOptions{
 		Data:            m.Data,
 		Digest:          m.Digest,
@@ -323,7 +327,7 @@ func (r *Replica) AwaitMemory(q *wire.Request, memory *budget.Claim, restart, ab
 
 func (s *servedRead) finish(err error) {
 	q, r := s.request, s.r
-	large := s.memory.Covers(responseKeepBytes) // the answer's cells may point into a large row that it has left out
+	large := s.memory.Covers(responseKeepBytes) // the response's cells may point into a large row that it left out
 	q.Memory = s.memory.End()
 	var caught *assert.Panic
 	if errors.As(err, &caught) {
@@ -350,6 +354,7 @@ func (s *servedRead) finish(err error) {
 	if caught != nil {
 		return // the panic may have left s inconsistent, so do not pool it
 	}
+	// The reply borrows the buffers of s, so s is cleared and pooled only after Reply has returned.
 	s.request = nil
 	s.state = nil
 	s.command = nil
