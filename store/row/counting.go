@@ -232,6 +232,8 @@ func (p *countedPartition) applyIncrements(cells []Cell, before *Row) []Cell {
 			// from the current time, so that it keeps increasing even if a deletion has removed the existing shard.
 			s.clock, s.part = max(s.clock, clock+1), part
 		}
+		// The new shard replaces this node's old one in a merge, so it must hold the total. The increment alone would
+		// lose the node's earlier increments.
 		s.part += delta
 		out[i].Value = appendContext(nil, []shard{s})
 	}

@@ -123,6 +123,8 @@ func (m *predicateFilter) Next() (Partition, error) {
 		if m.peeked.first, err = m.next(); err != nil {
 			return nil, err
 		}
+		// Without a predicate on a regular column, a partition that matches is returned even if it has only a deletion
+		// or a static row. The coordinator needs both to merge the rows of other replicas.
 		some := m.peeked.first != nil || (!m.none && !m.rows && (!p.Deletion().IsLive() || p.StaticRow() != nil))
 		if some || m.scanLimitReached() {
 			return &m.peeked, nil
@@ -142,6 +144,8 @@ func (m *predicateFilter) next() (*Unfiltered, error) {
 		}
 		m.scanned++
 		if u.Marker != nil {
+			// The coordinator rereads single rows only for a predicate on a regular column. In all other cases it needs
+			// the markers, or it would return rows that this replica has deleted.
 			if !m.rows {
 				return u, nil
 			}

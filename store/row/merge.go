@@ -76,6 +76,8 @@ func (m *Merger) begin(reversed bool, sources []Partition) {
 		m.inputs = append(m.inputs, input{p: p, open: Live()})
 		m.consumed = append(m.consumed, int32(i))
 	}
+	// The static rows are merged only when the newest partition deletion is known, because one source's deletion covers
+	// the static cells of the others.
 	m.hasStatic = len(m.group) > 0 && m.static.Merge(m.group, m.deletion) != nil
 	if m.diff != nil {
 		m.diff.partition(m)
@@ -116,6 +118,8 @@ func (m *Merger) Close() error {
 // Next implements Partition.
 func (m *Merger) Next() (*Unfiltered, error) {
 	for {
+		// Inputs advance at the start of the next call, not when their item is used. The row that was returned points
+		// into their buffers, which advancing overwrites.
 		if err := m.advance(); err != nil {
 			return nil, err
 		}
@@ -135,6 +139,8 @@ func (m *Merger) Next() (*Unfiltered, error) {
 		if m.open.Supersedes(active) {
 			active = m.open
 		}
+		// Even a row that only one source has must be filtered if a deletion is active, because that deletion may come
+		// from another source.
 		unchanged := len(m.consumed) == 1 && active.IsLive() && !m.normalize
 		if unchanged && (m.diff == nil || first.Row.Pieces == nil) { // see RepairDiff.diffPieces
 			if m.diff != nil {
@@ -174,6 +180,8 @@ func (m *Merger) advance() error {
 		}
 		m.consumed = m.consumed[:len(m.consumed)-1]
 		if u == nil {
+			// in.open is kept. A source may end with a range tombstone open, and that still covers the rows of the
+			// other sources.
 			in.u = nil
 			continue
 		}
@@ -204,10 +212,14 @@ func (m *Merger) applyMarkers() bool {
 		if m.reversed {
 			in.open = mk.Before
 		}
+		// Bounds that sort as equal may differ in their bytes. The choice must not depend on the order of the sources,
+		// or replicas with the same data would have different digests.
 		if bytes.Compare(mk.Bound.Values, at.Bound.Values) < 0 {
 			at = mk
 		}
 	}
+	// All inputs are considered, not only those with a marker here. When the newest deletion ends, an older one that is
+	// open in another source applies again.
 	now := Live()
 	for i := range m.inputs {
 		if d := m.inputs[i].open; d.Supersedes(now) && d.Supersedes(m.deletion) {

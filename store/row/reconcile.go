@@ -113,6 +113,8 @@ func (m *RowMerger) Merge(rows []*Row, active Deletion) *Row {
 			m.out.Deletion = r.Deletion
 		}
 	}
+	// The row deletion of one version covers the marker and cells of all versions. It is dropped only if the partition
+	// or range deletion is at least as new, and so covers the same data.
 	if m.out.Deletion.Supersedes(active) {
 		active = m.out.Deletion
 	} else {
@@ -121,6 +123,8 @@ func (m *RowMerger) Merge(rows []*Row, active Deletion) *Row {
 	if active.Covers(m.out.Liveness.Timestamp) {
 		m.out.Liveness = NoLiveness()
 	}
+	// Complex deletions are merged before the cells, because keepCell looks them up in m.out. In the other order, the
+	// old elements of an overwritten collection would survive.
 	m.mergeComplex(rows, active)
 	if inPieces {
 		m.mergePieces(rows, active)
@@ -225,6 +229,8 @@ func (m *RowMerger) mergeCells(rows []*Row, active Deletion) {
 		if win == nil {
 			return
 		}
+		// The version that wins by timestamp may lack shards that the others have. Keeping it alone would lose their
+		// increments.
 		if win.Flags&CounterCell != 0 {
 			win = m.mergeCounter(rows, win, active)
 		}

@@ -136,6 +136,7 @@ func (l *RepairDiff) ReleaseMemory() {
 
 // partition is called when the merge starts a partition.
 func (l *RepairDiff) partition(m *Merger) {
+	// The key is copied, because the mutations may be built after the sources have moved on and reused their buffers.
 	l.key = Key{Prefix: m.key.Prefix, Bytes: l.arena.Bytes(m.key.Bytes)}
 	l.missingOpen, l.last.Size = 0, NoSize
 	for i := range l.sources {
@@ -167,6 +168,8 @@ func (l *RepairDiff) begin(s *sourceDiff) {
 // row adds to each source's diff the parts of the merged row that the source lacks. merged is nil if deletions cover
 // the whole row. The argument at is the row as any one source returned it, and is used only for its clustering.
 func (l *RepairDiff) row(m *Merger, at, merged *Row) {
+	// The position is noted even if the row is deleted entirely. A missing range deletion may get its bounds from such
+	// rows, and would otherwise leave them alive on the stale replica.
 	if l.missingOpen > 0 {
 		l.remember(at.Clustering.Values, len(l.table.Clustering), !m.reversed)
 		l.resolveStarts(at.Clustering.Values, m.reversed)
@@ -183,6 +186,8 @@ func (l *RepairDiff) row(m *Merger, at, merged *Row) {
 
 // diffVersions adds to each source's diff the parts of merged that its row in l.versions lacks.
 func (l *RepairDiff) diffVersions(merged *Row) {
+	// The check comes before the row is added, because the diff so far is sent even if the read must be repeated, and a
+	// Whole row with only some of its cells would erase the others. It also sets l.rowIsDead for diff.
 	if err := l.checkUnselected(merged); err != nil {
 		l.err = cmp.Or(l.err, err)
 		return
@@ -326,6 +331,8 @@ func (l *RepairDiff) close(s *sourceDiff, reversed bool, at *Marker) {
 	if at == nil || at.Size == NoSize {
 		at = &l.last
 	}
+	// Without clustering values for both ends, the range is not repaired. Any wider range could delete rows that the
+	// original tombstone does not cover.
 	if !s.known || at.Size == NoSize {
 		return
 	}
@@ -365,6 +372,8 @@ func (l *RepairDiff) diff(s *sourceDiff, merged, version *Row) {
 		return
 	}
 	s.inRow = false
+	// A new marker replaces a Whole row entirely. The source must therefore get all cells again, including those that
+	// it has under its old marker.
 	if version == nil || (merged.Whole && version.Liveness != merged.Liveness) {
 		version = &Row{Liveness: NoLiveness(), Deletion: Live()}
 	}
@@ -395,6 +404,8 @@ func (l *RepairDiff) diff(s *sourceDiff, merged, version *Row) {
 		for at < len(version.Cells) && compareCells(&version.Cells[at], c) < 0 {
 			at++
 		}
+		// Unselected cells arrive without their values, so repairing one would store an empty value. Tombstones have no
+		// value, and are needed if they are what makes the row dead.
 		needed := l.filter.selectsCell(merged.Static, c) || (l.rowIsDead && c.Flags&Tombstone != 0)
 		if !needed || (at < len(version.Cells) && version.Cells[at].Equal(c)) {
 			continue

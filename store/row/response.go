@@ -138,6 +138,8 @@ func (a *Response) Write(ps Partitions, c *Command, o ResponseOptions) error {
 			return err
 		}
 	}
+	// A limit has ended the response. The coordinator may lose some of these rows to other replicas' tombstones, and
+	// asks for further partitions only if More is set.
 	a.More = true
 	a.seal()
 	return nil
@@ -149,6 +151,7 @@ func (a *Response) seal() {
 	if !a.o.Digest {
 		return
 	}
+	// More is part of the digest, so that a truncated response cannot match a complete one with the same rows.
 	var more byte
 	if a.More {
 		more = 1
@@ -235,6 +238,8 @@ func (a *Response) partition(p Partition) error {
 	if err := a.checkMessage(len(a.Data)); err != nil {
 		return err
 	}
+	// The input may end while a range deletion is open. It must be emitted and closed in each remaining slice, where
+	// other replicas may have rows that it covers.
 	for !a.cut && a.inSlices() {
 		a.leaveSlice()
 	}
@@ -258,6 +263,8 @@ func (a *Response) partition(p Partition) error {
 		if d := a.digestDeletion(); !d.IsLive() {
 			a.hashed = a.he.appendDeletion(a.hashed, d)
 		}
+		// The digest includes whether the partition was cut. Otherwise a response that stopped at the scan limit could
+		// match a complete one, and the remaining rows might never be fetched.
 		a.hashed = append(a.hashed, end)
 	}
 	return nil
@@ -307,6 +314,7 @@ func (a *Response) digestDeletion() Deletion {
 // begin writes the partition header and the static row.
 func (a *Response) begin(p Partition) {
 	f := a.c.FilterFor(p.Key(), a.slices)
+	// The slices may be the command's own. They are copied, because normalizeBounds changes them.
 	a.slices = append(a.slices[:0], f.Slices...)
 	a.normalizeBounds(f.Reversed)
 	a.at = 0
@@ -322,6 +330,8 @@ func (a *Response) begin(p Partition) {
 	a.cut = false
 	a.cover, a.deleted = Live(), false
 	static := p.StaticRow()
+	// A partition deletion is sent even if the partition has no rows here, because other replicas may still have the
+	// rows that it covers.
 	a.nonEmpty = !a.deletion.IsLive() || static != nil
 	a.e, a.he = Encoding{Table: a.c.Table}, Encoding{Table: a.c.Table}
 	if a.o.Data {
@@ -403,6 +413,8 @@ func (a *Response) emit(u *Unfiltered, hashFrom int) bool {
 		a.enterSlice()
 	}
 	if m := u.Marker; m != nil {
+		// Markers outside the slices are not emitted, but must be followed. A range deletion that starts before a slice
+		// still covers rows inside it.
 		a.open = m.After
 		if reversed {
 			a.open = m.Before

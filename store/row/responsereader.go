@@ -62,6 +62,8 @@ func (a *ResponseReader) Next() (Partition, error) {
 	if err := a.at.begin(a.rest, a.c, a.p); err != nil {
 		return nil, wrap("decode response", a.c.Table, err)
 	}
+	// The merge relies on the order of the keys. A partition that is out of order would not meet the other replicas'
+	// versions, and so would escape their tombstones.
 	if !a.expected(last) {
 		return nil, wrap("decode response", a.c.Table, errors.New("partition was not requested or is out of order"))
 	}
@@ -171,6 +173,8 @@ func (p *responsePartition) Next() (*Unfiltered, error) {
 			p.ended = true
 			p.cut = p.rest[0] == responseEndCut
 			p.rest = p.rest[1:]
+			// A replica closes every range tombstone that it opens. In the merge, an open one would cover the other
+			// replicas' rows up to the end of the partition.
 			if !p.open.IsLive() {
 				p.err = errors.New("unclosed range tombstone")
 			}
@@ -215,6 +219,8 @@ func (p *responsePartition) edge() (*Unfiltered, error) {
 		c.Failf("invalid marker flags %#x", flags)
 	}
 	m := &p.scratch.marker
+	// The bound has no clustering values, so its Size must be NoSize. Read repair would take a Size of 0 for the edge
+	// of the partition, and delete all rows on that side.
 	*m = Marker{Bound: Clustering{Order: c.Block()}, Size: NoSize, Before: Live(), After: Live()}
 	if c.OK() && len(m.Bound.Order) == 0 {
 		c.Failf("marker has an empty bound")
@@ -242,6 +248,8 @@ func (p *responsePartition) checkOrder(u *Unfiltered) error {
 		return errors.New("unexpected static row")
 	}
 	order := u.order()
+	// A marker may have the same position as the previous one, because a range tombstone is closed at the end of a
+	// slice and reopened at the start of an adjacent one.
 	if d := bytes.Compare(order, p.last); p.rows > 0 &&
 		(p.flat || (d == 0 && u.Row != nil) || (d != 0 && (d < 0) != p.reversed)) {
 		return errors.New("rows out of order")

@@ -88,6 +88,7 @@ func (s *Shadow) under(m *RowMerger, r, same *Row) *Row {
 	if out == nil || same == nil || !s.Cells {
 		return out
 	}
+	// The comparison is strict. With equal timestamps this marker may be the one that wins the merge.
 	if same.Liveness.Timestamp > out.Liveness.Timestamp {
 		out.Liveness = NoLiveness()
 	}
@@ -139,6 +140,8 @@ func withoutOverwritten(cells []Cell, other *Row) []Cell {
 		for len(deletions) > 0 && deletions[0].Column < c.Column {
 			deletions = deletions[1:]
 		}
+		// A cell with the same timestamp stays. Such a tie is decided by kind and value, and this cell may be the
+		// winner.
 		overwritten := len(later) > 0 && compareCells(&later[0], c) == 0 && later[0].Timestamp > c.Timestamp &&
 			(c.Flags|later[0].Flags)&CounterCell == 0
 		deleted := len(deletions) > 0 && deletions[0].Column == c.Column && deletions[0].Deletion.Covers(c.Timestamp)

@@ -44,6 +44,7 @@ func (c *Command) SelectForRepair(err error) bool {
 		f.Select(e.column)
 	}
 	others := slices.DeleteFunc(slices.Clone(f.Elements), func(r ElementRange) bool { return r.Column == e.column })
+	// Nodes of feature level 1 cannot decode element ranges, so they must be asked for the whole column.
 	isLevel2 := c.SampleSize > 0 || c.RowBytesMax > 0
 	hasSpace := len(f.Elements) < min(len(others)+repairElementsMax, ElementRangesMax)
 	if e.column.IsComplex() && isLevel2 && hasSpace {
@@ -86,6 +87,7 @@ func (l *RepairDiff) checkUnselected(merged *Row) error {
 		}
 		return nil
 	}
+	// The marker is always repaired, and a live one makes the row exist on every replica whatever its cells are.
 	if merged.Liveness.IsLive(l.Now) {
 		return nil
 	}
@@ -95,10 +97,13 @@ func (l *RepairDiff) checkUnselected(merged *Row) error {
 		isSelected := l.filter.selectsCell(merged.Static, c)
 		switch missing, hidesLive := l.compareVersions(c); {
 		case c.IsLive(l.Now) && (isSelected || !missing):
+			// Every source has this cell or gets it from the repair, so all of them will see the row.
 			return nil
 		case c.IsLive(l.Now):
 			live = cmp.Or(live, c)
 		case hidesLive && !isSelected && c.Flags&Tombstone == 0:
+			// This expired cell overrides one that is still live on some source, where the row would stay visible.
+			// Unlike a tombstone, it can be repaired only if it is selected.
 			expired = cmp.Or(expired, c)
 		}
 	}

@@ -131,6 +131,8 @@ func (v *View) Close() error { return v.ps.Close() }
 // begin finds the first live row of p and reports whether p is visible.
 func (v *View) begin(p Partition) (bool, error) {
 	f := v.c.FilterFor(p.Key(), v.buf)
+	// Only the slices of a resumed partition are in v.buf. Those of any other are the command's own, and using them as
+	// the buffer would overwrite them.
 	if v.c.Continues(p.Key()) {
 		v.buf = f.Slices
 	}
@@ -150,9 +152,13 @@ func (v *View) begin(p Partition) (bool, error) {
 		return false, v.checkTombstoneLimit()
 	}
 	var err error
+	// The first live row is read before the partition is returned. A partition with only deleted rows would otherwise
+	// count towards the limit on partitions.
 	if v.ahead, err = v.nextLive(); err != nil || v.ahead != nil {
 		return v.ahead != nil, err
 	}
+	// A resumed partition has returned rows on an earlier page. If none remain, its static row must not appear as an
+	// extra row with null columns.
 	if v.hasStatic && v.staticCounts && !v.c.Continues(p.Key()) && (len(v.c.Predicates) == 0 || v.test.row(nil)) {
 		v.scan.Rows++
 		v.rows++
@@ -194,6 +200,8 @@ func (v *View) nextLive() (*Row, error) {
 			continue
 		}
 		if r := v.visiblePart(u.Row, &v.row, v.c.Filter.Regulars); r != nil {
+			// All predicates are tested on the merged row. A replica may have tested only some of them, and on a
+			// version that has since lost the merge.
 			if len(v.c.Predicates) > 0 && !v.test.row(u.Row) {
 				v.scan.Rows++ // scanned, though not returned
 				continue
