@@ -51,13 +51,15 @@ func (r *readState) peekFirstRow(p row.Partition) (row.Partition, int64, error) 
 	return f, r.completeSince(u.Row), nil
 }
 
-// completeSince returns the oldest timestamp in a row, provided that the row alone can answer the read: it is the only
+// completeSince returns the oldest timestamp in a row, provided that the row alone can satisfy the read: it is the only
 // row requested, is live, and has all requested columns. Data older than that timestamp cannot change the row. For any
 // other row it returns math.MinInt64.
 func (r *readState) completeSince(u *row.Row) int64 {
+	// If the slices allow further rows, an older SSTable may have some, however new this row is.
 	if len(r.c.Table.Clustering) > 0 && !isOnlyRow(r.filter.Slices, u.Clustering.Order) {
 		return math.MinInt64
 	}
+	// Without a live marker, the row's existence can depend on an unselected cell in an older SSTable.
 	if !u.Liveness.IsLive(r.c.Now) {
 		return math.MinInt64
 	}
@@ -67,10 +69,12 @@ func (r *readState) completeSince(u *row.Row) int64 {
 		if !r.needs(r.filter.Regulars, int(c.Column)) {
 			continue
 		}
+		// A counter is the sum of its shards, and older SSTables may have shards that this cell lacks.
 		if c.Flags&row.CounterCell != 0 {
 			return math.MinInt64
 		}
 		have++
+		// The oldest timestamp decides. An SSTable that is older than one cell may still overwrite or delete another.
 		least = min(least, c.Timestamp)
 	}
 	if have < r.regularsWanted {

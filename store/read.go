@@ -50,6 +50,8 @@ func (s *Store) Read(c *row.Command, mode ReadMode) (row.Partitions, error) {
 	if mode == NonBlocking && (c.Costly || t.expectsLong(c)) {
 		return nil, ErrWouldBlock
 	}
+	// The memtables and SSTables come from one view, which is held until the read is closed. If they were listed
+	// separately, a flush in between could hide its rows from both lists.
 	v := t.acquireView()
 	if v == nil {
 		return nil, errDropped(c.Table.ID)
@@ -223,9 +225,10 @@ func (r *readState) gatherFiltered(k row.Key) (row.Partition, error) {
 	return p, err
 }
 
-// gatherParts collects the versions of partition k from all memtables and from the SSTables in r.parts, and returns
-// their merge. It returns nil if no source has the partition.
+// gatherParts appends to r.parts the versions of partition k from the memtables and SSTables, and returns their merge.
+// It returns nil if no source has the partition.
 func (r *readState) gatherParts(k row.Key) (row.Partition, error) {
+	// A memtable that is being flushed must be read too, because this view does not have its SSTable.
 	for _, g := range r.v.flushing {
 		if err := r.getFrom(g, k); err != nil {
 			return nil, err
@@ -269,6 +272,8 @@ func (r *readState) getFromFiles(k row.Key) error {
 			}
 			r.parts[looked], upTo = p, max(upTo, to)
 		}
+		// The comparison is strict, because a tombstone or a greater value with the same timestamp would still win. The
+		// loop may end here only because r.files is sorted by MaxTimestamp.
 		if upTo > file.Meta().MaxTimestamp {
 			break
 		}
@@ -308,6 +313,7 @@ func (r *readState) abandon(err error) error {
 func (r *rangeRead) scan() {
 	start := r.c.Start
 	resumed := len(r.c.After) > 0 && start.HasKey && start.Inclusive
+	// The scan excludes the partition that is read by key, which would otherwise be returned twice.
 	start.Inclusive = start.Inclusive && !resumed
 	r.ps, r.resume = r.merge(start, r.v.runs), resumed
 }
@@ -346,6 +352,8 @@ type keyRead struct {
 
 // Next implements row.Partitions.
 func (r *keyRead) Next() (row.Partition, error) {
+	// The previous partition is closed first. The next one reuses the merger and the filter, so its sources could not
+	// be closed later.
 	if err := closePartition(&r.open); err != nil {
 		return nil, err
 	}
@@ -380,6 +388,8 @@ func (r *keyRead) Close() error {
 	s := r.t.store
 	r.collector.Release()
 	r.noteLength()
+	// The view is released after the partition has been closed. It may hold the last references to the SSTables that
+	// the partition reads.
 	r.v.release()
 	if r.gathering {
 		return r.abandon(err) // A panic has left the read in an unknown state, so do not return it to the pool.

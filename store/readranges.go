@@ -72,6 +72,8 @@ func (r *RangesReader) Next() (row.Partition, error) {
 		for r.done < len(r.ranges)-1 && r.isAfter(k, r.ranges[r.done].Right) {
 			r.done++
 		}
+		// Partitions between the ranges must be dropped. The memtables return them but the SSTables skip them, so they
+		// may lack rows and tombstones.
 		if left := r.ranges[r.done].Left; left.IsMin() || r.isAfter(k, left) {
 			return p, nil
 		}

@@ -67,6 +67,8 @@ func (c *rowCache) stripeOf(t *table, key []byte) (cache.Key, *writeStripe) {
 func (c *rowCache) applyWrite(t *table, key []byte, apply func() error) error {
 	at, gate := c.stripeOf(t, key)
 	gate.mu.Lock()
+	// Eviction alone is not enough, because a reader could cache the old partition again. begun stops the readers that
+	// started before this write, and writing stops those that start before it is applied.
 	gate.writing++
 	gate.begun++
 	c.cache.Drop(at, isRecord)
@@ -90,6 +92,8 @@ func (c *rowCache) clear(t *table) {
 		gate.begun++
 		gate.mu.Unlock()
 	}
+	// The counters are raised first. In the other order, a read in progress could insert its stale partition just after
+	// the eviction.
 	c.cache.DropFile(t.rowCacheID)
 }
 
@@ -119,6 +123,7 @@ func (r *readState) getCached(k row.Key) (p row.Partition, known bool, err error
 		return r.readAndCache(k, at, gate)
 	}
 	record := h.Bytes()
+	// The cache is keyed by a hash, so the record may belong to another partition.
 	if !isRecord(record) || string(memtable.RecordKey(record)) != string(k.Bytes) {
 		h.Release()
 		return nil, false, nil
@@ -169,6 +174,8 @@ func (r *readState) readAndCache(k row.Key, at cache.Key, gate *writeStripe) (p 
 	if writing > 0 || !r.t.isCurrentView(r.v) {
 		return nil, false, nil
 	}
+	// The record serves later reads with any filter, so it must have all rows and columns, whatever this command
+	// selects.
 	whole := readState{t: r.t, v: r.v, mode: r.mode, pages: r.pages,
 		c: &row.Command{Table: def, Now: r.c.Now, Keys: []row.Key{k}, Sources: r.c.Sources,
 			Filter: row.Filter{Slices: row.AllRows(), PieceBytes: row.PieceBytes}}}
@@ -192,6 +199,8 @@ func (r *readState) readAndCache(k row.Key, at cache.Key, gate *writeStripe) (p 
 	if err = errors.Join(err, full.Close()); err != nil {
 		return nil, true, err
 	}
+	// A partial record would be taken for the whole partition. Only the marker for a partition that is too large is
+	// cached.
 	if !fits {
 		record = record[:1]
 	}
@@ -206,6 +215,8 @@ func (r *readState) readAndCache(k row.Key, at cache.Key, gate *writeStripe) (p 
 // insertUnlessWritten caches a record, unless a write to the stripe has started since the caller began to read the
 // partition. begun is the value that the stripe's counter had at that time.
 func (c *rowCache) insertUnlessWritten(at cache.Key, gate *writeStripe, begun uint64, record []byte) {
+	// The lock is held from the check to the insertion. Otherwise a write could evict the partition in between, and the
+	// stale record would stay in the cache.
 	gate.mu.Lock()
 	defer gate.mu.Unlock()
 	if gate.begun != begun {

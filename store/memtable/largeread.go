@@ -84,6 +84,8 @@ func (r *largeReader) readStatic(n ref) error {
 // read merges the visible versions of a row node. It returns nil if there are none.
 func (r *largeReader) read(n ref, m *row.RowMerger, versions *[]row.Scratch) (*row.Row, error) {
 	r.group = r.group[:0]
+	// The lists are read without the lock. Versions after r.sequence are ignored, or the read could see some rows of a
+	// concurrent update and not the others.
 	for v := r.rows.newest(n, r.sequence); v != 0; v = r.rows.base(v) {
 		if len(r.group) == len(*versions) {
 			// Grow the slice into a new array, and leave the old one as it is. The rows that were already decoded point
@@ -178,6 +180,8 @@ func (r *largeReader) Next() (*row.Unfiltered, error) {
 		if err != nil {
 			return nil, err
 		}
+		// The lists still hold rows that later deletions cover. They must be filtered here, because row.Merge returns a
+		// single source as it is, and a View does not apply deletions.
 		if active := newerDeletion(r.deletion, r.open); out != nil && !active.IsLive() {
 			out = r.under.Under(out, active)
 		}
@@ -222,6 +226,8 @@ func (r *largeReader) enterSlice() (*row.Unfiltered, error) {
 			edge = r.marks.before(near)
 		}
 	}
+	// A node that was removed, or added after the snapshot, does not say which deletion is open. Stopping at one would
+	// miss a range deletion that starts earlier and covers the slice.
 	for edge != 0 && !r.exists(edge) {
 		if r.reversed {
 			edge = r.marks.next(edge, 0)
@@ -229,6 +235,8 @@ func (r *largeReader) enterSlice() (*row.Unfiltered, error) {
 			edge = r.marks.prev(edge)
 		}
 	}
+	// One marker can precede several slices. It is applied only if the read has not passed it yet, because the output
+	// must not go back to an earlier position.
 	if edge != 0 && (r.lastMark == 0 || r.ahead(r.marks.order(r.lastMark), r.marks.order(edge))) {
 		if !r.open.IsLive() && r.nextMarker() != edge {
 			// The deletion that was open in the previous slice ends before edge. Left open, it would also cover the
@@ -285,6 +293,8 @@ func (r *largeReader) applyMarker(n ref) (*row.Unfiltered, error) {
 	if r.reversed {
 		now = u.Marker.Before
 	}
+	// A source must not return a range tombstone that its own partition deletion covers; see row.Merge. Replicas with
+	// the same data would otherwise have different digests.
 	if !now.Supersedes(r.deletion) {
 		now = row.Live()
 	}

@@ -197,6 +197,8 @@ func (rd *reader) open(s *shard, t *schema.Table, prefix uint64, r ref, f row.Fi
 		s.mu.RUnlock()
 		return &rd.small, rd.small.reset(record, t, prefix, f)
 	}
+	// Writers change the header of a large record in place. Without the lock, the read could combine the partition
+	// deletion of one update with the sequence number of another.
 	static := rd.large.snapshot(&s.arena, record, t, prefix, f)
 	s.mu.RUnlock()
 	return &rd.large, rd.large.readStatic(static)

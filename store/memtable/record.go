@@ -215,6 +215,8 @@ func (s *smallReader) Next() (*row.Unfiltered, error) {
 			return nil, err
 		}
 		s.rest = rest
+		// Markers are returned even if they lie outside the slices. A range tombstone that starts before a slice still
+		// covers the rows of other sources inside it.
 		if u.Row == nil || (wanted(s.filter.Slices, u.Row.Clustering.Order) && hasContent(u.Row)) {
 			return u, nil
 		}

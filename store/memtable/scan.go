@@ -98,6 +98,8 @@ func (s *scan) fill() bool {
 		var at position
 		switch {
 		case s.last.Bytes != nil:
+			// The scan resumes by key, not by position. Partitions that were inserted while the lock was released shift
+			// the positions, so it would return some keys twice.
 			var found bool
 			if at, found = sh.seek(s.m.partitioner, s.last); found {
 				at = sh.index.next(at)

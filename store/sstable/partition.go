@@ -335,6 +335,8 @@ func (p *partition) seekSlice() error {
 	}
 	if p.start+offset > p.w.pos {
 		p.w.seek(p.start + offset)
+		// The markers of the skipped blocks are never decoded, so the index must supply the open range deletion.
+		// Otherwise a tombstone that starts in one of them would not cover the slice.
 		p.open, p.peeked = open, false
 	}
 	return nil
@@ -374,6 +376,8 @@ func (p *partition) take() (*row.Unfiltered, error) {
 	p.w.skip(p.head.total)
 	p.peeked = false
 	if u != nil && u.Marker != nil {
+		// A marker that does not continue the open deletion means that the data or the index is corrupt. Going on could
+		// hide live rows or return deleted ones.
 		if u.Marker.Before != p.open {
 			return nil, p.corrupt(errDeletion)
 		}
@@ -399,6 +403,8 @@ func (p *partition) next() (*row.Unfiltered, error) {
 				continue
 			}
 			p.inside = true
+			// The marker that opened this deletion lies before the slice and was skipped. Without a new one, the merge
+			// would not apply the deletion to the rows of other sources.
 			if !p.open.IsLive() && len(s.Start) > 0 && !h.end {
 				return p.boundMarker(s.Start, row.Live(), p.open), nil
 			}
@@ -409,6 +415,8 @@ func (p *partition) next() (*row.Unfiltered, error) {
 		if h.end || (len(s.End) > 0 && bytes.Compare(h.clustering.Order, s.End) >= 0) {
 			p.slice++
 			p.inside = false
+			// The deletion is closed at the end of the slice, because its own end may be skipped and it would then
+			// cover later slices. This must precede seekSlice, which can replace p.open.
 			u := p.boundMarker(s.End, p.open, row.Live())
 			if err := p.seekSlice(); err != nil {
 				return nil, err
@@ -438,7 +446,7 @@ func (p *partition) skipItem() (*row.Unfiltered, error) {
 }
 
 // boundMarker returns a marker at the given slice bound. The arguments before and after are the range deletions that
-// are open on either side of the marker. Such markers are not in the file; they trim a range tombstone that extends
+// are open on either side of the marker. Such markers are not in the SSTable; they trim a range tombstone that extends
 // beyond the slice. It returns nil if the two deletions are equal.
 func (p *partition) boundMarker(at []byte, before, after row.Deletion) *row.Unfiltered {
 	if before == after {

@@ -24,6 +24,8 @@ func (p *partition) previous() (*row.Unfiltered, error) {
 		h := &p.head
 		if !p.inside {
 			if !atStart && len(s.End) > 0 && bytes.Compare(h.clustering.Order, s.End) >= 0 {
+				// Rows beyond the slice are skipped, but markers must be decoded. They determine which range deletion
+				// is open where the read enters the slice.
 				if h.flags&flagMarker != 0 {
 					if _, err := p.takeReverse(); err != nil {
 						return nil, err
@@ -34,6 +36,8 @@ func (p *partition) previous() (*row.Unfiltered, error) {
 				continue
 			}
 			p.inside = true
+			// The end of this deletion lies beyond the slice and was skipped. Without a marker at the bound, the merge
+			// would not apply the deletion to the rows of other sources.
 			if !p.open.IsLive() && !atStart && len(s.End) > 0 {
 				return p.boundMarker(s.End, p.open, row.Live()), nil
 			}
@@ -100,6 +104,8 @@ func (p *partition) loadBlock(n int) error {
 		}
 		from = p.start + info.offset
 		size = info.width
+		// A reversed read enters the block at its end, without having decoded the markers before it. Only the index
+		// shows that a range tombstone spans the block.
 		p.open = info.open
 	}
 	p.w.seek(from)
@@ -189,6 +195,8 @@ func (p *partition) peekReverse() (atStart bool, err error) {
 		if err := p.loadBlock(p.block - 1); err != nil {
 			return false, err
 		}
+		// The markers that were read and the index must agree on the deletion between two blocks. Otherwise a range
+		// tombstone would begin or end without a marker, and cover the wrong rows.
 		if p.open != open {
 			return false, p.corrupt(errDeletion)
 		}

@@ -41,6 +41,8 @@ func NewRuns(tables []*Table) *Runs {
 	})
 	var ends runEnds
 	for _, p := range all {
+		// The comparison is strict, so two SSTables that share a token prefix never join the same run. At checks only
+		// one SSTable per run, and would miss the other.
 		if len(ends) > 0 && ends[0].last < p.first {
 			run := ends[0].run
 			r.runs[run] = append(r.runs[run], p)
@@ -101,6 +103,8 @@ func (r *Runs) At(dst []*Table, k row.Key) []*Table {
 			continue
 		}
 		dst = append(dst, run[i].t)
+		// The order of the runs says nothing about the timestamps of these SSTables. A read stops at the first one that
+		// is too old, and would miss a newer one behind it.
 		for at := len(dst) - 1; at > from && dst[at].meta.MaxTimestamp > dst[at-1].meta.MaxTimestamp; at-- {
 			dst[at], dst[at-1] = dst[at-1], dst[at]
 		}

@@ -134,6 +134,8 @@ func (r *tableRange) next() (found bool, err error) {
 		}
 	}
 	prefix := r.segment.prefix(r.i)
+	// A key with the same prefix as the bound may still be in the range. Only checkBounds, which has the whole key, can
+	// decide that.
 	if !r.end.Open && prefix > r.end.Key.Prefix {
 		r.done = true
 		return false, nil
