@@ -118,6 +118,8 @@ func (a *Acceptor) prepare(q *wire.Request) {
 		s.readAndRespond()
 		return
 	}
+	// The lock is held from the promise until the rows have been read. Otherwise an earlier proposal that has passed
+	// its checks could be stored after the read, and the response would omit a round that this replica accepts.
 	a.promises.enter(s.command.Table.ID, s.command.Keys[0].Bytes, func(p *partition) {
 		s.at = p
 		s.promise()
@@ -156,6 +158,8 @@ func (s *prepareOp) promise() {
 	}
 	// Advance the clock, so that plain writes that follow get a later timestamp than this round and are not rejected.
 	s.a.opts.Clock.Pass(s.m.Ballot.Micros())
+	// The bound on disk must cover the ballot before the response is sent. Otherwise this node could forget the promise
+	// in a restart and accept an earlier ballot, and two conflicting rounds would be decided.
 	if s.a.opts.Clock.Promise(s.m.Ballot.Micros()) && !s.mayBecomeSoleReplica() {
 		s.readAndRespond()
 		return
@@ -210,6 +214,8 @@ func (s *prepareOp) read(mode store.ReadMode) error {
 		return err
 	}
 	for range readsMax {
+		// The promises in memory do not show a later round that has arrived only as a commit. Without this check, the
+		// coordinator would build its round on rows that come from a later one.
 		if s.refused() {
 			return nil
 		}
@@ -241,6 +247,8 @@ func (s *prepareOp) refused() bool {
 		return false
 	}
 	latest := s.a.latest(s.command.Table.ID, s.command.Keys[0].Bytes, &s.before)
+	// A stored promise counts, because after a restart it may be the only record of that promise. The exception is the
+	// requested ballot, which this request may just have stored itself.
 	if s.before.promised.After(latest) && s.before.promised != s.m.Ballot {
 		latest = s.before.promised
 	}
@@ -253,6 +261,8 @@ func (s *prepareOp) readRows(mode store.ReadMode) error {
 	s.reply.Newest = row.NoTimestamp
 	s.reply.Future = nil
 	s.future = false
+	// The rows that the statement writes without testing them count too. Otherwise its update could get a lower
+	// timestamp than a cell that it replaces, and would be reported as applied but have no effect.
 	if s.written != nil {
 		if err := s.readTrackingNewest(s.written, mode, (*row.Newest).Drain); err != nil {
 			return err
@@ -333,6 +343,8 @@ func (s *prepareOp) end(err error) {
 		Tombstones: s.answer.Tombstones,
 		Data:       s.answer.Data,
 	}
+	// The stored update belongs to the accepted round. If a later round was committed here without its proposal, the
+	// coordinator would mistake this update for that round's, and could propose it in place of the real one.
 	if r.ballot() == r.accepted && !void {
 		s.reply.Past = r.past
 		s.reply.Update = r.update
@@ -400,6 +412,8 @@ func (a *Acceptor) propose(q *wire.Request) {
 			q.Drop()
 			return
 		}
+		// The coordinator of a later ballot may already have this replica's rows, without this update. If the update
+		// were accepted now, both statements could succeed on the same old rows.
 		if later, ok := p.accepts(s.m.Ballot); !ok {
 			s.refuse(later)
 			return
@@ -419,6 +433,8 @@ func (s *proposeOp) accept(err error) {
 		s.end(err)
 		return
 	}
+	// The ballot must be later than the repair times as well as the stored round. A repair has to finish every round
+	// before its time, so one that is accepted afterwards could resurrect a row whose tombstone has been purged.
 	if latest := s.a.latest(s.m.Table, s.m.Key, &s.before); !s.m.Ballot.After(latest) {
 		s.refuse(latest)
 		return
@@ -427,7 +443,11 @@ func (s *proposeOp) accept(err error) {
 		s.refuse(s.before.promised)
 		return
 	}
+	// The timestamp is noted before the vote is sent. Otherwise a plain write that follows the acknowledged LWT could
+	// be accepted with a lower timestamp, and would lose to it.
 	s.a.note(s.m)
+	// The round is synced before the vote is sent. Otherwise a restart could erase it from its majority, and a later
+	// read would miss an acknowledged write.
 	s.a.persist(s.m.Epoch, s.mutation(), s.end)
 }
 

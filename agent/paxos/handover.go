@@ -193,6 +193,8 @@ func (a *Acceptor) Fetch(
 			}
 		}
 	}
+	// Without the promises, this node could help to decide a ballot below one that the old replicas have promised. An
+	// update that a minority has accepted under that higher ballot could later replace the acknowledged write.
 	if err := a.takePromises(ctx, from); err != nil {
 		return fmt.Errorf("paxos: fetch promises from %s: %w", from, err)
 	}

@@ -48,6 +48,8 @@ func (a *Acceptor) takePromises(ctx context.Context, from wire.Target) error {
 	if err != nil {
 		return err
 	}
+	// promiseAll changes only memory, so the bound on disk must cover the mark too. Otherwise a restart would lose the
+	// adopted promises, which are not fetched again for ranges that are recorded as copied.
 	if !a.opts.Clock.Promise(mark.Micros) {
 		return errors.New("cannot persist the clock's ballot bound; check the disk")
 	}

@@ -73,6 +73,8 @@ func (p *promises) enter(table schema.TableID, key []byte, f func(*partition)) {
 		return
 	}
 	at.busy = true
+	// promiseAll does not visit the partitions, so each takes over the mark whenever it is locked, here and in leave.
+	// Otherwise it would accept ballots below the promises that this node has adopted.
 	at.floor = max(at.floor, s.mark)
 	s.mu.Unlock()
 	f(at)
@@ -97,6 +99,8 @@ func (s *shard) findLocked(name []byte) *partition {
 // forgetLocked evicts the old generation, raising the floor to cover its promises.
 func (s *shard) forgetLocked() {
 	for name, at := range s.old {
+		// A locked partition is never evicted. The next request would create a second entry with its own lock, and
+		// would run concurrently with the holder, without seeing its promise.
 		if at.busy {
 			s.young[name] = at
 			continue

@@ -192,10 +192,14 @@ func (w *ledgerScan) row(table schema.TableID, key []byte, r *record) (goOn bool
 	w.lastKey = append(w.lastKey[:0], key...)
 	l := w.a.opts.Ledger
 	open := r.open() && !w.a.isVoid(table, r)
+	// It is not enough that this replica has applied the round: the floor must show that all have. Otherwise a majority
+	// could take an older round for the newest, although another replica has yet to apply this one.
 	if newest := max(r.ballot().Micros(), r.promised.Micros()); !open &&
 		(newest <= w.a.floor(w.state, table, key).Micros() || w.state.Schema.Table(table) == nil) {
 		w.deletions.Begin(l.Table, bytes.Clone(key))
 		w.deletions.BeginRow(table[:])
+		// The tombstone has the time of the record's newest ballot, not the clock's. Otherwise it could delete a later
+		// round or promise that was stored after the scan read the record.
 		w.deletions.DeleteRow(row.Deletion{Timestamp: newest, LocalTime: w.a.opts.Clock.Now().Unix()})
 		w.deletions.EndRow()
 		w.count++
@@ -240,7 +244,10 @@ func (a *Acceptor) applyRepairs(reply *PrepareResponse, table schema.TableID, ke
 	proven := s.RepairedAt(table, at)
 	switch floor := a.floor(s, table, key); {
 	case reply.Open:
+		// An open round keeps its update, because this replica's rows do not include it yet.
 	case !r.ballot().After(floor):
+		// The floor stands in for the ballot, whether or not the record still exists. Otherwise a deleted record would
+		// look like a partition that never had a round, and a read could mistake that for agreement.
 		reply.Ballot, reply.Update = floor, nil
 	case proven <= now && r.newest < proven*1e6 && r.accepted.Micros() > Horizon(r.newest):
 		// After a clock jump the ballot is ahead of the watermark, but the update's timestamp shows that the round is

@@ -54,6 +54,8 @@ func (r *paxosRun) attempt(op Write) (again bool, err error) {
 	if !r.command.Memory.Cover(f.sizeBytes()) && len(r.unsureBallots) == 0 {
 		return false, budget.ErrNoMemory
 	}
+	// Another coordinator may have completed an earlier proposal of this statement. Evaluating the condition again
+	// would then apply the statement twice, or report it as not applied because of its own write.
 	for _, b := range r.unsureBallots {
 		if took, sure := f.outcomeOf(b); took {
 			return r.finishEarlierRound(op, f)
@@ -94,11 +96,15 @@ func (r *paxosRun) attempt(op Write) (again bool, err error) {
 	if !f.applied && len(f.update) > carriedBytesMax(len(update)) {
 		return true, r.applyFound(f)
 	}
+	// The new round replaces the previous one on the acceptors, so it must include that round's update. Otherwise an
+	// acknowledged write that has not reached the tables yet could be lost.
 	if !f.applied {
 		if update, err = mergeUpdates(f.update, update, r.command.Table, r.c.opts.Partitioner); err != nil {
 			return false, err
 		}
 	}
+	// Only this proposal has the statement's update, so only its ballot may be added to unsureBallots. If one that just
+	// repeats the previous round were added, its success would be mistaken for that of the statement.
 	r.proposesOwnUpdate = true
 	again, err = r.propose(f, update, newest)
 	r.proposesOwnUpdate = false
@@ -121,6 +127,8 @@ func carriedBytesMax(ownBytes int) int { return min(max(8<<10, 3*ownBytes), 1<<2
 // another coordinator a promise, along with rows that lack the update. That coordinator would then see the update
 // neither in the rows nor in our proposal.
 func (r *paxosRun) applyFound(f *roundSummary) error {
+	// Only a decided round may be committed. An update that a minority has accepted can still be replaced by another
+	// round, but could not be removed from the table again.
 	if !f.decided {
 		if again, err := r.propose(f, f.update, f.newest); again || err != nil {
 			return err
@@ -143,6 +151,8 @@ func (r *paxosRun) finishEarlierRound(op Write, f *roundSummary) (again bool, er
 	if !r.conditionHolds {
 		return false, r.errUnknownOutcome()
 	}
+	// The statement's update is certain to take effect only once the newest round is decided. Reporting success before
+	// that could acknowledge a write that the next majority never sees.
 	if !f.decided {
 		if again, err := r.propose(f, f.update, f.newest); again || err != nil {
 			return again, err
@@ -200,8 +210,7 @@ func (r *paxosRun) commitAgain(f *roundSummary) {
 	r.commit(f.ballot, f.update, f.newest, helenus.Any, func(error) {})
 }
 
-// waitForCommit waits until as many replicas have applied the round as the statement's
-// consistency level needs.
+// waitForCommit waits until as many replicas have applied the round as the statement's consistency level needs.
 func (r *paxosRun) waitForCommit(b paxos.Ballot, update []byte, newest int64, level helenus.Consistency) error {
 	r.unsureBallots = nil // the round is decided, even if the commit fails
 	if level == helenus.Any {

@@ -21,6 +21,8 @@ func (c *Proposer) Finish(state *meta.State, t *schema.Table, key []byte) (err e
 		Serial:  helenus.Serial,
 		Command: &row.Command{Table: t, Now: c.opts.Clock.Now().Unix(), Keys: []row.Key{k}},
 	})
+	// A majority is not enough here. It could miss a round that only one replica has accepted, which would then stay
+	// open beyond the repair.
 	r.needsAll = true
 	for {
 		f, err := r.prepare()
@@ -35,6 +37,7 @@ func (c *Proposer) Finish(state *meta.State, t *schema.Table, key []byte) (err e
 			}
 			f.ballot = r.ballot
 		}
+		// The repair time allows replicas to forget the round, so all of them must have its update in the table first.
 		return r.commitAndWait(f.ballot, f.update, f.newest, helenus.All)
 	}
 }

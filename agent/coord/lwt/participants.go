@@ -64,12 +64,16 @@ func (c *Proposer) findParticipants(
 			// datacenter.
 			break
 		}
+		// Each set needs its own majority. The old replicas alone could decide a round after they have handed over
+		// their state, and the new ones alone could miss a round that they have not copied yet.
 		e.need[i] = ring.BlockFor(serial, of.Strategy, local)
 		if err := ring.CheckLive(serial, of.Strategy, local, e.sets[i], e.need[i], c.cluster.Alive); err != nil {
 			c.opts.Unavailable.Add(1)
 			return e, err
 		}
 		for _, n := range e.sets[i] {
+			// A node that is in both sets is listed once, because its one response counts in both. Asking it twice
+			// could count its vote twice.
 			if c.cluster.Alive(n) && takesPart(n) && (i == 0 || e.votesOf(n)[0] == 0) {
 				e.nodes = append(e.nodes, n)
 			}
@@ -77,6 +81,8 @@ func (c *Proposer) findParticipants(
 	}
 	e.first = e.nodes[0]
 	c.cluster.SortByProximity(e.nodes)
+	// A sole replica applies a proposal as soon as it accepts it. During a movement the other set must vote too, so
+	// that would put an update into the table that may never be decided.
 	e.onlyOne = p.Strategy.Factor() == 1 && len(e.sets[0]) == 1 && e.sets[1] == nil
 	return e, nil
 }

@@ -18,6 +18,8 @@ func (r *paxosRun) repair(f *roundSummary) (again bool, err error) {
 	}
 	sources := make([]row.Partitions, len(f.rows))
 	for i := range sources {
+		// Every source includes the newest round's update, so that it never shows up as a difference. Otherwise the
+		// repair could write a part of that round to a table, outside of any commit.
 		if sources[i], err = f.withUpdate(f.rows[i:i+1], c, by); err != nil {
 			return false, err
 		}
@@ -85,5 +87,7 @@ func (r *paxosRun) mayBeTorn(f *roundSummary) bool {
 	poll := r.newPoll()
 	poll.ask(r.participants.nodes, paxos.VerbPrepare, r.prepareRequest(paxos.Ballot{}))
 	answers, _, _ := r.promises(poll)
+	// Only a majority is certain to include a replica that knows of a later decided round. With fewer responses, the
+	// rows must be treated as torn.
 	return !r.hasMajority() || summarize(answers).ballot.After(f.ballot)
 }

@@ -66,6 +66,9 @@ func summarize(answers []*paxos.PrepareResponse) *roundSummary {
 			f.past = a.Past
 		}
 	}
+	// One replica that has applied the round proves that it was decided, but the next proposal may omit the update only
+	// if all respondents have applied it. Otherwise a later majority could have it neither in its rows nor in its
+	// newest round.
 	f.decided, f.applied = agree || known, agree && !f.partlyCommitted
 	if f.applied {
 		// The rows already include the update. Merging it in again could bring back data that has been deleted since.
@@ -150,6 +153,8 @@ func (f *roundSummary) supersede(update []byte, micros int64, t *schema.Table, b
 	if err != nil {
 		return nil, err
 	}
+	// The previous round's update may be in no replica's rows yet, so f.future need not cover it. If it has timestamps
+	// in the future, the new update would lose to them.
 	if len(f.update) > 0 {
 		updates = append(updates, f.update)
 	}
@@ -222,6 +227,8 @@ type replicaPartition struct {
 func (p *replicaPartition) Next() (*row.Unfiltered, error) {
 	u, err := p.Partition.Next()
 	if u == nil && err == nil {
+		// A truncated response must not look like the end of the partition. The statement would otherwise miss the rows
+		// and tombstones that this replica has beyond that point.
 		if _, _, cut := p.answers.Cut(); cut {
 			return nil, errMoreNeeded
 		}

@@ -138,6 +138,8 @@ func (r *paxosRun) prepare() (*roundSummary, error) {
 			}
 			return f, nil
 		case stale:
+			// The promises received so far are dropped with the old plan. A majority of the former replicas need not
+			// intersect a majority of the current ones.
 			if !r.waitForNewerState() {
 				return nil, r.errTimeout()
 			}
@@ -236,6 +238,8 @@ const (
 func (r *paxosRun) propose(f *roundSummary, update []byte, newest int64) (again bool, err error) {
 	r.traceBallot("Proposing ")
 	p := r.newPoll()
+	// Past records that this round builds on the one that was found. Without it, the coordinator of that round could
+	// conclude that its proposal was lost, and apply its statement a second time.
 	m := paxos.Proposal{
 		Epoch:  r.state.Epoch,
 		Ballot: r.ballot,
@@ -273,6 +277,9 @@ func (r *paxosRun) propose(f *roundSummary, update []byte, newest int64) (again 
 	if r.hasMajority() {
 		return false, nil
 	}
+	// Only a rejection, by the acceptor or by the fence, shows that a replica has not accepted the update. Counting a
+	// timeout or another failure as one could apply the statement twice, or report to the client that nothing was
+	// written.
 	mayBe := refused < len(r.participants.nodes) // some replica may have accepted it
 	if mayBe && r.proposesOwnUpdate {
 		r.unsureBallots = append(r.unsureBallots, r.ballot)

@@ -189,7 +189,7 @@ func (x *majorityRead) agreement() (same []*paxos.PrepareResponse, stale bool) {
 			x.askMore(1)
 			continue
 		}
-		// Give up if nobody is left to respond, or if a majority has responded without agreeing and the rest are slow.
+		// Stop if nobody is left to respond, or if a majority has responded without agreeing and the rest are slow.
 		// A full Paxos round is faster than waiting for slow replicas.
 		if x.poll.open == (votes{}) || (x.late && x.r.hasMajority()) {
 			return nil, false
