@@ -23,6 +23,8 @@ func (s *Store) Hash(ctx context.Context, q *repairhash.Request) (h *repairhash.
 
 func (t *table) forHashing() repairhash.Table {
 	return repairhash.Table{Dir: t.dirs[0], View: func() (repairhash.View, error) {
+		// The memtables, the SSTables and the reads all come from one view. With separate views, a write that is
+		// flushed in between could be in neither list, and an outdated saved hash would hide it.
 		v := t.acquireView()
 		if v == nil {
 			return repairhash.View{}, errDropped(t.id)

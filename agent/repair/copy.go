@@ -132,6 +132,8 @@ func (x *session) streamToEmptyReplicas(
 		to := x.to[empty[i]]
 		x.trace("%s is nearly empty and streams the SSTables of %s", to.Addr.Addr(), x.to[fullest].Addr.Addr())
 		err := x.copy(ctx, to, &copyRequest{about: x.of(table), From: x.to[fullest].ID, Ranges: lacking[i]})
+		// A failed copy can be ignored only because the caller compares the segment again, and sends whatever is still
+		// missing as rows.
 		if err != nil && ctx.Err() == nil {
 			x.r.opts.Log.Warn("SSTable streaming failed, falling back to row-level repair", "node", to,
 				"from", x.to[fullest], "error", err)
@@ -220,6 +222,8 @@ func (r *Repairs) copyOf(m *copyRequest) *copying {
 	if one := r.copying[name]; one != nil {
 		return one
 	}
+	// The copy is canceled once it is no longer wanted. Otherwise its SSTables could arrive after a later repair has
+	// hashed this node, with old data that the repair time claims to be on all replicas.
 	one := &copying{keep: wanted(m.about), ended: make(chan struct{})}
 	r.copying[name] = one
 	take := Copy{From: m.From, Table: m.Table, Ranges: m.Ranges,

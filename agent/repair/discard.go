@@ -23,6 +23,8 @@ func (r *Repairs) DiscardFutureTimes(ctx context.Context, trusted func() bool) e
 		latest := r.opts.Metadata.State().LatestRepairTime()
 		if latest != found {
 			found = 0
+			// A node whose own clock is behind would take valid repair times for future ones. Discarding those would
+			// make the replicas accept late writes that are older than tombstones they have purged.
 			if latest <= r.opts.Now().Unix() || !trusted() {
 				continue
 			}

@@ -36,6 +36,8 @@ func (x *session) repairLargePartitions(ctx context.Context, t *schema.Table, s 
 		for i := range responses {
 			copies[i] = blocksOf(responses[i].Large, one.Key)
 		}
+		// A replica reports no blocks if its copy is small or missing, or if it no longer has the hashes. The partition
+		// must then stay unmarked, or the row-by-row repair would skip it and nothing would repair it.
 		if slices.ContainsFunc(copies, func(b []row.Block) bool { return b == nil }) {
 			continue
 		}

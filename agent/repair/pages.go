@@ -41,6 +41,8 @@ func readCellPosition(r *field.Reader) cellPosition {
 
 // resume makes f, which selects the row, read the cells that follow p.
 func (p *cellPosition) resume(f *row.Filter, t *schema.Table) error {
+	// The column is looked up by its ID, because an ALTER TABLE between two pages can change its index. Resuming at the
+	// old index could skip cells.
 	at := slices.IndexFunc(row.ColumnsOf(t, p.Static), func(c *schema.Column) bool { return c.ID == p.Column })
 	if at < 0 {
 		return errors.New("a column was dropped during the transfer of a large row: repair again")

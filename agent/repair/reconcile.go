@@ -30,6 +30,8 @@ func (x *session) reconcile(ctx context.Context, t *schema.Table, sources []row.
 
 func (x *session) sendDifferences(ctx context.Context, t *schema.Table, sources []row.Partitions) (err error) {
 	out := &sending{x: x, ctx: ctx, table: t, slots: semaphore.NewWeighted(sendingMax)}
+	// The differences are repaired only once every write has been acknowledged. Without this wait, the session could
+	// succeed although a write is still in flight or has failed.
 	defer func() {
 		sent := out.writes.Wait()
 		if err == nil {
@@ -301,6 +303,8 @@ func (p *part) Next() (*row.Unfiltered, error) {
 		if u != nil || err != nil {
 			return u, err
 		}
+		// The end of a response need not be the end of the partition. Stopping there would leave this replica's
+		// remaining rows and tombstones out of the merge, and the others would never receive them.
 		after, values, cut := p.from.Cut()
 		if !cut {
 			break

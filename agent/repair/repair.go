@@ -152,7 +152,7 @@ type Stats struct {
 // up to a quarter of its cores.
 func (o *Options) window() int { return max(1, min(o.Cores/8, 8)) }
 
-// comparedMax limits how many sessions compare data at once on this coordinator. A session gives up its slot before its
+// comparedMax limits how many sessions compare data at once on this coordinator. A session releases its slot before its
 // final step, in which it only waits for older client requests to time out.
 const comparedMax = 4
 

@@ -21,8 +21,11 @@ const (
 // finishPaxosRounds completes the Paxos rounds in the session's ranges that are too old to have a live coordinator.
 func (x *session) finishPaxosRounds(ctx context.Context) error {
 	r, seen := x.r, map[tableKey]bool{}
+	// The cutoff is computed like the repair time, but later, so it does not precede that time. Otherwise a round
+	// between the two would stay open, although the repair time declares it finished.
 	before := r.opts.Now().Add(-r.opts.LongestRequest()).UnixMicro()
 	for {
+		// Every replica is asked, because a round that only one of them has accepted can still be completed.
 		responses := make([]roundsResponse, len(x.to))
 		err := inParallel(len(x.to), func(i int) error {
 			return x.failed(i, ask(ctx, r, x.to[i], verbRounds,
@@ -40,6 +43,8 @@ func (x *session) finishPaxosRounds(ctx context.Context) error {
 				}
 			}
 		}
+		// A response lists at most roundsMax keys, so the replicas are asked until they report nothing new. Stopping
+		// after the first responses could leave rounds open.
 		if len(found) == 0 {
 			return nil
 		}
@@ -66,6 +71,8 @@ func (x *session) finish(ctx context.Context, k tableKey) error {
 			x.mu.Unlock()
 			return nil
 		}
+		// A round that cannot be completed fails the session. Skipping it would record a repair time while the round's
+		// update can still be applied.
 		if try == finishTries || !pause.For(ctx, finishAfter*time.Duration(try)) {
 			return fmt.Errorf("complete a lightweight transaction on table %s: %w", t.Name, err)
 		}

@@ -208,6 +208,8 @@ func (r *Repairs) admit(ctx context.Context, m *about) error {
 	if err := r.opts.Replica.Confirm(ctx, running.Began); err != nil {
 		return err
 	}
+	// The epoch is recorded only after the wait. Otherwise a concurrent request would skip the wait, and could hash a
+	// partition before an old write has reached it.
 	r.confirmed.Store(uint64(running.Began))
 	return nil
 }
@@ -255,7 +257,7 @@ func (r *Repairs) hashes(ctx context.Context, q *wire.Request) (_ wire.Message, 
 }
 
 // flushReleased writes to SSTables the tombstones that a repair is about to release. The other replicas may then purge
-// theirs, so a damaged commit log must not be able to take away this node's, and leave the rows that they delete.
+// theirs, so a corrupt commit log must not be able to lose this node's, and leave the rows that they delete.
 //
 // Only tombstones that are older than meta.PurgeMargin are released. So the many sessions that repair a table's ranges
 // cause one flush, and not one each.
@@ -295,6 +297,7 @@ func (r *Repairs) hash(ctx context.Context, m *hashRequest) (*repairhash.Hashes,
 	r.stats.HashedBytes.Add(h.ReadBytes)
 	r.stats.HashedPartitions.Add(h.ReadPartitions)
 	r.stats.KnownBytes.Add(h.Bytes - h.ReadBytes)
+	// The sync must follow the hashing, because the hashes may include writes that arrived while it ran.
 	return h, r.opts.Store.SyncWrites(ctx)
 }
 
@@ -454,7 +457,11 @@ func (r *Repairs) write(ctx context.Context, q *wire.Request) (wire.Message, err
 	w := &written{done: make(chan struct{})}
 	w.Epoch = m.Epoch
 	w.Mutation = m.Mutation
+	// The repair may have ended since admit, so the replica checks it again inside the fence. Otherwise a delayed write
+	// could arrive after a later repair has released the tombstones that delete its rows.
 	w.Repair = m.ID
+	// The coordinator takes the response as proof that this replica has the data. If a crash could still lose a
+	// tombstone, the others would purge theirs, and the row would come back from this replica.
 	w.Durable = true
 	w.Owner = w
 	r.opts.Replica.Write(&w.LocalWrite)
@@ -478,6 +485,8 @@ func (r *Repairs) rounds(ctx context.Context, q *wire.Request) (wire.Message, er
 		}
 		return len(out.Keys) < roundsMax && ctx.Err() == nil
 	})
+	// A scan that the deadline has cut short must fail. The coordinator could otherwise take its result to mean that no
+	// more rounds are open.
 	return out, errors.Join(err, ctx.Err())
 }
 

@@ -261,13 +261,19 @@ func (x *session) begin(ctx context.Context) (complete bool, err error) {
 	if err != nil {
 		return false, err
 	}
+	// Only a session that brings every replica up to date may record a repair time. A replica that is left out or
+	// receives nothing, or an open Paxos round, could keep a row whose tombstone the others then purge.
 	complete = all && !x.s.Preview && !x.s.SkipRounds && !x.s.OnlyRounds && x.s.To == nil
+	// All replicas use this one time to decide what has expired and what is purgeable. With their own clocks, they
+	// would hash equal data differently, and send each other tombstones that are being purged.
 	x.about.Epoch, x.about.Now = state.Epoch, r.opts.Now().Unix()
 	if x.s.Preview || x.s.OnlyRounds {
 		return false, nil
 	}
 	if x.s.Announced.ID != (meta.RepairID{}) {
 		x.about.ID = x.s.Announced.ID
+		// The caller records the success of an announced repair as it was announced. If that claims all replicas and
+		// this session covers less, tombstones would be purged that some replica never got.
 		if one := state.Repair(x.about.ID); one == nil || (one.AllReplicas && !complete) {
 			return false, helenus.Invalid("repair %s was cancelled before it started", x.about.ID)
 		}
@@ -281,7 +287,11 @@ func (x *session) begin(ctx context.Context) (complete bool, err error) {
 		}
 	}
 	x.about.ID = meta.NewRepairID(r.opts.Now().UnixMicro(), r.opts.Rand)
+	// The repair is marked as running before it is committed. Otherwise the Reaper could take it for an orphan and end
+	// it.
 	r.Note(x.about.ID, true)
+	// A write that began within the longest request timeout may still be on its way to some replicas. The repair time
+	// must not cover it, because it can arrive after they have been compared.
 	before := r.opts.Now().Add(-r.opts.LongestRequest()).Unix()
 	one := meta.Repair{
 		ID:          x.about.ID,
@@ -328,6 +338,8 @@ func (x *session) checkParticipants(state *meta.State) (all bool, err error) {
 			for _, n := range arc.Replicas {
 				all = all && slices.Contains(x.s.Replicas, n.HostID)
 			}
+			// A node that no longer replicates a range may still have old rows of it. If it took part, the repair would
+			// copy them to the replicas, which may have purged their tombstones.
 			for i, id := range x.s.Replicas {
 				if !slices.ContainsFunc(arc.Replicas, func(n *ring.Node) bool { return n.HostID == id }) {
 					return false, helenus.Invalid("node %s does not replicate all ranges of the repair",
@@ -353,6 +365,8 @@ func (x *session) end(err error) error {
 	defer cancel()
 	_, ended := x.r.opts.Metadata.Commit(deciding, meta.EndRepair{ID: x.about.ID, Success: err == nil})
 	x.r.Note(x.about.ID, false)
+	// The commit fails if the repair was aborted meanwhile, for example because its replicas changed. The session must
+	// then fail too, or it would report ranges as repaired for which no time was recorded.
 	if err == nil {
 		return ended
 	}
@@ -395,6 +409,7 @@ func (x *session) tables(ctx context.Context) error {
 	for _, one := range plan {
 		x.traceTable(one.id, one.held.totals(), len(one.parts))
 		x.held = one.held
+		// Streaming would change the replicas, which a preview must not do.
 		if x.s.Preview {
 			x.held = nil
 		}

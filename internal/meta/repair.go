@@ -179,6 +179,8 @@ func (c BeginRepair) apply(s *State) (*State, error) {
 	r := c.Repair
 	r.Tables = slices.Clone(r.Tables)
 	r.Ranges = token.Normalize(r.Ranges)
+	// Began is the first epoch in which replicas defer old writes for this repair. A replica that confirmed an earlier
+	// one could still accept such a write after it has computed its hashes.
 	r.Began = s.Epoch + 1
 	slices.SortFunc(r.Tables, compareTables)
 	r.Tables = slices.Compact(r.Tables)
@@ -202,11 +204,15 @@ func (c BeginRepair) apply(s *State) (*State, error) {
 		if ddl.IsLocal(s.Schema.Keyspaces[t.Keyspace]) {
 			return nil, helenus.Invalid("table %s cannot be repaired: it is local to each node", t.QualifiedName())
 		}
+		// A new replica takes no part in the repair, and may be streaming a row from before its delete. It would keep
+		// that row after the others have purged the tombstone.
 		if p := s.Placement(t.Keyspace); p.OtherRing() != nil && !ring.SameReplicasIn(p, p.OtherRing(), r.Ranges) {
 			return nil, helenus.Invalid("table %s cannot be repaired in these ranges while their data moves (since "+
 				"epoch %d, %s): wait for the movement to finish; ctl movement shows its progress", t.QualifiedName(),
 				s.Movement.Began, s.Movement.Phase)
 		}
+		// Repairs must not overlap. The success of one would move the watermark during the other, whose replicas would
+		// then disagree about which tombstones are purgeable.
 		if other := s.repairOf(id, r.Ranges); other != nil {
 			by := other.Host.String()
 			if n := s.Node(other.Host); n != nil {
@@ -252,6 +258,8 @@ func (c LowerRepair) apply(s *State) (*State, error) {
 	i := s.findRepair(c.ID)
 	switch {
 	case i < 0 || c.Before >= s.Repairs[i].Before:
+		// The time is never raised. The replicas have deferred only the writes before the current one, so newer writes
+		// may have arrived after the comparison.
 		return s, nil
 	case c.Before <= 0:
 		return nil, fmt.Errorf("meta: invalid repair time %d", c.Before)
@@ -282,6 +290,8 @@ func (s *State) endRepairs(ends []EndRepair) *State {
 	var proven []Repair
 	for _, end := range ends {
 		i := n.findRepair(end.ID)
+		// The success of a repair that was canceled must record nothing. Since then, its replicas may have changed, or
+		// have accepted writes from before its time.
 		if i < 0 {
 			continue
 		}
@@ -323,6 +333,8 @@ func (s *State) advanceWatermarks(repairs []Repair) {
 			since = covering[id][0].Before
 		}
 		p.Earlier = max(p.Earlier, next.earlier)
+		// The discarded times are dropped only when every token has a valid time that is at least as late. Otherwise
+		// PaxosFloorAt would go back, below rounds whose state the replicas have deleted.
 		if len(p.Discarded.Steps) > 0 && p.Discarded.Most() <= next.times.Least(token.Whole()) {
 			p.Discarded = token.Times{}
 		}
@@ -403,6 +415,8 @@ func (s *State) sameReplicasAs(old *State, r *Repair) bool {
 		if was == is || was == nil {
 			continue
 		}
+		// A movement that has only begun counts as a change too. Its new replicas take no part in the repair, and could
+		// stream a row from a source that has not received the tombstone yet.
 		if !ring.SameReplicasIn(was, is, r.Ranges) ||
 			(is.OtherRing() != nil && !ring.SameReplicasIn(is, is.OtherRing(), r.Ranges)) {
 			return false

@@ -23,10 +23,14 @@ const (
 func (s *Scheduler) commitBegins(ctx context.Context, runs []*run) ([]*run, meta.Epoch) {
 	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
+	// A write that began within the longest request timeout may reach a replica after the comparison, so the repair
+	// time must not cover it.
 	before := s.opts.Now().Add(-s.opts.Host.LongestRequest()).Unix()
 	var steps meta.RepairSteps
 	for _, r := range runs {
 		r.repair = meta.NewRepairID(s.opts.Now().UnixMicro(), s.opts.Rand)
+		// The repair is marked as running before it is committed. Otherwise the Reaper could take it for an orphan and
+		// end it.
 		s.opts.Host.Note(r.repair, true)
 		one := meta.Repair{ID: r.repair, Host: s.opts.Self, Ranges: r.Ranges, Before: before, AllReplicas: true}
 		for _, id := range r.Tables {
@@ -63,6 +67,8 @@ func (s *Scheduler) commitEnds(ctx context.Context) {
 		s.opts.Log.Warn("cannot record repair results; will retry", "repairs", len(s.ends), "error", err)
 		return
 	}
+	// The marks are removed only after the results are committed. Otherwise the Reaper could end a successful repair as
+	// failed, and its time would not be recorded.
 	for _, e := range s.ends {
 		s.opts.Host.Note(e.ID, false)
 	}
