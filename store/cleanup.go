@@ -33,9 +33,13 @@ func (s *Store) Cleanup(
 	if t == nil {
 		return sum, errDropped(id)
 	}
+	// Only SSTables are cleaned. Without the flush, unowned rows in the memtables would outlast the cleanup, and could
+	// come back after their deletion if the node regains their range.
 	if err := t.flush(ctx); err != nil {
 		return sum, err
 	}
+	// The row cache is cleared even after an error, because the completed steps remain. It would otherwise keep the
+	// removed partitions, and serve them if the node regains their range.
 	defer s.Caches.rows.clear(t)
 	defer s.Compactor.wake()
 	ranges = token.Normalize(ranges)
@@ -53,6 +57,8 @@ func (s *Store) Cleanup(
 				// Repair will never hash the removed ranges again, so their saved hashes would stay on disk forever.
 				s.hasher.RemoveSaved(t.dirs[0])
 			}
+			// A corrupt SSTable that was skipped fails the cleanup. Otherwise the node would be recorded as clean while
+			// it may still have unowned rows.
 			return sum, errors.Join(step.corrupt...)
 		case step.busy != nil:
 			select {
@@ -165,6 +171,8 @@ func (t *table) nextCleanupStep(
 		c.files, c.task.Inputs = []*sstable.Table{rewrite}, []sstable.Descriptor{rewrite.Descriptor()}
 	}
 	if len(c.files) == 0 {
+		// A running compaction copies the unowned partitions of its inputs to its outputs. The cleanup is not done
+		// until it has examined those, or the partitions would outlast it.
 		step.done = step.busy == nil
 		return step, nil
 	}

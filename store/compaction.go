@@ -112,6 +112,8 @@ func (t *table) pauseCompactions(ctx context.Context, all bool) (release func(),
 		leave()
 		return nil, err
 	}
+	// A cancelled compaction may be past its last check and still commit. Returning before it has ended would let it
+	// replace SSTables that the caller is about to compact or remove.
 	for _, c := range running {
 		<-c.ended
 	}
@@ -226,6 +228,8 @@ func (t *table) registerCompaction(c *compaction, claimed uint64) bool {
 	}
 	busy := t.busyLocked()
 	for _, f := range c.files {
+		// Two compactions must never share an input. One could purge a tombstone together with the row that it deletes,
+		// while the other writes that row to a new SSTable.
 		if busy[f] != nil || !slices.Contains(t.view.Load().files, f) {
 			return false
 		}
@@ -376,6 +380,8 @@ func (c *compaction) runStep(ctx context.Context, job *compact.Job) (outputs []*
 	t.indexes.BuildFor(ctx, outputs, job.Workers())
 	old := slices.Concat(job.Inputs, job.Expired)
 	t.mu.Lock()
+	// The outputs are held before they are published. Otherwise another compaction could take one that a later step of
+	// this compaction needs as an input.
 	c.held = append(c.held, outputs...)
 	t.mu.Unlock()
 	if c.publish(old, result, outputs) {
@@ -508,6 +514,8 @@ func (o *Options) gcBefore(def *schema.Table) token.Times {
 // compactionState collects what the compaction strategy needs to know besides the SSTables.
 func (t *table) compactionState(v *view) compact.State {
 	now := t.store.opts.Now().Unix()
+	// An SSTable that holds only purgeable tombstones may still shadow older rows in a memtable. Dropping it without
+	// this bound would resurrect them.
 	least := int64(compact.NoMemtable)
 	for _, g := range v.memtables() {
 		least = min(least, g.memtable.Stats().MinTimestamp)
@@ -538,6 +546,8 @@ func (c *compaction) publish(old []*sstable.Table, result *compact.Result, fresh
 	if announced = c.liftsDeletions(old, fresh); announced {
 		t.store.opts.Listener.Ingesting(c.def, []token.Range{token.Whole()})
 	}
+	// The outputs replace all inputs in one view. A view with only some of the inputs could show a row without the
+	// tombstone that this step has purged.
 	t.replaceView(func(v *view) *view {
 		return &view{active: v.active, flushing: v.flushing, files: append(withoutFiles(v.files, old), fresh...)}
 	})
@@ -596,6 +606,8 @@ func (t *table) outside(look func(compact.Outside)) {
 
 func (v *view) memtableMin(k row.Key) int64 {
 	least := int64(math.MaxInt64)
+	// The memtables that are being flushed count too. Their rows are in none of this view's SSTables, so nothing else
+	// would keep the tombstones that shadow them.
 	for _, g := range v.memtables() {
 		if ts, ok := g.memtable.MinTimestamp(k); ok {
 			least = min(least, ts)

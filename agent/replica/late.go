@@ -30,6 +30,8 @@ func (r *Replica) applyWrite(w *LocalWrite) {
 		w.Owner.WriteDone(w)
 		return
 	}
+	// A repair may have read these rows before they were deleted. Once it has ended, another repair can release their
+	// tombstones, so applying the rows could resurrect them.
 	if w.Repair != (meta.RepairID{}) && r.opts.States.State().Repair(w.Repair) == nil {
 		w.Err = Failed(ReasonStale, "repair %s has ended or was cancelled", w.Repair)
 		r.fence.leave(w.counter)
@@ -38,8 +40,12 @@ func (r *Replica) applyWrite(w *LocalWrite) {
 	}
 	if w.Began != 0 && r.opts.States != nil {
 		var refused int
+		// The State is read inside the fence, so a repair that it does not show yet waits for this write. Otherwise the
+		// write could be applied after that repair has hashed the partition.
 		s := r.opts.States.State()
 		w.Mutation, refused, w.Err = FilterLateWrite(s, w.Mutation, w.Began)
+		// A repair time in the future makes recent writes look old. A refusal is final and would lose such a write, so
+		// the sender must retry instead.
 		if refused > 0 && r.opts.Now != nil && s.LatestRepairTime() > r.opts.Now().Unix() {
 			refused, w.Err = 0, Failed(ReasonRepair,
 				"a repair watermark is in the future; retry after it has been discarded")
@@ -82,8 +88,12 @@ func FilterLateWrite(s *meta.State, mutation []byte, began int64) (wanted []byte
 		case meta.LateAccepted:
 			kept = append(kept, update)
 		case meta.LateRefused:
+			// Only this update is dropped. The others belong to partitions with their own repair times, and this may be
+			// their only copy.
 			refused++
 		case meta.LateDeferred:
+			// The whole mutation fails. After a success the sender would delete it, including the update that has to
+			// wait.
 			return nil, 0, Failed(ReasonRepair,
 				"a running repair covers this late write; retry after the repair has ended")
 		}

@@ -53,6 +53,8 @@ func (p RepairWatermark) discard(after int64) RepairWatermark {
 	if p.Since > after {
 		p.Since = neverRepaired
 	}
+	// The replicas may have deleted the Paxos state up to the removed times. If PaxosFloorAt lost those times, they
+	// would accept ballots below rounds that they no longer remember.
 	p.Discarded = p.Discarded.Max(p.Times.LaterThan(after))
 	return p.with(p.Times.Replace(after, p.Earlier), p.Since)
 }

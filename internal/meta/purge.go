@@ -63,8 +63,12 @@ func (s *State) MayBePurgedBefore(t *schema.Table, now int64) token.Times {
 	case schema.GCRepair:
 		var watermark token.Times
 		if i, ok := s.findWatermark(t.ID); ok && s.Watermarks[i].latest <= now {
+			// This uses purgeable instead of Times, so that a table's first repairs release nothing. A backup that is
+			// imported after them may have rows that the table's tombstones delete.
 			watermark = s.Watermarks[i].purgeable
 		}
+		// With a slow clock, a delete that is written after the comparison can appear to precede the repair. Without
+		// the margin, its tombstone could be purged although some replica never got it.
 		watermark.Plus = -PurgeMargin
 		return watermark
 	case schema.GCImmediate:
@@ -129,6 +133,8 @@ func (s *State) Late(table schema.TableID, t token.Token, began int64) Lateness 
 		return LateRefused
 	}
 	for i := range s.Repairs {
+		// If the write were accepted, it could reach one replica after the comparison, and the repair time would
+		// wrongly cover it. It cannot be refused yet either, because the repair may fail or lower its time.
 		if r := &s.Repairs[i]; r.AllReplicas && began < r.Before*1000 && r.Covers(table, t) {
 			return LateDeferred
 		}

@@ -314,7 +314,7 @@ func overlap(a, b *Info, s State) bool {
 }
 
 // fullyExpired returns those candidates that can be dropped without being read. All data in such an SSTable is deleted
-// or expired, and past gc_grace_seconds. In addition, its tombstones shadow nothing: all data in the memtables and in
+// or expired, and older than GCBefore. In addition, its tombstones shadow nothing: all data in the memtables and in
 // the overlapping SSTables that remain is newer.
 func fullyExpired(candidates, all []Info, s State, o Options) []Info {
 	out := slices.DeleteFunc(slices.Clone(candidates), func(t Info) bool {

@@ -98,6 +98,8 @@ func (r *Result) Retire() {
 	r.pending.Store(int32(len(old)))
 	for _, t := range old {
 		t.MarkObsolete(func() error {
+			// Release deletes all inputs at once, so it must wait for the last of them. Otherwise it would delete
+			// SSTables that are still in use.
 			if r.pending.Add(-1) > 0 {
 				return nil
 			}
@@ -189,6 +191,8 @@ func (j *Job) replace(op sstable.Operation, write func(*sstable.Txn) ([]sstable.
 	for _, t := range j.old() {
 		gone = append(gone, t.Descriptor())
 	}
+	// One commit adds the outputs and removes all old SSTables. If a crash could remove only some of them, a row could
+	// survive in one while the SSTable with its purged tombstone is gone.
 	if err := txn.Commit(gone...); err != nil {
 		return nil, fmt.Errorf("compact: %w", err)
 	}
@@ -270,6 +274,8 @@ func (j *Job) writerOptions(ctx context.Context, txn *sstable.Txn) sstable.Write
 	for _, t := range j.Inputs {
 		m := t.Meta()
 		bytes += t.Bytes()
+		// The outputs count as repaired only if all inputs do. Otherwise only_purge_repaired_tombstones would let the
+		// next compaction purge unrepaired tombstones.
 		o.RepairedAt = min(o.RepairedAt, t.RepairedAt())
 		if m.HostID == j.HostID {
 			o.Intervals = append(o.Intervals, m.Intervals...)
@@ -319,6 +325,8 @@ func (j *Job) merged(ctx context.Context, start, end row.Bound, dataBytes int64)
 		// A whole SSTable may be garbage, so check for cancellation before the empty partitions are skipped.
 		ps = j.withoutGarbage(&cancellable{Partitions: ps, ctx: ctx, progress: p})
 	}
+	// Purging comes after the merge, in which each tombstone removes what it shadows in the other inputs. Purging an
+	// input on its own would let that data into the outputs.
 	if j.mayPurge() {
 		ps = row.PurgePartitions(ps, &row.Purger{Table: j.Table, Now: j.Now, GCBefore: j.GCBefore,
 			MaxPurgeable: j.maxPurgeable(), Forced: j.PurgeKeys})
@@ -345,6 +353,8 @@ func (j *Job) mayPurge() bool {
 // may have in data outside the compaction; only older tombstones may be purged. It looks at the table's current
 // SSTables for each key, because new ones appear while the compaction runs.
 func (j *Job) maxPurgeable() func(row.Key) int64 {
+	// Only the job's own SSTables are ignored, because they are removed in the same commit. The inputs of other
+	// compactions still count: their rows may be written out again, and would reappear without the tombstone.
 	taking := make(map[*sstable.Table]bool)
 	for _, t := range j.old() {
 		taking[t] = true

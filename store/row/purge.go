@@ -11,8 +11,8 @@ import (
 	"helenus/internal/token"
 )
 
-// Purger drops the tombstones that are older than gc_grace_seconds and cannot shadow data elsewhere. Both compactions
-// and reads use it.
+// Purger drops the tombstones that are older than GCBefore and cannot shadow data elsewhere. Compactions, reads and
+// repairs use it.
 //
 // An expired cell is purged like a tombstone that was created when the cell was written. Until then, the Purger drops
 // only its value and leaves it an expiring cell. Turning it into a tombstone would change which version wins: a
@@ -56,6 +56,8 @@ type purgedRow struct {
 // Reset returns a view of p without its purgeable data. The view may be empty, and is valid until the next Reset.
 func (x *Purger) Reset(p Partition) Partition {
 	x.p = p
+	// The limit from MaxPurgeable holds for one key only. Reusing that of the previous partition could purge a
+	// tombstone that still shadows data in another SSTable.
 	x.asked = false
 	x.gcBefore = x.GCBefore.AtPrefix(p.Key().Prefix)
 	for _, key := range x.Forced {
@@ -92,6 +94,8 @@ func (x *Purger) purgeable(timestamp, localTime int64) bool {
 			x.limit = x.MaxPurgeable(x.p.Key())
 		}
 	}
+	// The comparison is strict, because a tombstone also deletes data with its own timestamp. Purging it would
+	// resurrect such data outside the merge.
 	return timestamp < x.limit
 }
 
@@ -166,6 +170,8 @@ func (x *Purger) appendCells(dst []Cell, static bool, cells []Cell) []Cell {
 		}
 		c := cells[i]
 		if !c.IsLive(x.Now) {
+			// An expired cell still shadows older versions of itself, so it must pass the same checks as a tombstone.
+			// Dropping it as soon as it expires would bring back the value that it overwrote.
 			if x.purgeable(c.Timestamp, c.LocalTime-int64(c.WrittenTTL())) {
 				if !isSample || x.sampled.Filter.selectsCell(static, &cells[i]) {
 					continue
@@ -245,6 +251,8 @@ func (x *Purger) Next() (u *Unfiltered, err error) {
 		}
 		if u.Marker != nil {
 			x.marker = *u.Marker
+			// A marker can close one range tombstone and open another, so each side is purged separately. Dropping the
+			// whole marker would lose a bound of the range tombstone that has to stay.
 			x.marker.Before, x.marker.After = x.purged(u.Marker.Before), x.purged(u.Marker.After)
 			if x.marker.Before == x.marker.After {
 				continue
@@ -253,6 +261,8 @@ func (x *Purger) Next() (u *Unfiltered, err error) {
 			return &x.u, nil
 		}
 		gcBefore := x.gcBefore
+		// For Thrift, the tombstones of this row also hide the static cell of the same name, which the merge has left
+		// in place. Purging them would bring that cell back.
 		if guarded && x.guard.keeps(u.Row) {
 			x.gcBefore = math.MinInt64
 		}
