@@ -206,7 +206,9 @@ func (s *Store) Ingest(ctx context.Context, in *Incoming) error {
 	if err != nil {
 		return fmt.Errorf("store: ingest SSTables into %s: %w", in.t.def.Load().QualifiedName(), err)
 	}
-	// A failure loses nothing, because the table has its own hard links to the files by now.
+	// Discard releases the purge horizon, so it must wait until the SSTables are in the view. Before that, a compaction
+	// could purge the tombstones that shadow their rows. A failure of Discard loses nothing, because the table has its
+	// own hard links to the files by now.
 	if err := in.Discard(); err != nil {
 		s.opts.Log.Warn("cannot remove the staging directory of ingested SSTables, will retry at the next start",
 			"dirs", in.t.dirs, "error", err)
@@ -225,7 +227,7 @@ func (in *Incoming) announceEmpty(ctx context.Context) error {
 	return nil
 }
 
-// announceLocked tells the Listener that the SSTables are about to be added. The caller holds filesMutex.
+// announceLocked notifies the Listener that the SSTables are about to be added. The caller holds filesMutex.
 func (in *Incoming) announceLocked() {
 	if !in.t.isClosed() {
 		in.announced = true
@@ -259,6 +261,7 @@ func (t *table) ingest(ctx context.Context, in *Incoming, sets []transfer.Locati
 		err = t.checkFields(fresh)
 	}
 	for _, x := range sets {
+		// These SSTables never pass through a flush, so the incremental backups would otherwise lack their rows.
 		if err == nil && t.keepsBackups() {
 			err = snapshot.Backup(s.opts.FS, x.Dir, x.Descriptor)
 		}
@@ -266,6 +269,8 @@ func (t *table) ingest(ctx context.Context, in *Incoming, sets []transfer.Locati
 	if err != nil {
 		return errors.Join(err, txn.Abort())
 	}
+	// The Listener is notified before the commit, because these rows are in no commit log. A crash right after the
+	// commit would otherwise leave no record that the log is incomplete.
 	in.announceLocked()
 	if !in.Published {
 		s.opts.Listener.Unlogged(t.def.Load(), in.ranges)
@@ -277,14 +282,19 @@ func (t *table) ingest(ctx context.Context, in *Incoming, sets []transfer.Locati
 		}
 	}
 	if err != nil {
+		// The SSTables are not in the view, but recovery may add them. Failing the store also stops its background
+		// compactions, which could otherwise purge the tombstones that shadow their rows.
 		if errors.Is(err, sstable.ErrInDoubt) {
 			s.health.refuseUntilRestart(err)
 		}
 		return err
 	}
+	// The SSTables become visible only after the commit. Otherwise reads and repairs could rely on rows that a crash
+	// then rolls back.
 	t.replaceView(func(v *view) *view {
 		return &view{active: v.active, flushing: v.flushing, files: append(slices.Clone(v.files), fresh...)}
 	})
+	// Cached partitions lack the new rows and tombstones, and would keep serving the old data.
 	s.Caches.rows.clear(t)
 	s.Compactor.wake()
 	return nil
@@ -326,6 +336,8 @@ func (t *table) openInTransaction(
 		}
 	}
 	if err == nil {
+		// The SSTables are linked only after the transaction lists them, so that recovery removes them after a crash.
+		// Otherwise the next start could load some of them, such as a row without its tombstone.
 		err = in.staging.Link(dirs, sets)
 	}
 	for _, x := range sets {
@@ -357,6 +369,8 @@ func (s *Store) Import(ctx context.Context, id schema.TableID, dirs []string, o 
 		return fmt.Errorf("store: import into %s: %w", t.def.Load().QualifiedName(), err)
 	}
 	for _, dir := range dirs {
+		// An import normally removes its source files, so importing a live directory would delete SSTables that are in
+		// use.
 		owner, err := live.owner(dir)
 		if err == nil {
 			_, err = s.opts.FS.List(dir)
@@ -371,6 +385,8 @@ func (s *Store) Import(ctx context.Context, id schema.TableID, dirs []string, o 
 			return helenus.Invalid("Directory %s holds %s", dir, owner.describeLiveData())
 		}
 	}
+	// The SSTable that an incomplete snapshot lacks may have the tombstones for rows in the others, so importing the
+	// rest could resurrect those rows.
 	listings, err := snapshot.CheckComplete(s.opts.FS, dirs)
 	if err != nil {
 		return helenus.Invalid("Nothing was imported: %v", err)
@@ -489,6 +505,8 @@ func (t *table) unknownSSTables(ctx context.Context) (out []transfer.Location, e
 			out = append(out, transfer.Location{Dir: dir, Descriptor: d})
 		}
 	}
+	// The logs are read both before and after the listing, because a transaction can end or begin during it. Its
+	// SSTables would otherwise be taken for an operator's, and be imported or moved.
 	after, err := sstable.InTransaction(fsys, t.dirs...)
 	if err != nil {
 		return nil, err

@@ -47,6 +47,8 @@ func (m *Mover) Clean(
 	defer m.copying.Unlock()
 	s := m.opts.Metadata.State()
 	known := hasLeftovers(s, m.opts.Self)
+	// The node must be listed before it deletes anything. Otherwise a movement could give it a new range meanwhile, and
+	// the cleanup, which keeps only the ranges of s, would delete the writes to that range.
 	if !known {
 		var err error
 		if s, err = m.opts.Metadata.Commit(ctx, meta.Cleaning{Host: m.opts.Self}); err != nil {
@@ -93,6 +95,8 @@ func (m *Mover) Clean(
 
 // Owned returns the ranges for which a node is a current or pending replica.
 func Owned(p *ring.Placement, id helenus.HostID) (out []token.Range) {
+	// Both rings count until the movement has ended. A cleanup would otherwise delete what a new replica has received,
+	// or what an old replica must serve again after an abort.
 	for ; p != nil; p = p.OtherRing() {
 		for _, r := range p.Ranges() {
 			if slices.ContainsFunc(r.Replicas, func(n *ring.Node) bool { return n.HostID == id }) {

@@ -74,6 +74,8 @@ func (m *Mover) copyStep(ctx context.Context, s *meta.State) error {
 	if len(left) == 0 && !resumed {
 		m.received.Store(&Received{s.Movement.Began, done})
 	}
+	// The loop also ends on cancellation, with pieces left. Committing Copied then could switch reads to a replica that
+	// lacks data.
 	if ctx.Err() == nil && m.commit(ctx, meta.Copied{Movement: began, Host: m.opts.Self}) {
 		m.opts.Log.Info("streaming for movement finished", "movement", began, "bytes", done)
 	}
@@ -177,6 +179,8 @@ func (b *batch) origin() origin { return origin{b.table.ID, b.from.HostID} }
 
 // round makes one attempt to copy all pieces from the sources that are up, and returns the pieces that failed.
 func (m *Mover) round(ctx context.Context, o copyParams, pieces []piece) (left []piece, err error) {
+	// Just after a start, all peers look down. A plan made then would leave out the sources that it may do without,
+	// such as those of system keyspaces, and their ranges would count as copied.
 	m.opts.Members.AwaitPeers(ctx)
 	batches, failed, err := m.plan(o, pieces)
 	status := &roundStatus{report: o.report}
@@ -202,6 +206,8 @@ func (m *Mover) round(ctx context.Context, o copyParams, pieces []piece) (left [
 		var done []token.Range // ranges that are now complete
 		for _, i := range r.pieces {
 			failed[i] = failed[i] || r.err != nil
+			// A range is complete only when all its sources have delivered it, because each may have writes that the
+			// others lack. If it were recorded earlier, a restart would skip the remaining sources.
 			if sources[i]--; sources[i] == 0 && !failed[i] {
 				done = append(done, pieces[i].copy.Range)
 			}
@@ -271,6 +277,8 @@ func (m *Mover) fetch(ctx context.Context, o copyParams, b *batch, onProgress fu
 		Operation: o.operation,
 		Checkpoint: func(ranges []token.Range) error {
 			kept = done
+			// A unit is recorded for this source only, and not as complete, because its ranges may need other sources
+			// too.
 			return o.cursor.add(b.origin(), ranges, nil)
 		},
 	}
@@ -406,6 +414,8 @@ func sourcesAmong(c *ring.RangeFetch, lost, gives nodeSet) (out []*ring.Node, er
 		return n.HostID == c.To.HostID ||
 			slices.ContainsFunc(out, func(o *ring.Node) bool { return o.HostID == n.HostID })
 	}
+	// The predecessor is enough, because this node takes its place in every quorum. Any other single replica may lack a
+	// write that the predecessor has acknowledged.
 	if c.Predecessor != nil && gives(c.Predecessor.HostID) {
 		if !chosen(c.Predecessor) {
 			out = append(out, c.Predecessor)

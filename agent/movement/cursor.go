@@ -66,6 +66,8 @@ func (c *cursor) open(began meta.Epoch) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", c.name, err)
 	}
+	// The progress of another movement must not count. What was copied for it may have been cleaned up since, or have
+	// missed writes.
 	if f.Began == began && f.Job == c.job {
 		maps.Copy(c.copied, f.Copied)
 		maps.Copy(c.partial, f.Partial)

@@ -115,6 +115,8 @@ func lostIn(s *meta.State, alive nodeSet) nodeSet {
 	if s.Movement == nil {
 		return noNodes
 	}
+	// A node that is up again may have the only copy of some writes. Ignoring it would lose them although they can be
+	// streamed.
 	return func(id helenus.HostID) bool { return slices.Contains(s.Movement.Lost, id) && !alive(id) }
 }
 

@@ -57,6 +57,8 @@ func (m *Mover) skipDeadSystemReceivers(ctx context.Context, s *meta.State) {
 	dead := slices.DeleteFunc(slices.Clone(s.Movement.Waits), m.opts.Members.Alive)
 	essential := s.EssentialReceivers(dead)
 	for _, id := range dead {
+		// A dead node that receives user data is never skipped. Reads would switch to it although it lacks acknowledged
+		// writes.
 		if slices.Contains(essential, id) {
 			continue
 		}
@@ -119,6 +121,8 @@ func (m *Mover) mayJoin(ctx context.Context, s *meta.State, joining ...helenus.H
 			replaced = append(replaced, s.Node(n.Replaces))
 		}
 	}
+	// Gossip alone can report a running node as down. A replaced node is not a donor, so replacing one that runs would
+	// drop the writes that only it has.
 	dead, err := m.opts.Members.Dead(ctx, replaced...)
 	if err != nil {
 		return err
@@ -181,9 +185,13 @@ func (m *Mover) beginReplication(ctx context.Context, s *meta.State) {
 // the switch that the others cannot form a quorum of the old replicas (rule 11).
 func (m *Mover) finish(ctx context.Context, s *meta.State) {
 	c := &m.leader
+	// Confirmations count for one phase only. After an abort, a node that has confirmed the switch may still serve
+	// reads that were planned for the new replicas.
 	if c.epoch != s.ReadersEpoch {
 		*c = leaderState{epoch: s.ReadersEpoch, nodes: map[helenus.HostID]bool{}}
 	}
+	// After the end, writes go only to the final replicas. If a quorum of the others had not confirmed, it could still
+	// serve a read that was planned before the switch, and miss those writes.
 	missing := m.confirm(ctx, s, c.nodes)
 	if len(openGaps(s, func(id helenus.HostID) bool { return c.nodes[id] }, m.opts.Members.Alive)) > 0 {
 		return

@@ -25,6 +25,8 @@ func (m *Mover) Leave(ctx context.Context, host helenus.HostID, force bool) erro
 		return err
 	}
 	leave := meta.BeginMovement{Leaving: []helenus.HostID{host}, Force: force}
+	// Only a node that leaves at its own request becomes a donor. Otherwise it would be treated as dead, and the writes
+	// that only it has need not be streamed.
 	if host == m.opts.Self {
 		leave = meta.Decommission(host, force)
 	}
@@ -241,6 +243,8 @@ func (m *Mover) Abort(ctx context.Context) error {
 	if s.Movement == nil {
 		return helenus.Invalid("no data is being moved")
 	}
+	// The copies must precede the abort, because the new replicas delete what they have received once it has taken
+	// effect.
 	if err := m.salvageAll(ctx, s, true, func(present nodeSet) error { return mayAbort(s, present) }); err != nil {
 		return err
 	}

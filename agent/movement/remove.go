@@ -143,6 +143,8 @@ func (p *RemovalPlan) endMovement(s *meta.State, usable nodeSet, r Removal) (_ *
 	if s.Movement == nil {
 		return s.AfterMovement(), nil
 	}
+	// Only the dead donors that the command names are released. Any other donor may have the only copy of a write at
+	// ONE, and the operator has not agreed to lose it.
 	dead := slices.DeleteFunc(slices.Clone(r.Hosts),
 		func(id helenus.HostID) bool { return usable(id) || !s.Movement.NeedsDonor(id) })
 	if p.Finishes && len(dead) > 0 {
@@ -263,6 +265,8 @@ func (m *Mover) takeStep(ctx context.Context, s *meta.State, r Removal, p *Remov
 	if p.step == nil {
 		return s, nil
 	}
+	// The copies must precede the step. Once the movement has ended, the nodes that give up a range delete it, even if
+	// they have the last copy of a write.
 	if p.Aborts || p.Finishes {
 		// The plan counts on every node that was not found dead when the command started.
 		err := m.salvageAll(ctx, s, p.Aborts, func(present nodeSet) error {

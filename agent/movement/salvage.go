@@ -44,6 +44,8 @@ func salvages(s *meta.State, abort bool, alive nodeSet) (out []salvage) {
 			if x.quorum {
 				out = append(out, x)
 			} else if len(x.from) > 0 && len(x.to) > 0 && len(x.to) < len(h.To) {
+				// Writes at QUORUM are safe here, but a write at ONE may be only on a dead replica and on the nodes
+				// that give up the range. Without a copy to one live replica, it would be lost with the dead one.
 				near := slices.IndexFunc(x.to, func(n *ring.Node) bool { return n.Datacenter == x.from[0].Datacenter })
 				x.to = x.to[max(0, near):][:1]
 				out = append(out, x)

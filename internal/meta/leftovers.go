@@ -65,6 +65,8 @@ func (c Cleaning) apply(s *State) (*State, error) {
 }
 
 func (c Cleaned) apply(s *State) (*State, error) {
+	// The cleanup has covered only the ranges that the node had lost by c.Epoch. If it has lost more since, it must
+	// stay listed, or it could regain a range of which it has stale rows.
 	i := slices.IndexFunc(s.Leftovers, func(l Leftover) bool { return l.Host == c.Host && l.Since <= c.Epoch })
 	if i < 0 {
 		return s, nil

@@ -339,7 +339,11 @@ func (s *State) startMovement(old *State, m *Movement, running []helenus.HostID,
 	if err := s.checkReplicasRemain(before, after); err != nil {
 		return nil, err
 	}
+	// From this epoch on, replicas reject writes that were planned without the new replicas. Such a write could
+	// otherwise be stored after its source has streamed, and would never reach them.
 	s.writersChange = true
+	// The donors must be set before the receivers are computed. A node that receives data only from a donor would
+	// otherwise be missing from Waits, and the donor would delete a range that it has not streamed.
 	if old.Level >= Level2 {
 		m.Donors, m.Released = s.donors(running), nil
 	}
@@ -504,6 +508,8 @@ func (c Copied) apply(s *State) (*State, error) {
 	}
 	n, m := s.clone(), *s.Movement
 	m.Waits = slices.Delete(slices.Clone(m.Waits), i, i+1)
+	// Reads switch only when the last receiver has its data. Before that, a quorum of the new replicas may lack an
+	// acknowledged write.
 	if len(m.Waits) == 0 {
 		m.Phase, n.readersChange = Switched, true
 	}
@@ -557,6 +563,8 @@ func (s *State) finishMovement() *State {
 	n.Nodes = nil
 	n.Movement = nil
 	n.writersChange = true
+	// The nodes that lose ranges are recorded in the same change. Otherwise the next movement could give a range back
+	// to a node that still has its stale rows.
 	defer func() { n.addLeftovers(s.nodesLosingData()) }()
 	for _, node := range s.Nodes {
 		r := s.Movement.relocation(node.HostID)
@@ -598,6 +606,8 @@ func (s *State) rollBackMovement() *State {
 	n.Nodes = nil
 	n.Movement = nil
 	n.writersChange = true
+	// The receivers get no more writes for what they have copied. If they kept it, a later movement would mix it with
+	// current data, and rows that were deleted in between could come back.
 	defer func() { n.addLeftovers(s.receivers()) }()
 	for _, node := range s.Nodes {
 		if s.Movement.relocation(node.HostID) == nil {
@@ -616,6 +626,8 @@ func (c AbortMovement) apply(s *State) (*State, error) {
 	if err := s.inMovement(c.Movement); err != nil {
 		return nil, err
 	}
+	// Once reads have switched, coordinators may be reading from the new replicas, so writes must reach those until
+	// enough have confirmed the abort. After an immediate rollback, such a read could miss an acknowledged write.
 	switch s.Movement.Phase {
 	case Copying:
 		return s.rollBackMovement(), nil
@@ -652,6 +664,8 @@ func (c AcceptLoss) apply(s *State) (*State, error) {
 // restartMovement removes the leaving members from the new ring of m and sends m back to the phase Copying. It modifies
 // s, which must be the unpublished successor of old.
 func (s *State) restartMovement(old *State, m *Movement, leaving []helenus.HostID) (*State, error) {
+	// The new ring gains replicas that have no data yet, so reads must return to the old replicas. Without a new
+	// ReadersEpoch, replicas would keep serving the reads that were planned for the phase Switched.
 	s.readersChange = m.Phase == Switched
 	m.Phase, m.Restarted = Copying, old.Epoch+1
 	m.Nodes = slices.DeleteFunc(slices.Clone(m.Nodes),
@@ -685,6 +699,7 @@ func (s *State) rings() (before, after *ring.Topology) {
 			Rack:       n.Rack,
 			State:      n.State,
 		}
+		// A joining node has tokens but no data. In the old ring, it would serve reads and count as a source.
 		if n.State != ring.Joining {
 			node.Tokens = n.Tokens
 		}

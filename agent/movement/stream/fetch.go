@@ -125,6 +125,8 @@ func (s *Stream) Fetch(ctx context.Context, c Copy, begin, progress func(bytes i
 				"table", f.name, "from", c.From, "error", err)
 			pause.For(ctx, spaceCheckInterval)
 		case isGone(err) && c.Session == 0:
+			// The whole unit starts again, because a new session may have other SSTables. Mixing the two could keep a
+			// row and miss its tombstone, which the source has purged in between.
 			s.opts.Log.Info("stream restarts because its session has ended or the table was truncated", "table", f.name,
 				"from", c.From)
 		default:
@@ -190,6 +192,8 @@ func (f *fetch) unit(ctx context.Context, c Copy) (err error) {
 		return err
 	}
 	ingested = true
+	// The unit counts as copied only now that it is durable. After an earlier checkpoint, a restart would skip ranges
+	// that were never stored.
 	f.left, f.kept = rest, f.bytes.Load()
 	if len(rest) == 0 || c.Checkpoint == nil {
 		return nil
@@ -208,6 +212,8 @@ func (f *fetch) fill(ctx context.Context, in *store.Incoming, c Copy) (rest []to
 	if err != nil {
 		return nil, err
 	}
+	// Only a successful response shows that the source has flushed. If this were set earlier, a retry could skip the
+	// flush and miss the writes in the source's memtables.
 	f.flushed = true
 	opened := response.(*openResponse)
 	in.Published = opened.Published
@@ -318,6 +324,8 @@ func (f *fetch) readBlock(ctx context.Context, r *readRequest) (block *wire.Bloc
 	defer assert.Recover(&err)
 	response, err := f.ask(ctx, verbRead, r)
 	block, _ = response.(*wire.Block)
+	// The following blocks have already been requested at fixed offsets, so a short one would leave bytes out of the
+	// file.
 	if err == nil && uint64(len(block.Bytes)) != r.Length {
 		err = fmt.Errorf("received %d bytes, requested %d", len(block.Bytes), r.Length)
 	}

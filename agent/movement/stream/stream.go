@@ -232,6 +232,8 @@ func (s *Stream) open(ctx context.Context, q *wire.Request) (wire.Message, error
 	if err := s.opts.Replica.Confirm(ctx, m.Epoch); err != nil {
 		return nil, err
 	}
+	// Only SSTables are sent, so the flush must follow Confirm. Otherwise acknowledged writes that are still in a
+	// memtable would never reach the receiver.
 	if !m.Flushed {
 		if err := s.opts.Store.Flush(ctx, m.Table); err != nil {
 			return nil, err
