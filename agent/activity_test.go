@@ -25,7 +25,7 @@ func TestSlowStatements(t *testing.T) {
 	slices.Sort(got)
 	if want := []string{"1 ks.t BEGIN BATCH DELETE FROM ks.t WHERE a = ? APPLY BATCH",
 		"2 ks.t INSERT INTO ks.t (a, v) VALUES (?, ?)"}; !slices.Equal(got, want) {
-		t.Errorf("%q", got)
+		t.Errorf("slow statements = %q, want %q", got, want)
 	}
 }
 
@@ -63,6 +63,6 @@ func TestRejectedJobIsAnEvent(t *testing.T) {
 		return e.Text == "Operation removenode failed on 127.0.0.1" && e.Warning &&
 			e.Detail == "127.0.0.1 error: Cannot remove self: use decommission"
 	}) {
-		t.Errorf("%+v", events)
+		t.Errorf("events = %+v, want a warning that removenode failed because a node cannot remove itself", events)
 	}
 }

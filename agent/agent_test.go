@@ -206,7 +206,7 @@ func TestRestart(t *testing.T) {
 		"INSERT INTO ks.t (k, c, v) VALUES (1, 1, 'flushed')",
 		"INSERT INTO ks.t (k, c, v) VALUES (1, 2, 'gone')")
 	if code, body := r.ask("/flush", `{"keyspace": "ks"}`); code != 200 {
-		t.Fatal(code, body)
+		t.Fatalf("/flush returned %d %s, want 200", code, body)
 	}
 	r.cql("INSERT INTO ks.t (k, c, v) VALUES (1, 3, 'in the log')", "DELETE FROM ks.t WHERE k = 1 AND c = 2",
 		"UPDATE ks.t SET v = 'later' WHERE k = 1 AND c = 3 IF v = 'in the log'", "ALTER TABLE ks.t ADD w int")

@@ -103,7 +103,7 @@ func TestAuditLog(t *testing.T) {
 			return r.show(t, d.CmdArgs[0].Key)
 		case "post":
 			if code, body := r.ask(d.CmdArgs[0].Key, d.Input); code != 200 {
-				t.Fatal(body)
+				t.Fatalf("%s returned %d %s, want 200", d.CmdArgs[0].Key, code, body)
 			}
 		case "prepared": // prepares the first line, executes it, and runs it in a batch with the second
 			lines, value := strings.Split(d.Input, "\n"), []proto.Value{{Bytes: []byte("bound secret")}}
@@ -163,7 +163,7 @@ func TestAuditLogOnFullDisk(t *testing.T) {
 	}
 	r.wants("SELECT count(*) FROM ks.t", fmt.Sprintln(written))
 	if code, body := r.ask("/audit/disable", "{}"); code != 200 {
-		t.Fatal(body)
+		t.Fatalf("/audit/disable on a full disk returned %d %s, want 200", code, body)
 	}
 	r.cql("INSERT INTO ks.t (k) VALUES (-1)")
 	full.Store(false)

@@ -34,7 +34,7 @@ func TestCounters(t *testing.T) {
 		r.wants("SELECT DISTINCT s FROM ks.t WHERE k = 1", fmt.Sprintf("%d\n", -total))
 		if life == 1 {
 			if code, body := r.ask("/flush", `{"keyspace": "ks"}`); code != 200 {
-				t.Fatal(code, body)
+				t.Fatalf("/flush returned %d %s, want 200", code, body)
 			}
 		}
 		r.stop()

@@ -28,7 +28,7 @@ func TestSizeEstimates(t *testing.T) {
 		}
 	}
 	if code, body := r.ask("/flush", `{"keyspace": "ks"}`); code != 200 {
-		t.Fatal(code, body)
+		t.Fatalf("/flush returned %d %s, want 200", code, body)
 	}
 	lines := strings.Split(strings.TrimSpace(r.cql("SELECT range_start, range_end, partitions_count, "+
 		"mean_partition_size FROM system.size_estimates WHERE keyspace_name = 'ks' AND table_name = 't'")), "\n")

@@ -133,7 +133,7 @@ func runDataDriven(t *testing.T, file string, settings ...string) *users {
 func (r *running) set(name, value string) {
 	r.t.Helper()
 	if code, body := r.ask("/settings", `{"name": "`+name+`", "value": "`+value+`"}`); code != 200 {
-		r.t.Fatal(code, body)
+		r.t.Fatalf("setting %s to %q returned %d %s, want 200", name, value, code, body)
 	}
 }
 

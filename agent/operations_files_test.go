@@ -24,12 +24,12 @@ func TestImportOfASnapshot(t *testing.T) {
 	if job := r.ended(post[report.Job](r, "/import",
 		fmt.Sprintf(`{"keyspace": "ks", "table": "other", "directories": [%q], "copy": true}`,
 			from))); job.State != report.Failed || !strings.Contains(job.Error, "key column k") {
-		t.Errorf("%+v", job)
+		t.Errorf("import into another table = %+v, want it to fail on key column k", job)
 	}
 	if job := r.ended(post[report.Job](r, "/import",
 		fmt.Sprintf(`{"keyspace": "ks", "table": "t", "directories": [%q], "copy": true}`,
 			from))); job.State != report.Done || job.Done == 0 {
-		t.Errorf("%+v", job)
+		t.Errorf("import of the snapshot = %+v, want done with nonzero progress", job)
 	}
 	r.wants("SELECT count(*) FROM ks.t", "3\n")
 	for body, want := range map[string]string{
@@ -46,7 +46,7 @@ func TestImportOfASnapshot(t *testing.T) {
 	post[report.Empty](r, "/refresh", `{"keyspace": "ks", "table": "t"}`)
 	if job := r.ended(post[report.Job](r, "/cleanup", `{"keyspace": "ks"}`)); job.State != report.Done ||
 		job.Done != job.Total {
-		t.Errorf("%+v", job)
+		t.Errorf("cleanup job = %+v, want done with Done == Total", job)
 	}
 	r.wants("SELECT count(*) FROM ks.t", "3\n")
 	r.stop()

@@ -51,7 +51,7 @@ func TestOwnership(t *testing.T) {
 	}
 	ring := get[report.Ring](r, "/ring").Members[0]
 	if len(ring.Tokens) != 4 || ring.TokenCount != 4 || ring.Liveness != report.Up || ring.Movement != report.Normal {
-		t.Errorf("%+v", ring)
+		t.Errorf("ring member = %+v, want up and normal with 4 tokens", ring)
 	}
 }
 
@@ -60,7 +60,7 @@ func TestReportsOfOneNode(t *testing.T) {
 	r.cql(keyspaceKS, "CREATE TABLE ks.t (k int PRIMARY KEY, v text)", "INSERT INTO ks.t (k, v) VALUES (1, 'one')")
 	before := get[report.Info](r, "/info")
 	if code, body := r.ask("/flush", `{}`); code != 200 {
-		t.Fatal(code, body)
+		t.Fatalf("/flush returned %d %s, want 200", code, body)
 	}
 	info := get[report.Info](r, "/info")
 	if before.Repaired != 1 || info.LoadBytes <= before.LoadBytes || info.UncompressedLoadBytes == 0 ||
@@ -76,23 +76,25 @@ func TestReportsOfOneNode(t *testing.T) {
 	}
 	if !info.NativeActive || !info.GossipActive || len(info.Tokens) != 4 ||
 		!slices.Equal(caches, []string{"key", "row", "chunk", "network"}) {
-		t.Errorf("%+v", info)
+		t.Errorf("info = %+v, want native transport and gossip active, 4 tokens, and the key, row, "+
+			"chunk and network caches", info)
 	}
 	c := get[report.Cluster](r, "/cluster")
 	if c.Live != 1 || c.Unreachable != 0 || c.Name != "assembled" ||
 		fmt.Sprint(c.Datacenters) != "[{datacenter1 1 0}]" || len(c.Schemas) != 1 {
-		t.Errorf("%+v", c)
+		t.Errorf(`cluster = %+v, want "assembled" with one live node in datacenter1, none unreachable, `+
+			"and one schema version", c)
 	}
 	for _, ks := range c.Keyspaces {
 		if ks.Name == "system_views" || (ks.Name == "ks" && ks.Options["replication_factor"] != "1") {
-			t.Errorf("%+v", ks)
+			t.Errorf("cluster lists keyspace %+v, want no system_views, and replication factor 1 for ks", ks)
 		}
 	}
 	if got := get[report.Ready](r, "/ready"); got.PID != 7 || got.CQLAddress != r.Address() {
-		t.Errorf("%+v", got)
+		t.Errorf("/ready = %+v, want PID 7 and CQL address %s", got, r.Address())
 	}
 	if got := get[report.Version](r, "/version"); got.Build != "test" {
-		t.Errorf("%+v", got)
+		t.Errorf(`/version = %+v, want build "test"`, got)
 	}
 }
 
@@ -143,7 +145,7 @@ func TestFlushAndCompactSelectTables(t *testing.T) {
 	for i := range 2 {
 		r.cql(fmt.Sprintf("INSERT INTO ks.a (k) VALUES (%d)", i), fmt.Sprintf("INSERT INTO ks.b (k) VALUES (%d)", i))
 		if code, body := r.ask("/flush", `{"keyspace": "ks", "tables": ["a"]}`); code != 200 {
-			t.Fatal(code, body)
+			t.Fatalf("/flush returned %d %s, want 200", code, body)
 		}
 	}
 	if got := names(); got != "a2 b0" {
@@ -152,7 +154,7 @@ func TestFlushAndCompactSelectTables(t *testing.T) {
 	code, body := r.ask("/compact", `{"keyspace": "ks"}`)
 	var job report.Job
 	if err := json.Unmarshal([]byte(body), &job); err != nil || code >= 300 {
-		t.Fatal(code, body, err)
+		t.Fatalf("/compact returned %d %s (decoding: %v), want success and a job", code, body, err)
 	}
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()

@@ -58,23 +58,24 @@ func TestTableStats(t *testing.T) {
 		"SELECT v FROM ks.t WHERE k = 3", "SELECT * FROM ks.t")
 	list := get[report.TableList](r, "/tables?keyspace=ks").Tables
 	if len(list) != 2 || list[0].Table != "other" || list[1].Table != "t" {
-		t.Fatalf("%+v", list)
+		t.Fatalf("tables of ks = %+v, want other and t", list)
 	}
 	s := list[1]
 	if s.Reads != 2 || s.Writes != 5 || s.RangeReads != 1 || s.ReadLatency.Count != 2 || s.SSTablesRead.Max != 1 ||
 		s.ReadMicros <= 0 {
-		t.Errorf("%+v", s)
+		t.Errorf("stats of t = %+v, want 2 timed reads of at most 1 SSTable, 5 writes and 1 range read", s)
 	}
 	if s.SSTables != 1 || s.Flushes != 1 || s.Partitions != 5 || s.MemtableCells != 1 || s.LiveBytes == 0 ||
 		s.PartitionBytes.Count != 4 || s.UnrepairedBytes != s.LiveBytes {
-		t.Errorf("%+v", s)
+		t.Errorf("stats of t = %+v, want 1 flush, 1 unrepaired SSTable of 4 partitions, "+
+			"1 memtable cell and 5 partitions in all", s)
 	}
 	if o := list[0]; o.Reads+o.Writes+o.RangeReads != 0 || o.SSTables != 0 || o.CompressionRatio != -1 {
-		t.Errorf("%+v", o)
+		t.Errorf("stats of the unused table = %+v, want no requests, no SSTables and compression ratio -1", o)
 	}
 	if l := get[report.Latencies](r, "/latencies"); l.Read.Count != 2 || l.Write.Count != 5 || l.Range.Count != 1 ||
 		l.Read.P99 < l.Read.P50 {
-		t.Errorf("%+v", l)
+		t.Errorf("latencies = %+v, want 2 reads with p99 >= p50, 5 writes and 1 range read", l)
 	}
 	r.wants("SELECT count FROM system_views.local_read_latency WHERE keyspace_name = 'ks' AND table_name = 't'", "2\n")
 	r.wants("SELECT count FROM system_views.local_scan_latency WHERE keyspace_name = 'ks' AND table_name = 'other'",
@@ -103,21 +104,21 @@ func TestCompactionHistory(t *testing.T) {
 	}
 	if job := r.ended(post[report.Job](r, "/compact", `{"keyspace": "ks"}`)); job.State != report.Done ||
 		job.Done != job.Total || job.Total == 0 {
-		t.Errorf("%+v", job)
+		t.Errorf("compaction job = %+v, want done with Done == Total > 0", job)
 	}
 	stats := get[report.CompactionStats](r, "/compactions")
 	if stats.Completed != 1 || stats.Last15Minutes != 1 || stats.CompactedBytes == 0 || len(stats.Pending) != 0 {
-		t.Errorf("%+v", stats)
+		t.Errorf("compaction stats = %+v, want 1 recently completed, some bytes compacted and none pending", stats)
 	}
 	if job := r.ended(post[report.Job](r, "/verify", `{"keyspace": "ks", "rows": true}`)); job.State != report.Done ||
 		job.Done != job.Total {
-		t.Errorf("%+v", job)
+		t.Errorf("verify job = %+v, want done with Done == Total", job)
 	}
 	r.stop()
 	r = start(t, disk)
 	done := get[report.CompactionHistory](r, "/compactions/history").Compactions
 	if len(done) != 1 || done[0].Table != "t" || done[0].BytesIn <= done[0].BytesOut || done[0].BytesOut == 0 {
-		t.Errorf("%+v", done)
+		t.Errorf("compaction history after a restart = %+v, want one compaction of t with BytesIn > BytesOut > 0", done)
 	}
 	r.wants("SELECT keyspace_name, columnfamily_name, compaction_properties FROM system.compaction_history",
 		"'ks' 't' {'compaction_type': 'Compaction'}\n")
@@ -135,7 +136,7 @@ func TestSettingsWhileRunning(t *testing.T) {
 		return "none"
 	}
 	if got := value("read_request_timeout"); got != "4000ms flag" {
-		t.Error(got)
+		t.Errorf(`read_request_timeout = %q, want "4000ms flag"`, got)
 	}
 	for _, tt := range [][3]string{
 		{"read_request_timeout", "7s", "7000ms"}, {"compaction_throughput", "1MiB/s", "1MiB/s"},
@@ -159,11 +160,11 @@ func TestSettingsWhileRunning(t *testing.T) {
 		t.Error("a client with an older protocol was let in")
 	}
 	if h := get[report.HintSettings](r, "/hints/settings"); h.Enabled || h.WindowMillis != 3600000 {
-		t.Errorf("%+v", h)
+		t.Errorf("hint settings = %+v, want disabled with a window of 1h", h)
 	}
 	post[report.HintSettings](r, "/hints/settings", `{"throttle_kib_per_sec": 64}`)
 	if got := value("hinted_handoff_throttle"); got != "64KiB an operator, until restart" {
-		t.Error(got)
+		t.Errorf(`hinted_handoff_throttle = %q, want "64KiB an operator, until restart"`, got)
 	}
 	r.wants("SELECT value FROM system_views.settings WHERE name = 'read_request_timeout'", "'7000ms'\n")
 	refuses(r, "/settings", `{"name": "read_request_timeout", "value": "7"}`, "an integer with a unit")
@@ -178,13 +179,13 @@ func TestLogLevels(t *testing.T) {
 	}
 	if got := levels(`{"component": "cql", "level": "debug"}`); !strings.Contains(got, "{cql DEBUG}") ||
 		!strings.Contains(got, "{ROOT ") {
-		t.Error(got)
+		t.Errorf("log levels = %s, want cql at DEBUG and an entry for ROOT", got)
 	}
 	if got := levels(`{"component": "ROOT", "level": "OFF"}`); !strings.Contains(got, "{ROOT OFF} {cql DEBUG}") {
-		t.Error(got)
+		t.Errorf("log levels = %s, want ROOT at OFF and cql still at DEBUG", got)
 	}
 	if got := levels(`{"component": "cql", "level": ""}`); strings.Contains(got, "cql") {
-		t.Error(got)
+		t.Errorf("log levels after resetting cql = %s, want no entry for cql", got)
 	}
 	refuses(r, "/logging", `{"component": "nope", "level": "INFO"}`, "unknown log component nope")
 	refuses(r, "/logging", `{"component": "cql", "level": "loud"}`, "unknown log level loud")
@@ -205,14 +206,14 @@ func TestDisableBinaryAndDrain(t *testing.T) {
 		t.Error("clients are not served again")
 	}
 	if got := get[report.Network](r, "/network").Mode; got != report.Serving {
-		t.Error(got)
+		t.Errorf("mode after enabling the native transport = %v, want %v", got, report.Serving)
 	}
 	post[report.Empty](r, "/drain", `{}`)
 	if got := get[report.Network](r, "/network").Mode; got != report.Drained || r.Address() != "" {
 		t.Errorf("%s, serving at %q", got, r.Address())
 	}
 	if s := get[report.TableList](r, "/tables?keyspace=ks").Tables[0]; s.MemtableCells != 0 || s.SSTables != 1 {
-		t.Errorf("%+v", s)
+		t.Errorf("table stats after drain = %+v, want an empty memtable and 1 SSTable", s)
 	}
 	refuses(r, "/native/switch", `{"on": true}`, "the node is DRAINED")
 }
@@ -286,7 +287,7 @@ func TestProfile(t *testing.T) {
 		}
 		p = report.Profile{}
 		if err := json.Unmarshal([]byte(got.body), &p); err != nil || got.code != 200 {
-			t.Fatal(got, err)
+			t.Fatalf("/profile returned %v (decoding: %v), want 200 and a profile", got, err)
 		}
 	}
 	for _, name := range []string{"reads", "writes", "read_rows", "write_bytes"} {

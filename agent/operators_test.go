@@ -236,11 +236,11 @@ func TestAccessWithoutAuthorizer(t *testing.T) {
 	n, _ := loggedIn(t)
 	if w := n.send("ann", "GET", "/v1/status", ""); w.Code != 403 ||
 		!strings.Contains(w.Body.String(), "only superusers") {
-		t.Errorf("%d %s", w.Code, w.Body)
+		t.Errorf(`status request of an ordinary role returned %d %s, want 403 "only superusers"`, w.Code, w.Body)
 	}
 	n.cql("ALTER ROLE ann WITH SUPERUSER = true")
 	if w := n.send("ann", "POST", "/v1/flush", ""); w.Code != 200 {
-		t.Errorf("%d %s", w.Code, w.Body)
+		t.Errorf("flush request of a superuser returned %d %s, want 200", w.Code, w.Body)
 	}
 }
 

@@ -70,7 +70,7 @@ func TestTableOptions(t *testing.T) {
 		}
 		check("in memory")
 		if code, body := r.ask("/flush", `{"keyspace": "ks"}`); code != 200 {
-			t.Fatal(code, body)
+			t.Fatalf("/flush returned %d %s, want 200", code, body)
 		}
 		check("in files")
 	}
@@ -112,7 +112,7 @@ func TestStoredInfiniteCompressRatio(t *testing.T) {
 	}
 	r.cql("INSERT INTO ks.t (k, v) VALUES (1, 2)")
 	if code, body := r.ask("/snapshots", `{"name": "saved", "keyspaces": ["ks"]}`); code != 200 {
-		t.Fatal(code, body)
+		t.Fatalf("/snapshots returned %d %s, want 200", code, body)
 	}
 	r.stop()
 	r = start(t, disk)
@@ -139,7 +139,7 @@ func TestLargeElements(t *testing.T) {
 			t.Fatalf("%d bytes, want %d", len(got), len(want))
 		}
 		if code, body := r.ask("/flush", `{"keyspace": "ks"}`); code != 200 {
-			t.Fatal(code, body)
+			t.Fatalf("/flush returned %d %s, want 200", code, body)
 		}
 	}
 	r.cql("DELETE m['" + large + "'] FROM ks.t WHERE k = 1")

@@ -24,7 +24,7 @@ func TestPanicFailsOnlyItsRequest(t *testing.T) {
 		"CREATE TABLE ks.n (k int PRIMARY KEY, n counter)",
 		"INSERT INTO ks.t (k, c, v, l) VALUES (1, 1, 1, [1])", "UPDATE ks.n SET n = n + 1 WHERE k = 1")
 	if code, body := r.ask("/flush", `{"keyspace": "ks"}`); code != 200 {
-		t.Fatal(code, body)
+		t.Fatalf("/flush returned %d %s, want 200", code, body)
 	}
 	armed.Store(true)
 	statements := []string{

@@ -41,19 +41,20 @@ func TestGeneratedCredentials(t *testing.T) {
 			"'name_suffix': '_x', 'name_size': 12}")
 	name, password := got["generated_role_name"], got["generated_password"]
 	if !regexp.MustCompile(`^app_[a-f][0-9a-f]{11}_x$`).MatchString(name) || len(password) != 20 {
-		t.Fatal(got)
+		t.Fatalf("generated credentials = %v, want a name of app_, 12 hex digits and _x, "+
+			"and a password of 20 characters", got)
 	}
 	u := &users{addr: n.Address()}
 	for role, password := range map[string]string{name: password,
 		"ann": generated(t, ann, "ALTER USER 'ann' WITH GENERATED PASSWORD")["generated_password"]} {
 		c, err := u.connect(t.Context(), role, password)
 		if err != nil {
-			t.Fatal(role, err)
+			t.Fatalf("logging in as %s with the generated password: %v", role, err)
 		}
 		c.Close()
 	}
 	if got := generated(t, n.Conn, "CREATE GENERATED ROLE"); len(got) != 1 || len(got["generated_role_name"]) != 32 {
-		t.Error(got)
+		t.Errorf("CREATE GENERATED ROLE returned %v, want only a role name of 32 characters", got)
 	}
 }
 

@@ -84,7 +84,7 @@ func TestInvalidPersistedSettings(t *testing.T) {
 	}
 	r.wantsSetting("max_hint_window", "10800000ms default")
 	if left := r.State().Settings; left != nil {
-		t.Error(left)
+		t.Errorf("persisted settings after unsetting all = %v, want nil", left)
 	}
 }
 

@@ -40,14 +40,14 @@ func TestPeerTakesSnapshots(t *testing.T) {
 		r.cql(fmt.Sprintf("ALTER TABLE ks.t%d DROP gone", i))
 	}
 	if code, body := r.ask("/snapshots", `{"name": "theirs", "keyspaces": ["ks"]}`); code != 200 {
-		t.Fatal(code, body)
+		t.Fatalf("/snapshots returned %d %s, want 200", code, body)
 	}
 	query(keyspaceKS)
 	for i := range options {
 		table := fmt.Sprintf("t%d", i)
 		folders, err := filepath.Glob(dir + "/data/ks/" + table + "-*/snapshots/theirs")
 		if err != nil || len(folders) != 1 {
-			t.Fatal(folders, err)
+			t.Fatalf("snapshot directories of %s = %v, %v, want exactly one", table, folders, err)
 		}
 		text, err := os.ReadFile(folders[0] + "/schema.cql")
 		if err != nil {
@@ -103,7 +103,7 @@ func onlyFile(t *testing.T, folder, component string) string {
 	t.Helper()
 	files, err := filepath.Glob(folder + "/*-" + component)
 	if err != nil || len(files) > 1 {
-		t.Fatal(files, err)
+		t.Fatalf("%s files = %v, %v, want at most one", component, files, err)
 	}
 	if len(files) == 0 {
 		return ""

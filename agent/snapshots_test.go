@@ -43,11 +43,12 @@ func TestSnapshotOperations(t *testing.T) {
 	// ks.b is empty, so it is not listed.
 	if len(list) != 2 || list[0].Name != "all" || list[0].Table != "a" || list[0].Expires == nil ||
 		list[1].Expires != nil || list[1].DiskBytes <= list[1].TrueBytes {
-		t.Errorf("%+v", list)
+		t.Errorf(`snapshots = %+v, want "all" of table a with an expiry, then one without and with DiskBytes > `+
+			"TrueBytes", list)
 	}
 	r.cql("DROP KEYSPACE ks")
 	if code, body := r.ask("/snapshots/clear", `{"name": "all"}`); code != 200 {
-		t.Error(code, body)
+		t.Errorf(`clearing the snapshot "all" returned %d %s, want 200`, code, body)
 	}
 	var left []string
 	for _, x := range get[report.SnapshotList](r, "/snapshots").Snapshots {
@@ -58,7 +59,7 @@ func TestSnapshotOperations(t *testing.T) {
 		t.Errorf("left are %s", got)
 	}
 	if code, body := r.ask("/snapshots/clear", `{}`); code != 200 {
-		t.Error(code, body)
+		t.Errorf("clearing every snapshot returned %d %s, want 200", code, body)
 	}
 	r.wants("SELECT name FROM system_views.snapshots", "")
 }
@@ -85,7 +86,7 @@ func TestSnapshotRecreatesCluster(t *testing.T) {
 	old.cql(`DROP KEYSPACE "Shop"`)
 	snapshots, err := old.data.store.Snapshots.List()
 	if err != nil || len(snapshots) != 3 {
-		t.Fatal(snapshots, err)
+		t.Fatalf("snapshots after DROP KEYSPACE = %v, %v, want 3", snapshots, err)
 	}
 	read := func(name string) []byte {
 		var first []byte

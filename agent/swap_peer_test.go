@@ -167,7 +167,7 @@ func TestPeerSwapsFiles(t *testing.T) {
 	}
 
 	if code, body := ours.ask("/snapshots", `{"name": "swap", "keyspaces": ["ks"]}`); code != 200 {
-		t.Fatal(code, body)
+		t.Fatalf("/snapshots returned %d %s, want 200", code, body)
 	}
 	for i, s := range all {
 		table := fmt.Sprint("ours", i)
@@ -204,7 +204,7 @@ func copyFiles(t *testing.T, from, to string) {
 	t.Helper()
 	files, err := filepath.Glob(from + "/nb-*")
 	if err != nil || len(files) == 0 {
-		t.Fatal(files, err)
+		t.Fatalf("SSTable files in %s = %v, %v, want at least one", from, files, err)
 	}
 	for _, file := range files {
 		b, err := os.ReadFile(file)
@@ -222,7 +222,7 @@ func onlyDir(t *testing.T, pattern string) string {
 	t.Helper()
 	found, err := filepath.Glob(pattern)
 	if err != nil || len(found) != 1 {
-		t.Fatal(pattern, found, err)
+		t.Fatalf("Glob(%q) = %v, %v, want exactly one match", pattern, found, err)
 	}
 	return found[0]
 }

@@ -68,7 +68,7 @@ func TestClientTLS(t *testing.T) {
 	for _, one := range get[report.Clients](r, "/clients").Clients {
 		if secured := one.DriverName == "secured"; one.SSL != secured || (one.Protocol == "TLSv1.3") != secured ||
 			(one.Cipher != "") != secured {
-			t.Errorf("%+v", one)
+			t.Errorf(`client = %+v, want SSL, TLSv1.3 and a cipher if and only if its driver is "secured"`, one)
 		}
 	}
 	if stranger, err := connect(); err == nil {

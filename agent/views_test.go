@@ -64,7 +64,7 @@ func TestMetricsMatchSystemViews(t *testing.T) {
 	}
 	r.cql("INSERT INTO ks.t (k, v) VALUES (1, 'v') IF NOT EXISTS")
 	if code, body := r.ask("/flush", `{"keyspace": "ks", "tables": ["t"]}`); code != 200 {
-		t.Fatal(code, body)
+		t.Fatalf("/flush returned %d %s, want 200", code, body)
 	}
 	if _, err := r.Query(t.Context(), "SELECT nonsense FROM ks.t"); err == nil {
 		t.Fatal("nonsense is selected")
@@ -125,12 +125,12 @@ func TestRunningCompactionIsListedAndStoppable(t *testing.T) {
 		"'ks' 't' 'major compaction' 'bytes' 2\n")
 	if active := get[report.CompactionStats](r, "/compactions").Active; len(active) != 1 || active[0].Table != "t" ||
 		active[0].SSTables != 2 {
-		t.Errorf("%+v", active)
+		t.Errorf("active compactions = %+v, want one of 2 SSTables of t", active)
 	}
 	post[report.Empty](r, "/compactions/stop", `{"kind": "COMPACTION"}`)
 	close(release)
 	if job = r.ended(job); job.State != report.Failed || !strings.Contains(job.Error, "stopped") {
-		t.Errorf("%+v", job)
+		t.Errorf(`stopped compaction job = %+v, want it to fail with "stopped"`, job)
 	}
 	r.wants("SELECT kind FROM system_views.sstable_tasks", "")
 	if s := get[report.TableList](r, "/tables?keyspace=ks").Tables[0]; s.SSTables != 2 {

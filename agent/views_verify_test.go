@@ -189,7 +189,7 @@ func TestRepairTriggersViewVerification(t *testing.T) {
 		<-tick.C
 	}
 	if len(jobs) != 1 || jobs[0].Target != "ks.moved" || !strings.Contains(jobs[0].Error, "1 of 1 rows differ") {
-		t.Errorf("%+v", jobs)
+		t.Errorf(`jobs = %+v, want one for ks.moved that fails with "1 of 1 rows differ"`, jobs)
 	}
 }
 
@@ -321,7 +321,7 @@ func TestViewsOfManyRows(t *testing.T) {
 	summary, err := builder.Verify(context.Background(), r.Agent.cluster.Applied.State().Schema.Find("ks", "m"), false,
 		func(int64) {})
 	if err != nil || summary != fmt.Sprintf("%d rows, consistent with the base table", rows) {
-		t.Errorf("%q, %v", summary, err)
+		t.Errorf("Verify = %q, %v, want %d rows consistent with the base table", summary, err, rows)
 	}
 }
 
@@ -463,7 +463,7 @@ func TestViewOfRenamedColumn(t *testing.T) {
 	}
 	if summary, err := builder.Verify(t.Context(), view, false, func(int64) {}); err != nil ||
 		summary != "1 rows, consistent with the base table" {
-		t.Errorf("%q, %v", summary, err)
+		t.Errorf("Verify = %q, %v, want 1 row consistent with the base table", summary, err)
 	}
 }
 

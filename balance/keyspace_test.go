@@ -7,6 +7,6 @@ func TestParseEverywhereStrategy(t *testing.T) {
 	k, err := ParseKeyspace("k",
 		map[string]string{"class": "org.apache.cassandra.locator.EverywhereStrategy", "replication_factor": "3"})
 	if err != nil || k.replicated() {
-		t.Errorf("%+v, %v", k, err)
+		t.Errorf("ParseKeyspace = %+v, %v, want a keyspace that does not count as replicated", k, err)
 	}
 }

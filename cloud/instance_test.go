@@ -153,7 +153,7 @@ func TestInstanceIgnoresEnvironment(t *testing.T) {
 			t.Fatal(err)
 		}
 		if zone, err := i.Zone(t.Context()); zone != "us-east-1a" {
-			t.Errorf("%q, %v", zone, err)
+			t.Errorf("Zone = %q, %v, want us-east-1a", zone, err)
 		}
 	})
 }

@@ -84,6 +84,6 @@ func TestWrongPort(t *testing.T) {
 	var out strings.Builder
 	Run(t.Context(), Env{Args: []string{"-h", listener.Addr().String(), "status"}, Out: &out, Err: &out})
 	if !strings.Contains(out.String(), "--port takes the admin port") {
-		t.Error(out.String())
+		t.Errorf(`output = %q, want the hint "--port takes the admin port"`, out.String())
 	}
 }

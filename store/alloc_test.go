@@ -170,7 +170,7 @@ func (w *warmed) open(i int) row.Partitions {
 func (w *warmed) expect(ps row.Partitions, i int) {
 	p, err := ps.Next()
 	if err != nil || p == nil {
-		w.t.Fatal(p, err)
+		w.t.Fatalf("next partition = %v, %v, want a partition", p, err)
 	}
 	if got := fmt.Sprintf("%x", p.Key().Bytes); got != fmt.Sprintf("%016x", i) {
 		w.t.Fatalf("key %s, want %d", got, i)

@@ -85,7 +85,7 @@ func TestConcurrentCompactions(t *testing.T) {
 	running := s.Compactor.Running()
 	if len(running) != 2 || running[0].Files != 2 || running[1].Files != 2 || running[0].ID == running[1].ID ||
 		running[0].Table.Name != def.Name {
-		t.Fatalf("%+v", running)
+		t.Fatalf("running compactions = %+v, want 2 distinct ones of %s with 2 SSTables each", running, def.Name)
 	}
 	flush(4)
 	flush(5)
@@ -125,7 +125,7 @@ func TestCompactionLeavesSpace(t *testing.T) {
 	for range 2 {
 		c, err := s.table(def.ID).chooseCompaction(compact.Pick, false)
 		if c != nil || err != nil {
-			t.Fatalf("%+v, %v", c, err)
+			t.Fatalf("chooseCompaction without enough free space = %+v, %v, want nil, nil", c, err)
 		}
 	}
 	if n := strings.Count(log.String(), "compaction postponed"); n != 1 {
@@ -138,6 +138,6 @@ func TestCompactionLeavesSpace(t *testing.T) {
 	mem.SetCapacity(int64(u.Total-u.Free) + 2*s.LoadBytes()) // far less than two flushes may take
 	must(t, s.Compact(ctx, def.ID))
 	if got := values(t, s, def); len(got) != 2 {
-		t.Errorf("%v", got)
+		t.Errorf("rows after compaction = %v, want 2 rows", got)
 	}
 }

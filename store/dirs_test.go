@@ -52,13 +52,13 @@ func TestMultipleDataDirectories(t *testing.T) {
 		t.Errorf("files by directory after a compaction: %s", got)
 	}
 	if got := values(t, s, def); len(got) != 6 {
-		t.Errorf("%v", got)
+		t.Errorf("rows after compaction = %v, want 6 rows", got)
 	}
 	must(t, s.Truncate(ctx, def.ID))
 	all, err := s.Snapshots.List()
 	must(t, err)
 	if len(all) != 1 || all[0].DiskBytes != all[0].TrueBytes || all[0].DiskBytes < 1000 {
-		t.Errorf("%+v", all)
+		t.Errorf("snapshots after truncation = %+v, want one with DiskBytes == TrueBytes >= 1000", all)
 	}
 	must(t, s.Snapshots.Clear(func(*snapshot.Info) bool { return true }))
 	must(t, s.SetSchema(schemaOf(), 2))

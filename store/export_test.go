@@ -139,7 +139,7 @@ func TestIngestAfterTruncate(t *testing.T) {
 	}
 	must(t, in.Discard())
 	if got := values(t, s, def); len(got) > 0 {
-		t.Fatalf("%v", got)
+		t.Fatalf("rows after truncation and a rejected ingest = %v, want none", got)
 	}
 }
 
@@ -255,7 +255,7 @@ func TestIngestRemovesStagingDirectories(t *testing.T) {
 	}
 	dir := s.DataDirs(def.ID)[0]
 	if names, err := mem.List(dir + "/" + transfer.DirName); err != nil || len(names) != 1 {
-		t.Fatal(names, err)
+		t.Fatalf("staging directories = %v, %v, want exactly one", names, err)
 	}
 	must(t, s.Close())
 	s, err := Open(s.opts, schemaOf(def), 1)
@@ -265,7 +265,7 @@ func TestIngestRemovesStagingDirectories(t *testing.T) {
 		t.Fatal("what was not taken in is still there")
 	}
 	if got := fmt.Sprint(values(t, s, def)); got != "map[1:1]" {
-		t.Fatal(got)
+		t.Fatalf("rows after a restart = %s, want map[1:1]", got)
 	}
 }
 

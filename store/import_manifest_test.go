@@ -98,7 +98,7 @@ func TestImportOfSnapshotResumes(t *testing.T) {
 		must(t, s.Import(t.Context(), def.ID, dirs, transfer.ImportOptions{}))
 		watching = false
 		if got := fmt.Sprint(values(t, s, def)); got != "map[1:2 2:3 3:4]" {
-			t.Error(got)
+			t.Errorf("rows after the resumed import = %s, want map[1:2 2:3 3:4]", got)
 		}
 		must(t, s.Close())
 	}

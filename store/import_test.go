@@ -87,7 +87,7 @@ func TestImport(t *testing.T) {
 	}
 	must(t, s.Import(ctx, def.ID, []string{"copied"}, transfer.ImportOptions{Copy: true, Rows: true}))
 	if got := fmt.Sprint(values(t, s, def)); got != "map[1:2 2:3 3:4]" {
-		t.Fatal(got)
+		t.Fatalf("rows after the import = %s, want map[1:2 2:3 3:4]", got)
 	}
 	for dir, want := range map[string]bool{"good": false, "copied": true, "damaged": true} {
 		if sets, err := transfer.List(s.opts.FS, dir); err != nil || len(sets) > 0 != want {
@@ -129,7 +129,7 @@ func TestImportOfOldData(t *testing.T) {
 		must(t, s.Import(ctx, def.ID, []string{"old"}, transfer.ImportOptions{Copy: true, From: from}))
 	}
 	if got := fmt.Sprint(values(t, s, def)); got != "map[1:2]" {
-		t.Error(got)
+		t.Errorf("rows after the import of old data = %s, want map[1:2]", got)
 	}
 }
 
@@ -302,7 +302,7 @@ func TestImportRefusesLiveData(t *testing.T) {
 		must(t, err)
 	}
 	if got := fmt.Sprint(values(t, s, mine)); got != "map[1:2]" {
-		t.Error(got)
+		t.Errorf("rows of the live table = %s, want map[1:2]", got)
 	}
 }
 
@@ -328,6 +328,6 @@ func TestImportOfDBFilesOnly(t *testing.T) {
 	receive(t, e, in)
 	must(t, to.Ingest(ctx, in))
 	if got := fmt.Sprint(values(t, to, def)); got != "map[1:2]" {
-		t.Fatal(got)
+		t.Fatalf("rows after export and ingest = %s, want map[1:2]", got)
 	}
 }

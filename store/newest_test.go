@@ -193,7 +193,7 @@ func TestOlderSSTablesAreSkipped(t *testing.T) {
 		Filter: row.Filter{Slices: row.AllRows()}}
 	h := &settling{t: t, s: s, def: def}
 	if got := h.read(c); len(got) != 1 || !strings.Contains(got[0], "v=5@5") {
-		t.Errorf("%q", got)
+		t.Errorf("read = %q, want one result with v=5@5", got)
 	}
 	if n := s.Caches.blocks.Stats().Misses; n != 2 { // its part of the index, its chunk of data
 		t.Errorf("%d blocks were loaded", n)

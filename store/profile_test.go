@@ -45,6 +45,6 @@ func TestProfileOfOtherTables(t *testing.T) {
 	got := p.result()
 	if len(got[WritesOf]) != 1 || got[WritesOf][0].Count != 2 || got[LargestWrites][0].Count != 30 ||
 		len(got[ReadsOf]) != 0 {
-		t.Errorf("%+v", got)
+		t.Errorf("profile = %+v, want one partition with 2 writes, the largest of 30 bytes, and no reads", got)
 	}
 }

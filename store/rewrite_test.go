@@ -78,6 +78,6 @@ func TestNoEntries(t *testing.T) {
 	must(t, err)
 	must(t, s.Close())
 	if text := log.String(); !strings.Contains(text, "flushed") || strings.Contains(text, "index entries") {
-		t.Error(text)
+		t.Errorf("log should have \"flushed\" but not \"index entries\":\n%s", text)
 	}
 }

@@ -56,7 +56,7 @@ func (w *warmed) scan(c *row.Command, count int) (n int) {
 			break
 		}
 		if u, err := p.Next(); err != nil || u == nil {
-			w.t.Fatal(u, err)
+			w.t.Fatalf("first row of the partition = %v, %v, want a row", u, err)
 		}
 	}
 	if err := ps.Close(); err != nil {

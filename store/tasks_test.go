@@ -60,7 +60,7 @@ func TestOperatorsCompactions(t *testing.T) {
 	}
 	if f.Files != 1 || f.Partitions != 2 || f.Flushes != 2 || f.Counters.Writes.Snapshot().Count != 2 ||
 		len(s.Compactor.Pending()) != 0 {
-		t.Errorf("%+v", f)
+		t.Errorf("table stats = %+v, want 1 SSTable, 2 partitions, 2 flushes, 2 writes and no pending compaction", f)
 	}
 	verified := int64(0)
 	must(t, s.Verify(ctx, def.ID, VerifyOptions{Rows: true}, func(bytes int64) { verified += bytes }))

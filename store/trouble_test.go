@@ -52,7 +52,7 @@ func TestSchemaFollowedLater(t *testing.T) {
 	must(t, put(t, s, second, 2, 2))
 	must(t, put(t, s, changed, 3, 3))
 	if got := values(t, s, changed); len(got) != 2 {
-		t.Errorf("%v", got)
+		t.Errorf("rows after the schema change = %v, want 2 rows", got)
 	}
 	must(t, s.Close())
 }
@@ -89,7 +89,7 @@ func TestUndecodable(t *testing.T) {
 	s, err = Open(o, schemaOf(def), 1)
 	must(t, err)
 	if got := values(t, s, def); len(got) != 2 {
-		t.Errorf("%v", got)
+		t.Errorf("rows after opening with SetAside = %v, want 2 rows", got)
 	}
 	must(t, s.Close())
 	names, err := mem.List(o.LogDir)
@@ -174,7 +174,7 @@ func TestOrphanedDirectory(t *testing.T) {
 	s, err = Open(o, schemaOf(def), 1)
 	must(t, err)
 	if got := values(t, s, def); len(got) != 1 {
-		t.Errorf("%v", got)
+		t.Errorf("rows after reopening with the orphaned table = %v, want 1 row", got)
 	}
 	must(t, s.Close())
 }

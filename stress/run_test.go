@@ -53,7 +53,8 @@ func TestStall(t *testing.T) {
 			res.Latency.P50 == 0 && near(s.Lateness.P95, 8e5) {
 			return
 		}
-		t.Errorf("%+v\n%+v", res.Latency, s)
+		t.Errorf("latency = %+v, schedule = %+v, want p50 0, p95 and p95 lateness near 800ms, "+
+			"p99 near 960ms and max near 1s", res.Latency, s)
 	})
 }
 
@@ -73,7 +74,8 @@ func TestStallPercentiles(t *testing.T) {
 		res := mustRun(t, cfg)
 		if !near(res.Latency.P99, 8e5) || !near(res.Latency.P999, 9.8e5) || res.Latency.P50 != 0 ||
 			res.Operations != 20_000 {
-			t.Errorf("%+v", res.Latency)
+			t.Errorf("latency = %+v of %d operations, want p50 0, p99 near 800ms and p99.9 near 980ms of 20000",
+				res.Latency, res.Operations)
 		}
 	})
 }
@@ -97,7 +99,7 @@ func TestReportsMissedSchedule(t *testing.T) {
 			t.Errorf("behind %v", behind)
 		}
 		if !near(res.Latency.Max, 2e6) {
-			t.Errorf("%+v", res.Latency)
+			t.Errorf("latency = %+v, want max near 2s", res.Latency)
 		}
 	})
 }
@@ -110,7 +112,8 @@ func TestScheduleKept(t *testing.T) {
 		res := mustRun(t, cfg)
 		if s := res.Schedule; res.Operations != 500 || s.Missed() || s.Late != 0 || s.Due != 500 ||
 			res.Latency.Max != 100 || res.Rate < 999 || res.Rate > 1003 {
-			t.Errorf("%+v %+v", res, s)
+			t.Errorf("result = %+v, schedule = %+v, want 500 operations on time at about 1000 op/s, "+
+				"and max latency 100µs", res, s)
 		}
 	})
 }
@@ -164,7 +167,8 @@ func TestErrors(t *testing.T) {
 		if len(res.Samples) != samplesMax ||
 			!strings.HasPrefix(res.Samples[0], "unavailable, insert: key = 0: Cannot achieve") ||
 			!strings.Contains(strings.Join(res.Samples, "\n"), ": too late") {
-			t.Errorf("%q", res.Samples)
+			t.Errorf(`error samples = %q, want %d, starting with the unavailable insert of key 0 and including "too `+
+				`late"`, res.Samples, samplesMax)
 		}
 	})
 }
@@ -225,7 +229,8 @@ func TestUnresponsiveNode(t *testing.T) {
 		res := mustRun(t, cfg)
 		if res.Abandoned != 8 || res.Errors["connection"] != 8 || res.Operations != 100 ||
 			res.Schedule.NotStarted != 500-108 || res.Interrupted {
-			t.Errorf("%+v %+v", res, res.Schedule)
+			t.Errorf("result = %+v, schedule = %+v, want 100 operations, 8 abandoned with connection errors, "+
+				"392 not started and no interruption", res, res.Schedule)
 		}
 	})
 }
@@ -243,7 +248,7 @@ func TestInterrupted(t *testing.T) {
 				t.Errorf("rate %d: %v, %+v", rate, err, res)
 			}
 			if rate > 0 && (res.Schedule.Due < 1240 || res.Schedule.Due > 1260 || res.Schedule.Missed()) {
-				t.Errorf("%+v", res.Schedule)
+				t.Errorf("schedule of the interrupted run = %+v, want it kept with 1240 to 1260 due", res.Schedule)
 			}
 		})
 	}
@@ -256,7 +261,7 @@ func TestNoNode(t *testing.T) {
 		cfg.Addresses = nil
 		if res, err := Run(t.Context(), cfg); res != nil || err == nil ||
 			!strings.HasPrefix(err.Error(), "stress: no nodes ") {
-			t.Errorf("%+v %v", res, err)
+			t.Errorf(`Run without addresses = %+v, %v, want nil and a "no nodes" error`, res, err)
 		}
 	})
 }

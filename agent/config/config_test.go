@@ -103,7 +103,7 @@ func TestDefaults(t *testing.T) {
 func TestShippedFilesLoad(t *testing.T) {
 	now := shipped(t, "shipped-5.0.yaml")
 	if c := now.Config; c.Seeds[0] != "127.0.0.1:7000" || c.AllocateRF != 3 || c.Timeouts.Contention != time.Second {
-		t.Errorf("5.0: %+v", c)
+		t.Errorf("5.0 config = %+v, want seed 127.0.0.1:7000, AllocateRF 3 and a contention timeout of 1s", c)
 	}
 	for _, name := range []string{"shipped-4.0.yaml", "shipped-4.1.yaml"} {
 		c := shipped(t, name).Config
@@ -188,7 +188,7 @@ func TestOrigins(t *testing.T) {
 	}
 	c := l.Config
 	if c.ClusterName != "file" || c.NativePort != 3 || c.AdminPort != 5 || len(c.Seeds) != 2 {
-		t.Errorf("%+v", c)
+		t.Errorf(`config = %+v, want cluster name "file", native port 3, admin port 5 and 2 seeds`, c)
 	}
 	want := map[string]Origin{
 		"cluster_name":          {"cluster_name", "file", "helenus.yaml:2"},
@@ -394,7 +394,7 @@ func TestMappings(t *testing.T) {
 	}
 	if got := shown(l); got.Value != "{enabled: true, optional: true}" ||
 		got.From != "HELENUS_CLIENT_ENCRYPTION_OPTIONS" {
-		t.Errorf("%v", got)
+		t.Errorf("shown setting = %v, want {enabled: true, optional: true} from HELENUS_CLIENT_ENCRYPTION_OPTIONS", got)
 	}
 }
 

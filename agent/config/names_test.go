@@ -157,16 +157,17 @@ func TestStockFileOf311(t *testing.T) {
 	l := shipped(t, "stock-3.11.yaml")
 	if c := l.Config; c.NumTokens != 256 || c.CompactionBytesPerSec != 16<<20 || c.Timeouts.Contention != time.Second ||
 		c.InternodeCompression != CompressDCs {
-		t.Errorf("%+v", c)
+		t.Errorf("3.11 config = %+v, want 256 tokens, compaction at 16 MiB/s, "+
+			"a contention timeout of 1s and compression between datacenters", c)
 	}
 	if notes := strings.Join(l.Notes, "\n"); !strings.Contains(notes,
 		"rpc_server_type, request_scheduler. Thrift clients share") {
-		t.Error(notes)
+		t.Errorf("notes lack the one about rpc_server_type and request_scheduler:\n%s", notes)
 	}
 }
 
 func TestMessageSizeLimitsRequests(t *testing.T) {
 	if c := load(t, "native_transport_max_message_size: 1MiB").Config; c.FrameBytesMax != 1<<20 {
-		t.Error(c.FrameBytesMax)
+		t.Errorf("frame size limit = %d, want 1 MiB", c.FrameBytesMax)
 	}
 }

@@ -210,7 +210,7 @@ func (c *nodes) truncatedBatch(ahead time.Duration) {
 	n.opts.Replica.Write(&replica.LocalWrite{Epoch: c.state.Epoch,
 		Mutation: replica.AppendBatch(nil, log, id, b.Finish(nil)), Owner: done})
 	if err := <-done; err != nil || c.kept(1) != 1 {
-		c.Fatal(err, c.kept(1))
+		c.Fatalf("writing to the batchlog: error %v and %d batches stored, want nil and 1", err, c.kept(1))
 	}
 	if err := n.batchlog.Truncated(context.Background(), c.table("ks").ID); err != nil {
 		c.Fatal(err)

@@ -190,7 +190,7 @@ func TestNodesFailDuringRound(t *testing.T) {
 			}
 			dead(false)
 			if text, err := c.read(0, helenus.Serial, c.command("ks", k)); err != nil || numberIn(text) != 1 {
-				t.Errorf("%q, %v", text, err)
+				t.Errorf("serial read after the nodes recovered = %q, %v, want the value 1", text, err)
 			}
 			told = ask(func() {
 				dead(true)

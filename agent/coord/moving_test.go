@@ -142,7 +142,7 @@ func TestReplanFails(t *testing.T) {
 		<-owner.done
 		code, told := codeOf(w.Err)
 		if code != helenus.CodeWriteTimeout || told.Required != 2 || told.Alive != 1 {
-			t.Errorf("%v", w.Err)
+			t.Errorf("write error = %v, want a write timeout with Required 2 and Alive 1", w.Err)
 		}
 	})
 }

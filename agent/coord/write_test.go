@@ -193,7 +193,8 @@ func TestUnknownTable(t *testing.T) {
 		code, told := codeOf(err)
 		if code != helenus.CodeWriteFailure || len(told.Failures) < 2 ||
 			told.Failures[0].Reason != replica.ReasonSchema {
-			t.Errorf("%v %+v", err, told)
+			t.Errorf("write to an unknown table = %v (%+v), want a write failure on at least 2 replicas because of "+
+				"the schema", err, told)
 		}
 		synctest.Wait()
 		if n := c.all[0].hints.of(hostID(1)); n != 0 {

@@ -154,7 +154,8 @@ func TestInit(t *testing.T) {
 	out, err := setUp(t, args...)
 	if err != nil || !strings.Contains(out, filepath.Join(dir, "data", "first-superuser-password")) ||
 		!strings.Contains(out, "ctl join-token create") {
-		t.Fatalf("%v\n%s", err, out)
+		t.Fatalf("init = %v, want success and output that names the password file and \"ctl join-token create\":\n%s",
+			err, out)
 	}
 	loaded, err := load(file, nil)
 	if err != nil {
@@ -163,7 +164,8 @@ func TestInit(t *testing.T) {
 	if c := loaded.Config; c.ClusterName != `the "shop"` || c.NumTokens != 4 || !c.Secured() || !c.ClientTLS.Enabled ||
 		c.ClientTLS.Optional || c.Authenticator == config.AllowAllAuthenticator ||
 		c.Authorizer != config.CassandraAuthorizer {
-		t.Errorf("%+v", c)
+		t.Errorf("config after init = %+v, want the given cluster name, 4 tokens, a secured cluster, "+
+			"mandatory client TLS, authentication and authorization", c)
 	}
 	if err := Run(t.Context(), "test", []string{"--config", file, "--check"}, time.Now); err != nil {
 		t.Errorf("--check: %v", err)
@@ -220,7 +222,7 @@ func TestInitFlags(t *testing.T) {
 	file := filepath.Join(dir, "helenus.yaml")
 	if out, err := setUp(t, "init", "--address", loopback.Name, "--snitch", "RackInferringSnitch", "--data", dir+"/a",
 		"--data", dir+"/b", file); err != nil {
-		t.Fatalf("%v\n%s", err, out)
+		t.Fatalf("init with an interface name and two data directories: %v\n%s", err, out)
 	}
 	loaded, err := load(file, nil)
 	if err != nil {
@@ -229,7 +231,8 @@ func TestInitFlags(t *testing.T) {
 	if c := loaded.Config; c.ListenAddress != "127.0.0.1" || c.Snitch != "RackInferringSnitch" ||
 		!slices.Equal(directories(&c),
 			[]string{dir + "/a/data", dir + "/b/data", dir + "/a/commitlog", dir + "/a/hints"}) {
-		t.Errorf("%+v", c)
+		t.Errorf("config after init = %+v, want address 127.0.0.1, RackInferringSnitch, data in a and b, "+
+			"and the commit log and hints in a", c)
 	}
 	if out, err := setUp(t, "init", "--set", "rpc_interface="+loopback.Name, "-"); err != nil ||
 		!strings.Contains(out, "\nrpc_interface: "+loopback.Name+"\n") {
@@ -325,10 +328,10 @@ func TestInitInsecure(t *testing.T) {
 	file := filepath.Join(dir, "helenus.yaml")
 	out, err := setUp(t, "init", "--insecure", "--seeds", "127.0.0.1,127.0.0.2", "--data", dir, file)
 	if err != nil || !strings.Contains(out, "not secured") {
-		t.Fatalf("%v\n%s", err, out)
+		t.Fatalf("init --insecure = %v, want success and \"not secured\" in the output:\n%s", err, out)
 	}
 	if loaded, err := load(file, nil); err != nil || loaded.Config.Secured() || len(loaded.Config.Seeds) != 2 {
-		t.Errorf("%+v, %v", loaded, err)
+		t.Errorf("config after init --insecure = %+v, %v, want an unsecured one with 2 seeds", loaded, err)
 	}
 	if text := snapshot(t, dir)[file]; !strings.Contains(text, "\nlisten_address: 127.0.0.1\n") {
 		t.Errorf("a script cannot read listen_address with grep and cut:\n%s", text)

@@ -501,7 +501,7 @@ func TestHintAfterShutdown(t *testing.T) {
 		facts := s.all[0].hints.Hosts()
 		if len(facts) != 1 || len(facts[0].Missed) != 1 ||
 			facts[0].Missed[0].Table != s.State().Schema.Find("ks", "t").ID {
-			t.Errorf("%+v", facts)
+			t.Errorf("hint hosts after a restart = %+v, want one with missed writes for ks.t only", facts)
 		}
 	})
 }

@@ -65,7 +65,7 @@ func TestProgress(t *testing.T) {
 			return nil
 		})
 		if one.State != report.Running || one.Kind != "compact" || one.Target != "ks.t" {
-			t.Errorf("%+v", one)
+			t.Errorf("started job = %+v, want a running compact job for ks.t", one)
 		}
 		time.Sleep(10 * time.Second)
 		step <- struct{}{}
@@ -107,10 +107,10 @@ func TestFinalStates(t *testing.T) {
 		synctest.Wait()
 		if one := get(t, j, failed.ID); one.State != report.Failed || one.Error != "disk full" ||
 			one.ErrorKind != report.Overloaded {
-			t.Errorf("%+v", one)
+			t.Errorf(`failed job = %+v, want state failed with the error "disk full" of kind overloaded`, one)
 		}
 		if one := get(t, j, cancelled.ID); one.State != report.Cancelled {
-			t.Errorf("%+v", one)
+			t.Errorf("cancelled job = %+v, want state cancelled", one)
 		}
 		if _, err := j.Cancel(cancelled.ID); report.KindOf(err) != report.Conflict {
 			t.Errorf("cancelling twice: %v", err)
@@ -141,10 +141,10 @@ func TestRestart(t *testing.T) {
 			t.Fatalf("%d jobs after a crash, want 2: %+v", len(jobs), jobs)
 		}
 		if one := get(t, after, cut.ID); one.State != report.Interrupted || one.Kind != "cut" {
-			t.Errorf("%+v", one)
+			t.Errorf(`job that was running at the crash = %+v, want kind "cut" and state interrupted`, one)
 		}
 		if one := get(t, after, done.ID); one.State != report.Done || one.Ended == nil {
-			t.Errorf("%+v", one)
+			t.Errorf("job that finished before the crash = %+v, want state done and an end time", one)
 		}
 		j.Close()
 		if one := get(t, open(t, fs), cut.ID); one.State != report.Interrupted {
@@ -213,7 +213,7 @@ func TestFailingDisk(t *testing.T) {
 		one := start(t, j, "a", func(context.Context, *Progress) error { return nil })
 		synctest.Wait()
 		if got := get(t, j, one.ID); got.State != report.Done {
-			t.Errorf("%+v", got)
+			t.Errorf("job on a failing disk = %+v, want state done", got)
 		}
 		j.Close()
 	})

@@ -34,12 +34,12 @@ func TestHandlers(t *testing.T) {
 		begun, err := operation.Compact.Ask(t.Context(), node,
 			report.CompactRequest{Keyspace: "ks", Tables: []string{"a", "b"}})
 		if err != nil || begun.Kind != "compact" || begun.Target != "ks.a,ks.b" {
-			t.Fatalf("%+v, %v", begun, err)
+			t.Fatalf("Compact = %+v, %v, want a compact job for ks.a,ks.b", begun, err)
 		}
 		synctest.Wait()
 		if one, err := operation.Job.Ask(t.Context(), node, report.JobRequest{ID: begun.ID}); err != nil ||
 			one.State != report.Running || one.Done != 4 {
-			t.Errorf("%+v, %v", one, err)
+			t.Errorf("Job = %+v, %v, want running with Done 4", one, err)
 		}
 		if _, err := operation.CancelJob.Ask(t.Context(), node, report.JobRequest{ID: begun.ID}); err != nil {
 			t.Error(err)
@@ -47,7 +47,7 @@ func TestHandlers(t *testing.T) {
 		synctest.Wait()
 		if list, err := operation.Jobs.Ask(t.Context(), node, report.Empty{}); err != nil || len(list.Jobs) != 1 ||
 			list.Jobs[0].State != report.Cancelled {
-			t.Errorf("%+v, %v", list, err)
+			t.Errorf("Jobs after CancelJob = %+v, %v, want one cancelled job", list, err)
 		}
 	})
 }

@@ -113,7 +113,8 @@ func TestChangesOfManyRanges(t *testing.T) {
 		}
 		got := c.repair(0, s)
 		if got.SentRows != 2*missed || got.ReadBytes > 2*missed*singleBytes*int64(len(c.all)) {
-			t.Errorf("%+v", got)
+			t.Errorf("repair = %+v, want %d rows sent and at most %d bytes read",
+				got, 2*missed, 2*missed*singleBytes*int64(len(c.all)))
 		}
 		c.mustBeEqual("after the repair")
 	})
@@ -188,7 +189,7 @@ func TestChangedLargePartition(t *testing.T) {
 		c.repair(0, c.session())
 		c.put(1, "partition 0\nrow 500 v=new@6")
 		if got := c.repair(0, c.session()); got.SentRows != 2 || got.ReadBytes > blockReadMax {
-			t.Errorf("%+v", got)
+			t.Errorf("repair of one changed row = %+v, want 2 rows sent and at most %d bytes read", got, blockReadMax)
 		}
 		c.mustBeEqual("after the repair")
 	})

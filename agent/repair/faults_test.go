@@ -67,7 +67,7 @@ func (c *nodes) repairUnderFaults(r *rand.Rand, ends *[2]int) {
 		c.Errorf("repairs stay behind: %+v", left)
 	}
 	if got := c.repair(0, c.session()); !got.Complete {
-		c.Errorf("%+v", got)
+		c.Errorf("repair after the faults = %+v, want it complete", got)
 	}
 	for i, n := range c.all {
 		if c.content(i) != c.content(0) {

@@ -60,7 +60,7 @@ func TestRepairTimeIsRecordedInBackground(t *testing.T) {
 		for i := range int64(20) {
 			s.Ranges = []token.Range{{Left: token.FromInt64(i), Right: token.FromInt64(i + 1)}}
 			if got, err := c.all[0].repairs.Run(c.Context(), s); err != nil || !got.Complete {
-				c.Fatalf("%+v, %v", got, err)
+				c.Fatalf("repair of range %d = %+v, %v, want it complete", i, got, err)
 			}
 			parts = append(parts, s.Ranges...)
 		}
@@ -252,11 +252,12 @@ func TestEmptyReplicaStreamsSSTables(t *testing.T) {
 		s.Trace = func(activity string) { told = append(told, activity) }
 		got := c.repair(1, s)
 		if got.CopiedBytes < 10<<10 || got.SentRows != 1 || !got.Complete || got.Partitions != 300 {
-			t.Errorf("%+v", got)
+			t.Errorf("repair = %+v, want it complete with 300 partitions, at least 10 KiB streamed and 1 row sent", got)
 		}
 		if !slices.Contains(told, "127.0.0.3 is nearly empty and streams the SSTables of 127.0.0.1") ||
 			!strings.HasPrefix(told[len(told)-2], "1 rows (") {
-			t.Errorf("%q", told)
+			t.Errorf("trace = %q, want 127.0.0.3 to stream the SSTables of 127.0.0.1, "+
+				`and "1 rows" in the next to last entry`, told)
 		}
 		if c.content(0) != c.content(1) || c.content(0) != c.content(2) {
 			t.Error("the replicas differ after a repair")
@@ -265,7 +266,7 @@ func TestEmptyReplicaStreamsSSTables(t *testing.T) {
 			t.Errorf("a second repair: %+v", again)
 		}
 		if ended := c.all[1].repairs.Ended(); len(ended) != 1 || ended[0].Err != nil || !ended[0].AllReplicas {
-			t.Errorf("%+v", ended)
+			t.Errorf("finished repairs = %+v, want one of all replicas without an error", ended)
 		}
 	})
 }
@@ -292,7 +293,7 @@ func TestInterruptedCopyContinues(t *testing.T) {
 		c.all[0].repairs.copyBytes = 1 << 10
 		got := c.repair(0, s)
 		if got.CopiedBytes == 0 || got.SentRows != 0 || c.content(0) != c.content(1) {
-			t.Errorf("%+v", got)
+			t.Errorf("resumed repair = %+v, want bytes streamed, no rows sent and equal replicas", got)
 		}
 	})
 }
@@ -524,7 +525,7 @@ func TestParallelism(t *testing.T) {
 		}
 		s.Slots.Release(1)
 		if got := <-ended; !got.Complete {
-			t.Errorf("%+v", got)
+			t.Errorf("repair after a slot was released = %+v, want it complete", got)
 		}
 	})
 }

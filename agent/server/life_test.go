@@ -226,7 +226,7 @@ func TestErrorBeforeClose(t *testing.T) {
 		}()
 		reply, err := io.ReadAll(nc)
 		if err != nil || !strings.Contains(string(reply), "Invalid or unsupported protocol version (66)") {
-			t.Errorf("%q, %v", reply, err)
+			t.Errorf("response = %q, %v, want an error about unsupported protocol version 66", reply, err)
 		}
 		nc.Close()
 	}

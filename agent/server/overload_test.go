@@ -188,7 +188,7 @@ func TestRateLimit(t *testing.T) {
 			if got := <-h.ask(patient, "void"); got != "" {
 				warned++
 				if got != "Request breached global limit of 50 requests/second and triggered backpressure." {
-					h.Fatal(got)
+					h.Fatalf("warning = %q, want the one about backpressure at 50 requests/second", got)
 				}
 			}
 		}
@@ -202,7 +202,7 @@ func TestRateLimit(t *testing.T) {
 		}
 		if said[0] != "" || !strings.Contains(said[9],
 			"Request breached global limit of 50 requests/second. Server is") {
-			h.Errorf("%q", said)
+			h.Errorf("responses = %q, want the first to succeed and the last to be rejected by the rate limit", said)
 		}
 		if _, err := proud.Options(h.Context()); err != nil {
 			h.Errorf("a heart-beat: %v", err)

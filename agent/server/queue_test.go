@@ -180,7 +180,8 @@ func TestOverloadWithManyConnections(t *testing.T) {
 			t.Log(text)
 			if (load < 1 && len(m.refused) > 0) || used < 0.8 || at(m.served, 0.98) > 100*time.Millisecond ||
 				at(m.refused, 0.98) > 100*time.Millisecond || at(m.refused, 0.5) > 50*time.Millisecond {
-				t.Error(text)
+				t.Errorf("%s; want at least 80 %% used, p98 within 100ms, refusals only under overload and their p50 "+
+					"within 50ms", text)
 			}
 		}
 	}

@@ -255,7 +255,7 @@ func TestCorruptSegments(t *testing.T) {
 				nc := h.dialFrom("10.0.0.1")
 				reply, _ := exchange(t, nc, message(proto.V5, 1, plainStartup))
 				if got := story(t, proto.FramingNone, reply); got != "v5 1 READY" {
-					t.Fatal(got)
+					t.Fatalf(`response to STARTUP = %q, want "v5 1 READY"`, got)
 				}
 				w := proto.NewWriter()
 				w.SetFraming(proto.FramingPlain)

@@ -131,7 +131,8 @@ func TestSkews(t *testing.T) {
 					p, r = plan(t, r, g)
 				}
 				if stats := p.Ownership.Stats; stats.Before.Worst <= 0.1 || stats.After.Worst > 0.1 {
-					t.Fatalf("%+v", stats)
+					t.Fatalf("ownership stats = %+v, want the worst deviation above 0.1 before and at most 0.1 after",
+						stats)
 				}
 				if again, _ := plan(t, r, g); len(again.Steps) > 0 {
 					t.Errorf("a second plan has %d moves", len(again.Steps))
@@ -171,7 +172,7 @@ func TestUnreachable(t *testing.T) {
 				t.Errorf("the plan leaves a deviation of %f, and the bound is %f", worst, bound)
 			}
 			if !strings.Contains(strings.Join(p.Warnings, "\n"), note) {
-				t.Errorf("%q", p.Warnings)
+				t.Errorf("warnings = %q, want one with %q", p.Warnings, note)
 			}
 			if again, _ := plan(t, r, balance.Goal{}); len(again.Steps) > 0 {
 				t.Errorf("a second plan has %d moves", len(again.Steps))
@@ -197,7 +198,8 @@ func TestLimits(t *testing.T) {
 			p, _ := plan(t, r, g)
 			if s := p.Ownership.Stats; s.After.StdDev >= s.Before.StdDev ||
 				(s.After.Worst <= 0.1) != (name == "members") {
-				t.Errorf("%+v", s)
+				t.Errorf("ownership stats = %+v, want a lower standard deviation, "+
+					`and a worst deviation within 0.1 only for "members"`, s)
 			}
 		})
 	}
@@ -232,6 +234,6 @@ func TestJoinKeepsTokensForEvenData(t *testing.T) {
 		allocated,
 	)
 	if err != nil || !slices.Equal(tokens, allocated) {
-		t.Errorf("%v, %v", tokens, err)
+		t.Errorf("JoinTokens = %v, %v, want the allocated tokens %v", tokens, err, allocated)
 	}
 }

@@ -21,7 +21,7 @@ func TestNoFusedProducts(t *testing.T) {
 	}
 	lines := regexp.MustCompile(`(?m)^.*\bFN?M(ADD|SUB)[DS]\b.*$`).FindAll(out, -1)
 	for _, line := range lines {
-		t.Errorf("%s", line)
+		t.Errorf("arm64 build has a fused multiply-add, want none: %s", line)
 	}
 	if !regexp.MustCompile(`\bFMULD\b`).Match(out) {
 		t.Error("no multiplication at all: the compiler writes something else")

@@ -25,7 +25,8 @@ func TestClassic(t *testing.T) {
 	}
 	if p.Summary.Moves != 1 || p.Steps[0].To != "260" || p.Summary.Bytes != "30" ||
 		p.Summary.Proof != balance.ProofExhaustive || p.Summary.ETA != 3 {
-		t.Fatalf("%+v %+v", p.Summary, p.Steps)
+		t.Fatalf("plan = %+v with steps %+v, want 1 move of 30 bytes to token 260, an exhaustive proof and ETA 3",
+			p.Summary, p.Steps)
 	}
 	text, err := json.Marshal(p)
 	if err != nil {
@@ -37,7 +38,7 @@ func TestClassic(t *testing.T) {
 	}
 	v, err := balance.Verify(back, r)
 	if err != nil || !v.Valid || !v.Balanced || v.Bytes != "30" {
-		t.Fatalf("%+v %v", v, err)
+		t.Fatalf("Verify = %+v, %v, want valid and balanced with 30 bytes moved", v, err)
 	}
 	again, err := json.Marshal(r)
 	if err != nil {
@@ -54,7 +55,7 @@ func TestEvenRingsNeedNothing(t *testing.T) {
 		`{"circumference":"300","nodes":[{"id":"a","tokens":[0]},{"id":"b","tokens":[50]},{"id":"c","tokens":[100]},{"id":"d","tokens":[150]},{"id":"e","tokens":[200]},{"id":"f","tokens":[250]}]}`} {
 		p, err := MakePlan(rings.Parsed(t, text), balance.Goal{})
 		if err != nil || p.Summary.Moves != 0 || p.Summary.Proof != balance.ProofExhaustive {
-			t.Fatalf("%v %+v", err, p)
+			t.Fatalf("plan for an even ring = %+v, %v, want no moves and an exhaustive proof", p, err)
 		}
 	}
 }
@@ -69,7 +70,7 @@ func TestTwoDatacentersDoNotCollide(t *testing.T) {
 		t.Fatal(err)
 	}
 	if v, err := balance.Verify(p, r); err != nil || !v.Valid {
-		t.Fatalf("%+v %v", v, err)
+		t.Fatalf("Verify = %+v, %v, want a valid plan", v, err)
 	}
 }
 
@@ -82,7 +83,8 @@ func TestWeightsAndSkew(t *testing.T) {
 		t.Fatal(err)
 	}
 	if p.Summary.Moves != 2 || p.Ownership.After["a"].Bytes != "100" {
-		t.Fatalf("%+v %+v", p.Summary, p.Ownership.After)
+		t.Fatalf("weighted plan = %+v with ownership %+v, want 2 moves and 100 bytes on a",
+			p.Summary, p.Ownership.After)
 	}
 	r = rings.Parsed(t, `{"circumference":400,"nodes":[{"id":"a","tokens":[0]},{"id":"b","tokens":[200]}],
 	"keyspaces":[{"name":"ks","strategy":"SimpleStrategy","rf":1,"density":[["0","3"],["100","1"]]}]}`)
@@ -92,7 +94,8 @@ func TestWeightsAndSkew(t *testing.T) {
 	// b stays: 99 bytes and a third of a token off, against 100 bytes for a's staying.
 	if p.Summary.Moves != 1 || p.Summary.Bytes != "99" || p.Ownership.After["a"].Bytes != "299" ||
 		p.Ownership.After["b"].Bytes != "301" {
-		t.Fatalf("%+v %+v", p.Summary, p.Ownership.After)
+		t.Fatalf("skewed plan = %+v with ownership %+v, want 1 move of 99 bytes, leaving 299 on a and 301 on b",
+			p.Summary, p.Ownership.After)
 	}
 }
 
@@ -105,15 +108,16 @@ func TestMovesMaxAndDisk(t *testing.T) {
 	last := before.Ownership.Stats.Before.Worst
 	for k, f := range before.Frontier[:4] {
 		if f.Moves != k || (k > 0 && f.Worst >= last) {
-			t.Fatalf("%+v", before.Frontier)
+			t.Fatalf("frontier = %+v, want entry %d to have that many moves and, if any, a worst deviation below %v",
+				before.Frontier, k, last)
 		}
 	}
 	p, err := MakePlan(r, balance.Goal{MovesMax: 3})
 	if err != nil || p.Summary.Moves != 3 {
-		t.Fatalf("%v", err)
+		t.Fatalf("MakePlan with MovesMax 3 = %+v, %v, want 3 moves", p, err)
 	}
 	if v, err := balance.Verify(p, r); err != nil || !v.Valid || v.Balanced {
-		t.Fatalf("%+v %v", v, err)
+		t.Fatalf("Verify of the limited plan = %+v, %v, want valid but not balanced", v, err)
 	}
 	for i := range r.Nodes {
 		r.Nodes[i].DiskFree = big.NewInt(1)
@@ -125,7 +129,7 @@ func TestMovesMaxAndDisk(t *testing.T) {
 	r.Keyspaces[0].PerToken = "1"
 	var impossible *balance.Impossible
 	if _, err := MakePlan(r, balance.Goal{}); !errors.As(err, &impossible) || !strings.Contains(err.Error(), "disk") {
-		t.Fatalf("%v", err)
+		t.Fatalf("MakePlan without enough disk space = %v, want an Impossible error about the disk", err)
 	}
 }
 
@@ -137,7 +141,7 @@ func TestVnodesAndGrowth(t *testing.T) {
 	}
 	for _, g := range growth {
 		if g.Worst > 0.1 {
-			t.Fatalf("%+v", g)
+			t.Fatalf("growth step = %+v, want a worst deviation of at most 0.1", g)
 		}
 	}
 	single, err := Simulate(rings.Big(t, 3, 1, 1, 2, 0), balance.Goal{}, []int{4, 8, 16})

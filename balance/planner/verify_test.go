@@ -94,7 +94,7 @@ func TestVerifyWarns(t *testing.T) {
 	v, err = balance.Verify(&balance.Plan{RingHash: r.Hash()}, r)
 	if err != nil || !strings.Contains(strings.Join(v.Warnings, "\n"),
 		"RF above nodes: keyspace ks wants 7 replicas in the cluster, which has 6 nodes") {
-		t.Errorf("%v %q", err, v.Warnings)
+		t.Errorf(`Verify warnings = %q, %v, want "RF above nodes" for 7 replicas on 6 nodes`, v.Warnings, err)
 	}
 }
 
@@ -106,12 +106,12 @@ func TestUnknownKeyspaces(t *testing.T) {
 	}
 	const unknown = "which the ring does not have"
 	if v, err := balance.Verify(p, r); err != nil || strings.Contains(strings.Join(v.Warnings, "\n"), unknown) {
-		t.Errorf("%v %q", err, v.Warnings)
+		t.Errorf("Verify warnings = %q, %v, want none about an unknown keyspace", v.Warnings, err)
 	}
 	p.Steps[0].Streams = append(p.Steps[0].Streams, balance.Stream{Keyspace: "gone"}, balance.Stream{Keyspace: "gone"})
 	if v, err := balance.Verify(p, r); err != nil ||
 		strings.Count(strings.Join(v.Warnings, "\n"), "step 1 streams keyspace gone, "+unknown) != 1 {
-		t.Errorf("%v %q", err, v.Warnings)
+		t.Errorf("Verify warnings = %q, %v, want exactly one about the unknown keyspace gone", v.Warnings, err)
 	}
 }
 

@@ -149,7 +149,7 @@ func TestAllocateAlone(t *testing.T) {
 		before := mostOverMean(t, r) / 15
 		at, err := allocate(r, balance.Join{ID: "new", DC: "dc1", Rack: "r0"}, 16, balance.Goal{})
 		if err != nil || len(at) != 16 {
-			t.Fatalf("%v %d", err, len(at))
+			t.Fatalf("allocate = %d tokens, %v, want 16", len(at), err)
 		}
 		r.Nodes = append(r.Nodes, balance.Node{ID: "new", DC: "dc1", Rack: "r0", Weight: balance.WeightOne, Tokens: at})
 		if err := r.Check(); err != nil {

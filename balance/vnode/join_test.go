@@ -112,7 +112,8 @@ func TestJoinTokensFirstNodes(t *testing.T) {
 	b, errB := JoinTokens(r, j, 16, 3, 2<<40)
 	again, _ := JoinTokens(r, j, 16, 3, 1)
 	if errA != nil || errB != nil || slices.Equal(a, b) || !slices.Equal(a, again) {
-		t.Errorf("%v %v\n%v\n%v\n%v", errA, errB, a, b, again)
+		t.Errorf("JoinTokens errors = %v, %v, want none, and equal tokens only for equal seeds:\nseed 1: %v\n"+
+			"other seed: %v\nseed 1 again: %v", errA, errB, a, b, again)
 	}
 }
 
@@ -121,7 +122,7 @@ func TestJoinTokensFirstNodes(t *testing.T) {
 func TestJoinTokensIrregularRings(t *testing.T) {
 	r := rings.Big(t, 2, 16, 1, 3, 0)
 	if at, err := JoinTokens(r, balance.Join{ID: "n", DC: "dc1", Rack: "r0"}, 16, 3, 1); err != nil || len(at) != 16 {
-		t.Errorf("%v %v", at, err)
+		t.Errorf("JoinTokens on a ring of 2 nodes = %v, %v, want 16 tokens", at, err)
 	}
 	r = joinedRing(t)
 	for i := range 6 { // the same seed gives the same grid

@@ -143,7 +143,8 @@ func TestPlanRoundTrip(t *testing.T) {
 	code, text := run("plan -o json")
 	p, err := balance.ParsePlan([]byte(text))
 	if code != 0 || err != nil || p.Schema != balance.PlanSchema || p.Summary.Moves != 1 {
-		t.Fatalf("%d %v\n%s", code, err, text)
+		t.Fatalf("plan -o json: exit code %d, parse error %v, want 0 and a plan of the current schema with 1 move:\n%s",
+			code, err, text)
 	}
 	if err := os.WriteFile("plan.json", []byte(text), 0o644); err != nil {
 		t.Fatal(err)
@@ -194,6 +195,6 @@ func TestRunRejectsLeave(t *testing.T) {
 	if out := runLine(t, node,
 		&datadriven.TestData{Input: "balance run --leave 10.0.0.7 --dry-run"}); !strings.Contains(out,
 		"use ctl decommission to remove them") {
-		t.Error(out)
+		t.Errorf("output of run --leave = %q, want a pointer to ctl decommission", out)
 	}
 }

@@ -94,7 +94,7 @@ func TestPprof(t *testing.T) {
 	n.wants(t, "pprof disk", 1, "cpu, heap")
 	n.wants(t, "pprof cpu --duration 1500ms", 1, "whole seconds")
 	if data, err := os.ReadFile(file); string(data) != "abc" {
-		t.Errorf("%q, %v", data, err)
+		t.Errorf(`profile file = %q, %v, want "abc"`, data, err)
 	}
 }
 

@@ -465,7 +465,7 @@ func TestPortsInsteadOfAddresses(t *testing.T) {
 	// IPv6 has one loopback address.
 	first.Host = "::1"
 	if got := addressesOf(first, 2, false); got.Host != "::1" || got.CQLPort != 9043 {
-		t.Errorf("%v", got)
+		t.Errorf("addresses of the second IPv6 node = %v, want host ::1 and CQL port 9043", got)
 	}
 }
 

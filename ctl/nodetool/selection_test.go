@@ -89,6 +89,7 @@ func TestOnSeveralMembers(t *testing.T) {
 	}
 	if err := json.Unmarshal([]byte(out), &answers); err != nil || code != 1 || errs != "" || len(answers) != 4 ||
 		!strings.Contains(answers[2].Error, "no route") || answers[3].Answer == nil {
-		t.Errorf("%v, %d %s\n%s", err, code, errs, out)
+		t.Errorf("version --all: decoding error %v, exit code %d, stderr %q; want exit code 1, "+
+			"no stderr and 4 results, the third \"no route\" and the fourth a response:\n%s", err, code, errs, out)
 	}
 }

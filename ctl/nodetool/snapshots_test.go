@@ -79,6 +79,6 @@ func TestListSnapshotsShowsDirectories(t *testing.T) {
 	printSnapshots(&out, report.SnapshotList{Snapshots: []report.Snapshot{
 		{Name: "x", Directories: []string{"/a/x", "/b/x"}}, {Name: "y", Directories: []string{"/a/y"}}}}, false)
 	if !strings.HasSuffix(out.String(), "0 bytes\n\nSnapshot directories:\n  /a/x\n  /b/x\n  /a/y\n") {
-		t.Error(out.String())
+		t.Errorf("output does not end with the directories /a/x, /b/x and /a/y:\n%s", out.String())
 	}
 }

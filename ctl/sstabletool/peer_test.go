@@ -108,7 +108,7 @@ func TestPeerDumpCPU(t *testing.T) {
 
 	before := cputime.Process(t)
 	if code, errs := d.runTo(ours, "dump", large); code != 0 {
-		t.Fatal(errs)
+		t.Fatalf("dump exited with %d, want 0: %s", code, errs)
 	}
 	used := cputime.Process(t) - before
 

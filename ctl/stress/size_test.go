@@ -46,7 +46,7 @@ func TestSizeTFVars(t *testing.T) {
 		_, out, errs := run(sizeSaved + "--rate 10k --data 1b -o tfvars --type " + types)
 		names := regexp.MustCompile(`(\s)(\w+) += `).FindAllStringSubmatch(out, -1)
 		if len(names) != count {
-			t.Errorf("%s%s", out, errs)
+			t.Errorf("tfvars for %s has %d variables, want %d:\n%s%s", types, len(names), count, out, errs)
 		}
 		for _, m := range names {
 			if m[1] == " " {

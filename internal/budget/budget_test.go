@@ -103,7 +103,7 @@ func TestWalk(t *testing.T) {
 	var names []string
 	root.Walk(func(b *budget.Budget) { names = append(names, b.Name()) })
 	if got := strings.Join(names, " "); got != "memory memory.a memory.a.x memory.b" {
-		t.Fatal(got)
+		t.Fatalf(`Walk visited %q, want "memory memory.a memory.a.x memory.b"`, got)
 	}
 }
 

@@ -95,7 +95,7 @@ func TestGolden(t *testing.T) {
 
 func TestLengths(t *testing.T) {
 	if n, err := LZ4BodyLen([]byte{0, 0, 1, 2, 9}); n != 258 || err != nil {
-		t.Error(n, err)
+		t.Errorf("LZ4BodyLen = %d, %v, want 258", n, err)
 	}
 	for _, b := range [][]byte{nil, {0, 0, 0}, {0x80, 0, 0, 0}, {1, 0, 0, 0, 0xf0}} {
 		if _, err := LZ4BodyLen(b); !errors.Is(err, ErrCorrupt) {

@@ -406,7 +406,8 @@ func TestCollectReportsEveryFailure(t *testing.T) {
 		d := Diagnose(c)
 		if d.Nodes != 0 || len(d.Findings) != 7 || len(d.Findings[0].Nodes) != 300 ||
 			!strings.Contains(d.Findings[0].Problem, "did not respond in time") || d.Findings[6].Rule != "incomplete" {
-			t.Errorf("%+v", d)
+			t.Errorf(`diagnosis = %+v, want 0 nodes and 7 findings, from "did not respond in time" for 300 nodes to `+
+				`"incomplete"`, d)
 		}
 	})
 }

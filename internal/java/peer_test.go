@@ -157,7 +157,7 @@ func generateBodies() (bodies []string) {
 func TestGeneratedAreAccepted(t *testing.T) {
 	for _, body := range generateBodies() {
 		if got := interpret(t, body); strings.HasPrefix(got, "error") {
-			t.Fatalf("%s\n%s", body, got)
+			t.Fatalf("generated body was rejected:\n%s\n%s", body, got)
 		}
 	}
 }

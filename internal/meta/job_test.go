@@ -11,7 +11,7 @@ func TestJobs(t *testing.T) {
 	s = must(t, s, SetJob{Job: Job{Kind: "b", Request: "r"}})
 	first := *s.Job("b")
 	if first.Changed != s.Epoch || s.Job("a") != nil {
-		t.Errorf("%+v", s.Jobs)
+		t.Errorf("jobs = %+v, want b changed at epoch %d, and no job a", s.Jobs, s.Epoch)
 	}
 	s = must(t, s, SetJob{Job: Job{Kind: "a", Request: "r"}})
 	for _, late := range []Epoch{0, first.Changed - 1, s.Epoch} {
@@ -22,11 +22,11 @@ func TestJobs(t *testing.T) {
 	}
 	s = must(t, s, SetJob{Job{Kind: "b", Cursor: "2"}, first.Changed})
 	if got := s.Job("b"); got.Cursor != "2" || got.Changed != s.Epoch {
-		t.Errorf("%+v", got)
+		t.Errorf("updated job = %+v, want cursor 2, changed at epoch %d", got, s.Epoch)
 	}
 	read, err := DecodeState(EncodeState(nil, s), nil)
 	if err != nil || !reflect.DeepEqual(read.Jobs, s.Jobs) {
-		t.Errorf("%+v, %v", read, err)
+		t.Errorf("state after a round trip = %+v, %v, want the jobs %+v", read, err, s.Jobs)
 	}
 	if _, err := Apply(s, SetJob{Job{Kind: "c", Request: strings.Repeat("x", jobBytesMax+1)}, 0}); err == nil {
 		t.Error("a job of any size is taken")

@@ -79,7 +79,7 @@ func TestNormalize(t *testing.T) {
 		}
 		out := Normalize(slices.Clone(in))
 		if members(in...) != members(out...) {
-			t.Fatalf("%v -> %v", in, out)
+			t.Fatalf("Normalize(%v) = %v, want ranges that cover the same tokens", in, out)
 		}
 		for i, r := range out {
 			if r.TrulyWraps() {

@@ -84,12 +84,12 @@ func testWriteAndRead(t *testing.T, fsys vfs.FS, d string) {
 	for _, part := range []string{"hello ", "", "world"} {
 		n, err := f.Write([]byte(part))
 		if n != len(part) || err != nil {
-			t.Fatal(n, err)
+			t.Fatalf("Write(%q) = %d, %v, want %d", part, n, err, len(part))
 		}
 	}
 	n, err := f.WriteAt([]byte("HE"), 0)
 	if n != 2 || err != nil {
-		t.Fatal(n, err)
+		t.Fatalf("WriteAt = %d, %v, want 2", n, err)
 	}
 	_, err = f.WriteAt([]byte("!"), 14)
 	must(t, err)
@@ -97,7 +97,7 @@ func testWriteAndRead(t *testing.T, fsys vfs.FS, d string) {
 		t.Fatal("a negative offset was accepted")
 	}
 	if size, err := f.Size(); size != 15 || err != nil {
-		t.Fatal(size, err)
+		t.Fatalf("Size = %d, %v, want 15", size, err)
 	}
 	buf := make([]byte, 4)
 	for _, c := range []struct {
@@ -132,7 +132,7 @@ func testOpenReadWrite(t *testing.T, fsys vfs.FS, d string) {
 	must(t, f.Sync())
 	must(t, f.Close())
 	if got := get(t, fsys, name); got != "0x2345" {
-		t.Fatal(got)
+		t.Fatalf(`content after WriteAt and Write = %q, want "0x2345"`, got)
 	}
 	r, err := fsys.OpenRead(name)
 	must(t, err)
@@ -171,7 +171,7 @@ func testNames(t *testing.T, fsys vfs.FS, d string) {
 	names, err := fsys.List(d)
 	must(t, err)
 	if !slices.Equal(names, []string{"a", "m", "z"}) {
-		t.Fatal(names)
+		t.Fatalf("List after the renames = %q, want a, m and z", names)
 	}
 	if get(t, fsys, at("a")) != "c" || get(t, fsys, at("z")) != "b" {
 		t.Fatal("the bytes did not follow the names")
@@ -182,11 +182,11 @@ func testNames(t *testing.T, fsys vfs.FS, d string) {
 	}
 	info, err := fsys.Stat(at("m"))
 	if err != nil || !info.IsDir {
-		t.Fatal(info, err)
+		t.Fatalf("Stat(m) = %+v, %v, want a directory", info, err)
 	}
 	info, err = fsys.Stat(at("a"))
 	if err != nil || info != (vfs.Info{Size: 1}) {
-		t.Fatal(info, err)
+		t.Fatalf("Stat(a) = %+v, %v, want a file of 1 byte", info, err)
 	}
 }
 
@@ -204,7 +204,7 @@ func testLinkSharesBytes(t *testing.T, fsys vfs.FS, d string) {
 	must(t, f.Close())
 	must(t, fsys.Remove(a))
 	if got := get(t, fsys, b); got != "one+two" {
-		t.Fatal(got)
+		t.Fatalf(`content of the link = %q, want "one+two"`, got)
 	}
 }
 
@@ -217,7 +217,7 @@ func testOpenFileOutlivesItsName(t *testing.T, fsys vfs.FS, d string) {
 	put(t, fsys, a, "another")
 	buf := make([]byte, 10)
 	if _, err := f.ReadAt(buf, 0); err != nil || string(buf) != "still here" {
-		t.Fatal(string(buf), err)
+		t.Fatalf(`ReadAt of a removed file = %q, %v, want "still here"`, string(buf), err)
 	}
 	must(t, f.Close())
 }
@@ -242,7 +242,7 @@ func testDirectories(t *testing.T, fsys vfs.FS, d string) {
 	must(t, vfs.RemoveAll(fsys, filepath.Join(d, "x")))
 	must(t, vfs.RemoveAll(fsys, filepath.Join(d, "x")))
 	if names, err := fsys.List(d); err != nil || len(names) != 0 {
-		t.Fatal(names, err)
+		t.Fatalf("List after RemoveAll = %q, %v, want no entries", names, err)
 	}
 }
 
@@ -291,7 +291,7 @@ func testLock(t *testing.T, fsys vfs.FS, d string) {
 func testDiskUsage(t *testing.T, fsys vfs.FS, d string) {
 	u, err := fsys.DiskUsage(d)
 	if err != nil || u.Total == 0 || u.Free > u.Total {
-		t.Fatal(u, err)
+		t.Fatalf("DiskUsage = %+v, %v, want a nonzero Total of at least Free", u, err)
 	}
 }
 
@@ -300,19 +300,19 @@ func testWhole(t *testing.T, fsys vfs.FS, d string) {
 	for _, content := range []string{"one", "", "three"} {
 		must(t, vfs.WriteFile(fsys, name, []byte(content)))
 		if got := get(t, fsys, name); got != content {
-			t.Fatal(got)
+			t.Fatalf("content after WriteFile = %q, want %q", got, content)
 		}
 	}
 	if _, err := vfs.ReadFile(fsys, name, 4); err == nil {
 		t.Fatal("read more than allowed")
 	}
 	if names, _ := fsys.List(d); len(names) != 1 {
-		t.Fatal(names)
+		t.Fatalf("List after WriteFile = %q, want one file", names)
 	}
 	big := bytes.Repeat([]byte("x"), 10000)
 	must(t, vfs.WriteFile(fsys, name, big))
 	if got := get(t, fsys, name); got != string(big) {
-		t.Fatal(len(got))
+		t.Fatalf("read back %d bytes that differ from the %d written", len(got), len(big))
 	}
 }
 

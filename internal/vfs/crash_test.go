@@ -87,7 +87,7 @@ func TestCrashKeepsAWriteWithinASectorWhole(t *testing.T) {
 	must(t, err)
 	got := outcomes(t, m, func(m *vfstest.Mem) string { return content(m, "f") })
 	if want := "0123456789 01xxx56789"; strings.Join(got, " ") != want {
-		t.Fatal(got)
+		t.Fatalf("contents after a crash = %q, want %q", got, want)
 	}
 }
 
@@ -100,13 +100,13 @@ func TestCrashAfterResize(t *testing.T) {
 	must(t, err)
 	show := func(m *vfstest.Mem) string { return strings.ReplaceAll(content(m, "f"), "\x00", "0") }
 	if got := strings.Join(outcomes(t, m, show), " "); got != "ab ab00 abcd" {
-		t.Fatal(got)
+		t.Fatalf(`contents after a crash during an append = %q, want "ab ab00 abcd"`, got)
 	}
 	must(t, f.Sync())
 	_, err = m.Create("f")
 	must(t, err)
 	if got := strings.Join(outcomes(t, m, show), " "); got != " 0000 abcd" {
-		t.Fatal(got)
+		t.Fatalf(`contents after a crash during a truncation = %q, want " 0000 abcd"`, got)
 	}
 }
 
@@ -125,27 +125,27 @@ func TestCrashDirectoryOperations(t *testing.T) {
 	must(t, m.MkdirAll("d"))
 	put(t, m, "d/a", "1")
 	if got := strings.Join(outcomes(t, m, show), " "); got != " a=1" {
-		t.Fatal(got)
+		t.Fatalf(`crash outcomes of an unsynced create = %q, want " a=1"`, got)
 	}
 	must(t, m.SyncDir("d"))
 	if got := strings.Join(outcomes(t, m, show), " "); got != "a=1" {
-		t.Fatal(got)
+		t.Fatalf(`crash outcomes of a synced create = %q, want "a=1"`, got)
 	}
 	put(t, m, "d/b", "2")
 	must(t, m.Rename("d/b", "d/a"))
 	if got := strings.Join(outcomes(t, m, show), " "); got != "a=1 a=1,b=2 a=2" {
-		t.Fatal(got)
+		t.Fatalf(`crash outcomes of an unsynced create and rename = %q, want "a=1 a=1,b=2 a=2"`, got)
 	}
 	must(t, m.SyncDir("d"))
 	must(t, m.Remove("d/a"))
 	if got := strings.Join(outcomes(t, m, show), " "); got != " a=2" {
-		t.Fatal(got)
+		t.Fatalf(`crash outcomes of an unsynced remove = %q, want " a=2"`, got)
 	}
 	if got := show(m.CrashNone()); got != "a=2" {
-		t.Fatal(got)
+		t.Fatalf(`directory after an unsynced remove and CrashNone = %q, want "a=2"`, got)
 	}
 	if got := show(m.Kill()); got != "" {
-		t.Fatal(got)
+		t.Fatalf("directory after an unsynced remove and Kill = %q, want it empty", got)
 	}
 }
 
@@ -157,10 +157,10 @@ func TestCrashNoneAndKill(t *testing.T) {
 	_, err := f.WriteAt([]byte("new and longer"), 0)
 	must(t, err)
 	if got := content(m.CrashNone(), "f"); got != "old" {
-		t.Fatal(got)
+		t.Fatalf(`content after CrashNone = %q, want "old"`, got)
 	}
 	if got := content(m.Kill(), "f"); got != "new and longer" {
-		t.Fatal(got)
+		t.Fatalf(`content after Kill = %q, want "new and longer"`, got)
 	}
 	killed := m.Kill()
 	if got := content(killed.CrashNone(), "f"); got != "old" {
@@ -172,11 +172,11 @@ func TestCrashNoneAndKill(t *testing.T) {
 	must(t, err)
 	must(t, k.Sync())
 	if got := content(killed.CrashNone(), "f"); got != "NEW and longer" {
-		t.Fatal(got)
+		t.Fatalf(`content after Kill, Sync and CrashNone = %q, want "NEW and longer"`, got)
 	}
 	must(t, f.Close()) // closing syncs nothing
 	if got := content(m.CrashNone(), "f"); got != "old" {
-		t.Fatal(got)
+		t.Fatalf(`content after Close and CrashNone = %q, want "old"`, got)
 	}
 }
 
@@ -244,7 +244,7 @@ func TestCrashFreesLocksAndSpace(t *testing.T) {
 	}
 	image := m.CrashNone()
 	if u, _ := image.DiskUsage("."); u != (vfs.Usage{Total: 1000, Free: 1000}) {
-		t.Fatal(u)
+		t.Fatalf("DiskUsage after a crash = %+v, want all 1000 bytes free", u)
 	}
 	if _, err := image.Lock("LOCK"); err != nil {
 		t.Fatal(err)

@@ -41,7 +41,7 @@ close d/f
 	}
 	wantImages := "mkdir:- create:- write:- sync:- rename:- syncdir:bytes"
 	if got := strings.Join(images, " "); got != wantImages {
-		t.Fatal(got)
+		t.Fatalf("crash images = %q, want %q", got, wantImages)
 	}
 }
 
@@ -64,11 +64,11 @@ func TestFaults(t *testing.T) {
 	f, err := fsys.Create("g")
 	must(t, err)
 	if n, err := f.Write([]byte("0123")); n != 3 || !errors.Is(err, syscall.ENOSPC) {
-		t.Fatal(n, err)
+		t.Fatalf("Write with an injected fault = %d, %v, want 3, ENOSPC", n, err)
 	}
 	on, next = vfstest.OpRead, vfstest.Fault{Flip: []int64{0, 9, 999}}
 	if got := get(t, fsys, "g"); got != "132" {
-		t.Fatalf("%q", got)
+		t.Fatalf(`content with flipped bits = %q, want "132"`, got)
 	}
 	on, next = vfstest.OpCreate, vfstest.Fault{Err: syscall.EIO}
 	if _, err := fsys.Create("h"); !errors.Is(err, syscall.EIO) {

@@ -23,6 +23,6 @@ clusters:
 cluster: prod.eu
 `
 	if err != nil || string(got) != want {
-		t.Errorf("%v\n%s", err, got)
+		t.Errorf("Apply = %v with the document\n%s\nwant\n%s", err, got, want)
 	}
 }

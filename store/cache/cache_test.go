@@ -114,7 +114,7 @@ func TestZeroCapacity(t *testing.T) {
 	check(t, &h, k)
 	h.Release()
 	if st := c.Stats(); st.Entries != 0 || st.BytesMapped != 0 {
-		t.Fatalf("%+v", st)
+		t.Fatalf("stats of a cache without capacity = %+v, want no entries and no mapped bytes", st)
 	}
 }
 

@@ -214,7 +214,8 @@ func TestCorruptionIsReported(t *testing.T) {
 			}
 			if d := stats.Corruptions[0]; d.Segment != c.segment || d.From != c.from ||
 				!strings.Contains(d.Reason, c.reason) {
-				t.Fatalf("%v", d)
+				t.Fatalf("first corruption = %v, want segment %v, offset %v and reason %q",
+					d, c.segment, c.from, c.reason)
 			}
 			_, again, stats, err := scan(m, tiny(commitlog.Batch))
 			must(t, err)

@@ -39,7 +39,7 @@ func TestManyWriters(t *testing.T) {
 	wg.Wait()
 	s := l.Stats()
 	if s.Waiting != 0 || s.Appends != 3200 || s.Syncs > 3200 {
-		t.Fatalf("%+v", s)
+		t.Fatalf("stats = %+v, want no waiters, 3200 appends and at most as many syncs", s)
 	}
 	must(t, l.Close())
 	l, all, _, err := replay(mem.CrashNone(), opts)
@@ -74,7 +74,7 @@ func TestWaitersAreBatched(t *testing.T) {
 		}
 		must(t, l.Close())
 		if !slices.Equal(calls, []int{3, 1, 50}) {
-			t.Fatal(calls)
+			t.Fatalf("waiters per OnSynced call = %v, want [3 1 50]", calls)
 		}
 	})
 }
@@ -286,7 +286,8 @@ func TestStalled(t *testing.T) {
 				want = append(want, text)
 			}
 			if !errors.As(err, &stalled) || l.Err() != nil || l.Stalled() == nil {
-				t.Fatalf("%v, %v, %v", err, l.Err(), l.Stalled())
+				t.Fatalf("append error = %v, Err = %v, Stalled = %v, want a stall error and a log that is stalled but "+
+					"has not failed", err, l.Err(), l.Stalled())
 			}
 			if err := l.DiscardSync(table(1), first); !errors.As(err, &stalled) {
 				t.Fatal(err)
@@ -368,7 +369,7 @@ func TestRecordOfSeveralTables(t *testing.T) {
 	l, all, stats, err := replay(mem, opts)
 	must(t, err)
 	if len(all) != 2 || !slices.Equal(all[0].needed, both[1:]) || !slices.Equal(all[1].needed, both) {
-		t.Fatalf("%+v", all)
+		t.Fatalf("replayed records = %+v, want 2, the first needed by the second table only and the other by both", all)
 	}
 	must(t, l.DiscardSync(table(2), first))
 	must(t, l.Close())
@@ -376,7 +377,7 @@ func TestRecordOfSeveralTables(t *testing.T) {
 	must(t, err)
 	must(t, l.Close())
 	if len(all) != 1 || all[0].payload != "second" || stats.Covered != 1 || stats.Markers != 2 {
-		t.Fatalf("%+v %+v", all, stats)
+		t.Fatalf(`replayed records = %+v with stats %+v, want only "second", Covered 1 and Markers 2`, all, stats)
 	}
 }
 
@@ -397,7 +398,7 @@ func TestSpaceIsReused(t *testing.T) {
 			}
 			tables, last := l.OldestDirty()
 			if !slices.Equal(tables, []commitlog.TableID{table(1)}) || last != old {
-				t.Fatal(tables, last)
+				t.Fatalf("OldestDirty = %v, %v, want table 1 and %v", tables, last, old)
 			}
 			must(t, l.Discard(table(1), old, nil))
 		}
@@ -406,7 +407,7 @@ func TestSpaceIsReused(t *testing.T) {
 		t.Fatalf("total size %d, nothing is dirty", l.TotalSize())
 	}
 	if tables, _ := l.OldestDirty(); len(tables) != 0 {
-		t.Fatal(tables)
+		t.Fatalf("OldestDirty after discarding everything = %v, want no tables", tables)
 	}
 	must(t, l.Close())
 	names, err := mem.List(dir)
@@ -438,7 +439,7 @@ func TestReplayStopsAtAnError(t *testing.T) {
 	n := 0
 	_, err = l.Replay(func(*commitlog.Record) error { n++; return errDisk })
 	if !errors.Is(err, errDisk) || n != 1 {
-		t.Fatal(n, err)
+		t.Fatalf("Replay made %d calls and returned %v, want 1 call and %v", n, err, errDisk)
 	}
 	must(t, l.Close())
 }

@@ -49,7 +49,8 @@ func TestParallelReplay(t *testing.T) {
 			t.Fatalf("got %v", got)
 		}
 		if stats.Segments < 16 || stats.Markers != 1 || stats.Read < records*80<<10 {
-			t.Fatalf("%+v", stats)
+			t.Fatalf("replay stats = %+v, want at least 16 segments, 1 marker and at least %d bytes read",
+				stats, records*80<<10)
 		}
 	}
 	_, want, _, err := replay(mem.Kill(), opts)

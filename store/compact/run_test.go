@@ -294,11 +294,11 @@ func TestInputsDeletedOnLastRelease(t *testing.T) {
 	}
 	b, err := rowtest.PrintAll(nil, n.table, reader.Scan(&row.Filter{Slices: row.AllRows()}, sstable.ReadOptions{}))
 	if err != nil || !strings.Contains(string(b), "row 1") {
-		t.Fatalf("%s %v", b, err)
+		t.Fatalf("scan of a compacted SSTable that is still referenced = %q, %v, want row 1", b, err)
 	}
 	n.must(reader.Unref())
 	if sets, _, err = sstable.List(n.fs, dir); err != nil || len(sets) != 1 || sets[0].ID != "4" {
-		t.Fatalf("%v, %v", sets, err)
+		t.Fatalf("SSTables after the last release = %v, %v, want only ID 4", sets, err)
 	}
 	if names, _ := n.fs.List(dir); len(names) != 9 {
 		t.Fatalf("left over: %v", names)
@@ -337,7 +337,7 @@ func TestCancelAndThrottle(t *testing.T) {
 		t.Fatalf("%d calls, progress %d", calls, reported)
 	}
 	if names, _ := n.fs.List(dir); len(names) != 9 || n.read(false) != before {
-		t.Fatalf("%v", names)
+		t.Fatalf("files after a cancelled compaction = %v, want 9 files and unchanged data", names)
 	}
 }
 
@@ -347,7 +347,7 @@ func TestEverythingExpired(t *testing.T) {
 	n.flush(n.parse("partition 1\nrow 1 v=~@5/10\n"))
 	n.flush(n.parse("partition 2\nrow 1 v=~@5/10\n"))
 	if m := n.compact(n.live[:1:1], n.live[1:]); len(m) != 0 || len(n.live) != 0 {
-		t.Fatalf("%+v", m)
+		t.Fatalf("compaction of expired data wrote %+v and left %d SSTables, want none", m, len(n.live))
 	}
 	if names, _ := n.fs.List(dir); len(names) != 0 {
 		t.Fatalf("left over: %v", names)

@@ -205,7 +205,8 @@ func TestStats(t *testing.T) {
 		st.MinTimestamp != 7 || st.MaxTimestamp != 80 || st.MinLocalDeletionTime != 90 ||
 		st.MaxLocalDeletionTime != 160 ||
 		st.MinTTL != 60 || st.MaxTTL != 60 || m.IsEmpty() || st.Used == 0 || st.Mapped < st.Used {
-		t.Errorf("%+v", st)
+		t.Errorf("stats = %+v, want 2 partitions, 3 updates, 5 rows, 5 cells, 2 tombstones, timestamps 7 to 80, "+
+			"deletion times 90 to 160, TTL 60, and 0 < Used <= Mapped", st)
 	}
 	for n, want := range map[int]int64{1: 40, 2: 7} {
 		if least, ok := m.MinTimestamp(keyOf(n)); least != want || !ok {

@@ -73,7 +73,7 @@ func TestCounterContexts(t *testing.T) {
 	b[0], b[1] = 0xff, 0xff // streamed
 	b[2] = 0                // a local shard
 	if s := appendShards(nil, b); len(s) != 1 || s[0].kind != copiedShard {
-		t.Errorf("%+v", s)
+		t.Errorf("shards of a streamed context = %+v, want one copied shard", s)
 	}
 }
 

@@ -122,7 +122,7 @@ func TestConvertGoldenTables(t *testing.T) {
 			w.must(err)
 			w.must(tab.Verify(true))
 			if got := w.scan(tab, ReadOptions{}); got != want {
-				t.Fatal(difference(got, want))
+				t.Fatalf("scan of the converted SSTable differs: %s", difference(got, want))
 			}
 			for _, key := range []row.Key{native.FirstKey(), native.LastKey(), {Prefix: 1 << 63, Bytes: []byte("?")}} {
 				var texts [2][]byte
@@ -394,7 +394,7 @@ func checkLegacySSTable(t *testing.T, from, kind string) {
 	w.must(converted.Verify(true))
 	counter, cells := strings.Contains(kind, "counter"), 0
 	if got, want := w.scan(converted, ReadOptions{}), w.scan(source, ReadOptions{}); !counter && got != want {
-		t.Error(difference(got, want))
+		t.Errorf("converted SSTable differs from its source: %s", difference(got, want))
 	}
 	perKey := map[bool]int{false: 1, true: 50}[strings.Contains(kind, "clust")]
 	for k := range 5 {

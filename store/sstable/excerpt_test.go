@@ -190,7 +190,7 @@ func TestExcerptIsDeterministic(t *testing.T) {
 		}
 		ids[e.ID()] = string(all)
 		if !strings.HasPrefix(e.ID(), tab.Descriptor().String()) {
-			t.Fatal(e.ID())
+			t.Fatalf("excerpt ID = %q, want the prefix %q", e.ID(), tab.Descriptor().String())
 		}
 	}
 }
@@ -287,6 +287,6 @@ func TestExcerptGolden(t *testing.T) {
 	}
 	sent := pour(t, e, NewExcerptWriter(w.options("??")), rand.New(rand.NewPCG(1, 2)))
 	if got, want := w.scan(w.open(received), ReadOptions{}), w.scan(w.open(sent), ReadOptions{}); got != want {
-		t.Error(difference(got, want))
+		t.Errorf("golden excerpt differs from a fresh one: %s", difference(got, want))
 	}
 }

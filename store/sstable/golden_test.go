@@ -35,7 +35,7 @@ func goldenWorld(t testing.TB, name string) (*world, Descriptor) {
 	}
 	sets, _, err := List(w.fs, dir)
 	if err != nil || len(sets) != 1 {
-		t.Fatalf("%v, %v", sets, err)
+		t.Fatalf("SSTables of %s = %v, %v, want exactly one", name, sets, err)
 	}
 	if w.table, err = schemaOf(w.fs, dir, sets[0]); err != nil {
 		t.Fatal(err)
@@ -67,7 +67,7 @@ func TestGoldenTablesOfCassandra(t *testing.T) {
 				t.Fatal(err)
 			}
 			if want := jsonLines(t, w.table, b); got != want {
-				t.Fatal(difference(got, want))
+				t.Fatalf("scan differs from Cassandra's dump.json: %s", difference(got, want))
 			}
 			checkGolden(t, filepath.Join("testdata", name, "rows.txt"), w.scan(tab, ReadOptions{}))
 			if tab.files.sums[Checksums].bytes != 0 || len(tab.files.sums) < 7 {

@@ -57,7 +57,7 @@ func TestGetFindsEveryKeyAndNoOther(t *testing.T) {
 				}
 				p.Close()
 				if a, b := printKept(t, w, got), printKept(t, w, ks[i]); a != b {
-					t.Fatal(difference(a, b))
+					t.Fatalf("partition from Get differs from the one written: %s", difference(a, b))
 				}
 			}
 		}

@@ -161,7 +161,7 @@ func TestPeerAcceptsOurFiles(t *testing.T) {
 	d := w.write(NB, w.parse(b.String()))
 	tableDirs, err := filepath.Glob(filepath.Join(c.DataDir(), "ks", "t-*"))
 	if err != nil || len(tableDirs) != 1 {
-		t.Fatalf("%v, %v", tableDirs, err)
+		t.Fatalf("directories of ks.t = %v, %v, want exactly one", tableDirs, err)
 	}
 	export(w, d, tableDirs[0])
 	c.Nodetool(t, "refresh", "ks", "t")

@@ -24,16 +24,16 @@ func TestNonBlockingReadsOnlyWhatIsCached(t *testing.T) {
 	o := ReadOptions{NonBlocking: true}
 	key := ks[20].PartitionKey
 	if p, err := tab.Get(key, allRows(), o); !errors.Is(err, ErrWouldBlock) || p != nil {
-		t.Fatalf("%v, %v", p, err)
+		t.Fatalf("non-blocking Get with a cold cache = %v, %v, want nil, ErrWouldBlock", p, err)
 	}
 	ps := tab.Scan(allRows(), o)
 	if p, err := ps.Next(); !errors.Is(err, ErrWouldBlock) || p != nil {
-		t.Fatalf("%v, %v", p, err)
+		t.Fatalf("non-blocking Next with a cold cache = %v, %v, want nil, ErrWouldBlock", p, err)
 	}
 	ps.Close()
 	want := w.scan(tab, ReadOptions{})
 	if got := w.scan(tab, o); got != want {
-		t.Fatal(difference(got, want))
+		t.Fatalf("non-blocking scan differs from the blocking one: %s", difference(got, want))
 	}
 	if p, err := tab.Get(key, allRows(), o); err != nil || p == nil {
 		t.Fatal(err)
@@ -105,7 +105,7 @@ func TestRowsDoNotAllocate(t *testing.T) {
 	}
 	next := func() {
 		if u, err := p.Next(); u == nil || err != nil {
-			t.Fatal(u, err)
+			t.Fatalf("Next = %v, %v, want a row", u, err)
 		}
 	}
 	for range 1000 {
@@ -210,7 +210,7 @@ func TestBigRowsAndSmallCaches(t *testing.T) {
 		tab := w.open(w.write(v, ks))
 		want := printAll(t, w.table, row.BufferedPartitions(false, ks...))
 		if got := w.scan(tab, ReadOptions{}); got != want {
-			t.Fatal(difference(got, want))
+			t.Fatalf("scan of version %v differs from what was written: %s", v, difference(got, want))
 		}
 		checkPoints(w, tab, ks, rand.New(rand.NewPCG(4, 4)))
 	}
@@ -233,7 +233,7 @@ func TestVersionFor(t *testing.T) {
 	tab := w.open(w.write(OA, ks))
 	if got, want := w.scan(tab, ReadOptions{}),
 		printAll(t, w.table, row.BufferedPartitions(false, ks...)); got != want {
-		t.Fatal(difference(got, want))
+		t.Fatalf("scan of version oa differs from what was written: %s", difference(got, want))
 	}
 }
 
@@ -261,7 +261,7 @@ func TestFileNames(t *testing.T) {
 // TestSketchHash compares with what Cassandra's own function returns.
 func TestSketchHash(t *testing.T) {
 	if got := murmur2([]byte{0x80, 1, 2, 3, 4, 5, 6, 7, 8, 0xff, 10}); got != 0x6ba3ffe4005a84dc {
-		t.Fatalf("%x", got)
+		t.Fatalf("murmur2 = %#x, want 0x6ba3ffe4005a84dc", got)
 	}
 }
 

@@ -168,7 +168,7 @@ func TestAbort(t *testing.T) {
 func TestTxnLogLines(t *testing.T) {
 	r := txnRecord{kind: txnRemove, path: "/var/lib/data/ks/t-1/nb-7-big", updated: 1700000000123, files: 8}
 	if got, d, err := parseRecord(strings.TrimSuffix(r.line(), "\n")); err != nil || got != r || d.ID != "7" {
-		t.Fatalf("%+v %v %v", got, d, err)
+		t.Fatalf("parseRecord = %+v, %v, %v, want %+v and ID 7", got, d, err, r)
 	}
 	for i := range len(r.line()) - 1 {
 		line := []byte(strings.TrimSuffix(r.line(), "\n"))
@@ -207,7 +207,7 @@ func TestCorruptTxnLogDeletesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := Recover(w.fs, dir); !errors.Is(err, ErrCorrupt) {
-		t.Fatal(fmt.Sprint("recovered from a corrupt log: ", err))
+		t.Fatalf("Recover with a corrupt log = %v, want ErrCorrupt", err)
 	}
 }
 

@@ -126,7 +126,7 @@ func TestStandard(t *testing.T) {
 		b.bad("write n=5 -mode unprepared -schema keyspace=a\"b replication(dc1=x)", "replication")
 		if log := b.files["w.hdr"].String(); !strings.Contains(log, "\nTag=WRITE-st,0.000,") ||
 			!strings.Contains(log, "#[Histogram log format version 1.3]") {
-			t.Errorf("%s", log)
+			t.Errorf("histogram log lacks the version 1.3 header or a WRITE-st interval at 0.000:\n%s", log)
 		}
 		if !strings.Contains(b.files["w.log"].String(), "Results:") {
 			t.Error("nothing in -log file=")
@@ -228,12 +228,12 @@ func TestReports(t *testing.T) {
 		}
 		if csv := b.files["r.csv"].String(); !strings.HasPrefix(csv, "run,time_s,kind,") ||
 			!strings.Contains(csv, ",WRITE,") {
-			t.Error(csv)
+			t.Errorf("CSV report lacks the header run,time_s,kind or a WRITE row:\n%s", csv)
 		}
 		b.files["notes.txt"] = bytes.NewBufferString("mine")
 		if out, err := b.run("write n=5 -rate threads=4 -insert batchtype=LOGGED"); err != nil ||
 			!strings.Contains(out, "-insert batchtype= has no effect on write: it applies only to profiles") {
-			t.Errorf("%v %s", err, out)
+			t.Errorf("write with -insert batchtype = %v, want success and a note that it has no effect:\n%s", err, out)
 		}
 		b.bad("write n=5 -graph file=notes.txt", "is not a ctl stress report")
 		b.env.Create = func(string) (io.WriteCloser, error) { return fullDisk{}, nil }
@@ -300,7 +300,7 @@ func TestExplain(t *testing.T) {
 	}
 	if text := explain("write n=1m"); !strings.Contains(text, "180 bytes per row") ||
 		!strings.Contains(text, "CREATE TABLE IF NOT EXISTS keyspace1.standard1") {
-		t.Error(text)
+		t.Errorf("explanation of write lacks \"180 bytes per row\" or the CREATE TABLE of standard1:\n%s", text)
 	}
 	withNode(t, func(b *bench) {
 		b.good("user profile=../profile/testdata/readings.yaml ops(insert=1) n=100 -rate threads=4")
@@ -315,7 +315,7 @@ func TestExplain(t *testing.T) {
 		made := b.out.String()
 		b.files["made.yaml"] = bytes.NewBufferString(made)
 		if !strings.Contains(made, "cluster: uniform(1..") {
-			t.Error(made)
+			t.Errorf("generated profile lacks a uniform cluster distribution that starts at 1:\n%s", made)
 		}
 		b.good("user profile=made.yaml ops(insert=1,partition=1,row=1) n=100 -rate threads=4 -pop seq=1..100")
 	})
@@ -341,7 +341,7 @@ columnspec:
 	}
 	if text, err := explain(t.Context()); err != nil || !strings.Contains(text, "sample of only 4,") ||
 		!strings.Contains(text, "1e+06 on average") {
-		t.Errorf("%v\n%s", err, text)
+		t.Errorf("Explain = %v, want success, a sample of only 4, and 1e+06 on average:\n%s", err, text)
 	}
 	canceled, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -375,7 +375,7 @@ func TestDuringAndTrace(t *testing.T) {
 			}
 		}
 		if ran != "ctl repair -x" {
-			t.Error(ran)
+			t.Errorf(`--during ran %q, want "ctl repair -x"`, ran)
 		}
 		b.env.Command = func(ctx context.Context, _ string, _, _ io.Writer) error {
 			<-ctx.Done()
@@ -413,7 +413,8 @@ queries:
 		out, err := b.run("user profile=t.yaml ops(insert=1,all=1,other=1) duration=16s -rate threads=1 fixed=30/s " +
 			"-errors ignore --during x")
 		if err != nil || !strings.Contains(out, ", all: 0, other: ") {
-			t.Errorf("%v\n%s", err, out)
+			t.Errorf("run while a column is dropped = %v, want success and \", all: 0, other: \" in the output:\n%s",
+				err, out)
 		}
 		for _, kind := range []string{"insert", "other"} {
 			if !regexp.MustCompile(`invalid, ` + kind + `: k = \S+: (t.yaml:\S+ )?` + kind +
@@ -476,7 +477,8 @@ func TestCompareRuns(t *testing.T) {
 		if err := CompareRuns(b.env.Out, runs[0], runs[1]); err != nil ||
 			!strings.Contains(b.out.String(), "all op/s") ||
 			!strings.HasSuffix(b.out.String(), "Verdict: no significant difference; every interval includes zero\n") {
-			t.Errorf("%v\n%s", err, b.out.String())
+			t.Errorf("CompareRuns = %v, want success, a line for all op/s and no significant difference:\n%s",
+				err, b.out.String())
 		}
 		for i := range runs[1].Points {
 			runs[1].Points[i].All.Rate *= 0.8
@@ -506,7 +508,8 @@ func TestCompareCapacity(t *testing.T) {
 		var out strings.Builder
 		if err := CompareRuns(&out, first, c.second); errors.Is(err, ErrWorse) != c.worse ||
 			!strings.Contains(out.String(), c.want) || strings.Count(out.String(), "   no   ") != 2 {
-			t.Errorf("%v\n%s", err, out.String())
+			t.Errorf("CompareRuns = %v, want ErrWorse = %t, %q and two cells with \"no\":\n%s",
+				err, c.worse, c.want, out.String())
 		}
 	}
 	if err := CompareRuns(io.Discard, first, search(1, 2, 3, "p99<6ms")); err == nil || errors.Is(err, ErrWorse) {
@@ -533,7 +536,7 @@ func TestRouting(t *testing.T) {
 		}
 		c.ring = ring
 		if res, err := c.Once(b.t.Context(), 2); err != nil || res.Operations != 50 {
-			t.Errorf("%v %+v", err, res)
+			t.Errorf("routed run = %+v, %v, want 50 operations", res, err)
 		}
 		if _, err := ops.RingOf(b.t.Context(), c.conn, "nowhere", c.nodes, c.addresses); err == nil {
 			t.Error("replicas of a keyspace that does not exist")
@@ -570,7 +573,7 @@ func TestExamples(t *testing.T) {
 			}
 		}
 		if len(profile.Examples()) != 7 {
-			t.Errorf("%v", profile.Examples())
+			t.Errorf("example profiles = %v, want 7", profile.Examples())
 		}
 		other := strings.NewReplacer("state text", "status text", "name: at",
 			"name: att").Replace(string(profile.Example("timeseries")))

@@ -83,7 +83,7 @@ func TestCapacity(t *testing.T) {
 			}
 			m := found.FindStringSubmatch(b.out.String())
 			if m == nil {
-				t.Fatal(b.out.String())
+				t.Fatalf("output lacks the capacity and its 95%% interval:\n%s", b.out.String())
 			}
 			var n [3]float64
 			for i := range n {
@@ -153,10 +153,11 @@ func TestCapacityReports(t *testing.T) {
 			known.Confirmed < known.Low*0.9 ||
 			known.Confirmed > known.Low || known.Low > known.Rate || known.Rate > known.High || known.LimitedBy == "" ||
 			known.NodesMin < 9 || known.NodesMax <= known.NodesMin {
-			t.Errorf("%+v, %+v", last.Trial, known)
+			t.Errorf("last trial = %+v, capacity = %+v, want a steady pass, a finished search confirmed at 90 to "+
+				"100%% of Low, Low <= Rate <= High, a bottleneck and 9 <= NodesMin < NodesMax", last.Trial, known)
 		}
 		if verdicts[report.Passed] < 5 || verdicts[report.Failed] < 5 {
-			t.Errorf("%v", verdicts)
+			t.Errorf("trials by verdict = %v, want at least 5 passed and 5 failed", verdicts)
 		}
 		for _, line := range known.Summary {
 			if !strings.Contains(b.out.String(), line[0]) || !strings.Contains(b.out.String(), line[1]) {
@@ -164,7 +165,7 @@ func TestCapacityReports(t *testing.T) {
 			}
 		}
 		if rows := b.files["c.csv"].String(); !strings.Contains(rows, fmt.Sprintf("\n%d,", len(page))) {
-			t.Error(rows)
+			t.Errorf("CSV report lacks a row for trial %d:\n%s", len(page), rows)
 		}
 		if !strings.Contains(b.files["c.hdr"].String(), "Tag=WRITE-rt,") {
 			t.Error("no histograms")
@@ -188,10 +189,11 @@ func TestCapacityInterrupted(t *testing.T) {
 		last := runs[len(runs)-1]
 		if last.Trial.Verdict != report.Unfinished || last.Capacity == nil || last.Capacity.Ended ||
 			last.Capacity.Rate < 10 {
-			t.Errorf("%+v, %+v", last.Trial, last.Capacity)
+			t.Errorf("last trial = %+v, capacity = %+v, want both unfinished and a rate of at least 10",
+				last.Trial, last.Capacity)
 		}
 		if out := b.out.String(); !strings.Contains(out, "INTERRUPTED") || !strings.Contains(out, "\nCapacity ") {
-			t.Error(out)
+			t.Errorf("output lacks \"INTERRUPTED\" or the capacity line:\n%s", out)
 		}
 	})
 }

@@ -36,7 +36,8 @@ func TestQuotedNames(t *testing.T) {
 		out, err := b.run("user profile=shop.yaml ops(insert=1) n=20 -rate threads=1")
 		if err != nil || strings.Count(out, "shop.yaml:") != 1 ||
 			!strings.Contains(out, "shop.yaml:14:3: the query insert never runs") {
-			t.Errorf("%v\n%s", err, out)
+			t.Errorf("run of shop.yaml = %v, want success and one warning, that the query insert at 14:3 never runs:\n"+
+				"%s", err, out)
 		}
 		// cassandra-stress finds "Orders" by this, too.
 		b.files["bare.yaml"] = bytes.NewBufferString("keyspace: '\"Shop\"'\ntable: Orders\n")
@@ -59,11 +60,11 @@ func TestQuotedNames(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := Explain(b.t.Context(), s, Env{Out: io.Discard, Read: b.read}); err != nil {
-			t.Errorf("%v\n%s", err, b.files["made.yaml"])
+			t.Errorf("explaining the generated profile: %v\n%s", err, b.files["made.yaml"])
 		}
 		if out, err := b.run("user profile=made.yaml ops(insert=1,row=1) n=20 -rate threads=1"); err != nil ||
 			strings.Contains(out, "made.yaml:") {
-			t.Errorf("%v\n%s", err, out)
+			t.Errorf("run of the generated profile = %v, want success without warnings:\n%s", err, out)
 		}
 	})
 }

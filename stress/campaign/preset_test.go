@@ -77,7 +77,7 @@ func TestPresetRoutesToAllNodes(t *testing.T) {
 			}
 			defer c.Close()
 			if res, err := c.Once(ctx, 1); err != nil || res.Operations != rows {
-				t.Errorf("%+v, %v", res, err)
+				t.Errorf("preset run = %+v, %v, want %d operations", res, err, rows)
 			}
 		})
 		if !s.RunUntil(time.Minute, done.Load) {

@@ -65,7 +65,7 @@ queries:
 		for line := range strings.Lines(strings.TrimSpace(public)) { // in this order: reads need writes
 			s, err := classic.Parse(lines[line])
 			if err != nil {
-				t.Errorf("%s%v", line, err)
+				t.Errorf("parsing %q: %v", line, err)
 				continue
 			}
 			s.Partitions = 200
@@ -79,7 +79,8 @@ queries:
 			b.out.Reset()
 			b.err.Reset()
 			if err := Run(b.t.Context(), s, b.env); err != nil || !strings.HasSuffix(b.out.String(), "\nEND\n") {
-				t.Errorf("%s%v\n%s%s", line, err, b.out.String(), b.err.String())
+				t.Errorf("running %q = %v, want success and output that ends with END:\n%s%s",
+					line, err, b.out.String(), b.err.String())
 			}
 		}
 	})

@@ -45,13 +45,13 @@ helenus_host_disk_busy_seconds_total{directory="/b"} %g
 		"127.0.0.2:9042": "CPU: this machine, which runs the client and all nodes, is 93% busy"} {
 		search := trials{c: &Campaign{addresses: []string{node}}, last: own}
 		if got := search.bottleneck().text; !strings.HasPrefix(got, want) {
-			t.Error(got)
+			t.Errorf("bottleneck with the node at %s = %q, want the prefix %q", node, got, want)
 		}
 	}
 	if v := page(1, 1, 1, 0).since(first); v != nil {
 		t.Errorf("a node that was started again has used %v", v)
 	}
 	if got := nodeLimit(nil); !strings.HasPrefix(got, "unknown") {
-		t.Error(got)
+		t.Errorf(`nodeLimit(nil) = %q, want the prefix "unknown"`, got)
 	}
 }

@@ -166,7 +166,7 @@ func TestStartAboveCapacity(t *testing.T) {
 		s.Record(rate, rate < 700)
 	}
 	if e := s.Estimate(); math.Abs(e.Rate/700-1) > 0.03 {
-		t.Errorf("%+v", e)
+		t.Errorf("estimate = %+v, want a rate within 3%% of 700", e)
 	}
 }
 
@@ -192,7 +192,7 @@ func TestGoals(t *testing.T) {
 		}
 	}
 	if got := strings.Join(broken, "; "); got != "read.p99<10ms: 14.84ms; errors<0.1%: 0.498%" {
-		t.Error(got)
+		t.Errorf(`missed goals = %q, want "read.p99<10ms: 14.84ms; errors<0.1%%: 0.498%%"`, got)
 	}
 	for _, bad := range []string{"", "p99", "p99<10", "p101<1s", "read<5ms", "errors<2", "p99<-1s"} {
 		if _, err := ParseGoals(bad); err == nil {

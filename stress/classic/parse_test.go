@@ -86,7 +86,8 @@ func TestDetails(t *testing.T) {
 		fmt.Sprint(s.Schema.Replication) != "map[class:NetworkTopologyStrategy dc1:3]" ||
 		s.Mode.User != "u" || s.Mode.Version != 4 || s.Log.Interval != 500*time.Millisecond || len(s.Own.Shape) != 1 ||
 		s.Own.Shape[0].To != 500 {
-		t.Errorf("%+v", s)
+		t.Errorf("settings = %+v, want only the nodes a and b:9043, 3 replicas in dc1, user u, protocol 4, "+
+			"a log interval of 500ms and one load segment up to 500", s)
 	}
 }
 
@@ -95,7 +96,8 @@ func TestBlanks(t *testing.T) {
 		"file=a b.html", "title=before and after"})
 	if err != nil || fmt.Sprint(s.Profiles) != "[my tables/a.yaml]" || s.Graph.File != "a b.html" ||
 		s.Graph.Title != "before and after" || len(s.Mix) != 2 || s.Partitions != 5 {
-		t.Errorf("%v %+v", err, s)
+		t.Errorf("Parse = %+v, %v, want the blanks kept in the profile, graph file and title, 2 operations and n=5",
+			s, err)
 	}
 }
 

@@ -59,6 +59,7 @@ func TestDirection(t *testing.T) {
 		{"mean", run(r, 100, 100, .02, 0), nil, false}})
 	if !ds[0].Worse || ds[1].Worse || !ds[1].Significant || ds[2].Significant || math.Abs(ds[0].Change+.2) > .02 ||
 		ds[0].Low > -.2 || ds[0].High < -.2 {
-		t.Errorf("%+v", ds)
+		t.Errorf("differences = %+v, want rate worse by about 20%%, p99 significantly better and mean not significant",
+			ds)
 	}
 }

@@ -311,7 +311,8 @@ func TestAgainstAnAgent(t *testing.T) {
 		expect("select of what is not there yet", stale, 0, "stale")
 		if len(stale.Samples) == 0 || !strings.Contains(stale.Samples[0], "AND row = ") ||
 			!strings.Contains(stale.Samples[0], ": column c0: expected '") {
-			t.Errorf("%q", stale.Samples)
+			t.Errorf("samples of stale reads = %q, want the first to name the row and the expected value of c0",
+				stale.Samples)
 		}
 		expect("update", load(Update, func(c *Config) { c.Workload.Revision, c.Unprepared = 1, true }), 300, "")
 		expect("select of the update", load(Select, revision(1)), 300, "")
@@ -331,7 +332,7 @@ func TestAgainstAnAgent(t *testing.T) {
 			}
 			written, err := LoadWritten(t.Context(), half)
 			if err != nil || written == nil || written.All() || written.Span != (Span{order, 0, 80}) {
-				t.Fatalf("%+v, %v", written, err)
+				t.Fatalf("LoadWritten = %+v, %v, want a partial record of the span 0 to 80", written, err)
 			}
 			for _, reads := range []Order{Sequential, Uniform} {
 				expect("select of what was written", load(Select, func(c *Config) {

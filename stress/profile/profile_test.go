@@ -24,7 +24,8 @@ func TestProfile(t *testing.T) {
 		len(p.Scans) != 1 || p.Scans[0].PageSize != 100 ||
 		p.Insert.Batch == nil || *p.Insert.Batch != Unlogged || p.Columns["tags"].Size.String() != "uniform(1..3)" ||
 		p.Insert.Select.Divisor != 2 {
-		t.Errorf("%+v", p)
+		t.Errorf(`profile = %+v, want "readings" with 2 queries (only the first SameRow), 1 scan with page size 100, `+
+			"unlogged batches, tags of size uniform(1..3) and select divisor 2", p)
 	}
 	s, err := p.Schema()
 	if err != nil {
@@ -39,10 +40,11 @@ func TestProfile(t *testing.T) {
 	}
 	if got := strings.Join(names, ", "); got != "sensor uuid, day date, |, at timestamp, |, place frozen<position>, "+
 		"site text, steps list<int>, tags set<text>, value double, |" {
-		t.Error(got)
+		t.Errorf("columns = %q, want the keys sensor and day, the clustering column at, and the values place, site, "+
+			"steps, tags and value, with their declared types", got)
 	}
 	if !s.Clusterings[0].Reversed || !s.Values[1].Static || s.FullName() != "plant.readings" || s.IsCounter() {
-		t.Errorf("%+v", s)
+		t.Errorf("schema = %+v, want plant.readings without counters, with at reversed and site static", s)
 	}
 	g, err := s.NewTable(p.Columns, 0)
 	if err != nil {

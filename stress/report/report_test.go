@@ -17,7 +17,7 @@ func TestLine(t *testing.T) {
 		"mean,     med,     .95,     .99,    .999,     max,   time,   stderr, errors,  gc: #,  max ms,  sum ms,  " +
 		"sdv ms,      mb"
 	if Heading() != heading {
-		t.Error(Heading())
+		t.Errorf("Heading = %q, want %q", Heading(), heading)
 	}
 	var h stress.Histogram
 	for range 102 {
@@ -91,6 +91,6 @@ func TestBar(t *testing.T) {
 		t.Errorf("got %q\nand %q\nwant %q", out.String(), errs.String(), want)
 	}
 	if text := (Progress{math.NaN(), -1}).Text(i); !strings.HasPrefix(text, "[------------------------], 12,345 op/s") {
-		t.Error(text)
+		t.Errorf("text for unknown progress = %q, want an empty bar followed directly by the rate", text)
 	}
 }

@@ -41,7 +41,8 @@ func FuzzSolve(f *testing.F) {
 			d := a.Disk
 			valid := d.IOPS >= 3000 && d.IOPS <= 500*d.GiB && d.MiBps >= 125 && d.MiBps <= d.IOPS/4
 			if a.ZoneDown > 0.7001 || (machines == BuiltInMachines && a.Volume != "" && !valid) {
-				t.Errorf("%+v", a)
+				t.Errorf("answer = %+v, want ZoneDown at most 0.7, and a built-in volume within its IOPS and "+
+					"throughput limits", a)
 			}
 		}
 	})

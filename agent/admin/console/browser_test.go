@@ -24,7 +24,7 @@ func TestBrowser(t *testing.T) {
 		var out, log bytes.Buffer
 		cmd.Stdout, cmd.Stderr = &out, &log
 		if err := cmd.Run(); err != nil {
-			t.Fatalf("%v\n%s", err, log.String())
+			t.Fatalf("loading %s in the browser: %v\n%s", page, err, log.String())
 		}
 		if !strings.Contains(out.String(), `<span id="live" role="status">live</span>`) {
 			t.Errorf("%s: the script did not run\n%s", page, out.String())

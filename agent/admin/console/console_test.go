@@ -253,7 +253,7 @@ func TestStaticFiles(t *testing.T) {
 func TestUnavailableWhileStarting(t *testing.T) {
 	w := get(mux(t, operation.Handlers{}), "/")
 	if w.Code != 503 || !strings.Contains(w.Body.String(), "Temporarily unavailable") {
-		t.Errorf("%d %s", w.Code, w.Body)
+		t.Errorf(`GET / while starting returned %d %s, want 503 "Temporarily unavailable"`, w.Code, w.Body)
 	}
 }
 

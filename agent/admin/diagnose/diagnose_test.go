@@ -41,7 +41,7 @@ func TestGrowth(t *testing.T) {
 	growth := func() *int64 {
 		h, err := a.host(t.Context(), report.Empty{})
 		if err != nil || len(h.Volumes) != 1 || len(h.FlushErrors) != 1 {
-			t.Fatal(h, err)
+			t.Fatalf("host report = %v, %v, want 1 volume and 1 flush error", h, err)
 		}
 		return h.Volumes[0].GrowthBytesPerDay
 	}

@@ -20,10 +20,11 @@ func TestSlow(t *testing.T) {
 	s.Note("ks", "t", strings.Repeat("x", 2*statementBytesMax), "other", time.Minute)
 	got := s.Statements().Statements
 	if len(got) != 2 || got[0].LongestMicros != 60_000_000 || len(got[0].Statement) > statementBytesMax+len("…") {
-		t.Errorf("%+v", got)
+		t.Errorf("slow statements = %+v, want 2, the first lasting 1m and truncated to %d bytes",
+			got, statementBytesMax)
 	} else if one := got[1]; one.Count != 3 || one.TotalMicros != 6_000_000 || one.LongestMicros != 3_000_000 ||
 		one.Client != "client2" || one.Table != "t" {
-		t.Errorf("%+v", one)
+		t.Errorf("repeated statement = %+v, want 3 runs on table t, 6s in total, the longest 3s, from client2", one)
 	}
 	if lines := strings.Count(log.String(), "\n"); lines != 1 {
 		t.Errorf("%d lines in the log\n%s", lines, log.String())
@@ -37,7 +38,7 @@ func TestSlow(t *testing.T) {
 		t.Errorf("%d statements are kept", len(got))
 	}
 	if !strings.Contains(log.String(), "suppressed=3") {
-		t.Error(log.String())
+		t.Errorf("log lacks \"suppressed=3\":\n%s", log.String())
 	}
 	now = now.Add(statementAge)
 	if len(s.Statements().Statements) != 0 {

@@ -249,7 +249,7 @@ func TestRun(t *testing.T) {
 		t.Fatal(err)
 	}
 	if text, err := io.ReadAll(resp.Body); err != nil || resp.StatusCode != 200 {
-		t.Errorf("%d %s %v", resp.StatusCode, text, err)
+		t.Errorf("GET /v1/status returned %d %s, %v, want 200", resp.StatusCode, text, err)
 	}
 	resp.Body.Close()
 	cancel()
@@ -265,7 +265,7 @@ func TestHostMetrics(t *testing.T) {
 	}
 	if seen["host_memory_total"] < seen["host_memory_available"] || seen["host_disk_free"] <= 0 ||
 		seen["host_disk_total"] < seen["host_disk_free"] {
-		t.Errorf("%v", seen)
+		t.Errorf("host metrics = %v, want total memory >= available, and total disk >= free > 0", seen)
 	}
 }
 

@@ -57,7 +57,8 @@ func FuzzUnauthenticatedRequest(f *testing.F) {
 		w := httptest.NewRecorder()
 		s.ServeHTTP(w, r)
 		if (w.Code/100 == 2 && r.URL.Path != healthPath) || len(s.sessions.all) > 0 {
-			t.Errorf("%d %s", w.Code, w.Body)
+			t.Errorf("unauthenticated request returned %d %s, want no session, and no success except for the health "+
+				"check", w.Code, w.Body)
 		}
 	})
 }

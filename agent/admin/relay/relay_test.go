@@ -41,7 +41,7 @@ func TestForwardsOperations(t *testing.T) {
 	_, n := oneNode(t, operation.Handlers{
 		operation.TableStats.By(func(_ context.Context, r report.TablesRequest) (report.TableList, error) {
 			if !reflect.DeepEqual(r, asked) {
-				t.Errorf("%+v", r)
+				t.Errorf("forwarded request = %+v, want %+v", r, asked)
 			}
 			return report.TableList{Tables: []report.TableStats{{Keyspace: "ks", Table: "a"}}}, nil
 		}),
@@ -55,7 +55,7 @@ func TestForwardsOperations(t *testing.T) {
 	})
 	if got, err := operation.TableStats.Ask(t.Context(), n, asked); err != nil || len(got.Tables) != 1 ||
 		got.Tables[0].Table != "a" {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("relayed TableStats = %+v, %v, want only table a", got, err)
 	}
 	_, err := operation.Flush.Ask(t.Context(), n, report.TablesRequest{})
 	if report.KindOf(err) != report.NotFound || err.Error() != "no such table" {
@@ -105,7 +105,7 @@ func TestForwardsTheCaller(t *testing.T) {
 	want := operation.Caller{Name: "ops", Via: operation.ViaPassword, Address: "10.0.0.9:1", Level: operation.View}
 	if _, err := operation.Drain.Ask(operation.WithCaller(t.Context(), want), n, report.Empty{}); err != nil ||
 		got != want {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("forwarded caller = %+v, %v, want %+v", got, err, want)
 	}
 	if _, err := operation.Drain.Ask(t.Context(), n, report.Empty{}); err != nil || got.Via != operation.ViaSystem {
 		t.Errorf("background work: %+v, %v", got, err)

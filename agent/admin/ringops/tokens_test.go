@@ -189,6 +189,6 @@ func TestUnplannableRingGetsRandomTokens(t *testing.T) {
 	logger, log := testlog.New()
 	got := TokenAllocator(3, seededRand(1), logger)(s, joiner("dc1", 1, 1), 4)
 	if len(got) != 4 || !strings.Contains(log.String(), "using random tokens") {
-		t.Errorf("%v\n%s", got, log.String())
+		t.Errorf("allocated tokens = %v, want 4 and \"using random tokens\" in the log:\n%s", got, log.String())
 	}
 }

@@ -166,7 +166,7 @@ func TestForgottenGeneration(t *testing.T) {
 		w.until(5*time.Second, "up again", func() bool { return w.allSee(upTo(3)...) })
 		w.run(60 * time.Second)
 		if !w.allSee(upTo(3)...) || w.nodes[2].Stats().Refuted == 0 {
-			t.Errorf("%+v", w.nodes[2].Stats())
+			t.Errorf("stats of the restarted node = %+v, want Refuted > 0 and all nodes up", w.nodes[2].Stats())
 		}
 	})
 }
@@ -265,7 +265,7 @@ func TestSecondHandHeartbeatDoesNotReviveNode(t *testing.T) {
 			}
 		}
 		if f := w.nodes[0].fact(3); f.Liveness != Unknown || f.Generation != wallAt {
-			t.Errorf("%+v", f)
+			t.Errorf("state of the dead node = %+v, want unknown liveness and generation %d", f, wallAt)
 		}
 	})
 }
@@ -289,7 +289,7 @@ func TestNoMembersByGossip(t *testing.T) {
 		d := delta{id: target(4).ID, generation: wallAt + 1, heartbeat: 5}
 		w.nodes[0].acked(&packet{deltas: []delta{d}}, target(4).ID)
 		if f := w.nodes[0].Stats(); f.Unknown == 0 || len(f.Nodes) != 3 {
-			t.Errorf("%+v", f)
+			t.Errorf("stats after gossip about a non-member = %+v, want Unknown > 0 and 3 nodes", f)
 		}
 	})
 }
@@ -426,7 +426,7 @@ func TestSeeds(t *testing.T) {
 			t.Errorf("seeds %v: this node does not count", s)
 		}
 		if f := b.Stats(); len(f.Seeds) != 1 || f.Threshold != 8 {
-			t.Errorf("%+v", f)
+			t.Errorf("stats = %+v, want 1 seed and threshold 8", f)
 		}
 	})
 	// Everybody is at another address than metadata says: a seed brings them
@@ -471,7 +471,7 @@ func TestProbes(t *testing.T) {
 	}
 	a, b := one(1), one(7)
 	if len(a) != 6 || len(b) != 6 || strings.Fields(a[0])[1] == strings.Fields(b[0])[1] || !slices.Equal(a, one(1)) {
-		t.Errorf("%q %q", a, b)
+		t.Errorf("probes of two nodes = %q and %q, want 6 each, starting at different times, and repeatable", a, b)
 	}
 	for i := range 3 {
 		if n := strings.Count(strings.Join(a, " "), target(i+2).Addr.String()); n != 2 {

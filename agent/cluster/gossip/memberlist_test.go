@@ -201,7 +201,8 @@ func TestMemberlist(t *testing.T) {
 				took = w.until(17*time.Second, "down by both opinions", func() bool { return w.sees(0, false, 4) })
 				t.Logf("down after %v: %s", took, w.nodes[0].fact(4).Reason)
 				if !strings.Contains(w.nodes[0].fact(4).Reason, "no response to probes") {
-					t.Errorf("%+v", w.nodes[0].fact(4))
+					t.Errorf(`state of the stopped node = %+v, want the reason "no response to probes"`,
+						w.nodes[0].fact(4))
 				}
 				w.start(4, wallAt+100)
 				w.until(60*time.Second, "back", func() bool {

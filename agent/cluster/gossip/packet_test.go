@@ -103,7 +103,7 @@ func FuzzPacket(f *testing.F) {
 			t.Fatalf("%d bytes became %d", len(b), len(out))
 		}
 		if err := again.Decode(out); err != nil || !reflect.DeepEqual(p, again) {
-			t.Fatalf("%v", err)
+			t.Fatalf("decoding the re-encoded packet = %+v, %v, want %+v", again, err, p)
 		}
 		c := newCore(target(1), wallAt, phiConvict)
 		peers := c.peers
@@ -124,7 +124,8 @@ func FuzzPacket(f *testing.F) {
 		}
 		for _, n := range c.members {
 			if len(n.values) > valuesMax || n.generation > wallAt+GenerationAhead {
-				t.Fatalf("%+v", n)
+				t.Fatalf("member after merging = %+v, want at most %d values and a generation at most %d ahead",
+					n, valuesMax, GenerationAhead)
 			}
 		}
 		c.newView()

@@ -106,7 +106,7 @@ func TestNonMemberCannotFence(t *testing.T) {
 	node := open(t, 1, vfstest.NewMem())
 	claim := appendHistory(appendMark(nil, mark{generation: 1 << 50}), history{{generation: 1}})
 	if _, err := node.Check(helenus.HostID{10}, claim); err != nil || node.Err() != nil {
-		t.Errorf("%v, %v", err, node.Err())
+		t.Errorf("Check of a non-member's claim = %v and Err = %v, want both nil", err, node.Err())
 	}
 }
 

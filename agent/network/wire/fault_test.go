@@ -204,7 +204,7 @@ func TestPeerDies(t *testing.T) {
 		}
 		time.Sleep(10 * time.Millisecond)
 		if f := facts(b, "PARK"); f.Unanswered != 100 {
-			t.Errorf("%+v", f)
+			t.Errorf("PARK stats = %+v, want Unanswered 100", f)
 		}
 		for _, w := range ws {
 			w.want(t, Unreachable)
@@ -322,11 +322,12 @@ func TestHeartbeats(t *testing.T) {
 		a.ask(b.self, verbEcho, nil, 0)
 		time.Sleep(4 * time.Minute)
 		if f := a.Stats(); f.Peers[0].Lanes[Small].State != "up" || b.Stats().Inbound != 1 {
-			t.Fatalf("%+v", f)
+			t.Fatalf("stats after 4 idle minutes = %+v, want the small lane up and 1 inbound connection at the peer", f)
 		}
 		time.Sleep(2 * time.Minute)
 		if f := a.Stats(); f.Peers[0].Lanes[Small].State != "down" || b.Stats().Inbound != 0 {
-			t.Fatalf("%+v", f)
+			t.Fatalf("stats after 6 idle minutes = %+v, want the small lane down and no inbound connection at the peer",
+				f)
 		}
 		w := a.ask(b.self, verbEcho, nil, 0)
 		time.Sleep(10 * time.Millisecond)
@@ -427,7 +428,7 @@ func TestMalformedRequests(t *testing.T) {
 				}
 				synctest.Wait()
 				if f := b.Stats(); f.Garbage != 1 || f.Inbound != 0 || !strings.Contains(b.log.String(), c.reason) {
-					t.Errorf("%+v\n%s", f, b.log)
+					t.Errorf("stats = %+v, want Garbage 1, Inbound 0 and %q in the log:\n%s", f, c.reason, b.log)
 				}
 				_ = nc.Close()
 				b.end(t)
@@ -483,7 +484,7 @@ func TestMalformedResponses(t *testing.T) {
 				time.Sleep(20 * time.Second)
 				w.want(t, c.kind)
 				if f := a.Stats().Peers[0].Lanes[Small]; f.State != "down" || f.Error == "" {
-					t.Errorf("%+v", f)
+					t.Errorf("lane after a malformed response = %+v, want down with an error", f)
 				}
 				_, _ = nc.Close(), ln.Close()
 				a.end(t)

@@ -73,14 +73,14 @@ func FuzzHello(f *testing.F) {
 		if h, err := readHello(bytes.NewReader(b), 0); err == nil {
 			again, err := readHello(bytes.NewReader(appendHello(nil, &h)), 0)
 			if err != nil || again != h {
-				t.Fatalf("%+v %+v %v", h, again, err)
+				t.Fatalf("hello after a round trip = %+v, %v, want %+v", again, err, h)
 			}
 			answerHello(&hello{min: 1, max: 1}, &h, false)
 		}
 		if w, err := readWelcome(bytes.NewReader(b)); err == nil {
 			again, err := readWelcome(bytes.NewReader(appendWelcome(nil, &w)))
 			if err != nil || again != w {
-				t.Fatalf("%+v %+v %v", w, again, err)
+				t.Fatalf("welcome after a round trip = %+v, %v, want %+v", again, err, w)
 			}
 		}
 	})

@@ -38,7 +38,7 @@ func TestDeadlinePropagates(t *testing.T) {
 		a.net.Stall(a.self.Addr.Addr(), b.self.Addr.Addr(), false)
 		time.Sleep(10 * time.Millisecond)
 		if f := facts(b, "PARK"); f.Expired != 2 || f.Handled != 1 {
-			t.Errorf("%+v", f)
+			t.Errorf("PARK stats = %+v, want Expired 2 and Handled 1", f)
 		}
 	})
 }
@@ -59,7 +59,8 @@ func TestLateResponseIsDropped(t *testing.T) {
 		w.want(t, Timeout)
 		again.want(t, 0)
 		if string(again.body) != "in the same slot" || facts(a, "PARK").Late != 1 {
-			t.Errorf("%q %+v", again.body, facts(a, "PARK"))
+			t.Errorf(`response = %q and PARK stats = %+v, want "in the same slot" and Late 1`,
+				again.body, facts(a, "PARK"))
 		}
 	})
 }
@@ -106,7 +107,7 @@ func TestSlowReader(t *testing.T) {
 		time.Sleep(time.Second)
 		// What had not left when its callers gave up is not sent any more.
 		if f := facts(b, "ECHO"); f.Handled+f.Expired > 1200 {
-			t.Errorf("%+v", f)
+			t.Errorf("ECHO stats = %+v, want at most 1200 handled or expired", f)
 		}
 		w := a.ask(b.self, verbEcho, nil, 0)
 		time.Sleep(10 * time.Millisecond)
@@ -165,7 +166,7 @@ func TestNodeBound(t *testing.T) {
 		time.Sleep(100 * time.Millisecond)
 		w.want(t, 0)
 		if facts(b, "ECHO").Refused != 2 {
-			t.Errorf("%+v", facts(b, "ECHO"))
+			t.Errorf("ECHO stats = %+v, want Refused 2", facts(b, "ECHO"))
 		}
 		a.ask(b.self, verbEcho, make([]byte, 33<<20), 0).want(t, Failed)
 	})

@@ -209,7 +209,7 @@ func TestOtherProtocolOnSamePort(t *testing.T) {
 		}
 		if f := a.Stats(); f.Handed != 1 || f.Garbage != 1 ||
 			!strings.Contains(a.log.String(), "begins with byte 0xf4") {
-			t.Errorf("%+v %s", f, a.log)
+			t.Errorf("stats = %+v, want Handed 1, Garbage 1 and \"begins with byte 0xf4\" in the log:\n%s", f, a.log)
 		}
 		a.end(t)
 	})

@@ -161,7 +161,7 @@ func (m *model) begin(s Session) {
 		m.c.Busy[h] = true
 	}
 	if !slices.Contains(s.Replicas.Hosts, s.Runner) || len(s.Tables) == 0 || len(s.Ranges) == 0 {
-		m.t.Fatalf("%+v", s)
+		m.t.Fatalf("planned session = %+v, want tables, ranges and a runner that is a replica", s)
 	}
 	took := 2 * time.Second
 	for _, id := range s.Tables {

@@ -270,7 +270,7 @@ func TestIdleCluster(t *testing.T) {
 		s := c.status()
 		for _, table := range s.Tables {
 			if table.Late > 0 || table.Never > 0 {
-				t.Errorf("%+v", table)
+				t.Errorf("table status = %+v, want nothing late or never repaired", table)
 			}
 		}
 		made := c.made() - before
@@ -291,12 +291,13 @@ func TestLongOutage(t *testing.T) {
 		time.Sleep(8 * 24 * time.Hour)
 		s := c.status()
 		if !strings.HasSuffix(s.Summary, "of shop.ta not repaired for 9 days: node 10.0.0.3 is down") {
-			t.Error(s.Summary)
+			t.Errorf("summary during the outage = %q, want shop.ta not repaired for 9 days because 10.0.0.3 is down",
+				s.Summary)
 		}
 		c.start(c.all[2])
 		time.Sleep(time.Hour)
 		if s = c.status(); !strings.HasPrefix(s.Summary, "all ranges repaired within ") {
-			t.Error(s.Summary)
+			t.Errorf(`summary after the outage = %q, want "all ranges repaired within ..."`, s.Summary)
 		}
 	})
 }
@@ -320,7 +321,7 @@ func TestTableThatCannotBeRepaired(t *testing.T) {
 		time.Sleep(24 * time.Hour)
 		for _, table := range c.status().Tables {
 			if want := table.Table == "tc"; (table.Never > 0) != want {
-				t.Errorf("%+v", table)
+				t.Errorf("table status = %+v, want Never > 0 for tc and no other table", table)
 			}
 		}
 		if n := tries.Load(); n < 5 || n > 40 {
@@ -368,7 +369,8 @@ func TestScheduleChanges(t *testing.T) {
 		now := c.status()
 		if len(now.Tables) != 2 || now.Tables[0].Never == 0 || now.Tables[1].IntervalSeconds != 0 ||
 			now.Waits != "repairs are paused: run ctl repair resume" {
-			t.Errorf("%+v", now)
+			t.Errorf("status while paused = %+v, want 2 tables, the first never repaired and the second without an "+
+				"interval, and a note that repairs are paused", now)
 		}
 		no := false
 		if _, err := c.all[2].s.order(t.Context(),
@@ -377,7 +379,7 @@ func TestScheduleChanges(t *testing.T) {
 		}
 		time.Sleep(time.Hour)
 		if now = c.status(); now.Tables[0].Never > 0 {
-			t.Errorf("%+v", now)
+			t.Errorf("status after resuming = %+v, want the first table repaired", now)
 		}
 	})
 }

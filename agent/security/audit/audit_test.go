@@ -248,7 +248,7 @@ func TestEnableAndDisable(t *testing.T) {
 			}
 		}
 		if got, err := enable("excluded_users", ""); err != nil || !got.Enabled || !f.Needs(Select, "bob", "ks") {
-			t.Errorf("%+v, %v", got, err)
+			t.Errorf("enabling with no excluded users = %+v, %v, want it enabled and recording bob's SELECTs", got, err)
 		}
 		if got, err := enable("max_log_size", "2MiB"); err != nil || got.LogBytesMax != 2<<20 ||
 			f.Needs(Select, "bob", "ks") {
@@ -318,7 +318,8 @@ func TestOneIPv6NetworkIsOneParty(t *testing.T) {
 		f.close()
 		lines, n := f.lines("unauthenticated"), refusalLimits.eventsPerParty
 		if len(lines) != n+2 || lines[n].User != "ann" || lines[n+1].Source != "2001:db8::" || events(lines) != 501 {
-			t.Errorf("%+v", lines)
+			t.Errorf("audit records = %+v, want %d for 501 events, ending with ann's and one for 2001:db8::",
+				lines, n+2)
 		}
 	})
 }

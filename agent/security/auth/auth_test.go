@@ -227,7 +227,7 @@ func TestHashes(t *testing.T) {
 	n := newNode(t, 1)
 	hash, err := n.Hash(here, strings.Repeat("long", 50))
 	if err != nil || !strings.HasPrefix(hash, "$2a$10$") || CheckHash(hash) != nil {
-		t.Errorf("%q, %v", hash, err)
+		t.Errorf("Hash of a long password = %q, %v, want a valid bcrypt hash of cost 10", hash, err)
 	}
 	for hash, want := range map[string]string{"": "Invalid hashed password", "x": "Invalid hashed password",
 		strings.Replace(hash, "$10$", "$31$", 1): "2^31 rounds take too long"} {

@@ -140,7 +140,7 @@ func FuzzParse(f *testing.F) {
 			return
 		}
 		if err := r.Check(); err != nil {
-			t.Fatalf("%v\n%s", err, text)
+			t.Fatalf("Parse accepted a ring that fails Check: %v\n%s", err, text)
 		}
 		if slices.ContainsFunc(r.Nodes, func(n balance.Node) bool { return n.ID == "" }) {
 			t.Fatalf("a node without a name\n%s", text)

@@ -76,7 +76,8 @@ func TestBalanceEndsIfSizesDoNotFollow(t *testing.T) {
 	simulate(t, 1, evenTokens()[:2], func(m *model) {
 		m.size = func(node int) int64 { return int64(1+node) << 30 }
 		if run := m.balanceBytes(); run.Moves > 2*movesPerNodeMax || run.Reason == "" {
-			m.t.Errorf("%+v", run)
+			m.t.Errorf("balance run = %+v, want it to stop with a reason after at most %d moves",
+				run, 2*movesPerNodeMax)
 		}
 	})
 }

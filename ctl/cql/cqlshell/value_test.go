@@ -66,7 +66,7 @@ func TestColumnize(t *testing.T) {
 	var out bytes.Buffer
 	columnize(&out, []string{"a", "bb", "c"})
 	if out.String() != "a  bb  c\n" {
-		t.Errorf("%q", out.String())
+		t.Errorf("columnize wrote %q, want %q", out.String(), "a  bb  c\n")
 	}
 	out.Reset()
 	columnize(&out, []string{strings.Repeat("x", 50), "b", strings.Repeat("y", 40), "d"})

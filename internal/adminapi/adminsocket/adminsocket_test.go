@@ -69,6 +69,6 @@ func TestPrivilegedUsers(t *testing.T) {
 		}
 	}
 	if got := peerOf(other, []uint32{0}, "no such group"); got != (Peer{Name: "uid 4000000"}) {
-		t.Errorf("%+v", got)
+		t.Errorf(`peer with an unknown admin group = %+v, want the unprivileged "uid 4000000"`, got)
 	}
 }

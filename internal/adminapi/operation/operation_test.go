@@ -50,7 +50,7 @@ func TestHandlers(t *testing.T) {
 	})}
 	if ring, err := Status.Ask(t.Context(), node, report.KeyspaceRequest{Keyspace: "ks"}); err != nil ||
 		ring.Keyspace != "ks" {
-		t.Errorf("%+v, %v", ring, err)
+		t.Errorf("Status = %+v, %v, want keyspace ks", ring, err)
 	}
 	if _, err := Ring.Ask(t.Context(), node, report.KeyspaceRequest{}); report.KindOf(err) != report.Unsupported {
 		t.Errorf("what the node cannot do: %v", err)
@@ -76,7 +76,7 @@ func TestRedact(t *testing.T) {
 	arguments, problem := op.Spec.Redact(request{Name: "a", Token: "hunter2", Key: []byte("k")},
 		report.Errorf(report.NotFound, "no token hunter2"))
 	if arguments != `{"key":"*******","name":"a","token":"*******"}` || problem != "no token *******" {
-		t.Errorf("%s, %s", arguments, problem)
+		t.Errorf("Redact = %s, %q, want the key and the token masked, and the name kept", arguments, problem)
 	}
 	if !op.Spec.HasSecrets() || Flush.Spec.HasSecrets() {
 		t.Error("HasSecrets does not follow the tags")

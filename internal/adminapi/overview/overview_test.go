@@ -69,10 +69,10 @@ func TestCollect(t *testing.T) {
 		t.Errorf("nodes %v, silent %v", order, silent)
 	}
 	if got := c.Summary(); got != "1 of 6 nodes is down" {
-		t.Error(got)
+		t.Errorf(`summary = %q, want "1 of 6 nodes is down"`, got)
 	}
 	if r := c.Remarks(); len(r) != 2 || r[0].Weight != Trouble || r[1].Weight != Warning {
-		t.Errorf("%+v", r)
+		t.Errorf("remarks = %+v, want one of weight Trouble, then one of weight Warning", r)
 	}
 }
 
@@ -116,7 +116,7 @@ func TestUnknownValues(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	if got := c.Summary(); got != "1 of 1 nodes did not respond" {
-		t.Error(got)
+		t.Errorf(`summary = %q, want "1 of 1 nodes did not respond"`, got)
 	}
 }
 
@@ -179,7 +179,7 @@ func TestSlowLogin(t *testing.T) {
 		c, err := Collect(t.Context(), here,
 			func(*report.Member) operation.Node { return &slowLogin{Node: member(1, 1)} }, Request{})
 		if err != nil || !c.Nodes[0].Responded() {
-			t.Errorf("%+v, %v", c, err)
+			t.Errorf("Collect = %+v, %v, want a response from the node with the slow login", c, err)
 		}
 	})
 }

@@ -94,7 +94,7 @@ func TestPrepared(t *testing.T) {
 	with(t, f, Config{}, func(t *testing.T, c *Conn) {
 		p, err := c.Prepare(t.Context(), "rows 3", "")
 		if err != nil || len(p.Params) != 1 || len(p.KeyIndexes) != 1 || len(p.Columns()) != 2 {
-			t.Fatal(p, err)
+			t.Fatalf("Prepare = %v, %v, want 1 parameter, 1 key index and 2 columns", p, err)
 		}
 		run := func(what string) {
 			t.Helper()
@@ -138,7 +138,7 @@ func TestRows(t *testing.T) {
 		}
 		for cells, err := range c.Rows(t.Context(), c.QueryRequest("error")) {
 			if cells != nil || code(t, err) != helenus.CodeUnavailable {
-				t.Error(cells, err)
+				t.Errorf("Rows of a failing query yielded %v, %v, want no cells and an unavailable error", cells, err)
 			}
 		}
 	})
@@ -149,7 +149,7 @@ func TestErrorsAreTyped(t *testing.T) {
 		_, err := c.Query(t.Context(), "error")
 		var e *helenus.Error
 		if !errors.As(err, &e) || e.Required != 2 || e.Alive != 1 || e.Consistency != helenus.Quorum {
-			t.Errorf("%+v", err)
+			t.Errorf("query error = %+v, want a *helenus.Error at QUORUM with Required 2 and Alive 1", err)
 		}
 		if _, err := c.Query(t.Context(), "x"); err != nil {
 			t.Errorf("the connection did not survive an ERROR: %v", err)
@@ -170,7 +170,7 @@ func TestDeadline(t *testing.T) {
 		}
 		// "silent" made the node respond to "later", which freed one stream.
 		if res, err := c.Query(t.Context(), "rows 1"); err != nil || res.Rows.Count != 1 {
-			t.Errorf("%+v %v", res, err)
+			t.Errorf("query after the timeouts = %+v, %v, want 1 row", res, err)
 		}
 		done := make(chan error, 1)
 		go func() { _, err := c.Query(t.Context(), "silent"); done <- err }()
@@ -242,7 +242,8 @@ func TestWriteCoalescing(t *testing.T) {
 		answered := 0
 		done := func(call *Call) {
 			if call.Err != nil || call.Response.Kind != proto.ResultVoid {
-				t.Errorf("%+v", call.Err)
+				t.Errorf("call has error %+v and result kind %v, want nil and a void result",
+					call.Err, call.Response.Kind)
 			}
 			if answered++; answered == total {
 				close(finished)

@@ -184,7 +184,7 @@ func runPrepared(t *testing.T, ctx context.Context, c *Conn) (kept []recorded) {
 		req.Flags |= proto.FlagTracing * proto.HeaderFlags(i/999)
 		res, err := c.DoPrepared(ctx, p, req)
 		if err != nil || res.HasTracing != (i == 999) {
-			t.Fatal(i, err)
+			t.Fatalf("execution %d: error %v, want nil and a trace for execution 999 only", i, err)
 		}
 	}
 	sel, err := c.Prepare(ctx, "SELECT c, bi FROM "+peerKeyspace+".every WHERE k = ?", "")

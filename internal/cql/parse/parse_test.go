@@ -234,7 +234,7 @@ func TestListsAndMessagesAreBounded(t *testing.T) {
 	}
 	_, err := Parse("SELECT k FROM t '" + strings.Repeat("\xff\u00e9", 50000))
 	if err == nil || len(err.Error()) > 3*messageBytesMax || !utf8.ValidString(err.Error()) {
-		t.Errorf("%v", err)
+		t.Errorf("error for a huge string = %v, want valid UTF-8 of at most %d bytes", err, 3*messageBytesMax)
 	}
 	_, err = Parse("SELECT k FROM t WHERE k = 1 '" + strings.Repeat("\xff\u00e9", 50000) + "'")
 	if err == nil || len(err.Error()) > 3*messageBytesMax || !utf8.ValidString(err.Error()) {

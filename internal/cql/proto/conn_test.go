@@ -28,7 +28,7 @@ func TestSegmentVectors(t *testing.T) {
 			t.Errorf("header %s, want %s", got, c.want)
 		}
 		if h, err := parseSegmentHeader(b, c.f); err != nil || h != (segmentHeader{c.size, c.plain, c.self}) {
-			t.Errorf("%+v %v", h, err)
+			t.Errorf("parseSegmentHeader = %+v, %v, want %+v", h, err, segmentHeader{c.size, c.plain, c.self})
 		}
 	}
 	if crc := payloadCRC([]byte("hello")); crc != 0xb60e8074 {
@@ -96,7 +96,7 @@ func TestDecoderShrinks(t *testing.T) {
 	}
 	all := func() int { return len(whole) }
 	if got, err := pour(&d, whole, all); len(got) != 1 || err != nil {
-		t.Fatal(len(got), err)
+		t.Fatalf("decoding a whole message = %d messages, %v, want 1", len(got), err)
 	}
 	if d.BufferBytes() < 100<<10 {
 		t.Errorf("%d bytes for %d", d.BufferBytes(), len(whole))
@@ -107,11 +107,13 @@ func TestDecoderShrinks(t *testing.T) {
 		t.Errorf("%d bytes at rest", d.BufferBytes())
 	}
 	if got, err := pour(&d, whole[:50<<10], all); len(got) != 0 || err != nil || !d.Partial() {
-		t.Fatal(len(got), err, d.Partial())
+		t.Fatalf("decoding the first half = %d messages, %v, partial %t, want 0 and partial",
+			len(got), err, d.Partial())
 	}
 	d.Rest()
 	if got, err := pour(&d, whole[50<<10:], all); len(got) != 1 || err != nil || d.Partial() {
-		t.Error(len(got), err, d.Partial())
+		t.Errorf("decoding the second half = %d messages, %v, partial %t, want 1 and not partial",
+			len(got), err, d.Partial())
 	}
 }
 
@@ -406,7 +408,7 @@ func TestLargestSelfContained(t *testing.T) {
 	b := w.Take(nil)[segmentPlainHeader+HeaderSize+5+segmentTrailer:]
 	if h, err := parseSegmentHeader(b, FramingPlain); err != nil ||
 		h != (segmentHeader{size: segmentMax, selfContained: true}) {
-		t.Errorf("%+v %v", h, err)
+		t.Errorf("second segment header = %+v, %v, want self-contained with size %d", h, err, segmentMax)
 	}
 }
 

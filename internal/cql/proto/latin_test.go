@@ -6,6 +6,6 @@ import "testing"
 func TestLatinNames(t *testing.T) {
 	r := reader{b: []byte("\x00\x02\xfcb"), lenientUTF8: true}
 	if got := r.string(); got != "\xfcb" || r.err != nil {
-		t.Errorf("%q, %v", got, r.err)
+		t.Errorf("lenient string = %q, %v, want %q", got, r.err, "\xfcb")
 	}
 }

@@ -152,7 +152,8 @@ func checkRows(t *testing.T, p *Response, cols []Column, skipped bool) {
 	t.Helper()
 	rows := &p.Rows
 	if p.Kind != ResultRows || rows.Width != len(cols) || rows.Count != 3 || (rows.Columns == nil) != skipped {
-		t.Fatalf("%+v", rows)
+		t.Fatalf("rows = %+v, want a rows result with 3 rows of %d columns, and metadata skipped = %t",
+			rows, len(cols), skipped)
 	}
 	for i, c := range rows.Columns {
 		if c.Keyspace != cols[i].Keyspace || c.Table != cols[i].Table || c.Name != cols[i].Name ||
@@ -459,6 +460,6 @@ func TestUnknownReplica(t *testing.T) {
 		Failures: []helenus.Failure{{Reason: 2}}}
 	p, err := response(t, V5, OpError, nil, func(dst []byte) []byte { return AppendError(dst, V5, e) })
 	if err != nil || len(p.Err.Failures) != 1 || p.Err.Failures[0].From.String() != "0.0.0.0:0" {
-		t.Errorf("%+v, %v", p.Err, err)
+		t.Errorf("decoded error = %+v, %v, want one failure from 0.0.0.0:0", p.Err, err)
 	}
 }

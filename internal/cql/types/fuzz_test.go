@@ -58,7 +58,8 @@ func FuzzParseClass(f *testing.F) {
 		_, _ = typ.String(), typ.FixedLength()
 		again, reversedToo, err := ParseClass(typ.ClassName(reversed))
 		if err != nil || reversedToo != reversed || !again.Equal(typ) {
-			t.Fatalf("%q -> %q -> %v, %v", s, typ.ClassName(reversed), again, err)
+			t.Fatalf("class %q was printed as %q, which parses as %v, %v, want the same type and order",
+				s, typ.ClassName(reversed), again, err)
 		}
 	})
 }
@@ -75,7 +76,7 @@ func FuzzParseName(f *testing.F) {
 		}
 		again, err := ParseName(typ.String(), testUDT)
 		if err != nil || again.String() != typ.String() {
-			t.Fatalf("%q -> %s -> %v, %v", s, typ, again, err)
+			t.Fatalf("name %q was printed as %s, which parses as %v, %v, want the same type", s, typ, again, err)
 		}
 	})
 }

@@ -65,7 +65,7 @@ func TestWideJSONObject(t *testing.T) {
 	}
 	o := v.(JSONObject).Names()
 	if got := fmt.Sprint(len(o), o[:3]); got != "200000 [{k000000 2} {k000001 3} {k000002 1}]" {
-		t.Error(got)
+		t.Errorf("field count and first fields = %s, want 200000 [{k000000 2} {k000001 3} {k000002 1}]", got)
 	}
 }
 

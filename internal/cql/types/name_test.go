@@ -56,10 +56,10 @@ func TestFreezeIsRecursive(t *testing.T) {
 		"6e756d:org.apache.cassandra.db.marshal.Int32Type,537472656574:org.apache.cassandra.db.marshal.ListType(" +
 		"org.apache.cassandra.db.marshal.UTF8Type)))"
 	if got := frozen.ClassName(false); got != class {
-		t.Error(got)
+		t.Errorf("ClassName = %s, want %s", got, class)
 	}
 	if again := parseClass(t, class); !again.Equal(frozen) {
-		t.Errorf("%+v", again)
+		t.Errorf("parsed class = %+v, want %+v", again, frozen)
 	}
 }
 
@@ -82,7 +82,7 @@ func TestKeyClasses(t *testing.T) {
 	}
 	const want = "org.apache.cassandra.db.marshal.CompositeType(org.apache.cassandra.db.marshal.Int32Type,org.apache.cassandra.db.marshal.UTF8Type)"
 	if got := CompositeClassName([]*Type{Native(Int), Native(Text)}); got != want {
-		t.Error(got)
+		t.Errorf("CompositeClassName = %s, want %s", got, want)
 	}
 }
 

@@ -38,7 +38,7 @@ func TestFlightsKilled(t *testing.T) {
 		"'replication_factor': 1};CREATE TABLE killed.flights (origin text, day date, time time, carrier text, "+
 		"flight int, dest text, tailnum text, dep_delay smallint, arr_delay smallint, air_time smallint, distance "+
 		"int, time_hour timestamp, PRIMARY KEY ((origin, day), time, carrier, flight))", nil); output != "" {
-		t.Fatal(output)
+		t.Fatalf("creating the schema printed %q, want no output", output)
 	}
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
@@ -87,7 +87,7 @@ func TestFlightsKilled(t *testing.T) {
 	}
 	if got, want := same(t, source, filepath.Join(dir, "out.csv")),
 		fmt.Sprintf("%d lines, the same\n", flightsCount+1); got != want {
-		t.Error(got)
+		t.Errorf("comparing the export with the source = %q, want %q", got, want)
 	}
 }
 

@@ -290,10 +290,11 @@ lines, "quoted"', 1, 0.1234567890123456789, '2013-01-01 05:17:00.123+0000', 0xca
 INSERT INTO t (a, b) VALUES ('nulls', 2);
 COPY t TO 'first.csv'`+all+"TRUNCATE t;\nCOPY t FROM 'first.csv'"+all+"COPY t TO 'second.csv'"+all)
 	if !ok {
-		t.Error(out)
+		t.Errorf("COPY script failed:\n%s", out)
 	}
 	first, second := lines(t, "first.csv"), lines(t, "second.csv")
 	if !slices.Equal(first, second) || len(first) != 4 || !strings.HasPrefix(first[0], "a,b,C,d,") {
-		t.Errorf("%s\n\n%s\n%s", strings.Join(first, "\n"), strings.Join(second, "\n"), out)
+		t.Errorf("want two equal exports of 4 lines with the header a,b,C,d,...; first:\n%s\nsecond:\n%s\n"+
+			"shell output:\n%s", strings.Join(first, "\n"), strings.Join(second, "\n"), out)
 	}
 }

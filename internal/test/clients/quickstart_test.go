@@ -70,7 +70,8 @@ func (n *node) quickstart(t *testing.T, python string) {
 			cmd.Stderr = &log
 			out, err := cmd.Output()
 			if err != nil || !strings.HasSuffix(string(out), "ada ordered 2 x tea\n") {
-				t.Errorf("%v\n%s%s", err, out, log.String())
+				t.Errorf("quickstart = %v, want success and output that ends with \"ada ordered 2 x tea\":\n%s%s",
+					err, out, log.String())
 			}
 		})
 	}

@@ -115,7 +115,7 @@ func TestSecuredCluster(t *testing.T) {
 		t.Run("install "+name, func(t *testing.T) {
 			needs(t, strings.ToLower(name))
 			if out, err := exec.Command("sh", "-c", downloads[name], desk.Home).CombinedOutput(); err != nil {
-				t.Fatalf("%v\n%s", err, out)
+				t.Fatalf("installing the %s driver: %v\n%s", name, err, out)
 			}
 			password, certificate := parseExample(t, text)
 			drivers = append(drivers, driver{name, password, certificate})
@@ -124,7 +124,7 @@ func TestSecuredCluster(t *testing.T) {
 	connects := func(name string, e example, ca string) {
 		t.Run(name, func(t *testing.T) {
 			if out, err := run(e, ca, "10.0.0.1"); err != nil || !strings.Contains(out, "shop\n") {
-				t.Errorf("%v\n%s", err, out)
+				t.Errorf("driver example = %v, want success and \"shop\" in the output:\n%s", err, out)
 			}
 		})
 	}

@@ -27,7 +27,7 @@ func TestCqlshReplaysSnapshot(t *testing.T) {
 	onOld("-e", `TRUNCATE "Shop"."Orders"`)
 	dirs, err := filepath.Glob(old.path("data/Shop/Orders-*/snapshots/truncated-*"))
 	if err != nil || len(dirs) != 1 {
-		t.Fatal(dirs, err)
+		t.Fatalf("snapshot directories after TRUNCATE = %v, %v, want exactly one", dirs, err)
 	}
 	if info, err := os.Stat(dirs[0] + "/roles.cql"); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("roles.cql must be private: %v, %v", info, err)

@@ -42,7 +42,7 @@ func upstream(t *testing.T, suite, checkout, python string) {
 		"python3", "thrift/isolated.py", testagent.Build(t), dir, python, "-B", script, checkout).CombinedOutput()
 	report, errReport := os.ReadFile(filepath.Join(dir, "report.xml"))
 	if err != nil || errReport != nil {
-		t.Fatalf("%v, %v\n%s", err, errReport, out)
+		t.Fatalf("running the %s suite: %v; reading its report: %v\n%s", suite, err, errReport, out)
 	}
 	checkReport(t, report, refusedTests(t, suite))
 }

@@ -101,7 +101,7 @@ func (b *backupBench) backUpNow() {
 		wait(100 * time.Millisecond)
 	}
 	if j.Error != "" {
-		b.t.Fatal(j.Error)
+		b.t.Fatalf("backup job failed: %s", j.Error)
 	}
 }
 
@@ -160,7 +160,7 @@ func (b *backupBench) restore(what string, to int64, directory string) {
 		wait(100 * time.Millisecond)
 	}
 	if r.State != report.Done {
-		b.t.Fatalf("%+v", r)
+		b.t.Fatalf("restore = %+v, want state done", r)
 	}
 	took, used := time.Since(began), b.with.cpu()-cpu
 	b.t.Logf("restore %s: %d MiB at %.0f MiB/s with %.1f s of CPU; plain download: %d MiB at %.0f MiB/s", what,

@@ -83,7 +83,7 @@ func writeFiles(t *testing.T, data preset.Table) tableFiles {
 		cfg.Operations = min(100_000, rows-cfg.Workload.First)
 		res, err := preset.Run(t.Context(), cfg)
 		if err != nil || res.ErrorCount() != res.Errors["overloaded"] {
-			t.Fatalf("%v, %+v", err, res)
+			t.Fatalf("loading rows = %+v, %v, want no errors other than overloaded", res, err)
 		}
 		if res.ErrorCount() == 0 { // otherwise the node was overloaded; write these rows again
 			cfg.Workload.First += cfg.Operations
@@ -158,7 +158,7 @@ func newHelenusNodes(b *bench, name, more string, own func(p *process) string) *
 		var out bytes.Buffer
 		args := []string{"load", "-h", l.nodes[0].host, "-p", strconv.Itoa(l.nodes[0].admin), dir}
 		if ctl.Run(b.t.Context(), ctl.Env{Args: args, Out: &out, Err: &out}) != 0 {
-			b.t.Fatal(out.String())
+			b.t.Fatalf("ctl load failed:\n%s", out.String())
 		}
 	}
 	s.join = func() (serverNode, string) {

@@ -151,13 +151,13 @@ ESTAB 0 0 127.0.0.53%lo:53 127.0.0.1:40002 cubic bytes_sent:5
 	ends := connectionEnds(text, []string{"127.0.8.1:7000", "127.0.8.2:7000"})
 	if len(ends) != 3 || ends["127.0.8.2:40001 127.0.8.1:7000"] != 1000 ||
 		ends["127.0.8.1:7000 127.0.8.2:40001"] != 30 {
-		t.Fatalf("%v", ends)
+		t.Fatalf("connection ends = %v, want 3, with 1000 bytes sent to 127.0.8.1:7000 and 30 sent back", ends)
 	}
 	later := usage{cpu: 5, read: 7,
 		ends: map[string]int64{"127.0.8.2:40001 127.0.8.1:7000": 1500, "127.0.8.1:40002 127.0.8.2:7000": 20, "new": 3}}
 	got := later.since(usage{cpu: 2, read: 1, ends: ends})
 	if got.cpu != 3 || got.read != 6 || got.sent != 500+20+3 || got.lost != 1 {
-		t.Errorf("%+v", got)
+		t.Errorf("usage difference = %+v, want cpu 3, read 6, sent 523 and lost 1", got)
 	}
 }
 

@@ -280,7 +280,7 @@ func (l *largeRow) restore() {
 	}
 	check(err)
 	if r.State != report.Done || r.Bytes < rowBytes {
-		l.t.Fatalf("%+v", r)
+		l.t.Fatalf("restore = %+v, want state done and at least %d bytes", r, rowBytes)
 	}
 	l.awaitSchema()
 }

@@ -134,7 +134,7 @@ func TestFullDisk(t *testing.T) {
 	p.kill()
 	for _, dir := range []string{"data", "commitlog"} {
 		if out, err := mount(filepath.Join(p.dir, dir), "remount,size=400m"); err != nil {
-			t.Fatalf("%v %s", err, out)
+			t.Fatalf("remounting %s with more space: %v: %s", dir, err, out)
 		}
 	}
 	p.start()

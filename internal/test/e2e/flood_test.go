@@ -41,7 +41,7 @@ func TestAttackerFloodsPorts(t *testing.T) {
 		args = append(args, "--set", fmt.Sprint(name, "=", value))
 	}
 	if out, err := exec.Command(p.binary, args...).CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
+		t.Fatalf("init failed: %v\n%s", err, out)
 	}
 	p.dialAdmin = func(ctx context.Context, _, address string) (net.Conn, error) {
 		return adminsocket.Dial(ctx, netip.MustParseAddrPort(address))

@@ -95,7 +95,7 @@ func (p *process) awaitJob(job report.Job) string {
 		return p.call("/jobs/"+job.ID, nil, &job) == nil && job.State != report.Running
 	})
 	if job.State != report.Done {
-		p.t.Fatalf("%+v", job)
+		p.t.Fatalf("job = %+v, want state done", job)
 	}
 	return job.Summary
 }

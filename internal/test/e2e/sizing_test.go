@@ -85,7 +85,7 @@ func (l *sizedLab) run(format string, args ...any) string {
 
 func (l *sizedLab) decode(into any, text string) {
 	if err := json.Unmarshal([]byte(text), into); err != nil {
-		l.t.Fatalf("%v\n%s", err, text)
+		l.t.Fatalf("decoding JSON output: %v\n%s", err, text)
 	}
 }
 

@@ -53,7 +53,7 @@ func TestStressWorkers(t *testing.T) {
 	var merged stress.Result
 	text := main.Run("ctl -o json stress write -n 3001 --table three --node " + node + all + " 2>out || cat out")
 	if err := json.Unmarshal([]byte(text), &merged); err != nil {
-		t.Fatal(err, text)
+		t.Fatalf("decoding the merged result: %v\n%s", err, text)
 	}
 	var parts []*stress.Result
 	for _, h := range workers {

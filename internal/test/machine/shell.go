@@ -22,7 +22,7 @@ func (s Shell) Run(script string, want ...string) string {
 	s.t.Helper()
 	out, err := s.try(script)
 	if err != nil {
-		s.t.Fatalf("%s$ %s\n%s\n%v", s.name, script, out, err)
+		s.t.Fatalf("%s$ %s\n%s\nscript failed: %v", s.name, script, out, err)
 	}
 	s.expect(script, out, want)
 	return out

@@ -121,7 +121,7 @@ func TestAdminAPIBeforeJoining(t *testing.T) {
 		}
 		for line := range strings.Lines(n.Log()) {
 			if strings.Contains(line, "panic") {
-				t.Errorf("%.900s", line)
+				t.Errorf("node logged a panic: %.900s", line)
 			}
 		}
 	})

@@ -188,7 +188,7 @@ func TestFaults(t *testing.T) {
 	}
 	if got := (Fault{At: time.Second, For: 1500 * time.Millisecond, Kind: CutOneWay, A: 0, B: 2,
 		two: true}).String(); got != "1s for 1.5s: cut one way 1 3" {
-		t.Error(got)
+		t.Errorf(`Fault.String = %q, want "1s for 1.5s: cut one way 1 3"`, got)
 	}
 }
 

@@ -30,7 +30,8 @@ func TestGossipKey(t *testing.T) {
 				}
 				s.Restart(outsider)
 				if err := s.Form(nodes, 2*time.Minute); err != nil {
-					t.Fatalf("%v\n%s\n%s", err, tail(nodes[0].Log()), tail(outsider.Log()))
+					t.Fatalf("forming a cluster of the nodes that share the key: %v\nlog of the first node:\n%s\n"+
+						"log of the outsider:\n%s", err, tail(nodes[0].Log()), tail(outsider.Log()))
 				}
 				epoch := nodes[0].State().Epoch
 				s.RunFor(30 * time.Second)

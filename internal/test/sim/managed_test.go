@@ -47,7 +47,7 @@ func (r *testCluster) initAndJoin() {
 		err = r.Form(r.nodes[:1], time.Minute)
 	}
 	if err != nil {
-		r.t.Fatalf("%v\n%s", err, tail(first.Log()))
+		r.t.Fatalf("founding the cluster on the first node: %v\n%s", err, tail(first.Log()))
 	}
 	token := r.joinToken(first, len(r.nodes))
 	for _, n := range r.nodes[1:] {

@@ -19,7 +19,7 @@ func source(t *testing.T, files map[string]string) *Source {
 		texts[name] = []byte(text)
 	}
 	if broken := src.parse(texts); len(broken) > 0 {
-		t.Fatal(broken)
+		t.Fatalf("parsing the test sources: %v", broken)
 	}
 	return src
 }
