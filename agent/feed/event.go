@@ -81,7 +81,7 @@ func rangeDeletion(c *change, below *string) *control {
 		End:    boundAt(c.span.end, c.span.end.AfterPrefix),
 		Below:  below,
 		Change: string(appendChange(nil, t, &c.written)),
-		Source: source{Keyspace: t.Keyspace, Table: t.Name, Part: c.read.shapes.rows.part,
+		Source: source{Keyspace: t.Keyspace, Table: t.Name, Part: c.read.layouts.rows.part,
 			ID: hex.EncodeToString(c.id[:]), Millis: c.second * 1000},
 	}
 }
@@ -94,19 +94,19 @@ type encoder struct {
 	slots      slotMap
 
 	count        uint64
-	shapes       map[[2]string]*shapes // by keyspace and table
+	layouts      map[[2]string]*tableLayouts // by keyspace and table
 	text, change []byte
 }
 
-func (x *encoder) shapesOf(t *schema.Table) *shapes {
+func (x *encoder) layoutsOf(t *schema.Table) *tableLayouts {
 	name := [2]string{t.Keyspace, t.Name}
-	if s := x.shapes[name]; s == nil || s.rows.table != t {
-		if x.shapes == nil {
-			x.shapes = map[[2]string]*shapes{}
+	if s := x.layouts[name]; s == nil || s.rows.table != t {
+		if x.layouts == nil {
+			x.layouts = map[[2]string]*tableLayouts{}
 		}
-		x.shapes[name] = newShapes(t, x.slots, x.withSchema)
+		x.layouts[name] = newTableLayouts(t, x.slots, x.withSchema)
 	}
-	return x.shapes[name]
+	return x.layouts[name]
 }
 
 // nextVersion returns the term and a counter as 12 hexadecimal digits each, so that versions sort as text (rule 8).
@@ -132,8 +132,8 @@ func (x *encoder) encode(e event, now time.Time) sink.Event {
 	}
 	m := e.image
 	x.text = x.appendEnvelope(x.text[:0], e, version, now)
-	out := sink.Event{Topic: m.shape.topic, Version: version, Hash: m.hash, Deletes: m.after == nil,
-		Key: withSchema(m.shape.keySchema, m.key), Value: withSchema(m.shape.valueSchema, x.text)}
+	out := sink.Event{Topic: m.layout.topic, Version: version, Hash: m.hash, Deletes: m.after == nil,
+		Key: withSchema(m.layout.keySchema, m.key), Value: withSchema(m.layout.valueSchema, x.text)}
 	if cap(x.text) > batchBytes {
 		x.text, x.change = nil, nil
 	}
@@ -161,7 +161,7 @@ func (x *encoder) appendEnvelope(b []byte, e event, version string, now time.Tim
 	if e.change == nil || e.noChange {
 		b = append(b, "null"...)
 	} else {
-		x.change = appendChange(x.change[:0], m.shape.table, &e.change.written)
+		x.change = appendChange(x.change[:0], m.layout.table, &e.change.written)
 		b = appendQuoted(b, x.change)
 	}
 	b = x.appendSource(append(b, `,"source":`...), e, version)
@@ -169,7 +169,7 @@ func (x *encoder) appendEnvelope(b []byte, e event, version string, now time.Tim
 }
 
 func (x *encoder) appendSource(b []byte, e event, version string) []byte {
-	s := e.image.shape
+	s := e.image.layout
 	b = types.AppendJSONString(append(b, `{"feed":`...), x.feed)
 	b = types.AppendJSONString(append(b, `,"keyspace":`...), s.table.Keyspace)
 	b = types.AppendJSONString(append(b, `,"table":`...), s.table.Name)
@@ -220,9 +220,9 @@ type connectSchema struct {
 	Fields   []connectSchema `json:"fields,omitempty"`
 }
 
-// connectSchemas returns the schemas of a shape's keys and events. Debezium's sinks recognize an event by the end of
+// connectSchemas returns the schemas of a layout's keys and events. Debezium's sinks recognize an event by the end of
 // its schema's name.
-func connectSchemas(s *shape, values []*schema.Column) (key, value []byte) {
+func connectSchemas(s *eventLayout, values []*schema.Column) (key, value []byte) {
 	optional := func(name, kind string) connectSchema { return connectSchema{Field: name, Type: kind, Optional: true} }
 	var columns []connectSchema
 	eachColumn(slices.Concat(s.keys, values), nil, func(c *schema.Column, _ []row.Cell) {

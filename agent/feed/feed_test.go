@@ -201,16 +201,16 @@ func TestBooleanPartitionKeysAreDistinctAndMatchSchema(t *testing.T) {
 	table := (&schema.Table{Keyspace: "ks", Name: "t", NextColumnID: 1,
 		PartitionKey: []*schema.Column{{Name: "k", Kind: schema.PartitionKey, Type: types.Native(types.Boolean)}},
 	}).Finish()
-	all := newShapes(table, newSlotMap(token.Murmur3Partitioner{}), true)
+	all := newTableLayouts(table, newSlotMap(token.Murmur3Partitioner{}), true)
 	for _, tt := range []struct{ key, want, kind string }{
 		{"\x00", "false", "boolean"}, {"\x02", `"0x02"`, "string"}, {"\xff", `"0xff"`, "string"},
 		{"\x01", "true", "boolean"},
 	} {
-		m := new(imager).image(all, []byte(tt.key), new(row.Row), 0)
+		m := new(imageBuilder).image(all, []byte(tt.key), new(row.Row), 0)
 		field := `{"field":"k","type":"` + tt.kind + `"`
-		if string(m.key) != `{"k":`+tt.want+`}` || !strings.Contains(string(m.shape.keySchema), field) ||
-			!strings.Contains(string(m.shape.valueSchema), field) {
-			t.Errorf("%x: got %s with the schema %s, want %s", tt.key, m.key, m.shape.keySchema, tt.want)
+		if string(m.key) != `{"k":`+tt.want+`}` || !strings.Contains(string(m.layout.keySchema), field) ||
+			!strings.Contains(string(m.layout.valueSchema), field) {
+			t.Errorf("%x: got %s with the schema %s, want %s", tt.key, m.key, m.layout.keySchema, tt.want)
 		}
 	}
 }

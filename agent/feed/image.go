@@ -15,8 +15,8 @@ import (
 	"helenus/store/row"
 )
 
-// shape describes the events of one kind of row in a table.
-type shape struct {
+// eventLayout describes the events of one kind of row in a table.
+type eventLayout struct {
 	table *schema.Table
 	part  string // empty for the table's ordinary rows
 	topic string
@@ -25,8 +25,9 @@ type shape struct {
 	keySchema, valueSchema []byte
 }
 
-// forKey returns the shape for the row with a primary key: s, unless appendKey sends a boolean of that key as a string.
-func (s *shape) forKey(parts [][]byte, values []*schema.Column) *shape {
+// forKey returns the layout for the row with a primary key: s, unless appendKey sends a boolean of that key as a
+// string.
+func (s *eventLayout) forKey(parts [][]byte, values []*schema.Column) *eventLayout {
 	if s.keySchema == nil {
 		return s
 	}
@@ -42,22 +43,22 @@ func (s *shape) forKey(parts [][]byte, values []*schema.Column) *shape {
 	return s
 }
 
-// shapes has the shapes of a table's rows, and of its static rows.
-type shapes struct {
-	rows, static shape
+// tableLayouts has the layouts of a table's rows, and of its static rows.
+type tableLayouts struct {
+	rows, static eventLayout
 	slots        slotMap
 }
 
-func newShapes(t *schema.Table, slots slotMap, withSchema bool) *shapes {
-	s := &shapes{
-		rows:   shape{table: t, keys: slices.Concat(t.PartitionKey, t.Clustering)},
-		static: shape{table: t, keys: t.PartitionKey, part: "static"},
+func newTableLayouts(t *schema.Table, slots slotMap, withSchema bool) *tableLayouts {
+	s := &tableLayouts{
+		rows:   eventLayout{table: t, keys: slices.Concat(t.PartitionKey, t.Clustering)},
+		static: eventLayout{table: t, keys: t.PartitionKey, part: "static"},
 		slots:  slots,
 	}
 	if t.Compact == schema.Sparse { // CQL shows only the static row; the others are undeclared Thrift columns
 		s.rows.part, s.static.part = "dynamic", ""
 	}
-	for _, one := range []*shape{&s.rows, &s.static} {
+	for _, one := range []*eventLayout{&s.rows, &s.static} {
 		one.topic = strings.TrimSuffix(t.QualifiedName()+"."+one.part, ".")
 		if withSchema {
 			one.keySchema, one.valueSchema = connectSchemas(one, row.ColumnsOf(t, one == &s.static))
@@ -68,7 +69,7 @@ func newShapes(t *schema.Table, slots slotMap, withSchema bool) *shapes {
 
 // image is the state of a row, as JSON objects.
 type image struct {
-	shape   *shape
+	layout  *eventLayout
 	hash    uint32 // of the partition key
 	slot    int
 	key     []byte
@@ -82,12 +83,12 @@ const envelopeBytes = 320
 
 // size estimates the size of an event without its change.
 func (m *image) size() int {
-	schemas := len(m.shape.keySchema) + len(m.shape.valueSchema)
+	schemas := len(m.layout.keySchema) + len(m.layout.valueSchema)
 	return envelopeBytes + len(m.key) + len(m.after) + len(m.expires) + schemas
 }
 
-// imager makes images.
-type imager struct {
+// imageBuilder builds row images, and reuses its buffers between rows.
+type imageBuilder struct {
 	keysOnly     bool // the rows have no values
 	expansionMax int  // a row with a larger expansion gets only its key
 
@@ -97,16 +98,16 @@ type imager struct {
 }
 
 // image returns what is live in a row at a Unix second.
-func (x *imager) image(all *shapes, key []byte, r *row.Row, now int64) image {
+func (x *imageBuilder) image(all *tableLayouts, key []byte, r *row.Row, now int64) image {
 	t := all.rows.table
-	m := image{shape: &all.static, hash: crc32.ChecksumIEEE(key), slot: all.slots.slotOf(key)}
+	m := image{layout: &all.static, hash: crc32.ChecksumIEEE(key), slot: all.slots.slotOf(key)}
 	x.parts = types.SplitKey(x.parts[:0], key, len(t.PartitionKey))
 	if !r.Static {
-		m.shape, x.parts = &all.rows, appendClustering(x.parts, t, len(t.Clustering), r.Clustering)
+		m.layout, x.parts = &all.rows, appendClustering(x.parts, t, len(t.Clustering), r.Clustering)
 	}
-	x.text = appendKey(x.text[:0], m.shape.keys, x.parts)
+	x.text = appendKey(x.text[:0], m.layout.keys, x.parts)
 	columns := row.ColumnsOf(t, r.Static)
-	m.shape = m.shape.forKey(x.parts, columns)
+	m.layout = m.layout.forKey(x.parts, columns)
 	m.key = bytes.Clone(x.text)
 	x.live = x.live[:0]
 	for i := range r.Cells {

@@ -28,7 +28,7 @@ type lane struct {
 	wake   chan struct{}
 	done   chan struct{} // closed when run has returned
 
-	changeTrouble, scanTrouble, resolvedTrouble trouble
+	changeRetry, scanRetry, resolvedRetry retryState
 
 	queueMutex checked.Mutex
 	queue      []*submission // guarded by queueMutex
@@ -39,7 +39,7 @@ type lane struct {
 	published window
 	batchMax  int                          // changes per batch; it shrinks after each failure
 	suspects  map[helenus.HostID]time.Time // when a read from each replica last failed
-	slowest   pace
+	slowest   reporterProgress
 	scan      *scan
 	scanAt    time.Time // no scan continues before this
 	resolved  int64     // the last resolved time that was published
@@ -56,15 +56,15 @@ type submission struct {
 	result  chan error
 }
 
-// pace is the progress of the reporter that is furthest behind.
-type pace struct{ logged, until time.Time }
+// reporterProgress is the progress of the reporter that is furthest behind.
+type reporterProgress struct{ logged, until time.Time }
 
 const (
 	// gatherDelay is how long a lane waits for the other replicas' copies of a report.
 	gatherDelay = 20 * time.Millisecond
-	// leadMax is how far a reporter may get ahead of another that has reported within paceExpiry (rule 3).
-	leadMax, paceExpiry = 10 * time.Second, time.Second
-	batchChangesMax     = 2048
+	// leadMax is how far a reporter may get ahead of another that has reported within progressExpiry (rule 3).
+	leadMax, progressExpiry = 10 * time.Second, time.Second
+	batchChangesMax         = 2048
 	// batchBytes is the size of the rows at which a batch is full. A single row may be larger.
 	batchBytes       = 2 << 20
 	sinkTimeout      = 30 * time.Second
@@ -120,16 +120,16 @@ func (l *lane) run(ctx context.Context) {
 }
 
 func (l *lane) problem() error {
-	return cmp.Or(l.changeTrouble.current(), l.scanTrouble.current(), l.resolvedTrouble.current())
+	return cmp.Or(l.changeRetry.current(), l.scanRetry.current(), l.resolvedRetry.current())
 }
 
 // attempt runs work with an open sink, and records the outcome. It returns how long to wait after an error.
-func (l *lane) attempt(ctx context.Context, t *trouble, work func() error) (delay time.Duration, err error) {
+func (l *lane) attempt(ctx context.Context, retry *retryState, work func() error) (delay time.Duration, err error) {
 	defer func() {
 		l.opts.Panics.Note(err, "feed")
-		before := t.current()
-		delay = t.record(err)
-		if before == nil && t.current() != nil && ctx.Err() == nil {
+		before := retry.current()
+		delay = retry.record(err)
+		if before == nil && retry.current() != nil && ctx.Err() == nil {
 			l.opts.Log.Warn("changefeed cannot publish; retrying", "feed", l.def.Name, "lane", l.id.Lane, "error", err)
 		}
 	}()
@@ -160,11 +160,11 @@ func (l *lane) serveReports(ctx context.Context) bool {
 	if len(taken) == 0 {
 		return true
 	}
-	delay, err := l.attempt(ctx, &l.changeTrouble, func() error { return l.publishReports(ctx, taken) })
+	delay, err := l.attempt(ctx, &l.changeRetry, func() error { return l.publishReports(ctx, taken) })
 	for _, s := range taken {
 		s.result <- err
 	}
-	l.slowest = pace{taken[0].logged, time.Now().Add(paceExpiry)}
+	l.slowest = reporterProgress{taken[0].logged, time.Now().Add(progressExpiry)}
 	pause.For(ctx, delay)
 	return true
 }
@@ -235,8 +235,8 @@ func (l *lane) publishBatch(ctx context.Context, s *meta.State, changes []*chang
 	b := l.newBatch(s)
 	if err := b.addChanges(ctx, changes); err != nil {
 		if c := changes[0]; len(changes) == 1 && c.target != nil { // the row may be too large to read
-			keys := imager{keysOnly: true}
-			return &rowError{err, keys.image(c.read.shapes, c.key.Bytes, &c.written, b.now).key}
+			keys := imageBuilder{keysOnly: true}
+			return &rowError{err, keys.image(c.read.layouts, c.key.Bytes, &c.written, b.now).key}
 		}
 		return err
 	}
@@ -262,7 +262,7 @@ func (l *lane) publishResolved(ctx context.Context) {
 	if resolved == l.resolved || resolved == 0 {
 		return
 	}
-	_, err := l.attempt(ctx, &l.resolvedTrouble, func() error {
+	_, err := l.attempt(ctx, &l.resolvedRetry, func() error {
 		b := l.newBatch(l.opts.Metadata.State())
 		b.events = []event{{control: &control{Op: "resolved", Resolved: resolved}}}
 		return b.flush(ctx)

@@ -17,7 +17,7 @@ type read struct {
 	batch    *batch
 	command  row.Command
 	replicas []*ring.Node
-	shapes   *shapes
+	layouts  *tableLayouts
 	done     chan<- *read
 	err      error
 	size     int // its part of batch.size
@@ -56,7 +56,7 @@ func (b *batch) newRead(t *schema.Table, replicas []*ring.Node) *read {
 		batch:    b,
 		command:  row.Command{Table: t, Now: b.now},
 		replicas: replicas,
-		shapes:   b.encoder.shapesOf(t),
+		layouts:  b.encoder.layoutsOf(t),
 	}
 }
 
@@ -153,7 +153,7 @@ func (r *read) ReadDone(result *coord.Read) {
 // Partitions implements coord.ReadOwner. Each call starts afresh.
 func (r *read) Partitions(ps row.Partitions) error {
 	r.batch.size.Add(int64(-r.size))
-	scratch := imager{keysOnly: r.keysOnly, expansionMax: r.batch.def.expansionMax()}
+	scratch := imageBuilder{keysOnly: r.keysOnly, expansionMax: r.batch.def.expansionMax()}
 	r.size = 0
 	if r.targets != nil {
 		return (&targetReader{read: r, left: r.targets, scratch: scratch}).readAll(ps)
@@ -177,7 +177,7 @@ type targetReader struct {
 	left    []*target
 	merger  row.RowMerger
 	hasher  hasher
-	scratch imager
+	scratch imageBuilder
 }
 
 func (r *targetReader) readAll(ps row.Partitions) error {
@@ -247,7 +247,7 @@ func (r *targetReader) resolve(current *row.Row, covering row.Deletion, match fu
 		if state == nil {
 			state = &row.Row{Static: c.written.Static, Clustering: c.written.Clustering, Liveness: row.NoLiveness()}
 		}
-		t.image = r.scratch.image(r.shapes, c.key.Bytes, state, r.batch.now)
+		t.image = r.scratch.image(r.layouts, c.key.Bytes, state, r.batch.now)
 		t.counters = r.mergedCounters(c, state)
 		if err := r.charge(len(t.changes)*t.image.size() + expanded); err != nil {
 			return err
@@ -315,7 +315,7 @@ type pageReader struct {
 	*read
 	visited int
 	merger  row.RowMerger
-	scratch imager
+	scratch imageBuilder
 }
 
 func (r *pageReader) readAll(ps row.Partitions) error {
@@ -364,7 +364,7 @@ func (r *pageReader) readPartition(p row.Partition) error {
 }
 
 func (r *pageReader) add(p row.Partition, current *row.Row) error {
-	m := r.scratch.image(r.shapes, p.Key().Bytes, current, r.batch.now)
+	m := r.scratch.image(r.layouts, p.Key().Bytes, current, r.batch.now)
 	if c := r.deletion; c != nil {
 		if m.after == nil {
 			return nil

@@ -31,7 +31,7 @@ type reporter struct {
 	created definition // as it was at the start; only Paused, Diverged and Limits can change
 	cursor  atomic.Pointer[cursor]
 	wake    chan struct{}
-	trouble trouble
+	retry   retryState
 	counts  counts // of all the feed's lanes on this node
 
 	// Only run uses the following fields.
@@ -69,9 +69,9 @@ func (r *reporter) run(ctx context.Context) {
 		next := time.Now().Add(interval - time.Duration(r.opts.Clock.Now().UnixNano())%interval)
 		v := r.view.Load()
 		if d := v.byID(r.created.ID); d == nil || d.Paused != "" {
-			r.trouble.record(nil)
+			r.retry.record(nil)
 			pause.For(ctx, min(interval, time.Second))
-		} else if delay := r.trouble.record(r.advance(ctx)); delay > 0 {
+		} else if delay := r.retry.record(r.advance(ctx)); delay > 0 {
 			pause.For(ctx, delay)
 		} else if !r.behind {
 			sleep(ctx, time.Until(next), r.wake)
@@ -242,7 +242,7 @@ func (r *reporter) awaitEnd(ctx context.Context) bool {
 		return false
 	}
 	signal(r.wake)
-	for r.trouble.current() == nil && pause.For(ctx, 20*time.Millisecond) {
+	for r.retry.current() == nil && pause.For(ctx, 20*time.Millisecond) {
 		if r.cursor.Load().Position.Compare(end) >= 0 {
 			return true
 		}
@@ -270,7 +270,7 @@ func (r *reporter) status() nodeStatus {
 		}
 	}
 	out.Publishing = err != nil
-	if err = cmp.Or(err, r.trouble.current()); err != nil {
+	if err = cmp.Or(err, r.retry.current()); err != nil {
 		out.Shown.Problem = escape.Line(fmt.Sprintf("%.*v", shownRunesMax, err))
 	}
 	if e, ok := errors.AsType[*rowError](err); ok {

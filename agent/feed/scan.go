@@ -58,7 +58,7 @@ func (l *lane) continueScan(ctx context.Context) bool {
 	if state == nil || state.Due == 0 || time.Now().Before(l.scanAt) {
 		return false
 	}
-	delay, err := l.attempt(ctx, &l.scanTrouble, func() error {
+	delay, err := l.attempt(ctx, &l.scanRetry, func() error {
 		s, err := meta.Await(ctx, l.opts.Metadata, meta.AtLeast(v.Epoch))
 		if err != nil {
 			return err

@@ -133,8 +133,8 @@ func (w *workers) stop() {
 	w.saveCursors()
 }
 
-// trouble is the current failure of an activity that is retried.
-type trouble struct {
+// retryState tracks the current failure of an activity that is retried.
+type retryState struct {
 	mu          checked.Mutex
 	err         error
 	since, last time.Time
@@ -142,34 +142,34 @@ type trouble struct {
 }
 
 const (
-	// troubleGrace is how long a failure within the cluster is not shown. Every change of publisher causes some.
-	troubleGrace = 5 * time.Second
-	// troubleExpiry ends a failure of work that nobody asks for any more.
-	troubleExpiry = 2 * reportTimeout
+	// failureGrace is how long a failure within the cluster is not shown. Every change of publisher causes some.
+	failureGrace = 5 * time.Second
+	// failureExpiry ends a failure of work that nobody asks for any more.
+	failureExpiry = 2 * reportTimeout
 )
 
 // record notes the outcome of an attempt, and returns how long to wait before the next.
-func (t *trouble) record(err error) time.Duration {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.err == nil {
-		t.since, t.failures = time.Now(), 0
+func (r *retryState) record(err error) time.Duration {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.err == nil {
+		r.since, r.failures = time.Now(), 0
 	}
-	t.err, t.last = err, time.Now()
+	r.err, r.last = err, time.Now()
 	if err == nil {
 		return 0
 	}
-	t.failures++
-	return pause.Backoff{Min: 100 * time.Millisecond, Max: 5 * time.Second}.Delay(t.failures - 1)
+	r.failures++
+	return pause.Backoff{Min: 100 * time.Millisecond, Max: 5 * time.Second}.Delay(r.failures - 1)
 }
 
 // current returns the failure that operators should see, or nil.
-func (t *trouble) current() error {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	_, ofSink := errors.AsType[*sinkError](t.err)
-	if isBrief := !ofSink && t.last.Sub(t.since) < troubleGrace; isBrief || time.Since(t.last) > troubleExpiry {
+func (r *retryState) current() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	_, ofSink := errors.AsType[*sinkError](r.err)
+	if isBrief := !ofSink && r.last.Sub(r.since) < failureGrace; isBrief || time.Since(r.last) > failureExpiry {
 		return nil
 	}
-	return t.err
+	return r.err
 }
