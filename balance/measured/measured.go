@@ -126,11 +126,11 @@ func (p *problem) solve() outcome {
 	return best
 }
 
-func (p *problem) searchAll(count int, breaksOut bool) []outcome {
+func (p *problem) searchAll(count int, escapeLocalMinima bool) []outcome {
 	all := make([]outcome, count)
 	try := func(i int) {
 		s := p.newSearch(uint64(i))
-		s.breaksOut = breaksOut
+		s.escapeLocalMinima = escapeLocalMinima
 		s.run(p.stepCount())
 		all[i] = p.order(s)
 	}

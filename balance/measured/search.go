@@ -24,7 +24,7 @@ type search struct {
 	moves    int
 	// weight multiplies the penalty, and a step may raise the cost by up to threshold.
 	weight, threshold float64
-	breaksOut         bool // see stressOutliers
+	escapeLocalMinima bool // see stressOutliers
 	from, to          [1]balance.Position
 }
 
@@ -71,7 +71,7 @@ func (s *search) run(steps int) {
 				s.step(v, i, home)
 			}
 		}
-		if s.breaksOut && stage >= stages/4 {
+		if s.escapeLocalMinima && stage >= stages/4 {
 			s.stressOutliers()
 		}
 		s.weight, s.threshold = min(s.weight*penaltyGrowth, penaltyLast), s.threshold*cooling
