@@ -344,7 +344,8 @@ func majorityOffset(offsets []int64) int64 {
 	return offset
 }
 
-// majority is like common, but also returns how many offsets agree. It sorts offsets.
+// majority returns the median offset and the number of offsets near it, or 0, 0 unless more than half are near it.
+// It sorts offsets.
 func majority(offsets []int64) (offset int64, votes int) {
 	if len(offsets) == 0 {
 		return 0, 0
