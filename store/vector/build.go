@@ -138,7 +138,13 @@ func (m *member) quantize(point []float32, centroid []byte) {
 	}
 	word := uint64(m.tag) << tagShift
 	if sr > 0 {
-		word |= uint64(math.Float32bits(float32(2*squares/sr))+1<<15) >> 16 % duplicate
+		// The word stores the upper 16 bits of the scale (a bfloat16); see scaleOf. Adding half of the last bit that
+		// is kept rounds to nearest. The scale is positive, so its sign bit is dropped to hold the duplicate flag.
+		const droppedBits = 16
+		scale := float32(2 * squares / sr)
+		rounded := math.Float32bits(scale) + 1<<(droppedBits-1)
+		upper := uint64(rounded >> droppedBits)
+		word |= upper % duplicate
 	}
 	m.radius = float32(math.Sqrt(squares))
 	appendFloats(binary.LittleEndian.AppendUint64(m.code[:0], word), float32(squares+float64(scaleOf(word))*sc))
