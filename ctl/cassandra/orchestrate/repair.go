@@ -73,7 +73,7 @@ func (c *Cluster) Repair(ctx context.Context, r report.RepairRequest) (report.Jo
 // repairer is the state of one call of Repair.
 type repairer struct {
 	*Cluster
-	catalog
+	repairScope
 	request report.RepairRequest
 	file    string
 	planner *plan.Planner

@@ -21,8 +21,8 @@ import (
 // once is the repair interval that the planner is given. A range that has been repaired is then never due again.
 const once = 100 * 365 * 24 * time.Hour
 
-// catalog is what there is to repair, and how much of it has been repaired.
-type catalog struct {
+// repairScope is what there is to repair, and how much of it has been repaired.
+type repairScope struct {
 	partitioner token.Partitioner
 	tokens      []token.Token // of all nodes, sorted
 	wanted      token.Range   // the whole ring, unless the request names tokens
@@ -53,7 +53,7 @@ func (x *repairer) readTables(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	next := catalog{byID: map[[16]byte]tableName{}, basis: layout(x.members)}
+	next := repairScope{byID: map[[16]byte]tableName{}, basis: layout(x.members)}
 	for _, s := range about.Schemas {
 		if _, err := uuid.Parse(s.Version); err == nil { // nodes that are down are listed as UNREACHABLE
 			next.basis += s.Version
@@ -87,7 +87,7 @@ func (x *repairer) readTables(ctx context.Context) error {
 	for i := range next.tables {
 		next.tables[i].RepairedAt = repairedAt[next.tables[i].ID]
 	}
-	x.catalog = next
+	x.repairScope = next
 	return nil
 }
 
@@ -107,7 +107,7 @@ func selectKeyspaces(all []report.Keyspace, name string) (out []report.Keyspace,
 	return out, err
 }
 
-func (c *catalog) readTokens(members []report.Member) error {
+func (c *repairScope) readTokens(members []report.Member) error {
 	for _, m := range members {
 		for _, text := range m.Tokens {
 			t, err := c.partitioner.Parse(text)
@@ -122,7 +122,7 @@ func (c *catalog) readTokens(members []report.Member) error {
 }
 
 // readKeyspace adds the requested tables of a keyspace to into. It estimates their sizes from one replica's share.
-func (x *repairer) readKeyspace(ctx context.Context, n operation.Node, k report.Keyspace, into *catalog) error {
+func (x *repairer) readKeyspace(ctx context.Context, n operation.Node, k report.Keyspace, into *repairScope) error {
 	described, err := ask(ctx, n, operation.DescribeRing, report.KeyspaceRequest{Keyspace: k.Name})
 	if err != nil {
 		return err
@@ -161,7 +161,7 @@ func isIndex(table string) bool { return strings.Contains(table, ".") }
 
 // replicaSets groups the wanted ranges that have several replicas by those replicas. It also returns the fraction of
 // the tokens that each node replicates, by host ID.
-func (c *catalog) replicaSets(ranges []report.TokenRange) (*plan.Ring, map[string]float64, error) {
+func (c *repairScope) replicaSets(ranges []report.TokenRange) (*plan.Ring, map[string]float64, error) {
 	ring := &plan.Ring{}
 	shares := map[string]float64{}
 	sets := map[string]*plan.Set{}
@@ -220,7 +220,7 @@ func hostOf(text string) helenus.HostID {
 }
 
 // names returns the keyspace and the names of tables that share a session.
-func (c *catalog) names(ids [][16]byte) (keyspace string, tables []string) {
+func (c *repairScope) names(ids [][16]byte) (keyspace string, tables []string) {
 	for _, id := range ids {
 		keyspace, tables = c.byID[id].keyspace, append(tables, c.byID[id].table)
 	}
@@ -228,7 +228,7 @@ func (c *catalog) names(ids [][16]byte) (keyspace string, tables []string) {
 }
 
 // cut divides normalized ranges at the tokens of the nodes.
-func (c *catalog) cut(ranges []token.Range) (out []token.Range) {
+func (c *repairScope) cut(ranges []token.Range) (out []token.Range) {
 	for _, r := range ranges {
 		i, _ := slices.BinarySearchFunc(c.tokens, r.Left, token.Token.Compare)
 		for _, t := range c.tokens[i:] {
