@@ -93,7 +93,8 @@ func FuzzSegment(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		_ = checkHeader(b, helenus.HostID{})
 		r, size, need, err := parseRecord(b)
-		if (err == nil && !bytes.Equal(appendRecord(nil, r), b[:size])) || (errors.Is(err, errShort) && need <= len(b)) {
+		if (err == nil && !bytes.Equal(appendRecord(nil, r), b[:size])) ||
+			(errors.Is(err, errShort) && need <= len(b)) {
 			t.Errorf("% x: %+v, %d, %d, %v", b, r, size, need, err)
 		}
 	})

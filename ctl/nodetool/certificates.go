@@ -22,21 +22,26 @@ func joinTokenCmd(c *cli.Context) *cobra.Command {
 	var ttl time.Duration
 	var uses int
 	var quiet bool
-	create := call(c, operation.Verified(operation.CreateJoinToken), func(args []string) (report.JoinTokenRequest, error) {
-		return report.JoinTokenRequest{TTLSeconds: int64(ttl / time.Second), Uses: uses}, cli.CheckMaxArgs(args, 0)
-	}, func(w io.Writer, t report.JoinToken) {
-		if quiet {
-			fmt.Fprintln(w, t.Token)
-			return
-		}
-		hosts := "the new host"
-		if t.Uses > 1 {
-			hosts = fmt.Sprintf("up to %d new hosts", t.Uses)
-		}
-		fmt.Fprintf(w, "Run this on %s before %s:\n\n  sudo helenus-agent join %s %s\n\n"+
-			"Keep the token secret: it gives full access to the cluster. To revoke it: ctl join-token revoke %s\n",
-			hosts, t.Expires.Format(time.RFC3339), t.Address, t.Token, t.ID)
-	})
+	create := call(
+		c,
+		operation.Verified(operation.CreateJoinToken),
+		func(args []string) (report.JoinTokenRequest, error) {
+			return report.JoinTokenRequest{TTLSeconds: int64(ttl / time.Second), Uses: uses}, cli.CheckMaxArgs(args, 0)
+		},
+		func(w io.Writer, t report.JoinToken) {
+			if quiet {
+				fmt.Fprintln(w, t.Token)
+				return
+			}
+			hosts := "the new host"
+			if t.Uses > 1 {
+				hosts = fmt.Sprintf("up to %d new hosts", t.Uses)
+			}
+			fmt.Fprintf(w, "Run this on %s before %s:\n\n  sudo helenus-agent join %s %s\n\n"+
+				"Keep the token secret: it gives full access to the cluster. To revoke it: ctl join-token revoke %s\n",
+				hosts, t.Expires.Format(time.RFC3339), t.Address, t.Token, t.ID)
+		},
+	)
 	create.Flags().DurationVar(&ttl, "ttl", time.Hour, "How long the token is valid, at most 168h")
 	create.Flags().IntVar(&uses, "uses", 1, "Number of nodes that can join with the token")
 	create.Flags().BoolVarP(&quiet, "quiet", "q", false, "Print only the token")

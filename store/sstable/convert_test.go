@@ -405,7 +405,8 @@ func checkLegacySSTable(t *testing.T, from, kind string) {
 		w.must(errors.Join(err, p.Close()))
 		for _, u := range append(b.Rows, row.Unfiltered{Row: cmp.Or(b.Static, &row.Row{})}) {
 			for _, cell := range u.Row.Cells {
-				if v := cell.Value; (counter && row.CounterSum(v) == 1) || (perKey == 1 && string(v) == "foo bar baz") ||
+				if v := cell.Value; (counter && row.CounterSum(v) == 1) ||
+					(perKey == 1 && string(v) == "foo bar baz") ||
 					(!counter && perKey > 1 && len(v) == 128) {
 					cells++
 				}

@@ -91,7 +91,11 @@ func (r *Relay) Verbs() []wire.Verb {
 	load.Access = wire.JoinAccess
 	load.Lane = wire.Urgent
 	load.Handle = func(q *wire.Request) {
-		*q.Message.(*request) = request{operation.BalanceLoad.Spec.Name, json.RawMessage("{}"), operation.CallerOf(r.ctx)}
+		*q.Message.(*request) = request{
+			operation.BalanceLoad.Spec.Name,
+			json.RawMessage("{}"),
+			operation.CallerOf(r.ctx),
+		}
 		r.handle(q)
 	}
 	return []wire.Verb{operate, load}

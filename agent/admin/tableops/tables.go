@@ -182,9 +182,12 @@ func (a *Admin) setAutoCompaction(_ context.Context, r report.AutoCompaction) (r
 
 // stoppedJobs maps those types of nodetool stop that run as jobs to the kinds of these jobs.
 var stoppedJobs = map[string]string{
-	"GARBAGE_COLLECT": operation.GarbageCollect.Spec.Name, "INDEX_BUILD": operation.RebuildIndex.Spec.Name,
-	"SCRUB": operation.Scrub.Spec.Name, "UPGRADE_SSTABLES": operation.Rewrite.Spec.Name, "VALIDATION": operation.Repair.Spec.Name,
-	"VERIFY": operation.Verify.Spec.Name,
+	"GARBAGE_COLLECT":  operation.GarbageCollect.Spec.Name,
+	"INDEX_BUILD":      operation.RebuildIndex.Spec.Name,
+	"SCRUB":            operation.Scrub.Spec.Name,
+	"UPGRADE_SSTABLES": operation.Rewrite.Spec.Name,
+	"VALIDATION":       operation.Repair.Spec.Name,
+	"VERIFY":           operation.Verify.Spec.Name,
 }
 
 // stopCompactions cancels the compaction with an ID, or all of a kind. COMPACTION means all except cleanups.

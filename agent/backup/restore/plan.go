@@ -166,9 +166,13 @@ func (r *Restorer) describe(d *draft) error {
 		} else {
 			n.FreeBytes = &x.FreeBytes
 			if n.NeededBytes > x.FreeBytes {
-				return fmt.Errorf("node %s needs about %s of disk space for this restore, and has %s; free some space, "+
-					"add nodes, or restore fewer tables at a time", n.Address, bytesize.Format(n.NeededBytes),
-					bytesize.Format(x.FreeBytes))
+				return fmt.Errorf(
+					"node %s needs about %s of disk space for this restore, and has %s; free some space, "+
+						"add nodes, or restore fewer tables at a time",
+					n.Address,
+					bytesize.Format(n.NeededBytes),
+					bytesize.Format(x.FreeBytes),
+				)
 			}
 		}
 		p.Nodes = append(p.Nodes, n)

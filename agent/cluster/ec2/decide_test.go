@@ -71,7 +71,8 @@ func (w *world) alive(id helenus.HostID) bool { return !slices.Contains(w.down, 
 // check compares a decision with want, which is the formatted result or a part of the error.
 func check(t *testing.T, name string, got any, err error, want string) {
 	t.Helper()
-	if (err != nil && (len(want) < 8 || !strings.Contains(err.Error(), want))) || (err == nil && fmt.Sprint(got) != want) {
+	if (err != nil && (len(want) < 8 || !strings.Contains(err.Error(), want))) ||
+		(err == nil && fmt.Sprint(got) != want) {
 		t.Errorf("%s: got %v, %v; want %q", name, got, err, want)
 	}
 }

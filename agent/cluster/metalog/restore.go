@@ -184,7 +184,8 @@ func (l *Log) revote(ctx context.Context) {
 	for ctx.Err() == nil {
 		forgot := false
 		look := func() {
-			forgot = l.loop.abstains || (l.loop.lostVotesIn != (meta.GroupID{}) && l.loop.lostVotesIn == l.State().Group)
+			forgot = l.loop.abstains ||
+				(l.loop.lostVotesIn != (meta.GroupID{}) && l.loop.lostVotesIn == l.State().Group)
 		}
 		// The loop opens the raft file after each event, and only then detects corruption in it. So post an empty event
 		// before looking at the result.

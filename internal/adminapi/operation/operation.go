@@ -68,7 +68,17 @@ func upload[Request, Response any](
 	level Level, name, path, summary string, options ...option,
 ) Operation[Request, Response] {
 	return Operation[Request, Response]{
-		complete(Spec{Changes: true, Upload: true}, level, name, path, summary, (*Request)(nil), (*Response)(nil), options)}
+		complete(
+			Spec{Changes: true, Upload: true},
+			level,
+			name,
+			path,
+			summary,
+			(*Request)(nil),
+			(*Response)(nil),
+			options,
+		),
+	}
 }
 
 // job defines a long operation, which responds with the job that it has started.
@@ -76,7 +86,17 @@ func job[Request any](
 	level Level, name, path, summary string, options ...option,
 ) Operation[Request, report.Job] {
 	return Operation[Request, report.Job]{
-		complete(Spec{Changes: true, Job: true}, level, name, path, summary, (*Request)(nil), (*report.Job)(nil), options)}
+		complete(
+			Spec{Changes: true, Job: true},
+			level,
+			name,
+			path,
+			summary,
+			(*Request)(nil),
+			(*report.Job)(nil),
+			options,
+		),
+	}
 }
 
 // step defines a change that is a part of a larger operation.
@@ -84,7 +104,17 @@ func step[Request, Response any](
 	level Level, name, path, summary string, options ...option,
 ) Operation[Request, Response] {
 	return Operation[Request, Response]{
-		complete(Spec{Changes: true, Step: true}, level, name, path, summary, (*Request)(nil), (*Response)(nil), options)}
+		complete(
+			Spec{Changes: true, Step: true},
+			level,
+			name,
+			path,
+			summary,
+			(*Request)(nil),
+			(*Response)(nil),
+			options,
+		),
+	}
 }
 
 // An option changes a Spec while it is being defined.

@@ -150,8 +150,13 @@ var (
 		"Show the uploads of this node.")
 	BackupProbe = step[report.BackupProbe, report.Empty](Administer, "backup_node_probe", "/backup/node/probe",
 		"Check that this node can upload to a URL (used by backup_enable).", within(bucketDeadline))
-	BackupConfirm = step[report.BackupConfirm, report.BackupConfirmed](Administer, "backup_node_confirm",
-		"/backup/node/confirm", "Check or claim this node's part of the backup (used by starting nodes).", within(bucketDeadline))
+	BackupConfirm = step[report.BackupConfirm, report.BackupConfirmed](
+		Administer,
+		"backup_node_confirm",
+		"/backup/node/confirm",
+		"Check or claim this node's part of the backup (used by starting nodes).",
+		within(bucketDeadline),
+	)
 	BackupArchive = step[report.Empty, report.Empty](Administer, "backup_node_archive", "/backup/node/archive",
 		"Archive this node's commit log up to now (used by backup_sync).", within(bucketDeadline))
 	BackupPruneNode = step[report.BackupHorizon, report.BackupPruned](Administer, "backup_node_prune",
@@ -227,7 +232,7 @@ var (
 
 // Batches.
 var ReplayBatches = change[report.Empty, report.Empty](Operate, "replaybatchlog", "/batches/replay",
-	"Replay this node's batch log now.", within(10 * time.Minute))
+	"Replay this node's batch log now.", within(10*time.Minute))
 
 // Hints.
 var (
@@ -367,7 +372,7 @@ var (
 	Usage = query[report.KeyspaceRequest, report.Usage](View, "usage", "/usage",
 		"Show the CPU time, disk writes and traffic of this node since it started.")
 	Pprof = change[report.PprofRequest, report.Pprof](Operate, "pprof", "/pprof",
-		"Profile the node's process for go tool pprof.", within(PprofSecondsMax*time.Second + deadlineDefault))
+		"Profile the node's process for go tool pprof.", within(PprofSecondsMax*time.Second+deadlineDefault))
 )
 
 // Settings.

@@ -310,7 +310,8 @@ func TestCrashAndPowerLoss(t *testing.T) {
 				h.At(time.Millisecond, "end", func() { h.all[1].end(silent) })
 				_ = c.SetReadDeadline(time.Now().Add(time.Second))
 				_, err = c.Read(make([]byte, 1))
-				if silent != errors.Is(err, os.ErrDeadlineExceeded) || (!silent && !errors.Is(err, syscall.ECONNRESET)) {
+				if silent != errors.Is(err, os.ErrDeadlineExceeded) ||
+					(!silent && !errors.Is(err, syscall.ECONNRESET)) {
 					return fmt.Errorf("silent %v: read: %w", silent, err)
 				}
 				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
