@@ -8,6 +8,7 @@ import (
 
 	"helenus"
 	"helenus/internal/cql/types"
+	"helenus/internal/test/testenv"
 	"helenus/internal/vfs/vfstest"
 )
 
@@ -121,6 +122,7 @@ func TestSerialReads(t *testing.T) {
 
 // A serial read that is too large for one round returns shorter pages. Without paging, a retry cannot help.
 func TestLargeSerialRead(t *testing.T) {
+	testenv.Slow(t)
 	const rows = 170
 	r := start(t, vfstest.NewMem(), "memory_limit=2GiB", "native_transport_max_request_data_in_flight=32MiB")
 	r.cql("CREATE KEYSPACE ks WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}",

@@ -130,6 +130,7 @@ func showResult(t *testing.T, out *strings.Builder, res *client.Result) {
 //
 // Intentional differences are marked and are not sent to Cassandra. Without a peer, -rewrite must change nothing else.
 func TestRoles(t *testing.T) {
+	testenv.Slow(t)
 	u := &users{addr: testenv.Peer(), password: "cassandra", conns: map[string]*client.Conn{}}
 	peer := u.addr != ""
 	if !peer {

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/test/testenv"
 	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 	"helenus/store/row"
@@ -18,6 +19,7 @@ import (
 // a scan shows, which leaves out nothing: over files whose timestamps overlap or
 // not, with deletions, expiries and rows without a marker.
 func TestNewestRowDecidesRead(t *testing.T) {
+	testenv.Slow(t)
 	for i, line := range []string{"k int | | v int, w text", "k int | c int | v int, w text",
 		"k int | c int | s int static, v int, w text, m map<int,int>"} {
 		for seed := range uint64(4) {

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/test/testenv"
 	"helenus/internal/token"
 	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
@@ -19,6 +20,7 @@ import (
 // TestReadRanges: a read of some ranges returns just the partitions in them, from files and
 // memtables, and knows which ranges it has passed.
 func TestReadRanges(t *testing.T) {
+	testenv.Slow(t)
 	for _, p := range []token.Partitioner{murmur, token.RandomPartitioner{}, token.ByteOrderedPartitioner{}} {
 		t.Run(fmt.Sprintf("%T", p), func(t *testing.T) {
 			r, def := rand.New(rand.NewPCG(1, 2)), definition(t, 0, 0)

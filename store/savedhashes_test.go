@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/test/testenv"
 	"helenus/internal/token"
 	"helenus/internal/vfs"
 	"helenus/internal/vfs/vfstest"
@@ -166,6 +167,7 @@ func (h *hashed) step(w *words) string {
 
 // TestSavedHashesMatchRows: whatever happens to a table, saved hashes give what its rows give.
 func TestSavedHashesMatchRows(t *testing.T) {
+	testenv.Slow(t)
 	for seed := range uint64(12) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			h := newHashed(t, seed)

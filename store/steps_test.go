@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/test/testenv"
 	"helenus/internal/vfs"
 	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
@@ -57,6 +58,7 @@ func writeShards(t *testing.T, s *Store, def *schema.Table, from, to int) {
 // TestCompactionOnFullDisk runs a major compaction on a disk that is 85 % full, and crashes it throughout. One SSTable
 // spans all others, and has purgeable tombstones for their rows.
 func TestCompactionOnFullDisk(t *testing.T) {
+	testenv.Slow(t)
 	const keys = 2700
 	mem, chance := vfstest.NewMem(), rand.New(rand.NewPCG(2, 2))
 	var mu sync.Mutex

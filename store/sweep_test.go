@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/test/testenv"
 	"helenus/internal/test/testlog"
 	"helenus/internal/vfs"
 	"helenus/internal/vfs/vfstest"
@@ -172,6 +173,7 @@ func damages(b []byte, r *rand.Rand) map[string][]byte {
 // every row that the corruption did not affect, and returns nothing that was deleted or truncated. This must also hold
 // after it has compacted the other SSTables, scrubbed, and restarted.
 func TestCorruptEveryFile(t *testing.T) {
+	testenv.Slow(t)
 	w := newSweep(t)
 	r := rand.New(rand.NewPCG(5, 5))
 	defer func() {

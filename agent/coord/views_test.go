@@ -20,6 +20,7 @@ import (
 	"helenus/internal/cql/types"
 	"helenus/internal/meta"
 	"helenus/internal/meta/ddl"
+	"helenus/internal/test/testenv"
 	"helenus/store"
 	"helenus/store/row"
 )
@@ -173,6 +174,7 @@ func TestViews(t *testing.T) {
 // table's tombstones go, those of the views stay, and it begins again. Timestamps are those of
 // clocks, or very old ones, or both.
 func TestViewsUnderFaults(t *testing.T) {
+	testenv.Slow(t)
 	rows := 0
 	for seed := *viewSeed; seed < *viewSeed+*viewSeeds; seed++ {
 		run(t, purgedSpec(schema.GCTimeout), func(c *nodes) {

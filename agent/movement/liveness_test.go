@@ -9,6 +9,7 @@ import (
 	"helenus"
 	"helenus/internal/meta"
 	"helenus/internal/ring"
+	"helenus/internal/test/testenv"
 )
 
 // The liveness model takes coarser steps than the model in model_test.go, so that it can afford the permanent loss of
@@ -334,6 +335,7 @@ func (l liveness) checkWrites(first *vertex) (states int) {
 // stable ring, and a write is lost only in a range that it has named. No live node drops the last copy of a
 // write. A movement that starts finishes without an operator unless more nodes are lost.
 func TestLiveness(t *testing.T) {
+	testenv.Slow(t)
 	joins := func(n int, replaces helenus.HostID) [][]meta.Change {
 		return [][]meta.Change{{meta.Join{Node: member(n, 150), Replaces: replaces},
 			meta.BeginMovement{Joining: []helenus.HostID{host(n)}}}}

@@ -337,6 +337,7 @@ func (c *modelCase) run(t *testing.T) (best []string) {
 
 // TestAgreement tries every order of events of the whole protocol.
 func TestAgreement(t *testing.T) {
+	testenv.Slow(t)
 	for _, c := range []modelCase{
 		{"three operations", 2, rules{}, plansOfThree},
 		{"a restart", 1, rules{crashes: 1}, plansOfThree},

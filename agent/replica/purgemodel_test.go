@@ -237,6 +237,7 @@ func TestPurgeProtocol(t *testing.T) {
 //
 //	HELENUS_SOAK=1 go test ./agent/replica -run TestPurgeRules -rewrite
 func TestPurgeRules(t *testing.T) {
+	testenv.Slow(t)
 	const file = "testdata/purge.txt"
 	rewrite := testenv.Rewrite()
 	all := testenv.Soak() > 0

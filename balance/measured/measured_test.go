@@ -109,6 +109,7 @@ var skews = []struct {
 
 // TestSkews checks that one plan reaches the tolerance. With -v it prints the cost of each plan.
 func TestSkews(t *testing.T) {
+	testenv.Slow(t)
 	shapes := [][3]int{{7, 1, 1}, {7, 16, 1}}
 	if !testing.Short() {
 		shapes = append(shapes, [3]int{30, 1, 1}, [3]int{30, 1, 3}, [3]int{30, 16, 3})
@@ -183,6 +184,7 @@ func TestUnreachable(t *testing.T) {
 
 // TestLimits relies on the verifier, which rejects a plan that exceeds a limit or fills a disk.
 func TestLimits(t *testing.T) {
+	testenv.Slow(t)
 	for name, g := range map[string]balance.Goal{
 		"moves":   {MovesMax: 2},
 		"bytes":   {BytesMax: "50000000000"},

@@ -11,6 +11,7 @@ import (
 
 	"helenus/balance"
 	"helenus/internal/test/rings"
+	"helenus/internal/test/testenv"
 )
 
 // anyRing returns a random ring, with a random partitioner and any of the features that a cluster may have.
@@ -122,6 +123,7 @@ func TestWeightsOnAnyRing(t *testing.T) {
 // plan must pass Verify, also after a round trip through JSON. If there is no plan, the reason must not be that one of
 // the planner's own steps was invalid.
 func TestAnyRing(t *testing.T) {
+	testenv.Slow(t)
 	impossible := map[string]int{}
 	for seed := range rings.Count(60) {
 		rnd := rand.New(rand.NewPCG(uint64(seed), 6))

@@ -10,6 +10,7 @@ import (
 
 	"helenus/balance"
 	"helenus/internal/test/rings"
+	"helenus/internal/test/testenv"
 )
 
 const classic = `{"circumference":300,"nodes":[
@@ -100,6 +101,7 @@ func TestWeightsAndSkew(t *testing.T) {
 }
 
 func TestMovesMaxAndDisk(t *testing.T) {
+	testenv.Slow(t)
 	r := rings.Big(t, 12, 1, 1, 2, 0)
 	before, err := MakePlan(r, balance.Goal{Frontier: 5})
 	if err != nil {

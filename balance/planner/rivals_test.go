@@ -8,6 +8,7 @@ import (
 
 	"helenus/balance"
 	"helenus/internal/test/rings"
+	"helenus/internal/test/testenv"
 )
 
 // rival is a common way to balance a ring of single tokens without this planner. rings returns the evenly spaced rings
@@ -226,6 +227,7 @@ func TestNeverWorseThanRivals(t *testing.T) {
 
 // TestGap reports how far plans are above the bound.
 func TestGap(t *testing.T) {
+	testenv.Slow(t)
 	rounds := rings.Count(1)
 	for _, n := range []int{100, 1000} {
 		for _, c := range []struct{ racks, rf int }{{1, 1}, {1, 2}, {1, 3}, {3, 3}} {

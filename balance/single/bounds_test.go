@@ -9,6 +9,7 @@ import (
 
 	"helenus/balance"
 	"helenus/internal/test/rings"
+	"helenus/internal/test/testenv"
 )
 
 // boundOf returns the lower bound on the bytes streamed that the planner for large circles computes.
@@ -34,6 +35,7 @@ func boundOf(t *testing.T, r *balance.Ring, g balance.Goal) (bound float64, ok b
 
 // TestBoundsBelowWalked checks that no lower bound exceeds the brute-force optimum.
 func TestBoundsBelowWalked(t *testing.T) {
+	testenv.Slow(t)
 	compared, telling := 0, 0
 	rings.WalkedSeeds(t, -1, func(seed int, want rings.Walked) {
 		r, g, _ := rings.WalkedCase(t, seed)

@@ -10,6 +10,7 @@ import (
 
 	"helenus/balance"
 	"helenus/internal/test/rings"
+	"helenus/internal/test/testenv"
 )
 
 // mostOverMean returns the size of the fullest node divided by the mean size.
@@ -64,6 +65,7 @@ func grow(t *testing.T, r *balance.Ring, g balance.Goal) *balance.Ring {
 // TestJoinsAgainstCassandra replays recorded joins and leaves, and checks that the fullest node is never fuller than
 // with Cassandra's allocator.
 func TestJoinsAgainstCassandra(t *testing.T) {
+	testenv.Slow(t)
 	data, err := os.ReadFile("testdata/allocate/cassandra.txt")
 	if err != nil {
 		t.Fatal(err)

@@ -7,6 +7,7 @@ import (
 
 	"helenus/balance"
 	"helenus/internal/test/rings"
+	"helenus/internal/test/testenv"
 )
 
 // joinAll grows a datacenter one node at a time, and calls look after each join.
@@ -51,6 +52,7 @@ func worstShare(t *testing.T, r *balance.Ring) (worst float64) {
 
 // TestJoinTokens grows datacenters: no node ever stores much more than its share.
 func TestJoinTokens(t *testing.T) {
+	testenv.Slow(t)
 	for _, c := range []struct {
 		racks, tokens, factor, nodes int
 		most                         float64

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"helenus/internal/cql/types"
+	"helenus/internal/test/testenv"
 )
 
 func typeOf(t testing.TB, text string) *types.Type {
@@ -252,6 +253,7 @@ func TestUnsupportedValues(t *testing.T) {
 
 // A body that loops forever or allocates without bound is terminated.
 func TestResourceLimits(t *testing.T) {
+	testenv.Slow(t)
 	for _, body := range []string{
 		"while (true) {}",
 		"for (;;) a++;",

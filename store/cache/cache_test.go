@@ -10,6 +10,7 @@ import (
 	"helenus/internal/assert"
 	"helenus/internal/budget"
 	"helenus/internal/checked"
+	"helenus/internal/test/testenv"
 )
 
 // pattern returns the expected content of a key's block, which identifies the key.
@@ -43,6 +44,7 @@ func check(t *testing.T, h *Handle, k Key) {
 }
 
 func TestRandomOperations(t *testing.T) {
+	testenv.Slow(t)
 	root := budget.New("cache", 4<<20)
 	c := New(root)
 	var wg sync.WaitGroup

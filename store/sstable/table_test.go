@@ -8,12 +8,14 @@ import (
 	"testing"
 
 	"helenus/internal/budget"
+	"helenus/internal/test/testenv"
 	"helenus/internal/token"
 	"helenus/store/row"
 	"helenus/store/row/rowtest"
 )
 
 func TestRoundTrip(t *testing.T) {
+	testenv.Slow(t)
 	for name, compression := range compressions() {
 		for _, v := range []Version{NB, OA} {
 			t.Run(fmt.Sprintf("%s/%s", name, v), func(t *testing.T) {

@@ -10,6 +10,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+
+	"helenus/internal/test/testenv"
 )
 
 var many = flag.Int("vectors", 2000, "how many TestRecall has")
@@ -154,6 +156,7 @@ func onSubspace(r *rand.Rand, n, dimension, freedom int, offset float32) (out []
 // TestRecall checks for at least 95% recall of the ten nearest neighbors, with every similarity function, with ranges
 // of tags, and with data of low and high intrinsic dimension.
 func TestRecall(t *testing.T) {
+	testenv.Slow(t)
 	const queries = 40
 	r, n := rand.New(rand.NewPCG(1, 1)), *many
 	for _, c := range []struct {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"helenus/internal/test/sim"
+	"helenus/internal/test/testenv"
 	"helenus/stress"
 	"helenus/stress/classic"
 	"helenus/stress/ops"
@@ -323,6 +324,7 @@ func TestExplain(t *testing.T) {
 
 // TestExplainLargePartitions checks that the sample is cut short, and that it can be canceled.
 func TestExplainLargePartitions(t *testing.T) {
+	testenv.Slow(t)
 	explain := func(ctx context.Context) (string, error) {
 		b := &bench{t: t, files: map[string]*bytes.Buffer{"wide.yaml": bytes.NewBufferString(`
 keyspace: ks

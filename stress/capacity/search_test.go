@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"helenus/internal/test/testenv"
 	"helenus/stress"
 )
 
@@ -124,6 +125,7 @@ func TestHalfOfTrialsFail(t *testing.T) {
 // TestSteadyRate checks that on noisy machines the steady rate is sustainable and near the capacity, and drops after a
 // failed run.
 func TestSteadyRate(t *testing.T) {
+	testenv.Slow(t)
 	for _, noise := range []float64{0, 0.02, 0.08} {
 		kept := 0
 		for seed := range uint64(20) {

@@ -4,6 +4,8 @@ import (
 	"math"
 	"math/rand/v2"
 	"testing"
+
+	"helenus/internal/test/testenv"
 )
 
 // run generates the intervals of a run. Each is correlated with the previous one.
@@ -43,6 +45,7 @@ func pairs(shift float64, count int, seed uint64) (found int) {
 // TestErrorRates checks that at most 17 of 200 pairs of equal runs are reported as different, and that nine in ten
 // differences of 5% are detected.
 func TestErrorRates(t *testing.T) {
+	testenv.Slow(t)
 	equal, shifted := pairs(0, 200, 1), pairs(0.05, 100, 2)
 	t.Logf("reported as different: %d of 200 equal pairs, %d of 100 that differ by 5 %%", equal,
 		shifted)

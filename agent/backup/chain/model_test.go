@@ -117,6 +117,7 @@ func TestModel(t *testing.T) {
 // TestModelRules violates one rule at a time, and compares the shortest run that then ends in a wrong restore with
 // testdata/model.txt. To update that file, run: go test ./agent/backup/chain -run TestModelRules -rewrite
 func TestModelRules(t *testing.T) {
+	testenv.Slow(t)
 	var text strings.Builder
 	for _, group := range []struct {
 		scene      modelScene

@@ -89,6 +89,7 @@ func largeState(t *testing.T, members int) *meta.State {
 // node talks to three others a second, and no node has more to do for it in a
 // large cluster than in a small one.
 func TestThousandNodes(t *testing.T) {
+	testenv.Slow(t)
 	small := changeInLarge(t, 100)
 	large := changeInLarge(t, 1000)
 	t.Logf("100 nodes: %v; 1,000 nodes: %v", small, large)

@@ -264,6 +264,7 @@ func TestThirtyDays(t *testing.T) {
 }
 
 func TestBudget(t *testing.T) {
+	testenv.Slow(t)
 	c := newModelCluster(t, 6, 1)
 	c.fill(600, 1)
 	_, err := c.changeGoal(t.Context(), report.BalanceGoalChange{Automatic: new(true), BudgetBytes: new(int64(50e9))})

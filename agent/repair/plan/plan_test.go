@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/internal/test/testenv"
 	"helenus/internal/token"
 	"helenus/internal/window"
 )
@@ -212,6 +213,7 @@ func (m *model) happen() {
 // TestTenDays simulates six nodes for ten days, with one node down for two days and occasional leader changes. No
 // deadline may be missed, except those shorter than the outage, which must be met again within hours.
 func TestTenDays(t *testing.T) {
+	testenv.Slow(t)
 	for seed := range uint64(*seeds) {
 		m := newModel(t, seed)
 		from := epoch.Add(time.Duration(m.rnd.Int64N(int64(8 * day))))

@@ -14,6 +14,7 @@ import (
 	"helenus/internal/cql/types"
 	"helenus/internal/meta"
 	"helenus/internal/meta/ddl"
+	"helenus/internal/test/testenv"
 	"helenus/internal/token"
 )
 
@@ -70,6 +71,7 @@ func largeCluster(t *testing.T) *cluster {
 
 // In a large cluster, no step of the scheduler allocates much, including the metadata entry that the step commits.
 func TestPlanningOfLargeCluster(t *testing.T) {
+	testenv.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := largeCluster(t)
 		defer c.end()

@@ -14,6 +14,7 @@ import (
 
 	"helenus"
 	"helenus/internal/meta"
+	"helenus/internal/test/testenv"
 )
 
 // hashTime is how long a hash takes in the virtual time of these tests.
@@ -87,6 +88,7 @@ func TestAttackerGuesserHangsUp(t *testing.T) {
 
 // TestAttackerGuesserRate counts the guesses that are tested in a minute.
 func TestAttackerGuesserRate(t *testing.T) {
+	testenv.Slow(t)
 	for _, c := range []struct {
 		name string
 		from func(i int) netip.Addr

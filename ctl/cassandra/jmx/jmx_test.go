@@ -291,6 +291,7 @@ func (r *repeated) Read(p []byte) (int, error) {
 
 // TestEndlessResponses checks the memory that the decoder holds when it gives up.
 func TestEndlessResponses(t *testing.T) {
+	testenv.Slow(t)
 	var array, long, text, empty encoder
 	array.array(jObject, 1<<30)
 	long.raw(byte(tagLongString), int64(costMax-1000))

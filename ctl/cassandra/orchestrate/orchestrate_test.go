@@ -20,6 +20,7 @@ import (
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/pause"
+	"helenus/internal/test/testenv"
 	"helenus/internal/token"
 	"helenus/internal/vfs/vfstest"
 )
@@ -527,6 +528,7 @@ func TestRepairDoesNotResumeAnOldRun(t *testing.T) {
 }
 
 func TestRepairSurvivesFaults(t *testing.T) {
+	testenv.Slow(t)
 	for name, disturb := range map[string]func(m *model){
 		"failures":             func(m *model) { m.failNext = 4 },
 		"a hung repair":        func(m *model) { m.hangNext = true },

@@ -16,6 +16,7 @@ import (
 
 	"helenus/internal/pki"
 	"helenus/internal/test/testagent"
+	"helenus/internal/test/testenv"
 )
 
 var (
@@ -152,6 +153,7 @@ func filesOfSettings(t *testing.T) map[string]string {
 
 // TestDocumentedSettings checks that the real binary accepts every value that the configuration pages mention.
 func TestDocumentedSettings(t *testing.T) {
+	testenv.Slow(t)
 	var page []byte
 	for _, name := range []string{"configuration.md", "encryption.md", "guardrails.md"} {
 		text, err := os.ReadFile("../../../docs/operations/" + name)

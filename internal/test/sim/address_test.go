@@ -12,6 +12,7 @@ import (
 // TestChangedAddresses checks that members keep their identity when they restart at other addresses, even if they swap
 // addresses or all addresses change.
 func TestChangedAddresses(t *testing.T) {
+	testenv.Slow(t)
 	const (
 		a = "10.0.0.1"
 		b = "10.0.0.2"

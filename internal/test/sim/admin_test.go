@@ -14,6 +14,7 @@ import (
 	"helenus"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/meta"
+	"helenus/internal/test/testenv"
 )
 
 // admin calls a node's admin API and decodes the response.
@@ -130,6 +131,7 @@ func TestAdminAPIBeforeJoining(t *testing.T) {
 // TestCorruptSource checks that a node with a corrupt SSTable, which is reported, leaves only after a scrub. Other
 // replicas supply the data that it cannot read.
 func TestCorruptSource(t *testing.T) {
+	testenv.Slow(t)
 	for _, factor := range []int{3, 1} {
 		inCluster(t, 1, Layout{Nodes: 4, Racks: 1}, func(r *testCluster) {
 			const rows = 40
@@ -236,6 +238,7 @@ func (r *testCluster) streams(operation string, nodes ...*Node) {
 
 // TestMovementIsShown checks what operators see while a node joins, while it leaves, and when nothing moves.
 func TestMovementIsShown(t *testing.T) {
+	testenv.Slow(t)
 	inCluster(t, 1, Layout{Nodes: 3, Racks: 1}, func(r *testCluster) {
 		r.fillLarge(3, 200)
 		r.throttle("4KiB/s")

@@ -90,6 +90,7 @@ func (r *testCluster) windows(count int) []report.BackupWindow {
 
 // TestRestoreWindowHasNoHole changes the schema and the ring, and restarts and loses nodes.
 func TestRestoreWindowHasNoHole(t *testing.T) {
+	testenv.Slow(t)
 	withBackup(t, "", func(r *testCluster) {
 		r.define("CREATE TABLE ks.gone (k int PRIMARY KEY)", "CREATE INDEX ON ks.t (v)")
 		r.must(r.nodes[0], helenus.All, "INSERT INTO ks.gone (k) VALUES (1)", "TRUNCATE ks.t")
@@ -174,6 +175,7 @@ func TestNewBackupURL(t *testing.T) {
 
 // TestBucketOutage checks that writes go on, and that the archive catches up without a hole, even after restarts.
 func TestBucketOutage(t *testing.T) {
+	testenv.Slow(t)
 	withBackup(t, "", func(r *testCluster) {
 		r.Objects.Unreachable = func(*Node) bool { return true }
 		r.writeRows(20, 40)
@@ -203,6 +205,7 @@ func TestBucketOutage(t *testing.T) {
 
 // TestPruning checks that the bucket stops growing, that the window keeps its length, and that a hold extends it.
 func TestPruning(t *testing.T) {
+	testenv.Slow(t)
 	withBackup(t, `, "base_seconds": 60, "retention_seconds": 120, "archive_seconds": 20`, func(r *testCluster) {
 		first := r.windows(1)[0].To
 		catalog, _ := chain.Open(context.Background(), r.objects())
@@ -291,6 +294,7 @@ func TestLostObjects(t *testing.T) {
 
 // TestBackupAfterClockJump sets all clocks a month ahead for a minute. Nothing expires, and the archive goes on.
 func TestBackupAfterClockJump(t *testing.T) {
+	testenv.Slow(t)
 	withBackup(t, "", func(r *testCluster) {
 		before := r.windows(1)[0]
 		r.setClocks(30 * 24 * time.Hour)

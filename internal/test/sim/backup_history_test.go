@@ -108,6 +108,7 @@ func (r *testCluster) forbidChanges(nodes []*Node) {
 }
 
 func TestBackupAfterRollback(t *testing.T) {
+	testenv.Slow(t)
 	for _, c := range []struct {
 		name    string
 		nodes   int
@@ -173,6 +174,7 @@ func TestBackupAfterRollback(t *testing.T) {
 
 // A staging cluster has two of three nodes. One of them is down in production, so nobody else continues its chain.
 func TestStagingCloneLeavesBackupAlone(t *testing.T) {
+	testenv.Slow(t)
 	inRestoring(t, Layout{Nodes: 3}, `, "retention_seconds": 3600`, func(r restoring) {
 		r.die(r.nodes[1])
 		r.operate(r.nodes[0], "/backup/sync", "{}")
@@ -227,6 +229,7 @@ func TestStagingCloneLeavesBackupAlone(t *testing.T) {
 // A staging cluster has two of three nodes, whose originals are running but cannot reach the bucket. The third node of
 // production either goes on uploading, or is cut off too until staging has taken over the history.
 func TestCloneDuringBucketOutage(t *testing.T) {
+	testenv.Slow(t)
 	for _, thirdUploads := range []bool{true, false} {
 		var objects *ObjectStore
 		var at int64
@@ -269,6 +272,7 @@ func TestCloneDuringBucketOutage(t *testing.T) {
 
 // Both copies start on the same disks, one of them a little earlier. At most one continues the history.
 func TestCopiesRaceForBackup(t *testing.T) {
+	testenv.Slow(t)
 	for _, lead := range []time.Duration{0, 20 * time.Second} {
 		inRestoring(t, Layout{Nodes: 3}, "", func(r restoring) {
 			before, early := r.lines(allRows), r.point()
@@ -305,6 +309,7 @@ func TestCopiesRaceForBackup(t *testing.T) {
 
 // Nodes crash and lose power before and after every kind of request to the bucket.
 func TestCrashesDoNotStopBackup(t *testing.T) {
+	testenv.Slow(t)
 	for _, mode := range []string{"group", "periodic"} {
 		l := Layout{Nodes: 3, Settings: map[string]string{"commitlog_sync": mode}}
 		if mode == "periodic" {
@@ -369,6 +374,7 @@ func TestRollbackOfOneNodeKeepsBackup(t *testing.T) {
 // At level 1 nothing of histories is written. A rollback that the log positions reveal still stops the nodes, and the
 // chains become the first history with the upgrade.
 func TestBackupHistoriesAcrossUpgrade(t *testing.T) {
+	testenv.Slow(t)
 	inCluster(t, testenv.SeedList(1)[0], Layout{Nodes: 3, FeatureLevel: meta.Level1}, func(c *testCluster) {
 		r := restoring{c}
 		r.define("CREATE TABLE ks.t (k int PRIMARY KEY, v int)")
@@ -419,6 +425,7 @@ func TestBackupHistoriesAcrossUpgrade(t *testing.T) {
 // The nodes of a copy have since left the original, and their chains are pruned. Either the last claim or the members
 // of the history must stop the copy.
 func TestCopyOfFormerMembersLeavesBackupAlone(t *testing.T) {
+	testenv.Slow(t)
 	for _, claimsLost := range []bool{false, true} {
 		inRestoring(t, Layout{Nodes: 3}, `, "retention_seconds": 60, "base_seconds": 60`, func(r restoring) {
 			r.operate(r.nodes[0], "/backup/sync", "{}")

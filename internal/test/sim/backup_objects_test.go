@@ -47,6 +47,7 @@ func (r restoring) deleteObjects(words string) {
 
 // A lifecycle rule deletes objects that the nodes remember having uploaded.
 func TestBackupNowReplacesLostObjects(t *testing.T) {
+	testenv.Slow(t)
 	inRestoring(t, Layout{Nodes: 3}, "", func(r restoring) {
 		health := func() *report.BackupHealth {
 			return admin[report.BackupStatus](r.testCluster, r.nodes[1], "/backup", "").Health
@@ -143,6 +144,7 @@ func TestEveryKindOfLostObjectIsReplaced(t *testing.T) {
 }
 
 func TestRestoreDoesWithoutCorruptReplica(t *testing.T) {
+	testenv.Slow(t)
 	for _, kind := range []string{"/sstables/", "-log-", "-metadata-", "-manifest-"} {
 		inRestoring(t, Layout{Nodes: 3}, "", func(r restoring) {
 			want, at := r.lines(allRows), r.point()
@@ -270,6 +272,7 @@ func TestRestoreAfterPurgeOfFutureTombstone(t *testing.T) {
 // A restore orders a backdated write and a tombstone by their timestamps, even if the cluster has purged the tombstone
 // in between. Dropping the tombstones of the base backup instead would bring back row -1, which was never visible.
 func TestRestoreKeepsTombstoneOverBackdatedWrite(t *testing.T) {
+	testenv.Slow(t)
 	inRestoring(t, Layout{Nodes: 3}, "", func(r restoring) {
 		const backdated = "INSERT INTO ks.t (k, v) VALUES (%d, 1) USING TIMESTAMP 10"
 		neither := r.lines(allRows)

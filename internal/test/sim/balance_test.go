@@ -125,6 +125,7 @@ func (r *testCluster) shares() map[string]float64 {
 }
 
 func TestAutomaticBalancing(t *testing.T) {
+	testenv.Slow(t)
 	inSkewedCluster(t, func(r *testCluster) {
 		n := r.nodes[0]
 		r.RunFor(time.Minute)
@@ -159,6 +160,7 @@ func TestAutomaticBalancing(t *testing.T) {
 
 // TestTopologyChangeWaitsForAutomaticMove decommissions a node while an automatic move is streaming.
 func TestTopologyChangeWaitsForAutomaticMove(t *testing.T) {
+	testenv.Slow(t)
 	inSkewedCluster(t, func(r *testCluster) {
 		n := r.nodes[3]
 		r.throttle("8KiB/s")
@@ -176,6 +178,7 @@ func TestTopologyChangeWaitsForAutomaticMove(t *testing.T) {
 }
 
 func TestJoinTakesMeasuredShare(t *testing.T) {
+	testenv.Slow(t)
 	inSkewedCluster(t, func(r *testCluster) {
 		first := r.nodes[0].options // a second rack would get a full copy
 		n, err := r.NewNode(Options{Name: "n5", Address: address(4), Seeds: first.Seeds, Settings: first.Settings,

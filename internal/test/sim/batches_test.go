@@ -52,6 +52,7 @@ func (c *counting) script(r *testCluster, until time.Duration) func(a *Actor) {
 
 // TestCountersUnderFaults checks that a counter includes every acknowledged increment, and none twice.
 func TestCountersUnderFaults(t *testing.T) {
+	testenv.Slow(t)
 	few := uint64(2)
 	if hours := testenv.Soak(); hours > 0 {
 		few = 60 * hours
@@ -88,6 +89,7 @@ func TestCountersUnderFaults(t *testing.T) {
 // TestCountersDuringMovement increments counters while nodes join and leave. No update may fail, and each must count
 // once.
 func TestCountersDuringMovement(t *testing.T) {
+	testenv.Slow(t)
 	for _, seed := range testenv.SeedList(1) {
 		inCluster(t, seed, fiveNodes, func(r *testCluster) {
 			r.define("CREATE TABLE ks.n (k text PRIMARY KEY, v counter)")
@@ -122,6 +124,7 @@ func TestCountersDuringMovement(t *testing.T) {
 // TestLoggedBatchesAreAtomic kills the coordinator of logged batches while they are in flight. A minute later, with the
 // coordinator still down, each batch must be applied completely or not at all.
 func TestLoggedBatchesAreAtomic(t *testing.T) {
+	testenv.Slow(t)
 	rounds := 12
 	if hours := testenv.Soak(); hours > 0 {
 		rounds = 100 * int(hours)

@@ -66,6 +66,7 @@ func (r *testCluster) wantsPresentTimestamp(n *Node, condition string) {
 // TestDeletesAfterClockJump: all clocks are a month ahead during two repairs. Rows that are
 // deleted afterwards stay deleted, and the repair times do not count when that month has passed.
 func TestDeletesAfterClockJump(t *testing.T) {
+	testenv.Slow(t)
 	const rows = 30
 	inCluster(t, testenv.SeedList(1)[0], Layout{Nodes: 5}, func(r *testCluster) {
 		r.purgeByRepairAlone()

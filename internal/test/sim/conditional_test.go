@@ -65,6 +65,7 @@ func (r *testCluster) checkLinearizable(b *history.Recorder) {
 
 // TestConditionalStatements checks that lightweight transactions are linearizable under all kinds of faults.
 func TestConditionalStatements(t *testing.T) {
+	testenv.Slow(t)
 	few, d := uint64(2), time.Minute
 	if hours := testenv.Soak(); hours > 0 {
 		few = 60 * hours

@@ -56,6 +56,7 @@ const (
 // TestDatacenterByCommand checks that one job extends all keyspaces to a datacenter and another removes it, and that an
 // abort fully reverts either.
 func TestDatacenterByCommand(t *testing.T) {
+	testenv.Slow(t)
 	inCluster(t, 1, Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
 		const rows = 20
 		first := r.nodes[0]
@@ -113,6 +114,7 @@ func TestDatacenterByCommand(t *testing.T) {
 // TestDatacenterJobSurvivesRestart kills and restarts the node that received the request. The operation continues, and
 // the same request on another node waits for it to finish. System keyspaces are altered too.
 func TestDatacenterJobSurvivesRestart(t *testing.T) {
+	testenv.Slow(t)
 	inCluster(t, 1, Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
 		const rows = 20
 		first, asked := r.nodes[0], r.nodes[1]
@@ -157,6 +159,7 @@ func TestDatacenterJobSurvivesRestart(t *testing.T) {
 // TestLostDatacenter checks that a dead datacenter can be removed once the operator accepts data loss, also after an
 // ALTER KEYSPACE that waits for its nodes, and after they were assassinated.
 func TestLostDatacenter(t *testing.T) {
+	testenv.Slow(t)
 	for _, assassinated := range []bool{false, true} {
 		inCluster(t, 1, Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
 			const rows = 5

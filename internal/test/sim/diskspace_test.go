@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/internal/test/testenv"
 )
 
 // TestJoinWaitsForDiskSpace checks that streaming pauses rather than fill a disk. Other nodes report why, clients are
@@ -48,6 +49,7 @@ func TestJoinWaitsForDiskSpace(t *testing.T) {
 // TestNoMovementFillsADisk checks that ALTER KEYSPACE and balancing are rejected, and that a new node waits, if the
 // data would not fit. Each reports why, and proceeds once there is free space.
 func TestNoMovementFillsADisk(t *testing.T) {
+	testenv.Slow(t)
 	inCluster(t, 1, Layout{Nodes: 3, Racks: 1}, func(r *testCluster) {
 		const why = "the data would not fit"
 		r.fillLarge(1, 200)

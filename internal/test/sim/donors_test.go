@@ -10,6 +10,7 @@ import (
 	"helenus"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/meta"
+	"helenus/internal/test/testenv"
 )
 
 // withoutHints returns a layout in which a write stays on the replicas that first stored it.
@@ -51,6 +52,7 @@ func (r *testCluster) wantsRows(want int) {
 
 // TestDonorsStream checks that writes at ONE survive the changes in which no node takes the place of a replica.
 func TestDonorsStream(t *testing.T) {
+	testenv.Slow(t)
 	alter := func(factor int) func(*testCluster) {
 		return func(r *testCluster) { r.define(alterTo(map[helenus.Datacenter]int{"dc1": factor})) }
 	}
@@ -86,6 +88,7 @@ func TestDonorsStream(t *testing.T) {
 
 // TestDonorIsDown checks that a node which is down keeps its ranges until it has streamed them, or is declared lost.
 func TestDonorIsDown(t *testing.T) {
+	testenv.Slow(t)
 	// joinWithout makes a node join, and kills the donor while it streams.
 	joinWithout := func(r *testCluster, donor *Node) {
 		r.fillLarge(3, 10)
@@ -150,6 +153,7 @@ func TestDonorIsLost(t *testing.T) {
 
 // TestAbortStreamsBack aborts a join when the joining node has the only live copy of some writes.
 func TestAbortStreamsBack(t *testing.T) {
+	testenv.Slow(t)
 	t.Run("reported as down", func(t *testing.T) { abortAfterLoss(t, convicted, false) })
 	t.Run("not yet reported as down", func(t *testing.T) { abortAfterLoss(t, 0, false) })
 	t.Run("by a forced removal", func(t *testing.T) { abortAfterLoss(t, 0, true) })
@@ -290,6 +294,7 @@ func TestDrainedNodeDoesNotMove(t *testing.T) {
 
 // TestCountersInRegainedRange: a node leads counters, gives them up, and gets them back from a replica that lacks them.
 func TestCountersInRegainedRange(t *testing.T) {
+	testenv.Slow(t)
 	for _, level := range []meta.Level{meta.Level1, meta.Level2} {
 		t.Run(fmt.Sprint("level ", level), func(t *testing.T) {
 			inCluster(t, 1, withoutHints(Layout{Nodes: 4, Replicas: 3, FeatureLevel: level}), func(r *testCluster) {

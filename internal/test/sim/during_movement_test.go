@@ -11,6 +11,7 @@ import (
 	"helenus"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/meta"
+	"helenus/internal/test/testenv"
 )
 
 // This file tests what operators and clients can do during a topology change.
@@ -138,6 +139,7 @@ func TestFailedCopyIsShownAtOnce(t *testing.T) {
 // TestJoiningIsAJob checks that ctl jobs shows the progress of a bootstrap, and that a decommissioned node rejects
 // further jobs.
 func TestJoiningIsAJob(t *testing.T) {
+	testenv.Slow(t)
 	inCluster(t, 1, Layout{Nodes: 3, Racks: 1}, func(r *testCluster) {
 		r.fillLarge(3, 200)
 		n := r.addSlowly()

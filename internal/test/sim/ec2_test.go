@@ -19,6 +19,7 @@ import (
 	"helenus/cloud"
 	"helenus/internal/cql/client"
 	placement "helenus/internal/ring"
+	"helenus/internal/test/testenv"
 )
 
 // These tests run clusters on a fake AWS, with one Auto Scaling group for each zone. The tests themselves launch and
@@ -298,6 +299,7 @@ func (r ec2Cluster) logs(i *instance, words string) {
 
 // An instance is replaced when EC2 confirms its termination, and under no other circumstances.
 func TestEC2ReplacesOnlyTerminatedInstances(t *testing.T) {
+	testenv.Slow(t)
 	onEC2(t, func(r ec2Cluster) {
 		a, b, c := r.form()
 		r.quorumLoad(2*time.Minute, a.node, b.node)
@@ -394,6 +396,7 @@ func TestEC2FoundsOneCluster(t *testing.T) {
 }
 
 func TestEC2LifecycleHooks(t *testing.T) {
+	testenv.Slow(t)
 	onEC2(t, func(r ec2Cluster) {
 		a, b, c := r.form()
 		r.aws.with(func() { r.aws.desired[region+"a"] = 2 })

@@ -9,6 +9,7 @@ import (
 
 	"helenus"
 	"helenus/internal/pki"
+	"helenus/internal/test/testenv"
 )
 
 // keystores returns a truststore and one keystore per node, all from a new certificate authority.
@@ -40,6 +41,7 @@ func (n *Node) encrypt(t testing.TB, files map[string]string, options string) {
 // TestEncryptedNodes enables internode encryption by a rolling restart, without failing a request. Afterwards nodes
 // without encryption, or with a certificate from another authority, are rejected, and both sides log why.
 func TestEncryptedNodes(t *testing.T) {
+	testenv.Slow(t)
 	inCluster(t, 1, Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
 		files := keystores(t, 5)
 		r.load.Writes = []helenus.Consistency{helenus.Quorum}

@@ -14,6 +14,7 @@ import (
 // TestFilteringWithStaleReplicas lets each replica miss different writes. A filtering query at QUORUM must return
 // exactly the rows whose newest version matches, also with limits and paging.
 func TestFilteringWithStaleReplicas(t *testing.T) {
+	testenv.Slow(t)
 	rounds := 2
 	if long() {
 		rounds = 40

@@ -7,11 +7,13 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/internal/test/testenv"
 )
 
 // TestFullDisks fills every disk completely. The nodes must restart, serve reads, change the schema and free space, and
 // then accept writes again without another restart.
 func TestFullDisks(t *testing.T) {
+	testenv.Slow(t)
 	layout := Layout{Nodes: 4,
 		Settings: map[string]string{"min_free_space_per_drive": "256KiB", "auto_snapshot": "true"}}
 	for _, remove := range []string{"DROP TABLE large.t", "TRUNCATE large.t"} {

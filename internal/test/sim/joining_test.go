@@ -11,6 +11,7 @@ import (
 
 	"helenus"
 	"helenus/internal/meta"
+	"helenus/internal/test/testenv"
 )
 
 // TestReplacementInheritsVote checks that a cluster of three keeps three voters while one of them is replaced, and so
@@ -42,6 +43,7 @@ func TestReplacementInheritsVote(t *testing.T) {
 
 // TestJoiningNodeRefusesClients checks that the client port is closed until the node serves.
 func TestJoiningNodeRefusesClients(t *testing.T) {
+	testenv.Slow(t)
 	inCluster(t, 1, Layout{Nodes: 3}, func(r *testCluster) {
 		r.fillLarge(3, 200)
 		joins := r.addSlowly()

@@ -7,11 +7,13 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/internal/test/testenv"
 )
 
 // TestViewsOfLargeRows changes rows of several pages at random, with timestamps out of order. Views must equal the
 // table, whether they were there from the start or built in between.
 func TestViewsOfLargeRows(t *testing.T) {
+	testenv.Slow(t)
 	inCluster(t, 1, Layout{Nodes: 3, Settings: roomyLog}, func(r *testCluster) {
 		n, random := r.nodes[0], r.Rand()
 		r.define("CREATE TABLE ks.b (k int, c int, v int, w int, m map<int, text>, s set<int>, PRIMARY KEY (k, c))")
@@ -74,6 +76,7 @@ func TestViewsOfLargeRows(t *testing.T) {
 // TestPartsOfRowTooLarge reads single elements of a row beyond the limit, and the small columns of its view. The read
 // repair of an element must not write the others, whose values it does not have.
 func TestPartsOfRowTooLarge(t *testing.T) {
+	testenv.Slow(t)
 	settings := map[string]string{"native_transport_max_request_data_in_flight": "256KiB",
 		"hinted_handoff_enabled": "false"}
 	inCluster(t, 1, Layout{Nodes: 3, Settings: settings}, func(r *testCluster) {

@@ -118,6 +118,7 @@ func (l *loading) wantLoaded() {
 
 // TestLoadResumes loads the SSTables of one datacenter into two. A replica loses power during the load.
 func TestLoadResumes(t *testing.T) {
+	testenv.Slow(t)
 	inLoading(t, Layout{Nodes: 6, Datacenters: 2, Replicas: 2}, func(l *loading) {
 		victim := l.nodes[3]
 		l.beforeUpload = func(count int) {

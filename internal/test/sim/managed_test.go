@@ -22,6 +22,7 @@ import (
 	"helenus/internal/adminapi/report"
 	"helenus/internal/budget"
 	"helenus/internal/pki"
+	"helenus/internal/test/testenv"
 	"helenus/internal/vfs"
 	"helenus/internal/vfs/vfstest"
 )
@@ -132,6 +133,7 @@ func (r *testCluster) serverCertificate(n *Node, ca string) (serial string, err 
 // Certificates renew, and the CA and the gossip key rotate, while one node is down and no request fails. The node that
 // was down comes back by itself, although its certificate has expired and its CA is gone.
 func TestRenewalAndRotation(t *testing.T) {
+	testenv.Slow(t)
 	layout := Layout{Nodes: 5, Racks: 3, Managed: true, Settings: map[string]string{"certificate_lifetime": "20s"}}
 	inCluster(t, 1, layout, func(r *testCluster) {
 		down, watched := r.nodes[4], r.nodes[1]
@@ -173,6 +175,7 @@ func TestRenewalAndRotation(t *testing.T) {
 
 // A running open cluster is secured by the two rolling restarts of docs/operations/encryption.md.
 func TestSecureOpenCluster(t *testing.T) {
+	testenv.Slow(t)
 	inCluster(t, 1, Layout{Nodes: 4, Racks: 2}, func(r *testCluster) {
 		all := r.nodes
 		for _, options := range []string{"{internode_encryption: all, optional: true}", "{internode_encryption: all}"} {

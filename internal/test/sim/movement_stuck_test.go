@@ -13,6 +13,7 @@ import (
 	"helenus/internal/adminapi/report"
 	"helenus/internal/meta"
 	placement "helenus/internal/ring"
+	"helenus/internal/test/testenv"
 )
 
 // loseAll destroys nodes and waits until the others consider them down.
@@ -76,6 +77,7 @@ func TestLiveNodeIsNotAssassinated(t *testing.T) {
 // TestMovementsWhileDatacenterIsDown: nodes of dc1 join, are replaced and leave although dc2, in which
 // nothing moves, is down. A replacement that could miss a QUORUM write does not start.
 func TestMovementsWhileDatacenterIsDown(t *testing.T) {
+	testenv.Slow(t)
 	for remote := 1; remote <= 3; remote++ {
 		t.Run(fmt.Sprint("dc2 has ", remote), func(t *testing.T) {
 			inCluster(t, 1, Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
@@ -121,6 +123,7 @@ func TestMovementsWhileDatacenterIsDown(t *testing.T) {
 // movement names them, and assassinate ends it, names the ranges at risk and keeps the write that
 // a surviving node has.
 func TestForcedRemovalInEveryPhase(t *testing.T) {
+	testenv.Slow(t)
 	for _, test := range []struct {
 		name  string
 		phase meta.Phase

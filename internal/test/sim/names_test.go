@@ -207,6 +207,7 @@ func (r *secured) flushAndRestart(n *Node) {
 // TestDirectoriesOfHostileIndexAreIgnored starts a node in which an index of release 0.3.0 has created directories with
 // the names of files. The node must leave them alone.
 func TestDirectoriesOfHostileIndexAreIgnored(t *testing.T) {
+	testenv.Slow(t)
 	inSecuredCluster(t, func(r *secured) {
 		n := r.nodes[0]
 		table := fmt.Sprintf("/data/ks/r-%x", n.State().Schema.Keyspaces["ks"].Tables["r"].ID[:])

@@ -15,6 +15,7 @@ import (
 // TestGeneratedValues runs statements with uuid() and now() in every position on a cluster with more
 // nodes than replicas. Each partition must be stored on its own replicas, whatever the statement.
 func TestGeneratedValues(t *testing.T) {
+	testenv.Slow(t)
 	const times = 12
 	for _, rf := range []int{3, 1} {
 		t.Run(fmt.Sprint("RF ", rf), func(t *testing.T) {

@@ -64,6 +64,7 @@ func TestDeletedStaysDeleted(t *testing.T) {
 // TestGraceProtectsAgainstOldWrites replays writes with their original timestamps, as a backfill does, after repairs
 // have covered their deletion. As in Cassandra, the rows stay deleted for gc_grace_seconds.
 func TestGraceProtectsAgainstOldWrites(t *testing.T) {
+	testenv.Slow(t)
 	inCluster(t, 1, Layout{Nodes: 5}, func(r *testCluster) {
 		const rows, insert = 20, "INSERT INTO ks.r (k, v) VALUES ('%d', 1) USING TIMESTAMP 1"
 		compact := func() (tombstones int64) {

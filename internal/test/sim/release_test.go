@@ -23,6 +23,7 @@ import (
 	"helenus"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/client"
+	"helenus/internal/test/testenv"
 	"helenus/internal/vfs"
 )
 
@@ -67,6 +68,7 @@ type nextPage struct {
 
 // TestReleasedClusters checks that nothing that a release has stored is lost or misread.
 func TestReleasedClusters(t *testing.T) {
+	testenv.Slow(t)
 	archives, _ := filepath.Glob(releaseDir + "/*.tgz")
 	if !slices.Contains(archives, releaseDir+"/"+helenus.Version+".tgz") && !strings.Contains(helenus.Version, "-") {
 		t.Errorf("release %s has no frozen cluster; run make freeze", helenus.Version)

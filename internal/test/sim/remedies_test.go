@@ -14,6 +14,7 @@ import (
 
 	"helenus"
 	"helenus/internal/adminapi/report"
+	"helenus/internal/test/testenv"
 	"helenus/internal/vfs"
 )
 
@@ -303,6 +304,7 @@ func TestUncoveredRowsAreNotRepaired(t *testing.T) {
 
 // A node that cannot store metadata changes would keep serving dropped tables, and acknowledge writes to them.
 func TestNodeThatCannotStoreMetadataRefusesClients(t *testing.T) {
+	testenv.Slow(t)
 	for _, fault := range []syscall.Errno{syscall.EIO, syscall.ENOSPC} {
 		t.Run(fault.Error(), func(t *testing.T) {
 			inCluster(t, 1, Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {

@@ -111,6 +111,7 @@ func TestRepairOfLargeRows(t *testing.T) {
 // TestInterruptedRepair kills the coordinator or a participant during a repair. The repair must end, and the next one
 // must complete the work.
 func TestInterruptedRepair(t *testing.T) {
+	testenv.Slow(t)
 	inRepairing(t, func(h *hinting) {
 		for round, dies := range []*Node{h.other, h.coordinator, h.coordinator} {
 			from := round * 100
@@ -138,6 +139,7 @@ func TestInterruptedRepair(t *testing.T) {
 // TestRepairSparesBatches checks that a mutation that exists only in a batchlog when its replicas are repaired is still
 // applied afterwards.
 func TestRepairSparesBatches(t *testing.T) {
+	testenv.Slow(t)
 	// The throttle puts minutes between batchlog replays, so the repair comes first.
 	inCluster(t, 1, Layout{Nodes: 5,
 		Settings: map[string]string{"hinted_handoff_enabled": "false", "batchlog_replay_throttle": "1KiB"}},

@@ -33,6 +33,7 @@ func alterTo(factors map[helenus.Datacenter]int) string {
 // TestReplicationChanges changes a keyspace's replication factor from 3 to 1, 3 and 2 under load. No acknowledged write
 // may be lost, no request may fail, and former replicas must delete their data.
 func TestReplicationChanges(t *testing.T) {
+	testenv.Slow(t)
 	for _, seed := range testenv.SeedList(1) {
 		inCluster(t, seed, Layout{Nodes: 4, Racks: 2}, func(r *testCluster) {
 			r.load.Writes = []helenus.Consistency{helenus.Quorum, helenus.LocalQuorum}

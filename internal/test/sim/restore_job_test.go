@@ -419,6 +419,7 @@ func TestRestoreRoles(t *testing.T) {
 
 // An old grant must not apply to a table that only has the name of the one that it was given on.
 func TestRestoreRolesSkipsUnrelatedTables(t *testing.T) {
+	testenv.Slow(t)
 	wantGrants := func(r restoring, tables ...string) {
 		t.Helper()
 		var want []meta.Grant
@@ -458,6 +459,7 @@ func TestRestoreRolesSkipsUnrelatedTables(t *testing.T) {
 
 // Whoever has created a function under the name of a restored mask must not be able to change it afterwards.
 func TestRestoreOfPlantedMask(t *testing.T) {
+	testenv.Slow(t)
 	inSecuredCluster(t, func(s *secured) {
 		r := restoring{s.testCluster}
 		const hide = "CREATE OR REPLACE FUNCTION ks.hide (x int) CALLED ON NULL INPUT RETURNS int LANGUAGE java " +
@@ -501,6 +503,7 @@ func TestRestoreOfChangedType(t *testing.T) {
 }
 
 func TestRestoreOfChangedFunction(t *testing.T) {
+	testenv.Slow(t)
 	for _, level := range []meta.Level{meta.Level1, meta.Level2} {
 		t.Run(fmt.Sprint("level", level), func(t *testing.T) { restoreChangedFunction(t, level) })
 	}

@@ -7,11 +7,13 @@ import (
 
 	"helenus"
 	"helenus/internal/adminapi/report"
+	"helenus/internal/test/testenv"
 )
 
 // TestJoinResumes kills a joining node ten times. Each kill may cost only the units that were in flight, which is one
 // per source.
 func TestJoinResumes(t *testing.T) {
+	testenv.Slow(t)
 	const (
 		rows    = 600
 		kills   = 10

@@ -12,6 +12,7 @@ import (
 	"helenus"
 	"helenus/internal/cql/client"
 	"helenus/internal/cql/proto"
+	"helenus/internal/test/testenv"
 	"helenus/internal/vfs"
 )
 
@@ -89,6 +90,7 @@ func (r *secured) administer(statements ...string) {
 
 // The connections of a dropped role end on all nodes, including one that was paused until the role existed again.
 func TestDroppedRoleIsDisconnected(t *testing.T) {
+	testenv.Slow(t)
 	inSecuredCluster(t, func(r *secured) {
 		conns := map[*client.Conn]string{}
 		r.do("clients", func(*Actor) error {
@@ -122,6 +124,7 @@ func TestDroppedRoleIsDisconnected(t *testing.T) {
 
 // A trace is visible to its own role, to superusers and to roles with SELECT on it, whichever node they ask.
 func TestTracesOfOtherRoles(t *testing.T) {
+	testenv.Slow(t)
 	inSecuredCluster(t, func(r *secured) {
 		ctx := context.Background()
 		var session [16]byte
@@ -178,6 +181,7 @@ func TestTracesOfOtherRoles(t *testing.T) {
 // Paging states neither show masked keys nor can be made up, and each page can come from another node, also after that
 // node has restarted.
 func TestPagingStateHidesMaskedKeys(t *testing.T) {
+	testenv.Slow(t)
 	inSecuredCluster(t, func(r *secured) {
 		r.administer(
 			"CREATE TABLE ks.c (k int, c text MASKED WITH DEFAULT, PRIMARY KEY (k, c))",
@@ -238,6 +242,7 @@ func TestPagingStateHidesMaskedKeys(t *testing.T) {
 
 // TestPermissionsDoNotGrow tries ways in which a role could gain permissions that nobody has granted to it.
 func TestPermissionsDoNotGrow(t *testing.T) {
+	testenv.Slow(t)
 	inSecuredCluster(t, func(r *secured) {
 		n := r.nodes[0]
 		n.options.Settings["user_defined_functions_enabled"] = "true"

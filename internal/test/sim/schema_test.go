@@ -83,6 +83,7 @@ func (r *testCluster) createAndWrite(a *Actor, n *Node, i int) error {
 // TestConcurrentSchemaChanges changes the schema on all nodes concurrently, at first with one node down. All nodes must
 // agree soon after the last change.
 func TestConcurrentSchemaChanges(t *testing.T) {
+	testenv.Slow(t)
 	each := 20
 	if long() {
 		each = 200
@@ -198,6 +199,7 @@ func (r *testCluster) sameSchema(within time.Duration) {
 // TestSchemaCatchesUp checks that a node that was down or partitioned during a schema change gets it soon after it
 // returns.
 func TestSchemaCatchesUp(t *testing.T) {
+	testenv.Slow(t)
 	for _, seed := range testenv.SeedList(1) {
 		inCluster(t, seed, Layout{Nodes: 4, Racks: 2}, func(r *testCluster) {
 			r.define("CREATE TABLE ks.a (k int PRIMARY KEY)")
@@ -228,6 +230,7 @@ func TestSchemaCatchesUp(t *testing.T) {
 // TestReaddedColumnIsEmpty checks that the values of a dropped column do not reappear under a new column of the same
 // name: not from memtables, SSTables, the commit log or hints, nor on a replica that missed both changes.
 func TestReaddedColumnIsEmpty(t *testing.T) {
+	testenv.Slow(t)
 	for _, seed := range testenv.SeedList(1) {
 		inCluster(t, seed, fiveNodes, func(r *testCluster) {
 			r.define("CREATE TABLE ks.c (k int PRIMARY KEY, v int, w int) WITH compaction = {'class': " +

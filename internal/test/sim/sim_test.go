@@ -193,6 +193,7 @@ func traceOf(t *testing.T, seed uint64) (trace string) {
 // TestCrashAnywhere simulates a power failure after every disk write, or one in forty with -short, and checks that an
 // agent recovers from the image. Now and then the run continues from such an image.
 func TestCrashAnywhere(t *testing.T) {
+	testenv.Slow(t)
 	for _, mode := range []string{"group", "batch"} {
 		for _, seed := range testenv.SeedList(1) {
 			t.Run(fmt.Sprintf("%s/%d", mode, seed), func(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 
 	"helenus"
 	"helenus/internal/adminapi/report"
+	"helenus/internal/test/testenv"
 	"helenus/internal/vfs"
 )
 
@@ -43,6 +44,7 @@ func restoreOffline(t *testing.T, n *Node, tag string, tables ...string) {
 // TestOfflineRestore follows Cassandra's runbook on five nodes at RF 3: first on all nodes, which takes the tables back
 // to the snapshot, and then on one, which repair must bring up to date again.
 func TestOfflineRestore(t *testing.T) {
+	testenv.Slow(t)
 	inFiveNodes(t, func(r *testCluster, key string, replicas []*Node) {
 		t, first := r.t.(*testing.T), replicas[0]
 		r.define("CREATE TABLE ks.t (k int PRIMARY KEY, v int)", "CREATE INDEX ON ks.t (v)")

@@ -9,12 +9,14 @@ import (
 
 	"helenus"
 	"helenus/internal/meta"
+	"helenus/internal/test/testenv"
 )
 
 // TestRollingUpgradeAndRollback restarts nodes one at a time, under load, with a build of the next feature
 // level. The cluster stays at the old level, and nodes can be rolled back, until the last one is upgraded.
 // After that an old build refuses to start, and leaves the node's data intact.
 func TestRollingUpgradeAndRollback(t *testing.T) {
+	testenv.Slow(t)
 	const old, next = meta.CurrentLevel, meta.CurrentLevel + 1
 	inCluster(t, 1, Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
 		r.clients(2, r.Elapsed()+60*time.Second)

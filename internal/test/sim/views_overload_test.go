@@ -15,6 +15,7 @@ import (
 	"helenus"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/client"
+	"helenus/internal/test/testenv"
 )
 
 // A replica applies the writes to one partition of a table with views one sync at a time. With this disk that makes
@@ -90,6 +91,7 @@ func TestTruncateBesideHotViewPartition(t *testing.T) {
 // TestHintsOfHotViewPartition: applying all these hints takes far longer than the timeout of one request. During a
 // movement each goes to both slow replicas, and the copies that time out must not become new hints.
 func TestHintsOfHotViewPartition(t *testing.T) {
+	testenv.Slow(t)
 	const rows = 150
 	hintsStored := regexp.MustCompile(`(?m)^helenus_hints_stored_total \d+`)
 	for name, moving := range map[string]bool{"stable ring": false, "movement": true} {

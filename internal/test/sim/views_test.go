@@ -164,6 +164,7 @@ func (r *testCluster) awaitSameView() {
 
 // TestViewsOfFailedWrites: a failed write reaches only a node that loses its ranges when the movement is over.
 func TestViewsOfFailedWrites(t *testing.T) {
+	testenv.Slow(t)
 	for _, test := range []struct {
 		name            string
 		from, to        int

@@ -76,6 +76,15 @@ func NeedSoak(t testing.TB) {
 	}
 }
 
+// Slow skips a test that needs more than a second or two of CPU time even at its -short size. It does so only in a
+// developer's make test: the gate, which sets CI=true, and make test-long both run it.
+func Slow(t testing.TB) {
+	t.Helper()
+	if testing.Short() && os.Getenv("CI") != "true" {
+		t.Skip("slow; runs with CI=true and in make test-long")
+	}
+}
+
 // NeedLong skips the test in make test.
 func NeedLong(t testing.TB) {
 	t.Helper()
