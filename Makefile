@@ -2,8 +2,10 @@
 
 BIN         := bin
 export CGO_ENABLED ?= 0
-# All targets compile with the same flags, so that make test reuses the packages that make up has compiled.
-export GOFLAGS := $(filter-out -trimpath,$(shell go env GOFLAGS)) -trimpath
+# All targets compile with the same flags, so that make test reuses the packages that make up has compiled; so does
+# .ci/common.sh. The linker drops the debug information anyway. Stack traces and profiles do not need it.
+BUILDFLAGS  := -trimpath -gcflags=all=-dwarf=false
+export GOFLAGS := $(BUILDFLAGS) $(filter-out $(BUILDFLAGS),$(shell go env GOFLAGS))
 VERSION     ?= $(shell sed -n 's/^const Version = "\(.*\)"/\1/p' helenus.go)
 BUILD       ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
 LDFLAGS     := -s -w -X main.version=$(BUILD)
@@ -17,6 +19,9 @@ FUZZTIME    ?= 30s
 
 .PHONY: up down build test test-long test-hosts test-memory test-concurrency soak fmt vet check lint vuln bench bench-all bench-store bench-peer bench-backup charts clients sim fuzz freeze dist packages
 
+# With its default GOGC, the compiler spends a fifth of its time collecting garbage.
+build fmt vet lint: export GOGC ?= 400
+
 # Start a three-node cluster on this machine, in the background. Running it again is harmless.
 up: build
 	@$(BIN)/ctl up $(if $(wildcard .lab),,--nodes 3)
@@ -28,7 +33,7 @@ build:
 	@mkdir -p $(BIN)
 	go build -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cmd/helenus-agent ./cmd/ctl
 
-# The everyday tests. The output ends with the skipped tests and the reasons.
+# The everyday tests; CI=true adds the slow ones. The output ends with the skipped tests and the reasons.
 test:
 	@.ci/test -short $(PKG)
 

@@ -36,8 +36,15 @@ finish() {
   printf '\n== passed in %d s\n' $SECONDS
 }
 
-# All steps use the same flags, so that they share compiled packages. make vet runs vet once for all.
-GOFLAGS="$(go env GOFLAGS) -trimpath"
+# race PACKAGE... runs tests with the race detector; flags go to go test. With the tag invariants, it shares its compiled
+# packages with make test-concurrency.
+race() {
+  has cc || { echo 'skipped: the race detector needs a C compiler'; return; }
+  CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 .ci/test -race -tags invariants -short "$@"
+}
+
+# All steps use the same flags as the Makefile, so that they share compiled packages.
+GOFLAGS="-trimpath -gcflags=all=-dwarf=false $(go env GOFLAGS)"
 # The race detector makes bcrypt 30 times slower, and its cipher shares no memory between goroutines.
 GOFLAGS+=' -gcflags=golang.org/x/crypto/blowfish=-race=false'
-export CGO_ENABLED=0 GOFLAGS
+export CGO_ENABLED=0 GOFLAGS GOGC="${GOGC:-400}"

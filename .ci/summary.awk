@@ -1,8 +1,16 @@
-# Summarizes the output of `go test -v`. Prints a line for each package as it finishes, then the skipped
-# tests with their reasons, then each failed test with its own output, then the totals.
+# Summarizes the output of `go test -v`. Prints a line for each package as it finishes, then the reasons
+# for which tests were skipped, then each failed test with its own output, then the totals.
 # Subtests come before their parent, whose output is often a long log.
 
+BEGIN { namesMax = 3 }
+
 function fail(text) { failures[failureLines++] = text }
+
+# skip records a skipped test under its reason.
+function skip(name, why) {
+	if (!(why in skips)) reasons[reasonCount++] = why
+	if (++skips[why] <= namesMax) skippedNames[why] = skippedNames[why] " " name
+}
 
 # report moves a test's output to the failures.
 function report(name,  i) {
@@ -26,7 +34,7 @@ function unfinished(  name) {
 /^(=== (RUN|NAME|CONT|PAUSE) |--- (PASS|SKIP|FAIL): |ok  \t|FAIL\t)/ { finish(); test = "" }
 /^=== (RUN|NAME|CONT|PAUSE) /       { test = $3; next }
 /^--- PASS: /                       { ended = $3; passed++; next }
-/^--- SKIP: /                       { ended = $3; skipped = skipped "  " $3 ": " reason[$3] "\n"; next }
+/^--- SKIP: /                       { ended = $3; skip($3, reason[$3]); next }
 /^--- FAIL: /                       { ended = test = $3; failed++; fail($0); names = names " " $3; next }
 ended != "" && /^ +--- FAIL: /      { fail($0); report($3); next }
 ended != "" && /^ +--- (PASS|SKIP)/ { next }
@@ -39,7 +47,11 @@ test == ""                          { print; next } # a package's result, or com
 END {
 	finish()
 	unfinished()
-	if (skipped != "") printf "\nskipped:\n%s", skipped
+	if (reasonCount) print "\nskipped:"
+	for (i = 0; i < reasonCount; i++) {
+		more = skips[reasons[i]] - namesMax
+		printf "  %s:%s%s\n", reasons[i], skippedNames[reasons[i]], (more > 0 ? " and " more " more" : "")
+	}
 	if (failureLines) print "\nfailed:"
 	for (i = 0; i < failureLines; i++) print failures[i]
 	printf "\n%d passed, %d failed%s\n", passed, failed, failed ? ":" names : ""
