@@ -138,18 +138,22 @@ func (t *table) chooseCompaction(pick picker, requested bool) (*compaction, erro
 	claimed, free := t.pauseCount, requested || t.pausers == 0
 	busy := t.busyLocked()
 	t.mu.Unlock()
+	// The purge horizon is read before the view. It advances when a transfer or a repair has added old rows, so an
+	// earlier view could lack rows that the newly purgeable tombstones shadow. An SSTable of those tombstones would
+	// then be dropped as fully expired, and the rows would come back.
+	def := t.def.Load()
+	gcBefore := t.gcBefore(def)
 	v := t.acquireView()
 	if v == nil {
 		return nil, nil
 	}
 	// Release the view before the compaction runs. It pins memtables, and writers may be waiting for their memory.
 	defer v.release()
-	def := t.def.Load()
 	c := &compaction{
 		t:         t,
 		def:       def,
 		state:     t.compactionState(v),
-		gcBefore:  t.gcBefore(def),
+		gcBefore:  gcBefore,
 		requested: requested,
 		ended:     make(chan struct{}),
 	}

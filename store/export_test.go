@@ -17,6 +17,7 @@ import (
 	"helenus/internal/token"
 	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
+	"helenus/store/compact"
 	"helenus/store/row"
 	"helenus/store/transfer"
 )
@@ -174,6 +175,59 @@ func TestIncomingKeepsTombstones(t *testing.T) {
 	must(t, to.Compact(ctx, def.ID))
 	if got := partitionsIn(t, to, def, []token.Range{token.Whole()}); strings.Contains(got, "partition") {
 		t.Errorf("after all the tombstone has not gone:\n%s", got)
+	}
+}
+
+// pausingCluster purges all tombstones before the time 2000, once during is set. It then calls during, once.
+type pausingCluster struct {
+	Standalone
+	during *func()
+}
+
+func (c pausingCluster) GCBefore(*schema.Table, int64) token.Times {
+	during := *c.during
+	if during == nil {
+		return token.Times{}
+	}
+	*c.during = func() {}
+	during()
+	return token.Times{Plus: 2000}
+}
+
+// A transfer ends while a compaction is being chosen. The compaction must not combine the purge horizon from after the
+// transfer with the SSTables from before it, among which the tombstone seems to shadow nothing.
+func TestIngestWhileCompactionIsChosen(t *testing.T) {
+	ctx := t.Context()
+	var during func()
+	from, def := openTiny(t, vfstest.NewMem(), nil)
+	defer from.Close()
+	to, _ := openTiny(t, vfstest.NewMem(), func(o *Options) {
+		o.Cluster = pausingCluster{during: &during}
+		o.ManualCompaction = true
+	})
+	defer to.Close()
+	must(t, put(t, from, def, 1, 1))
+	in, err := to.NewIncoming(def.ID, nil)
+	must(t, err)
+	e, err := from.Export(ctx, def.ID, []token.Range{token.Whole()})
+	must(t, err)
+	receive(t, e, in)
+	e.Close()
+	must(t, <-apply(to, mutate(t, []*schema.Table{def}, "partition 1 del=5/1000")).done)
+	must(t, to.Flush(ctx, def.ID))
+
+	ingested := false
+	during = func() {
+		must(t, to.Ingest(ctx, in))
+		ingested = true
+	}
+	c, err := to.table(def.ID).chooseCompaction(compact.Pick, true)
+	must(t, err)
+	if c != nil {
+		must(t, c.run(ctx))
+	}
+	if got := values(t, to, def); len(got) > 0 || !ingested {
+		t.Errorf("ingested = %t and rows = %v, want true and no rows", ingested, got)
 	}
 }
 
