@@ -74,7 +74,7 @@ type confirmedPartition struct {
 	from  row.Partition // the rows that the replicas first returned; nil if the rest is not needed
 	at    row.Partition // the source of the partition's key, deletion and static row
 	again row.Partition // reread rows, which Next returns before it continues with from
-	tail  []*mergedPart // the rereads, kept until their response buffers are no longer in use
+	tail  []*mergedPart // the rereads that found data, kept until their response buffers are no longer in use
 }
 
 // Key implements row.Partition.
@@ -166,6 +166,11 @@ func (p *confirmedPartition) readAgain(some []row.Slice) error {
 	again := o.x.mergeResponses(g, o.mayWait)
 	p.tail = append(p.tail, again)
 	p.again, err = again.ps.Next()
+	if p.again == nil && err == nil {
+		// Next keeps only the first reread in tail. If that were an empty one, Next would free the reread that the
+		// partition's key and static row point into.
+		p.freeTail(len(p.tail) - 1)
+	}
 	return err
 }
 

@@ -1,14 +1,20 @@
 package coord
 
 import (
+	"bytes"
 	"fmt"
 	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"helenus"
 	"helenus/agent/replica"
 	"helenus/internal/cql/types"
 	"helenus/internal/meta/ddl"
+	"helenus/internal/ring"
 	"helenus/store/row"
 )
 
@@ -40,6 +46,44 @@ func TestFilteredHistories(t *testing.T) {
 			}
 		})
 	}
+}
+
+// secondReadElsewhere puts node 2 first for every read but the second, for which it comes last.
+type secondReadElsewhere struct{ reads atomic.Int32 }
+
+// Sort implements Proximity.
+func (p *secondReadElsewhere) Sort(nodes []*ring.Node) {
+	slices.SortFunc(nodes, func(a, b *ring.Node) int { return bytes.Compare(a.HostID[:], b.HostID[:]) })
+	if p.reads.Add(1) != 2 {
+		slices.Reverse(nodes)
+	}
+}
+
+// Record implements Proximity.
+func (p *secondReadElsewhere) Record(helenus.HostID, time.Duration) {}
+
+// Only one replica has the matching rows, and the first reread goes to the others, which lack the partition. The
+// partition's key and static row then come from the second reread, whose buffers must outlive the later ones. With
+// the tag invariants, a buffer that is released too early is overwritten.
+func TestFirstRereadFindsNothing(t *testing.T) {
+	const rows = 3*confirmMax + 50
+	s := spec{places: "dc1/r1 dc1/r2 dc1/r3", keyspaces: map[string]string{"ks": "3"},
+		change: func(_ int, o *Options) { o.Proximity = &secondReadElsewhere{} }}
+	runServing(t, s, func(c *nodes) {
+		c.table("ks").Options.ReadRepair = "NONE"
+		written := "partition 1\n"
+		var want []string
+		for i := range rows {
+			written += fmt.Sprintf("row %d live=5 v=a@5\n", i)
+			if i >= confirmMax {
+				want = append(want, fmt.Sprintf("%d=a", i))
+			}
+		}
+		c.applyAt(2, "ks", written)
+		cmd := c.command("ks", 1)
+		cmd.Predicates = []row.Predicate{{Column: cmd.Table.Column("v"), Values: [][]byte{[]byte("a")}}}
+		c.wantRows(0, helenus.Quorum, cmd, strings.Join(want, " "))
+	})
 }
 
 type filteredHistory struct{ history }
