@@ -3,6 +3,7 @@ package coord
 import (
 	"bytes"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -85,6 +86,50 @@ type voting struct {
 // CallDone implements wire.CallOwner.
 func (v *voting) CallDone(c *wire.Call) {
 	v.accepted <- c.Err == nil && c.Response.(*paxos.Vote).Accepted
+}
+
+// A repair confirms its epoch and then looks for unfinished rounds. It must find a round whose ballot has been checked
+// under the earlier metadata, however long the acceptor is paused between that check and the write.
+func TestConfirmWaitsForCheckedProposal(t *testing.T) {
+	run(t, spec{places: "dc1/r1 dc1/r2 dc1/r3", keyspaces: map[string]string{"ks": "3"}}, func(c *nodes) {
+		n := c.all[2]
+		var pause atomic.Bool
+		paused := make(chan struct{})
+		// The acceptor reads the clock just after it has checked the ballot.
+		pausing := clock.New(func() time.Time {
+			if pause.Swap(false) {
+				close(paused)
+				<-time.After(100 * time.Millisecond)
+			}
+			return time.Now()
+		})
+		acceptor := paxos.New(paxos.Options{Store: n.store, Ledger: n.coord.opts.Ledger,
+			Partitioner: token.Murmur3Partitioner{}, Clock: pausing, States: n.states, Replica: n.replica})
+		n.acceptor.Store(acceptor)
+
+		w, _ := c.newWrite(0, "ks", fmt.Sprintf("partition %d\nrow 1 live=5 v=x@5", c.key(0)))
+		m := row.ReadMutation(w.Mutation)
+		update, _ := m.Next()
+		ballot := paxos.NewBallot(time.Now().UnixMicro(), hostID(0))
+		v := &voting{accepted: make(chan bool, 1)}
+		v.call = wire.Call{Verb: paxos.VerbProposal, Owner: v, Request: &paxos.Proposal{Epoch: c.state.Epoch,
+			Ballot: ballot, Table: c.table("ks").ID, Key: keyBytes(c.key(0)), Newest: 5, Update: update}}
+		pause.Store(true)
+		c.all[0].wire.Call(n.target, &v.call)
+
+		<-paused
+		if err := n.replica.Confirm(c.Context(), c.state.Epoch); err != nil {
+			t.Fatal(err)
+		}
+		found := false
+		err := acceptor.Unfinished([]token.Range{token.Whole()}, ballot.Micros()+1, func(schema.TableID, []byte) bool {
+			found = true
+			return true
+		})
+		if accepted := <-v.accepted; err != nil || !accepted || !found {
+			t.Errorf("accepted = %t, found by the repair = %t, error %v; want both", accepted, found, err)
+		}
+	})
 }
 
 // TestPromisesAreHandedOver: a new replica accepts no round that the one whose place it takes

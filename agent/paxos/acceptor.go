@@ -166,7 +166,7 @@ func (s *prepareOp) promise() {
 	}
 	// A promise normally stays in memory. This one is written to system.paxos, either because the clock could not
 	// persist its bound on ballots, or because the partition may soon have a single replica.
-	s.a.persist(s.m.Epoch, s.a.opts.Ledger.promise(s.command.Table.ID, s.command.Keys[0].Bytes, s.m.Ballot),
+	s.a.persist(s.m.Epoch, s.a.opts.Ledger.promise(s.command.Table.ID, s.command.Keys[0].Bytes, s.m.Ballot), nil,
 		func(err error) {
 			if err != nil {
 				s.end(err)
@@ -385,10 +385,10 @@ type persistOp struct {
 // WriteDone implements replica.WriteOwner.
 func (k *persistOp) WriteDone(w *replica.LocalWrite) { k.done(w.Err) }
 
-// persist writes a mutation durably on this node.
-func (a *Acceptor) persist(planned meta.Epoch, mutation []byte, done func(err error)) {
+// persist writes a mutation durably on this node. check may be nil; see replica.LocalWrite.Check.
+func (a *Acceptor) persist(planned meta.Epoch, mutation []byte, check func() error, done func(err error)) {
 	k := &persistOp{done: done}
-	k.write = replica.LocalWrite{Epoch: planned, Mutation: mutation, Durable: true, Owner: k}
+	k.write = replica.LocalWrite{Epoch: planned, Mutation: mutation, Durable: true, Check: check, Owner: k}
 	a.opts.Replica.Write(&k.write)
 }
 
@@ -433,22 +433,31 @@ func (s *proposeOp) accept(err error) {
 		s.end(err)
 		return
 	}
+	// The round is synced before the vote is sent. Otherwise a restart could erase it from its majority, and a later
+	// read would miss an acknowledged write.
+	s.a.persist(s.m.Epoch, s.mutation(), s.checkBallot, s.end)
+}
+
+// supersededError refuses a proposal whose ballot is not after later.
+type supersededError struct{ later Ballot }
+
+func (e *supersededError) Error() string { return "the ballot has been superseded" }
+
+// checkBallot decides whether the round may be stored. It runs inside the fence of that write. Outside of it, a repair
+// could begin after the check and look for unfinished rounds before the write, and would miss this one.
+func (s *proposeOp) checkBallot() error {
 	// The ballot must be later than the repair times as well as the stored round. A repair has to finish every round
 	// before its time, so one that is accepted afterwards could resurrect a row whose tombstone has been purged.
 	if latest := s.a.latest(s.m.Table, s.m.Key, &s.before); !s.m.Ballot.After(latest) {
-		s.refuse(latest)
-		return
+		return &supersededError{latest}
 	}
 	if s.before.promised.After(s.m.Ballot) {
-		s.refuse(s.before.promised)
-		return
+		return &supersededError{s.before.promised}
 	}
 	// The timestamp is noted before the vote is sent. Otherwise a plain write that follows the acknowledged LWT could
 	// be accepted with a lower timestamp, and would lose to it.
 	s.a.note(s.m)
-	// The round is synced before the vote is sent. Otherwise a restart could erase it from its majority, and a later
-	// read would miss an acknowledged write.
-	s.a.persist(s.m.Epoch, s.mutation(), s.end)
+	return nil
 }
 
 // aheadMax is how far a timestamp may be ahead of the clock and still force later writes to use a greater one. A
@@ -493,6 +502,10 @@ func (s *proposeOp) refuse(later Ballot) {
 }
 
 func (s *proposeOp) end(err error) {
+	if superseded, ok := errors.AsType[*supersededError](err); ok {
+		s.refuse(superseded.later)
+		return
+	}
 	s.a.promises.leave(s.at)
 	if err != nil {
 		s.a.opts.Panics.Note(err, "paxos")

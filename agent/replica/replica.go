@@ -49,8 +49,11 @@ type LocalWrite struct {
 	// Deadline is when another node stops waiting for the write, or zero. It limits only the wait for the partition
 	// locks of a table with views, after which the write fails with ReasonTimeout; see lockDeadline.
 	Deadline time.Time
-	Owner    WriteOwner
-	Err      error
+	// Check, if set, is called before the write is applied, and rejects it by returning an error. It runs inside the
+	// fence, so Confirm waits for a write that was checked against older metadata. It must not block.
+	Check func() error
+	Owner WriteOwner
+	Err   error
 
 	replica  *Replica
 	streamed bool  // the mutation comes from SSTables that are being ingested
@@ -213,7 +216,11 @@ func (r *Replica) Write(w *LocalWrite) {
 		w.Owner.WriteDone(w)
 		return
 	}
-	if w.Err = r.checkNewer(w); w.Err != nil {
+	w.Err = r.checkNewer(w)
+	if w.Err == nil && w.Check != nil {
+		w.Err = w.Check()
+	}
+	if w.Err != nil {
 		r.fence.leave(w.counter)
 		w.Owner.WriteDone(w)
 		return
