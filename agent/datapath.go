@@ -69,6 +69,8 @@ func openDataPath(r *platform.Resources, c *cluster.Cluster, s storage, opened *
 		StartedMicros: c.Clock.Now().UnixMicro(),
 		Now:           c.Clock.Now,
 		Panics:        r.Panics,
+
+		ScannedRowsMax: r.Thresholds.ScannedRows,
 	})
 	opened.replica = d.replica
 	d.catalog = catalog.New(catalog.Options{
@@ -145,6 +147,8 @@ func openDataPath(r *platform.Resources, c *cluster.Cluster, s storage, opened *
 
 		MutationBytesMax: d.store.MutationBytesMax(),
 		RowBytesMax:      r.RowBytesMax(),
+		ResponseBytes:    r.Thresholds.ResponseBytes,
+		RereadRows:       r.Thresholds.RereadRows,
 	})
 	d.replica.Connect(d.coord, d.coord.Batchlog(), d.hints)
 	d.hints.Connect(d, d.coord.Batchlog())

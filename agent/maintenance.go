@@ -47,7 +47,7 @@ func newMaintenance(r *platform.Resources, c *cluster.Cluster, d *dataPath, serv
 		Replica:   d.replica,
 		Throttle:  c.ThrottleStream,
 		Waits:     r.Trouble.Raise,
-		UnitBytes: r.StreamUnitBytes,
+		UnitBytes: r.Thresholds.StreamUnitBytes,
 		Panics:    r.Panics,
 		Log:       log,
 	})

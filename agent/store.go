@@ -125,6 +125,7 @@ func storeOptions(r *platform.Resources, c *cluster.Member) store.Options {
 		TombstonesWarn:           func() int { return r.Settings.Config().TombstoneWarn },
 		Backups:                  cfg.IncrementalBackups,
 		SnapshotBeforeCompaction: cfg.SnapshotBeforeCompaction,
+		Thresholds:               r.Thresholds.Store,
 	}
 }
 

@@ -476,7 +476,7 @@ func (t *table) isTaken(id sstable.ID) bool {
 func (o *Options) compactionOptions(def *schema.Table) (compact.Options, error) {
 	parsed, err := compact.ParseOptions(def.Options.Compaction)
 	if parsed.Strategy != compact.UnifiedStrategy { // which has its own options for that
-		parsed.ShardBytes = cmp.Or(o.shardBytes, shardBytes)
+		parsed.ShardBytes = cmp.Or(o.ShardBytes, shardBytes)
 	}
 	if o.tableBytes > 0 {
 		parsed.TableBytes = o.tableBytes

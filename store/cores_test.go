@@ -115,7 +115,7 @@ func TestFlushInParts(t *testing.T) {
 		fs := vfstest.NewMem()
 		change := func(o *Options) {
 			withWorkers(16)(o)
-			o.Scheduler, o.flushPartBytes = flushes.scheduler(), 1
+			o.Scheduler, o.FlushPartBytes = flushes.scheduler(), 1
 		}
 		s, def := openTiny(t, fs, change)
 		keys := 0
@@ -189,7 +189,7 @@ func TestTablesShareFlushThreads(t *testing.T) {
 			s, first := openTiny(t, vfstest.NewMem(), func(o *Options) {
 				withWorkers(16)(o)
 				o.Scheduler = flushes.scheduler()
-				o.flushPartBytes = 1
+				o.FlushPartBytes = 1
 				o.FlushThreads = given
 			})
 			defer s.Close()

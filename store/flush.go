@@ -367,7 +367,7 @@ func (t *table) partsFor(g *tableMemtable) int {
 
 // fullParts returns how many times a memtable holds flushPartBytes.
 func (t *table) fullParts(g *tableMemtable) int {
-	return int(g.memtable.Bytes() / cmp.Or(t.store.opts.flushPartBytes, flushPartBytes))
+	return int(g.memtable.Bytes() / cmp.Or(t.store.opts.FlushPartBytes, flushPartBytes))
 }
 
 // flushMemtable writes one memtable and publishes its SSTables. The commit log must durably discard the memtable's

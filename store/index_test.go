@@ -41,9 +41,9 @@ type indexed struct {
 func (h *indexed) options() Options {
 	o := tiny(h.mem, commitlog.Group, h.r)
 	o.ManualCompaction = true
-	o.sortedEntriesMax = 512 << 10
+	o.IndexSortBytes = 512 << 10
 	o.manualIndexing = h.manual
-	o.indexFanout = h.fanout
+	o.IndexFanout = h.fanout
 	return o
 }
 
@@ -280,8 +280,8 @@ func TestManyEntries(t *testing.T) {
 	h := &indexed{t: t, r: rand.New(rand.NewPCG(1, 32)), mem: vfstest.NewMem(), def: definition(t, 0, 864000), epoch: 1}
 	o := h.options()
 	o.MemtableBytes = 64 << 20
-	o.sortedEntriesMax = 128 << 10
-	o.indexFanout = 2
+	o.IndexSortBytes = 128 << 10
+	o.IndexFanout = 2
 	o.manualIndexing = true
 	runs, runsMax := 0, 0
 	o.FS = vfstest.NewFaulty(o.FS, func(op vfstest.Op) vfstest.Fault {

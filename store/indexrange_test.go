@@ -50,7 +50,7 @@ func roomy(fs vfs.FS) Options {
 	o.CommitLog.SegmentSize = 4 << 20
 	o.CommitLog.BufferSize = 1 << 20
 	o.CacheBytes = 32 << 20
-	o.pieceBytes = 0
+	o.PieceBytes = 0
 	return o
 }
 
@@ -93,7 +93,7 @@ func TestIndexPageCost(t *testing.T) {
 		must(t, err)
 		def.Indexes = []schema.Index{{Name: "by_v", Column: "v"}}
 		o := roomy(vfstest.NewMem())
-		o.indexFanout, o.sortedEntriesMax = fanout, 16<<10 // several runs per bucket
+		o.IndexFanout, o.IndexSortBytes = fanout, 16<<10 // several runs per bucket
 		s, err := Open(o, schemaOf(def.Finish()), 1)
 		must(t, err)
 		must(t, s.table(def.ID).buildIndexes(t.Context(), nil, nil))

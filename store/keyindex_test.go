@@ -29,7 +29,7 @@ func TestKeyIndexes(t *testing.T) {
 		}
 		def.Finish()
 		o := tiny(vfstest.NewMem(), commitlog.Group, r)
-		o.ManualCompaction, o.indexFanout = true, int64(seed%2)
+		o.ManualCompaction, o.IndexFanout = true, int64(seed%2)
 		s, err := Open(o, schemaOf(def), 1)
 		must(t, err)
 		used := 0

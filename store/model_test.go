@@ -259,8 +259,8 @@ func tiny(fs vfs.FS, mode commitlog.Mode, r *rand.Rand) Options {
 				b[i] = byte(r.Uint32())
 			}
 		},
-		testHooks: testHooks{pieceBytes: 8}, // nearly every row comes in pieces of one cell
-		Budget:    budget.New("node", 1<<30), MemtableBytes: 300 << 10, CacheBytes: 1 << 20, LogBytesMax: 48 << 10,
+		Thresholds: Thresholds{PieceBytes: 8}, // nearly every row comes in pieces of one cell
+		Budget:     budget.New("node", 1<<30), MemtableBytes: 300 << 10, CacheBytes: 1 << 20, LogBytesMax: 48 << 10,
 		CommitLog: commitlog.Options{Mode: mode, SegmentSize: 16 << 10, BlockSize: 1024, BufferSize: 4096,
 			FreeSegmentsMax: 2, PreparePause: -1}}
 }

@@ -109,7 +109,7 @@ func TestNearest(t *testing.T) {
 		r := rand.New(rand.NewPCG(seed, 51))
 		def := vectorTable(t, dimension)
 		o := tiny(vfstest.NewMem(), commitlog.Group, r)
-		o.ManualCompaction, o.sortedEntriesMax = true, int64(seed%2)<<11 // several segments per SSTable
+		o.ManualCompaction, o.IndexSortBytes = true, int64(seed%2)<<11 // several segments per SSTable
 		s, err := Open(o, schemaOf(def), 1)
 		must(t, err)
 		for i := range 400 {

@@ -181,7 +181,7 @@ func TestOlderSSTablesAreSkipped(t *testing.T) {
 	must(t, err)
 	def.Keyspace, def.Name = "ks", "t"
 	o := tiny(vfstest.NewMem(), commitlog.Group, rand.New(rand.NewPCG(1, 1)))
-	o.pieceBytes = 0
+	o.PieceBytes = 0
 	o.ManualCompaction = true
 	s, err := Open(o, schemaOf(def), 1)
 	must(t, err)

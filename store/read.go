@@ -36,7 +36,7 @@ const pagesMax = 8
 // segment makes it smaller, as it does mutations.
 func (s *Store) PieceBytes() int {
 	segment := cmp.Or(s.opts.CommitLog.SegmentSize, math.MaxInt32)
-	return cmp.Or(s.opts.pieceBytes, min(row.PieceBytes, segment/32))
+	return cmp.Or(s.opts.PieceBytes, min(row.PieceBytes, segment/32))
 }
 
 // Read starts a command. It returns merged partitions, including tombstones, in the order of Keys or in token order;

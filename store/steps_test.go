@@ -30,7 +30,7 @@ func openSharded(t *testing.T, fs vfs.FS, compactors int) (*Store, *schema.Table
 	o.ManualCompaction = true
 	o.MemtableBytes = 64 << 20
 	o.LogBytesMax = 1 << 30
-	o.shardBytes, o.Compactors = testShardBytes, compactors
+	o.ShardBytes, o.Compactors = testShardBytes, compactors
 	s, err := Open(o, schemaOf(def), 1)
 	must(t, err)
 	return s, def

@@ -99,7 +99,19 @@ type Options struct {
 	Openers int
 
 	limits sstable.Limits // Open sets WriterBytes; the rest is for tests
+	Thresholds
 	testHooks
+}
+
+// Thresholds are the sizes above which the store takes another path. Zero means the default. Tests lower them to reach
+// those paths with little data; no value may change the result of a read.
+type Thresholds struct {
+	ShardBytes     int64 // the largest SSTable that a compaction aims to write
+	FlushPartBytes int64 // the least amount of a memtable that justifies an SSTable of its own
+	PieceBytes     int   // see Store.PieceBytes
+	IndexSortBytes int64 // index.Options.SortBytes
+	IndexFanout    int64 // index.Options.Fanout
+	PointReadRows  int   // index.Options.PointReadRows
 }
 
 // testHooks are the options that only the tests of this package set.
@@ -107,13 +119,8 @@ type testHooks struct {
 	// tableBytes sets the SSTable size of leveled compaction in bytes rather than whole MiB. Zero means the
 	// table's own setting.
 	tableBytes       int64
-	shardBytes       int64 // if not 0, overrides the constant of the same name
-	sortedEntriesMax int64 // index.Options.SortBytes
-	indexFanout      int64 // index.Options.Fanout
-	manualIndexing   bool  // disables background index builds
-	flushPartBytes   int64 // if not 0, overrides the constant of the same name
-	replayBatchBytes int   // if not 0, overrides the constant of the same name
-	pieceBytes       int   // if not 0, overrides Store.PieceBytes
+	manualIndexing   bool // disables background index builds
+	replayBatchBytes int  // if not 0, overrides the constant of the same name
 }
 
 // memtableShards returns the number of shards in a memtable.
@@ -236,8 +243,9 @@ func Open(opts Options, sch *schema.Schema, epoch uint64) (*Store, error) {
 		Limits:         opts.limits,
 		MemtableBudget: s.memory.budget,
 		MemtablePools:  s.memtablePools,
-		Fanout:         opts.indexFanout,
-		SortBytes:      cmp.Or(opts.sortedEntriesMax, min(max(opts.MemtableBytes/2, 8<<20), 64<<20)),
+		Fanout:         opts.IndexFanout,
+		PointReadRows:  opts.PointReadRows,
+		SortBytes:      cmp.Or(opts.IndexSortBytes, min(max(opts.MemtableBytes/2, 8<<20), 64<<20)),
 		Scheduler:      opts.Scheduler,
 		Builders:       func() int { return s.Compactor.workers() - 1 },
 		Building:       opts.Listener.Indexing,

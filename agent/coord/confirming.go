@@ -2,9 +2,9 @@ package coord
 
 import (
 	"bytes"
+	"cmp"
 	"slices"
 
-	"helenus/internal/cql/schema"
 	"helenus/store/row"
 )
 
@@ -24,10 +24,10 @@ type confirmedMatches struct {
 // confirmMax is how many rows of a partition are read again at once.
 const confirmMax = 100
 
-func (o *mergedPart) confirmMatches(lead *schema.Column, sources []row.Partitions) row.Partitions {
-	c := &confirmedMatches{o: o, rows: lead.Kind == schema.Regular}
-	c.found = row.MergeCandidates(o.x.c.opts.Partitioner.CompareTie, o.g.command.Filter.Reversed, o.diff, sources...)
-	return c
+func (o *mergedPart) confirmMatches(sources []row.Partitions) row.Partitions {
+	c := &o.g.command
+	return &confirmedMatches{o: o, rows: c.RereadsRows(),
+		found: row.MergeCandidates(c, o.x.c.opts.Partitioner.CompareTie, o.diff, sources...)}
 }
 
 // Next implements row.Partitions.
@@ -40,10 +40,10 @@ func (c *confirmedMatches) Next() (row.Partition, error) {
 		}
 		c.part = confirmedPartition{c: c, from: p, at: p}
 		switch {
-		case c.found.InAllSources():
+		case c.found.MatchesInAllSources():
 			return &c.part, nil
 		case !c.rows:
-			// The predicate is on a static column, so a replica that does not match has left out the whole partition.
+			// The predicate is on a static column, so a replica that does not match has left out all its rows.
 			// It may have rows that no other replica returned, so all slices are read again.
 			c.part.from = nil
 			err = c.part.readAgain(c.o.g.command.Filter.Slices)
@@ -117,7 +117,7 @@ func (p *confirmedPartition) Next() (*row.Unfiltered, error) {
 func (p *confirmedPartition) confirmSome(u *row.Unfiltered) (err error) {
 	for p.again == nil {
 		var some []row.Slice
-		for len(some) < confirmMax {
+		for len(some) < cmp.Or(p.c.o.x.c.opts.RereadRows, confirmMax) {
 			if u == nil {
 				if u, err = p.from.Next(); err != nil {
 					return err

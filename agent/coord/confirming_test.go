@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -28,7 +29,7 @@ func TestFilteredHistories(t *testing.T) {
 				{Name: "w", Type: types.Native(types.Int)}, {Name: "s", Type: types.Native(types.Int), Static: true},
 				{Name: "m", Type: types.MapOf(types.Native(types.Int), types.Native(types.Text), false)}}}
 		if seed%2 == 0 {
-			s.replica = func(_ int, o *replica.Options) { o.LookedMax = 3 }
+			s.replica = func(_ int, o *replica.Options) { o.ScannedRowsMax = 3 }
 		}
 		runServing(t, s, func(c *nodes) {
 			h := &filteredHistory{history{nodes: c, r: rand.New(rand.NewPCG(seed, 22)), said: map[int][]string{}}}
@@ -83,6 +84,42 @@ func TestFirstRereadFindsNothing(t *testing.T) {
 		cmd := c.command("ks", 1)
 		cmd.Predicates = []row.Predicate{{Column: cmd.Table.Column("v"), Values: [][]byte{[]byte("a")}}}
 		c.wantRows(0, helenus.Quorum, cmd, strings.Join(want, " "))
+	})
+}
+
+// interruptedRows calls first, once, when the first responses have arrived.
+type interruptedRows struct {
+	countedRows
+	first func()
+}
+
+// Partitions implements ReadOwner.
+func (o *interruptedRows) Partitions(ps row.Partitions) error {
+	o.first()
+	return o.countedRows.Partitions(ps)
+}
+
+// A replica's static row stops matching between two responses for one partition. The query may return the partition or
+// not, but it must not return the rows that this replica deleted earlier.
+func TestStaticRowChangesBetweenResponses(t *testing.T) {
+	s := spec{places: "dc1/r1 dc1/r2", keyspaces: map[string]string{"ks": "2"},
+		columns: []ddl.ColumnDef{{Name: "s", Type: types.Native(types.Int), Static: true}},
+		change:  func(_ int, o *Options) { o.ResponseBytes = 1 }}
+	runServing(t, s, func(c *nodes) {
+		for i := range c.all {
+			c.applyAt(i, "ks", "partition 1\nstatic s=1@5\nrow 1 live=5 v=a@5\nrow 2 live=5 v=a@5")
+		}
+		c.applyAt(1, "ks", "partition 1\nrow 1 v=b@6\nrow 2 del=6/999")
+		cmd := c.command("ks", 1)
+		cmd.Predicates = []row.Predicate{{Column: cmd.Table.Column("s"), Values: [][]byte{keyBytes(1)}}}
+		o := &interruptedRows{countedRows{c: cmd, done: make(chan struct{}, 1)},
+			sync.OnceFunc(func() { c.applyAt(1, "ks", "partition 1\nstatic s=2@7") })}
+		r := &Read{State: c.state, Consistency: helenus.All, Command: cmd, Done: o}
+		c.all[0].coord.Read(r)
+		<-o.done
+		if r.Err != nil || o.rows > 1 {
+			t.Errorf("got %d rows and error %v, want at most the row that was not deleted", o.rows, r.Err)
+		}
 	})
 }
 

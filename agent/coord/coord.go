@@ -83,6 +83,10 @@ type Options struct {
 	Log         *slog.Logger   // nil: nothing is logged
 	// Scheduler paces the merging of long responses. It may be nil.
 	Scheduler *elastic.Scheduler
+	// ResponseBytes is the size at which a replica ends a response, and RereadRows overrides confirmMax. Zero means the
+	// defaults; tests set them.
+	ResponseBytes int
+	RereadRows    int
 }
 
 // Coordinator sends requests to replicas and counts their responses. It is safe for concurrent use.

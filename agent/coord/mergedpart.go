@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"helenus/agent/replica"
+	"helenus/internal/cql/schema"
 	"helenus/store/row"
 )
 
@@ -201,8 +202,8 @@ func (o *mergedPart) merge(ps []row.Partitions) row.Partitions {
 	var merged row.Partitions
 	// A replica that filters by a column leaves out its newer version of a row if that no longer matches. A plain merge
 	// would then return another replica's stale version.
-	if lead := g.command.LeadColumn(); lead != nil {
-		merged = o.confirmMatches(lead, ps)
+	if g.command.LeadColumn() != nil {
+		merged = o.confirmMatches(ps)
 	} else {
 		merged = row.Resolve(tie, g.command.Filter.Reversed, o.diff, ps...)
 	}
@@ -462,6 +463,13 @@ func (p *replicaRowsPart) fetchMore(after, values []byte) error {
 	if s.o.g.dataReplica >= 0 && s.o.g.contacts.blockFor > 1 {
 		g, err = s.o.x.readMore(c, s.o.mayWait, nil)
 	} else {
+		// This replica's static row matched when it returned the partition. If a write has changed that since, the
+		// replica would return nothing more, and the merge would go on without its tombstones.
+		if c.MultiReplica && !c.RereadsRows() {
+			c.Predicates = slices.DeleteFunc(slices.Clone(c.Predicates), func(p row.Predicate) bool {
+				return p.Column.Kind == schema.Static || p.Column.Kind == schema.Regular
+			})
+		}
 		g, err = s.ask(c)
 	}
 	if err != nil {

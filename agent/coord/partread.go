@@ -1,6 +1,7 @@
 package coord
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"time"
@@ -158,7 +159,8 @@ func (g *partRead) prepareCallLocked(i int, data bool) *replicaCall {
 	// In the first round, the replica that sends data is asked for a digest too. Otherwise its data would be accepted
 	// without being compared with the other replicas.
 	s.request = replica.ReadRequest{Epoch: g.x.r.State.Epoch, Data: data, Digest: !g.full && g.contacts.blockFor > 1,
-		Traced: s.trace != nil, BytesMax: g.bytesMax, Command: g.encoded, AllTombstones: g.x.r.from != nil}
+		Traced: s.trace != nil, BytesMax: cmp.Or(g.c.opts.ResponseBytes, g.bytesMax), Command: g.encoded,
+		AllTombstones: g.x.r.from != nil}
 	s.sent = time.Now()
 	s.call.Verb = g.verb
 	s.call.Request = &s.request

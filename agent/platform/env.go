@@ -22,6 +22,7 @@ import (
 	"helenus/internal/meta"
 	"helenus/internal/metrics"
 	"helenus/internal/vfs"
+	"helenus/store"
 )
 
 // Net is the network of a node.
@@ -78,10 +79,20 @@ type Env struct {
 	// FeatureLevel is the level that this node claims to support; 0 means meta.CurrentLevel. Tests of
 	// rolling upgrades set it.
 	FeatureLevel meta.Level
-	// StreamUnitBytes is stream.Options.UnitBytes, for tests.
-	StreamUnitBytes int64
+	// Thresholds are zero except in tests.
+	Thresholds Thresholds
 	// Origins has each setting as it was loaded, with its origin, for system_views.settings.
 	Origins []config.Origin
+}
+
+// Thresholds are the sizes above which a node takes another path, such as a second request. Zero means the default.
+// The simulation lowers them to reach those paths with little data. No value may change what a client sees.
+type Thresholds struct {
+	StreamUnitBytes int64 // stream.Options.UnitBytes
+	ScannedRows     int   // replica.Options.ScannedRowsMax
+	ResponseBytes   int   // coord.Options.ResponseBytes
+	RereadRows      int   // coord.Options.RereadRows
+	Store           store.Thresholds
 }
 
 // Machine returns what the automatic settings derive from. It uses only FS, Cores, MemoryBytes and OpenFilesMax.

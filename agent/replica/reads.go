@@ -267,7 +267,7 @@ func (s *servedRead) Partitions(ps row.Partitions) error {
 		MessageBytesMax: s.r.MessageBytesMax(s.request),
 		GCBefore:        s.state.GCBefore(c.Table, c.Now),
 		TombstonesMax:   tombstonesMax,
-		LookedMax:       s.r.opts.LookedMax,
+		ScannedRowsMax:  s.r.opts.ScannedRowsMax,
 	})
 }
 

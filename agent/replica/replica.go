@@ -102,9 +102,9 @@ type Options struct {
 	// TombstonesMax returns how many tombstones a read for a coordinator may scan before it fails. If it is nil or
 	// returns 0, there is no limit.
 	TombstonesMax func() int
-	// LookedMax is how many rows a read may test against its predicates before it ends its response. 0 means the
+	// ScannedRowsMax is how many rows a read may test against its predicates before it ends its response. 0 means the
 	// default of row.ResponseOptions.
-	LookedMax int
+	ScannedRowsMax int
 	// StartedMicros is when this node was started, by its clock.
 	StartedMicros int64
 	// Now returns the cluster's time. If it is nil, no timestamp counts as being in the future.

@@ -2,6 +2,7 @@ package index
 
 import (
 	"bytes"
+	"cmp"
 	"math"
 	"slices"
 
@@ -37,11 +38,10 @@ func (t *Set) indexesFor(c *row.Command, n int) (out []*Index) {
 			continue
 		}
 		for _, x := range t.All() {
-			// When several replicas are read and the command has no lead predicate (see row.Command.LeadColumn), the
-			// coordinator merges the responses without a second read. Each replica must therefore return the static row
-			// of every matching partition in its first response. An index on a clustering column cannot provide that:
-			// it has no entry for a partition in which this replica has only a static row.
-			missesStatics := x.OfClustering() && c.MultiReplica && len(c.Table.Statics) > 0 && c.LeadColumn() == nil
+			// Unless the coordinator reads rows again, each replica must return the static row of every matching
+			// partition in its first response. An index on a clustering column cannot provide that: it has no entry for
+			// a partition in which this replica has only a static row.
+			missesStatics := x.OfClustering() && c.MultiReplica && len(c.Table.Statics) > 0 && !c.RereadsRows()
 			if !x.Serves(p) || missesStatics {
 				continue
 			}
@@ -120,7 +120,7 @@ func (r *Cursor) newEntryFinder(x *Index) *entryFinder {
 // although they have no matching row here. Another replica may have missed the deletion and still return a deleted row.
 // If the coordinator does not read that row again from all replicas, it learns of the deletion only from this response.
 func (f *entryFinder) needsDeletions() bool {
-	return f.x.OfClustering() && f.r.from.Command.MultiReplica && f.r.from.Command.LeadColumn() == nil
+	return f.x.OfClustering() && f.r.from.Command.MultiReplica && !f.r.from.Command.RereadsRows()
 }
 
 // findEntries returns the entries in the order of tokens, or nil if there are none.
@@ -308,9 +308,10 @@ func (r *Cursor) Next(filter *row.Filter) (k row.Key, ok bool, err error) {
 // entries than it needs, because the page may end long before the partition does.
 func (r *Cursor) filterPartition(k row.Key, filter *row.Filter) error {
 	byName := !r.x.OfPartitions() && len(r.from.Command.Table.Clustering) > 0
+	rowsMax := cmp.Or(r.t.storage.opts.PointReadRows, pointReadRowsMax)
 	within := filter.Slices
 	r.slices = r.slices[:0]
-	for byName && len(r.slices) < pointReadRowsMax && r.hasNext && bytes.Equal(r.nextEntry.Key.Bytes, k.Bytes) {
+	for byName && len(r.slices) < rowsMax && r.hasNext && bytes.Equal(r.nextEntry.Key.Bytes, k.Bytes) {
 		order := r.nextEntry.Order
 		// An entry without a clustering refers to the whole partition, so no rows can be left out.
 		byName = len(order) > 0
@@ -324,9 +325,9 @@ func (r *Cursor) filterPartition(k row.Key, filter *row.Filter) error {
 	if byName {
 		filter.Slices = r.slices
 	}
-	if byName && len(r.slices) == pointReadRowsMax {
-		last := r.slices[pointReadRowsMax-1]
-		filter.Slices = slices.Clip(r.slices[:pointReadRowsMax-1])
+	if byName && len(r.slices) == rowsMax {
+		last := r.slices[rowsMax-1]
+		filter.Slices = slices.Clip(r.slices[:rowsMax-1])
 		for _, s := range within {
 			if len(s.End) > 0 && bytes.Compare(s.End, last.Start) <= 0 {
 				continue

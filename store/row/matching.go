@@ -40,6 +40,24 @@ func (c *Command) TestsOnReplica(i int) bool {
 	}
 }
 
+// appendReplicaPredicates appends the predicates that a replica evaluates.
+func (c *Command) appendReplicaPredicates(dst []Predicate) []Predicate {
+	for i, p := range c.Predicates {
+		if c.TestsOnReplica(i) {
+			dst = append(dst, p)
+		}
+	}
+	return dst
+}
+
+// RereadsRows reports whether the coordinator reads a row again by key if only some replicas return it. That is so if
+// the lead column is a regular one. Otherwise the coordinator merges the responses as they are, so each must have
+// everything in a matching partition that can affect the result: the static row, the rows and all deletions.
+func (c *Command) RereadsRows() bool {
+	lead := c.LeadColumn()
+	return lead != nil && lead.Kind == schema.Regular
+}
+
 // WithoutPredicates returns a copy of c for a replica that cannot evaluate the predicates and must return all rows. If
 // c has predicates, the copy has no limits either, because the limits count only matching rows.
 func (c *Command) WithoutPredicates() Command {
@@ -93,15 +111,9 @@ func (m *predicateFilter) reset(ps *purgedPartitions, c *Command, o *ResponseOpt
 	m.c = c
 	m.scanned = 0
 	m.tombstones = 0
-	m.rows = false
-	m.tombstonesMax, m.scannedMax = o.TombstonesMax, cmp.Or(o.LookedMax, scannedRowsMax)
-	m.own = m.own[:0]
-	for i, p := range c.Predicates {
-		if c.TestsOnReplica(i) {
-			m.own = append(m.own, p)
-			m.rows = m.rows || p.Column.Kind == schema.Regular
-		}
-	}
+	m.tombstonesMax, m.scannedMax = o.TombstonesMax, cmp.Or(o.ScannedRowsMax, scannedRowsMax)
+	m.own = c.appendReplicaPredicates(m.own[:0])
+	m.rows = slices.ContainsFunc(m.own, func(p Predicate) bool { return p.Column.Kind == schema.Regular })
 	m.test = evaluator{t: c.Table, now: c.Now, predicates: m.own, parts: m.test.parts}
 }
 

@@ -3,6 +3,7 @@ package row
 import (
 	"bytes"
 	"cmp"
+	"slices"
 
 	"helenus/internal/assert"
 )
@@ -176,13 +177,17 @@ func (m *partitionsMerger) pop() {
 // replica returned it. A row that some replica left out may have a newer version there that does not match, so the
 // coordinator must read it again.
 type Candidates struct {
-	m   partitionsMerger
-	all bool
+	m    partitionsMerger
+	test evaluator // of the predicates that the replicas evaluate
+	all  bool
 }
 
-// MergeCandidates merges two or more sources, like Resolve. diff may be nil.
-func MergeCandidates(tie func(a, b []byte) int, reversed bool, diff *RepairDiff, sources ...Partitions) *Candidates {
-	return &Candidates{m: *mergePartitions(tie, reversed, diff, sources)}
+// MergeCandidates merges two or more responses to c, like Resolve. diff may be nil.
+func MergeCandidates(c *Command, tie func(a, b []byte) int, diff *RepairDiff, sources ...Partitions) *Candidates {
+	return &Candidates{
+		m:    *mergePartitions(tie, c.Filter.Reversed, diff, sources),
+		test: evaluator{t: c.Table, now: c.Now, predicates: c.appendReplicaPredicates(nil)},
+	}
 }
 
 // Next implements Partitions.
@@ -192,8 +197,13 @@ func (f *Candidates) Next() (Partition, error) {
 	return p, err
 }
 
-// InAllSources reports whether every source has the current partition.
-func (f *Candidates) InAllSources() bool { return f.all }
+// MatchesInAllSources reports whether every source has the current partition, with a key and a static row that satisfy
+// the predicates. Only then has every replica looked at the partition's rows. A replica also returns a partition that
+// does not match, without its rows, to mark where its scan has stopped.
+func (f *Candidates) MatchesInAllSources() bool {
+	return f.all && !slices.ContainsFunc(f.m.current,
+		func(p Partition) bool { return !f.test.partition(p.Key(), p.StaticRow()) })
+}
 
 // RowInAllSources reports whether every source has the current row.
 func (f *Candidates) RowInAllSources() bool {

@@ -36,8 +36,8 @@ type ResponseOptions struct {
 	MessageBytesMax int
 	// TombstonesMax fails a read that scans more tombstones than this. Zero means no limit.
 	TombstonesMax int
-	// LookedMax ends a response after this many rows have been tested against the predicates. Zero means 100,000.
-	LookedMax int
+	// ScannedRowsMax ends a response after this many rows have been tested against the predicates. Zero means 100,000.
+	ScannedRowsMax int
 }
 
 // Response is one replica's result for a Command: the encoded data, a digest of it, or both.

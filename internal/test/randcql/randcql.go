@@ -1,5 +1,5 @@
-// Package randcql generates random CQL tables and statements for tests that compare Helenus with a real Cassandra.
-// Some of the statements are invalid on purpose.
+// Package randcql generates random CQL tables and statements for tests that compare Helenus with a real Cassandra,
+// or a cluster whose replicas differ with a single node. Some of the statements are invalid on purpose.
 package randcql
 
 import (
@@ -31,6 +31,8 @@ type Generator struct {
 	// varied is set if the tables are made for their SSTables: types are nested, values come from the whole range of
 	// their type, and there are more partitions. legacy restricts the types to those of Cassandra 3.11.
 	varied, legacy bool
+	// dense is set by NewDense.
+	dense bool
 	// base is what timestamps count from: long ago, shortly ago or in the future.
 	base int64
 	// Wild is set if some timestamps are far from the others. No column is dropped then, because Cassandra loses some
@@ -127,6 +129,9 @@ func (c *Generator) typ() *types.Type {
 	if c.Counting {
 		return types.Native(types.Counter)
 	}
+	if c.dense && c.Some(50) {
+		return c.scalar(keyKinds[:3]) // filters on these match most often
+	}
 	frozen := c.Compact || c.Some(25)
 	if c.varied && c.Some(15) {
 		return c.nested(frozen)
@@ -161,14 +166,14 @@ func (c *Generator) Table() string {
 	if c.Some(30) {
 		c.Spelling["t"] = `"T_1"`
 	}
-	c.Conditional = c.Some(20)
-	c.Counting = !c.Conditional && c.Some(8)
+	c.Conditional = c.Some(20) && !c.dense
+	c.Counting = !c.Conditional && c.Some(8) && !c.dense
 	c.Compact = c.Some(12)
 	var partition, clustering, order, defs []string
 	for i := range 1 + c.IntN(2) {
 		partition = append(partition, c.column(fmt.Sprintf("p%d", i), c.keyType(keyKinds[:5]), schema.PartitionKey))
 	}
-	for i := range c.IntN(4) {
+	for i := range c.columnCount(4) {
 		name := c.column(fmt.Sprintf("c%d", i), c.keyType(keyKinds), schema.Clustering)
 		clustering = append(clustering, name)
 		col := &c.columns[len(c.columns)-1]
@@ -178,7 +183,7 @@ func (c *Generator) Table() string {
 			order = append(order, name+" ASC")
 		}
 	}
-	for i := range c.IntN(3) {
+	for i := range c.columnCount(3) {
 		if len(clustering) > 0 && !c.Compact {
 			c.column(fmt.Sprintf("s%d", i), c.typ(), schema.Static)
 		}
@@ -202,6 +207,8 @@ func (c *Generator) Table() string {
 		", ") + ", PRIMARY KEY (" + strings.Join(append([]string{key}, clustering...), ", ") + "))"
 	if c.varied {
 		text += " WITH compression = " + c.compression()
+	} else if c.dense {
+		text += " WITH compaction = {'class': '" + c.Pick("SizeTiered", "Leveled", "Unified") + "CompactionStrategy'}"
 	} else {
 		// Cassandra flushes and compacts by itself, we when told.
 		text += " WITH memtable_flush_period_in_ms = " + c.Pick("2000",
@@ -445,6 +452,11 @@ func (c *Generator) values(n int, t *types.Type) string {
 }
 
 func (c *Generator) scalarValue(t *types.Type) string {
+	if c.dense {
+		if v := c.denseValue(t); v != "" {
+			return v
+		}
+	}
 	if c.varied && c.Some(40) {
 		if v := c.rareValue(t); v != "" {
 			return v
@@ -561,6 +573,9 @@ func (c *Generator) using() string {
 // Write is an INSERT, an UPDATE or a DELETE.
 func (c *Generator) Write() string {
 	c.same = nil
+	if c.dense && c.Some(15) {
+		return c.removeRange()
+	}
 	if c.Counting && !c.Some(5) {
 		return c.count()
 	}
@@ -712,6 +727,8 @@ func (c *Generator) update() string {
 func (c *Generator) assignment(col column) string {
 	n, t := col.name, col.typ
 	switch {
+	case c.dense && t.Kind == types.List: // its other assignments read the list
+		return n + " = " + c.Pick("", n+" + ") + c.literal(t)
 	case t.IsCollection() && c.Some(60):
 		last := t.Elems[len(t.Elems)-1]
 		switch c.IntN(4) {
@@ -743,7 +760,8 @@ func (c *Generator) remove() string {
 		for range 1 + c.IntN(2) {
 			col := c.any(schema.Regular, schema.Static)
 			text := col.name
-			if col.typ.IsCollection() && c.Some(60) {
+			readsList := c.dense && col.typ.Kind == types.List
+			if col.typ.IsCollection() && c.Some(60) && !readsList {
 				text += "[" + c.literal(col.typ.Elems[0]) + "]"
 			}
 			what = append(what, text)

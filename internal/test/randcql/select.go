@@ -26,7 +26,7 @@ func (c *Generator) Read() string {
 		if c.Some(50) {
 			text += ", " + c.any(schema.Static).name
 		}
-	case c.Some(15):
+	case c.Some(15), c.dense && c.Some(60):
 		text += "*"
 	default:
 		var all []string
@@ -172,6 +172,9 @@ func (c *Generator) restrictions() string {
 
 // where is a WHERE clause, and whether it may need ALLOW FILTERING.
 func (c *Generator) where() (text string, filtering bool) {
+	if c.dense && c.Some(65) {
+		return c.filters(), true
+	}
 	filtering = c.Some(10)
 	if len(c.indexes) > 0 && c.Some(35) {
 		text = c.found()

@@ -5,12 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"slices"
 	"time"
 
 	"helenus"
+	"helenus/agent/platform"
 	"helenus/internal/cql/client"
 	"helenus/internal/meta"
+	"helenus/store"
 )
 
 // Layout describes the cluster that NewCluster creates.
@@ -25,6 +28,27 @@ type Layout struct {
 	Managed bool
 	// FeatureLevel is the level that the nodes claim to support; 0 means the current one.
 	FeatureLevel meta.Level
+	Thresholds   platform.Thresholds // of all nodes; see RandomThresholds
+}
+
+// RandomThresholds lowers each threshold with a probability of one half, to a value that a few small rows exceed. The
+// idea is that of BUGGIFY in FoundationDB.
+func RandomThresholds(r *rand.Rand) platform.Thresholds {
+	upTo := func(most int) int { return r.IntN(2) * (1 + r.IntN(most)) }
+	return platform.Thresholds{
+		StreamUnitBytes: int64(upTo(8 << 10)),
+		ScannedRows:     upTo(8),
+		ResponseBytes:   upTo(300),
+		RereadRows:      upTo(4),
+		Store: store.Thresholds{
+			ShardBytes:     int64(upTo(2 << 10)),
+			FlushPartBytes: int64(upTo(4 << 10)),
+			PieceBytes:     upTo(256),
+			IndexSortBytes: int64(upTo(4 << 10)),
+			IndexFanout:    int64(upTo(3)),
+			PointReadRows:  upTo(4),
+		},
+	}
 }
 
 // seedsMax is the maximum number of seed nodes.
@@ -46,6 +70,7 @@ func (s *Sim) NewCluster(l Layout) ([]*Node, error) {
 		n, err := s.NewNode(Options{
 			Name:         fmt.Sprint("n", i+1),
 			FeatureLevel: l.FeatureLevel,
+			Thresholds:   l.Thresholds,
 			Address:      address(i),
 			Seeds:        seeds,
 			Settings:     l.Settings,

@@ -35,7 +35,7 @@ func TestSizesOnSkewedRing(t *testing.T) {
 		// Each unit of a stream has whole chunks and metadata, which would add 40% to the simulation's tiny units.
 		for _, n := range r.nodes {
 			r.stop(n)
-			n.options.StreamUnitBytes = 64 << 20
+			n.options.Thresholds.StreamUnitBytes = 64 << 20
 			r.restart(n)
 		}
 		r.awaitStable(time.Minute)

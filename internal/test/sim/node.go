@@ -97,8 +97,8 @@ type Options struct {
 	// Unscheduled runs the node on a private network without the scheduler. Use it to inspect a disk rather than to
 	// test the node.
 	Unscheduled bool
-	// StreamUnitBytes overrides streamUnitBytes.
-	StreamUnitBytes int64
+	// Thresholds are those of the agent, except that StreamUnitBytes defaults to streamUnitBytes.
+	Thresholds platform.Thresholds
 }
 
 // streamUnitBytes is small, so that the tests of data movement stream in several units.
@@ -255,23 +255,25 @@ func (n *Node) Start() error {
 	port := n.host.begin()
 	ctx, cancel := context.WithCancel(context.Background())
 	l.cancel = cancel
+	thresholds := n.options.Thresholds
+	thresholds.StreamUnitBytes = cmp.Or(thresholds.StreamUnitBytes, streamUnitBytes)
 	a, err := agent.New(n.cfg.Config, platform.Env{
-		Origins:         n.cfg.origins,
-		Reload:          func() (config.Config, error) { return n.cfg.Config, nil },
-		FS:              l.files.watch(l.fs(n.disk)),
-		Net:             port,
-		Now:             n.Now,
-		Rand:            n.rand.fill,
-		FeatureLevel:    n.options.FeatureLevel,
-		StreamUnitBytes: cmp.Or(n.options.StreamUnitBytes, streamUnitBytes),
-		Cloud:           n.options.Cloud,
-		OpenBucket:      l.openBucket,
-		Log:             slog.New(slog.NewTextHandler(&n.log, nil)),
-		Metrics:         l.metrics,
-		Build:           "sim",
-		ReadFile:        n.readFile,
-		Resolve:         n.sim.resolve,
-		Members:         gossip.NewProbes(n.sim.newRand(fmt.Sprintf("members %s %d", n.name, len(n.lives))).Uint64()),
+		Origins:      n.cfg.origins,
+		Reload:       func() (config.Config, error) { return n.cfg.Config, nil },
+		FS:           l.files.watch(l.fs(n.disk)),
+		Net:          port,
+		Now:          n.Now,
+		Rand:         n.rand.fill,
+		FeatureLevel: n.options.FeatureLevel,
+		Thresholds:   thresholds,
+		Cloud:        n.options.Cloud,
+		OpenBucket:   l.openBucket,
+		Log:          slog.New(slog.NewTextHandler(&n.log, nil)),
+		Metrics:      l.metrics,
+		Build:        "sim",
+		ReadFile:     n.readFile,
+		Resolve:      n.sim.resolve,
+		Members:      gossip.NewProbes(n.sim.newRand(fmt.Sprintf("members %s %d", n.name, len(n.lives))).Uint64()),
 	})
 	if err == nil && l.dead.Load() {
 		err = errors.Join(ErrCrashed, a.Close())

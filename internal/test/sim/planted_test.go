@@ -172,6 +172,11 @@ var plants = []plant{
 		[]edit{{"store/sstable/partition.go", "Size: row.NoSize, ", ""}}},
 	{"a range tombstone stays open between slices", "reads", "internal/test/sim:^TestIndexReadsBesideRangeDeletions$",
 		[]edit{{"store/memtable/largeread.go", "if !r.open.IsLive() && r.nextMarker() != edge {", "if false {"}}},
+	{"a scan's position counts as a match", "reads", "internal/test/sim:^TestQueriesOnDivergentReplicas$",
+		[]edit{{"store/row/partitions.go", "return !f.test.partition(p.Key(), p.StaticRow())", "return false"}}},
+	{"a clustering index serves a static filter", "reads", "internal/test/sim:^TestQueriesOnDivergentReplicas$", []edit{
+		{"store/index/cursor.go", "> 0 && !c.RereadsRows()", "> 0 && c.LeadColumn() == nil"},
+		{"store/index/cursor.go", "!f.r.from.Command.RereadsRows()", "f.r.from.Command.LeadColumn() == nil"}}},
 	{
 		"later leaves stand for an earlier sum",
 		"repair 3",
