@@ -4,10 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net/netip"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
+	"helenus/internal/meta"
 	"helenus/internal/token"
 	"helenus/store/repairhash"
 	"helenus/store/sstable"
@@ -256,4 +259,33 @@ func TestReplicaChangesAfterHashing(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A node takes over ranges after a session has checked its participants, and before the repair is in the metadata,
+// where that change would abort it. The node takes no part, so no repair time may be recorded.
+func TestReplicasChangeBeforeRepairIsRecorded(t *testing.T) {
+	run(t, 3, func(c *nodes) {
+		address := netip.MustParseAddrPort("127.0.0.4:7000")
+		join := sync.OnceFunc(func() {
+			_, err := c.commit(c.Context(), meta.Register{Node: meta.Node{HostID: hostID(3), Broadcast: address,
+				Listen: address, Native: address, Datacenter: "dc1", Rack: "r1",
+				Tokens: []token.Token{token.FromInt64(5e18)}, Level: meta.CurrentLevel}})
+			if err != nil {
+				t.Error(err)
+			}
+		})
+		// The session draws its ID between the check and the commit.
+		opts := &c.all[0].repairs.opts
+		random := opts.Rand
+		opts.Rand = func(b []byte) {
+			join()
+			random(b)
+		}
+		_, err := c.all[0].repairAndRecord(c.Context(), c.session())
+		s := c.State()
+		if at := s.RepairedSince(c.def.ID, token.Whole()); err == nil || at != 0 || len(s.Repairs) > 0 {
+			t.Errorf("error %v, repair time %d and %d running repairs; want an error and neither", err, at,
+				len(s.Repairs))
+		}
+	})
 }

@@ -315,6 +315,14 @@ func (x *session) begin(ctx context.Context) (complete bool, err error) {
 		}
 		return false, err
 	}
+	// Only from now on does a change of the replicas abort the repair. One since the first check would go unnoticed,
+	// and the repair time would be recorded for a new replica that took no part.
+	if all, err = x.checkParticipants(state); err != nil {
+		return false, err
+	}
+	if complete && !all {
+		return false, helenus.Invalid("the replicas changed while the repair started: repair again")
+	}
 	x.about.Epoch = state.Epoch
 	return complete, nil
 }
