@@ -121,7 +121,8 @@ soak:
 # COVER=1 prints how much of the request path it has reached. Linux only.
 test-concurrency:
 	$(if $(COVER),rm -rf $(BIN)/cover && mkdir -p $(BIN)/cover)
-	go test ./internal/test/e2e -count=1 -timeout 3h -v -run '^TestConcurrency$$' -concurrency=$(or $(LENGTH),30s) \
+	go test ./internal/test/e2e -vet=off -count=1 -timeout 3h -v \
+		-run '^TestConcurrency$$' -concurrency=$(or $(LENGTH),30s) \
 		$(if $(COVER),-concurrency-cover=$(abspath $(BIN)/cover))
 	$(if $(COVER),go tool covdata percent -i $(BIN)/cover)
 

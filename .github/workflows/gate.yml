@@ -11,6 +11,10 @@ permissions:
 
 jobs:
   gate:
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [lint, race, threads, fuzz, test, clients] # the parts of .ci/run
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
@@ -19,5 +23,14 @@ jobs:
         with:
           go-version: "1.26"
           check-latest: true # with its security patches; go.mod names only the minimum
-      # Root may create the network namespaces that some tests need. GitHub sets CI=true.
-      - run: sudo --preserve-env env "PATH=$PATH" GOFLAGS=-buildvcs=false .ci/run
+          cache: false # its key would be the same for all parts, and only the first to finish would be saved
+      - uses: actions/cache@v4
+        with:
+          path: |
+            ~/.cache/go-build
+            ~/go/pkg/mod
+          key: go-${{ matrix.part }}-${{ hashFiles('go.sum', 'Makefile') }}
+      # Root may create the network namespaces that some tests need.
+      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" GOFLAGS=-buildvcs=false .ci/run ${{ matrix.part }}
+      # The cache is saved without root.
+      - run: sudo chown -R "$USER" ~/.cache/go-build ~/go/pkg/mod
