@@ -147,8 +147,15 @@ func openDataPath(r *platform.Resources, c *cluster.Cluster, s storage, opened *
 
 		MutationBytesMax: d.store.MutationBytesMax(),
 		RowBytesMax:      r.RowBytesMax(),
-		ResponseBytes:    r.Thresholds.ResponseBytes,
-		RereadRows:       r.Thresholds.RereadRows,
+		Observer:         r.Observer,
+		Thresholds: coord.Thresholds{
+			ResponseBytes:   r.Thresholds.ResponseBytes,
+			RetainBytes:     r.Thresholds.RetainBytes,
+			ReadRepairBytes: r.Thresholds.ReadRepairBytes,
+			RereadRows:      r.Thresholds.RereadRows,
+			SampleSize:      r.Thresholds.SampleSize,
+			InlineRows:      r.Thresholds.Store.InlineRows,
+		},
 	})
 	d.replica.Connect(d.coord, d.coord.Batchlog(), d.hints)
 	d.hints.Connect(d, d.coord.Batchlog())

@@ -107,6 +107,12 @@ func newMaintenance(r *platform.Resources, c *cluster.Cluster, d *dataPath, serv
 		Rand:   r.Rand,
 		Panics: r.Panics,
 		Log:    log,
+		Thresholds: repair.Thresholds{
+			BlockBytes:        r.Thresholds.RepairBlockBytes,
+			PageBytes:         r.Thresholds.RepairPageBytes,
+			CopyBytes:         r.Thresholds.RepairCopyBytes,
+			SegmentPartitions: r.Thresholds.RepairSegmentPartitions,
+		},
 	})
 	m.views = views.New(d.viewOptions())
 	m.restorer = newRestorer(r, c, d, m)

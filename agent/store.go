@@ -126,6 +126,7 @@ func storeOptions(r *platform.Resources, c *cluster.Member) store.Options {
 		Backups:                  cfg.IncrementalBackups,
 		SnapshotBeforeCompaction: cfg.SnapshotBeforeCompaction,
 		Thresholds:               r.Thresholds.Store,
+		Observer:                 r.Observer,
 	}
 }
 

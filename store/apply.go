@@ -244,6 +244,9 @@ func (w *PendingWrite) applyToMemtables() (err error) {
 			// must not be acknowledged.
 			return fmt.Errorf("store: apply to %s: %w", x.t.def.Load().QualifiedName(), err)
 		}
+		if o := s.opts.Observer; o != nil {
+			o.Applied(x.t.def.Load(), x.update)
+		}
 	}
 	s.stats.Writes.Add(1)
 	return nil

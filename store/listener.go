@@ -70,6 +70,12 @@ func (NopListener) Indexing(*schema.Table, int64) (func(int64), func(error)) {
 	return func(int64) {}, func(error) {}
 }
 
+// Observer lets a test see every write.
+type Observer interface {
+	// Applied is called when an encoded row.Update is in the commit log and in a memtable. It must not retain update.
+	Applied(t *schema.Table, update []byte)
+}
+
 // Cluster has what a Store must know about the cluster that it is part of. It is used from Open on.
 type Cluster interface {
 	// GCBefore returns, for each token of a table, the time in Unix seconds before which tombstones and expired data

@@ -91,7 +91,10 @@ func (r *readState) noteLength() {
 }
 
 // startMeter starts to count the rows that the read visits. The meter ends a NonBlocking read that visits too many.
-func (r *readState) startMeter() { r.meter.Start(r.c, r.mode == NonBlocking) }
+func (r *readState) startMeter() {
+	r.meter.Start(r.c, r.mode == NonBlocking)
+	r.meter.Lower(r.t.store.opts.InlineRows)
+}
 
 // metered returns a copy of f that reports the rows it visits to the read's meter.
 func (r *readState) metered(f row.Filter) *row.Filter {

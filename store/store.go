@@ -66,6 +66,7 @@ type Options struct {
 	Second   func() (second int64, jumps uint32)
 	Listener Listener // nil means NopListener
 	Cluster  Cluster  // nil means Standalone
+	Observer Observer // may be nil
 	// SetAside lets the node start even if an update in the commit log cannot be decoded. The update is saved to a file
 	// next to the log. If SetAside is false, such an update makes Open fail.
 	SetAside bool
@@ -112,6 +113,9 @@ type Thresholds struct {
 	IndexSortBytes int64 // index.Options.SortBytes
 	IndexFanout    int64 // index.Options.Fanout
 	PointReadRows  int   // index.Options.PointReadRows
+	ExhaustiveRows int   // index.Options.ExhaustiveRows
+	InlineRows     int   // see row.InlineRows
+	SavedHashBytes int64 // both of repairhash.Limits
 }
 
 // testHooks are the options that only the tests of this package set.
@@ -245,6 +249,8 @@ func Open(opts Options, sch *schema.Schema, epoch uint64) (*Store, error) {
 		MemtablePools:  s.memtablePools,
 		Fanout:         opts.IndexFanout,
 		PointReadRows:  opts.PointReadRows,
+		ExhaustiveRows: opts.ExhaustiveRows,
+		InlineRows:     opts.InlineRows,
 		SortBytes:      cmp.Or(opts.IndexSortBytes, min(max(opts.MemtableBytes/2, 8<<20), 64<<20)),
 		Scheduler:      opts.Scheduler,
 		Builders:       func() int { return s.Compactor.workers() - 1 },
@@ -255,7 +261,10 @@ func Open(opts Options, sch *schema.Schema, epoch uint64) (*Store, error) {
 		Log:         opts.Log,
 		Partitioner: opts.Partitioner,
 		Throttle:    opts.CompactionThrottle,
-		Limits:      repairhash.DefaultLimits,
+		Limits: repairhash.Limits{
+			RangeBytesMin:     cmp.Or(opts.SavedHashBytes, repairhash.DefaultLimits.RangeBytesMin),
+			PartitionBytesMin: cmp.Or(opts.SavedHashBytes, repairhash.DefaultLimits.PartitionBytesMin),
+		},
 	}
 	s.tables.Store(&tableSet{schema: sch, epoch: epoch, byID: map[schema.TableID]*table{}})
 	if err := s.openAll(); err != nil {

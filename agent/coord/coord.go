@@ -1,6 +1,7 @@
 package coord
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"sync/atomic"
@@ -83,10 +84,19 @@ type Options struct {
 	Log         *slog.Logger   // nil: nothing is logged
 	// Scheduler paces the merging of long responses. It may be nil.
 	Scheduler *elastic.Scheduler
-	// ResponseBytes is the size at which a replica ends a response, and RereadRows overrides confirmMax. Zero means the
-	// defaults; tests set them.
-	ResponseBytes int
-	RereadRows    int
+	Observer  lwt.Observer // also sees the writes that have no condition; may be nil
+	Thresholds
+}
+
+// Thresholds are the sizes above which a read takes another path. Zero means the default. Tests lower them to reach
+// those paths with little data; no value may change the result of a read.
+type Thresholds struct {
+	ResponseBytes   int // the size at which a replica ends a response
+	RetainBytes     int // see retainBytes
+	ReadRepairBytes int // see repairSplitBytes
+	RereadRows      int // see confirmMax
+	SampleSize      int // see row.SampleSize
+	InlineRows      int // see row.InlineRows
 }
 
 // Coordinator sends requests to replicas and counts their responses. It is safe for concurrent use.
@@ -169,6 +179,7 @@ func New(opts Options) *Coordinator {
 			Contentions: &c.stats.Contentions,
 			Unavailable: &c.stats.Unavailable,
 			RepairBytes: c.repairSplitBytes(),
+			Observer:    opts.Observer,
 		})
 	c.batchlog = batchlog.New(batchlogCluster{peers{c}},
 		batchlog.Options{
@@ -242,7 +253,8 @@ const unreservedShare = 8
 // limitLargeRows tells the replicas how much of a large row to send, if they all understand that. command may be nil.
 func (c *Coordinator) limitLargeRows(command *row.Command, s *meta.State) {
 	if command != nil && s != nil && s.Level >= meta.Level2 {
-		command.SampleSize, command.RowBytesMax = row.SampleSize, c.opts.RowBytesMax
+		command.SampleSize = cmp.Or(c.opts.SampleSize, row.SampleSize)
+		command.RowBytesMax = c.opts.RowBytesMax
 	}
 }
 

@@ -215,7 +215,9 @@ func (o *mergedPart) merge(ps []row.Partitions) row.Partitions {
 
 // repairSplitBytes returns row.RepairDiff.SplitBytes. A mutation can exceed that by one cell, which may take 4/5 of the
 // limit.
-func (c *Coordinator) repairSplitBytes() int { return c.opts.MutationBytesMax / 16 }
+func (c *Coordinator) repairSplitBytes() int {
+	return cmp.Or(c.opts.ReadRepairBytes, c.opts.MutationBytesMax/16)
+}
 
 // repairing wraps the merged partitions, and sends read repairs while the rows are still being consumed. If the repairs
 // were sent only at the end, a large read could collect a mutation that is too large to send.

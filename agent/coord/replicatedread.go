@@ -1,6 +1,7 @@
 package coord
 
 import (
+	"cmp"
 	"errors"
 	"sync"
 	"sync/atomic"
@@ -236,7 +237,7 @@ func (x *replicatedRead) hasEnough() bool {
 	for _, g := range x.partReads {
 		bytes += g.bytes()
 	}
-	return (wanted > 0 && x.rows >= wanted) || bytes >= retainBytes
+	return (wanted > 0 && x.rows >= wanted) || bytes >= cmp.Or(x.c.opts.RetainBytes, retainBytes)
 }
 
 // failure returns the first error of the parts that have completed since the previous call. If there is none, it adds
@@ -448,7 +449,7 @@ func (x *replicatedRead) isLong() bool {
 	for _, g := range x.partReads {
 		work += row.Work(g.bytes())
 	}
-	return work > row.InlineRows || x.r.Command.Costly
+	return work > cmp.Or(x.c.opts.InlineRows, row.InlineRows) || x.r.Command.Costly
 }
 
 // stream passes the rows to the owner on a new goroutine. It returns false if too many such goroutines are running.

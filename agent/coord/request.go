@@ -64,6 +64,11 @@ func (o writeOrigin) isHinted() bool { return o != fromTracing && o != fromPaxos
 // then sent even if too few replicas are alive.
 func (o writeOrigin) isDerived() bool { return o != fromClient && o != fromHint }
 
+// isClientWrite reports whether the write comes straight from a statement, and is neither a replay nor a Paxos commit.
+func (w *Write) isClientWrite() bool {
+	return w.origin == fromClient && w.late == 0 && w.Type != helenus.WriteCAS
+}
+
 // Target is a partition that a write changes.
 type Target struct {
 	Keyspace string

@@ -29,6 +29,9 @@ func (c *Coordinator) startWrite(w *Write) {
 		w.Done.WriteDone(w)
 		return
 	}
+	if c.opts.Observer != nil && w.isClientWrite() {
+		c.opts.Observer.ClientWrite(w.State, w.Mutation)
+	}
 	alone := c.isOnlyReplica(w)
 	switch {
 	case w.Type == helenus.WriteCounter && w.origin != fromCounterLeader:

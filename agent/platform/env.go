@@ -81,8 +81,19 @@ type Env struct {
 	FeatureLevel meta.Level
 	// Thresholds are zero except in tests.
 	Thresholds Thresholds
+	// Observer is nil except in tests.
+	Observer Observer
 	// Origins has each setting as it was loaded, with its origin, for system_views.settings.
 	Origins []config.Origin
+}
+
+// Observer sees the data that enters a node, so that the simulation can check that nothing else changes it. Its methods
+// are called concurrently, and must not block or retain their arguments.
+type Observer interface {
+	// ClientWrite is called with the row.Mutation of a client's statement before any replica gets it, and again for
+	// each retry. For a conditional write, it is called before the update is proposed.
+	ClientWrite(s *meta.State, mutation []byte)
+	store.Observer
 }
 
 // Thresholds are the sizes above which a node takes another path, such as a second request. Zero means the default.
@@ -90,9 +101,12 @@ type Env struct {
 type Thresholds struct {
 	StreamUnitBytes int64 // stream.Options.UnitBytes
 	ScannedRows     int   // replica.Options.ScannedRowsMax
-	ResponseBytes   int   // coord.Options.ResponseBytes
-	RereadRows      int   // coord.Options.RereadRows
-	Store           store.Thresholds
+	// These are the fields of coord.Thresholds.
+	ResponseBytes, RetainBytes, ReadRepairBytes, RereadRows, SampleSize int
+	// These are the fields of repair.Thresholds.
+	RepairBlockBytes, RepairPageBytes, RepairCopyBytes, RepairSegmentPartitions int
+
+	Store store.Thresholds
 }
 
 // Machine returns what the automatic settings derive from. It uses only FS, Cores, MemoryBytes and OpenFilesMax.

@@ -182,7 +182,7 @@ func TestChangedLargePartition(t *testing.T) {
 	run(t, 3, func(c *nodes) {
 		value := strings.Repeat("x", 4000)
 		for i, n := range c.all {
-			n.repairs.blockBytes = 40 << 10
+			n.repairs.opts.BlockBytes = 40 << 10
 			for k := range 1000 {
 				c.put(i, fmt.Sprintf("partition 0\nrow %d v=%s@5", k, value))
 				c.put(i, fmt.Sprintf("partition %d\nrow 1 v=x@5", k+1))
@@ -237,7 +237,7 @@ func TestReplicaChangesAfterHashing(t *testing.T) {
 			run(t, 3, func(cluster *nodes) {
 				value := strings.Repeat("x", 20_000)
 				for i, n := range cluster.all {
-					n.repairs.blockBytes = 10
+					n.repairs.opts.BlockBytes = 10
 					for at := range c.rows {
 						cluster.put(i, fmt.Sprintf("partition 1\nrow %d live=5 v=%s@5", at, value))
 					}

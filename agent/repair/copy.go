@@ -120,7 +120,7 @@ func (x *session) streamToEmptyReplicas(
 		if responses[i].Bytes >= responses[fullest].Bytes/copySizeRatio || !x.receives(i) {
 			continue
 		}
-		if ranges, bytes := x.held.lacking(i, fullest, x.s.Ranges); bytes >= x.r.copyBytes {
+		if ranges, bytes := x.held.lacking(i, fullest, x.s.Ranges); bytes >= int64(x.r.opts.CopyBytes) {
 			empty, lacking = append(empty, i), append(lacking, ranges)
 		}
 	}

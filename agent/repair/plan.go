@@ -101,7 +101,7 @@ func (s *segment) add(r token.Range, partitions, bytes int64) {
 func rounded(n int64) int64 { return 1 << bits.Len64(uint64(n-1)) }
 
 // segments splits large ranges and combines small ones into segments of similar size.
-func segments(ranges []token.Range, sizes []size) (out []segment) {
+func segments(ranges []token.Range, sizes []size, partitionsMax int64) (out []segment) {
 	var open segment
 	var partitions int64
 	flush := func() {
@@ -112,7 +112,7 @@ func segments(ranges []token.Range, sizes []size) (out []segment) {
 	}
 	for i, r := range ranges {
 		one := sizes[i]
-		if parts := rounded(max(one.Partitions/segmentPartitions, one.Bytes/segmentBytes) + 1); parts > 1 {
+		if parts := rounded(max(one.Partitions/partitionsMax, one.Bytes/segmentBytes) + 1); parts > 1 {
 			g := repairhash.Grid{Range: r, Leaves: int(min(parts, 1<<20))}
 			n := int64(g.Used())
 			for k := range g.Used() {
@@ -122,7 +122,7 @@ func segments(ranges []token.Range, sizes []size) (out []segment) {
 			}
 			continue
 		}
-		if partitions += one.Partitions; partitions > segmentPartitions || open.bytes+one.Bytes > segmentBytes ||
+		if partitions += one.Partitions; partitions > partitionsMax || open.bytes+one.Bytes > segmentBytes ||
 			len(open.grids) == gridsMax {
 			flush()
 			partitions = one.Partitions

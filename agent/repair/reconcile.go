@@ -41,7 +41,7 @@ func (x *session) sendDifferences(ctx context.Context, t *schema.Table, sources 
 	filter := row.Filter{Slices: row.AllRows()}
 	// Keep mutations well below the store's size limit. A mutation can exceed our limit by one cell, and
 	// max_mutation_size allows a single cell to take up 4/5 of the store's limit.
-	limit := min(sendBytes, x.r.opts.Store.MutationBytesMax()/16)
+	limit := min(sendBytes, x.r.opts.PageBytes, x.r.opts.Store.MutationBytesMax()/16)
 	lacks := &out.lacks
 	lacks.SplitBytes, lacks.Sink = limit, out
 	lacks.Reset(t, &filter, len(sources))

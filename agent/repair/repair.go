@@ -1,6 +1,7 @@
 package repair
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"sync"
@@ -136,6 +137,25 @@ type Options struct {
 	Wire      wire.Caller // sends requests to other nodes
 	// Scheduler runs the comparison of rows. It may be nil.
 	Scheduler *elastic.Scheduler
+	Thresholds
+}
+
+// Thresholds are the sizes above which a repair takes another path. Zero means the default. Tests lower them to reach
+// those paths with little data; no value may change what a repair achieves.
+type Thresholds struct {
+	BlockBytes        int // the approximate size of the blocks in which large partitions are compared
+	PageBytes         int // the approximate size of a response with rows, and the limit of a mutation
+	CopyBytes         int // see copyBytesMin
+	SegmentPartitions int // see segmentPartitions
+}
+
+func (t Thresholds) filled() Thresholds {
+	return Thresholds{
+		BlockBytes:        cmp.Or(t.BlockBytes, 128<<10),
+		PageBytes:         cmp.Or(t.PageBytes, rowsBytesMax),
+		CopyBytes:         cmp.Or(t.CopyBytes, copyBytesMin),
+		SegmentPartitions: cmp.Or(t.SegmentPartitions, segmentPartitions),
+	}
 }
 
 // Stats are the repair counters of one node.
@@ -182,9 +202,6 @@ type Repairs struct {
 	// complete hash results; a request for a sum is often followed by one for details
 	recent    recent[*repairhash.Hashes]
 	oversized recent[[]byte] // responses that are being fetched in pieces; see rowsResponse
-	// blockBytes is the approximate size of the blocks in which large partitions are compared.
-	blockBytes int
-	copyBytes  int64 // see copyBytesMin
 
 	mu      checked.Mutex // guards the fields below
 	serving int
@@ -196,17 +213,16 @@ type Repairs struct {
 
 // New returns a repair service. The caller must Close it.
 func New(opts Options) *Repairs {
+	opts.Thresholds = opts.filled()
 	r := &Repairs{
-		opts:       opts,
-		blockBytes: 128 << 10,
-		copyBytes:  copyBytesMin,
-		hashing:    semaphore.NewWeighted(int64(2 * opts.window())),
-		comparing:  semaphore.NewWeighted(comparedMax),
-		settling:   semaphore.NewWeighted(settlingMax),
-		finishing:  semaphore.NewWeighted(comparedMax),
-		running:    map[meta.RepairID]bool{},
-		runs:       map[*session]time.Time{},
-		copying:    map[string]*copying{},
+		opts:      opts,
+		hashing:   semaphore.NewWeighted(int64(2 * opts.window())),
+		comparing: semaphore.NewWeighted(comparedMax),
+		settling:  semaphore.NewWeighted(settlingMax),
+		finishing: semaphore.NewWeighted(comparedMax),
+		running:   map[meta.RepairID]bool{},
+		runs:      map[*session]time.Time{},
+		copying:   map[string]*copying{},
 	}
 	r.recent.size, r.oversized.size = recentMin*opts.window(), recentMin
 	r.ctx, r.stop = context.WithCancel(context.Background())

@@ -85,7 +85,7 @@ func TestRepairTimeIsRecordedInBackground(t *testing.T) {
 func TestRowLargerThanMessage(t *testing.T) {
 	run(t, 3, func(c *nodes) {
 		c.def = c.State().Schema.Find("ks", "single")
-		c.all[0].repairs.copyBytes = 1 << 30 // send rows even to empty replicas
+		c.all[0].repairs.opts.CopyBytes = 1 << 30 // send rows even to empty replicas
 		for _, column := range []string{"v", "w"} {
 			var b row.Builder
 			b.Reset()
@@ -151,7 +151,7 @@ func TestRepairsRandomData(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 1))
 			for _, n := range c.all {
 				if seed%2 == 1 { // partitions have several blocks then
-					n.repairs.blockBytes = 10
+					n.repairs.opts.BlockBytes = 10
 				}
 			}
 			for n := range 300 {
@@ -241,7 +241,7 @@ func TestEmptyReplicaStreamsSSTables(t *testing.T) {
 		value := strings.Repeat("v", 3000)
 		for k := range 300 {
 			for i, n := range c.all {
-				n.repairs.copyBytes = 300 << 10
+				n.repairs.opts.CopyBytes = 300 << 10
 				if i == 0 || (i == 1 && k != 7) || (i == 2 && k < 3) {
 					c.put(i, fmt.Sprintf("partition %d\nrow 1 live=5 v=%s@5", k, value))
 				}
@@ -290,7 +290,7 @@ func TestInterruptedCopyContinues(t *testing.T) {
 			t.Fatal(err)
 		}
 		s.Ranges = append(s.Ranges, token.Range{Left: left, Right: token.Whole().Right})
-		c.all[0].repairs.copyBytes = 1 << 10
+		c.all[0].repairs.opts.CopyBytes = 1 << 10
 		got := c.repair(0, s)
 		if got.CopiedBytes == 0 || got.SentRows != 0 || c.content(0) != c.content(1) {
 			t.Errorf("resumed repair = %+v, want bytes streamed, no rows sent and equal replicas", got)
@@ -381,7 +381,7 @@ func TestRepairsLargePartitionsUnderWrites(t *testing.T) {
 			fmt.Fprintf(&b, "\nrow %d live=5 v=x@5", at)
 		}
 		for i, n := range c.all {
-			n.repairs.blockBytes = 10
+			n.repairs.opts.BlockBytes = 10
 			c.put(i, b.String())
 		}
 		c.repair(0, c.session()) // from now on the hashes are known

@@ -44,9 +44,6 @@ const (
 	servedMax    = 64      // requests waiting or being served
 	leavesMax    = 1 << 17 // per request
 	rowsBytesMax = 1 << 20 // approximate response size; a single row may exceed it
-	// pieceBytes is the size above which a response is sent in pieces. A small node has memory for only a few megabytes
-	// of messages.
-	pieceBytes = 2 * rowsBytesMax
 
 	yieldTime = 5 * time.Second // how long hashing pauses at a time while the node is overloaded; see yield
 	yieldsMax = 4               // the most pauses before one segment is hashed anyway
@@ -282,7 +279,7 @@ func (r *Repairs) hash(ctx context.Context, m *hashRequest) (*repairhash.Hashes,
 		return nil, errNoTable
 	}
 	request := &repairhash.Request{Table: t, Grids: m.Grids, Now: m.Now, GCBefore: r.gcBefore(t, m.Now),
-		BlockBytes: r.blockBytes, Full: m.Mode == rereadLeaves}
+		BlockBytes: r.opts.BlockBytes, Full: m.Mode == rereadLeaves}
 	if err := r.hashing.Acquire(ctx, 1); err != nil {
 		return nil, err
 	}
@@ -343,7 +340,11 @@ func (r *Repairs) gcBefore(t *schema.Table, now int64) token.Times {
 
 var errNoTable = replica.Failed(replica.ReasonSchema, "the table no longer exists")
 
-// rows serves a rowsRequest, up to rowsBytesMax.
+// pieceBytes returns the size above which a response is sent in pieces. A small node has memory for only a few
+// megabytes of messages.
+func (r *Repairs) pieceBytes() int { return 2 * r.opts.PageBytes }
+
+// rows serves a rowsRequest, up to Options.PageBytes.
 func (r *Repairs) rows(_ context.Context, q *wire.Request) (wire.Message, error) {
 	m := q.Message.(*rowsRequest)
 	if len(m.ResponseID) > 0 {
@@ -353,7 +354,7 @@ func (r *Repairs) rows(_ context.Context, q *wire.Request) (wire.Message, error)
 	if t == nil {
 		return nil, errNoTable
 	}
-	block := wire.NewBlock(pieceBytes)
+	block := wire.NewBlock(r.pieceBytes())
 	defer block.Release()
 	a := row.Response{Data: block.Bytes[:0]}
 	write := func(ps row.Partitions, c *row.Command) error {
@@ -365,7 +366,7 @@ func (r *Repairs) rows(_ context.Context, q *wire.Request) (wire.Message, error)
 			pages.pageBytes = piecesPerPage * r.opts.Store.PieceBytes()
 		}
 		err := r.opts.Scheduler.Do(elastic.Repair, func() error {
-			return a.Write(pages, c, row.ResponseOptions{Data: true, GCBefore: gcBefore, BytesMax: rowsBytesMax})
+			return a.Write(pages, c, row.ResponseOptions{Data: true, GCBefore: gcBefore, BytesMax: r.opts.PageBytes})
 		})
 		if m.Paged {
 			a.Data = pages.partial.appendTo(a.Data)
@@ -416,8 +417,8 @@ func (r *Repairs) firstPiece(done uint64, rows []byte, err error) (wire.Message,
 		return nil, err
 	}
 	out := &rowsResponse{Done: done, Data: rows}
-	if len(rows) > pieceBytes {
-		out.ResponseID, out.Data = make([]byte, 16), rows[:pieceBytes]
+	if len(rows) > r.pieceBytes() {
+		out.ResponseID, out.Data = make([]byte, 16), rows[:r.pieceBytes()]
 		r.opts.Rand(out.ResponseID)
 		r.oversized.put(string(out.ResponseID), rows)
 	}
@@ -432,8 +433,8 @@ func (r *Repairs) nextPiece(m *rowsRequest) (wire.Message, error) {
 		return nil, errors.New("the transfer of a large row was interrupted: repair again")
 	}
 	out := &rowsResponse{Data: rows[m.Offset:]}
-	if len(out.Data) > pieceBytes {
-		out.ResponseID, out.Data = m.ResponseID, out.Data[:pieceBytes]
+	if len(out.Data) > r.pieceBytes() {
+		out.ResponseID, out.Data = m.ResponseID, out.Data[:r.pieceBytes()]
 		r.oversized.put(name, rows) // restarts the timer
 	} else {
 		r.oversized.drop(name)

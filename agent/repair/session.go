@@ -407,7 +407,7 @@ func (x *session) tables(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		one := planned{id, held, segments(x.s.Ranges, sizes)}
+		one := planned{id, held, segments(x.s.Ranges, sizes, int64(x.r.opts.SegmentPartitions))}
 		for i := range one.parts {
 			total += one.parts[i].bytes
 		}

@@ -117,7 +117,7 @@ func (n *nearestSearch) rankFewMatches(x *Index, c *row.Command) (done bool, err
 	if err := n.filter.open(n.t, x, from); err != nil {
 		return false, err
 	}
-	few := max(exhaustiveRowsMax, int(rows/codesPerRowRead))
+	few := max(cmp.Or(n.t.storage.opts.ExhaustiveRows, exhaustiveRowsMax), int(rows/codesPerRowRead))
 	if err := n.filter.load(few + 1); err != nil || !n.filter.complete() {
 		return false, err
 	}

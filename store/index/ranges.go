@@ -37,7 +37,7 @@ func (f *entryFinder) appendMemtableRange(
 	parts []entryIterator, g *Memtable, entries *memtable.Memtable, s Span,
 ) ([]entryIterator, error) {
 	terms, rows := memtableSource{entries, f.x.Table}, memtableSource{g.rows, f.r.from.Command.Table}
-	sorted, err := f.sortEntries(terms, s, row.InlineRows)
+	sorted, err := f.sortEntries(terms, s, f.inlineRows())
 	if sorted == nil && err == nil {
 		sorted, err = f.sortEntries(terms, s, min(f.estimateScan(rows), memtableSortMax))
 	}
@@ -54,6 +54,7 @@ func (f *entryFinder) appendMemtableRange(
 func (f *entryFinder) estimateScan(rows memtableSource) int {
 	var sample row.Meter
 	sample.Start(f.r.from.Command, true)
+	sample.Lower(f.inlineRows())
 	scan, matches := &mergedEntries{parts: f.appendScan(nil, rows, &sample)}, 1
 	// The meter ends the sample with an error. Any other error will occur again in the read itself.
 	for e, _ := scan.next(); e != nil; e, _ = scan.next() {
@@ -63,8 +64,10 @@ func (f *entryFinder) estimateScan(rows memtableSource) int {
 	if !sample.Long() {
 		return 0 // the sample reached the end of the read
 	}
-	return min(cmp.Or(f.r.from.Command.Limits.Rows, memtableSortMax), memtableSortMax) * row.InlineRows / matches
+	return min(cmp.Or(f.r.from.Command.Limits.Rows, memtableSortMax), memtableSortMax) * f.inlineRows() / matches
 }
+
+func (f *entryFinder) inlineRows() int { return cmp.Or(f.r.t.storage.opts.InlineRows, row.InlineRows) }
 
 // appendFileRange appends the entries that an SSTable of entries has in a range of terms; see bucketShape.
 func (f *entryFinder) appendFileRange(parts []entryIterator, set fileSource, s Span) ([]entryIterator, error) {

@@ -34,8 +34,8 @@ type Options struct {
 	SortBytes int64
 	// Fanout lets tests get buckets and multi-pass sorts with few entries; see bucketShape. Zero means the default.
 	Fanout int64
-	// PointReadRows overrides pointReadRowsMax unless it is zero.
-	PointReadRows int
+	// Unless they are zero, these override pointReadRowsMax, exhaustiveRowsMax and row.InlineRows.
+	PointReadRows, ExhaustiveRows, InlineRows int
 
 	Scheduler *elastic.Scheduler // may be nil
 	// Builders returns how many SSTables Set.Build may index at once.

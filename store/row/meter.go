@@ -2,6 +2,7 @@ package row
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 
 	"helenus/internal/budget"
@@ -46,6 +47,9 @@ type Meter struct {
 func (m *Meter) Start(c *Command, inline bool) {
 	*m = Meter{left: InlineRows, inline: inline, c: c}
 }
+
+// Lower replaces InlineRows for a meter that has just been started, unless rows is zero. Only tests configure that.
+func (m *Meter) Lower(rows int) { m.left = cmp.Or(rows, m.left) }
 
 // Spend records that the read has decoded some more rows; see Work. An inline read gets ErrWouldBlock once it exceeds
 // InlineRows. Any other read may continue, but Spend asks the command's Canceler after every YieldRows and returns its

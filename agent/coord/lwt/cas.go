@@ -93,6 +93,9 @@ func (r *paxosRun) attempt(op Write) (again bool, err error) {
 	if update == nil {
 		return r.confirmFound(f)
 	}
+	if o := r.c.opts.Observer; o != nil {
+		o.ClientWrite(r.state, row.AppendMutation(nil, update))
+	}
 	if !f.applied && len(f.update) > carriedBytesMax(len(update)) {
 		return true, r.applyFound(f)
 	}

@@ -103,6 +103,12 @@ type Options struct {
 	// Contentions counts rounds that lost to another round. Unavailable counts requests that found too few live
 	// replicas.
 	Contentions, Unavailable *atomic.Uint64
+	Observer                 Observer // may be nil
+}
+
+// Observer sees the mutation of each statement before it is proposed; see platform.Observer.
+type Observer interface {
+	ClientWrite(s *meta.State, mutation []byte)
 }
 
 // Proposer runs the Paxos rounds of this node's requests. It is safe for concurrent use.

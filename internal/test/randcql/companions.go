@@ -45,6 +45,9 @@ func (c *Generator) Companions() []string {
 // index makes one of a column that has none yet.
 func (c *Generator) index() string {
 	col := c.any(schema.Regular, schema.Static, schema.Clustering, schema.Regular, schema.Regular)
+	if c.dense && c.Some(10) && len(c.of(schema.PartitionKey)) > 1 {
+		col = c.any(schema.PartitionKey)
+	}
 	for _, x := range c.indexes {
 		if x.col.name == col.name {
 			return ""
@@ -66,6 +69,11 @@ func (c *Generator) index() string {
 	on := col.name
 	if x.part != "" {
 		on = x.part + "(" + on + ")"
+	}
+	if c.dense {
+		if using := c.textIndex(col); using != "" {
+			return "CREATE CUSTOM INDEX " + x.name + " ON t (" + on + ") USING " + using
+		}
 	}
 	blobs := func(t *types.Type) bool { return t.Kind == types.Blob }
 	// as Cassandra takes them

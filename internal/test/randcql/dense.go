@@ -30,11 +30,11 @@ func (c *Generator) columnCount(n int) int {
 // longText makes a partition of a few rows so large that memtables and SSTables index it.
 var longText = "'" + strings.Repeat("long ", 60) + "'"
 
-// denseValue returns one of three literals, or "" if the type has only a few anyway.
+// denseValue returns one of a few literals, or "" if the type has only a few anyway.
 func (c *Generator) denseValue(t *types.Type) string {
 	switch {
 	case t.Kind == types.Text || t.Kind == types.ASCII:
-		return c.Pick("'a'", "'b'", longText)
+		return c.Pick("'a'", "'a'", "'b'", "'b'", "'A'", longText, longText)
 	case t.IsNumber() || t.Kind == types.Timestamp:
 		return c.Pick("0", "1", "2")
 	}
@@ -43,13 +43,66 @@ func (c *Generator) denseValue(t *types.Type) string {
 
 // Indexes returns the statements that create up to four indexes on the present table.
 func (c *Generator) Indexes() (out []string) {
-	c.indexes = nil
+	c.indexes, c.similarity = nil, ""
 	for range c.IntN(5) {
 		if text := c.index(); text != "" {
 			out = append(out, text)
 		}
 	}
+	if col := c.of(schema.Regular); len(col) > 0 && col[0].typ.Kind == types.Vector && !c.Compact {
+		c.similarity = c.Pick("euclidean", "dot_product")
+		out = append(out, "CREATE INDEX iv ON t (v0) USING 'sai' WITH OPTIONS = {'similarity_function': '"+
+			c.similarity+"'}")
+	}
 	return out
+}
+
+// textIndex returns the USING clause of an index that only text can have, or "".
+func (c *Generator) textIndex(col column) string {
+	if col.typ.Kind != types.Text || col.kind != schema.Regular || c.Spelling[col.name] != "" {
+		return ""
+	}
+	const sasi = "'org.apache.cassandra.index.sasi.SASIIndex'"
+	return c.Pick("", sasi, sasi+" WITH OPTIONS = {'mode': 'CONTAINS'}",
+		"'StorageAttachedIndex' WITH OPTIONS = {'case_sensitive': 'false'}")
+}
+
+// Nearest returns a vector search, and a query for all rows among which it chooses. The last column of both is the
+// similarity. ok is false if the table has no vector index.
+func (c *Generator) Nearest(limit int) (search, candidates string, ok bool) {
+	if c.similarity == "" {
+		return "", "", false
+	}
+	c.same = nil
+	vector := c.value(c.of(schema.Regular)[0].typ)
+	text := fmt.Sprintf("SELECT %s, similarity_%s(v0, %s) FROM t", c.names(schema.PartitionKey, schema.Clustering),
+		c.similarity, vector)
+	if c.Some(60) {
+		text += " WHERE " + c.filters()
+	}
+	return fmt.Sprintf("%s ORDER BY v0 ANN OF %s LIMIT %d ALLOW FILTERING", text, vector, limit),
+		text + " ALLOW FILTERING", true
+}
+
+// ReadPartition returns a query for all rows of one partition, or of a few.
+func (c *Generator) ReadPartition() string {
+	c.same = nil
+	return "SELECT * FROM t WHERE " + c.partition()
+}
+
+// denseFilter is like filter, but also has the operators that Cassandra 5 lacks.
+func (c *Generator) denseFilter(col column) string {
+	t := col.typ
+	switch {
+	case t.Kind == types.Text && c.Some(25):
+		return col.name + " LIKE " + c.Pick("'a%'", "'lo%'", "'%a'", "'%ng '", "'%g l%'", "'%b%'")
+	case c.Some(80):
+		return c.filter(col)
+	case t.IsCollection():
+		return col.name + " NOT CONTAINS " + c.literal(t.Elems[len(t.Elems)-1])
+	}
+	a, b := c.literal(t), c.literal(t)
+	return col.name + c.Pick(" != "+a, " < "+a, " >= "+a, " NOT IN ("+a+", "+b+")", " BETWEEN "+a+" AND "+b)
 }
 
 // removeRange deletes a range of rows, or now and then a single row or a partition.
@@ -68,9 +121,9 @@ func (c *Generator) filters() string {
 	for range 1 + c.IntN(3) {
 		kinds := []schema.ColumnKind{schema.Regular, schema.Static, schema.Clustering}
 		if len(c.indexes) > 0 && c.Some(40) {
-			all = append(all, c.found())
+			all = append(all, c.Pick(c.found(), c.denseFilter(c.indexes[c.IntN(len(c.indexes))].col)))
 		} else {
-			all = append(all, c.filter(c.any(kinds[c.IntN(len(kinds))])))
+			all = append(all, c.denseFilter(c.any(kinds[c.IntN(len(kinds))])))
 		}
 	}
 	if c.Some(25) {

@@ -33,6 +33,8 @@ type Generator struct {
 	varied, legacy bool
 	// dense is set by NewDense.
 	dense bool
+	// similarity is the function of the vector index on v0, or "".
+	similarity string
 	// base is what timestamps count from: long ago, shortly ago or in the future.
 	base int64
 	// Wild is set if some timestamps are far from the others. No column is dropped then, because Cassandra loses some
@@ -193,7 +195,11 @@ func (c *Generator) Table() string {
 		values = c.IntN(2)
 	}
 	for i := range values {
-		c.column(fmt.Sprintf("v%d", i), c.typ(), schema.Regular)
+		typ := c.typ()
+		if c.dense && i == 0 && c.Some(25) {
+			typ = types.VectorOf(types.Native(types.Float), 2)
+		}
+		c.column(fmt.Sprintf("v%d", i), typ, schema.Regular)
 	}
 	for _, col := range c.columns {
 		def := col.name + " " + col.typ.String()

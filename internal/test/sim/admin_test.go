@@ -139,6 +139,7 @@ func TestCorruptSource(t *testing.T) {
 			leaves := r.nodes[3]
 			r.do("operator", func(*Actor) error { return leaves.Flush(context.Background(), "large", "t") })
 			r.stop(leaves)
+			leaves.Tamper()
 			for _, name := range everyFile(t, leaves.Disk(), "/data/large") {
 				if strings.HasSuffix(name, "Data.db") {
 					corrupt(t, leaves.Disk(), name, "flipped", rand.New(rand.NewPCG(1, 1)))

@@ -34,6 +34,7 @@ func (r *testCluster) rollBackAll(images []*vfstest.Mem) {
 	r.die(r.nodes...)
 	r.epochs = Epochs{}
 	for i, n := range r.nodes {
+		n.Tamper()
 		n.disk = images[i].Kill()
 	}
 	r.restart(r.nodes...)
@@ -57,6 +58,7 @@ func (r *testCluster) staging(images []*vfstest.Mem) *testCluster {
 		if err != nil {
 			r.t.Fatal(err)
 		}
+		n.Tamper()
 		for _, other := range r.nodes {
 			r.net.Cut(n.host, other.host, true)
 			r.net.Cut(other.host, n.host, true)

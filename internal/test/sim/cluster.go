@@ -36,17 +36,28 @@ type Layout struct {
 func RandomThresholds(r *rand.Rand) platform.Thresholds {
 	upTo := func(most int) int { return r.IntN(2) * (1 + r.IntN(most)) }
 	return platform.Thresholds{
-		StreamUnitBytes: int64(upTo(8 << 10)),
-		ScannedRows:     upTo(8),
-		ResponseBytes:   upTo(300),
-		RereadRows:      upTo(4),
+		StreamUnitBytes:         int64(upTo(8 << 10)),
+		ScannedRows:             upTo(8),
+		ResponseBytes:           upTo(300),
+		RetainBytes:             upTo(300),
+		ReadRepairBytes:         upTo(100),
+		RereadRows:              upTo(4),
+		SampleSize:              upTo(2),
+		RepairBlockBytes:        upTo(20),
+		RepairPageBytes:         upTo(200),
+		RepairCopyBytes:         upTo(100),
+		RepairSegmentPartitions: upTo(4),
 		Store: store.Thresholds{
 			ShardBytes:     int64(upTo(2 << 10)),
 			FlushPartBytes: int64(upTo(4 << 10)),
-			PieceBytes:     upTo(256),
+			// A page of a repair has 64 pieces, so it takes tiny pieces to split a row there.
+			PieceBytes:     upTo([]int{2, 256}[r.IntN(2)]),
 			IndexSortBytes: int64(upTo(4 << 10)),
 			IndexFanout:    int64(upTo(3)),
 			PointReadRows:  upTo(4),
+			ExhaustiveRows: upTo(4),
+			InlineRows:     upTo(8),
+			SavedHashBytes: int64(upTo(8)),
 		},
 	}
 }

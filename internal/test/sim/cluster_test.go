@@ -14,6 +14,7 @@ import (
 
 	"helenus"
 	"helenus/internal/cql/client"
+	"helenus/internal/meta"
 	"helenus/internal/pki"
 	"helenus/internal/test/cputime"
 	"helenus/internal/test/testenv"
@@ -25,6 +26,7 @@ type testCluster struct {
 	t         testing.TB
 	nodes     []*Node
 	epochs    Epochs
+	newest    *meta.State // see noteMembers
 	regs      *Registers
 	load      *Workload
 	conns     map[*Node]*client.Conn // cached by conn
@@ -39,6 +41,7 @@ func inCluster(t *testing.T, seed uint64, l Layout, test func(r *testCluster)) {
 
 func clusterIn(t testing.TB, seed uint64, l Layout, test func(r *testCluster)) {
 	s := New(t, seed)
+	debugEvents(s)
 	nodes, err := s.NewCluster(l)
 	if err != nil {
 		t.Fatal(err)
@@ -86,6 +89,7 @@ func clusterIn(t testing.TB, seed uint64, l Layout, test func(r *testCluster)) {
 	if !t.Failed() {
 		test(r)
 	}
+	r.checkConserved()
 	r.checkPlacement()
 }
 
@@ -122,6 +126,7 @@ func (r *testCluster) watchEpochs() {
 				if err := r.epochs.Observe(n.name, s); err != nil {
 					r.Errorf("%v", err)
 				}
+				r.noteMembers(s)
 			}
 		}
 		r.watchEpochs()

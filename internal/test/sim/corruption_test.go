@@ -177,6 +177,7 @@ func TestCorruptionOnOneReplica(t *testing.T) {
 	for _, seed := range testenv.SeedList(1) {
 		inCluster(t, seed, Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
 			victim := r.nodes[1]
+			victim.Tamper()
 			keys := r.keysOf(6, r.nodes...)
 			for i, key := range keys {
 				r.must(r.nodes[0], helenus.All, fmt.Sprintf("INSERT INTO ks.r (k, v) VALUES ('%s', %d)", key, i))
@@ -218,6 +219,7 @@ func TestLostMetadata(t *testing.T) {
 	for _, seed := range testenv.SeedList(1) {
 		inCluster(t, seed, Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
 			victim := r.nodes[1]
+			victim.Tamper()
 			keys := r.keysOf(4, r.nodes...)
 			for i, key := range keys {
 				r.must(r.nodes[0], helenus.All, fmt.Sprintf("INSERT INTO ks.r (k, v) VALUES ('%s', %d)", key, i))

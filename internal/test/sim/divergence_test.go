@@ -1,8 +1,6 @@
 package sim
 
 import (
-	"bytes"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -11,64 +9,93 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/internal/cql/proto"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/test/randcql"
 	"helenus/internal/test/testenv"
 )
 
-// TestQueriesOnDivergentReplicas runs random queries on random tables whose replicas have missed different writes, with
-// random thresholds. The oracle is a separate node that has all writes, no indexes and the default thresholds. Each
-// query reads enough replicas to meet every write, so it must return what the oracle returns.
+// TestQueriesOnDivergentReplicas runs random queries on random tables whose replicas have missed different writes, in a
+// random cluster with random thresholds. Each query reads enough replicas to meet every write, so it must return what
+// the oracles return; see divergence.compare.
 //
-// The queries and their read repairs must also leave the data as it is, and a repair must bring it to every replica.
+// The queries and their read repairs must also leave the data as it is, and a repair must bring it to every replica
+// while clients read and write the same rows.
 func TestQueriesOnDivergentReplicas(t *testing.T) {
-	for _, seed := range testenv.SeedList(20) {
+	for _, seed := range testenv.ShortSeedList(3, 20) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			rnd := rand.New(rand.NewPCG(seed, 71))
-			layout := Layout{Nodes: 4, Thresholds: RandomThresholds(rnd), Settings: map[string]string{
-				"hinted_handoff_enabled": "false",
-				"column_index_size":      []string{"0KiB", "1KiB", "64KiB"}[rnd.IntN(3)],
-			}}
-			t.Logf("thresholds: %+v", layout.Thresholds)
-			inCluster(t, seed, layout, func(r *testCluster) { newDivergence(r, rnd).run() })
+			layout := divergentLayout(rnd)
+			t.Logf("%+v", layout)
+			inCluster(t, seed, layout, func(r *testCluster) { newDivergence(r, layout, rnd).run() })
 		})
 	}
 }
 
+func pick[T any](rnd *rand.Rand, from ...T) T { return from[rnd.IntN(len(from))] }
+
+func divergentLayout(rnd *rand.Rand) Layout {
+	l := pick(rnd,
+		Layout{Nodes: 4, Datacenters: 1, Replicas: 3},
+		Layout{Nodes: 4, Datacenters: 1, Replicas: 3},
+		Layout{Nodes: 3, Datacenters: 1, Replicas: 3},
+		Layout{Nodes: 3, Datacenters: 1, Replicas: 2},
+		Layout{Nodes: 6, Datacenters: 1, Replicas: 5},
+		Layout{Nodes: 6, Datacenters: 2, Replicas: 2},
+		Layout{Nodes: 6, Datacenters: 2, Replicas: 3},
+	)
+	l.Thresholds = RandomThresholds(rnd)
+	l.Settings = withSettings(roomyLog,
+		"hinted_handoff_enabled", "false",
+		"num_tokens", pick(rnd, "1", "1", "4"),
+		"column_index_size", pick(rnd, "0KiB", "1KiB", "64KiB"),
+		"row_cache_size", pick(rnd, "0MiB", "1MiB"))
+	return l
+}
+
 const (
 	divergentTables = 5
-	divergentRounds = 2 // of writes and then queries
+	divergentRounds = 2 // of outages, queries and a repair
 	outagesPerRound = 3
-	writesPerOutage = 14  // per table
-	queriesPerRound = 150 // per table
+	// These are per table.
+	writesPerOutage    = 12
+	queriesPerRound    = 100
+	queriesAfterRepair = 30
+	requestsPerRepair  = 16
 )
 
 // divergence is the state of TestQueriesOnDivergentReplicas.
 type divergence struct {
 	*testCluster
+	layout Layout
 	rand   *rand.Rand
 	oracle *Node
 	tables []*randomTable
-	// downMax is how many of the three replicas may miss a write.
+	// downMax is how many replicas may miss a write.
 	downMax int
 	// now is the time of all statements in Unix seconds. If the nodes used their clocks, cells would expire at other
 	// times on the oracle.
 	now int32
+	// purging is set once a write could be older than a purged tombstone, and so win against the oracle.
+	purging bool
 
-	compared, withRows int // counts of the valid queries
+	compared, withRows, modeled int // counts of the valid queries
 }
 
 // randomTable is a table of a divergence.
 type randomTable struct {
 	*randcql.Generator
+	name    string
+	indexes []string // the statements for the indexes that it does not have yet
 	history []string // its definition and writes, and which nodes missed them
 }
 
-func newDivergence(r *testCluster, rnd *rand.Rand) *divergence {
-	d := &divergence{testCluster: r, rand: rnd, downMax: 1 + rnd.IntN(3)/2, now: int32(time.Now().Unix())}
+func newDivergence(r *testCluster, l Layout, rnd *rand.Rand) *divergence {
+	d := &divergence{testCluster: r, layout: l, rand: rnd, now: int32(time.Now().Unix())}
+	d.downMax = 1 + rnd.IntN(min(3, l.Datacenters*l.Replicas-1))
+	r.instantReads.Store(rnd.IntN(4) > 0)
 	var err error
 	d.oracle, err = r.NewNode(Options{Name: "oracle", Address: address(100),
-		Settings: map[string]string{"cluster_name": "oracle"}})
+		Settings: withSettings(roomyLog, "cluster_name", "oracle")})
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -84,29 +111,26 @@ func (d *divergence) run() {
 		for range outagesPerRound {
 			d.writeDuringOutage()
 			d.flushAndCompact()
+			d.createSomeIndexes()
 		}
-		d.eachTable(d.compareRandomQueries)
-		d.eachTable(func(a *Actor, t *randomTable) error {
-			return d.compare(a, t, d.nodes[0], helenus.All, "SELECT * FROM t")
-		})
+		if d.rand.IntN(8) == 0 && !d.t.Failed() {
+			d.add()
+			d.awaitStable(2 * time.Minute)
+			d.restart(d.nodes[len(d.nodes)-1]) // waits for its client port
+		}
+		d.queryAll(queriesPerRound, d.downMax+1)
+		d.writeDuringOutage()
+		d.repairUnderLoad()
+		d.flushAndCompact()
+		d.queryAll(queriesAfterRepair, 1)
 		d.now += 12_000 // the shorter of the generator's TTLs expires
 	}
-	if d.t.Failed() {
-		return
-	}
-	for _, n := range d.nodes {
-		d.runJob(n, "/repair", `{"keyspace": "ks", "primary": true}`, "")
-	}
-	// A coordinator that is a replica reads its own copy at ONE, as long as the latencies of the nodes are similar.
-	d.eachTable(func(a *Actor, t *randomTable) (err error) {
-		for _, n := range d.nodes {
-			err = errors.Join(err, d.compare(a, t, n, helenus.One, "SELECT * FROM t"))
-		}
-		return err
-	})
-	d.t.Logf("compared %d queries, of which %d returned rows", d.compared, d.withRows)
-	if d.withRows < divergentTables*queriesPerRound/10 {
-		d.Errorf("only %d of %d queries returned rows", d.withRows, d.compared)
+	d.purgeAtOnce()
+	d.queryAll(queriesAfterRepair, 1)
+	d.t.Logf("compared %d queries, of which %d returned rows and %d were also evaluated by the model", d.compared,
+		d.withRows, d.modeled)
+	if least := divergentTables * queriesPerRound / 10; !d.t.Failed() && min(d.withRows, d.modeled) < least {
+		d.Errorf("too few queries prove something")
 	}
 	d.stop(d.oracle)
 }
@@ -119,74 +143,118 @@ func (d *divergence) eachTable(script func(a *Actor, t *randomTable) error) {
 	d.do("client", func(a *Actor) error {
 		for _, t := range d.tables {
 			if err := script(a, t); err != nil {
-				return fmt.Errorf("%w\n\nafter:\n%s", err, strings.Join(t.history, "\n"))
+				return t.explain(err)
 			}
 		}
 		return nil
 	})
 }
 
+func (t *randomTable) explain(err error) error {
+	return fmt.Errorf("%w\n\nafter:\n%s", err, strings.Join(t.history, "\n"))
+}
+
 func (d *divergence) createTables() {
-	var both, indexes []string
-	both = append(both, randcql.CreateTypes()...)
+	texts := randcql.CreateTypes()
 	for i := range divergentTables {
-		t := &randomTable{Generator: randcql.NewDense(d.rand.Uint64())}
-		// Blocking read repair soon makes the replicas equal, so most tables do without it.
-		create := t.Table() + " AND read_repair = " + t.Pick("'NONE'", "'NONE'", "'BLOCKING'")
+		t := &randomTable{Generator: randcql.NewDense(d.rand.Uint64()), name: fmt.Sprint("t", i)}
+		// Blocking read repair soon makes the replicas equal, so half of the tables do without it.
+		create := t.Table() + " AND read_repair = " + t.Pick("'NONE'", "'BLOCKING'") +
+			" AND speculative_retry = " + t.Pick("'99p'", "'99p'", "'ALWAYS'", "'1ms'") +
+			" AND caching = {'rows_per_partition': " + t.Pick("'NONE'", "'ALL'", "'2'") + "}"
 		clear(t.Spelling)
-		t.Spelling["t"] = fmt.Sprint("t", i)
+		t.Spelling["t"] = t.name
 		t.history = append(t.history, randcql.Spell(t.Spelling, create))
-		both = append(both, t.history[0])
+		texts = append(texts, t.history[0])
 		for _, text := range t.Indexes() {
-			text = strings.Replace(randcql.Spell(t.Spelling, text), "INDEX i", fmt.Sprintf("INDEX t%d_i", i), 1)
-			t.history = append(t.history, text)
-			indexes = append(indexes, text)
+			text = strings.Replace(randcql.Spell(t.Spelling, text), "INDEX i", "INDEX "+t.name+"_i", 1)
+			t.indexes = append(t.indexes, text)
 		}
 		d.tables = append(d.tables, t)
 	}
-	define := func(n *Node, texts []string) {
-		d.do("operator", func(a *Actor) error {
-			for _, text := range texts {
-				if _, err := d.execute(a, n, helenus.One, text, 0); err != nil {
-					return fmt.Errorf("%s: %w", text, err)
-				}
-			}
-			return nil
-		})
-	}
-	define(d.oracle, both)
-	define(d.nodes[0], slices.Concat(both, indexes))
-	d.RunUntil(10*time.Second, d.agreed)
-	d.RunFor(time.Second)
+	d.defineOn(d.oracle, texts)
+	d.defineOn(d.nodes[0], texts)
+	d.createSomeIndexes()
 }
 
-// writeDuringOutage stops some nodes, and writes to all tables through the others.
-func (d *divergence) writeDuringOutage() {
-	nodes := slices.Clone(d.nodes)
-	d.rand.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
-	down, up := nodes[:d.downMax], nodes[d.downMax:]
-	d.stop(down...)
-	level := []helenus.Consistency{helenus.Two, helenus.One}[d.downMax-1]
-	d.eachTable(func(a *Actor, t *randomTable) error {
-		for _, n := range down {
-			t.history = append(t.history, "-- "+n.name+" is down")
+// createSomeIndexes creates most of the missing indexes. The others will have to be built from existing data.
+func (d *divergence) createSomeIndexes() {
+	var texts []string
+	for _, t := range d.tables {
+		for len(t.indexes) > 0 && d.rand.IntN(5) > 0 {
+			texts = append(texts, t.indexes[0])
+			t.history = append(t.history, t.indexes[0])
+			t.indexes = t.indexes[1:]
 		}
-		for range writesPerOutage {
-			// A logged batch would bring its writes to the stopped nodes later.
-			text := strings.Replace(randcql.Spell(t.Spelling, t.Write()), "BEGIN BATCH", "BEGIN UNLOGGED BATCH", 1)
-			if _, err := d.execute(a, d.oracle, helenus.One, text, 0); isClientError(err) {
-				continue
-			} else if err != nil {
-				return fmt.Errorf("%s on the oracle: %w", text, err)
-			}
-			t.history = append(t.history, text)
-			if _, err := d.execute(a, up[d.rand.IntN(len(up))], level, text, 0); err != nil {
+	}
+	d.defineOn(d.nodes[0], texts)
+	// The oracle gets only the indexes that change what a query means.
+	d.defineOn(d.oracle, slices.DeleteFunc(texts, func(s string) bool { return !strings.Contains(s, "case_sensitive") }))
+}
+
+func (d *divergence) defineOn(n *Node, texts []string) {
+	if len(texts) == 0 || d.t.Failed() {
+		return
+	}
+	d.do("operator", func(a *Actor) error {
+		for _, text := range texts {
+			if _, err := d.execute(a, n, helenus.One, text, 0); err != nil {
 				return fmt.Errorf("%s: %w", text, err)
 			}
 		}
 		return nil
 	})
-	d.restart(down...)
+	d.RunUntil(10*time.Second, d.agreed)
+	d.RunFor(time.Second)
+}
+
+// alterTables sets an option of all tables in the cluster.
+func (d *divergence) alterTables(option func() string) {
+	var texts []string
+	for _, t := range d.tables {
+		text := "ALTER TABLE " + t.name + " WITH " + option()
+		texts, t.history = append(texts, text), append(t.history, text)
+	}
+	d.defineOn(d.nodes[0], texts)
+}
+
+// writeDuringOutage stops some nodes, and writes to all tables through the others.
+func (d *divergence) writeDuringOutage() {
+	if d.t.Failed() {
+		return
+	}
+	nodes := slices.Clone(d.nodes)
+	d.rand.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
+	down, up := nodes[:d.downMax], nodes[d.downMax:]
+	d.stop(down...)
+	d.eachTable(func(a *Actor, t *randomTable) error {
+		for _, n := range down {
+			t.history = append(t.history, "-- "+n.name+" is down")
+		}
+		for range writesPerOutage {
+			if err := d.write(a, t, pick(d.rand, up...), helenus.One); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	d.restart(down...) // meanwhile the writes reach the other replicas that are up
+}
+
+// write sends a random write to the oracle and to the cluster.
+func (d *divergence) write(a *Actor, t *randomTable, n *Node, level helenus.Consistency) error {
+	// A logged batch would bring its writes to the stopped nodes later.
+	text := strings.Replace(randcql.Spell(t.Spelling, t.Write()), "BEGIN BATCH", "BEGIN UNLOGGED BATCH", 1)
+	if _, err := d.execute(a, d.oracle, helenus.One, text, 0); isClientError(err) {
+		return nil
+	} else if err != nil {
+		return fmt.Errorf("%s on the oracle: %w", text, err)
+	}
+	t.history = append(t.history, text)
+	if _, err := d.execute(a, n, level, text, 0); err != nil {
+		return fmt.Errorf("%s: %w", text, err)
+	}
+	return nil
 }
 
 // flushAndCompact gives the same data another layout on each node.
@@ -205,85 +273,118 @@ func (d *divergence) flushAndCompact() {
 	}
 }
 
-func (d *divergence) compareRandomQueries(a *Actor, t *randomTable) error {
-	levels := []helenus.Consistency{helenus.All, helenus.Three}
-	if d.downMax == 1 {
-		levels = append(levels, helenus.Two, helenus.Quorum, helenus.Quorum, helenus.LocalQuorum)
+// levels returns the consistency levels that read at least, and at most, so many replicas.
+func (d *divergence) levels(least, most int) (out []helenus.Consistency) {
+	all, local := d.layout.Datacenters*d.layout.Replicas, d.layout.Replicas/2+1
+	for _, l := range []struct {
+		level    helenus.Consistency
+		replicas int
+	}{
+		{helenus.One, 1}, {helenus.LocalOne, 1}, {helenus.Two, 2}, {helenus.Three, 3}, {helenus.Quorum, all/2 + 1},
+		{helenus.LocalQuorum, local}, {helenus.EachQuorum, d.layout.Datacenters * local}, {helenus.All, all},
+	} {
+		if least <= l.replicas && l.replicas <= min(most, all) {
+			out = append(out, l.level)
+		}
 	}
-	for range queriesPerRound {
-		n := d.nodes[d.rand.IntN(len(d.nodes))]
-		if err := d.compare(a, t, n, levels[d.rand.IntN(len(levels))], t.Read()); err != nil {
+	return out
+}
+
+// queryAll compares random queries, which read at least so many replicas, and then whole tables. Now and then a client
+// writes, which must also update the indexes and caches. Sometimes one node is slow, so that reads go around it.
+func (d *divergence) queryAll(count, replicas int) {
+	if d.rand.IntN(4) == 0 {
+		defer d.setLatency([]*Node{pick(d.rand, d.nodes...)}, 3*time.Millisecond)()
+	}
+	levels := d.levels(replicas, replicas+2)
+	d.eachTable(func(a *Actor, t *randomTable) (err error) {
+		for i := 0; i < count && err == nil; i++ {
+			n, level := pick(d.rand, d.nodes...), pick(d.rand, levels...)
+			switch {
+			case t.Some(3) && !d.purging:
+				err = d.write(a, t, n, helenus.All)
+			case replicas == 1 && t.Some(30): // a vector search reads only one replica
+				err = d.compareNearest(a, t, n)
+			default:
+				err = d.compare(a, t, n, level, t.Read())
+			}
+		}
+		if err != nil {
 			return err
 		}
+		return d.compare(a, t, pick(d.rand, d.nodes...), pick(d.rand, levels...), "SELECT * FROM t")
+	})
+}
+
+// setLatency delays the messages that some nodes send to the others, until the returned function is called.
+func (d *divergence) setLatency(from []*Node, latency time.Duration) (undo func()) {
+	set := func(link *Link) {
+		for _, a := range from {
+			for _, b := range d.nodes {
+				if a != b {
+					d.net.SetLink(a.host, b.host, link)
+				}
+			}
+		}
+	}
+	set(&Link{Delay: latency / 10, Jitter: latency})
+	return func() { set(nil) }
+}
+
+// repairUnderLoad repairs one table after another, while a client reads it with read repair and writes to it. The
+// client stops with the repair, because further reads could hide what the repair has missed.
+func (d *divergence) repairUnderLoad() {
+	d.alterTables(func() string { return "read_repair = 'BLOCKING'" })
+	undo := d.setLatency(d.nodes, 5*time.Millisecond)
+	began := d.Ledger.Now()
+	for _, t := range d.tables {
+		if d.t.Failed() {
+			return
+		}
+		t.history = append(t.history, "-- repair")
+		request := fmt.Sprintf(`{"keyspace": "ks", "tables": [%q], "primary": true, "full": %t, "sequential": %t}`,
+			t.name, t.Some(20), t.Some(20))
+		var jobs []report.Job
+		for _, n := range d.nodes {
+			jobs = append(jobs, admin[report.Job](d.testCluster, n, "/repair", request))
+		}
+		d.do("client", func(a *Actor) error { return d.disturbRepair(a, t) })
+		for i, n := range d.nodes {
+			d.awaitJob(n, jobs[i], "")
+		}
+	}
+	undo()
+	d.checkRepaired(began)
+	d.alterTables(func() string { return "read_repair = " + pick(d.rand, "'NONE'", "'BLOCKING'") })
+}
+
+// disturbRepair sends reads that repair only some of the replicas, and a few writes.
+func (d *divergence) disturbRepair(a *Actor, t *randomTable) error {
+	levels := d.levels(2, max(2, d.layout.Datacenters*d.layout.Replicas-d.downMax+1))
+	for range requestsPerRepair {
+		n := pick(d.rand, d.nodes...)
+		if t.Some(15) {
+			if err := d.write(a, t, n, helenus.All); err != nil {
+				return t.explain(err)
+			}
+			continue
+		}
+		text := randcql.Spell(t.Spelling, t.Pick(t.Read(), t.ReadPartition(), t.ReadPartition()))
+		if _, err := d.execute(a, n, pick(d.rand, levels...), text, 0); err != nil && !isClientError(err) {
+			return t.explain(fmt.Errorf("%s: %w", text, err))
+		}
 	}
 	return nil
 }
 
-// compare runs a query through n with a random page size, and without paging on the oracle.
-func (d *divergence) compare(a *Actor, t *randomTable, n *Node, level helenus.Consistency, text string) error {
-	text = randcql.Spell(t.Spelling, text)
-	pageSize := []int32{0, 1, 2, 3, 5, 100}[d.rand.IntN(6)]
-	got, err := d.execute(a, n, level, text, pageSize)
-	if isClientError(err) {
-		return nil
+// purgeAtOnce lets the cluster drop all tombstones and expired cells. The replicas are equal by now, so no query may
+// notice.
+func (d *divergence) purgeAtOnce() {
+	if d.t.Failed() {
+		return
 	}
-	query := fmt.Sprintf("%s\nat %s through %s, with page size %d", text, level, n.name, pageSize)
-	if err != nil {
-		return fmt.Errorf("%s: %w", query, err)
-	}
-	want, err := d.execute(a, d.oracle, helenus.One, strings.TrimSuffix(text, " ALLOW FILTERING")+" ALLOW FILTERING", 0)
-	if e, ok := errors.AsType[*helenus.Error](err); ok && e.Code == helenus.CodeInvalid {
-		return nil // some operands, such as a null in IN, are rejected only without an index
-	}
-	if err != nil {
-		return fmt.Errorf("%s: on the oracle: %w", query, err)
-	}
-	d.compared++
-	if len(want) > 0 {
-		d.withRows++
-	}
-	if !slices.Equal(got, want) {
-		return fmt.Errorf("%s:\n%s\nwant:\n%s", query, strings.Join(got, "\n"), strings.Join(want, "\n"))
-	}
-	return nil
-}
-
-// execute runs a statement in the keyspace ks, and returns the rows of all its pages. A page size of 0 disables paging.
-func (d *divergence) execute(
-	a *Actor, n *Node, level helenus.Consistency, text string, pageSize int32,
-) (rows []string, err error) {
-	const pagesMax = 10_000
-	var state []byte
-	for range pagesMax {
-		result, err := d.request(a, n, func(req *proto.Request) {
-			req.Params.Consistency = level
-			req.Params.Keyspace = []byte("ks")
-			req.Params.Flags |= proto.ParamNow
-			req.Params.Now = d.now
-			req.Params.PageSize = pageSize
-			req.Params.PagingState = state
-		}, text)
-		if err != nil || result.Kind != proto.ResultRows {
-			return nil, err
-		}
-		lines, err := linesOf(result)
-		if err != nil {
-			return nil, err
-		}
-		if lines != "" {
-			rows = append(rows, strings.Split(lines, "\n")...)
-		}
-		if state = bytes.Clone(result.Rows.PagingState); state == nil {
-			return rows, nil
-		}
-	}
-	return nil, fmt.Errorf("no last page among %d", pagesMax)
-}
-
-// isClientError reports whether a statement has failed by its own fault. The generator makes such statements on
-// purpose.
-func isClientError(err error) bool {
-	e, ok := errors.AsType[*helenus.Error](err)
-	return ok &&
-		(e.Code == helenus.CodeInvalid || e.Code == helenus.CodeSyntax || e.Code == helenus.CodeFunctionFailure)
+	d.jumpTo(time.Until(time.Unix(int64(d.now), 0)))
+	d.alterTables(func() string { return "tombstone_gc = {'mode': 'immediate'}" })
+	d.purging = true
+	d.flushAndCompact()
 }

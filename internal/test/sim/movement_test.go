@@ -37,7 +37,7 @@ func (r *testCluster) newNodeIn(dc helenus.Datacenter) *Node {
 	i := len(r.Sim.nodes)
 	first := r.nodes[0].options
 	n, err := r.NewNode(Options{Name: fmt.Sprint("n", i+1), Address: address(i), Seeds: r.withMember(first.Seeds),
-		Settings: first.Settings, Files: first.Files,
+		Settings: first.Settings, Files: first.Files, Thresholds: first.Thresholds,
 		Datacenter: dc, Rack: helenus.Rack(fmt.Sprint("rack", i%3+1))})
 	if err != nil {
 		r.t.Fatal(err)

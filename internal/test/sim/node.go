@@ -55,6 +55,7 @@ type Node struct {
 	lost      bool
 	// mayBeStale is set if the disk was cloned or rolled back, so the node may refuse to start.
 	mayBeStale bool
+	tampered   atomic.Bool // see Tamper
 
 	rand  *lockedRand
 	log   lockedText
@@ -257,6 +258,10 @@ func (n *Node) Start() error {
 	l.cancel = cancel
 	thresholds := n.options.Thresholds
 	thresholds.StreamUnitBytes = cmp.Or(thresholds.StreamUnitBytes, streamUnitBytes)
+	var observer platform.Observer
+	if !n.unscheduled {
+		observer = l
+	}
 	a, err := agent.New(n.cfg.Config, platform.Env{
 		Origins:      n.cfg.origins,
 		Reload:       func() (config.Config, error) { return n.cfg.Config, nil },
@@ -266,6 +271,7 @@ func (n *Node) Start() error {
 		Rand:         n.rand.fill,
 		FeatureLevel: n.options.FeatureLevel,
 		Thresholds:   thresholds,
+		Observer:     observer,
 		Cloud:        n.options.Cloud,
 		OpenBucket:   l.openBucket,
 		Log:          slog.New(slog.NewTextHandler(&n.log, nil)),
@@ -363,6 +369,9 @@ func (n *Node) CutPower(image *vfstest.Mem) { n.end(image, true) }
 func (n *Node) end(image *vfstest.Mem, silent bool) {
 	if n.alive() && n.sim.Crashed != nil {
 		n.sim.Crashed(n)
+	}
+	if n.alive() && n.syncsLate() {
+		n.sim.Ledger.Forget()
 	}
 	n.disk = image
 	n.diskError, n.diskFails = nil, 0
@@ -473,6 +482,7 @@ func (n *Node) SetDiskFull(full bool) {
 func (n *Node) Lose() {
 	n.sim.Note("%s is lost", n.name)
 	n.lost = true
+	n.Tamper()
 	n.CutPower(vfstest.NewMem())
 }
 
@@ -534,6 +544,7 @@ const responseBytesMax = 1 << 20
 
 // Operate calls the node's admin API, with POST if there is a body and GET otherwise.
 func (n *Node) Operate(ctx context.Context, path, body string) (string, error) {
+	n.sim.noteOperation(path)
 	transport := &http.Transport{
 		DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {

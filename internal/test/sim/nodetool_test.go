@@ -409,6 +409,7 @@ func (x *scriptRun) onFiles(n *Node, verb string, args []string) error {
 		case "cat":
 			x.out += string(text)
 		case "corrupt":
+			n.Tamper()
 			corrupt(t, n.Disk(), name, "flipped", rand.New(rand.NewPCG(1, 1)))
 		case "cp":
 			err = errors.Join(err, n.Disk().MkdirAll(args[1]),

@@ -29,13 +29,14 @@ func (r *testCluster) isComplete() bool {
 }
 
 // checkPlacement runs at the end of every test that leaves a complete ring. After repair and cleanup, each partition
-// must be stored on exactly its replicas. It reads the disks, so it does not depend on routing.
+// must be stored on exactly its replicas, and be complete on each. It reads the disks, so it does not depend on routing.
 func (r *testCluster) checkPlacement() {
 	if r.t.Failed() || !r.isComplete() {
 		return
 	}
 	r.Heal(r.nodes)
 	r.RunFor(convicted)
+	began := r.Ledger.Now()
 	for _, request := range [][2]string{{"/repair", `{"primary": true}`}, {"/cleanup", "{}"}} {
 		var jobs []report.Job
 		for _, n := range r.nodes {
@@ -45,6 +46,7 @@ func (r *testCluster) checkPlacement() {
 			r.awaitJob(n, jobs[i], "")
 		}
 	}
+	r.checkRepaired(began)
 	if r.t.Failed() {
 		return
 	}
@@ -81,7 +83,7 @@ func (n *Node) inspect(s *meta.State, read func(*store.Store) error) error {
 	disk.SetCapacity(1 << 40) // this store has no disk reserve, and the disk may be full
 	data, err := store.Open(store.Options{FS: disk, DataDir: n.cfg.DataDirectories[0],
 		LogDir:       n.cfg.CommitLogDirectory,
-		MoreDataDirs: n.cfg.DataDirectories[1:], HostID: n.HostID(), Partitioner: s.Partitioner,
+		MoreDataDirs: n.cfg.DataDirectories[1:], HostID: n.Agent().HostID(), Partitioner: s.Partitioner,
 		Log: slog.New(slog.DiscardHandler),
 		Now: time.Now, Rand: n.rand.fill, Budget: budget.New("copy", 1<<30), MemtableBytes: 64 << 20,
 		CacheBytes:       1 << 20,

@@ -122,6 +122,7 @@ func loadRelease(t *testing.T, archive string) *testCluster {
 
 // extract copies the directories n1, n2 and n3 of an archive to those nodes, and the rest to the backup's bucket.
 func (r *testCluster) extract(archive string) error {
+	r.Ledger.Import()
 	compressed, err := os.ReadFile(archive)
 	if err != nil {
 		return err

@@ -86,6 +86,7 @@ func (r *testCluster) liveFiles(n *Node, table string) map[string][]byte {
 
 // putFiles writes files to the disk of a node that is down.
 func (r *testCluster) putFiles(n *Node, files map[string][]byte) {
+	r.Ledger.Import()
 	for name, data := range files {
 		if err := vfs.WriteFile(n.Disk(), name, data); err != nil {
 			r.t.Fatal(err)
@@ -213,6 +214,7 @@ func TestLostDirectory(t *testing.T) {
 		})
 	}
 	remove := func(r *testCluster, n *Node, dir string) {
+		n.Tamper()
 		if err := vfs.RemoveAll(n.Disk(), dir); err != nil {
 			r.t.Fatal(err)
 		}
@@ -286,6 +288,7 @@ func TestUncoveredRowsAreNotRepaired(t *testing.T) {
 		})
 	}
 	deleted("scrub", func(r *testCluster, victim *Node, inserted map[string][]byte) {
+		victim.Tamper()
 		for name := range r.liveFiles(victim, "t") {
 			if inserted[name] == nil && strings.HasSuffix(name, "Data.db") {
 				corrupt(r.t.(*testing.T), victim.Disk(), name, "flipped", r.Rand())

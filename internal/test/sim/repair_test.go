@@ -195,6 +195,7 @@ func TestRepairOfCorruptSSTable(t *testing.T) {
 		}
 		repair(false, 0)
 		h.stop(h.absent)
+		h.absent.Tamper()
 		for _, name := range everyFile(t, h.absent.Disk(), "/") {
 			if strings.Contains(name, "/ks/n-") && strings.HasSuffix(name, "Data.db") {
 				corrupt(t, h.absent.Disk(), name, "flipped", h.Rand())
@@ -225,6 +226,7 @@ func TestLostLogIsRepaired(t *testing.T) {
 		h.write("h", 0, 3) // more would be flushed
 		h.RunFor(time.Second)
 		h.die(h.absent)
+		h.absent.Tamper()
 		for _, name := range everyFile(t, h.absent.Disk(), h.absent.cfg.CommitLogDirectory) {
 			if strings.HasSuffix(name, ".log") {
 				corrupt(t, h.absent.Disk(), name, "emptied", nil)

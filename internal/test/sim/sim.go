@@ -2,7 +2,7 @@
 // The same seed gives the same run.
 //
 // A Sim owns the scheduler. A Node is an agent with its disk and Host, an Actor is a scripted client, and a Fault is a
-// scheduled failure. Registers, Epochs, Convergence and Leaks check the results.
+// scheduled failure. The Ledger, Registers, Epochs, Convergence and Leaks check the results.
 //
 // Tests use the package inside a testing/synctest bubble. Every disk operation and every arrival of bytes is an event.
 // When all goroutines are blocked, the scheduler gives each new event a time derived from the seed, and runs the
@@ -23,6 +23,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"helenus/internal/test/plain"
 )
 
 // Sim is one simulation. The test's goroutine runs its scheduler; actors and nodes have their own goroutines.
@@ -51,6 +53,8 @@ type Sim struct {
 	// Objects holds the buckets of all nodes. To restore a backup in another simulation, assign it to that one's
 	// Objects before its nodes start.
 	Objects *ObjectStore
+	// Ledger has all writes of the clients. The test fails as soon as a node applies anything else.
+	Ledger plain.Ledger
 
 	// delayRand draws event delays from delaySource, which is reseeded for each event.
 	delaySource *rand.PCG

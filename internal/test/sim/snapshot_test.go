@@ -18,6 +18,7 @@ import (
 // restoreOffline empties a stopped node's commit log directory, and replaces the *.db files of some tables of ks with
 // those of a snapshot.
 func restoreOffline(t *testing.T, n *Node, tag string, tables ...string) {
+	n.Tamper()
 	disk := n.Disk()
 	check := func(err error) {
 		if err != nil {

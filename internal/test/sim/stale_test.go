@@ -55,12 +55,14 @@ func (r *testCluster) clone(n *Node) *Node {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+	clone.Tamper()
 	clone.capacity, clone.filled = n.capacity, n.filled // so that Heal frees a disk that was copied while full
 	return clone
 }
 
 // restore powers a node off and replaces its disk with an earlier snapshot.
 func (r *testCluster) restore(n *Node, snapshot *vfstest.Mem) {
+	n.Tamper()
 	n.CutPower(snapshot)
 	r.epochs.RolledBack(n.name)
 	delete(r.conns, n)

@@ -34,6 +34,7 @@ const (
 	periodicSync        = "periodic sync"
 	managedCertificates = "managed certificates"
 	twoDatacenters      = "two datacenters"
+	smallLimits         = "small limits"
 )
 
 func features() []trialFeature {
@@ -42,6 +43,7 @@ func features() []trialFeature {
 		{option: option{name: managedCertificates, percent: 20}},
 		{option: option{name: "tiny commit log", percent: 8},
 			settings: []string{"commitlog_segment_size", "32KiB", "commitlog_total_space", "96KiB"}},
+		{option: option{name: smallLimits, percent: 30}},
 		{option: option{name: periodicSync, percent: 40}, start: (*trial).watchCrashes,
 			settings: []string{"commitlog_sync", "periodic", "commitlog_sync_period", syncPeriod.String()}},
 		{option: option{name: "hints", percent: 50}, settings: []string{"hinted_handoff_enabled", "true"}},

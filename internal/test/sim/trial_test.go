@@ -92,6 +92,9 @@ func newTrial(seed uint64, forced string) *trial {
 		}
 	}
 	x.layout.Managed = x.has(managedCertificates)
+	if x.has(smallLimits) {
+		x.layout.Thresholds = RandomThresholds((&Sim{seed: seed}).newRand("thresholds"))
+	}
 	if x.has(wrongClocks) { // they would keep such a row for up to a month
 		x.writes = slices.DeleteFunc(x.writes, func(k history.Kind) bool { return k == history.ShortLived })
 	}

@@ -105,9 +105,16 @@ func Seeds(fallback uint64) uint64 { return number("HELENUS_SEEDS", fallback) }
 // SeedList returns the consecutive seeds that a randomized test runs, starting at HELENUS_SEED. Their number is
 // HELENUS_SEEDS if that is set. Otherwise it is count, except that -short and a replay with HELENUS_SEED run only one
 // seed unless HELENUS_SOAK is set.
-func SeedList(count uint64) (out []uint64) {
-	if (testing.Short() || os.Getenv("HELENUS_SEED") != "") && Soak() == 0 {
+func SeedList(count uint64) []uint64 { return ShortSeedList(1, count) }
+
+// ShortSeedList is like SeedList, but runs short seeds instead of one with -short.
+func ShortSeedList(short, count uint64) (out []uint64) {
+	switch {
+	case Soak() > 0:
+	case os.Getenv("HELENUS_SEED") != "":
 		count = 1
+	case testing.Short():
+		count = short
 	}
 	for i := range Seeds(count) {
 		out = append(out, Seed(0)+i)
