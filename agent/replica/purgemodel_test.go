@@ -270,6 +270,9 @@ func TestPurgeRules(t *testing.T) {
 		{"a node purges while a rebuild brings it files", true, rule{unheld: true}},
 		{"a rebuild goes on when a replica is replaced", false, rule{carriedOn: true}},
 		{"files from a backup are taken, however old", true, rule{imports: true}},
+		{"a replica's new leaves stand for those that had its old sum", false, rule{oldSum: true, noRebuilds: true}},
+		{"differing leaves are read from only one of the replicas with equal hashes", true,
+			rule{oneReader: true, noRebuilds: true}},
 	} {
 		if !all && !without.quick {
 			continue

@@ -42,13 +42,16 @@ type lateOne struct{ where, to, age uint8 }
 func (l lateOne) travels() bool { return l.where == inFlight || l.where == mending }
 
 const (
-	idle = iota
-	comparing
+	idle      = iota
+	comparing // each replica returns the sum of its hashes
+	listing   // the sums differ, so replicas return their leaves
+	reading   // the leaves differ, so replicas return their rows
 	streaming
 	settling // waits for requests that are in progress
 )
 
-// What a repair knows of a replica: its snapshot, then what is to be streamed to it.
+// What a repair knows of a replica: its hash, then its rows, then what is to be streamed to it. With one key, a sum and
+// a leaf are the same hash. Replicas with equal hashes form a group.
 const (
 	nothing = iota
 	sawEmpty
@@ -61,6 +64,7 @@ type moment struct {
 	has    [3]uint8
 	repair uint8
 	saw    [3]uint8
+	asked  [3]bool    // has returned its leaves, or later its rows
 	unsure [3]bool    // has not heard yet that the repair succeeded
 	late   [4]lateOne // two of W, two of D
 	moving uint8      // replica+1 that is being replaced
@@ -88,6 +92,7 @@ type momentKey struct {
 func (s *moment) key() (k momentKey) {
 	for i := range 3 {
 		k.replicas[i] = uint32(s.has[i])<<5 | uint32(s.saw[i])<<2 | bit(s.unsure[i])<<1 | bit(int(s.moving) == i+1)
+		k.replicas[i] |= bit(s.asked[i]) << 7
 	}
 	for p := 0; p < 4; p += 2 {
 		a, b := s.late[p], s.late[p+1]
@@ -99,7 +104,7 @@ func (s *moment) key() (k momentKey) {
 		k.replicas[b.to] |= y << (8 + 5*p)
 	}
 	slices.Sort(k.replicas[:])
-	k.rest = uint32(s.cargo)<<8 | uint32(s.repair)<<6 | uint32(s.stamp)<<4 | bit(s.wrote)<<3 | bit(s.del)<<2 | bit(
+	k.rest = uint32(s.cargo)<<9 | uint32(s.repair)<<6 | uint32(s.stamp)<<4 | bit(s.wrote)<<3 | bit(s.del)<<2 | bit(
 		s.acked)<<1 | bit(s.both)
 	return k
 }
@@ -197,6 +202,11 @@ type rule struct {
 	unheld    bool // a node purges while files are on their way to it
 	carriedOn bool // a rebuild goes on when a replica is replaced
 	imports   bool // files from a backup are taken, however old
+	oldSum    bool // a replica's leaves stand for its group even if its sum has changed
+	oneReader bool // a replica's rows stand for its group
+
+	// noRebuilds is no omitted rule. It shows that a fault needs nothing but a client's read.
+	noRebuilds bool
 
 	code    *decisions
 	telling bool // somebody wants to read what happens
@@ -389,7 +399,7 @@ func (r *rule) bring(s moment, i int, emit emitter) {
 	}
 	for j := range 3 {
 		p := int(r.shows(s.has[j])) - 1
-		if i == j || s.moving > 0 || p < 0 {
+		if i == j || s.moving > 0 || p < 0 || r.noRebuilds {
 			continue
 		}
 		if k := s.free(p, r.width); k >= 0 {
@@ -464,7 +474,9 @@ func (r *rule) giveUp(s *moment) {
 			}
 		}
 	}
-	s.repair, s.saw = idle, [3]uint8{}
+	s.repair = idle
+	s.saw = [3]uint8{}
+	s.asked = [3]bool{}
 	s.shift(before, young)
 	s.shift(settled, young)
 }
@@ -486,14 +498,15 @@ func (r *rule) repair(s moment, emit emitter) {
 		for i := range 3 {
 			t = s
 			if s.saw[i] == nothing {
-				t.saw[i] = sawEmpty + r.shows(s.has[i])
-				if !r.whole && r.may(&s, i) {
-					t.saw[i] = sawEmpty
-				}
-				t.compare()
+				t.saw[i] = r.sees(&s, i)
+				t.compareSums()
 				emit(t, "$a makes its hashes", i, 0)
 			}
 		}
+	case listing:
+		r.listLeaves(s, emit)
+	case reading:
+		r.readRows(s, emit)
 	case streaming:
 		for i, p := range s.saw {
 			t = s
@@ -540,13 +553,125 @@ func (r *rule) begin(s moment, emit emitter) {
 	}
 }
 
-// compare turns three snapshots into what is to be streamed.
-func (s *moment) compare() {
-	best := uint8(sawEmpty)
-	for _, p := range s.saw {
-		if p == nothing {
+// sees is what a replica's hashes or rows show to a repair now.
+func (r *rule) sees(s *moment, i int) uint8 {
+	if !r.whole && r.may(s, i) {
+		return sawEmpty
+	}
+	return sawEmpty + r.shows(s.has[i])
+}
+
+// differ reports whether the replicas that take part are in more than one group.
+func (s *moment) differ() bool {
+	for i, a := range s.saw {
+		for _, b := range s.saw[:i] {
+			if a != b && a != absent && b != absent {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// compareSums goes on once every replica has returned its sum. Equal sums end the comparison.
+func (s *moment) compareSums() {
+	switch {
+	case slices.Contains(s.saw[:], nothing):
+	case s.differ():
+		s.repair = listing
+	default:
+		s.planStreams()
+	}
+}
+
+// listLeaves follows session.leafHashes, which asks one replica of each group until every group has leaves. The model
+// may ask any replica that has not returned them, which includes every choice and order of the code.
+func (r *rule) listLeaves(s moment, emit emitter) {
+	for i, sum := range s.saw {
+		if sum == absent || s.asked[i] {
+			continue
+		}
+		t := s
+		t.asked[i] = true
+		cached := t
+		r.compareLeaves(&cached)
+		emit(cached, "$a returns the leaves of its sum", i, 0)
+
+		now := r.sees(&s, i)
+		if now == sum {
+			continue
+		}
+		t.saw[i] = now
+		for j := range 3 {
+			if r.oldSum && s.saw[j] == sum && !s.asked[j] {
+				t.saw[j] = now
+			}
+		}
+		r.compareLeaves(&t)
+		emit(t, "$a hashes again, and returns other leaves", i, 0)
+	}
+}
+
+// hasLeaves reports whether a replica with the given sum has returned its leaves.
+func (s *moment) hasLeaves(sum uint8) bool {
+	for i, asked := range s.asked {
+		if asked && s.saw[i] == sum {
+			return true
+		}
+	}
+	return false
+}
+
+// compareLeaves goes on once every group has leaves. Equal leaves end the comparison.
+func (r *rule) compareLeaves(s *moment) {
+	for _, sum := range s.saw {
+		if sum != absent && !s.hasLeaves(sum) {
 			return
 		}
+	}
+	if !s.differ() {
+		s.planStreams()
+		return
+	}
+	s.repair = reading
+	for i, hash := range s.saw {
+		s.asked[i] = hash == absent
+		// The hashes are not used again, and forgetting them leaves fewer moments to explore.
+		if hash != absent && !r.oneReader {
+			s.saw[i] = nothing
+		}
+	}
+}
+
+// readRows follows session.repairDifference, which reads the differing leaves from every replica.
+func (r *rule) readRows(s moment, emit emitter) {
+	for i, hash := range s.saw {
+		if s.asked[i] {
+			continue
+		}
+		t := s
+		text := "the repair reads the rows of $a"
+		for j := range 3 {
+			standsFor := r.oneReader && j != i && !s.asked[j] && s.saw[j] == hash
+			if standsFor {
+				text = r.say(text, ", also for ", sets[1<<j], ", whose hashes were equal")
+			}
+			if j == i || standsFor {
+				t.saw[j] = r.sees(&s, i)
+				t.asked[j] = true
+			}
+		}
+		if t.asked == [3]bool{true, true, true} {
+			t.planStreams()
+		}
+		emit(t, text, i, 0)
+	}
+}
+
+// planStreams turns what the repair has seen of each replica into what is to be streamed to it.
+func (s *moment) planStreams() {
+	best := uint8(sawEmpty)
+	for _, p := range s.saw {
 		best = max(best, p%absent)
 	}
 	for i, p := range s.saw {
@@ -555,6 +680,7 @@ func (s *moment) compare() {
 			s.saw[i] = nothing
 		}
 	}
+	s.asked = [3]bool{}
 	s.repair = streaming
 }
 
