@@ -118,6 +118,30 @@ func TestPurgeByToken(t *testing.T) {
 	}
 }
 
+// A transfer keeps the purge horizon from advancing, but not from going back.
+func TestGraceIsRaisedDuringTransfer(t *testing.T) {
+	ctx := t.Context()
+	s, first := openTiny(t, vfstest.NewMem(), func(o *Options) {
+		o.Now = func() time.Time { return time.Unix(2000, 0) }
+		o.ManualCompaction = true
+	})
+	defer s.Close()
+	short, long := *first, *first
+	short.Options.GCGraceSeconds, long.Options.GCGraceSeconds = 100, 5000
+	must(t, s.SetSchema(schemaOf(&short), 2))
+	must(t, <-apply(s, mutate(t, []*schema.Table{&short}, "partition 1 del=5/1000")).done)
+	must(t, s.Flush(ctx, first.ID))
+	in, err := s.NewIncoming(first.ID, nil)
+	must(t, err)
+	must(t, s.SetSchema(schemaOf(&long), 3))
+	_, err = s.table(first.ID).compact(ctx, compact.PickAll)
+	must(t, err)
+	must(t, in.Discard())
+	if r := s.Retention(first.ID); r.Retained != 1 {
+		t.Errorf("%d tombstones are kept, want 1", r.Retained)
+	}
+}
+
 // purgesBefore is a Cluster with given times of repair.
 type purgesBefore struct {
 	Standalone

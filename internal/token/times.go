@@ -240,6 +240,24 @@ func (x Times) Max(y Times) (out Times) {
 	return out
 }
 
+// Min returns the earlier of each token's times in x and y. Like the result of NoLaterThan, it is only for reading.
+func (x Times) Min(y Times) Times {
+	if x.Equal(y) {
+		return x
+	}
+	if x.limit != 0 && y.limit != 0 && x.NoLaterThan(y.limit).Equal(y.NoLaterThan(x.limit)) {
+		return x.NoLaterThan(y.limit) // the usual case, in which only time has passed, needs no copy
+	}
+	out := Times{Plus: min(x.limited(x.Plus), y.limited(y.Plus))}
+	cuts := slices.Concat(x.Steps, y.Steps)
+	slices.SortFunc(cuts, func(a, b Step) int { return a.Left.Compare(b.Left) })
+	for _, s := range cuts {
+		least := min(x.limited(x.timeAfter(s.Left)+x.Plus), y.limited(y.timeAfter(s.Left)+y.Plus))
+		out.add(Step{s.Left, least - out.Plus})
+	}
+	return out
+}
+
 // add appends a step, unless it has the same time as the tokens before it.
 func (x *Times) add(s Step) {
 	if n := len(x.Steps); (n == 0 && s.Time != 0) || (n > 0 && x.Steps[n-1].Time != s.Time) {

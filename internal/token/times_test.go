@@ -6,6 +6,37 @@ import (
 	"testing"
 )
 
+func TestMinOfTimes(t *testing.T) {
+	rng := rand.New(rand.NewPCG(3, 4))
+	someToken := func() Token { return FromInt64(rng.Int64N(6) * 10) }
+	someTimes := func() (x Times) {
+		for range rng.IntN(4) {
+			x = x.With([]Range{{someToken(), someToken()}}, 1+rng.Int64N(6))
+		}
+		x.Plus = rng.Int64N(5) - 2
+		return x
+	}
+	sometimesLimited := func(x Times) Times {
+		if rng.IntN(3) == 0 {
+			return x
+		}
+		return x.NoLaterThan(rng.Int64N(8))
+	}
+	for range 3000 {
+		x, y := someTimes(), someTimes()
+		if rng.IntN(3) == 0 {
+			y = x
+		}
+		x, y = sometimesLimited(x), sometimesLimited(y)
+		least := x.Min(y)
+		for i := int64(-5); i < 60; i += 5 {
+			if at := FromInt64(i); least.At(at) != min(x.At(at), y.At(at)) {
+				t.Fatalf("the minimum of %v and %v is %d at %v", x, y, least.At(at), at)
+			}
+		}
+	}
+}
+
 // TestTimes compares Times with a simple model that stores one time for each of a few tokens, using random ranges that
 // may wrap around the ring.
 func TestTimes(t *testing.T) {
