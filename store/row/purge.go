@@ -14,9 +14,9 @@ import (
 // Purger drops the tombstones that are older than GCBefore and cannot shadow data elsewhere. Compactions, reads and
 // repairs use it.
 //
-// An expired cell is purged like a tombstone that was created when the cell was written. Until then, the Purger drops
-// only its value and leaves it an expiring cell. Turning it into a tombstone would change which version wins: a
-// tombstone beats a cell with the same timestamp that expires later, whereas the expiring cell loses to it.
+// An expired cell or row marker is purged like a tombstone that was created when it was written. Until then, the Purger
+// drops only a cell's value and leaves it an expiring cell. Turning it into a tombstone would change which version
+// wins: a tombstone beats a cell with the same timestamp that expires later, whereas the expiring cell loses to it.
 type Purger struct {
 	Table *schema.Table
 	// Now decides what has expired. Tombstones created before GCBefore may be purged. Both are in seconds.
@@ -135,7 +135,7 @@ func (x *Purger) row(r *Row, buf *purgedRow) *Row {
 		Liveness:   r.Liveness,
 		Deletion:   x.purged(r.Deletion),
 	}
-	if l := r.Liveness; !l.IsEmpty() && !l.IsLive(x.Now) && x.purgeable(l.Timestamp, l.LocalTime) {
+	if l := r.Liveness; !l.IsEmpty() && !l.IsLive(x.Now) && x.purgeable(l.Timestamp, l.writtenAt()) {
 		if r.Whole {
 			// Drop the cells along with the dead marker. If the row is written again, that write includes all of its
 			// cells.

@@ -64,6 +64,15 @@ func (l Liveness) IsLive(now int64) bool {
 	return l.Timestamp != NoTimestamp && now < l.LocalTime && l.TTL != DeadTTL
 }
 
+// writtenAt returns the time in seconds from which a marker that is not live counts as a tombstone. As for a cell, that
+// is when it was written, and not when it expired.
+func (l Liveness) writtenAt() int64 {
+	if l.TTL == DeadTTL {
+		return l.LocalTime
+	}
+	return l.LocalTime - int64(l.TTL)
+}
+
 // DeadTTL is a special TTL that marks a row marker as dead. A dead marker wins over a live marker with the same
 // timestamp, and so cancels it without deleting any cells. Materialized views write one when a base row has moved to
 // another view key. Supersede writes one to delete a marker that has a future timestamp.

@@ -24,7 +24,7 @@ import (
 //	merge [reversed]      merge all sources and clear them
 //	keep                  set the input of later commands
 //	purge now gcbefore [max]
-//	visible now [rows per partitions tombstones] [reversed] [statics] [slices] [after] [columns]
+//	visible now [rows per partitions tombstones gcbefore] [reversed] [statics] [slices] [after] [columns]
 type story struct {
 	t       *testing.T
 	table   *schema.Table
@@ -186,10 +186,20 @@ func (s *story) visible(d *datadriven.TestData) (string, error) {
 			ks = ks[1:]
 		}
 	}
+	if d.HasArg("gcbefore") {
+		var before int64
+		d.ScanArgs(s.t, "gcbefore", &before)
+		scan.Horizon = fixedHorizon(before)
+	}
 	out, err := s.print(Visible(BufferedPartitions(c.Filter.Reversed, ks...), c, d.HasArg("statics"), &scan))
 	return out + fmt.Sprintf("%d rows, %d partitions, %d tombstones\n", scan.Rows, scan.Partitions,
 		scan.Tombstones), err
 }
+
+type fixedHorizon int64
+
+// GCBefore implements Horizon.
+func (h fixedHorizon) GCBefore() token.Times { return token.Times{Plus: int64(h)} }
 
 // bound parses a slice bound: components separated by slashes, or * for unbounded. Rows with the prefix are included.
 func (s *story) bound(text string, end bool) []byte {

@@ -235,14 +235,14 @@ func deletedAt(d Deletion) int64 {
 	return d.LocalTime
 }
 
-// diedAt returns the latest local time of the deletions and the expired marker of a row that is not live.
+// diedAt returns the latest time at which a deletion or the expired marker of a row that is not live was written.
 func (r *Row) diedAt() int64 {
 	at := deletedAt(r.Deletion)
 	for _, d := range r.Complex {
 		at = max(at, deletedAt(d.Deletion))
 	}
 	if !r.Liveness.IsEmpty() {
-		at = max(at, r.Liveness.LocalTime)
+		at = max(at, r.Liveness.writtenAt())
 	}
 	return at
 }
