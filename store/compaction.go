@@ -152,7 +152,7 @@ func (t *table) chooseCompaction(pick picker, requested bool) (*compaction, erro
 	c := &compaction{
 		t:         t,
 		def:       def,
-		state:     t.compactionState(v),
+		state:     t.compactionState(v, gcBefore),
 		gcBefore:  gcBefore,
 		requested: requested,
 		ended:     make(chan struct{}),
@@ -519,7 +519,7 @@ func (o *Options) gcBefore(def *schema.Table) token.Times {
 }
 
 // compactionState collects what the compaction strategy needs to know besides the SSTables.
-func (t *table) compactionState(v *view) compact.State {
+func (t *table) compactionState(v *view, gcBefore token.Times) compact.State {
 	now := t.store.opts.Now().Unix()
 	// An SSTable that holds only purgeable tombstones may still shadow older rows in a memtable. Dropping it without
 	// this bound would resurrect them.
@@ -532,6 +532,8 @@ func (t *table) compactionState(v *view) compact.State {
 	t.mu.Unlock()
 	out := compact.State{Rounds: rounds, Now: now, MemtableMinTimestamp: least,
 		Compare: t.store.opts.Partitioner.CompareTie, FlushBytes: math.Float64frombits(t.flushBytes.Load())}
+	out.GCBefore = gcBefore
+	out.GraceSeconds = int64(t.def.Load().Options.GCGraceSeconds)
 	out.Owned = func() []token.Range { return t.store.opts.Cluster.Owned(t.def.Load()) }
 	return out
 }

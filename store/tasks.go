@@ -103,12 +103,13 @@ func (t *table) pendingCompactions(limit int) (running, waiting, inputs int) {
 	}
 	defer v.release()
 	def := t.def.Load()
-	now := t.compactionState(v)
+	gcBefore := t.gcBefore(def)
+	now := t.compactionState(v, gcBefore)
 	options, err := t.compactionOptions(def)
 	if err != nil {
 		return running, 0, 0 // Compactor.run logs this error
 	}
-	infos := v.compactionInfos(t.gcBefore(def), busy)
+	infos := v.compactionInfos(gcBefore, busy)
 	for ; waiting < limit; waiting++ {
 		task := compact.Pick(infos, now, options)
 		if task == nil {

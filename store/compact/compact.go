@@ -264,6 +264,10 @@ type State struct {
 	// SSTable. Unified compaction uses both.
 	Owned      func() []token.Range
 	FlushBytes float64
+	// GCBefore is the table's purge horizon, and GraceSeconds is its gc_grace_seconds. Time-window compaction uses them
+	// with Owned to choose what to rewrite. What is dropped unread depends on Info.GCBefore alone.
+	GCBefore     token.Times
+	GraceSeconds int64
 	// Compare orders keys: token.Partitioner.CompareTie.
 	Compare func(a, b []byte) int
 }

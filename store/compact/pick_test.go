@@ -24,7 +24,8 @@ import (
 // samples=a,b,...
 //
 // The command's arguments are compaction options and now=, gcbefore=, memtable=, rounds= (of all levels), flush=
-// (typical flush size) and owned=a-b (percent of the ring). "all" requests a major compaction, and
+// (typical flush size), owned=a-b (percent of the ring), grace= and repaired=a-b:time (a later purge horizon in that
+// part of the ring). "all" requests a major compaction, and
 // "retention" prints what is kept, for which an SSTable also has dead=time:count,... and ttl= (the minimum).
 func TestPick(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, file string) {
@@ -50,6 +51,13 @@ func TestPick(t *testing.T) {
 						return []token.Range{{Left: token.Token{Prefix: percent(t, from)},
 							Right: token.Token{Prefix: percent(t, to)}}}
 					}
+				case "grace":
+					s.GraceSeconds = number(t, a.Vals[0])
+				case "repaired":
+					part, at, _ := strings.Cut(a.Vals[0], ":")
+					from, to, _ := strings.Cut(part, "-")
+					s.GCBefore = s.GCBefore.With([]token.Range{{Left: token.Token{Prefix: percent(t, from)},
+						Right: token.Token{Prefix: percent(t, to)}}}, number(t, at))
 				case "memtable":
 					s.MemtableMinTimestamp = number(t, a.Vals[0])
 				default:
