@@ -56,7 +56,7 @@ func (r *Repairs) Run(ctx context.Context, s Session) (Result, error) {
 	if err == nil && !s.SkipRounds && (complete || s.OnlyRounds) {
 		err = x.finishPaxosRounds(ctx)
 	}
-	if err == nil && !s.OnlyRounds {
+	if err == nil && !s.OnlyRounds && len(x.to) > 1 {
 		err = x.tables(ctx)
 	}
 	leave()
@@ -254,12 +254,13 @@ func (x *session) begin(ctx context.Context) (complete bool, err error) {
 		x.to = append(x.to, to)
 	}
 	x.waves = waves(state, x.s.Replicas, x.s.Parallel)
-	if len(x.to) < 2 {
-		return false, helenus.Invalid("a repair needs at least two replicas, got %d", len(x.to))
-	}
 	all, err := x.checkParticipants(state)
 	if err != nil {
 		return false, err
+	}
+	// The only replica of a range has nothing to compare, but needs a repair time; see meta.State.NeedsRepair.
+	if isOnlyReplica := len(x.to) == 1 && all; len(x.to) < 2 && !isOnlyReplica {
+		return false, helenus.Invalid("a repair needs at least two replicas, got %d", len(x.to))
 	}
 	// Only a session that brings every replica up to date may record a repair time. A replica that is left out or
 	// receives nothing, or an open Paxos round, could keep a row whose tombstone the others then purge.

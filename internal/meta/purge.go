@@ -13,9 +13,9 @@ import (
 // it.
 //
 // The default is schema.GCRepair, which purges a tombstone once a repair has ensured that all replicas have it and
-// gc_grace_seconds have passed. Keyspaces with a single replica and system keyspaces cannot count on repairs, so they
-// use schema.GCTimeout instead, which waits only for gc_grace_seconds. So does a table that sets gc_grace_seconds to 0
-// and does not set tombstone_gc.
+// gc_grace_seconds have passed. Keyspaces with a replication factor of 1 and system keyspaces cannot count on repairs,
+// so they use schema.GCTimeout instead, which waits only for gc_grace_seconds. So does a table that sets
+// gc_grace_seconds to 0 and does not set tombstone_gc.
 func (s *State) GCMode(t *schema.Table) string {
 	mode := t.Options.GCMode()
 	switch {
@@ -23,15 +23,21 @@ func (s *State) GCMode(t *schema.Table) string {
 		return schema.GCDisabled
 	case mode != "" && mode != schema.GCRepair:
 		return mode
-	case !s.replicated(t.Keyspace), IsSystemKeyspace(t.Keyspace), mode == "" && t.Options.GCGraceSeconds == 0:
+	case !s.NeedsRepair(t.Keyspace), mode == "" && t.Options.GCGraceSeconds == 0:
 		return schema.GCTimeout
 	}
 	return schema.GCRepair
 }
 
-// replicated reports whether a keyspace has more than one replica. During a movement, it reports true if that holds
-// either before or after the movement.
-func (s *State) replicated(keyspace string) bool {
+// NeedsRepair reports whether the tombstones of a keyspace wait for repairs by default. They do in a user keyspace
+// whose replication factor is above 1, either before or after a running movement.
+//
+// Such a keyspace must be repaired even while too few nodes leave it a single replica. Purging it by age instead would
+// record no repair time, so nothing would reject an old hint or batch once a second node has joined.
+func (s *State) NeedsRepair(keyspace string) bool {
+	if IsSystemKeyspace(keyspace) {
+		return false
+	}
 	for p := s.placements[keyspace]; p != nil; p = p.OtherRing() {
 		if p.Strategy.Factor() > 1 {
 			return true

@@ -230,7 +230,8 @@ func planSessions(
 			if r.Pull {
 				s.To = []helenus.HostID{me.HostID}
 			}
-			if len(s.Replicas) > 1 {
+			isOnlyReplica := len(arcs.Replicas) == 1 && len(s.Replicas) == 1
+			if len(s.Replicas) > 1 || (isOnlyReplica && state.NeedsRepair(keyspace)) {
 				out = append(out, s)
 			}
 		}

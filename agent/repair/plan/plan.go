@@ -67,7 +67,12 @@ type Set struct {
 	Hosts  []helenus.HostID
 	Moving bool          // its ranges are moving to other nodes, and cannot be repaired until they have
 	Ranges []token.Range // normalized by token.Normalize
+	// AwaitsRepair is set if tombstones in its ranges wait for a repair, however few replicas there are.
+	AwaitsRepair bool
 }
+
+// needsRepair reports whether the set has replicas to compare, or a single one that needs a repair time.
+func (s *Set) needsRepair() bool { return len(s.Hosts) > 1 || (len(s.Hosts) == 1 && s.AwaitsRepair) }
 
 // Piece is a range of a table with one replica set and one repair time.
 type Piece struct {
@@ -234,7 +239,7 @@ func (c *Cluster) Review() []Review {
 		var all Review
 		var oldest, never Piece
 		for p := range c.Pieces(tables[0]) {
-			if len(p.Replicas.Hosts) < 2 {
+			if !p.Replicas.needsRepair() {
 				continue
 			}
 			all.Pieces++
@@ -319,7 +324,7 @@ func (c *Cluster) Due() bool {
 		return false
 	}
 	for p := range c.leadingPieces() {
-		if len(p.Replicas.Hosts) < 2 || p.Replicas.Moving || c.due(&p).After(c.Now) {
+		if !p.Replicas.needsRepair() || p.Replicas.Moving || c.due(&p).After(c.Now) {
 			continue
 		}
 		if _, down := c.downReplica(&p); !down {

@@ -117,7 +117,7 @@ func (p *Planner) ready(c *Cluster, piece *Piece, tables cohort, soon func(time.
 			soon(at)
 			return false
 		}
-		if len(piece.Replicas.Hosts) < 2 {
+		if !piece.Replicas.needsRepair() {
 			return false
 		}
 		failed := p.failures[tableReplicasOf(c.Tables[piece.Table].ID, piece.Replicas)]

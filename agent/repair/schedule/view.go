@@ -65,7 +65,7 @@ func newView(s *meta.State, previous *view, now time.Time) *view {
 		if previous != nil && previous.rings[p] != nil {
 			v.rings[p] = previous.rings[p]
 		} else if v.rings[p] == nil {
-			v.rings[p] = ringOf(p)
+			v.rings[p] = ringOf(p, s.NeedsRepair(ks.Name))
 		}
 		for _, t := range ks.SortedTables() {
 			interval := intervalOf(&v.schedule, t)
@@ -102,7 +102,7 @@ func createdAt(s *meta.State, t *schema.Table) time.Time {
 }
 
 // ringOf groups the ranges of a placement by their replicas.
-func ringOf(p *ring.Placement) *plan.Ring {
+func ringOf(p *ring.Placement, awaitsRepair bool) *plan.Ring {
 	moving, arcs := movingRanges(p), p.Ranges()
 	out, sets := &plan.Ring{Sets: make([]*plan.Set, 0, len(arcs))}, make(map[string]*plan.Set, len(arcs))
 	var key []byte
@@ -114,7 +114,7 @@ func ringOf(p *ring.Placement) *plan.Ring {
 		}
 		set := sets[string(key)]
 		if set == nil {
-			set = &plan.Set{Hosts: replicas, Moving: isMoving}
+			set = &plan.Set{Hosts: replicas, Moving: isMoving, AwaitsRepair: awaitsRepair}
 			sets[string(key)], out.Sets = set, append(out.Sets, set)
 		}
 		set.Ranges = append(set.Ranges, arc.Range)
