@@ -3,6 +3,7 @@ package sim
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"helenus"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/meta"
+	"helenus/internal/ring"
 	"helenus/internal/test/testenv"
 )
 
@@ -117,6 +119,95 @@ func TestReadsOfPartlyPurgedTombstones(t *testing.T) {
 			r.wants(r.nodes[0], level, fmt.Sprintf("SELECT k FROM ks.r WHERE k = '%d'", k), "")
 		}
 		r.wants(r.nodes[0], helenus.All, "SELECT k FROM ks.r", fmt.Sprintf("'%d'", rows))
+	})
+}
+
+// TestTimeWindowsExpireWhileNodeIsDown has two datacenters with one replica each, so the node that is down shares
+// ranges with only some of the others. Its ranges lie between the keys of their SSTables all the same.
+func TestTimeWindowsExpireWhileNodeIsDown(t *testing.T) {
+	testenv.Slow(t)
+	inCluster(t, 1, Layout{Nodes: 6, Datacenters: 2, Replicas: 1}, func(r *testCluster) {
+		live, down := r.nodes[:5], r.nodes[5]
+		for _, table := range []string{"early", "late"} {
+			r.define("CREATE TABLE ks." + table + " (k int PRIMARY KEY, v int) WITH default_time_to_live = 864000 " +
+				"AND compaction = {'class': 'TimeWindowCompactionStrategy'}")
+		}
+		fill := func(table string, level helenus.Consistency) {
+			for k := range 120 {
+				r.must(live[0], level, fmt.Sprintf("INSERT INTO ks.%s (k, v) VALUES (%d, 1)", table, k))
+			}
+			r.RunFor(time.Second)
+			r.flush(live...)
+		}
+		fill("early", helenus.All) // is repaired everywhere, but only before it expires
+		r.jumpUntilRepaired(3 * day)
+		r.RunFor(5 * time.Minute) // until all ranges are repaired
+		r.jumpUntilRepaired(6 * day)
+		r.RunFor(5 * time.Minute)
+		downID := down.HostID()
+		r.die(down)
+		fill("late", helenus.One) // is repaired only in the ranges that the node does not have
+		r.setClocks(45 * day)
+		r.RunFor(10 * time.Minute)
+		for _, n := range live {
+			if got := r.tableAt(n, "ks", "early").SSTables; got > 0 {
+				r.Errorf("%s keeps %d SSTables of expired rows that were repaired", n.name, got)
+			}
+			sharesRanges := slices.ContainsFunc(n.State().Placement("ks").Ranges(), func(arc ring.RangeReplicas) bool {
+				return replicates(n.HostID(), arc) && replicates(downID, arc)
+			})
+			if got := r.tableAt(n, "ks", "late").SSTables; (got > 0) != sharesRanges {
+				r.Errorf("%s keeps %d SSTables from the outage; want any: %t", n.name, got, sharesRanges)
+			}
+		}
+	})
+}
+
+func replicates(id helenus.HostID, arc ring.RangeReplicas) bool {
+	return slices.ContainsFunc(
+		arc.Replicas,
+		func(in *ring.Node) bool { return in.HostID == id },
+	)
+}
+
+// TestSingleNodePurges has a replication factor of 3 but only one node, to which a second one is added later.
+func TestSingleNodePurges(t *testing.T) {
+	testenv.Slow(t)
+	inCluster(t, 1, Layout{Nodes: 1}, func(r *testCluster) {
+		n, began := r.nodes[0], time.Now()
+		r.define("ALTER KEYSPACE ks WITH replication = {'class': 'NetworkTopologyStrategy', 'dc1': 3}")
+		r.must(n, helenus.One, "INSERT INTO ks.r (k, v) VALUES ('deleted', 1)", "DELETE FROM ks.r WHERE k = 'deleted'",
+			"INSERT INTO ks.r (k, v) VALUES ('expired', 1) USING TTL 60")
+		r.flush(n)
+		r.runJob(n, "/repair", `{"keyspace": "ks"}`, "")
+		if !r.RunUntil(time.Minute, func() bool { return r.latestRepair(n).Unix() > 0 }) {
+			r.Errorf("ctl repair has recorded no time")
+		}
+		r.jumpUntilRepaired(3 * day)
+		r.RunFor(3 * time.Minute)
+		if got := r.tableAt(n, "ks", "r").SSTables; got != 1 {
+			r.Errorf("the node has %d SSTables within gc_grace_seconds, want 1", got)
+		}
+		r.setClocks(11 * day)
+		r.RunFor(3 * time.Minute)
+		if got := r.tableAt(n, "ks", "r").SSTables; got != 0 {
+			r.Errorf("the node keeps %d SSTables after gc_grace_seconds, want none", got)
+		}
+
+		second := r.add()
+		joined := func() bool {
+			s := n.State()
+			return r.agreed() && s.Movement == nil && len(s.Placement("ks").Ranges()[0].Replicas) == 2
+		}
+		if !r.RunUntil(5*time.Minute, joined) {
+			r.Errorf("the second node has not joined")
+			return
+		}
+		s := second.State()
+		table, at := s.Schema.Find("ks", "r"), s.Partitioner.Token([]byte("deleted"))
+		if s.Late(table.ID, at, began.UnixMilli()) != meta.LateRefused {
+			r.Errorf("the second node accepts a hint from before the purged tombstone")
+		}
 	})
 }
 
