@@ -65,7 +65,10 @@ type Vectors struct {
 
 // New returns the Index for a declaration. It returns nil if the column needs no entries: a counter, or the only column
 // of the partition key.
-func New(t *schema.Table, x *schema.Index) *Index {
+func New(t *schema.Table, x *schema.Index) *Index { return newIndex(t, x, fold.BuiltIn()) }
+
+// newIndex is New for a binary with the given Unicode tables.
+func newIndex(t *schema.Table, x *schema.Index, unicode fold.Unicode) *Index {
 	col := t.Column(x.Column)
 	if col == nil || col.Type.Kind == types.Counter || (col.Kind == schema.PartitionKey && len(t.PartitionKey) == 1) {
 		return nil
@@ -92,6 +95,7 @@ func New(t *schema.Table, x *schema.Index) *Index {
 	}
 	if i.folds != 0 {
 		fmt.Fprintf(h, " folded by %b", i.folds)
+		hashUnicode(h, unicode, fold.Analysis{Rules: i.folds})
 	}
 	if x.IsAttached() && col.Type.Kind == types.Vector {
 		i.Vectors = &Vectors{Column: col.ID, Dimension: col.Type.Dimension, Similarity: x.Similarity()}
@@ -101,6 +105,7 @@ func New(t *schema.Table, x *schema.Index) *Index {
 		i.likes = &likes{SASI: x.SASI(col.Type)}
 		i.likes.indexSuffixes = i.likes.Mode == "CONTAINS"
 		fmt.Fprintf(h, " like %s %+v", i.likes.Mode, i.likes.Analysis)
+		hashUnicode(h, unicode, i.likes.Analysis)
 	}
 	i.Name = fmt.Sprintf("%s-%016x", safeName(x.Name), h.Sum64())
 	i.Table = table(t, i.Name, h.Sum64())
@@ -121,6 +126,16 @@ func hashFieldCounts(h io.Writer, t *types.Type) {
 	}
 	for _, e := range t.Elems {
 		hashFieldCounts(h, e)
+	}
+}
+
+// hashUnicode writes the versions of the Unicode tables that an analysis uses. Other tables give other terms for some
+// characters, so a query would miss rows in entries that were written with them. It writes nothing for Unicode 15,
+// with which the releases up to 0.4.1 were built, so that their entries stay in use.
+func hashUnicode(h io.Writer, unicode fold.Unicode, a fold.Analysis) {
+	released := fold.Unicode{Case: "15.0.0", Form: "15.0.0", Words: "15.0.0"}
+	if used := unicode.UsedBy(a); used != released.UsedBy(a) {
+		fmt.Fprintf(h, " with Unicode %s,%s,%s", used.Case, used.Form, used.Words)
 	}
 }
 
