@@ -113,6 +113,7 @@ func TestStrategiesConverge(t *testing.T) {
 		{"class": "SizeTieredCompactionStrategy", "min_threshold": "2"},
 		{"class": "TimeWindowCompactionStrategy"},
 		{"class": "LeveledCompactionStrategy", "sstable_size_in_mb": "32"},
+		{"class": "LeveledCompactionStrategy", "sstable_size_in_mb": "256"}, // more than a shard
 		{"class": "UnifiedCompactionStrategy", "target_sstable_size": "64MiB", "min_sstable_size": "8MiB"},
 	} {
 		for seed := range uint64(40) {

@@ -231,7 +231,8 @@ func (l *levels) pickLevelZero(s State, o Options) (chosen []Info, level int) {
 	}
 	slices.SortFunc(chosen, oldest)
 	chosen = chosen[:min(len(chosen), most)]
-	if bytesOf(chosen) > o.TableBytes {
+	// An output that is cut into shards must leave level 0 too. Its parts would otherwise be merged again, without end.
+	if bytesOf(chosen) > min(o.TableBytes, cmp.Or(o.ShardBytes, o.TableBytes)) {
 		above := overlapping(chosen, l[1], s)
 		if anyBusy(above) || len(overlapping(chosen, busy, s)) > 0 {
 			return nil, 0
