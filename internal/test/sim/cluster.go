@@ -35,6 +35,8 @@ type Layout struct {
 // idea is that of BUGGIFY in FoundationDB.
 func RandomThresholds(r *rand.Rand) platform.Thresholds {
 	upTo := func(most int) int { return r.IntN(2) * (1 + r.IntN(most)) }
+	// The thresholds that multiply the number of files are lowered half as often, because files are costly to simulate.
+	seldomUpTo := func(most int) int64 { return int64(r.IntN(2) * upTo(most)) }
 	return platform.Thresholds{
 		StreamUnitBytes:         int64(upTo(8 << 10)),
 		ScannedRows:             upTo(8),
@@ -45,14 +47,14 @@ func RandomThresholds(r *rand.Rand) platform.Thresholds {
 		SampleSize:              upTo(2),
 		RepairBlockBytes:        upTo(20),
 		RepairPageBytes:         upTo(200),
-		RepairCopyBytes:         upTo(100),
+		RepairCopyBytes:         int(seldomUpTo(100)),
 		RepairSegmentPartitions: upTo(4),
 		Store: store.Thresholds{
-			ShardBytes:     int64(upTo(2 << 10)),
-			FlushPartBytes: int64(upTo(4 << 10)),
+			ShardBytes:     seldomUpTo(4 << 10),
+			FlushPartBytes: seldomUpTo(4 << 10),
 			// A page of a repair has 64 pieces, so it takes tiny pieces to split a row there.
 			PieceBytes:     upTo([]int{2, 256}[r.IntN(2)]),
-			IndexSortBytes: int64(upTo(4 << 10)),
+			IndexSortBytes: seldomUpTo(4) * (4 << 10),
 			IndexFanout:    int64(upTo(3)),
 			PointReadRows:  upTo(4),
 			ExhaustiveRows: upTo(4),

@@ -53,13 +53,13 @@ func divergentLayout(rnd *rand.Rand) Layout {
 }
 
 const (
-	divergentTables = 5
+	divergentTables = 3
 	divergentRounds = 2 // of outages, queries and a repair
-	outagesPerRound = 3
+	outagesPerRound = 2 // and one more before the repair
 	// These are per table.
-	writesPerOutage    = 12
-	queriesPerRound    = 100
-	queriesAfterRepair = 30
+	writesPerOutage    = 16
+	queriesPerRound    = 130
+	queriesAfterRepair = 40
 	requestsPerRepair  = 16
 )
 

@@ -280,7 +280,11 @@ func (m *Mem) listLocked(dir string) []string {
 	dir = filepath.Clean(dir)
 	var names []string
 	for name := range m.names {
-		if name != dir && filepath.Dir(name) == dir && !strings.HasSuffix(name, "/") {
+		// filepath.Dir is slow, so first rule out the names that do not even begin with dir.
+		if name == dir || (dir != "." && !strings.HasPrefix(name, dir)) {
+			continue
+		}
+		if filepath.Dir(name) == dir && !strings.HasSuffix(name, "/") {
 			names = append(names, filepath.Base(name))
 		}
 	}
