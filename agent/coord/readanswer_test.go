@@ -1,6 +1,7 @@
 package coord
 
 import (
+	"math"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -104,6 +105,11 @@ func TestSpeculationPolicies(t *testing.T) {
 		"99.9p":         99 * time.Millisecond,
 		"MIN(99p,50ms)": 50 * time.Millisecond, "MAX(99p,50ms)": 99 * time.Millisecond,
 		"MIN(10p,50ms)": 10 * time.Millisecond,
+		// Delays that do not fit into a Duration.
+		"10000000000000ms":                math.MaxInt32 * time.Millisecond,
+		"MIN(99p,10000000000000ms)":       99 * time.Millisecond,
+		"MAX(99p,10000000000000ms)":       math.MaxInt32 * time.Millisecond,
+		"MIN(99p,-9223372036854775808ms)": 99 * time.Millisecond,
 	} {
 		s := parseSpeculation(text)
 		if got := s.after(percentile); got != want {

@@ -1,6 +1,7 @@
 package coord
 
 import (
+	"math"
 	"math/bits"
 	"strconv"
 	"strings"
@@ -40,8 +41,7 @@ func parseSpeculation(s string) speculation {
 	for _, term := range strings.Split(terms, ",") {
 		term = strings.TrimSpace(term)
 		if n, ok := strings.CutSuffix(term, "MS"); ok {
-			ms, _ := strconv.ParseFloat(n, 64) // meta has checked it
-			out.fixed = time.Duration(ms * float64(time.Millisecond))
+			out.fixed = parseDelay(n)
 			continue
 		}
 		n := strings.TrimSuffix(strings.TrimSuffix(term, "ERCENTILE"), "P")
@@ -49,6 +49,14 @@ func parseSpeculation(s string) speculation {
 	}
 	out.never = out.percentile == 0 && out.fixed == 0
 	return out
+}
+
+// parseDelay parses a number of milliseconds. Like Cassandra it saturates at 24 days, so a Duration cannot overflow.
+func parseDelay(text string) time.Duration {
+	ms, _ := strconv.ParseFloat(text, 64) // meta has checked it
+	// meta rejects negative numbers, but on amd64 it stores a number above the range of int64 as the lowest int64.
+	ms = min(math.Abs(ms), math.MaxInt32)
+	return time.Duration(ms * float64(time.Millisecond))
 }
 
 // after returns how long to wait before contacting one more replica. Zero means immediately, and a negative value
