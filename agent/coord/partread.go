@@ -314,42 +314,54 @@ func (s *replicaCall) index() int {
 // after a digest mismatch, to replace a failed replica with a spare, or to keep waiting.
 func (g *partRead) proceedLocked(send []*replicaCall) nextStep {
 	for {
+		if g.full {
+			send = g.replaceDigestsLocked(send)
+		}
 		state, speaker := evaluateResponses(g.responses, g.contacts.blockFor, g.full)
 		switch state {
 		case agreed:
 			g.dataReplica = speaker
 			return g.endLocked(nil)
 		case differing:
-			if send = g.readAllLocked(send); len(send) == 0 {
+			g.full = true
+			g.c.stats.Mismatches.Add(1)
+			g.x.r.Trace.Event("Digest mismatch, reading data from all contacted replicas")
+			continue
+		case tooFew:
+			if !g.failedForAll() && len(g.responses) < len(g.contacts.nodes) {
+				// The spare must send data after a mismatch, or if the replica that was to send it has failed. Digests
+				// alone give the read no rows to return.
+				send = append(send, g.addReplicaLocked(g.full || !g.expectsData()))
 				continue
 			}
-		case tooFew:
-			if g.failedForAll() || len(g.responses) == len(g.contacts.nodes) {
+			// A replica whose digest is outstanding can still send its data afterwards.
+			if g.failedForAll() || g.notFailed() < g.contacts.blockFor {
 				return g.endLocked(g.errNotEnough())
 			}
-			// The spare must send data after a mismatch, or if the replica that was to send it has failed. Digests
-			// alone give the read no rows to return.
-			send = append(send, g.addReplicaLocked(g.full || !g.expectsData()))
-			continue
 		}
 		return nextStep{send: send}
 	}
 }
 
-// readAllLocked starts the second round after a digest mismatch: it requests data from all replicas that sent only a
-// digest.
-func (g *partRead) readAllLocked(send []*replicaCall) []*replicaCall {
-	g.full = true
-	g.c.stats.Mismatches.Add(1)
-	g.x.r.Trace.Event("Digest mismatch, reading data from all contacted replicas")
+// replaceDigestsLocked requests data from the replicas that have sent only a digest, after a digest mismatch. A replica
+// whose digest is outstanding is asked when that arrives, because its one replicaCall is in use until then.
+func (g *partRead) replaceDigestsLocked(send []*replicaCall) []*replicaCall {
 	for i := range g.responses {
-		// A replica whose digest is still outstanding is not asked again. It has only one replicaCall, which is in use
-		// until that request completes.
-		if v := &g.responses[i]; v.hasDigest && !v.hasData && !v.waiting && !v.failed {
+		if v := &g.responses[i]; v.hasDigest && !v.expectsData {
 			send = append(send, g.prepareCallLocked(i, true))
 		}
 	}
 	return send
+}
+
+// notFailed returns how many of the contacted replicas have responded, or still may.
+func (g *partRead) notFailed() (n int) {
+	for i := range g.responses {
+		if !g.responses[i].failed {
+			n++
+		}
+	}
+	return n
 }
 
 // expectsData reports whether some replica has returned data, or has an outstanding request for data.

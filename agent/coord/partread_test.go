@@ -11,6 +11,7 @@ import (
 
 	"helenus"
 
+	"helenus/agent/network/wire"
 	"helenus/agent/replica"
 	"helenus/internal/budget"
 	"helenus/internal/ring"
@@ -123,6 +124,77 @@ func TestWaitForMemoryIsCanceled(t *testing.T) {
 			if !errors.As(r.Err, &e) || e.Code != helenus.CodeReadTimeout {
 				t.Errorf("%s: the read ended with %v", name, r.Err)
 			}
+		})
+	}
+}
+
+// gatedReads holds the read requests to other nodes until the test passes them on.
+type gatedReads struct {
+	wire.Caller
+	self helenus.HostID
+	held map[helenus.HostID]chan func()
+}
+
+// Call implements wire.Caller.
+func (g *gatedReads) Call(to wire.Target, call *wire.Call) {
+	if _, isRead := call.Request.(*replica.ReadRequest); !isRead || to.ID == g.self {
+		g.Caller.Call(to, call)
+		return
+	}
+	g.held[to.ID] <- func() { g.Caller.Call(to, call) }
+}
+
+// pass sends the request that is held for node i, if there is one, and waits for the response.
+func (g *gatedReads) pass(i int) {
+	synctest.Wait()
+	select {
+	case send := <-g.held[hostID(i)]:
+		send()
+	default:
+	}
+	synctest.Wait()
+}
+
+// TestDigestOutstandingAtMismatch has a digest mismatch between nodes 0 and 1 while the speculative digest request to
+// node 2 is outstanding. Node 1 then fails to send its data. The two other replicas are healthy and form a quorum.
+func TestDigestOutstandingAtMismatch(t *testing.T) {
+	for name, failNode1 := range map[string]func(*nodes, *gatedReads){
+		"hangs": func(*nodes, *gatedReads) {},
+		"dies": func(c *nodes, gate *gatedReads) {
+			c.all[1].stop()
+			gate.pass(1)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			gate := &gatedReads{self: hostID(0)}
+			s := three
+			s.change = func(i int, o *Options) {
+				if i == 0 {
+					gate.Caller = o.Wire
+					gate.held = map[helenus.HostID]chan func(){
+						hostID(1): make(chan func(), 1),
+						hostID(2): make(chan func(), 1),
+					}
+					o.Wire = gate
+				}
+			}
+			runServing(t, s, func(c *nodes) {
+				c.table("ks").Options.SpeculativeRetry = "10ms"
+				c.applyAt(1, "ks", "partition 1\nrow 1 live=5 v=x@5")
+				c.applyAt(2, "ks", "partition 1\nrow 1 live=5 v=x@5")
+				o := &shownRows{c: c.command("ks", 1), done: make(chan struct{}, 1)}
+				r := &Read{State: c.state, Consistency: helenus.Quorum, Command: o.c, Done: o}
+				c.all[0].coord.Read(r)
+				time.Sleep(20 * time.Millisecond)
+				gate.pass(1) // the digest that differs
+				failNode1(c, gate)
+				gate.pass(2) // the speculative digest
+				gate.pass(2) // the data
+				<-o.done
+				if got := rowsOf(o.text); r.Err != nil || got != "1=x" {
+					t.Errorf("got %q, %v", got, r.Err)
+				}
+			})
 		})
 	}
 }

@@ -34,8 +34,8 @@ func evaluateResponses(answers []replicaResponse, blockFor int, full bool) (stat
 	var sum *[16]byte
 	for i := range answers {
 		o := &answers[i]
-		// After a mismatch, an outstanding digest can no longer help. If it counted, the read would wait for it instead
-		// of asking a spare replica for data.
+		// After a mismatch, a replica whose digest is outstanding is slow and needs another round trip. If it counted,
+		// the read would wait for it instead of asking a spare replica for data.
 		if o.waiting && (o.expectsData || !full) {
 			waiting++
 			dataComes = dataComes || o.expectsData
