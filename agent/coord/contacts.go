@@ -39,6 +39,15 @@ func (c *Coordinator) chooseContacts(
 	return nil
 }
 
+// preferOthersTo moves the given replicas to the end, where they remain as spares. The others keep their order.
+func (c *contacts) preferOthersTo(slow []*ring.Node) {
+	for _, n := range slow {
+		if i := slices.Index(c.nodes, n); i >= 0 {
+			c.nodes = append(slices.Delete(c.nodes, i, i+1), n)
+		}
+	}
+}
+
 // sortByProximity sorts nodes so that the nearest come first.
 func (c *Coordinator) sortByProximity(nodes []*ring.Node) {
 	if len(nodes) < 2 {

@@ -112,7 +112,8 @@ type Coordinator struct {
 	// For reads from several nodes.
 	unsentReads  checked.Pool    // *replicatedRead; see recycleUnsent
 	partReadPool checked.Pool    // *partRead
-	latencies    tableLatencies  // latencies of reads
+	latencies    tableLatencies  // latencies of reads by key
+	scans        tableLatencies  // latencies of the parts of range reads
 	repairs      tableLatencies  // latencies of read repairs
 	streams      atomic.Int32    // the number of reads that are running on a goroutine of their own
 	background   goroutines      // tracks the goroutines that Close must wait for

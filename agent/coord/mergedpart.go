@@ -79,7 +79,7 @@ func (s *partsReader) Next() (row.Partition, error) {
 // advance opens the next part. It returns false after the last one.
 func (s *partsReader) advance() (bool, error) {
 	x := s.x
-	if s.next == len(x.partReads) {
+	for s.next == len(x.partReads) { // a batch leaves no parts if its first is planned again
 		if x.partsLeft() == 0 {
 			return false, nil
 		}
@@ -164,6 +164,7 @@ func (x *replicatedRead) readMore(c row.Command, mayWait bool, only *replicaCall
 		g.free()
 		return nil, err
 	}
+	x.noteSlow(g)
 	return g, nil
 }
 

@@ -31,11 +31,14 @@ type partRead struct {
 	verb     wire.VerbID
 	bytesMax int
 	contacts contacts
+	// lostSpares is set if the part is a merger of ranges, some of which have live replicas that are not in contacts.
+	lostSpares bool
 
 	mu           checked.Mutex  // guards the fields below; never held while sending or notifying the owner
 	replicaCalls []*replicaCall // one call per replica asked so far, in the order of contacts.nodes
 	responses    []replicaResponse
 	full         bool // all replicas are asked for data
+	late         bool // the speculative retry threshold has passed
 	began        time.Time
 	deadline     time.Time
 	fireAt       time.Time
@@ -87,6 +90,8 @@ func (g *partRead) prepare(x *replicatedRead, full bool) {
 	defer g.mu.Unlock()
 	g.x = x
 	g.full = full
+	g.late = false
+	g.lostSpares = false
 	g.ended = false
 	g.released = false
 	g.err = nil
@@ -117,7 +122,8 @@ func (g *partRead) begin(send []*replicaCall, timeout, speculateAfter time.Durat
 		send = append(send, g.addReplicaLocked(allData || i == 0))
 	}
 	g.fireAt = g.deadline
-	if spare && speculateAfter > 0 && speculateAfter < timeout {
+	hasAlternative := spare || g.lostSpares
+	if hasAlternative && speculateAfter > 0 && speculateAfter < timeout {
 		g.fireAt = g.began.Add(speculateAfter)
 	}
 	g.watchLocked(g.began)
@@ -406,12 +412,17 @@ func (g *partRead) timerFired(send []*replicaCall) nextStep {
 	}
 	g.fireAt = g.deadline
 	g.watchLocked(now)
-	if len(g.responses) == len(g.contacts.nodes) {
+	g.late = true
+	hasSpare := len(g.responses) < len(g.contacts.nodes)
+	if !hasSpare && !g.lostSpares {
 		return nextStep{}
 	}
 	g.c.stats.Speculative.Add(1)
 	g.x.lat.retries.Add(1)
 	g.x.r.Trace.Event("Speculating read retry on another replica")
+	if !hasSpare {
+		return g.endLocked(errNoSpare)
+	}
 	dataIsHere := false
 	for i := range g.responses {
 		dataIsHere = dataIsHere || g.responses[i].hasData
@@ -491,6 +502,20 @@ func (g *partRead) sizeDetails() string {
 		}
 	}
 	return ""
+}
+
+// appendSlow appends the replicas that were asked at the start, and that the part has ended without after the
+// speculative retry threshold.
+func (g *partRead) appendSlow(slow []*ring.Node) []*ring.Node {
+	if !g.late {
+		return slow
+	}
+	for i := range min(g.contacts.blockFor, len(g.responses)) {
+		if n := g.contacts.nodes[i]; g.responses[i].waiting && !contains(slow, n.HostID) {
+			slow = append(slow, n)
+		}
+	}
+	return slow
 }
 
 // rows returns the highest number of live rows that any replica returned.

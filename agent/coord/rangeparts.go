@@ -24,8 +24,9 @@ type rangeParts struct {
 	scratch [2]contacts
 	// If keepSpares is set, ranges are merged only if they have the same live replicas. A merged part can use only the
 	// replicas that its ranges have in common, so it may have no spare to replace one that has just died. A read that
-	// fails for this reason is retried with keepSpares set.
+	// fails for this reason is retried with keepSpares set, and one that is slow continues with it set.
 	keepSpares bool
+	lostSpares bool // the part that next has last returned would have been smaller with keepSpares
 }
 
 // splitRange resets the iterator, so that it yields the parts of the range between the two given bounds.
@@ -57,14 +58,18 @@ func (a *rangeParts) next(to *contacts) (start, end row.Bound, ok bool, err erro
 	if err := a.chooseContacts(to, a.at); err != nil {
 		return start, end, false, err
 	}
+	a.lostSpares = false
 	for a.at < a.last {
 		// If the next range has too few live replicas, the read fails when it gets there.
 		if err := a.chooseContacts(&a.scratch[0], a.at+1); err != nil ||
 			!a.c.intersect(&a.scratch[1], to, &a.scratch[0], a.p, a.cl) {
 			break
 		}
-		if a.keepSpares && len(a.scratch[1].nodes) < max(len(to.nodes), len(a.scratch[0].nodes)) {
-			break
+		if len(a.scratch[1].nodes) < max(len(to.nodes), len(a.scratch[0].nodes)) {
+			if a.keepSpares {
+				break
+			}
+			a.lostSpares = true
 		}
 		// Only the replicas that all merged ranges have in common remain, even as spares. Any other node lacks a piece
 		// of the part.

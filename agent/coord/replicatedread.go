@@ -39,6 +39,10 @@ var errMoreNeeded = errors.New("coord: buffered responses are exhausted")
 // starts again with one part at a time, and then buffers only a few responses per replica.
 var errBatchTooLarge = errors.New("coord: the responses to a batch of parts are too large")
 
+// errNoSpare ends a part that should speculate, but has lost its spare replicas when its ranges were merged. Those
+// ranges are then read separately. Keeping a spare for every part would double the requests of all healthy scans.
+var errNoSpare = errors.New("coord: merged ranges have no spare replica in common")
+
 // replicatedRead is a read that involves other nodes. It is split into parts, each of which is one key or one subrange,
 // and is read by a partRead.
 //
@@ -49,10 +53,14 @@ type replicatedRead struct {
 	c          *Coordinator
 	r          *Read
 	p          *ring.Placement
-	lat        *latencies
-	keys       []row.Key // keys that have not been requested yet
+	lat        *latencies // of the table's reads by key
+	scanLat    *latencies // of the parts of the table's range reads; nil unless this is one
+	keys       []row.Key  // keys that have not been requested yet
 	rangeParts rangeParts
 	contacts   contacts // replicas of the last part that was planned
+	// slow are the replicas that a speculative retry has gone around. Later parts ask them last. Otherwise each batch
+	// would wait for the threshold again, and a read of many batches would time out.
+	slow []*ring.Node
 
 	small bool // the responses are expected to be small, and use the small lane
 
@@ -113,7 +121,11 @@ func (c *Coordinator) readReplicas(r *Read) {
 		x.recycleUnsent()
 		c.readLocally(r)
 	default:
-		x.lat = c.latencies.of(r.Command.Table, r.Command.Table.Options.SpeculativeRetry, r.State)
+		t := r.Command.Table
+		x.lat = c.latencies.of(t, t.Options.SpeculativeRetry, r.State)
+		if r.Command.Keys == nil {
+			x.scanLat = c.scans.of(t, t.Options.SpeculativeRetry, r.State)
+		}
 		x.run()
 	}
 }
@@ -160,7 +172,7 @@ func (x *replicatedRead) planRange() (here bool, err error) {
 		return false, helenus.Unavailable(x.r.Consistency,
 			ring.BlockFor(x.r.Consistency, x.p.Strategy, c.opts.Datacenter), 0)
 	}
-	x.rangeParts.keepSpares = x.r.keepSpares
+	x.rangeParts.keepSpares = x.r.keepSpares || cmd.Table.Options.SpeculativeRetry == "ALWAYS"
 	x.rangeParts.splitRange(c, x.p, x.r.Consistency, cmd.Start, cmd.End)
 	x.small = false
 	who := &x.contacts
@@ -241,11 +253,20 @@ func (x *replicatedRead) hasEnough() bool {
 }
 
 // failure returns the first error of the parts that have completed since the previous call. If there is none, it adds
-// their row and tombstone counts to the read's totals.
+// their row and tombstone counts to the read's totals. A part that lacked a spare is no error: it is dropped with the
+// parts after it, and the next batch starts at its range.
 func (x *replicatedRead) failure() error {
 	for _, g := range x.partReads[x.partsCounted:] {
+		x.noteSlow(g)
+		if errors.Is(g.err, errNoSpare) {
+			x.rewindTo(x.partsCounted)
+			return nil
+		}
 		if g.err != nil {
 			return g.err
+		}
+		if x.scanLat != nil && x.r.from == nil {
+			x.scanLat.Record(g.took())
 		}
 		x.rows += g.rows()
 		x.r.Tombstones = max(x.r.Tombstones, g.tombstones())
@@ -253,6 +274,26 @@ func (x *replicatedRead) failure() error {
 		x.partsCounted++
 	}
 	return nil
+}
+
+// noteSlow remembers the replicas that an ended part has gone around. Later parts keep their spares, so that they have
+// other replicas to ask.
+func (x *replicatedRead) noteSlow(g *partRead) {
+	x.slow = g.appendSlow(x.slow)
+	if len(x.slow) > 0 {
+		x.rangeParts.keepSpares = true
+	}
+}
+
+// rewindTo releases the parts of a range read from index i on, which must have ended, and plans their ranges again.
+// The parts after i go too, even if they have succeeded, because rows are returned in the order of the parts.
+func (x *replicatedRead) rewindTo(i int) {
+	x.rangeParts.keepSpares = true
+	x.rangeParts.splitRange(x.c, x.p, x.r.Consistency, x.partReads[i].command.Start, x.r.Command.End)
+	for _, g := range x.partReads[i:] {
+		g.free()
+	}
+	x.partReads = x.partReads[:i]
 }
 
 // startBatch requests the next batch of parts, and reports whether the batch will complete asynchronously.
@@ -322,17 +363,17 @@ func (x *replicatedRead) startPartRead(g *partRead) {
 			g.fail(caught)
 		}
 	}()
+	g.contacts.preferOthersTo(x.slow)
 	timeouts := x.c.timeouts()
-	timeout := timeouts.Read
-	if g.command.Keys == nil {
-		timeout = timeouts.Range
+	if g.command.Keys != nil {
+		g.start(timeouts.Read, x.lat.Wait(time.Now(), timeouts.Read))
+		return
 	}
-	wait := x.lat.Wait(time.Now(), timeout)
-	if wait != 0 && g.command.Keys == nil {
-		// Do not speculate on a range read. A slow response usually means a large range, not a slow replica.
-		wait = -1
+	wait := x.scanLat.Wait(time.Now(), timeouts.Range)
+	if wait > 0 {
+		wait = max(wait, scanSpeculationMin)
 	}
-	g.start(timeout, wait)
+	g.start(timeouts.Range, wait)
 }
 
 // newPart prepares the next part in a batch of n parts. ok is false if no part is left. The parts of a batch share one
@@ -387,6 +428,7 @@ func (x *replicatedRead) newPart(n int) (g *partRead, ok bool, err error) {
 	// A range is read without digests. Its further partitions are fetched from each source separately (see
 	// replicaRows.fetchMore), so after matching digests they would come from a single replica.
 	g.prepare(x, g.command.Keys == nil)
+	g.lostSpares = g.command.Keys == nil && x.rangeParts.lostSpares
 	return g, true, nil
 }
 

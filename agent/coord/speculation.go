@@ -148,6 +148,11 @@ const (
 	decayFrom = 4096
 )
 
+// scanSpeculationMin is the shortest delay before a part of a range read speculates. A table's scans differ widely in
+// size, and a fixed speculative_retry is chosen for reads by key. Without this bound, a large scan could send every
+// part to an additional replica.
+const scanSpeculationMin = 200 * time.Millisecond
+
 // Wait returns how long a read that begins now should wait for the first replicas; see speculation.after. timeout is
 // the timeout of the read.
 func (l *latencies) Wait(now time.Time, timeout time.Duration) time.Duration {
