@@ -46,6 +46,12 @@ func isForClient(err error) bool {
 	return errors.As(err, &coded) || errors.As(err, &caught)
 }
 
+// isWriteTimeout reports whether a client would get err as WriteTimeout.
+func isWriteTimeout(err error) bool {
+	coded, ok := errors.AsType[*helenus.Error](err)
+	return ok && coded.Code == helenus.CodeWriteTimeout
+}
+
 // errNoResponse is the error of a replica that did not respond in time.
 var errNoResponse error = &wire.Error{Kind: wire.Timeout, Reason: "no response before the timeout"}
 

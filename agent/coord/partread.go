@@ -340,8 +340,7 @@ func (g *partRead) proceedLocked(send []*replicaCall) nextStep {
 				send = append(send, g.addReplicaLocked(g.full || !g.expectsData()))
 				continue
 			}
-			// A replica whose digest is outstanding can still send its data afterwards.
-			if g.failedForAll() || g.notFailed() < g.contacts.blockFor {
+			if !g.isWorthWaiting() {
 				return g.endLocked(g.errNotEnough())
 			}
 		}
@@ -360,14 +359,30 @@ func (g *partRead) replaceDigestsLocked(send []*replicaCall) []*replicaCall {
 	return send
 }
 
-// notFailed returns how many of the contacted replicas have responded, or still may.
-func (g *partRead) notFailed() (n int) {
+// isWorthWaiting reports whether outstanding requests can change the outcome of a read that has too few replicas for
+// its data, and no spare left.
+func (g *partRead) isWorthWaiting() bool {
+	usable := 0
+	waiting, reported := false, false
 	for i := range g.responses {
-		if !g.responses[i].failed {
-			n++
+		v := &g.responses[i]
+		waiting = waiting || v.waiting
+		switch {
+		case !v.failed:
+			usable++
+		case !replica.IsNoResponse(v.reason):
+			reported = true
 		}
 	}
-	return n
+	switch {
+	case !waiting || g.failedForAll():
+		return false
+	case usable >= g.contacts.blockFor:
+		return true // a replica whose digest is outstanding can send its data afterwards
+	}
+	// A refused connection is known before any replica has responded. A timeout at that moment would report no
+	// responses, from which drivers conclude that a lower consistency level cannot succeed either.
+	return !reported
 }
 
 // expectsData reports whether some replica has returned data, or has an outstanding request for data.

@@ -792,7 +792,7 @@ func TestReadsAfterAFailure(t *testing.T) {
 			t.Errorf("it took %v", took)
 		}
 		_, err := c.read(0, helenus.All, c.command("ks", 1))
-		e := c.wantError(err, helenus.CodeReadTimeout, helenus.All, 3, 0, false) // at once
+		e := c.wantError(err, helenus.CodeReadTimeout, helenus.All, 3, 2, true) // once the others have responded
 		if len(e.Failures) != 1 || e.Failures[0].From != n.target.Addr || e.Failures[0].Reason != 5 {
 			t.Errorf("failures %+v", e.Failures)
 		}

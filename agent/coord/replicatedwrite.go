@@ -20,7 +20,7 @@ import (
 //
 // The write has one replicaCopy for each replica and one tally for each partition. When the outcome of a copy is known,
 // the copy is "settled" and counted in the tallies of its partitions. The owner is notified as soon as all tallies have
-// reached the consistency level, or one of them no longer can.
+// reached the consistency level, or one of them no longer can. A timeout first waits for the remaining responses.
 //
 // The lock order is replicatedWrite.mu, deadlines.mu.
 type replicatedWrite struct {
@@ -542,11 +542,18 @@ func (op *replicatedWrite) outcomeLocked() *Write {
 		return nil
 	}
 	for i := range op.tallies {
-		if op.tallies[i].isOutOfReach() {
-			w.Err = op.failureLocked(i)
-			op.w = nil
-			return w
+		if !op.tallies[i].isOutOfReach() {
+			continue
 		}
+		err := op.failureLocked(i)
+		// A refused connection is known before any replica has acknowledged. A timeout at that moment would report no
+		// acknowledgements, from which drivers conclude that no replica has the write.
+		if isWriteTimeout(err) && op.tallies[i].expectsResponses() {
+			continue
+		}
+		w.Err = err
+		op.w = nil
+		return w
 	}
 	for i := range op.tallies {
 		if !op.tallies[i].isReached() {

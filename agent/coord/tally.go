@@ -119,6 +119,16 @@ func (t *tally) isOutOfReach() bool {
 	return false
 }
 
+// expectsResponses reports whether a replica that counts towards the consistency level may still respond.
+func (t *tally) expectsResponses() bool {
+	for i := range t.requirements {
+		if t.requirements[i].open > 0 {
+			return true
+		}
+	}
+	return false
+}
+
 // ackCount returns the number of acknowledgements that count towards the consistency level. If there are two replica
 // sets, it returns the lower number.
 func (t *tally) ackCount() int {

@@ -165,10 +165,15 @@ func (r *paxosRun) newBallot() paxos.Ballot {
 	return paxos.NewBallot(r.c.opts.Clock.Ballot(max(r.micros-1, r.latest)), r.c.opts.Self)
 }
 
-// promises waits until a majority has promised, or no longer can.
+// promises waits until a majority has promised, or no longer can. If the statement is about to time out, it also waits
+// for the remaining replicas, because the error reports how many have promised.
 func (r *paxosRun) promises(p *poll) (answers []*paxos.PrepareResponse, stale bool, refused int) {
 	r.resetVotes()
-	for p.isUndecided(r.received) {
+	timesOut := func() bool {
+		rejected := stale || refused > 0 || len(r.failures) > 0
+		return !rejected && !r.hasMajority()
+	}
+	for p.isUndecided(r.received) || timesOut() {
 		v := p.next(time.Time{})
 		switch {
 		case v == nil:
