@@ -185,7 +185,7 @@ func TestNodesFailDuringRound(t *testing.T) {
 				time.AfterFunc(1500*time.Microsecond, func() { dead(true) }) // the votes are on their way
 			})
 			if told.Code != helenus.CodeWriteTimeout || told.Consistency != helenus.Quorum ||
-				told.WriteType != helenus.WriteCAS {
+				told.WriteType != helenus.WriteSimple {
 				t.Errorf("decided, and not applied by enough: %+v", told)
 			}
 			dead(false)

@@ -18,20 +18,9 @@ func (c *Coordinator) Batchlog() *batchlog.Log { return c.batchlog }
 // Run replays the batches of failed coordinators until ctx is done.
 func (c *Coordinator) Run(ctx context.Context) error { return c.batchlog.Run(ctx) }
 
-// needsLog reports whether a write is a logged batch that could be left partly applied if this node died. A batch
-// within one partition is atomic without the batchlog.
-func (w *Write) needsLog() bool {
-	if w.Type != helenus.WriteBatch || w.logged {
-		return false
-	}
-	first := &w.Targets[0]
-	for i := range w.Targets[1:] {
-		if t := &w.Targets[i+1]; t.Keyspace != first.Keyspace || string(t.Key.Bytes) != string(first.Key.Bytes) {
-			return true
-		}
-	}
-	return false
-}
+// needsLog reports whether a write is a logged batch that could be left partly applied if this node died; see
+// effectiveType.
+func (w *Write) needsLog() bool { return w.Type == helenus.WriteBatch && !w.logged }
 
 // loggedBatch is a batch that waits to be stored in the batchlog.
 type loggedBatch struct {

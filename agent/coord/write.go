@@ -13,7 +13,34 @@ import (
 func (c *Coordinator) Write(w *Write) {
 	c.stats.Writes.Add(1)
 	w.began = c.deadlines.now()
+	w.Type = w.effectiveType()
 	c.startWrite(w)
+}
+
+// effectiveType returns the write type for how a write is executed, rather than for the statement that it came from. A
+// batch within one partition is atomic without the batchlog, and skips it. If its timeout had the type BATCH, the
+// client would rely on the batchlog to complete it.
+func (w *Write) effectiveType() helenus.WriteType {
+	switch {
+	case w.Type == helenus.WriteCounter || w.Type == helenus.WriteCAS:
+		return w.Type
+	case w.hasOnePartition():
+		return helenus.WriteSimple
+	case w.Type == helenus.WriteBatch:
+		return helenus.WriteBatch
+	}
+	return helenus.WriteUnloggedBatch
+}
+
+// hasOnePartition reports whether all updates have the same keyspace and partition key. Their tables may differ.
+func (w *Write) hasOnePartition() bool {
+	for i := 1; i < len(w.Targets); i++ {
+		first, t := &w.Targets[0], &w.Targets[i]
+		if t.Keyspace != first.Keyspace || string(t.Key.Bytes) != string(first.Key.Bytes) {
+			return false
+		}
+	}
+	return true
 }
 
 // startWrite plans a write with w.State and sends it. It is called again if the replicas have changed.

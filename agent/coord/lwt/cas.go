@@ -221,12 +221,18 @@ func (r *paxosRun) waitForCommit(b paxos.Ballot, update []byte, newest int64, le
 		return nil
 	}
 	err := r.commitAndWait(b, update, newest, level)
-	var coded *helenus.Error
-	// The round is decided, but Unavailable would tell the client that nothing was written. Commit it to the replicas
-	// that are alive, and report a timeout.
-	if errors.As(err, &coded) && coded.Code == helenus.CodeUnavailable {
+	coded, ok := errors.AsType[*helenus.Error](err)
+	switch {
+	case ok && coded.Code == helenus.CodeUnavailable:
+		// The round is decided, but Unavailable would tell the client that nothing was written. Commit it to the
+		// replicas that are alive, and report a timeout.
 		r.commit(b, update, newest, helenus.Any, func(error) {})
-		err = replica.WriteTimeout(level, helenus.WriteCAS, coded.Alive, coded.Required)
+		return replica.WriteTimeout(level, helenus.WriteSimple, coded.Alive, coded.Required)
+	case ok && coded.WriteType == helenus.WriteCAS:
+		// As in Cassandra, the write type tells the client which phase has failed: CAS is for an undecided round.
+		ofCommit := *coded
+		ofCommit.WriteType = helenus.WriteSimple
+		return &ofCommit
 	}
 	return err
 }
