@@ -151,6 +151,7 @@ func nextShared(ctx context.Context, as, bs row.Partitions, tie func(a, b []byte
 func (t *table) eachPiece(def *schema.Table, ps row.Partitions, bytesMax int, visit func([]byte) error) error {
 	diff := &mutationVisitor{visit: visit}
 	diff.SplitBytes, diff.Sink = bytesMax, diff
+	diff.Refusals = t.store.opts.Refusals
 	diff.Reset(def, &row.Filter{Slices: row.AllRows()}, 2)
 	ps = row.Resolve(t.store.opts.Partitioner.CompareTie, false, &diff.RepairDiff, row.NoPartitions(), ps)
 	p, err := ps.Next()
@@ -175,6 +176,9 @@ type mutationVisitor struct {
 
 // TakeDiff implements row.DiffSink.
 func (v *mutationVisitor) TakeDiff() error {
+	if err := v.Refused(); err != nil {
+		return err
+	}
 	defer v.ReleaseMemory()
 	for _, mutation := range v.TakeAll(0) { // the empty source lacks everything
 		if err := v.visit(mutation); err != nil {

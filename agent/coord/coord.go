@@ -80,8 +80,9 @@ type Options struct {
 	MutationBytesMax int
 	// RowBytesMax is the row.Command.RowBytesMax of all reads from feature level 2 on.
 	RowBytesMax int
-	Panics      *assert.Panics // recovers from panics in requests; if nil, a panic crashes the node
-	Log         *slog.Logger   // nil: nothing is logged
+	Panics      *assert.Panics   // recovers from panics in requests; if nil, a panic crashes the node
+	Refusals    *assert.Refusals // counts the read repairs that are refused; may be nil
+	Log         *slog.Logger     // nil: nothing is logged
 	// Scheduler paces the merging of long responses. It may be nil.
 	Scheduler *elastic.Scheduler
 	Observer  lwt.Observer // also sees the writes that have no condition; may be nil
@@ -181,6 +182,7 @@ func New(opts Options) *Coordinator {
 			Unavailable: &c.stats.Unavailable,
 			RepairBytes: c.repairSplitBytes(),
 			Observer:    opts.Observer,
+			Refusals:    opts.Refusals,
 		})
 	c.batchlog = batchlog.New(batchlogCluster{peers{c}},
 		batchlog.Options{

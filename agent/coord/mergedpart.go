@@ -197,7 +197,8 @@ func (o *mergedPart) merge(ps []row.Partitions) row.Partitions {
 	x, g := o.x, o.g
 	t, tie := g.command.Table, x.c.opts.Partitioner.CompareTie
 	if t.Options.ReadRepair != "NONE" || x.r.from != nil {
-		o.diff = &row.RepairDiff{SplitBytes: x.c.repairSplitBytes(), Sink: o, Now: g.command.Now}
+		o.diff = &row.RepairDiff{SplitBytes: x.c.repairSplitBytes(), Sink: o, Now: g.command.Now,
+			Refusals: x.c.opts.Refusals}
 		o.diff.Reset(t, &g.command.Filter, len(ps))
 	}
 	var merged row.Partitions

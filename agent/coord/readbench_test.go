@@ -4,10 +4,12 @@ package coord
 
 import (
 	"fmt"
+	"runtime"
 	"sync"
 	"testing"
 
 	"helenus"
+	"helenus/agent/replica"
 	"helenus/internal/test/cputime"
 	"helenus/store/row"
 )
@@ -85,6 +87,54 @@ func BenchmarkRead(b *testing.B) {
 					}
 				}
 			})
+		}
+	}
+}
+
+// BenchmarkReadRepair measures, on three nodes together, a deletion that reaches only one replica and the read at ALL
+// that repairs the other two. The partition has ten rows, and loses one of them and a range.
+func BenchmarkReadRepair(b *testing.B) {
+	s := three
+	s.periodic = true
+	c := start(b, s)
+	defer c.close()
+	rows := "partition 1\n"
+	for i := range 10 {
+		rows += fmt.Sprintf("row %d live=5 v=some_value_of_a_row@5\n", i)
+	}
+	for i := range c.all {
+		c.applyAt(i, "ks", rows)
+	}
+	for { // until the wires run
+		if _, err := c.read(0, helenus.All, c.command("ks", 1)); err == nil {
+			break
+		}
+		runtime.Gosched()
+	}
+	var deletions row.Builder
+	var done sync.WaitGroup
+	applied := make(chan error, 1)
+	at := func(c byte) [][]byte { return [][]byte{{0, 0, 0, c}} }
+	for timestamp := int64(6); b.Loop(); timestamp++ {
+		d := row.Deletion{Timestamp: timestamp, LocalTime: 1000}
+		deletions.Reset()
+		deletions.Begin(c.table("ks"), keyOf(1).Bytes)
+		deletions.DeleteRange(at(2), true, at(4), true, d)
+		deletions.BeginRow(at(7)...)
+		deletions.DeleteRow(d)
+		deletions.EndRow()
+		c.all[0].replica.Write(&replica.LocalWrite{Epoch: c.state.Epoch, Mutation: deletions.Finish(nil),
+			Owner: written(applied)})
+		if err := <-applied; err != nil {
+			b.Fatal(err)
+		}
+		l := &readLoop{c: c.all[0].coord, left: 1, done: &done}
+		l.read = Read{State: c.state, Consistency: helenus.All, Command: c.command("ks", 1), Done: l}
+		done.Add(1)
+		l.c.Read(&l.read)
+		done.Wait()
+		if l.read.Err != nil || l.rows != 6 {
+			b.Fatalf("%d rows, %v", l.rows, l.read.Err)
 		}
 	}
 }

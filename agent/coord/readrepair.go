@@ -1,6 +1,7 @@
 package coord
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -49,6 +50,17 @@ type repairCall struct {
 
 // sendRepairs sends each replica of a part the data that it lacks, for the rows consumed so far.
 func (x *replicatedRead) sendRepairs(o *mergedPart) {
+	// The replicas still differ after a refusal. If the read succeeded, a later one could return older data.
+	if err := o.diff.Refused(); err != nil {
+		x.mu.Lock()
+		x.err = cmp.Or(x.err, err)
+		x.mu.Unlock()
+		for i := range o.sources {
+			o.diff.TakeAll(i) // the diff must not keep growing while the read ends
+		}
+		o.diff.ReleaseMemory()
+		return
+	}
 	r := &readRepair{c: x.c, x: x, epoch: x.r.State.Epoch, level: x.r.Consistency, blockFor: o.g.contacts.blockFor,
 		trace: x.r.Trace}
 	for i := range o.sources {

@@ -44,6 +44,7 @@ func (x *session) sendDifferences(ctx context.Context, t *schema.Table, sources 
 	limit := min(sendBytes, x.r.opts.PageBytes, x.r.opts.Store.MutationBytesMax()/16)
 	lacks := &out.lacks
 	lacks.SplitBytes, lacks.Sink = limit, out
+	lacks.Refusals = x.r.opts.Refusals
 	lacks.Reset(t, &filter, len(sources))
 	ps := row.Resolve(x.r.opts.Partitioner.CompareTie, false, lacks, sources...)
 	for {
@@ -88,6 +89,10 @@ type sending struct {
 
 // TakeDiff implements row.DiffSink. It sends each replica the data that it has been found to lack so far.
 func (s *sending) TakeDiff() error {
+	// A replica would still lack a deletion, so the session must not succeed.
+	if err := s.lacks.Refused(); err != nil {
+		return err
+	}
 	for i := range s.x.to {
 		rows := s.lacks.Rows(i)
 		for _, mutation := range s.lacks.TakeAll(i) {

@@ -133,6 +133,7 @@ type Options struct {
 	Now       func() time.Time
 	Rand      func(b []byte)
 	Panics    *assert.Panics
+	Refusals  *assert.Refusals // counts the deletions and repair times that are refused; may be nil
 	Log       *slog.Logger
 	Wire      wire.Caller // sends requests to other nodes
 	// Scheduler runs the comparison of rows. It may be nil.

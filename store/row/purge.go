@@ -33,6 +33,7 @@ type Purger struct {
 	gcBefore  int64 // GCBefore for the token of p
 	asked     bool
 	limit     int64
+	newest    Deletion // see NewestPurged
 	deletion  Deletion
 	static    purgedRow
 	staticRow *Row
@@ -59,6 +60,7 @@ func (x *Purger) Reset(p Partition) Partition {
 	// The limit from MaxPurgeable holds for one key only. Reusing that of the previous partition could purge a
 	// tombstone that still shadows data in another SSTable.
 	x.asked = false
+	x.newest = Deletion{Timestamp: NoTimestamp, LocalTime: math.MinInt64}
 	x.gcBefore = x.GCBefore.AtPrefix(p.Key().Prefix)
 	for _, key := range x.Forced {
 		if bytes.Equal(key, p.Key().Bytes) {
@@ -96,8 +98,17 @@ func (x *Purger) purgeable(timestamp, localTime int64) bool {
 	}
 	// The comparison is strict, because a tombstone also deletes data with its own timestamp. Purging it would
 	// resurrect such data outside the merge.
-	return timestamp < x.limit
+	if timestamp >= x.limit {
+		return false
+	}
+	x.newest.Timestamp = max(x.newest.Timestamp, timestamp)
+	x.newest.LocalTime = max(x.newest.LocalTime, localTime)
+	return true
 }
+
+// NewestPurged returns the greatest timestamp and the latest write time among the tombstones and expired cells that
+// have been purged since Reset. The result is live if there were none.
+func (x *Purger) NewestPurged() Deletion { return x.newest }
 
 func (x *Purger) purged(d Deletion) Deletion {
 	if !d.IsLive() && x.purgeable(d.Timestamp, d.LocalTime) {

@@ -20,6 +20,8 @@ type RepairDiff struct {
 	Sink DiffSink
 	// Now is the read's Command.Now. It matters only if the filter leaves out some cells.
 	Now int64
+	// Refusals counts the deletions that are refused; see Refused. It may be nil.
+	Refusals *assert.Refusals
 
 	table    *schema.Table
 	filter   *Filter
@@ -36,6 +38,9 @@ type RepairDiff struct {
 	// none yet. A range tombstone in a mutation needs such values for its bounds.
 	last    Marker
 	lastBuf []byte // backs last
+
+	evidence deletionEvidence
+	refused  error
 }
 
 // DiffSink empties a RepairDiff.
@@ -66,6 +71,7 @@ func (l *RepairDiff) Reset(t *schema.Table, f *Filter, n int) {
 	l.filter = f
 	l.missingOpen = 0
 	l.err = nil
+	l.refused = nil
 	l.arena.Reset()
 	for len(l.sources) < n {
 		l.sources = append(l.sources, sourceDiff{})
@@ -87,6 +93,18 @@ func (l *RepairDiff) SizeBytes() (n int) {
 		n = max(n, l.sources[i].size+len(l.sources[i].split)*l.SplitBytes)
 	}
 	return n
+}
+
+// Refused returns an error if a deletion was left out of the diff, because it lies outside the filter's slices or no
+// source has it. That takes a bug. The sources are then not in sync after the repair, so the caller must fail.
+func (l *RepairDiff) Refused() error { return l.refused }
+
+// allows reports whether a deletion may be added to the diff, given the result of its check.
+func (l *RepairDiff) allows(violation error) bool {
+	if violation != nil && l.refused == nil {
+		l.refused = l.Refusals.Check(assert.RepairDeletion, violation, "table", l.table.QualifiedName())
+	}
+	return violation == nil
 }
 
 // Rows returns the number of rows, range deletions and partition deletions in the diff of source i.
@@ -139,12 +157,14 @@ func (l *RepairDiff) partition(m *Merger) {
 	// The key is copied, because the mutations may be built after the sources have moved on and reused their buffers.
 	l.key = Key{Prefix: m.key.Prefix, Bytes: l.arena.Bytes(m.key.Bytes)}
 	l.missingOpen, l.last.Size = 0, NoSize
+	l.evidence.reset(len(l.sources), m.reversed)
 	for i := range l.sources {
 		s := &l.sources[i]
 		s.begun = false
 		s.need = Live()
 		s.known = false
-		if !m.deletion.IsLive() && m.from[i].Deletion() != m.deletion {
+		lacksDeletion := !m.deletion.IsLive() && m.from[i].Deletion() != m.deletion
+		if lacksDeletion && l.allows(checkPartitionDeletion(m.from, l.key.Bytes, m.deletion)) {
 			l.begin(s)
 			s.b.DeletePartition(m.deletion)
 			s.rows++
@@ -168,6 +188,7 @@ func (l *RepairDiff) begin(s *sourceDiff) {
 // row adds to each source's diff the parts of the merged row that the source lacks. merged is nil if deletions cover
 // the whole row. The argument at is the row as any one source returned it, and is used only for its clustering.
 func (l *RepairDiff) row(m *Merger, at, merged *Row) {
+	l.evidence.passRow(at)
 	// The position is noted even if the row is deleted entirely. A missing range deletion may get its bounds from such
 	// rows, and would otherwise leave them alive on the stale replica.
 	if l.missingOpen > 0 {
@@ -292,6 +313,14 @@ func (l *RepairDiff) resolveStarts(values []byte, after bool) {
 // deletion that applies to the merged result from this position on. For each source, applyMarkers ends the range that
 // it has been collecting for the source's repair, and starts a new range if the source lacks that deletion.
 func (l *RepairDiff) applyMarkers(m *Merger, at *Marker, now Deletion) {
+	l.evidence.moveTo(at.Bound.Order)
+	for _, i := range m.consumed {
+		l.evidence.passMarker(int(i), m.inputs[i].u.Marker)
+	}
+	// The copies of markers below have no Order, so their Size alone must say whether they have values.
+	if !at.HasValues() {
+		at = &Marker{Size: NoSize}
+	}
 	for i := range l.sources {
 		s := &l.sources[i]
 		need := now
@@ -343,8 +372,11 @@ func (l *RepairDiff) close(s *sourceDiff, reversed bool, at *Marker) {
 	if (from.Size == 0 && from.AfterPrefix) || (to.Size == 0 && !to.AfterPrefix) {
 		return // the range is empty
 	}
-	l.begin(s)
 	start, end := l.components(from), l.components(to)
+	if !l.allows(l.evidence.checkRange(l.table, l.filter.Slices, start, !from.AfterPrefix, end, to.AfterPrefix, d)) {
+		return
+	}
+	l.begin(s)
 	s.b.DeleteRange(start, !from.AfterPrefix, end, to.AfterPrefix, d)
 	s.rows++
 	s.size += len(from.Bound.Values) + len(to.Bound.Values) + 32
@@ -382,7 +414,8 @@ func (l *RepairDiff) diff(s *sourceDiff, merged, version *Row) {
 		l.beginRow(s, merged)
 		s.b.Liveness(merged.Liveness)
 	}
-	if !merged.Deletion.IsLive() && merged.Deletion != version.Deletion {
+	lacksDeletion := !merged.Deletion.IsLive() && merged.Deletion != version.Deletion
+	if lacksDeletion && l.allows(checkRowDeletion(l.versions, l.filter.Slices, merged)) {
 		l.beginRow(s, merged)
 		s.b.DeleteRow(merged.Deletion)
 	}

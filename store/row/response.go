@@ -514,7 +514,7 @@ func (a *Response) change(at Clustering, size int, after bool, next Deletion) {
 }
 
 func (e *Encoding) appendResponseMarker(dst []byte, m *Marker) []byte {
-	if m.Size != NoSize {
+	if m.HasValues() {
 		return e.AppendMarker(dst, m)
 	}
 	flags := byte(flagMarker | flagMarkerEdge)

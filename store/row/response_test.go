@@ -357,6 +357,9 @@ func checkLacks(t *testing.T, r *rand.Rand, name string, c *Command, parts [][]w
 	if err := ps.Close(); err != nil {
 		t.Fatal(err)
 	}
+	if err := lacks.Refused(); err != nil {
+		t.Fatalf("%s: %v", name, err)
+	}
 	together := kept(t, table, heard)
 	union := answer(t, BufferedPartitions(reversed, together...), c, ResponseOptions{})
 	for i, w := range parts {

@@ -170,6 +170,13 @@ type Marker struct {
 // NoSize is the Size of a Marker whose Bound has only an Order.
 const NoSize = -1
 
+// HasValues reports whether the clustering values of the bound are known. A Size of 0 stands for the edge of the
+// partition only if the Order is that of an edge too. Otherwise a marker whose Size was left unset would stretch its
+// range tombstone over all rows on that side.
+func (m *Marker) HasValues() bool {
+	return m.Size > 0 || (m.Size == 0 && len(m.Bound.Order) == 1)
+}
+
 // Unfiltered is an item of a partition, either a row or a range tombstone marker; exactly one of the fields is set. The
 // name is Cassandra's, and means that deleted data has not been filtered out yet.
 type Unfiltered struct {

@@ -16,6 +16,7 @@ import (
 	"helenus/agent/network/wire"
 	"helenus/agent/paxos"
 	"helenus/agent/tracing"
+	"helenus/internal/assert"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/ring"
@@ -98,8 +99,9 @@ type Options struct {
 	Partitioner token.Partitioner
 	Clock       *clock.Clock
 	Ledger      *paxos.Ledger
-	RepairBytes int             // the approximate size limit of a read repair's mutations; zero means none
-	Closed      <-chan struct{} // closed at shutdown
+	RepairBytes int              // the approximate size limit of a read repair's mutations; zero means none
+	Closed      <-chan struct{}  // closed at shutdown
+	Refusals    *assert.Refusals // counts the read repairs that are refused; may be nil
 	// Contentions counts rounds that lost to another round. Unavailable counts requests that found too few live
 	// replicas.
 	Contentions, Unavailable *atomic.Uint64

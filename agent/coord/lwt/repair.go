@@ -25,7 +25,7 @@ func (r *paxosRun) repair(f *roundSummary) (again bool, err error) {
 		}
 	}
 	x := &roundRepair{r: r, found: f}
-	x.diff = row.RepairDiff{SplitBytes: r.c.opts.RepairBytes, Sink: x, Now: c.Now}
+	x.diff = row.RepairDiff{SplitBytes: r.c.opts.RepairBytes, Sink: x, Now: c.Now, Refusals: r.c.opts.Refusals}
 	x.diff.Reset(c.Table, &c.Filter, len(sources))
 	err = x.compare(row.Resolve(by.CompareTie, c.Filter.Reversed, &x.diff, sources...))
 	// The statement cannot read beyond a truncated response either.
@@ -63,6 +63,9 @@ func (x *roundRepair) compare(merged row.Partitions) error {
 
 // TakeDiff implements row.DiffSink.
 func (x *roundRepair) TakeDiff() error {
+	if err := x.diff.Refused(); err != nil {
+		return err
+	}
 	r := x.r
 	q := Request{State: r.state, Command: r.command, Trace: r.trace}
 	for i := range x.found.rows {
