@@ -96,6 +96,7 @@ func storeOptions(r *platform.Resources, c *cluster.Member) store.Options {
 		Partitioner:        r.Partitioner,
 		Log:                r.Loggers.For(liveconfig.LogCompaction),
 		Panics:             r.Panics,
+		Refusals:           r.Refusals,
 		Now:                c.Clock.Now,
 		Second:             c.Clock.Second,
 		ExpiryNow:          c.Clock.Steady,
@@ -186,6 +187,13 @@ func (c *storeCluster) GCBefore(t *schema.Table, now int64) token.Times {
 		return token.Times{}
 	}
 	return c.member.Applied.State().GCBefore(t, now)
+}
+
+// CheckGCBefore implements store.Cluster. It computes the horizon from the same State that it checks it against,
+// because an ALTER or a repair since the store's call of GCBefore would fail the check.
+func (c *storeCluster) CheckGCBefore(t *schema.Table, now int64) error {
+	s := c.member.Applied.State()
+	return s.CheckGCBefore(t, now, s.GCBefore(t, now))
 }
 
 // RemovedAt implements store.Cluster.

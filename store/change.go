@@ -310,7 +310,7 @@ func (t *table) removeAllRows() error {
 		for _, g := range v.flushing {
 			g.writers.Wait()
 		}
-		if err := t.store.log.DiscardSync(commitlog.TableID(t.id), upTo); err != nil {
+		if err := t.discardLog(upTo, v.flushing...); err != nil {
 			return err
 		}
 	}

@@ -182,6 +182,10 @@ func (t *table) chooseCompaction(pick picker, requested bool) (*compaction, erro
 		// Exclude the SSTables of this task and pick again, because a smaller task may fit.
 		markBusy(infos, c.task)
 	}
+	if err := c.checkChoice(v.files); err != nil {
+		t.stopPurging()
+		return nil, err
+	}
 	if !t.registerCompaction(c, claimed) {
 		return nil, nil
 	}
@@ -297,6 +301,8 @@ func (c *compaction) run(ctx context.Context) error {
 		switch {
 		case errors.Is(err, sstable.ErrInDoubt):
 			s.health.refuseUntilRestart(err)
+		case isRefused(err) && c.kind() != Cleanup:
+			t.stopPurging()
 		case stopped && errors.Is(err, context.Canceled):
 			return ErrStopped
 		}
@@ -355,6 +361,9 @@ func (c *compaction) runStep(ctx context.Context, job *compact.Job) (outputs []*
 	t, s := c.t, c.t.store
 	job.Open = func(written []sstable.Descriptor) (err error) {
 		outputs, err = t.openOutputs(c.dir, written, s.opts.Now())
+		if err == nil && c.kind() == Cleanup {
+			err = c.checkCleanup(job, outputs)
+		}
 		return err
 	}
 	job.Workers = func() int { return 1 + s.Compactor.borrow(c, len(job.Borders)) }
@@ -429,6 +438,9 @@ func (c *compaction) job(def *schema.Table, inputs []*sstable.Table) *compact.Jo
 		Limits:           s.opts.limits,
 		Scheduler:        s.opts.Scheduler,
 		Progress:         func(n, _ int64) { c.progress.done.Store(done + n) },
+
+		MemtableMinTimestamp: c.state.MemtableMinTimestamp,
+		Refusals:             s.opts.Refusals,
 	}
 	if c.task.LevelOf != nil {
 		job.LevelOf = func(n int64) int32 { return c.task.LevelOf(written + n) }
@@ -500,6 +512,9 @@ func (t *table) compactionOptions(def *schema.Table) (compact.Options, error) {
 // purged. While SSTables are being imported or streamed into the table, the horizon does not advance beyond the value
 // that it had when the oldest of these transfers started; see Incoming for the reason.
 func (t *table) gcBefore(def *schema.Table) token.Times {
+	if t.purgeRefused.Load() {
+		return token.Times{}
+	}
 	// Compute the current horizon before looking at t.incoming. A transfer that starts after the look then records a
 	// horizon that is at least as recent as the one returned here.
 	now := t.store.opts.gcBefore(def)
@@ -606,7 +621,7 @@ func (v *view) memtables() []*tableMemtable { return append(slices.Clip(v.flushi
 func (t *table) outside(look func(compact.Outside)) {
 	v := t.acquireView()
 	if v == nil { // the table is closed: allow no purging
-		look(compact.Outside{MemtableMin: func(row.Key) int64 { return math.MinInt64 }})
+		look(compact.Outside{})
 		return
 	}
 	defer v.release()

@@ -196,7 +196,8 @@ func (fl *flusher) oldestTables() (tables []*table) {
 	ids, _ := fl.store.log.OldestDirty()
 	slices.SortFunc(ids, func(a, b commitlog.TableID) int { return slices.Compare(a[:], b[:]) })
 	for _, id := range ids {
-		if t := fl.store.table(schema.TableID(id)); t != nil {
+		// If the discard is refused again, flushing frees nothing, and the flusher would never rest.
+		if t := fl.store.table(schema.TableID(id)); t != nil && !t.discardRefused.Load() {
 			tables = append(tables, t)
 		}
 	}
@@ -390,7 +391,7 @@ func (t *table) flushMemtable(g *tableMemtable) error {
 		}
 		t.adjustFlushParts(g.memtable.Bytes() + g.entries.Bytes())
 	}
-	if err = s.log.DiscardSync(commitlog.TableID(t.id), g.upper); err != nil {
+	if err = t.discardFlushedLog(g.upper, g); err != nil {
 		err = s.health.logError(err) // this also stops background compactions
 		t.undiscardedLog = g.upper
 	}

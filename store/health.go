@@ -226,7 +226,7 @@ func (t *table) retryDiscardLog(ctx context.Context) error {
 	if t.undiscardedLog == (commitlog.Position{}) || t.isClosed() {
 		return nil
 	}
-	err := t.store.log.DiscardSync(commitlog.TableID(t.id), t.undiscardedLog)
+	err := t.discardFlushedLog(t.undiscardedLog)
 	if err == nil {
 		t.undiscardedLog = commitlog.Position{}
 	}

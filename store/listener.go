@@ -81,6 +81,8 @@ type Cluster interface {
 	// GCBefore returns, for each token of a table, the time in Unix seconds before which tombstones and expired data
 	// may be purged.
 	GCBefore(t *schema.Table, now int64) token.Times
+	// CheckGCBefore returns an error if GCBefore would now allow more than the table's options and repairs do.
+	CheckGCBefore(t *schema.Table, now int64) error
 	// Owned returns the ranges of a table that this node owns, for unified compaction and for the shards of memtables.
 	// Nil means the whole ring.
 	Owned(t *schema.Table) []token.Range
@@ -99,6 +101,9 @@ type Standalone struct{}
 func (Standalone) GCBefore(t *schema.Table, now int64) token.Times {
 	return token.Times{Plus: now - int64(t.Options.GCGraceSeconds)}
 }
+
+// CheckGCBefore implements Cluster.
+func (Standalone) CheckGCBefore(*schema.Table, int64) error { return nil }
 
 // Owned implements Cluster.
 func (Standalone) Owned(*schema.Table) []token.Range { return nil }

@@ -40,7 +40,7 @@ func (s *Store) replay() error {
 		if t.flushedInReplay == (commitlog.Position{}) {
 			continue
 		}
-		if err := s.log.DiscardSync(commitlog.TableID(t.id), t.flushedInReplay); isStalled(err) {
+		if err := t.discardFlushedLog(t.flushedInReplay); isStalled(err) {
 			t.undiscardedLog = t.flushedInReplay
 			s.health.failLog(err) // this also stops background compactions
 		} else if err != nil {

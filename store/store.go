@@ -41,7 +41,8 @@ type Options struct {
 	HostID       helenus.HostID
 	Partitioner  token.Partitioner
 	Log          *slog.Logger
-	Panics       *assert.Panics // recovers panics in requests; if nil, a panic crashes the node
+	Panics       *assert.Panics   // recovers panics in requests; if nil, a panic crashes the node
+	Refusals     *assert.Refusals // counts the steps that are refused because they could destroy data; may be nil
 	// Now returns the current time. Compaction uses it to decide what may be deleted.
 	Now func() time.Time
 	// ExpiryNow returns the time that decides whether a snapshot's TTL has expired. It may lag behind Now after the
@@ -294,6 +295,7 @@ func (s *Store) openAll() error {
 	}
 	s.tables.Load().warnOfOrphanDirs(&s.opts)
 	lo := s.opts.CommitLog
+	lo.Refusals = s.opts.Refusals
 	lo.OnSynced, lo.Witness = s.appliers.synced, s.opts.DataDir+"/"+logWitnessName
 	lo.ArchiveBytes, lo.Second = max(s.opts.ArchiveBytes, s.opts.FeedBytes), s.opts.Second
 	if s.log, err = commitlog.Open(s.opts.FS, s.opts.LogDir, lo); err != nil {

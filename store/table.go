@@ -87,6 +87,11 @@ type table struct {
 	// undiscardedLog is set if a flush wrote its SSTable but failed to discard the log records. It is the position up
 	// to which they must still be discarded. filesMutex guards it.
 	undiscardedLog commitlog.Position
+
+	// purgeRefused is set once a step has been refused after which purging is not safe; see stopPurging.
+	purgeRefused atomic.Bool
+	// discardRefused is set while the latest attempt to discard the table's commit log records was refused.
+	discardRefused atomic.Bool
 }
 
 // view is an immutable, reference-counted snapshot of a table's memtables and SSTables. (Cassandra calls it View, too.

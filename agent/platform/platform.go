@@ -35,11 +35,12 @@ type Resources struct {
 	Partitioner token.Partitioner
 	Started     time.Time
 
-	Loggers *liveconfig.Loggers
-	Logs    *history.Logs // the recent log records
-	Events  *history.Events
-	Panics  *assert.Panics
-	Trouble health.Signal
+	Loggers  *liveconfig.Loggers
+	Logs     *history.Logs // the recent log records
+	Events   *history.Events
+	Panics   *assert.Panics
+	Refusals *assert.Refusals
+	Trouble  health.Signal
 
 	Budget *budget.Budget // all of the node's memory
 	// Reserve is disk space set aside for emergencies. PlainFS never uses it. That is meant for large or frequently
@@ -86,6 +87,7 @@ func New(cfg config.Config, env Env) (*Resources, error) {
 	)
 	r.PlainFS, r.FS = env.FS, r.Reserve.FS()
 	r.Panics = &assert.Panics{Log: r.Log}
+	r.Refusals = &assert.Refusals{Log: r.Log}
 	r.Budget = budget.New("node", r.Config.MemoryLimitBytes)
 	return r, nil
 }

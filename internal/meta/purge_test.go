@@ -42,6 +42,17 @@ func TestGCBefore(t *testing.T) {
 		}
 		table := next.Schema.Find("ks", "t")
 		before := next.GCBefore(table, now)
+		if err := next.CheckGCBefore(table, now, before); err != nil {
+			t.Errorf("%q: %v", c.mode, err)
+		}
+		for _, wrong := range []token.Times{
+			{Plus: max(c.there, c.other) + 1},
+			before.With([]token.Range{arc(300, 400)}, max(0, c.other)+1),
+		} {
+			if next.CheckGCBefore(table, now, wrong) == nil {
+				t.Errorf("%q: the horizon %v passes the check", c.mode, wrong)
+			}
+		}
 		if there, other := before.At(token.FromInt64(100)), before.At(token.FromInt64(300)); there != c.there ||
 			other != c.other {
 			t.Errorf("%q: %d and %d, want %d and %d", c.mode, there, other, c.there, c.other)

@@ -52,9 +52,10 @@ func (l *Log) discardLocked(table TableID, upTo Position, body []byte) error {
 	}
 	l.putBodyLocked(g, body)
 	g.markers = append(g.markers, marker{table, upTo})
+	l.marked = cover(l.marked, table, upTo)
 	for _, seg := range l.live {
 		if last, ok := seg.dirty[table]; ok && (Position{seg.id, last}).Compare(upTo) <= 0 {
-			delete(seg.dirty, table)
+			seg.discard(table)
 		}
 	}
 	l.retireLocked(len(l.live) - 1) // keep the last segment, which still takes appends

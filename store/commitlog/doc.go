@@ -22,6 +22,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"helenus/internal/assert"
 )
 
 // TableID identifies the table that a record belongs to.
@@ -104,6 +106,9 @@ type Options struct {
 	// runs on the completer goroutine; it may append, but must not wait for another waiter or for Close. By default it
 	// calls Synced on each waiter.
 	OnSynced func(ws []Waiter, err error)
+
+	// Refusals counts the segments that were about to be recycled although a table needs them. It may be nil.
+	Refusals *assert.Refusals
 }
 
 const (

@@ -28,7 +28,8 @@ type Log struct {
 	// clean holds the segments that no table needs. Their files cannot be recycled right away: first the header of a
 	// newer segment, which declares that they are no longer part of the log, must be durable.
 	clean    []*segment
-	files    []*slot // files available for recycling
+	marked   map[TableID]Position // per table, its latest discard marker, while that refers to a live segment
+	files    []*slot              // files available for recycling
 	nextSlot int
 	filling  *group   // nil when nothing is buffered
 	queue    []*group // sealed, oldest first

@@ -2,6 +2,7 @@ package commitlog
 
 import (
 	"fmt"
+	"maps"
 
 	"helenus/internal/assert"
 	"helenus/internal/vfs"
@@ -14,6 +15,7 @@ type segment struct {
 	durable       uint32             // end offset of its last durable group; 0 if there is none
 	groups        uint32             // number of sealed groups
 	dirty         map[TableID]uint32 // tables that need it, with the offset of their last record
+	discarded     map[TableID]uint32 // the entries that have left dirty; see checkRetireLocked
 	slot          *slot              // nil until its first group is written, or when its file is lost
 }
 
@@ -57,11 +59,38 @@ func (l *Log) rollLocked() {
 // replay could resurrect data that the newer segment had deleted.
 func (l *Log) retireLocked(max int) {
 	n := 0
-	for n < max && len(l.live[n].dirty) == 0 {
+	for n < max && len(l.live[n].dirty) == 0 && l.checkRetireLocked(l.live[n]) == nil {
 		n++
+	}
+	if n > 0 {
+		retired := l.live[n-1].id
+		maps.DeleteFunc(l.marked, func(_ TableID, upTo Position) bool { return upTo.Segment <= retired })
 	}
 	l.clean = append(l.clean, l.live[:n]...)
 	l.live = append(l.live[:0], l.live[n:]...)
+}
+
+// checkRetireLocked verifies that a discard marker covers the last record of every table in a segment. If there is none
+// for a table, the table needs the segment again, so that its next flush releases it.
+func (l *Log) checkRetireLocked(seg *segment) (refused error) {
+	for table, offset := range seg.discarded {
+		last := Position{seg.id, offset}
+		if upTo := l.marked[table]; upTo.Compare(last) < 0 {
+			seg.dirty[table] = offset
+			violation := fmt.Errorf("table %x has a record at %s, but is flushed only up to %s", table, last, upTo)
+			refused = l.opts.Refusals.Check(assert.DiscardCommitLog, violation)
+		}
+	}
+	return refused
+}
+
+// discard records that a table no longer needs the segment.
+func (seg *segment) discard(table TableID) {
+	if seg.discarded == nil {
+		seg.discarded = map[TableID]uint32{}
+	}
+	seg.discarded[table] = seg.dirty[table]
+	delete(seg.dirty, table)
 }
 
 // openSegment assigns a file to seg, writes and syncs the segment's header, and updates the catalog. Once the header is
@@ -156,7 +185,8 @@ func (l *Log) freeBefore(firstLive uint64) error {
 			kept = append(kept, seg)
 		case seg.slot == nil: // never written to
 		case l.archive.on.Load() && seg.durable > 0:
-			seg.slot.seg, seg.dirty = nil, nil
+			seg.slot.seg = nil
+			seg.dirty, seg.discarded = nil, nil
 			l.archive.retained = append(l.archive.retained, seg)
 		default:
 			seg.slot.seg = nil

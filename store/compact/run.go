@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"helenus/internal/assert"
 	"helenus/internal/cql/schema"
 	"helenus/internal/elastic"
 	"helenus/internal/token"
@@ -26,10 +27,14 @@ import (
 // MemtableMin returns the lowest timestamp that the memtables hold for a key, or math.MaxInt64 if they do not have the
 // key. Tables are all live SSTables, and may include the job's inputs. Tables must be at least as recent as the
 // memtables, or data that was flushed in between would be in neither.
+//
+// The zero Outside means that the data is unknown, and allows no purging.
 type Outside struct {
 	MemtableMin func(row.Key) int64
 	Tables      *sstable.Runs
 }
+
+func (o *Outside) isKnown() bool { return o.MemtableMin != nil && o.Tables != nil }
 
 // Job is a Task with everything needed to run it.
 type Job struct {
@@ -46,6 +51,11 @@ type Job struct {
 	GCBefore token.Times
 	// PurgeKeys lists partition keys to which GCBefore does not apply.
 	PurgeKeys [][]byte
+	// MemtableMinTimestamp is that of the State for which the task was picked. The check of purged tombstones looks in
+	// the memtables only if the inputs have data that is as new.
+	MemtableMinTimestamp int64
+	// Refusals counts the purges that this check refuses. It may be nil.
+	Refusals *assert.Refusals
 	// Garbage says what to remove because Others shadow it. The caller must hold references to Others.
 	Garbage Garbage
 	Others  *sstable.Runs
@@ -328,7 +338,7 @@ func (j *Job) merged(ctx context.Context, start, end row.Bound, dataBytes int64)
 	// Purging comes after the merge, in which each tombstone removes what it shadows in the other inputs. Purging an
 	// input on its own would let that data into the outputs.
 	if j.mayPurge() {
-		ps = row.PurgePartitions(ps, &row.Purger{Table: j.Table, Now: j.Now, GCBefore: j.GCBefore,
+		ps = j.purgeChecked(ps, &row.Purger{Table: j.Table, Now: j.Now, GCBefore: j.GCBefore,
 			MaxPurgeable: j.maxPurgeable(), Forced: j.PurgeKeys})
 	} else if j.Garbage != KeepGarbage {
 		ps = row.PurgePartitions(ps, &row.Purger{Table: j.Table}) // only skips the empty partitions
@@ -361,14 +371,12 @@ func (j *Job) maxPurgeable() func(row.Key) int64 {
 	}
 	var tables []*sstable.Table
 	return func(k row.Key) int64 {
-		limit := int64(math.MaxInt64)
+		limit := int64(math.MinInt64)
 		j.Outside(func(out Outside) {
-			if out.MemtableMin != nil {
-				limit = out.MemtableMin(k)
-			}
-			if out.Tables == nil {
+			if !out.isKnown() {
 				return
 			}
+			limit = out.MemtableMin(k)
 			tables = out.Tables.At(tables[:0], k)
 			for _, t := range tables {
 				if m := t.Meta(); !taking[t] && m.MinTimestamp < limit && t.MayContain(k) {

@@ -26,7 +26,7 @@ const dir = "/data"
 
 // node holds the SSTables of one table and its unflushed writes.
 type node struct {
-	t        *testing.T
+	t        testing.TB
 	fs       vfs.FS
 	cache    *cache.Cache
 	table    *schema.Table
@@ -37,7 +37,7 @@ type node struct {
 	maxBytes int64 // maximum size of a compaction output
 }
 
-func newNode(t *testing.T) *node {
+func newNode(t testing.TB) *node {
 	n := &node{t: t, fs: vfstest.NewMem(), cache: cache.New(budget.New("cache", 4<<20))}
 	n.must(n.fs.MkdirAll(dir))
 	var err error
@@ -67,7 +67,7 @@ func (n *node) flush(ks []*row.Buffered) {
 	d := sstable.Descriptor{Version: sstable.NB, ID: n.id()}
 	m, err := sstable.Write(sstable.WriterOptions{FS: n.fs, Dir: dir, Table: n.table, Partitioner: partitioner,
 		Descriptor: d,
-		Keys:       10}, row.BufferedPartitions(false, ks...))
+		Keys:       int64(max(10, len(ks)))}, row.BufferedPartitions(false, ks...))
 	n.must(err)
 	if m != nil {
 		n.open(d)

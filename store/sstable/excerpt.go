@@ -112,6 +112,15 @@ func (t *Table) BytesInRanges(ranges []token.Range) (n int64, err error) {
 	return n, err
 }
 
+// EachKey calls visit with every partition key in order, until it returns an error. It reads only the index. The key is
+// valid only during the call.
+func (t *Table) EachKey(visit func(key []byte) error) error {
+	if t.unreadable != nil {
+		return t.unreadable
+	}
+	return t.eachEntry(func(_ int64, e *indexEntry, _ uint64) error { return visit(e.key) })
+}
+
 // Split divides the ring into ascending ranges that each hold about dataBytes of the SSTable, uncompressed. The last
 // may hold less, and a large partition makes its range larger.
 func (t *Table) Split(dataBytes int64) (out []token.Range, err error) {

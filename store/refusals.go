@@ -1,0 +1,77 @@
+package store
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"helenus/internal/assert"
+	"helenus/store/commitlog"
+	"helenus/store/compact"
+	"helenus/store/sstable"
+)
+
+// This file has the store's checks before it destroys data; see docs/design/safety.md.
+
+func isRefused(err error) bool {
+	_, refused := errors.AsType[*assert.RefusedError](err)
+	return refused
+}
+
+// stopPurging makes the table's compactions keep all tombstones and expired SSTables until the node restarts. Otherwise
+// a compaction that was refused would be chosen again and again, and the table would never be compacted.
+func (t *table) stopPurging() { t.purgeRefused.Store(true) }
+
+// checkChoice verifies the purge horizon of a compaction that has just been chosen from the given SSTables, and the
+// SSTables that it would drop.
+func (c *compaction) checkChoice(all []*sstable.Table) error {
+	o, name := &c.t.store.opts, c.def.QualifiedName()
+	// Without a horizon, nothing is purged.
+	if c.gcBefore.Most() > 0 {
+		violation := o.Cluster.CheckGCBefore(c.def, c.state.Now)
+		if err := o.Refusals.Check(assert.PurgeTombstones, violation, "table", name); err != nil {
+			return err
+		}
+	}
+	violation := compact.CheckExpired(filesNamed(c.files, c.task.Expired), all, c.gcBefore, c.state, c.options)
+	return o.Refusals.Check(assert.DropSSTable, violation, "table", name)
+}
+
+// checkCleanup verifies the outputs of a cleanup's job before they replace its SSTables.
+func (c *compaction) checkCleanup(job *compact.Job, outputs []*sstable.Table) error {
+	err := compact.CheckTrimmed(slices.Concat(job.Inputs, job.Expired), outputs, c.keepRanges)
+	if lost, ok := errors.AsType[*compact.LostPartitionsError](err); ok {
+		return c.t.store.opts.Refusals.Check(assert.Cleanup, lost, "table", c.def.QualifiedName())
+	}
+	return err
+}
+
+// discardLog durably discards the table's commit log records up to a position. gone are the memtables that are no
+// longer needed, because they have been flushed or are being truncated. The step is refused if another memtable may
+// have some of those records, whose writes a crash would then lose. The table must not be closed.
+func (t *table) discardLog(upTo commitlog.Position, gone ...*tableMemtable) error {
+	var violation error
+	for _, g := range t.view.Load().memtables() {
+		if g.lower.Compare(upTo) < 0 && !slices.Contains(gone, g) {
+			violation = fmt.Errorf("records up to %s would be discarded, but those after %s are not flushed", upTo,
+				g.lower)
+		}
+	}
+	err := t.store.opts.Refusals.Check(assert.DiscardCommitLog, violation, "table", t.def.Load().QualifiedName())
+	t.discardRefused.Store(err != nil)
+	if err != nil {
+		// The records will be replayed, and must not bring back a row whose tombstone has been purged meanwhile.
+		t.stopPurging()
+		return err
+	}
+	return t.store.log.DiscardSync(commitlog.TableID(t.id), upTo)
+}
+
+// discardFlushedLog is discardLog after a flush. A refusal is not an error here, because it only keeps records that are
+// also in SSTables. A failed flush would make the store refuse writes.
+func (t *table) discardFlushedLog(upTo commitlog.Position, flushed ...*tableMemtable) error {
+	if err := t.discardLog(upTo, flushed...); !isRefused(err) {
+		return err
+	}
+	return nil
+}
