@@ -2,11 +2,14 @@ package movement
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"slices"
 
 	"golang.org/x/sync/errgroup"
 
 	"helenus"
+	"helenus/internal/assert"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/pause"
@@ -22,7 +25,11 @@ func (m *Mover) cleanupStep(ctx context.Context, s *meta.State) error {
 	}
 	if err := m.Clean(ctx, nil, 1, nil); err != nil && ctx.Err() == nil {
 		m.opts.Log.Warn("cleanup of unowned ranges failed, retrying", "error", err)
-		pause.For(ctx, retryAfter)
+		wait := retryAfter
+		if _, refused := errors.AsType[*assert.RefusedError](err); refused {
+			wait = refusedRetryAfter
+		}
+		pause.For(ctx, wait)
 	}
 	return nil
 }
@@ -67,11 +74,15 @@ func (m *Mover) Clean(
 			continue
 		}
 		ranges := Owned(p, m.opts.Self)
+		violation := checkKept(p, m.opts.Self, ranges)
 		for _, t := range ks.SortedTables() {
 			if which != nil && !which(t) {
 				continue
 			}
 			g.Go(func() error {
+				if err := m.opts.Refusals.Check(assert.Cleanup, violation, "table", t.QualifiedName()); err != nil {
+					return err
+				}
 				kept, err := m.opts.Store.Cleanup(cleaning, t.ID, ranges, nil)
 				if err != nil && m.opts.Metadata.State().Schema.Table(t.ID) != nil {
 					return err
@@ -91,6 +102,23 @@ func (m *Mover) Clean(
 	}
 	_, err := m.opts.Metadata.Commit(ctx, meta.Cleaned{Host: m.opts.Self, Epoch: s.Epoch})
 	return err
+}
+
+// checkKept verifies that a node is neither a current nor a pending replica of any token outside the ranges that its
+// cleanup keeps. It looks the tokens up as a request does; see docs/design/safety.md.
+func checkKept(p *ring.Placement, id helenus.HostID, kept []token.Range) error {
+	removed := token.Complement(kept)
+	for _, in := range []*ring.Placement{p, p.OtherRing()} {
+		if in == nil {
+			continue
+		}
+		for at := range in.Topology.Samples(removed) {
+			if p.Replicates(id, at) {
+				return fmt.Errorf("the node replicates token %v, which would be removed", at)
+			}
+		}
+	}
+	return nil
 }
 
 // Owned returns the ranges for which a node is a current or pending replica.

@@ -14,6 +14,7 @@ import (
 	"helenus/agent/movement/stream"
 	"helenus/agent/network/wire"
 	"helenus/agent/replica"
+	"helenus/internal/assert"
 	"helenus/internal/cql/schema"
 	"helenus/internal/lock"
 	"helenus/internal/meta"
@@ -86,6 +87,7 @@ type Options struct {
 	Yields func(*meta.State) bool
 	// OnWaiting is called when the result of Waiting changes.
 	OnWaiting func()
+	Refusals  *assert.Refusals // counts the cleanups that are refused; may be nil
 	Log       *slog.Logger
 	Wire      wire.Caller // sends requests to other nodes
 }
@@ -181,6 +183,8 @@ const (
 	retryAfter   = 2 * time.Second
 	// corruptRetryAfter is the retry interval for a corrupt source, which needs an operator.
 	corruptRetryAfter = 30 * time.Second
+	// refusedRetryAfter is the retry interval for a refused cleanup, which may rewrite an SSTable each time.
+	refusedRetryAfter = 10 * time.Minute
 )
 
 // Controllers returns the cluster jobs of movements: each node copies and cleans up its own data, and the leader
