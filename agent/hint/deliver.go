@@ -11,6 +11,7 @@ import (
 
 	"helenus/agent/network/wire"
 	"helenus/agent/replica"
+	"helenus/internal/assert"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/pause"
@@ -37,9 +38,12 @@ type delivery struct {
 	movedBytes int
 	// created is the start time of the write in the most recently read hint, in Unix milliseconds.
 	created int64
-	ended   chan struct{}
-	call    wire.Call
-	err     error
+	// unacknowledged counts the hints that have been read for delivery, less those that some node has acknowledged.
+	unacknowledged int
+	refused        error // set if the next hint must stay, although deliverablePart would drop it; see checkDropped
+	ended          chan struct{}
+	call           wire.Call
+	err            error
 }
 
 // errStopped ends a delivery without a failure, for example when it is paused.
@@ -71,6 +75,9 @@ func (h *Hints) deliver(ctx context.Context, q *queue) error {
 				return nil
 			}
 			return err
+		}
+		if d.refused != nil {
+			return d.refused
 		}
 		if d.waits && len(b.Hints)+len(d.moved) == 0 {
 			return errRepair
@@ -196,6 +203,9 @@ func (d *delivery) next() *batch {
 		if m, d.waits = d.deliverablePart(state, rec, now); d.waits {
 			return b
 		}
+		if d.refused = d.checkDropped(state, rec, m, now); d.refused != nil {
+			return b
+		}
 		if m == nil {
 			h.stats.Dropped.Add(1)
 		} else if !d.forwards && h.hasMoved(state, d.q.host, m) {
@@ -208,6 +218,9 @@ func (d *delivery) next() *batch {
 			b.Hints = append(b.Hints, bytes.Clone(m))
 			b.Began = append(b.Began, rec.created)
 			sum += len(m)
+		}
+		if m != nil {
+			d.unacknowledged++
 		}
 		r.offset += int64(size)
 		d.created = rec.created
@@ -295,7 +308,9 @@ func (d *delivery) send(ctx context.Context, b *batch) error {
 	}
 	if len(b.Hints) == 0 && d.need == 0 {
 		d.adjustWindow(b, time.Since(began))
-		d.advance(d.reader.offset) // there is nothing to send to this node
+		if err := d.advance(d.reader.offset); err != nil { // there is nothing to send to this node
+			return err
+		}
 		return d.throttle(ctx, d.movedBytes, 0)
 	}
 	b.Need, b.Want = uint32(d.need), uint32(max(d.need, h.opts.BatchBytes))
@@ -304,7 +319,9 @@ func (d *delivery) send(ctx context.Context, b *batch) error {
 		return err
 	}
 	d.adjustWindow(b, time.Since(began))
-	d.advance(d.reader.offset)
+	if err := d.advance(d.reader.offset); err != nil {
+		return err
+	}
 	h.stats.Delivered.Add(uint64(len(b.Hints)))
 	d.grant = int(min(answer.Bytes, b.Want))
 	least := time.Duration(0)
@@ -349,12 +366,19 @@ func (d *delivery) throttle(ctx context.Context, bytes int, least time.Duration)
 // grantPause is the wait after a node has granted too little.
 const grantPause = 500 * time.Millisecond
 
-func (d *delivery) advance(offset int64) {
+// advance removes the hints before an offset from the queue. It refuses to if one of them has been neither dropped nor
+// acknowledged, because that may be the only copy of a write.
+func (d *delivery) advance(offset int64) error {
 	h := d.h
+	if d.unacknowledged != 0 {
+		violation := fmt.Errorf("%d hints have not been acknowledged", d.unacknowledged)
+		return h.opts.Refusals.Check(assert.DiscardHint, violation, "node", d.q.host.String())
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	d.q.advanceLocked(d.s, offset, d.created)
 	h.dirty = true
+	return nil
 }
 
 func (d *delivery) ask(ctx context.Context, b *batch) (grant, error) {
@@ -371,6 +395,7 @@ func (d *delivery) ask(ctx context.Context, b *batch) (grant, error) {
 	if d.err != nil {
 		return grant{}, fmt.Errorf("hint: deliver to %s: %w", n.HostID, d.err)
 	}
+	d.unacknowledged -= len(b.Hints)
 	if ctx.Err() != nil {
 		return answer, errStopped
 	}

@@ -40,7 +40,9 @@ func (d *delivery) forwardBatch(ctx context.Context, b *batch) error {
 		return err
 	}
 	d.adjustWindow(b, time.Since(began))
-	d.advance(d.reader.offset)
+	if err := d.advance(d.reader.offset); err != nil {
+		return err
+	}
 	d.grant = max(d.need, h.opts.BatchBytes)
 	return d.throttle(ctx, b.size(), 0)
 }
@@ -57,6 +59,7 @@ func (d *delivery) forward(ctx context.Context, hints []record) error {
 			if err != nil {
 				return fmt.Errorf("hint: forward the hints for %s: %w", d.q.host, err)
 			}
+			d.unacknowledged--
 		case <-ctx.Done():
 			return errStopped
 		}

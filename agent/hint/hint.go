@@ -14,6 +14,7 @@ import (
 	"helenus"
 	"helenus/agent/network/wire"
 	"helenus/agent/replica"
+	"helenus/internal/assert"
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
 	"helenus/internal/lock"
@@ -58,6 +59,8 @@ type Options struct {
 	Commit func(ctx context.Context, c meta.Change) (*meta.State, error)
 	Now    func() time.Time
 	Log    *slog.Logger
+	// Refusals counts the hints that were about to be discarded without a reason. It may be nil.
+	Refusals *assert.Refusals
 
 	Interval      time.Duration // 1 s: between syncs and liveness checks
 	SegmentBytes  int64         // 32 MiB

@@ -1,0 +1,53 @@
+package hint
+
+import (
+	"bytes"
+	"fmt"
+	"time"
+
+	"helenus/internal/assert"
+	"helenus/internal/cql/schema"
+	"helenus/internal/meta"
+	"helenus/store/row"
+)
+
+// checkDropped verifies that there is a reason to drop each update of a hint that is missing from kept, the part that
+// will be delivered. kept may be nil. See docs/design/safety.md.
+func (d *delivery) checkDropped(s *meta.State, rec record, kept []byte, now time.Time) error {
+	if bytes.Equal(kept, rec.mutation) || row.CheckMutation(rec.mutation) != nil {
+		return nil // nothing is dropped, or no node could apply the hint
+	}
+	all, _ := row.Updates(rec.mutation) // CheckMutation has accepted it
+	delivered, _ := row.Updates(kept)   // empty if kept is
+	for _, update := range all {
+		if len(delivered) > 0 && bytes.Equal(update, delivered[0]) {
+			delivered = delivered[1:]
+			continue
+		}
+		id, key, _ := row.PeekUpdate(update)
+		if t := s.Schema.Table(id); t != nil && !d.mayDrop(s, t, key, rec, now) {
+			violation := fmt.Errorf("a write from %s is still needed", time.UnixMilli(rec.created).UTC())
+			return d.h.opts.Refusals.Check(assert.DiscardHint, violation, "node", d.q.host.String(),
+				"table", t.QualifiedName())
+		}
+	}
+	return nil
+}
+
+// mayDrop reports whether a hint's update of one partition is obsolete, or could bring back deleted data.
+func (d *delivery) mayDrop(s *meta.State, t *schema.Table, key []byte, rec record, now time.Time) bool {
+	d.h.mu.Lock()
+	truncatedMillis := d.h.truncated[t.ID]
+	d.h.mu.Unlock()
+	graceMillis := 1000 * min(int64(rec.grace), int64(t.Options.GCGraceSeconds))
+	switch {
+	case isPaxosTable(t): // the record of a round is of no use without the round's update
+	case rec.created <= truncatedMillis:
+	case rec.created < 1000*s.RepairedAt(t.ID, s.Partitioner.Token(key)):
+	case rec.created < 1000*t.PurgedBefore:
+	case rec.created+graceMillis <= now.UnixMilli() && s.GCMode(t) != schema.GCRepair:
+	default:
+		return false
+	}
+	return true
+}

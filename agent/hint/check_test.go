@@ -1,0 +1,66 @@
+package hint
+
+import (
+	"log/slog"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"helenus/internal/assert"
+)
+
+// withHint runs f with a delivery that is positioned at one stored hint, for the tables t and u.
+func withHint(t *testing.T, f func(s *story, d *delivery)) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &story{t: t}
+		s.cluster(2, "")
+		defer s.all[1].end()
+		s.all[0].end()
+		h := s.all[0].hints
+		h.ended = false // the test takes the place of Run
+		h.opts.Refusals = &assert.Refusals{Log: slog.New(slog.DiscardHandler)}
+		h.Store(hostID(1), s.State(), s.mutation(1, "t", "u"), time.Now())
+		h.each(h.flush)
+		defer h.each(h.closeFile)
+		d := &delivery{h: h, q: h.findLocked(hostID(1)), window: windowMin, grant: 1 << 20}
+		defer d.close()
+		if err := d.open(); err != nil || d.reader == nil {
+			t.Fatalf("cannot read the hint: %v", err)
+		}
+		f(s, d)
+	})
+}
+
+func TestDroppingNeededHintIsRefused(t *testing.T) {
+	withHint(t, func(s *story, d *delivery) {
+		rec, _, err := d.reader.next()
+		if err != nil {
+			s.t.Fatal(err)
+		}
+		for _, kept := range [][]byte{nil, s.mutation(1, "t"), s.mutation(1, "u")} {
+			if d.checkDropped(s.State(), rec, kept, time.Now()) == nil {
+				s.t.Errorf("it was allowed to deliver only %q", s.describe(kept))
+			}
+		}
+		d.h.truncated[s.State().Schema.Find("ks", "u").ID] = rec.created
+		if err := d.checkDropped(s.State(), rec, s.mutation(1, "t"), time.Now()); err != nil {
+			s.t.Errorf("the update of a truncated table: %v", err)
+		}
+		if count := d.h.opts.Refusals.Count(assert.DiscardHint); count != 3 {
+			s.t.Errorf("counted %d refusals, want 3", count)
+		}
+	})
+}
+
+// A batch loses its hints before it is sent, so that there seems to be nothing to send.
+func TestSkippingUnacknowledgedHintIsRefused(t *testing.T) {
+	withHint(t, func(s *story, d *delivery) {
+		b := d.next()
+		b.Hints, b.Began = nil, nil
+		err := d.send(s.t.Context(), b)
+		if count := d.h.opts.Refusals.Count(assert.DiscardHint); err == nil || count != 1 || d.q.bytes == 0 {
+			s.t.Errorf("error %v, %d refusals and %d bytes queued; want one refusal, and the hint", err, count,
+				d.q.bytes)
+		}
+	})
+}
