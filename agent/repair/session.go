@@ -29,9 +29,10 @@ type session struct {
 	waves [][]int  // groups of replicas that hash at the same time
 	held  holdings // of the current table; nil disables streaming
 
-	mu     checked.Mutex // guards the fields below
-	result Result
-	done   Progress
+	mu      checked.Mutex // guards the fields below
+	result  Result
+	done    Progress
+	covered coverage
 }
 
 // Run coordinates a session and blocks until the replicas are in sync. After an error or a cancellation the rows
@@ -60,6 +61,9 @@ func (r *Repairs) Run(ctx context.Context, s Session) (Result, error) {
 		err = x.tables(ctx)
 	}
 	leave()
+	if err == nil {
+		err = x.checkCoverage()
+	}
 	background := complete && s.Announced.ID == (meta.RepairID{})
 	switch {
 	case err == nil && background:
@@ -445,6 +449,7 @@ func (x *session) segments(ctx context.Context, table schema.TableID, parts []se
 			err = x.segment(ctx, table, &parts[i], responses[i])
 		}
 		if err == nil {
+			x.noteRepaired(table, &parts[i])
 			x.traceSent(before)
 			x.progress(parts[i].bytes, 0)
 		}
@@ -578,6 +583,9 @@ func (x *session) askHashes(
 		err := ask(ctx, x.r, x.to[i], verbHash, q, &responses[i])
 		if err == nil && mode.hasLeaves() && len(responses[i].List) != 8*s.leaves {
 			err = errors.New("response has the wrong number of leaf hashes")
+		}
+		if err == nil && mode != withLeaves {
+			x.noteHashed(x.to[i].ID, table, s)
 		}
 		return x.failed(i, err)
 	})
