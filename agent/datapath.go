@@ -103,6 +103,7 @@ func openDataPath(r *platform.Resources, c *cluster.Cluster, s storage, opened *
 		Fetcher:      c.Members,
 		Commit:       d.catalog.Commit,
 		Now:          c.Clock.Now,
+		Refusals:     r.Refusals,
 		Log:          r.Loggers.For(liveconfig.LogHints),
 		SegmentBytes: min(r.Config.HintFileBytesMax, hintSegmentBytesMax),
 		BufferBytes:  r.Config.InFlightBytesMax,
@@ -143,6 +144,7 @@ func openDataPath(r *platform.Resources, c *cluster.Cluster, s storage, opened *
 		Fetcher:     c.Members,
 		Memory:      r.Budget.Child("responses of other nodes", r.Config.InFlightBytesMax),
 		Panics:      r.Panics,
+		Refusals:    r.Refusals,
 		Log:         log,
 
 		MutationBytesMax: d.store.MutationBytesMax(),

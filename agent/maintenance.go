@@ -67,6 +67,7 @@ func newMaintenance(r *platform.Resources, c *cluster.Cluster, d *dataPath, serv
 		OnWaiting: r.Trouble.Raise,
 		FS:        r.FS,
 		Cursor:    r.MetadataDir() + "/copied",
+		Refusals:  r.Refusals,
 		Log:       log,
 	})
 	m.health = health.New(health.Options{
@@ -103,10 +104,11 @@ func newMaintenance(r *platform.Resources, c *cluster.Cluster, d *dataPath, serv
 		Copy: func(ctx context.Context, x repair.Copy) error {
 			return m.mover.Fetch(ctx, x.From, x.Table, x.Ranges, x.Keep, x.Total, x.Done)
 		},
-		Now:    c.Clock.Now,
-		Rand:   r.Rand,
-		Panics: r.Panics,
-		Log:    log,
+		Now:      c.Clock.Now,
+		Rand:     r.Rand,
+		Panics:   r.Panics,
+		Refusals: r.Refusals,
+		Log:      log,
 		Thresholds: repair.Thresholds{
 			BlockBytes:        r.Thresholds.RepairBlockBytes,
 			PageBytes:         r.Thresholds.RepairPageBytes,

@@ -219,6 +219,7 @@ func newStatus(
 		Slow:          s.Slow,
 		Logs:          r.Logs,
 		Panics:        r.Panics,
+		Refusals:      r.Refusals,
 		ClientBudget:  s.ClientBudget,
 		Clock:         c.Clock,
 		Scheduler:     scheduler,

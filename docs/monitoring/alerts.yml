@@ -75,6 +75,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} rejected requests for tokens that it does not replicate"
           do: This is a bug in Helenus. Please report it with the node's error log, and run ctl verify on every node.
+      - alert: HelenusUnsafeStepRefused
+        expr: increase(helenus_unsafe_steps_refused_total[1h]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} refused a step that could destroy data: {{ $labels.step }}"
+          do: This is a bug in Helenus. Please report it with the node's error log. See docs/design/safety.md for the effects.
       - alert: HelenusAuditLogFailing
         expr: increase(helenus_audit_write_errors_total[5m]) + increase(helenus_audit_dropped_records_total[5m]) > 0
         labels: {severity: critical}

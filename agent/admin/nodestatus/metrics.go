@@ -6,6 +6,7 @@ import (
 	"helenus/agent/movement"
 	"helenus/agent/network/wire"
 	"helenus/internal/adminapi/report"
+	"helenus/internal/assert"
 	"helenus/internal/cql/schema"
 	"helenus/internal/elastic"
 	"helenus/internal/meta"
@@ -224,6 +225,17 @@ func (a *Admin) repairMetrics() []metrics.Metric {
 			Kind: metrics.CounterKind,
 			Read: func(emit func(metrics.Value)) {
 				emit(metrics.Value{Number: float64(a.opts.Replica.Stats().Misrouted.Load())})
+			},
+		},
+		{
+			Name:   "unsafe_steps_refused",
+			Help:   "Steps that were not taken because a second check found that they could destroy data. Any is a bug.",
+			Kind:   metrics.CounterKind,
+			Labels: []string{"step"},
+			Read: func(emit func(metrics.Value)) {
+				for step := range assert.StepCount {
+					emit(metrics.Value{Labels: []string{step.String()}, Number: float64(a.opts.Refusals.Count(step))})
+				}
 			},
 		},
 		{

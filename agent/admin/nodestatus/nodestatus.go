@@ -57,8 +57,9 @@ type Options struct {
 	Slow     *history.Slow
 	Logs     *history.Logs
 
-	Panics       *assert.Panics // panics in requests
-	ClientBudget *budget.Budget // memory for client requests
+	Panics       *assert.Panics   // panics in requests
+	Refusals     *assert.Refusals // steps that were refused because they could destroy data
+	ClientBudget *budget.Budget   // memory for client requests
 	Clock        *clock.Clock
 	Scheduler    *schedule.Scheduler
 	Backup       *backup.Backup

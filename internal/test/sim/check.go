@@ -120,6 +120,18 @@ func Convergence(copies []Copy, owners func(key string) []string) error {
 	return errors.Join(errs...)
 }
 
+// checkRefusals fails the test if any node ever refused a step because it could have destroyed data.
+func (s *Sim) checkRefusals() {
+	for _, n := range s.nodes {
+		for _, l := range n.lives {
+			// A node that failed to start has no metrics.
+			if count, err := l.metrics.Number("unsafe_steps_refused"); err == nil && count > 0 {
+				s.t.Errorf("seed %d: %s refused %v steps that could destroy data; see its log", s.seed, n.name, count)
+			}
+		}
+	}
+}
+
 // checkRouting fails the test if any node ever received a request for a token that it did not replicate.
 func (s *Sim) checkRouting() {
 	for _, n := range s.nodes {

@@ -147,6 +147,7 @@ func New(t testing.TB, seed uint64) *Sim {
 // goroutines are blocked in it, so this must happen even if the test has failed.
 func (s *Sim) end() {
 	s.checkRouting()
+	s.checkRefusals()
 	s.mu.Lock()
 	s.over, s.overAt = true, s.Elapsed()
 	s.mu.Unlock()

@@ -19,6 +19,7 @@ tests:
       - {series: 'helenus_read_latency_seconds_bucket{instance="a", le="+Inf"}', values: '0+100x60 6000+100x90'}
       - {series: 'helenus_panics_total{instance="a"}', values: '0x60 0+1x90'}
       - {series: 'helenus_misrouted_requests_total{instance="a"}', values: '0x60 0+1x90'}
+      - {series: 'helenus_unsafe_steps_refused_total{instance="a", step="cleanup"}', values: '0x60 0+1x90'}
       - {series: 'helenus_clock_skew_seconds{instance="a"}', values: '0.01x60 -5x90'}
       - {series: 'helenus_clock_timestamps_ahead_seconds{instance="a"}', values: '0x60 3600x90'}
       - {series: 'helenus_backup_restorable_timestamp_seconds{instance="a"}', values: '0+60x60 3600x90'}
@@ -46,6 +47,7 @@ tests:
           - {labels: '{alertname="HelenusClockSkew"}', value: 1}
           - {labels: '{alertname="HelenusTimestampsAhead"}', value: 1}
           - {labels: '{alertname="HelenusMisroutedRequests"}', value: 1}
+          - {labels: '{alertname="HelenusUnsafeStepRefused"}', value: 1}
           - {labels: '{alertname="HelenusBackupBehind"}', value: 1}
           - {labels: '{alertname="HelenusFeedFailing"}', value: 1}
           - {labels: '{alertname="HelenusBackupDiverged"}', value: 1}
