@@ -53,7 +53,7 @@ func subjectsOf(c *schema.Column, r parse.Relation) (*types.Type, func(v []byte)
 	var key [][]byte
 	switch {
 	case r.Kind == parse.ElementRelation:
-		if key = constants(t.Elems, []parse.Expr{r.Key}); key == nil || t.Kind != types.Map {
+		if key = constants(t.Elems, []parse.Expr{r.Key}); key == nil || t.Kind != types.Map || r.Op != parse.Eq {
 			return nil, nil
 		}
 	case r.Op != parse.Contains && r.Op != parse.ContainsKey:

@@ -58,7 +58,7 @@ func (c *Generator) index() string {
 	case t.Kind == types.Duration || t.Kind == types.Vector || t.Kind == types.Tuple ||
 		(t.Kind == types.UDT && !t.Frozen) || c.Compact:
 		return "" // what none is for, or only one of Cassandra's two kinds
-	case t.IsCollection() && t.Frozen:
+	case t.IsCollection() && t.Frozen && (!c.dense || c.Some(30)):
 		x.part = "FULL"
 	case t.Kind == types.Map:
 		x.part = c.Pick("KEYS", "VALUES", "ENTRIES")
@@ -71,7 +71,7 @@ func (c *Generator) index() string {
 		on = x.part + "(" + on + ")"
 	}
 	if c.dense {
-		if using := c.textIndex(col); using != "" {
+		if using := c.denseIndexClass(col); using != "" {
 			return "CREATE CUSTOM INDEX " + x.name + " ON t (" + on + ") USING " + using
 		}
 	}

@@ -57,8 +57,11 @@ func (c *Generator) Indexes() (out []string) {
 	return out
 }
 
-// textIndex returns the USING clause of an index that only text can have, or "".
-func (c *Generator) textIndex(col column) string {
+// denseIndexClass returns the USING clause of an index that the comparisons with Cassandra do not create, or "".
+func (c *Generator) denseIndexClass(col column) string {
+	if col.typ.IsCollection() && col.typ.Frozen {
+		return "'StorageAttachedIndex'"
+	}
 	if col.typ.Kind != types.Text || col.kind != schema.Regular || c.Spelling[col.name] != "" {
 		return ""
 	}
@@ -98,6 +101,9 @@ func (c *Generator) denseFilter(col column) string {
 		return col.name + " LIKE " + c.Pick("'a%'", "'lo%'", "'%a'", "'%ng '", "'%g l%'", "'%b%'")
 	case c.Some(80):
 		return c.filter(col)
+	case t.Kind == types.Map && c.Some(60):
+		key := c.literal(t.Elems[0])
+		return col.name + c.Pick(" NOT CONTAINS KEY "+key, "["+key+"] != "+c.literal(t.Elems[1]))
 	case t.IsCollection():
 		return col.name + " NOT CONTAINS " + c.literal(t.Elems[len(t.Elems)-1])
 	}

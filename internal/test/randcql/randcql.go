@@ -567,7 +567,7 @@ func (c *Generator) using() string {
 			parts = append(parts, fmt.Sprintf("TIMESTAMP %d", c.Micros()))
 		}
 	}
-	if c.Some(10) && c.expiring() {
+	if (c.Some(10) || (c.dense && c.Some(20))) && c.expiring() {
 		parts = append(parts, "TTL "+c.number([]int{10000, 0, 100000}[c.IntN(3)]))
 	}
 	if len(parts) == 0 {

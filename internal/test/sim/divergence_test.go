@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"context"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -291,7 +292,8 @@ func (d *divergence) levels(least, most int) (out []helenus.Consistency) {
 }
 
 // queryAll compares random queries, which read at least so many replicas, and then whole tables. Now and then a client
-// writes, which must also update the indexes and caches. Sometimes one node is slow, so that reads go around it.
+// writes, which must also update the indexes and caches, or a node flushes. Sometimes one node is slow, so that reads
+// go around it.
 func (d *divergence) queryAll(count, replicas int) {
 	if d.rand.IntN(4) == 0 {
 		defer d.setLatency([]*Node{pick(d.rand, d.nodes...)}, 3*time.Millisecond)()
@@ -302,7 +304,12 @@ func (d *divergence) queryAll(count, replicas int) {
 			n, level := pick(d.rand, d.nodes...), pick(d.rand, levels...)
 			switch {
 			case t.Some(3) && !d.purging:
+				d.readMeanwhile(t)
 				err = d.write(a, t, n, helenus.All)
+			case t.Some(1):
+				d.Go(fmt.Sprint("flusher at ", d.Elapsed()), func(*Actor) {
+					_ = n.Flush(context.Background(), "ks", t.name) // the node may stop first
+				})
 			case replicas == 1 && t.Some(30): // a vector search reads only one replica
 				err = d.compareNearest(a, t, n)
 			default:
@@ -313,6 +320,20 @@ func (d *divergence) queryAll(count, replicas int) {
 			return err
 		}
 		return d.compare(a, t, pick(d.rand, d.nodes...), pick(d.rand, levels...), "SELECT * FROM t")
+	})
+}
+
+// readMeanwhile starts a client that reads some partitions. Their results are not checked, but a read that meets a
+// write must not leave an old row in the row cache.
+func (d *divergence) readMeanwhile(t *randomTable) {
+	n := pick(d.rand, d.nodes...)
+	var texts []string
+	for range 6 {
+		text := randcql.Spell(t.Spelling, t.ReadPartition())
+		texts = append(texts, strings.Replace(text, "FROM ", "FROM ks.", 1))
+	}
+	d.Go(fmt.Sprint("reader at ", d.Elapsed()), func(a *Actor) {
+		_ = a.Exec(context.Background(), n, texts...) // the node may stop first
 	})
 }
 
