@@ -34,12 +34,19 @@ func checkRowDeletion(versions []*Row, read []Slice, r *Row) error {
 	if order := r.Clustering.Order; len(order) > 0 && !slicesCover(read, order, order) {
 		return errDeletionOutside
 	}
+	// Clusterings that sort as equal may differ in their values, so the deletion and the values can come from different
+	// versions.
+	var hasDeletion, hasValues bool
 	for _, v := range versions {
-		if v != nil && v.Deletion == r.Deletion && bytes.Equal(v.Clustering.Values, r.Clustering.Values) {
-			return nil
+		if v != nil && bytes.Equal(v.Clustering.Order, r.Clustering.Order) {
+			hasDeletion = hasDeletion || v.Deletion == r.Deletion
+			hasValues = hasValues || bytes.Equal(v.Clustering.Values, r.Clustering.Values)
 		}
 	}
-	return errDeletionInvented
+	if !hasDeletion || !hasValues {
+		return errDeletionInvented
+	}
+	return nil
 }
 
 // slicesCover reports whether the slices include everything between two Orders.

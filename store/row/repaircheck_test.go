@@ -139,3 +139,32 @@ func TestResponseKeepsPositionOfUnsetMarker(t *testing.T) {
 		t.Errorf("the range starts at %x, want %x", got, start)
 	}
 }
+
+// The decimals 1.0 and 1.00 name the same row, so the merged row may be spelled differently from the deleted version.
+func TestRepairDiffSendsDeletionOfEqualClustering(t *testing.T) {
+	table, err := rowtest.ParseTable("k int | c decimal | v int")
+	if err != nil {
+		t.Fatal(err)
+	}
+	source := func(decimal []byte, l Liveness, d Deletion) Partitions {
+		_, at := AppendClustering(nil, table, [][]byte{decimal})
+		rows := []Unfiltered{{Row: &Row{Clustering: at, Liveness: l, Deletion: d}}}
+		key := Key{Bytes: int32Bytes(1)}
+		return BufferedPartitions(false, &Buffered{PartitionKey: key, Deleted: Live(), Rows: rows})
+	}
+	spellings := [][]byte{{0, 0, 0, 1, 10}, {0, 0, 0, 2, 100}}
+	for i, spelling := range spellings {
+		for _, writtenAt := range []int64{4, 6} {
+			written := source(spellings[1-i], Liveness{Timestamp: writtenAt, LocalTime: NoDeletionTime}, Live())
+			deleted := source(spelling, NoLiveness(), Deletion{Timestamp: 5, LocalTime: 5})
+			var diff RepairDiff
+			diff.Reset(table, &Filter{Slices: AllRows()}, 2)
+			if err := WatchNewest(Resolve(murmur.CompareTie, false, &diff, written, deleted), 0).Drain(); err != nil {
+				t.Fatal(err)
+			}
+			if err := diff.Refused(); err != nil || len(diff.TakeAll(0)) == 0 {
+				t.Errorf("the deletion of %x was not sent to a row written at %d: %v", spelling, writtenAt, err)
+			}
+		}
+	}
+}
