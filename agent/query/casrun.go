@@ -154,7 +154,8 @@ func (r *casRun) planCommand() error {
 		r.slices = append(r.slices, row.Slice{})
 		r.command.Limits.Rows = 1
 	}
-	r.command.Filter.Slices = sortedSlices(r.slices)
+	// The slices may overlap, because a statement that reads a static list selects all rows.
+	r.command.Filter.Slices = UnitedSlices(r.slices)
 	r.selectColumns(&r.command, &r.plan.selected)
 	return nil
 }

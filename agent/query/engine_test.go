@@ -345,3 +345,15 @@ func TestPreparedSizeIncludesCompiledCode(t *testing.T) {
 		}
 	}
 }
+
+// A statement that reads a static list selects all rows, which include the row that another statement tests.
+func TestConditionalBatchReadsDisjointSlices(t *testing.T) {
+	n := session(t)
+	mustRun(t, n, "CREATE TABLE lists (k int, c int, v int, l list<int> static, PRIMARY KEY (k, c))")
+	mustRun(t, n, "INSERT INTO lists (k, c, v, l) VALUES (1, 5, 1, [1, 2])")
+	mustRun(t, n, "BEGIN BATCH UPDATE lists SET l = l - [1] WHERE k = 1; "+
+		"UPDATE lists SET v = 2 WHERE k = 1 AND c = 5 IF v = 1; APPLY BATCH")
+	if got := mustRun(t, n, "SELECT l FROM lists WHERE k = 1 AND v = 2 ALLOW FILTERING"); len(got.rows) != 1 {
+		t.Errorf("the batch was not applied: %v", got.rows)
+	}
+}

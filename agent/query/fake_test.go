@@ -220,6 +220,11 @@ func (f *fakeReplica) CAS(c *CAS) {
 			c.Done.CASDone(c)
 			return
 		}
+		if !areDisjoint(c.Command.Filter.Slices) {
+			c.Err = errors.New("the slices overlap or are out of order")
+			c.Done.CASDone(c)
+			return
+		}
 		kept := f.selected(c.Command)
 		applies, err := c.Done.Decide(row.BufferedPartitions(false, kept...))
 		var mutation []byte
@@ -232,6 +237,16 @@ func (f *fakeReplica) CAS(c *CAS) {
 		c.Err = err
 		c.Done.CASDone(c)
 	})
+}
+
+// areDisjoint reports whether slices are sorted and disjoint, as row.Filter requires.
+func areDisjoint(all []row.Slice) bool {
+	for i := 1; i < len(all); i++ {
+		if end := all[i-1].End; len(end) == 0 || bytes.Compare(end, all[i].Start) > 0 {
+			return false
+		}
+	}
+	return true
 }
 
 // textRows is a RowWriter that keeps the rows.
