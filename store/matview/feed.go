@@ -478,7 +478,7 @@ func (f *Feed) writeUnderKey(v *schema.Table, key *row.Cell, r *row.Row, deletio
 	if !deletion.IsLive() {
 		f.builder.DeleteRow(deletion)
 	}
-	f.cells(v, r, row.Liveness{Timestamp: key.Timestamp, TTL: key.TTL, LocalTime: key.LocalTime})
+	f.cells(v, r, row.Liveness{Timestamp: key.Timestamp, TTL: key.WrittenTTL(), LocalTime: key.LocalTime})
 	f.builder.EndRow()
 }
 

@@ -216,6 +216,26 @@ func TestHashOfLargeRow(t *testing.T) {
 	}
 }
 
+// TestHashCoversEveryRow changes each row in turn of a partition that fills the Hasher's buffer several times.
+func TestHashCoversEveryRow(t *testing.T) {
+	table := modelTable(t)
+	p := &Buffered{PartitionKey: Key{Bytes: []byte("k")}, Deleted: Live()}
+	for i := range 100 {
+		at := Clustering{Order: []byte{byte(i)}, Values: slices.Repeat([]byte{byte(i)}, 2<<10)}
+		p.Rows = append(p.Rows, Unfiltered{Row: &Row{Clustering: at, Deletion: Live(),
+			Liveness: Liveness{Timestamp: 1, LocalTime: NoDeletionTime}}})
+	}
+	seen := map[uint64]bool{}
+	for i, u := range p.Rows {
+		u.Row.Liveness.Timestamp++
+		sum, err := new(Hasher).Partition(table, p.Partition(false), 0)
+		if err != nil || seen[sum] {
+			t.Fatalf("after a change of row %d: hash %x, %v; want a new hash", i, sum, err)
+		}
+		seen[sum] = true
+	}
+}
+
 // TestSamples reads from replicas that disagree about the elements of unselected collections. The result must be that
 // of all their data, or be reported as undecided. Equal digests must mean that one response has that result.
 func TestSamples(t *testing.T) {

@@ -158,8 +158,10 @@ func split(t *schema.Table, p row.Partition, clusterings map[position]string) ([
 			continue
 		}
 		at := positionOf(u.Row.Clustering)
-		if clusterings != nil {
-			clusterings[at] = string(u.Row.Clustering.Values)
+		// Values can be equal and yet differ in their bytes. The least bytes win.
+		values := string(u.Row.Clustering.Values)
+		if old, ok := clusterings[at]; clusterings != nil && (!ok || values < old) {
+			clusterings[at] = values
 		}
 		facts = appendRow(facts, t.Regulars, at, u.Row)
 	}

@@ -35,6 +35,9 @@ func (c *Generator) denseValue(t *types.Type) string {
 	switch {
 	case t.Kind == types.Text || t.Kind == types.ASCII:
 		return c.Pick("'a'", "'a'", "'b'", "'b'", "'A'", longText, longText)
+	case t.Kind == types.Decimal && c.deleting:
+		// These equal the other decimals, but have greater bytes. A merge keeps the least, so results never show them.
+		return c.Pick("0.0", "1.0", "2.0")
 	case t.IsNumber() || t.Kind == types.Timestamp:
 		return c.Pick("0", "1", "2")
 	}
@@ -120,16 +123,19 @@ func (c *Generator) removeRange() string {
 	return fmt.Sprintf("DELETE FROM t USING TIMESTAMP %d WHERE %s%s", c.Micros(), c.partition(), restrictions)
 }
 
-// filters returns a WHERE clause with up to three predicates, of which any may have an index. Each kind of column is
+// filters returns a WHERE clause on up to three columns, of which any may have an index. Each kind of column is
 // equally likely, because replicas treat the kinds differently.
 func (c *Generator) filters() string {
 	var all []string
 	for range 1 + c.IntN(3) {
 		kinds := []schema.ColumnKind{schema.Regular, schema.Static, schema.Clustering}
+		col := c.any(kinds[c.IntN(len(kinds))])
 		if len(c.indexes) > 0 && c.Some(40) {
-			all = append(all, c.Pick(c.found(), c.denseFilter(c.indexes[c.IntN(len(c.indexes))].col)))
-		} else {
-			all = append(all, c.denseFilter(c.any(kinds[c.IntN(len(kinds))])))
+			col = c.indexes[c.IntN(len(c.indexes))].col
+		}
+		all = append(all, c.denseFilter(col))
+		if col.typ.IsCollection() && c.Some(50) { // each element can be newest on another replica
+			all = append(all, c.denseFilter(col))
 		}
 	}
 	if c.Some(25) {

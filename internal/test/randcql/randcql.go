@@ -32,7 +32,8 @@ type Generator struct {
 	// their type, and there are more partitions. legacy restricts the types to those of Cassandra 3.11.
 	varied, legacy bool
 	// dense is set by NewDense.
-	dense bool
+	dense    bool
+	deleting bool // a DELETE is being generated
 	// similarity is the function of the vector index on v0, or "".
 	similarity string
 	// base is what timestamps count from: long ago, shortly ago or in the future.
@@ -329,6 +330,9 @@ func (c *Generator) Micros() int64 {
 	}
 	if c.Wild && c.Some(5) {
 		return []int64{-5, 1_797_000_000_000_000, c.base + 50_000_000_000_000}[c.IntN(3)]
+	}
+	if c.dense && c.Some(30) {
+		return c.base + 35 // so that cells of every kind tie
 	}
 	return c.base + 1 + int64(c.IntN(40))
 }
@@ -761,6 +765,8 @@ func (c *Generator) assignment(col column) string {
 }
 
 func (c *Generator) remove() string {
+	c.deleting = true
+	defer func() { c.deleting = false }()
 	var what []string
 	if c.Some(40) {
 		for range 1 + c.IntN(2) {

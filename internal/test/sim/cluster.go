@@ -39,7 +39,7 @@ func RandomThresholds(r *rand.Rand) platform.Thresholds {
 	seldomUpTo := func(most int) int64 { return int64(r.IntN(2) * upTo(most)) }
 	return platform.Thresholds{
 		StreamUnitBytes:         int64(upTo(8 << 10)),
-		ScannedRows:             upTo(8),
+		ScannedRows:             upTo(4),
 		ResponseBytes:           upTo(300),
 		RetainBytes:             upTo(300),
 		ReadRepairBytes:         upTo(100),

@@ -23,14 +23,15 @@ import (
 // testCluster is a simulated cluster with a workload and its checkers.
 type testCluster struct {
 	*Sim
-	t         testing.TB
-	nodes     []*Node
-	epochs    Epochs
-	newest    *meta.State // see noteMembers
-	regs      *Registers
-	load      *Workload
-	conns     map[*Node]*client.Conn // cached by conn
-	authority *pki.Authority         // the CA of a Managed cluster
+	t             testing.TB
+	nodes         []*Node
+	epochs        Epochs
+	newest        *meta.State // see noteMembers
+	repairedUntil int64       // the latest repair time of any table so far, in Unix seconds
+	regs          *Registers
+	load          *Workload
+	conns         map[*Node]*client.Conn // cached by conn
+	authority     *pki.Authority         // the CA of a Managed cluster
 }
 
 // inCluster runs test on a newly formed cluster that has the workload table ks.r.
@@ -41,7 +42,6 @@ func inCluster(t *testing.T, seed uint64, l Layout, test func(r *testCluster)) {
 
 func clusterIn(t testing.TB, seed uint64, l Layout, test func(r *testCluster)) {
 	s := New(t, seed)
-	debugEvents(s)
 	nodes, err := s.NewCluster(l)
 	if err != nil {
 		t.Fatal(err)

@@ -13,14 +13,17 @@ import (
 	"helenus/store"
 )
 
-// noteMembers tells the Ledger when a member has been given up, together with the writes that only it had. It is called
-// with each node's metadata, ten times a second.
+// noteMembers tells the Ledger when a member has been given up, together with the writes that only it had. It is
+// called with each node's metadata, ten times a second.
 func (r *testCluster) noteMembers(s *meta.State) {
 	before := r.newest
 	if before != nil && s.Epoch <= before.Epoch {
 		return
 	}
 	r.newest = s
+	for _, w := range s.Watermarks {
+		r.repairedUntil = max(r.repairedUntil, w.Times.Most())
+	}
 	if s.Movement != nil && len(s.Movement.Lost) > 0 {
 		r.Ledger.Forget()
 	}
@@ -42,8 +45,10 @@ func (r *testCluster) checkConserved() {
 	if i := slices.IndexFunc(r.Sim.nodes, func(n *Node) bool { return n.syncsLate() && n.Up() }); i >= 0 {
 		r.RunFor(r.Sim.nodes[i].cfg.CommitLogSyncPeriod + time.Second)
 	}
-	for _, n := range r.nodes {
-		if a := n.Agent(); a != nil {
+	for _, n := range r.Sim.nodes {
+		// A test may have dropped members from r.nodes, and may have started copies of them or other clusters.
+		a, isCopy := n.Agent(), n.tampered.Load() && !slices.Contains(r.nodes, n)
+		if a != nil && !isCopy && r.newest != nil && a.State().ClusterID == r.newest.ClusterID {
 			r.noteMembers(a.State())
 		}
 	}
@@ -93,12 +98,16 @@ func (r *testCluster) checkStored(s *meta.State, began plain.Moment, nodes []*No
 	now := time.Now().Unix() + int64(time.Duration(r.skews.most.Load()).Seconds()) + 1
 	for _, t := range tables {
 		gcBefore := s.MayBePurgedBefore(t, now)
+		purgedBefore := t.PurgedBefore
+		if r.repairedUntil > nodes[0].Now().Unix() { // the clocks have gone back, which discards repair times
+			purgedBefore = max(purgedBefore, r.repairedUntil-meta.PurgeMargin)
+		}
 		if err := r.Ledger.Check(t, stored[t.ID], plain.Expectation{
 			AppliedBefore: began,
 			TruncatedAt:   uint64(s.TruncatedAt(t.ID)),
 			Wanted:        replicatedBy(s, t, members...),
 			Now:           now,
-			GCBefore:      func(key []byte) int64 { return max(gcBefore.At(s.Partitioner.Token(key)), t.PurgedBefore) },
+			GCBefore:      func(key []byte) int64 { return max(gcBefore.At(s.Partitioner.Token(key)), purgedBefore) },
 			PurgesByAge:   s.GCMode(t) != schema.GCRepair || t.PurgedBefore > 0,
 		}); err != nil {
 			return err

@@ -190,7 +190,10 @@ func (d *divergence) createSomeIndexes() {
 	}
 	d.defineOn(d.nodes[0], texts)
 	// The oracle gets only the indexes that change what a query means.
-	d.defineOn(d.oracle, slices.DeleteFunc(texts, func(s string) bool { return !strings.Contains(s, "case_sensitive") }))
+	d.defineOn(
+		d.oracle,
+		slices.DeleteFunc(texts, func(s string) bool { return !strings.Contains(s, "case_sensitive") }),
+	)
 }
 
 func (d *divergence) defineOn(n *Node, texts []string) {
@@ -298,15 +301,21 @@ func (d *divergence) queryAll(count, replicas int) {
 	if d.rand.IntN(4) == 0 {
 		defer d.setLatency([]*Node{pick(d.rand, d.nodes...)}, 3*time.Millisecond)()
 	}
+	if d.rand.IntN(4) == 0 { // reads then meet several memtables that are being flushed
+		for _, n := range d.nodes {
+			n.Hold("Data.db")
+			defer n.Hold()
+		}
+	}
 	levels := d.levels(replicas, replicas+2)
 	d.eachTable(func(a *Actor, t *randomTable) (err error) {
 		for i := 0; i < count && err == nil; i++ {
 			n, level := pick(d.rand, d.nodes...), pick(d.rand, levels...)
 			switch {
-			case t.Some(3) && !d.purging:
+			case t.Some(5) && !d.purging:
 				d.readMeanwhile(t)
 				err = d.write(a, t, n, helenus.All)
-			case t.Some(1):
+			case t.Some(4):
 				d.Go(fmt.Sprint("flusher at ", d.Elapsed()), func(*Actor) {
 					_ = n.Flush(context.Background(), "ks", t.name) // the node may stop first
 				})

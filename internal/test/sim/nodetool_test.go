@@ -338,6 +338,10 @@ func (r recordingNode) Do(ctx context.Context, s *operation.Spec, request any) (
 func (x *scriptRun) ctl(n *Node, args []string) error {
 	args, background := slices.DeleteFunc(slices.Clone(args), func(a string) bool { return a == "&" }),
 		slices.Contains(args, "&")
+	if slices.Contains(args, "--bring-back-deleted") {
+		x.Ledger.Forget()
+	}
+	x.noteOperation("/" + args[0])
 	var out strings.Builder
 	x.sent = &strings.Builder{}
 	node := recordingNode{adminclient.New("127.0.0.1:7199").With(adminclient.Options{

@@ -29,7 +29,8 @@ func (r *testCluster) isComplete() bool {
 }
 
 // checkPlacement runs at the end of every test that leaves a complete ring. After repair and cleanup, each partition
-// must be stored on exactly its replicas, and be complete on each. It reads the disks, so it does not depend on routing.
+// must be stored on exactly its replicas, and be complete on each. It reads the disks, so it does not depend on
+// routing.
 func (r *testCluster) checkPlacement() {
 	if r.t.Failed() || !r.isComplete() {
 		return
