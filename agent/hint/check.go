@@ -14,8 +14,11 @@ import (
 // checkDropped verifies that there is a reason to drop each update of a hint that is missing from kept, the part that
 // will be delivered. kept may be nil. See docs/design/safety.md.
 func (d *delivery) checkDropped(s *meta.State, rec record, kept []byte, now time.Time) error {
-	if bytes.Equal(kept, rec.mutation) || row.CheckMutation(rec.mutation) != nil {
-		return nil // nothing is dropped, or no node could apply the hint
+	if bytes.Equal(kept, rec.mutation) {
+		return nil
+	}
+	if isMalformed := row.CheckMutation(rec.mutation) != nil; isMalformed {
+		return nil // no node could apply the hint
 	}
 	all, _ := row.Updates(rec.mutation) // CheckMutation has accepted it
 	delivered, _ := row.Updates(kept)   // empty if kept is

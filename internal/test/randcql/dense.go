@@ -35,9 +35,6 @@ func (c *Generator) denseValue(t *types.Type) string {
 	switch {
 	case t.Kind == types.Text || t.Kind == types.ASCII:
 		return c.Pick("'a'", "'a'", "'b'", "'b'", "'A'", longText, longText)
-	case t.Kind == types.Decimal && c.deleting:
-		// These equal the other decimals, but have greater bytes. A merge keeps the least, so results never show them.
-		return c.Pick("0.0", "1.0", "2.0")
 	case t.IsNumber() || t.Kind == types.Timestamp:
 		return c.Pick("0", "1", "2")
 	}

@@ -32,8 +32,7 @@ type Generator struct {
 	// their type, and there are more partitions. legacy restricts the types to those of Cassandra 3.11.
 	varied, legacy bool
 	// dense is set by NewDense.
-	dense    bool
-	deleting bool // a DELETE is being generated
+	dense bool
 	// similarity is the function of the vector index on v0, or "".
 	similarity string
 	// base is what timestamps count from: long ago, shortly ago or in the future.
@@ -765,8 +764,6 @@ func (c *Generator) assignment(col column) string {
 }
 
 func (c *Generator) remove() string {
-	c.deleting = true
-	defer func() { c.deleting = false }()
 	var what []string
 	if c.Some(40) {
 		for range 1 + c.IntN(2) {
