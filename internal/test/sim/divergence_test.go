@@ -22,7 +22,7 @@ import (
 // The queries and their read repairs must also leave the data as it is, and a repair must bring it to every replica
 // while clients read and write the same rows.
 func TestQueriesOnDivergentReplicas(t *testing.T) {
-	for _, seed := range testenv.ShortSeedList(3, 20) {
+	for _, seed := range testenv.ShortSeedList(3, 30) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			rnd := rand.New(rand.NewPCG(seed, 71))
 			layout := divergentLayout(rnd)
