@@ -17,8 +17,8 @@ func (d *delivery) checkDropped(s *meta.State, rec record, kept []byte, now time
 	if bytes.Equal(kept, rec.mutation) {
 		return nil
 	}
-	if isMalformed := row.CheckMutation(rec.mutation) != nil; isMalformed {
-		return nil // no node could apply the hint
+	if row.CheckMutation(rec.mutation) != nil {
+		return nil //nolint:nilerr // no node could apply a malformed hint, so it may be dropped
 	}
 	all, _ := row.Updates(rec.mutation) // CheckMutation has accepted it
 	delivered, _ := row.Updates(kept)   // empty if kept is
