@@ -20,10 +20,12 @@ type Level uint32
 const (
 	// Level1 is the level of release 0.3.0.
 	Level1 Level = 1
-	// Level2 is the level of release 0.4.0.
+	// Level2 is the level of releases 0.4.0 and 0.4.1.
 	Level2 Level = 2
+	// Level3 is the level of release 0.5.0. Its formats may change until that release.
+	Level3 Level = 3
 	// CurrentLevel is the level of this build.
-	CurrentLevel = Level2
+	CurrentLevel = Level3
 )
 
 // ErrLevel means that the cluster uses a feature level that this node's build does not support.
