@@ -90,7 +90,7 @@ func (a *Agent) subsystems() admin.Subsystems {
 		Auth: p.auth, Slow: p.slow, Engine: p.engine, ClientBudget: p.memory, Server: p.server, Service: p.service,
 		Stream: m.stream, Mover: m.mover, Health: m.health, Repairs: m.repairs, Backup: m.backup, Fleet: a.fleet,
 		Feeds: m.feeds,
-		Handlers: slices.Concat(a.keeper.Handlers(), m.views.Handlers(), m.restorer.Handlers(),
+		Handlers: slices.Concat(a.keeper.Handlers(), m.views.Handlers(), m.restorer.Handlers(), m.recovery.Handlers(),
 			operation.Handlers{operation.CheckRestart.By(a.checkRestart)}),
 	}
 }

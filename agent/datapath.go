@@ -112,7 +112,7 @@ func openDataPath(r *platform.Resources, c *cluster.Cluster, s storage, opened *
 		return nil, err
 	}
 	opened.hints = d.hints
-	if stats := d.store.Stats(); stats.LogCorruptions.Load() > 0 || stats.TablesReplaced.Load() > 0 {
+	if d.hasLostData() || d.store.Stats().TablesReplaced.Load() > 0 {
 		d.hints.NoteLoss()
 	}
 

@@ -19,6 +19,7 @@ import (
 	"helenus/agent/movement/rebalance"
 	"helenus/agent/movement/stream"
 	"helenus/agent/platform"
+	"helenus/agent/recovery"
 	"helenus/agent/repair"
 	"helenus/agent/views"
 )
@@ -27,6 +28,7 @@ import (
 type maintenance struct {
 	stream   *stream.Stream
 	mover    *movement.Mover
+	recovery *recovery.Recovery
 	health   *health.Monitor
 	repairs  *repair.Repairs
 	views    *views.Builder
@@ -69,6 +71,15 @@ func newMaintenance(r *platform.Resources, c *cluster.Cluster, d *dataPath, serv
 		Cursor:    r.MetadataDir() + "/copied",
 		Refusals:  r.Refusals,
 		Log:       log,
+	})
+	m.recovery = recovery.New(recovery.Options{
+		Self:     c.ID(),
+		Metadata: d.catalog,
+		Store:    d.store,
+		Mover:    m.mover,
+		Paxos:    d.paxos,
+		Jobs:     d.jobs,
+		Log:      log,
 	})
 	m.health = health.New(health.Options{
 		Node:     c.Node,
@@ -155,7 +166,7 @@ func newFeeds(r *platform.Resources, c *cluster.Cluster, d *dataPath, b *backup.
 		Sinks:      sink.Env{Dial: r.Net.Dial, OpenBucket: r.OpenBucket, ReadFile: r.ReadFile},
 		FS:         r.PlainFS,
 		File:       r.MetadataDir() + "/feeds",
-		LostWrites: c.Lineage.Forced() || d.store.Stats().LogCorruptions.Load() > 0,
+		LostWrites: c.Lineage.Forced() || d.hasLostData(),
 		Rand:       r.Rand,
 		Panics:     r.Panics,
 		Log:        r.Log,
@@ -192,6 +203,6 @@ func newRestorer(r *platform.Resources, c *cluster.Cluster, d *dataPath, m *main
 func (m *maintenance) controllers() []job.Controller {
 	return slices.Concat(m.mover.Controllers(),
 		[]job.Controller{m.repairs.Reaper(), m.repairs.Marker(), m.views.Controller(), m.views.Verifier(),
-			m.health.Advertiser()},
+			m.health.Advertiser(), m.recovery.Controller()},
 		m.backup.Controllers(), m.restorer.Controllers(), m.feeds.Controllers())
 }

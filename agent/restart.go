@@ -92,5 +92,5 @@ func CheckDirectories(cfg *config.Config, fsys vfs.FS, log *slog.Logger) error {
 		host = store.OwnerOf(fsys, cfg.CommitLogDirectory) // from which a start restores a corrupt host id
 	}
 	return store.CheckDirectories(store.Options{FS: fsys, Log: log, HostID: host, DataDir: cfg.DataDirectories[0],
-		MoreDataDirs: cfg.DataDirectories[1:], LogDir: cfg.CommitLogDirectory})
+		MoreDataDirs: cfg.DataDirectories[1:], LogDir: cfg.CommitLogDirectory, LostDirectories: cfg.LostDirectories})
 }

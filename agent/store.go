@@ -37,6 +37,10 @@ type storage struct {
 	events      *storeEvents
 }
 
+// hasLostData reports whether the store lacks data that it had before this start. That includes a loss which an earlier
+// process has recorded, because that process may have crashed before it reacted.
+func (s *storage) hasLostData() bool { return s.events.lostAtOpen.Load() || len(s.store.Losses()) > 0 }
+
 // openStorage opens the job journal and the store, and publishes the metadata that the store was opened with.
 func openStorage(r *platform.Resources, c *cluster.Member, opened *closers) (s storage, err error) {
 	dir := r.DataDir() + "/jobs"
@@ -112,6 +116,7 @@ func storeOptions(r *platform.Resources, c *cluster.Member) store.Options {
 		Workers:            liveconfig.Workers(r.Cores),
 		Scheduler:          r.Scheduler,
 		Openers:            r.Cores,
+		LostDirectories:    cfg.LostDirectories,
 		SetAside:           cfg.CommitLogReplayErrors == config.ReplaySetAside,
 		Compactors:         cfg.ConcurrentCompactors,
 		FlushThreads:       cfg.FlushWriters,
@@ -144,10 +149,18 @@ type storeEvents struct {
 	*backup.Backup
 	feeds *feed.Feeds // set with Backup
 	wired atomic.Bool // both are set
+	// lostAtOpen is set if the store has found a loss while it was opened.
+	lostAtOpen atomic.Bool
 }
 
 // Unlogged implements store.Listener.
-func (e *storeEvents) Unlogged(t *schema.Table, ranges []token.Range) { e.feeds.Unlogged(t, ranges) }
+func (e *storeEvents) Unlogged(t *schema.Table, ranges []token.Range) {
+	if !e.wired.Load() { // the store is being opened
+		e.lostAtOpen.Store(true)
+		return
+	}
+	e.feeds.Unlogged(t, ranges)
+}
 
 // HealthChanged implements store.Listener.
 func (e *storeEvents) HealthChanged() { e.r.Trouble.Raise() }
@@ -194,6 +207,14 @@ func (c *storeCluster) GCBefore(t *schema.Table, now int64) token.Times {
 func (c *storeCluster) CheckGCBefore(t *schema.Table, now int64) error {
 	s := c.member.Applied.State()
 	return s.CheckGCBefore(t, now, s.GCBefore(t, now))
+}
+
+// Level implements store.Cluster.
+func (c *storeCluster) Level() meta.Level { return c.member.Log.State().Level }
+
+// LatestRepair implements store.Cluster.
+func (c *storeCluster) LatestRepair(id schema.TableID) int64 {
+	return c.member.Log.State().LatestRepair(id)
 }
 
 // RemovedAt implements store.Cluster.

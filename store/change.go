@@ -137,6 +137,14 @@ func (s *Store) SetSchema(sch *schema.Schema, epoch uint64) error {
 	if err != nil {
 		return err
 	}
+	unstored := fresh
+	if !s.storesManifests {
+		unstored = slices.Concat(old.sorted, fresh)
+	}
+	if err := s.storeManifests(unstored); err != nil {
+		closeAll(fresh)
+		return err
+	}
 	for _, t := range fresh {
 		set.byID[t.id] = t
 	}
@@ -320,5 +328,8 @@ func (t *table) removeAllRows() error {
 		}
 	}
 	t.replaceView(func(v *view) *view { return &view{active: v.active} })
-	return nil
+	if v.loss.IsZero() {
+		return nil
+	}
+	return t.changeLoss(func(l *Loss) { *l = Loss{} }) // whatever was lost has been truncated too
 }

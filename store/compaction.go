@@ -40,10 +40,12 @@ type compaction struct {
 	purgeKeys  [][]byte         // see Selection.PurgeKeys
 	// onLost is set if the compaction is a scrub. It is called for each partition that cannot be read; see
 	// compact.Scrub.
-	onLost   func(key []byte, err error) error
-	dir      string // where the outputs are written
-	ended    chan struct{}
-	progress struct{ done, total atomic.Int64 }
+	onLost func(key []byte, err error) error
+	// beforeCommit, if not nil, is called when the outputs of a step are complete. An error aborts the step.
+	beforeCommit func() error
+	dir          string // where the outputs are written
+	ended        chan struct{}
+	progress     struct{ done, total atomic.Int64 }
 
 	// held are the inputs that have not been replaced yet, and the outputs so far. The compaction has a reference on
 	// each, and no other compaction may take them. It is guarded by t.mu.
@@ -205,13 +207,13 @@ func (t *table) busyLocked() map[*sstable.Table]*compaction {
 	return busy
 }
 
-// compactionInfos describes the view's SSTables to the compaction strategy. Corrupt SSTables are reported as busy, so
-// that the strategy does not choose them.
+// compactionInfos describes the view's SSTables to the compaction strategy. Those that are set apart are reported as
+// busy, so that the strategy does not choose them.
 func (v *view) compactionInfos(gcBefore token.Times, busy map[*sstable.Table]*compaction) []compact.Info {
 	var out []compact.Info
 	for _, f := range v.files {
 		info := compact.InfoOf(f, gcBefore)
-		info.Busy = busy[f] != nil || f.Corruption() != nil
+		info.Busy = busy[f] != nil || v.t.isSetApart(f)
 		out = append(out, info)
 	}
 	return out
@@ -366,6 +368,15 @@ func (c *compaction) runStep(ctx context.Context, job *compact.Job) (outputs []*
 		}
 		return err
 	}
+	old := slices.Concat(job.Inputs, job.Expired)
+	job.Decide = func() error {
+		if c.beforeCommit != nil {
+			if err := c.beforeCommit(); err != nil {
+				return err
+			}
+		}
+		return t.manifest.replace(outputs, old)
+	}
 	job.Workers = func() int { return 1 + s.Compactor.borrow(c, len(job.Borders)) }
 	defer s.Compactor.borrow(c, 0)
 	if job.Garbage != compact.KeepGarbage {
@@ -374,8 +385,7 @@ func (c *compaction) runStep(ctx context.Context, job *compact.Job) (outputs []*
 			return nil, err
 		}
 		defer t.releaseFiles(files)
-		job.Others = sstable.NewRuns(slices.DeleteFunc(withoutFiles(files, job.Inputs),
-			func(f *sstable.Table) bool { return f.Corruption() != nil }))
+		job.Others = sstable.NewRuns(slices.DeleteFunc(withoutFiles(files, job.Inputs), t.isSetApart))
 	}
 	var result *compact.Result
 	switch {
@@ -391,7 +401,6 @@ func (c *compaction) runStep(ctx context.Context, job *compact.Job) (outputs []*
 		return nil, err
 	}
 	t.indexes.BuildFor(ctx, outputs, job.Workers())
-	old := slices.Concat(job.Inputs, job.Expired)
 	t.mu.Lock()
 	// The outputs are held before they are published. Otherwise another compaction could take one that a later step of
 	// this compaction needs as an input.

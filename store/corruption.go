@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"math"
 	"slices"
 	"syscall"
 	"time"
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/elastic"
+	"helenus/internal/token"
 	"helenus/store/compact"
 	"helenus/store/sstable"
 )
@@ -20,7 +22,8 @@ import (
 // data in it.
 //
 // If only the partition index is corrupt, no data is lost and the SSTable is rewritten automatically. Otherwise an
-// operator must run Scrub, which rewrites the SSTable without the unreadable partitions.
+// operator has its ranges fetched again (see Refetch), or runs Scrub, which rewrites the SSTable without the unreadable
+// partitions and records their Loss.
 
 // CorruptFile is an SSTable that is partly or entirely unreadable.
 type CorruptFile struct {
@@ -76,7 +79,7 @@ func errStartStopped(err error) error {
 // onCorruption is called once per SSTable, when corruption is first detected in it.
 func (t *table) onCorruption(f *sstable.Table, err error) {
 	t.store.opts.Log.Error("corrupt SSTable: reads of the corrupt part will fail and compactions will skip it; "+
-		"replace this node if the table has other replicas, or run ctl scrub, which can bring deleted rows back",
+		"run ctl recover on this node",
 		"table", t.def.Load().QualifiedName(), "file", f.Path(), "error", err)
 	t.store.Compactor.wake() // a compaction may be able to rewrite the SSTable
 	t.store.health.opts.Listener.HealthChanged()
@@ -122,6 +125,7 @@ type ScrubResult struct {
 	Unknown int // SSTables that lost an unknown number of partitions
 
 	noSnapshot bool
+	unserved   bool // the table has a Loss
 }
 
 // String summarizes the result for operators.
@@ -129,6 +133,9 @@ func (r ScrubResult) String() string {
 	text := fmt.Sprintf("%d of %d SSTables corrupt; ", r.Corrupt, r.Files)
 	advice := "; deleted rows may return, and a repair would spread them. If the table has other replicas, stop this " +
 		"node and replace it; repair instead only if the table never had deletions, nulls or TTLs"
+	if r.unserved {
+		advice = "; this node does not serve their ranges until you run ctl recover"
+	}
 	if !r.noSnapshot {
 		advice = "; the originals are in a snapshot" + advice
 	}
@@ -151,8 +158,8 @@ type ScrubOptions struct {
 }
 
 // Scrub reads every row of a table's SSTables. It snapshots each corrupt SSTable and rewrites it with the readable
-// partitions. Dropping a partition can uncover older data in other SSTables, which a repair corrects only while the
-// other replicas have not purged its tombstones. done is called with the size of each SSTable.
+// partitions. Dropping a partition can uncover older data in other SSTables, so it is recorded as a Loss. done is
+// called with the size of each SSTable.
 func (s *Store) Scrub(
 	ctx context.Context, id schema.TableID, o ScrubOptions, done func(bytes int64),
 ) (sum ScrubResult, err error) {
@@ -200,26 +207,36 @@ func (t *table) scrub(ctx context.Context, f *sstable.Table, sum *ScrubResult) e
 		err = s.Snapshots.catalog.TakeTimed(t.forSnapshot([]*sstable.Table{f}, s.opts.Cluster.Describe()),
 			"scrub-%d-%s", s.opts.Now(), s.opts.AutoSnapshotTTL)
 	}
-	if err == nil && slices.Contains(c.def.Flags(), "counter") {
-		err = s.RenewCounterID()
-	}
 	if err != nil {
 		c.unregister()
 		return err
 	}
 	lost, unknown := 0, 0
+	first, last := uint64(math.MaxUint64), uint64(0) // the token prefixes of the lost partitions
 	c.onLost = func(key []byte, err error) error {
-		if lost+unknown == 0 {
-			s.opts.Listener.Unlogged(c.def, nil)
-		}
 		if key == nil {
 			unknown = 1
 			s.opts.Log.Warn("scrub dropped an unknown number of unreadable partitions", "file", f.Path(), "error", err)
-		} else if lost++; lost <= loggedKeysMax {
+			return nil
+		}
+		at := s.opts.Partitioner.Prefix(key)
+		first, last = min(first, at), max(last, at)
+		if lost++; lost <= loggedKeysMax {
 			s.opts.Log.Warn("scrub dropped an unreadable partition", "table", c.def.QualifiedName(),
 				"key", fmt.Sprintf("%x", key), "error", err)
 		}
 		return nil
+	}
+	c.beforeCommit = func() error {
+		var loss Loss
+		if unknown > 0 {
+			loss.Missing = []token.Range{t.manifest.spanOf(f)}
+		} else if lost > 0 {
+			loss.Missing = []token.Range{rangeOfPrefixes(first, last)}
+		}
+		t.filesMutex.Lock()
+		defer t.filesMutex.Unlock()
+		return t.recordLoss(loss)
 	}
 	if err := c.run(ctx); err != nil {
 		return err
@@ -231,6 +248,8 @@ func (t *table) scrub(ctx context.Context, f *sstable.Table, sum *ScrubResult) e
 	s.health.opts.Listener.HealthChanged()
 	s.opts.Log.Warn("scrub rewrote a corrupt SSTable", "table", c.def.QualifiedName(), "file", f.Path(),
 		"lost_partitions", lost, "lost_more", unknown > 0, "snapshot", !sum.noSnapshot)
+	loss, _ := s.lossOf(t.id)
+	sum.unserved = len(loss.Missing) > 0
 	sum.Corrupt++
 	sum.Lost += lost
 	sum.Unknown += unknown

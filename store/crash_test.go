@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -296,6 +297,9 @@ func (h *history) check(fs vfs.FS, seed uint64, acked, issued int) (int, error) 
 		return 0, err
 	}
 	got := showStore(h.t, s, sch)
+	if err := checkNothingLost(s); err != nil {
+		return 0, errors.Join(err, s.Close())
+	}
 	if err := s.Close(); err != nil {
 		return 0, err
 	}

@@ -28,8 +28,7 @@ const (
 	logWitnessName = "commitlog.begun" // in the first directory; see commitlog.Options.Witness
 )
 
-// markerEnvelope is the checksummed format of a marker file. Each line of the marker list has an envelope of its own,
-// so that an operator can delete the line of one directory without invalidating the others.
+// markerEnvelope is the checksummed format of a marker file. Each line of the marker list has an envelope of its own.
 var markerEnvelope = vfs.Envelope{Kind: "directory", Version: 1, MaxBytes: 1 << 20}
 
 // directories holds the locks on the data and commit log directories.
@@ -52,7 +51,7 @@ func (o *Options) moreDirs() []string {
 }
 
 // CheckDirectories returns the error with which Open would refuse a missing or foreign directory. It takes no locks and
-// writes nothing, so the node may be running. It uses only FS, Log, HostID and the directories of opts. HostID is zero
+// writes nothing, so the node may be running. It uses only FS, Log, HostID, LostDirectories and the directories of opts. HostID is zero
 // if the node has none yet.
 func CheckDirectories(opts Options) error {
 	_, _, err := (&directories{opts: &opts}).survey()
@@ -121,6 +120,9 @@ func (d *directories) survey() (markers []marker, list []byte, err error) {
 			if d.drain != nil && dir == d.opts.LogDir && !slices.Contains(d.opts.dataDirs(), dir) {
 				continue // the commit log of a drained node holds nothing, so its directory may have been emptied
 			}
+			if slices.Contains(d.opts.LostDirectories, codeOf(mark)) && d.detectsLossOf(dir) {
+				continue
+			}
 			where[mark] = dir
 			marks = append(marks, mark)
 		} else if there {
@@ -139,7 +141,7 @@ func (d *directories) survey() (markers []marker, list []byte, err error) {
 		if dir, missing := where[mark]; missing {
 			return nil, nil, helenus.Misconfigured(fmt.Errorf("the directory that was at %s is missing, and it holds "+
 				"SSTables or the commit log. List it in data_file_directories or commitlog_directory "+
-				"and check that its disk is mounted. %s", dir, d.adviceIfLost(dir)))
+				"and check that its disk is mounted. %s", dir, d.adviceIfLost(dir, mark)))
 		}
 	}
 	return markers, list, nil
@@ -175,32 +177,32 @@ func (d *directories) readMarker(dir string, where map[string]string) (marker, e
 		}
 		if at == dir {
 			return marker{}, helenus.Misconfigured(fmt.Errorf("directory %s had data of this node, but its marker "+
-				"file %s is missing: is its disk mounted? %s", dir, markerName, d.adviceIfLost(dir)))
+				"file %s is missing: is its disk mounted? %s", dir, markerName, d.adviceIfLost(dir, known)))
 		}
 	}
 	return marker{dir: dir}, nil
 }
 
+// codeOf returns the code with which an operator confirms that a directory is lost: the random part of its marker. The
+// directory that takes its place gets another one, so a code that stays in the configuration confirms nothing later.
+func codeOf(mark string) string { return mark[max(0, len(mark)-16):] }
+
+// detectsLossOf reports whether the store would notice what is gone with a listed directory. Without manifests, it would
+// serve the remaining SSTables as if they were all.
+func (d *directories) detectsLossOf(dir string) bool {
+	onlyLog := dir == d.opts.LogDir && !slices.Contains(d.opts.dataDirs(), dir)
+	return onlyLog || vfs.IsDir(d.opts.FS, d.opts.manifestsDir())
+}
+
 // adviceIfLost tells the operator what to do about a listed directory that cannot be brought back.
-//
-// A row and its tombstone can be in different data directories. A node that continues without one therefore serves
-// deleted rows, and a repair spreads them, along with counter shards that have gone back to older values.
-func (d *directories) adviceIfLost(dir string) string {
-	removeLine := fmt.Sprintf("remove its line from %s/%s", d.opts.DataDir, markerListName)
-	isData := slices.Contains(d.opts.dataDirs(), dir)
-	ifLog := removeLine + " to start without the writes that were not flushed"
-	if dir == d.opts.LogDir && !isData {
-		return "If the commit log is permanently lost, " + ifLog + ". It may be emptied only after ctl drain"
+func (d *directories) adviceIfLost(dir, mark string) string {
+	if d.detectsLossOf(dir) {
+		return fmt.Sprintf("If it is permanently lost, or its SSTables were moved to another data directory, start with "+
+			"lost_directories=%s and run ctl recover. The commit log may be emptied only after ctl drain", codeOf(mark))
 	}
-	advice := fmt.Sprintf("If its SSTables are permanently lost, replace this node: empty its data, commit log and "+
-		"hints directories, and start it with replace_address_first_boot=%s and other members as seeds. Starting "+
-		"without them would hide rows, bring deleted rows back and reset counters, on all replicas. Only if all its "+
-		"SSTables were moved to another data directory, or if this node has a keyspace's only replica, %s instead",
-		d.opts.HostID, removeLine)
-	if !isData { // it is no longer configured, so what it held is unknown
-		advice += ". If it held only the commit log, " + ifLog
-	}
-	return advice
+	return fmt.Sprintf("If it is permanently lost, replace this node: empty its data, commit log and hints directories, "+
+		"and start it with replace_address_first_boot=%s and other members as seeds. Until all members are upgraded, "+
+		"a node cannot tell which SSTables it lacks", d.opts.HostID)
 }
 
 // OwnerOf returns the host id in a directory's marker, or zero if there is no readable marker.

@@ -31,7 +31,7 @@
 //  1. Store.schemaMutex: tables are being created, altered or dropped.
 //  2. table.compactionMutex (compactions are paused), or the build lock of the table's index.Set; never both.
 //  3. table.filesMutex: the table's set of SSTables is changing.
-//  4. The lock of the snapshot.Catalog, or counterID.mutex; never both.
+//  4. The lock of the snapshot.Catalog, counterID.mutex or manifest.mu; only one of them.
 //  5. Store.memtableSwitch: shared by writers, exclusive while a memtable or a table definition is replaced.
 //  6. table.mu: the current view and the running compactions.
 //  7. Leaf locks, which guard the fields of one struct: Compactor.mu, pendingDrops.mu, memtableMemory.mu,

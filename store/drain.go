@@ -18,8 +18,8 @@ import (
 // Cassandra's runbooks restore a table offline: drain the node, stop it, empty the commit log directory, replace the
 // table's *.db files, and start it. To a node, that looks like a lost commit log and lost SSTables, which it must not
 // take lightly. Drain therefore leaves a record that the commit log holds nothing, with the list of all SSTables. If
-// the next Open finds that record, it accepts an empty commit log directory, and takes any difference from the list to
-// be the operator's work.
+// the next Open finds that record, it accepts an empty commit log directory, and takes SSTables that are not on the list
+// for a restore of their table.
 //
 // Open removes the record as its last step, before the first write is accepted. All earlier steps can be repeated, so
 // a start that fails or crashes changes nothing for the next one. See docs/format/directories.md.
@@ -73,11 +73,31 @@ func (s *Store) recordDrain() error {
 			record[t.id][f.Descriptor().String()] = f.Fingerprint()
 		}
 		t.releaseFiles(files)
+		if err := t.recordUnlisted(); err != nil {
+			return fmt.Errorf("store: record the drain: %w", err)
+		}
 	}
 	if err := drainedEnvelope.Write(s.opts.FS, s.opts.DataDir+"/"+drainedName, codec.Append(nil, record)); err != nil {
 		return fmt.Errorf("store: record the drain: %w", err)
 	}
 	return nil
+}
+
+// recordUnlisted notes the SSTables in the table's directories that are not part of it. The next start would otherwise
+// take them for a restore, and load what may have been refused.
+func (t *table) recordUnlisted() error {
+	unknown, err := t.unknownSSTables(context.Background())
+	if err != nil {
+		return err
+	}
+	var names []string
+	for _, x := range unknown {
+		names = append(names, x.Descriptor.String())
+	}
+	if file, _ := t.manifest.current(); slices.Equal(file.Unlisted, names) {
+		return nil
+	}
+	return t.manifest.update(func(file *manifestFile) { file.Unlisted = names })
 }
 
 // readDrainRecord returns nil if there is no intact record.
@@ -104,16 +124,14 @@ func (s *Store) openDrained(def *schema.Table, was fingerprints) (t *table, repl
 			return nil, false, fmt.Errorf("store: open %s: %w", def.QualifiedName(), err)
 		}
 	}
-	if t, err = openTable(s, def); err != nil || was.match(t.view.Load().files) {
-		return t, false, err
+	if t, err = openTable(s, def); err != nil {
+		return nil, false, err
 	}
-	// Stop at an incomplete copy while the record still allows the operator to complete it.
-	for _, f := range t.view.Load().files {
-		if cause := f.Corruption(); cause != nil {
-			t.close()
-			return nil, false, fmt.Errorf("store: the SSTables of %s were replaced, but %s is incomplete or corrupt: "+
-				"%w; copy all its files again, or remove them", def.QualifiedName(), f.Path(), cause)
-		}
+	files := t.view.Load().files
+	_, stored := t.manifest.current()
+	// A stored manifest has recorded it as a loss if SSTables were only removed.
+	if !was.showRestore(files) && (stored || len(files) == len(was)) {
+		return t, false, nil
 	}
 	// Index entries are tied to an SSTable only by its name, so they may describe other rows now.
 	t.close()
@@ -128,12 +146,28 @@ func (s *Store) openDrained(def *schema.Table, was fingerprints) (t *table, repl
 	return t, true, err
 }
 
-// match reports whether files are the listed SSTables. One that has merely become unreadable still matches.
-func (was fingerprints) match(files []*sstable.Table) bool {
-	return len(was) == len(files) && !slices.ContainsFunc(files, func(f *sstable.Table) bool {
+// showRestore reports whether an operator has put other SSTables in the place of the listed ones. files are those that
+// the table has now. One that is unreadable cannot be identified, and counts as listed unless others are missing.
+func (was fingerprints) showRestore(files []*sstable.Table) bool {
+	return slices.ContainsFunc(files, func(f *sstable.Table) bool {
 		fingerprint, listed := was[f.Descriptor().String()]
-		return !listed || (!f.Unreadable() && fingerprint != f.Fingerprint())
+		if listed && f.Unreadable() {
+			return len(files) < len(was)
+		}
+		return !listed || fingerprint != f.Fingerprint()
 	})
+}
+
+// checkRestored stops the start at an incomplete copy, while the record of the drain still allows the operator to
+// complete it.
+func checkRestored(files []*sstable.Table) error {
+	for _, f := range files {
+		if cause := f.Corruption(); cause != nil {
+			return fmt.Errorf("its SSTables were replaced, but %s is incomplete or corrupt: %w; copy all its files "+
+				"again, or remove them", f.Path(), cause)
+		}
+	}
+	return nil
 }
 
 // removeLeftovers removes the files that remain in dir of SSTables whose *.db files were deleted.
@@ -203,5 +237,6 @@ func (s *Store) endDrain(replaced []*schema.Table) error {
 	if err != nil {
 		return fmt.Errorf("store: remove the record of the last drain: %w", err)
 	}
+	s.dirs.drain = nil
 	return nil
 }

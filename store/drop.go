@@ -132,7 +132,7 @@ func (t *table) removeDropped(n *dropRecord) error {
 	} else if len(files) > 0 {
 		err = t.removeFiles(files)
 	}
-	err = errors.Join(err, t.store.log.DiscardSync(commitlog.TableID(t.id), upTo))
+	err = errors.Join(err, t.store.log.DiscardSync(commitlog.TableID(t.id), upTo), t.manifest.remove())
 	t.dropped.Store(true)
 	t.store.Caches.rows.clear(t)
 	t.releaseFiles(files[len(v.files):])

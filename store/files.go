@@ -21,7 +21,8 @@ import (
 	"helenus/store/transfer"
 )
 
-// openFiles rolls interrupted SSTable transactions forward or back, and opens the table's SSTables.
+// openFiles rolls interrupted SSTable transactions forward or back, and opens the SSTables that belong to the
+// table.
 func (t *table) openFiles() error {
 	s := t.store
 	for _, dir := range t.dirs {
@@ -33,7 +34,16 @@ func (t *table) openFiles() error {
 			return err
 		}
 	}
-	if err := sstable.Recover(s.opts.FS, t.dirs...); err != nil {
+	if err := t.manifest.load(); err != nil {
+		return err
+	}
+	var listed func(sstable.Descriptor) bool
+	file, stored := t.manifest.current()
+	if stored {
+		listed = t.manifest.lists
+	}
+	t.sequence.Store(file.Sequence)
+	if err := sstable.RecoverListed(s.opts.FS, listed, t.dirs...); err != nil {
 		return err
 	}
 	if err := t.indexes.Recover(); err != nil {
@@ -62,6 +72,7 @@ func (t *table) openFiles() error {
 			s.opts.Log.Warn("ignoring incomplete SSTable", "dir", dir, "files", d.String())
 			t.skipSequence(d)
 		}
+		var candidates []sstable.Descriptor
 		for _, d := range sets {
 			// Transaction logs identify an SSTable by its name alone, so names must be unique across the data
 			// directories.
@@ -70,7 +81,13 @@ func (t *table) openFiles() error {
 					same[0].Dir(), dir)
 			}
 			t.skipSequence(d)
+			if t.manifest.mayBelong(d) {
+				candidates = append(candidates, d)
+			} else {
+				t.warnOfUnlisted(dir, d)
+			}
 		}
+		sets = candidates
 		opened := make([]*sstable.Table, len(sets))
 		err = s.openEach(len(sets), func(i int) (err error) {
 			opened[i], err = t.openOrReplaceUnreadable(dir, sets[i], s.opts.created(dir+"/"+sets[i].File(sstable.Data)))
@@ -81,7 +98,14 @@ func (t *table) openFiles() error {
 			return err
 		}
 	}
-	t.replaceView(func(v *view) *view { return &view{active: v.active, files: files} })
+	own, err := t.manifest.reconcile(files)
+	if err != nil {
+		return err
+	}
+	t.replaceView(func(v *view) *view { return &view{active: v.active, files: own} })
+	if !file.Loss.IsZero() {
+		t.publishLoss()
+	}
 	return nil
 }
 
@@ -231,7 +255,12 @@ func (t *table) writeMemtable(g *tableMemtable, upTo commitlog.Position) ([]*sst
 		t.releaseFiles(written)
 		return nil, errors.Join(err, txn.Abort())
 	}
-	if err = txn.Commit(); err == nil {
+	err = txn.CommitBy(func() error { return t.manifest.replace(written, nil) })
+	if err != nil && !errors.Is(err, sstable.ErrInDoubt) {
+		t.releaseFiles(written)
+		return nil, err
+	}
+	if err == nil {
 		err = txn.Release()
 	}
 	if err != nil {
@@ -328,7 +357,7 @@ func (t *table) removeFiles(files []*sstable.Table) error {
 	if err != nil {
 		return err
 	}
-	if err := txn.Commit(remove...); err != nil {
+	if err := txn.CommitBy(func() error { return t.manifest.replace(nil, files) }, remove...); err != nil {
 		if errors.Is(err, sstable.ErrInDoubt) {
 			t.store.health.refuseUntilRestart(err)
 		}
@@ -396,11 +425,16 @@ func (t *table) acquireFiles() ([]*sstable.Table, error) {
 		return nil, errDropped(t.id)
 	}
 	defer v.release()
+	return v.refFiles(), nil
+}
+
+// refFiles returns the view's SSTables with a reference on each, for releaseFiles to drop.
+func (v *view) refFiles() []*sstable.Table {
 	files := slices.Clone(v.files)
 	for _, f := range files {
 		f.Ref()
 	}
-	return files, nil
+	return files
 }
 
 // SetColumnIndexBytes replaces Options.ColumnIndexBytes for the SSTables that are written from now on.

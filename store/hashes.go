@@ -17,17 +17,25 @@ func (s *Store) Hash(ctx context.Context, q *repairhash.Request) (h *repairhash.
 	if t == nil {
 		return nil, errDropped(q.Table.ID)
 	}
-	s.opts.Scheduler.Run(elastic.Repair, func() { h, err = s.hasher.Hash(ctx, t.forHashing(), q) })
+	var ranges []token.Range
+	for _, g := range q.Grids {
+		ranges = append(ranges, g.Range)
+	}
+	s.opts.Scheduler.Run(elastic.Repair, func() { h, err = s.hasher.Hash(ctx, t.forHashing(ranges), q) })
 	return h, err
 }
 
-func (t *table) forHashing() repairhash.Table {
+func (t *table) forHashing(ranges []token.Range) repairhash.Table {
 	return repairhash.Table{Dir: t.dirs[0], View: func() (repairhash.View, error) {
 		// The memtables, the SSTables and the reads all come from one view. With separate views, a write that is
 		// flushed in between could be in neither list, and an outdated saved hash would hide it.
 		v := t.acquireView()
 		if v == nil {
 			return repairhash.View{}, errDropped(t.id)
+		}
+		if err := v.checkReadable(ranges); err != nil {
+			v.release()
+			return repairhash.View{}, err
 		}
 		out := repairhash.View{Files: v.runs, Release: v.release}
 		for _, g := range v.memtables() {

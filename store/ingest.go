@@ -39,10 +39,17 @@ func (s *Store) ExportUnit(
 	if t == nil {
 		return nil, errDropped(id)
 	}
-	files, err := t.acquireFiles()
-	if err != nil {
-		return nil, err
+	v := t.acquireView()
+	if v == nil {
+		return nil, errDropped(id)
 	}
+	// The receiver would take the data for all that this replica has acknowledged.
+	if intersects(v.loss.Missing, ranges) || intersects(v.loss.Stale, ranges) {
+		v.release()
+		return nil, &LossError{t.def.Load()}
+	}
+	files := v.refFiles()
+	v.release()
 	var through token.Token
 	var restBytes int64
 	if unitBytes > 0 {
@@ -276,7 +283,7 @@ func (t *table) ingest(ctx context.Context, in *Incoming, sets []transfer.Locati
 		s.opts.Listener.Unlogged(t.def.Load(), in.ranges)
 		defer s.opts.Listener.Unlogged(t.def.Load(), in.ranges)
 	}
-	if err = txn.Commit(); err == nil {
+	if err = txn.CommitBy(func() error { return t.manifest.replace(fresh, nil) }); err == nil {
 		if err = txn.Release(); err != nil {
 			err = fmt.Errorf("%w: %w", sstable.ErrInDoubt, err)
 		}

@@ -2,6 +2,7 @@ package store
 
 import (
 	"helenus/internal/cql/schema"
+	"helenus/internal/meta"
 	"helenus/internal/token"
 	"helenus/store/row"
 	"helenus/store/snapshot"
@@ -18,11 +19,11 @@ type Listener interface {
 	// Base.
 	Ingested(t *schema.Table)
 	// Unlogged is called when rows change in a way that no commit log shows: by an ingestion without
-	// Incoming.Published, or by a scrub. It is called before the change, in case of a crash, and again when reads see
+	// Incoming.Published, or by a Loss. It is called before the change, in case of a crash, and again when reads see
 	// it. It also follows a forced purge. It may call AppendNote. Nil ranges mean the whole ring.
 	Unlogged(t *schema.Table, ranges []token.Range)
-	// HealthChanged is called when the store starts or stops refusing writes, and when a corrupt SSTable is found or
-	// replaced. It must not block.
+	// HealthChanged is called when the store starts or stops refusing writes, when a corrupt SSTable is found or
+	// replaced, and when a Loss begins or ends. It must not block.
 	HealthChanged()
 	// Compacted is called after each successful compaction.
 	Compacted(Compacted)
@@ -92,6 +93,11 @@ type Cluster interface {
 	// Describe returns the files that describe the cluster in a snapshot, or nil. For a dropped table it is called
 	// during SetSchema.
 	Describe() *snapshot.Cluster
+	// Level returns the cluster's feature level, as this node has stored it.
+	Level() meta.Level
+	// LatestRepair returns the latest repair time of a table that is recorded, or that a running repair may record, in
+	// Unix seconds.
+	LatestRepair(schema.TableID) int64
 }
 
 // Standalone is the Cluster of a Store that has no other replicas. It purges after gc_grace_seconds.
@@ -113,3 +119,9 @@ func (Standalone) RemovedAt(schema.TableID) int64 { return 0 }
 
 // Describe implements Cluster.
 func (Standalone) Describe() *snapshot.Cluster { return nil }
+
+// Level implements Cluster.
+func (Standalone) Level() meta.Level { return meta.CurrentLevel }
+
+// LatestRepair implements Cluster.
+func (Standalone) LatestRepair(schema.TableID) int64 { return 0 }

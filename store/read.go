@@ -56,6 +56,10 @@ func (s *Store) Read(c *row.Command, mode ReadMode) (row.Partitions, error) {
 	if v == nil {
 		return nil, errDropped(c.Table.ID)
 	}
+	if readsAny(c, v.loss.Missing) {
+		v.release()
+		return nil, &LossError{c.Table}
+	}
 	s.stats.Reads.Add(1)
 	if c.Sources != nil {
 		*c.Sources = row.Sources{Indexed: c.Nearest != nil || t.indexes.For(c) != nil, Queued: mode != NonBlocking}

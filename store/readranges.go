@@ -33,6 +33,10 @@ func (s *Store) ReadRanges(def *schema.Table, ranges []token.Range, behind []byt
 	if v == nil {
 		return nil, errDropped(def.ID)
 	}
+	if err := v.checkReadable(ranges); err != nil {
+		v.release()
+		return nil, err
+	}
 	c := RangesCommand(def, ranges, now)
 	if len(behind) > 0 {
 		c.Start = row.KeyBound(row.Key{Prefix: s.opts.Partitioner.Prefix(behind), Bytes: behind}, false)

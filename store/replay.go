@@ -27,6 +27,18 @@ func (s *Store) replay() error {
 	if err != nil {
 		return fmt.Errorf("store: replay: %w", err)
 	}
+	if s.dirs.drain != nil && stats.Records == 0 {
+		stats.Corruptions, stats.Catalog = nil, "" // whatever is missing from the log of a drained store was flushed
+	}
+	r.warnOfLogCorruption(&stats)
+	// The loss is recorded before any record is discarded. That may remove the corrupt segment, and the next start would
+	// not find it again.
+	if s.stats.LogCorruptions.Load() > 0 {
+		s.flusher.flushAtStart = true // so that the next start does not find the same loss
+		if err := s.recordLostLog(); err != nil {
+			return err
+		}
+	}
 	// Records of dropped tables would otherwise pin their segments forever.
 	ids := slices.SortedFunc(maps.Keys(r.droppedTables),
 		func(a, b commitlog.TableID) int { return slices.Compare(a[:], b[:]) })
@@ -45,15 +57,6 @@ func (s *Store) replay() error {
 			s.health.failLog(err) // this also stops background compactions
 		} else if err != nil {
 			return fmt.Errorf("store: replay: %w", err)
-		}
-	}
-	if s.dirs.drain != nil && stats.Records == 0 {
-		stats.Corruptions, stats.Catalog = nil, "" // whatever is missing from the log of a drained store was flushed
-	}
-	r.warnOfLogCorruption(&stats)
-	if s.stats.LogCorruptions.Load() > 0 {
-		if err := s.RenewCounterID(); err != nil {
-			return err
 		}
 	}
 	if stats.Records > 0 {
@@ -86,7 +89,7 @@ func (r *replayer) warnOfLogCorruption(stats *commitlog.ReplayStats) {
 				"file", file, "segment", d.Segment, "from", d.From, "to", d.To, "reason", d.Reason)
 		default:
 			log.Warn("acknowledged writes are lost: skipped an unreadable part of the commit log; "+
-				"reads from this node can miss them until automatic repair has restored them",
+				"a repair restores them from the other replicas, and ctl recover shows what to do without any",
 				"file", file, "segment", d.Segment, "from", d.From, "to", d.To, "reason", d.Reason)
 			r.s.stats.LogCorruptions.Add(1)
 		}
@@ -344,6 +347,7 @@ func (r *replayer) undecodable(pos commitlog.Position, number int, update []byte
 	}
 	r.s.opts.Log.Error("commit log replay skipped an update that cannot be decoded", "what", where, "error", cause,
 		"kept_in", name)
+	r.s.stats.LogCorruptions.Add(1)
 	return nil
 }
 

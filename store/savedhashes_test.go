@@ -78,7 +78,7 @@ func (h *hashed) check(when string) int64 {
 func (h *hashed) crash(loseFile bool) {
 	image, dir := h.disk.Crash(h.r), h.s.DataDirs(h.def.ID)[0]
 	must(h, h.s.Close())
-	must(h, sstable.Recover(image, dir))
+	must(h, sstable.Recover(image, dir)) // no transaction is running, so the manifest agrees
 	sets, _, err := sstable.List(image, dir)
 	must(h, err)
 	if loseFile && len(sets) > 0 {
@@ -94,6 +94,7 @@ func (h *hashed) crash(loseFile bool) {
 	must(h, image.SyncDir(dir))
 	h.disk = image
 	h.open()
+	must(h, h.s.AcceptLoss(h.Context(), h.def.ID))
 }
 
 // keepHashFiles makes the files of hashes outlive the next crash, as they do after a while.

@@ -68,6 +68,8 @@ type Options struct {
 	Listener Listener // nil means NopListener
 	Cluster  Cluster  // nil means Standalone
 	Observer Observer // may be nil
+	// LostDirectories holds the codes of the directories without which the store may open. The error of Open names them.
+	LostDirectories []string
 	// SetAside lets the node start even if an update in the commit log cannot be decoded. The update is saved to a file
 	// next to the log. If SetAside is false, such an update makes Open fail.
 	SetAside bool
@@ -161,6 +163,8 @@ type Store struct {
 
 	tables      atomic.Pointer[tableSet]
 	schemaMutex lock.Mutex // held while tables are added, changed or dropped
+	// storesManifests is set once the manifests of all tables are stored. schemaMutex guards it.
+	storesManifests bool
 
 	drops       pendingDrops
 	columnIndex atomic.Int64 // see SetColumnIndexBytes
@@ -285,8 +289,14 @@ func (s *Store) openAll() error {
 	if err := s.counterID.load(&s.opts); err != nil {
 		return err
 	}
+	if err := s.opts.syncManifests(); err != nil {
+		return err
+	}
 	replaced, err := s.openTables()
 	if err != nil {
+		return err
+	}
+	if err := s.storeManifests(s.sortedTables()); err != nil {
 		return err
 	}
 	notes, err := s.drops.openDropped(s.tables.Load())

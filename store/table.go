@@ -37,6 +37,10 @@ type table struct {
 	// compaction or ingestion.
 	filesMutex lock.Mutex
 
+	manifest manifest
+	refetch  atomic.Pointer[Refetch] // the one in progress, or nil; changed while holding filesMutex
+	losses   atomic.Uint64           // how often recordLoss was called; changed while holding filesMutex
+
 	// compactionMutex is held while compactions are paused; see pauseCompactions.
 	compactionMutex lock.Mutex
 
@@ -44,6 +48,7 @@ type table struct {
 	view atomic.Pointer[view]
 
 	mu       checked.Mutex // guards the fields below
+	loss     Loss          // what new views get; see publishLoss
 	running  []*compaction
 	incoming []*Incoming // in start order
 	// pausers counts the callers that hold or wait for compactionMutex. Background compactions do not start while it is
@@ -103,6 +108,7 @@ type view struct {
 	flushing []*tableMemtable
 	files    []*sstable.Table // in descending order of newest timestamp
 	runs     *sstable.Runs    // the same SSTables, indexed by key range
+	loss     Loss             // what these memtables and SSTables lack
 }
 
 // tableMemtable is a memtable together with its in-flight writes, commit log interval and index entries.
@@ -135,6 +141,7 @@ const systemKeyspace = "system"
 func newTable(s *Store, def *schema.Table) *table {
 	t := &table{store: s, id: def.ID, dirs: s.opts.tableDirs(def),
 		alwaysDurable: def.Keyspace == systemKeyspace || def.View != nil}
+	t.manifest.t = t
 	t.updates.New = func() any { return new(timedUpdate) }
 	t.transactionIDs.init(s, 0)
 	t.compactionIDs.init(s, 1)
@@ -232,6 +239,7 @@ func (t *table) replaceView(make func(old *view) *view) {
 	old := t.view.Load()
 	v := make(old)
 	v.t = t
+	v.loss = t.loss
 	v.runs = old.runs
 	if !slices.Equal(v.files, old.files) {
 		v.runs = sstable.NewRuns(v.files)

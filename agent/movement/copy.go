@@ -132,7 +132,9 @@ type copyParams struct {
 	operation stream.Operation
 	lost      nodeSet // the dead replicas that an operator has declared lost; may be nil
 	cursor    *cursor // records progress
-	// corrupt holds the sources that have a corrupt SSTable. They are used only if no others suffice.
+	// ingest, if not nil, adds SSTables instead of Replica.Ingest.
+	ingest func(*store.Incoming) error
+	// corrupt holds the sources that have a corrupt SSTable or have lost data. They are used only if no others suffice.
 	corrupt map[origin]bool
 	// report publishes why the copy is stuck. One attempt to copy all ranges may take hours, so report is called as
 	// soon as the attempt has its first failure. It is called with nil when data arrives and the current attempt has
@@ -275,6 +277,7 @@ func (m *Mover) fetch(ctx context.Context, o copyParams, b *batch, onProgress fu
 		Table:     b.table,
 		Ranges:    b.ranges,
 		Operation: o.operation,
+		Ingest:    o.ingest,
 		Checkpoint: func(ranges []token.Range) error {
 			kept = done
 			// A unit is recorded for this source only, and not as complete, because its ranges may need other sources
@@ -303,7 +306,9 @@ func (m *Mover) transfer(ctx context.Context, c stream.Copy, total, done func(in
 	if gone() {
 		return nil
 	}
-	c.Ingest = func(in *store.Incoming) error { return m.opts.Replica.Ingest(ctx, c.Table, in) }
+	if c.Ingest == nil {
+		c.Ingest = func(in *store.Incoming) error { return m.opts.Replica.Ingest(ctx, c.Table, in) }
+	}
 	// Fetch the Paxos state before the SSTables. Every round that the state shows as applied is then included in the
 	// SSTables.
 	err := m.opts.Paxos.Fetch(ctx, c.From, c.Epoch, c.Table.ID, c.Ranges)

@@ -14,6 +14,7 @@ import (
 	"helenus/internal/pause"
 	"helenus/internal/ring"
 	"helenus/internal/token"
+	"helenus/store"
 )
 
 // Rebuild selects the data that a node copies again, and its sources.
@@ -25,6 +26,10 @@ type Rebuild struct {
 	Job string
 	// Notify, if not nil, receives notices for the operator.
 	Notify func(string)
+
+	// The remaining fields are set by Refetch.
+	table  *schema.Table
+	ingest func(*store.Incoming) error
 }
 
 const (
@@ -52,6 +57,20 @@ func (m *Mover) Rebuild(ctx context.Context, r Rebuild) error {
 	return err
 }
 
+// Refetch is like Rebuild for the ranges of one table whose old data this node is about to discard. It ignores the
+// ranges that the node does not replicate. ingest adds the fetched SSTables to the table.
+func (m *Mover) Refetch(
+	ctx context.Context, t *schema.Table, ranges []token.Range, ingest func(*store.Incoming) error,
+) error {
+	r := Rebuild{Keyspace: t.Keyspace, Ranges: ranges, From: func(*ring.Node) bool { return true }, table: t,
+		ingest: ingest}
+	for {
+		if changed, err := m.rebuild(ctx, r, nil); !changed {
+			return err
+		}
+	}
+}
+
 // rebuild makes one attempt. changed reports that the replicas changed before it finished.
 func (m *Mover) rebuild(ctx context.Context, r Rebuild, streamed map[string]bool) (changed bool, err error) {
 	for m.opts.Metadata.State().Movement != nil {
@@ -74,7 +93,8 @@ func (m *Mover) rebuild(ctx context.Context, r Rebuild, streamed map[string]bool
 	m.progress.begin()
 	defer m.progress.end()
 	// No report function is needed, because the rebuild's job reports its errors.
-	o := copyParams{epoch: s.Epoch, operation: stream.Rebuild, corrupt: map[origin]bool{}, report: func(error) {}}
+	o := copyParams{epoch: s.Epoch, operation: stream.Rebuild, corrupt: map[origin]bool{}, report: func(error) {},
+		ingest: r.ingest}
 	o.cursor = (&cursor{fs: m.opts.FS, job: r.Job})
 	if r.Job != "" {
 		o.cursor.name = m.opts.Cursor + "-again"
@@ -187,7 +207,7 @@ func (m *Mover) rebuildPieces(s *meta.State, r Rebuild, streamed map[string]bool
 		}
 		copies := ring.FetchesToRebuild(p, m.opts.Self, r.From)
 		if r.Ranges != nil {
-			if copies = within(copies, r.Ranges); len(copies) == 0 && r.Keyspace != "" {
+			if copies = within(copies, r.Ranges); len(copies) == 0 && r.Keyspace != "" && r.table == nil {
 				return nil, helenus.Invalid("this node replicates no part of the given token ranges in keyspace %s; "+
 					"ctl describering shows their replicas", ks.Name)
 			}
@@ -196,7 +216,9 @@ func (m *Mover) rebuildPieces(s *meta.State, r Rebuild, streamed map[string]bool
 			c := &copies[i]
 			if len(c.From) > 0 {
 				for _, t := range ks.SortedTables() {
-					out = append(out, piece{t, c})
+					if r.table == nil || r.table.ID == t.ID {
+						out = append(out, piece{t, c})
+					}
 				}
 				continue
 			}

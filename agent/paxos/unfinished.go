@@ -172,17 +172,24 @@ func (l *Ledger) NewestRounds(
 	visit func(table schema.TableID, at token.Token, update []byte) error,
 ) error {
 	_, err := l.each(ps, func(table schema.TableID, key []byte, r *record) (bool, error) {
-		t, at := s.Schema.Table(table), s.Partitioner.Token(key)
-		switch {
-		case t == nil, len(r.update) == 0, r.ballot() != r.accepted, r.planned < s.TruncatedAt(table),
-			r.accepted.Micros() <= s.PaxosFloorAt(table, at)*1e6,
-			!r.open() && which == OpenRounds,
-			!r.open() && min(r.accepted.Micros(), r.newest)/1e6 <= s.MayBePurgedBefore(t, now).At(at):
+		if !r.hasCurrentUpdate(s, table, key, now) || (!r.open() && which == OpenRounds) {
 			return true, nil
 		}
-		return true, visit(table, at, r.update)
+		return true, visit(table, s.Partitioner.Token(key), r.update)
 	})
 	return err
+}
+
+// hasCurrentUpdate reports whether the record has the update of its newest round, and no TRUNCATE, repair or purge has
+// made it wrong to write that update. now is in Unix seconds.
+func (r *record) hasCurrentUpdate(s *meta.State, table schema.TableID, key []byte, now int64) bool {
+	t, at := s.Schema.Table(table), s.Partitioner.Token(key)
+	switch {
+	case t == nil, len(r.update) == 0, r.ballot() != r.accepted, r.planned < s.TruncatedAt(table),
+		r.accepted.Micros() <= s.PaxosFloorAt(table, at)*1e6:
+		return false
+	}
+	return r.open() || min(r.accepted.Micros(), r.newest)/1e6 > s.MayBePurgedBefore(t, now).At(at)
 }
 
 func (w *ledgerScan) row(table schema.TableID, key []byte, r *record) (goOn bool, err error) {

@@ -241,7 +241,12 @@ func (w *LocalWrite) WriteDone(stored *store.PendingWrite) {
 // replicas. The read runs on the caller's goroutine as long as all blocks are in memory and the work is small.
 // Otherwise it starts over on one of the reader goroutines, which may block.
 func (r *Replica) Read(planned meta.Epoch, command *row.Command, c ReadOwner) {
-	r.read(planned, command, c, func(s *meta.State) error { return r.checkCommand(s, command) })
+	r.read(planned, command, c, func(s *meta.State) error {
+		if err := r.checkCommand(s, command); err != nil {
+			return err
+		}
+		return r.opts.Store.CheckComplete(command)
+	})
 }
 
 // ReadStored is like Read, but scans whatever this node stores: the command may cover tokens that the node does not

@@ -109,8 +109,8 @@ func rebuildCmd(c *cli.Context) *cobra.Command {
 		return r, cli.CheckMaxArgs(args, 1)
 	}
 	cmd := runJobWithDryRun(c, operation.Rebuild, operation.RebuildPlan, parse)
-	cmd.Long = `Use it to restore a node whose data was lost or corrupted. Data is streamed from the given
-datacenter, or from any.
+	cmd.Long = `Data is streamed from the given datacenter, or from any, and merged with the node's own.
+After SSTables were lost or corrupted, use ctl recover instead.
 
 Unlike in Cassandra, nodes in a new datacenter do not need a rebuild: ALTER KEYSPACE streams
 the data, and rebuild only waits for that to finish.`
@@ -120,6 +120,28 @@ the data, and rebuild only waits for that to finish.`
 		"Rebuild only these token ranges of the keyspace: (start,end],(start,end],... (-ts)")
 	f.StringSliceVarP(&r.Sources, "sources", "s", nil, "Stream only from the nodes at these addresses")
 	f.BoolVar(&r.ExcludeLocal, "exclude-local-dc", false, "Do not stream from nodes in this node's datacenter")
+	return cmd
+}
+
+func recoverCmd(c *cli.Context) *cobra.Command {
+	var r report.RecoverRequest
+	cmd := runJob(c, operation.Recover, func(args []string) (report.RecoverRequest, error) {
+		r.Keyspace = first(args)
+		return r, cli.CheckMaxArgs(args, 1)
+	})
+	cmd.Long = `A node does not serve the ranges in which SSTables or commit log records are missing. Without
+a flag, the command names the affected tables and the remedy for each.
+
+--lose-writes fetches the ranges of missing and corrupt SSTables again from other replicas.
+The node's old data there moves to a snapshot that never expires.
+
+--accept-loss serves what is left of the tables that have no other replica. Given a keyspace
+and no other flag, it does so for all of its tables.`
+	f := cmd.Flags()
+	f.BoolVar(&r.LoseWrites, "lose-writes", false,
+		"Replace the affected ranges, and lose the writes that no other replica has")
+	f.BoolVar(&r.AcceptLoss, "accept-loss", false,
+		"Serve what is left, although rows may be missing and deleted rows may return")
 	return cmd
 }
 

@@ -133,6 +133,8 @@ func topologyCommands(c *cli.Context) []*cobra.Command {
 			"ctl move -3074457345618258603\nctl move --from 1000 --to 2000", moveCmd(c)),
 		cli.Define("rebuild [<source datacenter>]", "Stream this node's data again from other replicas",
 			"ctl rebuild dc1 --keyspace shop", rebuildCmd(c)),
+		cli.Define("recover [<keyspace>]", "Bring this node back into service after it has lost data",
+			"ctl recover --lose-writes", recoverCmd(c)),
 		cli.Define("replication <keyspace> <factors>",
 			"Change a keyspace's replication factors and wait for streaming to finish",
 			"ctl replication shop dc1:3,dc2:2  # NetworkTopologyStrategy\n"+

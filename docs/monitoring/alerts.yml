@@ -35,7 +35,13 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.file }} of {{ $labels.keyspace }}.{{ $labels.table }} at {{ $labels.instance }} is corrupt"
-          do: Replace the node if the table has other replicas. ctl scrub can bring deleted rows back.
+          do: Run ctl recover on that node.
+      - alert: HelenusLostData
+        expr: helenus_lost_data > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has lost data of {{ $labels.keyspace }}.{{ $labels.table }}"
+          do: Run ctl recover on that node. Until then it does not serve the affected ranges.
       - alert: HelenusRepairLate
         expr: helenus_repair_time_left_seconds < 86400
         for: 1h

@@ -29,7 +29,7 @@ var changeTypes = func() map[string]reflect.Type {
 		Found{}, Install{}, Register{}, Renew{}, Withdraw{}, SetVoters{}, Recover{}, SetJob{}, Truncate{}, ViewBuilt{},
 		SetSecurity{}, SetSetting{}, Depart{}, Stage{}, Publish{},
 		Join{}, BeginMovement{}, Copied{}, EndMovement{}, AbortMovement{}, AcceptLoss{}, Cleaning{}, Cleaned{},
-		BeginReplication{}, ChangeReplicas{}, ReleaseDonors{},
+		BeginReplication{}, ChangeReplicas{}, ReleaseDonors{}, Refetch{},
 		BeginRepair{}, LowerRepair{}, EndRepair{}, RepairSteps{}, DiscardRepairTimes{},
 		CreateRole{}, AlterRole{}, DropRole{}, GrantRole{}, GrantPermissions{}, SetCIDRGroup{},
 		AddIdentity{}, DropIdentity{}, InitPagingKey{},

@@ -68,6 +68,7 @@ type Job struct {
 	Borders  []uint64                       // see Task
 	Level    int32                          // level of the outputs
 	LevelOf  func(writtenBytes int64) int32 // see Task
+	Decide   func() error                   // commits the transaction, after Open; see sstable.Txn.CommitBy. It may be nil.
 	TxnID    [16]byte                       // a version 1 UUID
 	HostID   [16]byte
 	// Workers returns how many of the shards between Borders may be written at once; nil means 1. It is asked again
@@ -203,7 +204,7 @@ func (j *Job) replace(op sstable.Operation, write func(*sstable.Txn) ([]sstable.
 	}
 	// One commit adds the outputs and removes all old SSTables. If a crash could remove only some of them, a row could
 	// survive in one while the SSTable with its purged tombstone is gone.
-	if err := txn.Commit(gone...); err != nil {
+	if err := txn.CommitBy(j.Decide, gone...); err != nil {
 		return nil, fmt.Errorf("compact: %w", err)
 	}
 	return r, nil

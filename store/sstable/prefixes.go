@@ -62,3 +62,9 @@ func (t *Table) Fingerprint() uint64 {
 	t.fingerprint.Store(h.Sum64())
 	return h.Sum64()
 }
+
+// KnownFingerprint is like Fingerprint, but returns 0 if the SSTable's checksums cannot be read.
+func (t *Table) KnownFingerprint() uint64 {
+	t.Fingerprint()
+	return t.fingerprint.Load()
+}

@@ -158,11 +158,20 @@ var ErrInDoubt = errors.New("transaction outcome is unknown until the node resta
 
 // Commit records the removal of the given SSTables and commits the transaction. If the error wraps ErrInDoubt, the
 // caller must not act on either outcome until Recover has decided it. After any other error the transaction is aborted.
-func (t *Txn) Commit(remove ...Descriptor) error {
+func (t *Txn) Commit(remove ...Descriptor) error { return t.CommitBy(nil, remove...) }
+
+// CommitBy is like Commit, for a caller that keeps its own list of SSTables. decide, if not nil, must durably update that
+// list, and thereby commits the transaction; see RecoverListed. Its error wraps ErrInDoubt if it may have done so.
+func (t *Txn) CommitBy(decide func() error, remove ...Descriptor) error {
 	if t.ended {
 		return t.wrap("commit", errEnded)
 	}
-	if err := t.recordRemovals(remove); err != nil {
+	// The removals are recorded first, so that recovery knows the old SSTables as leftovers once they are not listed.
+	err := t.recordRemovals(remove)
+	if err == nil && decide != nil {
+		err = decide()
+	}
+	if err != nil && !errors.Is(err, ErrInDoubt) {
 		// Abort right away, which removes the log. The log may already have REMOVE records, and if those SSTables were
 		// later deleted by another transaction, recovery would consider this log corrupt.
 		if abortErr := t.Abort(); abortErr != nil {
@@ -170,11 +179,16 @@ func (t *Txn) Commit(remove ...Descriptor) error {
 		}
 		return t.wrap("commit", err)
 	}
-	if err := t.write(txnRecord{kind: txnCommit}); err != nil {
+	if err == nil {
+		if err = t.write(txnRecord{kind: txnCommit}); err != nil {
+			err = fmt.Errorf("%w: %w", ErrInDoubt, err)
+		}
+	}
+	if err != nil {
 		// End the transaction, so that a later Abort cannot delete new SSTables that may have been committed.
 		t.ended = true
 		_ = t.close() // report the write error
-		return t.wrap("commit", fmt.Errorf("%w: %w", ErrInDoubt, err))
+		return t.wrap("commit", err)
 	}
 	t.remove, t.ended = remove, true
 	return nil
@@ -296,7 +310,11 @@ const txnBytesMax = 64 << 20
 
 // Recover completes the transactions that a crash left in a table's directories. It deletes the old SSTables of
 // committed transactions, the new SSTables of uncommitted ones, and any temporary files. Call it before List.
-func Recover(fs vfs.FS, dirs ...string) error {
+func Recover(fs vfs.FS, dirs ...string) error { return RecoverListed(fs, nil, dirs...) }
+
+// RecoverListed is like Recover, for transactions that end with CommitBy. listed reports whether the caller's list has
+// an SSTable, and is nil if there is no list. A listed SSTable is never deleted.
+func RecoverListed(fs vfs.FS, listed func(Descriptor) bool, dirs ...string) error {
 	var logs []string
 	for _, dir := range dirs {
 		names, err := fs.List(dir)
@@ -318,7 +336,7 @@ func Recover(fs vfs.FS, dirs ...string) error {
 		}
 	}
 	for _, name := range logs {
-		if err := recoverTxn(fs, dirs, name); err != nil {
+		if err := recoverTxn(fs, dirs, name, listed); err != nil {
 			return fmt.Errorf("sstable: recover %s: %w", vfs.Join(dirs[0], name), err)
 		}
 	}
@@ -335,7 +353,7 @@ func isTemporary(name string) bool {
 	return ok
 }
 
-func recoverTxn(fs vfs.FS, dirs []string, name string) error {
+func recoverTxn(fs vfs.FS, dirs []string, name string, listed func(Descriptor) bool) error {
 	log, text, copies, err := readCopies(fs, dirs, name)
 	if err != nil {
 		return err
@@ -353,14 +371,9 @@ func recoverTxn(fs vfs.FS, dirs []string, name string) error {
 			return err
 		}
 	}
-	if log.torn {
-		if err := log.checkInputsIntact(fs, dirs); err != nil {
-			return err
-		}
-	}
-	gone := log.add
-	if log.committed {
-		gone = log.remove
+	gone, err := log.leftovers(fs, dirs, listed)
+	if err != nil {
+		return err
 	}
 	for _, dir := range dirs {
 		if err := removeSSTables(fs, dir, gone); err != nil {
@@ -422,6 +435,34 @@ type txnLog struct {
 	files       []int32 // recorded file count of each SSTable in remove
 	committed   bool
 	torn        bool // the log ends with an invalid line
+}
+
+// leftovers returns the SSTables that recovery deletes: the old ones if the transaction has committed, and otherwise the
+// new ones. listed is the argument of RecoverListed.
+func (l *txnLog) leftovers(fs vfs.FS, dirs []string, listed func(Descriptor) bool) ([]Descriptor, error) {
+	if listed == nil {
+		if l.committed {
+			return l.remove, nil
+		}
+		if l.torn {
+			return l.add, l.checkInputsIntact(fs, dirs)
+		}
+		return l.add, nil
+	}
+	exists := func(d Descriptor) bool {
+		return slices.ContainsFunc(dirs, func(dir string) bool {
+			_, err := fs.Stat(vfs.Join(dir, d.File(Data)))
+			return err == nil
+		})
+	}
+	// The list decides before the log has its COMMIT. It shows that by the new SSTables or, if none was written, by the
+	// old ones. A log that came with an operator's files names no listed SSTable, and has its own outcome.
+	onlyRemoved := len(l.remove) > 0 && !slices.ContainsFunc(l.remove, listed) && !slices.ContainsFunc(l.add, exists)
+	gone := l.add
+	if l.committed || slices.ContainsFunc(l.add, listed) || onlyRemoved {
+		gone = l.remove
+	}
+	return slices.DeleteFunc(slices.Clone(gone), listed), nil
 }
 
 // checkInputsIntact is called for a log whose last line is invalid. Normally that line was torn by a crash, and the

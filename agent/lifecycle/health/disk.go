@@ -21,6 +21,7 @@ type diskTrouble struct {
 	transient bool  // the write failure is transient, and the store retries
 	log       bool  // the commit log failed, not an SSTable
 	corrupt   []store.CorruptFile
+	lost      []store.TableLoss
 	moving    error // why incoming streams are stalled; nil if they are not
 	changes   error // why this node cannot store metadata changes
 	clients   error // why the native transport is suspended
@@ -33,6 +34,7 @@ func (m *Monitor) diskTrouble() diskTrouble {
 		transient: f.Temporary,
 		log:       f.Log,
 		corrupt:   m.opts.Store.CorruptFiles(),
+		lost:      m.opts.Store.Losses(),
 		moving:    cmp.Or(m.opts.Stream.Waiting(), m.opts.Mover.Waiting()),
 		changes:   m.opts.Cluster.StorageError(),
 		clients:   m.opts.Service.Suspended(),
@@ -54,6 +56,13 @@ func (d diskTrouble) String() string {
 			text += " and others"
 		}
 		all = append(all, text)
+	}
+	if n := len(d.lost); n > 0 {
+		text := "has lost data of " + d.lost[0].Table.QualifiedName()
+		if n > 1 {
+			text += " and other tables"
+		}
+		all = append(all, text+", and does not serve the affected ranges (see ctl recover)")
 	}
 	if d.clients != nil {
 		all = append(all, d.clients.Error())
@@ -147,7 +156,7 @@ func policyFor(cfg *config.Config, d diskTrouble) string {
 	return ""
 }
 
-// Metrics returns the metrics on corrupt SSTables and disk space.
+// Metrics returns the metrics on corrupt SSTables, lost data and disk space.
 func (m *Monitor) Metrics() []metrics.Metric {
 	return []metrics.Metric{
 		{
@@ -158,6 +167,17 @@ func (m *Monitor) Metrics() []metrics.Metric {
 			Read: func(emit func(metrics.Value)) {
 				for _, d := range m.opts.Store.CorruptFiles() {
 					emit(metrics.Value{Labels: []string{d.Table.Keyspace, d.Table.Name, d.Name}, Number: 1})
+				}
+			},
+		},
+		{
+			Name:   "lost_data",
+			Help:   "1 for each table of which this node has lost data, and does not serve some ranges.",
+			Kind:   metrics.GaugeKind,
+			Labels: []string{"keyspace", "table"},
+			Read: func(emit func(metrics.Value)) {
+				for _, l := range m.opts.Store.Losses() {
+					emit(metrics.Value{Labels: []string{l.Table.Keyspace, l.Table.Name}, Number: 1})
 				}
 			},
 		},

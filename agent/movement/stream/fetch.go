@@ -140,25 +140,28 @@ func (s *Stream) Fetch(ctx context.Context, c Copy, begin, progress func(bytes i
 	return nil
 }
 
-// corruptError reports a corrupt SSTable on the source. Its text is published through gossip, and is kept short so that
-// it is not truncated there.
+// corruptError reports a corrupt SSTable or a loss on the source. Its text is published through gossip, and is kept
+// short so that it is not truncated there.
 type corruptError struct {
 	copy  Copy
 	cause *wire.Error
 }
 
 func (e *corruptError) Error() string {
-	return fmt.Sprintf("file %s of %s is corrupt on %s: abort the movement and replace that node, or run ctl scrub "+
-		"there, which can bring deleted rows back",
-		e.cause.Reason, e.copy.Table.QualifiedName(), e.copy.From.Addr.Addr())
+	name, source := e.copy.Table.QualifiedName(), e.copy.From.Addr.Addr()
+	const remedy = "abort the movement, if any, and run ctl recover there"
+	if e.cause.Code == codeLost {
+		return fmt.Sprintf("%s has lost data of %s: %s", source, name, remedy)
+	}
+	return fmt.Sprintf("file %s of %s is corrupt on %s: %s", e.cause.Reason, name, source, remedy)
 }
 
 func (e *corruptError) Unwrap() error { return e.cause }
 
-// IsCorrupt reports whether a Fetch failed because an SSTable on its source is corrupt.
+// IsCorrupt reports whether a Fetch failed because an SSTable on its source is corrupt or missing.
 func IsCorrupt(err error) bool {
 	var e *wire.Error
-	return errors.As(err, &e) && e.Code == codeCorrupt
+	return errors.As(err, &e) && (e.Code == codeCorrupt || e.Code == codeLost)
 }
 
 func isGone(err error) bool {

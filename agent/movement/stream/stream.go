@@ -188,6 +188,9 @@ func (s *Stream) work(response func(ctx context.Context, q *wire.Request) (wire.
 					"error", corrupt.Err)
 				err = helenus.Errorf(codeCorrupt, "%s", path.Base(corrupt.File))
 			}
+			if _, lost := errors.AsType[*store.LossError](err); lost {
+				err = helenus.Errorf(codeLost, "%s", err.Error())
+			}
 			if err != nil {
 				q.Fail(err)
 				return

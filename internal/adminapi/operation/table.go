@@ -54,6 +54,8 @@ var (
 	Move    = job[report.MoveRequest](Operate, "move", "/move", "Change a token of this node and move the data.")
 	Rebuild = job[report.RebuildRequest](Operate, "rebuild", "/rebuild",
 		"Stream this node's data again from other replicas.")
+	Recover = job[report.RecoverRequest](Operate, "recover", "/recover",
+		"Bring this node back into service after it has lost SSTables or commit log records.")
 	Assassinate = job[report.AssassinateRequest](Administer, "assassinate", "/assassinate",
 		"Remove dead nodes even if data is lost with them.")
 	Preview = query[report.PreviewRequest, report.Preview](View, "preview", "/movement/preview",

@@ -1,6 +1,9 @@
 package report
 
-import "strings"
+import (
+	"cmp"
+	"strings"
+)
 
 // LeaveRequest decommissions the node.
 type LeaveRequest struct {
@@ -98,6 +101,19 @@ func (r RebuildRequest) Target() string {
 	}
 	return target
 }
+
+// RecoverRequest says how a node may end its losses. Without a flag, the job fails with the remedy for each.
+type RecoverRequest struct {
+	Keyspace string `json:"keyspace,omitempty"` // empty: all
+	// LoseWrites replaces the affected ranges with the data of other replicas. Writes that only this node had are lost.
+	LoseWrites bool `json:"lose_writes,omitempty"`
+	// AcceptLoss serves what is left. It applies to the tables that have no other replica, and without LoseWrites to all
+	// tables of Keyspace.
+	AcceptLoss bool `json:"accept_loss,omitempty"`
+}
+
+// Target returns what the operation acts on, as shown in the list of jobs.
+func (r RecoverRequest) Target() string { return cmp.Or(r.Keyspace, "all keyspaces") }
 
 // DataMovement is the status of the current movement. Nodes are listed by address. If several nodes have the same
 // address, as during a replacement, the host ID is added; see WithHostID.

@@ -1,0 +1,313 @@
+// Package recovery brings a node back into service after its store has lost data.
+//
+// The store records each loss, and refuses reads of the affected ranges; see store.Loss. This package ends a loss: of
+// SSTables by fetching the ranges again, of commit log records once a repair has covered them, and of either when an
+// operator accepts it. See docs/design/recovery.md.
+package recovery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+
+	"helenus"
+	"helenus/agent/job"
+	"helenus/agent/movement"
+	"helenus/agent/paxos"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/cql/schema"
+	"helenus/internal/lock"
+	"helenus/internal/meta"
+	"helenus/internal/ring"
+	"helenus/internal/token"
+	"helenus/store"
+)
+
+// Options holds a Recovery's dependencies.
+type Options struct {
+	Self     helenus.HostID
+	Metadata meta.Committer
+	Store    *store.Store
+	Mover    *movement.Mover
+	Paxos    *paxos.Acceptor
+	Jobs     *job.Runner
+	Log      *slog.Logger
+}
+
+// Recovery ends this node's losses.
+type Recovery struct {
+	opts    Options
+	running lock.Mutex // held by ctl recover
+}
+
+// New returns a Recovery. The caller must run its Controller.
+func New(opts Options) *Recovery { return &Recovery{opts: opts} }
+
+// Handlers returns the operations of this package.
+func (r *Recovery) Handlers() operation.Handlers {
+	return operation.Handlers{job.Handle(r.opts.Jobs, operation.Recover, r.recover)}
+}
+
+// damage is what is wrong with one table.
+type damage struct {
+	table *schema.Table
+	// refetch are the ranges in which SSTables are missing or corrupt.
+	refetch []token.Range
+	stale   bool // commit log records are missing
+	// alone is set if this node is the only replica of some of the affected ranges.
+	alone bool
+}
+
+// survey returns the damaged tables of a keyspace, or of all if it is empty.
+func (r *Recovery) survey(s *meta.State, keyspace string) (out []damage) {
+	stale := map[schema.TableID][]token.Range{}
+	for _, l := range r.opts.Store.Losses() {
+		stale[l.Table.ID] = l.Stale
+	}
+	for _, ks := range s.Schema.Sorted() {
+		if keyspace != "" && keyspace != ks.Name {
+			continue
+		}
+		for _, t := range ks.SortedTables() {
+			d := damage{table: t, refetch: r.opts.Store.RangesToRefetch(t.ID), stale: len(stale[t.ID]) > 0}
+			if len(d.refetch) > 0 || d.stale {
+				d.alone = r.isAlone(s, t, slices.Concat(d.refetch, stale[t.ID]))
+				out = append(out, d)
+			}
+		}
+	}
+	return out
+}
+
+func (r *Recovery) isAlone(s *meta.State, t *schema.Table, ranges []token.Range) bool {
+	if store.IsPaxos(t) { // it is local, but its rounds are on the replicas of their tables too
+		return len(s.Nodes) == 1
+	}
+	return slices.ContainsFunc(s.Placement(t.Keyspace).Ranges(), func(p ring.RangeReplicas) bool {
+		isOnlyReplica := len(p.Replicas) == 1 && p.Replicas[0].HostID == r.opts.Self
+		return isOnlyReplica && slices.ContainsFunc(ranges, p.Range.Intersects)
+	})
+}
+
+// recover is ctl recover. It does what the request's flags allow, and fails with the remedy for the rest.
+func (r *Recovery) recover(ctx context.Context, q report.RecoverRequest, p *job.Progress) error {
+	if err := r.running.LockContext(ctx); err != nil {
+		return err
+	}
+	defer r.running.Unlock()
+	s := r.opts.Metadata.State()
+	if q.Keyspace != "" && s.Schema.Keyspaces[q.Keyspace] == nil {
+		return report.Errorf(report.NotFound, "Keyspace [%s] does not exist.", q.Keyspace)
+	}
+	if s.Level < meta.Level3 {
+		return report.Errorf(report.Conflict, "ctl recover needs feature level %d: upgrade all members first, or replace "+
+			"this node", meta.Level3)
+	}
+	var accepted, fetched []*schema.Table
+	for _, d := range r.survey(s, q.Keyspace) {
+		// Without a keyspace, the flag does not give up data that another replica may still have.
+		accepts := q.AcceptLoss && (d.alone || (q.Keyspace != "" && !q.LoseWrites))
+		switch {
+		case accepts || store.IsExpendable(d.table):
+			if err := r.accept(ctx, d.table); err != nil {
+				return err
+			}
+			accepted = append(accepted, d.table)
+		case q.LoseWrites && len(d.refetch) > 0 && !d.alone:
+			fetched = append(fetched, d.table)
+		}
+	}
+	// Fetching a table includes its Paxos state, so nothing can be fetched without an intact system.paxos.
+	if slices.ContainsFunc(r.survey(s, ""), func(d damage) bool { return store.IsPaxos(d.table) }) {
+		return r.remedy(r.survey(s, ""))
+	}
+	if err := r.refetch(ctx, fetched, p); err != nil {
+		return err
+	}
+	p.SetSummary(summary(accepted, fetched))
+	return r.remedy(r.survey(r.opts.Metadata.State(), q.Keyspace))
+}
+
+// accept drops what is unreadable of a table, and serves the rest.
+func (r *Recovery) accept(ctx context.Context, t *schema.Table) error {
+	isCorrupt := func(f store.CorruptFile) bool { return f.Table.ID == t.ID }
+	if slices.ContainsFunc(r.opts.Store.CorruptFiles(), isCorrupt) {
+		if _, err := r.opts.Store.Scrub(ctx, t.ID, store.ScrubOptions{}, func(int64) {}); err != nil {
+			return err
+		}
+	}
+	if err := r.opts.Store.AcceptLoss(ctx, t.ID); err != nil {
+		return err
+	}
+	r.opts.Log.Warn("serving what is left of a table after a loss", "table", t.QualifiedName())
+	return nil
+}
+
+// refetch replaces the damaged ranges of some tables with the data of other replicas.
+func (r *Recovery) refetch(ctx context.Context, tables []*schema.Table, p *job.Progress) error {
+	if len(tables) == 0 {
+		return nil
+	}
+	fence := meta.Refetch{Host: r.opts.Self}
+	if _, err := meta.Apply(r.opts.Metadata.State(), fence); err != nil {
+		return report.AsConflict(err) // before any range is taken out of service
+	}
+	var begun []*store.Refetch
+	defer func() {
+		for _, x := range begun {
+			x.Close()
+		}
+	}()
+	for _, t := range tables {
+		x, err := r.opts.Store.BeginRefetch(ctx, t.ID)
+		if err != nil {
+			return err
+		}
+		begun = append(begun, x)
+		fence.Tables = append(fence.Tables, t.ID)
+	}
+	// The fence follows BeginRefetch. A write that is among the old data could otherwise reach the other replica of its
+	// quorum after that has streamed, and be left on that replica alone.
+	if _, err := r.opts.Metadata.Commit(ctx, fence); err != nil {
+		return err
+	}
+	var errs []error
+	p.Begin(int64(len(begun)), "tables")
+	for len(begun) > 0 && ctx.Err() == nil {
+		x := begun[0]
+		if err := r.fetch(ctx, x); err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", x.Table.QualifiedName(), err))
+		}
+		x.Close()
+		begun = begun[1:]
+		p.Add(1)
+	}
+	if len(errs) > 0 {
+		return report.Errorf(report.Conflict, "%s; run the command again when the other replicas are up and intact. If "+
+			"too many of them have lost data, run ctl recover --accept-loss KEYSPACE on the one that has lost least",
+			errors.Join(errs...).Error())
+	}
+	return ctx.Err()
+}
+
+// fetch fetches the ranges of x that this node replicates, and finishes x.
+func (r *Recovery) fetch(ctx context.Context, x *store.Refetch) error {
+	t := x.Table
+	err := r.opts.Mover.Refetch(ctx, t, x.Ranges, func(in *store.Incoming) error {
+		// The views are not updated. That would need the table's old rows, which must not be read.
+		return r.opts.Store.Ingest(ctx, in)
+	})
+	if err == nil {
+		err = r.opts.Paxos.Reapply(ctx, t.ID, x.Ranges)
+	}
+	if err == nil {
+		err = x.Finish(ctx)
+	}
+	if err == nil {
+		r.opts.Log.Info("replaced lost data with that of other replicas", "table", t.QualifiedName())
+	}
+	return err
+}
+
+func summary(accepted, fetched []*schema.Table) string {
+	var parts []string
+	if len(fetched) > 0 {
+		parts = append(parts, "Fetched again: "+names(fetched)+". The old SSTables are in snapshots named recovered-*.")
+	}
+	if len(accepted) > 0 {
+		parts = append(parts, "Serving what is left: "+names(accepted)+".")
+	}
+	if len(parts) == 0 {
+		return "Nothing was recovered."
+	}
+	return strings.Join(parts, " ")
+}
+
+// remedy returns an error that names the command for each kind of damage, or nil if there is none.
+func (r *Recovery) remedy(all []damage) error {
+	var alone, refetch, stale []*schema.Table
+	for _, d := range all {
+		switch {
+		case d.alone:
+			alone = append(alone, d.table)
+		case store.IsPaxos(d.table):
+			return report.Errorf(report.Conflict, "this node has lost state of lightweight transactions, so it must be "+
+				"replaced: stop it, empty its data, commit log and hints directories, and start it with "+
+				"replace_address_first_boot=%s", r.opts.Self)
+		case len(d.refetch) > 0:
+			refetch = append(refetch, d.table)
+		default:
+			stale = append(stale, d.table)
+		}
+	}
+	var advice []string
+	if len(refetch) > 0 {
+		advice = append(advice, "SSTables of "+names(refetch)+" are missing or corrupt: ctl recover --lose-writes "+
+			"fetches their ranges again, and drops the writes that only this node had")
+	}
+	if len(stale) > 0 {
+		advice = append(advice, "commit log records of "+names(stale)+" are lost: this node serves them again after "+
+			"the next automatic repair, or after ctl repair")
+	}
+	if len(alone) > 0 {
+		advice = append(advice, "data of "+names(alone)+" is lost and has no other replica: ctl recover --accept-loss "+
+			"serves what is left, which can lack rows and have deleted ones")
+	}
+	if len(advice) == 0 {
+		return nil
+	}
+	return report.Errorf(report.Conflict, "%s", strings.Join(advice, "; "))
+}
+
+// namesMax is how many tables a message names.
+const namesMax = 5
+
+func names(tables []*schema.Table) string {
+	var out []string
+	for _, t := range tables[:min(len(tables), namesMax)] {
+		out = append(out, t.QualifiedName())
+	}
+	if rest := len(tables) - len(out); rest > 0 {
+		return fmt.Sprintf("%s and %d more tables", strings.Join(out, ", "), rest)
+	}
+	return strings.Join(out, ", ")
+}
+
+// Controller returns the cluster job that ends the loss of commit log records wherever a repair has made up for it.
+func (r *Recovery) Controller() job.Controller {
+	return job.Controller{Kind: "recovery", OnNode: r.endRepaired}
+}
+
+func (r *Recovery) endRepaired(ctx context.Context, s *meta.State) error {
+	for _, l := range r.opts.Store.Losses() {
+		if len(l.Stale) == 0 || s.Schema.Table(l.Table.ID) == nil {
+			continue
+		}
+		ended := token.Subtract(l.Stale, r.awaitingRepair(s, l))
+		if len(ended) == 0 {
+			continue
+		}
+		if err := r.opts.Store.EndStale(ctx, l.Table.ID, ended); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// awaitingRepair returns this node's ranges of a table that no repair has compared with another replica since a loss.
+func (r *Recovery) awaitingRepair(s *meta.State, l store.TableLoss) []token.Range {
+	p := s.Placement(l.Table.Keyspace)
+	var repaired []token.Range
+	for _, one := range p.Ranges() {
+		isReplica := slices.ContainsFunc(one.Replicas, func(n *ring.Node) bool { return n.HostID == r.opts.Self })
+		// An only replica gets repair times too, but they restore nothing.
+		if isReplica && len(one.Replicas) > 1 && s.RepairedSince(l.Table.ID, one.Range) > l.StaleAt {
+			repaired = append(repaired, one.Range)
+		}
+	}
+	return token.Subtract(movement.Owned(p, r.opts.Self), repaired)
+}

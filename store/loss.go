@@ -1,0 +1,254 @@
+package store
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"slices"
+
+	"helenus/internal/cql/schema"
+	"helenus/internal/meta"
+	"helenus/internal/token"
+	"helenus/store/row"
+)
+
+// Loss describes where a table lacks data that this node once had. The node has acknowledged those writes, so it must
+// not count towards a quorum there. It still accepts writes. See docs/design/recovery.md.
+type Loss struct {
+	// Missing are the ranges in which SSTables, or partitions of them, are gone. What remains may include rows whose
+	// tombstones were lost here and purged elsewhere. Nothing may read it, and a Refetch replaces it.
+	Missing []token.Range `cbor:",omitzero"`
+	// Stale are the ranges in which commit log records are gone. What remains is merely out of date, because no
+	// tombstone is purged before all replicas have flushed it. Repair may read it, and ends the loss.
+	Stale []token.Range `cbor:",omitzero"`
+	// StaleAt is the time that a repair time must exceed to end the loss in Stale, in Unix seconds.
+	StaleAt int64 `cbor:",omitzero"`
+}
+
+// IsZero reports whether nothing is lost.
+func (l Loss) IsZero() bool { return len(l.Missing) == 0 && len(l.Stale) == 0 }
+
+// TableLoss is the Loss of one table.
+type TableLoss struct {
+	Table *schema.Table
+	Loss
+}
+
+// LossError refuses a read of a range in which the table has a Loss.
+type LossError struct{ Table *schema.Table }
+
+// Error implements error.
+func (e *LossError) Error() string {
+	return fmt.Sprintf("this replica has lost data of %s, and does not serve the affected ranges; run ctl recover on it",
+		e.Table.QualifiedName())
+}
+
+// Losses lists the tables that have lost data, sorted by id.
+func (s *Store) Losses() (out []TableLoss) {
+	for _, t := range s.sortedTables() {
+		if v := t.view.Load(); v != nil && !v.loss.IsZero() {
+			out = append(out, TableLoss{t.def.Load(), v.loss})
+		}
+	}
+	return out
+}
+
+// CheckComplete returns a *LossError if the result of a command must not count towards a consistency level. Read itself
+// refuses only the ranges in Loss.Missing.
+func (s *Store) CheckComplete(c *row.Command) error {
+	l, def := s.lossOf(c.Table.ID)
+	if readsAny(c, l.Missing) || readsAny(c, l.Stale) {
+		return &LossError{def}
+	}
+	return nil
+}
+
+// CheckKeyComplete is like CheckComplete, for one partition.
+func (s *Store) CheckKeyComplete(id schema.TableID, key []byte) error {
+	l, def := s.lossOf(id)
+	if l.IsZero() {
+		return nil
+	}
+	at := s.opts.Partitioner.Prefix(key)
+	if touches(l.Missing, at, at) || touches(l.Stale, at, at) {
+		return &LossError{def}
+	}
+	return nil
+}
+
+func (s *Store) lossOf(id schema.TableID) (Loss, *schema.Table) {
+	t := s.table(id)
+	if t == nil {
+		return Loss{}, nil
+	}
+	v := t.view.Load()
+	if v == nil {
+		return Loss{}, nil
+	}
+	return v.loss, t.def.Load()
+}
+
+// readsAny reports whether a command may read a key in some ranges, which must be normalized.
+func readsAny(c *row.Command, ranges []token.Range) bool {
+	if len(ranges) == 0 {
+		return false
+	}
+	if c.Keys != nil {
+		return slices.ContainsFunc(c.Keys, func(k row.Key) bool { return touches(ranges, k.Prefix, k.Prefix) })
+	}
+	first, last := uint64(0), uint64(math.MaxUint64)
+	if !c.Start.Open {
+		first = c.Start.Key.Prefix
+	}
+	if !c.End.Open {
+		last = c.End.Key.Prefix
+	}
+	return touches(ranges, first, last)
+}
+
+// touches reports whether some normalized ranges may contain a token with a prefix from first to last.
+func touches(ranges []token.Range, first, last uint64) bool {
+	return slices.ContainsFunc(ranges, func(r token.Range) bool {
+		return r.Left.Prefix <= last && (r.Right.IsMin() || first <= r.Right.Prefix)
+	})
+}
+
+func intersects(a, b []token.Range) bool {
+	return slices.ContainsFunc(a, func(r token.Range) bool { return slices.ContainsFunc(b, r.Intersects) })
+}
+
+// checkReadable returns a *LossError if the view may have rows in some ranges whose tombstones were lost.
+func (v *view) checkReadable(ranges []token.Range) error {
+	if intersects(v.loss.Missing, ranges) {
+		return &LossError{v.t.def.Load()}
+	}
+	return nil
+}
+
+// IsPaxos reports whether a table holds the state of lightweight transactions.
+func IsPaxos(def *schema.Table) bool { return def.Keyspace == systemKeyspace && def.Name == "paxos" }
+
+// IsExpendable reports whether a table is served whatever it has lost. No read relies on a quorum of traces or of the
+// repair history, and a logged batch has another copy or is repaired.
+func IsExpendable(def *schema.Table) bool {
+	return meta.IsSystemKeyspace(def.Keyspace) && !IsPaxos(def)
+}
+
+// recordLoss durably records that the table has lost data, and triggers every reaction to that. It must be called
+// before a read can succeed without the data. Below feature level 3 nothing is recorded, and the table stays in
+// service. The caller holds filesMutex, or the table is being opened.
+func (t *table) recordLoss(lost Loss) error {
+	if lost.IsZero() {
+		return nil
+	}
+	s, def := t.store, t.def.Load()
+	t.losses.Add(1)
+	// The node's counter shards may have gone back to older versions; see counterIDName.
+	if slices.Contains(def.Flags(), "counter") {
+		if err := s.RenewCounterID(); err != nil {
+			return err
+		}
+	}
+	s.opts.Listener.Unlogged(def, token.Normalize(slices.Concat(lost.Missing, lost.Stale)))
+	if _, stored := t.manifest.current(); !stored || IsExpendable(def) {
+		return nil
+	}
+	return t.changeLoss(func(l *Loss) {
+		l.Missing = token.Normalize(slices.Concat(l.Missing, lost.Missing))
+		l.Stale = token.Normalize(slices.Concat(l.Stale, lost.Stale))
+		l.StaleAt = max(l.StaleAt, lost.StaleAt)
+	})
+}
+
+// changeLoss durably changes the table's Loss, and applies it to reads. The caller holds filesMutex, and the table is
+// not closed.
+func (t *table) changeLoss(change func(*Loss)) error {
+	err := t.manifest.update(func(file *manifestFile) {
+		change(&file.Loss)
+		if len(file.Loss.Stale) == 0 {
+			file.Loss.StaleAt = 0
+		}
+	})
+	if err == nil {
+		t.publishLoss()
+	}
+	return err
+}
+
+// publishLoss puts the current Loss into a new view. A read checks the view that it reads, so it cannot combine the
+// SSTables from before a recovery with the Loss from after it. The caller holds filesMutex, and the table is not closed.
+func (t *table) publishLoss() {
+	file, _ := t.manifest.current()
+	loss := file.Loss
+	if r := t.refetch.Load(); r != nil {
+		loss.Missing = token.Normalize(slices.Concat(loss.Missing, r.Ranges))
+	}
+	t.mu.Lock()
+	t.loss = loss
+	t.mu.Unlock()
+	t.replaceView(func(v *view) *view { return &view{active: v.active, flushing: v.flushing, files: v.files} })
+	t.store.opts.Listener.HealthChanged()
+}
+
+// recordLostLog records the loss of commit log records, which may have belonged to any table and token.
+func (s *Store) recordLostLog() error {
+	tables := slices.DeleteFunc(s.liveTables(), func(t *table) bool {
+		// The Paxos state of a partition is not used while its table is stale, and a repair finishes its rounds.
+		return meta.IsSystemKeyspace(t.def.Load().Keyspace)
+	})
+	for _, t := range tables {
+		// A repair that has begun before this start may have compared this node while it still had the records. Its time
+		// can be later than this node's clock.
+		at := max(s.opts.Now().Unix(), s.opts.Cluster.LatestRepair(t.id))
+		if err := t.recordLoss(Loss{Stale: []token.Range{token.Whole()}, StaleAt: at}); err != nil {
+			return fmt.Errorf("store: record the loss of writes to %s: %w", t.def.Load().QualifiedName(), err)
+		}
+	}
+	return nil
+}
+
+// EndStale removes ranges from a table's Loss.Stale.
+func (s *Store) EndStale(ctx context.Context, id schema.TableID, ranges []token.Range) error {
+	return s.endLoss(ctx, id, func(l *Loss) { l.Stale = token.Subtract(l.Stale, ranges) })
+}
+
+// AcceptLoss forgets a table's Loss, so that what is left of it is served again. Reads can then miss acknowledged writes
+// and return deleted rows.
+func (s *Store) AcceptLoss(ctx context.Context, id schema.TableID) error {
+	err := s.endLoss(ctx, id, func(l *Loss) { *l = Loss{} })
+	if t := s.table(id); t != nil && err == nil {
+		err = t.announceReplaced(ctx, []token.Range{token.Whole()})
+	}
+	return err
+}
+
+func (s *Store) endLoss(ctx context.Context, id schema.TableID, change func(*Loss)) error {
+	t := s.table(id)
+	if t == nil {
+		return nil
+	}
+	if err := t.filesMutex.LockContext(ctx); err != nil {
+		return err
+	}
+	defer t.filesMutex.Unlock()
+	if t.isClosed() {
+		return nil
+	}
+	if err := t.changeLoss(change); err != nil {
+		return fmt.Errorf("store: end the loss of %s: %w", t.def.Load().QualifiedName(), err)
+	}
+	return nil
+}
+
+// announceReplaced tells the backup and the changefeeds that the rows in some ranges are not what their logs show.
+func (t *table) announceReplaced(ctx context.Context, ranges []token.Range) error {
+	listener, def := t.store.opts.Listener, t.def.Load()
+	if err := t.filesMutex.LockContext(ctx); err != nil {
+		return err
+	}
+	listener.Ingesting(def, ranges)
+	t.filesMutex.Unlock()
+	listener.Ingested(def)
+	listener.Unlogged(def, ranges)
+	return nil
+}
