@@ -5,6 +5,7 @@ package rowtest
 import (
 	"encoding/binary"
 	"encoding/hex"
+	"math"
 	"strconv"
 	"strings"
 
@@ -46,7 +47,10 @@ func Print(dst []byte, t *schema.Table, p row.Partition) ([]byte, error) {
 	}
 	dst = append(dst, '\n')
 	if s := p.StaticRow(); s != nil {
-		dst = PrintRow(dst, t, s)
+		var err error
+		if dst, err = printWhole(dst, t, s); err != nil {
+			return dst, err
+		}
 	}
 	for {
 		u, err := p.Next()
@@ -54,11 +58,25 @@ func Print(dst []byte, t *schema.Table, p row.Partition) ([]byte, error) {
 		case u == nil || err != nil:
 			return dst, err
 		case u.Row != nil:
-			dst = PrintRow(dst, t, u.Row)
+			if dst, err = printWhole(dst, t, u.Row); err != nil {
+				return dst, err
+			}
 		default:
 			dst = printMarker(dst, t, u.Marker)
 		}
 	}
+}
+
+// printWhole is PrintRow for a row that may have Pieces. Without their cells, different rows would print the same.
+func printWhole(dst []byte, t *schema.Table, r *row.Row) ([]byte, error) {
+	if r.Pieces == nil {
+		return PrintRow(dst, t, r), nil
+	}
+	whole, _, err := r.Page(nil, math.MaxInt)
+	if err != nil {
+		return dst, err
+	}
+	return PrintRow(dst, t, whole), nil
 }
 
 // PrintAll appends the text form of all partitions of ps.
