@@ -8,6 +8,8 @@ import (
 	"math/rand/v2"
 	"reflect"
 	"strings"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -36,10 +38,18 @@ type indexed struct {
 	// manual: entries are made by steps only, so that many files have none for long.
 	manual bool
 	fanout int64
+	// failing makes the creation of SSTables fail.
+	failing atomic.Bool
 }
 
 func (h *indexed) options() Options {
-	o := tiny(h.mem, commitlog.Group, h.r)
+	disk := vfstest.NewFaulty(h.mem, func(op vfstest.Op) vfstest.Fault {
+		if h.failing.Load() && op.Kind == vfstest.OpCreate && strings.HasSuffix(op.Name, "Data.db") {
+			return vfstest.Fault{Err: syscall.EMFILE}
+		}
+		return vfstest.Fault{}
+	})
+	o := tiny(disk, commitlog.Group, h.r)
 	o.ManualCompaction = true
 	o.IndexSortBytes = 512 << 10
 	o.manualIndexing = h.manual
@@ -61,9 +71,25 @@ func (h *indexed) redefine() {
 	must(h.t, h.s.SetSchema(schemaOf(h.def), h.epoch))
 }
 
+// failFlush runs a flush that cannot write. Each such flush leaves one more inactive memtable, which reads must
+// include until a later flush succeeds.
+func (h *indexed) failFlush() {
+	t := h.s.table(h.def.ID)
+	// The lock keeps background flushes out. After a failure of one of those, the store would refuse writes.
+	must(h.t, t.filesMutex.LockContext(context.Background()))
+	defer t.filesMutex.Unlock()
+	h.failing.Store(true)
+	defer h.failing.Store(false)
+	if err := t.flushLocked(); !errors.Is(err, syscall.EMFILE) {
+		must(h.t, err) // an empty memtable needs no SSTable
+	}
+}
+
 func (h *indexed) step() {
 	ctx := context.Background()
-	switch h.r.IntN(24) {
+	switch h.r.IntN(28) {
+	case 8, 9, 10, 11:
+		h.failFlush()
 	case 0, 1, 2:
 		must(h.t, h.s.Flush(ctx, h.def.ID))
 	case 3:

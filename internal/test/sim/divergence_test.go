@@ -301,7 +301,7 @@ func (d *divergence) queryAll(count, replicas int) {
 	if d.rand.IntN(4) == 0 {
 		defer d.setLatency([]*Node{pick(d.rand, d.nodes...)}, 3*time.Millisecond)()
 	}
-	if d.rand.IntN(4) == 0 { // reads then meet several memtables that are being flushed
+	if d.rand.IntN(4) == 0 { // reads then meet a memtable that is being flushed
 		for _, n := range d.nodes {
 			n.Hold("Data.db")
 			defer n.Hold()
