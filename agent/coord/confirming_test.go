@@ -16,6 +16,7 @@ import (
 	"helenus/internal/cql/types"
 	"helenus/internal/meta/ddl"
 	"helenus/internal/ring"
+	"helenus/internal/test/testenv"
 	"helenus/store/row"
 )
 
@@ -23,7 +24,7 @@ import (
 // find that have each missed something is what a filter of all writes together
 // leaves, with limits, in reverse, and where they stop after a few rows.
 func TestFilteredHistories(t *testing.T) {
-	for seed := range uint64(6) {
+	for _, seed := range testenv.ShortSeedList(3, 12) {
 		s := spec{places: "dc1/r1 dc1/r2 dc1/r3 dc1/r1", keyspaces: map[string]string{"ks": "3"},
 			columns: []ddl.ColumnDef{
 				{Name: "w", Type: types.Native(types.Int)}, {Name: "s", Type: types.Native(types.Int), Static: true},
@@ -32,15 +33,18 @@ func TestFilteredHistories(t *testing.T) {
 			s.replica = func(_ int, o *replica.Options) { o.ScannedRowsMax = 3 }
 		}
 		runServing(t, s, func(c *nodes) {
-			h := &filteredHistory{history{nodes: c, r: rand.New(rand.NewPCG(seed, 22)), said: map[int][]string{}}}
+			h := &filteredHistory{history: newHistory(c, rand.New(rand.NewPCG(seed, 22)))}
 			h.write = h.lineOfMore
-			if seed%3 == 0 {
+			if seed%3 != 2 { // read repair soon makes the replicas equal
 				c.table("ks").Options.ReadRepair = "NONE"
 			}
-			for round := range 150 {
+			for round := range 70 {
 				h.round = fmt.Sprintf("seed %d, round %d", seed, round)
+				h.moveFocus(round)
 				h.writeSome(round % 7)
-				h.filter()
+				for range 5 {
+					h.filter()
+				}
 				if c.Failed() {
 					return
 				}
@@ -123,11 +127,45 @@ func TestStaticRowChangesBetweenResponses(t *testing.T) {
 	})
 }
 
-type filteredHistory struct{ history }
+type filteredHistory struct {
+	*history
+	focus *focus // nil if the writes and predicates of this round are independent
+	// oldest is the least timestamp of a write. It rises, or early deletions would hide nearly all later writes.
+	oldest int
+}
 
+// focus is the row and the column that most writes of a round change. The round's predicates are on that column, and
+// the row satisfies them. A result then often depends on several writes that different replicas have missed, which is
+// rare with independent draws.
+type focus struct {
+	key, row int
+	column   string
+}
+
+func (h *filteredHistory) moveFocus(round int) {
+	h.oldest = 1 + round
+	h.focus = nil
+	if h.r.IntN(2) == 0 {
+		h.focus = &focus{key: round % 7, row: h.r.IntN(8), column: []string{"v", "w", "s", "m", "m"}[h.r.IntN(5)]}
+	}
+}
+
+// lineOfMore returns a random write.
 func (h *filteredHistory) lineOfMore() string {
-	ts := 1 + h.r.IntN(20)
-	c := h.r.IntN(8)
+	if h.focus == nil || h.r.IntN(5) == 0 {
+		return h.lineOf(h.r.IntN(8))
+	}
+	for {
+		line := h.lineOf(h.focus.row)
+		if strings.Contains(line, " "+h.focus.column+"=") || strings.Contains(line, " "+h.focus.column+"[") {
+			return line
+		}
+	}
+}
+
+// lineOf returns a random write to the row c, or to more of its partition.
+func (h *filteredHistory) lineOf(c int) string {
+	ts := h.oldest + h.r.IntN(20)
 	value := func() string { return string('a' + rune(h.r.IntN(3))) }
 	switch h.r.IntN(16) {
 	case 0:
@@ -158,13 +196,35 @@ func (h *filteredHistory) filter() {
 	cmd := h.command("ks")
 	if h.r.IntN(3) == 0 {
 		keys = []int{h.r.IntN(7)}
+		if h.focus != nil {
+			keys[0] = h.focus.key
+		}
 		cmd = h.command("ks", keys...)
 	}
-	h.narrow(cmd)
-	for range 1 + h.r.IntN(2) {
-		cmd.Predicates = append(cmd.Predicates, h.predicate(cmd))
+	if h.focus == nil || h.r.IntN(2) == 0 {
+		h.narrow(cmd)
+	}
+	for range 1 + h.r.IntN(3) {
+		cmd.Predicates = append(cmd.Predicates, h.focusedPredicate(cmd))
 	}
 	h.check(cmd, cl, keys...)
+}
+
+// focusedPredicate returns a predicate that fits the focus. If there is no focus, or a few draws find no such
+// predicate, it returns any.
+func (h *filteredHistory) focusedPredicate(cmd *row.Command) row.Predicate {
+	for try := 0; h.focus != nil && try < 30; try++ {
+		p := h.predicate(cmd)
+		if p.Column.Name != h.focus.column {
+			continue
+		}
+		alone := h.command("ks", h.focus.key)
+		alone.Predicates = []row.Predicate{p}
+		if strings.Contains(h.model(alone, h.focus.key), fmt.Sprintf("row %d ", h.focus.row)) {
+			return p
+		}
+	}
+	return h.predicate(cmd)
 }
 
 func (h *filteredHistory) predicate(cmd *row.Command) row.Predicate {

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"helenus"
+	"helenus/internal/test/testenv"
 	"helenus/internal/token"
 	"helenus/store/row"
 	"helenus/store/row/rowtest"
@@ -18,12 +19,13 @@ import (
 // TestReadHistories: random writes, deletions and range tombstones that each
 // reach some replicas only. Whatever is read at a level that overlaps with the
 // writes' is what all writes together make; and after a read of the whole
-// partition the replicas that were asked agree.
+// partition the replicas that responded agree, so that no later read returns older data. Some reads must go around
+// a node that does not respond.
 func TestReadHistories(t *testing.T) {
-	for seed := range uint64(4) {
+	for _, seed := range testenv.ShortSeedList(4, 8) {
 		runServing(t, spec{places: "dc1/r1 dc1/r2 dc1/r3 dc1/r1", keyspaces: map[string]string{"ks": "3"}},
 			func(c *nodes) {
-				h := &history{nodes: c, r: rand.New(rand.NewPCG(seed, 21)), said: map[int][]string{}}
+				h := newHistory(c, rand.New(rand.NewPCG(seed, 21)))
 				for round := range 120 {
 					h.round = fmt.Sprintf("seed %d, round %d", seed, round)
 					h.step(round % 7)
@@ -41,6 +43,24 @@ type history struct {
 	round string
 	said  map[int][]string // of each partition: what was written
 	write func() string    // what is written next; nil: of v only
+}
+
+func newHistory(c *nodes, r *rand.Rand) *history {
+	c.table("ks").Options.SpeculativeRetry = "10ms" // only a node that is cut off takes so long
+	return &history{nodes: c, r: r, said: map[int][]string{}}
+}
+
+// readAround reads through the node by. If the consistency level leaves a spare replica, it sometimes cuts that node
+// off from another one meanwhile. silent is that other node, or -1.
+func (h *history) readAround(by int, cl helenus.Consistency, cmd *row.Command) (text string, silent int, err error) {
+	silent = -1
+	if other := h.r.IntN(len(h.all)); other != by && cl != helenus.All && h.r.IntN(2) == 0 {
+		silent = other
+		h.cut(by, silent, true)
+		defer h.cut(by, silent, false)
+	}
+	text, err = h.read(by, cl, cmd)
+	return text, silent, err
 }
 
 // writeSome writes something about a partition.
@@ -144,10 +164,10 @@ func (h *history) model(cmd *row.Command, keys ...int) string {
 
 func (h *history) check(cmd *row.Command, cl helenus.Consistency, keys ...int) {
 	by := h.r.IntN(len(h.all))
-	got, err := h.read(by, cl, cmd)
+	got, silent, err := h.readAround(by, cl, cmd)
 	if want := h.model(cmd, keys...); err != nil || got != want {
-		h.Errorf("%s: read by node %d at %s, %+v, %+v:\n%s%v, want\n%s", h.round, by, cl, cmd.Filter, cmd.Limits, got,
-			err, want)
+		h.Errorf("%s: read by node %d without node %d at %s, %+v, %+v, %+v:\n%s%v, want\n%s", h.round, by, silent, cl,
+			cmd.Filter, cmd.Limits, cmd.Predicates, got, err, want)
 	}
 }
 
@@ -158,7 +178,7 @@ func (h *history) readAll(k int, cl helenus.Consistency) {
 	cmd.Filter.Reversed = h.r.IntN(2) == 0
 	replicas := h.replicas(k)
 	by := replicas[h.r.IntN(len(replicas))]
-	got, err := h.read(by, cl, cmd)
+	got, silent, err := h.readAround(by, cl, cmd)
 	if want := h.model(cmd, k); err != nil || got != want {
 		h.Errorf("%s: read by node %d at %s, reversed %v:\n%s%v, want\n%s", h.round, by, cl, cmd.Filter.Reversed, got,
 			err, want)
@@ -166,7 +186,7 @@ func (h *history) readAll(k int, cl helenus.Consistency) {
 	slices.Sort(replicas)
 	asked := []int{by} // this node, and others by host id
 	for _, n := range replicas {
-		if (n != by && len(asked) < 2) || (n != by && cl == helenus.All) {
+		if n != by && n != silent && (len(asked) < 2 || cl == helenus.All) {
 			asked = append(asked, n)
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"helenus/internal/cql/types"
 	"helenus/internal/meta"
 	"helenus/internal/meta/ddl"
+	"helenus/internal/test/testenv"
 )
 
 func codeOf(err error) (helenus.ErrorCode, *helenus.Error) {
@@ -226,13 +227,15 @@ func TestOneDatacenterCopy(t *testing.T) {
 		})
 }
 
-// TestWritesUnderFaults writes from everywhere while packets are lost, links are
-// cut and nodes seem dead: each write ends once, within its time, and what was
-// acknowledged at a level is on as many nodes.
+// TestWritesUnderFaults writes from every node while packets are lost, links are cut and nodes seem dead. Each write
+// must end once and within its timeout. At the moment at which it is acknowledged, each of its partitions must be on
+// enough replicas for its consistency level.
 func TestWritesUnderFaults(t *testing.T) {
-	for seed := range uint64(20) {
-		run(t, spec{places: "dc1/r1 dc1/r2 dc1/r3 dc2/r1 dc2/r2", keyspaces: map[string]string{"ks": "dc1:3 dc2:2"},
-			latency: 3 * time.Millisecond}, func(c *nodes) {
+	// There are more nodes than replicas, so that the partitions of a write have different replicas.
+	s := spec{places: "dc1/r1 dc2/r1 dc1/r1 dc1/r1 dc2/r1 dc1/r1 dc2/r1 dc1/r1",
+		keyspaces: map[string]string{"ks": "dc1:3 dc2:2"}, latency: 3 * time.Millisecond}
+	for _, seed := range testenv.ShortSeedList(5, 20) {
+		run(t, s, func(c *nodes) {
 			f := &faultRun{nodes: c, rng: rand.New(rand.NewPCG(seed, 7))}
 			for range 60 {
 				f.fault()
@@ -243,6 +246,9 @@ func TestWritesUnderFaults(t *testing.T) {
 			}
 			f.finish()
 		})
+		if t.Failed() {
+			t.Fatalf("seed %d", seed)
+		}
 	}
 }
 
@@ -254,6 +260,8 @@ type faultRun struct {
 }
 
 type faultWrite struct {
+	run   *faultRun
+	by    int // the coordinator
 	w     *Write
 	keys  []int
 	began time.Time
@@ -262,7 +270,19 @@ type faultWrite struct {
 }
 
 // WriteDone implements WriteOwner.
-func (f *faultWrite) WriteDone(*Write) { f.ends, f.took = f.ends+1, time.Since(f.began) }
+func (f *faultWrite) WriteDone(w *Write) {
+	f.ends++
+	f.took = time.Since(f.began)
+	if w.Err != nil || w.Consistency == helenus.Any { // a hint is enough for ANY
+		return
+	}
+	// WriteDone must not block. No message arrives during the check, because virtual time stands still.
+	go func() {
+		for _, key := range f.keys {
+			f.run.check(f, key)
+		}
+	}()
+}
 
 func (f *faultRun) fault() {
 	i, j := f.rng.IntN(len(f.all)), f.rng.IntN(len(f.all))
@@ -280,7 +300,7 @@ func (f *faultRun) fault() {
 }
 
 func (f *faultRun) begin() {
-	x := &faultWrite{began: time.Now()}
+	x := &faultWrite{run: f, by: f.rng.IntN(len(f.all)), began: time.Now()}
 	var text strings.Builder
 	for range 1 + f.rng.IntN(3) {
 		key := len(f.writes)*10 + len(x.keys)
@@ -290,7 +310,7 @@ func (f *faultRun) begin() {
 	x.w, _ = f.newWrite(writeLevels[f.rng.IntN(len(writeLevels))], "ks", text.String())
 	x.w.Done = x
 	f.writes = append(f.writes, x)
-	f.all[f.rng.IntN(len(f.all))].coord.Write(x.w)
+	f.all[x.by].coord.Write(x.w)
 }
 
 func (f *faultRun) finish() {
@@ -308,12 +328,8 @@ func (f *faultRun) finish() {
 		if x.ends != 1 || x.took > 2*time.Second+100*time.Millisecond {
 			f.Errorf("a write at %s ended %d times, after %v", x.w.Consistency, x.ends, x.took)
 		}
-		if x.w.Err != nil {
-			continue
-		}
-		succeeded++
-		for _, key := range x.keys {
-			f.check(x, key)
+		if x.w.Err == nil {
+			succeeded++
 		}
 	}
 	if succeeded == 0 || succeeded == len(f.writes) {
@@ -321,17 +337,19 @@ func (f *faultRun) finish() {
 	}
 }
 
+// check checks that one partition of an acknowledged write is on enough replicas.
 func (f *faultRun) check(x *faultWrite, key int) {
-	held := strings.Fields(f.holders("ks", key))
-	at := map[bool]int{}
-	for _, i := range held {
-		at[i < "3"]++
+	var holders []asked
+	for i, n := range f.all {
+		if f.stored(i, "ks", key) != "" {
+			holders = append(holders, asked{dc: f.state.Node(n.id).Datacenter, sets: firstSet})
+		}
 	}
-	want := map[helenus.Consistency]int{helenus.One: 1, helenus.Two: 2, helenus.Three: 3, helenus.Quorum: 3,
-		helenus.All:      5,
-		helenus.LocalOne: 1, helenus.LocalQuorum: 2, helenus.EachQuorum: 4}[x.w.Consistency]
-	if len(held) < want || (x.w.Consistency == helenus.EachQuorum && (at[true] < 2 || at[false] < 2)) {
-		f.Errorf("partition %d, acknowledged at %s, is on %v", key, x.w.Consistency, held)
+	factors := map[helenus.Datacenter]int{"dc1": 3, "dc2": 2}
+	local := f.state.Node(hostID(x.by)).Datacenter
+	if !enough(x.w.Consistency, true, factors, local, firstSet, holders, func(int) bool { return true }) {
+		f.Errorf("node %d has acknowledged partition %d at %s, which is only on the nodes [%s]", x.by, key,
+			x.w.Consistency, f.holders("ks", key))
 	}
 }
 
