@@ -72,8 +72,8 @@ func (c *nodes) mustBeEqual(when string) {
 	c.Helper()
 	want := c.content(0)
 	for i := 1; i < len(c.all); i++ {
-		if c.content(i) != want {
-			c.Fatalf("%s: replicas 0 and %d differ", when, i)
+		if got := c.content(i); got != want {
+			c.Fatalf("%s: replica %d has\n%.20000s\nand replica 0\n%.20000s", when, i, got, want)
 		}
 	}
 }

@@ -33,7 +33,7 @@ import (
 
 // nodes is a cluster in one process, each node with a store in memory, a replica and
 // Repairs. Keyspace ks has all rows on all of them; its table t is (k int, c int, v text,
-// s text static, primary key (k, c)). Its table single is (k int primary key, v text, w text).
+// m map<int, text>, s text static, primary key (k, c)). Its table single is (k int primary key, v text, w text).
 type nodes struct {
 	testing.TB
 	net     *fakenet.Net
@@ -42,6 +42,27 @@ type nodes struct {
 	changed chan struct{}
 	all     []*testNode
 	def     *schema.Table
+	lowered thresholds
+}
+
+// thresholds are those of all nodes. The zero value has the defaults.
+type thresholds struct {
+	repair Thresholds
+	store  store.Thresholds
+}
+
+// randomThresholds lowers each threshold with a probability of 2/3, so that a few rows reach the paths for large data.
+func randomThresholds(r *rand.Rand) thresholds {
+	upTo := func(most int) int {
+		if r.IntN(3) == 0 {
+			return 0
+		}
+		return 1 + r.IntN(most)
+	}
+	return thresholds{
+		repair: Thresholds{BlockBytes: upTo(20), PageBytes: upTo(200), SegmentPartitions: upTo(20)},
+		store:  store.Thresholds{PieceBytes: upTo(2)},
+	}
 }
 
 type testNode struct {
@@ -86,8 +107,13 @@ func (c *nodes) commit(_ context.Context, change meta.Change) (*meta.State, erro
 
 func run(t *testing.T, count int, f func(c *nodes)) {
 	t.Helper()
+	runWith(t, count, thresholds{}, f)
+}
+
+func runWith(t *testing.T, count int, lowered thresholds, f func(c *nodes)) {
+	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		c := &nodes{TB: t, net: fakenet.New(0), changed: make(chan struct{}), state: meta.New(nil)}
+		c := &nodes{TB: t, net: fakenet.New(0), changed: make(chan struct{}), state: meta.New(nil), lowered: lowered}
 		c.found(count)
 		for i := range count {
 			n := c.start(i, vfstest.NewMem())
@@ -125,6 +151,7 @@ func (c *nodes) found(count int) {
 			Clustering: []string{"c"}, KeyClauses: 1,
 			Columns: []ddl.ColumnDef{{Name: "k", Type: types.Native(types.Int)},
 				{Name: "c", Type: types.Native(types.Int)}, {Name: "v", Type: text},
+				{Name: "m", Type: types.MapOf(types.Native(types.Int), text, false)},
 				{Name: "s", Type: text, Static: true}}},
 		ddl.CreateTable{ID: schema.TableID{8}, Keyspace: "ks", Name: "single", PartitionKey: []string{"k"},
 			KeyClauses: 1,
@@ -154,7 +181,7 @@ func (c *nodes) start(i int, fs *vfstest.Mem) *testNode {
 	n.store, err = store.Open(store.Options{FS: fs, DataDir: "/data", LogDir: "/log", HostID: self.HostID,
 		Partitioner: token.Murmur3Partitioner{},
 		Log:         quiet, Now: time.Now, Rand: random, Budget: budget.New("store", 1<<30), MemtableBytes: 64 << 20,
-		CacheBytes: 1 << 20, ManualCompaction: true,
+		CacheBytes: 1 << 20, ManualCompaction: true, Thresholds: c.lowered.store,
 		CommitLog: commitlog.Options{Mode: commitlog.Periodic, Period: time.Hour}}, c.State().Schema,
 		uint64(c.State().Epoch))
 	if err != nil {
@@ -185,6 +212,7 @@ func (c *nodes) start(i int, fs *vfstest.Mem) *testNode {
 		Now:            time.Now,
 		Rand:           random,
 		Log:            quiet,
+		Thresholds:     c.lowered.repair,
 	})
 	if err := n.wire.Register(append(n.replica.Verbs(), n.repairs.Verbs()...)); err != nil {
 		c.Fatal(err)

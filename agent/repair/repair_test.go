@@ -17,6 +17,7 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/pause"
+	"helenus/internal/test/testenv"
 	"helenus/internal/token"
 	"helenus/store/row"
 	"helenus/store/row/rowtest"
@@ -144,33 +145,34 @@ func TestOverlappingRepairsAreSerialized(t *testing.T) {
 	})
 }
 
-// For any distribution of data, all replicas end up equal and a second repair finds nothing.
+// For any distribution of data and any thresholds, all replicas end up with every write, and a second repair finds
+// nothing.
 func TestRepairsRandomData(t *testing.T) {
-	for seed := range uint64(20) {
-		run(t, 3, func(c *nodes) {
-			r := rand.New(rand.NewPCG(seed, 1))
-			for _, n := range c.all {
-				if seed%2 == 1 { // partitions have several blocks then
-					n.repairs.opts.BlockBytes = 10
-				}
-			}
+	for _, seed := range testenv.ShortSeedList(8, 20) {
+		r := rand.New(rand.NewPCG(seed, 1))
+		runWith(t, 3, randomThresholds(r), func(c *nodes) {
+			var written []string
 			for n := range 300 {
 				text := change(r, n)
-				for i := range c.all {
-					if r.IntN(4) > 0 {
-						c.put(i, text)
-					}
+				for _, i := range r.Perm(3)[:1+r.IntN(3)] {
+					c.put(i, text)
+				}
+				written = append(written, text)
+				if r.IntN(60) == 0 {
+					c.flush(r.IntN(3))
 				}
 			}
 			c.repair(int(seed%3), c.session())
-			want := c.content(0)
-			for i := range c.all {
-				if got := c.content(i); got != want {
-					t.Fatalf("seed %d: replica %d has\n%s\nand replica 0\n%s", seed, i, got, want)
-				}
-			}
+			c.mustBeEqual(fmt.Sprintf("seed %d, thresholds %+v", seed, c.lowered))
 			if again := c.repair(0, c.session()); again.SentRows != 0 {
-				t.Errorf("seed %d: a second repair: %+v", seed, again)
+				c.Errorf("seed %d: a second repair: %+v", seed, again)
+			}
+			got := c.content(0)
+			for _, text := range written {
+				c.put(0, text)
+			}
+			if want := c.content(0); got != want {
+				c.Errorf("seed %d: the replicas have\n%s\nbut all writes together give\n%s", seed, got, want)
 			}
 		})
 	}
@@ -190,6 +192,12 @@ func change(r *rand.Rand, at int) string {
 		return fmt.Sprintf("%s\nstatic s=y%d@%d", partition, at, at)
 	case 3:
 		return fmt.Sprintf("%s\nrow %d %s", partition, r.IntN(20), deleted)
+	case 4, 5:
+		text := fmt.Sprintf("%s\nrow %d", partition, r.IntN(20))
+		for key := r.IntN(4); key < 8; key += 1 + r.IntN(4) {
+			text += fmt.Sprintf(" m[%d]=z%d@%[2]d", key, at)
+		}
+		return text
 	}
 	return fmt.Sprintf("%s\nrow %d live=%d v=x%d@%d", partition, r.IntN(20), at, at, at)
 }
