@@ -78,13 +78,15 @@ func decide(t *testing.T) *decisions {
 				Map: map[string]string{"class": "SimpleStrategy", "replication_factor": "3"}}}},
 		ddl.CreateTable{Keyspace: "ks", Name: "t", ID: schema.TableID{1}, KeyClauses: 1, PartitionKey: []string{"k"},
 			Columns: []ddl.ColumnDef{{Name: "k", Type: types.Native(types.Blob)}}},
+		ddl.CreateTable{Keyspace: "ks", Name: "unrepaired", ID: schema.TableID{2}, KeyClauses: 1,
+			PartitionKey: []string{"k"}, Columns: []ddl.ColumnDef{{Name: "k", Type: types.Native(types.Blob)}}},
 		gc(schema.GCRepair), repairAt(9, begins[0]/2), success(9), repairAt(0, begins[0]), success(0))
 	var states [3]*meta.State
 	states[endUnheard] = apply(repairAt(1, begins[1]))
 	states[atRest] = apply(success(1))
 	states[repairRuns] = apply(repairAt(2, begins[2]))
 
-	mutation, table := liveRow(s.Schema.Find("ks", "t")), s.Schema.Find("ks", "t")
+	table, other := s.Schema.Find("ks", "t"), s.Schema.Find("ks", "unrepaired")
 	began := [5]int64{young: begins[2], before: begins[2] - 1, old: begins[1] - 1, settled: begins[2],
 		ancient: begins[0] - 1}
 	made := [3]int64{begins[2], begins[2] - hour - 1, begins[1] - hour - 1} // by the stamp of a tombstone
@@ -92,13 +94,11 @@ func decide(t *testing.T) *decisions {
 	tok := s.Partitioner.Token([]byte("key"))
 	for knows, state := range states {
 		for age, at := range began {
-			wanted, _, err := FilterLateWrite(state, mutation, at*1000)
-			switch {
-			case ReasonOf(err) == ReasonRepair:
-				d.late[knows][age] = meta.LateDeferred
-			case len(wanted) == 0:
-				d.late[knows][age] = meta.LateRefused
-			}
+			// The row may come alone or in a batch. The model assumes the most permissive of these decisions.
+			d.late[knows][age] = min(
+				latenessOf(state, table, liveRows(table), at),
+				latenessOf(state, table, liveRows(table, other), at),
+				latenessOf(state, table, liveRows(other, table), at))
 		}
 		for stamp, at := range made {
 			d.may[knows][stamp] = at < state.GCBefore(table, begins[2]*2).At(tok)
@@ -117,13 +117,31 @@ func decide(t *testing.T) *decisions {
 	return d
 }
 
-func liveRow(t *schema.Table) []byte {
+// latenessOf returns what a replica does with the update of t in a late write, which began at a time in Unix seconds.
+func latenessOf(s *meta.State, t *schema.Table, mutation []byte, began int64) meta.Lateness {
+	wanted, _, err := FilterLateWrite(s, mutation, began*1000)
+	if ReasonOf(err) == ReasonRepair {
+		return meta.LateDeferred
+	}
+	updates, _ := row.Updates(wanted) // empty if wanted is
+	for _, update := range updates {
+		if id, _, _ := row.PeekUpdate(update); id == t.ID {
+			return meta.LateAccepted
+		}
+	}
+	return meta.LateRefused
+}
+
+// liveRows returns a mutation that inserts a row into each table.
+func liveRows(tables ...*schema.Table) []byte {
 	var b row.Builder
 	b.Reset()
-	b.Begin(t, []byte("key"))
-	b.BeginRow()
-	b.Liveness(row.Liveness{Timestamp: 5, LocalTime: row.NoDeletionTime})
-	b.EndRow()
+	for _, t := range tables {
+		b.Begin(t, []byte("key"))
+		b.BeginRow()
+		b.Liveness(row.Liveness{Timestamp: 5, LocalTime: row.NoDeletionTime})
+		b.EndRow()
+	}
 	return b.Finish(nil)
 }
 
