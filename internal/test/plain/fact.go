@@ -158,10 +158,8 @@ func split(t *schema.Table, p row.Partition, clusterings map[position]string) ([
 			continue
 		}
 		at := positionOf(u.Row.Clustering)
-		// Values can be equal and yet differ in their bytes. The least bytes win.
-		values := string(u.Row.Clustering.Values)
-		if old, ok := clusterings[at]; clusterings != nil && (!ok || values < old) {
-			clusterings[at] = values
+		if clusterings != nil {
+			clusterings[at] = string(u.Row.Clustering.Values)
 		}
 		facts = appendRow(facts, t.Regulars, at, u.Row)
 	}
