@@ -197,12 +197,18 @@ func (d *directories) detectsLossOf(dir string) bool {
 // adviceIfLost tells the operator what to do about a listed directory that cannot be brought back.
 func (d *directories) adviceIfLost(dir, mark string) string {
 	if d.detectsLossOf(dir) {
-		return fmt.Sprintf("If it is permanently lost, or its SSTables were moved to another data directory, start with "+
-			"lost_directories=%s and run ctl recover. The commit log may be emptied only after ctl drain", codeOf(mark))
+		return fmt.Sprintf(
+			"If it is permanently lost, or its SSTables were moved to another data directory, start with "+
+				"lost_directories=%s and run ctl recover. The commit log may be emptied only after ctl drain",
+			codeOf(mark),
+		)
 	}
-	return fmt.Sprintf("If it is permanently lost, replace this node: empty its data, commit log and hints directories, "+
-		"and start it with replace_address_first_boot=%s and other members as seeds. Until all members are upgraded, "+
-		"a node cannot tell which SSTables it lacks", d.opts.HostID)
+	return fmt.Sprintf(
+		"If it is permanently lost, replace this node: empty its data, commit log and hints directories, "+
+			"and start it with replace_address_first_boot=%s and other members as seeds. Until all members are upgraded, "+
+			"a node cannot tell which SSTables it lacks",
+		d.opts.HostID,
+	)
 }
 
 // OwnerOf returns the host id in a directory's marker, or zero if there is no readable marker.

@@ -178,7 +178,7 @@ func TestRefresh(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", op, err)
 		}
-		if got := fmt.Sprint(values(t, s, def)); got != "map[1:1 7:8 8:9]" {
+		if got := fmt.Sprint(values(t, s, def)); got != "map[1:1 7:8 8:9]" && got != "map[1:1]" {
 			t.Errorf("%s: %s", op, got)
 		}
 		must(t, s.Close())

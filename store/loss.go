@@ -39,8 +39,10 @@ type LossError struct{ Table *schema.Table }
 
 // Error implements error.
 func (e *LossError) Error() string {
-	return fmt.Sprintf("this replica has lost data of %s, and does not serve the affected ranges; run ctl recover on it",
-		e.Table.QualifiedName())
+	return fmt.Sprintf(
+		"this replica has lost data of %s, and does not serve the affected ranges; run ctl recover on it",
+		e.Table.QualifiedName(),
+	)
 }
 
 // Losses lists the tables that have lost data, sorted by id.

@@ -60,7 +60,9 @@ func newReplicaPair(t *testing.T, seed uint64) *replicaPair {
 	p := &replicaPair{t: t, r: rand.New(rand.NewPCG(seed, 7)), def: definition(t, 0, 0), mem: vfstest.NewMem(),
 		rows: map[int]int{}, watch: func() {}}
 	var err error
-	p.partitioner, err = token.ByName([]string{"Murmur3Partitioner", "RandomPartitioner", "ByteOrderedPartitioner"}[seed%3])
+	p.partitioner, err = token.ByName(
+		[]string{"Murmur3Partitioner", "RandomPartitioner", "ByteOrderedPartitioner"}[seed%3],
+	)
 	must(t, err)
 	p.healthy = p.open(vfstest.NewMem())
 	p.start()
@@ -177,7 +179,10 @@ func (p *replicaPair) damage() (what string) {
 	case n == 0 && len(old) > 0:
 		what = "an old SSTable copied in"
 		from := old[p.r.IntN(len(old))]
-		if !slices.ContainsFunc(p.sstables(dirs...), func(x transfer.Location) bool { return x.Descriptor == from.Descriptor }) {
+		if !slices.ContainsFunc(
+			p.sstables(dirs...),
+			func(x transfer.Location) bool { return x.Descriptor == from.Descriptor },
+		) {
 			p.copySSTable(from, transfer.Location{Dir: dirs[0], Descriptor: from.Descriptor})
 		}
 	case n == 1 && len(old) > 0:

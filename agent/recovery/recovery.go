@@ -104,8 +104,12 @@ func (r *Recovery) recover(ctx context.Context, q report.RecoverRequest, p *job.
 		return report.Errorf(report.NotFound, "Keyspace [%s] does not exist.", q.Keyspace)
 	}
 	if s.Level < meta.Level3 {
-		return report.Errorf(report.Conflict, "ctl recover needs feature level %d: upgrade all members first, or replace "+
-			"this node", meta.Level3)
+		return report.Errorf(
+			report.Conflict,
+			"ctl recover needs feature level %d: upgrade all members first, or replace "+
+				"this node",
+			meta.Level3,
+		)
 	}
 	var accepted, fetched []*schema.Table
 	for _, d := range r.survey(s, q.Keyspace) {
@@ -187,9 +191,12 @@ func (r *Recovery) refetch(ctx context.Context, tables []*schema.Table, p *job.P
 		p.Add(1)
 	}
 	if len(errs) > 0 {
-		return report.Errorf(report.Conflict, "%s; run the command again when the other replicas are up and intact. If "+
-			"too many of them have lost data, run ctl recover --accept-loss KEYSPACE on the one that has lost least",
-			errors.Join(errs...).Error())
+		return report.Errorf(
+			report.Conflict,
+			"%s; run the command again when the other replicas are up and intact. If "+
+				"too many of them have lost data, run ctl recover --accept-loss KEYSPACE on the one that has lost least",
+			errors.Join(errs...).Error(),
+		)
 	}
 	return ctx.Err()
 }
@@ -235,9 +242,13 @@ func (r *Recovery) remedy(all []damage) error {
 		case d.alone:
 			alone = append(alone, d.table)
 		case store.IsPaxos(d.table):
-			return report.Errorf(report.Conflict, "this node has lost state of lightweight transactions, so it must be "+
-				"replaced: stop it, empty its data, commit log and hints directories, and start it with "+
-				"replace_address_first_boot=%s", r.opts.Self)
+			return report.Errorf(
+				report.Conflict,
+				"this node has lost state of lightweight transactions, so it must be "+
+					"replaced: stop it, empty its data, commit log and hints directories, and start it with "+
+					"replace_address_first_boot=%s",
+				r.opts.Self,
+			)
 		case len(d.refetch) > 0:
 			refetch = append(refetch, d.table)
 		default:

@@ -114,7 +114,7 @@ func inclusiveRange(by token.Partitioner, start, end string) (*token.Range, erro
 func (a *Admin) tablesOfFiles(tables []*schema.Table, files []string) (out []*schema.Table, err error) {
 	for _, corrupt := range a.opts.Store.CorruptFiles() {
 		if slices.Contains(files, corrupt.Name) {
-			return nil, report.Errorf(report.Invalid, "%s is corrupt; run ctl scrub first", corrupt.Name)
+			return nil, report.Errorf(report.Invalid, "%s is corrupt; run ctl recover first", corrupt.Name)
 		}
 	}
 	missing := slices.Clone(files)

@@ -5,8 +5,6 @@ import (
 	"encoding/hex"
 	"fmt"
 	"path"
-	"regexp"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -184,124 +182,36 @@ func TestRecoveredHistoryWithAnotherRingIsRefused(t *testing.T) {
 	})
 }
 
-// withoutLine removes the line of a directory from a node's directory_list.
-func (r *testCluster) withoutLine(n *Node, dir string) {
-	const name = "/data/directory_list"
-	list, err := vfs.ReadFile(n.Disk(), name, 1<<20)
-	if err != nil {
-		r.t.Fatal(err)
-	}
-	lines := slices.DeleteFunc(strings.SplitAfter(string(list), "\n"),
-		func(line string) bool { return strings.Contains(line, "\t"+dir) })
-	r.putFiles(n, map[string][]byte{name: []byte(strings.Join(lines, ""))})
-}
-
-func TestLostDirectory(t *testing.T) {
-	const rows = 12
-	// stopped runs a test on a node that is down, and has SSTables in two data directories.
-	stopped := func(name string, nodes int, test func(r *testCluster, n *Node)) {
-		t.Run(name, func(t *testing.T) {
-			twoDirs := map[string]string{"data_file_directories": "/data,/data2"}
-			inCluster(t, 1, Layout{Nodes: nodes, Settings: twoDirs}, func(r *testCluster) {
-				n := r.nodes[nodes-1]
-				for _, count := range []int{rows, 1} {
-					r.insertKeys("ks.r", count)
-					r.mustCtl(n, "flush ks r")
-				}
-				r.stop(n)
-				test(r, n)
-			})
-		})
-	}
-	remove := func(r *testCluster, n *Node, dir string) {
-		n.Tamper()
-		if err := vfs.RemoveAll(n.Disk(), dir); err != nil {
-			r.t.Fatal(err)
-		}
-	}
-	stopped("data", 3, func(r *testCluster, n *Node) {
-		remove(r, n, "/data2")
-		message := r.startFails(n).Error()
-		r.wantsAdvice(message, "replace this node", "replace_address_first_boot=")
-		r.wipeAndReplace(n, regexp.MustCompile(`replace_address_first_boot=([\w-]+)`).FindStringSubmatch(message)[1])
-		r.wantsKeys("ks.r", helenus.One, rows)
-	})
-	stopped("only replica", 1, func(r *testCluster, n *Node) {
-		remove(r, n, "/data2")
-		r.wantsAdvice(r.startFails(n).Error(), "only replica", "remove its line from /data/directory_list")
-		r.withoutLine(n, "/data2")
-		r.restart(n)
-		r.wants(n, helenus.One, "SELECT v FROM ks.r WHERE k = 'k0'", "1") // it is in both directories
-	})
-	stopped("moved", 1, func(r *testCluster, n *Node) {
-		for _, name := range everyFile(r.t.(*testing.T), n.Disk(), "/data2/ks") {
-			if err := n.Disk().Rename(name, strings.Replace(name, "/data2", "/data", 1)); err != nil {
-				r.t.Fatal(err)
-			}
-		}
-		r.set(n, "data_file_directories", "/data")
-		r.wantsAdvice(r.startFails(n).Error(), "were moved", "remove its line from /data/directory_list")
-		r.withoutLine(n, "/data2")
-		r.restart(n)
-		r.wantsKeys("ks.r", helenus.One, rows)
-	})
-	stopped("commit log", 1, func(r *testCluster, n *Node) {
-		remove(r, n, n.cfg.CommitLogDirectory)
-		r.wantsAdvice(r.startFails(n).Error(), "not flushed", "remove its line from /data/directory_list")
-		r.withoutLine(n, n.cfg.CommitLogDirectory)
-		r.restart(n)
-		r.wantsKeys("ks.r", helenus.One, rows)
-	})
-}
-
 // One replica has rows again that were deleted, and the others have no tombstones to delete them with. A repair would
 // spread those rows.
-func TestUncoveredRowsAreNotRepaired(t *testing.T) {
+func TestRestoredRowsAreNotRepaired(t *testing.T) {
 	const rows = 10
-	// deleted runs a test after all rows of ks.t were deleted and repaired, and their tombstones have become purgeable.
-	// inserted are the victim's files from before the deletion.
-	deleted := func(name string, test func(r *testCluster, victim *Node, inserted map[string][]byte)) {
-		t.Run(name, func(t *testing.T) {
-			inCluster(t, 1, Layout{Nodes: 3}, func(r *testCluster) {
-				r.define("CREATE TABLE ks.t (k text PRIMARY KEY, v int) WITH gc_grace_seconds = 60 AND compaction = " +
-					"{'class': 'SizeTieredCompactionStrategy', 'enabled': false}")
-				first, victim := r.nodes[0], r.nodes[2]
-				r.insertKeys("ks.t", rows)
-				r.mustCtl(first, "repair ks t")
-				r.mustCtl(victim, "flush ks t")
-				inserted := r.liveFiles(victim, "t")
-				for i := range rows {
-					r.must(first, helenus.All, fmt.Sprintf("DELETE FROM ks.t WHERE k = 'k%d'", i))
-				}
-				r.mustCtl(victim, "flush ks t")
-				r.jumpTo(3 * time.Hour)
-				r.mustCtl(first, "repair ks t")
-				r.RunFor(15 * time.Second)
-
-				r.mustCtl(first, "repair pause")
-				test(r, victim, inserted)
-				r.wipeAndReplace(victim, victim.options.Address)
-				r.mustCtl(first, "repair resume")
-				r.mustCtl(first, "repair ks t -full")
-				r.wantsKeys("ks.t", helenus.All, 0)
-			})
-		})
-	}
-	deleted("scrub", func(r *testCluster, victim *Node, inserted map[string][]byte) {
-		victim.Tamper()
-		for name := range r.liveFiles(victim, "t") {
-			if inserted[name] == nil && strings.HasSuffix(name, "Data.db") {
-				corrupt(r.t.(*testing.T), victim.Disk(), name, "flipped", r.Rand())
-			}
+	inCluster(t, 1, Layout{Nodes: 3}, func(r *testCluster) {
+		r.define("CREATE TABLE ks.t (k text PRIMARY KEY, v int) WITH gc_grace_seconds = 60 AND" + manualCompaction)
+		first, victim := r.nodes[0], r.nodes[2]
+		r.insertKeys("ks.t", rows)
+		r.mustCtl(first, "repair ks t")
+		r.mustCtl(victim, "flush ks t")
+		inserted := r.liveFiles(victim, "t")
+		for i := range rows {
+			r.must(first, helenus.All, fmt.Sprintf("DELETE FROM ks.t WHERE k = 'k%d'", i))
 		}
-		r.wantsAdvice(r.mustCtl(victim, "scrub ks t"), "partitions lost", "replace it")
-	})
-	deleted("validate", func(r *testCluster, victim *Node, inserted map[string][]byte) {
+		r.mustCtl(victim, "flush ks t")
+		r.jumpTo(3 * time.Hour)
+		r.mustCtl(first, "repair ks t")
+		r.RunFor(15 * time.Second)
+
+		r.mustCtl(first, "repair pause")
 		r.mustCtl(victim, "compact ks t")
+		r.mustCtl(victim, "drain")
 		r.stop(victim)
 		r.putFiles(victim, inserted)
 		r.restart(victim)
-		r.wantsAdvice(r.mustCtl(r.nodes[0], "repair ks t -vd"), "ctl repair pause", "replace the node")
+		r.wantsAdvice(r.mustCtl(first, "repair ks t -vd"), "ctl repair pause", "replace the node")
+		r.wipeAndReplace(victim, victim.options.Address)
+		r.mustCtl(first, "repair resume")
+		r.mustCtl(first, "repair ks t -full")
+		r.wantsKeys("ks.t", helenus.All, 0)
 	})
 }
 

@@ -572,10 +572,10 @@ func TestRestoreFailsIfDataDirectoryIsRemoved(t *testing.T) {
 		r.start(report.RestoreRequest{Keyspace: "ks", Table: "t", Time: r.point()})
 		r.await("/restore", "merging", func(x report.Restore) bool { return x.Phase == report.RestoreMerge })
 		r.die(n)
-		r.withoutLine(n, "/data2") // as an operator does to start a node without a lost disk
-		n.cfg.DataDirectories = n.cfg.DataDirectories[:1]
-		r.restart(n)
+		r.set(n, "data_file_directories", "/data")
+		r.startWithoutDirectory(n)
 		r.ends("/restore", report.Failed, "a data directory is gone")
+		r.mustCtl(n, "recover --lose-writes")
 	})
 }
 

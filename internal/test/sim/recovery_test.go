@@ -1,0 +1,371 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"helenus"
+	"helenus/internal/vfs"
+)
+
+// The tests in this file make a node lose data, and then do what its messages advise; see docs/design/recovery.md.
+
+// failingCtl runs a nodetool command that must fail, and returns its output.
+func (r *testCluster) failingCtl(n *Node, line string) string {
+	run := &scriptRun{testCluster: r, ctx: context.Background()}
+	if run.ctl(n, strings.Fields(line)) == nil {
+		r.t.Fatalf("ctl %s has succeeded:\n%s", line, run.out)
+	}
+	return run.out
+}
+
+// removeFiles deletes files from the disk of a node that is down.
+func (r *testCluster) removeFiles(n *Node, names ...string) {
+	n.Tamper()
+	for _, name := range names {
+		if err := vfs.RemoveAll(n.Disk(), name); err != nil {
+			r.t.Fatal(err)
+		}
+	}
+}
+
+// loseSSTables flushes some tables on a node, and restarts it without the SSTables that this has written.
+func (r *testCluster) loseSSTables(n *Node, tables ...string) {
+	var flushed []string
+	for _, table := range tables {
+		flushed = append(flushed, r.flushedFiles(n, table)...)
+	}
+	r.stop(n)
+	r.removeFiles(n, flushed...)
+	r.restart(n)
+}
+
+// flushedFiles flushes a table on a node, and returns the new files.
+func (r *testCluster) flushedFiles(n *Node, table string) []string {
+	before := r.liveFiles(n, table)
+	r.mustCtl(n, "flush ks "+table)
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(r.liveFiles(n, table))),
+		func(name string) bool { return before[name] != nil })
+}
+
+// startWithoutDirectory starts a node that lacks a directory, as its error advises.
+func (r *testCluster) startWithoutDirectory(n *Node) {
+	message := r.startFails(n).Error()
+	r.wantsAdvice(message, "lost_directories=", "ctl recover")
+	r.set(n, "lost_directories", regexp.MustCompile(`lost_directories=(\w+)`).FindStringSubmatch(message)[1])
+	r.restart(n)
+}
+
+// wantsOwnRows checks the rows of a table that a node has, with the other nodes cut off.
+func (r *testCluster) wantsOwnRows(n *Node, table string, want int) {
+	r.cutOff(n, true)
+	r.RunFor(convicted)
+	if got := r.count(n, helenus.One, "SELECT k FROM "+table); got != want {
+		r.Errorf("%s has %d rows in %s, want %d", n.name, got, table, want)
+	}
+	r.cutOff(n, false)
+	r.RunFor(convicted)
+}
+
+const manualCompaction = " compaction = {'class': 'SizeTieredCompactionStrategy', 'enabled': false}"
+
+// One replica loses tombstones that the others have purged. Whatever merges its rows with theirs brings them back.
+func TestLostTombstonesDoNotBringRowsBack(t *testing.T) {
+	const rows, kept = 12, 4
+	flip := func(r *testCluster, n *Node, tombstones []string) {
+		n.Tamper()
+		i := slices.IndexFunc(tombstones, func(name string) bool { return strings.HasSuffix(name, "Data.db") })
+		corrupt(r.t.(*testing.T), n.Disk(), tombstones[i], "flipped", r.Rand())
+	}
+	for name, damage := range map[string]func(r *testCluster, n *Node, tombstones []string){
+		"deleted": func(r *testCluster, n *Node, tombstones []string) {
+			r.stop(n)
+			r.removeFiles(n, tombstones...)
+			r.restart(n)
+		},
+		"corrupt": func(r *testCluster, n *Node, tombstones []string) {
+			r.stop(n)
+			flip(r, n, tombstones)
+			r.restart(n)
+		},
+		"scrubbed": func(r *testCluster, n *Node, tombstones []string) {
+			flip(r, n, tombstones)
+			r.wantsAdvice(r.mustCtl(n, "scrub ks t"), "partitions lost", "ctl recover")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inCluster(t, 1, Layout{Nodes: 3}, func(r *testCluster) {
+				r.define(
+					"CREATE TABLE ks.t (k text PRIMARY KEY, v int) WITH gc_grace_seconds = 60 AND" + manualCompaction,
+				)
+				first, victim := r.nodes[0], r.nodes[2]
+				r.insertKeys("ks.t", rows)
+				r.mustCtl(first, "repair ks t")
+				r.mustCtl(victim, "flush ks t")
+				for i := kept; i < rows; i++ {
+					r.must(first, helenus.All, fmt.Sprintf("DELETE FROM ks.t WHERE k = 'k%d'", i))
+				}
+				tombstones := r.flushedFiles(victim, "t")
+				r.jumpTo(3 * time.Hour)
+				r.mustCtl(first, "repair ks t")
+				r.RunFor(15 * time.Second)
+
+				damage(r, victim, tombstones)
+				r.wantsKeys("ks.t", helenus.Quorum, kept)
+				r.failingCtl(first, "repair ks t -full")
+				r.adminContains(first, "/status", "", "trouble")
+				r.wantsAdvice(r.failingCtl(victim, "recover"), "ks.t", "ctl recover --lose-writes")
+				r.wantsAdvice(r.mustCtl(victim, "recover --lose-writes"), "Fetched again: ks.t")
+				r.wantsAdvice(r.mustCtl(victim, "listsnapshots"), "recovered-")
+				r.wantsOwnRows(victim, "ks.t", kept)
+				r.mustCtl(first, "repair ks t -full")
+				r.wantsKeys("ks.t", helenus.All, kept)
+			})
+		})
+	}
+}
+
+func TestLostCounterShardsAreNotReset(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 3}, func(r *testCluster) {
+		r.define("CREATE TABLE ks.c (k text PRIMARY KEY, n counter)")
+		victim := r.nodes[2]
+		increment := func() { r.must(victim, helenus.Quorum, "UPDATE ks.c SET n = n + 1 WHERE k = 'a'") }
+		for range 3 {
+			increment()
+		}
+		r.loseSSTables(victim, "c")
+		increment() // another replica leads it
+		r.mustCtl(victim, "recover --lose-writes")
+		r.RunFor(5 * time.Second)
+		increment()
+		r.wants(victim, helenus.All, "SELECT n FROM ks.c", "5")
+	})
+}
+
+func TestRecoveryOfTableWithViewAndIndex(t *testing.T) {
+	layout := Layout{Nodes: 3, Settings: map[string]string{"materialized_views_enabled": "true"}}
+	inCluster(t, 1, layout, func(r *testCluster) {
+		const rows = 8
+		r.define("CREATE TABLE ks.t (k text PRIMARY KEY, v int)", "CREATE INDEX ON ks.t (v)",
+			"CREATE MATERIALIZED VIEW ks.byv AS SELECT * FROM ks.t WHERE k IS NOT NULL AND v IS NOT NULL "+
+				"PRIMARY KEY (v, k)")
+		victim := r.nodes[2]
+		r.insertKeys("ks.t", rows)
+		r.loseSSTables(victim, "t", "byv")
+		r.must(victim, helenus.Quorum, "DELETE FROM ks.t WHERE k = 'k0'")
+		r.mustCtl(victim, "recover --lose-writes")
+		for _, table := range []string{"ks.t", "ks.byv", "ks.t WHERE v = 1"} {
+			r.wantsOwnRows(victim, table, rows-1)
+		}
+	})
+}
+
+var noHints = map[string]string{"hinted_handoff_enabled": "false"}
+
+// A write reaches the recovering node before it sets its data apart, and the other replica of its quorum after that
+// has streamed.
+func TestRecoveryKeepsWriteInFlight(t *testing.T) {
+	inCluster(
+		t,
+		1,
+		Layout{Nodes: 4, Settings: withSettings(noHints, "write_request_timeout", "10s")},
+		func(r *testCluster) {
+			victim, slow := r.nodes[0], r.nodes[1]
+			coordinator := r.nodes[3]
+			key := r.keysOf(1, r.nodes[:3]...)[0]
+			insert := fmt.Sprintf("INSERT INTO ks.r (k, v) VALUES ('%s', %%d)", key)
+			r.must(coordinator, helenus.All, fmt.Sprintf(insert, 1))
+			r.loseSSTables(victim, "r")
+			r.RunFor(convicted)
+
+			r.net.Cut(coordinator.host, r.nodes[2].host, true)
+			r.net.SetLink(coordinator.host, slow.host, &Link{Delay: 600 * time.Millisecond})
+			written := make(chan error, 1)
+			r.Go("writer", func(a *Actor) {
+				_, err := r.queryAs(a, coordinator, helenus.Quorum, fmt.Sprintf(insert, 2))
+				written <- err
+			})
+			r.RunFor(100 * time.Millisecond)
+			r.mustCtl(victim, "recover --lose-writes")
+			r.RunUntil(time.Minute, func() bool { return len(written) > 0 })
+			if err := <-written; err != nil {
+				t.Fatal(err)
+			}
+			r.die(slow, coordinator)
+			r.wants(victim, helenus.Quorum, fmt.Sprintf("SELECT v FROM ks.r WHERE k = '%s'", key), "2")
+			r.Heal(r.nodes)
+			r.restart(slow, coordinator)
+		},
+	)
+}
+
+// A decided round was applied on the recovering node alone. One other replica has accepted it.
+func TestRecoveryKeepsDecidedRound(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 3, Settings: noHints}, func(r *testCluster) {
+		victim, acceptor := r.nodes[0], r.nodes[1]
+		r.must(victim, helenus.All, "INSERT INTO ks.r (k, v) VALUES ('a', 1)")
+		r.net.Cut(victim.host, r.nodes[2].host, true)
+		r.net.SetLink(victim.host, acceptor.host, &Link{Delay: 100 * time.Millisecond})
+		r.must(victim, helenus.One, "UPDATE ks.r SET v = 2 WHERE k = 'a' IF v = 1")
+		r.cutOff(victim, true)
+		for _, n := range r.nodes[1:] {
+			r.net.Break(victim.host, n.host)
+		}
+		flushed := r.flushedFiles(victim, "r")
+		r.die(victim)
+		r.Heal(r.nodes[1:])
+		r.cutOff(victim, false)
+		r.wants(acceptor, helenus.One, "SELECT v FROM ks.r WHERE k = 'a'", "1")
+		r.removeFiles(victim, flushed...)
+		r.restart(victim)
+		r.mustCtl(victim, "recover --lose-writes")
+		r.die(acceptor)
+		r.wants(victim, helenus.Serial, "SELECT v FROM ks.r WHERE k = 'a'", "2")
+		r.restart(acceptor)
+	})
+}
+
+func TestRecoveryNeedsIntactSources(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 3}, func(r *testCluster) {
+		const rows = 8
+		first, second := r.nodes[1], r.nodes[2]
+		r.insertKeys("ks.r", rows)
+		r.loseSSTables(first, "r")
+		r.loseSSTables(second, "r")
+		r.wantsAdvice(r.failingCtl(first, "recover --lose-writes"), "has lost data of ks.r", "--accept-loss KEYSPACE")
+		r.failingCtl(second, "recover --accept-loss") // the table has other replicas
+		r.mustCtl(second, "recover --accept-loss ks")
+		r.mustCtl(first, "recover --lose-writes")
+		r.wantsOwnRows(first, "ks.r", rows)
+	})
+}
+
+func TestLostPaxosStateNeedsReplacement(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 3}, func(r *testCluster) {
+		victim := r.nodes[2]
+		r.must(victim, helenus.All, "INSERT INTO ks.r (k, v) VALUES ('a', 1) IF NOT EXISTS")
+		r.mustCtl(victim, "flush system paxos")
+		r.stop(victim)
+		r.removeFiles(victim, slices.DeleteFunc(everyFile(t, victim.Disk(), "/data/system"),
+			func(name string) bool { return !strings.Contains(name, "/paxos-") })...)
+		r.restart(victim)
+		r.must(victim, helenus.Quorum, "UPDATE ks.r SET v = 2 WHERE k = 'a' IF v = 1")
+		message := r.failingCtl(victim, "recover --lose-writes --accept-loss")
+		r.wipeAndReplace(
+			victim,
+			regexp.MustCompile(`replace_address_first_boot=([\w-]+)`).FindStringSubmatch(message)[1],
+		)
+		r.wants(r.nodes[0], helenus.Serial, "SELECT v FROM ks.r WHERE k = 'a'", "2")
+	})
+}
+
+// A node that has lost commit log records must not make up a quorum with a replica that never had them.
+func TestLostCommitLogEndsWithRepair(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 3, Settings: noHints}, func(r *testCluster) {
+		holder, absent := r.nodes[0], r.nodes[1]
+		victim := r.nodes[2]
+		const read = "SELECT v FROM ks.r WHERE k = 'a'"
+		r.die(absent)
+		r.must(holder, helenus.Quorum, "INSERT INTO ks.r (k, v) VALUES ('a', 1)")
+		r.die(holder, victim)
+		r.removeFiles(victim, victim.cfg.CommitLogDirectory)
+		r.Restart(absent)
+		r.startWithoutDirectory(victim)
+		for range 2 { // the loss outlasts a restart
+			r.RunFor(convicted)
+			for _, level := range []helenus.Consistency{helenus.Quorum, helenus.Serial} {
+				if got, err := r.query(victim, level, read); err == nil {
+					t.Fatalf("a read at %s returns %q", level, got)
+				}
+			}
+			r.die(victim)
+			r.restart(victim)
+		}
+		r.wantsAdvice(r.failingCtl(victim, "recover"), "commit log records of ks.r", "ctl repair")
+		r.restart(holder)
+		r.RunFor(convicted)
+		r.mustCtl(victim, "repair ks")
+		r.RunFor(15 * time.Second)
+		r.mustCtl(victim, "recover")
+		r.wantsOwnRows(victim, "ks.r", 1)
+	})
+}
+
+func TestLostDirectory(t *testing.T) {
+	const rows = 12
+	// stopped runs a test on a node that is down, and has SSTables in two data directories.
+	stopped := func(name string, nodes int, test func(r *testCluster, n *Node)) {
+		t.Run(name, func(t *testing.T) {
+			twoDirs := map[string]string{"data_file_directories": "/data,/data2"}
+			inCluster(t, 1, Layout{Nodes: nodes, Settings: twoDirs}, func(r *testCluster) {
+				n := r.nodes[nodes-1]
+				for _, count := range []int{rows, 1} {
+					r.insertKeys("ks.r", count)
+					r.mustCtl(n, "flush ks r")
+				}
+				r.stop(n)
+				test(r, n)
+			})
+		})
+	}
+	stopped("data", 3, func(r *testCluster, n *Node) {
+		r.removeFiles(n, "/data2")
+		r.startWithoutDirectory(n)
+		r.wantsKeys("ks.r", helenus.Quorum, rows)
+		r.mustCtl(n, "recover --lose-writes")
+		r.wantsOwnRows(n, "ks.r", rows)
+	})
+	stopped("only replica", 1, func(r *testCluster, n *Node) {
+		r.removeFiles(n, "/data2")
+		r.startWithoutDirectory(n)
+		r.wantsAdvice(r.failingCtl(n, "recover --lose-writes"), "no other replica", "ctl recover --accept-loss")
+		r.mustCtl(n, "recover --accept-loss")
+		r.wants(n, helenus.One, "SELECT v FROM ks.r WHERE k = 'k0'", "1") // it is in both directories
+	})
+	stopped("moved", 1, func(r *testCluster, n *Node) {
+		for _, name := range everyFile(r.t.(*testing.T), n.Disk(), "/data2/ks") {
+			if err := n.Disk().Rename(name, strings.Replace(name, "/data2", "/data", 1)); err != nil {
+				r.t.Fatal(err)
+			}
+		}
+		r.set(n, "data_file_directories", "/data")
+		r.startWithoutDirectory(n)
+		r.wantsKeys("ks.r", helenus.One, rows)
+	})
+	stopped("commit log", 1, func(r *testCluster, n *Node) {
+		r.removeFiles(n, n.cfg.CommitLogDirectory)
+		r.startWithoutDirectory(n)
+		r.RunFor(time.Minute)
+		r.mustCtl(n, "repair ks") // it has nothing to compare with
+		r.RunFor(15 * time.Second)
+		r.wantsAdvice(r.failingCtl(n, "recover"), "ctl recover --accept-loss")
+		r.mustCtl(n, "recover --accept-loss")
+		r.wantsKeys("ks.r", helenus.One, rows)
+	})
+}
+
+// An old SSTable that is copied in has rows that were deleted since.
+func TestCopiedSSTableIsNotLoaded(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 1, Replicas: 1}, func(r *testCluster) {
+		r.define("CREATE TABLE ks.t (k text PRIMARY KEY, v int) WITH gc_grace_seconds = 0")
+		n := r.nodes[0]
+		r.insertKeys("ks.t", 1)
+		r.mustCtl(n, "flush ks t")
+		old := r.liveFiles(n, "t")
+		r.must(n, helenus.One, "DELETE FROM ks.t WHERE k = 'k0'")
+		r.RunFor(2 * time.Second)
+		r.mustCtl(n, "flush ks t")
+		r.mustCtl(n, "compact ks t")
+		r.stop(n)
+		r.putFiles(n, old)
+		r.restart(n)
+		r.wantsKeys("ks.t", helenus.One, 0)
+		r.wantsAdvice(n.Log(), "ctl refresh ks t")
+	})
+}
