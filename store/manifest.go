@@ -213,7 +213,8 @@ func (s *Store) storeManifests(tables []*table) error {
 	if s.opts.Cluster.Level() < meta.Level3 {
 		return nil
 	}
-	if dir := s.opts.manifestsDir(); !s.storesManifests {
+	if !s.storesManifests {
+		dir := s.opts.manifestsDir()
 		if err := s.opts.FS.MkdirAll(dir); err != nil {
 			return fmt.Errorf("store: create directory %s: %w", dir, err)
 		}
