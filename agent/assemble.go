@@ -89,7 +89,7 @@ func (a *Agent) subsystems() admin.Subsystems {
 		Replica: d.replica, Hints: d.hints, Coord: d.coord, Tracer: d.tracer,
 		Auth: p.auth, Slow: p.slow, Engine: p.engine, ClientBudget: p.memory, Server: p.server, Service: p.service,
 		Stream: m.stream, Mover: m.mover, Health: m.health, Repairs: m.repairs, Backup: m.backup, Fleet: a.fleet,
-		Feeds: m.feeds,
+		Feeds: m.feeds, Restores: d.restores,
 		Handlers: slices.Concat(a.keeper.Handlers(), m.views.Handlers(), m.restorer.Handlers(), m.recovery.Handlers(),
 			operation.Handlers{operation.CheckRestart.By(a.checkRestart)}),
 	}

@@ -151,6 +151,9 @@ func (t *table) chooseCompaction(pick picker, requested bool) (*compaction, erro
 	}
 	// Release the view before the compaction runs. It pins memtables, and writers may be waiting for their memory.
 	defer v.release()
+	// It is read again afterwards. A load suspends purging before it adds SSTables, so the view may have loaded
+	// tombstones that the earlier horizon would purge before their rows have arrived.
+	gcBefore = gcBefore.Min(t.gcBefore(def))
 	c := &compaction{
 		t:         t,
 		def:       def,

@@ -211,6 +211,9 @@ func (s *Store) endDrain(replaced []*schema.Table) error {
 		if err := s.log.BreakArchive(); err != nil {
 			return err
 		}
+		if err := s.opts.Cluster.Restored(replaced); err != nil {
+			return err
+		}
 	}
 	// This node's counter shards may have gone back to older versions; see counterIDName.
 	if slices.ContainsFunc(replaced, func(t *schema.Table) bool { return slices.Contains(t.Flags(), "counter") }) {

@@ -357,3 +357,52 @@ func TestIngestWithOlderType(t *testing.T) {
 	withFields(to, def, 3, "a", "b")
 	must(t, to.Ingest(ctx, in))
 }
+
+// loadingCluster purges all tombstones before the time 2000, until it has called load, once.
+type loadingCluster struct {
+	Standalone
+	load *func()
+}
+
+func (c loadingCluster) GCBefore(*schema.Table, int64) token.Times {
+	load := *c.load
+	if load == nil {
+		return token.Times{}
+	}
+	*c.load = nil
+	load()
+	return token.Times{Plus: 2000}
+}
+
+// A load begins and adds a tombstone while a compaction is being chosen. The compaction must not combine the purge
+// horizon from before the load with the SSTables from after it.
+func TestLoadWhileCompactionIsChosen(t *testing.T) {
+	ctx, whole := t.Context(), []token.Range{token.Whole()}
+	var load func()
+	from, def := openTiny(t, vfstest.NewMem(), func(o *Options) { o.ManualCompaction = true })
+	defer from.Close()
+	to, _ := openTiny(t, vfstest.NewMem(), func(o *Options) {
+		o.Cluster = loadingCluster{load: &load}
+		o.ManualCompaction = true
+	})
+	defer to.Close()
+	must(t, <-apply(from, mutate(t, []*schema.Table{def}, "partition 1 del=5/1000")).done)
+	e, err := from.Export(ctx, def.ID, whole)
+	must(t, err)
+	defer e.Close()
+
+	load = func() {
+		in, err := to.NewIncoming(def.ID, nil)
+		must(t, err)
+		receive(t, e, in)
+		must(t, to.Ingest(ctx, in))
+	}
+	c, err := to.table(def.ID).chooseCompaction(compact.Pick, true)
+	must(t, err)
+	if c != nil {
+		must(t, c.run(ctx))
+	}
+	if got := to.TableStats()[0].Files; got != 1 {
+		t.Errorf("the table has %d SSTables, want the one with the tombstone", got)
+	}
+}

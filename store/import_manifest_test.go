@@ -71,7 +71,7 @@ func TestImportChecksManifest(t *testing.T) {
 	}
 }
 
-// TestImportOfSnapshotResumes checks that the SSTables that an import has moved do not count as missing, after a
+// TestImportOfSnapshotResumes checks that an import leaves a snapshot complete, after a
 // failure in either directory of a snapshot, and after a crash at any point.
 func TestImportOfSnapshotResumes(t *testing.T) {
 	dirs := []string{"first", "rest"}
@@ -85,7 +85,7 @@ func TestImportOfSnapshotResumes(t *testing.T) {
 			if !watching {
 				return
 			}
-			if _, err := snapshot.CheckComplete(mem.Crash(images), dirs); err != nil {
+			if err := snapshot.CheckComplete(mem.Crash(images), dirs); err != nil {
 				t.Errorf("after a crash at %s: %v", op, err)
 			}
 		}), nil)
@@ -104,24 +104,20 @@ func TestImportOfSnapshotResumes(t *testing.T) {
 	}
 }
 
-// The owner of an imported directory can put a link in the place of the temporary file, also right after its removal.
-func TestImportDoesNotWriteManifestThroughLink(t *testing.T) {
-	const temporary = "from/manifest.json.tmp"
-	for _, races := range []bool{false, true} {
+// TestImportKeepsSnapshots checks that an import without Copy moves only files that belong to no snapshot or backup.
+func TestImportKeepsSnapshots(t *testing.T) {
+	for dir, wantKept := range map[string]bool{"/a/snapshots/one": true, "/a/backups": true, "/a/plain": false} {
 		mem := vfstest.NewMem()
-		snapshotOf(t, mem, "from", 1)
-		must(t, vfs.WriteFile(mem, "private", []byte("kept")))
-		must(t, mem.Link("private", temporary))
-		s, def := openTiny(t, vfstest.NewTraced(mem, nil, func(op vfstest.Op) {
-			if races && op.Kind == vfstest.OpRemove && op.Name == temporary {
-				must(t, mem.Link("private", temporary))
+		snapshotOf(t, mem, "copy", 1)
+		moveFiles(t, mem, "copy", dir, "nb-") // without the manifest
+		snapshotOf(t, mem, "whole", 2)
+		s, def := openTiny(t, mem, nil)
+		for from, want := range map[string]bool{dir: wantKept, "whole": true} {
+			must(t, s.Import(t.Context(), def.ID, []string{from}, transfer.ImportOptions{}))
+			left, err := transfer.List(mem, from)
+			if err != nil || (len(left) > 0) != want {
+				t.Errorf("%s has %v after the import, error %v", from, left, err)
 			}
-		}), nil)
-		if err := s.Import(t.Context(), def.ID, []string{"from"}, transfer.ImportOptions{}); (err != nil) != races {
-			t.Errorf("races=%t: the import returned %v", races, err)
-		}
-		if got, err := vfs.ReadFile(mem, "private", 1<<10); string(got) != "kept" {
-			t.Errorf("races=%t: got %q, %v", races, got, err)
 		}
 		must(t, s.Close())
 	}

@@ -62,19 +62,22 @@ func TestImport(t *testing.T) {
 	ctx := context.Background()
 	mem := vfstest.NewMem()
 	snapshotOf(t, mem, "good", 1, 2)
+	must(t, mem.Remove("good/manifest.json")) // the files of a snapshot would stay
 	snapshotOf(t, mem, "copied", 3)
+	must(t, mem.Remove("copied/manifest.json"))
 	snapshotOf(t, mem, "damaged", 4, 5)
 	flip(t, mem, "damaged", "-Data.db")
 	snapshotOf(t, mem, "halved", 6)
 	must(t, mem.Remove("halved/nb-1-big-Data.db"))
+	must(t, mem.Remove("damaged/manifest.json"))
+	must(t, mem.Remove("halved/manifest.json"))
 	must(t, mem.MkdirAll("newer"))
 	must(t, vfs.WriteFile(mem, "newer/ea-1-bti-Data.db", []byte("x")))
 	s, def := openTiny(t, mem, func(o *Options) { o.RowCacheBytes = 1 << 20 })
 	defer s.Close()
 	must(t, put(t, s, def, 1, 1))
 	_ = values(t, s, def)
-	err := s.Import(ctx, def.ID, []string{"damaged", "good", "halved", "newer"},
-		transfer.ImportOptions{Owned: []token.Range{token.Whole()}})
+	err := s.Import(ctx, def.ID, []string{"damaged", "good", "halved", "newer"}, transfer.ImportOptions{})
 	var failed *transfer.ImportError
 	if !errors.As(err, &failed) || len(failed.Dirs) != 3 {
 		t.Fatal(err)
@@ -99,9 +102,19 @@ func TestImport(t *testing.T) {
 		t.Error(err)
 	}
 	none := []token.Range{{Left: token.Token{Prefix: 1}, Right: token.Token{Prefix: 2}}}
-	if err := s.Import(ctx, def.ID, []string{"copied"}, transfer.ImportOptions{Copy: true, Owned: none}); err == nil ||
-		!strings.Contains(err.Error(), "does not replicate") {
-		t.Error(err)
+	for want, ranges := range map[bool][]token.Range{false: none, true: token.Complement(none)} {
+		// This Admit ingests nothing, like one that has sent the SSTables to other nodes.
+		admit := func(staged *transfer.Staging, _ func() error) error {
+			got, err := staged.Within(ranges)
+			if got != want {
+				t.Errorf("Within(%v) = %t", ranges, got)
+			}
+			return err
+		}
+		must(t, s.Import(ctx, def.ID, []string{"copied"}, transfer.ImportOptions{Copy: true, Admit: admit}))
+	}
+	if s.Retention(def.ID).Receiving {
+		t.Error("SSTables that were not ingested are still staged")
 	}
 }
 
@@ -113,21 +126,21 @@ func TestImportOfOldData(t *testing.T) {
 	snapshotOf(t, mem, "old", 1)
 	s, def := openTiny(t, mem, nil)
 	defer s.Close()
-	key := murmur.Token([]byte{0, 0, 0, 1})
-	at := func(r token.Range) func() token.Times {
-		return func() token.Times { return token.Times{}.With([]token.Range{r}, 1_000_000) }
+	from := func(second int64) transfer.ImportOptions {
+		return transfer.ImportOptions{Admit: func(staged *transfer.Staging, ingest func() error) error {
+			if err := staged.CheckAge(second); err != nil {
+				return err
+			}
+			return ingest()
+		}}
 	}
-	here := at(token.Range{Left: token.Token{Prefix: key.Prefix - 1}, Right: token.Token{Prefix: key.Prefix + 1}})
-	elsewhere := at(token.Range{Left: token.Token{Prefix: key.Prefix + 1}, Right: token.Token{Prefix: key.Prefix - 1}})
-	err := s.Import(ctx, def.ID, []string{"old"}, transfer.ImportOptions{Copy: true, From: here})
+	err := s.Import(ctx, def.ID, []string{"old"}, from(1_000_000))
 	if err == nil || !strings.Contains(err.Error(), "data from 1970-01-01 00:00:00") ||
 		!strings.Contains(err.Error(), "before 1970-01-12 13:46:40 may have been purged") ||
 		len(values(t, s, def)) > 0 {
 		t.Error(err)
 	}
-	for _, from := range []func() token.Times{elsewhere, nil} {
-		must(t, s.Import(ctx, def.ID, []string{"old"}, transfer.ImportOptions{Copy: true, From: from}))
-	}
+	must(t, s.Import(ctx, def.ID, []string{"old"}, from(0)))
 	if got := fmt.Sprint(values(t, s, def)); got != "map[1:2]" {
 		t.Errorf("rows after the import of old data = %s, want map[1:2]", got)
 	}

@@ -143,13 +143,8 @@ func (in *Incoming) File(wrote func(bytes int64) error) (*transfer.IncomingFile,
 // Copy adds an SSTable that this node has exported, usually from another table with the same columns.
 func (in *Incoming) Copy(from *transfer.ExportFile) error { return in.staging.Copy(from) }
 
-// Check applies the checks of an import to the SSTables that were received; see transfer.Staging.Check.
-func (in *Incoming) Check(o transfer.ImportOptions) error { return in.staging.Check(o) }
-
-// Split exports the SSTables that were received; see transfer.Staging.Split.
-func (in *Incoming) Split(ctx context.Context, parts [][]token.Range) ([]*transfer.Export, error) {
-	return in.staging.Split(ctx, parts)
-}
+// Staging returns the SSTables that were received, for the checks of a load and to pass them on.
+func (in *Incoming) Staging() *transfer.Staging { return in.staging }
 
 // Discard removes the staged SSTables and lets the table purge tombstones again. After Ingest it does nothing.
 func (in *Incoming) Discard() error {
@@ -365,7 +360,8 @@ func (t *table) openInTransaction(
 
 // Import adds the SSTables in the given directories to a table, which stays readable and writable. They may have been
 // written by Cassandra, and are converted if necessary. Each directory is imported atomically; those that fail are
-// listed in a *transfer.ImportError. If the directories hold an incomplete snapshot, none is imported.
+// listed in a *transfer.ImportError. If the directories hold an incomplete snapshot, none is imported. The files of a
+// snapshot stay where they are, even without ImportOptions.Copy.
 func (s *Store) Import(ctx context.Context, id schema.TableID, dirs []string, o transfer.ImportOptions) error {
 	t := s.table(id)
 	if t == nil {
@@ -394,7 +390,11 @@ func (s *Store) Import(ctx context.Context, id schema.TableID, dirs []string, o 
 	}
 	// The SSTable that an incomplete snapshot lacks may have the tombstones for rows in the others, so importing the
 	// rest could resurrect those rows.
-	listings, err := snapshot.CheckComplete(s.opts.FS, dirs)
+	if err := snapshot.CheckComplete(s.opts.FS, dirs); err != nil {
+		return helenus.Invalid("Nothing was imported: %v", err)
+	}
+	// A snapshot may be the only backup, and the operator needs it again if the restore has to be repeated.
+	isSnapshot, err := snapshot.Includes(s.opts.FS, dirs)
 	if err != nil {
 		return helenus.Invalid("Nothing was imported: %v", err)
 	}
@@ -402,7 +402,7 @@ func (s *Store) Import(ctx context.Context, id schema.TableID, dirs []string, o 
 	for _, dir := range dirs {
 		sets, err := transfer.List(s.opts.FS, dir)
 		if err == nil {
-			err = t.importSSTables(ctx, sets, listings, o)
+			err = t.importSSTables(ctx, sets, o.Copy || isSnapshot, o)
 		}
 		if ctx.Err() != nil {
 			return ctx.Err()
@@ -432,13 +432,13 @@ func (s *Store) ImportBytes(dirs []string) (n int64) {
 }
 
 // Refresh adds SSTables that an operator has copied into the table's own directories while the node was running. It
-// uses only Owned, From and Admit of the options.
+// uses only Admit of the options.
 func (s *Store) Refresh(ctx context.Context, id schema.TableID, o transfer.ImportOptions) error {
 	t := s.table(id)
 	if t == nil {
 		return errDropped(id)
 	}
-	o = transfer.ImportOptions{NoVerify: true, Owned: o.Owned, From: o.From, Admit: o.Admit}
+	o = transfer.ImportOptions{NoVerify: true, Admit: o.Admit}
 	if err := t.refresh(ctx, o); err != nil {
 		return fmt.Errorf("store: refresh %s: %w", t.def.Load().QualifiedName(), err)
 	}
@@ -455,7 +455,7 @@ func (t *table) refresh(ctx context.Context, o transfer.ImportOptions) error {
 	if err != nil {
 		return err
 	}
-	return t.importSSTables(ctx, sets, nil, o)
+	return t.importSSTables(ctx, sets, false, o)
 }
 
 // SetAsideUnknown moves the SSTables that Refresh would add into a snapshot named refused-<ms>, and returns its
@@ -531,9 +531,9 @@ func (t *table) unknownSSTables(ctx context.Context) (out []transfer.Location, e
 	}), nil
 }
 
-// importSSTables adds SSTables to the table: all or none. If listings is not nil, sets are those of one directory.
+// importSSTables adds SSTables to the table: all or none. It then removes the originals, unless keep is set.
 func (t *table) importSSTables(
-	ctx context.Context, sets []transfer.Location, listings snapshot.Listings, o transfer.ImportOptions,
+	ctx context.Context, sets []transfer.Location, keep bool, o transfer.ImportOptions,
 ) error {
 	s := t.store
 	if len(sets) == 0 {
@@ -566,21 +566,23 @@ func (t *table) importSSTables(
 	}
 	ingest := func() error { return s.Ingest(ctx, in) }
 	if err == nil && o.Admit != nil {
-		err = o.Admit(ingest)
+		err = o.Admit(in.staging, ingest)
 	} else if err == nil {
 		err = ingest()
 	}
+	// If Admit has sent the SSTables to their replicas, they are still staged.
+	if err != nil || !in.discarded {
+		err = errors.Join(err, in.Discard())
+	}
 	if err != nil {
-		return errors.Join(err, in.Discard())
+		return err
 	}
 	s.opts.Log.Info("imported", "table", t.def.Load().QualifiedName(), "files", len(sets), "dir", sets[0].Dir)
-	if o.Copy {
+	if keep {
 		return nil
 	}
-	if err = listings.Unlist(s.opts.FS, sets[0].Dir); err == nil {
-		for _, x := range sets {
-			err = errors.Join(err, transfer.Remove(s.opts.FS, x))
-		}
+	for _, x := range sets {
+		err = errors.Join(err, transfer.Remove(s.opts.FS, x))
 	}
 	if err != nil {
 		return fmt.Errorf("all SSTables were imported, but the originals could not be removed: %w", err)

@@ -98,6 +98,9 @@ type Cluster interface {
 	// LatestRepair returns the latest repair time of a table that is recorded, or that a running repair may record, in
 	// Unix seconds.
 	LatestRepair(schema.TableID) int64
+	// Restored is called by Open with the tables whose SSTables were replaced after a drain, before any compaction. If
+	// it fails, so does Open. Once it has succeeded, a later Open may not report these tables again.
+	Restored([]*schema.Table) error
 }
 
 // Standalone is the Cluster of a Store that has no other replicas. It purges after gc_grace_seconds.
@@ -125,3 +128,6 @@ func (Standalone) Level() meta.Level { return meta.CurrentLevel }
 
 // LatestRepair implements Cluster.
 func (Standalone) LatestRepair(schema.TableID) int64 { return 0 }
+
+// Restored implements Cluster.
+func (Standalone) Restored([]*schema.Table) error { return nil }

@@ -55,6 +55,7 @@ import (
 type Subsystems struct {
 	Store       *store.Store
 	Compactions *tableops.CompactionHistory
+	Restores    *tableops.Restores
 	Jobs        *job.Runner
 	Tables      *system.Tables
 	Catalog     *catalog.Catalog
@@ -121,6 +122,7 @@ func New(r *platform.Resources, c *cluster.Cluster, s Subsystems) (*Admin, error
 		Settings: r.Settings,
 		Stream:   s.Stream,
 		History:  s.Compactions,
+		Restores: s.Restores,
 		Coord:    s.Coord,
 		Metadata: s.Catalog,
 		Rand:     r.Rand,
@@ -154,6 +156,7 @@ func New(r *platform.Resources, c *cluster.Cluster, s Subsystems) (*Admin, error
 		Log:      log,
 	})
 	a.Controllers = append(rebalancer.Controllers(), scheduler.Controller())
+	a.Controllers = append(a.Controllers, tables.Controllers()...)
 
 	a.recorder = newRecorder(r, c, s)
 	a.archive = history.OpenArchive(r.PlainFS, r.DataDir(), a.recorder, r.Events, r.Log)

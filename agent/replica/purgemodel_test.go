@@ -103,7 +103,7 @@ func decide(t *testing.T) *decisions {
 		for stamp, at := range made {
 			d.may[knows][stamp] = at < state.GCBefore(table, begins[2]*2).At(tok)
 		}
-		d.takes[knows] = state.ImportableFrom(table).At(tok) < begins[0] // the row is older
+		d.takes[knows] = state.ImportableFrom(table, begins[2]*2) < begins[0] // the row is older
 	}
 	apply(meta.Join{Node: node(4), Replaces: helenus.HostID{3}}, meta.BeginMovement{Joining: []helenus.HostID{{4}}})
 	d.goesOn = len(s.Repairs) > 0

@@ -87,7 +87,8 @@ func run(ctx context.Context, c *cli.Context, l *Loader, dirs []string) error {
 	p := l.Progress()
 	if err != nil {
 		if p.Sent > 0 {
-			fmt.Fprintln(c.Err, "The load is incomplete. Run the same command again to resume it.")
+			fmt.Fprintln(c.Err, "The load is incomplete. Run the same command again to resume it. Until then the "+
+				"table may purge no tombstones; to abandon the load, run ctl endload KEYSPACE TABLE.")
 		}
 		return err
 	}

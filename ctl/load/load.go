@@ -56,6 +56,7 @@ type Loader struct {
 	Version    string        // if set, the load fails unless the table still has this report.LoadPlan.Version
 
 	sources       []source
+	ends          []report.LoadEndRequest // to send after the last upload
 	journal       *Journal
 	limiter       *rate.Limiter
 	sent, resumed atomic.Int64
@@ -113,10 +114,11 @@ func tableOf(dir string) (keyspace, table string) {
 // loaded into.
 func (l *Loader) Prepare(ctx context.Context, dirs []string) error {
 	tableDirs := slices.DeleteFunc(slices.Clone(dirs), indexPath.MatchString)
-	if _, err := snapshot.CheckComplete(l.FS, tableDirs); err != nil {
+	if err := snapshot.CheckComplete(l.FS, tableDirs); err != nil {
 		return cli.Errorf("cannot load: %w", err)
 	}
 	var name []any
+	recorded := map[report.LoadEndRequest]bool{} // the tables whose loads the cluster records
 	for _, dir := range dirs {
 		if indexPath.MatchString(dir) {
 			fmt.Fprintf(l.Warnings, "ctl: warning: skipping %s, which holds a secondary index of Cassandra; Helenus "+
@@ -144,6 +146,9 @@ func (l *Loader) Prepare(ctx context.Context, dirs []string) error {
 			return err
 		}
 		r.Version, name = cmp.Or(l.Version, plan.Version), append(name, dir, plan.Version)
+		if plan.Recorded {
+			recorded[report.LoadEndRequest{Keyspace: r.Keyspace, Table: r.Table}] = true
+		}
 		for _, b := range transfer.Batches(l.FS, found) {
 			if err := l.add(source{Batch: b, request: r}, plan); err != nil {
 				return cli.Errorf("cannot load %s: %w", dir, err)
@@ -153,8 +158,22 @@ func (l *Loader) Prepare(ctx context.Context, dirs []string) error {
 	if len(l.sources) == 0 {
 		return cli.Errorf("found no SSTables; name the directories that contain the *-Data.db files")
 	}
+	// The same command gets the same name, so it ends the load that an interrupted run has left unfinished.
+	id := Digest(name...)
+	for i := range l.sources {
+		r := &l.sources[i].request
+		end := report.LoadEndRequest{Keyspace: r.Keyspace, Table: r.Table}
+		if !recorded[end] {
+			continue
+		}
+		r.Load = id
+		end.Load = id
+		if !slices.Contains(l.ends, end) {
+			l.ends = append(l.ends, end)
+		}
+	}
 	var err error
-	if l.journal, err = OpenJournal(l.FS, l.JournalDir, Digest(name...)); err != nil {
+	if l.journal, err = OpenJournal(l.FS, l.JournalDir, id); err != nil {
 		fmt.Fprintf(l.Warnings, "ctl: warning: if this load is interrupted, it will start from the beginning: %v\n",
 			err)
 	}
@@ -208,6 +227,10 @@ func (l *Loader) Run(ctx context.Context) error {
 		}
 	}
 	err = cmp.Or(uploads.Wait(), err, ctx.Err())
+	// After a failure the load stays unfinished, because the rest may have rows that the loaded tombstones delete.
+	for i := 0; i < len(l.ends) && err == nil; i++ {
+		_, err = operation.LoadEnd.Ask(ctx, l.Node, l.ends[i])
+	}
 	l.journal.Close(err == nil)
 	return err
 }

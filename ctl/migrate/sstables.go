@@ -307,6 +307,9 @@ func (l *loader) loadBatch(ctx context.Context, t *tableState, b *batch) (err er
 		BytesPerSec: l.BytesPerSec / int64(l.Parallel), PieceBytes: load.DefaultPieceBytes, JournalDir: dir,
 		TempDir: dir, Warnings: l.Progress, Ranges: b.owned, Staged: t.StagedVersion != "",
 		Version: cmp.Or(t.StagedVersion, t.Version)}
+	// The age check would refuse a table that repairs have covered during a long migration. That table was empty when it
+	// was marked as loading, and has purged nothing since.
+	one.BringBackDeleted = true
 	if err := one.Prepare(ctx, []string{dir}); err != nil {
 		return err
 	}

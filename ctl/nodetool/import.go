@@ -30,15 +30,16 @@ func importCmd(c *cli.Context) *cobra.Command {
 		return r, err
 	})
 	f := cmd.Flags()
-	f.BoolVar(&r.Copy, "copy-data", false, "Copy the SSTables instead of moving them (-cd)")
+	f.BoolVar(&r.Copy, "copy-data", false,
+		"Copy the SSTables instead of moving them, or of linking those of a snapshot (-cd)")
 	f.BoolVarP(&r.KeepLevel, "keep-level", "l", false, "Keep the compaction level of the SSTables")
 	f.BoolVarP(&r.NoVerify, "no-verify", "v", false,
 		"Skip verification (SSTables not written by Helenus are always verified)")
 	f.BoolVarP(&r.Rows, "extended-verify", "e", false, "Also read every row during verification")
 	f.BoolVar(&r.BringBackDeleted, "bring-back-deleted", false, cli.BringBackDeletedHelp)
-	f.BoolVarP(&quick, "quick", "q", false, "Same as --no-verify (tokens are always checked)")
+	f.BoolVarP(&quick, "quick", "q", false, "Same as --no-verify")
 	acceptAlways(cmd, "no-index-validation", "", "index files are not read, but built from the rows (-niv)")
-	reject(cmd, "no-tokens", "t", "rows of other nodes would never reach their replicas; use ctl load")
+	acceptAlways(cmd, "no-tokens", "t", "rows that this node does not replicate are sent to their replicas")
 	reject(cmd, "require-index-components", "", "index files are never imported, but built from the rows")
 	reject(cmd, "keep-repaired", "r", "only a repair in this cluster shows that its replicas have the imported rows")
 	reject(cmd, "no-invalidate-caches", "c", "the row cache would return stale rows")
@@ -72,4 +73,13 @@ func refreshCmd(c *cli.Context) *cobra.Command {
 	}, printNothing)
 	cmd.Flags().BoolVar(&back, "bring-back-deleted", false, cli.BringBackDeletedHelp)
 	return cmd
+}
+
+func endLoadCmd(c *cli.Context) *cobra.Command {
+	return call(c, operation.LoadEnd, func(args []string) (report.LoadEndRequest, error) {
+		if len(args) != 2 {
+			return report.LoadEndRequest{}, cli.Usagef("endload requires a keyspace and a table")
+		}
+		return report.LoadEndRequest{Keyspace: args[0], Table: args[1]}, nil
+	}, printNothing)
 }

@@ -179,6 +179,8 @@ func sstableCommands(c *cli.Context) []*cobra.Command {
 			"ctl import shop orders /backups/shop/orders --copy-data", importCmd(c)),
 		cli.Define("refresh <keyspace> <table>", "Load SSTables that were copied into a table's data directory",
 			"ctl refresh shop orders", refreshCmd(c)),
+		cli.Define("endload <keyspace> <table>", "End a table's abandoned loads, so that it purges tombstones again",
+			"ctl endload shop orders", endLoadCmd(c)),
 		cli.Define("getsstables <keyspace> <table> <key>", "Print the SSTables that may contain a partition key",
 			"ctl getsstables shop orders 42", getSSTablesCmd(c)),
 		cli.Define("rangekeysample", "Print the tokens of a sample of the partitions in the node's primary ranges",

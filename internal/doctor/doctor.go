@@ -122,6 +122,7 @@ func rules() []rule {
 		{name: "tombstones", check: eachTable(tombstonesScanned, tombstoneReads)},
 		{name: "expired-sstables", check: eachTable(wastedBytes, expiredSSTables)},
 		{name: "large-partition", check: eachTable(largePartitionBytes, largePartition)},
+		{name: "abandoned-load", check: eachTable(abandonedLoads, abandonedLoad)},
 		{name: "handoff", check: eachNode(handoff)},
 		{name: "tracing", check: eachNode(tracing), cassandra: true},
 		{name: "certificates", check: certificates},

@@ -117,6 +117,9 @@ func TestRules(t *testing.T) {
 			n.Tables = []report.TableTrouble{{Keyspace: "shop", Table: "events", LargePartitionBytes: 1 << 30,
 				Retention: report.Retention{ExpiredBytes: 1}}}
 		}, "warning large-partition [10.0.0.2]", "ctl tablestats shop.events"},
+		{func(_ *Cluster, n *Node) {
+			n.Tables = []report.TableTrouble{{Keyspace: "shop", Table: "events", AbandonedLoads: []string{"ctl load 1"}}}
+		}, "warning abandoned-load [10.0.0.2]", "ctl endload shop events"},
 		{func(_ *Cluster, n *Node) { n.Hints.Enabled = false }, "warning handoff [10.0.0.2]", "ctl enablehandoff"},
 		{func(_ *Cluster, n *Node) { n.Hints.Paused = true }, "warning handoff [10.0.0.2]", "ctl resumehandoff"},
 		{func(_ *Cluster, n *Node) { n.Hints.DisabledDatacenters = []string{"dc1"} },

@@ -98,3 +98,16 @@ func largePartition(name string, t *report.TableTrouble) report.Finding {
 		Fix:      "On the node, list the keys: ctl tablestats " + name + "; see docs/operations/sick-tables.md",
 	}
 }
+
+func abandonedLoads(t *report.TableTrouble) int64 { return int64(len(t.AbandonedLoads)) }
+
+func abandonedLoad(name string, t *report.TableTrouble) report.Finding {
+	return report.Finding{
+		Severity: report.Warning,
+		Problem: fmt.Sprintf("%s has an unfinished load that has been inactive for over an hour: %s.", name,
+			strings.Join(t.AbandonedLoads, ", ")),
+		Why: "The table purges no tombstones until the load ends, and may have rows without their tombstones.",
+		Fix: fmt.Sprintf("If the command is no longer running, run it again. To abandon it instead: ctl endload %s %s",
+			t.Keyspace, t.Table),
+	}
+}

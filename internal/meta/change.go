@@ -98,6 +98,7 @@ func Apply(s *State, c Change) (*State, error) {
 	next.dismiss(s)
 	next.derive(s)
 	next.pruneRepairs(s)
+	next.forgetLoads(func(id schema.TableID) bool { return next.Schema.Table(id) == nil })
 	if next.Schema != s.Schema || s.SchemaEpoch == 0 {
 		next.SchemaEpoch = next.Epoch
 	}

@@ -116,6 +116,8 @@ func everyChange(t testing.TB) []Change {
 		ddl.Annotate{Keyspace: "ks", Object: "COLUMN", Name: "t", Part: "k", Label: true, Text: "text"},
 		SetCIDRGroup{"g", []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8"), netip.MustParsePrefix("fe80::/10")}},
 		ReleaseDonors{78, []helenus.HostID{{2}}},
+		BeginLoad{schema.TableID{5}, "ctl load 1", 1700000000}, EndLoad{schema.TableID{5}, "ctl load 1", 1700000060},
+		ResumePurging{1700050000},
 	}
 }
 

@@ -49,6 +49,9 @@ func (s *State) NeedsRepair(keyspace string) bool {
 // GCBefore returns, for each token, the time in seconds before which a table's tombstones and expired cells may be
 // purged. Compaction, reads and repairs all use it.
 func (s *State) GCBefore(t *schema.Table, now int64) token.Times {
+	if s.PurgingSuspended(t.ID) {
+		return token.Times{}
+	}
 	before := s.MayBePurgedBefore(t, now)
 	if s.GCMode(t) == schema.GCRepair {
 		// A repair covers only the data that the replicas had. The grace period protects against old data that arrives
@@ -58,9 +61,9 @@ func (s *State) GCBefore(t *schema.Table, now int64) token.Times {
 	return before
 }
 
-// MayBePurgedBefore is GCBefore without the grace period of the mode schema.GCRepair. A replica may lack any tombstone
-// that is older, because gc_grace_seconds may have been lower, and release 0.4.0 did not wait for it. Use it to decide
-// whether a tombstone can be missing, and never to purge one.
+// MayBePurgedBefore is GCBefore without the grace period of the mode schema.GCRepair, and regardless of loads. A
+// replica may lack any tombstone that is older, because gc_grace_seconds may have been lower, and release 0.4.0 did not
+// wait for it. Use it to decide whether a tombstone can be missing, and never to purge one.
 //
 // If a repair time of the table is later than now, some clock is or was wrong, and no tombstone of the table may be
 // purged.
@@ -105,7 +108,10 @@ func (s *State) KeepingPurgeHorizon(c Change, now int64) Change {
 		if s.Level < Level2 || t == nil || !slices.ContainsFunc(properties, changes) {
 			return 0
 		}
-		return max(0, s.GCBefore(t, now).Plus) // which is positive only if tombstones are purged by age
+		if s.PurgingSuspended(t.ID) { // the table has purged only what it had before the load
+			return min(s.agePurgedBefore(t, now), s.LoadsOf(t.ID).ImportableFrom)
+		}
+		return s.agePurgedBefore(t, now)
 	}
 	switch c := c.(type) {
 	case ddl.AlterTableOptions:

@@ -111,7 +111,7 @@ func TestGCBeforeWaitsForGrace(t *testing.T) {
 		if got := next.GCBefore(table, c.now).At(token.FromInt64(300)); got > 0 {
 			t.Errorf("%+v: purges before %d in a range that was never repaired", c, got)
 		}
-		if got := next.ImportableFrom(table).At(at); got != repaired {
+		if got := next.ImportableFrom(table, c.now); got != repaired {
 			t.Errorf("%+v: imports data from %d, want %d", c, got, repaired)
 		}
 	}

@@ -13,8 +13,10 @@ import (
 func (s *State) CheckGCBefore(t *schema.Table, now int64, horizon token.Times) error {
 	mode, grace := t.Options.GCMode(), int64(t.Options.GCGraceSeconds)
 	latest := now - grace
+	loads := s.LoadsOf(t.ID)
+	isLoading := loads != nil && (len(loads.Running) > 0 || !loads.Resumed)
 	switch {
-	case t.Staged, mode == schema.GCLoading, mode == schema.GCDisabled:
+	case isLoading, t.Staged, mode == schema.GCLoading, mode == schema.GCDisabled:
 		latest = 0
 	case mode == schema.GCImmediate:
 		latest = now
@@ -26,7 +28,7 @@ func (s *State) CheckGCBefore(t *schema.Table, now int64, horizon token.Times) e
 		switch {
 		case time <= 0: // nothing is that old
 		case time > latest:
-			return fmt.Errorf("the purge horizon is %d, but the table's options allow only %d", time, latest)
+			return fmt.Errorf("the purge horizon is %d, but the table's options and loads allow only %d", time, latest)
 		case needsRepair && time > repaired.Least(part)-PurgeMargin:
 			return fmt.Errorf("the purge horizon is %d, but the repair time is %d", time, repaired.Least(part))
 		}

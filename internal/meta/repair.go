@@ -339,6 +339,7 @@ func (s *State) advanceWatermarks(repairs []Repair) {
 			p.Discarded = token.Times{}
 		}
 		*p = derived.with(*p, next.times, since)
+		s.noteRepairAfterLoad(id, p.Times)
 	}
 }
 

@@ -9,7 +9,8 @@ import (
 )
 
 // SSTables from a backup may contain rows that have since been deleted. Importing them is harmless as long as the
-// tombstones still exist. To leave time for a restore, a new or truncated table starts out keeping all its tombstones.
+// tombstones still exist. To leave time to begin a restore, a new or truncated table starts out keeping all its
+// tombstones. Once the restore has begun, its TableLoads keeps them.
 //
 // RepairWatermark.Since is the time of the table's first successful repair. Tombstones in a range become purgeable only
 // when the range is repaired again, by a repair that began more than RestoreTime after Since. With scheduled repairs,
@@ -54,17 +55,6 @@ func (d derivedTimes) with(p RepairWatermark, times token.Times, since int64) Re
 	next.Earlier = p.Earlier
 	next.Discarded = p.Discarded
 	return next
-}
-
-// ImportableFrom returns, for each token of a table, the earliest write time in seconds that imported data may have. An
-// older row may have been deleted by a tombstone that is already purged, and importing it would bring it back.
-//
-// It does not allow for gc_grace_seconds, for the reasons that MayBePurgedBefore gives.
-func (s *State) ImportableFrom(t *schema.Table) token.Times {
-	if i, ok := s.findWatermark(t.ID); ok && s.GCMode(t) == schema.GCRepair && s.Watermarks[i].purges() {
-		return s.Watermarks[i].Times
-	}
-	return token.Times{}
 }
 
 // keepTombstones makes a truncated table keep all its tombstones again, like a new one. It modifies s, which must be

@@ -34,15 +34,17 @@ func TestRestoreTime(t *testing.T) {
 		}
 		checkState(t, s)
 		table, at := s.Schema.Find("ks", "t"), token.FromInt64(150)
-		takes, purges := s.ImportableFrom(table).At(at), s.GCBefore(table, 10*first).At(at)
+		takes, purges := s.ImportableFrom(table, 10*first), s.GCBefore(table, 10*first).At(at)
 		if takes != step.takes || purges != step.purges {
 			t.Errorf("after %s: takes data from %d, want %d; purges before %d, want %d", step.what, takes, step.takes,
 				purges, step.purges)
 		}
 	}
-	s = must(t, s, gcMode("timeout"))
-	if got := s.ImportableFrom(s.Schema.Find("ks", "t")); got.Most() != 0 {
-		t.Errorf("where time decides, data is taken from %v", got)
+	for _, mode := range []string{"disabled", "loading"} {
+		s = must(t, s, gcMode(mode))
+		if got := s.ImportableFrom(s.Schema.Find("ks", "t"), 10*first); got != first+4*hour {
+			t.Errorf("after a change to the mode %s, data is taken from %d", mode, got)
+		}
 	}
 }
 

@@ -59,8 +59,13 @@ func (s *State) applyDDL(statement ddl.Statement) (*State, error) {
 // truncateIfIDChosen records a truncation of a new table whose statement has WITH id, from the given level on. That may
 // be the ID of a dropped table, whose rows a node that was down still has, and must delete.
 func (s *State) truncateIfIDChosen(t *schema.Table, generated schema.TableID, from Level) {
-	if t.ID != generated && s.Level >= from {
-		s.truncate(0, t)
+	if t.ID == generated || s.Level < from {
+		return
+	}
+	s.truncate(0, t)
+	if s.Level >= Level3 {
+		i, _ := s.findTruncation(t.ID)
+		s.Truncations[i].CreatedMillis = millisOfID(generated)
 	}
 }
 

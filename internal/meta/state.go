@@ -96,6 +96,8 @@ type State struct {
 	Watermarks []RepairWatermark `cbor:"-"` // sorted by table id
 	// Truncations holds the latest TRUNCATE of each table that was ever truncated, sorted by table ID.
 	Truncations []Truncation
+	// Loads has a record for each table that SSTables were loaded into, sorted by table ID.
+	Loads []TableLoads `cbor:",omitzero"`
 	// Drops holds the latest statements that dropped tables, oldest first.
 	Drops []Drop `cbor:",omitzero"`
 	// ViewBuilds are the materialized views whose initial build has not finished on all members.

@@ -18,6 +18,9 @@ type Truncation struct {
 	Table  schema.TableID
 	Epoch  Epoch
 	Millis int64 `cbor:",omitzero"` // see Truncate
+	// CreatedMillis is the time of a CREATE with the property id, which the table's ID then does not show. It is set
+	// from Level3 on.
+	CreatedMillis int64 `cbor:",omitzero"`
 }
 
 // Truncate truncates a table and its materialized views.
@@ -52,6 +55,7 @@ func (s *State) truncate(millis int64, tables ...*schema.Table) {
 		}
 		s.Truncations[i].Epoch, s.Truncations[i].Millis = s.Epoch+1, millis
 		s.keepTombstones(t.ID)
+		s.forgetLoads(func(id schema.TableID) bool { return id == t.ID })
 	}
 }
 

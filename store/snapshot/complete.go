@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
+	"path"
 	"slices"
 	"strings"
 
@@ -27,23 +28,19 @@ func listedFiles(manifestText []byte) ([]string, error) {
 	return slices.DeleteFunc(m.Files, func(name string) bool { return strings.Contains(name, "/") }), nil
 }
 
-// Listings records which manifests list the SSTables of each directory. It maps the directory that has the SSTables,
-// and then the directory that has the manifest, to the names of the Data.db files.
-type Listings map[string]map[string][]string
-
 // CheckComplete returns an error if a manifest in one of the directories lists an SSTable that is missing. The other
 // SSTables may have rows that the missing one deletes. It leaves SSTables that lack only some components to the caller.
 //
 // A snapshot that spans several data directories has its manifest in only one, so a listed SSTable may also be in any
 // of the directories without a manifest. Different nodes use the same names, so each SSTable counts for one manifest.
-func CheckComplete(fsys vfs.FS, dirs []string) (Listings, error) {
+func CheckComplete(fsys vfs.FS, dirs []string) error {
 	const remedy = "To accept a partial snapshot, in which deleted rows may come back, remove " + manifestName
 	listed, unclaimed := map[string][]string{}, map[string]map[string]bool{}
 	var withoutManifest []string
 	for _, dir := range dirs {
 		var err error
 		if unclaimed[dir], err = dataNames(fsys, dir); err != nil {
-			return nil, err
+			return err
 		}
 		text, err := vfs.ReadFile(fsys, dir+"/"+manifestName, manifestBytesMax)
 		if errors.Is(err, fs.ErrNotExist) {
@@ -54,10 +51,9 @@ func CheckComplete(fsys vfs.FS, dirs []string) (Listings, error) {
 			listed[dir], err = listedFiles(text)
 		}
 		if err != nil {
-			return nil, fmt.Errorf("cannot use %s/%s: %w; copy the snapshot again. %s", dir, manifestName, err, remedy)
+			return fmt.Errorf("cannot use %s/%s: %w; copy the snapshot again. %s", dir, manifestName, err, remedy)
 		}
 	}
-	out := Listings{}
 	for _, dir := range slices.Sorted(maps.Keys(listed)) {
 		places := append([]string{dir}, withoutManifest...)
 		var missing []string
@@ -67,20 +63,15 @@ func CheckComplete(fsys vfs.FS, dirs []string) (Listings, error) {
 				missing = append(missing, name)
 				continue
 			}
-			place := places[i]
-			delete(unclaimed[place], name)
-			if out[place] == nil {
-				out[place] = map[string][]string{}
-			}
-			out[place][dir] = append(out[place][dir], name)
+			delete(unclaimed[places[i]], name)
 		}
 		if len(missing) > 0 {
-			return nil, fmt.Errorf("snapshot %s is incomplete: it lacks %d of the %d SSTables in its %s, such as %q; "+
+			return fmt.Errorf("snapshot %s is incomplete: it lacks %d of the %d SSTables in its %s, such as %q; "+
 				"copy it again, or if it spans several data directories, name them all. %s",
 				dir, len(missing), len(listed[dir]), manifestName, missing[0], remedy)
 		}
 	}
-	return out, nil
+	return nil
 }
 
 // dataNames returns the name of the Data.db of each SSTable that has any *.db file in dir.
@@ -97,24 +88,21 @@ func dataNames(fsys vfs.FS, dir string) (map[string]bool, error) {
 	return out, err
 }
 
-// Unlist durably removes the SSTables of a directory from the manifests that list them. An import calls it before it
-// removes the originals, so that CheckComplete does not miss them if the import is repeated or resumed.
-func (l Listings) Unlist(fsys vfs.FS, dir string) error {
-	for _, manifestDir := range slices.Sorted(maps.Keys(l[dir])) {
-		path := manifestDir + "/" + manifestName
-		text, err := vfs.ReadFile(fsys, path, manifestBytesMax)
+// Includes reports whether any of the directories is a part of a snapshot or an incremental backup, or a copy of a
+// snapshot.
+func Includes(fsys vfs.FS, dirs []string) (bool, error) {
+	for _, dir := range dirs {
+		place, err := fsys.Resolve(dir)
 		if err != nil {
-			return err
+			return false, err
 		}
-		var m manifest
-		if err := json.Unmarshal(text, &m); err != nil {
-			return err
+		// A snapshot has its manifest in only one of its data directories.
+		if path.Base(path.Dir(place.Path)) == DirName || path.Base(place.Path) == BackupsName {
+			return true, nil
 		}
-		moved := l[dir][manifestDir]
-		m.Files = slices.DeleteFunc(m.Files, func(name string) bool { return slices.Contains(moved, name) })
-		if err := m.write(fsys, manifestDir); err != nil {
-			return err
+		if _, err := fsys.Stat(dir + "/" + manifestName); !errors.Is(err, fs.ErrNotExist) {
+			return true, err
 		}
 	}
-	return nil
+	return false, nil
 }

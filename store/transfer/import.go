@@ -16,25 +16,18 @@ import (
 )
 
 // ImportOptions control the import of SSTables that an operator has copied to this node. The zero value matches
-// nodetool import without flags, except for Owned.
+// nodetool import without flags.
 type ImportOptions struct {
 	KeepLevel bool
 	Copy      bool // leave the SSTables where they are, instead of moving them
 	NoVerify  bool // skip checksum verification; SSTables not written by Helenus are always verified
 	Rows      bool // also decode every row
-	// Owned are the ranges that this node replicates. An SSTable with a partition outside them is rejected. Nil accepts
-	// all tokens.
-	Owned []token.Range
-	// From returns, for each token, the oldest write time that an imported SSTable may contain, in Unix seconds. An
-	// older row may have been deleted by a tombstone that the table has since purged, and importing the row would bring
-	// it back. From is called once the table has stopped purging tombstones for the duration of the import. If it is
-	// nil, all times are accepted.
-	From func() token.Times
 	// Progress is called with the size of each SSTable that was checked. It may be nil.
 	Progress func(bytes int64)
-	// Admit is called after all SSTables of a directory have been checked. To accept them, it calls ingest, which adds
-	// them to the table. To reject them, it returns an error. If Admit is nil, they are always accepted.
-	Admit func(ingest func() error) error
+	// Admit is called after all SSTables of a directory have been staged and checked. It either calls ingest, which
+	// adds them to this node's table, or sends them to their replicas, or returns an error. If Admit is nil, they are
+	// ingested.
+	Admit func(staged *Staging, ingest func() error) error
 }
 
 // ImportError lists the directories whose SSTables could not be imported. Those SSTables were not moved. The SSTables
@@ -242,7 +235,7 @@ func linkOrCopy(fsys vfs.FS, from, to string, copied bool) error {
 	return errors.Join(err, out.Close())
 }
 
-// checkImported checks that an SSTable is intact and fits this table and node, and resets its level and repaired time.
+// checkImported checks that an SSTable is intact and fits this table, and resets its level and repaired time.
 func checkImported(t Table, dir string, d sstable.Descriptor, o ImportOptions) error {
 	f, err := t.Open(dir, d, t.ValueBytesMax())
 	if err != nil {
@@ -262,21 +255,6 @@ func checkImported(t Table, dir string, d sstable.Descriptor, o ImportOptions) e
 			return err
 		}
 	}
-	if o.Owned != nil {
-		inside, err := f.BytesInRanges(o.Owned)
-		if err != nil {
-			return err
-		}
-		if inside < f.DataBytes() {
-			return errors.New("it has partitions that this node does not replicate; send the SSTables of all nodes " +
-				"to their replicas with ctl load")
-		}
-	}
-	if o.From != nil {
-		if err := checkAge(f, o.From()); err != nil {
-			return err
-		}
-	}
 	if o.Progress != nil {
 		o.Progress(f.Bytes())
 	}
@@ -289,18 +267,49 @@ func checkImported(t Table, dir string, d sstable.Descriptor, o ImportOptions) e
 	return sstable.Relabel(t.FS(), dir, d, label)
 }
 
-// checkAge rejects an SSTable that has data older than the oldest accepted write time for its tokens; see
-// ImportOptions.From.
-func checkAge(f *sstable.Table, from token.Times) error {
-	limit := from.MostBetween(f.FirstKey().Prefix, f.LastKey().Prefix)
-	oldest := f.Meta().MinTimestamp / 1e6
-	if limit <= 0 || oldest >= limit {
+// Within reports whether all partitions of the staged SSTables are in the given ranges.
+func (in *Staging) Within(ranges []token.Range) (bool, error) {
+	within := true
+	err := in.each(func(f *sstable.Table) error {
+		inside, err := f.BytesInRanges(ranges)
+		within = within && inside >= f.DataBytes()
+		return err
+	})
+	return within && err == nil, err
+}
+
+// CheckAge rejects the staged SSTables if they have data from before a Unix second, unless that is 0. Such a row may
+// have been deleted by a tombstone that the table has since purged, and adding the row would bring it back.
+func (in *Staging) CheckAge(from int64) error {
+	if from <= 0 {
 		return nil
 	}
 	at := func(second int64) string { return time.Unix(second, 0).UTC().Format(time.DateTime) }
-	return fmt.Errorf("it has data from %s, and this table's tombstones from before %s may have been purged, "+
-		"so deleted rows could come back. "+
-		"TRUNCATE the table first, or add --bring-back-deleted to accept that", at(oldest), at(limit))
+	return in.each(func(f *sstable.Table) error {
+		oldest := f.Meta().MinTimestamp / 1e6
+		if oldest >= from {
+			return nil
+		}
+		return fmt.Errorf("an SSTable has data from %s, and this table's tombstones from before %s may have been "+
+			"purged, so deleted rows could come back. "+
+			"TRUNCATE the table first, or add --bring-back-deleted to accept that", at(oldest), at(from))
+	})
+}
+
+// each visits the staged SSTables. It opens one at a time, because an import may have thousands.
+func (in *Staging) each(visit func(*sstable.Table) error) error {
+	for _, x := range in.Staged() {
+		f, err := in.t.Open(in.dirIn(x.Dir), x.Descriptor, 0)
+		if err != nil {
+			return err
+		}
+		err = visit(f)
+		in.t.Release([]*sstable.Table{f})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // lastComponents are the components that a writer creates last, and that Remove deletes first. If one of them exists

@@ -3,20 +3,16 @@ package tableops
 import (
 	"context"
 	"errors"
+	"fmt"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
 
 	"helenus/agent/job"
-	"helenus/agent/movement"
-	"helenus/agent/replica"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
 	"helenus/internal/cql/schema"
-	"helenus/internal/meta"
-	"helenus/internal/ring"
-	"helenus/internal/token"
 	"helenus/store"
 	"helenus/store/transfer"
 )
@@ -63,10 +59,6 @@ func (a *Admin) importFiles(ctx context.Context, r report.ImportRequest, p *job.
 	if err != nil {
 		return err
 	}
-	if r.AnyTokens {
-		return report.Errorf(report.Unsupported, "import --no-tokens is not supported: rows of other nodes would "+
-			"never reach their replicas; use ctl load")
-	}
 	if len(r.Directories) == 0 {
 		return report.Errorf(report.Invalid, "import requires at least one directory")
 	}
@@ -75,37 +67,41 @@ func (a *Admin) importFiles(ctx context.Context, r report.ImportRequest, p *job.
 			return report.Errorf(report.Invalid, "directory %q must be an absolute path on the node's machine", dir)
 		}
 	}
-	s := a.opts.Members.State()
-	o, err := a.importOptions(s, t, s.Epoch, r.BringBackDeleted)
-	if err != nil {
-		return err
-	}
-	o.KeepLevel = r.KeepLevel
-	o.Copy = r.Copy
-	o.NoVerify = r.NoVerify
-	o.Rows = r.Rows
-	o.Progress = p.Add
-	o.Owned = a.importableRanges(s, t)
+	o := transfer.ImportOptions{KeepLevel: r.KeepLevel, Copy: r.Copy, NoVerify: r.NoVerify, Rows: r.Rows,
+		Progress: p.Add}
 	p.Begin(a.opts.Store.ImportBytes(r.Directories), "bytes")
-	err = a.opts.Store.Import(ctx, t.ID, r.Directories, o)
-	var failed *transfer.ImportError
-	if errors.As(err, &failed) {
-		return report.Errorf(report.Invalid, "%s", failed.Error())
-	}
-	return err
+	return a.loadLocalFiles(ctx, t, r.BringBackDeleted, o, func(o transfer.ImportOptions) error {
+		err := a.opts.Store.Import(ctx, t.ID, r.Directories, o)
+		if failed, ok := errors.AsType[*transfer.ImportError](err); ok {
+			return report.Errorf(report.Invalid, "%s", failed.Error())
+		}
+		return err
+	})
 }
 
-// importableRanges returns transfer.ImportOptions.Owned for a table. A row outside these ranges would be invisible to
-// reads and deletions, until a cleanup removes it or a movement brings it back.
-func (a *Admin) importableRanges(s *meta.State, t *schema.Table) []token.Range {
-	placement := s.Placement(t.Keyspace)
-	if placement.Strategy == nil {
-		return nil
+// loadLocalFiles runs an import or a refresh as a load. stage must call the store with the options that it is given.
+func (a *Admin) loadLocalFiles(
+	ctx context.Context, t *schema.Table, bringBackDeleted bool, o transfer.ImportOptions,
+	stage func(transfer.ImportOptions) error,
+) error {
+	x := a.localLoad("ctl import or refresh", t)
+	x.bringBackDeleted = bringBackDeleted
+	x.keepsOwned = true
+	// Fail before reading any SSTable, if possible.
+	if _, err := a.loadTarget(ctx, x.loadSpec, 0); err != nil {
+		return err
 	}
-	if _, local := placement.Strategy.(ring.Local); local {
-		return nil
+	o.Admit = func(staged *transfer.Staging, ingest func() error) error { return a.add(ctx, x, staged, ingest) }
+	err := stage(o)
+	switch {
+	case a.opts.Members.State().LoadsOf(t.ID).Find(x.name) == nil && !x.began:
+		return err // nothing was added
+	case err == nil:
+		return a.endLoad(ctx, t, x.name)
 	}
-	return append([]token.Range{}, movement.Owned(placement, a.opts.Members.Self())...)
+	// The load stays unfinished, because the rest may have rows that the imported tombstones delete.
+	return fmt.Errorf("%w. The table purges no tombstones until an import or refresh succeeds on this node, or "+
+		"you run %s", err, endLoadCommand(t))
 }
 
 // refresh imports the SSTables that were placed in the table's own directory. If that fails, it moves them away,
@@ -137,51 +133,8 @@ func (a *Admin) tryRefresh(ctx context.Context, r report.RefreshRequest) error {
 	if err != nil {
 		return err
 	}
-	s := a.opts.Members.State()
-	o, err := a.importOptions(s, t, s.Epoch, r.BringBackDeleted)
-	if err != nil {
-		return err
-	}
-	o.Owned = a.importableRanges(s, t)
-	return a.opts.Store.Refresh(ctx, t.ID, o)
-}
-
-// importOptions returns the options for an import into t. Unless bringBackDeleted is set, they make the store reject
-// old SSTables, because the tombstones that delete their rows may already have been purged.
-//
-// It returns an error while the table's data is moving. A new replica may already have finished streaming and would
-// miss the imported rows, which this node would later clean up. For the same reason, the import fails
-// if the replicas change after the epoch planned.
-func (a *Admin) importOptions(
-	s *meta.State, t *schema.Table, planned meta.Epoch, bringBackDeleted bool,
-) (o transfer.ImportOptions, err error) {
-	if p := s.Placement(t.Keyspace); p != nil && p.OtherRing() != nil {
-		return o, report.Errorf(report.Conflict, "cannot import into table %s while its data moves (since epoch %d), "+
-			"because new replicas would miss the rows: "+
-			"wait for the movement to finish (ctl movement)", t.QualifiedName(), s.Movement.Began)
-	}
-	if !bringBackDeleted {
-		o.From = func() token.Times { return a.opts.Members.State().ImportableFrom(t) }
-	}
-	o.Admit = func(ingest func() error) error {
-		err := a.opts.Replica.AsWrite(planned, func() error {
-			// The table may have got a view meanwhile. If it gets one after this check, the build waits for AsWrite.
-			if _, err := a.importTable(t.Keyspace, t.Name); err != nil {
-				return err
-			}
-			return ingest()
-		})
-		if err != nil && replica.ReasonOf(err) == replica.ReasonStale {
-			return errReplicasChanged()
-		}
-		return err
-	}
-	return o, nil
-}
-
-func errReplicasChanged() error {
-	return report.Errorf(report.Conflict, "the replicas changed while the SSTables were being verified: "+
-		"retry when no data is moving (ctl movement)")
+	return a.loadLocalFiles(ctx, t, r.BringBackDeleted, transfer.ImportOptions{},
+		func(o transfer.ImportOptions) error { return a.opts.Store.Refresh(ctx, t.ID, o) })
 }
 
 // oneTable returns the table with the given name, or a NotFound error.

@@ -11,9 +11,11 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"helenus/agent/job"
 	"helenus/agent/movement"
 	"helenus/agent/movement/stream"
 	"helenus/agent/network/wire"
+	"helenus/agent/replica"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/codec"
@@ -26,22 +28,61 @@ import (
 	"helenus/store/transfer"
 )
 
-// This file serves ctl load. An operator can often reach only one admin port, because the others listen on loopback or
-// lie behind ssh, so ctl uploads each piece of an SSTable to a single node. That node stages and checks the piece, and
-// has each replica fetch its ranges by streaming. A replica then adds them under the same rules as an import.
+// This file adds an operator's SSTables to a table. They are first staged and checked on one node: as an upload of ctl
+// load, or from its own disk by ctl import, ctl refresh or an offline restore. That node then records the load in the
+// metadata, and has each replica fetch its ranges by streaming. An operator can often reach only one admin port,
+// because the others listen on loopback or lie behind ssh, so ctl load does not send to the replicas itself.
 
 const (
 	uploadsMax        = 16 // concurrent uploads to one node
 	fetchesMax        = 8  // replicas that fetch one upload at a time
 	liveCheckInterval = time.Second
+	resumeInterval    = 10 * time.Second // at which the leader looks for grace periods that have passed
+	// A load that adds SSTables records that it is active every activeSeconds. It counts as abandoned once it has not
+	// done so for abandonedSeconds.
+	activeSeconds, abandonedSeconds = 600, 3600
 )
+
+// loadSpec is what the node that has staged some SSTables and their replicas all know of a load.
+type loadSpec struct {
+	keyspace, table  string
+	staged           bool   // the load is into the table's staged copy
+	version          string // see report.LoadPlan; empty if nothing is added
+	bringBackDeleted bool
+}
+
+// load is one command's part in a load, on the node that stages its SSTables.
+type load struct {
+	loadSpec
+	name string // see meta.Load
+	// keepsOwned adds SSTables only to this node if it replicates all their partitions. The other replicas then import
+	// their own snapshots, and sending each snapshot to all of them would multiply the data.
+	keepsOwned bool
+	began      bool // the load is recorded, and SSTables may have been added
+}
+
+// localLoad returns a load of this node's own files. A repeated command gets the same name, so it ends the load that a
+// failure has left unfinished.
+func (a *Admin) localLoad(command string, t *schema.Table) *load {
+	s := a.opts.Members.State()
+	where := a.opts.Members.Self().String()
+	if n := s.Node(a.opts.Members.Self()); n != nil {
+		where = n.Broadcast.String()
+	}
+	spec := loadSpec{keyspace: t.Keyspace, table: t.Name, version: tableVersion(s, t)}
+	return &load{loadSpec: spec, name: command + " on " + where}
+}
+
+// uploadName returns the name of the load that a client calls id.
+func uploadName(id string) string { return "ctl load " + id }
 
 // loadTarget is a table that can be loaded into, according to one state of the metadata.
 type loadTarget struct {
+	loadSpec
 	state     *meta.State
-	table     *schema.Table
+	def       *schema.Table
 	placement *ring.Placement
-	options   transfer.ImportOptions
+	planned   meta.Epoch // the epoch in which the replicas were chosen
 }
 
 func tableVersion(s *meta.State, t *schema.Table) string {
@@ -50,47 +91,70 @@ func tableVersion(s *meta.State, t *schema.Table) string {
 
 // loadTarget checks that a table can be loaded into. planned is the epoch in which the replicas were chosen, or 0 for
 // the current one.
-func (a *Admin) loadTarget(
-	ctx context.Context, keyspace, table string, staged bool, planned meta.Epoch, bringBackDeleted bool,
-) (l loadTarget, err error) {
+//
+// It returns an error while the table's data is moving. A new replica may already have finished streaming and would
+// miss the rows, which the old one would later clean up.
+func (a *Admin) loadTarget(ctx context.Context, spec loadSpec, planned meta.Epoch) (l loadTarget, err error) {
 	if err := a.opts.Replica.Confirm(ctx, max(planned, a.opts.Members.State().Epoch)); err != nil {
 		return l, err
 	}
-	if l.state = a.opts.Members.State(); l.state.Node(a.opts.Members.Self()) == nil {
+	// The store purges by the applied State. That of Members may already have a load that the store does not know of.
+	l = loadTarget{loadSpec: spec, state: a.opts.Metadata.State()}
+	if l.state.Node(a.opts.Members.Self()) == nil {
 		return l, a.opts.Members.ErrNotMember()
 	}
-	if l.table, err = a.loadTable(keyspace, table, staged); err != nil {
+	if l.def, err = a.loadTable(spec.keyspace, spec.table, spec.staged); err != nil {
 		return l, err
 	}
-	if l.placement = l.state.Placement(keyspace); !isReplicated(l.placement) {
-		return l, report.Errorf(report.Invalid, "cannot load into table %s, because its keyspace has no replicas for "+
-			"some tokens or is local to each node", l.table.QualifiedName())
+	l.placement = l.state.Placement(spec.keyspace)
+	if l.placement != nil && l.placement.OtherRing() != nil {
+		return l, report.Errorf(report.Conflict, "cannot import into table %s while its data moves (since epoch %d), "+
+			"because new replicas would miss the rows: "+
+			"wait for the movement to finish (ctl movement)", l.def.QualifiedName(), l.state.Movement.Began)
 	}
-	l.options, err = a.importOptions(l.state, l.table, cmp.Or(planned, l.state.Epoch), bringBackDeleted)
-	l.options.NoVerify = true // an IncomingFile has verified the checksums
-	return l, err
+	l.planned = cmp.Or(planned, l.state.Epoch)
+	return l, nil
 }
 
-func isReplicated(p *ring.Placement) bool {
+func errReplicasChanged() error {
+	return report.Errorf(report.Conflict, "the replicas changed while the SSTables were being verified: "+
+		"retry when no data is moving (ctl movement)")
+}
+
+// isNodeLocal reports whether each node has its own rows in a keyspace.
+func isNodeLocal(p *ring.Placement) bool {
 	if p == nil || p.Strategy == nil {
-		return false
+		return true
 	}
 	_, local := p.Strategy.(ring.Local)
-	return !local && !slices.ContainsFunc(p.Ranges(), func(r ring.RangeReplicas) bool { return len(r.Replicas) == 0 })
+	return local
 }
 
-// checkVersion returns an error if the table has been truncated or replaced since a client began to load into it. The
-// client would otherwise report success although its earlier uploads are gone.
-func (a *Admin) checkVersion(t *schema.Table, version string) error {
-	if s := a.opts.Members.State(); s.Schema.Table(t.ID) == nil || tableVersion(s, t) != version {
+// checkData returns an error if staged SSTables must not be added to a table now.
+func (a *Admin) checkData(l loadTarget, staged *transfer.Staging) error {
+	s := a.opts.Members.State()
+	t := s.Schema.Table(l.def.ID)
+	// A client would otherwise report success although its earlier uploads are gone.
+	if t == nil || tableVersion(s, t) != l.version {
 		return report.Errorf(report.Conflict, "table %s was truncated or recreated during the load: load all SSTables "+
-			"again", t.QualifiedName())
+			"again", l.def.QualifiedName())
+	}
+	if l.bringBackDeleted {
+		return nil
+	}
+	if err := staged.CheckAge(s.ImportableFrom(t, a.opts.Clock.Now().Unix())); err != nil {
+		return report.Errorf(report.Invalid, "%v", err)
 	}
 	return nil
 }
 
 // replicas returns the nodes that replicate a table, each with its ranges. It fails if one of them is down.
 func (a *Admin) replicas(l loadTarget) (nodes []*meta.Node, ranges [][]token.Range, err error) {
+	hasNoReplica := func(r ring.RangeReplicas) bool { return len(r.Replicas) == 0 }
+	if isNodeLocal(l.placement) || slices.ContainsFunc(l.placement.Ranges(), hasNoReplica) {
+		return nil, nil, report.Errorf(report.Invalid, "cannot load into table %s, because its keyspace has no "+
+			"replicas for some tokens or is local to each node", l.def.QualifiedName())
+	}
 	for _, n := range l.state.Nodes {
 		if owned := movement.Owned(l.placement, n.HostID); len(owned) > 0 {
 			if !a.opts.Members.Alive(n.HostID) {
@@ -109,13 +173,13 @@ func errReplicaDown(n *meta.Node) error {
 
 // planLoad makes the checks that need no data, so that a client learns of a problem before it reads any SSTable.
 func (a *Admin) planLoad(ctx context.Context, r report.LoadPlanRequest) (report.LoadPlan, error) {
-	l, err := a.loadTarget(ctx, r.Keyspace, r.Table, r.Staged, 0, false)
+	l, err := a.loadTarget(ctx, loadSpec{keyspace: r.Keyspace, table: r.Table, staged: r.Staged}, 0)
 	if err != nil {
 		return report.LoadPlan{}, err
 	}
 	_, _, err = a.replicas(l)
-	return report.LoadPlan{Partitioner: l.state.Partitioner.Name(), Version: tableVersion(l.state, l.table),
-		Schema: codec.Append(nil, l.table)}, err
+	return report.LoadPlan{Partitioner: l.state.Partitioner.Name(), Version: tableVersion(l.state, l.def),
+		Schema: codec.Append(nil, l.def), Recorded: l.state.RecordsLoads(l.def)}, err
 }
 
 // load receives an upload, and returns when it is durable on all its replicas. After an error, some may have it.
@@ -136,8 +200,13 @@ func (a *Admin) load(ctx context.Context, r report.LoadRequest) (_ report.Empty,
 	if err != nil {
 		return report.Empty{}, err
 	}
+	x := &load{name: uploadName(r.Load), loadSpec: loadSpec{keyspace: r.Keyspace, table: r.Table, staged: r.Staged,
+		version: r.Version, bringBackDeleted: r.BringBackDeleted}}
 	if err = a.receive(in, r); err == nil {
-		err = a.distribute(ctx, in, t, r)
+		err = a.add(ctx, x, in.Staging(), func() error { return a.opts.Store.Ingest(ctx, in) })
+	}
+	if x.began && r.Load == "" { // the client will not end it
+		err = errors.Join(err, a.endLoad(ctx, t, x.name))
 	}
 	return report.Empty{}, errors.Join(err, in.Discard())
 }
@@ -160,46 +229,170 @@ func (a *Admin) receive(in *store.Incoming, r report.LoadRequest) error {
 	if err != nil {
 		return report.Errorf(report.Conflict, "cannot receive the SSTable: %v", err)
 	}
+	return checkReceived(in)
+}
+
+// checkReceived validates SSTables that were streamed. An IncomingFile has already verified their checksums.
+func checkReceived(in *store.Incoming) error {
+	if err := in.Staging().Check(transfer.ImportOptions{NoVerify: true}); err != nil {
+		return report.Errorf(report.Invalid, "%v", err)
+	}
 	return nil
 }
 
-// distribute has each replica add its share of a staged upload to table t.
-func (a *Admin) distribute(ctx context.Context, in *store.Incoming, t *schema.Table, r report.LoadRequest) error {
-	// The replicas are chosen only now, because the upload may have taken long.
-	l, err := a.loadTarget(ctx, r.Keyspace, r.Table, r.Staged, 0, r.BringBackDeleted)
-	if err = cmp.Or(err, a.checkVersion(t, r.Version)); err != nil {
-		return err
+// route says where staged SSTables go. Without nodes, they stay on this node.
+type route struct {
+	loadTarget
+	nodes  []*meta.Node
+	ranges [][]token.Range // of each node
+}
+
+// route checks staged SSTables and chooses their replicas, as of the current metadata.
+func (a *Admin) route(ctx context.Context, x *load, staged *transfer.Staging) (to route, err error) {
+	if to.loadTarget, err = a.loadTarget(ctx, x.loadSpec, 0); err != nil {
+		return to, err
 	}
-	nodes, ranges, err := a.replicas(l)
+	if err := a.checkData(to.loadTarget, staged); err != nil {
+		return to, err
+	}
+	if x.keepsOwned {
+		if isNodeLocal(to.placement) {
+			return to, nil
+		}
+		// The SSTables stay or go together. If those with the rows were sent and one with their tombstones stayed, the
+		// other replicas would show deleted rows.
+		owned, err := staged.Within(movement.Owned(to.placement, a.opts.Members.Self()))
+		if owned || err != nil {
+			return to, err
+		}
+	}
+	to.nodes, to.ranges, err = a.replicas(to.loadTarget)
+	return to, err
+}
+
+// add adds staged SSTables to their table. ingest adds all of them to this node's store. After an error, some replicas
+// may have them.
+func (a *Admin) add(ctx context.Context, x *load, staged *transfer.Staging, ingest func() error) error {
+	// The checks come first, so that a load that is refused does not suspend purging.
+	to, err := a.route(ctx, x, staged)
 	if err != nil {
 		return err
 	}
-	if err := in.Check(l.options); err != nil {
-		return report.Errorf(report.Invalid, "%v", err)
-	}
-	exports, err := in.Split(ctx, ranges)
-	if err != nil {
+	if err := a.beginLoad(ctx, x, to.def); err != nil {
 		return err
 	}
-	self, keep := a.opts.Members.Self(), false
-	request := report.LoadFetchRequest{Keyspace: r.Keyspace, Table: r.Table, Version: r.Version, Staged: r.Staged,
-		BringBackDeleted: r.BringBackDeleted, Epoch: uint64(l.state.Epoch), From: self.String()}
+	// Each replica waits for the epoch of the route before it adds anything, so that epoch must include the load.
+	if to.state != a.opts.Metadata.State() {
+		if to, err = a.route(ctx, x, staged); err != nil {
+			return err
+		}
+	}
+	if to.nodes != nil {
+		keep, err := a.distribute(ctx, to, staged)
+		if err != nil || !keep {
+			return err
+		}
+	}
+	return a.ingestLoaded(to.loadTarget, staged, ingest)
+}
+
+// beginLoad records a load in the metadata, unless that was done recently. This node has applied it on return.
+func (a *Admin) beginLoad(ctx context.Context, x *load, t *schema.Table) error {
+	s, now := a.opts.Metadata.State(), a.opts.Clock.Now().Unix()
+	if !s.RecordsLoads(t) {
+		return nil
+	}
+	if known := s.LoadsOf(t.ID).Find(x.name); known == nil || now-known.Active >= activeSeconds {
+		if _, err := a.opts.Metadata.Commit(ctx, meta.BeginLoad{Table: t.ID, Name: x.name, Now: now}); err != nil {
+			return report.Errorf(report.Conflict, "cannot record the load into table %s: %v", t.QualifiedName(), err)
+		}
+	}
+	x.began = true
+	return nil
+}
+
+// endLoad ends the load with a name, or all loads of the table if that is empty.
+func (a *Admin) endLoad(ctx context.Context, t *schema.Table, name string) error {
+	if s := a.opts.Members.State(); !s.RecordsLoads(t) && s.LoadsOf(t.ID) == nil {
+		return nil
+	}
+	end := meta.EndLoad{Table: t.ID, Name: name, Now: a.opts.Clock.Now().Unix()}
+	if _, err := a.opts.Metadata.Commit(ctx, end); err != nil {
+		return report.Errorf(report.Conflict, "cannot record the end of the load into table %s, which purges no "+
+			"tombstones until you run %s: %v", t.QualifiedName(), endLoadCommand(t), err)
+	}
+	return nil
+}
+
+func endLoadCommand(t *schema.Table) string { return "ctl endload " + t.Keyspace + " " + t.Name }
+
+// endLoads serves the end of ctl load, and ctl endload.
+func (a *Admin) endLoads(ctx context.Context, r report.LoadEndRequest) (report.Empty, error) {
+	t, err := a.oneTable(r.Keyspace, r.Table)
+	if err != nil {
+		return report.Empty{}, err
+	}
+	if r.Load == "" {
+		return report.Empty{}, a.endLoad(ctx, t, "")
+	}
+	return report.Empty{}, a.endLoad(ctx, t, uploadName(r.Load))
+}
+
+// Controllers returns the controllers that finish loads.
+func (a *Admin) Controllers() []job.Controller {
+	isIdle := func(s *meta.State) bool { return s.NextResumption() == meta.Never }
+	return []job.Controller{
+		{Kind: "offline restore", OnNode: a.completeRestores},
+		{Kind: "resume purging", OnLeader: a.resumePurging, Interval: resumeInterval, Idle: isIdle},
+	}
+}
+
+// resumePurging records that the grace period after a load has passed.
+func (a *Admin) resumePurging(ctx context.Context, s *meta.State) error {
+	now := a.opts.Clock.Now().Unix()
+	if now < s.NextResumption() {
+		return nil
+	}
+	_, err := a.opts.Metadata.Commit(ctx, meta.ResumePurging{Now: now})
+	return err
+}
+
+// abandonedLoads returns the names of a table's loads that have neither ended nor been active recently.
+func (a *Admin) abandonedLoads(t *schema.Table) (names []string) {
+	loads := a.opts.Members.State().LoadsOf(t.ID)
+	if loads == nil {
+		return nil
+	}
+	for _, l := range loads.Running {
+		if a.opts.Clock.Now().Unix()-l.Active > abandonedSeconds {
+			names = append(names, l.Name)
+		}
+	}
+	return names
+}
+
+// distribute has each replica fetch and add its share of staged SSTables. If this node replicates everything, it does
+// not stream a copy to itself. keep then tells the caller to ingest the staged SSTables.
+func (a *Admin) distribute(ctx context.Context, to route, staged *transfer.Staging) (keep bool, err error) {
+	exports, err := staged.Split(ctx, to.ranges)
+	if err != nil {
+		return false, err
+	}
+	self := a.opts.Members.Self()
+	request := report.LoadFetchRequest{Keyspace: to.keyspace, Table: to.table, Version: to.version, Staged: to.staged,
+		BringBackDeleted: to.bringBackDeleted, Epoch: uint64(to.planned), From: self.String()}
 	group, fetching := errgroup.WithContext(ctx)
 	group.SetLimit(fetchesMax)
-	for i, n := range nodes {
-		// If this node replicates everything, it keeps the staged SSTable instead of streaming a copy to itself.
-		whole := n.HostID == self && len(token.Complement(ranges[i])) == 0
+	for i, n := range to.nodes {
+		whole := n.HostID == self && len(token.Complement(to.ranges[i])) == 0
 		keep = keep || whole
 		if whole || len(exports[i].Files) == 0 {
 			exports[i].Close()
 			continue
 		}
-		group.Go(func() error { return a.send(fetching, n, l.state.Node(self), exports[i], request) })
+		group.Go(func() error { return a.send(fetching, n, to.state.Node(self), exports[i], request) })
 	}
-	if err := group.Wait(); err != nil || !keep {
-		return err
-	}
-	return a.ingestLoaded(ctx, in, l, r.Version)
+	return keep, group.Wait()
 }
 
 // send has a replica fetch an export, and closes that. It fails if the replica goes down.
@@ -236,7 +429,9 @@ func (a *Admin) send(ctx context.Context, to, self *meta.Node, x *transfer.Expor
 
 // fetchLoad streams this replica's share of an upload from the node that has staged it.
 func (a *Admin) fetchLoad(ctx context.Context, r report.LoadFetchRequest) (report.Empty, error) {
-	l, err := a.loadTarget(ctx, r.Keyspace, r.Table, r.Staged, meta.Epoch(r.Epoch), r.BringBackDeleted)
+	spec := loadSpec{keyspace: r.Keyspace, table: r.Table, staged: r.Staged, version: r.Version,
+		bringBackDeleted: r.BringBackDeleted}
+	l, err := a.loadTarget(ctx, spec, meta.Epoch(r.Epoch))
 	if err != nil {
 		return report.Empty{}, err
 	}
@@ -245,16 +440,39 @@ func (a *Admin) fetchLoad(ctx context.Context, r report.LoadFetchRequest) (repor
 		return report.Empty{}, errReplicasChanged()
 	}
 	return report.Empty{}, a.opts.Stream.Fetch(ctx, stream.Copy{
-		From: wire.Target{ID: from.HostID, Addr: from.Broadcast}, Session: r.Session, Table: l.table, Ranges: owned,
+		From: wire.Target{ID: from.HostID, Addr: from.Broadcast}, Session: r.Session, Table: l.def, Ranges: owned,
 		Operation: stream.Load, FailIfFull: true,
-		Ingest: func(in *store.Incoming) error { return a.ingestLoaded(ctx, in, l, r.Version) },
+		Ingest: func(in *store.Incoming) error {
+			if err := checkReceived(in); err != nil {
+				return err
+			}
+			return a.ingestLoaded(l, in.Staging(), func() error { return a.opts.Store.Ingest(ctx, in) })
+		},
 	}, nil, nil)
 }
 
-// ingestLoaded adds a staged upload to its table. The store rejects it if the table is truncated after the check here.
-func (a *Admin) ingestLoaded(ctx context.Context, in *store.Incoming, l loadTarget, version string) error {
-	if err := cmp.Or(a.checkVersion(l.table, version), in.Check(l.options)); err != nil {
+// ingestLoaded adds staged SSTables to this node's table by calling ingest. The store rejects them if the table is
+// truncated after the check here. It fails if the replicas have changed since they were chosen.
+func (a *Admin) ingestLoaded(l loadTarget, staged *transfer.Staging, ingest func() error) error {
+	if err := a.checkData(l, staged); err != nil {
 		return err
 	}
-	return l.options.Admit(func() error { return a.opts.Store.Ingest(ctx, in) })
+	err := a.opts.Replica.AsWrite(l.planned, func() error {
+		// The table may have got a view meanwhile. If it gets one after this check, the build waits for AsWrite.
+		t, err := a.loadTable(l.keyspace, l.table, l.staged)
+		if err != nil {
+			return err
+		}
+		// Without the suspension, a compaction could purge these tombstones at once.
+		s := a.opts.Metadata.State()
+		if s.RecordsLoads(t) && !s.PurgingSuspended(t.ID) {
+			return report.Errorf(report.Conflict, "the load into table %s is not recorded, or was ended: run the "+
+				"command again", t.QualifiedName())
+		}
+		return ingest()
+	})
+	if err != nil && replica.ReasonOf(err) == replica.ReasonStale {
+		return errReplicasChanged()
+	}
+	return err
 }

@@ -39,6 +39,7 @@ type Options struct {
 	Jobs     *job.Runner
 	Settings *liveconfig.Settings
 	History  *CompactionHistory
+	Restores *Restores
 	Coord    *coord.Coordinator
 	Metadata meta.Committer
 	Rand     func([]byte)
@@ -75,6 +76,7 @@ func (a *Admin) Handlers() operation.Handlers {
 		operation.LoadPlan.By(a.planLoad),
 		operation.Load.By(a.load),
 		operation.LoadFetch.By(a.fetchLoad),
+		operation.LoadEnd.By(a.endLoads),
 		operation.LoadStage.By(a.stage),
 		operation.TableStats.By(a.tableStats),
 		operation.TableTroubles.By(a.troubles),

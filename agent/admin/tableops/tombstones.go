@@ -32,7 +32,9 @@ const (
 func (a *Admin) UnderTombstonePressure() (out []*schema.Table) {
 	state := a.opts.Members.State()
 	for _, info := range a.opts.Store.Tables() {
-		if t := info.Table; state.GCMode(t) == schema.GCRepair && a.repairWouldRelieve(t) {
+		t := info.Table
+		isLoading := state.LoadsOf(t.ID).Open(a.opts.Clock.Now().Unix()) // no repair would release anything
+		if state.GCMode(t) == schema.GCRepair && !isLoading && a.repairWouldRelieve(t) {
 			out = append(out, t)
 		}
 	}
@@ -96,6 +98,8 @@ func (a *Admin) horizonHold(state *meta.State, t *schema.Table, r *store.Retenti
 	case r.Receiving:
 		return report.Hold{Why: "SSTables that are being streamed or imported may have the deleted rows",
 			Until: "the transfer ends", Release: "none; ctl netstats shows the progress"}
+	case mode != schema.GCDisabled && state.PurgingSuspended(t.ID):
+		return loadHold(state, t)
 	case mode == schema.GCRepair && !repaired:
 		return a.repairHold(state, t, r.Horizon)
 	case mode == schema.GCDisabled:
@@ -115,6 +119,24 @@ func (a *Admin) horizonHold(state *meta.State, t *schema.Table, r *store.Retenti
 	h.After = h.After.UTC()
 	h.Until = h.After.Format(time.RFC3339)
 	return h
+}
+
+// loadHold explains when a table whose purging is suspended by a load resumes it.
+func loadHold(state *meta.State, t *schema.Table) report.Hold {
+	loads := state.LoadsOf(t.ID)
+	if len(loads.Running) > 0 {
+		return report.Hold{Why: "an unfinished load (" + loads.Running[0].Name + ") may add the deleted rows",
+			Until: "that load and its grace period end", Release: "finish the load, or run " + endLoadCommand(t)}
+	}
+	if at := state.ResumesAt(loads); at != meta.Never {
+		after := time.Unix(at, 0).UTC()
+		return report.Hold{Why: "SSTables were loaded, and a further command may add the deleted rows", After: after,
+			Until: after.Format(time.RFC3339), Release: command("compact", t) + " after that time"}
+	}
+	after := time.Unix(loads.Until, 0).UTC()
+	return report.Hold{Why: "SSTables were loaded, and a repair must confirm that all replicas have their deletes",
+		After: after, Until: "a repair of all ranges that starts after " + after.Format(time.RFC3339),
+		Release: command("repair", t) + " after that time"}
 }
 
 // lowerGrace returns the statement that makes a table with the given tombstone_gc mode purge sooner.
@@ -262,7 +284,9 @@ func (a *Admin) troubles(context.Context, report.Empty) (report.TableTroubles, e
 		if n := len(f.Sizes); large > 0 && n > 0 && f.Sizes[n-1].Begin > large {
 			one.LargePartitionBytes = f.Sizes[n-1].Begin
 		}
-		if one.Retention.HeavyRead != nil || one.Retention.WastesSpace || one.LargePartitionBytes > 0 {
+		one.AbandonedLoads = a.abandonedLoads(f.Table)
+		hasGarbage := one.Retention.HeavyRead != nil || one.Retention.WastesSpace
+		if hasGarbage || one.LargePartitionBytes > 0 || len(one.AbandonedLoads) > 0 {
 			out.Tables = append(out.Tables, one)
 		}
 	}

@@ -285,6 +285,8 @@ var (
 		"Send an excerpt of an SSTable to its replicas, and wait until all have it.", within(loadDeadline))
 	LoadFetch = step[report.LoadFetchRequest, report.Empty](Administer, "load_fetch", "/load/fetch",
 		"Fetch this replica's share of an excerpt (used by the node that received it).", within(time.Hour))
+	LoadEnd = change[report.LoadEndRequest, report.Empty](Administer, "endload", "/load/end",
+		"End a load, so that its table can purge tombstones again.")
 	LoadStage = change[report.LoadStageRequest, report.Empty](Administer, "load_stage", "/load/stage",
 		"Create, empty or publish hidden copies of tables (used by ctl migrate).", within(flushDeadline))
 	CheckSchema = step[report.SchemaCheckRequest, report.SchemaCheck](Administer, "check_schema", "/schema/check",

@@ -17,6 +17,8 @@ type LoadPlan struct {
 	Version string `json:"version"`
 	// Schema is the table's definition in CBOR, for which the client converts SSTables of other formats.
 	Schema []byte `json:"schema"`
+	// Recorded asks the client to set LoadRequest.Load, and to send a LoadEndRequest after its last upload.
+	Recorded bool `json:"recorded,omitempty"`
 }
 
 // LoadRequest uploads all or part of an SSTable, for the node to pass on to the replicas.
@@ -27,8 +29,18 @@ type LoadRequest struct {
 	BringBackDeleted bool   `json:"bring_back_deleted,omitempty"` // see ImportRequest
 	Staged           bool   `json:"staged,omitempty"`             // as in the LoadPlanRequest
 	Bytes            int64  `json:"bytes"`                        // the size of Body
+	// Load is a name of up to 64 bytes that all uploads of one load share, also when it is resumed. The table purges no
+	// tombstones until that load is ended. Without a name, the upload is a load of its own.
+	Load string `json:"load,omitempty"`
 	// Body is an excerpt; see docs/format/excerpt.md.
 	Body io.Reader `json:"-"`
+}
+
+// LoadEndRequest ends loads into a table.
+type LoadEndRequest struct {
+	Keyspace string `json:"keyspace"`
+	Table    string `json:"table"`
+	Load     string `json:"load,omitempty"` // from the LoadRequest; if empty, all loads, imports and restores end
 }
 
 // LoadFetchRequest makes a replica fetch its share of an upload from the node that received it.

@@ -38,7 +38,8 @@ func (h *Hold) String() string {
 	return "The node keeps " + h.What + " until " + h.Until + ", because " + h.Why + "."
 }
 
-// TableTrouble is a table that suffers from tombstones, expired SSTables or large partitions on one node.
+// TableTrouble is a table that suffers from tombstones, expired SSTables, large partitions or an abandoned load on one
+// node.
 type TableTrouble struct {
 	Keyspace  string    `json:"keyspace"`
 	Table     string    `json:"table"`
@@ -46,6 +47,8 @@ type TableTrouble struct {
 	// LargePartitionBytes is the approximate size of the largest partition in one SSTable if that is above
 	// compaction_large_partition_warning_threshold, and otherwise 0.
 	LargePartitionBytes int64 `json:"large_partition_bytes,omitempty"`
+	// AbandonedLoads names the loads that have neither ended nor been active in the last hour.
+	AbandonedLoads []string `json:"abandoned_loads,omitempty"`
 }
 
 // TableTroubles lists the user tables of a node that need attention.

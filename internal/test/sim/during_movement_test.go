@@ -51,7 +51,7 @@ func TestImportWhileDataMoves(t *testing.T) {
 		early := admin[report.Job](r, first, "/import", request)
 		r.addSlowly()
 		first.Hold()
-		r.awaitJob(first, early, "the replicas changed")
+		r.awaitJob(first, early, "cannot import into table large.restored while its data moves")
 		r.awaitJob(first, admin[report.Job](r, first, "/import", request),
 			"cannot import into table large.restored while its data moves")
 		r.adminContains(first, "/refresh", `{"keyspace": "large", "table": "restored"}`,

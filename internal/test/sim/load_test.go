@@ -17,7 +17,6 @@ import (
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/test/testenv"
-	"helenus/internal/token"
 	"helenus/internal/vfs"
 	"helenus/internal/vfs/vfstest"
 )
@@ -77,6 +76,9 @@ func (l *loading) start() (wait func(words string) load.Progress) {
 		loader.Node = operation.Handlers{
 			operation.LoadPlan.By(func(ctx context.Context, r report.LoadPlanRequest) (report.LoadPlan, error) {
 				return operation.LoadPlan.Ask(ctx, node, r)
+			}),
+			operation.LoadEnd.By(func(ctx context.Context, r report.LoadEndRequest) (report.Empty, error) {
+				return operation.LoadEnd.Ask(ctx, node, r)
 			}),
 			operation.Load.By(func(ctx context.Context, r report.LoadRequest) (report.Empty, error) {
 				if l.beforeUpload != nil {
@@ -195,7 +197,7 @@ func TestLoadOfOldRows(t *testing.T) {
 		l.jumpUntilRepaired(month)
 		if !l.RunUntil(5*time.Minute, func() bool {
 			s := l.nodes[0].State()
-			return s.ImportableFrom(s.Schema.Find("ks", "copy")).Least(token.Whole()) > 0
+			return s.ImportableFrom(s.Schema.Find("ks", "copy"), l.nodes[0].Now().Unix()) > 0
 		}) {
 			l.Errorf("the table purges no tombstones")
 		}

@@ -102,8 +102,8 @@ type feature struct {
 }
 
 // ownCommands are the commands of package nodetool that Cassandra does not have.
-var ownCommands = strings.Fields(`cert completion config datacenter dumpfullquerylog help invalidatecache jobs
-	join-token metadata movement replication verifyview`)
+var ownCommands = strings.Fields(`cert completion config datacenter dumpfullquerylog endload help invalidatecache
+	jobs join-token metadata movement replication verifyview`)
 
 // nodetoolFeatures lists all commands and their flags, except the flags that select nodes.
 func nodetoolFeatures() (out []feature) {

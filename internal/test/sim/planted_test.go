@@ -221,6 +221,28 @@ var plants = []plant{
 		"internal/test/sim:^TestTombstonePressureWaitsForGrace$",
 		[]edit{{"agent/admin/tableops/tombstones.go", "heavyReads && repaired.Retained < r.Retained", "heavyReads"}},
 	},
+	{
+		"a load does not suspend purging",
+		"tombstones 8",
+		"internal/test/sim:^TestRestore(OfOldTombstones|BySeveralCommands)$",
+		[]edit{
+			{
+				"internal/meta/purge.go",
+				"if s.PurgingSuspended(t.ID) {\n\t\treturn token",
+				"if false {\n\t\treturn token",
+			},
+			{"internal/meta/purgecheck.go", "case isLoading, t.Staged,", "case isLoading && false, t.Staged,"},
+		},
+	},
+	{"an import keeps the rows of other nodes", "tombstones 8",
+		"internal/test/sim:^Test(ImportAfterRingChange|RefreshOfAnotherNode)$",
+		[]edit{{"agent/admin/tableops/load.go", "if owned || err != nil {", "if owned || true {"}}},
+	{"loads of any age are accepted", "tombstones 9", "internal/test/sim:^TestOldSnapshotIsRefusedInEveryMode$",
+		[]edit{{"agent/admin/tableops/load.go", "if l.bringBackDeleted {", "if true {"}}},
+	{"an offline restore is no load", "tombstones 8", "internal/test/sim:^TestOfflineRestoreIsALoad$",
+		[]edit{{"agent/store.go", "c.restores.Add(c.member.Log.State(), tables)", "c.restores.Add(nil, nil)"}}},
+	{"an offline restore purges until it is recorded", "tombstones 8", "internal/test/sim:^TestOfflineRestoreIsALoad$",
+		[]edit{{"agent/store.go", "if c.restores.Has(t.ID) {", "if false {"}}},
 	{"a purged tombstone counts as lost", "tombstones", "agent/repair:^TestReplicasDisagreeAboutPurging$",
 		[]edit{{"agent/repair/validate.go", "state.MayBePurgedBefore(", "state.GCBefore("}}},
 	{"repair times in the future count", "clocks", "internal/test/sim:^TestClockJumps$", []edit{

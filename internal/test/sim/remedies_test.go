@@ -92,25 +92,6 @@ func (r *testCluster) putFiles(n *Node, files map[string][]byte) {
 	}
 }
 
-// After the ring has grown, an import would leave rows on nodes that no longer replicate them.
-func TestImportAfterRingChangeNamesLoad(t *testing.T) {
-	inLoading(t, Layout{Nodes: 1}, func(l *loading) {
-		first := l.nodes[0]
-		l.add()
-		l.awaitStable(time.Minute)
-		l.restart(l.nodes...)
-		id := first.State().Schema.Find("ks", "r").ID
-		request := report.ImportRequest{Keyspace: "ks", Table: "copy", Copy: true,
-			Directories: []string{fmt.Sprintf("/data/ks/r-%x/snapshots/kept", id[:])}}
-		for _, request.AnyTokens = range []bool{true, false} {
-			l.runJob(first, "/import", jsonOf(request), "ctl load")
-		}
-		l.wantsKeys("ks.copy", helenus.All, 0)
-		l.start()("")
-		l.wantsKeys("ks.copy", helenus.All, len(l.keys))
-	})
-}
-
 func TestJoinWithoutBootstrap(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 1}, func(r *testCluster) {
 		const rows = 20
