@@ -79,6 +79,7 @@ func openDataPath(r *platform.Resources, c *cluster.Cluster, s storage, opened *
 		Store:           d.store,
 		Replica:         d.replica,
 		TruncateTimeout: func() time.Duration { return r.Settings.Config().Timeouts.Truncate },
+		Now:             c.Clock.Now,
 		FS:              r.FS,
 		File:            r.MetadataDir() + "/truncated",
 		Log:             r.Log,

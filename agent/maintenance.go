@@ -91,6 +91,7 @@ func newMaintenance(r *platform.Resources, c *cluster.Cluster, d *dataPath, serv
 		Gossip:   c.Gossip,
 		Wire:     c.Wire,
 		Store:    d.store,
+		Disks:    r.Disks,
 		Coord:    d.coord,
 		Stream:   m.stream,
 		Mover:    m.mover,

@@ -36,7 +36,8 @@ func (m *Mover) copyStep(ctx context.Context, s *meta.State) error {
 	// The release of a donor changes the sources. The next call resumes with them.
 	began, released := s.Movement.CopyEpoch(), len(s.Movement.Released)
 	ctx, cancel := m.contextWhile(ctx, func(s *meta.State) bool {
-		return s.Movement != nil && s.Movement.CopyEpoch() == began && len(s.Movement.Released) == released
+		runs := s.Movement != nil && s.Movement.Phase != meta.Returning
+		return runs && s.Movement.CopyEpoch() == began && len(s.Movement.Released) == released
 	})
 	defer cancel()
 	m.progress.begin()

@@ -1,7 +1,9 @@
 package movement
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
@@ -22,6 +24,9 @@ const (
 	// every replica has confirmed.
 	stragglerTime  = 10 * time.Second
 	confirmTimeout = 5 * time.Second
+	// deadJoinTime is how long a joining node may be down while it copies. Until its movement is aborted, it counts
+	// against the consistency level of writes, and blocks all other topology changes.
+	deadJoinTime = 10 * time.Minute
 )
 
 // leaderState is the volatile state of the metadata leader. A new leader starts with an empty one.
@@ -35,6 +40,8 @@ type leaderState struct {
 	settled time.Time // when waiting last changed
 	held    string    // the last logged reason why they cannot join
 	blocked string    // the last logged reason why altered keyspaces cannot move
+	// downSince holds the joining nodes that are down and have not finished copying.
+	downSince map[helenus.HostID]time.Time
 }
 
 // leaderStep begins and advances movements. It runs on the metadata leader.
@@ -47,7 +54,35 @@ func (m *Mover) leaderStep(ctx context.Context, s *meta.State) error {
 		m.finish(ctx, s)
 	default:
 		m.skipDeadSystemReceivers(ctx, s)
+		return m.abortDeadJoin(ctx, s)
 	}
+	return nil
+}
+
+// abortDeadJoin aborts the movement in s, which is copying, once it has waited deadJoinTime for a dead joining node.
+func (m *Mover) abortDeadJoin(ctx context.Context, s *meta.State) error {
+	downSince := map[helenus.HostID]time.Time{}
+	var overdue []*meta.Node
+	for _, id := range s.Movement.Waits {
+		n := s.Node(id)
+		if n.State != ring.Joining || m.opts.Members.Alive(id) {
+			continue
+		}
+		downSince[id] = cmp.Or(m.leader.downSince[id], time.Now())
+		if time.Since(downSince[id]) >= deadJoinTime {
+			overdue = append(overdue, n)
+		}
+	}
+	m.leader.downSince = downSince
+	dead, err := m.opts.Members.Dead(ctx, overdue...)
+	if err != nil || len(dead) == 0 {
+		return err
+	}
+	if err := m.abort(ctx, s); err != nil {
+		return fmt.Errorf("abort the join of %s, which is dead: %w", addressList(s, dead), err)
+	}
+	m.opts.Log.Warn("aborted a movement whose joining nodes are dead", "movement", s.Movement.Began,
+		"nodes", addressList(s, dead), "down_for", deadJoinTime)
 	return nil
 }
 
@@ -199,6 +234,9 @@ func (m *Mover) finish(ctx context.Context, s *meta.State) {
 	if len(m.handingOff(s)) > 0 {
 		return
 	}
+	if len(m.Returned(s)) > 0 {
+		return
+	}
 	if c.enough.IsZero() {
 		c.enough = time.Now()
 	}
@@ -212,6 +250,22 @@ func (m *Mover) finish(ctx context.Context, s *meta.State) {
 		ctx.Err() == nil {
 		m.opts.Log.Info("cannot end movement, retrying", "movement", s.Movement.Began, "reason", err)
 	}
+}
+
+// Returned lists the nodes that the movement in s is about to replace, although they are up again. A replaced node is
+// not a donor, so the movement does not end until an operator has chosen: stopping the node discards the writes that
+// only it has, and an abort keeps them.
+func (m *Mover) Returned(s *meta.State) (hosts []helenus.HostID) {
+	if s.Movement == nil || s.Movement.Phase != meta.Switched {
+		return nil
+	}
+	for _, n := range s.Nodes {
+		replaces := s.Node(n.Replaces) != nil && s.Movement.Changes(n.HostID)
+		if replaces && m.opts.Members.Alive(n.Replaces) {
+			hosts = append(hosts, n.Replaces)
+		}
+	}
+	return hosts
 }
 
 // confirm asks the live nodes to confirm the current phase, skipping those that have already done so. It adds each node

@@ -55,6 +55,7 @@ func (w world) key() string {
 	}
 	if m := w.state.Movement; m != nil {
 		fmt.Fprint(&b, m.Phase, m.Nodes, m.Waits, m.Lost, m.Donors, m.Released)
+		fmt.Fprint(&b, m.Restarted != 0 && w.state.ReadersEpoch >= m.Began) // decides how an abort begins
 	}
 	return b.String()
 }
@@ -267,6 +268,7 @@ func (l liveness) explore(first world) []*vertex {
 			steps = slices.Insert(steps, 0, next)
 		}
 		for _, next := range slices.Concat(steps, l.disturbances(v.world)) {
+			l.checkDelayedAbort(v.world, next)
 			key := next.key()
 			if known[key] == nil {
 				known[key] = &vertex{world: next}
@@ -279,6 +281,24 @@ func (l liveness) explore(first world) []*vertex {
 		}
 	}
 	return all
+}
+
+// checkDelayedAbort checks an abort that is planned in one world and committed after the next step. If it still takes
+// effect, that step must not have changed whether it is allowed, or what must be copied first.
+func (l liveness) checkDelayedAbort(planned, next world) {
+	was, is := planned.state, next.state
+	alive := nodeSet((^planned.lost).hasHost)
+	if was.Movement == nil || is == was || mayAbort(was, alive) != nil {
+		return
+	}
+	aborted, err := meta.Apply(is, was.Planned(meta.AbortMovement{Movement: was.Movement.Began}))
+	if err != nil || aborted == is {
+		return
+	}
+	copies := func(s *meta.State) effect { return world{}.salvaged(salvages(s, true, alive)).effect }
+	if mayAbort(is, alive) != nil || copies(is) != copies(was) {
+		l.fail(next, "an abort that was planned before the last step takes effect")
+	}
 }
 
 // checkRecovery follows ctl assassinate and the automatic steps from a world to their end.

@@ -19,30 +19,31 @@ import (
 
 // rules selects deliberate violations of the protocol. The zero value is the correct protocol.
 type rules struct {
-	noWriteFence  bool // replicas accept writes routed before their writers changed
-	noReadFence   bool // replicas serve reads routed before their readers changed
-	ownPassFence  bool // node A's local writes bypass the fence
-	behind        bool // a node serves requests with epochs that it does not know yet
-	forgets       bool // a restarted node serves before it has its metadata
-	keepResponses bool // a rerouted write keeps its earlier responses
-	oneLevel      bool // a write must reach its level among the readers only
-	anyReplicas   bool // a quorum of any old and new replicas is enough for a write
-	exportAtOnce  bool // sources stream before they have confirmed the epoch
-	noDrain       bool // confirmations do not wait for requests in flight
-	noFlush       bool // sources stream without flushing
-	anySource     bool // data of any one replica is enough
-	localSources  bool // a copy never needs another datacenter
-	localConfirms bool // nor does the end of a phase
-	noDonors      bool // a replica gives up a range without streaming it, if quorums do not need that
-	noRelay       bool // a replica in only one ring updates views without relaying the base write
-	oldFiles      bool // a movement reuses the data streamed for an aborted one
-	firstCopied   bool // reads change when the first node has its data
-	noSwitched    bool // there is no phase in which the old replicas still get writes
-	oldGetNothing bool // or they get none in it
-	endAtOnce     bool // the phase ends without confirmations
-	abortAtOnce   bool // an abort goes back to the old replicas in one step
-	deleteEarly   bool // data is deleted as soon as it is no longer read
-	deleteUnder   bool // data is deleted while reads are in flight
+	noWriteFence   bool // replicas accept writes routed before their writers changed
+	noReadFence    bool // replicas serve reads routed before their readers changed
+	ownPassFence   bool // node A's local writes bypass the fence
+	behind         bool // a node serves requests with epochs that it does not know yet
+	forgets        bool // a restarted node serves before it has its metadata
+	keepResponses  bool // a rerouted write keeps its earlier responses
+	oneLevel       bool // a write must reach its level among the readers only
+	anyReplicas    bool // a quorum of any old and new replicas is enough for a write
+	exportAtOnce   bool // sources stream before they have confirmed the epoch
+	noDrain        bool // confirmations do not wait for requests in flight
+	noFlush        bool // sources stream without flushing
+	anySource      bool // data of any one replica is enough
+	localSources   bool // a copy never needs another datacenter
+	localConfirms  bool // nor does the end of a phase
+	noDonors       bool // a replica gives up a range without streaming it, if quorums do not need that
+	noRelay        bool // a replica in only one ring updates views without relaying the base write
+	oldFiles       bool // a movement reuses the data streamed for an aborted one
+	firstCopied    bool // reads change when the first node has its data
+	noSwitched     bool // there is no phase in which the old replicas still get writes
+	oldGetNothing  bool // or they get none in it
+	endAtOnce      bool // the phase ends without confirmations
+	abortAtOnce    bool // an abort goes back to the old replicas in one step
+	restartForgets bool // so does one that follows a restart, even if reads had switched before
+	deleteEarly    bool // data is deleted as soon as it is no longer read
+	deleteUnder    bool // data is deleted while reads are in flight
 }
 
 // scene is a sequence of movements on nodes with the tokens 100, 200, ..., and limits on aborts and lost nodes.
@@ -55,6 +56,9 @@ type scene struct {
 	view           bool // the table has a view, and the write is never acknowledged
 	moves          [][]meta.Change
 	aborts, losses int
+	// restartWithout lists dead nodes that a forced command may remove once reads have switched, which restarts the
+	// movement. They must not be replicas of the key.
+	restartWithout []helenus.HostID
 	long           bool // runs only with HELENUS_SOAK
 }
 
@@ -211,8 +215,8 @@ func (s *search) move(m moment, emit emit) {
 	follow := func(id int, change func(*moment)) {
 		t := m
 		t.head = uint8(id)
-		// streamed data belongs to its movement
-		if (s.entries[id].state.Movement == nil) != (e.state.Movement == nil) {
+		// streamed data belongs to its movement, and is streamed again after a restart
+		if id == e.restart || (s.entries[id].state.Movement == nil) != (e.state.Movement == nil) {
 			t.sent = [nodesMax]set{}
 			t.files = 0
 			t.gone = 0
@@ -228,6 +232,9 @@ func (s *search) move(m moment, emit emit) {
 	if e.abort != 0 {
 		follow(e.abort, nil)
 	}
+	if e.restart != 0 {
+		follow(e.restart, nil)
+	}
 	if e.end != 0 {
 		confirmed := set(0)
 		for n := range nodesMax {
@@ -241,7 +248,7 @@ func (s *search) move(m moment, emit emit) {
 	}
 	for i := range e.copies {
 		f := &e.copies[i]
-		if f.done == 0 || m.lost.has(f.to) || s.epoch(m.knows[f.to]) < e.state.Movement.Began {
+		if f.done == 0 || m.lost.has(f.to) || s.epoch(m.knows[f.to]) < e.state.Movement.CopyEpoch() {
 			continue
 		}
 		s.export(m, f, emit)
@@ -255,7 +262,7 @@ func (s *search) move(m moment, emit emit) {
 func (s *search) export(m moment, f *fetching, emit emit) {
 	for n := range nodesMax {
 		if !(f.sources &^ m.sent[f.to] &^ m.lost).has(n) ||
-			(!s.rules.exportAtOnce && !s.confirms(&m, n, s.entries[m.head].state.Movement.Began)) {
+			(!s.rules.exportAtOnce && !s.confirms(&m, n, s.entries[m.head].state.Movement.CopyEpoch())) {
 			continue
 		}
 		t := m
@@ -410,6 +417,9 @@ var (
 		remote: 1, moves: of2}
 	long = &scene{name: abort.name, nodes: 4, factor: 3, moves: one, aborts: 1, long: true}
 
+	restarted = &scene{name: "B takes the place of A, and a forced command may remove C", nodes: 3, factor: 1,
+		moves: of1, aborts: 1, restartWithout: []helenus.HostID{host(2)}}
+
 	fewer = &scene{name: "two replicas become one, at ONE", nodes: 2, factor: 2, writeOne: true,
 		moves: [][]meta.Change{factor(1)}, aborts: 1}
 	single = &scene{name: "C takes the place of B, one of two, at ONE", nodes: 3, factor: 2, writeOne: true, moves: of2}
@@ -445,7 +455,9 @@ func TestProtocol(t *testing.T) {
 		{name: "D takes the place of C, and one may be lost", nodes: 4, factor: 3, moves: one, losses: 1, long: true},
 		{name: "B leaves, and one may be lost", nodes: 4, factor: 3, moves: leave, losses: 1, long: true},
 		{name: "D takes the place of C and gives it back", nodes: 4, factor: 3, moves: again, long: true},
-		fewer, single, viewed,
+		fewer, single, viewed, restarted,
+		{name: "C takes the place of B, and a forced command may remove D", nodes: 4, factor: 2, moves: of2, aborts: 1,
+			restartWithout: []helenus.HostID{host(3)}, long: true},
 		{name: "three replicas become one, with a view", nodes: 3, factor: 3, writeOne: true, view: true,
 			moves: [][]meta.Change{factor(1)}},
 		{name: "C takes the place of B, with a view", nodes: 3, factor: 2, writeOne: true, view: true,
@@ -522,6 +534,7 @@ func TestRules(t *testing.T) {
 		{"phases: old replicas get no writes when they are not read", rules{oldGetNothing: true}, calm},
 		{"phases: a movement ends when all have their data", rules{noSwitched: true}, calm},
 		{"phases: an abort goes back to the old replicas at once", rules{abortAtOnce: true}, abort},
+		{"phases: a restart forgets that reads had switched", rules{restartForgets: true}, restarted},
 	} {
 		if without.scene.skip() {
 			continue

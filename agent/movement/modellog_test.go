@@ -55,8 +55,8 @@ type entry struct {
 	covered    [1 << nodesMax]bool // whether the phase may end when these nodes have confirmed it
 
 	// Indexes of the possible next entries, or 0. The nodes in clean must clean up before begin.
-	begin, end, abort int
-	clean             set
+	begin, end, abort, restart int
+	clean                      set
 }
 
 // fetching describes how one node copies the key.
@@ -259,11 +259,15 @@ func (h *history) expand(e *entry) {
 			end.moves--
 		}
 	}
+	if m.Phase != meta.Copying && m.Restarted == 0 && h.scene.restartWithout != nil {
+		h.expandRestart(e)
+	}
 	if m.Phase == meta.Returning || e.aborts == h.scene.aborts {
 		return
 	}
 	s := h.apply(e.state, meta.AbortMovement{Movement: m.Began})
-	if h.rules.abortAtOnce && s.Movement != nil {
+	atOnce := h.rules.abortAtOnce || (h.rules.restartForgets && m.Phase == meta.Copying)
+	if atOnce && s.Movement != nil {
 		s = h.apply(s, meta.EndMovement{Movement: s.ReadersEpoch})
 	}
 	abort := h.add(e, "epoch #a: the movement is aborted", s)
@@ -274,7 +278,14 @@ func (h *history) expand(e *entry) {
 	}
 }
 
-// expandRest begins the next movement. Nodes that do not receive the key finish copying immediately.
+// expandRestart sends a movement back to copying, as a forced command does.
+func (h *history) expandRestart(e *entry) {
+	s := h.apply(e.state, meta.AcceptLoss{Movement: e.state.Movement.Began, Leaving: h.scene.restartWithout})
+	next := h.add(e, "epoch #a: the movement is restarted", h.skipOtherCopies(s, false))
+	e.restart = int(next.path[len(next.path)-1])
+}
+
+// expandRest begins the next movement.
 func (h *history) expandRest(e *entry) {
 	begin := func(s *meta.State) *meta.State { return h.apply(s, h.scene.moves[e.moves]...) }
 	clean := e.state
@@ -288,25 +299,29 @@ func (h *history) expandRest(e *entry) {
 			s = h.apply(s, meta.Cleaned{Host: id, Epoch: s.Epoch})
 		}
 	}
-	s = begin(s)
-	began, copies := s.Movement.Began, map[helenus.HostID]bool{}
+	next := h.add(e, "epoch #a: a movement begins", h.skipOtherCopies(begin(s), h.rules.oldFiles && e.aborts > 0))
+	next.moves++
+	e.begin = int(next.path[len(next.path)-1])
+}
+
+// skipOtherCopies lets the nodes that do not receive the key finish copying immediately, or with all set, every node.
+func (h *history) skipOtherCopies(s *meta.State, all bool) *meta.State {
+	began, copies := s.Movement.CopyEpoch(), map[helenus.HostID]bool{}
 	for _, ks := range s.Copies() {
 		for _, c := range ks.Copies {
 			copies[c.To.HostID] = copies[c.To.HostID] || c.Range.Contains(theKey)
 		}
 	}
 	for _, id := range s.Movement.Waits {
-		if !copies[id] || (h.rules.oldFiles && e.aborts > 0) {
+		if !copies[id] || all {
 			s = h.apply(s, meta.Copied{Movement: began, Host: id})
 		}
 	}
-	next := h.add(e, "epoch #a: a movement begins", s)
-	next.moves++
-	e.begin = int(next.path[len(next.path)-1])
+	return s
 }
 
 func (h *history) expandCopying(e *entry, f *fetching) {
-	s := h.apply(e.state, meta.Copied{Movement: e.state.Movement.Began, Host: host(f.to)})
+	s := h.apply(e.state, meta.Copied{Movement: e.state.Movement.CopyEpoch(), Host: host(f.to)})
 	for h.rules.firstCopied && len(s.Movement.Waits) > 0 {
 		s = h.apply(s, meta.Copied{Movement: s.Movement.Began, Host: s.Movement.Waits[0]})
 	}

@@ -99,7 +99,7 @@ func (m *Mover) isTransient(s *meta.State, refusal error) bool {
 	if errors.As(refusal, &unclean) {
 		return m.opts.Members.Alive(unclean.Host) && m.opts.Cleanup()
 	}
-	return s.Movement != nil && (s.Movement.Phase != meta.Copying || m.opts.Yields(s)) &&
+	return s.Movement != nil && (s.Movement.Phase != meta.Copying || m.opts.Yields(s)) && len(m.Returned(s)) == 0 &&
 		!slices.ContainsFunc(s.Nodes, func(n *meta.Node) bool { return !m.opts.Members.Alive(n.HostID) })
 }
 
@@ -243,13 +243,39 @@ func (m *Mover) Abort(ctx context.Context) error {
 	if s.Movement == nil {
 		return helenus.Invalid("no data is being moved")
 	}
-	// The copies must precede the abort, because the new replicas delete what they have received once it has taken
-	// effect.
-	if err := m.salvageAll(ctx, s, true, func(present nodeSet) error { return mayAbort(s, present) }); err != nil {
-		return err
+	return m.abort(ctx, s)
+}
+
+// abort aborts the movement in s. It starts over if the movement advances meanwhile.
+func (m *Mover) abort(ctx context.Context, s *meta.State) error {
+	for {
+		// The copies must precede the abort, because the new replicas delete what they have received once it has taken
+		// effect.
+		err := m.salvageAll(ctx, s, true, func(present nodeSet) error { return mayAbort(s, present) })
+		if err == nil {
+			// The check and the copies hold only for the phase and the lost nodes of s.
+			_, err = m.opts.Metadata.Commit(ctx, s.Planned(meta.AbortMovement{Movement: s.Movement.Began}))
+		}
+		if err == nil {
+			return nil
+		}
+		next := m.awaitOutdated(ctx, s)
+		if next == nil || next.Movement == nil || next.Movement.Began != s.Movement.Began {
+			return err
+		}
+		s = next
 	}
-	_, err := m.opts.Metadata.Commit(ctx, meta.AbortMovement{Movement: s.Movement.Began})
-	return err
+}
+
+// awaitOutdated returns the State that has made a plan for s outdated, or nil if none arrives soon.
+func (m *Mover) awaitOutdated(ctx context.Context, s *meta.State) *meta.State {
+	ctx, cancel := context.WithTimeout(ctx, retryAfter)
+	defer cancel()
+	next, err := meta.Await(ctx, m.opts.Metadata, func(now *meta.State) bool { return now.PlanOutdated(s.Epoch) })
+	if err != nil {
+		return nil
+	}
+	return next
 }
 
 // mayAbort rejects an abort if too many old replicas are down and the new ones may have the last copy of a write,

@@ -279,7 +279,7 @@ func (m *Mover) takeStep(ctx context.Context, s *meta.State, r Removal, p *Remov
 			return nil, err
 		}
 	}
-	return m.opts.Metadata.Commit(ctx, p.step)
+	return m.opts.Metadata.Commit(ctx, s.Planned(p.step))
 }
 
 // awaitRemoval waits for the end of the movement in s, which completes the removal unless it is aborted.
@@ -306,7 +306,7 @@ func (m *Mover) WaitingFor(ctx context.Context, s *meta.State) (out []helenus.Ho
 		m.confirm(ctx, s, nodes)
 		confirmed = func(id helenus.HostID) bool { return nodes[id] }
 	}
-	missing := append(missingIn(s, openGaps(s, confirmed, m.opts.Members.Alive)), m.handingOff(s)...)
+	missing := slices.Concat(missingIn(s, openGaps(s, confirmed, m.opts.Members.Alive)), m.handingOff(s), m.Returned(s))
 	for _, n := range s.Nodes {
 		leavingVoter := s.Movement.Phase == meta.Switched && n.State == ring.Leaving &&
 			s.VoteBlocksLeaving(n.HostID)

@@ -47,6 +47,7 @@ type Resources struct {
 	// rewritten files that are not needed to start the node or to free space.
 	Reserve *vfs.Reserve
 	PlainFS vfs.FS
+	Disks   *vfs.Watch // the running writes of FS and PlainFS
 
 	// Operations runs the admin API's operations on this node, without checking the caller. It is filled when all
 	// subsystems exist, and must not be used before the node runs.
@@ -61,11 +62,12 @@ func New(cfg config.Config, env Env) (*Resources, error) {
 	if err != nil {
 		return nil, err
 	}
-	env.FS = vfs.Confine(env.FS)
+	disks := &vfs.Watch{}
+	env.FS = disks.FS(vfs.Confine(env.FS), store.IsBulk)
 	machine := env.Machine(&cfg)
 	r := &Resources{Env: env, Config: liveconfig.Resolve(cfg, machine), Partitioner: partitioner, Started: env.Now(),
 		Logs: &history.Logs{}, Events: history.NewEvents(env.Now), Trouble: health.NewSignal(),
-		Operations: &operation.Handlers{}, exit: make(chan error, 1)}
+		Disks: disks, Operations: &operation.Handlers{}, exit: make(chan error, 1)}
 	r.Loggers = liveconfig.NewLoggers(r.Logs.Tee(env.Log.Handler()))
 	r.Log = r.Loggers.For(liveconfig.LogRoot)
 	r.Settings = liveconfig.New(

@@ -62,8 +62,7 @@ func (d *definition) current(*meta.State) bool { return true }
 
 // execute implements statement. Committing blocks, so it runs on a new goroutine; schema changes are rare.
 func (d *definition) execute(x *execution) {
-	change := x.state.KeepingPurgeHorizon(d.Change((*generator)(x)), x.engine.opts.Clock.Now().Unix())
-	change, err := x.guardProperties(change)
+	change, err := x.guardProperties(d.Change((*generator)(x)))
 	if err != nil {
 		x.fail(err)
 		return

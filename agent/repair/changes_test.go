@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"helenus"
 	"helenus/internal/meta"
 	"helenus/internal/token"
 	"helenus/store/repairhash"
@@ -267,12 +268,14 @@ func TestReplicasChangeBeforeRepairIsRecorded(t *testing.T) {
 	run(t, 3, func(c *nodes) {
 		address := netip.MustParseAddrPort("127.0.0.4:7000")
 		join := sync.OnceFunc(func() {
-			_, err := c.commit(c.Context(), meta.Register{Node: meta.Node{HostID: hostID(3), Broadcast: address,
+			c.must(meta.Join{Node: meta.Node{HostID: hostID(3), Broadcast: address,
 				Listen: address, Native: address, Datacenter: "dc1", Rack: "r1",
 				Tokens: []token.Token{token.FromInt64(5e18)}, Level: meta.CurrentLevel}})
-			if err != nil {
-				t.Error(err)
+			m := c.must(meta.BeginMovement{Joining: []helenus.HostID{hostID(3)}}).Movement
+			for _, id := range m.Waits {
+				c.must(meta.Copied{Movement: m.Began, Host: id})
 			}
+			c.must(meta.EndMovement{Movement: c.State().ReadersEpoch})
 		})
 		// The session draws its ID between the check and the commit.
 		opts := &c.all[0].repairs.opts

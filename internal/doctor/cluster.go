@@ -48,7 +48,9 @@ func metadataQuorum(c *Cluster) []report.Finding {
 
 func connectivity(c *Cluster) (out []report.Finding) {
 	// A node that is halted or has just started disagrees with its peers about who is up, without a network fault.
-	nodes := slices.DeleteFunc(c.responding(), func(n *Node) bool { return n.halted() || settling(&n.Host) })
+	// One with a hung disk does not respond to their probes.
+	nodes := slices.DeleteFunc(c.responding(),
+		func(n *Node) bool { return n.halted() || settling(&n.Host) || n.diskHung() })
 	observers := map[string][]string{}
 	for _, n := range nodes {
 		for _, id := range slices.Concat(n.SeesDown, n.Host.Blocked) {

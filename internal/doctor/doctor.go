@@ -62,6 +62,8 @@ type Node struct {
 
 func (n *Node) drained() bool { return n.Host.Mode == report.Draining || n.Host.Mode == report.Drained }
 
+func (n *Node) diskHung() bool { return strings.HasPrefix(n.Trouble, report.DiskHung) }
+
 // halted reports whether the node has stopped gossiping and serving clients until it is restarted.
 func (n *Node) halted() bool { return n.drained() || n.Host.Mode == report.Stopped }
 
@@ -84,6 +86,7 @@ type rule struct {
 func rules() []rule {
 	return []rule{
 		{name: UnavailableRule, check: nodeUnavailable, cassandra: true},
+		{name: "disk-hung", check: eachNode(diskHung)},
 		{name: "node-trouble", check: eachNode(nodeTrouble)},
 		{name: "node-drained", check: eachNode(nodeDrained)},
 		{name: "flush-failure", check: eachNode(flushFailure)},

@@ -83,6 +83,10 @@ func TestRules(t *testing.T) {
 			"critical node-unavailable [10.0.0.2]", "could not be checked: refused"},
 		{func(_ *Cluster, n *Node) { n.Trouble = "rejects writes" },
 			"critical node-trouble [10.0.0.2]", "rejects writes"},
+		{func(c *Cluster, n *Node) {
+			n.Trouble = report.DiskHung + ": /data"
+			c.Nodes[0].Host.Blocked = []string{n.HostID}
+		}, "critical disk-hung [10.0.0.2]", "/data"},
 		{func(c *Cluster, _ *Node) { c.Failures = []string{"the repair status: busy"} },
 			"warning incomplete []", "Cannot read the repair status: busy"},
 		{func(c *Cluster, _ *Node) {

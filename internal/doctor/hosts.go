@@ -29,7 +29,7 @@ const (
 func nodeUnavailable(c *Cluster) (out []report.Finding) {
 	for i := range c.Nodes {
 		n := &c.Nodes[i]
-		if n.Error == "" {
+		if n.Error == "" || (n.diskHung() && n.Liveness == report.Up) { // diskHung names the cause
 			continue
 		}
 		f := Unavailable(n.Address, n.Error)
@@ -43,8 +43,21 @@ func nodeUnavailable(c *Cluster) (out []report.Finding) {
 	return out
 }
 
+func diskHung(n *Node) []report.Finding {
+	if !n.diskHung() {
+		return nil
+	}
+	return []report.Finding{{
+		Severity: report.Critical,
+		Problem:  "The node reports: " + n.Trouble,
+		Why:      "The node looks up, but requests that need its disk time out.",
+		Fix: "On the node: dmesg, and check the volume. If it was frozen: fsfreeze --unfreeze. The node " +
+			"continues once the disk responds.",
+	}}
+}
+
 func nodeTrouble(n *Node) []report.Finding {
-	if n.Trouble == "" && n.Host.Mode != report.Stopped {
+	if n.diskHung() || (n.Trouble == "" && n.Host.Mode != report.Stopped) {
 		return nil
 	}
 	return []report.Finding{{

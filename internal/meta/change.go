@@ -37,7 +37,8 @@ type Install struct {
 }
 
 // Register adds a member, or updates the addresses and the release of an existing one. It
-// never changes a member's datacenter, rack or tokens.
+// never changes a member's datacenter, rack or tokens. A new member gets no data, so it must not become a replica of a
+// user table; see Join.
 type Register struct {
 	Node Node
 }
@@ -81,12 +82,17 @@ func Apply(s *State, c Change) (*State, error) {
 	if err := s.checkMinLevel(c); err != nil {
 		return nil, err
 	}
+	proposal := proposalOf(c)
+	c = proposal.Change
 	next, err := s.transition(c)
 	if err != nil {
 		return nil, err
 	}
 	if next == s {
 		return s, nil
+	}
+	if proposal.Planned != 0 && s.PlanOutdated(proposal.Planned) {
+		return nil, errPlanOutdated
 	}
 	next.Epoch = max(next.Epoch, s.Epoch+1) // Recover has set a higher epoch itself
 	if changesContent(s, next, c) {
@@ -97,8 +103,16 @@ func Apply(s *State, c Change) (*State, error) {
 	next.revokeTokensOfDropped(s)
 	next.dismiss(s)
 	next.derive(s)
+	if s.Level >= Level3 { // earlier logs may have such changes; see CheckProposal
+		if err := s.checkOwners(next); err != nil {
+			return nil, err
+		}
+	}
 	next.pruneRepairs(s)
 	next.forgetLoads(func(id schema.TableID) bool { return next.Schema.Table(id) == nil })
+	if proposal.Second != 0 {
+		next.recordPurgeHorizons(s, proposal.Second)
+	}
 	if next.Schema != s.Schema || s.SchemaEpoch == 0 {
 		next.SchemaEpoch = next.Epoch
 	}

@@ -21,8 +21,8 @@ import (
 // Decoding is strict: an unknown kind of change or an unknown field is an error. A node that ignored them would compute
 // a different State than the other nodes, so it stops applying the log instead.
 
-// changeTypes maps the Kind of each Change to its Go type. Creation is not listed, because it is encoded as the change
-// that it wraps plus encodedChange.Creator.
+// changeTypes maps the Kind of each Change to its Go type. Creation and Proposal are not listed, because they are
+// encoded as the change that they wrap plus fields of encodedChange.
 var changeTypes = func() map[string]reflect.Type {
 	byKind := map[string]reflect.Type{}
 	for _, c := range []Change{
@@ -50,11 +50,16 @@ type encodedChange struct {
 	Kind    string
 	Body    codec.Raw
 	Creator *string `cbor:",omitzero"` // set if the change is wrapped in a Creation; see Creation.By
+	// Planned and Second are the fields of a Proposal.
+	Planned Epoch `cbor:",omitzero"`
+	Second  int64 `cbor:",omitzero"`
 }
 
 // EncodeChange appends the encoding of c to dst.
 func EncodeChange(dst []byte, c Change) []byte {
-	var e encodedChange
+	proposal := proposalOf(c)
+	c = proposal.Change
+	e := encodedChange{Planned: proposal.Planned, Second: proposal.Second}
 	if creation, ok := c.(Creation); ok {
 		e.Creator, c = &creation.By, creation.Change
 	}
@@ -81,6 +86,9 @@ func DecodeChange(b []byte) (Change, error) {
 	c := body.Elem().Interface().(Change)
 	if e.Creator != nil {
 		c = Creation{By: *e.Creator, Change: c}
+	}
+	if e.Planned != 0 || e.Second != 0 {
+		c = Proposal{Change: c, Planned: e.Planned, Second: e.Second}
 	}
 	return c, nil
 }

@@ -118,6 +118,7 @@ func everyChange(t testing.TB) []Change {
 		ReleaseDonors{78, []helenus.HostID{{2}}},
 		BeginLoad{schema.TableID{5}, "ctl load 1", 1700000000}, EndLoad{schema.TableID{5}, "ctl load 1", 1700000060},
 		ResumePurging{1700050000},
+		Proposal{Change: ChangeReplicas{}, Planned: 80, Second: 1700000000},
 	}
 }
 

@@ -25,7 +25,7 @@ var errStateTooLarge = helenus.Invalid("The schema and roles of the cluster woul
 // larger than it was. Other changes keep the cluster running, and are never refused. It encodes the State, so only the
 // leader calls it, after CheckProposal.
 func CheckSize(old, next *State, c Change) error {
-	switch c.(type) {
+	switch proposalOf(c).Change.(type) {
 	case Creation, ddl.Statement, CreateRole, AlterRole, GrantRole, GrantPermissions, AddIdentity:
 		if n := len(EncodeState(nil, next)); n > stateBytesMax && n > len(EncodeState(nil, old)) {
 			return errStateTooLarge

@@ -48,6 +48,8 @@ type Movement struct {
 	// Lost lists dead nodes that the movement does not wait for. An operator must allow this, because they may hold the
 	// only copies of acknowledged writes.
 	Lost []helenus.HostID
+	// LostEpoch is the last epoch in which AcceptLoss extended Lost without a restart. It is 0 before Level3.
+	LostEpoch Epoch `cbor:",omitzero"`
 	// Voluntary lists the nodes that leave at their own request, and are therefore running.
 	Voluntary []helenus.HostID `cbor:",omitzero"`
 	// Donors lists the nodes that give up a range or leave the cluster, except those that are removed because they are
@@ -626,18 +628,29 @@ func (c AbortMovement) apply(s *State) (*State, error) {
 	if err := s.inMovement(c.Movement); err != nil {
 		return nil, err
 	}
+	if s.Movement.Phase == Returning {
+		return s, nil // already being aborted
+	}
 	// Once reads have switched, coordinators may be reading from the new replicas, so writes must reach those until
 	// enough have confirmed the abort. After an immediate rollback, such a read could miss an acknowledged write.
-	switch s.Movement.Phase {
-	case Copying:
+	if !s.readsHaveSwitched() {
 		return s.rollBackMovement(), nil
-	case Switched:
-		n, m := s.clone(), *s.Movement
-		m.Phase, n.readersChange = Returning, true
-		n.Movement = &m
-		return n, nil
 	}
-	return s, nil // already being aborted
+	n, m := s.clone(), *s.Movement
+	m.Phase, n.readersChange = Returning, true
+	m.Waits = nil
+	n.Movement = &m
+	return n, nil
+}
+
+// readsHaveSwitched reports whether the new replicas of the movement in progress serve reads, or did so before it was
+// restarted. Before Level3, a restart forgets that.
+func (s *State) readsHaveSwitched() bool {
+	m := s.Movement
+	if m.Phase == Switched {
+		return true
+	}
+	return s.Level >= Level3 && m.Restarted != 0 && s.ReadersEpoch >= m.Began
 }
 
 func (c AcceptLoss) apply(s *State) (*State, error) {
@@ -656,6 +669,9 @@ func (c AcceptLoss) apply(s *State) (*State, error) {
 	}
 	if len(m.Lost) == len(s.Movement.Lost) {
 		return s, nil
+	}
+	if s.Level >= Level3 {
+		m.LostEpoch = s.Epoch + 1
 	}
 	n.Movement = &m
 	return n, nil

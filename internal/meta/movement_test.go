@@ -109,7 +109,7 @@ func TestTwoJoinAtOnce(t *testing.T) {
 
 func TestLeaveMoveAndAbort(t *testing.T) {
 	start := threeNodes(t, "2")
-	start = must(t, start, Register{member(4, 400)})
+	start = joined(t, start, member(4, 400))
 	s := must(t, start, BeginMovement{Leaving: []helenus.HostID{{2}},
 		Moving: []Relocation{{helenus.HostID{3}, []token.Token{token.FromInt64(250)}}}})
 	began := s.Epoch

@@ -99,19 +99,65 @@ func (s *State) Outlived(t *schema.Table, began, now int64) bool {
 	return s.GCMode(t) != schema.GCRepair && now-began >= int64(t.Options.GCGraceSeconds)*1000
 }
 
-// KeepingPurgeHorizon returns c. If c changes when a table's tombstones are purged, the result also records how far
+// KeepingPurgeHorizon returns c. If c may change when a table's tombstones are purged, the result also records how far
 // they may have been purged until the Unix second now.
 func (s *State) KeepingPurgeHorizon(c Change, now int64) Change {
+	if s.Level < Level3 {
+		return s.withPurgedBefore(c, now)
+	}
+	p := proposalOf(c)
+	switch p.Change.(type) {
+	case ddl.AlterTableOptions, ddl.AlterView, ddl.AlterKeyspace, BeginReplication, ChangeReplicas:
+		p.Second = now
+		return p
+	}
+	return c
+}
+
+// recordPurgeHorizons raises PurgedBefore of each table that has purged by age in old, and has another mode or grace
+// period in s. Without it, a hint or batch that is older than a purged tombstone would be accepted again. It modifies
+// s, the unpublished successor of old.
+func (s *State) recordPurgeHorizons(old *State, now int64) {
+	for _, ks := range s.Schema.Sorted() {
+		changed := ks
+		for _, t := range ks.SortedTables() {
+			was := old.Schema.Table(t.ID)
+			if was == nil {
+				continue
+			}
+			same := old.GCMode(was) == s.GCMode(t) && was.Options.GCGraceSeconds == t.Options.GCGraceSeconds
+			horizon := old.purgedByAge(was, now)
+			if same || horizon <= t.PurgedBefore {
+				continue
+			}
+			raised := *t
+			raised.PurgedBefore = horizon
+			changed = changed.WithTable(raised.Finish())
+		}
+		if changed != ks {
+			s.Schema = s.Schema.With(changed)
+		}
+	}
+}
+
+// purgedByAge returns the Unix second before which a table's tombstones are purged without a repair, or 0.
+func (s *State) purgedByAge(t *schema.Table, now int64) int64 {
+	if s.PurgingSuspended(t.ID) { // the table has purged only what it had before the load
+		return min(s.agePurgedBefore(t, now), s.LoadsOf(t.ID).ImportableFrom)
+	}
+	return s.agePurgedBefore(t, now)
+}
+
+// withPurgedBefore is KeepingPurgeHorizon below Level3. The proposer computes the horizon there, from options that may
+// be out of date, and only for a change of a table.
+func (s *State) withPurgedBefore(c Change, now int64) Change {
 	horizon := func(keyspace, table string, properties []ddl.Property) int64 {
 		t := s.Schema.Find(keyspace, table)
 		changes := func(p ddl.Property) bool { return p.Name == "gc_grace_seconds" || p.Name == "tombstone_gc" }
 		if s.Level < Level2 || t == nil || !slices.ContainsFunc(properties, changes) {
 			return 0
 		}
-		if s.PurgingSuspended(t.ID) { // the table has purged only what it had before the load
-			return min(s.agePurgedBefore(t, now), s.LoadsOf(t.ID).ImportableFrom)
-		}
-		return s.agePurgedBefore(t, now)
+		return s.purgedByAge(t, now)
 	}
 	switch c := c.(type) {
 	case ddl.AlterTableOptions:

@@ -105,8 +105,14 @@ func CheckProposal(s *State, c Change) error {
 		return err
 	}
 	switch c := c.(type) {
+	case Proposal:
+		return CheckProposal(s, c.Change)
 	case Creation:
 		return CheckProposal(s, c.Change)
+	case Register:
+		if next, err := Apply(s, c); err == nil { // other errors are left to Apply
+			return s.checkOwners(next)
+		}
 	case ddl.Statement:
 		if err := ddl.CheckNames(c); err != nil {
 			return err

@@ -275,6 +275,7 @@ func (a *Admin) movementWaits(ctx context.Context, s *meta.State) (addresses []s
 	if s.Movement.Phase == meta.Copying {
 		remedy = "abort the movement (ctl movement abort) or " + remedy
 	}
+	returned := a.opts.Mover.Returned(s)
 	voters := a.opts.Cluster.Status().Voters
 	switch alive := len(slices.DeleteFunc(voters, func(v metalog.VoterStatus) bool { return !v.Alive })); {
 	case 2*alive <= len(s.Voters):
@@ -283,6 +284,9 @@ func (a *Admin) movementWaits(ctx context.Context, s *meta.State) (addresses []s
 	case len(down) > 0:
 		reason = strings.TrimPrefix(reason+". ", ". ") + strings.Join(down,
 			" is down, ") + " is down: start it, or if it is lost, " + remedy
+	case len(returned) > 0:
+		reason = nodeName(s, returned[0]) + " is being replaced, but is up again: keep it (ctl movement abort), or " +
+			"stop it permanently, which discards the writes that only it has"
 	case reason == "" && len(addresses) > 0 && s.Movement.Phase != meta.Copying:
 		reason = "these nodes have not confirmed the phase yet, or are still handing over their hints, batches " +
 			"or metadata vote"

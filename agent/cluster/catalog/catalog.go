@@ -32,6 +32,7 @@ type Options struct {
 	Store           *store.Store
 	Replica         *replica.Replica
 	TruncateTimeout func() time.Duration
+	Now             func() time.Time
 	FS              vfs.FS
 	File            string // stores the epoch of the last truncation carried out
 	Log             *slog.Logger
@@ -89,6 +90,7 @@ func (c *Catalog) Commit(ctx context.Context, change meta.Change) (*meta.State, 
 			return nil, helenus.Invalid("%s", err.Error())
 		}
 	}
+	change = c.State().KeepingPurgeHorizon(change, c.opts.Now().Unix())
 	state, err := c.opts.Cluster.Commit(ctx, change)
 	if err != nil {
 		return nil, err
@@ -147,17 +149,31 @@ func (c *Catalog) Run(ctx context.Context) error {
 	}
 }
 
-// CheckCurrent returns an error if this node fails to apply metadata without which it must not serve clients: it would
-// accept revoked passwords and permissions, or return truncated rows.
+// Failure returns why this node fails to apply or store the cluster's metadata, or nil if it knows of no failure.
+func (c *Catalog) Failure() error { return cmp.Or(c.applyFailure(), c.opts.Cluster.FollowError()) }
+
+func (c *Catalog) applyFailure() error {
+	if failure := c.failure.Load(); failure != nil {
+		return *failure
+	}
+	return nil
+}
+
+// CheckCurrent returns an error if this node fails to apply metadata without which it must not serve clients even
+// briefly: it would accept revoked passwords and permissions, or return truncated rows.
 func (c *Catalog) CheckCurrent() error {
-	failure := c.failure.Load()
+	failure := c.applyFailure()
 	applied := c.State()
 	committed := c.opts.Cluster.State()
-	harmless := applied.Roles == committed.Roles && applied.LastTruncation() == committed.LastTruncation()
-	if failure == nil || *failure == nil || harmless {
+	if unstored := c.opts.Cluster.Unstored(); unstored != nil {
+		committed = unstored
+		failure = c.Failure()
+	}
+	canWait := applied.Roles == committed.Roles && applied.LastTruncation() == committed.LastTruncation()
+	if failure == nil || canWait {
 		return nil
 	}
-	return fmt.Errorf("serves no clients, because it cannot apply the cluster's metadata: %w", *failure)
+	return fmt.Errorf("serves no clients, because it cannot apply the cluster's metadata: %w", failure)
 }
 
 // Published holds the newest metadata that the store has applied. It is separate from Catalog because the store needs

@@ -32,6 +32,7 @@ const (
 	KeyAddress
 	KeyTrouble
 	KeyDiskUsage
+	KeyApplied
 )
 
 // String returns the name that nodetool gossipinfo prints.
@@ -51,6 +52,7 @@ func (k Key) String() string {
 		KeyAddress:    "INTERNAL_ADDRESS_AND_PORT",
 		KeyTrouble:    "TROUBLE",
 		KeyDiskUsage:  "DISK_USAGE",
+		KeyApplied:    "APPLIED_EPOCH",
 	}
 	if k == 0 || int(k) >= len(names) {
 		return fmt.Sprintf("KEY_%d", uint8(k))
@@ -86,6 +88,7 @@ type LocalState struct {
 	Severity   float64          // how busy its disks are
 	Trouble    string           // a problem with its disks, or NoTrouble
 	DiskUsage  DiskUsage
+	Applied    meta.Epoch // the metadata that its store has applied
 }
 
 // texts returns the non-empty fields as gossip values, sorted by key.
@@ -104,6 +107,9 @@ func (o *LocalState) texts() []value {
 	list = append(list, value{key: KeySeverity, text: strconv.FormatFloat(o.Severity, 'f', -1, 64)},
 		value{key: KeyTrouble, text: o.Trouble},
 		value{key: KeyDiskUsage, text: string(o.DiskUsage)})
+	if o.Applied != 0 {
+		list = append(list, value{key: KeyApplied, text: strconv.FormatUint(uint64(o.Applied), 10)})
+	}
 	return slices.DeleteFunc(list, func(v value) bool { return v.text == "" })
 }
 
@@ -181,6 +187,16 @@ func (e *Endpoint) Schema() (version [16]byte) {
 
 // Epoch returns the epoch of the node's metadata, or zero.
 func (e *Endpoint) Epoch() meta.Epoch { return epochOf(e.values) }
+
+// AppliedEpoch returns the epoch of the metadata that the node's store has applied. Below meta.Level3, nodes do not
+// announce that, and the result is Epoch.
+func (e *Endpoint) AppliedEpoch() meta.Epoch {
+	n, err := strconv.ParseUint(e.Text(KeyApplied), 10, 64)
+	if err != nil {
+		return e.Epoch()
+	}
+	return meta.Epoch(n)
+}
 
 func epochOf(values []value) meta.Epoch {
 	n, _ := strconv.ParseUint(textOf(values, KeyEpoch), 10, 64)

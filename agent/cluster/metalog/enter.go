@@ -1,6 +1,7 @@
 package metalog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -478,32 +479,17 @@ func (l *Log) joining(ctx context.Context, s *meta.State) (meta.Change, error) {
 	if table := s.UserTable(); table != "" && s.Node(l.self) == nil && !l.cfg.JoinWithoutData {
 		change = meta.Join{Node: node}
 	}
-	next, err := meta.Apply(s, change)
-	if err == nil && l.cfg.JoinWithoutData && s.Node(l.self) == nil {
-		err = l.checkTakesNoData(next)
+	// The leader repeats both checks. If the first table has been created meanwhile, it refuses a Register, and joinBy
+	// chooses again.
+	_, err = meta.Apply(s, change)
+	err = cmp.Or(err, meta.CheckProposal(s, change))
+	if _, takesData := errors.AsType[*meta.OwnerChangeError](err); takesData {
+		err = helenus.Misconfigured(fmt.Errorf("%w; remove auto_bootstrap: false, so that it streams them first", err))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("cluster: this node cannot join %s: %w", s.ClusterName, err)
 	}
 	return change, nil
-}
-
-// checkTakesNoData returns an error if this node is a replica of a user table in joined, the State after a join without
-// streaming. Reads would miss the existing rows of its ranges, and a later cleanup would delete their last copies.
-func (l *Log) checkTakesNoData(joined *meta.State) error {
-	for _, ks := range joined.Schema.Sorted() {
-		if meta.IsSystemKeyspace(ks.Name) || len(ks.Tables) == 0 {
-			continue
-		}
-		p := joined.Placement(ks.Name)
-		for _, r := range p.Ranges() {
-			if p.Replicates(l.self, r.Range.Right) {
-				return helenus.Misconfigured(fmt.Errorf("it would become a replica of keyspace %s without the "+
-					"existing rows; remove auto_bootstrap: false, so that it streams them first", ks.Name))
-			}
-		}
-	}
-	return nil
 }
 
 // TokenFitter adapts the allocated tokens of a joining node to the cluster's data.

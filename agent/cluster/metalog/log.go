@@ -144,6 +144,7 @@ type Log struct {
 	lock       io.Closer
 
 	published atomic.Pointer[publication]
+	unstored  atomic.Pointer[meta.State] // see Unstored
 	seeds     atomic.Pointer[seeds]
 	joined    chan struct{} // closed when this node is a member
 	join      sync.Once     // closes joined
@@ -373,9 +374,8 @@ func (l *Log) evaluate(p *proposal) (*meta.State, entry, error) {
 // extend appends entries that were committed elsewhere, and skips those that the log already has. If it fails, the log
 // is unchanged, unless the error is l.broken. The caller holds writeMu.
 func (l *Log) extend(entries []entry) error {
-	if err := l.writable(); err != nil {
-		return err
-	}
+	// A log that cannot be written still evaluates the entries, so that Unstored shows what this node is missing.
+	unwritable := l.writable()
 	pub := l.published.Load()
 	s, h := pub.state, pub.history
 	var fresh []entry
@@ -387,15 +387,24 @@ func (l *Log) extend(entries []entry) error {
 		if err != nil {
 			return err
 		}
-		l.cfg.OnChange(s, next)
+		if unwritable == nil {
+			l.cfg.OnChange(s, next)
+		}
 		s = next
 		h = h.with(e)
 		fresh = append(fresh, e)
 	}
 	if len(fresh) == 0 {
-		return nil
+		return unwritable
 	}
-	return l.appendAndPublish(s, h, fresh)
+	err := unwritable
+	if err == nil {
+		err = l.appendAndPublish(s, h, fresh)
+	}
+	if err != nil {
+		l.unstored.Store(s)
+	}
+	return err
 }
 
 // appendAndPublish makes entries durable and then publishes s, the State after them. The caller holds writeMu.
@@ -419,9 +428,11 @@ func (l *Log) appendAndPublish(s *meta.State, h history, entries []entry) error 
 // adopt replaces the whole log by a snapshot of s. The caller holds writeMu.
 func (l *Log) adopt(s *meta.State, h history) error {
 	if err := l.writable(); err != nil {
+		l.unstored.Store(s)
 		return err
 	}
 	if err := l.compact(s, h.end().Hash); err != nil {
+		l.unstored.Store(s)
 		l.fail("a snapshot failed", err)
 		return l.broken
 	}

@@ -50,8 +50,9 @@ type loop struct {
 		promise promise
 	}
 
-	statusMu checked.Mutex // guards status
-	status   Status
+	statusMu  checked.Mutex // guards the fields below
+	status    Status
+	pullError error // see Log.FollowError
 }
 
 // transport is how a running Log reaches other nodes.
@@ -334,6 +335,25 @@ func (p *loop) redirect() *outcome {
 		out.Leader = p.group.leader()
 	}
 	return out
+}
+
+// mustForward reports whether a proposal that has had the given outcome here is passed on to the leader.
+func (p *loop) mustForward(prop *proposal, out *outcome) bool {
+	knowsLeader := out.Leader != (helenus.HostID{}) && out.Leader != p.l.self
+	return prop.Forward && out.Verdict == elsewhere && knowsLeader && !p.ended
+}
+
+// forward passes a proposal on to the leader that redirect names, for a proposer that cannot reach it. It replies with
+// the leader's outcome, or with redirect if there is none.
+func (p *loop) forward(prop proposal, redirect *outcome, reply func(wire.Message, error)) {
+	prop.Forward = false // or two voters that each take the other for the leader would pass it back and forth
+	ask(p.l, p.l.target(redirect.Leader), verbPropose, &prop, func(a response[outcome]) {
+		out := &a.value
+		if a.err != nil {
+			out = redirect
+		}
+		reply(out, nil)
+	})
 }
 
 // outcomeOf returns the outcome of a proposal that was committed, or refused with err.

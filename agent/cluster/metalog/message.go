@@ -42,6 +42,9 @@ type proposal struct {
 	ID     proposalID
 	Base   meta.Epoch
 	Change []byte
+	// Forward asks a voter that is not the leader to pass the proposal on, instead of naming the leader. It is sent
+	// from meta.Level3 on.
+	Forward bool `cbor:",omitzero"`
 }
 
 type verdict uint8

@@ -102,6 +102,7 @@ type attempt struct {
 	hint       helenus.HostID // the presumed leader
 	lastResult map[helenus.HostID]string
 	followed   bool // the last round went straight to the presumed leader; the next one must pause first
+	forward    bool // a voter has not responded. It may be the leader, which the other voters may still reach.
 	mayCommit  bool // a voter may have received the proposal and still commit it
 }
 
@@ -130,12 +131,15 @@ func (l *Log) proposeTo(
 	if n := s.Node(id); n != nil {
 		to.Addr = n.Broadcast
 	}
-	a := await(ctx, begin[outcome](l, to, verbPropose, p))
+	request := *p
+	request.Forward = t.forward && s.Level >= meta.Level3
+	a := await(ctx, begin[outcome](l, to, verbPropose, &request))
 	if t.hint == id {
 		t.hint = helenus.HostID{}
 	}
 	if a.err != nil {
 		t.lastResult[id] = reason(a.err)
+		t.forward = true
 		t.mayCommit = t.mayCommit || wire.KindOf(a.err) != wire.Refused
 		return outcome{}, false
 	}

@@ -21,7 +21,7 @@ type puller struct {
 	best     meta.Epoch // the highest epoch that another node has reported
 	from     wire.Target
 	download *download
-	problem  string // why the last response could not be used
+	problem  error // why the last response could not be used
 }
 
 // download is a snapshot that is being received in pieces.
@@ -118,13 +118,13 @@ func (u *puller) answered(p *loop, to wire.Target, req *pullRequest, a response[
 			return // the next tick tries another node
 		}
 		u.best = 0
-		if u.problem != err.Error() {
-			u.problem = err.Error()
+		if u.problem == nil || u.problem.Error() != err.Error() {
 			p.l.cfg.Log.Warn("cannot apply metadata from peer", "node", to.String(), "error", err)
 		}
+		u.problem = err
 		return
 	}
-	u.problem = ""
+	u.problem = nil
 	if a.value.Epoch > p.l.State().Epoch && (u.download != nil || p.l.State().Epoch > before) {
 		u.ask(p, to)
 	}

@@ -52,7 +52,11 @@ func (p *loop) publishStatus() {
 	st.Leader = helenus.HostID{}
 	st.Term = 0
 	st.Applied = 0
-	st.Problem = p.pull.problem
+	st.Problem = ""
+	p.pullError = p.pull.problem
+	if p.pullError != nil {
+		st.Problem = p.pullError.Error()
+	}
 	if p.halted != nil {
 		st.Problem = p.halted.Error()
 	}

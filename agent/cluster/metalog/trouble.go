@@ -20,11 +20,24 @@ func (l *Log) StorageError() error {
 	return nil
 }
 
-// Failed reports whether this node stores no more metadata changes until it restarts. Lack of space does not count,
-// because the log recovers from it. Neither does a halted voter, which still follows the log.
-func (l *Log) Failed() bool {
-	err := l.unwritable.Load()
-	return err != nil && !vfs.ResourceExhausted(*err)
+// FollowError returns why this node cannot store the changes that the cluster commits, or cannot use those that it has
+// last pulled. It returns nil otherwise. A halted voter still follows the log.
+func (l *Log) FollowError() error {
+	if err := l.unwritable.Load(); err != nil {
+		return *err
+	}
+	l.loop.statusMu.Lock()
+	defer l.loop.statusMu.Unlock()
+	return l.loop.pullError
+}
+
+// Unstored returns the newest committed State that this node has received but failed to store, or nil if it has caught
+// up with that.
+func (l *Log) Unstored() *meta.State {
+	if s := l.unstored.Load(); s != nil && s.Epoch > l.State().Epoch {
+		return s
+	}
+	return nil
 }
 
 // fail makes the log refuse changes after a failed write. The caller holds writeMu.

@@ -60,7 +60,13 @@ func (l *Log) verbs() []verb {
 					reply(nil, helenus.Errorf(helenus.CodeUnauthorized, "only members can change the metadata"))
 					return
 				}
-				p.submit(&prop, func(out *outcome) { reply(out, nil) })
+				p.submit(&prop, func(out *outcome) {
+					if p.mustForward(&prop, out) {
+						p.forward(prop, out, reply)
+					} else {
+						reply(out, nil)
+					}
+				})
 			}},
 		{wire.Verb{
 			ID:          verbPull,

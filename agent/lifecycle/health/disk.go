@@ -17,6 +17,7 @@ import (
 
 // diskTrouble is the set of problems that this node logs, advertises in gossip and shows in ctl status.
 type diskTrouble struct {
+	hung      error // which disk operation does not return; nil if there is none
 	writes    error // why writes are rejected; nil: they are accepted
 	transient bool  // the write failure is transient, and the store retries
 	log       bool  // the commit log failed, not an SSTable
@@ -30,6 +31,7 @@ type diskTrouble struct {
 func (m *Monitor) diskTrouble() diskTrouble {
 	f := m.opts.Store.WriteFailure()
 	return diskTrouble{
+		hung:      m.checkHungDisk(),
 		writes:    f.Err,
 		transient: f.Temporary,
 		log:       f.Log,
@@ -41,12 +43,42 @@ func (m *Monitor) diskTrouble() diskTrouble {
 	}
 }
 
+// hungAfter is how long a write or a sync may take before its disk counts as hung.
+const hungAfter = 30 * time.Second
+
+// checkHungDisk returns an error if a disk operation has been running for hungAfter.
+func (m *Monitor) checkHungDisk() error {
+	name, took := m.opts.Disks.Oldest()
+	if took < hungAfter {
+		return nil
+	}
+	return fmt.Errorf("%s: a write to %s has not returned for over %s", report.DiskHung, name, hungAfter)
+}
+
+// noteHungDisk reports whether a disk is hung. If that differs from the previous result, it tells the other nodes.
+func (m *Monitor) noteHungDisk(was bool) bool {
+	err := m.checkHungDisk()
+	if hung := err != nil; hung == was {
+		return was
+	}
+	m.opts.Signal.Raise() // before logging, because the log may be on that disk
+	if err != nil {
+		m.opts.Log.Error("a disk does not respond; check the volume and the kernel log", "error", err)
+	} else {
+		m.opts.Log.Info("the disk responds again")
+	}
+	return err != nil
+}
+
 // troubleBytesMax bounds the description, because every node keeps it in gossip.
 const troubleBytesMax = 400
 
 // String describes all problems. It is empty if there are none.
 func (d diskTrouble) String() string {
 	var all []string
+	if d.hung != nil { // first, because ctl doctor looks for it there
+		all = append(all, d.hung.Error())
+	}
 	if d.writes != nil {
 		all = append(all, "rejects writes: "+d.writes.Error())
 	}

@@ -1,7 +1,8 @@
 // Package health watches the condition of a node, acts on failures and advertises the result through gossip.
 //
 // The Monitor applies disk_failure_policy and commit_failure_policy, enforces the storage guardrails, stops serving
-// clients while the node cannot connect to its peers, and tells repair when the node is overloaded.
+// clients while the node cannot connect to its peers or stays behind their metadata, and tells repair when the node is
+// overloaded.
 package health
 
 import (
@@ -26,6 +27,7 @@ import (
 	"helenus/internal/meta"
 	"helenus/internal/metrics"
 	"helenus/internal/ring"
+	"helenus/internal/vfs"
 	"helenus/store"
 )
 
@@ -46,6 +48,7 @@ func (s Signal) Raise() {
 // Metadata is the metadata that this node has applied; see catalog.Catalog.
 type Metadata interface {
 	meta.Source
+	Failure() error
 	CheckCurrent() error
 }
 
@@ -60,6 +63,7 @@ type Options struct {
 	Gossip   *gossip.Gossip
 	Wire     *wire.Wire
 	Store    *store.Store
+	Disks    *vfs.Watch
 	Coord    *coord.Coordinator
 	Stream   *stream.Stream
 	Mover    *movement.Mover
@@ -105,6 +109,9 @@ func (m *Monitor) Advertise() {
 		Native:     m.opts.Node.Native,
 		Trouble:    m.advertisedTrouble(),
 		DiskUsage:  m.measureDisk(),
+	}
+	if state.Level >= meta.Level3 {
+		own.Applied = state.Epoch
 	}
 	if n := state.Node(m.opts.Cluster.Self()); n != nil {
 		own.Status = gossipStatus(n.State) + "," + state.Partitioner.Format(n.Tokens[0])

@@ -3,7 +3,6 @@ package health
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -24,25 +23,22 @@ const (
 	heardWithin = 4 * time.Second
 )
 
-// WatchReadiness suspends the serving of clients while this node cannot connect to most of its peers, or cannot
-// store or apply the metadata.
+// WatchReadiness suspends the serving of clients while this node cannot connect to most of its peers, or stays behind
+// the metadata. It also notices a hung disk, which raises no Signal by itself.
 func (m *Monitor) WatchReadiness(ctx context.Context) error {
+	var behind lag
+	hung := false
 	for failed := 0; pause.For(ctx, reachPeriod); {
-		// The node would serve dropped tables and roles, and acknowledge writes that no other replica accepts. The
-		// failure lasts until a restart, so there is no reason to check again first.
-		if m.opts.Cluster.Failed() {
-			m.opts.Service.Suspend(ctx, errors.New("serves no clients, because it cannot store the cluster's "+
-				"metadata; check its disk and restart it"))
-			continue
-		}
-		err := cmp.Or(m.opts.States.CheckCurrent(), m.checkReachability())
+		hung = m.noteHungDisk(hung)
+		unreachable := m.checkReachability()
 		failed++
-		if err == nil {
+		if unreachable == nil {
 			failed = 0
 		}
-		if err == nil || failed >= reachRounds {
-			m.opts.Service.Suspend(ctx, err)
+		if failed < reachRounds {
+			unreachable = nil
 		}
+		m.opts.Service.Suspend(ctx, cmp.Or(m.opts.States.CheckCurrent(), m.checkLag(&behind), unreachable))
 	}
 	return nil
 }

@@ -436,3 +436,6 @@ func CompareAddresses(a, b string) int {
 	}
 	return x.Compare(y)
 }
+
+// DiskHung begins the Trouble of a Member while one of its disks does not complete a write.
+const DiskHung = "a disk is hung"

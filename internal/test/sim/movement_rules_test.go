@@ -226,7 +226,7 @@ func (f *forced) mustWrite(through *Node) {
 func dataCopied(f *forced) {
 	f.writeWithout(f.other)
 	f.writeWithout(f.stays)
-	f.fresh = f.join(f.given, 1)
+	f.fresh = f.join(f.given, 1, copied) // or the phase may end before all nodes have seen it
 	f.await(meta.Copying, f.nodes...)
 	f.checkDurable()
 }

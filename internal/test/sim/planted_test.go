@@ -109,9 +109,7 @@ var plants = []plant{
 				"{\n		return\n	}\n", "	missing := 0\n"}}},
 	{"an abort goes back to the old replicas at once", "phases", "new replicas confirm an abort",
 		[]edit{{"internal/meta/movement.go",
-			"	case Switched:\n		n, m := s.clone(), *s.Movement\n		m.Phase, n.readersChange " +
-				"= Returning, true\n		n.Movement = &m\n		return n, nil\n",
-			"	case Switched:\n		return s.rollBackMovement(), nil\n"}}},
+			"if !s.readsHaveSwitched() {", "if true {"}}},
 	{"the nodes that lose data delete it when readers have changed", "12", "nobody deletes before the end",
 		[]edit{{"agent/movement/clean.go",
 			"for ; p != nil; p = p.OtherRing() {", "for ; p != nil; p = nil {"}}},
@@ -167,6 +165,30 @@ var plants = []plant{
 		{"agent/cluster/metalog/diverged.go", "if d == nil {", "if true {"}}},
 	{"a replacement does not inherit the vote", "metadata", "internal/test/sim:^TestReplacementInheritsVote$", []edit{
 		{"internal/meta/voters.go", "if s.Level < Level2 ||", "if true ||"}}},
+	{"owners change without a movement", "metadata", "internal/test/sim:^TestJoinRacesWithFirstTable$", []edit{
+		{"internal/meta/owners.go", "if replicasDiffer(was, is) {", "if false {"}}},
+	{"an outdated plan takes effect", "metadata", "agent/movement:^TestLiveness$", []edit{
+		{"internal/meta/proposal.go", "return changed > planned", "return changed > planned && false"}}},
+	{
+		"a restart forgets that reads had switched",
+		"phases",
+		"agent/movement:^TestProtocol$",
+		[]edit{
+			{
+				"internal/meta/movement.go",
+				"return s.Level >= Level3 && m.Restarted != 0",
+				"return false && m.Restarted != 0",
+			},
+		},
+	},
+	{"a node is replaced although it is up again", "13", "internal/test/sim:^TestReplacedNodeReturns$", []edit{
+		{"agent/movement/lead.go", "if len(m.Returned(s)) > 0 {", "if false {"}}},
+	{"a node that stays behind keeps serving", "metadata", "internal/test/sim:^TestNodeThatStaysBehindRefusesClients$",
+		[]edit{{"agent/lifecycle/health/behind.go", "return now.Sub(l.since) >= behindMax", "return false"}}},
+	{"proposals are not forwarded", "metadata", "internal/test/sim:^TestProposalsAreForwarded$",
+		[]edit{{"agent/cluster/metalog/propose.go", "t.forward = true", "t.forward = false"}}},
+	{"more replicas forget the purge horizon", "tombstones", "internal/test/sim:^TestMoreReplicasKeepPurgeHorizon$",
+		[]edit{{"internal/meta/purge.go", "ddl.AlterKeyspace, BeginReplication, ", "ddl.AlterKeyspace, "}}},
 	{"a trimmed range tombstone reaches the partition's edge", "reads",
 		"internal/test/sim:^TestIndexReadOfRangeDeletionKeepsOtherRows$/SSTable",
 		[]edit{{"store/sstable/partition.go", "Size: row.NoSize, ", ""},

@@ -6,13 +6,11 @@ import (
 	"fmt"
 	"path"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
 	"helenus"
 	"helenus/internal/adminapi/report"
-	"helenus/internal/test/testenv"
 	"helenus/internal/vfs"
 )
 
@@ -194,34 +192,4 @@ func TestRestoredRowsAreNotRepaired(t *testing.T) {
 		r.mustCtl(first, "repair ks t -full")
 		r.wantsKeys("ks.t", helenus.All, 0)
 	})
-}
-
-// A node that cannot store metadata changes would keep serving dropped tables, and acknowledge writes to them.
-func TestNodeThatCannotStoreMetadataRefusesClients(t *testing.T) {
-	testenv.Slow(t)
-	for _, fault := range []syscall.Errno{syscall.EIO, syscall.ENOSPC} {
-		t.Run(fault.Error(), func(t *testing.T) {
-			inCluster(t, 1, Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
-				first, victim := r.nodes[0], r.nodes[1]
-				victim.failsOnly = "/metadata/"
-				victim.FailDisk(1<<20, fault)
-				_, _ = r.query(first, helenus.One, WorkloadTable("ks.added")) // the victim may have been the leader
-				r.RunFor(10 * time.Second)
-				r.must(first, helenus.One, "CREATE TABLE ks.later (k int PRIMARY KEY)")
-				r.RunFor(15 * time.Second)
-				serves := admin[report.Service](r, victim, "/native/status", "").Running
-				if want := fault == syscall.ENOSPC; serves != want {
-					t.Fatalf("the node serves clients: %t, want %t", serves, want)
-				}
-				victim.FailDisk(0, nil)
-				if !serves {
-					r.adminContains(first, "/status", "", "serves no clients", "restart")
-					r.die(victim)
-					r.restart(victim)
-				}
-				r.RunFor(10 * time.Second)
-				r.wants(victim, helenus.One, "SELECT k FROM ks.later", "")
-			})
-		})
-	}
 }

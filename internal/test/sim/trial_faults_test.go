@@ -48,6 +48,7 @@ func faultClasses() []faultClass {
 
 		{option: option{name: clocksJumpAhead, percent: 20, excludes: wrongClocks}, incident: (*trial).jumpAhead},
 		{option: option{name: "absent node", percent: 50}, incident: (*trial).missWrites},
+		{option: option{name: "node behind the metadata", percent: 10}, incident: (*trial).stayBehind},
 		{option: option{name: "kill after a burst", percent: 60, needs: periodicSync}, incident: (*trial).killBusyNode},
 		{option: option{name: "join", percent: 25}, incident: (*trial).joinNode},
 		{option: option{name: "replacement", percent: 25}, incident: (*trial).replaceNode},
@@ -188,6 +189,23 @@ func (x *trial) missWrites() {
 	x.stop(absent)
 	x.RunFor(4 * time.Second)
 	x.Restart(absent)
+}
+
+// stayBehind keeps a node from storing a schema change, until it has stopped serving clients. It must resume by itself.
+func (x *trial) stayBehind() {
+	x.calmDown()
+	nodes := x.nodesIn("dc1")
+	i := x.Rand().IntN(len(nodes))
+	stuck, other := nodes[i], nodes[(i+1)%len(nodes)]
+	stuck.Hold(learning)
+	x.retry("a schema change", func() error {
+		_, err := x.query(other, helenus.One, "CREATE TABLE IF NOT EXISTS ks.later (k int PRIMARY KEY)")
+		return err
+	})
+	x.RunFor(suspendedWithin)
+	x.wantsServing(stuck, false)
+	stuck.Hold()
+	x.awaitRecovery()
 }
 
 // killBusyNode kills a node that has not synced its last writes, and then continues the same writes through it.

@@ -1,0 +1,47 @@
+package meta
+
+import "helenus"
+
+// Proposal wraps a Change with facts that only its proposer knows. State.Planned and State.KeepingPurgeHorizon create
+// it. It needs Level3, and is always the outermost wrapper.
+type Proposal struct {
+	Change
+	// Planned is the epoch of the State on which the proposer has based its checks and copies, or 0. The change fails
+	// if State.PlanOutdated.
+	Planned Epoch
+	// Second is the proposer's time in seconds since 1970, or 0. Apply computes purge horizons from it.
+	Second int64
+}
+
+func (c Proposal) minLevel() Level { return max(Level3, minLevel(c.Change)) }
+
+// proposalOf returns c if it is a Proposal, and otherwise a Proposal of c without any facts.
+func proposalOf(c Change) Proposal {
+	if p, ok := c.(Proposal); ok {
+		return p
+	}
+	return Proposal{Change: c}
+}
+
+// Planned returns c as a change that relies on the replicas and the movement in s, and fails once those have changed.
+// Below Level3 it returns c itself.
+func (s *State) Planned(c Change) Change {
+	if s.Level < Level3 {
+		return c
+	}
+	p := proposalOf(c)
+	p.Planned = s.Epoch
+	return p
+}
+
+// PlanOutdated reports whether the replicas, the phase of a movement or its lost nodes have changed since an epoch.
+func (s *State) PlanOutdated(planned Epoch) bool {
+	changed := max(s.ReadersEpoch, s.WritersEpoch)
+	if s.Movement != nil {
+		changed = max(changed, s.Movement.LostEpoch)
+	}
+	return changed > planned
+}
+
+var errPlanOutdated = helenus.Invalid("the topology has changed since this step was planned: check ctl movement, and " +
+	"repeat the command")

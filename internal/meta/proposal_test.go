@@ -1,0 +1,105 @@
+package meta
+
+import (
+	"errors"
+	"testing"
+
+	"helenus"
+	"helenus/internal/cql/schema"
+	"helenus/internal/meta/ddl"
+)
+
+func joining(t testing.TB, s *State) *State {
+	s = must(t, s, Join{Node: member(4, 150)})
+	return must(t, s, BeginMovement{Joining: []helenus.HostID{{4}}})
+}
+
+func TestOutdatedPlanIsRefused(t *testing.T) {
+	s := joining(t, threeNodes(t, "2"))
+	began := s.Movement.Began
+	abort := throughCodec(t, s.Planned(AbortMovement{began}))
+	for what, next := range map[string]*State{
+		"reads have switched":     copiedAll(t, s),
+		"a node is declared lost": must(t, s, AcceptLoss{Movement: began, Hosts: []helenus.HostID{{2}}}),
+		"a restart":               must(t, s, AcceptLoss{Movement: began, Leaving: []helenus.HostID{{2}}}),
+	} {
+		checkState(t, next)
+		if _, err := Apply(next, abort); !errors.Is(err, errPlanOutdated) {
+			t.Errorf("after %s: %v", what, err)
+		}
+		must(t, next, next.Planned(AbortMovement{began}))
+	}
+	must(t, must(t, s, gcMode("timeout")), abort)
+
+	old := atLevel2(s)
+	if _, wrapped := old.Planned(AbortMovement{began}).(Proposal); wrapped || CheckProposal(old, abort) == nil {
+		t.Error("a node of release 0.4.1 could get a Proposal")
+	}
+	if lost := must(t, old, AcceptLoss{Movement: began, Hosts: []helenus.HostID{{2}}}); lost.Movement.LostEpoch != 0 {
+		t.Error("a node of release 0.4.1 would compute another State")
+	}
+}
+
+func TestAbortAfterRestart(t *testing.T) {
+	copying := joining(t, threeNodes(t, "2"))
+	began := copying.Movement.Began
+	for _, c := range []struct {
+		what    string
+		s       *State
+		returns bool
+	}{
+		{"while copying", copying, false},
+		{"after the switch", copiedAll(t, copying), true},
+		{"while returning", must(t, copiedAll(t, copying), AbortMovement{began}), true},
+		{"after the switch, at level 2", atLevel2(copiedAll(t, copying)), false},
+	} {
+		s := must(t, c.s, AcceptLoss{Movement: began, Leaving: []helenus.HostID{{3}}})
+		s = must(t, s, AbortMovement{began})
+		if returns := s.Movement != nil && s.Movement.Phase == Returning; returns != c.returns {
+			t.Errorf("restarted %s: the abort leaves the movement %+v", c.what, s.Movement)
+		}
+	}
+}
+
+func TestPurgeHorizonIsRecorded(t *testing.T) {
+	const now, grace = 9_000_000, 864_000
+	commit := func(s *State, c Change) *State {
+		s = must(t, s, throughCodec(t, s.KeepingPurgeHorizon(c, now)))
+		checkState(t, s)
+		return s
+	}
+	setGrace := func(seconds string) Change {
+		return ddl.AlterTableOptions{Keyspace: "ks", Table: "t",
+			Properties: []ddl.Property{{Name: "gc_grace_seconds", Text: seconds}}}
+	}
+	setFactor := func(n string) Change { return ddl.AlterKeyspace{Name: "ks", Properties: replication(n)} }
+	one, three := threeNodes(t, "1"), threeNodes(t, "3")
+	raised := one.Schema.Keyspaces["ks"].Replication
+	raised.Options = map[string]string{"replication_factor": "3"}
+	byCommand := ChangeReplicas{Keyspaces: []ReplicationChange{{"ks", one.Schema.Keyspaces["ks"].Replication, raised}}}
+	// Its proposer has not seen the ALTER that lets the table purge by age.
+	uninformed := three.KeepingPurgeHorizon(setGrace("60"), now)
+
+	for _, c := range []struct {
+		what string
+		s    *State
+		want int64
+	}{
+		{"ALTER KEYSPACE waits for its movement", commit(one, setFactor("3")), 0},
+		{"its movement begins", commit(commit(one, setFactor("3")), BeginReplication{}), now - grace},
+		{"ctl replication", commit(one, byCommand), now - grace},
+		{"fewer replicas", commit(commit(three, setFactor("2")), BeginReplication{}), 0},
+		{"a grace period in the mode repair", commit(three, setGrace("60")), 0},
+		{"the end of gc_grace_seconds = 0", commit(commit(three, setGrace("0")), setGrace("60")), now},
+		{"the same at level 2", commit(commit(atLevel2(three), setGrace("0")), setGrace("60")), now},
+		{"concurrent statements", must(t, commit(three, setGrace("0")), uninformed), now},
+	} {
+		table := c.s.Schema.Table(schema.TableID{1})
+		if table.PurgedBefore != c.want {
+			t.Errorf("%s: the horizon is %d, want %d", c.what, table.PurgedBefore, c.want)
+		}
+		if c.want > 0 && !c.s.Outlived(table, c.want*1000-1, now*1000) {
+			t.Errorf("%s: an older hint is accepted", c.what)
+		}
+	}
+}

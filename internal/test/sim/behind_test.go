@@ -1,0 +1,169 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"syscall"
+	"testing"
+	"time"
+
+	"helenus"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/meta"
+	"helenus/internal/test/testenv"
+)
+
+// suspendedWithin is how long a node that stays behind the metadata may keep serving clients.
+const suspendedWithin = 45 * time.Second
+
+func (r *testCluster) wantsServing(n *Node, want bool) {
+	r.t.Helper()
+	if serves := admin[report.Service](r, n, "/native/status", "").Running; serves != want {
+		r.t.Fatalf("%s serves clients: %t, want %t", n.name, serves, want)
+	}
+}
+
+// leaderAndFollowers returns the metadata leader, and the other nodes.
+func (r *testCluster) leaderAndFollowers() (leader *Node, followers []*Node) {
+	id := admin[report.Metadata](r, r.nodes[0], "/metadata", "").Leader
+	i := slices.IndexFunc(r.nodes, func(n *Node) bool {
+		return n.HostID().String() == id || slices.Equal(n.State().Voters, []helenus.HostID{n.HostID()})
+	})
+	if i < 0 {
+		r.t.Fatal("the metadata has no leader")
+	}
+	leader = r.nodes[i]
+	return leader, slices.DeleteFunc(slices.Clone(r.nodes), func(n *Node) bool { return n == leader })
+}
+
+// A node that stays behind would keep serving a dropped table, and acknowledge writes to it.
+func TestNodeThatStaysBehindRefusesClients(t *testing.T) {
+	testenv.Slow(t)
+	fail := func(err error) func(*Node) {
+		return func(n *Node) {
+			n.failsOnly = "/metadata/"
+			n.FailDisk(1<<20, err)
+		}
+	}
+	for _, test := range []struct {
+		name, advice string
+		fault        func(*Node)
+	}{
+		{"failing disk", "restart", fail(syscall.EIO)},
+		{"full disk", "no free space", fail(syscall.ENOSPC)},
+		{"hung disk", "check its disks", func(n *Node) { n.Hold(learning) }},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			inCluster(t, 1, Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
+				leader, followers := r.leaderAndFollowers()
+				victim := followers[0]
+				test.fault(victim)
+				r.must(leader, helenus.One, "CREATE TABLE ks.later (k int PRIMARY KEY)")
+				r.RunFor(15 * time.Second)
+				r.wantsServing(victim, true)
+				r.RunFor(suspendedWithin - 15*time.Second)
+				r.wantsServing(victim, false)
+				r.wantsServing(followers[1], true)
+				r.adminContains(leader, "/status", "", "serves no clients", test.advice)
+
+				victim.FailDisk(0, nil)
+				victim.Hold()
+				if test.advice == "restart" {
+					r.die(victim)
+					r.restart(victim)
+				}
+				r.RunFor(10 * time.Second)
+				r.wants(victim, helenus.One, "SELECT k FROM ks.later", "")
+			})
+		})
+	}
+}
+
+// A node that cannot store a change of roles does not wait: it would accept a revoked password meanwhile.
+func TestNodeThatMissesRoleChangeRefusesClients(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
+		leader, followers := r.leaderAndFollowers()
+		victim := followers[0]
+		victim.failsOnly = "/metadata/"
+		victim.FailDisk(1<<20, syscall.ENOSPC)
+		r.do("operator", func(*Actor) error {
+			_, err := leader.Agent().Commit(context.Background(), meta.CreateRole{Name: "reader"})
+			return err
+		})
+		r.RunFor(10 * time.Second)
+		r.wantsServing(victim, false)
+		victim.FailDisk(0, nil)
+		r.RunFor(10 * time.Second)
+		r.wantsServing(victim, true)
+	})
+}
+
+// A change that every node stores and none can apply must not stop the whole cluster.
+func TestChangeThatNoNodeAppliesStopsNone(t *testing.T) {
+	testenv.Slow(t)
+	inCluster(t, 1, Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
+		leader, _ := r.leaderAndFollowers()
+		for _, n := range r.nodes {
+			n.Hold("/metadata/truncated")
+		}
+		r.Go(
+			"operator",
+			func(a *Actor) { _ = a.Exec(context.Background(), leader, "TRUNCATE ks.r") },
+		) // it may time out
+		r.RunFor(suspendedWithin)
+		for _, n := range r.nodes {
+			if n.State().LastTruncation() == 0 {
+				r.t.Fatalf("%s has not stored the change", n.name)
+			}
+			r.wantsServing(n, true)
+			n.Hold()
+		}
+		r.RunFor(10 * time.Second)
+	})
+}
+
+func TestDoctorNamesHungDisk(t *testing.T) {
+	testenv.Slow(t)
+	inCluster(t, 1, Layout{Nodes: 3, Racks: 1}, func(r *testCluster) {
+		leader, followers := r.leaderAndFollowers()
+		victim := followers[0]
+		critical := func() (rules []string) {
+			for _, f := range admin[report.Diagnosis](r, leader, "/doctor", "").Findings {
+				if f.Severity == report.Critical && f.Rule != "open-port" {
+					rules = append(rules, fmt.Sprint(f.Rule, f.Nodes))
+				}
+			}
+			return rules
+		}
+		victim.Hold("/")
+		r.must(leader, helenus.One, "CREATE TABLE ks.later (k int PRIMARY KEY)")
+		r.must(leader, helenus.Quorum, "INSERT INTO ks.r (k, v) VALUES ('k', 1)")
+		r.RunFor(suspendedWithin)
+		if got, want := critical(), "disk-hung["+victim.options.Address+"]"; !slices.Equal(got, []string{want}) {
+			r.Errorf("the doctor finds %v, want %s", got, want)
+		}
+		r.wantsAdvice(victim.Log(), "a disk does not respond")
+		victim.Hold()
+		r.RunFor(15 * time.Second)
+		if got := critical(); len(got) > 0 {
+			r.Errorf("after the disk has recovered, the doctor finds %v", got)
+		}
+	})
+}
+
+// Both a voter and another member can change the schema while only their link to the leader is cut.
+func TestProposalsAreForwarded(t *testing.T) {
+	testenv.Slow(t)
+	inCluster(t, 1, Layout{Nodes: 4, Racks: 3}, func(r *testCluster) {
+		leader, followers := r.leaderAndFollowers()
+		for i, n := range followers {
+			r.Network().Cut(n.Host(), leader.Host(), true)
+			r.Network().Cut(leader.Host(), n.Host(), true)
+			r.RunFor(time.Duration(i) * 10 * time.Second)
+			r.must(n, helenus.One, fmt.Sprintf("CREATE TABLE ks.t%d (k int PRIMARY KEY)", i))
+			r.Heal(r.nodes)
+			r.RunFor(convicted)
+		}
+	})
+}
