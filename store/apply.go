@@ -104,8 +104,16 @@ func (s *Store) flushUnlogged(ctx context.Context) error {
 	if stalls == s.flushedStalls.Load() {
 		return nil
 	}
-	if err := s.FlushAll(ctx); err != nil {
+	if err := s.FlushAll(ctx); err != nil && (!isUnflushable(err) || ctx.Err() != nil) {
 		return err
+	}
+	for _, t := range s.sortedTables() {
+		if !t.isUnflushable() {
+			continue
+		}
+		if err := t.rewriteToLog(ctx); err != nil {
+			return err
+		}
 	}
 	s.flushedStalls.Store(stalls)
 	return nil
@@ -205,6 +213,9 @@ func (w *PendingWrite) findTargets() (err error) {
 		}
 		if t == nil {
 			return errDropped(id)
+		}
+		if err := t.unflushable.Load(); err != nil && !w.Essential {
+			return *err
 		}
 		w.targets = append(w.targets, writeTarget{t: t, update: update, key: key})
 		w.durable = w.durable || t.alwaysDurable

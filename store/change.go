@@ -289,16 +289,16 @@ func (s *Store) Truncate(ctx context.Context, id schema.TableID) error {
 // transaction. If log records and SSTables were removed separately, a crash in between could resurrect rows whose
 // tombstones were in the removed part.
 //
-// On a full disk the flush is impossible, yet truncation may be the way to free space. In that case the log records and
-// SSTables are removed separately, and the caller must repeat an interrupted truncation before it serves the table
-// again.
+// The flush is impossible on a full disk or for an unflushable table, yet truncation may be the remedy. In that case
+// the log records and SSTables are removed separately, and the caller must repeat an interrupted truncation before it
+// serves the table again.
 func (t *table) removeAllRows() error {
 	v := t.acquireView()
 	onlyMemory := len(v.files) == 0
 	v.release()
 	upTo := t.switchMemtable()
 	if !onlyMemory || t.keepsSnapshots() {
-		if err := t.flushInactiveLocked(); err != nil && !vfs.DiskFull(err) {
+		if err := t.flushInactiveLocked(); err != nil && !vfs.DiskFull(err) && !isUnflushable(err) {
 			return err
 		} else if err != nil && t.keepsSnapshots() {
 			t.warnOfPartialSnapshot(err)
@@ -328,6 +328,7 @@ func (t *table) removeAllRows() error {
 		}
 	}
 	t.replaceView(func(v *view) *view { return &view{active: v.active} })
+	t.markFlushable()
 	if v.loss.IsZero() {
 		return nil
 	}

@@ -10,8 +10,6 @@ import (
 	"helenus/internal/codec"
 	"helenus/internal/cql/schema"
 	"helenus/internal/vfs"
-	"helenus/store/index"
-	"helenus/store/repairhash"
 	"helenus/store/sstable"
 )
 
@@ -130,20 +128,7 @@ func (s *Store) openDrained(def *schema.Table, was fingerprints) (t *table, repl
 	files := t.view.Load().files
 	_, stored := t.manifest.current()
 	// A stored manifest has recorded it as a loss if SSTables were only removed.
-	if !was.showRestore(files) && (stored || len(files) == len(was)) {
-		return t, false, nil
-	}
-	// Index entries are tied to an SSTable only by its name, so they may describe other rows now.
-	t.close()
-	for _, dir := range t.dirs {
-		if err := errors.Join(vfs.RemoveAll(s.opts.FS, dir+"/"+index.DirName),
-			vfs.RemoveAll(s.opts.FS, dir+"/"+repairhash.DirName), s.opts.FS.SyncDir(dir)); err != nil {
-			return nil, false, fmt.Errorf("store: remove the indexes of replaced table %s: %w", def.QualifiedName(),
-				err)
-		}
-	}
-	t, err = openTable(s, def)
-	return t, true, err
+	return t, was.showRestore(files) || (!stored && len(files) != len(was)), nil
 }
 
 // showRestore reports whether an operator has put other SSTables in the place of the listed ones. files are those that

@@ -163,8 +163,8 @@ func (t *table) snapshotDropped(n *dropRecord, v *view, upTo commitlog.Position)
 			continue
 		}
 		written, err := t.writeMemtable(g, upTo)
-		// If the disk is full, snapshot only the SSTables that exist. Failing here would keep them from being removed.
-		if vfs.DiskFull(err) {
+		// Snapshot only the SSTables that exist. Failing here would keep them from being removed.
+		if vfs.DiskFull(err) || isUnflushable(err) {
 			t.warnOfPartialSnapshot(err)
 			break
 		}
@@ -179,7 +179,7 @@ func (t *table) snapshotDropped(n *dropRecord, v *view, upTo commitlog.Position)
 }
 
 func (t *table) warnOfPartialSnapshot(err error) {
-	t.store.opts.Log.Warn("the disk is full; the automatic snapshot omits rows that were not flushed",
+	t.store.opts.Log.Warn("cannot flush the table; the automatic snapshot omits rows that were not flushed",
 		"table", t.def.Load().QualifiedName(), "error", err)
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
 	"helenus/internal/elastic"
 	"helenus/internal/vfs"
@@ -210,14 +211,35 @@ func (t *table) descriptor(maxLocalTime int64) sstable.Descriptor {
 // writeMemtable writes a memtable to new SSTables, usually one, and opens them. It returns none if the memtable held
 // only cells of dropped columns. upTo is the commit log position up to which the memtable contains the table's writes;
 // it is zero during replay.
+//
+// An error is either an I/O error or an *unflushableError.
 func (t *table) writeMemtable(g *tableMemtable, upTo commitlog.Position) ([]*sstable.Table, error) {
-	s := t.store
-	started := s.opts.Now()
-	stats := g.memtable.Stats()
 	def := t.def.Load()
 	if g.hasDroppedColumns {
 		def = def.WithDropped()
 	}
+	files, err := t.writeMemtableAs(def, g, upTo)
+	if err == nil || isIOError(err) {
+		return files, err
+	}
+	t.store.opts.Log.Warn("flush failed, retrying with default table options", "table", def.QualifiedName(),
+		"error", err)
+	files, err = t.writeMemtableAs(withDefaultFormat(def), g, upTo)
+	if err == nil || isIOError(err) {
+		return files, err
+	}
+	return nil, &unflushableError{err}
+}
+
+// writeMemtableAs is one attempt of writeMemtable, with the columns and options of def.
+func (t *table) writeMemtableAs(
+	def *schema.Table,
+	g *tableMemtable,
+	upTo commitlog.Position,
+) ([]*sstable.Table, error) {
+	s := t.store
+	started := s.opts.Now()
+	stats := g.memtable.Stats()
 	o := sstable.WriterOptions{
 		FS:               s.opts.FS,
 		Dir:              t.pickDir(),
@@ -276,7 +298,7 @@ func (t *table) writeMemtable(g *tableMemtable, upTo commitlog.Position) ([]*sst
 	}
 	var fileBytes int64
 	for _, file := range written {
-		t.indexes.Flush(&g.entries, o.Dir, file.Descriptor())
+		t.indexes.Flush(&g.entries, file)
 		t.indexes.Open(file)
 		fileBytes += file.Bytes()
 	}

@@ -124,12 +124,14 @@ func (fl *flusher) run(ctx context.Context) {
 			// A reader may have dropped the last reference to a flushed memtable, which frees memory but wakes no
 			// writer.
 			s.memory.wakeWriter()
+			s.measureUnflushable()
 			s.Archive.trim()
 			fl.resumeWrites(ctx)
 			if s.Failure() == nil && s.log.Stalled() == nil {
 				if err := s.flushUnlogged(ctx); err != nil && !errors.Is(err, context.Canceled) {
 					s.health.failFlush(err)
 				}
+				fl.unpinLog(ctx)
 			}
 		}
 		for ctx.Err() == nil && s.Failure() == nil && len(fl.candidates()) > 0 {
@@ -161,7 +163,7 @@ func (fl *flusher) flushCandidates(ctx context.Context) {
 // adjustBacklog raises the priority of flushes after each round that leaves more than half of the memory limit in use,
 // and lowers it otherwise. Flushes never queue up: if they are too slow, writers block.
 func (fl *flusher) adjustBacklog() {
-	if m := &fl.store.memory; 2*m.budget.Used() > m.limit {
+	if used, limit := fl.store.memory.usage(); 2*used > limit {
 		fl.backlog = min(fl.backlog+1, backlogMax)
 	} else {
 		fl.backlog = max(fl.backlog-1, 0)
@@ -178,7 +180,7 @@ func FlushThreads(workers int) int { return max(1, workers/4) }
 func (fl *flusher) candidates() (tables []*table) {
 	s := fl.store
 	add := func(more []*table) {
-		more = slices.DeleteFunc(more, func(t *table) bool { return slices.Contains(tables, t) })
+		more = slices.DeleteFunc(more, func(t *table) bool { return t.isUnflushable() || slices.Contains(tables, t) })
 		tables = append(tables, more[:min(len(more), s.opts.FlushThreads)]...)
 	}
 	if s.memory.isOverLimit() {
@@ -210,7 +212,7 @@ func (fl *flusher) oldestTables() (tables []*table) {
 // It returns none while most of the memory belongs to flushed memtables that readers still use, unless writers are
 // blocked. A stream of tiny SSTables would slow those readers down, and so feed itself.
 func (fl *flusher) largestTables() (tables []*table) {
-	all := fl.store.sortedTables()
+	all := slices.DeleteFunc(slices.Clone(fl.store.sortedTables()), (*table).isUnflushable)
 	sizes := map[*table]int64{}
 	most := int64(1)
 	var active int64
@@ -218,7 +220,7 @@ func (fl *flusher) largestTables() (tables []*table) {
 		sizes[t] = t.memoryBytes()
 		most, active = max(most, sizes[t]), active+sizes[t]
 	}
-	if m := &fl.store.memory; 2*active < m.limit && !m.mustStall() {
+	if _, limit := fl.store.memory.usage(); 2*active < limit && !fl.store.memory.mustStall() {
 		return nil
 	}
 	for _, t := range all {
@@ -286,6 +288,12 @@ func (t *table) flush(ctx context.Context) error {
 // flushLocked flushes the active memtable. It first flushes any memtables whose flush failed earlier, because the log
 // discards a table's records in order. The caller holds filesMutex.
 func (t *table) flushLocked() error {
+	if t.isUnflushable() {
+		// Switching first would leave one more empty memtable behind at each attempt.
+		if err := t.flushInactiveLocked(); err != nil {
+			return err
+		}
+	}
 	t.switchMemtable()
 	return t.flushInactiveLocked()
 }
@@ -313,14 +321,32 @@ func (t *table) flushInactiveLocked() error {
 		if err := t.flushMemtable(g); err != nil {
 			err = fmt.Errorf("store: flush %s: %w", t.def.Load().QualifiedName(), err)
 			g.flushErr.Store(&err)
+			if isUnflushable(err) {
+				t.markUnflushable(err)
+			}
 			return err
 		}
+	}
+	if len(v.flushing) > 0 {
+		t.markFlushable()
 	}
 	return nil
 }
 
-// FlushErrors returns an error for each table whose last flush failed. Only the failure of a background flush makes
-// the store refuse writes, so WriteFailure does not show that of a flush which a caller requested.
+// UnflushableTables returns an error for each table that refuses writes because its rows cannot be stored in an
+// SSTable.
+func (s *Store) UnflushableTables() (errs []error) {
+	for _, t := range s.sortedTables() {
+		if err := t.unflushable.Load(); err != nil {
+			errs = append(errs, *err)
+		}
+	}
+	return errs
+}
+
+// FlushErrors returns an error for each table whose last flush failed with an I/O error. Only the failure of a
+// background flush makes the store refuse writes, so WriteFailure does not show that of a flush which a caller
+// requested.
 func (s *Store) FlushErrors() (errs []error) {
 	for _, t := range s.sortedTables() {
 		v := t.acquireView()
@@ -328,7 +354,7 @@ func (s *Store) FlushErrors() (errs []error) {
 			continue
 		}
 		if len(v.flushing) > 0 { // memtables are flushed in order, so only the oldest can have failed
-			if err := v.flushing[0].flushErr.Load(); err != nil {
+			if err := v.flushing[0].flushErr.Load(); err != nil && !isUnflushable(*err) {
 				errs = append(errs, *err)
 			}
 		}

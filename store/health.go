@@ -91,8 +91,11 @@ func (h *health) refuseForDrain() bool {
 	}
 }
 
-// failFlush refuses writes after a failed flush. If the disk was full, resume retries the flush.
+// failFlush refuses writes after a flush has failed with an I/O error. If the disk was full, resume retries the flush.
 func (h *health) failFlush(err error) {
+	if isUnflushable(err) {
+		return // only that table refuses writes
+	}
 	if isStalled(err) {
 		h.failLog(err)
 		return
@@ -195,14 +198,14 @@ func (fl *flusher) resumeWrites(ctx context.Context) {
 			s.health.handleResumeError(f, err)
 			return
 		}
-		if !t.isFlushing() {
+		if !t.isFlushing() || t.isUnflushable() {
 			continue
 		}
 		// No space has been freed since the flush failed, so a retry would only fill the disk again.
 		if !f.stalled && s.opts.freeBytes() <= f.free {
 			return
 		}
-		if err := t.retryFlush(ctx); err != nil {
+		if err := t.retryFlush(ctx); err != nil && !isUnflushable(err) {
 			s.health.handleResumeError(f, err)
 			return
 		}

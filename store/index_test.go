@@ -263,6 +263,60 @@ func TestSeveralIndexes(t *testing.T) {
 	must(t, errors.Join(ps.Close(), h.s.Close()))
 }
 
+// TestEntriesNeedFingerprint replaces an SSTable with another of the same name, without a drain. The entries of the old
+// one must be rebuilt, and be gone before that in case of a rollback.
+func TestEntriesNeedFingerprint(t *testing.T) {
+	ctx := t.Context()
+	def := *definition(t, 0, 864000)
+	def.Indexes = testIndexes[:1]
+	flushed := func(value int) *offline {
+		o := &offline{t: t, mem: vfstest.NewMem(), def: def.Finish()}
+		s, err := o.open(o.mem)
+		must(t, err)
+		must(t, s.table(def.ID).buildIndexes(ctx, nil, nil))
+		o.dir = s.DataDirs(def.ID)[0]
+		must(t, put(t, s, o.def, 1, value))
+		must(t, errors.Join(s.Flush(ctx, def.ID), s.Close()))
+		return o
+	}
+	o, other := flushed(1), flushed(2)
+	hasEntries := func(s *Store) bool {
+		table := s.table(def.ID)
+		set := table.indexes.Entries(table.view.Load().files[0], table.indexes.All()[0])
+		if set != nil {
+			must(t, set.Unref())
+		}
+		return set != nil
+	}
+	s, err := o.open(o.mem)
+	must(t, err)
+	if !hasEntries(s) {
+		t.Fatal("a restart has discarded the entries of an unchanged SSTable")
+	}
+	must(t, s.Close())
+
+	other.each(o.dir, "", func(name string) {
+		if strings.HasPrefix(name, "nb-") {
+			b, err := vfs.ReadFile(other.mem, o.dir+"/"+name, 1<<20)
+			must(t, errors.Join(err, vfs.WriteFile(o.mem, o.dir+"/"+name, b)))
+		}
+	})
+	// Below feature level 3 there is no manifest, which would notice the other SSTable.
+	must(t, vfs.RemoveAll(o.mem, "data/"+manifestsName))
+	s, err = o.open(o.mem)
+	must(t, err)
+	defer s.Close()
+	o.each(o.dir+"/indexes/"+s.table(def.ID).indexes.All()[0].Name, "", func(name string) {
+		t.Errorf("the entries of the old SSTable remain: %s", name)
+	})
+	must(t, s.table(def.ID).buildIndexes(ctx, nil, nil))
+	c := everything(o.def)
+	c.Predicates = []row.Predicate{{Column: o.def.Column("v"), Values: [][]byte{number(2)}}}
+	if !hasEntries(s) || rowsOf(t, o.def, func() (row.Partitions, error) { return s.Read(c, Blocking) }, c) == "" {
+		t.Error("the index does not find the row of the new SSTable")
+	}
+}
+
 // TestEntriesOfAnotherFile: a table that was emptied begins again with the names of its
 // first files. Entries of those that a power cut brings back are not taken for theirs.
 func TestEntriesOfAnotherFile(t *testing.T) {

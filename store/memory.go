@@ -1,6 +1,8 @@
 package store
 
 import (
+	"sync/atomic"
+
 	"helenus/internal/budget"
 	"helenus/internal/checked"
 )
@@ -10,6 +12,7 @@ import (
 type memtableMemory struct {
 	budget *budget.Budget // charged by the memtables
 	limit  int64
+	pinned atomic.Int64  // the memory of unflushable tables; see usage
 	full   chan struct{} // wakes flusher.run: more than the limit is in use
 
 	mu            checked.Mutex   // guards the fields below
@@ -25,8 +28,25 @@ func (m *memtableMemory) init(b *budget.Budget, limit int64) {
 	m.full = make(chan struct{}, 1)
 }
 
+// usage returns the memory that flushes can free, and its limit. Pinned memory does not count, or writers would wait
+// for it forever. It lowers the limit instead, so that the total stays below twice the configured limit until little is
+// left for the other tables.
+func (m *memtableMemory) usage() (used, limit int64) {
+	pinned := m.pinned.Load()
+	return m.budget.Used() - pinned, max(m.limit-pinned/2, m.limit/8)
+}
+
+// setPinned sets the memory of unflushable tables, which may unblock writers.
+func (m *memtableMemory) setPinned(bytes int64) {
+	m.pinned.Store(bytes)
+	m.wakeWriter()
+}
+
 // isOverLimit reports whether more than the limit is in use.
-func (m *memtableMemory) isOverLimit() bool { return m.budget.Used() > m.limit }
+func (m *memtableMemory) isOverLimit() bool {
+	used, limit := m.usage()
+	return used > limit
+}
 
 // wakeFlusher wakes flusher.run if more than the limit is in use.
 func (m *memtableMemory) wakeFlusher() {
@@ -40,7 +60,10 @@ func (m *memtableMemory) wakeFlusher() {
 }
 
 // mustStall reports whether writers must wait.
-func (m *memtableMemory) mustStall() bool { return m.budget.Used() > 2*m.limit }
+func (m *memtableMemory) mustStall() bool {
+	used, limit := m.usage()
+	return used > 2*limit
+}
 
 // waitForSpace blocks a writer while more than twice the limit is in use, and reports whether it had to wait. A writer
 // that has waited must call wakeWriter after its write. Blocked writers thus wake each other one at a time, in arrival

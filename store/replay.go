@@ -64,6 +64,7 @@ func (s *Store) replay() error {
 			"bytes", stats.Bytes, "covered", stats.Covered,
 			"took", s.opts.Now().Sub(started))
 	}
+	s.measureUnflushable()
 	s.memory.wakeFlusher()
 	return nil
 }
@@ -353,8 +354,9 @@ func (r *replayer) undecodable(pos commitlog.Position, number int, update []byte
 
 // flush frees memtable memory during replay. A full disk is not an error: replay then continues in memory. The rows
 // fitted there before the restart, and the node has to start so that it can serve them and an operator can free disk
-// space.
+// space. The same holds for a table that cannot be flushed.
 func (r *replayer) flush() error {
+	r.s.measureUnflushable() // their memtables keep growing during replay
 	err := r.flushLargest()
 	if r.diskFull = vfs.DiskFull(err) && r.s.Failure() == nil; r.diskFull {
 		return nil
@@ -373,6 +375,10 @@ func (r *replayer) flushLargest() error {
 		return err
 	}
 	files, err := t.writeMemtable(t.view.Load().active, commitlog.Position{})
+	if isUnflushable(err) {
+		t.markUnflushable(fmt.Errorf("store: flush %s: %w", t.def.Load().QualifiedName(), err))
+		return nil
+	}
 	if err != nil {
 		return err
 	}

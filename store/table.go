@@ -93,6 +93,11 @@ type table struct {
 	// to which they must still be discarded. filesMutex guards it.
 	undiscardedLog commitlog.Position
 
+	// unflushable is the error with which writes are refused while the table cannot be flushed, or nil; see
+	// unflushableError.
+	unflushable   atomic.Pointer[error]
+	rewriteFailed bool // see rewriteToLog; filesMutex guards it
+
 	// purgeRefused is set once a step has been refused after which purging is not safe; see stopPurging.
 	purgeRefused atomic.Bool
 	// discardRefused is set while the latest attempt to discard the table's commit log records was refused.

@@ -88,6 +88,9 @@ func (d *diagnosed) ServesThrift() bool { return d.s.Service.ThriftAddress() != 
 // Mode implements diagnose.Subsystems.
 func (d *diagnosed) Mode() report.Mode { return d.s.Service.Mode() }
 
+// UnflushableTables implements diagnose.Subsystems.
+func (d *diagnosed) UnflushableTables() []error { return d.s.Store.UnflushableTables() }
+
 // FlushErrors implements diagnose.Subsystems.
 func (d *diagnosed) FlushErrors() []error { return d.s.Store.FlushErrors() }
 

@@ -190,7 +190,11 @@ func (d *delivery) next() *batch {
 			switch {
 			case len(b.Hints)+len(d.moved) > 0:
 				// Send the hints that have been read so far. The next call meets the error again.
-			case errors.Is(err, errShort): // the end of the segment, possibly torn by a crash
+			case r.offset == r.end:
+			case errors.Is(err, errShort): // a crash has torn the last hint, or the file has lost its end
+				h.mu.Lock()
+				h.markLocked(d.q, schema.TableID{}, now)
+				h.mu.Unlock()
 				r.offset = r.end
 			default:
 				d.skip(r.end, err)

@@ -34,7 +34,8 @@ type Settings struct {
 	DisabledDCs []helenus.Datacenter
 	// Window is how long after a node went down hints are still stored for it.
 	Window time.Duration
-	// BytesPerHostMax limits the hints stored for one node; 0 means no limit.
+	// BytesPerHostMax limits the hints stored for one node. If it is 0, all nodes share a limit that follows from the
+	// size of the volume; see measureSpace.
 	BytesPerHostMax int64
 	// BytesPerSec limits the rate at which one node receives hints; each sender uses an equal share. 0 means no limit.
 	BytesPerSec int64
@@ -102,8 +103,10 @@ type Hints struct {
 	queues     []*queue      // sorted by host id
 	truncated  map[schema.TableID]int64
 	buffered   int64
-	dirty      bool // the state in memory differs from the state file
+	spaceBytes int64 // how much the hints may still grow under the default limit; see measureSpace
+	dirty      bool  // the state in memory differs from the state file
 	delivering int
+	running    bool // hints may be in buffers, which a crash would lose; see mayLoseHintsLocked
 	ended      bool // Run has done its last flush
 
 	receiving struct {
@@ -137,6 +140,8 @@ func Open(opts Options) (*Hints, error) {
 	if !hasNotes {
 		h.discardPossiblyTruncated()
 	}
+	h.spaceBytes = opts.BufferBytes // in case the volume cannot be measured
+	h.measureSpace()
 	return h, nil
 }
 
@@ -186,7 +191,7 @@ func (h *Hints) store(to helenus.HostID, state *meta.State, mutation []byte, beg
 	switch {
 	case h.ended, !s.Enabled || slices.Contains(s.DisabledDCs, n.Datacenter), graces.most == 0,
 		q.windowExpired(now, s.Window),
-		s.BytesPerHostMax > 0 && q.bytes+size > s.BytesPerHostMax, h.buffered+size > h.opts.BufferBytes:
+		size > h.spaceForLocked(q, &s), h.buffered+size > h.opts.BufferBytes:
 		h.stats.Refused.Add(1)
 		h.missedLocked(q, state, mutation, now)
 		return false
@@ -210,6 +215,14 @@ func (h *Hints) store(to helenus.HostID, state *meta.State, mutation []byte, beg
 		}
 	}
 	return kept
+}
+
+// spaceForLocked returns how many more bytes of hints a queue may take.
+func (h *Hints) spaceForLocked(q *queue, s *Settings) int64 {
+	if s.BytesPerHostMax > 0 {
+		return s.BytesPerHostMax - q.bytes
+	}
+	return h.spaceBytes
 }
 
 // predatesTruncationLocked reports whether a delivery would skip a part of a write as truncated. The write may still be
@@ -248,8 +261,12 @@ func (h *Hints) appendPartsLocked(q *queue, state *meta.State, r record, now tim
 func (h *Hints) appendLocked(q *queue, r record, now time.Time) {
 	q.buffer = appendRecord(q.buffer, r)
 	size := int64(recordSize(len(r.mutation)))
+	if q.bytes == 0 {
+		h.dirty = true // see mayLoseHintsLocked
+	}
 	q.bytes += size
 	q.added += size
+	h.spaceBytes -= size
 	h.buffered += size
 	if q.oldest == 0 {
 		q.oldest, q.waitingSince = r.created, now.UnixMilli()
@@ -403,12 +420,16 @@ func (h *Hints) Repaired(host helenus.HostID, id schema.TableID, before time.Tim
 	}
 }
 
-// Forget deletes the hints for the given nodes, or for all nodes if none is given.
+// Forget deletes the hints for the given nodes, or for all nodes if none is given. A node that had hints is marked as
+// needing a repair.
 func (h *Hints) Forget(hosts ...helenus.HostID) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, q := range h.queues {
 		if len(hosts) == 0 || slices.Contains(hosts, q.host) {
+			if q.bytes > 0 {
+				h.markLocked(q, schema.TableID{}, h.opts.Now())
+			}
 			h.buffered -= int64(len(q.buffer))
 			q.buffer = q.buffer[:0]
 			q.skipLocked()

@@ -82,9 +82,20 @@ func (h *Hints) encodeNotesLocked() []byte {
 		if len(q.segments) > 0 {
 			first = q.segments[0].number
 		}
-		n.Queues = append(n.Queues, queueNote{q.host, q.downSince, first, q.offset, q.missed})
+		missed := q.missed
+		if h.mayLoseHintsLocked(q) {
+			missed = map[schema.TableID]int64{{}: h.opts.Now().UnixMilli()}
+			maps.Copy(missed, q.missed)
+		}
+		n.Queues = append(n.Queues, queueNote{q.host, q.downSince, first, q.offset, missed})
 	}
 	return notesEnvelope.Seal(codec.Append(nil, n))
+}
+
+// mayLoseHintsLocked reports whether a crash could lose buffered hints of a queue. The state file then says in advance
+// that its node needs a repair. The mark is only in the file, and a clean stop writes the file without it.
+func (h *Hints) mayLoseHintsLocked(q *queue) bool {
+	return h.running && (q.bytes > 0 || q.downSince != 0)
 }
 
 func (h *Hints) parseNotesLocked(file []byte) error {

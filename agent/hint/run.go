@@ -3,6 +3,7 @@ package hint
 import (
 	"context"
 	"errors"
+	"math"
 	"sync"
 	"time"
 
@@ -16,11 +17,13 @@ func (h *Hints) Run(ctx context.Context, w wire.Caller) error {
 	var deliveries sync.WaitGroup
 	tick := time.NewTicker(h.opts.Interval)
 	defer tick.Stop()
+	h.setRunning(true)
 	for ctx.Err() == nil {
 		h.clampTimes()
 		h.updateQueues()
 		h.each(h.flush)
 		h.each(h.collect)
+		h.measureSpace()
 		h.tryWriteNotes()
 		h.lowerRepairs(ctx)
 		h.deliverAll(ctx, &deliveries)
@@ -37,9 +40,39 @@ func (h *Hints) Run(ctx context.Context, w wire.Caller) error {
 	h.mu.Unlock()
 	h.each(h.flush)
 	h.each(h.collect)
+	h.setRunning(false)
 	h.tryWriteNotes()
 	h.each(h.closeFile)
 	return nil
+}
+
+func (h *Hints) setRunning(running bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.running = running
+	if len(h.queues) > 0 {
+		h.dirty = true // see mayLoseHintsLocked
+	}
+}
+
+// volumeDivisor is the inverse of the share of their volume that hints may take by default.
+const volumeDivisor = 10
+
+// measureSpace updates the default size limit. All hints together may take a tenth of their volume, and no more than
+// they leave free. The volume usually holds the commit log too, without which this node would refuse all writes.
+func (h *Hints) measureSpace() {
+	usage, err := h.opts.FS.DiskUsage(h.opts.Dir)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if err != nil {
+		return // the last measurement still limits the hints
+	}
+	var stored int64
+	for _, q := range h.queues {
+		stored += q.bytes
+	}
+	free := int64(min(usage.Free, math.MaxInt64)) - h.buffered
+	h.spaceBytes = min(int64(usage.Total/volumeDivisor)-stored, (free-stored)/2)
 }
 
 // Close writes the hint state file once more. If a hint was refused after Run ended, its node was marked as needing a

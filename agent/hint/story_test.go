@@ -49,6 +49,8 @@ import (
 //	received 1                        the rows in the order of their arrival
 //	facts | counters
 //	fill                              the disk of node 0
+//	volume 20000 [taken=1000]         the size of that disk, and of another file on it
+//	tear                              the first segment loses its last byte
 //	drop u | truncate t | leave 1 | refuse 1 | forget 1 | damage
 func TestScenarios(t *testing.T) {
 	datadriven.Walk(t, "testdata/stories", func(t *testing.T, path string) {
@@ -318,6 +320,13 @@ func (s *story) step(t *testing.T, d *datadriven.TestData) string {
 		return fmt.Sprintf("%d stored, %d refused\n", stats.Stored.Load(), stats.Refused.Load())
 	case "fill":
 		s.all[0].fs.SetCapacity(1)
+	case "volume":
+		s.all[0].fs.SetCapacity(int64(node))
+		if err := vfs.WriteFile(s.all[0].fs, "/other", make([]byte, number(d, "taken", 0))); err != nil {
+			t.Fatal(err)
+		}
+	case "tear":
+		s.tear()
 	case "inherited":
 		return taken(&s.mu, &s.inherited)
 	case "drop":
@@ -452,6 +461,18 @@ func (s *story) leave(node int) {
 		}
 	}
 	s.state = &next
+}
+
+// tear removes the last byte of the first segment.
+func (s *story) tear() {
+	fsys, name := s.all[0].fs, "/hints/"+segmentName(hostID(1), 1)
+	b, err := vfs.ReadFile(fsys, name, 1<<20)
+	if err == nil {
+		err = vfs.WriteFile(fsys, name, b[:len(b)-1])
+	}
+	if err != nil {
+		s.t.Fatal(err)
+	}
 }
 
 // damage flips a bit in the middle of the first segment.

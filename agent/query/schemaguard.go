@@ -1,6 +1,7 @@
 package query
 
 import (
+	"cmp"
 	"fmt"
 	"strconv"
 	"strings"
@@ -11,6 +12,8 @@ import (
 	"helenus/internal/meta"
 	"helenus/internal/meta/ddl"
 	"helenus/internal/ring"
+	"helenus/store/compact"
+	"helenus/store/sstable"
 )
 
 // Thresholds are numeric guardrails. Exceeding the first value of a pair causes a warning, and exceeding the second an
@@ -64,18 +67,17 @@ type schemaGuard struct {
 // guardSchema checks the schema that a change would produce. It ignores invalid changes, which the commit rejects
 // later.
 func (x *execution) guardSchema(change meta.Change, show *SchemaChange) ([]string, error) {
-	p := x.protection()
-	if p == (Protection{}) {
-		return nil, nil
-	}
 	next, err := meta.Apply(x.state, change)
 	if err != nil || next == x.state {
 		return nil, nil //nolint:nilerr // see above
 	}
-	g := &schemaGuard{Protection: p, change: change}
+	g := &schemaGuard{Protection: x.protection(), change: change}
 	before, after := x.state.Schema.Keyspaces[show.Keyspace], next.Schema.Keyspaces[show.Keyspace]
 	if after == nil {
 		return nil, nil
+	}
+	if err := checkStoreOptions(before, after); err != nil || g.Protection == (Protection{}) {
+		return nil, err
 	}
 	if before == nil {
 		before = &schema.Keyspace{}
@@ -104,6 +106,29 @@ func (x *execution) guardSchema(change meta.Change, show *SchemaChange) ([]strin
 		}
 	}
 	return g.warnings, g.err
+}
+
+// checkStoreOptions runs the store's own parsers on the options of the tables that a change creates or alters, so that
+// DDL cannot accept what a flush or a compaction would reject. before may be nil. A table that already has such options
+// may still be altered, so that it can be fixed.
+func checkStoreOptions(before, after *schema.Keyspace) error {
+	parse := func(t *schema.Table) error {
+		_, err := compact.ParseOptions(t.Options.Compaction)
+		return cmp.Or(err, sstable.CheckCompression(t.Options.Compression))
+	}
+	for _, t := range after.SortedTables() {
+		var old *schema.Table
+		if before != nil {
+			old = before.Tables[t.Name]
+		}
+		if old == t {
+			continue
+		}
+		if err := parse(t); err != nil && (old == nil || parse(old) == nil) {
+			return helenus.Errorf(helenus.CodeConfig, "Invalid options for %s: %v", t.QualifiedName(), err)
+		}
+	}
+	return nil
 }
 
 func (g *schemaGuard) replication(before, after *schema.Keyspace) {

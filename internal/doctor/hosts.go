@@ -80,17 +80,26 @@ func nodeDrained(n *Node) []report.Finding {
 	}}
 }
 
-func flushFailure(n *Node) []report.Finding {
+func flushFailure(n *Node) (out []report.Finding) {
+	for _, err := range n.Host.UnflushableTables {
+		out = append(out, report.Finding{
+			Severity: report.Critical,
+			Problem:  "A table cannot be flushed: " + err,
+			Why:      "The node keeps its rows in memory and in the commit log. Other tables still accept writes.",
+			Fix: "On the node: ctl flush. If that fails again, copy the table's rows elsewhere, TRUNCATE or DROP " +
+				"it, and report the error as a bug",
+		})
+	}
 	errs := n.Host.FlushErrors
 	if len(errs) == 0 {
-		return nil
+		return out
 	}
-	return []report.Finding{{
+	return append(out, report.Finding{
 		Severity: report.Critical,
 		Problem:  fmt.Sprintf("The last flush of %s failed: %s", count(len(errs), "table"), errs[0]),
 		Why:      "The memtables and the commit log cannot be freed, so the node will reject writes once they fill.",
 		Fix:      "On the node, check the permissions and the free space of the data directories, then: ctl flush",
-	}}
+	})
 }
 
 func cqlPort(n *Node) (out []report.Finding) {

@@ -2,6 +2,7 @@ package index
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"maps"
 	"slices"
@@ -22,16 +23,16 @@ const seekBytes = 16 << 10
 
 func entriesDir(dir string, x *Index) string { return dir + "/" + DirName + "/" + x.Name }
 
-// Flush writes a memtable's index entries to disk. d and dir identify the SSTable to which the memtable's rows were
-// flushed. Entries can be rebuilt from the rows, so an error is only logged.
-func (t *Set) Flush(g *Memtable, dir string, d sstable.Descriptor) {
+// Flush writes a memtable's index entries to disk. base is the SSTable to which the memtable's rows were flushed.
+// Entries can be rebuilt from the rows, so an error is only logged.
+func (t *Set) Flush(g *Memtable, base *sstable.Table) {
 	for _, x := range t.All() {
 		m := g.entries[x.Name]
 		if m == nil {
 			continue
 		}
 		var err error
-		t.storage.opts.Scheduler.Run(elastic.Flush, func() { err = t.writeEntries(x, dir, d, m) })
+		t.storage.opts.Scheduler.Run(elastic.Flush, func() { err = t.writeEntries(x, base, m) })
 		if err != nil {
 			t.storage.opts.Log.Warn("cannot write index entries, will rebuild them", "index", x.Name, "error", err)
 		}
@@ -39,18 +40,29 @@ func (t *Set) Flush(g *Memtable, dir string, d sstable.Descriptor) {
 }
 
 // writeEntries writes a memtable of entries to an SSTable.
-func (t *Set) writeEntries(x *Index, dir string, d sstable.Descriptor, m *memtable.Memtable) error {
+func (t *Set) writeEntries(x *Index, base *sstable.Table, m *memtable.Memtable) error {
 	f := new(Feed)
 	f.Begin(x, m.Apply)
 	if err := f.Mark(); err != nil {
 		return err
 	}
-	return t.writeEntrySet(x, dir, d, int64(m.Partitions()), m.All(x.Table))
+	return t.writeEntrySet(x, base, int64(m.Partitions()), m.All(x.Table))
 }
 
-// writeEntrySet writes an SSTable of entries. terms must be at least the number of partitions in ps.
-func (t *Set) writeEntrySet(x *Index, dir string, d sstable.Descriptor, terms int64, ps row.Partitions) error {
-	s, to := t.storage, entriesDir(dir, x)
+// stampOf returns the value that ties entries to the SSTable whose rows they index. Its name is not enough, because an
+// operator can put another SSTable in its place.
+//
+// The stamp is the SSTable's fingerprint, stored as the commit log interval of the entries. They have no other use for
+// that field, it is written atomically with them, and older releases ignore it.
+func stampOf(base *sstable.Table) []sstable.Interval {
+	at := sstable.Position{Segment: int64(base.Fingerprint())}
+	return []sstable.Interval{{Start: at, End: at}}
+}
+
+// writeEntrySet writes the SSTable of entries for base. terms must be at least the number of partitions in ps.
+func (t *Set) writeEntrySet(x *Index, base *sstable.Table, terms int64, ps row.Partitions) error {
+	s, to := t.storage, entriesDir(base.Dir(), x)
+	d := base.Descriptor()
 	if err := s.opts.FS.MkdirAll(to); err != nil {
 		return errors.Join(err, ps.Close())
 	}
@@ -70,6 +82,7 @@ func (t *Set) writeEntrySet(x *Index, dir string, d sstable.Descriptor, terms in
 		Txn:              txn,
 		Keys:             terms,
 		HostID:           s.opts.HostID,
+		Intervals:        stampOf(base),
 		Limits:           s.opts.Limits,
 		Bases:            sstable.Bases{MinTimestamp: entryTimestamp},
 		ColumnIndexBytes: seekBytes,
@@ -109,6 +122,14 @@ func (t *Set) openEntrySet(f *sstable.Table, x *Index) error {
 				"error", err)
 		}
 		return err
+	}
+	if !slices.Equal(set.Meta().Intervals, stampOf(f)) {
+		s.opts.Log.Info("index entries lack the fingerprint of their SSTable, will rebuild them", "index", x.Name,
+			"file", f.Path())
+		// Remove them now and not only before the build, because an older release would use them after a rollback.
+		return errors.Join(fmt.Errorf("index: %s was not built from %s", set.Path(), f.Path()), set.Unref(),
+			t.removeEntrySets(dir, func(d sstable.Descriptor) bool { return d == f.Descriptor() }),
+			s.opts.FS.SyncDir(dir))
 	}
 	t.mu.Lock()
 	if t.entries == nil {

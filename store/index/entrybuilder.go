@@ -47,13 +47,13 @@ func (b *entryBuilder) build(ctx context.Context) (err error) {
 		return err
 	}
 	if len(b.runs) == 0 {
-		return b.t.writeEntries(b.x, b.f.Dir(), b.f.Descriptor(), b.m)
+		return b.t.writeEntries(b.x, b.f, b.m)
 	}
 	if err := b.spill(); err != nil {
 		return err
 	}
 	terms, merged := mergeRuns(b.runs)
-	return b.t.writeEntrySet(b.x, b.f.Dir(), b.f.Descriptor(), terms, merged)
+	return b.t.writeEntrySet(b.x, b.f, terms, merged)
 }
 
 // mergeRuns returns the merge of some runs, and an upper bound on its number of terms.

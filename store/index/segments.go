@@ -61,7 +61,7 @@ func (t *Set) writeSegments(ctx context.Context, x *Index, f *sstable.Table) err
 	if w.rows.column == nil {
 		return ps.Close()
 	}
-	return t.writeEntrySet(x, f.Dir(), f.Descriptor(), f.Keys(), w)
+	return t.writeEntrySet(x, f, f.Keys(), w)
 }
 
 // Next implements row.Partitions.

@@ -72,6 +72,15 @@ func ChunkingOf(options map[string]string) (Chunking, error) {
 	return c, c.check()
 }
 
+// CheckCompression returns the error that a Writer would return for a table's compression options.
+func CheckCompression(options map[string]string) error {
+	c, err := ChunkingOf(options)
+	if err == nil && c.Class != "" {
+		_, err = c.codec()
+	}
+	return err
+}
+
 // IsCompressedBy reports whether the SSTable's compression matches the given table options.
 func (t *Table) IsCompressedBy(options map[string]string) bool {
 	want, err := ChunkingOf(options)

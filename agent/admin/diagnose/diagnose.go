@@ -32,7 +32,8 @@ type Subsystems interface {
 	ServesCQL() bool
 	ServesThrift() bool
 	Mode() report.Mode
-	FlushErrors() []error // see store.Store.FlushErrors
+	FlushErrors() []error       // see store.Store.FlushErrors
+	UnflushableTables() []error // see store.Store.UnflushableTables
 	Certificates() []report.HostCertificate
 	AWS() *report.AWS                                  // nil unless the node runs the automation for EC2
 	Blocked(context.Context) ([]helenus.HostID, error) // see members.Directory.Blocked
@@ -114,6 +115,9 @@ func (a *Admin) host(ctx context.Context, _ report.Empty) (report.Host, error) {
 		Mode:          a.opts.Subsystems.Mode(),
 		AWS:           a.opts.Subsystems.AWS(),
 		UptimeSeconds: int64(a.opts.Now().Sub(a.started) / time.Second),
+	}
+	for _, err := range a.opts.Subsystems.UnflushableTables() {
+		out.UnflushableTables = append(out.UnflushableTables, err.Error())
 	}
 	for _, err := range a.opts.Subsystems.FlushErrors() {
 		out.FlushErrors = append(out.FlushErrors, err.Error())

@@ -40,7 +40,7 @@ func TestGrowth(t *testing.T) {
 		Now:        func() time.Time { return now }})
 	growth := func() *int64 {
 		h, err := a.host(t.Context(), report.Empty{})
-		if err != nil || len(h.Volumes) != 1 || len(h.FlushErrors) != 1 {
+		if err != nil || len(h.Volumes) != 1 || len(h.FlushErrors) != 1 || len(h.UnflushableTables) != 1 {
 			t.Fatalf("host report = %v, %v, want 1 volume and 1 flush error", h, err)
 		}
 		return h.Volumes[0].GrowthBytesPerDay
@@ -150,6 +150,7 @@ type failingFlushes struct{}
 func (failingFlushes) ServesThrift() bool                                { return false }
 func (failingFlushes) ServesCQL() bool                                   { return true }
 func (failingFlushes) Mode() report.Mode                                 { return report.Serving }
+func (failingFlushes) UnflushableTables() []error                        { return []error{errors.New("bad row")} }
 func (failingFlushes) FlushErrors() []error                              { return []error{errors.New("denied")} }
 func (failingFlushes) Certificates() []report.HostCertificate            { return nil }
 func (failingFlushes) AWS() *report.AWS                                  { return nil }

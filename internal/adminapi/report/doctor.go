@@ -42,9 +42,11 @@ type Host struct {
 	Mode    Mode     `json:"mode"`
 	// UptimeSeconds counts from when the node had opened its data, so it excludes the replay of the commit log.
 	UptimeSeconds int64 `json:"uptime_seconds"`
-	// FlushErrors has an error for each table whose last flush failed.
+	// FlushErrors has an error for each table whose last flush failed with an I/O error.
 	FlushErrors []string `json:"flush_errors,omitempty"`
-	AWS         *AWS     `json:"aws,omitempty"` // only if ec2_bucket is set
+	// UnflushableTables has an error for each table that refuses writes because its rows cannot be flushed.
+	UnflushableTables []string `json:"unflushable_tables,omitempty"`
+	AWS               *AWS     `json:"aws,omitempty"` // only if ec2_bucket is set
 }
 
 // AWS is what a node has learned from its requests to AWS.
