@@ -135,11 +135,10 @@ func (s *Store) openDrained(def *schema.Table, was fingerprints) (t *table, repl
 // the table has now. One that is unreadable cannot be identified, and counts as listed unless others are missing.
 func (was fingerprints) showRestore(files []*sstable.Table) bool {
 	return slices.ContainsFunc(files, func(f *sstable.Table) bool {
-		fingerprint, listed := was[f.Descriptor().String()]
-		if listed && f.Unreadable() {
+		if _, named := was[f.Descriptor().String()]; named && f.Unreadable() {
 			return len(files) < len(was)
 		}
-		return !listed || fingerprint != f.Fingerprint()
+		return !was.lists(f)
 	})
 }
 
@@ -190,6 +189,35 @@ func removeLeftovers(fsys vfs.FS, dir string, was fingerprints) error {
 	return fsys.SyncDir(dir)
 }
 
+// lossOfRestore returns what the table may lack, now that its SSTables have been replaced. was lists those from before.
+// There is no loss in a table that was truncated first.
+func (t *table) lossOfRestore(was fingerprints) (lost Loss) {
+	cluster, def := t.store.opts.Cluster, t.def.Load()
+	files := t.view.Load().files
+	added := slices.DeleteFunc(slices.Clone(files), was.lists)
+	suspects := added
+	if kept := len(files) - len(added); kept < len(was) {
+		suspects = files // one that was removed may have had the tombstones for any other
+		if cluster.IsReplicated(def) {
+			lost = t.staleEverywhere() // the other replicas may not have gone back
+		}
+	}
+	// This is the age check of an import, which has come too late to refuse the SSTables.
+	from := cluster.ImportableFrom(def, t.store.opts.Now().Unix())
+	for _, f := range suspects {
+		if from > 0 && f.Meta().MinTimestamp/1e6 < from {
+			lost.Missing = append(lost.Missing, t.manifest.spanOf(f))
+		}
+	}
+	return lost
+}
+
+// lists reports whether f is one of the SSTables.
+func (was fingerprints) lists(f *sstable.Table) bool {
+	fingerprint, listed := was[f.Descriptor().String()]
+	return listed && fingerprint == f.Fingerprint()
+}
+
 // endDrain acts on the tables that were found replaced, and then removes the record of the drain.
 func (s *Store) endDrain(replaced []*schema.Table) error {
 	if len(replaced) > 0 {
@@ -207,8 +235,12 @@ func (s *Store) endDrain(replaced []*schema.Table) error {
 		}
 	}
 	for _, def := range replaced {
+		t := s.table(def.ID)
+		if err := t.recordLoss(t.lossOfRestore(s.dirs.drain[def.ID])); err != nil {
+			return fmt.Errorf("store: record the restore of %s: %w", def.QualifiedName(), err)
+		}
 		s.opts.Log.Warn("SSTables were replaced while the node was stopped; deleted rows may return. "+
-			"Run a full repair when all nodes are restored", "table", def.QualifiedName())
+			"When all nodes are restored, run a full repair and then ctl recover on each", "table", def.QualifiedName())
 		for _, view := range s.tables.Load().schema.ViewsOf(def) {
 			if !slices.Contains(replaced, view) {
 				s.opts.Log.Warn("a table was restored without its materialized view; run ctl verifyview --fix",

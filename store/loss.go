@@ -18,8 +18,8 @@ type Loss struct {
 	// Missing are the ranges in which SSTables, or partitions of them, are gone. What remains may include rows whose
 	// tombstones were lost here and purged elsewhere. Nothing may read it, and a Refetch replaces it.
 	Missing []token.Range `cbor:",omitzero"`
-	// Stale are the ranges in which commit log records are gone. What remains is merely out of date, because no
-	// tombstone is purged before all replicas have flushed it. Repair may read it, and ends the loss.
+	// Stale are the ranges in which recent writes are gone, with commit log records or by a restore. What remains is
+	// merely out of date, because no replica has purged their tombstones. Repair may read it, and ends the loss.
 	Stale []token.Range `cbor:",omitzero"`
 	// StaleAt is the time that a repair time must exceed to end the loss in Stale, in Unix seconds.
 	StaleAt int64 `cbor:",omitzero"`
@@ -199,14 +199,19 @@ func (s *Store) recordLostLog() error {
 		return meta.IsSystemKeyspace(t.def.Load().Keyspace)
 	})
 	for _, t := range tables {
-		// A repair that has begun before this start may have compared this node while it still had the records. Its time
-		// can be later than this node's clock.
-		at := max(s.opts.Now().Unix(), s.opts.Cluster.LatestRepair(t.id))
-		if err := t.recordLoss(Loss{Stale: []token.Range{token.Whole()}, StaleAt: at}); err != nil {
+		if err := t.recordLoss(t.staleEverywhere()); err != nil {
 			return fmt.Errorf("store: record the loss of writes to %s: %w", t.def.Load().QualifiedName(), err)
 		}
 	}
 	return nil
+}
+
+// staleEverywhere returns the Loss of a table that may lack any write from before this start.
+func (t *table) staleEverywhere() Loss {
+	// A repair that has begun earlier may have compared this node while it still had those writes. Its time can be later
+	// than this node's clock.
+	o := &t.store.opts
+	return Loss{Stale: []token.Range{token.Whole()}, StaleAt: max(o.Now().Unix(), o.Cluster.LatestRepair(t.id))}
 }
 
 // EndStale removes ranges from a table's Loss.Stale.

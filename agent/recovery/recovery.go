@@ -57,7 +57,7 @@ type damage struct {
 	table *schema.Table
 	// refetch are the ranges in which SSTables are missing or corrupt.
 	refetch []token.Range
-	stale   bool // commit log records are missing
+	stale   bool // recent writes are missing
 	// alone is set if this node is the only replica of some of the affected ranges.
 	alone bool
 }
@@ -257,11 +257,14 @@ func (r *Recovery) remedy(all []damage) error {
 	}
 	var advice []string
 	if len(refetch) > 0 {
-		advice = append(advice, "SSTables of "+names(refetch)+" are missing or corrupt: ctl recover --lose-writes "+
-			"fetches their ranges again, and drops the writes that only this node had")
+		advice = append(
+			advice,
+			"SSTables of "+names(refetch)+" are missing, corrupt or too old: ctl recover --lose-writes "+
+				"fetches their ranges again, and drops the writes that only this node had",
+		)
 	}
 	if len(stale) > 0 {
-		advice = append(advice, "commit log records of "+names(stale)+" are lost: this node serves them again after "+
+		advice = append(advice, "recent writes to "+names(stale)+" are lost: this node serves them again after "+
 			"the next automatic repair, or after ctl repair")
 	}
 	if len(alone) > 0 {

@@ -67,6 +67,9 @@ func (c *nodes) loseFile(i int) {
 		}
 	}
 	c.restart(i, n.fs)
+	if err := c.all[i].store.AcceptLoss(c.Context(), c.def.ID); err != nil {
+		c.Fatal(err)
+	}
 }
 
 func (c *nodes) mustBeEqual(when string) {

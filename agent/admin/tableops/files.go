@@ -119,7 +119,7 @@ func (a *Admin) refresh(ctx context.Context, r report.RefreshRequest) (report.Em
 	switch {
 	case err != nil:
 		return report.Empty{}, report.Errorf(report.KindOf(refusal), "%v. Remove the new SSTables from the table's "+
-			"directory, or the next start will load them unchecked; moving them failed: %v", refusal, err)
+			"directory; moving them failed: %v", refusal, err)
 	case len(dirs) > 0:
 		return report.Empty{}, report.Errorf(report.KindOf(refusal), "%v. The new SSTables were moved to %s so that "+
 			"the next start does not load them; to try again, use ctl import or ctl load from there",

@@ -78,7 +78,7 @@ var plants = []plant{
 		[]edit{noReadFence}},
 	// A former replica also rejects such a read because it no longer replicates the key, so remove both checks.
 	{"former replicas serve reads", "3", "late reads are refused", []edit{noReadFence,
-		{"agent/replica/replica.go", "return r.checkCommand(s, command)", "return nil"}}},
+		{"agent/replica/replica.go", "err := r.checkCommand(s, command)", "err := error(nil)"}}},
 	{"nothing is copied", "8", "data is copied",
 		[]edit{{"agent/movement/copy.go", "began, m.pieces(s))", "began, m.pieces(s)[:0])"}}},
 	{"any one replica is copied", "8", "data is copied", []edit{noDonors, {"agent/movement/copy.go",

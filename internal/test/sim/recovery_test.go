@@ -287,7 +287,7 @@ func TestLostCommitLogEndsWithRepair(t *testing.T) {
 			r.die(victim)
 			r.restart(victim)
 		}
-		r.wantsAdvice(r.failingCtl(victim, "recover"), "commit log records of ks.r", "ctl repair")
+		r.wantsAdvice(r.failingCtl(victim, "recover"), "recent writes to ks.r", "ctl repair")
 		r.restart(holder)
 		r.RunFor(convicted)
 		r.mustCtl(victim, "repair ks")

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/internal/adminapi/report"
 	"helenus/internal/vfs"
 )
 
@@ -180,12 +179,23 @@ func TestRestoredRowsAreNotRepaired(t *testing.T) {
 		r.mustCtl(first, "repair ks t")
 		r.RunFor(15 * time.Second)
 
-		r.mustCtl(first, "repair pause")
 		r.mustCtl(victim, "compact ks t")
-		r.mustCtl(victim, "drain")
-		r.stop(victim)
-		r.putFiles(victim, inserted)
-		r.restart(victim)
+		restore := func() {
+			r.mustCtl(victim, "drain")
+			r.stop(victim)
+			r.putFiles(victim, inserted)
+			r.restart(victim)
+			r.wantsKeys("ks.t", helenus.Quorum, 0)
+			r.wantsAdvice(r.failingCtl(victim, "recover"), "too old", "ctl recover --lose-writes")
+		}
+		restore()
+		r.mustCtl(victim, "recover --lose-writes")
+		r.wantsKeys("ks.t", helenus.All, 0)
+
+		// Once the loss has been accepted, only a validation finds the rows.
+		r.mustCtl(first, "repair pause")
+		restore()
+		r.mustCtl(victim, "recover --accept-loss ks")
 		r.wantsAdvice(r.mustCtl(first, "repair ks t -vd"), "ctl repair pause", "replace the node")
 		r.wipeAndReplace(victim, victim.options.Address)
 		r.mustCtl(first, "repair resume")

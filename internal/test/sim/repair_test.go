@@ -204,8 +204,7 @@ func TestRepairOfCorruptSSTable(t *testing.T) {
 		h.restart(h.absent)
 		repair(true, 1)
 		repair(false, 2)
-		h.operate(h.absent, "/scrub", `{"keyspace": "ks"}`)
-		h.repaired(time.Minute)
+		h.mustCtl(h.absent, "recover --lose-writes")
 		for range 2 {
 			h.must(h.absent, helenus.All, "UPDATE ks.n SET v = v + 1 WHERE k = 'a'")
 			h.die(h.absent)

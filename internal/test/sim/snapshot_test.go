@@ -70,7 +70,7 @@ func TestOfflineRestore(t *testing.T) {
 				restoreOffline(t, n, "good", "t", "n")
 			}
 			r.restart(nodes...)
-			r.RunFor(10 * time.Second)
+			r.RunFor(15 * time.Second)
 		}
 		repair := func() {
 			h := hinting{testCluster: r}
@@ -78,6 +78,7 @@ func TestOfflineRestore(t *testing.T) {
 				h.repair(n)
 				h.repaired(5 * time.Minute)
 			}
+			r.RunFor(15 * time.Second) // for the repair times
 		}
 
 		write(0, 30, 1)
@@ -89,6 +90,11 @@ func TestOfflineRestore(t *testing.T) {
 		r.must(first, helenus.All, "DELETE FROM ks.t WHERE k IN (0, 1, 2)")
 		r.increment(first, key, 100)
 		restore(r.nodes...)
+		r.wantsAdvice(
+			r.failingCtl(first, "recover"),
+			"ctl repair",
+		) // without a TRUNCATE, it cannot tell that all went back
+		repair()
 		wantRows(helenus.All, 1, 30)
 		wantRows(helenus.All, 2, 0)
 		r.wantsCounter(key, 5)
@@ -104,6 +110,7 @@ func TestOfflineRestore(t *testing.T) {
 		if _, err := first.Disk().Stat("/data/counter_id"); err != nil {
 			r.Errorf("%s still uses the counter shard that has gone back: %v", first.name, err)
 		}
+		wantRows(helenus.Quorum, 3, 30)
 		r.increment(first, key, 1)
 		repair()
 		wantRows(helenus.One, 3, 30)
