@@ -119,6 +119,7 @@ func everyChange(t testing.TB) []Change {
 		BeginLoad{schema.TableID{5}, "ctl load 1", 1700000000}, EndLoad{schema.TableID{5}, "ctl load 1", 1700000060},
 		ResumePurging{1700050000},
 		Proposal{Change: ChangeReplicas{}, Planned: 80, Second: 1700000000},
+		Refetch{helenus.HostID{2}, []schema.TableID{{5}}},
 	}
 }
 

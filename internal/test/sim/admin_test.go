@@ -150,13 +150,16 @@ func TestCorruptSource(t *testing.T) {
 			r.RunFor(20 * time.Second)
 			r.adminContains(leaves, "/status", "", "corrupt SSTable")
 			for _, n := range r.nodes {
-				r.adminContains(n, "/movement", "", "Data.db", "ctl scrub")
+				r.adminContains(n, "/movement", "", "Data.db", "abort the movement", "ctl recover")
 				if m := admin[report.DataMovement](r, n, "/movement", ""); m.TotalBytes != m.DoneBytes {
 					r.Errorf("failed transfers are counted in the progress: %+v", m)
 				}
 			}
-			r.operate(leaves, "/scrub", `{"keyspace": "large"}`)
-			r.awaitJob(leaves, job, "")
+			r.mustCtl(leaves, "movement abort")
+			r.awaitJob(leaves, job, "aborted")
+			r.awaitStable(time.Minute)
+			r.mustCtl(leaves, "recover --lose-writes --accept-loss")
+			r.runJob(leaves, "/decommission", "{}", "")
 			if !strings.Contains(leaves.Log(), "corrupt SSTable: reads") {
 				r.Errorf("the source did not log the corruption:\n%s", tail(leaves.Log()))
 			}

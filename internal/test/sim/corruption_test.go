@@ -140,6 +140,15 @@ func TestCorruptionOnSingleNode(t *testing.T) {
 }
 
 func checkCorruptNode(t *testing.T, n *Node, c *client.Conn, name, what string) {
+	if strings.Contains(n.Log(), "acknowledged writes are lost") {
+		if _, err := c.Query(t.Context(), "SELECT v FROM ks.logged"); !strings.Contains(fmt.Sprint(err), "ctl recover") {
+			t.Errorf("%s: a read after the loss returns %v", what, err)
+		}
+		if _, err := n.Operate(t.Context(), "/recover", `{"accept_loss": true}`); err != nil {
+			t.Errorf("%s: recover: %v", what, err)
+		}
+		time.Sleep(time.Second) // it is a job
+	}
 	missing := 0
 	for _, table := range []string{"flushed", "logged", "emptied"} {
 		for k := range corruptRows {
@@ -207,8 +216,11 @@ func TestCorruptionOnOneReplica(t *testing.T) {
 				}
 				r.RunFor(time.Second)
 			}
-			// The final repair fails while a replica has a corrupt Data.db, so scrub first, as an operator must.
+			// The final repair fails while a replica has a corrupt Data.db, so find and replace it first. A
+			// repair makes up for a corrupt commit log.
 			r.runJob(victim, "/scrub", "{}", "")
+			r.try(victim, "/recover", `{"lose_writes": true}`)
+			r.RunFor(time.Minute)
 		})
 	}
 }
