@@ -11,6 +11,7 @@ tests:
       - {series: 'helenus_host_disk_free_bytes{instance="a", directory="/d"}', values: '60x60 10x90'}
       - {series: 'helenus_host_disk_total_bytes{instance="a", directory="/d"}', values: '100x150'}
       - {series: 'helenus_corrupt_sstable{instance="a", keyspace="k", table="t", file="f"}', values: '_x61 1x90'}
+      - {series: 'helenus_lost_data{instance="a", keyspace="k", table="t"}', values: '_x61 1x90'}
       - {series: 'helenus_repair_time_left_seconds{instance="a", keyspace="k", table="t"}', values: '200000x60 80000x90'}
       - {series: 'helenus_hints_refused_total{instance="a"}', values: '0x60 0+1x90'}
       - {series: 'helenus_requests_overloaded_total{instance="a"}', values: '0x60 0+9x90'}
@@ -39,6 +40,7 @@ tests:
           - {labels: '{alertname="HelenusWritesRefused"}', value: 1}
           - {labels: '{alertname="HelenusDiskFillsUp"}', value: 1}
           - {labels: '{alertname="HelenusCorruptSSTable"}', value: 1}
+          - {labels: '{alertname="HelenusLostData"}', value: 1}
           - {labels: '{alertname="HelenusRepairLate"}', value: 1}
           - {labels: '{alertname="HelenusHintsRefused"}', value: 1}
           - {labels: '{alertname="HelenusOverloaded"}', value: 1}

@@ -1,0 +1,190 @@
+package e2e
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+
+	"helenus"
+	"helenus/internal/cql/client"
+	"helenus/internal/test/testenv"
+)
+
+// TestRecoveryUnderLoad follows the runbook for a flipped bit and for a lost data disk, while a client checks every read.
+func TestRecoveryUnderLoad(t *testing.T) {
+	testenv.NeedLong(t)
+	l := &lab{t: t, more: faultTimeouts}
+	l.begin(racks("dc1", 3)...)
+	first, victim := l.nodes[0], l.nodes[2]
+	victim.kill()
+	victim.editConfig("/data]", "/data, "+victim.dir+"/second]")
+	victim.start()
+	c := first.session()
+	defer c.Close()
+	first.query(c, "CREATE KEYSPACE k WITH replication = {'class': 'NetworkTopologyStrategy', 'dc1': 3}")
+	first.query(c, "CREATE TABLE k.t (key int PRIMARY KEY, v int) WITH compaction = "+
+		"{'class': 'SizeTieredCompactionStrategy', 'enabled': false}")
+	l.awaitSchema()
+	awaitLiveness(t, l.nodes, l.nodes, true)
+	load := startQuorumLoad(l)
+	defer load.stop()
+	// sstablesIn flushes until a directory has an SSTable.
+	sstablesIn := func(dir string) (names []string) {
+		eventually(t, "an SSTable in "+dir, func() bool {
+			load.awaitReads()
+			victim.ctl("flush", "k", "t")
+			names = must(filepath.Glob(filepath.Join(victim.dir, dir, "k/t-*/*-Data.db")))
+			return len(names) > 0
+		})
+		return names
+	}
+	heal := func() {
+		awaitLiveness(t, l.nodes, l.nodes, true)
+		load.awaitReads()
+		if status := victim.ctl("status"); !strings.Contains(status, "Problem on") {
+			t.Fatalf("the status shows no problem:\n%s", status)
+		}
+		t.Log(victim.ctl("recover", "--lose-writes"))
+		first.kill() // every quorum now includes the recovered node
+		awaitLiveness(t, l.nodes[1:], l.nodes[:1], false)
+		load.awaitReads()
+		first.start()
+		awaitLiveness(t, l.nodes, l.nodes, true)
+	}
+
+	name := sstablesIn("data")[0]
+	victim.kill()
+	content := must(os.ReadFile(name))
+	content[len(content)/2] ^= 1
+	if err := os.WriteFile(name, content, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	victim.start()
+	heal()
+
+	sstablesIn("second")
+	victim.kill()
+	if err := os.RemoveAll(filepath.Join(victim.dir, "second")); err != nil {
+		t.Fatal(err)
+	}
+	out, _ := exec.Command(victim.binary, "--config", victim.config()).CombinedOutput() // it must fail
+	code := regexp.MustCompile(`lost_directories=(\w+)`).FindSubmatch(out)
+	if code == nil {
+		t.Fatalf("no remedy in:\n%s", out)
+	}
+	victim.editConfig("endpoint_snitch:", fmt.Sprintf("lost_directories: %s\nendpoint_snitch:", code[1]))
+	victim.start()
+	heal()
+}
+
+// editConfig replaces some text in the node's configuration file.
+func (p *process) editConfig(old, text string) {
+	edited := strings.Replace(string(must(os.ReadFile(p.config()))), old, text, 1)
+	if err := os.WriteFile(p.config(), []byte(edited), 0o600); err != nil {
+		p.t.Fatal(err)
+	}
+}
+
+// quorumLoad writes, deletes and reads the rows of k.t at QUORUM through all nodes. It is their only writer, so it
+// knows what each read must return.
+type quorumLoad struct {
+	lab    *lab
+	cancel context.CancelFunc
+	done   chan struct{}
+
+	mu    sync.Mutex // guards reads
+	reads int
+}
+
+const quorumLoadKeys = 200
+
+func startQuorumLoad(l *lab) *quorumLoad {
+	ctx, cancel := context.WithCancel(l.t.Context())
+	x := &quorumLoad{lab: l, cancel: cancel, done: make(chan struct{})}
+	go x.run(ctx)
+	return x
+}
+
+func (x *quorumLoad) run(ctx context.Context) {
+	defer close(x.done)
+	conns := make([]*client.Conn, len(x.lab.nodes))
+	r := rand.New(rand.NewPCG(1, 2))
+	send := func(text string) (res *client.Result, err error) {
+		i := r.IntN(len(conns))
+		if conns[i] == nil {
+			if conns[i], err = x.lab.nodes[i].connect(ctx); err != nil {
+				return nil, err
+			}
+		}
+		req := conns[i].QueryRequest(text)
+		req.Params.Consistency = helenus.Quorum
+		if res, err = conns[i].Do(ctx, req); err != nil {
+			conns[i].Close()
+			conns[i] = nil
+		}
+		return res, err
+	}
+	// known has the value of each key whose last write was acknowledged. 0 means that it is deleted.
+	known := map[int]int{}
+	for n := 1; ctx.Err() == nil; n++ {
+		key := r.IntN(quorumLoadKeys)
+		if want, ok := known[key]; ok && r.IntN(4) > 0 {
+			if res, err := send(fmt.Sprint("SELECT v FROM k.t WHERE key = ", key)); err == nil {
+				x.check(key, must(res.All()), want)
+			}
+			continue
+		}
+		text, value := fmt.Sprintf("UPDATE k.t USING TIMESTAMP %[1]d SET v = %[1]d WHERE key = %d", n, key), n
+		if r.IntN(3) == 0 {
+			text, value = fmt.Sprintf("DELETE FROM k.t USING TIMESTAMP %d WHERE key = %d", n, key), 0
+		}
+		delete(known, key)
+		if _, err := send(text); err == nil {
+			known[key] = value
+		}
+	}
+	for _, c := range conns {
+		if c != nil {
+			c.Close()
+		}
+	}
+}
+
+func (x *quorumLoad) check(key int, rows [][][]byte, want int) {
+	got := 0
+	if len(rows) > 0 {
+		got = int(binary.BigEndian.Uint32(rows[0][0]))
+	}
+	if got != want {
+		x.lab.t.Errorf("key %d has %d, want %d", key, got, want)
+	}
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.reads++
+}
+
+func (x *quorumLoad) readCount() int {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return x.reads
+}
+
+// awaitReads waits until enough further reads have succeeded to have met most keys.
+func (x *quorumLoad) awaitReads() {
+	goal := x.readCount() + 3*quorumLoadKeys
+	eventually(x.lab.t, "reads to succeed", func() bool { return x.readCount() >= goal })
+}
+
+func (x *quorumLoad) stop() {
+	x.cancel()
+	<-x.done
+	x.lab.t.Logf("%d reads were checked", x.readCount())
+}
