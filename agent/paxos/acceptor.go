@@ -210,6 +210,9 @@ const readsMax = 16
 // and starts over if that row has changed.
 func (s *prepareOp) read(mode store.ReadMode) error {
 	o := &s.a.opts
+	if err := s.a.checkMayVote(s.command.Table.ID, s.command.Keys[0].Bytes, s.m.Unanimous); err != nil {
+		return err
+	}
 	if err := o.Ledger.read(o.Store, s.ledger, mode, &s.before); err != nil {
 		return err
 	}
@@ -376,6 +379,15 @@ func fail(q *wire.Request, err error) {
 	q.Fail(replica.Failed(replica.ReasonOf(err), "%s", err.Error()))
 }
 
+// checkMayVote keeps a replica that has lost data out of majorities, which could miss a round that it has forgotten. It
+// lets the replica take part in a unanimous round. The repair that ends the loss could not finish any round otherwise.
+func (a *Acceptor) checkMayVote(table schema.TableID, key []byte, unanimous bool) error {
+	if unanimous {
+		return nil
+	}
+	return a.opts.Store.CheckKeyComplete(table, key)
+}
+
 // persistOp is a local write with a completion callback.
 type persistOp struct {
 	write replica.LocalWrite
@@ -424,6 +436,9 @@ func (a *Acceptor) propose(q *wire.Request) {
 
 func (s *proposeOp) read(mode store.ReadMode) error {
 	o := &s.a.opts
+	if err := s.a.checkMayVote(s.m.Table, s.m.Key, s.m.Unanimous); err != nil {
+		return err
+	}
 	return o.Ledger.read(o.Store, o.Ledger.command(s.m.Table, s.m.Key, o.Partitioner), mode, &s.before)
 }
 

@@ -13,6 +13,7 @@ import (
 const (
 	requestWritten = 1 << iota
 	requestHorizon
+	requestUnanimous
 )
 
 // PrepareRequest asks a replica for a partition's newest round and its rows. If it has a Ballot, it also asks for a
@@ -21,6 +22,9 @@ const (
 type PrepareRequest struct {
 	Epoch  meta.Epoch
 	Ballot Ballot
+	// Unanimous is set if the sender needs the responses of all replicas. One that has lost recent writes may then take
+	// part, because it does not stand for any other. It needs feature level 3.
+	Unanimous bool
 	// Timestamps above Horizon are reported in PrepareResponse.Future, not in Newest. It is 0 if the request writes
 	// nothing.
 	Horizon  int64
@@ -38,6 +42,9 @@ func (m *PrepareRequest) AppendTo(dst []byte) []byte {
 	if m.Horizon != 0 {
 		flags |= requestHorizon
 	}
+	if m.Unanimous {
+		flags |= requestUnanimous
+	}
 	dst = types.AppendUnsignedVInt(append(dst, flags), uint64(m.Epoch))
 	dst = types.AppendUnsignedVInt(append(dst, m.Ballot[:]...), uint64(m.BytesMax))
 	if m.Horizon != 0 {
@@ -52,8 +59,8 @@ func (m *PrepareRequest) AppendTo(dst []byte) []byte {
 // Decode implements wire.Message.
 func (m *PrepareRequest) Decode(b []byte) error {
 	c := field.Read(b)
-	flags := c.Flags(requestWritten | requestHorizon)
-	*m = PrepareRequest{Epoch: meta.Epoch(c.Uvint())}
+	flags := c.Flags(requestWritten | requestHorizon | requestUnanimous)
+	*m = PrepareRequest{Unanimous: flags&requestUnanimous != 0, Epoch: meta.Epoch(c.Uvint())}
 	m.Ballot = c.ID()
 	m.BytesMax = int(c.UvintUpTo(math.MaxInt32))
 	if flags&requestHorizon != 0 {
@@ -139,7 +146,10 @@ func (m *PrepareResponse) Decode(b []byte) error {
 }
 
 // The flags of a Proposal on the wire.
-const proposalAlone = 1 << iota
+const (
+	proposalAlone = 1 << iota
+	proposalUnanimous
+)
 
 // Proposal asks a replica to accept what a round does to a partition.
 type Proposal struct {
@@ -147,12 +157,13 @@ type Proposal struct {
 	Ballot Ballot
 	// Alone is set if the receiver is the only replica. Accepting the proposal then decides the round, so the receiver
 	// applies the update at once.
-	Alone  bool
-	Table  schema.TableID
-	Key    []byte
-	Past   Past
-	Newest int64  // the greatest timestamp in Update that is not in the future
-	Update []byte // a row.Update
+	Alone     bool
+	Unanimous bool // see PrepareRequest
+	Table     schema.TableID
+	Key       []byte
+	Past      Past
+	Newest    int64  // the greatest timestamp in Update that is not in the future
+	Update    []byte // a row.Update
 }
 
 // AppendTo implements wire.Message.
@@ -160,6 +171,9 @@ func (m *Proposal) AppendTo(dst []byte) []byte {
 	var flags byte
 	if m.Alone {
 		flags |= proposalAlone
+	}
+	if m.Unanimous {
+		flags |= proposalUnanimous
 	}
 	dst = types.AppendUnsignedVInt(append(dst, flags), uint64(m.Epoch))
 	dst = append(append(dst, m.Ballot[:]...), m.Table[:]...)
@@ -170,8 +184,9 @@ func (m *Proposal) AppendTo(dst []byte) []byte {
 // Decode implements wire.Message.
 func (m *Proposal) Decode(b []byte) error {
 	c := field.Read(b)
-	flags := c.Flags(proposalAlone)
-	*m = Proposal{Alone: flags&proposalAlone != 0, Epoch: meta.Epoch(c.Uvint())}
+	flags := c.Flags(proposalAlone | proposalUnanimous)
+	*m = Proposal{Alone: flags&proposalAlone != 0, Unanimous: flags&proposalUnanimous != 0}
+	m.Epoch = meta.Epoch(c.Uvint())
 	m.Ballot = c.ID()
 	m.Table = c.ID()
 	m.Key = c.Block()

@@ -33,10 +33,7 @@ func (r *Replica) ReadSeveral(planned meta.Epoch, table schema.TableID, key []by
 		if r.TruncatedSince(table, planned) {
 			return errTruncated(table, planned, "request")
 		}
-		if err := r.checkKey(s, table, key); err != nil {
-			return err
-		}
-		return r.opts.Store.CheckKeyComplete(table, key)
+		return r.checkKey(s, table, key)
 	})
 	if err != nil {
 		done(err)

@@ -64,6 +64,9 @@ func (r *paxosRun) findParticipants() (err error) {
 	return err
 }
 
+// isUnanimous returns the value of paxos.PrepareRequest.Unanimous. Below feature level 3, no replica records a loss.
+func (r *paxosRun) isUnanimous() bool { return r.needsAll && r.state.Level >= meta.Level3 }
+
 // hasMajority reports whether enough replicas voted yes in the last poll.
 func (r *paxosRun) hasMajority() bool { return r.received.reach(r.participants.need) }
 
@@ -94,6 +97,7 @@ func (r *paxosRun) prepareRequest(b paxos.Ballot) func(v *paxosCall) wire.Messag
 		written = row.AppendCommand(nil, r.written)
 	}
 	q := paxos.PrepareRequest{Epoch: r.state.Epoch, Ballot: b, BytesMax: bytesMax, Command: encoded, Written: written}
+	q.Unanimous = r.isUnanimous()
 	if b != (paxos.Ballot{}) && !r.reads && !r.needsAll {
 		q.Horizon = paxos.Horizon(r.micros)
 	}
@@ -246,14 +250,15 @@ func (r *paxosRun) propose(f *roundSummary, update []byte, newest int64) (again 
 	// Past records that this round builds on the one that was found. Without it, the coordinator of that round could
 	// conclude that its proposal was lost, and apply its statement a second time.
 	m := paxos.Proposal{
-		Epoch:  r.state.Epoch,
-		Ballot: r.ballot,
-		Alone:  r.participants.onlyOne,
-		Table:  r.command.Table.ID,
-		Key:    r.command.Keys[0].Bytes,
-		Past:   f.past.With(f.ballot),
-		Newest: newest,
-		Update: update,
+		Epoch:     r.state.Epoch,
+		Ballot:    r.ballot,
+		Alone:     r.participants.onlyOne,
+		Unanimous: r.isUnanimous(),
+		Table:     r.command.Table.ID,
+		Key:       r.command.Keys[0].Bytes,
+		Past:      f.past.With(f.ballot),
+		Newest:    newest,
+		Update:    update,
 	}
 	p.ask(r.participants.nodes, paxos.VerbProposal, func(v *paxosCall) wire.Message {
 		v.proposal = m

@@ -297,6 +297,50 @@ func TestLostCommitLogEndsWithRepair(t *testing.T) {
 	})
 }
 
+// loseCommitLog restarts a node without its commit log.
+func (r *testCluster) loseCommitLog(n *Node) {
+	r.kill(n)
+	r.removeFiles(n, n.cfg.CommitLogDirectory)
+	r.startWithoutDirectory(n)
+}
+
+// repairAfterLoss runs the repair that ends the loss of a node's recent writes.
+func (r *testCluster) repairAfterLoss(n *Node) {
+	r.RunFor(15 * time.Second)
+	r.mustCtl(n, "repair ks")
+	r.RunFor(15 * time.Second)
+	r.mustCtl(n, "recover")
+}
+
+// leaveRoundOpen acknowledges a lightweight transaction that sets v to 2. The first two nodes have accepted it, and
+// only the first has applied it.
+func (r *testCluster) leaveRoundOpen() {
+	first := r.nodes[0]
+	r.net.Cut(first.host, r.nodes[2].host, true)
+	r.net.SetLink(first.host, r.nodes[1].host, &Link{Delay: 100 * time.Millisecond})
+	r.must(first, helenus.One, "UPDATE ks.r SET v = 2 WHERE k = 'a' IF v = 1")
+	r.cutOff(first, true)
+	for _, n := range r.nodes[1:] {
+		r.net.Break(first.host, n.host)
+	}
+	r.die(first)
+	r.Heal(r.nodes[1:])
+	r.cutOff(first, false)
+	r.restart(first)
+}
+
+// The repair that ends the loss needs the votes of all replicas to finish a round.
+func TestRepairFinishesRoundsWithStaleReplica(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 3, Settings: noHints}, func(r *testCluster) {
+		victim := r.nodes[0]
+		r.must(victim, helenus.All, "INSERT INTO ks.r (k, v) VALUES ('a', 1)")
+		r.leaveRoundOpen()
+		r.loseCommitLog(victim)
+		r.repairAfterLoss(victim)
+		r.wants(victim, helenus.All, "SELECT v FROM ks.r WHERE k = 'a'", "2")
+	})
+}
+
 func TestLostDirectory(t *testing.T) {
 	const rows = 12
 	// stopped runs a test on a node that is down, and has SSTables in two data directories.
