@@ -187,6 +187,8 @@ const settlingMax = 128
 type Repairs struct {
 	opts  Options
 	stats Stats
+	// startEpoch is the epoch of the metadata with which this process has started.
+	startEpoch meta.Epoch
 
 	ctx  context.Context // the context for serving requests; canceled by Close
 	stop context.CancelFunc
@@ -216,14 +218,15 @@ type Repairs struct {
 func New(opts Options) *Repairs {
 	opts.Thresholds = opts.filled()
 	r := &Repairs{
-		opts:      opts,
-		hashing:   semaphore.NewWeighted(int64(2 * opts.window())),
-		comparing: semaphore.NewWeighted(comparedMax),
-		settling:  semaphore.NewWeighted(settlingMax),
-		finishing: semaphore.NewWeighted(comparedMax),
-		running:   map[meta.RepairID]bool{},
-		runs:      map[*session]time.Time{},
-		copying:   map[string]*copying{},
+		opts:       opts,
+		startEpoch: opts.Metadata.State().Epoch,
+		hashing:    semaphore.NewWeighted(int64(2 * opts.window())),
+		comparing:  semaphore.NewWeighted(comparedMax),
+		settling:   semaphore.NewWeighted(settlingMax),
+		finishing:  semaphore.NewWeighted(comparedMax),
+		running:    map[meta.RepairID]bool{},
+		runs:       map[*session]time.Time{},
+		copying:    map[string]*copying{},
 	}
 	r.recent.size, r.oversized.size = recentMin*opts.window(), recentMin
 	r.ctx, r.stop = context.WithCancel(context.Background())

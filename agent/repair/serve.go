@@ -263,12 +263,30 @@ func (r *Repairs) flushReleased(ctx context.Context, id meta.RepairID) error {
 	if running == nil {
 		return errEnded(id)
 	}
+	if err := r.checkNothingLostDuring(running); err != nil {
+		return err
+	}
 	// Sessions that end together wait here, and then find that the first one's flush has left nothing to do.
 	if err := r.flushing.LockContext(ctx); err != nil {
 		return err
 	}
 	defer r.flushing.Unlock()
 	return r.opts.Store.FlushTombstones(ctx, running.Tables, running.Before-meta.PurgeMargin)
+}
+
+// checkNothingLostDuring fails a repair that may have compared this node before it restarted without its recent writes.
+// The repair would release tombstones that this node no longer has, and the next one would spread the deleted rows.
+func (r *Repairs) checkNothingLostDuring(running *meta.Repair) error {
+	if running.Began > r.startEpoch {
+		return nil
+	}
+	for _, l := range r.opts.Store.Losses() {
+		if len(l.Stale) > 0 && slices.Contains(running.Tables, l.Table.ID) {
+			return fmt.Errorf("this replica has lost recent writes to %s during the repair; repair again",
+				l.Table.QualifiedName())
+		}
+	}
+	return nil
 }
 
 // hash hashes a segment in one of the hashing slots. It then makes the hashed rows durable: once the replicas agree,

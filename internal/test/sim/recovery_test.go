@@ -341,6 +341,24 @@ func TestRepairFinishesRoundsWithStaleReplica(t *testing.T) {
 	})
 }
 
+// A replica loses tombstones with its commit log after a repair has compared it, and before that has it flush them.
+func TestRepairReleasesNoTombstonesThatWereLost(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 3, Settings: roomyLog}, func(r *testCluster) {
+		r.define("CREATE TABLE ks.t (k text PRIMARY KEY, v int) WITH gc_grace_seconds = 60 AND" + manualCompaction)
+		first, victim := r.nodes[0], r.nodes[2]
+		r.insertKeys("ks.t", 2)
+		r.mustCtl(first, "repair ks t")
+		r.RunFor(15 * time.Second)
+		r.mustCtl(victim, "flush ks t")
+		r.must(first, helenus.All, "DELETE FROM ks.t WHERE k = 'k1'")
+		r.jumpTo(3 * time.Hour)
+		r.mustCtl(first, "repair ks t")
+		r.loseCommitLog(victim)
+		r.repairAfterLoss(victim)
+		r.wantsKeys("ks.t", helenus.All, 1)
+	})
+}
+
 func TestLostDirectory(t *testing.T) {
 	const rows = 12
 	// stopped runs a test on a node that is down, and has SSTables in two data directories.
