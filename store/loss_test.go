@@ -316,6 +316,26 @@ func TestLossEndsOnlyOnPurpose(t *testing.T) {
 	}
 }
 
+// The first start after a loss of commit log records is interrupted after each of its operations.
+func TestLostCommitLogOutlastsCrash(t *testing.T) {
+	o := newOffline(t, false)
+	o.remove("log", ".log")
+	o.remove("log", "catalog")
+	r := rand.New(rand.NewPCG(3, 4))
+	var images []*vfstest.Mem
+	s, err := o.open(vfstest.NewTraced(o.mem, nil, func(vfstest.Op) { images = append(images, o.mem.Crash(r)) }))
+	must(t, err)
+	must(t, s.Close())
+	for i, image := range images {
+		s, err := o.open(image)
+		must(t, err)
+		if len(s.Losses()) == 0 {
+			t.Errorf("a crash after operation %d hides the loss", i)
+		}
+		must(t, s.Close())
+	}
+}
+
 // An SSTable that was copied in is not loaded by a restart, with or without a drain, and is not deleted.
 func TestUnlistedSSTableIsLeftAlone(t *testing.T) {
 	o := newOffline(t, false)

@@ -27,18 +27,18 @@ func (s *Store) replay() error {
 	if err != nil {
 		return fmt.Errorf("store: replay: %w", err)
 	}
-	if s.dirs.drain != nil && stats.Records == 0 {
-		stats.Corruptions, stats.Catalog = nil, "" // whatever is missing from the log of a drained store was flushed
+	if s.isLogUnneeded(&stats) {
+		stats.Corruptions, stats.Catalog = nil, ""
 	}
-	r.warnOfLogCorruption(&stats)
-	// The loss is recorded before any record is discarded. That may remove the corrupt segment, and the next start would
-	// not find it again.
+	// So far, only updates that were set aside have been counted. Their loss is recorded before any record is discarded,
+	// because the next start would not find them again.
 	if s.stats.LogCorruptions.Load() > 0 {
 		s.flusher.flushAtStart = true // so that the next start does not find the same loss
 		if err := s.recordLostLog(); err != nil {
 			return err
 		}
 	}
+	r.warnOfLogCorruption(&stats)
 	// Records of dropped tables would otherwise pin their segments forever.
 	ids := slices.SortedFunc(maps.Keys(r.droppedTables),
 		func(a, b commitlog.TableID) int { return slices.Compare(a[:], b[:]) })
@@ -67,6 +67,20 @@ func (s *Store) replay() error {
 	s.measureUnflushable()
 	s.memory.wakeFlusher()
 	return nil
+}
+
+// isLogUnneeded reports whether the store was drained, so that whatever is missing from its log was flushed.
+func (s *Store) isLogUnneeded(stats *commitlog.ReplayStats) bool {
+	return s.dirs.drain != nil && stats.Records == 0
+}
+
+// onLogCorruption records the loss of commit log records. The log reports it only once, so after a start that fails or
+// crashes any later, the node would serve as if it had lost nothing.
+func (s *Store) onLogCorruption(stats *commitlog.ReplayStats) error {
+	if s.isLogUnneeded(stats) || !slices.ContainsFunc(stats.Corruptions, commitlog.Corruption.LosesWrites) {
+		return nil
+	}
+	return s.recordLostLog()
 }
 
 // warnOfLogCorruption logs the parts of the commit log that could not be replayed, and schedules a flush of all tables,

@@ -94,6 +94,10 @@ type Options struct {
 	// instead of being mistaken for a new one.
 	Witness string
 
+	// OnCorruption, if set, is called by Replay with its stats if it has found new Corruptions, before it notes them as
+	// reported. No later Replay finds them again, so this is the caller's chance to record them. An error stops Replay.
+	OnCorruption func(*ReplayStats) error
+
 	// ArchiveBytes switches archiving on if it is positive, and limits the size of the segments that are retained for
 	// Read. All segments that Open finds are retained until Archived is called.
 	ArchiveBytes int64

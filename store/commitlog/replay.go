@@ -83,7 +83,7 @@ func (l *Log) Replay(fn func(r *Record) error) (ReplayStats, error) {
 	// Read finds most corruption by itself, but not the loss of the log's end. Only the catalog can show that the
 	// newest segment is missing, and a crash tears at most its last entries.
 	l.archive.gap = l.archive.gap || len(live) == 0 || len(l.catalog.segments) == 0 ||
-		slices.ContainsFunc(stats.Corruptions, func(d Corruption) bool { return !d.Unconfirmed && !d.Recovered })
+		slices.ContainsFunc(stats.Corruptions, Corruption.LosesWrites)
 	if err := l.syncContinuity(); err != nil {
 		return stats, err
 	}
@@ -139,12 +139,18 @@ func (l *Log) collect(stats *ReplayStats) (ends []uint32, covered map[TableID]Po
 	return ends, covered, nil
 }
 
+// LosesWrites reports whether acknowledged writes may have been in the unreadable range.
+func (d Corruption) LosesWrites() bool { return !d.Unconfirmed && !d.Recovered }
+
 // recordCorruptions saves newly found corrupt ranges and adds them to the catalog, so that they are reported only once.
 func (l *Log) recordCorruptions(stats *ReplayStats) error {
 	if l.isWiped() {
 		stats.Corruptions = []Corruption{{
 			Reason: "all commit log files are missing or unreadable; unflushed writes are lost",
 		}}
+		if err := l.announceCorruptions(stats); err != nil {
+			return err
+		}
 		return l.resetWiped()
 	}
 	if l.witnessed && !l.catalog.exists {
@@ -160,7 +166,14 @@ func (l *Log) recordCorruptions(stats *ReplayStats) error {
 		}
 	}
 	l.catalog.corruptions = append(l.catalog.corruptions, stats.Corruptions...)
-	return nil
+	return l.announceCorruptions(stats)
+}
+
+func (l *Log) announceCorruptions(stats *ReplayStats) error {
+	if l.opts.OnCorruption == nil || len(stats.Corruptions) == 0 {
+		return nil
+	}
+	return l.opts.OnCorruption(stats)
 }
 
 const (
