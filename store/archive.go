@@ -94,9 +94,10 @@ func (t *table) base(ctx context.Context, flush bool) (b *Base, files []*sstable
 	}
 	v := t.acquireView()
 	defer v.release()
-	// The earlier base backup and the log still have what was lost. A new one would replace them.
-	if err := v.checkReadable([]token.Range{token.Whole()}); err != nil {
-		return nil, nil, err
+	// A restore counts each base backup as a replica that has all it acknowledged. The earlier one and the log may still
+	// have what was lost, and a new one would replace them.
+	if !v.loss.IsZero() {
+		return nil, nil, &LossError{t.def.Load()}
 	}
 	// A table that gets no writes keeps its memtable for long, so the log may know a later position.
 	b.From = v.memtables()[0].lower

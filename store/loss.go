@@ -216,7 +216,11 @@ func (t *table) staleEverywhere() Loss {
 
 // EndStale removes ranges from a table's Loss.Stale.
 func (s *Store) EndStale(ctx context.Context, id schema.TableID, ranges []token.Range) error {
-	return s.endLoss(ctx, id, func(l *Loss) { l.Stale = token.Subtract(l.Stale, ranges) })
+	err := s.endLoss(ctx, id, func(l *Loss) { l.Stale = token.Subtract(l.Stale, ranges) })
+	if left, def := s.lossOf(id); err == nil && def != nil && left.IsZero() {
+		s.opts.Listener.Ingested(def) // the table has been waiting for a base backup
+	}
+	return err
 }
 
 // AcceptLoss forgets a table's Loss, so that what is left of it is served again. Reads can then miss acknowledged writes

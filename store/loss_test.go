@@ -336,6 +336,22 @@ func TestLostCommitLogOutlastsCrash(t *testing.T) {
 	}
 }
 
+// A restore would count the base backup of a stale replica towards its quorum.
+func TestStaleTableHasNoBaseBackup(t *testing.T) {
+	o := newOffline(t, false)
+	o.remove("log", ".log")
+	s, err := o.open(o.mem)
+	must(t, err)
+	defer s.Close()
+	base, err := s.Archive.Base(t.Context(), o.def.ID, true)
+	if err == nil {
+		base.Export.Close()
+	}
+	if _, refused := errors.AsType[*LossError](err); !refused {
+		t.Errorf("Base returned %v, want a LossError", err)
+	}
+}
+
 // An SSTable that was copied in is not loaded by a restart, with or without a drain, and is not deleted.
 func TestUnlistedSSTableIsLeftAlone(t *testing.T) {
 	o := newOffline(t, false)
