@@ -92,10 +92,13 @@ func (t *table) recordUnlisted() error {
 	for _, x := range unknown {
 		names = append(names, x.Descriptor.String())
 	}
-	if file, _ := t.manifest.current(); slices.Equal(file.Unlisted, names) {
+	if file, _ := t.manifest.current(); slices.Equal(file.Unlisted, names) && !file.Restored {
 		return nil
 	}
-	return t.manifest.update(func(file *manifestFile) { file.Unlisted = names })
+	return t.manifest.update(func(file *manifestFile) {
+		file.Unlisted = names
+		file.Restored = false // that restore has preceded this drain
+	})
 }
 
 // readDrainRecord returns nil if there is no intact record.
@@ -128,7 +131,7 @@ func (s *Store) openDrained(def *schema.Table, was fingerprints) (t *table, repl
 	files := t.view.Load().files
 	_, stored := t.manifest.current()
 	// A stored manifest has recorded it as a loss if SSTables were only removed.
-	return t, was.showRestore(files) || (!stored && len(files) != len(was)), nil
+	return t, t.manifest.showsRestore(files) || (!stored && len(files) != len(was)), nil
 }
 
 // showRestore reports whether an operator has put other SSTables in the place of the listed ones. files are those that

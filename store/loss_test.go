@@ -352,6 +352,18 @@ func TestStaleTableHasNoBaseBackup(t *testing.T) {
 	}
 }
 
+// The node is killed after it has changed its own SSTables since a drain.
+func TestCompactionAfterDrainIsNoRestore(t *testing.T) {
+	o := newOffline(t, false)
+	s, err := o.open(o.mem)
+	must(t, err)
+	must(t, s.Drain(t.Context()))
+	must(t, s.Compact(t.Context(), o.def.ID))
+	image := o.mem.CrashNone()
+	must(t, s.Close())
+	o.check(image, "map[7:7 8:8]", false)
+}
+
 // An SSTable that was copied in is not loaded by a restart, with or without a drain, and is not deleted.
 func TestUnlistedSSTableIsLeftAlone(t *testing.T) {
 	o := newOffline(t, false)

@@ -37,7 +37,9 @@ type manifestFile struct {
 	Sequence uint64
 	// Unlisted are the other SSTables that the directories held at the last drain. They are not part of a restore.
 	Unlisted []string `cbor:",omitzero"`
-	Loss     Loss     `cbor:",omitzero"`
+	// Restored is set if SSTables were listed because an operator had put them in after the last drain.
+	Restored bool `cbor:",omitzero"`
+	Loss     Loss `cbor:",omitzero"`
 }
 
 // manifestEntry describes an SSTable well enough to recognize it, and to know what is lost with it.
@@ -257,8 +259,7 @@ func (m *manifest) mayBelong(d sstable.Descriptor) bool {
 func (m *manifest) reconcile(found []*sstable.Table) (own []*sstable.Table, err error) {
 	t := m.t
 	file, stored := m.current()
-	drain := t.store.dirs.drain
-	isRestored := drain != nil && drain[t.id].showRestore(found)
+	isRestored := m.showsRestore(found)
 	if isRestored {
 		if err := checkRestored(found); err != nil {
 			return nil, err
@@ -290,10 +291,28 @@ func (m *manifest) reconcile(found []*sstable.Table) (own []*sstable.Table, err 
 	if err := t.recordLoss(lost); err != nil {
 		return nil, err
 	}
-	if maps.Equal(entries, file.SSTables) {
+	if maps.Equal(entries, file.SSTables) && !isRestored {
 		return own, nil
 	}
-	return own, m.update(func(file *manifestFile) { file.SSTables = entries })
+	return own, m.update(func(file *manifestFile) {
+		file.SSTables = entries
+		file.Restored = file.Restored || isRestored
+	})
+}
+
+// showsRestore reports whether an operator has put some of the given SSTables in since a drain. Those that the store has
+// listed itself do not count, although the record of the drain lacks them if the node was killed after a compaction.
+func (m *manifest) showsRestore(files []*sstable.Table) bool {
+	file, stored := m.current()
+	mayBeForeign := func(f *sstable.Table) bool {
+		e, listed := file.SSTables[f.Descriptor().String()]
+		return !listed || f.Unreadable() || !e.describes(f)
+	}
+	if stored && !file.Restored && !slices.ContainsFunc(files, mayBeForeign) {
+		return false
+	}
+	drain := m.t.store.dirs.drain
+	return drain != nil && drain[m.t.id].showRestore(files)
 }
 
 func (t *table) warnOfUnlisted(dir string, d sstable.Descriptor) {
