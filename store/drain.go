@@ -9,6 +9,7 @@ import (
 
 	"helenus/internal/codec"
 	"helenus/internal/cql/schema"
+	"helenus/internal/token"
 	"helenus/internal/vfs"
 	"helenus/store/sstable"
 )
@@ -196,6 +197,9 @@ func removeLeftovers(fsys vfs.FS, dir string, was fingerprints) error {
 // There is no loss in a table that was truncated first.
 func (t *table) lossOfRestore(was fingerprints) (lost Loss) {
 	cluster, def := t.store.opts.Cluster, t.def.Load()
+	if IsPaxos(def) { // rounds for any key may be gone, whichever keys the restored SSTables have
+		return Loss{Missing: []token.Range{token.Whole()}}
+	}
 	files := t.view.Load().files
 	added := slices.DeleteFunc(slices.Clone(files), was.lists)
 	suspects := added

@@ -25,8 +25,11 @@ type offline struct {
 }
 
 func newOffline(t *testing.T, drain bool) *offline {
+	return newOfflineTable(t, *definition(t, 0, 864000), drain)
+}
+
+func newOfflineTable(t *testing.T, def schema.Table, drain bool) *offline {
 	ctx := context.Background()
-	def := *definition(t, 0, 864000)
 	def.Indexes = testIndexes[:1]
 	o := &offline{t: t, mem: vfstest.NewMem(), def: def.Finish()}
 	snapshotOf(t, o.mem, "saved", 1)
@@ -141,6 +144,19 @@ func TestOfflineRestoreOfCassandraFiles(t *testing.T) {
 	o.remove("saved", "Checksums.db")
 	o.restore()
 	o.check(o.mem, "map[1:2]", true)
+}
+
+func TestRestoredPaxosStateIsLostForAllKeys(t *testing.T) {
+	def := *definition(t, 0, 864000)
+	def.Keyspace, def.Name = systemKeyspace, "paxos"
+	o := newOfflineTable(t, def, true)
+	o.restore()
+	s, err := o.open(o.mem)
+	must(t, err)
+	defer s.Close()
+	if s.CheckKeyComplete(def.ID, number(7)) == nil {
+		t.Error("a key that the snapshot lacks is served")
+	}
 }
 
 func TestOfflineRestoreNeedsDrain(t *testing.T) {

@@ -246,7 +246,8 @@ func (r *Recovery) remedy(all []damage) error {
 				report.Conflict,
 				"this node has lost state of lightweight transactions, so it must be "+
 					"replaced: stop it, empty its data, commit log and hints directories, and start it with "+
-					"replace_address_first_boot=%s",
+					"replace_address_first_boot=%s. If the other replicas have lost that state too, as when all nodes "+
+					"were restored, run ctl recover --accept-loss system instead, which can undo recent transactions",
 				r.opts.Self,
 			)
 		case len(d.refetch) > 0:

@@ -341,6 +341,36 @@ func TestRepairFinishesRoundsWithStaleReplica(t *testing.T) {
 	})
 }
 
+// A node whose system.paxos has gone back to a snapshot has forgotten a round that it accepted, for a key that is far
+// from those in the snapshot.
+func TestRestoredPaxosStateIsALoss(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 3, Settings: noHints}, func(r *testCluster) {
+		first, victim := r.nodes[0], r.nodes[1]
+		const read = "SELECT v FROM ks.r WHERE k = 'a'"
+		r.must(first, helenus.All, "INSERT INTO ks.r (k, v) VALUES ('a', 1)")
+		r.must(first, helenus.All, "INSERT INTO ks.r (k, v) VALUES ('z', 1) IF NOT EXISTS")
+		r.mustCtl(victim, "snapshot -t old")
+		r.leaveRoundOpen()
+		r.die(first)
+		// The snapshot's SSTables show that this is a restore only if the table no longer has them.
+		r.mustCtl(victim, "flush system paxos")
+		r.mustCtl(victim, "compact system paxos")
+		r.mustCtl(victim, "drain")
+		r.stop(victim)
+		restoreOffline(t, victim, "old", "paxos")
+		r.restart(victim)
+		r.RunFor(convicted)
+		if got, err := r.query(victim, helenus.Serial, read); err == nil {
+			t.Fatalf("a read at SERIAL returns %q", got)
+		}
+		r.wantsAdvice(r.failingCtl(victim, "recover"), "must be replaced", "ctl recover --accept-loss system")
+		r.mustCtl(victim, "recover --accept-loss system")
+		r.restart(first)
+		r.wants(victim, helenus.All, read, "2")
+		r.wants(victim, helenus.Serial, read, "2")
+	})
+}
+
 // A replica loses tombstones with its commit log after a repair has compared it, and before that has it flush them.
 func TestRepairReleasesNoTombstonesThatWereLost(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 3, Settings: roomyLog}, func(r *testCluster) {

@@ -15,8 +15,8 @@ import (
 	"helenus/internal/vfs"
 )
 
-// restoreOffline empties a stopped node's commit log directory, and replaces the *.db files of some tables of ks with
-// those of a snapshot.
+// restoreOffline empties a stopped node's commit log directory, and replaces the *.db files of some tables of ks or
+// system with those of a snapshot.
 func restoreOffline(t *testing.T, n *Node, tag string, tables ...string) {
 	n.Tamper()
 	disk := n.Disk()
@@ -26,13 +26,18 @@ func restoreOffline(t *testing.T, n *Node, tag string, tables ...string) {
 		}
 	}
 	check(vfs.RemoveAll(disk, "/log"))
-	files := slices.DeleteFunc(everyFile(t, disk, "/data/ks"), func(name string) bool {
-		table, _, _ := strings.Cut(strings.TrimPrefix(name, "/data/ks/"), "-")
+	var files []string
+	for _, dir := range n.cfg.DataDirectories {
+		files = slices.Concat(files, everyFile(t, disk, dir+"/ks"), everyFile(t, disk, dir+"/system"))
+	}
+	files = slices.DeleteFunc(files, func(name string) bool {
+		table, _, _ := strings.Cut(strings.Split(name, "/")[3], "-") // as in /data/ks/t-ID/nb-1-big-Data.db
 		return !slices.Contains(tables, table) || !strings.HasSuffix(name, ".db")
 	})
 	for _, name := range files {
-		if path.Dir(path.Dir(name)) == "/data/ks" {
+		if strings.Count(name, "/") == 4 {
 			check(disk.Remove(name))
+			check(disk.SyncDir(path.Dir(name)))
 		}
 	}
 	for _, name := range files {
