@@ -490,6 +490,7 @@ func (x *trial) rollBackCluster() {
 	for i, n := range x.nodes {
 		n.CutPower(images[i])
 	}
+	x.Ledger.Forget()
 	x.epochs = Epochs{}
 	x.consumer.excuse(taken.Add(-unsynced))
 	x.regs.RollBack(taken, taken.Add(-unsynced))
