@@ -57,6 +57,7 @@ func faultClasses() []faultClass {
 		{option: option{name: "automatic balancing", percent: 15}, incident: (*trial).balanceAutomatically},
 		{option: option{name: "truncation", percent: 30}, incident: func(x *trial) { x.insist(x.timeline.Truncate) }},
 		{option: option{name: "repair", percent: 30}, incident: (*trial).repairAndCompact},
+		{option: option{name: "careless operator", percent: 30}, incident: (*trial).beCareless},
 		{option: option{name: "purge", percent: 40}, incident: (*trial).purge},
 		{option: option{name: "rollback of all nodes", percent: 20}, incident: (*trial).rollBackCluster},
 		{option: option{name: "staging copy", percent: 20, needs: backedUp}, incident: (*trial).runStagingCopy},
@@ -263,6 +264,10 @@ func (x *trial) replaceNode() {
 	if x.factor("dc2") < 3 { // fewer replicas cannot lose one
 		n = x.anyOf(x.nodesIn("dc1"))
 	}
+	x.replace(n)
+}
+
+func (x *trial) replace(n *Node) {
 	x.events = append(x.events, x.now().Unix())
 	lost := x.now()
 	x.lose(n)

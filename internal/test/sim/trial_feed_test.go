@@ -14,6 +14,7 @@ import (
 	"helenus/internal/test/history"
 	"helenus/internal/test/testenv"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 )
 
 // TestFeedsUnderFaults is TestFeaturesUnderFaults with a changefeed in every seed, and without the final restores.
@@ -112,11 +113,17 @@ func (r *testCluster) importWide(n *Node) {
 	}
 	r.operate(n, "/snapshots", `{"name": "exported", "keyspaces": ["ks"]}`)
 	id := n.State().Schema.Find("ks", "exported").ID
+	var dirs []string
+	for _, data := range n.cfg.DataDirectories {
+		if dir := fmt.Sprintf("%s/ks/exported-%x/snapshots/exported", data, id[:]); vfs.IsDir(n.Disk(), dir) {
+			dirs = append(dirs, dir)
+		}
+	}
 	r.runJob(
 		n,
 		"/import",
 		jsonOf(report.ImportRequest{Keyspace: "ks", Table: "wide", Copy: true, BringBackDeleted: true,
-			Directories: []string{fmt.Sprintf("/data/ks/exported-%x/snapshots/exported", id[:])}}),
+			Directories: dirs}),
 		"",
 	)
 }
