@@ -2,19 +2,14 @@ package replica
 
 import (
 	"errors"
-	"log/slog"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"helenus"
-	"helenus/internal/budget"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
-	"helenus/internal/token"
-	"helenus/internal/vfs/vfstest"
 	"helenus/store"
-	"helenus/store/commitlog"
 )
 
 // TestWaitForTheDisk: of reads that come faster than the disk can respond, some are refused at once, and no other waits
@@ -22,16 +17,7 @@ import (
 func TestWaitForTheDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const readers, service = 4, 20 * time.Millisecond
-		state := meta.New(nil)
-		empty, err := store.Open(store.Options{FS: vfstest.NewMem(), DataDir: "/data", LogDir: "/log",
-			Partitioner: token.Murmur3Partitioner{}, Log: slog.New(slog.DiscardHandler), Now: time.Now,
-			Rand: func([]byte) {}, Budget: budget.New("store", 1<<30), MemtableBytes: 1 << 20, CacheBytes: 1 << 20,
-			CommitLog: commitlog.Options{SegmentSize: 1 << 20}}, state.Schema, 0)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer empty.Close()
-		r := New(Options{Store: empty, States: fixed{state}, Readers: readers, QueueMax: 4096})
+		r := New(Options{States: fixed{meta.New(nil)}, Readers: readers, QueueMax: 4096})
 		defer r.Close()
 		disk := func(mode store.ReadMode) error {
 			if mode == store.NonBlocking {

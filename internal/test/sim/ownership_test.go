@@ -81,18 +81,13 @@ func (r *testCluster) verifyOwnership(keyspace string) {
 // TestVerifyReportsForeignPartitions: a node whose SSTables from before a join are put back has partitions that it no
 // longer replicates. ctl verify reports them until ctl cleanup has run.
 func TestVerifyReportsForeignPartitions(t *testing.T) {
-	inCluster(t, testenv.SeedList(1)[0], Layout{Nodes: 1},
+	inCluster(t, testenv.SeedList(1)[0], Layout{Nodes: 1, Settings: map[string]string{"auto_cleanup": "false"}},
 		func(r *testCluster) {
 			first := r.nodes[0]
 			r.insertKeys("ks.r", 40)
 			r.verifyOwnership("ks")
-			r.mustCtl(first, "flush ks r")
-			old := r.liveFiles(first, "r")
 			second := r.add()
 			r.awaitStable(time.Minute)
-			r.stop(first)
-			r.putFiles(first, old)
-			r.restart(first)
 			s, moved := first.State(), 0
 			for i := range 40 {
 				if s.Placement("ks").Replicates(second.HostID(), s.Partitioner.Token(fmt.Append(nil, "k", i))) {

@@ -232,9 +232,11 @@ func TestLostLogIsRepaired(t *testing.T) {
 			}
 		}
 		h.restart(h.absent)
-		h.wantHas("h", 0)
+		h.wantsAdvice(h.failingCtl(h.absent, "recover"), "automatic repair")
 		h.RunUntil(12*time.Minute, func() bool { return len(h.coordinator.State().Repairs) > 0 })
 		h.repaired(2 * time.Minute)
+		h.RunFor(time.Minute) // for the repair times
+		h.mustCtl(h.absent, "recover")
 		h.wantHas("h", 3)
 	})
 }

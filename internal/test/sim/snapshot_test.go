@@ -94,6 +94,10 @@ func TestOfflineRestore(t *testing.T) {
 		write(20, 40, 2)
 		r.must(first, helenus.All, "DELETE FROM ks.t WHERE k IN (0, 1, 2)")
 		r.increment(first, key, 100)
+		for _, n := range r.nodes {
+			r.mustCtl(n, "flush ks")
+			r.mustCtl(n, "compact ks") // so that the snapshot's SSTables are not just some of the current ones
+		}
 		restore(r.nodes...)
 		r.wantsAdvice(
 			r.failingCtl(first, "recover"),
@@ -111,6 +115,8 @@ func TestOfflineRestore(t *testing.T) {
 		write(0, 30, 3)
 		r.increment(first, key, 10)
 		repair() // the hashes that this saves must not hide the restore from the next one
+		r.mustCtl(first, "flush ks")
+		r.mustCtl(first, "compact ks")
 		restore(first)
 		if _, err := first.Disk().Stat("/data/counter_id"); err != nil {
 			r.Errorf("%s still uses the counter shard that has gone back: %v", first.name, err)
