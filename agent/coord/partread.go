@@ -340,6 +340,10 @@ func (g *partRead) proceedLocked(send []*replicaCall) nextStep {
 				send = append(send, g.addReplicaLocked(g.full || !g.expectsData()))
 				continue
 			}
+			// A replica that is up can fail every read of a range, because it has lost data there or has a corrupt SSTable.
+			if !g.failedForAll() && g.lostSpares {
+				return g.endLocked(errNoSpare)
+			}
 			if !g.isWorthWaiting() {
 				return g.endLocked(g.errNotEnough())
 			}

@@ -39,8 +39,8 @@ var errMoreNeeded = errors.New("coord: buffered responses are exhausted")
 // starts again with one part at a time, and then buffers only a few responses per replica.
 var errBatchTooLarge = errors.New("coord: the responses to a batch of parts are too large")
 
-// errNoSpare ends a part that should speculate, but has lost its spare replicas when its ranges were merged. Those
-// ranges are then read separately. Keeping a spare for every part would double the requests of all healthy scans.
+// errNoSpare ends a part that needs a spare replica, but has lost its spares when its ranges were merged. Those ranges
+// are then read separately. Keeping a spare for every part would double the requests of all healthy scans.
 var errNoSpare = errors.New("coord: merged ranges have no spare replica in common")
 
 // replicatedRead is a read that involves other nodes. It is split into parts, each of which is one key or one subrange,

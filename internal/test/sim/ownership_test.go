@@ -87,7 +87,7 @@ func TestVerifyReportsForeignPartitions(t *testing.T) {
 			r.insertKeys("ks.r", 40)
 			r.verifyOwnership("ks")
 			second := r.add()
-			r.awaitStable(time.Minute)
+			r.RunFor(time.Minute)
 			s, moved := first.State(), 0
 			for i := range 40 {
 				if s.Placement("ks").Replicates(second.HostID(), s.Partitioner.Token(fmt.Append(nil, "k", i))) {

@@ -179,7 +179,10 @@ func TestRestoredRowsAreNotRepaired(t *testing.T) {
 		r.mustCtl(first, "repair ks t")
 		r.RunFor(15 * time.Second)
 
-		r.mustCtl(victim, "compact ks t")
+		for _, n := range r.nodes {
+			r.mustCtl(n, "flush ks t")
+			r.mustCtl(n, "compact ks t")
+		}
 		restore := func() {
 			r.mustCtl(victim, "drain")
 			r.stop(victim)

@@ -78,7 +78,9 @@ func (w *writer) choose(r *rand.Rand) op {
 	next := w.now.clone()
 	if !next.made {
 		next.made = true
-		return op{statements: []string{w.create(0), w.create(1)}, next: next}
+		// A crash between the two statements leaves the first table, and the operation is then repeated.
+		first := strings.Replace(w.create(0), "CREATE TABLE", "CREATE TABLE IF NOT EXISTS", 1)
+		return op{statements: []string{first, w.create(1)}, next: next}
 	}
 	n := r.IntN(2)
 	if next.gone {
