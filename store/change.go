@@ -304,6 +304,9 @@ func (t *table) removeAllRows() error {
 			t.warnOfPartialSnapshot(err)
 		}
 	}
+	if err := t.checkNotInDoubt(); err != nil {
+		return err
+	}
 	v = t.acquireView()
 	defer t.store.memory.wakeWriter()
 	defer v.release()

@@ -305,7 +305,7 @@ func (c *compaction) run(ctx context.Context) error {
 		t.mu.Unlock()
 		switch {
 		case errors.Is(err, sstable.ErrInDoubt):
-			s.health.refuseUntilRestart(err)
+			t.refuseInDoubt(err)
 		case isRefused(err) && c.kind() != Cleanup:
 			t.stopPurging()
 		case stopped && errors.Is(err, context.Canceled):
@@ -373,6 +373,9 @@ func (c *compaction) runStep(ctx context.Context, job *compact.Job) (outputs []*
 	}
 	old := slices.Concat(job.Inputs, job.Expired)
 	job.Decide = func() error {
+		if err := t.checkNotInDoubt(); err != nil {
+			return err
+		}
 		if c.beforeCommit != nil {
 			if err := c.beforeCommit(); err != nil {
 				return err

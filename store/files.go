@@ -290,7 +290,7 @@ func (t *table) writeMemtableAs(
 		// flush is retried. Until then compactions would not know about it, and could purge tombstones that shadow its
 		// rows. The store therefore refuses writes, which also stops background compactions, until a restart.
 		t.releaseFiles(written)
-		s.health.refuseUntilRestart(err)
+		t.refuseInDoubt(err)
 		return nil, err
 	}
 	if len(written) == 0 {
@@ -305,6 +305,23 @@ func (t *table) writeMemtableAs(
 	s.opts.Log.Info("flushed", "table", o.Table.QualifiedName(), "partitions", stats.Partitions,
 		"memory_bytes", stats.Mapped, "file_bytes", fileBytes, "took", s.opts.Now().Sub(started))
 	return written, nil
+}
+
+// refuseInDoubt reacts to a failed transaction whose new SSTables may be part of the table after a restart. The store
+// refuses writes until then, and so does checkNotInDoubt.
+func (t *table) refuseInDoubt(err error) {
+	t.inDoubt.Store(true)
+	t.store.health.refuseUntilRestart(err)
+}
+
+// checkNotInDoubt guards the operations that remove rows or tombstones. They would miss the SSTables that are not in the
+// view, whose rows would come back at the next start.
+func (t *table) checkNotInDoubt() error {
+	if t.inDoubt.Load() {
+		return errors.New("a disk error has left it unknown which SSTables the table has; fix the disk and " +
+			"restart the node")
+	}
+	return nil
 }
 
 // writeParts writes the parts of a memtable side by side, and returns the SSTables that are not empty. o holds the

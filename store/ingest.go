@@ -287,7 +287,7 @@ func (t *table) ingest(ctx context.Context, in *Incoming, sets []transfer.Locati
 		// The SSTables are not in the view, but recovery may add them. Failing the store also stops its background
 		// compactions, which could otherwise purge the tombstones that shadow their rows.
 		if errors.Is(err, sstable.ErrInDoubt) {
-			s.health.refuseUntilRestart(err)
+			t.refuseInDoubt(err)
 		}
 		return err
 	}

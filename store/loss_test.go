@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 
 	"helenus/internal/cql/schema"
@@ -440,4 +441,54 @@ func readShown(s *Store, c *row.Command) (string, error) {
 	}
 	text, err := rowtest.PrintAll(nil, c.Table, row.Visible(ps, c, true, nil))
 	return string(text), errors.Join(err, ps.Close())
+}
+
+// The last write to a transaction's log fails, so the manifest lists an SSTable that the table does not use. Whatever
+// removes rows would miss that SSTable, and the next start would bring them back.
+func TestNoRowsAreRemovedAfterTransactionInDoubt(t *testing.T) {
+	for name, transaction := range map[string]func(*Store, context.Context, schema.TableID) error{
+		"flush": (*Store).Flush, "compaction": (*Store).Compact,
+	} {
+		t.Run(name, func(t *testing.T) {
+			ctx, mem := t.Context(), vfstest.NewMem()
+			var failing, decided atomic.Bool
+			s, def := openTiny(t, vfstest.NewFaulty(mem, func(op vfstest.Op) vfstest.Fault {
+				if op.Kind == vfstest.OpWrite && failing.Load() {
+					if decided.Load() && strings.Contains(op.Name, "_txn_") {
+						return vfstest.Fault{Err: syscall.EIO}
+					}
+					decided.Store(decided.Load() || strings.Contains(op.Name, manifestsName))
+				}
+				return vfstest.Fault{}
+			}), func(o *Options) { o.ManualCompaction = true })
+			must(t, put(t, s, def, 1, 1))
+			must(t, s.Flush(ctx, def.ID))
+			must(t, put(t, s, def, 2, 2))
+			if name == "compaction" {
+				must(t, s.Flush(ctx, def.ID))
+			}
+			failing.Store(true)
+			if err := transaction(s, ctx, def.ID); !errors.Is(err, sstable.ErrInDoubt) {
+				t.Fatalf("got %v, want ErrInDoubt", err)
+			}
+			failing.Store(false)
+			x, err := s.BeginRefetch(ctx, def.ID)
+			must(t, err)
+			refetched := x.Finish(ctx)
+			x.Close()
+			for i, err := range []error{refetched, s.Compact(ctx, def.ID), s.Truncate(ctx, def.ID)} {
+				if err == nil || !strings.Contains(err.Error(), "restart the node") {
+					t.Errorf("operation %d: got %v, want the advice to restart", i, err)
+				}
+			}
+			must(t, s.Close())
+			s, def = openTiny(t, mem, nil)
+			defer s.Close()
+			if got := fmt.Sprint(values(t, s, def)); got != "map[1:1 2:2]" {
+				t.Errorf("got rows %s after the restart", got)
+			}
+			must(t, s.Truncate(ctx, def.ID))
+			must(t, checkNothingLost(s))
+		})
+	}
 }

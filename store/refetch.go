@@ -150,6 +150,9 @@ func (r *Refetch) step(ctx context.Context, change func() error) error {
 	case t.losses.Load() != r.losses:
 		return errRefetchOvertaken
 	}
+	if err := t.checkNotInDoubt(); err != nil {
+		return err
+	}
 	return change()
 }
 

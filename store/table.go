@@ -98,6 +98,8 @@ type table struct {
 	unflushable   atomic.Pointer[error]
 	rewriteFailed bool // see rewriteToLog; filesMutex guards it
 
+	// inDoubt is set if the next start may find SSTables in the table that are not in its view; see refuseInDoubt.
+	inDoubt atomic.Bool
 	// purgeRefused is set once a step has been refused after which purging is not safe; see stopPurging.
 	purgeRefused atomic.Bool
 	// discardRefused is set while the latest attempt to discard the table's commit log records was refused.
