@@ -131,8 +131,9 @@ func (s *Store) SetSchema(sch *schema.Schema, epoch uint64) error {
 	if epoch <= old.epoch {
 		return nil
 	}
-	set := &tableSet{schema: sch, epoch: epoch, byID: maps.Clone(old.byID)}
 	changed, dropped := old.compare(sch)
+	old = s.dropRenamed(old, changed, epoch)
+	set := &tableSet{schema: sch, epoch: epoch, byID: maps.Clone(old.byID)}
 	fresh, err := s.openNew(changed, old)
 	if err != nil {
 		return err
@@ -164,6 +165,29 @@ func (s *Store) SetSchema(sch *schema.Schema, epoch uint64) error {
 		s.drops.enqueue(s.drops.writeRecord(old.schema, epoch, dropped))
 	}
 	return nil
+}
+
+// dropRenamed drops the tables whose ids have other names in changed, and returns the remaining ones. No statement
+// renames a table, so this node has missed the DROP before a CREATE ... WITH id. If the table were only altered, it would
+// keep writing to directories in which the next start does not look.
+func (s *Store) dropRenamed(old *tableSet, changed []*schema.Table, epoch uint64) *tableSet {
+	var renamed []*table
+	for _, def := range changed {
+		if t := old.byID[def.ID]; t != nil && t.def.Load().QualifiedName() != def.QualifiedName() {
+			renamed = append(renamed, t)
+		}
+	}
+	if len(renamed) == 0 {
+		return old
+	}
+	set := &tableSet{schema: old.schema, epoch: old.epoch, byID: maps.Clone(old.byID)}
+	for _, t := range renamed {
+		delete(set.byID, t.id)
+	}
+	set.sorted = slices.DeleteFunc(slices.Clone(old.sorted), func(t *table) bool { return set.byID[t.id] == nil })
+	s.tables.Store(set)
+	s.drops.enqueue(s.drops.writeRecord(old.schema, epoch, renamed))
+	return set
 }
 
 // compare returns the tables that are new or changed in sch, and those that were dropped. Unchanged keyspaces are
