@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/meta"
 	"helenus/internal/token"
 	"helenus/store"
 	"helenus/store/row"
@@ -18,6 +19,7 @@ import (
 // A decided round may have been applied on this node alone, and be merely accepted on the others. Its update is then in
 // none of the fetched rows, and this node would report the round as applied without having it.
 func (a *Acceptor) Reapply(ctx context.Context, table schema.TableID, ranges []token.Range) error {
+	planned := a.opts.States.State().Epoch
 	for _, r := range token.Normalize(ranges) {
 		var after []byte
 		for more := true; more; more = after != nil {
@@ -25,7 +27,7 @@ func (a *Acceptor) Reapply(ctx context.Context, table schema.TableID, ranges []t
 			for _, update := range updates {
 				err = cmp.Or(err, ctx.Err())
 				if err == nil {
-					err = a.applyToStore(update)
+					err = a.applyToStore(planned, table, update)
 				}
 			}
 			if err != nil {
@@ -62,11 +64,18 @@ func (a *Acceptor) appliedUpdates(
 	return updates, last, cmp.Or(err, ps.Close())
 }
 
-// applyToStore writes an update past the replica, because the table's views had it when it was first applied.
-func (a *Acceptor) applyToStore(update []byte) error {
-	done := make(storeResult, 1)
-	a.opts.Store.Apply(&store.PendingWrite{Mutation: row.AppendMutation(nil, update), Durable: true, Owner: done})
-	return <-done
+// applyToStore writes an update past the replica, because the table's views had it when it was first applied. It
+// skips the update if the table was truncated after the epoch planned.
+func (a *Acceptor) applyToStore(planned meta.Epoch, table schema.TableID, update []byte) error {
+	// A truncation waits for the writes inside the fence. Outside it, the row could arrive just after the truncation.
+	return a.opts.Replica.AsWrite(a.opts.States.State().Epoch, func() error {
+		if a.opts.Replica.TruncatedSince(table, planned) {
+			return nil
+		}
+		done := make(storeResult, 1)
+		a.opts.Store.Apply(&store.PendingWrite{Mutation: row.AppendMutation(nil, update), Durable: true, Owner: done})
+		return <-done
+	})
 }
 
 type storeResult chan error

@@ -1,0 +1,131 @@
+package paxos
+
+import (
+	"crypto/rand"
+	"log/slog"
+	"testing"
+	"time"
+
+	"helenus"
+	"helenus/agent/clock"
+	"helenus/agent/replica"
+	"helenus/internal/budget"
+	"helenus/internal/cql/schema"
+	"helenus/internal/cql/types"
+	"helenus/internal/meta"
+	"helenus/internal/meta/ddl"
+	"helenus/internal/ring"
+	"helenus/internal/token"
+	"helenus/internal/vfs/vfstest"
+	"helenus/store"
+	"helenus/store/row"
+	"helenus/store/row/rowtest"
+)
+
+// fixedState is a meta.Source that never changes.
+type fixedState struct{ s *meta.State }
+
+func (f fixedState) State() *meta.State       { return f.s }
+func (f fixedState) Changed() <-chan struct{} { return nil }
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// systemKeyspace returns a keyspace that has only system.paxos.
+func systemKeyspace() *schema.Keyspace {
+	t := &schema.Table{ID: schema.TableID{1}, Keyspace: "system", Name: "paxos", Options: schema.DefaultOptions(),
+		NextColumnID: 6}
+	t.PartitionKey = []*schema.Column{{Name: "row_key", Kind: schema.PartitionKey, Type: types.Native(types.Blob)}}
+	t.Clustering = []*schema.Column{{Name: "cf_id", Kind: schema.Clustering, Type: types.Native(types.UUID)}}
+	for i, name := range []string{"in_progress_ballot", "most_recent_commit", "most_recent_commit_at", "proposal",
+		"proposal_ballot"} {
+		t.Regulars = append(
+			t.Regulars,
+			&schema.Column{
+				ID:   schema.ColumnID(i + 1),
+				Name: name,
+				Kind: schema.Regular,
+				Type: types.Native(types.Blob),
+			},
+		)
+	}
+	return &schema.Keyspace{Name: "system", Replication: schema.Replication{Class: ring.LocalName},
+		Tables: map[string]*schema.Table{"paxos": t.Finish()}}
+}
+
+// newAcceptor returns an Acceptor on an empty store with one user table.
+func newAcceptor(t *testing.T) (*Acceptor, *schema.Table) {
+	partitioner, id := token.Murmur3Partitioner{}, schema.TableID{7}
+	s := meta.New([]*schema.Keyspace{systemKeyspace()})
+	var err error
+	for _, change := range []meta.Change{
+		meta.Found{ClusterID: meta.ClusterID{1}, ClusterName: "test", Partitioner: partitioner.Name()},
+		ddl.CreateKeyspace{Name: "ks", Properties: []ddl.Property{{Name: "replication", IsMap: true,
+			Map: map[string]string{"class": "SimpleStrategy", "replication_factor": "3"}}}},
+		ddl.CreateTable{ID: id, Keyspace: "ks", Name: "t", PartitionKey: []string{"k"}, KeyClauses: 1,
+			Columns: []ddl.ColumnDef{{Name: "k", Type: types.Native(types.Text)},
+				{Name: "v", Type: types.Native(types.Int)}}},
+	} {
+		s, err = meta.Apply(s, change)
+		must(t, err)
+	}
+	disk, quiet := vfstest.NewMem(), slog.New(slog.DiscardHandler)
+	o := Options{Partitioner: partitioner, States: fixedState{s}}
+	o.Store, err = store.Open(store.Options{FS: disk, DataDir: "/data", LogDir: "/log", Partitioner: partitioner,
+		Log: quiet, Now: time.Now, Rand: func(b []byte) { _, _ = rand.Read(b) }, Budget: budget.New("store", 1<<30),
+		MemtableBytes: 64 << 20, CacheBytes: 1 << 20}, s.Schema, uint64(s.Epoch))
+	must(t, err)
+	t.Cleanup(func() { must(t, o.Store.Close()) })
+	o.Replica = replica.New(replica.Options{Store: o.Store, States: o.States})
+	t.Cleanup(o.Replica.Close)
+	o.Clock, err = clock.Open(disk, "/clock", time.Now, quiet)
+	must(t, err)
+	o.Ledger, err = NewLedger(s)
+	must(t, err)
+	return New(o), s.Schema.Table(id)
+}
+
+// Reapply works with metadata from before a TRUNCATE that the store has already carried out.
+func TestReapplyDoesNotUndoTruncation(t *testing.T) {
+	a, def := newAcceptor(t)
+	ctx, o := t.Context(), a.opts
+	whole := []token.Range{token.Whole()}
+	s := o.States.State()
+	var b row.Builder
+	b.Reset()
+	must(t, rowtest.ParseInto(&b, def, "partition a\nrow v=1@1"))
+	now := time.Now().UnixMicro()
+	round := &Proposal{Epoch: s.Epoch, Ballot: NewBallot(now, helenus.HostID{}), Table: def.ID, Key: []byte("a"),
+		Newest: now, Update: only(b.Finish(nil))}
+	for _, mutation := range [][]byte{
+		o.Ledger.accept(round), o.Ledger.Commit(def.ID, round.Key, round.Ballot, now, round.Update),
+	} {
+		done := make(storeResult, 1)
+		o.Store.Apply(&store.PendingWrite{Mutation: mutation, Owner: done})
+		must(t, <-done)
+	}
+	reapplies := func() bool {
+		must(t, a.Reapply(ctx, def.ID, whole))
+		ps, err := o.Store.ReadRanges(def, whole, nil, 0)
+		must(t, err)
+		p, err := ps.Next()
+		must(t, err)
+		must(t, ps.Close())
+		return p != nil
+	}
+
+	must(t, o.Store.Truncate(ctx, def.ID)) // as a refetch discards the row
+	if !reapplies() {
+		t.Error("the round was not applied again")
+	}
+	truncated, err := meta.Apply(s, meta.Truncate{Table: def.ID})
+	must(t, err)
+	must(t, o.Replica.Truncate(ctx, truncated, s.Epoch))
+	if reapplies() {
+		t.Error("a truncated row is back")
+	}
+}
