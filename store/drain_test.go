@@ -196,3 +196,24 @@ func TestTruncateAfterDrainIsNoRestore(t *testing.T) {
 	must(t, s.Close())
 	o.check(o.mem, "map[]", false)
 }
+
+// An earlier attempt has left one of the snapshot's SSTables in the directory, where the drain has found it. Without it,
+// the restore would lack rows and tombstones.
+func TestOfflineRestoreIncludesUnlistedSSTable(t *testing.T) {
+	o := newOffline(t, false)
+	copySaved := func() {
+		o.each("saved", "", func(name string) {
+			copyFile(t, o.mem, "saved/"+name, o.dir+"/"+strings.Replace(name, "nb-", "nb-10", 1))
+		})
+	}
+	copySaved()
+	s, err := o.open(o.mem)
+	must(t, err)
+	must(t, s.Drain(t.Context()))
+	must(t, s.Close())
+	o.remove(o.dir, ".db")
+	copySaved()
+	snapshotOf(t, o.mem, "rest", 3)
+	o.each("rest", ".db", func(name string) { copyFile(t, o.mem, "rest/"+name, o.dir+"/"+name) })
+	o.check(o.mem, "map[1:2 3:4]", true)
+}

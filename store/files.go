@@ -51,6 +51,7 @@ func (t *table) openFiles() error {
 		return err
 	}
 	var files []*sstable.Table
+	var unlisted []transfer.Location
 	defer func() { t.releaseFiles(files) }()
 	for _, dir := range t.dirs {
 		if err := t.skipSequencesOfBackups(dir); err != nil {
@@ -75,17 +76,14 @@ func (t *table) openFiles() error {
 		}
 		var candidates []sstable.Descriptor
 		for _, d := range sets {
-			// Transaction logs identify an SSTable by its name alone, so names must be unique across the data
-			// directories.
-			if same := filesNamed(files, []sstable.Descriptor{d}); len(same) > 0 {
-				return fmt.Errorf("SSTable %s exists in both %s and %s: rename the files of one of them", d,
-					same[0].Dir(), dir)
+			if err := checkNameIsFree(files, dir, d); err != nil {
+				return err
 			}
 			t.skipSequence(d)
 			if t.manifest.mayBelong(d) {
 				candidates = append(candidates, d)
 			} else {
-				t.warnOfUnlisted(dir, d)
+				unlisted = append(unlisted, transfer.Location{Dir: dir, Descriptor: d})
 			}
 		}
 		sets = candidates
@@ -99,6 +97,24 @@ func (t *table) openFiles() error {
 			return err
 		}
 	}
+	// A restore consists of all SSTables in the directories. One that was there before the drain may be from the same
+	// snapshot, and have the tombstones for the others.
+	isRestored := t.manifest.showsRestore(files)
+	for _, x := range unlisted {
+		dir, d := x.Dir, x.Descriptor
+		if !isRestored {
+			t.warnOfUnlisted(dir, d)
+			continue
+		}
+		if err := checkNameIsFree(files, dir, d); err != nil {
+			return err
+		}
+		f, err := t.openOrReplaceUnreadable(dir, d, s.opts.created(dir+"/"+d.File(sstable.Data)))
+		if err != nil {
+			return err
+		}
+		files = append(files, f)
+	}
 	own, err := t.manifest.reconcile(files)
 	if err != nil {
 		return err
@@ -106,6 +122,15 @@ func (t *table) openFiles() error {
 	t.replaceView(func(v *view) *view { return &view{active: v.active, files: own} })
 	if !file.Loss.IsZero() {
 		t.publishLoss()
+	}
+	return nil
+}
+
+// checkNameIsFree returns an error if one of files has the name of an SSTable in dir. Transaction logs identify an
+// SSTable by its name alone, so names must be unique across the data directories.
+func checkNameIsFree(files []*sstable.Table, dir string, d sstable.Descriptor) error {
+	if same := filesNamed(files, []sstable.Descriptor{d}); len(same) > 0 {
+		return fmt.Errorf("SSTable %s exists in both %s and %s: rename the files of one of them", d, same[0].Dir(), dir)
 	}
 	return nil
 }

@@ -35,7 +35,7 @@ type manifestFile struct {
 	// Sequence is the highest number that the table has given to an SSTable. Names are not reused, so that an SSTable
 	// from one of the node's snapshots cannot overwrite a live one.
 	Sequence uint64
-	// Unlisted are the other SSTables that the directories held at the last drain. They are not part of a restore.
+	// Unlisted are the other SSTables that the directories held at the last drain. They do not show a restore.
 	Unlisted []string `cbor:",omitzero"`
 	// Restored is set if SSTables were listed because an operator had put them in after the last drain.
 	Restored bool `cbor:",omitzero"`
