@@ -166,6 +166,24 @@ func TestRecoveryOfTableWithViewAndIndex(t *testing.T) {
 	})
 }
 
+// With more nodes than replicas, a scan merges ranges until they have no spare replica in common.
+func TestScanAvoidsReplicaWithLoss(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 5}, func(r *testCluster) {
+		const rows = 40
+		r.define("CREATE TABLE ks.t (k text PRIMARY KEY, v int)")
+		r.insertKeys("ks.t", rows)
+		r.loseSSTables(r.nodes[2], "t")
+		for _, n := range r.nodes {
+			for _, level := range []helenus.Consistency{helenus.One, helenus.Quorum} {
+				if got := r.count(n, level, "SELECT k FROM ks.t"); got != rows {
+					r.Errorf("%s finds %d rows at %s, want %d", n.name, got, level, rows)
+				}
+			}
+		}
+		r.mustCtl(r.nodes[2], "recover --lose-writes")
+	})
+}
+
 var noHints = map[string]string{"hinted_handoff_enabled": "false"}
 
 // A write reaches the recovering node before it sets its data apart, and the other replica of its quorum after that
