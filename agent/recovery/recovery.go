@@ -204,6 +204,9 @@ func (r *Recovery) refetch(ctx context.Context, tables []*schema.Table, p *job.P
 // fetch fetches the ranges of x that this node replicates, and finishes x.
 func (r *Recovery) fetch(ctx context.Context, x *store.Refetch) error {
 	t := x.Table
+	if len(x.Ranges) == 0 { // a truncation or the rebuild of a partition index has ended the damage
+		return nil
+	}
 	err := r.opts.Mover.Refetch(ctx, t, x.Ranges, func(in *store.Incoming) error {
 		// The views are not updated. That would need the table's old rows, which must not be read.
 		return r.opts.Store.Ingest(ctx, in)
