@@ -141,7 +141,13 @@ func TestCorruptionOnSingleNode(t *testing.T) {
 
 func checkCorruptNode(t *testing.T, n *Node, c *client.Conn, name, what string) {
 	if strings.Contains(n.Log(), "acknowledged writes are lost") {
-		if _, err := c.Query(t.Context(), "SELECT v FROM ks.logged"); !strings.Contains(fmt.Sprint(err), "ctl recover") {
+		if _, err := c.Query(
+			t.Context(),
+			"SELECT v FROM ks.logged",
+		); !strings.Contains(
+			fmt.Sprint(err),
+			"ctl recover",
+		) {
 			t.Errorf("%s: a read after the loss returns %v", what, err)
 		}
 		if _, err := n.Operate(t.Context(), "/recover", `{"accept_loss": true}`); err != nil {
