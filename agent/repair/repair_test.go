@@ -342,7 +342,7 @@ func TestPanicFailsCopy(t *testing.T) {
 
 type noMetadata struct{ metadataOf }
 
-func (noMetadata) State() *meta.State { return nil }
+func (noMetadata) State() *meta.State { return meta.New(nil) }
 
 // A partition larger than one response is repaired where it differs, also under a range tombstone that spans responses.
 func TestRepairsLargePartitions(t *testing.T) {
