@@ -277,13 +277,12 @@ func (s *upgradeSite) restore(at time.Time) {
 // checkNoWayBack checks that a rollback stops no node once the level has risen, and that the old release refuses to
 // start and leaves the node able to run the new one.
 func (s *upgradeSite) checkNoWayBack(rollBack string) {
-	s.desk.Fail("ln -sfn old helenus.deb; "+strings.TrimSpace(rollBack)+" --timeout 1m", "was not stopped",
-		"feature level 2")
+	level := fmt.Sprint("feature level ", meta.CurrentLevel)
+	s.desk.Fail("ln -sfn old helenus.deb; "+strings.TrimSpace(rollBack)+" --timeout 1m", "was not stopped", level)
 	m := s.servers[1]
 	m.Kill()
 	s.desk.Run("ssh 10.0.0.2 dpkg -i old")
-	m.Fail("setpriv --reuid=helenus --regid=helenus --clear-groups helenus-agent", "feature level 2",
-		"upgrade this node")
+	m.Fail("setpriv --reuid=helenus --regid=helenus --clear-groups helenus-agent", level, "upgrade this node")
 	s.desk.Run("ssh 10.0.0.2 dpkg -i new")
 	m.StartAgent()
 	s.awaitRing(s.servers...)

@@ -244,6 +244,8 @@ func TestRecoveryKeepsDecidedRound(t *testing.T) {
 		r.restart(victim)
 		r.mustCtl(victim, "recover --lose-writes")
 		r.die(acceptor)
+		// Later rounds rely on a replica to have the rows of a round that it reports as applied.
+		r.wants(victim, helenus.One, "SELECT v FROM ks.r WHERE k = 'a'", "2")
 		r.wants(victim, helenus.Serial, "SELECT v FROM ks.r WHERE k = 'a'", "2")
 		r.restart(acceptor)
 	})
