@@ -33,13 +33,7 @@ func (t table) numbers() {
 			"log10": types.Log10,
 			"round": types.Round,
 		} {
-			t.add(name, a, func(_ *Env, v [][]byte) ([]byte, error) {
-				out, err := f.Apply(left, v[0])
-				if err != nil {
-					return nil, functionFailed(name, err.Error())
-				}
-				return out, nil
-			}, a)
+			t.add(name, a, func(_ *Env, v [][]byte) ([]byte, error) { return f.Apply(left, v[0]) }, a)
 		}
 	}
 	for _, a := range []types.Kind{types.Timestamp, types.Date} {

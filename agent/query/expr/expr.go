@@ -258,6 +258,10 @@ func (e *CallExpr) Eval(x *Env, r *Row) (Value, error) {
 		return Value{}, err
 	}
 	b, err := e.Fn.call(x, args)
+	if invalid, ok := errors.AsType[types.ValueError](err); ok {
+		// Without a code, the error of a selector would be reported as the failure of a replica.
+		return Value{}, functionFailed(e.Fn.name, invalid.Error())
+	}
 	if err != nil {
 		return Value{}, err
 	}
