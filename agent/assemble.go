@@ -9,6 +9,7 @@ import (
 	"helenus/agent/admin/relay"
 	"helenus/agent/admin/tableops"
 	"helenus/agent/cluster"
+	"helenus/agent/cluster/catalog"
 	"helenus/agent/config/liveconfig"
 	"helenus/agent/hint"
 	"helenus/agent/job"
@@ -55,7 +56,8 @@ func (a *Agent) assemble() error {
 	}
 
 	a.maintenance.mover.Connect(a.maintenance.repairs, a.admin.Ring)
-	d.catalog.Connect(a.admin.Ring, a.maintenance.backup, a.maintenance.feeds, r.Settings)
+	d.catalog.Connect(a.admin.Ring, []catalog.DelayedWrites{d.coord.Batchlog(), d.hints},
+		a.maintenance.backup, a.maintenance.feeds, r.Settings)
 	c.Wire.ServeJoins(a.keeper.ServeJoin)
 	if err := c.Wire.Register(a.verbs()); err != nil {
 		return err

@@ -74,15 +74,13 @@ func openDataPath(r *platform.Resources, c *cluster.Cluster, s storage, opened *
 	})
 	opened.replica = d.replica
 	d.catalog = catalog.New(catalog.Options{
-		Published:       c.Applied,
-		Cluster:         c.Log,
-		Store:           d.store,
-		Replica:         d.replica,
-		TruncateTimeout: func() time.Duration { return r.Settings.Config().Timeouts.Truncate },
-		Now:             c.Clock.Now,
-		FS:              r.FS,
-		File:            r.MetadataDir() + "/truncated",
-		Log:             r.Log,
+		Published: c.Applied,
+		Cluster:   c.Log,
+		Store:     d.store,
+		Now:       c.Clock.Now,
+		FS:        r.FS,
+		File:      r.MetadataDir() + "/truncated",
+		Log:       r.Log,
 	})
 	var err error
 	d.ledger, err = paxos.NewLedger(c.Log.State())
@@ -160,7 +158,7 @@ func openDataPath(r *platform.Resources, c *cluster.Cluster, s storage, opened *
 			InlineRows:      r.Thresholds.Store.InlineRows,
 		},
 	})
-	d.replica.Connect(d.coord, d.coord.Batchlog(), d.hints)
+	d.replica.Connect(d.coord)
 	d.hints.Connect(d, d.coord.Batchlog())
 	d.tracer = tracing.New(tracing.Options{
 		Self:        c.Node.Broadcast,
@@ -191,7 +189,7 @@ func (d *dataPath) truncate(t query.TruncateTable) error {
 	ctx, cancel := context.WithTimeout(context.Background(), d.r.Settings.Config().Timeouts.Truncate)
 	defer cancel()
 	return d.coord.Truncate(ctx, d.c.Applied.State(), t.Table, func(ctx context.Context) (*meta.State, error) {
-		return d.catalog.Commit(ctx, meta.Truncate{Table: t.Table.ID, Millis: d.c.Clock.Now().UnixMilli()})
+		return d.catalog.Commit(ctx, meta.Truncate{Table: t.Table.FirstID(), Millis: d.c.Clock.Now().UnixMilli()})
 	})
 }
 

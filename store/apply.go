@@ -182,9 +182,17 @@ func (w *PendingWrite) addID(id schema.TableID) {
 	}
 }
 
+// droppedError is the error of an operation on a table that the store does not have.
+type droppedError struct{ error }
+
+func (e droppedError) Unwrap() error { return e.error }
+
 func errDropped(id schema.TableID) error {
-	return helenus.Invalid("table with id %s does not exist; it may have been dropped", id)
+	return droppedError{helenus.Invalid("table with id %s does not exist; it may have been dropped or truncated", id)}
 }
+
+// IsDropped reports whether an operation has failed because its table was dropped or truncated.
+func IsDropped(err error) bool { return errors.As(err, new(droppedError)) }
 
 // findTargets resolves the table of each update. It fails if writes are refused, or if a table does not exist and
 // SkipDropped is not set.

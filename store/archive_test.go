@@ -127,7 +127,7 @@ func TestBaseOutlivesItsTable(t *testing.T) {
 		t.Error("different rows have the same content id")
 	}
 	must(t, s.SetSchema(schemaOf(), 2))
-	s.drops.awaitAll()
+	must(t, s.AwaitDrops(t.Context()))
 	f := first.Export.Files[0]
 	if late, err := io.ReadAll(io.NewSectionReader(f, 0, f.Size())); err != nil || !slices.Equal(late, stream) {
 		t.Errorf("the export has changed: %v", err)

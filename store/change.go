@@ -92,8 +92,12 @@ func (s *Store) openEach(n int, open func(i int) error) error {
 // warnOfOrphanDirs warns about table directories that belong to no table. Such a directory may be left by a crash just
 // before a drop is recorded, or may hold data that an operator copied in. It is therefore removed only if it is empty.
 func (set *tableSet) warnOfOrphanDirs(o *Options) {
+	used := map[schema.TableID]bool{}
+	for _, t := range set.sorted {
+		used[t.def.Load().PublicID()] = true
+	}
 	for _, f := range o.listTableDirs() {
-		if set.byID[f.ID] != nil {
+		if used[f.ID] {
 			continue
 		}
 		for _, dir := range f.Dirs {
@@ -112,17 +116,26 @@ func (set *tableSet) warnOfOrphanDirs(o *Options) {
 	}
 }
 
+// openTable opens a table while the store is being opened.
 func openTable(s *Store, def *schema.Table) (*table, error) {
 	t := newTable(s, def)
-	if err := t.openFiles(); err != nil {
-		t.close()
-		return nil, fmt.Errorf("store: open %s: %w", def.QualifiedName(), err)
+	if err := t.open(s.tables.Load().epoch, unknownMayBeLost); err != nil {
+		return nil, err
 	}
 	return t, nil
 }
 
-// SetSchema creates, alters and drops tables to match a new schema. A dropped table disappears at once, and its files
-// are removed in the background. A schema whose epoch is not newer than the current one is ignored. After an error the
+// open opens the table's files, in the given epoch of the schema. On error it closes the table.
+func (t *table) open(epoch uint64, unknown unknownGeneration) error {
+	if err := t.openFiles(epoch, unknown); err != nil {
+		closeAll([]*table{t})
+		return fmt.Errorf("store: open %s: %w", t.def.Load().QualifiedName(), err)
+	}
+	return nil
+}
+
+// SetSchema creates, alters and drops tables to match a new schema. A dropped table, or the old generation of a
+// truncated one, disappears at once, and its files are removed in the background. A schema whose epoch is not newer than the current one is ignored. After an error the
 // call can be retried.
 func (s *Store) SetSchema(sch *schema.Schema, epoch uint64) error {
 	s.schemaMutex.Lock()
@@ -132,17 +145,19 @@ func (s *Store) SetSchema(sch *schema.Schema, epoch uint64) error {
 		return nil
 	}
 	changed, dropped := old.compare(sch)
-	old = s.dropRenamed(old, changed, epoch)
 	set := &tableSet{schema: sch, epoch: epoch, byID: maps.Clone(old.byID)}
-	fresh, err := s.openNew(changed, old)
+	// The manifests of the existing tables come first. Without them, the next start could not tell the SSTables of a
+	// truncated table from those of its next generation.
+	if !s.storesManifests {
+		if err := s.storeManifests(old.sorted); err != nil {
+			return err
+		}
+	}
+	fresh, err := s.openNew(changed, old, epoch)
 	if err != nil {
 		return err
 	}
-	unstored := fresh
-	if !s.storesManifests {
-		unstored = slices.Concat(old.sorted, fresh)
-	}
-	if err := s.storeManifests(unstored); err != nil {
+	if err := s.storeManifests(fresh); err != nil {
 		closeAll(fresh)
 		return err
 	}
@@ -157,6 +172,10 @@ func (s *Store) SetSchema(sch *schema.Schema, epoch uint64) error {
 	}
 	for _, t := range dropped {
 		delete(set.byID, t.id)
+		if next := sch.Current(t.def.Load().FirstID()); next != nil {
+			t.truncated = true
+			set.byID[next.ID].inherit(t)
+		}
 	}
 	set.sorted = slices.DeleteFunc(slices.Concat(old.sorted, fresh), func(t *table) bool { return set.byID[t.id] != t })
 	slices.SortFunc(set.sorted, func(a, b *table) int { return slices.Compare(a.id[:], b.id[:]) })
@@ -165,29 +184,6 @@ func (s *Store) SetSchema(sch *schema.Schema, epoch uint64) error {
 		s.drops.enqueue(s.drops.writeRecord(old.schema, epoch, dropped))
 	}
 	return nil
-}
-
-// dropRenamed drops the tables whose ids have other names in changed, and returns the remaining ones. No statement
-// renames a table, so this node has missed the DROP before a CREATE ... WITH id. If the table were only altered, it would
-// keep writing to directories in which the next start does not look.
-func (s *Store) dropRenamed(old *tableSet, changed []*schema.Table, epoch uint64) *tableSet {
-	var renamed []*table
-	for _, def := range changed {
-		if t := old.byID[def.ID]; t != nil && t.def.Load().QualifiedName() != def.QualifiedName() {
-			renamed = append(renamed, t)
-		}
-	}
-	if len(renamed) == 0 {
-		return old
-	}
-	set := &tableSet{schema: old.schema, epoch: old.epoch, byID: maps.Clone(old.byID)}
-	for _, t := range renamed {
-		delete(set.byID, t.id)
-	}
-	set.sorted = slices.DeleteFunc(slices.Clone(old.sorted), func(t *table) bool { return set.byID[t.id] == nil })
-	s.tables.Store(set)
-	s.drops.enqueue(s.drops.writeRecord(old.schema, epoch, renamed))
-	return set
 }
 
 // compare returns the tables that are new or changed in sch, and those that were dropped. Unchanged keyspaces are
@@ -210,20 +206,19 @@ func (set *tableSet) compare(sch *schema.Schema) (changed []*schema.Table, dropp
 }
 
 // openNew opens the tables of defs that are not in old. On error it closes them all.
-func (s *Store) openNew(defs []*schema.Table, old *tableSet) (fresh []*table, err error) {
+func (s *Store) openNew(defs []*schema.Table, old *tableSet, epoch uint64) (fresh []*table, err error) {
 	for _, def := range defs {
 		if old.byID[def.ID] != nil {
 			continue
 		}
-		// A new table may have the id of one that was just dropped, so wait until the old files are gone.
-		sequence := s.drops.await(def.ID)
-		t, err := openTable(s, def)
-		if err != nil {
+		// A recovery of the metadata can bring back the ID of a table that was just dropped, and so could CREATE ...
+		// WITH id below feature level 3. Both tables would use one manifest.
+		s.drops.await(def.ID)
+		t := newTable(s, def)
+		if err := t.open(epoch, unknownIsNew); err != nil {
 			closeAll(fresh)
 			return nil, err
 		}
-		// A stream or a backup may still hold SSTables of the old table, and deletes them by name when it ends.
-		t.sequence.Store(max(t.sequence.Load(), sequence))
 		t.view.Load().active.lower = s.log.Appended()
 		fresh = append(fresh, t)
 	}
@@ -233,6 +228,7 @@ func (s *Store) openNew(defs []*schema.Table, old *tableSet) (fresh []*table, er
 func closeAll(ts []*table) {
 	for _, t := range ts {
 		t.close()
+		t.leaveDirectory()
 	}
 }
 
@@ -286,7 +282,8 @@ func (t *table) redefine(def *schema.Table) {
 	}
 }
 
-// Truncate durably removes all rows of a table. It does nothing if the table does not exist.
+// Truncate durably removes all rows of a table and keeps its ID. It does nothing if the table does not exist. Nothing may
+// be writing or streaming to the table, so the statement TRUNCATE goes through SetSchema instead.
 func (s *Store) Truncate(ctx context.Context, id schema.TableID) error {
 	t := s.table(id)
 	if t == nil {
@@ -336,8 +333,12 @@ func (t *table) removeAllRows() error {
 	defer v.release()
 	if len(v.files) > 0 && t.keepsSnapshots() {
 		o := &t.store.opts
-		if err := t.store.Snapshots.catalog.TakeTimed(t.forSnapshot(v.files, o.Cluster.Describe()), "truncated-%d-%s",
-			o.removedAt(t.id, o.Now()), o.AutoSnapshotTTL); err != nil {
+		if err := t.store.Snapshots.catalog.TakeTimed(
+			t.forSnapshot(v.files, o.Cluster.Describe()),
+			snapshot.TruncatedTag,
+			o.removedAt(t.id, o.Now()),
+			o.AutoSnapshotTTL,
+		); err != nil {
 			return err
 		}
 	}

@@ -62,7 +62,7 @@ func TestMultipleDataDirectories(t *testing.T) {
 	}
 	must(t, s.Snapshots.Clear(func(*snapshot.Info) bool { return true }))
 	must(t, s.SetSchema(schemaOf(), 2))
-	s.drops.awaitAll()
+	must(t, s.AwaitDrops(t.Context()))
 	must(t, s.Snapshots.Clear(func(*snapshot.Info) bool { return true }))
 	for _, data := range []string{"data", "b", "c"} {
 		if names, err := mem.List(data + "/ks"); err != nil || len(names) != 0 {

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"helenus/store/commitlog"
 	"helenus/store/index"
 	"helenus/store/repairhash"
+	"helenus/store/snapshot"
 	"helenus/store/sstable"
 )
 
@@ -23,8 +25,6 @@ type pendingDrops struct {
 	queue   []*droppedTable
 	pending map[schema.TableID]*droppedTable // queued or being removed
 	workers int
-	// sequences has the last SSTable number of each table that was removed since the store was opened.
-	sequences map[schema.TableID]uint64
 }
 
 // droppedTable is a table whose files are being removed.
@@ -42,7 +42,7 @@ func (d *pendingDrops) enqueue(n *dropRecord) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.pending == nil {
-		d.pending, d.sequences = map[schema.TableID]*droppedTable{}, map[schema.TableID]uint64{}
+		d.pending = map[schema.TableID]*droppedTable{}
 	}
 	n.left.Store(int32(len(n.tables)))
 	for _, t := range n.tables {
@@ -78,28 +78,23 @@ func (d *pendingDrops) work() {
 		}
 		d.mu.Lock()
 		delete(d.pending, x.t.id)
-		d.sequences[x.t.id] = x.t.sequence.Load()
 		d.mu.Unlock()
 		close(x.removed)
 	}
 }
 
-// await waits until the files of a dropped table are removed, except those that are still being read. It returns
-// the number of the table's last SSTable, or 0 if no table with that id was dropped.
-func (d *pendingDrops) await(id schema.TableID) (sequence uint64) {
+// await waits until the files of a dropped table are removed, except those that are still being read.
+func (d *pendingDrops) await(id schema.TableID) {
 	d.mu.Lock()
 	x := d.pending[id]
 	d.mu.Unlock()
 	if x != nil {
 		<-x.removed
 	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return d.sequences[id]
 }
 
 // awaitAll waits for all tables that have been dropped until now.
-func (d *pendingDrops) awaitAll() {
+func (d *pendingDrops) awaitAll(ctx context.Context) error {
 	d.mu.Lock()
 	all := make([]*droppedTable, 0, len(d.pending))
 	for _, x := range d.pending {
@@ -107,8 +102,13 @@ func (d *pendingDrops) awaitAll() {
 	}
 	d.mu.Unlock()
 	for _, x := range all {
-		<-x.removed
+		select {
+		case <-x.removed:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
 	}
+	return nil
 }
 
 // removeDropped takes the automatic snapshot of a dropped table and removes its SSTables, log records and directories.
@@ -132,8 +132,15 @@ func (t *table) removeDropped(n *dropRecord) error {
 	} else if len(files) > 0 {
 		err = t.removeFiles(files)
 	}
-	err = errors.Join(err, t.store.log.DiscardSync(commitlog.TableID(t.id), upTo), t.manifest.remove())
+	discardErr := t.store.log.DiscardSync(commitlog.TableID(t.id), upTo)
+	// The manifest stays as long as its SSTables do, so that they are never taken for another table's.
+	if err == nil {
+		err = t.manifest.remove()
+	}
+	err = errors.Join(err, discardErr)
 	t.dropped.Store(true)
+	t.leaveDirectory()
+	t.store.hasher.RemoveSaved(t.dirs[0])
 	t.store.Caches.rows.clear(t)
 	t.releaseFiles(files[len(v.files):])
 	v.release()
@@ -152,9 +159,12 @@ func (t *table) snapshotDropped(n *dropRecord, v *view, upTo commitlog.Position)
 	if !t.keepsSnapshots() {
 		return files, nil
 	}
+	catalog, tag := t.store.Snapshots.catalog, snapshot.DroppedTag
+	if t.truncated {
+		tag = snapshot.TruncatedTag
+	}
 	if n.resumed {
-		catalog := t.store.Snapshots.catalog
-		if kept, err := catalog.RecoverDropped(t.forSnapshot(nil, nil), n.at[t.id]); kept || err != nil {
+		if kept, err := catalog.RecoverDropped(t.forSnapshot(nil, nil), tag, n.at[t.id]); kept || err != nil {
 			return files, err
 		}
 	}
@@ -173,9 +183,12 @@ func (t *table) snapshotDropped(n *dropRecord, v *view, upTo commitlog.Position)
 		}
 		files = append(files, written...)
 	}
+	if t.truncated && len(files) == 0 {
+		return nil, nil
+	}
 	dropped := t.forSnapshot(files, n.cluster)
 	dropped.Schema = n.from
-	return files, t.store.Snapshots.catalog.TakeDropped(dropped, n.at[t.id], t.store.opts.AutoSnapshotTTL)
+	return files, catalog.TakeDropped(dropped, tag, n.at[t.id], t.store.opts.AutoSnapshotTTL)
 }
 
 func (t *table) warnOfPartialSnapshot(err error) {
@@ -202,8 +215,10 @@ func (t *table) detachView() (*view, commitlog.Position) {
 // removeDir removes the table's index entries and saved repair hashes, and then its directories if they are empty. A
 // directory remains if it still contains open SSTables, snapshots or an operator's own files.
 func (t *table) removeDir() error {
-	if t.store.table(t.id) != nil {
-		return nil // a new table with the same id uses the directories now
+	t.directory.mu.Lock()
+	defer t.directory.mu.Unlock()
+	if t.directory.users > 0 {
+		return nil
 	}
 	var errs []error
 	for _, dir := range t.dirs {

@@ -22,7 +22,7 @@ import (
 // the tables, and the next start uses the definitions in this file to complete the drop. See
 // docs/format/directories.md.
 type dropRecord struct {
-	path string
+	path string         // empty if the tables were found by openTruncated
 	from *schema.Schema // a schema that still contains the dropped tables
 	// at holds the time at which each table was dropped. A node that was down applies several statements at once.
 	at      map[schema.TableID]time.Time
@@ -98,6 +98,9 @@ func (n *dropRecord) decode(b []byte) error {
 }
 
 func (d *pendingDrops) removeRecord(n *dropRecord) {
+	if n.path == "" {
+		return
+	}
 	err := d.store.opts.FS.Remove(n.path)
 	if err == nil {
 		err = d.store.opts.FS.SyncDir(d.store.opts.DataDir)
@@ -162,6 +165,7 @@ func (d *pendingDrops) resume(notes []*dropRecord) {
 	for _, n := range notes {
 		for _, t := range n.tables {
 			delete(set.byID, t.id)
+			t.truncated = set.schema.Current(t.def.Load().FirstID()) != nil
 		}
 	}
 	set.sorted = slices.DeleteFunc(set.sorted, func(t *table) bool { return set.byID[t.id] == nil })

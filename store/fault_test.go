@@ -357,7 +357,7 @@ func TestNothingIsLeft(t *testing.T) {
 	must(t, put(t, s, def, 1, 1000))
 	begin()
 	must(t, s.SetSchema(schemaOf(), 2))
-	s.drops.awaitAll()
+	must(t, s.AwaitDrops(t.Context()))
 	if err := put(t, s, def, 1, 1); err == nil || s.Failure() != nil {
 		t.Fatalf("a write to a dropped table: %v, failure %v", err, s.Failure())
 	}

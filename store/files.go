@@ -14,6 +14,7 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
 	"helenus/internal/elastic"
+	"helenus/internal/token"
 	"helenus/internal/vfs"
 	"helenus/store/commitlog"
 	"helenus/store/compact"
@@ -22,42 +23,45 @@ import (
 	"helenus/store/transfer"
 )
 
-// openFiles rolls interrupted SSTable transactions forward or back, and opens the SSTables that belong to the
-// table.
-func (t *table) openFiles() error {
+// unknownGeneration says what it means if a table that is not the first in its directories has no manifest.
+type unknownGeneration bool
+
+const (
+	// unknownMayBeLost is for a table in the schema with which the store is opened. The node may have had its rows.
+	unknownMayBeLost unknownGeneration = false
+	// unknownIsNew is for a table that a schema change adds.
+	unknownIsNew unknownGeneration = true
+)
+
+// openFiles opens the SSTables that belong to the table.
+func (t *table) openFiles(epoch uint64, unknown unknownGeneration) error {
 	s := t.store
-	for _, dir := range t.dirs {
-		if t.isStaged() {
-			_, err := s.opts.FS.Stat(dir)
-			t.createdDir = t.createdDir || err != nil
-		}
-		if err := s.opts.FS.MkdirAll(dir); err != nil {
+	if err := t.manifest.load(epoch); err != nil {
+		return err
+	}
+	file, stored := t.manifest.current()
+	t.directory.skipSequence(file.Sequence)
+	shared, err := t.enterDirectory()
+	if err != nil {
+		return err
+	}
+	others := t.directory.others(t.id)
+	isFirst := !shared && len(others) == 0 && t.id == t.def.Load().PublicID()
+	t.manifest.adopts = t.manifest.adopts || (isFirst && !stored)
+	if shared && !stored && !t.manifest.adopts && unknown == unknownIsNew {
+		return nil // all that is there belongs to a retired table, which may still be writing its snapshot
+	}
+	if !shared { // otherwise the transactions are another table's, and may be running
+		if err := t.recoverDirectories(others); err != nil {
 			return err
 		}
 	}
-	if err := t.manifest.load(); err != nil {
-		return err
-	}
-	var listed func(sstable.Descriptor) bool
-	file, stored := t.manifest.current()
-	if stored {
-		listed = t.manifest.lists
-	}
-	t.sequence.Store(file.Sequence)
-	if err := sstable.RecoverListed(s.opts.FS, listed, t.dirs...); err != nil {
-		return err
-	}
-	if err := t.indexes.Recover(); err != nil {
-		return err
-	}
+	isOthers := listedIn(others)
 	var files []*sstable.Table
 	var unlisted []transfer.Location
 	defer func() { t.releaseFiles(files) }()
 	for _, dir := range t.dirs {
 		if err := t.skipSequencesOfBackups(dir); err != nil {
-			return err
-		}
-		if err := vfs.RemoveAll(s.opts.FS, dir+"/"+transfer.DirName); err != nil {
 			return err
 		}
 		sets, incomplete, err := sstable.List(s.opts.FS, dir)
@@ -80,9 +84,11 @@ func (t *table) openFiles() error {
 				return err
 			}
 			t.skipSequence(d)
-			if t.manifest.mayBelong(d) {
+			switch {
+			case isOthers(d) && !t.manifest.lists(d):
+			case t.manifest.mayBelong(d):
 				candidates = append(candidates, d)
-			} else {
+			default:
 				unlisted = append(unlisted, transfer.Location{Dir: dir, Descriptor: d})
 			}
 		}
@@ -123,6 +129,34 @@ func (t *table) openFiles() error {
 	if !file.Loss.IsZero() {
 		t.publishLoss()
 	}
+	// These SSTables are the table's if its manifest was lost, and otherwise they have truncated rows. Loading them
+	// could resurrect rows, and ignoring them could hide writes.
+	if !stored && len(unlisted) > 0 && !isRestored && unknown == unknownMayBeLost {
+		return t.recordLoss(Loss{Missing: []token.Range{token.Whole()}})
+	}
+	return nil
+}
+
+// recoverDirectories rolls interrupted SSTable transactions forward or back, and removes the temporary files of
+// transfers and index builds. others are the manifests of the retired tables in the same directories.
+func (t *table) recoverDirectories(others map[schema.TableID]manifestFile) error {
+	fsys := t.store.opts.FS
+	var listed func(sstable.Descriptor) bool
+	if _, stored := t.manifest.current(); !t.manifest.adopts && (stored || len(others) > 0) {
+		isOthers := listedIn(others)
+		listed = func(d sstable.Descriptor) bool { return t.manifest.lists(d) || isOthers(d) }
+	}
+	if err := sstable.RecoverListed(fsys, listed, t.dirs...); err != nil {
+		return err
+	}
+	if err := t.indexes.Recover(); err != nil {
+		return err
+	}
+	for _, dir := range t.dirs {
+		if err := vfs.RemoveAll(fsys, dir+"/"+transfer.DirName); err != nil {
+			return err
+		}
+	}
 	return nil
 }
 
@@ -138,7 +172,7 @@ func checkNameIsFree(files []*sstable.Table, dir string, d sstable.Descriptor) e
 // skipSequence keeps new SSTables from reusing the sequence number of d.
 func (t *table) skipSequence(d sstable.Descriptor) {
 	if n, ok := d.ID.Sequence(); ok {
-		t.sequence.Store(max(t.sequence.Load(), n))
+		t.directory.skipSequence(n)
 	}
 }
 
@@ -392,7 +426,7 @@ func (t *table) writeParts(g *tableMemtable, o sstable.WriterOptions, txn *sstab
 func (t *table) pickDir() string {
 	best := t.dirs[0]
 	most := uint64(0)
-	first := t.sequence.Load()
+	first := t.directory.sequence.Load()
 	if len(t.dirs) == 1 {
 		return best
 	}

@@ -172,7 +172,7 @@ func (s *Store) NewIncoming(id schema.TableID, ranges []token.Range) (*Incoming,
 	in := &Incoming{
 		t:           t,
 		ranges:      ranges,
-		staging:     transfer.NewStaging(t.forTransfer(), strconv.FormatUint(t.sequence.Add(1), 10)),
+		staging:     transfer.NewStaging(t.forTransfer(), strconv.FormatUint(t.directory.sequence.Add(1), 10)),
 		truncations: t.truncations.Load(),
 		gcBefore:    s.opts.gcBefore(t.def.Load()),
 	}
@@ -491,6 +491,11 @@ func (s *Store) SetAsideUnknown(ctx context.Context, id schema.TableID) (dirs []
 
 // unknownSSTables returns the SSTables in the table's directories that the table does not use.
 func (t *table) unknownSSTables(ctx context.Context) (out []transfer.Location, err error) {
+	// The SSTables of a retired generation are not an operator's either. Loading them would undo a TRUNCATE.
+	if err := t.store.AwaitDrops(ctx); err != nil {
+		return nil, err
+	}
+	isRetired := listedIn(t.directory.others(t.id))
 	// An SSTable that the store itself is creating or removing is not in the view either, and must not be mistaken for
 	// an operator's. Holding filesMutex excludes flushes. Every other such operation keeps a transaction log in the
 	// directory until the view reflects its change, so the SSTables that those logs name are left out.
@@ -527,7 +532,7 @@ func (t *table) unknownSSTables(ctx context.Context) (out []transfer.Location, e
 		ours := slices.ContainsFunc(files, func(f *sstable.Table) bool {
 			return f.Dir() == x.Dir && f.Descriptor() == x.Descriptor
 		})
-		return ours || before[x.Descriptor] || after[x.Descriptor]
+		return ours || isRetired(x.Descriptor) || before[x.Descriptor] || after[x.Descriptor]
 	}), nil
 }
 

@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"helenus/internal/codec"
+	"helenus/internal/cql/schema"
 	"helenus/internal/lock"
 	"helenus/internal/meta"
 	"helenus/internal/token"
@@ -40,6 +41,11 @@ type manifestFile struct {
 	// Restored is set if SSTables were listed because an operator had put them in after the last drain.
 	Restored bool `cbor:",omitzero"`
 	Loss     Loss `cbor:",omitzero"`
+
+	// The remaining fields describe a table that the schema no longer has; see findRetiredManifests.
+	Directory string         // see tableDirectory.name
+	FirstID   schema.TableID // see schema.Table.FirstID
+	Epoch     uint64         // of the schema in which the store first had the table
 }
 
 // manifestEntry describes an SSTable well enough to recognize it, and to know what is lost with it.
@@ -79,6 +85,9 @@ func rangeOfPrefixes(first, last uint64) (r token.Range) {
 // can be stored at any moment, whatever transactions are running.
 type manifest struct {
 	t *table
+	// adopts is set if the list is created from the SSTables in the table's directories. It does not change once the
+	// table is open.
+	adopts bool
 
 	mu     lock.Mutex // guards the fields below; held while the file is written
 	file   manifestFile
@@ -92,8 +101,9 @@ func (m *manifest) path() string {
 }
 
 // load reads the file, if there is an intact one. It runs before the table is in use.
-func (m *manifest) load() error {
+func (m *manifest) load(epoch uint64) error {
 	o := &m.t.store.opts
+	m.file = manifestFile{Directory: m.t.directory.name, FirstID: m.t.def.Load().FirstID(), Epoch: epoch}
 	body, err := manifestEnvelope.Read(o.FS, m.path())
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -101,6 +111,7 @@ func (m *manifest) load() error {
 	case errors.Is(err, vfs.ErrCorrupt):
 		o.Log.Warn("the list of a table's SSTables is corrupt, creating it again from its directories",
 			"table", m.t.def.Load().QualifiedName(), "error", err)
+		m.adopts = true
 		return nil
 	case err != nil:
 		return err
@@ -179,7 +190,7 @@ func (m *manifest) store() error {
 
 func (m *manifest) writeLocked(next manifestFile) error {
 	fsys := m.t.store.opts.FS
-	next.Sequence = m.t.sequence.Load()
+	next.Sequence = m.t.directory.sequence.Load()
 	body := codec.Append(nil, next)
 	err := manifestEnvelope.Write(fsys, m.path(), body)
 	if err == nil {
@@ -245,20 +256,28 @@ func (o *Options) syncManifests() error {
 
 // mayBelong reports whether an SSTable in the table's directories may be part of the table, judging by its name.
 func (m *manifest) mayBelong(d sstable.Descriptor) bool {
-	file, stored := m.current()
+	file, _ := m.current()
 	_, listed := file.SSTables[d.String()]
-	mayBeRestored := m.t.store.dirs.drain != nil && !slices.Contains(file.Unlisted, d.String())
-	return !stored || listed || mayBeRestored
+	mayBeRestored := m.wasDrained() && !slices.Contains(file.Unlisted, d.String())
+	return m.adopts || listed || mayBeRestored
+}
+
+// wasDrained reports whether an operator may have replaced the table's SSTables since a drain. A generation that began
+// after the drain does not know which files were there before, and which of them were refused.
+func (m *manifest) wasDrained() bool {
+	drain := m.t.store.dirs.drain
+	_, recorded := drain[m.t.id]
+	return recorded || (drain != nil && m.t.id == m.t.def.Load().PublicID())
 }
 
 // reconcile compares the manifest with the SSTables that were found when the table was opened. It returns those that
 // belong to the table, and records the loss of the listed ones that are missing.
 //
-// All of them belong to it if there is no stored manifest yet, or if an operator has put in other SSTables since a
+// All of them belong to it if the manifest adopts them, or if an operator has put in other SSTables since a
 // drain, which is a restore.
 func (m *manifest) reconcile(found []*sstable.Table) (own []*sstable.Table, err error) {
 	t := m.t
-	file, stored := m.current()
+	file, _ := m.current()
 	isRestored := m.showsRestore(found)
 	if isRestored {
 		if err := checkRestored(found); err != nil {
@@ -269,7 +288,7 @@ func (m *manifest) reconcile(found []*sstable.Table) (own []*sstable.Table, err 
 	for _, f := range found {
 		name := f.Descriptor().String()
 		switch e, listed := file.SSTables[name]; {
-		case !stored || isRestored:
+		case m.adopts || isRestored:
 			entries[name] = entryOf(f)
 		case listed && e.describes(f):
 			entries[name] = e
@@ -311,8 +330,7 @@ func (m *manifest) showsRestore(files []*sstable.Table) bool {
 	if stored && !file.Restored && !slices.ContainsFunc(files, mayBeForeign) {
 		return false
 	}
-	drain := m.t.store.dirs.drain
-	return drain != nil && drain[m.t.id].showRestore(files)
+	return m.wasDrained() && m.t.store.dirs.drain[m.t.id].showRestore(files)
 }
 
 func (t *table) warnOfUnlisted(dir string, d sstable.Descriptor) {

@@ -129,7 +129,7 @@ func TestAutoSnapshot(t *testing.T) {
 	must(t, s.Flush(ctx, def.ID))
 	must(t, put(t, s, def, 5, 5))
 	must(t, s.SetSchema(schemaOf(), 2))
-	s.drops.awaitAll()
+	must(t, s.AwaitDrops(t.Context()))
 	for tag, want := range map[string]string{"truncated-104000-t0": "map[1:1]", "truncated-104001-t0": "map[2:2 3:3]",
 		"dropped-104000-t0": "map[4:4 5:5]"} {
 		if got := fmt.Sprint(keptIn(t, mem, dir+"/snapshots/"+tag, def)); got != want {

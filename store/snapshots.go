@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -69,20 +70,25 @@ func (sn *Snapshots) Take(ctx context.Context, tag string, ids []schema.TableID,
 
 // List lists all snapshots, including those of dropped tables.
 func (sn *Snapshots) List() ([]snapshot.Info, error) {
-	sn.store.drops.awaitAll() // dropped tables may still be taking their snapshots
+	if err := sn.store.AwaitDrops(context.Background()); err != nil { // they may still be taking their snapshots
+		return nil, err
+	}
 	return sn.catalog.List()
 }
 
 // Clear removes the snapshots that match.
 func (sn *Snapshots) Clear(match func(*snapshot.Info) bool) error {
-	sn.store.drops.awaitAll()
+	if err := sn.store.AwaitDrops(context.Background()); err != nil {
+		return err
+	}
 	return sn.catalog.Clear(match)
 }
 
 // holdSchema implements snapshot.Options.HoldSchema.
 func (sn *Snapshots) holdSchema(id schema.TableID) (exists bool, release func()) {
 	sn.store.schemaMutex.Lock()
-	return sn.store.table(id) != nil, sn.store.schemaMutex.Unlock
+	hasID := func(t *table) bool { return t.def.Load().PublicID() == id }
+	return slices.ContainsFunc(sn.store.sortedTables(), hasID), sn.store.schemaMutex.Unlock
 }
 
 func (t *table) forSnapshot(files []*sstable.Table, cluster *snapshot.Cluster) snapshot.Table {

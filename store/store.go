@@ -166,8 +166,9 @@ type Store struct {
 	// storesManifests is set once the manifests of all tables are stored. schemaMutex guards it.
 	storesManifests bool
 
-	drops       pendingDrops
-	columnIndex atomic.Int64 // see SetColumnIndexBytes
+	tableDirectories tableDirectories
+	drops            pendingDrops
+	columnIndex      atomic.Int64 // see SetColumnIndexBytes
 
 	counterID counterID
 
@@ -292,6 +293,9 @@ func (s *Store) openAll() error {
 	if err := s.opts.syncManifests(); err != nil {
 		return err
 	}
+	if err := s.findRetiredManifests(s.tables.Load().schema); err != nil {
+		return err
+	}
 	replaced, err := s.openTables()
 	if err != nil {
 		return err
@@ -303,6 +307,7 @@ func (s *Store) openAll() error {
 	if err != nil {
 		return fmt.Errorf("store: look for unfinished drops: %w", err)
 	}
+	notes = append(notes, s.drops.openTruncated(s.tables.Load()))
 	s.tables.Load().warnOfOrphanDirs(&s.opts)
 	lo := s.opts.CommitLog
 	lo.Refusals = s.opts.Refusals

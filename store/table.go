@@ -24,11 +24,12 @@ type table struct {
 	// longScans and longSlices record whether the last range scan and the last read by key were long; see expectsLong.
 	longScans, longSlices atomic.Bool
 
-	store   *Store
-	id      schema.TableID
-	def     atomic.Pointer[schema.Table]
-	indexes *index.Set
-	dirs    []string // its directory in each data directory
+	store     *Store
+	id        schema.TableID
+	def       atomic.Pointer[schema.Table]
+	indexes   *index.Set
+	dirs      []string // its directory in each data directory
+	directory *tableDirectory
 	// alwaysDurable makes every write to the table wait for a commit log sync, even in periodic mode. It is set for the
 	// system keyspace, which holds Paxos rounds and batches, and for views, whose updates are sent only once.
 	alwaysDurable bool
@@ -74,14 +75,15 @@ type table struct {
 	// enabledDespite holds the compaction options that Compactor.OverrideDisabled has overridden, or nil.
 	enabledDespite atomic.Pointer[map[string]string]
 
-	rowCacheID uint64        // identifies the table in the keys of the row cache
-	sequence   atomic.Uint64 // the number of the newest SSTable
-	updates    checked.Pool  // *timedUpdate
+	rowCacheID uint64       // identifies the table in the keys of the row cache
+	updates    checked.Pool // *timedUpdate
 
 	waitsForSpace bool                 // a background compaction is postponed for lack of disk space
 	rebuilt       []sstable.Descriptor // SSTables for which an index rebuild was attempted; only Compactor.run uses it
 
-	createdDir bool // the table is staged, and openFiles has had to create one of its directories
+	inDirectory bool // see enterDirectory; directory.mu guards it
+	truncated   bool // it is being removed, and has a next generation
+	createdDir  bool // the table is staged, and openFiles has had to create one of its directories
 
 	transactionIDs txnIDs      // for flushes and truncations; filesMutex guards it
 	compactionIDs  txnIDs      // for compactions; mu guards it
@@ -146,7 +148,7 @@ func (g *tableMemtable) unref() {
 const systemKeyspace = "system"
 
 func newTable(s *Store, def *schema.Table) *table {
-	t := &table{store: s, id: def.ID, dirs: s.opts.tableDirs(def),
+	t := &table{store: s, id: def.ID, dirs: s.opts.tableDirs(def), directory: s.tableDirectories.of(def),
 		alwaysDurable: def.Keyspace == systemKeyspace || def.View != nil}
 	t.manifest.t = t
 	t.updates.New = func() any { return new(timedUpdate) }
@@ -175,7 +177,8 @@ func (o *Options) tableDirs(def *schema.Table) []string {
 
 // tableDir returns the directory of a table. The layout is Cassandra's, so that its tools and copies of its files work.
 func tableDir(keyspaceDir string, def *schema.Table) string {
-	return fmt.Sprintf("%s/%s-%x", keyspaceDir, def.Name, def.ID[:])
+	id := def.PublicID()
+	return fmt.Sprintf("%s/%s-%x", keyspaceDir, def.Name, id[:])
 }
 
 func (t *table) newMemtable() *tableMemtable {

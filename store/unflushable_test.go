@@ -118,7 +118,7 @@ func TestUnflushableTable(t *testing.T) {
 		},
 		"drop": func(p *poisoned) {
 			must(p.t, p.s.SetSchema(schemaOf(p.good), 2))
-			p.s.drops.awaitAll()
+			must(t, p.s.AwaitDrops(t.Context()))
 		},
 	}
 	for name, remedy := range remedies {

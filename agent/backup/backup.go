@@ -171,8 +171,7 @@ func (b *Backup) Ingesting(t *schema.Table, ranges []token.Range) {
 	}
 	b.noting.Lock()
 	defer b.noting.Unlock()
-	if s := b.state(); s.Schema.Table(t.ID) == nil ||
-		s.TruncatedAt(t.ID) != b.opts.Committed.State().TruncatedAt(t.ID) {
+	if b.state().Schema.Table(t.ID) == nil {
 		b.filled = append(b.filled, t.ID)
 	}
 	b.note(chain.NoteBreak(t.ID, ranges))

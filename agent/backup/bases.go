@@ -51,9 +51,6 @@ const (
 	uploadReadBytes = 512 << 10
 )
 
-// errTruncating means that a table was truncated while its base backup was being made.
-var errTruncating = errors.New("the table is being truncated")
-
 // captureMode says what capture does besides pinning the SSTables.
 type captureMode uint8
 
@@ -74,9 +71,6 @@ func (u *uploader) capture(ctx context.Context, id schema.TableID, how captureMo
 		return nil, nil
 	} else if err != nil {
 		return nil, err
-	} else if now.TruncatedAt(id) != s.TruncatedAt(id) { // the files may be from before it or from after it
-		base.Export.Close()
-		return nil, errTruncating
 	}
 	p := &pendingBase{export: base.Export, captured: time.Now(), taken: how == flushAndTake, left: base.Export.Size(),
 		Base: chain.Base{Table: id, From: base.From, At: base.At, Second: base.Second, Truncated: s.TruncatedAt(id)}}
@@ -170,7 +164,7 @@ func (u *uploader) mustUnpin() bool {
 
 // failed records that the base backups of some tables have failed, and when to try again.
 func (u *uploader) failed(ctx context.Context, err error, ids ...schema.TableID) {
-	if ctx.Err() != nil || errors.Is(err, errTruncating) {
+	if ctx.Err() != nil {
 		return
 	}
 	if t := u.state().Schema.Table(ids[0]); t != nil {

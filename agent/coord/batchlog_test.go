@@ -212,7 +212,7 @@ func (c *nodes) truncatedBatch(ahead time.Duration) {
 	if err := <-done; err != nil || c.kept(1) != 1 {
 		c.Fatalf("writing to the batchlog: error %v and %d batches stored, want nil and 1", err, c.kept(1))
 	}
-	if err := n.batchlog.Truncated(context.Background(), c.table("ks").ID); err != nil {
+	if err := n.batchlog.Discard(context.Background(), c.table("ks").ID); err != nil {
 		c.Fatal(err)
 	}
 	time.Sleep(time.Minute)

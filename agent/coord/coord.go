@@ -36,10 +36,6 @@ type Replica interface {
 	NoteScan(command *row.Command, s *row.Scan, err error)
 	// Count applies a counter update to this node's shards.
 	Count(c *replica.Count)
-	// TruncatedSince reports whether this node has begun to truncate a table in an epoch after e.
-	TruncatedSince(id schema.TableID, e meta.Epoch) bool
-	// LastTruncation returns the last epoch in which any table was truncated.
-	LastTruncation() meta.Epoch
 	// AtEpoch calls run(q) as soon as this node has applied the metadata of epoch e. The store then has all tables that
 	// exist in that epoch.
 	AtEpoch(e meta.Epoch, q *wire.Request, run func(*wire.Request))

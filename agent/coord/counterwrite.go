@@ -158,7 +158,12 @@ func (p *counterPartition) retryAt(s *meta.State) {
 		p.done(errNoResponse)
 		return
 	}
-	p.state = s
+	mutation, err := toSuccessors(s, p.state, p.request.Mutation)
+	if err != nil {
+		p.done(err)
+		return
+	}
+	p.state, p.request.Mutation = s, mutation
 	if err := p.op.c.locate(s, p.request.Level, &p.target); err != nil {
 		p.done(err)
 		return

@@ -79,7 +79,8 @@ func TestDropKeepsRestOfWrite(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			run(t, tt.spec, func(c *nodes) {
-				c.dropFromStore(tt.replica)
+				next := c.dropFromStore(tt.replica)
+				time.AfterFunc(time.Second, func() { c.all[0].states.publish(next) })
 				code, told := codeOf(c.writeBoth(helenus.All))
 				if code != helenus.CodeWriteFailure || told.Failures[0].Reason != replica.ReasonSchema {
 					c.Errorf("got %+v, want a write failure because of the schema", told)

@@ -422,7 +422,6 @@ func (c *nodes) startNode(i int, s spec) *testNode {
 		if err != nil {
 			c.Fatal(err)
 		}
-		n.replica.Connect(n, n.kept)
 		n.kept.Connect(n, nil)
 		o.Hints = n.kept
 		verbs = append(verbs, n.kept.Verbs()...)
@@ -501,13 +500,12 @@ func (c *nodes) isolate(i int, on bool) {
 // truncate truncates table t by node i. Those who are dead do not hear of it.
 func (c *nodes) truncate(i int) error {
 	return c.all[i].coord.Truncate(c.Context(), c.state, c.table("ks"), func(ctx context.Context) (*meta.State, error) {
-		before := c.state.LastTruncation()
-		c.state = c.apply(c.state, meta.Truncate{Table: c.table("ks").ID})
+		c.state = c.apply(c.state, meta.Truncate{Table: c.table("ks").FirstID()})
 		for _, n := range c.all {
 			if !c.all[i].Alive(n.id) {
 				continue
 			}
-			if err := n.replica.Truncate(ctx, c.state, before); err != nil {
+			if err := n.store.SetSchema(c.state.Schema, uint64(c.state.Epoch)); err != nil {
 				return nil, err
 			}
 			n.states.publish(c.state)
@@ -615,6 +613,9 @@ func (c *nodes) stored(i int, keyspace string, k int) string {
 	t := c.table(keyspace)
 	ps, err := c.all[i].store.Read(&row.Command{Table: t, Keys: []row.Key{keyOf(k)},
 		Filter: row.Filter{Slices: row.AllRows()}}, store.Blocking)
+	if store.IsDropped(err) { // the node has missed a TRUNCATE
+		return ""
+	}
 	if err != nil {
 		c.Fatal(err)
 	}

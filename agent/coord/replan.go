@@ -16,7 +16,8 @@ import (
 
 // A replica rejects requests that were planned before the replicas of some token changed; see agent/replica/fence.go.
 // If the remaining replicas cannot reach the consistency level, the request is replanned from scratch with newer
-// metadata, and responses to the old plan are discarded. Clients only see higher latency.
+// metadata, and responses to the old plan are discarded. Clients only see higher latency. The same happens if the
+// request's table has been truncated; see agent/replica/retired.go.
 
 // errStale is the error of a request whose replicas have changed.
 var errStale error = replica.Failed(replica.ReasonStale, "the replicas have changed since the request was planned")
@@ -74,57 +75,111 @@ func (c *Coordinator) retryWrite(w *Write, err error) bool {
 	if !c.isStale(err) {
 		return false
 	}
-	if w.late != 0 && c.opts.States.State().Epoch <= w.State.Epoch {
-		// A truncation waits for late writes before it publishes its metadata, so they must not wait for that metadata.
-		// The hint or batch is kept, and sent again later.
-		return false
-	}
 	c.whenNewerState(w.State, w.began+c.timeouts().Write, func(s *meta.State) {
 		if s == nil {
 			w.Err = replica.WriteTimeout(w.Consistency, w.Type, 0, 1)
 			w.finish(c)
 			return
 		}
-		if w.holdsEarlierRead() && c.truncated(w, s) {
+		if done := w.moveTo(s); done {
 			w.finish(c)
 			return
 		}
-		if w.logged && w.State.Epoch < s.LastTruncation() {
-			w.logged, w.settled = false, nil // the truncation may have removed its rows from the batchlog
-		}
-		w.State = s
 		w.Trace.Event("Replanning the write: its replicas have changed")
 		c.startWrite(w)
 	})
 	return true
 }
 
-// holdsEarlierRead reports whether a write's content dates from before this attempt: a counter shard, a view update, a
-// replayed batch, or a Paxos commit or repair. If the table has been truncated in the meantime, replanning such a write
-// would bring back data from before the truncation.
-func (w *Write) holdsEarlierRead() bool {
-	return w.origin.isDerived() || w.late != 0 || w.Type == helenus.WriteCAS
+// moveTo gives a write newer metadata, in which some of its tables may be retired. It reports whether that ends the
+// write, and then sets w.Err.
+//
+// Only a statement's write continues in a table's next generation, because its client may have sent it after the
+// TRUNCATE. Any other write follows from data of the old generation, and would bring some of that back.
+func (w *Write) moveTo(s *meta.State) (done bool) {
+	planned := w.State
+	w.State = s
+	w.Err = nil
+	if !hasRetired(s, planned, w.Mutation) {
+		return false
+	}
+	switch {
+	case w.isClientWrite():
+		mutation, err := toSuccessors(s, planned, w.Mutation)
+		if err != nil {
+			w.Err = w.afterDrop(err)
+			return true
+		}
+		w.Mutation = mutation
+		w.logged, w.settled = false, nil // a replay of its old batchlog entry would omit the retired tables
+		return false
+	case w.origin == fromCounterLeader:
+		w.Err = errStale // the update starts again from its delta
+		return true
+	case w.Type == helenus.WriteCAS:
+		return true // the round was decided in the old generation, and so before the TRUNCATE
+	}
+	updates, err := row.Updates(w.Mutation)
+	if err == nil {
+		updates, w.Targets, err = targetsOf(s, updates)
+	}
+	if err == nil && len(updates) > 0 {
+		w.Mutation = row.AppendMutation(nil, updates...)
+		return false
+	}
+	w.Err = err
+	if w.settled != nil {
+		w.settled(err == nil)
+	}
+	return true
 }
 
-// truncated reports whether one of a write's tables was truncated after the write was planned, and if so sets w.Err.
-// Usually the write counts as successful, as if it had been applied just before the truncation. Three kinds of writes
-// fail with errStale instead:
-//   - The owner of a view build's write would otherwise keep waiting for all replicas.
-//   - A replayed batch is retried once the truncation has removed that table's updates from the batchlog.
-//   - A counter update restarts from its delta, because the truncation removes the shard and the client may have sent
-//     the update after the truncation.
-func (c *Coordinator) truncated(w *Write, now *meta.State) bool {
-	m := row.ReadMutation(w.Mutation)
+// afterDrop returns the client's error if one of a write's tables has been dropped. The write cannot succeed, because its
+// client may have meant a new table of the same name. err says that nothing was written, which is wrong for a batch:
+// replicas have applied the updates for its other tables.
+func (w *Write) afterDrop(err error) error {
+	if len(w.Targets) == 1 {
+		return err
+	}
+	failure := writeFailure(w.Consistency, w.Type, 0, 1, []helenus.Failure{{Reason: replica.ReasonSchema}})
+	failure.Message += ": " + err.Error()
+	return failure
+}
+
+// hasRetired reports whether s has retired one of the tables of a mutation that was planned with an earlier State.
+func hasRetired(s, planned *meta.State, mutation []byte) bool {
+	m := row.ReadMutation(mutation)
 	for update, ok := m.Next(); ok; update, ok = m.Next() {
-		if id, _, err := row.PeekUpdate(update); err == nil && w.State.Epoch < now.TruncatedAt(id) {
-			w.Err = nil
-			if w.late != 0 || w.origin == fromCounterLeader || w.origin == fromViewBuild {
-				w.Err = errStale
-			}
+		if id, _, err := row.PeekUpdate(update); err == nil && s.Retired(id, planned.Epoch) {
 			return true
 		}
 	}
 	return false
+}
+
+// toSuccessors returns a statement's mutation for the generations of its tables in s. The statement is not executed
+// again, because it would then append to a list a second time in the tables that were not truncated.
+func toSuccessors(s, planned *meta.State, mutation []byte) ([]byte, error) {
+	updates, err := row.Updates(mutation)
+	if err != nil {
+		return nil, err
+	}
+	for i, update := range updates {
+		id, _, err := row.PeekUpdate(update)
+		if err != nil {
+			return nil, err
+		}
+		old := planned.Schema.Table(id)
+		if old == nil {
+			return nil, helenus.Invalid("table with id %s does not exist; it may have been dropped", id)
+		}
+		next, err := s.Successor(old)
+		if err != nil {
+			return nil, err
+		}
+		updates[i] = row.AppendUpdateAs(nil, next.ID, update)
+	}
+	return row.AppendMutation(nil, updates...), nil
 }
 
 // needsSpare reports whether a read has failed because a replica is down, or has rejected its read repair as one with
@@ -190,6 +245,12 @@ func (c *Coordinator) retryRead(r *Read, err error) bool {
 					"arrive in time"})
 			return
 		}
+		t, err := s.Successor(r.Command.Table)
+		if err != nil {
+			c.readDone(r, err)
+			return
+		}
+		r.Command.Table = t
 		r.State, r.Tombstones = s, 0
 		r.Trace.Event("Replanning the read: its replicas have changed")
 		c.startRead(r)

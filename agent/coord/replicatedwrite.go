@@ -47,7 +47,7 @@ type replicatedWrite struct {
 	stamp       replica.Stamp
 	durable     bool // see replica.Mutation
 	origin      writeOrigin
-	readEarlier bool           // see Write.holdsEarlierRead
+	ofStatement bool           // see Write.isClientWrite
 	trace       *tracing.Trace // outlives w, so that the replicas that respond late are recorded too
 
 	// Guarded by deadlines.mu.
@@ -114,7 +114,7 @@ func (c *Coordinator) writeToAll(w *Write) {
 		late:            w.late,
 		stamp:           w.Stamp,
 		origin:          w.origin,
-		readEarlier:     w.holdsEarlierRead(),
+		ofStatement:     w.isClientWrite(),
 		trace:           w.Trace,
 		// The batchlog forgets a batch once the replicas have acknowledged it, so none of them may forget its part.
 		durable: w.logged && w.State.Level >= meta.Level2,
@@ -333,32 +333,13 @@ func (op *replicatedWrite) hintDead() {
 
 func (op *replicatedWrite) hintCopy(x *replicaCopy) {
 	if h := op.c.opts.Hints; h != nil && x.node.HostID != op.c.opts.Self && op.origin.isHinted() {
-		began, hint := op.startTime(), op.hintFor(x)
-		if hint != nil && h.Store(x.node.HostID, op.state, hint, began) && op.trace != nil {
+		if h.Store(x.node.HostID, op.state, x.payload, op.startTime()) && op.trace != nil {
 			op.trace.Event("Stored a hint for " + x.node.Endpoint.Addr().String())
 		}
 	}
 }
 
-// hintFor returns the mutation to store for a replica, or nil if a TRUNCATE has made it obsolete. A truncation discards
-// only the hints of the writes that began before it, but a later write can still be planned in the old epoch.
-func (op *replicatedWrite) hintFor(x *replicaCopy) []byte {
-	if op.state.Epoch >= op.c.opts.Replica.LastTruncation() {
-		return x.payload
-	}
-	updates, _ := row.Updates(x.payload) // replicas report a malformed mutation
-	switch kept := op.c.withoutTruncated(updates, op.state.Epoch); len(kept) {
-	case len(updates):
-		return x.payload
-	case 0:
-		return nil
-	default:
-		return row.AppendMutation(nil, kept...)
-	}
-}
-
-// startTime returns when the write began, by the node's clock. Call it before hintFor, so that a truncation which
-// hintFor has not seen is later than the hint.
+// startTime returns when the write began, by the node's clock.
 func (op *replicatedWrite) startTime() time.Time {
 	if op.late != 0 {
 		return time.UnixMilli(op.late)
@@ -374,21 +355,22 @@ func (op *replicatedWrite) hintForAny(x *replicaCopy, err error) {
 		op.countAndComplete(x, err)
 		return
 	}
-	began, hint := op.startTime(), op.hintFor(x)
 	var stored error // the outcome once the hint is durable
-	if !op.readEarlier && (len(hint) < len(x.payload) || op.c.isStale(err)) {
-		stored = errStale // the client may have sent the write after a TRUNCATE
+	if op.ofStatement && (op.c.isStale(err) || op.hasRetired(x)) {
+		stored = errStale // the client may have sent the write after a TRUNCATE, and the hint would be dropped
 	}
-	if hint == nil {
-		op.countAndComplete(x, stored)
-		return
-	}
-	h.StoreSynced(x.node.HostID, op.state, hint, began, func(kept bool) {
+	h.StoreSynced(x.node.HostID, op.state, x.payload, op.startTime(), func(kept bool) {
 		if kept {
 			err = stored
 		}
 		op.countAndComplete(x, err)
 	})
+}
+
+// hasRetired reports whether this node has learned that a table of the copy is retired.
+func (op *replicatedWrite) hasRetired(x *replicaCopy) bool {
+	states := op.c.opts.States
+	return states != nil && hasRetired(states.State(), op.state, x.payload)
 }
 
 // sendCopies sends the copies. Responses may come before it returns.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 
 	"helenus"
@@ -14,12 +13,10 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/ring"
-	"helenus/store/row"
 )
 
 // Truncate truncates a table. It calls decide to commit the truncation to the metadata, and then waits until all live
-// members have removed their data. That includes non-replicas, which may hold hints. Members that are down truncate
-// when they return, before they serve requests.
+// members have retired the old generation and removed its files. Members that are down do so when they return.
 //
 // Every possible quorum must contain a live member. Otherwise the nodes that appear to be down could acknowledge a new
 // write among themselves, and later lose it to the truncation.
@@ -50,15 +47,6 @@ func (c *Coordinator) Truncate(
 	assert.That(decided.Epoch >= state.Epoch, "coord: TRUNCATE was planned at epoch %d, but committed at epoch %d",
 		state.Epoch, decided.Epoch)
 	return c.waitUntilTruncated(ctx, decided, t)
-}
-
-// withoutTruncated removes the updates of the tables that were truncated after the epoch in which their content was
-// read. It modifies updates.
-func (c *Coordinator) withoutTruncated(updates [][]byte, read meta.Epoch) [][]byte {
-	return slices.DeleteFunc(updates, func(update []byte) bool {
-		id, _, err := row.PeekUpdate(update)
-		return err == nil && c.opts.Replica.TruncatedSince(id, read)
-	})
 }
 
 // truncateCall asks a member to confirm that it has removed the data.

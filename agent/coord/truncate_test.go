@@ -16,21 +16,19 @@ import (
 	"helenus/store/row/rowtest"
 )
 
-// truncateAt starts a TRUNCATE of table t on one node. finish completes it on all.
+// truncateAt starts a TRUNCATE of table t: the store of one node retires it. finish completes it on all.
 func (c *nodes) truncateAt(i int) (finish func()) {
-	next := c.apply(c.state, meta.Truncate{Table: c.table("ks").ID})
-	truncate := func(n *testNode) {
-		if err := n.replica.Truncate(c.Context(), next, 0); err != nil {
+	next := c.apply(c.state, meta.Truncate{Table: c.table("ks").FirstID()})
+	retire := func(n *testNode) {
+		if err := n.store.SetSchema(next.Schema, uint64(next.Epoch)); err != nil {
 			c.Error(err)
 		}
 	}
-	truncate(c.all[i])
+	retire(c.all[i])
 	time.Sleep(10 * time.Millisecond)
 	return func() {
 		for _, n := range c.all {
-			if n != c.all[i] {
-				truncate(n)
-			}
+			retire(n)
 			n.states.publish(next)
 		}
 		c.state = next
@@ -55,7 +53,7 @@ func TestTruncateOvertakesViewUpdate(t *testing.T) {
 	run(t, viewSpec(), func(c *nodes) {
 		n := c.all[0]
 		held := heldViews{n, make(chan struct{})}
-		n.replica.Connect(held, n.kept, n.coord.batchlog)
+		n.replica.Connect(held)
 		c.applyAt(0, "ks", rowText(c.key(0), 5, "x"))
 		c.truncateAt(0)()
 		close(held.release)
@@ -110,6 +108,7 @@ func (c *nodes) buildDuring(truncate func(*nodes)) {
 		c.applyAt(0, "ks", rowText(c.key(0), 1, "x")+"\n"+text)
 	}
 	time.Sleep(time.Second)
+	first := c.table("ks").ID
 	node := buildingNode{n.states, n.replica, func() { truncate(c) }}
 	b := views.New(views.Options{Self: n.id, Metadata: node, Replica: node, Fill: n.coord.Fill, PieceBytes: 1 << 10,
 		Now: time.Now, Log: slog.New(slog.DiscardHandler)})
@@ -118,8 +117,8 @@ func (c *nodes) buildDuring(truncate func(*nodes)) {
 	}
 	time.Sleep(time.Minute)
 	synctest.Wait()
-	if left := c.show(helenus.All, "byv", "v", "c"); len(left) > 0 || c.state.LastTruncation() == 0 {
-		c.Errorf("the view has %v after a TRUNCATE in epoch %d", left, c.state.LastTruncation())
+	if left := c.show(helenus.All, "byv", "v", "c"); len(left) > 0 || c.table("ks").ID == first {
+		c.Errorf("the view has %v after the TRUNCATE, or there was none", left)
 	}
 }
 
@@ -157,61 +156,16 @@ func (c *nodes) keepBatch(key int, keyspaces ...string) {
 	}
 }
 
-// A node applies no other metadata while it truncates, so a slow replay must not make the truncation time out.
-func TestTruncateDuringSlowReplay(t *testing.T) {
-	for name, test := range map[string]struct {
-		timeouts Timeouts
-		replica  int // node 1 does not respond
-		rejected bool
-	}{
-		"rejected by the truncation": {timeouts: Timeouts{Write: time.Hour}, rejected: true},
-		"throttled":                  {timeouts: Timeouts{BatchBytesPerSec: 1}},
-		"every page times out":       {timeouts: Timeouts{Write: 2 * time.Second}, replica: 1},
-	} {
-		s := spec{places: "dc1/r1 dc1/r2", keyspaces: map[string]string{"ks": "1", "other": "1"},
-			change: func(_ int, o *Options) { o.Timeouts = func() Timeouts { return test.timeouts } }}
-		check := func(c *nodes) {
-			n := c.all[0]
-			key := c.key(test.replica)
-			keyspace := "other"
-			if err := c.put(0, helenus.One, keyspace, key, 1, "connects"); err != nil {
-				c.Fatal(err)
-			}
-			if test.rejected {
-				keyspace = "ks"
-			}
-			for range 400 {
-				c.keepBatch(key, keyspace)
-			}
-			if test.rejected {
-				n.replica.Connect(n) // without the batchlog, which keeps its batches until the call below
-				c.truncateAt(0)
-			}
-			n.hints.off = true
-			c.isolate(1, true)
-			ctx, cancel := context.WithTimeout(c.Context(), 3*time.Second)
-			defer cancel()
-			go func() { _ = n.coord.batchlog.Replay(ctx, 0) }()
-			synctest.Wait()
-			if err := n.coord.batchlog.Truncated(ctx, c.table("ks").ID); err != nil {
-				c.Error(err)
-			}
-		}
-		t.Run(name, func(t *testing.T) { run(t, s, check) })
-	}
-}
-
 // A node that is truncating one table of a batch rejects all of it, and stores no hint for itself.
 func TestReplayDuringTruncateKeepsOtherTables(t *testing.T) {
 	s := spec{places: "dc1/r1 dc1/r2", keyspaces: map[string]string{"ks": "2", "other": "2"}, hinted: true}
 	run(t, s, func(c *nodes) {
 		c.keepBatch(1, "ks", "other")
 		log, finish := c.all[0].coord.batchlog, c.truncateAt(0)
-		_ = log.Replay(c.Context(), 0) // it may have to be repeated
-		if err := log.Truncated(c.Context(), c.table("ks").ID); err != nil {
+		time.AfterFunc(time.Second, finish)
+		if err := log.Replay(c.Context(), 0); err != nil {
 			c.Fatal(err)
 		}
-		finish()
 		time.Sleep(time.Minute)
 		if truncated, other := c.holders("ks", 1), c.holders("other", 1); truncated != "" || other != "0 1" {
 			c.Errorf("nodes %q have the truncated row, and nodes %q the other", truncated, other)
@@ -222,16 +176,17 @@ func TestReplayDuringTruncateKeepsOtherTables(t *testing.T) {
 func TestTruncationErrorNamesTable(t *testing.T) {
 	run(t, three, func(c *nodes) {
 		w, _ := c.newWrite(helenus.One, "ks", rowText(1, 5, "x"))
+		retired := c.table("ks").ID
 		c.truncateAt(0)()
 		done := make(written, 1)
 		c.all[0].replica.Write(&replica.LocalWrite{Epoch: w.State.Epoch, Mutation: w.Mutation, Owner: done})
-		if err := <-done; err == nil || !strings.Contains(err.Error(), c.table("ks").ID.String()) {
+		if err := <-done; err == nil || !strings.Contains(err.Error(), retired.String()) {
 			c.Errorf("got %v", err)
 		}
 	})
 }
 
-// A node that has cleaned its batchlog must not accept the truncated rows from a leaving node that lags behind.
+// The truncated rows that a lagging node hands over are not replayed, and its other rows are.
 func TestTruncateOvertakesHandOver(t *testing.T) {
 	run(t, spec{places: "dc1/r1 dc1/r2", keyspaces: map[string]string{"ks": "2", "other": "2"}}, func(c *nodes) {
 		finish := c.truncateAt(1)
@@ -251,7 +206,7 @@ func TestTruncateOvertakesHandOver(t *testing.T) {
 	})
 }
 
-// A coordinator that is truncating still plans in the old epoch. Such a write counts as earlier than the TRUNCATE if a
+// A statement can have been planned just before its coordinator applied a TRUNCATE. Its write counts as earlier than the TRUNCATE if a
 // replica accepts it, and is otherwise planned again.
 func TestWriteFromTruncatingCoordinator(t *testing.T) {
 	for name, tt := range map[string]struct {
@@ -264,8 +219,9 @@ func TestWriteFromTruncatingCoordinator(t *testing.T) {
 			for _, i := range tt.dead {
 				c.setDead(i, true)
 			}
-			finish := c.truncateAt(0)
 			w, owner := c.newWrite(tt.level, "ks", rowText(1, 5, "x"))
+			finish := c.truncateAt(0)
+			c.all[0].states.publish(c.apply(c.state, meta.Truncate{Table: c.table("ks").ID}))
 			c.all[0].coord.Write(w)
 			time.Sleep(100 * time.Millisecond)
 			finish()
@@ -282,7 +238,7 @@ func TestWriteFromTruncatingCoordinator(t *testing.T) {
 	}
 }
 
-// A TRUNCATE removes a batch's rows from the batchlog, so a batch that is planned again needs a new entry.
+// The batchlog has a batch's rows for the old generation, so a batch that is planned again needs a new entry.
 func TestBatchIsLoggedAgainAfterTruncate(t *testing.T) {
 	run(t, spec{places: "dc2/r1 dc1/r1 dc1/r2", keyspaces: map[string]string{"ks": "dc1:1"}}, func(c *nodes) {
 		n := c.all[0]
@@ -294,9 +250,6 @@ func TestBatchIsLoggedAgainAfterTruncate(t *testing.T) {
 		go func() { result <- c.batch(0, helenus.One, first, second) }()
 		time.Sleep(100 * time.Millisecond)
 		synctest.Wait()
-		if err := n.coord.batchlog.Truncated(c.Context(), c.table("ks").ID); err != nil {
-			c.Error(err)
-		}
 		c.isolate(2, true)
 		finish()
 		if <-result == nil {

@@ -26,7 +26,6 @@ type viewUpdate struct {
 	c      *Coordinator
 	left   []replica.ViewBatch // not sent yet
 	began  time.Duration       // measured with deadlines.now
-	epoch  meta.Epoch          // see replica.ViewUpdate
 	once   sync.Once
 	done   func()
 	timer  *time.Timer
@@ -37,7 +36,7 @@ type viewUpdate struct {
 // batch after the other. Replicas that are down get hints. If a quorum is not reached, the
 // batch is sent again from system.batches.
 func (c *Coordinator) UpdateViews(u *replica.ViewUpdate) {
-	t := &viewUpdate{c: c, left: u.Batches, epoch: u.Epoch, done: u.Done, began: c.deadlines.now()}
+	t := &viewUpdate{c: c, left: u.Batches, done: u.Done, began: c.deadlines.now()}
 	t.timer = time.AfterFunc(viewWaitMax, func() {
 		defer c.opts.Panics.Contain("coord")
 		t.finish()
@@ -62,7 +61,7 @@ func (t *viewUpdate) sendNext() {
 	updates, err := t.updatesOf(s, b)
 	var targets []Target
 	if err == nil {
-		updates, targets, err = targetsOf(s, c.withoutTruncated(updates, t.epoch))
+		updates, targets, err = targetsOf(s, updates)
 	}
 	if len(updates) == 0 {
 		settled(err == nil)
@@ -116,13 +115,9 @@ func (c *Coordinator) Fill(ctx context.Context, read meta.Epoch, mutation []byte
 		return err
 	}
 	done := make(chan error, 1)
-	s := c.opts.States.State() // first, so that replicas reject the write after a truncation that the filter misses
-	c.writeToAllOrHint(s, c.withoutTruncated(updates, read), fromViewBuild, 0, func(err error) { done <- err })
+	c.writeToAllOrHint(c.opts.States.State(), updates, fromViewBuild, 0, func(err error) { done <- err })
 	select {
 	case err := <-done:
-		if c.isStale(err) { // see truncated
-			return nil
-		}
 		return err
 	case <-ctx.Done():
 		return ctx.Err()

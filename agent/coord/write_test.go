@@ -14,7 +14,6 @@ import (
 	"helenus/agent/replica"
 	"helenus/internal/cql/types"
 	"helenus/internal/meta"
-	"helenus/internal/meta/ddl"
 	"helenus/internal/test/testenv"
 )
 
@@ -178,31 +177,6 @@ type ends chan *Write
 
 // WriteDone implements WriteOwner.
 func (ch ends) WriteDone(w *Write) { ch <- w }
-
-// TestUnknownTable: a replica without the table, though at the same epoch, says
-// so, and that is no reason for a hint.
-func TestUnknownTable(t *testing.T) {
-	run(t, spec{places: "dc1/r1 dc1/r2 dc1/r3", keyspaces: map[string]string{"ks": "3"}}, func(c *nodes) {
-		c.state = c.apply(c.state,
-			ddl.CreateKeyspace{Name: "new", Properties: []ddl.Property{{Name: "replication", IsMap: true,
-				Map: map[string]string{"class": "SimpleStrategy", "replication_factor": "3"}}}})
-		c.state = c.apply(c.state, createTable("new", "t", types.Text))
-		for _, n := range c.all {
-			n.states.publish(c.state) // but the stores do not follow
-		}
-		err := c.put(0, helenus.Quorum, "new", 1, 5, "a")
-		code, told := codeOf(err)
-		if code != helenus.CodeWriteFailure || len(told.Failures) < 2 ||
-			told.Failures[0].Reason != replica.ReasonSchema {
-			t.Errorf("write to an unknown table = %v (%+v), want a write failure on at least 2 replicas because of "+
-				"the schema", err, told)
-		}
-		synctest.Wait()
-		if n := c.all[0].hints.of(hostID(1)); n != 0 {
-			t.Errorf("%d hints", n)
-		}
-	})
-}
 
 // TestOneDatacenterCopy counts what crosses to the other datacenter.
 func TestOneDatacenterCopy(t *testing.T) {

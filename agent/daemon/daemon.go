@@ -128,53 +128,65 @@ func Run(ctx context.Context, version string, args []string, now func() time.Tim
 		}
 		return again.Config, nil
 	}
-	registry := metrics.New()
 	dirs := slices.Concat(loaded.Config.DataDirectories, []string{loaded.Config.CommitLogDirectory})
-	if err := registry.Register(httpapi.HostMetrics(dirs)...); err != nil {
-		return err
-	}
 	aws, err := cloudOf(&loaded.Config)
 	if err != nil {
 		return err
 	}
-	a, err := agent.New(loaded.Config,
-		platform.Env{
-			FS:           vfs.NewReal(),
-			Net:          platform.RealNet(),
-			Now:          now,
-			Zone:         time.Local,
-			Rand:         random,
-			Log:          log,
-			Metrics:      registry,
-			Build:        version,
-			PID:          os.Getpid(),
-			MemoryBytes:  host.MemoryBytes,
-			Host:         func(address netip.Addr) history.Host { return httpapi.MeasureHost(dirs, address) },
-			OpenFilesMax: openFilesMax(),
-			System:       diagnose.NewLinux(),
-			Scheduler:    scheduler,
-			Cores:        host.Cores,
-			ListenSocket: adminsocket.Listen,
-			ReadFile:     beside(*file),
-			Reload:       reload,
-			CheckRestart: restartCheck(args),
-			Cloud:        aws,
-			OpenBucket:   bucketOpener(*file),
-			Origins:      loaded.Origins,
-		})
+	env := platform.Env{
+		FS:           vfs.NewReal(),
+		Net:          platform.RealNet(),
+		Now:          now,
+		Zone:         time.Local,
+		Rand:         random,
+		Log:          log,
+		Build:        version,
+		PID:          os.Getpid(),
+		MemoryBytes:  host.MemoryBytes,
+		Host:         func(address netip.Addr) history.Host { return httpapi.MeasureHost(dirs, address) },
+		OpenFilesMax: openFilesMax(),
+		System:       diagnose.NewLinux(),
+		Scheduler:    scheduler,
+		Cores:        host.Cores,
+		ListenSocket: adminsocket.Listen,
+		ReadFile:     beside(*file),
+		Reload:       reload,
+		CheckRestart: restartCheck(args),
+		Cloud:        aws,
+		OpenBucket:   bucketOpener(*file),
+		Origins:      loaded.Origins,
+	}
+	for {
+		env.Metrics = metrics.New()
+		if err := env.Metrics.Register(httpapi.HostMetrics(dirs)...); err != nil {
+			return err
+		}
+		err := runAgent(ctx, loaded.Config, env)
+		if !errors.Is(err, agent.ErrRestart) || ctx.Err() != nil {
+			return err
+		}
+		log.Info("restarting", "reason", err)
+	}
+}
+
+// runAgent creates an agent, runs it until it stops, and closes it.
+func runAgent(ctx context.Context, cfg config.Config, env platform.Env) error {
+	a, err := agent.New(cfg, env)
 	if errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) {
 		return helenus.Misconfigured(err)
 	}
 	if err != nil {
 		return err
 	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	go func() {
 		if err := notifyReady(ctx, a); err != nil {
-			log.Warn("cannot notify systemd of readiness", "error", err)
+			env.Log.Warn("cannot notify systemd of readiness", "error", err)
 		}
 	}()
 	err = a.Run(ctx)
-	log.Info("stopping")
+	env.Log.Info("stopping")
 	return errors.Join(err, a.Close())
 }
 

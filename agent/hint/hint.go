@@ -356,7 +356,7 @@ const missedMax = 1 << 16
 // Truncated is called when a table is truncated. It makes deliveries skip the table's hints for all writes that have
 // begun so far, including hints that have not been stored yet. It then waits for the batches that are already in
 // flight.
-func (h *Hints) Truncated(ctx context.Context, id schema.TableID) error {
+func (h *Hints) Discard(ctx context.Context, id schema.TableID) error {
 	h.mu.Lock()
 	h.truncateLocked(id)
 	var sending []chan struct{}

@@ -332,7 +332,7 @@ func (s *story) step(t *testing.T, d *datadriven.TestData) string {
 	case "drop":
 		s.apply(ddl.DropTable{Keyspace: "ks", Name: d.CmdArgs[0].Key})
 	case "truncate":
-		if err := s.all[0].hints.Truncated(t.Context(),
+		if err := s.all[0].hints.Discard(t.Context(),
 			s.State().Schema.Find("ks", d.CmdArgs[0].Key).ID); err != nil {
 			t.Fatal(err)
 		}
@@ -639,7 +639,7 @@ func TestTruncateDuringFirstFlush(t *testing.T) {
 		kept := make(chan bool, 1)
 		m.hints.StoreSynced(hostID(1), s.State(), s.mutation(1, "t"), s.now(), func(ok bool) { kept <- ok })
 		synctest.Wait()
-		if err := m.hints.Truncated(t.Context(), s.State().Schema.Find("ks", "u").ID); err != nil || !<-kept {
+		if err := m.hints.Discard(t.Context(), s.State().Schema.Find("ks", "u").ID); err != nil || !<-kept {
 			t.Errorf("the hint was not stored, or the truncation has failed: %v", err)
 		}
 		m.end()
@@ -677,14 +677,14 @@ func TestTruncateWithUnwritableDirectory(t *testing.T) {
 		m.hints.opts.ReserveFS = vfstest.NewFaulty(m.fs, func(vfstest.Op) vfstest.Fault {
 			return vfstest.Fault{Err: syscall.EROFS}
 		})
-		if err := m.hints.Truncated(t.Context(), id); err != nil {
+		if err := m.hints.Discard(t.Context(), id); err != nil {
 			t.Errorf("without hints: %v", err)
 		}
 		time.Sleep(time.Millisecond)
 		m.hints.StoreSynced(hostID(1), s.State(), s.mutation(1, "t"), s.now(), func(bool) {})
 		synctest.Wait()
 		m.hints.Forget()
-		if err := m.hints.Truncated(t.Context(), id); !errors.Is(err, syscall.EROFS) {
+		if err := m.hints.Discard(t.Context(), id); !errors.Is(err, syscall.EROFS) {
 			t.Errorf("with a segment on disk: %v", err)
 		}
 	})
@@ -750,7 +750,7 @@ func TestTruncateAfterClockWasSetBack(t *testing.T) {
 					}
 				}
 				m.start()
-				if err := m.hints.Truncated(t.Context(), id); err != nil {
+				if err := m.hints.Discard(t.Context(), id); err != nil {
 					t.Fatal(err)
 				}
 				s.mu.Lock()
@@ -779,7 +779,7 @@ func TestTruncationOutlivesOlderHints(t *testing.T) {
 				m.start()
 				m.hints.StoreSynced(hostID(1), s.State(), s.mutation(1, "t"), s.now(), func(bool) {})
 				time.Sleep(time.Second)
-				if err := m.hints.Truncated(t.Context(), id); err != nil {
+				if err := m.hints.Discard(t.Context(), id); err != nil {
 					t.Fatal(err)
 				}
 				m.end()
@@ -823,7 +823,7 @@ func TestRepairClearsLossDespiteDroppedWrites(t *testing.T) {
 // and then, so it must not claim to have stored it.
 func TestHintBehindTruncationIsRefused(t *testing.T) {
 	withAbsentNode(t, func(t *testing.T, s *story, m *member, id schema.TableID) {
-		if err := m.hints.Truncated(t.Context(), id); err != nil {
+		if err := m.hints.Discard(t.Context(), id); err != nil {
 			t.Fatal(err)
 		}
 		for table, want := range map[string]bool{"t": false, "u": true} {

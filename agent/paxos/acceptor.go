@@ -111,7 +111,7 @@ func (a *Acceptor) prepare(q *wire.Request) {
 	s.memory.SetPool(a.opts.Replica.Responses())
 	if err := s.decode(); err != nil {
 		a.opts.Panics.Note(err, "paxos")
-		q.Fail(replica.Failed(replica.ReasonSchema, "%s", err.Error()))
+		q.Fail(replica.Undecodable(a.opts.States.State(), s.m.Epoch, err))
 		return
 	}
 	if s.m.Ballot == (Ballot{}) {
@@ -372,7 +372,7 @@ func (s *prepareOp) leave() {
 
 func fail(q *wire.Request, err error) {
 	var coded *helenus.Error
-	if errors.As(err, &coded) {
+	if errors.As(err, &coded) && !store.IsDropped(err) {
 		q.Fail(coded)
 		return
 	}

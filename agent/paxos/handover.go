@@ -175,9 +175,10 @@ func (l *Ledger) collect(ps row.Partitions) (*Records, error) {
 func (a *Acceptor) Fetch(
 	ctx context.Context, from wire.Target, epoch meta.Epoch, table schema.TableID, ranges []token.Range,
 ) error {
-	// A movement can last longer than its starting epoch stays usable: after a truncation or a recovery of the
-	// metadata, replicas reject older epochs. Use an epoch that is still accepted.
-	epoch = max(epoch, a.opts.Replica.LastTruncation(), a.opts.States.State().Epoch.IncarnationStart())
+	// A movement can last longer than its starting epoch stays usable: after a recovery of the metadata, replicas
+	// reject older epochs. Use an epoch that is still accepted.
+	s := a.opts.States.State()
+	epoch = max(epoch, s.LastTruncation(), s.Epoch.IncarnationStart())
 	for _, whole := range ranges {
 		for _, r := range whole.Unwrap() {
 			m := &Range{Epoch: epoch, Table: table, Left: r.Left, Right: r.Right}

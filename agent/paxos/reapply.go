@@ -65,17 +65,17 @@ func (a *Acceptor) appliedUpdates(
 }
 
 // applyToStore writes an update past the replica, because the table's views had it when it was first applied. It
-// skips the update if the table was truncated after the epoch planned.
+// skips the update if the table was retired after the epoch planned.
 func (a *Acceptor) applyToStore(planned meta.Epoch, table schema.TableID, update []byte) error {
-	// A truncation waits for the writes inside the fence. Outside it, the row could arrive just after the truncation.
-	return a.opts.Replica.AsWrite(a.opts.States.State().Epoch, func() error {
-		if a.opts.Replica.TruncatedSince(table, planned) {
-			return nil
-		}
-		done := make(storeResult, 1)
-		a.opts.Store.Apply(&store.PendingWrite{Mutation: row.AppendMutation(nil, update), Durable: true, Owner: done})
-		return <-done
-	})
+	if a.opts.States.State().Retired(table, planned) {
+		return nil
+	}
+	done := make(storeResult, 1)
+	a.opts.Store.Apply(&store.PendingWrite{Mutation: row.AppendMutation(nil, update), Durable: true, Owner: done})
+	if err := <-done; !store.IsDropped(err) {
+		return err
+	}
+	return nil
 }
 
 type storeResult chan error

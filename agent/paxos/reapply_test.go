@@ -124,7 +124,10 @@ func TestReapplyDoesNotUndoTruncation(t *testing.T) {
 	}
 	truncated, err := meta.Apply(s, meta.Truncate{Table: def.ID})
 	must(t, err)
-	must(t, o.Replica.Truncate(ctx, truncated, s.Epoch))
+	must(t, o.Store.SetSchema(truncated.Schema, uint64(truncated.Epoch)))
+	retired := def.ID
+	def = truncated.Schema.Current(retired)
+	must(t, a.Reapply(ctx, retired, whole))
 	if reapplies() {
 		t.Error("a truncated row is back")
 	}

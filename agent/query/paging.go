@@ -42,7 +42,7 @@ func (x *execution) encodePagingState(s *pagingState, t *schema.Table) ([]byte, 
 	if !x.hidesKeys(t) {
 		return s.encode(), nil
 	}
-	return x.engine.opts.Auth.SealPagingState([]byte{pagingSealed}, s.encode(), t.ID)
+	return x.engine.opts.Auth.SealPagingState([]byte{pagingSealed}, s.encode(), t.FirstID())
 }
 
 // decodePagingState decodes the request's paging state, which must not be empty.
@@ -50,7 +50,7 @@ func (x *execution) decodePagingState(s *pagingState, t *schema.Table) (err erro
 	b := x.req.Params.PagingState
 	switch g := x.engine.opts.Auth; {
 	case b[0] == pagingSealed && g != nil:
-		if b, err = g.OpenPagingState(b[1:], t.ID); err != nil {
+		if b, err = g.OpenPagingState(b[1:], t.FirstID()); err != nil {
 			return err
 		}
 	case x.hidesKeys(t): // a position that the client chose would let it search for a masked value

@@ -3,6 +3,7 @@ package replica
 import (
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"hash/fnv"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 	"helenus/internal/assert"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
+	"helenus/store"
 	"helenus/store/row"
 )
 
@@ -75,7 +77,7 @@ func (c *Count) reset() (key row.Key, err error) {
 	}
 	t := c.State.Schema.Table(id)
 	if t == nil {
-		return key, Failed(ReasonSchema, "table with id %s does not exist (at epoch %d)", id, c.State.Epoch)
+		return key, Undecodable(c.State, c.Planned, fmt.Errorf("table with id %s does not exist", id))
 	}
 	err = c.update.Reset(update, t, c.State.Partitioner, c.Now.Unix())
 	return c.update.Key(), err
@@ -127,6 +129,9 @@ func (c *Count) ReadDone(err error) {
 func (c *Count) WriteDone(w *LocalWrite) { c.finish(w.Err) }
 
 func (c *Count) finish(err error) {
+	if store.IsDropped(err) { // the error must keep its reason on the way to the coordinator
+		err = Failed(ReasonStale, "%s", err.Error())
+	}
 	c.Err = err
 	c.queue.leave(c.r.opts.Panics)
 	c.Owner.CountDone(c)

@@ -135,8 +135,12 @@ func (r *Replica) stale(planned, changed meta.Epoch) error {
 
 // admitWrite is like admit, but for a write. It sets w.counter and w.Err, and reports whether w may begin.
 func (r *Replica) admitWrite(w *LocalWrite) bool {
-	w.counter, w.Err = r.admit(w.Epoch, writersEpoch,
-		func(s *meta.State) error { return r.checkMutation(s, w.Mutation) })
+	w.counter, w.Err = r.admit(w.Epoch, writersEpoch, func(s *meta.State) error {
+		if err := checkTables(s, w.Epoch, w.Mutation); err != nil {
+			return err
+		}
+		return r.checkMutation(s, w.Mutation)
+	})
 	return w.Err == nil
 }
 
@@ -156,17 +160,17 @@ func (r *Replica) AsWrite(planned meta.Epoch, change func() error) error {
 //
 // The exception is a node that has left the cluster. It gets no newer metadata, so the fence would reject all its
 // writes, but it must still hand over its hints by writing them to system.batches. Its old epoch does no harm there,
-// because this node looks up the current replicas when it replays the batch. Such a write is therefore treated as
-// current, unless a table has been truncated since its epoch, or this node may leave too.
+// because this node looks up the current tables and replicas when it replays the batch. Such a write is therefore
+// treated as current, unless it may predate a meta.Truncation, or this node may leave too.
 func (r *Replica) plannedIn(m *Mutation, from helenus.HostID) meta.Epoch {
 	if r.opts.States == nil {
 		return m.Epoch
 	}
 	s := r.opts.States.State()
-	if m.Epoch >= s.WritersEpoch || s.Node(from) != nil || m.Epoch < r.LastTruncation() || !s.Stays(r.opts.Self) {
+	if m.Epoch >= s.Epoch || s.Node(from) != nil || m.Epoch < s.LastTruncation() || !s.Stays(r.opts.Self) {
 		return m.Epoch
 	}
-	planned, batches := s.WritersEpoch, s.Schema.Find("system", "batches")
+	planned, batches := s.Epoch, s.Schema.Find("system", "batches")
 	eachPartition(m.Bytes, func(id schema.TableID, _ []byte) {
 		if batches == nil || id != batches.ID {
 			planned = m.Epoch
@@ -179,7 +183,7 @@ func readersEpoch(s *meta.State) meta.Epoch { return s.ReadersEpoch }
 func writersEpoch(s *meta.State) meta.Epoch { return s.WritersEpoch }
 
 // Confirm blocks until this node has applied epoch e, and all requests that were admitted under older metadata have
-// completed.
+// completed. The files of retired tables are gone then too, so an operator can copy others in after a TRUNCATE.
 func (r *Replica) Confirm(ctx context.Context, e meta.Epoch) error {
 	if r.opts.States != nil {
 		if _, err := meta.Await(ctx, r.opts.States, meta.AtLeast(e)); err != nil {
@@ -188,7 +192,10 @@ func (r *Replica) Confirm(ctx context.Context, e meta.Epoch) error {
 	}
 	// The drain comes after the epoch has been applied. In the other order, a request could be admitted under the older
 	// metadata after the drain, and still be running when Confirm returns.
-	return r.fence.drain(ctx)
+	if err := r.fence.drain(ctx); err != nil {
+		return err
+	}
+	return r.opts.Store.AwaitDrops(ctx)
 }
 
 // Confirmation is a request to confirm an epoch. The receiver responds once it has applied that epoch and has completed

@@ -25,11 +25,6 @@ func (r *Replica) ApplyHint(w *LocalWrite) {
 
 // applyWrite passes a write on to the store. The write must have entered the fence.
 func (r *Replica) applyWrite(w *LocalWrite) {
-	if w.Err = r.checkTruncation(w); w.Err != nil {
-		r.fence.leave(w.counter)
-		w.Owner.WriteDone(w)
-		return
-	}
 	// A repair may have read these rows before they were deleted. Once it has ended, another repair can release their
 	// tombstones, so applying the rows could resurrect them.
 	if w.Repair != (meta.RepairID{}) && r.opts.States.State().Repair(w.Repair) == nil {

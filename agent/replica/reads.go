@@ -213,7 +213,7 @@ func (r *Replica) serveRead(q *wire.Request) {
 	s.request, s.state = q, state
 	if err := s.decode(); err != nil {
 		r.opts.Panics.Note(err, "replica")
-		s.finish(Failed(ReasonSchema, "%s (at epoch %d)", err.Error(), state.Epoch))
+		s.finish(Undecodable(state, q.Message.(*ReadRequest).Epoch, err))
 		return
 	}
 	if q.Message.(*ReadRequest).Traced {

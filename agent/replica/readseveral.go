@@ -23,15 +23,11 @@ func (s *severalReads) run(mode store.ReadMode) (err error) {
 // ReadSeveral runs a callback that may read one partition from the store several times to build a single response. As
 // with Replica.Read, the first attempt runs on the caller's goroutine and must not block. If that attempt needs the
 // disk, the callback runs again on one of the reader goroutines. done is called once, with the result.
-//
-// Unlike Read, it rejects a request from before a TRUNCATE as soon as this node has begun to truncate the table.
 func (r *Replica) ReadSeveral(planned meta.Epoch, table schema.TableID, key []byte,
 	read func(mode store.ReadMode) error, done func(err error)) {
 	counter, err := r.admit(planned, replicasEpoch, func(s *meta.State) error {
-		// This check is inside the fence, so Truncate waits for every request that passes it. Otherwise a Paxos round
-		// could read the empty table and be decided in the old epoch, whose commits the replicas then discard.
-		if r.TruncatedSince(table, planned) {
-			return errTruncated(table, planned, "request")
+		if err := checkTable(s, planned, table); err != nil {
+			return err
 		}
 		return r.checkKey(s, table, key)
 	})

@@ -5,6 +5,7 @@ import (
 
 	"helenus"
 	"helenus/agent/network/wire"
+	"helenus/store"
 	"helenus/store/row"
 )
 
@@ -16,8 +17,8 @@ const (
 	ReasonSchema     uint16 = 3 // the replica does not know the table
 	ReasonReadSize   uint16 = 4
 	ReasonNodeDown   uint16 = 5
-	// ReasonStale means that the replicas have changed since the request was planned. It is internal and never reaches
-	// clients.
+	// ReasonStale means that the replicas have changed since the request was planned, or that its table has been dropped
+	// or truncated. It is internal and never reaches clients.
 	ReasonStale uint16 = 0x100
 	// ReasonRepair means that a late write must wait for a running repair. It is internal and never reaches clients.
 	ReasonRepair uint16 = 0x101
@@ -41,6 +42,8 @@ func ReasonOf(err error) uint16 {
 	var call *wire.Error
 	code := helenus.ErrorCode(0)
 	switch {
+	case store.IsDropped(err):
+		return ReasonStale
 	case errors.As(err, &tombstones):
 		return ReasonTombstones
 	case errors.As(err, &large):

@@ -22,7 +22,6 @@ import (
 	"helenus/internal/assert"
 	"helenus/internal/budget"
 	"helenus/internal/checked"
-	"helenus/internal/cql/schema"
 	"helenus/internal/elastic"
 	"helenus/internal/lock"
 	"helenus/internal/meta"
@@ -44,7 +43,7 @@ type LocalWrite struct {
 	Durable   bool // see store.PendingWrite; Began implies it
 	// SkipDropped is as in store.PendingWrite. Set it if other replicas get the same mutation, or if it is a hint.
 	// A DROP would otherwise cost this replica the updates for the other tables, which nobody sends again. The write
-	// still fails, with ReasonSchema, because its client may have meant a new table of the same name.
+	// still fails, with ReasonStale, because its client may have meant a new table of the same name.
 	SkipDropped bool
 	// Deadline is when another node stops waiting for the write, or zero. It limits only the wait for the partition
 	// locks of a table with views, after which the write fails with ReasonTimeout; see lockDeadline.
@@ -121,7 +120,6 @@ type Options struct {
 // Replica applies mutations to this node's store and reads from it.
 type Replica struct {
 	views          Views // nil: views are not updated
-	delayed        []DelayedWrites
 	opts           Options
 	stats          Stats
 	keyReads       readQueue
@@ -134,7 +132,6 @@ type Replica struct {
 	copyMutex      lock.Mutex     // held while a page of a matview.Copy is in memory
 
 	conditional conditionalTimes
-	truncating  atomic.Pointer[meta.State] // metadata that is about to be published; see truncations
 
 	confirming       atomic.Int64 // the number of Confirmation requests in progress
 	nextMisroutedLog atomic.Int64 // Unix nanoseconds
@@ -256,11 +253,12 @@ func (r *Replica) ReadStored(planned meta.Epoch, command *row.Command, c ReadOwn
 }
 
 func (r *Replica) read(planned meta.Epoch, command *row.Command, c ReadOwner, check func(*meta.State) error) {
-	if err := r.checkRead(planned, command.Table.ID); err != nil {
-		c.ReadDone(err)
-		return
-	}
-	counter, err := r.admit(planned, readersEpoch, check)
+	counter, err := r.admit(planned, readersEpoch, func(s *meta.State) error {
+		if err := checkTable(s, planned, command.Table.ID); err != nil || check == nil {
+			return err
+		}
+		return check(s)
+	})
 	if err != nil {
 		c.ReadDone(err)
 		return
@@ -372,13 +370,6 @@ func passPartitions(ps row.Partitions, c ReadOwner) (err error) {
 	return c.Partitions(ps)
 }
 
-// DelayedWrites holds mutations that will be delivered later, as hints and logged batches do.
-type DelayedWrites interface {
-	// Truncated is called before a table's data is removed here. It removes the table's mutations, and returns when
-	// none of them is still being delivered.
-	Truncated(ctx context.Context, id schema.TableID) error
-}
-
-// Connect adds the subsystems that write through the Replica, and are therefore created after it. It must be called
+// Connect adds the subsystem that writes through the Replica, and is therefore created after it. It must be called
 // before the first request.
-func (r *Replica) Connect(views Views, delayed ...DelayedWrites) { r.views, r.delayed = views, delayed }
+func (r *Replica) Connect(views Views) { r.views = views }

@@ -79,7 +79,6 @@ func (r *Replica) Ingest(ctx context.Context, t *schema.Table, in *store.Incomin
 }
 
 func (r *Replica) writeConflicts(ctx context.Context, files *store.Received) error {
-	// Take the epoch first, so that either EachConflict or Write notices a truncation.
 	epoch := r.opts.States.State().Epoch
 	writes, writing := errgroup.WithContext(ctx)
 	writes.SetLimit(conflictWritesMax)

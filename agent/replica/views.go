@@ -27,7 +27,6 @@ import (
 // ViewUpdate holds the changes that the views of a table need after an update.
 type ViewUpdate struct {
 	Batches []ViewBatch
-	Epoch   meta.Epoch // in which the base rows were read; a later TRUNCATE makes the changes obsolete
 	// Done is called once, when the views have the changes or the write should no longer wait for them.
 	Done func()
 }
@@ -73,7 +72,7 @@ const lockWaitMax = 10 * time.Second
 // lockDeadline returns the time until which a write waits for its partition locks, or zero if there is no limit.
 //
 // A partition takes only one write per commit log sync. Without a limit, the queue of a hot partition would grow until
-// all its writes time out and return as hints. It would also stall the fence, and with that TRUNCATE and movements.
+// all its writes time out and return as hints. It would also stall the fence, and with that repairs and movements.
 // Replays, repairs and streams need none, because they limit their own writes in flight.
 func (w *LocalWrite) lockDeadline() time.Time {
 	if !w.Deadline.IsZero() || w.isBackground() {
@@ -117,7 +116,7 @@ func (r *Replica) newViewedWrite(w *LocalWrite) (*viewedWrite, error) {
 			continue
 		}
 		if v == nil {
-			v = &viewedWrite{r: r, w: w, state: s, id: r.views.NewID(), update: ViewUpdate{Epoch: s.Epoch}}
+			v = &viewedWrite{r: r, w: w, state: s, id: r.views.NewID()}
 		}
 		now := types.TimeUUIDMicros(v.id) / 1e6
 		v.parts = append(v.parts, viewedUpdate{})

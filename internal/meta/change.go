@@ -113,7 +113,9 @@ func Apply(s *State, c Change) (*State, error) {
 	if proposal.Second != 0 {
 		next.recordPurgeHorizons(s, proposal.Second)
 	}
-	if next.Schema != s.Schema || s.SchemaEpoch == 0 {
+	// A TRUNCATE changes no definition, so drivers need not wait for agreement.
+	_, truncates := c.(Truncate)
+	if (next.Schema != s.Schema && !truncates) || s.SchemaEpoch == 0 {
 		next.SchemaEpoch = next.Epoch
 	}
 	return next, nil

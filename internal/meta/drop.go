@@ -7,7 +7,7 @@ import (
 	"helenus/internal/meta/ddl"
 )
 
-// Drop is a statement that has dropped tables. Nodes name their automatic snapshots after its time, so that they all
+// Drop is a statement that has retired table IDs. Nodes name their automatic snapshots after its time, so that they all
 // use the same name, including a node that was down and learns of the statement later.
 type Drop struct {
 	Tables []schema.TableID // sorted

@@ -3,7 +3,6 @@ package meta
 import (
 	"errors"
 	"fmt"
-	"slices"
 
 	"helenus"
 	"helenus/internal/cql/schema"
@@ -41,22 +40,18 @@ func (s *State) CheckLevel(build Level) error {
 	return nil
 }
 
-// CheckTruncation returns an error if a change would record a truncation while some member supports a higher feature
-// level than build, the level of this node's binary. That lets a later release change how tables are truncated, without
-// having to carry out this release's truncations in a running cluster. Apply does not check it, because 0.4.0 does not.
-func (s *State) CheckTruncation(c Change, build Level) error {
-	newer := slices.IndexFunc(s.Nodes, func(n *Node) bool { return n.Level > build })
-	if newer < 0 {
+// checkNoTruncation returns an error if a change would record a Truncation, which no node of this release can carry out
+// while it serves. Release 0.4.1 refuses such a change too, once a member has been upgraded.
+func (s *State) checkNoTruncation(c Change) error {
+	if s.Level >= Level3 {
 		return nil
 	}
 	next, err := Apply(s, c)
 	if truncates := err == nil && next.LastTruncation() > s.Epoch; !truncates {
 		return nil // if the change is invalid, its commit reports that
 	}
-	n := s.Nodes[newer]
-	return helenus.Invalid("TRUNCATE and CREATE ... WITH id are not possible during an upgrade: node %s supports "+
-		"feature level %d, and others only level %d; finish the upgrade or roll it back first",
-		n.Broadcast.Addr(), n.Level, build)
+	return helenus.Invalid("TRUNCATE and CREATE ... WITH id are not possible during an upgrade: they need feature "+
+		"level %d, and some member is at %d; finish the upgrade or roll it back first", Level3, s.Level)
 }
 
 // leveled must be implemented by every Change type that was added after level 1, or that has gained a field since then.

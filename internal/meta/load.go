@@ -195,7 +195,7 @@ func (s *State) agePurgedBefore(t *schema.Table, now int64) int64 {
 func (s *State) emptiedAt(t *schema.Table, now int64) int64 {
 	millis := millisOfID(t.ID)
 	if i, ok := s.findTruncation(t.ID); ok {
-		millis = max(s.Truncations[i].Millis, s.Truncations[i].CreatedMillis)
+		millis = s.Truncations[i].Millis
 	}
 	if millis/1000 > now+PurgeMargin { // a wrong clock, or a random ID
 		return 0
@@ -203,7 +203,7 @@ func (s *State) emptiedAt(t *schema.Table, now int64) int64 {
 	return millis / 1000
 }
 
-// millisOfID returns the time at which CREATE TABLE generated an ID, or 0 if the ID is not a timeuuid.
+// millisOfID returns the time at which CREATE TABLE or TRUNCATE generated an ID, or 0 if the ID is not a timeuuid.
 func millisOfID(id schema.TableID) int64 {
 	if id[6]>>4 != 1 {
 		return 0

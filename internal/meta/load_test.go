@@ -80,7 +80,7 @@ func TestLoadSuspendsPurgingUntilRepair(t *testing.T) {
 	}
 	x.apply(BeginLoad{id, "a", until + 2}, Truncate{Table: id, Millis: 1000 * (until + 2)})
 	x.want("after TRUNCATE", until+2, false, 0)
-	x.apply(BeginLoad{id, "a", until + 2}, ddl.DropTable{Keyspace: "ks", Name: "t"})
+	x.apply(BeginLoad{x.table().ID, "a", until + 2}, ddl.DropTable{Keyspace: "ks", Name: "t"})
 	if x.s.Loads != nil {
 		t.Errorf("a dropped table has the loads %v", x.s.Loads)
 	}
@@ -92,6 +92,7 @@ func TestLoadIntoTableThatPurgesByAge(t *testing.T) {
 	const grace = 10 * loadDay
 	x.want("an old table", loadStart, true, loadStart-grace+PurgeMargin)
 	x.apply(Truncate{Table: id, Millis: 1000 * loadStart})
+	id = x.table().ID
 	x.want("soon after TRUNCATE", loadStart+grace, true, 0)
 	x.want("long after TRUNCATE", loadStart+grace+2*loadHour, true, loadStart+3*loadHour)
 

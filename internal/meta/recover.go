@@ -121,9 +121,12 @@ func (s *State) DivergenceFrom(later *State) *Divergence {
 			d.RingDiffers = true
 		}
 		for _, t := range ks.SortedTables() {
-			if other := later.Schema.Table(t.ID); other == nil {
+			switch other := later.Schema.Current(t.FirstID()); {
+			case other == nil:
 				d.Dropped = append(d.Dropped, "table "+t.QualifiedName())
-			} else {
+			case other.ID != t.ID:
+				d.Dropped = append(d.Dropped, "this node's rows of table "+t.QualifiedName())
+			default:
 				d.compareColumns(t.WithDropped(), other.WithDropped())
 			}
 		}

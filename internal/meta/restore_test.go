@@ -30,6 +30,7 @@ func TestRestoreTime(t *testing.T) {
 			s = must(t, s, Truncate{Table: id})
 		} else {
 			repair := repairOf(byte(i+1), step.before, token.Whole())
+			repair.Repair.Tables = []schema.TableID{s.Schema.Current(id).ID}
 			s = must(t, must(t, s, repair), EndRepair{repair.Repair.ID, true})
 		}
 		checkState(t, s)

@@ -56,21 +56,15 @@ func (s *State) applyDDL(statement ddl.Statement) (*State, error) {
 	return n, nil
 }
 
-// truncateIfIDChosen records a truncation of a new table whose statement has WITH id, from the given level on. That may
-// be the ID of a dropped table, whose rows a node that was down still has, and must delete.
+// truncateIfIDChosen records a Truncation of a new table whose ID is not the generated one, from the given level on.
 func (s *State) truncateIfIDChosen(t *schema.Table, generated schema.TableID, from Level) {
-	if t.ID == generated || s.Level < from {
-		return
-	}
-	s.truncate(0, t)
-	if s.Level >= Level3 {
-		i, _ := s.findTruncation(t.ID)
-		s.Truncations[i].CreatedMillis = millisOfID(generated)
+	if t.ID != generated && s.Level >= from {
+		s.truncateInPlace(0, t)
 	}
 }
 
 func (s *State) catalog() *ddl.Catalog {
-	c := &ddl.Catalog{Schema: s.Schema, Nodes: len(s.Nodes), Datacenters: map[string]int{}}
+	c := &ddl.Catalog{Schema: s.Schema, Nodes: len(s.Nodes), Datacenters: map[string]int{}, ReusesIDs: s.Level < Level3}
 	for _, n := range s.Nodes {
 		if n.State != ring.Leaving {
 			c.Datacenters[string(n.Datacenter)]++
@@ -113,8 +107,10 @@ func CheckProposal(s *State, c Change) error {
 		if next, err := Apply(s, c); err == nil { // other errors are left to Apply
 			return s.checkOwners(next)
 		}
+	case Truncate:
+		return s.checkNoTruncation(c)
 	case ddl.Statement:
-		if err := ddl.CheckNames(c); err != nil {
+		if err := cmp.Or(ddl.CheckNames(c), s.checkNoTruncation(c)); err != nil {
 			return err
 		}
 		if next, err := s.catalog().Apply(c); err == nil { // other errors are left to Apply

@@ -106,12 +106,13 @@ func (c Stage) apply(s *State) (*State, error) {
 		}
 		bare := &schema.Keyspace{Name: ks.Name, Replication: ks.Replication, Tables: map[string]*schema.Table{}}
 		for _, def := range ks.SortedTables() {
-			if s.Schema.Table(def.ID) != nil || ids[def.ID] {
+			if s.Schema.UsesID(def.ID) || ids[def.ID] {
 				return nil, helenus.Invalid("cannot stage table %s: its id %s is not free", def.QualifiedName(), def.ID)
 			}
 			ids[def.ID] = true
 			if def.View == nil {
 				t := *def
+				t.SetID(def.ID) // it must not share the directories of the table that it was copied from
 				t.Staged = true
 				t.Published = false
 				t.Indexes = nil
@@ -197,6 +198,7 @@ func (s *State) unstage(in *schema.Keyspace) (*schema.Keyspace, error) {
 	ks.Replication, ks.Tables = staged.Replication, map[string]*schema.Table{}
 	for _, def := range in.SortedTables() {
 		t := *def
+		t.SetID(def.ID)
 		if def.View == nil {
 			from := staged.Tables[def.Name]
 			if from == nil || from.ID != def.ID {

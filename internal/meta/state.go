@@ -74,7 +74,7 @@ type State struct {
 	Partitioner token.Partitioner `cbor:"-"`
 	// Schema holds all keyspaces. The local ones are built in (see New) and are not stored.
 	Schema *schema.Schema `cbor:"-"`
-	// SchemaEpoch is the epoch of the last change of the schema.
+	// SchemaEpoch is the epoch of the last change of the schema, other than a TRUNCATE.
 	SchemaEpoch Epoch
 	Roles       *Roles  `cbor:"-"`
 	Nodes       []*Node // sorted by host id
@@ -94,11 +94,11 @@ type State struct {
 	Jobs       []Job             // sorted by kind
 	Repairs    []Repair          // running repairs, in the order in which they began
 	Watermarks []RepairWatermark `cbor:"-"` // sorted by table id
-	// Truncations holds the latest TRUNCATE of each table that was ever truncated, sorted by table ID.
+	// Truncations is sorted by table ID.
 	Truncations []Truncation
 	// Loads has a record for each table that SSTables were loaded into, sorted by table ID.
 	Loads []TableLoads `cbor:",omitzero"`
-	// Drops holds the latest statements that dropped tables, oldest first.
+	// Drops holds the latest statements that dropped or truncated tables, oldest first.
 	Drops []Drop `cbor:",omitzero"`
 	// ViewBuilds are the materialized views whose initial build has not finished on all members.
 	ViewBuilds []ViewBuild

@@ -40,7 +40,7 @@ type Options struct {
 	ExpiryNow func() time.Time
 	// ListTables lists the directories of all tables, including dropped ones.
 	ListTables func() []TableDirs
-	// HoldSchema reports whether a table exists, and blocks schema changes until release is called.
+	// HoldSchema reports whether a table with a PublicID exists, and blocks schema changes until release is called.
 	HoldSchema func(schema.TableID) (exists bool, release func())
 }
 
@@ -424,22 +424,25 @@ func (s *Catalog) TakeTimed(t Table, format string, at time.Time, ttl time.Durat
 	return s.linkAtFreeTime(t, format, at, ttl)
 }
 
-// droppedTag is the format of the tag of a dropped table's snapshot.
-const droppedTag = "dropped-%d-%s"
+// The formats of the tags of automatic snapshots.
+const (
+	DroppedTag   = "dropped-%d-%s"
+	TruncatedTag = "truncated-%d-%s"
+)
 
-// TakeDropped is like TakeTimed, for a table that was dropped at the given time. Calls for different tables run
+// TakeDropped is like TakeTimed, for a table that was dropped or truncated at the given time. Calls for different tables run
 // concurrently.
-func (s *Catalog) TakeDropped(t Table, at time.Time, ttl time.Duration) error {
+func (s *Catalog) TakeDropped(t Table, format string, at time.Time, ttl time.Duration) error {
 	s.lock(shared)
 	defer s.unlock(shared)
-	return s.linkAtFreeTime(t, droppedTag, at, ttl)
+	return s.linkAtFreeTime(t, format, at, ttl)
 }
 
 // RecoverDropped reports whether TakeDropped completed before a crash. It removes an incomplete snapshot.
-func (s *Catalog) RecoverDropped(t Table, at time.Time) (complete bool, err error) {
+func (s *Catalog) RecoverDropped(t Table, format string, at time.Time) (complete bool, err error) {
 	s.lock(shared)
 	defer s.unlock(shared)
-	tag := fmt.Sprintf(droppedTag, at.UnixMilli(), t.Def.Name)
+	tag := fmt.Sprintf(format, at.UnixMilli(), t.Def.Name)
 	if !s.exists(t, tag) {
 		return false, nil
 	}

@@ -158,16 +158,26 @@ func (e *Events) MetadataChanged(before, after *meta.State) {
 		for _, text := range schemaChanges(before, after) {
 			record(report.SchemaEvent, "%s", text)
 		}
-		return // a truncation that comes with a schema change is only a precaution
+		for _, name := range truncatedTables(before, after) {
+			record(report.SchemaEvent, "Table %s was truncated", name)
+		}
 	}
-	for _, t := range after.Truncations {
-		if t.Epoch != after.Epoch {
+}
+
+// truncatedTables returns the names of the tables that have a new generation.
+func truncatedTables(before, after *meta.State) (names []string) {
+	for name, ks := range after.Schema.Keyspaces {
+		if ks == before.Schema.Keyspaces[name] {
 			continue
 		}
-		if table := after.Schema.Table(t.Table); table != nil {
-			record(report.SchemaEvent, "Table %s was truncated", table.QualifiedName())
+		for _, t := range ks.Tables {
+			if old := before.Schema.Current(t.FirstID()); old != nil && old.ID != t.ID {
+				names = append(names, t.QualifiedName())
+			}
 		}
 	}
+	slices.Sort(names)
+	return names
 }
 
 // memberChange describes how n differs from its entry in an earlier state. It returns "" if nothing of interest does.

@@ -92,7 +92,7 @@ func (a *Admin) stageChanges(s *meta.State, r report.LoadStageRequest) (out []me
 		}
 	case report.StageTruncate:
 		for _, t := range copies {
-			out = append(out, meta.Truncate{Table: t.ID, Millis: now})
+			out = append(out, meta.Truncate{Table: t.FirstID(), Millis: now})
 		}
 	case report.StagePublish:
 		for i, t := range copies {
@@ -118,7 +118,7 @@ func withIDs(s *meta.State, tables []*schema.Table, id func(i int) schema.TableI
 			at, out = len(out), append(out, &ks)
 		}
 		t := *live
-		t.ID = id(i)
+		t.SetID(id(i))
 		out[at].Tables[t.Name] = t.Finish()
 	}
 	return out

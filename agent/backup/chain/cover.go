@@ -361,10 +361,10 @@ func (c *Catalog) Drops(ctx context.Context) (out []Drop, err error) {
 		if before != nil {
 			exists := map[schema.TableID]bool{}
 			for _, t := range l.Tables {
-				exists[t.ID] = true
+				exists[cmp.Or(t.FirstID, t.ID)] = true
 			}
 			for _, t := range before.Tables {
-				if !exists[t.ID] {
+				if !exists[cmp.Or(t.FirstID, t.ID)] {
 					out = append(out, Drop{t.Table, s.start, s.content})
 				}
 			}

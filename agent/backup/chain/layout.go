@@ -72,8 +72,9 @@ type replicaRange struct {
 
 type layoutTable struct {
 	Table
-	Placement uint16     // index into layout.Placements
-	Truncated meta.Epoch // of its last TRUNCATE, or 0
+	Placement uint16         // index into layout.Placements
+	Truncated meta.Epoch     // of its meta.Truncation, or 0
+	FirstID   schema.TableID `cbor:",omitzero"` // zero in the table's first generation
 	// Filled is set if the table already had rows when it appeared in the schema, because a restore published it.
 	Filled bool
 }
@@ -118,6 +119,7 @@ func layoutOf(s *meta.State, settings Settings) *layout {
 			Table:     Table{t.ID, t.Keyspace, t.Name},
 			Placement: uint16(i),
 			Truncated: s.TruncatedAt(t.ID),
+			FirstID:   t.TruncatedFrom,
 			Filled:    t.Published,
 		})
 	}

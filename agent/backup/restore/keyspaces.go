@@ -127,7 +127,7 @@ func (q *request) renamed(from *schema.Keyspace, m mask) *schema.Keyspace {
 		Tables: map[string]*schema.Table{}, Types: map[string]*types.Type{}, Notes: map[string]schema.Note{}}
 	for _, def := range from.Tables {
 		t := to.table(def)
-		t.ID = m.apply(def.ID)
+		t.SetID(m.apply(def.ID))
 		_, t.Name = q.target(from.Name, def.Name)
 		if def.View != nil {
 			view := *def.View

@@ -205,7 +205,7 @@ func omitReusedNames(in *meta.RoleImport, live *meta.Roles, backup, after *schem
 	for _, ks := range backup.Sorted() {
 		for _, t := range ks.Tables {
 			now := after.Find(ks.Name, t.Name)
-			same := now != nil && (now.ID == t.ID || now.ID == m.apply(t.ID))
+			same := now != nil && (now.PublicID() == t.PublicID() || now.FirstID() == m.apply(t.ID))
 			reused[meta.TableResource(ks.Name, t.Name)] = !same && !meta.IsSystemKeyspace(ks.Name)
 		}
 	}

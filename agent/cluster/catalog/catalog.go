@@ -2,12 +2,14 @@
 //
 // The newest metadata from agent/cluster/metalog can name tables that the store does not have yet. Statements, client
 // events and system tables therefore read the metadata from Published, which lags slightly behind. A version of the
-// metadata is published only after the store has adopted its schema and has carried out its truncations.
+// metadata is published only after the store has adopted its schema. That waits for no request and for no other
+// node.
 package catalog
 
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"sync/atomic"
@@ -15,7 +17,6 @@ import (
 
 	"helenus"
 	"helenus/agent/cluster/metalog"
-	"helenus/agent/replica"
 	"helenus/internal/assert"
 	"helenus/internal/checked"
 	"helenus/internal/lock"
@@ -27,15 +28,13 @@ import (
 
 // Options configure a Catalog.
 type Options struct {
-	Published       *Published
-	Cluster         *metalog.Log
-	Store           *store.Store
-	Replica         *replica.Replica
-	TruncateTimeout func() time.Duration
-	Now             func() time.Time
-	FS              vfs.FS
-	File            string // stores the epoch of the last truncation carried out
-	Log             *slog.Logger
+	Published *Published
+	Cluster   *metalog.Log
+	Store     *store.Store
+	Now       func() time.Time
+	FS        vfs.FS
+	File      string // stores the epoch of the last meta.Truncation carried out
+	Log       *slog.Logger
 }
 
 // SpaceChecker rejects a change of replication whose data would not fit on the new replicas.
@@ -57,6 +56,7 @@ type Catalog struct {
 	failure   atomic.Pointer[error]
 	space     SpaceChecker
 	observers []Observer
+	delayed   []DelayedWrites
 }
 
 // New returns a Catalog. Call Connect and then Recover before Commit, Apply or Run.
@@ -72,8 +72,10 @@ func (c *Catalog) State() *meta.State { return c.opts.Published.State() }
 func (c *Catalog) Changed() <-chan struct{} { return c.opts.Published.Changed() }
 
 // Connect adds the subsystems that commit changes themselves, and are therefore created after the Catalog.
-func (c *Catalog) Connect(space SpaceChecker, observers ...Observer) {
-	c.space, c.observers = space, observers
+func (c *Catalog) Connect(space SpaceChecker, delayed []DelayedWrites, observers ...Observer) {
+	c.space = space
+	c.delayed = delayed
+	c.observers = observers
 }
 
 func (c *Catalog) notify(s *meta.State) {
@@ -107,14 +109,10 @@ func (c *Catalog) Apply(state *meta.State) error {
 	assert.That(state.Epoch <= c.opts.Cluster.State().Epoch, "catalog: epoch %d is not in the log yet", state.Epoch)
 	c.applying.Lock()
 	defer c.applying.Unlock()
-	c.opts.Published.target.Store(state)
-	if c.State().Schema != state.Schema {
-		// Truncate before changing the schema. A table that was dropped and recreated with the same ID may have
-		// different columns now, and its old data must be removed while the store can still read it.
-		if err := c.truncate(state); err != nil {
-			return err
-		}
+	if err := c.checkNoneMissed(state); err != nil {
+		return err
 	}
+	c.opts.Published.target.Store(state)
 	if err := c.opts.Store.SetSchema(state.Schema, uint64(state.Epoch)); err != nil {
 		return err
 	}
@@ -129,13 +127,17 @@ func (c *Catalog) Apply(state *meta.State) error {
 // followRetry is the delay after a failed Apply.
 const followRetry = time.Second
 
-// Run applies the changes that other nodes commit, and retries failed ones, until ctx is done.
+// Run applies the changes that other nodes commit, and retries failed ones, until ctx is done. It may return
+// ErrRestart.
 func (c *Catalog) Run(ctx context.Context) error {
 	for {
 		changed := c.opts.Cluster.Changed()
 		var again <-chan time.Time
 		err := c.Apply(c.opts.Cluster.State())
 		c.failure.Store(&err)
+		if errors.Is(err, ErrRestart) {
+			return err
+		}
 		if err != nil {
 			c.opts.Log.Error("cannot apply the schema to the store; retrying", "error", err)
 			again = time.After(followRetry)
@@ -169,8 +171,7 @@ func (c *Catalog) CheckCurrent() error {
 		committed = unstored
 		failure = c.Failure()
 	}
-	canWait := applied.Roles == committed.Roles && applied.LastTruncation() == committed.LastTruncation()
-	if failure == nil || canWait {
+	if failure == nil || (applied.Roles == committed.Roles && !committed.TruncatedSince(applied)) {
 		return nil
 	}
 	return fmt.Errorf("serves no clients, because it cannot apply the cluster's metadata: %w", failure)

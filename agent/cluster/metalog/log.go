@@ -263,11 +263,11 @@ func (l *Log) publish(s *meta.State, h history) {
 // Commit has the voters commit a change, and returns a State that includes it. If the change has no effect, that is the
 // current State.
 //
-// If the change is invalid, the error is that of checkProposal or meta.Apply. If no quorum responds within
+// If the change is invalid, the error is that of meta.CheckProposal or meta.Apply. If no quorum responds within
 // Config.CommitTimeout, it is a *helenus.Error whose text says whether the change may still take effect. After any
 // other error the outcome is unknown.
 func (l *Log) Commit(ctx context.Context, c meta.Change) (*meta.State, error) {
-	if err := l.checkProposal(l.State(), c); err != nil {
+	if err := meta.CheckProposal(l.State(), c); err != nil {
 		return nil, err
 	}
 	change := meta.EncodeChange(nil, c)
@@ -287,14 +287,6 @@ func (l *Log) Commit(ctx context.Context, c meta.Change) (*meta.State, error) {
 	}
 	l.unlockWrites()
 	return l.commitThroughLeader(ctx, change)
-}
-
-// checkProposal returns an error for a change that this node must not propose to s, although meta.Apply may accept it.
-func (l *Log) checkProposal(s *meta.State, c meta.Change) error {
-	if err := meta.CheckProposal(s, c); err != nil {
-		return err
-	}
-	return s.CheckTruncation(c, l.cfg.Node.Level)
 }
 
 func (l *Log) random(b []byte) error {
@@ -355,7 +347,7 @@ func (l *Log) evaluate(p *proposal) (*meta.State, entry, error) {
 	// The proposer has checked an older State, and concurrent changes may add up.
 	c, err := meta.DecodeChange(p.Change)
 	if err == nil {
-		if err := l.checkProposal(pub.state, c); err != nil {
+		if err := meta.CheckProposal(pub.state, c); err != nil {
 			return nil, entry{}, err
 		}
 	}

@@ -70,7 +70,7 @@ type Log struct {
 	cluster         Cluster
 	opts            Options
 	finishedBatches finishedBatches
-	replayMutex     lock.Mutex    // held while a page of this node's batches is replayed, and during Truncated
+	replayMutex     lock.Mutex    // held while a page of this node's batches is replayed, and during Discard
 	handedOver      atomic.Uint64 // counts the calls of HandOver, to make their ids unique
 }
 

@@ -367,10 +367,8 @@ func (c *Log) removeBatch(id [16]byte, parts []storedPart) error {
 	return <-done
 }
 
-// Truncated removes the updates for a table that is being truncated from this node's batchlog, so that a replay cannot
-// resurrect them.
-func (c *Log) Truncated(ctx context.Context, table schema.TableID) error {
-	// Keep the mutex for all pages. A replay could otherwise take it after each, for up to the write timeout.
+// Discard removes the updates for a table from this node's batchlog. It implements catalog.DelayedWrites.
+func (c *Log) Discard(ctx context.Context, table schema.TableID) error {
 	if err := c.replayMutex.LockContext(ctx); err != nil {
 		return err
 	}

@@ -180,6 +180,9 @@ func (r *paxosRun) buildUpdate(op Write, f *roundSummary, micros int64) ([]byte,
 		return nil, helenus.Errorf(helenus.CodeServer, "lwt: a conditional write must change one partition, got %d: %v",
 			m.Len()+1, m.Err())
 	}
+	if id, _, err := row.PeekUpdate(update); err == nil && id != r.command.Table.ID { // see replan
+		update = row.AppendUpdateAs(nil, r.command.Table.ID, update)
+	}
 	return f.supersede(update, micros, r.command.Table, r.c.opts.Partitioner)
 }
 

@@ -70,14 +70,32 @@ func (r *paxosRun) isUnanimous() bool { return r.needsAll && r.state.Level >= me
 // hasMajority reports whether enough replicas voted yes in the last poll.
 func (r *paxosRun) hasMajority() bool { return r.received.reach(r.participants.need) }
 
-// waitForNewerState waits for newer metadata. It returns false if there is none in time.
-func (r *paxosRun) waitForNewerState() bool {
+// replan waits for newer metadata, with which the caller starts another round. If the table has been truncated, that
+// round is for its next generation.
+func (r *paxosRun) replan() error {
 	s := r.c.cluster.AwaitNewerState(r.state, r.end)
-	if s != nil {
-		r.state = s
-		r.trace.Event("Replanning the Paxos round: its replicas have changed")
+	if s == nil {
+		return r.errTimeout()
 	}
-	return s != nil
+	t, err := s.Successor(r.command.Table)
+	if err != nil {
+		return err
+	}
+	if t != r.command.Table {
+		// Nobody can find out any more whether an earlier proposal took effect. If it did, and a client has seen that,
+		// the statement must not take effect again.
+		if len(r.unsureBallots) > 0 {
+			return r.errUnknownOutcome()
+		}
+		r.command.Table = t
+		if r.written != nil {
+			r.written.Table = t
+		}
+		r.appliedBallot = paxos.Ballot{}
+	}
+	r.state = s
+	r.trace.Event("Replanning the Paxos round: its replicas have changed")
+	return nil
 }
 
 // prepareRequest returns a function that fills in the prepare request for a replica. b is zero for a read without a
@@ -144,8 +162,8 @@ func (r *paxosRun) prepare() (*roundSummary, error) {
 		case stale:
 			// The promises received so far are dropped with the old plan. A majority of the former replicas need not
 			// intersect a majority of the current ones.
-			if !r.waitForNewerState() {
-				return nil, r.errTimeout()
+			if err := r.replan(); err != nil {
+				return nil, err
 			}
 		case replica.ReasonOf(r.failure) == replica.ReasonReadSize && r.command.UndoSelectForRepair():
 		case refused == 0:
@@ -299,8 +317,10 @@ func (r *paxosRun) propose(f *roundSummary, update []byte, newest int64) (again 
 		// A sole replica applies a proposal at once and keeps no history of rounds, so a retry could not find out
 		// whether this one took effect.
 		return false, r.errUnknownOutcome()
-	case stale && !r.waitForNewerState():
-		return false, r.errTimeout()
+	case stale:
+		if err := r.replan(); err != nil {
+			return false, err
+		}
 	}
 	return true, r.backOff()
 }

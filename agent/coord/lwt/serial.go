@@ -128,9 +128,12 @@ func (r *paxosRun) readWithoutBallot() (*roundSummary, error) {
 				return nil, err
 			}
 			return f, nil
-		case stale && r.waitForNewerState():
+		case stale:
+			if err := r.replan(); err != nil {
+				return nil, err
+			}
 			continue
-		case stale || !time.Now().Before(r.end):
+		case !time.Now().Before(r.end):
 			return nil, r.errTimeout()
 		case !r.hasMajority():
 			return nil, r.errNoMajority()

@@ -127,7 +127,7 @@ func (s *Stream) Fetch(ctx context.Context, c Copy, begin, progress func(bytes i
 		case isGone(err) && c.Session == 0:
 			// The whole unit starts again, because a new session may have other SSTables. Mixing the two could keep a
 			// row and miss its tombstone, which the source has purged in between.
-			s.opts.Log.Info("stream restarts because its session has ended or the table was truncated", "table", f.name,
+			s.opts.Log.Info("stream restarts because its session has ended", "table", f.name,
 				"from", c.From)
 		default:
 			return fmt.Errorf("stream: copy %s from %s: %w", f.name, c.From, err)
@@ -166,7 +166,7 @@ func IsCorrupt(err error) bool {
 
 func isGone(err error) bool {
 	var e *wire.Error
-	return (errors.As(err, &e) && e.Code == codeGone) || errors.Is(err, store.ErrTruncated)
+	return errors.As(err, &e) && e.Code == codeGone
 }
 
 // unit fetches and ingests the first unit of f.left.
@@ -206,8 +206,7 @@ func (f *fetch) unit(ctx context.Context, c Copy) (err error) {
 
 // fill fetches the files of one unit into in, and returns the ranges that the source has left for later units.
 func (f *fetch) fill(ctx context.Context, in *store.Incoming, c Copy) (rest []token.Range, err error) {
-	// A truncation from now on makes Ingest reject the files. For earlier truncations, require an epoch at which the
-	// source has applied them too, so that it does not send truncated data.
+	// A source that has missed a meta.Truncation would send truncated rows.
 	epoch := max(c.Epoch, f.s.opts.Replica.LastTruncation())
 	response, err := f.ask(ctx, verbOpen, &openRequest{Epoch: epoch, Table: c.Table.ID, Ranges: f.left,
 		Operation: c.Operation, UnitBytes: cmp.Or(f.s.opts.UnitBytes, unitBytes), Flushed: f.flushed,

@@ -26,12 +26,11 @@ import (
 	"helenus/store/transfer"
 )
 
-// Replica orders streaming with requests and truncations. *replica.Replica implements it.
+// Replica orders streaming with requests. *replica.Replica implements it.
 type Replica interface {
 	// Confirm blocks until this node has applied an epoch and has finished all requests planned before it.
 	Confirm(ctx context.Context, e meta.Epoch) error
-	// LastTruncation returns the epoch of the last truncation that this node has carried out. Sources must have reached
-	// it too.
+	// LastTruncation returns the epoch of the last meta.Truncation that this node has carried out.
 	LastTruncation() meta.Epoch
 }
 

@@ -70,7 +70,7 @@ func (t *Tables) tables() (out []Record) {
 func tableRecord(t *schema.Table) Record {
 	o := &t.Options
 	rec := Record{
-		"keyspace_name": t.Keyspace, "table_name": t.Name, "id": [16]byte(t.ID), "flags": t.Flags(),
+		"keyspace_name": t.Keyspace, "table_name": t.Name, "id": [16]byte(t.PublicID()), "flags": t.Flags(),
 		"additional_write_policy": o.AdditionalWritePolicy, "bloom_filter_fp_chance": o.BloomFilterFPChance,
 		"caching": o.Caching, "comment": o.Comment, "compaction": o.Compaction, "compression": o.Compression,
 		"crc_check_chance": o.CRCCheckChance, "dclocal_read_repair_chance": 0.0, "read_repair_chance": 0.0,

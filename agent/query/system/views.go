@@ -24,7 +24,7 @@ func (t *Tables) views() (out []Record) {
 		delete(rec, "table_name")
 		delete(rec, "flags")
 		rec["view_name"] = view.Name
-		rec["base_table_id"] = [16]byte(base.ID)
+		rec["base_table_id"] = [16]byte(base.PublicID())
 		rec["base_table_name"] = base.Name
 		rec["include_all_columns"], rec["where_clause"] = view.View.AllColumns, view.View.WhereClause()
 		out = append(out, rec)

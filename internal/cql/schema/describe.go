@@ -92,7 +92,7 @@ func (t *Table) CreateStatement(internals bool) string {
 	b.WriteString("\n) WITH ")
 	var with []string
 	if internals {
-		with = append(with, "ID = "+t.ID.String())
+		with = append(with, "ID = "+t.PublicID().String())
 	}
 	if t.Compact != NotCompact {
 		with = append(with, "COMPACT STORAGE")

@@ -12,8 +12,8 @@ import (
 	"helenus/internal/cql/types"
 )
 
-// TableID identifies a table permanently. A table that is dropped and recreated gets a new ID, so that old SSTables and
-// commit log records cannot be applied to it.
+// TableID identifies one generation of a table. A table that is truncated, or dropped and recreated, gets a new ID, so
+// that old hints and commit log records cannot be applied to it.
 type TableID [16]byte
 
 // ColumnID identifies a column within its table. An ID is never given to a column with a different name. A column that
@@ -79,6 +79,10 @@ type Table struct {
 	ID       TableID
 	Keyspace string
 	Name     string
+	// TruncatedFrom is zero in the table's first generation, and ChosenID is zero unless CREATE had the property id.
+	// Read them through FirstID and PublicID.
+	TruncatedFrom TableID `cbor:",omitzero"`
+	ChosenID      TableID `cbor:",omitzero"`
 
 	// PartitionKey and Clustering are in key order; Statics and Regulars in
 	// storage order (see Column.Position).
@@ -169,7 +173,8 @@ type Schema struct {
 	Keyspaces map[string]*Keyspace
 	// Staged holds tables that a job is filling before they become live. They are stored, and Table finds them, but
 	// they are in none of Keyspaces. Each has its final name, which a live table may have too.
-	Staged map[string]*Keyspace
-	tables map[TableID]*Table
-	views  map[TableID][]*Table // by base table
+	Staged    map[string]*Keyspace
+	tables    map[TableID]*Table
+	views     map[TableID][]*Table // by base table
+	truncated map[TableID]*Table   // by FirstID
 }

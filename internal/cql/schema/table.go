@@ -186,7 +186,7 @@ func New(keyspaces map[string]*Keyspace) *Schema {
 	s := &Schema{Keyspaces: keyspaces, tables: make(map[TableID]*Table, count)}
 	for _, ks := range keyspaces {
 		for _, t := range ks.Tables {
-			s.tables[t.ID] = t
+			s.index(t)
 			if t.View != nil {
 				if s.views == nil {
 					s.views = make(map[TableID][]*Table)
@@ -232,7 +232,7 @@ func (s *Schema) stage(staged map[string]*Keyspace) *Schema {
 	s.Staged = staged
 	for _, ks := range staged {
 		for _, t := range ks.Tables {
-			s.tables[t.ID] = t
+			s.index(t)
 		}
 	}
 	return s

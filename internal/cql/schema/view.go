@@ -105,7 +105,7 @@ func (t *Table) CreateViewStatement(base *Table, internals bool) string {
 		t.keyText() + ")\n WITH ")
 	var with []string
 	if internals {
-		with = append(with, "ID = "+t.ID.String())
+		with = append(with, "ID = "+t.PublicID().String())
 	}
 	if len(t.Clustering) > 0 {
 		with = append(with, "CLUSTERING ORDER BY ("+t.orderText()+")")

@@ -10,6 +10,7 @@
 package ddl
 
 import (
+	"cmp"
 	"helenus"
 	"helenus/internal/cql/schema"
 	"helenus/internal/ring"
@@ -33,6 +34,26 @@ type Catalog struct {
 	Schema      *schema.Schema
 	Nodes       int            // the number of members
 	Datacenters map[string]int // the number of members in each datacenter, without those that are leaving
+	// ReusesIDs makes the property id set a table's ID, as below feature level 3, and not only its PublicID.
+	ReusesIDs bool
+}
+
+// identify gives a new table its IDs. chosen is the property id, or zero.
+func (s *Catalog) identify(t *schema.Table, generated, chosen schema.TableID) error {
+	public := cmp.Or(chosen, generated)
+	if s.ReusesIDs {
+		generated = public
+	}
+	for _, id := range []schema.TableID{public, generated} {
+		if id == (schema.TableID{}) || s.Schema.UsesID(id) {
+			return config("Table id %s is not free", id)
+		}
+	}
+	t.SetID(generated)
+	if public != generated {
+		t.ChosenID = public
+	}
+	return nil
 }
 
 // Apply returns the schema after a statement. It returns s.Schema itself if there is nothing to do, as with
@@ -58,7 +79,11 @@ func (s *Catalog) Warnings(statement Statement) []string {
 	return nil
 }
 
-func (s *Catalog) with(next *schema.Schema) *Catalog { return &Catalog{next, s.Nodes, s.Datacenters} }
+func (s *Catalog) with(next *schema.Schema) *Catalog {
+	c := *s
+	c.Schema = next
+	return &c
+}
 
 // withKeyspace returns the Catalog in which a keyspace is added or replaced.
 func (s *Catalog) withKeyspace(ks *schema.Keyspace) *Catalog { return s.with(s.Schema.With(ks)) }

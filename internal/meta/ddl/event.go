@@ -49,9 +49,7 @@ func Diff(old, now *schema.Schema) []Event {
 // diffIn lists the changed types and tables of a keyspace.
 func diffIn(name string, a, b *schema.Keyspace) []Event {
 	tables := diffOf(name, "TABLE", a.Tables, b.Tables, func(x, y *schema.Table) (same, other bool) {
-		// A statement without effect, such as setting an option to its current value, still allocates a new Table, so
-		// different pointers do not imply a change.
-		return x == y || reflect.DeepEqual(x, y), x.ID != y.ID
+		return differOnlyInGeneration(x, y), x.FirstID() != y.FirstID()
 	})
 	kinds := diffOf(name, "TYPE", a.Types, b.Types,
 		func(x, y *types.Type) (same, other bool) { return x.Equal(y), false })
@@ -68,6 +66,17 @@ func diffIn(name string, a, b *schema.Keyspace) []Event {
 		}
 	}
 	return inOrder(kinds, functions, aggregates, tables)
+}
+
+// differOnlyInGeneration reports whether two definitions of a table are the same to a driver.
+func differOnlyInGeneration(x, y *schema.Table) bool {
+	if x.ID != y.ID {
+		var none schema.TableID
+		x, y = x.Emptied(none, none), y.Emptied(none, none)
+	}
+	// A statement without effect, such as setting an option to its current value, still allocates a new Table, so
+	// different pointers do not imply a change.
+	return x == y || reflect.DeepEqual(x, y)
 }
 
 // nameFunction fills in an event about a function or aggregate. On entry e.Name is the signature; it is replaced by the

@@ -192,7 +192,6 @@ func (c CopyTable) apply(s *Catalog) (*Catalog, error) {
 	t := *source
 	t.Keyspace = c.Keyspace
 	t.Name = c.Name
-	t.ID = c.ID
 	t.Dropped = nil
 	t.Indexes = nil
 	t.Published = false
@@ -201,11 +200,8 @@ func (c CopyTable) apply(s *Catalog) (*Catalog, error) {
 		return nil, err
 	}
 	t.Options = options
-	if id != (schema.TableID{}) {
-		t.ID = id
-	}
-	if t.ID == (schema.TableID{}) || s.Schema.Table(t.ID) != nil {
-		return nil, config("Table id %s is not free", t.ID)
+	if err := s.identify(&t, c.ID, id); err != nil {
+		return nil, err
 	}
 	if from != ks {
 		for _, col := range source.AllColumns() {

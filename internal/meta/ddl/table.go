@@ -35,13 +35,10 @@ func (c CreateTable) apply(s *Catalog) (*Catalog, error) {
 		return nil, &helenus.Error{Code: helenus.CodeAlreadyExists, Keyspace: c.Keyspace, Table: c.Name,
 			Message: fmt.Sprintf(`Cannot add already existing table "%s" to keyspace "%s"`, c.Name, c.Keyspace)}
 	}
-	if id == (schema.TableID{}) {
-		id = c.ID
+	t := &schema.Table{Keyspace: c.Keyspace, Name: c.Name, Options: options}
+	if err := s.identify(t, c.ID, id); err != nil {
+		return nil, err
 	}
-	if id == (schema.TableID{}) || s.Schema.Table(id) != nil {
-		return nil, config("Table id %s is not free", id)
-	}
-	t := &schema.Table{ID: id, Keyspace: c.Keyspace, Name: c.Name, Options: options}
 	if err := c.columns(t, ks); err != nil {
 		return nil, err
 	}

@@ -37,7 +37,6 @@ type partition struct {
 
 // history is what is known about one fact.
 type history struct {
-	epoch   uint64 // of the metadata with which it was first written
 	written Moment // the last time
 	// applied is the first time since Ledger.forgotten that a replica took responsibility for the fact.
 	applied Moment
@@ -71,9 +70,8 @@ func (l *Ledger) Has(id schema.TableID) bool {
 	return l.tables[id] != nil
 }
 
-// Written records a client's encoded row.Update, whether or not it will reach a replica. epoch is that of the
-// coordinator's metadata.
-func (l *Ledger) Written(t *schema.Table, epoch uint64, update []byte) error {
+// Written records a client's encoded row.Update, whether or not it will reach a replica.
+func (l *Ledger) Written(t *schema.Table, update []byte) error {
 	var u row.Update
 	if err := u.ResetAt(update, t, 0); err != nil {
 		return err
@@ -85,7 +83,7 @@ func (l *Ledger) Written(t *schema.Table, epoch uint64, update []byte) error {
 	facts, err := split(t, &u, p.clusterings)
 	for _, f := range facts {
 		if p.facts[f] == nil {
-			p.facts[f] = &history{epoch: epoch}
+			p.facts[f] = &history{}
 		}
 		p.facts[f].written = l.now
 	}
@@ -119,7 +117,8 @@ func (l *Ledger) Applied(t *schema.Table, update []byte, kept bool) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.now++
-	if l.tables[t.ID] == nil { // the table has come with its data, from a backup or an earlier run
+	// A table that no client has written has come with its data, from a backup or an earlier run.
+	if l.tables[t.ID] == nil && t.ID == t.FirstID() {
 		if l.foreign == nil {
 			l.foreign = map[schema.TableID]bool{}
 		}
@@ -179,8 +178,6 @@ func (p *partition) checkWritten(facts []Fact) error {
 type Expectation struct {
 	// AppliedBefore excuses the facts that were applied at or after it.
 	AppliedBefore Moment
-	// TruncatedAt excuses the facts that were written with an earlier epoch.
-	TruncatedAt uint64
 	// Wanted selects the partitions.
 	Wanted func(key []byte) bool
 	// Now is the latest time that any clock has shown, and GCBefore returns the time before which a partition's
@@ -209,7 +206,7 @@ func (l *Ledger) Check(t *schema.Table, stored Data, e Expectation) error {
 			gcBefore: e.GCBefore([]byte(key))}
 		for f, h := range c.facts {
 			applied := l.forgotten < h.applied && h.applied < e.AppliedBefore
-			if applied && h.epoch >= e.TruncatedAt && !f.isDropped(t) {
+			if applied && !f.isDropped(t) {
 				c.required = append(c.required, f)
 			}
 		}

@@ -52,7 +52,7 @@ func TestLedger(t *testing.T) {
 			for line := range strings.Lines(c.written) {
 				update, err := row.AppendUpdate(nil, table, parsePartition(t, table, line))
 				if err == nil {
-					err = l.Written(table, 1, update)
+					err = l.Written(table, update)
 				}
 				if err == nil {
 					err = l.Applied(table, update, true)

@@ -24,7 +24,7 @@ func (l *incarnation) ClientWrite(s *meta.State, mutation []byte) {
 	for _, update := range updates {
 		id, _, _ := row.PeekUpdate(update) // Written reports a malformed update
 		if t := s.Schema.Table(id); isModeled(t) {
-			err = errors.Join(err, l.node.sim.Ledger.Written(t, uint64(s.Epoch), update))
+			err = errors.Join(err, l.node.sim.Ledger.Written(t, update))
 		}
 	}
 	if err != nil {

@@ -104,7 +104,6 @@ func (r *testCluster) checkStored(s *meta.State, began plain.Moment, nodes []*No
 		}
 		if err := r.Ledger.Check(t, stored[t.ID], plain.Expectation{
 			AppliedBefore: began,
-			TruncatedAt:   uint64(s.TruncatedAt(t.ID)),
 			Wanted:        replicatedBy(s, t, members...),
 			Now:           now,
 			GCBefore:      func(key []byte) int64 { return max(gcBefore.At(s.Partitioner.Token(key)), purgedBefore) },

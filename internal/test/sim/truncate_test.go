@@ -170,8 +170,8 @@ func (r *testCluster) start(name string, n *Node, text string, done func(result 
 	})
 }
 
-// TestConditionalInsertsDuringTruncate stops all nodes after they have removed the rows, but before they publish the
-// epoch of the TRUNCATE. Whoever inserts the lock row has seen the empty table, so there must be exactly one winner.
+// TestConditionalInsertsDuringTruncate stops all nodes in the middle of a TRUNCATE, before they publish its
+// epoch. Whoever inserts the lock row has seen the empty table, so there must be exactly one winner.
 func TestConditionalInsertsDuringTruncate(t *testing.T) {
 	inHinting(t, nil, func(h *hinting) {
 		const insert = "INSERT INTO ks.h (k, v) VALUES ('lock', 'mine') IF NOT EXISTS"
@@ -183,7 +183,7 @@ func TestConditionalInsertsDuringTruncate(t *testing.T) {
 		}
 		h.must(h.coordinator, helenus.All, insert)
 		for _, n := range h.nodes {
-			n.Hold("metadata/truncated")
+			n.Hold("dropping-")
 		}
 		h.start("truncater", h.coordinator, "TRUNCATE ks.h", func(_ string, err error) {
 			if err != nil {

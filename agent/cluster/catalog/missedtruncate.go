@@ -8,16 +8,29 @@ import (
 	"slices"
 	"strings"
 
+	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/vfs"
 	"helenus/store"
 )
 
+// Releases before 0.5.0 truncated a table in place; see meta.Truncation. This file carries out those truncations that a
+// node had missed, or not finished, when it was upgraded. It does so only while no request can reach the table, and so
+// needs no order between the two. A node that learns of one while it serves the table starts again.
+
 var truncationsEnvelope = vfs.Envelope{Kind: "truncated", Version: 1, MaxBytes: 1 << 10}
 
-// Recover carries out the truncations that are in this node's metadata but were not finished before it stopped. Each
-// node carries out each truncation once, in metadata order, before it publishes the State of that epoch.
-// The observers then learn of the State with which the node starts.
+// ErrRestart ends Run if the node must be stopped and created again. Call PrepareRestart in between.
+var ErrRestart = errors.New("this node has missed a TRUNCATE from before its upgrade, and restarts to carry it out")
+
+// DelayedWrites holds mutations that will be delivered later, as hints and logged batches do.
+type DelayedWrites interface {
+	// Discard durably removes the updates of a table.
+	Discard(ctx context.Context, id schema.TableID) error
+}
+
+// Recover carries out the truncations that are in this node's metadata but were not finished before it stopped. The
+// observers then learn of the State with which the node starts.
 func (c *Catalog) Recover() error {
 	if err := c.recoverTruncations(); err != nil {
 		return err
@@ -89,29 +102,64 @@ func (c *Catalog) saveTruncated(e meta.Epoch) error {
 	return nil
 }
 
-// applyTruncations carries out the new truncations in state and records that durably.
+// missedTables returns the tables with a truncation in state that this node has not carried out.
+func (c *Catalog) missedTables(state *meta.State) (ids []schema.TableID) {
+	for _, t := range state.Truncations {
+		if t.Epoch > c.truncated {
+			ids = append(ids, t.Table)
+		}
+	}
+	return ids
+}
+
+// checkNoneMissed returns ErrRestart if state truncates a table that requests can reach.
+func (c *Catalog) checkNoneMissed(state *meta.State) error {
+	isPublished := func(id schema.TableID) bool { return c.State().Schema.Table(id) != nil }
+	if slices.ContainsFunc(c.missedTables(state), isPublished) {
+		return ErrRestart
+	}
+	return nil
+}
+
+// PrepareRestart removes the rows of the tables whose truncation this node has missed. The node must have stopped
+// serving. The next start does that too, but uses the new schema. If CREATE ... WITH id has given the ID to a table with
+// other columns, it could not replay the old rows.
+func (c *Catalog) PrepareRestart() error {
+	c.applying.Lock()
+	defer c.applying.Unlock()
+	for _, id := range c.missedTables(c.opts.Cluster.State()) {
+		if err := c.opts.Store.Truncate(context.Background(), id); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// applyTruncations carries out the missed truncations in state, and records that durably. It is idempotent.
 func (c *Catalog) applyTruncations(state *meta.State) error {
 	if state.LastTruncation() <= c.truncated {
 		return nil
 	}
-	if err := c.truncate(state); err != nil {
-		return err
+	ctx := context.Background()
+	for _, id := range c.missedTables(state) {
+		err := c.truncate(ctx, id)
+		if err != nil && c.scrubBatchlog(ctx) {
+			err = c.truncate(ctx, id)
+		}
+		if err != nil {
+			return err
+		}
 	}
 	return c.saveTruncated(state.LastTruncation())
 }
 
-// truncate removes the data of all tables that were truncated after c.truncated. It is idempotent.
-func (c *Catalog) truncate(state *meta.State) error {
-	if state.LastTruncation() <= c.truncated {
-		return nil
+func (c *Catalog) truncate(ctx context.Context, id schema.TableID) error {
+	for _, writes := range c.delayed {
+		if err := writes.Discard(ctx, id); err != nil {
+			return err
+		}
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), c.opts.TruncateTimeout())
-	defer cancel()
-	err := c.opts.Replica.Truncate(ctx, state, c.truncated)
-	if err != nil && c.scrubBatchlog(ctx) {
-		err = c.opts.Replica.Truncate(ctx, state, c.truncated)
-	}
-	return err
+	return c.opts.Store.Truncate(ctx, id)
 }
 
 // scrubBatchlog scrubs system.batches if it is corrupt, and reports whether it has. A truncation must read all batches,

@@ -1,0 +1,79 @@
+package replica
+
+import (
+	"cmp"
+
+	"helenus/internal/cql/schema"
+	"helenus/internal/meta"
+	"helenus/store/row"
+)
+
+// A request that names a dropped or truncated table is stale: its sender has older metadata. With the newer metadata the
+// sender drops the update, or sends it to the table's next generation. The store rejects such a request too, and ReasonOf
+// gives that the same meaning, because the store learns of the change first. See docs/design/truncate.md.
+
+// checkTable returns an error if a request names a table that has been retired.
+func checkTable(s *meta.State, planned meta.Epoch, id schema.TableID) error {
+	if planned < s.Epoch && s.Retired(id, planned) {
+		return Failed(ReasonStale, "table %s was dropped or truncated after epoch %d, in which the request was planned",
+			id, planned)
+	}
+	return nil
+}
+
+// checkTables is checkTable for a mutation. It covers the tables of a batch that the mutation adds to the batchlog: its
+// client may have sent the batch after the TRUNCATE, and a replay would apply only a part of it.
+func checkTables(s *meta.State, planned meta.Epoch, mutation []byte) (err error) {
+	if planned >= s.Epoch {
+		return nil
+	}
+	check := func(id schema.TableID, _ []byte) { err = cmp.Or(err, checkTable(s, planned, id)) }
+	eachBatchedPartition(s, mutation, check)
+	// The mutation's own tables are left to the store, which applies the updates for the others; see SkipDropped. It
+	// knows nothing of a meta.Truncation, though.
+	if planned < s.LastTruncation() {
+		eachPartition(mutation, check)
+	}
+	return err
+}
+
+// Undecodable returns the error for a command that s cannot decode. If the command was planned earlier, its table may
+// have been retired since, and the coordinator finds out with the newer metadata.
+func Undecodable(s *meta.State, planned meta.Epoch, cause error) error {
+	reason := ReasonSchema
+	if planned < s.Epoch {
+		reason = ReasonStale
+	}
+	return Failed(reason, "%s (at epoch %d)", cause.Error(), s.Epoch)
+}
+
+// LastTruncation returns the epoch of the last meta.Truncation that this node has carried out, or 0.
+func (r *Replica) LastTruncation() meta.Epoch {
+	if r.opts.States == nil {
+		return 0
+	}
+	return r.opts.States.State().LastTruncation()
+}
+
+// eachBatchedPartition visits the partitions of the batches that a mutation adds to system.batches. It skips malformed
+// updates, which the store reports.
+func eachBatchedPartition(s *meta.State, mutation []byte, visit func(id schema.TableID, key []byte)) {
+	t := s.Schema.Find("system", "batches")
+	m := row.ReadMutation(mutation)
+	for update, ok := m.Next(); ok && t != nil; update, ok = m.Next() {
+		var u row.Update
+		if id, _, err := row.PeekUpdate(update); err != nil || id != t.ID || u.Reset(update, t, s.Partitioner) != nil {
+			continue
+		}
+		for un, err := u.Next(); un != nil && err == nil; un, err = u.Next() {
+			if un.Row == nil {
+				continue
+			}
+			for _, cell := range un.Row.Cells {
+				if int(cell.Column) == t.Column("mutations").Position {
+					eachPartition(cell.Value, visit)
+				}
+			}
+		}
+	}
+}

@@ -1,0 +1,199 @@
+package store
+
+import (
+	"context"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"helenus/internal/checked"
+	"helenus/internal/codec"
+	"helenus/internal/cql/schema"
+	"helenus/internal/lock"
+	"helenus/store/sstable"
+)
+
+// To the store, a TRUNCATE drops one table and creates another; see schema.Table.FirstID. Both use the same directories,
+// because operators copy files into those after a TRUNCATE. Neither waits for the other: each has its own manifest, which
+// says which SSTables are its own, and they draw the names of new ones from one sequence.
+
+// tableDirectory is the state that the tables in one set of directories share.
+type tableDirectory struct {
+	name     string        // the path below a data directory
+	sequence atomic.Uint64 // the number of the newest SSTable
+
+	// mu is held while the directories are created or removed. It guards the fields below.
+	mu      lock.Mutex
+	hadDrop bool // a table has been removed; SSTables that are still being read remain, with their transaction log
+	users   int  // the tables that are open and not being removed
+	// manifests has those of the open tables, and the stored ones of tables that the schema does not have.
+	manifests map[schema.TableID]*manifest
+}
+
+// tableDirectories holds a tableDirectory for each name that was used since the store was opened. None is removed,
+// because a stream or a backup may still hold SSTables of a dropped table, and deletes them by name when it ends.
+type tableDirectories struct {
+	mu     checked.Mutex
+	byName map[string]*tableDirectory
+}
+
+func (all *tableDirectories) of(def *schema.Table) *tableDirectory {
+	return all.named(tableDir(def.Keyspace, def))
+}
+
+func (all *tableDirectories) named(name string) *tableDirectory {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if all.byName == nil {
+		all.byName = map[string]*tableDirectory{}
+	}
+	if all.byName[name] == nil {
+		all.byName[name] = &tableDirectory{name: name, manifests: map[schema.TableID]*manifest{}}
+	}
+	return all.byName[name]
+}
+
+// skipSequence keeps new SSTables from using the numbers up to n.
+func (d *tableDirectory) skipSequence(n uint64) {
+	for old := d.sequence.Load(); old < n && !d.sequence.CompareAndSwap(old, n); {
+		old = d.sequence.Load()
+	}
+}
+
+// others returns the manifests of the other tables in the directories.
+func (d *tableDirectory) others(self schema.TableID) map[schema.TableID]manifestFile {
+	d.mu.Lock()
+	manifests := maps.Clone(d.manifests)
+	d.mu.Unlock()
+	files := map[schema.TableID]manifestFile{}
+	for id, m := range manifests {
+		if id != self {
+			files[id], _ = m.current()
+		}
+	}
+	return files
+}
+
+// listedIn returns a function that reports whether one of some manifests lists an SSTable.
+func listedIn(files map[schema.TableID]manifestFile) func(sstable.Descriptor) bool {
+	return func(d sstable.Descriptor) bool {
+		for _, file := range files {
+			if _, ok := file.SSTables[d.String()]; ok {
+				return true
+			}
+		}
+		return false
+	}
+}
+
+// enterDirectory creates the table's directories, and keeps a dropped table from removing them. It reports whether
+// another table has used them since the store was opened.
+func (t *table) enterDirectory() (shared bool, err error) {
+	d, fsys := t.directory, t.store.opts.FS
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.users++
+	t.inDirectory = true
+	d.manifests[t.id] = &t.manifest
+	for _, dir := range t.dirs {
+		if t.isStaged() {
+			_, err := fsys.Stat(dir)
+			t.createdDir = t.createdDir || err != nil
+		}
+		if err := fsys.MkdirAll(dir); err != nil {
+			return false, err
+		}
+	}
+	return d.users > 1 || d.hadDrop, nil
+}
+
+// leaveDirectory undoes enterDirectory. A manifest that is still stored keeps its SSTables from other tables.
+func (t *table) leaveDirectory() {
+	_, stored := t.manifest.current()
+	d := t.directory
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if !t.inDirectory {
+		return
+	}
+	t.inDirectory = false
+	d.users--
+	d.hadDrop = d.hadDrop || t.dropped.Load()
+	if !stored {
+		delete(d.manifests, t.id)
+	}
+}
+
+// findRetiredManifests reads the manifests of the tables that the schema does not have. It runs before any table is
+// opened, so that none takes their SSTables for its own, or for leftovers.
+func (s *Store) findRetiredManifests(sch *schema.Schema) error {
+	names, err := s.opts.FS.List(s.opts.manifestsDir())
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("store: find the lists of SSTables: %w", err)
+	}
+	for _, name := range names {
+		var id schema.TableID
+		decoded, err := hex.DecodeString(name)
+		if err != nil || copy(id[:], decoded) != len(id) || sch.Table(id) != nil {
+			continue
+		}
+		m := &manifest{stored: true}
+		body, err := manifestEnvelope.Read(s.opts.FS, s.opts.manifestsDir()+"/"+name)
+		if err == nil {
+			err = codec.DecodeExact(body, &m.file)
+		}
+		if err != nil {
+			s.opts.Log.Warn("cannot read the list of SSTables of a dropped or truncated table, keeping its SSTables",
+				"file", s.opts.manifestsDir()+"/"+name, "error", err)
+			continue
+		}
+		d := s.tableDirectories.named(m.file.Directory)
+		d.manifests[id] = m
+		d.skipSequence(m.file.Sequence)
+	}
+	return nil
+}
+
+// openTruncated is like openDropped, for the earlier generations that no dropRecord names. The node has then stopped
+// after it stored the TRUNCATE in its metadata, and before the store learned of it.
+func (d *pendingDrops) openTruncated(set *tableSet) *dropRecord {
+	n := &dropRecord{from: set.schema, at: map[schema.TableID]time.Time{}, resumed: true}
+	for _, current := range storedTables(set.schema) {
+		others := d.store.tableDirectories.of(current).others(current.ID)
+		for _, id := range slices.SortedFunc(maps.Keys(others), compareIDs) {
+			// A generation that is newer than the schema has the live rows. It is the metadata that is out of date.
+			isEarlier := others[id].FirstID == current.FirstID() && others[id].Epoch < set.epoch
+			if !isEarlier || set.byID[id] != nil {
+				continue
+			}
+			t, err := openTable(d.store, current.InGeneration(id))
+			if err != nil {
+				d.store.opts.Log.Warn("cannot open the SSTables of a truncated table, keeping them", "error", err)
+				continue
+			}
+			set.byID[id] = t
+			set.sorted = append(set.sorted, t)
+			n.tables = append(n.tables, t)
+			n.at[id] = d.store.opts.removedAt(id, d.store.opts.Now())
+		}
+	}
+	return n
+}
+
+func compareIDs(a, b schema.TableID) int { return slices.Compare(a[:], b[:]) }
+
+// inherit gives the next generation of a table the settings that operators have made for old.
+func (t *table) inherit(old *table) {
+	t.backgroundOff.Store(old.backgroundOff.Load())
+	t.thresholds.Store(old.thresholds.Load())
+	t.enabledDespite.Store(old.enabledDespite.Load())
+}
+
+// AwaitDrops waits until the tables that have been dropped or truncated so far have their automatic snapshots, and their
+// SSTables are removed. Only an SSTable that is still being read remains.
+func (s *Store) AwaitDrops(ctx context.Context) error { return s.drops.awaitAll(ctx) }

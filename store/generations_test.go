@@ -1,0 +1,224 @@
+package store
+
+import (
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"helenus/internal/cql/schema"
+	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
+	"helenus/store/commitlog"
+	"helenus/store/snapshot"
+	"helenus/store/transfer"
+)
+
+func withAutoSnapshot(o *Options) {
+	o.AutoSnapshot = true
+	o.ManualCompaction = true
+	o.MemtableBytes = 64 << 20
+}
+
+// openFilled opens a store whose table has the flushed row 1 and the unflushed row 2. It also returns the table's next
+// generation.
+func openFilled(t *testing.T, fsys vfs.FS, change func(*Options)) (s *Store, old, next *schema.Table) {
+	s, old = openTiny(t, fsys, change)
+	must(t, put(t, s, old, 1, 1))
+	must(t, s.Flush(t.Context(), old.ID))
+	must(t, put(t, s, old, 2, 2))
+	return s, old, old.Emptied(schema.TableID{0xEE}, schema.TableID{})
+}
+
+func reopen(t *testing.T, disk vfs.FS, def *schema.Table, epoch uint64) *Store {
+	t.Helper()
+	o := tiny(disk, commitlog.Group, rand.New(rand.NewPCG(2, 2)))
+	withAutoSnapshot(&o)
+	s, err := Open(o, schemaOf(def), epoch)
+	must(t, err)
+	must(t, s.AwaitDrops(t.Context()))
+	return s
+}
+
+func checkRows(t *testing.T, s *Store, def *schema.Table, when string, want ...string) {
+	t.Helper()
+	if got := fmt.Sprint(values(t, s, def)); !slices.Contains(want, got) {
+		t.Fatalf("%s: the table has %s, want one of %v", when, got, want)
+	}
+}
+
+// checkSnapshotted checks that the old generation is in one snapshot and nowhere else. It loads that into the table.
+func checkSnapshotted(t *testing.T, s *Store, def *schema.Table, when string) {
+	t.Helper()
+	all, err := s.Snapshots.List()
+	must(t, err)
+	unknown, err := s.table(def.ID).unknownSSTables(t.Context())
+	must(t, err)
+	others := s.table(def.ID).directory.others(def.ID)
+	if len(all) != 1 || !strings.HasPrefix(all[0].Tag, "truncated-") || len(unknown)+len(others) > 0 {
+		t.Fatalf("%s: snapshots %v, other SSTables %v, other manifests %v", when, all, unknown, others)
+	}
+	must(t, s.Import(t.Context(), def.ID, all[0].Dirs, transfer.ImportOptions{}))
+	if got := values(t, s, def); got["1"] != "1" || got["2"] != "2" {
+		t.Fatalf("%s: with its snapshot, the table has %v", when, got)
+	}
+}
+
+// TestCrashDuringTruncate crashes at every step from the moment when the metadata has the TRUNCATE, while the next
+// generation is written and flushed.
+func TestCrashDuringTruncate(t *testing.T) {
+	type image struct {
+		disk   *vfstest.Mem
+		hasRow bool
+	}
+	mem, r := vfstest.NewMem(), rand.New(rand.NewPCG(1, 1))
+	var mu sync.Mutex
+	var images []image
+	var truncating, acknowledged atomic.Bool
+	record := func(vfstest.Op) {
+		mu.Lock()
+		defer mu.Unlock()
+		if truncating.Load() {
+			hasRow := acknowledged.Load()
+			images = append(images, image{mem.Crash(r), hasRow}, image{mem.Kill(), hasRow})
+		}
+	}
+	s, _, next := openFilled(t, vfstest.NewTraced(mem, nil, record), withAutoSnapshot)
+	truncating.Store(true)
+	record(vfstest.Op{})
+	must(t, s.SetSchema(schemaOf(next), 2))
+	must(t, put(t, s, next, 3, 3))
+	acknowledged.Store(true)
+	must(t, s.Flush(t.Context(), next.ID))
+	must(t, s.Close())
+	for i, image := range images {
+		when := fmt.Sprint("crash ", i)
+		s := reopen(t, image.disk, next, 2)
+		must(t, checkNothingLost(s))
+		if image.hasRow {
+			checkRows(t, s, next, when, "map[3:3]")
+		} else {
+			checkRows(t, s, next, when, "map[3:3]", "map[]")
+		}
+		checkSnapshotted(t, s, next, when)
+		must(t, s.Close())
+	}
+}
+
+// TestFullDiskDuringTruncate lets the disk be full from every step on, until the node restarts.
+func TestFullDiskDuringTruncate(t *testing.T) {
+	for step, filled := int64(0), true; filled; step++ {
+		var left atomic.Int64
+		left.Store(1 << 62)
+		mem := vfstest.NewMem()
+		disk := vfstest.NewFaulty(mem, func(op vfstest.Op) (fault vfstest.Fault) {
+			needsSpace := op.Kind == vfstest.OpCreate || op.Kind == vfstest.OpWrite || op.Kind == vfstest.OpLink
+			if needsSpace && strings.HasPrefix(op.Name, "data/") && left.Add(-1) < 0 {
+				fault.Err = syscall.ENOSPC
+			}
+			return fault
+		})
+		s, old, next := openFilled(t, disk, withAutoSnapshot)
+		when := fmt.Sprint("step ", step)
+		left.Store(step)
+		want := "map[]"
+		if s.SetSchema(schemaOf(next), 2) != nil {
+			checkRows(t, s, old, when, "map[1:1 2:2]")
+		} else if put(t, s, next, 3, 3) == nil {
+			want = "map[3:3]"
+		}
+		must(t, s.AwaitDrops(t.Context()))
+		filled = left.Load() < 0
+		_ = s.Close() // the disk may be full
+		s = reopen(t, mem.Kill(), next, 2)
+		must(t, checkNothingLost(s))
+		checkRows(t, s, next, when, want)
+		if n := len(s.table(next.ID).directory.others(next.ID)); n > 0 {
+			t.Fatalf("%s: the old generation remains", when)
+		}
+		must(t, s.Close())
+	}
+}
+
+// A TRUNCATE must not stall the metadata while a large memtable is flushed for the snapshot.
+func TestNextGenerationDoesNotWaitForOldOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		release := make(chan struct{})
+		disk := vfstest.NewFaulty(vfstest.NewMem(), func(op vfstest.Op) (fault vfstest.Fault) {
+			if op.Mutates() && strings.Contains(op.Name, "/"+snapshot.DirName) {
+				<-release
+			}
+			return fault
+		})
+		s, old, next := openFilled(t, disk, func(o *Options) {
+			withAutoSnapshot(o)
+			o.Now = time.Now
+		})
+		s.Compactor.SetEnabled(old.ID, false)
+		must(t, s.SetSchema(schemaOf(next), 2))
+		synctest.Wait()
+		must(t, put(t, s, next, 3, 3))
+		must(t, s.Flush(t.Context(), next.ID))
+		checkRows(t, s, next, "during the snapshot", "map[3:3]")
+		if err := put(t, s, old, 4, 4); !IsDropped(err) || s.Compactor.Enabled(next.ID) {
+			t.Errorf("a write to the old generation: %v; compactions are enabled: %t", err,
+				s.Compactor.Enabled(next.ID))
+		}
+		close(release)
+		checkSnapshotted(t, s, next, "afterwards")
+		must(t, s.Close())
+	})
+}
+
+// A file that was never loaded has rows from before the TRUNCATE too.
+func TestNextGenerationAdoptsNoSSTables(t *testing.T) {
+	mem := vfstest.NewMem()
+	s, old, next := openFilled(t, mem, withAutoSnapshot)
+	dir := tableDir("data/ks", old)
+	for _, name := range everyFile(t, mem, dir) {
+		must(t, mem.Link(name, strings.Replace(name, "-1-big", "-77-big", 1)))
+	}
+	must(t, s.SetSchema(schemaOf(next), 2))
+	checkRows(t, s, next, "after the TRUNCATE", "map[]")
+	must(t, s.Close())
+	s = reopen(t, mem, next, 2)
+	defer s.Close()
+	must(t, checkNothingLost(s))
+	checkRows(t, s, next, "after a restart", "map[]")
+}
+
+// Without the manifests, SSTables in the directory of a truncated table can be from before the TRUNCATE or after it.
+func TestSSTablesOfUnknownGenerationAreALoss(t *testing.T) {
+	mem := vfstest.NewMem()
+	s, _, next := openFilled(t, mem, withAutoSnapshot)
+	must(t, s.Close())
+	must(t, vfs.RemoveAll(mem, "data/"+manifestsName))
+	s = reopen(t, mem, next, 2)
+	defer s.Close()
+	if checkNothingLost(s) == nil || s.Tables()[0].Files != 0 {
+		t.Errorf("the table has %d SSTables, and the losses %v", s.Tables()[0].Files, s.Losses())
+	}
+}
+
+// A node whose metadata was rolled back must not take the live generation for a truncated one.
+func TestGenerationNewerThanSchemaIsKept(t *testing.T) {
+	mem := vfstest.NewMem()
+	s, old, next := openFilled(t, mem, func(o *Options) { o.Log = slog.New(slog.DiscardHandler) })
+	must(t, s.SetSchema(schemaOf(next), 2))
+	must(t, put(t, s, next, 3, 3))
+	must(t, s.Flush(t.Context(), next.ID))
+	must(t, s.Close())
+	s = reopen(t, mem, old, 1)
+	defer s.Close()
+	checkRows(t, s, old, "with the old metadata", "map[]")
+	must(t, s.SetSchema(schemaOf(next), 2))
+	must(t, s.AwaitDrops(t.Context()))
+	checkRows(t, s, next, "with the new metadata", "map[3:3]")
+}
