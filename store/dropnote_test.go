@@ -52,11 +52,8 @@ func TestCrashAfterDrop(t *testing.T) {
 		if len(all) != 1 || len(left) > 0 || len(s.Tables()) > 0 {
 			t.Fatalf("crash %d: snapshots %v, %d tables, and left are %v", i, all, len(s.Tables()), left)
 		}
-		dir := tableDir("data/ks", def)
-		for _, name := range everyFile(t, m, dir+"/"+snapshot.DirName) {
-			must(t, m.Link(name, dir+name[strings.LastIndexByte(name, '/'):]))
-		}
 		must(t, s.SetSchema(schemaOf(def), 3))
+		importSnapshot(t, s, def, all[0])
 		if got := values(t, s, def); len(got) != 2 {
 			t.Errorf("crash %d: the snapshot has %v", i, got)
 		}

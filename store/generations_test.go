@@ -65,10 +65,22 @@ func checkSnapshotted(t *testing.T, s *Store, def *schema.Table, when string) {
 	if len(all) != 1 || !strings.HasPrefix(all[0].Tag, "truncated-") || len(unknown)+len(others) > 0 {
 		t.Fatalf("%s: snapshots %v, other SSTables %v, other manifests %v", when, all, unknown, others)
 	}
-	must(t, s.Import(t.Context(), def.ID, all[0].Dirs, transfer.ImportOptions{}))
+	importSnapshot(t, s, def, all[0])
 	if got := values(t, s, def); got["1"] != "1" || got["2"] != "2" {
 		t.Fatalf("%s: with its snapshot, the table has %v", when, got)
 	}
+}
+
+func importSnapshot(t *testing.T, s *Store, def *schema.Table, of snapshot.Info) {
+	t.Helper()
+	fsys := s.opts.FS
+	names, err := fsys.List(of.Dirs[0])
+	must(t, err)
+	must(t, fsys.MkdirAll("/copy"))
+	for _, name := range names {
+		must(t, fsys.Link(of.Dirs[0]+"/"+name, "/copy/"+name))
+	}
+	must(t, s.Import(t.Context(), def.ID, []string{"/copy"}, transfer.ImportOptions{}))
 }
 
 // TestCrashDuringTruncate crashes at every step from the moment when the metadata has the TRUNCATE, while the next

@@ -7,7 +7,6 @@ import (
 	"fmt"
 
 	"helenus/internal/cql/schema"
-	"helenus/internal/meta"
 	"helenus/internal/token"
 	"helenus/store"
 	"helenus/store/row"
@@ -19,7 +18,6 @@ import (
 // A decided round may have been applied on this node alone, and be merely accepted on the others. Its update is then in
 // none of the fetched rows, and this node would report the round as applied without having it.
 func (a *Acceptor) Reapply(ctx context.Context, table schema.TableID, ranges []token.Range) error {
-	planned := a.opts.States.State().Epoch
 	for _, r := range token.Normalize(ranges) {
 		var after []byte
 		for more := true; more; more = after != nil {
@@ -27,7 +25,7 @@ func (a *Acceptor) Reapply(ctx context.Context, table schema.TableID, ranges []t
 			for _, update := range updates {
 				err = cmp.Or(err, ctx.Err())
 				if err == nil {
-					err = a.applyToStore(planned, table, update)
+					err = a.applyToStore(update)
 				}
 			}
 			if err != nil {
@@ -64,12 +62,8 @@ func (a *Acceptor) appliedUpdates(
 	return updates, last, cmp.Or(err, ps.Close())
 }
 
-// applyToStore writes an update past the replica, because the table's views had it when it was first applied. It
-// skips the update if the table was retired after the epoch planned.
-func (a *Acceptor) applyToStore(planned meta.Epoch, table schema.TableID, update []byte) error {
-	if a.opts.States.State().Retired(table, planned) {
-		return nil
-	}
+// applyToStore writes an update past the replica, because the table's views had it when it was first applied.
+func (a *Acceptor) applyToStore(update []byte) error {
 	done := make(storeResult, 1)
 	a.opts.Store.Apply(&store.PendingWrite{Mutation: row.AppendMutation(nil, update), Durable: true, Owner: done})
 	if err := <-done; !store.IsDropped(err) {

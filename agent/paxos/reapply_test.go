@@ -89,7 +89,7 @@ func newAcceptor(t *testing.T) (*Acceptor, *schema.Table) {
 	return New(o), s.Schema.Table(id)
 }
 
-// Reapply works with metadata from before a TRUNCATE that the store has already carried out.
+// A meta.Truncation keeps the ID of its table, and with it the rounds from before.
 func TestReapplyDoesNotUndoTruncation(t *testing.T) {
 	a, def := newAcceptor(t)
 	ctx, o := t.Context(), a.opts
@@ -124,10 +124,8 @@ func TestReapplyDoesNotUndoTruncation(t *testing.T) {
 	}
 	truncated, err := meta.Apply(s, meta.Truncate{Table: def.ID})
 	must(t, err)
-	must(t, o.Store.SetSchema(truncated.Schema, uint64(truncated.Epoch)))
-	retired := def.ID
-	def = truncated.Schema.Current(retired)
-	must(t, a.Reapply(ctx, retired, whole))
+	must(t, o.Store.Truncate(ctx, def.ID))
+	a.opts.States = fixedState{truncated}
 	if reapplies() {
 		t.Error("a truncated row is back")
 	}

@@ -183,7 +183,7 @@ func readersEpoch(s *meta.State) meta.Epoch { return s.ReadersEpoch }
 func writersEpoch(s *meta.State) meta.Epoch { return s.WritersEpoch }
 
 // Confirm blocks until this node has applied epoch e, and all requests that were admitted under older metadata have
-// completed. The files of retired tables are gone then too, so an operator can copy others in after a TRUNCATE.
+// completed.
 func (r *Replica) Confirm(ctx context.Context, e meta.Epoch) error {
 	if r.opts.States != nil {
 		if _, err := meta.Await(ctx, r.opts.States, meta.AtLeast(e)); err != nil {
@@ -192,10 +192,7 @@ func (r *Replica) Confirm(ctx context.Context, e meta.Epoch) error {
 	}
 	// The drain comes after the epoch has been applied. In the other order, a request could be admitted under the older
 	// metadata after the drain, and still be running when Confirm returns.
-	if err := r.fence.drain(ctx); err != nil {
-		return err
-	}
-	return r.opts.Store.AwaitDrops(ctx)
+	return r.fence.drain(ctx)
 }
 
 // Confirmation is a request to confirm an epoch. The receiver responds once it has applied that epoch and has completed
@@ -230,7 +227,12 @@ func (r *Replica) confirm(q *wire.Request) {
 		defer r.confirming.Add(-1)
 		ctx, cancel := context.WithDeadline(r.ctx, q.Deadline())
 		defer cancel()
-		if err := r.Confirm(ctx, q.Message.(*Confirmation).Epoch); err != nil {
+		err := r.Confirm(ctx, q.Message.(*Confirmation).Epoch)
+		if err == nil {
+			// After a TRUNCATE, an operator may copy in SSTables that have the names of the old ones.
+			err = r.opts.Store.AwaitDrops(ctx)
+		}
+		if err != nil {
 			q.Fail(err)
 			return
 		}

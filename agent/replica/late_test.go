@@ -99,7 +99,7 @@ func TestRowsOfAnEndedRepair(t *testing.T) {
 	if err := <-done; ReasonOf(err) != ReasonStale {
 		t.Errorf("got %v", err)
 	}
-	if err := r.fence.drain(t.Context()); err != nil { // nothing is left in the fence
+	if err := r.Confirm(t.Context(), 0); err != nil { // nothing is left in the fence
 		t.Error(err)
 	}
 }
