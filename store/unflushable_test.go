@@ -11,6 +11,7 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
+	"helenus/store/row"
 )
 
 // TestFlushWithDefaultOptions flushes a table whose compression options the writer rejects.
@@ -28,6 +29,37 @@ func TestFlushWithDefaultOptions(t *testing.T) {
 	}
 }
 
+// Format version oa, which the late deletion time needs, stores negative timestamps too.
+func TestFlushNegativeTimestampsInVersionOA(t *testing.T) {
+	for _, timestamp := range []int64{-1, row.WideDeletionTimestampMin} {
+		mem := vfstest.NewMem()
+		s, def := openTiny(t, mem, func(o *Options) { o.ColumnIndexBytes = 1 })
+		text := fmt.Sprintf("partition 1 del=%[1]d/3000000000\nrow a,1 v=1@1\n"+
+			"partition 2\nrange >=a <=d del=%[1]d/3000000000\nrow b,1 v=2@2\nrow c,1 v=3@3\n", timestamp)
+		must(t, <-apply(s, mutate(t, []*schema.Table{def}, text)).done)
+		want := showStore(t, s, schemaOf(def))
+		must(t, s.Flush(t.Context(), def.ID))
+		must(t, s.Compact(t.Context(), def.ID))
+		must(t, s.Verify(t.Context(), def.ID, VerifyOptions{Rows: true}, func(int64) {}))
+		if got := showStore(t, s, schemaOf(def)); got != want {
+			t.Errorf("got\n%s\nwant\n%s", got, want)
+		}
+		must(t, s.Close())
+	}
+}
+
+// The promoted index repeats an open range deletion, and would be unreadable with this one.
+func TestFlushRefusesAmbiguousRangeDeletion(t *testing.T) {
+	s, def := openTiny(t, vfstest.NewMem(), func(o *Options) { o.ColumnIndexBytes = 1 })
+	defer s.Close()
+	text := fmt.Sprintf("partition 1\nrange >=a <=d del=%d/3000000000\nrow b,1 v=2@2\nrow c,1 v=3@3\n",
+		int64(row.WideDeletionTimestampMin-1))
+	must(t, <-apply(s, mutate(t, []*schema.Table{def}, text)).done)
+	if err := s.Flush(t.Context(), def.ID); !isUnflushable(err) {
+		t.Errorf("got %v, want a refusal", err)
+	}
+}
+
 // poisoned is a store with a table that cannot be flushed, and a healthy one.
 type poisoned struct {
 	t         *testing.T
@@ -40,7 +72,7 @@ type poisoned struct {
 
 // poisonText has an expiry that needs format version oa, and a deletion that only version nb can store. The rest
 // exercises the rewrite to the commit log.
-const poisonText = `partition 100000 del=-5/1000
+const poisonText = `partition 100000 del=-9223372036854775807/1000
 static s=1@3
 row a,1 live=1 v=1@1 m[1]=x@1 m[2]=y@2
 row b,1 del=7/3000000000

@@ -368,7 +368,7 @@ func (m *modifyRun) change(c *Change) error {
 	default:
 		m.builder.DeletePartition(deletion)
 	}
-	return nil
+	return checkWideDeletion(deletion)
 }
 
 func (m *modifyRun) changeCell(c *Change) error {

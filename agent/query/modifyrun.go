@@ -546,7 +546,7 @@ func (m *modifyRun) deleteRows(x *execution, p *modifyPlan) error {
 	switch {
 	case !w.restrictsRows():
 		m.builder.DeletePartition(wide)
-		return nil
+		return checkWideDeletion(wide)
 	case w.prefix == len(w.clustering):
 		rows, err := w.combinations(x, w.prefix)
 		if err != nil {
@@ -562,11 +562,23 @@ func (m *modifyRun) deleteRows(x *execution, p *modifyPlan) error {
 		}
 		return nil
 	}
+	if err := checkWideDeletion(wide); err != nil {
+		return err
+	}
 	spans, err := w.spans(x)
 	for _, s := range spans {
 		m.builder.DeleteRange(s.start.components, !s.start.after, s.end.components, s.end.after, wide)
 	}
 	return err
+}
+
+// checkWideDeletion refuses a partition or range deletion that could keep its table from being flushed.
+func checkWideDeletion(d row.Deletion) error {
+	if d.Timestamp < row.WideDeletionTimestampMin {
+		return helenus.Invalid("Out of bound timestamp for a partition or range deletion, must be at least %d",
+			int64(row.WideDeletionTimestampMin))
+	}
+	return nil
 }
 
 // warnBatch warns of large batches and refuses very large ones, as Cassandra does. A batch

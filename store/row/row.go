@@ -21,6 +21,10 @@ import (
 // NoTimestamp means that there is no write or deletion. It is less than every real timestamp.
 const NoTimestamp = math.MinInt64
 
+// WideDeletionTimestampMin is the lowest timestamp of a partition or range deletion that every SSTable can store. A
+// lower one begins with the byte that means "not deleted" in format version oa.
+const WideDeletionTimestampMin = NoTimestamp + 1<<56
+
 // NoDeletionTime is the local deletion time of data that is neither deleted nor expiring. All other values are seconds
 // since the Unix epoch.
 const NoDeletionTime = math.MaxInt64

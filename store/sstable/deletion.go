@@ -53,7 +53,7 @@ func (l layout) deletion(b []byte) (d row.Deletion, size int, err error) {
 		return d, 0, nil
 	}
 	if b[0] == liveOA {
-		// This byte cannot begin a real timestamp, which would lie 290,000 years in the past.
+		// No stored timestamp begins with this byte; see row.WideDeletionTimestampMin.
 		return row.Live(), 1, nil
 	}
 	if len(b) < deletionSizeMax {

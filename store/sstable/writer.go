@@ -243,18 +243,29 @@ func (w *Writer) startPartition(key row.Key, deletion row.Deletion) error {
 		if err := w.rows.checkLocal(deletion.LocalTime); err != nil {
 			return err
 		}
-		if w.layout.longDeletionTime && deletion.Timestamp < 0 {
-			return fmt.Errorf("partition deletion timestamp %d is out of range for format version %s",
-				deletion.Timestamp, w.o.Descriptor.Version)
-		}
+	}
+	if err := w.checkWideDeletion(deletion); err != nil {
+		return err
 	}
 	w.lastPrefix, w.lastKey = key.Prefix, append(w.lastKey[:0], key.Bytes...)
 	w.stats.startPartition(key.Bytes, deletion)
 	return nil
 }
 
+// checkWideDeletion refuses a partition or range deletion that a reader would take for none; see appendDeletion.
+func (w *Writer) checkWideDeletion(d row.Deletion) error {
+	if w.layout.longDeletionTime && !d.IsLive() && d.Timestamp < row.WideDeletionTimestampMin {
+		return fmt.Errorf("deletion timestamp %d is out of range for format version %s", d.Timestamp,
+			w.o.Descriptor.Version)
+	}
+	return nil
+}
+
 func (w *Writer) encode(u *row.Unfiltered, previous int64) (err error) {
 	if u.Marker != nil {
+		if err := w.checkWideDeletion(u.Marker.After); err != nil {
+			return err
+		}
 		w.stats.marker(u.Marker)
 		w.data.pending, err = w.rows.appendMarker(w.data.pending, u.Marker, previous)
 		return err
