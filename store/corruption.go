@@ -85,9 +85,12 @@ func (t *table) onCorruption(f *sstable.Table, err error) {
 	t.store.health.opts.Listener.HealthChanged()
 }
 
-// pickFile returns a picker that chooses one SSTable, even if it is corrupt.
+// pickFile returns a picker that chooses one SSTable, even if it is corrupt, unless it has left the table.
 func pickFile(d sstable.Descriptor, reason string) picker {
-	return func([]compact.Info, compact.State, compact.Options) *compact.Task {
+	return func(tables []compact.Info, _ compact.State, _ compact.Options) *compact.Task {
+		if !slices.ContainsFunc(tables, func(t compact.Info) bool { return t.ID == d }) {
+			return nil
+		}
 		return &compact.Task{Reason: reason, Inputs: []sstable.Descriptor{d}}
 	}
 }

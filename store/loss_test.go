@@ -287,7 +287,8 @@ func wantUnserved(t *testing.T, s *Store, def *schema.Table) {
 	_, export := s.Export(ctx, def.ID, whole)
 	_, base := s.Archive.Base(ctx, def.ID, false)
 	_, hash := s.Hash(ctx, &repairhash.Request{Table: def, Grids: []repairhash.Grid{{Leaves: 1}}})
-	for i, err := range []error{read, ranges, export, base, hash, s.CheckComplete(everything(def))} {
+	snapshot := s.Snapshots.Take(ctx, "incomplete", []schema.TableID{def.ID}, SnapshotOptions{SkipFlush: true})
+	for i, err := range []error{read, ranges, export, base, hash, snapshot, s.CheckComplete(everything(def))} {
 		if _, ok := errors.AsType[*LossError](err); !ok {
 			t.Errorf("reader %d: got %v, want a LossError", i, err)
 		}
@@ -490,5 +491,29 @@ func TestNoRowsAreRemovedAfterTransactionInDoubt(t *testing.T) {
 			must(t, s.Truncate(ctx, def.ID))
 			must(t, checkNothingLost(s))
 		})
+	}
+}
+
+// A corrupt SSTable is replaced after a scrub has listed it, and before the scrub gets to it.
+func TestScrubSkipsReplacedSSTable(t *testing.T) {
+	ctx := t.Context()
+	s, def := openTiny(t, vfstest.NewMem(), func(o *Options) { o.ManualCompaction = true })
+	defer s.Close()
+	for key := range 2 {
+		must(t, put(t, s, def, key, key))
+		must(t, s.Flush(ctx, def.ID))
+	}
+	s.table(def.ID).view.Load().files[1].ReportCorruption(sstable.ErrCorrupt)
+	sum, err := s.Scrub(ctx, def.ID, ScrubOptions{}, func(int64) {
+		if len(s.RangesToRefetch(def.ID)) == 0 {
+			return
+		}
+		x, err := s.BeginRefetch(ctx, def.ID)
+		must(t, err)
+		defer x.Close()
+		must(t, x.Finish(ctx))
+	})
+	if err != nil || sum.Corrupt > 0 {
+		t.Errorf("got %v and %v, want nothing to be rewritten", sum, err)
 	}
 }

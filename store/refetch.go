@@ -179,10 +179,6 @@ func (r *Refetch) removeOld(ctx context.Context) error {
 		if c == nil {
 			return errRefetchOvertaken
 		}
-		if len(c.files) == 0 {
-			c.unregister()
-			return errRefetchOvertaken
-		}
 		c.keepRanges = kept
 		if err := c.run(ctx); err != nil {
 			return err

@@ -38,7 +38,7 @@ type SnapshotOptions struct {
 }
 
 // Take takes a snapshot of the given tables under the name tag. If it fails, no table has the snapshot. Tables
-// that were dropped are skipped.
+// that were dropped are skipped. It refuses a table that has a Loss.
 func (sn *Snapshots) Take(ctx context.Context, tag string, ids []schema.TableID, o SnapshotOptions) error {
 	s := sn.store
 	if err := snapshot.CheckTag(tag); err != nil {
@@ -57,12 +57,22 @@ func (sn *Snapshots) Take(ctx context.Context, tag string, ids []schema.TableID,
 	var tables []snapshot.Table
 	cluster := s.opts.Cluster.Describe()
 	for _, id := range ids {
-		if t := s.table(id); t != nil {
-			if files, err := t.acquireFiles(); err == nil {
-				defer t.releaseFiles(files)
-				tables = append(tables, t.forSnapshot(files, cluster))
-			}
+		t := s.table(id)
+		if t == nil {
+			continue
 		}
+		v := t.acquireView()
+		if v == nil {
+			continue
+		}
+		files, isComplete := v.refFiles(), v.loss.IsZero()
+		v.release()
+		defer t.releaseFiles(files)
+		// Nothing in a snapshot shows the loss, so a restore would miss rows and bring deleted ones back.
+		if !isComplete {
+			return &LossError{t.def.Load()}
+		}
+		tables = append(tables, t.forSnapshot(files, cluster))
 	}
 	return sn.catalog.Take(ctx, tag, tables, o.TTL)
 }

@@ -34,6 +34,14 @@ func (a *Admin) takeSnapshot(ctx context.Context, r report.SnapshotRequest) (rep
 		ids = append(ids, t.ID)
 	}
 	err = a.opts.Store.Snapshots.Take(ctx, r.Name, ids, store.SnapshotOptions{TTL: ttl, SkipFlush: r.SkipFlush})
+	if lost, ok := errors.AsType[*store.LossError](err); ok {
+		return report.Empty{}, report.Errorf(
+			report.Conflict,
+			"this node has lost data of %s, so its snapshot would be "+
+				"incomplete; run ctl recover first, or name only other keyspaces or tables",
+			lost.Table.QualifiedName(),
+		)
+	}
 	var told *helenus.Error
 	if errors.As(err, &told) {
 		kind := report.Invalid

@@ -1,0 +1,304 @@
+package store
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"math"
+	"math/rand/v2"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+
+	"helenus/internal/cql/schema"
+	"helenus/internal/test/testenv"
+	"helenus/internal/token"
+	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
+	"helenus/store/commitlog"
+	"helenus/store/compact"
+	"helenus/store/sstable"
+	"helenus/store/transfer"
+)
+
+// purgingCluster has other replicas, which may have purged any tombstone.
+type purgingCluster struct{ Standalone }
+
+func (purgingCluster) IsReplicated(*schema.Table) bool           { return true }
+func (purgingCluster) ImportableFrom(*schema.Table, int64) int64 { return math.MaxInt64 }
+
+// lossTrial does random things to a replicaPair. Unlike TestLostSSTablesAreRefetched, it lets damage accumulate, leaves
+// corruption undetected, and interrupts refetches.
+type lossTrial struct {
+	*replicaPair
+	running *Refetch
+	failIn  atomic.Int64 // the file system operation that fails, counted from now; 0 for none
+	steps   []string
+}
+
+func (x *lossTrial) note(format string, args ...any) {
+	x.steps = append(x.steps, fmt.Sprintf(format, args...))
+}
+
+// start opens the store. If it refuses a restore, start removes the SSTable that the error names.
+func (x *lossTrial) start() {
+	o := tiny(vfstest.NewFaulty(x.mem, func(op vfstest.Op) vfstest.Fault {
+		if !strings.HasPrefix(op.Name, "log") && x.failIn.Add(-1) == 0 {
+			return vfstest.Fault{Err: syscall.EMFILE}
+		}
+		return vfstest.Fault{}
+	}), commitlog.Group, rand.New(rand.NewPCG(x.r.Uint64(), 1)))
+	o.MoreDataDirs = []string{"second"}
+	o.Partitioner = x.partitioner
+	o.ManualCompaction = true
+	o.Cluster = purgingCluster{}
+	for {
+		s, err := Open(o, schemaOf(x.def), 1)
+		named := regexp.MustCompile(`but (\S+) is incomplete or corrupt`).FindStringSubmatch(fmt.Sprint(err))
+		if named == nil {
+			must(x.t, err)
+			x.store = s
+			return
+		}
+		d, _, _ := sstable.ParseFile(path.Base(named[1]))
+		x.note("remove %s as advised", named[1])
+		x.remove(x.filesOf(transfer.Location{Dir: path.Dir(named[1]), Descriptor: d})...)
+	}
+}
+
+func (x *lossTrial) filesOf(at transfer.Location) (out []string) {
+	names, err := x.mem.List(at.Dir)
+	must(x.t, err)
+	for _, name := range names {
+		if d, _, ok := sstable.ParseFile(name); ok && d == at.Descriptor {
+			out = append(out, at.Dir+"/"+name)
+		}
+	}
+	return out
+}
+
+func (x *lossTrial) remove(names ...string) {
+	for _, name := range names {
+		must(x.t, x.mem.Remove(name))
+		must(x.t, x.mem.SyncDir(path.Dir(name)))
+	}
+}
+
+func (x *lossTrial) closeRefetch() {
+	if x.running != nil {
+		x.running.Close()
+		x.running = nil
+	}
+}
+
+// restart stops the store in one of three ways, and may damage an SSTable before it starts again.
+func (x *lossTrial) restart(mayDamage bool) {
+	dirs, image := x.store.DataDirs(x.def.ID), x.mem
+	switch x.r.IntN(3) {
+	case 0:
+		x.note("power cut")
+		image = x.mem.Crash(x.r)
+	case 1:
+		x.note("drain: %v", x.store.Drain(x.t.Context()))
+	default:
+		x.note("stop")
+	}
+	x.closeRefetch()
+	_ = x.store.Close() // it fails after a disk error
+	x.mem = image
+	if all := x.sstables(dirs...); mayDamage && len(all) > 0 {
+		x.damage(all[x.r.IntN(len(all))], all)
+	}
+	x.start()
+}
+
+func (x *lossTrial) damage(at transfer.Location, all []transfer.Location) {
+	files := x.filesOf(at)
+	name := files[x.r.IntN(len(files))]
+	switch x.r.IntN(6) {
+	case 0:
+		x.note("delete %v", at)
+		x.remove(files...)
+	case 1:
+		x.note("delete %s", name)
+		x.remove(name)
+	case 2:
+		saved := x.sstables("saved")
+		if len(saved) == 0 {
+			return
+		}
+		from := saved[x.r.IntN(len(saved))]
+		isTaken := slices.ContainsFunc(all, func(l transfer.Location) bool { return l.Descriptor == from.Descriptor })
+		if !isTaken && x.r.IntN(2) == 0 {
+			at.Descriptor = from.Descriptor
+		}
+		x.note("copy %v to %v", from, at)
+		x.remove(x.filesOf(at)...)
+		x.copySSTable(from, at)
+	case 3:
+		x.flipBit(name)
+	default:
+		x.flipBit(at.Dir + "/" + at.Descriptor.File(sstable.Data))
+	}
+}
+
+func (x *lossTrial) flipBit(name string) {
+	content, err := vfs.ReadFile(x.mem, name, 1<<20)
+	if errors.Is(err, fs.ErrNotExist) {
+		return
+	}
+	must(x.t, err)
+	i := x.r.IntN(len(content))
+	x.note("flip a bit of byte %d of %s", i, name)
+	content[i] ^= 1
+	must(x.t, vfs.WriteFile(x.mem, name, content))
+}
+
+// save keeps copies of the SSTables, if they are intact.
+func (x *lossTrial) save() {
+	if x.store.Verify(x.t.Context(), x.def.ID, VerifyOptions{}, func(int64) {}) != nil {
+		return
+	}
+	for f := range x.store.readableFiles(x.def.ID) {
+		if len(f.Rebuilt()) == 0 {
+			to := transfer.Location{Dir: "saved", Descriptor: f.Descriptor()}
+			x.remove(x.filesOf(to)...)
+			x.copySSTable(transfer.Location{Dir: f.Dir(), Descriptor: f.Descriptor()}, to)
+		}
+	}
+}
+
+// fetch adds the healthy store's data in some ranges.
+func (x *lossTrial) fetch(ranges []token.Range) {
+	ctx := x.t.Context()
+	in, err := x.store.NewIncoming(x.def.ID, ranges)
+	must(x.t, err)
+	export, err := x.healthy.Export(ctx, x.def.ID, ranges)
+	must(x.t, err)
+	defer export.Close()
+	receive(x.t, export, in)
+	must(x.t, x.store.Ingest(ctx, in))
+}
+
+func (x *lossTrial) beginRefetch() {
+	if len(x.store.RangesToRefetch(x.def.ID)) == 0 {
+		return
+	}
+	var err error
+	x.running, err = x.store.BeginRefetch(x.t.Context(), x.def.ID)
+	must(x.t, err)
+	x.note("begin a refetch")
+	x.fetch(x.running.Ranges)
+}
+
+// finishRefetch finishes the running refetch, if there is one. The file system operation with the number failing fails.
+func (x *lossTrial) finishRefetch(failing int) {
+	if x.running == nil {
+		return
+	}
+	x.failIn.Store(int64(failing))
+	err := x.running.Finish(x.t.Context())
+	hasFailed := x.failIn.Swap(0) <= 0 && failing > 0
+	x.note("finish the refetch (fault: %t): %v", hasFailed, err)
+	x.closeRefetch()
+	if hasFailed {
+		x.checkRows()
+		x.restart(false)
+	}
+}
+
+// checkRows is like check, and allows a stale range to be out of date.
+func (x *lossTrial) checkRows() (refused int) {
+	if loss, _ := x.store.lossOf(x.def.ID); len(loss.Stale) > 0 {
+		return pairKeys
+	}
+	return x.check(x.store, "after the last step")
+}
+
+func (x *lossTrial) step() {
+	ctx, id := x.t.Context(), x.def.ID
+	switch n := x.r.IntN(20); {
+	case n < 6:
+		x.note("write and flush")
+		x.write()
+		must(x.t, x.store.Flush(ctx, id))
+	case n < 8:
+		x.note("write, and purge on the other replica")
+		x.write()
+		must(x.t, x.healthy.Compact(ctx, id))
+	case n == 8:
+		x.note("compact: %v", x.store.Compact(ctx, id))
+	case n == 9:
+		o := RewriteOptions{All: true, Garbage: compact.Garbage(x.r.IntN(3))}
+		x.note("rewrite: %v", x.store.Rewrite(ctx, id, o, func(int64) {}))
+	case n == 10:
+		x.note("scrub")
+		_, err := x.store.Scrub(ctx, id, ScrubOptions{}, func(int64) {})
+		must(x.t, err)
+	case n == 11:
+		x.note("save")
+		x.save()
+	case n < 15:
+		x.restart(true)
+	case x.running == nil:
+		x.beginRefetch()
+	case n == 15:
+		x.note("give up the refetch")
+		x.closeRefetch()
+	default:
+		x.finishRefetch(x.r.IntN(2) * x.r.IntN(150))
+	}
+}
+
+// recover repeats the remedy until nothing is left to refetch. Each attempt may find another corrupt SSTable.
+func (x *lossTrial) recover() {
+	const attemptsMax = 8
+	x.finishRefetch(0)
+	for range attemptsMax {
+		x.beginRefetch()
+		x.finishRefetch(0)
+		if len(x.store.RangesToRefetch(x.def.ID)) > 0 {
+			continue
+		}
+		if loss, _ := x.store.lossOf(x.def.ID); len(loss.Stale) > 0 {
+			x.note("repair")
+			x.fetch(loss.Stale)
+			must(x.t, x.store.EndStale(x.t.Context(), x.def.ID, loss.Stale))
+		}
+		if x.checkRows() == 0 {
+			return
+		}
+	}
+	x.t.Fatalf("%d refetches have not ended the loss", attemptsMax)
+}
+
+// After any sequence of damage and interrupted remedies, no read returns a wrong row, and the remedy still works.
+func TestRandomLosses(t *testing.T) {
+	testenv.Slow(t)
+	for _, seed := range testenv.ShortSeedList(4, 40) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			x := &lossTrial{replicaPair: newReplicaPair(t, seed)}
+			defer func() {
+				x.closeRefetch()
+				if t.Failed() {
+					t.Log("\n" + strings.Join(x.steps, "\n"))
+				}
+			}()
+			must(t, x.mem.MkdirAll("saved"))
+			x.restart(false)
+			for range 2 {
+				for range 30 {
+					x.step()
+					if x.r.IntN(4) == 0 { // reads find corruption, so they must not always come first
+						x.checkRows()
+					}
+				}
+				x.recover()
+			}
+		})
+	}
+}
