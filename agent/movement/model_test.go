@@ -44,6 +44,12 @@ type rules struct {
 	restartForgets bool // so does one that follows a restart, even if reads had switched before
 	deleteEarly    bool // data is deleted as soon as it is no longer read
 	deleteUnder    bool // data is deleted while reads are in flight
+
+	// The remaining rules omit steps of a refetch; see docs/design/recovery.md.
+	servesMeanwhile bool // the node serves reads during the refetch
+	notApart        bool // writes that arrive during the refetch are removed with the old data
+	notAnnounced    bool // the refetch is not committed to the metadata
+	noReapply       bool // rounds that the node has recorded as applied are not applied again
 }
 
 // scene is a sequence of movements on nodes with the tokens 100, 200, ..., and limits on aborts and lost nodes.
@@ -54,6 +60,8 @@ type scene struct {
 	localQuorum    bool // requests use LOCAL_QUORUM in the first datacenter, not QUORUM
 	writeOne       bool // the write uses ONE, and the read ALL
 	view           bool // the table has a view, and the write is never acknowledged
+	refetch        bool // A loses an SSTable, and fetches the key again
+	round          bool // the write is a decided Paxos round, which is sent again until a quorum reports it as applied
 	moves          [][]meta.Change
 	aborts, losses int
 	// restartWithout lists dead nodes that a forced command may remove once reads have switched, which restarts the
@@ -80,6 +88,9 @@ type moment struct {
 	sent   [nodesMax]set
 	files  set // nodes whose streamed SSTables contain the write
 	relays set // nodes whose batchlog has the write
+
+	refetching set // nodes that have set their old data apart, and have not finished
+	applied    set // nodes that have recorded the round as applied
 }
 
 type fate uint8
@@ -192,6 +203,9 @@ func (s *search) busy(m *moment, n int) bool {
 
 func (s *search) next(m moment, emit emit) {
 	s.move(m, emit)
+	if s.scene.refetch {
+		s.refetch(m, emit)
+	}
 	if m.write == notBegun { // a write that arrives late also models a coordinator that is behind
 		t := m
 		t.write, t.plan = inFlight, m.head
@@ -201,6 +215,13 @@ func (s *search) next(m moment, emit emit) {
 		t := m
 		t.plan, t.let = m.head, 0
 		s.checkLevel(t, emit, "the write is planned again in epoch #a", s.number(m.head))
+	}
+	if s.scene.round && m.write == inFlight && m.plan != m.head {
+		t := m
+		t.plan = m.head
+		t.let = 0
+		t.stored = 0
+		emit(t, "a later round of epoch #a carries the write", s.number(m.head), 0)
 	}
 	for n := range nodesMax {
 		if !m.lost.has(n) {
@@ -248,7 +269,7 @@ func (s *search) move(m moment, emit emit) {
 	}
 	for i := range e.copies {
 		f := &e.copies[i]
-		if f.done == 0 || m.lost.has(f.to) || s.epoch(m.knows[f.to]) < e.state.Movement.CopyEpoch() {
+		if f.done == 0 || m.lost.has(f.to) || s.epoch(m.knows[f.to]) < f.epoch {
 			continue
 		}
 		s.export(m, f, emit)
@@ -258,11 +279,42 @@ func (s *search) move(m moment, emit emit) {
 	}
 }
 
+// refetch emits the steps of Recovery.refetch on node A. Its old data is never read again, so the model drops it in the
+// first step. The purge model in agent/replica shows why that data must go, and why running repairs are aborted.
+func (s *search) refetch(m moment, emit emit) {
+	const node = set(1)
+	e := s.entries[m.head]
+	t := m
+	switch {
+	case e.announce != 0 && m.refetching == 0:
+		t.refetching = node
+		t.data &^= node
+		emit(t, "A loses an SSTable, and sets the others apart", 0, 0)
+	case e.announce != 0:
+		t.head = uint8(e.announce)
+		emit(t, s.entries[t.head].what, s.number(t.head), 0)
+	case m.refetching != 0:
+		s.export(m, e.refetch, emit)
+		if !e.refetch.enough[m.sent[0]] {
+			return
+		}
+		if s.rules.notApart {
+			t.data &^= node
+		}
+		t.data |= m.files
+		if !s.rules.noReapply {
+			t.data |= m.applied & node
+		}
+		t.refetching = 0
+		emit(t, "A removes its old data, and serves again", 0, 0)
+	}
+}
+
 // export emits a step for each source that can stream to a node.
 func (s *search) export(m moment, f *fetching, emit emit) {
 	for n := range nodesMax {
 		if !(f.sources &^ m.sent[f.to] &^ m.lost).has(n) ||
-			(!s.rules.exportAtOnce && !s.confirms(&m, n, s.entries[m.head].state.Movement.CopyEpoch())) {
+			(!s.rules.exportAtOnce && !s.confirms(&m, n, f.epoch)) {
 			continue
 		}
 		t := m
@@ -301,7 +353,7 @@ func (s *search) nodeSteps(m moment, n int, emit emit) {
 	if m.relays.has(n) {
 		s.relay(m, n, emit)
 	}
-	if m.write == acknowledged {
+	if m.write == acknowledged && (!m.refetching.has(n) || s.rules.servesMeanwhile) {
 		s.servesRead(m, n, emit)
 	}
 	if s.deletes(&m, n) {
@@ -332,7 +384,14 @@ func (s *search) takesWrite(m moment, n int, emit emit) {
 		t := m
 		t.let = m.let &^ bit
 		t.stored = m.stored | bit
+		if m.applied.has(n) {
+			s.checkLevel(t, emit, "$a reports the write as applied", n)
+			return
+		}
 		t.data = m.data | bit
+		if s.scene.round {
+			t.applied |= bit
+		}
 		if s.scene.view && !s.rules.noRelay {
 			t.relays |= bit &^ (plan.writers[0] & plan.writers[1])
 		}
@@ -425,6 +484,10 @@ var (
 	single = &scene{name: "C takes the place of B, one of two, at ONE", nodes: 3, factor: 2, writeOne: true, moves: of2}
 	viewed = &scene{name: "B takes the place of A, maybe at the second attempt, with a view", nodes: 2, factor: 1,
 		writeOne: true, view: true, moves: of1, aborts: 1}
+
+	refetched = &scene{name: "A fetches its data again", nodes: 3, factor: 3, refetch: true}
+	decided   = &scene{name: "A fetches its data again, and the write is a decided round", nodes: 3, factor: 3,
+		refetch: true, round: true}
 )
 
 // factor changes the number of replicas.
@@ -455,7 +518,12 @@ func TestProtocol(t *testing.T) {
 		{name: "D takes the place of C, and one may be lost", nodes: 4, factor: 3, moves: one, losses: 1, long: true},
 		{name: "B leaves, and one may be lost", nodes: 4, factor: 3, moves: leave, losses: 1, long: true},
 		{name: "D takes the place of C and gives it back", nodes: 4, factor: 3, moves: again, long: true},
-		fewer, single, viewed, restarted,
+		fewer, single, viewed, restarted, refetched, decided,
+		{name: "A fetches its data again from three of four others", nodes: 5, factor: 5, refetch: true},
+		{name: "A fetches its data again; two replicas are in another datacenter", nodes: 2, factor: 2, remote: 2,
+			refetch: true},
+		{name: "A fetches its data again, at LOCAL_QUORUM", nodes: 3, factor: 3, remote: 1, refetch: true,
+			localQuorum: true},
 		{name: "C takes the place of B, and a forced command may remove D", nodes: 4, factor: 2, moves: of2, aborts: 1,
 			restartWithout: []helenus.HostID{host(3)}, long: true},
 		{name: "three replicas become one, with a view", nodes: 3, factor: 3, writeOne: true, view: true,
@@ -535,6 +603,12 @@ func TestRules(t *testing.T) {
 		{"phases: a movement ends when all have their data", rules{noSwitched: true}, calm},
 		{"phases: an abort goes back to the old replicas at once", rules{abortAtOnce: true}, abort},
 		{"phases: a restart forgets that reads had switched", rules{restartForgets: true}, restarted},
+		{"refetch 1: the node keeps serving", rules{servesMeanwhile: true}, refetched},
+		{"refetch 1: later writes are not kept apart from the old data", rules{notApart: true}, refetched},
+		{"refetch 2: earlier writes are not fenced", rules{notAnnounced: true}, refetched},
+		{"refetch 3: data of any one replica is enough", rules{anySource: true}, refetched},
+		{"refetch 3: sources stream immediately", rules{exportAtOnce: true}, refetched},
+		{"refetch 4: rounds are not applied again", rules{noReapply: true}, decided},
 	} {
 		if without.scene.skip() {
 			continue

@@ -52,16 +52,18 @@ type entry struct {
 	holds      set    // nodes that keep the key
 	mustDelete set    // nodes that must clean up
 	copies     []fetching
+	refetch    *fetching           // how A fetches the key again, once it has announced that
 	covered    [1 << nodesMax]bool // whether the phase may end when these nodes have confirmed it
 
 	// Indexes of the possible next entries, or 0. The nodes in clean must clean up before begin.
-	begin, end, abort, restart int
-	clean                      set
+	begin, end, abort, restart, announce int
+	clean                                set
 }
 
 // fetching describes how one node copies the key.
 type fetching struct {
 	to      int
+	epoch   meta.Epoch          // sources confirm it before they stream
 	sources set                 // possible sources
 	enough  [1 << nodesMax]bool // whether data from this set of nodes suffices
 	done    int                 // the entry that records completion
@@ -210,15 +212,15 @@ func (h *history) addCopies(e *entry) {
 	for _, ks := range e.state.Copies() {
 		for i := range ks.Copies {
 			if c := &ks.Copies[i]; c.Range.Contains(theKey) && slices.Contains(e.state.Movement.Waits, c.To.HostID) {
-				e.copies = append(e.copies, h.fetching(c))
+				e.copies = append(e.copies, h.fetching(c, e.state.Movement.CopyEpoch()))
 			}
 		}
 	}
 }
 
 // fetching determines which sets of sources suffice: those from which the node could copy if only they were up.
-func (h *history) fetching(c *ring.RangeFetch) fetching {
-	f := fetching{to: int(c.To.HostID[0]) - 1}
+func (h *history) fetching(c *ring.RangeFetch, epoch meta.Epoch) fetching {
+	f := fetching{to: int(c.To.HostID[0]) - 1, epoch: epoch}
 	for _, g := range c.From {
 		f.sources |= setOf(g.Nodes...)
 	}
@@ -244,6 +246,9 @@ func (h *history) expand(e *entry) {
 	if m == nil {
 		if e.moves < len(h.scene.moves) {
 			h.expandRest(e)
+		}
+		if h.scene.refetch && e.refetch == nil {
+			h.expandRefetch(e)
 		}
 		return
 	}
@@ -275,6 +280,23 @@ func (h *history) expand(e *entry) {
 	abort.aborts++
 	if s.Movement == nil {
 		abort.moves--
+	}
+}
+
+// expandRefetch announces the refetch of node A.
+func (h *history) expandRefetch(e *entry) {
+	s, what := e.state, "A begins to fetch"
+	if !h.rules.notAnnounced {
+		s, what = h.apply(s, meta.Refetch{Host: host(0)}), "epoch #a: A commits the refetch"
+	}
+	next := h.add(e, what, s)
+	e.announce = int(next.path[len(next.path)-1])
+	for _, c := range ring.FetchesToRebuild(s.Placement("ks"), host(0), func(*ring.Node) bool { return true }) {
+		if c.Range.Contains(theKey) {
+			f := h.fetching(&c, s.Epoch)
+			next.refetch = &f
+			h.sources |= f.sources
+		}
 	}
 }
 

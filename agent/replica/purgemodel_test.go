@@ -37,6 +37,7 @@ type decisions struct {
 	grace               [3]bool             // the same where gc_grace_seconds decide
 	takes               [3]bool             // a file with the row may be imported
 	whileMoving, goesOn bool                // a repair begins while data moves, or goes on when it begins to
+	outlastsRefetch     bool                // a repair goes on when a refetch begins
 }
 
 // decide asks the code about three repairs in a row, of which the last one runs, of a table
@@ -105,9 +106,14 @@ func decide(t *testing.T) *decisions {
 		}
 		d.takes[knows] = state.ImportableFrom(table, begins[2]*2) < begins[0] // the row is older
 	}
+	refetching, err := meta.Apply(s, meta.Refetch{Host: helenus.HostID{1}, Tables: []schema.TableID{table.ID}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	d.outlastsRefetch = len(refetching.Repairs) > 0
 	apply(meta.Join{Node: node(4), Replaces: helenus.HostID{3}}, meta.BeginMovement{Joining: []helenus.HostID{{4}}})
 	d.goesOn = len(s.Repairs) > 0
-	_, err := meta.Apply(s, repairAt(2, begins[2]))
+	_, err = meta.Apply(s, repairAt(2, begins[2]))
 	d.whileMoving = err == nil
 	apply(gc(schema.GCTimeout))
 	table = s.Schema.Find("ks", "t")
@@ -250,6 +256,16 @@ func TestPurgeProtocol(t *testing.T) {
 	t.Logf("%d moments", len(x.moments))
 }
 
+// TestPurgeProtocolWithRefetches tries every order of events with refetches in the place of movements.
+func TestPurgeProtocolWithRefetches(t *testing.T) {
+	testenv.Slow(t)
+	x := &purgeSearch{r: &rule{width: 1, code: decide(t), refetches: true}}
+	if story := x.run(); story != nil {
+		t.Errorf("a deleted row returns:\n%s", strings.Join(story, "\n"))
+	}
+	t.Logf("%d moments", len(x.moments))
+}
+
 // TestPurgeRules leaves out one rule at a time. testdata/purge.txt has the shortest run that resurrects the row without
 // that rule. To regenerate it, run:
 //
@@ -291,6 +307,8 @@ func TestPurgeRules(t *testing.T) {
 		{"a replica's new leaves stand for those that had its old sum", false, rule{oldSum: true, noRebuilds: true}},
 		{"differing leaves are read from only one of the replicas with equal hashes", true,
 			rule{oneReader: true, noRebuilds: true}},
+		{"a refetch aborts no repair (step 2)", true, rule{refetches: true, noAbort: true, noRebuilds: true}},
+		{"a refetch keeps the old data (step 5)", true, rule{refetches: true, keepsOld: true, noRebuilds: true}},
 	} {
 		if !all && !without.quick {
 			continue

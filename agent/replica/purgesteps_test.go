@@ -204,6 +204,11 @@ type rule struct {
 	imports   bool // files from a backup are taken, however old
 	oldSum    bool // a replica's leaves stand for its group even if its sum has changed
 	oneReader bool // a replica's rows stand for its group
+	noAbort   bool // a repair goes on when a refetch begins
+	keepsOld  bool // a refetch merges the old data with what it fetches
+
+	// refetches is no omitted rule. Replicas lose SSTables and fetch their data again, instead of being replaced.
+	refetches bool
 
 	// noRebuilds is no omitted rule. It shows that a fault needs nothing but a client's read.
 	noRebuilds bool
@@ -254,7 +259,11 @@ func (r *rule) steps(s moment, emit emitter) {
 			}
 		}
 	}
-	r.move(s, emit)
+	if r.refetches {
+		r.refetch(s, emit)
+	} else {
+		r.move(s, emit)
+	}
 	r.repair(s, emit)
 }
 
@@ -463,6 +472,37 @@ func (r *rule) move(s moment, emit emitter) {
 	}
 }
 
+// refetch has a replica lose an SSTable and replace its data; see docs/design/recovery.md. Unlike a movement, a refetch
+// lets a repair begin, which gets no hashes from the replica until the refetch has ended.
+func (r *rule) refetch(s moment, emit emitter) {
+	if s.moving > 0 {
+		i := int(s.moving - 1)
+		s.put(i, s.cargo)
+		s.moving = 0
+		s.cargo = 0
+		emit(s, "$a has all that was sent, and serves again", i, 0)
+		return
+	}
+	if !r.code.outlastsRefetch && !r.noAbort {
+		r.giveUp(&s)
+	}
+	for at, l := range s.late {
+		if l.where == copied { // a rebuild starts over
+			s.late[at] = lateOne{}
+		}
+	}
+	for i := range 3 {
+		t := s
+		t.moving = uint8(i + 1)
+		t.cargo = max(r.shows(s.has[(i+1)%3]), r.shows(s.has[(i+2)%3]))
+		t.has[i] = empty
+		if r.keepsOld && s.has[i] == oldDW {
+			t.has[i] = rowW // the lost SSTable had the delete
+		}
+		emit(t, "$a loses an SSTable; the others begin to send what they have", i, 0)
+	}
+}
+
 func (r *rule) giveUp(s *moment) {
 	if s.repair == idle {
 		return
@@ -485,7 +525,7 @@ func (r *rule) repair(s moment, emit emitter) {
 	t := s
 	switch s.repair {
 	case idle:
-		if (s.moving == 0 || r.moves || r.code.whileMoving) && s.unsure == [3]bool{} {
+		if (s.moving == 0 || r.moves || r.refetches || r.code.whileMoving) && s.unsure == [3]bool{} {
 			r.begin(s, emit)
 		}
 		return
@@ -497,7 +537,7 @@ func (r *rule) repair(s moment, emit emitter) {
 		}
 		for i := range 3 {
 			t = s
-			if s.saw[i] == nothing {
+			if s.saw[i] == nothing && (s.reads(i) || !r.refetches) {
 				t.saw[i] = r.sees(&s, i)
 				t.compareSums()
 				emit(t, "$a makes its hashes", i, 0)
@@ -539,7 +579,7 @@ func (r *rule) begin(s moment, emit emitter) {
 	s.shift(old, ancient)
 	s.shift(young, before)
 	for i := range 3 {
-		if !s.reads(i) {
+		if !s.reads(i) && !r.refetches {
 			s.saw[i] = absent
 		}
 	}
