@@ -75,6 +75,7 @@ func newMaintenance(r *platform.Resources, c *cluster.Cluster, d *dataPath, serv
 	m.recovery = recovery.New(recovery.Options{
 		Self:     c.ID(),
 		Metadata: d.catalog,
+		Members:  c.Members,
 		Store:    d.store,
 		Mover:    m.mover,
 		Paxos:    d.paxos,

@@ -31,6 +31,7 @@ import (
 type Options struct {
 	Self     helenus.HostID
 	Metadata meta.Committer
+	Members  movement.Members
 	Store    *store.Store
 	Mover    *movement.Mover
 	Paxos    *paxos.Acceptor
@@ -49,7 +50,22 @@ func New(opts Options) *Recovery { return &Recovery{opts: opts} }
 
 // Handlers returns the operations of this package.
 func (r *Recovery) Handlers() operation.Handlers {
-	return operation.Handlers{job.Handle(r.opts.Jobs, operation.Recover, r.recover)}
+	return operation.Handlers{
+		job.Handle(
+			r.opts.Jobs,
+			operation.Recover,
+			func(ctx context.Context, q report.RecoverRequest, p *job.Progress) error {
+				return r.recover(ctx, q, false, p)
+			},
+		),
+		job.Handle(
+			r.opts.Jobs,
+			operation.AcceptLoss,
+			func(ctx context.Context, q report.RecoverRequest, p *job.Progress) error {
+				return r.recover(ctx, q, true, p)
+			},
+		),
+	}
 }
 
 // damage is what is wrong with one table.
@@ -60,6 +76,8 @@ type damage struct {
 	stale   bool // recent writes are missing
 	// alone is set if this node is the only replica of some of the affected ranges.
 	alone bool
+	// down is another replica of the affected ranges that is down, or nil.
+	down *ring.Node
 }
 
 // survey returns the damaged tables of a keyspace, or of all if it is empty.
@@ -75,7 +93,9 @@ func (r *Recovery) survey(s *meta.State, keyspace string) (out []damage) {
 		for _, t := range ks.SortedTables() {
 			d := damage{table: t, refetch: r.opts.Store.RangesToRefetch(t.ID), stale: len(stale[t.ID]) > 0}
 			if len(d.refetch) > 0 || d.stale {
-				d.alone = r.isAlone(s, t, slices.Concat(d.refetch, stale[t.ID]))
+				ranges := slices.Concat(d.refetch, stale[t.ID])
+				d.alone = r.isAlone(s, t, ranges)
+				d.down = r.downReplica(s, t, ranges)
 				out = append(out, d)
 			}
 		}
@@ -93,12 +113,28 @@ func (r *Recovery) isAlone(s *meta.State, t *schema.Table, ranges []token.Range)
 	})
 }
 
+// downReplica returns a node that is down and shares one of some ranges of a table with this node, or nil.
+func (r *Recovery) downReplica(s *meta.State, t *schema.Table, ranges []token.Range) *ring.Node {
+	isDown := func(n *ring.Node) bool { return !r.isSelf(n) && !r.opts.Members.Alive(n.HostID) }
+	for _, p := range s.Placement(t.Keyspace).Ranges() {
+		isAffected := slices.ContainsFunc(p.Replicas, r.isSelf) && slices.ContainsFunc(ranges, p.Range.Intersects)
+		if i := slices.IndexFunc(p.Replicas, isDown); isAffected && i >= 0 {
+			return p.Replicas[i]
+		}
+	}
+	return nil
+}
+
+func (r *Recovery) isSelf(n *ring.Node) bool { return n.HostID == r.opts.Self }
+
 // recover is ctl recover. It does what the request's flags allow, and fails with the remedy for the rest.
-func (r *Recovery) recover(ctx context.Context, q report.RecoverRequest, p *job.Progress) error {
+// acceptLoss applies to the tables that have no other replica, and without q.LoseWrites to all tables of q.Keyspace.
+func (r *Recovery) recover(ctx context.Context, q report.RecoverRequest, acceptLoss bool, p *job.Progress) error {
 	if err := r.running.LockContext(ctx); err != nil {
 		return err
 	}
 	defer r.running.Unlock()
+	r.opts.Members.AwaitPeers(ctx) // just after a start, the advice would name replicas that only look down
 	s := r.opts.Metadata.State()
 	if q.Keyspace != "" && s.Schema.Keyspaces[q.Keyspace] == nil {
 		return report.Errorf(report.NotFound, "Keyspace [%s] does not exist.", q.Keyspace)
@@ -114,7 +150,7 @@ func (r *Recovery) recover(ctx context.Context, q report.RecoverRequest, p *job.
 	var accepted, fetched []*schema.Table
 	for _, d := range r.survey(s, q.Keyspace) {
 		// Without a keyspace, the flag does not give up data that another replica may still have.
-		accepts := q.AcceptLoss && (d.alone || (q.Keyspace != "" && !q.LoseWrites))
+		accepts := acceptLoss && (d.alone || (q.Keyspace != "" && !q.LoseWrites))
 		switch {
 		case accepts || store.IsExpendable(d.table):
 			if err := r.accept(ctx, d.table); err != nil {
@@ -194,7 +230,8 @@ func (r *Recovery) refetch(ctx context.Context, tables []*schema.Table, p *job.P
 		return report.Errorf(
 			report.Conflict,
 			"%s; run the command again when the other replicas are up and intact. If "+
-				"too many of them have lost data, run ctl recover --accept-loss KEYSPACE on the one that has lost least",
+				"too many of them have lost data or are permanently lost, run ctl recover --accept-loss KEYSPACE on the "+
+				"replica that has lost least",
 			errors.Join(errs...).Error(),
 		)
 	}
@@ -271,6 +308,13 @@ func (r *Recovery) remedy(all []damage) error {
 		advice = append(advice, "recent writes to "+names(stale)+" are lost: this node serves them again after "+
 			"the next automatic repair, or after ctl repair")
 	}
+	// A repair or a refetch waits for the dead replica, and its replacement for this node, which refuses to stream.
+	if i := slices.IndexFunc(all, func(d damage) bool { return d.down != nil }); i >= 0 {
+		advice = append(advice, fmt.Sprintf("the replica %s is down, so first start it, or replace it if it is "+
+			"permanently lost. If the replacement waits for this node, two replicas have lost data: ctl recover "+
+			"--accept-loss %s lets it continue with what is left, which can lack rows and have deleted ones",
+			all[i].down.Endpoint, all[i].table.Keyspace))
+	}
 	if len(alone) > 0 {
 		advice = append(advice, "data of "+names(alone)+" is lost and has no other replica: ctl recover --accept-loss "+
 			"serves what is left, which can lack rows and have deleted ones")
@@ -321,7 +365,7 @@ func (r *Recovery) awaitingRepair(s *meta.State, l store.TableLoss) []token.Rang
 	p := s.Placement(l.Table.Keyspace)
 	var repaired []token.Range
 	for _, one := range p.Ranges() {
-		isReplica := slices.ContainsFunc(one.Replicas, func(n *ring.Node) bool { return n.HostID == r.opts.Self })
+		isReplica := slices.ContainsFunc(one.Replicas, r.isSelf)
 		// An only replica gets repair times too, but they restore nothing.
 		if isReplica && len(one.Replicas) > 1 && s.RepairedSince(l.Table.ID, one.Range) > l.StaleAt {
 			repaired = append(repaired, one.Range)

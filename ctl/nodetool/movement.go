@@ -125,10 +125,18 @@ the data, and rebuild only waits for that to finish.`
 
 func recoverCmd(c *cli.Context) *cobra.Command {
 	var r report.RecoverRequest
-	cmd := runJob(c, operation.Recover, func(args []string) (report.RecoverRequest, error) {
+	var acceptLoss bool
+	parse := func(args []string) (report.RecoverRequest, error) {
 		r.Keyspace = first(args)
 		return r, cli.CheckMaxArgs(args, 1)
-	})
+	}
+	cmd := &cobra.Command{RunE: func(cmd *cobra.Command, args []string) error {
+		o := operation.Recover
+		if acceptLoss {
+			o = operation.AcceptLoss
+		}
+		return runJob(c, o, parse).RunE(cmd, args)
+	}}
 	cmd.Long = `A node does not serve the ranges in which SSTables or commit log records are missing. Without
 a flag, the command names the affected tables and the remedy for each.
 
@@ -136,11 +144,11 @@ a flag, the command names the affected tables and the remedy for each.
 The node's old data there moves to a snapshot that never expires.
 
 --accept-loss serves what is left of the tables that have no other replica. Given a keyspace
-and no other flag, it does so for all of its tables.`
+and no other flag, it does so for all of its tables. It needs the access level administer.`
 	f := cmd.Flags()
 	f.BoolVar(&r.LoseWrites, "lose-writes", false,
 		"Replace the affected ranges, and lose the writes that no other replica has")
-	f.BoolVar(&r.AcceptLoss, "accept-loss", false,
+	f.BoolVar(&acceptLoss, "accept-loss", false,
 		"Serve what is left, although rows may be missing and deleted rows may return")
 	return cmd
 }

@@ -56,6 +56,8 @@ var (
 		"Stream this node's data again from other replicas.")
 	Recover = job[report.RecoverRequest](Operate, "recover", "/recover",
 		"Bring this node back into service after it has lost SSTables or commit log records.")
+	AcceptLoss = job[report.RecoverRequest](Administer, "accept_loss", "/recover/accept",
+		"Recover this node, and serve what is left of tables that have lost data, which can resurrect deleted rows.")
 	Assassinate = job[report.AssassinateRequest](Administer, "assassinate", "/assassinate",
 		"Remove dead nodes even if data is lost with them.")
 	Preview = query[report.PreviewRequest, report.Preview](View, "preview", "/movement/preview",

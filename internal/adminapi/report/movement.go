@@ -102,14 +102,11 @@ func (r RebuildRequest) Target() string {
 	return target
 }
 
-// RecoverRequest says how a node may end its losses. Without a flag, the job fails with the remedy for each.
+// RecoverRequest says how a node may end its losses. The job fails with the remedy for those that remain.
 type RecoverRequest struct {
 	Keyspace string `json:"keyspace,omitempty"` // empty: all
 	// LoseWrites replaces the affected ranges with the data of other replicas. Writes that only this node had are lost.
 	LoseWrites bool `json:"lose_writes,omitempty"`
-	// AcceptLoss serves what is left. It applies to the tables that have no other replica, and without LoseWrites to all
-	// tables of Keyspace.
-	AcceptLoss bool `json:"accept_loss,omitempty"`
 }
 
 // Target returns what the operation acts on, as shown in the list of jobs.

@@ -150,7 +150,7 @@ func checkCorruptNode(t *testing.T, n *Node, c *client.Conn, name, what string) 
 		) {
 			t.Errorf("%s: a read after the loss returns %v", what, err)
 		}
-		if _, err := n.Operate(t.Context(), "/recover", `{"accept_loss": true}`); err != nil {
+		if _, err := n.Operate(t.Context(), "/recover/accept", "{}"); err != nil {
 			t.Errorf("%s: recover: %v", what, err)
 		}
 		time.Sleep(time.Second) // it is a job

@@ -141,7 +141,9 @@ func TestLostCounterShardsAreNotReset(t *testing.T) {
 		}
 		r.loseSSTables(victim, "c")
 		increment() // another replica leads it
+		r.wantsAdvice(r.failingCtl(victim, "snapshot ks"), "lost data of ks.c", "ctl recover")
 		r.mustCtl(victim, "recover --lose-writes")
+		r.mustCtl(victim, "snapshot ks")
 		r.RunFor(5 * time.Second)
 		increment()
 		r.wants(victim, helenus.All, "SELECT n FROM ks.c", "5")
@@ -314,6 +316,30 @@ func TestLostCommitLogEndsWithRepair(t *testing.T) {
 		r.RunFor(15 * time.Second)
 		r.mustCtl(victim, "recover")
 		r.wantsOwnRows(victim, "ks.r", 1)
+	})
+}
+
+// A repair waits for the dead replica, and its replacement for the stale one.
+func TestStaleReplicaBesideDeadOne(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 3}, func(r *testCluster) {
+		const rows = 8
+		dead, victim := r.nodes[1], r.nodes[2]
+		r.insertKeys("ks.r", rows)
+		r.lose(dead)
+		r.loseCommitLog(victim)
+		r.RunFor(convicted)
+		r.wantsAdvice(r.failingCtl(victim, "recover"), "is down", "replace it", "ctl recover --accept-loss ks")
+		fresh := r.replace(dead, false)
+		r.RunFor(time.Minute)
+		if victim.State().Movement == nil {
+			t.Fatal("the replacement does not wait for the stale replica")
+		}
+		r.wantsAdvice(r.failingCtl(victim, "recover"), "ctl recover --accept-loss ks")
+		r.mustCtl(victim, "recover --accept-loss ks")
+		r.awaitStable(15 * time.Minute)
+		r.restart(fresh) // waits for its client port
+		r.wantsOwnRows(fresh, "ks.r", rows)
+		r.wantsKeys("ks.r", helenus.Quorum, rows)
 	})
 }
 
