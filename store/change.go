@@ -299,7 +299,6 @@ func (s *Store) Truncate(ctx context.Context, id schema.TableID) error {
 	}
 	defer t.store.Caches.rows.clear(t)
 	defer s.hasher.RemoveSaved(t.dirs[0])
-	t.truncations.Add(1) // Count the truncation even if it fails, because some rows may be gone by then.
 	if err := t.removeAllRows(); err != nil {
 		return fmt.Errorf("store: truncate %s: %w", t.def.Load().QualifiedName(), err)
 	}

@@ -48,7 +48,7 @@ func (r *Received) close() {
 }
 
 // Read passes the result of a command for one partition to visit. It does nothing if the partition is outside the
-// received ranges, or if the SSTables have been ingested, discarded or truncated. It is safe for concurrent use.
+// received ranges, or if the SSTables have been ingested or discarded. It is safe for concurrent use.
 func (r *Received) Read(ctx context.Context, c *row.Command, visit func(row.Partitions) error) (err error) {
 	t := r.in.t
 	tok := t.store.opts.Partitioner.Token(c.Keys[0].Bytes)
@@ -59,7 +59,7 @@ func (r *Received) Read(ctx context.Context, c *row.Command, visit func(row.Part
 		return err
 	}
 	defer r.reads.Release(1)
-	if len(r.files) == 0 || t.truncations.Load() != r.in.truncations {
+	if len(r.files) == 0 {
 		return nil
 	}
 	key := row.KeyBound(c.Keys[0], true)
@@ -83,9 +83,6 @@ func (r *Received) EachConflict(ctx context.Context, bytesMax int, visit func(mu
 		return err
 	}
 	defer t.releaseFiles(own)
-	if t.truncations.Load() != in.truncations {
-		return ErrTruncated
-	}
 
 	def, now := t.def.Load(), t.store.opts.Now().Unix()
 	all := RangesCommand(def, in.ranges, now)

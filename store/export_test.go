@@ -134,8 +134,9 @@ func TestIngestAfterTruncate(t *testing.T) {
 	must(t, err)
 	receive(t, e, in)
 	e.Close()
-	must(t, s.Truncate(ctx, def.ID))
-	if err := s.Ingest(ctx, in); !errors.Is(err, ErrTruncated) {
+	def = def.Emptied(schema.TableID{0xEE}, schema.TableID{})
+	must(t, s.SetSchema(schemaOf(def), 2))
+	if err := s.Ingest(ctx, in); !IsDropped(err) {
 		t.Fatal(err)
 	}
 	must(t, in.Discard())

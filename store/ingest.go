@@ -125,14 +125,13 @@ type Incoming struct {
 	// Published may be set before Ingest. It means that the changefeeds have had all these rows from their source.
 	Published bool
 
-	t           *table
-	staging     *transfer.Staging
-	received    *Received // nil until Open
-	ranges      []token.Range
-	announced   bool // Listener.Ingesting was called, and Listener.Ingested is due
-	discarded   bool
-	truncations uint64      // table.truncations at the start
-	gcBefore    token.Times // the tombstone purge horizon at the start
+	t         *table
+	staging   *transfer.Staging
+	received  *Received // nil until Open
+	ranges    []token.Range
+	announced bool // Listener.Ingesting was called, and Listener.Ingested is due
+	discarded bool
+	gcBefore  token.Times // the tombstone purge horizon at the start
 }
 
 // File starts receiving one SSTable; see transfer.Staging.File.
@@ -170,11 +169,10 @@ func (s *Store) NewIncoming(id schema.TableID, ranges []token.Range) (*Incoming,
 		return nil, errDropped(id)
 	}
 	in := &Incoming{
-		t:           t,
-		ranges:      ranges,
-		staging:     transfer.NewStaging(t.forTransfer(), strconv.FormatUint(t.directory.sequence.Add(1), 10)),
-		truncations: t.truncations.Load(),
-		gcBefore:    s.opts.gcBefore(t.def.Load()),
+		t:        t,
+		ranges:   ranges,
+		staging:  transfer.NewStaging(t.forTransfer(), strconv.FormatUint(t.directory.sequence.Add(1), 10)),
+		gcBefore: s.opts.gcBefore(t.def.Load()),
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -184,9 +182,6 @@ func (s *Store) NewIncoming(id schema.TableID, ranges []token.Range) (*Incoming,
 
 // Narrow reduces the ranges that were given to NewIncoming to those that the sender has chosen to send.
 func (in *Incoming) Narrow(ranges []token.Range) { in.ranges = ranges }
-
-// ErrTruncated is returned by Ingest if the table was truncated after NewIncoming.
-var ErrTruncated = errors.New("the table was truncated during the transfer")
 
 // Ingest atomically adds the SSTables of an Incoming to its table. If it returns nil they are visible and durable; a
 // crash before that leaves the table unchanged. An SSTable that does not match the table's definition causes an error
@@ -248,11 +243,8 @@ func (t *table) ingest(ctx context.Context, in *Incoming, sets []transfer.Locati
 		return errors.Join(err, txn.Abort())
 	}
 	defer t.filesMutex.Unlock()
-	switch {
-	case t.isClosed():
+	if t.isClosed() {
 		err = errDropped(t.id)
-	case t.truncations.Load() != in.truncations:
-		err = ErrTruncated
 	}
 	for _, f := range fresh {
 		if err == nil {

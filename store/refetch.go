@@ -24,8 +24,8 @@ type Refetch struct {
 	t *table
 	// old are the SSTables that overlapped Ranges at the start. No compaction takes them, so their rows never get into
 	// the same SSTable as newer ones. The Refetch has a reference on each.
-	old                 []*sstable.Table
-	losses, truncations uint64 // the table's counts at the start
+	old    []*sstable.Table
+	losses uint64 // the table's count at the start
 }
 
 // errRefetchOvertaken means that the old data can no longer be told from the fetched data.
@@ -78,8 +78,7 @@ func (s *Store) BeginRefetch(ctx context.Context, id schema.TableID) (*Refetch, 
 	if err := t.flushLocked(); err != nil {
 		return nil, err
 	}
-	r := &Refetch{Table: t.def.Load(), Ranges: s.RangesToRefetch(id), t: t, losses: t.losses.Load(),
-		truncations: t.truncations.Load()}
+	r := &Refetch{Table: t.def.Load(), Ranges: s.RangesToRefetch(id), t: t, losses: t.losses.Load()}
 	for _, f := range t.view.Load().files {
 		if slices.ContainsFunc(r.Ranges, t.manifest.spanOf(f).Intersects) {
 			f.Ref()
@@ -102,7 +101,7 @@ func (t *table) isSetApart(f *sstable.Table) bool {
 func (r *Refetch) Finish(ctx context.Context) error {
 	err := r.finish(ctx)
 	// After a TRUNCATE or DROP, no old data is left to replace.
-	if err == nil || r.t.truncations.Load() != r.truncations || r.t.store.table(r.t.id) != r.t {
+	if err == nil || r.t.store.table(r.t.id) != r.t {
 		return nil
 	}
 	return fmt.Errorf("store: replace the data of %s: %w", r.Table.QualifiedName(), err)
@@ -145,8 +144,6 @@ func (r *Refetch) step(ctx context.Context, change func() error) error {
 	switch {
 	case t.isClosed():
 		return errDropped(t.id)
-	case t.truncations.Load() != r.truncations:
-		return ErrTruncated
 	case t.losses.Load() != r.losses:
 		return errRefetchOvertaken
 	}

@@ -66,9 +66,8 @@ type table struct {
 	flushes    atomic.Uint64
 	// flushBytes is the moving average of flushed SSTable sizes, as float64 bits. It is 0 before the first flush.
 	flushBytes    atomic.Uint64
-	flushParts    int           // see adjustFlushParts; filesMutex guards it
-	truncations   atomic.Uint64 // how often TRUNCATE removed all rows; changed while holding filesMutex
-	backgroundOff atomic.Bool   // automatic compaction is disabled
+	flushParts    int         // see adjustFlushParts; filesMutex guards it
+	backgroundOff atomic.Bool // automatic compaction is disabled
 	pending       pendingCount
 	obsoleteBytes atomic.Int64 // see TableStats.ObsoleteBytes
 	thresholds    atomic.Pointer[thresholds]

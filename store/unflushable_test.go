@@ -150,7 +150,7 @@ func TestUnflushableTable(t *testing.T) {
 		},
 		"drop": func(p *poisoned) {
 			must(p.t, p.s.SetSchema(schemaOf(p.good), 2))
-			must(t, p.s.AwaitDrops(t.Context()))
+			must(p.t, p.s.AwaitDrops(p.t.Context()))
 		},
 	}
 	for name, remedy := range remedies {

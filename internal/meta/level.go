@@ -3,6 +3,7 @@ package meta
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"helenus"
 	"helenus/internal/cql/schema"
@@ -40,10 +41,10 @@ func (s *State) CheckLevel(build Level) error {
 	return nil
 }
 
-// checkNoTruncation returns an error if a change would record a Truncation, which no node of this release can carry out
-// while it serves. Release 0.4.1 refuses such a change too, once a member has been upgraded.
+// checkNoTruncation returns an error if a change would record a Truncation once a member has been upgraded, because
+// such a node must restart to carry it out. Release 0.4.1 makes the same check.
 func (s *State) checkNoTruncation(c Change) error {
-	if s.Level >= Level3 {
+	if s.Level >= Level3 || !slices.ContainsFunc(s.Nodes, func(n *Node) bool { return n.Level >= Level3 }) {
 		return nil
 	}
 	next, err := Apply(s, c)

@@ -105,7 +105,7 @@ func TestChangeThatNoNodeAppliesStopsNone(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
 		leader, _ := r.leaderAndFollowers()
 		for _, n := range r.nodes {
-			n.Hold("/metadata/truncated")
+			n.Hold("/dropping-")
 		}
 		r.Go(
 			"operator",
@@ -113,7 +113,7 @@ func TestChangeThatNoNodeAppliesStopsNone(t *testing.T) {
 		) // it may time out
 		r.RunFor(suspendedWithin)
 		for _, n := range r.nodes {
-			if n.State().LastTruncation() == 0 {
+			if table := n.State().Schema.Find("ks", "r"); table.ID == table.FirstID() {
 				r.t.Fatalf("%s has not stored the change", n.name)
 			}
 			r.wantsServing(n, true)

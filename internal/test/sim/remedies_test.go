@@ -64,7 +64,7 @@ func (r *testCluster) wipeAndReplace(old *Node, setting string) {
 // liveFiles returns the contents of the files directly in the first directory of ks.table, by path.
 func (r *testCluster) liveFiles(n *Node, table string) map[string][]byte {
 	t := r.t.(*testing.T)
-	dir := fmt.Sprintf("/data/ks/%s-%x", table, [16]byte(n.State().Schema.Find("ks", table).ID))
+	dir := fmt.Sprintf("/data/ks/%s-%x", table, [16]byte(n.State().Schema.Find("ks", table).PublicID()))
 	files := map[string][]byte{}
 	for _, name := range everyFile(t, n.Disk(), dir) {
 		if path.Dir(name) != dir {

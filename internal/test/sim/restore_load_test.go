@@ -52,7 +52,7 @@ func (r *testCluster) copyInto(n *Node, dir string, files map[string][]byte) {
 }
 
 func tableDir(n *Node, table string) string {
-	return fmt.Sprintf("/data/ks/%s-%x", table, [16]byte(n.State().Schema.Find("ks", table).ID))
+	return fmt.Sprintf("/data/ks/%s-%x", table, [16]byte(n.State().Schema.Find("ks", table).PublicID()))
 }
 
 func loadsOf(n *Node, table string) *meta.TableLoads {

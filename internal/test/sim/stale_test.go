@@ -312,7 +312,7 @@ func TestCounterImportAfterTruncate(t *testing.T) {
 		r.operate(n, "/snapshots", `{"name": "saved", "keyspaces": ["ks"]}`)
 		r.must(n, helenus.All, "TRUNCATE ks.n", "UPDATE ks.n SET n = n + 1 WHERE k = 'k'")
 		r.runJob(n, "/import", fmt.Sprintf(`{"keyspace": "ks", "table": "n", "directories": `+
-			`["/data/ks/n-%x/snapshots/saved"]}`, n.State().Schema.Find("ks", "n").ID[:]), "")
+			`["/data/ks/n-%x/snapshots/saved"]}`, [16]byte(n.State().Schema.Find("ks", "n").PublicID())), "")
 		r.wantsCounter("k", 1001)
 	})
 }
