@@ -14,6 +14,7 @@ import (
 	"helenus"
 	"helenus/agent/platform"
 	"helenus/internal/cql/client"
+	"helenus/internal/meta"
 	"helenus/internal/test/testenv"
 	"helenus/internal/vfs"
 	"helenus/internal/vfs/vfstest"
@@ -272,9 +273,9 @@ func TestLostMetadata(t *testing.T) {
 
 // TestLostMetadataAndTruncationRecord: the node cannot know whether it has missed a TRUNCATE, and must not guess.
 func TestLostMetadataAndTruncationRecord(t *testing.T) {
-	inCluster(t, 1, Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
+	inCluster(t, 1, Layout{Nodes: 3, Racks: 3, FeatureLevel: meta.Level2}, func(r *testCluster) {
 		victim := r.nodes[1]
-		r.define("TRUNCATE ks.r")
+		r.truncateInPlace("TRUNCATE ks.r")
 		r.must(victim, helenus.All, "INSERT INTO ks.r (k, v) VALUES ('a', 1)")
 		r.die(victim)
 		dir := platform.MetadataDir(victim.cfg.DataDirectories[0])
@@ -300,7 +301,7 @@ func TestLostMetadataAndTruncationRecord(t *testing.T) {
 }
 
 func TestTruncateWithCorruptBatchlog(t *testing.T) {
-	inCluster(t, 1, Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
+	inCluster(t, 1, Layout{Nodes: 3, Racks: 3, FeatureLevel: meta.Level2}, func(r *testCluster) {
 		victim, found := r.nodes[1], false
 		r.must(r.nodes[0], helenus.All, "BEGIN BATCH INSERT INTO ks.r (k, v) VALUES ('a', 1); "+
 			"INSERT INTO ks.r (k, v) VALUES ('b', 1); APPLY BATCH")
@@ -316,7 +317,7 @@ func TestTruncateWithCorruptBatchlog(t *testing.T) {
 		if !found {
 			r.Errorf("the batchlog has no SSTable")
 		}
-		r.define("TRUNCATE ks.r")
+		r.truncateInPlace("TRUNCATE ks.r")
 		r.wants(victim, helenus.One, "SELECT k FROM ks.r", "")
 	})
 }
@@ -324,7 +325,7 @@ func TestTruncateWithCorruptBatchlog(t *testing.T) {
 func TestNodeThatCannotApplyMetadataRefusesClients(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
 		victim := r.nodes[1]
-		victim.failsOnly = "/metadata/truncated"
+		victim.failsOnly = "/sstables.manifests"
 		victim.FailDisk(1000, syscall.EIO)
 		_, _ = r.query(r.nodes[0], helenus.One, "TRUNCATE ks.r") // it times out
 		r.RunFor(20 * time.Second)
@@ -335,7 +336,7 @@ func TestNodeThatCannotApplyMetadataRefusesClients(t *testing.T) {
 	})
 }
 
-// TestTruncatedHintsStayDiscarded has faults in the file that records which hints a TRUNCATE has discarded.
+// TestTruncatedHintsStayDiscarded checks that no state of the hints directory is needed to discard them.
 func TestTruncatedHintsStayDiscarded(t *testing.T) {
 	for _, fault := range []string{"unwritable", "full", "lost"} {
 		t.Run(fault, func(t *testing.T) {
@@ -351,9 +352,7 @@ func TestTruncatedHintsStayDiscarded(t *testing.T) {
 					holder.failsOnly = notes
 					holder.FailDisk(1000, syscall.EROFS)
 				}
-				if _, err := r.query(holder, helenus.One, "TRUNCATE ks.r"); (err != nil) != (fault == "unwritable") {
-					r.Errorf("TRUNCATE: %v", err)
-				}
+				r.must(holder, helenus.One, "TRUNCATE ks.r")
 				r.kill(holder)
 				holder.SetDiskFull(false)
 				if fault == "lost" && holder.Disk().Remove(notes) != nil {

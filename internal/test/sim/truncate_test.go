@@ -230,3 +230,30 @@ func TestConcurrentTruncates(t *testing.T) {
 		}
 	})
 }
+
+// TestTruncateBesideSickReplica checks that applying a TRUNCATE waits for no request. With one replica's commit log
+// stalled, hints and writes are in flight for as long as their timeouts, and QUORUM needs both other replicas.
+func TestTruncateBesideSickReplica(t *testing.T) {
+	inHinting(t, nil, func(h *hinting) {
+		h.define("CREATE TABLE ks.empty (k int PRIMARY KEY)")
+		h.absent.Hold(h.absent.cfg.CommitLogDirectory)
+		for i := range 200 {
+			if i%50 == 40 {
+				// Its confirmation waits for the sick replica.
+				h.start(fmt.Sprint("truncater ", i), h.coordinator, "TRUNCATE ks.empty", func(string, error) {})
+			}
+			began := h.Elapsed()
+			h.must([]*Node{h.coordinator, h.other}[i%2], helenus.Quorum,
+				fmt.Sprintf("INSERT INTO ks.h (k, v) VALUES ('k%d', 'v')", i))
+			if took := h.Elapsed() - began; took > 500*time.Millisecond {
+				h.Errorf("write %d has waited for %v of virtual time", i, took)
+			}
+			h.RunFor(100 * time.Millisecond)
+		}
+		if table := h.other.State().Schema.Find("ks", "empty"); table.ID == table.FirstID() {
+			h.Errorf("the table was not truncated")
+		}
+		h.absent.Hold()
+		h.RunFor(time.Minute)
+	})
+}
