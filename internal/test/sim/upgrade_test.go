@@ -78,6 +78,7 @@ func (r *testCluster) truncateInPlace(statement string) {
 		r.restartIfAsked(up...)
 	}
 	r.restart(up...)
+	r.Ledger.Forget() // the table has kept its ID
 	clear(r.conns)
 }
 
