@@ -121,11 +121,7 @@ func (x *execution) batchItem(item *BatchItem) (*modifyPlan, error) {
 	var s statement
 	var specs []ColumnSpec
 	if item.ID != nil {
-		p := x.engine.prepared.get(item.ID)
-		if p != nil && !p.statement.current(x.state) {
-			x.engine.prepared.remove(p.ID)
-			p = nil
-		}
+		p := x.findPrepared(item.ID)
 		if p == nil {
 			return nil, unprepared(item.ID)
 		}

@@ -227,19 +227,11 @@ func (x *execution) run(s statement) error {
 }
 
 func (x *execution) executePrepared() error {
-	p := x.engine.prepared.get(x.req.ID)
-	if p != nil {
-		x.engine.preparedRuns.Add(1)
-	}
-	if p != nil && !p.statement.current(x.state) {
-		// The schema has changed since the statement was prepared. Drop it, so that the client prepares it again and
-		// learns the new result columns.
-		x.engine.prepared.remove(p.ID)
-		p = nil
-	}
+	p := x.findPrepared(x.req.ID)
 	if p == nil {
 		return unprepared(x.req.ID)
 	}
+	x.engine.preparedRuns.Add(1)
 	x.auditPrepared(p)
 	if err := x.bind(p.Params); err != nil {
 		return err

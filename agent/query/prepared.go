@@ -155,7 +155,6 @@ func unprepared(id []byte) error {
 // prepare serves PREPARE. The id is the MD5 of the keyspace and the text, so that every node computes the same one. A
 // statement that qualifies all its tables has the same id in every keyspace.
 func (x *execution) prepare() error {
-	keyspace := x.keyspace()
 	c, err := x.compile(x.req.Text)
 	if err != nil {
 		return x.compileError(err)
@@ -163,8 +162,17 @@ func (x *execution) prepare() error {
 	if err := x.checkAuditable(); err != nil {
 		return err
 	}
-	p := &Prepared{Params: c.Specs, Result: c.result, statement: c.stmt, text: x.req.Text, KeyIndexes: c.keyMarkers()}
+	p := x.keepPrepared(c, x.keyspace(), x.req.Text)
+	x.req.Result.Kind, x.req.Result.Prepared = ResultPrepared, p
+	x.finish()
+	return nil
+}
+
+// keepPrepared adds a compiled statement to the cache.
+func (x *execution) keepPrepared(c *compiler, keyspace, text string) *Prepared {
+	p := &Prepared{Params: c.Specs, Result: c.result, statement: c.stmt, text: text, KeyIndexes: c.keyMarkers()}
 	p.codeBytes = c.CodeBytes
+	p.schemaEpoch = x.state.SchemaEpoch
 	if c.UsedDefaultKeyspace || !namesTables(c.stmt) {
 		p.keyspace = keyspace
 	}
@@ -176,8 +184,24 @@ func (x *execution) prepare() error {
 	}
 	p.ID = md5.Sum([]byte(p.keyspace + p.text))
 	x.engine.prepared.put(p)
-	x.req.Result.Kind, x.req.Result.Prepared = ResultPrepared, p
-	x.finish()
+	return p
+}
+
+// findPrepared returns a prepared statement for the request's metadata, or nil if the client must prepare it again.
+func (x *execution) findPrepared(id []byte) *Prepared {
+	p := x.engine.prepared.get(id)
+	if p == nil || p.statement.current(x.state) {
+		return p
+	}
+	// A TRUNCATE gives a table a new ID, and changes nothing that a client must learn.
+	if p.schemaEpoch == x.state.SchemaEpoch {
+		if c, err := x.engine.compileText(&x.Env, x.state, p.keyspace, p.text); err == nil {
+			return x.keepPrepared(c, p.keyspace, p.text)
+		}
+	}
+	// The schema has changed since the statement was prepared. Drop it, so that the client prepares it again and learns
+	// the new result columns.
+	x.engine.prepared.remove(p.ID)
 	return nil
 }
 

@@ -10,6 +10,7 @@ import (
 	"helenus/agent/security/auth"
 	"helenus/agent/tracing"
 	"helenus/internal/budget"
+	"helenus/internal/meta"
 )
 
 // Session is the state of one client connection. Only USE changes Keyspace; the connection
@@ -183,13 +184,14 @@ type Prepared struct {
 	KeyIndexes []int
 	Result     *ResultMetadata // nil when the statement returns no rows
 
-	statement  statement
-	text       string
-	keyspace   string
-	codeBytes  int                          // see expr.Compiler.CodeBytes
-	detachable bool                         // see Engine.Detach
-	used       atomic.Bool                  // executed since the cache last considered evicting it
-	audited    atomic.Pointer[[]auditEntry] // nil until the statement is first audited
+	statement   statement
+	text        string
+	keyspace    string
+	codeBytes   int                          // see expr.Compiler.CodeBytes
+	detachable  bool                         // see Engine.Detach
+	used        atomic.Bool                  // executed since the cache last considered evicting it
+	audited     atomic.Pointer[[]auditEntry] // nil until the statement is first audited
+	schemaEpoch meta.Epoch                   // of the State that it was compiled for
 }
 
 // RowWriter takes a result's rows. If a read has to be repeated, Begin is called again, which

@@ -39,7 +39,8 @@ func stagedCopy(s *meta.State, live *schema.Table) *schema.Table {
 		return nil
 	}
 	t, want := ks.Tables[live.Name], *live
-	want.ID = t.ID
+	want.SetID(t.ID)
+	want.TruncatedFrom = t.TruncatedFrom
 	if want.CreateStatement(true) != t.CreateStatement(true) {
 		return nil
 	}

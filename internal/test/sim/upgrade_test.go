@@ -104,7 +104,8 @@ func (r *testCluster) restartIfAsked(nodes ...*Node) (count int) {
 // its hints may come back.
 func TestMissedTruncationOfEarlierRelease(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 3, Racks: 3, FeatureLevel: meta.Level2}, func(r *testCluster) {
-		first, missing, hinted := r.nodes[0], r.nodes[1], r.nodes[2]
+		first := r.nodes[0]
+		missing, hinted := r.nodes[1], r.nodes[2]
 		r.define("CREATE TABLE ks.kept (k text PRIMARY KEY)")
 		r.die(hinted)
 		r.must(missing, helenus.Quorum, "INSERT INTO ks.r (k, v) VALUES ('old', 1)",
