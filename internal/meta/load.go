@@ -30,7 +30,8 @@ const (
 	loadsMax, loadNameMax = 256, 128
 )
 
-// TableLoads records the loads into a table since it was created or truncated. Its times are in seconds since 1970.
+// TableLoads records the loads into a table since it was created or truncated. A table without one has had only the
+// writes of clients. Its times are in seconds since 1970.
 type TableLoads struct {
 	Table   schema.TableID
 	Running []Load `cbor:",omitzero"` // sorted by name
@@ -40,8 +41,6 @@ type TableLoads struct {
 	Resumed bool
 	// ImportableFrom is the result of State.ImportableFrom when purging was suspended.
 	ImportableFrom int64
-	// PurgedBefore is the schema.Table.PurgedBefore that ImportableFrom has allowed for.
-	PurgedBefore int64
 }
 
 // Load is a load that has begun and not ended.
@@ -86,6 +85,7 @@ func (ResumePurging) minLevel() Level { return Level3 }
 
 // RecordsLoads reports whether SSTables may be loaded into a table only after a BeginLoad. A staged table and one in
 // the mode schema.GCLoading need none, because they purge nothing until their job has loaded everything.
+// They get their record when they are published, or leave that mode.
 func (s *State) RecordsLoads(t *schema.Table) bool {
 	if s.Level < Level3 || t.Staged || t.Options.GCMode() == schema.GCLoading {
 		return false
@@ -154,13 +154,12 @@ func (s *State) ImportableFrom(t *schema.Table, now int64) int64 {
 	var from int64
 	l := s.LoadsOf(t.ID)
 	if l != nil {
-		from = l.ImportableFrom
-		if t.PurgedBefore > l.PurgedBefore {
-			from = max(from, t.PurgedBefore)
-		}
 		if s.PurgingSuspended(t.ID) {
-			return from
+			return l.ImportableFrom
 		}
+		// A horizon from before the last TRUNCATE counts too. It hides any lower one up to which the table has purged
+		// loaded tombstones since.
+		from = max(l.ImportableFrom, t.PurgedBefore)
 	}
 	// Repair times count in every mode, because the table may have had another one. They do not allow for
 	// gc_grace_seconds, for the reasons that MayBePurgedBefore gives.
@@ -257,6 +256,27 @@ func (c EndLoad) apply(s *State) (*State, error) {
 	return s.withLoads(l), nil
 }
 
+// suspendForNewMode suspends the purging of a table whose options have just changed from was, if it has loaded data that
+// the new mode is not ready to purge. It modifies s, the unpublished successor of old.
+func (s *State) suspendForNewMode(old *State, was *schema.Table, now int64) {
+	t := s.Schema.Table(was.ID)
+	// The loads in the mode schema.GCLoading are not recorded, so they all end with that mode.
+	endsLoading := !old.RecordsLoads(was) && s.RecordsLoads(t)
+	// Another mode may have resumed by time. The repair times may then be those of repairs that have missed loaded data.
+	loads := s.LoadsOf(t.ID)
+	beginsWaiting := old.GCMode(was) != schema.GCRepair && s.GCMode(t) == schema.GCRepair
+	awaitsRepair := beginsWaiting && loads != nil && s.RepairedSince(t.ID, token.Whole()) <= loads.Until
+	if !endsLoading && !awaitsRepair {
+		return
+	}
+	l := s.loadsAsOf(t, now)
+	if endsLoading {
+		l.Until = now + loadGrace(t)
+	}
+	l.Resumed = false
+	s.setLoads(l)
+}
+
 func (c ResumePurging) apply(s *State) (*State, error) {
 	n := s
 	for _, l := range s.Loads {
@@ -268,32 +288,41 @@ func (c ResumePurging) apply(s *State) (*State, error) {
 	return n, nil
 }
 
-// loadsToChange returns a table, and a copy of its record that allows for everything that it may have purged until now.
+// loadsToChange returns a table and its loadsAsOf.
 func (s *State) loadsToChange(id schema.TableID, now int64) (*schema.Table, TableLoads, error) {
 	t := s.Schema.Table(id)
 	if t == nil {
 		return nil, TableLoads{}, helenus.Invalid("cannot load into the table with id %s: it does not exist",
 			hex.EncodeToString(id[:]))
 	}
-	l := TableLoads{Table: id}
-	if old := s.LoadsOf(id); old != nil {
+	return t, s.loadsAsOf(t, now), nil
+}
+
+// loadsAsOf returns a copy of a table's record that allows for everything that it may have purged until now.
+func (s *State) loadsAsOf(t *schema.Table, now int64) TableLoads {
+	l := TableLoads{Table: t.ID}
+	if old := s.LoadsOf(t.ID); old != nil {
 		l = *old
 		l.Running = slices.Clone(old.Running)
 	}
 	l.ImportableFrom = s.ImportableFrom(t, now)
-	l.PurgedBefore = t.PurgedBefore
-	return t, l, nil
+	return l
 }
 
 func (s *State) withLoads(l TableLoads) *State {
 	n := s.clone()
-	n.Loads = slices.Clone(s.Loads)
-	if i, ok := n.findLoads(l.Table); ok {
-		n.Loads[i] = l
-	} else {
-		n.Loads = slices.Insert(n.Loads, i, l)
-	}
+	n.setLoads(l)
 	return n
+}
+
+// setLoads adds or replaces a table's record. It modifies s, which must be unpublished.
+func (s *State) setLoads(l TableLoads) {
+	s.Loads = slices.Clone(s.Loads)
+	if i, ok := s.findLoads(l.Table); ok {
+		s.Loads[i] = l
+	} else {
+		s.Loads = slices.Insert(s.Loads, i, l)
+	}
 }
 
 func (s *State) findLoads(id schema.TableID) (int, bool) {

@@ -122,6 +122,34 @@ func TestLoadIntoReplicatedTableThatPurgesByAge(t *testing.T) {
 	}
 }
 
+// The horizon from before a TRUNCATE must not hide that loaded tombstones were purged afterwards.
+func TestAgeCheckAllowsForLowerHorizon(t *testing.T) {
+	x := &loadStory{t, threeNodes(t, "1")}
+	id := x.table().ID
+	x.apply(gcMode("immediate"))
+	x.apply(x.s.KeepingPurgeHorizon(gcMode("timeout"), loadStart), Truncate{Table: id, Millis: 1000 * loadStart})
+	x.apply(BeginLoad{id, "a", loadStart}, EndLoad{id, "a", loadStart})
+	x.want("during the restore", loadStart, false, 0)
+	x.apply(ResumePurging{loadStart + loadDay})
+	x.apply(x.s.KeepingPurgeHorizon(gcMode("disabled"), loadStart+loadDay))
+	x.want("after purging was disabled", loadStart+loadDay, false, loadStart)
+}
+
+// A table that has resumed by time must not rely on a repair that overlapped the load when it returns to the default.
+func TestRepairModeAwaitsRepairAfterLoad(t *testing.T) {
+	x := &loadStory{t, threeNodes(t, "3")}
+	id := x.table().ID
+	const loaded, altered = loadStart + loadDay, loadStart + 20*loadDay
+	x.repair(loadStart, token.Whole())
+	x.apply(gcMode("disabled"), BeginLoad{id, "a", loaded})
+	x.repair(loaded, token.Whole())
+	x.apply(EndLoad{id, "a", loaded}, ResumePurging{altered})
+	x.apply(x.s.KeepingPurgeHorizon(gcMode("repair"), altered))
+	x.want("before a repair", altered, false, loaded)
+	x.repair(altered, token.Whole())
+	x.want("after a repair", altered, true, altered)
+}
+
 // A table that purges by age accepts any backup while it is new, also if it has the ID from the backup's schema.cql.
 func TestNewTableAcceptsOldData(t *testing.T) {
 	const old = "ba1026fe-fd65-11e1-a38b-a3a53c094b19"

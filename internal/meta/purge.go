@@ -115,8 +115,8 @@ func (s *State) KeepingPurgeHorizon(c Change, now int64) Change {
 }
 
 // recordPurgeHorizons raises PurgedBefore of each table that has purged by age in old, and has another mode or grace
-// period in s. Without it, a hint or batch that is older than a purged tombstone would be accepted again. It modifies
-// s, the unpublished successor of old.
+// period in s. Without it, a hint or batch that is older than a purged tombstone would be accepted again. It also
+// calls suspendForNewMode. It modifies s, the unpublished successor of old.
 func (s *State) recordPurgeHorizons(old *State, now int64) {
 	for _, ks := range s.Schema.Sorted() {
 		changed := ks
@@ -136,6 +136,12 @@ func (s *State) recordPurgeHorizons(old *State, now int64) {
 		}
 		if changed != ks {
 			s.Schema = s.Schema.With(changed)
+		}
+		// This comes second, because the age check of a suspended table must allow for the raised horizon.
+		for _, t := range ks.SortedTables() {
+			if was := old.Schema.Table(t.ID); was != nil {
+				s.suspendForNewMode(old, was, now)
+			}
 		}
 	}
 }

@@ -151,6 +151,10 @@ func (c Publish) apply(s *State) (*State, error) {
 		for _, t := range ks.SortedTables() {
 			if t.View != nil {
 				builds = append(builds, s.newViewBuild(t.ID))
+			} else if s.Level >= Level3 {
+				// The table is new, but has old tombstones. Without a record, it would accept rows of any age after it
+				// has purged them; see ImportableFrom.
+				n.setLoads(TableLoads{Table: t.ID, Resumed: true})
 			}
 		}
 	}

@@ -171,14 +171,18 @@ func TestOldSnapshotIsRefusedInEveryMode(t *testing.T) {
 				r.stop(first)
 				r.restart(first)
 
+				if l := loadsOf(first, "t"); l != nil {
+					r.Errorf("a refused load has suspended purging: %+v", l)
+				}
+
 				r.copyInto(first, "/in", rows)
 				for _, mode := range []string{"disabled", "loading", "timeout", "immediate", "repair"} {
 					r.define("ALTER TABLE ks.t WITH tombstone_gc = {'mode': '" + mode + "'}")
 					r.wantsAdvice(r.ctlError(first, "import ks t /in"), "could come back", "TRUNCATE the table first")
 				}
 				r.wantsKeys("ks.t", helenus.All, 0)
-				if l := loadsOf(first, "t"); l != nil {
-					r.Errorf("refused loads have suspended purging: %+v", l)
+				if l := loadsOf(first, "t"); len(l.Running) > 0 { // the end of the mode loading has made a record
+					r.Errorf("refused loads are running: %+v", l)
 				}
 				r.must(first, helenus.All, "TRUNCATE ks.t")
 				r.mustCtl(first, "import ks t /in")
