@@ -94,6 +94,9 @@ func TestImportOfSnapshotResumes(t *testing.T) {
 		if err := s.Import(t.Context(), def.ID, dirs, transfer.ImportOptions{}); err == nil {
 			t.Error("a corrupt SSTable was imported")
 		}
+		if got := values(t, s, def); len(got) > 0 {
+			t.Errorf("the rows %v were imported without the rest of their snapshot", got)
+		}
 		flip(t, mem, corrupt, "-Data.db")
 		must(t, s.Import(t.Context(), def.ID, dirs, transfer.ImportOptions{}))
 		watching = false

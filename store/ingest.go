@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 
 	"helenus"
 	"helenus/internal/assert"
@@ -360,8 +361,8 @@ func (t *table) openInTransaction(
 
 // Import adds the SSTables in the given directories to a table, which stays readable and writable. They may have been
 // written by Cassandra, and are converted if necessary. Each directory is imported atomically; those that fail are
-// listed in a *transfer.ImportError. If the directories hold an incomplete snapshot, none is imported. The files of a
-// snapshot stay where they are, even without ImportOptions.Copy.
+// listed in a *transfer.ImportError. If the directories hold a snapshot, all or none are imported, and none if it is
+// incomplete. The files of a snapshot stay where they are, even without ImportOptions.Copy.
 func (s *Store) Import(ctx context.Context, id schema.TableID, dirs []string, o transfer.ImportOptions) error {
 	t := s.table(id)
 	if t == nil {
@@ -399,15 +400,19 @@ func (s *Store) Import(ctx context.Context, id schema.TableID, dirs []string, o 
 		return helenus.Invalid("Nothing was imported: %v", err)
 	}
 	var failed transfer.ImportError
-	for _, dir := range dirs {
-		sets, err := transfer.List(s.opts.FS, dir)
-		if err == nil {
-			err = t.importSSTables(ctx, sets, o.Copy || isSnapshot, o)
-		}
+	// One directory of a snapshot may have the tombstones for rows in another. If they were admitted separately, the rows
+	// could be added or sent to other replicas without those tombstones.
+	dirsAtOnce := 1
+	if isSnapshot {
+		dirsAtOnce = len(dirs)
+	}
+	for together := range slices.Chunk(dirs, dirsAtOnce) {
+		err := t.importDirs(ctx, together, o.Copy || isSnapshot, o)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
 		if err != nil {
+			dir := strings.Join(together, " and ")
 			s.opts.Log.Error("cannot import directory", "table", t.def.Load().QualifiedName(), "dir", dir, "error", err)
 			failed.Dirs = append(failed.Dirs, transfer.DirError{Dir: dir, Err: err})
 		}
@@ -416,6 +421,19 @@ func (s *Store) Import(ctx context.Context, id schema.TableID, dirs []string, o 
 		return &failed
 	}
 	return nil
+}
+
+// importDirs imports the SSTables of some directories: all or none.
+func (t *table) importDirs(ctx context.Context, dirs []string, keep bool, o transfer.ImportOptions) error {
+	var batches []transfer.Batch
+	for _, dir := range dirs {
+		sets, err := transfer.List(t.store.opts.FS, dir)
+		if err != nil {
+			return err
+		}
+		batches = append(batches, transfer.Batches(t.store.opts.FS, sets)...) // each may be of another node
+	}
+	return t.importSSTables(ctx, batches, keep, o)
 }
 
 // ImportBytes returns the size of all files in some directories.
@@ -455,7 +473,7 @@ func (t *table) refresh(ctx context.Context, o transfer.ImportOptions) error {
 	if err != nil {
 		return err
 	}
-	return t.importSSTables(ctx, sets, false, o)
+	return t.importSSTables(ctx, transfer.Batches(t.store.opts.FS, sets), false, o)
 }
 
 // SetAsideUnknown moves the SSTables that Refresh would add into a snapshot named refused-<ms>, and returns its
@@ -533,9 +551,13 @@ func (t *table) unknownSSTables(ctx context.Context) (out []transfer.Location, e
 
 // importSSTables adds SSTables to the table: all or none. It then removes the originals, unless keep is set.
 func (t *table) importSSTables(
-	ctx context.Context, sets []transfer.Location, keep bool, o transfer.ImportOptions,
+	ctx context.Context, batches []transfer.Batch, keep bool, o transfer.ImportOptions,
 ) error {
 	s := t.store
+	var sets []transfer.Location
+	for _, b := range batches {
+		sets = append(sets, b.Sources...)
+	}
 	if len(sets) == 0 {
 		return nil
 	}
@@ -550,7 +572,7 @@ func (t *table) importSSTables(
 	if err != nil {
 		return err
 	}
-	for _, b := range transfer.Batches(s.opts.FS, sets) {
+	for _, b := range batches {
 		var hiddenRows int64
 		if err == nil {
 			err = ctx.Err()

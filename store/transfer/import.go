@@ -24,9 +24,9 @@ type ImportOptions struct {
 	Rows      bool // also decode every row
 	// Progress is called with the size of each SSTable that was checked. It may be nil.
 	Progress func(bytes int64)
-	// Admit is called after all SSTables of a directory have been staged and checked. It either calls ingest, which
-	// adds them to this node's table, or sends them to their replicas, or returns an error. If Admit is nil, they are
-	// ingested.
+	// Admit is called after all SSTables of a directory or a snapshot have been staged and checked. It either calls
+	// ingest, which adds them to this node's table, or sends them to their replicas, or returns an error. If Admit is
+	// nil, they are ingested.
 	Admit func(staged *Staging, ingest func() error) error
 }
 
