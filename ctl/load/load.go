@@ -70,6 +70,7 @@ type source struct {
 	partitioner token.Partitioner
 	bytes       int64  // the size of Data.db
 	id          string // identifies it in the journal
+	statistics  string // a digest of its Statistics.db files
 }
 
 // path names the source in messages.
@@ -158,8 +159,10 @@ func (l *Loader) Prepare(ctx context.Context, dirs []string) error {
 	if len(l.sources) == 0 {
 		return cli.Errorf("found no SSTables; name the directories that contain the *-Data.db files")
 	}
-	// The same command gets the same name, so it ends the load that an interrupted run has left unfinished.
-	id := Digest(name...)
+	// The same command gets the same name, so it ends the load that an interrupted run has left unfinished. The paths do
+	// not suffice for that: the snapshots of all nodes have the same, and one's success would end another's failed load.
+	journalID := Digest(name...)
+	id := Digest(journalID, l.sources[0].statistics)
 	for i := range l.sources {
 		r := &l.sources[i].request
 		end := report.LoadEndRequest{Keyspace: r.Keyspace, Table: r.Table}
@@ -173,7 +176,7 @@ func (l *Loader) Prepare(ctx context.Context, dirs []string) error {
 		}
 	}
 	var err error
-	if l.journal, err = OpenJournal(l.FS, l.JournalDir, id); err != nil {
+	if l.journal, err = OpenJournal(l.FS, l.JournalDir, journalID); err != nil {
 		fmt.Fprintf(l.Warnings, "ctl: warning: if this load is interrupted, it will start from the beginning: %v\n",
 			err)
 	}
@@ -202,6 +205,7 @@ func (l *Loader) add(s source, plan report.LoadPlan) (err error) {
 			return err
 		}
 		s.bytes += info.Size
+		s.statistics = Digest(s.statistics, string(statistics))
 		s.id = Digest(s.id, pathOf(x, sstable.Data), info.Size, string(statistics), l.PieceBytes)
 	}
 	l.sources = append(l.sources, s)

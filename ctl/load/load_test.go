@@ -153,3 +153,27 @@ func TestIncompleteSnapshotIsRejected(t *testing.T) {
 		t.Errorf("got %v, want the name of the missing SSTable", err)
 	}
 }
+
+// The snapshots of different nodes have the same path. The load of one must not end the failed load of another.
+func TestLoadsOfOnePathHaveOwnNames(t *testing.T) {
+	dir := t.TempDir()
+	nameOf := func(golden string) string {
+		if err := cmp.Or(os.RemoveAll(dir), os.CopyFS(dir, os.DirFS(golden))); err != nil {
+			t.Fatal(err)
+		}
+		l := &Loader{FS: vfs.NewReal(), Warnings: io.Discard, Node: operation.Handlers{
+			operation.LoadPlan.By(func(context.Context, report.LoadPlanRequest) (report.LoadPlan, error) {
+				return report.LoadPlan{Partitioner: "Murmur3Partitioner", Recorded: true}, nil
+			}),
+		}}
+		if err := l.Prepare(t.Context(), []string{dir}); err != nil {
+			t.Fatal(err)
+		}
+		return l.ends[0].Load
+	}
+	snapshots, _ := filepath.Glob("../../store/sstable/testdata/oa_*")
+	first := nameOf(snapshots[0])
+	if again, other := nameOf(snapshots[0]), nameOf(snapshots[1]); again != first || other == first {
+		t.Errorf("the load %s is called %s when repeated, and that of another node %s", first, again, other)
+	}
+}
