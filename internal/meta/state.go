@@ -166,6 +166,9 @@ func (s *State) SchemaVersion() (uuid [16]byte) {
 	return uuid
 }
 
+// SchemaEpochOf returns the SchemaEpoch of the State that has a SchemaVersion.
+func SchemaEpochOf(version [16]byte) Epoch { return Epoch(binary.BigEndian.Uint64(version[8:])) }
+
 // UserTable returns the name of any table that does not belong to the system, or "" if
 // there is none.
 func (s *State) UserTable() string {

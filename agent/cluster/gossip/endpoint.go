@@ -189,11 +189,11 @@ func (e *Endpoint) Schema() (version [16]byte) {
 func (e *Endpoint) Epoch() meta.Epoch { return epochOf(e.values) }
 
 // AppliedEpoch returns the epoch of the metadata that the node's store has applied. Below meta.Level3, nodes do not
-// announce that, and the result is Epoch.
+// announce that, and the result is the epoch of the last schema change that it has applied.
 func (e *Endpoint) AppliedEpoch() meta.Epoch {
 	n, err := strconv.ParseUint(e.Text(KeyApplied), 10, 64)
 	if err != nil {
-		return e.Epoch()
+		return meta.SchemaEpochOf(e.Schema())
 	}
 	return meta.Epoch(n)
 }

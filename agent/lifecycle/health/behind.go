@@ -46,13 +46,21 @@ func (m *Monitor) checkLag(l *lag) error {
 // if there are none. Comparing with them leaves the clients a node to go to: a change that no node can apply stops
 // none.
 func (m *Monitor) peersEpoch() meta.Epoch {
-	view := m.opts.Gossip.View()
+	view, stored := m.opts.Gossip.View(), m.opts.Cluster.State()
 	var epochs []meta.Epoch
-	for _, n := range m.opts.Cluster.State().Nodes {
+	for _, n := range stored.Nodes {
 		isPeer := n.HostID != m.opts.Cluster.Self() && n.Datacenter == m.opts.Node.Datacenter
-		if isPeer && view.Alive(n.HostID) {
-			epochs = append(epochs, view.Endpoint(n.HostID).AppliedEpoch())
+		if !isPeer || !view.Alive(n.HostID) {
+			continue
 		}
+		peer := view.Endpoint(n.HostID)
+		epoch := peer.AppliedEpoch()
+		// Below Level3, AppliedEpoch shows only schema changes. What the peer has stored then stands in for the others,
+		// but only if this node has not stored it too. All nodes would otherwise stop if none can apply a change.
+		if stored.Level < meta.Level3 && peer.Epoch() > stored.Epoch {
+			epoch = peer.Epoch()
+		}
+		epochs = append(epochs, epoch)
 	}
 	return reachedByMost(epochs)
 }
