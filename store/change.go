@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"reflect"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -262,10 +263,12 @@ func (t *table) setDefinition(def *schema.Table) error {
 	return nil
 }
 
-// redefine publishes a new definition. It holds memtableSwitch to exclude writes that are applied on their callers'
-// goroutines (periodic mode). A write that had loaded the old definition would otherwise rewrite its partition without
-// the cells of newly added columns. Synced writes need no lock: a write with a new column is in a later batch than any
-// write that has loaded the old definition, and batches do not overlap (see appliers).
+// redefine publishes a new definition. If the columns or indexes change, it switches the memtable in the same step, so
+// that nothing which a memtable has derived from one definition, such as the terms of an index, meets rows of a later
+// one. The flusher then writes the old memtable. The caller holds filesMutex.
+//
+// It holds memtableSwitch to exclude writes that are applied on their callers' goroutines (periodic mode), which load
+// the definition and the memtable separately.
 func (t *table) redefine(def *schema.Table) {
 	t.store.memtableSwitch.Lock()
 	defer t.store.memtableSwitch.Unlock()
@@ -280,10 +283,19 @@ func (t *table) redefine(def *schema.Table) {
 	}
 	t.def.Store(def)
 	t.indexes.SetDefinition(def)
+	if !t.isClosed() && !hasSameRows(old, def) {
+		t.switchMemtableLocked(t.newMemtable())
+		t.redefined.Store(true)
+	}
 	isBack := func(c *schema.Column) bool { return c.DroppedMicros != math.MinInt64 && old.ColumnByID(c.ID) == nil }
 	if slices.ContainsFunc(def.Statics, isBack) || slices.ContainsFunc(def.Regulars, isBack) {
 		t.store.Caches.rows.clear(t) // cached rows lack the re-added columns
 	}
+}
+
+// hasSameRows reports whether two definitions of a table have exactly the same columns, types and indexes.
+func hasSameRows(a, b *schema.Table) bool {
+	return reflect.DeepEqual(a.AllColumns(), b.AllColumns()) && reflect.DeepEqual(a.Indexes, b.Indexes)
 }
 
 // Truncate durably removes all rows of a table. It does nothing if the table does not exist.

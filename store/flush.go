@@ -132,6 +132,7 @@ func (fl *flusher) run(ctx context.Context) {
 					s.health.failFlush(err)
 				}
 				fl.unpinLog(ctx)
+				fl.flushRedefined(ctx)
 			}
 		}
 		for ctx.Err() == nil && s.Failure() == nil && len(fl.candidates()) > 0 {
@@ -140,6 +141,21 @@ func (fl *flusher) run(ctx context.Context) {
 		if s.memory.isOverLimit() {
 			pause.For(ctx, flushPause) // every write wakes the flusher now
 		}
+	}
+}
+
+// flushRedefined flushes the memtables that a new definition has replaced. Nothing else would free their memory, because
+// candidates looks only at active ones.
+func (fl *flusher) flushRedefined(ctx context.Context) {
+	s := fl.store
+	for _, t := range s.sortedTables() {
+		if !t.redefined.Load() || t.isUnflushable() {
+			continue
+		}
+		if err := t.flushInactive(ctx); err != nil && !errors.Is(err, context.Canceled) {
+			s.health.failFlush(fmt.Errorf("store: flush: %w", err))
+		}
+		s.Compactor.wake()
 	}
 }
 
@@ -259,10 +275,15 @@ func (t *table) memoryBytes() int64 {
 // switchMemtable replaces the active memtable with an empty one. All of the table's log records up to the returned
 // position are in the inactive memtables, or are about to be applied to them.
 func (t *table) switchMemtable() (upTo commitlog.Position) {
-	s, fresh := t.store, t.newMemtable()
-	s.memtableSwitch.Lock()
-	defer s.memtableSwitch.Unlock()
-	upTo = s.log.Appended()
+	fresh := t.newMemtable()
+	t.store.memtableSwitch.Lock()
+	defer t.store.memtableSwitch.Unlock()
+	return t.switchMemtableLocked(fresh)
+}
+
+// switchMemtableLocked is like switchMemtable. The caller holds Store.memtableSwitch.
+func (t *table) switchMemtableLocked(fresh *tableMemtable) (upTo commitlog.Position) {
+	upTo = t.store.log.Appended()
 	fresh.lower = upTo
 	fresh.entries = t.indexes.NewMemtable(fresh.memtable)
 	t.replaceView(func(v *view) *view {
@@ -298,8 +319,8 @@ func (t *table) flushLocked() error {
 	return t.flushInactiveLocked()
 }
 
-// retryFlush retries flushes that have failed.
-func (t *table) retryFlush(ctx context.Context) error {
+// flushInactive flushes the memtables that a new definition has replaced, and those whose flush has failed.
+func (t *table) flushInactive(ctx context.Context) error {
 	if err := t.filesMutex.LockContext(ctx); err != nil {
 		return err
 	}
@@ -313,6 +334,7 @@ func (t *table) retryFlush(ctx context.Context) error {
 // flushInactiveLocked flushes all memtables except the active one. The caller holds
 // filesMutex.
 func (t *table) flushInactiveLocked() error {
+	t.redefined.Store(false)
 	v := t.acquireView()
 	defer t.store.memory.wakeWriter()
 	defer v.release()

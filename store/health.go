@@ -205,7 +205,7 @@ func (fl *flusher) resumeWrites(ctx context.Context) {
 		if !f.stalled && s.opts.freeBytes() <= f.free {
 			return
 		}
-		if err := t.retryFlush(ctx); err != nil && !isUnflushable(err) {
+		if err := t.flushInactive(ctx); err != nil && !isUnflushable(err) {
 			s.health.handleResumeError(f, err)
 			return
 		}

@@ -30,7 +30,8 @@ type table struct {
 	indexes *index.Set
 	dirs    []string // its directory in each data directory
 	// alwaysDurable makes every write to the table wait for a commit log sync, even in periodic mode. It is set for the
-	// system keyspace, which holds Paxos rounds and batches, and for views, whose updates are sent only once.
+	// system keyspace, which holds Paxos rounds and batches, and for views, whose updates are sent only once. A
+	// node of release 0.4.1 sends those writes as plain ones.
 	alwaysDurable bool
 
 	// filesMutex is held while the set of SSTables changes: during a flush or truncation, and at the end of a
@@ -98,6 +99,8 @@ type table struct {
 	unflushable   atomic.Pointer[error]
 	rewriteFailed bool // see rewriteToLog; filesMutex guards it
 
+	// redefined is set from the memtable switch of a new definition until the next flush begins.
+	redefined atomic.Bool
 	// inDoubt is set if the next start may find SSTables in the table that are not in its view; see refuseInDoubt.
 	inDoubt atomic.Bool
 	// purgeRefused is set once a step has been refused after which purging is not safe; see stopPurging.

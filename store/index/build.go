@@ -42,7 +42,8 @@ func (t *Set) Build(
 	}
 	open, err := files()
 	if err == nil {
-		err = t.indexFiles(ctx, open, all, progress)
+		// The indexes are loaded after the SSTables. Earlier ones could lack a field that those have.
+		err = t.indexFiles(ctx, open, t.All(), progress)
 	}
 	return errors.Join(append(errs, err)...)
 }

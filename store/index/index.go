@@ -90,9 +90,6 @@ func newIndex(t *schema.Table, x *schema.Index, unicode fold.Unicode) *Index {
 	}
 	h := fnv.New64a()
 	fmt.Fprintf(h, "%d %x %d %s %s", formatVersion, t.ID, col.ID, col.Type, x.Part)
-	for _, typ := range i.types {
-		hashFieldCounts(h, typ)
-	}
 	if i.folds != 0 {
 		fmt.Fprintf(h, " folded by %b", i.folds)
 		hashUnicode(h, unicode, fold.Analysis{Rules: i.folds})
@@ -115,18 +112,6 @@ func newIndex(t *schema.Table, x *schema.Index, unicode fold.Unicode) *Index {
 		i.Table.Options.Compression["chunk_length_in_kb"], i.Table.Options.BloomFilterFPChance = "4", 1
 	}
 	return i
-}
-
-// hashFieldCounts writes the number of fields of each user-defined type in t, and nothing for other types. A term has
-// only the fields that its Index knows. After ALTER TYPE ADD, memtables and builds that still hold the earlier Index
-// therefore compute wrong terms, which must not be used under the same Name.
-func hashFieldCounts(h io.Writer, t *types.Type) {
-	if t.Kind == types.UDT {
-		fmt.Fprintf(h, " with %d fields", len(t.Elems))
-	}
-	for _, e := range t.Elems {
-		hashFieldCounts(h, e)
-	}
 }
 
 // hashUnicode writes the versions of the Unicode tables that an analysis uses. Other tables give other terms for some

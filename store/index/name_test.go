@@ -29,45 +29,6 @@ func TestNameIsOneFileName(t *testing.T) {
 	}
 }
 
-// TestNameChangesWithUserTypes: only an index whose terms hold a user-defined type has another directory than in
-// release 0.4.0, and gets a new one with each added field.
-func TestNameChangesWithUserTypes(t *testing.T) {
-	number := types.Native(types.Int)
-	userType := func(name string, fields ...*types.Type) *types.Type {
-		return &types.Type{Kind: types.UDT, Name: name, Frozen: true, Elems: fields}
-	}
-	nameOf := func(typ *types.Type, part string) string {
-		of := &schema.Table{PartitionKey: []*schema.Column{{Name: "k", Type: number}},
-			Regulars: []*schema.Column{{ID: 1, Name: "v", Kind: schema.Regular, Type: typ}}}
-		return New(of.Finish(), &schema.Index{Name: "i", Column: "v", Part: part}).Name
-	}
-	asValue := func(u *types.Type) *types.Type { return types.MapOf(number, u, false) }
-	for _, test := range []struct {
-		column  func(u *types.Type) *types.Type
-		part    string
-		changes bool
-	}{
-		{func(*types.Type) *types.Type { return number }, "", false},
-		{func(*types.Type) *types.Type { return types.TupleOf(number, number) }, "", false},
-		{asValue, "keys", false},
-		{asValue, "values", true},
-		{asValue, "entries", true},
-		{func(u *types.Type) *types.Type { return u }, "", true},
-		{func(u *types.Type) *types.Type { return types.ListOf(u, true) }, "full", true},
-		{func(u *types.Type) *types.Type { return userType("outer", types.TupleOf(u)) }, "", true},
-	} {
-		typ := test.column(userType("u", number))
-		h := fnv.New64a()
-		fmt.Fprintf(h, "2 %x 1 %s %s", schema.TableID{}, typ, test.part)
-		released := fmt.Sprintf("i-%016x", h.Sum64())
-		name := nameOf(typ, test.part)
-		altered := nameOf(test.column(userType("u", number, number)), test.part)
-		if (name != released) != test.changes || (altered != name) != test.changes {
-			t.Errorf("%s %s: %s in 0.4.0, %s now, %s with another field", typ, test.part, released, name, altered)
-		}
-	}
-}
-
 // TestNameChangesWithUnicode: an index gets another directory, and so is rebuilt, only if its terms depend on a Unicode
 // table that has changed. With Unicode 15 it has the directory of release 0.4.1.
 func TestNameChangesWithUnicode(t *testing.T) {
