@@ -136,7 +136,7 @@ func (r *Replica) stale(planned, changed meta.Epoch) error {
 // admitWrite is like admit, but for a write. It sets w.counter and w.Err, and reports whether w may begin.
 func (r *Replica) admitWrite(w *LocalWrite) bool {
 	w.counter, w.Err = r.admit(w.Epoch, writersEpoch,
-		func(s *meta.State) error { return r.checkMutation(s, w.Mutation) })
+		func(s *meta.State) error { return r.checkMutation(s, w) })
 	return w.Err == nil
 }
 

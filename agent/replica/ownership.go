@@ -63,10 +63,13 @@ func (r *Replica) checkKeyOf(s *meta.State, t *schema.Table, key []byte) error {
 	return nil
 }
 
-// checkMutation returns an error if this node does not replicate every partition of a mutation, or if a value
-// has more fields than its type in s.
-func (r *Replica) checkMutation(s *meta.State, mutation []byte) error {
-	m := row.ReadMutation(mutation)
+// checkMutation returns an error if this node does not replicate every partition of a write, or if the write
+// needs a later definition than that in s.
+func (r *Replica) checkMutation(s *meta.State, w *LocalWrite) error {
+	// Other writes were encoded or checked in their epoch, for which they have waited. A repair keeps the epoch in which
+	// it began, and a proposer of release 0.4.1 commits an earlier round without checking its columns.
+	mayBeNewer := w.Repair != (meta.RepairID{}) || w.Stamp.PaxosCommit
+	m := row.ReadMutation(w.Mutation)
 	for update, ok := m.Next(); ok; update, ok = m.Next() {
 		id, key, err := row.PeekUpdate(update)
 		t := s.Schema.Table(id)
@@ -76,9 +79,11 @@ func (r *Replica) checkMutation(s *meta.State, mutation []byte) error {
 		if err := r.checkKeyOf(s, t, key); err != nil {
 			return err
 		}
-		// A repair or a Paxos commit can carry values that are newer than its epoch. The memtable would merge them into
-		// other rows, and once the write is in the commit log, it is too late to reject it.
-		if err := row.CheckFields(update, t); err != nil {
+		if !mayBeNewer {
+			continue
+		}
+		// Once the write is in the commit log, it is too late to reject it.
+		if err := row.CheckReceived(update, t); err != nil {
 			return err
 		}
 	}

@@ -14,8 +14,8 @@ import (
 	"helenus/store/row"
 )
 
-// TestWriteWithSurplusFields: a replica that has missed an ALTER TYPE rejects a write that uses the new field, even if
-// the write's epoch is old, as that of a long repair is.
+// TestWriteWithSurplusFields: a replica that has missed an ALTER TYPE rejects a repair's write that uses the new field,
+// although the repair's epoch is old.
 func TestWriteWithSurplusFields(t *testing.T) {
 	apply := func(s *meta.State, c meta.Change) *meta.State {
 		s, err := meta.Apply(s, c)
@@ -75,7 +75,7 @@ func TestWriteWithSurplusFields(t *testing.T) {
 		b.Cell(table.Column(test.column),
 			row.Cell{Timestamp: 5, LocalTime: row.NoDeletionTime, Path: test.path, Value: test.value})
 		b.EndRow()
-		w := &LocalWrite{Epoch: old.Epoch, Mutation: b.Finish(nil)}
+		w := &LocalWrite{Epoch: old.Epoch, Mutation: b.Finish(nil), Repair: meta.RepairID{1}}
 		if r.admitWrite(w) {
 			r.fence.leave(w.counter)
 		}

@@ -57,6 +57,8 @@ type Encoding struct {
 	// encoding.
 	Timestamp, LocalTime int64
 	Form                 Form
+	// received makes Read reject rows that only a later definition of Table can represent; see CheckReceived.
+	received bool
 }
 
 // Scratch holds the results of Read. Reusing it makes reading allocation-free.
@@ -289,6 +291,11 @@ func (e *Encoding) Read(b []byte, s *Scratch) (u *Unfiltered, rest []byte, err e
 	if !c.OK() {
 		return nil, nil, c.Err()
 	}
+	if e.received && e.Table.HasUserTypes() {
+		if err := checkFields(e.Table, &s.u); err != nil {
+			return nil, nil, err
+		}
+	}
 	return &s.u, c.Peek(), nil
 }
 
@@ -438,6 +445,9 @@ func (e *Encoding) column(c *field.Reader, static bool) *schema.Column {
 	}
 	col := e.Table.ColumnByID(schema.ColumnID(id))
 	if col == nil {
+		if e.received && id >= uint64(e.Table.NextColumnID) {
+			c.Fail(errNewerColumn)
+		}
 		return nil
 	}
 	if static != (col.Kind == schema.Static) || col.Kind < schema.Static {

@@ -118,7 +118,7 @@ func (p *responsePartition) begin(b []byte, c *Command, by token.Partitioner) er
 	if n := len(p.key.Bytes); cur.OK() && (n == 0 || n > KeySizeMax) {
 		cur.Failf("invalid partition key length %d", n)
 	}
-	p.e = Encoding{Table: c.Table, Timestamp: cur.Vint(), LocalTime: cur.Vint()}
+	p.e = Encoding{Table: c.Table, Timestamp: cur.Vint(), LocalTime: cur.Vint(), received: true}
 	p.deletion = Live()
 	p.static = nil
 	p.open = Live()
@@ -134,9 +134,6 @@ func (p *responsePartition) begin(b []byte, c *Command, by token.Partitioner) er
 	}
 	if flags&responseStatic != 0 && cur.OK() {
 		u, rest, err := p.e.Read(cur.Peek(), &p.statics)
-		if err == nil && c.Table.HasUserTypes() {
-			err = checkFields(c.Table, u)
-		}
 		switch {
 		case err != nil:
 			return err
@@ -200,10 +197,6 @@ func (p *responsePartition) next() (*Unfiltered, error) {
 		return p.edge()
 	}
 	u, rest, err := p.e.Read(p.rest, &p.scratch)
-	if err == nil && p.e.Table.HasUserTypes() {
-		// The replica may have a newer type. Its row would be merged with another, and a repair would write the result.
-		err = checkFields(p.e.Table, u)
-	}
 	if err != nil {
 		return nil, err
 	}

@@ -2,43 +2,32 @@ package row
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
 )
 
-// A node that has not applied an ALTER TYPE yet can receive values with the new field. It would order them without that
-// field, and so merge rows or elements that differ. The checks in this file are for data that another node has sent.
-// They must not run on data that is already stored, where an error would stop a replay, a flush or a compaction.
+// Rows from another node may have been encoded with a later definition of their table. Decoding them as usual would
+// drop the cells of new columns, and merge rows or elements that differ only in a new field. An Encoding for received
+// rows fails instead. Stored data is never decoded in that way, because an error would stop a replay, a flush or a
+// compaction.
 
-// CheckFields returns an error if an update of t has a value with more fields than its user-defined type. It ignores
-// dropped columns, and does not decode the update if t has no user-defined types.
-func CheckFields(update []byte, t *schema.Table) error {
-	if !t.HasUserTypes() {
-		return nil
-	}
+var errNewerColumn = errors.New("a row has a column that this node does not know yet; retry when all nodes have " +
+	"applied the latest ALTER TABLE")
+
+// CheckReceived returns an error if an update has a column or a field that was added after the definition t. It ignores
+// dropped columns. A ResponseReader makes the same check.
+func CheckReceived(update []byte, t *schema.Table) error {
 	var u Update
-	if err := u.ResetAt(update, t, 0); err != nil {
+	if err := u.reset(update, t, 0, true); err != nil {
 		return err
 	}
-	if static := u.StaticRow(); static != nil {
-		if err := checkCellFields(t, static); err != nil {
-			return wrap("check update", t, err)
-		}
-	}
-	for {
-		un, err := u.Next()
-		if un == nil || err != nil {
-			return err
-		}
-		if err := checkFields(t, un); err != nil {
-			return wrap("check update", t, err)
-		}
-	}
+	return u.Check()
 }
 
-// checkFields is like CheckFields, but for a row or marker that Encoding.Read has returned without Pieces.
+// checkFields returns an error if a row without Pieces, or a marker, has a value with more fields than its type.
 func checkFields(t *schema.Table, u *Unfiltered) error {
 	if m := u.Marker; m != nil {
 		return checkClusteringFields(t, m.Bound.Values, m.Size)

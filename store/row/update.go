@@ -160,12 +160,16 @@ func (u *Update) Reset(b []byte, t *schema.Table, p token.Partitioner) error {
 
 // ResetAt is like Reset for callers that already know the token prefix of the key.
 func (u *Update) ResetAt(b []byte, t *schema.Table, prefix uint64) error {
+	return u.reset(b, t, prefix, false)
+}
+
+func (u *Update) reset(b []byte, t *schema.Table, prefix uint64, received bool) error {
 	c := field.Read(b)
 	id, key, flags := readHeader(&c)
 	if c.OK() && id != t.ID {
 		c.Failf("update belongs to another table (%s)", id)
 	}
-	u.e = Encoding{Table: t, Timestamp: c.Vint(), LocalTime: c.Vint()}
+	u.e = Encoding{Table: t, Timestamp: c.Vint(), LocalTime: c.Vint(), received: received}
 	u.deletion, u.hasStatic = Live(), flags&updateStatic != 0
 	if flags&updateDeletion != 0 {
 		u.deletion = u.e.readDeletion(&c)

@@ -77,12 +77,10 @@ func summarize(answers []*paxos.PrepareResponse) *roundSummary {
 	return f
 }
 
-// checkFields returns an error if an update in f has a value with more fields than its type in t. Merging it with rows
-// or with another update would confuse keys that differ only in those fields. row.ResponseReader checks f.rows.
-func (f *roundSummary) checkFields(t *schema.Table) error {
-	if !t.HasUserTypes() {
-		return nil
-	}
+// checkReceived returns an error if an update in f needs a later definition than t. The proposer would evaluate its
+// conditions on a part of that update, and commit it in an epoch in which replicas would store only that part.
+// row.ResponseReader checks f.rows.
+func (f *roundSummary) checkReceived(t *schema.Table) error {
 	updates, err := row.Updates(f.future...)
 	if err != nil {
 		return err
@@ -91,7 +89,7 @@ func (f *roundSummary) checkFields(t *schema.Table) error {
 		updates = append(updates, f.update)
 	}
 	for _, update := range updates {
-		if err := row.CheckFields(update, t); err != nil {
+		if err := row.CheckReceived(update, t); err != nil {
 			return err
 		}
 	}

@@ -137,7 +137,7 @@ func (r *paxosRun) prepare() (*roundSummary, error) {
 		switch {
 		case r.hasMajority():
 			f := summarize(answers)
-			if err := f.checkFields(r.command.Table); err != nil {
+			if err := f.checkReceived(r.command.Table); err != nil {
 				return nil, err
 			}
 			return f, nil

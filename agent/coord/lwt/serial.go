@@ -121,7 +121,7 @@ func (r *paxosRun) readWithoutBallot() (*roundSummary, error) {
 		switch {
 		case same != nil:
 			f := summarize(same)
-			if err := f.checkFields(r.command.Table); err != nil {
+			if err := f.checkReceived(r.command.Table); err != nil {
 				return nil, err
 			}
 			if again, err := r.repair(f); again || err != nil || r.mayBeTorn(f) {
