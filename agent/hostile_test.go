@@ -261,7 +261,7 @@ func TestAttackerPoisonsWrites(t *testing.T) {
 		{"CREATE MATERIALIZED VIEW v AS SELECT k, c FROM t WHERE k IS NOT NULL AND c IS NOT NULL PRIMARY KEY (c, k)",
 			"not supported on counter tables"},
 		{"ALTER TABLE t DROP s USING TIMESTAMP 1", noError},
-		{"ALTER TABLE t ADD s blob STATIC", "incompatible"},
+		{"ALTER TABLE t ADD s blob STATIC", "in a counter table"},
 		{`ALTER TABLE t ADD "json" int CHECK "json" > 0`, "cannot be stored"},
 		{"CREATE TABLE e (k int PRIMARY KEY, v vector<int, 2>, l list<vector<int, 2>>)", noError},
 		{"INSERT INTO e (k, v) VALUES (1, [1, blobAsInt(0x)])", "Not enough bytes"},

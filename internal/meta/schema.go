@@ -70,7 +70,7 @@ func (s *State) truncateIfIDChosen(t *schema.Table, generated schema.TableID, fr
 }
 
 func (s *State) catalog() *ddl.Catalog {
-	c := &ddl.Catalog{Schema: s.Schema, Nodes: len(s.Nodes), Datacenters: map[string]int{}}
+	c := &ddl.Catalog{Schema: s.Schema, Nodes: len(s.Nodes), Datacenters: map[string]int{}, Level3: s.Level >= Level3}
 	for _, n := range s.Nodes {
 		if n.State != ring.Leaving {
 			c.Datacenters[string(n.Datacenter)]++

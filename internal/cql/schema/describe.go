@@ -76,6 +76,11 @@ func CreateTypeStatement(t *types.Type) string {
 // CreateStatement renders the table. With internals, it includes the table's ID and dropped columns, so that existing
 // SSTables can be loaded into the recreated table.
 func (t *Table) CreateStatement(internals bool) string {
+	if internals {
+		if key := t.keyNamedAsDropped(); key != nil {
+			return t.createAndRename(key)
+		}
+	}
 	var b strings.Builder
 	if t.Virtual {
 		fmt.Fprintf(&b, "/*\nWarning: Table %s is a virtual table and cannot be recreated with CQL.\n"+
@@ -118,6 +123,43 @@ func (t *Table) CreateStatement(internals bool) string {
 		}
 	}
 	return b.String()
+}
+
+// keyNamedAsDropped returns a primary key column that was renamed to the name of a dropped column, or nil.
+func (t *Table) keyNamedAsDropped() *Column {
+	for _, d := range t.Dropped {
+		if c := t.Column(d.Name); c != nil && c.Kind < Static {
+			return c
+		}
+	}
+	return nil
+}
+
+// createAndRename returns the statements that create the table with another name for a primary key column, and give the
+// column its own name after the other columns have been dropped.
+func (t *Table) createAndRename(key *Column) string {
+	renamed := *key
+	renamed.Checks = nil // their text has the name, which prevents a rename
+	for t.WithDropped().Column(renamed.Name) != nil {
+		renamed.Name += "_"
+	}
+	before := *t
+	before.PartitionKey, before.Clustering = slices.Clone(t.PartitionKey), slices.Clone(t.Clustering)
+	if key.Kind == PartitionKey {
+		before.PartitionKey[key.Position] = &renamed
+	} else {
+		before.Clustering[key.Position] = &renamed
+	}
+	alter, name := "\nALTER TABLE "+t.quotedName(), types.QuoteName(key.Name)
+	text := before.Finish().
+		CreateStatement(true) +
+		alter + " RENAME " + types.QuoteName(
+		renamed.Name,
+	) + " TO " + name + ";"
+	if len(key.Checks) > 0 {
+		text += alter + " ALTER " + name + " CHECK " + strings.Join(key.Checks, " AND ") + ";"
+	}
+	return text
 }
 
 func (t *Table) quotedName() string {

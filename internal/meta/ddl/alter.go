@@ -44,6 +44,9 @@ func (c AddColumns) apply(s *Catalog) (*Catalog, error) {
 		return s, err
 	}
 	counter := slices.ContainsFunc(slices.Concat(t.Regulars, t.Statics), isCounter)
+	if s.Level3 {
+		counter = isCounterTable(t)
+	}
 	known := make(map[string]bool)
 	for _, col := range t.AllColumns() {
 		known[col.Name] = true
@@ -66,8 +69,7 @@ func (c AddColumns) apply(s *Catalog) (*Catalog, error) {
 			return nil, err
 		}
 		if isCounter(col) != counter {
-			return nil, config(`%s.%s: Cannot have a %scounter column ("%s") in a %scounter table`,
-				t.Keyspace, t.Name, non(counter), col.Name, non(!counter))
+			return nil, errMixedCounters(t, col)
 		}
 		if col.ID == math.MaxUint16 {
 			return nil, invalid("Cannot add column '%s': table %s has used all its column ids; copy the data "+
@@ -90,6 +92,20 @@ func (c AddColumns) apply(s *Catalog) (*Catalog, error) {
 		return s, nil
 	}
 	return s.withBase(t)
+}
+
+// isCounterTable reports whether t takes only counters. As in Cassandra, that stays so after its last one was dropped.
+func isCounterTable(t *schema.Table) bool {
+	if columns := slices.Concat(t.Regulars, t.Statics); len(columns) > 0 {
+		return slices.ContainsFunc(columns, isCounter)
+	}
+	return slices.ContainsFunc(t.Dropped, func(d schema.DroppedColumn) bool { return d.Type.Kind == types.Counter })
+}
+
+// errMixedCounters is the error for adding a counter to a table of other columns, or the reverse.
+func errMixedCounters(t *schema.Table, added *schema.Column) error {
+	return config(`%s.%s: Cannot have a %scounter column ("%s") in a %scounter table`,
+		t.Keyspace, t.Name, non(!isCounter(added)), added.Name, non(isCounter(added)))
 }
 
 func non(is bool) string {

@@ -33,6 +33,8 @@ type Catalog struct {
 	Schema      *schema.Schema
 	Nodes       int            // the number of members
 	Datacenters map[string]int // the number of members in each datacenter, without those that are leaving
+	// Level3 is set from feature level 3 on. Earlier releases reject some statements that are accepted then.
+	Level3 bool
 }
 
 // Apply returns the schema after a statement. It returns s.Schema itself if there is nothing to do, as with
@@ -58,7 +60,9 @@ func (s *Catalog) Warnings(statement Statement) []string {
 	return nil
 }
 
-func (s *Catalog) with(next *schema.Schema) *Catalog { return &Catalog{next, s.Nodes, s.Datacenters} }
+func (s *Catalog) with(next *schema.Schema) *Catalog {
+	return &Catalog{next, s.Nodes, s.Datacenters, s.Level3}
+}
 
 // withKeyspace returns the Catalog in which a keyspace is added or replaced.
 func (s *Catalog) withKeyspace(ks *schema.Keyspace) *Catalog { return s.with(s.Schema.With(ks)) }

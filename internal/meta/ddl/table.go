@@ -35,6 +35,7 @@ func (c CreateTable) apply(s *Catalog) (*Catalog, error) {
 		return nil, &helenus.Error{Code: helenus.CodeAlreadyExists, Keyspace: c.Keyspace, Table: c.Name,
 			Message: fmt.Sprintf(`Cannot add already existing table "%s" to keyspace "%s"`, c.Name, c.Keyspace)}
 	}
+	recreates := s.Level3 && id != (schema.TableID{})
 	if id == (schema.TableID{}) {
 		id = c.ID
 	}
@@ -42,7 +43,7 @@ func (c CreateTable) apply(s *Catalog) (*Catalog, error) {
 		return nil, config("Table id %s is not free", id)
 	}
 	t := &schema.Table{ID: id, Keyspace: c.Keyspace, Name: c.Name, Options: options}
-	if err := c.columns(t, ks); err != nil {
+	if err := c.columns(t, ks, recreates); err != nil {
 		return nil, err
 	}
 	if c.Compact {
@@ -89,7 +90,10 @@ func (c CreateTable) checkClauses() error {
 }
 
 // columns resolves the column types and adds the columns to t by their kind.
-func (c CreateTable) columns(t *schema.Table, ks *schema.Keyspace) error {
+//
+// As in Cassandra, ALTER TYPE can give a table a column that CREATE TABLE rejects. recreates accepts such columns, so
+// that the statement in a snapshot's schema.cql, which names the table's ID, can be run.
+func (c CreateTable) columns(t *schema.Table, ks *schema.Keyspace, recreates bool) error {
 	columns := make(map[string]*schema.Column)
 	for _, def := range c.Columns {
 		typ, err := resolve(def.Type, ks)
@@ -108,7 +112,7 @@ func (c CreateTable) columns(t *schema.Table, ks *schema.Keyspace) error {
 		if col == nil {
 			return invalid("Unknown column '%s' referenced in PRIMARY KEY for table '%s'", name, c.Name)
 		}
-		if err := checkKeyColumn(col); err != nil {
+		if err := checkKeyColumn(col, recreates); err != nil {
 			return err
 		}
 		if i < len(c.PartitionKey) {
@@ -130,7 +134,7 @@ func (c CreateTable) columns(t *schema.Table, ks *schema.Keyspace) error {
 		case schema.Regular:
 			t.Regulars = append(t.Regulars, col)
 		}
-		if hasComplexField(col.Type) {
+		if hasComplexField(col.Type) && !recreates {
 			return invalid("Non-frozen UDTs with nested non-frozen collections are not supported")
 		}
 	}
@@ -143,7 +147,8 @@ func (c CreateTable) columns(t *schema.Table, ks *schema.Keyspace) error {
 var errUselessStatic = invalid("Static columns are only useful (and thus allowed) if the table has at least one " +
 	"clustering column")
 
-func checkKeyColumn(c *schema.Column) error {
+func checkKeyColumn(c *schema.Column, recreates bool) error {
+	mayHaveGainedFields := recreates && c.Type.HasUserType()
 	switch {
 	case c.Kind == schema.Static:
 		return invalid("Static column '%s' cannot be part of the PRIMARY KEY", c.Name)
@@ -154,7 +159,7 @@ func checkKeyColumn(c *schema.Column) error {
 			c.Type.Keyspace, c.Type.Name, c.Name)
 	case c.Type.Kind == types.Counter:
 		return invalid("counter type is not supported for PRIMARY KEY column '%s'", c.Name)
-	case containsKind(c.Type, types.Duration):
+	case containsKind(c.Type, types.Duration) && !mayHaveGainedFields:
 		return invalid("duration type is not supported for PRIMARY KEY column '%s'", c.Name)
 	}
 	return nil

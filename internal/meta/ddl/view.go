@@ -165,7 +165,7 @@ func (c CreateView) key(t, base *schema.Table, selected map[string]bool) error {
 		}
 		in[name] = true
 		from := base.Column(name)
-		if err := checkKeyColumn(from); err != nil {
+		if err := checkKeyColumn(from, false); err != nil {
 			return err
 		}
 		if from.Kind == schema.Regular {
