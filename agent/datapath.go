@@ -73,6 +73,7 @@ func openDataPath(r *platform.Resources, c *cluster.Cluster, s storage, opened *
 		ScannedRowsMax: r.Thresholds.ScannedRows,
 	})
 	opened.replica = d.replica
+	d.jobs.Connect(d.replica)
 	d.catalog = catalog.New(catalog.Options{
 		Published:       c.Applied,
 		Cluster:         c.Log,
@@ -233,6 +234,8 @@ func (d *dataPath) viewOptions() views.Options {
 		Fill:       d.coord.Fill,
 		Quorum:     d.readAtQuorum,
 		Jobs:       d.jobs,
+		Store:      d.store,
+		Scheduler:  r.Scheduler,
 		Metadata:   d.catalog,
 		Now:        r.Now,
 		Log:        r.Loggers.For(liveconfig.LogRing),

@@ -3,9 +3,11 @@ package agent
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -184,8 +186,11 @@ func TestRepairTriggersViewVerification(t *testing.T) {
 	}
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
-	jobs := o.Jobs.List()
-	for ; len(jobs) == 1 && jobs[0].State == report.Running; jobs = o.Jobs.List() {
+	verifications := func() []report.Job {
+		return slices.DeleteFunc(o.Jobs.List(), func(j report.Job) bool { return j.Kind != "verifyview" })
+	}
+	jobs := verifications()
+	for ; len(jobs) == 1 && jobs[0].State == report.Running; jobs = verifications() {
 		<-tick.C
 	}
 	if len(jobs) != 1 || jobs[0].Target != "ks.moved" || !strings.Contains(jobs[0].Error, "1 of 1 rows differ") {
@@ -364,22 +369,61 @@ func TestViewScansReadEachRowOnce(t *testing.T) {
 
 			ctx, stop = context.WithCancel(t.Context())
 			defer stop()
-			written := 0
+			var written atomic.Int64
 			o.Metadata = &unbuilt{o.Metadata, meta.ViewBuild{View: view.ID, Hosts: []helenus.HostID{o.Self}}, stop}
 			o.Fill = func(_ context.Context, _ meta.Epoch, mutation []byte) error {
 				m := row.ReadMutation(mutation)
 				for _, ok := m.Next(); ok; _, ok = m.Next() {
-					written++ // each row is a partition of the view
+					written.Add(1) // each row is a partition of the view
 				}
-				if written > tt.rows {
+				if int(written.Load()) > tt.rows {
 					stop()
 				}
 				return m.Err()
 			}
-			if err := runController(ctx, o, views.New(o).Controller()); err != nil || written != tt.rows {
-				t.Errorf("the build wrote %d rows, want %d: %v", written, tt.rows, err)
+			if err := runController(ctx, o, views.New(o).Controller()); err != nil || int(written.Load()) != tt.rows {
+				t.Errorf("the build wrote %d rows, want %d: %v", written.Load(), tt.rows, err)
 			}
 		})
+	}
+}
+
+// A build that has failed continues behind the last page before the failed one, also within a partition.
+func TestViewBuildContinues(t *testing.T) {
+	for _, key := range []string{"k, c", "c, k"} {
+		r := start(t, vfstest.NewMem())
+		r.cql(keyspaceKS, "CREATE TABLE ks.t (k int, c int, PRIMARY KEY ("+key+"))",
+			"CREATE MATERIALIZED VIEW ks.m AS SELECT * FROM ks.t WHERE k IS NOT NULL AND c IS NOT NULL "+
+				"PRIMARY KEY ((k, c))")
+		r.viewsBuilt()
+		const rows = 2500
+		for from := 0; from < rows; from += 50 {
+			batch := "BEGIN UNLOGGED BATCH "
+			for k := from; k < from+50; k++ {
+				batch += fmt.Sprintf("INSERT INTO ks.t (k, c) VALUES (%d, 0); ", k)
+			}
+			r.cql(batch + "APPLY BATCH")
+		}
+		view, o := r.Agent.cluster.Applied.State().Schema.Find("ks", "m"), r.Agent.data.viewOptions()
+		o.Metadata = &unbuilt{o.Metadata, meta.ViewBuild{View: view.ID, Hosts: []helenus.HostID{o.Self}}, func() {}}
+		var written atomic.Int64
+		for _, fails := range []bool{true, false} {
+			written.Store(0)
+			o.Fill = func(_ context.Context, _ meta.Epoch, mutation []byte) error {
+				updates, err := row.Updates(mutation)
+				if fails && len(updates) == rows%1000 {
+					return errors.New("the last page fails")
+				}
+				written.Add(int64(len(updates)))
+				return err
+			}
+			if err := views.New(o).Controller().OnNode(t.Context(), o.Metadata.State()); (err != nil) != fails {
+				t.Fatalf("key %s: %v", key, err)
+			}
+		}
+		if got := written.Load(); got != rows%1000 {
+			t.Errorf("key %s: the second attempt wrote %d rows, want only the last page", key, got)
+		}
 	}
 }
 

@@ -9,9 +9,11 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/job"
 	"helenus/agent/replica"
 	"helenus/agent/views"
 	"helenus/internal/meta"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/row"
 	"helenus/store/row/rowtest"
 )
@@ -75,10 +77,6 @@ func (b buildingNode) Commit(context.Context, meta.Change) (*meta.State, error) 
 	return b.State(), nil
 }
 
-func (b buildingNode) Confirm(ctx context.Context, e meta.Epoch) error {
-	return b.replica.Confirm(ctx, e)
-}
-
 func (b buildingNode) ReadStored(planned meta.Epoch, command *row.Command, owner replica.ReadOwner) {
 	b.replica.ReadStored(planned, command, owner)
 	time.Sleep(time.Millisecond)
@@ -111,8 +109,13 @@ func (c *nodes) buildDuring(truncate func(*nodes)) {
 	}
 	time.Sleep(time.Second)
 	node := buildingNode{n.states, n.replica, func() { truncate(c) }}
+	jobs, err := job.Open(job.Options{FS: vfstest.NewMem(), Log: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		c.Fatal(err)
+	}
+	defer jobs.Close()
 	b := views.New(views.Options{Self: n.id, Metadata: node, Replica: node, Fill: n.coord.Fill, PieceBytes: 1 << 10,
-		Now: time.Now, Log: slog.New(slog.DiscardHandler)})
+		Jobs: jobs, Store: n.store, Now: time.Now, Log: slog.New(slog.DiscardHandler)})
 	if err := b.Controller().OnNode(c.Context(), c.state); err != nil {
 		c.Error(err)
 	}

@@ -150,3 +150,70 @@ func TestLocalJobResumesFromCursor(t *testing.T) {
 		}
 	})
 }
+
+// heldFence confirms an epoch only when it is received from the channel.
+type heldFence chan meta.Epoch
+
+func (f heldFence) Confirm(ctx context.Context, e meta.Epoch) error {
+	select {
+	case f <- e:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func TestJobsWaitForEarlierWrites(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, fence := newMetadata(t), make(heldFence)
+		r, err := Open(Options{FS: vfstest.NewMem(), States: m, Log: slog.New(slog.DiscardHandler)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer r.Close()
+		r.Connect(fence)
+		ran := 0
+		start := func() {
+			if _, err := r.Start("scan", "t", func(context.Context, *Progress) error {
+				ran++
+				return nil
+			}); err != nil {
+				t.Fatal(err)
+			}
+			synctest.Wait()
+		}
+		start()
+		if ran != 0 {
+			t.Fatal("the job did not wait for the fence")
+		}
+		if got := <-fence; got != m.State().Epoch {
+			t.Errorf("confirmed epoch %d, want %d", got, m.State().Epoch)
+		}
+		synctest.Wait()
+		start()
+		if ran != 2 {
+			t.Errorf("%d of 2 jobs have run after their epoch was confirmed", ran)
+		}
+	})
+}
+
+func TestContinueKeepsCursorUntilDone(t *testing.T) {
+	fs, failure := vfstest.NewMem(), errors.New("failure")
+	for attempt, want := range []struct {
+		cursor int
+		err    error
+	}{{0, failure}, {1, failure}, {2, nil}, {0, nil}} {
+		r, err := Open(Options{FS: fs, Log: slog.New(slog.DiscardHandler)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		cursor := 0
+		err = r.Continue(t.Context(), "id", "scan", "t", func(_ context.Context, p *Progress) error {
+			return errors.Join(p.Cursor(&cursor), p.Checkpoint(cursor+1), want.err)
+		})
+		if cursor != want.cursor || !errors.Is(err, want.err) || len(r.List()) != 1 {
+			t.Errorf("attempt %d: cursor %d, error %v, jobs %v", attempt, cursor, err, r.List())
+		}
+		r.Close()
+	}
+}

@@ -8,6 +8,9 @@
 //     metadata, in a Record or in fields of its own. A Controller advances it step by step, on every node or on the
 //     metadata leader, so it survives the loss of any node.
 //
+// Work that scans a table is always a local job, which a Controller starts with Runner.Continue. The Runner delays
+// every local job until the writes of earlier epochs have finished.
+//
 // The Runner is the only place that watches leadership. See docs/design/jobs.md.
 package job
 
@@ -58,6 +61,12 @@ type Options struct {
 	OnFailure func(report.Job)
 }
 
+// Fence tracks the running requests of a node. *replica.Replica implements it.
+type Fence interface {
+	// Confirm waits for the requests that were admitted before epoch e.
+	Confirm(ctx context.Context, e meta.Epoch) error
+}
+
 // Runner runs the jobs of one node. Close stops the local jobs; controllers stop when Run returns.
 type Runner struct {
 	opts   Options
@@ -69,6 +78,9 @@ type Runner struct {
 	mu     checked.Mutex
 	jobs   map[string]*entry // guarded by mu
 	closed bool              // guarded by mu
+	fence  Fence             // guarded by mu; nil until Connect
+	// confirmed is an epoch that the fence has confirmed. It is guarded by mu.
+	confirmed meta.Epoch
 	// resumers holds, for each kind of job, the function that turns a stored request back into work. It is filled
 	// before Resume and is read-only afterwards.
 	resumers map[string]func(request json.RawMessage) (work, error)
@@ -91,6 +103,10 @@ type entry struct {
 	progress *Progress
 	cancel   context.CancelFunc
 	stopped  bool // Cancel was called
+	retried  bool // a Controller runs the job again after an error; see Continue
+	// ended is closed when the job has ended with the result err. It is nil for the jobs of earlier processes.
+	ended chan struct{}
+	err   error
 }
 
 // Progress is a running job's handle for reporting its progress. It is safe for concurrent use.
@@ -206,10 +222,53 @@ func Open(opts Options) (*Runner, error) {
 
 func (r *Runner) name() string { return vfs.Join(r.opts.Dir, fileName) }
 
+// Connect adds the fence, which is created after the Runner. It must be called before the node's first write.
+func (r *Runner) Connect(f Fence) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.fence = f
+}
+
 // Start runs a local job in a new goroutine and returns at once. The job's context is cancelled by Cancel and by Close.
 // It fails if too many jobs are running.
 func (r *Runner) Start(kind, target string, run func(context.Context, *Progress) error) (report.Job, error) {
 	return r.start(&entry{job: report.Job{ID: uuid.NewString(), Kind: kind, Target: target}}, run)
+}
+
+// Continue runs a local job for the step of a Controller, and waits for it. The caller chooses the job's ID. If the job
+// fails, or ctx is done first, it is listed as interrupted and keeps its cursor for the next call with that ID, even
+// after a restart.
+func (r *Runner) Continue(
+	ctx context.Context,
+	id, kind, target string,
+	run func(context.Context, *Progress) error,
+) error {
+	e := &entry{job: report.Job{ID: id, Kind: kind, Target: target}, retried: true}
+	r.mu.Lock()
+	if earlier := r.jobs[id]; earlier != nil {
+		e.cursor = earlier.cursor
+	}
+	r.mu.Unlock()
+	if _, err := r.start(e, run); err != nil {
+		return err
+	}
+	defer context.AfterFunc(ctx, e.cancel)()
+	<-e.ended
+	return e.err
+}
+
+// Wait blocks until a local job has ended, or ctx is done.
+func (r *Runner) Wait(ctx context.Context, id string) {
+	r.mu.Lock()
+	e := r.jobs[id]
+	r.mu.Unlock()
+	if e == nil || e.ended == nil {
+		return
+	}
+	select {
+	case <-e.ended:
+	case <-ctx.Done():
+	}
 }
 
 // Resume restarts the resumable jobs that the last shutdown interrupted, oldest first. Call it once, when the node is
@@ -243,6 +302,7 @@ func (r *Runner) Resume() {
 func (r *Runner) start(e *entry, run work) (report.Job, error) {
 	ctx, cancel := context.WithCancel(r.ctx)
 	e.progress, e.cancel = &Progress{runner: r, entry: e, id: e.job.ID}, cancel
+	e.ended = make(chan struct{})
 	e.job.State, e.job.Started = report.Running, r.opts.Now().UTC().Truncate(time.Millisecond)
 	if err := r.admit(e); err != nil {
 		cancel()
@@ -253,14 +313,41 @@ func (r *Runner) start(e *entry, run work) (report.Job, error) {
 	go func() {
 		defer r.wg.Done()
 		defer cancel()
-		err := run(ctx, e.progress)
-		r.end(e, err)
+		defer close(e.ended)
+		e.err = r.awaitEarlierWrites(ctx)
+		if e.err == nil {
+			e.err = run(ctx, e.progress)
+		}
+		r.end(e, e.err)
 		r.save()
 	}()
 	if job, err := r.Get(begun.ID); err == nil {
 		return job, nil
 	}
 	return begun, nil
+}
+
+// awaitEarlierWrites waits for the writes that were admitted before the current epoch. Such a write follows the
+// definitions of its own epoch, and so does not update a new view, for example. A scan that passed its row first would
+// miss it too.
+func (r *Runner) awaitEarlierWrites(ctx context.Context) error {
+	r.mu.Lock()
+	fence, confirmed := r.fence, r.confirmed
+	r.mu.Unlock()
+	if fence == nil {
+		return nil
+	}
+	epoch := r.opts.States.State().Epoch
+	if epoch == confirmed {
+		return nil
+	}
+	if err := fence.Confirm(ctx, epoch); err != nil {
+		return fmt.Errorf("wait for the writes of earlier epochs: %w", err)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.confirmed = epoch
+	return nil
 }
 
 func (r *Runner) admit(e *entry) error {
@@ -294,7 +381,7 @@ func (r *Runner) end(e *entry, err error) {
 		e.job.State = report.Done
 	case e.stopped:
 		e.job.State, e.job.Error = report.Cancelled, err.Error()
-	case r.closed && errors.Is(err, context.Canceled):
+	case e.retried, r.closed && errors.Is(err, context.Canceled):
 		e.job.State, e.job.Error = report.Interrupted, err.Error()
 	default:
 		e.job.State, e.job.Error = report.Failed, err.Error()

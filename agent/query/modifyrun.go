@@ -13,6 +13,7 @@ import (
 	"helenus/agent/query/expr"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
+	"helenus/store/matview"
 	"helenus/store/row"
 )
 
@@ -330,6 +331,9 @@ func (m *modifyRun) encode(x *execution) ([]byte, error) {
 	if max := x.engine.opts.Limits.MaxMutationBytes; len(m.buf) > max {
 		return nil, m.oversized(max)
 	}
+	if err := m.checkViewKeys(x); err != nil {
+		return nil, err
+	}
 	if err := x.guardDisks(m); err != nil {
 		return nil, err
 	}
@@ -337,6 +341,34 @@ func (m *modifyRun) encode(x *execution) ([]byte, error) {
 		return nil, err
 	}
 	return m.buf, nil
+}
+
+// checkViewKeys rejects a write that a materialized view could not show, because its key there would be too long.
+// Replicas leave such a row out of the view instead, so that rows from before the view can still be repaired.
+func (m *modifyRun) checkViewKeys(x *execution) error {
+	// A key in a view consists of values of the mutation. The other half is a margin for its length prefixes.
+	if len(m.buf) < row.KeySizeMax/2 || !x.state.Schema.HasViews() {
+		return nil
+	}
+	updates, err := row.Updates(m.buf)
+	if err != nil {
+		return err
+	}
+	var feed matview.Feed
+	for i, update := range updates {
+		t, _ := m.builder.Partition(i)
+		base := x.state.Schema.Table(t.ID)
+		if base == nil || len(x.state.Schema.ViewsOf(base)) == 0 {
+			continue
+		}
+		if err := feed.Reset(update, base, x.state.Schema.ViewsOf(base), x.engine.opts.Partitioner, 0); err != nil {
+			return err
+		}
+		if err := feed.CheckKeys(); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // firstError returns the error to report when the current statement of a batch has failed with err. Cassandra evaluates

@@ -257,7 +257,7 @@ func (b *Builder) differingRows(ctx context.Context, v *schema.Table, differ map
 // the view, and passes each row that the view really contains to the second callback.
 func (b *Builder) compare(ctx context.Context, v *schema.Table, should, has func(*viewRow) error) error {
 	var feed matview.Feed
-	_, err := b.scan(ctx, v.View.Base, nil, b.opts.Quorum, func(update []byte, p *page) error {
+	err := b.scan(ctx, v.View.Base, func(update []byte, p *page) error {
 		view, err := b.derive(&feed, v.ID, update, p)
 		if err != nil {
 			return err
@@ -275,7 +275,7 @@ func (b *Builder) compare(ctx context.Context, v *schema.Table, should, has func
 		return m.Err()
 	})
 	if err == nil {
-		_, err = b.scan(ctx, v.ID, nil, b.opts.Quorum, func(update []byte, p *page) error {
+		err = b.scan(ctx, v.ID, func(update []byte, p *page) error {
 			return b.eachLiveRow(p.command.Table, update, p.command.Now, has)
 		})
 	}

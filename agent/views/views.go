@@ -8,7 +8,6 @@ package views
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"time"
 
@@ -16,7 +15,9 @@ import (
 	"helenus/agent/job"
 	"helenus/agent/replica"
 	"helenus/internal/cql/schema"
+	"helenus/internal/elastic"
 	"helenus/internal/meta"
+	"helenus/store"
 	"helenus/store/matview"
 	"helenus/store/row"
 )
@@ -30,21 +31,21 @@ type Options struct {
 	Metadata meta.Committer
 	Replica  Reader
 	// Fill writes a mutation to the replicas of a view, or stores durable hints for them. read is an epoch from
-	// before its rows were read.
+	// before its rows were read. Calls may be concurrent.
 	Fill func(ctx context.Context, read meta.Epoch, mutation []byte) error
 	// Quorum reads from the cluster at QUORUM.
-	Quorum func(command *row.Command, c replica.ReadOwner)
-	Jobs   *job.Runner
-	Pause  time.Duration // between passes over rows that differ
-	Now    func() time.Time
-	Log    *slog.Logger
+	Quorum    func(command *row.Command, c replica.ReadOwner)
+	Jobs      *job.Runner
+	Store     *store.Store       // only for the estimate of a build's size
+	Scheduler *elastic.Scheduler // may be nil
+	Pause     time.Duration      // between passes over rows that differ
+	Now       func() time.Time
+	Log       *slog.Logger
 }
 
 // Reader reads this node's own data.
 type Reader interface {
 	ReadStored(planned meta.Epoch, command *row.Command, c replica.ReadOwner)
-	// Confirm waits for the writes that were admitted before epoch e.
-	Confirm(ctx context.Context, e meta.Epoch) error
 }
 
 // Builder builds this node's share of views.
@@ -56,86 +57,6 @@ type Builder struct {
 
 // New returns a Builder.
 func New(o Options) *Builder { return &Builder{opts: o} }
-
-// Controller returns the cluster job that adds this node's existing rows to new views, one view per step.
-func (b *Builder) Controller() job.Controller {
-	return job.Controller{Kind: "view_build", OnNode: b.buildNext}
-}
-
-func (b *Builder) buildNext(ctx context.Context, s *meta.State) error {
-	view := b.due(s)
-	if view == nil {
-		return nil
-	}
-	began := b.opts.Now()
-	// A write that was admitted before the view existed derives no view update. If the scan passed its row first, the
-	// view would lack that row, or keep its old version, for good.
-	if err := b.opts.Replica.Confirm(ctx, s.Epoch); err != nil {
-		return fmt.Errorf("build materialized view %s: wait for running writes: %w", view.QualifiedName(), err)
-	}
-	rows, err := b.build(ctx, view)
-	if err == nil && b.opts.Metadata.State().WritersEpoch != s.WritersEpoch {
-		return nil // the node may have received rows that the scan had passed, so the next step starts over
-	}
-	if err == nil {
-		_, err = b.opts.Metadata.Commit(ctx, meta.ViewBuilt{View: view.ID, Host: b.opts.Self})
-	}
-	if err != nil {
-		return fmt.Errorf("build materialized view %s: %w", view.QualifiedName(), err)
-	}
-	b.opts.Log.Info("built materialized view", "view", view.QualifiedName(), "rows", rows,
-		"took", b.opts.Now().Sub(began))
-	return nil
-}
-
-// due returns a view that this node still has to build, or nil. A build does not start while the keyspace's data
-// moves: the node may then have the only copy of a failed write, which it is going to delete.
-func (b *Builder) due(s *meta.State) *schema.Table {
-	for _, build := range s.ViewBuilds {
-		v := s.Schema.Table(build.View)
-		if v != nil && s.Builds(build.View, b.opts.Self) && !s.Placement(v.Keyspace).DataMoves() {
-			return v
-		}
-	}
-	return nil
-}
-
-// build writes the view rows for the base rows that this node replicates. A table that is dropped meanwhile is not an
-// error.
-func (b *Builder) build(ctx context.Context, view *schema.Table) (rows int, err error) {
-	var feed matview.Feed
-	here := func(command *row.Command, c replica.ReadOwner) {
-		b.opts.Replica.ReadStored(b.opts.Metadata.State().Epoch, command, c)
-	}
-	rows, err = b.scan(ctx, view.View.Base, view, here, func(update []byte, p *page) error {
-		if b.awaitsCleanup(view.Keyspace, update) {
-			return nil
-		}
-		if _, err := b.derive(&feed, view.ID, update, p); err != nil {
-			return err
-		}
-		pieces, err := feed.Pieces(nil, b.opts.PieceBytes)
-		if err == nil {
-			err = b.fill(ctx, p.epoch, pieces)
-		}
-		if err == nil {
-			err = b.copyLargeRows(ctx, update, p)
-		}
-		return err
-	})
-	if errors.Is(err, errDropped) {
-		err = nil
-	}
-	return rows, err
-}
-
-// awaitsCleanup reports whether this node has given up the partition of an update. Its rows may have been changed or
-// deleted since.
-func (b *Builder) awaitsCleanup(keyspace string, update []byte) bool {
-	s := b.opts.Metadata.State()
-	_, key, err := row.PeekUpdate(update)
-	return err == nil && !s.Placement(keyspace).Replicates(b.opts.Self, s.Partitioner.Token(key))
-}
 
 var errDropped = errors.New("views: the table was dropped")
 
@@ -150,40 +71,43 @@ func (b *Builder) derive(feed *matview.Feed, id schema.TableID, update []byte, p
 		p.command.Now)
 }
 
-// scan reads a whole table page by page. For every partition in a page, it passes that partition's rows to the
-// callback, encoded as an update. building is nil, or the view to which the callback copies the large rows.
-func (b *Builder) scan(
-	ctx context.Context, id schema.TableID, building *schema.Table,
-	read func(*row.Command, replica.ReadOwner), each func([]byte, *page) error,
-) (rows int, err error) {
-	p := &page{next: row.Bound{Open: true}, done: make(chan error, 1), building: building}
+// scan reads a whole table at QUORUM, page by page. For every partition in a page, it passes that partition's rows to
+// the callback, encoded as an update.
+func (b *Builder) scan(ctx context.Context, id schema.TableID, each func([]byte, *page) error) error {
+	p := newPage(nil)
 	size := 0
 	for more := true; more; more = p.more {
-		s := b.opts.Metadata.State()
-		p.schema, p.epoch = s.Schema, s.Epoch
-		t := p.schema.Table(id)
-		switch {
-		case ctx.Err() != nil:
-			return rows, ctx.Err()
-		case t == nil:
-			return rows, errDropped
+		if err := b.readPage(ctx, p, id, b.opts.Quorum); err != nil {
+			return err
 		}
-		p.begin(t, b.opts.Now().Unix())
-		read(&p.command, p)
-		if err := <-p.done; err != nil {
-			return rows, err
-		}
-		rows += p.rows
 		for _, update := range p.updates {
 			if size += len(update); b.scanBytesMax > 0 && size > b.scanBytesMax {
-				return rows, errLarge
+				return errLarge
 			}
 			if err := each(update, p); err != nil {
-				return rows, err
+				return err
 			}
 		}
 	}
-	return rows, nil
+	return nil
+}
+
+// readPage replaces the rows of p with the next ones of a table, which it reads with the current schema.
+func (b *Builder) readPage(
+	ctx context.Context, p *page, id schema.TableID, read func(*row.Command, replica.ReadOwner),
+) error {
+	s := b.opts.Metadata.State()
+	p.schema, p.epoch = s.Schema, s.Epoch
+	t := p.schema.Table(id)
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case t == nil:
+		return errDropped
+	}
+	p.begin(t, b.opts.Now().Unix())
+	read(&p.command, p)
+	return <-p.done
 }
 
 // Limits of one page.
@@ -207,6 +131,11 @@ type page struct {
 
 	building *schema.Table              // the view; nil in a verification
 	copies   map[string][]*matview.Copy // the large rows of a build, by partition key
+}
+
+// newPage returns an empty page at the start of a table.
+func newPage(building *schema.Table) *page {
+	return &page{next: row.Bound{Open: true}, done: make(chan error, 1), building: building}
 }
 
 func (p *page) begin(t *schema.Table, now int64) {

@@ -75,10 +75,9 @@ func repaired(
 
 // verifyAsJob verifies a view as a local job, unless it is too large, and waits for the job.
 func (b *Builder) verifyAsJob(ctx context.Context, v *schema.Table) {
-	limited, done := Builder{opts: b.opts, scanBytesMax: watchedBytesMax}, make(chan struct{})
-	_, err := b.opts.Jobs.Start(operation.VerifyView.Spec.Name, v.QualifiedName(),
+	limited := Builder{opts: b.opts, scanBytesMax: watchedBytesMax}
+	j, err := b.opts.Jobs.Start(operation.VerifyView.Spec.Name, v.QualifiedName(),
 		func(ctx context.Context, p *job.Progress) error {
-			defer close(done)
 			p.Begin(0, "rows")
 			summary, err := limited.Verify(ctx, v, false, p.Add)
 			if errors.Is(err, errLarge) {
@@ -94,8 +93,5 @@ func (b *Builder) verifyAsJob(ctx context.Context, v *schema.Table) {
 			"error", err)
 		return
 	}
-	select {
-	case <-done:
-	case <-ctx.Done():
-	}
+	b.opts.Jobs.Wait(ctx, j.ID)
 }

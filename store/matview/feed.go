@@ -7,7 +7,9 @@ package matview
 import (
 	"bytes"
 	"math"
+	"slices"
 
+	"helenus"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
 	"helenus/internal/token"
@@ -76,7 +78,7 @@ func SelectColumns(f *row.Filter, base, v *schema.Table) {
 
 // setAffectedSlices sets the command's slices to the rows that the update affects.
 func (f *Feed) setAffectedSlices() error {
-	var slices []row.Slice
+	var affected []row.Slice
 	for {
 		u, err := f.update.Next()
 		if err != nil {
@@ -86,24 +88,24 @@ func (f *Feed) setAffectedSlices() error {
 			break
 		}
 		if u.Row != nil {
-			slices = append(slices, row.RowSlice(f.base, u.Row.Clustering))
+			affected = append(affected, row.RowSlice(f.base, u.Row.Clustering))
 			continue
 		}
 		at := row.Clustering{Order: f.arena.Bytes(u.Marker.Bound.Order), Values: f.arena.Bytes(u.Marker.Bound.Values)}
-		if n := len(slices); n > 0 && !u.Marker.Before.IsLive() {
-			s := &slices[n-1]
+		if n := len(affected); n > 0 && !u.Marker.Before.IsLive() {
+			s := &affected[n-1]
 			s.End = at.Order
 			s.EndValues = at.Values
 			s.EndSize = u.Marker.Size
 		}
 		if !u.Marker.After.IsLive() {
-			slices = append(slices, row.Slice{Start: at.Order, StartValues: at.Values, StartSize: u.Marker.Size})
+			affected = append(affected, row.Slice{Start: at.Order, StartValues: at.Values, StartSize: u.Marker.Size})
 		}
 	}
-	if !f.update.Deletion().IsLive() || (len(f.base.Clustering) == 0 && len(slices) > 0) {
-		slices = row.AllRows()
+	if !f.update.Deletion().IsLive() || (len(f.base.Clustering) == 0 && len(affected) > 0) {
+		affected = row.AllRows()
 	}
-	f.command.Filter.Slices = slices
+	f.command.Filter.Slices = affected
 	return nil
 }
 
@@ -391,13 +393,76 @@ func (f *Feed) component(col *schema.Column, addedValue []byte) []byte {
 	return addedValue
 }
 
-// begin starts a view row. It returns false if the resulting partition key is invalid.
-func (f *Feed) begin(v *schema.Table, added []byte) bool {
+// partitionKeyIn returns the partition key of the current base row in view v.
+func (f *Feed) partitionKeyIn(v *schema.Table, added []byte) []byte {
 	f.key = f.key[:0]
 	for _, col := range v.PartitionKey {
-		f.key = append(f.key, f.component(f.base.Column(col.Name), added))
+		from := f.base.Column(col.Name)
+		value := f.component(from, added)
+		// A value from before an ALTER TYPE lacks the new fields. It equals the value in which they are null, but would
+		// get another token. In the base table's partition key, the two are different partitions already.
+		if from.Kind != schema.PartitionKey {
+			value = from.Type.WithAllFields(value)
+		}
+		f.key = append(f.key, value)
 	}
-	key := f.arena.Bytes(types.AppendKey(nil, f.key))
+	return types.AppendKey(nil, f.key)
+}
+
+// CheckKeys returns an error if the update writes a row whose key in one of the views would be too long. It accepts
+// deletions, so that a row from before the view can still be removed.
+func (f *Feed) CheckKeys() error {
+	f.update.Rewind()
+	f.parts = types.SplitKey(f.parts[:0], f.update.Key().Bytes, len(f.base.PartitionKey))
+	for {
+		u, err := f.update.Next()
+		if u == nil || err != nil {
+			return err
+		}
+		if u.Row == nil || !writesValues(u.Row) {
+			continue
+		}
+		if err := f.setClustering(u.Row.Clustering); err != nil {
+			return err
+		}
+		for _, v := range f.views {
+			if size := f.longestKey(v, u.Row); size > row.KeySizeMax {
+				return helenus.Invalid("Key length of %d is longer than maximum of %d in materialized view %s; "+
+					"write a shorter value", size, row.KeySizeMax, v.QualifiedName())
+			}
+		}
+	}
+}
+
+func writesValues(r *row.Row) bool {
+	isValue := func(c row.Cell) bool { return c.Flags&row.Tombstone == 0 }
+	return !r.Liveness.IsEmpty() || slices.ContainsFunc(r.Cells, isValue)
+}
+
+// longestKey returns the size of the partition key or of the largest clustering value that the written row r has in
+// view v. It returns 0 if r does not determine a row of v.
+func (f *Feed) longestKey(v *schema.Table, r *row.Row) int {
+	if !f.selects(v) {
+		return 0
+	}
+	var added []byte
+	if v.View.Added != "" {
+		cell := f.keyCell(v, r)
+		if cell == nil {
+			return 0
+		}
+		added = cell.Value
+	}
+	size := len(f.partitionKeyIn(v, added))
+	for _, col := range v.Clustering {
+		size = max(size, len(f.component(f.base.Column(col.Name), added)))
+	}
+	return size
+}
+
+// begin starts a view row. It returns false if the resulting partition key is invalid.
+func (f *Feed) begin(v *schema.Table, added []byte) bool {
+	key := f.arena.Bytes(f.partitionKeyIn(v, added))
 	if len(key) == 0 || len(key) > row.KeySizeMax {
 		return false
 	}
@@ -489,7 +554,10 @@ func (f *Feed) isSameViewRow(v *schema.Table, c *row.Cell, keyValue []byte) bool
 		return false
 	}
 	col := v.Column(v.View.Added)
-	return bytes.Equal(c.Value, keyValue) || (col.Kind == schema.Clustering && col.Type.Compare(c.Value, keyValue) == 0)
+	if col.Kind == schema.Clustering {
+		return bytes.Equal(c.Value, keyValue) || col.Type.Compare(c.Value, keyValue) == 0
+	}
+	return bytes.Equal(col.Type.WithAllFields(c.Value), col.Type.WithAllFields(keyValue))
 }
 
 // cells adds the row marker and the columns of the base row r to the view row that is being built. If the row is too

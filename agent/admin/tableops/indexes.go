@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync/atomic"
 
 	"helenus/agent/job"
 	"helenus/agent/query/system"
@@ -38,23 +39,29 @@ func (a *Admin) rebuildIndex(ctx context.Context, r report.IndexesRequest, p *jo
 // ListIndexBuild lists an index build as a job, although the store runs the build itself. The store calls done as it
 // makes progress, and calls end once when the build has ended.
 func ListIndexBuild(jobs *job.Runner, t *schema.Table, total int64) (done func(bytes int64), end func(error)) {
-	progress, ended := make(chan *job.Progress, 1), make(chan error, 1)
-	ignore := func(int64) {}
-	_, err := jobs.Start("index", t.QualifiedName(), func(ctx context.Context, p *job.Progress) error {
+	// The build does not wait for the job to start, because the writes for which the job waits may depend on the build.
+	var progress atomic.Pointer[job.Progress]
+	var built atomic.Int64
+	ended := make(chan error, 1)
+	_, _ = jobs.Start("index", t.QualifiedName(), func(ctx context.Context, p *job.Progress) error {
 		p.Begin(total, "bytes")
-		progress <- p
+		progress.Store(p)
+		p.Set(built.Load())
 		select {
 		case err := <-ended:
+			p.Set(built.Load())
 			return err
 		case <-ctx.Done(): // cancelling the job does not stop the build
 			return ctx.Err()
 		}
-	})
-	if err != nil {
-		return ignore, func(error) {}
+	}) // a build that cannot be listed runs all the same
+	done = func(bytes int64) {
+		sum := built.Add(bytes)
+		if p := progress.Load(); p != nil {
+			p.Set(sum)
+		}
 	}
-	p := <-progress
-	return p.Add, func(err error) { ended <- err }
+	return done, func(err error) { ended <- err }
 }
 
 // indexViews returns the system tables that describe indexes.

@@ -29,3 +29,26 @@ func (t *Type) HasSurplusFields(v []byte) bool {
 		}
 	}
 }
+
+// WithAllFields returns v with a null for each field that a user-defined type in t has and v lacks, at any depth. That
+// is how a literal is encoded. It returns v itself if t has no user-defined type.
+func (t *Type) WithAllFields(v []byte) []byte {
+	if len(v) == 0 || !t.HasUserType() {
+		return v
+	}
+	var elements [][]byte
+	it := t.Elements(v)
+	for e, ok := it.Next(); ok; e, ok = it.Next() {
+		elements = append(elements, t.Elems[len(elements)%len(t.Elems)].WithAllFields(e))
+	}
+	switch t.Kind {
+	case UDT:
+		missing := max(0, len(t.Elems)-len(elements))
+		return EncodeFields(append(elements, make([][]byte, missing)...))
+	case Tuple:
+		return EncodeFields(elements)
+	case Vector:
+		return EncodeVector(t, elements)
+	}
+	return EncodeCollection(t, elements)
+}

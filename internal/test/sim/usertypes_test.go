@@ -68,3 +68,42 @@ func TestCoordinatorWithOlderType(t *testing.T) {
 		})
 	}
 }
+
+// TestProposerWithoutNewColumn: to a node that has missed an ALTER TABLE, a row that has only the new column would seem
+// not to exist.
+func TestProposerWithoutNewColumn(t *testing.T) {
+	inCluster(t, 1, withoutHints(Layout{Nodes: 3, Racks: 3}), func(r *testCluster) {
+		first, behind := r.nodes[0], r.nodes[2]
+		r.define("CREATE TABLE ks.t (k int PRIMARY KEY, v int)")
+		behind.Hold(learning)
+		r.must(first, helenus.Quorum, "ALTER TABLE ks.t ADD w int", "UPDATE ks.t SET w = 1 WHERE k = 1 IF w = null")
+		r.RunFor(5 * time.Second)
+		const insert = "INSERT INTO ks.t (k, v) VALUES (1, 1) IF NOT EXISTS"
+		if _, err := r.query(behind, helenus.Quorum, insert); !strings.Contains(fmt.Sprint(err), "does not know yet") {
+			t.Errorf("the transaction through the node with the older table: %v", err)
+		}
+		behind.Hold()
+		r.RunFor(10 * time.Second)
+		r.must(behind, helenus.Quorum, insert)
+		r.wants(behind, helenus.All, "SELECT v, w FROM ks.t WHERE k = 1", "null 1")
+	})
+}
+
+// TestViewKeyedByAlteredType: values from before and after an ALTER TYPE are equal, although their bytes differ.
+func TestViewKeyedByAlteredType(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 1, Replicas: 1}, func(r *testCluster) {
+		const insert = "INSERT INTO ks.t (k, v) VALUES (%d, [{a: 1}])"
+		n := r.nodes[0]
+		r.define("CREATE TYPE ks.u (a int)", "CREATE TABLE ks.t (k int PRIMARY KEY, v frozen<list<u>>)")
+		r.must(n, helenus.One, fmt.Sprintf(insert, 1), "ALTER TYPE ks.u ADD b int", fmt.Sprintf(insert, 2))
+		r.define("CREATE MATERIALIZED VIEW ks.byv AS SELECT * FROM ks.t WHERE k IS NOT NULL AND v IS NOT NULL " +
+			"PRIMARY KEY (v, k)")
+		r.RunFor(10 * time.Second)
+		const count = "SELECT count(*) FROM ks.byv WHERE v = [{a: 1}]"
+		r.wants(n, helenus.One, count, "2")
+		r.must(n, helenus.One, fmt.Sprintf(insert, 1))
+		r.wants(n, helenus.One, count, "2")
+		r.must(n, helenus.One, "DELETE FROM ks.t WHERE k = 1")
+		r.wants(n, helenus.One, "SELECT k FROM ks.byv", "2")
+	})
+}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -279,5 +280,86 @@ func TestViewBuildWaitsForIngestion(t *testing.T) {
 		if builds := source.State().ViewBuilds; len(builds) > 0 {
 			r.Errorf("unfinished builds: %v", builds)
 		}
+	})
+}
+
+// largerMutations returns the settings for mutations of up to 512 KiB.
+func largerMutations() map[string]string {
+	return map[string]string{"commitlog_segment_size": "1MiB", "commitlog_total_space": "8MiB"}
+}
+
+// TestViewBuildKeepsUpWithLoad compares the virtual time of a build with that of loading its rows, on disks whose syncs
+// dominate both.
+func TestViewBuildKeepsUpWithLoad(t *testing.T) {
+	testenv.Slow(t)
+	inCluster(t, 1, Layout{Nodes: 3, Racks: 3, Settings: largerMutations()}, func(r *testCluster) {
+		const rows, writers = 5000, 100
+		r.define(createBase)
+		for _, n := range r.nodes {
+			n.SetDiskDelay(2 * time.Millisecond)
+		}
+		var finished atomic.Int64
+		began := r.Elapsed()
+		for w := range writers {
+			r.Go(fmt.Sprint("writer ", w), func(a *Actor) {
+				defer finished.Add(1)
+				for k := w; k < rows; k += writers {
+					text := fmt.Sprintf("INSERT INTO ks.b (k, c, v) VALUES (%d, 0, %[1]d)", k)
+					if _, err := r.queryAs(a, r.nodes[w%3], helenus.Quorum, text); err != nil {
+						r.Errorf("%v", err)
+					}
+				}
+			})
+		}
+		r.RunUntil(time.Minute, func() bool { return finished.Load() == writers })
+		load := r.Elapsed() - began
+		r.define(createView)
+		r.RunUntil(10*time.Minute, func() bool { return len(r.nodes[0].State().ViewBuilds) == 0 })
+		for _, n := range r.nodes {
+			jobs := admin[report.Jobs](r, n, "/jobs", "").Jobs
+			if len(jobs) != 1 || jobs[0].Kind != "view_build" || jobs[0].Done != rows {
+				r.Errorf("the jobs are %+v", jobs)
+				continue
+			}
+			build := jobs[0].Ended.Sub(jobs[0].Started)
+			t.Logf("load %v, build %v", load, build)
+			if build > 2*load {
+				r.Errorf("the build took more than twice as long as the load")
+			}
+		}
+		r.awaitSameView()
+	})
+}
+
+// TestRowsThatDoNotFitAView: clients cannot write a row whose view key is too long. One from before the view is still
+// repaired, and can be deleted.
+func TestRowsThatDoNotFitAView(t *testing.T) {
+	layout := Layout{Nodes: 2, Replicas: 2, Settings: largerMutations()}
+	layout.Settings["hinted_handoff_enabled"] = "false"
+	inCluster(t, 1, layout, func(r *testCluster) {
+		n, long := r.nodes[0], strings.Repeat("x", 70_000)
+		r.define("CREATE TABLE ks.t (k int PRIMARY KEY, p text, c text)")
+		r.writeOnlyTo(n, "INSERT INTO ks.t (k, p) VALUES (1, '"+long+"')")
+		const view = "CREATE MATERIALIZED VIEW ks.by%s AS SELECT * FROM ks.t WHERE k IS NOT NULL AND %[1]s IS NOT NULL " +
+			"PRIMARY KEY (%s)"
+		r.define(fmt.Sprintf(view, "p", "p, k"), fmt.Sprintf(view, "c", "k, c"))
+		for _, text := range []string{
+			"INSERT INTO ks.t (k, p) VALUES (2, '%s')",
+			"UPDATE ks.t SET c = '%s' WHERE k = 2",
+			"INSERT INTO ks.t (k, p) VALUES (2, '%s') IF NOT EXISTS",
+			"BEGIN BATCH INSERT INTO ks.t (k) VALUES (3); INSERT INTO ks.t (k, p) VALUES (2, '%s'); APPLY BATCH",
+		} {
+			_, err := r.query(n, helenus.All, fmt.Sprintf(text, long))
+			if !strings.Contains(
+				fmt.Sprint(err),
+				"Key length of 70000 is longer than maximum of 65535 in materialized",
+			) {
+				r.Errorf("%s: %.200v", text, err)
+			}
+		}
+		r.runJob(n, "/repair", `{"keyspace": "ks"}`, "")
+		r.wants(r.nodes[1], helenus.One, "SELECT k FROM ks.t", "1")
+		r.must(n, helenus.All, "UPDATE ks.t SET p = '"+long[:65535]+"' WHERE k = 1")
+		r.wants(n, helenus.All, "SELECT k FROM ks.byp", "1")
 	})
 }

@@ -1,0 +1,218 @@
+package views
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"helenus/agent/job"
+	"helenus/agent/replica"
+	"helenus/internal/cql/schema"
+	"helenus/internal/elastic"
+	"helenus/internal/meta"
+	"helenus/internal/token"
+	"helenus/store/matview"
+	"helenus/store/row"
+)
+
+const (
+	buildKind = "view_build"
+	// pagesInFlightMax is how many pages of a build may wait for the view's replicas, which then share their syncs.
+	pagesInFlightMax = 4
+	// checkpointPeriod is how often a build saves its position. Each time costs a sync of the job journal.
+	checkpointPeriod = 10 * time.Second
+)
+
+// build adds this node's rows to one view.
+type build struct {
+	*Builder
+	view     *schema.Table
+	progress *job.Progress
+	feed     matview.Feed
+
+	inFlight []sentPage // oldest first
+	written  position   // the view has all rows before it
+	savedAt  time.Time
+}
+
+// position is how far a build has come. It is the cursor of its job; see docs/format/jobs.md.
+type position struct {
+	// Writers is the State.WritersEpoch of the build. In another one, the node may have received rows that the scan has
+	// already passed, so the build starts over.
+	Writers    meta.Epoch `json:"writers"`
+	Key        []byte     `json:"key,omitempty"`   // the last partition that was read; nil at the start
+	After      []byte     `json:"after,omitempty"` // its last row that was read; nil if that was all of them
+	Partitions int64      `json:"partitions"`      // how many were read
+}
+
+// sentPage is a page whose rows are being written to the view.
+type sentPage struct {
+	end  position
+	done chan error
+}
+
+// errReplicasChanged ends a build that must start over.
+var errReplicasChanged = errors.New("the replicas have changed, so the build starts over")
+
+// Controller returns the cluster job that adds this node's existing rows to new views, one view per step.
+func (b *Builder) Controller() job.Controller {
+	return job.Controller{Kind: buildKind, OnNode: b.buildNext}
+}
+
+func (b *Builder) buildNext(ctx context.Context, s *meta.State) error {
+	view := b.due(s)
+	if view == nil {
+		return nil
+	}
+	began := b.opts.Now()
+	err := b.opts.Jobs.Continue(ctx, view.ID.String(), buildKind, view.QualifiedName(),
+		func(ctx context.Context, p *job.Progress) error {
+			x := &build{Builder: b, view: view, progress: p, savedAt: began}
+			return x.run(ctx, s)
+		})
+	if errors.Is(err, errReplicasChanged) {
+		return nil // that change of the metadata starts the next step
+	}
+	if err == nil {
+		_, err = b.opts.Metadata.Commit(ctx, meta.ViewBuilt{View: view.ID, Host: b.opts.Self})
+	}
+	if err != nil {
+		return fmt.Errorf("build materialized view %s: %w", view.QualifiedName(), err)
+	}
+	b.opts.Log.Info("built materialized view", "view", view.QualifiedName(), "took", b.opts.Now().Sub(began))
+	return nil
+}
+
+// due returns a view that this node still has to build, or nil. A build does not start while the keyspace's data
+// moves: the node may then have the only copy of a failed write, which it is going to delete.
+func (b *Builder) due(s *meta.State) *schema.Table {
+	for _, pending := range s.ViewBuilds {
+		v := s.Schema.Table(pending.View)
+		if v != nil && s.Builds(pending.View, b.opts.Self) && !s.Placement(v.Keyspace).DataMoves() {
+			return v
+		}
+	}
+	return nil
+}
+
+// run writes the view rows for the base rows that this node replicates, from the saved position on. A table that is
+// dropped meanwhile is not an error.
+func (x *build) run(ctx context.Context, s *meta.State) error {
+	x.progress.RefuseCancel("the view would miss rows; drop the view instead")
+	if err := x.progress.Cursor(&x.written); err != nil || x.written.Writers != s.WritersEpoch {
+		x.written = position{Writers: s.WritersEpoch}
+	}
+	estimate := x.opts.Store.Estimates(x.view.View.Base, []token.Range{token.Whole()})
+	x.progress.Begin(estimate[0].Partitions, "partitions")
+	x.progress.Set(x.written.Partitions)
+
+	err := x.sendPages(ctx, s.Partitioner)
+	for len(x.inFlight) > 0 && err == nil {
+		err = x.awaitOldest()
+	}
+	// These pages may follow one that has failed, so they must not advance the position.
+	for _, sent := range x.inFlight {
+		<-sent.done
+	}
+	switch {
+	case x.opts.Metadata.State().Schema.Table(x.view.ID) == nil:
+		return nil
+	case x.replicasChanged():
+		return errReplicasChanged
+	case err != nil:
+		return errors.Join(err, x.progress.Checkpoint(x.written))
+	}
+	x.progress.Begin(x.written.Partitions, "partitions")
+	return nil
+}
+
+func (x *build) replicasChanged() bool {
+	return x.opts.Metadata.State().WritersEpoch != x.written.Writers
+}
+
+// sendPages reads the rest of the base table, and starts the writes of each page.
+func (x *build) sendPages(ctx context.Context, by token.Partitioner) error {
+	p, read := newPage(x.view), x.written
+	if read.Key != nil {
+		key := row.Key{Prefix: by.Prefix(read.Key), Bytes: read.Key}
+		p.next = row.Bound{Key: key, HasKey: true, Inclusive: read.After != nil}
+		p.after = read.After
+	}
+	for more := true; more && !x.replicasChanged(); more = p.more {
+		var mutations [][]byte
+		err := x.opts.Scheduler.Do(elastic.IndexBuild, func() (err error) {
+			mutations, err = x.nextPage(ctx, p)
+			return err
+		})
+		if err == nil && len(x.inFlight) == pagesInFlightMax {
+			err = x.awaitOldest()
+		}
+		if err != nil {
+			return err
+		}
+		read.Partitions += int64(len(p.updates))
+		if read.After != nil && len(p.updates) > 0 {
+			read.Partitions-- // the previous page has counted the first one
+		}
+		read.Key, read.After = p.next.Key.Bytes, p.after
+		sent, epoch := sentPage{end: read, done: make(chan error, 1)}, p.epoch
+		x.inFlight = append(x.inFlight, sent)
+		go func() { sent.done <- x.fill(ctx, epoch, mutations) }()
+	}
+	return nil
+}
+
+// nextPage reads the next page into p, and returns its view rows in few mutations. It writes the large rows itself.
+func (x *build) nextPage(ctx context.Context, p *page) (mutations [][]byte, _ error) {
+	here := func(command *row.Command, c replica.ReadOwner) { x.opts.Replica.ReadStored(p.epoch, command, c) }
+	if err := x.readPage(ctx, p, x.view.View.Base, here); err != nil {
+		return nil, err
+	}
+	var pieces [][]byte
+	for _, update := range p.updates {
+		if x.awaitsCleanup(update) {
+			continue
+		}
+		if _, err := x.derive(&x.feed, x.view.ID, update, p); err != nil {
+			return nil, err
+		}
+		more, err := x.feed.Pieces(nil, x.opts.PieceBytes)
+		if err != nil {
+			return nil, err
+		}
+		pieces = append(pieces, more...)
+		if err := x.copyLargeRows(ctx, update, p); err != nil {
+			return nil, err
+		}
+	}
+	return row.PackMutations(pieces, x.opts.PieceBytes)
+}
+
+// awaitsCleanup reports whether this node has given up the partition of an update. Its rows may have been changed or
+// deleted since.
+func (x *build) awaitsCleanup(update []byte) bool {
+	s := x.opts.Metadata.State()
+	placement := s.Placement(x.view.Keyspace) // nil if the keyspace was dropped
+	_, key, err := row.PeekUpdate(update)
+	return err == nil && placement != nil && !placement.Replicates(x.opts.Self, s.Partitioner.Token(key))
+}
+
+// awaitOldest waits for the oldest page in flight, and advances the position past it. Pages can complete in any order,
+// but the position must not pass one that may still fail.
+func (x *build) awaitOldest() error {
+	oldest := x.inFlight[0]
+	x.inFlight = slices.Delete(x.inFlight, 0, 1)
+	if err := <-oldest.done; err != nil {
+		return err
+	}
+	x.written = oldest.end
+	x.progress.Set(x.written.Partitions)
+	now := x.opts.Now()
+	if now.Sub(x.savedAt).Abs() < checkpointPeriod {
+		return nil
+	}
+	x.savedAt = now
+	return x.progress.Checkpoint(x.written)
+}
