@@ -102,6 +102,7 @@ func (w *warmed) WriteDone(x *store.PendingWrite) { w.written <- x.Err }
 // apply writes one row and waits for its completion.
 func (w *warmed) apply(i int) {
 	w.write.Mutation, w.write.Owner = w.mutations[i%w.rows], w
+	w.write.Plain = true
 	w.store.Apply(&w.write)
 	if err := <-w.written; err != nil {
 		w.t.Fatal(err)

@@ -17,7 +17,7 @@ import (
 // WriteOwner is notified when a write completes.
 type WriteOwner interface {
 	// WriteDone is called exactly once, possibly from another goroutine. If w.Err is nil, the mutation is visible, and
-	// durable unless the commit log is in periodic mode; see PendingWrite.Durable. WriteDone must not call Apply: Apply
+	// durable unless the commit log is in periodic mode and the write is Plain. WriteDone must not call Apply: Apply
 	// may wait for a flush, and the flush may wait for this goroutine. Writes that are in flight at the same time may
 	// complete in any order, and concurrently.
 	WriteDone(w *PendingWrite)
@@ -30,9 +30,9 @@ type PendingWrite struct {
 	// Essential marks a small write that a TRUNCATE depends on. The store attempts such a write even while it refuses
 	// other writes because the disk is full, so that an operator can still free space.
 	Essential bool
-	// Durable makes the write wait for a sync of the commit log even in periodic mode. Set it if another node will rely
-	// on this one not to forget the write.
-	Durable bool
+	// Plain marks a client's write on which no other node relies. In periodic mode, only such a write completes without
+	// a sync of the commit log.
+	Plain bool
 	// SkipDropped makes the store apply the other updates of a mutation if some are for tables that do not exist. The
 	// write then still ends with the error for such a table. Without it, nothing of that mutation is applied.
 	SkipDropped bool
@@ -41,7 +41,7 @@ type PendingWrite struct {
 
 	store   *Store
 	skipped error // set if an update was left out; see SkipDropped
-	durable bool  // Durable is set, or a table has alwaysDurable
+	durable bool  // Plain is not set, or a table has alwaysDurable
 	shard   int   // the memtable shard of the first update; set only if the store has workers
 	targets []writeTarget
 	ids     []commitlog.TableID
@@ -60,7 +60,7 @@ type writeTarget struct {
 // full.
 func (s *Store) Apply(w *PendingWrite) {
 	w.store = s
-	w.durable = w.Durable
+	w.durable = !w.Plain
 	w.Err = nil
 	w.targets, w.ids = w.targets[:0], w.ids[:0]
 	w.skipped = nil

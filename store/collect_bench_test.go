@@ -76,6 +76,7 @@ func fillMemtable(b *testing.B, s *Store, def *schema.Table, until int64) {
 		builder.Cell(def.Statics[0], row.Cell{Timestamp: 1, LocalTime: row.NoDeletionTime, Value: value})
 		builder.EndRow()
 		w.Mutation, w.Owner = builder.Finish(w.Mutation[:0]), w
+		w.Plain = true
 		s.Apply(&w.PendingWrite)
 		must(b, <-w.done)
 	}

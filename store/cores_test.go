@@ -57,7 +57,7 @@ func TestThroughputGrowsWithWorkers(t *testing.T) {
 			owner.Add(writes)
 			began := time.Now()
 			for _, m := range mutations {
-				s.Apply(&PendingWrite{Mutation: m, Owner: &owner})
+				s.Apply(&PendingWrite{Mutation: m, Plain: true, Owner: &owner})
 			}
 			// This sync shares the writes' batch, and must complete after all of them.
 			synced := make(syncWaiter, 1)

@@ -5,12 +5,16 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/cql/types"
 	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 	"helenus/store/compact"
@@ -87,7 +91,9 @@ func TestAlterWaitsForPeriodicWrites(t *testing.T) {
 	s, def := openTiny(t, vfstest.NewMem(), func(o *Options) { o.CommitLog.Mode = commitlog.Periodic })
 	defer s.Close()
 	a := &alterer{s: s, next: schemaOf(withColumn(def, "a")), done: make(chan error, 1)}
-	s.Apply(&PendingWrite{Mutation: mutate(t, []*schema.Table{def}, "partition 1\nrow a,1 v=1@1"), Owner: a})
+	s.Apply(
+		&PendingWrite{Mutation: mutate(t, []*schema.Table{def}, "partition 1\nrow a,1 v=1@1"), Plain: true, Owner: a},
+	)
 	must(t, <-a.done)
 	if a.during {
 		t.Error("the definition changed while a write was being applied")
@@ -183,4 +189,49 @@ func TestStopCompaction(t *testing.T) {
 			<-stopped
 		}
 	}
+}
+
+// TestOnlyPlainWritesSkipTheSync: in periodic mode, a write survives a crash unless it is marked as plain.
+func TestOnlyPlainWritesSkipTheSync(t *testing.T) {
+	s, def := openTiny(t, vfstest.NewMem(), func(o *Options) {
+		o.CommitLog.Mode, o.CommitLog.Period = commitlog.Periodic, time.Hour
+	})
+	defer s.Close()
+	for _, plain := range []bool{false, true, false} {
+		before := s.log.Stats().Syncs
+		w := &writing{done: make(chan error, 1)}
+		w.PendingWrite = PendingWrite{Mutation: mutate(t, []*schema.Table{def}, "partition 1\nrow a,1 v=1@1"),
+			Plain: plain, Owner: w}
+		s.Apply(&w.PendingWrite)
+		must(t, <-w.done)
+		if synced := s.log.Stats().Syncs > before; synced == plain {
+			t.Errorf("plain: %t, synced: %t", plain, synced)
+		}
+	}
+}
+
+// TestNewDefinitionSwitchesMemtable: the rows from before a new column are flushed, but a new option flushes nothing.
+func TestNewDefinitionSwitchesMemtable(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, def := openTiny(t, vfstest.NewMem(), nil)
+		defer s.Close()
+		must(t, put(t, s, def, 1, 1))
+		next := *def
+		alter := func(epoch uint64, want int) {
+			altered := next
+			must(t, s.SetSchema(schemaOf(altered.Finish()), epoch))
+			time.Sleep(2 * time.Second)
+			v := s.table(def.ID).acquireView()
+			defer v.release()
+			if len(v.files) != want || len(v.flushing) != 0 {
+				t.Errorf("epoch %d: %d SSTables and %d old memtables, want %d and 0", epoch, len(v.files),
+					len(v.flushing), want)
+			}
+		}
+		next.Options.Comment = "altered"
+		alter(2, 0)
+		next.Regulars = append(slices.Clone(def.Regulars),
+			&schema.Column{ID: 100, Name: "z", Kind: schema.Regular, Type: types.Native(types.Int)})
+		alter(3, 1)
+	})
 }

@@ -276,6 +276,7 @@ func (w *writing) WriteDone(x *PendingWrite) { w.done <- x.Err }
 func apply(s *Store, mutation []byte) *writing {
 	w := &writing{done: make(chan error, 1)}
 	w.Mutation, w.Owner = mutation, w
+	w.Plain = true
 	s.Apply(&w.PendingWrite)
 	return w
 }

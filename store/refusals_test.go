@@ -98,7 +98,7 @@ func TestDiscardOfUnflushedRecordsIsRefused(t *testing.T) {
 	table.switchMemtable()
 	must(t, put(t, s, def, 2, 2))
 	table.view.Load().flushing[0].upper = s.log.Appended()
-	must(t, table.retryFlush(t.Context()))
+	must(t, table.flushInactive(t.Context()))
 	if count := s.opts.Refusals.Count(assert.DiscardCommitLog); count != 1 {
 		t.Errorf("counted %d refusals, want 1", count)
 	}

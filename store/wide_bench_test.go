@@ -81,6 +81,7 @@ func (w *wide) put(partition, at int, timestamp int64) {
 	}
 	b.EndRow()
 	w.write.Mutation, w.write.Owner = b.Finish(w.write.Mutation[:0]), w
+	w.write.Plain = true
 	w.store.Apply(&w.write)
 	if err := <-w.written; err != nil {
 		w.t.Fatal(err)

@@ -159,6 +159,7 @@ func (w *bulk) WriteDone(x *store.PendingWrite) { w.written <- x.Err }
 
 func (w *bulk) apply(b *testing.B, i int) {
 	w.write.Mutation, w.write.Owner = w.mutations[i%len(w.mutations)], w
+	w.write.Plain = true
 	w.store.Apply(&w.write)
 	if err := <-w.written; err != nil {
 		b.Fatal(err)

@@ -29,8 +29,8 @@ func (c *Coordinator) CAS(op *CAS) {
 		return
 	}
 	began := c.deadlines.now()
-	c.limitLargeRows(op.Command, op.State)
-	c.limitLargeRows(op.Written, op.State)
+	c.limitLargeRows(op.Command)
+	c.limitLargeRows(op.Written)
 	c.background.Go(func() {
 		defer c.opts.Panics.Contain("coord")
 		op.Err = c.lwt.CAS(lwt.Request{State: op.State, Serial: op.Serial, Command: op.Command, Trace: op.Trace},

@@ -226,7 +226,7 @@ func (c *Coordinator) Read(r *Read) {
 	r.keepSpares = false
 	r.Command.Cancel = r
 	r.Command.Memory, r.oneByOne = r.Memory, len(r.Command.Keys) == 1
-	c.limitLargeRows(r.Command, r.State)
+	c.limitLargeRows(r.Command)
 	if r.Memory != nil {
 		r.Command.RowBytesMax /= unreservedShare
 	}
@@ -245,7 +245,7 @@ func (c *Coordinator) ReadFrom(replicas []*ring.Node, r *Read) {
 	r.Consistency = helenus.All
 	r.oneByOne = true
 	r.Command.Cancel, r.Command.Memory = r, r.Memory
-	c.limitLargeRows(r.Command, r.State)
+	c.limitLargeRows(r.Command)
 	c.readReplicas(r)
 }
 
@@ -253,9 +253,9 @@ func (c *Coordinator) ReadFrom(replicas []*ring.Node, r *Read) {
 // Otherwise the replicas would send the largest rows to any number of reads, which can only drop them and wait.
 const unreservedShare = 8
 
-// limitLargeRows tells the replicas how much of a large row to send, if they all understand that. command may be nil.
-func (c *Coordinator) limitLargeRows(command *row.Command, s *meta.State) {
-	if command != nil && s != nil && s.Level >= meta.Level2 {
+// limitLargeRows tells the replicas how much of a large row to send. command may be nil.
+func (c *Coordinator) limitLargeRows(command *row.Command) {
+	if command != nil {
 		command.SampleSize = cmp.Or(c.opts.SampleSize, row.SampleSize)
 		command.RowBytesMax = c.opts.RowBytesMax
 	}

@@ -45,7 +45,7 @@ type replicatedWrite struct {
 	began, end  time.Duration // immutable; measured with deadlines.now
 	late        int64         // see Write.late
 	stamp       replica.Stamp
-	durable     bool // see replica.Mutation
+	plain       bool // see Write.isPlain
 	origin      writeOrigin
 	readEarlier bool           // see Write.holdsEarlierRead
 	trace       *tracing.Trace // outlives w, so that the replicas that respond late are recorded too
@@ -116,8 +116,7 @@ func (c *Coordinator) writeToAll(w *Write) {
 		origin:          w.origin,
 		readEarlier:     w.holdsEarlierRead(),
 		trace:           w.Trace,
-		// The batchlog forgets a batch once the replicas have acknowledged it, so none of them may forget its part.
-		durable: w.logged && w.State.Level >= meta.Level2,
+		plain:           w.isPlain(),
 	}
 	if w.Err = op.planCopies(); w.Err != nil {
 		if w.settled != nil {
@@ -415,7 +414,7 @@ func (op *replicatedWrite) sendCopies(timeout time.Duration) {
 	op.mu.Unlock()
 	op.ownCopyWrite = ownCopyWrite{op: op, index: own, local: replica.LocalWrite{Owner: &op.ownCopyWrite,
 		Epoch: op.state.Epoch, Mutation: op.copies[own].payload, Began: op.late, Stamp: op.stamp,
-		Durable: op.durable, SkipDropped: true}}
+		Plain: op.plain, SkipDropped: true}}
 	op.c.opts.Replica.Write(&op.ownCopyWrite.local)
 }
 
@@ -424,7 +423,7 @@ func (op *replicatedWrite) sendCopy(x *replicaCopy, timeout time.Duration) {
 	x.message.Epoch, x.message.Bytes = op.state.Epoch, x.payload
 	x.message.Began = op.late
 	x.message.Stamp = op.stamp
-	x.message.Durable = op.durable
+	x.message.Plain = op.plain
 	x.call = wire.Call{Verb: replica.VerbMutation, Request: &x.message, Timeout: timeout + replica.CallSlack, Owner: x}
 	op.c.opts.Wire.Call(target(x.node), &x.call)
 }

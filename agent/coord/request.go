@@ -69,6 +69,10 @@ func (w *Write) isClientWrite() bool {
 	return w.origin == fromClient && w.late == 0 && w.Type != helenus.WriteCAS
 }
 
+// isPlain reports whether replicas with periodic sync may acknowledge the write before it is on disk. The batchlog
+// forgets a batch once the replicas have acknowledged it, so none of them may forget its part.
+func (w *Write) isPlain() bool { return w.isClientWrite() && !w.logged }
+
 // Target is a partition that a write changes.
 type Target struct {
 	Keyspace string

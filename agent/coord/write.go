@@ -94,6 +94,7 @@ func (c *Coordinator) writeLocally(w *Write) {
 	l.local.Began = w.late
 	l.local.Owner = l
 	l.local.Stamp = w.Stamp
+	l.local.Plain = w.isPlain()
 	c.opts.Replica.Write(&l.local)
 }
 

@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"helenus"
 	"helenus/agent/cluster/gossip"
@@ -40,6 +41,8 @@ type Network struct {
 
 	r    *platform.Resources
 	opts Options
+
+	starting atomic.Bool // set during WithOutboundWire
 }
 
 // New returns a Network. It opens no connection.
@@ -130,6 +133,15 @@ func (n *Network) WrongCluster(expected helenus.HostID) {
 	}
 }
 
+// OldRelease stops this node if it is starting or joining. A member that already serves keeps running, and treats the
+// other node as unreachable.
+func (n *Network) OldRelease(at helenus.Endpoint) {
+	if n.starting.Load() || !n.opts.Log.State().Founded() {
+		n.r.RequestExit(helenus.Misconfigured(fmt.Errorf("the node at %s runs release 0.4.0 or earlier, and this "+
+			"release cannot run beside it: upgrade all nodes to 0.4.1 first", at)))
+	}
+}
+
 // checkMistaken is called when a node of another cluster expects to find its member with the given ID at this node's
 // address. It returns an error if this node is alone and has no data. In that case this node is probably the expected
 // member, which lost its data and then founded a new cluster because it is its own seed. The node must exit, or the
@@ -151,6 +163,8 @@ func (n *Network) checkMistaken(expected helenus.HostID) error {
 
 // WithOutboundWire runs use with a wire that accepts no connections, for the steps of startup that need other members.
 func (n *Network) WithOutboundWire(ctx context.Context, fence wire.Fence, use func(*wire.Wire) error) error {
+	n.starting.Store(true)
+	defer n.starting.Store(false)
 	opts := n.WireOptions(fence)
 	opts.Verbs = n.opts.Log.Verbs()
 	w, err := wire.New(opts)

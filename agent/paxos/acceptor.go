@@ -400,7 +400,7 @@ func (k *persistOp) WriteDone(w *replica.LocalWrite) { k.done(w.Err) }
 // persist writes a mutation durably on this node. check may be nil; see replica.LocalWrite.Check.
 func (a *Acceptor) persist(planned meta.Epoch, mutation []byte, check func() error, done func(err error)) {
 	k := &persistOp{done: done}
-	k.write = replica.LocalWrite{Epoch: planned, Mutation: mutation, Durable: true, Check: check, Owner: k}
+	k.write = replica.LocalWrite{Epoch: planned, Mutation: mutation, Check: check, Owner: k}
 	a.opts.Replica.Write(&k.write)
 }
 

@@ -73,7 +73,7 @@ func (a *Acceptor) applyToStore(planned meta.Epoch, table schema.TableID, update
 			return nil
 		}
 		done := make(storeResult, 1)
-		a.opts.Store.Apply(&store.PendingWrite{Mutation: row.AppendMutation(nil, update), Durable: true, Owner: done})
+		a.opts.Store.Apply(&store.PendingWrite{Mutation: row.AppendMutation(nil, update), Owner: done})
 		return <-done
 	})
 }

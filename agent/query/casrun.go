@@ -8,7 +8,6 @@ import (
 	"helenus/agent/query/expr"
 	"helenus/internal/budget"
 	"helenus/internal/cql/schema"
-	"helenus/internal/meta"
 	"helenus/internal/ring"
 	"helenus/store/row"
 )
@@ -156,16 +155,8 @@ func (r *casRun) planCommand() error {
 	}
 	// The slices may overlap, because a statement that reads a static list selects all rows.
 	r.command.Filter.Slices = UnitedSlices(r.slices)
-	r.selectColumns(&r.command, &r.plan.selected)
+	r.command.Filter.Statics, r.command.Filter.Regulars = r.plan.selected.Statics, r.plan.selected.Regulars
 	return nil
-}
-
-// selectColumns limits a command to some columns. A replica of feature level 1 would then miss the timestamps of the
-// other columns in older SSTables; see row.Command.AllTimestamps.
-func (r *casRun) selectColumns(c *row.Command, selected *row.Filter) {
-	if r.x.state.Level >= meta.Level2 {
-		c.Filter.Statics, c.Filter.Regulars = selected.Statics, selected.Regulars
-	}
 }
 
 // mixedConditions detects rows for which a batch mixes IF EXISTS or IF NOT EXISTS with other conditions, which
@@ -215,9 +206,7 @@ func (r *casRun) writtenCommand() *row.Command {
 	}
 	c := &row.Command{Table: r.command.Table, Now: r.x.nowSeconds, Keys: r.keys}
 	c.Filter.Slices = UnitedSlices(r.unreadSlices)
-	var none row.Filter
-	none.Statics, none.Regulars = row.NoColumns(c.Table)
-	r.selectColumns(c, &none)
+	c.Filter.Statics, c.Filter.Regulars = row.NoColumns(c.Table)
 	return c
 }
 

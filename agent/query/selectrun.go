@@ -14,7 +14,6 @@ import (
 	"helenus/agent/tracing"
 	"helenus/internal/budget"
 	"helenus/internal/cql/schema"
-	"helenus/internal/meta"
 	"helenus/internal/token"
 	"helenus/store/row"
 )
@@ -117,7 +116,7 @@ func (r *selectRun) prepare(x *execution, p *selectPlan) error {
 	f.Statics = p.wantStatics
 	f.Regulars = p.wantRegulars
 	f.Elements = nil
-	if p.collections && x.state.Level >= meta.Level2 {
+	if p.collections {
 		f.Elements = p.ElementRanges(&x.Env)
 	}
 	var keys []row.Key

@@ -1,7 +1,6 @@
 package repair
 
 import (
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net/netip"
@@ -13,7 +12,6 @@ import (
 	"helenus"
 	"helenus/internal/meta"
 	"helenus/internal/token"
-	"helenus/store/repairhash"
 	"helenus/store/sstable"
 )
 
@@ -199,29 +197,6 @@ func TestChangedLargePartition(t *testing.T) {
 			t.Errorf("repair of one changed row = %+v, want 2 rows sent and at most %d bytes read", got, blockReadMax)
 		}
 		c.mustBeEqual("after the repair")
-	})
-}
-
-// A coordinator of release 0.3.0 asks for changed tokens, and then for the hashes of those that another replica has
-// listed. It needs the right sum and a list of the right length to go on to the leaves.
-func TestServesRelease030(t *testing.T) {
-	run(t, 3, func(c *nodes) {
-		c.fillSingle()
-		c.put(1, singleRow(1, 6))
-		q := hashRequest{about: about{Epoch: c.State().Epoch, Now: 1e9, Table: c.def.ID},
-			Grids: []repairhash.Grid{{Leaves: 4}}, Mode: withChanges}
-		from, to := c.all[0].repairs, c.all[1].target
-		var changes, tokens, leaves hashResponse
-		err := errors.Join(ask(c.Context(), from, to, verbHash, &q, &changes),
-			ask(c.Context(), from, to, verbTokens, &tokensRequest{q, []uint64{5, 9}}, &tokens))
-		q.Mode = withLeaves
-		if err := errors.Join(err, ask(c.Context(), from, to, verbHash, &q, &leaves)); err != nil {
-			t.Fatal(err)
-		}
-		if changes.Sum != leaves.Sum || changes.Partitions != singleRows || len(changes.List) != 0 ||
-			string(tokens.List) != string(make([]byte, 2*8)) || len(leaves.List) != 4*8 {
-			t.Errorf("changes %+v, tokens %+v, leaves %+v", changes, tokens, leaves)
-		}
 	})
 }
 

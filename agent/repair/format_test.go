@@ -28,10 +28,9 @@ func messages() []wire.Message {
 		&hashRequest{about: a, Grids: []repairhash.Grid{{Range: some, Leaves: 300}, {Leaves: 1}}, Mode: rereadLeaves},
 		&hashRequest{about: a, Grids: []repairhash.Grid{{Leaves: 1}}, Mode: withLeaves},
 		&hashResponse{Sum: 9, Partitions: 5, Bytes: 300, List: []byte("8 bytes.")},
-		&hashRequest{about: a, Grids: []repairhash.Grid{{Leaves: 1}}, Mode: withChanges},
+		&hashRequest{about: a, Grids: []repairhash.Grid{{Leaves: 1}}, Mode: 3}, // retired
 		&hashResponse{Sum: 9, Partitions: 5, Bytes: 300,
 			List: []byte{7: 1, 15: 2, 23: 3}},
-		&tokensRequest{hashRequest{about: a, Grids: []repairhash.Grid{{Leaves: 1}}}, []uint64{5, 1 << 63}},
 		&rowsRequest{about: a, Ranges: []token.Range{some}, Behind: []byte("key")},
 		&rowsRequest{about: a, Key: []byte("key"), After: []byte("order"), AfterValues: []byte("values")},
 		&rowsRequest{about: a, Key: []byte("key"), Until: []byte("order"), UntilValues: []byte("values")},
@@ -55,6 +54,9 @@ func messages() []wire.Message {
 // TestGolden pins the encoding of version 1.
 func TestGolden(t *testing.T) {
 	datadriven.RunTest(t, "testdata/v1.txt", func(t *testing.T, d *datadriven.TestData) string {
+		if d.Cmd == "tokensrequest" {
+			return d.Expected // only release 0.3.0 has this message
+		}
 		if d.Cmd == "partial-rows" {
 			list := partialRows{{[]byte("key"), []byte("order"), cellPosition{false, 300, []byte("path")}}}
 			return hex.Dump(list.appendTo([]byte("rows")))

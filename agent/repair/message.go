@@ -91,9 +91,6 @@ const (
 	sumOnly      hashMode = 0
 	rereadLeaves hashMode = 1 // the hash of each leaf, computed from all rows instead of saved hashes
 	withLeaves   hashMode = 2 // the hash of each leaf
-	// withChanges is sent only by release 0.3.0. It allows a replica to list any changed tokens or none, and this
-	// release lists none.
-	withChanges hashMode = 3
 )
 
 func (m hashMode) hasLeaves() bool { return m == rereadLeaves || m == withLeaves }
@@ -118,7 +115,7 @@ func (m *hashRequest) read(r *field.Reader) {
 	*m = hashRequest{}
 	m.about.read(r)
 	if mode := r.Take(1); mode != nil {
-		if m.Mode = hashMode(mode[0]); m.Mode > withChanges {
+		if m.Mode = hashMode(mode[0]); m.Mode > withLeaves {
 			r.Fail(fmt.Errorf("unknown hash mode %d", m.Mode))
 		}
 	}
@@ -141,7 +138,7 @@ func (m *hashRequest) name() string {
 	return string((&hashRequest{about: m.about, Grids: m.Grids}).AppendTo(nil))
 }
 
-// hashResponse is the response to a hashRequest or a tokensRequest.
+// hashResponse is the response to a hashRequest.
 type hashResponse struct {
 	Sum               uint64 // see repairhash.Hashes.Sum
 	Partitions, Bytes int64
@@ -165,40 +162,6 @@ func (m *hashResponse) Decode(b []byte) error {
 		return errors.New("repair: hash response ends with a partial hash")
 	}
 	return r.Done("repair: hashes")
-}
-
-// tokensRequest asks for the hashes of single tokens. Only release 0.3.0 sends it; see serveTokens.
-type tokensRequest struct {
-	hashRequest
-	Prefixes []uint64 // ascending
-}
-
-// AppendTo implements wire.Message.
-func (m *tokensRequest) AppendTo(dst []byte) []byte {
-	dst = types.AppendUnsignedVInt(m.hashRequest.AppendTo(dst), uint64(len(m.Prefixes)))
-	for _, prefix := range m.Prefixes {
-		dst = binary.BigEndian.AppendUint64(dst, prefix)
-	}
-	return dst
-}
-
-// Decode implements wire.Message.
-func (m *tokensRequest) Decode(b []byte) error {
-	r := field.Read(b)
-	m.read(&r)
-	count := r.Count(8)
-	if count > leavesMax {
-		return fmt.Errorf("repair: too many tokens in request: %d", count)
-	}
-	m.Prefixes = make([]uint64, count)
-	before := uint64(0) // no key has the prefix 0, so the first one must be greater
-	for i := range m.Prefixes {
-		if m.Prefixes[i] = r.Uint64(); m.Prefixes[i] <= before {
-			return errors.New("repair: tokens in request are not ascending")
-		}
-		before = m.Prefixes[i]
-	}
-	return r.Done("repair: token hash request")
 }
 
 // blocksRequest asks for the block hashes of large partitions. It follows a hashRequest for the same grids.

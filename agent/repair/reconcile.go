@@ -12,7 +12,6 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/elastic"
 	"helenus/internal/field"
-	"helenus/internal/meta"
 	"helenus/internal/token"
 	"helenus/store/row"
 )
@@ -182,7 +181,7 @@ func (x *session) newSource(ctx context.Context, t *schema.Table, d *difference,
 		at:      at,
 		left:    d.ranges,
 		skip:    d.repairedByBlock,
-		request: rowsRequest{about: x.of(t.ID), Paged: x.r.opts.Metadata.State().Level >= meta.Level2},
+		request: rowsRequest{about: x.of(t.ID), Paged: true},
 		command: row.Command{
 			Table:  t,
 			Now:    x.about.Now,

@@ -31,7 +31,7 @@ const (
 	verbRounds wire.VerbID = 74
 	verbBlocks wire.VerbID = 75
 	verbCopy   wire.VerbID = 76
-	verbTokens wire.VerbID = 77
+	// 77 was used by release 0.3.0.
 )
 
 const (
@@ -113,15 +113,6 @@ func (r *Repairs) Verbs() []wire.Verb {
 			NewRequest:  func() wire.Message { return new(copyRequest) },
 			NewResponse: func() wire.Message { return new(copyState) },
 			Handle:      r.work(r.copy),
-		},
-		{
-			ID:          verbTokens,
-			Name:        "REPAIR_TOKENS",
-			Lane:        wire.Bulk,
-			Timeout:     hashTimeout,
-			NewRequest:  func() wire.Message { return new(tokensRequest) },
-			NewResponse: func() wire.Message { return new(hashResponse) },
-			Handle:      r.work(serveTokens),
 		},
 	}
 }
@@ -316,13 +307,6 @@ func (r *Repairs) hash(ctx context.Context, m *hashRequest) (*repairhash.Hashes,
 	return h, r.opts.Store.SyncWrites(ctx)
 }
 
-// serveTokens responds to a coordinator of release 0.3.0 as a replica of that release does when it has no saved hashes:
-// with a zero for each token. The coordinator trusts these hashes only if they explain the whole difference between the
-// replicas' sums, which means that this replica really lacks the tokens. Otherwise it compares the leaves.
-func serveTokens(_ context.Context, q *wire.Request) (wire.Message, error) {
-	return &hashResponse{List: make([]byte, 8*len(q.Message.(*tokensRequest).Prefixes))}, nil
-}
-
 // blocks serves a blocksRequest. The block hashes were computed by the preceding hash request, and are taken from
 // Repairs.recent.
 func (r *Repairs) blocks(_ context.Context, q *wire.Request) (wire.Message, error) {
@@ -479,9 +463,6 @@ func (r *Repairs) write(ctx context.Context, q *wire.Request) (wire.Message, err
 	// The repair may have ended since admit, so the replica checks it again inside the fence. Otherwise a delayed write
 	// could arrive after a later repair has released the tombstones that delete its rows.
 	w.Repair = m.ID
-	// The coordinator takes the response as proof that this replica has the data. If a crash could still lose a
-	// tombstone, the others would purge theirs, and the row would come back from this replica.
-	w.Durable = true
 	w.Owner = w
 	r.opts.Replica.Write(&w.LocalWrite)
 	<-w.done // Wait even if ctx is done, because the write uses the request's buffer.

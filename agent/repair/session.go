@@ -96,7 +96,7 @@ func (x *session) settle(ctx context.Context) error {
 		return err
 	}
 	defer x.r.finishing.Release(1)
-	// The request covers all tables of the repair. It names one because release 0.4.0 expects that.
+	// The request covers all tables of the repair. It names one because every request has that field.
 	q := &hashRequest{about: x.of(x.s.Tables[0])}
 	return inParallel(len(x.to), func(i int) error {
 		return x.failed(i, ask(ctx, x.r, x.to[i], verbHash, q, new(hashResponse)))

@@ -119,7 +119,7 @@ func (c *Count) ReadDone(err error) {
 		c.finish(err)
 		return
 	}
-	c.write = LocalWrite{Epoch: c.Planned, Mutation: c.Counted, Durable: true, Owner: c}
+	c.write = LocalWrite{Epoch: c.Planned, Mutation: c.Counted, Owner: c}
 	c.r.Write(&c.write)
 }
 

@@ -34,14 +34,21 @@ func mutationOf(t testing.TB, text string) []byte {
 func messages(t testing.TB) []wire.Message {
 	m := mutationOf(t, "partition 1\nrow 1 live=5 v=a@5")
 	return []wire.Message{
-		&Mutation{Epoch: 300, Bytes: m},
-		&Mutation{Epoch: 1, AckTo: helenus.HostID{1, 15: 2}, ID: 3, Bytes: m},
-		&Mutation{Epoch: 1, AckTo: helenus.HostID{1, 15: 2}, ID: 3, Forward: []helenus.HostID{{4}, {5}}, Bytes: m},
-		&Mutation{Epoch: 1, AckTo: helenus.HostID{1, 15: 2}, ID: 3, Began: 1700000000000, Bytes: m},
-		&Mutation{Epoch: 1, Stamp: Stamp{Micros: 1700000000000000}, Bytes: m},
-		&Mutation{Epoch: 1, Stamp: Stamp{Micros: 1700000000000000, Raised: true}, Bytes: m},
-		&Mutation{Epoch: 1, Stamp: Stamp{Micros: 1700000000000000, PaxosCommit: true}, Bytes: m},
-		&Mutation{Epoch: 1, Durable: true, Bytes: m},
+		&Mutation{Epoch: 300, Plain: true, Bytes: m},
+		&Mutation{Epoch: 1, Plain: true, AckTo: helenus.HostID{1, 15: 2}, ID: 3, Bytes: m},
+		&Mutation{
+			Epoch:   1,
+			Plain:   true,
+			AckTo:   helenus.HostID{1, 15: 2},
+			ID:      3,
+			Forward: []helenus.HostID{{4}, {5}},
+			Bytes:   m,
+		},
+		&Mutation{Epoch: 1, Plain: true, AckTo: helenus.HostID{1, 15: 2}, ID: 3, Began: 1700000000000, Bytes: m},
+		&Mutation{Epoch: 1, Plain: true, Stamp: Stamp{Micros: 1700000000000000}, Bytes: m},
+		&Mutation{Epoch: 1, Plain: true, Stamp: Stamp{Micros: 1700000000000000, Raised: true}, Bytes: m},
+		&Mutation{Epoch: 1, Plain: true, Stamp: Stamp{Micros: 1700000000000000, PaxosCommit: true}, Bytes: m},
+		&Mutation{Epoch: 1, Bytes: m},
 		&Ack{ID: 7},
 		&Ack{ID: 7, Failed: true, Reason: ReasonSchema},
 		&Confirmation{Epoch: 300},
@@ -54,7 +61,7 @@ func TestGolden(t *testing.T) {
 		var out strings.Builder
 		for _, m := range messages(t) {
 			name := strings.TrimPrefix(fmt.Sprintf("%T", m), "*replica.")
-			if m, ok := m.(*Mutation); ok && m.Durable {
+			if m, ok := m.(*Mutation); ok && !m.Plain {
 				name = "durable-mutation" // newer examples go at the end of the file
 			}
 			if strings.EqualFold(name, d.Cmd) {

@@ -65,7 +65,7 @@ func (r *Replica) applyWrite(w *LocalWrite) {
 	w.replica = r
 	w.stored.Mutation = w.Mutation
 	w.stored.Owner = w
-	w.stored.Essential, w.stored.Durable = w.Essential, w.mustBeDurable()
+	w.stored.Essential, w.stored.Plain = w.Essential, w.isPlain()
 	w.stored.SkipDropped = w.SkipDropped
 	r.opts.Store.Apply(&w.stored) // the store also reports a malformed mutation
 }

@@ -22,7 +22,7 @@ const (
 	mutationStamped                 // Stamp.Micros follows
 	mutationStampRaised             // Stamp.Raised is true; valid only with mutationStamped
 	mutationPaxosCommit             // Stamp.PaxosCommit is true; valid only with mutationStamped
-	mutationDurable                 // Durable is true
+	mutationDurable                 // Plain is false
 )
 
 // Mutation is the message by which a coordinator asks a replica to apply Bytes.
@@ -35,7 +35,7 @@ type Mutation struct {
 	ID      uint64
 	Began   int64 // see LocalWrite for this field and the next two
 	Stamp   Stamp
-	Durable bool   // may be set from meta.Level2 on
+	Plain   bool
 	Bytes   []byte // a row.Mutation
 }
 
@@ -55,7 +55,7 @@ func (m *Mutation) AppendTo(dst []byte) []byte {
 	if m.Began != 0 {
 		flags |= mutationLate
 	}
-	if m.Durable {
+	if !m.Plain {
 		flags |= mutationDurable
 	}
 	if m.Stamp.Micros > 0 {
@@ -97,7 +97,7 @@ func (m *Mutation) Decode(b []byte) error {
 		Epoch:   epoch,
 		Forward: m.Forward[:0],
 		Stamp:   Stamp{Raised: flags&mutationStampRaised != 0, PaxosCommit: flags&mutationPaxosCommit != 0},
-		Durable: flags&mutationDurable != 0,
+		Plain:   flags&mutationDurable == 0,
 	}
 	lacksAck := flags&(mutationAcked|mutationForwarded) == mutationForwarded
 	lacksStamp := flags&(mutationStampRaised|mutationPaxosCommit) != 0 && flags&mutationStamped == 0
@@ -206,7 +206,7 @@ func (r *Replica) mutate(q *wire.Request) {
 	s.write.Began = m.Began
 	s.write.Owner = s
 	s.write.Stamp = m.Stamp
-	s.write.Durable = m.Durable
+	s.write.Plain = m.Plain
 	s.write.Deadline = q.Deadline()
 	s.write.SkipDropped = true
 	r.Write(&s.write)
@@ -268,13 +268,13 @@ func (r *Replica) forward(q *wire.Request, m *Mutation, id helenus.HostID) {
 	}
 	p := r.newForwarded(VerbMutation, left)
 	p.mutation = Mutation{
-		Epoch:   m.Epoch,
-		AckTo:   m.AckTo,
-		ID:      m.ID,
-		Began:   m.Began,
-		Stamp:   m.Stamp,
-		Durable: m.Durable,
-		Bytes:   m.Bytes,
+		Epoch: m.Epoch,
+		AckTo: m.AckTo,
+		ID:    m.ID,
+		Began: m.Began,
+		Stamp: m.Stamp,
+		Plain: m.Plain,
+		Bytes: m.Bytes,
 	}
 	p.call.Request = &p.mutation
 	r.opts.Wire.Call(to, &p.call)

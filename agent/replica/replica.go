@@ -41,7 +41,7 @@ type LocalWrite struct {
 	Repair    meta.RepairID
 	Stamp     Stamp
 	Essential bool // see store.PendingWrite
-	Durable   bool // see store.PendingWrite; Began implies it
+	Plain     bool // see store.PendingWrite; ignored if Began is set
 	// SkipDropped is as in store.PendingWrite. Set it if other replicas get the same mutation, or if it is a hint.
 	// A DROP would otherwise cost this replica the updates for the other tables, which nobody sends again. The write
 	// still fails, with ReasonSchema, because its client may have meant a new table of the same name.
@@ -61,9 +61,9 @@ type LocalWrite struct {
 	stored   store.PendingWrite
 }
 
-// mustBeDurable reports whether the write waits for a commit log sync even in periodic mode. A hint or a replayed batch
-// always does, because its sender then deletes what may be the only other copy.
-func (w *LocalWrite) mustBeDurable() bool { return w.Durable || w.Began != 0 }
+// isPlain reports whether the write may complete without a commit log sync in periodic mode. A hint or a replayed batch
+// never does, although a node of release 0.4.1 sends the latter as a plain write.
+func (w *LocalWrite) isPlain() bool { return w.Plain && w.Began == 0 }
 
 // WriteOwner is notified when a write completes.
 type WriteOwner interface {

@@ -218,33 +218,21 @@ func (v *viewedWrite) applyAll() {
 
 // makeBatches packs the changes of all parts into few batches.
 func (v *viewedWrite) makeBatches() error {
-	var updates [][]byte
-	size := 0
-	end := func() {
-		if len(updates) == 0 {
-			return
-		}
-		b := ViewBatch{ID: v.id, Mutation: row.AppendMutation(nil, updates...)}
+	var changes [][]byte
+	for i := range v.parts {
+		changes = append(append(changes, v.parts[i].changes...), v.parts[i].sourceChanges...)
+	}
+	mutations, err := row.PackMutations(changes, v.r.ViewPieceBytes())
+	if err != nil {
+		return err
+	}
+	for _, mutation := range mutations {
+		b := ViewBatch{ID: v.id, Mutation: mutation}
 		if len(v.update.Batches) > 0 {
 			b.ID = v.r.views.NewID()
 		}
 		v.update.Batches = append(v.update.Batches, b)
-		updates = updates[:0]
-		size = 0
 	}
-	for i := range v.parts {
-		for _, m := range append(v.parts[i].changes, v.parts[i].sourceChanges...) {
-			if size+len(m) > v.r.ViewPieceBytes() {
-				end()
-			}
-			more, err := row.Updates(m)
-			if err != nil {
-				return err
-			}
-			updates, size = append(updates, more...), size+len(m)
-		}
-	}
-	end()
 	v.parts = nil // release the rows, which may be many
 	return nil
 }
@@ -275,7 +263,7 @@ func (c stagedWrite) WriteDone(w *store.PendingWrite) { c <- w.Err }
 // only their versions.
 func (v *viewedWrite) commit(staged bool) {
 	v.stored.Mutation = v.w.Mutation
-	v.stored.Durable = v.w.mustBeDurable()
+	v.stored.Plain = v.w.isPlain() && len(v.update.Batches) == 0
 	v.stored.Owner = v
 	// If the store skips an update, the write fails, and batchlog replay sends the view updates of the others.
 	v.stored.SkipDropped = v.w.SkipDropped

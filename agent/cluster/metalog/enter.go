@@ -47,6 +47,11 @@ func (l *Log) begin() error {
 	if err := l.checkStored(s); err != nil || !l.isSoleVoter() {
 		return helenus.Misconfigured(err)
 	}
+	// After an upgrade, Probe may still find that this build cannot run beside the other members. The files must then
+	// be as the earlier release has left them, so Run records the new level.
+	if len(s.Nodes) > 1 && s.Node(l.self).Level < l.cfg.Node.Level {
+		return nil
+	}
 	return l.decideOwn()
 }
 
@@ -504,7 +509,7 @@ func (l *Log) UseTokenFitter(f TokenFitter) { l.fitter = f }
 func (l *Log) withFittedTokens(ctx context.Context, member wire.Target, s *meta.State, c meta.Change) meta.Change {
 	join, streams := c.(meta.Join)
 	allocated := l.cfg.Allocate != nil && len(l.cfg.InitialTokens) == 0 && !l.cfg.Replaces.given()
-	if !streams || !allocated || l.fitter == nil || s.Level < meta.Level2 {
+	if !streams || !allocated || l.fitter == nil {
 		return c
 	}
 	join.Node.Tokens = l.fitter.FitTokens(ctx, member, s, join.Node)

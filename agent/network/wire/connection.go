@@ -122,6 +122,12 @@ func (l *link) accepts(nc net.Conn, a *welcome) error {
 	if err := l.w.opts.Gate.Verify(shown); err != nil {
 		return refused(err.Error())
 	}
+	if a.status == statusWelcome && !a.since041 {
+		if o := &l.w.opts; o.Refusals != nil {
+			o.Refusals.OldRelease(o.Locate(l.p.to))
+		}
+		return refused("it runs a release before 0.4.1; upgrade it to 0.4.1 first")
+	}
 	peer, err := l.w.checkClaim(a.from, a.claim, l.lane)
 	switch {
 	case a.status == statusFenced:

@@ -1,7 +1,6 @@
 package wire
 
 import (
-	"bytes"
 	"errors"
 	"io"
 	"net"
@@ -83,7 +82,7 @@ func TestKeys(t *testing.T) {
 		{}: statusWelcome, {{1}, {1}}: statusWelcome, {{1}, {2}}: statusKey, {{1}, {}}: statusKey, {{}, {1}}: statusKey,
 	} {
 		if w := answerHello(&hello{from: target(1).ID, key: keys[0]},
-			&hello{from: target(2).ID, key: keys[1]}, false); w.status != want {
+			&hello{since041: true, from: target(2).ID, key: keys[1]}, false); w.status != want {
 			t.Errorf("%v: %+v", keys, w)
 		}
 	}
@@ -102,7 +101,7 @@ func TestVersions(t *testing.T) {
 		{[2]uint8{1, 3}, [2]uint8{3, 1}, 0},
 	} {
 		w := answerHello(&hello{min: c.me[0], max: c.me[1], from: target(1).ID},
-			&hello{min: c.peer[0], max: c.peer[1], from: target(2).ID}, false)
+			&hello{min: c.peer[0], max: c.peer[1], since041: true, from: target(2).ID}, false)
 		if w.version != c.version || (w.status == statusVersion) != (c.version == 0) {
 			t.Errorf("%v %v: %+v", c.me, c.peer, w)
 		}
@@ -362,23 +361,24 @@ func TestCallWhileClosingIdle(t *testing.T) {
 	})
 }
 
-// TestHandshakeNamesRelease checks that a node identifies itself as release 0.4.1 or later in both directions, also to
-// a peer of release 0.4.0.
-func TestHandshakeNamesRelease(t *testing.T) {
+// TestOldReleasesAreRefused checks both directions of a handshake with a release before 0.4.1.
+func TestOldReleasesAreRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fn := fakenet.New(0)
 		b := start(t, fn, 2, nil)
 		defer b.end(t)
 		synctest.Wait()
-		own := b.hello(Small, target(9).ID)
-		if h, err := readHello(bytes.NewReader(appendHello(nil, &own)), 0); err != nil || !h.since041 {
-			t.Errorf("the node's hello is %+v, error %v", h, err)
-		}
 		nc := raw(t, fn, b)
 		defer nc.Close()
 		_, _ = nc.Write(appendHello(nil, &hello{min: 1, max: 1, lane: Small, cluster: testCluster, from: target(9).ID}))
-		if w, err := readWelcome(nc); err != nil || w.status != statusWelcome || !w.since041 {
+		const advice = "to 0.4.1 first"
+		if w, err := readWelcome(nc); err != nil || w.status != statusVersion || !strings.Contains(w.reason, advice) {
 			t.Errorf("the node's welcome is %+v, error %v", w, err)
+		}
+		l := &link{w: b.Wire, p: &peer{to: target(9)}}
+		err := l.accepts(nc, &welcome{version: 1, from: target(9).ID})
+		if KindOf(err) != Refused || !strings.Contains(err.Error(), advice) {
+			t.Errorf("the welcome of an old release: %v", err)
 		}
 	})
 }
@@ -386,7 +386,7 @@ func TestHandshakeNamesRelease(t *testing.T) {
 // TestMalformedRequests: a peer that does not keep to the format is cut off, the reason is
 // in the log, and it is counted; nothing else happens.
 func TestMalformedRequests(t *testing.T) {
-	good := hello{min: 1, max: 1, lane: Small, cluster: testCluster, from: target(9).ID}
+	good := hello{min: 1, max: 1, since041: true, lane: Small, cluster: testCluster, from: target(9).ID}
 	head := string(appendHello(nil, &good))
 	frame := func(h header, body string, spoil int) string {
 		h.length, h.sum = uint32(len(body)), checksum([]byte(body))
@@ -449,7 +449,7 @@ func raw(t *testing.T, fn *fakenet.Net, to *node) net.Conn {
 // TestMalformedResponses: a peer that answers with nonsense fails the calls on the
 // connection, and nothing waits for ever.
 func TestMalformedResponses(t *testing.T) {
-	ok := string(appendWelcome(nil, &welcome{version: 1, from: target(2).ID, feature: 1}))
+	ok := string(appendWelcome(nil, &welcome{version: 1, since041: true, from: target(2).ID, feature: 1}))
 	for name, c := range map[string]struct {
 		send string
 		kind Kind
@@ -499,7 +499,7 @@ func TestHalfFrame(t *testing.T) {
 		fn := fakenet.New(0)
 		b := start(t, fn, 2, nil)
 		synctest.Wait()
-		good := hello{min: 1, max: 1, lane: Small, cluster: testCluster, from: target(9).ID}
+		good := hello{min: 1, max: 1, since041: true, lane: Small, cluster: testCluster, from: target(9).ID}
 		nc, mute := raw(t, fn, b), raw(t, fn, b)
 		_, _ = nc.Write(appendHello(nil, &good))
 		_, _ = nc.Write(appendFrame(nil, header{length: 1 << 20, kind: kindRequest, verb: verbEcho, arg: 1e6},

@@ -29,7 +29,7 @@ func TestGolden(t *testing.T) {
 					key: KeyID{7, 7: 8}}))
 		case "since-0.4.1":
 			me := hello{min: 1, max: 1, since041: true, feature: 2, from: helenus.HostID{3, 15: 4}}
-			response := answerHello(&me, &hello{min: 1, max: 1, feature: 2}, false)
+			response := answerHello(&me, &hello{min: 1, max: 1, since041: true, feature: 2}, false)
 			return hex.Dump(appendHello(nil, &me)) + hex.Dump(appendWelcome(nil, &response))
 		case "welcome":
 			return hex.Dump(appendWelcome(nil,

@@ -207,6 +207,8 @@ func answerHello(me, h *hello, encrypted bool) welcome {
 		return refusal(statusVersion, fmt.Sprintf(
 			"no common version: this node speaks %d to %d, the peer %d to %d; upgrade the older one",
 			me.min, me.max, h.min, h.max))
+	case !h.since041:
+		return refusal(statusVersion, "releases before 0.4.1 cannot run beside 0.5.0 or later; upgrade to 0.4.1 first")
 	case h.key != me.key && (!encrypted || (h.key != KeyID{} && me.key != KeyID{})):
 		// Over TLS, the connection would have been accepted if only one side had a key. That allows a rolling restart
 		// to replace gossip_key_file with a managed key.

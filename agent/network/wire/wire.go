@@ -62,6 +62,8 @@ type Refusals interface {
 	Removed()
 	// WrongCluster is called when a node of another cluster expected one of its members at this node's address.
 	WrongCluster(expected helenus.HostID)
+	// OldRelease is called when this node has connected to a peer of a release before 0.4.1, and refuses it.
+	OldRelease(at helenus.Endpoint)
 }
 
 // Options configures a Wire. Zero sizes and durations get the default in their comment.

@@ -189,9 +189,6 @@ func (c *Cluster) Moves() bool { return c.Movement.Phase != "" && c.Movement.Pha
 
 func (n *Node) ask(ctx context.Context, at operation.Node, q Request, moving bool) error {
 	h, err := operation.History.Ask(ctx, at, q.History)
-	if q.History.Trend && report.KindOf(err) == report.Invalid {
-		err = nil // release 0.3.0 refuses that field
-	}
 	if err != nil && report.KindOf(err) != report.Unsupported { // tolerate an older release
 		return err
 	}

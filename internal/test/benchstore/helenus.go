@@ -139,6 +139,7 @@ func (w *helenusWriter) write(r, version uint64) error {
 	if b := types.AppendVInt(w.timestamp[:0:len(w.timestamp)], timestampOf(version)); len(b) != len(w.timestamp) {
 		return errors.New("the encoded timestamp changed its length")
 	}
+	w.write1.Plain = true
 	w.store.Apply(&w.write1)
 	return <-w.done
 }

@@ -156,11 +156,11 @@ func TestBoundedRowInView(t *testing.T) {
 	})
 }
 
-// TestLargeRowDuringUpgrade upgrades a cluster of release 0.3.0 node by node. Each node misses a part of a large row,
+// TestLargeRowDuringUpgrade upgrades a cluster of release 0.4.1 node by node. Each node misses a part of a large row,
 // and the row is then read, updated and repaired by old and new coordinators.
 func TestLargeRowDuringUpgrade(t *testing.T) {
 	testenv.NeedLong(t)
-	previous := peer.Helenus030.Programs(t) + "/helenus-agent"
+	previous := peer.Helenus041.Programs(t) + "/helenus-agent"
 	l := &largeRow{lab: &lab{t: t, binary: previous, more: "hinted_handoff_enabled: false\n"}}
 	current := testagent.Build(t)
 	l.begin(racks("dc1", 3)...)

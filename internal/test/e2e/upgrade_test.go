@@ -5,8 +5,11 @@ package e2e
 import (
 	"context"
 	"fmt"
+	"hash/crc32"
+	"io/fs"
 	"math/rand/v2"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -24,18 +27,13 @@ import (
 	"helenus/internal/test/thrifttest"
 )
 
-// TestUpgradeFromPreviousRelease runs the commands of docs/operations/install.md on five secured nodes of each earlier
+// TestUpgradeFromPreviousRelease runs the commands of docs/operations/install.md on five secured nodes of the previous
 // release, under load and with backup on. It upgrades four nodes, rolls them back, and upgrades all five. If that has
 // not raised the feature level, it rolls back all five too. No request may fail unless its own coordinator is stopping,
 // no write may be lost, and times along the way must be restorable.
 func TestUpgradeFromPreviousRelease(t *testing.T) {
 	testenv.NeedLong(t)
-	for _, from := range []peer.Previous{peer.Helenus030, peer.Helenus040, peer.Helenus041} {
-		t.Run(from.Build, func(t *testing.T) { testUpgrade(t, from) })
-	}
-}
-
-func testUpgrade(t *testing.T, from peer.Previous) {
+	from := peer.Helenus041
 	steps := machine.Blocks(machine.Section(t, "../../../docs/operations/install.md", "Upgrade"))
 	if len(steps) != 3 {
 		t.Fatalf("the procedure has %d code blocks; update this test", len(steps))
@@ -56,9 +54,6 @@ func testUpgrade(t *testing.T, from peer.Previous) {
 	s.roll("old/"+upgradeFour, "new", 4)
 	s.maintain()
 	s.checkCtl()
-	if from.Level < int(meta.Level2) {
-		s.checkLevel2Refused()
-	}
 	mixed := markTime()
 	s.restore(before)
 
@@ -196,21 +191,6 @@ const (
 	runBalance = "balance run --by bytes --tolerance 90%"
 )
 
-func (s *upgradeSite) checkLevel2Refused() {
-	for _, m := range s.servers[3:] {
-		for _, command := range []string{createFeed, setGoal, runBalance} {
-			if out, err := s.desk.Try(ctlAt("new", m) + command); err == nil || !strings.Contains(out, "upgrade") {
-				s.t.Errorf("ctl %s on %s does not ask for an upgrade: %v\n%s", command, m.Address, err, out)
-			}
-		}
-	}
-	s.desk.Fail(ctlAt("new", s.servers[4])+"enablethrift", "upgrade")
-	s.desk.Fail("ctl -h 10.0.0.5 enablethrift", "upgrade") // forwarded
-	if err := s.useThrift(); err == nil || !strings.Contains(err.Error(), "feature level 2") {
-		s.t.Errorf("Thrift at level 1: %v", err)
-	}
-}
-
 func (s *upgradeSite) checkLevel2Works() {
 	for _, command := range []string{createFeed, setGoal, runBalance} {
 		s.desk.Run("ctl " + command)
@@ -290,7 +270,7 @@ func (s *upgradeSite) checkNoWayBack(rollBack string) {
 }
 
 // TestUpgradeCuresStoredFaults lets release 0.4.0 store wrong index entries and a table that it cannot flush. This
-// release must cure both, also after a rollback.
+// release must cure both.
 func TestUpgradeCuresStoredFaults(t *testing.T) {
 	testenv.NeedLong(t)
 	previous, current := peer.Helenus040.Programs(t)+"/helenus-agent", testagent.Build(t)
@@ -304,12 +284,6 @@ func TestUpgradeCuresStoredFaults(t *testing.T) {
 		if err := node.call("/flush", request, &report.Empty{}); err != nil {
 			t.Fatal(err)
 		}
-	}
-	restart := func(binary string) {
-		node.kill()
-		node.binary = binary
-		node.start()
-		l.awaitUp()
 	}
 	run("CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}")
 	run("CREATE TYPE k.address (city text)")
@@ -325,13 +299,80 @@ func TestUpgradeCuresStoredFaults(t *testing.T) {
 	}
 	run("CREATE TABLE k.unflushable (k int PRIMARY KEY) WITH compression = " +
 		"{'class': 'LZ4Compressor', 'min_compress_ratio': 'Infinity'}")
-	for upgrade := 1; upgrade <= 2; upgrade++ {
-		run(fmt.Sprintf("INSERT INTO k.unflushable (k) VALUES (%d)", upgrade))
-		restart(current)
-		flush("unflushable")
-		if indexed, flushed := run(byIndex), run("SELECT k FROM k.unflushable"); indexed != 1 || flushed != upgrade {
-			t.Errorf("after upgrade %d: %d indexed and %d flushed rows, want 1 and %[1]d", upgrade, indexed, flushed)
-		}
-		restart(previous)
+	run("INSERT INTO k.unflushable (k) VALUES (1)")
+	node.kill()
+	node.binary = current
+	node.start()
+	l.awaitUp()
+	flush("unflushable")
+	if indexed, flushed := run(byIndex), run("SELECT k FROM k.unflushable"); indexed != 1 || flushed != 1 {
+		t.Errorf("after the upgrade: %d indexed and %d flushed rows, want 1 of each", indexed, flushed)
 	}
+}
+
+// TestUpgradeRefusesOldReleases upgrades each node of a pair, the metadata leader too, beside a release before 0.4.1.
+// It must refuse to start and change no file. The upgrade through 0.4.1 that it advises must then work.
+func TestUpgradeRefusesOldReleases(t *testing.T) {
+	testenv.NeedLong(t)
+	current := testagent.Build(t)
+	for _, from := range []peer.Previous{peer.Helenus030, peer.Helenus040} {
+		t.Run(from.Build, func(t *testing.T) {
+			old := from.Programs(t) + "/helenus-agent"
+			l := &largeRow{lab: &lab{t: t, binary: old}}
+			l.begin(racks("dc1", 2)...)
+			l.awaitUp()
+			l.run(l.nodes[0], helenus.All,
+				"CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 2}")
+			l.run(l.nodes[0], helenus.All, "CREATE TABLE k.t (k int PRIMARY KEY)")
+			l.awaitSchema()
+			l.run(l.nodes[0], helenus.All, "INSERT INTO k.t (k) VALUES (1)")
+			restart := func(p *process, binary string) {
+				p.binary = binary
+				p.start()
+				l.awaitUp()
+			}
+			for _, p := range l.nodes {
+				p.kill()
+				before := checksums(t, p.dir)
+				p.binary = current
+				p.refused("upgrade all nodes to 0.4.1 first")
+				for name, sum := range checksums(t, p.dir) {
+					if was, ok := before[name]; !ok || was != sum {
+						t.Errorf("%s was written", name)
+					}
+					delete(before, name)
+				}
+				if len(before) > 0 {
+					t.Errorf("files were removed: %v", before)
+				}
+				restart(p, old)
+			}
+			for _, binary := range []string{peer.Helenus041.Programs(t) + "/helenus-agent", current} {
+				for _, p := range l.nodes {
+					p.kill()
+					restart(p, binary)
+				}
+			}
+			if rows := l.run(l.nodes[1], helenus.All, "SELECT k FROM k.t"); len(rows) != 1 {
+				t.Errorf("%d rows after the upgrade, want 1", len(rows))
+			}
+		})
+	}
+}
+
+// checksums returns the checksum of each file below dir.
+func checksums(t *testing.T, dir string) map[string]uint32 {
+	sums := map[string]uint32{}
+	err := filepath.WalkDir(dir, func(name string, entry fs.DirEntry, err error) error {
+		if err != nil || !entry.Type().IsRegular() {
+			return err
+		}
+		b, err := os.ReadFile(name)
+		sums[name] = crc32.ChecksumIEEE(b)
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return sums
 }
