@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"reflect"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -240,28 +241,29 @@ func (t *table) setDefinition(def *schema.Table) error {
 	}
 	t.filesMutex.Lock()
 	defer t.filesMutex.Unlock()
-	indexed := len(t.indexes.All()) > 0
-	t.redefine(def)
-	v := t.acquireView()
-	if v == nil {
-		return nil
-	}
-	defer v.release()
-	for _, f := range v.files {
-		if err := f.SetSchema(def); err != nil {
-			return err
+	// The SSTables come first. If the table had the definition already when one of them failed, a retry would skip it.
+	if v := t.acquireView(); v != nil {
+		defer v.release()
+		for _, f := range v.files {
+			if err := f.SetSchema(def); err != nil {
+				return err
+			}
 		}
 	}
+	indexed := len(t.indexes.All()) > 0
+	t.redefine(def)
 	if indexed || len(t.indexes.All()) > 0 {
 		t.store.indexes.Wake()
 	}
 	return nil
 }
 
-// redefine publishes a new definition. It holds memtableSwitch to exclude writes that are applied on their callers'
-// goroutines (periodic mode). A write that had loaded the old definition would otherwise rewrite its partition without
-// the cells of newly added columns. Synced writes need no lock: a write with a new column is in a later batch than any
-// write that has loaded the old definition, and batches do not overlap (see appliers).
+// redefine publishes a new definition. If the columns or indexes change, it switches the memtable in the same step, so
+// that nothing which a memtable has derived from one definition, such as the terms of an index, meets rows of a later
+// one. The flusher then writes the old memtable. The caller holds filesMutex.
+//
+// It holds memtableSwitch to exclude writes that are applied on their callers' goroutines (periodic mode), which load
+// the definition and the memtable separately.
 func (t *table) redefine(def *schema.Table) {
 	t.store.memtableSwitch.Lock()
 	defer t.store.memtableSwitch.Unlock()
@@ -276,10 +278,19 @@ func (t *table) redefine(def *schema.Table) {
 	}
 	t.def.Store(def)
 	t.indexes.SetDefinition(def)
+	if !t.isClosed() && !hasSameRows(old, def) {
+		t.switchMemtableLocked(t.newMemtable())
+		t.redefined.Store(true)
+	}
 	isBack := func(c *schema.Column) bool { return c.DroppedMicros != math.MinInt64 && old.ColumnByID(c.ID) == nil }
 	if slices.ContainsFunc(def.Statics, isBack) || slices.ContainsFunc(def.Regulars, isBack) {
 		t.store.Caches.rows.clear(t) // cached rows lack the re-added columns
 	}
+}
+
+// hasSameRows reports whether two definitions of a table have exactly the same columns, types and indexes.
+func hasSameRows(a, b *schema.Table) bool {
+	return reflect.DeepEqual(a.AllColumns(), b.AllColumns()) && reflect.DeepEqual(a.Indexes, b.Indexes)
 }
 
 // Truncate durably removes all rows of a table and keeps its ID. It does nothing if the table does not exist. Nothing may

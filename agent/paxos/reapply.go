@@ -65,7 +65,7 @@ func (a *Acceptor) appliedUpdates(
 // applyToStore writes an update past the replica, because the table's views had it when it was first applied.
 func (a *Acceptor) applyToStore(update []byte) error {
 	done := make(storeResult, 1)
-	a.opts.Store.Apply(&store.PendingWrite{Mutation: row.AppendMutation(nil, update), Durable: true, Owner: done})
+	a.opts.Store.Apply(&store.PendingWrite{Mutation: row.AppendMutation(nil, update), Owner: done})
 	if err := <-done; !store.IsDropped(err) {
 		return err
 	}

@@ -139,7 +139,7 @@ func (r *Replica) admitWrite(w *LocalWrite) bool {
 		if err := checkTables(s, w.Epoch, w.Mutation); err != nil {
 			return err
 		}
-		return r.checkMutation(s, w.Mutation)
+		return r.checkMutation(s, w)
 	})
 	return w.Err == nil
 }

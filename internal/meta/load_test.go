@@ -129,6 +129,7 @@ func TestAgeCheckAllowsForLowerHorizon(t *testing.T) {
 	id := x.table().ID
 	x.apply(gcMode("immediate"))
 	x.apply(x.s.KeepingPurgeHorizon(gcMode("timeout"), loadStart), Truncate{Table: id, Millis: 1000 * loadStart})
+	id = x.table().ID
 	x.apply(BeginLoad{id, "a", loadStart}, EndLoad{id, "a", loadStart})
 	x.want("during the restore", loadStart, false, 0)
 	x.apply(ResumePurging{loadStart + loadDay})

@@ -59,7 +59,7 @@ func (h *loadHistory) step() {
 		grace := ddl.Property{Name: "gc_grace_seconds", Text: oneOf(h.rand, "0", "7200", "864000")}
 		h.commit(ddl.AlterTableOptions{Keyspace: "ks", Table: "t", Properties: []ddl.Property{grace}})
 	case 6:
-		h.commit(Truncate{Table: id, Millis: 1000 * h.now})
+		h.commit(Truncate{Table: h.table().FirstID(), Millis: 1000 * h.now})
 		h.emptied = h.now
 		h.tombstones = nil
 		h.purged = 0
@@ -117,7 +117,9 @@ func (h *loadHistory) replicate(factor string) {
 // advanceRepair begins a repair, or lets the running one succeed.
 func (h *loadHistory) advanceRepair() {
 	if len(h.s.Repairs) == 0 {
-		h.commit(repairOf(1, h.now, token.Whole()))
+		repair := repairOf(1, h.now, token.Whole())
+		repair.Repair.Tables = []schema.TableID{h.table().ID}
+		h.commit(repair)
 		for i := range h.tombstones {
 			h.tombstones[i].compared = true
 		}
@@ -156,10 +158,11 @@ func (h *loadHistory) purgeAndCheck() {
 // publish replaces the table by one that ctl restore has filled.
 func (h *loadHistory) publish() {
 	restored := *h.table()
-	restored.ID = schema.TableID{1}
+	restored.SetID(schema.TableID{2})
 	keyspaces := []*schema.Keyspace{h.s.Schema.Keyspaces["ks"].WithTable(restored.Finish())}
 	h.commit(Stage{Job: SetJob{Job: Job{Kind: "restore"}}, Keyspaces: keyspaces, Planned: h.s.Epoch})
 	h.commit(Truncate{Table: restored.ID, Millis: 1000 * h.now})
+	restored.SetID(h.s.Schema.Current(restored.ID).ID) // keyspaces points to it
 	h.commit(Publish{Job: SetJob{Job: Job{Kind: "restore"}, Was: h.s.Job("restore").Changed}, Keyspaces: keyspaces,
 		Millis: 1000 * h.now})
 	h.tombstones = []heldTombstone{{time: h.now - 100*loadDay}}

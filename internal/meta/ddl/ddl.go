@@ -34,14 +34,14 @@ type Catalog struct {
 	Schema      *schema.Schema
 	Nodes       int            // the number of members
 	Datacenters map[string]int // the number of members in each datacenter, without those that are leaving
-	// ReusesIDs makes the property id set a table's ID, as below feature level 3, and not only its PublicID.
-	ReusesIDs bool
+	// Level3 is set from feature level 3 on. Earlier releases reject some statements that are accepted then.
+	Level3 bool
 }
 
 // identify gives a new table its IDs. chosen is the property id, or zero.
 func (s *Catalog) identify(t *schema.Table, generated, chosen schema.TableID) error {
 	public := cmp.Or(chosen, generated)
-	if s.ReusesIDs {
+	if !s.Level3 { // the chosen ID was then the only one
 		generated = public
 	}
 	for _, id := range []schema.TableID{public, generated} {
