@@ -35,6 +35,9 @@ type rules struct {
 	localConfirms  bool // nor does the end of a phase
 	noDonors       bool // a replica gives up a range without streaming it, if quorums do not need that
 	noRelay        bool // a replica in only one ring updates views without relaying the base write
+	hintsStay      bool // a hint goes to its target as long as that is in one of the rings
+	readdressOnce  bool // a readdressed hint is not readdressed again after the next change of the ring
+	oneRingCopies  bool // a hint is readdressed to the replicas that serve reads only
 	oldFiles       bool // a movement reuses the data streamed for an aborted one
 	firstCopied    bool // reads change when the first node has its data
 	noSwitched     bool // there is no phase in which the old replicas still get writes
@@ -54,6 +57,7 @@ type scene struct {
 	localQuorum    bool // requests use LOCAL_QUORUM in the first datacenter, not QUORUM
 	writeOne       bool // the write uses ONE, and the read ALL
 	view           bool // the table has a view, and the write is never acknowledged
+	hint           bool // the write exists only as a hint for one replica, on a node that is not modelled otherwise
 	moves          [][]meta.Change
 	aborts, losses int
 	// restartWithout lists dead nodes that a forced command may remove once reads have switched, which restarts the
@@ -80,6 +84,10 @@ type moment struct {
 	sent   [nodesMax]set
 	files  set // nodes whose streamed SSTables contain the write
 	relays set // nodes whose batchlog has the write
+
+	hints  set   // targets of hints that have not been readdressed since the ring last changed
+	copies set   // targets of hints that have been
+	holder uint8 // the newest entry that the holder of the hints has applied
 }
 
 type fate uint8
@@ -88,6 +96,7 @@ const (
 	notBegun fate = iota
 	inFlight
 	acknowledged
+	hinted
 )
 
 // emit receives a successor state and a description of the step, in which $a and $b stand for nodes, and #a and #b for
@@ -110,7 +119,7 @@ func (s *search) run() (steps []string, count int) {
 	seen := map[moment]struct{}{all[0].moment: {}}
 	for i := 0; i < len(all); i++ {
 		m := all[i].moment
-		if (m.reads && m.empty.size() >= s.entries[m.asked].quorum) || s.onlyInView(&m) {
+		if (m.reads && m.empty.size() >= s.entries[m.asked].quorum) || s.onlyInView(&m) || s.lostHint(&m) {
 			return s.steps(all, i), len(all)
 		}
 		s.next(m, func(m moment, _ string, _, _ int) {
@@ -144,6 +153,55 @@ func (s *search) relay(m moment, n int, emit emit) {
 	}
 	m.data |= s.entries[m.head].holds
 	emit(m, "$a replays the write", n, 0)
+}
+
+// lostHint reports whether all hints have been consumed, although no replica will ever have their write.
+func (s *search) lostHint(m *moment) bool {
+	e := s.entries[m.head]
+	settled := e.state.Movement == nil && m.hints|m.copies == 0
+	return m.write == hinted && settled && m.data&e.holds == 0
+}
+
+// holderSteps emits the steps of the node that holds the hints; see delivery.next in agent/hint. A failed delivery
+// changes nothing, so it is no step. Neither is a restart of the holder, which can only add copies.
+func (s *search) holderSteps(m moment, emit emit) {
+	e := s.entries[m.holder]
+	if path := s.entries[m.head].path; len(e.path) < len(path) {
+		t := m
+		t.holder = path[len(e.path)]
+		if s.entries[t.holder].state.WritersEpoch != e.state.WritersEpoch && !s.rules.readdressOnce {
+			t.hints, t.copies = m.hints|m.copies, 0
+		}
+		emit(t, "the holder learns epoch #a", s.number(t.holder), 0)
+	}
+	replicas, direct := e.writers[0]|e.writers[1], e.writers[0]&e.writers[1]
+	if s.rules.hintsStay {
+		direct = replicas
+	}
+	for n := range nodesMax {
+		bit := set(1) << n
+		if m.write == notBegun && replicas.has(n) {
+			t := m
+			t.write, t.hints = hinted, bit
+			emit(t, "a hint is stored for $a", n, 0)
+		}
+		if (m.hints &^ direct).has(n) {
+			t := m
+			t.hints &^= bit
+			t.copies |= replicas
+			if s.rules.oneRingCopies {
+				t.copies = m.copies | e.readers
+			}
+			emit(t, "the hint for $a is readdressed", n, 0)
+		}
+		if ((m.hints & direct) | m.copies).has(n) && s.passes(&m, n, m.holder, true) {
+			t := m
+			t.hints &^= bit & direct
+			t.copies &^= bit
+			t.data |= bit
+			emit(t, "$a applies its hint", n, 0)
+		}
+	}
 }
 
 // steps describes the steps that lead to a state.
@@ -191,8 +249,13 @@ func (s *search) busy(m *moment, n int) bool {
 }
 
 func (s *search) next(m moment, emit emit) {
+	if s.scene.hint && m.data&^s.losers != 0 {
+		return // a node that never gives up the key has the write
+	}
 	s.move(m, emit)
-	if m.write == notBegun { // a write that arrives late also models a coordinator that is behind
+	if s.scene.hint {
+		s.holderSteps(m, emit)
+	} else if m.write == notBegun { // a write that arrives late also models a coordinator that is behind
 		t := m
 		t.write, t.plan = inFlight, m.head
 		emit(t, "a write is planned in epoch #a", s.number(m.head), 0)
@@ -425,6 +488,8 @@ var (
 	single = &scene{name: "C takes the place of B, one of two, at ONE", nodes: 3, factor: 2, writeOne: true, moves: of2}
 	viewed = &scene{name: "B takes the place of A, maybe at the second attempt, with a view", nodes: 2, factor: 1,
 		writeOne: true, view: true, moves: of1, aborts: 1}
+	onlyHint = &scene{name: "B takes the place of A, maybe at the second attempt, with a hint", nodes: 2, factor: 1,
+		writeOne: true, hint: true, moves: of1, aborts: 1}
 )
 
 // factor changes the number of replicas.
@@ -455,7 +520,10 @@ func TestProtocol(t *testing.T) {
 		{name: "D takes the place of C, and one may be lost", nodes: 4, factor: 3, moves: one, losses: 1, long: true},
 		{name: "B leaves, and one may be lost", nodes: 4, factor: 3, moves: leave, losses: 1, long: true},
 		{name: "D takes the place of C and gives it back", nodes: 4, factor: 3, moves: again, long: true},
-		fewer, single, viewed, restarted,
+		fewer, single, viewed, restarted, onlyHint,
+		{name: "C takes the place of B, with a hint", nodes: 3, factor: 2, writeOne: true, hint: true, moves: of2},
+		{name: "three replicas become one, with a hint", nodes: 3, factor: 3, writeOne: true, hint: true,
+			moves: [][]meta.Change{factor(1)}},
 		{name: "C takes the place of B, and a forced command may remove D", nodes: 4, factor: 2, moves: of2, aborts: 1,
 			restartWithout: []helenus.HostID{host(3)}, long: true},
 		{name: "three replicas become one, with a view", nodes: 3, factor: 3, writeOne: true, view: true,
@@ -516,6 +584,9 @@ func TestRules(t *testing.T) {
 		{"3: replicas serve reads that were planned before their readers changed", rules{noReadFence: true}, calm},
 		{"4: a node serves requests with epochs that it does not know yet", rules{behind: true}, long},
 		{"5: a write that is planned again keeps its responses", rules{keepResponses: true}, long},
+		{"6: a hint goes straight to a replica that is in one ring only", rules{hintsStay: true}, onlyHint},
+		{"6: a hint is readdressed only once", rules{readdressOnce: true}, onlyHint},
+		{"6: a hint is readdressed to one ring only", rules{oneRingCopies: true}, onlyHint},
 		{"7: a restarted node serves before it has its metadata", rules{forgets: true}, calm},
 		{"8: data of any one replica is enough", rules{anySource: true}, calm},
 		{"8: a copy never needs another datacenter", rules{localSources: true}, far},
