@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"helenus"
 	"helenus/internal/assert"
@@ -36,8 +37,11 @@ type PendingWrite struct {
 	// SkipDropped makes the store apply the other updates of a mutation if some are for tables that do not exist. The
 	// write then still ends with the error for such a table. Without it, nothing of that mutation is applied.
 	SkipDropped bool
-	Owner       WriteOwner
-	Err         error
+	// Deadline is when the write stops waiting for space in the memtables or the commit log, and fails with
+	// ErrDeadline. Nothing of it is then applied. Zero means no limit. It has no effect once the write is in the log.
+	Deadline time.Time
+	Owner    WriteOwner
+	Err      error
 
 	store   *Store
 	skipped error // set if an update was left out; see SkipDropped
@@ -56,8 +60,14 @@ type writeTarget struct {
 	key      []byte // the partition key
 }
 
+// ErrDeadline is the error of a write that could not enter the commit log before PendingWrite.Deadline.
+var ErrDeadline = commitlog.ErrDeadline
+
+// AppendDeadline implements commitlog.DeadlineWaiter.
+func (w *PendingWrite) AppendDeadline() time.Time { return w.Deadline }
+
 // Apply starts a write and reports its outcome to w.Owner. It blocks only while the memtables or the commit log are
-// full.
+// full, and at most until w.Deadline.
 func (s *Store) Apply(w *PendingWrite) {
 	w.store = s
 	w.durable = w.Durable
@@ -68,8 +78,10 @@ func (s *Store) Apply(w *PendingWrite) {
 		w.notifyOwner(err)
 		return
 	}
-	waited := s.memory.waitForSpace()
-	err := w.appendToLog()
+	waited, err := s.memory.waitForSpace(w.Deadline)
+	if err == nil {
+		err = w.appendToLog()
+	}
 	if waited {
 		s.memory.wakeWriter()
 	}
@@ -229,7 +241,7 @@ func (h *health) logError(err error) error {
 	if errors.As(err, &large) {
 		return helenus.Invalid("Mutation of %d bytes is too large for the maximum size of %d", large.Size, large.Limit)
 	}
-	if !errors.Is(err, commitlog.ErrClosed) {
+	if !errors.Is(err, commitlog.ErrClosed) && !errors.Is(err, ErrDeadline) {
 		h.failLog(err)
 	}
 	return err

@@ -536,3 +536,39 @@ func TestReplayOnFullDisk(t *testing.T) {
 		t.Errorf("%d rows", len(got))
 	}
 }
+
+// While flushes hang, a write waits for memtable space only until its deadline, and leaves nothing behind.
+func TestStalledWriteEndsAtDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		hang := make(chan struct{})
+		s, def := openTiny(t, vfstest.NewFaulty(vfstest.NewMem(), func(op vfstest.Op) vfstest.Fault {
+			if op.Kind == vfstest.OpCreate && strings.Contains(op.Name, "Data.db") {
+				<-hang
+			}
+			return vfstest.Fault{}
+		}), nil)
+		defer s.Close()
+		written := 0
+		for {
+			w := &writing{done: make(chan error, 1)}
+			w.Mutation, w.Owner = mutate(t, []*schema.Table{def}, putText(written, 1)), w
+			w.Deadline = time.Now().Add(time.Second)
+			s.Apply(&w.PendingWrite)
+			err := <-w.done
+			if errors.Is(err, ErrDeadline) {
+				break
+			}
+			must(t, err)
+			written++
+		}
+		if !s.memory.mustStall() || len(s.memory.waiting) > 0 {
+			t.Errorf("%d bytes are in use, and %d writers wait; want a stall and none", s.MemoryBytes(),
+				len(s.memory.waiting))
+		}
+		close(hang)
+		must(t, put(t, s, def, 0, 2))
+		if got := len(values(t, s, def)); got != written {
+			t.Errorf("%d rows, want %d", got, written)
+		}
+	})
+}

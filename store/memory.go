@@ -1,7 +1,9 @@
 package store
 
 import (
+	"slices"
 	"sync/atomic"
+	"time"
 
 	"helenus/internal/budget"
 	"helenus/internal/checked"
@@ -67,13 +69,14 @@ func (m *memtableMemory) mustStall() bool {
 
 // waitForSpace blocks a writer while more than twice the limit is in use, and reports whether it had to wait. A writer
 // that has waited must call wakeWriter after its write. Blocked writers thus wake each other one at a time, in arrival
-// order, instead of all overshooting the limit at once.
-func (m *memtableMemory) waitForSpace() (waited bool) {
+// order, instead of all overshooting the limit at once. The wait fails with ErrDeadline at the deadline, unless that
+// is zero.
+func (m *memtableMemory) waitForSpace(deadline time.Time) (waited bool, err error) {
 	for m.mustStall() {
 		m.mu.Lock()
 		if m.closed || m.stallDisabled {
 			m.mu.Unlock()
-			return waited
+			return waited, nil
 		}
 		woken := make(chan struct{})
 		m.waiting = append(m.waiting, woken)
@@ -85,10 +88,32 @@ func (m *memtableMemory) waitForSpace() (waited bool) {
 		if !m.mustStall() { // memory may have been freed just before this writer was queued
 			m.wakeWriter()
 		}
-		<-woken
 		waited = true
+		if !m.awaitWakeup(woken, deadline) {
+			return waited, ErrDeadline
+		}
 	}
-	return waited
+	return waited, nil
+}
+
+// awaitWakeup reports whether a blocked writer was woken before its deadline. If not, it removes it from the queue. A
+// wakeup at that very moment is not lost, because the writer still calls wakeWriter.
+func (m *memtableMemory) awaitWakeup(woken chan struct{}, deadline time.Time) bool {
+	var expired <-chan time.Time
+	if !deadline.IsZero() {
+		expired = time.After(time.Until(deadline))
+	}
+	select {
+	case <-woken:
+		return true
+	case <-expired:
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if i := slices.Index(m.waiting, woken); i >= 0 {
+		m.waiting = slices.Delete(m.waiting, i, i+1)
+	}
+	return false
 }
 
 // wakeWriter wakes the writer that has waited longest, unless memory use is still above twice the limit.

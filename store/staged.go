@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"helenus/internal/assert"
 	"helenus/internal/cql/schema"
@@ -48,7 +49,7 @@ func (s *Store) Load(update []byte) (err error) {
 	if t == nil || !t.isStaged() {
 		return errDropped(id)
 	}
-	if s.memory.waitForSpace() {
+	if waited, _ := s.memory.waitForSpace(time.Time{}); waited { // without a deadline it cannot fail
 		defer s.memory.wakeWriter()
 	}
 	if err := s.health.refusal(&PendingWrite{}); err != nil {

@@ -117,7 +117,7 @@ func (l *Log) Seal() (Position, int64, error) { return l.appendForArchive(nil) }
 // of the log.
 func (l *Log) appendForArchive(body []byte) (Position, int64, error) {
 	l.mu.Lock()
-	g, err := l.reserveLocked(frameSize + len(body))
+	g, err := l.reserveLocked(frameSize+len(body), nil)
 	if err != nil {
 		l.mu.Unlock()
 		return Position{}, 0, err

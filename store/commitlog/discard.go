@@ -46,7 +46,7 @@ func (l *Log) discardLocked(table TableID, upTo Position, body []byte) error {
 	if !l.holdsLocked(table, upTo) {
 		return nil
 	}
-	g, err := l.reserveLocked(frameSize + len(body))
+	g, err := l.reserveLocked(frameSize+len(body), nil)
 	if err != nil {
 		return err
 	}

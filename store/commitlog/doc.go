@@ -73,6 +73,13 @@ func (m Mode) String() string {
 // goroutine, even before Append returns.
 type Waiter interface{ Synced(err error) }
 
+// DeadlineWaiter is a Waiter that limits how long Append may block. A record that has been appended has no deadline.
+type DeadlineWaiter interface {
+	Waiter
+	// AppendDeadline returns when a blocked Append fails with ErrDeadline, or zero if it never does.
+	AppendDeadline() time.Time
+}
+
 // Options configures a Log. Zero fields take their defaults.
 type Options struct {
 	Mode        Mode

@@ -2,6 +2,7 @@ package commitlog
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"hash/crc32"
 	"sync"
@@ -95,7 +96,8 @@ type completion struct {
 // mode, and through Options.OnSynced otherwise. If Append fails, w is never completed.
 //
 // At most groupsMax groups are buffered. If the disk falls further behind, Append blocks until a sync completes or the
-// log fails. In Periodic mode it also blocks while the oldest unsynced record is more than 1.5 periods old.
+// log fails. In Periodic mode it also blocks while the oldest unsynced record is more than 1.5 periods old. A
+// DeadlineWaiter limits both waits.
 func (l *Log) Append(tables []TableID, w Waiter, parts ...[]byte) (Position, error) {
 	return l.append(tables, w, l.opts.Mode != Periodic, parts)
 }
@@ -120,7 +122,7 @@ func (l *Log) append(tables []TableID, w Waiter, waits bool, parts [][]byte) (Po
 		now = l.readClock()
 	}
 	l.mu.Lock()
-	g, err := l.reserveLocked(frameSize + size)
+	g, err := l.reserveLocked(frameSize+size, w)
 	if err != nil {
 		l.mu.Unlock()
 		return Position{}, err
@@ -172,8 +174,8 @@ func (l *Log) checkSize(payload, size, tables int) error {
 }
 
 // reserveLocked returns a group with space for a framed record of size bytes, and for a time mark while
-// archiving is on. It may release l.mu while it waits.
-func (l *Log) reserveLocked(size int) (*group, error) {
+// archiving is on. It may release l.mu while it waits. w is the record's waiter, or nil.
+func (l *Log) reserveLocked(size int, w Waiter) (*group, error) {
 	for {
 		if err := l.usableLocked(); err != nil {
 			return nil, err
@@ -182,13 +184,17 @@ func (l *Log) reserveLocked(size int) (*group, error) {
 			if l.filling != nil { // nobody has asked to sync a group that has only markers
 				l.requestSyncLocked(l.filling)
 			}
-			l.waitLocked()
+			if err := l.waitToAppendLocked(w); err != nil {
+				return nil, err
+			}
 			continue
 		}
 		g := l.filling
 		if g == nil {
 			if g = l.newGroupLocked(); g == nil {
-				l.waitLocked()
+				if err := l.waitToAppendLocked(w); err != nil {
+					return nil, err
+				}
 				continue
 			}
 			l.filling = g
@@ -236,6 +242,27 @@ func (l *Log) lateLocked() bool {
 		oldest = l.inflight
 	}
 	return oldest != nil && oldest.records > 0 && time.Since(oldest.first) > l.opts.Period*lateNumerator/2
+}
+
+// ErrDeadline means that a record was not appended, because the log was busy until the deadline of its waiter.
+var ErrDeadline = errors.New("timed out waiting for the disk to catch up with earlier writes")
+
+// waitToAppendLocked is like waitLocked, but fails once the deadline of w has passed.
+func (l *Log) waitToAppendLocked(w Waiter) error {
+	if d, ok := w.(DeadlineWaiter); ok && !d.AppendDeadline().IsZero() {
+		left := time.Until(d.AppendDeadline())
+		if left <= 0 {
+			return ErrDeadline
+		}
+		timer := time.AfterFunc(left, func() {
+			l.mu.Lock() // without the lock, the wakeup could come before the wait
+			defer l.mu.Unlock()
+			l.space.Broadcast()
+		})
+		defer timer.Stop()
+	}
+	l.waitLocked()
+	return nil
 }
 
 func (l *Log) waitLocked() {

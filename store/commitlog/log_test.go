@@ -507,3 +507,37 @@ func TestPeriodicAppendAfterIdleDiscard(t *testing.T) {
 		must(t, l.Close())
 	})
 }
+
+// impatientWaiter is a commitlog.DeadlineWaiter.
+type impatientWaiter struct{ deadline time.Time }
+
+func (impatientWaiter) Synced(error)                {}
+func (w impatientWaiter) AppendDeadline() time.Time { return w.deadline }
+
+func TestBlockedAppendEndsAtDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		hang := make(chan struct{})
+		var armed atomic.Bool
+		fsys := vfstest.NewFaulty(vfstest.NewMem(), func(op vfstest.Op) vfstest.Fault {
+			if op.Kind == vfstest.OpSync && armed.Load() {
+				<-hang
+			}
+			return vfstest.Fault{}
+		})
+		l := open(t, fsys, commitlog.Options{SegmentSize: 1 << 20, BufferSize: 16 << 10})
+		armed.Store(true)
+		w := impatientWaiter{time.Now().Add(time.Second)}
+		var err error
+		for err == nil {
+			_, err = l.Append([]commitlog.TableID{table(1)}, w, make([]byte, 1000))
+		}
+		if !errors.Is(err, commitlog.ErrDeadline) {
+			t.Errorf("got %v", err)
+		}
+		close(hang)
+		synctest.Wait()
+		_, err = l.Append([]commitlog.TableID{table(1)}, w, make([]byte, 1000)) // it need not wait
+		must(t, err)
+		must(t, l.Close())
+	})
+}
