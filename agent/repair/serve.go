@@ -482,6 +482,7 @@ func (r *Repairs) write(ctx context.Context, q *wire.Request) (wire.Message, err
 	// The coordinator takes the response as proof that this replica has the data. If a crash could still lose a
 	// tombstone, the others would purge theirs, and the row would come back from this replica.
 	w.Durable = true
+	w.Deadline = q.Deadline()
 	w.Owner = w
 	r.opts.Replica.Write(&w.LocalWrite)
 	<-w.done // Wait even if ctx is done, because the write uses the request's buffer.

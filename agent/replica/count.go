@@ -10,6 +10,7 @@ import (
 	"helenus/internal/assert"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
+	"helenus/store"
 	"helenus/store/row"
 )
 
@@ -45,9 +46,8 @@ type CountOwner interface {
 	CountDone(c *Count)
 }
 
-// ErrTooLate ends a Count whose deadline passed while it waited for other updates of the
-// partition.
-var ErrTooLate = errors.New("replica: counter update timed out waiting for the partition lock")
+// ErrTooLate ends a Count whose deadline passed while it waited for other updates of the partition, or for the disk.
+var ErrTooLate = errors.New("replica: counter update timed out waiting for earlier writes")
 
 // Count starts a counter update. Updates of the same partition are serialized.
 func (r *Replica) Count(c *Count) {
@@ -59,7 +59,7 @@ func (r *Replica) Count(c *Count) {
 		return
 	}
 	c.queue = r.partitionLocks.of(key)
-	c.queue.enter(c.startRead)
+	c.queue.enter(c.Deadline, r.opts.Panics, c.startRead)
 }
 
 func (c *Count) reset() (key row.Key, err error) {
@@ -88,8 +88,11 @@ func (c *Count) Table() *schema.Table { return c.update.Table() }
 func (c *Count) Key() row.Key { return c.update.Key() }
 
 // startRead starts the update once it holds the partition lock.
-func (c *Count) startRead() {
+func (c *Count) startRead(locked bool) {
 	switch command := c.update.Command(); {
+	case !locked:
+		c.Err = ErrTooLate
+		c.Owner.CountDone(c)
 	case !time.Now().Before(c.Deadline):
 		c.finish(ErrTooLate)
 	case command == nil:
@@ -119,12 +122,18 @@ func (c *Count) ReadDone(err error) {
 		c.finish(err)
 		return
 	}
-	c.write = LocalWrite{Epoch: c.Planned, Mutation: c.Counted, Durable: true, Owner: c}
+	c.write = LocalWrite{Epoch: c.Planned, Mutation: c.Counted, Durable: true, Deadline: c.Deadline, Owner: c}
 	c.r.Write(&c.write)
 }
 
 // WriteDone implements WriteOwner.
-func (c *Count) WriteDone(w *LocalWrite) { c.finish(w.Err) }
+func (c *Count) WriteDone(w *LocalWrite) {
+	if errors.Is(w.Err, store.ErrDeadline) {
+		c.finish(ErrTooLate)
+		return
+	}
+	c.finish(w.Err)
+}
 
 func (c *Count) finish(err error) {
 	c.Err = err

@@ -1,6 +1,8 @@
 package replica
 
 import (
+	"time"
+
 	"helenus/internal/meta"
 	"helenus/store/row"
 )
@@ -59,7 +61,7 @@ func (r *Replica) applyWrite(w *LocalWrite) {
 	}
 	v, err := r.newViewedWrite(w)
 	if v != nil && err == nil {
-		v.enterQueues()
+		v.enterQueues(true)
 		return
 	}
 	w.replica = r
@@ -67,6 +69,7 @@ func (r *Replica) applyWrite(w *LocalWrite) {
 	w.stored.Owner = w
 	w.stored.Essential, w.stored.Durable = w.Essential, w.mustBeDurable()
 	w.stored.SkipDropped = w.SkipDropped
+	w.stored.Deadline = w.startDeadline()
 	r.opts.Store.Apply(&w.stored) // the store also reports a malformed mutation
 }
 
@@ -107,4 +110,26 @@ func FilterLateWrite(s *meta.State, mutation []byte, began int64) (wanted []byte
 		return nil, refused, nil
 	}
 	return row.AppendMutation(nil, kept...), refused, nil
+}
+
+// Window limits how many late writes a sender has in flight. A limit in bytes is not enough, because the writes to one
+// partition of a table with views take one commit log sync each. Too many of those would time out at every attempt, and
+// make the partition's other writes time out too. The zero value is the smallest window.
+type Window struct{ doublings uint8 }
+
+// WindowMin is the size of the smallest Window.
+const WindowMin = 4
+
+// Size returns how many writes may be sent at once.
+func (w *Window) Size() int { return WindowMin << w.doublings }
+
+// Adjust is called when count writes that were sent at once have ended. It halves the window if they took longer than
+// target. Otherwise it doubles the window if they had filled it, up to sizeMax.
+func (w *Window) Adjust(count int, took, target time.Duration, sizeMax int) {
+	switch {
+	case took > target:
+		w.doublings = max(w.doublings, 1) - 1
+	case count == w.Size() && 2*w.Size() <= sizeMax:
+		w.doublings++
+	}
 }

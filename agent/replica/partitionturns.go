@@ -1,6 +1,9 @@
 package replica
 
 import (
+	"container/list"
+	"time"
+
 	"helenus/internal/assert"
 	"helenus/internal/checked"
 	"helenus/store/row"
@@ -16,41 +19,79 @@ type partitionLocks struct{ queues [lockStripes]lockQueue }
 type lockQueue struct {
 	mu      checked.Mutex // guards the fields below
 	busy    bool
-	waiting []func()
+	waiting list.List // of *lockWaiter, in arrival order
+}
+
+// lockWaiter is an operation in a lockQueue.
+type lockWaiter struct {
+	resume func(locked bool) // nil once the waiter has left the queue
+	timer  *time.Timer
 }
 
 func (t *partitionLocks) of(k row.Key) *lockQueue { return &t.queues[t.index(k)] }
 
 func (t *partitionLocks) index(k row.Key) int { return int(k.Prefix >> 32 % lockStripes) }
 
-// enter calls f with the lock held, in FIFO order. f must arrange for leave to be called.
-func (q *lockQueue) enter(f func()) {
-	q.mu.Lock()
-	if q.busy {
-		q.waiting = append(q.waiting, f)
+// LockWaiters returns how many operations are waiting for a partition lock.
+func (r *Replica) LockWaiters() (count int64) {
+	for i := range r.partitionLocks.queues {
+		q := &r.partitionLocks.queues[i]
+		q.mu.Lock()
+		count += int64(q.waiting.Len())
 		q.mu.Unlock()
+	}
+	return count
+}
+
+// enter calls resume once: with true when it holds the lock, in FIFO order, or with false at the deadline. After true,
+// resume must arrange for leave to be called.
+//
+// A partition takes only one write per commit log sync, and the copy of a large row holds its lock for minutes. A
+// waiter that stayed beyond its deadline would keep its memory and stall the fence for that long.
+func (q *lockQueue) enter(deadline time.Time, panics *assert.Panics, resume func(locked bool)) {
+	q.mu.Lock()
+	if !q.busy {
+		q.busy = true
+		q.mu.Unlock()
+		resume(true)
 		return
 	}
-	q.busy = true
-	q.mu.Unlock()
-	f()
+	defer q.mu.Unlock()
+	w := &lockWaiter{resume: resume}
+	place := q.waiting.PushBack(w)
+	w.timer = time.AfterFunc(time.Until(deadline), func() {
+		defer panics.Contain("replica")
+		q.mu.Lock()
+		expired := q.removeLocked(place)
+		q.mu.Unlock()
+		if expired != nil {
+			expired(false)
+		}
+	})
+}
+
+// removeLocked removes a waiter and returns its callback, or nil if it has left the queue already.
+func (q *lockQueue) removeLocked(place *list.Element) (resume func(locked bool)) {
+	w := q.waiting.Remove(place).(*lockWaiter)
+	w.timer.Stop()
+	resume = w.resume
+	w.resume = nil
+	return resume
 }
 
 // leave passes the lock to the next waiter, on a new goroutine: the caller may be the commit log, which must not block,
 // and a long queue must not grow the stack.
 func (q *lockQueue) leave(panics *assert.Panics) {
 	q.mu.Lock()
-	var next func()
-	if len(q.waiting) > 0 {
-		next, q.waiting = q.waiting[0], q.waiting[1:]
-	} else {
-		q.busy, q.waiting = false, nil
+	defer q.mu.Unlock()
+	first := q.waiting.Front()
+	if first == nil {
+		q.busy = false
+		return
 	}
-	q.mu.Unlock()
-	if next != nil {
-		go func() {
-			defer panics.Contain("replica")
-			next()
-		}()
-	}
+	next := q.removeLocked(first)
+	go func() {
+		defer panics.Contain("replica")
+		next(true)
+	}()
 }

@@ -5,6 +5,7 @@ import (
 
 	"helenus"
 	"helenus/agent/network/wire"
+	"helenus/store"
 	"helenus/store/row"
 )
 
@@ -45,6 +46,8 @@ func ReasonOf(err error) uint16 {
 		return ReasonTombstones
 	case errors.As(err, &large):
 		return ReasonReadSize
+	case errors.Is(err, store.ErrDeadline):
+		return ReasonTimeout
 	case errors.As(err, &call):
 		switch call.Kind {
 		case wire.Timeout:

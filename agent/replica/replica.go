@@ -46,8 +46,8 @@ type LocalWrite struct {
 	// A DROP would otherwise cost this replica the updates for the other tables, which nobody sends again. The write
 	// still fails, with ReasonSchema, because its client may have meant a new table of the same name.
 	SkipDropped bool
-	// Deadline is when another node stops waiting for the write, or zero. It limits only the wait for the partition
-	// locks of a table with views, after which the write fails with ReasonTimeout; see lockDeadline.
+	// Deadline is when the write fails with ReasonTimeout if it is still waiting to enter the commit log: for partition
+	// locks, memtable space or a log buffer. Zero means writeWaitMax after its start.
 	Deadline time.Time
 	// Check, if set, is called before the write is applied, and rejects it by returning an error. It runs inside the
 	// fence, so Confirm waits for a write that was checked against older metadata. It must not block.
@@ -59,6 +59,18 @@ type LocalWrite struct {
 	streamed bool  // the mutation comes from SSTables that are being ingested
 	counter  uint8 // the fence counter that this write entered
 	stored   store.PendingWrite
+}
+
+// writeWaitMax is the deadline of a write whose caller has none. No write waits without a limit, because it would stall
+// the fence, and with that every change of the schema or the topology.
+const writeWaitMax = 10 * time.Second
+
+// startDeadline returns the deadline of a write that starts now.
+func (w *LocalWrite) startDeadline() time.Time {
+	if w.Deadline.IsZero() {
+		return time.Now().Add(writeWaitMax)
+	}
+	return w.Deadline
 }
 
 // mustBeDurable reports whether the write waits for a commit log sync even in periodic mode. A hint or a replayed batch

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -19,7 +20,8 @@ import (
 // relayIfMoving adds a batch that relays an update of a base table, if a movement may take its partition from this
 // node. Otherwise a write that failed on all other replicas would remain in the views only.
 func (v *viewedWrite) relayIfMoving(base *schema.Table, key, update []byte) {
-	// Hints for such a node, and replayed batches, go to all replicas. Repairs and streams come from a replica.
+	// A hint for such a node was readdressed to all replicas, and a replayed batch goes to all of them.
+	// Repairs and streams come from a replica.
 	if v.w.isBackground() {
 		return
 	}
@@ -42,6 +44,9 @@ type ingestion struct {
 
 // conflictWritesMax is how many mutations Ingest has in flight.
 const conflictWritesMax = 16
+
+// conflictWaitMax is the deadline of each. It is long, because a timeout makes the source send its SSTables again.
+const conflictWaitMax = time.Minute
 
 // Ingest adds streamed SSTables to table t, as Store.Ingest does, and updates its materialized views.
 //
@@ -86,7 +91,8 @@ func (r *Replica) writeConflicts(ctx context.Context, files *store.Received) err
 	err := files.EachConflict(writing, r.ViewPieceBytes(), func(mutation []byte) error {
 		writes.Go(func() error {
 			done := make(WriteResult, 1)
-			r.Write(&LocalWrite{Epoch: epoch, Mutation: mutation, Owner: done, streamed: true})
+			r.Write(&LocalWrite{Epoch: epoch, Mutation: mutation, Owner: done, streamed: true,
+				Deadline: time.Now().Add(conflictWaitMax)})
 			return <-done
 		})
 		return writing.Err()

@@ -63,23 +63,7 @@ type viewedWrite struct {
 	copies []rowCopy
 	stored store.PendingWrite
 
-	deadline time.Time // for acquiring the locks; zero if there is none
-}
-
-// lockWaitMax is how long a coordinator's own copy of a write waits for its partition locks. It is longer than the
-// usual write timeout, because a node stores no hints for itself.
-const lockWaitMax = 10 * time.Second
-
-// lockDeadline returns the time until which a write waits for its partition locks, or zero if there is no limit.
-//
-// A partition takes only one write per commit log sync. Without a limit, the queue of a hot partition would grow until
-// all its writes time out and return as hints. It would also stall the fence, and with that TRUNCATE and movements.
-// Replays, repairs and streams need none, because they limit their own writes in flight.
-func (w *LocalWrite) lockDeadline() time.Time {
-	if !w.Deadline.IsZero() || w.isBackground() {
-		return w.Deadline
-	}
-	return time.Now().Add(lockWaitMax)
+	deadline time.Time // see LocalWrite.Deadline
 }
 
 // isBackground reports whether the write is a hint or a replayed batch, or comes from a repair or a stream.
@@ -130,15 +114,16 @@ func (r *Replica) newViewedWrite(w *LocalWrite) (*viewedWrite, error) {
 	}
 	if v != nil {
 		slices.Sort(v.queues)
-		v.queues, v.deadline = slices.Compact(v.queues), w.lockDeadline()
+		v.queues, v.deadline = slices.Compact(v.queues), w.startDeadline()
 	}
 	return v, m.Err()
 }
 
-// enterQueues acquires the locks of all partitions, in ascending order to avoid deadlock.
-func (v *viewedWrite) enterQueues() {
-	if !v.deadline.IsZero() && time.Now().After(v.deadline) {
-		v.queues = v.queues[:v.at] // the locks that it holds
+// enterQueues acquires the locks of all partitions, in ascending order to avoid deadlock. locked is false if the wait
+// for the last one has timed out.
+func (v *viewedWrite) enterQueues(locked bool) {
+	if !locked {
+		v.queues = v.queues[:v.at-1] // the locks that it holds
 		v.finish(Failed(ReasonTimeout, "timed out waiting for other writes to a partition with materialized views"))
 		return
 	}
@@ -148,7 +133,7 @@ func (v *viewedWrite) enterQueues() {
 		return
 	}
 	v.at++
-	v.r.partitionLocks.queues[v.queues[v.at-1]].enter(v.enterQueues)
+	v.r.partitionLocks.queues[v.queues[v.at-1]].enter(v.deadline, v.r.opts.Panics, v.enterQueues)
 }
 
 // readNext reads the rows that the next update changes.
@@ -212,6 +197,7 @@ func (v *viewedWrite) applyAll() {
 			v.finish(err)
 			return
 		}
+		v.deadline = time.Now().Add(writeWaitMax) // staging has its own limit, StagingTimeMax
 		v.commit(true)
 	}()
 }
@@ -262,7 +248,8 @@ func (v *viewedWrite) stage() (err error) {
 
 func (v *viewedWrite) stageBatch(id [16]byte, mutation []byte) error {
 	t, done := v.state.Schema.Find("system", "batches"), make(stagedWrite, 1)
-	v.r.opts.Store.Apply(&store.PendingWrite{Mutation: appendBatchRow(nil, t, id, mutation, false), Owner: done})
+	v.r.opts.Store.Apply(&store.PendingWrite{Mutation: appendBatchRow(nil, t, id, mutation, false), Owner: done,
+		Deadline: time.Now().Add(writeWaitMax)})
 	return <-done
 }
 
@@ -276,6 +263,7 @@ func (c stagedWrite) WriteDone(w *store.PendingWrite) { c <- w.Err }
 func (v *viewedWrite) commit(staged bool) {
 	v.stored.Mutation = v.w.Mutation
 	v.stored.Durable = v.w.mustBeDurable()
+	v.stored.Deadline = v.deadline
 	v.stored.Owner = v
 	// If the store skips an update, the write fails, and batchlog replay sends the view updates of the others.
 	v.stored.SkipDropped = v.w.SkipDropped

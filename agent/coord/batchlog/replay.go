@@ -26,7 +26,8 @@ const (
 	replayEvery    = 10 * time.Second
 	replayPauses   = 20
 	replayPauseMax = time.Minute
-	// Limits of one page of batches, which are read and replayed together.
+	// Limits of one page of batches, which are read and replayed together. A replay starts with smaller pages;
+	// see eachPage.
 	replayBatchesMax = 64
 	replayBytesMax   = 1 << 20
 	// StagedAgeMax is the age at which a staged batch is removed. A staged batch holds view updates that were stored
@@ -157,28 +158,32 @@ func (b *storedBatch) size() (n int) {
 
 // scan calls f for each page of this node's batchlog.
 func (c *Log) scan(ctx context.Context, f func(*meta.State, []storedBatch)) error {
-	from, err := c.page(row.Bound{Open: true}, f)
+	from, err := c.page(row.Bound{Open: true}, replayBatchesMax, f)
 	for err == nil && !from.Open && ctx.Err() == nil {
-		from, err = c.page(from, f)
+		from, err = c.page(from, replayBatchesMax, f)
 	}
 	return errors.Join(err, ctx.Err())
 }
 
 // eachPage is like scan, but holds replayMutex for each page. It then waits without the mutex for the delay from f.
 // scanTime is the time spent reading the pages, which excludes f and all waits.
+//
+// f sends the batches of a page at once. The pages therefore grow only while f takes less than half the write timeout.
 func (c *Log) eachPage(
 	ctx context.Context, f func(*meta.State, []storedBatch) (delay time.Duration),
 ) (scanTime time.Duration, err error) {
+	var window replica.Window
 	for from := (row.Bound{Open: true}); ctx.Err() == nil; {
 		if err := c.replayMutex.LockContext(ctx); err != nil {
 			return scanTime, err
 		}
 		var delay, inCallback time.Duration
 		began := time.Now()
-		next, err := c.page(from, func(s *meta.State, page []storedBatch) {
+		next, err := c.page(from, window.Size(), func(s *meta.State, page []storedBatch) {
 			called := time.Now()
 			delay = f(s, page)
 			inCallback = time.Since(called)
+			window.Adjust(len(page), inCallback, c.cluster.WriteTimeout()/2, replayBatchesMax)
 		})
 		scanTime += time.Since(began) - inCallback
 		c.replayMutex.Unlock()
@@ -191,7 +196,7 @@ func (c *Log) eachPage(
 	return scanTime, ctx.Err()
 }
 
-func (c *Log) page(from row.Bound, f func(*meta.State, []storedBatch)) (next row.Bound, err error) {
+func (c *Log) page(from row.Bound, countMax int, f func(*meta.State, []storedBatch)) (next row.Bound, err error) {
 	s := c.opts.States.State()
 	t := s.Schema.Find("system", "batches")
 	if t == nil || !s.Founded() {
@@ -204,7 +209,7 @@ func (c *Log) page(from row.Bound, f func(*meta.State, []storedBatch)) (next row
 		End:    row.Bound{Open: true},
 		Filter: row.Filter{Slices: row.AllRows()},
 	},
-		done: make(chan error, 1)}
+		countMax: countMax, done: make(chan error, 1)}
 	c.opts.Replica.Read(s.Epoch, &r.command, r)
 	if err := <-r.done; err != nil {
 		return from, err
@@ -217,7 +222,7 @@ func (c *Log) page(from row.Bound, f func(*meta.State, []storedBatch)) (next row
 
 // Load returns the updates of a batch in this node's batchlog, or none if it has been removed. It waits for the disk.
 func (c *Log) Load(s *meta.State, id [16]byte) ([][]byte, error) {
-	r := &batchReader{done: make(chan error, 1), command: row.Command{
+	r := &batchReader{countMax: 1, done: make(chan error, 1), command: row.Command{
 		Table:  s.Schema.Find("system", "batches"),
 		Now:    c.opts.Clock.Now().Unix(),
 		Keys:   []row.Key{{Prefix: s.Partitioner.Prefix(id[:]), Bytes: id[:]}},
@@ -236,10 +241,11 @@ func (c *Log) Load(s *meta.State, id [16]byte) ([][]byte, error) {
 
 // batchReader reads a page of system.batches.
 type batchReader struct {
-	command row.Command
-	found   []storedBatch
-	next    row.Bound // where the next page starts; an open bound after the last page
-	done    chan error
+	command  row.Command
+	countMax int
+	found    []storedBatch
+	next     row.Bound // where the next page starts; an open bound after the last page
+	done     chan error
 }
 
 // Partitions implements replica.ReadOwner.
@@ -256,7 +262,7 @@ func (r *batchReader) Partitions(ps row.Partitions) error {
 			return err
 		}
 		r.found = append(r.found, b)
-		if size += b.size(); size >= replayBytesMax || len(r.found) >= replayBatchesMax {
+		if size += b.size(); size >= replayBytesMax || len(r.found) >= r.countMax {
 			r.next = row.Bound{Key: row.Key{Prefix: p.Key().Prefix, Bytes: b.id[:]}, HasKey: true}
 			return nil
 		}
