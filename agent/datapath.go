@@ -161,7 +161,7 @@ func openDataPath(r *platform.Resources, c *cluster.Cluster, s storage, opened *
 		},
 	})
 	d.replica.Connect(d.coord, d.coord.Batchlog(), d.hints)
-	d.hints.Connect(d, d.coord.Batchlog())
+	d.hints.Connect(d.coord.Batchlog())
 	d.tracer = tracing.New(tracing.Options{
 		Self:        c.Node.Broadcast,
 		States:      c.Applied,
@@ -174,16 +174,6 @@ func openDataPath(r *platform.Resources, c *cluster.Cluster, s storage, opened *
 		Panics:      r.Panics,
 	})
 	return d, r.Metrics.Register(d.tracer.Metrics()...)
-}
-
-// Forward writes a hinted mutation to its current replicas. It is used when the hint's target has left the cluster,
-// or this node is leaving it.
-func (d *dataPath) Forward(mutation []byte, began int64, done func(error)) {
-	if d.c.Applied.State().HandsOff(d.c.ID()) {
-		d.coord.Batchlog().HandOver(mutation, began, done)
-		return
-	}
-	d.coord.WriteLate(mutation, began, done)
 }
 
 // truncate executes a client's TRUNCATE.

@@ -9,9 +9,9 @@ import (
 	"helenus/store/row"
 )
 
-// A late write is an idempotent write that started some time ago on another node: a replayed batch, or a hint from a
-// node that has left the cluster. No client waits for it. It counts as done when every replica has either the data or a
-// durable hint. Building a materialized view needs the same guarantee, and so uses writeToAllOrHint as well.
+// A late write is an idempotent write that started some time ago on another node: a replayed batch. No client waits for
+// it. It counts as done when every replica has either the data or a durable hint. Building a materialized view needs
+// the same guarantee, and so uses writeToAllOrHint as well.
 
 // lateWrite is a late write in progress.
 type lateWrite struct {
@@ -22,9 +22,7 @@ type lateWrite struct {
 
 // writeLate writes updates to their current replicas. It skips updates that are too old to be applied safely. See
 // writeToAllOrHint for when done is called.
-func (c *Coordinator) writeLate(
-	s *meta.State, updates [][]byte, origin writeOrigin, began time.Time, done func(error),
-) {
+func (c *Coordinator) writeLate(s *meta.State, updates [][]byte, began time.Time, done func(error)) {
 	var wanted [][]byte
 	for _, update := range updates {
 		id, _, err := row.PeekUpdate(update)
@@ -37,7 +35,7 @@ func (c *Coordinator) writeLate(
 		}
 		wanted = append(wanted, update)
 	}
-	c.writeToAllOrHint(s, wanted, origin, began.UnixMilli(), done)
+	c.writeToAllOrHint(s, wanted, fromClient, began.UnixMilli(), done)
 }
 
 // writeToAllOrHint writes updates to all their replicas, and stores a durable hint for each replica that is down. done
@@ -97,15 +95,3 @@ func (l *lateWrite) settled(reached bool) {
 }
 
 func (l *lateWrite) finish(err error) { l.once.Do(func() { l.done(err) }) }
-
-// WriteLate forwards a hint to its current replicas. began is when the original write started, in Unix milliseconds.
-// done is called once, with a nil error if every replica has either its updates or a durable hint. done must not start
-// a write.
-func (c *Coordinator) WriteLate(mutation []byte, began int64, done func(error)) {
-	updates, err := row.Updates(mutation)
-	if err != nil {
-		done(err)
-		return
-	}
-	c.writeLate(c.opts.States.State(), updates, fromHint, time.UnixMilli(began), done)
-}

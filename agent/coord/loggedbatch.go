@@ -72,7 +72,7 @@ type batchlogCluster struct{ peers }
 
 // WriteLate implements batchlog.Cluster.
 func (b batchlogCluster) WriteLate(s *meta.State, updates [][]byte, began time.Time, done func(error)) {
-	b.c.writeLate(s, updates, fromClient, began, done)
+	b.c.writeLate(s, updates, began, done)
 }
 
 // WriteTimeout implements batchlog.Cluster.

@@ -121,12 +121,8 @@ func (n *testNode) toldOf() []meta.Epoch {
 	return slices.Clone(n.behind)
 }
 
-// These methods implement replica.Views and hint.Forwarder.
-func (n *testNode) NewID() [16]byte { return n.coord.NewID() }
-func (n *testNode) Forward(mutation []byte, began int64, done func(error)) {
-	n.coord.WriteLate(mutation, began, done)
-}
-
+// These methods implement replica.Views.
+func (n *testNode) NewID() [16]byte                   { return n.coord.NewID() }
 func (n *testNode) UpdateViews(u *replica.ViewUpdate) { n.coord.UpdateViews(u) }
 
 // testStates publishes metadata.
@@ -423,7 +419,6 @@ func (c *nodes) startNode(i int, s spec) *testNode {
 			c.Fatal(err)
 		}
 		n.replica.Connect(n, n.kept)
-		n.kept.Connect(n, nil)
 		o.Hints = n.kept
 		verbs = append(verbs, n.kept.Verbs()...)
 	}
@@ -431,6 +426,9 @@ func (c *nodes) startNode(i int, s spec) *testNode {
 		s.change(i, &o)
 	}
 	n.coord = New(o)
+	if s.hinted {
+		n.kept.Connect(n.coord.Batchlog())
+	}
 	verbs = append(verbs, n.coord.Verbs()...)
 	if err := n.wire.Register(verbs); err != nil {
 		c.Fatal(err)

@@ -16,7 +16,7 @@ type Liveness interface {
 	Healthy(id helenus.HostID) bool
 }
 
-// Hints store writes for replicas that are down (hinted handoff).
+// Hints store writes for replicas that are down or have failed, including this node (hinted handoff).
 type Hints interface {
 	// Store keeps a mutation until it can be delivered to a node. It returns false if the node has been down for too
 	// long, or if hints are disabled or full. began is when the write started. It dates the hint, so that the

@@ -70,9 +70,7 @@ type replicaCopy struct {
 	firstPart    [1]copiedPartition // storage for parts
 	payload      []byte             // the updates for this replica, encoded as a mutation
 	alive        bool
-	mustAck      bool // a failure fails the write, and is not hinted; see requireMovingReplicas
 	settled      bool // the outcome is known, although it may not have been counted in the tallies yet
-	counted      bool
 	failed       bool
 	reason       uint16
 	overloaded   bool
@@ -170,27 +168,11 @@ func (op *replicatedWrite) planCopies() error {
 			op.addReplica(n, int32(i), secondSet)
 		}
 	}
-	if op.origin == fromHint {
-		op.requireMovingReplicas()
-	}
 	op.expectResponses()
 	if !op.isReplicaOfAll() && w.origin != fromTracing {
 		c.stats.RemoteWrites.Add(1)
 	}
 	return op.splitUpdates()
-}
-
-// requireMovingReplicas makes a forwarded hint depend on the live replicas that are gaining or losing a partition. New
-// hints for them would be forwarded to all replicas in turn, so two slow ones would double the hints in each round. If
-// one fails, the original hint stays in its queue instead.
-func (op *replicatedWrite) requireMovingReplicas() {
-	moves := func(p copiedPartition) bool {
-		return op.w.Targets[p.number].second != nil && p.sets != firstSet|secondSet
-	}
-	for i := range op.copies {
-		x := &op.copies[i]
-		x.mustAck = x.alive && slices.ContainsFunc(x.parts, moves)
-	}
 }
 
 // isReplicaOfAll reports whether this node is a replica of all partitions.
@@ -332,7 +314,7 @@ func (op *replicatedWrite) hintDead() {
 }
 
 func (op *replicatedWrite) hintCopy(x *replicaCopy) {
-	if h := op.c.opts.Hints; h != nil && x.node.HostID != op.c.opts.Self && op.origin.isHinted() {
+	if h := op.c.opts.Hints; h != nil && op.origin.isHinted() {
 		began, hint := op.startTime(), op.hintFor(x)
 		if hint != nil && h.Store(x.node.HostID, op.state, hint, began) && op.trace != nil {
 			op.trace.Event("Stored a hint for " + x.node.Endpoint.Addr().String())
@@ -370,7 +352,7 @@ func (op *replicatedWrite) startTime() time.Time {
 // hintForAny stores a hint for a write at ANY, where a durable hint counts as an acknowledgement.
 func (op *replicatedWrite) hintForAny(x *replicaCopy, err error) {
 	h := op.c.opts.Hints
-	if h == nil || x.node.HostID == op.c.opts.Self {
+	if h == nil {
 		op.countAndComplete(x, err)
 		return
 	}
@@ -415,7 +397,7 @@ func (op *replicatedWrite) sendCopies(timeout time.Duration) {
 	op.mu.Unlock()
 	op.ownCopyWrite = ownCopyWrite{op: op, index: own, local: replica.LocalWrite{Owner: &op.ownCopyWrite,
 		Epoch: op.state.Epoch, Mutation: op.copies[own].payload, Began: op.late, Stamp: op.stamp,
-		Durable: op.durable, SkipDropped: true}}
+		Durable: op.durable, SkipDropped: true, Deadline: op.c.deadlines.began.Add(op.end)}}
 	op.c.opts.Replica.Write(&op.ownCopyWrite.local)
 }
 
@@ -449,23 +431,11 @@ func (x *replicaCopy) CallDone(call *wire.Call) {
 func (o *ownCopyWrite) WriteDone(*replica.LocalWrite) {
 	op, err := o.op, o.local.Err
 	op.c.opts.Panics.Note(err, "store")
-	if h := op.c.opts.Hints; h != nil && err != nil && op.needsOwnRepair(replica.ReasonOf(err)) {
-		h.Store(op.c.opts.Self, op.state, op.copies[o.index].payload, op.startTime()) // only records the missed write
-	}
 	op.settleCopy(&op.copies[o.index], err)
 	op.mu.Lock()
 	op.writingOwnCopy = false
 	op.mu.Unlock()
 	op.endIfSettled()
-}
-
-// needsOwnRepair reports whether this node should be repaired soon after its own copy has failed. That is so if it has
-// dropped the write under load, or if a hint or batch is deleted once the other replicas have it.
-func (op *replicatedWrite) needsOwnRepair(reason uint16) bool {
-	if reason == replica.ReasonUnknown {
-		return op.late != 0
-	}
-	return reason == replica.ReasonTimeout
 }
 
 // settleCopy records the outcome of a copy, unless it already has one, and stores a hint if it failed. If that decides
@@ -481,7 +451,7 @@ func (op *replicatedWrite) settleCopy(x *replicaCopy, err error) {
 	switch {
 	case known:
 		return
-	case err == nil, !mayApplyLater(err), x.mustAck:
+	case err == nil, !mayApplyLater(err):
 	case op.level == helenus.Any && replica.MustBeLaterBy(replica.ReasonOf(err)) == 0:
 		// At ANY a hint counts as an acknowledgement. The exception is a write that was rejected for its timestamp: its
 		// hint would lose to a conditional write, so the write must be resent with a later timestamp instead.
@@ -503,7 +473,7 @@ func (op *replicatedWrite) countCopy(x *replicaCopy, err error) *Write {
 	op.mu.Lock()
 	defer op.mu.Unlock()
 	op.unsettled--
-	x.counted, x.failed = true, err != nil
+	x.failed = err != nil
 	if x.failed {
 		x.reason, x.overloaded = replica.ReasonOf(err), wire.KindOf(err) == wire.Overloaded
 		op.c.noteStale(x.reason, x.node, op.state)
@@ -563,27 +533,6 @@ func (op *replicatedWrite) outcomeLocked() *Write {
 	if op.waitsForOwnCopy {
 		if x := op.ownCopy(); x != nil && !x.settled {
 			return nil
-		}
-	}
-	for i := range op.copies {
-		switch x := &op.copies[i]; {
-		case !x.mustAck:
-		case !x.counted:
-			return nil
-		case x.failed && x.reason != replica.ReasonSchema: // see mayApplyLater
-			w.Err, op.w = op.failureLocked(int(x.parts[0].number)), nil
-			return w
-		}
-	}
-	// The writes of writeToAllOrHint must reach every replica, and this node stores no hint for itself.
-	if op.late != 0 || op.origin == fromViewBuild {
-		switch x := op.ownCopy(); {
-		case x == nil:
-		case !x.counted:
-			return nil
-		case x.reason == replica.ReasonStale:
-			w.Err, op.w = errStale, nil
-			return w
 		}
 	}
 	w.Err = nil

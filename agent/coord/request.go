@@ -35,7 +35,7 @@ type Write struct {
 	origin  writeOrigin
 	laterBy time.Duration // how far replicas have asked for Stamp to be raised
 	began   time.Duration // start time, measured with deadlines.now
-	late    int64         // for a hint or replayed batch, when the write first started, in Unix ms; otherwise 0
+	late    int64         // for a replayed batch, when the write first started, in Unix ms; otherwise 0
 	logged  bool          // the batch is in the batchlog
 	sent    bool          // some replicas may have the write, or will get it
 	// settled, if not nil, is called when every replica has acknowledged, been hinted, or failed permanently. Its
@@ -53,7 +53,6 @@ const (
 	fromViewBuild                        // rows for a new view, or for one that differs from its table
 	fromTracing                          // a trace; see WriteTrace
 	fromPaxosRepair                      // data that a Paxos round has found on only some replicas
-	fromHint                             // a hint that is forwarded to the current replicas
 )
 
 // isHinted reports whether replicas that miss the write get it later. A hint for a repair would carry old data past the
@@ -62,7 +61,7 @@ func (o writeOrigin) isHinted() bool { return o != fromTracing && o != fromPaxos
 
 // isDerived reports whether the write follows from something that has already happened and cannot be undone. It is
 // then sent even if too few replicas are alive.
-func (o writeOrigin) isDerived() bool { return o != fromClient && o != fromHint }
+func (o writeOrigin) isDerived() bool { return o != fromClient }
 
 // isClientWrite reports whether the write comes straight from a statement, and is neither a replay nor a Paxos commit.
 func (w *Write) isClientWrite() bool {

@@ -54,6 +54,12 @@ func (a *Admin) pendingHints(context.Context, report.Empty) (report.HintList, er
 			}
 			one.Missed = append(one.Missed, missed)
 		}
+		for _, r := range f.Rejected {
+			if t := state.Schema.Table(r.Table); t != nil {
+				one.Rejected = append(one.Rejected,
+					report.RejectedHints{Table: t.QualifiedName(), Since: r.Since, Error: r.Reason})
+			}
+		}
 		out.Hints = append(out.Hints, one)
 	}
 	slices.SortFunc(out.Hints, func(a, b report.PendingHints) int {

@@ -22,7 +22,7 @@ func withHint(t *testing.T, f func(s *story, d *delivery)) {
 		h.Store(hostID(1), s.State(), s.mutation(1, "t", "u"), time.Now())
 		h.each(h.flush)
 		defer h.each(h.closeFile)
-		d := &delivery{h: h, q: h.findLocked(hostID(1)), window: windowMin, grant: 1 << 20}
+		d := &delivery{h: h, q: h.findLocked(hostID(1)), grant: 1 << 20}
 		defer d.close()
 		if err := d.open(); err != nil || d.reader == nil {
 			t.Fatalf("cannot read the hint: %v", err)
@@ -52,15 +52,13 @@ func TestDroppingNeededHintIsRefused(t *testing.T) {
 	})
 }
 
-// A batch loses its hints before it is sent, so that there seems to be nothing to send.
-func TestSkippingUnacknowledgedHintIsRefused(t *testing.T) {
+// A hint of a batch is not sent, so that there seems to be nothing to wait for.
+func TestUnacknowledgedHintIsKept(t *testing.T) {
 	withHint(t, func(s *story, d *delivery) {
-		b := d.next()
-		b.Hints, b.Began = nil, nil
-		err := d.send(s.t.Context(), b)
-		if count := d.h.opts.Refusals.Count(assert.DiscardHint); err == nil || count != 1 || d.q.bytes == 0 {
-			s.t.Errorf("error %v, %d refusals and %d bytes queued; want one refusal, and the hint", err, count,
-				d.q.bytes)
+		d.next()
+		d.attempts[0].route = routeKeep
+		if err := d.send(s.t.Context()); err != nil || d.q.bytes == 0 || d.q.keptBytes != d.q.bytes {
+			s.t.Errorf("error %v, and %d of %d bytes kept; want the hint", err, d.q.keptBytes, d.q.bytes)
 		}
 	})
 }

@@ -2,16 +2,19 @@ package hint
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
+	"maps"
+	"slices"
 	"syscall"
 	"time"
 
 	"helenus/agent/network/wire"
 	"helenus/agent/replica"
-	"helenus/internal/assert"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/pause"
@@ -19,46 +22,66 @@ import (
 )
 
 // delivery sends the hints in one queue to their node. The receiver controls the flow: each response grants the sender
-// a number of bytes for its next batch. The first batch is empty and only asks for a grant. The queue advances when a
-// batch has been acknowledged.
+// a number of bytes for its next batch. The first batch is empty and only asks for a grant.
 type delivery struct {
 	h      *Hints
 	q      *queue
-	s      *segment
 	reader *segmentReader
 	grant  int
-	window int  // the most hints in the next batch; see adjustWindow
-	need   int  // the size of the next hint, if it exceeds the grant
-	waits  bool // the next hint must wait until a repair has ended
-	// forwards is set if all hints are forwarded, instead of being sent to this queue's node.
-	forwards bool
-	// moved holds the hints of the current batch whose partitions have moved, or are moving, to other nodes. They are
-	// forwarded to the current replicas instead of being sent to this queue's node.
-	moved      []record
-	movedBytes int
+	need   int // the size of the next hint, if it exceeds the grant
+
+	// The current batch has the pending hints from at.from up to the offset of reader. Those that are not in attempts
+	// are dropped.
+	at       position
+	state    *meta.State // by which the batch was filtered and routed
+	attempts []attempt
+	bytes    int // of the mutations in attempts
+
 	// created is the start time of the write in the most recently read hint, in Unix milliseconds.
 	created int64
-	// unacknowledged counts the hints that have been read for delivery, less those that some node has acknowledged.
-	unacknowledged int
-	refused        error // set if the next hint must stay, although deliverablePart would drop it; see checkDropped
-	ended          chan struct{}
-	call           wire.Call
-	err            error
+	expired int   // updates that were dropped because they were too old
+	refused error // set if the last hint must stay, although deliverablePart would drop it; see checkDropped
+	ended   chan struct{}
+	call    wire.Call
+	err     error
 }
+
+// attempt is a hint of the current batch. It stays in its queue unless done is set, because it may be the only copy of
+// its write.
+type attempt struct {
+	record      // without the updates that are dropped
+	place  span // in the segment
+	route  route
+	done   bool // its target has applied it, or it is durable in other queues or batchlogs
+	// rejection is the error with which its target has rejected it.
+	rejection string
+}
+
+// route says what a delivery does with a hint.
+type route uint8
+
+const (
+	routeKeep      route = iota // nothing, for example until a repair has ended
+	routeTarget                 // it sends it to the node of its queue
+	routeReaddress              // it copies it to the queues of the current replicas
+	routeHandOver               // it gives it to other nodes, because this one is leaving
+)
 
 // errStopped ends a delivery without a failure, for example when it is paused.
 var errStopped = errors.New("stopped")
 
-// deliver sends a queue until it is empty, the delivery is stopped, or it fails.
+// deliver sends the hints of a queue until none is due, the delivery is stopped, or it fails.
 func (h *Hints) deliver(ctx context.Context, q *queue) error {
-	d := &delivery{h: h, q: q, window: windowMin, ended: make(chan struct{}, 1)}
-	give := d.send
-	if d.forwards = h.isGone(q.host); d.forwards {
-		give, d.grant = d.forwardBatch, h.opts.BatchBytes
+	d := &delivery{h: h, q: q, ended: make(chan struct{}, 1)}
+	h.mu.Lock()
+	if q.keptBytes == 0 { // a pass over kept hints takes many deliveries, and keeps its window
+		q.window = replica.Window{}
 	}
+	h.mu.Unlock()
+	defer d.logExpired()
 	defer d.close()
 	defer d.clearInFlight()
-	for {
+	for ctx.Err() == nil && h.mayDeliver(q.host) {
 		d.clearInFlight()
 		if err := d.open(); err != nil || d.reader == nil {
 			return err
@@ -66,27 +89,30 @@ func (h *Hints) deliver(ctx context.Context, q *queue) error {
 		// Mark the batch as in flight before filtering it. A concurrent Truncated then either waits for the batch, or
 		// is taken into account by the filter.
 		d.markInFlight()
-		b := d.next()
-		if b == nil {
+		if !d.next() {
 			continue // the rest of a corrupt segment was skipped
 		}
-		if err := give(ctx, b); err != nil {
+		if err := d.send(ctx); err != nil {
 			if errors.Is(err, errStopped) {
 				return nil
 			}
 			return err
 		}
-		if d.refused != nil {
-			return d.refused
-		}
-		if d.waits && len(b.Hints)+len(d.moved) == 0 {
-			return errRepair
+		// Free the slot for other queues after a retry that has achieved nothing. The next delivery continues there.
+		isDone := func(a attempt) bool { return a.done }
+		if d.at.retry && len(d.attempts) > 0 && !slices.ContainsFunc(d.attempts, isDone) {
+			return nil
 		}
 	}
+	return nil
 }
 
-// errRepair ends a delivery whose next hint is older than a running repair of its range.
-var errRepair = errors.New("delivery is deferred until a running repair finishes")
+func (d *delivery) logExpired() {
+	if d.expired > 0 {
+		d.h.opts.Log.Warn("dropped hints that were too old; the node needs repair", "node", d.q.host.String(),
+			"updates", d.expired)
+	}
+}
 
 // markInFlight records that a batch is being sent, so that Truncated can wait for it.
 func (d *delivery) markInFlight() {
@@ -112,47 +138,30 @@ func (d *delivery) close() {
 	}
 }
 
-// open positions d.reader at the next hint. It sets d.reader to nil if there are no more hints.
+// open positions d.reader at the next hint that is due. It sets d.reader to nil if there is none.
 func (d *delivery) open() error {
-	h, q := d.h, d.q
-	h.mu.Lock()
-	var s *segment
-	if len(q.segments) > 0 {
-		s = q.segments[0]
-	}
-	offset, size := q.offset, int64(0)
-	if s != nil {
-		size = s.size
-		// The segment was fully delivered while it was the last one and could still grow, so it was kept. Now that it
-		// has a successor, remove it.
-		if offset >= size && len(q.segments) > 1 {
-			q.advanceLocked(s, offset, d.created)
-			s = q.segments[0]
-			offset = q.offset
-			size = q.segments[0].size
+	h := d.h
+	for {
+		previous := d.at.s
+		h.mu.Lock()
+		d.at = d.q.nextLocked(h.opts.Now())
+		h.mu.Unlock()
+		if d.reader != nil && d.at.s == previous {
+			d.reader.seek(d.at.from)
+			d.reader.end = d.at.end
+			return nil
 		}
-	}
-	h.mu.Unlock()
-	if s == nil || offset >= size {
 		d.close()
-		return nil
+		if d.at.s == nil {
+			return nil
+		}
+		var err error
+		d.reader, err = h.openReader(d.q.host, d.at.s, d.at.from, d.at.end)
+		if err == nil || mayOpenLater(err) {
+			return err
+		}
+		d.skip(err)
 	}
-	if d.reader != nil && d.s == s && d.reader.offset == offset {
-		d.reader.end = size
-		return nil
-	}
-	d.close()
-	r, err := h.openReader(q.host, s, offset, size)
-	if mayOpenLater(err) {
-		return err
-	}
-	if err != nil {
-		d.s = s
-		d.skip(size, err)
-		return d.open()
-	}
-	d.s, d.reader = s, r
-	return nil
 }
 
 // mayOpenLater reports whether a segment that failed to open is probably intact.
@@ -161,75 +170,95 @@ func mayOpenLater(err error) bool {
 		errors.Is(err, fs.ErrPermission)
 }
 
-// skip abandons the rest of an unreadable segment, and marks the node as needing a repair.
-func (d *delivery) skip(end int64, err error) {
+// skip abandons the hints at d.at, which are unreadable, and marks the node as needing a repair.
+func (d *delivery) skip(err error) {
 	h := d.h
-	h.opts.Log.Error("cannot read hints; the node needs repair", "node", d.q.host.String(),
-		"file", segmentName(d.q.host, d.s.number), "error", err)
+	level := slog.LevelError
+	if errors.Is(err, errShort) { // expected after a crash
+		level = slog.LevelWarn
+	}
+	h.opts.Log.Log(context.Background(), level, "cannot read hints; the node needs repair", "node", d.q.host.String(),
+		"file", segmentName(d.q.host, d.at.s.number), "error", err)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.markLocked(d.q, schema.TableID{}, h.opts.Now())
-	d.q.advanceLocked(d.s, end, d.created)
+	d.q.settleLocked(d.at, d.at.end, nil, d.created, h.opts.Now())
 	h.dirty = true
 }
 
-// next reads as many hints as the grant and the window allow. It leaves out those that must not be delivered, so the
-// batch may be empty. It returns nil after skipping a corrupt segment.
-func (d *delivery) next() *batch {
+// next reads the next batch: as many hints as the grant and the window allow. It drops those that must not be
+// delivered, so the batch may be empty. It returns false after skipping a corrupt segment.
+func (d *delivery) next() bool {
 	h, r := d.h, d.reader
-	state, now := h.opts.States.State(), h.opts.Now()
-	b := &batch{Epoch: state.Epoch}
-	sum := 0
+	now := h.opts.Now()
+	d.state = h.opts.States.State()
+	d.attempts = nil
+	d.bytes = 0
 	d.need = 0
-	d.waits = false
-	d.moved = nil
-	d.movedBytes = 0
-	for len(b.Hints)+len(d.moved) < d.window && d.movedBytes < h.opts.BatchBytes {
+	granted := d.grant
+	var pending span
+	for len(d.attempts) < d.q.window.Size() && d.bytes < h.opts.BatchBytes && d.refused == nil {
+		if r.offset >= pending.to {
+			h.mu.Lock()
+			pending = d.at.s.pendingFrom(r.offset)
+			h.mu.Unlock()
+			r.seek(min(pending.from, r.end))
+		}
+		if r.offset == r.end {
+			break
+		}
 		rec, size, err := r.next()
-		if err != nil {
-			switch {
-			case len(b.Hints)+len(d.moved) > 0:
-				// Send the hints that have been read so far. The next call meets the error again.
-			case r.offset == r.end:
-			case errors.Is(err, errShort): // a crash has torn the last hint, or the file has lost its end
-				h.mu.Lock()
-				h.markLocked(d.q, schema.TableID{}, now)
-				h.mu.Unlock()
-				r.offset = r.end
-			default:
-				d.skip(r.end, err)
-				d.close()
-				return nil
+		if err != nil && r.offset > d.at.from {
+			break // Send the hints that have been read so far. The next call meets the error again.
+		}
+		if err != nil { // a crash has torn the last hint, or the file is corrupt
+			d.skip(err)
+			d.close()
+			return false
+		}
+		a := attempt{record: rec, place: span{r.offset, r.offset + int64(size), pending.addressedIn}}
+		needed := d.prepare(&a, now)
+		if a.route == routeTarget {
+			if len(a.mutation) > granted {
+				d.need = len(a.mutation)
+				break
 			}
-			return b
+			granted -= len(a.mutation)
 		}
-		var m []byte
-		if m, d.waits = d.deliverablePart(state, rec, now); d.waits {
-			return b
-		}
-		if d.refused = d.checkDropped(state, rec, m, now); d.refused != nil {
-			return b
-		}
-		if m == nil {
-			h.stats.Dropped.Add(1)
-		} else if !d.forwards && h.hasMoved(state, d.q.host, m) {
-			d.moved = append(d.moved, record{created: rec.created, mutation: bytes.Clone(m)})
-			d.movedBytes += len(m)
-		} else if sum+len(m) > d.grant {
-			d.need = len(m)
-			return b
+		if needed {
+			d.attempts = append(d.attempts, a)
+			d.bytes += len(a.mutation)
 		} else {
-			b.Hints = append(b.Hints, bytes.Clone(m))
-			b.Began = append(b.Began, rec.created)
-			sum += len(m)
-		}
-		if m != nil {
-			d.unacknowledged++
+			h.stats.Dropped.Add(1)
 		}
 		r.offset += int64(size)
 		d.created = rec.created
 	}
-	return b
+	return true
+}
+
+// prepare filters a hint that has just been read, and chooses its route. It returns false if the hint is obsolete.
+func (d *delivery) prepare(a *attempt, now time.Time) (needed bool) {
+	m, waits := d.deliverablePart(d.state, a.record, now)
+	if !waits {
+		d.refused = d.checkDropped(d.state, a.record, m, now)
+	}
+	if waits || d.refused != nil {
+		a.mutation = bytes.Clone(a.mutation)
+		return true
+	}
+	a.mutation = bytes.Clone(m)
+	switch {
+	case m == nil:
+		return false
+	case d.h.batches != nil && d.state.HandsOff(d.h.opts.Self):
+		a.route = routeHandOver
+	case needsReaddressing(d.state, d.q.host, m, a.place.addressedIn):
+		a.route = routeReaddress
+	default:
+		a.route = routeTarget
+	}
+	return true
 }
 
 // deliverablePart returns the part of a hint that should still be delivered, or nil if there is none. It drops these
@@ -237,11 +266,17 @@ func (d *delivery) next() *batch {
 //   - Updates of tables that were dropped or truncated.
 //   - Updates from before the last repair of their partition, which the node would reject.
 //   - Updates older than gc_grace_seconds, because tombstones that delete them may have been purged. The node is then
-//     marked as needing a repair.
+//     marked as needing a repair, as it is for a malformed hint.
 //
 // waits is true if the hint must be held back until a running repair has ended.
 func (d *delivery) deliverablePart(s *meta.State, rec record, now time.Time) (mutation []byte, waits bool) {
 	h := d.h
+	if row.CheckMutation(rec.mutation) != nil {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		h.markLocked(d.q, schema.TableID{}, now)
+		return nil, false
+	}
 	var kept [][]byte
 	count, rounds := 0, 0
 	m := row.ReadMutation(rec.mutation)
@@ -265,6 +300,7 @@ func (d *delivery) deliverablePart(s *meta.State, rec record, now time.Time) (mu
 			h.mu.Lock()
 			h.markLocked(d.q, id, now)
 			h.mu.Unlock()
+			d.expired++
 			continue
 		}
 		kept = append(kept, update)
@@ -300,58 +336,71 @@ func (d *delivery) isTruncated(id schema.TableID, created int64, now time.Time) 
 	return true
 }
 
-// send delivers a batch and waits for the next grant.
-func (d *delivery) send(ctx context.Context, b *batch) error {
-	h := d.h
-	if !h.reachable(d.q.host) || ctx.Err() != nil {
-		return errStopped
-	}
+// send passes on the hints of the current batch, and removes those from the queue that are done.
+func (d *delivery) send(ctx context.Context) error {
 	began := time.Now()
-	if err := d.forward(ctx, d.moved); err != nil {
-		return err
+	err := cmp.Or(d.handOver(ctx, d.routed(routeHandOver)), d.readdress(ctx, d.routed(routeReaddress)),
+		d.sendToTarget(d.routed(routeTarget)), d.refused)
+	d.q.window.Adjust(len(d.attempts), time.Since(began), batchTimeTarget, batchHintsMax)
+	if err != nil {
+		d.q.window = replica.Window{}
 	}
-	if len(b.Hints) == 0 && d.need == 0 {
-		d.adjustWindow(b, time.Since(began))
-		if err := d.advance(d.reader.offset); err != nil { // there is nothing to send to this node
-			return err
-		}
-		return d.throttle(ctx, d.movedBytes, 0)
-	}
-	b.Need, b.Want = uint32(d.need), uint32(max(d.need, h.opts.BatchBytes))
-	answer, err := d.ask(ctx, b)
+	d.settle()
 	if err != nil {
 		return err
 	}
-	d.adjustWindow(b, time.Since(began))
-	if err := d.advance(d.reader.offset); err != nil {
-		return err
-	}
-	h.stats.Delivered.Add(uint64(len(b.Hints)))
-	d.grant = int(min(answer.Bytes, b.Want))
 	least := time.Duration(0)
-	if d.grant == 0 || d.grant < d.need {
+	if d.grant < d.need {
 		least = grantPause
 	}
-	return d.throttle(ctx, b.size()+d.movedBytes, least)
+	return d.throttle(ctx, d.bytes, least)
 }
 
-const (
-	windowMin = 4
-	// batchTimeTarget is less than half the timeout of a batch. It exceeds the default write timeout, which a forwarded
-	// batch of any size takes while a replica is stalled.
-	batchTimeTarget = 3 * time.Second
-)
+// batchTimeTarget is less than the time for which the hints of a batch may wait at their receiver.
+const batchTimeTarget = 3 * time.Second
 
-// adjustWindow doubles the window after a full batch that was fast, and halves it after a slow one.
-//
-// A limit in bytes is not enough, because the hints for one partition of a table with views take one commit log sync
-// each. A batch of those could time out at every attempt.
-func (d *delivery) adjustWindow(b *batch, took time.Duration) {
-	if took > batchTimeTarget {
-		d.window = max(d.window/2, windowMin)
-	} else if len(b.Hints)+len(d.moved) == d.window {
-		d.window = min(2*d.window, batchHintsMax)
+// routed returns the hints of the current batch that have a route.
+func (d *delivery) routed(r route) (hints []*attempt) {
+	for i := range d.attempts {
+		if a := &d.attempts[i]; a.route == r {
+			hints = append(hints, a)
+		}
 	}
+	return hints
+}
+
+// sendToTarget sends hints to the node of the queue, and waits for their results and the next grant.
+func (d *delivery) sendToTarget(hints []*attempt) error {
+	if len(hints) == 0 && d.need == 0 {
+		return nil
+	}
+	b := &batch{Epoch: d.state.Epoch, Need: uint32(d.need), Want: uint32(max(d.need, d.h.opts.BatchBytes))}
+	for _, a := range hints {
+		b.Hints = append(b.Hints, a.mutation)
+		b.Began = append(b.Began, a.created)
+	}
+	response, err := d.ask(b)
+	d.grant = int(min(response.Bytes, b.Want))
+	// Below feature level 3 a batch has one result. The node has applied the hints that it could, but all are kept.
+	if wire.KindOf(err) == wire.Failed && replica.ReasonOf(err) != replica.ReasonStale && len(hints) > 0 {
+		for _, a := range hints {
+			a.rejection = err.Error()
+		}
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("hint: deliver to %s: %w", d.q.host, err)
+	}
+	slices.Sort(response.Rejected)
+	for i, a := range hints {
+		if _, found := slices.BinarySearch(response.Rejected, uint16(i)); found {
+			a.rejection = cmp.Or(response.Reason, "no reason given")
+		} else {
+			a.done = true
+			d.h.stats.Delivered.Add(1)
+		}
+	}
+	return nil
 }
 
 // throttle sleeps for the time that the rate limit requires for the given bytes. least is the minimum sleep time.
@@ -370,40 +419,45 @@ func (d *delivery) throttle(ctx context.Context, bytes int, least time.Duration)
 // grantPause is the wait after a node has granted too little.
 const grantPause = 500 * time.Millisecond
 
-// advance removes the hints before an offset from the queue. It refuses to if one of them has been neither dropped nor
-// acknowledged, because that may be the only copy of a write.
-func (d *delivery) advance(offset int64) error {
+// settle removes the hints of the current batch from the queue, except for the attempts that are not done.
+func (d *delivery) settle() {
 	h := d.h
-	if d.unacknowledged != 0 {
-		violation := fmt.Errorf("%d hints have not been acknowledged", d.unacknowledged)
-		return h.opts.Refusals.Check(assert.DiscardHint, violation, "node", d.q.host.String())
-	}
+	now := h.opts.Now()
+	var kept []span
+	newlyRejected := map[string]string{} // the errors, by table name
 	h.mu.Lock()
-	defer h.mu.Unlock()
-	d.q.advanceLocked(d.s, offset, d.created)
-	h.dirty = true
-	return nil
+	for _, a := range d.attempts {
+		if a.done {
+			continue
+		}
+		kept = append(kept, a.place)
+		if a.rejection != "" {
+			h.stats.Rejected.Add(1)
+		}
+		for id := range updates(a.mutation) {
+			t := d.state.Schema.Table(id)
+			if t != nil && !isPaxosTable(t) && d.q.keepLocked(id, a.created, a.rejection, now) {
+				newlyRejected[t.QualifiedName()] = a.rejection
+			}
+		}
+	}
+	if d.q.settleLocked(d.at, d.reader.offset, kept, d.created, now) {
+		h.dirty = true
+	}
+	h.mu.Unlock()
+	for _, table := range slices.Sorted(maps.Keys(newlyRejected)) {
+		h.opts.Log.Warn("a node rejects hints; they are kept and sent again", "node", d.q.host.String(),
+			"table", table, "error", newlyRejected[table])
+	}
 }
 
-func (d *delivery) ask(ctx context.Context, b *batch) (grant, error) {
+func (d *delivery) ask(b *batch) (answer grant, err error) {
 	h := d.h
-	s := h.opts.States.State()
-	n := s.Node(d.q.host)
-	if n == nil {
-		return grant{}, errStopped
-	}
-	var answer grant
+	n := d.state.Node(d.q.host) // it is a member, or its hints would be readdressed
 	d.call = wire.Call{Verb: VerbHints, Request: b, Timeout: h.opts.CallTimeout, Owner: &grantReceiver{d, &answer}}
 	h.wire.Call(wire.Target{ID: n.HostID, Addr: n.Broadcast}, &d.call)
 	<-d.ended // bounded by the call's timeout; wire also ends it on shutdown
-	if d.err != nil {
-		return grant{}, fmt.Errorf("hint: deliver to %s: %w", n.HostID, d.err)
-	}
-	d.unacknowledged -= len(b.Hints)
-	if ctx.Err() != nil {
-		return answer, errStopped
-	}
-	return answer, nil
+	return answer, d.err
 }
 
 // grantReceiver copies the response while it is valid.

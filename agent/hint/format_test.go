@@ -57,6 +57,8 @@ func TestGolden(t *testing.T) {
 				Began: []int64{1700000000000, 1700000000001}}).AppendTo(nil))
 		case "grant":
 			return hex.Dump((&grant{Bytes: 1 << 18}).AppendTo(nil))
+		case "rejections":
+			return hex.Dump((&grant{Bytes: 1 << 18, Rejected: []uint16{1, 300}, Reason: "no"}).AppendTo(nil))
 		}
 		return "unknown command"
 	})
@@ -122,6 +124,7 @@ func FuzzNotes(f *testing.F) {
 func FuzzMessages(f *testing.F) {
 	f.Add((&batch{Epoch: 300, Need: 7, Want: 8, Hints: [][]byte{smallMutation(f)}, Began: []int64{1}}).AppendTo(nil))
 	f.Add((&grant{Bytes: 5}).AppendTo(nil))
+	f.Add((&grant{Bytes: 5, Rejected: []uint16{1, 300}, Reason: "no"}).AppendTo(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var m, again batch
 		if m.Decode(b) == nil {

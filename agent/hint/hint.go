@@ -85,12 +85,11 @@ func (o *Options) fill() {
 
 // Hints stores and delivers a node's hints. Its methods are safe for concurrent use.
 type Hints struct {
-	forwarder Forwarder // if nil, hints for nodes that have left are dropped, and all others go to their node
-	batches   Batches   // may be nil
-	opts      Options
-	stats     Stats
-	wire      wire.Caller
-	wake      chan struct{} // makes Run flush the buffers now
+	batches Batches // may be nil
+	opts    Options
+	stats   Stats
+	wire    wire.Caller
+	wake    chan struct{} // makes Run flush the buffers now
 
 	lowering atomic.Bool // set while the goroutine that lowerRepairs starts is running
 	// batchesChecked is the epoch at which lowerRepairs last scanned the batchlog. It may be used only by the goroutine
@@ -104,6 +103,7 @@ type Hints struct {
 	truncated  map[schema.TableID]int64
 	buffered   int64
 	spaceBytes int64 // how much the hints may still grow under the default limit; see measureSpace
+	volumeFull bool  // there is no space for readdressed hints
 	dirty      bool  // the state in memory differs from the state file
 	delivering int
 	running    bool // hints may be in buffers, which a crash would lose; see mayLoseHintsLocked
@@ -119,6 +119,7 @@ type Hints struct {
 type Stats struct {
 	Stored, Refused    atomic.Uint64 // hints that were written to disk, and those that were not
 	Delivered, Dropped atomic.Uint64 // hints; dropped ones were too old, or their tables are gone
+	Rejected           atomic.Uint64 // attempts to deliver a hint that its target has rejected
 	Received           atomic.Uint64 // hints from other nodes
 }
 
@@ -174,15 +175,11 @@ func (h *Hints) store(to helenus.HostID, state *meta.State, mutation []byte, beg
 		return false // its tables have been dropped
 	}
 	s := h.opts.Settings()
-	alive := h.opts.Liveness.Alive(to)
+	alive := h.alive(to)
 	now := h.opts.Now()
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	q := h.queueLocked(to)
-	if to == h.opts.Self { // a node delivers no hints to itself
-		h.missedLocked(q, state, mutation, now)
-		return false
-	}
 	if !alive && q.downSince == 0 {
 		q.downSince, h.dirty = now.UnixMilli(), true
 	}
@@ -190,7 +187,7 @@ func (h *Hints) store(to helenus.HostID, state *meta.State, mutation []byte, beg
 	kept := true
 	switch {
 	case h.ended, !s.Enabled || slices.Contains(s.DisabledDCs, n.Datacenter), graces.most == 0,
-		q.windowExpired(now, s.Window),
+		q.windowExpired(mutation, now, s.Window),
 		size > h.spaceForLocked(q, &s), h.buffered+size > h.opts.BufferBytes:
 		h.stats.Refused.Add(1)
 		h.missedLocked(q, state, mutation, now)
@@ -209,12 +206,22 @@ func (h *Hints) store(to helenus.HostID, state *meta.State, mutation []byte, beg
 		q.waiting = append(q.waiting, done)
 	}
 	if done != nil || len(q.buffer) >= wakeBytes {
-		select {
-		case h.wake <- struct{}{}:
-		default:
-		}
+		h.flushSoon()
 	}
 	return kept
+}
+
+// flushSoon makes Run write the buffers without waiting for the next interval.
+func (h *Hints) flushSoon() {
+	select {
+	case h.wake <- struct{}{}:
+	default:
+	}
+}
+
+// alive reports whether hints can be sent to a node. A node holds hints for itself too.
+func (h *Hints) alive(host helenus.HostID) bool {
+	return host == h.opts.Self || h.opts.Liveness.Alive(host)
 }
 
 // spaceForLocked returns how many more bytes of hints a queue may take.
@@ -264,12 +271,17 @@ func (h *Hints) appendLocked(q *queue, r record, now time.Time) {
 	if q.bytes == 0 {
 		h.dirty = true // see mayLoseHintsLocked
 	}
+	if q.bytes == q.keptBytes {
+		q.waitingSince = now.UnixMilli()
+		q.earliestUntried = r.created
+	}
+	q.earliestUntried = min(q.earliestUntried, r.created)
 	q.bytes += size
 	q.added += size
 	h.spaceBytes -= size
 	h.buffered += size
 	if q.oldest == 0 {
-		q.oldest, q.waitingSince = r.created, now.UnixMilli()
+		q.oldest = r.created
 	}
 	q.newest = max(q.newest, r.created)
 	if q.earliest == 0 || r.created < q.earliest {
@@ -450,6 +462,15 @@ type HostStats struct {
 	// Missed lists the tables that need a repair because the node missed a write for which there is no hint. The zero
 	// id stands for all tables.
 	Missed []MissedTable
+	// Rejected lists the tables for which the node rejects hints. Those hints are kept and sent again.
+	Rejected []RejectedTable
+}
+
+// RejectedTable is a table for which a node rejects hints.
+type RejectedTable struct {
+	Table  schema.TableID
+	Since  time.Time
+	Reason string // the node's latest error
 }
 
 // MissedTable is a table that needs a repair on a node, with the time of the first missed write.
@@ -481,6 +502,12 @@ func (h *Hints) Hosts() []HostStats {
 			f.Missed = append(f.Missed, MissedTable{id, milli(since), milli(q.lastMissedOf(id))})
 		}
 		slices.SortFunc(f.Missed, func(a, b MissedTable) int { return slices.Compare(a.Table[:], b.Table[:]) })
+		for id, t := range q.keptTables {
+			if t.rejectedSince != 0 {
+				f.Rejected = append(f.Rejected, RejectedTable{id, milli(t.rejectedSince), t.reason})
+			}
+		}
+		slices.SortFunc(f.Rejected, func(a, b RejectedTable) int { return slices.Compare(a.Table[:], b.Table[:]) })
 		out = append(out, f)
 	}
 	return out
@@ -493,20 +520,16 @@ func milli(ms int64) time.Time {
 	return time.UnixMilli(ms)
 }
 
-// Forwarder writes a hinted mutation to its current replicas, which may differ from the hint's target.
-type Forwarder interface {
-	// Forward calls done once, when each replica has its part or a durable hint. began is in milliseconds since 1970.
-	Forward(mutation []byte, began int64, done func(error))
-}
-
 // Batches is this node's batchlog.
 type Batches interface {
 	// LowerRepairs returns the metadata changes that keep running repairs from invalidating the stored batches. Each
 	// moves a repair's time back to before the oldest batch; see Hints.lowerRepairs.
 	LowerRepairs(ctx context.Context, repairs []meta.Repair) ([]meta.LowerRepair, error)
+	// HandOver stores a hint of this node, which is leaving, in the batchlog of nodes that stay, and calls done once.
+	// began is in milliseconds since 1970.
+	HandOver(mutation []byte, began int64, done func(error))
 }
 
-// Connect adds the parts of the coordinator, which stores hints and is therefore created later. Call it before Run.
-func (h *Hints) Connect(forwarder Forwarder, batches Batches) {
-	h.forwarder, h.batches = forwarder, batches
-}
+// Connect adds the batchlog. It belongs to the coordinator, which stores hints and is therefore created later. Call it
+// before Run.
+func (h *Hints) Connect(batches Batches) { h.batches = batches }

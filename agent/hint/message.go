@@ -62,17 +62,42 @@ func (m *batch) size() (n int) {
 	return n
 }
 
-// grant is the response to a batch. It confirms that the batch is durable. Bytes is how many bytes of hints the sender
-// may put in its next batch.
-type grant struct{ Bytes uint32 }
+// grant is the response to a batch. It confirms that the hints of the batch are durable, except the rejected ones.
+type grant struct {
+	Bytes    uint32   // how many bytes of hints the sender may put in its next batch
+	Rejected []uint16 // indexes in batch.Hints; may be set from meta.Level3 on
+	Reason   string   // why the first of them was rejected
+}
+
+// reasonBytesMax limits how much text from another node gets into this node's log.
+const reasonBytesMax = 1 << 10
 
 // AppendTo implements wire.Message.
-func (g *grant) AppendTo(dst []byte) []byte { return binary.BigEndian.AppendUint32(dst, g.Bytes) }
+func (g *grant) AppendTo(dst []byte) []byte {
+	dst = binary.BigEndian.AppendUint32(dst, g.Bytes)
+	if len(g.Rejected) == 0 {
+		return dst
+	}
+	dst = types.AppendUnsignedVInt(dst, uint64(len(g.Rejected)))
+	for _, index := range g.Rejected {
+		dst = binary.BigEndian.AppendUint16(dst, index)
+	}
+	return append(dst, g.Reason[:min(len(g.Reason), reasonBytesMax)]...)
+}
 
 // Decode implements wire.Message.
 func (g *grant) Decode(b []byte) error {
 	r := field.Read(b)
-	g.Bytes = r.Uint32()
+	*g = grant{Bytes: r.Uint32()}
+	if r.OK() && r.Len() > 0 {
+		for n := r.UvintUpTo(batchHintsMax); n > 0 && r.OK(); n-- {
+			g.Rejected = append(g.Rejected, r.Uint16())
+		}
+		if len(g.Rejected) == 0 || r.Len() > reasonBytesMax {
+			r.Failf("no rejected hints, or too long a reason")
+		}
+		g.Reason = string(r.Rest())
+	}
 	return r.Done("hint: decode grant")
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/replica"
 	"helenus/internal/cql/schema"
 	"helenus/internal/vfs"
 )
@@ -20,16 +21,24 @@ type queue struct {
 	oldest    int64 // when the write of the first undelivered hint began; 0 if there is none
 	// earliest is the lowest write time among all hints that were added since the queue was last empty. The field
 	// oldest, in contrast, is the write time of the hint at the head of the queue. The two can differ, because replayed
-	// and forwarded writes are queued long after they began.
+	// and readdressed writes are queued long after they began.
 	earliest     int64
-	waitingSince int64 // when the first undelivered hint was stored, or slightly earlier
+	waitingSince int64 // when the first hint that has not been tried was stored, or slightly earlier
 	newest       int64 // time of the newest hint; a restart finds it in the last segment
 	bytes        int64 // undelivered bytes
 	added        int64 // bytes that this process has added, less those that it could not write
 
+	// A hint is kept if it has been tried without success; see pending.go.
+	keptBytes   int64 // a part of bytes
+	keptTables  map[schema.TableID]*keptTable
+	retryKeptAt time.Time // when the next pass over the kept hints may begin
+	// earliestUntried is the lowest write time among the hints that were added since all others had been tried.
+	earliestUntried int64
+
 	segments  []*segment
 	offset    int64 // offset of the first undelivered hint in the first segment
 	buffer    []byte
+	copies    []span // the readdressed hints in buffer
 	unwritten uint64 // hints in buffer
 	spare     []byte
 	waiting   []func(bool) // called when the buffer is durable
@@ -40,6 +49,7 @@ type queue struct {
 	delivering bool
 	sending    chan struct{} // closed when the batch in flight has ended; nil if there is none
 	retryAt    time.Time
+	window     replica.Window
 	missed     map[schema.TableID]int64
 	lastMissed int64 // time of the latest missed write to any table
 	lastLost   int64 // the same, but only of writes whose tables are unknown
@@ -49,20 +59,22 @@ type queue struct {
 	active *segment // the segment that file writes to
 }
 
-// segment is one file of a queue. size counts only synced bytes.
-type segment struct {
-	number uint64
-	size   int64
-}
-
-// windowExpired reports whether more than the hint window has passed since the node went down, or since the oldest
-// undelivered hint was stored.
-func (q *queue) windowExpired(now time.Time, window time.Duration) bool {
+// windowExpired reports whether a node gets no hint for a mutation, because more than the hint window has passed: since
+// it went down, since the oldest hint that has not been tried was stored, or since it began to reject the hints of one
+// of the tables.
+func (q *queue) windowExpired(mutation []byte, now time.Time, window time.Duration) bool {
 	if window <= 0 {
 		return false
 	}
 	from := now.Add(-window).UnixMilli()
-	return (q.downSince != 0 && q.downSince < from) || (q.oldest != 0 && q.waitingSince < from)
+	if len(q.keptTables) > 0 {
+		for id := range updates(mutation) {
+			if t := q.keptTables[id]; t != nil && t.rejectedSince != 0 && t.rejectedSince < from {
+				return true
+			}
+		}
+	}
+	return (q.downSince != 0 && q.downSince < from) || (q.bytes > q.keptBytes && q.waitingSince < from)
 }
 
 // lastMissedOf returns the time after which a repair clears the entry of q.missed with the given id.
@@ -83,6 +95,9 @@ func (q *queue) skipLocked() {
 	q.bytes = 0
 	q.oldest = 0
 	q.earliest = 0
+	q.keptBytes = 0
+	q.keptTables = nil
+	q.copies = nil
 	q.unwritten = 0
 	q.skips++
 }
@@ -92,24 +107,6 @@ func (q *queue) skipLocked() {
 func (q *queue) shrinkLocked(bytes int64) {
 	if q.bytes -= bytes; q.bytes == 0 {
 		q.oldest, q.earliest = 0, 0
-	}
-}
-
-// advanceLocked records that a segment has been delivered up to an offset; created is the time of the last delivered
-// hint. A fully delivered segment is removed, unless it is the last one and may still grow.
-func (q *queue) advanceLocked(s *segment, offset, created int64) {
-	if len(q.segments) == 0 || q.segments[0] != s || offset < q.offset {
-		return // the segment has been discarded meanwhile
-	}
-	if created != 0 {
-		// Use the time of the last delivered hint as an estimate for the next one, which has not been read yet.
-		q.oldest, q.waitingSince = created, max(q.waitingSince, created)
-	}
-	q.shrinkLocked(offset - q.offset)
-	q.offset = offset
-	if offset >= s.size && len(q.segments) > 1 {
-		q.garbage = append(q.garbage, segmentName(q.host, s.number))
-		q.segments, q.offset = q.segments[1:], segmentHeader
 	}
 }
 
@@ -185,6 +182,7 @@ func (h *Hints) restoreQueue(q *queue) error {
 		q.skipLocked()
 		return nil
 	}
+	q.resetPendingLocked()
 	q.oldest = h.opts.Now().UnixMilli() // if the first hint is unreadable
 	for created, err := range h.times(q.host, q.segments[0], q.offset) {
 		if err != nil {
@@ -257,11 +255,13 @@ func (h *Hints) openReader(host helenus.HostID, s *segment, offset, end int64) (
 func (h *Hints) flush(q *queue) {
 	h.mu.Lock()
 	buffer := q.buffer
+	copies := q.copies
 	waiting := q.waiting
 	skips := q.skips
 	count := q.unwritten
 	q.buffer = q.spare[:0]
 	q.spare = nil
+	q.copies = nil
 	q.waiting = nil
 	q.unwritten = 0
 	discarded := !slices.Contains(q.segments, q.active)
@@ -281,7 +281,7 @@ func (h *Hints) flush(q *queue) {
 	}
 	// A node that is handing off its hints may already have reported that it has none. It still passes this buffer on,
 	// but no write may be acknowledged on the strength of it.
-	kept := h.flushed(q, buffer, skips, err) && !h.handsOff()
+	kept := h.flushed(q, buffer, copies, skips, err) && !h.handsOff()
 	h.notesMu.Unlock()
 	for _, done := range waiting {
 		done(kept)
@@ -290,7 +290,7 @@ func (h *Hints) flush(q *queue) {
 
 // flushed is called after a buffer has been written to disk, and adds it to the queue's segments. It does not add the
 // buffer if the write failed, or if the queue was discarded in the meantime.
-func (h *Hints) flushed(q *queue, buffer []byte, skips int, err error) (kept bool) {
+func (h *Hints) flushed(q *queue, buffer []byte, copies []span, skips int, err error) (kept bool) {
 	state := h.opts.States.State()
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -319,7 +319,8 @@ func (h *Hints) flushed(q *queue, buffer []byte, skips int, err error) (kept boo
 	if len(q.segments) == 0 || q.segments[len(q.segments)-1] != q.active {
 		q.segments = append(q.segments, q.active)
 	}
-	q.active.size += int64(len(buffer))
+	q.active.grow(int64(len(buffer)), copies)
+	q.pruneLocked()
 	return true
 }
 
@@ -363,7 +364,7 @@ func (h *Hints) createSegment(q *queue) error {
 	}
 	h.mu.Lock()
 	q.number++
-	s := &segment{number: q.number, size: segmentHeader}
+	s := &segment{number: q.number, size: segmentHeader, tried: segmentHeader}
 	h.mu.Unlock()
 	f, err := h.opts.FS.Create(h.opts.Dir + "/" + segmentName(q.host, s.number))
 	if err != nil {
@@ -393,7 +394,7 @@ func (h *Hints) closeFile(q *queue) {
 // collect removes the fully delivered segment files.
 func (h *Hints) collect(q *queue) {
 	h.mu.Lock()
-	if n := len(q.segments); n == 1 && len(q.buffer) == 0 && !q.delivering && q.offset >= q.segments[0].size {
+	if n := len(q.segments); n == 1 && len(q.buffer) == 0 && !q.delivering && len(q.segments[0].pending) == 0 {
 		q.garbage = append(q.garbage, segmentName(q.host, q.segments[0].number))
 		q.segments = nil
 		q.offset = segmentHeader

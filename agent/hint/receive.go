@@ -1,7 +1,6 @@
 package hint
 
 import (
-	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -9,7 +8,7 @@ import (
 	"helenus"
 	"helenus/agent/network/wire"
 	"helenus/agent/replica"
-	"helenus/internal/checked"
+	"helenus/internal/meta"
 )
 
 // credits is the receiver's side of flow control, and limits the total size of incoming hints. A sender must ask for a
@@ -90,7 +89,7 @@ func (h *Hints) receive(q *wire.Request) {
 	case size > credit:
 		q.Fail(helenus.Errorf(helenus.CodeOverloaded, "%d bytes of hints for a grant of %d", size, credit))
 	case len(m.Hints) == 0:
-		h.replyGrant(q, m, 0)
+		h.replyGrant(q, &grant{}, 0)
 	default:
 		h.apply(q, m, size)
 	}
@@ -103,46 +102,50 @@ type receivedBatch struct {
 	size   int
 	left   atomic.Int64
 	writes []replica.LocalWrite
-
-	mu  checked.Mutex // guards err
-	err error
 }
 
 func (h *Hints) apply(q *wire.Request, m *batch, size int) {
 	a := &receivedBatch{h: h, q: q, size: size, writes: make([]replica.LocalWrite, len(m.Hints))}
 	a.left.Store(int64(len(m.Hints)))
 	h.stats.Received.Add(uint64(len(m.Hints)))
+	// Hints that still wait for a hot partition fail early enough for the results of the others to reach the sender.
+	deadline := time.Now().Add(time.Until(q.Deadline()) / 2)
 	for i := range a.writes {
 		a.writes[i].Epoch = m.Epoch
 		a.writes[i].Mutation = m.Hints[i]
 		a.writes[i].Owner = a
-		a.writes[i].Began, a.writes[i].Deadline = m.Began[i], q.Deadline()
+		a.writes[i].Began, a.writes[i].Deadline = m.Began[i], deadline
 		h.opts.Replica.ApplyHint(&a.writes[i])
 	}
 }
 
-// WriteDone implements replica.WriteOwner.
-func (a *receivedBatch) WriteDone(w *replica.LocalWrite) {
-	var coded *helenus.Error
-	// CodeInvalid means that a table was dropped. The updates for the other tables have been applied, and the rest of
-	// the hint is obsolete, which is not a failure.
-	if err := w.Err; err != nil && !(errors.As(err, &coded) && coded.Code == helenus.CodeInvalid) {
-		a.mu.Lock()
-		a.err = err
-		a.mu.Unlock()
-	}
+// WriteDone implements replica.WriteOwner. It responds when the last hint has ended.
+//
+// Any error makes the sender keep the hint. If a table of the hint was dropped, the sender removes that table's update
+// once it has the metadata, and sends the rest again.
+func (a *receivedBatch) WriteDone(*replica.LocalWrite) {
 	if a.left.Add(-1) > 0 {
 		return
 	}
-	a.mu.Lock()
-	err := a.err
-	a.mu.Unlock()
-	if err != nil {
-		a.h.release(a.size)
-		a.q.Fail(fmt.Errorf("apply hints: %w", err))
-		return
+	// An older sender cannot decode results. It keeps all hints of a batch that fails.
+	hasResults := a.h.opts.States.State().Level >= meta.Level3
+	var response grant
+	for i := range a.writes {
+		err := a.writes[i].Err
+		if err == nil {
+			continue
+		}
+		if !hasResults || replica.ReasonOf(err) == replica.ReasonStale {
+			a.h.release(a.size)
+			a.q.Fail(fmt.Errorf("apply hints: %w", err))
+			return
+		}
+		if len(response.Rejected) == 0 {
+			response.Reason = err.Error()
+		}
+		response.Rejected = append(response.Rejected, uint16(i))
 	}
-	a.h.replyGrant(a.q, a.q.Message.(*batch), a.size)
+	a.h.replyGrant(a.q, &response, a.size)
 }
 
 func (h *Hints) release(bytes int) {
@@ -153,11 +156,13 @@ func (h *Hints) release(bytes int) {
 
 // replyGrant is called when a batch has been applied. It releases the bytes that were reserved for the batch, and
 // responds with the next grant. The argument done is the size of the batch.
-func (h *Hints) replyGrant(q *wire.Request, m *batch, done int) {
+func (h *Hints) replyGrant(q *wire.Request, response *grant, done int) {
+	m := q.Message.(*batch)
 	r := &h.receiving
 	r.mu.Lock()
 	r.credits.used -= done
 	bytes := r.credits.give(q.From, int(m.Need), int(min(m.Want, mutationBytesMax)), h.opts.Now())
 	r.mu.Unlock()
-	q.Reply(&grant{uint32(bytes)})
+	response.Bytes = uint32(bytes)
+	q.Reply(response)
 }

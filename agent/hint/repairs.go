@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"helenus"
+	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/ring"
 	"helenus/internal/token"
@@ -54,34 +55,35 @@ func (h *Hints) commitAll(ctx context.Context, changes []meta.LowerRepair) (all 
 }
 
 // lowered returns a change for each running repair whose watermark is later than a stored hint for one of the repair's
-// replicas. Hints for a live host affect every repair, because they are about to be delivered and may be forwarded to
-// any replica.
+// replicas. Hints for a live host affect every repair, because they are about to be delivered and may be readdressed
+// to any replica.
 func (h *Hints) lowered(s *meta.State) (out []meta.LowerRepair) {
-	if len(s.Repairs) == 0 {
-		return nil
-	}
-	oldest := map[helenus.HostID]int64{}
-	h.mu.Lock()
-	for _, q := range h.queues {
-		if q.oldest != 0 {
-			at := q.oldest
-			if q.earliest != 0 {
-				at = min(at, q.earliest)
-			}
-			oldest[q.host] = max(1, at/1000-oldestMargin)
-		}
-	}
-	h.mu.Unlock()
 	for i := range s.Repairs {
 		r := &s.Repairs[i]
 		before := r.Before
-		for host, at := range oldest {
-			if at < before && (h.opts.Liveness.Alive(host) || isReplica(s, r, host)) {
+		for host, earliest := range h.earliestHints(r.Tables) {
+			at := max(1, earliest/1000-oldestMargin)
+			if at < before && (h.alive(host) || isReplica(s, r, host)) {
 				before = at
 			}
 		}
 		if r.AllReplicas && before < r.Before {
 			out = append(out, meta.LowerRepair{ID: r.ID, Before: before})
+		}
+	}
+	return out
+}
+
+// earliestHints returns a time for each node that no hint of some tables precedes. A hint that stays rejected therefore
+// holds back only the tombstones of its own table. All queues are read at once, because readdressing moves hints
+// between them.
+func (h *Hints) earliestHints(tables []schema.TableID) map[helenus.HostID]int64 {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	out := map[helenus.HostID]int64{}
+	for _, q := range h.queues {
+		if at := q.earliestLocked(tables); at != 0 {
+			out[q.host] = at
 		}
 	}
 	return out
@@ -93,7 +95,7 @@ func (h *Hints) lowered(s *meta.State) (out []meta.LowerRepair) {
 const oldestMargin = 60
 
 // isReplica reports whether a host is a replica in a repair. A former member counts as one, because its hints are
-// forwarded.
+// readdressed.
 func isReplica(s *meta.State, r *meta.Repair, host helenus.HostID) bool {
 	if s.Node(host) == nil {
 		return true

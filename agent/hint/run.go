@@ -2,7 +2,6 @@ package hint
 
 import (
 	"context"
-	"errors"
 	"math"
 	"sync"
 	"time"
@@ -73,6 +72,7 @@ func (h *Hints) measureSpace() {
 	}
 	free := int64(min(usage.Free, math.MaxInt64)) - h.buffered
 	h.spaceBytes = min(int64(usage.Total/volumeDivisor)-stored, (free-stored)/2)
+	h.volumeFull = free < int64(usage.Total/volumeDivisor/2)
 }
 
 // Close writes the hint state file once more. If a hint was refused after Run ended, its node was marked as needing a
@@ -99,6 +99,9 @@ func (h *Hints) clampTimes() {
 	for _, q := range h.queues {
 		if q.retryAt.After(now.Add(retryAfter)) {
 			q.retryAt = time.Time{}
+		}
+		if q.retryKeptAt.After(now.Add(retryAfter)) {
+			q.retryKeptAt = time.Time{}
 		}
 		if q.downSince > millis {
 			q.downSince, h.dirty = millis, true
@@ -147,9 +150,7 @@ func (h *Hints) updateQueues() {
 	var gone []*queue
 	kept := h.queues[:0:0]
 	for _, q := range h.queues {
-		if state.Node(q.host) == nil && (h.forwarder == nil || (q.bytes == 0 && !q.delivering)) {
-			h.buffered -= int64(len(q.buffer))
-			q.buffer = nil
+		if state.Node(q.host) == nil && q.bytes == 0 && !q.delivering {
 			q.skipLocked()
 			gone = append(gone, q)
 			h.dirty = true
@@ -167,18 +168,14 @@ func (h *Hints) updateQueues() {
 
 // deliverAll starts deliveries to live nodes, at most DeliveriesMax at a time.
 func (h *Hints) deliverAll(ctx context.Context, wg *sync.WaitGroup) {
-	if h.opts.Settings().Paused {
-		return
-	}
 	now := h.opts.Now()
 	h.each(func(q *queue) {
-		if !h.isGone(q.host) && !h.opts.Liveness.Alive(q.host) {
+		if !h.mayDeliver(q.host) {
 			return
 		}
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		written := q.bytes > int64(len(q.buffer))
-		if !written || q.delivering || h.delivering >= h.opts.DeliveriesMax || now.Before(q.retryAt) {
+		if q.delivering || h.delivering >= h.opts.DeliveriesMax || now.Before(q.retryAt) || q.nextLocked(now).s == nil {
 			return
 		}
 		q.delivering = true
@@ -191,16 +188,13 @@ func (h *Hints) deliverAll(ctx context.Context, wg *sync.WaitGroup) {
 			h.delivering--
 			if err != nil {
 				q.retryAt = h.opts.Now().Add(retryAfter)
-				if errors.Is(err, errRepair) {
-					return // routine, so not logged
-				}
 				h.opts.Log.Info("hint delivery stopped", "node", q.host.String(), "error", err)
 			}
 		})
 	})
 }
 
-// retryAfter is the wait after a failed delivery.
+// retryAfter is the wait after a failed delivery, and between two passes over the hints that were kept.
 const retryAfter = 5 * time.Second
 
 // share divides a node's limit on incoming hints evenly among the nodes that could be sending to it, and returns this
@@ -215,7 +209,12 @@ func (h *Hints) share(bytesPerSec int64) int64 {
 	return bytesPerSec / int64(max(1, others))
 }
 
-// reachable reports whether a delivery may continue.
-func (h *Hints) reachable(host helenus.HostID) bool {
-	return !h.opts.Settings().Paused && h.opts.Liveness.Alive(host) && h.opts.States.State().Node(host) != nil
+// mayDeliver reports whether a delivery of a host's hints may start or continue. The hints for a node that has left
+// need no response from it, and neither do those that this node hands over.
+func (h *Hints) mayDeliver(host helenus.HostID) bool {
+	s := h.opts.States.State()
+	if h.opts.Settings().Paused || !s.Founded() {
+		return false
+	}
+	return s.Node(host) == nil || h.handsOff() || h.alive(host)
 }

@@ -137,6 +137,14 @@ type segmentReader struct {
 
 const readAhead = 64 << 10
 
+// seek moves to the record at an offset.
+func (s *segmentReader) seek(offset int64) {
+	if offset < s.from {
+		s.buf = s.buf[:0]
+	}
+	s.offset = offset
+}
+
 // next returns the record at offset and its size, without advancing. The record is valid until the next call. At the
 // end it returns errShort.
 func (s *segmentReader) next() (record, int, error) {

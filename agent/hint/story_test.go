@@ -39,8 +39,8 @@ import (
 // TestScenarios runs the scenarios of hints: node 0 keeps them, the others get
 // them. Each file is a cluster of its own.
 //
-//	cluster nodes=3 [grace=864000] [heirs]    table t, and table u without gc_grace_seconds=grace
-//	inherited                         what of nodes that left went to others, and how old it was
+//	cluster nodes=3 [grace=864000] [level=2]  table t, and table u without gc_grace_seconds=grace
+//	inherited                         the hints that node 0 has handed over, and how old they were
 //	set enabled=false | window=1h | max=1000 | rate=1000 | paused=true | without=dc1
 //	dead 1 | alive 1                  what node 0 believes
 //	store for=1 [from=1 to=10]        rows from..to of table t; tables=(t,u) in one mutation
@@ -51,7 +51,8 @@ import (
 //	fill                              the disk of node 0
 //	volume 20000 [taken=1000]         the size of that disk, and of another file on it
 //	tear                              the first segment loses its last byte
-//	drop u | truncate t | leave 1 | refuse 1 | forget 1 | damage
+//	refuse 1 [table=u]                node 1 begins or ceases to reject hints, or those of one table
+//	drop u | truncate t | leave 1 | forget 1 | damage
 func TestScenarios(t *testing.T) {
 	datadriven.Walk(t, "testdata/stories", func(t *testing.T, path string) {
 		synctest.Test(t, func(t *testing.T) {
@@ -79,12 +80,16 @@ type story struct {
 	settings Settings
 	dead     map[helenus.HostID]bool
 
-	heirs     bool // take hints of nodes that have left
 	inherited []string
 }
 
-// Forward is Options.Forward; it fails while node 2 is dead.
-func (s *story) Forward(mutation []byte, began int64, done func(error)) {
+// LowerRepairs implements Batches.
+func (s *story) LowerRepairs(context.Context, []meta.Repair) ([]meta.LowerRepair, error) {
+	return nil, nil
+}
+
+// HandOver implements Batches. It fails while node 2 is dead.
+func (s *story) HandOver(mutation []byte, began int64, done func(error)) {
 	if !s.Alive(hostID(2)) {
 		done(fmt.Errorf("nobody is there"))
 		return
@@ -108,13 +113,14 @@ type member struct {
 	mu       sync.Mutex // guards what follows
 	received []string
 	refuses  bool
+	refused  string // the table whose hints it rejects; empty: all
 }
 
 // ApplyHint implements Replica.
 func (m *member) ApplyHint(w *replica.LocalWrite) {
 	m.mu.Lock()
 	w.Err = nil
-	if m.refuses {
+	if m.refuses && strings.Contains(m.s.describe(w.Mutation), m.refused) {
 		w.Err = fmt.Errorf("the disk is full")
 	} else {
 		m.received = append(m.received, m.s.describe(w.Mutation))
@@ -208,9 +214,7 @@ func (m *member) start() {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	if s.heirs {
-		m.hints.Connect(s, nil)
-	}
+	m.hints.Connect(s)
 	w, err := wire.New(wire.Options{Self: m.target, Identity: func() wire.Identity {
 		return wire.Identity{Cluster: wire.ClusterID{1}, Feature: 1}
 	},
@@ -282,8 +286,8 @@ func (s *story) step(t *testing.T, d *datadriven.TestData) string {
 	case "cluster":
 		grace := ""
 		d.MaybeScanArgs(t, "grace", &grace)
-		_, s.heirs = d.Arg("heirs")
 		s.cluster(number(d, "nodes", 2), grace)
+		s.setLevel(number(d, "level", int(meta.CurrentLevel)))
 	case "set":
 		return s.set(d)
 	case "dead", "alive":
@@ -343,6 +347,8 @@ func (s *story) step(t *testing.T, d *datadriven.TestData) string {
 	case "refuse":
 		s.all[node].mu.Lock()
 		s.all[node].refuses = !s.all[node].refuses
+		s.all[node].refused = ""
+		d.MaybeScanArgs(t, "table", &s.all[node].refused)
 		s.all[node].mu.Unlock()
 	case "forget":
 		s.all[0].hints.Forget(hostID(node))
@@ -440,6 +446,10 @@ func (s *story) facts() string {
 			fmt.Fprintf(&out, ", misses %s for %v", map[byte]string{0: "all", 1: "t", 2: "u"}[m.Table[15]],
 				time.Since(m.Since).Round(time.Second))
 		}
+		for _, r := range f.Rejected {
+			fmt.Fprintf(&out, ", rejects %s for %v", map[byte]string{1: "t", 2: "u"}[r.Table[15]],
+				time.Since(r.Since).Round(time.Second))
+		}
 		out.WriteByte('\n')
 	}
 	names, err := s.all[0].fs.List("/hints")
@@ -448,6 +458,14 @@ func (s *story) facts() string {
 	}
 	fmt.Fprintf(&out, "%d files\n", len(names))
 	return out.String()
+}
+
+func (s *story) setLevel(level int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	next := *s.state
+	next.Level = meta.Level(level)
+	s.state = &next
 }
 
 func (s *story) leave(node int) {
@@ -810,6 +828,7 @@ func TestRepairClearsLossDespiteDroppedWrites(t *testing.T) {
 		m.hints.NoteLoss()
 		repaired := s.now().Add(time.Second)
 		time.Sleep(time.Minute)
+		s.set(&datadriven.TestData{CmdArgs: []datadriven.CmdArg{{Key: "enabled", Vals: []string{"false"}}}})
 		m.hints.Store(hostID(0), s.State(), s.mutation(1, "t"), s.now())
 		m.hints.Repaired(hostID(0), schema.TableID{}, repaired)
 		m.hints.Repaired(hostID(0), id, repaired)

@@ -99,6 +99,10 @@ func printHints(w io.Writer, list report.HintList) {
 			}
 			fmt.Fprintf(w, "Needs repair: %s has missed writes to %s since %s\n", h.HostID, table, hintTimeOf(m.Since))
 		}
+		for _, r := range h.Rejected {
+			fmt.Fprintf(w, "Rejected: %s has rejected hints for %s since %s: %q\n", h.HostID, r.Table,
+				hintTimeOf(r.Since), r.Error)
+		}
 	}
 }
 

@@ -115,6 +115,10 @@ func (a *Admin) Metrics() []metrics.Metric {
 		count("hints_refused", "Hints not stored because of the hint window, a size limit, a disk error or "+
 			"disabled handoff. Their target needs repair.", hs.Refused.Load),
 		count("hints_delivered", "Hints delivered.", hs.Delivered.Load),
+		count("hints_rejected", "Attempts to deliver a hint that its target rejected. The hint is kept and sent again.",
+			hs.Rejected.Load),
+		gauge("partition_lock_waiters", "Counter updates and writes to tables with views that wait for a partition.",
+			metrics.None, a.opts.Replica.LockWaiters),
 		count("hints_dropped", "Hints dropped because they had expired or their table was dropped.", hs.Dropped.Load),
 	}
 	return slices.Concat(all, a.antiEntropyMetrics(), a.cacheMetrics(), a.poolMetrics(), a.messageMetrics(),

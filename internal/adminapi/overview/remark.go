@@ -53,6 +53,7 @@ func (c *Cluster) Remarks() []Remark {
 	trouble, warnings := c.diagnose()
 	var notices []Remark
 	waiting, needRepair := map[string]int64{}, map[string]bool{}
+	rejects := map[string]bool{}
 	for i := range c.Nodes {
 		n := &c.Nodes[i]
 		if n.FetchError != "" {
@@ -62,6 +63,7 @@ func (c *Cluster) Remarks() []Remark {
 		for _, h := range n.Hints {
 			waiting[h.Address] += h.SizeBytes
 			needRepair[h.Address] = needRepair[h.Address] || len(h.Missed) > 0
+			rejects[h.Address] = rejects[h.Address] || len(h.Rejected) > 0
 		}
 	}
 	for _, p := range c.Problems {
@@ -88,6 +90,10 @@ func (c *Cluster) Remarks() []Remark {
 			continue
 		}
 		reported[address] = true
+		if rejects[address] {
+			warnings = append(warnings, Remark{Warning, address + " rejects hints, which are kept and sent again.",
+				"Run ctl listpendinghints on the other nodes to see the tables and the error."})
+		}
 		if needRepair[address] {
 			warnings = append(warnings,
 				Remark{Warning, address + " has missed writes for which there are no hints.",

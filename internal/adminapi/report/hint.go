@@ -47,6 +47,15 @@ type PendingHints struct {
 	// Missed lists the tables in which the node has missed writes for which no hint was stored. Only a repair can
 	// deliver those writes.
 	Missed []MissedWrites `json:"missed,omitempty"`
+	// Rejected lists the tables for which the node rejects hints. Those hints are kept and sent again.
+	Rejected []RejectedHints `json:"rejected,omitempty"`
+}
+
+// RejectedHints describes the rejected hints of one table.
+type RejectedHints struct {
+	Table string    `json:"table"` // keyspace.table
+	Since time.Time `json:"since"` // the first rejection since the holder of the hints was started
+	Error string    `json:"error"` // the node's latest error; it may concern another table of the same request
 }
 
 // MissedWrites describes the missed writes to one table.

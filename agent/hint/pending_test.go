@@ -1,0 +1,105 @@
+package hint
+
+import (
+	"context"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"helenus/internal/cql/schema"
+	"helenus/internal/meta"
+)
+
+// TestPendingSpans compares a segment with a list of its hints, each of one byte.
+func TestPendingSpans(t *testing.T) {
+	const delivered = meta.Epoch(99)
+	for seed := range uint64(200) {
+		rng := rand.New(rand.NewPCG(seed, 1))
+		s := new(segment)
+		var want []meta.Epoch // by offset
+		for range 30 {
+			var copies []span
+			count := 1 + rng.Int64N(4)
+			for i := range count {
+				e := meta.Epoch(rng.IntN(3))
+				want = append(want, e)
+				if e != 0 {
+					copies = appendSpan(copies, span{i, i + 1, e})
+				}
+			}
+			s.grow(count, copies)
+
+			from := rng.Int64N(s.size)
+			to := from + rng.Int64N(s.size-from+1)
+			var kept []span
+			removed := int64(0)
+			for i := from; i < to; i++ {
+				switch {
+				case want[i] == delivered:
+				case rng.IntN(3) > 0:
+					kept = append(kept, span{i, i + 1, want[i]})
+				default:
+					want[i] = delivered
+					removed++
+				}
+			}
+			var spans []span
+			for i, e := range want {
+				if e != delivered {
+					spans = appendSpan(spans, span{int64(i), int64(i + 1), e})
+				}
+			}
+			if got := s.replace(from, to, kept); got != removed || !slices.Equal(s.pending, spans) {
+				t.Fatalf("seed %d: removed %d and left %v, want %d and %v", seed, got, s.pending, removed, spans)
+			}
+		}
+	}
+}
+
+// TestDrainWaitsForKeptHints: later hints that pass a kept one must not be taken for it.
+func TestDrainWaitsForKeptHints(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &story{t: t}
+		s.cluster(2, "")
+		defer s.all[0].end()
+		defer s.all[1].end()
+		s.all[1].refuses, s.all[1].refused = true, "u"
+		h := s.all[0].hints
+		h.Store(hostID(1), s.State(), s.mutation(1, "u"), s.now())
+		time.AfterFunc(time.Millisecond, func() { h.Store(hostID(1), s.State(), s.mutation(2, "t"), s.now()) })
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if h.Drain(ctx) == nil {
+			t.Error("Drain has succeeded although a hint is left")
+		}
+	})
+}
+
+// A hint that stays rejected must not keep other tables from purging their tombstones.
+func TestKeptHintLowersOnlyRepairsOfItsTable(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &story{t: t}
+		s.cluster(2, "")
+		defer s.all[0].end()
+		defer s.all[1].end()
+		s.all[1].refuses = true
+		h := s.all[0].hints
+		h.Store(hostID(1), s.State(), s.mutation(1, "t"), s.now())
+		h.Store(hostID(1), s.State(), s.mutation(1, "u"), s.now())
+		time.Sleep(time.Minute)
+		s.all[1].mu.Lock()
+		s.all[1].refused = "u"
+		s.all[1].mu.Unlock()
+		time.Sleep(time.Hour)
+		for table, want := range map[string]int{"t": 0, "u": 1} {
+			state := *s.State()
+			state.Repairs = []meta.Repair{{Tables: []schema.TableID{state.Schema.Find("ks", table).ID},
+				Before: s.now().Unix(), AllReplicas: true}}
+			if got := len(h.lowered(&state)); got != want {
+				t.Errorf("table %s: %d repairs are lowered, want %d", table, got, want)
+			}
+		}
+	})
+}
