@@ -2,6 +2,7 @@ package sim
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -206,5 +207,35 @@ func TestOldHints(t *testing.T) {
 		h.restart(h.absent)
 		h.RunFor(deliveredAfter)
 		h.wantHas("short", 5)
+	})
+}
+
+// TestRejectedHintsHoldBackNoOthers: a write to a table with views reads the old row, so a replica with a corrupt
+// SSTable rejects it. Its hint must stay, and must not keep the hints of another table from that replica.
+func TestRejectedHintsHoldBackNoOthers(t *testing.T) {
+	inHinting(t, nil, func(h *hinting) {
+		const rows = 20
+		h.define(createBase, createView)
+		h.must(h.coordinator, helenus.All, "INSERT INTO ks.b (k, c, v) VALUES (0, 0, 0)")
+		files := h.flushedFiles(h.absent, "b")
+		h.stop(h.absent)
+		h.absent.Tamper()
+		i := slices.IndexFunc(files, func(name string) bool { return strings.HasSuffix(name, "Data.db") })
+		corrupt(t, h.absent.Disk(), files[i], "flipped", h.Rand())
+		h.RunFor(convicted)
+		for v := range rows {
+			h.must(h.coordinator, helenus.Quorum, fmt.Sprintf("UPDATE ks.b SET v = %d WHERE k = 0 AND c = 0", v+1))
+		}
+		h.write("h", 0, rows)
+		h.restart(h.absent)
+		h.RunFor(deliveredAfter)
+		h.wants(h.absent, helenus.One, "SELECT count(*) FROM ks.h", fmt.Sprint(rows))
+		h.wantsAdvice(h.mustCtl(h.coordinator, "listpendinghints"), "has rejected hints for ks.b")
+		h.mustCtl(h.absent, "recover --lose-writes")
+		h.awaitEmptyQueues(time.Minute)
+		if pending := h.operate(h.coordinator, "/hints", ""); strings.Contains(pending, "ks.") {
+			h.Errorf("hints are still reported as rejected or lost: %s", pending)
+		}
+		h.awaitSameView()
 	})
 }

@@ -279,7 +279,11 @@ func (x *trial) checkCluster() {
 	if !x.t.Failed() {
 		x.verifyOwnership("ks")
 	}
+	x.awaitEmptyQueues(drainMax)
 }
+
+// drainMax is how long the queues may take to drain once the faults and the load have ended.
+const drainMax = 2 * time.Minute
 
 func (x *trial) checkRegisters(a *Actor) error {
 	c, err := x.conn(context.Background(), a, x.nodesIn("dc1")[0])
