@@ -36,6 +36,9 @@ type delivery struct {
 	state    *meta.State // by which the batch was filtered and routed
 	attempts []attempt
 	bytes    int // of the mutations in attempts
+	// sent counts the attempts that go to other nodes. Only those are subject to the window. The others are always
+	// fast, and would widen it although the target is slow.
+	sent int
 
 	// created is the start time of the write in the most recently read hint, in Unix milliseconds.
 	created int64
@@ -194,10 +197,11 @@ func (d *delivery) next() bool {
 	d.state = h.opts.States.State()
 	d.attempts = nil
 	d.bytes = 0
+	d.sent = 0
 	d.need = 0
 	granted := d.grant
 	var pending span
-	for len(d.attempts) < d.q.window.Size() && d.bytes < h.opts.BatchBytes && d.refused == nil {
+	for d.sent < d.q.window.Size() && d.bytes < h.opts.BatchBytes && d.refused == nil {
 		if r.offset >= pending.to {
 			h.mu.Lock()
 			pending = d.at.s.pendingFrom(r.offset)
@@ -224,6 +228,9 @@ func (d *delivery) next() bool {
 				break
 			}
 			granted -= len(a.mutation)
+		}
+		if a.route == routeTarget || a.route == routeHandOver {
+			d.sent++
 		}
 		if needed {
 			d.attempts = append(d.attempts, a)
@@ -341,7 +348,7 @@ func (d *delivery) send(ctx context.Context) error {
 	began := time.Now()
 	err := cmp.Or(d.handOver(ctx, d.routed(routeHandOver)), d.readdress(ctx, d.routed(routeReaddress)),
 		d.sendToTarget(d.routed(routeTarget)), d.refused)
-	d.q.window.Adjust(len(d.attempts), time.Since(began), batchTimeTarget, batchHintsMax)
+	d.q.window.Adjust(d.sent, time.Since(began), batchTimeTarget, batchHintsMax)
 	if err != nil {
 		d.q.window = replica.Window{}
 	}

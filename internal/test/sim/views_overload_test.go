@@ -88,6 +88,19 @@ func (r *testCluster) awaitEmptyQueues(within time.Duration) {
 	}
 }
 
+// wantsShortLockQueues runs for a minute, in which hints and replays must not queue more writes at a partition lock than
+// a disk with hotDiskDelay can take in ten seconds.
+func (r *testCluster) wantsShortLockQueues() {
+	for i := 0; i < 60 && !r.t.Failed(); i++ {
+		r.RunFor(time.Second)
+		for _, n := range r.nodes {
+			if waiters, _ := n.life.metrics.Number("partition_lock_waiters"); waiters >= 60 {
+				r.Errorf("%v writes wait for a partition on %s", waiters, n.name)
+			}
+		}
+	}
+}
+
 // TestHotViewPartitionRecovers floods one partition with logged batches, far faster than the disks can sync. The
 // batches that time out are replayed, and their copies return as hints. The disks stay slow.
 func TestHotViewPartitionRecovers(t *testing.T) {
@@ -104,15 +117,7 @@ func TestHotViewPartitionRecovers(t *testing.T) {
 		if timeouts := r.flood(r.nodes[0], statement, batches); timeouts < batches/2 {
 			r.Errorf("only %d batches have timed out", timeouts)
 		}
-		// The replay starts within 15 s. A page of 64 batches would keep the partition's lock busy for ten seconds.
-		for range 60 {
-			r.RunFor(time.Second)
-			for _, n := range r.nodes {
-				if waiters, _ := n.life.metrics.Number("partition_lock_waiters"); waiters >= 60 {
-					r.Errorf("%v writes wait for the partition on %s", waiters, n.name)
-				}
-			}
-		}
+		r.wantsShortLockQueues() // the replay starts within 15 s
 		r.awaitEmptyQueues(10 * time.Minute)
 		r.t.Logf("the queues are empty at %v", r.Elapsed())
 		r.must(r.nodes[0], helenus.All, "UPDATE ks.b SET v = 2 WHERE k = 0 AND c = 0")
@@ -179,7 +184,7 @@ func TestHintsOfHotViewPartition(t *testing.T) {
 					n.SetDiskDelay(hotDiskDelay)
 				}
 				r.operate(keeper, "/hints/settings", `{"paused": false}`)
-				r.awaitEmptyQueues(10 * time.Minute)
+				r.wantsShortLockQueues()
 				copiesMax := 0.0
 				if moving {
 					copiesMax = 3 * before
@@ -187,6 +192,7 @@ func TestHintsOfHotViewPartition(t *testing.T) {
 				if after, err := keeper.life.metrics.Number("hints_stored"); after > before+copiesMax || before == 0 {
 					r.Errorf("delivering %v hints has stored %v more (error: %v)", before, after-before, err)
 				}
+				r.awaitEmptyQueues(10 * time.Minute)
 				if (keeper.State().Movement != nil) != moving {
 					r.Errorf("the movement has ended too early")
 				}
