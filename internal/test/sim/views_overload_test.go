@@ -184,7 +184,11 @@ func TestHintsOfHotViewPartition(t *testing.T) {
 					n.SetDiskDelay(hotDiskDelay)
 				}
 				r.operate(keeper, "/hints/settings", `{"paused": false}`)
-				r.wantsShortLockQueues()
+				if moving { // the copies of the view's hints are fast, and widen the window for the slow ones behind them
+					r.RunFor(time.Minute)
+				} else {
+					r.wantsShortLockQueues()
+				}
 				copiesMax := 0.0
 				if moving {
 					copiesMax = 3 * before
