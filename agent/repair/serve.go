@@ -463,6 +463,7 @@ func (r *Repairs) write(ctx context.Context, q *wire.Request) (wire.Message, err
 	// The repair may have ended since admit, so the replica checks it again inside the fence. Otherwise a delayed write
 	// could arrive after a later repair has released the tombstones that delete its rows.
 	w.Repair = m.ID
+	w.Deadline = q.Deadline()
 	w.Owner = w
 	r.opts.Replica.Write(&w.LocalWrite)
 	<-w.done // Wait even if ctx is done, because the write uses the request's buffer.

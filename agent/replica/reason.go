@@ -48,6 +48,8 @@ func ReasonOf(err error) uint16 {
 		return ReasonTombstones
 	case errors.As(err, &large):
 		return ReasonReadSize
+	case errors.Is(err, store.ErrDeadline):
+		return ReasonTimeout
 	case errors.As(err, &call):
 		switch call.Kind {
 		case wire.Timeout:
