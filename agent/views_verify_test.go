@@ -63,7 +63,7 @@ func TestVerifyAndFixViews(t *testing.T) {
 		b.BeginRow(clustering...)
 		change(&b)
 		b.EndRow()
-		if err := r.data.coord.Fill(context.Background(), r.data.catalog.State().Epoch, b.Finish(nil)); err != nil {
+		if err := r.data.coord.Fill(context.Background(), b.Finish(nil)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -110,7 +110,7 @@ func (r *running) loseRow(view *schema.Table) {
 	b.BeginRow(types.AppendInt(nil, 1))
 	b.Liveness(row.Liveness{Timestamp: 1, TTL: row.DeadTTL, LocalTime: time.Now().Unix()})
 	b.EndRow()
-	if err := r.Agent.data.coord.Fill(r.t.Context(), r.data.catalog.State().Epoch, b.Finish(nil)); err != nil {
+	if err := r.Agent.data.coord.Fill(r.t.Context(), b.Finish(nil)); err != nil {
 		r.t.Fatal(err)
 	}
 }

@@ -107,9 +107,8 @@ func (t *viewUpdate) sent(err error) {
 	}()
 }
 
-// Fill writes a mutation of a view build to all replicas, or stores durable hints for them. It is idempotent. It does
-// nothing if the view has been truncated since the epoch in which the base rows were read.
-func (c *Coordinator) Fill(ctx context.Context, read meta.Epoch, mutation []byte) error {
+// Fill writes a mutation of a view build to all replicas, or stores durable hints for them. It is idempotent.
+func (c *Coordinator) Fill(ctx context.Context, mutation []byte) error {
 	updates, err := row.Updates(mutation)
 	if err != nil {
 		return err

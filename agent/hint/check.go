@@ -28,7 +28,7 @@ func (d *delivery) checkDropped(s *meta.State, rec record, kept []byte, now time
 			continue
 		}
 		id, key, _ := row.PeekUpdate(update)
-		if t := s.Schema.Table(id); t != nil && !d.mayDrop(s, t, key, rec, now) {
+		if t := s.Schema.Table(id); t != nil && !mayDrop(s, t, key, rec, now) {
 			violation := fmt.Errorf("a write from %s is still needed", time.UnixMilli(rec.created).UTC())
 			return d.h.opts.Refusals.Check(assert.DiscardHint, violation, "node", d.q.host.String(),
 				"table", t.QualifiedName())
@@ -38,14 +38,10 @@ func (d *delivery) checkDropped(s *meta.State, rec record, kept []byte, now time
 }
 
 // mayDrop reports whether a hint's update of one partition is obsolete, or could bring back deleted data.
-func (d *delivery) mayDrop(s *meta.State, t *schema.Table, key []byte, rec record, now time.Time) bool {
-	d.h.mu.Lock()
-	truncatedMillis := d.h.truncated[t.ID]
-	d.h.mu.Unlock()
+func mayDrop(s *meta.State, t *schema.Table, key []byte, rec record, now time.Time) bool {
 	graceMillis := 1000 * min(int64(rec.grace), int64(t.Options.GCGraceSeconds))
 	switch {
 	case isPaxosTable(t): // the record of a round is of no use without the round's update
-	case rec.created <= truncatedMillis:
 	case rec.created < 1000*s.RepairedAt(t.ID, s.Partitioner.Token(key)):
 	case rec.created < 1000*t.PurgedBefore:
 	case rec.created+graceMillis <= now.UnixMilli() && s.GCMode(t) != schema.GCRepair:

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"helenus/internal/assert"
+	"helenus/internal/meta"
 )
 
 // withHint runs f with a delivery that is positioned at one stored hint, for the tables t and u.
@@ -42,7 +43,7 @@ func TestDroppingNeededHintIsRefused(t *testing.T) {
 				s.t.Errorf("it was allowed to deliver only %q", s.describe(kept))
 			}
 		}
-		d.h.truncated[s.State().Schema.Find("ks", "u").ID] = rec.created
+		s.apply(meta.Truncate{Table: s.State().Schema.Find("ks", "u").ID})
 		if err := d.checkDropped(s.State(), rec, s.mutation(1, "t"), time.Now()); err != nil {
 			s.t.Errorf("the update of a truncated table: %v", err)
 		}

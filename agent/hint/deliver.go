@@ -83,15 +83,10 @@ func (h *Hints) deliver(ctx context.Context, q *queue) error {
 	h.mu.Unlock()
 	defer d.logExpired()
 	defer d.close()
-	defer d.clearInFlight()
 	for ctx.Err() == nil && h.mayDeliver(q.host) {
-		d.clearInFlight()
 		if err := d.open(); err != nil || d.reader == nil {
 			return err
 		}
-		// Mark the batch as in flight before filtering it. A concurrent Truncated then either waits for the batch, or
-		// is taken into account by the filter.
-		d.markInFlight()
 		if !d.next() {
 			continue // the rest of a corrupt segment was skipped
 		}
@@ -114,23 +109,6 @@ func (d *delivery) logExpired() {
 	if d.expired > 0 {
 		d.h.opts.Log.Warn("dropped hints that were too old; the node needs repair", "node", d.q.host.String(),
 			"updates", d.expired)
-	}
-}
-
-// markInFlight records that a batch is being sent, so that Truncated can wait for it.
-func (d *delivery) markInFlight() {
-	d.h.mu.Lock()
-	defer d.h.mu.Unlock()
-	d.q.sending = make(chan struct{})
-}
-
-// clearInFlight records that no batch is in flight any more, and wakes the goroutines that wait for the batch.
-func (d *delivery) clearInFlight() {
-	d.h.mu.Lock()
-	defer d.h.mu.Unlock()
-	if d.q.sending != nil {
-		close(d.q.sending)
-		d.q.sending = nil
 	}
 }
 
@@ -294,7 +272,7 @@ func (d *delivery) deliverablePart(s *meta.State, rec record, now time.Time) (mu
 			return nil, false
 		}
 		t := s.Schema.Table(id)
-		if t == nil || d.isTruncated(id, rec.created, now) {
+		if t == nil {
 			continue
 		}
 		if isPaxosTable(t) {
@@ -325,22 +303,6 @@ func (d *delivery) deliverablePart(s *meta.State, rec record, now time.Time) (mu
 		return nil, true
 	}
 	return still, replica.ReasonOf(err) == replica.ReasonRepair
-}
-
-// isTruncated reports whether a hint was created at or before the last truncation of its table. If the truncation time
-// is in the future, the hint may really be newer than the truncation, so the node is marked as needing a repair.
-func (d *delivery) isTruncated(id schema.TableID, created int64, now time.Time) bool {
-	h := d.h
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	at, ok := h.truncated[id]
-	if !ok || created > at {
-		return false
-	}
-	if at > now.UnixMilli() {
-		h.markLocked(d.q, id, now)
-	}
-	return true
 }
 
 // send passes on the hints of the current batch, and removes those from the queue that are done.
@@ -412,7 +374,6 @@ func (d *delivery) sendToTarget(hints []*attempt) error {
 
 // throttle sleeps for the time that the rate limit requires for the given bytes. least is the minimum sleep time.
 func (d *delivery) throttle(ctx context.Context, bytes int, least time.Duration) error {
-	d.clearInFlight() // Truncated must not wait for the sleep
 	h := d.h
 	if rate := h.share(h.opts.Settings().BytesPerSec); rate > 0 && !h.handsOff() {
 		least = max(least, time.Duration(bytes)*time.Second/time.Duration(rate))

@@ -13,6 +13,7 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"helenus"
+	"helenus/internal/codec"
 	"helenus/internal/cql/schema"
 	"helenus/store/row"
 	"helenus/store/row/rowtest"
@@ -33,12 +34,23 @@ func smallMutation(t testing.TB) []byte {
 }
 
 func goldenNotes() *Hints {
-	h := &Hints{truncated: map[schema.TableID]int64{{7}: 70}}
+	h := new(Hints)
 	h.queues = []*queue{
 		{host: helenus.HostID{1}, downSince: 5, segments: []*segment{{number: 3}, {number: 4}}, number: 4, offset: 99},
 		{host: helenus.HostID{2}, number: 8, offset: segmentHeader, missed: map[schema.TableID]int64{{9}: 6, {}: 4}},
 	}
 	return h
+}
+
+// withCutoffs returns a state file as release 0.4.1 writes it after a TRUNCATE.
+func withCutoffs(file []byte, truncated cutoffs) ([]byte, error) {
+	var n notes
+	body, err := notesEnvelope.Unseal(file)
+	if err == nil {
+		err = codec.DecodeExact(body, &n)
+	}
+	n.Truncated = truncated
+	return notesEnvelope.Seal(codec.Append(nil, n)), err
 }
 
 // TestGolden keeps the bytes of version 1.
@@ -51,7 +63,11 @@ func TestGolden(t *testing.T) {
 				255) + "\n" + hex.Dump(appendRecord(appendHeader(nil, helenus.HostID{1, 15: 2}),
 				record{created: 1000, grace: 864000, mutation: m}))
 		case "notes":
-			return hex.Dump(goldenNotes().encodeNotesLocked())
+			file, err := withCutoffs(goldenNotes().encodeNotesLocked(), cutoffs{{7}: 70})
+			if err != nil {
+				t.Fatal(err)
+			}
+			return hex.Dump(file)
 		case "batch":
 			return hex.Dump((&batch{Epoch: 300, Need: 7, Want: 1 << 18, Hints: [][]byte{m, m},
 				Began: []int64{1700000000000, 1700000000001}}).AppendTo(nil))
@@ -83,7 +99,7 @@ func TestEveryBitFlipIsDetected(t *testing.T) {
 	for bit := range len(notes) * 8 {
 		b := bytes.Clone(notes)
 		b[bit/8] ^= 1 << (bit % 8)
-		if new(Hints).parseNotesLocked(b) == nil {
+		if _, err := new(Hints).parseNotesLocked(b); err == nil {
 			t.Errorf("bit %d of the notes", bit)
 		}
 	}
@@ -109,12 +125,11 @@ func FuzzNotes(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		b = notesEnvelope.Seal(b) // the fuzzer cannot guess a checksum
 		h := new(Hints)
-		if h.parseNotesLocked(b) != nil {
+		if _, err := h.parseNotesLocked(b); err != nil {
 			return
 		}
 		again := new(Hints)
-		if err := again.parseNotesLocked(h.encodeNotesLocked()); err != nil || len(again.queues) != len(h.queues) ||
-			len(again.truncated) != len(h.truncated) {
+		if _, err := again.parseNotesLocked(h.encodeNotesLocked()); err != nil || len(again.queues) != len(h.queues) {
 			t.Errorf("% x: %v", b, err)
 		}
 	})

@@ -45,7 +45,7 @@ type Settings struct {
 // Options configures Hints. Zero sizes and durations get the default in their comment.
 type Options struct {
 	FS vfs.FS
-	// ReserveFS records truncations, which must work on a full disk. The default is FS.
+	// ReserveFS rewrites segments while the node starts, which must work on a full disk. The default is FS.
 	ReserveFS vfs.FS
 	Dir       string
 	Self      helenus.HostID
@@ -100,7 +100,6 @@ type Hints struct {
 
 	mu         checked.Mutex // guards what follows; never held during I/O
 	queues     []*queue      // sorted by host id
-	truncated  map[schema.TableID]int64
 	buffered   int64
 	spaceBytes int64 // how much the hints may still grow under the default limit; see measureSpace
 	volumeFull bool  // there is no space for readdressed hints
@@ -126,20 +125,20 @@ type Stats struct {
 // Open loads the stored hints. Run delivers them.
 func Open(opts Options) (*Hints, error) {
 	opts.fill()
-	h := &Hints{opts: opts, wake: make(chan struct{}, 1), truncated: make(map[schema.TableID]int64)}
+	h := &Hints{opts: opts, wake: make(chan struct{}, 1)}
 	h.receiving.credits.limit = opts.ReceiveBytes
 	if err := opts.FS.MkdirAll(opts.Dir); err != nil {
 		return nil, fmt.Errorf("hint: %w", err)
 	}
-	hasNotes, err := h.readNotes()
+	truncated, hasNotes, err := h.readNotes()
 	if err != nil {
 		return nil, err
 	}
 	if err := h.findSegments(); err != nil {
 		return nil, err
 	}
-	if !hasNotes {
-		h.discardPossiblyTruncated()
+	if err := h.convertCutoffs(truncated, hasNotes); err != nil {
+		return nil, err
 	}
 	h.spaceBytes = opts.BufferBytes // in case the volume cannot be measured
 	h.measureSpace()
@@ -192,7 +191,7 @@ func (h *Hints) store(to helenus.HostID, state *meta.State, mutation []byte, beg
 		h.stats.Refused.Add(1)
 		h.missedLocked(q, state, mutation, now)
 		return false
-	case graces.least == graces.most && !h.predatesTruncationLocked(mutation, began):
+	case graces.least == graces.most:
 		h.appendLocked(q, record{began, graces.least, mutation}, now)
 	default:
 		kept = h.appendPartsLocked(q, state, record{began, 0, mutation}, now)
@@ -232,20 +231,8 @@ func (h *Hints) spaceForLocked(q *queue, s *Settings) int64 {
 	return h.spaceBytes
 }
 
-// predatesTruncationLocked reports whether a delivery would skip a part of a write as truncated. The write may still be
-// newer than the TRUNCATE, which this node may have executed later than others.
-func (h *Hints) predatesTruncationLocked(mutation []byte, began int64) bool {
-	m := row.ReadMutation(mutation)
-	for update, ok := m.Next(); ok; update, ok = m.Next() {
-		if id, _, err := row.PeekUpdate(update); err == nil && began <= h.truncated[id] {
-			return true
-		}
-	}
-	return false
-}
-
 // appendPartsLocked stores each update of a mutation as a separate hint. An update gets no hint if its table's
-// gc_grace_seconds is 0, or if it would be skipped as truncated; the result is then false.
+// gc_grace_seconds is 0; the result is then false.
 func (h *Hints) appendPartsLocked(q *queue, state *meta.State, r record, now time.Time) (all bool) {
 	all = true
 	for m := row.ReadMutation(r.mutation); ; {
@@ -256,7 +243,7 @@ func (h *Hints) appendPartsLocked(q *queue, state *meta.State, r record, now tim
 		part := row.AppendMutation(nil, update)
 		switch g := gcGraces(state, part); {
 		case g.count == 0:
-		case g.least == 0, h.predatesTruncationLocked(part, r.created):
+		case g.least == 0:
 			h.missedLocked(q, state, part, now)
 			all = false
 		default:
@@ -284,9 +271,6 @@ func (h *Hints) appendLocked(q *queue, r record, now time.Time) {
 		q.oldest = r.created
 	}
 	q.newest = max(q.newest, r.created)
-	if q.earliest == 0 || r.created < q.earliest {
-		q.earliest = r.created
-	}
 }
 
 // wakeBytes is the size at which a queue's buffer is written to disk at once, without waiting for the next periodic
@@ -364,62 +348,6 @@ func (h *Hints) NoteLoss() {
 
 // missedMax limits the number of tables recorded for one node.
 const missedMax = 1 << 16
-
-// Truncated is called when a table is truncated. It makes deliveries skip the table's hints for all writes that have
-// begun so far, including hints that have not been stored yet. It then waits for the batches that are already in
-// flight.
-func (h *Hints) Discard(ctx context.Context, id schema.TableID) error {
-	h.mu.Lock()
-	h.truncateLocked(id)
-	var sending []chan struct{}
-	hasHints := false
-	for _, q := range h.queues {
-		hasHints = hasHints || q.bytes > 0
-		if q.sending != nil {
-			sending = append(sending, q.sending)
-		}
-	}
-	h.mu.Unlock()
-	for _, sent := range sending {
-		select {
-		case <-sent:
-		case <-ctx.Done():
-			return fmt.Errorf("hint: wait for in-flight hints of a truncated table: %w", ctx.Err())
-		}
-	}
-	// Persist the truncation now. Otherwise the discarded hints would be delivered after a crash.
-	if err := h.writeNotes(h.opts.ReserveFS); err != nil && (hasHints || h.mayHaveSegments()) {
-		return fmt.Errorf("hint: record a truncation: %w; make %s writable, or restart with an empty "+
-			"hints_directory and repair all nodes", err, h.opts.Dir)
-	}
-	return nil
-}
-
-// earlierSegments is a key of Hints.truncated that names no table. Only the last segment of a queue has hints that are
-// newer than its time. A restart could otherwise find the newest hint only by reading all segments, because replayed
-// writes and clock corrections put hints out of order.
-var earlierSegments schema.TableID
-
-// truncateLocked makes deliveries skip a table's hints up to now, and those that are stored with times in the future.
-func (h *Hints) truncateLocked(id schema.TableID) {
-	cutoff := h.opts.Now().UnixMilli()
-	for _, q := range h.queues {
-		if q.bytes > 0 {
-			cutoff = max(cutoff, q.oldest, q.newest, h.truncated[earlierSegments])
-		}
-	}
-	h.truncated[id], h.dirty = cutoff, true
-}
-
-// mayHaveSegments reports whether a restart could find hints. The queues do not show that, because they omit the
-// discarded segments that could not be removed.
-func (h *Hints) mayHaveSegments() bool {
-	names, err := h.opts.FS.List(h.opts.Dir)
-	return err != nil || slices.ContainsFunc(names, func(name string) bool {
-		_, _, ok := parseSegmentName(name)
-		return ok
-	})
-}
 
 // Repaired records that a node has received all writes to a table from before the given time. If the node has missed no
 // writes since then, it no longer needs a repair of that table.

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
-	"time"
 
 	"helenus"
 	"helenus/internal/codec"
@@ -16,7 +15,7 @@ import (
 
 // notesName is the name of the hint state file, a small file beside the segments that is rewritten whenever its
 // contents change. It records when each node went down, how far its hints have been delivered, and which of its tables
-// need a repair. It also records which tables were truncated.
+// need a repair.
 const notesName = "notes"
 
 var notesEnvelope = vfs.Envelope{Kind: "hint-notes", Version: 1, MaxBytes: 256 << 20}
@@ -24,7 +23,7 @@ var notesEnvelope = vfs.Envelope{Kind: "hint-notes", Version: 1, MaxBytes: 256 <
 // notes is the body of the hint state file.
 type notes struct {
 	Queues    []queueNote // sorted by host
-	Truncated map[schema.TableID]int64
+	Truncated cutoffs     // only earlier releases write any
 }
 
 // queueNote is the durable part of a queue.
@@ -37,19 +36,19 @@ type queueNote struct {
 }
 
 // readNotes loads the hint state file, and reports whether it exists. It is the first step of Open.
-func (h *Hints) readNotes() (exists bool, err error) {
+func (h *Hints) readNotes() (truncated cutoffs, exists bool, err error) {
 	name := h.opts.Dir + "/" + notesName
 	b, err := vfs.ReadFile(h.opts.FS, name, notesEnvelope.MaxBytes)
 	if errors.Is(err, fs.ErrNotExist) {
-		return false, nil
+		return nil, false, nil
 	}
 	if err != nil {
-		return true, fmt.Errorf("hint: %w", err)
+		return nil, true, fmt.Errorf("hint: %w", err)
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if err := h.parseNotesLocked(b); err != nil {
-		return true, fmt.Errorf("hint: %s is corrupt: %w; remove it, and repair all nodes", name, err)
+	if truncated, err = h.parseNotesLocked(b); err != nil {
+		return nil, true, fmt.Errorf("hint: %s is corrupt: %w; remove it, and repair all nodes", name, err)
 	}
 	for _, q := range h.queues {
 		// The time of the last missed write is not stored. Assume that it was just now, so that only a later repair
@@ -57,26 +56,12 @@ func (h *Hints) readNotes() (exists bool, err error) {
 		q.lastMissed = h.opts.Now().UnixMilli()
 		q.lastLost = q.lastMissed
 	}
-	return true, nil
-}
-
-// discardPossiblyTruncated handles a lost state file. Only that file says which hints predate a truncation by this
-// node's clock. So all stored hints are skipped for each table that was ever truncated, and their nodes need a repair.
-func (h *Hints) discardPossiblyTruncated() {
-	truncations, now := h.opts.States.State().Truncations, h.opts.Now()
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	for _, q := range h.queues {
-		for _, t := range truncations {
-			h.truncateLocked(t.Table)
-			h.markLocked(q, t.Table, now)
-		}
-	}
+	return truncated, true, nil
 }
 
 // encodeNotesLocked returns the contents of the file.
 func (h *Hints) encodeNotesLocked() []byte {
-	n := notes{Truncated: h.truncated}
+	n := notes{Truncated: cutoffs{}}
 	for _, q := range h.queues {
 		first := q.number + 1
 		if len(q.segments) > 0 {
@@ -98,49 +83,41 @@ func (h *Hints) mayLoseHintsLocked(q *queue) bool {
 	return h.running && (q.bytes > 0 || q.downSince != 0)
 }
 
-func (h *Hints) parseNotesLocked(file []byte) error {
+func (h *Hints) parseNotesLocked(file []byte) (cutoffs, error) {
 	body, err := notesEnvelope.Unseal(file)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	var n notes
 	if err := codec.DecodeExact(body, &n); err != nil {
-		return err
+		return nil, err
 	}
 	for i, q := range n.Queues {
 		if q.Offset < segmentHeader || (i > 0 && bytes.Compare(n.Queues[i-1].Host[:], q.Host[:]) >= 0) {
-			return errors.New("nodes are out of order, or an offset is inside a segment's header")
+			return nil, errors.New("nodes are out of order, or an offset is inside a segment's header")
 		}
 		missed := map[schema.TableID]int64{}
 		maps.Copy(missed, q.Missed)
 		h.queues = append(h.queues,
 			&queue{host: q.Host, downSince: q.DownSince, number: q.Segment, offset: q.Offset, missed: missed})
 	}
-	h.truncated = map[schema.TableID]int64{}
-	maps.Copy(h.truncated, n.Truncated)
-	return nil
+	return n.Truncated, nil
 }
 
 // tryWriteNotes is writeNotes for callers that can try again later. It logs an error instead of returning it.
 func (h *Hints) tryWriteNotes() {
-	if err := h.writeNotes(h.opts.FS); err != nil {
+	if err := h.writeNotes(); err != nil {
 		h.opts.Log.Error("cannot save the state of hint delivery", "file", h.opts.Dir+"/"+notesName, "error", err)
 	}
 }
 
 // writeNotes writes the file if it is out of date.
-func (h *Hints) writeNotes(disk vfs.FS) error {
+func (h *Hints) writeNotes() error {
 	h.notesMu.Lock()
 	defer h.notesMu.Unlock()
-	return h.writeNotesLocked(disk)
-}
-
-// writeNotesLocked is writeNotes for callers that hold notesMu, but not mu.
-func (h *Hints) writeNotesLocked(disk vfs.FS) error {
 	h.mu.Lock()
 	dirty := h.dirty
 	h.dirty = false
-	h.forgetTruncationsLocked()
 	var b []byte
 	if dirty {
 		b = h.encodeNotesLocked()
@@ -149,35 +126,11 @@ func (h *Hints) writeNotesLocked(disk vfs.FS) error {
 	if !dirty {
 		return nil
 	}
-	err := vfs.WriteFile(disk, h.opts.Dir+"/"+notesName, b)
+	err := vfs.WriteFile(h.opts.FS, h.opts.Dir+"/"+notesName, b)
 	if err != nil {
 		h.mu.Lock()
 		h.dirty = true
 		h.mu.Unlock()
 	}
 	return err
-}
-
-// ageMax is the longest time from the start of a write until its hint is stored. A truncation is remembered for that
-// long, so that it covers hints that arrive late.
-const ageMax = 10 * time.Minute
-
-// forgetTruncationsLocked removes the records of truncations that can no longer affect any hint. A record is needed
-// while a stored hint, or one that may still arrive, could predate the truncation.
-func (h *Hints) forgetTruncationsLocked() {
-	if len(h.truncated) == 0 {
-		return
-	}
-	oldest := h.opts.Now().UnixMilli()
-	for _, q := range h.queues {
-		if q.bytes > 0 {
-			oldest = min(oldest, q.earliest)
-		}
-	}
-	for id, at := range h.truncated {
-		if at < oldest-ageMax.Milliseconds() {
-			delete(h.truncated, id)
-			h.dirty = true
-		}
-	}
 }

@@ -16,13 +16,9 @@ import (
 // queue holds the hints for one node, oldest first: the segments, then the buffer. Hints.mu guards its fields, except
 // file and active, which only Run uses. Times are in milliseconds since 1970.
 type queue struct {
-	host      helenus.HostID
-	downSince int64 // 0 if the node is not down
-	oldest    int64 // when the write of the first undelivered hint began; 0 if there is none
-	// earliest is the lowest write time among all hints that were added since the queue was last empty. The field
-	// oldest, in contrast, is the write time of the hint at the head of the queue. The two can differ, because replayed
-	// and readdressed writes are queued long after they began.
-	earliest     int64
+	host         helenus.HostID
+	downSince    int64 // 0 if the node is not down
+	oldest       int64 // when the write of the first undelivered hint began; 0 if there is none
 	waitingSince int64 // when the first hint that has not been tried was stored, or slightly earlier
 	newest       int64 // time of the newest hint; a restart finds it in the last segment
 	bytes        int64 // undelivered bytes
@@ -47,7 +43,6 @@ type queue struct {
 	skips int
 
 	delivering bool
-	sending    chan struct{} // closed when the batch in flight has ended; nil if there is none
 	retryAt    time.Time
 	window     replica.Window
 	missed     map[schema.TableID]int64
@@ -94,7 +89,6 @@ func (q *queue) skipLocked() {
 	q.offset = segmentHeader
 	q.bytes = 0
 	q.oldest = 0
-	q.earliest = 0
 	q.keptBytes = 0
 	q.keptTables = nil
 	q.copies = nil
@@ -106,7 +100,7 @@ func (q *queue) skipLocked() {
 // watermarks and close the hint window.
 func (q *queue) shrinkLocked(bytes int64) {
 	if q.bytes -= bytes; q.bytes == 0 {
-		q.oldest, q.earliest = 0, 0
+		q.oldest = 0
 	}
 }
 
@@ -192,18 +186,11 @@ func (h *Hints) restoreQueue(q *queue) error {
 		break
 	}
 	q.waitingSince = q.oldest
-	q.earliest = 1 // The earliest time is unknown without reading all hints, so assume the oldest possible one.
-	_, bounded := h.truncated[earlierSegments]
-	for _, s := range slices.Backward(q.segments) {
-		for created, err := range h.times(q.host, s, segmentHeader) {
-			if err != nil {
-				return err
-			}
-			q.newest = max(q.newest, created)
+	for created, err := range h.times(q.host, q.segments[len(q.segments)-1], segmentHeader) {
+		if err != nil {
+			return err
 		}
-		if bounded && q.newest != 0 {
-			break
-		}
+		q.newest = max(q.newest, created)
 	}
 	q.newest = max(q.newest, q.oldest)
 	return nil
@@ -344,24 +331,7 @@ func (h *Hints) write(q *queue, b []byte) error {
 	return err
 }
 
-// boundEarlierSegments saves the time of earlierSegments before a queue gets another segment. The caller holds notesMu.
-func (h *Hints) boundEarlierSegments(q *queue) error {
-	h.mu.Lock()
-	first := len(q.segments) == 0
-	if !first {
-		h.truncateLocked(earlierSegments)
-	}
-	h.mu.Unlock()
-	if first {
-		return nil
-	}
-	return h.writeNotesLocked(h.opts.FS)
-}
-
 func (h *Hints) createSegment(q *queue) error {
-	if err := h.boundEarlierSegments(q); err != nil {
-		return err
-	}
 	h.mu.Lock()
 	q.number++
 	s := &segment{number: q.number, size: segmentHeader, tried: segmentHeader}
@@ -400,7 +370,6 @@ func (h *Hints) collect(q *queue) {
 		q.offset = segmentHeader
 		q.bytes = 0
 		q.oldest = 0
-		q.earliest = 0
 		h.dirty = true
 	}
 	garbage, last := q.garbage, len(q.segments) == 0

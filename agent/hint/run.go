@@ -95,7 +95,7 @@ func (h *Hints) clampTimes() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	now := h.opts.Now()
-	millis, empty := now.UnixMilli(), true
+	millis := now.UnixMilli()
 	for _, q := range h.queues {
 		if q.retryAt.After(now.Add(retryAfter)) {
 			q.retryAt = time.Time{}
@@ -108,17 +108,8 @@ func (h *Hints) clampTimes() {
 		}
 		q.waitingSince = min(q.waitingSince, millis)
 		q.lastMissed, q.lastLost = min(q.lastMissed, millis), min(q.lastLost, millis)
-		if q.bytes > 0 {
-			empty = false
-		} else {
+		if q.bytes == 0 {
 			q.newest = min(q.newest, millis)
-		}
-	}
-	for id, at := range h.truncated {
-		// Move a future truncation time back only if no hints are stored. Stored hints may have future times too, and
-		// would then be delivered although they predate the truncation.
-		if at > millis && empty {
-			h.truncated[id], h.dirty = millis, true
 		}
 	}
 }

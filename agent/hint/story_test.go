@@ -245,6 +245,9 @@ func (s *story) describe(mutation []byte) string {
 		if err != nil {
 			return err.Error()
 		}
+		if t := s.State().Schema.Table(id); t != nil {
+			id = t.FirstID()
+		}
 		out = append(out, fmt.Sprintf("%s%d", map[byte]string{1: "t", 2: "u"}[id[15]], int(key[2])<<8|int(key[3])))
 	}
 	return strings.Join(out, "+")
@@ -336,10 +339,7 @@ func (s *story) step(t *testing.T, d *datadriven.TestData) string {
 	case "drop":
 		s.apply(ddl.DropTable{Keyspace: "ks", Name: d.CmdArgs[0].Key})
 	case "truncate":
-		if err := s.all[0].hints.Discard(t.Context(),
-			s.State().Schema.Find("ks", d.CmdArgs[0].Key).ID); err != nil {
-			t.Fatal(err)
-		}
+		s.apply(meta.Truncate{Table: s.State().Schema.Find("ks", d.CmdArgs[0].Key).FirstID()})
 	case "repair", "repaired", "spare", "discard":
 		s.repair(d)
 	case "leave":
@@ -645,177 +645,48 @@ func withAbsentNode(t *testing.T, f func(t *testing.T, s *story, m *member, id s
 	})
 }
 
-// A TRUNCATE saves the state file, which must not count a segment as delivered that is just being created.
-func TestTruncateDuringFirstFlush(t *testing.T) {
-	withAbsentNode(t, func(t *testing.T, s *story, m *member, _ schema.TableID) {
-		m.hints.opts.FS = vfstest.NewFaulty(m.fs, func(op vfstest.Op) vfstest.Fault {
-			if op.Kind == vfstest.OpSync && strings.HasSuffix(op.Name, segmentSuffix) {
-				time.Sleep(time.Second)
-			}
-			return vfstest.Fault{}
-		})
-		kept := make(chan bool, 1)
-		m.hints.StoreSynced(hostID(1), s.State(), s.mutation(1, "t"), s.now(), func(ok bool) { kept <- ok })
-		synctest.Wait()
-		if err := m.hints.Discard(t.Context(), s.State().Schema.Find("ks", "u").ID); err != nil || !<-kept {
-			t.Errorf("the hint was not stored, or the truncation has failed: %v", err)
-		}
-		m.end()
-		m.start()
-		if hosts := m.hints.Hosts(); hosts[0].Bytes == 0 {
-			t.Errorf("a restart has lost the hint: %+v", hosts)
-		}
-	})
-}
-
-func TestTruncateDoesNotWaitForThrottle(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := &story{t: t}
-		s.cluster(2, "")
-		defer s.all[0].end()
-		defer s.all[1].end()
-		h := s.all[0].hints
-		h.mu.Lock()
-		d := &delivery{h: h, q: h.queueLocked(hostID(1))}
-		h.mu.Unlock()
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
-		d.markInFlight()
-		go func() { _ = d.throttle(ctx, 0, time.Hour) }()
-		if err := h.Truncated(ctx, s.State().Schema.Find("ks", "u").ID); err != nil {
-			t.Error(err)
-		}
-	})
-}
-
-// TestTruncateWithUnwritableDirectory: hints that were discarded, but are still on disk, would return after a restart.
-func TestTruncateWithUnwritableDirectory(t *testing.T) {
-	withAbsentNode(t, func(t *testing.T, s *story, m *member, id schema.TableID) {
-		synctest.Wait()
-		m.hints.opts.ReserveFS = vfstest.NewFaulty(m.fs, func(vfstest.Op) vfstest.Fault {
-			return vfstest.Fault{Err: syscall.EROFS}
-		})
-		if err := m.hints.Discard(t.Context(), id); err != nil {
-			t.Errorf("without hints: %v", err)
-		}
-		time.Sleep(time.Millisecond)
-		m.hints.StoreSynced(hostID(1), s.State(), s.mutation(1, "t"), s.now(), func(bool) {})
-		synctest.Wait()
-		m.hints.Forget()
-		if err := m.hints.Discard(t.Context(), id); !errors.Is(err, syscall.EROFS) {
-			t.Errorf("with a segment on disk: %v", err)
-		}
-	})
-}
-
-// TestLostNotesAfterTruncate: the time of a truncation in the metadata is that of another node's clock.
-func TestLostNotesAfterTruncate(t *testing.T) {
-	withAbsentNode(t, func(t *testing.T, s *story, m *member, id schema.TableID) {
-		m.hints.Store(hostID(1), s.State(), s.mutation(1, "t"), s.now())
-		s.apply(meta.Truncate{Table: id, Millis: s.now().Add(-time.Second).UnixMilli()})
-		m.end()
-		if err := m.fs.Remove("/hints/" + notesName); err != nil {
-			t.Fatal(err)
-		}
-		s.dead[hostID(1)] = false
-		m.start()
-		time.Sleep(time.Second)
-		m.hints.Store(hostID(1), s.State(), s.mutation(2, "t"), s.now())
-		time.Sleep(5 * time.Second)
-		if got := s.all[1].hints.Stats().Received.Load(); got != 1 {
-			t.Errorf("%d hints were delivered, want only the new one", got)
-		}
-		missed := m.hints.Hosts()[0].Missed
-		if !slices.ContainsFunc(missed, func(x MissedTable) bool { return x.Table == id }) {
-			t.Errorf("the tables that need repair are %v, want %v", missed, id)
-		}
-	})
-}
-
-// TestTruncateAfterClockWasSetBack: hints that predate a truncation are skipped although their times are later, also if
-// a restart lies between them and the truncation.
-func TestTruncateAfterClockWasSetBack(t *testing.T) {
+// TestCutoffsAreConverted starts a node with the hints and the state file that release 0.4.1 leaves after a TRUNCATE.
+func TestCutoffsAreConverted(t *testing.T) {
 	for name, tt := range map[string]struct {
-		replayed, later int // hints of old writes before the clock is set back, and hints after it
-		losesNotes      bool
+		losesNotes, missed bool
+		want               string
 	}{
-		"while stopped":            {},
-		"several segments earlier": {later: 100},
-		"after replayed writes":    {replayed: 100},
-		"without the state file":   {later: 100, losesNotes: true},
+		"carried out":            {want: "u1 t2+u2 t3+u3"},
+		"without the state file": {losesNotes: true, want: "u1 u2 t3+u3"},
+		"missed":                 {missed: true, want: "u1 u2 t3+u3"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withAbsentNode(t, func(t *testing.T, s *story, m *member, id schema.TableID) {
-				store := func(n int, age time.Duration) {
-					for i := range n {
-						m.hints.StoreSynced(hostID(1), s.State(), s.mutation(i, "t"), s.now().Add(-age), func(bool) {})
-						time.Sleep(time.Second)
-					}
+				store := func(key int) {
+					m.hints.StoreSynced(hostID(1), s.State(), s.mutation(key, "t", "u"), s.now(), func(bool) {})
+					time.Sleep(time.Second)
 				}
-				store(1, 0)
-				s.skew.Store(int64(time.Hour))
-				store(3, 0)
-				store(tt.replayed, 5*time.Minute)
-				if tt.later == 0 {
-					m.end()
-				}
-				s.skew.Store(0)
-				store(tt.later, 0)
+				cutoff := s.now().UnixMilli()
+				store(1)
+				store(2)
 				m.end()
+				file, err := withCutoffs(m.hints.encodeNotesLocked(), cutoffs{id: cutoff})
+				err = errors.Join(err, vfs.WriteFile(m.fs, "/hints/"+notesName, file))
 				if tt.losesNotes {
-					if err := m.fs.Remove(m.hints.opts.Dir + "/" + notesName); err != nil {
-						t.Fatal(err)
-					}
+					s.state.Truncations = []meta.Truncation{{Table: id, Epoch: 1}}
+					err = errors.Join(err, m.fs.Remove("/hints/"+notesName))
 				}
-				m.start()
-				if err := m.hints.Discard(t.Context(), id); err != nil {
+				if tt.missed {
+					err = errors.Join(err, m.hints.Discard(t.Context(), id))
+				}
+				if err != nil {
 					t.Fatal(err)
 				}
+				m.start()
+				store(3)
+				m.end()
+				m.start()
 				s.mu.Lock()
 				s.dead[hostID(1)] = false
 				s.mu.Unlock()
-				time.Sleep(2 * time.Hour)
-				got, left := s.all[1].hints.Stats().Received.Load(), m.hints.Hosts()[0].Bytes
-				if got != 0 || left != 0 {
-					t.Errorf("%d hints were delivered and %d bytes are left, want none", got, left)
-				}
-			})
-		})
-	}
-}
-
-// TestTruncationOutlivesOlderHints: the head of a queue does not show how old the hints behind it are.
-func TestTruncationOutlivesOlderHints(t *testing.T) {
-	for name, length := range map[string]int{"empty": 0, "header only": segmentHeader, "torn": segmentHeader + 5} {
-		t.Run(name, func(t *testing.T) {
-			withAbsentNode(t, func(t *testing.T, s *story, m *member, id schema.TableID) {
-				m.end()
-				first := append(appendHeader(nil, hostID(1)), 0, 0, 0, 0, 0)[:length]
-				if err := vfs.WriteFile(m.fs, "/hints/"+segmentName(hostID(1), 1), first); err != nil {
-					t.Fatal(err)
-				}
-				m.start()
-				m.hints.StoreSynced(hostID(1), s.State(), s.mutation(1, "t"), s.now(), func(bool) {})
-				time.Sleep(time.Second)
-				if err := m.hints.Discard(t.Context(), id); err != nil {
-					t.Fatal(err)
-				}
-				m.end()
-				time.Sleep(2 * ageMax)
-				m.start()
-				m.hints.Store(hostID(1), s.State(), s.mutation(2, "t"), s.now())
 				time.Sleep(time.Minute)
-				s.mu.Lock()
-				s.dead[hostID(1)] = false
-				s.mu.Unlock()
-				time.Sleep(2 * ageMax)
-				if got := s.all[1].hints.Stats().Received.Load(); got != 1 {
-					t.Errorf("%d hints were delivered, want only the new one", got)
-				}
-				m.hints.mu.Lock()
-				defer m.hints.mu.Unlock()
-				if len(m.hints.truncated) > 0 {
-					t.Errorf("truncations are kept without any hint: %v", m.hints.truncated)
+				if got := taken(&s.all[1].mu, &s.all[1].received); strings.TrimSpace(got) != tt.want {
+					t.Errorf("got the hints %q, want %q", got, tt.want)
 				}
 			})
 		})
@@ -834,27 +705,6 @@ func TestRepairClearsLossDespiteDroppedWrites(t *testing.T) {
 		m.hints.Repaired(hostID(0), id, repaired)
 		if missed := m.hints.Hosts()[0].Missed; len(missed) != 1 || missed[0].Table != id {
 			t.Errorf("the tables that need repair are %v, want only %v", missed, id)
-		}
-	})
-}
-
-// TestHintBehindTruncationIsRefused: a node that truncates late cannot deliver a write that began between the TRUNCATE
-// and then, so it must not claim to have stored it.
-func TestHintBehindTruncationIsRefused(t *testing.T) {
-	withAbsentNode(t, func(t *testing.T, s *story, m *member, id schema.TableID) {
-		if err := m.hints.Discard(t.Context(), id); err != nil {
-			t.Fatal(err)
-		}
-		for table, want := range map[string]bool{"t": false, "u": true} {
-			kept := make(chan bool, 1)
-			m.hints.StoreSynced(hostID(1), s.State(), s.mutation(1, table), s.now().Add(-time.Minute),
-				func(ok bool) { kept <- ok })
-			if got := <-kept; got != want {
-				t.Errorf("table %s: kept is %v", table, got)
-			}
-		}
-		if missed := m.hints.Hosts()[0].Missed; len(missed) != 1 || missed[0].Table != id {
-			t.Errorf("the tables that need repair are %v, want %v", missed, id)
 		}
 	})
 }
@@ -913,7 +763,7 @@ func TestSegmentSurvivesFailedOpen(t *testing.T) {
 	}
 }
 
-// A TRUNCATE needs the time of the newest hint, so the node must not start without having read it.
+// The age of a queue holds back repair times, so the node must not start without having read it.
 func TestStartNeedsReadableSegments(t *testing.T) {
 	withAbsentNode(t, func(t *testing.T, s *story, m *member, _ schema.TableID) {
 		m.hints.StoreSynced(hostID(1), s.State(), s.mutation(1, "t"), s.now(), func(bool) {})

@@ -157,9 +157,9 @@ func (x *build) sendPages(ctx context.Context, by token.Partitioner) error {
 			read.Partitions-- // the previous page has counted the first one
 		}
 		read.Key, read.After = p.next.Key.Bytes, p.after
-		sent, epoch := sentPage{end: read, done: make(chan error, 1)}, p.epoch
+		sent := sentPage{end: read, done: make(chan error, 1)}
 		x.inFlight = append(x.inFlight, sent)
-		go func() { sent.done <- x.fill(ctx, epoch, mutations) }()
+		go func() { sent.done <- x.fill(ctx, mutations) }()
 	}
 	return nil
 }

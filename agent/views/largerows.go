@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"helenus/agent/replica"
-	"helenus/internal/meta"
 	"helenus/store/matview"
 	"helenus/store/row"
 )
@@ -30,16 +29,16 @@ func (b *Builder) copyLargeRows(ctx context.Context, update []byte, p *page) err
 			next := &replica.CopyPage{Copy: c, PieceBytes: b.opts.PieceBytes, Done: p.done}
 			b.opts.Replica.ReadStored(b.opts.Metadata.State().Epoch, c.Command(), next)
 			if err = <-next.Done; err == nil {
-				err = b.fill(ctx, p.epoch, next.Mutations)
+				err = b.fill(ctx, next.Mutations)
 			}
 		}
 	}
 	return err
 }
 
-func (b *Builder) fill(ctx context.Context, read meta.Epoch, mutations [][]byte) (err error) {
+func (b *Builder) fill(ctx context.Context, mutations [][]byte) (err error) {
 	for i := 0; i < len(mutations) && err == nil; i++ {
-		err = b.opts.Fill(ctx, read, mutations[i])
+		err = b.opts.Fill(ctx, mutations[i])
 	}
 	return err
 }

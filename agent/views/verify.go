@@ -94,7 +94,6 @@ func (b *Builder) Verify(
 			differ[group] = true
 		}
 	}
-	read := b.opts.Metadata.State().Epoch
 	wrong, err := b.differingRows(ctx, v, differ)
 	switch {
 	case err != nil:
@@ -107,7 +106,7 @@ func (b *Builder) Verify(
 			wrong[0].key)
 	}
 	for _, w := range wrong {
-		if err := b.opts.Fill(ctx, read, w.fix); err != nil {
+		if err := b.opts.Fill(ctx, w.fix); err != nil {
 			return "", err
 		}
 	}

@@ -30,9 +30,8 @@ type Options struct {
 	Self     helenus.HostID
 	Metadata meta.Committer
 	Replica  Reader
-	// Fill writes a mutation to the replicas of a view, or stores durable hints for them. read is an epoch from
-	// before its rows were read. Calls may be concurrent.
-	Fill func(ctx context.Context, read meta.Epoch, mutation []byte) error
+	// Fill writes a mutation to the replicas of a view, or stores durable hints for them. Calls may be concurrent.
+	Fill func(ctx context.Context, mutation []byte) error
 	// Quorum reads from the cluster at QUORUM.
 	Quorum    func(command *row.Command, c replica.ReadOwner)
 	Jobs      *job.Runner

@@ -116,7 +116,7 @@ func (c *Catalog) Apply(state *meta.State) error {
 	if err := c.opts.Store.SetSchema(state.Schema, uint64(state.Epoch)); err != nil {
 		return err
 	}
-	if err := c.applyTruncations(state); err != nil {
+	if err := c.applyTruncations(state, nil); err != nil {
 		return err
 	}
 	c.notify(state)

@@ -16,7 +16,7 @@ import (
 
 // Releases before 0.5.0 truncated a table in place; see meta.Truncation. This file carries out those truncations that a
 // node had missed, or not finished, when it was upgraded. It does so only while no request can reach the table, and so
-// needs no order between the two. A node that learns of one while it serves the table starts again.
+// needs no order between the two. A node that learns of one later starts again.
 
 var truncationsEnvelope = vfs.Envelope{Kind: "truncated", Version: 1, MaxBytes: 1 << 10}
 
@@ -57,7 +57,7 @@ func (c *Catalog) recoverTruncations() error {
 		return err
 	}
 	c.truncated = meta.Epoch(done)
-	return c.applyTruncations(state)
+	return c.applyTruncations(state, c.delayed)
 }
 
 // keepWord is what an operator writes into a lost record to confirm that this node has missed no truncation.
@@ -112,10 +112,10 @@ func (c *Catalog) missedTables(state *meta.State) (ids []schema.TableID) {
 	return ids
 }
 
-// checkNoneMissed returns ErrRestart if state truncates a table that requests can reach.
+// checkNoneMissed returns ErrRestart if state has a truncation that this node cannot carry out now. One that has had no
+// metadata so far serves nothing, and holds no hints or batches.
 func (c *Catalog) checkNoneMissed(state *meta.State) error {
-	isPublished := func(id schema.TableID) bool { return c.State().Schema.Table(id) != nil }
-	if slices.ContainsFunc(c.missedTables(state), isPublished) {
+	if state.LastTruncation() > c.truncated && c.State().Founded() {
 		return ErrRestart
 	}
 	return nil
@@ -136,15 +136,15 @@ func (c *Catalog) PrepareRestart() error {
 }
 
 // applyTruncations carries out the missed truncations in state, and records that durably. It is idempotent.
-func (c *Catalog) applyTruncations(state *meta.State) error {
+func (c *Catalog) applyTruncations(state *meta.State, delayed []DelayedWrites) error {
 	if state.LastTruncation() <= c.truncated {
 		return nil
 	}
 	ctx := context.Background()
 	for _, id := range c.missedTables(state) {
-		err := c.truncate(ctx, id)
+		err := c.truncate(ctx, id, delayed)
 		if err != nil && c.scrubBatchlog(ctx) {
-			err = c.truncate(ctx, id)
+			err = c.truncate(ctx, id, delayed)
 		}
 		if err != nil {
 			return err
@@ -153,8 +153,8 @@ func (c *Catalog) applyTruncations(state *meta.State) error {
 	return c.saveTruncated(state.LastTruncation())
 }
 
-func (c *Catalog) truncate(ctx context.Context, id schema.TableID) error {
-	for _, writes := range c.delayed {
+func (c *Catalog) truncate(ctx context.Context, id schema.TableID, delayed []DelayedWrites) error {
+	for _, writes := range delayed {
 		if err := writes.Discard(ctx, id); err != nil {
 			return err
 		}
