@@ -371,7 +371,7 @@ func TestViewScansReadEachRowOnce(t *testing.T) {
 			defer stop()
 			var written atomic.Int64
 			o.Metadata = &unbuilt{o.Metadata, meta.ViewBuild{View: view.ID, Hosts: []helenus.HostID{o.Self}}, stop}
-			o.Fill = func(_ context.Context, _ meta.Epoch, mutation []byte) error {
+			o.Fill = func(_ context.Context, mutation []byte) error {
 				m := row.ReadMutation(mutation)
 				for _, ok := m.Next(); ok; _, ok = m.Next() {
 					written.Add(1) // each row is a partition of the view
