@@ -37,6 +37,13 @@ func (x *loadStory) repair(before int64, r token.Range) {
 	x.apply(repairOf(1, before, r), EndRepair{RepairID{1}, true})
 }
 
+// repairOfTable begins a repair of all ranges of a table, which may have been truncated.
+func repairOfTable(t *schema.Table, before int64) BeginRepair {
+	c := repairOf(1, before, token.Whole())
+	c.Repair.Tables = []schema.TableID{t.ID}
+	return c
+}
+
 func (x *loadStory) want(what string, now int64, purges bool, importableFrom int64) {
 	x.t.Helper()
 	horizon := x.s.GCBefore(x.table(), now)
@@ -129,11 +136,12 @@ func TestAgeCheckAllowsForLowerHorizon(t *testing.T) {
 	id := x.table().ID
 	x.apply(gcMode("immediate"))
 	x.apply(x.s.KeepingPurgeHorizon(gcMode("timeout"), loadStart), Truncate{Table: id, Millis: 1000 * loadStart})
+	id = x.table().ID
 	x.apply(BeginLoad{id, "a", loadStart}, EndLoad{id, "a", loadStart})
 	x.want("during the restore", loadStart, false, 0)
 	x.apply(ResumePurging{loadStart + loadDay})
 	x.apply(x.s.KeepingPurgeHorizon(gcMode("disabled"), loadStart+loadDay))
-	x.want("after purging was disabled", loadStart+loadDay, false, loadStart)
+	x.want("after purging was disabled", loadStart+loadDay, false, loadStart-9*loadDay)
 }
 
 // A table that has resumed by time must not rely on a repair that overlapped the load when it returns to the default.

@@ -8,7 +8,6 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/test/testenv"
-	"helenus/internal/token"
 )
 
 // The model of a restore complements the one of repair and purging in agent/replica. A truncated table has two replicas
@@ -83,7 +82,7 @@ func (m *restoreMoment) now() int64 { return loadStart + m.ticks*restoreTick }
 
 func (m *restoreMoment) purges(replica int) bool {
 	s := m.known[replica]
-	return deletedAt < s.GCBefore(s.Schema.Table(schema.TableID{1}), m.now()).Most()
+	return deletedAt < s.GCBefore(s.Schema.Find("ks", "t"), m.now()).Most()
 }
 
 // rowReturns reports whether both commands have added their data, and no replica has the delete of a remaining row.
@@ -118,7 +117,7 @@ func (x *restoreModel) steps(m restoreMoment, emit func(restoreMoment, string)) 
 }
 
 func (x *restoreModel) commandSteps(m restoreMoment, what int, emit func(restoreMoment, string)) {
-	id, name := schema.TableID{1}, [...]string{"the row", "the delete"}[what]
+	id, name := m.state.Schema.Find("ks", "t").ID, [...]string{"the row", "the delete"}[what]
 	next := m
 	next.commands[what]++
 	switch m.commands[what] {
@@ -150,7 +149,7 @@ func (x *restoreModel) commandSteps(m restoreMoment, what int, emit func(restore
 }
 
 func (x *restoreModel) repairSteps(m restoreMoment, emit func(restoreMoment, string)) {
-	if m.state.GCMode(m.state.Schema.Table(schema.TableID{1})) != schema.GCRepair {
+	if m.state.GCMode(m.state.Schema.Find("ks", "t")) != schema.GCRepair {
 		return
 	}
 	next := m
@@ -159,7 +158,7 @@ func (x *restoreModel) repairSteps(m restoreMoment, emit func(restoreMoment, str
 	case 0:
 		if m.repairs < 2 {
 			next.repairs++
-			next.state = x.apply(m.state, repairOf(1, m.now(), token.Whole()))
+			next.state = x.apply(m.state, repairOfTable(m.state.Schema.Find("ks", "t"), m.now()))
 			emit(next, "a repair begins")
 		}
 	case 1:
