@@ -34,11 +34,34 @@ func (c DiscardRepairTimes) apply(s *State) (*State, error) {
 		}
 		n.Watermarks = append(n.Watermarks, p)
 	}
+	for _, p := range s.Watermarks {
+		if t := s.Schema.Table(p.Table); t != nil && affected[p.Table] && s.Level >= Level3 {
+			n.keepLoadRules(s, t, c.After)
+		}
+	}
 	// Cancel the affected repairs, because the set of purgeable tombstones must not change during a repair.
 	n.Repairs = slices.DeleteFunc(slices.Clone(s.Repairs), func(r Repair) bool {
 		return r.Before > c.After || slices.ContainsFunc(r.Tables, func(id schema.TableID) bool { return affected[id] })
 	})
 	return n, nil
+}
+
+// keepLoadRules updates the TableLoads of a table that has lost repair times since old. It modifies s, the unpublished
+// successor of old.
+func (s *State) keepLoadRules(old *State, t *schema.Table, now int64) {
+	// Nodes with the wrong clock may have purged up to the removed times, so the age check must not go back with them.
+	l := old.loadsAsOf(t, now)
+	if old.LoadsOf(t.ID) == nil {
+		if l.ImportableFrom == 0 {
+			return
+		}
+		l.Resumed = true
+	}
+	// A repair that overlapped a load may have resumed purging, because its wrong time was after the grace period.
+	if l.Until > 0 && s.GCMode(t) == schema.GCRepair && s.RepairedSince(t.ID, token.Whole()) <= l.Until {
+		l.Resumed = false
+	}
+	s.setLoads(l)
 }
 
 // discard returns the watermark with every time later than the argument after replaced by p.Earlier.

@@ -39,7 +39,7 @@ type TableLoads struct {
 	Until int64
 	// Resumed is set by ResumePurging, or when all ranges have a repair time after Until. EndLoad clears it.
 	Resumed bool
-	// ImportableFrom is the result of State.ImportableFrom when purging was suspended.
+	// ImportableFrom is the result of State.ImportableFrom when the record was last changed. It never decreases.
 	ImportableFrom int64
 }
 
@@ -154,12 +154,14 @@ func (s *State) ImportableFrom(t *schema.Table, now int64) int64 {
 	var from int64
 	l := s.LoadsOf(t.ID)
 	if l != nil {
-		if s.PurgingSuspended(t.ID) {
-			return l.ImportableFrom
+		if s.inFirstRestore(t.ID) {
+			return 0
 		}
-		// A horizon from before the last TRUNCATE counts too. It hides any lower one up to which the table has purged
-		// loaded tombstones since.
 		from = max(l.ImportableFrom, t.PurgedBefore)
+		if s.PurgingSuspended(t.ID) {
+			// A node that was down or cut off has gone on purging by age, until it applied the BeginLoad.
+			return max(from, s.agePurgedBefore(t, now))
+		}
 	}
 	// Repair times count in every mode, because the table may have had another one. They do not allow for
 	// gc_grace_seconds, for the reasons that MayBePurgedBefore gives.
@@ -183,6 +185,11 @@ func (s *State) ImportableFrom(t *schema.Table, now int64) int64 {
 		from = max(from, byAge+min(PurgeMargin, int64(t.Options.GCGraceSeconds)/2))
 	}
 	return from
+}
+
+// inFirstRestore reports whether purging is suspended by a load that began while the table accepted data of any age.
+func (s *State) inFirstRestore(id schema.TableID) bool {
+	return s.PurgingSuspended(id) && s.LoadsOf(id).ImportableFrom == 0
 }
 
 // agePurgedBefore returns the purge horizon of a table that purges by age, regardless of loads. It is 0 for all others.

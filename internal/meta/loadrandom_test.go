@@ -9,12 +9,12 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
 	"helenus/internal/meta/ddl"
-	"helenus/internal/token"
+	"helenus/internal/test/testenv"
 )
 
 // loadHistory is a random history of one table. Unlike the model of a restore, it changes the table's options and
-// replication, and runs for months. It knows every tombstone that the table has had, and purges each as early as State
-// allows.
+// replication, has wrong clocks, and runs for months. It knows every tombstone that the table has had, and purges each
+// as early as State allows.
 type loadHistory struct {
 	t     *testing.T
 	rand  *rand.Rand
@@ -25,6 +25,8 @@ type loadHistory struct {
 	emptied    int64 // when the table was created or truncated
 	tombstones []heldTombstone
 	purged     int64 // the time of the newest tombstone that was purged since emptied
+	// behind is the State of a node that has missed a BeginLoad and what followed, or nil.
+	behind *State
 }
 
 type heldTombstone struct {
@@ -32,6 +34,7 @@ type heldTombstone struct {
 	// onOneReplica is set from its import until a repair has compared the replicas and succeeded.
 	onOneReplica bool
 	compared     bool // by the running repair
+	missed       bool // it was imported while a node was behind, so that node does not have it
 }
 
 func (h *loadHistory) table() *schema.Table { return h.s.Schema.Find("ks", "t") }
@@ -39,6 +42,11 @@ func (h *loadHistory) table() *schema.Table { return h.s.Schema.Find("ks", "t") 
 func (h *loadHistory) commit(c Change) {
 	h.steps = append(h.steps, fmt.Sprintf("at %d: %s %v", h.now-loadStart, c.Kind(), c))
 	h.s = must(h.t, h.s, h.s.KeepingPurgeHorizon(c, h.now))
+	switch c.(type) {
+	case BeginLoad, EndLoad, ResumePurging:
+	default:
+		h.behind = nil // nothing allows for a node that misses a change of the options
+	}
 }
 
 func (h *loadHistory) failf(format string, args ...any) {
@@ -49,7 +57,7 @@ func oneOf[T any](r *rand.Rand, choices ...T) T { return choices[r.IntN(len(choi
 
 func (h *loadHistory) step() {
 	id, name := h.table().ID, oneOf(h.rand, "a", "a", "b")
-	switch h.rand.IntN(16) {
+	switch h.rand.IntN(18) {
 	case 0, 1, 2:
 		h.now += oneOf[int64](h.rand, 60, 2*loadHour, 13*loadHour, 11*loadDay)
 		h.commit(ResumePurging{h.now})
@@ -59,7 +67,7 @@ func (h *loadHistory) step() {
 		grace := ddl.Property{Name: "gc_grace_seconds", Text: oneOf(h.rand, "0", "7200", "864000")}
 		h.commit(ddl.AlterTableOptions{Keyspace: "ks", Table: "t", Properties: []ddl.Property{grace}})
 	case 6:
-		h.commit(Truncate{Table: id, Millis: 1000 * h.now})
+		h.commit(Truncate{Table: h.table().FirstID(), Millis: 1000 * h.now})
 		h.emptied = h.now
 		h.tombstones = nil
 		h.purged = 0
@@ -80,9 +88,52 @@ func (h *loadHistory) step() {
 		}
 	case 12:
 		h.replicate(oneOf(h.rand, "1", "3"))
+	case 13:
+		h.missBeginLoad(name)
+	case 14:
+		h.repairWithWrongClock()
 	default:
 		h.advanceRepair()
 	}
+}
+
+// missBeginLoad begins a load that one node does not hear of.
+func (h *loadHistory) missBeginLoad(name string) {
+	// The age check of a table's first restore does not allow for such a node; see docs/design/tombstones.md.
+	if h.behind == nil && h.s.ImportableFrom(h.table(), h.now) > 0 {
+		h.steps = append(h.steps, "a node falls behind")
+		h.behind = h.s
+	}
+	h.importTombstone(name)
+}
+
+// repairWithWrongClock ends a repair while clocks are wrong, and discards the times that are then in the future.
+func (h *loadHistory) repairWithWrongClock() {
+	const jump = 30 * loadDay
+	if len(h.s.Repairs) > 0 {
+		h.advanceRepair()
+	}
+	switch h.rand.IntN(3) {
+	case 0: // all clocks are behind
+		h.commit(DiscardRepairTimes{h.now - jump})
+		return
+	case 1: // all clocks are ahead
+		h.now += jump
+		h.advanceRepair()
+		h.advanceRepair()
+		if h.s.GCMode(h.table()) == schema.GCRepair { // nothing records what a wrong clock purges by age
+			h.purgeAndCheck()
+		}
+		h.now -= jump
+	case 2: // the clock of the repair's node is ahead, and a load overlaps the repair
+		h.now += jump
+		h.advanceRepair()
+		h.now -= jump
+		h.importTombstone("a")
+		h.commit(EndLoad{h.table().ID, "", h.now})
+		h.advanceRepair()
+	}
+	h.commit(DiscardRepairTimes{h.now})
 }
 
 // importTombstone adds an old tombstone to one replica, whatever the age check says.
@@ -92,7 +143,8 @@ func (h *loadHistory) importTombstone(name string) {
 	}
 	time := h.now - oneOf[int64](h.rand, 60, 3*loadHour, 100*loadDay)
 	h.steps = append(h.steps, fmt.Sprint("a tombstone is imported from ", time-loadStart))
-	h.tombstones = append(h.tombstones, heldTombstone{time: time, onOneReplica: h.s.NeedsRepair("ks")})
+	h.tombstones = append(h.tombstones,
+		heldTombstone{time: time, onOneReplica: h.s.NeedsRepair("ks"), missed: h.behind != nil})
 }
 
 func (h *loadHistory) replicate(factor string) {
@@ -117,7 +169,7 @@ func (h *loadHistory) replicate(factor string) {
 // advanceRepair begins a repair, or lets the running one succeed.
 func (h *loadHistory) advanceRepair() {
 	if len(h.s.Repairs) == 0 {
-		h.commit(repairOf(1, h.now, token.Whole()))
+		h.commit(repairOfTable(h.table(), h.now))
 		for i := range h.tombstones {
 			h.tombstones[i].compared = true
 		}
@@ -138,6 +190,9 @@ func (h *loadHistory) purgeAndCheck() {
 	}
 	var kept []heldTombstone
 	for _, x := range h.tombstones {
+		if h.behind != nil && !x.missed && x.time < h.behind.GCBefore(t, h.now).Most() {
+			h.purged = max(h.purged, x.time)
+		}
 		switch {
 		case x.time >= horizon.Most():
 			kept = append(kept, x)
@@ -156,10 +211,11 @@ func (h *loadHistory) purgeAndCheck() {
 // publish replaces the table by one that ctl restore has filled.
 func (h *loadHistory) publish() {
 	restored := *h.table()
-	restored.ID = schema.TableID{1}
+	restored.SetID(schema.TableID{1})
 	keyspaces := []*schema.Keyspace{h.s.Schema.Keyspaces["ks"].WithTable(restored.Finish())}
 	h.commit(Stage{Job: SetJob{Job: Job{Kind: "restore"}}, Keyspaces: keyspaces, Planned: h.s.Epoch})
 	h.commit(Truncate{Table: restored.ID, Millis: 1000 * h.now})
+	keyspaces = []*schema.Keyspace{keyspaces[0].WithTable(h.s.Schema.Current(restored.ID))}
 	h.commit(Publish{Job: SetJob{Job: Job{Kind: "restore"}, Was: h.s.Job("restore").Changed}, Keyspaces: keyspaces,
 		Millis: 1000 * h.now})
 	h.tombstones = []heldTombstone{{time: h.now - 100*loadDay}}
@@ -168,10 +224,11 @@ func (h *loadHistory) publish() {
 // TestRandomLoadHistories checks three things. The age check refuses every row whose tombstone is purged. A table that
 // waits for repairs purges no tombstone that only one replica has imported. And every table purges again in the end.
 func TestRandomLoadHistories(t *testing.T) {
+	testenv.Slow(t)
 	for _, origin := range []string{"truncated", "restored"} {
 		t.Run(origin, func(t *testing.T) {
 			starts := []*State{threeNodes(t, "1"), threeNodes(t, "3")}
-			for seed := range uint64(500) {
+			for seed := range uint64(2000) {
 				h := &loadHistory{t: t, rand: rand.New(rand.NewPCG(seed, 0)), s: starts[seed%2], now: loadStart,
 					emptied: loadStart}
 				h.run(origin)

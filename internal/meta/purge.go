@@ -148,8 +148,8 @@ func (s *State) recordPurgeHorizons(old *State, now int64) {
 
 // purgedByAge returns the Unix second before which a table's tombstones are purged without a repair, or 0.
 func (s *State) purgedByAge(t *schema.Table, now int64) int64 {
-	if s.PurgingSuspended(t.ID) { // the table has purged only what it had before the load
-		return min(s.agePurgedBefore(t, now), s.LoadsOf(t.ID).ImportableFrom)
+	if s.inFirstRestore(t.ID) { // a horizon would make the age check refuse the rest of the restore
+		return 0
 	}
 	return s.agePurgedBefore(t, now)
 }
