@@ -57,7 +57,7 @@ func flip(t *testing.T, mem *vfstest.Mem, dir, component string) {
 	t.Fatalf("no %s in %s", component, dir)
 }
 
-// TestImport: of each directory all files or none; what is wrong is named.
+// TestImport: all directories or none; what is wrong is named.
 func TestImport(t *testing.T) {
 	ctx := context.Background()
 	mem := vfstest.NewMem()
@@ -77,17 +77,31 @@ func TestImport(t *testing.T) {
 	defer s.Close()
 	must(t, put(t, s, def, 1, 1))
 	_ = values(t, s, def)
-	err := s.Import(ctx, def.ID, []string{"damaged", "good", "halved", "newer"}, transfer.ImportOptions{})
-	var failed *transfer.ImportError
-	if !errors.As(err, &failed) || len(failed.Dirs) != 3 {
-		t.Fatal(err)
-	}
-	for i, want := range []string{"damaged: nb-1-big-Data.db: ", "halved: nb-1-big-*: Data.db is missing",
-		"newer: ea-1-bti-Data.db has an unsupported SSTable format"} {
-		if !strings.Contains(err.Error(), want) {
-			t.Errorf("%d: %v", i, err)
+	before := fmt.Sprint(values(t, s, def))
+	for dir, want := range map[string]string{
+		"damaged": "damaged: nb-1-big-Data.db: ",
+		"halved":  "halved: nb-1-big-*: Data.db is missing",
+		"newer":   "newer: ea-1-bti-Data.db has an unsupported SSTable format",
+	} {
+		err := s.Import(ctx, def.ID, []string{"good", dir}, transfer.ImportOptions{})
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+		if got := fmt.Sprint(values(t, s, def)); got != before {
+			t.Fatalf("the rows %s were imported without %s, which may have their tombstones", got, dir)
 		}
 	}
+	// The age check and the choice of the replicas must see all directories at once.
+	refuse := func(staged *transfer.Staging, _ func() error) error {
+		if got := len(staged.Staged()); got != 3 {
+			t.Errorf("%d of 3 SSTables are admitted together", got)
+		}
+		return errors.New("refused")
+	}
+	if s.Import(ctx, def.ID, []string{"good", "copied"}, transfer.ImportOptions{Admit: refuse}) == nil {
+		t.Error("a refused import has succeeded")
+	}
+	must(t, s.Import(ctx, def.ID, []string{"good", "good"}, transfer.ImportOptions{}))
 	must(t, s.Import(ctx, def.ID, []string{"copied"}, transfer.ImportOptions{Copy: true, Rows: true}))
 	if got := fmt.Sprint(values(t, s, def)); got != "map[1:2 2:3 3:4]" {
 		t.Fatalf("rows after the import = %s, want map[1:2 2:3 3:4]", got)

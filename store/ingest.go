@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 
 	"helenus"
 	"helenus/internal/assert"
@@ -352,9 +351,8 @@ func (t *table) openInTransaction(
 }
 
 // Import adds the SSTables in the given directories to a table, which stays readable and writable. They may have been
-// written by Cassandra, and are converted if necessary. Each directory is imported atomically; those that fail are
-// listed in a *transfer.ImportError. If the directories hold a snapshot, all or none are imported, and none if it is
-// incomplete. The files of a snapshot stay where they are, even without ImportOptions.Copy.
+// written by Cassandra, and are converted if necessary. All directories are imported or none, and none if they hold
+// an incomplete snapshot. The files of a snapshot stay where they are, even without ImportOptions.Copy.
 func (s *Store) Import(ctx context.Context, id schema.TableID, dirs []string, o transfer.ImportOptions) error {
 	t := s.table(id)
 	if t == nil {
@@ -391,41 +389,42 @@ func (s *Store) Import(ctx context.Context, id schema.TableID, dirs []string, o 
 	if err != nil {
 		return helenus.Invalid("Nothing was imported: %v", err)
 	}
-	var failed transfer.ImportError
-	// One directory of a snapshot may have the tombstones for rows in another. If they were admitted separately, the rows
-	// could be added or sent to other replicas without those tombstones.
-	dirsAtOnce := 1
-	if isSnapshot {
-		dirsAtOnce = len(dirs)
+	batches, err := s.listImport(dirs)
+	if err != nil {
+		return helenus.Invalid("Nothing was imported: %v", err)
 	}
-	for together := range slices.Chunk(dirs, dirsAtOnce) {
-		err := t.importDirs(ctx, together, o.Copy || isSnapshot, o)
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-		if err != nil {
-			dir := strings.Join(together, " and ")
-			s.opts.Log.Error("cannot import directory", "table", t.def.Load().QualifiedName(), "dir", dir, "error", err)
-			failed.Dirs = append(failed.Dirs, transfer.DirError{Dir: dir, Err: err})
-		}
+	// One directory may have the tombstones for rows in another. If they were admitted separately, the rows could be
+	// added or sent to other replicas without those tombstones.
+	err = t.importSSTables(ctx, batches, o.Copy || isSnapshot, o)
+	if err == nil {
+		return nil
 	}
-	if len(failed.Dirs) > 0 {
-		return &failed
+	if ctx.Err() != nil {
+		return ctx.Err()
 	}
-	return nil
+	s.opts.Log.Error("cannot import SSTables", "table", t.def.Load().QualifiedName(), "dirs", dirs, "error", err)
+	return helenus.Invalid("The import failed: %v", err)
 }
 
-// importDirs imports the SSTables of some directories: all or none.
-func (t *table) importDirs(ctx context.Context, dirs []string, keep bool, o transfer.ImportOptions) error {
-	var batches []transfer.Batch
+// listImport returns the SSTables in the directories of an import.
+func (s *Store) listImport(dirs []string) (batches []transfer.Batch, err error) {
+	listed := map[string]bool{}
 	for _, dir := range dirs {
-		sets, err := transfer.List(t.store.opts.FS, dir)
+		place, err := s.opts.FS.Resolve(dir)
 		if err != nil {
-			return err
+			return nil, err
 		}
-		batches = append(batches, transfer.Batches(t.store.opts.FS, sets)...) // each may be of another node
+		if listed[place.Path] { // its files can be removed only once
+			continue
+		}
+		listed[place.Path] = true
+		sets, err := transfer.List(s.opts.FS, dir)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", dir, err)
+		}
+		batches = append(batches, transfer.Batches(s.opts.FS, sets)...) // each directory may be of another node
 	}
-	return t.importSSTables(ctx, batches, keep, o)
+	return batches, nil
 }
 
 // ImportBytes returns the size of all files in some directories.
@@ -576,6 +575,9 @@ func (t *table) importSSTables(
 		}
 		if err == nil {
 			s.opts.Scheduler.Run(elastic.Streaming, func() { hiddenRows, err = in.staging.Import(ctx, b, o) })
+			if err != nil {
+				err = fmt.Errorf("%s: %w", b.Sources[0].Dir, err)
+			}
 		}
 		if hiddenRows > 0 {
 			s.opts.Log.Warn("found undeclared Thrift columns, which CQL shows only after DROP COMPACT STORAGE",

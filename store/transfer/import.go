@@ -24,28 +24,9 @@ type ImportOptions struct {
 	Rows      bool // also decode every row
 	// Progress is called with the size of each SSTable that was checked. It may be nil.
 	Progress func(bytes int64)
-	// Admit is called after all SSTables of a directory or a snapshot have been staged and checked. It either calls
-	// ingest, which adds them to this node's table, or sends them to their replicas, or returns an error. If Admit is
-	// nil, they are ingested.
+	// Admit is called once, after all SSTables have been staged and checked. It either calls ingest, which adds them to
+	// this node's table, or sends them to their replicas, or returns an error. If Admit is nil, they are ingested.
 	Admit func(staged *Staging, ingest func() error) error
-}
-
-// ImportError lists the directories whose SSTables could not be imported. Those SSTables were not moved. The SSTables
-// of all other directories are in the table.
-type ImportError struct{ Dirs []DirError }
-
-// DirError is a directory that could not be imported, with the first error in it.
-type DirError struct {
-	Dir string
-	Err error
-}
-
-func (e *ImportError) Error() string {
-	var all []string
-	for _, f := range e.Dirs {
-		all = append(all, fmt.Sprintf("%s: %v", f.Dir, f.Err))
-	}
-	return "Some directories failed to import: " + strings.Join(all, "; ")
 }
 
 // List returns the SSTables in a directory that is to be imported. An incomplete SSTable or an unsupported format is an

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync/atomic"
 
+	"helenus"
 	"helenus/agent/job"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
@@ -72,8 +73,8 @@ func (a *Admin) importFiles(ctx context.Context, r report.ImportRequest, p *job.
 	p.Begin(a.opts.Store.ImportBytes(r.Directories), "bytes")
 	return a.loadLocalFiles(ctx, t, r.BringBackDeleted, o, func(o transfer.ImportOptions) error {
 		err := a.opts.Store.Import(ctx, t.ID, r.Directories, o)
-		if failed, ok := errors.AsType[*transfer.ImportError](err); ok {
-			return report.Errorf(report.Invalid, "%s", failed.Error())
+		if failed, ok := errors.AsType[*helenus.Error](err); ok {
+			return report.Errorf(report.Invalid, "%s", failed.Message)
 		}
 		return err
 	})
