@@ -159,6 +159,42 @@ func TestFullDiskDuringTruncate(t *testing.T) {
 	}
 }
 
+// TestRefreshAfterFailedSnapshot restores a backup into a directory that still has the old generation. Only some
+// SSTables of the backup have the names of old ones.
+func TestRefreshAfterFailedSnapshot(t *testing.T) {
+	mem := vfstest.NewMem()
+	snapshotOf(t, mem, "backup", 7, 8, 9)
+	disk := vfstest.NewFaulty(mem, func(op vfstest.Op) (fault vfstest.Fault) {
+		if op.Kind == vfstest.OpLink && strings.Contains(op.String(), "truncated-") {
+			fault.Err = syscall.ENOSPC
+		}
+		return fault
+	})
+	s, old, next := openFilled(t, disk, withAutoSnapshot)
+	defer s.Close()
+	must(t, s.SetSchema(schemaOf(next), 2))
+	must(t, s.AwaitDrops(t.Context()))
+	dir := tableDir("data/ks", old)
+	names, err := mem.List("backup")
+	must(t, err)
+	for _, name := range names {
+		if strings.HasPrefix(name, "nb-") {
+			_ = mem.Remove(dir + "/" + name) // most do not exist
+			must(t, mem.Link("backup/"+name, dir+"/"+name))
+		}
+	}
+	err = s.Refresh(t.Context(), next.ID, transfer.ImportOptions{})
+	if err == nil || !strings.Contains(err.Error(), "ctl import") {
+		t.Errorf("the refresh returned %v", err)
+	}
+	checkRows(t, s, next, "after the refresh", "map[]")
+	if dirs, _ := s.SetAsideUnknown(t.Context(), next.ID); len(dirs) > 0 {
+		t.Errorf("a part of the backup was moved to %v", dirs)
+	}
+	must(t, s.Import(t.Context(), next.ID, []string{"backup"}, transfer.ImportOptions{}))
+	checkRows(t, s, next, "after the import", "map[7:8 8:9 9:10]")
+}
+
 // A TRUNCATE must not stall the metadata while a large memtable is flushed for the snapshot.
 func TestNextGenerationDoesNotWaitForOldOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -460,7 +460,7 @@ func (t *table) refresh(ctx context.Context, o transfer.ImportOptions) error {
 			return err
 		}
 	}
-	sets, err := t.unknownSSTables(ctx)
+	sets, err := t.copiedSSTables(ctx)
 	if err != nil {
 		return err
 	}
@@ -474,7 +474,7 @@ func (s *Store) SetAsideUnknown(ctx context.Context, id schema.TableID) (dirs []
 	if t == nil {
 		return nil, nil // the table was dropped, so no start will load them
 	}
-	sets, err := t.unknownSSTables(ctx)
+	sets, err := t.copiedSSTables(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -496,6 +496,22 @@ func (s *Store) SetAsideUnknown(ctx context.Context, id schema.TableID) (dirs []
 		}
 	}
 	return slices.Compact(dirs), nil
+}
+
+// copiedSSTables returns all SSTables that an operator has copied into the table's directories.
+func (t *table) copiedSSTables(ctx context.Context) ([]transfer.Location, error) {
+	if err := t.store.AwaitDrops(ctx); err != nil {
+		return nil, err
+	}
+	// A snapshot shares the names of some SSTables with the generation that it was taken of. Those would be skipped, and
+	// the others loaded without their tombstones.
+	for _, retired := range t.directory.others(t.id) {
+		if len(retired.SSTables) > 0 {
+			return nil, errors.New("the directory still has SSTables from before a TRUNCATE or DROP, which cannot be " +
+				"told from new ones: use ctl import on the backup's own directory")
+		}
+	}
+	return t.unknownSSTables(ctx)
 }
 
 // unknownSSTables returns the SSTables in the table's directories that the table does not use.
