@@ -2,281 +2,351 @@ package sim
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"path"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"helenus/internal/vfs"
+	"helenus"
+	"helenus/agent"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/cql/schema"
+	"helenus/internal/test/testenv"
+	"helenus/internal/token"
 	"helenus/internal/vfs/vfstest"
 )
 
-// carelessOperator damages the files of one node under load, and then does what the node's messages advise. Only writes
-// below QUORUM may be lost by that; see docs/design/recovery.md.
+// TestCarelessOperator is TestFeaturesUnderFaults with a careless operator in every seed, and little else, so that
+// seeds are cheap. In return, gc_grace_seconds pass before and after his mistake, and data moves at the end.
+func TestCarelessOperator(t *testing.T) {
+	runTrials(t, max(4, 500*testenv.Soak()), carelessness)
+}
+
+// besideCarelessness has the percentages of the features and faults in TestCarelessOperator. The others are off.
+var besideCarelessness = map[string]int{
+	"hints": 40, weakWrites: 40, "counters": 70, "batches": 25, "lightweight transactions": 40, "TTLs": 15,
+	"views": 5, "indexes": 5, "partitions": 10, "crashes": 15, "truncation": 5, "node behind the metadata": 3,
+}
+
+func (x *trial) isAboutCarelessness() bool { return x.forced == carelessness }
+
+// carelessOperator makes a mistake on one node under load, runs some commands that he has not thought about, and then
+// does what the errors and the doctor advise. docs/operations/guarantees.md says what that may lose.
 type carelessOperator struct {
 	*trial
+	ctx     context.Context // of the commands in the background
 	node    *Node
-	tag     string       // of a snapshot from before the latest writes
+	tag     string       // of a snapshot on all nodes, from before the latest writes
 	image   *vfstest.Mem // the node's disk at that time
 	drained bool
+	// undoSetting, if set, takes back the setting that he has changed.
+	undoSetting func()
 }
 
 // mistake is a habit from Cassandra, or a fault of a disk.
 type mistake struct {
-	name string
+	name   string
+	weight int
 	// bringsOldFiles is set if SSTables from the past appear. After a drain, the node takes them for a restore.
 	bringsOldFiles bool
 	needsDrain     bool
-	needsSecondDir bool
-	commit         func(o *carelessOperator) // runs while the node is down
+	// One of these is set. Only damage may lose writes below QUORUM.
+	damage, whileDown, whileUp func(o *carelessOperator)
 	// inspections are commands that find a corrupt SSTable, of which the operator runs one.
 	inspections []string
 }
 
 func mistakes() []mistake {
 	return []mistake{
-		{name: "deletes an SSTable", commit: (*carelessOperator).deleteSSTable},
-		{name: "flips a bit", commit: (*carelessOperator).flipBit, inspections: []string{"verify", "scrub"}},
-		{name: "copies an old SSTable in", commit: (*carelessOperator).copyOldSSTable, bringsOldFiles: true},
-		{name: "restores a snapshot", commit: (*carelessOperator).restoreSnapshot, bringsOldFiles: true,
+		{name: "deletes an SSTable", weight: 2, damage: (*carelessOperator).deleteSSTable},
+		{name: "flips a bit", weight: 2, damage: (*carelessOperator).flipBit, inspections: []string{"verify", "scrub"}},
+		{name: "copies an old SSTable in", weight: 2, damage: (*carelessOperator).copyOldSSTable, bringsOldFiles: true},
+		{name: "restores a snapshot", weight: 2, damage: (*carelessOperator).restoreSnapshot, bringsOldFiles: true,
 			needsDrain: true},
-		{name: "loses a data directory", commit: (*carelessOperator).loseSecondDir, needsSecondDir: true},
-		{name: "rolls a data directory back", commit: (*carelessOperator).rollBackSecondDir, bringsOldFiles: true,
-			needsSecondDir: true},
-		{name: "loses the commit log", commit: (*carelessOperator).loseCommitLog},
+		{name: "restores the machine", weight: 1, damage: (*carelessOperator).restoreMachine},
+		{name: "loses a path", weight: 6, damage: (*carelessOperator).losePath},
+		{name: "rolls a path back", weight: 6, damage: (*carelessOperator).rollBackPath, bringsOldFiles: true},
+		{name: "has a failing path", weight: 2, whileUp: (*carelessOperator).failPath},
+		{name: "has a full path", weight: 2, whileUp: (*carelessOperator).fillPath},
+		{name: "has a hung path", weight: 2, whileUp: (*carelessOperator).hangPath},
+		{name: "changes a setting", weight: 2, whileDown: (*carelessOperator).changeSetting},
+		{name: "adds a node without data", weight: 1, whileUp: (*carelessOperator).addNodeWithoutData},
+		{name: "loads old snapshots", weight: 3, whileUp: (*carelessOperator).loadOldSnapshots, bringsOldFiles: true},
+		{name: "truncates and restores", weight: 1, whileUp: (*carelessOperator).truncateAndRestore},
 	}
 }
 
 const secondDir = "/data2"
 
 func (x *trial) beCareless() {
-	all := mistakes()
-	for _, i := range x.Rand().Perm(len(all))[:2] {
-		if x.Rand().IntN(2) == 0 { // some writes at QUORUM then depend on the damaged node
-			x.missWrites()
-		}
-		x.calmDown()
-		x.awaitStable(5 * time.Minute)
-		if x.t.Failed() {
-			return
-		}
-		o := &carelessOperator{trial: x, node: x.anyOf(x.nodesIn("dc1")), tag: fmt.Sprint("careless", x.Events)}
-		o.drained = all[i].needsDrain || x.Rand().IntN(3) == 0
-		o.make(all[i])
+	var all []mistake
+	for _, m := range mistakes() {
+		all = append(all, slices.Repeat([]mistake{m}, m.weight)...)
+	}
+	x.calmDown()
+	x.awaitStable(5 * time.Minute)
+	if x.t.Failed() {
+		return
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	o := &carelessOperator{trial: x, ctx: ctx, node: x.anyOf(x.nodesIn("dc1")), tag: fmt.Sprint("careless", x.Events)}
+	o.make(all[x.draw("mistake", len(all))])
+	if x.isAboutCarelessness() && !x.t.Failed() {
+		x.outlastGrace(x.nodes...)
+		x.moveData()
 	}
 }
 
 func (o *carelessOperator) make(m mistake) {
 	n := o.node
+	o.drained = m.whileUp == nil && (m.needsDrain || o.Rand().IntN(3) == 0)
+	o.prepare(m)
+	if o.t.Failed() {
+		return
+	}
 	o.t.Logf("at %v: the operator %s on %s; drained: %t", o.Elapsed().Round(time.Millisecond), m.name, n.name,
 		o.drained)
-	o.prepare(m)
-	if o.drained {
-		o.mustCtl(n, "drain")
-	}
-	if o.Rand().IntN(2) == 0 {
-		o.stop(n)
-	} else {
-		o.crashes++
-		o.kill(n)
-	}
-	damaged := o.now()
 	o.weak[n.HostID()] = true
-	n.Tamper()
-	m.commit(o)
-	o.sync()
+	began := o.now()
+	switch {
+	case m.whileUp != nil:
+		m.whileUp(o)
+	case m.whileDown != nil:
+		o.takeDown()
+		m.whileDown(o)
+	default:
+		o.takeDown()
+		began = o.now()
+		n.Tamper()
+		m.damage(o)
+		o.sync()
+	}
 	o.start()
+	o.readRegisters(o.node)
 	if m.inspections != nil {
-		_, _ = o.ctl(m.inspections[o.Rand().IntN(len(m.inspections))]) // ctl recover reports what it finds
+		_, _ = o.ctl(pick(o.Rand(), m.inspections...)) // ctl recover reports what it finds
+	}
+	for range o.Rand().IntN(4) {
+		o.runAnyCommand()
 	}
 	// The node serves with its loss for a while, and its backup must not count for more than it has.
 	o.RunFor(o.upTo(archiveSeconds * time.Second))
 	o.events = append(o.events, o.now().Unix())
 	o.calm = o.Rand().IntN(2) == 0
 	o.followAdvice()
-	o.lostDisks = true
-	o.timeline.LoseDisk(damaged)
+	if n.tampered.Load() {
+		o.loseWeakWrites(began)
+	}
+	o.awaitRing()
 	o.calmDown()
 }
 
-// prepare gives the node a snapshot, later SSTables, and writes that are only in its commit log.
+// loseWeakWrites tells the checkers that the writes so far which only one node had may be lost since the given time.
+func (o *carelessOperator) loseWeakWrites(since time.Time) {
+	o.lostDisks = true
+	o.timeline.LoseDisk(since)
+}
+
+// prepare gives the node a snapshot with rows that are deleted afterwards, later SSTables, writes that are only in its
+// commit log, and writes that only one other replica has.
 func (o *carelessOperator) prepare(m mistake) {
 	n := o.node
-	if m.needsSecondDir && !slices.Contains(n.cfg.DataDirectories, secondDir) {
+	if o.Rand().IntN(3) == 0 && !slices.Contains(n.cfg.DataDirectories, secondDir) {
 		o.stop(n)
 		o.set(n, "data_file_directories", "/data,"+secondDir)
 		o.restart(n)
 		o.mustCtl(n, "flush")
 	}
-	o.mustCtl(n, "snapshot -t "+o.tag)
+	purges := o.isAboutCarelessness() && o.Rand().IntN(3) > 0
+	if purges {
+		o.outlastGrace() // a table's first repair releases nothing
+	}
+	for _, each := range o.nodes {
+		o.mustCtl(each, "snapshot -t "+o.tag+" ks system")
+	}
 	o.image = n.Disk().Kill()
-	// The age check cannot tell that a table has purged tombstones in its first hour (docs/design/tombstones.md), so a
-	// restore must not go back beyond these deletions.
-	thins := !(m.bringsOldFiles && o.drained) && o.Rand().IntN(2) == 0
-	if thins {
+	if o.isAboutCarelessness() || (!m.bringsOldFiles && o.Rand().IntN(2) == 0) {
 		o.insist(o.timeline.Thin)
 	}
 	o.RunFor(2 * time.Second)
-	o.everywhere("/flush", "{}")
-	for _, other := range o.nodes {
-		if thins && other != n {
+	others := slices.DeleteFunc(slices.Clone(o.nodes), func(other *Node) bool { return other == n })
+	if purges {
+		o.outlastGrace(others...)
+	} else {
+		o.everywhere("/flush", "{}")
+		for _, other := range others {
 			o.mustCtl(other, "compact ks purged")
 		}
 	}
 	if m.bringsOldFiles && o.Rand().IntN(2) == 0 {
-		o.mustCtl(n, "compact ks plain")
+		o.mustCtl(n, "compact ks plain purged")
+	}
+	if o.Rand().IntN(3) > 0 {
+		o.missWritesOn(o.anyOf(others))
+		o.awaitRecovery()
+	}
+	if o.Rand().IntN(2) == 0 {
+		o.mustCtl(n, "flush")
 	}
 	o.RunFor(2 * time.Second)
 }
 
-// dataFiles returns the Data.db files of the workload's tables and of system.paxos, in a subdirectory of each table.
-func (o *carelessOperator) dataFiles(subdirectory string) []string {
-	wanted := regexp.MustCompile(`^/\w+/(ks/\w+|system/paxos)-\w+` + subdirectory + `/[\w-]+-Data\.db$`)
-	var files []string
-	for _, dir := range o.node.cfg.DataDirectories {
-		files = append(files, everyFile(o.t.(*testing.T), o.node.Disk(), dir)...)
+// isAgeChecked reports whether the age check protects the table of a file. It cannot tell that a table without a grace
+// period has purged tombstones in its first hour (docs/design/tombstones.md).
+func (o *carelessOperator) isAgeChecked(name string) bool {
+	return o.isAboutCarelessness() || !strings.Contains(name, "/purged-")
+}
+
+const (
+	pastGrace       = 11 * day // more than the default gc_grace_seconds
+	gracePeriodsMax = 3        // calls of outlastGrace in one trial
+)
+
+// outlastGrace lets gc_grace_seconds pass, waits for the automatic repair, and purges tombstones on some nodes.
+func (x *trial) outlastGrace(purging ...*Node) {
+	x.behind.Add(-int64(pastGrace))
+	x.setClocks()
+	since := x.now().Add(-time.Hour).Unix()
+	isRepaired := func() bool {
+		s := x.nodes[0].State()
+		return !slices.ContainsFunc(s.Schema.Keyspaces["ks"].SortedTables(), func(t *schema.Table) bool {
+			return s.RepairedSince(t.ID, token.Range{}) < since
+		})
 	}
-	return slices.DeleteFunc(files, func(name string) bool { return !wanted.MatchString(name) })
+	for deadline := x.Elapsed() + 5*time.Minute; !x.t.Failed() && !(x.agreed() && isRepaired()); {
+		if x.Elapsed() > deadline {
+			x.Errorf("automatic repair does not finish: %s", x.mustCtl(x.nodes[0], "repair status"))
+		}
+		x.RunFor(time.Second)
+	}
+	x.t.Logf("at %v: gc_grace_seconds have passed, and all tables are repaired", x.Elapsed().Round(time.Millisecond))
+	x.everywhere("/flush", `{"keyspace": "ks"}`)
+	for _, n := range purging {
+		x.try(n, "/compact", `{"keyspace": "ks"}`)
+	}
+	x.RunFor(time.Second)
 }
 
-// anySSTable returns all files of one of the SSTables with the given Data.db files, that one first.
-func (o *carelessOperator) anySSTable(dataFiles []string) []string {
-	return o.components(dataFiles[o.Rand().IntN(len(dataFiles))])
+// moveData makes some ranges depend on what their replicas stream.
+func (x *trial) moveData() {
+	x.calm = false
+	if len(x.nodes) > 3 && x.Rand().IntN(3) > 0 {
+		x.decommission(x.anyNode())
+	} else {
+		x.addNode("dc1")
+	}
+	x.awaitStable(5 * time.Minute)
 }
 
-func (o *carelessOperator) components(dataFile string) []string {
-	others := slices.DeleteFunc(everyFile(o.t.(*testing.T), o.node.Disk(), path.Dir(dataFile)), func(name string) bool {
-		return name == dataFile || !strings.HasPrefix(name, strings.TrimSuffix(dataFile, "Data.db"))
+// other returns another node that is up.
+func (o *carelessOperator) other() *Node {
+	return o.nodes[slices.IndexFunc(o.nodes, func(n *Node) bool { return n != o.node && n.Up() })]
+}
+
+func (o *carelessOperator) takeDown() {
+	if o.drained {
+		o.mustCtl(o.node, "drain")
+	}
+	if o.Rand().IntN(2) == 0 {
+		o.stop(o.node)
+	} else {
+		o.crashes++
+		o.kill(o.node)
+	}
+}
+
+// readRegisters reads registers through a node, which prefers its own data, until a read fails.
+func (o *carelessOperator) readRegisters(n *Node) {
+	if o.writeOnly.Load() {
+		return
+	}
+	o.do("reader", func(a *Actor) error {
+		ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
+		defer cancel()
+		c, err := a.Connect(ctx, n)
+		if err != nil {
+			return nil
+		}
+		defer c.Close()
+		for _, key := range o.regs.Keys() {
+			err = o.load.read(ctx, a, c, o.regs.Read(key, Level{helenus.LocalQuorum, "dc1"}))
+			if err != nil || ctx.Err() != nil {
+				return err
+			}
+			a.Turn()
+		}
+		return nil
 	})
-	return append([]string{dataFile}, others...)
 }
 
-func (o *carelessOperator) deleteSSTable() {
-	files := o.anySSTable(o.dataFiles(""))
-	if o.Rand().IntN(3) == 0 {
-		files = files[:1]
-	}
-	o.t.Logf("%d files of %s", len(files), files[0])
-	o.removeFiles(o.node, files...)
-}
-
-func (o *carelessOperator) flipBit() {
-	files := o.anySSTable(o.dataFiles(""))
-	name := files[0]
-	if o.Rand().IntN(3) == 0 {
-		name = files[o.Rand().IntN(len(files))]
-	}
-	o.t.Logf("%s", name)
-	corrupt(o.t.(*testing.T), o.node.Disk(), name, "flipped", o.Rand())
-}
-
-// isRestorable reports whether a file may come back by itself. See prepare for the table that is left out.
-func (o *carelessOperator) isRestorable(name string) bool {
-	return !o.drained || !strings.Contains(name, "/purged-")
-}
-
-func (o *carelessOperator) copyOldSSTable() {
-	snapshot := "/snapshots/" + o.tag
-	old := slices.DeleteFunc(o.dataFiles(snapshot), func(name string) bool { return !o.isRestorable(name) })
-	files := o.anySSTable(old)
-	o.t.Logf("%s", files[0])
-	for _, name := range files {
-		o.copyFile(o.node.Disk(), name, strings.Replace(name, snapshot, "", 1))
-	}
-}
-
-func (o *carelessOperator) copyFile(disk *vfstest.Mem, from, to string) {
-	data, err := vfs.ReadFile(disk, from, 1<<30)
-	if err = errors.Join(err, o.node.Disk().MkdirAll(path.Dir(to))); err != nil {
-		o.t.Fatal(err)
-	}
-	o.putFiles(o.node, map[string][]byte{to: data})
-}
-
-func (o *carelessOperator) restoreSnapshot() {
-	tables := []string{"paxos"}
-	for _, t := range o.other().State().Schema.Keyspaces["ks"].SortedTables() {
-		tables = append(tables, t.Name)
-	}
-	tables = slices.DeleteFunc(tables, func(string) bool { return o.Rand().IntN(3) == 0 })
-	o.t.Logf("%v", tables)
-	o.Ledger.Import()
-	restoreOffline(o.t.(*testing.T), o.node, o.tag, tables...)
-}
-
-// other returns a node that is up.
-func (o *carelessOperator) other() *Node { return o.nodes[slices.IndexFunc(o.nodes, (*Node).Up)] }
-
-func (o *carelessOperator) loseSecondDir() { o.removeFiles(o.node, secondDir) }
-
-func (o *carelessOperator) rollBackSecondDir() {
-	o.loseSecondDir()
-	for _, name := range everyFile(o.t.(*testing.T), o.image, secondDir) {
-		if o.isRestorable(name) {
-			o.copyFile(o.image, name, name)
+// start starts the node unless it is running, and does what the errors advise.
+func (o *carelessOperator) start() {
+	o.retry("the start of "+o.node.name, func() (err error) {
+		n := o.node
+		if n.Exited() {
+			o.t.Logf("%s has exited: %v", n.name, o.exits(n))
 		}
-	}
-}
-
-func (o *carelessOperator) loseCommitLog() { o.removeFiles(o.node, o.node.cfg.CommitLogDirectory) }
-
-// sync makes the mistake durable, so that a later power failure does not turn it into another one.
-func (o *carelessOperator) sync() {
-	disk := o.node.Disk()
-	for _, name := range everyFile(o.t.(*testing.T), disk, "/") {
-		if !strings.Contains(name, "-big-") {
-			continue
-		}
-		f, err := disk.OpenReadWrite(name)
-		if err == nil {
-			err = errors.Join(f.Sync(), f.Close(), disk.SyncDir(path.Dir(name)))
+		if !n.alive() {
+			o.do("operator", func(*Actor) error {
+				err = n.Start()
+				return nil
+			})
 		}
 		if err != nil {
-			o.t.Fatal(err)
+			o.followStartError(err)
+			return err
 		}
+		o.RunFor(4 * time.Second) // its peers may yet tell it to exit
+		if !n.Up() || n.Exited() {
+			return fmt.Errorf("%s is down: %s", n.name, quiet(n.Log()))
+		}
+		return nil
+	})
+	if o.undoSetting != nil { // or new nodes would inherit it
+		o.undoSetting()
+		o.undoSetting = nil
 	}
 }
 
-// start starts the node, and does what the errors advise.
-func (o *carelessOperator) start() {
+func (o *carelessOperator) followStartError(err error) {
 	n := o.node
-	o.retry("the start of "+n.name, func() (err error) {
-		o.do("operator", func(*Actor) error {
-			err = n.Start()
-			return nil
-		})
-		if err == nil {
-			return nil
-		}
-		o.t.Logf("%v", err)
-		code := regexp.MustCompile(`lost_directories=(\w+)`).FindStringSubmatch(err.Error())
-		broken := regexp.MustCompile(`but (\S+) is incomplete or corrupt.*or remove them`).
-			FindStringSubmatch(err.Error())
-		switch {
-		case code != nil:
-			o.set(n, "lost_directories", code[1])
-		case broken != nil:
-			o.removeFiles(n, o.components(broken[1])...)
-		default:
-			o.t.Fatalf("%s does not start, and gives no advice: %v", n.name, err)
-		}
-		return err
-	})
-	o.restart(n) // waits for its client port
+	o.t.Logf("%v", err)
+	code := regexp.MustCompile(`lost_directories=(\w+)`).FindStringSubmatch(err.Error())
+	broken := regexp.MustCompile(`but (\S+) is incomplete or corrupt.*or remove them`).FindStringSubmatch(err.Error())
+	switch {
+	case o.undoSetting != nil:
+		o.undoSetting()
+		o.undoSetting = nil
+	case code != nil:
+		o.set(n, "lost_directories", code[1])
+	case broken != nil:
+		o.removeFiles(n, o.components(broken[1])...)
+	case n.tampered.Load() && (agent.IsStale(err) || strings.Contains(err.Error(), "replace")):
+		o.replaceIt()
+	default:
+		o.t.Fatalf("%s does not start, and gives no advice: %v", n.name, err)
+	}
 }
 
-func (o *carelessOperator) ctl(line string) (string, error) {
-	run := &scriptRun{testCluster: o.testCluster, ctx: context.Background()}
-	err := run.ctl(o.node, strings.Fields(line))
-	o.t.Logf("at %v: ctl %s: %.400s", o.Elapsed().Round(time.Millisecond), line, strings.TrimSpace(run.out))
+func (o *carelessOperator) replaceIt() {
+	o.replace(o.node)
+	o.node = o.nodes[len(o.nodes)-1]
+}
+
+func (o *carelessOperator) ctl(line string) (string, error) { return o.ctlOn(o.node, line) }
+
+func (o *carelessOperator) ctlOn(n *Node, line string) (string, error) {
+	run := &scriptRun{testCluster: o.testCluster, ctx: o.ctx}
+	err := run.ctl(n, strings.Fields(line))
+	o.t.Logf("at %v: %s: ctl %s: %.400s", o.Elapsed().Round(time.Millisecond), n.name, line, strings.TrimSpace(run.out))
 	return run.out, err
 }
 
-// followAdvice runs what ctl recover names, until it finds nothing. The first attempts may meet transient faults.
+// followAdvice runs what the doctor and ctl recover name, until the latter finds nothing. The first attempts may meet
+// transient faults.
 func (o *carelessOperator) followAdvice() {
 	const disturbedAttempts, attemptsMax = 3, 8
 	for attempt := 0; !o.t.Failed(); attempt++ {
@@ -286,6 +356,13 @@ func (o *carelessOperator) followAdvice() {
 			o.heal()
 			o.RunFor(convicted)
 		}
+		if o.hasLeft(o.node) {
+			return
+		}
+		if o.node.Exited() {
+			o.start()
+		}
+		o.followDoctor()
 		advice, err := o.ctl("recover")
 		// The node forgets in a restart that an SSTable is corrupt, and the operator must find it again.
 		if err == nil {
@@ -293,20 +370,83 @@ func (o *carelessOperator) followAdvice() {
 				return
 			}
 		}
+		outcome := "" // the next attempt shows whether the remedy has worked
 		switch {
 		case attempt == attemptsMax:
 			o.Errorf("%s has not recovered: %s\n%s", o.node.name, advice, quiet(o.node.Log()))
 		case strings.Contains(advice, "replace_address_first_boot="):
-			o.replace(o.node)
+			o.abortMovement()
+			o.replaceIt()
 			return
 		case strings.Contains(advice, "ctl recover --lose-writes"):
-			_, _ = o.ctl("recover --lose-writes") // the next attempt shows whether it has worked
+			began := o.now()
+			outcome, _ = o.ctl("recover --lose-writes")
+			o.Ledger.Forget()
+			o.loseWeakWrites(began)
 		case strings.Contains(advice, "ctl repair"):
 			o.RunFor(15 * time.Second) // as docs/operations/recovery.md says
-			_, _ = o.ctl("repair")
+			outcome, _ = o.ctl("repair")
 			o.RunFor(15 * time.Second)
 		default:
 			o.RunFor(time.Second)
 		}
+		if strings.Contains(outcome, "ctl movement abort") {
+			o.abortMovement()
+		}
 	}
+}
+
+func (o *carelessOperator) abortMovement() {
+	if s := o.node.State(); s != nil && s.Movement != nil {
+		_, _ = o.ctl("movement abort") // it may have ended meanwhile
+		o.RunFor(2 * time.Second)
+	}
+}
+
+// followDoctor runs the commands that the doctor's fixes name, whatever their conditions are. Those that need
+// arguments, or that nodetool does not have, fail.
+func (o *carelessOperator) followDoctor() {
+	command := regexp.MustCompile(`ctl ([a-z][\w -]*)`)
+	for _, f := range tryAdmin[report.Diagnosis](o.testCluster, o.other(), "/doctor", "").Findings {
+		for _, n := range o.nodes {
+			if !slices.Contains(f.Nodes, n.options.Address) || (f.Rule == "handoff" && !o.has("hints")) {
+				continue
+			}
+			o.t.Logf("doctor: %s: %s %s", n.name, f.Problem, f.Fix)
+			if n == o.node && regexp.MustCompile(`(?i)\brestart (it|the node)`).MatchString(f.Problem+f.Fix) {
+				o.restartNode()
+			}
+			for _, match := range command.FindAllStringSubmatch(f.Fix, -1) {
+				_, _ = o.ctlOn(n, match[1])
+			}
+		}
+	}
+}
+
+func (o *carelessOperator) restartNode() {
+	o.do("operator", func(*Actor) error {
+		_ = o.node.Stop() // it reports the faults of its disk
+		return nil
+	})
+	o.start()
+}
+
+// hasLeft reports whether a node has been decommissioned.
+func (o *carelessOperator) hasLeft(n *Node) bool {
+	return slices.ContainsFunc(o.nodes, func(other *Node) bool {
+		return other.Up() && n.Agent() != nil && other.State().Node(n.Agent().HostID()) == nil
+	})
+}
+
+// awaitRing waits for the end of the movements that he has started.
+func (o *carelessOperator) awaitRing() {
+	o.RunUntil(5*time.Minute, func() bool {
+		return !slices.ContainsFunc(o.nodes, func(n *Node) bool {
+			return n != o.node && (!n.Up() || n.State().Movement != nil)
+		})
+	})
+	if o.hasLeft(o.node) {
+		o.discard(o.node)
+	}
+	o.awaitStable(5 * time.Minute)
 }

@@ -29,6 +29,7 @@ const (
 	clocksJumpAhead = "all clocks jump ahead"
 	failingRequests = "failures and crashes at requests to the bucket"
 	disasters       = "disaster"
+	carelessness    = "careless operator"
 )
 
 func faultClasses() []faultClass {
@@ -57,7 +58,7 @@ func faultClasses() []faultClass {
 		{option: option{name: "automatic balancing", percent: 15}, incident: (*trial).balanceAutomatically},
 		{option: option{name: "truncation", percent: 30}, incident: func(x *trial) { x.insist(x.timeline.Truncate) }},
 		{option: option{name: "repair", percent: 30}, incident: (*trial).repairAndCompact},
-		{option: option{name: "careless operator", percent: 30}, incident: (*trial).beCareless},
+		{option: option{name: carelessness, percent: 30}, incident: (*trial).beCareless},
 		{option: option{name: "purge", percent: 40}, incident: (*trial).purge},
 		{option: option{name: "rollback of all nodes", percent: 20}, incident: (*trial).rollBackCluster},
 		{option: option{name: "staging copy", percent: 20, needs: backedUp}, incident: (*trial).runStagingCopy},
@@ -185,7 +186,10 @@ func (x *trial) everywhere(path, body string) {
 // missWrites stops a node. Without hints, the writes that it misses depend on the other two replicas and their backups.
 func (x *trial) missWrites() {
 	x.calmDown()
-	absent := x.anyNode()
+	x.missWritesOn(x.anyNode())
+}
+
+func (x *trial) missWritesOn(absent *Node) {
 	x.weak[absent.HostID()] = true
 	x.stop(absent)
 	x.RunFor(4 * time.Second)

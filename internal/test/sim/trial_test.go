@@ -91,6 +91,9 @@ func newTrial(seed uint64, forced string) *trial {
 			x.faults, x.kinds = append(x.faults, f), append(x.kinds, f.kinds...)
 		}
 	}
+	if x.isAboutCarelessness() {
+		x.layout.Nodes = 4
+	}
 	x.layout.Managed = x.has(managedCertificates)
 	if x.has(smallLimits) {
 		x.layout.Thresholds = RandomThresholds((&Sim{seed: seed}).newRand("thresholds"))
@@ -105,6 +108,9 @@ func newTrial(seed uint64, forced string) *trial {
 var roomyLog = map[string]string{"commitlog_segment_size": "128KiB", "commitlog_total_space": "2MiB"}
 
 func (x *trial) choose(o option) bool {
+	if x.isAboutCarelessness() {
+		o.percent = besideCarelessness[o.name]
+	}
 	possible := (o.needs == "" || x.has(o.needs)) && !x.has(o.excludes)
 	if drawn := o.name == x.forced || x.draw(o.name, 100) < o.percent; !possible || !drawn {
 		return false
@@ -125,9 +131,16 @@ func (x *trial) run(r *testCluster) {
 	if x.has(clocksJumpAhead) {
 		x.behind.Store(int64(2 * time.Hour))
 	}
-	x.setClocks()
 	x.timeline = history.NewTimeline("ks", x.now)
-	x.define(append(x.timeline.Tables(), "CREATE TABLE ks.empty (k int PRIMARY KEY)")...)
+	tables := append(x.timeline.Tables(), "CREATE TABLE ks.empty (k int PRIMARY KEY)")
+	if x.isAboutCarelessness() {
+		x.behind.Store(int64(gracePeriodsMax * pastGrace))
+		for i := range tables { // time passes, so all tables can purge by the default rule
+			tables[i] = strings.TrimSuffix(tables[i], " WITH gc_grace_seconds = 0")
+		}
+	}
+	x.setClocks()
+	x.define(tables...)
 	x.insist(x.timeline.Fill)
 	for _, f := range x.features {
 		if f.start != nil && !x.t.Failed() {

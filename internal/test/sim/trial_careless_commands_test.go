@@ -1,0 +1,305 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"helenus"
+	adminclient "helenus/ctl/adminclient"
+	"helenus/ctl/load"
+)
+
+// carelessUse says how the trials cover an operation that changes something. One field is enough, except that a flag
+// only covers the operation's use with that flag.
+type carelessUse struct {
+	// lines are what a carelessOperator may type; see runAnyCommand. Semicolons separate commands.
+	lines []string
+	// by names the mistake, feature or fault of the trial that runs the operation.
+	by string
+	// partOf names the operation that runs this one as a step.
+	partOf string
+	// flag is the text with which docs/operations/guarantees.md names what the operation loses.
+	flag string
+	// noData is set if the operation neither changes tables, hints or the ring, nor decides who serves them.
+	noData bool
+}
+
+func typed(lines ...string) carelessUse { return carelessUse{lines: lines} }
+
+// carelessUses has an entry for each operation of the admin API that changes something, by name.
+func carelessUses() map[string]carelessUse {
+	uses := map[string]carelessUse{
+		"drain":            typed("drain; restart"),
+		"stopdaemon":       typed("stopdaemon; restart"),
+		"decommission":     typed("decommission &"),
+		"abort_movement":   typed("decommission &; movement abort", "move --to $token &; movement abort"),
+		"move":             typed("move --to $token &"),
+		"removenode":       {lines: []string{"removenode $otherID"}, by: disasters, flag: "`ctl removenode`"},
+		"assassinate":      {by: disasters, flag: "`ctl assassinate`"},
+		"rebuild":          typed("rebuild", "rebuild --keyspace ks --sources $other"),
+		"recover":          {lines: []string{"recover"}, flag: "`ctl recover --accept-loss`"},
+		"bootstrap_resume": typed("bootstrap resume &"),
+		"recover_metadata": {by: disasters, flag: "`ctl metadata recover --yes`"},
+
+		"replication":       {by: "lower replication"},
+		"datacenter_add":    {by: twoDatacenters},
+		"datacenter_remove": {by: disasters, flag: "`ctl datacenter remove`"},
+		"balance_run":       {by: "automatic balancing"},
+		"balance_set_goal":  {by: "automatic balancing"},
+		"balance_order":     {partOf: "balance_run"},
+
+		"backup_enable": {by: backedUp},
+		"backup_now":    {by: "purge"},
+		"backup_prune":  {by: backedUp},
+		"restore":       {by: "restore in place"},
+		"restore_abort": {partOf: "restore"},
+		"restore_key":   {partOf: "restore"},
+
+		"repair": typed("repair", "repair ks $table --full", "repair ks -pr", "repair ks --force --skip-paxos",
+			"repair ks --pull --in-hosts $self --in-hosts $other", "repair ks --validate; repair ks"),
+		"repair_order":      typed("repair pause; repair resume"),
+		"repair_ranges":     {partOf: "repair_order"},
+		"cancelrepair":      typed("repair ks &; repair_admin cancel --force --session $repair"),
+		"endpendingrepairs": typed("repair_admin cleanup ks"),
+		"cancel_job":        typed("rebuild &; jobs cancel $job", "repair &; jobs cancel $job"),
+
+		"disablegossip":  typed("disablegossip; enablegossip"),
+		"enablegossip":   typed("enablegossip"),
+		"switchbinary":   typed("disablebinary; enablebinary"),
+		"switchthrift":   {by: "Thrift"},
+		"replaybatchlog": typed("replaybatchlog"),
+		"changehints":    typed("pausehandoff; resumehandoff", "disablehandoff; restart"),
+		"truncatehints":  {lines: []string{"truncatehints"}, flag: "Hints are lost"},
+
+		"flush":                  typed("flush", "flush ks $table"),
+		"compact":                typed("compact", "compact ks $table --split-output", "compact --user-defined $sstable"),
+		"purge_keys":             {lines: []string{"forcecompact ks purged 1 2 3"}, flag: "`forcecompact`"},
+		"garbagecollect":         typed("garbagecollect ks --granularity CELL"),
+		"setcompactionthreshold": typed("setcompactionthreshold ks $table 2 2"),
+		"autocompaction":         typed("disableautocompaction"),
+		"stop":                   typed("compact &; stop COMPACTION"),
+		"verify":                 typed("verify --extended-verify --rsc"),
+		"cleanup":                typed("cleanup"),
+		"rewrite":                typed("upgradesstables ks --include-all-sstables"),
+		"scrub":                  typed("scrub --no-snapshot", "scrub ks --no-validate"),
+		"rebuild_index":          typed("rebuild_index ks plain plain_v_idx"),
+		"verifyview":             typed("verifyview ks by_value --fix"),
+		"snapshot":               typed("snapshot ks"),
+		"clearsnapshot":          typed("clearsnapshot --all"),
+		"invalidatecache":        typed("invalidatekeycache", "invalidatecountercache"),
+
+		"import":     {by: "loads old snapshots", flag: "`ctl import`"},
+		"refresh":    {lines: []string{"refresh ks $table"}, by: "loads old snapshots", flag: "`refresh`"},
+		"load":       {by: "loads old snapshots", flag: "`load`"},
+		"load_fetch": {partOf: "load"},
+		"load_stage": {partOf: "load"},
+		"endload":    typed("endload ks $table"),
+
+		"changesetting":  typed("setmaxhintwindow 1; restart", "config set compaction_throughput 1MiB/s"),
+		"persistsetting": typed("config set --persist compaction_throughput 1MiB/s"),
+		"unsetsetting":   typed("config unset compaction_throughput"),
+	}
+	for _, name := range strings.Fields(`check_restart check_schema reloadseeds reloadssl profileload pprof
+		refreshsizeestimates setlogginglevel settraceprobability updatecidrgroup enableauditlog disableauditlog
+		enablefullquerylog disablefullquerylog resetfullquerylog join_token_create join_token_revoke cert_issue
+		cert_revoke cert_rotate_ca cert_rotate_gossip_key feed_create feed_pause feed_resume feed_scan feed_drop
+		feed_tail backup_disable backup_sync backup_verify backup_drill backup_node_probe backup_node_confirm
+		backup_node_archive backup_node_prune backup_node_health restore_plan`) {
+		uses[name] = carelessUse{noData: true}
+	}
+	return uses
+}
+
+// TestCarelessOperatorKnowsAllOperations fails for an operation that changes something and has no carelessUse.
+func TestCarelessOperatorKnowsAllOperations(t *testing.T) {
+	table, errTable := os.ReadFile("../../adminapi/operation/table.go")
+	guarantees, errDocs := os.ReadFile("../../../docs/operations/guarantees.md")
+	if errTable != nil || errDocs != nil {
+		t.Fatal(errTable, errDocs)
+	}
+	known := map[string]bool{"": true}
+	for _, m := range mistakes() {
+		known[m.name] = true
+	}
+	for _, f := range features() {
+		known[f.name] = true
+	}
+	for _, f := range faultClasses() {
+		known[f.name] = true
+	}
+	uses, unused := carelessUses(), carelessUses()
+	for _, d := range regexp.MustCompile(`= (\w+)\[.*?\]\(\s*\w+,\s+"([^"]+)"`).FindAllStringSubmatch(string(table), -1) {
+		kind, name := d[1], d[2]
+		if kind == "query" {
+			continue
+		}
+		delete(unused, name)
+		u, ok := uses[name]
+		_, hasWhole := uses[u.partOf]
+		switch {
+		case !ok:
+			t.Errorf("the operation %s has no entry in carelessUses", name)
+		case !known[u.by]:
+			t.Errorf("%s: the trials have no %q", name, u.by)
+		case u.partOf != "" && !hasWhole:
+			t.Errorf("%s: there is no operation %s", name, u.partOf)
+		case !strings.Contains(string(guarantees), u.flag):
+			t.Errorf("%s: docs/operations/guarantees.md does not mention %s", name, u.flag)
+		}
+	}
+	for name := range unused {
+		t.Errorf("%s is not an operation that changes something", name)
+	}
+}
+
+// runAnyCommand types one of the lines of carelessUses. Its commands may be refused, but must exist.
+func (o *carelessOperator) runAnyCommand() {
+	var lines []string
+	uses := carelessUses()
+	for _, name := range slices.Sorted(maps.Keys(uses)) {
+		lines = append(lines, uses[name].lines...)
+	}
+	line := pick(o.Rand(), lines...)
+	if strings.Contains(line, "decommission") && !o.isAboutCarelessness() { // later incidents need the node
+		return
+	}
+	for command := range strings.SplitSeq(line, "; ") {
+		if o.t.Failed() || o.hasLeft(o.node) {
+			return
+		}
+		if command == "restart" {
+			o.restartNode()
+			continue
+		}
+		out, _ := o.ctl(os.Expand(command, o.argument))
+		if strings.Contains(out, "unknown command") || strings.Contains(out, "unknown flag") {
+			o.Errorf("ctl %s: %s", command, out)
+		}
+		o.RunFor(o.upTo(time.Second))
+	}
+	if regexp.MustCompile(`truncatehints|disablehandoff|setmaxhintwindow`).MatchString(line) {
+		o.loseHints()
+	}
+}
+
+// argument returns the value of a variable in a line of carelessUses.
+func (o *carelessOperator) argument(name string) string {
+	switch name {
+	case "table":
+		return pick(o.Rand(), o.other().State().Schema.Keyspaces["ks"].SortedTables()...).Name
+	case "sstable":
+		return pick(o.Rand(), append(o.dataFiles(""), "none")...)
+	case "token":
+		return fmt.Sprint(o.Rand().Int64())
+	case "self":
+		return o.node.options.Address
+	case "other":
+		return o.other().options.Address
+	case "otherID":
+		return o.other().HostID().String()
+	case "repair":
+		return o.firstID("/repairs")
+	case "job":
+		return o.firstID("/jobs")
+	}
+	o.t.Fatalf("unknown variable %s", name)
+	return ""
+}
+
+// firstID returns the first ID in the node's response to a request.
+func (o *carelessOperator) firstID(path string) string {
+	id := "none"
+	o.do("operator", func(*Actor) error {
+		text, _ := o.node.Operate(o.ctx, path, "") // it may fail
+		if match := regexp.MustCompile(`"id": ?"([^"]+)"`).FindStringSubmatch(text); match != nil {
+			id = match[1]
+		}
+		return nil
+	})
+	return id
+}
+
+// loadOldSnapshots puts the snapshots of some tables back, without a TRUNCATE. They have nothing that the tables have
+// not had, so they must be refused or change nothing.
+func (o *carelessOperator) loadOldSnapshots() {
+	o.mayGrow()
+	for _, table := range []string{"r", "plain", "counted", "purged"} {
+		if o.Rand().IntN(3) > 0 && o.isAgeChecked("/"+table+"-") {
+			_ = o.loadSnapshot(o.node, table) // it may be refused
+		}
+	}
+}
+
+// truncateAndRestore follows docs/operations/snapshots.md for a table that has not changed since its snapshot.
+func (o *carelessOperator) truncateAndRestore() {
+	if !o.isAboutCarelessness() { // backups and changefeeds would show the empty table
+		return
+	}
+	o.tag += "b"
+	holders := o.nodes
+	for _, n := range holders {
+		o.mustCtl(n, "snapshot -t "+o.tag+" ks")
+	}
+	o.mayGrow()
+	o.must(o.node, helenus.All, "TRUNCATE ks.purged")
+	for _, n := range holders {
+		o.retry("the restore", func() error { return o.loadSnapshot(n, "purged") })
+		o.everywhere("/compact", `{"keyspace": "ks", "tables": ["purged"]}`)
+	}
+	o.Ledger.Forget()
+}
+
+func (o *carelessOperator) mayGrow() {
+	if o.Rand().IntN(2) == 0 {
+		o.joinNode()
+	}
+}
+
+// loadSnapshot loads a node's snapshot of a table in one of the three ways.
+func (o *carelessOperator) loadSnapshot(n *Node, table string) (err error) {
+	snapshot := "/snapshots/" + o.tag
+	var dirs, files []string
+	for _, name := range everyFile(o.t.(*testing.T), n.Disk(), "/") {
+		if strings.Contains(name, "/ks/"+table+"-") && strings.Contains(name, snapshot+"/nb-") {
+			dirs = append(dirs, path.Dir(name))
+			files = append(files, name)
+		}
+	}
+	dirs = slices.Compact(dirs)
+	if len(dirs) == 0 {
+		return nil
+	}
+	o.Ledger.Import()
+	switch o.Rand().IntN(3) {
+	case 0:
+		flag := pick(o.Rand(), []string{"", "--no-tokens", "--copy-data", "--quick"}...)
+		_, err = o.ctlOn(n, fmt.Sprint("import ks ", table, " ", strings.Join(dirs, " "), " ", flag))
+	case 1:
+		for _, name := range files { // with other numbers than the node uses
+			if err := n.Disk().Link(name, strings.Replace(name, snapshot+"/nb-", "/nb-900", 1)); err != nil {
+				o.t.Fatal(err)
+			}
+		}
+		_, err = o.ctlOn(n, "refresh ks "+table)
+	default:
+		o.do("loader", func(*Actor) error {
+			loader := &load.Loader{FS: n.Disk().Kill(), Keyspace: "ks", Table: table, Parallel: 1, PieceBytes: 4 << 10,
+				Node: adminclient.New("127.0.0.1:7199").With(adminclient.Options{Dial: n.host.Dial}), Warnings: io.Discard}
+			if err = loader.Prepare(context.Background(), dirs); err == nil {
+				err = loader.Run(context.Background())
+			}
+			return nil
+		})
+		o.t.Logf("%s: ctl load %v: %v", n.name, dirs, err)
+	}
+	return err
+}
