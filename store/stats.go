@@ -24,6 +24,9 @@ func (s *Store) Stats() *Stats { return &s.stats }
 // LogStats returns the commit log's counters.
 func (s *Store) LogStats() commitlog.Stats { return s.log.Stats() }
 
+// WitnessLog records in the first data directory how far the commit log is durable; see commitlog.Log.Witness.
+func (s *Store) WitnessLog() error { return s.log.Witness() }
+
 // LogBytes returns the size of the commit log.
 func (s *Store) LogBytes() int64 { return s.log.TotalSize() }
 

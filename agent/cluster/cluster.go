@@ -206,6 +206,9 @@ func (n checkpointed) Changes() uint64 {
 	return n.c.store.LogStats().Appends + uint64(n.c.Log.State().Epoch)
 }
 
+// WitnessLog implements lineage.Node.
+func (n checkpointed) WitnessLog() error { return n.c.store.WitnessLog() }
+
 // Depart is the last step of a decommission: the node erases its key and gives up its access to the cluster. It stops
 // its periodic requests first, each of which the members would refuse with a warning.
 func (c *Cluster) Depart(ctx context.Context) error {

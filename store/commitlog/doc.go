@@ -91,7 +91,7 @@ type Options struct {
 
 	// Witness, if set, is the path of a file outside the log's directory. The log creates this file together with its
 	// first segment, as proof that it has existed. A log whose directory has been emptied is then reported as lost,
-	// instead of being mistaken for a new one.
+	// instead of being mistaken for a new one. See also Log.Witness.
 	Witness string
 
 	// OnCorruption, if set, is called by Replay with its stats if it has found new Corruptions, before it notes them as

@@ -59,10 +59,10 @@ type Log struct {
 	active      *slot    // the file of the segment being written
 	begun       *segment // the segment being written, once it is fully initialized
 	catalogFile vfs.File
-	witnessed   bool                 // Options.Witness exists
 	covered     map[TableID]Position // per table, the position of its latest durable marker
 
 	archive archive
+	witness witness
 
 	found   openScan // passed from Open to Replay
 	catalog catalog

@@ -65,6 +65,9 @@ func (l *Log) Replay(fn func(r *Record) error) (ReplayStats, error) {
 	if err != nil {
 		return stats, err
 	}
+	if err := l.checkReached(ends, &stats); err != nil {
+		return stats, err
+	}
 	if err := l.syncFound(); err != nil {
 		return stats, fmt.Errorf("commitlog: replay: %w", err)
 	}
@@ -79,6 +82,9 @@ func (l *Log) Replay(fn func(r *Record) error) (ReplayStats, error) {
 	}
 	if err := l.recordCorruptions(&stats); err != nil {
 		return stats, fmt.Errorf("commitlog: replay: save corrupt data: %w", err)
+	}
+	if err := l.lowerWitness(); err != nil {
+		return stats, fmt.Errorf("commitlog: replay: %w", err)
 	}
 	// Read finds most corruption by itself, but not the loss of the log's end. Only the catalog can show that the
 	// newest segment is missing, and a crash tears at most its last entries.
@@ -153,7 +159,7 @@ func (l *Log) recordCorruptions(stats *ReplayStats) error {
 		}
 		return l.resetWiped()
 	}
-	if l.witnessed && !l.catalog.exists {
+	if l.witness.exists.Load() && !l.catalog.exists {
 		stats.Catalog = l.catalogPath() + " is missing"
 	}
 	if l.catalog.bad > 0 {

@@ -7,7 +7,10 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"slices"
+	"sync/atomic"
 
+	"helenus/internal/lock"
 	"helenus/internal/vfs"
 )
 
@@ -15,29 +18,100 @@ import (
 // written after the first catalog, which is written after the first segment header. So if the witness exists and the
 // log has no segments, that cannot be the result of a crash: the files have been lost.
 
+var witnessEnvelope = vfs.Envelope{Kind: "witness", Version: 1, MaxBytes: 1 << 10}
+
+const witnessSize = 12 // a segment id and an offset
+
+// witness is the state of the file Options.Witness.
+type witness struct {
+	exists atomic.Bool
+
+	mu      lock.Mutex // guards reached; held while Witness writes the file
+	reached Position   // of a record that was durable; zero if the file names none
+}
+
 func (l *Log) findWitness() error {
 	if l.opts.Witness == "" {
 		return nil
 	}
-	_, err := l.fs.Stat(l.opts.Witness)
-	l.witnessed = err == nil
-	if errors.Is(err, fs.ErrNotExist) {
+	body, err := witnessEnvelope.Read(l.fs, l.opts.Witness)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
 		return nil
+	case err != nil && !errors.Is(err, vfs.ErrCorrupt): // a new witness is empty, which reads as corrupt
+		return err
+	case err == nil && len(body) == witnessSize:
+		l.witness.reached = Position{binary.LittleEndian.Uint64(body), binary.LittleEndian.Uint32(body[8:])}
 	}
-	return err
+	l.witness.exists.Store(true)
+	return nil
 }
 
 func (l *Log) writeWitness() error {
-	if l.witnessed || l.opts.Witness == "" {
+	if l.witness.exists.Load() || l.opts.Witness == "" {
 		return nil
 	}
 	err := vfs.WriteFile(l.fs, l.opts.Witness, nil)
-	l.witnessed = err == nil
+	l.witness.exists.Store(err == nil)
 	return err
 }
 
+// Witness records in Options.Witness how far the log is durable. Replay then notices if the log has been rolled back to
+// an earlier state, which would otherwise look like a crash at that time.
+func (l *Log) Witness() error {
+	w := &l.witness
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	synced := l.Synced()
+	if !w.exists.Load() || synced.Compare(w.reached) <= 0 {
+		return nil
+	}
+	body := binary.LittleEndian.AppendUint32(binary.LittleEndian.AppendUint64(nil, synced.Segment), synced.Offset)
+	if err := witnessEnvelope.Write(l.fs, l.opts.Witness, body); err != nil {
+		return fmt.Errorf("commitlog: record how far the log is durable: %w", err)
+	}
+	w.reached = synced
+	return nil
+}
+
+// checkReached adds a Corruption to stats if the log ends before the record that the witness names. ends are the ends
+// of the live segments.
+func (l *Log) checkReached(ends []uint32, stats *ReplayStats) error {
+	if len(ends) == 0 {
+		return nil
+	}
+	newest, reached := l.found.live[len(ends)-1], l.witness.reached
+	end := Position{newest.id, ends[len(ends)-1]}
+	isReported := func(d Corruption) bool { return d.Segment == newest.id && d.To >= end.Offset && d.LosesWrites() }
+	switch {
+	case reached.Compare(end) < 0:
+	case reached.Segment > newest.id && l.catalog.exists && l.catalog.bad == 0:
+		// The markers are gone too, so replay would bring back rows that have since been truncated or purged.
+		return &CorruptError{Segment: reached.Segment, Offset: reached.Offset, File: l.dir, Reason: fmt.Sprintf(
+			"the log ends in segment %d, so its directory is older than the data directories. Mount the current "+
+				"one. If that is lost, empty the directory and start the node again", newest.id)}
+	case !slices.ContainsFunc(stats.Corruptions, isReported):
+		stats.Corruptions = append(stats.Corruptions, Corruption{Segment: newest.id, From: end.Offset,
+			To: newest.segmentSize, Reason: fmt.Sprintf("the log ends before %s, which was durable", reached)})
+	}
+	return nil
+}
+
+// lowerWitness clears a position that lies in a lost segment. The log is about to use that segment's id again, so the
+// next start would take it for rolled back.
+func (l *Log) lowerWitness() error {
+	live := l.found.live
+	if len(live) == 0 || l.witness.reached.Segment <= live[len(live)-1].id {
+		return nil
+	}
+	l.witness.reached = Position{}
+	return vfs.WriteFile(l.fs, l.opts.Witness, nil)
+}
+
 // isWiped reports whether the log once had segments but Open found none.
-func (l *Log) isWiped() bool { return len(l.found.live) == 0 && (l.witnessed || l.catalog.exists) }
+func (l *Log) isWiped() bool {
+	return len(l.found.live) == 0 && (l.witness.exists.Load() || l.catalog.exists)
+}
 
 // resetWiped removes the catalog and the witness of a log that has lost all its segments. The log then counts as new,
 // so the loss is reported only once.
@@ -46,7 +120,7 @@ func (l *Log) resetWiped() error {
 	if l.catalog.exists {
 		names = append(names, l.catalogPath())
 	}
-	if l.witnessed {
+	if l.witness.exists.Load() {
 		names = append(names, l.opts.Witness)
 	}
 	for _, name := range names {
@@ -57,7 +131,9 @@ func (l *Log) resetWiped() error {
 			return err
 		}
 	}
-	l.catalog, l.witnessed = catalog{}, false
+	l.catalog = catalog{}
+	l.witness.exists.Store(false)
+	l.witness.reached = Position{}
 	clear(l.covered) // A log without a witness starts again at segment 1, where they would discard new records.
 	return nil
 }

@@ -1,7 +1,9 @@
 package commitlog_test
 
 import (
+	"fmt"
 	"math/rand/v2"
+	"strings"
 	"testing"
 
 	"helenus/internal/vfs"
@@ -69,5 +71,52 @@ func TestWipedLog(t *testing.T) {
 		if first, second := certainLosses(t, m), certainLosses(t, m); first != 1 || second != 0 {
 			t.Errorf("%s: %d losses at the first start, %d at the second", how, first, second)
 		}
+	}
+}
+
+// TestRolledBackLog replaces the log, but not its witness, with an earlier copy.
+func TestRolledBackLog(t *testing.T) {
+	mem := vfstest.NewMem()
+	l := open(t, mem, witnessed())
+	write := func() commitlog.Position {
+		pos, err := l.Append([]commitlog.TableID{table(1)}, nil, []byte("row"))
+		must(t, err)
+		must(t, l.SyncAndWait())
+		must(t, l.Witness())
+		return pos
+	}
+	first := write()
+	old := mem.Kill()
+	rolledBack := func() *vfstest.Mem {
+		witness, err := vfs.ReadFile(mem, witnessed().Witness, 1<<10)
+		must(t, err)
+		m := old.Kill()
+		must(t, vfs.WriteFile(m, witnessed().Witness, witness))
+		return m
+	}
+	if certainLosses(t, rolledBack()) > 0 {
+		t.Error("a false alarm for a log that is current")
+	}
+	write()
+	m := rolledBack()
+	if first, second := certainLosses(t, m), certainLosses(t, m); first != 1 || second != 0 {
+		t.Errorf("%d losses at the first start, %d at the second", first, second)
+	}
+
+	for write().Segment == first.Segment {
+	}
+	must(t, l.Close())
+	m = rolledBack()
+	if _, _, _, err := replay(m, witnessed()); !strings.Contains(fmt.Sprint(err), "empty the directory") {
+		t.Fatalf("the replay of a log without its later segments returns %v", err)
+	}
+	uncataloged := m.Kill()
+	must(t, uncataloged.Remove(dir+"/commitlog-catalog"))
+	if first, second := certainLosses(t, uncataloged), certainLosses(t, uncataloged); first != 1 || second != 0 {
+		t.Errorf("without a catalog: %d losses at the first start, %d at the second", first, second)
+	}
+	must(t, vfs.RemoveAll(m, dir))
+	if first, second := certainLosses(t, m), certainLosses(t, m); first != 1 || second != 0 {
+		t.Errorf("emptied: %d losses at the first start, %d at the second", first, second)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
+	"errors"
 	"maps"
 	"slices"
 	"time"
@@ -34,6 +35,8 @@ type Node interface {
 	Live() []wire.Target
 	// Changes returns a number that changes whenever the node's data or metadata does.
 	Changes() uint64
+	// WitnessLog records beside the history how far the commit log has come. Peers cannot see a rollback of its volume.
+	WitnessLog() error
 }
 
 // Verbs returns the requests that this package serves for other nodes.
@@ -85,7 +88,7 @@ func (l *Lineage) Checkpoint(ctx context.Context, n Node) error {
 	}
 	l.saving.Unlock()
 	l.notify(ctx, n, live)
-	return err
+	return errors.Join(err, n.WitnessLog())
 }
 
 // notify sends the last checkpoint to some peers that lack it, and waits for their responses.
