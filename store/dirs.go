@@ -165,11 +165,12 @@ func (d *directories) readMarker(dir string, where map[string]string) (marker, e
 		return marker{dir: dir, value: mark, stored: true}, nil
 	case d.opts.HostID == helenus.HostID{}:
 		return marker{}, helenus.Misconfigured(fmt.Errorf("directory %s belongs to the node with host id %.32s, but "+
-			"%s has no host id: is its disk mounted, and is it the directory that was listed first?", dir, mark,
-			d.opts.DataDir))
+			"%s has no host id: is its disk mounted, and is it the directory that was listed first? %s", dir, mark,
+			d.opts.DataDir, adviceIfFirstIsLost(mark)))
 	default:
 		return marker{}, helenus.Misconfigured(fmt.Errorf("directory %s belongs to another node, with host id %.32s, "+
-			"but this node is %s: is the disk of %s mounted?", dir, mark, host, d.opts.DataDir))
+			"but this node is %s: is the disk of %s mounted? %s", dir, mark, host, d.opts.DataDir,
+			adviceIfFirstIsLost(mark)))
 	}
 	for known, at := range where {
 		if at == dir && corrupt { // restore it from the list
@@ -209,6 +210,14 @@ func (d *directories) adviceIfLost(dir, mark string) string {
 			"a node cannot tell which SSTables it lacks",
 		d.opts.HostID,
 	)
+}
+
+// adviceIfFirstIsLost tells the operator what to do if the first data directory that belongs to a marker is gone.
+func adviceIfFirstIsLost(mark string) string {
+	var owner helenus.HostID
+	_, _ = hex.Decode(owner[:], []byte(mark[:min(len(mark), 2*len(owner))])) // claim has written it
+	return fmt.Sprintf("If that disk is permanently lost, replace the node: empty its data, commit log and hints "+
+		"directories, and start it with replace_address_first_boot=%s and other members as seeds", owner)
 }
 
 // OwnerOf returns the host id in a directory's marker, or zero if there is no readable marker.

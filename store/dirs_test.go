@@ -99,6 +99,7 @@ func TestMissingDirectory(t *testing.T) {
 		{open(1, "data", "log"), "is missing"},
 		{open(1, "data", "elsewhere", "b", "c"), "the directory that was at log is missing"},
 		{open(2, "other", "log2", "b"), "b belongs to another node"},
+		{open(2, "other", "log2", "b"), "permanently lost, replace the node"},
 		{open(2, "other", "log"), "log belongs to another node"}, // which would replay its writes and then forget them
 		{open(1, "data", "log", "b", "c", "d"), ""},
 	} {
