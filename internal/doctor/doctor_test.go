@@ -269,6 +269,11 @@ func TestRules(t *testing.T) {
 		}, "", ""},
 		{func(_ *Cluster, n *Node) { n.Settings = n.Settings[:1] }, "", ""},
 		{func(c *Cluster, _ *Node) {
+			for i := range c.Nodes {
+				c.Nodes[i].Settings[0] = report.Setting{Name: "lost_directories", Value: fmt.Sprint(i)}
+			}
+		}, "", ""},
+		{func(c *Cluster, _ *Node) {
 			c.Repairs = report.RepairStatus{Waits: "paused",
 				Tables: []report.RepairTable{{Keyspace: "shop", Table: "orders", Late: 1, Ranges: 9},
 					{Table: "new", Never: 9}}}
