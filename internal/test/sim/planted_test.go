@@ -32,15 +32,24 @@ func trials(known uint64, needs ...string) string {
 	return fmt.Sprintf("%s%d:%s", trialsPrefix, known, strings.Join(needs, ":"))
 }
 
-const trialsPrefix = "trials:"
+// careless is trials for TestCarelessOperator. needs may also name the mistake.
+func careless(known uint64, needs string) string {
+	return fmt.Sprintf("%s%d:%s", carelessPrefix, known, needs)
+}
 
-// trialSeeds returns the seeds to try for a result of trials, the cheapest first.
-func trialSeeds(found string) (seeds []string) {
-	fields := strings.Split(strings.TrimPrefix(found, trialsPrefix), ":")
+const (
+	trialsPrefix   = "trials:"
+	carelessPrefix = "careless:"
+)
+
+// trialSeeds returns the seeds to try for a result of trials or careless, the cheapest first.
+func trialSeeds(found, forced string) (seeds []string) {
+	fields := strings.Split(found, ":")[1:]
 	var others []*trial
 	for seed := range uint64(500) {
-		x := newTrial(seed, "")
-		if !slices.ContainsFunc(fields[1:], func(name string) bool { return !x.has(name) }) {
+		x := newTrial(seed, forced)
+		lacks := func(name string) bool { return !x.has(name) && x.mistake().name != name }
+		if !slices.ContainsFunc(fields[1:], lacks) {
 			others = append(others, x)
 		}
 	}
@@ -353,6 +362,15 @@ var plants = []plant{
 		[]edit{{"store/apply.go", "if stalls == s.flushedStalls.Load() {", "if true {"}}},
 }
 
+// carelessPlants are those of the plants that a careless operator must find too: at least one for each rule that keeps
+// a recovery from making things worse.
+var carelessPlants = []plant{
+	{name: "a missing SSTable is no loss", found: careless(3, "deletes SSTables")},
+	{name: "loads of any age are accepted", found: careless(18, "loads old snapshots")},
+	{name: "owners change without a movement", found: careless(11, "adds a node without data")},
+	{name: "a node that stays behind keeps serving", found: careless(13, "node behind the metadata")},
+}
+
 // plantVariable is the environment variable that names the active bug in a binary with all of them.
 const plantVariable = "HELENUS_PLANTED_FAULT"
 
@@ -366,19 +384,28 @@ func TestPlantedFaults(t *testing.T) {
 		t.Fatal(err)
 	}
 	sources := plantAll(t, root)
+	for _, p := range carelessPlants {
+		if !slices.ContainsFunc(plants, func(other plant) bool { return other.name == p.name }) {
+			t.Errorf("there is no plant %q", p.name)
+		}
+	}
 	if testenv.Soak() == 0 {
 		return
 	}
 	dir := t.TempDir()
 	overlay := writeOverlay(t, dir, sources)
-	for _, p := range plants {
+	for _, p := range slices.Concat(plants, carelessPlants) {
 		t.Run(p.name, func(t *testing.T) {
 			pkg, pattern, elsewhere := strings.Cut(p.found, ":")
 			seeds := []string{""}
 			if strings.HasPrefix(p.found, trialsPrefix) {
 				pkg = "internal/test/sim"
 				pattern = "^TestFeaturesUnderFaults$"
-				seeds = trialSeeds(p.found)
+				seeds = trialSeeds(p.found, "")
+			} else if strings.HasPrefix(p.found, carelessPrefix) {
+				pkg = "internal/test/sim"
+				pattern = "^TestCarelessOperator$"
+				seeds = trialSeeds(p.found, carelessness)
 			} else if !elsewhere {
 				pkg, pattern = "internal/test/sim", "^TestMovementRules$/^"+strings.ReplaceAll(p.found, " ", "_")+"$"
 			}

@@ -186,7 +186,7 @@ func (o *carelessOperator) runAnyCommand() {
 		}
 		o.RunFor(o.upTo(time.Second))
 	}
-	if regexp.MustCompile(`truncatehints|disablehandoff|setmaxhintwindow`).MatchString(line) {
+	if line == "truncatehints" {
 		o.loseHints()
 	}
 }

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"maps"
@@ -43,13 +44,24 @@ func (o *carelessOperator) components(dataFile string) []string {
 	return append([]string{dataFile}, others...)
 }
 
-func (o *carelessOperator) deleteSSTable() {
-	files := o.anySSTable(o.dataFiles(""))
-	if o.Rand().IntN(3) == 0 {
-		files = files[:1]
+// deleteSSTables deletes an SSTable, and perhaps one of each other table of the workload.
+func (o *carelessOperator) deleteSSTables() {
+	all := o.dataFiles("")
+	o.Rand().Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
+	several, done := o.Rand().IntN(3) > 0, map[string]bool{}
+	for i, name := range all {
+		table := path.Base(path.Dir(name))
+		if i > 0 && (!several || done[table] || strings.HasPrefix(table, "paxos-")) {
+			continue
+		}
+		done[table] = true
+		files := o.components(name)
+		if o.Rand().IntN(3) == 0 {
+			files = files[:1]
+		}
+		o.t.Logf("%d files of %s", len(files), name)
+		o.removeFiles(o.node, files...)
 	}
-	o.t.Logf("%d files of %s", len(files), files[0])
-	o.removeFiles(o.node, files...)
 }
 
 func (o *carelessOperator) flipBit() {
@@ -99,13 +111,15 @@ func (o *carelessOperator) restoreSnapshot() {
 
 
 // anyPath returns a volume or a state file, as they are on the node's disk. A volume ends in a slash. All kinds of
-// state files are equally likely, however many files of a kind there are.
-func (o *carelessOperator) anyPath() string {
+// state files are equally likely, however many files of a kind there are. With changed, it leaves out the files that
+// are as they were at the snapshot.
+func (o *carelessOperator) anyPath(changed bool) string {
 	variable := regexp.MustCompile(`[0-9a-f-]*[0-9][0-9a-f-]*`)
 	volumes, kinds := map[string]bool{}, map[string][]string{}
 	for _, name := range everyFile(o.t.(*testing.T), o.node.Disk(), "/") {
 		volumes["/"+strings.Split(name, "/")[1]+"/"] = true
-		if !strings.Contains(name, "-big-") && !strings.Contains(name, "/snapshots/") {
+		isState := !strings.Contains(name, "-big-") && !strings.Contains(name, "/snapshots/")
+		if isState && (!changed || o.hasChanged(name)) {
 			kind := variable.ReplaceAllString(name, "")
 			kinds[kind] = append(kinds[kind], name)
 		}
@@ -119,10 +133,16 @@ func (o *carelessOperator) anyPath() string {
 	return name
 }
 
-func (o *carelessOperator) losePath() { o.removeFiles(o.node, path.Clean(o.anyPath())) }
+func (o *carelessOperator) hasChanged(name string) bool {
+	before, errBefore := vfs.ReadFile(o.image, name, 1<<30)
+	now, errNow := vfs.ReadFile(o.node.Disk(), name, 1<<30)
+	return errBefore != nil || errNow != nil || !bytes.Equal(before, now)
+}
+
+func (o *carelessOperator) losePath() { o.removeFiles(o.node, path.Clean(o.anyPath(false))) }
 
 func (o *carelessOperator) rollBackPath() {
-	name := o.anyPath()
+	name := o.anyPath(true)
 	o.removeFiles(o.node, path.Clean(name))
 	o.epochs.RolledBack(o.node.name)
 	for _, old := range everyFile(o.t.(*testing.T), o.image, "/") {
@@ -130,6 +150,10 @@ func (o *carelessOperator) rollBackPath() {
 		if isInside && o.isRestorable(old) {
 			o.copyFile(o.image, old, old)
 		}
+	}
+	// The node cannot notice this. The operator follows the known issues in CHANGELOG.md.
+	if strings.Contains(name, "/sstables.manifests/") {
+		o.replaceIt()
 	}
 }
 
@@ -141,7 +165,7 @@ func (o *carelessOperator) fillPath() { o.failWrites(syscall.ENOSPC) }
 
 func (o *carelessOperator) failWrites(cause error) {
 	n := o.node
-	n.failsOnly = o.anyPath()
+	n.failsOnly = o.anyPath(true)
 	n.FailDisk(1<<30, fmt.Errorf("%w: %w", errDisk, cause))
 	o.workWithBadDisk()
 	n.failsOnly = ""
@@ -149,7 +173,7 @@ func (o *carelessOperator) failWrites(cause error) {
 }
 
 func (o *carelessOperator) hangPath() {
-	o.node.Hold(o.anyPath())
+	o.node.Hold(o.anyPath(true))
 	o.workWithBadDisk()
 	o.node.Hold()
 }

@@ -60,7 +60,7 @@ type mistake struct {
 
 func mistakes() []mistake {
 	return []mistake{
-		{name: "deletes an SSTable", weight: 2, damage: (*carelessOperator).deleteSSTable},
+		{name: "deletes SSTables", weight: 2, damage: (*carelessOperator).deleteSSTables},
 		{name: "flips a bit", weight: 2, damage: (*carelessOperator).flipBit, inspections: []string{"verify", "scrub"}},
 		{name: "copies an old SSTable in", weight: 2, damage: (*carelessOperator).copyOldSSTable, bringsOldFiles: true},
 		{name: "restores a snapshot", weight: 2, damage: (*carelessOperator).restoreSnapshot, bringsOldFiles: true,
@@ -80,11 +80,16 @@ func mistakes() []mistake {
 
 const secondDir = "/data2"
 
-func (x *trial) beCareless() {
+// mistake returns the one that the seed has drawn.
+func (x *trial) mistake() mistake {
 	var all []mistake
 	for _, m := range mistakes() {
 		all = append(all, slices.Repeat([]mistake{m}, m.weight)...)
 	}
+	return all[x.draw("mistake", len(all))]
+}
+
+func (x *trial) beCareless() {
 	x.calmDown()
 	x.awaitStable(5 * time.Minute)
 	if x.t.Failed() {
@@ -93,7 +98,7 @@ func (x *trial) beCareless() {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	o := &carelessOperator{trial: x, ctx: ctx, node: x.anyOf(x.nodesIn("dc1")), tag: fmt.Sprint("careless", x.Events)}
-	o.make(all[x.draw("mistake", len(all))])
+	o.make(x.mistake())
 	if x.isAboutCarelessness() && !x.t.Failed() {
 		x.outlastGrace(x.nodes...)
 		x.moveData()
@@ -122,7 +127,9 @@ func (o *carelessOperator) make(m mistake) {
 		began = o.now()
 		n.Tamper()
 		m.damage(o)
-		o.sync()
+		if o.node == n {
+			o.sync()
+		}
 	}
 	o.start()
 	o.readRegisters(o.node)
@@ -324,6 +331,8 @@ func (o *carelessOperator) followStartError(err error) {
 		o.set(n, "lost_directories", code[1])
 	case broken != nil:
 		o.removeFiles(n, o.components(broken[1])...)
+	case strings.Contains(err.Error(), "empty the directory and start the node again"):
+		o.removeFiles(n, n.cfg.CommitLogDirectory)
 	case n.tampered.Load() && (agent.IsStale(err) || strings.Contains(err.Error(), "replace")):
 		o.replaceIt()
 	default:
@@ -408,8 +417,9 @@ func (o *carelessOperator) abortMovement() {
 func (o *carelessOperator) followDoctor() {
 	command := regexp.MustCompile(`ctl ([a-z][\w -]*)`)
 	for _, f := range tryAdmin[report.Diagnosis](o.testCluster, o.other(), "/doctor", "").Findings {
+		isIntended := strings.Contains(f.Problem, "without authentication") || (f.Rule == "handoff" && !o.has("hints"))
 		for _, n := range o.nodes {
-			if !slices.Contains(f.Nodes, n.options.Address) || (f.Rule == "handoff" && !o.has("hints")) {
+			if isIntended || !slices.Contains(f.Nodes, n.options.Address) {
 				continue
 			}
 			o.t.Logf("doctor: %s: %s %s", n.name, f.Problem, f.Fix)
