@@ -136,7 +136,7 @@ func (o *carelessOperator) make(m mistake) {
 	if m.inspections != nil {
 		_, _ = o.ctl(pick(o.Rand(), m.inspections...)) // ctl recover reports what it finds
 	}
-	for range o.Rand().IntN(4) {
+	for range o.Rand().IntN(7) {
 		o.runAnyCommand()
 	}
 	// The node serves with its loss for a while, and its backup must not count for more than it has.
@@ -214,6 +214,7 @@ const (
 
 // outlastGrace lets gc_grace_seconds pass, waits for the automatic repair, and purges tombstones on some nodes.
 func (x *trial) outlastGrace(purging ...*Node) {
+	x.awaitsRepair.Store(true)
 	x.behind.Add(-int64(pastGrace))
 	x.setClocks()
 	since := x.now().Add(-time.Hour).Unix()
@@ -229,6 +230,7 @@ func (x *trial) outlastGrace(purging ...*Node) {
 		}
 		x.RunFor(time.Second)
 	}
+	x.awaitsRepair.Store(false)
 	x.t.Logf("at %v: gc_grace_seconds have passed, and all tables are repaired", x.Elapsed().Round(time.Millisecond))
 	x.everywhere("/flush", `{"keyspace": "ks"}`)
 	for _, n := range purging {

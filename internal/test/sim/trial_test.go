@@ -55,6 +55,8 @@ type trial struct {
 	over     atomic.Bool // the load has ended
 	// writeOnly is set before the first command that may lose writes. From then on clients read no registers.
 	writeOnly atomic.Bool
+	// awaitsRepair slows the clients down, whose requests would otherwise be most of the cost of the wait.
+	awaitsRepair atomic.Bool
 
 	calm      bool          // no transient fault starts
 	faultsEnd time.Duration // the elapsed time at which the last transient fault so far ends
@@ -213,8 +215,13 @@ func (x *trial) client(name string, pause time.Duration, send func(a *Actor, c *
 		conns := map[*Node]*client.Conn{}
 		defer a.closeAll(conns)
 		for a.Pause = pause; !x.over.Load(); a.Turn() {
-			if x.writeOnly.Load() { // the recovery mostly waits
+			switch {
+			case x.awaitsRepair.Load():
+				a.Pause = 6 * pause
+			case x.writeOnly.Load(): // the recovery mostly waits
 				a.Pause = 3 * pause
+			default:
+				a.Pause = pause
 			}
 			if n := r.nodes[a.Rand.IntN(len(r.nodes))]; n.Up() {
 				if c := r.load.connection(a, conns, n); c != nil {
