@@ -181,7 +181,7 @@ func (o *carelessOperator) runAnyCommand() {
 			continue
 		}
 		out, _ := o.ctl(os.Expand(command, o.argument))
-		if strings.Contains(out, "unknown command") || strings.Contains(out, "unknown flag") {
+		if strings.Contains(out, "unexpected parameters") || strings.Contains(out, "unknown flag") {
 			o.Errorf("ctl %s: %s", command, out)
 		}
 		o.RunFor(o.upTo(time.Second))

@@ -418,6 +418,7 @@ func (o *carelessOperator) abortMovement() {
 // arguments, or that nodetool does not have, fail.
 func (o *carelessOperator) followDoctor() {
 	command := regexp.MustCompile(`ctl ([a-z][\w -]*)`)
+	restart := regexp.MustCompile(`(?i)restart (it|the node)|until (a )?restart`)
 	for _, f := range tryAdmin[report.Diagnosis](o.testCluster, o.other(), "/doctor", "").Findings {
 		isIntended := strings.Contains(f.Problem, "without authentication") || (f.Rule == "handoff" && !o.has("hints"))
 		for _, n := range o.nodes {
@@ -425,7 +426,7 @@ func (o *carelessOperator) followDoctor() {
 				continue
 			}
 			o.t.Logf("doctor: %s: %s %s", n.name, f.Problem, f.Fix)
-			if n == o.node && regexp.MustCompile(`(?i)\brestart (it|the node)`).MatchString(f.Problem+f.Fix) {
+			if n == o.node && restart.MatchString(f.Problem+f.Fix) {
 				o.restartNode()
 			}
 			for _, match := range command.FindAllStringSubmatch(f.Fix, -1) {
