@@ -366,7 +366,7 @@ var plants = []plant{
 // a recovery from making things worse.
 var carelessPlants = []plant{
 	{name: "a missing SSTable is no loss", found: careless(3, "deletes SSTables")},
-	{name: "loads of any age are accepted", found: careless(18, "loads old snapshots")},
+	{name: "loads of any age are accepted", found: careless(22, "loads old snapshots")},
 	{name: "owners change without a movement", found: careless(11, "adds a node without data")},
 	{name: "a node that stays behind keeps serving", found: careless(13, "node behind the metadata")},
 }

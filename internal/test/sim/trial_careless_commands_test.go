@@ -80,8 +80,12 @@ func carelessUses() map[string]carelessUse {
 		"changehints":    typed("pausehandoff; resumehandoff", "disablehandoff; restart"),
 		"truncatehints":  {lines: []string{"truncatehints"}, flag: "Hints are lost"},
 
-		"flush":                  typed("flush", "flush ks $table"),
-		"compact":                typed("compact", "compact ks $table --split-output", "compact --user-defined $sstable"),
+		"flush": typed("flush", "flush ks $table"),
+		"compact": typed(
+			"compact",
+			"compact ks $table --split-output",
+			"compact --user-defined $sstable",
+		),
 		"purge_keys":             {lines: []string{"forcecompact ks purged 1 2 3"}, flag: "`forcecompact`"},
 		"garbagecollect":         typed("garbagecollect ks --granularity CELL"),
 		"setcompactionthreshold": typed("setcompactionthreshold ks $table 2 2"),
@@ -292,8 +296,16 @@ func (o *carelessOperator) loadSnapshot(n *Node, table string) (err error) {
 		_, err = o.ctlOn(n, "refresh ks "+table)
 	default:
 		o.do("loader", func(*Actor) error {
-			loader := &load.Loader{FS: n.Disk().Kill(), Keyspace: "ks", Table: table, Parallel: 1, PieceBytes: 4 << 10,
-				Node: adminclient.New("127.0.0.1:7199").With(adminclient.Options{Dial: n.host.Dial}), Warnings: io.Discard}
+			loader := &load.Loader{
+				FS:         n.Disk().Kill(),
+				Keyspace:   "ks",
+				Table:      table,
+				Parallel:   1,
+				PieceBytes: 4 << 10,
+				Node: adminclient.New("127.0.0.1:7199").
+					With(adminclient.Options{Dial: n.host.Dial}),
+				Warnings: io.Discard,
+			}
 			if err = loader.Prepare(context.Background(), dirs); err == nil {
 				err = loader.Run(context.Background())
 			}

@@ -48,6 +48,9 @@ func (o *carelessOperator) components(dataFile string) []string {
 func (o *carelessOperator) deleteSSTables() {
 	all := o.dataFiles("")
 	o.Rand().Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
+	if o.Rand().IntN(3) > 0 { // the newest ones have the tombstones, and the latest counter shards
+		slices.SortStableFunc(all, func(a, b string) int { return sstableNumber(b) - sstableNumber(a) })
+	}
 	several, done := o.Rand().IntN(3) > 0, map[string]bool{}
 	for i, name := range all {
 		table := path.Base(path.Dir(name))
@@ -62,6 +65,11 @@ func (o *carelessOperator) deleteSSTables() {
 		o.t.Logf("%d files of %s", len(files), name)
 		o.removeFiles(o.node, files...)
 	}
+}
+
+func sstableNumber(name string) (number int) {
+	_, _ = fmt.Sscanf(path.Base(name), "nb-%d-", &number) // any other name counts as the oldest
+	return number
 }
 
 func (o *carelessOperator) flipBit() {
@@ -107,8 +115,6 @@ func (o *carelessOperator) restoreSnapshot() {
 	o.Ledger.Import()
 	restoreOffline(o.t.(*testing.T), o.node, o.tag, tables...)
 }
-
-
 
 // anyPath returns a volume or a state file, as they are on the node's disk. A volume ends in a slash. All kinds of
 // state files are equally likely, however many files of a kind there are. With changed, it leaves out the files that
@@ -277,4 +283,3 @@ func (o *carelessOperator) sync() {
 		}
 	}
 }
-
