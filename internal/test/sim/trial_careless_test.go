@@ -21,6 +21,7 @@ import (
 // TestCarelessOperator is TestFeaturesUnderFaults with a careless operator in every seed, and little else, so that
 // seeds are cheap. In return, gc_grace_seconds pass before and after his mistake, and data moves at the end.
 func TestCarelessOperator(t *testing.T) {
+	testenv.Slow(t)
 	runTrials(t, max(4, 500*testenv.Soak()), carelessness)
 }
 
