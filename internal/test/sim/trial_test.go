@@ -55,6 +55,8 @@ type trial struct {
 	over     atomic.Bool // the load has ended
 	// writeOnly is set before the first command that may lose writes. From then on clients read no registers.
 	writeOnly atomic.Bool
+	// awaitsRepair slows the clients down, whose requests would otherwise be most of the cost of the wait.
+	awaitsRepair atomic.Bool
 
 	calm      bool          // no transient fault starts
 	faultsEnd time.Duration // the elapsed time at which the last transient fault so far ends
@@ -91,6 +93,9 @@ func newTrial(seed uint64, forced string) *trial {
 			x.faults, x.kinds = append(x.faults, f), append(x.kinds, f.kinds...)
 		}
 	}
+	if x.isAboutCarelessness() {
+		x.layout.Nodes = 4
+	}
 	x.layout.Managed = x.has(managedCertificates)
 	if x.has(smallLimits) {
 		x.layout.Thresholds = RandomThresholds((&Sim{seed: seed}).newRand("thresholds"))
@@ -105,6 +110,9 @@ func newTrial(seed uint64, forced string) *trial {
 var roomyLog = map[string]string{"commitlog_segment_size": "128KiB", "commitlog_total_space": "2MiB"}
 
 func (x *trial) choose(o option) bool {
+	if x.isAboutCarelessness() {
+		o.percent = besideCarelessness[o.name]
+	}
 	possible := (o.needs == "" || x.has(o.needs)) && !x.has(o.excludes)
 	if drawn := o.name == x.forced || x.draw(o.name, 100) < o.percent; !possible || !drawn {
 		return false
@@ -125,9 +133,16 @@ func (x *trial) run(r *testCluster) {
 	if x.has(clocksJumpAhead) {
 		x.behind.Store(int64(2 * time.Hour))
 	}
-	x.setClocks()
 	x.timeline = history.NewTimeline("ks", x.now)
-	x.define(append(x.timeline.Tables(), "CREATE TABLE ks.empty (k int PRIMARY KEY)")...)
+	tables := append(x.timeline.Tables(), "CREATE TABLE ks.empty (k int PRIMARY KEY)")
+	if x.isAboutCarelessness() {
+		x.behind.Store(int64(gracePeriodsMax * pastGrace))
+		for i := range tables { // time passes, so all tables can purge by the default rule
+			tables[i] = strings.TrimSuffix(tables[i], " WITH gc_grace_seconds = 0")
+		}
+	}
+	x.setClocks()
+	x.define(tables...)
 	x.insist(x.timeline.Fill)
 	for _, f := range x.features {
 		if f.start != nil && !x.t.Failed() {
@@ -200,8 +215,13 @@ func (x *trial) client(name string, pause time.Duration, send func(a *Actor, c *
 		conns := map[*Node]*client.Conn{}
 		defer a.closeAll(conns)
 		for a.Pause = pause; !x.over.Load(); a.Turn() {
-			if x.writeOnly.Load() { // the recovery mostly waits
+			switch {
+			case x.awaitsRepair.Load():
+				a.Pause = 6 * pause
+			case x.writeOnly.Load(): // the recovery mostly waits
 				a.Pause = 3 * pause
+			default:
+				a.Pause = pause
 			}
 			if n := r.nodes[a.Rand.IntN(len(r.nodes))]; n.Up() {
 				if c := r.load.connection(a, conns, n); c != nil {
