@@ -129,10 +129,27 @@ func (t *table) openFiles(epoch uint64, unknown unknownGeneration) error {
 	if !file.Loss.IsZero() {
 		t.publishLoss()
 	}
+	if err := t.renewCounterIDIfNewer(unlisted, file.Sequence); err != nil {
+		return err
+	}
 	// These SSTables are the table's if its manifest was lost, and otherwise they have truncated rows. Loading them
 	// could resurrect rows, and ignoring them could hide writes.
 	if !stored && len(unlisted) > 0 && !isRestored && unknown == unknownMayBeLost {
 		return t.recordLoss(Loss{Missing: []token.Range{token.Whole()}})
+	}
+	return nil
+}
+
+// renewCounterIDIfNewer takes a new counter ID if an unlisted SSTable of a counter table has a number that the manifest has
+// not given out. It was probably copied in. But if the manifest was replaced by an older version instead, this node would
+// count again from an older value of its shards, and overwrite them on all replicas.
+func (t *table) renewCounterIDIfNewer(unlisted []transfer.Location, sequence uint64) error {
+	isNewer := func(x transfer.Location) bool {
+		n, ok := x.Descriptor.ID.Sequence()
+		return ok && n > sequence
+	}
+	if slices.Contains(t.def.Load().Flags(), "counter") && slices.ContainsFunc(unlisted, isNewer) {
+		return t.store.RenewCounterID()
 	}
 	return nil
 }

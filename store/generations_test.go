@@ -13,10 +13,13 @@ import (
 	"testing/synctest"
 	"time"
 
+	"helenus"
 	"helenus/internal/cql/schema"
+	"helenus/internal/token"
 	"helenus/internal/vfs"
 	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
+	"helenus/store/row/rowtest"
 	"helenus/store/snapshot"
 	"helenus/store/transfer"
 )
@@ -268,4 +271,28 @@ func TestGenerationNewerThanSchemaIsKept(t *testing.T) {
 	must(t, s.SetSchema(schemaOf(next), 2))
 	must(t, s.AwaitDrops(t.Context()))
 	checkRows(t, s, next, "with the new metadata", "map[3:3]")
+}
+
+// An SSTable that is newer than its table's manifest may show that the manifest was rolled back.
+func TestNewerUnlistedSSTableRenewsCounterID(t *testing.T) {
+	counters, err := rowtest.ParseTable("k int | c int | v counter")
+	must(t, err)
+	counters.Name = "counters"
+	counters.ID[15] = 9
+	mem := vfstest.NewMem()
+	s, plain, _ := openFilled(t, mem, nil)
+	both := schemaOf(plain, counters)
+	must(t, s.SetSchema(both, 2))
+	before := s.CounterID(helenus.HostID{1}, token.Token{})
+	must(t, s.Close())
+	from, to := tableDir("data/ks", plain), tableDir("data/ks", counters)
+	for _, name := range everyFile(t, mem, from) {
+		must(t, mem.Link(name, strings.Replace(name, from, to, 1)))
+	}
+	s, err = Open(tiny(mem, commitlog.Group, rand.New(rand.NewPCG(2, 2))), both, 2)
+	must(t, err)
+	defer s.Close()
+	if s.CounterID(helenus.HostID{1}, token.Token{}) == before {
+		t.Error("the node has kept its counter ID")
+	}
 }

@@ -157,7 +157,7 @@ func (o *carelessOperator) rollBackPath() {
 			o.copyFile(o.image, old, old)
 		}
 	}
-	// The node cannot notice this. The operator follows the known issues in CHANGELOG.md.
+	// The node cannot notice this. The operator follows docs/operations/guarantees.md.
 	if strings.Contains(name, "/sstables.manifests/") {
 		o.replaceIt()
 	}
