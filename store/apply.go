@@ -28,8 +28,8 @@ type WriteOwner interface {
 // PendingWrite can be reused, which avoids allocations.
 type PendingWrite struct {
 	Mutation []byte // a row.Mutation
-	// Essential marks a small write that a TRUNCATE depends on. The store attempts such a write even while it refuses
-	// other writes because the disk is full, so that an operator can still free space.
+	// Essential marks a small write that removes a stored batch, on which the start of a node can depend. The store
+	// attempts such a write even while it refuses others because the disk is full.
 	Essential bool
 	// Plain marks a client's write on which no other node relies. In periodic mode, only such a write completes without
 	// a sync of the commit log.

@@ -136,8 +136,8 @@ func (t *table) open(epoch uint64, unknown unknownGeneration) error {
 }
 
 // SetSchema creates, alters and drops tables to match a new schema. A dropped table, or the old generation of a
-// truncated one, disappears at once, and its files are removed in the background. A schema whose epoch is not newer than the current one is ignored. After an error the
-// call can be retried.
+// truncated one, disappears at once, and its files are removed in the background. A schema whose epoch is not newer
+// than the current one is ignored. After an error the call can be retried.
 func (s *Store) SetSchema(sch *schema.Schema, epoch uint64) error {
 	s.schemaMutex.Lock()
 	defer s.schemaMutex.Unlock()
@@ -293,8 +293,8 @@ func hasSameRows(a, b *schema.Table) bool {
 	return reflect.DeepEqual(a.AllColumns(), b.AllColumns()) && reflect.DeepEqual(a.Indexes, b.Indexes)
 }
 
-// Truncate durably removes all rows of a table and keeps its ID. It does nothing if the table does not exist. Nothing may
-// be writing or streaming to the table, so the statement TRUNCATE goes through SetSchema instead.
+// Truncate durably removes all rows of a table and keeps its ID. It does nothing if the table does not exist. Nothing
+// may be writing or streaming to the table, so the statement TRUNCATE goes through SetSchema instead.
 func (s *Store) Truncate(ctx context.Context, id schema.TableID) error {
 	t := s.table(id)
 	if t == nil {

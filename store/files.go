@@ -140,9 +140,9 @@ func (t *table) openFiles(epoch uint64, unknown unknownGeneration) error {
 	return nil
 }
 
-// renewCounterIDIfNewer takes a new counter ID if an unlisted SSTable of a counter table has a number that the manifest has
-// not given out. It was probably copied in. But if the manifest was replaced by an older version instead, this node would
-// count again from an older value of its shards, and overwrite them on all replicas.
+// renewCounterIDIfNewer takes a new counter ID if an unlisted SSTable of a counter table has a number that the manifest
+// has not given out. It was probably copied in. But if the manifest was replaced by an older version instead, this node
+// would count again from an older value of its shards, and overwrite them on all replicas.
 func (t *table) renewCounterIDIfNewer(unlisted []transfer.Location, sequence uint64) error {
 	isNewer := func(x transfer.Location) bool {
 		n, ok := x.Descriptor.ID.Sequence()

@@ -144,8 +144,8 @@ func (fl *flusher) run(ctx context.Context) {
 	}
 }
 
-// flushRedefined flushes the memtables that a new definition has replaced. Nothing else would free their memory, because
-// candidates looks only at active ones.
+// flushRedefined flushes the memtables that a new definition has replaced. Nothing else would free their memory,
+// because candidates looks only at active ones.
 func (fl *flusher) flushRedefined(ctx context.Context) {
 	s := fl.store
 	for _, t := range s.sortedTables() {

@@ -18,9 +18,9 @@ import (
 	"helenus/store/sstable"
 )
 
-// To the store, a TRUNCATE drops one table and creates another; see schema.Table.FirstID. Both use the same directories,
-// because operators copy files into those after a TRUNCATE. Neither waits for the other: each has its own manifest, which
-// says which SSTables are its own, and they draw the names of new ones from one sequence.
+// To the store, a TRUNCATE drops one table and creates another; see schema.Table.FirstID. Both use the same
+// directories, because operators copy files into those after a TRUNCATE. Neither waits for the other: each has its own
+// manifest, which says which SSTables are its own, and they draw the names of new ones from one sequence.
 
 // tableDirectory is the state that the tables in one set of directories share.
 type tableDirectory struct {
@@ -194,6 +194,6 @@ func (t *table) inherit(old *table) {
 	t.enabledDespite.Store(old.enabledDespite.Load())
 }
 
-// AwaitDrops waits until the tables that have been dropped or truncated so far have their automatic snapshots, and their
-// SSTables are removed. Only an SSTable that is still being read remains.
+// AwaitDrops waits until the tables that have been dropped or truncated so far have their automatic snapshots, and
+// their SSTables are removed. Only an SSTable that is still being read remains.
 func (s *Store) AwaitDrops(ctx context.Context) error { return s.drops.awaitAll(ctx) }

@@ -503,8 +503,8 @@ func (t *table) copiedSSTables(ctx context.Context) ([]transfer.Location, error)
 	if err := t.store.AwaitDrops(ctx); err != nil {
 		return nil, err
 	}
-	// A snapshot shares the names of some SSTables with the generation that it was taken of. Those would be skipped, and
-	// the others loaded without their tombstones.
+	// A snapshot shares the names of some SSTables with the generation that it was taken of. Those would be skipped,
+	// and the others loaded without their tombstones.
 	for _, retired := range t.directory.others(t.id) {
 		if len(retired.SSTables) > 0 {
 			return nil, errors.New("the directory still has SSTables from before a TRUNCATE or DROP, which cannot be " +

@@ -52,7 +52,7 @@ type Backup struct {
 	reconciled bool // reconcile has run before; only it uses this field
 
 	noting lock.Mutex // held while the metadata is noted, so that the log has the epochs in order
-	// filled is guarded by noting. It has the tables that gained rows after the store had created or truncated them,
+	// filled is guarded by noting. It has the tables that gained rows after the store had created them,
 	// and before the metadata was noted. That note must not stand for an empty base backup of them.
 	filled []schema.TableID
 

@@ -21,8 +21,8 @@
 //
 // A change of the schema, the ring or the roles is a meta.Change. Catalog.Commit passes it to the leader, which appends
 // it to the log; meta.Apply then gives every node the same new State, with the next epoch. Other nodes learn of that
-// epoch from gossip or from a request that carries it, and fetch it. On each node the catalog truncates tables, updates
-// the store's schema, notifies its observers, and only then publishes the State.
+// epoch from gossip or from a request that carries it, and fetch it. On each node the catalog updates the store's
+// schema, notifies its observers, and only then publishes the State.
 //
 // # Invariants
 //

@@ -19,8 +19,8 @@ type Liveness interface {
 // Hints store writes for replicas that are down or have failed, including this node (hinted handoff).
 type Hints interface {
 	// Store keeps a mutation until it can be delivered to a node. It returns false if the node has been down for too
-	// long, or if hints are disabled or full. began is when the write started. It dates the hint, so that the
-	// hint is refused if the table was truncated after that start. Store copies mutation and does not block.
+	// long, or if hints are disabled or full. began is when the write started. It dates the hint, so that no
+	// replica applies it after a later repair. Store copies mutation and does not block.
 	Store(to helenus.HostID, state *meta.State, mutation []byte, began time.Time) bool
 	// StoreSynced is like Store, but calls done once, when the hint is durable or has been refused. done may be called
 	// before StoreSynced returns, and must not block.

@@ -134,9 +134,9 @@ func (w *Write) moveTo(s *meta.State) (done bool) {
 	return true
 }
 
-// afterDrop returns the client's error if one of a write's tables has been dropped. The write cannot succeed, because its
-// client may have meant a new table of the same name. err says that nothing was written, which is wrong for a batch:
-// replicas have applied the updates for its other tables.
+// afterDrop returns the client's error if one of a write's tables has been dropped. The write cannot succeed, because
+// its client may have meant a new table of the same name. err says that nothing was written, which is wrong for a
+// batch: replicas have applied the updates for its other tables.
 func (w *Write) afterDrop(err error) error {
 	if len(w.Targets) == 1 {
 		return err

@@ -209,8 +209,8 @@ func TestTruncateOvertakesHandOver(t *testing.T) {
 	})
 }
 
-// A statement can have been planned just before its coordinator applied a TRUNCATE. Its write counts as earlier than the TRUNCATE if a
-// replica accepts it, and is otherwise planned again.
+// A statement can have been planned just before its coordinator applied a TRUNCATE. Its write counts as earlier than
+// the TRUNCATE if a replica accepts it, and is otherwise planned again.
 func TestWriteFromTruncatingCoordinator(t *testing.T) {
 	for name, tt := range map[string]struct {
 		level   helenus.Consistency

@@ -13,8 +13,8 @@ import (
 )
 
 // Releases before 0.5.0 kept the ID of a truncated table (see meta.Truncation), and skipped its hints up to a time in
-// the state file. This file converts those cutoffs once, before any hint is delivered: the updates that they cover get an
-// ID that no table has, and are then dropped like those of any retired table.
+// the state file. This file converts those cutoffs once, before any hint is delivered: the updates that they cover get
+// an ID that no table has, and are then dropped like those of any retired table.
 
 // cutoffs has, for each table, the time of the last write that a truncation has made obsolete, in Unix milliseconds.
 type cutoffs map[schema.TableID]int64

@@ -19,7 +19,8 @@ import (
 // readdressed first: it is copied to the queues of all current replicas, and removed once the copies are durable. See
 // rule 6 in docs/design/movement.md.
 
-// needsReaddressing reports whether a hint must be readdressed instead of being sent to host. addressedIn is as in span.
+// needsReaddressing reports whether a hint must be readdressed instead of being sent to host. addressedIn is as in
+// span.
 func needsReaddressing(s *meta.State, host helenus.HostID, mutation []byte, addressedIn meta.Epoch) bool {
 	if s.Node(host) == nil {
 		return true

@@ -17,8 +17,8 @@ const (
 	ReasonSchema     uint16 = 3 // the replica does not know the table
 	ReasonReadSize   uint16 = 4
 	ReasonNodeDown   uint16 = 5
-	// ReasonStale means that the replicas have changed since the request was planned, or that its table has been dropped
-	// or truncated. It is internal and never reaches clients.
+	// ReasonStale means that the replicas have changed since the request was planned, or that its table has been
+	// dropped or truncated. It is internal and never reaches clients.
 	ReasonStale uint16 = 0x100
 	// ReasonRepair means that a late write must wait for a running repair. It is internal and never reaches clients.
 	ReasonRepair uint16 = 0x101

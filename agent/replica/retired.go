@@ -8,9 +8,9 @@ import (
 	"helenus/store/row"
 )
 
-// A request that names a dropped or truncated table is stale: its sender has older metadata. With the newer metadata the
-// sender drops the update, or sends it to the table's next generation. The store rejects such a request too, and ReasonOf
-// gives that the same meaning, because the store learns of the change first. See docs/design/truncate.md.
+// A request that names a dropped or truncated table is stale: its sender has older metadata. With the newer metadata
+// the sender drops the update, or sends it to the table's next generation. The store rejects such a request too, and
+// ReasonOf gives that the same meaning, because the store learns of the change first. See docs/design/truncate.md.
 
 // checkTable returns an error if a request names a table that has been retired.
 func checkTable(s *meta.State, planned meta.Epoch, id schema.TableID) error {

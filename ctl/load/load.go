@@ -159,8 +159,9 @@ func (l *Loader) Prepare(ctx context.Context, dirs []string) error {
 	if len(l.sources) == 0 {
 		return cli.Errorf("found no SSTables; name the directories that contain the *-Data.db files")
 	}
-	// The same command gets the same name, so it ends the load that an interrupted run has left unfinished. The paths do
-	// not suffice for that: the snapshots of all nodes have the same, and one's success would end another's failed load.
+	// The same command gets the same name, so it ends the load that an interrupted run has left unfinished. The paths
+	// do not suffice for that: the snapshots of all nodes have the same, and one's success would end another's failed
+	// load.
 	journalID := Digest(name...)
 	id := Digest(journalID, l.sources[0].statistics)
 	for i := range l.sources {

@@ -263,13 +263,14 @@ func (c EndLoad) apply(s *State) (*State, error) {
 	return s.withLoads(l), nil
 }
 
-// suspendForNewMode suspends the purging of a table whose options have just changed from was, if it has loaded data that
-// the new mode is not ready to purge. It modifies s, the unpublished successor of old.
+// suspendForNewMode suspends the purging of a table whose options have just changed from was, if it has loaded data
+// that the new mode is not ready to purge. It modifies s, the unpublished successor of old.
 func (s *State) suspendForNewMode(old *State, was *schema.Table, now int64) {
 	t := s.Schema.Table(was.ID)
 	// The loads in the mode schema.GCLoading are not recorded, so they all end with that mode.
 	endsLoading := !old.RecordsLoads(was) && s.RecordsLoads(t)
-	// Another mode may have resumed by time. The repair times may then be those of repairs that have missed loaded data.
+	// Another mode may have resumed by time. The repair times may then be those of repairs that have missed loaded
+	// data.
 	loads := s.LoadsOf(t.ID)
 	beginsWaiting := old.GCMode(was) != schema.GCRepair && s.GCMode(t) == schema.GCRepair
 	awaitsRepair := beginsWaiting && loads != nil && s.RepairedSince(t.ID, token.Whole()) <= loads.Until

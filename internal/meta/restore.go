@@ -57,8 +57,8 @@ func (d derivedTimes) with(p RepairWatermark, times token.Times, since int64) Re
 	return next
 }
 
-// keepTombstones makes a table with a new Truncation keep all its tombstones again, like a new one. It modifies s, which must be
-// unpublished.
+// keepTombstones makes a table with a new Truncation keep all its tombstones again, like a new one. It modifies s,
+// which must be unpublished.
 func (s *State) keepTombstones(id schema.TableID) {
 	if i, ok := s.findWatermark(id); ok && s.Watermarks[i].Since != neverRepaired {
 		s.Watermarks = slices.Clone(s.Watermarks)

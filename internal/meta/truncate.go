@@ -11,8 +11,8 @@ import (
 	"helenus/internal/cql/types"
 )
 
-// Truncate retires the current generation of a table and of its materialized views, and starts an empty one. To all that
-// refers to a table by its ID, that is a DROP and a CREATE. See docs/design/truncate.md.
+// Truncate retires the current generation of a table and of its materialized views, and starts an empty one. To all
+// that refers to a table by its ID, that is a DROP and a CREATE. See docs/design/truncate.md.
 //
 // Below Level3 it records a Truncation instead.
 type Truncate struct {

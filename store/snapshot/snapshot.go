@@ -430,8 +430,8 @@ const (
 	TruncatedTag = "truncated-%d-%s"
 )
 
-// TakeDropped is like TakeTimed, for a table that was dropped or truncated at the given time. Calls for different tables run
-// concurrently.
+// TakeDropped is like TakeTimed, for a table that was dropped or truncated at the given time. Calls for different
+// tables run concurrently.
 func (s *Catalog) TakeDropped(t Table, format string, at time.Time, ttl time.Duration) error {
 	s.lock(shared)
 	defer s.unlock(shared)

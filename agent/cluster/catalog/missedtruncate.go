@@ -122,8 +122,8 @@ func (c *Catalog) checkNoneMissed(state *meta.State) error {
 }
 
 // PrepareRestart removes the rows of the tables whose truncation this node has missed. The node must have stopped
-// serving. The next start does that too, but uses the new schema. If CREATE ... WITH id has given the ID to a table with
-// other columns, it could not replay the old rows.
+// serving. The next start does that too, but uses the new schema. If CREATE ... WITH id has given the ID to a table
+// with other columns, it could not replay the old rows.
 func (c *Catalog) PrepareRestart() error {
 	c.applying.Lock()
 	defer c.applying.Unlock()

@@ -3,8 +3,8 @@ package schema
 import "cmp"
 
 // A generation is one life of a table's data. CREATE starts the first, and each TRUNCATE retires one and starts the
-// next. Table.ID names the generation, so nothing that was written, read or agreed for one generation can reach another.
-// Clients and operators see Table.PublicID, which stays the same. See docs/design/truncate.md.
+// next. Table.ID names the generation, so nothing that was written, read or agreed for one generation can reach
+// another. Clients and operators see Table.PublicID, which stays the same. See docs/design/truncate.md.
 
 // FirstID returns the ID of the table's first generation. Tables with the same FirstID have the same column IDs, and no
 // statement can give a new table the FirstID of a dropped one.

@@ -58,12 +58,14 @@ func TestUpgradeFromPreviousRelease(t *testing.T) {
 	s.restore(before)
 
 	s.roll("new/"+rollBack, "old", 0)
+	s.insist(s.timeline.Truncate) // it is refused while the members have different levels
 	s.maintain()
 	s.restore(mixed) // the old release reads what the new one has uploaded
 
 	during := s.roll("new/"+upgradeAll, "new", 5)
 	s.desk.Run("ctl rolling restart --rack rack2 --dry-run")
 	s.checkLevel2Works()
+	s.insist(s.timeline.Truncate)
 	after := markTime()
 	if !raisesLevel {
 		s.maintain()
@@ -158,7 +160,6 @@ func ctlAt(release string, m *machine.Machine) string {
 
 // maintain makes the nodes write the files and metadata that the other release must read.
 func (s *upgradeSite) maintain() {
-	s.insist(s.timeline.Truncate)
 	s.desk.Run(`ctl cql -e "CREATE INDEX IF NOT EXISTS ON k.registers (value) USING 'sai'; ` +
 		`ALTER TABLE k.registers WITH gc_grace_seconds = 86400"`)
 	s.desk.Run("ctl flush --all; ctl compact k; ctl snapshot k")

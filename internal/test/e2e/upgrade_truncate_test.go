@@ -14,8 +14,9 @@ import (
 	"helenus/internal/test/testenv"
 )
 
-// TestUpgradeWithMissedTruncate upgrades a cluster of release 0.4.1 under load. One node has missed a TRUNCATE, and holds
-// hints and a batch with the truncated rows. Another has carried it out, and holds hints from before and after it.
+// TestUpgradeWithMissedTruncate upgrades a cluster of release 0.4.1 under load. One node has missed a TRUNCATE, and
+// holds hints and a batch with the truncated rows. Another has carried it out, and holds hints from before and after
+// it.
 func TestUpgradeWithMissedTruncate(t *testing.T) {
 	testenv.NeedLong(t)
 	previous, current := peer.Helenus041.Programs(t)+"/helenus-agent", testagent.Build(t)

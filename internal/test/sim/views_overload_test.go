@@ -88,8 +88,8 @@ func (r *testCluster) awaitEmptyQueues(within time.Duration) {
 	}
 }
 
-// wantsShortLockQueues runs for a minute, in which hints and replays must not queue more writes at a partition lock than
-// a disk with hotDiskDelay can take in ten seconds.
+// wantsShortLockQueues runs for a minute, in which hints and replays must not queue more writes at a partition lock
+// than a disk with hotDiskDelay can take in ten seconds.
 func (r *testCluster) wantsShortLockQueues() {
 	for i := 0; i < 60 && !r.t.Failed(); i++ {
 		r.RunFor(time.Second)
