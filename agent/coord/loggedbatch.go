@@ -63,6 +63,11 @@ func (b *loggedBatch) EntryDone(err error) {
 		// Remove the entry anyway. A node that stored it too late would otherwise replay a batch that has failed.
 		b.entry.Remove()
 		w.Err = replica.WriteTimeout(helenus.One, helenus.WriteBatchLog, 0, 1)
+		// That type makes drivers retry, because it says that nothing was written. An earlier attempt has its own entry,
+		// though, and will be applied.
+		if w.sent {
+			w.Err = replica.WriteTimeout(w.Consistency, w.Type, 0, 1)
+		}
 		w.finish(c)
 	}
 }

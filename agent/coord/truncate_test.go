@@ -270,6 +270,22 @@ func TestBatchIsLoggedAgainAfterTruncate(t *testing.T) {
 	})
 }
 
+// Drivers retry after a timeout of the batchlog, which would repeat the list appends of the first attempt.
+func TestBatchlogTimeoutAfterFirstAttempt(t *testing.T) {
+	run(t, spec{places: "dc1/r1 dc1/r2 dc2/r1", keyspaces: map[string]string{"ks": "dc2:1"}}, func(c *nodes) {
+		finish := c.truncateAt(2)
+		result := make(chan error, 1)
+		go func() { result <- c.batch(0, helenus.One, 1, 2) }()
+		time.Sleep(100 * time.Millisecond)
+		synctest.Wait()
+		c.isolate(1, true) // it has the first entry, and does not get the second
+		finish()
+		if code, told := codeOf(<-result); code != helenus.CodeWriteTimeout || told.WriteType != helenus.WriteBatch {
+			c.Errorf("got %+v, want a timeout of the batch", told)
+		}
+	})
+}
+
 // The coordinator discards its hints when it catches up, so they must not acknowledge a write that replicas reject.
 func TestAnyFromCoordinatorThatMissedTruncate(t *testing.T) {
 	run(t, spec{places: "dc2/r1 dc1/r1", keyspaces: map[string]string{"ks": "dc1:1"}, hinted: true}, func(c *nodes) {
