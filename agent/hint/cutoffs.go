@@ -80,10 +80,10 @@ func (h *Hints) retireInSegment(name string, obsolete cutoffs) error {
 	changed := false
 	for offset := segmentHeader; offset < len(file); {
 		rec, size, _, err := parseRecord(file[offset:])
-		if err != nil {
+		if size == 0 {
 			break // the delivery stops there too
 		}
-		if retireUpdates(rec, obsolete) {
+		if err == nil && retireUpdates(rec, obsolete) {
 			changed = true
 			copy(file[offset:], appendRecord(nil, rec))
 		}

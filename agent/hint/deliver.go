@@ -77,6 +77,7 @@ var errStopped = errors.New("stopped")
 func (h *Hints) deliver(ctx context.Context, q *queue) error {
 	d := &delivery{h: h, q: q, ended: make(chan struct{}, 1)}
 	h.mu.Lock()
+	q.yieldedAt = time.Time{}
 	if q.keptBytes == 0 { // a pass over kept hints takes many deliveries, and keeps its window
 		q.window = replica.Window{}
 	}
@@ -88,7 +89,7 @@ func (h *Hints) deliver(ctx context.Context, q *queue) error {
 			return err
 		}
 		if !d.next() {
-			continue // the rest of a corrupt segment was skipped
+			continue // unreadable hints were skipped
 		}
 		if err := d.send(ctx); err != nil {
 			if errors.Is(err, errStopped) {
@@ -99,6 +100,9 @@ func (h *Hints) deliver(ctx context.Context, q *queue) error {
 		// Free the slot for other queues after a retry that has achieved nothing. The next delivery continues there.
 		isDone := func(a attempt) bool { return a.done }
 		if d.at.retry && len(d.attempts) > 0 && !slices.ContainsFunc(d.attempts, isDone) {
+			h.mu.Lock()
+			q.yieldedAt = time.Now()
+			h.mu.Unlock()
 			return nil
 		}
 	}
@@ -141,7 +145,7 @@ func (d *delivery) open() error {
 		if err == nil || mayOpenLater(err) {
 			return err
 		}
-		d.skip(err)
+		d.skip(d.at.end, err)
 	}
 }
 
@@ -151,8 +155,8 @@ func mayOpenLater(err error) bool {
 		errors.Is(err, fs.ErrPermission)
 }
 
-// skip abandons the hints at d.at, which are unreadable, and marks the node as needing a repair.
-func (d *delivery) skip(err error) {
+// skip abandons the hints from d.at up to an offset, which are unreadable, and marks the node as needing a repair.
+func (d *delivery) skip(to int64, err error) {
 	h := d.h
 	level := slog.LevelError
 	if errors.Is(err, errShort) { // expected after a crash
@@ -163,12 +167,12 @@ func (d *delivery) skip(err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.markLocked(d.q, schema.TableID{}, h.opts.Now())
-	d.q.settleLocked(d.at, d.at.end, nil, d.created, h.opts.Now())
+	d.q.settleLocked(d.at, to, nil, d.created, h.opts.Now())
 	h.dirty = true
 }
 
 // next reads the next batch: as many hints as the grant and the window allow. It drops those that must not be
-// delivered, so the batch may be empty. It returns false after skipping a corrupt segment.
+// delivered, so the batch may be empty. It returns false after skipping unreadable hints.
 func (d *delivery) next() bool {
 	h, r := d.h, d.reader
 	now := h.opts.Now()
@@ -194,7 +198,11 @@ func (d *delivery) next() bool {
 			break // Send the hints that have been read so far. The next call meets the error again.
 		}
 		if err != nil { // a crash has torn the last hint, or the file is corrupt
-			d.skip(err)
+			to := d.at.end
+			if size > 0 { // the hints behind it can be found, and may be the only copies of their writes
+				to = r.offset + int64(size)
+			}
+			d.skip(to, err)
 			d.close()
 			return false
 		}
@@ -394,6 +402,11 @@ func (d *delivery) settle() {
 	var kept []span
 	newlyRejected := map[string]string{} // the errors, by table name
 	h.mu.Lock()
+	// The hints have been deleted meanwhile. If their tables counted as kept, no pass would ever clear that.
+	if !slices.Contains(d.q.segments, d.at.s) {
+		h.mu.Unlock()
+		return
+	}
 	for _, a := range d.attempts {
 		if a.done {
 			continue

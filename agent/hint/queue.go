@@ -44,6 +44,7 @@ type queue struct {
 
 	delivering bool
 	retryAt    time.Time
+	yieldedAt  time.Time // when the last delivery gave up its slot to other queues; zero if it did not
 	window     replica.Window
 	missed     map[schema.TableID]int64
 	lastMissed int64 // time of the latest missed write to any table
@@ -196,8 +197,8 @@ func (h *Hints) restoreQueue(q *queue) error {
 	return nil
 }
 
-// times yields the times of a segment's hints from an offset on. It ends silently at a damaged hint, as the delivery
-// will. It yields an error if the segment cannot be opened now, but could be delivered later.
+// times yields the times of a segment's hints from an offset on. It ends silently at a corrupt hint. It yields an
+// error if the segment cannot be opened now, but could be delivered later.
 func (h *Hints) times(host helenus.HostID, s *segment, offset int64) iter.Seq2[int64, error] {
 	return func(yield func(int64, error) bool) {
 		r, err := h.openReader(host, s, offset, s.size)

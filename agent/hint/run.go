@@ -3,11 +3,14 @@ package hint
 import (
 	"context"
 	"math"
+	"slices"
 	"sync"
 	"time"
 
 	"helenus"
 	"helenus/agent/network/wire"
+	"helenus/internal/cql/schema"
+	"helenus/internal/meta"
 )
 
 // Run writes and delivers hints until ctx ends, and flushes everything before it returns. It may be called only once.
@@ -141,6 +144,7 @@ func (h *Hints) updateQueues() {
 	var gone []*queue
 	kept := h.queues[:0:0]
 	for _, q := range h.queues {
+		h.unmarkRetiredLocked(q, state)
 		if state.Node(q.host) == nil && q.bytes == 0 && !q.delivering {
 			q.skipLocked()
 			gone = append(gone, q)
@@ -157,31 +161,50 @@ func (h *Hints) updateQueues() {
 	}
 }
 
+// unmarkRetiredLocked forgets the missed writes of tables that were dropped or truncated. No repair would clear them.
+func (h *Hints) unmarkRetiredLocked(q *queue, state *meta.State) {
+	for id := range q.missed {
+		if id != (schema.TableID{}) && state.Schema.Table(id) == nil {
+			delete(q.missed, id)
+			h.dirty = true
+		}
+	}
+}
+
 // deliverAll starts deliveries to live nodes, at most DeliveriesMax at a time.
 func (h *Hints) deliverAll(ctx context.Context, wg *sync.WaitGroup) {
 	now := h.opts.Now()
-	h.each(func(q *queue) {
-		if !h.mayDeliver(q.host) {
-			return
+	h.mu.Lock()
+	queues := slices.Clone(h.queues)
+	// Queues that have given up their slots come last. Otherwise they would take them again throughout a pass.
+	slices.SortStableFunc(queues, func(a, b *queue) int { return a.yieldedAt.Compare(b.yieldedAt) })
+	h.mu.Unlock()
+	for _, q := range queues {
+		if h.mayDeliver(q.host) {
+			h.deliverIfDue(ctx, wg, q, now)
 		}
+	}
+}
+
+// deliverIfDue starts a delivery if the queue has hints that are due, and a slot is free.
+func (h *Hints) deliverIfDue(ctx context.Context, wg *sync.WaitGroup, q *queue, now time.Time) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if q.delivering || h.delivering >= h.opts.DeliveriesMax || now.Before(q.retryAt) || q.nextLocked(now).s == nil {
+		return
+	}
+	q.delivering = true
+	h.delivering++
+	wg.Go(func() {
+		err := h.deliver(ctx, q)
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		if q.delivering || h.delivering >= h.opts.DeliveriesMax || now.Before(q.retryAt) || q.nextLocked(now).s == nil {
-			return
+		q.delivering = false
+		h.delivering--
+		if err != nil {
+			q.retryAt = h.opts.Now().Add(retryAfter)
+			h.opts.Log.Info("hint delivery stopped", "node", q.host.String(), "error", err)
 		}
-		q.delivering = true
-		h.delivering++
-		wg.Go(func() {
-			err := h.deliver(ctx, q)
-			h.mu.Lock()
-			defer h.mu.Unlock()
-			q.delivering = false
-			h.delivering--
-			if err != nil {
-				q.retryAt = h.opts.Now().Add(retryAfter)
-				h.opts.Log.Info("hint delivery stopped", "node", q.host.String(), "error", err)
-			}
-		})
 	})
 }
 

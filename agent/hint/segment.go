@@ -53,7 +53,7 @@ var (
 )
 
 // parseRecord parses the record at the start of b. If the error is errShort, need is the length that b must have for
-// parsing to continue.
+// parsing to continue. After another error, size is 0 unless the record's header is intact.
 func parseRecord(b []byte) (r record, size, need int, err error) {
 	if len(b) < recordHeader {
 		return r, 0, recordHeader, errShort
@@ -72,7 +72,7 @@ func parseRecord(b []byte) (r record, size, need int, err error) {
 	r = record{int64(binary.BigEndian.Uint64(b[4:])), binary.BigEndian.Uint32(b[12:]),
 		b[recordHeader : size-recordTail]}
 	if crc(r.mutation) != binary.BigEndian.Uint32(b[size-recordTail:]) {
-		return record{}, 0, 0, errCorrupt
+		return record{}, size, 0, errCorrupt
 	}
 	return r, size, 0, nil
 }
@@ -146,7 +146,7 @@ func (s *segmentReader) seek(offset int64) {
 }
 
 // next returns the record at offset and its size, without advancing. The record is valid until the next call. At the
-// end it returns errShort.
+// end it returns errShort. The size of a corrupt record is as in parseRecord.
 func (s *segmentReader) next() (record, int, error) {
 	for {
 		have := s.buf[min(max(s.offset-s.from, 0), int64(len(s.buf))):]

@@ -649,11 +649,13 @@ func withAbsentNode(t *testing.T, f func(t *testing.T, s *story, m *member, id s
 func TestCutoffsAreConverted(t *testing.T) {
 	for name, tt := range map[string]struct {
 		losesNotes, missed bool
+		corrupt            bool // the first hint
 		want               string
 	}{
 		"carried out":            {want: "u1 t2+u2 t3+u3"},
 		"without the state file": {losesNotes: true, want: "u1 u2 t3+u3"},
 		"missed":                 {missed: true, want: "u1 u2 t3+u3"},
+		"behind a corrupt hint":  {missed: true, corrupt: true, want: "u2 t3+u3"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withAbsentNode(t, func(t *testing.T, s *story, m *member, id schema.TableID) {
@@ -670,6 +672,9 @@ func TestCutoffsAreConverted(t *testing.T) {
 				if tt.losesNotes {
 					s.state.Truncations = []meta.Truncation{{Table: id, Epoch: 1}}
 					err = errors.Join(err, m.fs.Remove("/hints/"+notesName))
+				}
+				if tt.corrupt {
+					s.damage()
 				}
 				if tt.missed {
 					err = errors.Join(err, m.hints.Discard(t.Context(), id))
@@ -691,6 +696,33 @@ func TestCutoffsAreConverted(t *testing.T) {
 			})
 		})
 	}
+}
+
+// forgetfulReplica rejects a hint, after its holder has deleted it as `ctl truncatehints` does.
+type forgetfulReplica struct{ holder *Hints }
+
+func (r forgetfulReplica) ApplyHint(w *replica.LocalWrite) {
+	r.holder.Forget()
+	w.Err = errors.New("the disk is full")
+	w.Owner.WriteDone(w)
+}
+
+// A table that counts as rejected holds back its repair watermarks, and gets no hints after the hint window.
+func TestDeletedHintIsNotKept(t *testing.T) {
+	withAbsentNode(t, func(t *testing.T, s *story, m *member, id schema.TableID) {
+		s.all[1].hints.opts.Replica = forgetfulReplica{m.hints}
+		s.mu.Lock()
+		s.dead[hostID(1)] = false
+		s.mu.Unlock()
+		m.hints.Store(hostID(1), s.State(), s.mutation(1, "t"), s.now())
+		time.Sleep(4 * time.Hour)
+		if held := m.hints.earliestHints([]schema.TableID{id}); len(held) > 0 {
+			t.Errorf("an empty queue holds back repairs: %v", held)
+		}
+		if !m.hints.Store(hostID(1), s.State(), s.mutation(2, "t"), s.now()) {
+			t.Error("the table gets no more hints")
+		}
+	})
 }
 
 // TestRepairClearsLossDespiteDroppedWrites: a loss makes repairs due at once, so later overload must not renew it.
