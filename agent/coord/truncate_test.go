@@ -331,3 +331,16 @@ func TestTruncateOvertakesStoringOfHint(t *testing.T) {
 		}
 	})
 }
+
+// The batchlog is the first to reject a batch whose coordinator has missed a TRUNCATE.
+func TestRejectedBatchlogEntryFetchesMetadata(t *testing.T) {
+	run(t, spec{places: "dc1/r1 dc1/r2 dc1/r3", keyspaces: map[string]string{"ks": "1"}}, func(c *nodes) {
+		next := c.apply(c.state, meta.Truncate{Table: c.table("ks").ID})
+		for _, n := range c.all[1:] {
+			n.states.publish(next)
+		}
+		if c.batch(0, helenus.One, c.key(1), c.key(2)) == nil || len(c.all[0].toldOf()) == 0 {
+			c.Errorf("the batch has succeeded, or its coordinator has asked for the epochs %v", c.all[0].toldOf())
+		}
+	})
+}

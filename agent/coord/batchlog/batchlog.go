@@ -37,6 +37,8 @@ type Cluster interface {
 	Alive(*ring.Node) bool
 	// Call sends a request to another node.
 	Call(*ring.Node, *wire.Call)
+	// NoteStale fetches newer metadata than planned if a node has rejected a request with replica.ReasonStale.
+	NoteStale(reason uint16, from *ring.Node, planned *meta.State)
 	// WriteLate writes the updates of a replayed batch. It calls done once, with a nil error if every replica has
 	// either its updates or a durable hint. done must not start a write.
 	WriteLate(s *meta.State, updates [][]byte, began time.Time, done func(error))
@@ -219,6 +221,9 @@ func (k *batchlogNode) sendMutation(e meta.Epoch, mutation []byte, timeout time.
 
 // CallDone implements wire.CallOwner.
 func (k *batchlogNode) CallDone(call *wire.Call) {
+	if s := k.c.opts.States.State(); call.Err != nil && s.Epoch == k.message.Epoch {
+		k.c.cluster.NoteStale(replica.ReasonOf(call.Err), k.node, s)
+	}
 	if k.done != nil {
 		k.done(call.Err)
 	}
