@@ -72,8 +72,8 @@ type lwtCluster struct{ peers }
 // SortByProximity implements lwt.Cluster.
 func (l lwtCluster) SortByProximity(nodes []*ring.Node) { l.c.sortByProximity(nodes) }
 
-// NoteStale implements lwt.Cluster.
-func (l lwtCluster) NoteStale(reason uint16, from *ring.Node, planned *meta.State) {
+// NoteStale implements lwt.Cluster and batchlog.Cluster.
+func (l peers) NoteStale(reason uint16, from *ring.Node, planned *meta.State) {
 	l.c.noteStale(reason, from, planned)
 }
 
