@@ -217,3 +217,17 @@ func TestOfflineRestoreIncludesUnlistedSSTable(t *testing.T) {
 	o.each("rest", ".db", func(name string) { copyFile(t, o.mem, "rest/"+name, o.dir+"/"+name) })
 	o.check(o.mem, "map[1:2 3:4]", true)
 }
+
+// An incomplete copy that the drain has found is no restore, and must not stop the next start.
+func TestIncompleteCopyBeforeDrainIsNoRestore(t *testing.T) {
+	o := newOffline(t, false)
+	o.remove("saved", "Data.db")
+	o.each("saved", "", func(name string) {
+		copyFile(t, o.mem, "saved/"+name, o.dir+"/"+strings.Replace(name, "nb-", "nb-10", 1))
+	})
+	s, err := o.open(o.mem)
+	must(t, err)
+	must(t, s.Drain(t.Context()))
+	must(t, s.Close())
+	o.check(o.mem, "map[7:7 8:8]", false)
+}

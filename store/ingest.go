@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 	"strconv"
 
@@ -498,7 +499,8 @@ func (s *Store) SetAsideUnknown(ctx context.Context, id schema.TableID) (dirs []
 	return slices.Compact(dirs), nil
 }
 
-// copiedSSTables returns all SSTables that an operator has copied into the table's directories.
+// copiedSSTables returns all SSTables that an operator has copied into the table's directories. It fails if it cannot
+// return them all, because one that is left out may have the tombstones for rows in the others.
 func (t *table) copiedSSTables(ctx context.Context) ([]transfer.Location, error) {
 	if err := t.store.AwaitDrops(ctx); err != nil {
 		return nil, err
@@ -511,10 +513,73 @@ func (t *table) copiedSSTables(ctx context.Context) ([]transfer.Location, error)
 				"told from new ones: use ctl import on the backup's own directory")
 		}
 	}
-	return t.unknownSSTables(ctx)
+	if err := t.checkNotOverwritten(); err != nil {
+		return nil, err
+	}
+	sets, err := t.unknownSSTables(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, x := range sets {
+		name := x.Dir + "/" + x.Descriptor.File(sstable.Data)
+		if _, err := t.store.opts.FS.Stat(name); errors.Is(err, fs.ErrNotExist) {
+			return nil, fmt.Errorf("%s is missing: complete the copy, and run the command again", name)
+		}
+	}
+	return sets, nil
 }
 
-// unknownSSTables returns the SSTables in the table's directories that the table does not use.
+// checkNotOverwritten returns an error if the name of a live SSTable now leads to another one.
+func (t *table) checkNotOverwritten() error {
+	files, err := t.acquireFiles()
+	if err != nil {
+		return err
+	}
+	defer t.releaseFiles(files)
+	for _, f := range files {
+		if f.Unreadable() { // it cannot be identified
+			continue
+		}
+		o := t.openOptions(f.Dir(), f.Descriptor(), t.store.opts.Now())
+		o.ReadOnly = true
+		// The table and its indexes must not take this second instance for the live one.
+		o.OnCorruption = nil
+		o.Closed = nil
+		found, err := sstable.Open(o)
+		if err == nil {
+			if !entryOf(f).describes(found) {
+				err = errors.New("it has other contents")
+			}
+			err = errors.Join(err, found.Unref())
+		}
+		if err != nil {
+			return fmt.Errorf("the table's SSTable %s was overwritten or is corrupt (%v): use ctl import on the "+
+				"backup's own directory", f.Path(), err)
+		}
+	}
+	return nil
+}
+
+// listSSTables is like sstable.List, but includes the SSTables that have lost their Data.db, as a start does. What
+// remains after the removal of all *.db files is no SSTable.
+func listSSTables(fsys vfs.FS, dir string) ([]sstable.Descriptor, error) {
+	sets, incomplete, err := sstable.List(fsys, dir)
+	if err != nil || len(incomplete) == 0 {
+		return sets, err
+	}
+	leftovers, err := sstable.Leftovers(fsys, dir)
+	if err != nil {
+		return nil, err
+	}
+	for _, d := range incomplete {
+		if transfer.WasComplete(fsys, dir, d) && !slices.Contains(leftovers, d.File(sstable.TOC)) {
+			sets = append(sets, d)
+		}
+	}
+	return sets, nil
+}
+
+// unknownSSTables returns the SSTables in the table's directories that the table does not use. Some may lack Data.db.
 func (t *table) unknownSSTables(ctx context.Context) (out []transfer.Location, err error) {
 	// The SSTables of a retired generation are not an operator's either. Loading them would undo a TRUNCATE.
 	if err := t.store.AwaitDrops(ctx); err != nil {
@@ -534,7 +599,7 @@ func (t *table) unknownSSTables(ctx context.Context) (out []transfer.Location, e
 		return nil, err
 	}
 	for _, dir := range t.dirs {
-		sets, _, err := sstable.List(fsys, dir)
+		sets, err := listSSTables(fsys, dir)
 		if err != nil {
 			return nil, err
 		}
