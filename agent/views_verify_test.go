@@ -409,7 +409,7 @@ func TestViewBuildContinues(t *testing.T) {
 		var written atomic.Int64
 		for _, fails := range []bool{true, false} {
 			written.Store(0)
-			o.Fill = func(_ context.Context, _ meta.Epoch, mutation []byte) error {
+			o.Fill = func(_ context.Context, mutation []byte) error {
 				updates, err := row.Updates(mutation)
 				if fails && len(updates) == rows%1000 {
 					return errors.New("the last page fails")
@@ -497,7 +497,7 @@ func TestViewOfRenamedColumn(t *testing.T) {
 	o.Metadata = &unbuilt{o.Metadata, meta.ViewBuild{View: view.ID, Hosts: []helenus.HostID{o.Self}}, stop}
 	o.Replica = &renaming{o.Replica, func() { r.cql("ALTER TABLE ks.t RENAME c TO d") }}
 	told := 0
-	o.Fill = func(context.Context, meta.Epoch, []byte) error {
+	o.Fill = func(context.Context, []byte) error {
 		told++
 		return nil
 	}
