@@ -72,11 +72,6 @@ type lwtCluster struct{ peers }
 // SortByProximity implements lwt.Cluster.
 func (l lwtCluster) SortByProximity(nodes []*ring.Node) { l.c.sortByProximity(nodes) }
 
-// NoteStale implements lwt.Cluster and batchlog.Cluster.
-func (l peers) NoteStale(reason uint16, from *ring.Node, planned *meta.State) {
-	l.c.noteStale(reason, from, planned)
-}
-
 // AwaitNewerState implements lwt.Cluster.
 func (l lwtCluster) AwaitNewerState(planned *meta.State, deadline time.Time) *meta.State {
 	got := make(chan *meta.State, 1)
