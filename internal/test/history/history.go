@@ -33,6 +33,8 @@ type Recorder struct {
 	Partitions int
 	// HealthyDisks makes an internal error of the server unexpected, because only a failing disk explains one.
 	HealthyDisks bool
+	// OnlyRegisters makes all partitions registers, which Replace needs.
+	OnlyRegisters bool
 
 	table string
 	first int // the first partition's key
@@ -70,6 +72,7 @@ func Tables(name string) []string {
 // register, and a string such as "[,1,2" for the list [1, 2].
 type request struct {
 	write, appends bool
+	replaces       bool // the write has no condition; see Replace
 	from, to       string
 	text           string
 }
@@ -93,7 +96,7 @@ func (q *request) after(now string) (then string, holds bool) {
 	if q.appends {
 		return now + q.to, now != ""
 	}
-	return q.to, now == q.from
+	return q.to, q.replaces || now == q.from
 }
 
 // model returns the sequential specification of one partition for Porcupine. longest is the longest list that any
@@ -129,7 +132,7 @@ func model(longest string) porcupine.Model {
 	}
 }
 
-func (b *Recorder) lists(key int) bool { return key%2 == 1 }
+func (b *Recorder) lists(key int) bool { return key%2 == 1 && !b.OnlyRegisters }
 
 // newRequest returns a random request for a partition, given the last state that the client saw.
 func (b *Recorder) newRequest(r *rand.Rand, key int, known string) request {
@@ -205,6 +208,27 @@ func (c *Client) Do(ctx context.Context, conn *client.Conn, r *rand.Rand) (descr
 		}
 	}
 	return fmt.Sprintf("partition %d, %s: %+v %v", b.first+key, q.text, a, why), err
+}
+
+// Replace records the start of an operation that replaces the whole table, such as a TRUNCATE or a restore. It gives the
+// registers the values in the map, by key, and removes the others. Call the result when the operation has ended. Unless
+// it has succeeded, it may take effect at any later time, or never.
+func (b *Recorder) Replace(values map[int]string) (end func(succeeded bool)) {
+	call := b.tick()
+	return func(succeeded bool) {
+		returned := b.tick()
+		a := response{outcome: done}
+		if !succeeded {
+			a.outcome, returned = unknown, math.MaxInt64
+		}
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		b.counts["replacements"]++
+		for key := range b.Partitions {
+			q := request{write: true, replaces: true, to: values[b.first+key]}
+			b.ops[key] = append(b.ops[key], porcupine.Operation{Input: q, Call: call, Output: a, Return: returned})
+		}
+	}
 }
 
 func (b *Recorder) tick() int64 {
@@ -303,7 +327,7 @@ func resolveUnknown(ops []porcupine.Operation) (known []porcupine.Operation) {
 		if a.outcome == unknown && q.to == "[" && o.Call > firstInsert {
 			continue
 		}
-		if a.outcome == unknown && q.to != "[" {
+		if a.outcome == unknown && q.to != "[" && !q.replaces {
 			at, ok := seen[strings.TrimPrefix(q.to, ",")]
 			if !ok {
 				continue
@@ -328,7 +352,7 @@ func outcomeOf(err error) string {
 		return unknown // a broken connection or a client timeout
 	}
 	switch cqlErr.Code {
-	case helenus.CodeUnavailable, helenus.CodeOverloaded, helenus.CodeBootstrapping:
+	case helenus.CodeUnavailable, helenus.CodeOverloaded, helenus.CodeBootstrapping, helenus.CodeInvalid:
 		return never
 	case helenus.CodeWriteTimeout, helenus.CodeWriteFailure:
 		if cqlErr.Consistency.IsSerial() {

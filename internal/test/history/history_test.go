@@ -81,3 +81,26 @@ func TestManyAppendsBetweenReads(t *testing.T) {
 		t.Error("a linearizable history was rejected")
 	}
 }
+
+func TestReplace(t *testing.T) {
+	for _, c := range []struct {
+		restored        map[int]string
+		succeeded, want bool
+		read            string
+	}{
+		{nil, true, true, ""},
+		{nil, true, false, "1"},
+		{nil, false, true, ""},
+		{nil, false, true, "1"},
+		{map[int]string{0: "7"}, true, true, "7"},
+		{map[int]string{0: "7"}, true, false, ""},
+	} {
+		b := New("t", 0, 1)
+		b.note(0, b.tick(), request{write: true, to: "1"}, response{outcome: done})
+		b.Replace(c.restored)(c.succeeded)
+		b.note(0, b.tick(), request{}, response{done, c.read})
+		if err := b.Check(); (err == nil) != c.want {
+			t.Errorf("%+v: %v", c, err)
+		}
+	}
+}

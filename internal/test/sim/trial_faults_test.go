@@ -67,6 +67,12 @@ func faultClasses() []faultClass {
 			option:    option{name: "sink outages", percent: 50, needs: changefeed, excludes: backedUp},
 			transient: (*trial).bucketOutage,
 		},
+		{option: option{name: "lagging nodes", needs: schemaChanges}, transient: (*trial).lag},
+		{option: option{name: "hot partition", needs: schemaChanges}, transient: (*trial).heatPartition},
+		{option: option{name: "congested leader", needs: schemaChanges}, transient: (*trial).congestLeader},
+		{option: option{name: "more schema changes", needs: schemaChanges}, incident: (*trial).letSchemaChange},
+		{option: option{name: "sick replica", needs: schemaChanges}, incident: (*trial).truncateBesideSickReplica},
+		{option: option{name: "restore of contended keys", needs: backedUp}, incident: (*trial).restoreContended},
 		{option: option{name: disasters, percent: 25}}, // comes last; see suffer
 	}
 }

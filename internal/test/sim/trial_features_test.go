@@ -61,6 +61,8 @@ func features() []trialFeature {
 			start: (*trial).startThrift, check: (*trial).checkThrift},
 		{option: option{name: backedUp, percent: 40}, start: (*trial).enableBackup}, // see checkBackup
 		{option: option{name: changefeed, percent: 25}, start: (*trial).startFeed},  // see checkFeed
+		{option: option{name: schemaChanges}, settings: []string{"sasi_indexes_enabled", "true"},
+			start: (*trial).startDDL, check: (*trial).checkDDL},
 	}
 }
 

@@ -41,6 +41,7 @@ type trial struct {
 	backups
 	disaster *disaster // nil unless one has struck
 	consumer *consumer // nil without a changefeed
+	ddl      *ddlLoad  // nil without schema changes
 
 	seed     uint64
 	forced   string
@@ -92,6 +93,9 @@ func newTrial(seed uint64, forced string) *trial {
 		}
 	}
 	x.layout.Managed = x.has(managedCertificates)
+	if x.forced == schemaChanges && !x.has("decommission") {
+		x.layout.Nodes = 4
+	}
 	if x.has(smallLimits) {
 		x.layout.Thresholds = RandomThresholds((&Sim{seed: seed}).newRand("thresholds"))
 	}
@@ -106,6 +110,9 @@ var roomyLog = map[string]string{"commitlog_segment_size": "128KiB", "commitlog_
 
 func (x *trial) choose(o option) bool {
 	possible := (o.needs == "" || x.has(o.needs)) && !x.has(o.excludes)
+	if x.forced == schemaChanges {
+		o.percent = besideSchemaChanges[o.name]
+	}
 	if drawn := o.name == x.forced || x.draw(o.name, 100) < o.percent; !possible || !drawn {
 		return false
 	}

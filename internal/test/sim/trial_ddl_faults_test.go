@@ -1,0 +1,178 @@
+package sim
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"time"
+
+	"helenus"
+	"helenus/internal/adminapi/report"
+)
+
+// This file has the faults of TestSchemaChangesUnderFaults.
+
+// hold keeps a node from writing to some files for a while, unless it is held already.
+func (d *ddlLoad) hold(n *Node, files string, lasts time.Duration) {
+	if d.held[n] {
+		return
+	}
+	d.Note("%s cannot write to %s for %v", n.name, files, lasts)
+	d.held[n] = true
+	d.faultsEnd = max(d.faultsEnd, d.Elapsed()+lasts)
+	n.Hold(files)
+	d.At(lasts, "release of "+n.name, func() {
+		delete(d.held, n)
+		n.Hold()
+	})
+}
+
+// invite may start a short fault just before a schema change, so that some requests still use the old definition after
+// it: a node lags, or its writes wait for the commit log.
+func (d *ddlLoad) invite(a *Actor) {
+	if a.Rand.IntN(3) > 0 {
+		return
+	}
+	d.At(0, "fault beside a schema change", func() {
+		if !d.calm {
+			n := d.anyNode()
+			d.hold(n, pick(d.Rand(), learning, n.cfg.CommitLogDirectory), d.upTo(1500*time.Millisecond))
+		}
+	})
+	d.wait(a, 600*time.Millisecond)
+}
+
+// lag keeps a node from learning of schema changes.
+func (x *trial) lag(lasts time.Duration) { x.ddl.hold(x.anyNode(), learning, lasts) }
+
+// once starts a client that sends one request through a node.
+func (d *ddlLoad) once(name string, n *Node, step ddlStep) {
+	d.busy.Add(1)
+	d.Go(fmt.Sprintf("%s at %v", name, d.Elapsed()), func(a *Actor) {
+		defer d.busy.Add(-1)
+		ctx, cancel := context.WithTimeout(context.Background(), dialTimeout)
+		defer cancel()
+		c, err := a.Connect(ctx, n)
+		if err != nil {
+			return
+		}
+		defer c.Close()
+		if n.State() != nil && !d.paused.Load() {
+			step(a, c, n)
+		}
+	})
+}
+
+// slowDown gives a node a slow disk.
+func (x *trial) slowDown(n *Node, lasts time.Duration) {
+	x.inject(slices.Clone(x.nodes), Fault{Kind: SlowDisk, A: slices.Index(x.nodes, n), At: x.Elapsed(), For: lasts})
+}
+
+// heatPartition sends writes to one partition faster than a replica with a slow disk can apply them to a view.
+func (x *trial) heatPartition(lasts time.Duration) {
+	x.slowDown(x.anyNode(), lasts)
+	for i := range 15 {
+		x.ddl.once(fmt.Sprint("hot writer ", i), x.anyNode(), x.ddl.writeHot)
+	}
+}
+
+// congestLeader gives the metadata leader a slow disk, and a queue of changes.
+func (x *trial) congestLeader(lasts time.Duration) {
+	asked := x.anyNode()
+	x.Go(fmt.Sprint("search for the leader at ", x.Elapsed()), func(*Actor) {
+		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+		defer cancel()
+		var m report.Metadata
+		if text, err := asked.Operate(ctx, "/metadata", ""); err != nil || json.Unmarshal([]byte(text), &m) != nil {
+			return
+		}
+		x.At(0, "congestion", func() {
+			i := slices.IndexFunc(x.nodes, func(n *Node) bool { return n.Up() && n.HostID().String() == m.Leader })
+			if i < 0 || x.calm {
+				return
+			}
+			x.slowDown(x.nodes[i], lasts)
+			for i := range 8 {
+				x.ddl.once(fmt.Sprint("commenter ", i), x.anyNode(), x.ddl.comment)
+			}
+		})
+	})
+}
+
+// letSchemaChange gives the schema time to change under faults. It then compares the views and indexes, before later
+// statements drop them.
+func (x *trial) letSchemaChange() {
+	x.RunFor(12 * time.Second)
+	x.ddl.paused.Store(true)
+	x.calmDown()
+	x.ddl.pause()
+	x.retry("the comparison of views and indexes", x.ddl.compareDerived)
+	x.ddl.paused.Store(false)
+}
+
+// truncateBesideSickReplica stalls one node's commit log. Every QUORUM then needs both other replicas, so neither may
+// wait for the sick one before it applies a TRUNCATE.
+func (x *trial) truncateBesideSickReplica() {
+	x.calmDown()
+	x.ddl.pause() // a change of replication would need the sick replica
+	x.awaitStable(5 * time.Minute)
+	const writes, pause = 70, 100 * time.Millisecond
+	sick := x.anyNode()
+	healthy := slices.DeleteFunc(slices.Clone(x.nodes), func(n *Node) bool { return n == sick })
+	sick.Hold(sick.cfg.CommitLogDirectory)
+	defer sick.Hold()
+	for i := 0; i < writes && !x.t.Failed(); i++ {
+		if i%15 == 14 { // its confirmation waits for the sick replica
+			x.start(fmt.Sprint("truncater ", i), x.anyOf(healthy), "TRUNCATE ks.empty", func(string, error) {})
+		}
+		began := x.Elapsed()
+		x.must(x.anyOf(healthy), helenus.Quorum,
+			fmt.Sprintf("DELETE FROM ks.%s WHERE k = %d", insertedTable, -1-i))
+		if took := x.Elapsed() - began; took > time.Second {
+			x.Errorf("beside the sick %s, a write has waited for %v of virtual time", sick.name, took)
+		}
+		x.RunFor(pause)
+	}
+	x.ddl.paused.Store(false)
+}
+
+// restoreContended restores the table of the lightweight transactions in place, while they go on. The restore point is
+// in a pause, so that its rows are known. The table may be truncated or dropped between then and the restore.
+func (x *trial) restoreContended() {
+	d := x.ddl
+	x.calmDown()
+	d.pause()
+	x.awaitStable(5 * time.Minute)
+	rows, err := d.rowsOf(x.nodes[0], helenus.All, "SELECT k, v FROM ks."+contendedTable)
+	if err != nil { // its CREATE has failed
+		d.paused.Store(false)
+		return
+	}
+	values := map[int]string{}
+	for _, row := range rows {
+		var k int
+		var v string
+		_, _ = fmt.Sscan(row, &k, &v) // both are numbers
+		values[k] = v
+	}
+	x.stalled = nil
+	x.runJob(x.nodes[0], "/backup/now", "{}", "")
+	r := restoring{x.testCluster}
+	at := r.point()
+	d.paused.Store(false)
+	x.RunFor(archiveSeconds * time.Second)
+
+	table := d.renewed[contendedTable]
+	d.beginAbsence(table) // a request that was planned for the replaced table fails, as after a DROP
+	end := d.contended.Replace(values)
+	d.hold(x.anyOf(x.nodes[1:]), learning, x.upTo(4*time.Second))
+	r.restore(report.RestoreRequest{Keyspace: "ks", Table: contendedTable, Time: at, Key: x.key})
+	restored := x.nodes[0].State().Epoch
+	agreed := x.RunUntil(time.Minute, func() bool { return d.allHave(restored) })
+	end(agreed)
+	if agreed {
+		d.endAbsence(table)
+	}
+	x.RunFor(2 * time.Second)
+}
