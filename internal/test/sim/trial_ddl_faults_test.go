@@ -28,19 +28,23 @@ func (d *ddlLoad) hold(n *Node, files string, lasts time.Duration) {
 	})
 }
 
-// invite may start a short fault just before a schema change, so that some requests still use the old definition after
-// it: a node lags, or its writes wait for the commit log.
-func (d *ddlLoad) invite(a *Actor) {
-	if a.Rand.IntN(3) > 0 {
+// invite starts a short fault just before one in rarity schema changes, so that some writes still use the old
+// definition after it: a node lags, or its writes wait for the commit log.
+func (d *ddlLoad) invite(a *Actor, rarity int) {
+	if a.Rand.IntN(rarity) > 0 {
 		return
 	}
 	d.At(0, "fault beside a schema change", func() {
-		if !d.calm {
-			n := d.anyNode()
-			d.hold(n, pick(d.Rand(), learning, n.cfg.CommitLogDirectory), d.upTo(1500*time.Millisecond))
+		if d.calm {
+			return
+		}
+		n := d.anyNode()
+		d.hold(n, pick(d.Rand(), learning, n.cfg.CommitLogDirectory), d.upTo(1500*time.Millisecond))
+		for i := range 4 {
+			d.once(fmt.Sprint("late writer ", i), d.anyNode(), d.writeWide)
 		}
 	})
-	d.wait(a, 600*time.Millisecond)
+	d.wait(a, 200*time.Millisecond)
 }
 
 // lag keeps a node from learning of schema changes.

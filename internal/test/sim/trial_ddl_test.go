@@ -34,7 +34,7 @@ const schemaChanges = "schema changes"
 // besideSchemaChanges has the percentages of the features and faults in TestSchemaChangesUnderFaults. The others are
 // off.
 var besideSchemaChanges = map[string]int{
-	"hints": 70, smallLimits: 15, backedUp: 15,
+	"hints": 70, smallLimits: 15, backedUp: 12,
 	"partitions": 30, "bad links": 20, "pauses": 60, "crashes": 30,
 	"lagging nodes": 70, "hot partition": 50, "congested leader": 40,
 	"more schema changes": 100, "sick replica": 20, "restore of contended keys": 100,
@@ -60,7 +60,7 @@ type ddlLoad struct {
 	paused   atomic.Bool  // no client starts a step
 
 	mu     sync.Mutex     // guards the fields below, and those of each renewedTable
-	counts map[string]int // of the statements that have succeeded, by their first words
+	counts map[string]int // of the statements that have succeeded, by leadingKeywords
 }
 
 func createWide(name string) string {
@@ -75,15 +75,16 @@ func (x *trial) startDDL() {
 	x.ddl = d
 	x.define("CREATE TYPE ks.fields (f0 int)", createWide(lastingTable), "CREATE "+fmt.Sprintf(sideKeyspace, 3))
 	d.startGenerations()
-	d.client("DDL", 1200*time.Millisecond, d.changeSchema)
+	d.client("DDL", 500*time.Millisecond, d.changeSchema)
 	d.client("wide writer 1", 400*time.Millisecond, d.writeWide)
 	d.client("wide writer 2", 400*time.Millisecond, d.writeWide)
 	d.client("wide reader", time.Second, d.readWide)
-	d.client("repairer", 15*time.Second, func(a *Actor, _ *client.Conn, n *Node) {
+	d.client("operator", 6*time.Second, func(a *Actor, _ *client.Conn, n *Node) {
 		ctx, cancel := context.WithTimeout(context.Background(), clientTimeout)
 		defer cancel()
 		table := pick(a.Rand, lastingTable, changingTable, insertedTable, countedTable, contendedTable)
-		_, _ = n.Operate(ctx, "/repair", fmt.Sprintf(`{"keyspace": "ks", "tables": [%q]}`, table)) // it may fail
+		path := pick(a.Rand, "/repair", "/flush", "/flush")
+		_, _ = n.Operate(ctx, path, fmt.Sprintf(`{"keyspace": "ks", "tables": [%q]}`, table)) // it may fail
 	})
 }
 
@@ -99,6 +100,13 @@ func (d *ddlLoad) client(name string, pause time.Duration, step ddlStep) {
 			step(a, c, n)
 		}
 	})
+}
+
+// stop ends the schema changes and their clients. d may be nil.
+func (d *ddlLoad) stop() {
+	if d != nil {
+		d.paused.Store(true)
+	}
 }
 
 // pause waits until the clients have finished their steps, and keeps them from starting more.
@@ -162,19 +170,21 @@ func (d *ddlLoad) change(a *Actor, c *client.Conn, text string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), clientTimeout)
 	defer cancel()
 	_, err := c.Query(ctx, text)
-	d.Note("%s at %s: %s: %v", a.Name, c.Addr(), text, err)
+	d.t.Logf("at %v: %s through %s: %.70s: %v", d.Elapsed().Round(time.Millisecond), a.Name, c.Addr(), text, err)
 	var e *helenus.Error
 	if errors.As(err, &e) && e.Code != helenus.CodeTruncate && !isRefusal(err) && !history.Explained(err, true) {
 		d.Errorf("%s: %v (code %#x)", text, err, int(e.Code))
 	}
 	if err == nil {
 		d.mu.Lock()
-		d.counts[strings.Join(strings.Fields(text)[:2], " ")]++
+		d.counts[leadingKeywords.FindString(text)]++
 		d.mu.Unlock()
 	}
 	d.wait(a, time.Millisecond)
 	return err
 }
+
+var leadingKeywords = regexp.MustCompile(`^[A-Z]+( [A-Z]+)*`)
 
 // isRefusal reports whether an error says that a DDL statement does not fit the schema.
 func isRefusal(err error) bool {
@@ -222,12 +232,17 @@ func anyWide(a *Actor, n *Node) (*schema.Table, *meta.State) {
 
 func (d *ddlLoad) changeSchema(a *Actor, c *client.Conn, n *Node) {
 	t, s := anyWide(a, n)
-	d.invite(a)
-	if t == nil || d.renewed[changingTable].dropped || (t.Name == changingTable && a.Rand.IntN(5) == 0) {
+	if t == nil || d.renewed[changingTable].dropped || (t.Name == changingTable && a.Rand.IntN(6) == 0) {
+		d.invite(a, 3)
 		d.renew(a, c, d.renewed[changingTable])
 		return
 	}
 	for _, text := range chooseChange(a, s, t) {
+		rarity := 4
+		if strings.HasPrefix(text, "CREATE MATERIALIZED VIEW") {
+			rarity = 1
+		}
+		d.invite(a, rarity)
 		_ = d.change(a, c, text) // it may fail
 	}
 }

@@ -74,7 +74,7 @@ func (d *ddlLoad) startGenerations() {
 				name = other
 			}
 		}
-		d.invite(a)
+		d.invite(a, 3)
 		d.renew(a, c, d.renewed[name])
 	})
 	d.client("inserter", 300*time.Millisecond, d.insert)

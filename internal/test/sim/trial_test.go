@@ -146,6 +146,7 @@ func (x *trial) run(r *testCluster) {
 	}
 	x.startLoad()
 	x.suffer()
+	x.ddl.stop()
 	x.calmDown()
 	x.RunFor(archiveSeconds * time.Second)
 	// A rollback can leave few writes that are certain to exist, so the load goes on until the checks have enough.
@@ -185,7 +186,11 @@ func (x *trial) startLoad() {
 		}
 		return fmt.Sprint("k", a.Rand.IntN(50))
 	}
-	for i := range 2 {
+	pairs := 2
+	if x.has(schemaChanges) { // which has clients of its own
+		pairs = 1
+	}
+	for i := range pairs {
 		x.client(fmt.Sprint("client", i+1), 600*time.Millisecond, func(a *Actor, c *client.Conn, n *Node) {
 			if n.options.Datacenter != "dc1" { // dc2 may lose its replicas
 				return
