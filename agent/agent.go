@@ -223,6 +223,9 @@ func (a *Agent) HostID() helenus.HostID { return a.cluster.ID() }
 // State returns this node's latest copy of the cluster metadata.
 func (a *Agent) State() *meta.State { return a.cluster.Log.State() }
 
+// Published returns the metadata that statements use, which may be older than State.
+func (a *Agent) Published() *meta.State { return a.data.catalog.State() }
+
 // Commit commits a change of the metadata without an operation's checks, so that tests can choose its exact moment.
 func (a *Agent) Commit(ctx context.Context, c meta.Change) (*meta.State, error) {
 	return a.cluster.Log.Commit(ctx, c)

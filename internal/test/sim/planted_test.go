@@ -28,6 +28,7 @@ type edit struct{ file, old, new string }
 
 // trials returns a plant's found for a bug that TestFeaturesUnderFaults must detect. known is a seed that does. Any
 // change of the code may change that, so the other seeds that have the needed features and faults are tried next.
+// If schemaChanges is one of them, the seeds are those of TestSchemaChangesUnderFaults.
 func trials(known uint64, needs ...string) string {
 	return fmt.Sprintf("%s%d:%s", trialsPrefix, known, strings.Join(needs, ":"))
 }
@@ -37,9 +38,13 @@ const trialsPrefix = "trials:"
 // trialSeeds returns the seeds to try for a result of trials, the cheapest first.
 func trialSeeds(found string) (seeds []string) {
 	fields := strings.Split(strings.TrimPrefix(found, trialsPrefix), ":")
+	forced := ""
+	if slices.Contains(fields, schemaChanges) {
+		forced = schemaChanges
+	}
 	var others []*trial
 	for seed := range uint64(500) {
-		x := newTrial(seed, "")
+		x := newTrial(seed, forced)
 		if !slices.ContainsFunc(fields[1:], func(name string) bool { return !x.has(name) }) {
 			others = append(others, x)
 		}
@@ -381,6 +386,9 @@ func TestPlantedFaults(t *testing.T) {
 				pkg = "internal/test/sim"
 				pattern = "^TestFeaturesUnderFaults$"
 				seeds = trialSeeds(p.found)
+				if strings.Contains(p.found, schemaChanges) {
+					pattern = "^TestSchemaChangesUnderFaults$"
+				}
 			} else if !elsewhere {
 				pkg, pattern = "internal/test/sim", "^TestMovementRules$/^"+strings.ReplaceAll(p.found, " ", "_")+"$"
 			}

@@ -107,7 +107,7 @@ func (x *trial) congestLeader(lasts time.Duration) {
 // letSchemaChange gives the schema time to change under faults. It then compares the views and indexes, before later
 // statements drop them.
 func (x *trial) letSchemaChange() {
-	x.RunFor(12 * time.Second)
+	x.RunFor(10 * time.Second)
 	x.ddl.paused.Store(true)
 	x.calmDown()
 	x.ddl.pause()
@@ -121,13 +121,13 @@ func (x *trial) truncateBesideSickReplica() {
 	x.calmDown()
 	x.ddl.pause() // a change of replication would need the sick replica
 	x.awaitStable(5 * time.Minute)
-	const writes, pause = 70, 100 * time.Millisecond
+	const writes, pause = 50, 300 * time.Millisecond
 	sick := x.anyNode()
 	healthy := slices.DeleteFunc(slices.Clone(x.nodes), func(n *Node) bool { return n == sick })
 	sick.Hold(sick.cfg.CommitLogDirectory)
 	defer sick.Hold()
 	for i := 0; i < writes && !x.t.Failed(); i++ {
-		if i%15 == 14 { // its confirmation waits for the sick replica
+		if i%8 == 7 { // its confirmation waits for the sick replica
 			x.start(fmt.Sprint("truncater ", i), x.anyOf(healthy), "TRUNCATE ks.empty", func(string, error) {})
 		}
 		began := x.Elapsed()

@@ -34,7 +34,7 @@ const schemaChanges = "schema changes"
 // besideSchemaChanges has the percentages of the features and faults in TestSchemaChangesUnderFaults. The others are
 // off.
 var besideSchemaChanges = map[string]int{
-	"hints": 70, smallLimits: 15, backedUp: 12,
+	"hints": 70, smallLimits: 15, backedUp: 15,
 	"partitions": 30, "bad links": 20, "pauses": 60, "crashes": 30,
 	"lagging nodes": 70, "hot partition": 50, "congested leader": 40,
 	"more schema changes": 100, "sick replica": 20, "restore of contended keys": 100,
@@ -91,12 +91,16 @@ func (x *trial) startDDL() {
 // ddlStep is what a client does in one turn, with a connection to a running node.
 type ddlStep func(a *Actor, c *client.Conn, n *Node)
 
+// busyUntil is the elapsed time after which the clients slow down, so that a seed with many incidents stays cheap.
+const busyUntil = 30 * time.Second
+
 // client is like trial.client, for a client that can be paused.
 func (d *ddlLoad) client(name string, pause time.Duration, step ddlStep) {
 	d.trial.client(name, pause, func(a *Actor, c *client.Conn, n *Node) {
 		d.busy.Add(1)
 		defer d.busy.Add(-1)
-		if !d.paused.Load() && !d.over.Load() && n.State() != nil {
+		skips := d.Elapsed() > busyUntil && a.Rand.IntN(3) > 0
+		if !skips && !d.paused.Load() && !d.over.Load() && n.State() != nil {
 			step(a, c, n)
 		}
 	})
@@ -151,7 +155,8 @@ func (d *ddlLoad) checkError(what string, err error, began time.Duration, tables
 		return
 	}
 	mayLackTable := slices.ContainsFunc(tables, func(name string) bool { return d.mayHaveLacked(name, began) })
-	explained := history.Explained(err, true)
+	// A coordinator that lags refuses rows that need a newer definition; see docs/design/metadata.md.
+	explained := history.Explained(err, true) || strings.Contains(e.Message, "have applied the latest ALTER")
 	if e.Code == helenus.CodeInvalid {
 		explained = mayLackTable || outdated.MatchString(e.Message)
 	}

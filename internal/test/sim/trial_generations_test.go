@@ -196,8 +196,9 @@ func (d *ddlLoad) create(a *Actor, c *client.Conn, t *renewedTable, options stri
 	return true
 }
 
+// allHave reports whether the statements of all nodes use epoch e or a later one.
 func (d *ddlLoad) allHave(e meta.Epoch) bool {
-	return !slices.ContainsFunc(d.nodes, func(n *Node) bool { return n.State() == nil || n.State().Epoch < e })
+	return !slices.ContainsFunc(d.nodes, func(n *Node) bool { return !n.Up() || n.Agent().Published().Epoch < e })
 }
 
 func (d *ddlLoad) beginAbsence(t *renewedTable) {
