@@ -13,10 +13,11 @@ import (
 	"helenus/internal/pause"
 )
 
-// puller keeps this node up to date with the committed log. It has one request in flight at most: to a node that
+// puller keeps this node up to date with the committed log. It waits for one request at most: to a node that
 // reported a newer epoch, or periodically to a random member.
 type puller struct {
-	busy     bool
+	pending  *pullRequest
+	routine  bool // pending was sent although no node had reported a newer epoch
 	polled   time.Time
 	best     meta.Epoch // the highest epoch that another node has reported
 	from     wire.Target
@@ -38,7 +39,8 @@ func (l *Log) NotifyEpoch(from wire.Target, e meta.Epoch) {
 	}
 }
 
-// noteEpoch records that another node has epoch e, and pulls from that node if e is newer and no pull is in progress.
+// noteEpoch records that another node has epoch e, and pulls from that node if e is newer. Of the pulls in progress,
+// only a routine one gives way.
 func (u *puller) noteEpoch(p *loop, from wire.Target, e meta.Epoch) {
 	s := p.l.State()
 	if e <= s.Epoch || from.ID == p.l.self || s.Node(p.l.self) == nil {
@@ -47,7 +49,9 @@ func (u *puller) noteEpoch(p *loop, from wire.Target, e meta.Epoch) {
 	if e >= u.best {
 		u.best, u.from = e, from
 	}
-	if !u.busy {
+	// A routine pull may have gone to a node that is paused, or waits for its disk. Until it timed out, this node would
+	// delay all requests of the new epoch.
+	if u.pending == nil || u.routine {
 		u.ask(p, from)
 	}
 }
@@ -56,12 +60,14 @@ func (u *puller) noteEpoch(p *loop, from wire.Target, e meta.Epoch) {
 // PollInterval, so that metadata spreads even without gossip.
 func (u *puller) tick(p *loop) {
 	s := p.l.State()
-	if u.busy || s.Node(p.l.self) == nil || (u.best <= s.Epoch && time.Since(u.polled) < p.l.cfg.PollInterval) {
+	if u.pending != nil || s.Node(p.l.self) == nil ||
+		(u.best <= s.Epoch && time.Since(u.polled) < p.l.cfg.PollInterval) {
 		return
 	}
 	u.polled = time.Now()
 	if to, ok := p.randomMember(s); ok {
 		u.ask(p, to)
+		u.routine = u.best <= s.Epoch
 	}
 }
 
@@ -89,13 +95,16 @@ func (p *loop) randomMember(s *meta.State) (wire.Target, bool) {
 }
 
 func (u *puller) ask(p *loop, to wire.Target) {
-	u.busy = true
 	req := pullRequest{Have: p.l.published.Load().history.end()}
+	u.pending = &req
+	u.routine = false
 	u.download.next(&req)
 	ask(p.l, to, verbPull, &req, func(a response[pullResponse]) {
 		p.post(func() {
-			u.busy = false
-			u.answered(p, to, &req, a)
+			if u.pending == &req {
+				u.pending = nil
+				u.answered(p, to, &req, a)
+			}
 		})
 	})
 }
