@@ -39,9 +39,9 @@ func (d *ddlLoad) invite(a *Actor, rarity int) {
 			return
 		}
 		n := d.anyNode()
-		d.hold(n, pick(d.Rand(), learning, n.cfg.CommitLogDirectory), d.upTo(1500*time.Millisecond))
-		for i := range 4 {
-			d.once(fmt.Sprint("late writer ", i), d.anyNode(), d.writeWide)
+		d.hold(n, pick(d.Rand(), learning, commits, commits), d.upTo(1500*time.Millisecond))
+		for i, step := range []ddlStep{d.writeWide, d.writeWide, d.moveViewRows} {
+			d.once(fmt.Sprint("late writer ", i), d.anyNode(), step)
 		}
 	})
 	d.wait(a, 200*time.Millisecond)
@@ -115,8 +115,8 @@ func (x *trial) letSchemaChange() {
 	x.ddl.paused.Store(false)
 }
 
-// truncateBesideSickReplica stalls one node's commit log. Every QUORUM then needs both other replicas, so neither may
-// wait for the sick one before it applies a TRUNCATE.
+// truncateBesideSickReplica stalls one node's commit log, and perhaps its metadata. Every QUORUM then needs both other
+// replicas, so neither may wait for the sick one before it applies a TRUNCATE.
 func (x *trial) truncateBesideSickReplica() {
 	x.calmDown()
 	x.ddl.pause() // a change of replication would need the sick replica
@@ -124,7 +124,7 @@ func (x *trial) truncateBesideSickReplica() {
 	const writes, pause = 50, 300 * time.Millisecond
 	sick := x.anyNode()
 	healthy := slices.DeleteFunc(slices.Clone(x.nodes), func(n *Node) bool { return n == sick })
-	sick.Hold(sick.cfg.CommitLogDirectory)
+	sick.Hold(pick(x.Rand(), []string{commits}, []string{commits, learning})...)
 	defer sick.Hold()
 	for i := 0; i < writes && !x.t.Failed(); i++ {
 		if i%8 == 7 { // its confirmation waits for the sick replica

@@ -55,9 +55,9 @@ type ddlLoad struct {
 	renewed   map[string]*renewedTable // by name
 	held      map[*Node]bool           // the nodes that have a Node.Hold; only the scheduler uses it
 
-	number   atomic.Int64 // the last unique value
-	busy     atomic.Int64 // the clients that are in the middle of a step
-	paused   atomic.Bool  // no client starts a step
+	number atomic.Int64 // the last unique value
+	busy   atomic.Int64 // the clients that are in the middle of a step
+	paused atomic.Bool  // no client starts a step
 
 	mu     sync.Mutex     // guards the fields below, and those of each renewedTable
 	counts map[string]int // of the statements that have succeeded, by leadingKeywords
@@ -356,6 +356,13 @@ func (d *ddlLoad) writeWide(a *Actor, c *client.Conn, n *Node) {
 		text = fmt.Sprintf("BEGIN BATCH %s; %s; APPLY BATCH", text, other)
 	}
 	_ = d.send(a, c, pick(a.Rand, helenus.Quorum, helenus.Quorum, helenus.One), text, t.Name) // it may fail
+}
+
+// moveViewRows gives several rows a new v. A view that misses such a write keeps a stale row for good.
+func (d *ddlLoad) moveViewRows(a *Actor, c *client.Conn, n *Node) {
+	text := fmt.Sprintf("UPDATE ks.%s SET v = %d WHERE k IN (1, 2, 3) AND %s = 0", lastingTable, d.number.Add(1),
+		clustering(n.State().Schema.Find("ks", lastingTable)))
+	_ = d.send(a, c, helenus.Quorum, text) // it may fail
 }
 
 func (d *ddlLoad) writeHot(a *Actor, c *client.Conn, n *Node) {
