@@ -480,15 +480,18 @@ func (t *table) removeFiles(files []*sstable.Table) error {
 // goroutines run.
 type txnIDs struct {
 	node  [8]byte
-	count uint32
+	count *atomic.Uint32 // see tableDirectory.transactions
 }
 
-func (x *txnIDs) init(s *Store, kind byte) { x.node = s.transactionSeed; x.node[0] ^= kind }
+func (x *txnIDs) init(t *table, kind byte) {
+	x.node = t.store.transactionSeed
+	x.node[0] ^= kind
+	x.count = &t.directory.transactions[kind]
+}
 
 func (x *txnIDs) next(s *Store) [16]byte {
 	node := x.node
-	x.count++
-	binary.BigEndian.PutUint32(node[4:], binary.BigEndian.Uint32(node[4:])+x.count)
+	binary.BigEndian.PutUint32(node[4:], binary.BigEndian.Uint32(node[4:])+x.count.Add(1))
 	return types.TimeUUIDFromMicros(s.opts.Now().UnixMicro(), node)
 }
 

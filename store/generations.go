@@ -26,6 +26,9 @@ import (
 type tableDirectory struct {
 	name     string        // the path below a data directory
 	sequence atomic.Uint64 // the number of the newest SSTable
+	// transactions has the counters of txnIDs, by kind. With counters of their own, two generations that flush in the
+	// same microsecond would write and remove one transaction log, and the node would refuse writes.
+	transactions [2]atomic.Uint32
 
 	// mu is held while the directories are created or removed. It guards the fields below.
 	mu      lock.Mutex

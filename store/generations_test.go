@@ -233,3 +233,11 @@ func TestGenerationNewerThanSchemaIsKept(t *testing.T) {
 	must(t, s.AwaitDrops(t.Context()))
 	checkRows(t, s, next, "with the new metadata", "map[3:3]")
 }
+
+func TestGenerationsShareNoTransactionID(t *testing.T) {
+	s, old := openTiny(t, vfstest.NewMem(), func(o *Options) { o.Now = func() time.Time { return time.Unix(1e9, 0) } })
+	a, b := newTable(s, old), newTable(s, old.Emptied(schema.TableID{0xEE}, schema.TableID{}))
+	if a.transactionIDs.next(s) == b.transactionIDs.next(s) || a.newTxnID() == b.newTxnID() {
+		t.Error("two generations use the same name for a transaction log")
+	}
+}

@@ -151,8 +151,8 @@ func newTable(s *Store, def *schema.Table) *table {
 		alwaysDurable: def.Keyspace == systemKeyspace || def.View != nil}
 	t.manifest.t = t
 	t.updates.New = func() any { return new(timedUpdate) }
-	t.transactionIDs.init(s, 0)
-	t.compactionIDs.init(s, 1)
+	t.transactionIDs.init(t, 0)
+	t.compactionIDs.init(t, 1)
 	t.def.Store(def)
 	t.indexes = s.indexes.NewSet(def, t.dirs, t.newTxnID)
 	if s.Caches.rows != nil {
