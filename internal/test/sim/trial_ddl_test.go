@@ -148,6 +148,8 @@ func (d *ddlLoad) send(a *Actor, c *client.Conn, level helenus.Consistency, text
 var outdated = regexp.MustCompile(`Undefined column name|Unknown field|ALLOW FILTERING|not yet available|` +
 	`_by_[vc]\b.* (does not exist|has been dropped)`)
 
+var viewName = regexp.MustCompile(`\w+_by_[vc]\b`)
+
 // checkError fails the test unless the faults, or a change of the schema, explain the error of a request.
 func (d *ddlLoad) checkError(what string, err error, began time.Duration, tables ...string) {
 	var e *helenus.Error
@@ -155,6 +157,9 @@ func (d *ddlLoad) checkError(what string, err error, began time.Duration, tables
 		return
 	}
 	mayLackTable := slices.ContainsFunc(tables, func(name string) bool { return d.mayHaveLacked(name, began) })
+	if view := viewName.FindString(what); view != "" && d.latest() != nil {
+		mayLackTable = mayLackTable || d.latest().Schema.Find("ks", view) == nil
+	}
 	// A coordinator that lags refuses rows that need a newer definition; see docs/design/metadata.md.
 	explained := history.Explained(err, true) || strings.Contains(e.Message, "have applied the latest ALTER")
 	if e.Code == helenus.CodeInvalid {
