@@ -328,7 +328,7 @@ var plants = []plant{
 		[]edit{{"agent/coord/replan.go", "case w.isClientWrite():", "case true:"}}},
 	{"a decided round is committed in the next generation", "truncate", trials(65, schemaChanges), []edit{
 		{"agent/coord/replan.go", "w.isClientWrite():", "w.isClientWrite(), w.Type == helenus.WriteCAS:"}}},
-	{"applying a TRUNCATE waits for hints in flight", "truncate", trials(12, schemaChanges, "hints", "sick replica"),
+	{"applying a TRUNCATE waits for hints in flight", "truncate", trials(5, schemaChanges, "hints", "sick replica"),
 		[]edit{{"agent/cluster/catalog/catalog.go", "c.opts.Published.target.Store(state)",
 			`c.opts.Published.target.Store(state)
 			for _, d := range c.delayed {
@@ -336,7 +336,7 @@ var plants = []plant{
 					_ = d.Discard(context.Background(), [16]byte{1})
 				}
 			}`}}},
-	{"a view is built beside earlier writes", "views", trials(70, schemaChanges),
+	{"a view is built beside earlier writes", "views", trials(119, schemaChanges),
 		[]edit{{"agent/views/views.go", "b.opts.Replica.Confirm(ctx, s.Epoch)", "ctx.Err()"}}},
 	{"a generation adopts old SSTables", "truncate", "store:^TestNextGenerationAdoptsNoSSTables$",
 		[]edit{{"store/files.go", "isFirst && !stored", "isFirst || !stored"}}},

@@ -127,7 +127,7 @@ func (x *trial) truncateBesideSickReplica() {
 	sick.Hold(pick(x.Rand(), []string{commits}, []string{commits, learning})...)
 	defer sick.Hold()
 	for i := 0; i < writes && !x.t.Failed(); i++ {
-		if i%8 == 7 { // its confirmation waits for the sick replica
+		if i%3 == 2 { // its confirmation waits for the sick replica
 			x.start(fmt.Sprint("truncater ", i), x.anyOf(healthy), "TRUNCATE ks.empty", func(string, error) {})
 		}
 		began := x.Elapsed()
