@@ -3,7 +3,10 @@
 package e2e
 
 import (
+	"bytes"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -43,8 +46,10 @@ func TestUpgradeWithMissedTruncate(t *testing.T) {
 	awaitLiveness(t, l.nodes[:2], l.nodes[2:], false)
 	l.run(first, helenus.Quorum, both("first"))
 	l.run(missing, helenus.Quorum, both("missing"))
-	eventually(t, "the hints to be on disk", func() bool { return first.keepsHints() && missing.keepsHints() })
-	missing.ctl("flush")
+	eventually(t, "the hint to leave its buffer", func() bool { // a kill would lose it there
+		segments := must(filepath.Glob(missing.dir + "/hints/*.hints"))
+		return len(segments) > 0 && bytes.Contains(must(os.ReadFile(segments[0])), []byte("old missing"))
+	})
 	l.run(first, helenus.Quorum, both("batch")) // its batchlog entry is removed only a moment after the response
 	missing.kill()
 	hinted.start()

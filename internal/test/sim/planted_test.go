@@ -28,6 +28,7 @@ type edit struct{ file, old, new string }
 
 // trials returns a plant's found for a bug that TestFeaturesUnderFaults must detect. known is a seed that does. Any
 // change of the code may change that, so the other seeds that have the needed features and faults are tried next.
+// If schemaChanges is one of them, the seeds are those of TestSchemaChangesUnderFaults.
 func trials(known uint64, needs ...string) string {
 	return fmt.Sprintf("%s%d:%s", trialsPrefix, known, strings.Join(needs, ":"))
 }
@@ -361,6 +362,10 @@ var plants = []plant{
 		[]edit{{"agent/hint/cutoffs.go", "return h.retire(stored)", "return nil"}}},
 	{"a derived write enters the next generation", "truncate", "agent/coord:^TestTruncateOvertakesPaxosCommit$",
 		[]edit{{"agent/coord/replan.go", "case w.isClientWrite():", "case true:"}}},
+	{"a decided round is committed in the next generation", "truncate", trials(65, schemaChanges), []edit{
+		{"agent/coord/replan.go", "w.isClientWrite():", "w.isClientWrite(), w.Type == helenus.WriteCAS:"}}},
+	{"a view is built beside earlier writes", "views", trials(119, schemaChanges),
+		[]edit{{"agent/job/job.go", "e.err = r.awaitEarlierWrites(ctx)", ""}}},
 	{"a generation adopts old SSTables", "truncate", "store:^TestNextGenerationAdoptsNoSSTables$",
 		[]edit{{"store/files.go", "isFirst && !stored", "isFirst || !stored"}}},
 	{"a truncated hint acknowledges a write", "hints", "agent/coord:^TestWriteFromTruncatingCoordinator$",
@@ -434,7 +439,11 @@ func TestPlantedFaults(t *testing.T) {
 			if strings.HasPrefix(p.found, trialsPrefix) {
 				pkg = "internal/test/sim"
 				pattern = "^TestFeaturesUnderFaults$"
-				seeds = trialSeeds(p.found, "")
+				forced := ""
+				if strings.Contains(p.found, schemaChanges) {
+					pattern, forced = "^TestSchemaChangesUnderFaults$", schemaChanges
+				}
+				seeds = trialSeeds(p.found, forced)
 			} else if strings.HasPrefix(p.found, carelessPrefix) {
 				pkg = "internal/test/sim"
 				pattern = "^TestCarelessOperator$"

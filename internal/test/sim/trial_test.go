@@ -41,6 +41,7 @@ type trial struct {
 	backups
 	disaster *disaster // nil unless one has struck
 	consumer *consumer // nil without a changefeed
+	ddl      *ddlLoad  // nil without schema changes
 
 	seed     uint64
 	forced   string
@@ -97,6 +98,9 @@ func newTrial(seed uint64, forced string) *trial {
 		x.layout.Nodes = 4
 	}
 	x.layout.Managed = x.has(managedCertificates)
+	if x.forced == schemaChanges && !x.has("decommission") {
+		x.layout.Nodes = 4
+	}
 	if x.has(smallLimits) {
 		x.layout.Thresholds = RandomThresholds((&Sim{seed: seed}).newRand("thresholds"))
 	}
@@ -114,6 +118,9 @@ func (x *trial) choose(o option) bool {
 		o.percent = besideCarelessness[o.name]
 	}
 	possible := (o.needs == "" || x.has(o.needs)) && !x.has(o.excludes)
+	if x.forced == schemaChanges {
+		o.percent = besideSchemaChanges[o.name]
+	}
 	if drawn := o.name == x.forced || x.draw(o.name, 100) < o.percent; !possible || !drawn {
 		return false
 	}
@@ -154,6 +161,7 @@ func (x *trial) run(r *testCluster) {
 	}
 	x.startLoad()
 	x.suffer()
+	x.ddl.stop()
 	x.calmDown()
 	x.RunFor(archiveSeconds * time.Second)
 	// A rollback can leave few writes that are certain to exist, so the load goes on until the checks have enough.
@@ -193,7 +201,11 @@ func (x *trial) startLoad() {
 		}
 		return fmt.Sprint("k", a.Rand.IntN(50))
 	}
-	for i := range 2 {
+	pairs := 2
+	if x.has(schemaChanges) { // which has clients of its own
+		pairs = 1
+	}
+	for i := range pairs {
 		x.client(fmt.Sprint("client", i+1), 600*time.Millisecond, func(a *Actor, c *client.Conn, n *Node) {
 			if n.options.Datacenter != "dc1" { // dc2 may lose its replicas
 				return
