@@ -135,6 +135,7 @@ func TestIngestAfterTruncate(t *testing.T) {
 	e.Close()
 	def = def.Emptied(schema.TableID{0xEE}, schema.TableID{})
 	must(t, s.SetSchema(schemaOf(def), 2))
+	must(t, s.AwaitDrops(ctx)) // until then the old generation may still take them
 	if err := s.Ingest(ctx, in); !IsDropped(err) {
 		t.Fatal(err)
 	}

@@ -165,7 +165,7 @@ func Run(ctx context.Context, version string, args []string, now func() time.Tim
 		if !errors.Is(err, agent.ErrRestart) || ctx.Err() != nil {
 			return err
 		}
-		log.Info("restarting", "reason", err)
+		log.Info("restarting", "reason", agent.ErrRestart)
 	}
 }
 

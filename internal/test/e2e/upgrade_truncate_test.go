@@ -87,7 +87,15 @@ func TestUpgradeWithMissedTruncate(t *testing.T) {
 	for _, p := range l.nodes {
 		want(p, "truncated", "new")
 	}
-	l.run(hinted, helenus.All, "TRUNCATE k.truncated")
+	c := hinted.session()
+	defer c.Close()
+	eventually(t, "feature level 3", func() bool { // the last node registers its level once there is a leader
+		_, err := c.Do(t.Context(), c.QueryRequest("TRUNCATE k.truncated"))
+		if err != nil && !strings.Contains(err.Error(), "during an upgrade") {
+			t.Fatal(err)
+		}
+		return err == nil
+	})
 	first.kill()
 	missing.kill()
 	awaitLiveness(t, l.nodes[2:], l.nodes[:2], false)

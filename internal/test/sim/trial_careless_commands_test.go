@@ -46,7 +46,8 @@ func carelessUses() map[string]carelessUse {
 		"removenode":       {lines: []string{"removenode $otherID"}, by: disasters, flag: "`ctl removenode`"},
 		"assassinate":      {by: disasters, flag: "`ctl assassinate`"},
 		"rebuild":          typed("rebuild", "rebuild --keyspace ks --sources $other"),
-		"recover":          {lines: []string{"recover"}, flag: "`ctl recover --accept-loss`"},
+		"recover":          typed("recover"),
+		"accept_loss":      {flag: "`ctl recover --accept-loss`"},
 		"bootstrap_resume": typed("bootstrap resume &"),
 		"recover_metadata": {by: disasters, flag: "`ctl metadata recover --yes`"},
 
