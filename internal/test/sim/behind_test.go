@@ -111,17 +111,18 @@ func TestChangeThatNoNodeAppliesStopsNone(t *testing.T) {
 
 func testChangeThatNoNodeApplies(t *testing.T, level meta.Level) {
 	inCluster(t, 1, Layout{Nodes: 3, Racks: 3, FeatureLevel: level}, func(r *testCluster) {
+		r.define("CREATE TABLE ks.dropped (k int PRIMARY KEY)")
 		leader, _ := r.leaderAndFollowers()
 		for _, n := range r.nodes {
 			n.Hold("/dropping-")
 		}
 		r.Go(
 			"operator",
-			func(a *Actor) { _ = a.Exec(context.Background(), leader, "TRUNCATE ks.r") },
+			func(a *Actor) { _ = a.Exec(context.Background(), leader, "DROP TABLE ks.dropped") },
 		) // it may time out
 		r.RunFor(suspendedWithin)
 		for _, n := range r.nodes {
-			if table := n.State().Schema.Find("ks", "r"); table.ID == table.FirstID() {
+			if n.State().Schema.Find("ks", "dropped") != nil {
 				r.t.Fatalf("%s has not stored the change", n.name)
 			}
 			r.wantsServing(n, true)
