@@ -1,6 +1,7 @@
 package views
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -114,7 +115,7 @@ func (x *build) run(ctx context.Context, s *meta.State) error {
 	}
 	// These pages may follow one that has failed, so they must not advance the position.
 	for _, sent := range x.inFlight {
-		<-sent.done
+		err = cmp.Or(err, <-sent.done)
 	}
 	switch {
 	case x.opts.Metadata.State().Schema.Table(x.view.ID) == nil:
