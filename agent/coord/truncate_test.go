@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -159,14 +160,17 @@ func (c *nodes) keepBatch(key int, keyspaces ...string) {
 	}
 }
 
-// A node that is truncating one table of a batch rejects all of it, and stores no hint for itself.
+// A replay that meets a TRUNCATE of one table of a batch keeps the rest.
 func TestReplayDuringTruncateKeepsOtherTables(t *testing.T) {
 	s := spec{places: "dc1/r1 dc1/r2", keyspaces: map[string]string{"ks": "2", "other": "2"}, hinted: true}
 	run(t, s, func(c *nodes) {
 		c.keepBatch(1, "ks", "other")
 		log, finish := c.all[0].coord.batchlog, c.truncateAt(0)
-		time.AfterFunc(time.Second, finish)
-		if err := log.Replay(c.Context(), 0); err != nil {
+		replayed := make(chan error, 1)
+		go func() { replayed <- log.Replay(c.Context(), 0) }()
+		time.Sleep(time.Second)
+		finish()
+		if err := <-replayed; err != nil {
 			c.Fatal(err)
 		}
 		time.Sleep(time.Minute)
@@ -319,7 +323,7 @@ func TestTruncateOvertakesStoringOfHint(t *testing.T) {
 	run(t, s, func(c *nodes) {
 		n := c.all[0]
 		c.setDead(2, true)
-		n.coord.opts.Hints = stalledHints{n.kept, func() { c.truncateAt(0)() }}
+		n.coord.opts.Hints = stalledHints{n.kept, sync.OnceFunc(func() { c.truncateAt(0)() })}
 		commit, owner := c.newWrite(helenus.Quorum, "ks", rowText(1, 5, "x"))
 		commit.Type = helenus.WriteCAS // which is not planned again
 		n.coord.Write(commit)
