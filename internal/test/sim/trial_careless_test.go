@@ -225,7 +225,10 @@ func (x *trial) outlastGrace(purging ...*Node) {
 			return s.RepairedSince(t.ID, token.Range{}) < since
 		})
 	}
-	for deadline := x.Elapsed() + 5*time.Minute; !x.t.Failed() && !(x.agreed() && isRepaired()); {
+	// After a session has failed on a replica with a loss, each table is repaired alone, which takes about 47 s.
+	tables := len(x.nodes[0].State().Schema.Keyspaces["ks"].Tables)
+	deadline := x.Elapsed() + time.Duration(3+tables)*time.Minute
+	for !x.t.Failed() && !(x.agreed() && isRepaired()) {
 		if x.Elapsed() > deadline {
 			x.Errorf("automatic repair does not finish: %s", x.mustCtl(x.nodes[0], "repair status"))
 		}
