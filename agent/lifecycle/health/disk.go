@@ -80,7 +80,11 @@ func (d diskTrouble) String() string {
 		all = append(all, d.hung.Error())
 	}
 	if d.writes != nil {
-		all = append(all, "rejects writes: "+d.writes.Error())
+		text := "rejects writes"
+		if !d.transient { // the error does not show that: a full disk can cause either kind
+			text += " until a restart"
+		}
+		all = append(all, text+": "+d.writes.Error())
 	}
 	if n := len(d.corrupt); n > 0 {
 		text := fmt.Sprintf("%d corrupt SSTable%s: %s", n, map[bool]string{true: "s"}[n > 1], d.corrupt[0].Name)

@@ -422,8 +422,7 @@ func (o *carelessOperator) abortMovement() {
 // arguments, or that nodetool does not have, fail.
 func (o *carelessOperator) followDoctor() {
 	command := regexp.MustCompile(`ctl ([a-z][\w -]*)`)
-	// For a node that rejects writes after an I/O error, it is the runbook that says to restart it.
-	restart := regexp.MustCompile(`(?i)restart (it|the node)|until (a )?restart|rejects writes.*input/output error`)
+	restart := regexp.MustCompile(`(?i)restart (it|the node)|until (a )?restart`)
 	for _, f := range tryAdmin[report.Diagnosis](o.testCluster, o.other(), "/doctor", "").Findings {
 		isIntended := strings.Contains(f.Problem, "without authentication") || (f.Rule == "handoff" && !o.has("hints"))
 		for _, n := range o.nodes {
