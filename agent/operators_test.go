@@ -321,7 +321,7 @@ func TestAttackerApplicationOnAdminPort(t *testing.T) {
 	}
 	s.clients.slow.Note("ks", "t", "SELECT * FROM t WHERE k = 'private'", "10.0.0.9", time.Second)
 	s.cql(keyspaceKS, "CREATE TABLE ks.t (k int PRIMARY KEY)")
-	s.ctl("-p PORT import ks t /private", 2, "/private")
+	s.ctl("-p PORT import ks t /private", 1, "/private")
 	for _, role := range []string{"administer", "operate"} { // in this order, so that the console has cached the text
 		for _, target := range []string{"/v1/statements/slow", "/slow"} {
 			if w := s.send(role, "GET", target, ""); w.Code != 200 ||
