@@ -53,7 +53,7 @@ func (c *drainChecker) randomStep() {
 	switch n := c.rng.IntN(20); {
 	case n < 8:
 		for range 1 + c.rng.IntN(8) {
-			c.storeOne(node, table)
+			c.storeOne(node, [][]string{{"t"}, {"u"}, {"t", "u"}}[c.rng.IntN(3)])
 		}
 	case n < 10:
 		c.setFaults(node, c.rng.IntN(3) == 0, c.rng.IntN(2) == 0, table.Name)
@@ -71,14 +71,17 @@ func (c *drainChecker) randomStep() {
 	}
 }
 
-func (c *drainChecker) storeOne(node int, table *schema.Table) {
+func (c *drainChecker) storeOne(node int, tables []string) {
 	c.lastKey++
-	hint := durableHint{node, table.ID, fmt.Sprint(table.Name, c.lastKey)}
-	c.all[0].hints.StoreSynced(hostID(node), c.State(), c.mutation(c.lastKey, table.Name), c.now(), func(kept bool) {
+	var hints []durableHint
+	for _, name := range tables {
+		hints = append(hints, durableHint{node, c.State().Schema.Find("ks", name).ID, fmt.Sprint(name, c.lastKey)})
+	}
+	c.all[0].hints.StoreSynced(hostID(node), c.State(), c.mutation(c.lastKey, tables...), c.now(), func(kept bool) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if kept {
-			c.durable = append(c.durable, hint)
+			c.durable = append(c.durable, hints...)
 		}
 	})
 }
@@ -94,22 +97,31 @@ func (c *drainChecker) setFaults(node int, dead, refuses bool, table string) {
 	m.refused = table
 }
 
-func (c *drainChecker) check() {
+// checkReceived lets all nodes reject only the hints of one table, or none, and checks that the others arrive.
+func (c *drainChecker) checkReceived(rejected string) {
 	for node := range c.all {
-		c.setFaults(node, false, false, "")
+		c.setFaults(node, false, rejected != "", rejected)
 	}
 	time.Sleep(time.Minute)
 	synctest.Wait()
 	var received []string
 	for _, m := range c.all {
-		received = append(received, " "+strings.TrimSpace(taken(&m.mu, &m.received))+" ")
+		m.mu.Lock()
+		received = append(received, " "+strings.ReplaceAll(strings.Join(m.received, " "), "+", " ")+" ")
+		m.mu.Unlock()
 	}
 	for _, hint := range c.durable {
-		isCurrent := c.State().Schema.Table(hint.table) != nil
-		if isCurrent && !strings.Contains(received[hint.node], " "+hint.text+" ") {
+		table := c.State().Schema.Table(hint.table)
+		isDue := table != nil && table.Name != rejected
+		if isDue && !strings.Contains(received[hint.node], " "+hint.text+" ") {
 			c.t.Errorf("node %d has not received %s", hint.node, hint.text)
 		}
 	}
+}
+
+func (c *drainChecker) check() {
+	c.checkReceived("u")
+	c.checkReceived("")
 	for _, q := range c.all[0].hints.queues {
 		if q.bytes != 0 || q.keptBytes != 0 || len(q.segments)+len(q.keptTables) > 0 {
 			c.t.Errorf("a queue is not empty: %+v", q)

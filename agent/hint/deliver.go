@@ -322,6 +322,7 @@ func (d *delivery) send(ctx context.Context) error {
 	if err != nil {
 		d.q.window = replica.Window{}
 	}
+	d.splitRejected(ctx)
 	d.settle()
 	if err != nil {
 		return err

@@ -63,7 +63,7 @@ func updates(mutation []byte) iter.Seq2[schema.TableID, []byte] {
 	}
 }
 
-// hintCopy is the part of a readdressed hint that one replica gets.
+// hintCopy is the part of a readdressed or split hint that one replica gets.
 type hintCopy struct {
 	host helenus.HostID
 	record
@@ -96,12 +96,58 @@ func copiesOf(s *meta.State, r record) (copies []hintCopy) {
 
 // readdress copies hints to the queues of their current replicas, and waits until the copies are durable.
 func (d *delivery) readdress(ctx context.Context, hints []*attempt) error {
-	if len(hints) == 0 {
-		return nil
-	}
 	var copies []hintCopy
 	for _, a := range hints {
 		copies = append(copies, copiesOf(d.state, a.record)...)
+	}
+	return d.replace(ctx, hints, copies)
+}
+
+// splitRejected replaces each rejected hint of several tables by one hint per table. The target rejects a hint as a
+// whole, so the other tables would otherwise lack their updates, count as rejected, and get no more hints.
+func (d *delivery) splitRejected(ctx context.Context) {
+	var hints []*attempt
+	var copies []hintCopy
+	for _, a := range d.routed(routeTarget) {
+		if a.rejection == "" {
+			continue
+		}
+		parts := splitByTable(d.state, a.mutation)
+		if len(parts) < 2 {
+			continue
+		}
+		hints = append(hints, a)
+		for _, part := range parts {
+			copies = append(copies, hintCopy{d.q.host, record{a.created, a.grace, part}})
+		}
+	}
+	// After an error the hints are kept whole. It must not stop the delivery, which frees space on a full volume.
+	_ = d.replace(ctx, hints, copies)
+}
+
+// splitByTable returns a mutation for each table of a hint. The commit of a lightweight transaction stays whole.
+func splitByTable(s *meta.State, mutation []byte) (parts [][]byte) {
+	byTable := map[schema.TableID][][]byte{}
+	var ids []schema.TableID
+	for id, update := range updates(mutation) {
+		if isPaxosTable(s.Schema.Table(id)) {
+			return [][]byte{mutation}
+		}
+		if byTable[id] == nil {
+			ids = append(ids, id)
+		}
+		byTable[id] = append(byTable[id], update)
+	}
+	for _, id := range ids {
+		parts = append(parts, row.AppendMutation(nil, byTable[id]...))
+	}
+	return parts
+}
+
+// replace stores copies that have all updates of some hints. Those hints are done once the copies are durable.
+func (d *delivery) replace(ctx context.Context, hints []*attempt, copies []hintCopy) error {
+	if len(hints) == 0 {
+		return nil
 	}
 	synced, err := d.h.storeCopies(copies, d.state.WritersEpoch)
 	if err != nil {
