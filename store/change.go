@@ -220,7 +220,10 @@ func (s *Store) openNew(defs []*schema.Table, old *tableSet, epoch uint64) (fres
 			closeAll(fresh)
 			return nil, err
 		}
-		t.view.Load().active.lower = s.log.Appended()
+		active := t.view.Load().active
+		active.lower = s.log.Appended()
+		// A truncated table has indexes from the start. Without entries, each search would scan the whole memtable.
+		active.entries = t.indexes.NewMemtable(active.memtable)
 		fresh = append(fresh, t)
 	}
 	return fresh, nil

@@ -217,8 +217,8 @@ func (t *table) detachView() (*view, commitlog.Position) {
 func (t *table) removeDir() error {
 	t.directory.mu.Lock()
 	defer t.directory.mu.Unlock()
-	if t.directory.users > 0 {
-		return nil
+	if t.directory.users > 0 { // the directories have the files of another generation too
+		return t.indexes.RemoveEmptyDirs()
 	}
 	var errs []error
 	for _, dir := range t.dirs {

@@ -19,6 +19,7 @@ import (
 	"helenus/internal/vfs"
 	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
+	"helenus/store/index"
 	"helenus/store/row/rowtest"
 	"helenus/store/snapshot"
 	"helenus/store/transfer"
@@ -226,6 +227,47 @@ func TestNextGenerationDoesNotWaitForOldOne(t *testing.T) {
 		checkSnapshotted(t, s, next, "afterwards")
 		must(t, s.Close())
 	})
+}
+
+// The index loop, or `ctl rebuild_index`, can reach the old generation long after the TRUNCATE. A search that needs a
+// removed file of entries fails, and nothing rebuilds that before a restart.
+func TestGenerationsKeepEachOthersIndexEntries(t *testing.T) {
+	mem := vfstest.NewMem()
+	s, plain := openTiny(t, mem, func(o *Options) { o.manualIndexing = true })
+	defer s.Close()
+	indexed := *plain
+	indexed.Indexes = testIndexes[:1]
+	old := indexed.Finish()
+	next := old.Emptied(schema.TableID{0xEE}, schema.TableID{})
+	dir := tableDir("data/ks", old) + "/" + index.DirName
+	fill := func(def *schema.Table, epoch uint64) *table {
+		must(t, s.SetSchema(schemaOf(def), epoch))
+		filled := s.table(def.ID)
+		if !filled.indexes.Covers(&filled.view.Load().active.entries) {
+			t.Errorf("the memtable of generation %s has no index entries", def.ID)
+		}
+		must(t, put(t, s, def, 1, 1))
+		must(t, s.Flush(t.Context(), def.ID))
+		return filled
+	}
+	oldTable := fill(old, 2)
+	beingRead, err := oldTable.acquireFiles()
+	must(t, err)
+	nextTable := fill(next, 3)
+	must(t, s.AwaitDrops(t.Context()))
+	before := everyFile(t, mem, dir)
+	for _, generation := range []*table{oldTable, nextTable} {
+		must(t, generation.buildIndexes(t.Context(), nil, nil))
+		if after := everyFile(t, mem, dir); !slices.Equal(after, before) {
+			t.Fatalf("a build in generation %s has left %v of %v", generation.id, after, before)
+		}
+	}
+	oldTable.releaseFiles(beingRead)
+	names, err := mem.List(dir)
+	must(t, err)
+	if want := nextTable.indexes.All()[0].Name; !slices.Equal(names, []string{want}) {
+		t.Errorf("the directories of entries are %v, want only %s", names, want)
+	}
 }
 
 // A file that was never loaded has rows from before the TRUNCATE too.

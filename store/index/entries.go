@@ -248,21 +248,39 @@ func (t *Set) removeSorting(dir string) error {
 
 // removeDroppedIndexes closes and removes the entries of indexes that were dropped.
 func (t *Set) removeDroppedIndexes() {
+	had := t.ownNames()
 	all := t.All()
 	isGone := func(name string) bool {
-		return !slices.ContainsFunc(all, func(x *Index) bool { return x.Name == name })
+		return slices.Contains(had, name) && !slices.ContainsFunc(all, func(x *Index) bool { return x.Name == name })
 	}
 	_ = t.closeEntries(isGone) // Errors do not matter, because the files are removed next.
 	for _, dir := range t.dirs {
 		names, _ := t.storage.opts.FS.List(dir + "/" + DirName)
 		for _, name := range names {
-			if isGone(name) && !strings.HasPrefix(name, ".") {
+			if isGone(name) {
 				if err := vfs.RemoveAll(t.storage.opts.FS, dir+"/"+DirName+"/"+name); err != nil {
 					t.storage.opts.Log.Warn("cannot remove the entries of a dropped index", "index", name, "error", err)
 				}
 			}
 		}
 	}
+}
+
+// ownNames returns Set.names, sorted.
+func (t *Set) ownNames() []string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.Sorted(maps.Keys(t.names))
+}
+
+// RemoveEmptyDirs removes those directories of a retired table's indexes whose entries Closed has deleted.
+func (t *Set) RemoveEmptyDirs() (err error) {
+	for _, name := range t.ownNames() {
+		for _, dir := range t.dirs {
+			err = errors.Join(err, vfs.RemoveEmpty(t.storage.opts.FS, dir+"/"+DirName+"/"+name))
+		}
+	}
+	return err
 }
 
 // closeEntries closes the entries of the indexes whose Index.Name matches. Reads scan the rows until new entries are

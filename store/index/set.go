@@ -79,7 +79,10 @@ type Set struct {
 
 	buildMutex lock.Mutex // held during Build
 
-	mu checked.Mutex // guards entries
+	mu checked.Mutex // guards the fields below
+	// names has the Index.Name of each index that the table has had since it was opened. Any other directory of entries
+	// may belong to another generation of the table.
+	names map[string]bool
 	// entries holds the open SSTables of index entries. The outer key is the table's SSTable whose rows were indexed,
 	// and the inner key is Index.Name.
 	entries map[*sstable.Table]map[string]*sstable.Table
@@ -87,7 +90,7 @@ type Set struct {
 
 // NewSet returns the indexes of a table that is stored in dirs. newTxnID returns unique ids for SSTable transactions.
 func (s *Storage) NewSet(def *schema.Table, dirs []string, newTxnID func() [16]byte) *Set {
-	t := &Set{storage: s, dirs: dirs, newTxnID: newTxnID}
+	t := &Set{storage: s, dirs: dirs, newTxnID: newTxnID, names: map[string]bool{}}
 	t.SetDefinition(def)
 	return t
 }
@@ -99,6 +102,11 @@ func (t *Set) SetDefinition(def *schema.Table) {
 		if x := New(def, &def.Indexes[i]); x != nil {
 			all = append(all, x)
 		}
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, x := range all {
+		t.names[x.Name] = true
 	}
 	t.def.Store(def)
 	t.indexes.Store(&all)
