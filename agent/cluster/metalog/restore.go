@@ -94,9 +94,13 @@ func (l *Log) Restore(ctx context.Context, w wire.Caller) error {
 
 // newest fetches the latest metadata. It asks seeds and members until one responds. Then it asks all voters, because at
 // least one of them has every committed change.
+//
+// It waits for metadata that is as new as this node's was. With older metadata, the node would discard the commit log
+// records and hints of newer tables, and serve truncated ones. Only the changes of a sole voter can be lost for good.
 func (l *Log) newest(ctx context.Context) (*meta.State, history, error) {
 	var s *meta.State
 	var h history
+	had := max(l.reached(), l.State().Epoch)
 	began, results := time.Now(), map[helenus.Endpoint]string{}
 	for {
 		clear(results)
@@ -114,12 +118,20 @@ func (l *Log) newest(ctx context.Context) (*meta.State, history, error) {
 		missing := slices.SortedFunc(maps.Keys(results), helenus.Endpoint.Compare)
 		missing = slices.DeleteFunc(missing, func(at helenus.Endpoint) bool { return results[at] == "" })
 		decides := s != nil && slices.Equal(s.Voters, []helenus.HostID{l.self})
-		if s != nil && (len(missing) == 0 || (!decides && time.Since(began) >= restoreWait)) {
+		isOlder := s != nil && !decides && s.Epoch < had
+		hasWaited := len(missing) == 0 || (!decides && time.Since(began) >= restoreWait)
+		if s != nil && hasWaited && !isOlder {
 			return s, h, nil
 		}
-		if !pause.For(ctx, entryPause) {
-			return nil, h, errNoSource(missing, results, decides)
+		if pause.For(ctx, entryPause) {
+			continue
 		}
+		if isOlder {
+			return nil, h, fmt.Errorf("this node had epoch %d, and the voters that respond have only %d: restart it "+
+				"when the others are up, or first run `ctl metadata recover` on a member if they are permanently "+
+				"lost", had, s.Epoch)
+		}
+		return nil, h, errNoSource(missing, results, decides)
 	}
 }
 

@@ -126,6 +126,54 @@ func TestLostMetadataDoesNotVote(t *testing.T) {
 	})
 }
 
+// With older metadata than it had, a node would discard the commit log records and the hints of newer tables, and would
+// make up a quorum for truncated ones.
+func TestLostMetadataIsNotRolledBack(t *testing.T) {
+	remedies := map[string]func(b *bubble){
+		"when the others are up": func(b *bubble) { b.start(1) },
+		"ctl metadata recover": func(b *bubble) {
+			if _, err := b.nodes[2].log.Recover(context.Background()); err != nil {
+				b.t.Fatal(err)
+			}
+		},
+	}
+	for advice, follow := range remedies {
+		t.Run(advice, func(t *testing.T) {
+			inBubble(t, 3, 7, func(b *bubble) {
+				stop := func(i int) {
+					if err := b.nodes[i].stop(); err != nil {
+						t.Fatal(err)
+					}
+				}
+				b.start(all(3)...)
+				pass(40 * time.Second)
+				stop(2)
+				pass(10 * time.Second)
+				b.commit(0, createKeyspace(1))
+				pass(10 * time.Second)
+				n := b.nodes[0]
+				had := n.log.State().Epoch
+				stop(0)
+				stop(1)
+				n.spoil(t, n.logFile(t), spoilers["flipped"])
+				b.start(2)
+				err := n.start()
+				if err == nil {
+					t.Fatalf("the node had epoch %d, and has started with %d", had, n.log.State().Epoch)
+				}
+				if !strings.Contains(err.Error(), advice) {
+					t.Errorf("the error is: %v", err)
+				}
+				follow(b)
+				b.start(0)
+				if got := n.log.State().Epoch; got < had {
+					t.Errorf("the node had epoch %d, and has started with %d", had, got)
+				}
+			})
+		})
+	}
+}
+
 // TestOnlyVoterLostMetadata: it goes on when every other member has told what it knows,
 // and otherwise says what helps.
 func TestOnlyVoterLostMetadata(t *testing.T) {
