@@ -17,8 +17,8 @@ import (
 // Counter updates are not idempotent, so they take a different path than other writes. The coordinator sends the delta
 // to one replica of the partition, the leader. A counter consists of one shard per node that has led an update. The
 // leader adds the delta to its own shard, makes the result durable, and replicates the shard's new value as a normal,
-// idempotent write. The coordinator resends a delta only if the leader reports that it did nothing, or that a TRUNCATE
-// has removed the result, so no delta is counted twice.
+// idempotent write. The coordinator resends a delta only if the leader reports that it did nothing, or to the table's
+// next generation after a TRUNCATE, so no generation counts a delta twice.
 
 // counterWrite is a counter update that is being sent to the leaders of its partitions.
 type counterWrite struct {
@@ -39,6 +39,7 @@ type counterPartition struct {
 	leader  *ring.Node
 	request CountRequest
 	call    wire.Call
+	counted bool // a remote leader has applied the delta in the generation that request names
 }
 
 // writeCounters sends the deltas to the leaders. The caller has checked that enough replicas are alive.
@@ -123,6 +124,7 @@ func (p *counterPartition) CallDone(call *wire.Call) {
 		p.done(call.Err)
 		return
 	}
+	p.counted = true
 	if coded := call.Response.(*CountResponse).Err; coded != nil {
 		p.done(coded)
 		return
@@ -130,8 +132,8 @@ func (p *counterPartition) CallDone(call *wire.Call) {
 	p.done(nil)
 }
 
-// done completes the update of this partition. If the leader did nothing because the replicas have changed, it retries
-// with a new leader instead.
+// done completes the update of this partition. If the leader did nothing because the replicas have changed, or the table
+// has been truncated, it retries with a new leader instead.
 func (p *counterPartition) done(err error) {
 	op, c := p.op, p.op.c
 	if c.isStale(err) {
@@ -158,6 +160,14 @@ func (p *counterPartition) retryAt(s *meta.State) {
 		p.done(errNoResponse)
 		return
 	}
+	// s may still be older than the leader's metadata. Another leader that lags too would count the delta a second time
+	// in the old generation.
+	if p.counted && !hasRetired(s, p.state, p.request.Mutation) {
+		p.state = s
+		p.done(errStale)
+		return
+	}
+	p.counted = false
 	mutation, err := toSuccessors(s, p.state, p.request.Mutation)
 	if err != nil {
 		p.done(err)
@@ -217,7 +227,7 @@ func (c *Coordinator) leadCounterWrite(q *wire.Request) {
 			var coded *helenus.Error
 			// Once the delta has been applied, the request must not fail, because the coordinator takes a failure to
 			// mean that nothing was done. A replication error is therefore returned inside a successful response.
-			if l.write.origin == fromCounterLeader && err != nil && !c.isStale(err) {
+			if l.write.origin == fromCounterLeader && err != nil {
 				if !errors.As(err, &coded) {
 					coded = helenus.Errorf(helenus.CodeServer, "%s", err.Error())
 				}
