@@ -18,7 +18,7 @@ import (
 func (a *Acceptor) Unfinished(
 	ranges []token.Range, before int64, visit func(table schema.TableID, key []byte) bool,
 ) error {
-	w := &ledgerScan{a: a, state: a.opts.States.State(), before: before, visit: visit}
+	w := &ledgerScan{a: a, before: before, visit: visit}
 	w.deletions.Reset()
 	for _, r := range ranges {
 		goOn, err := w.scan(r, nil)
@@ -40,7 +40,6 @@ const deletionsMax = 256
 // ledgerScan is a scan of this node's system.paxos.
 type ledgerScan struct {
 	a         *Acceptor
-	state     *meta.State
 	before    int64
 	visit     func(schema.TableID, []byte) bool
 	deletions row.Builder
@@ -198,11 +197,14 @@ func (w *ledgerScan) row(table schema.TableID, key []byte, r *record) (goOn bool
 	}
 	w.lastKey = append(w.lastKey[:0], key...)
 	l := w.a.opts.Ledger
+	// The metadata is read after the record. Metadata from the start of the scan would lack a table that has been
+	// created or truncated since, and its live rounds would be deleted like those of a dropped table.
+	s := w.a.opts.States.State()
 	open := r.open() && !w.a.isVoid(table, r)
 	// It is not enough that this replica has applied the round: the floor must show that all have. Otherwise a majority
 	// could take an older round for the newest, although another replica has yet to apply this one.
 	if newest := max(r.ballot().Micros(), r.promised.Micros()); !open &&
-		(newest <= w.a.floor(w.state, table, key).Micros() || w.state.Schema.Table(table) == nil) {
+		(newest <= w.a.floor(s, table, key).Micros() || s.Schema.Table(table) == nil) {
 		w.deletions.Begin(l.Table, bytes.Clone(key))
 		w.deletions.BeginRow(table[:])
 		// The tombstone has the time of the record's newest ballot, not the clock's. Otherwise it could delete a later
@@ -224,7 +226,7 @@ func (w *ledgerScan) deleteObsolete() error {
 	mutation := w.deletions.Finish(nil)
 	w.deletions.Reset()
 	w.count = 0
-	return w.a.store(context.Background(), w.state.Epoch, mutation)
+	return w.a.store(context.Background(), w.a.opts.States.State().Epoch, mutation)
 }
 
 // floor returns the ballot up to which a partition's rows in system.paxos may be deleted, because a repair has
