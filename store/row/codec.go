@@ -59,6 +59,8 @@ type Encoding struct {
 	Form                 Form
 	// received makes Read reject rows that only a later definition of Table can represent; see CheckReceived.
 	received bool
+	// pruned says that the sender has left out the columns that it knows as dropped; see checkDropped.
+	pruned bool
 }
 
 // Scratch holds the results of Read. Reusing it makes reading allocation-free.
@@ -436,9 +438,8 @@ func readTTL(c *field.Reader) int32 {
 	return int32(v)
 }
 
-// column reads a column ID and returns the column, or nil if it was dropped.
-func (e *Encoding) column(c *field.Reader, static bool) *schema.Column {
-	id := c.Uvint()
+// column returns the column with an ID that was read from c, or nil if it was dropped.
+func (e *Encoding) column(c *field.Reader, id uint64, static bool) *schema.Column {
 	if id > math.MaxUint16 {
 		c.Failf("invalid column ID %d", id)
 		return nil
@@ -460,9 +461,11 @@ func (e *Encoding) column(c *field.Reader, static bool) *schema.Column {
 func (e *Encoding) readComplex(c *field.Reader, r *Row) {
 	n := c.Uvint()
 	for i := uint64(0); i < n && c.OK(); i++ {
-		col := e.column(c, r.Static)
+		id := c.Uvint()
+		col := e.column(c, id, r.Static)
 		d := e.readDeletion(c)
 		if col == nil || !c.OK() {
+			e.checkDropped(c, id, d.Timestamp)
 			continue
 		}
 		if !col.IsComplex() {
@@ -542,7 +545,8 @@ func (e *Encoding) readPlain(c *field.Reader, r *Row, out *Cell, last *previousT
 // readCell reads a cell into out. It returns false on error and if the cell belongs to a dropped column.
 func (e *Encoding) readCell(c *field.Reader, static bool, out *Cell, last *previousTimes, s *Scratch) bool {
 	flags := c.Byte()
-	col := e.column(c, static)
+	id := c.Uvint()
+	col := e.column(c, id, static)
 	timed := flags&(cellTombstone|cellExpiring) != 0
 	if flags&(cellTombstone|cellExpiring) == cellTombstone|cellExpiring || (!timed && flags&cellSameTTL != 0) ||
 		(flags&cellTombstone != 0 && flags&cellNoValue == 0) ||
@@ -581,6 +585,7 @@ func (e *Encoding) readCell(c *field.Reader, static bool, out *Cell, last *previ
 		out.Value = []byte{}
 	}
 	if col == nil || !c.OK() {
+		e.checkDropped(c, id, out.Timestamp)
 		return false
 	}
 	if col.IsComplex() != (flags&cellPath != 0) {

@@ -118,7 +118,7 @@ func (p *responsePartition) begin(b []byte, c *Command, by token.Partitioner) er
 	if n := len(p.key.Bytes); cur.OK() && (n == 0 || n > KeySizeMax) {
 		cur.Failf("invalid partition key length %d", n)
 	}
-	p.e = Encoding{Table: c.Table, Timestamp: cur.Vint(), LocalTime: cur.Vint(), received: true}
+	p.e = Encoding{Table: c.Table, Timestamp: cur.Vint(), LocalTime: cur.Vint(), received: true, pruned: true}
 	p.deletion = Live()
 	p.static = nil
 	p.open = Live()

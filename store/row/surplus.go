@@ -7,6 +7,7 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
+	"helenus/internal/field"
 )
 
 // Rows from another node may have been encoded with a later definition of their table. Decoding them as usual would
@@ -18,13 +19,40 @@ var errNewerColumn = errors.New("a row has a column that this node does not know
 	"applied the latest ALTER TABLE")
 
 // CheckReceived returns an error if an update has a column or a field that was added after the definition t. It ignores
-// dropped columns. A ResponseReader makes the same check.
+// dropped columns. A ResponseReader makes the same check, and that of checkDropped.
 func CheckReceived(update []byte, t *schema.Table) error {
 	var u Update
-	if err := u.reset(update, t, 0, true); err != nil {
+	if err := u.reset(update, Encoding{Table: t, received: true}, 0); err != nil {
 		return err
 	}
 	return u.Check()
+}
+
+// checkDropped fails c if a pruned row has data of a dropped column from after the drop. The column has then been added
+// again, with its old ID.
+func (e *Encoding) checkDropped(c *field.Reader, id uint64, timestamp int64) {
+	if !e.pruned {
+		return
+	}
+	for _, d := range e.Table.Dropped {
+		if uint64(d.ID) == id && timestamp > d.DroppedMicros {
+			c.Fail(errNewerColumn)
+		}
+	}
+}
+
+// HasDataAfterDrop reports whether an update has data of a column that t has dropped, from after the drop. Either the
+// column has been added again, or the update's writer did not know of the drop.
+func HasDataAfterDrop(update []byte, t *schema.Table) bool {
+	if len(t.Dropped) == 0 {
+		return false
+	}
+	var u Update
+	err := u.reset(update, Encoding{Table: t, pruned: true}, 0)
+	if err == nil {
+		err = u.Check()
+	}
+	return errors.Is(err, errNewerColumn)
 }
 
 // checkFields returns an error if a row without Pieces, or a marker, has a value with more fields than its type.

@@ -160,16 +160,18 @@ func (u *Update) Reset(b []byte, t *schema.Table, p token.Partitioner) error {
 
 // ResetAt is like Reset for callers that already know the token prefix of the key.
 func (u *Update) ResetAt(b []byte, t *schema.Table, prefix uint64) error {
-	return u.reset(b, t, prefix, false)
+	return u.reset(b, Encoding{Table: t}, prefix)
 }
 
-func (u *Update) reset(b []byte, t *schema.Table, prefix uint64, received bool) error {
+func (u *Update) reset(b []byte, e Encoding, prefix uint64) error {
+	t := e.Table
 	c := field.Read(b)
 	id, key, flags := readHeader(&c)
 	if c.OK() && id != t.ID {
 		c.Failf("update belongs to another table (%s)", id)
 	}
-	u.e = Encoding{Table: t, Timestamp: c.Vint(), LocalTime: c.Vint(), received: received}
+	u.e = e
+	u.e.Timestamp, u.e.LocalTime = c.Vint(), c.Vint()
 	u.deletion, u.hasStatic = Live(), flags&updateStatic != 0
 	if flags&updateDeletion != 0 {
 		u.deletion = u.e.readDeletion(&c)

@@ -63,6 +63,9 @@ func (r *paxosRun) attempt(op Write) (again bool, err error) {
 			return false, r.errUnknownOutcome()
 		}
 	}
+	if f.isAmbiguous(r.command.Table) {
+		return true, r.applyFound(f)
+	}
 	if again, err := r.repair(f); again || err != nil {
 		return again, err
 	}
@@ -138,7 +141,7 @@ func (r *paxosRun) applyFound(f *roundSummary) error {
 		}
 		f.ballot = r.ballot
 	}
-	r.trace.Event("Committing the previous Paxos round first: it is too large to include in this proposal")
+	r.trace.Event("Committing the previous Paxos round first: this proposal cannot include it")
 	if r.commitAndWait(f.ballot, f.update, f.newest, quorumOf(r.serial)) != nil {
 		return r.errTimeout()
 	}

@@ -96,6 +96,14 @@ func (f *roundSummary) checkReceived(t *schema.Table) error {
 	return nil
 }
 
+// isAmbiguous reports whether f.update has cells of a column that t has dropped, but that may have been added again.
+// The proposer would overlook them, and remove them when it merges the update. It cannot fail either, because without
+// an ADD that would block the partition. So the replicas apply the update first, and their rows then show whether the
+// column exists.
+func (f *roundSummary) isAmbiguous(t *schema.Table) bool {
+	return len(f.update) > 0 && row.HasDataAfterDrop(f.update, t)
+}
+
 // sizeBytes returns the size of the rows and the update.
 func (f *roundSummary) sizeBytes() int {
 	n := len(f.update)

@@ -97,6 +97,12 @@ func (r *paxosRun) readWithBallot() (*roundSummary, error) {
 		if err != nil {
 			return nil, err
 		}
+		if f.isAmbiguous(r.command.Table) {
+			if err := r.applyFound(f); err != nil {
+				return nil, err
+			}
+			continue
+		}
 		again, err := r.repair(f)
 		if !again && err == nil {
 			again, err = r.confirmFound(f)
@@ -121,7 +127,7 @@ func (r *paxosRun) readWithoutBallot() (*roundSummary, error) {
 		switch {
 		case same != nil:
 			f := summarize(same)
-			if err := f.checkReceived(r.command.Table); err != nil {
+			if err := f.checkReceived(r.command.Table); err != nil || f.isAmbiguous(r.command.Table) {
 				return nil, err
 			}
 			if again, err := r.repair(f); again || err != nil || r.mayBeTorn(f) {

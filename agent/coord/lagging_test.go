@@ -1,0 +1,225 @@
+package coord
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"helenus"
+	"helenus/agent/network/wire"
+	"helenus/agent/replica"
+	"helenus/internal/cql/schema"
+	"helenus/internal/cql/types"
+	"helenus/internal/meta"
+	"helenus/internal/meta/ddl"
+	"helenus/internal/ring"
+	"helenus/internal/token"
+	"helenus/store/row"
+)
+
+// learn makes some nodes apply newer metadata.
+func (c *nodes) learn(s *meta.State, nodes ...int) {
+	for _, i := range nodes {
+		if err := c.all[i].store.SetSchema(s.Schema, uint64(s.Epoch)); err != nil {
+			c.Error(err)
+		}
+		c.all[i].states.publish(s)
+	}
+}
+
+// columnW is a second text column for table t.
+func columnW() []ddl.ColumnDef { return []ddl.ColumnDef{{Name: "w", Type: types.Native(types.Text)}} }
+
+// preferring is a Proximity that puts the node with a given number first.
+type preferring struct{ atomic.Int64 }
+
+func (p *preferring) Sort(nodes []*ring.Node) {
+	if i := slices.IndexFunc(nodes, func(n *ring.Node) bool { return n.HostID == hostID(int(p.Load())) }); i > 0 {
+		nodes[0], nodes[i] = nodes[i], nodes[0]
+	}
+}
+
+func (*preferring) Record(helenus.HostID, time.Duration) {}
+
+// Node 0 counts in the old generation and then learns of a TRUNCATE. The coordinator first gets an epoch before the
+// TRUNCATE, in which node 1 would count the delta a second time.
+func TestCounterIsResentOnlyToNextGeneration(t *testing.T) {
+	leader := new(preferring)
+	s := spec{places: "dc1/r1 dc1/r2 dc1/r3 dc1/r4", keyspaces: map[string]string{"ks": "3"},
+		change: func(_ int, o *Options) { o.Proximity = leader }}
+	run(t, s, func(c *nodes) {
+		k := c.key(0)
+		unrelated := c.apply(c.state, ddl.AddColumns{Keyspace: "ks", Table: "t", Columns: columnW()})
+		truncated := c.apply(unrelated, meta.Truncate{Table: c.counters("ks").ID})
+		c.learn(truncated, 2)
+		result := make(chan error, 1)
+		go func() { result <- c.add(3, helenus.All, "ks", k, 1) }()
+		time.Sleep(soon)
+		c.learn(truncated, 0)
+		leader.Store(1)
+		c.learn(unrelated, 1, 3)
+		time.Sleep(soon)
+		if got := c.counted(1, "ks", k); got != 1 {
+			c.Errorf("the old generation has %d after one increment", got)
+		}
+		c.learn(truncated, 1, 3)
+		err := <-result
+		c.state = truncated
+		if got := c.counted(1, "ks", k); got != 1 || err != nil {
+			c.Errorf("the new generation has %d after one increment; error: %v", got, err)
+		}
+	})
+}
+
+// writing is a conditional write of some cells of row 2. It records the rows on which it has decided.
+type writing struct {
+	*adding
+	table  *schema.Table
+	column string
+	hinder func() // called between promise and proposal; may be nil
+	rows   int
+}
+
+func (w *writing) Decide(ps row.Partitions) (bool, error) {
+	w.rows = 0
+	p, err := ps.Next()
+	if p == nil || err != nil {
+		return true, err
+	}
+	found, err := row.Buffer(p)
+	if err == nil {
+		w.rows = len(found.Rows)
+	}
+	return true, err
+}
+
+func (w *writing) Mutation(micros int64) ([]byte, error) {
+	if w.hinder != nil {
+		w.hinder()
+	}
+	var b row.Builder
+	b.Reset()
+	b.Begin(w.table, keyBytes(w.k))
+	b.BeginRow(keyBytes(2))
+	b.Cell(w.table.Column(w.column), row.Cell{Timestamp: micros, LocalTime: row.NoDeletionTime, Value: []byte("x")})
+	b.EndRow()
+	return b.Finish(nil), nil
+}
+
+// writeIf runs a writing through node i, with the metadata s.
+func (c *nodes) writeIf(i int, s *meta.State, k int, column string, hinder func()) (rowsFound int, err error) {
+	command := c.command("ks", k)
+	command.Table = s.Schema.Find("ks", "t")
+	w := &writing{adding: &adding{c: c, k: k, done: make(chan error, 1)}, table: command.Table, column: column,
+		hinder: hinder}
+	c.all[i].coord.CAS(&CAS{Command: command, State: s, Serial: helenus.Serial, Consistency: helenus.Any, Done: w})
+	err = <-w.done
+	return w.rows, err
+}
+
+// A repair's scan deletes the Paxos state of retired tables. It must not take a generation that began during the scan
+// for one, or a round that was superseded takes effect after all.
+func TestScanKeepsRoundsOfNewGeneration(t *testing.T) {
+	s := three
+	s.latency = time.Millisecond
+	run(t, s, func(c *nodes) {
+		k := c.key(0)
+		rejoin := func(i int) {
+			c.net.Break(c.all[i].target.Addr.Addr()) // its messages are lost
+			c.isolate(i, false)
+			time.Sleep(5 * time.Second)
+		}
+		acceptAlone := func(i int) {
+			if _, err := c.writeIf(i, c.state, k, "v", func() { c.isolate(i, true) }); err == nil {
+				c.Error("an isolated node has decided a round")
+			}
+		}
+		wantRow1 := func() {
+			if text, err := c.read(0, helenus.Serial, c.command("ks", k)); rowsOf(text) != "1=1" || err != nil {
+				c.Errorf("the read returned %q, %v; want only row 1", rowsOf(text), err)
+			}
+		}
+		acceptAlone(0) // gives the scan something to visit
+		rejoin(0)
+		during := sync.OnceFunc(func() {
+			c.truncateAt(0)()
+			acceptAlone(2)
+			(&counters{nodes: c, k: k, failures: map[string]int{}}).add(0)
+			wantRow1()
+			time.Sleep(time.Minute)
+		})
+		twice := []token.Range{token.Whole(), token.Whole()}
+		err := c.all[0].acceptor.Load().Unfinished(twice, math.MaxInt64, func(schema.TableID, []byte) bool {
+			during()
+			return true
+		})
+		if err != nil {
+			c.Fatal(err)
+		}
+		rejoin(2)
+		c.isolate(1, true)
+		wantRow1()
+	})
+}
+
+// withoutCommits loses a coordinator's mutations while it is set.
+type withoutCommits struct {
+	wire.Caller
+	atomic.Bool
+}
+
+func (w *withoutCommits) Call(to wire.Target, call *wire.Call) {
+	if call.Verb != replica.VerbMutation || !w.Load() {
+		w.Caller.Call(to, call)
+		return
+	}
+	call.Err = errNoResponse
+	call.Owner.CallDone(call)
+}
+
+// A column that is added again has its old ID, so a proposer that knows only of the DROP could take its cells for those
+// of the dropped column. It must neither overlook them nor remove them from an open round. Cells that a lagging
+// proposer has written after the DROP look the same, and must not block the partition.
+func TestProposerBetweenDropAndAdd(t *testing.T) {
+	s := spec{places: "dc1/r1 dc1/r2 dc1/r3 dc1/r4", keyspaces: map[string]string{"ks": "3"}, columns: columnW()}
+	for _, tt := range []struct{ added, open bool }{{true, false}, {true, true}, {false, false}, {false, true}} {
+		t.Run(fmt.Sprintf("%+v", tt), func(t *testing.T) {
+			run(t, s, func(c *nodes) {
+				k := c.key(0)
+				commits := &withoutCommits{Caller: c.all[3].wire}
+				c.all[3].coord.opts.Wire = commits
+				dropped := c.apply(c.state, ddl.DropColumns{Keyspace: "ks", Table: "t", Names: []string{"w"}, Micros: 1})
+				c.learn(dropped, 0, 1, 2, 3)
+				if tt.added {
+					c.state = c.apply(dropped, ddl.AddColumns{Keyspace: "ks", Table: "t", Columns: columnW()})
+					c.learn(c.state, 0, 1, 2)
+				}
+				commits.Store(tt.open)
+				if _, err := c.writeIf(3, c.state, k, "w", nil); err != nil {
+					c.Fatal(err)
+				}
+				time.Sleep(soon)
+				commits.Store(false)
+				rows, err := c.writeIf(3, dropped, k, "v", nil)
+				if !tt.added {
+					if rows != 0 || err != nil {
+						c.Errorf("the second transaction found %d rows; error: %v", rows, err)
+					}
+					return
+				}
+				if !strings.Contains(fmt.Sprint(err), "does not know yet") {
+					c.Errorf("the second transaction found %d rows; error: %v", rows, err)
+				}
+				time.Sleep(soon)
+				if text, err := c.read(0, helenus.Serial, c.command("ks", k)); !strings.Contains(text, "w=x") {
+					c.Errorf("the first transaction is lost: %q, %v", text, err)
+				}
+			})
+		})
+	}
+}
