@@ -35,6 +35,7 @@ func (c *Coordinator) CAS(op *CAS) {
 		defer c.opts.Panics.Contain("coord")
 		op.Err = c.lwt.CAS(lwt.Request{State: op.State, Serial: op.Serial, Command: op.Command, Trace: op.Trace},
 			lwt.Write{Statement: (*casStatement)(op), Written: op.Written, Consistency: op.Consistency})
+		c.noteLaterDefinition(op.Err, op.State)
 		c.stats.Latencies.CASWrites.Record(int64(c.deadlines.now() - began))
 		op.Done.CASDone(op)
 	})

@@ -300,6 +300,7 @@ func (c *Coordinator) readDone(r *Read, err error) {
 	if mayRetry := r.from == nil || !c.isStale(err); mayRetry && c.retryRead(r, err) {
 		return
 	}
+	c.noteLaterDefinition(err, r.State)
 	if r.from != nil {
 		r.Err = err
 		r.Done.ReadDone(r)

@@ -8,6 +8,7 @@ import (
 	"helenus/agent/network/wire"
 	"helenus/agent/replica"
 	"helenus/internal/assert"
+	"helenus/store/row"
 )
 
 // writeError returns the client's error for a write that failed at this node.
@@ -23,9 +24,10 @@ func writeError(err error, w *Write) error {
 		Failures: []helenus.Failure{{}}}
 }
 
-// readError returns the client's error for a read that failed on this node.
+// readError returns the client's error for a read that failed on this node. If the rows need a later definition, the
+// error is kept, because package query then runs the statement again.
 func readError(err error, cl helenus.Consistency) error {
-	if err == nil || isForClient(err) {
+	if err == nil || isForClient(err) || row.NeedsLaterDefinition(err) {
 		return err
 	}
 	failure := helenus.Failure{}

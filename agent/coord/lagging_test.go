@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"helenus"
@@ -64,6 +65,7 @@ func TestCounterIsResentOnlyToNextGeneration(t *testing.T) {
 		leader.Store(1)
 		c.learn(unrelated, 1, 3)
 		time.Sleep(soon)
+		synctest.Wait()
 		if got := c.counted(1, "ks", k); got != 1 {
 			c.Errorf("the old generation has %d after one increment", got)
 		}
@@ -193,7 +195,10 @@ func TestProposerBetweenDropAndAdd(t *testing.T) {
 				k := c.key(0)
 				commits := &withoutCommits{Caller: c.all[3].wire}
 				c.all[3].coord.opts.Wire = commits
-				dropped := c.apply(c.state, ddl.DropColumns{Keyspace: "ks", Table: "t", Names: []string{"w"}, Micros: 1})
+				dropped := c.apply(
+					c.state,
+					ddl.DropColumns{Keyspace: "ks", Table: "t", Names: []string{"w"}, Micros: 1},
+				)
 				c.learn(dropped, 0, 1, 2, 3)
 				if tt.added {
 					c.state = c.apply(dropped, ddl.AddColumns{Keyspace: "ks", Table: "t", Columns: columnW()})

@@ -29,6 +29,21 @@ func (c *Coordinator) noteStale(reason uint16, from *ring.Node, planned *meta.St
 	}
 }
 
+// noteLaterDefinition asks for newer metadata if a request has failed because a replica's rows need it. The error does
+// not name that replica, so the nearest live member is asked. If that lags too, the Fetcher tries others.
+func (c *Coordinator) noteLaterDefinition(err error, planned *meta.State) {
+	if err == nil || c.opts.Fetcher == nil || !row.NeedsLaterDefinition(err) {
+		return
+	}
+	others := slices.DeleteFunc(slices.Clone(planned.Topology.Nodes()), func(n *ring.Node) bool {
+		return n.HostID == c.opts.Self || !c.alive(n)
+	})
+	if len(others) > 0 {
+		c.sortByProximity(others)
+		c.opts.Fetcher.Behind(others[0].HostID, planned.Epoch+1)
+	}
+}
+
 // isStale reports whether a request must be planned again because of err.
 func (c *Coordinator) isStale(err error) bool {
 	return err != nil && c.opts.States != nil && replica.ReasonOf(err) == replica.ReasonStale

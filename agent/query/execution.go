@@ -1,6 +1,7 @@
 package query
 
 import (
+	"context"
 	"errors"
 	"sync/atomic"
 	"time"
@@ -129,10 +130,14 @@ func (x *execution) warn(text string) {
 	x.req.Result.Warnings = append(x.req.Result.Warnings, text)
 }
 
-// fail ends the request with an error, or starts it again if it only lacked memory.
+// fail ends the request with an error, or starts it again if it only lacked memory or a table's latest definition.
 func (x *execution) fail(err error) {
 	if errors.Is(err, budget.ErrNoMemory) {
 		x.awaitMemory()
+		return
+	}
+	if row.NeedsLaterDefinition(err) {
+		x.awaitDefinition(err)
 		return
 	}
 	r := &x.req.Result
@@ -147,6 +152,32 @@ func (x *execution) fail(err error) {
 		x.engine.opts.Log.Error("request failed", "error", err)
 	}
 	x.finish()
+}
+
+// catchUpWaitMax is how long a request waits for newer metadata. A node that takes longer is stuck, and the client
+// should try another.
+const catchUpWaitMax = 2 * time.Second
+
+// awaitDefinition starts a request again with newer metadata, which the coordinator has asked for. It is for a request
+// that has read rows which need a later definition, and has therefore not changed anything yet. The coordinator cannot
+// repeat the read by itself, because the statement's plan belongs to the old definition.
+func (x *execution) awaitDefinition(cause error) {
+	e, req := x.engine, x.req
+	failure := helenus.Errorf(helenus.CodeServer, "%s", cause.Error())
+	if req.Verb == VerbCells { // its caller has chosen the definition
+		x.fail(failure)
+		return
+	}
+	x.runInBackground(func() {
+		ctx, cancel := context.WithTimeout(context.Background(), min(catchUpWaitMax, time.Until(x.deadline.End())))
+		defer cancel()
+		if _, err := meta.Await(ctx, e.opts.Metadata, meta.AtLeast(x.state.Epoch+1)); err != nil || ctx.Err() != nil {
+			x.fail(failure)
+			return
+		}
+		req.reservedMicros = x.timestamp // later writes of the session must not overtake this one
+		e.execute(req)
+	})
 }
 
 // finish notifies the owner, unless a panic has already failed the request. The execution must not be used afterwards.

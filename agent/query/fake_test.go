@@ -35,6 +35,8 @@ func (m *fakeMetadata) State() *meta.State {
 	return m.state
 }
 
+func (m *fakeMetadata) Changed() <-chan struct{} { return nil }
+
 func (m *fakeMetadata) Commit(_ context.Context, c meta.Change) (*meta.State, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -22,7 +22,7 @@ type Coordinator interface {
 
 // Metadata reads and changes the cluster's metadata.
 type Metadata interface {
-	State() *meta.State
+	meta.Source
 	// Commit applies a change to the cluster's metadata. It blocks, so it is called on a separate goroutine.
 	Commit(ctx context.Context, change meta.Change) (*meta.State, error)
 }

@@ -15,8 +15,18 @@ import (
 // rows fails instead. Stored data is never decoded in that way, because an error would stop a replay, a flush or a
 // compaction.
 
-var errNewerColumn = errors.New("a row has a column that this node does not know yet; retry when all nodes have " +
-	"applied the latest ALTER TABLE")
+// laterDefinitionError is the error for a received row that needs a later definition.
+type laterDefinitionError struct{ error }
+
+// NeedsLaterDefinition reports whether a received row could not be decoded because of a column or a field that its
+// table's definition lacks.
+func NeedsLaterDefinition(err error) bool {
+	_, ok := errors.AsType[laterDefinitionError](err)
+	return ok
+}
+
+var errNewerColumn error = laterDefinitionError{errors.New("a row has a column that this node does not know yet; " +
+	"retry when all nodes have applied the latest ALTER TABLE")}
 
 // CheckReceived returns an error if an update has a column or a field that was added after the definition t. It ignores
 // dropped columns. A ResponseReader makes the same check, and that of checkDropped.
@@ -52,7 +62,7 @@ func HasDataAfterDrop(update []byte, t *schema.Table) bool {
 	if err == nil {
 		err = u.Check()
 	}
-	return errors.Is(err, errNewerColumn)
+	return NeedsLaterDefinition(err)
 }
 
 // checkFields returns an error if a row without Pieces, or a marker, has a value with more fields than its type.
@@ -111,6 +121,6 @@ func hasSurplusFields(col *schema.Column, c *Cell) bool {
 }
 
 func errSurplusFields(col *schema.Column) error {
-	return fmt.Errorf("a value of column %s has more fields than its type %s has on this node; retry when all nodes "+
-		"have applied the latest ALTER TYPE", col.Name, col.Type)
+	return laterDefinitionError{fmt.Errorf("a value of column %s has more fields than its type %s has on this node; "+
+		"retry when all nodes have applied the latest ALTER TYPE", col.Name, col.Type)}
 }

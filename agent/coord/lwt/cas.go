@@ -12,8 +12,8 @@ import (
 	"helenus/store/row"
 )
 
-// CAS runs a conditional write to the end. The error is meant for the client, except for budget.ErrNoMemory, after
-// which the statement has had no effect.
+// CAS runs a conditional write to the end. The error is meant for the client, except for budget.ErrNoMemory and
+// row.NeedsLaterDefinition, after which the statement has had no effect.
 func (c *Proposer) CAS(q Request, op Write) (err error) {
 	defer assert.Recover(&err)
 	assert.That(len(q.Command.Keys) == 1, "lwt: a conditional write must name exactly one partition")

@@ -324,6 +324,11 @@ var plants = []plant{
 	{"a proposer finishes a round with an older definition", "metadata",
 		"internal/test/sim:^TestProposerWithoutNewColumn$",
 		[]edit{{"store/row/codec.go", "e.received && id >=", "false && id >="}}},
+	{"a column that was added again counts as dropped", "metadata", "agent/coord:^TestProposerBetweenDropAndAdd$",
+		[]edit{{"store/row/surplus.go", "if !e.pruned {", "if true {"}}},
+	{"a proposer merges a round without a column that was added again", "metadata",
+		"agent/coord:^TestProposerBetweenDropAndAdd$",
+		[]edit{{"agent/coord/lwt/roundsummary.go", "return len(f.update) > 0 &&", "return false &&"}}},
 	{"streaming bypasses views", "views", "internal/test/sim:^TestViewsAfterReplicasMerge$", []edit{
 		{"agent/replica/viewmovement.go", "ViewsOf(t)) == 0 {", "ViewsOf(t)) >= 0 {"}}},
 	{"writes ignore streamed SSTables", "views", "internal/test/sim:^TestViewsOfWritesDuringIngestion$", []edit{

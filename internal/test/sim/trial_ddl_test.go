@@ -160,7 +160,7 @@ func (d *ddlLoad) checkError(what string, err error, began time.Duration, tables
 	if view := viewName.FindString(what); view != "" && d.latest() != nil {
 		mayLackTable = mayLackTable || d.latest().Schema.Find("ks", view) == nil
 	}
-	// A coordinator that lags refuses rows that need a newer definition; see docs/design/metadata.md.
+	// A coordinator that cannot catch up refuses rows that need a newer definition; see docs/design/metadata.md.
 	explained := history.Explained(err, true) || strings.Contains(e.Message, "have applied the latest ALTER")
 	if e.Code == helenus.CodeInvalid {
 		explained = mayLackTable || outdated.MatchString(e.Message)

@@ -89,6 +89,35 @@ func TestProposerWithoutNewColumn(t *testing.T) {
 	})
 }
 
+// TestCoordinatorCatchesUpWithAlter: a statement that meets rows of a later definition runs again once its coordinator
+// has that definition.
+func TestCoordinatorCatchesUpWithAlter(t *testing.T) {
+	inCluster(t, 1, withoutHints(Layout{Nodes: 3, Racks: 3}), func(r *testCluster) {
+		first, behind := r.nodes[0], r.nodes[2]
+		r.define("CREATE TABLE ks.t (k int PRIMARY KEY, v int, l list<int>, old int)", "ALTER TABLE ks.t DROP old")
+		for k, test := range []struct {
+			column       string
+			level        helenus.Consistency
+			text, result string
+		}{
+			{"a", helenus.Quorum, "SELECT k, v FROM ks.t WHERE k = %d", "0 null"},
+			{"b", helenus.Serial, "SELECT k, v FROM ks.t WHERE k = %d", "1 null"},
+			{"c", helenus.Quorum, "SELECT count(*) FROM ks.t WHERE token(k) >= token(%d) AND token(k) <= token(2)", "1"},
+			{"d", helenus.Quorum, "UPDATE ks.t SET l = l + [1] WHERE k = %d IF EXISTS", "true"},
+			{"old", helenus.Quorum, "UPDATE ks.t SET l = l + [1] WHERE k = %d IF EXISTS", "true"},
+		} {
+			behind.Hold(learning)
+			r.must(first, helenus.Quorum, "ALTER TABLE ks.t ADD "+test.column+" int",
+				fmt.Sprintf("UPDATE ks.t SET %s = 1 WHERE k = %d", test.column, k))
+			r.RunFor(5 * time.Second)
+			r.At(300*time.Millisecond, "it learns", func() { behind.Hold() })
+			r.wants(behind, test.level, fmt.Sprintf(test.text, k), test.result)
+			r.RunFor(5 * time.Second)
+		}
+		r.wants(first, helenus.All, "SELECT l FROM ks.t WHERE k IN (3, 4)", "[1]\n[1]")
+	})
+}
+
 // TestViewKeyedByAlteredType: values from before and after an ALTER TYPE are equal, although their bytes differ.
 func TestViewKeyedByAlteredType(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 1, Replicas: 1}, func(r *testCluster) {
