@@ -97,6 +97,7 @@ type Hints struct {
 	batchesChecked meta.Epoch
 	lowerers       sync.WaitGroup
 	notesMu        lock.Mutex // held while the state file or a segment is written; acquired before mu
+	wroteNotes     bool       // this process has written the state file; guarded by notesMu
 
 	mu         checked.Mutex // guards what follows; never held during I/O
 	queues     []*queue      // sorted by host id

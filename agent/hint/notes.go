@@ -115,6 +115,11 @@ func (h *Hints) tryWriteNotes() {
 func (h *Hints) writeNotes() error {
 	h.notesMu.Lock()
 	defer h.notesMu.Unlock()
+	return h.writeNotesLocked()
+}
+
+// writeNotesLocked is writeNotes for a caller that holds notesMu, but not mu.
+func (h *Hints) writeNotesLocked() error {
 	h.mu.Lock()
 	dirty := h.dirty
 	h.dirty = false
@@ -131,6 +136,8 @@ func (h *Hints) writeNotes() error {
 		h.mu.Lock()
 		h.dirty = true
 		h.mu.Unlock()
+		return err
 	}
-	return err
+	h.wroteNotes = true
+	return nil
 }

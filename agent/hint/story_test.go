@@ -698,6 +698,57 @@ func TestCutoffsAreConverted(t *testing.T) {
 	}
 }
 
+// A start without the state file discards the hints of tables that release 0.4.1 has truncated. That file must
+// therefore be durable before a hint is, which may be the only copy of an acknowledged write.
+func TestSyncedHintSurvivesOldTruncation(t *testing.T) {
+	for name, restarts := range map[string]bool{"new node": false, "converted cutoff": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := &story{t: t}
+				s.cluster(2, "")
+				m := s.all[0]
+				defer m.end()
+				defer s.all[1].end()
+				id := s.State().Schema.Find("ks", "t").ID
+				s.state.Truncations = []meta.Truncation{{Table: id, Epoch: 1}}
+				if restarts {
+					m.end()
+					file, err := withCutoffs(
+						m.hints.encodeNotesLocked(),
+						cutoffs{id: s.now().Add(time.Hour).UnixMilli()},
+					)
+					if err := errors.Join(err, vfs.WriteFile(m.fs, "/hints/"+notesName, file)); err != nil {
+						t.Fatal(err)
+					}
+					// The hint is stored before Run has had a chance to write the state file.
+					if m.hints, err = Open(m.hints.opts); err != nil {
+						t.Fatal(err)
+					}
+				}
+				image := make(chan *vfstest.Mem, 1)
+				m.hints.StoreSynced(hostID(1), s.State(), s.mutation(1, "t"), s.now(), func(kept bool) {
+					if !kept {
+						t.Error("the hint was refused")
+					}
+					image <- m.fs.CrashNone()
+				})
+				if restarts {
+					m.hints.each(m.hints.flush)
+				}
+				crashed := <-image
+				m.end()
+				taken(&s.all[1].mu, &s.all[1].received)
+				m.fs = crashed
+				m.start()
+				time.Sleep(time.Minute)
+				if got := taken(&s.all[1].mu, &s.all[1].received); got != "t1\n" {
+					t.Errorf("got the hints %q, want t1", got)
+				}
+			})
+		})
+	}
+}
+
 // forgetfulReplica rejects a hint, after its holder has deleted it as `ctl truncatehints` does.
 type forgetfulReplica struct{ holder *Hints }
 
