@@ -74,6 +74,35 @@ func TestHintOfExpiringRow(t *testing.T) {
 	})
 }
 
+// A replica with a lower max_mutation_size would otherwise lack the write, and nothing would report that.
+func TestHintOfTooLargeWrite(t *testing.T) {
+	for name, tt := range map[string]struct {
+		level   helenus.Consistency
+		factors string
+		fails   bool
+	}{
+		"quorum":                   {level: helenus.Quorum, factors: "dc1:2 dc2:1"},
+		"any":                      {level: helenus.Any, factors: "dc1:2 dc2:1"},
+		"any, on the only replica": {level: helenus.Any, factors: "dc2:1", fails: true},
+	} {
+		s := spec{places: "dc1/r1 dc1/r2 dc2/r1", keyspaces: map[string]string{"ks": tt.factors}, hinted: true,
+			segmentBytes: map[int]int{2: 256 << 10}}
+		t.Run(name, func(t *testing.T) {
+			run(t, s, func(c *nodes) {
+				value := strings.Repeat("x", c.all[2].store.MutationBytesMax())
+				if err := c.put(0, tt.level, "ks", 1, 5, value); (err != nil) != tt.fails {
+					t.Errorf("the write has ended with %v", err)
+				}
+				time.Sleep(time.Minute)
+				queues := c.all[0].kept.Hosts()
+				if len(queues) != 1 || queues[0].Host != hostID(2) || len(queues[0].Rejected) != 1 {
+					t.Errorf("got the queues %+v, want a rejected hint for node 2", queues)
+				}
+			})
+		})
+	}
+}
+
 // wantNoHints fails if a node still has hints, or notes of writes that a node has missed.
 func (c *nodes) wantNoHints(i int) {
 	c.Helper()

@@ -70,7 +70,8 @@ type spec struct {
 	columns   []ddl.ColumnDef // that table t has beside k, c and v
 	more      []meta.Change   // of the schema
 
-	memtableBytes int64 // 0 means plenty
+	memtableBytes int64       // 0 means plenty
+	segmentBytes  map[int]int // of the commit log, by node; the default is 1 MiB
 }
 
 // testNode is one node of it.
@@ -370,7 +371,7 @@ func (c *nodes) startNode(i int, s spec) *testNode {
 		_, _ = chance.Read(b)
 	}
 	quiet := slog.New(slog.DiscardHandler)
-	log := commitlog.Options{Mode: commitlog.Group, SegmentSize: 1 << 20, PreparePause: -1}
+	log := commitlog.Options{Mode: commitlog.Group, SegmentSize: cmp.Or(s.segmentBytes[i], 1<<20), PreparePause: -1}
 	if s.periodic {
 		log = commitlog.Options{Mode: commitlog.Periodic, Period: time.Hour}
 	}

@@ -339,6 +339,8 @@ func (op *replicatedWrite) hintForAny(x *replicaCopy, err error) {
 	var stored error // the outcome once the hint is durable
 	if op.ofStatement && (op.c.isStale(err) || op.hasRetired(x)) {
 		stored = errStale // the client may have sent the write after a TRUNCATE, and the hint would be dropped
+	} else if op.ofStatement && replica.ReasonOf(err) == replica.ReasonSchema {
+		stored = err // the write is too large for the replica, or one of release 0.4.1 has dropped its table
 	}
 	h.StoreSynced(x.node.HostID, op.state, x.payload, op.startTime(), func(kept bool) {
 		if kept {
@@ -432,7 +434,7 @@ func (op *replicatedWrite) settleCopy(x *replicaCopy, err error) {
 	switch {
 	case known:
 		return
-	case err == nil, !mayApplyLater(err):
+	case err == nil:
 	case op.level == helenus.Any && replica.MustBeLaterBy(replica.ReasonOf(err)) == 0:
 		// At ANY a hint counts as an acknowledgement. The exception is a write that was rejected for its timestamp: its
 		// hint would lose to a conditional write, so the write must be resent with a later timestamp instead.
@@ -471,12 +473,6 @@ func (op *replicatedWrite) countCopy(x *replicaCopy, err error) *Write {
 		}
 	}
 	return op.outcomeLocked()
-}
-
-// mayApplyLater reports whether a replica that failed with err could apply the same mutation later, so that a hint is
-// worth storing. A replica that lacks one of the tables has applied the updates for the others.
-func mayApplyLater(err error) bool {
-	return replica.ReasonOf(err) != replica.ReasonSchema
 }
 
 func (op *replicatedWrite) outcome() *Write {
