@@ -23,18 +23,15 @@ func (h *Hints) lowerRepairs(ctx context.Context) {
 	}
 	s := h.opts.States.State()
 	changes := h.lowered(s)
-	// Scan the batchlog only if a repair has begun since the last scan. Batches that are stored later are newer than
-	// the watermarks of the repairs that were running then.
-	begun := h.batches != nil &&
-		slices.ContainsFunc(s.Repairs, func(r meta.Repair) bool { return r.Began > h.batchesChecked })
-	if len(changes) == 0 && !begun {
+	scan := h.batches != nil && mayHaveOldBatches(s, h.batchesChecked)
+	if len(changes) == 0 && !scan {
 		h.lowering.Store(false)
 		return
 	}
 	h.lowerers.Go(func() {
 		defer h.lowering.Store(false)
 		err := h.commitAll(ctx, changes)
-		if err == nil && begun {
+		if err == nil && scan {
 			changes, err = h.batches.LowerRepairs(ctx, s.Repairs)
 			err = errors.Join(err, h.commitAll(ctx, changes))
 		}
@@ -42,8 +39,19 @@ func (h *Hints) lowerRepairs(ctx context.Context) {
 			h.opts.Log.Info("cannot lower a repair's watermark for local hints or batches; retrying", "error", err)
 			return
 		}
-		h.batchesChecked = s.Epoch
+		if s.Movement == nil { // otherwise one more scan must follow the movement's end
+			h.batchesChecked = s.Epoch
+		} else {
+			h.batchesChecked = 0
+		}
 	})
+}
+
+// mayHaveOldBatches reports whether the batchlog may have batches that precede a running repair, and that the scan at
+// the epoch checked has not seen. A batch that is stored after a scan is newer than the repairs that were running then,
+// unless a leaving node hands it over.
+func mayHaveOldBatches(s *meta.State, checked meta.Epoch) bool {
+	return slices.ContainsFunc(s.Repairs, func(r meta.Repair) bool { return r.Began > checked || s.Movement != nil })
 }
 
 func (h *Hints) commitAll(ctx context.Context, changes []meta.LowerRepair) (all error) {

@@ -1,0 +1,42 @@
+package hint
+
+import (
+	"context"
+	"testing"
+
+	"helenus/internal/meta"
+)
+
+// scanCounter is a node whose state the test sets, and that counts the scans of its batchlog.
+type scanCounter struct {
+	Batches
+	meta.Reader
+	state *meta.State
+	scans int
+}
+
+func (c *scanCounter) State() *meta.State { return c.state }
+
+func (c *scanCounter) LowerRepairs(context.Context, []meta.Repair) ([]meta.LowerRepair, error) {
+	c.scans++
+	return nil, nil
+}
+
+// A leaving node can hand over an old batch at any time during its movement.
+func TestBatchlogIsScannedThroughoutMovement(t *testing.T) {
+	c := &scanCounter{state: &meta.State{Epoch: 5, Repairs: []meta.Repair{{Began: 5}}}}
+	h := &Hints{batches: c}
+	h.opts.States = c
+	h.opts.Commit = func(context.Context, meta.Change) (*meta.State, error) { return c.state, nil }
+	for i, step := range []struct {
+		movement *meta.Movement
+		scans    int
+	}{{nil, 1}, {nil, 1}, {&meta.Movement{}, 2}, {&meta.Movement{}, 3}, {nil, 4}, {nil, 4}} {
+		c.state.Movement = step.movement
+		h.lowerRepairs(t.Context())
+		h.lowerers.Wait()
+		if c.scans != step.scans {
+			t.Fatalf("%d scans after step %d, want %d", c.scans, i, step.scans)
+		}
+	}
+}
