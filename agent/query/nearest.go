@@ -128,16 +128,13 @@ func (n *nearestPlan) begin(x *execution, r *selectRun) error {
 	return nil
 }
 
-// componentMax is the largest magnitude allowed for a component of an indexed vector. It keeps the sum of the squared
-// components from overflowing a float.
-const componentMax = 1e17
-
 // checkVector refuses a vector that an index cannot rank.
 func checkVector(by vector.Similarity, v []byte) error {
 	for i := 0; i+4 <= len(v); i += 4 {
-		if x := math.Float32frombits(binary.BigEndian.Uint32(v[i:])); !(x >= -componentMax && x <= componentMax) {
+		x := math.Float32frombits(binary.BigEndian.Uint32(v[i:]))
+		if !(x >= -vector.ComponentMax && x <= vector.ComponentMax) {
 			return helenus.Invalid("Vectors with an index take only finite numbers up to %g, but vector[%d] is %g",
-				componentMax, i/4, x)
+				vector.ComponentMax, i/4, x)
 		}
 	}
 	if _, ok := by.Score(v, v); !ok {

@@ -12,6 +12,9 @@ const (
 	rotationRounds = 3
 )
 
+// ComponentMax is the largest magnitude of a component for which the squared distances between points fit in a float.
+const ComponentMax = 1e17
+
 // space maps vectors to points, such that the most similar vector is the nearest point by Euclidean distance. Cosine
 // normalizes the vectors. DotProduct adds a coordinate that gives all vectors of a segment the same norm. All points
 // are then rotated, which spreads their information evenly over the dimensions, so that one bit of each is useful.
@@ -80,7 +83,13 @@ func (s *space) query(point []float32, vector []byte) {
 func (s *space) project(point []float32, vector []byte, factor, extra float64) {
 	clear(point)
 	for i := range s.dimension {
-		point[i] = float32(float64(number(vector[4*i:])) * factor)
+		f := float64(number(vector[4*i:])) * factor
+		if s.similarity == Euclidean {
+			// A vector from before the index may have any size. An overflow would turn a centroid into NaN, and
+			// searches would miss all of its members. Clamping moves no two points apart, so bounds stay optimistic.
+			f = min(max(f, -ComponentMax), ComponentMax)
+		}
+		point[i] = float32(f)
 	}
 	if s.similarity == DotProduct {
 		point[s.dimension] = float32(extra)

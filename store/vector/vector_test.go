@@ -282,6 +282,17 @@ func TestExtremeVectors(t *testing.T) {
 	}
 }
 
+// TestOneHugeVector: a vector from before the index may have components whose sums overflow a float. That must not
+// spoil the centroids, on which all searches depend.
+func TestOneHugeVector(t *testing.T) {
+	const dimension = 128
+	all := clustered(rand.New(rand.NewPCG(6, 6)), 2000, dimension)
+	all[2] = encode(slices.Repeat([]float32{3e38}, dimension))
+	if recall := build(t, Euclidean, dimension, all).recall(t, all, all[10:30], 0, len(all)); recall < 0.95 {
+		t.Errorf("recall %.3f", recall)
+	}
+}
+
 // TestRotationIsStable guards the file format: the codes on disk are useless with another rotation.
 func TestRotationIsStable(t *testing.T) {
 	s, v := newSpace(Euclidean, 130), make([]float32, 130)
