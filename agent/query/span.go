@@ -180,6 +180,7 @@ func (w *where) anyKeys(x *execution) ([]row.Key, error) {
 		if err != nil {
 			return nil, err
 		}
+		values = x.asStoredInView(w.table, w.table.PartitionKey[i], values)
 		if rows, err = x.appendCombinations(rows, oneColumnTuples(x, values)); err != nil {
 			return nil, err
 		}
@@ -199,6 +200,23 @@ func (w *where) anyKeys(x *execution) ([]row.Key, error) {
 	}
 	x.keys = keys
 	return keys, nil
+}
+
+// asStoredInView returns sorted values for a partition key column of t in the form that matview.Feed writes, if t is a
+// view. A driver with an older definition of a user-defined type omits its last fields, which gives another token.
+func (x *execution) asStoredInView(t *schema.Table, col *schema.Column, values [][]byte) [][]byte {
+	if t.View == nil || !col.Type.HasUserType() {
+		return values
+	}
+	base := x.state.Schema.Table(t.View.Base)
+	if base == nil || slices.ContainsFunc(base.PartitionKey, func(c *schema.Column) bool { return c.ID == col.ID }) {
+		return values
+	}
+	stored := make([][]byte, len(values))
+	for i, v := range values {
+		stored[i] = col.Type.WithAllFields(v)
+	}
+	return slices.CompactFunc(stored, bytes.Equal)
 }
 
 func keyTooLong(bytes, max int) error {

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/internal/cql/proto"
+	"helenus/internal/cql/types"
 )
 
 // TestIndexesAfterAlterType: indexes find the rows that use a new field, before and after the next flush.
@@ -105,5 +107,23 @@ func TestViewKeyedByAlteredType(t *testing.T) {
 		r.wants(n, helenus.One, count, "2")
 		r.must(n, helenus.One, "DELETE FROM ks.t WHERE k = 1")
 		r.wants(n, helenus.One, "SELECT k FROM ks.byv", "2")
+
+		// A driver that has the old definition of the type binds values without the new field.
+		list := n.State().Schema.Find("ks", "t").Column("v").Type
+		short := types.EncodeCollection(list, [][]byte{types.EncodeFields([][]byte{types.AppendInt(nil, 1)})})
+		r.do("asker", func(a *Actor) error {
+			bind := func(req *proto.Request) {
+				req.Params.Consistency = helenus.One
+				req.Params.Values = []proto.Value{{Bytes: short}}
+			}
+			res, err := r.request(a, n, bind, "SELECT k FROM ks.byv WHERE v = ?")
+			if err != nil {
+				return err
+			}
+			if got, err := linesOf(res); got != "2" {
+				return fmt.Errorf("a lookup by a value without the new field returned %q, %v", got, err)
+			}
+			return nil
+		})
 	})
 }
