@@ -57,16 +57,23 @@ type sentPage struct {
 // errReplicasChanged ends a build that must start over.
 var errReplicasChanged = errors.New("the replicas have changed, so the build starts over")
 
-// Controller returns the cluster job that adds this node's existing rows to new views, one view per step.
+// Controller returns the cluster job that adds this node's existing rows to new views, one view at a time.
 func (b *Builder) Controller() job.Controller {
-	return job.Controller{Kind: buildKind, OnNode: b.buildNext}
+	return job.Controller{Kind: buildKind, OnNode: b.buildDue}
 }
 
-func (b *Builder) buildNext(ctx context.Context, s *meta.State) error {
-	view := b.due(s)
-	if view == nil {
-		return nil
+// buildDue continues after a failed build. One unreadable table would otherwise keep the views of all others incomplete.
+func (b *Builder) buildDue(ctx context.Context, s *meta.State) error {
+	var errs []error
+	for _, view := range b.due(s) {
+		if ctx.Err() == nil {
+			errs = append(errs, b.buildView(ctx, s, view))
+		}
 	}
+	return errors.Join(errs...)
+}
+
+func (b *Builder) buildView(ctx context.Context, s *meta.State, view *schema.Table) error {
 	began := b.opts.Now()
 	err := b.opts.Jobs.Continue(ctx, view.ID.String(), buildKind, view.QualifiedName(),
 		func(ctx context.Context, p *job.Progress) error {
@@ -86,16 +93,16 @@ func (b *Builder) buildNext(ctx context.Context, s *meta.State) error {
 	return nil
 }
 
-// due returns a view that this node still has to build, or nil. A build does not start while the keyspace's data
+// due returns the views that this node still has to build. A build does not start while the keyspace's data
 // moves: the node may then have the only copy of a failed write, which it is going to delete.
-func (b *Builder) due(s *meta.State) *schema.Table {
+func (b *Builder) due(s *meta.State) (views []*schema.Table) {
 	for _, pending := range s.ViewBuilds {
 		v := s.Schema.Table(pending.View)
 		if v != nil && s.Builds(pending.View, b.opts.Self) && !s.Placement(v.Keyspace).DataMoves() {
-			return v
+			views = append(views, v)
 		}
 	}
-	return nil
+	return views
 }
 
 // run writes the view rows for the base rows that this node replicates, from the saved position on. A table that is
