@@ -144,15 +144,17 @@ func (r *Replica) admitWrite(w *LocalWrite) bool {
 	return w.Err == nil
 }
 
-// AsWrite runs a callback that modifies the store without a mutation, for example by importing SSTables. The fence
+// AsWrite runs a callback that modifies table t without a mutation, for example by importing SSTables. The fence
 // treats the call like a write that was planned in the given epoch: it is rejected if the replicas have changed, and
-// Confirm waits for it.
-func (r *Replica) AsWrite(planned meta.Epoch, change func() error) error {
+// Confirm waits for it. It updates no views.
+func (r *Replica) AsWrite(planned meta.Epoch, t *schema.Table, change func() error) error {
 	counter, err := r.admit(planned, writersEpoch, nil)
 	if err != nil {
 		return err
 	}
 	defer r.fence.leave(counter)
+	a := r.additions.begin(t, r.opts.States)
+	defer r.additions.end(a)
 	return change()
 }
 

@@ -56,7 +56,7 @@ func (r *Replica) applyWrite(w *LocalWrite) {
 	}
 	v, err := r.newViewedWrite(w)
 	if v != nil && err == nil {
-		v.enterQueues(true)
+		v.start()
 		return
 	}
 	w.replica = r

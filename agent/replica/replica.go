@@ -152,6 +152,7 @@ type Replica struct {
 
 	ingestionMutex lock.Mutex // held by Ingest for a table with views
 	ingestion      atomic.Pointer[ingestion]
+	additions      additions
 
 	writePool     checked.Pool // *servedWrite
 	forwardedPool checked.Pool // *forwarded

@@ -10,12 +10,29 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"helenus/internal/assert"
+	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
+	"helenus/internal/meta"
 	"helenus/store"
 	"helenus/store/row"
 )
 
 // This file keeps materialized views consistent while their base rows move; see docs/design/views.md.
+
+// viewsToUpdate returns the views to which this node sends the changes of a partition.
+//
+// If a movement may take the partition from this node, that excludes the views created during the movement. The node's
+// version of a row may have been merged away or left behind before they existed, so nobody would remove a view row that
+// was derived from it. Their builds begin after the movement, and include this write.
+func (r *Replica) viewsToUpdate(s *meta.State, base *schema.Table, key []byte) []*schema.Table {
+	views := s.Schema.ViewsOf(base)
+	isNew := func(view *schema.Table) bool { return s.CreatedInMovement(view.ID) }
+	if !slices.ContainsFunc(views, isNew) ||
+		s.Placement(base.Keyspace).ReplicasWithout(r.opts.Self, s.Partitioner.Token(key)) == nil {
+		return views
+	}
+	return slices.DeleteFunc(slices.Clone(views), isNew)
+}
 
 // relayIfMoving adds a batch that relays an update of a base table, if a movement may take its partition from this
 // node. Otherwise a write that failed on all other replicas would remain in the views only.
@@ -55,14 +72,9 @@ const conflictWaitMax = time.Minute
 // in which the SSTables differ from this node's data are written first. Writes that arrive after that comparison has
 // begun compare themselves with the SSTables.
 func (r *Replica) Ingest(ctx context.Context, t *schema.Table, in *store.Incoming) error {
-	// Look for views inside the fence, as a write does. The build of a view that is created meanwhile then waits for
-	// the SSTables, instead of scanning the table without them.
-	counter := r.fence.enter()
-	if len(r.opts.States.State().Schema.ViewsOf(t)) == 0 {
-		defer r.fence.leave(counter)
-		return r.opts.Store.Ingest(ctx, in)
+	if added, err := r.ingestIfCompared(ctx, t, in, nil); added || err != nil {
+		return err
 	}
-	r.fence.leave(counter) // the drain below would wait for it
 	// Each source's rows must be compared with those of the sources before it.
 	if err := r.ingestionMutex.LockContext(ctx); err != nil {
 		return err
@@ -74,13 +86,44 @@ func (r *Replica) Ingest(ctx context.Context, t *schema.Table, in *store.Incomin
 	}
 	r.ingestion.Store(&ingestion{t.ID, files})
 	defer r.ingestion.Store(nil)
-	if err := r.fence.drain(ctx); err != nil {
-		return err
+	for { // A view that is created during the comparison has missed a part of it.
+		views := r.opts.States.State().Schema.ViewsOf(t)
+		if err := r.fence.drain(ctx); err != nil {
+			return err
+		}
+		if err := r.writeConflicts(ctx, files); err != nil {
+			return fmt.Errorf("update materialized views: %w", err)
+		}
+		if added, err := r.ingestIfCompared(ctx, t, in, views); added || err != nil {
+			return err
+		}
 	}
-	if err := r.writeConflicts(ctx, files); err != nil {
-		return fmt.Errorf("update materialized views: %w", err)
+}
+
+// ingestIfCompared adds SSTables to t, unless t has other views than those for which they were compared.
+func (r *Replica) ingestIfCompared(
+	ctx context.Context, t *schema.Table, in *store.Incoming, compared []*schema.Table,
+) (added bool, _ error) {
+	// Look for views inside the fence, as a write does. The build of a view that is created meanwhile then waits for
+	// the SSTables, instead of scanning the table without them.
+	counter := r.fence.enter()
+	defer r.fence.leave(counter)
+	a := r.additions.begin(t, r.opts.States)
+	defer r.additions.end(a)
+	if hasOtherView(a.views, compared) {
+		return false, nil
 	}
-	return r.opts.Store.Ingest(ctx, in)
+	return true, r.opts.Store.Ingest(ctx, in)
+}
+
+// hasOtherView reports whether one of views is not among known.
+func hasOtherView(views, known []*schema.Table) bool {
+	for _, view := range views {
+		if !slices.ContainsFunc(known, func(k *schema.Table) bool { return k.ID == view.ID }) {
+			return true
+		}
+	}
+	return false
 }
 
 func (r *Replica) writeConflicts(ctx context.Context, files *store.Received) error {
@@ -134,4 +177,73 @@ func (v *viewedWrite) deriveFrom(in *ingestion) (err error) {
 		}
 	}
 	return err
+}
+
+// addition is a call that adds SSTables to a table. It replaces rows without updating the views that are created
+// meanwhile.
+type addition struct {
+	table *schema.Table
+	views []*schema.Table // when it began
+	done  chan struct{}
+}
+
+// additions lists those in progress.
+type additions struct {
+	mu      checked.Mutex
+	running []*addition
+}
+
+// begin lists an addition to t until it is passed to end.
+func (l *additions) begin(t *schema.Table, states meta.Source) *addition {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	// The State is read under the mutex, so a write that knows of a later view finds the addition.
+	a := &addition{table: t, views: states.State().Schema.ViewsOf(t), done: make(chan struct{})}
+	l.running = append(l.running, a)
+	return a
+}
+
+func (l *additions) end(a *addition) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.running = slices.DeleteFunc(l.running, func(other *addition) bool { return other == a })
+	close(a.done)
+}
+
+// before returns an addition that began before one of the views of some updates was created, or nil.
+func (l *additions) before(parts []viewedUpdate) *addition {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, a := range l.running {
+		for i := range parts {
+			if p := &parts[i]; p.views[0].View.Base == a.table.ID && hasOtherView(p.views, a.views) {
+				return a
+			}
+		}
+	}
+	return nil
+}
+
+// start begins the write once the additions from before its views have ended. A view row that it derived earlier could
+// stay for good, because an addition would replace its base row without a dead marker. The write waits before it takes
+// any locks, which it shares with other tables.
+func (v *viewedWrite) start() {
+	a := v.r.additions.before(v.parts)
+	if a == nil {
+		v.enterQueues(true)
+		return
+	}
+	go func() {
+		defer v.r.opts.Panics.Contain("replica")
+		ctx, cancel := context.WithDeadline(v.r.ctx, v.deadline)
+		defer cancel()
+		select {
+		case <-a.done:
+			v.start()
+		case <-ctx.Done():
+			v.queues = nil // it holds no locks
+			v.finish(Failed(ReasonTimeout, "timed out waiting for SSTables that are being added to a table with a "+
+				"new materialized view"))
+		}
+	}()
 }

@@ -72,6 +72,7 @@ func (w *LocalWrite) isBackground() bool {
 
 // viewedUpdate is one update of a table with views.
 type viewedUpdate struct {
+	views   []*schema.Table // not empty
 	feed    matview.Feed
 	changes [][]byte // mutations of the views
 	// sourceChanges are more of them, derived from streamed SSTables instead of this node's rows.
@@ -96,16 +97,19 @@ func (r *Replica) newViewedWrite(w *LocalWrite) (*viewedWrite, error) {
 			return nil, err
 		}
 		base := s.Schema.Table(table)
-		if base == nil || len(s.Schema.ViewsOf(base)) == 0 {
+		if base == nil {
+			continue
+		}
+		views := r.viewsToUpdate(s, base, key)
+		if len(views) == 0 {
 			continue
 		}
 		if v == nil {
 			v = &viewedWrite{r: r, w: w, state: s, id: r.views.NewID()}
 		}
 		now := types.TimeUUIDMicros(v.id) / 1e6
-		v.parts = append(v.parts, viewedUpdate{})
-		if err := v.parts[len(v.parts)-1].feed.Reset(update, base, s.Schema.ViewsOf(base), s.Partitioner,
-			now); err != nil {
+		v.parts = append(v.parts, viewedUpdate{views: views})
+		if err := v.parts[len(v.parts)-1].feed.Reset(update, base, views, s.Partitioner, now); err != nil {
 			return nil, err
 		}
 		v.relayIfMoving(base, key, update)

@@ -12,6 +12,8 @@ import (
 type ViewBuild struct {
 	View  schema.TableID
 	Hosts []helenus.HostID // sorted
+	// Created is the epoch in which the view was created, if that was during a movement. It needs feature level 3.
+	Created Epoch `cbor:",omitzero"`
 }
 
 // ViewBuilt records that a member has finished building a view.
@@ -26,6 +28,9 @@ func (ViewBuilt) Kind() string { return "view_built" }
 // newViewBuild returns the build of a new view, in which all members take part.
 func (s *State) newViewBuild(view schema.TableID) ViewBuild {
 	build := ViewBuild{View: view}
+	if s.Movement != nil && s.Level >= Level3 {
+		build.Created = s.Epoch + 1
+	}
 	for _, node := range s.Nodes {
 		build.Hosts = append(build.Hosts, node.HostID)
 	}
@@ -65,6 +70,13 @@ func (s *State) addBuilders(hosts []helenus.HostID) {
 func (s *State) Builds(view schema.TableID, host helenus.HostID) bool {
 	return slices.ContainsFunc(s.ViewBuilds, func(b ViewBuild) bool {
 		return b.View == view && slices.Contains(b.Hosts, host)
+	})
+}
+
+// CreatedInMovement reports whether a view was created during the movement that is in progress.
+func (s *State) CreatedInMovement(view schema.TableID) bool {
+	return slices.ContainsFunc(s.ViewBuilds, func(b ViewBuild) bool {
+		return b.View == view && b.Created > s.WritersEpoch
 	})
 }
 

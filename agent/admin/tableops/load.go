@@ -457,7 +457,7 @@ func (a *Admin) ingestLoaded(l loadTarget, staged *transfer.Staging, ingest func
 	if err := a.checkData(l, staged); err != nil {
 		return err
 	}
-	err := a.opts.Replica.AsWrite(l.planned, func() error {
+	err := a.opts.Replica.AsWrite(l.planned, l.def, func() error {
 		// The table may have got a view meanwhile. If it gets one after this check, the build waits for AsWrite.
 		t, err := a.loadTable(l.keyspace, l.table, l.staged)
 		if err != nil {

@@ -325,9 +325,13 @@ var plants = []plant{
 		"internal/test/sim:^TestProposerWithoutNewColumn$",
 		[]edit{{"store/row/codec.go", "e.received && id >=", "false && id >="}}},
 	{"streaming bypasses views", "views", "internal/test/sim:^TestViewsAfterReplicasMerge$", []edit{
-		{"agent/replica/viewmovement.go", "ViewsOf(t)) == 0 {", "ViewsOf(t)) >= 0 {"}}},
+		{"agent/replica/viewmovement.go", "if hasOtherView(a.views, compared) {", "if false {"}}},
 	{"writes ignore streamed SSTables", "views", "internal/test/sim:^TestViewsOfWritesDuringIngestion$", []edit{
 		{"agent/replica/viewmovement.go", "if in == nil ||", "if true ||"}}},
+	{"a new view's writes do not wait for an ingestion", "views", "internal/test/sim:^TestViewWritesWaitForIngestion$",
+		[]edit{{"agent/replica/late.go", "v.start()", "v.enterQueues(true)"}}},
+	{"a new view gets rows that a movement discards", "views", "internal/test/sim:^TestViewsOfFailedWrites$", []edit{
+		{"internal/meta/viewbuild.go", "b.Created > s.WritersEpoch", "false"}}},
 	{"a regained range keeps its counter id", "counters", "internal/test/sim:^TestCountersInRegainedRange$", []edit{
 		{"agent/movement/copy.go", "case len(ranges) == 0:", "case len(ranges) >= 0:"}}},
 	{"base writes are not relayed", "15", "internal/test/sim:^TestViewsOfFailedWrites$", []edit{

@@ -146,6 +146,16 @@ func setValues(v int, timestamp int64) string {
 	return text + " APPLY BATCH"
 }
 
+// touchRows returns a batch that writes the rows of setValues without v, so that each replica derives the view key from
+// its own version of a row.
+func touchRows() string {
+	text := "BEGIN UNLOGGED BATCH"
+	for k := range 9 {
+		text += fmt.Sprintf(" INSERT INTO ks.b (k, c) VALUES (%d, 0);", k)
+	}
+	return text + " APPLY BATCH"
+}
+
 // writeOnlyTo sends a statement that reaches no other node than its coordinator. It may fail.
 func (r *testCluster) writeOnlyTo(n *Node, text string) {
 	r.cutOff(n, true)
@@ -174,6 +184,7 @@ func TestViewsOfFailedWrites(t *testing.T) {
 		{name: "donor", from: 2, to: 1},
 		{name: "aborted receiver", from: 1, to: 2, abort: true},
 		{name: "view created later", from: 2, to: 1, lateView: true},
+		{name: "aborted receiver, view created later", from: 1, to: 2, abort: true, lateView: true},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			inCluster(t, 1, withoutHints(Layout{Nodes: 3, Replicas: test.from}), func(r *testCluster) {
@@ -191,6 +202,7 @@ func TestViewsOfFailedWrites(t *testing.T) {
 				r.writeOnlyTo(r.nodes[0], setValues(1, 1))
 				if test.lateView {
 					r.define(createView)
+					r.must(r.nodes[0], helenus.All, touchRows())
 					r.RunFor(10 * time.Second)
 				}
 				if r.nodes[0].State().Movement == nil {
@@ -279,6 +291,76 @@ func TestViewBuildWaitsForIngestion(t *testing.T) {
 		r.awaitSameView()
 		if builds := source.State().ViewBuilds; len(builds) > 0 {
 			r.Errorf("unfinished builds: %v", builds)
+		}
+	})
+}
+
+// TestViewWritesWaitForIngestion: a node began to ingest streamed SSTables before the view existed, and so has not
+// compared them with its rows. They replace the versions from which a write would derive the view keys.
+func TestViewWritesWaitForIngestion(t *testing.T) {
+	inCluster(t, 1, withoutHints(Layout{Nodes: 2, Replicas: 2}), func(r *testCluster) {
+		source, receiver := r.nodes[0], r.nodes[1]
+		r.define(createBase)
+		r.writeOnlyTo(receiver, setValues(1, 1))
+		r.writeOnlyTo(source, setValues(2, 2))
+		receiver.Hold("_txn_stream_")
+		rebuild := admin[report.Job](r, receiver, "/rebuild", `{"keyspace": "ks"}`)
+		r.RunFor(10 * time.Second)
+		r.define(createView)
+
+		// A write that waits for too long fails, and must not keep the next one from succeeding.
+		_, _ = r.query(source, helenus.All, touchRows())
+		r.RunFor(15 * time.Second)
+		r.Go("writer", func(a *Actor) {
+			if _, err := r.queryAs(a, source, helenus.All, touchRows()); err != nil {
+				r.Errorf("%v", err)
+			}
+		})
+		r.RunFor(500 * time.Millisecond)
+		receiver.Hold()
+		r.awaitJob(receiver, rebuild, "")
+		r.awaitSameView()
+	})
+}
+
+// TestSecondViewWaitsForIngestion: a node has compared streamed SSTables for one view, and gets another before it has
+// added them. They replace rows that were written after the comparison.
+func TestSecondViewWaitsForIngestion(t *testing.T) {
+	inCluster(t, 1, withoutHints(Layout{Nodes: 2, Replicas: 2}), func(r *testCluster) {
+		source, receiver := r.nodes[0], r.nodes[1]
+		// The first view stays empty. Its own SSTables would be held too, and the comparison would wait for them.
+		r.define(createBase, "CREATE MATERIALIZED VIEW ks.byc AS SELECT * FROM ks.b WHERE k IS NOT NULL AND "+
+			"c = 1 PRIMARY KEY (c, k)")
+		r.writeOnlyTo(source, setValues(2, 2))
+		receiver.Hold("_txn_stream_")
+		rebuild := admin[report.Job](r, receiver, "/rebuild", `{"keyspace": "ks"}`)
+		r.RunFor(10 * time.Second)
+		r.writeOnlyTo(receiver, setValues(1, 1))
+		r.define(createView)
+		_, _ = r.query(source, helenus.All, touchRows()) // it times out
+		r.RunFor(15 * time.Second)
+		receiver.Hold()
+		r.awaitJob(receiver, rebuild, "")
+		r.awaitSameView()
+	})
+}
+
+// TestFailingViewBuildHoldsBackNoOther: a node cannot read one table, and still builds the views of the others.
+func TestFailingViewBuildHoldsBackNoOther(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 1, Replicas: 1}, func(r *testCluster) {
+		n := r.nodes[0]
+		r.define(createBase, "CREATE TABLE ks.lost (k int PRIMARY KEY)")
+		r.must(n, helenus.One, setValues(1, 1), "INSERT INTO ks.lost (k) VALUES (1)")
+		r.loseSSTables(n, "lost")
+		r.define("CREATE MATERIALIZED VIEW ks.stuck AS SELECT * FROM ks.lost WHERE k IS NOT NULL PRIMARY KEY (k)",
+			createView)
+		r.awaitSameView()
+		if s := n.State(); !s.Builds(s.Schema.Find("ks", "stuck").ID, n.HostID()) {
+			r.Errorf("a view was built from a table that has lost data")
+		}
+		r.mustCtl(n, "recover --accept-loss ks")
+		if !r.RunUntil(time.Minute, func() bool { return len(n.State().ViewBuilds) == 0 }) {
+			r.Errorf("the build does not finish after the recovery")
 		}
 	})
 }
