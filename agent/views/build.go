@@ -84,7 +84,8 @@ func (b *Builder) buildView(ctx context.Context, s *meta.State, view *schema.Tab
 		return nil // that change of the metadata starts the next step
 	}
 	if err == nil {
-		_, err = b.opts.Metadata.Commit(ctx, meta.ViewBuilt{View: view.ID, Host: b.opts.Self})
+		// A movement that ends before the commit may give this node rows that the scan has not seen.
+		_, err = b.opts.Metadata.Commit(ctx, s.Planned(meta.ViewBuilt{View: view.ID, Host: b.opts.Self}))
 	}
 	if err != nil {
 		return fmt.Errorf("build materialized view %s: %w", view.QualifiedName(), err)

@@ -143,14 +143,19 @@ func TestLeaveMoveAndAbort(t *testing.T) {
 	}
 }
 
-// TestViewBuildMoves checks a node that leaves before a new view is built. The nodes that receive its data must build
-// the view again, even if they had already finished.
+// viewOfT returns the change that creates a view of the table of threeNodes.
+func viewOfT(id schema.TableID) ddl.CreateView {
+	return ddl.CreateView{Keyspace: "ks", Name: "w", ID: id, Base: "t", Columns: []string{"k"},
+		PartitionKey: []string{"k"},
+		Where:        []schema.Condition{{Column: "k", Operator: schema.IsNotNull, Text: schema.IsNotNull}}}
+}
+
+// TestViewBuildMoves checks a node that leaves before a new view is built. The other nodes may have streamed its
+// data, and must build the view again, even if they had already finished.
 func TestViewBuildMoves(t *testing.T) {
 	s := threeNodes(t, "1")
 	view := schema.TableID{9}
-	s = must(t, s, ddl.CreateView{Keyspace: "ks", Name: "w", ID: view, Base: "t", Columns: []string{"k"},
-		PartitionKey: []string{"k"},
-		Where:        []schema.Condition{{Column: "k", Operator: schema.IsNotNull, Text: schema.IsNotNull}}})
+	s = must(t, s, viewOfT(view))
 	for _, id := range []byte{1, 3} {
 		s = must(t, s, ViewBuilt{view, helenus.HostID{id}})
 	}
@@ -159,11 +164,54 @@ func TestViewBuildMoves(t *testing.T) {
 		s = must(t, s, Copied{s.Movement.Began, s.Movement.Waits[0]})
 	}
 	s = must(t, s, EndMovement{s.ReadersEpoch})
-	if got := replicas(s, 150); got != "3" || !s.Builds(view, helenus.HostID{3}) || s.Builds(view, helenus.HostID{1}) {
+	if got := replicas(s, 150); got != "3" || !s.Builds(view, helenus.HostID{3}) || !s.Builds(view, helenus.HostID{1}) {
 		t.Errorf("node %s has the data; builds: %v", got, s.ViewBuilds)
 	}
+	s = must(t, s, ViewBuilt{view, helenus.HostID{1}})
 	if s = must(t, s, ViewBuilt{view, helenus.HostID{3}}); len(s.ViewBuilds) > 0 {
 		t.Errorf("the view is complete: %v", s.ViewBuilds)
+	}
+}
+
+// TestViewBuildOfRemovedNode: no node receives the ranges of a removed node that has not built a view. The others may
+// have streamed its rows after their own builds.
+func TestViewBuildOfRemovedNode(t *testing.T) {
+	view := schema.TableID{9}
+	s := must(t, threeNodes(t, "4"), Join{Node: member(4, 400)})
+	s = must(t, s, BeginMovement{Joining: []helenus.HostID{{4}}})
+	for s.Movement.Phase == Copying {
+		s = must(t, s, Copied{s.Movement.Began, s.Movement.Waits[0]})
+	}
+	s = must(t, s, EndMovement{s.ReadersEpoch})
+	s = must(t, s, viewOfT(view))
+	for _, id := range []byte{1, 3, 4} {
+		s = must(t, s, ViewBuilt{view, helenus.HostID{id}})
+	}
+	s = must(t, s, BeginMovement{Leaving: []helenus.HostID{{2}}, Force: true})
+	s = must(t, s, EndMovement{s.ReadersEpoch})
+	if !s.Builds(view, helenus.HostID{1}) || !s.Builds(view, helenus.HostID{3}) {
+		t.Errorf("builds: %v", s.ViewBuilds)
+	}
+}
+
+// TestViewCreatedInMovement: a view counts as new until its movement ends, whatever else fences writes meanwhile.
+func TestViewCreatedInMovement(t *testing.T) {
+	view := schema.TableID{9}
+	s := must(t, threeNodes(t, "1"), Decommission(helenus.HostID{2}, false))
+	s = must(t, s, viewOfT(view))
+	for name, c := range map[string]Change{
+		"restart":  AcceptLoss{Movement: s.Movement.Began, Leaving: []helenus.HostID{{3}}},
+		"recovery": Recover{Voter: helenus.HostID{1}, Group: GroupID{7}},
+	} {
+		if !must(t, s, c).CreatedInMovement(view) {
+			t.Errorf("the view is not new after a %s", name)
+		}
+	}
+	if s = must(t, s, AbortMovement{s.Movement.Began}); s.CreatedInMovement(view) {
+		t.Error("the view is new after the movement")
+	}
+	if s = must(t, s, Decommission(helenus.HostID{3}, false)); s.CreatedInMovement(view) {
+		t.Error("the view is new in the next movement")
 	}
 }
 

@@ -53,12 +53,21 @@ func (s *State) withBuilds(builds []ViewBuild) *State {
 // addBuilders adds the given nodes to every unfinished view build. It is called for the nodes that received data in a
 // movement, because the previous replicas may not have built the view from that data yet. It modifies s, which must be
 // unpublished.
+//
+// If a node has left without finishing a build, all members repeat it. Any of them may have streamed that node's rows in
+// a repair or a rebuild, which writes no view rows.
 func (s *State) addBuilders(hosts []helenus.HostID) {
+	left := func(id helenus.HostID) bool { return s.Node(id) == nil }
 	builds := make([]ViewBuild, 0, len(s.ViewBuilds))
 	for _, b := range s.ViewBuilds {
 		all := append(slices.Clone(b.Hosts), hosts...)
+		if s.Level >= Level3 && slices.ContainsFunc(b.Hosts, left) {
+			for _, node := range s.Nodes {
+				all = append(all, node.HostID)
+			}
+		}
 		slices.SortFunc(all, func(a, b helenus.HostID) int { return bytes.Compare(a[:], b[:]) })
-		b.Hosts = slices.DeleteFunc(slices.Compact(all), func(id helenus.HostID) bool { return s.Node(id) == nil })
+		b.Hosts = slices.DeleteFunc(slices.Compact(all), left)
 		if len(b.Hosts) > 0 {
 			builds = append(builds, b)
 		}
@@ -75,8 +84,8 @@ func (s *State) Builds(view schema.TableID, host helenus.HostID) bool {
 
 // CreatedInMovement reports whether a view was created during the movement that is in progress.
 func (s *State) CreatedInMovement(view schema.TableID) bool {
-	return slices.ContainsFunc(s.ViewBuilds, func(b ViewBuild) bool {
-		return b.View == view && b.Created > s.WritersEpoch
+	return s.Movement != nil && slices.ContainsFunc(s.ViewBuilds, func(b ViewBuild) bool {
+		return b.View == view && b.Created > s.Movement.Began
 	})
 }
 

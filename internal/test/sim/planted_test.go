@@ -336,7 +336,7 @@ var plants = []plant{
 	{"a new view's writes do not wait for an ingestion", "views", "internal/test/sim:^TestViewWritesWaitForIngestion$",
 		[]edit{{"agent/replica/late.go", "v.start()", "v.enterQueues(true)"}}},
 	{"a new view gets rows that a movement discards", "views", "internal/test/sim:^TestViewsOfFailedWrites$", []edit{
-		{"internal/meta/viewbuild.go", "b.Created > s.WritersEpoch", "false"}}},
+		{"internal/meta/viewbuild.go", "b.Created > s.Movement.Began", "false"}}},
 	{"a regained range keeps its counter id", "counters", "internal/test/sim:^TestCountersInRegainedRange$", []edit{
 		{"agent/movement/copy.go", "case len(ranges) == 0:", "case len(ranges) >= 0:"}}},
 	{"base writes are not relayed", "15", "internal/test/sim:^TestViewsOfFailedWrites$", []edit{

@@ -295,6 +295,35 @@ func TestViewBuildWaitsForIngestion(t *testing.T) {
 	})
 }
 
+// TestViewBuildEndsAfterMovement: a node has scanned its table, but reports that only after a movement has given it
+// rows that nobody has sent to the view.
+func TestViewBuildEndsAfterMovement(t *testing.T) {
+	inCluster(t, 1, withoutHints(Layout{Nodes: 2, Replicas: 2}), func(r *testCluster) {
+		donor, receiver := r.nodes[0], r.nodes[1]
+		r.define(createBase)
+		r.writeOnlyTo(donor, setValues(1, 1))
+		donor.Hold("jobs.journal") // its build does not begin
+
+		// The receiver's job begins, and waits for this write. It then scans, and cannot record its end.
+		receiver.Hold(commits)
+		r.Go("writer", func(a *Actor) {
+			_, _ = r.queryAs(a, receiver, helenus.One, "INSERT INTO ks.b (k, c) VALUES (100, 0)")
+		})
+		r.RunFor(100 * time.Millisecond)
+		r.define(createView)
+		receiver.Hold("jobs.journal")
+		r.RunFor(5 * time.Second)
+
+		r.define(alterTo(map[helenus.Datacenter]int{"dc1": 1}))
+		if !r.RunUntil(time.Minute, func() bool { return receiver.State().Movement == nil }) {
+			r.Errorf("the movement does not end")
+		}
+		receiver.Hold()
+		donor.Hold()
+		r.awaitSameView()
+	})
+}
+
 // TestViewWritesWaitForIngestion: a node began to ingest streamed SSTables before the view existed, and so has not
 // compared them with its rows. They replace the versions from which a write would derive the view keys.
 func TestViewWritesWaitForIngestion(t *testing.T) {
