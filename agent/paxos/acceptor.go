@@ -56,6 +56,7 @@ type Acceptor struct {
 // upper bound on the ballots that were promised, and a new Acceptor treats all ballots up to that bound as promised.
 func New(opts Options) *Acceptor {
 	a := &Acceptor{opts: opts, handovers: semaphore.NewWeighted(recordsCalls)}
+	a.promises.panics = opts.Panics
 	a.promises.begin(opts.Clock.LastBallot())
 	return a
 }
@@ -120,10 +121,10 @@ func (a *Acceptor) prepare(q *wire.Request) {
 	}
 	// The lock is held from the promise until the rows have been read. Otherwise an earlier proposal that has passed
 	// its checks could be stored after the read, and the response would omit a round that this replica accepts.
-	a.promises.enter(s.command.Table.ID, s.command.Keys[0].Bytes, func(p *partition) {
+	a.promises.enter(s.command.Table.ID, s.command.Keys[0].Bytes, q.Deadline(), func(p *partition) {
 		s.at = p
 		s.promise()
-	})
+	}, s.abandon)
 }
 
 func (s *prepareOp) decode() (err error) {
@@ -416,7 +417,7 @@ type proposeOp struct {
 
 func (a *Acceptor) propose(q *wire.Request) {
 	s := &proposeOp{a: a, q: q, m: q.Message.(*Proposal)}
-	a.promises.enter(s.m.Table, s.m.Key, func(p *partition) {
+	a.promises.enter(s.m.Table, s.m.Key, q.Deadline(), func(p *partition) {
 		s.at = p
 		// The coordinator has timed out, and has already reported an unknown outcome to its client.
 		if q.Expired() {
@@ -431,7 +432,7 @@ func (a *Acceptor) propose(q *wire.Request) {
 			return
 		}
 		a.opts.Replica.ReadSeveral(s.m.Epoch, s.m.Table, s.m.Key, s.read, s.accept)
-	})
+	}, q.Drop)
 }
 
 func (s *proposeOp) read(mode store.ReadMode) error {

@@ -59,9 +59,9 @@ func keepsPromiseOverJump(t *testing.T) (kept bool) {
 	if c.Micros() >= promised.Micros() {
 		t.Fatal("timestamps have not gone back")
 	}
-	New(Options{Clock: c}).promises.enter(schema.TableID{}, nil, func(p *partition) {
+	New(Options{Clock: c}).promises.enter(schema.TableID{}, nil, time.Time{}, func(p *partition) {
 		_, accepted := p.accepts(NewBallot(promised.Micros()-1, helenus.HostID{}))
 		kept = !accepted
-	})
+	}, nil)
 	return kept
 }

@@ -2,7 +2,10 @@ package paxos
 
 import (
 	"hash/maphash"
+	"time"
 
+	"helenus/agent/replica"
+	"helenus/internal/assert"
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
@@ -23,6 +26,7 @@ const (
 type promises struct {
 	seed   maphash.Seed
 	shards [shardCount]shard
+	panics *assert.Panics
 }
 
 type shard struct {
@@ -37,9 +41,9 @@ type shard struct {
 type partition struct {
 	shard    *shard
 	promised Ballot
-	floor    int64 // all ballots up to this time, in microseconds, count as promised too
-	busy     bool
-	waiting  []func(*partition)
+	floor    int64              // all ballots up to this time, in microseconds, count as promised too
+	users    int                // requests that hold the lock or wait for it
+	lock     *replica.LockQueue // nil without users, which keeps idle partitions small
 }
 
 func (p *promises) begin(floor int64) {
@@ -60,24 +64,31 @@ func (p *promises) promiseAll(micros int64) {
 }
 
 // enter calls f with the partition locked: immediately if it is free, and otherwise later on a new goroutine. f must
-// arrange for leave to be called.
-func (p *promises) enter(table schema.TableID, key []byte, f func(*partition)) {
+// arrange for leave to be called. If the deadline passes during the wait, enter calls expired instead.
+func (p *promises) enter(table schema.TableID, key []byte, deadline time.Time, f func(*partition), expired func()) {
 	var buf [128]byte
 	name := append(append(buf[:0], table[:]...), key...)
 	s := &p.shards[maphash.Bytes(p.seed, name)%shardCount]
 	s.mu.Lock()
 	at := s.findLocked(name)
-	if at.busy {
-		at.waiting = append(at.waiting, f)
-		s.mu.Unlock()
-		return
+	if at.users == 0 {
+		at.lock = new(replica.LockQueue)
 	}
-	at.busy = true
-	// promiseAll does not visit the partitions, so each takes over the mark whenever it is locked, here and in leave.
-	// Otherwise it would accept ballots below the promises that this node has adopted.
-	at.floor = max(at.floor, s.mark)
+	at.users++
 	s.mu.Unlock()
-	f(at)
+	at.lock.Enter(deadline, p.panics, func(locked bool) {
+		if !locked {
+			at.removeUser()
+			expired()
+			return
+		}
+		// promiseAll does not visit the partitions, so each takes over the mark whenever it is locked. Otherwise it
+		// would accept ballots below the promises that this node has adopted.
+		s.mu.Lock()
+		at.floor = max(at.floor, s.mark)
+		s.mu.Unlock()
+		f(at)
+	})
 }
 
 func (s *shard) findLocked(name []byte) *partition {
@@ -101,7 +112,7 @@ func (s *shard) forgetLocked() {
 	for name, at := range s.old {
 		// A locked partition is never evicted. The next request would create a second entry with its own lock, and
 		// would run concurrently with the holder, without seeing its promise.
-		if at.busy {
+		if at.users > 0 {
 			s.young[name] = at
 			continue
 		}
@@ -112,18 +123,16 @@ func (s *shard) forgetLocked() {
 
 // leave unlocks the partition, or passes the lock to the next waiter.
 func (p *promises) leave(at *partition) {
-	s := at.shard
-	s.mu.Lock()
-	var next func(*partition)
-	if len(at.waiting) > 0 {
-		next, at.waiting = at.waiting[0], at.waiting[1:]
-		at.floor = max(at.floor, s.mark)
-	} else {
-		at.busy, at.waiting = false, nil
-	}
-	s.mu.Unlock()
-	if next != nil {
-		go next(at) // the caller may be a write completion, which must not start another write
+	at.lock.Leave(p.panics)
+	at.removeUser()
+}
+
+func (p *partition) removeUser() {
+	p.shard.mu.Lock()
+	defer p.shard.mu.Unlock()
+	p.users--
+	if p.users == 0 {
+		p.lock = nil
 	}
 }
 

@@ -35,7 +35,7 @@ type Count struct {
 	Counted []byte
 
 	r      *Replica
-	queue  *lockQueue
+	queue  *LockQueue
 	update row.CounterUpdate
 	write  LocalWrite
 }
@@ -60,7 +60,7 @@ func (r *Replica) Count(c *Count) {
 		return
 	}
 	c.queue = r.partitionLocks.of(key)
-	c.queue.enter(c.Deadline, r.opts.Panics, c.startRead)
+	c.queue.Enter(c.Deadline, r.opts.Panics, c.startRead)
 }
 
 func (c *Count) reset() (key row.Key, err error) {
@@ -141,6 +141,6 @@ func (c *Count) finish(err error) {
 		err = Failed(ReasonStale, "%s", err.Error())
 	}
 	c.Err = err
-	c.queue.leave(c.r.opts.Panics)
+	c.queue.Leave(c.r.opts.Panics)
 	c.Owner.CountDone(c)
 }

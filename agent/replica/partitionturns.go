@@ -14,21 +14,22 @@ const lockStripes = 1024
 
 // partitionLocks are striped locks that serialize the read-modify-write operations on a partition: counter updates and
 // writes to tables with views. Waiters are callbacks and use no goroutine.
-type partitionLocks struct{ queues [lockStripes]lockQueue }
+type partitionLocks struct{ queues [lockStripes]LockQueue }
 
-type lockQueue struct {
+// LockQueue is a FIFO lock whose waiters leave at their deadline. The zero value is unlocked.
+type LockQueue struct {
 	mu      checked.Mutex // guards the fields below
 	busy    bool
 	waiting list.List // of *lockWaiter, in arrival order
 }
 
-// lockWaiter is an operation in a lockQueue.
+// lockWaiter is an operation in a LockQueue.
 type lockWaiter struct {
 	resume func(locked bool) // nil once the waiter has left the queue
 	timer  *time.Timer
 }
 
-func (t *partitionLocks) of(k row.Key) *lockQueue { return &t.queues[t.index(k)] }
+func (t *partitionLocks) of(k row.Key) *LockQueue { return &t.queues[t.index(k)] }
 
 func (t *partitionLocks) index(k row.Key) int { return int(k.Prefix >> 32 % lockStripes) }
 
@@ -43,12 +44,12 @@ func (r *Replica) LockWaiters() (count int64) {
 	return count
 }
 
-// enter calls resume once: with true when it holds the lock, in FIFO order, or with false at the deadline. After true,
-// resume must arrange for leave to be called.
+// Enter calls resume once: with true when it holds the lock, in FIFO order, or with false at the deadline. After true,
+// resume must arrange for Leave to be called.
 //
 // A partition takes only one write per commit log sync, and the copy of a large row holds its lock for minutes. A
 // waiter that stayed beyond its deadline would keep its memory and stall the fence for that long.
-func (q *lockQueue) enter(deadline time.Time, panics *assert.Panics, resume func(locked bool)) {
+func (q *LockQueue) Enter(deadline time.Time, panics *assert.Panics, resume func(locked bool)) {
 	q.mu.Lock()
 	if !q.busy {
 		q.busy = true
@@ -71,7 +72,7 @@ func (q *lockQueue) enter(deadline time.Time, panics *assert.Panics, resume func
 }
 
 // removeLocked removes a waiter and returns its callback, or nil if it has left the queue already.
-func (q *lockQueue) removeLocked(place *list.Element) (resume func(locked bool)) {
+func (q *LockQueue) removeLocked(place *list.Element) (resume func(locked bool)) {
 	w := q.waiting.Remove(place).(*lockWaiter)
 	w.timer.Stop()
 	resume = w.resume
@@ -79,9 +80,9 @@ func (q *lockQueue) removeLocked(place *list.Element) (resume func(locked bool))
 	return resume
 }
 
-// leave passes the lock to the next waiter, on a new goroutine: the caller may be the commit log, which must not block,
+// Leave passes the lock to the next waiter, on a new goroutine: the caller may be the commit log, which must not block,
 // and a long queue must not grow the stack.
-func (q *lockQueue) leave(panics *assert.Panics) {
+func (q *LockQueue) Leave(panics *assert.Panics) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	first := q.waiting.Front()

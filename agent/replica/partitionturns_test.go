@@ -15,14 +15,14 @@ func TestWaitersLeaveAtTheirDeadline(t *testing.T) {
 		q := &r.partitionLocks.queues[0]
 		events := make(chan string, 10)
 		for i, wait := range []time.Duration{time.Second, time.Hour, 2 * time.Second, time.Second, time.Hour} {
-			q.enter(time.Now().Add(wait), nil, func(locked bool) { events <- fmt.Sprint(i, " ", locked) })
+			q.Enter(time.Now().Add(wait), nil, func(locked bool) { events <- fmt.Sprint(i, " ", locked) })
 		}
 		time.Sleep(time.Minute)
 		if n := r.LockWaiters(); n != 2 {
 			t.Errorf("%d waiters are left, want 2", n)
 		}
 		for range 3 {
-			q.leave(nil)
+			q.Leave(nil)
 			synctest.Wait()
 		}
 		time.Sleep(2 * time.Hour)

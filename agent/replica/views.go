@@ -132,7 +132,7 @@ func (v *viewedWrite) enterQueues(locked bool) {
 		return
 	}
 	v.at++
-	v.r.partitionLocks.queues[v.queues[v.at-1]].enter(v.deadline, v.r.opts.Panics, v.enterQueues)
+	v.r.partitionLocks.queues[v.queues[v.at-1]].Enter(v.deadline, v.r.opts.Panics, v.enterQueues)
 }
 
 // readNext reads the rows that the next update changes.
@@ -294,7 +294,7 @@ func (v *viewedWrite) finish(err error) {
 
 func (v *viewedWrite) leaveQueues() {
 	for _, q := range v.queues {
-		v.r.partitionLocks.queues[q].leave(v.r.opts.Panics)
+		v.r.partitionLocks.queues[q].Leave(v.r.opts.Panics)
 	}
 	v.r.fence.leave(v.w.counter)
 }
