@@ -199,9 +199,11 @@ func TestProposerBetweenDropAndAdd(t *testing.T) {
 					c.state,
 					ddl.DropColumns{Keyspace: "ks", Table: "t", Names: []string{"w"}, Micros: 1},
 				)
+				dropped.SchemaEpoch = c.state.SchemaEpoch // as in release 0.4.1, replicas accept a lagging proposer
 				c.learn(dropped, 0, 1, 2, 3)
 				if tt.added {
 					c.state = c.apply(dropped, ddl.AddColumns{Keyspace: "ks", Table: "t", Columns: columnW()})
+					c.state.SchemaEpoch = dropped.SchemaEpoch
 					c.learn(c.state, 0, 1, 2)
 				}
 				commits.Store(tt.open)
@@ -227,4 +229,78 @@ func TestProposerBetweenDropAndAdd(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A proposer that has missed a DROP gets null for the column from some replicas and its old value from others. It must
+// not evaluate a statement on either. Other schema changes only delay it.
+func TestProposerBehindDrop(t *testing.T) {
+	s := spec{places: "dc1/r1 dc1/r2 dc1/r3 dc1/r4", keyspaces: map[string]string{"ks": "3"}, columns: columnW()}
+	for _, tt := range []struct{ read, added bool }{{false, false}, {false, true}, {true, false}, {true, true}} {
+		t.Run(fmt.Sprintf("%+v", tt), func(t *testing.T) {
+			run(t, s, func(c *nodes) {
+				k := c.key(0)
+				lagging := func(next *meta.State) (err error) {
+					c.learn(next, 0, 1)
+					learned := make(chan struct{})
+					time.AfterFunc(soon, func() {
+						c.learn(next, 3)
+						close(learned)
+					})
+					if tt.read {
+						_, err = c.read(3, helenus.Serial, c.command("ks", k))
+					} else {
+						_, err = c.writeIf(3, c.state, k, "v", nil)
+					}
+					<-learned
+					c.learn(next, 2)
+					c.state = next
+					return err
+				}
+				if _, err := c.writeIf(3, c.state, k, "w", nil); err != nil {
+					c.Fatal(err)
+				}
+				time.Sleep(soon)
+				drop := ddl.DropColumns{Keyspace: "ks", Table: "t", Names: []string{"w"}}
+				drop.Micros = time.Now().UnixMicro()
+				next := c.apply(c.state, drop)
+				if tt.added {
+					next = c.apply(next, ddl.AddColumns{Keyspace: "ks", Table: "t", Columns: columnW()})
+				}
+				if err := lagging(next); !row.NeedsLaterDefinition(err) {
+					c.Errorf("the statement ran with the old definition; error: %v", err)
+				}
+				if err := lagging(c.apply(c.state, createTable("ks", "other", types.Text))); err != nil {
+					c.Errorf("after an unrelated change: %v", err)
+				}
+			})
+		})
+	}
+}
+
+// A proposal holds its partition's lock for as long as the disk stalls. The requests behind it must not pile up.
+func TestPaxosWaitersLeaveAtTheirDeadline(t *testing.T) {
+	run(t, three, func(c *nodes) {
+		k := c.key(0)
+		var resume func()
+		stall := sync.OnceFunc(func() { resume = c.all[2].disk.pause() })
+		const statements = 5
+		for range statements {
+			if _, err := c.writeIf(0, c.state, k, "v", stall); err != nil {
+				c.Error(err)
+			}
+			time.Sleep(soon)
+		}
+		defer resume()
+		time.Sleep(time.Minute)
+		synctest.Wait()
+		expired := uint64(0)
+		for _, v := range c.all[2].wire.Stats().Verbs {
+			if strings.HasPrefix(v.Name, "PAXOS_") {
+				expired += v.Expired
+			}
+		}
+		if want := uint64(2 * (statements - 1)); expired != want {
+			c.Errorf("%d prepare requests and proposals have expired, want %d", expired, want)
+		}
+	})
 }

@@ -214,6 +214,9 @@ func (s *prepareOp) read(mode store.ReadMode) error {
 	if err := s.a.checkMayVote(s.command.Table.ID, s.command.Keys[0].Bytes, s.m.Unanimous); err != nil {
 		return err
 	}
+	if err := s.checkDrops(); err != nil {
+		return err
+	}
 	if err := o.Ledger.read(o.Store, s.ledger, mode, &s.before); err != nil {
 		return err
 	}
@@ -242,6 +245,21 @@ func (s *prepareOp) read(mode store.ReadMode) error {
 	}
 	return helenus.Errorf(helenus.CodeOverloaded,
 		"too much contention: the partition changed during every attempt to read it")
+}
+
+// checkDrops rejects a request whose coordinator may have missed the DROP of a column. It would take that column for
+// null, so a condition could hold that was false before the DROP and is invalid after it. The metadata does not record
+// the epoch of a DROP, so any later change of the schema counts.
+func (s *prepareOp) checkDrops() error {
+	state := s.a.opts.States.State()
+	if s.m.Epoch >= state.SchemaEpoch {
+		return nil
+	}
+	if t := state.Schema.Table(s.command.Table.ID); t == nil || len(t.Dropped) == 0 {
+		return nil
+	}
+	return replica.Failed(replica.ReasonStale,
+		"the schema has changed in epoch %d, and the request was planned in epoch %d", state.SchemaEpoch, s.m.Epoch)
 }
 
 // refused reports whether the requested ballot must be refused, because an equal or later round has been accepted or

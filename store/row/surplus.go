@@ -19,7 +19,7 @@ import (
 type laterDefinitionError struct{ error }
 
 // NeedsLaterDefinition reports whether a received row could not be decoded because of a column or a field that its
-// table's definition lacks.
+// table's definition lacks, or whether err is from CheckColumnsKept.
 func NeedsLaterDefinition(err error) bool {
 	_, ok := errors.AsType[laterDefinitionError](err)
 	return ok
@@ -63,6 +63,19 @@ func HasDataAfterDrop(update []byte, t *schema.Table) bool {
 		err = u.Check()
 	}
 	return NeedsLaterDefinition(err)
+}
+
+// CheckColumnsKept returns an error if a column of the definition planned has been dropped in a later definition, even
+// if it has been added again. A statement with the old definition would take that column for null.
+func CheckColumnsKept(planned, later *schema.Table) error {
+	for _, d := range later.Dropped {
+		col := planned.ColumnByID(d.ID)
+		if col != nil && (later.ColumnByID(d.ID) == nil || d.DroppedMicros > col.DroppedMicros) {
+			return laterDefinitionError{fmt.Errorf("column %s was dropped after the statement was planned; retry when "+
+				"all nodes have applied the latest ALTER TABLE", d.Name)}
+		}
+	}
+	return nil
 }
 
 // checkFields returns an error if a row without Pieces, or a marker, has a value with more fields than its type.

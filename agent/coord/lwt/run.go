@@ -81,6 +81,11 @@ func (r *paxosRun) replan() error {
 	if err != nil {
 		return err
 	}
+	// Replicas check only the epoch, so a statement must not get a later one than its columns have. Finish, which needs
+	// all replicas, has no statement.
+	if err := row.CheckColumnsKept(t, s.Schema.Table(t.ID)); err != nil && !r.needsAll {
+		return err
+	}
 	if t != r.command.Table {
 		// Nobody can find out any more whether an earlier proposal took effect. If it did, and a client has seen that,
 		// the statement must not take effect again.
@@ -94,7 +99,7 @@ func (r *paxosRun) replan() error {
 		r.appliedBallot = paxos.Ballot{}
 	}
 	r.state = s
-	r.trace.Event("Replanning the Paxos round: its replicas have changed")
+	r.trace.Event("Replanning the Paxos round: its replicas or the schema have changed")
 	return nil
 }
 

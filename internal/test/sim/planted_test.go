@@ -329,6 +329,8 @@ var plants = []plant{
 	{"a proposer merges a round without a column that was added again", "metadata",
 		"agent/coord:^TestProposerBetweenDropAndAdd$",
 		[]edit{{"agent/coord/lwt/roundsummary.go", "return len(f.update) > 0 &&", "return false &&"}}},
+	{"a proposer takes a dropped column for null", "metadata", "agent/coord:^TestProposerBehindDrop$",
+		[]edit{{"agent/paxos/acceptor.go", "len(t.Dropped) == 0 {", "len(t.Dropped) >= 0 {"}}},
 	{"streaming bypasses views", "views", "internal/test/sim:^TestViewsAfterReplicasMerge$", []edit{
 		{"agent/replica/viewmovement.go", "ViewsOf(t)) == 0 {", "ViewsOf(t)) >= 0 {"}}},
 	{"writes ignore streamed SSTables", "views", "internal/test/sim:^TestViewsOfWritesDuringIngestion$", []edit{

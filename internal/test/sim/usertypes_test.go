@@ -118,6 +118,26 @@ func TestCoordinatorCatchesUpWithAlter(t *testing.T) {
 	})
 }
 
+// TestConditionOnDroppedColumn: a coordinator that has missed a DROP must not find the column to be null.
+func TestConditionOnDroppedColumn(t *testing.T) {
+	inCluster(t, 1, withoutHints(Layout{Nodes: 3, Racks: 3}), func(r *testCluster) {
+		first, behind := r.nodes[0], r.nodes[2]
+		r.define("CREATE TABLE ks.t (k int PRIMARY KEY, v int, a int, b int)")
+		r.must(first, helenus.All, "UPDATE ks.t SET a = 1, b = 1 WHERE k = 0", "UPDATE ks.t SET b = 1 WHERE k = 1")
+		missDrop := func(column string) {
+			behind.Hold(learning)
+			r.must(first, helenus.Quorum, "ALTER TABLE ks.t DROP "+column)
+			r.RunFor(5 * time.Second)
+			r.At(300*time.Millisecond, "it learns", func() { behind.Hold() })
+		}
+		missDrop("a")
+		r.wants(behind, helenus.Serial, "SELECT * FROM ks.t WHERE k = 0", "0 1 null")
+		r.RunFor(5 * time.Second)
+		missDrop("b")
+		r.wants(behind, helenus.Quorum, "UPDATE ks.t SET v = 1 WHERE k = 1 IF EXISTS", "false")
+	})
+}
+
 // TestViewKeyedByAlteredType: values from before and after an ALTER TYPE are equal, although their bytes differ.
 func TestViewKeyedByAlteredType(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 1, Replicas: 1}, func(r *testCluster) {
