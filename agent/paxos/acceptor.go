@@ -56,6 +56,7 @@ type Acceptor struct {
 // upper bound on the ballots that were promised, and a new Acceptor treats all ballots up to that bound as promised.
 func New(opts Options) *Acceptor {
 	a := &Acceptor{opts: opts, handovers: semaphore.NewWeighted(recordsCalls)}
+	a.promises.panics = opts.Panics
 	a.promises.begin(opts.Clock.LastBallot())
 	return a
 }
@@ -120,10 +121,10 @@ func (a *Acceptor) prepare(q *wire.Request) {
 	}
 	// The lock is held from the promise until the rows have been read. Otherwise an earlier proposal that has passed
 	// its checks could be stored after the read, and the response would omit a round that this replica accepts.
-	a.promises.enter(s.command.Table.ID, s.command.Keys[0].Bytes, func(p *partition) {
+	a.promises.enter(s.command.Table.ID, s.command.Keys[0].Bytes, q.Deadline(), func(p *partition) {
 		s.at = p
 		s.promise()
-	})
+	}, s.abandon)
 }
 
 func (s *prepareOp) decode() (err error) {
@@ -213,6 +214,9 @@ func (s *prepareOp) read(mode store.ReadMode) error {
 	if err := s.a.checkMayVote(s.command.Table.ID, s.command.Keys[0].Bytes, s.m.Unanimous); err != nil {
 		return err
 	}
+	if err := s.checkDrops(); err != nil {
+		return err
+	}
 	if err := o.Ledger.read(o.Store, s.ledger, mode, &s.before); err != nil {
 		return err
 	}
@@ -241,6 +245,21 @@ func (s *prepareOp) read(mode store.ReadMode) error {
 	}
 	return helenus.Errorf(helenus.CodeOverloaded,
 		"too much contention: the partition changed during every attempt to read it")
+}
+
+// checkDrops rejects a request whose coordinator may have missed the DROP of a column. It would take that column for
+// null, so a condition could hold that was false before the DROP and is invalid after it. The metadata does not record
+// the epoch of a DROP, so any later change of the schema counts.
+func (s *prepareOp) checkDrops() error {
+	state := s.a.opts.States.State()
+	if s.m.Epoch >= state.SchemaEpoch {
+		return nil
+	}
+	if t := state.Schema.Table(s.command.Table.ID); t == nil || len(t.Dropped) == 0 {
+		return nil
+	}
+	return replica.Failed(replica.ReasonStale,
+		"the schema has changed in epoch %d, and the request was planned in epoch %d", state.SchemaEpoch, s.m.Epoch)
 }
 
 // refused reports whether the requested ballot must be refused, because an equal or later round has been accepted or
@@ -416,7 +435,7 @@ type proposeOp struct {
 
 func (a *Acceptor) propose(q *wire.Request) {
 	s := &proposeOp{a: a, q: q, m: q.Message.(*Proposal)}
-	a.promises.enter(s.m.Table, s.m.Key, func(p *partition) {
+	a.promises.enter(s.m.Table, s.m.Key, q.Deadline(), func(p *partition) {
 		s.at = p
 		// The coordinator has timed out, and has already reported an unknown outcome to its client.
 		if q.Expired() {
@@ -431,7 +450,7 @@ func (a *Acceptor) propose(q *wire.Request) {
 			return
 		}
 		a.opts.Replica.ReadSeveral(s.m.Epoch, s.m.Table, s.m.Key, s.read, s.accept)
-	})
+	}, q.Drop)
 }
 
 func (s *proposeOp) read(mode store.ReadMode) error {
