@@ -15,6 +15,7 @@ import (
 	"helenus"
 	"helenus/agent/network/wire"
 	"helenus/internal/cql/schema"
+	"helenus/internal/meta/ddl"
 	"helenus/internal/ring"
 	"helenus/internal/token"
 	"helenus/store"
@@ -265,4 +266,32 @@ func TestCountResponse(t *testing.T) {
 	if err := new(CountRequest).Decode([]byte(strings.Repeat("\x00", 3))); err == nil {
 		t.Error("a request without an update")
 	}
+}
+
+// One table of a batch has been dropped, and the other has been counted. Invalid would say that nothing was written.
+func TestCounterBatchWithDroppedTable(t *testing.T) {
+	run(t, spec{places: "dc1/r1 dc1/r2 dc1/r3 dc1/r4", keyspaces: map[string]string{"ks": "3", "other": "3"}},
+		func(c *nodes) {
+			key := keyOf(c.key(0))
+			owner := &waiter{done: make(chan struct{}, 1)}
+			w := &Write{State: c.state, Consistency: helenus.All, Type: helenus.WriteCounter, Done: owner}
+			var b row.Builder
+			b.Reset()
+			for _, keyspace := range []string{"ks", "other"} {
+				b.Begin(c.counters(keyspace), key.Bytes)
+				b.BeginRow(keyBytes(1))
+				b.Cell(c.counters(keyspace).Column("v"), row.Cell{Timestamp: 5, LocalTime: row.NoDeletionTime,
+					Value: row.AppendCounterDelta(nil, 1)})
+				b.EndRow()
+				w.Targets = append(w.Targets, Target{Keyspace: keyspace, Key: key})
+			}
+			w.Mutation = b.Finish(nil)
+			c.learn(c.apply(c.state, ddl.DropTable{Keyspace: "other", Name: "n"}), 0, 1, 2, 3)
+			c.all[3].coord.Write(w)
+			<-owner.done
+			coded, ok := errors.AsType[*helenus.Error](w.Err)
+			if got := c.counted(0, "ks", c.key(0)); got != 1 || !ok || coded.Code != helenus.CodeWriteFailure {
+				c.Errorf("the remaining table has %d, and the client got %v", got, w.Err)
+			}
+		})
 }
