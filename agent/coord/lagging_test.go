@@ -304,3 +304,55 @@ func TestPaxosWaitersLeaveAtTheirDeadline(t *testing.T) {
 		}
 	})
 }
+
+// The clock of a DROP was ahead, and the column has been added again. An LWT that is applied must be visible.
+func TestWriteAfterDropFromLaterClock(t *testing.T) {
+	s := three
+	s.columns = columnW()
+	run(t, s, func(c *nodes) {
+		k := c.key(0)
+		drop := ddl.DropColumns{Keyspace: "ks", Table: "t", Names: []string{"w"}}
+		drop.Micros = time.Now().Add(2 * time.Second).UnixMicro()
+		c.state = c.apply(c.apply(c.state, drop), ddl.AddColumns{Keyspace: "ks", Table: "t", Columns: columnW()})
+		c.learn(c.state, 0, 1, 2)
+		if _, err := c.writeIf(0, c.state, k, "w", nil); err != nil {
+			c.Fatal(err)
+		}
+		if text, err := c.read(0, helenus.Serial, c.command("ks", k)); !strings.Contains(text, "w=x") || err != nil {
+			c.Errorf("the read returned %q, %v; want the cell of w", text, err)
+		}
+	})
+}
+
+// A store applies a DROP before its node publishes the metadata. In between, the column must not appear to be null.
+func TestProposerDuringDrop(t *testing.T) {
+	s := three
+	s.columns = columnW()
+	run(t, s, func(c *nodes) {
+		k := c.key(0)
+		if _, err := c.writeIf(0, c.state, k, "w", nil); err != nil {
+			c.Fatal(err)
+		}
+		time.Sleep(soon)
+		if text, err := c.read(0, helenus.Serial, c.command("ks", k)); !strings.Contains(text, "w=x") {
+			c.Fatalf("before the DROP, the read returned %q, %v", text, err)
+		}
+		drop := ddl.DropColumns{Keyspace: "ks", Table: "t", Names: []string{"w"}, Micros: time.Now().UnixMicro()}
+		next := c.apply(c.state, drop)
+		for _, n := range c.all {
+			n.states.beginApplying(next)
+			if err := n.store.SetSchema(next.Schema, uint64(next.Epoch)); err != nil {
+				c.Fatal(err)
+			}
+			if err := n.store.FlushTables(c.Context(), []schema.TableID{c.table("ks").ID}); err != nil {
+				c.Fatal(err)
+			}
+		}
+		time.AfterFunc(soon, func() { c.learn(next, 0, 1, 2) })
+		text, err := c.read(0, helenus.Serial, c.command("ks", k))
+		if !strings.Contains(text, "w=x") && !row.NeedsLaterDefinition(err) {
+			c.Errorf("the read returned %q, %v; want the cell of w, or to be compiled again", text, err)
+		}
+		time.Sleep(2 * soon)
+	})
+}

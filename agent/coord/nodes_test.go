@@ -131,6 +131,20 @@ type testStates struct {
 	mu      sync.Mutex // guards the fields below
 	state   *meta.State
 	changed chan struct{}
+	next    *meta.State // what the store is applying before it is published; may be nil
+}
+
+// Applying implements paxos.States.
+func (s *testStates) Applying() *meta.State {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return cmp.Or(s.next, s.state)
+}
+
+func (s *testStates) beginApplying(next *meta.State) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.next = next
 }
 
 // State implements meta.Source.

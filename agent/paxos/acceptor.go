@@ -40,9 +40,16 @@ type Options struct {
 	Clock       *clock.Clock
 	Partitioner token.Partitioner
 	Ledger      *Ledger
-	States      meta.Source
+	States      States
 	Panics      *assert.Panics // recovers from panics in requests; if nil, a panic crashes the node
 	Wire        wire.Caller    // sends requests to other nodes
+}
+
+// States is the metadata that this node has applied.
+type States interface {
+	meta.Source
+	// Applying returns the metadata that the store is being updated to. Reads may follow it before State returns it.
+	Applying() *meta.State
 }
 
 // Acceptor serves prepare requests and proposals for this node's partitions.
@@ -214,9 +221,6 @@ func (s *prepareOp) read(mode store.ReadMode) error {
 	if err := s.a.checkMayVote(s.command.Table.ID, s.command.Keys[0].Bytes, s.m.Unanimous); err != nil {
 		return err
 	}
-	if err := s.checkDrops(); err != nil {
-		return err
-	}
 	if err := o.Ledger.read(o.Store, s.ledger, mode, &s.before); err != nil {
 		return err
 	}
@@ -240,7 +244,7 @@ func (s *prepareOp) read(mode store.ReadMode) error {
 		}
 		if same {
 			s.after = record{}
-			return nil
+			return s.checkDrops() // a check before the read would miss a DROP that is applied during it
 		}
 	}
 	return helenus.Errorf(helenus.CodeOverloaded,
@@ -251,7 +255,14 @@ func (s *prepareOp) read(mode store.ReadMode) error {
 // null, so a condition could hold that was false before the DROP and is invalid after it. The metadata does not record
 // the epoch of a DROP, so any later change of the schema counts.
 func (s *prepareOp) checkDrops() error {
+	// The store hides a column before the DROP is published.
+	applying := s.a.opts.States.Applying()
 	state := s.a.opts.States.State()
+	if t := applying.Schema.Table(s.command.Table.ID); t != nil && applying.Epoch > state.Epoch {
+		if err := row.CheckColumnsKept(s.command.Table, t); err != nil {
+			return replica.Failed(replica.ReasonStale, "%s", err.Error())
+		}
+	}
 	if s.m.Epoch >= state.SchemaEpoch {
 		return nil
 	}

@@ -22,10 +22,11 @@ import (
 	"helenus/store/row/rowtest"
 )
 
-// fixedState is a meta.Source that never changes.
+// fixedState implements States, and never changes.
 type fixedState struct{ s *meta.State }
 
 func (f fixedState) State() *meta.State       { return f.s }
+func (f fixedState) Applying() *meta.State    { return f.s }
 func (f fixedState) Changed() <-chan struct{} { return nil }
 
 func must(t *testing.T, err error) {

@@ -333,7 +333,15 @@ func (r *paxosRun) propose(f *roundSummary, update []byte, newest int64) (again 
 // writeTimestamp returns the timestamp for the cells that are written. It is later than all timestamps that were read,
 // except for timestamps in the future, which roundSummary.supersede handles (rule 10).
 func (r *paxosRun) writeTimestamp(f *roundSummary) int64 {
-	return max(r.micros, f.newest+1)
+	micros := max(r.micros, f.newest+1)
+	// If a column has been added again, its DROP hides cells as a tombstone does, but replicas do not report its time.
+	t := r.command.Table
+	for _, d := range t.Dropped {
+		if t.ColumnByID(d.ID) != nil && d.DroppedMicros <= paxos.Horizon(r.micros) {
+			micros = max(micros, d.DroppedMicros+1)
+		}
+	}
+	return micros
 }
 
 // commit sends a decided round to all replicas. done is called when enough replicas have applied it to satisfy level.
