@@ -108,7 +108,7 @@ func (c *nodes) buildDuring(truncate func(*nodes)) {
 	}
 	time.Sleep(time.Second)
 	first := c.table("ks").ID
-	node := buildingNode{n.states, n.replica, func() { truncate(c) }}
+	node := buildingNode{n.states, n.replica, sync.OnceFunc(func() { truncate(c) })}
 	jobs, err := job.Open(job.Options{FS: vfstest.NewMem(), Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		c.Fatal(err)

@@ -169,10 +169,11 @@ func TestViewKeyedByAlteredType(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			if got, err := linesOf(res); got != "2" {
-				return fmt.Errorf("a lookup by a value without the new field returned %q, %v", got, err)
+			got, err := linesOf(res)
+			if err == nil && got != "2" {
+				return fmt.Errorf("a lookup by a value without the new field returned %q", got)
 			}
-			return nil
+			return err
 		})
 	})
 }
