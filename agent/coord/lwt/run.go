@@ -81,6 +81,11 @@ func (r *paxosRun) replan() error {
 	if err != nil {
 		return err
 	}
+	// Replicas check only the epoch, so a statement must not get a later one than its columns have. Finish, which needs
+	// all replicas, has no statement.
+	if err := row.CheckColumnsKept(t, s.Schema.Table(t.ID)); err != nil && !r.needsAll {
+		return err
+	}
 	if t != r.command.Table {
 		// Nobody can find out any more whether an earlier proposal took effect. If it did, and a client has seen that,
 		// the statement must not take effect again.
@@ -94,7 +99,7 @@ func (r *paxosRun) replan() error {
 		r.appliedBallot = paxos.Ballot{}
 	}
 	r.state = s
-	r.trace.Event("Replanning the Paxos round: its replicas have changed")
+	r.trace.Event("Replanning the Paxos round: its replicas or the schema have changed")
 	return nil
 }
 
@@ -328,7 +333,15 @@ func (r *paxosRun) propose(f *roundSummary, update []byte, newest int64) (again 
 // writeTimestamp returns the timestamp for the cells that are written. It is later than all timestamps that were read,
 // except for timestamps in the future, which roundSummary.supersede handles (rule 10).
 func (r *paxosRun) writeTimestamp(f *roundSummary) int64 {
-	return max(r.micros, f.newest+1)
+	micros := max(r.micros, f.newest+1)
+	// If a column has been added again, its DROP hides cells as a tombstone does, but replicas do not report its time.
+	t := r.command.Table
+	for _, d := range t.Dropped {
+		if t.ColumnByID(d.ID) != nil && d.DroppedMicros <= paxos.Horizon(r.micros) {
+			micros = max(micros, d.DroppedMicros+1)
+		}
+	}
+	return micros
 }
 
 // commit sends a decided round to all replicas. done is called when enough replicas have applied it to satisfy level.
