@@ -188,6 +188,9 @@ func TestViewBuildOfRemovedNode(t *testing.T) {
 		s = must(t, s, ViewBuilt{view, helenus.HostID{id}})
 	}
 	s = must(t, s, BeginMovement{Leaving: []helenus.HostID{{2}}, Force: true})
+	for s.Movement.Phase == Copying {
+		s = must(t, s, Copied{s.Movement.Began, s.Movement.Waits[0]})
+	}
 	s = must(t, s, EndMovement{s.ReadersEpoch})
 	if !s.Builds(view, helenus.HostID{1}) || !s.Builds(view, helenus.HostID{3}) {
 		t.Errorf("builds: %v", s.ViewBuilds)
