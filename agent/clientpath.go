@@ -83,6 +83,8 @@ func newClientPath(r *platform.Resources, c *cluster.Cluster, d *dataPath) *clie
 		Budget:          p.memory,
 		Responses:       r.NewResponsePool("responses to clients"),
 		Statements:      p.engine,
+		SyncCork:        &r.SyncCork,
+		ResponseCork:    &r.ResponseCork,
 		Workers:         liveconfig.Workers(r.Cores),
 		FrameBytesMax:   int(r.Config.FrameBytesMax),
 		InFlightBytes:   int(min(r.Config.InFlightPerAddrBytesMax, connectionBytesMax)),

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"helenus"
+	"helenus/agent/network/wire"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/meta"
 	"helenus/internal/test/testlog"
@@ -197,5 +198,19 @@ func TestAllocateTokensForKeyspace(t *testing.T) {
 	if got != tokens("allocate_tokens_for_local_replication_factor=1") ||
 		got == tokens("allocate_tokens_for_local_replication_factor=3") {
 		t.Errorf("the tokens are not those for the keyspace's factor of 1: %s", got)
+	}
+}
+
+// A stream can reveal the contents of its messages by their lengths. A verb that is added to its lane must carry no
+// credentials or keys.
+func TestSmallLaneCarriesOnlyRows(t *testing.T) {
+	var names []string
+	for _, v := range start(t, vfstest.NewMem()).cluster.Wire.Stats().Verbs {
+		if v.Lane == wire.Small {
+			names = append(names, v.Name)
+		}
+	}
+	if got := strings.Join(names, " "); got != "X" {
+		t.Errorf("the lane has the verbs %s", got)
 	}
 }

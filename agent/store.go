@@ -2,6 +2,7 @@ package agent
 
 import (
 	"cmp"
+	"context"
 	"maps"
 	"sync/atomic"
 
@@ -19,6 +20,7 @@ import (
 	"helenus/internal/adminapi/report"
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
+	"helenus/internal/elastic"
 	"helenus/internal/meta"
 	"helenus/internal/ring"
 	"helenus/internal/token"
@@ -85,6 +87,7 @@ func storeOptions(r *platform.Resources, c *cluster.Member) store.Options {
 		SegmentSize: int(cfg.CommitLogSegmentBytes),
 		GroupWindow: cfg.CommitLogSyncGroupWindow,
 		Period:      cfg.CommitLogSyncPeriod,
+		Cork:        &r.SyncCork,
 	}
 	// Recycle as many segments as the log may hold, so that in steady state none has to be created.
 	log.FreeSegmentsMax = max(1, int(cfg.CommitLogTotalBytes/max(1, cfg.CommitLogSegmentBytes)))
@@ -94,8 +97,12 @@ func storeOptions(r *platform.Resources, c *cluster.Member) store.Options {
 	case config.SyncPeriodic:
 		log.Mode = commitlog.Periodic
 	}
+	throttle := func(ctx context.Context, bytes int64) error {
+		return cmp.Or(r.Settings.Compaction.Wait(ctx, bytes), r.Scheduler.PaceDisk(ctx, elastic.Compaction, bytes))
+	}
 	return store.Options{
-		CompactionThrottle: r.Settings.Compaction.Wait,
+		CompactionThrottle: throttle,
+		ResponseCork:       &r.ResponseCork,
 		FS:                 r.FS,
 		DataDir:            cfg.DataDirectories[0],
 		MoreDataDirs:       cfg.DataDirectories[1:],

@@ -35,6 +35,8 @@ func (a *appliers) init(s *Store) {
 // synced is the commit log's callback. ws are the waiters whose records have become durable, or have failed if err is
 // not nil.
 func (a *appliers) synced(ws []commitlog.Waiter, err error) {
+	a.store.opts.ResponseCork.Begin(len(ws))
+	defer a.store.opts.ResponseCork.End()
 	if err != nil {
 		a.store.health.failLog(err)
 	} else if parts := a.pool.Parts(len(ws)); parts > 1 {

@@ -78,6 +78,9 @@ func (s *Store) Apply(w *PendingWrite) {
 		w.notifyOwner(err)
 		return
 	}
+	if s.memory.mustStall() {
+		s.opts.CommitLog.Cork.End() // the flush that frees the memory waits for the earlier writes of the batch
+	}
 	waited, err := s.memory.waitForSpace(w.Deadline)
 	if err == nil {
 		err = w.appendToLog()

@@ -21,6 +21,7 @@ import (
 	"helenus/internal/lock"
 	"helenus/internal/token"
 	"helenus/internal/vfs"
+	"helenus/internal/workers"
 	"helenus/store/commitlog"
 	"helenus/store/index"
 	"helenus/store/memtable"
@@ -83,6 +84,8 @@ type Options struct {
 	Backups bool
 	// SnapshotBeforeCompaction makes a snapshot of a table before each compaction of it.
 	SnapshotBeforeCompaction bool
+	// ResponseCork is corked while the writes of a sync are completed. It may be nil.
+	ResponseCork *workers.Cork
 	// CompactionThrottle is called with a number of bytes before a compaction writes them. It may block to limit the
 	// compaction's throughput. It may be nil.
 	CompactionThrottle func(ctx context.Context, bytes int64) error
@@ -311,6 +314,7 @@ func (s *Store) openAll() error {
 	s.tables.Load().warnOfOrphanDirs(&s.opts)
 	lo := s.opts.CommitLog
 	lo.Refusals = s.opts.Refusals
+	lo.NoteSync = s.opts.Scheduler.NoteSync
 	lo.OnCorruption = s.onLogCorruption
 	lo.OnSynced, lo.Witness = s.appliers.synced, s.opts.DataDir+"/"+logWitnessName
 	lo.ArchiveBytes, lo.Second = max(s.opts.ArchiveBytes, s.opts.FeedBytes), s.opts.Second

@@ -18,6 +18,7 @@ import (
 	"helenus/internal/adminapi/report"
 	"helenus/internal/bucket"
 	"helenus/internal/cql/schema"
+	"helenus/internal/elastic"
 	"helenus/internal/meta"
 	"helenus/internal/pause"
 	"helenus/store/transfer"
@@ -397,7 +398,7 @@ func (t *throttledReader) Read(b []byte) (int, error) {
 		t.u.limiter.SetLimit(rate.Limit(limit))
 		err = cmp.Or(t.u.limiter.WaitN(t.ctx, n), err)
 	}
-	return n, err
+	return n, cmp.Or(t.u.opts.Scheduler.PaceDisk(t.ctx, elastic.Backup, int64(n)), err)
 }
 
 // publish uploads the manifest of base backups whose files are in the bucket.

@@ -17,6 +17,7 @@ import (
 	"helenus/agent/network"
 	"helenus/agent/network/wire"
 	"helenus/internal/adminapi/report"
+	"helenus/internal/elastic"
 	"helenus/internal/meta"
 	"helenus/internal/token"
 	"helenus/store"
@@ -221,5 +222,8 @@ func (c *Cluster) Depart(ctx context.Context) error {
 // ThrottleStream blocks until bytes may be streamed to a node.
 func (c *Cluster) ThrottleStream(ctx context.Context, to helenus.HostID, bytes int64) error {
 	n := c.Log.State().Node(to)
-	return c.r.Settings.ThrottleStream(ctx, n != nil && n.Datacenter != c.Node.Datacenter, bytes)
+	if err := c.r.Settings.ThrottleStream(ctx, n != nil && n.Datacenter != c.Node.Datacenter, bytes); err != nil {
+		return err
+	}
+	return c.r.Scheduler.PaceDisk(ctx, elastic.Streaming, bytes)
 }

@@ -96,7 +96,7 @@ type Config struct {
 	DefaultKeyspaceRF        int
 
 	GossipKeyFile           string // empty: gossip is not encrypted
-	InternodeCompression    string // CompressAll, CompressDCs or CompressNone
+	InternodeCompression    string // CompressAll, CompressDCs, CompressNone or CompressZstd
 	InternodeConnectTimeout time.Duration
 	PhiConvictThreshold     float64
 	// DynamicSnitch prefers the replicas with the lowest recent latency.
@@ -219,6 +219,7 @@ const (
 	CompressAll  = "all"
 	CompressDCs  = "dc" // only between datacenters
 	CompressNone = "none"
+	CompressZstd = "zstd" // like CompressAll, and reads and writes between racks are compressed as a stream
 )
 
 // TLS holds the options common to client and internode encryption. Keys and certificates are given as files or as
@@ -370,7 +371,7 @@ func network(c *Config) []*setting {
 func peers(c *Config) []*setting {
 	return []*setting{
 		text("gossip_key_file", &c.GossipKeyFile, ""),
-		enum("internode_compression", &c.InternodeCompression, CompressAll, CompressDCs, CompressNone),
+		enum("internode_compression", &c.InternodeCompression, CompressAll, CompressDCs, CompressNone, CompressZstd),
 		// The default is shorter than write_request_timeout, so that a write to an unreachable node fails with that
 		// cause instead of timing out.
 		timeout("internode_tcp_connect_timeout", &c.InternodeConnectTimeout, "1500ms"),

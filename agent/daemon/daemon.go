@@ -134,7 +134,7 @@ func Run(ctx context.Context, version string, args []string, now func() time.Tim
 		return err
 	}
 	env := platform.Env{
-		FS:           vfs.NewReal(),
+		FS:           vfs.NewPaced(),
 		Net:          platform.RealNet(),
 		Now:          now,
 		Zone:         time.Local,

@@ -88,7 +88,7 @@ func (f *Feeds) Verbs() []wire.Verb {
 		bind(f, wire.Verb{ID: verbReport, Name: "FEED_REPORT", Lane: wire.Bulk, Timeout: reportTimeout}, f.serveReport),
 		bind(f, wire.Verb{ID: verbConfirm, Name: "FEED_CONFIRM", Lane: wire.Small, Timeout: confirmTimeout},
 			f.serveConfirm),
-		bind(f, wire.Verb{ID: verbPoll, Name: "FEED_POLL", Lane: wire.Small, Timeout: pollTimeout}, f.servePoll),
+		bind(f, wire.Verb{ID: verbPoll, Name: "FEED_POLL", Lane: wire.Urgent, Timeout: pollTimeout}, f.servePoll),
 	}
 }
 

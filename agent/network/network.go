@@ -91,6 +91,8 @@ func (n *Network) WireOptions(fence wire.Fence) wire.Options {
 		ResponseBytesMax: replica.ReplyBytesMax(n.r.RowBytesMax()),
 		ConnectTimeout:   n.r.Config.InternodeConnectTimeout,
 		Uncompressed:     n.uncompressed,
+		Streamed:         n.streamed,
+		StreamBudget:     n.r.Budget.Child("compression of messages", n.r.Config.MemoryLimitBytes/16),
 		TLS:              n.opts.Credentials.TLS.Inbound.ForServer(),
 		Gate:             n.Dialer.Gate(),
 		Refusals:         n,
@@ -107,6 +109,13 @@ func (n *Network) uncompressed(peer helenus.HostID) bool {
 	}
 	member := n.opts.Log.State().Node(peer) // nil while one of the two nodes is joining
 	return member != nil && member.Datacenter == n.opts.Self.Datacenter
+}
+
+// streamed reports whether internode_compression asks for a zstd stream with a peer.
+func (n *Network) streamed(peer helenus.HostID) bool {
+	member, self := n.opts.Log.State().Node(peer), &n.opts.Self
+	return n.r.Config.InternodeCompression == config.CompressZstd && member != nil &&
+		(member.Datacenter != self.Datacenter || member.Rack != self.Rack)
 }
 
 // PeerRefused records a refusal on the storage port.

@@ -21,6 +21,7 @@ import (
 	"helenus/internal/budget"
 	"helenus/internal/token"
 	"helenus/internal/vfs"
+	"helenus/internal/workers"
 	"helenus/store"
 )
 
@@ -48,6 +49,10 @@ type Resources struct {
 	Reserve *vfs.Reserve
 	PlainFS vfs.FS
 	Disks   *vfs.Watch // the running writes of FS and PlainFS
+
+	// SyncCork holds back the sync of the commit log during a client's batch of writes, and ResponseCork holds back the
+	// responses during the writes of one sync.
+	SyncCork, ResponseCork workers.Cork
 
 	// Operations runs the admin API's operations on this node, without checking the caller. It is filled when all
 	// subsystems exist, and must not be used before the node runs.

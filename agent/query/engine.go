@@ -179,18 +179,18 @@ func (e *Engine) execute(req *Request) {
 // Detach reports whether a request may be executed on another goroutine, at the same time as other such requests of its
 // session. That holds for prepared reads, and for prepared writes whose effect depends only on their timestamp. Detach
 // reserves the timestamp of such a write, so the writes of a session take effect in the order of the calls of Detach.
-func (e *Engine) Detach(req *Request) bool {
+func (e *Engine) Detach(req *Request) (detached, writes bool) {
 	if req.Verb != VerbExecute {
-		return false
+		return false, false
 	}
 	p := e.prepared.get(req.ID)
 	if p == nil || !p.detachable {
-		return false
+		return false, false
 	}
-	if _, writes := p.statement.(*modifyPlan); writes && !req.Params.HasTimestamp {
+	if _, writes = p.statement.(*modifyPlan); writes && !req.Params.HasTimestamp {
 		req.reservedMicros = e.opts.Clock.Micros()
 	}
-	return true
+	return true, writes
 }
 
 func (x *execution) query() error {

@@ -316,14 +316,16 @@ func TestDetach(t *testing.T) {
 	}
 	for _, text := range []string{"USE q", "INSERT INTO t (k, v) VALUES (1, 'a') IF NOT EXISTS",
 		"UPDATE lists SET l = l + [1] WHERE k = 1"} {
-		if to.engine.Detach(request(text)) {
+		if detached, _ := to.engine.Detach(request(text)); detached {
 			t.Errorf("%s was detached", text)
 		}
 	}
 	first, second := request("INSERT INTO t (k, v) VALUES (1, 'first')"), request("DELETE FROM t WHERE k = 1")
 	read := request("SELECT v FROM t")
-	if !to.engine.Detach(first) || !to.engine.Detach(second) || !to.engine.Detach(read) {
-		t.Fatal("a plain read or write was not detached")
+	for _, r := range []*Request{first, second, read} {
+		if detached, writes := to.engine.Detach(r); !detached || writes != (r != read) {
+			t.Fatalf("a plain read or write: detached %v, writes %v", detached, writes)
+		}
 	}
 	for _, r := range []*Request{second, first, read} {
 		if out, res := to.execute(r); res.Err != nil || len(out.rows) != 0 {

@@ -55,7 +55,8 @@ type conn struct {
 	begins          time.Time // approximate start time of the current request; see beginTime
 	sinceRead       int       // number of requests started since begins was last updated
 	slice           timeSlice
-	collected       []*query.Request // admitted but not started; see execute
+	writes, reads   []*query.Request // admitted but not started; see execute
+	starting        []*query.Request // those of the batch
 	batch           workers.Batch
 	// waited estimates how long the last read's bytes were queued in the socket, given the time since the previous
 	// read. It is nil if the platform cannot tell.
@@ -83,6 +84,7 @@ type conn struct {
 	spare     []byte             // buffer for the next write
 	writing   bool               // a goroutine is in writeLocked
 	draining  bool               // the reader is starting requests, and will flush their responses afterwards
+	corked    bool               // Options.ResponseCork holds back a wake-up of the writer
 	closed    bool               // nothing is appended or written any more
 	gone      bool               // nc is closed
 

@@ -442,7 +442,9 @@ func (s *sink) SetWriteDeadline(time.Time) error { return nil }
 
 type fakeStatements struct{}
 
-func (fakeStatements) Detach(r *query.Request) bool { return r.Verb == query.VerbExecute }
+func (fakeStatements) Detach(r *query.Request) (detached, writes bool) {
+	return r.Verb == query.VerbExecute, string(r.ID) == "void"
+}
 
 func (fakeStatements) PreparedText(id []byte) string {
 	return map[string]string{"void": "its text"}[string(id)]

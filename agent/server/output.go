@@ -87,9 +87,25 @@ func (c *conn) writeLoop() {
 
 // wakeWriterLocked wakes the writer, unless another goroutine is going to write the pending output anyway.
 func (c *conn) wakeWriterLocked() {
-	if c.writing || c.draining || c.closed {
+	if c.writing || c.draining || c.corked || c.closed {
 		return
 	}
+	if c.corked = c.server.opts.ResponseCork.Hold(c); !c.corked {
+		c.signalWriterLocked()
+	}
+}
+
+// Wake implements workers.Waker.
+func (c *conn) Wake() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.corked = false
+	if !c.writing && !c.draining && !c.closed {
+		c.signalWriterLocked()
+	}
+}
+
+func (c *conn) signalWriterLocked() {
 	select {
 	case c.wake <- struct{}{}:
 	default: // a wakeup is already pending

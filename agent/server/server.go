@@ -37,7 +37,7 @@ type Engine interface {
 // Statements knows the prepared statements; see query.Engine.
 type Statements interface {
 	PreparedText(id []byte) string
-	Detach(*query.Request) bool
+	Detach(*query.Request) (detached, writes bool)
 }
 
 // Tracer records traced requests.
@@ -65,7 +65,10 @@ type Options struct {
 	Auth       Authenticator  // nil disables authentication
 	Audit      *audit.Log     // records logins; may be nil
 	Tracer     Tracer
-	Statements Statements // may be nil unless there are Workers
+	Statements Statements
+	// SyncCork is corked while a connection starts a batch of writes. ResponseCork holds back the writing of responses.
+	// Both may be nil.
+	SyncCork, ResponseCork *workers.Cork
 	// Workers is the number of goroutines that help busy connections to start their requests; less than 2 means none.
 	Workers int
 	Log     *slog.Logger

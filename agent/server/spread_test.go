@@ -1,6 +1,10 @@
 package server
 
 import (
+	"fmt"
+	"maps"
+	"net"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -9,6 +13,7 @@ import (
 
 	"helenus/agent/query"
 	"helenus/internal/cql/proto"
+	"helenus/internal/workers"
 )
 
 // chargedEngine charges virtual time for each request, in place of CPU time.
@@ -62,4 +67,77 @@ func TestOneConnectionUsesSeveralCores(t *testing.T) {
 			}
 		})
 	}
+}
+
+// corkedEngine notes whether each request starts under a cork.
+type corkedEngine struct {
+	cork workers.Cork
+	seen map[string]int
+}
+
+func (*corkedEngine) Wake() {}
+
+func (e *corkedEngine) Execute(r *query.Request) {
+	e.seen[fmt.Sprint(string(r.ID), r.Text, " ", e.cork.Hold(e))]++
+	r.Result = query.Result{}
+	r.Owner.RequestDone(r)
+}
+
+// No statement that may be slow starts while the sync of earlier writes is held back.
+func TestOnlyBatchesOfWritesAreCorked(t *testing.T) {
+	engine := &corkedEngine{seen: map[string]int{}}
+	c := newConn(New(Options{Engine: engine, Statements: fakeStatements{}, SyncCork: &engine.cork}), pipeEnd(t))
+	for text := range strings.FieldsSeq("void read void void other void other read") {
+		r := &query.Request{Verb: query.VerbExecute, ID: []byte(text), Owner: ignoringOwner{}}
+		if text == "other" {
+			r.Verb = query.VerbQuery
+		}
+		c.execute(r)
+	}
+	c.startCollected()
+	want := map[string]int{"void true": 3, "void false": 1, "read false": 2, "other false": 2}
+	if !maps.Equal(engine.seen, want) {
+		t.Errorf("got %v, want %v", engine.seen, want)
+	}
+}
+
+type ignoringOwner struct{}
+
+func (ignoringOwner) RequestDone(*query.Request) {}
+
+func pipeEnd(t *testing.T) net.Conn {
+	a, b := net.Pipe()
+	t.Cleanup(func() { _, _ = a.Close(), b.Close() })
+	return a
+}
+
+// A connection writes the responses of a batch together, and also if the batch never ends.
+func TestResponsesWaitForCork(t *testing.T) {
+	var cork workers.Cork
+	inBubble(t, func(o *Options) { o.ResponseCork = &cork }, func(h *harness) {
+		c := h.connect(4, 0)
+		defer c.Close()
+		for _, end := range []func(){cork.End, func() { time.Sleep(time.Second) }} {
+			var answered atomic.Int32
+			for range 2 {
+				go func() {
+					if _, err := c.Do(h.Context(), c.QueryRequest("park")); err == nil {
+						answered.Add(1)
+					}
+				}()
+			}
+			synctest.Wait()
+			cork.Begin(2)
+			for _, r := range h.engine.parked {
+				r.Owner.RequestDone(r)
+				synctest.Wait()
+			}
+			h.engine.parked = nil
+			early := answered.Load()
+			end()
+			if synctest.Wait(); early != 0 || answered.Load() != 2 {
+				t.Errorf("%d responses during the batch, and %d after it", early, answered.Load())
+			}
+		}
+	})
 }

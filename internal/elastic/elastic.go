@@ -58,6 +58,7 @@ type Threads interface {
 type Scheduler struct {
 	threads      Threads
 	cores, procs int
+	disk         diskPacer
 
 	mu      checked.Mutex
 	workers map[*worker]struct{}
@@ -160,6 +161,8 @@ type Usage struct {
 	// CPUTime counts from the start of the node. For LongRead it is the time in which reads had a slot and did not yield.
 	CPUTime time.Duration
 	Tasks   int // running, or waiting for a slot
+	// DiskDelay is how long the tasks have waited in PaceDisk, since the start of the node.
+	DiskDelay time.Duration
 }
 
 // Usage returns one element for each Kind.
@@ -171,7 +174,7 @@ func (s *Scheduler) Usage() []Usage {
 	defer s.mu.Unlock()
 	all := make([]Usage, kinds)
 	for k := range kinds {
-		all[k] = Usage{k, s.used[k], s.running[k]}
+		all[k] = Usage{k, s.used[k], s.running[k], s.disk.delayed(k)}
 	}
 	for w := range s.workers {
 		all[w.kind].CPUTime += s.threads.CPUTime(w.thread) - w.began

@@ -192,9 +192,13 @@ func (Real) DiskUsage(dir string) (Usage, error) {
 	if err := unix.Statfs(dir, &st); err != nil {
 		return Usage{}, &fs.PathError{Op: "statfs", Path: dir, Err: err}
 	}
+	return usageOf(&st), nil
+}
+
+func usageOf(st *unix.Statfs_t) Usage {
 	block := uint64(st.Bsize)
 	volume := uint64(uint32(st.Fsid.Val[0]))<<32 | uint64(uint32(st.Fsid.Val[1]))
-	return Usage{Total: st.Blocks * block, Free: st.Bavail * block, Volume: volume}, nil
+	return Usage{Total: st.Blocks * block, Free: st.Bavail * block, Volume: volume}
 }
 
 type realFile struct {

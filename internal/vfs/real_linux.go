@@ -82,3 +82,10 @@ func writeBack(f *os.File) error {
 	}
 	return err
 }
+
+// isOnlyUser reports whether nobody else has a file open or mapped. Only then does the kernel grant a write lease. Whoever
+// opens the file afterwards waits until f is closed, and makes the next call return false.
+func isOnlyUser(f *os.File) bool {
+	_, err := unix.FcntlInt(f.Fd(), unix.F_SETLEASE, unix.F_WRLCK)
+	return err == nil
+}

@@ -10,3 +10,5 @@ func fdatasync(f *os.File) error { return f.Sync() }
 func preallocate(f *os.File, size int64) error { return extend(f, size) }
 
 func writeBack(*os.File) error { return nil }
+
+func isOnlyUser(*os.File) bool { return false }

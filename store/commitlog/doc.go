@@ -24,6 +24,7 @@ import (
 	"time"
 
 	"helenus/internal/assert"
+	"helenus/internal/workers"
 )
 
 // TableID identifies the table that a record belongs to.
@@ -117,6 +118,12 @@ type Options struct {
 	// runs on the completer goroutine; it may append, but must not wait for another waiter or for Close. By default it
 	// calls Synced on each waiter.
 	OnSynced func(ws []Waiter, err error)
+
+	// Cork holds back the request for a sync while a batch of appends is in progress. It may be nil.
+	Cork *workers.Cork
+
+	// NoteSync, if set, is called by the syncer with the duration of each small sync for which a record was waiting.
+	NoteSync func(took time.Duration)
 
 	// Refusals counts the segments that were about to be recycled although a table needs them. It may be nil.
 	Refusals *assert.Refusals

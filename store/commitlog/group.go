@@ -18,6 +18,7 @@ type group struct {
 	first   time.Time // arrival of the first record; set only with a window or period
 	last    Position  // position of the last record
 	wanted  bool      // the syncer has been asked to sync it
+	corked  bool      // Options.Cork holds back that request
 	urgent  bool      // sync now, ignoring the window
 	waiters []Waiter
 	markers []marker // its marker records, to be copied to the catalog

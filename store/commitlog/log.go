@@ -136,7 +136,11 @@ func (l *Log) append(tables []TableID, w Waiter, waits bool, parts [][]byte) (Po
 	for _, t := range tables {
 		g.seg.dirty[t] = pos.Offset
 	}
-	l.requestSyncLocked(g)
+	if !g.wanted && !g.corked {
+		if g.corked = l.opts.Cork.Hold(syncRequest{l}); !g.corked {
+			l.requestSyncLocked(g)
+		}
+	}
 	if w != nil && waits {
 		g.waiters = append(g.waiters, w)
 		l.stats.Waiting++
@@ -344,6 +348,18 @@ func (l *Log) requestSyncLocked(g *group) {
 	if !g.wanted {
 		g.wanted = true
 		notify(l.wake)
+	}
+}
+
+// syncRequest is a call of requestSyncLocked that Options.Cork holds back.
+type syncRequest struct{ l *Log }
+
+// Wake implements workers.Waker. If the group has been sealed since, that has woken the syncer.
+func (r syncRequest) Wake() {
+	r.l.mu.Lock()
+	defer r.l.mu.Unlock()
+	if g := r.l.filling; g != nil && g.corked {
+		r.l.requestSyncLocked(g)
 	}
 }
 

@@ -14,8 +14,11 @@ import (
 // delays the syncer for long.
 const preparePiece = 256 << 10
 
-// runPreparer keeps one file ready. It ignores errors: if no file is ready, the syncer creates one and reports any
-// error itself.
+// preparedMin is how many files the preparer keeps ready. The second is for a burst that outruns the preparer.
+const preparedMin = 2
+
+// runPreparer keeps files ready. It ignores errors: if no file is ready, the syncer creates one and reports any error
+// itself.
 func (l *Log) runPreparer() {
 	defer close(l.prepared)
 	pause := time.NewTimer(time.Hour)
@@ -26,22 +29,29 @@ func (l *Log) runPreparer() {
 			return
 		case <-l.prepare:
 		}
-		l.mu.Lock()
-		if len(l.files) > 0 || l.err != nil {
-			l.mu.Unlock()
-			continue
+		for l.prepareSlot(pause) {
 		}
-		s := &slot{number: l.nextSlot, size: int64(l.opts.SegmentSize)}
-		l.nextSlot++
-		l.mu.Unlock()
-		if !l.fillSlot(s, pause) {
-			_ = l.fs.Remove(l.slotPath(s.number)) // if this fails, the next Open treats the file as free
-			continue
-		}
-		l.mu.Lock()
-		l.files = append(l.files, s)
-		l.mu.Unlock()
 	}
+}
+
+// prepareSlot adds a file to the pool if that has too few, and reports whether it did.
+func (l *Log) prepareSlot(pause *time.Timer) bool {
+	l.mu.Lock()
+	if len(l.files) >= preparedMin || l.err != nil {
+		l.mu.Unlock()
+		return false
+	}
+	s := &slot{number: l.nextSlot, size: int64(l.opts.SegmentSize)}
+	l.nextSlot++
+	l.mu.Unlock()
+	if !l.fillSlot(s, pause) {
+		_ = l.fs.Remove(l.slotPath(s.number)) // if this fails, the next Open treats the file as free
+		return false
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.files = append(l.files, s)
+	return true
 }
 
 // fillSlot durably creates a zero-filled file. It returns false on error or if the log is stopping.

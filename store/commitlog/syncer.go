@@ -83,11 +83,19 @@ func (l *Log) write(g *group) error {
 	if err := l.noteMarkers(g.markers); err != nil {
 		return fmt.Errorf("commitlog: write the catalog: %w", err)
 	}
+	took := time.Since(started)
 	l.mu.Lock()
-	l.stats.SyncTime += time.Since(started)
+	l.stats.SyncTime += took
+	awaited := len(g.waiters) > 0
 	l.mu.Unlock()
+	if l.opts.NoteSync != nil && awaited && len(g.buf) <= smallGroupBytes {
+		l.opts.NoteSync(took)
+	}
 	return nil
 }
+
+// smallGroupBytes is the size up to which the duration of a sync shows how busy the disk is with other work.
+const smallGroupBytes = 256 << 10
 
 // finish hands the waiters of a group to the completer.
 func (l *Log) finish(g *group, err error) {

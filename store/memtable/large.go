@@ -3,6 +3,7 @@ package memtable
 import (
 	"bytes"
 	"encoding/binary"
+	"hash/maphash"
 
 	"helenus/store/row"
 )
@@ -122,8 +123,37 @@ func (w *largeWriter) height() int {
 	return h
 }
 
+// rowKey identifies a row, except for collisions, by its list and the hash of its clustering.
+type rowKey struct {
+	list ref
+	hash uint64
+}
+
+// rowKeyBytes is the memory of an entry of shard.updated, in a map that is half full.
+const rowKeyBytes = 48
+
+var rowSeed = maphash.MakeSeed()
+
+// findRow is like list.findForInsert, but sets w.preds only if the row is not found.
+func (w *largeWriter) findRow(order []byte) ref {
+	key := rowKey{w.rows.head, maphash.Bytes(rowSeed, order)}
+	known := w.s.updated[key]
+	if known != 0 && bytes.Equal(w.rows.order(known), order) {
+		return known
+	}
+	n := w.rows.findForInsert(order, &w.preds)
+	if n != 0 && known == 0 {
+		if w.s.updated == nil {
+			w.s.updated = map[rowKey]ref{}
+		}
+		w.s.updated[key] = n
+		w.s.arena.charge(rowKeyBytes)
+	}
+	return n
+}
+
 func (w *largeWriter) putRow(r *row.Row) error {
-	n := w.rows.findForInsert(r.Clustering.Order, &w.preds)
+	n := w.findRow(r.Clustering.Order)
 	if n != 0 {
 		return w.row(n, r)
 	}

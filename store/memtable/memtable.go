@@ -129,6 +129,7 @@ func (m *Memtable) Unref() {
 		for i := range m.shards {
 			m.shards[i].arena.chunks.Store(new([][]byte))
 			m.shards[i].index = index{}
+			m.shards[i].updated = nil
 		}
 		m.memory.free()
 	}

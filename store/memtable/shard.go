@@ -18,6 +18,8 @@ type shard struct {
 	w     *writer // set while mu is held for writing; see lock
 
 	random uint64 // generator state for skiplist node heights
+	// updated finds the rows of large partitions that were written more than once, without a search of their lists.
+	updated map[rowKey]ref
 
 	loading *loading // non-nil between Load and Settle
 }

@@ -141,6 +141,12 @@ func (a *Admin) elasticMetrics() []metrics.Metric {
 		Labels: []string{"kind"},
 		Read:   each(func(u elastic.Usage) float64 { return u.CPUTime.Seconds() }),
 	}, {
+		Name:   "elastic_disk_delay_seconds",
+		Help:   "Time for which each kind of maintenance has paused because syncs of the commit log were slow.",
+		Kind:   metrics.CounterKind,
+		Labels: []string{"kind"},
+		Read:   each(func(u elastic.Usage) float64 { return u.DiskDelay.Seconds() }),
+	}, {
 		Name:   "elastic_tasks",
 		Help:   "Maintenance threads, and long reads that are running or waiting for a core.",
 		Kind:   metrics.GaugeKind,

@@ -160,7 +160,11 @@ func (w *worker) loadFile(ctx context.Context, src *source, part *chain.Part, t 
 		if err != nil {
 			return err
 		}
-		if _, err := io.Copy(countingWriter{file, w.advanced}, object); err != nil {
+		wrote := func(bytes int64) {
+			w.advanced(bytes)
+			_ = w.opts.Scheduler.PaceDisk(ctx, elastic.Restore, bytes) // the download ends with ctx too
+		}
+		if _, err := io.Copy(countingWriter{file, wrote}, object); err != nil {
 			file.Abort()
 			if vfs.DiskFull(err) {
 				return err

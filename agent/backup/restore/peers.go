@@ -39,7 +39,7 @@ type pollResponse struct {
 // Verbs returns the requests that this package serves for other nodes.
 func (r *Restorer) Verbs() []wire.Verb {
 	block := func() wire.Message { return new(wire.Block) }
-	return []wire.Verb{{ID: verbRestore, Name: "RESTORE", Lane: wire.Small, Timeout: pollTimeout, NewRequest: block,
+	return []wire.Verb{{ID: verbRestore, Name: "RESTORE", Lane: wire.Urgent, Timeout: pollTimeout, NewRequest: block,
 		NewResponse: block, Handle: r.handle}}
 }
 

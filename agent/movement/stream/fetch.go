@@ -313,6 +313,9 @@ func (f *fetch) file(ctx context.Context, in *store.Incoming, session, number ui
 		if p.err == nil {
 			p.err = f.received(int64(len(p.block.Bytes)))
 		}
+		if p.err == nil {
+			p.err = f.s.opts.Scheduler.PaceDisk(ctx, elastic.Streaming, int64(len(p.block.Bytes)))
+		}
 		p.block.Release()
 		if p.err != nil {
 			return p.err

@@ -20,24 +20,36 @@ import (
 // call arrived while an idle connection was being closed, it connects again.
 func (l *link) run() {
 	for {
-		nc, err := l.connect()
+		nc, frames, err := l.connect()
 		l.mu.Lock()
 		l.connectFailed = err != nil
 		l.mu.Unlock()
 		if err == nil {
 			l.p.peerConnected(l)
-			l.serve(nc)
+			l.serve(nc, frames)
 		} else if nc != nil {
 			_ = nc.Close() // err is the more useful error
 		}
+		l.releaseStream()
 		if !l.down(err) {
 			return
 		}
 	}
 }
 
-// connect dials, and exchanges hello and welcome.
-func (l *link) connect() (net.Conn, error) {
+// connect dials, and exchanges hello and welcome. frames is nc, or a stream over it.
+func (l *link) connect() (nc net.Conn, frames io.ReadWriter, err error) {
+	if nc, err = l.dial(); err != nil {
+		return nc, nil, err
+	}
+	if frames, err = l.greet(nc); err != nil {
+		return nc, nil, err
+	}
+	return nc, frames, nc.SetDeadline(time.Time{})
+}
+
+// dial returns a connection whose deadline is that of the handshake. It may return a connection with an error.
+func (l *link) dial() (net.Conn, error) {
 	o := &l.w.opts
 	ctx, cancel := context.WithTimeout(context.Background(), o.ConnectTimeout)
 	defer cancel()
@@ -62,24 +74,42 @@ func (l *link) connect() (net.Conn, error) {
 	if err := nc.SetDeadline(time.Now().Add(o.ConnectTimeout)); err != nil {
 		return nc, fmt.Errorf("connect: %w", err)
 	}
+	return nc, nil
+}
+
+func (l *link) greet(nc net.Conn) (frames io.ReadWriter, err error) {
+	l.streamed = l.w.reserveStream(l.lane, l.p.to.ID)
 	me := l.w.hello(l.lane, l.p.to.ID)
-	me.claim = string(o.Fence.Claim(l.p.to.ID))
+	me.claim = string(l.w.opts.Fence.Claim(l.p.to.ID))
+	me.zstd = l.streamed
 	if _, err := nc.Write(appendHello(nil, &me)); err != nil {
-		return nc, fmt.Errorf("send hello: %w", err)
+		return nil, fmt.Errorf("send hello: %w", err)
 	}
 	answer, err := readWelcome(nc)
 	if alerted(err) {
-		return nc, &Error{Kind: Refused, To: l.p.to, Reason: "it rejected this node's certificate: " + err.Error()}
+		return nil, &Error{Kind: Refused, To: l.p.to, Reason: "it rejected this node's certificate: " + err.Error()}
 	}
 	if err != nil {
-		return nc, fmt.Errorf("read hello response: %w", err)
+		return nil, fmt.Errorf("read hello response: %w", err)
 	}
 	if err := l.accepts(nc, &answer); err != nil {
-		return nc, err
+		return nil, err
 	}
 	l.p.feature.Store(answer.feature)
 	l.lz4.Store(answer.lz4)
-	return nc, nc.SetDeadline(time.Time{})
+	switch {
+	case !answer.zstd:
+		l.releaseStream()
+		return nc, nil
+	case !l.streamed:
+		return nil, garbagef("the peer accepted a stream that was not offered")
+	}
+	return newStream(nc)
+}
+
+func (l *link) releaseStream() {
+	l.w.releaseStream(l.streamed)
+	l.streamed = false
 }
 
 func (w *Wire) hello(lane Lane, to helenus.HostID) hello {
@@ -145,7 +175,7 @@ func (l *link) accepts(nc net.Conn, a *welcome) error {
 }
 
 // serve writes requests while another goroutine reads responses. It returns when both have ended.
-func (l *link) serve(nc net.Conn) {
+func (l *link) serve(nc net.Conn, frames io.ReadWriter) {
 	now := l.w.now()
 	l.moved.Store(int64(now))
 	l.mu.Lock()
@@ -158,14 +188,14 @@ func (l *link) serve(nc net.Conn) {
 	read := make(chan struct{})
 	go func() {
 		defer close(read)
-		l.cut(l.readLoop(nc))
+		l.cut(l.readLoop(frames, peerOf(nc)))
 	}()
-	l.writeLoop(nc)
+	l.writeLoop(frames)
 	_ = nc.Close() // ends the reader
 	<-read
 }
 
-func (l *link) writeLoop(nc net.Conn) {
+func (l *link) writeLoop(frames io.Writer) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for sentSecond := int64(0); ; {
@@ -184,7 +214,7 @@ func (l *link) writeLoop(nc net.Conn) {
 		if !isHeartbeat(b) {
 			b = l.w.withSecond(b, kindPing, &sentSecond)
 		}
-		_, err := nc.Write(b)
+		_, err := frames.Write(b)
 		l.mu.Lock()
 		l.writing = false
 		l.unwritten = 0
@@ -199,7 +229,7 @@ func (l *link) writeLoop(nc net.Conn) {
 }
 
 // readLoop reads responses and ends their calls. It never writes, because the peer may be blocked until it reads.
-func (l *link) readLoop(nc net.Conn) error {
+func (l *link) readLoop(frames io.Reader, peer Peer) error {
 	r := frameReader{bodyMax: l.w.opts.ResponseBytesMax + rawBytes, budget: l.w.opts.Budget}
 	if l.w.opts.ResponseBytesMax > l.w.opts.FrameBytesMax {
 		r.oversized = l.w.oversized
@@ -208,11 +238,10 @@ func (l *link) readLoop(nc net.Conn) error {
 	defer r.endTurn()
 	var scratch []byte
 	gate := l.w.opts.Gate
-	peer := peerOf(nc)
 	verifiedAt := uint64(0)
 	peer.Host = l.connectedTo().host
 	for {
-		n, err := nc.Read(r.buffer())
+		n, err := frames.Read(r.buffer())
 		if version := gate.Version(); version != verifiedAt { // the peer may have been removed since
 			if err := gate.Verify(peer); err != nil {
 				return err

@@ -36,6 +36,7 @@ type hello struct {
 	min, max uint8
 	lane     Lane
 	lz4      bool
+	zstd     bool // see flagZstd
 	since041 bool // see flagSince041
 	feature  uint32
 	cluster  ClusterID
@@ -66,6 +67,7 @@ type welcome struct {
 	status   status
 	version  uint8
 	lz4      bool
+	zstd     bool // see flagZstd
 	since041 bool // see flagSince041
 	feature  uint32
 	from     helenus.HostID // zero in refusals, unless the peer already knows it
@@ -88,11 +90,13 @@ const (
 	// flagSince041 is set by release 0.4.1 and all later ones. Rolling upgrades to 0.5.0 can start only from 0.4.1,
 	// which has the same feature level as 0.4.0.
 	flagSince041
+	// flagZstd offers a stream in a hello, and accepts it in a welcome.
+	flagZstd
 )
 
 func appendHello(dst []byte, h *hello) []byte {
 	at := len(dst)
-	dst = append(dst, FirstMessages, 0, 0, h.min, h.max, byte(h.lane), flagsOf(h.lz4, h.since041))
+	dst = append(dst, FirstMessages, 0, 0, h.min, h.max, byte(h.lane), flagsOf(h.lz4, h.since041, h.zstd))
 	dst = binary.BigEndian.AppendUint32(dst, h.feature)
 	dst = append(dst, h.cluster[:]...)
 	dst = append(dst, h.from[:]...)
@@ -103,7 +107,7 @@ func appendHello(dst []byte, h *hello) []byte {
 
 func appendWelcome(dst []byte, w *welcome) []byte {
 	at := len(dst)
-	dst = append(dst, FirstMessages, 0, 0, byte(w.status), w.version, flagsOf(w.lz4, w.since041), 0)
+	dst = append(dst, FirstMessages, 0, 0, byte(w.status), w.version, flagsOf(w.lz4, w.since041, w.zstd), 0)
 	dst = binary.BigEndian.AppendUint32(dst, w.feature)
 	dst = appendClaim(append(dst, w.from[:]...), w.claim)
 	return endHello(append(dst, bounded(w.reason)...), at)
@@ -122,12 +126,15 @@ func cutClaim(b []byte) (claim string, rest []byte, err error) {
 	return string(b[:n]), b[n:], nil
 }
 
-func flagsOf(lz4, since041 bool) (flags byte) {
+func flagsOf(lz4, since041, zstd bool) (flags byte) {
 	if lz4 {
 		flags |= flagLZ4
 	}
 	if since041 {
 		flags |= flagSince041
+	}
+	if zstd {
+		flags |= flagZstd
 	}
 	return flags
 }
@@ -173,6 +180,7 @@ func readHello(r io.Reader, first byte) (hello, error) {
 	}
 	h := hello{min: b[0], max: b[1], lane: Lane(b[2]), lz4: b[3]&flagLZ4 != 0, feature: binary.BigEndian.Uint32(b[4:])}
 	h.since041 = b[3]&flagSince041 != 0
+	h.zstd = b[3]&flagZstd != 0
 	copy(h.cluster[:], b[8:])
 	copy(h.from[:], b[24:])
 	copy(h.to[:], b[40:])
@@ -188,6 +196,7 @@ func readWelcome(r io.Reader) (welcome, error) {
 	}
 	w := welcome{status: status(b[0]), version: b[1], lz4: b[2]&flagLZ4 != 0, feature: binary.BigEndian.Uint32(b[4:])}
 	w.since041 = b[2]&flagSince041 != 0
+	w.zstd = b[2]&flagZstd != 0
 	copy(w.from[:], b[8:])
 	w.claim, b, err = cutClaim(b[welcomeBytes-2:])
 	w.reason = bounded(string(b))

@@ -3,6 +3,7 @@ package wire
 import (
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/netip"
 	"slices"
@@ -22,6 +23,8 @@ import (
 type inbound struct {
 	w          *Wire
 	nc         net.Conn
+	frames     io.ReadWriter // nc, or a stream over it
+	streamed   bool
 	from       helenus.HostID
 	peer       Peer
 	access     Access // what the Gate grants the peer
@@ -91,6 +94,7 @@ func (w *Wire) serveInbound(nc net.Conn) {
 		w.run.Go(c.writeLoop) // safe: this goroutine is itself counted in run
 		c.logEnd(c.readLoop())
 		c.close()
+		w.releaseStream(c.streamed)
 		w.removeInbound(c)
 		return
 	}
@@ -161,6 +165,7 @@ func (w *Wire) readHello(socket net.Conn) (_ *inbound, err error) {
 	peer.Host = h.from
 	c := &inbound{w: w, nc: nc, from: h.from, peer: peer, lane: h.lane, accessAt: w.opts.Gate.Version()}
 	answer := c.greet(&h)
+	defer func() { w.releaseStream(c.streamed && err != nil) }()
 	if _, err := nc.Write(appendWelcome(nil, &answer)); err != nil {
 		return nil, err
 	}
@@ -169,6 +174,12 @@ func (w *Wire) readHello(socket net.Conn) (_ *inbound, err error) {
 	}
 	if err := nc.SetDeadline(time.Time{}); err != nil {
 		return nil, err
+	}
+	c.frames = countedSocket{nc, &w.stats.servedBytes}
+	if c.streamed {
+		if c.frames, err = newStream(c.frames); err != nil {
+			return nil, err
+		}
 	}
 	return w.register(socket, c)
 }
@@ -199,6 +210,9 @@ func (c *inbound) greet(h *hello) welcome {
 			reason: err.Error()}
 	}
 	answer.claim = string(w.opts.Fence.Claim(h.from)) // lets a stale peer find out that it is stale
+	if c.streamed = err == nil && h.zstd && w.reserveStream(h.lane, h.from); c.streamed {
+		answer.zstd, answer.lz4 = true, false
+	}
 	c.generation, c.lz4 = from.generation, answer.lz4
 	return answer
 }
@@ -247,8 +261,7 @@ func (c *inbound) readLoop() error {
 	r := frameReader{bodyMax: c.w.opts.FrameBytesMax + rawBytes, budget: c.w.opts.Budget}
 	defer r.release()
 	for {
-		n, err := c.nc.Read(r.buffer())
-		c.w.stats.servedBytes.Add(uint64(n))
+		n, err := c.frames.Read(r.buffer())
 		now := c.w.now()
 		c.moved.Store(int64(now))
 		r.fill(n)
@@ -562,8 +575,7 @@ func (c *inbound) sendLocked(b []byte) {
 
 func (c *inbound) write(b []byte) error {
 	for len(b) > 0 {
-		n, err := c.nc.Write(b[:min(len(b), writeBytesMax)])
-		c.w.stats.servedBytes.Add(uint64(n))
+		n, err := c.frames.Write(b[:min(len(b), writeBytesMax)])
 		if err != nil {
 			return err
 		}

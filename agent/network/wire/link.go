@@ -116,6 +116,7 @@ type link struct {
 	p          *peer
 	lane       Lane
 	overloaded *Error
+	streamed   bool // the memory of a stream is reserved; used only by the link's goroutine
 
 	lz4   atomic.Bool  // the peer accepts compressed frames
 	moved atomic.Int64 // when a byte was last read, since Wire.began

@@ -17,7 +17,7 @@ type Stats struct {
 	Garbage  uint64 // connections closed because of a protocol error
 	HalfOpen uint64 // connections closed because the peer was silent for too long
 	Handed   uint64 // connections passed on to other packages
-	// ServedBytes is the size of the requests from other nodes and of the responses to them.
+	// ServedBytes is the size of the requests from other nodes and of the responses to them, after compression.
 	ServedBytes uint64
 }
 

@@ -17,7 +17,7 @@ type Lane uint8
 // The lanes.
 const (
 	Urgent Lane = iota // gossip, metadata
-	Small              // reads and writes
+	Small              // reads and writes; never credentials or keys, which a stream could reveal by its length
 	Large              // large responses
 	Bulk               // streaming and repair
 	laneCount

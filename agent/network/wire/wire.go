@@ -99,6 +99,10 @@ type Options struct {
 
 	// Uncompressed reports whether to do without compression on the connections with a peer. It may be nil.
 	Uncompressed func(peer helenus.HostID) bool
+	// Streamed reports whether to compress the connections of the Small lane with a peer as a stream. It may be nil.
+	// StreamBudget pays StreamBytes for each of them. A connection for which it has no memory does without a stream.
+	Streamed     func(peer helenus.HostID) bool
+	StreamBudget *budget.Budget
 
 	CompressBytes     int           // 4 KiB: shorter messages are not compressed
 	FrameBytesMax     int           // 32 MiB

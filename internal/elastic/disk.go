@@ -1,0 +1,142 @@
+package elastic
+
+import (
+	"context"
+	"math"
+	"time"
+
+	"helenus/internal/checked"
+	"helenus/internal/pause"
+)
+
+const (
+	// A sync is slow if it takes slowFactor times as long as the fastest recent one, and at least slowMin.
+	slowFactor = 4
+	slowMin    = 4 * time.Millisecond
+	// fastestDoubling is how quickly the fastest sync is forgotten.
+	fastestDoubling = 5 * time.Minute
+
+	// Slow syncs may take slowShare of the time, and slowBurst at once. Beyond that, the limit is halved.
+	slowShare = 0.01
+	slowBurst = 10 * time.Millisecond
+	// cutInterval is how long the disk gets to recover before the limit is halved again.
+	cutInterval = 200 * time.Millisecond
+	// limitDoubling is how quickly the limit grows back.
+	limitDoubling = 10 * time.Second
+	// idleAfter is how long the limit outlasts the last sync.
+	idleAfter = 2 * time.Second
+
+	// DiskBytesPerSecMin is the rate below which no kind of work is slowed down.
+	DiskBytesPerSecMin = 16 << 20
+
+	// rateWindow is the time constant of the measured rates.
+	rateWindow = 500 * time.Millisecond
+	// creditMax lets work make up for a sleep that was too long.
+	creditMax = 10 * time.Millisecond
+)
+
+// diskPacer limits the disk throughput of each kind of work while the syncs of the commit log are slow.
+type diskPacer struct {
+	mu       checked.Mutex
+	lastSync time.Time
+	fastest  float64 // seconds
+	slow     float64 // the seconds of slow syncs that slowShare does not cover yet
+	cutAt    time.Time
+	cutTo    float64 // bytes per second; 0 before the first cut
+	flows    [kinds]flow
+}
+
+// flow is the disk traffic of one kind of work.
+type flow struct {
+	last    time.Time
+	rate    float64   // bytes per second, as of last
+	paidAt  time.Time // when the bytes so far are within the limit
+	delayed time.Duration
+}
+
+func (f *flow) rateAt(now time.Time) float64 {
+	return f.rate * math.Exp(-now.Sub(f.last).Seconds()/rateWindow.Seconds())
+}
+
+// doubled returns the factor by which something grows in a time.
+func doubled(elapsed, doubling time.Duration) float64 {
+	return math.Exp2(min(elapsed.Seconds()/doubling.Seconds(), 64))
+}
+
+// limitLocked returns the limit in bytes per second, which is infinite if there is none.
+func (p *diskPacer) limitLocked(now time.Time) float64 {
+	if p.cutTo == 0 || now.Sub(p.lastSync) > idleAfter {
+		return math.Inf(1)
+	}
+	return p.cutTo * doubled(now.Sub(p.cutAt), limitDoubling)
+}
+
+// NoteSync reports how long a small sync of the commit log has taken, for which a write was waiting.
+func (s *Scheduler) NoteSync(took time.Duration) {
+	if s == nil {
+		return
+	}
+	p, now := &s.disk, time.Now()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	elapsed := now.Sub(p.lastSync)
+	p.lastSync = now
+	p.fastest *= doubled(elapsed, fastestDoubling)
+	if p.fastest == 0 || took.Seconds() < p.fastest {
+		p.fastest = took.Seconds()
+	}
+	p.slow = max(p.slow-slowShare*elapsed.Seconds(), 0)
+	if took >= slowMin && took.Seconds() >= slowFactor*p.fastest {
+		p.slow += took.Seconds()
+	}
+	if p.slow > slowBurst.Seconds() {
+		p.slow = 0
+		p.cutLocked(now)
+	}
+}
+
+// cutLocked halves the rate of the busiest kind of work, unless that is too low to be the cause.
+func (p *diskPacer) cutLocked(now time.Time) {
+	busiest := 0.0
+	for i := range p.flows {
+		busiest = max(busiest, p.flows[i].rateAt(now))
+	}
+	if busiest >= DiskBytesPerSecMin/2 && now.Sub(p.cutAt) >= cutInterval {
+		p.cutTo = max(min(busiest, p.limitLocked(now))/2, DiskBytesPerSecMin)
+		p.cutAt = now
+	}
+}
+
+// PaceDisk must be called for each piece that bulk work reads from or writes to the disk. It blocks while that work has
+// to give way to the commit log, and fails only with ctx.Err(). Each job in the backlog of a kind doubles its limit.
+func (s *Scheduler) PaceDisk(ctx context.Context, kind Kind, bytes int64) error {
+	if s == nil {
+		return nil
+	}
+	if wait := s.disk.reserve(kind, float64(bytes), int(s.backlog[kind].Load())); wait > 0 {
+		pause.For(ctx, wait)
+	}
+	return ctx.Err()
+}
+
+// reserve counts bytes, and returns how long it takes until the earlier ones are within the limit.
+func (p *diskPacer) reserve(kind Kind, bytes float64, backlog int) time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	f, now := &p.flows[kind], time.Now()
+	f.rate = f.rateAt(now) + bytes/rateWindow.Seconds()
+	f.last = now
+	if earliest := now.Add(-creditMax); f.paidAt.Before(earliest) {
+		f.paidAt = earliest
+	}
+	wait := max(f.paidAt.Sub(now), 0)
+	f.delayed += wait
+	f.paidAt = f.paidAt.Add(time.Duration(bytes / math.Ldexp(p.limitLocked(now), backlog) * float64(time.Second)))
+	return wait
+}
+
+func (p *diskPacer) delayed(kind Kind) time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.flows[kind].delayed
+}

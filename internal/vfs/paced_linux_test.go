@@ -1,0 +1,105 @@
+package vfs
+
+import (
+	"bytes"
+	"io"
+	"os"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// pacedFixture is a large file, and a Paced whose pauses last until the test ends them.
+type pacedFixture struct {
+	*Paced
+	name    string
+	content []byte
+	pauses  chan struct{}
+}
+
+func newPacedFixture(t *testing.T) *pacedFixture {
+	f := &pacedFixture{name: t.TempDir() + "/data", content: bytes.Repeat([]byte("row "), pacedBytesMin/4),
+		pauses: make(chan struct{})}
+	f.Paced = &Paced{sleep: func(time.Duration) { f.pauses <- struct{}{} }}
+	if err := os.WriteFile(f.name, f.content, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	file, err := os.Open(f.name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer file.Close()
+	if _, short := spaceOf(file); short || !isOnlyUser(file) {
+		t.Skip("the temporary directory is nearly full, or has no leases")
+	}
+	return f
+}
+
+// remove removes a name, and returns in how many steps the file was freed.
+func (f *pacedFixture) remove(t *testing.T, name string) (steps int) {
+	if err := f.Remove(name); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := os.Lstat(name); !os.IsNotExist(err) {
+		t.Fatalf("the name still exists: %v", err)
+	}
+	for f.queued() > 0 {
+		select {
+		case <-f.pauses:
+			steps++
+		case <-time.After(time.Millisecond):
+		}
+	}
+	return steps
+}
+
+func (f *pacedFixture) queued() int {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return len(f.queue)
+}
+
+func TestPacedKeepsOtherLinks(t *testing.T) {
+	f := newPacedFixture(t)
+	snapshot, symbolic := t.TempDir()+"/snapshot", t.TempDir()+"/symbolic"
+	if os.Link(f.name, snapshot) != nil || os.Symlink(snapshot, symbolic) != nil {
+		t.Fatal("cannot link")
+	}
+	steps := f.remove(t, f.name) + f.remove(t, symbolic)
+	if got, _ := os.ReadFile(snapshot); steps != 0 || !bytes.Equal(got, f.content) {
+		t.Fatalf("after %d steps, the snapshot has %d bytes", steps, len(got))
+	}
+	if steps := f.remove(t, snapshot); steps != pacedBytesMin/shrinkBytes {
+		t.Errorf("the last link was freed in %d steps", steps)
+	}
+}
+
+func TestPacedKeepsOpenFiles(t *testing.T) {
+	f := newPacedFixture(t)
+	reader, err := os.Open(f.name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer reader.Close()
+	steps := f.remove(t, f.name)
+	if got, _ := io.ReadAll(reader); steps != 0 || !bytes.Equal(got, f.content) {
+		t.Errorf("after %d steps, the reader gets %d bytes", steps, len(got))
+	}
+}
+
+func TestPacedKeepsMappedFiles(t *testing.T) {
+	f := newPacedFixture(t)
+	reader, err := os.Open(f.name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	mapped, err := unix.Mmap(int(reader.Fd()), 0, len(f.content), unix.PROT_READ, unix.MAP_SHARED)
+	if err != nil || reader.Close() != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = unix.Munmap(mapped) }()
+	if steps := f.remove(t, f.name); steps != 0 || !bytes.Equal(mapped, f.content) {
+		t.Errorf("the mapping has changed in %d steps", steps)
+	}
+}
