@@ -43,6 +43,7 @@ func features() []trialFeature {
 		{option: option{name: managedCertificates, percent: 20}},
 		{option: option{name: "tiny commit log", percent: 8},
 			settings: []string{"commitlog_segment_size", "32KiB", "commitlog_total_space", "96KiB"}},
+		{option: option{name: "compressed streams", percent: 15}, settings: []string{"internode_compression", "zstd"}},
 		{option: option{name: smallLimits, percent: 30}},
 		{option: option{name: periodicSync, percent: 40}, start: (*trial).watchCrashes,
 			settings: []string{"commitlog_sync", "periodic", "commitlog_sync_period", syncPeriod.String()}},
