@@ -210,7 +210,9 @@ func TestSmallLaneCarriesOnlyRows(t *testing.T) {
 			names = append(names, v.Name)
 		}
 	}
-	if got := strings.Join(names, " "); got != "X" {
+	const want = "MUTATION MUTATION_ACK READ CONFIRM PAXOS_PREPARE PAXOS_PROPOSAL PAXOS_MARK COUNTER_MUTATION " +
+		"PAXOS_LEASE FEED_CONFIRM"
+	if got := strings.Join(names, " "); got != want {
 		t.Errorf("the lane has the verbs %s", got)
 	}
 }

@@ -65,7 +65,7 @@ type Options struct {
 	Auth       Authenticator  // nil disables authentication
 	Audit      *audit.Log     // records logins; may be nil
 	Tracer     Tracer
-	Statements Statements
+	Statements Statements // if it is nil, each request is started by itself
 	// SyncCork is corked while a connection starts a batch of writes. ResponseCork holds back the writing of responses.
 	// Both may be nil.
 	SyncCork, ResponseCork *workers.Cork

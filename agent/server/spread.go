@@ -19,7 +19,7 @@ func (c *conn) execute(r *query.Request) {
 	s := c.server
 	var detached, writes bool
 	// During an overload, the time slices need the time that each request takes on the reader.
-	if !s.queue.isOverloaded(c.begins) {
+	if s.opts.Statements != nil && !s.queue.isOverloaded(c.begins) {
 		detached, writes = s.opts.Statements.Detach(r)
 	}
 	switch {

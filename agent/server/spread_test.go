@@ -3,7 +3,6 @@ package server
 import (
 	"fmt"
 	"maps"
-	"net"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -86,7 +85,8 @@ func (e *corkedEngine) Execute(r *query.Request) {
 // No statement that may be slow starts while the sync of earlier writes is held back.
 func TestOnlyBatchesOfWritesAreCorked(t *testing.T) {
 	engine := &corkedEngine{seen: map[string]int{}}
-	c := newConn(New(Options{Engine: engine, Statements: fakeStatements{}, SyncCork: &engine.cork}), pipeEnd(t))
+	c := newConn(New(Options{Engine: engine, Statements: fakeStatements{}, SyncCork: &engine.cork}), &sink{})
+	c.arrive(time.Now())
 	for text := range strings.FieldsSeq("void read void void other void other read") {
 		r := &query.Request{Verb: query.VerbExecute, ID: []byte(text), Owner: ignoringOwner{}}
 		if text == "other" {
@@ -104,12 +104,6 @@ func TestOnlyBatchesOfWritesAreCorked(t *testing.T) {
 type ignoringOwner struct{}
 
 func (ignoringOwner) RequestDone(*query.Request) {}
-
-func pipeEnd(t *testing.T) net.Conn {
-	a, b := net.Pipe()
-	t.Cleanup(func() { _, _ = a.Close(), b.Close() })
-	return a
-}
 
 // A connection writes the responses of a batch together, and also if the batch never ends.
 func TestResponsesWaitForCork(t *testing.T) {
