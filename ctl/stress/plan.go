@@ -118,10 +118,11 @@ func capacityCmd(c *cli.Context) *cobra.Command {
   --slo GOALS    Objectives to meet, such as p99<10ms,read.p99.9<20ms,mean<2ms,errors<0.1%
   --from RATE    First rate to try, in operations per second (default 100)
   --trial TIME   How long to run each rate (default 10s)
-  --target RATE  Also estimate how many nodes this rate would need`,
+
+To find how many nodes a rate needs, use ctl size.`,
 		DisableFlagParsing: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			flags := map[string]string{"--slo": "", "--target": "0", "--trial": "10s", "--from": "100"}
+			flags := map[string]string{"--slo": "", "--target": "", "--trial": "10s", "--from": "100"}
 			rest, err := extractFlags(args, flags)
 			if err != nil {
 				return err
@@ -129,12 +130,12 @@ func capacityCmd(c *cli.Context) *cobra.Command {
 			if len(rest) == 0 || rest[0] == "--help" {
 				return cmd.Help()
 			}
+			if flags["--target"] != "" {
+				return cli.Usagef("--target was removed; ctl size PROFILE --rate RATE finds the number of nodes")
+			}
 			aim := campaign.CapacityOptions{}
 			if aim.Goals, err = capacity.ParseGoals(flags["--slo"]); err != nil {
 				return cli.Usagef("--slo: %v", err)
-			}
-			if aim.Target, err = number(strings.TrimSuffix(flags["--target"], "/s")); err != nil {
-				return cli.Usagef("--target: %v", err)
 			}
 			first, err := number(strings.TrimSuffix(flags["--from"], "/s"))
 			if err != nil || first == 0 {

@@ -87,10 +87,10 @@ cassandra-stress command lines also work unchanged; see "ctl stress help".`,
 			"ctl stress init shop.orders -node 10.0.0.1 > orders.yaml", initCmd(c)),
 		cli.Define("example NAME", "Print an example workload profile",
 			"ctl stress example timeseries > timeseries.yaml", exampleCmd(c)),
-		cli.Define("capacity --slo GOALS [--target RATE] [--trial TIME] [--from RATE] COMMAND LINE",
+		cli.Define("capacity --slo GOALS [--trial TIME] [--from RATE] COMMAND LINE",
 			"Find the highest request rate that meets latency and error objectives",
-			"ctl stress capacity --slo 'read.p99<10ms,errors<0.01%' --target 200k mixed -pop "+
-				"seq=1..1m -node 10.0.0.1", capacityCmd(c)),
+			"ctl stress capacity --slo 'read.p99<10ms,errors<0.01%' mixed -pop seq=1..1m -node 10.0.0.1",
+			capacityCmd(c)),
 		cli.Define("compare FIRST.json SECOND.json | compare --nodes FIRST --nodes SECOND COMMAND LINE",
 			"Compare the performance of two runs or two clusters", "ctl stress compare old.json new.json\n"+
 				"ctl stress compare --nodes 10.0.0.1 --nodes 10.1.0.1 read -rate threads=50", compareCmd(c)),

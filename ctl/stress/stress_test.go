@@ -48,6 +48,7 @@ func TestStressUsageErrors(t *testing.T) {
 		"stress capacity --slo p99<9ms write duration=5s":                          `--trial sets the duration of each trial`,
 		"stress capacity --slo p99<9ms write -pop seq=1..5 no-wrap":                `-pop no-wrap cannot be used with`,
 		"stress compare --nodes a --nodes b write -rate threads=5 --prometheus :1": `--prometheus cannot be used with a comparison of two clusters: there are two loads`,
+		"stress capacity --slo p99<9ms --target 5k write":                          `--target was removed; ctl size`,
 		"stress writ n=5":                                                          `Unknown command "writ"; use write, read,`,
 		"stress write n=5 -rat 5":                                                  "See 'ctl stress help'\n",
 		"stress write --duration -1s":                                              `duration -1s`,

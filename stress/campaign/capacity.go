@@ -20,10 +20,9 @@ import (
 
 // CapacityOptions configures a capacity search.
 type CapacityOptions struct {
-	Goals  capacity.Goals
-	Target uint64        // if not 0, also estimate how many nodes this rate would need
-	Trial  time.Duration // duration of one trial
-	First  float64       // initial rate
+	Goals capacity.Goals
+	Trial time.Duration // duration of one trial
+	First float64       // initial rate
 }
 
 // notInSearches are the options that a capacity search rejects.
@@ -243,7 +242,6 @@ func (t *trials) currentResult() *report.Capacity {
 		Trials:    e.Trials,
 		Confirmed: tenth(t.rate),
 		Ended:     t.ended,
-		Target:    float64(t.aim.Target),
 	}
 	for _, g := range t.aim.Goals {
 		k.Goals = append(k.Goals, g.Text)
@@ -275,42 +273,17 @@ func (t *trials) currentResult() *report.Capacity {
 	if t.search.Growing() {
 		return k // no rate has failed yet, so there is no bottleneck to report
 	}
-	limit := t.bottleneck()
 	if failed, all := t.search.Disturbed(); failed > 1 {
 		say("WARNING", "%d of %d trials at lower rates also failed: something else is using these machines", failed,
 			all)
-		limit.external = true
 	}
 	if t.search.Drifting() {
 		say("WARNING", "the capacity changed during the search, perhaps because of data growth or other load; "+
 			"the interval applies to the end")
 	}
-	k.LimitedBy = limit.text
+	k.LimitedBy = t.bottleneck()
 	say("Limited by", "%s", k.LimitedBy)
-	if k.Target > 0 {
-		say("For "+report.Grouped(k.Target, 0)+" op/s", "%s", estimateNodes(k, len(t.c.addresses), limit))
-	}
 	return k
-}
-
-// estimateNodes sets the range of the number of nodes that k.Target needs, and describes it. The fewest nodes would run
-// at the upper end of the capacity's interval, and the most at the confirmed rate.
-func estimateNodes(k *report.Capacity, tested int, limit limit) string {
-	switch {
-	case limit.external:
-		return "no estimate: the client or other load was the limit, not the nodes; repeat the search on idle " +
-			"machines, with the client on its own"
-	case k.Confirmed == 0:
-		return "no estimate: no rate was confirmed"
-	}
-	nodesAt := func(rate float64) int { return int(math.Ceil(k.Target / rate * float64(tested))) }
-	k.NodesMin, k.NodesMax = nodesAt(k.High), nodesAt(k.Confirmed)
-	these := "this one"
-	if tested > 1 {
-		these = fmt.Sprintf("these %d", tested)
-	}
-	return fmt.Sprintf("%s nodes like %s, with the same replication and linear scaling; add spare capacity for "+
-		"failures and repairs", span(k.NodesMin, k.NodesMax), these)
 }
 
 // Thresholds above which a resource counts as the bottleneck.
@@ -323,23 +296,15 @@ const (
 	othersBusyMin  = 30 // percent of a node's machine that other processes use
 )
 
-// limit is the resource that most likely limits the capacity.
-type limit struct {
-	text string
-	// external is set if the limit is the client, or other load on the nodes' machines. The capacity then says little
-	// about the nodes.
-	external bool
-}
-
-// bottleneck finds the limit in the metrics of the last trial.
-func (t *trials) bottleneck() limit {
+// bottleneck describes the resource that most likely limits the capacity, from the metrics of the last trial.
+func (t *trials) bottleneck() string {
 	if l := t.c.clientLoad; l.Limits() {
-		return limit{l.String(), true}
+		return l.String()
 	}
 	if text := externalLimit(t.last.Server, t.c.local()); text != "" {
-		return limit{text, true}
+		return text
 	}
-	return limit{text: nodeLimit(t.last.Server)}
+	return nodeLimit(t.last.Server)
 }
 
 // externalLimit describes a busy machine that the nodes are not responsible for, or returns "". local means that the

@@ -117,7 +117,7 @@ func (b *bench) searchOf(ctx context.Context, line string) error {
 		b.t.Fatal(err)
 	}
 	b.out.Reset()
-	return Capacity(ctx, s, b.env, CapacityOptions{Goals: goals, Target: 1000, Trial: 2 * time.Second, First: 10})
+	return Capacity(ctx, s, b.env, CapacityOptions{Goals: goals, Trial: 2 * time.Second, First: 10})
 }
 
 // TestCapacityReports checks that the HTML, JSON and CSV reports have each trial's verdict and the result, with the
@@ -151,10 +151,9 @@ func TestCapacityReports(t *testing.T) {
 		known := last.Capacity
 		if !last.Trial.Steady || last.Trial.Verdict != report.Passed || !known.Ended ||
 			known.Confirmed < known.Low*0.9 ||
-			known.Confirmed > known.Low || known.Low > known.Rate || known.Rate > known.High || known.LimitedBy == "" ||
-			known.NodesMin < 9 || known.NodesMax <= known.NodesMin {
+			known.Confirmed > known.Low || known.Low > known.Rate || known.Rate > known.High || known.LimitedBy == "" {
 			t.Errorf("last trial = %+v, capacity = %+v, want a steady pass, a finished search confirmed at 90 to "+
-				"100%% of Low, Low <= Rate <= High, a bottleneck and 9 <= NodesMin < NodesMax", last.Trial, known)
+				"100%% of Low, Low <= Rate <= High and a bottleneck", last.Trial, known)
 		}
 		if verdicts[report.Passed] < 5 || verdicts[report.Failed] < 5 {
 			t.Errorf("trials by verdict = %v, want at least 5 passed and 5 failed", verdicts)
@@ -198,35 +197,28 @@ func TestCapacityInterrupted(t *testing.T) {
 	})
 }
 
-// TestNodeCountIsWithheld checks that there is a node count only if the nodes themselves were the limit.
-func TestNodeCountIsWithheld(t *testing.T) {
+// TestExternalLimits checks that the client and other load are reported as the limit before the nodes.
+func TestExternalLimits(t *testing.T) {
 	type values = map[string]float64
 	for _, c := range []struct {
 		seen      values
 		clientCPU float64 // microseconds per operation
-		confirmed float64
 		limit     string
-		nodes     [2]int
 	}{
-		{values{machineBusy: 95, othersBusy: 5, ownBusy: 20}, 1, 800, "a node uses", [2]int{25, 38}},
-		{values{machineBusy: 30, diskBusy: 99}, 1, 800, "the disk", [2]int{25, 38}},
-		{values{machineBusy: 95}, 1, 0, "a node uses", [2]int{}},
-		{values{machineBusy: 95}, 1e6, 800, "this client", [2]int{}},
-		{values{machineBusy: 95, ownBusy: 95}, 1, 800, "client's machine", [2]int{}},
-		{values{machineBusy: 95, othersBusy: 50}, 1, 800, "other processes", [2]int{}},
-		{values{machineBusy: 70, stolen: 25}, 1, 800, "steals", [2]int{}},
+		{values{machineBusy: 95, othersBusy: 5, ownBusy: 20}, 1, "a node uses"},
+		{values{machineBusy: 30, diskBusy: 99}, 1, "the disk"},
+		{values{machineBusy: 95}, 1e6, "this client"},
+		{values{machineBusy: 95, ownBusy: 95}, 1, "client's machine"},
+		{values{machineBusy: 95, othersBusy: 50}, 1, "other processes"},
+		{values{machineBusy: 70, stolen: 25}, 1, "steals"},
 	} {
 		search := &trials{
 			c:    &Campaign{addresses: []string{"10.0.0.1:9042"}},
 			last: &report.Series{Server: []report.ServerPoint{{Node: "10.0.0.1", Values: c.seen}}},
 		}
 		search.c.clientLoad = ownLoad(&stress.Result{Rate: 800, ClientCPU: c.clientCPU})
-		k := &report.Capacity{Target: 10_000, High: 1200, Confirmed: c.confirmed}
-		limit := search.bottleneck()
-		text := estimateNodes(k, 3, limit)
-		if !strings.Contains(limit.text, c.limit) || [2]int{k.NodesMin, k.NodesMax} != c.nodes ||
-			strings.HasPrefix(text, "no estimate") != (k.NodesMax == 0) {
-			t.Errorf("%v: limited by %q, %q", c.seen, limit.text, text)
+		if limit := search.bottleneck(); !strings.Contains(limit, c.limit) {
+			t.Errorf("%v: limited by %q, want %q", c.seen, limit, c.limit)
 		}
 	}
 }

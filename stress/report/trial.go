@@ -70,11 +70,6 @@ type Capacity struct {
 	Confirmed float64 `json:"confirmed,omitempty"`
 	Ended     bool    `json:"ended"` // false if the search was interrupted
 	LimitedBy string  `json:"limited_by,omitempty"`
-	Target    float64 `json:"target,omitempty"` // the rate to size the cluster for
-	// NodesMin and NodesMax bound the number of nodes needed for Target. They are 0 if the search did not measure the
-	// nodes' own limit.
-	NodesMin int `json:"nodes_min,omitempty"`
-	NodesMax int `json:"nodes_max,omitempty"`
 	// Summary is the result in readable form, as pairs of label and text.
 	Summary [][2]string `json:"summary"`
 }
