@@ -3,12 +3,18 @@ package campaign
 import (
 	"context"
 	"fmt"
+	"io"
 	"math"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
+	"helenus/internal/cql/client"
 	"helenus/internal/cql/types"
+	"helenus/internal/escape"
 	"helenus/stress/classic"
+	"helenus/stress/gen"
 	"helenus/stress/ops"
 	"helenus/stress/profile"
 )
@@ -39,52 +45,107 @@ func Profile(ctx context.Context, s *classic.Settings, env Env, keyspace, table 
 	if err != nil {
 		return err
 	}
-	var b strings.Builder
-	fmt.Fprintf(&b, "# Generated from %s (%d rows sampled). Try: ctl stress explain FILE\nkeyspace: %s\n",
-		schema.FullName(), rows, quoteYAML(keyspace))
-	for _, d := range []struct{ key, describe string }{{"keyspace_definition",
-		"DESCRIBE ONLY KEYSPACE " + quote(keyspace)}, {"table_definition", "DESCRIBE TABLE " + schema.FullName()}} {
-		text, err := ops.Describe(ctx, c.conn, d.describe)
-		if err != nil {
-			return err
+	d := Draft{Schema: schema, Shapes: map[string]gen.Shape{}, ReadRows: 100, Comments: []string{
+		fmt.Sprintf("Generated from %s (%d rows sampled). Try: ctl stress explain FILE", schema.FullName(), rows)}}
+	for i, col := range schema.Columns() {
+		var shape gen.Shape
+		if rows > 0 {
+			shape = columns[i].shape(col.Type)
 		}
-		if d.key == "table_definition" {
-			fmt.Fprintf(&b, "table: %s\n", quoteYAML(table))
+		if last := len(schema.Clusterings) - 1; last >= 0 && i == len(schema.Keys)+last {
+			shape.Cluster = uniform(1, max(perPartition, 1))
 		}
-		fmt.Fprintf(&b, "%s: |\n  %s\n", d.key, indented(text, "  "))
+		d.Shapes[strings.ToLower(col.Name)] = shape
 	}
-	if err := c.describeTypes(ctx, &b, schema); err != nil {
+	text, err := d.Text(ctx, c.conn)
+	if err != nil {
 		return err
 	}
-	b.WriteString("columnspec:\n")
-	last := len(schema.Clusterings) - 1
-	for i, col := range append(append(append([]profile.Column{}, schema.Keys...), schema.Clusterings...),
-		schema.Values...) {
-		fmt.Fprintf(&b, "  - name: %s\n", quoteYAML(col.Name))
-		if text := columns[i].spec(col.Type); text != "" && rows > 0 {
-			b.WriteString(text)
-		}
-		if i-len(schema.Keys) == last && last >= 0 {
-			fmt.Fprintf(&b, "    cluster: uniform(1..%d)  # rows per partition\n", max(perPartition, 1))
-		}
-	}
-	b.WriteString("insert:\n  partitions: fixed(1)\n  batchtype: UNLOGGED\nqueries:\n")
-	fmt.Fprintf(&b, "  partition:\n    cql: SELECT * FROM %s WHERE %s LIMIT 100\n    fields: samerow\n",
-		schema.FullName(), where(schema.Keys))
-	if last >= 0 {
-		fmt.Fprintf(&b, "  row:\n    cql: SELECT * FROM %s WHERE %s\n    fields: samerow\n", schema.FullName(),
-			where(append(append([]profile.Column{}, schema.Keys...), schema.Clusterings...)))
-	}
-	_, err = env.Out.Write([]byte(b.String()))
+	_, err = io.WriteString(env.Out, text)
 	return err
 }
 
-func indented(cql, by string) string {
-	return strings.ReplaceAll(strings.TrimRight(strings.TrimSpace(cql), ";"), "\n", "\n"+by)
+// Draft is a profile for an existing table. It has the queries "partition" and, with clustering columns, "row".
+type Draft struct {
+	Schema   *profile.Schema
+	Comments []string             // one line each, at the top
+	Shapes   map[string]gen.Shape // by lower-case column name
+	Varied   bool
+	Select   gen.Ratio // the part of a partition that an insert writes; zero for all of it
+	ReadRows int       // the limit of the query "partition"
 }
 
-// describeTypes writes the table's user-defined types in dependency order.
-func (c *Campaign) describeTypes(ctx context.Context, b *strings.Builder, s *profile.Schema) error {
+// Text returns the profile as YAML. It reads the definitions of the keyspace, the table, and its types, indexes and
+// views from conn.
+func (d *Draft) Text(ctx context.Context, conn *client.Conn) (string, error) {
+	s := d.Schema
+	keyspace, err := ops.Describe(ctx, conn, "DESCRIBE ONLY KEYSPACE "+quote(s.Keyspace))
+	if err != nil {
+		return "", err
+	}
+	table, err := ops.Describe(ctx, conn, "DESCRIBE TABLE "+s.FullName())
+	if err != nil {
+		return "", err
+	}
+	extra, err := describeTypes(ctx, conn, s)
+	if err != nil {
+		return "", err
+	}
+	extra = append(extra, table[1:]...) // the indexes and views
+
+	var b strings.Builder
+	for _, line := range d.Comments {
+		fmt.Fprintf(&b, "# %s\n", escape.Line(line))
+	}
+	fmt.Fprintf(&b, "keyspace: %s\nkeyspace_definition: %s\n", scalar(quote(s.Keyspace)), block(keyspace[0], "  "))
+	if d.Varied {
+		b.WriteString("varied: true\n")
+	}
+	fmt.Fprintf(&b, "table: %s\ntable_definition: %s\n", scalar(quote(s.Table)), block(table[0], "  "))
+	if len(extra) > 0 {
+		b.WriteString("extra_definitions:\n")
+	}
+	for _, cql := range extra {
+		fmt.Fprintf(&b, "  - %s\n", block(cql, "    "))
+	}
+	b.WriteString("columnspec:\n")
+	for _, col := range s.Columns() {
+		writeColumn(&b, col.Name, d.Shapes[strings.ToLower(col.Name)])
+	}
+	b.WriteString("insert:\n  partitions: fixed(1)\n  batchtype: UNLOGGED\n")
+	if !d.Select.Spec.IsZero() {
+		fmt.Fprintf(&b, "  select: %s  # the part of a partition that is written, but at least one row\n", d.Select)
+	}
+	query := func(name string, by []profile.Column, limit string) {
+		cql := "SELECT * FROM " + s.FullName() + " WHERE " + where(by) + limit
+		fmt.Fprintf(&b, "  %s:\n    cql: %s\n    fields: samerow\n", name, scalar(cql))
+	}
+	b.WriteString("queries:\n")
+	query("partition", s.Keys, fmt.Sprintf(" LIMIT %d", d.ReadRows))
+	if len(s.Clusterings) > 0 {
+		query("row", slices.Concat(s.Keys, s.Clusterings), "")
+	}
+	return b.String(), nil
+}
+
+func writeColumn(b *strings.Builder, name string, s gen.Shape) {
+	fmt.Fprintf(b, "  - name: %s\n", scalar(quote(name)))
+	if !s.Size.IsZero() {
+		fmt.Fprintf(b, "    size: %s\n", s.Size)
+	}
+	if !s.Population.IsZero() {
+		fmt.Fprintf(b, "    population: %s\n", s.Population)
+	}
+	if s.Words {
+		b.WriteString("    text: words\n")
+	}
+	if !s.Cluster.IsZero() {
+		fmt.Fprintf(b, "    cluster: %s  # rows per partition\n", s.Cluster)
+	}
+}
+
+// describeTypes returns the definitions of the table's user-defined types in dependency order.
+func describeTypes(ctx context.Context, conn *client.Conn, s *profile.Schema) (definitions []string, _ error) {
 	var names []string
 	var visit func(t *types.Type)
 	visit = func(t *types.Type) {
@@ -95,22 +156,17 @@ func (c *Campaign) describeTypes(ctx context.Context, b *strings.Builder, s *pro
 			names = append(names, t.Name)
 		}
 	}
-	for _, list := range [][]profile.Column{s.Keys, s.Clusterings, s.Values} {
-		for _, col := range list {
-			visit(col.Type)
-		}
+	for _, col := range s.Columns() {
+		visit(col.Type)
 	}
-	for i, name := range names {
-		if i == 0 {
-			b.WriteString("extra_definitions:\n")
-		}
-		text, err := ops.Describe(ctx, c.conn, "DESCRIBE TYPE "+quote(s.Keyspace)+"."+quote(name))
+	for _, name := range names {
+		texts, err := ops.Describe(ctx, conn, "DESCRIBE TYPE "+quote(s.Keyspace)+"."+quote(name))
 		if err != nil {
-			return err
+			return nil, err
 		}
-		fmt.Fprintf(b, "  - |\n    %s\n", indented(text, "    "))
+		definitions = append(definitions, texts[0])
 	}
-	return nil
+	return definitions, nil
 }
 
 func where(columns []profile.Column) string {
@@ -121,21 +177,38 @@ func where(columns []profile.Column) string {
 	return strings.Join(parts, " AND ")
 }
 
-func quoteYAML(name string) string {
-	if quote(name) != name {
-		return "'" + strings.ReplaceAll(quote(name), "'", "''") + "'"
+// plain matches the names and queries that need no quotes in YAML.
+var plain = regexp.MustCompile(`^[a-zA-Z][\w .*=?"]*$`)
+
+// scalar returns one line of text as a YAML scalar.
+func scalar(text string) string {
+	switch {
+	case plain.MatchString(text):
+		return text
+	case strings.ContainsFunc(text, unprintable):
+		return strconv.Quote(text)
 	}
-	return name
+	return "'" + strings.ReplaceAll(text, "'", "''") + "'"
 }
+
+// block returns a statement as a YAML scalar, with its lines indented.
+func block(cql, indent string) string {
+	cql = strings.TrimRight(strings.TrimSpace(cql), ";")
+	// A carriage return in a name or a comment would end the block, and the rest would be read as keys of the profile.
+	if strings.ContainsFunc(strings.ReplaceAll(cql, "\n", ""), unprintable) {
+		return strconv.Quote(cql)
+	}
+	return "|\n" + indent + strings.ReplaceAll(cql, "\n", "\n"+indent)
+}
+
+func unprintable(r rune) bool { return !strconv.IsPrint(r) }
 
 // sample reads some rows. It returns statistics for each column, the number of rows, and the most rows in one
 // partition.
 func (c *Campaign) sample(ctx context.Context, s *profile.Schema) ([]columnStats, int, int, error) {
 	var names []string
-	for _, list := range [][]profile.Column{s.Keys, s.Clusterings, s.Values} {
-		for _, col := range list {
-			names = append(names, quote(col.Name))
-		}
+	for _, col := range s.Columns() {
+		names = append(names, quote(col.Name))
 	}
 	columns := make([]columnStats, len(names))
 	for i := range columns {
@@ -195,22 +268,26 @@ func (v *columnStats) add(t *types.Type, cell []byte) {
 // values. The generated profile then limits the column's population to that number.
 const lowCardinality = 100
 
-// spec returns the size and population lines of the column's columnspec entry.
-func (v *columnStats) spec(t *types.Type) string {
-	text := ""
+// shape returns the size and population of the column.
+func (v *columnStats) shape(t *types.Type) (s gen.Shape) {
 	switch t.Kind {
 	case types.Text, types.ASCII, types.Blob, types.List, types.Set, types.Map:
 		if v.sizeHigh > 0 {
-			text += fmt.Sprintf("    size: uniform(%d..%d)\n", v.sizeLow, v.sizeHigh)
+			s.Size = uniform(v.sizeLow, v.sizeHigh)
 		}
 	}
 	switch {
 	case v.low <= v.high && uint64(v.high-v.low) >= 1<<62: // random bigints; no distribution may be that wide
-		text += fmt.Sprintf("    population: uniform(%d..%d)\n", v.low/8, v.high/8)
+		s.Population = uniform(v.low/8, v.high/8)
 	case v.low <= v.high:
-		text += fmt.Sprintf("    population: uniform(%d..%d)\n", v.low, v.high)
+		s.Population = uniform(v.low, v.high)
 	case len(v.values) > 0 && len(v.values) <= lowCardinality && t.Kind != types.Boolean:
-		text += fmt.Sprintf("    population: uniform(1..%d)\n", len(v.values))
+		s.Population = uniform(1, len(v.values))
 	}
-	return text
+	return s
+}
+
+func uniform[T int | int64](low, high T) gen.Spec {
+	s, _ := gen.ParseSpec(fmt.Sprintf("uniform(%d..%d)", low, high)) // an invalid range leaves the default
+	return s
 }

@@ -9,6 +9,7 @@ import (
 
 	"helenus/stress/capacity"
 	"helenus/stress/classic"
+	"helenus/stress/profile"
 )
 
 // quotedNames is a profile whose names need quotes in CQL.
@@ -66,6 +67,37 @@ func TestQuotedNames(t *testing.T) {
 			strings.Contains(out, "made.yaml:") {
 			t.Errorf("run of the generated profile = %v, want success without warnings:\n%s", err, out)
 		}
+	})
+}
+
+// TestProfileOfHostileTable checks that names and comments cannot change the structure of a generated profile, and that
+// it has the table's index.
+func TestProfileOfHostileTable(t *testing.T) {
+	withNode(t, func(b *bench) {
+		t := b.t
+		b.files["t.yaml"] = bytes.NewBufferString(`keyspace: ks
+replicas: 1
+table: t
+table_definition: "CREATE TABLE t (\"a: b #c\" int, \"d\ne\" int, v int, PRIMARY KEY (\"a: b #c\", \"d\ne\"))
+  WITH comment = 'x\rspecname: injected'"
+extra_definitions: ['CREATE INDEX by_v ON t (v)']
+`)
+		b.good("user profile=t.yaml ops(insert=1) n=5 -rate threads=1")
+		s, err := classic.Parse(strings.Fields("read n=1 -node file=nodes -log no-settings"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		b.out.Reset()
+		if err := Profile(b.t.Context(), s, b.env, "ks", "t"); err != nil {
+			t.Fatal(err)
+		}
+		text := b.out.String()
+		p, err := profile.Parse("made.yaml", []byte(text))
+		if err != nil || p.Name != "ks.t" || len(p.ExtraCQL) != 1 || !strings.Contains(p.ExtraCQL[0].Text, "by_v") {
+			t.Fatalf("parsed %+v, %v, from:\n%s", p, err, text)
+		}
+		b.files["made.yaml"] = bytes.NewBufferString(text)
+		b.good("user profile=made.yaml ops(insert=1,partition=1,row=1) n=20 -rate threads=1")
 	})
 }
 

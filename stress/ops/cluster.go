@@ -248,14 +248,17 @@ func Define(ctx context.Context, conn *client.Conn, p *profile.Profile) error {
 	return nil
 }
 
-// Describe runs a DESCRIBE statement and returns the first CREATE statement in its result.
-func Describe(ctx context.Context, conn *client.Conn, text string) (string, error) {
+// Describe runs a DESCRIBE statement and returns the CREATE statements in its result. There is at least one.
+func Describe(ctx context.Context, conn *client.Conn, text string) (statements []string, _ error) {
 	rows, err := conn.QueryRecords(ctx, text)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	if len(rows) == 0 {
-		return "", fmt.Errorf("%s: empty result", text)
+		return nil, fmt.Errorf("%s: empty result", text)
 	}
-	return rows[0].Text("create_statement"), nil
+	for _, r := range rows {
+		statements = append(statements, r.Text("create_statement"))
+	}
+	return statements, nil
 }

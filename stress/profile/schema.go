@@ -33,6 +33,9 @@ func (s *Schema) Sort() {
 	slices.SortFunc(s.Values, func(a, b Column) int { return strings.Compare(a.Name, b.Name) })
 }
 
+// Columns returns all columns, in the order of a generated row.
+func (s *Schema) Columns() []Column { return slices.Concat(s.Keys, s.Clusterings, s.Values) }
+
 // IsCounter reports whether the table has counters.
 func (s *Schema) IsCounter() bool {
 	return slices.ContainsFunc(s.Values, func(c Column) bool { return c.Type.Kind == types.Counter })
