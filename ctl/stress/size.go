@@ -31,8 +31,11 @@ With --live, it sends no load, and reports the headroom of the cluster from its 
 
 -o also accepts tfvars, for the Terraform module.`,
 		Args:              cli.MaxArgs(1),
-		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error { return c.ApplyConfig(cmd) },
+		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error { return f.from.applyConfig(cmd, c) },
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if f.from.given() {
+				return f.from.run(cmd, c, args)
+			}
 			switch err := f.check(c, cmd, args); {
 			case err != nil:
 				return err
@@ -46,6 +49,7 @@ With --live, it sends no load, and reports the headroom of the cluster from its 
 		},
 	}
 	f.register(cmd.Flags())
+	f.from.register(cmd.Flags())
 	return cli.Define("size PROFILE | MEASUREMENT | --live", "Find the cheapest clusters for a workload, or the "+
 		"headroom of a running one",
 		"ctl size orders.yaml --ops insert=1,recent=4 --rate 50k --slo 'p99<20ms' --data 2b\n"+

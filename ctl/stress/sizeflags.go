@@ -19,6 +19,7 @@ import (
 
 // sizeFlags holds the flags of ctl size.
 type sizeFlags struct {
+	from                     fromFlags
 	need                     sizing.Need
 	experiment               sizing.Experiment
 	measuring                *pflag.FlagSet // the flags that only apply to a new measurement
