@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 
 	"helenus/internal/assert"
+	"helenus/internal/vfs"
 	"helenus/store/cache"
 )
 
@@ -49,6 +50,18 @@ func (cs *Caches) Stats(kind CacheKind) cache.Stats {
 func (cs *Caches) Clear(kind CacheKind) {
 	if c := cs.of(kind); c != nil {
 		c.Clear()
+	}
+}
+
+// EvictPages removes the files of a keyspace, or of all keyspaces if it is empty, from the kernel's page cache.
+func (s *Store) EvictPages(keyspace string) {
+	for _, t := range s.liveTables() {
+		if keyspace != "" && t.def.Load().Keyspace != keyspace {
+			continue
+		}
+		for _, dir := range t.dirs {
+			vfs.Evict(s.opts.FS, dir)
+		}
 	}
 }
 

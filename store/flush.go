@@ -435,6 +435,7 @@ func (t *table) flushMemtable(g *tableMemtable) error {
 		s.stats.Flushes.Add(1)
 		t.flushes.Add(1)
 		for _, file := range files {
+			s.stats.FlushedBytes.Add(uint64(file.Bytes()))
 			t.noteFlush(float64(file.Bytes()))
 		}
 		t.adjustFlushParts(g.memtable.Bytes() + g.entries.Bytes())

@@ -11,6 +11,7 @@ import (
 type Stats struct {
 	Reads, Writes, Flushes, Compactions atomic.Uint64
 	CompactedBytes, CompactedData       atomic.Uint64 // bytes of output SSTables; uncompressed bytes of the inputs
+	FlushedBytes                        atomic.Uint64 // bytes of the SSTables that flushes wrote
 	AbortedCompactions                  atomic.Uint64
 	// LogCorruptions counts the parts of the commit log that held acknowledged writes but could not be replayed.
 	LogCorruptions atomic.Uint64

@@ -26,21 +26,28 @@ func (u *usage) read(_ context.Context, q report.KeyspaceRequest) (report.Usage,
 	if u.resources.Host == nil {
 		return report.Usage{}, report.Errorf(report.Unsupported, "This node cannot measure its machine.")
 	}
-	host := u.resources.Host(u.cluster.Node.Broadcast.Addr())
+	host := withElasticWork(u.resources.Host(u.cluster.Node.Broadcast.Addr()), u.resources.Scheduler)
 	out := report.Usage{
-		Machine:        host.BootID,
-		Cores:          u.resources.Cores,
-		CPUSeconds:     host.CPUSeconds,
-		BusySeconds:    host.BusySeconds + host.StolenSeconds,
-		ProcessSeconds: host.ProcessSeconds,
-		CommitLogBytes: int64(u.Store.LogStats().BytesWritten),
-		InternodeBytes: int64(u.cluster.Wire.Stats().ServedBytes),
-		ClientBytes:    int64(u.Server.Stats().Bytes.Load()),
-		CompactedBytes: int64(u.Store.Stats().CompactedBytes.Load()),
+		Machine:            host.BootID,
+		Cores:              u.resources.Cores,
+		CPUSeconds:         host.CPUSeconds,
+		BusySeconds:        host.BusySeconds + host.StolenSeconds,
+		ProcessSeconds:     host.ProcessSeconds,
+		MaintenanceSeconds: host.MaintenanceSeconds,
+		DiskReadBytes:      host.DiskReadBytes,
+		DeviceReads:        host.DeviceReads,
+		DeviceReadBytes:    host.DeviceReadBytes,
+		FlushedBytes:       int64(u.Store.Stats().FlushedBytes.Load()),
+		CommitLogBytes:     int64(u.Store.LogStats().BytesWritten),
+		InternodeBytes:     int64(u.cluster.Wire.Stats().ServedBytes),
+		ClientBytes:        int64(u.Server.Stats().Bytes.Load()),
+		CompactedBytes:     int64(u.Store.Stats().CompactedBytes.Load()),
 	}
 	for _, kind := range []store.CacheKind{store.BlockCache, store.KeyCache} {
 		s := u.Store.Caches.Stats(kind)
 		out.BlockLookups += int64(s.Hits + s.Misses)
+		out.BlockLoads += int64(s.Inserts)
+		out.BlockLoadBytes += int64(s.InsertedBytes)
 	}
 	u.Store.VisitCounters(func(t *schema.Table, n *store.Counters) {
 		reads := n.Reads.Histogram.Snapshot().Count + n.Ranges.Histogram.Snapshot().Count

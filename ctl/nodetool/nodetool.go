@@ -319,7 +319,7 @@ func cacheCommands(c *cli.Context) []*cobra.Command {
 		return call(c, operation.InvalidateCache, fixed(report.CacheRequest{Name: cache}), printNothing)
 	}
 	return []*cobra.Command{
-		cli.Define("invalidatecache [chunk|key|row|counter]", "Invalidate one cache, or all caches",
+		cli.Define("invalidatecache [chunk|key|row|counter|page]", "Invalidate one cache, or all but the page cache",
 			"ctl invalidatecache chunk", invalidateCmd(c)),
 		cli.Define("invalidatekeycache", "Invalidate the key cache", "ctl invalidatekeycache", invalidate("key")),
 		cli.Define("invalidaterowcache", "Invalidate the row cache", "ctl invalidaterowcache", invalidate("row")),

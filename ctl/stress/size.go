@@ -15,17 +15,20 @@ import (
 
 	"helenus/ctl/cli"
 	"helenus/internal/adminapi/operation"
+	"helenus/stress/capacity"
 	"helenus/stress/classic"
-	"helenus/stress/profile"
 	"helenus/stress/sizing"
 )
 
 func sizeCmd(c *cli.Context) *cobra.Command {
 	f := &sizeFlags{}
 	cmd := &cobra.Command{
-		Long: `With a stress profile, this first measures the cost of an operation and of a row on the cluster
-at --host, which may be a local one. That takes about a minute at full load, in a temporary
-keyspace. The measurement is saved; give its file instead of the profile to try other needs.
+		Long: `With a stress profile, this first measures a scale model of the table on the cluster at --host,
+which may be a local one. That takes about four minutes at full load, in a temporary keyspace.
+The measurement is saved; give its file instead of the profile to try other needs.
+
+For several tables, give a need file: a list named tables, in which each has a profile and the
+flags from --rate to --pop as keys. A table is measured again only if its workload has changed.
 
 With --live, it sends no load, and reports the headroom of the cluster from its own history.
 
@@ -46,7 +49,7 @@ With --live, it sends no load, and reports the headroom of the cluster from its 
 		},
 	}
 	f.register(cmd.Flags())
-	return cli.Define("size PROFILE | MEASUREMENT | --live", "Find the cheapest clusters for a workload, or the "+
+	return cli.Define("size PROFILE | MEASUREMENT | NEED | --live", "Find the cheapest clusters for a workload, or the "+
 		"headroom of a running one",
 		"ctl size orders.yaml --ops insert=1,recent=4 --rate 50k --slo 'p99<20ms' --data 2b\n"+
 			"ctl size orders.size.json --rate 200k --data 3TiB --growth 5GiB -o tfvars\nctl size --live", cmd)
@@ -57,13 +60,22 @@ func (f *sizeFlags) size(cmd *cobra.Command, c *cli.Context, file string) error 
 	if err != nil {
 		return err
 	}
-	m, err := f.measurement(cmd, c, file)
+	tables, err := f.readTables(cmd, file)
 	if err != nil {
 		return err
 	}
-	plan, err := sizing.Solve(m, &f.need, catalog, f.perZone, f.top)
+	for _, t := range tables {
+		f.need.Tables = append(f.need.Tables, &t.Table)
+	}
+	if err := f.measure(cmd.Context(), c, tables); err != nil {
+		return err
+	}
+	plan, err := sizing.Solve(&f.need, catalog, f.choice)
 	if err != nil {
 		return cli.Error(err)
+	}
+	if c.Output == "tfvars" && len(plan.Best()) > 1 {
+		return cli.Usagef("-o tfvars describes one datacenter; choose it with --datacenter")
 	}
 	if f.html != "" {
 		if err := writeFile(f.html, plan.WriteHTML); err != nil {
@@ -108,46 +120,47 @@ func (f *sizeFlags) catalog() (catalog *sizing.Catalog, err error) {
 	return catalog, nil
 }
 
-// measurement reads a saved measurement, or else measures a profile and saves the result.
-func (f *sizeFlags) measurement(cmd *cobra.Command, c *cli.Context, file string) (*sizing.Measurement, error) {
-	data, err := readFileOrURL(file)
-	if err != nil {
-		return nil, cli.Error(err)
-	}
-	if bytes.HasPrefix(bytes.TrimSpace(data), []byte("{")) {
-		m, err := sizing.ParseMeasurement(data)
-		if err != nil {
-			return nil, cli.Errorf("%s is not a measurement of ctl size: %v", file, err)
-		}
-		return m, allowOnly(
-			cmd,
-			"a saved measurement",
-			func(name string) bool { return f.measuring.Lookup(name) == nil },
-		)
-	}
-	f.save = cmp.Or(f.save, strings.TrimSuffix(path.Base(file), path.Ext(file))+".size.json")
-	_, noDirectory := os.Stat(path.Dir(f.save))
-	f.experiment.Profile, err = profile.Parse(file, data)
-	if err = cmp.Or(err, noDirectory, f.need.CheckAvailability(f.experiment.Consistency)); err != nil {
-		return nil, cli.Error(err)
-	}
-	m, err := f.measure(cmd.Context(), c)
-	if err != nil {
-		return nil, err
-	}
-	if err := writeFile(f.save, func(w io.Writer) error { return cli.Encode(w, "json", m) }); err != nil {
-		return nil, cli.Errorf("--save: %v", err)
-	}
-	fmt.Fprintf(c.Err, "Saved the measurement. To try other needs: ctl size %s --rate ...\n\n", f.save)
-	return m, nil
-}
-
 func membersOf(n operation.Node) func(id string) operation.Node {
 	return func(id string) operation.Node { return cli.Member(n, id) }
 }
 
-func (f *sizeFlags) measure(ctx context.Context, c *cli.Context) (*sizing.Measurement, error) {
-	x, node := f.experiment, c.Node()
+// measure measures the tables that have no measurement yet, and saves the results.
+func (f *sizeFlags) measure(ctx context.Context, c *cli.Context, tables []*tableFlags) error {
+	missing := slices.DeleteFunc(slices.Clone(tables), func(t *tableFlags) bool { return t.Measurement != nil })
+	if len(missing) == 0 {
+		return nil
+	}
+	for _, t := range missing {
+		if err := f.need.CheckAvailability(&t.Table, t.workload.Consistency); err != nil {
+			return cli.Error(err)
+		}
+	}
+	cluster, err := f.prepareExperiment(ctx, c)
+	if err != nil {
+		return err
+	}
+	accept := f.need.Goals.Fit
+	if len(tables) > 1 { // a goal may name the operations of another table
+		accept = func([]capacity.Operation) error { return nil }
+	}
+	for i, t := range missing {
+		file := t.workload.Profile.File
+		fmt.Fprintf(c.Err, "Measuring %s (%d of %d)\n", file, i+1, len(missing))
+		if t.Measurement, err = sizing.Measure(ctx, cluster, f.experiment, t.workload, accept); err != nil {
+			return cli.Errorf("measure %s: %v", file, err)
+		}
+		t.Fingerprint = t.fingerprint
+		if err := writeFile(t.save, func(w io.Writer) error { return cli.Encode(w, "json", t.Measurement) }); err != nil {
+			return cli.Errorf("save the measurement: %v", err)
+		}
+		fmt.Fprintf(c.Err, "Saved the measurement as %s\n\n", t.save)
+	}
+	return nil
+}
+
+// prepareExperiment inspects the cluster, asks before it is disturbed, and sets up the connection to it.
+func (f *sizeFlags) prepareExperiment(ctx context.Context, c *cli.Context) (*sizing.Cluster, error) {
+	x, node := &f.experiment, c.Node()
 	address, err := c.CQLAddress(ctx)
 	if err != nil {
 		return nil, err
@@ -170,14 +183,7 @@ func (f *sizeFlags) measure(ctx context.Context, c *cli.Context) (*sizing.Measur
 	x.Contact = cmp.Or(x.Contact, address)
 	x.Username = login.Mode.User
 	x.Password = login.Mode.Password
-	x.Replicas = f.need.Replicas
-	x.Goals = f.need.Goals
-	x.Consistency = strings.ToUpper(x.Consistency)
-	m, err := sizing.Measure(ctx, cluster, x)
-	if err != nil {
-		return nil, cli.Errorf("measure %s: %v", x.Profile.File, err)
-	}
-	return m, nil
+	return cluster, nil
 }
 
 func (f *sizeFlags) assess(ctx context.Context, c *cli.Context) error {

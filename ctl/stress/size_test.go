@@ -9,7 +9,10 @@ import (
 	"github.com/cockroachdb/datadriven"
 )
 
-const sizeSaved = "size ../../stress/sizing/testdata/v1.json "
+const (
+	savedMeasurement = "../../stress/sizing/testdata/v2.json"
+	sizeSaved        = "size " + savedMeasurement + " "
+)
 
 // TestSize takes flags on the first line of the input, and a machines file on the others. The command "table" keeps
 // only the answers.
@@ -30,6 +33,28 @@ func TestSize(t *testing.T) {
 		if d.Cmd == "table" {
 			out, _, _ = strings.Cut(out, "\nArithmetic")
 		}
+		return strings.NewReplacer(dir+"/", "", "\n\n", "\n").Replace(out + errs)
+	})
+}
+
+// TestSizeNeed takes flags on the first line of the input, and a need file on the others. a.json and b.json are saved
+// measurements.
+func TestSizeNeed(t *testing.T) {
+	dir := t.TempDir()
+	saved, err := os.ReadFile(savedMeasurement)
+	if err != nil {
+		t.Fatal(err)
+	}
+	datadriven.RunTest(t, "testdata/need.txt", func(t *testing.T, d *datadriven.TestData) string {
+		flags, need, _ := strings.Cut(d.Input, "\n")
+		for name, text := range map[string]string{"need.yaml": need, "a.json": string(saved),
+			"b.json": strings.ReplaceAll(string(saved), "keyvalue", "other"), "new.json": `{"version": 3}`} {
+			if err := os.WriteFile(dir+"/"+name, []byte(text), 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+		_, out, errs := run("size " + dir + "/need.yaml --html " + dir + "/report.html " + flags)
+		out, _, _ = strings.Cut(out, "\nMeasured")
 		return strings.NewReplacer(dir+"/", "", "\n\n", "\n").Replace(out + errs)
 	})
 }

@@ -1,6 +1,7 @@
 package stress
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -14,77 +15,93 @@ import (
 	"helenus/ctl/cli"
 	"helenus/internal/assert"
 	"helenus/stress/capacity"
+	"helenus/stress/gen"
 	"helenus/stress/sizing"
 )
 
 // sizeFlags holds the flags of ctl size.
 type sizeFlags struct {
+	table                    *tableFlags
 	need                     sizing.Need
 	experiment               sizing.Experiment
+	choice                   sizing.Choice
 	measuring                *pflag.FlagSet // the flags that only apply to a new measurement
 	machines, html, save     string
 	types                    []string
-	perZone, top             int
 	live, printMachines, yes bool
+}
+
+// tableFlags holds the flags that describe one table. They are also the keys of a table in a need file.
+type tableFlags struct {
+	sizing.Table
+	workload          sizing.Workload
+	flags             *pflag.FlagSet
+	save, fingerprint string // the file for its measurement, and what identifies the workload there
+}
+
+func newTableFlags() *tableFlags {
+	t := &tableFlags{flags: pflag.NewFlagSet("", pflag.ContinueOnError)}
+	flags := t.flags
+	flags.SortFlags = false
+	define(flags, &t.Rates, byDatacenter(parseRate), "rate", "", "Peak `number` of operations per second, such as 50k, "+
+		"or east=30k,west=20k")
+	define(flags, &t.Replicas, byDatacenter(parseReplicas), "replicas", "3", "Replication `factor`, or east=3,west=2")
+	define(flags, &t.Data, parseAmount, "data", "", "Initial `amount` of data, for one replica: rows (2b) or bytes on "+
+		"disk (500GiB)")
+	define(flags, &t.Growth, parseAmount, "growth", "", "Daily `amount` of new data (default: none, or all writes "+
+		"without --data)")
+	define(flags, &t.TTL, func(text string) (*time.Duration, error) { d, err := parseTime(text); return &d, err },
+		"ttl", "", "The `time` after which rows expire, or 0 (default: that of the table)")
+	define(flags, &t.Hot, parsePercent, "hot", "100%", "The part of the partitions that is ever read, in `percent`")
+	flags.StringVar(&t.workload.Mix, "ops", "", "Weights of the operations, such as insert=1,get=4 (default: all equal)")
+	flags.StringVar(&t.workload.Consistency, "cl", "LOCAL_QUORUM", "Consistency level")
+	define(flags, &t.workload.Distribution, gen.ParseSpec, "pop", "", "The `distribution` of operations over "+
+		"partitions, such as 'zipf(1..1m)' (default: that of the partition key)")
+	return t
+}
+
+func (t *tableFlags) check() error {
+	switch {
+	case t.Rates == nil:
+		return errors.New("--rate is required: the peak number of operations per second, such as 50k")
+	case t.Replicas.Max() == 0:
+		return errors.New("--replicas must be at least 1 in some datacenter")
+	}
+	return nil
 }
 
 func (f *sizeFlags) register(flags *pflag.FlagSet) {
 	n, x := &f.need, &f.experiment
 	flags.SortFlags = false
-	define(flags, &n.Rate, parseCount, "rate", "", "Peak `number` of operations per second, such as 50k")
-	define(
-		flags,
-		&n.Goals,
-		capacity.ParseGoals,
-		"slo",
-		"p99<50ms",
-		"Latency `objectives`, such as read.p99<10ms,mean<2ms",
-	)
-	define(flags, &n.Data, parseAmount, "data", "", "Initial `amount` of data, for one replica: rows (2b) or bytes on "+
-		"disk (500GiB)")
-	define(flags, &n.Growth, parseAmount, "growth", "", "Daily `amount` of new data (default: none, or all writes "+
-		"without --data)")
+	f.table = newTableFlags()
+	flags.AddFlagSet(f.table.flags)
+	define(flags, &n.Goals, capacity.ParseGoals, "slo", "p99<50ms", "Latency `objectives`, such as "+
+		"read.p99<10ms,mean<2ms")
 	define(flags, &n.Horizon, parseTime, "horizon", "365d", "The `time` for which the cluster must be large enough")
-	define(flags, &n.TTL, func(text string) (*time.Duration, error) { d, err := parseTime(text); return &d, err },
-		"ttl", "", "The `time` after which rows expire, or 0 (default: that of the table)")
-	flags.IntVar(&n.Replicas, "replicas", 3, "Replication factor")
 	flags.StringVar((*string)(&n.Survive), "survive", "zone", "What may fail at the peak: zone, node or none")
-	define(
-		flags,
-		&n.Utilization,
-		parsePercent,
-		"utilization",
-		"70%",
-		"Highest utilization during a failure, in `percent`",
-	)
+	define(flags, &n.Utilization, parsePercent, "utilization", "70%", "Highest utilization during a failure, in "+
+		"`percent`")
 	define(flags, &n.ReplaceMax, parseTime, "replace-within", "12h", "Longest `time` to stream the data of a lost node")
 	define(flags, &n.Retention, parseTime, "backup-retention", "7d", "The `time` for which backups are kept, or 0")
-	define(
-		flags,
-		&n.Average,
-		parsePercent,
-		"average",
-		"50%",
-		"Mean rate in `percent` of the peak, for costs and growth",
-	)
-	define(flags, &n.Hot, parsePercent, "hot", "100%", "The part of the data that is read, in `percent`")
+	define(flags, &n.Average, parsePercent, "average", "50%", "Mean rate in `percent` of the peak, for costs and "+
+		"growth")
 	define(flags, &n.CPUSpeed, parseCount, "cpu-speed", "1", "Speed of the machines' cores as a `multiple` of the "+
 		"measured ones")
-	define(flags, &n.SSTables, parseCount, "sstables-per-read", "", "The `number` of SSTables that a read touches "+
-		"(default: 1 or 2, by the profile)")
 	flags.StringVar(&f.machines, "machines", "", "File of machines and prices (default: built in, for EC2)")
 	flags.BoolVar(&f.printMachines, "print-machines", false, "Print the built-in machines file")
 	flags.StringSliceVar(&f.types, "type", nil, "Consider only these machines, such as 'm7i.*,i4i.*'")
-	flags.IntVar(&f.perZone, "nodes-per-zone", 0, "Consider only clusters of this size")
-	flags.IntVar(&f.top, "top", 5, "Number of clusters to show")
+	flags.IntVar(&f.choice.NodesPerZone, "nodes-per-zone", 0, "Consider only clusters of this size")
+	flags.IntVar(&f.choice.Count, "top", 5, "Number of clusters to show")
+	flags.StringVar(&f.choice.Datacenter, "datacenter", "", "Show only this datacenter")
 	flags.StringVar(&f.html, "html", "", "Also write a report with charts to this file")
 	flags.BoolVar(&f.live, "live", false, "Report the headroom of the running cluster")
 
 	m := pflag.NewFlagSet("", pflag.ContinueOnError)
-	m.StringVar(&x.Mix, "ops", "", "Weights of the operations, such as insert=1,get=4 (default: all equal)")
-	m.StringVar(&x.Consistency, "cl", "LOCAL_QUORUM", "Consistency level")
-	define(m, &x.SampleRows, parseCount, "sample", "200k", "The `number` of rows to measure on")
-	m.DurationVar(&x.Trial, "trial", 5*time.Second, "Length of each of the eight trials")
+	for _, name := range []string{"ops", "cl", "pop"} {
+		m.AddFlag(flags.Lookup(name))
+	}
+	define(m, &x.Sample, parseAmount, "sample", "128MiB", "The `amount` of data to measure on")
+	m.DurationVar(&x.Trial, "trial", 10*time.Second, "Length of a trial; a measurement takes about 20 times as long")
 	m.StringVar(&x.Contact, "node", "", "CQL address as host:port (default: that of the node at --host)")
 	m.StringSliceVar(&x.Clients, "clients", nil, "Generate the load on these hosts, through ssh")
 	m.BoolVar(&x.AllowBusy, "allow-busy", false, "Warn instead of failing if other load disturbs the measurement")
@@ -101,21 +118,20 @@ func (f *sizeFlags) check(c *cli.Context, cmd *cobra.Command, args []string) err
 	case !tfvars && !slices.Contains([]string{"text", "json", "yaml"}, c.Output):
 		return cli.Usagef("unknown output format %q; use text, json, yaml or, without --live, tfvars", c.Output)
 	case planning != (len(args) == 1):
-		return cli.Usagef("give one of a profile, a saved measurement and --live; ctl stress example prints profiles")
+		return cli.Usagef("give one of a profile, a saved measurement, a need file and --live; ctl stress example " +
+			"prints profiles")
 	case f.printMachines:
 		return allowOnly(cmd, "--print-machines", func(name string) bool { return name == "print-machines" })
 	case f.live:
 		return allowOnly(cmd, "--live", func(name string) bool {
 			return slices.Contains([]string{"live", "horizon", "utilization"}, name)
 		})
-	case f.need.Rate == 0:
-		return cli.Usagef("--rate is required: the peak number of operations per second, such as 50k")
 	case !slices.Contains([]sizing.Failure{sizing.ZoneFailure, sizing.NodeFailure, sizing.NoFailure}, f.need.Survive):
 		return cli.Usagef("invalid --survive %q; use zone, node or none", f.need.Survive)
-	case min(f.need.Replicas, f.top, f.perZone+1) < 1 || max(f.need.Replicas, f.top, f.perZone) > 1000:
-		return cli.Usagef("--replicas, --top and --nodes-per-zone must be between 1 and 1000")
-	case f.experiment.Trial < time.Second || f.experiment.SampleRows < 1000:
-		return cli.Usagef("--trial must be at least 1s, and --sample at least 1k")
+	case f.choice.Count < 1 || f.choice.NodesPerZone < 0 || max(f.choice.Count, f.choice.NodesPerZone) > 1000:
+		return cli.Usagef("--top and --nodes-per-zone must be between 1 and 1000")
+	case f.experiment.Trial < time.Second || (f.experiment.Sample.Rows < 1000 && f.experiment.Sample.Bytes < 1<<20):
+		return cli.Usagef("--trial must be at least 1s, and --sample at least 1k rows or 1MiB")
 	}
 	return nil
 }
@@ -154,6 +170,39 @@ func quantity(text string, units map[string]float64, least, most float64, exampl
 func parseCount(text string) (float64, error) {
 	return quantity(text, map[string]float64{"": 1, "k": 1e3, "m": 1e6, "b": 1e9}, 0.01, 1e15,
 		"a positive number such as 1.5, 20k, 3m or 1b")
+}
+
+func parseRate(text string) (float64, error) {
+	if text == "0" { // a table or datacenter that only stores data
+		return 0, nil
+	}
+	return parseCount(text)
+}
+
+func parseReplicas(text string) (float64, error) {
+	n, err := strconv.Atoi(text)
+	if err != nil || n < 0 || n > 1000 {
+		return 0, errors.New("expected a whole number up to 1000")
+	}
+	return float64(n), nil
+}
+
+// byDatacenter returns a parser for one figure, or for a list such as east=3,west=2.
+func byDatacenter(parse func(string) (float64, error)) func(string) (sizing.ByDatacenter, error) {
+	return func(text string) (all sizing.ByDatacenter, err error) {
+		all = sizing.ByDatacenter{}
+		for item := range strings.SplitSeq(text, ",") {
+			at := strings.LastIndexByte(item, '=')
+			name := strings.TrimSpace(item[:max(at, 0)])
+			if _, repeated := all[name]; repeated || strings.ContainsFunc(name, unicode.IsControl) {
+				return nil, fmt.Errorf("the datacenter %q is listed twice, or has an invalid name", name)
+			}
+			if all[name], err = parse(strings.TrimSpace(item[at+1:])); err != nil {
+				return nil, err
+			}
+		}
+		return all, nil
+	}
 }
 
 func parsePercent(text string) (float64, error) {

@@ -56,6 +56,9 @@ func (f *realFile) Prefetch(offset, size int64) {
 	}
 }
 
+// evict implements evicter.
+func (f *realFile) evict() { _ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) }
+
 // preallocate reserves disk space. If the file system does not support that, it only sets the length, and a full disk
 // is reported by a later write.
 func preallocate(f *os.File, size int64) error {

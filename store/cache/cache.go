@@ -41,6 +41,7 @@ type Cache struct {
 // Stats holds cumulative counters and the current usage.
 type Stats struct {
 	Hits, Misses, Evictions uint64
+	Inserts, InsertedBytes  uint64
 	Entries                 int
 	BytesMapped             int64
 	BytesUsed               int64
@@ -128,6 +129,8 @@ func (c *Cache) Insert(k Key, h Handle) Handle {
 	slot.cached = true
 	slot.recent = true
 	s.entries[k] = h.slot
+	s.inserts++
+	s.insertedBytes += uint64(slot.size)
 	return h
 }
 
@@ -170,6 +173,8 @@ func (c *Cache) Stats() Stats {
 		st.Hits += s.hits
 		st.Misses += s.misses
 		st.Evictions += s.evictions
+		st.Inserts += s.inserts
+		st.InsertedBytes += s.insertedBytes
 		st.Entries += len(s.entries)
 		st.BytesMapped += int64(len(s.slabs)) * int64(c.slabSize)
 		for _, slot := range s.entries {

@@ -28,6 +28,7 @@ type shard struct {
 	views      map[int32]*view // by slot, for the blocks that have a Shortcut
 
 	hits, misses, evictions uint64
+	inserts, insertedBytes  uint64
 }
 
 // slabClasses is the number of size classes: the powers of two from 2^classMin to slabMax.

@@ -180,6 +180,7 @@ func (c *Campaign) readProfile(name string) (p *profile.Profile, err error) {
 	}
 	if p, err = profile.Parse(name, c.files[name]); err == nil && c.Scratch.Keyspace != "" {
 		p.Varied = true // no other tool reads these rows, and their size must be realistic
+		p.FlattenKeys()
 		err = p.MoveTo(c.Scratch.Keyspace, c.Scratch.Protected)
 	}
 	return p, err
@@ -309,6 +310,7 @@ func (c *Campaign) readTables(ctx context.Context) error {
 		c.targets[i].table.Schema = schema
 		if c.Preset == nil {
 			c.warnProfile(t.profile, schema)
+			c.warnShape(ctx, &t)
 		}
 		if i == 0 {
 			keyspace = schema.Keyspace
@@ -394,7 +396,11 @@ func (c *Campaign) run(ctx context.Context, spec loadSpec, cfg stress.Config) (r
 
 // load builds the weighted mix of operations.
 func (c *Campaign) load(spec loadSpec) (*ops.Load, error) {
-	seeds, err := ops.NewSeeds(c.Population)
+	population := c.Population
+	if c.Scratch.Partitions > 0 && !population.Dist.IsZero() {
+		population.Dist = population.Dist.Rescale(c.Scratch.Partitions)
+	}
+	seeds, err := ops.NewSeeds(population)
 	if err != nil {
 		return nil, err
 	}

@@ -29,6 +29,7 @@ type partitionStats struct {
 	different             int // distinct keys in the sample
 	rowsLow, rowsHigh     int
 	rows, bytes, rowBytes float64 // averages
+	declaredRows          float64 // the average that the profile asks for
 	bytesHigh             int     // size of the largest row
 }
 
@@ -89,8 +90,8 @@ func (c *Campaign) readSchema(ctx context.Context, p *profile.Profile) (s *profi
 	return s, err
 }
 
-// samplePartitions generates partitions and measures them.
-func (c *Campaign) samplePartitions(ctx context.Context, t *ops.Table) (partitionStats, error) {
+// samplePartitions generates up to count partitions and measures them.
+func (c *Campaign) samplePartitions(ctx context.Context, t *ops.Table, count int) (partitionStats, error) {
 	g, err := t.Generator()
 	if err != nil {
 		return partitionStats{}, err
@@ -102,7 +103,7 @@ func (c *Campaign) samplePartitions(ctx context.Context, t *ops.Table) (partitio
 	s := partitionStats{rowsLow: math.MaxInt}
 	keys := map[string]bool{}
 	made := 0
-	for _, seed := range seeds.Some(sampledPartitions) {
+	for _, seed := range seeds.Some(count) {
 		if err := ctx.Err(); err != nil {
 			return s, err
 		}
@@ -113,6 +114,7 @@ func (c *Campaign) samplePartitions(ctx context.Context, t *ops.Table) (partitio
 		s.partitions++
 		s.rowsLow, s.rowsHigh = min(s.rowsLow, n), max(s.rowsHigh, n)
 		s.rows += float64(n)
+		s.declaredRows += g.DeclaredRows()
 		for row := range min(n, 5) {
 			cells := g.Row(row, 1)
 			if row == 0 {
@@ -129,9 +131,23 @@ func (c *Campaign) samplePartitions(ctx context.Context, t *ops.Table) (partitio
 	}
 	s.different = len(keys)
 	s.rows /= float64(s.partitions)
+	s.declaredRows /= float64(s.partitions)
 	s.rowBytes /= float64(made)
 	s.bytes = s.rows * s.rowBytes
 	return s, nil
+}
+
+// shapeWarning describes how the partitions differ from those that the profile declares, or returns "".
+func (s *partitionStats) shapeWarning(t *ops.Table) string {
+	if s.rows >= 0.8*s.declaredRows {
+		return ""
+	}
+	cause := "some clustering values are duplicates; increase the population or size of those columns"
+	if len(t.Schema.Clusterings) > 2 && !t.Varied {
+		cause = "like cassandra-stress, this command stops early with three or more clustering columns; add " +
+			"\"varied: true\" to the profile to write them all"
+	}
+	return fmt.Sprintf("partitions have %.0f rows instead of the declared %.0f: %s", s.rows, s.declaredRows, cause)
 }
 
 func span(low, high int) string {
@@ -142,7 +158,7 @@ func span(low, high int) string {
 }
 
 func (c *Campaign) explainTable(ctx context.Context, name string, t *ops.Table) error {
-	s, err := c.samplePartitions(ctx, t)
+	s, err := c.samplePartitions(ctx, t, sampledPartitions)
 	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
@@ -152,6 +168,9 @@ func (c *Campaign) explainTable(ctx context.Context, name string, t *ops.Table) 
 	if s.partitions < sampledPartitions {
 		fmt.Fprintf(c.out, "    from a sample of only %d, because they are slow to generate; that also limits the "+
 			"load's rate\n", s.partitions)
+	}
+	if warning := s.shapeWarning(t); warning != "" {
+		fmt.Fprintf(c.out, "  WARNING: %s\n", warning)
 	}
 	p := &c.Population
 	seeds := fmt.Sprintf("%s in sequence", report.Grouped(float64(p.High-p.Low+1), 0))

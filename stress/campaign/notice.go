@@ -1,6 +1,7 @@
 package campaign
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"runtime"
@@ -39,6 +40,19 @@ func (c *Campaign) warnProfile(p *profile.Profile, existing *profile.Schema) {
 	case wanted != nil && columnsOf(wanted) != columnsOf(existing):
 		fmt.Fprintf(c.env.Err, "%s: the table %s already exists with different columns and is used unchanged: %s\n",
 			p.TableCQL.At.In(p.File), existing.FullName(), columnsOf(existing))
+	}
+}
+
+// warnShape warns if the generated partitions are not those that the profile declares. ctl size has its own warning,
+// which it saves with the measurement.
+func (c *Campaign) warnShape(ctx context.Context, t *target) {
+	const partitions = 20
+	if c.Scratch.Keyspace != "" {
+		return
+	}
+	s, err := c.samplePartitions(ctx, t.table, partitions)
+	if warning := s.shapeWarning(t.table); err == nil && warning != "" { // the load reports an error
+		fmt.Fprintf(c.env.Err, "%s: %s\n", t.profile.File, warning)
 	}
 }
 

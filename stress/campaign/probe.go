@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"time"
 
 	"helenus/stress"
 	"helenus/stress/capacity"
@@ -22,18 +23,39 @@ func (c *Campaign) Operations() (kinds []capacity.Operation, err error) {
 	return kinds, nil
 }
 
-// PartitionSize estimates the mean number of rows and bytes in a partition of the first profile.
-func (c *Campaign) PartitionSize(ctx context.Context) (rows, bytes float64, err error) {
-	s, err := c.samplePartitions(ctx, c.targets[0].table)
-	return s.rows, s.bytes, err
+// Shape describes the partitions that a profile generates.
+type Shape struct {
+	Rows, Bytes float64 // means; Bytes counts only the values
+	Warning     string  // set if they differ from what the profile declares
 }
 
-// Probe runs the load as a closed loop, and prints nothing. A failed operation or an interruption is an error.
-func (c *Campaign) Probe(ctx context.Context, inFlight int) (*stress.Result, ClientLoad, error) {
+// Shape estimates the shape of the partitions of the first profile.
+func (c *Campaign) Shape(ctx context.Context) (Shape, error) {
+	t := c.targets[0].table
+	s, err := c.samplePartitions(ctx, t, sampledPartitions)
+	return Shape{s.rows, s.bytes, s.shapeWarning(t)}, err
+}
+
+// Probe is a run that is limited by Duration or by Partitions.
+type Probe struct {
+	InFlight   int     // in an open loop, this determines only the number of connections
+	Rate       float64 // operations per second of an open loop; 0 for a closed loop
+	Duration   time.Duration
+	Partitions int64
+}
+
+// Probe runs the load, and prints nothing. It continues in the sequence of partitions where the previous probe stopped.
+// A failed operation or an interruption is an error, which comes with the result.
+func (c *Campaign) Probe(ctx context.Context, p Probe) (*stress.Result, ClientLoad, error) {
 	cfg := c.config()
-	cfg.Duration, cfg.Operations = c.Duration, math.MaxInt64
-	c.setConcurrency(&cfg, inFlight)
-	res, err := c.run(ctx, loadSpec{Partitions: c.Partitions}, cfg)
+	cfg.Duration, cfg.Operations = p.Duration, math.MaxInt64
+	if p.Rate > 0 {
+		cfg.Operations = 0
+		cfg.Shape = []stress.Leg{{For: p.Duration, From: p.Rate, To: p.Rate}}
+	}
+	c.Own.Shape = cfg.Shape // setConcurrency allows more in flight then
+	c.setConcurrency(&cfg, p.InFlight)
+	res, err := c.run(ctx, loadSpec{Partitions: p.Partitions, Resume: true}, cfg)
 	if err = cmp.Or(ctx.Err(), err); err == nil && len(res.Samples) > 0 {
 		err = fmt.Errorf("%d operations failed, such as: %s", res.ErrorCount(), res.Samples[0])
 	}

@@ -75,6 +75,8 @@ type Settings struct {
 type Scratch struct {
 	Keyspace  string
 	Protected []string
+	// Partitions, if set, is the size of a sample, to which the distribution of -pop dist= is rescaled.
+	Partitions int64
 }
 
 // Rate holds the -rate options.

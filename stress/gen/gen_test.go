@@ -140,6 +140,45 @@ func TestRowsWrittenWithManyClusteringColumns(t *testing.T) {
 	}
 }
 
+// A varied table has all declared rows, and they differ even if only the first clustering column does.
+func TestVariedTableHasDeclaredRows(t *testing.T) {
+	g := table(t, Arbitrary, "fixed(300)", "fixed(1)", "fixed(1)")
+	g.Varied = true
+	rows := g.Partition(1)
+	values := map[string]bool{}
+	for row := range rows {
+		cells := g.Row(row, 1)
+		values[string(cells[len(cells)-1])] = true
+	}
+	if rows != 300 || g.DeclaredRows() != 300 || len(values) != 300 {
+		t.Errorf("%d rows of %v, with %d values; want 300 of each", rows, g.DeclaredRows(), len(values))
+	}
+}
+
+func TestRescaleKeepsShape(t *testing.T) {
+	for text, want := range map[string]float64{"uniform(1..10)": 0.2, "uniform(1..100b)": 0.2,
+		"hotspot(1..1m,0.2,0.8)": 0.8, "gaussian(1..1b)": 0.036} {
+		d := MustSpec(text).Rescale(1000).New()
+		d.Seed(1)
+		const draws = 20_000
+		low := 0.0
+		for range draws {
+			switch n := d.Next(); {
+			case n < 1 || n > 1000:
+				t.Fatalf("%s: %d is out of range", text, n)
+			case n <= 200:
+				low += 1.0 / draws
+			}
+		}
+		if math.Abs(low-want) > 0.015 {
+			t.Errorf("%s: the lowest fifth has %.3f of the draws, want %v", text, low, want)
+		}
+		if _, differs := MustSpec(text).Uniform(); differs != (want != 0.2) {
+			t.Errorf("%s: differs from uniform = %v", text, differs)
+		}
+	}
+}
+
 func TestPick(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	g := table(t, Arbitrary, "fixed(1000)")

@@ -28,8 +28,9 @@ const (
 type Table struct {
 	Keys, Clusterings, Values []*Column
 	Order                     Order
-	// Varied derives a row's values from a hash of its key. In cassandra-stress every generated uuid folds to the same
-	// seed, so all rows with such a key have the same values, and compress to almost nothing.
+	// Varied turns off two quirks of cassandra-stress. There, every generated uuid folds to the same seed and only the
+	// last clustering value counts, so many rows have the same values and compress to almost nothing; here a row's
+	// values follow from a hash of its whole key. And all declared rows are written; see rowsWritten.
 	Varied bool
 	// Revision selects other contents for the same keys. Only a numbered table has revisions.
 	Revision uint64
@@ -41,7 +42,8 @@ type Table struct {
 	most      int        // maximum rows per partition
 	levels    [][][]byte // the current partition's values for each clustering column
 	rows      int
-	generated int64 // see ValuesGenerated
+	declared  float64 // see DeclaredRows
+	generated int64   // see ValuesGenerated
 	leafSeed  int64
 	buf       []byte // holds keys and clustering values
 	rowBuf    []byte
@@ -105,7 +107,7 @@ func (t *Table) RowBounds() (low, high float64) {
 // of cassandra-stress, depend on it.
 func (t *Table) rowsWritten() int {
 	last := len(t.levels) - 1
-	if last < 2 {
+	if last < 2 || t.Varied {
 		return t.rows
 	}
 	// Compute the position of the last row as cassandra-stress does, from average sizes.
@@ -146,10 +148,11 @@ func (t *Table) Partition(seed int64) int {
 		t.cells[i] = t.append(c)
 		t.leafSeed = t.fold(c.Type, t.cells[i], t.leafSeed)
 	}
-	t.rows = 1
+	t.rows, t.declared = 1, 1
 	for i, c := range t.Clusterings {
 		c.Seed(t.leafSeed)
 		count := c.clusterSize()
+		t.declared *= float64(count)
 		t.generated += int64(count)
 		c.Seed(t.leafSeed)
 		t.levels[i] = t.distinct(c, count, t.levels[i][:0])
@@ -171,6 +174,10 @@ func (t *Table) fold(of *types.Type, v []byte, seed int64) int64 {
 	hash, _ := token.Murmur3(v)
 	return seed*31 + int64(hash)
 }
+
+// DeclaredRows returns how many rows the cluster distributions ask for in the current partition. Partition can return
+// fewer, because of duplicate clustering values and because of rowsWritten.
+func (t *Table) DeclaredRows() float64 { return t.declared }
 
 // ValuesGenerated returns how many clustering values Partition has generated so far, including duplicates. Its cost is
 // proportional to that number.
@@ -234,8 +241,10 @@ func (t *Table) Row(n int, filled float64) [][]byte {
 	values := t.cells[len(t.Keys)+len(t.Clusterings):]
 	t.rowBuf = t.rowBuf[:0]
 	seed := t.leafSeed
-	if last := len(t.Clusterings) - 1; last >= 0 {
-		seed = t.fold(t.Clusterings[last].Type, t.cells[len(t.Keys)+last], seed)
+	for i, c := range t.Clusterings {
+		if t.Varied || i == len(t.Clusterings)-1 {
+			seed = t.fold(c.Type, t.cells[len(t.Keys)+i], seed)
+		}
 	}
 	for i, c := range t.Values {
 		if float64(i+1)/float64(len(t.Values)) > filled {

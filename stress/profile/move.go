@@ -5,6 +5,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"helenus/stress/gen"
 )
 
 var (
@@ -47,6 +49,30 @@ func (p *Profile) MoveTo(keyspace string, protected []string) error {
 	p.KeyspaceCQL = Statement{}
 	p.Replicas = 0
 	return nil
+}
+
+// FlattenKeys makes the populations of the partition key's columns uniform, and returns the first that was not, or the
+// zero Spec. A small sample of a skewed population has few duplicates, and so has lost the skew. The caller restores it
+// by choosing among the sample's partitions with the returned distribution.
+func (p *Profile) FlattenKeys() (skew gen.Spec) {
+	schema, _ := p.Schema() // a load reports the error
+	if schema == nil {
+		return skew
+	}
+	for _, column := range schema.Keys {
+		name := strings.ToLower(column.Name)
+		shape := p.Columns[name]
+		if shape.Population.IsZero() {
+			continue
+		}
+		uniform, differs := shape.Population.Uniform()
+		if differs && skew.IsZero() {
+			skew = shape.Population
+		}
+		shape.Population = uniform
+		p.Columns[name] = shape
+	}
+	return skew
 }
 
 func withoutComments(cql string) string {

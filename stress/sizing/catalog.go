@@ -23,8 +23,14 @@ type Catalog struct {
 	Machines         []Machine
 	Volume           Volume
 	CrossZonePrice   float64 // per GiB, for both ends together
+	CrossRegionPrice float64 // per GiB between datacenters
 	BackupPrice      float64 // per GiB and month
+	Overhead         Overhead
 }
+
+// Overhead is what each node takes besides the database: its operating system and agents, and the cost of its root
+// volume and of monitoring and maintaining it.
+type Overhead struct{ VCPUs, MemoryGiB, MonthlyPrice float64 }
 
 // Machine is an instance type or a server.
 type Machine struct {
@@ -66,9 +72,14 @@ func ParseCatalog(data []byte) (*Catalog, error) {
 		return nil, err
 	}
 	c := &Catalog{Currency: "USD"}
-	var machines, volume yaml.Node
+	var machines, volume, overhead yaml.Node
 	err = decode(root, "source machines", fields{"source": &c.Source, "currency": &c.Currency, "machines": &machines,
-		"volume": &volume, "cross_zone_per_gib": &c.CrossZonePrice, "backup_per_gib_month": &c.BackupPrice})
+		"volume": &volume, "cross_zone_per_gib": &c.CrossZonePrice, "backup_per_gib_month": &c.BackupPrice,
+		"cross_region_per_gib": &c.CrossRegionPrice, "node_overhead": &overhead})
+	if err == nil && !overhead.IsNull() {
+		err = decode(overhead, "", fields{"vcpus": &c.Overhead.VCPUs, "memory_gib": &c.Overhead.MemoryGiB,
+			"per_month": &c.Overhead.MonthlyPrice})
+	}
 	v := &c.Volume
 	if err == nil && !volume.IsNull() {
 		err = decode(volume, "name max_gib max_iops max_mibps", fields{"name": &v.Name,
@@ -96,6 +107,8 @@ func (c *Catalog) addMachine(n yaml.Node) error {
 		return err
 	case strings.ContainsAny(m.Name, "{\r\n"): // it would start a template in tfvars, or a line in a report
 		return fmt.Errorf("line %d: the name %q has a brace or a line break", n.Line(), m.Name)
+	case m.VCPUs <= c.Overhead.VCPUs || m.MemoryGiB <= c.Overhead.MemoryGiB:
+		return fmt.Errorf("line %d: node_overhead leaves nothing of %s", n.Line(), m.Name)
 	case !m.hasLocalDisk() && c.Volume.Name == "":
 		return fmt.Errorf("line %d: %s has no disk_gib, and the file has no volume", n.Line(), m.Name)
 	case slices.ContainsFunc(c.Machines, func(other Machine) bool { return other.Name == m.Name }):

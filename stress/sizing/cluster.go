@@ -45,8 +45,10 @@ func Inspect(ctx context.Context, here operation.Node, member func(id string) op
 		}
 		c.nodes, c.hostIDs = append(c.nodes, member(m.HostID)), append(c.hostIDs, m.HostID)
 	}
-	if _, err := c.usage(ctx, ""); err != nil {
-		return nil, fmt.Errorf("read the nodes' counters, which needs Helenus 0.4.0 or later: %w", err)
+	// Nodes that cannot empty the page cache also lack some of the counters. No keyspace has this name.
+	evict := report.CacheRequest{Name: "page", Keyspace: "-"}
+	if err := tellAll(ctx, c, operation.InvalidateCache.Ask, evict); err != nil {
+		return nil, fmt.Errorf("measuring needs Helenus 0.5.0 or later, and the access level operate: %w", err)
 	}
 	tables, err := c.tables(ctx, report.TablesRequest{})
 	for _, t := range tables {
@@ -85,9 +87,59 @@ func (c *Cluster) usage(ctx context.Context, keyspace string) ([]report.Usage, e
 	})
 }
 
+// tellAll sends a request that has no result to all nodes at once.
+func tellAll[Q any](
+	ctx context.Context, c *Cluster, ask func(context.Context, operation.Node, Q) (report.Empty, error), q Q,
+) error {
+	_, err := askAll(c, func(n operation.Node) (report.Empty, error) { return ask(ctx, n, q) })
+	return err
+}
+
 func (c *Cluster) flush(ctx context.Context, keyspace string) error {
+	return tellAll(ctx, c, operation.Flush.Ask, report.TablesRequest{Keyspace: keyspace})
+}
+
+// cacheLevel selects a cache and those in front of it.
+type cacheLevel int
+
+const (
+	noCache cacheLevel = iota
+	blockCache
+	pageCache
+)
+
+// invalidate empties the nodes' caches. The page cache keeps the files of other keyspaces.
+func (c *Cluster) invalidate(ctx context.Context, keyspace string, level cacheLevel) error {
+	requests := []report.CacheRequest{{}, {Name: "page", Keyspace: keyspace}}
+	for _, q := range requests[:level] {
+		if err := tellAll(ctx, c, operation.InvalidateCache.Ask, q); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// awaitCompactions waits until no compaction of the keyspace is running or due.
+func (c *Cluster) awaitCompactions(ctx context.Context, keyspace string) error {
+	const stalled = time.Minute
 	_, err := askAll(c, func(n operation.Node) (report.Empty, error) {
-		return operation.Flush.Ask(ctx, n, report.TablesRequest{Keyspace: keyspace})
+		const poll = 20 * time.Millisecond
+		for idle := time.Duration(0); idle < stalled; idle += poll {
+			s, err := operation.CompactionStats.Ask(ctx, n, report.Empty{})
+			running := slices.ContainsFunc(s.Active, func(a report.Compaction) bool { return a.Keyspace == keyspace })
+			due := slices.ContainsFunc(s.Pending, func(p report.PendingCompactions) bool {
+				return p.Keyspace == keyspace && p.Tasks > 0
+			})
+			if err != nil || (!running && !due) {
+				return report.Empty{}, err
+			}
+			if running {
+				idle = 0
+			}
+			pause.For(ctx, poll)
+		}
+		return report.Empty{}, fmt.Errorf("no compaction of %s has started for %s; see ctl compactionstats and ctl "+
+			"statusautocompaction", keyspace, stalled)
 	})
 	return err
 }
@@ -111,7 +163,8 @@ func (c *Cluster) compact(ctx context.Context, keyspace string) error {
 type spent struct {
 	// Usage has the increase of each counter and the final sizes, summed over the nodes. Cores is the highest.
 	report.Usage
-	machines map[string]machineTime
+	diskReads float64 // the reads that DiskReadBytes took
+	machines  map[string]machineTime
 }
 
 // machineTime is the CPU time that a machine offered, and the part that went to anything but the nodes.
@@ -145,14 +198,21 @@ func (s *spent) add(a, b *report.Usage) {
 	t.others -= b.ProcessSeconds - a.ProcessSeconds
 	s.machines[b.Machine], s.Cores = t, max(s.Cores, b.Cores)
 	s.ProcessSeconds += b.ProcessSeconds - a.ProcessSeconds
+	s.MaintenanceSeconds += b.MaintenanceSeconds - a.MaintenanceSeconds
 	s.CommitLogBytes += b.CommitLogBytes - a.CommitLogBytes
+	s.FlushedBytes += b.FlushedBytes - a.FlushedBytes
 	s.CompactedBytes += b.CompactedBytes - a.CompactedBytes
 	s.InternodeBytes += b.InternodeBytes - a.InternodeBytes
 	s.ClientBytes += b.ClientBytes - a.ClientBytes
-	s.BlockLookups += b.BlockLookups - a.BlockLookups
+	s.BlockLoads += b.BlockLoads - a.BlockLoads
+	s.BlockLoadBytes += b.BlockLoadBytes - a.BlockLoadBytes
 	s.OtherRequests += b.OtherRequests - a.OtherRequests
-	s.Reads += b.Reads - a.Reads
+	// Linux counts a process's bytes, but only a device's reads. The node has its share of those.
+	read := b.DiskReadBytes - a.DiskReadBytes
+	s.DiskReadBytes += read
+	if all := b.DeviceReadBytes - a.DeviceReadBytes; all > 0 {
+		s.diskReads += float64(b.DeviceReads-a.DeviceReads) * float64(read) / float64(all)
+	}
 	s.SSTableBytes += b.SSTableBytes
-	s.DataBytes += b.DataBytes
 	s.UncompressedBytes += b.UncompressedBytes
 }

@@ -14,6 +14,7 @@ import (
 
 // Figure is an input of the model, or a step of its arithmetic.
 type Figure struct {
+	Table  string `json:"table,omitempty"` // the profile that was measured
 	Name   string `json:"name"`
 	Value  string `json:"value"`
 	Origin string `json:"origin,omitempty"` // of an input: measured or assumed
@@ -43,111 +44,159 @@ func sentence(format string, args ...any) string {
 	return fmt.Sprintf(format, args...)
 }
 
-func (m *model) describeNeed() string {
-	n := m.need
-	parts := []string{sentence("%v op/s of %v (%v) at %v", n.Rate, m.Profile, m.Mix, m.Consistency)}
-	for _, g := range n.Goals {
-		parts = append(parts, g.Text)
+func inDatacenter(name string) string {
+	if name == "" {
+		return ""
 	}
-	limit := "at most " + percent(n.Utilization) + " utilization"
-	if n.Survive != NoFailure {
-		limit += " with a " + string(n.Survive) + " down"
-	}
-	return strings.Join(append(parts, sentence("%v replicas of %v", n.Replicas, size(m.dataBytes())), limit), ", ")
+	return " in " + name
 }
 
-// figures lists the inputs of the model.
-func (m *model) figures() (all []Figure) {
-	origin := "measured"
+// explain describes the need and the inputs of the model.
+func (p *Plan) explain(need *Need, catalog *Catalog, loads []*load) {
+	var parts []string
+	for _, l := range loads {
+		parts = append(parts, sentence("%v op/s of %v (%v) at %v on %v replicas of %v", l.total, l.Profile, l.Mix,
+			l.Consistency, l.copies, size(l.dataBytes())))
+		p.Measurements = append(p.Measurements, l.Measurement)
+		p.Warnings = append(p.Warnings, l.Warnings...)
+		p.addMeasured(l.Measurement)
+	}
+	for _, g := range need.Goals {
+		parts = append(parts, g.Text)
+	}
+	limit := "at most " + percent(need.Utilization) + " utilization"
+	if need.Survive != NoFailure {
+		limit += " with a " + string(need.Survive) + " down"
+	}
+	p.Need = strings.Join(append(parts, limit), ", ")
+	p.addAssumptions(need, catalog, loads)
+	p.addNotes(catalog, loads)
+}
+
+func (p *Plan) addMeasured(m *Measurement) {
 	add := func(name, format string, args ...any) {
-		all = append(all, Figure{name, sentence(format, args...), origin})
+		p.Figures = append(p.Figures, Figure{m.Profile, name, sentence(format, args...), "measured"})
 	}
-	add("Cluster", "%v nodes, %v replicas, %v rows, on %v", m.Nodes, m.Replicas, m.SampleRows,
-		m.Time.Format(time.DateOnly))
-	for _, s := range m.Steps {
-		add(sentence("CPU, %v in flight", s.InFlight), "%v µs ±%v per operation on all nodes, at %v op/s and p99 %v ms",
-			s.CPUMicros, percent(s.CPUSpread), s.Rate, s.Latencies[""].P99/1e3)
+	add("Cluster", "%v nodes, %v replicas, %v rows in partitions of %v, chosen by %v, on %v", m.Nodes, m.Replicas,
+		m.SampleRows, m.PartitionRows, m.Distribution, m.Time.Format(time.DateOnly))
+	for _, s := range m.Saturation {
+		add(sentence("CPU, %v in flight", s.InFlight), "%v µs per operation on all nodes, at %v op/s", s.CPUMicros,
+			s.Rate)
 	}
-	add("Row on disk", "%v bytes after compaction, of which %v are indexes and filters", m.RowBytes, m.RowIndexBytes)
+	var curve []string
+	for _, s := range m.Curve {
+		curve = append(curve, sentence("%v ms at %v", s.Latencies[""].P99/1e3, percent(s.Utilization)))
+	}
+	add("p99 by utilization", "%v", strings.Join(curve, ", "))
+	add("Row on disk", "%v bytes after compaction", m.RowBytes)
 	add("Write amplification", "%v for the commit log and the flush", m.WriteAmplification)
-	add("Compaction", "%v ns of CPU per byte, with %v", m.CompactionNanos, m.Compaction)
-	add("Operation", "%v rows written, %v replica reads", m.RowsWritten, m.ReplicaReads)
+	add("Compaction", "%v rewrites of %v flushes, at %v ns of CPU per byte, with %v", m.Rewrites, flushesPerSample,
+		m.CompactionNanos, m.Compaction)
+	add("Writes", "%v rows per operation, and %v of the CPU", m.RowsWritten, percent(m.WriteCPUShare))
 	add("Network", "%v bytes between nodes and %v with clients, per operation", m.InternodeBytes, m.ClientBytes)
-	if m.BlocksPerRead > 0 {
-		add("Uncached read", "%v blocks per SSTable must come from disk", m.BlocksPerRead)
+	if len(m.Warmup) == 0 {
+		return
 	}
-	origin = "assumed"
-	add("CPU speed", "%v ±%v times that of a measured core (--cpu-speed), and linear in the cores", m.need.CPUSpeed,
-		percent(uncertainty))
-	add("Cache", "%v ±%v of the memory; reads are uniform over %v of the data (--hot)", percent(cacheShare),
-		percent(cacheShare*uncertainty), percent(m.need.Hot))
-	add("SSTables per read", "%v (--sstables-per-read), with at least 2 blocks each", m.sstables())
-	add("Cache miss", "%v µs of CPU per block, and %v µs more from disk", blockMicros, diskReadMicros)
-	add("Readahead", "one disk read of %v per missing block; disks are chosen for up to %v", size(diskReadBytes),
-		readahead)
-	add("Sustained rate", "%v of the rate that saturates a resource", percent(knee))
-	add("Rewrites", "once per size tier above a flush of %v of the memory; five times per level", percent(flushShare))
+	var misses []string
+	for _, cached := range []float64{0.05, 0.25, 0.5, 0.75} {
+		at := slices.IndexFunc(m.Warmup, func(w WarmupPoint) bool { return w.DiskBytes >= cached*m.sampleBytes() })
+		if at < 0 {
+			break
+		}
+		w := m.Warmup[at]
+		each := m.Warmup.missesAfter(w.Operations)
+		misses = append(misses, sentence("%v (%v) with %v cached", each.DiskReads, size(each.DiskBytes),
+			percent(w.DiskBytes/m.sampleBytes())))
+	}
+	if len(misses) > 0 {
+		add("Disk reads per op", "%v", strings.Join(slices.Compact(misses), ", "))
+	}
+	add("Cache miss", "%v µs of CPU per block, and %v µs more per disk read", m.BlockMicros, m.DiskReadMicros)
+}
+
+func (p *Plan) addAssumptions(need *Need, catalog *Catalog, loads []*load) {
+	add := func(name, format string, args ...any) {
+		p.Figures = append(p.Figures, Figure{"", name, sentence(format, args...), "assumed"})
+	}
+	add("CPU speed", "%v times that of a measured core (--cpu-speed), and linear in the cores", need.CPUSpeed)
+	add("Cache", "%v of the memory; disks are chosen for one that is %v smaller", percent(cacheShare),
+		percent(cacheUncertainty))
+	add("Sustained rate", "at most %v of the rate that saturates a resource", percent(knee))
+	add("Rewrites", "grow with the logarithm of the data, from a flush of %v of the memory", percent(flushShare))
 	add("Latency", "%v between zones, %v for a volume, %v for a local disk", zoneRoundTrip, volumeLatency,
 		localDiskLatency)
 	add("Imbalance", "%v, unless every node has all data", imbalance)
-	add("Mean rate", "%v of the peak (--average)", percent(m.need.Average))
-	if m.need.Replicas != m.Replicas {
-		add("Replication", "%v replicas cost %v times as much per operation", m.need.Replicas, m.replicaScale())
+	add("Mean rate", "%v of the peak (--average)", percent(need.Average))
+	if o := catalog.Overhead; o != (Overhead{}) {
+		add("Node overhead", "%v vCPUs, %v GiB of memory and %v %v per month (--machines)", o.VCPUs, o.MemoryGiB,
+			o.MonthlyPrice, catalog.Currency)
 	}
-	return all
+	for _, l := range loads {
+		if l.Hot < 1 {
+			add("Hot data", "reads of %v touch only %v of its data (--hot)", l.Profile, percent(l.Hot))
+		}
+		if most := l.Table.Replicas.Max(); most > float64(l.Measurement.Replicas) {
+			add("Replication", "the cost of %v grows in proportion from %v to %v replicas", l.Profile,
+				l.Measurement.Replicas, most)
+		}
+	}
+	add("Ranges", "real clusters sustained %v to %v times the predicted rate", sustained[0], sustained[1])
 }
 
-func (m *model) notes() []string {
-	notes, c := slices.Clone(m.Warnings), m.catalog
-	if m.OneMachine {
-		notes = append(notes, "All measured nodes shared one machine. Before you commit, measure again on three "+
-			"nodes of the chosen type.")
+func (p *Plan) addNotes(c *Catalog, loads []*load) {
+	add := func(format string, args ...any) { p.Notes = append(p.Notes, sentence(format, args...)) }
+	p.Notes = slices.Clone(p.Warnings)
+	if slices.ContainsFunc(loads, func(l *load) bool { return l.OneMachine }) {
+		add("All measured nodes shared one machine. Before you commit, measure again on three nodes of the chosen type.")
 	}
-	if written := m.need.dailyWrites(m.Measurement); written > 2*m.need.dailyGrowth(m.Measurement) {
-		notes = append(notes, sentence("The load writes %v per day. What exceeds --growth is assumed to replace "+
-			"existing rows.", size(written)))
+	remote := false
+	for _, l := range loads {
+		if written := l.dailyWrites(); written > 2*l.dailyGrowth() {
+			add("%v writes %v per day. What exceeds --growth is assumed to replace existing rows.", l.Profile,
+				size(written))
+		}
+		remote = remote || l.sites > 1
+		staysLocal := strings.HasPrefix(l.Consistency, "LOCAL_") || l.Consistency == "ONE" || l.Consistency == "ANY"
+		if l.sites > 1 && !staysLocal {
+			add("At %v, %v waits for other datacenters. That latency, and reads between them, are not included.",
+				l.Consistency, l.Profile)
+		}
 	}
-	switch {
+	switch unpricedRemote := remote && c.CrossRegionPrice == 0; {
 	case !c.priced():
-		notes = append(notes, "Prices are missing from the machines file, so clusters are ranked by cores and disk.")
-	case c.CrossZonePrice == 0 || c.BackupPrice == 0:
-		notes = append(notes, "The cost omits cross-zone traffic or backups, which have no price in the machines file.")
+		add("Prices are missing from the machines file, so clusters are ranked by cores and disk.")
+	case c.CrossZonePrice == 0 || c.BackupPrice == 0 || unpricedRemote:
+		add("The cost omits traffic or backups, which have no price in the machines file.")
 	}
-	return append(notes, "Machines: "+c.Source)
+	add("Machines: %v", c.Source)
 }
 
 // arithmetic shows how the prediction follows from the figures.
 func (n *node) arithmetic() (all []Figure) {
-	add := func(name, format string, args ...any) { all = append(all, Figure{name, sentence(format, args...), ""}) }
-	need, m := n.need, n.Measurement
+	add := func(name, format string, args ...any) {
+		all = append(all, Figure{Name: name, Value: sentence(format, args...)})
+	}
+	total := func(of func(*part) float64) float64 { return sum(n.parts, of) }
 	use := func(i int) string {
 		r := n.resources[i]
 		return sentence("%v of %v %v (%v)", r.Demand, r.Capacity, r.Unit, percent(r.Used()))
 	}
-	expiry := ""
-	if ttl := need.ttl(m); ttl > 0 {
-		expiry = sentence(", each kept for %v × the TTL of %v days", expiryLag, days(ttl))
+	for i := range n.parts {
+		all = append(all, n.parts[i].arithmetic()...)
 	}
-	add("Data", "%v + %v per day for %v days%v = at most %v", size(need.Data.bytes(m)), size(need.dailyGrowth(m)),
-		days(need.Horizon), expiry, size(n.dataBytes()))
-	add("Busiest node", "%v%% of the load and of %v replicas = %v op/s and %v", 100*n.rate/need.Rate, need.Replicas,
-		n.rate, size(n.bytes))
-	add("Disk space", "%v ÷ %v to leave space for compaction + %v for logs ≤ %v GiB", size(n.bytes),
+	add("Disk space", "%v ÷ %v to leave space for compaction + %v for logs ≤ %v GiB", size(n.bytes()),
 		percent(n.fillMax()), size(reservedBytes), report.Grouped(n.disk.GiB, 0))
-	if n.lookups > 0 {
-		add("Cache", "%v blocks per operation, %v hits in %v = %v disk reads, or up to %v", n.lookups,
-			percent(1-n.diskReads/n.lookups), size(n.machine.MemoryGiB*gib*cacheShare), n.diskReads,
-			n.diskReads+n.riskReads)
-	}
-	add("Cores", "%v vCPUs × speed %v = %v", n.machine.VCPUs, n.machine.Speed*need.CPUSpeed, n.cores())
-	add("CPU", "%v op/s × (%v µs at %v in flight + %v for cache misses + %v for compaction) = %v", n.rate,
-		n.requestMicros, n.inFlight, n.missMicros, n.compactMicros, use(0))
-	reads := n.rate * n.diskReads
-	add("Disk IOPS", "%v reads + %v sequential = %v, after %v for commit log syncs", reads,
-		n.resources[1].Demand-reads, use(1), n.syncs)
-	add("Disk throughput", "%v reads × %v + %v MiB/s of rows × (%v + 2 × %v rewrites) = %v", reads, size(diskReadBytes),
-		n.flushed/mib, max(m.WriteAmplification, 1), n.rewrites, use(2))
-	add("Network", "%v op/s × %v bytes = %v", n.rate, n.internodeBytes()+m.ClientBytes, use(3))
+	add("Cores", "(%v vCPUs - %v) × speed %v, less an idle node's, = %v; the latency goals allow %v of %v utilization",
+		n.machine.VCPUs, n.catalog.Overhead.VCPUs, n.coreSpeed(), n.cores(), percent(n.utilizationMax), percent(knee))
+	add("CPU", "%v for requests + %v for cache misses + %v for compaction = %v",
+		total(func(p *part) float64 { return p.requestCores }), total(func(p *part) float64 { return p.missCores }),
+		total(func(p *part) float64 { return p.compactCores }), use(0))
+	reads := total(func(p *part) float64 { return p.misses.DiskReads })
+	add("Disk IOPS", "%v reads (%v with a smaller cache) + %v sequential = %v, after %v for commit log syncs", reads,
+		reads+n.resources[1].risk, n.sequentialBytes()/sequentialIOBytes, use(1), n.syncs)
+	add("Disk throughput", "%v for reads + %v for the commit log, flushes and compaction = %v",
+		total(func(p *part) float64 { return p.misses.DiskBytes / mib }), n.sequentialBytes()/mib, use(2))
+	add("Network", "%v", use(3))
 	addFailure := func(name string, f Failure) {
 		busiest, surge := n.busiest(), f.surge(n.nodes)
 		add(name, "%v of %v × %v = %v", percent(busiest.Used()), busiest.Name, surge, percent(busiest.Used()*surge))
@@ -156,13 +205,50 @@ func (n *node) arithmetic() (all []Figure) {
 		addFailure("Node down", NodeFailure)
 	}
 	addFailure("Zone down", ZoneFailure)
-	add("Replace a node", "%v ÷ %v MiB/s of streaming = %v", size(n.bytes), n.streamBytesPerSec/mib,
+	add("Replace a node", "%v ÷ %v MiB/s of streaming = %v", size(n.bytes()), n.streamBytesPerSec/mib,
 		duration(n.replaceSeconds()))
+	if !n.catalog.priced() {
+		return all
+	}
 	c := n.cost()
-	if n.catalog.priced() {
-		add("Monthly cost", "%v machines + %v volumes + %v for %v across zones + %v for %v of backups = %v %v",
-			c.Machines, c.Volumes, c.CrossZone, size(n.crossZoneBytes()), c.Backups, size(n.backupBytes()), c.Total,
-			n.catalog.Currency)
+	regions := ""
+	if n.crossRegionBytes() > 0 {
+		regions = sentence(" + %v for %v to other datacenters", c.CrossRegion, size(n.crossRegionBytes()))
+	}
+	add("Monthly cost", "%v machines + %v node overhead + %v volumes + %v for %v across zones%v + %v for %v of backups "+
+		"= %v %v", c.Machines, c.Overhead, c.Volumes, c.CrossZone, size(n.crossZoneBytes()), regions, c.Backups,
+		size(n.backupBytes()), c.Total, n.catalog.Currency)
+	return all
+}
+
+// fillMax returns how full the disk may get with the node's mix of tables.
+func (n *node) fillMax() float64 { return n.bytes() / (n.requiredGiB()*gib - reservedBytes) }
+
+func (p *part) arithmetic() (all []Figure) {
+	add := func(name, format string, args ...any) {
+		all = append(all, Figure{Table: p.Profile, Name: name, Value: sentence(format, args...)})
+	}
+	expiry := ""
+	if ttl := p.ttl(); ttl > 0 {
+		expiry = sentence(", each kept for %v × the TTL of %v days", expiryLag, days(ttl))
+	}
+	add("Data", "%v: %v + %v per day for %v days%v = at most %v", p.Profile, size(p.Data.bytes(p.Measurement)),
+		size(p.dailyGrowth()), days(p.need.Horizon), expiry, size(p.dataBytes()))
+	add("  Busiest node", "%v%% of the load and of %v replicas = %v op/s and %v", 100*p.share, p.replicas,
+		p.rate*p.share, size(p.bytes))
+	remote := ""
+	if p.remote() > 0 {
+		remote = sentence(", and %v of that for %v op/s of other datacenters", percent(p.WriteCPUShare),
+			p.remote()*p.share)
+	}
+	add("  Requests", "%v µs each at %v in flight%v = %v cores", p.cpuMicrosAt(p.inFlight)*p.replicaScale(), p.inFlight,
+		remote, p.requestCores)
+	if p.misses.BlockLoads > 0 {
+		add("  Cache misses", "%v block loads and %v disk reads of %v per second = %v cores", p.misses.BlockLoads,
+			p.misses.DiskReads, size(p.misses.DiskBytes), p.missCores)
+	}
+	if p.flushed > 0 {
+		add("  Compaction", "%v MiB/s of rows × %v rewrites = %v cores", p.flushed/mib, p.rewrites, p.compactCores)
 	}
 	return all
 }

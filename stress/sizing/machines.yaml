@@ -10,7 +10,13 @@
 source: EC2 on demand in us-east-1, with prices of July and August 2026; ctl size --print-machines lists the sources.
 currency: USD
 cross_zone_per_gib: 0.02      # [3] for both ends together
+cross_region_per_gib: 0.02
 backup_per_gib_month: 0.021   # [3] S3 Standard, in its cheapest tier
+
+node_overhead:                # assumptions, for every node
+  vcpus: 0.2                  # the operating system, and agents for logs and metrics
+  memory_gib: 0.5
+  per_month: 30               # its root volume, and monitoring and maintaining it
 
 volume:                       # for machines without disk_gib
   name: gp3

@@ -3,16 +3,21 @@ package sizing
 import (
 	"context"
 	"crypto/rand"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"math"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
 	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/client"
+	"helenus/internal/cql/types"
+	"helenus/internal/pause"
 	"helenus/stress"
 	"helenus/stress/campaign"
 	"helenus/stress/capacity"
@@ -21,14 +26,26 @@ import (
 	"helenus/stress/profile"
 )
 
-// Experiment says what Measure runs.
+// Workload is what a Measurement depends on, besides the machines.
+type Workload struct {
+	Profile     *profile.Profile
+	Mix         string // as in ops(...); empty for insert and all queries with equal weights
+	Consistency string
+	// Distribution chooses among the partitions; only its shape matters. If it is zero, it is the population of the
+	// partition key in the profile.
+	Distribution gen.Spec
+	Replicas     int
+}
+
+// Fingerprint identifies a workload whose profile has the given text.
+func (w *Workload) Fingerprint(text []byte) string {
+	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %d %s", w.Mix, w.Consistency, w.Distribution, w.Replicas, text))
+	return fmt.Sprintf("%x", sum[:8])
+}
+
+// Experiment says how Measure runs a workload.
 type Experiment struct {
-	Profile            *profile.Profile
-	Mix                string // as in ops(...); empty for insert and all queries with equal weights
-	Consistency        string
-	Goals              capacity.Goals // only checked against the operations
-	Replicas           int
-	SampleRows         float64
+	Sample             Amount // bytes are those of the values
 	Trial              time.Duration
 	AllowBusy          bool   // a disturbed trial causes a warning instead of an error
 	Contact            string // a node's CQL address
@@ -38,57 +55,147 @@ type Experiment struct {
 }
 
 const (
-	sampleBytesMax = 1 << 30
-	// A trial is disturbed if other processes use this much of a machine, or if other requests are this frequent.
-	othersBusyMax, otherRequestsMax = 0.3, 0.05
-	// revisit limits the partitions that are incomplete at a time. It affects the keys, so every run needs the same.
-	revisit = "-insert revisit=uniform(1..100)"
+	// flushesPerSample shrinks the memtables along with the data: they are flushed whenever the load has written this
+	// part of the sample. That is the ratio on a node that holds about twice its memory.
+	flushesPerSample = 64
+	// A sample of large partitions grows to this many of them, unless it would exceed sampleBytesMax.
+	samplePartitionsMin, sampleBytesMax = 300, 1 << 30
+	rowOverheadBytes                    = 30 // for choosing the size of the sample
 )
 
 // experiment is the state of Measure.
 type experiment struct {
 	Experiment
-	cluster    *Cluster
-	keyspace   string
-	partitions int64
-	cores      int // per node
-	result     Measurement
+	Workload
+	cluster  *Cluster
+	keyspace string
+	began    time.Time
+	cores    int // per node
+
+	partitions    int64
+	reads, writes string  // the parts of Mix
+	writeShare    float64 // of the operations
+
+	result Measurement
 }
 
-// Measure runs a profile in a keyspace that it creates, and drops again even if ctx is canceled.
-func Measure(ctx context.Context, c *Cluster, x Experiment) (_ *Measurement, err error) {
-	if len(c.nodes) < x.Replicas {
+// Measure runs a workload in a keyspace that it creates, and drops again even if ctx is canceled. accept can reject the
+// workload's operations before any load is sent.
+func Measure(
+	ctx context.Context, c *Cluster, x Experiment, w Workload, accept func([]capacity.Operation) error,
+) (_ *Measurement, err error) {
+	if len(c.nodes) < w.Replicas {
 		return nil, fmt.Errorf("measuring %[1]d replicas takes %[1]d nodes, but %s has %d; ctl up --nodes %[1]d "+
-			"starts a local cluster", x.Replicas, c.datacenter, len(c.nodes))
+			"starts a local cluster", w.Replicas, c.datacenter, len(c.nodes))
 	}
-	if x.Mix == "" {
-		x.Mix = "insert=1"
-		for _, q := range x.Profile.Queries {
-			x.Mix += "," + q.Name + "=1"
+	if w.Mix == "" {
+		w.Mix = "insert=1"
+		for _, q := range w.Profile.Queries {
+			w.Mix += "," + q.Name + "=1"
 		}
 	}
-	e := &experiment{Experiment: x, cluster: c, keyspace: "ctl_size_" + strings.ToLower(rand.Text()[:8])}
+	if w.Distribution.IsZero() {
+		w.Distribution = w.Profile.FlattenKeys()
+	}
+	if w.Distribution.IsZero() {
+		w.Distribution = gen.MustSpec("uniform(1..1b)")
+	}
+	e := &experiment{Experiment: x, Workload: w, cluster: c, began: x.Env.Now(),
+		keyspace: "ctl_size_" + strings.ToLower(rand.Text()[:8])}
 	e.Env.Out, e.Env.Terminal = io.Discard, false
-	e.result = Measurement{Version: measurementVersion, Time: x.Env.Now().UTC().Truncate(time.Second),
-		Profile: x.Profile.File, Mix: x.Mix, Consistency: x.Consistency, Nodes: len(c.nodes), Replicas: x.Replicas}
+	e.result = Measurement{Version: measurementVersion, Time: e.began.UTC().Truncate(time.Second),
+		Profile: w.Profile.File, Mix: w.Mix, Consistency: w.Consistency, Distribution: w.Distribution.String(),
+		Nodes: len(c.nodes), Replicas: w.Replicas}
 	if err := e.checkContact(ctx); err != nil {
 		return nil, err
 	}
-	_, err = e.query(ctx, "CREATE KEYSPACE %s WITH replication = {'class': 'NetworkTopologyStrategy', '%s': %d}",
-		e.keyspace, strings.ReplaceAll(c.datacenter, "'", "''"), x.Replicas)
+	if err := e.measureIdle(ctx); err != nil {
+		return nil, err
+	}
+	_, err = e.query(ctx, "CREATE KEYSPACE %s WITH replication = {'class': 'NetworkTopologyStrategy', %s: %d}",
+		e.keyspace, quoted(c.datacenter), w.Replicas)
 	if err != nil && ctx.Err() == nil {
 		return nil, fmt.Errorf("create a keyspace for the measurement: %w", err)
 	}
 	defer func() { err = errors.Join(err, e.drop(ctx)) }()
-	for _, phase := range []func(context.Context) error{e.define, e.fill, e.countBlocks, e.climb} {
-		if err := phase(ctx); err != nil {
-			return nil, err
-		}
+	if err := e.define(ctx); err != nil {
+		return nil, err
+	}
+	if err := accept(e.result.Operations); err != nil {
+		return nil, err
+	}
+	if err := e.run(ctx); err != nil {
+		return nil, err
 	}
 	if err := e.result.check(); err != nil {
 		return nil, fmt.Errorf("the measurement is unusable: %w", err)
 	}
 	return &e.result, nil
+}
+
+// run writes the sample, and takes all measurements on it.
+func (e *experiment) run(ctx context.Context) error {
+	m := &e.result
+	var rows int64
+	filled, err := e.cluster.meter(ctx, e.keyspace, func() (err error) { rows, err = e.fill(ctx); return err })
+	if err != nil {
+		return err
+	}
+	m.SampleRows = float64(rows) // until the duplicates are known
+	tried, err := e.cluster.meter(ctx, e.keyspace, func() error { return e.runTrials(ctx) })
+	if err != nil {
+		return err
+	}
+	if err := e.timeMisses(ctx); err != nil {
+		return err
+	}
+	e.progress("Compacting the sample")
+	stored, err := e.cluster.meter(ctx, e.keyspace, func() error { return e.cluster.compact(ctx, e.keyspace) })
+	if err != nil {
+		return err
+	}
+	distinct, err := e.distinctKeys(ctx)
+	if distinct < 0.5 {
+		m.warn(sentence("The key columns of %v have only about %v different values, so the measured partitions were "+
+			"hotter than real ones; increase their population.", m.Profile, distinct*float64(e.partitions)))
+	}
+	m.SampleRows = math.Round(m.SampleRows * distinct)
+	m.RowBytes = float64(stored.SSTableBytes) / (m.SampleRows * float64(m.Replicas))
+	m.WriteAmplification = float64(filled.CommitLogBytes+filled.FlushedBytes) * distinct / float64(stored.SSTableBytes)
+	compacted := float64(filled.CompactedBytes + tried.CompactedBytes)
+	m.Rewrites = compacted / float64(max(filled.FlushedBytes+tried.FlushedBytes, 1))
+	m.CompactionNanos = (filled.MaintenanceSeconds + tried.MaintenanceSeconds + stored.MaintenanceSeconds) * 1e9 /
+		max(compacted+float64(stored.CompactedBytes), 1)
+	m.finishWarmup(&stored)
+	return err
+}
+
+func (e *experiment) progress(format string, args ...any) {
+	elapsed := int(e.Env.Now().Sub(e.began).Seconds())
+	fmt.Fprintf(e.Env.Err, "%2d:%02d %s\n", elapsed/60, elapsed%60, fmt.Sprintf(format, args...))
+}
+
+func (m *Measurement) warn(text string) {
+	if !slices.Contains(m.Warnings, text) {
+		m.Warnings = append(m.Warnings, text)
+	}
+}
+
+func quoted(text string) string { return "'" + strings.ReplaceAll(text, "'", "''") + "'" }
+
+// measureIdle measures the CPU that a node takes without load, and fails early if the machines are busy.
+func (e *experiment) measureIdle(ctx context.Context) error {
+	const long = 2 * time.Second
+	used, err := e.cluster.meter(ctx, e.keyspace, func() error { pause.For(ctx, long); return ctx.Err() })
+	if err != nil {
+		return err
+	}
+	m := &e.result
+	m.IdleCores = (used.ProcessSeconds - used.MaintenanceSeconds) / long.Seconds() / float64(m.Nodes)
+	m.IdleCores = max(m.IdleCores, 0)
+	m.OneMachine = len(used.machines) == 1
+	e.cores = used.Cores * len(used.machines) / m.Nodes
+	return e.judgeMachines(&used, 0)
 }
 
 // query runs a statement on a new connection, which also works after a node has restarted.
@@ -112,18 +219,26 @@ func (e *experiment) checkContact(ctx context.Context) error {
 	return err
 }
 
+// alterAll changes the options of the keyspace's tables and views. options gets a row of system_schema.
+func (e *experiment) alterAll(ctx context.Context, options func(client.Record) string) (err error) {
+	for kind, keyword := range map[string]string{"table": "TABLE", "view": "MATERIALIZED VIEW"} {
+		rows, listErr := e.query(ctx, "SELECT * FROM system_schema.%ss WHERE keyspace_name = '%s'", kind, e.keyspace)
+		err = errors.Join(err, listErr)
+		for _, r := range rows {
+			_, alterErr := e.query(ctx, "ALTER %s %s.%s WITH %s", keyword, e.keyspace,
+				types.QuoteName(r.Text(kind+"_name")), options(r))
+			err = errors.Join(err, alterErr)
+		}
+	}
+	return err
+}
+
 // drop drops the keyspace, without the automatic snapshots that would keep its disk space.
 func (e *experiment) drop(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 	defer cancel()
-	for kind, keyword := range map[string]string{"table": "TABLE", "view": "MATERIALIZED VIEW"} {
-		// After an error here, dropping is still better than not dropping.
-		rows, _ := e.query(ctx, "SELECT * FROM system_schema.%ss WHERE keyspace_name = '%s'", kind, e.keyspace)
-		for _, r := range rows {
-			_, _ = e.query(ctx, "ALTER %s %s.%q WITH allow_auto_snapshot = false", keyword, e.keyspace,
-				r.Text(kind+"_name"))
-		}
-	}
+	// After an error here, dropping is still better than not dropping.
+	_ = e.alterAll(ctx, func(client.Record) string { return "allow_auto_snapshot = false" })
 	if _, err := e.query(ctx, "DROP KEYSPACE IF EXISTS %s", e.keyspace); err != nil {
 		return fmt.Errorf("drop the keyspace %s: %w; drop it by hand", e.keyspace, err)
 	}
@@ -140,14 +255,19 @@ func (e *experiment) start(ctx context.Context, mix, format string, args ...any)
 	s.Mode.User = e.Username
 	s.Mode.Password = e.Password
 	s.Own.Clients = e.Clients
-	s.Scratch = classic.Scratch{Keyspace: e.keyspace, Protected: e.cluster.keyspaces}
+	s.Scratch = classic.Scratch{Keyspace: e.keyspace, Protected: e.cluster.keyspaces, Partitions: e.partitions}
 	return campaign.Start(ctx, s, e.Env)
+}
+
+// startMix starts a campaign that chooses among the sample's partitions with the workload's distribution.
+func (e *experiment) startMix(ctx context.Context, mix string) (*campaign.Campaign, error) {
+	return e.start(ctx, mix, "clustering=fixed(1) -pop dist=%s", strings.ReplaceAll(e.Distribution.String(), " ", ""))
 }
 
 // define creates the table, and chooses the size of the sample.
 func (e *experiment) define(ctx context.Context) error {
 	m := &e.result
-	c, err := e.start(ctx, e.Mix, revisit)
+	c, err := e.start(ctx, e.Mix, "no-warmup")
 	if err != nil {
 		return err
 	}
@@ -155,69 +275,119 @@ func (e *experiment) define(ctx context.Context) error {
 	if m.Operations, err = c.Operations(); err != nil {
 		return err
 	}
-	if err := e.Goals.Fit(m.Operations); err != nil {
-		return err
-	}
-	rows, bytes, err := c.PartitionSize(ctx)
+	e.splitMix(c.Mix)
+	shape, err := c.Shape(ctx)
 	if err != nil {
 		return err
 	}
-	e.partitions, m.Visits = int64(max(min(e.SampleRows/rows, sampleBytesMax/bytes), 1)), 1
-	insert := &e.Profile.Insert
-	if !insert.Visits.IsZero() {
-		m.Visits = float64(gen.Average(insert.Visits.New()))
+	if shape.Warning != "" {
+		e.progress("WARNING: %s", shape.Warning)
+		m.warn("In " + m.Profile + ", " + shape.Warning + ".")
 	}
-	if !insert.Select.Spec.IsZero() {
-		m.Visits /= insert.Select.Share(float64(gen.Average(insert.Select.Spec.New())))
-	}
-	m.Visits = math.Round(max(min(m.Visits, rows), 1))
-	tables, err := e.query(ctx, "SELECT * FROM system_schema.tables WHERE keyspace_name = '%s'", e.keyspace)
-	for _, t := range tables {
+	m.PartitionRows = shape.Rows
+	bytes := shape.Bytes + shape.Rows*rowOverheadBytes
+	wanted := e.Sample.Rows/shape.Rows + e.Sample.Bytes/bytes
+	e.partitions = int64(max(wanted, min(samplePartitionsMin, sampleBytesMax/bytes), 1))
+	m.Visits = insertsPerPartition(&e.Profile.Insert, shape.Rows)
+	return e.alterAll(ctx, func(t client.Record) string {
+		options := t.TextMap("compaction")
+		class := options["class"][strings.LastIndexByte(options["class"], '.')+1:]
 		if slices.Contains(e.Profile.TableNames(), t.Text("table_name")) {
-			class := t.TextMap("compaction")["class"]
-			m.Compaction = class[strings.LastIndexByte(class, '.')+1:]
+			m.Compaction = class
 			m.TTLSeconds, _ = t["default_time_to_live"].(int)
 		}
-	}
-	return err
+		return shrinkCompaction(class, options)
+	})
 }
 
-// fill writes every row of the sample once, and measures its size. It writes as few rows at a time as the profile does,
-// because rows that share a timestamp compress better.
-func (e *experiment) fill(ctx context.Context) error {
-	m := &e.result
-	fmt.Fprintf(e.Env.Err, "Writing %s partitions to the temporary keyspace %s\n", number(float64(e.partitions)),
-		e.keyspace)
-	c, err := e.start(ctx, "insert=1", "-pop seq=1..%d no-wrap %s visits=fixed(%.0f) select-ratio=fixed(1)/1",
-		e.partitions, revisit, m.Visits)
+// splitMix divides the mix into the operations that read and those that write.
+func (e *experiment) splitMix(mix []classic.Weight) {
+	var reads, writes []string
+	var written, all float64
+	for _, w := range mix {
+		text := w.Name + "=" + strconv.FormatFloat(w.Share, 'f', -1, 64)
+		all += w.Share
+		switch {
+		case w.Share == 0:
+		case slices.Contains(e.result.Operations, capacity.Operation{Name: w.Name, Reads: true}):
+			reads = append(reads, text)
+		default:
+			writes = append(writes, text)
+			written += w.Share
+		}
+	}
+	e.reads = strings.Join(reads, ",")
+	e.writes = strings.Join(writes, ",")
+	e.writeShare = written / all
+}
+
+// insertsPerPartition returns how many of a profile's inserts it takes to write a partition of so many rows.
+func insertsPerPartition(insert *profile.Insert, rows float64) float64 {
+	visits := 1.0
+	if !insert.Visits.IsZero() {
+		visits = float64(gen.Average(insert.Visits.New()))
+	}
+	if !insert.Select.Spec.IsZero() {
+		visits /= insert.Select.Share(float64(gen.Average(insert.Select.Spec.New())))
+	}
+	return math.Round(max(min(visits, rows), 1))
+}
+
+// shrinkCompaction returns a table's compaction option with its sizes reduced, so that the strategy treats the sample's
+// small SSTables as it does those of a real node.
+func shrinkCompaction(class string, options map[string]string) string {
+	switch class {
+	case "LeveledCompactionStrategy":
+		options["sstable_size_in_mb"] = "1"
+	case "UnifiedCompactionStrategy":
+		options["min_sstable_size"] = "0B"
+	default:
+		options["min_sstable_size"] = "0"
+	}
+	var entries []string
+	for _, name := range slices.Sorted(maps.Keys(options)) {
+		entries = append(entries, quoted(name)+": "+quoted(options[name]))
+	}
+	return "compaction = {" + strings.Join(entries, ", ") + "}"
+}
+
+// fill writes every row of the sample once, and returns their number. It writes as few rows at a time as the profile
+// does, because that decides over how many SSTables a partition is spread, and how well its timestamps compress.
+func (e *experiment) fill(ctx context.Context) (rows int64, err error) {
+	e.progress("Writing %s partitions to the temporary keyspace %s", number(float64(e.partitions)), e.keyspace)
+	c, err := e.start(ctx, "insert=1", "-pop seq=1..%d no-wrap -insert visits=fixed(%.0f) select-ratio=fixed(1)/1",
+		e.partitions, e.result.Visits)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	defer c.Close()
-	var res *stress.Result
-	written, err := e.cluster.meter(ctx, e.keyspace, func() (err error) {
-		if res, _, err = c.Probe(ctx, 64*m.Nodes); err != nil {
-			return err
+	piece := campaign.Probe{InFlight: 64 * e.result.Nodes,
+		Partitions: int64(math.Ceil(float64(e.partitions) * e.result.Visits / flushesPerSample))}
+	for flushes := 1; ; flushes++ {
+		res, _, err := c.Probe(ctx, piece)
+		if err != nil {
+			return 0, err
 		}
-		return e.cluster.flush(ctx, e.keyspace)
-	})
-	if err != nil {
+		if res.Rows == 0 {
+			return rows, e.quiesce(ctx)
+		}
+		rows += res.Rows
+		// Compactions that fell behind would merge more SSTables at once than on a real node, and rewrite less.
+		if err := e.quiesce(ctx); err != nil {
+			return 0, err
+		}
+		if flushes%(flushesPerSample/4) == 0 && flushes < flushesPerSample {
+			e.progress("  %s rows", number(float64(rows)))
+		}
+	}
+}
+
+// quiesce flushes the keyspace, and waits for the compactions that are due.
+func (e *experiment) quiesce(ctx context.Context) error {
+	if err := e.cluster.flush(ctx, e.keyspace); err != nil {
 		return err
 	}
-	stored, err := e.settle(ctx)
-	if err != nil {
-		return err
-	}
-	distinct, err := e.distinctKeys(ctx)
-	m.SampleRows = math.Round(float64(res.Rows) * distinct)
-	copies := m.SampleRows * float64(m.Replicas)
-	m.RowBytes = float64(stored.SSTableBytes) / copies
-	m.RowIndexBytes = float64(stored.SSTableBytes-stored.DataBytes) / copies
-	m.RowUncompressedBytes = float64(stored.UncompressedBytes) / copies
-	m.WriteAmplification = (float64(written.CommitLogBytes)*distinct + float64(written.SSTableBytes)) /
-		float64(stored.SSTableBytes)
-	m.OneMachine, e.cores = len(stored.machines) == 1, stored.Cores*len(stored.machines)/m.Nodes
-	return err
+	return e.cluster.awaitCompactions(ctx, e.keyspace)
 }
 
 // distinctKeys returns the fraction of the sample's partitions that have a key of their own. It is below 1 if the
@@ -235,146 +405,4 @@ func (e *experiment) distinctKeys(ctx context.Context) (float64, error) {
 		return share, err
 	}
 	return 1, err
-}
-
-// settle flushes and compacts the keyspace, so that every trial starts in the same state, and measures the compaction.
-func (e *experiment) settle(ctx context.Context) (spent, error) {
-	if err := e.cluster.flush(ctx, e.keyspace); err != nil {
-		return spent{}, err
-	}
-	used, err := e.cluster.meter(ctx, e.keyspace, func() error { return e.cluster.compact(ctx, e.keyspace) })
-	if used.CompactedBytes > 0 {
-		e.result.CompactionNanos = used.ProcessSeconds * 1e9 / float64(used.CompactedBytes)
-	}
-	return used, err
-}
-
-// trial is one run of a closed loop.
-type trial struct {
-	*stress.Result
-	used   spent
-	client campaign.ClientLoad
-}
-
-func (e *experiment) try(ctx context.Context, c *campaign.Campaign, inFlight int) (t trial, err error) {
-	t.used, err = e.cluster.meter(ctx, e.keyspace, func() (err error) {
-		t.Result, t.client, err = c.Probe(ctx, inFlight)
-		return err
-	})
-	return t, err
-}
-
-// countBlocks counts the blocks that a replica needs for a read, each of which is a disk read unless it is cached. It
-// reads a few partitions twice, because a cache miss causes further lookups.
-func (e *experiment) countBlocks(ctx context.Context) error {
-	reads := slices.DeleteFunc(strings.Split(strings.ReplaceAll(e.Mix, " ", ""), ","), func(weight string) bool {
-		name, _, _ := strings.Cut(weight, "=")
-		return !slices.Contains(e.result.Operations, capacity.Operation{Name: name, Reads: true})
-	})
-	if len(reads) == 0 {
-		return nil
-	}
-	c, err := e.start(ctx, strings.Join(reads, ","), "n=4000 -pop seq=1..%d %s", min(e.partitions, 200), revisit)
-	if err != nil {
-		return err
-	}
-	defer c.Close()
-	for range 2 {
-		t, err := e.try(ctx, c, 32)
-		if err != nil {
-			return err
-		}
-		e.result.BlocksPerRead = float64(t.used.BlockLookups) / float64(max(t.used.Reads, 1))
-	}
-	return nil
-}
-
-// climb measures the Steps. It runs each twice, first in ascending and then in descending order, so that a drift shows
-// as spread.
-func (e *experiment) climb(ctx context.Context) error {
-	c, err := e.start(ctx, e.Mix, "clustering=fixed(1) -pop dist=uniform(1..%d) %s", e.partitions, revisit)
-	if err != nil {
-		return err
-	}
-	defer c.Close()
-	c.Duration = e.Trial
-	m, scale := &e.result, min(max(e.cores/2, 1), 4)
-	levels := []int{1, 8 * scale, 48 * scale, 256 * scale}
-	trials := make([][]trial, len(levels))
-	for _, i := range []int{0, 1, 2, 3, 3, 2, 1, 0} {
-		t, err := e.try(ctx, c, levels[i]*m.Nodes)
-		if err != nil {
-			return err
-		}
-		fmt.Fprintf(e.Env.Err, "%5d in flight per node: %8s op/s, p99 %6.1f ms, %5s µs of CPU per operation\n",
-			levels[i], number(t.Rate), t.Latency.P99/1e3, number(t.cpuMicros()))
-		if err := e.judge(&t); err != nil {
-			return err
-		}
-		if _, err := e.settle(ctx); err != nil {
-			return err
-		}
-		trials[i] = append(trials[i], t)
-	}
-	for i, pair := range trials {
-		m.Steps = append(m.Steps, newStep(levels[i], &pair[0], &pair[1]))
-	}
-	m.setTraffic(&trials[2][0])
-	return nil
-}
-
-func (t *trial) cpuMicros() float64 { return t.used.ProcessSeconds * 1e6 / float64(t.Operations) }
-
-// judge returns an error if a trial says more about the client or about other load than about the nodes.
-func (e *experiment) judge(t *trial) error {
-	if t.client.Limits() {
-		return fmt.Errorf("the measurement was limited by %s", t.client)
-	}
-	own, _ := e.Env.Read("/proc/sys/kernel/random/boot_id") // as in report.Usage.Machine
-	busy := 0.0
-	for machine, cpu := range t.used.machines {
-		if machine == strings.TrimSpace(string(own)) {
-			cpu.others -= t.ClientCPU / 1e6 * float64(t.Operations)
-		}
-		busy = max(busy, cpu.others/cpu.offered)
-	}
-	var problem string
-	switch {
-	case busy > othersBusyMax:
-		problem = fmt.Sprintf("other processes or the hypervisor took %s of the CPU of a node's machine", percent(busy))
-	case float64(t.used.OtherRequests) > otherRequestsMax*float64(t.Operations):
-		problem = fmt.Sprintf("the nodes served %d requests for other keyspaces", t.used.OtherRequests)
-	default:
-		return nil
-	}
-	if !e.AllowBusy {
-		return fmt.Errorf("the machines are too busy to measure on: %s; use idle ones, or accept unreliable figures "+
-			"with --allow-busy", problem)
-	}
-	e.result.Warnings = []string{"The CPU costs and latencies are unreliable: during a trial, " + problem + "."}
-	return nil
-}
-
-func newStep(inFlight int, a, b *trial) Step {
-	both := stress.Sum([]*stress.Result{a.Result, b.Result})
-	x := a.cpuMicros()
-	y := b.cpuMicros()
-	s := Step{InFlight: float64(inFlight), Rate: both.Rate, CPUMicros: (x + y) / 2, CPUSpread: math.Abs(x-y) / (x + y),
-		Latencies: map[string]stress.Latency{"": both.Latency}}
-	for _, k := range both.Kinds {
-		s.Latencies[k.Kind] = k.Latency
-	}
-	return s
-}
-
-// setTraffic sets the figures that do not depend on the concurrency.
-func (m *Measurement) setTraffic(t *trial) {
-	each := func(total int64) float64 { return float64(total) / float64(t.Operations) }
-	m.ReplicaReads = each(t.used.Reads)
-	m.InternodeBytes, m.ClientBytes = each(t.used.InternodeBytes), each(t.used.ClientBytes)
-	for i, kind := range m.Operations {
-		if !kind.Reads { // a query that writes reports no rows
-			m.RowsWritten += each(max(t.Tallies[i].Rows, t.Tallies[i].Operations))
-		}
-	}
 }

@@ -9,25 +9,25 @@ import (
 	"time"
 )
 
-// The assumptions of the model. Every report lists them; see model.figures.
+// The assumptions of the model. Every report lists them; see Plan.addAssumptions.
 const (
-	cacheShare        = 0.5   // of a machine's memory; the rest is the default memory_limit
+	cacheShare        = 0.5   // of a node's memory; the rest is the default memory_limit
 	blockCacheShare   = 0.125 // the default file_cache_size
 	flushShare        = 0.03  // the size of a flush, as a fraction of the memory
-	blockMicros       = 10    // CPU to fetch and decompress a block that is not in the block cache
-	diskReadMicros    = 25    // CPU for a read from the disk
-	readahead         = 1.8   // the most disk reads per missing block, when readahead evicts pages
-	diskReadBytes     = 32 << 10
-	knee              = 0.85 // the utilization above which queues spoil the latency
+	cacheUncertainty  = 0.25  // disks must be fast enough for a cache that is this much smaller
+	knee              = 0.85  // the utilization above which queues spoil any latency
 	sequentialIOBytes = 256 << 10
 	zoneRoundTrip     = time.Millisecond
 	volumeLatency     = time.Millisecond
 	localDiskLatency  = 200 * time.Microsecond
-	imbalance         = 1.1  // of the fullest node, unless every node has all data
+	imbalance         = 1.05 // of the fullest node, unless every node has all data
 	expiryLag         = 1.25 // an expired row stays on disk until it is compacted
 	reservedBytes     = 10 * gib
-	uncertainty       = 0.25 // of the speed of another CPU, and of the size of the cache
 )
+
+// sustained is the range of the rates that clusters really sustained, as multiples of the predicted ones. It comes from
+// profiles that the model was not built on; see docs/tool-measurements.md.
+var sustained = [2]float64{0.75, 1.25}
 
 // The resources that can limit a cluster.
 const (
@@ -39,12 +39,67 @@ const (
 	ReplaceTime    = "time to replace"
 )
 
-// model predicts what a need demands of a node.
+// model predicts what a need demands of the nodes of one datacenter.
 type model struct {
-	*Measurement
-	need    *Need
-	catalog *Catalog
-	bias    float64 // -1 for optimistic assumptions, 0 for the expected ones, 1 for pessimistic ones
+	need       *Need
+	catalog    *Catalog
+	datacenter string
+	tables     []local // those with replicas there
+	// speed multiplies what every machine can do. It is 1 except for the ranges of an answer.
+	speed float64
+}
+
+// local is the load of a table in one datacenter.
+type local struct {
+	*load
+	rate     float64 // the operations per second of this datacenter's clients
+	replicas float64
+}
+
+func newModel(need *Need, catalog *Catalog, loads []*load, datacenter string) *model {
+	m := &model{need: need, catalog: catalog, datacenter: datacenter, speed: 1}
+	for _, l := range loads {
+		if replicas := l.Table.Replicas.in(datacenter); replicas > 0 {
+			m.tables = append(m.tables, local{l, l.Rates.in(datacenter), replicas})
+		}
+	}
+	return m
+}
+
+// sum adds a figure of all tables.
+func sum[T any](tables []T, of func(*T) float64) (total float64) {
+	for i := range tables {
+		total += of(&tables[i])
+	}
+	return total
+}
+
+func (m *model) rate() float64 { return sum(m.tables, func(t *local) float64 { return t.rate }) }
+
+// remote returns the operations per second of the other datacenters, whose writes this one applies too.
+func (t *local) remote() float64 { return t.total - t.rate }
+
+// replicaScale scales the figures per operation to the needed replication. It assumes no savings from fewer replicas.
+func (t *local) replicaScale() float64 { return max(t.replicas/float64(t.Measurement.Replicas), 1) }
+
+// perPeer divides bytes between the nodes of the measurement by the replicas that they went to.
+func (t *local) perPeer(bytes float64) float64 {
+	return bytes / float64(max(t.Measurement.Replicas-1, 1))
+}
+
+// internodeBytes returns the bytes per second between this datacenter's replicas.
+func (t *local) internodeBytes() float64 {
+	peers := max(t.replicas, float64(t.Measurement.Replicas)) - 1
+	return t.perPeer(t.rate*t.InternodeBytes+t.remote()*t.WriteInternodeBytes) * peers
+}
+
+// sentBytes returns the bytes per second that this datacenter's writes cause between datacenters. Each of the others
+// gets one copy, which it passes on.
+func (t *local) sentBytes() float64 { return t.perPeer(t.rate*t.WriteInternodeBytes) * (t.sites - 1) }
+
+// networkBytes returns the bytes per second that this datacenter's nodes send and receive.
+func (t *local) networkBytes() float64 {
+	return t.internodeBytes() + t.rate*t.ClientBytes + t.sentBytes() + t.perPeer(t.remote()*t.WriteInternodeBytes)
 }
 
 // Resource is what the busiest node needs and has of something, at the peak rate with all nodes up.
@@ -54,86 +109,89 @@ type Resource struct {
 	Demand   float64 `json:"demand"`
 	Capacity float64 `json:"capacity"`
 
-	risk float64 // the further demand under pessimistic assumptions about the cache
+	risk float64 // the further demand with a smaller cache
 }
 
 // Used returns the utilization.
 func (r Resource) Used() float64 { return r.Demand / r.Capacity }
 
-// node is the prediction for the busiest node of a cluster.
+// node is the prediction for the busiest node of a datacenter.
 type node struct {
 	*model
 	machine *Machine
 	nodes   float64
+	parts   []part
 
-	rate, bytes       float64 // its part of the operations per second, and of the data at its largest
-	flushed           float64 // bytes per second
-	rewrites          float64 // how often compaction rewrites a byte
-	lookups           float64 // blocks per operation
-	loads, diskReads  float64 // those that miss the block cache, and the resulting disk reads
-	riskReads         float64 // further disk reads with a small cache and wasteful readahead
-	inFlight          float64 // the concurrency whose CPU cost applies
-	requestMicros     float64 // CPU per operation: for the request itself,
-	missMicros        float64 // for its cache misses,
-	compactMicros     float64 // and for flushing and compacting its rows
 	syncs             float64 // IOPS that are set aside for the commit log
+	utilizationMax    float64 // of the CPU, within the latency goals
 	disk              Disk
 	resources         []Resource
 	streamBytesPerSec float64
 	tooSlow           error // the latency goal that is out of reach
 }
 
-func (m *model) dataBytes() float64 {
-	return max(m.need.bytesAt(m.Measurement, 0), m.need.bytesAt(m.Measurement, m.need.Horizon))
-}
-
-// replicaScale scales the figures per operation to the needed replication. It assumes no savings from fewer replicas.
-func (m *model) replicaScale() float64 { return max(float64(m.need.Replicas)/float64(m.Replicas), 1) }
-
-func (m *model) internodeBytes() float64 {
-	return m.InternodeBytes * max(float64(m.need.Replicas-1)/float64(max(m.Replicas-1, 1)), 1)
-}
-
-// sstables returns how many SSTables a read touches. Bloom filters leave one unless partitions are written in parts.
-func (m *model) sstables() float64 { return cmp.Or(m.need.SSTables, min(max(m.Visits, 1), 2)) }
-
-// fillMax returns how full a disk may get, so that the largest compaction still fits.
-func (m *model) fillMax() float64 {
-	if m.Compaction == "SizeTieredCompactionStrategy" {
-		return 0.5
-	}
-	return 0.7
+// part is what a table demands of the node. Rates are per second.
+type part struct {
+	local
+	share    float64 // of the datacenter's operations and data
+	bytes    float64 // at the largest
+	flushed  float64
+	rewrites float64 // how often compaction rewrites a byte
+	// misses has the block loads and the disk reads, and risk has the latter with a smaller cache.
+	misses, risk WarmupPoint
+	inFlight     float64 // the concurrency whose CPU cost applies
+	// The cores for the requests themselves, for their cache misses, and for compaction.
+	requestCores, missCores, compactCores float64
 }
 
 func (m *model) predict(machine *Machine, perZone int) *node {
-	n := &node{model: m, machine: machine, nodes: float64(perZone * zones)}
-	replicas, share := float64(m.need.Replicas), 1/n.nodes
-	if n.nodes > replicas {
-		share *= imbalance
+	n := &node{model: m, machine: machine, nodes: float64(perZone * zones), utilizationMax: knee}
+	for _, t := range m.tables {
+		share := 1 / n.nodes
+		if n.nodes > t.replicas {
+			share *= imbalance
+		}
+		n.parts = append(n.parts, part{local: t, share: share, bytes: t.dataBytes() * t.replicas * share,
+			flushed: t.total * t.RowsWritten * t.RowBytes * t.replicas * share})
 	}
-	n.rate, n.bytes = m.need.Rate*share, m.dataBytes()*replicas*share
 	n.predictWrites()
 	n.predictReads()
-	n.predictRequests()
+	for i := range n.parts {
+		n.predictRequests(&n.parts[i])
+	}
 
 	iops, throughput := n.predictDisk()
-	micros, network := n.requestMicros+n.missMicros+n.compactMicros, machine.NetworkGbps*1e9/8/mib
-	n.resources = []Resource{
-		{Name: CPU, Unit: "cores", Demand: n.rate * micros / 1e6, Capacity: n.cores()}, iops, throughput,
-		{Name: Network, Unit: "MiB/s", Demand: n.rate * (m.internodeBytes() + m.ClientBytes) / mib, Capacity: network},
-	}
+	cpu := Resource{Name: CPU, Unit: "cores", Capacity: n.cores() * n.utilizationMax / knee,
+		Demand: sum(n.parts, func(p *part) float64 { return p.requestCores + p.missCores + p.compactCores })}
+	network := Resource{Name: Network, Unit: "MiB/s", Capacity: machine.NetworkGbps * 1e9 / 8 / mib,
+		Demand: sum(n.parts, func(p *part) float64 { return p.networkBytes() * p.share / mib })}
+	n.resources = []Resource{cpu, iops, throughput, network}
 	sender := min(max(6*machine.VCPUs, 24), 400) // the default stream_throughput_outbound
-	n.streamBytesPerSec = min(sender*n.peers(), network/2, throughput.Capacity/2) * mib
+	n.streamBytesPerSec = min(sender*n.peers(), network.Capacity/2, throughput.Capacity/2) * mib
 	return n
+}
+
+func (n *node) bytes() float64   { return sum(n.parts, func(p *part) float64 { return p.bytes }) }
+func (n *node) flushed() float64 { return sum(n.parts, func(p *part) float64 { return p.flushed }) }
+func (n *node) memory() float64  { return (n.machine.MemoryGiB - n.catalog.Overhead.MemoryGiB) * gib }
+
+// sequentialBytes returns the bytes per second of the commit log, flushes, and the reads and writes of compactions.
+func (n *node) sequentialBytes() float64 {
+	return sum(n.parts, func(p *part) float64 { return p.flushed * (max(p.WriteAmplification, 1) + 2*p.rewrites) })
 }
 
 // predictDisk chooses the disk.
 func (n *node) predictDisk() (iops, throughput Resource) {
-	sequential := n.flushed * (max(n.WriteAmplification, 1) + 2*n.rewrites) // a compaction reads and writes
-	reads, risk := n.rate*n.diskReads, n.rate*n.riskReads
-	iops = Resource{Name: DiskIOPS, Unit: "IOPS", Demand: reads + sequential/sequentialIOBytes, risk: risk}
-	throughput = Resource{Name: DiskThroughput, Unit: "MiB/s", Demand: (reads*diskReadBytes + sequential) / mib,
-		risk: risk * diskReadBytes / mib}
+	var misses, risk WarmupPoint
+	for _, p := range n.parts {
+		misses = misses.plus(1, p.misses)
+		risk = risk.plus(1, p.risk.plus(-1, p.misses))
+	}
+	sequential := n.sequentialBytes()
+	iops = Resource{Name: DiskIOPS, Unit: "IOPS", Demand: misses.DiskReads + sequential/sequentialIOBytes,
+		risk: risk.DiskReads}
+	throughput = Resource{Name: DiskThroughput, Unit: "MiB/s", Demand: (misses.DiskBytes + sequential) / mib,
+		risk: risk.DiskBytes / mib}
 	n.disk = n.machine.Disk
 	if !n.machine.hasLocalDisk() {
 		n.disk = n.catalog.Volume.provision(Disk{n.requiredGiB(), n.required(iops) + n.syncs, n.required(throughput)})
@@ -146,132 +204,135 @@ func (n *node) predictDisk() (iops, throughput Resource) {
 // required returns the capacity that a resource must have. If the data only just fits in memory, a slightly smaller
 // cache multiplies the disk reads, which no margin on the expected demand would cover.
 func (n *node) required(r Resource) float64 {
-	return max(r.Demand/n.need.Utilization, r.Demand+r.risk) * n.need.Survive.surge(n.nodes)
+	return max(r.Demand/n.need.Utilization, r.Demand+r.risk) * n.need.Survive.surge(n.nodes) / n.speed
 }
 
-func (n *node) requiredGiB() float64 { return (n.bytes/n.fillMax() + reservedBytes) / gib }
+func (n *node) requiredGiB() float64 {
+	return (sum(n.parts, func(p *part) float64 { return p.bytes / p.fillMax() }) + reservedBytes) / gib
+}
 
-// cores returns the machine's CPU capacity, in measured cores.
+// coreSpeed returns the speed of a vCPU, in measured cores.
+func (n *node) coreSpeed() float64 { return n.machine.Speed * n.need.CPUSpeed }
+
+// cores returns the CPU that is left for the load, in measured cores.
 func (n *node) cores() float64 {
-	return n.machine.VCPUs * n.machine.Speed * n.need.CPUSpeed * (1 - n.bias*uncertainty)
+	all := (n.machine.VCPUs - n.catalog.Overhead.VCPUs) * n.coreSpeed()
+	return all - min(n.parts[0].IdleCores, all/2)
 }
 
 // peers returns the number of nodes in the other zones, with which the node shares its ranges.
 func (n *node) peers() float64 { return n.nodes - n.nodes/zones }
 
+// predictWrites extrapolates the measured rewrites. With every strategy, their number grows with the logarithm of the
+// ratio of the data to a flush.
 func (n *node) predictWrites() {
-	rows := n.rate * n.RowsWritten * float64(n.need.Replicas)
-	n.flushed = rows * n.RowBytes
-	tiers := func(bytes, fanout float64) float64 {
-		return max(math.Log(bytes/(n.machine.MemoryGiB*gib*flushShare))/math.Log(fanout), 1)
+	flushed := n.flushed()
+	for i := range n.parts {
+		p := &n.parts[i]
+		if p.flushed == 0 {
+			continue
+		}
+		flushes := p.bytes / (n.memory() * flushShare * p.flushed / flushed)
+		if p.Compaction == "TimeWindowCompactionStrategy" {
+			flushes /= 30 // the usual number of windows, which are compacted separately
+		}
+		p.rewrites = p.Rewrites * math.Log(max(flushes, 4)) / math.Log(flushesPerSample)
+		p.compactCores = p.flushed * p.rewrites * p.CompactionNanos / 1e9
 	}
-	switch n.Compaction {
-	case "LeveledCompactionStrategy": // a byte is rewritten about five times per level
-		n.rewrites = 5 * tiers(n.bytes, 10)
-	case "TimeWindowCompactionStrategy": // the usual advice is 30 windows
-		n.rewrites = 1 + tiers(n.bytes/30, 4)
-	default:
-		n.rewrites = tiers(n.bytes, 4)
-	}
-	n.compactMicros = n.flushed / n.rate * (1 + n.rewrites) * n.CompactionNanos / 1e3
-	if rows > 0 && !n.machine.hasLocalDisk() {
+	if flushed > 0 && !n.machine.hasLocalDisk() {
 		// One sync at a time serves all waiting writes, so their number does not grow with the rate.
 		n.syncs = min(1/volumeLatency.Seconds(), n.machine.Disk.IOPS/3, n.catalog.Volume.Max.IOPS/3)
 	}
 }
 
 func (n *node) predictReads() {
-	reads := n.ReplicaReads * n.replicaScale() * n.sstables()
-	rows, memory := n.bytes/n.RowBytes*n.need.Hot, n.machine.MemoryGiB*gib*(1-n.bias*uncertainty)
-	index, dataBlocks := blocks{1, rows * n.RowIndexBytes}, max(n.BlocksPerRead-1, 1)
-	n.lookups = reads * (1 + dataBlocks)
-	stored := blocks{dataBlocks, rows * (n.RowBytes - n.RowIndexBytes)}
-	n.diskReads = reads * misses(memory*cacheShare, index, stored)
-	if n.bias > 0 {
-		n.diskReads *= readahead
+	onDisk := func(p WarmupPoint) float64 { return p.DiskBytes }
+	inPages := n.cacheSeconds(n.memory()*cacheShare, onDisk)
+	inFewerPages := n.cacheSeconds(n.memory()*cacheShare*(1-cacheUncertainty), onDisk)
+	inBlocks := n.cacheSeconds(n.memory()*blockCacheShare, func(p WarmupPoint) float64 { return p.BlockBytes })
+	for i := range n.parts {
+		p := &n.parts[i]
+		if p.readRate() == 0 {
+			continue
+		}
+		// What the block cache holds needs no disk read either.
+		p.misses = p.missesWith(max(inPages, inBlocks))
+		p.misses.BlockLoads = p.missesWith(inBlocks).BlockLoads
+		p.risk = p.missesWith(max(inFewerPages, inBlocks))
+		// The cost of a request already includes the blocks that it loaded during the measurement.
+		loads := max(p.misses.BlockLoads-p.readRate()*p.saturated().BlockLoads, 0)
+		p.missCores = (loads*p.BlockMicros + p.misses.DiskReads*p.DiskReadMicros) / 1e6
 	}
-	smallCache := n.machine.MemoryGiB * gib * (1 - uncertainty) * cacheShare
-	n.riskReads = readahead*reads*misses(smallCache, index, stored) - n.diskReads
-	n.loads = reads * misses(memory*blockCacheShare, index, blocks{dataBlocks, rows * n.RowUncompressedBytes})
-	n.missMicros = n.loads*blockMicros + n.diskReads*diskReadMicros
 }
 
-// blocks is a set of blocks of which a read needs some, chosen at random.
-type blocks struct{ perRead, bytes float64 }
+// readRate returns the node's part of the operations per second whose reads it serves.
+func (p *part) readRate() float64 { return p.rate * p.share * p.replicaScale() }
 
-// misses returns the blocks per read that are not in an LRU cache. It uses Che's approximation: a block stays for a
-// fixed number of reads after its last use, and that number is the one at which the cache is full.
-func misses(cacheBytes float64, index, data blocks) float64 {
-	if index.bytes+data.bytes <= cacheBytes {
-		return 0
+// scale returns how many times the node's data is larger than the whole sample.
+func (p *part) scale() float64 { return p.bytes * p.Hot / p.sampleBytes() }
+
+// missesWith returns the misses per second of a cache that holds what was read in the last seconds.
+func (p *part) missesWith(seconds float64) WarmupPoint {
+	return WarmupPoint{}.plus(p.readRate(), p.Warmup.missesAfter(seconds*p.readRate()/p.scale()))
+}
+
+// cacheSeconds returns for how long a block stays in an LRU cache after its last use, which is the same for all tables.
+// It is infinite if all that they read fits.
+func (n *node) cacheSeconds(cacheBytes float64, bytesOf func(WarmupPoint) float64) float64 {
+	fits := func(seconds float64) bool {
+		return cacheBytes >= sum(n.parts, func(p *part) float64 {
+			return p.scale() * bytesOf(p.Warmup.after(seconds*p.readRate()/p.scale()))
+		})
 	}
-	absent := func(b blocks, age float64) float64 { return math.Exp(-age * b.perRead / b.bytes) }
-	low, high := 0.0, 30*(index.bytes+data.bytes)
-	for range 40 {
-		if age := (low + high) / 2; index.bytes*(1-absent(index, age))+data.bytes*(1-absent(data, age)) < cacheBytes {
-			low = age
+	low, high := 1e-6, 1e12
+	if fits(high) {
+		return math.Inf(1)
+	}
+	for range 16 {
+		if middle := math.Sqrt(low * high); fits(middle) {
+			low = middle
 		} else {
-			high = age
+			high = middle
 		}
 	}
-	return index.perRead*absent(index, low) + data.perRead*absent(data, low)
+	return low
 }
 
-// predictRequests finds the highest concurrency at which the node meets the latency goals, and the CPU cost there.
-func (n *node) predictRequests() {
-	best := -1
-	for i := range n.Steps {
-		if n.checkLatency(&n.Steps[i]) == nil {
-			best = i
-		}
-	}
-	if best < 0 {
-		best, n.tooSlow = 0, n.checkLatency(&n.Steps[0])
-	}
-	step := &n.Steps[best]
+// predictRequests finds the CPU that a table's requests take, and the utilization that their latency goals allow.
+func (n *node) predictRequests(p *part) {
 	// More peers mean fewer messages per system call. More cores make up for that, because they serve more requests
 	// within the same latency.
-	n.inFlight = step.InFlight * min(float64(n.Nodes)/n.nodes*max(n.speedup(step), 1), 1)
-	n.requestMicros = n.cpuMicrosAt(n.inFlight) * (1 + n.bias*step.CPUSpread) * n.replicaScale()
-}
-
-// speedup returns the ratio of the node's cores to those that a measured node used in a step.
-func (n *node) speedup(s *Step) float64 {
-	return n.cores() / (s.Rate * s.CPUMicros / 1e6 / float64(n.Nodes))
-}
-
-// checkLatency returns an error if the node would miss a goal at the concurrency of a step.
-func (n *node) checkLatency(s *Step) error {
+	batching := float64(p.Nodes) / n.nodes * max(n.cores()/p.coresPerNode(), 1)
+	p.inFlight = p.saturated().InFlight * min(batching, 1)
+	operations := (p.rate + p.remote()*p.WriteCPUShare) * p.share * p.replicaScale()
+	p.requestCores = operations * p.cpuMicrosAt(p.inFlight) / 1e6
+	if p.rate == 0 {
+		return
+	}
 	added := volumeLatency
 	if n.machine.hasLocalDisk() {
 		added = localDiskLatency
 	}
-	if n.diskReads > 0 { // the index and then the data, instead of one sync of the commit log
+	if p.misses.DiskReads > 0 { // the index and then the data, instead of one sync of the commit log
 		added *= 2
 	}
-	if n.OneMachine {
+	if p.OneMachine {
 		added += zoneRoundTrip
 	}
-	for i := range n.need.Goals {
-		g := &n.need.Goals[i]
-		micros := s.latency(g) / min(n.speedup(s), 1)
-		if !g.LimitsErrors() && micros > float64((g.Latency-added).Microseconds()) {
-			return fmt.Errorf("%s is out of reach: even one request at a time takes %s ms, plus an assumed %s for "+
-				"network and disk; relax --slo, or measure on faster machines", g.Text, number(micros/1e3), added)
+	// A request runs on one core at a time, so only a slower core stretches the measured latencies.
+	slowdown := max(min(p.coresPerNode(), 1)/min(n.cores(), n.coreSpeed()), 1)
+	for i := range p.goals {
+		g := &p.goals[i]
+		allowed := p.utilizationWithin(g, float64((g.Latency-added).Microseconds())/slowdown)
+		if allowed > 0 {
+			n.utilizationMax = min(n.utilizationMax, allowed)
+			continue
 		}
+		lightest := &p.Curve[0]
+		n.tooSlow = fmt.Errorf("%s is out of reach: even at %s utilization, %s takes %s ms, plus an assumed %s for "+
+			"network and disk; relax --slo, or measure on faster machines", g.Text, percent(lightest.Utilization),
+			p.Profile, number(lightest.latency(g)*slowdown/1e3), added)
 	}
-	return nil
-}
-
-// cpuMicrosAt interpolates between the steps, on logarithmic scales.
-func (m *Measurement) cpuMicrosAt(inFlight float64) float64 {
-	i := slices.IndexFunc(m.Steps, func(s Step) bool { return s.InFlight >= inFlight })
-	if i <= 0 {
-		return m.Steps[0].CPUMicros
-	}
-	a, b := &m.Steps[i-1], &m.Steps[i]
-	position := math.Log(inFlight/a.InFlight) / math.Log(b.InFlight/a.InFlight)
-	return a.CPUMicros * math.Pow(b.CPUMicros/a.CPUMicros, position)
 }
 
 // provision returns the smallest volume with the demanded size and speed, within its limits.
@@ -290,10 +351,11 @@ func (n *node) busiest() Resource {
 	return slices.MaxFunc(n.resources, func(a, b Resource) int { return cmp.Compare(a.Used(), b.Used()) })
 }
 
-// rateMax returns the highest rate that the cluster sustains, with all nodes up.
-func (n *node) rateMax() float64 { return knee * n.need.Rate / n.busiest().Used() }
+// rateMax returns the highest rate of its own clients that the datacenter sustains, with all nodes up, if all rates of
+// the need rise by the same factor.
+func (n *node) rateMax() float64 { return knee * n.rate() / n.busiest().Used() }
 
-func (n *node) replaceSeconds() float64 { return n.bytes / n.streamBytesPerSec }
+func (n *node) replaceSeconds() float64 { return n.bytes() / n.streamBytesPerSec }
 
 // shortage is the error for a cluster that has too little of a resource.
 type shortage string
@@ -308,7 +370,7 @@ func (n *node) check() error {
 	switch {
 	case n.tooSlow != nil:
 		return n.tooSlow
-	case n.nodes < float64(n.need.Replicas):
+	case slices.ContainsFunc(n.tables, func(t local) bool { return t.replicas > n.nodes }):
 		return errors.New("there are more replicas than nodes")
 	case short >= 0:
 		return shortage(n.resources[short].Name)
@@ -322,17 +384,26 @@ func (n *node) check() error {
 
 // Cost is a monthly cost, in the catalog's currency.
 type Cost struct {
-	Machines  float64 `json:"machines"`
-	Volumes   float64 `json:"volumes"`
-	CrossZone float64 `json:"cross_zone"`
-	Backups   float64 `json:"backups"`
-	Total     float64 `json:"total"`
+	Machines    float64 `json:"machines"`
+	Overhead    float64 `json:"node_overhead"`
+	Volumes     float64 `json:"volumes"`
+	CrossZone   float64 `json:"cross_zone"`
+	CrossRegion float64 `json:"cross_region"`
+	Backups     float64 `json:"backups"`
+	Total       float64 `json:"total"`
+}
+
+// monthlyBytes returns the traffic of a month, given that of each table per second at the peak.
+func (m *model) monthlyBytes(of func(*local) float64) float64 {
+	return sum(m.tables, of) * m.need.Average * hoursPerMonth * 3600
 }
 
 // crossZoneBytes returns the monthly traffic between zones: all between replicas, and two thirds of the clients'.
 func (m *model) crossZoneBytes() float64 {
-	return m.need.Rate * m.need.Average * (m.internodeBytes() + m.ClientBytes*(zones-1)/zones) * hoursPerMonth * 3600
+	return m.monthlyBytes(func(t *local) float64 { return t.internodeBytes() + t.rate*t.ClientBytes*(zones-1)/zones })
 }
+
+func (m *model) crossRegionBytes() float64 { return m.monthlyBytes((*local).sentBytes) }
 
 // backupBytes returns the size of the bucket. It has every replica, and for each day of the retention the commit log
 // and the new SSTables.
@@ -340,21 +411,25 @@ func (m *model) backupBytes() float64 {
 	if m.need.Retention == 0 {
 		return 0
 	}
-	written := m.need.dailyWrites(m.Measurement)
-	return float64(m.need.Replicas) * (m.dataBytes() + days(m.need.Retention)*(written+min(2*written, m.dataBytes())))
+	return sum(m.tables, func(t *local) float64 {
+		written := t.dailyWrites()
+		return t.replicas * (t.dataBytes() + days(m.need.Retention)*(written+min(2*written, t.dataBytes())))
+	})
 }
 
 func (n *node) cost() Cost {
 	c := Cost{
-		Machines:  n.nodes * n.machine.HourlyPrice * hoursPerMonth,
-		CrossZone: n.crossZoneBytes() / gib * n.catalog.CrossZonePrice,
-		Backups:   n.backupBytes() / gib * n.catalog.BackupPrice,
+		Machines:    n.nodes * n.machine.HourlyPrice * hoursPerMonth,
+		Overhead:    n.nodes * n.catalog.Overhead.MonthlyPrice,
+		CrossZone:   n.crossZoneBytes() / gib * n.catalog.CrossZonePrice,
+		CrossRegion: n.crossRegionBytes() / gib * n.catalog.CrossRegionPrice,
+		Backups:     n.backupBytes() / gib * n.catalog.BackupPrice,
 	}
 	if !n.machine.hasLocalDisk() {
 		v := &n.catalog.Volume
 		c.Volumes = n.nodes * (n.disk.GiB*v.Price.GiB + max(n.disk.IOPS-v.Included.IOPS, 0)*v.Price.IOPS +
 			max(n.disk.MiBps-v.Included.MiBps, 0)*v.Price.MiBps)
 	}
-	c.Total = c.Machines + c.Volumes + c.CrossZone + c.Backups
+	c.Total = c.Machines + c.Overhead + c.Volumes + c.CrossZone + c.CrossRegion + c.Backups
 	return c
 }

@@ -3,6 +3,8 @@ package sizing
 import (
 	"cmp"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"helenus"
@@ -39,71 +41,169 @@ type Amount struct{ Rows, Bytes float64 }
 
 func (a Amount) bytes(m *Measurement) float64 { return a.Bytes + a.Rows*m.RowBytes }
 
-// Need is what a cluster must do, and the assumptions that the user can replace.
-type Need struct {
-	Rate    float64 // operations per second at the peak
-	Average float64 // the mean rate, as a fraction of Rate
-	Goals   capacity.Goals
-	// Data exists at the start, and Growth is added daily. If both are zero, every write adds a row.
-	Data, Growth Amount
-	Horizon      time.Duration
-	TTL          *time.Duration // nil for that of the table
-	Replicas     int
-	Survive      Failure
-	Utilization  float64 // the most that a resource may be used during the failure
-	ReplaceMax   time.Duration
-	Retention    time.Duration // of backups; 0 for none
+// ByDatacenter has a figure for each datacenter. The one for the name "" applies to those that are not listed.
+type ByDatacenter map[string]float64
 
-	CPUSpeed float64 // of a core of the machines, relative to a measured one
-	Hot      float64 // the fraction of the data that is read
-	SSTables float64 // per read; 0 to derive it from the profile
+func (b ByDatacenter) in(datacenter string) float64 {
+	if x, listed := b[datacenter]; listed {
+		return x
+	}
+	return b[""]
 }
 
-// CheckAvailability returns an error if requests at a consistency level cannot survive the failure.
-func (n *Need) CheckAvailability(consistency string) error {
+// Max returns the highest figure.
+func (b ByDatacenter) Max() (most float64) {
+	for _, x := range b {
+		most = max(most, x)
+	}
+	return most
+}
+
+// Table is the load on one table.
+type Table struct {
+	*Measurement
+	Rates    ByDatacenter // clients' operations per second at the peak
+	Replicas ByDatacenter
+	// Data exists at the start, and Growth is added daily. If both are zero, every write adds a row.
+	Data, Growth Amount
+	TTL          *time.Duration // nil for that of the table
+	Hot          float64        // the part of the data over which the profile's reads are distributed
+}
+
+// Need is what a cluster must do, and the assumptions that the user can replace.
+type Need struct {
+	Tables      []*Table
+	Average     float64 // the mean rate, as a fraction of the peak
+	Goals       capacity.Goals
+	Horizon     time.Duration
+	Survive     Failure
+	Utilization float64 // the most that a resource may be used during the failure
+	ReplaceMax  time.Duration
+	Retention   time.Duration // of backups; 0 for none
+	CPUSpeed    float64       // of a core of the machines, relative to a measured one
+}
+
+// datacenters returns the sorted names of the datacenters, or the one name "" if no table names any.
+func (n *Need) datacenters() []string {
+	names := map[string]bool{}
+	for _, t := range n.Tables {
+		for _, figures := range []ByDatacenter{t.Rates, t.Replicas} {
+			for name := range figures {
+				names[name] = true
+			}
+		}
+	}
+	if len(names) > 1 {
+		delete(names, "")
+	}
+	return slices.Sorted(maps.Keys(names))
+}
+
+// CheckAvailability returns an error if a table's requests at a consistency level cannot survive the failure.
+func (n *Need) CheckAvailability(t *Table, consistency string) error {
 	level, err := helenus.ParseConsistency(consistency)
 	if err != nil {
 		return err
 	}
-	required := cmp.Or(map[helenus.Consistency]int{helenus.Any: 1, helenus.One: 1, helenus.LocalOne: 1, helenus.Two: 2,
-		helenus.Three: 3, helenus.All: n.Replicas}[level], n.Replicas/2+1)
-	left := n.Replicas - map[Failure]int{ZoneFailure: (n.Replicas + zones - 1) / zones, NodeFailure: 1}[n.Survive]
-	if left < required {
-		return fmt.Errorf("no cluster can meet this need: %s requires %d of %d replicas, but --survive %s leaves %d; "+
-			"change --replicas, --cl or --survive", level, required, n.Replicas, n.Survive, left)
+	for _, datacenter := range n.datacenters() {
+		if t.Rates.in(datacenter) == 0 {
+			continue
+		}
+		replicas := int(t.Replicas.in(datacenter))
+		if replicas == 0 {
+			return fmt.Errorf("a table has requests but no replicas in %s; change its rate or replicas", datacenter)
+		}
+		required := cmp.Or(map[helenus.Consistency]int{helenus.Any: 1, helenus.One: 1, helenus.LocalOne: 1,
+			helenus.Two: 2, helenus.Three: 3, helenus.All: replicas}[level], replicas/2+1)
+		left := replicas - map[Failure]int{ZoneFailure: (replicas + zones - 1) / zones, NodeFailure: 1}[n.Survive]
+		if left < required {
+			return fmt.Errorf("no cluster can meet this need: %s requires %d of %d replicas, but --survive %s leaves "+
+				"%d; change --replicas, --cl or --survive", level, required, replicas, n.Survive, left)
+		}
 	}
 	return nil
 }
 
-func (n *Need) ttl(m *Measurement) time.Duration {
-	if n.TTL != nil {
-		return *n.TTL
+// load is a table with the figures that follow from the rest of the need.
+type load struct {
+	*Table
+	need   *Need
+	goals  capacity.Goals // those of the need that apply to its operations
+	total  float64        // operations per second in all datacenters
+	copies float64        // replicas in all datacenters
+	sites  float64        // datacenters that have replicas
+}
+
+// loads checks the need, and returns a load for each table.
+func (n *Need) loads() (all []*load, err error) {
+	var operations []capacity.Operation
+	for _, t := range n.Tables {
+		l := &load{Table: t, need: n}
+		for _, datacenter := range n.datacenters() {
+			l.total += t.Rates.in(datacenter)
+			l.copies += t.Replicas.in(datacenter)
+			l.sites += min(t.Replicas.in(datacenter), 1)
+		}
+		for _, g := range n.Goals {
+			if own := (capacity.Goals{g}); !g.LimitsErrors() && own.Fit(t.Operations) == nil {
+				l.goals = append(l.goals, own...)
+			}
+		}
+		switch err := n.CheckAvailability(t, t.Consistency); {
+		case err != nil:
+			return nil, err
+		case t.Measurement.Replicas == 1 && l.copies > 1:
+			return nil, fmt.Errorf("%s was measured with one replica, which does not show the cost of replication; "+
+				"measure again", t.Profile)
+		case l.dataBytes() == 0:
+			return nil, fmt.Errorf("the amount of data of %s is unknown; give --data or --growth", t.Profile)
+		}
+		all = append(all, l)
+		operations = append(operations, t.Operations...)
 	}
-	return time.Duration(m.TTLSeconds) * time.Second
+	return all, n.Goals.Fit(operations)
+}
+
+func (l *load) ttl() time.Duration {
+	if l.TTL != nil {
+		return *l.TTL
+	}
+	return time.Duration(l.TTLSeconds) * time.Second
 }
 
 // dailyWrites returns the bytes that one replica flushes per day.
-func (n *Need) dailyWrites(m *Measurement) float64 {
-	return n.Rate * n.Average * m.RowsWritten * m.RowBytes * day.Seconds()
+func (l *load) dailyWrites() float64 {
+	return l.total * l.need.Average * l.RowsWritten * l.RowBytes * day.Seconds()
 }
 
-func (n *Need) dailyGrowth(m *Measurement) float64 {
-	if n.Data.bytes(m)+n.Growth.bytes(m) == 0 {
-		return n.dailyWrites(m)
+func (l *load) dailyGrowth() float64 {
+	if l.Data.bytes(l.Measurement)+l.Growth.bytes(l.Measurement) == 0 {
+		return l.dailyWrites()
 	}
-	return n.Growth.bytes(m)
+	return l.Growth.bytes(l.Measurement)
 }
 
 // bytesAt returns the size of one replica after some time. Under a TTL, the initial rows expire evenly.
-func (n *Need) bytesAt(m *Measurement, after time.Duration) float64 {
-	initial := n.Data.bytes(m)
-	growth := n.dailyGrowth(m)
+func (l *load) bytesAt(after time.Duration) float64 {
+	initial := l.Data.bytes(l.Measurement)
+	growth := l.dailyGrowth()
 	elapsed := days(after)
-	if life := days(n.ttl(m)) * expiryLag; life > 0 && growth > 0 {
+	if life := days(l.ttl()) * expiryLag; life > 0 && growth > 0 {
 		elapsed = min(elapsed, life)
 		initial *= 1 - elapsed/life
 	}
 	return initial + growth*elapsed
+}
+
+// dataBytes returns the size of one replica at its largest.
+func (l *load) dataBytes() float64 { return max(l.bytesAt(0), l.bytesAt(l.need.Horizon)) }
+
+// fillMax returns how full a disk may get, so that the largest compaction still fits.
+func (l *load) fillMax() float64 {
+	if l.Compaction == "SizeTieredCompactionStrategy" {
+		return 0.5
+	}
+	return 0.7
 }
 
 func days(d time.Duration) float64 { return d.Hours() / 24 }

@@ -22,6 +22,10 @@ func (p *Plan) Table() [][]string {
 	if p.Currency != "" {
 		rows[0] = append(rows[0], p.Currency+"/month")
 	}
+	named := p.Answers[0].Datacenter != ""
+	if named {
+		rows[0] = slices.Insert(rows[0], 0, "Datacenter")
+	}
 	for _, a := range p.Answers {
 		nodes := strconv.Itoa(a.NodesPerZone)
 		fewest := min(a.NodesRange[0], a.NodesPerZone)
@@ -38,6 +42,9 @@ func (p *Plan) Table() [][]string {
 		if a.Cost != nil {
 			row = append(row, number(a.Cost.Total))
 		}
+		if named {
+			row = slices.Insert(row, 0, a.Datacenter)
+		}
 		rows = append(rows, row)
 	}
 	return rows
@@ -51,31 +58,63 @@ func writeTable(w io.Writer, rows [][]string) {
 	_ = table.Flush() // ctl checks its output for errors
 }
 
-// WriteText prints the answers, the arithmetic of the best one, and the inputs.
+// Title names the best answers.
+func (p *Plan) Title() string {
+	var titles []string
+	for _, a := range p.Best() {
+		titles = append(titles, a.Title())
+	}
+	return strings.Join(titles, ", ")
+}
+
+// Total describes the cost of all datacenters, or returns "" if there is only one or there are no prices.
+func (p *Plan) Total() string {
+	best := p.Best()
+	if len(best) == 1 || p.Currency == "" {
+		return ""
+	}
+	return sentence("In all: %v %v per month for %v", sum(best, func(a *Answer) float64 { return a.Cost.Total }),
+		p.Currency, p.Title())
+}
+
+// WriteText prints the answers, the arithmetic of the best ones, and the inputs.
 func (p *Plan) WriteText(w io.Writer) {
 	fmt.Fprintf(w, "Need: %s\n\n", p.Need)
 	writeTable(w, p.Table())
-	section := func(title, origin string, figures []Figure) {
-		fmt.Fprintf(w, "\n%s\n", title)
-		for _, f := range figures {
-			if f.Origin == origin {
-				fmt.Fprintf(w, "  %-20s %s\n", f.Name, f.Value)
-			}
+	if total := p.Total(); total != "" {
+		fmt.Fprintf(w, "\n%s\n", total)
+	}
+	printFigure := func(f Figure) { fmt.Fprintf(w, "  %-20s %s\n", f.Name, f.Value) }
+	for _, a := range p.Best() {
+		fmt.Fprintf(w, "\nArithmetic for %s\n", a.Title())
+		for _, f := range a.Arithmetic {
+			printFigure(f)
 		}
 	}
-	section("Arithmetic for "+p.Answers[0].Title(), "", p.Answers[0].Arithmetic)
-	section("Measured", "measured", p.Figures)
-	section("Assumed", "assumed", p.Figures)
+	previous := ""
+	for _, f := range p.Figures {
+		heading := "Assumed"
+		if f.Table != "" {
+			heading = "Measured for " + f.Table
+		}
+		if heading != previous {
+			fmt.Fprintf(w, "\n%s\n", heading)
+			previous = heading
+		}
+		printFigure(f)
+	}
 	fmt.Fprintf(w, "\n%s\n", strings.Join(p.Notes, "\n"))
 }
 
-// Title names the cluster.
-func (a *Answer) Title() string { return fmt.Sprintf("%d × %s", a.NodesPerZone*zones, a.Machine) }
+// Title names the nodes.
+func (a *Answer) Title() string {
+	return fmt.Sprintf("%d × %s%s", a.NodesPerZone*zones, a.Machine, inDatacenter(a.Datacenter))
+}
 
-// WriteTFVars prints the best answer as variables of the module in cloud/terraform.
+// WriteTFVars prints the first answer as variables of the module in cloud/terraform.
 func (p *Plan) WriteTFVars(w io.Writer) {
 	a := &p.Answers[0]
-	comments := append([]string{"ctl size: " + p.Need}, p.Measurement.Warnings...)
+	comments := append([]string{"ctl size: " + p.Need}, p.Warnings...)
 	if a.Arch != "" {
 		comments = append(comments, "The package must be built for "+a.Arch+".")
 	}
@@ -116,36 +155,46 @@ func (c *chart) add(label, text string, parts ...float64) {
 }
 
 func (p *Plan) charts() []*chart {
-	best, m := &p.Answers[0], p.model
-	cost := &chart{Title: "Monthly cost, " + p.Currency,
-		Legend: []string{"machines", "volumes", "cross-zone traffic", "backups"}}
+	cost := &chart{Title: "Monthly cost, " + p.Currency, Legend: []string{"nodes", "volumes", "traffic", "backups"}}
 	for _, a := range p.Answers {
 		if c := a.Cost; c != nil {
-			cost.add(a.Title(), number(c.Total), c.Machines, c.Volumes, c.CrossZone, c.Backups)
+			cost.add(a.Title(), number(c.Total), c.Machines+c.Overhead, c.Volumes, c.CrossZone+c.CrossRegion, c.Backups)
 		}
 	}
-	use := &chart{Title: "Utilization of " + best.Title(), Legend: []string{"all nodes up", "a zone down"}, Full: 1,
-		Limit: m.need.Utilization}
-	for _, r := range best.Resources {
+	all := []*chart{cost}
+	for _, best := range p.Best() {
+		all = append(all, best.utilizationChart(), best.diskChart())
+	}
+	for _, m := range p.Measurements {
+		latency := &chart{Title: "Measured p99 latency of " + m.Profile}
+		for _, s := range m.Curve {
+			p99 := s.Latencies[""].P99 / 1e3
+			latency.add(percent(s.Utilization)+" utilization", sentence("%v ms at %v op/s", p99, s.Rate), p99)
+		}
+		all = append(all, latency)
+	}
+	return all
+}
+
+func (a *Answer) utilizationChart() *chart {
+	use := &chart{Title: "Utilization of " + a.Title(), Legend: []string{"all nodes up", "a zone down"}, Full: 1,
+		Limit: a.node.need.Utilization}
+	for _, r := range a.Resources {
 		down := r.Used() * ZoneFailure.surge(zones)
 		use.add(r.Name, percent(r.Used())+" / "+percent(down), r.Used(), down-r.Used())
 	}
-	disk := &chart{Title: "Data on a disk of " + size(best.Disk.GiB*gib), Full: best.Disk.GiB * gib,
-		Limit: best.Disk.GiB * gib * m.fillMax()}
+	return use
+}
+
+func (a *Answer) diskChart() *chart {
+	disk := &chart{Title: "Data on a disk of " + size(a.Disk.GiB*gib) + inDatacenter(a.Datacenter),
+		Full: a.Disk.GiB * gib, Limit: a.Disk.GiB * gib * a.node.fillMax()}
 	for quarter := range 5 {
-		after := m.need.Horizon / 4 * time.Duration(quarter)
-		bytes := best.DataBytes * m.need.bytesAt(m.Measurement, after) / m.dataBytes()
+		after := a.node.need.Horizon / 4 * time.Duration(quarter)
+		bytes := sum(a.node.parts, func(p *part) float64 { return p.bytesAt(after) * p.replicas * p.share })
 		disk.add(fmt.Sprintf("day %.0f", days(after)), size(bytes), bytes)
 	}
-	cpu := &chart{Title: "Measured CPU per operation"}
-	for _, s := range m.Steps {
-		cpu.add(
-			sentence("%v in flight", s.InFlight),
-			sentence("%v µs, p99 %v ms", s.CPUMicros, s.Latencies[""].P99/1e3),
-			s.CPUMicros,
-		)
-	}
-	return []*chart{cost, use, disk, cpu}
+	return disk
 }
 
 // WriteHTML writes a self-contained report.

@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"math"
 	"os"
 	"slices"
 	"strings"
@@ -17,11 +16,16 @@ import (
 
 // Whatever the files hold, the result is an error or finite numbers. A gp3 volume is one that AWS can create.
 func FuzzSolve(f *testing.F) {
-	saved, err := os.ReadFile("testdata/v1.json")
-	if err != nil {
-		f.Fatal(err)
+	for _, name := range []string{"testdata/v1.json", "testdata/v2.json"} {
+		saved, err := os.ReadFile(name)
+		if err == nil {
+			_, err = ParseMeasurement(saved)
+		}
+		if err != nil {
+			f.Fatal(err)
+		}
+		f.Add(saved, BuiltInMachines)
 	}
-	f.Add(saved, BuiltInMachines)
 	f.Add([]byte(`{"version":1}`), "")
 	f.Fuzz(func(t *testing.T, measurement []byte, machines string) {
 		m, err := ParseMeasurement(measurement)
@@ -29,8 +33,7 @@ func FuzzSolve(f *testing.F) {
 		if err != nil || err2 != nil {
 			return
 		}
-		p, err := Solve(m, &Need{Rate: 1e5, Average: 1, Data: Amount{Rows: 1e8}, Replicas: 3, Survive: ZoneFailure,
-			Utilization: 0.7, ReplaceMax: day, CPUSpeed: 1, Hot: 1}, catalog, 0, 100)
+		p, err := Solve(needOf(tableOf(m, 1e5, 1e8)), catalog, Choice{Count: 100})
 		if err != nil {
 			return
 		}
@@ -48,14 +51,6 @@ func FuzzSolve(f *testing.F) {
 	})
 }
 
-func TestMisses(t *testing.T) {
-	for _, c := range [][3]float64{{10, 90, 0}, {200, 200, 1.5}, {1, 990, 0.9}, {1e9, 1e9, 2}} {
-		if got := misses(100, blocks{1, c[0]}, blocks{1, c[1]}); math.Abs(got-c[2]) > 1e-3 {
-			t.Errorf("%v: %v", c, got)
-		}
-	}
-}
-
 func TestDisturbedTrial(t *testing.T) {
 	for _, c := range []struct {
 		client, others float64
@@ -71,7 +66,7 @@ func TestDisturbedTrial(t *testing.T) {
 		e := &experiment{}
 		e.Env.Read = func(string) ([]byte, error) { return []byte("client's\n"), nil }
 		one := &trial{&stress.Result{Operations: 1000, ClientCPU: 3000},
-			spent{report.Usage{OtherRequests: c.requests}, map[string]machineTime{c.machine: {10, c.others}}},
+			spent{report.Usage{OtherRequests: c.requests}, 0, map[string]machineTime{c.machine: {10, c.others}}},
 			campaign.ClientLoad{Client: "this client", Busy: c.client}}
 		if got := fmt.Sprint(e.judge(one)); !strings.Contains(got, c.want) {
 			t.Errorf("%+v: %s", c, got)

@@ -12,22 +12,29 @@ const perZoneMax = 100
 
 // Plan is the result of Solve.
 type Plan struct {
-	Need        string       `json:"need"`
-	Answers     []Answer     `json:"answers"` // best first
-	Currency    string       `json:"currency,omitempty"`
-	Figures     []Figure     `json:"figures"`
-	Notes       []string     `json:"notes"`
-	Measurement *Measurement `json:"measurement"`
-
-	model *model
+	Need         string         `json:"need"`
+	Answers      []Answer       `json:"answers"` // by datacenter, and then best first
+	Currency     string         `json:"currency,omitempty"`
+	Figures      []Figure       `json:"figures"`
+	Warnings     []string       `json:"warnings,omitempty"` // of the measurements
+	Notes        []string       `json:"notes"`
+	Measurements []*Measurement `json:"measurements"` // by table
 }
 
-// Answer is a cluster and what is predicted for it.
+// Choice limits the answers of Solve.
+type Choice struct {
+	Count        int    // answers per datacenter
+	NodesPerZone int    // 0 for any
+	Datacenter   string // empty for all
+}
+
+// Answer is a datacenter's nodes and what is predicted for it.
 type Answer struct {
+	Datacenter   string `json:"datacenter,omitempty"`
 	Machine      string `json:"instance_type"`
 	Arch         string `json:"arch,omitempty"`
 	NodesPerZone int    `json:"nodes_per_zone"`
-	// NodesRange is the nodes per zone under optimistic and pessimistic assumptions; 0 if no number is enough.
+	// NodesRange is the nodes per zone if the model errs as far as it did in tests; 0 if no number is enough.
 	NodesRange [2]int  `json:"nodes_per_zone_range"`
 	Volume     string  `json:"volume_type,omitempty"` // empty for a local disk
 	Disk       Disk    `json:"disk"`
@@ -41,39 +48,58 @@ type Answer struct {
 	ReplaceSeconds float64    `json:"replace_seconds"`
 	Cost           *Cost      `json:"monthly_cost"` // nil without prices
 	Arithmetic     []Figure   `json:"arithmetic"`
+
+	node *node
 }
 
-// Solve returns up to count clusters that meet a need, each of another type of machine. If perZone is not 0, it
-// considers only that number of nodes per zone.
-func Solve(m *Measurement, need *Need, catalog *Catalog, perZone, count int) (*Plan, error) {
-	expected := &model{Measurement: m, need: need, catalog: catalog}
-	switch err := cmp.Or(need.CheckAvailability(m.Consistency), need.Goals.Fit(m.Operations)); {
-	case err != nil:
+// Solve returns the cheapest ways to meet a need in each datacenter, each with another type of machine.
+func Solve(need *Need, catalog *Catalog, choice Choice) (*Plan, error) {
+	loads, err := need.loads()
+	if err != nil {
 		return nil, err
-	case m.Replicas == 1 && need.Replicas > 1:
-		return nil, errors.New("a measurement with one replica does not show the cost of replication; measure again")
-	case expected.dataBytes() == 0:
-		return nil, errors.New("the amount of data is unknown; give --data or --growth")
 	}
+	p := &Plan{}
+	for _, datacenter := range need.datacenters() {
+		m := newModel(need, catalog, loads, datacenter)
+		if len(m.tables) == 0 || cmp.Or(choice.Datacenter, datacenter) != datacenter {
+			continue
+		}
+		answers, err := m.solve(choice)
+		if err != nil {
+			return nil, err
+		}
+		p.Answers = append(p.Answers, answers...)
+	}
+	if len(p.Answers) == 0 {
+		return nil, fmt.Errorf("no table has replicas in the datacenter %q", choice.Datacenter)
+	}
+	if catalog.priced() {
+		p.Currency = catalog.Currency
+	}
+	p.explain(need, catalog, loads)
+	return p, nil
+}
+
+func (m *model) solve(choice Choice) (answers []Answer, err error) {
 	var found []*node
-	for i := range catalog.Machines {
-		if n := expected.best(&catalog.Machines[i], perZone); n != nil {
+	for i := range m.catalog.Machines {
+		if n := m.best(&m.catalog.Machines[i], choice.NodesPerZone); n != nil {
 			found = append(found, n)
 		}
 	}
 	if len(found) == 0 {
-		return nil, expected.impossible(cmp.Or(perZone, perZoneMax))
+		return nil, m.impossible(cmp.Or(choice.NodesPerZone, perZoneMax))
 	}
 	slices.SortStableFunc(found, (*node).compare)
-	p := &Plan{Need: expected.describeNeed(), Figures: expected.figures(), Notes: expected.notes(), Measurement: m,
-		model: expected}
-	if catalog.priced() {
-		p.Currency = catalog.Currency
+	for _, n := range found[:min(choice.Count, len(found))] {
+		answers = append(answers, n.answer())
 	}
-	for _, n := range found[:min(count, len(found))] {
-		p.Answers = append(p.Answers, n.answer())
-	}
-	return p, nil
+	return answers, nil
+}
+
+// Best returns the first answer of each datacenter.
+func (p *Plan) Best() []Answer {
+	return slices.CompactFunc(slices.Clone(p.Answers), func(a, b Answer) bool { return a.Datacenter == b.Datacenter })
 }
 
 // best returns the cheapest cluster of a machine that meets the need, or nil. That is not always the smallest one,
@@ -92,8 +118,8 @@ func (m *model) impossible(perZone int) error {
 	largest := slices.MaxFunc(m.catalog.Machines, func(a, b Machine) int {
 		return cmp.Or(cmp.Compare(a.VCPUs, b.VCPUs), cmp.Compare(a.Disk.GiB, b.Disk.GiB))
 	})
-	return fmt.Errorf("no cluster can meet this need: with %d nodes of %s, %w", perZone*zones, largest.Name,
-		m.predict(&largest, perZone).check())
+	return fmt.Errorf("no cluster can meet this need: with %d nodes of %s%s, %w", perZone*zones, largest.Name,
+		inDatacenter(m.datacenter), m.predict(&largest, perZone).check())
 }
 
 // compare ranks by cost if there are prices, and then by cores and disk.
@@ -108,10 +134,10 @@ func (n *node) compare(o *node) int {
 
 func (n *node) answer() Answer {
 	a := Answer{
-		Machine: n.machine.Name, Arch: n.machine.Arch, NodesPerZone: int(n.nodes) / zones, Disk: n.disk,
-		DataBytes: n.bytes, LimitedBy: n.busiest().Name, RateMax: n.rateMax(), Resources: n.resources,
+		Datacenter: n.datacenter, Machine: n.machine.Name, Arch: n.machine.Arch, NodesPerZone: int(n.nodes) / zones, Disk: n.disk,
+		DataBytes: n.bytes(), LimitedBy: n.busiest().Name, RateMax: n.rateMax(), Resources: n.resources,
 		ZoneDown: n.busiest().Used() * ZoneFailure.surge(n.nodes), ReplaceSeconds: n.replaceSeconds(),
-		Arithmetic: n.arithmetic(),
+		Arithmetic: n.arithmetic(), node: n,
 	}
 	// What rules out a smaller cluster matters more than the speed of a volume, which was chosen to fit.
 	if s := shortage(""); a.NodesPerZone > 1 && errors.As(n.predict(n.machine, a.NodesPerZone-1).check(), &s) {
@@ -124,19 +150,13 @@ func (n *node) answer() Answer {
 	if n.catalog.priced() {
 		a.Cost = &cost
 	}
-	for i, bias := range []float64{-1, 1} {
-		biased := *n.model
-		biased.bias = bias
-		if other := biased.best(n.machine, 0); other != nil {
-			a.NodesRange[i] = int(other.nodes) / zones
+	for i, speed := range sustained {
+		a.RateRange[i] = speed * a.RateMax
+		erring := *n.model
+		erring.speed = speed
+		if other := erring.best(n.machine, 0); other != nil {
+			a.NodesRange[1-i] = int(other.nodes) / zones
 		}
-		same := biased.predict(n.machine, a.NodesPerZone)
-		for r, bought := range n.resources {
-			if bought.Name != CPU {
-				same.resources[r].Capacity = bought.Capacity
-			}
-		}
-		a.RateRange[1-i] = same.rateMax()
 	}
 	return a
 }

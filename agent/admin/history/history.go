@@ -73,8 +73,9 @@ type Host struct {
 	DiskBusySeconds                         map[string]float64 // by directory, since some fixed point
 
 	// Only ctl size uses the remaining fields; see report.Usage.
-	BootID        string
-	StolenSeconds float64
+	BootID                                      string
+	StolenSeconds                               float64
+	DiskReadBytes, DeviceReads, DeviceReadBytes int64
 }
 
 // UnknownHost returns a Host in which nothing is measured.

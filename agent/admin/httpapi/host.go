@@ -96,23 +96,29 @@ func processors(pick func(cpu.TimesStat) float64) func(func(metrics.Value)) {
 	}
 }
 
-// diskBusy returns the total I/O time of the block device that holds dir. ok is false for network and multi-device file
-// systems.
-func diskBusy(dir string) (seconds float64, ok bool) {
+// deviceCounters returns the counters of the block device that holds dir. ok is false for network and multi-device
+// file systems.
+func deviceCounters(dir string) (c disk.IOCountersStat, ok bool) {
 	var at unix.Stat_t
 	if unix.Stat(dir, &at) != nil {
-		return 0, false
+		return c, false
 	}
 	//nolint:unconvert // other systems have another type
 	device, err := os.Readlink(fmt.Sprintf("/sys/dev/block/%d:%d", unix.Major(uint64(at.Dev)),
 		unix.Minor(uint64(at.Dev))))
 	if err != nil {
-		return 0, false
+		return c, false
 	}
 	name := filepath.Base(device)
 	counters, err := disk.IOCounters(name)
-	c, ok := counters[name]
-	return float64(c.IoTime) / 1e3, ok && err == nil
+	c, ok = counters[name]
+	return c, ok && err == nil
+}
+
+// diskBusy returns the total I/O time of the block device that holds dir.
+func diskBusy(dir string) (seconds float64, ok bool) {
+	c, ok := deviceCounters(dir)
+	return float64(c.IoTime) / 1e3, ok
 }
 
 // MeasureHost measures the machine, this process, and the volumes that hold dirs. address is the node's address.
@@ -125,6 +131,7 @@ func MeasureHost(dirs []string, address netip.Addr) history.Host {
 	}
 	if u := new(unix.Rusage); unix.Getrusage(unix.RUSAGE_SELF, u) == nil {
 		h.ProcessSeconds = float64(u.Utime.Nano()+u.Stime.Nano()) / 1e9
+		h.DiskReadBytes = int64(u.Inblock) * 512 //nolint:unconvert // other systems have another type
 	}
 	if id, err := os.ReadFile("/proc/sys/kernel/random/boot_id"); err == nil {
 		h.BootID = strings.TrimSpace(string(id))
@@ -138,12 +145,20 @@ func MeasureHost(dirs []string, address netip.Addr) history.Host {
 	if received, sent, ok := traffic(address.IsLoopback()); ok {
 		h.ReceivedBytes, h.SentBytes = float64(received), float64(sent)
 	}
+	counted := map[string]bool{} // devices
 	for _, dir := range dirs {
 		if u, err := disk.Usage(dir); err == nil && u.Total > 0 {
 			h.DiskUsed = max(h.DiskUsed, 1-float64(u.Free)/float64(u.Total))
 		}
-		if seconds, ok := diskBusy(dir); ok {
-			h.DiskBusySeconds[dir] = seconds
+		device, ok := deviceCounters(dir)
+		if !ok {
+			continue
+		}
+		h.DiskBusySeconds[dir] = float64(device.IoTime) / 1e3
+		if !counted[device.Name] {
+			counted[device.Name] = true
+			h.DeviceReads += int64(device.ReadCount)
+			h.DeviceReadBytes += int64(device.ReadBytes)
 		}
 	}
 	return h

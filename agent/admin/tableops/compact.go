@@ -281,9 +281,16 @@ func (a *Admin) setThresholds(_ context.Context, r report.CompactionThresholds) 
 
 // clearCache empties one cache, or all. There is no counter cache; its name is accepted for nodetool's sake.
 func (a *Admin) clearCache(_ context.Context, r report.CacheRequest) (report.Empty, error) {
+	if r.Name == "page" {
+		a.opts.Store.EvictPages(r.Keyspace)
+		return report.Empty{}, nil
+	}
+	if r.Keyspace != "" {
+		return report.Empty{}, report.Errorf(report.Invalid, "only the page cache can be invalidated by keyspace")
+	}
 	caches := map[string]store.CacheKind{"chunk": store.BlockCache, "key": store.KeyCache, "row": store.RowCache}
 	if _, ok := caches[r.Name]; !ok && r.Name != "" && r.Name != "counter" {
-		return report.Empty{}, report.Errorf(report.NotFound, "unknown cache %s: use chunk, key, row or counter",
+		return report.Empty{}, report.Errorf(report.NotFound, "unknown cache %s: use chunk, key, row, counter or page",
 			r.Name)
 	}
 	for name, kind := range caches {

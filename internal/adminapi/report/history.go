@@ -62,12 +62,23 @@ type Usage struct {
 	CPUSeconds     float64 `json:"cpu_seconds"`
 	BusySeconds    float64 `json:"busy_seconds"`
 	ProcessSeconds float64 `json:"process_seconds"`
+	// MaintenanceSeconds is the part of ProcessSeconds that compactions and other background work took.
+	MaintenanceSeconds float64 `json:"maintenance_seconds"`
 
+	// DiskReadBytes is what the node has read from devices, as opposed to the page cache. The other two are the reads
+	// of all processes from the devices that hold the node's directories.
+	DiskReadBytes   int64 `json:"disk_read_bytes"`
+	DeviceReads     int64 `json:"device_reads"`
+	DeviceReadBytes int64 `json:"device_read_bytes"`
+
+	FlushedBytes   int64 `json:"flushed_bytes"`    // written by flushes
 	CommitLogBytes int64 `json:"commit_log_bytes"` // written to disk, in whole blocks
 	CompactedBytes int64 `json:"compacted_bytes"`  // written by compactions
 	InternodeBytes int64 `json:"internode_bytes"`  // the requests of other nodes, and the responses to them
 	ClientBytes    int64 `json:"client_bytes"`     // likewise for clients
 	BlockLookups   int64 `json:"block_lookups"`    // in the block and key caches
+	BlockLoads     int64 `json:"block_loads"`      // the blocks that were put into those caches
+	BlockLoadBytes int64 `json:"block_load_bytes"` // their size there
 	OtherRequests  int64 `json:"other_requests"`   // local reads and writes in the other user keyspaces
 
 	// The remaining fields are for the requested keyspace.

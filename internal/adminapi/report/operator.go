@@ -147,9 +147,11 @@ type TraceProbability struct {
 	Probability float64 `json:"probability"`
 }
 
-// CacheRequest selects a cache by name: "chunk", "key", "row" or "counter". An empty name selects all caches.
+// CacheRequest selects a cache by name: "chunk", "key", "row", "counter", or "page" for the tables' files in the
+// kernel's page cache. An empty name selects all but the page cache.
 type CacheRequest struct {
-	Name string `json:"name,omitempty"`
+	Name     string `json:"name,omitempty"`
+	Keyspace string `json:"keyspace,omitempty"` // limits "page" to the files of one keyspace
 }
 
 // Switch turns something on or off.

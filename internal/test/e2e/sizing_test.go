@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -21,10 +22,15 @@ import (
 	"helenus/internal/test/testagent"
 	"helenus/internal/test/testenv"
 	"helenus/stress"
+	"helenus/stress/profile"
 	"helenus/stress/sizing"
 )
 
-var predictionsFlag = flag.Bool("predictions", false, "compare the predictions of ctl size with nodes in cgroups")
+var (
+	predictionsFlag = flag.String("predictions", "", "directory of profiles for which to compare the predictions of "+
+		"ctl size with nodes in cgroups")
+	predictionTrialFlag = flag.Duration("prediction-trial", 15*time.Second, "length of a trial of -predictions")
+)
 
 // sizedLab is a lab whose nodes and ctl can run in cgroups.
 type sizedLab struct {
@@ -106,12 +112,23 @@ func TestSize(t *testing.T) {
 	if out, _ := l.try("%s -y --node 127.0.0.1:%d", size, other.cql); !strings.Contains(out, "is not a node of") {
 		t.Errorf("the CQL address of another cluster: %s", out)
 	}
+	// The second run of a need file finds its measurement, and so needs no cluster.
+	l.run("echo 'tables: [{profile: p.yaml, rate: \"east=10k,west=2k\", data: 1b}]' >need.yaml")
+	l.run("ctl size $ADMIN need.yaml -y --slo 'p99<10m' --sample 5k --trial 1s --allow-busy")
+	if out := l.run("ctl size -p 1 need.yaml --slo 'p99<10m'"); !strings.Contains(out, "In all: ") {
+		t.Errorf("two datacenters have no total:\n%s", out)
+	}
+	if out, err := l.try("echo '# changed' >>p.yaml; ctl size -p 1 need.yaml"); err == nil {
+		t.Errorf("a changed profile was not measured again:\n%s", out)
+	}
 	var m sizing.Measurement
-	l.decode(&m, l.run("%s -y >out 2>&1 || cat out; cat p.size.json", size))
+	l.decode(&m, l.run("cat p.size.json"))
+	stored := m.SampleRows * m.RowBytes * 3
 	for name, v := range map[string][3]float64{
-		"rows": {5000, m.SampleRows, 5000}, "rows written": {0.2, m.RowsWritten, 0.8}, "blocks": {1, m.BlocksPerRead, 3},
-		"row bytes": {180, m.RowBytes, 260}, "replica reads": {0.4, m.ReplicaReads, 2.4},
-		"internode bytes": {200, m.InternodeBytes, 900}, "client bytes": {188, m.ClientBytes, 500},
+		"rows": {5000, m.SampleRows, 5000}, "rows written": {0.2, m.RowsWritten, 0.8},
+		"row bytes": {180, m.RowBytes, 260}, "rewrites": {0.5, m.Rewrites, 5},
+		"bytes read to warm up": {stored / 3, m.Warmup[len(m.Warmup)-1].DiskBytes, 8 * stored},
+		"internode bytes":       {200, m.InternodeBytes, 900}, "client bytes": {188, m.ClientBytes, 500},
 	} {
 		if v[1] < v[0] || v[1] > v[2] {
 			t.Errorf("%s: %v is not between %v and %v", name, v[1], v[0], v[2])
@@ -167,8 +184,8 @@ func (g limits) enter() (script string) {
 	return script
 }
 
-// restart starts all nodes in new cgroups, with an empty page cache and the default division of their memory.
-func (l *sizedLab) restart(memoryMiB int) {
+// restart starts all nodes in new cgroups, with an empty page cache and more settings.
+func (l *sizedLab) restart(memoryMiB int, more string) {
 	l.client, l.limits = newLimits(l.t), nil
 	for i, p := range l.nodes {
 		if p.cmd != nil {
@@ -188,7 +205,7 @@ func (l *sizedLab) restart(memoryMiB int) {
 			}
 		})
 		l.limits = append(l.limits, g)
-		l.configure(p, racks("dc1", 3)[i%3], l.more+fmt.Sprintf("memory_limit: %dMiB\n", memoryMiB/2))
+		l.configure(p, racks("dc1", 3)[i%3], l.more+fmt.Sprintf("memory_limit: %dMiB\n", memoryMiB/2)+more)
 		p.run = func(cmd *exec.Cmd) error {
 			cmd.Path, cmd.Args = "/bin/sh", append([]string{"sh", "-ec", g.enter() + `exec "$@"`, "sh"}, cmd.Args...)
 			return cmd.Start()
@@ -210,10 +227,11 @@ func (l *sizedLab) stress(format string, args ...any) *stress.Result {
 	return file.Runs[0].Result
 }
 
-// sizedLoad is an example profile, with as many partitions as give each of three nodes 270 to 520 MiB.
+// sizedLoad is a profile, its measurement, and the shape of the distribution of its operations over partitions.
 type sizedLoad struct {
-	example, keyspace, mix string
-	partitions             int
+	*sizing.Measurement
+	profile      *profile.Profile
+	distribution string
 }
 
 // sizedMachine is what the cgroups allow a node, and the objective for it.
@@ -222,95 +240,118 @@ type sizedMachine struct {
 	memoryMiB, iops, p99Milli int
 }
 
-// TestPredictions logs the rows of the table in docs/benchmarks.md. Rates and latencies are reported, not asserted.
+// TestPredictions logs the rows of the table in docs/tool-measurements.md. Rates and latencies are reported, not
+// asserted.
 func TestPredictions(t *testing.T) {
-	if !*predictionsFlag {
+	if *predictionsFlag == "" {
 		t.Skip("runs with -predictions")
 	}
-	dir := buildPrograms(t)
-	for _, load := range []sizedLoad{{"keyvalue", "sessions", "insert=1,get=4", 500_000},
-		{"orders", "shop", "insert=1,recent=4", 160_000}, {"wide", "chat", "insert=1,newest=1", 11_000}} {
-		t.Run(load.example+"/measure", func(t *testing.T) {
-			l := newSizedLab(t, dir, 3)
-			l.restart(2048)
-			t.Log(l.run("ctl stress example %s >p.yaml; ctl size $ADMIN p.yaml --ops %s --rate 1k --data 1m --top 1 "+
-				"--sample 60k --trial 2s --allow-busy", load.example, load.mix))
-		})
-		t.Run(load.example+"/3", func(t *testing.T) {
-			newSizedLab(
-				t,
-				dir,
-				3,
-			).compare(load, sizedMachine{0.35, 2048, 3000, 100}, sizedMachine{0.35, 256, 1000, 250})
-		})
-		t.Run(load.example+"/6", func(t *testing.T) {
-			load.partitions *= 2
-			newSizedLab(t, dir, 6).compare(load, sizedMachine{0.2, 2048, 3000, 100}, sizedMachine{0.2, 256, 400, 250})
-		})
+	files, _ := filepath.Glob(*predictionsFlag + "/*.yaml")
+	if len(files) == 0 {
+		t.Fatalf("%s has no profiles", *predictionsFlag)
 	}
+	dir := buildPrograms(t)
+	for i, file := range files {
+		name := strings.TrimSuffix(filepath.Base(file), ".yaml")
+		load := sizedLoad{distribution: []string{"uniform", "gaussian"}[i%2]}
+		t.Run(name+"/measure", func(t *testing.T) { newSizedLab(t, dir, 3).measure(&load, file) })
+		if load.Measurement == nil {
+			continue
+		}
+		t.Run(name+"/3", func(t *testing.T) {
+			l := newSizedLab(t, dir, 3)
+			l.compare(load, sizedMachine{0.35, 2048, 3000, 100}, sizedMachine{0.35, 256, 1000, 250})
+		})
+		six := []sizedMachine{{0.2, 1024, 3000, 100}, {0.2, 256, 400, 250}}[(i+1)/2%2]
+		t.Run(name+"/6", func(t *testing.T) { newSizedLab(t, dir, 6).compare(load, six) })
+	}
+}
+
+// measure runs ctl size with its defaults, on nodes like those of ctl up.
+func (l *sizedLab) measure(load *sizedLoad, file string) {
+	l.restart(2048, "")
+	l.run("(grep -v '^varied:' %q; echo; echo 'varied: true') >p.yaml", file)
+	var err error
+	if load.profile, err = profile.Parse(file, []byte(l.run("cat p.yaml"))); err != nil {
+		l.t.Fatal(err)
+	}
+	l.t.Log(l.run("ctl size $ADMIN p.yaml --pop '%s(1..1b)' --rate 1k --data 1m --slo 'p99<1s' --top 1 --allow-busy",
+		load.distribution))
+	l.decode(&load.Measurement, l.run("cat p.size.json"))
+	l.t.Log(l.run(`tr -d ' \n' <p.size.json`))
+}
+
+// smallMemtables makes the nodes flush and compact during the trials.
+const smallMemtables = "memtable_heap_space: 8MiB\n"
+
+// fill writes 300 MiB per replica, with at most half a million inserts unless there are more partitions than that.
+func (l *sizedLab) fill(load sizedLoad) (partitions, rows int64) {
+	c := l.nodes[0].session()
+	defer c.Close()
+	l.nodes[0].query(c, "CREATE KEYSPACE "+load.profile.Keyspace+
+		" WITH replication = {'class': 'NetworkTopologyStrategy', 'dc1': 3}")
+	l.run("ctl stress user profile=p.yaml 'ops(insert=1)' n=0 -node $CQL")
+	if load.Compaction == "LeveledCompactionStrategy" { // the default size would put all data into two SSTables
+		l.nodes[0].query(c, "ALTER TABLE "+load.profile.Keyspace+"."+load.profile.Table+
+			" WITH compaction = {'class': 'LeveledCompactionStrategy', 'sstable_size_in_mb': 4}")
+	}
+	partitions = int64(300 << 20 / load.RowBytes / load.PartitionRows)
+	visits := max(min(int64(load.Visits), 500_000/partitions), 1)
+	rows = l.stress("'ops(insert=1)' n=%d -pop seq=1..%d no-wrap -insert 'visits=fixed(%d)' 'select-ratio=fixed(1)/1' "+
+		"-rate threads=200", partitions*visits, partitions, visits).Rows
+	l.run("ctl $ADMIN flush --all %s", load.profile.Keyspace)
+	return partitions, rows
 }
 
 // compare loads the data, and logs a row for each machine.
 func (l *sizedLab) compare(load sizedLoad, machines ...sizedMachine) {
-	l.restart(machines[0].memoryMiB)
-	c := l.nodes[0].session()
-	l.nodes[0].query(c, "CREATE KEYSPACE "+load.keyspace+
-		" WITH replication = {'class': 'NetworkTopologyStrategy', 'dc1': 3}")
-	c.Close()
-	rows := l.stress("'ops(insert=1)' n=%d -insert 'select-ratio=fixed(1)/1' -rate threads=600", load.partitions).Rows
-	l.run("ctl $ADMIN flush --all %[1]s; ctl $ADMIN compact --all %[1]s", load.keyspace)
-	stored := 0.0
-	for _, p := range l.nodes {
-		stored = max(stored, float64(p.usage(load.keyspace).SSTableBytes))
-	}
-	for i, m := range machines {
-		if i > 0 {
-			l.restart(m.memoryMiB)
-			l.run("ctl $ADMIN flush --all %s", load.keyspace)
-		} else {
+	keyspace := load.profile.Keyspace
+	l.restart(machines[0].memoryMiB, "")
+	partitions, rows := l.fill(load)
+	mix := fmt.Sprintf("'ops(%s)' 'clustering=fixed(1)' -pop 'dist=%s(1..%d)' -rate threads=200", load.Mix,
+		load.distribution, partitions)
+	var predicted *sizing.Answer
+	for _, m := range machines {
+		l.restart(m.memoryMiB, smallMemtables)
+		if m.memoryMiB >= 1024 {
 			for _, p := range l.nodes {
-				l.run("find %s/data/%s -name '*.db' -exec cat {} + >/dev/null || true", p.dir, load.keyspace)
+				l.run("find %s/data/%s -name '*.db' -exec cat {} + >/dev/null || true", p.dir, keyspace)
 			}
 		}
-		mix := fmt.Sprintf(
-			"'ops(%s)' duration=3s -pop 'dist=uniform(1..%d)' -rate threads=200",
-			load.mix,
-			load.partitions,
-		)
-		l.stress("%s", mix) // warms the caches
+		l.stress("duration=5s %s", mix) // warms the caches
+		l.awaitCompactions()
 		l.throttle(m)
-		predicted := l.predict(m, rows, 1)
-		l.t.Log(predicted.Arithmetic[3:6])
-		rate, limit := l.search(m, mix, predicted.RateMax)
+		predicted = l.predict(m, rows)
+		l.t.Log(predicted.Arithmetic)
+		before := l.nodes[0].usage(keyspace)
+		rate, limit := l.search(m, fmt.Sprintf("duration=%.0fs %s", predictionTrialFlag.Seconds(), mix),
+			predicted.RateMax)
+		l.t.Logf("| %s | %d | %v, %d, %d | %.0f / %.0f (%+.0f%%) | %s / %s | %d |", load.profile.Table, len(l.nodes),
+			m.cores, m.memoryMiB, m.iops, predicted.RateMax, rate, 100*(predicted.RateMax/rate-1), predicted.LimitedBy,
+			limit, (l.nodes[0].usage(keyspace).CompactedBytes-before.CompactedBytes)>>20)
+	}
+	l.restart(2048, "")
+	l.run("ctl $ADMIN flush --all %[1]s; ctl $ADMIN compact --all %[1]s", keyspace)
+	stored := 0.0
+	for _, p := range l.nodes {
+		stored = max(stored, float64(p.usage(keyspace).SSTableBytes))
+	}
+	l.t.Logf("| %s | %d | MiB on the fullest node | %.0f / %.0f (%+.0f%%) |", load.profile.Table, len(l.nodes),
+		predicted.DataBytes/(1<<20), stored/(1<<20), 100*(predicted.DataBytes/stored-1))
+}
 
-		// This is the highest rate for which ctl size recommends the cluster, and so promises to survive a zone.
-		promised := math.Floor(0.7 / predicted.ZoneDown)
-		for l.predict(m, rows, promised) == nil {
-			promised *= 0.95
+func (l *sizedLab) awaitCompactions() {
+	for _, p := range l.nodes {
+		for {
+			var s report.CompactionStats
+			if err := p.call("/compactions", nil, &s); err != nil {
+				l.t.Fatal(err)
+			}
+			if len(s.Active) == 0 {
+				break
+			}
+			time.Sleep(200 * time.Millisecond)
 		}
-		for i := 2; i < len(l.nodes); i += 3 {
-			l.nodes[i].kill()
-		}
-		down := l.stress("%s fixed=%.0f/s", mix, promised)
-		l.t.Logf(
-			"| %s | %d | %v, %d, %d | %.0f / %.0f (%+.0f%%) | %.0f / %.0f (%+.0f%%) | %s / %s | %.0f of %d ms%s |",
-			load.example,
-			len(l.nodes),
-			m.cores,
-			m.memoryMiB,
-			m.iops,
-			predicted.DataBytes/(1<<20),
-			stored/(1<<20),
-			100*(predicted.DataBytes/stored-1),
-			predicted.RateMax,
-			rate,
-			100*(predicted.RateMax/rate-1),
-			predicted.LimitedBy,
-			limit,
-			down.Latency.P99/1e3,
-			m.p99Milli,
-			map[bool]string{false: ", MISSED"}[m.met(down)],
-		)
 	}
 }
 
@@ -336,17 +377,12 @@ func (l *sizedLab) throttle(m sizedMachine) {
 	}
 }
 
-// predict returns nil if ctl size does not recommend the cluster for a rate above 1.
-func (l *sizedLab) predict(m sizedMachine, rows int64, rate float64) *sizing.Answer {
+func (l *sizedLab) predict(m sizedMachine, rows int64) *sizing.Answer {
 	var plan sizing.Plan
 	l.run("echo '{source: cgroups, machines: [{name: cgroup, vcpus: %v, memory_gib: %v, iops: %d, mibps: 500, "+
 		"disk_gib: 50, network_gbps: 10}]}' >machines.yaml", m.cores, float64(m.memoryMiB)/1024, m.iops)
-	out, _ := l.try("ctl size p.size.json --machines machines.yaml --nodes-per-zone %d --data %d --rate %v "+
-		"--slo 'p99<%dms' --sstables-per-read 1 -o json", len(l.nodes)/3, rows, rate, m.p99Milli)
-	if rate > 1 && strings.Contains(out, "no cluster can meet") {
-		return nil
-	}
-	l.decode(&plan, out)
+	l.decode(&plan, l.run("ctl size p.size.json --machines machines.yaml --nodes-per-zone %d --data %d --rate 1 "+
+		"--slo 'p99<%dms' -o json", len(l.nodes)/3, rows, m.p99Milli))
 	return &plan.Answers[0]
 }
 

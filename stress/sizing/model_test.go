@@ -1,0 +1,163 @@
+package sizing
+
+import (
+	"container/list"
+	"math"
+	"math/rand/v2"
+	"os"
+	"testing"
+
+	"helenus/stress/capacity"
+)
+
+func savedMeasurement(t *testing.T) *Measurement {
+	data, err := os.ReadFile("testdata/v2.json")
+	if err != nil {
+		t.Fatal(err)
+	}
+	m, err := ParseMeasurement(data)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return m
+}
+
+func tableOf(m *Measurement, rate, rows float64) *Table {
+	return &Table{Measurement: m, Rates: ByDatacenter{"": rate}, Replicas: ByDatacenter{"": 3},
+		Data: Amount{Rows: rows}, Hot: 1}
+}
+
+func needOf(tables ...*Table) *Need {
+	return &Need{Tables: tables, Average: 1, Survive: ZoneFailure, Utilization: 0.7, ReplaceMax: day, CPUSpeed: 1}
+}
+
+// predictThree predicts three large nodes with some memory in each datacenter.
+func predictThree(t *testing.T, need *Need, memoryGiB float64) (nodes []*node) {
+	loads, err := need.loads()
+	if err != nil {
+		t.Fatal(err)
+	}
+	machine := &Machine{VCPUs: 8, Speed: 1, MemoryGiB: memoryGiB, NetworkGbps: 10, Disk: Disk{1e4, 1e6, 1e4}}
+	for _, datacenter := range need.datacenters() {
+		nodes = append(nodes, newModel(need, &Catalog{CrossRegionPrice: 1}, loads, datacenter).predict(machine, 1))
+	}
+	return nodes
+}
+
+func checkNear(t *testing.T, what string, got, want, tolerance float64) {
+	t.Helper()
+	if !(math.Abs(got-want) <= tolerance*want) {
+		t.Errorf("%s = %v, want %v ± %s", what, got, want, percent(tolerance))
+	}
+}
+
+// TestWarmupPredictsLRU compares the model with an exact LRU cache that two tables share. Each has ten times the blocks
+// of its sample, and one has skewed reads.
+func TestWarmupPredictsLRU(t *testing.T) {
+	const blockBytes, sampleBlocks, scale = 1 << 14, 5000, 10
+	r := rand.New(rand.NewPCG(1, 2))
+	positions := []func() float64{r.Float64, func() float64 { return math.Pow(r.Float64(), 4) }}
+	rates := []float64{1000, 3000} // per node
+	var tables []*Table
+	for i, position := range positions {
+		m := savedMeasurement(t)
+		m.Warmup = nil
+		m.RowBytes = blockBytes
+		m.SampleRows = sampleBlocks / 3.0
+		seen := map[int]bool{}
+		for done, next := 1.0, 100.0; done < 30*sampleBlocks; done++ {
+			seen[int(position()*sampleBlocks)] = true
+			if done >= next {
+				n := float64(len(seen))
+				m.Warmup = append(m.Warmup, WarmupPoint{done, n, n * blockBytes, n, n * blockBytes})
+				next *= warmupGrowth
+			}
+		}
+		tables = append(tables, tableOf(m, 3*rates[i], scale*sampleBlocks))
+	}
+	for _, cached := range []int{5000, 30_000, 70_000} {
+		order := list.New()
+		entries := map[[2]int]*list.Element{}
+		var misses [2]float64
+		const reads = 400_000
+		for n := range 2 * reads {
+			table := min(r.IntN(4), 1)
+			block := [2]int{table, int(positions[table]() * scale * sampleBlocks)}
+			if e := entries[block]; e != nil {
+				order.MoveToFront(e)
+				continue
+			}
+			if n >= reads {
+				misses[table] += (rates[0] + rates[1]) / reads
+			}
+			entries[block] = order.PushFront(block)
+			if order.Len() > cached {
+				delete(entries, order.Remove(order.Back()).([2]int))
+			}
+		}
+		for i, p := range predictThree(t, needOf(tables...), float64(cached)*blockBytes/cacheShare/gib)[0].parts {
+			checkNear(t, sentence("disk reads of table %v with %v blocks", i, cached), p.misses.DiskReads, misses[i], 0.08)
+		}
+	}
+	if p := predictThree(t, needOf(tables...), 64)[0].parts[0]; p.misses != (WarmupPoint{}) {
+		t.Errorf("data that fits in memory has the misses %+v", p.misses)
+	}
+}
+
+func TestSplittingTableChangesNothing(t *testing.T) {
+	m := savedMeasurement(t)
+	whole := predictThree(t, needOf(tableOf(m, 4e4, 4e8)), 32)[0]
+	parts := predictThree(t, needOf(tableOf(m, 1e4, 1e8), tableOf(m, 3e4, 3e8)), 32)[0]
+	for i, r := range whole.resources {
+		checkNear(t, r.Name, parts.resources[i].Demand, r.Demand, 0.01)
+	}
+	checkNear(t, "disk space", parts.requiredGiB(), whole.requiredGiB(), 0.01)
+}
+
+func TestOtherDatacentersGetOnlyWrites(t *testing.T) {
+	m := savedMeasurement(t)
+	table := tableOf(m, 0, 1e9)
+	table.Rates = ByDatacenter{"east": 1e4, "north": 0, "west": 0}
+	nodes := predictThree(t, needOf(table), 32)
+	east, west := nodes[0].parts[0], nodes[2].parts[0]
+	checkNear(t, "flushed bytes in the west", west.flushed, east.flushed, 0)
+	checkNear(t, "cores in the west", west.requestCores, m.WriteCPUShare*east.requestCores, 1e-9)
+	checkNear(t, "disk reads in the west", west.misses.DiskReads, 0, 0)
+	// Each of two other datacenters gets what one of two other replicas got in the measurement.
+	checkNear(t, "traffic from the east", nodes[0].cost().CrossRegion,
+		1e4*m.WriteInternodeBytes*hoursPerMonth*3600/gib, 1e-9)
+	checkNear(t, "traffic from the west", nodes[2].cost().CrossRegion, 0, 0)
+}
+
+// A slightly tighter objective must not need a much larger cluster.
+func TestLatencyGoalHasNoCliff(t *testing.T) {
+	need := needOf(tableOf(savedMeasurement(t), 1e4, 1e6))
+	previous := 0.0
+	for millis := 5.0; millis < 60; millis *= 1.05 {
+		var err error
+		if need.Goals, err = capacity.ParseGoals(sentence("p99<%vms", millis)); err != nil {
+			t.Fatal(err)
+		}
+		rate := predictThree(t, need, 32)[0].rateMax()
+		if previous > 0 && (rate < previous || rate > 1.1*previous) {
+			t.Errorf("the rate jumps from %.0f to %.0f at %.1f ms", previous, rate, millis)
+		}
+		previous = rate
+	}
+	need.Goals = nil
+	checkNear(t, "the rate under a loose goal", previous, predictThree(t, need, 32)[0].rateMax(), 0)
+}
+
+func TestNodeOverheadPrefersFewerNodes(t *testing.T) {
+	catalog, err := ParseCatalog([]byte(BuiltInMachines))
+	if err != nil {
+		t.Fatal(err)
+	}
+	p, err := Solve(needOf(tableOf(savedMeasurement(t), 12e4, 8e9)), catalog, Choice{Count: 1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if a := p.Answers[0]; a.node.machine.VCPUs <= 2 || a.Cost.Overhead == 0 {
+		t.Errorf("4 TB get %s, with an overhead of %v", a.Title(), a.Cost.Overhead)
+	}
+}
