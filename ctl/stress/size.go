@@ -30,6 +30,9 @@ The measurement is saved; give its file instead of the profile to try other need
 For several tables, give a need file: a list named tables, in which each has a profile and the
 flags from --rate to --pop as keys. A table is measured again only if its workload has changed.
 
+With --from, it writes a need file and its profiles for a running Cassandra or Helenus cluster,
+from that cluster's schema and statistics. It sends no load, and reads no rows.
+
 With --live, it sends no load, and reports the headroom of the cluster from its own history.
 
 -o also accepts tfvars, for the Terraform module.`,
@@ -53,10 +56,11 @@ With --live, it sends no load, and reports the headroom of the cluster from its 
 	}
 	f.register(cmd.Flags())
 	f.from.register(cmd.Flags())
-	return cli.Define("size PROFILE | MEASUREMENT | NEED | --live", "Find the cheapest clusters for a workload, or the "+
-		"headroom of a running one",
+	return cli.Define("size PROFILE | MEASUREMENT | NEED | --from HOST | --live",
+		"Find the cheapest clusters for a workload, or the headroom of a running one",
 		"ctl size orders.yaml --ops insert=1,recent=4 --rate 50k --slo 'p99<20ms' --data 2b\n"+
-			"ctl size orders.size.json --rate 200k --data 3TiB --growth 5GiB -o tfvars\nctl size --live", cmd)
+			"ctl size orders.size.json --rate 200k --data 3TiB --growth 5GiB -o tfvars\n"+
+			"ctl size --from 10.0.0.1\nctl size sizing/need.yaml\nctl size --live", cmd)
 }
 
 func (f *sizeFlags) size(cmd *cobra.Command, c *cli.Context, file string) error {
@@ -154,7 +158,10 @@ func (f *sizeFlags) measure(ctx context.Context, c *cli.Context, tables []*table
 			return cli.Errorf("measure %s: %v", file, err)
 		}
 		t.Fingerprint = t.fingerprint
-		if err := writeFile(t.save, func(w io.Writer) error { return cli.Encode(w, "json", t.Measurement) }); err != nil {
+		if err := writeFile(
+			t.save,
+			func(w io.Writer) error { return cli.Encode(w, "json", t.Measurement) },
+		); err != nil {
 			return cli.Errorf("save the measurement: %v", err)
 		}
 		fmt.Fprintf(c.Err, "Saved the measurement as %s\n\n", t.save)

@@ -44,8 +44,15 @@ func newTableFlags() *tableFlags {
 	t := &tableFlags{flags: pflag.NewFlagSet("", pflag.ContinueOnError)}
 	flags := t.flags
 	flags.SortFlags = false
-	define(flags, &t.Rates, byDatacenter(parseRate), "rate", "", "Peak `number` of operations per second, such as 50k, "+
-		"or east=30k,west=20k")
+	define(
+		flags,
+		&t.Rates,
+		byDatacenter(parseRate),
+		"rate",
+		"",
+		"Peak `number` of operations per second, such as 50k, "+
+			"or east=30k,west=20k",
+	)
 	define(flags, &t.Replicas, byDatacenter(parseReplicas), "replicas", "3", "Replication `factor`, or east=3,west=2")
 	define(flags, &t.Data, parseAmount, "data", "", "Initial `amount` of data, for one replica: rows (2b) or bytes on "+
 		"disk (500GiB)")
@@ -54,7 +61,12 @@ func newTableFlags() *tableFlags {
 	define(flags, &t.TTL, func(text string) (*time.Duration, error) { d, err := parseTime(text); return &d, err },
 		"ttl", "", "The `time` after which rows expire, or 0 (default: that of the table)")
 	define(flags, &t.Hot, parsePercent, "hot", "100%", "The part of the partitions that is ever read, in `percent`")
-	flags.StringVar(&t.workload.Mix, "ops", "", "Weights of the operations, such as insert=1,get=4 (default: all equal)")
+	flags.StringVar(
+		&t.workload.Mix,
+		"ops",
+		"",
+		"Weights of the operations, such as insert=1,get=4 (default: all equal)",
+	)
 	flags.StringVar(&t.workload.Consistency, "cl", "LOCAL_QUORUM", "Consistency level")
 	define(flags, &t.workload.Distribution, gen.ParseSpec, "pop", "", "The `distribution` of operations over "+
 		"partitions, such as 'zipf(1..1m)' (default: that of the partition key)")
@@ -119,8 +131,8 @@ func (f *sizeFlags) check(c *cli.Context, cmd *cobra.Command, args []string) err
 	case !tfvars && !slices.Contains([]string{"text", "json", "yaml"}, c.Output):
 		return cli.Usagef("unknown output format %q; use text, json, yaml or, without --live, tfvars", c.Output)
 	case planning != (len(args) == 1):
-		return cli.Usagef("give one of a profile, a saved measurement, a need file and --live; ctl stress example " +
-			"prints profiles")
+		return cli.Usagef("give one of a profile, a saved measurement, a need file, --from and --live; " +
+			"ctl stress example prints profiles")
 	case f.printMachines:
 		return allowOnly(cmd, "--print-machines", func(name string) bool { return name == "print-machines" })
 	case f.live:

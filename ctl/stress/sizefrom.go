@@ -25,6 +25,7 @@ import (
 	"helenus/internal/escape"
 	"helenus/internal/pause"
 	"helenus/stress"
+	"helenus/stress/sizing"
 	"helenus/stress/sizing/survey"
 )
 
@@ -112,7 +113,14 @@ func (f *fromFlags) run(cmd *cobra.Command, c *cli.Context, args []string) error
 	if err := f.write(s); err != nil {
 		return cli.Errorf("--dir: %v", err)
 	}
-	return c.Print(s, func(w io.Writer) { f.print(w, s) })
+	next, err := nextSteps(filepath.Join(f.dir, survey.NeedFile))
+	if err != nil {
+		return err
+	}
+	return c.Print(s, func(w io.Writer) {
+		printSurvey(w, s)
+		fmt.Fprint(w, next)
+	})
 }
 
 // source returns the cluster to read.
@@ -190,7 +198,7 @@ func writeNew(name, text string) error {
 	return errors.Join(err, file.Close())
 }
 
-func (f *fromFlags) print(w io.Writer, s *survey.Survey) {
+func printSurvey(w io.Writer, s *survey.Survey) {
 	var rows [][]string
 	for _, t := range s.Tables {
 		row := []string{t.Name, bytesize.Format(int64(t.DiskBytes))}
@@ -215,15 +223,43 @@ func (f *fromFlags) print(w io.Writer, s *survey.Survey) {
 	for _, t := range s.Tables {
 		list("Assumed for "+t.Name, t.Assumptions)
 	}
-	next := "ctl size " + cli.ShellQuote(filepath.Join(f.dir, survey.NeedFile))
-	if !s.SurvivesFailure() {
-		fmt.Fprintln(w, "\nA table has too few replicas to survive a failure. Raise them, or use --survive none.")
-		next += " --survive none"
+}
+
+// nextSteps returns the instructions for sizing a need file. It reads the file as ctl size does, so that the commands
+// are not refused for too few nodes or replicas.
+func nextSteps(file string) (string, error) {
+	data, err := os.ReadFile(file)
+	if err != nil {
+		return "", cli.Error(err)
 	}
-	fmt.Fprintf(
-		w,
-		"\nWrote the need and the profiles. Check them, start a Helenus cluster to measure on, such as with "+
-			"ctl up --nodes 3, and run:\n\n    %s\n",
-		next,
-	)
+	list, _ := tablesOf(data) // readNeed rejects an empty list
+	tables, err := readNeed(file, list)
+	if err != nil {
+		return "", err
+	}
+	var need sizing.Need
+	nodes := 3
+	for _, t := range tables {
+		need.Tables = append(need.Tables, &t.Table)
+		nodes = max(nodes, t.workload.Replicas)
+	}
+	unavailable := func(t *tableFlags) bool { return need.CheckAvailability(&t.Table, t.workload.Consistency) != nil }
+	for _, need.Survive = range []sizing.Failure{sizing.ZoneFailure, sizing.NodeFailure, sizing.NoFailure} {
+		if !slices.ContainsFunc(tables, unavailable) {
+			break
+		}
+	}
+	var warning string
+	size := "ctl size " + cli.ShellQuote(file)
+	if need.Survive != sizing.ZoneFailure {
+		warning = "\nA table's replicas cannot survive the failure of a zone. Change them, or keep --survive below.\n"
+		size += " --survive " + string(need.Survive)
+	}
+	return fmt.Sprintf(
+		"%s\nWrote the need and the profiles. Check them, and then measure them on a Helenus cluster:\n\n"+
+			"    ctl up --nodes %d\n    %s\n",
+		warning,
+		nodes,
+		size,
+	), nil
 }

@@ -123,7 +123,8 @@ func (s *surveyed) fill(file, keyspace string, table knownTable) (rows, bytes fl
 // load starts 60 inserts and 90 reads per second on a table.
 func (s *surveyed) load(ctx context.Context, table knownTable, level string) *exec.Cmd {
 	cmd := s.command(ctx, "stress user profile=%s.yaml ops(insert=2,get=3) duration=10m no-warmup cl=%s -pop "+
-		"dist=uniform(1..%d) -insert "+revisit+" -rate threads=8 fixed=150/s -node %s", table.name, level, table.partitions, s.cql)
+		"dist=uniform(1..%d) -insert %s -rate threads=8 fixed=150/s -node %s",
+		table.name, level, table.partitions, revisit, s.cql)
 	if err := cmd.Start(); err != nil {
 		s.t.Fatal(err)
 	}
@@ -147,8 +148,23 @@ func (s *surveyed) near(table, what string, got, want, tolerance float64) {
 	}
 }
 
-// check compares the result of ctl size --from with a known load. It then runs the written profiles on target, and
-// compares the size of their rows.
+// follow runs the last line that ctl size --from has printed. It adds flags that select this cluster, shorten the
+// measurement, and tolerate a busy machine.
+func (s *surveyed) follow(printed string) {
+	lines := strings.Split(strings.TrimSpace(printed), "\n")
+	cmd := exec.CommandContext(s.t.Context(), "sh", "-ec", lines[len(lines)-1]+" -h "+s.admin+
+		" -y --sample 5k --trial 1s --allow-busy --slo 'p99<10m'")
+	cmd.Dir = s.dir
+	cmd.Env = append(os.Environ(), "PATH="+s.dir+":"+os.Getenv("PATH"))
+	out, err := cmd.CombinedOutput()
+	s.t.Logf("%s\n%s", cmd, out)
+	if err != nil || !strings.Contains(string(out), "USD/month") {
+		s.t.Errorf("the printed command gave no prices: %v", err)
+	}
+}
+
+// check compares the result of ctl size --from with a known load. It then runs the written profiles on target, compares
+// the size of their rows, and sizes the need there.
 func (s *surveyed) check(replication, level string, target *surveyed) *survey.Survey {
 	actual := map[string][2]float64{}
 	ctx, stop := context.WithCancel(s.t.Context())
@@ -174,9 +190,9 @@ func (s *surveyed) check(replication, level string, target *surveyed) *survey.Su
 	}
 	need, err := os.ReadFile(s.dir + "/sizing/need.yaml")
 	s.t.Logf("%s\n%s", text, need)
-	if err != nil || !strings.Contains(text, "\n    ctl size 'text/need.yaml'") ||
-		!strings.Contains(string(need), "# - shop.idle has 0.") || len(found.Tables) != len(knownTables()) {
-		s.t.Fatalf("want three tables, shop.idle left out, and the next command; got %+v, %v", found, err)
+	if err != nil || !strings.Contains(string(need), "# - shop.idle has 0.") ||
+		len(found.Tables) != len(knownTables()) {
+		s.t.Fatalf("want three tables, and shop.idle left out; got %+v, %v", found, err)
 	}
 
 	for i, table := range knownTables() {
@@ -203,6 +219,7 @@ func (s *surveyed) check(replication, level string, target *surveyed) *survey.Su
 		target.ctl("stress user profile=copy.yaml ops(insert=1,partition=1) n=20 no-warmup -rate threads=1 -node %s",
 			target.cql)
 	}
+	target.follow(text)
 	return &found
 }
 

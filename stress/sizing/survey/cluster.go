@@ -117,12 +117,8 @@ func (c *cluster) datacenters() []string { return slices.Sorted(maps.Keys(c.memb
 func (c *cluster) connect(ctx context.Context) (*client.Conn, error) {
 	conn, err := c.Connect(ctx, c.CQL)
 	if err != nil {
-		return nil, fmt.Errorf(
-			"read the schema from %s: %w; set the address with --cql, and a login that differs from "+
-				"that of the admin port with --cql-username and --cql-certfile",
-			c.CQL,
-			err,
-		)
+		return nil, fmt.Errorf("read the schema from %s: %w; set the address with --cql, and a login that "+
+			"differs from that of the admin port with --cql-username and --cql-certfile", c.CQL, err)
 	}
 	return conn, nil
 }

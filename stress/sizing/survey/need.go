@@ -53,18 +53,6 @@ func (s *Survey) Need() string {
 	return b.String()
 }
 
-// SurvivesFailure reports whether all tables can still be read and written without one of their replicas.
-func (s *Survey) SurvivesFailure() bool {
-	for _, t := range s.Tables {
-		for _, n := range t.Replicas {
-			if n == 1 || (n == 2 && t.Consistency != "LOCAL_ONE") {
-				return false
-			}
-		}
-	}
-	return true
-}
-
 // whole rounds to a positive integer.
 func whole(x float64) int { return int(math.Round(within(x, 1, 1e15))) }
 

@@ -17,6 +17,7 @@ import (
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/overview"
 	"helenus/internal/cql/client"
+	"helenus/internal/escape"
 	"helenus/stress/campaign"
 	"helenus/stress/ops"
 )
@@ -128,8 +129,11 @@ func Read(ctx context.Context, src Source) (*Survey, error) {
 		}
 	}
 	if len(s.Tables) == 0 {
-		return nil, errors.New(strings.Join(append([]string{"found no table with data or requests to write a profile " +
-			"for; start from ctl stress example instead"}, s.LeftOut...), "\n"))
+		text := "found no table with data or requests to write a profile for; start from ctl stress example instead"
+		for _, line := range s.LeftOut {
+			text += "\n" + escape.Line(line)
+		}
+		return nil, errors.New(text)
 	}
 	return s, nil
 }
