@@ -303,6 +303,16 @@ func TestExplain(t *testing.T) {
 		!strings.Contains(text, "CREATE TABLE IF NOT EXISTS keyspace1.standard1") {
 		t.Errorf("explanation of write lacks \"180 bytes per row\" or the CREATE TABLE of standard1:\n%s", text)
 	}
+	// The remedy that the warning names works.
+	const flights = `{keyspace: ks, table: f, columnspec: [{name: a, cluster: fixed(300)}], varied: %t,
+  table_definition: "CREATE TABLE f (k int, a bigint, b text, c int, PRIMARY KEY (k, a, b, c))"}`
+	for varied, want := range map[bool]string{false: `1 rows instead of the declared 300`, true: "300 rows each"} {
+		b.files["f.yaml"] = bytes.NewBufferString(fmt.Sprintf(flights, varied))
+		text := explain("user profile=f.yaml ops(insert=1) n=10")
+		if !strings.Contains(text, want) || strings.Contains(text, "varied: true") == varied {
+			t.Errorf("with varied: %t, want %q in\n%s", varied, want, text)
+		}
+	}
 	withNode(t, func(b *bench) {
 		b.good("user profile=../profile/testdata/readings.yaml ops(insert=1) n=100 -rate threads=4")
 		s, err := classic.Parse(strings.Fields("read n=1 -node file=nodes -log no-settings"))
