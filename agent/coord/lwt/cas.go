@@ -12,8 +12,8 @@ import (
 	"helenus/store/row"
 )
 
-// CAS runs a conditional write to the end. The error is meant for the client, except for budget.ErrNoMemory, after
-// which the statement has had no effect.
+// CAS runs a conditional write to the end. The error is meant for the client, except for budget.ErrNoMemory and
+// row.NeedsLaterDefinition, after which the statement has had no effect.
 func (c *Proposer) CAS(q Request, op Write) (err error) {
 	defer assert.Recover(&err)
 	assert.That(len(q.Command.Keys) == 1, "lwt: a conditional write must name exactly one partition")
@@ -62,6 +62,9 @@ func (r *paxosRun) attempt(op Write) (again bool, err error) {
 		} else if !sure {
 			return false, r.errUnknownOutcome()
 		}
+	}
+	if f.isAmbiguous(r.command.Table) {
+		return true, r.applyFound(f)
 	}
 	if again, err := r.repair(f); again || err != nil {
 		return again, err
@@ -138,7 +141,7 @@ func (r *paxosRun) applyFound(f *roundSummary) error {
 		}
 		f.ballot = r.ballot
 	}
-	r.trace.Event("Committing the previous Paxos round first: it is too large to include in this proposal")
+	r.trace.Event("Committing the previous Paxos round first: this proposal cannot include it")
 	if r.commitAndWait(f.ballot, f.update, f.newest, quorumOf(r.serial)) != nil {
 		return r.errTimeout()
 	}
