@@ -147,7 +147,8 @@ func (p *Plan) addNotes(c *Catalog, loads []*load) {
 	add := func(format string, args ...any) { p.Notes = append(p.Notes, sentence(format, args...)) }
 	p.Notes = slices.Clone(p.Warnings)
 	if slices.ContainsFunc(loads, func(l *load) bool { return l.OneMachine }) {
-		add("All measured nodes shared one machine. Before you commit, measure again on three nodes of the chosen type.")
+		add("All measured nodes shared one machine. Before you commit, measure again on three nodes of the " +
+			"chosen type.")
 	}
 	remote := false
 	for _, l := range loads {
@@ -215,8 +216,8 @@ func (n *node) arithmetic() (all []Figure) {
 	if n.crossRegionBytes() > 0 {
 		regions = sentence(" + %v for %v to other datacenters", c.CrossRegion, size(n.crossRegionBytes()))
 	}
-	add("Monthly cost", "%v machines + %v node overhead + %v volumes + %v for %v across zones%v + %v for %v of backups "+
-		"= %v %v", c.Machines, c.Overhead, c.Volumes, c.CrossZone, size(n.crossZoneBytes()), regions, c.Backups,
+	add("Monthly cost", "%v machines + %v node overhead + %v volumes + %v for %v across zones%v + %v for %v of "+
+		"backups = %v %v", c.Machines, c.Overhead, c.Volumes, c.CrossZone, size(n.crossZoneBytes()), regions, c.Backups,
 		size(n.backupBytes()), c.Total, n.catalog.Currency)
 	return all
 }

@@ -54,7 +54,9 @@ func checkNear(t *testing.T, what string, got, want, tolerance float64) {
 // TestWarmupPredictsLRU compares the model with an exact LRU cache that two tables share. Each has ten times the blocks
 // of its sample, and one has skewed reads.
 func TestWarmupPredictsLRU(t *testing.T) {
-	const blockBytes, sampleBlocks, scale = 1 << 14, 5000, 10
+	const blockBytes = 1 << 14
+	const sampleBlocks = 5000
+	const scale = 10
 	r := rand.New(rand.NewPCG(1, 2))
 	positions := []func() float64{r.Float64, func() float64 { return math.Pow(r.Float64(), 4) }}
 	rates := []float64{1000, 3000} // per node

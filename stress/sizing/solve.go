@@ -134,10 +134,19 @@ func (n *node) compare(o *node) int {
 
 func (n *node) answer() Answer {
 	a := Answer{
-		Datacenter: n.datacenter, Machine: n.machine.Name, Arch: n.machine.Arch, NodesPerZone: int(n.nodes) / zones, Disk: n.disk,
-		DataBytes: n.bytes(), LimitedBy: n.busiest().Name, RateMax: n.rateMax(), Resources: n.resources,
-		ZoneDown: n.busiest().Used() * ZoneFailure.surge(n.nodes), ReplaceSeconds: n.replaceSeconds(),
-		Arithmetic: n.arithmetic(), node: n,
+		Datacenter:     n.datacenter,
+		Machine:        n.machine.Name,
+		Arch:           n.machine.Arch,
+		NodesPerZone:   int(n.nodes) / zones,
+		Disk:           n.disk,
+		DataBytes:      n.bytes(),
+		LimitedBy:      n.busiest().Name,
+		RateMax:        n.rateMax(),
+		Resources:      n.resources,
+		ZoneDown:       n.busiest().Used() * ZoneFailure.surge(n.nodes),
+		ReplaceSeconds: n.replaceSeconds(),
+		Arithmetic:     n.arithmetic(),
+		node:           n,
 	}
 	// What rules out a smaller cluster matters more than the speed of a volume, which was chosen to fit.
 	if s := shortage(""); a.NodesPerZone > 1 && errors.As(n.predict(n.machine, a.NodesPerZone-1).check(), &s) {

@@ -177,7 +177,8 @@ func (e *experiment) judgeMachines(used *spent, clientSeconds float64) error {
 		busy = max(busy, cpu.others/cpu.offered)
 	}
 	if busy > othersBusyMax {
-		return e.disturbed("other processes or the hypervisor took " + percent(busy) + " of the CPU of a node's machine")
+		return e.disturbed("other processes or the hypervisor took " + percent(busy) +
+			" of the CPU of a node's machine")
 	}
 	return nil
 }

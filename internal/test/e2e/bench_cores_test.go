@@ -42,7 +42,7 @@ func TestBenchCores(t *testing.T) {
 	reads := benchLoad{workload: workload(rows, preset.Uniform, preset.Select)}
 	measure := func(p *process, b *bench, others []*process, loads map[string]benchLoad) {
 		files := filepath.Join(t.TempDir(), "node")
-		profileLoad(p, files, func(on *server, section func(name string, do func())) {
+		profileAgent(p, files, func(on *server, section func(name string, do func())) {
 			for _, other := range others {
 				eventually(t, "the nodes to see each other", func() bool { return p.sees(other) && other.sees(p) })
 				on.nodes = append(on.nodes, other.node())

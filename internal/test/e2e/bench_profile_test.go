@@ -39,7 +39,7 @@ func TestBenchProfile(t *testing.T) {
 	sh := shape{*connectionsFlag, *depthFlag}
 	kept, wide := table("kept", operations, 1), table("wide", operations/wideRows, wideRows)
 	for _, mode := range []struct{ name, more string }{{"group", ""}, {"periodic", helenusPeriodic}} {
-		profileLoad(newProcess(t, "memory_limit: "+memory+"\n"+mode.more), filepath.Join(dir, mode.name),
+		profileAgent(newProcess(t, "memory_limit: "+memory+"\n"+mode.more), filepath.Join(dir, mode.name),
 			func(on *server, section func(name string, do func())) {
 				b := &bench{t: t, plan: nodePlan(sizes())}
 				put := func(name string, rows preset.Table, kind preset.Kind) {
@@ -80,9 +80,9 @@ func TestBenchProfile(t *testing.T) {
 	}
 }
 
-// profileLoad runs an agent in a child process of this test binary, so that it can profile itself. Each section of the
+// profileAgent runs an agent in a child process of this test binary, so that it can profile itself. Each section of the
 // load gets its own profiles.
-func profileLoad(p *process, files string, load func(on *server, section func(name string, do func()))) {
+func profileAgent(p *process, files string, load func(on *server, section func(name string, do func()))) {
 	t := p.t
 	p.cmd = exec.Command(os.Args[0], "-test.run=^TestBenchAgent$", "-test.timeout=0", "-agent", p.config())
 	p.cmd.Stderr = p.log
