@@ -113,6 +113,11 @@ func (x *build) run(ctx context.Context, s *meta.State) error {
 	if err := x.progress.Cursor(&x.written); err != nil || x.written.Writers != s.WritersEpoch {
 		x.written = position{Writers: s.WritersEpoch}
 	}
+	// With periodic sync, a crash could take a row from the table after the build has sent it to another node. Later
+	// writes need no such step: those that change the view are synced.
+	if err := x.opts.Store.SyncWrites(ctx); err != nil {
+		return err
+	}
 	estimate := x.opts.Store.Estimates(x.view.View.Base, []token.Range{token.Whole()})
 	x.progress.Begin(estimate[0].Partitions, "partitions")
 	x.progress.Set(x.written.Partitions)

@@ -35,7 +35,7 @@ type Options struct {
 	// Quorum reads from the cluster at QUORUM.
 	Quorum    func(command *row.Command, c replica.ReadOwner)
 	Jobs      *job.Runner
-	Store     *store.Store       // only for the estimate of a build's size
+	Store     *store.Store       // a build syncs it, and estimates its own size from it
 	Scheduler *elastic.Scheduler // may be nil
 	Pause     time.Duration      // between passes over rows that differ
 	Now       func() time.Time

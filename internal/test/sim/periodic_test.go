@@ -107,6 +107,21 @@ func TestPeriodicSyncKeepsViewBuilds(t *testing.T) {
 	})
 }
 
+// A build sends a row to another node, which keeps it. The base replica must then keep that version too.
+func TestPeriodicSyncKeepsRowsOfViewBuilds(t *testing.T) {
+	inCluster(t, 1, neverSynced(3, 1), func(r *testCluster) {
+		n := r.nodes[0]
+		r.define("CREATE TABLE ks.b (k text PRIMARY KEY, v text)")
+		r.must(n, helenus.One, fmt.Sprintf("INSERT INTO ks.b (k, v) VALUES ('%s', '%s')", r.keysOf(1, n)[0],
+			r.keysOf(1, r.nodes[1])[0]))
+		r.define("CREATE MATERIALIZED VIEW ks.byv AS SELECT * FROM ks.b WHERE v IS NOT NULL AND k IS NOT NULL " +
+			"PRIMARY KEY (v, k)")
+		r.RunUntil(time.Minute, func() bool { return len(n.State().ViewBuilds) == 0 })
+		r.killAndRestart(n)
+		r.sameRows("SELECT v, k FROM ks.b", "SELECT v, k FROM ks.byv")
+	})
+}
+
 // After a repair, the other replicas may purge a tombstone, so each must keep what it had then or received.
 func TestPeriodicSyncKeepsRepairedWrites(t *testing.T) {
 	for _, missed := range []bool{false, true} {
