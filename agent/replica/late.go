@@ -54,8 +54,16 @@ func (r *Replica) applyWrite(w *LocalWrite) {
 			return
 		}
 	}
-	v, err := r.newViewedWrite(w)
+	r.storeWithViews(w, w.startDeadline())
+}
+
+// storeWithViews passes a write on to the store, along with the updates of its tables' current views.
+func (r *Replica) storeWithViews(w *LocalWrite, deadline time.Time) {
+	// The write is counted before it looks for views, so the writes to a view that it misses will wait for it.
+	w.storingCounter = r.storing.enter()
+	v, err := r.newViewedWrite(w, deadline)
 	if v != nil && err == nil {
+		r.storing.leave(w.storingCounter) // it enters again when it commits
 		v.start()
 		return
 	}
@@ -64,7 +72,7 @@ func (r *Replica) applyWrite(w *LocalWrite) {
 	w.stored.Owner = w
 	w.stored.Essential, w.stored.Plain = w.Essential, w.isPlain()
 	w.stored.SkipDropped = w.SkipDropped
-	w.stored.Deadline = w.startDeadline()
+	w.stored.Deadline = deadline
 	r.opts.Store.Apply(&w.stored) // the store also reports a malformed mutation
 }
 

@@ -58,6 +58,8 @@ type LocalWrite struct {
 	streamed bool  // the mutation comes from SSTables that are being ingested
 	counter  uint8 // the fence counter that this write entered
 	stored   store.PendingWrite
+
+	storingCounter uint8 // the counter of Replica.storing that this write entered
 }
 
 // writeWaitMax is the deadline of a write whose caller has none. No write waits without a limit, because it would stall
@@ -142,6 +144,11 @@ type Replica struct {
 	fence          fence
 	partitionLocks partitionLocks // serializes read-modify-write operations per partition
 	copyMutex      lock.Mutex     // held while a page of a matview.Copy is in memory
+
+	// storing counts the writes that the store is applying. Unlike those in the fence, none of them waits for a
+	// partition lock, a read or an ingestion. No write that chose its views before storedEpoch is still among them.
+	storing     fence
+	storedEpoch atomic.Uint64
 
 	conditional conditionalTimes
 
@@ -243,6 +250,7 @@ func (w *LocalWrite) WriteDone(stored *store.PendingWrite) {
 	w.Err = stored.Err
 	stored.Mutation = nil
 	stored.Err = nil
+	w.replica.storing.leave(w.storingCounter)
 	w.replica.fence.leave(w.counter)
 	w.Owner.WriteDone(w)
 }

@@ -224,26 +224,42 @@ func (l *additions) before(parts []viewedUpdate) *addition {
 	return nil
 }
 
-// start begins the write once the additions from before its views have ended. A view row that it derived earlier could
-// stay for good, because an addition would replace its base row without a dead marker. The write waits before it takes
-// any locks, which it shares with other tables.
+// start begins the write once the additions and writes that may not know its views have ended. A view row that it
+// derived earlier could stay for good, because they would replace its base row without a dead marker. The write waits
+// before it takes any locks, which it shares with other tables.
 func (v *viewedWrite) start() {
-	a := v.r.additions.before(v.parts)
-	if a == nil {
+	if v.r.additions.before(v.parts) == nil && meta.Epoch(v.r.storedEpoch.Load()) >= v.state.Epoch {
 		v.enterQueues(true)
 		return
 	}
 	go func() {
 		defer v.r.opts.Panics.Contain("replica")
-		ctx, cancel := context.WithDeadline(v.r.ctx, v.deadline)
-		defer cancel()
+		if err := v.awaitEarlierChanges(); err != nil {
+			v.queues = nil // it holds no locks
+			v.finish(err)
+			return
+		}
+		v.enterQueues(true)
+	}()
+}
+
+// awaitEarlierChanges waits for what start requires, until the write's deadline.
+func (v *viewedWrite) awaitEarlierChanges() error {
+	r := v.r
+	ctx, cancel := context.WithDeadline(r.ctx, v.deadline)
+	defer cancel()
+	for a := r.additions.before(v.parts); a != nil; a = r.additions.before(v.parts) {
 		select {
 		case <-a.done:
-			v.start()
 		case <-ctx.Done():
-			v.queues = nil // it holds no locks
-			v.finish(Failed(ReasonTimeout, "timed out waiting for SSTables that are being added to a table with a "+
-				"new materialized view"))
+			return Failed(ReasonTimeout, "timed out waiting for SSTables that are being added to a table with a "+
+				"new materialized view")
 		}
-	}()
+	}
+	epoch := r.opts.States.State().Epoch
+	if err := r.storing.drain(ctx); err != nil {
+		return Failed(ReasonTimeout, "timed out waiting for earlier writes before updating materialized views")
+	}
+	r.storedEpoch.Store(uint64(epoch)) // overwriting a later epoch only costs another drain
+	return nil
 }

@@ -81,7 +81,7 @@ type viewedUpdate struct {
 
 // newViewedWrite prepares a write whose tables have views. It returns nil if none of them
 // has.
-func (r *Replica) newViewedWrite(w *LocalWrite) (*viewedWrite, error) {
+func (r *Replica) newViewedWrite(w *LocalWrite, deadline time.Time) (*viewedWrite, error) {
 	if r.views == nil || r.opts.States == nil {
 		return nil, nil
 	}
@@ -117,7 +117,7 @@ func (r *Replica) newViewedWrite(w *LocalWrite) (*viewedWrite, error) {
 	}
 	if v != nil {
 		slices.Sort(v.queues)
-		v.queues, v.deadline = slices.Compact(v.queues), w.startDeadline()
+		v.queues, v.deadline = slices.Compact(v.queues), deadline
 	}
 	return v, m.Err()
 }
@@ -273,16 +273,50 @@ func (v *viewedWrite) commit(staged bool) {
 		}
 		v.stored.Mutation = row.AppendMutation(nil, updates...)
 	}
+	// The write is counted before the check, so the writes to a view that it misses will wait for it.
+	v.w.storingCounter = v.r.storing.enter()
+	if s := v.r.opts.States.State(); v.viewsDifferIn(s) {
+		v.r.storing.leave(v.w.storingCounter)
+		v.startOver(s)
+		return
+	}
 	v.r.opts.Store.Apply(&v.stored)
+}
+
+// viewsDifferIn reports whether the write would update other views, or other definitions of them, in a later State.
+func (v *viewedWrite) viewsDifferIn(s *meta.State) (differ bool) {
+	if s.Epoch == v.state.Epoch {
+		return false
+	}
+	eachPartition(v.w.Mutation, func(id schema.TableID, key []byte) {
+		was, now := v.state.Schema.Table(id), s.Schema.Table(id)
+		if was != nil && now != nil {
+			differ = differ || !slices.Equal(v.r.viewsToUpdate(v.state, was, key), v.r.viewsToUpdate(s, now, key))
+		}
+	})
+	return differ
+}
+
+// startOver derives the view updates again. A later write may have overtaken this one, and sent a row to a new view or
+// a cell to a new column. These updates would leave that row without a dead marker, or replace it without that cell.
+func (v *viewedWrite) startOver(s *meta.State) {
+	if v.w.Epoch < s.WritersEpoch { // this node may have given up the partition, and would no longer relay the write
+		v.finish(v.r.stale(v.w.Epoch, s.WritersEpoch))
+		return
+	}
+	v.leaveQueues()
+	v.r.storeWithViews(v.w, v.deadline)
 }
 
 // WriteDone implements store.WriteOwner.
 func (v *viewedWrite) WriteDone(stored *store.PendingWrite) {
+	v.r.storing.leave(v.w.storingCounter)
 	if stored.Err != nil || len(v.update.Batches) == 0 {
 		v.finish(stored.Err)
 		return
 	}
 	v.leaveQueues()
+	v.r.fence.leave(v.w.counter)
 	v.update.Done = func() { v.w.Owner.WriteDone(v.w) }
 	go func() { // WriteDone must not start a write: see store.WriteOwner
 		defer v.r.opts.Panics.Contain("replica")
@@ -293,6 +327,7 @@ func (v *viewedWrite) WriteDone(stored *store.PendingWrite) {
 func (v *viewedWrite) finish(err error) {
 	v.w.Err = err
 	v.leaveQueues()
+	v.r.fence.leave(v.w.counter)
 	v.w.Owner.WriteDone(v.w)
 }
 
@@ -300,7 +335,6 @@ func (v *viewedWrite) leaveQueues() {
 	for _, q := range v.queues {
 		v.r.partitionLocks.queues[q].Leave(v.r.opts.Panics)
 	}
-	v.r.fence.leave(v.w.counter)
 }
 
 // BatchVersion is the value of the version column in system.batches. In this version, each element of the mutations

@@ -337,6 +337,15 @@ var plants = []plant{
 		{"agent/replica/viewmovement.go", "if in == nil ||", "if true ||"}}},
 	{"a new view's writes do not wait for an ingestion", "views", "internal/test/sim:^TestViewWritesWaitForIngestion$",
 		[]edit{{"agent/replica/late.go", "v.start()", "v.enterQueues(true)"}}},
+	{"a new view's writes do not wait for earlier ones", "views",
+		"internal/test/sim:^TestViewWritesWaitForEarlierWrites$",
+		[]edit{{"agent/replica/viewmovement.go", "r.storing.drain(ctx)", "ctx.Err()"}}},
+	{
+		"a write keeps the views with which it began",
+		"views",
+		"internal/test/sim:^TestOvertakenWritesUpdateChangedViews$",
+		[]edit{{"agent/replica/views.go", "v.viewsDifferIn(s) {", "false {"}},
+	},
 	{"a new view gets rows that a movement discards", "views", "internal/test/sim:^TestViewsOfFailedWrites$", []edit{
 		{"internal/meta/viewbuild.go", "b.Created > s.Movement.Began", "false"}}},
 	{"a regained range keeps its counter id", "counters", "internal/test/sim:^TestCountersInRegainedRange$", []edit{

@@ -271,6 +271,73 @@ func TestViewBuildWaitsForWrites(t *testing.T) {
 	})
 }
 
+// TestViewWritesWaitForEarlierWrites: a write from before the view changes the view's key column, and still waits for
+// the commit log. It writes no dead marker, so a later write must not derive a view row from the version before it.
+func TestViewWritesWaitForEarlierWrites(t *testing.T) {
+	const change = "UPDATE ks.b SET v = 2 WHERE k = 1 AND c = 0"
+	for name, text := range map[string]string{
+		"alone":                     change,
+		"beside a table with views": "BEGIN UNLOGGED BATCH " + change + "; INSERT INTO ks.o (k) VALUES (2); APPLY BATCH",
+	} {
+		t.Run(name, func(t *testing.T) {
+			inCluster(t, 1, Layout{Nodes: 1, Replicas: 1}, func(r *testCluster) {
+				n := r.nodes[0]
+				r.define(createBase, "CREATE TABLE ks.o (k int PRIMARY KEY)",
+					"CREATE MATERIALIZED VIEW ks.byk AS SELECT * FROM ks.o WHERE k IS NOT NULL PRIMARY KEY (k)")
+				r.must(n, helenus.One, setValues(1, 1))
+				r.RunFor(5 * time.Second)
+				n.Hold(commits)
+				r.startWrite(n, text)
+				r.define(createView)
+				r.startWrite(n, "INSERT INTO ks.b (k, c) VALUES (1, 0)")
+				n.Hold()
+				r.awaitSameView()
+			})
+		})
+	}
+}
+
+// startWrite starts a statement that must succeed, and lets it run until it has to wait.
+func (r *testCluster) startWrite(n *Node, text string) {
+	r.start(text, n, text, func(_ string, err error) {
+		if err != nil {
+			r.Errorf("%s: %v", text, err)
+		}
+	})
+	r.RunFor(100 * time.Millisecond)
+}
+
+// TestOvertakenWritesUpdateChangedViews: a batch waits for the lock of one partition while the views change, and a
+// later write gets the lock of its other partition first.
+func TestOvertakenWritesUpdateChangedViews(t *testing.T) {
+	const other = "CREATE MATERIALIZED VIEW ks.byc AS SELECT * FROM ks.b WHERE k IS NOT NULL AND c IS NOT NULL " +
+		"PRIMARY KEY (c, k)"
+	for _, test := range []struct{ name, before, change, later, columns string }{
+		{"new view", other, createView, "INSERT INTO ks.b (k, c) VALUES (%d, 0)", "v, k, c"},
+		{"new column", createView, "ALTER TABLE ks.b ADD w int", "UPDATE ks.b SET w = 7 WHERE k = %d AND c = 0",
+			"v, k, c, w"},
+	} {
+		for busy := range 2 { // the order of the locks depends on the tokens
+			t.Run(fmt.Sprint(test.name, " ", busy), func(t *testing.T) {
+				inCluster(t, 1, Layout{Nodes: 1, Replicas: 1}, func(r *testCluster) {
+					n := r.nodes[0]
+					r.define(createBase, test.before)
+					r.must(n, helenus.One, setValues(1, 1))
+					r.RunFor(5 * time.Second)
+					n.Hold(commits)
+					r.startWrite(n, fmt.Sprintf("INSERT INTO ks.b (k, c) VALUES (%d, 1)", busy))
+					r.startWrite(n, "UPDATE ks.b SET v = 2 WHERE k IN (0, 1) AND c = 0")
+					r.define(test.change)
+					r.startWrite(n, fmt.Sprintf(test.later, 1-busy))
+					n.Hold()
+					r.RunFor(time.Minute)
+					r.sameRows("SELECT "+test.columns+" FROM ks.b", "SELECT "+test.columns+" FROM ks.byv")
+				})
+			})
+		}
+	}
+}
+
 // TestViewBuildWaitsForIngestion: a node began to ingest streamed SSTables before the view existed. If its build
 // finished first, it would never have seen their rows.
 func TestViewBuildWaitsForIngestion(t *testing.T) {
