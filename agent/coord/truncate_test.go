@@ -306,6 +306,24 @@ func TestAnyFromCoordinatorThatMissedTruncate(t *testing.T) {
 	})
 }
 
+// A replica's store retires a table before the replica has the new metadata. A read in between is sent again.
+func TestReadFromTruncatingReplica(t *testing.T) {
+	run(t, spec{places: "dc2/r1 dc1/r1", keyspaces: map[string]string{"ks": "dc1:1"}}, func(c *nodes) {
+		c.applyAt(1, "ks", rowText(1, 5, "x"))
+		finish := c.truncateAt(1)
+		o := &tableRows{c: &row.Command{Table: c.table("ks"), Now: time.Now().Unix(), Start: row.Bound{Open: true},
+			End: row.Bound{Open: true}, Filter: row.Filter{Slices: row.AllRows()}}, done: make(chan struct{})}
+		r := &Read{State: c.state, Consistency: helenus.One, Command: o.c, Done: o}
+		c.all[0].coord.Read(r)
+		time.Sleep(100 * time.Millisecond)
+		finish()
+		<-o.done
+		if r.Err != nil || len(o.rows) > 0 {
+			c.Errorf("got %v and the error %v", o.rows, r.Err)
+		}
+	})
+}
+
 // stalledHints calls stall before it stores a hint.
 type stalledHints struct {
 	Hints

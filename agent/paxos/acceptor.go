@@ -400,14 +400,7 @@ func (s *prepareOp) leave() {
 	}
 }
 
-func fail(q *wire.Request, err error) {
-	var coded *helenus.Error
-	if errors.As(err, &coded) && !store.IsDropped(err) {
-		q.Fail(coded)
-		return
-	}
-	q.Fail(replica.Failed(replica.ReasonOf(err), "%s", err.Error()))
-}
+func fail(q *wire.Request, err error) { q.Fail(replica.ForPeer(err)) }
 
 // checkMayVote keeps a replica that has lost data out of majorities, which could miss a round that it has forgotten. It
 // lets the replica take part in a unanimous round. The repair that ends the loss could not finish any round otherwise.

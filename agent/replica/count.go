@@ -138,7 +138,7 @@ func (c *Count) WriteDone(w *LocalWrite) {
 
 func (c *Count) finish(err error) {
 	if store.IsDropped(err) { // the error must keep its reason on the way to the coordinator
-		err = Failed(ReasonStale, "%s", err.Error())
+		err = ForPeer(err)
 	}
 	c.Err = err
 	c.queue.Leave(c.r.opts.Panics)

@@ -6,7 +6,6 @@ import (
 	"math"
 	"time"
 
-	"helenus"
 	"helenus/agent/network/wire"
 	"helenus/internal/assert"
 	"helenus/internal/budget"
@@ -376,13 +375,9 @@ func (s *servedRead) table() string {
 }
 
 func failRead(q *wire.Request, err error) {
-	var coded *helenus.Error
-	switch {
-	case errors.Is(err, errAbandoned):
+	if errors.Is(err, errAbandoned) {
 		q.Drop()
-	case errors.As(err, &coded):
-		q.Fail(coded)
-	default:
-		q.Fail(Failed(ReasonOf(err), "%s", err.Error()))
+		return
 	}
+	q.Fail(ForPeer(err))
 }

@@ -34,6 +34,16 @@ func Failed(reason uint16, format string, args ...any) *helenus.Error {
 	return helenus.Errorf(reasonBase+helenus.ErrorCode(reason), format, args...)
 }
 
+// ForPeer returns the error with which a replica fails a request. Only an error's code and message cross the network, so
+// the code must have the error's reason.
+func ForPeer(err error) *helenus.Error {
+	reason := ReasonOf(err)
+	if coded, ok := errors.AsType[*helenus.Error](err); ok && ReasonOf(coded) == reason {
+		return coded
+	}
+	return Failed(reason, "%s", err.Error())
+}
+
 // ReasonOf classifies the error of a local or remote replica. It returns ReasonUnknown for errors that have no reason.
 func ReasonOf(err error) uint16 {
 	var coded *helenus.Error

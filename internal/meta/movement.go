@@ -621,6 +621,9 @@ func (s *State) rollBackMovement() *State {
 		}
 	}
 	n.restoreReplications(s.Movement.Before)
+	if s.Level >= Level3 && len(s.ViewBuilds) > 0 {
+		n.ViewBuilds = n.withBuilds(s.ViewBuilds).ViewBuilds // no build may wait for a node whose join was aborted
+	}
 	return n
 }
 

@@ -197,6 +197,19 @@ func TestViewBuildOfRemovedNode(t *testing.T) {
 	}
 }
 
+func TestViewBuildOfAbortedJoin(t *testing.T) {
+	view := schema.TableID{9}
+	s := must(t, threeNodes(t, "2"), Join{Node: member(4, 400)})
+	s = must(t, s, BeginMovement{Joining: []helenus.HostID{{4}}})
+	s = must(t, s, viewOfT(view))
+	for _, id := range []byte{1, 2, 3} {
+		s = must(t, s, ViewBuilt{view, helenus.HostID{id}})
+	}
+	if s = must(t, s, AbortMovement{s.Movement.Began}); len(s.ViewBuilds) > 0 {
+		t.Errorf("builds: %v", s.ViewBuilds)
+	}
+}
+
 // TestViewCreatedInMovement: a view counts as new until its movement ends, whatever else fences writes meanwhile.
 func TestViewCreatedInMovement(t *testing.T) {
 	view := schema.TableID{9}
