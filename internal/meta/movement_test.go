@@ -188,8 +188,24 @@ func TestViewBuildOfRemovedNode(t *testing.T) {
 		s = must(t, s, ViewBuilt{view, helenus.HostID{id}})
 	}
 	s = must(t, s, BeginMovement{Leaving: []helenus.HostID{{2}}, Force: true})
+	for s.Movement.Phase == Copying {
+		s = must(t, s, Copied{s.Movement.Began, s.Movement.Waits[0]})
+	}
 	s = must(t, s, EndMovement{s.ReadersEpoch})
 	if !s.Builds(view, helenus.HostID{1}) || !s.Builds(view, helenus.HostID{3}) {
+		t.Errorf("builds: %v", s.ViewBuilds)
+	}
+}
+
+func TestViewBuildOfAbortedJoin(t *testing.T) {
+	view := schema.TableID{9}
+	s := must(t, threeNodes(t, "2"), Join{Node: member(4, 400)})
+	s = must(t, s, BeginMovement{Joining: []helenus.HostID{{4}}})
+	s = must(t, s, viewOfT(view))
+	for _, id := range []byte{1, 2, 3} {
+		s = must(t, s, ViewBuilt{view, helenus.HostID{id}})
+	}
+	if s = must(t, s, AbortMovement{s.Movement.Began}); len(s.ViewBuilds) > 0 {
 		t.Errorf("builds: %v", s.ViewBuilds)
 	}
 }
