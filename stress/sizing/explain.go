@@ -100,7 +100,7 @@ func (p *Plan) addMeasured(m *Measurement) {
 	var misses []string
 	for _, cached := range []float64{0.05, 0.25, 0.5, 0.75} {
 		at := slices.IndexFunc(m.Warmup, func(w WarmupPoint) bool { return w.DiskBytes >= cached*m.sampleBytes() })
-		if at < 0 {
+		if at < 0 || m.Warmup[at].DiskBytes > m.sampleBytes() {
 			break
 		}
 		w := m.Warmup[at]

@@ -3,16 +3,30 @@ package sizing
 import (
 	"encoding/json"
 	"math"
+
+	"helenus/stress"
 )
+
+// measurementV1 is the file of release 0.4. The fields that version 2 has added to Measurement are missing from it.
+type measurementV1 struct {
+	Measurement
+	Steps []struct {
+		InFlight  float64                   `json:"in_flight_per_node"`
+		Rate      float64                   `json:"operations_per_second"`
+		CPUMicros float64                   `json:"cpu_us_per_operation"`
+		CPUSpread float64                   `json:"cpu_spread"`
+		Latencies map[string]stress.Latency `json:"latencies"`
+	} `json:"steps"`
+	BlocksPerRead        float64 `json:"blocks_per_read"`
+	ReplicaReads         float64 `json:"replica_reads_per_operation"`
+	RowIndexBytes        float64 `json:"row_index_bytes"`
+	RowUncompressedBytes float64 `json:"row_uncompressed_bytes"`
+}
 
 // upgradeVersion1 completes a measurement of release 0.4, whose common fields m has already. That release ran closed
 // loops on compacted data in memory, so the rest is estimated.
 func (m *Measurement) upgradeVersion1(data []byte) error {
-	var old struct {
-		Steps         []Step  `json:"steps"`
-		BlocksPerRead float64 `json:"blocks_per_read"`
-		ReplicaReads  float64 `json:"replica_reads_per_operation"`
-	}
+	var old measurementV1
 	if err := json.Unmarshal(data, &old); err != nil {
 		return err
 	}
@@ -24,11 +38,12 @@ func (m *Measurement) upgradeVersion1(data []byte) error {
 	m.WriteCPUShare = min(m.RowsWritten, 1)
 	m.WriteInternodeBytes = m.WriteCPUShare * m.InternodeBytes
 	m.BlockMicros, m.DiskReadMicros = 10, 25
-	m.Saturation = old.Steps
-	for i, s := range old.Steps {
-		s.InFlight = 0
-		s.Utilization = knee * float64(i+1) / float64(len(old.Steps))
-		m.Curve = append(m.Curve, s)
+	for i, o := range old.Steps {
+		closed := Step{Rate: o.Rate, CPUMicros: o.CPUMicros, Latencies: o.Latencies}
+		open := closed
+		closed.InFlight = o.InFlight
+		open.Utilization = knee * float64(i+1) / float64(len(old.Steps))
+		m.Saturation, m.Curve = append(m.Saturation, closed), append(m.Curve, open)
 	}
 	const blockBytes = 16 << 10
 	blocks, perOperation := m.sampleBytes()/blockBytes, old.BlocksPerRead*old.ReplicaReads

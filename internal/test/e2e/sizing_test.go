@@ -350,7 +350,7 @@ func (l *sizedLab) awaitCompactions() {
 			if len(s.Active) == 0 {
 				break
 			}
-			time.Sleep(200 * time.Millisecond)
+			wait(200 * time.Millisecond)
 		}
 	}
 }
