@@ -197,6 +197,13 @@ func TestViewBuildOfRemovedNode(t *testing.T) {
 	}
 }
 
+func TestDropEndsViewBuild(t *testing.T) {
+	s := must(t, threeNodes(t, "2"), viewOfT(schema.TableID{9}))
+	if s = must(t, s, ddl.DropKeyspace{Name: "ks"}); len(s.ViewBuilds) > 0 {
+		t.Errorf("builds: %v", s.ViewBuilds)
+	}
+}
+
 func TestViewBuildOfAbortedJoin(t *testing.T) {
 	view := schema.TableID{9}
 	s := must(t, threeNodes(t, "2"), Join{Node: member(4, 400)})

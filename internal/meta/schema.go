@@ -53,6 +53,9 @@ func (s *State) applyDDL(statement ddl.Statement) (*State, error) {
 		n.truncateIfIDChosen(next.Find(c.Keyspace, c.Name), c.ID, Level2)
 		n = n.withBuilds(append(slices.Clone(s.ViewBuilds), s.newViewBuild(next.Find(c.Keyspace, c.Name).ID)))
 	}
+	if s.Level >= Level3 && len(n.ViewBuilds) > 0 {
+		n.ViewBuilds = n.withBuilds(n.ViewBuilds).ViewBuilds // a DROP ends a view's build
+	}
 	return n, nil
 }
 

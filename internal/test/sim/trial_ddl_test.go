@@ -425,7 +425,7 @@ func (x *trial) checkDDL(map[history.Place]history.Value) error {
 func (d *ddlLoad) compareDerived() error {
 	s := d.latest()
 	if len(s.ViewBuilds) > 0 {
-		return fmt.Errorf("views are still being built: %+v", s.ViewBuilds)
+		return fmt.Errorf("views are still being built: %+v, beside the movement %+v", s.ViewBuilds, s.Movement)
 	}
 	for _, name := range []string{lastingTable, changingTable} {
 		t := s.Schema.Find("ks", name)
