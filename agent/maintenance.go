@@ -66,6 +66,7 @@ func newMaintenance(r *platform.Resources, c *cluster.Cluster, d *dataPath, serv
 		Batchlog:  d.coord.Batchlog(),
 		Yields:    rebalance.IsMovingAutomatically,
 		Cleanup:   func() bool { return r.Config.AutoCleanup || rebalance.Active(c.Applied.State()) },
+		Deferral:  rebalance.Deferral{Self: c.ID(), Metadata: d.catalog, Members: c.Members, Store: d.store},
 		OnWaiting: r.Trouble.Raise,
 		FS:        r.FS,
 		Cursor:    r.MetadataDir() + "/copied",

@@ -48,6 +48,7 @@ func BuildPlan(r *Ring, goal Goal, acts []Action, m *Model) (*Plan, *Verdict, er
 		Cleanups:  v.Cleanups,
 		PeakDisk:  v.PeakDisk,
 
+		Rewritten:      v.Rewritten,
 		DeviationBound: v.DeviationBound,
 	}
 	if t := goal.Throughput.Float(); t > 0 {
@@ -82,15 +83,13 @@ func (j *verifier) recordCleanups(s *Step, out *StepVerdict) {
 	case CleanupNeeded:
 		s.Cleanup = slices.Clone(out.CleanupNeeded)
 	case CleanupDeferred:
-		if s.N == len(j.plan.Steps) {
-			s.Cleanup = []string{}
-			for v, dirty := range j.dirty {
-				if dirty && j.owning(v) {
-					s.Cleanup = append(s.Cleanup, j.m.Ring.Nodes[v].ID)
-				}
+		for v, dirty := range j.dirty {
+			waits := s.N < len(j.plan.Steps) && j.leftovers.defers(j.r, int32(v))
+			if dirty && j.owning(v) && !waits {
+				s.Cleanup = append(s.Cleanup, j.m.Ring.Nodes[v].ID)
 			}
-			slices.Sort(s.Cleanup)
 		}
+		slices.Sort(s.Cleanup)
 	}
 	if s.Cleanup == nil {
 		s.Cleanup = []string{}

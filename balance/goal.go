@@ -21,6 +21,8 @@ type Goal struct {
 	By string `json:"by,omitempty"`
 	// OneWay keeps a plan for measured load from returning data to a node that gave it up in an earlier step.
 	OneWay bool `json:"one_way,omitempty"`
+	// WrittenMax limits the bytes that a plan for measured load streams and its cleanups rewrite, together.
+	WrittenMax Amount `json:"max_written_bytes,omitempty"`
 	// Slack is an allowed deviation from the ideal share, in tokens. It is added to Tolerance.
 	Slack      uint64             `json:"slack,omitempty"`
 	Cleanup    string             `json:"cleanup,omitempty"`          // each, needed, deferred
@@ -115,7 +117,8 @@ func (g Goal) normalized(r *Ring) (Goal, error) {
 				what, string(d))
 		}
 	}
-	for what, a := range map[string]Amount{"max_bytes": g.BytesMax, "throughput_bytes": g.Throughput} {
+	for what, a := range map[string]Amount{"max_bytes": g.BytesMax, "max_written_bytes": g.WrittenMax,
+		"throughput_bytes": g.Throughput} {
 		if r := Decimal(a).Rat(); r == nil || r.Sign() < 0 {
 			return g, fmt.Errorf("balance: goal: %s %q is not a number of bytes", what, string(a))
 		}

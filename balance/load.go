@@ -16,6 +16,8 @@ type Load struct {
 	Factor  int
 	Bytes   []Sample // on disk
 	Traffic []Sample // reads and writes per day
+	// Files says how the bytes are divided into SSTables, by host ID. It is nil if that is unknown.
+	Files map[string][]Extent
 }
 
 // Sample stands for the partitions around a token. The samples of a Load have ascending, distinct tokens.

@@ -138,7 +138,7 @@ func Parse(data []byte) (*Ring, error) {
 		if err := errors.Join(sizesErr, trafficErr); err != nil {
 			return nil, fmt.Errorf("balance: load of %s: %w", l.Name, err)
 		}
-		r.Loads = append(r.Loads, Load{l.Name, l.DC, l.RF, sizes, traffic})
+		r.Loads = append(r.Loads, Load{Name: l.Name, DC: l.DC, Factor: l.RF, Bytes: sizes, Traffic: traffic})
 	}
 	r.everyDC()
 	return r, r.Check()

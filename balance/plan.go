@@ -37,6 +37,8 @@ type Summary struct {
 	Proof      string    `json:"proof,omitempty"`
 	ETA        float64   `json:"eta_seconds,omitempty"`
 	PeakDisk   *DiskPeak `json:"peak_disk,omitempty"`
+	// Rewritten estimates the bytes that the cleanups write. Only measured load has it.
+	Rewritten Amount `json:"rewritten_bytes,omitempty"`
 	// DeviationBound is a lower bound on the worst deviation of any ring. Only measured load has one.
 	DeviationBound float64 `json:"deviation_bound,omitempty"`
 }

@@ -34,6 +34,8 @@ type Ring struct {
 	Loads         []Load // nil unless the load was measured
 	// Estimated says that the sizes are too rough to prove anything about a plan's cost.
 	Estimated bool
+	// CleansBeforeReceiving says that a node with leftovers can receive no range at all, as in Helenus.
+	CleansBeforeReceiving bool
 	// Notes are caveats about the input. They become warnings in the plan.
 	Notes []string
 	// long holds the full text of ByteOrdered tokens that do not fit in a Position, such as the 16-byte tokens that

@@ -15,7 +15,8 @@ type Verdict struct {
 	Step     int    `json:"step,omitempty"`   // the invalid step, or 0 for the plan as a whole
 	Stale    bool   `json:"stale,omitempty"`
 	Balanced bool   `json:"balanced"`
-	// DeviationBound is as in Summary.
+	// Rewritten and DeviationBound are as in Summary.
+	Rewritten      Amount  `json:"rewritten_bytes,omitempty"`
 	DeviationBound float64 `json:"deviation_bound,omitempty"`
 
 	Mode      string        `json:"mode"`
@@ -47,20 +48,18 @@ const detailTokensMax = 2048
 // verifier replays a plan step by step and builds its Verdict. BuildPlan also uses it, to compute the details of the
 // steps of a new plan.
 type verifier struct {
-	m     *Model
-	goal  Goal
-	r     *Replay
-	v     *Verdict
-	start []Bytes
-	dirty []bool
-	// lostRanges holds, per node, the ranges that it has lost and not cleaned up. It is used only with deferred
-	// cleanup.
-	lostRanges map[int32][]RangeChange
+	m          *Model
+	goal       Goal
+	r          *Replay
+	v          *Verdict
+	start      []Bytes
+	dirty      []bool
+	leftovers  *Leftovers
+	rewritten  float64
 	joined     []bool
 	bytes      Bytes
 	distance   Bytes
 	peak       Bytes
-	deferring  bool
 	detail     bool
 	building   bool // set by BuildPlan: write the results into the plan's steps
 	plan       *Plan
@@ -115,13 +114,12 @@ func newVerifier(p *Plan, r *Ring) (*verifier, error) {
 		goal:         goal,
 		r:            NewReplay(m),
 		v:            &Verdict{Valid: true},
-		lostRanges:   map[int32][]RangeChange{},
 		sized:        r.Measured(),
 		goalMismatch: unfit != nil,
 	}
 	j.start = slices.Clone(j.r.Stored)
 	j.dirty, j.joined = make([]bool, len(m.Ring.Nodes)), make([]bool, len(m.Ring.Nodes))
-	j.deferring = goal.Cleanup == CleanupDeferred
+	j.leftovers = NewLeftovers(j.r, &j.goal)
 	tokens := 0
 	for i := range m.Ring.Nodes {
 		tokens += len(m.Ring.Nodes[i].Tokens)
@@ -163,6 +161,9 @@ func (j *verifier) run(p *Plan) {
 	j.v.DeviationBound = after.bound
 	j.v.Warnings = append(j.v.Warnings, after.notes...)
 	j.v.Bytes, j.v.Distance = j.m.show(j.bytes), show(j.distance.Big(), 0)
+	if j.m.Ring.Sampled() {
+		j.v.Rewritten = showFloat(j.rewritten)
+	}
 	j.v.RackScore = j.m.rackScore(j.r)
 	j.v.Warnings = append(j.v.Warnings, j.m.warnings(&j.goal, j.owning)...)
 	if (j.goal.Racks == RacksRequire || j.goal.Objective[0] == ByRack) && j.v.RackScore > 0 {
@@ -270,7 +271,10 @@ func (j *verifier) step(n int, s *Step) bool {
 	}
 	out := StepVerdict{N: n}
 	ranges := j.rangesBefore()
-	e := j.r.Apply(a, j.rangeVisitor(n, &out, s))
+	if j.goal.Cleanup == CleanupDeferred {
+		j.r.Try(a, func(c RangeChange) { j.checkReceivers(n, c) })
+	}
+	e := j.r.Apply(a, j.rangeVisitor(&out, s))
 	if j.building && ranges != nil {
 		s.Ranges = map[string]RangeDiff{}
 		for _, v := range e.touched {
@@ -308,16 +312,11 @@ func (j *verifier) rangesBefore() [][][2]string {
 	return out
 }
 
-// rangeVisitor returns the function to call for each range whose replicas step n changes. The function records the
-// streams and checks deferred cleanups. The result is nil if neither is needed.
-func (j *verifier) rangeVisitor(n int, out *StepVerdict, s *Step) func(RangeChange) {
-	if !j.detail && !j.deferring {
-		return nil
-	}
+// rangeVisitor returns the function to call for each range whose replicas a step changes. The function records the
+// leftovers and the streams.
+func (j *verifier) rangeVisitor(out *StepVerdict, s *Step) func(RangeChange) {
 	return func(c RangeChange) {
-		if j.deferring {
-			j.checkRegained(n, c)
-		}
+		j.leftovers.record(c)
 		if !j.detail {
 			return
 		}
@@ -368,29 +367,20 @@ func (j *verifier) stream(keyspace string, c RangeChange, to int32, w Amount) St
 	return st
 }
 
-// checkRegained handles a node that becomes a replica of range c again while it still has old data of that range on
-// disk. The old data could resurrect deleted rows whose tombstones have been purged in the meantime. When building a
-// plan, checkRegained adds a cleanup to the previous step. When verifying a plan, it marks the plan as invalid.
-func (j *verifier) checkRegained(n int, c RangeChange) {
+// checkReceivers handles a node that becomes a replica of range c while it still has leftovers. Those of the same range
+// could resurrect deleted rows whose tombstones have been purged in the meantime. When building a plan, checkReceivers
+// adds a cleanup to the previous step. When verifying a plan, it marks the plan as invalid.
+func (j *verifier) checkReceivers(n int, c RangeChange) {
 	for _, v := range c.After {
-		if slices.Contains(c.Before, v) {
-			continue
-		}
-		for _, old := range j.lostRanges[v] {
-			if old.Place == c.Place && overlap(old, c, j.m.Size) {
-				if j.building {
-					j.cleanUpBefore(n, v)
-					break
-				}
-				j.fail(n, "unsafe deferral: %s regains (%s, %s], which it lost and has not cleaned up",
-					j.m.Ring.Nodes[v].ID, j.m.Ring.FormatToken(c.Left), j.m.Ring.FormatToken(c.Right))
-				break
-			}
-		}
-	}
-	for _, v := range c.Before {
-		if !slices.Contains(c.After, v) {
-			j.lostRanges[v] = append(j.lostRanges[v], RangeChange{Place: c.Place, Left: c.Left, Right: c.Right})
+		switch {
+		case !j.leftovers.blocks(v, c):
+		case j.building:
+			j.cleanUpBefore(n, v)
+		case j.m.Ring.CleansBeforeReceiving: // the cluster cleans up first, whatever the plan says
+			j.clean(v)
+		default:
+			j.fail(n, "unsafe deferral: %s regains (%s, %s], which it lost and has not cleaned up",
+				j.m.Ring.Nodes[v].ID, j.m.Ring.FormatToken(c.Left), j.m.Ring.FormatToken(c.Right))
 		}
 	}
 }
@@ -402,20 +392,13 @@ func (j *verifier) cleanUpBefore(n int, v int32) {
 	if _, listed := s.DiskAfter[id]; listed {
 		s.DiskAfter[id] = j.m.show(j.r.Stored[v])
 	}
-	j.v.Cleanups++
-	j.dirty[v], j.r.Uncleaned[v] = false, Bytes{}
-	delete(j.lostRanges, v)
+	j.clean(v)
 }
 
-func overlap(a, b RangeChange, size Position) bool {
-	in := func(p Position, r RangeChange) bool { // p in (left, right]
-		if r.Left == r.Right {
-			return true
-		}
-		d := Distance(r.Left, p, size)
-		return !d.IsZero() && !Distance(r.Left, r.Right, size).Less(d)
-	}
-	return in(a.Right, b) || in(b.Right, a)
+func (j *verifier) clean(v int32) {
+	j.v.Cleanups++
+	j.dirty[v], j.r.Uncleaned[v] = false, Bytes{}
+	j.rewritten += j.leftovers.clean(v)
 }
 
 // disk checks that the affected nodes have enough disk space during step n. At its peak, a node holds the data that it
@@ -492,9 +475,7 @@ func (j *verifier) cleanup(n int, s *Step, a Action, out *StepVerdict, e Effect)
 			continue
 		}
 		named[id] = true
-		j.dirty[v], j.r.Uncleaned[v] = false, Bytes{}
-		delete(j.lostRanges, int32(v))
-		j.v.Cleanups++
+		j.clean(int32(v))
 	}
 	if j.building && j.detail {
 		j.diskAfter(s, out)

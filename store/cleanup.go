@@ -16,6 +16,7 @@ type CleanupResult struct {
 	Dropped   int   // SSTables that were removed entirely
 	Rewritten int   // SSTables that were rewritten without some partitions
 	Freed     int64 // bytes on disk
+	Written   int64 // bytes on disk
 }
 
 // Cleanup removes the partitions of a table that lie outside the given ranges, which are the ranges that the node still
@@ -86,6 +87,7 @@ func (s *Store) Cleanup(
 		sum.Dropped += len(c.task.Expired)
 		sum.Rewritten += len(c.task.Inputs)
 		sum.Freed += c.bytes - c.written
+		sum.Written += c.written
 		if freed != nil {
 			freed(sum)
 		}

@@ -35,9 +35,9 @@ const (
 	trafficHalfLife = 3 * time.Hour
 )
 
-// Bytes returns samples of a table's SSTables, in no order, and the size of its memtables. It fails if an SSTable
-// cannot be read.
-func (m *LoadMeter) Bytes(ctx context.Context, id schema.TableID) (out []token.Sample, unflushed int64, _ error) {
+// Bytes returns the samples of each of a table's SSTables, in token order, and the size of its memtables. It fails if an
+// SSTable cannot be read.
+func (m *LoadMeter) Bytes(ctx context.Context, id schema.TableID) (out [][]token.Sample, unflushed int64, _ error) {
 	t := m.s.table(id)
 	if t == nil {
 		return nil, 0, nil
@@ -56,7 +56,7 @@ func (m *LoadMeter) Bytes(ctx context.Context, id schema.TableID) (out []token.S
 		if err != nil {
 			return nil, 0, fmt.Errorf("store: measure %s: %w", t.def.Load().QualifiedName(), err)
 		}
-		out = append(out, samples...)
+		out = append(out, slices.Clone(samples))
 	}
 	return out, unflushed, nil
 }

@@ -30,8 +30,9 @@ func TestLoadMeterBytes(t *testing.T) {
 		must(t, <-apply(s, mutate(t, []*schema.Table{def}, "partition 7"+text.String())).done)
 	}
 	must(t, s.Flush(t.Context(), def.ID))
-	samples, _, err := s.LoadMeter.Bytes(t.Context(), def.ID)
+	files, _, err := s.LoadMeter.Bytes(t.Context(), def.ID)
 	must(t, err)
+	samples := slices.Concat(files...)
 	total := token.Total(samples)
 	if files := float64(s.totalFileBytes.Load()); total > files || total < 2000*8 {
 		t.Errorf("the samples have %.0f bytes, and the files %.0f", total, files)

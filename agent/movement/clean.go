@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
 
@@ -20,7 +21,7 @@ import (
 
 // cleanupStep deletes the ranges that this node gave up in earlier movements, if automatic cleanup is enabled.
 func (m *Mover) cleanupStep(ctx context.Context, s *meta.State) error {
-	if !hasLeftovers(s, m.opts.Self) || !m.opts.Cleanup() {
+	if !hasLeftovers(s, m.opts.Self) || !m.opts.Cleanup() || m.opts.Deferral.Defers(s) {
 		return nil
 	}
 	if err := m.Clean(ctx, nil, 1, nil); err != nil && ctx.Err() == nil {
@@ -68,6 +69,7 @@ func (m *Mover) Clean(
 	}
 	g, cleaning := errgroup.WithContext(ctx)
 	g.SetLimit(jobs)
+	var written, freed atomic.Int64
 	for _, ks := range s.Schema.Sorted() {
 		p := s.Placement(ks.Name)
 		if _, local := p.Strategy.(ring.Local); local {
@@ -87,6 +89,8 @@ func (m *Mover) Clean(
 				if err != nil && m.opts.Metadata.State().Schema.Table(t.ID) != nil {
 					return err
 				}
+				written.Add(kept.Written)
+				freed.Add(kept.Freed)
 				if done != nil {
 					done(t, kept)
 				}
@@ -97,6 +101,7 @@ func (m *Mover) Clean(
 	if err := g.Wait(); err != nil {
 		return err
 	}
+	m.opts.Log.Info("cleanup finished", "rewritten_bytes", written.Load(), "freed_bytes", freed.Load())
 	if which != nil && known { // the other tables may still have leftovers
 		return nil
 	}

@@ -67,6 +67,14 @@ type PaxosState interface {
 	Fetch(ctx context.Context, from wire.Target, epoch meta.Epoch, table schema.TableID, ranges []token.Range) error
 }
 
+// Deferral decides when an automatic cleanup runs. rebalance.Deferral implements it.
+type Deferral interface {
+	// Defers reports whether this node's cleanup can wait.
+	Defers(s *meta.State) bool
+	// Request ends the wait of some nodes.
+	Request(ctx context.Context, hosts []helenus.HostID) error
+}
+
 // Options holds a Mover's dependencies.
 type Options struct {
 	Self     helenus.HostID
@@ -82,7 +90,8 @@ type Options struct {
 	// Cursor is the path of the file that records streaming progress across restarts.
 	Cursor string
 	// Cleanup reports whether unowned data is deleted automatically.
-	Cleanup func() bool
+	Cleanup  func() bool
+	Deferral Deferral
 	// Yields reports whether the movement in a State is background work, for whose end other changes wait.
 	Yields func(*meta.State) bool
 	// OnWaiting is called when the result of Waiting changes.

@@ -82,6 +82,9 @@ func (m *Mover) ready(ctx context.Context, try func(*meta.State) (*meta.State, e
 		if !logged {
 			m.opts.Log.Info("topology change is waiting for the previous movement", "reason", err)
 		}
+		if unclean, ok := errors.AsType[*meta.CleanupPendingError](err); ok {
+			_ = m.opts.Deferral.Request(ctx, unclean.Hosts) // the next round repeats a request that has failed
+		}
 		again := time.NewTimer(retryAfter)
 		select {
 		case <-changed:
@@ -97,7 +100,7 @@ func (m *Mover) ready(ctx context.Context, try func(*meta.State) (*meta.State, e
 func (m *Mover) isTransient(s *meta.State, refusal error) bool {
 	var unclean *meta.CleanupPendingError
 	if errors.As(refusal, &unclean) {
-		return m.opts.Members.Alive(unclean.Host) && m.opts.Cleanup()
+		return m.opts.Members.Alive(unclean.Hosts[0]) && m.opts.Cleanup()
 	}
 	return s.Movement != nil && (s.Movement.Phase != meta.Copying || m.opts.Yields(s)) && len(m.Returned(s)) == 0 &&
 		!slices.ContainsFunc(s.Nodes, func(n *meta.Node) bool { return !m.opts.Members.Alive(n.HostID) })
@@ -210,7 +213,7 @@ func (m *Mover) begin(s *meta.State, c meta.Change) (*meta.State, error) {
 	next, err := meta.Apply(s, c)
 	var receivers []helenus.HostID
 	if unclean := (*meta.CleanupPendingError)(nil); errors.As(err, &unclean) {
-		receivers = append(receivers, unclean.Host)
+		receivers = unclean.Hosts
 	} else if err == nil && next.Movement != s.Movement {
 		receivers = deadReceivers(next, m.opts.Members.Alive)
 	}

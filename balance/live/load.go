@@ -39,6 +39,10 @@ const (
 func Apply(r *balance.Ring, load *report.RingLoad, g *balance.Goal) error {
 	stored := load.Goal.WithDefaults()
 	g.By = cmp.Or(g.By, stored.By)
+	r.CleansBeforeReceiving = true
+	if load.DefersCleanup {
+		g.Cleanup = cmp.Or(g.Cleanup, balance.CleanupDeferred)
+	}
 	var bytes, unflushed, requests int64
 	for _, n := range load.Nodes {
 		bytes += n.Bytes
@@ -68,10 +72,11 @@ func Apply(r *balance.Ring, load *report.RingLoad, g *balance.Goal) error {
 	}
 	for _, d := range load.Densities {
 		l := balance.Load{Name: strings.Join(d.Keyspaces, ","), DC: d.Datacenter, Factor: d.Factor}
-		var bytesErr, trafficErr error
+		var bytesErr, trafficErr, filesErr error
 		l.Bytes, bytesErr = parseSamples(r, d.Bytes)
 		l.Traffic, trafficErr = parseSamples(r, d.Traffic)
-		if err := cmp.Or(bytesErr, trafficErr); err != nil {
+		l.Files, filesErr = parseFiles(r, d.Files)
+		if err := cmp.Or(bytesErr, trafficErr, filesErr); err != nil {
 			return fmt.Errorf("the measured load of %s: %w", l.Name, err)
 		}
 		r.Loads = append(r.Loads, l)
@@ -146,6 +151,24 @@ func parseSamples(r *balance.Ring, in report.TokenSamples) (out []balance.Sample
 		}
 		last := &out[len(out)-1]
 		last.Amount, last.Table = last.Amount+uint64(max(0, in.Amounts[i])), cmp.Or(last.Table, in.Tables[text])
+	}
+	return out, nil
+}
+
+func parseFiles(r *balance.Ring, in map[string][]report.Extent) (map[string][]balance.Extent, error) {
+	if in == nil {
+		return nil, nil
+	}
+	out := map[string][]balance.Extent{}
+	for host, extents := range in {
+		for _, e := range extents {
+			first, firstErr := r.SamplePosition(e.First)
+			last, lastErr := r.SamplePosition(e.Last)
+			if err := cmp.Or(firstErr, lastErr); err != nil {
+				return nil, err
+			}
+			out[host] = append(out[host], balance.Extent{First: first, Last: last, Bytes: uint64(max(0, e.Bytes))})
+		}
 	}
 	return out, nil
 }

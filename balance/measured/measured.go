@@ -20,6 +20,9 @@ import (
 // of the data during the run.
 const aim = 0.7
 
+// nearAim is the part of the tolerance up to which a plan may miss its aim, if that makes it cheaper.
+const nearAim = 0.8
+
 // ToleranceMin is about the error of a measurement. A tighter goal is treated as this one.
 const ToleranceMin = 0.01
 
@@ -36,7 +39,7 @@ func Plan(t *balance.Task) (*balance.Plan, error) {
 	}
 	if worst := plan.Ownership.Stats.After.Worst; worst > p.tolerance {
 		limits := ""
-		if t.Goal.MovesMax > 0 || t.Goal.BytesMax != "" {
+		if p.isLimited() {
 			limits = " within the limits on moves and bytes"
 		} else if p.diskLimited() {
 			limits = " that fits on the disks"
@@ -101,11 +104,12 @@ func (s *state) followsTokenShares(node int) bool {
 // outcome is a list of actions with its result.
 type outcome struct {
 	balance.Figures
-	acts    []balance.Action
-	loads   []float64
-	penalty float64 // see state.penalty
-	worst   float64 // the largest relative deviation of a node
-	bound   float64 // no plan that leaves at most that deviation streams fewer bytes
+	acts      []balance.Action
+	loads     []float64
+	rewritten float64 // by cleanups
+	penalty   float64 // see state.penalty
+	worst     float64 // the largest relative deviation of a node
+	bound     float64 // no plan that leaves at most that deviation streams fewer bytes
 }
 
 // effort is the number of steps that all searches of a small ring share.
@@ -118,7 +122,7 @@ func (p *problem) solve() outcome {
 	if !slices.ContainsFunc(all, func(o outcome) bool { return o.worst <= p.tolerance }) {
 		all = append(all, p.searchAll(min(count, 4), true)...)
 	}
-	best := slices.MinFunc(all, func(a, b outcome) int { return cmp.Compare(p.cost(a), p.cost(b)) })
+	best := slices.MinFunc(all, p.compare)
 	if len(p.Goal.Join)+len(p.Goal.Leave) == 0 && !p.isWorthwhile(best) {
 		return outcome{}
 	}
@@ -144,30 +148,72 @@ func (p *problem) searchAll(count int, escapeLocalMinima bool) []outcome {
 	return all
 }
 
-func (p *problem) cost(o outcome) float64 {
-	return float64(penaltyLast*o.penalty) + o.Bytes/p.nodeBytes + float64(p.moveCost*float64(o.Moves))
+// compare orders outcomes from best to worst. Among those that are near the aim, the best writes least. Among the others,
+// the balance counts far more than the bytes, or no plan would clean up a node to gain a few percent.
+func (p *problem) compare(a, b outcome) int {
+	rank := func(o outcome) (class int, cost float64) {
+		cost = o.Bytes/p.nodeBytes + float64(p.moveCost*float64(o.Moves))
+		if o.worst <= nearAim*p.tolerance {
+			return 0, cost + o.rewritten/p.nodeBytes
+		}
+		return 1, cost + o.rewritten/p.nodeBytes/20 + float64(penaltyLast*o.penalty)
+	}
+	classA, costA := rank(a)
+	classB, costB := rank(b)
+	return cmp.Or(cmp.Compare(classA, classB), cmp.Compare(costA, costB))
 }
 
-// isWorthwhile reports whether an outcome reaches the goal, or gains more than the noise of the measurement. Otherwise
-// a ring that cannot be balanced would never be left alone.
+func (p *problem) isLimited() bool {
+	return p.Goal.MovesMax > 0 || p.Goal.BytesMax != "" || p.Goal.WrittenMax != ""
+}
+
+// gainMin is the part of a node's deviation that a plan must remove if it cannot reach the tolerance.
+const gainMin = 1.0 / 3
+
+// isWorthwhile reports whether an outcome reaches the goal, or brings some node much closer to its share. Otherwise a
+// ring that cannot be balanced would never be left alone.
 func (p *problem) isWorthwhile(o outcome) bool {
-	now, change := p.newState(), 0.0
-	for v, ideal := range p.ideal {
-		if ideal > 0 {
-			change = max(change, math.Abs(o.loads[v]-now.loads[v])/ideal)
-		}
-	}
-	gain := now.penalty() - o.penalty
+	now := p.newState()
 	switch {
 	case now.worst() <= p.tolerance:
 		return false
 	case o.worst <= p.tolerance:
 		return true
-	case p.Goal.BytesMax != "" && o.Bytes > p.bytesMax/2, p.Goal.MovesMax > 0 && o.Moves == p.Goal.MovesMax:
-		return gain > 0 // it is the limit that keeps the gain small
-	default:
-		return gain > p.tolerance*p.tolerance/2 && change > p.tolerance/2
+	case o.penalty >= now.penalty():
+		return false
 	}
+	// Nodes are compared by rank, because it gains nothing to pass a large partition to another node.
+	before, after := p.sortedDeviations(now.loads), p.sortedDeviations(o.loads)
+	aboveNoise := false
+	for i := range before {
+		deviation := math.Abs(before[i])
+		gain := deviation - math.Abs(after[i])
+		if deviation <= p.tolerance || gain <= p.tolerance/2 {
+			continue
+		}
+		if gain > gainMin*deviation {
+			return true
+		}
+		aboveNoise = true
+	}
+	if limited := p.isLimited() || (aboveNoise && p.diskLimited()); !limited {
+		return false
+	}
+	// A small gain is worthwhile if only the limits keep it small.
+	task := *p.Task
+	task.Goal.MovesMax = 0
+	task.Goal.BytesMax, task.Goal.WrittenMax = "", ""
+	unlimited := newProblem(&task)
+	unlimited.budgets = nil
+	return len(unlimited.solve().acts) > 0
+}
+
+func (p *problem) sortedDeviations(loads []float64) (out []float64) {
+	for v, load := range loads {
+		out = append(out, p.deviation(v, load))
+	}
+	slices.Sort(out)
+	return out
 }
 
 // bytesBound returns a lower bound on the bytes that bring all nodes within a deviation. Overloaded nodes must give up

@@ -2,6 +2,7 @@ package measured
 
 import (
 	"fmt"
+	"math"
 	"math/big"
 	"math/rand/v2"
 	"slices"
@@ -69,9 +70,10 @@ func plan(t *testing.T, r *balance.Ring, g balance.Goal) (*balance.Plan, *balanc
 		t.Fatal(err)
 	}
 	if len(p.Steps) > 0 {
-		t.Logf("worst %.3f -> %.3f (bound %.3f), %d moves, %.0f GB, %.0f%% above the bound, in %v",
+		t.Logf("worst %.3f -> %.3f (bound %.3f), %d moves, %.0f GB, %.0f%% above the bound, %.0f GB rewritten, in %v",
 			p.Ownership.Stats.Before.Worst, p.Ownership.Stats.After.Worst, p.Summary.DeviationBound, p.Summary.Moves,
-			p.Summary.Bytes.Float()/1e9, 100*p.Summary.Gap, time.Since(began).Round(time.Millisecond))
+			p.Summary.Bytes.Float()/1e9, 100*p.Summary.Gap, p.Summary.Rewritten.Float()/1e9,
+			time.Since(began).Round(time.Millisecond))
 	}
 	for i := range p.Steps {
 		if r, err = balance.Apply(r, &g, &p.Steps[i]); err != nil {
@@ -123,7 +125,15 @@ func TestSkews(t *testing.T) {
 				continue
 			}
 			t.Run(fmt.Sprintf("%dx%d in %d racks, %s", shape[0], shape[1], shape[2], skew.name), func(t *testing.T) {
-				r, g := newRing(shape[0], shape[1], shape[2]), balance.Goal{By: skew.by}
+				r, g := newRing(
+					shape[0],
+					shape[1],
+					shape[2],
+				), balance.Goal{
+					By:      skew.by,
+					Cleanup: balance.CleanupDeferred,
+				}
+				r.CleansBeforeReceiving = true
 				skew.apply(r)
 				p, r := plan(t, r, g)
 				// One search is too short to pass load along hundreds of single tokens. A run then plans again.
@@ -188,6 +198,7 @@ func TestLimits(t *testing.T) {
 	for name, g := range map[string]balance.Goal{
 		"moves":   {MovesMax: 2},
 		"bytes":   {BytesMax: "50000000000"},
+		"written": {WrittenMax: "1000000000000", Cleanup: balance.CleanupDeferred},
 		"disks":   {Headroom: "0.95"},
 		"members": {Join: []balance.Join{{ID: "new", DC: "dc", Rack: "r0"}}, Leave: []string{"n1"}},
 	} {
@@ -198,6 +209,9 @@ func TestLimits(t *testing.T) {
 				r.Nodes[v].DiskFree = big.NewInt(1e12)
 			}
 			p, _ := plan(t, r, g)
+			if written := p.Summary.Bytes.Float() + p.Summary.Rewritten.Float(); written > limitOf(g.WrittenMax) {
+				t.Errorf("the plan writes %.0f bytes", written)
+			}
 			if s := p.Ownership.Stats; s.After.StdDev >= s.Before.StdDev ||
 				(s.After.Worst <= 0.1) != (name == "members") {
 				t.Errorf("ownership stats = %+v, want a lower standard deviation, "+
@@ -237,5 +251,57 @@ func TestJoinKeepsTokensForEvenData(t *testing.T) {
 	)
 	if err != nil || !slices.Equal(tokens, allocated) {
 		t.Errorf("JoinTokens = %v, %v, want the allocated tokens %v", tokens, err, allocated)
+	}
+}
+
+// TestNoMovesForTrivialGain has a partition that keeps three of six nodes far above their shares in any ring.
+func TestNoMovesForTrivialGain(t *testing.T) {
+	testenv.Slow(t)
+	r := newRing(6, 16, 1)
+	addLoad(r, 3, band{0, 1, 0.14}, band{0.3, 0, 0.86})
+	for _, g := range []balance.Goal{{}, {BytesMax: "10000000000"}} {
+		if p, _ := plan(t, r, g); len(p.Steps) > 0 {
+			t.Errorf("%d moves for %+v", len(p.Steps), p.Ownership.Stats)
+		}
+	}
+}
+
+// TestRewrittenBytes lets n0 give up a tenth of its data twice.
+func TestRewrittenBytes(t *testing.T) {
+	for _, c := range []struct {
+		cleanup string
+		files   int // of equal width
+		free    int64
+		want    float64 // as a part of the data of n0
+	}{
+		{balance.CleanupNeeded, 1, 1e12, 0.9 + 0.8},
+		{balance.CleanupDeferred, 1, 1e12, 0.8},
+		{balance.CleanupDeferred, 1, 1e9, 0.9 + 0.8},
+		{balance.CleanupDeferred, 4, 1e12, 0.05},
+	} {
+		r := newRing(2, 1, 1)
+		at := func(part float64) balance.Position { return balance.At(uint64(part * (1 << 64))) }
+		addLoad(r, 1, band{0, 0.25, 1})
+		r.CleansBeforeReceiving = true
+		r.Nodes[0].HostID, r.Nodes[0].DiskFree = "h0", big.NewInt(c.free)
+		r.Loads[0].Files = map[string][]balance.Extent{}
+		for i, width := 0.0, 0.25/float64(c.files); i < float64(c.files); i++ {
+			r.Loads[0].Files["h0"] = append(r.Loads[0].Files["h0"],
+				balance.Extent{First: at(i*width + 1e-9), Last: at((i + 1) * width), Bytes: 1e12 / uint64(c.files)})
+		}
+		task, err := balance.NewTask(r, balance.Goal{Cleanup: c.cleanup})
+		if err != nil {
+			t.Fatal(err)
+		}
+		move := func(from, to float64) balance.Action {
+			return balance.Action{From: []balance.Position{at(from)}, To: []balance.Position{at(to)}}
+		}
+		p, err := task.Finish([]balance.Action{move(0.25, 0.225), move(0.225, 0.2)}, balance.Quality{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := p.Summary.Rewritten.Float() / 1e12; math.Abs(got-c.want) > 0.01 {
+			t.Errorf("%+v: %.3f of the data is rewritten", c, got)
+		}
 	}
 }

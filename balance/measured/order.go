@@ -8,13 +8,17 @@ import (
 )
 
 // sequence chooses the order in which tokens go to their targets. Tokens move one at a time, so a node may have to take
-// a range that it does not keep, or give up one that it needs again. The order decides how much is streamed in vain.
+// a range that it does not keep, or give up one that it needs again. The order decides how much is streamed in vain,
+// and how often a node must clean up because it receives data after it has lost some.
 type sequence struct {
 	*state
-	final  map[*curve][][]span // what each node replicates in the target ring
-	growth []float64           // per node, in bytes
-	lost   [][]transfer        // per node
-	acts   []balance.Action
+	final     map[*curve][][]span // what each node replicates in the target ring
+	growth    []float64           // per node, in bytes
+	lost      [][]transfer        // per node
+	toGive    []float64           // per node, state.given in the target ring
+	leftovers *balance.Leftovers
+	cleaned   float64 // the bytes that cleanups have rewritten so far
+	acts      []balance.Action
 	balance.Figures
 }
 
@@ -25,7 +29,8 @@ const candidatesMax = 256
 // allow all of them, it ends at the most even ring on the way.
 func (p *problem) order(target *search) outcome {
 	q := &sequence{state: p.newState(), final: map[*curve][][]span{}, growth: make([]float64, len(p.ideal)),
-		lost: make([][]transfer, len(p.ideal))}
+		lost: make([][]transfer, len(p.ideal)), toGive: target.given}
+	q.leftovers = balance.NewLeftovers(q.replay, &p.Goal)
 	for place, c := range p.curves {
 		q.final[c] = c.holdings(p.Model, place, target.replay)
 	}
@@ -45,7 +50,7 @@ func (p *problem) order(target *search) outcome {
 		}
 		q.add(todo[next])
 		q.Moves, todo = q.Moves+1, slices.Delete(todo, next, next+1)
-		if now := q.result(); p.cost(now) < p.cost(best) {
+		if now := q.result(); now.Bytes+now.rewritten <= p.writtenMax && p.compare(now, best) < 0 {
 			best = now
 		}
 	}
@@ -89,6 +94,12 @@ func (q *sequence) score(a balance.Action) (score float64, ok bool) {
 			return 0, false
 		}
 	}
+	for _, c := range q.changes {
+		cleansTwice := gains[c.node] > 0 && q.leftovers.Has(c.node) && q.given[c.node] < q.toGive[c.node]
+		if cleansTwice && q.Goal.Cleanup == balance.CleanupDeferred {
+			waste += q.depths[c.node]
+		}
+	}
 	return waste/q.nodeBytes + penalty/1e6, bytes <= q.bytesMax
 }
 
@@ -97,6 +108,7 @@ func (t *transfer) overlaps(u transfer) bool {
 }
 
 func (q *sequence) add(a balance.Action) {
+	q.cleaned += q.leftovers.Step(q.replay, a)
 	q.try(a)
 	q.commit(a)
 	q.acts = append(q.acts, a)
@@ -112,10 +124,11 @@ func (q *sequence) add(a balance.Action) {
 
 func (q *sequence) result() outcome {
 	return outcome{
-		Figures: q.Figures,
-		acts:    q.acts,
-		loads:   slices.Clone(q.loads),
-		penalty: q.penalty(),
-		worst:   q.worst(),
+		Figures:   q.Figures,
+		acts:      q.acts,
+		loads:     slices.Clone(q.loads),
+		rewritten: q.cleaned + q.leftovers.Pending(),
+		penalty:   q.penalty(),
+		worst:     q.worst(),
 	}
 }

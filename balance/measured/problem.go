@@ -12,16 +12,18 @@ import (
 // problem is a Task in the form that the search needs. It does not change, so searches can share it.
 type problem struct {
 	*balance.Task
-	curves    map[*balance.Placement]*curve
-	points    [][]balance.Position // per datacenter, the tokens of the samples that the goal balances
-	start     [][]balance.Position // per node, its tokens once nodes have joined and left
-	movable   []int                // the nodes whose tokens may change
-	ideal     []float64            // per node, its ideal load; 0 if its load does not matter
-	budgets   []float64            // per node, the bytes that it may receive; nil if unknown
-	tolerance float64
-	bytesMax  float64
-	nodeBytes float64 // the bytes of an average node, which is the unit of cost
-	moveCost  float64
+	curves     map[*balance.Placement]*curve
+	points     [][]balance.Position // per datacenter, the tokens of the samples that the goal balances
+	start      [][]balance.Position // per node, its tokens once nodes have joined and left
+	movable    []int                // the nodes whose tokens may change
+	ideal      []float64            // per node, its ideal load; 0 if its load does not matter
+	budgets    []float64            // per node, the bytes that it may receive; nil if unknown
+	tolerance  float64
+	bytesMax   float64
+	writtenMax float64
+	depths     []float64 // per node; see balance.Leftovers.Depth
+	nodeBytes  float64   // the bytes of an average node, which is the unit of cost
+	moveCost   float64
 }
 
 // curve is the cumulative load of one Placement. An index i stands for all tokens that have i samples at or before
@@ -38,12 +40,10 @@ type span struct{ from, to int }
 func newProblem(t *balance.Task) *problem {
 	m := t.Model
 	p := &problem{Task: t, curves: map[*balance.Placement]*curve{}, points: make([][]balance.Position, len(m.DCs)),
-		ideal: make([]float64, len(m.Ring.Nodes)), budgets: m.DiskBudgets(&t.Goal), bytesMax: math.Inf(1)}
+		ideal: make([]float64, len(m.Ring.Nodes)), budgets: m.DiskBudgets(&t.Goal), bytesMax: limitOf(t.Goal.BytesMax),
+		writtenMax: limitOf(t.Goal.WrittenMax)}
 	p.tolerance, _ = t.Goal.Tolerance.Rat().Float64()
 	p.tolerance = max(p.tolerance, ToleranceMin)
-	if t.Goal.BytesMax != "" {
-		p.bytesMax = t.Goal.BytesMax.Float()
-	}
 	p.moveCost = 0.001
 	if t.Goal.MovesFirst() {
 		p.moveCost = 0.01
@@ -59,8 +59,10 @@ func newProblem(t *balance.Task) *problem {
 			}
 		}
 	}
-	for _, bytes := range r.Stored {
+	leftovers := balance.NewLeftovers(r, &t.Goal)
+	for v, bytes := range r.Stored {
 		p.nodeBytes += bytes.Float()
+		p.depths = append(p.depths, leftovers.Depth(v))
 	}
 	p.nodeBytes = max(p.nodeBytes/float64(len(r.Stored)), 1)
 	p.changeMembers(r)
@@ -83,6 +85,21 @@ func newProblem(t *balance.Task) *problem {
 		slices.SortFunc(tokens, balance.Position.Compare)
 	}
 	return p
+}
+
+func limitOf(a balance.Amount) float64 {
+	if a == "" {
+		return math.Inf(1)
+	}
+	return a.Float()
+}
+
+// rewritten estimates what a node's cleanup writes if it gives up so many of its bytes.
+func (p *problem) rewritten(node int32, given float64) float64 {
+	if given == 0 || p.Leaving[node] {
+		return 0
+	}
+	return max(0, p.depths[node]-given)
 }
 
 // changeMembers applies the joins and leaves to r, and sets p.start. A new node starts with evenly spaced tokens.
@@ -201,6 +218,7 @@ type state struct {
 	loads    []float64 // per node
 	stress   []float64 // per node, the factor on its penalty in try
 	received []float64 // per node, the bytes that it replicates now, but not before the plan
+	given    []float64 // per node, the bytes that it replicates before the plan, but not now
 
 	// The effect of the last call of try.
 	transfers []transfer
@@ -219,13 +237,14 @@ func (t *transfer) bytes() float64 { return t.curve.bytes[t.to] - t.curve.bytes[
 
 // change sums the transfers of one node.
 type change struct {
-	node           int32
-	load, received float64
+	node                  int32
+	load, received, given float64
 }
 
 // newState returns the ring before the plan.
 func (p *problem) newState() *state {
-	s := &state{problem: p, replay: balance.NewReplay(p.Model), received: make([]float64, len(p.ideal))}
+	s := &state{problem: p, replay: balance.NewReplay(p.Model), received: make([]float64, len(p.ideal)),
+		given: make([]float64, len(p.ideal))}
 	for _, load := range s.replay.Loads(&p.Goal) {
 		s.loads, s.stress = append(s.loads, load.Float()), append(s.stress, 1)
 	}
@@ -242,7 +261,9 @@ func (s *state) try(a balance.Action) (penalty float64) {
 			i, s.changes = len(s.changes), append(s.changes, change{node: t.node})
 		}
 		s.changes[i].load += float64(t.sign * (t.curve.load[t.to] - t.curve.load[t.from]))
-		s.changes[i].received += float64(t.sign * t.curve.bytesOutside(t.span, t.curve.held[t.node]))
+		foreign := t.curve.bytesOutside(t.span, t.curve.held[t.node])
+		s.changes[i].received += float64(t.sign * foreign)
+		s.changes[i].given -= float64(t.sign * (t.bytes() - foreign))
 	}
 	for _, c := range s.changes {
 		v := int(c.node)
@@ -276,6 +297,7 @@ func (s *state) commit(a balance.Action) {
 	for _, c := range s.changes {
 		s.loads[c.node] += c.load
 		s.received[c.node] += c.received
+		s.given[c.node] += c.given
 	}
 }
 

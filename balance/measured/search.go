@@ -13,15 +13,19 @@ import (
 // needs no exponential function, and so gives the same result on every platform.
 //
 // Each step moves one token. The cost of a ring is the bytes that nodes lack for it, plus a constant for each moved
-// token, plus its weighted penalty. The weight starts low, so that only transfers from the most loaded nodes to the
-// least loaded ones pay, and grows until all nodes are within the band.
+// token, plus a part of what cleanups rewrite, plus its weighted penalty. The weight starts low, so that only transfers
+// from the most loaded nodes to the least loaded ones pay, and grows until all nodes are within the band.
 type search struct {
 	*state
 	rand     *rand.Rand
 	tokens   [][]balance.Position // tokens[v][i] replaces start[v][i]
 	original map[balance.Position]bool
 	bytes    float64 // the sum of received
+	rewrites float64 // the sum of problem.rewritten
 	moves    int
+	// rewriteCost multiplies the rewritten bytes. The first byte that a node gives up costs all its SSTables, so at 1 no
+	// step would ever begin. The searches try different values, and solve compares their whole costs.
+	rewriteCost float64
 	// weight multiplies the penalty, and a step may raise the cost by up to threshold.
 	weight, threshold float64
 	escapeLocalMinima bool // see stressOutliers
@@ -40,8 +44,14 @@ const (
 func (p *problem) stepCount() int { return min(max(3000*len(p.movable), 20_000), 1_000_000) }
 
 func (p *problem) newSearch(seed uint64) *search {
-	s := &search{state: p.newState(), rand: rand.New(rand.NewPCG(seed, 0)), original: map[balance.Position]bool{},
-		weight: 1, threshold: [...]float64{0.1, 0.3, 0.03, 1}[seed%4]}
+	s := &search{
+		state:       p.newState(),
+		rand:        rand.New(rand.NewPCG(seed, 0)),
+		original:    map[balance.Position]bool{},
+		weight:      1,
+		threshold:   [...]float64{0.1, 0.3, 0.03, 1}[seed%4],
+		rewriteCost: [...]float64{0.03, 0.1, 0.01}[seed%3],
+	}
 	for v := range p.start {
 		s.tokens = append(s.tokens, slices.Clone(p.start[v]))
 		for _, at := range p.Model.Ring.Nodes[v].Tokens {
@@ -55,8 +65,9 @@ func (p *problem) newSearch(seed uint64) *search {
 		s.try(a)
 		s.commit(a)
 	}
-	for _, bytes := range s.received {
+	for v, bytes := range s.received {
 		s.bytes += bytes
+		s.rewrites += s.rewritten(int32(v), s.given[v])
 	}
 	return s
 }
@@ -147,9 +158,11 @@ func (s *search) step(v, i int, to balance.Position) {
 		return
 	}
 	a := balance.Action{Kind: balance.MoveToken, Node: v, From: s.from[:], To: s.to[:]}
-	penalty, bytes := s.try(a), 0.0
+	penalty := s.try(a)
+	var bytes, rewrites float64
 	for _, c := range s.changes {
 		bytes += c.received
+		rewrites += s.rewritten(c.node, s.given[c.node]+c.given) - s.rewritten(c.node, s.given[c.node])
 		if c.received > 0 && !s.fits(c.node, s.received[c.node]+c.received) {
 			return
 		}
@@ -157,11 +170,16 @@ func (s *search) step(v, i int, to balance.Position) {
 	if bytes > 0 && s.bytes+bytes > s.bytesMax {
 		return
 	}
-	cost := float64(s.weight*penalty) + bytes/s.nodeBytes + float64(s.moveCost*float64(moves))
+	if written := bytes + rewrites; written > 0 && s.bytes+s.rewrites+written > s.writtenMax {
+		return
+	}
+	weighted := bytes + float64(s.rewriteCost*rewrites)
+	cost := float64(s.weight*penalty) + weighted/s.nodeBytes + float64(s.moveCost*float64(moves))
 	if cost < s.threshold*s.rand.Float64() {
 		s.commit(a)
 		s.tokens[v][i] = to
 		s.bytes += bytes
+		s.rewrites += rewrites
 		s.moves += moves
 	}
 }

@@ -115,7 +115,8 @@ func (b *balancing) constraintFlags(f *pflag.FlagSet) {
 	f.IntVar(&t.maxMoves, "max-moves", 0, "Find the best balance within this many moves")
 	f.StringVar(&t.maxBytes, "max-bytes", "", "Find the best balance within this much streaming, such as 500GiB")
 	f.StringVar(&g.Cleanup, "cleanup", "",
-		"Nodes to clean up after a move: each (all whose ranges changed), needed or deferred (default each)")
+		"Nodes to clean up after a move: each (all whose ranges changed), needed or deferred "+
+			"(default: deferred on Helenus, otherwise each)")
 	f.StringVar(&t.headroom, "headroom", "", "Fraction of free disk space to keep free, such as 20%")
 }
 
@@ -409,7 +410,7 @@ func (b *balancing) planFor(r *balance.Ring) *balance.Plan {
 	}
 	r.Notes = append(r.Notes, "the plan was made for different sizes or replication; "+
 		"its byte counts were recomputed instead of checked")
-	if b.goal.Cleanup == "" && (p.Goal.Cleanup == "" || p.Goal.Cleanup == balance.CleanupEach) {
+	if b.flagGoal.Cleanup == "" && (p.Goal.Cleanup == "" || p.Goal.Cleanup == balance.CleanupEach) {
 		// The set of nodes whose ranges change depends on the replication, which may have changed. Require cleanups
 		// only on the nodes that lose data, since the others do not need one.
 		p.Goal.Cleanup = balance.CleanupNeeded
@@ -464,6 +465,7 @@ func fill(p *balance.Plan, v *balance.Verdict) {
 			RackScore: v.RackScore,
 			Cleanups:  v.Cleanups,
 			PeakDisk:  v.PeakDisk,
+			Rewritten: v.Rewritten,
 		}
 		if t := p.Goal.Throughput.Float(); t > 0 {
 			p.Summary.ETA = v.Bytes.Float() / t

@@ -50,9 +50,10 @@ func (b *balancing) run() *cobra.Command {
 	var background, dryRun bool
 	var cassandra *cassandraRun
 	cmd := &cobra.Command{
-		Long: `The cluster at --host moves one token, waits for the nodes that lost ranges to clean up, and
-measures the resulting ring again. No move starts while a node is down. PLAN is a file from
-ctl balance plan -o json; without it, a new plan is made.
+		Long: `The cluster at --host moves one token at a time, and measures the ring again after each move.
+The nodes that lost ranges clean up at the end, or before they receive data. No move starts
+while a node is down. PLAN is a file from ctl balance plan -o json; without it, a new plan is
+made.
 
 The command prints each move and waits for completion. Balancing continues if the command
 exits or a node fails; control it with ctl balance status, pause, resume and abort. To roll
@@ -89,7 +90,7 @@ running. If it is interrupted, run it again as the same user on the same machine
 					}
 					b.defaultTolerance(ring)
 					goal, err := json.Marshal(b.goal)
-					if err = cmp.Or(err, live.CheckGoal(b.goal)); err != nil {
+					if err = cmp.Or(err, live.CheckGoal(b.goal, b.source.load)); err != nil {
 						return err
 					}
 					r.Goal = string(goal)
@@ -186,6 +187,8 @@ func moveLines(run report.Balancing) (lines []string) {
 	case run.Step != nil:
 		lines = append(lines, fmt.Sprintf("move %d: %s is moving from token %s to %s, about %s", run.Step.N,
 			run.Step.Node, run.Step.From, run.Step.To, bytesize.Format(run.Step.Bytes)))
+	case len(run.Cleaning) > 0:
+		lines = append(lines, fmt.Sprintf("after move %d: cleaning up", run.Moves))
 	case run.Reason != "" && !run.State.Over():
 		lines = append(lines, "waiting: "+run.Reason)
 	}

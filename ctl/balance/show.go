@@ -151,8 +151,11 @@ func (b *balancing) figures(r *balance.Ring, p *balance.Plan) string {
 	case s.Proof != "":
 		bound = fmt.Sprintf(" (bound %s, %.1f%% above)", show(s.LowerBound), 100*s.Gap)
 	}
-	parts = append(parts, show(s.Bytes)+" streamed"+bound,
-		fmt.Sprintf("max/mean %.2fx -> %.2fx%s", before.MaxOverMean, after.MaxOverMean, racks))
+	parts = append(parts, show(s.Bytes)+" streamed"+bound)
+	if s.Rewritten != "" {
+		parts = append(parts, show(s.Rewritten)+" rewritten by "+plural(s.Cleanups, "cleanup"))
+	}
+	parts = append(parts, fmt.Sprintf("max/mean %.2fx -> %.2fx%s", before.MaxOverMean, after.MaxOverMean, racks))
 	if s.ETA > 0 {
 		parts = append(parts, "about "+duration(s.ETA))
 	}

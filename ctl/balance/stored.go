@@ -117,7 +117,7 @@ for some time. There is at most one run per day. It waits for topology changes a
 	}
 	on.Flags().DurationVar(&after, "after", 0, "How long a skew must last before a run starts (initially 3h)")
 	on.Flags().StringVar(&budget, "budget", "",
-		"Most data to stream per day, such as 500GiB, or default for a tenth of the cluster's data")
+		"Most data to stream and rewrite per day, such as 2TiB, or default for the size of the cluster's data")
 	ask := func(change *report.BalanceGoalChange) *cobra.Command {
 		return &cobra.Command{
 			Args: cli.MaxArgs(0),
@@ -125,7 +125,7 @@ for some time. There is at most one run per day. It waits for topology changes a
 		}
 	}
 	return cli.Parent(
-		cli.Define("on", "Enable automatic balancing", "ctl balance auto on --budget 200GiB", on),
+		cli.Define("on", "Enable automatic balancing", "ctl balance auto on --budget 2TiB", on),
 		cli.Define("off", "Disable automatic balancing, after the current move", "ctl balance auto off",
 			ask(&report.BalanceGoalChange{Automatic: new(false)})),
 		cli.Define("status", "Print what automatic balancing sees and waits for", "ctl balance auto status", ask(nil)))
@@ -175,12 +175,12 @@ func printGoal(w io.Writer, s report.BalanceGoalStatus) {
 func printAutomatic(w io.Writer, s report.BalanceGoalStatus) {
 	g, state := s.Goal.WithDefaults(), "off"
 	if g.Automatic {
-		budget := "a tenth of the data"
+		budget := "the size of the data"
 		if g.BudgetBytes > 0 {
 			budget = bytesize.Format(g.BudgetBytes)
 		}
 		state = fmt.Sprintf(
-			"on, for a skew that lasts %s; streams at most %s per day",
+			"on, for a skew that lasts %s; streams and rewrites at most %s per day",
 			duration(float64(g.AfterSeconds)),
 			budget,
 		)

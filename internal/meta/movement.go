@@ -87,7 +87,7 @@ type Join struct {
 // may hold stale rows of ranges that it used to replicate. If it became a replica of those ranges again, deleted data
 // could reappear.
 type CleanupPendingError struct {
-	Host    helenus.HostID
+	Hosts   []helenus.HostID // not empty
 	refusal *helenus.Error
 }
 
@@ -358,9 +358,16 @@ func (s *State) startMovement(old *State, m *Movement, running []helenus.HostID,
 		return slices.IndexFunc(s.Leftovers, func(l Leftover) bool { return l.Host == id })
 	}
 	unclean := slices.DeleteFunc(slices.Clone(m.Waits), func(id helenus.HostID) bool { return leftover(id) < 0 })
-	if unclean = s.EssentialReceivers(unclean); len(unclean) > 0 {
+	// The data of system keyspaces can be recreated, so it is no reason to rewrite a node's SSTables. Before Level3 it
+	// is, on a node whose tokens change.
+	if old.Level >= Level3 {
+		unclean = s.userDataReceivers(unclean)
+	} else {
+		unclean = s.EssentialReceivers(unclean)
+	}
+	if len(unclean) > 0 {
 		id := unclean[0]
-		return nil, &CleanupPendingError{id,
+		return nil, &CleanupPendingError{unclean,
 			helenus.Invalid("node %s still holds data that it stopped owning in epoch %d: wait for its "+
 				"cleanup, or run it (ctl cleanup)",
 				s.Node(id).Broadcast.Addr(), s.Leftovers[leftover(id)].Since)}
@@ -443,6 +450,14 @@ func (s *State) receivers() []helenus.HostID {
 // change of the ring can move some of their data, even in an unrelated datacenter. A dead node there should not block
 // the movement.
 func (s *State) EssentialReceivers(among []helenus.HostID) []helenus.HostID {
+	receivers := s.userDataReceivers(among)
+	return slices.DeleteFunc(slices.Clone(among), func(id helenus.HostID) bool {
+		return !slices.Contains(receivers, id) && !s.Movement.Changes(id)
+	})
+}
+
+// userDataReceivers returns the nodes in among that receive data of user keyspaces in the current movement.
+func (s *State) userDataReceivers(among []helenus.HostID) []helenus.HostID {
 	if len(among) == 0 {
 		return nil
 	}
@@ -455,9 +470,7 @@ func (s *State) EssentialReceivers(among []helenus.HostID) []helenus.HostID {
 			receives[c.Copies[i].To.HostID] = true
 		}
 	}
-	return slices.DeleteFunc(slices.Clone(among), func(id helenus.HostID) bool {
-		return !receives[id] && !s.Movement.Changes(id)
-	})
+	return slices.DeleteFunc(slices.Clone(among), func(id helenus.HostID) bool { return !receives[id] })
 }
 
 // KeyspaceCopies lists the ranges of one keyspace that nodes must copy.

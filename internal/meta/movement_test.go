@@ -107,6 +107,22 @@ func TestTwoJoinAtOnce(t *testing.T) {
 	must(t, s, BeginMovement{Leaving: []helenus.HostID{{5}}})
 }
 
+// TestLeftoversDoNotBlockSystemData moves a node with leftovers, which then receives only data of a system keyspace.
+func TestLeftoversDoNotBlockSystemData(t *testing.T) {
+	traces := &schema.Keyspace{Name: "system_traces",
+		Replication: schema.Replication{Class: "SimpleStrategy", Options: map[string]string{"replication_factor": "1"}}}
+	s := must(t, threeNodes(t, "3"), Install{Keyspaces: []*schema.Keyspace{traces}})
+	s = must(t, s, Cleaning{helenus.HostID{1}})
+	move := BeginMovement{Moving: []Relocation{{helenus.HostID{1}, []token.Token{token.FromInt64(150)}}}}
+	if begun := must(t, s, move); !slices.Contains(begun.Movement.Waits, helenus.HostID{1}) {
+		t.Errorf("the receivers are %v", begun.Movement.Waits)
+	}
+	s.Level = Level2
+	if _, err := Apply(s, move); err == nil {
+		t.Error("an entry of level 2 has a new effect")
+	}
+}
+
 func TestLeaveMoveAndAbort(t *testing.T) {
 	start := threeNodes(t, "2")
 	start = joined(t, start, member(4, 400))

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"time"
@@ -37,6 +38,13 @@ type group struct {
 	report.Density
 	placement      *ring.Placement
 	bytes, traffic []token.Sample
+	files          []extent // of one node
+}
+
+// extent is the part of some SSTables that a node replicates.
+type extent struct {
+	first, last token.Token
+	bytes       float64
 }
 
 func (g *group) matches(d *report.Density) bool {
@@ -76,7 +84,7 @@ func groupsOf(s *meta.State) (out []*group) {
 	return out
 }
 
-// checkCaller protects partition keys, which ByteOrdered tokens reveal. encode blurs those of the other partitioners.
+// checkCaller protects partition keys, which ByteOrdered tokens reveal. blur hides those of the other partitioners.
 func checkCaller(ctx context.Context, s *meta.State) error {
 	if _, ordered := s.Partitioner.(token.ByteOrderedPartitioner); ordered &&
 		operation.CallerOf(ctx).Level < operation.Administer {
@@ -107,16 +115,13 @@ func (b *Rebalancer) measureNode(ctx context.Context, q report.NodeLoadRequest) 
 	for _, g := range groups {
 		for _, name := range g.Keyspaces {
 			for _, t := range s.Schema.Keyspaces[name].SortedTables() {
-				samples, unflushed, err := meter.Bytes(ctx, t.ID)
+				files, unflushed, err := meter.Bytes(ctx, t.ID)
 				if err != nil {
 					return out, report.Errorf(report.Conflict, "%v", err)
 				}
-				samples = slices.DeleteFunc(samples, func(x token.Sample) bool {
-					return !slices.ContainsFunc(g.placement.Replicas(x.Token),
-						func(n *ring.Node) bool { return n.HostID == me.HostID })
-				})
-				g.KeyspaceBytes[name] += int64(token.Total(samples))
-				g.bytes = append(g.bytes, qualify(name, samples)...)
+				for _, samples := range files {
+					g.addFile(me.HostID, name, samples)
+				}
 				machine.UnflushedBytes += unflushed
 			}
 			// The traffic of ranges that have moved away still counts, because their new replicas have not seen it.
@@ -127,8 +132,66 @@ func (b *Rebalancer) measureNode(ctx context.Context, q report.NodeLoadRequest) 
 			}
 		}
 		machine.Bytes += int64(token.Total(g.bytes))
+		if s.Level >= meta.Level3 {
+			g.Files = map[string][]report.Extent{machine.HostID: encodeFiles(s, g.files)}
+		}
 	}
 	return report.RingLoad{Nodes: []report.MachineLoad{machine}, Densities: encode(s, groups, samplesPerNode(s))}, nil
+}
+
+// addFile adds the samples of an SSTable that are in the ranges of a node.
+func (g *group) addFile(self helenus.HostID, keyspace string, samples []token.Sample) {
+	samples = slices.DeleteFunc(samples, func(x token.Sample) bool {
+		return !slices.ContainsFunc(g.placement.Replicas(x.Token), func(n *ring.Node) bool { return n.HostID == self })
+	})
+	if len(samples) == 0 {
+		return
+	}
+	bytes := token.Total(samples)
+	g.KeyspaceBytes[keyspace] += int64(bytes)
+	g.bytes = append(g.bytes, qualify(keyspace, samples)...)
+	g.files = append(g.files, extent{samples[0].Token, samples[len(samples)-1].Token, bytes})
+}
+
+// encodeFiles limits the size of a report by merging the extents that begin and end close to each other.
+func encodeFiles(s *meta.State, files []extent) (out []report.Extent) {
+	var ends []token.Token
+	for _, f := range files {
+		ends = append(ends, f.first, f.last)
+	}
+	slices.SortFunc(ends, token.Token.Compare)
+	for shift := 1; len(files) > int(samplesPerNode(s))/2; shift++ {
+		var merged []extent
+		indexes := map[[2]int]int{}
+		for _, f := range files {
+			first, _ := slices.BinarySearchFunc(ends, f.first, token.Token.Compare)
+			last, _ := slices.BinarySearchFunc(ends, f.last, token.Token.Compare)
+			key := [2]int{first >> shift, last >> shift}
+			i, known := indexes[key]
+			if !known {
+				indexes[key] = len(merged)
+				merged = append(merged, f)
+				continue
+			}
+			bounds := []token.Token{merged[i].first, merged[i].last, f.first, f.last}
+			slices.SortFunc(bounds, token.Token.Compare)
+			merged[i] = extent{bounds[0], bounds[3], merged[i].bytes + f.bytes}
+		}
+		files = merged
+	}
+	for _, f := range files {
+		out = append(out, report.Extent{First: blur(s, f.first), Last: blur(s, f.last), Bytes: int64(f.bytes)})
+	}
+	return out
+}
+
+// blur formats a token for a report. It keeps only 32 bits of a hash, because that of a short key can be inverted.
+func blur(s *meta.State, at token.Token) string {
+	if _, ordered := s.Partitioner.(token.ByteOrderedPartitioner); !ordered {
+		at.Prefix |= math.MaxUint32
+		at.Tail = string(make([]byte, len(at.Tail)))
+	}
+	return s.Partitioner.Format(at)
 }
 
 func qualify(keyspace string, samples []token.Sample) []token.Sample {
@@ -144,16 +207,11 @@ func encode(s *meta.State, groups []*group, count float64) (out []report.Density
 	for _, g := range groups {
 		bytes, traffic = bytes+token.Total(g.bytes), traffic+token.Total(g.traffic)
 	}
-	_, ordered := s.Partitioner.(token.ByteOrderedPartitioner)
 	for _, g := range groups {
 		condense := func(samples []token.Sample, grain float64) (out report.TokenSamples) {
 			out.Tables = map[string]string{}
 			for _, x := range token.Condense(samples, grain, g.placement.Topology.Tokens()) {
-				if !ordered { // the hash of a short key can be inverted
-					x.Token.Prefix |= math.MaxUint32
-					x.Token.Tail = string(make([]byte, len(x.Token.Tail)))
-				}
-				text := s.Partitioner.Format(x.Token)
+				text := blur(s, x.Token)
 				out.Tokens, out.Amounts = append(out.Tokens, text), append(out.Amounts, int64(math.Round(x.Amount)))
 				if x.Amount >= largeGrains*grain && x.Table != "" {
 					out.Tables[text] = x.Table
@@ -193,6 +251,7 @@ func (b *Rebalancer) measure(ctx context.Context, q report.RingLoadRequest) (out
 	if err = cmp.Or(checkLevel(s), checkCaller(ctx, s), err); err != nil {
 		return out, err
 	}
+	out.DefersCleanup = s.Level >= meta.Level3
 	parts, err := b.collect(ctx, s, q.Traffic || out.Goal.By == balance.MeasureTraffic)
 	if err != nil {
 		out.Problem = err.Error()
@@ -208,6 +267,10 @@ func (b *Rebalancer) measure(ctx context.Context, q report.RingLoadRequest) (out
 					for name, bytes := range d.KeyspaceBytes {
 						g.KeyspaceBytes[name] += bytes
 					}
+					if g.Files == nil && d.Files != nil {
+						g.Files = map[string][]report.Extent{}
+					}
+					maps.Copy(g.Files, d.Files)
 				}
 			}
 		}

@@ -21,7 +21,7 @@ func (b *Rebalancer) Handlers() operation.Handlers {
 // begin validates a request and stores it as a new run in the metadata, where the leader picks it up.
 func (b *Rebalancer) begin(ctx context.Context, r report.BalanceRequest) (report.Balancing, error) {
 	goal, err := decodeGoal(r)
-	if err = cmp.Or(err, live.CheckGoal(goal), checkWindows(r.Windows)); err != nil {
+	if err = cmp.Or(err, checkWindows(r.Windows)); err != nil {
 		return report.Balancing{}, err
 	}
 	if r.LoadMax < 0 || r.DelaySeconds < 0 {
@@ -35,6 +35,9 @@ func (b *Rebalancer) begin(ctx context.Context, r report.BalanceRequest) (report
 	run := report.Balancing{Request: r}
 	v, err := b.view(ctx, goal)
 	if err == nil {
+		if err := live.CheckGoal(goal, v.load); err != nil {
+			return report.Balancing{}, err
+		}
 		err = b.prepare(v, &run)
 	}
 	if err != nil {
@@ -85,7 +88,7 @@ func (b *Rebalancer) status(context.Context, report.Empty) (report.Balancing, er
 		return run, nil
 	}
 	for _, l := range s.Leftovers {
-		if n := s.Node(l.Host); n != nil {
+		if n := s.Node(l.Host); n != nil && !isDeferred(&run, l.Host) {
 			run.Cleaning = append(run.Cleaning, n.Broadcast.Addr().String())
 		}
 	}

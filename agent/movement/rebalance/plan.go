@@ -64,6 +64,7 @@ func (b *Rebalancer) prepare(v *view, run *report.Balancing) error {
 	goal, err := json.Marshal(v.goal)
 	run.State, run.Started = report.BalanceRunning, b.opts.Now().UTC().Truncate(time.Second)
 	run.Request.Goal = string(goal)
+	run.DefersCleanup = v.goal.Cleanup == balance.CleanupDeferred
 	run.Planned = len(steps)
 	run.Next = v.remember(steps)
 	return err

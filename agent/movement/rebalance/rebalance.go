@@ -1,5 +1,5 @@
-// Package rebalance balances the ring of a running cluster. It plans, moves one token, waits until the old replicas
-// have cleaned up, and measures again. See docs/design/balance.md.
+// Package rebalance balances the ring of a running cluster. It plans, moves one token, and measures again. The old
+// replicas clean up at the end of the run, or when they must. See docs/design/balance.md.
 //
 // A run is a cluster job: its request and progress are in the metadata, and the leader advances it, so it survives the
 // loss of any node. Package balance computes the plans, and agent/movement moves the data.
@@ -83,8 +83,8 @@ func New(opts Options) *Rebalancer {
 		goal: goalRecord{Kind: goalKind, Metadata: opts.Metadata}, viewWake: make(chan struct{}, 1)}
 }
 
-// Active reports whether a run is in progress. Nodes then clean up after each move even if automatic cleanup is off,
-// because the next move may need that.
+// Active reports whether a run is in progress. Nodes then clean up even if automatic cleanup is off, because the next
+// move may need that.
 func Active(s *meta.State) bool {
 	run, err := read(s)
 	return err == nil && !run.State.Over()
@@ -112,7 +112,7 @@ func (b *Rebalancer) Controllers() []job.Controller {
 	}
 }
 
-// step records the outcome of the last move, or starts the next one once its cleanup has finished.
+// step records the outcome of the last move, or starts the next one once the cleanups that are due have finished.
 func (b *Rebalancer) step(ctx context.Context, s *meta.State) error {
 	run, err := read(s)
 	goal, _, _ := b.goal.Load(s)
@@ -123,10 +123,12 @@ func (b *Rebalancer) step(ctx context.Context, s *meta.State) error {
 		return nil
 	case run.Step != nil:
 		return b.settle(ctx, s, run.Step)
-	case len(s.Leftovers) > 0:
+	case b.isCleaning(s, &run):
 		return nil
 	case run.State == report.BalanceAborting, run.Automatic() && !goal.Automatic:
-		return b.change(ctx, func(run *report.Balancing) bool { return b.end(run, report.BalanceAborted, "") })
+		return b.finish(ctx, s, report.BalanceAborted, "")
+	case run.Tries >= triesMax:
+		return b.finish(ctx, s, report.BalanceFailed, run.Reason)
 	case run.State == report.BalancePaused:
 		return nil
 	}
@@ -150,6 +152,7 @@ func (b *Rebalancer) end(run *report.Balancing, state report.BalanceState, reaso
 	run.Ended = &now
 	run.Step = nil
 	run.Next = nil
+	run.Due = nil
 	b.opts.Log.Info("ring balancing finished", "state", state, "moves", run.Moves, "reason", reason)
 	return true
 }
@@ -215,12 +218,10 @@ func (b *Rebalancer) moveFailed(run *report.Balancing, err error) bool {
 	return b.failed(run, err.Error())
 }
 
-// failed counts a failed attempt, and ends the run after triesMax.
+// failed counts a failed attempt. After triesMax, the next step ends the run.
 func (b *Rebalancer) failed(run *report.Balancing, reason string) bool {
 	run.Step, run.Reason = nil, reason
-	if run.Tries++; run.Tries >= triesMax {
-		return b.end(run, report.BalanceFailed, reason)
-	}
+	run.Tries++
 	return true
 }
 
@@ -291,13 +292,14 @@ func (b *Rebalancer) next(ctx context.Context, s *meta.State, run *report.Balanc
 	case err != nil:
 		return errors.Join(err, b.change(ctx, func(run *report.Balancing) bool { return b.failed(run, err.Error()) }))
 	case step == nil:
-		return b.change(ctx, func(run *report.Balancing) bool { return b.end(run, report.BalanceDone, "") })
+		return b.finish(ctx, s, report.BalanceDone, "")
 	case run.Moves >= 2*run.Planned+triesMax:
-		return b.change(ctx, func(run *report.Balancing) bool {
-			return b.end(run, report.BalanceFailed,
-				fmt.Sprintf("the ring is still unbalanced after %d moves, although %d were planned: the "+
-					"data is growing unevenly, or the membership is changing", run.Moves, run.Planned))
-		})
+		return b.finish(ctx, s, report.BalanceFailed,
+			fmt.Sprintf("the ring is still unbalanced after %d moves, although %d were planned: the "+
+				"data is growing unevenly, or the membership is changing", run.Moves, run.Planned))
+	}
+	if hosts := blockers(s, step); len(hosts) > 0 {
+		return requestCleanup(ctx, b.record, hosts)
 	}
 	step.N, step.Began = run.Moves+1, b.opts.Now().UTC().Truncate(time.Second)
 	if me := s.Node(b.opts.Self); me != nil {
@@ -310,6 +312,7 @@ func (b *Rebalancer) next(ctx context.Context, s *meta.State, run *report.Balanc
 		run.By = step.By
 		run.Reason = ""
 		run.Next = remaining
+		run.Due = nil
 		return begun
 	})
 	if err != nil || !begun {

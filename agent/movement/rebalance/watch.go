@@ -1,6 +1,7 @@
 package rebalance
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -120,7 +121,8 @@ func (b *Rebalancer) startAutomatic(ctx context.Context, s *meta.State, v *view,
 	}
 	goal, now := v.load.Goal.WithDefaults(), b.opts.Now()
 	within := func(since *time.Time, d time.Duration) bool { return since != nil && now.Sub(*since).Abs() < d }
-	errNoPlan := errors.New("no move within the budget improves the ring; ctl balance plan says why")
+	errNoPlan := errors.New("no move improves the ring within the budget for streaming and cleanup; " +
+		"ctl balance plan shows what is needed")
 	switch after := time.Duration(goal.AfterSeconds) * time.Second; {
 	case within(&skew.Since, after):
 		return fmt.Errorf("the skew must last until %s", skew.Since.Add(after).Format(time.RFC3339))
@@ -136,17 +138,14 @@ func (b *Rebalancer) startAutomatic(ctx context.Context, s *meta.State, v *view,
 	if err := b.checkMayMove(ctx, s, &run); err != nil {
 		return err
 	}
-	if goal.BudgetBytes == 0 {
-		for _, n := range v.load.Nodes {
-			goal.BudgetBytes += n.Bytes / 10
-		}
+	var stored int64
+	for _, n := range v.load.Nodes {
+		stored += n.Bytes
 	}
 	g := &v.goal
-	g.Tolerance, g.BytesMax = balance.DecimalOf(
-		triggerPart*goal.Tolerance,
-	), balance.Amount(
-		fmt.Sprint(goal.BudgetBytes),
-	)
+	g.Tolerance = balance.DecimalOf(triggerPart * goal.Tolerance)
+	g.BytesMax = balance.Amount(fmt.Sprint(cmp.Or(goal.BudgetBytes, stored/10)))
+	g.WrittenMax = balance.Amount(fmt.Sprint(cmp.Or(goal.BudgetBytes, stored)))
 	g.OneWay, g.MovesMax = true, nextMax
 	if err := b.prepare(v, &run); err != nil {
 		return err

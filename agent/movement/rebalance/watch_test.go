@@ -36,10 +36,11 @@ type modelCluster struct {
 	rand  *rand.Rand
 	data  []token.Sample
 	// stored has, for each node, the indexes in data that it replicates, and gaveUp when it lost one.
-	stored   map[helenus.HostID][]int
-	gaveUp   map[string]time.Time
-	streamed float64
-	failure  error // of every node's report
+	stored    map[helenus.HostID][]int
+	gaveUp    map[string]time.Time
+	streamed  float64
+	rewritten float64
+	failure   error // of every node's report
 }
 
 func newModelCluster(t *testing.T, nodes, tokens int) *modelCluster {
@@ -159,9 +160,6 @@ func (c *modelCluster) MoveTokens(_ context.Context, to []meta.Relocation) error
 	if c.state.Movement != nil {
 		c.apply(meta.EndMovement{Movement: c.state.ReadersEpoch})
 	}
-	for _, l := range c.state.Leftovers {
-		c.apply(meta.Cleaned{Host: l.Host, Epoch: c.state.Epoch})
-	}
 	after := c.state.Placement("ks")
 	only := func(p, other *ring.Placement, at token.Token) []*ring.Node {
 		return slices.DeleteFunc(
@@ -196,8 +194,23 @@ func (c *modelCluster) runFor(d time.Duration) {
 	}
 	for ; Active(c.state); c.now = c.now.Add(automaticDelaySeconds * time.Second) {
 		c.must(c.step(c.t.Context(), c.state))
+		c.cleanUp()
 	}
 	c.now = end
+}
+
+// cleanUp rewrites all data of the nodes whose cleanup is due.
+func (c *modelCluster) cleanUp() {
+	run, _ := read(c.state)
+	for _, l := range c.state.Leftovers {
+		if isDeferred(&run, l.Host) {
+			continue
+		}
+		c.apply(meta.Cleaned{Host: l.Host, Epoch: c.state.Epoch})
+		for _, i := range c.stored[l.Host] {
+			c.rewritten += c.data[i].Amount
+		}
+	}
 }
 
 // worst returns the largest true deviation.
@@ -263,20 +276,36 @@ func TestThirtyDays(t *testing.T) {
 	}
 }
 
+// TestBudget has nodes of about 300 GB whose SSTables span the ring, so the budget allows one or two cleanups per day.
 func TestBudget(t *testing.T) {
 	testenv.Slow(t)
 	c := newModelCluster(t, 6, 1)
 	c.fill(600, 1)
-	_, err := c.changeGoal(t.Context(), report.BalanceGoalChange{Automatic: new(true), BudgetBytes: new(int64(50e9))})
+	_, err := c.changeGoal(t.Context(), report.BalanceGoalChange{Automatic: new(true), BudgetBytes: new(int64(600e9))})
 	c.must(err)
 	for day := range 2 {
-		c.streamed = 0
+		c.streamed, c.rewritten = 0, 0
 		for range 12 {
 			c.runFor(2 * time.Hour)
 		}
-		if c.streamed < 25e9 || c.streamed > 52e9 { // the reports are off by 2 %
-			t.Errorf("%.0f GB were streamed on day %d", c.streamed/1e9, day)
+		if c.streamed < 25e9 || c.streamed+c.rewritten > 620e9 { // the reports are off by 2 %
+			t.Errorf("%.0f GB were streamed and %.0f GB rewritten on day %d", c.streamed/1e9, c.rewritten/1e9, day)
 		}
+	}
+}
+
+func TestFilesOfLargeNode(t *testing.T) {
+	var files []extent
+	for i := range uint64(10_000) {
+		files = append(files, extent{token.Token{Prefix: i << 40}, token.Token{Prefix: i<<40 + 1<<39}, 1})
+	}
+	var bytes int64
+	merged := encodeFiles(newModelCluster(t, 3, 1).state, files)
+	for _, e := range merged {
+		bytes += e.Bytes
+	}
+	if len(merged) < 256 || len(merged) > 512 || bytes != 10_000 {
+		t.Errorf("%d extents have %d bytes", len(merged), bytes)
 	}
 }
 

@@ -61,6 +61,10 @@ type Balancing struct {
 	Ended   *time.Time    `json:"ended,omitempty"`
 	// Cleaning lists the nodes that are still deleting data that they no longer own.
 	Cleaning []string `json:"cleaning,omitempty"`
+	// DefersCleanup reports whether nodes put off their cleanup while the run is running, except those in Due.
+	DefersCleanup bool `json:"defers_cleanup,omitempty"`
+	// Due lists the host IDs of the nodes whose cleanup the next movement, or the end of the run, waits for.
+	Due []string `json:"due,omitempty"`
 	// Next lists the moves that are planned after the finished ones, if the load was measured.
 	Next []PlannedMove `json:"next,omitempty"`
 	// Cause is the skew that started an automatic run.
@@ -92,7 +96,7 @@ type BalanceEffect struct {
 	Node      string   `json:"node"`
 	Before    float64  `json:"before"`
 	Predicted float64  `json:"predicted"`
-	Actual    *float64 `json:"actual,omitempty"` // measured after the cleanup
+	Actual    *float64 `json:"actual,omitempty"` // measured after the move
 }
 
 // PlannedMove is a move that a run has not started yet.
@@ -114,7 +118,8 @@ type BalanceGoal struct {
 	Automatic bool `json:"automatic,omitempty"`
 	// AfterSeconds is how long a skew must last before an automatic run starts.
 	AfterSeconds int64 `json:"after_seconds,omitempty"`
-	// BudgetBytes is what automatic runs may stream per day. The default is a tenth of the cluster's data.
+	// BudgetBytes is what automatic runs may stream and rewrite per day. The default is the size of the cluster's
+	// data, of which a tenth may be streamed.
 	BudgetBytes int64 `json:"budget_bytes,omitempty"`
 }
 
@@ -188,6 +193,8 @@ type RingLoad struct {
 	Goal      BalanceGoal   `json:"goal"`
 	Nodes     []MachineLoad `json:"nodes"`
 	Densities []Density     `json:"densities"`
+	// DefersCleanup reports whether a run can defer cleanups, which needs feature level 3.
+	DefersCleanup bool `json:"defers_cleanup,omitempty"`
 	// Problem says why the load could not be measured. Nodes and Densities are then empty.
 	Problem string `json:"problem,omitempty"`
 }
@@ -212,6 +219,15 @@ type Density struct {
 	Traffic    TokenSamples `json:"traffic"` // requests per day
 	// KeyspaceBytes is the size of each keyspace, summed over the replicas.
 	KeyspaceBytes map[string]int64 `json:"keyspace_bytes,omitempty"`
+	// Files says which tokens the SSTables span, by host ID. It needs feature level 3.
+	Files map[string][]Extent `json:"files,omitempty"`
+}
+
+// Extent is one or more SSTables that span about the same tokens.
+type Extent struct {
+	First string `json:"first"`
+	Last  string `json:"last"`
+	Bytes int64  `json:"bytes"`
 }
 
 // TokenSamples gives the amount around each of some ascending tokens.

@@ -5,11 +5,15 @@ import (
 	"encoding/json"
 	"fmt"
 	"math"
+	"regexp"
+	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
 
 	"helenus"
+	"helenus/balance"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/meta"
 	"helenus/internal/test/testenv"
@@ -199,10 +203,140 @@ func TestBalanceAtLevel1(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 4, FeatureLevel: meta.Level1}, func(r *testCluster) {
 		n := r.nodes[0]
 		r.try(n, "/balance/goal", `{"automatic": true}`)
+		r.matches(r.ctlError(n, "balance run --cleanup deferred"), "needs feature level 3", true)
 		r.balancing(n, "/balance/run", `{"goal": "{}"}`)
 		r.RunFor(time.Minute)
 		if run := runOf(n); run.State != report.BalanceDone || run.Moves == 0 || n.State().Job("balance_goal") != nil {
 			r.Errorf("the run has ended as %+v, and the goal is %+v", run, n.State().Job("balance_goal"))
 		}
 	})
+}
+
+var rewrittenBytes = regexp.MustCompile(`cleanup finished.* rewritten_bytes=([1-9]\d{3,})`)
+
+// rewrites returns how many cleanups have rewritten SSTables of some size, and how many bytes they have written.
+func (r *testCluster) rewrites() (count int, bytes float64) {
+	for _, n := range r.nodes {
+		for _, m := range rewrittenBytes.FindAllStringSubmatch(n.Log(), -1) {
+			written, _ := strconv.ParseFloat(m[1], 64)
+			count++
+			bytes += written
+		}
+	}
+	return count, bytes
+}
+
+// TestBalanceRewritesAsPlanned lowers the share of a node, which therefore gives up a range in each move.
+func TestBalanceRewritesAsPlanned(t *testing.T) {
+	testenv.Slow(t)
+	for _, c := range []struct {
+		name, flags string
+		once        bool // the node cleans up only once
+	}{
+		{name: "deferred", once: true},
+		{name: "needed", flags: "--cleanup needed"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			settings := withSettings(roomyLog, "num_tokens", "8", "auto_cleanup", "false")
+			inCluster(t, 1, Layout{Nodes: 4, Racks: 2, Replicas: 2, Settings: settings}, func(r *testCluster) {
+				n := r.nodes[0]
+				r.define("CREATE TABLE ks.bulk (k int PRIMARY KEY, v blob)")
+				r.insertBlobs("ks.bulk", 0, 400, 1<<10)
+				r.flush(r.nodes...)
+				r.mustCtl(n, "balance goal --min-size 1 --weight "+n.options.Address+"=0.3")
+				var plan balance.Plan
+				if err := json.Unmarshal([]byte(r.mustCtl(n, "balance plan -o json "+c.flags)), &plan); err != nil {
+					t.Fatal(err)
+				}
+				r.matches(
+					r.mustCtl(n, "balance run --background "+c.flags),
+					`streamed.* rewritten by \d+ cleanup`,
+					true,
+				)
+				r.RunUntil(5*time.Minute, func() bool { return runOf(n).State.Over() })
+				run := runOf(n)
+				if run.State != report.BalanceDone || run.Moves < 2 || len(n.State().Leftovers) > 0 {
+					r.Errorf("the run has ended as %+v, with the leftovers %v", run, n.State().Leftovers)
+				}
+				count, bytes := r.rewrites()
+				t.Logf("%d moves; %d cleanups rewrote %.0f bytes; the plan had %d and %s", run.Moves, count, bytes,
+					plan.Summary.Cleanups, plan.Summary.Rewritten)
+				if math.Abs(plan.Summary.Rewritten.Float()/bytes-1) > 0.25 {
+					r.Errorf("%.0f bytes were rewritten, and %s were planned", bytes, plan.Summary.Rewritten)
+				}
+				if own := len(rewrittenBytes.FindAllString(n.Log(), -1)); (own == 1) != c.once {
+					r.Errorf("the node has cleaned up %d times in %d moves", own, run.Moves)
+				}
+			})
+		})
+	}
+}
+
+// whileCleanupIsDeferred runs a test between the first two moves of a run. The donor has leftovers of the first.
+func whileCleanupIsDeferred(t *testing.T, test func(r *testCluster, donor *Node)) {
+	testenv.Slow(t)
+	inSkewedCluster(t, func(r *testCluster) {
+		n := r.nodes[0]
+		r.mustCtl(n, "balance run --delay 24h --background")
+		r.RunUntil(time.Minute, func() bool { return runOf(n).Moves == 1 })
+		r.RunFor(10 * time.Second)
+		for _, l := range n.State().Leftovers {
+			donor := r.nodes[slices.IndexFunc(r.nodes, func(x *Node) bool { return x.HostID() == l.Host })]
+			if files := r.tableAt(donor, "ks", "bulk"); files.LiveBytes > 200<<10 {
+				test(r, donor)
+				return
+			}
+		}
+		r.Errorf("no node has put off its cleanup: %+v", runOf(n))
+	})
+}
+
+// TestDeferredCleanupKeepsRowsDeleted gives a range back to a node that has put off its cleanup, after the rows in it
+// were deleted and their tombstones purged.
+func TestDeferredCleanupKeepsRowsDeleted(t *testing.T) {
+	whileCleanupIsDeferred(t, func(r *testCluster, donor *Node) {
+		r.define("ALTER TABLE ks.bulk WITH tombstone_gc = {'mode': 'timeout'} AND gc_grace_seconds = 0")
+		for k := range 200 {
+			r.must(donor, helenus.All, fmt.Sprint("DELETE FROM ks.bulk WHERE k = ", k))
+		}
+		r.RunFor(2 * time.Second)
+		r.flush(r.nodes...)
+		for _, n := range r.nodes {
+			r.runJob(n, "/compact", `{"keyspace": "ks"}`, "")
+		}
+		if r.tableAt(donor, "ks", "bulk").LiveBytes < 10<<10 {
+			r.Errorf("the donor has no stale rows")
+		}
+		// The two nodes that stay replicate everything.
+		for _, n := range slices.DeleteFunc(slices.Clone(r.nodes), func(x *Node) bool { return x == donor })[:2] {
+			r.runJob(n, "/decommission", "{}", "")
+			r.removed(n)
+		}
+		if got := r.count(donor, helenus.All, "SELECT k FROM ks.bulk"); got != 0 {
+			r.Errorf("%d deleted rows are back", got)
+		}
+	})
+}
+
+func TestDeferredCleanupStartsEarly(t *testing.T) {
+	for name, cause := range map[string]func(r *testCluster, donor *Node){
+		"full disk": func(r *testCluster, donor *Node) {
+			donor.setFreeSpace(1 << 30)
+			reserve := 1<<30 - admin[report.RingLoad](r, donor, "/balance/load/node", "").Nodes[0].FreeBytes
+			donor.setFreeSpace(reserve + 10<<10)
+		},
+		"pause": func(r *testCluster, donor *Node) { r.mustCtl(donor, "balance pause") },
+		"dead node": func(r *testCluster, donor *Node) {
+			r.die(r.nodes[(slices.Index(r.nodes, donor)+1)%len(r.nodes)])
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			whileCleanupIsDeferred(t, func(r *testCluster, donor *Node) {
+				cause(r, donor)
+				if !r.RunUntil(time.Minute, func() bool { return rewrittenBytes.MatchString(donor.Log()) }) {
+					r.Errorf("the donor has not cleaned up\n%s", quiet(donor.Log()))
+				}
+			})
+		})
+	}
 }

@@ -24,6 +24,7 @@ import (
 
 	"helenus"
 	adminclient "helenus/ctl/adminclient"
+	ctlbalance "helenus/ctl/balance"
 	"helenus/ctl/cli"
 	"helenus/ctl/nodetool"
 	"helenus/internal/adminapi/operation"
@@ -353,7 +354,8 @@ func (x *scriptRun) ctl(n *Node, args []string) error {
 		ctx, cancel := context.WithTimeout(x.ctx, 2*time.Minute)
 		defer cancel()
 		code = cli.Run(ctx, cli.Env{Args: args, Out: &out, Err: &out, Dial: func(string) operation.Node { return node },
-			NameOf: func(address string) string { return "name-of-" + address }}, nodetool.Module())
+			NameOf: func(address string) string { return "name-of-" + address }}, nodetool.Module(),
+			ctlbalance.Module())
 	})
 	x.join = func() error {
 		if !x.RunUntil(3*time.Minute, ended.Load) {
