@@ -106,6 +106,23 @@ func (r *Replay) Loads(g *Goal) []Bytes {
 	return out
 }
 
+// LargePartitions returns what the goal balances in those partitions of a node that are a large part of its share.
+func (r *Replay) LargePartitions(g *Goal, node int, share float64) (sum float64) {
+	for _, p := range r.places {
+		l := r.Layout(p.Domain)
+		for _, s := range p.Load.Samples(g) {
+			if s.Table == "" || float64(s.Amount) < largeShare*share {
+				continue
+			}
+			replicas, _ := p.Replicas(r.m, l, p.Terms(l), l.HolderOf(s.At), nil)
+			if slices.Contains(replicas, int32(node)) {
+				sum += float64(s.Amount)
+			}
+		}
+	}
+	return sum
+}
+
 // checkMeasure rejects the parts of a goal that do not apply to the ring.
 func (g *Goal) checkMeasure(r *Ring) error {
 	hasSamples := func(l Load) bool { return len(l.Samples(g)) > 0 }

@@ -6,12 +6,14 @@ import (
 	"math"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
+	"helenus/store/snapshot"
 	"helenus/store/sstable"
 )
 
@@ -26,6 +28,9 @@ type LoadMeter struct {
 	added    int                       // samples since they were last condensed
 	seconds  float64                   // how long requests have been sampled, decayed like them
 	decayed  time.Duration             // the Store.now of the last decay
+	// before and secondsBefore are the parts of the totals of requests and of seconds that precede RestartRate.
+	before        map[string]float64
+	secondsBefore float64
 }
 
 const (
@@ -68,11 +73,85 @@ func (m *LoadMeter) Traffic(keyspace string) (out []token.Sample, requests float
 	defer m.mu.Unlock()
 	out = slices.Clone(m.requests[keyspace])
 	requests = token.Total(out)
-	days := max(1, m.seconds+(m.s.now()-m.decayed).Seconds()) / (24 * 60 * 60)
+	days := max(1, m.secondsLocked()) / (24 * 60 * 60)
 	for i := range out {
 		out[i].Amount /= days
 	}
 	return out, requests
+}
+
+// Rate returns the decayed number of a keyspace's requests since RestartRate, and their average per second.
+func (m *LoadMeter) Rate(keyspace string) (requests, perSecond float64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	requests = max(0, token.Total(m.requests[keyspace])-m.before[keyspace])
+	return requests, requests / max(1, m.secondsLocked()-m.secondsBefore)
+}
+
+// RestartRate makes Rate ignore the requests so far. It does not affect Traffic.
+func (m *LoadMeter) RestartRate() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.before = map[string]float64{}
+	for name, samples := range m.requests {
+		m.before[name] = token.Total(samples)
+	}
+	m.secondsBefore = m.secondsLocked()
+}
+
+func (m *LoadMeter) secondsLocked() float64 { return m.seconds + (m.s.now() - m.decayed).Seconds() }
+
+// DiskBytes returns the size of all files of some keyspaces, including those of dropped tables, and the part of it that
+// only snapshots and incremental backups keep. Like du, it counts a file with several hard links once.
+func (m *LoadMeter) DiskBytes(includes func(keyspace string) bool) (total, snapshots int64) {
+	for _, t := range m.s.opts.listTableDirs() {
+		if !includes(t.Keyspace) {
+			continue
+		}
+		for _, dir := range t.Dirs {
+			seen := map[linkedFile]bool{}
+			live, subdirectories := m.sumFiles(dir, seen)
+			total += live
+			for len(subdirectories) > 0 {
+				next := subdirectories[0]
+				bytes, more := m.sumFiles(next, seen)
+				subdirectories = append(subdirectories[1:], more...)
+				total += bytes
+				if top, _, _ := strings.Cut(
+					next[len(dir)+1:],
+					"/",
+				); top == snapshot.DirName ||
+					top == snapshot.BackupsName {
+					snapshots += bytes
+				}
+			}
+		}
+	}
+	return total, snapshots
+}
+
+// linkedFile identifies a file within a table's directory, where hard links keep their names.
+type linkedFile struct {
+	name string
+	size int64
+}
+
+// sumFiles returns the size of the files in dir that are not in seen, and adds them to it. It skips what it cannot
+// read, because compactions remove files meanwhile.
+func (m *LoadMeter) sumFiles(dir string, seen map[linkedFile]bool) (bytes int64, subdirectories []string) {
+	names, _ := m.s.opts.FS.List(dir)
+	for _, name := range names {
+		info, err := m.s.opts.FS.Stat(dir + "/" + name)
+		switch file := (linkedFile{name, info.Size}); {
+		case err != nil:
+		case info.IsDir:
+			subdirectories = append(subdirectories, dir+"/"+name)
+		case !seen[file]:
+			seen[file] = true
+			bytes += info.Size
+		}
+	}
+	return bytes, subdirectories
 }
 
 // Capacity returns the size of the volumes that hold the data directories, in bytes.
@@ -141,6 +220,10 @@ func (m *LoadMeter) decay() {
 	elapsed := m.s.now() - m.decayed
 	factor := math.Exp2(-elapsed.Hours() / trafficHalfLife.Hours())
 	m.seconds, m.decayed = (m.seconds+elapsed.Seconds())*factor, m.decayed+elapsed
+	m.secondsBefore *= factor
+	for name := range m.before {
+		m.before[name] *= factor
+	}
 	for _, samples := range m.requests {
 		for i := range samples {
 			samples[i].Amount *= factor

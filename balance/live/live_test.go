@@ -2,8 +2,10 @@ package live
 
 import (
 	"context"
+	"fmt"
 	"testing"
 
+	"helenus/balance"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
 )
@@ -42,5 +44,28 @@ func TestLoadsExcludeEverywhereStrategy(t *testing.T) {
 		if got := r.Nodes[i].Load.Int64(); got != want {
 			t.Errorf("node %s has a load of %d, want %d", r.Nodes[i].ID, got, want)
 		}
+	}
+}
+
+// TestExplainLargePartition has two nodes. One partition is 60 of the 70 MB of the first.
+func TestExplainLargePartition(t *testing.T) {
+	r, _ := balance.NewRing(balance.Murmur3)
+	load := &report.RingLoad{Densities: []report.Density{{Factor: 1, Bytes: report.TokenSamples{
+		Tokens: []string{"1", "2", "15"}, Amounts: []int64{60e6, 10e6, 30e6}, Tables: map[string]string{"1": "ks.t"}}}}}
+	for i, bytes := range []int64{70e6, 30e6} {
+		id := fmt.Sprint(10 * (i + 1))
+		at, _ := r.ParseToken(id)
+		r.Nodes = append(r.Nodes, balance.Node{ID: id, HostID: id, Tokens: []balance.Position{at}})
+		load.Nodes = append(load.Nodes,
+			report.MachineLoad{HostID: id, Bytes: bytes, Actual: &report.ActualLoad{DiskBytes: bytes}})
+	}
+	var g balance.Goal
+	if err := Apply(r, load, &g); err != nil {
+		t.Fatal(err)
+	}
+	loads, err := Explain(r, load, g)
+	want := "[{token ranges 1e+07} {a single partition 1e+07}] [{token ranges -1e+07} {a single partition -1e+07}]"
+	if err != nil || fmt.Sprint(loads.Nodes[0].Causes, loads.Nodes[1].Causes) != want {
+		t.Errorf("Explain = %+v, %v", loads, err)
 	}
 }

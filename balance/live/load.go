@@ -156,7 +156,7 @@ func parseSamples(r *balance.Ring, in report.TokenSamples) (out []balance.Sample
 }
 
 func parseFiles(r *balance.Ring, in map[string][]report.Extent) (map[string][]balance.Extent, error) {
-	if in == nil {
+	if len(in) == 0 {
 		return nil, nil
 	}
 	out := map[string][]balance.Extent{}

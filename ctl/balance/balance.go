@@ -20,8 +20,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"helenus/balance"
+	"helenus/balance/live"
 	"helenus/balance/planner"
 	"helenus/ctl/cli"
+	"helenus/internal/adminapi/report"
 )
 
 // Module returns the balance command.
@@ -53,6 +55,7 @@ type balancing struct {
 	check    bool
 	color    string
 	ascii    bool
+	actual   report.NodeLoads // without nodes unless a Helenus cluster has measured it
 	// prepare, if set, runs before the ring is read.
 	prepare func(context.Context) error
 }
@@ -79,7 +82,7 @@ func balanceCmd(c *cli.Context) *cobra.Command {
 			"ctl balance verify plan.json --ring-file ring.json", b.verify()),
 		cli.Define("simulate NODES [NODES...]", "Simulate growing the ring to the given node counts, in stages",
 			"ctl balance simulate 6 9 12", b.simulate()),
-		cli.Define("show [PLAN]", "Show the current ring, or the effect of a plan on it",
+		cli.Define("show [PLAN]", "Show the load of each node and its causes, or the effect of a plan",
 			"ctl balance show\nctl balance show plan.json -o svg > plan.svg", b.show()),
 	)...)
 	cmd.Long = `Plans even out the measured load with few moves and little streaming.
@@ -334,11 +337,14 @@ func (b *balancing) do(
 	if err == nil {
 		err = b.checkRingData(r)
 	}
-	if err == nil {
-		b.normalizeNodeNames(r)
-		err = act(cmd.Context(), r)
+	if err != nil {
+		return exitOf(err)
 	}
-	return exitOf(err)
+	b.normalizeNodeNames(r)
+	if b.source.load != nil {
+		b.actual, _ = live.Explain(r, b.source.load, b.goal) // act reports an invalid goal
+	}
+	return exitOf(act(cmd.Context(), r))
 }
 
 // checkRingData rejects flags that need sizes or free space which the ring does not have.

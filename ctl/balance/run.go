@@ -103,6 +103,7 @@ running. If it is interrupted, run it again as the same user on the same machine
 					}
 					if b.c.Output == "table" {
 						fmt.Fprintln(b.c.Out, b.headline(ring, p))
+						b.printVerdict(b.c.Out)
 						notes(b.c.Out, p.Warnings)
 					}
 					return start(ctx, ring, p)
@@ -179,8 +180,11 @@ func moveLines(run report.Balancing) (lines []string) {
 	for _, m := range run.Done {
 		lines = append(lines, fmt.Sprintf("move %d: %s has token %s", m.N, m.Node, m.To))
 		if e := m.Effect; e != nil && e.Actual != nil {
-			lines = append(lines, fmt.Sprintf("move %d: %s went from %.2fx to %.2fx its share (predicted %.2fx)", m.N,
-				e.Node, e.Before, *e.Actual, e.Predicted))
+			lines = append(
+				lines,
+				fmt.Sprintf("move %d: the ranges of %s went from %.2fx to %.2fx its share (planned %.2fx)", m.N,
+					e.Node, e.Before, *e.Actual, e.Predicted),
+			)
 		}
 	}
 	switch {
@@ -221,7 +225,7 @@ func printBalancing(w io.Writer, run report.Balancing) {
 		printField(w, "Cleaning up", "%s", strings.Join(run.Cleaning, ", "))
 	}
 	if run.Reason != "" {
-		printField(w, map[bool]string{true: "Reason", false: "Waiting"}[run.State.Over()], "%s", run.Reason)
+		printField(w, run.ReasonLabel(), "%s", run.Reason)
 	}
 	if run.By != "" {
 		printField(w, "Coordinator", "%s", run.By)

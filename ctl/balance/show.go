@@ -89,13 +89,16 @@ func (b *balancing) headline(r *balance.Ring, p *balance.Plan) string {
 	if b.replicationMissing(r) {
 		return "replication unknown, 1 replica assumed (" + b.replicationHint() + "): " + b.figures(r, p)
 	}
-	return measureOf(r, &p.Goal) + b.figures(r, p)
+	return b.measureOf(r, &p.Goal) + b.figures(r, p)
 }
 
 // measureOf returns the prefix of a summary line, which says what was measured.
-func measureOf(r *balance.Ring, g *balance.Goal) string {
+func (b *balancing) measureOf(r *balance.Ring, g *balance.Goal) string {
 	if !r.Sampled() {
 		return ""
+	}
+	if len(b.actual.Nodes) > 0 {
+		return "token ranges by " + b.actual.By + ": "
 	}
 	return "by " + cmp.Or(g.By, balance.MeasureBytes) + ": "
 }
@@ -231,6 +234,7 @@ func (b *balancing) showPlan(r *balance.Ring, p *balance.Plan) error {
 	}
 	return b.c.Print(p, func(w io.Writer) {
 		fmt.Fprintln(w, b.headline(r, p))
+		b.printVerdict(w)
 		if len(p.Steps) > 0 {
 			fmt.Fprintln(w)
 			b.stepsTable(w, r, p)
@@ -241,6 +245,7 @@ func (b *balancing) showPlan(r *balance.Ring, p *balance.Plan) error {
 		}
 		v := picture.New(r, withSteps(p), p.Ownership, p.Goal.Mode, b.bytes(r, p))
 		fmt.Fprintln(w)
+		b.actualTable(w)
 		b.ownershipTable(w, v, p.Ownership)
 		fmt.Fprintln(w)
 		io.WriteString(escape.Styled(w), v.Terminal(b.style())) //nolint:errcheck // as Fprintln
@@ -343,6 +348,32 @@ func times(load float64) string {
 	return fmt.Sprintf("%.2fx", load)
 }
 
+// printVerdict follows a summary line, whose figures are the expected ones.
+func (b *balancing) printVerdict(w io.Writer) {
+	if verdict := b.actual.Verdict(); verdict != "" {
+		fmt.Fprintln(w, "actual load:", verdict)
+	}
+}
+
+// actualTable precedes ownershipTable if the actual load is known.
+func (b *balancing) actualTable(w io.Writer) {
+	l := b.actual
+	if len(l.Nodes) == 0 {
+		return
+	}
+	header := []string{"node", "on disk", "of ideal", "expected", "of ideal", "why"}
+	if l.By == balance.MeasureTraffic {
+		header[1] = "requests"
+	}
+	var rows [][]string
+	for _, n := range l.Nodes {
+		rows = append(rows, []string{n.Node, l.Format(n.Actual), fmt.Sprintf("%.2fx", n.ActualRatio),
+			l.Format(n.Expected), fmt.Sprintf("%.2fx", n.ExpectedRatio), l.Why(n)})
+	}
+	cli.WriteTable(w, header, rows)
+	fmt.Fprint(w, "\nexpected from the token ranges:\n")
+}
+
 func (b *balancing) ownershipTable(w io.Writer, v *picture.View, own balance.Ownership) {
 	ascii := b.style().ASCII
 	ideal := "of ideal"
@@ -390,14 +421,17 @@ func (b *balancing) showRing(r *balance.Ring) error {
 	st := verdict.Ownership.Stats.Before
 	line := fmt.Sprintf("%s, max/mean %.2fx, min/mean %.2fx, worst %.2f%% from ideal (%s)",
 		plural(len(r.Nodes), "node"), st.MaxOverMean, st.MinOverMean, 100*st.Worst, verdict.Mode)
-	line = measureOf(r, &b.goal) + line
+	line = b.measureOf(r, &b.goal) + line
 	v := picture.New(r, nil, verdict.Ownership, verdict.Mode, amountFormatOf(r, total))
 	if b.c.Output == "svg" {
 		_, err := io.WriteString(b.c.Out, v.SVG(line))
 		return err
 	}
 	return b.c.Print(r, func(w io.Writer) {
-		fmt.Fprintf(w, "%s\n\n", line)
+		fmt.Fprintln(w, line)
+		b.printVerdict(w)
+		fmt.Fprintln(w)
+		b.actualTable(w)
 		b.ownershipTable(w, v, verdict.Ownership)
 		fmt.Fprintln(w)
 		io.WriteString(escape.Styled(w), v.Terminal(b.style())) //nolint:errcheck // as Fprintln

@@ -51,7 +51,7 @@ func Collect(
 		}
 		goal, err := operation.BalanceGoal.Ask(ctx, here, report.Empty{})
 		if report.KindOf(err) != report.Unsupported && note("the balance of the ring", err) {
-			c.Balance = goal.Watch
+			c.Balance, c.BalanceRuns = goal.Watch, goal.Running
 		}
 		c.Repairs, err = operation.RepairStatus.Ask(ctx, here, report.TablesRequest{})
 		note("the repair status", err)
@@ -80,6 +80,14 @@ func Collect(
 				n = Node{Member: m, Error: err.Error()}
 			}
 			c.Nodes[i] = n
+			return nil
+		})
+	}
+	if c.Balance.Measured {
+		g.Go(func() error {
+			ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
+			defer cancel()
+			c.Loads, _ = operation.BalanceNodes.Ask(ctx, here, report.Empty{}) // other rules name the node that fails
 			return nil
 		})
 	}

@@ -32,7 +32,9 @@ type Cluster struct {
 	Backup       *report.BackupHealth // nil unless backup is enabled
 	Feeds        []report.FeedHealth
 	Balance      report.BalanceWatch
-	Failures     []string // the requests for the fields above that failed
+	BalanceRuns  bool
+	Loads        report.NodeLoads // without nodes unless all have measured their load
+	Failures     []string         // the requests for the fields above that failed
 }
 
 // Down is the Error of a Node that was not queried, because the cluster considers it down.

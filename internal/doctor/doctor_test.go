@@ -254,6 +254,13 @@ func TestRules(t *testing.T) {
 			c.Keyspaces[0].Owns["id2"], c.Balance.Measured = 1, true
 			c.Balance.Skew = &report.Skew{Node: n.Address, By: "bytes", Ratio: 1.5, Exceeds: true, Fixable: true}
 		}, "warning skew [10.0.0.2]", "1.50 times its share of bytes"},
+		{func(c *Cluster, n *Node) {
+			c.Loads = report.NodeLoads{By: "bytes", Tolerance: 0.1, Nodes: []report.NodeLoad{
+				{Node: "10.0.0.1", ActualRatio: 1.3},
+				{Node: n.Address, Actual: gib, ActualRatio: 0.5, ExpectedRatio: 1, MainCause: report.CauseMissing,
+					Causes: []report.LoadCause{{Cause: report.CauseMissing, Amount: -gib}}},
+			}}
+		}, "warning skew [10.0.0.2]", "0.50 times its share of bytes (1 GiB), and 1.00 times is expected"},
 		{func(_ *Cluster, n *Node) { *n.LoadBytes = 200 * gib },
 			"warning load-imbalance [10.0.0.2]", "stores 200 GiB, but its ownership explains only 103 GiB"},
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -270,22 +271,45 @@ func (c *Cluster) peerGroups() (out []replicaSet) {
 	return out
 }
 
-func skew(c *Cluster) []report.Finding {
-	k := c.Balance.Skew
-	if k == nil || !k.Exceeds {
-		return nil
+// actualDeviationMin is how far a node must be from its share for a cause other than the ring. Size-tiered compaction
+// alone makes nodes differ by more than the usual tolerance.
+const actualDeviationMin = 0.25
+
+// skew reports the node whose token ranges are farthest beyond the tolerance, and the nodes that are far from their share
+// for another cause.
+func skew(c *Cluster) (out []report.Finding) {
+	const why = "The busiest node limits the throughput of the cluster, and the fullest disk its capacity."
+	describe := func(n report.NodeLoad) string {
+		return fmt.Sprintf("The node has %.2f times its share of %s (%s), and %.2f times is expected from its token "+
+			"ranges. Causes: %s.", n.ActualRatio, c.Loads.By, c.Loads.Format(n.Actual), n.ExpectedRatio, c.Loads.Why(n))
 	}
-	f := report.Finding{
-		Severity: report.Warning,
-		Nodes:    []string{k.Node},
-		Problem:  fmt.Sprintf("The node has %.2f times its share of %s.", k.Ratio, k.By),
-		Why:      "The busiest node limits the throughput of the cluster, and the fullest disk its capacity.",
-		Fix:      "ctl balance plan, then: ctl balance run",
+	if k := c.Balance.Skew; k != nil && k.Exceeds {
+		f := report.Finding{
+			Severity: report.Warning,
+			Nodes:    []string{k.Node},
+			Problem:  fmt.Sprintf("The node's token ranges have %.2f times its share of %s.", k.Ratio, k.By),
+			Why:      why,
+			Fix:      "ctl balance plan, then: ctl balance run",
+		}
+		if i := slices.IndexFunc(c.Loads.Nodes, func(n report.NodeLoad) bool { return n.Node == k.Node }); i >= 0 {
+			f.Problem = describe(c.Loads.Nodes[i])
+		}
+		if !k.Fixable {
+			f.Fix = "Moving tokens does not help; ctl balance plan says why. " +
+				"To accept the skew: ctl balance goal --tolerance"
+		}
+		out = append(out, f)
 	}
-	if !k.Fixable {
-		f.Fix = "Moving tokens does not help; ctl balance plan says why. To accept the skew: ctl balance goal --tolerance"
+	for _, n := range c.Loads.Outliers() {
+		cause := n.MainCause
+		ofRing := cause == report.CauseRanges || cause == report.CausePartition
+		transient := cause == report.CauseMemtables || (cause == report.CauseCleanup && c.BalanceRuns)
+		if !ofRing && !transient && math.Abs(n.ActualRatio-1) > actualDeviationMin {
+			out = append(out, report.Finding{Severity: report.Warning, Nodes: []string{n.Node}, Problem: describe(n),
+				Why: why, Fix: fmt.Sprintf("Moving tokens does not cure %s: %s.", cause, cause.Remedy())})
+		}
 	}
-	return []report.Finding{f}
+	return out
 }
 
 func tokenImbalance(c *Cluster) (out []report.Finding) {

@@ -39,6 +39,7 @@ type ringLoad struct {
 	Ring      *balance.Ring
 	Tolerance float64
 	Shares    map[string]balance.Share // by node ID; nil if the load is unknown
+	Actual    report.NodeLoads         // without nodes if only the expected load is known
 	Err       error
 	goal      balance.Goal
 	inputs    string // identifies the tokens, the replication and the stored goal
@@ -55,7 +56,7 @@ func (l *ringLoad) Heat(deviation float64) string {
 	return "even"
 }
 
-// Outliers returns the number of nodes that are beyond the tolerance.
+// Outliers returns the number of nodes whose token ranges are beyond the tolerance.
 func (l *ringLoad) Outliers() (n int) {
 	for _, s := range l.Shares {
 		if math.Abs(s.Deviation) > l.Tolerance {
@@ -69,11 +70,37 @@ func (l *ringLoad) Outliers() (n int) {
 func (l *ringLoad) deviation(hostID string) (float64, bool) {
 	if l != nil {
 		if i := slices.IndexFunc(l.Ring.Nodes, func(n balance.Node) bool { return n.HostID == hostID }); i >= 0 {
-			s, ok := l.Shares[l.Ring.Nodes[i].ID]
-			return s.Deviation, ok
+			_, ok := l.Shares[l.Ring.Nodes[i].ID]
+			return l.Deviation(l.Ring.Nodes[i].ID), ok
 		}
 	}
 	return 0, false
+}
+
+// ActualOf returns the actual load of a node, or nil.
+func (l *ringLoad) ActualOf(id string) *report.NodeLoad {
+	if i := slices.IndexFunc(l.Actual.Nodes, func(n report.NodeLoad) bool { return n.Node == id }); i >= 0 {
+		return &l.Actual.Nodes[i]
+	}
+	return nil
+}
+
+// Deviation returns how far a node is from its share: actually if that is known, and otherwise by its token ranges.
+func (l *ringLoad) Deviation(id string) float64 {
+	if n := l.ActualOf(id); n != nil {
+		return n.ActualRatio - 1
+	}
+	return l.Shares[id].Deviation
+}
+
+// Unbalanced returns the number of nodes whose Deviation is beyond the tolerance.
+func (l *ringLoad) Unbalanced() (n int) {
+	for id := range l.Shares {
+		if math.Abs(l.Deviation(id)) > l.Tolerance {
+			n++
+		}
+	}
+	return n
 }
 
 func (l *ringLoad) measure(ctx context.Context, n operation.Node) error {
@@ -93,7 +120,8 @@ func (l *ringLoad) measure(ctx context.Context, n operation.Node) error {
 	}
 	l.Shares, l.Tolerance = v.Ownership.Before, load.Goal.WithDefaults().Tolerance
 	l.inputs = fmt.Sprint(l.Ring.Hash(), l.Ring.Replication(), load.Goal)
-	return nil
+	l.Actual, err = live.Explain(l.Ring, &load, l.goal)
+	return err
 }
 
 // load returns a measurement that is at most loadTTL old.

@@ -68,6 +68,10 @@ func TestBalancePage(t *testing.T) {
 	}
 	check("/balance", "2 of 2 nodes are out of balance", `"node over up"`, `"node under up"`, "1.50×",
 		"1 move, about 2")
+	s.load.Nodes[0].Actual = &report.ActualLoad{DiskBytes: 175 << 20, SnapshotBytes: 150 << 20}
+	s.load.Nodes[1].Actual = &report.ActualLoad{DiskBytes: 75 << 20}
+	check("/balance", "175 MiB", "1.40×", "0.50×", "mostly because of snapshots", "token ranges -25 MiB")
+	s.load.Nodes[0].Actual = nil
 	check("/balance?by=traffic", "not measured", "too little traffic")
 	s.load.Goal.Tolerance = 0.6
 	check("/balance", "is balanced by bytes", "No moves are needed")

@@ -6,11 +6,15 @@ import (
 	"slices"
 	"time"
 
+	"helenus/balance"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/meta"
 	"helenus/internal/window"
 )
+
+// judgeTime is how long a run by traffic counts requests after its last move.
+const judgeTime = 30 * time.Second
 
 // checkMayMove returns the reason why no move may start now, or nil if one may. The text avoids numbers that keep
 // changing, such as the current load, because every new text is committed to the metadata.
@@ -32,10 +36,17 @@ func (b *Rebalancer) checkMayMove(ctx context.Context, s *meta.State, run *repor
 		return errors.New("outside its time windows")
 	}
 	delay := time.Duration(run.Request.DelaySeconds) * time.Second
+	reason := "waiting for the delay between moves"
+	if goal, _ := decodeGoal(
+		run.Request,
+	); goal.By == balance.MeasureTraffic && len(run.Next) == 0 &&
+		delay < judgeTime {
+		delay, reason = judgeTime, "counting the requests that each node gets now"
+	}
 	// Use the absolute difference: the end time can be in the future if it came from another node's clock, or the clock
 	// was set back.
 	if n := len(run.Done); n > 0 && now.Sub(*run.Done[n-1].Ended).Abs() < delay {
-		return errors.New("waiting for the delay between moves")
+		return errors.New(reason)
 	}
 	if run.Request.LoadMax > 0 {
 		return b.checkLoad(ctx, s, run.Request.LoadMax)

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -111,6 +112,7 @@ func (b *Rebalancer) measureNode(ctx context.Context, q report.NodeLoadRequest) 
 	if err != nil {
 		return out, err
 	}
+	var actual report.ActualLoad
 	groups := slices.DeleteFunc(groupsOf(s), func(g *group) bool { return !g.includes(me.Datacenter) })
 	for _, g := range groups {
 		for _, name := range g.Keyspaces {
@@ -120,7 +122,8 @@ func (b *Rebalancer) measureNode(ctx context.Context, q report.NodeLoadRequest) 
 					return out, report.Errorf(report.Conflict, "%v", err)
 				}
 				for _, samples := range files {
-					g.addFile(me.HostID, name, samples)
+					all := token.Total(samples)
+					actual.LeftoverBytes += int64(all - g.addFile(me.HostID, name, samples))
 				}
 				machine.UnflushedBytes += unflushed
 			}
@@ -129,6 +132,9 @@ func (b *Rebalancer) measureNode(ctx context.Context, q report.NodeLoadRequest) 
 				samples, requests := meter.Traffic(name)
 				g.traffic = append(g.traffic, qualify(name, samples)...)
 				machine.Requests += int64(requests)
+				requests, perSecond := meter.Rate(name)
+				actual.Requests += int64(requests)
+				actual.RequestsPerSecond += perSecond
 			}
 		}
 		machine.Bytes += int64(token.Total(g.bytes))
@@ -136,21 +142,47 @@ func (b *Rebalancer) measureNode(ctx context.Context, q report.NodeLoadRequest) 
 			g.Files = map[string][]report.Extent{machine.HostID: encodeFiles(s, g.files)}
 		}
 	}
+	if s.Level >= meta.Level3 {
+		actual.DiskBytes, actual.SnapshotBytes = meter.DiskBytes(
+			func(keyspace string) bool { return !meta.IsSystemKeyspace(keyspace) })
+		machine.Actual = &actual
+	}
 	return report.RingLoad{Nodes: []report.MachineLoad{machine}, Densities: encode(s, groups, samplesPerNode(s))}, nil
 }
 
-// addFile adds the samples of an SSTable that are in the ranges of a node.
-func (g *group) addFile(self helenus.HostID, keyspace string, samples []token.Sample) {
+// addFile adds the samples of an SSTable that are in the ranges of a node, and returns their total.
+func (g *group) addFile(self helenus.HostID, keyspace string, samples []token.Sample) float64 {
 	samples = slices.DeleteFunc(samples, func(x token.Sample) bool {
 		return !slices.ContainsFunc(g.placement.Replicas(x.Token), func(n *ring.Node) bool { return n.HostID == self })
 	})
 	if len(samples) == 0 {
-		return
+		return 0
 	}
 	bytes := token.Total(samples)
 	g.KeyspaceBytes[keyspace] += int64(bytes)
 	g.bytes = append(g.bytes, qualify(keyspace, samples)...)
 	g.files = append(g.files, extent{samples[0].Token, samples[len(samples)-1].Token, bytes})
+	return bytes
+}
+
+// restartRate makes the node's actual traffic that of the current ring.
+func (b *Rebalancer) restartRate(_ context.Context, s *meta.State) error {
+	if b.rateEpoch != s.WritersEpoch {
+		b.rateEpoch = s.WritersEpoch
+		b.opts.Store.LoadMeter.RestartRate()
+	}
+	return nil
+}
+
+// explain returns the actual and the expected load of all nodes.
+func (b *Rebalancer) explain(ctx context.Context, _ report.Empty) (report.NodeLoads, error) {
+	reader := operation.CallerOf(ctx)
+	reader.Level = operation.Administer // the result has no tokens; see checkCaller
+	v, err := b.view(operation.WithCaller(ctx, reader), balance.Goal{})
+	if err != nil {
+		return report.NodeLoads{}, report.Errorf(report.Conflict, "%v", err)
+	}
+	return live.Explain(v.ring, v.load, v.goal)
 }
 
 // encodeFiles limits the size of a report by merging the extents that begin and end close to each other.
@@ -225,23 +257,82 @@ func encode(s *meta.State, groups []*group, count float64) (out []report.Density
 	return out
 }
 
-// add adds a node's samples to a group's, so that the group gets the average of its replicas.
-func (g *group) add(s *meta.State, to *[]token.Sample, in report.TokenSamples) error {
-	replicas := 0
-	for _, n := range g.placement.Replicas(token.Token{}) {
-		if g.includes(n.Datacenter) {
-			replicas++
-		}
-	}
+func parseSamples(s *meta.State, in report.TokenSamples) (out []token.Sample, _ error) {
 	for i := range min(len(in.Tokens), len(in.Amounts)) {
 		at, err := s.Partitioner.Parse(in.Tokens[i])
 		if err != nil {
+			return nil, err
+		}
+		out = append(out, token.Sample{Token: at, Amount: float64(in.Amounts[i]), Table: in.Tables[in.Tokens[i]]})
+	}
+	return out, nil
+}
+
+// replicasOf returns the replicas of a token in the group's datacenter, as a key and as their number.
+func (g *group) replicasOf(at token.Token) (key string, count int) {
+	var ids []string
+	for _, n := range g.placement.Replicas(at) {
+		if g.includes(n.Datacenter) {
+			ids = append(ids, string(n.HostID[:]))
+		}
+	}
+	slices.Sort(ids)
+	return strings.Join(ids, ""), len(ids)
+}
+
+// merge gives the group the load of one replica, from the reports of all nodes. Its traffic is the average of the
+// replicas. Its bytes are their median, so that one node that lacks data or is behind on compaction makes no range look
+// light or heavy. Moves would not cure that.
+func (g *group) merge(s *meta.State, reports []report.Density) error {
+	_, replicas := g.replicasOf(token.Token{})
+	var keys []string               // of g.bytes
+	sizes := map[string][]float64{} // by key, what each of those replicas stores of the ranges that they share
+	g.Files = map[string][]report.Extent{}
+	for _, d := range reports {
+		bytes, bytesErr := parseSamples(s, d.Bytes)
+		traffic, trafficErr := parseSamples(s, d.Traffic)
+		if err := cmp.Or(bytesErr, trafficErr); err != nil {
 			return err
 		}
-		*to = append(*to, token.Sample{Token: at, Amount: float64(in.Amounts[i]) / float64(max(1, replicas)),
-			Table: in.Tables[in.Tokens[i]]})
+		g.bytes = append(g.bytes, bytes...)
+		g.traffic = append(g.traffic, traffic...)
+		own := map[string]float64{}
+		for _, x := range bytes {
+			key, _ := g.replicasOf(x.Token)
+			keys = append(keys, key)
+			own[key] += x.Amount
+		}
+		for key, size := range own {
+			sizes[key] = append(sizes[key], size)
+		}
+		for name, bytes := range d.KeyspaceBytes {
+			g.KeyspaceBytes[name] += bytes
+		}
+		maps.Copy(g.Files, d.Files)
+	}
+	for i := range g.traffic {
+		g.traffic[i].Amount /= float64(max(1, replicas))
+	}
+	for i := range g.bytes {
+		g.bytes[i].Amount *= medianPart(sizes[keys[i]], max(1, replicas))
 	}
 	return nil
+}
+
+// medianPart returns the median size of some replicas as a part of their sum. Those that are not listed have nothing.
+// If most have nothing, they have probably not flushed yet, and the average counts instead.
+func medianPart(sizes []float64, replicas int) float64 {
+	all := append(make([]float64, max(0, replicas-len(sizes))), sizes...)
+	slices.Sort(all)
+	sum := 0.0
+	for _, size := range all {
+		sum += size
+	}
+	median := (all[(len(all)-1)/2] + all[len(all)/2]) / 2
+	if median == 0 {
+		return 1 / float64(replicas)
+	}
+	return median / sum
 }
 
 // measure merges the loads of all nodes. They are taken on request, so none is stale.
@@ -257,23 +348,15 @@ func (b *Rebalancer) measure(ctx context.Context, q report.RingLoadRequest) (out
 		out.Problem = err.Error()
 		return out, ctx.Err()
 	}
-	groups := groupsOf(s)
+	var reports []report.Density
 	for _, part := range parts {
 		out.Nodes = append(out.Nodes, part.Nodes...)
-		for _, d := range part.Densities {
-			for _, g := range groups {
-				if g.matches(&d) {
-					err = cmp.Or(err, g.add(s, &g.bytes, d.Bytes), g.add(s, &g.traffic, d.Traffic))
-					for name, bytes := range d.KeyspaceBytes {
-						g.KeyspaceBytes[name] += bytes
-					}
-					if g.Files == nil && d.Files != nil {
-						g.Files = map[string][]report.Extent{}
-					}
-					maps.Copy(g.Files, d.Files)
-				}
-			}
-		}
+		reports = append(reports, part.Densities...)
+	}
+	groups := groupsOf(s)
+	for _, g := range groups {
+		own := slices.DeleteFunc(slices.Clone(reports), func(d report.Density) bool { return !g.matches(&d) })
+		err = cmp.Or(err, g.merge(s, own))
 	}
 	out.Densities = encode(s, groups, samplesPerNode(s)*float64(len(parts)))
 	return out, err

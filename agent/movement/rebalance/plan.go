@@ -120,6 +120,15 @@ func (v *view) remaining(run *report.Balancing) ([]balance.Step, error) {
 	return p.Steps, nil
 }
 
+// verdict judges the actual load of the nodes. It is empty if the run has balanced token shares.
+func (v *view) verdict() string {
+	loads, err := live.Explain(v.ring, v.load, v.goal)
+	if err == nil && len(loads.Nodes) == 0 && v.goal.By == balance.MeasureTraffic {
+		return "too few requests have arrived since the last move to judge it; see ctl balance show --by traffic"
+	}
+	return loads.Verdict()
+}
+
 // describe returns the move for a step, given the current deviations.
 func (v *view) describe(s *balance.Step, before map[string]float64) (report.BalanceMove, error) {
 	m := report.BalanceMove{Node: s.Node, Host: v.ring.Nodes[v.ring.NodeIndex(s.Node)].HostID, From: s.From, To: s.To}

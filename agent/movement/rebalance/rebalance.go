@@ -63,10 +63,11 @@ type Options struct {
 
 // Rebalancer serves the balance operations, and advances the run while this node is the leader.
 type Rebalancer struct {
-	opts    Options
-	record  record
-	goal    goalRecord
-	watched watchState
+	opts      Options
+	record    record
+	goal      goalRecord
+	watched   watchState
+	rateEpoch meta.Epoch // see restartRate
 
 	// See Views.
 	viewRow    atomic.Pointer[viewRow]
@@ -108,6 +109,7 @@ func (b *Rebalancer) Controllers() []job.Controller {
 	return []job.Controller{
 		{Kind: Kind, OnLeader: b.step, Interval: pollInterval, Idle: func(s *meta.State) bool { return !Active(s) }},
 		{Kind: goalKind, OnLeader: b.watch, Interval: watchPoll, Idle: isUnwatched},
+		{Kind: "balance_rate", OnNode: b.restartRate},
 		{Kind: "balance_view", OnNode: b.measureForView, Wake: b.viewWake},
 	}
 }
@@ -240,7 +242,7 @@ func nodeOf(s *meta.State, host string) *meta.Node {
 	return nil
 }
 
-// recordEffect logs and stores the measured effect of the last move, unless that has been done.
+// recordEffect logs and stores the effect of the last move on a node's token ranges, unless that has been done.
 func (b *Rebalancer) recordEffect(ctx context.Context, deviations map[string]float64) error {
 	return b.change(ctx, func(run *report.Balancing) bool {
 		if len(run.Done) == 0 {
@@ -259,15 +261,10 @@ func (b *Rebalancer) recordEffect(ctx context.Context, deviations map[string]flo
 	})
 }
 
-// plan measures the ring, and returns the next move with all that remain. The move is nil if there is none.
+// plan returns the next move with all that remain. The move is nil if there is none.
 func (b *Rebalancer) plan(
-	ctx context.Context,
-	run *report.Balancing,
+	ctx context.Context, v *view, run *report.Balancing,
 ) (*report.BalanceMove, []report.PlannedMove, error) {
-	v, err := b.viewFor(ctx, run)
-	if err != nil {
-		return nil, nil, err
-	}
 	var steps []balance.Step
 	deviations, err := live.Deviations(v.ring, v.goal)
 	if err == nil {
@@ -285,14 +282,19 @@ func (b *Rebalancer) plan(
 
 // next records the next move in the cursor, and makes it.
 func (b *Rebalancer) next(ctx context.Context, s *meta.State, run *report.Balancing) error {
-	step, remaining, err := b.plan(ctx, run)
+	var step *report.BalanceMove
+	var remaining []report.PlannedMove
+	v, err := b.viewFor(ctx, run)
+	if err == nil {
+		step, remaining, err = b.plan(ctx, v, run)
+	}
 	switch {
 	case b.opts.Metadata.State().WritersEpoch != s.WritersEpoch, b.checkStable(s) != nil:
 		return nil //nolint:nilerr // the ring has changed during the measurement, and the next step waits
 	case err != nil:
 		return errors.Join(err, b.change(ctx, func(run *report.Balancing) bool { return b.failed(run, err.Error()) }))
 	case step == nil:
-		return b.finish(ctx, s, report.BalanceDone, "")
+		return b.finish(ctx, s, report.BalanceDone, v.verdict())
 	case run.Moves >= 2*run.Planned+triesMax:
 		return b.finish(ctx, s, report.BalanceFailed,
 			fmt.Sprintf("the ring is still unbalanced after %d moves, although %d were planned: the "+

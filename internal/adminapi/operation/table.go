@@ -107,6 +107,8 @@ var (
 		"/balance/goal", "Change the goal of ring balancing, or turn automatic balancing on or off.")
 	BalanceLoad = query[report.RingLoadRequest, report.RingLoad](View, "balance_load", "/balance/load",
 		"Measure where on the ring the cluster's bytes and requests are.")
+	BalanceNodes = query[report.Empty, report.NodeLoads](View, "balance_nodes", "/balance/nodes",
+		"Compare each node's actual load with the expected one, by the measure of the stored goal.")
 	BalanceNodeLoad = query[report.NodeLoadRequest, report.RingLoad](View, "balance_node_load", "/balance/load/node",
 		"Measure where on the ring this node's bytes and requests are.")
 )

@@ -48,7 +48,7 @@ func (s BalanceState) Over() bool {
 type Balancing struct {
 	State   BalanceState   `json:"state"`
 	Request BalanceRequest `json:"request"`
-	Reason  string         `json:"reason,omitempty"` // why it is waiting, or why it ended
+	Reason  string         `json:"reason,omitempty"` // why it is waiting, or its result
 	By      string         `json:"by,omitempty"`     // the address of the node that started the last move
 	Moves   int            `json:"moves"`            // finished moves
 	Planned int            `json:"planned"`          // moves in the initial plan
@@ -76,6 +76,17 @@ type Balancing struct {
 // Automatic reports whether the cluster has started the run by itself.
 func (b *Balancing) Automatic() bool { return b.Cause != "" }
 
+// ReasonLabel says what Reason is in the run's state.
+func (b Balancing) ReasonLabel() string {
+	switch {
+	case b.State == BalanceDone:
+		return "Result"
+	case b.State.Over():
+		return "Reason"
+	}
+	return "Waiting"
+}
+
 // BalanceMove is the move of one token.
 type BalanceMove struct {
 	N     int        `json:"n"` // counts from 1
@@ -91,7 +102,8 @@ type BalanceMove struct {
 	Effect *BalanceEffect `json:"effect,omitempty"`
 }
 
-// BalanceEffect is what a move does to the node whose load it changes most. The figures are multiples of its share.
+// BalanceEffect is what a move does to the node whose load it changes most. The figures are the expected load of
+// its token ranges, as multiples of its share.
 type BalanceEffect struct {
 	Node      string   `json:"node"`
 	Before    float64  `json:"before"`
@@ -208,6 +220,19 @@ type MachineLoad struct {
 	Bytes          int64  `json:"bytes"`      // of the ranges that it replicates
 	UnflushedBytes int64  `json:"unflushed_bytes"`
 	Requests       int64  `json:"requests"` // recent ones; 0 unless traffic was requested
+	// Actual is null below feature level 3.
+	Actual *ActualLoad `json:"actual,omitempty"`
+}
+
+// ActualLoad is what a node stores and serves of the user keyspaces, whatever its token ranges are.
+type ActualLoad struct {
+	DiskBytes     int64 `json:"disk_bytes"`     // all files, as du counts them
+	SnapshotBytes int64 `json:"snapshot_bytes"` // the files that only snapshots and incremental backups keep
+	LeftoverBytes int64 `json:"leftover_bytes"` // the data of ranges that it does not replicate
+	// Requests counts the recent reads by key and writes since the ring last changed. Both fields are 0 unless traffic
+	// was requested.
+	Requests          int64   `json:"requests"`
+	RequestsPerSecond float64 `json:"requests_per_second"`
 }
 
 // Density is the load of one replica of the keyspaces that have the same replication in a datacenter.

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"context"
+	"encoding/binary"
 	"encoding/json"
 	"fmt"
 	"math"
@@ -15,8 +16,11 @@ import (
 	"helenus"
 	"helenus/balance"
 	"helenus/internal/adminapi/report"
+	"helenus/internal/bytesize"
 	"helenus/internal/meta"
 	"helenus/internal/test/testenv"
+	"helenus/internal/token"
+	"helenus/internal/vfs"
 )
 
 // balancing sends a balance request to a node's admin API and decodes the response.
@@ -258,6 +262,7 @@ func TestBalanceRewritesAsPlanned(t *testing.T) {
 				if run.State != report.BalanceDone || run.Moves < 2 || len(n.State().Leftovers) > 0 {
 					r.Errorf("the run has ended as %+v, with the leftovers %v", run, n.State().Leftovers)
 				}
+				r.matches(r.mustCtl(n, "balance status"), `Result +: all nodes are within`, true)
 				count, bytes := r.rewrites()
 				t.Logf("%d moves; %d cleanups rewrote %.0f bytes; the plan had %d and %s", run.Moves, count, bytes,
 					plan.Summary.Cleanups, plan.Summary.Rewritten)
@@ -339,4 +344,165 @@ func TestDeferredCleanupStartsEarly(t *testing.T) {
 			})
 		})
 	}
+}
+
+// du returns the size of a node's files in the keyspace ks. Hard links share their contents.
+func (r *testCluster) du(n *Node) (bytes float64) {
+	seen := map[string]bool{}
+	for dirs := []string{"/data/ks"}; len(dirs) > 0; dirs = dirs[1:] {
+		names, _ := n.disk.List(dirs[0])
+		for _, name := range names {
+			path := dirs[0] + "/" + name
+			if vfs.IsDir(n.disk, path) {
+				dirs = append(dirs, path)
+			} else if content, _ := vfs.ReadFile(n.disk, path, 1<<30); !seen[name+string(content)] {
+				seen[name+string(content)] = true
+				bytes += float64(len(content))
+			}
+		}
+	}
+	return bytes
+}
+
+func (r *testCluster) loadOf(n *Node) report.NodeLoad {
+	loads := admin[report.NodeLoads](r, r.nodes[0], "/balance/nodes", "")
+	i := slices.IndexFunc(loads.Nodes, func(l report.NodeLoad) bool { return l.Node == n.options.Address })
+	if i < 0 {
+		r.t.Fatalf("%s has no load: %+v", n.name, loads)
+	}
+	return loads.Nodes[i]
+}
+
+// wantsCause checks why a node is beyond the tolerance although its token ranges are not.
+func (r *testCluster) wantsCause(n *Node, cause report.Cause) {
+	if l := r.loadOf(n); l.MainCause != cause || math.Abs(l.ActualRatio-1) < 0.1 || math.Abs(l.ExpectedRatio-1) > 0.1 {
+		r.Errorf("want the cause %s: %+v", cause, l)
+	}
+}
+
+// inEvenCluster runs a test on five nodes with even token shares and 300 rows of 2 KiB.
+func inEvenCluster(t *testing.T, test func(r *testCluster)) {
+	testenv.Slow(t)
+	inCluster(t, 1, Layout{Nodes: 5, Settings: withSettings(roomyLog, "num_tokens", "8")}, func(r *testCluster) {
+		r.define("CREATE TABLE ks.bulk (k int PRIMARY KEY, v blob)")
+		r.insertBlobs("ks.bulk", 0, 300, 2<<10)
+		r.flush(r.nodes...)
+		r.mustCtl(r.nodes[0], "balance goal --min-size 1")
+		test(r)
+	})
+}
+
+// TestActualBytes has one node that is behind on compaction, and one with snapshots. It follows the remedies.
+func TestActualBytes(t *testing.T) {
+	inEvenCluster(t, func(r *testCluster) {
+		behind, keeper := r.nodes[1], r.nodes[2]
+		r.mustCtl(behind, "disableautocompaction")
+		r.mustCtl(keeper, "snapshot -t a ks")
+		r.mustCtl(keeper, "snapshot -t b ks")
+		r.insertBlobs("ks.bulk", 0, 300, 2<<10)
+		r.flush(r.nodes...)
+		for _, n := range r.nodes {
+			if n != behind {
+				r.mustCtl(n, "compact ks")
+			}
+		}
+		r.mustCtl(r.nodes[3], "snapshot -t live ks")
+		r.RunFor(time.Minute)
+		shown := r.mustCtl(keeper, "balance show")
+		t.Log(shown)
+		for _, n := range r.nodes {
+			l := r.loadOf(n)
+			if du := r.du(
+				n,
+			); math.Abs(l.Actual/du-1) > 0.05 ||
+				!strings.Contains(shown, bytesize.Format(int64(l.Actual))) {
+				r.Errorf("%s has %.0f bytes, and shows %+v", n.name, du, l)
+			}
+		}
+		r.wantsCause(behind, report.CauseCompaction)
+		r.wantsCause(keeper, report.CauseSnapshots)
+		r.matches(r.mustCtl(keeper, "balance run"), `no moves needed.*\nactual load: .* mostly because of`, true)
+		r.adminContains(keeper, "/doctor", "", "does not cure snapshots", "does not cure pending compaction")
+		r.mustCtl(keeper, "clearsnapshot --all")
+		r.mustCtl(behind, "compact ks")
+		r.matches(r.mustCtl(keeper, "balance show"), "actual load: all nodes are within", true)
+	})
+}
+
+// TestActualBytesOfMissingData has a node that has missed most writes.
+func TestActualBytesOfMissingData(t *testing.T) {
+	inEvenCluster(t, func(r *testCluster) {
+		n := r.nodes[4]
+		for _, other := range r.nodes {
+			r.mustCtl(other, "disablehandoff")
+		}
+		r.stop(n)
+		for k := 300; k < 900; k++ {
+			value := make([]byte, 2<<10)
+			for i := range value {
+				value[i] = byte(r.Rand().Uint32())
+			}
+			r.must(r.nodes[0], helenus.Quorum, fmt.Sprintf("INSERT INTO ks.bulk (k, v) VALUES (%d, 0x%x)", k, value))
+		}
+		r.flush(r.nodes[:4]...)
+		r.restart(n)
+		r.wantsCause(n, report.CauseMissing)
+		r.matches(r.mustCtl(n, "balance plan"), `no moves needed.*\nactual load: .* missing data.* ctl repair`, true)
+		r.mustCtl(n, "repair ks")
+		r.flush(r.nodes...)
+		if l := r.loadOf(n); math.Abs(l.ActualRatio-1) > 0.15 {
+			r.Errorf("after the repair: %+v", l)
+		}
+	})
+}
+
+// TestActualTraffic has a token-aware client that always reads from one node if that is a replica.
+func TestActualTraffic(t *testing.T) {
+	inEvenCluster(t, func(r *testCluster) {
+		favorite := r.nodes[0]
+		r.mustCtl(favorite, "balance goal --by traffic")
+		served := func(n *Node) float64 {
+			stats := r.tableAt(n, "ks", "bulk")
+			return float64(stats.Reads + stats.Writes)
+		}
+		read := func() {
+			place := favorite.State().Placement("ks")
+			r.do("reader", func(a *Actor) error {
+				for i := range 5400 {
+					at := token.Murmur3Partitioner{}.Token(binary.BigEndian.AppendUint32(nil, uint32(i%300)))
+					replica := func(n *Node) bool { return place.Replicates(n.HostID(), at) }
+					n := r.nodes[slices.IndexFunc(r.nodes, replica)]
+					if _, err := r.queryAs(
+						a,
+						n,
+						helenus.One,
+						fmt.Sprint("SELECT k FROM ks.bulk WHERE k = ", i%300),
+					); err != nil {
+						return err
+					}
+				}
+				return nil
+			})
+		}
+		// The rates start again when the ring changes.
+		r.mustCtl(
+			favorite,
+			"balance run --by tokens --tolerance 1% --max-moves 1 --weight "+favorite.options.Address+"=1.05",
+		)
+		began := r.Elapsed()
+		before := map[*Node]float64{}
+		for _, n := range r.nodes {
+			before[n] = served(n)
+		}
+		read()
+		r.RunFor(time.Minute)
+		for _, n := range r.nodes {
+			counted := (served(n) - before[n]) / (r.Elapsed() - began).Seconds()
+			if l := r.loadOf(n); math.Abs(l.Actual-counted) > 0.05*counted+0.01 {
+				r.Errorf("%s has served %.1f requests per second, and shows %+v", n.name, counted, l)
+			}
+		}
+		r.wantsCause(favorite, report.CauseClients)
+		r.matches(r.mustCtl(favorite, "balance run"), `no moves needed.*\nactual load: .* the choice of replica`, true)
+	})
 }

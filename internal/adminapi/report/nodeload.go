@@ -1,0 +1,120 @@
+package report
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+
+	"helenus/internal/bytesize"
+)
+
+// NodeLoads compares the load that each node has with what its token ranges should give it.
+type NodeLoads struct {
+	By        string  `json:"by"`        // bytes or traffic
+	Tolerance float64 `json:"tolerance"` // a fraction of a node's share
+	// Nodes is empty if the load is unknown: below feature level 3, and with too little data or too few requests.
+	Nodes []NodeLoad `json:"nodes"`
+}
+
+// NodeLoad is the load of one node. Amounts are bytes on disk, or requests per second.
+type NodeLoad struct {
+	Node     string  `json:"node"`
+	Actual   float64 `json:"actual"`
+	Expected float64 `json:"expected"`
+	// ActualRatio and ExpectedRatio are the same as multiples of the node's share.
+	ActualRatio   float64 `json:"actual_ratio"`
+	ExpectedRatio float64 `json:"expected_ratio"`
+	// Causes says why the node has more or less than its share, largest first. Small causes are left out.
+	Causes []LoadCause `json:"causes,omitempty"`
+	// MainCause is the one that sets the node apart. It is empty if the node only looks high or low beside others.
+	MainCause Cause `json:"main_cause,omitempty"`
+}
+
+// LoadCause is what one cause adds to the load of a node. The amount may be negative.
+type LoadCause struct {
+	Cause  Cause   `json:"cause"`
+	Amount float64 `json:"amount"`
+}
+
+// Cause is a reason why a node has more or less than its share.
+type Cause string
+
+// The causes. Moving tokens cures only the first.
+const (
+	CauseRanges     Cause = "token ranges"
+	CausePartition  Cause = "a single partition"
+	CauseCompaction Cause = "pending compaction"
+	CauseMissing    Cause = "missing data"
+	CauseMemtables  Cause = "unflushed memtables"
+	CauseCleanup    Cause = "data that awaits cleanup"
+	CauseSnapshots  Cause = "snapshots"
+	CauseOtherFiles Cause = "other files"
+	CauseClients    Cause = "the choice of replica"
+)
+
+// Remedy says what an operator can do about the cause.
+func (c Cause) Remedy() string {
+	return map[Cause]string{
+		CauseRanges:     "move tokens with ctl balance run",
+		CausePartition:  "it cannot be split; ctl balance plan names it",
+		CauseCompaction: "it stores more than the other replicas; see ctl compactionstats on it",
+		CauseMissing:    "it stores less than the other replicas; unless it has just compacted, run ctl repair on it",
+		CauseMemtables:  "run ctl flush --all",
+		CauseCleanup:    "run ctl cleanup on it",
+		CauseSnapshots:  "see ctl listsnapshots on it, and remove some with ctl clearsnapshot",
+		CauseOtherFiles: "these are indexes and the files of running compactions; see ctl compactionstats on it",
+		CauseClients: "make drivers shuffle the replicas of a token, and give them all nodes; " +
+			"coordinators also avoid a slow replica",
+	}[c]
+}
+
+// Outliers returns the nodes that are beyond the tolerance for a cause of their own, farthest first.
+func (l NodeLoads) Outliers() []NodeLoad {
+	out := slices.DeleteFunc(slices.Clone(l.Nodes), func(n NodeLoad) bool {
+		return math.Abs(n.ActualRatio-1) <= l.Tolerance || n.MainCause == ""
+	})
+	slices.SortStableFunc(out, func(a, b NodeLoad) int {
+		return cmp.Compare(math.Abs(b.ActualRatio-1), math.Abs(a.ActualRatio-1))
+	})
+	return out
+}
+
+// Verdict judges the actual load in one sentence. It is empty if that is unknown.
+func (l NodeLoads) Verdict() string {
+	if outliers := l.Outliers(); len(outliers) > 0 {
+		n := &outliers[0]
+		return fmt.Sprintf("%s has %.2f times its share of %s, mostly because of %s: %s", n.Node, n.ActualRatio, l.By,
+			n.MainCause, n.MainCause.Remedy())
+	}
+	if len(l.Nodes) == 0 {
+		return ""
+	}
+	worst := 0.0
+	for _, n := range l.Nodes {
+		worst = max(worst, math.Abs(n.ActualRatio-1))
+	}
+	return fmt.Sprintf("all nodes are within %.1f%% of their share of %s", 100*worst, l.By)
+}
+
+// Format formats an amount.
+func (l NodeLoads) Format(amount float64) string {
+	if l.By == "traffic" {
+		return fmt.Sprintf("%.1f/s", amount)
+	}
+	return bytesize.Format(int64(amount))
+}
+
+// Why lists the causes of a node with their amounts.
+func (l NodeLoads) Why(n NodeLoad) string {
+	var parts []string
+	for _, c := range n.Causes {
+		sign := "+"
+		if c.Amount < 0 {
+			sign = "-"
+		}
+		parts = append(parts, fmt.Sprintf("%s %s%s", c.Cause, sign, l.Format(math.Abs(c.Amount))))
+	}
+	return strings.Join(parts, ", ")
+}
