@@ -40,9 +40,16 @@ type Options struct {
 	Clock       *clock.Clock
 	Partitioner token.Partitioner
 	Ledger      *Ledger
-	States      meta.Source
+	States      States
 	Panics      *assert.Panics // recovers from panics in requests; if nil, a panic crashes the node
 	Wire        wire.Caller    // sends requests to other nodes
+}
+
+// States is the metadata that this node has applied.
+type States interface {
+	meta.Source
+	// Applying returns the metadata that the store is being updated to. Reads may follow it before State returns it.
+	Applying() *meta.State
 }
 
 // Acceptor serves prepare requests and proposals for this node's partitions.
@@ -56,6 +63,7 @@ type Acceptor struct {
 // upper bound on the ballots that were promised, and a new Acceptor treats all ballots up to that bound as promised.
 func New(opts Options) *Acceptor {
 	a := &Acceptor{opts: opts, handovers: semaphore.NewWeighted(recordsCalls)}
+	a.promises.panics = opts.Panics
 	a.promises.begin(opts.Clock.LastBallot())
 	return a
 }
@@ -120,10 +128,10 @@ func (a *Acceptor) prepare(q *wire.Request) {
 	}
 	// The lock is held from the promise until the rows have been read. Otherwise an earlier proposal that has passed
 	// its checks could be stored after the read, and the response would omit a round that this replica accepts.
-	a.promises.enter(s.command.Table.ID, s.command.Keys[0].Bytes, func(p *partition) {
+	a.promises.enter(s.command.Table.ID, s.command.Keys[0].Bytes, q.Deadline(), func(p *partition) {
 		s.at = p
 		s.promise()
-	})
+	}, s.abandon)
 }
 
 func (s *prepareOp) decode() (err error) {
@@ -236,11 +244,33 @@ func (s *prepareOp) read(mode store.ReadMode) error {
 		}
 		if same {
 			s.after = record{}
-			return nil
+			return s.checkDrops() // a check before the read would miss a DROP that is applied during it
 		}
 	}
 	return helenus.Errorf(helenus.CodeOverloaded,
 		"too much contention: the partition changed during every attempt to read it")
+}
+
+// checkDrops rejects a request whose coordinator may have missed the DROP of a column. It would take that column for
+// null, so a condition could hold that was false before the DROP and is invalid after it. The metadata does not record
+// the epoch of a DROP, so any later change of the schema counts.
+func (s *prepareOp) checkDrops() error {
+	// The store hides a column before the DROP is published.
+	applying := s.a.opts.States.Applying()
+	state := s.a.opts.States.State()
+	if t := applying.Schema.Table(s.command.Table.ID); t != nil && applying.Epoch > state.Epoch {
+		if err := row.CheckColumnsKept(s.command.Table, t); err != nil {
+			return replica.Failed(replica.ReasonStale, "%s", err.Error())
+		}
+	}
+	if s.m.Epoch >= state.SchemaEpoch {
+		return nil
+	}
+	if t := state.Schema.Table(s.command.Table.ID); t == nil || len(t.Dropped) == 0 {
+		return nil
+	}
+	return replica.Failed(replica.ReasonStale,
+		"the schema has changed in epoch %d, and the request was planned in epoch %d", state.SchemaEpoch, s.m.Epoch)
 }
 
 // refused reports whether the requested ballot must be refused, because an equal or later round has been accepted or
@@ -416,7 +446,7 @@ type proposeOp struct {
 
 func (a *Acceptor) propose(q *wire.Request) {
 	s := &proposeOp{a: a, q: q, m: q.Message.(*Proposal)}
-	a.promises.enter(s.m.Table, s.m.Key, func(p *partition) {
+	a.promises.enter(s.m.Table, s.m.Key, q.Deadline(), func(p *partition) {
 		s.at = p
 		// The coordinator has timed out, and has already reported an unknown outcome to its client.
 		if q.Expired() {
@@ -431,7 +461,7 @@ func (a *Acceptor) propose(q *wire.Request) {
 			return
 		}
 		a.opts.Replica.ReadSeveral(s.m.Epoch, s.m.Table, s.m.Key, s.read, s.accept)
-	})
+	}, q.Drop)
 }
 
 func (s *proposeOp) read(mode store.ReadMode) error {

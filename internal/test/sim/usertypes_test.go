@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/internal/cql/proto"
+	"helenus/internal/cql/types"
 )
 
 // TestIndexesAfterAlterType: indexes find the rows that use a new field, before and after the next flush.
@@ -89,6 +91,55 @@ func TestProposerWithoutNewColumn(t *testing.T) {
 	})
 }
 
+// TestCoordinatorCatchesUpWithAlter: a statement that meets rows of a later definition runs again once its coordinator
+// has that definition.
+func TestCoordinatorCatchesUpWithAlter(t *testing.T) {
+	inCluster(t, 1, withoutHints(Layout{Nodes: 3, Racks: 3}), func(r *testCluster) {
+		first, behind := r.nodes[0], r.nodes[2]
+		r.define("CREATE TABLE ks.t (k int PRIMARY KEY, v int, l list<int>, old int)", "ALTER TABLE ks.t DROP old")
+		for k, test := range []struct {
+			column       string
+			level        helenus.Consistency
+			text, result string
+		}{
+			{"a", helenus.Quorum, "SELECT k, v FROM ks.t WHERE k = %d", "0 null"},
+			{"b", helenus.Serial, "SELECT k, v FROM ks.t WHERE k = %d", "1 null"},
+			{"c", helenus.Quorum, "SELECT count(*) FROM ks.t WHERE token(k) >= token(%d) AND token(k) <= token(2)", "1"},
+			{"d", helenus.Quorum, "UPDATE ks.t SET l = l + [1] WHERE k = %d IF EXISTS", "true"},
+			{"old", helenus.Quorum, "UPDATE ks.t SET l = l + [1] WHERE k = %d IF EXISTS", "true"},
+		} {
+			behind.Hold(learning)
+			r.must(first, helenus.Quorum, "ALTER TABLE ks.t ADD "+test.column+" int",
+				fmt.Sprintf("UPDATE ks.t SET %s = 1 WHERE k = %d", test.column, k))
+			r.RunFor(5 * time.Second)
+			r.At(300*time.Millisecond, "it learns", func() { behind.Hold() })
+			r.wants(behind, test.level, fmt.Sprintf(test.text, k), test.result)
+			r.RunFor(5 * time.Second)
+		}
+		r.wants(first, helenus.All, "SELECT l FROM ks.t WHERE k IN (3, 4)", "[1]\n[1]")
+	})
+}
+
+// TestConditionOnDroppedColumn: a coordinator that has missed a DROP must not find the column to be null.
+func TestConditionOnDroppedColumn(t *testing.T) {
+	inCluster(t, 1, withoutHints(Layout{Nodes: 3, Racks: 3}), func(r *testCluster) {
+		first, behind := r.nodes[0], r.nodes[2]
+		r.define("CREATE TABLE ks.t (k int PRIMARY KEY, v int, a int, b int)")
+		r.must(first, helenus.All, "UPDATE ks.t SET a = 1, b = 1 WHERE k = 0", "UPDATE ks.t SET b = 1 WHERE k = 1")
+		missDrop := func(column string) {
+			behind.Hold(learning)
+			r.must(first, helenus.Quorum, "ALTER TABLE ks.t DROP "+column)
+			r.RunFor(5 * time.Second)
+			r.At(300*time.Millisecond, "it learns", func() { behind.Hold() })
+		}
+		missDrop("a")
+		r.wants(behind, helenus.Serial, "SELECT * FROM ks.t WHERE k = 0", "0 1 null")
+		r.RunFor(5 * time.Second)
+		missDrop("b")
+		r.wants(behind, helenus.Quorum, "UPDATE ks.t SET v = 1 WHERE k = 1 IF EXISTS", "false")
+	})
+}
+
 // TestViewKeyedByAlteredType: values from before and after an ALTER TYPE are equal, although their bytes differ.
 func TestViewKeyedByAlteredType(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 1, Replicas: 1}, func(r *testCluster) {
@@ -105,5 +156,24 @@ func TestViewKeyedByAlteredType(t *testing.T) {
 		r.wants(n, helenus.One, count, "2")
 		r.must(n, helenus.One, "DELETE FROM ks.t WHERE k = 1")
 		r.wants(n, helenus.One, "SELECT k FROM ks.byv", "2")
+
+		// A driver that has the old definition of the type binds values without the new field.
+		list := n.State().Schema.Find("ks", "t").Column("v").Type
+		short := types.EncodeCollection(list, [][]byte{types.EncodeFields([][]byte{types.AppendInt(nil, 1)})})
+		r.do("asker", func(a *Actor) error {
+			bind := func(req *proto.Request) {
+				req.Params.Consistency = helenus.One
+				req.Params.Values = []proto.Value{{Bytes: short}}
+			}
+			res, err := r.request(a, n, bind, "SELECT k FROM ks.byv WHERE v = ?")
+			if err != nil {
+				return err
+			}
+			got, err := linesOf(res)
+			if err == nil && got != "2" {
+				return fmt.Errorf("a lookup by a value without the new field returned %q", got)
+			}
+			return err
+		})
 	})
 }
