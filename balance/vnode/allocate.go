@@ -13,6 +13,14 @@ import (
 // the new node, and the nodes that it takes data from, closest to their ideal shares. It then improves the result by
 // removing each token in turn and choosing its position again.
 func allocate(r *balance.Ring, j balance.Join, count int, g balance.Goal) ([]balance.Position, error) {
+	a, err := allocatorFor(r, j, count, g)
+	if err != nil {
+		return nil, err
+	}
+	return a.allocate(count)
+}
+
+func allocatorFor(r *balance.Ring, j balance.Join, count int, g balance.Goal) (*allocator, error) {
 	g.Join = append(slices.Clone(g.Join), j)
 	task, err := balance.NewTask(r, g)
 	if err != nil {
@@ -26,16 +34,24 @@ func allocate(r *balance.Ring, j balance.Join, count int, g balance.Goal) ([]bal
 	for v := range tokens {
 		tokens[v] = slices.Clone(w.Model.Ring.Nodes[v].Tokens)
 	}
-	return w.allocate(tokens, w.Model.ByID[j.ID], count)
+	return w.newAllocator(tokens, w.Model.ByID[j.ID]), nil
 }
 
 // allocator places the tokens of one node.
 type allocator struct {
 	w      *Planner
-	r      *balance.Replay
-	now    *balance.Layout // the current layout
-	domain int
+	tokens [][]balance.Position // of all nodes, before the allocation
 	node   int
+	views  []*view            // the first is that of the node's circle
+	now    *balance.Layout    // the current layout of the first view
+	arcs   []balance.Position // the ranges in which a token may be placed, by their end tokens
+}
+
+// view is one way to count the nodes' shares. An allocator minimizes the sum of the costs of its views.
+type view struct {
+	r      *balance.Replay
+	node   int
+	weight float64   // multiplies the costs
 	ideal  []float64 // ideal share of each node in bytes; 0 outside the circle
 	// target is the size that the joining node should have once the current token is placed. With k of n tokens placed,
 	// it is k/n of the node's ideal share.
@@ -43,7 +59,6 @@ type allocator struct {
 	gains  [2][]float64
 	seen   []int32
 	marked []bool
-	arcs   []balance.Position // the ranges in which a token may be placed, by their end tokens
 }
 
 // Limits on the search.
@@ -53,12 +68,16 @@ const (
 	allocateRounds = 2       // most passes that choose the position of every token again
 )
 
-// allocate chooses count tokens for node v, given the tokens of all nodes.
-func (w *Planner) allocate(tokens [][]balance.Position, v, count int) ([]balance.Position, error) {
-	a := w.newAllocator(tokens, v)
+// rackWeight is the weight of the shares within a rack that do not count yet; see JoinTokens.
+const rackWeight = 0.1
+
+// allocate chooses count tokens for the node.
+func (a *allocator) allocate(count int) ([]balance.Position, error) {
+	w, v := a.w, a.node
+	own := a.views[0].r
 	a.candidates()
 	for k := range count {
-		a.target = a.ideal[v] * float64(k+1) / float64(count)
+		a.aimAt(k+1, count)
 		if !a.place() {
 			return nil, fmt.Errorf("balance: the ring has no free positions for %d more tokens of %s", count-k,
 				w.Model.Ring.Nodes[v].ID)
@@ -67,19 +86,53 @@ func (w *Planner) allocate(tokens [][]balance.Position, v, count int) ([]balance
 	for range allocateRounds {
 		before := a.total()
 		for range count {
-			first := a.r.Tokens[v][0]
-			a.r.Apply(balance.Action{Kind: balance.MoveToken, Node: v, From: []balance.Position{first}}, nil)
+			first := own.Tokens[v][0]
+			a.apply(balance.Action{Kind: balance.MoveToken, Node: v, From: []balance.Position{first}})
 			a.place()
 		}
 		if a.total() > before*(1-1e-3) {
 			break
 		}
 	}
-	return avoidTaken(a.r.Tokens[v], tokens, w.Model.Size), nil
+	return avoidTaken(own.Tokens[v], a.tokens, w.Model.Size), nil
 }
 
 func (w *Planner) newAllocator(tokens [][]balance.Position, v int) *allocator {
 	c := w.circleOf(v)
+	own := w.newView(c, tokens, v, 1)
+	return &allocator{w: w, tokens: tokens, node: v, views: []*view{own}, now: own.r.Layout(c.Domain)}
+}
+
+// evenOutRack makes the allocator also even out the ranges that the nodes of its rack would have if each rack stored
+// one replica.
+func (a *allocator) evenOutRack() {
+	c := a.w.circleOf(a.node)
+	nodes := a.w.Model.Ring.Nodes
+	rack := &balance.Circle{
+		Domain: c.Domain,
+		Mode:   balance.ModeRack,
+		Nodes: slices.DeleteFunc(
+			slices.Clone(c.Nodes),
+			func(v int) bool { return nodes[v].Rack != nodes[a.node].Rack },
+		),
+	}
+	a.views = append(a.views, a.w.newView(rack, a.tokens, a.node, rackWeight))
+}
+
+// aimAt sets the targets for the k-th of n tokens.
+func (a *allocator) aimAt(k, n int) {
+	for _, x := range a.views {
+		x.target = x.ideal[a.node] * float64(k) / float64(n)
+	}
+}
+
+func (a *allocator) apply(step balance.Action) {
+	for _, x := range a.views {
+		x.r.Apply(step, nil)
+	}
+}
+
+func (w *Planner) newView(c *balance.Circle, tokens [][]balance.Position, v int, weight float64) *view {
 	places, seen := w.counted(c, tokens)
 	n, own := len(tokens), make([][]balance.Position, len(tokens))
 	for u := range seen {
@@ -89,17 +142,9 @@ func (w *Planner) newAllocator(tokens [][]balance.Position, v int) *allocator {
 	for _, p := range places {
 		r.Fill(p)
 	}
-	a := &allocator{
-		w:      w,
-		r:      r,
-		now:    r.Layout(c.Domain),
-		domain: c.Domain,
-		node:   v,
-		ideal:  make([]float64, n),
-		marked: make([]bool, n),
-	}
-	for i := range a.gains {
-		a.gains[i] = make([]float64, n)
+	x := &view{r: r, node: v, weight: weight, ideal: make([]float64, n), marked: make([]bool, n)}
+	for i := range x.gains {
+		x.gains[i] = make([]float64, n)
 	}
 	total, weights := 0.0, 0.0
 	for _, p := range places {
@@ -111,9 +156,9 @@ func (w *Planner) newAllocator(tokens [][]balance.Position, v int) *allocator {
 		weights += float64(w.Model.Ring.Nodes[u].Weight.Value())
 	}
 	for _, u := range c.Nodes {
-		a.ideal[u] = total * float64(w.Model.Ring.Nodes[u].Weight.Value()) / weights
+		x.ideal[u] = total * float64(w.Model.Ring.Nodes[u].Weight.Value()) / weights
 	}
-	return a
+	return x
 }
 
 // counted returns the placements and tokens from which the shares in circle c are computed. In ModeReplicated, these
@@ -153,8 +198,8 @@ func (a *allocator) candidates() {
 	for i, p := range pos { // rank by width and by the owner's load
 		own := a.now.Owners[i]
 		held := 1.0
-		if a.ideal[own] > 0 {
-			held = a.r.Stored[own].Float() / a.ideal[own]
+		if x := a.views[0]; x.ideal[own] > 0 {
+			held = x.r.Stored[own].Float() / x.ideal[own]
 		}
 		all[i] = arc{p, -a.width(i).Float() * held * held}
 	}
@@ -178,12 +223,12 @@ func (a *allocator) width(i int) balance.Position {
 func (a *allocator) place() bool {
 	if len(a.now.Tokens) == 0 {
 		a.arcs = append(a.arcs, balance.Position{})
-		a.r.Apply(balance.Action{Kind: balance.JoinNode, Node: a.node, To: []balance.Position{{}}}, nil)
+		a.apply(balance.Action{Kind: balance.JoinNode, Node: a.node, To: []balance.Position{{}}})
 		return true
 	}
 	best, _, found := a.find()
 	if found {
-		a.r.Apply(balance.Action{Kind: balance.MoveToken, Node: a.node, To: []balance.Position{best}}, nil)
+		a.apply(balance.Action{Kind: balance.MoveToken, Node: a.node, To: []balance.Position{best}})
 	}
 	return found
 }
@@ -207,10 +252,10 @@ func (a *allocator) find() (best balance.Position, least float64, found bool) {
 func (w *Planner) jump(tokens [][]balance.Position, v int) (out balance.Action, ok bool) {
 	a := w.newAllocator(tokens, v)
 	a.candidates()
-	a.target = a.ideal[v]
+	a.aimAt(1, 1)
 	least := a.total() * (1 - 1e-3)
 	for _, p := range tokens[v] {
-		a.r.Apply(balance.Action{Kind: balance.MoveToken, Node: v, From: []balance.Position{p}}, nil)
+		a.apply(balance.Action{Kind: balance.MoveToken, Node: v, From: []balance.Position{p}})
 		at, cost, found := a.find()
 		if cost += a.total(); found && cost < least && at != p {
 			least, ok = cost, true
@@ -221,7 +266,7 @@ func (w *Planner) jump(tokens [][]balance.Position, v int) (out balance.Action, 
 				To:   avoidTaken([]balance.Position{at}, tokens, w.Model.Size),
 			}
 		}
-		a.r.Apply(balance.Action{Kind: balance.MoveToken, Node: v, To: []balance.Position{p}}, nil)
+		a.apply(balance.Action{Kind: balance.MoveToken, Node: v, To: []balance.Position{p}})
 	}
 	return out, ok
 }
@@ -238,41 +283,47 @@ func (a *allocator) within(end balance.Position) (at balance.Position, cost floa
 	if width.Less(balance.At(8)) {
 		return at, 0, false
 	}
-	for _, v := range a.seen {
-		a.gains[0][v] = 0
-		a.gains[1][v] = 0
-		a.marked[v] = false
-	}
-	a.seen = a.seen[:0]
-	for k, quarter := range []uint64{1, 3} {
-		a.probe(balance.Advance(left, width.Fraction(quarter, 4), a.w.Model.Size), a.gains[k])
+	for _, x := range a.views {
+		x.forgetProbes()
+		for k, quarter := range []uint64{1, 3} {
+			x.probe(balance.Advance(left, width.Fraction(quarter, 4), a.w.Model.Size), x.gains[k])
+		}
 	}
 	f, cost := a.lowest()
 	return balance.Advance(left, width.Fraction(uint64(f*(1<<20)), 1<<20), a.w.Model.Size), cost, true
 }
 
+func (x *view) forgetProbes() {
+	for _, v := range x.seen {
+		x.gains[0][v] = 0
+		x.gains[1][v] = 0
+		x.marked[v] = false
+	}
+	x.seen = x.seen[:0]
+}
+
 // probe adds to into[v] the bytes that each node v would gain if the new token were at p. Losses are negative.
-func (a *allocator) probe(p balance.Position, into []float64) {
-	step := balance.Action{Kind: balance.MoveToken, Node: a.node, To: []balance.Position{p}}
-	a.r.Try(step, func(c balance.RangeChange) {
+func (x *view) probe(p balance.Position, into []float64) {
+	step := balance.Action{Kind: balance.MoveToken, Node: x.node, To: []balance.Position{p}}
+	x.r.Try(step, func(c balance.RangeChange) {
 		w := c.Place.Between(c.Left, c.Right).Float()
 		for _, v := range c.After {
 			if !slices.Contains(c.Before, v) {
-				a.note(v, into, w)
+				x.note(v, into, w)
 			}
 		}
 		for _, v := range c.Before {
 			if !slices.Contains(c.After, v) {
-				a.note(v, into, -w)
+				x.note(v, into, -w)
 			}
 		}
 	})
 }
 
-func (a *allocator) note(v int32, into []float64, w float64) {
-	if !a.marked[v] {
-		a.marked[v] = true
-		a.seen = append(a.seen, v)
+func (x *view) note(v int32, into []float64, w float64) {
+	if !x.marked[v] {
+		x.marked[v] = true
+		x.seen = append(x.seen, v)
 	}
 	into[v] += w
 }
@@ -282,9 +333,11 @@ func (a *allocator) note(v int32, into []float64, w float64) {
 // ternary search finds its minimum.
 func (a *allocator) lowest() (f, cost float64) {
 	at := func(f float64) (sum float64) {
-		for _, v := range a.seen {
-			g0, g1 := a.gains[0][v], a.gains[1][v]
-			sum += a.cost(v, a.r.Stored[v].Float()+g0+float64(float64((g1-g0)*(f-0.25))*2))
+		for _, x := range a.views {
+			for _, v := range x.seen {
+				g0, g1 := x.gains[0][v], x.gains[1][v]
+				sum += x.cost(v, x.r.Stored[v].Float()+g0+float64(float64((g1-g0)*(f-0.25))*2))
+			}
 		}
 		return sum
 	}
@@ -302,28 +355,32 @@ func (a *allocator) lowest() (f, cost float64) {
 		f = 0.5
 	}
 	cost = at(f)
-	for _, v := range a.seen {
-		cost -= a.cost(v, a.r.Stored[v].Float())
+	for _, x := range a.views {
+		for _, v := range x.seen {
+			cost -= x.cost(v, x.r.Stored[v].Float())
+		}
 	}
 	return f, cost
 }
 
-// cost returns the squared relative deviation that node v would have if it stored held bytes.
-func (a *allocator) cost(v int32, held float64) float64 {
-	ideal := a.ideal[v]
+// cost returns the weighted, squared relative deviation that node v would have if it stored held bytes.
+func (x *view) cost(v int32, held float64) float64 {
+	ideal := x.ideal[v]
 	if ideal == 0 {
 		return 0
 	}
 	off := held/ideal - 1
-	if int(v) == a.node {
-		off = (held - a.target) / ideal
+	if int(v) == x.node {
+		off = (held - x.target) / ideal
 	}
-	return float64(off * off)
+	return float64(x.weight * float64(off*off))
 }
 
 func (a *allocator) total() (sum float64) {
-	for v := range a.ideal {
-		sum += a.cost(int32(v), a.r.Stored[v].Float())
+	for _, x := range a.views {
+		for v := range x.ideal {
+			sum += x.cost(int32(v), x.r.Stored[v].Float())
+		}
 	}
 	return sum
 }

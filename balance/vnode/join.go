@@ -12,6 +12,10 @@ import (
 // JoinTokens chooses count tokens for a node that joins r, so that data stays evenly spread over its datacenter at the
 // given replication factor. Shares are proportional to token counts; the weights in r are ignored. seed randomizes the
 // tokens of a datacenter's first nodes. The result is deterministic.
+//
+// While a datacenter has fewer racks than replicas, the nodes of the other racks may only be late. Once they have come,
+// each rack stores one replica, and no later token outside a rack changes the shares within it. A node with at least
+// anyOrderTokensMin tokens therefore evens out those shares too.
 func JoinTokens(r *balance.Ring, j balance.Join, count, factor int, seed uint64) ([]balance.Position, error) {
 	if count < 1 || count > balance.TokensMax || factor < 1 || factor > balance.FactorMax {
 		return nil, fmt.Errorf("balance: cannot allocate %d tokens for replication factor %d", count, factor)
@@ -52,8 +56,22 @@ func JoinTokens(r *balance.Ring, j balance.Join, count, factor int, seed uint64)
 	if len(held) == 0 {
 		return nil, fmt.Errorf("balance: %d tokens do not fit into the ring", count)
 	}
-	return allocate(joined, j, count, goal)
+	a, err := allocatorFor(joined, j, count, goal)
+	if err != nil {
+		return nil, err
+	}
+	if !rackIsNew && len(racks) < factor && count >= anyOrderTokensMin {
+		a.evenOutRack()
+	}
+	return a.allocate(count)
 }
+
+const (
+	// anyOrderTokensMin is the number of tokens that a node needs to even out two kinds of shares at once.
+	anyOrderTokensMin = 16
+	// gridDraws is the number of random choices of slots that are compared.
+	gridDraws = 1000
+)
 
 // gridTokens chooses tokens for one of the first nodes of a datacenter. While there are fewer nodes than the
 // replication factor, every node stores every key, so the tokens cannot be chosen by their effect on load. Instead they
@@ -75,33 +93,100 @@ func gridTokens(r *balance.Ring, held [][]balance.Position, count, factor int, s
 	if len(held) > 0 {
 		origin = balance.PositionOf(new(big.Int).Mod(held[0][0].Big(), step.Big()))
 	}
-	used := make([]bool, count*factor)
-	for _, p := range slices.Concat(held...) {
-		slot, ok := slotOf(p, origin, step)
-		if !ok || slot >= len(used) {
-			return nil
-		}
-		used[slot] = true
-	}
-	rnd := rand.New(rand.NewPCG(seed, uint64(len(held))))
-	tokens := make([]balance.Position, count)
-	for i := range tokens {
-		var free []int
-		for slot := i * factor; slot < (i+1)*factor; slot++ {
-			if !used[slot] {
-				free = append(free, slot)
+	owners := slices.Repeat([]int{freeSlot}, count*factor)
+	for node, tokens := range held {
+		for _, p := range tokens {
+			slot, ok := slotOf(p, origin, step)
+			if !ok || slot >= len(owners) {
+				return nil
 			}
+			owners[slot] = node
 		}
-		if len(free) == 0 {
-			return nil
-		}
-		tokens[i] = origin.Add(step.Times(uint64(free[rnd.IntN(len(free))])))
+	}
+	slots := chooseSlots(owners, len(held), factor, rand.New(rand.NewPCG(seed, uint64(len(held)))))
+	if slots == nil {
+		return nil
+	}
+	tokens := make([]balance.Position, count)
+	for i, slot := range slots {
+		tokens[i] = origin.Add(step.Times(uint64(slot)))
 	}
 	all := make([][]balance.Position, len(r.Nodes))
 	for i := range r.Nodes {
 		all[i] = r.Nodes[i].Tokens
 	}
 	return avoidTaken(tokens, all, r.Size())
+}
+
+// freeSlot is the owner of a slot of the grid that has no token.
+const freeSlot = -1
+
+// chooseSlots returns a free slot in each part of the grid for a node, or nil. owners has the node of each slot. Any two
+// nodes may turn out to be a whole rack, so it prefers slots with which each pair divides the ring evenly.
+func chooseSlots(owners []int, node, factor int, rnd *rand.Rand) (best []int) {
+	best = drawSlots(owners, factor, rnd)
+	if len(best) < anyOrderTokensMin || node == 0 {
+		return best
+	}
+	unevenness := func(slots []int) (sum int) {
+		with := slices.Clone(owners)
+		for _, slot := range slots {
+			with[slot] = node
+		}
+		for a := range node + 1 {
+			for b := range a {
+				sum += pairUnevenness(with, a, b)
+			}
+			if node == factor-2 { // the last node has no choice but the free slots
+				sum += pairUnevenness(with, a, freeSlot)
+			}
+		}
+		return sum
+	}
+	least := unevenness(best)
+	for i := 0; i < gridDraws && least > 0; i++ {
+		slots := drawSlots(owners, factor, rnd)
+		if u := unevenness(slots); u < least {
+			best, least = slots, u
+		}
+	}
+	return best
+}
+
+// drawSlots returns a random free slot in each part of the grid, or nil if a part has none.
+func drawSlots(owners []int, factor int, rnd *rand.Rand) (slots []int) {
+	for first := 0; first < len(owners); first += factor {
+		var free []int
+		for slot := first; slot < first+factor; slot++ {
+			if owners[slot] == freeSlot {
+				free = append(free, slot)
+			}
+		}
+		if len(free) == 0 {
+			return nil
+		}
+		slots = append(slots, free[rnd.IntN(len(free))])
+	}
+	return slots
+}
+
+// pairUnevenness returns the squared difference between the numbers of slots that a and b would own if they were alone
+// on the ring.
+func pairUnevenness(owners []int, a, b int) int {
+	difference, sign := 0, 0
+	// A slot belongs to the next token. The first lap only finds the token that follows the last slot.
+	for i := 2*len(owners) - 1; i >= 0; i-- {
+		switch owners[i%len(owners)] {
+		case a:
+			sign = 1
+		case b:
+			sign = -1
+		}
+		if i < len(owners) {
+			difference += sign
+		}
+	}
+	return difference * difference
 }
 
 // slotOffMax is how far a token may be from a grid slot and still count as being in that slot. Tokens are not always

@@ -2,6 +2,9 @@ package vnode
 
 import (
 	"fmt"
+	"math"
+	"math/rand/v2"
+	"reflect"
 	"slices"
 	"testing"
 
@@ -146,6 +149,48 @@ func TestJoinTokensIrregularRings(t *testing.T) {
 	for _, c := range [][2]int{{0, 3}, {16, 0}, {16, balance.FactorMax + 1}, {balance.TokensMax + 1, 3}} {
 		if _, err := JoinTokens(r, balance.Join{ID: "x", DC: "dc1", Rack: "r0"}, c[0], c[1], 1); err == nil {
 			t.Errorf("%d tokens, factor %d: no error", c[0], c[1])
+		}
+	}
+}
+
+// worstAfterJoins lets a node with 16 tokens join for each letter, which is its rack. It returns the largest deviation
+// from the mean at replication factor 3.
+func worstAfterJoins(t *testing.T, racks string, seed uint64) (worst float64) {
+	t.Helper()
+	r := joinedRing(t)
+	for i, rack := range racks {
+		j := balance.Join{ID: fmt.Sprint("n", i), DC: "dc1", Rack: string(rack)}
+		at, err := JoinTokens(r, j, 16, 3, seed*0x9e3779b97f4a7c15+uint64(i))
+		if err != nil {
+			t.Fatal(err)
+		}
+		r.Nodes = append(r.Nodes, balance.Node{ID: j.ID, DC: j.DC, Rack: j.Rack, Weight: balance.WeightOne, Tokens: at})
+	}
+	m, err := balance.NewModel(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	stored := balance.NewReplay(m).Stored
+	mean := 0.0
+	for _, s := range stored {
+		mean += s.Float() / float64(len(stored))
+	}
+	for _, s := range stored {
+		worst = max(worst, math.Abs(s.Float()/mean-1))
+	}
+	return worst
+}
+
+// TestJoinsInAnyOrder starts a new cluster rack by rack, and in random orders.
+func TestJoinsInAnyOrder(t *testing.T) {
+	testenv.Slow(t)
+	for _, racks := range []string{"aaaaaa", "aaabbb", "aabbcc", "aaabbbccc", "aaaabbbbcccc"} {
+		order := []byte(racks)
+		for seed := range uint64(8) {
+			if off := worstAfterJoins(t, string(order), seed); off > 0.1 {
+				t.Errorf("order %s, seed %d: a node is %.1f%% from its share", order, seed, 100*off)
+			}
+			rand.New(rand.NewPCG(seed, 0)).Shuffle(len(order), reflect.Swapper(order))
 		}
 	}
 }

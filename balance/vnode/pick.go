@@ -13,8 +13,8 @@ type picker struct {
 	w       *Planner
 	acts    []balance.Action
 	norm    int
-	circles []*allocator // per circle, the current and ideal sizes of its nodes
-	circle  []int        // per action, its circle
+	circles []*view // per circle, the current and ideal sizes of its nodes
+	circle  []int   // per action, its circle
 	taken   map[balance.Position]bool
 	gain    []float64 // per action, by how much it would reduce the weighted deviations
 	// at and changed tell when an entry of gain is out of date. at[i] is the number of moves that had been picked when
@@ -48,7 +48,7 @@ func (w *Planner) Pick(acts []balance.Action, limit, norm int) (out []balance.Ac
 		for _, v := range w.Circles[i].Nodes {
 			group[v] = i
 		}
-		p.circles = append(p.circles, w.newAllocator(tokens, w.Circles[i].Nodes[0]))
+		p.circles = append(p.circles, w.newView(&w.Circles[i], tokens, w.Circles[i].Nodes[0], 1))
 	}
 	for _, a := range acts {
 		p.circle = append(p.circle, group[a.Node])
@@ -115,7 +115,7 @@ func (p *picker) updateGain(i, picked int) {
 }
 
 // deviation returns the relative deviation that node v would have if it stored held bytes, raised to the power p.norm.
-func (p *picker) deviation(c *allocator, v int32, held float64) float64 {
+func (p *picker) deviation(c *view, v int32, held float64) float64 {
 	if c.ideal[v] == 0 {
 		return 0
 	}

@@ -108,7 +108,7 @@ func (w *Planner) tokenMovesTo(part float64) (*balance.Plan, error) {
 	}
 	for _, j := range w.Goal.Join {
 		v := w.Model.ByID[j.ID]
-		at, err := w.allocate(tokens, v, w.usualTokens(v))
+		at, err := w.newAllocator(tokens, v).allocate(w.usualTokens(v))
 		if err != nil {
 			return nil, err
 		}
