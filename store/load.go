@@ -117,11 +117,8 @@ func (m *LoadMeter) DiskBytes(includes func(keyspace string) bool) (total, snaps
 				bytes, more := m.sumFiles(next, seen)
 				subdirectories = append(subdirectories[1:], more...)
 				total += bytes
-				if top, _, _ := strings.Cut(
-					next[len(dir)+1:],
-					"/",
-				); top == snapshot.DirName ||
-					top == snapshot.BackupsName {
+				top, _, _ := strings.Cut(next[len(dir)+1:], "/")
+				if top == snapshot.DirName || top == snapshot.BackupsName {
 					snapshots += bytes
 				}
 			}

@@ -89,6 +89,9 @@ func (a *Admin) MoveTokens(ctx context.Context, to []meta.Relocation) error {
 	return a.opts.Mover.Move(ctx, to)
 }
 
+// AbortMove rolls back the movement in progress.
+func (a *Admin) AbortMove(ctx context.Context) error { return a.opts.Mover.Abort(ctx) }
+
 // waitLogPeriod is how often a node that cannot join yet checks whether the reason has changed.
 const waitLogPeriod = 15 * time.Second
 

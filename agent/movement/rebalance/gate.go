@@ -37,11 +37,11 @@ func (b *Rebalancer) checkMayMove(ctx context.Context, s *meta.State, run *repor
 	}
 	delay := time.Duration(run.Request.DelaySeconds) * time.Second
 	reason := "waiting for the delay between moves"
-	if goal, _ := decodeGoal(
-		run.Request,
-	); goal.By == balance.MeasureTraffic && len(run.Next) == 0 &&
-		delay < judgeTime {
-		delay, reason = judgeTime, "counting the requests that each node gets now"
+	goal, _ := decodeGoal(run.Request) // planning reports the error
+	awaitsVerdict := goal.By == balance.MeasureTraffic && len(run.Next) == 0
+	if awaitsVerdict && delay < judgeTime {
+		delay = judgeTime
+		reason = "counting the requests that each node gets now"
 	}
 	// Use the absolute difference: the end time can be in the future if it came from another node's clock, or the clock
 	// was set back.

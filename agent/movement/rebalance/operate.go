@@ -102,7 +102,7 @@ func (b *Rebalancer) status(context.Context, report.Empty) (report.Balancing, er
 	return run, nil
 }
 
-// order pauses, resumes or aborts a run. A move in progress always finishes.
+// order pauses, resumes or aborts a run. A move in progress finishes, unless abandonMove rolls it back.
 func (b *Rebalancer) order(ctx context.Context, r report.BalanceOrder) (report.Balancing, error) {
 	state, known := map[string]report.BalanceState{
 		"pause":  report.BalancePaused,

@@ -48,6 +48,7 @@ func TestNewRunReplacesUndecodableRun(t *testing.T) {
 type abortedMover struct{}
 
 func (abortedMover) MoveTokens(context.Context, []meta.Relocation) error { return movement.ErrAborted }
+func (abortedMover) AbortMove(context.Context) error                     { return nil }
 
 // stateWithRun returns metadata with one node, which has token 1.
 func stateWithRun(t *testing.T, run report.Balancing) *meta.State {

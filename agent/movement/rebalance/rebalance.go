@@ -38,9 +38,12 @@ const (
 	doneMax      = 20              // finished moves that are listed individually
 )
 
-// Mover changes the tokens of members, and returns when the data has moved.
+// Mover changes the tokens of members.
 type Mover interface {
+	// MoveTokens returns when the data has moved.
 	MoveTokens(ctx context.Context, to []meta.Relocation) error
+	// AbortMove rolls back the movement in progress.
+	AbortMove(ctx context.Context) error
 }
 
 // Options configure a Rebalancer.
@@ -108,6 +111,8 @@ func read(s *meta.State) (report.Balancing, error) {
 func (b *Rebalancer) Controllers() []job.Controller {
 	return []job.Controller{
 		{Kind: Kind, OnLeader: b.step, Interval: pollInterval, Idle: func(s *meta.State) bool { return !Active(s) }},
+		{Kind: "balance_abort", OnLeader: b.abandonMove, Interval: pollInterval,
+			Idle: func(s *meta.State) bool { return !isAbortWaiting(s) }},
 		{Kind: goalKind, OnLeader: b.watch, Interval: watchPoll, Idle: isUnwatched},
 		{Kind: "balance_rate", OnNode: b.restartRate},
 		{Kind: "balance_view", OnNode: b.measureForView, Wake: b.viewWake},
@@ -145,6 +150,43 @@ func (b *Rebalancer) step(ctx context.Context, s *meta.State) error {
 	return b.next(ctx, s, &run)
 }
 
+// isAbortWaiting reports whether a run is being aborted, and waits for a movement to end.
+func isAbortWaiting(s *meta.State) bool {
+	run, err := read(s)
+	return err == nil && run.State == report.BalanceAborting && s.Movement != nil
+}
+
+// abandonMove keeps an abort from waiting for a dead node. It rolls back the run's move if that is still copying, and
+// otherwise ends the run and leaves the movement to the operator. It is not a part of step, which blocks during a move.
+func (b *Rebalancer) abandonMove(ctx context.Context, s *meta.State) error {
+	dead := slices.IndexFunc(s.Nodes, func(n *meta.Node) bool { return !b.opts.Members.Alive(n.HostID) })
+	if !isAbortWaiting(s) || dead < 0 {
+		return nil
+	}
+	if run, _ := read(s); s.Movement.Phase == meta.Copying && isMakingMove(s, run.Step) {
+		err := b.opts.Mover.AbortMove(ctx)
+		if err == nil || ctx.Err() != nil {
+			return err
+		}
+		b.opts.Log.Warn("cannot roll back the move of an aborted balancing run", "error", err)
+	}
+	reason := fmt.Sprintf("%s is down, and data is still moving: ctl movement shows what it waits for",
+		s.Nodes[dead].Broadcast.Addr())
+	return b.change(ctx, func(run *report.Balancing) bool {
+		return run.State == report.BalanceAborting && b.end(run, report.BalanceAborted, reason)
+	})
+}
+
+// isMakingMove reports whether the movement in s is that of step, which may be nil, and not an operator's.
+func isMakingMove(s *meta.State, step *report.BalanceMove) bool {
+	if step == nil || len(s.Movement.Nodes) != 1 {
+		return false
+	}
+	to, err := s.Partitioner.Parse(step.To)
+	moving := s.Movement.Nodes[0]
+	return err == nil && moving.Host.String() == step.Host && slices.Contains(moving.Tokens, to)
+}
+
 // end marks a run as finished. It always returns true, so that the edit callback of Rebalancer.change can finish with
 // "return end(...)".
 func (b *Rebalancer) end(run *report.Balancing, state report.BalanceState, reason string) bool {
@@ -172,6 +214,7 @@ func (b *Rebalancer) change(ctx context.Context, edit func(*report.Balancing) bo
 // settle records the outcome of a move once no movement is in progress. It determines the outcome from the ring,
 // because the leader that recorded the move may have died before or while making it.
 func (b *Rebalancer) settle(ctx context.Context, s *meta.State, step *report.BalanceMove) error {
+	goal, _, _ := b.goal.Load(s) // the default serves if the goal cannot be decoded
 	var failure error
 	switch {
 	case owns(s, step.Host, step.To):
@@ -196,7 +239,9 @@ func (b *Rebalancer) settle(ctx context.Context, s *meta.State, step *report.Bal
 		run.Reason = ""
 		run.Step = nil
 		run.Next = run.Next[min(1, len(run.Next)):]
-		if s.Level >= meta.Level2 {
+		// Balancing an empty cluster is no reason to hold back automatic runs.
+		counts := run.Automatic() || run.Bytes >= goal.WithDefaults().BytesMin
+		if s.Level >= meta.Level2 && counts {
 			run.LastMoved = &now
 		}
 		run.Done = append(run.Done, ended)

@@ -151,6 +151,8 @@ func (c *modelCluster) report(name string) report.RingLoad {
 	}
 }
 
+func (c *modelCluster) AbortMove(context.Context) error { return nil }
+
 func (c *modelCluster) MoveTokens(_ context.Context, to []meta.Relocation) error {
 	before := c.state.Placement("ks")
 	c.apply(meta.BeginMovement{Moving: to})
@@ -273,6 +275,16 @@ func TestThirtyDays(t *testing.T) {
 				t.Fail()
 			}
 		})
+	}
+}
+
+func TestRunOnEmptyClusterCausesNoRest(t *testing.T) {
+	c := newModelCluster(t, 6, 1)
+	_, err := c.begin(t.Context(), report.BalanceRequest{Goal: "{}"})
+	c.must(err)
+	c.runFor(time.Hour)
+	if run, _ := read(c.state); run.Moves == 0 || run.LastMoved != nil {
+		t.Errorf("the run has ended as %+v", run)
 	}
 }
 
