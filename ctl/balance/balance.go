@@ -56,8 +56,7 @@ type balancing struct {
 	color    string
 	ascii    bool
 	actual   report.NodeLoads // without nodes unless a Helenus cluster has measured it
-	// prepare, if set, runs before the ring is read.
-	prepare func(context.Context) error
+	planName string           // of file
 }
 
 // goalTexts holds the goal's flags as they were typed. readGoal parses them into a balance.Goal.
@@ -94,11 +93,15 @@ Exit codes: 0 balanced or planned, 1 usage or connection error, 2 moves needed (
 	// Replace the root command's hook, which would reject output formats such as svg. Each subcommand supports
 	// different formats, which balancing.do checks.
 	cmd.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error { return c.ApplyConfig(cmd) }
-	f := cmd.PersistentFlags()
+	b.ringFlags(cmd.PersistentFlags())
+	return cmd
+}
+
+// ringFlags adds the flags that say where the ring is read from, and how it is drawn.
+func (b *balancing) ringFlags(f *pflag.FlagSet) {
 	b.source.flags(f)
 	f.StringVar(&b.color, "color", "auto", "When to use color: auto, always or never (auto respects NO_COLOR)")
 	f.BoolVar(&b.ascii, "ascii", false, "Draw with ASCII characters only (the default if the locale is not UTF-8)")
-	return cmd
 }
 
 // constraintFlags adds the flags that say what a plan must achieve and what it may cost.
@@ -183,7 +186,7 @@ Exit codes: 0 valid, 1 usage or connection error, 3 invalid, 4 stale (the ring h
 since the plan was made).`,
 		Args: exactly(1, "the plan file, or - for standard input"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			b.readsPlan(args[0])
+			b.planName = args[0]
 			return b.do(cmd, args, []string{"table", "json", "yaml"}, func(ctx context.Context, r *balance.Ring) error {
 				p := b.planFor(r)
 				v, err := cli.Interruptible(ctx, func() (*balance.Verdict, error) { return balance.Verify(p, r) })
@@ -258,7 +261,7 @@ json prints the ring in the format of --ring-file.`,
 			outputs := []string{"table", "json", "yaml", "svg"}
 			if len(args) == 1 {
 				outputs = append(outputs, "commands")
-				b.readsPlan(args[0])
+				b.planName = args[0]
 			}
 			return b.do(cmd, args, outputs, func(ctx context.Context, r *balance.Ring) error {
 				if len(args) == 0 {
@@ -300,6 +303,14 @@ func exactly(n int, what string) cobra.PositionalArgs {
 func (b *balancing) do(
 	cmd *cobra.Command, args, outputs []string, act func(context.Context, *balance.Ring) error,
 ) error {
+	if err := b.readInput(cmd, args, outputs); err != nil {
+		return err
+	}
+	return b.withRing(cmd, act)
+}
+
+// readInput validates the flags, and reads the plan file if there is one.
+func (b *balancing) readInput(cmd *cobra.Command, args, outputs []string) error {
 	if b.c.Output == "text" {
 		b.c.Output = "table"
 	}
@@ -321,12 +332,19 @@ func (b *balancing) do(
 	if err := b.readGoal(); err != nil {
 		return err
 	}
-	if b.prepare != nil {
-		if err := b.prepare(cmd.Context()); err != nil {
-			return exitOf(err)
-		}
-	}
 	b.flagGoal = b.goal
+	if b.planName == "" {
+		return nil
+	}
+	data, err := b.c.ReadInput(b.planName)
+	if err == nil {
+		b.file, err = balance.ParsePlan(data)
+	}
+	return exitOf(err)
+}
+
+// withRing reads the ring, which must be measured as it was for the plan file, and calls act.
+func (b *balancing) withRing(cmd *cobra.Command, act func(context.Context, *balance.Ring) error) error {
 	if b.file != nil {
 		b.goal.By = cmp.Or(b.goal.By, b.file.Goal.By)
 		if b.goal.By == balance.MeasureTraffic { // the plan's headroom replaces the default
@@ -385,17 +403,6 @@ func inParallel(n int, f func(int)) {
 		})
 	}
 	_ = g.Wait() // f cannot fail
-}
-
-// readsPlan makes do read a plan file before the ring, which must be measured as it was for the plan.
-func (b *balancing) readsPlan(name string) {
-	b.prepare = func(context.Context) error {
-		data, err := b.c.ReadInput(name)
-		if err == nil {
-			b.file, err = balance.ParsePlan(data)
-		}
-		return err
-	}
 }
 
 // planFor returns the plan file, with its goal overridden by the flags that were given. If the ring's data sizes or

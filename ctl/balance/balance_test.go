@@ -198,3 +198,35 @@ func TestRunRejectsLeave(t *testing.T) {
 		t.Errorf("output of run --leave = %q, want a pointer to ctl decommission", out)
 	}
 }
+
+func TestRunRejectsFlagsWithoutEffect(t *testing.T) {
+	for flags, want := range map[string]string{
+		"--throughput 1MiB/s":         "ctl setstreamthroughput",
+		"--frontier 2":                "add --dry-run",
+		"--delay 500ms":               "whole number of seconds",
+		"--cleanup each":              "use needed or deferred",
+		"--sizes token":               "measures its own sizes",
+		"--ring-file ring.json":       "reads the ring from the node",
+		"plan.json --objective bytes": "no effect on a saved plan",
+	} {
+		out := runLine(t, &ringNode{}, &datadriven.TestData{Input: "balance run " + flags})
+		if !strings.HasPrefix(out, "exit code 1") || !strings.Contains(out, want) {
+			t.Errorf("run %s = %q, want an error with %q", flags, out, want)
+		}
+	}
+}
+
+func TestRunHelpShowsTenFlags(t *testing.T) {
+	ownFlags := func(command string) string {
+		help := runLine(t, &ringNode{}, &datadriven.TestData{Input: "balance " + command + " --help"})
+		_, flags, _ := strings.Cut(help, "\nFlags:")
+		flags, _, _ = strings.Cut(flags, "Global Flags:")
+		return flags
+	}
+	if flags := ownFlags("run"); strings.Count(flags, "\n      --") != 10 {
+		t.Errorf("the flags of run are:%s", flags)
+	}
+	if flags := ownFlags("plan"); !strings.Contains(flags, "--max-moves") || !strings.Contains(flags, "--slack") {
+		t.Errorf("the flags of plan are:%s", flags)
+	}
+}

@@ -7,11 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"helenus/balance"
 	"helenus/balance/live"
@@ -44,11 +46,18 @@ func (b *balancing) runs() []*cobra.Command {
 	}
 }
 
+// runOptions holds the flags that only run has.
+type runOptions struct {
+	request            report.BalanceRequest
+	delay              time.Duration
+	background, dryRun bool
+}
+
+// everydayFlags are the flags of plan that the help of run shows too.
+var everydayFlags = []string{"by", "tolerance", "weight", "max-bytes", "cleanup"}
+
 func (b *balancing) run() *cobra.Command {
-	var r report.BalanceRequest
-	var delay time.Duration
-	var background, dryRun bool
-	var cassandra *cassandraRun
+	var o runOptions
 	cmd := &cobra.Command{
 		Long: `The cluster at --host moves one token at a time, and measures the ring again after each move.
 The nodes that lost ranges clean up at the end, or before they receive data. No move starts
@@ -56,69 +65,163 @@ while a node is down. PLAN is a file from ctl balance plan -o json; without it, 
 made.
 
 The command prints each move and waits for completion. Balancing continues if the command
-exits or a node fails; control it with ctl balance status, pause, resume and abort. To roll
-back the current move, use ctl movement abort.
+exits or a node fails. Run the command again to follow it, and control it with ctl balance
+status, pause, resume and abort. To roll back the current move, use ctl movement abort.
 
 On Apache Cassandra, this command drives the moves and cleanups itself, and so must keep
-running. If it is interrupted, run it again as the same user on the same machine.`,
+running. If it is interrupted, run it again as the same user on the same machine.
+
+The planner has more flags, such as --max-moves and --headroom: see ctl balance plan --help.`,
 		Args: cli.MaxArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			r.DelaySeconds = int64(delay / time.Second)
-			if b.source.given() {
-				return cli.Usagef("run reads the ring from the node at --host; for other rings, " +
-					"generate a script with ctl balance plan -o commands")
-			}
-			start := func(ctx context.Context, ring *balance.Ring, p *balance.Plan) error {
-				r.Moves = live.PlannedMoves(ring, p.Steps)
-				return b.start(ctx, r, background)
-			}
 			if len(args) > 0 {
-				b.readsPlan(args[0])
-			} else if !dryRun {
-				b.prepare = func(ctx context.Context) (err error) {
-					if cassandra, err = b.openCassandra(ctx, &r, background); cassandra != nil {
-						start = cassandra.run
-					}
-					return err
-				}
+				b.planName = args[0]
 			}
-			defer func() { cassandra.close() }()
-			return b.do(cmd, nil, []string{"table", "json", "yaml"},
-				func(ctx context.Context, ring *balance.Ring) error {
-					if b.file != nil {
-						b.goal = b.planFor(ring).Goal
-					}
-					b.defaultTolerance(ring)
-					goal, err := json.Marshal(b.goal)
-					if err = cmp.Or(err, live.CheckGoal(b.goal, b.source.load)); err != nil {
-						return err
-					}
-					r.Goal = string(goal)
-					p, err := cli.Interruptible(ctx, func() (*balance.Plan, error) { return b.planToRun(ring) })
-					if err != nil {
-						return err
-					}
-					if dryRun || len(p.Steps) == 0 {
-						return b.showNewPlan(ring, p)
-					}
-					if b.c.Output == "table" {
-						fmt.Fprintln(b.c.Out, b.headline(ring, p))
-						b.printVerdict(b.c.Out)
-						notes(b.c.Out, p.Warnings)
-					}
-					return start(ctx, ring, p)
-				})
+			if err := b.checkRunFlags(cmd.Flags(), &o); err != nil {
+				return err
+			}
+			if err := b.readInput(cmd, nil, []string{"table", "json", "yaml"}); err != nil {
+				return err
+			}
+			o.request.DelaySeconds = int64(o.delay / time.Second)
+			return exitOf(b.runWith(cmd, &o))
 		},
 	}
-	b.goalFlags(cmd.Flags())
 	f := cmd.Flags()
-	f.StringSliceVar(&r.Windows, "window", nil, "Start moves only during this period in UTC, such as 22:00-06:00")
-	f.Float64Var(&r.LoadMax, "load-max", 0,
+	b.goalFlags(f)
+	b.ringFlags(f) // shadows the inherited flags, which cannot be hidden for one command
+	f.VisitAll(func(flag *pflag.Flag) { flag.Hidden = !slices.Contains(everydayFlags, flag.Name) })
+	f.StringSliceVar(&o.request.Windows, "window", nil,
+		"Start moves only during this period in UTC, such as 22:00-06:00")
+	f.Float64Var(&o.request.LoadMax, "load-max", 0,
 		"Start no move while any host's load average per CPU is above this, such as 0.7")
-	f.DurationVar(&delay, "delay", 0, "Time to wait between moves")
-	f.BoolVar(&background, "background", false, "Return immediately instead of waiting for completion")
-	f.BoolVar(&dryRun, "dry-run", false, "Only print the plan, like ctl balance plan")
+	f.DurationVar(&o.delay, "delay", 0, "Time to wait between moves")
+	f.BoolVar(&o.background, "background", false, "Return immediately instead of waiting for completion")
+	f.BoolVar(&o.dryRun, "dry-run", false, "Only print the plan, like ctl balance plan")
 	return cmd
+}
+
+// checkRunFlags rejects the flags that a run would ignore on any cluster.
+func (b *balancing) checkRunFlags(f *pflag.FlagSet, o *runOptions) error {
+	switch {
+	case b.source.given():
+		return cli.Usagef("run reads the ring from the node at --host; for other rings, " +
+			"generate a script with ctl balance plan -o commands")
+	case o.delay < 0 || o.delay%time.Second != 0:
+		return cli.Usagef("--delay %s: use a whole number of seconds, such as 90s or 10m", o.delay)
+	case f.Changed("throughput") && !o.dryRun:
+		return cli.Usagef("--throughput only estimates the duration of a plan; add --dry-run, " +
+			"or limit streaming with ctl setstreamthroughput")
+	case f.Changed("frontier") && !o.dryRun:
+		return cli.Usagef("--frontier only compares plans; add --dry-run, or limit the run with --max-moves")
+	}
+	for _, name := range []string{"objective", "exhaustive", "frontier", "throughput", "allow-unready"} {
+		if b.planName != "" && f.Changed(name) {
+			return cli.Usagef("--%s has no effect on a saved plan; give it to ctl balance plan", name)
+		}
+	}
+	return nil
+}
+
+// runWith follows the run in progress, or starts one.
+func (b *balancing) runWith(cmd *cobra.Command, o *runOptions) error {
+	ctx := cmd.Context()
+	if o.dryRun {
+		return b.planAndStart(cmd, o, nil)
+	}
+	if b.file == nil {
+		cassandra, err := b.openCassandra(ctx, &o.request, o.background)
+		defer cassandra.close()
+		if err != nil {
+			return err
+		}
+		if cassandra != nil {
+			return b.planAndStart(cmd, o, cassandra.run)
+		}
+	}
+	switch {
+	case b.goal.Cleanup == balance.CleanupEach:
+		return cli.Usagef("--cleanup each: Helenus cleans up only the nodes that lose data; use needed or deferred")
+	case b.source.sizes != "":
+		return cli.Usagef("--sizes: a Helenus cluster measures its own sizes; choose what to balance with --by")
+	}
+	// A new run replaces one that cannot be read, and reports any other error.
+	if run, err := operation.BalanceStatus.Ask(ctx, b.c.Node(), report.Empty{}); err == nil && !run.State.Over() {
+		if !b.asksFor(&run, o) {
+			return cli.Errorf("a run with other settings is in progress: follow it with ctl balance run and no " +
+				"arguments, or stop it with ctl balance abort")
+		}
+		if b.c.Output == "table" {
+			fmt.Fprintln(b.c.Out, "following the run that started at", run.Started.Format(time.RFC3339))
+		}
+		return b.follow(ctx, run, o.background)
+	}
+	return b.planAndStart(cmd, o, func(ctx context.Context, ring *balance.Ring, p *balance.Plan) error {
+		o.request.Moves = live.PlannedMoves(ring, p.Steps)
+		run, err := operation.BalanceRun.Ask(ctx, b.c.Node(), o.request)
+		if err != nil {
+			return err
+		}
+		return b.follow(ctx, run, o.background)
+	})
+}
+
+// asksFor reports whether a run in progress already honors the flags and the plan file that were given.
+func (b *balancing) asksFor(run *report.Balancing, o *runOptions) bool {
+	var goal balance.Goal
+	if json.Unmarshal([]byte(run.Request.Goal), &goal) != nil {
+		return false
+	}
+	wanted := goal
+	b.override(&wanted)
+	over(&wanted.Exhaustive, b.goal.Exhaustive)
+	over(&wanted.NodesDown, b.goal.NodesDown)
+	if len(b.goal.Objective) > 0 {
+		wanted.Objective = b.goal.Objective
+	}
+	request := run.Request
+	over(&request.LoadMax, o.request.LoadMax)
+	over(&request.DelaySeconds, o.request.DelaySeconds)
+	if len(o.request.Windows) > 0 {
+		request.Windows = o.request.Windows
+	}
+	if !reflect.DeepEqual(wanted, goal) || !reflect.DeepEqual(request, run.Request) {
+		return false
+	}
+	return b.file == nil || slices.ContainsFunc(b.file.Steps, func(s balance.Step) bool {
+		return slices.Contains(run.Next, report.PlannedMove{Node: s.Node, From: s.From, To: s.To}) ||
+			slices.ContainsFunc(run.Done, func(m report.BalanceMove) bool { return m.Node == s.Node && m.To == s.To })
+	})
+}
+
+// planAndStart prints the plan, and passes it to start unless it has no moves or this is a dry run.
+func (b *balancing) planAndStart(
+	cmd *cobra.Command, o *runOptions, start func(context.Context, *balance.Ring, *balance.Plan) error,
+) error {
+	return b.withRing(cmd, func(ctx context.Context, ring *balance.Ring) error {
+		if b.file != nil {
+			b.goal = b.planFor(ring).Goal
+		}
+		b.defaultTolerance(ring)
+		goal, err := json.Marshal(b.goal)
+		if err = cmp.Or(err, live.CheckGoal(b.goal, b.source.load)); err != nil {
+			return err
+		}
+		o.request.Goal = string(goal)
+		p, err := cli.Interruptible(ctx, func() (*balance.Plan, error) { return b.planToRun(ring) })
+		if err != nil {
+			return err
+		}
+		if o.dryRun || len(p.Steps) == 0 {
+			return b.showNewPlan(ring, p)
+		}
+		if b.c.Output == "table" {
+			fmt.Fprintln(b.c.Out, b.headline(ring, p))
+			b.printVerdict(b.c.Out)
+			notes(b.c.Out, p.Warnings)
+		}
+		return start(ctx, ring, p)
+	})
 }
 
 // planToRun returns the plan file, if there is one and it is valid, or else a new plan.
@@ -132,13 +235,8 @@ func (b *balancing) planToRun(r *balance.Ring) (*balance.Plan, error) {
 	return b.file, verifyAndFill(b.file, r)
 }
 
-// start starts balancing and, unless background is set, prints each move until it finishes.
-func (b *balancing) start(ctx context.Context, r report.BalanceRequest, background bool) error {
-	n := b.c.Node()
-	run, err := operation.BalanceRun.Ask(ctx, n, r)
-	if err != nil {
-		return err
-	}
+// follow prints each move of a run until it finishes, unless background is set, and then its status.
+func (b *balancing) follow(ctx context.Context, run report.Balancing, background bool) error {
 	var printed []string
 	for !background {
 		if b.c.Output == "table" {
@@ -155,7 +253,8 @@ func (b *balancing) start(ctx context.Context, r report.BalanceRequest, backgrou
 		if !pause.For(ctx, cli.PollInterval) {
 			return fmt.Errorf("stopped waiting, but balancing continues; see ctl balance status: %w", ctx.Err())
 		}
-		run, err = operation.BalanceStatus.Ask(ctx, n, report.Empty{})
+		var err error
+		run, err = operation.BalanceStatus.Ask(ctx, b.c.Node(), report.Empty{})
 		var unreachable *operation.Unreachable
 		if errors.As(err, &unreachable) {
 			return cli.Errorf("%s stopped responding, but balancing continues; run ctl balance status on another node",
@@ -180,11 +279,9 @@ func moveLines(run report.Balancing) (lines []string) {
 	for _, m := range run.Done {
 		lines = append(lines, fmt.Sprintf("move %d: %s has token %s", m.N, m.Node, m.To))
 		if e := m.Effect; e != nil && e.Actual != nil {
-			lines = append(
-				lines,
-				fmt.Sprintf("move %d: the ranges of %s went from %.2fx to %.2fx its share (planned %.2fx)", m.N,
-					e.Node, e.Before, *e.Actual, e.Predicted),
-			)
+			line := fmt.Sprintf("move %d: the ranges of %s went from %.2fx to %.2fx its share (planned %.2fx)",
+				m.N, e.Node, e.Before, *e.Actual, e.Predicted)
+			lines = append(lines, line)
 		}
 	}
 	switch {
@@ -195,6 +292,8 @@ func moveLines(run report.Balancing) (lines []string) {
 		lines = append(lines, fmt.Sprintf("after move %d: cleaning up", run.Moves))
 	case run.Reason != "" && !run.State.Over():
 		lines = append(lines, "waiting: "+run.Reason)
+	case run.State == report.BalancePaused:
+		lines = append(lines, "waiting: the run is paused; continue it with ctl balance resume")
 	}
 	return lines
 }

@@ -412,10 +412,8 @@ func TestActualBytes(t *testing.T) {
 		t.Log(shown)
 		for _, n := range r.nodes {
 			l := r.loadOf(n)
-			if du := r.du(
-				n,
-			); math.Abs(l.Actual/du-1) > 0.05 ||
-				!strings.Contains(shown, bytesize.Format(int64(l.Actual))) {
+			du := r.du(n)
+			if math.Abs(l.Actual/du-1) > 0.05 || !strings.Contains(shown, bytesize.Format(int64(l.Actual))) {
 				r.Errorf("%s has %.0f bytes, and shows %+v", n.name, du, l)
 			}
 		}
@@ -472,12 +470,8 @@ func TestActualTraffic(t *testing.T) {
 					at := token.Murmur3Partitioner{}.Token(binary.BigEndian.AppendUint32(nil, uint32(i%300)))
 					replica := func(n *Node) bool { return place.Replicates(n.HostID(), at) }
 					n := r.nodes[slices.IndexFunc(r.nodes, replica)]
-					if _, err := r.queryAs(
-						a,
-						n,
-						helenus.One,
-						fmt.Sprint("SELECT k FROM ks.bulk WHERE k = ", i%300),
-					); err != nil {
+					query := fmt.Sprint("SELECT k FROM ks.bulk WHERE k = ", i%300)
+					if _, err := r.queryAs(a, n, helenus.One, query); err != nil {
 						return err
 					}
 				}
@@ -504,5 +498,82 @@ func TestActualTraffic(t *testing.T) {
 		}
 		r.wantsCause(favorite, report.CauseClients)
 		r.matches(r.mustCtl(favorite, "balance run"), `no moves needed.*\nactual load: .* the choice of replica`, true)
+	})
+}
+
+// TestBalanceRunAgain repeats the command while its run is in progress.
+func TestBalanceRunAgain(t *testing.T) {
+	testenv.Slow(t)
+	inSkewedCluster(t, func(r *testCluster) {
+		n := r.nodes[0]
+		const command = "balance run --tolerance 10% --delay 2s"
+		r.throttle("32KiB/s")
+		r.mustCtl(n, command+" --background")
+		r.RunUntil(time.Minute, func() bool { return n.State().Movement != nil })
+		r.matches(r.ctlError(n, "balance run --tolerance 5%"), "other settings.* ctl balance run and no arg", true)
+		r.matches(r.mustCtl(n, "balance run --background"), "following the run", true)
+		r.matches(r.mustCtl(r.nodes[1], command), `(?s)following the run.*move 1: .*State +: done`, true)
+	})
+}
+
+// TestBalanceAbortWithDeadNode aborts a run whose move, or whose cleanup, would wait for a dead node forever.
+func TestBalanceAbortWithDeadNode(t *testing.T) {
+	abort := func(r *testCluster, dead *Node) {
+		r.die(dead)
+		n := r.nodes[slices.IndexFunc(r.nodes, func(x *Node) bool { return x != dead })]
+		r.RunFor(30 * time.Second)
+		r.mustCtl(n, "balance abort")
+		ended := r.RunUntil(time.Minute, func() bool { return runOf(n).State == report.BalanceAborted })
+		if !ended || n.State().Movement != nil {
+			r.Errorf("the run is %+v, and the movement %+v", runOf(n), n.State().Movement)
+		}
+		r.restart(dead)
+		if got := r.count(n, helenus.All, "SELECT k FROM ks.bulk"); got != 200 {
+			r.Errorf("%d of 200 rows remain", got)
+		}
+	}
+	t.Run("cleanup", func(t *testing.T) {
+		whileCleanupIsDeferred(t, abort)
+	})
+	t.Run("move", func(t *testing.T) {
+		testenv.Slow(t)
+		inSkewedCluster(t, func(r *testCluster) {
+			n := r.nodes[0]
+			r.throttle("8KiB/s")
+			r.mustCtl(n, "balance run --background")
+			r.RunUntil(time.Minute, func() bool { return n.State().Movement != nil })
+			r.RunFor(2 * time.Second)
+			receiver := n.State().Movement.Waits[0]
+			abort(r, r.nodes[slices.IndexFunc(r.nodes, func(x *Node) bool { return x.HostID() == receiver })])
+		})
+	})
+}
+
+// TestRunByTrafficIsJudgedByActualRequests balances the ranges, but the client keeps reading from the first replica.
+func TestRunByTrafficIsJudgedByActualRequests(t *testing.T) {
+	testenv.Slow(t)
+	inSkewedCluster(t, func(r *testCluster) {
+		favorite := r.nodes[0]
+		read := func(count int) {
+			r.do("reader", func(a *Actor) error {
+				for i := range count {
+					at := token.ByteOrderedPartitioner{}.Token(binary.BigEndian.AppendUint32(nil, uint32(i%200)))
+					place := favorite.State().Placement("ks")
+					replica := func(n *Node) bool { return place.Replicates(n.HostID(), at) }
+					n := r.nodes[slices.IndexFunc(r.nodes, replica)]
+					query := fmt.Sprint("SELECT k FROM ks.bulk WHERE k = ", i%200)
+					if _, err := r.queryAs(a, n, helenus.One, query); err != nil {
+						return err
+					}
+				}
+				return nil
+			})
+		}
+		read(4400)
+		r.mustCtl(favorite, "balance run --by traffic --background")
+		r.RunUntil(5*time.Minute, func() bool { return strings.HasPrefix(runOf(favorite).Reason, "counting") })
+		read(4400)
+		r.RunUntil(5*time.Minute, func() bool { return runOf(favorite).State.Over() })
+		r.matches(r.mustCtl(favorite, "balance status"), `Result +: .* traffic, mostly because of the choice of`, true)
 	})
 }
