@@ -78,6 +78,10 @@ func TestRedact(t *testing.T) {
 	if arguments != `{"key":"*******","name":"a","token":"*******"}` || problem != "no token *******" {
 		t.Errorf("Redact = %s, %q, want the key and the token masked, and the name kept", arguments, problem)
 	}
+	arguments, _ = BalanceRun.Spec.Redact(report.BalanceRequest{Goal: `{"by": "bytes"}`}, nil)
+	if arguments != `{"goal":{"by":"bytes"}}` {
+		t.Errorf("Redact = %s, want the goal without escapes", arguments)
+	}
 	if !op.Spec.HasSecrets() || Flush.Spec.HasSecrets() {
 		t.Error("HasSecrets does not follow the tags")
 	}

@@ -34,6 +34,8 @@ func (s *Spec) Redact(request any, failure error) (arguments, problem string) {
 			if v.Kind() == reflect.String {
 				problem = strings.ReplaceAll(problem, v.String(), hidden)
 			}
+		case v.Kind() == reflect.String && isJSONObject(v.String()): // as a string, it would be full of escapes
+			shown[f.Name] = json.RawMessage(v.String())
 		default:
 			shown[f.Name] = v.Interface()
 		}
@@ -43,3 +45,5 @@ func (s *Spec) Redact(request any, failure error) (arguments, problem string) {
 	}
 	return arguments, problem
 }
+
+func isJSONObject(text string) bool { return strings.HasPrefix(text, "{") && json.Valid([]byte(text)) }
