@@ -33,8 +33,10 @@ func JoinTokens(r *balance.Ring, j balance.Join, count, factor int, seed uint64)
 			racks = append(racks, n.Rack)
 		}
 	}
+	anyOrder := factor <= anyOrderFactorMax && count >= anyOrderTokensMin
+	evensRack := anyOrder && !rackIsNew && len(racks) < factor
 	if len(held) < factor {
-		if tokens := gridTokens(r, held, count, factor, seed); tokens != nil {
+		if tokens := gridTokens(r, held, count, factor, seed, evensRack); tokens != nil {
 			return tokens, nil
 		}
 	}
@@ -60,7 +62,7 @@ func JoinTokens(r *balance.Ring, j balance.Join, count, factor int, seed uint64)
 	if err != nil {
 		return nil, err
 	}
-	if !rackIsNew && len(racks) < factor && count >= anyOrderTokensMin {
+	if evensRack {
 		a.evenOutRack()
 	}
 	return a.allocate(count)
@@ -69,6 +71,8 @@ func JoinTokens(r *balance.Ring, j balance.Join, count, factor int, seed uint64)
 const (
 	// anyOrderTokensMin is the number of tokens that a node needs to even out two kinds of shares at once.
 	anyOrderTokensMin = 16
+	// anyOrderFactorMax is the highest replication factor at which that costs the present shares little.
+	anyOrderFactorMax = 3
 	// gridDraws is the number of random choices of slots that are compared.
 	gridDraws = 1000
 )
@@ -80,8 +84,10 @@ const (
 //
 // The ring is divided into count equal parts, each with one evenly spaced slot per replica, and the node takes a random
 // free slot in each part. held lists the tokens of the datacenter's other nodes. The result is nil if those tokens are
-// not on such a grid.
-func gridTokens(r *balance.Ring, held [][]balance.Position, count, factor int, seed uint64) []balance.Position {
+// not on such a grid. With evensRack, the slots are those of chooseSlots.
+func gridTokens(
+	r *balance.Ring, held [][]balance.Position, count, factor int, seed uint64, evensRack bool,
+) []balance.Position {
 	step, _ := r.Size().Div(uint64(count * factor))
 	if step.Less(balance.At(8 * slotOffMax)) {
 		return nil
@@ -103,7 +109,13 @@ func gridTokens(r *balance.Ring, held [][]balance.Position, count, factor int, s
 			owners[slot] = node
 		}
 	}
-	slots := chooseSlots(owners, len(held), factor, rand.New(rand.NewPCG(seed, uint64(len(held)))))
+	rnd := rand.New(rand.NewPCG(seed, uint64(len(held))))
+	var slots []int
+	if evensRack {
+		slots = chooseSlots(owners, len(held), factor, rnd)
+	} else {
+		slots = drawSlots(owners, factor, rnd)
+	}
 	if slots == nil {
 		return nil
 	}
@@ -125,8 +137,8 @@ const freeSlot = -1
 // nodes may turn out to be a whole rack, so it prefers slots with which each pair divides the ring evenly.
 func chooseSlots(owners []int, node, factor int, rnd *rand.Rand) (best []int) {
 	best = drawSlots(owners, factor, rnd)
-	if len(best) < anyOrderTokensMin || node == 0 {
-		return best
+	if best == nil {
+		return nil
 	}
 	unevenness := func(slots []int) (sum int) {
 		with := slices.Clone(owners)
