@@ -16,6 +16,8 @@ type Load struct {
 	Factor  int
 	Bytes   []Sample // on disk
 	Traffic []Sample // reads and writes per day
+	// Files says how the bytes are divided into SSTables, by host ID. It is nil if that is unknown.
+	Files map[string][]Extent
 }
 
 // Sample stands for the partitions around a token. The samples of a Load have ascending, distinct tokens.
@@ -102,6 +104,23 @@ func (r *Replay) Loads(g *Goal) []Bytes {
 			Data: []*KeyspaceData{p.traffic}})
 	}
 	return out
+}
+
+// LargePartitions returns what the goal balances in those partitions of a node that are a large part of its share.
+func (r *Replay) LargePartitions(g *Goal, node int, share float64) (sum float64) {
+	for _, p := range r.places {
+		l := r.Layout(p.Domain)
+		for _, s := range p.Load.Samples(g) {
+			if s.Table == "" || float64(s.Amount) < largeShare*share {
+				continue
+			}
+			replicas, _ := p.Replicas(r.m, l, p.Terms(l), l.HolderOf(s.At), nil)
+			if slices.Contains(replicas, int32(node)) {
+				sum += float64(s.Amount)
+			}
+		}
+	}
+	return sum
 }
 
 // checkMeasure rejects the parts of a goal that do not apply to the ring.

@@ -15,13 +15,13 @@ func (b *Rebalancer) Handlers() operation.Handlers {
 	return operation.Handlers{operation.BalanceRun.By(b.begin), operation.BalanceStatus.By(b.status),
 		operation.BalanceOrder.By(b.order), operation.BalanceGoal.By(b.showGoal),
 		operation.SetBalanceGoal.By(b.changeGoal), operation.BalanceLoad.By(b.measure),
-		operation.BalanceNodeLoad.By(b.measureNode)}
+		operation.BalanceNodeLoad.By(b.measureNode), operation.BalanceNodes.By(b.explain)}
 }
 
 // begin validates a request and stores it as a new run in the metadata, where the leader picks it up.
 func (b *Rebalancer) begin(ctx context.Context, r report.BalanceRequest) (report.Balancing, error) {
 	goal, err := decodeGoal(r)
-	if err = cmp.Or(err, live.CheckGoal(goal), checkWindows(r.Windows)); err != nil {
+	if err = cmp.Or(err, checkWindows(r.Windows)); err != nil {
 		return report.Balancing{}, err
 	}
 	if r.LoadMax < 0 || r.DelaySeconds < 0 {
@@ -35,6 +35,9 @@ func (b *Rebalancer) begin(ctx context.Context, r report.BalanceRequest) (report
 	run := report.Balancing{Request: r}
 	v, err := b.view(ctx, goal)
 	if err == nil {
+		if err := live.CheckGoal(goal, v.load); err != nil {
+			return report.Balancing{}, err
+		}
 		err = b.prepare(v, &run)
 	}
 	if err != nil {
@@ -85,7 +88,7 @@ func (b *Rebalancer) status(context.Context, report.Empty) (report.Balancing, er
 		return run, nil
 	}
 	for _, l := range s.Leftovers {
-		if n := s.Node(l.Host); n != nil {
+		if n := s.Node(l.Host); n != nil && !isDeferred(&run, l.Host) {
 			run.Cleaning = append(run.Cleaning, n.Broadcast.Addr().String())
 		}
 	}
@@ -99,7 +102,7 @@ func (b *Rebalancer) status(context.Context, report.Empty) (report.Balancing, er
 	return run, nil
 }
 
-// order pauses, resumes or aborts a run. A move in progress always finishes.
+// order pauses, resumes or aborts a run. A move in progress finishes, unless abandonMove rolls it back.
 func (b *Rebalancer) order(ctx context.Context, r report.BalanceOrder) (report.Balancing, error) {
 	state, known := map[string]report.BalanceState{
 		"pause":  report.BalancePaused,

@@ -64,6 +64,7 @@ func (b *Rebalancer) prepare(v *view, run *report.Balancing) error {
 	goal, err := json.Marshal(v.goal)
 	run.State, run.Started = report.BalanceRunning, b.opts.Now().UTC().Truncate(time.Second)
 	run.Request.Goal = string(goal)
+	run.DefersCleanup = v.goal.Cleanup == balance.CleanupDeferred
 	run.Planned = len(steps)
 	run.Next = v.remember(steps)
 	return err
@@ -117,6 +118,15 @@ func (v *view) remaining(run *report.Balancing) ([]balance.Step, error) {
 		return nil, err
 	}
 	return p.Steps, nil
+}
+
+// verdict judges the actual load of the nodes. It is empty if the run has balanced token shares.
+func (v *view) verdict() string {
+	loads, err := live.Explain(v.ring, v.load, v.goal)
+	if err == nil && len(loads.Nodes) == 0 && v.goal.By == balance.MeasureTraffic {
+		return "too few requests have arrived since the last move to judge it; see ctl balance show --by traffic"
+	}
+	return loads.Verdict()
 }
 
 // describe returns the move for a step, given the current deviations.

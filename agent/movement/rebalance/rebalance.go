@@ -1,5 +1,5 @@
-// Package rebalance balances the ring of a running cluster. It plans, moves one token, waits until the old replicas
-// have cleaned up, and measures again. See docs/design/balance.md.
+// Package rebalance balances the ring of a running cluster. It plans, moves one token, and measures again. The old
+// replicas clean up at the end of the run, or when they must. See docs/design/balance.md.
 //
 // A run is a cluster job: its request and progress are in the metadata, and the leader advances it, so it survives the
 // loss of any node. Package balance computes the plans, and agent/movement moves the data.
@@ -38,9 +38,12 @@ const (
 	doneMax      = 20              // finished moves that are listed individually
 )
 
-// Mover changes the tokens of members, and returns when the data has moved.
+// Mover changes the tokens of members.
 type Mover interface {
+	// MoveTokens returns when the data has moved.
 	MoveTokens(ctx context.Context, to []meta.Relocation) error
+	// AbortMove rolls back the movement in progress.
+	AbortMove(ctx context.Context) error
 }
 
 // Options configure a Rebalancer.
@@ -63,10 +66,11 @@ type Options struct {
 
 // Rebalancer serves the balance operations, and advances the run while this node is the leader.
 type Rebalancer struct {
-	opts    Options
-	record  record
-	goal    goalRecord
-	watched watchState
+	opts      Options
+	record    record
+	goal      goalRecord
+	watched   watchState
+	rateEpoch meta.Epoch // see restartRate
 
 	// See Views.
 	viewRow    atomic.Pointer[viewRow]
@@ -83,8 +87,8 @@ func New(opts Options) *Rebalancer {
 		goal: goalRecord{Kind: goalKind, Metadata: opts.Metadata}, viewWake: make(chan struct{}, 1)}
 }
 
-// Active reports whether a run is in progress. Nodes then clean up after each move even if automatic cleanup is off,
-// because the next move may need that.
+// Active reports whether a run is in progress. Nodes then clean up even if automatic cleanup is off, because the next
+// move may need that.
 func Active(s *meta.State) bool {
 	run, err := read(s)
 	return err == nil && !run.State.Over()
@@ -107,12 +111,15 @@ func read(s *meta.State) (report.Balancing, error) {
 func (b *Rebalancer) Controllers() []job.Controller {
 	return []job.Controller{
 		{Kind: Kind, OnLeader: b.step, Interval: pollInterval, Idle: func(s *meta.State) bool { return !Active(s) }},
+		{Kind: "balance_abort", OnLeader: b.abandonMove, Interval: pollInterval,
+			Idle: func(s *meta.State) bool { return !isAbortWaiting(s) }},
 		{Kind: goalKind, OnLeader: b.watch, Interval: watchPoll, Idle: isUnwatched},
+		{Kind: "balance_rate", OnNode: b.restartRate},
 		{Kind: "balance_view", OnNode: b.measureForView, Wake: b.viewWake},
 	}
 }
 
-// step records the outcome of the last move, or starts the next one once its cleanup has finished.
+// step records the outcome of the last move, or starts the next one once the cleanups that are due have finished.
 func (b *Rebalancer) step(ctx context.Context, s *meta.State) error {
 	run, err := read(s)
 	goal, _, _ := b.goal.Load(s)
@@ -123,10 +130,12 @@ func (b *Rebalancer) step(ctx context.Context, s *meta.State) error {
 		return nil
 	case run.Step != nil:
 		return b.settle(ctx, s, run.Step)
-	case len(s.Leftovers) > 0:
+	case b.isCleaning(s, &run):
 		return nil
 	case run.State == report.BalanceAborting, run.Automatic() && !goal.Automatic:
-		return b.change(ctx, func(run *report.Balancing) bool { return b.end(run, report.BalanceAborted, "") })
+		return b.finish(ctx, s, report.BalanceAborted, "")
+	case run.Tries >= triesMax:
+		return b.finish(ctx, s, report.BalanceFailed, run.Reason)
 	case run.State == report.BalancePaused:
 		return nil
 	}
@@ -141,6 +150,43 @@ func (b *Rebalancer) step(ctx context.Context, s *meta.State) error {
 	return b.next(ctx, s, &run)
 }
 
+// isAbortWaiting reports whether a run is being aborted, and waits for a movement to end.
+func isAbortWaiting(s *meta.State) bool {
+	run, err := read(s)
+	return err == nil && run.State == report.BalanceAborting && s.Movement != nil
+}
+
+// abandonMove keeps an abort from waiting for a dead node. It rolls back the run's move if that is still copying, and
+// otherwise ends the run and leaves the movement to the operator. It is not a part of step, which blocks during a move.
+func (b *Rebalancer) abandonMove(ctx context.Context, s *meta.State) error {
+	dead := slices.IndexFunc(s.Nodes, func(n *meta.Node) bool { return !b.opts.Members.Alive(n.HostID) })
+	if !isAbortWaiting(s) || dead < 0 {
+		return nil
+	}
+	if run, _ := read(s); s.Movement.Phase == meta.Copying && isMakingMove(s, run.Step) {
+		err := b.opts.Mover.AbortMove(ctx)
+		if err == nil || ctx.Err() != nil {
+			return err
+		}
+		b.opts.Log.Warn("cannot roll back the move of an aborted balancing run", "error", err)
+	}
+	reason := fmt.Sprintf("%s is down, and data is still moving: ctl movement shows what it waits for",
+		s.Nodes[dead].Broadcast.Addr())
+	return b.change(ctx, func(run *report.Balancing) bool {
+		return run.State == report.BalanceAborting && b.end(run, report.BalanceAborted, reason)
+	})
+}
+
+// isMakingMove reports whether the movement in s is that of step, which may be nil, and not an operator's.
+func isMakingMove(s *meta.State, step *report.BalanceMove) bool {
+	if step == nil || len(s.Movement.Nodes) != 1 {
+		return false
+	}
+	to, err := s.Partitioner.Parse(step.To)
+	moving := s.Movement.Nodes[0]
+	return err == nil && moving.Host.String() == step.Host && slices.Contains(moving.Tokens, to)
+}
+
 // end marks a run as finished. It always returns true, so that the edit callback of Rebalancer.change can finish with
 // "return end(...)".
 func (b *Rebalancer) end(run *report.Balancing, state report.BalanceState, reason string) bool {
@@ -150,6 +196,7 @@ func (b *Rebalancer) end(run *report.Balancing, state report.BalanceState, reaso
 	run.Ended = &now
 	run.Step = nil
 	run.Next = nil
+	run.Due = nil
 	b.opts.Log.Info("ring balancing finished", "state", state, "moves", run.Moves, "reason", reason)
 	return true
 }
@@ -167,6 +214,7 @@ func (b *Rebalancer) change(ctx context.Context, edit func(*report.Balancing) bo
 // settle records the outcome of a move once no movement is in progress. It determines the outcome from the ring,
 // because the leader that recorded the move may have died before or while making it.
 func (b *Rebalancer) settle(ctx context.Context, s *meta.State, step *report.BalanceMove) error {
+	goal, _, _ := b.goal.Load(s) // the default serves if the goal cannot be decoded
 	var failure error
 	switch {
 	case owns(s, step.Host, step.To):
@@ -191,7 +239,9 @@ func (b *Rebalancer) settle(ctx context.Context, s *meta.State, step *report.Bal
 		run.Reason = ""
 		run.Step = nil
 		run.Next = run.Next[min(1, len(run.Next)):]
-		if s.Level >= meta.Level2 {
+		// Balancing an empty cluster is no reason to hold back automatic runs.
+		counts := run.Automatic() || run.Bytes >= goal.WithDefaults().BytesMin
+		if s.Level >= meta.Level2 && counts {
 			run.LastMoved = &now
 		}
 		run.Done = append(run.Done, ended)
@@ -215,12 +265,10 @@ func (b *Rebalancer) moveFailed(run *report.Balancing, err error) bool {
 	return b.failed(run, err.Error())
 }
 
-// failed counts a failed attempt, and ends the run after triesMax.
+// failed counts a failed attempt. After triesMax, the next step ends the run.
 func (b *Rebalancer) failed(run *report.Balancing, reason string) bool {
 	run.Step, run.Reason = nil, reason
-	if run.Tries++; run.Tries >= triesMax {
-		return b.end(run, report.BalanceFailed, reason)
-	}
+	run.Tries++
 	return true
 }
 
@@ -239,7 +287,7 @@ func nodeOf(s *meta.State, host string) *meta.Node {
 	return nil
 }
 
-// recordEffect logs and stores the measured effect of the last move, unless that has been done.
+// recordEffect logs and stores the effect of the last move on a node's token ranges, unless that has been done.
 func (b *Rebalancer) recordEffect(ctx context.Context, deviations map[string]float64) error {
 	return b.change(ctx, func(run *report.Balancing) bool {
 		if len(run.Done) == 0 {
@@ -258,15 +306,10 @@ func (b *Rebalancer) recordEffect(ctx context.Context, deviations map[string]flo
 	})
 }
 
-// plan measures the ring, and returns the next move with all that remain. The move is nil if there is none.
+// plan returns the next move with all that remain. The move is nil if there is none.
 func (b *Rebalancer) plan(
-	ctx context.Context,
-	run *report.Balancing,
+	ctx context.Context, v *view, run *report.Balancing,
 ) (*report.BalanceMove, []report.PlannedMove, error) {
-	v, err := b.viewFor(ctx, run)
-	if err != nil {
-		return nil, nil, err
-	}
 	var steps []balance.Step
 	deviations, err := live.Deviations(v.ring, v.goal)
 	if err == nil {
@@ -284,20 +327,26 @@ func (b *Rebalancer) plan(
 
 // next records the next move in the cursor, and makes it.
 func (b *Rebalancer) next(ctx context.Context, s *meta.State, run *report.Balancing) error {
-	step, remaining, err := b.plan(ctx, run)
+	var step *report.BalanceMove
+	var remaining []report.PlannedMove
+	v, err := b.viewFor(ctx, run)
+	if err == nil {
+		step, remaining, err = b.plan(ctx, v, run)
+	}
 	switch {
 	case b.opts.Metadata.State().WritersEpoch != s.WritersEpoch, b.checkStable(s) != nil:
 		return nil //nolint:nilerr // the ring has changed during the measurement, and the next step waits
 	case err != nil:
 		return errors.Join(err, b.change(ctx, func(run *report.Balancing) bool { return b.failed(run, err.Error()) }))
 	case step == nil:
-		return b.change(ctx, func(run *report.Balancing) bool { return b.end(run, report.BalanceDone, "") })
+		return b.finish(ctx, s, report.BalanceDone, v.verdict())
 	case run.Moves >= 2*run.Planned+triesMax:
-		return b.change(ctx, func(run *report.Balancing) bool {
-			return b.end(run, report.BalanceFailed,
-				fmt.Sprintf("the ring is still unbalanced after %d moves, although %d were planned: the "+
-					"data is growing unevenly, or the membership is changing", run.Moves, run.Planned))
-		})
+		return b.finish(ctx, s, report.BalanceFailed,
+			fmt.Sprintf("the ring is still unbalanced after %d moves, although %d were planned: the "+
+				"data is growing unevenly, or the membership is changing", run.Moves, run.Planned))
+	}
+	if hosts := blockers(s, step); len(hosts) > 0 {
+		return requestCleanup(ctx, b.record, hosts)
 	}
 	step.N, step.Began = run.Moves+1, b.opts.Now().UTC().Truncate(time.Second)
 	if me := s.Node(b.opts.Self); me != nil {
@@ -310,6 +359,7 @@ func (b *Rebalancer) next(ctx context.Context, s *meta.State, run *report.Balanc
 		run.By = step.By
 		run.Reason = ""
 		run.Next = remaining
+		run.Due = nil
 		return begun
 	})
 	if err != nil || !begun {

@@ -48,7 +48,7 @@ func (s BalanceState) Over() bool {
 type Balancing struct {
 	State   BalanceState   `json:"state"`
 	Request BalanceRequest `json:"request"`
-	Reason  string         `json:"reason,omitempty"` // why it is waiting, or why it ended
+	Reason  string         `json:"reason,omitempty"` // why it is waiting, or its result
 	By      string         `json:"by,omitempty"`     // the address of the node that started the last move
 	Moves   int            `json:"moves"`            // finished moves
 	Planned int            `json:"planned"`          // moves in the initial plan
@@ -61,6 +61,10 @@ type Balancing struct {
 	Ended   *time.Time    `json:"ended,omitempty"`
 	// Cleaning lists the nodes that are still deleting data that they no longer own.
 	Cleaning []string `json:"cleaning,omitempty"`
+	// DefersCleanup reports whether nodes put off their cleanup while the run is running, except those in Due.
+	DefersCleanup bool `json:"defers_cleanup,omitempty"`
+	// Due lists the host IDs of the nodes whose cleanup the next movement, or the end of the run, waits for.
+	Due []string `json:"due,omitempty"`
 	// Next lists the moves that are planned after the finished ones, if the load was measured.
 	Next []PlannedMove `json:"next,omitempty"`
 	// Cause is the skew that started an automatic run.
@@ -71,6 +75,17 @@ type Balancing struct {
 
 // Automatic reports whether the cluster has started the run by itself.
 func (b *Balancing) Automatic() bool { return b.Cause != "" }
+
+// ReasonLabel says what Reason is in the run's state.
+func (b Balancing) ReasonLabel() string {
+	switch {
+	case b.State == BalanceDone:
+		return "Result"
+	case b.State.Over():
+		return "Reason"
+	}
+	return "Waiting"
+}
 
 // BalanceMove is the move of one token.
 type BalanceMove struct {
@@ -87,12 +102,13 @@ type BalanceMove struct {
 	Effect *BalanceEffect `json:"effect,omitempty"`
 }
 
-// BalanceEffect is what a move does to the node whose load it changes most. The figures are multiples of its share.
+// BalanceEffect is what a move does to the node whose load it changes most. The figures are the expected load of
+// its token ranges, as multiples of its share.
 type BalanceEffect struct {
 	Node      string   `json:"node"`
 	Before    float64  `json:"before"`
 	Predicted float64  `json:"predicted"`
-	Actual    *float64 `json:"actual,omitempty"` // measured after the cleanup
+	Actual    *float64 `json:"actual,omitempty"` // measured after the move
 }
 
 // PlannedMove is a move that a run has not started yet.
@@ -114,7 +130,8 @@ type BalanceGoal struct {
 	Automatic bool `json:"automatic,omitempty"`
 	// AfterSeconds is how long a skew must last before an automatic run starts.
 	AfterSeconds int64 `json:"after_seconds,omitempty"`
-	// BudgetBytes is what automatic runs may stream per day. The default is a tenth of the cluster's data.
+	// BudgetBytes is what automatic runs may stream and rewrite per day. The default is the size of the cluster's
+	// data, of which a tenth may be streamed.
 	BudgetBytes int64 `json:"budget_bytes,omitempty"`
 }
 
@@ -188,6 +205,8 @@ type RingLoad struct {
 	Goal      BalanceGoal   `json:"goal"`
 	Nodes     []MachineLoad `json:"nodes"`
 	Densities []Density     `json:"densities"`
+	// DefersCleanup reports whether a run can defer cleanups, which needs feature level 3.
+	DefersCleanup bool `json:"defers_cleanup,omitempty"`
 	// Problem says why the load could not be measured. Nodes and Densities are then empty.
 	Problem string `json:"problem,omitempty"`
 }
@@ -201,6 +220,19 @@ type MachineLoad struct {
 	Bytes          int64  `json:"bytes"`      // of the ranges that it replicates
 	UnflushedBytes int64  `json:"unflushed_bytes"`
 	Requests       int64  `json:"requests"` // recent ones; 0 unless traffic was requested
+	// Actual is null below feature level 3.
+	Actual *ActualLoad `json:"actual,omitempty"`
+}
+
+// ActualLoad is what a node stores and serves of the user keyspaces, whatever its token ranges are.
+type ActualLoad struct {
+	DiskBytes     int64 `json:"disk_bytes"`     // all files, as du counts them
+	SnapshotBytes int64 `json:"snapshot_bytes"` // the files that only snapshots and incremental backups keep
+	LeftoverBytes int64 `json:"leftover_bytes"` // the data of ranges that it does not replicate
+	// Requests counts the recent reads by key and writes since the ring last changed. Both fields are 0 unless traffic
+	// was requested.
+	Requests          int64   `json:"requests"`
+	RequestsPerSecond float64 `json:"requests_per_second"`
 }
 
 // Density is the load of one replica of the keyspaces that have the same replication in a datacenter.
@@ -212,6 +244,15 @@ type Density struct {
 	Traffic    TokenSamples `json:"traffic"` // requests per day
 	// KeyspaceBytes is the size of each keyspace, summed over the replicas.
 	KeyspaceBytes map[string]int64 `json:"keyspace_bytes,omitempty"`
+	// Files says which tokens the SSTables span, by host ID. It needs feature level 3.
+	Files map[string][]Extent `json:"files,omitempty"`
+}
+
+// Extent is one or more SSTables that span about the same tokens.
+type Extent struct {
+	First string `json:"first"`
+	Last  string `json:"last"`
+	Bytes int64  `json:"bytes"`
 }
 
 // TokenSamples gives the amount around each of some ascending tokens.

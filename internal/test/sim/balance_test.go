@@ -2,17 +2,25 @@ package sim
 
 import (
 	"context"
+	"encoding/binary"
 	"encoding/json"
 	"fmt"
 	"math"
+	"regexp"
+	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
 
 	"helenus"
+	"helenus/balance"
 	"helenus/internal/adminapi/report"
+	"helenus/internal/bytesize"
 	"helenus/internal/meta"
 	"helenus/internal/test/testenv"
+	"helenus/internal/token"
+	"helenus/internal/vfs"
 )
 
 // balancing sends a balance request to a node's admin API and decodes the response.
@@ -199,10 +207,373 @@ func TestBalanceAtLevel1(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 4, FeatureLevel: meta.Level1}, func(r *testCluster) {
 		n := r.nodes[0]
 		r.try(n, "/balance/goal", `{"automatic": true}`)
+		r.matches(r.ctlError(n, "balance run --cleanup deferred"), "needs feature level 3", true)
 		r.balancing(n, "/balance/run", `{"goal": "{}"}`)
 		r.RunFor(time.Minute)
 		if run := runOf(n); run.State != report.BalanceDone || run.Moves == 0 || n.State().Job("balance_goal") != nil {
 			r.Errorf("the run has ended as %+v, and the goal is %+v", run, n.State().Job("balance_goal"))
 		}
+	})
+}
+
+var rewrittenBytes = regexp.MustCompile(`cleanup finished.* rewritten_bytes=([1-9]\d{3,})`)
+
+// rewrites returns how many cleanups have rewritten SSTables of some size, and how many bytes they have written.
+func (r *testCluster) rewrites() (count int, bytes float64) {
+	for _, n := range r.nodes {
+		for _, m := range rewrittenBytes.FindAllStringSubmatch(n.Log(), -1) {
+			written, _ := strconv.ParseFloat(m[1], 64)
+			count++
+			bytes += written
+		}
+	}
+	return count, bytes
+}
+
+// TestBalanceRewritesAsPlanned lowers the share of a node, which therefore gives up a range in each move.
+func TestBalanceRewritesAsPlanned(t *testing.T) {
+	testenv.Slow(t)
+	for _, c := range []struct {
+		name, flags string
+		once        bool // the node cleans up only once
+	}{
+		{name: "deferred", once: true},
+		{name: "needed", flags: "--cleanup needed"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			settings := withSettings(roomyLog, "num_tokens", "8", "auto_cleanup", "false")
+			inCluster(t, 1, Layout{Nodes: 4, Racks: 2, Replicas: 2, Settings: settings}, func(r *testCluster) {
+				n := r.nodes[0]
+				r.define("CREATE TABLE ks.bulk (k int PRIMARY KEY, v blob)")
+				r.insertBlobs("ks.bulk", 0, 400, 1<<10)
+				r.flush(r.nodes...)
+				r.mustCtl(n, "balance goal --min-size 1 --weight "+n.options.Address+"=0.3")
+				var plan balance.Plan
+				if err := json.Unmarshal([]byte(r.mustCtl(n, "balance plan -o json "+c.flags)), &plan); err != nil {
+					t.Fatal(err)
+				}
+				r.matches(
+					r.mustCtl(n, "balance run --background "+c.flags),
+					`streamed.* rewritten by \d+ cleanup`,
+					true,
+				)
+				r.RunUntil(5*time.Minute, func() bool { return runOf(n).State.Over() })
+				run := runOf(n)
+				if run.State != report.BalanceDone || run.Moves < 2 || len(n.State().Leftovers) > 0 {
+					r.Errorf("the run has ended as %+v, with the leftovers %v", run, n.State().Leftovers)
+				}
+				r.matches(r.mustCtl(n, "balance status"), `Result +: .* share of bytes`, true)
+				count, bytes := r.rewrites()
+				t.Logf("%d moves; %d cleanups rewrote %.0f bytes; the plan had %d and %s", run.Moves, count, bytes,
+					plan.Summary.Cleanups, plan.Summary.Rewritten)
+				if math.Abs(plan.Summary.Rewritten.Float()/bytes-1) > 0.25 {
+					r.Errorf("%.0f bytes were rewritten, and %s were planned", bytes, plan.Summary.Rewritten)
+				}
+				if own := len(rewrittenBytes.FindAllString(n.Log(), -1)); (own == 1) != c.once {
+					r.Errorf("the node has cleaned up %d times in %d moves", own, run.Moves)
+				}
+			})
+		})
+	}
+}
+
+// whileCleanupIsDeferred runs a test between the first two moves of a run. The donor has leftovers of the first.
+func whileCleanupIsDeferred(t *testing.T, test func(r *testCluster, donor *Node)) {
+	testenv.Slow(t)
+	inSkewedCluster(t, func(r *testCluster) {
+		n := r.nodes[0]
+		r.mustCtl(n, "balance run --delay 24h --background")
+		r.RunUntil(time.Minute, func() bool { return runOf(n).Moves == 1 })
+		r.RunFor(10 * time.Second)
+		for _, l := range n.State().Leftovers {
+			donor := r.nodes[slices.IndexFunc(r.nodes, func(x *Node) bool { return x.HostID() == l.Host })]
+			if files := r.tableAt(donor, "ks", "bulk"); files.LiveBytes > 200<<10 {
+				test(r, donor)
+				return
+			}
+		}
+		r.Errorf("no node has put off its cleanup: %+v", runOf(n))
+	})
+}
+
+// TestDeferredCleanupKeepsRowsDeleted gives a range back to a node that has put off its cleanup, after the rows in it
+// were deleted and their tombstones purged.
+func TestDeferredCleanupKeepsRowsDeleted(t *testing.T) {
+	whileCleanupIsDeferred(t, func(r *testCluster, donor *Node) {
+		r.define("ALTER TABLE ks.bulk WITH tombstone_gc = {'mode': 'timeout'} AND gc_grace_seconds = 0")
+		for k := range 200 {
+			r.must(donor, helenus.All, fmt.Sprint("DELETE FROM ks.bulk WHERE k = ", k))
+		}
+		r.RunFor(2 * time.Second)
+		r.flush(r.nodes...)
+		for _, n := range r.nodes {
+			r.runJob(n, "/compact", `{"keyspace": "ks"}`, "")
+		}
+		if r.tableAt(donor, "ks", "bulk").LiveBytes < 10<<10 {
+			r.Errorf("the donor has no stale rows")
+		}
+		// The two nodes that stay replicate everything.
+		for _, n := range slices.DeleteFunc(slices.Clone(r.nodes), func(x *Node) bool { return x == donor })[:2] {
+			r.runJob(n, "/decommission", "{}", "")
+			r.removed(n)
+		}
+		if got := r.count(donor, helenus.All, "SELECT k FROM ks.bulk"); got != 0 {
+			r.Errorf("%d deleted rows are back", got)
+		}
+	})
+}
+
+func TestDeferredCleanupStartsEarly(t *testing.T) {
+	for name, cause := range map[string]func(r *testCluster, donor *Node){
+		"full disk": func(r *testCluster, donor *Node) {
+			donor.setFreeSpace(1 << 30)
+			reserve := 1<<30 - admin[report.RingLoad](r, donor, "/balance/load/node", "").Nodes[0].FreeBytes
+			donor.setFreeSpace(reserve + 10<<10)
+		},
+		"pause": func(r *testCluster, donor *Node) { r.mustCtl(donor, "balance pause") },
+		"dead node": func(r *testCluster, donor *Node) {
+			r.die(r.nodes[(slices.Index(r.nodes, donor)+1)%len(r.nodes)])
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			whileCleanupIsDeferred(t, func(r *testCluster, donor *Node) {
+				cause(r, donor)
+				if !r.RunUntil(time.Minute, func() bool { return rewrittenBytes.MatchString(donor.Log()) }) {
+					r.Errorf("the donor has not cleaned up\n%s", quiet(donor.Log()))
+				}
+			})
+		})
+	}
+}
+
+// du returns the size of a node's files in the keyspace ks. Hard links share their contents.
+func (r *testCluster) du(n *Node) (bytes float64) {
+	seen := map[string]bool{}
+	for dirs := []string{"/data/ks"}; len(dirs) > 0; dirs = dirs[1:] {
+		names, _ := n.disk.List(dirs[0])
+		for _, name := range names {
+			path := dirs[0] + "/" + name
+			if vfs.IsDir(n.disk, path) {
+				dirs = append(dirs, path)
+			} else if content, _ := vfs.ReadFile(n.disk, path, 1<<30); !seen[name+string(content)] {
+				seen[name+string(content)] = true
+				bytes += float64(len(content))
+			}
+		}
+	}
+	return bytes
+}
+
+func (r *testCluster) loadOf(n *Node) report.NodeLoad {
+	loads := admin[report.NodeLoads](r, r.nodes[0], "/balance/nodes", "")
+	i := slices.IndexFunc(loads.Nodes, func(l report.NodeLoad) bool { return l.Node == n.options.Address })
+	if i < 0 {
+		r.t.Fatalf("%s has no load: %+v", n.name, loads)
+	}
+	return loads.Nodes[i]
+}
+
+// wantsCause checks why a node is beyond the tolerance although its token ranges are not.
+func (r *testCluster) wantsCause(n *Node, cause report.Cause) {
+	if l := r.loadOf(n); l.MainCause != cause || math.Abs(l.ActualRatio-1) < 0.1 || math.Abs(l.ExpectedRatio-1) > 0.1 {
+		r.Errorf("want the cause %s: %+v", cause, l)
+	}
+}
+
+// inEvenCluster runs a test on five nodes with even token shares and 300 rows of 2 KiB.
+func inEvenCluster(t *testing.T, test func(r *testCluster)) {
+	testenv.Slow(t)
+	inCluster(t, 1, Layout{Nodes: 5, Settings: withSettings(roomyLog, "num_tokens", "8")}, func(r *testCluster) {
+		r.define("CREATE TABLE ks.bulk (k int PRIMARY KEY, v blob)")
+		r.insertBlobs("ks.bulk", 0, 300, 2<<10)
+		r.flush(r.nodes...)
+		r.mustCtl(r.nodes[0], "balance goal --min-size 1")
+		test(r)
+	})
+}
+
+// TestActualBytes has one node that is behind on compaction, and one with snapshots. It follows the remedies.
+func TestActualBytes(t *testing.T) {
+	inEvenCluster(t, func(r *testCluster) {
+		behind, keeper := r.nodes[1], r.nodes[2]
+		r.mustCtl(behind, "disableautocompaction")
+		r.mustCtl(keeper, "snapshot -t a ks")
+		r.mustCtl(keeper, "snapshot -t b ks")
+		r.insertBlobs("ks.bulk", 0, 300, 2<<10)
+		r.flush(r.nodes...)
+		for _, n := range r.nodes {
+			if n != behind {
+				r.mustCtl(n, "compact ks")
+			}
+		}
+		r.mustCtl(r.nodes[3], "snapshot -t live ks")
+		r.RunFor(time.Minute)
+		shown := r.mustCtl(keeper, "balance show")
+		t.Log(shown)
+		for _, n := range r.nodes {
+			l := r.loadOf(n)
+			du := r.du(n)
+			if math.Abs(l.Actual/du-1) > 0.05 || !strings.Contains(shown, bytesize.Format(int64(l.Actual))) {
+				r.Errorf("%s has %.0f bytes, and shows %+v", n.name, du, l)
+			}
+		}
+		r.wantsCause(behind, report.CauseCompaction)
+		r.wantsCause(keeper, report.CauseSnapshots)
+		r.matches(r.mustCtl(keeper, "balance run"), `no moves needed.*\nactual load: .* mostly because of`, true)
+		r.adminContains(keeper, "/doctor", "", "does not cure snapshots", "does not cure pending compaction")
+		r.mustCtl(keeper, "clearsnapshot --all")
+		r.mustCtl(behind, "compact ks")
+		r.matches(r.mustCtl(keeper, "balance show"), "actual load: all nodes are within", true)
+	})
+}
+
+// TestActualBytesOfMissingData has a node that has missed most writes.
+func TestActualBytesOfMissingData(t *testing.T) {
+	inEvenCluster(t, func(r *testCluster) {
+		n := r.nodes[4]
+		for _, other := range r.nodes {
+			r.mustCtl(other, "disablehandoff")
+		}
+		r.stop(n)
+		for k := 300; k < 900; k++ {
+			value := make([]byte, 2<<10)
+			for i := range value {
+				value[i] = byte(r.Rand().Uint32())
+			}
+			r.must(r.nodes[0], helenus.Quorum, fmt.Sprintf("INSERT INTO ks.bulk (k, v) VALUES (%d, 0x%x)", k, value))
+		}
+		r.flush(r.nodes[:4]...)
+		r.restart(n)
+		r.wantsCause(n, report.CauseMissing)
+		r.matches(r.mustCtl(n, "balance plan"), `no moves needed.*\nactual load: .* missing data.* ctl repair`, true)
+		r.mustCtl(n, "repair ks")
+		r.flush(r.nodes...)
+		if l := r.loadOf(n); math.Abs(l.ActualRatio-1) > 0.15 {
+			r.Errorf("after the repair: %+v", l)
+		}
+	})
+}
+
+// TestActualTraffic has a token-aware client that always reads from one node if that is a replica.
+func TestActualTraffic(t *testing.T) {
+	inEvenCluster(t, func(r *testCluster) {
+		favorite := r.nodes[0]
+		r.mustCtl(favorite, "balance goal --by traffic")
+		served := func(n *Node) float64 {
+			stats := r.tableAt(n, "ks", "bulk")
+			return float64(stats.Reads + stats.Writes)
+		}
+		read := func() {
+			place := favorite.State().Placement("ks")
+			r.do("reader", func(a *Actor) error {
+				for i := range 5400 {
+					at := token.Murmur3Partitioner{}.Token(binary.BigEndian.AppendUint32(nil, uint32(i%300)))
+					replica := func(n *Node) bool { return place.Replicates(n.HostID(), at) }
+					n := r.nodes[slices.IndexFunc(r.nodes, replica)]
+					query := fmt.Sprint("SELECT k FROM ks.bulk WHERE k = ", i%300)
+					if _, err := r.queryAs(a, n, helenus.One, query); err != nil {
+						return err
+					}
+				}
+				return nil
+			})
+		}
+		// The rates start again when the ring changes.
+		r.mustCtl(
+			favorite,
+			"balance run --by tokens --tolerance 1% --max-moves 1 --weight "+favorite.options.Address+"=1.05",
+		)
+		began := r.Elapsed()
+		before := map[*Node]float64{}
+		for _, n := range r.nodes {
+			before[n] = served(n)
+		}
+		read()
+		r.RunFor(time.Minute)
+		for _, n := range r.nodes {
+			counted := (served(n) - before[n]) / (r.Elapsed() - began).Seconds()
+			if l := r.loadOf(n); math.Abs(l.Actual-counted) > 0.05*counted+0.01 {
+				r.Errorf("%s has served %.1f requests per second, and shows %+v", n.name, counted, l)
+			}
+		}
+		r.wantsCause(favorite, report.CauseClients)
+		r.matches(r.mustCtl(favorite, "balance run"), `no moves needed.*\nactual load: .* the choice of replica`, true)
+	})
+}
+
+// TestBalanceRunAgain repeats the command while its run is in progress.
+func TestBalanceRunAgain(t *testing.T) {
+	testenv.Slow(t)
+	inSkewedCluster(t, func(r *testCluster) {
+		n := r.nodes[0]
+		const command = "balance run --tolerance 10% --delay 2s"
+		r.throttle("32KiB/s")
+		r.mustCtl(n, command+" --background")
+		r.RunUntil(time.Minute, func() bool { return n.State().Movement != nil })
+		r.matches(r.ctlError(n, "balance run --tolerance 5%"), "other settings.* ctl balance run and no arg", true)
+		r.matches(r.mustCtl(n, "balance run --background"), "following the run", true)
+		r.matches(r.mustCtl(r.nodes[1], command), `(?s)following the run.*move 1: .*State +: done`, true)
+	})
+}
+
+// TestBalanceAbortWithDeadNode aborts a run whose move, or whose cleanup, would wait for a dead node forever.
+func TestBalanceAbortWithDeadNode(t *testing.T) {
+	abort := func(r *testCluster, dead *Node) {
+		r.die(dead)
+		n := r.nodes[slices.IndexFunc(r.nodes, func(x *Node) bool { return x != dead })]
+		r.RunFor(30 * time.Second)
+		r.mustCtl(n, "balance abort")
+		ended := r.RunUntil(time.Minute, func() bool { return runOf(n).State == report.BalanceAborted })
+		if !ended || n.State().Movement != nil {
+			r.Errorf("the run is %+v, and the movement %+v", runOf(n), n.State().Movement)
+		}
+		r.restart(dead)
+		if got := r.count(n, helenus.All, "SELECT k FROM ks.bulk"); got != 200 {
+			r.Errorf("%d of 200 rows remain", got)
+		}
+	}
+	t.Run("cleanup", func(t *testing.T) {
+		whileCleanupIsDeferred(t, abort)
+	})
+	t.Run("move", func(t *testing.T) {
+		testenv.Slow(t)
+		inSkewedCluster(t, func(r *testCluster) {
+			n := r.nodes[0]
+			r.throttle("8KiB/s")
+			r.mustCtl(n, "balance run --background")
+			r.RunUntil(time.Minute, func() bool { return n.State().Movement != nil })
+			r.RunFor(2 * time.Second)
+			receiver := n.State().Movement.Waits[0]
+			abort(r, r.nodes[slices.IndexFunc(r.nodes, func(x *Node) bool { return x.HostID() == receiver })])
+		})
+	})
+}
+
+// TestRunByTrafficIsJudgedByActualRequests balances the ranges, but the client keeps reading from the first replica.
+func TestRunByTrafficIsJudgedByActualRequests(t *testing.T) {
+	testenv.Slow(t)
+	inSkewedCluster(t, func(r *testCluster) {
+		favorite := r.nodes[0]
+		read := func(count int) {
+			r.do("reader", func(a *Actor) error {
+				for i := range count {
+					at := token.ByteOrderedPartitioner{}.Token(binary.BigEndian.AppendUint32(nil, uint32(i%200)))
+					place := favorite.State().Placement("ks")
+					replica := func(n *Node) bool { return place.Replicates(n.HostID(), at) }
+					n := r.nodes[slices.IndexFunc(r.nodes, replica)]
+					query := fmt.Sprint("SELECT k FROM ks.bulk WHERE k = ", i%200)
+					if _, err := r.queryAs(a, n, helenus.One, query); err != nil {
+						return err
+					}
+				}
+				return nil
+			})
+		}
+		read(4400)
+		r.mustCtl(favorite, "balance run --by traffic --background")
+		r.RunUntil(5*time.Minute, func() bool { return strings.HasPrefix(runOf(favorite).Reason, "counting") })
+		read(4400)
+		r.RunUntil(5*time.Minute, func() bool { return runOf(favorite).State.Over() })
+		r.matches(r.mustCtl(favorite, "balance status"), `Result +: .* traffic, mostly because of the choice of`, true)
 	})
 }
