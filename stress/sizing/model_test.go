@@ -98,7 +98,13 @@ func TestWarmupPredictsLRU(t *testing.T) {
 			}
 		}
 		for i, p := range predictThree(t, needOf(tables...), float64(cached)*blockBytes/cacheShare/gib)[0].parts {
-			checkNear(t, sentence("disk reads of table %v with %v blocks", i, cached), p.misses.DiskReads, misses[i], 0.08)
+			checkNear(
+				t,
+				sentence("disk reads of table %v with %v blocks", i, cached),
+				p.misses.DiskReads,
+				misses[i],
+				0.08,
+			)
 		}
 	}
 	if p := predictThree(t, needOf(tables...), 64)[0].parts[0]; p.misses != (WarmupPoint{}) {
