@@ -384,7 +384,7 @@ var plants = []plant{
 		[]edit{{"agent/coord/replan.go", "case w.isClientWrite():", "case true:"}}},
 	{"a decided round is committed in the next generation", "truncate", trials(65, schemaChanges), []edit{
 		{"agent/coord/replan.go", "w.isClientWrite():", "w.isClientWrite(), w.Type == helenus.WriteCAS:"}}},
-	{"a view is built beside earlier writes", "views", trials(119, schemaChanges),
+	{"a view is built beside earlier writes", "views", trials(162, schemaChanges),
 		[]edit{{"agent/job/job.go", "e.err = r.awaitEarlierWrites(ctx)", ""}}},
 	{"a generation adopts old SSTables", "truncate", "store:^TestNextGenerationAdoptsNoSSTables$",
 		[]edit{{"store/files.go", "isFirst && !stored", "isFirst || !stored"}}},
