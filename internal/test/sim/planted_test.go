@@ -368,7 +368,7 @@ var plants = []plant{
 			{
 				"agent/hint/receive.go",
 				"if err == nil {",
-				"if err == nil || replica.ReasonOf(err) == replica.ReasonSchema {",
+				"if err == nil || replica.ReasonOf(err) == replica.ReasonStale {",
 			},
 		},
 	},
