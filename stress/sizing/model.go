@@ -27,7 +27,7 @@ const (
 
 // sustained is the range of the rates that clusters really sustained, as multiples of the predicted ones. It comes from
 // profiles that the model was not built on; see docs/tool-measurements.md.
-var sustained = [2]float64{0.75, 1.25}
+var sustained = [2]float64{0.5, 2.15}
 
 // The resources that can limit a cluster.
 const (

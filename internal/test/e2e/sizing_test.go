@@ -297,8 +297,13 @@ func (l *sizedLab) fill(load sizedLoad) (partitions, rows int64) {
 	}
 	partitions = int64(300 << 20 / load.RowBytes / load.PartitionRows)
 	visits := max(min(int64(load.Visits), 500_000/partitions), 1)
+	// The load ends as soon as one thread finds no incomplete partition that is not being written.
+	threads := min(max(partitions/4, 1), 200)
 	rows = l.stress("'ops(insert=1)' n=%d -pop seq=1..%d no-wrap -insert 'visits=fixed(%d)' 'select-ratio=fixed(1)/1' "+
-		"-rate threads=200", partitions*visits, partitions, visits).Rows
+		"-rate threads=%d", partitions*visits, partitions, visits, threads).Rows
+	if wanted := float64(partitions) * load.PartitionRows; float64(rows) < wanted/2 {
+		l.t.Fatalf("loaded %d of about %.0f rows", rows, wanted)
+	}
 	l.run("ctl $ADMIN flush --all %s", load.profile.Keyspace)
 	return partitions, rows
 }
