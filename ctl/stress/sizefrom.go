@@ -244,7 +244,9 @@ func nextSteps(file string) (string, error) {
 		nodes = max(nodes, t.workload.Replicas)
 	}
 	unavailable := func(t *tableFlags) bool { return need.CheckAvailability(&t.Table, t.workload.Consistency) != nil }
-	for _, need.Survive = range []sizing.Failure{sizing.ZoneFailure, sizing.NodeFailure, sizing.NoFailure} {
+	// Find the worst failure that all tables survive.
+	for _, failure := range []sizing.Failure{sizing.ZoneFailure, sizing.NodeFailure, sizing.NoFailure} {
+		need.Survive = failure
 		if !slices.ContainsFunc(tables, unavailable) {
 			break
 		}
