@@ -267,7 +267,8 @@ func TestPredictions(t *testing.T) {
 	}
 }
 
-// measure runs ctl size with its defaults, on nodes like those of ctl up.
+// measure runs ctl size with its defaults, on nodes like those of ctl up. A measurement that is saved beside the
+// profile is used instead, so that a prediction can be tested again without changing it.
 func (l *sizedLab) measure(load *sizedLoad, file string) {
 	l.restart(2048, "")
 	l.run("(grep -v '^varied:' %q; echo; echo 'varied: true') >p.yaml", file)
@@ -275,8 +276,12 @@ func (l *sizedLab) measure(load *sizedLoad, file string) {
 	if load.profile, err = profile.Parse(file, []byte(l.run("cat p.yaml"))); err != nil {
 		l.t.Fatal(err)
 	}
-	l.t.Log(l.run("ctl size $ADMIN p.yaml --pop '%s(1..1b)' --rate 1k --data 1m --slo 'p99<1s' --top 1 --allow-busy",
-		load.distribution))
+	saved := strings.TrimSuffix(file, ".yaml") + ".size.json"
+	if _, err := os.Stat(saved); err != nil {
+		l.t.Log(l.run("ctl size $ADMIN p.yaml --pop '%s(1..1b)' --rate 1k --data 1m --slo 'p99<1s' --top 1 "+
+			"--allow-busy && cp p.size.json %q", load.distribution, saved))
+	}
+	l.run("cp %q p.size.json", saved)
 	l.decode(&load.Measurement, l.run("cat p.size.json"))
 	l.t.Log(l.run(`tr -d ' \n' <p.size.json`))
 }
