@@ -20,8 +20,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"helenus/balance"
+	"helenus/balance/live"
 	"helenus/balance/planner"
 	"helenus/ctl/cli"
+	"helenus/internal/adminapi/report"
 )
 
 // Module returns the balance command.
@@ -53,8 +55,8 @@ type balancing struct {
 	check    bool
 	color    string
 	ascii    bool
-	// prepare, if set, runs before the ring is read.
-	prepare func(context.Context) error
+	actual   report.NodeLoads // without nodes unless a Helenus cluster has measured it
+	planName string           // of file
 }
 
 // goalTexts holds the goal's flags as they were typed. readGoal parses them into a balance.Goal.
@@ -79,7 +81,7 @@ func balanceCmd(c *cli.Context) *cobra.Command {
 			"ctl balance verify plan.json --ring-file ring.json", b.verify()),
 		cli.Define("simulate NODES [NODES...]", "Simulate growing the ring to the given node counts, in stages",
 			"ctl balance simulate 6 9 12", b.simulate()),
-		cli.Define("show [PLAN]", "Show the current ring, or the effect of a plan on it",
+		cli.Define("show [PLAN]", "Show the load of each node and its causes, or the effect of a plan",
 			"ctl balance show\nctl balance show plan.json -o svg > plan.svg", b.show()),
 	)...)
 	cmd.Long = `Plans even out the measured load with few moves and little streaming.
@@ -91,11 +93,15 @@ Exit codes: 0 balanced or planned, 1 usage or connection error, 2 moves needed (
 	// Replace the root command's hook, which would reject output formats such as svg. Each subcommand supports
 	// different formats, which balancing.do checks.
 	cmd.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error { return c.ApplyConfig(cmd) }
-	f := cmd.PersistentFlags()
+	b.ringFlags(cmd.PersistentFlags())
+	return cmd
+}
+
+// ringFlags adds the flags that say where the ring is read from, and how it is drawn.
+func (b *balancing) ringFlags(f *pflag.FlagSet) {
 	b.source.flags(f)
 	f.StringVar(&b.color, "color", "auto", "When to use color: auto, always or never (auto respects NO_COLOR)")
 	f.BoolVar(&b.ascii, "ascii", false, "Draw with ASCII characters only (the default if the locale is not UTF-8)")
-	return cmd
 }
 
 // constraintFlags adds the flags that say what a plan must achieve and what it may cost.
@@ -115,7 +121,8 @@ func (b *balancing) constraintFlags(f *pflag.FlagSet) {
 	f.IntVar(&t.maxMoves, "max-moves", 0, "Find the best balance within this many moves")
 	f.StringVar(&t.maxBytes, "max-bytes", "", "Find the best balance within this much streaming, such as 500GiB")
 	f.StringVar(&g.Cleanup, "cleanup", "",
-		"Nodes to clean up after a move: each (all whose ranges changed), needed or deferred (default each)")
+		"Nodes to clean up after a move: each (all whose ranges changed), needed or deferred "+
+			"(default: deferred on Helenus, otherwise each)")
 	f.StringVar(&t.headroom, "headroom", "", "Fraction of free disk space to keep free, such as 20%")
 }
 
@@ -179,7 +186,7 @@ Exit codes: 0 valid, 1 usage or connection error, 3 invalid, 4 stale (the ring h
 since the plan was made).`,
 		Args: exactly(1, "the plan file, or - for standard input"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			b.readsPlan(args[0])
+			b.planName = args[0]
 			return b.do(cmd, args, []string{"table", "json", "yaml"}, func(ctx context.Context, r *balance.Ring) error {
 				p := b.planFor(r)
 				v, err := cli.Interruptible(ctx, func() (*balance.Verdict, error) { return balance.Verify(p, r) })
@@ -254,7 +261,7 @@ json prints the ring in the format of --ring-file.`,
 			outputs := []string{"table", "json", "yaml", "svg"}
 			if len(args) == 1 {
 				outputs = append(outputs, "commands")
-				b.readsPlan(args[0])
+				b.planName = args[0]
 			}
 			return b.do(cmd, args, outputs, func(ctx context.Context, r *balance.Ring) error {
 				if len(args) == 0 {
@@ -296,6 +303,14 @@ func exactly(n int, what string) cobra.PositionalArgs {
 func (b *balancing) do(
 	cmd *cobra.Command, args, outputs []string, act func(context.Context, *balance.Ring) error,
 ) error {
+	if err := b.readInput(cmd, args, outputs); err != nil {
+		return err
+	}
+	return b.withRing(cmd, act)
+}
+
+// readInput validates the flags, and reads the plan file if there is one.
+func (b *balancing) readInput(cmd *cobra.Command, args, outputs []string) error {
 	if b.c.Output == "text" {
 		b.c.Output = "table"
 	}
@@ -317,12 +332,19 @@ func (b *balancing) do(
 	if err := b.readGoal(); err != nil {
 		return err
 	}
-	if b.prepare != nil {
-		if err := b.prepare(cmd.Context()); err != nil {
-			return exitOf(err)
-		}
-	}
 	b.flagGoal = b.goal
+	if b.planName == "" {
+		return nil
+	}
+	data, err := b.c.ReadInput(b.planName)
+	if err == nil {
+		b.file, err = balance.ParsePlan(data)
+	}
+	return exitOf(err)
+}
+
+// withRing reads the ring, which must be measured as it was for the plan file, and calls act.
+func (b *balancing) withRing(cmd *cobra.Command, act func(context.Context, *balance.Ring) error) error {
 	if b.file != nil {
 		b.goal.By = cmp.Or(b.goal.By, b.file.Goal.By)
 		if b.goal.By == balance.MeasureTraffic { // the plan's headroom replaces the default
@@ -333,11 +355,14 @@ func (b *balancing) do(
 	if err == nil {
 		err = b.checkRingData(r)
 	}
-	if err == nil {
-		b.normalizeNodeNames(r)
-		err = act(cmd.Context(), r)
+	if err != nil {
+		return exitOf(err)
 	}
-	return exitOf(err)
+	b.normalizeNodeNames(r)
+	if b.source.load != nil {
+		b.actual, _ = live.Explain(r, b.source.load, b.goal) // act reports an invalid goal
+	}
+	return exitOf(act(cmd.Context(), r))
 }
 
 // checkRingData rejects flags that need sizes or free space which the ring does not have.
@@ -380,17 +405,6 @@ func inParallel(n int, f func(int)) {
 	_ = g.Wait() // f cannot fail
 }
 
-// readsPlan makes do read a plan file before the ring, which must be measured as it was for the plan.
-func (b *balancing) readsPlan(name string) {
-	b.prepare = func(context.Context) error {
-		data, err := b.c.ReadInput(name)
-		if err == nil {
-			b.file, err = balance.ParsePlan(data)
-		}
-		return err
-	}
-}
-
 // planFor returns the plan file, with its goal overridden by the flags that were given. If the ring's data sizes or
 // replication have changed since the plan was made, it removes the plan's byte counts so that they are recomputed.
 // Otherwise any growth of the data would make the plan fail verification.
@@ -409,7 +423,7 @@ func (b *balancing) planFor(r *balance.Ring) *balance.Plan {
 	}
 	r.Notes = append(r.Notes, "the plan was made for different sizes or replication; "+
 		"its byte counts were recomputed instead of checked")
-	if b.goal.Cleanup == "" && (p.Goal.Cleanup == "" || p.Goal.Cleanup == balance.CleanupEach) {
+	if b.flagGoal.Cleanup == "" && (p.Goal.Cleanup == "" || p.Goal.Cleanup == balance.CleanupEach) {
 		// The set of nodes whose ranges change depends on the replication, which may have changed. Require cleanups
 		// only on the nodes that lose data, since the others do not need one.
 		p.Goal.Cleanup = balance.CleanupNeeded
@@ -464,6 +478,7 @@ func fill(p *balance.Plan, v *balance.Verdict) {
 			RackScore: v.RackScore,
 			Cleanups:  v.Cleanups,
 			PeakDisk:  v.PeakDisk,
+			Rewritten: v.Rewritten,
 		}
 		if t := p.Goal.Throughput.Float(); t > 0 {
 			p.Summary.ETA = v.Bytes.Float() / t

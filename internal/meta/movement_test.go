@@ -107,6 +107,22 @@ func TestTwoJoinAtOnce(t *testing.T) {
 	must(t, s, BeginMovement{Leaving: []helenus.HostID{{5}}})
 }
 
+// TestLeftoversDoNotBlockSystemData moves a node with leftovers, which then receives only data of a system keyspace.
+func TestLeftoversDoNotBlockSystemData(t *testing.T) {
+	traces := &schema.Keyspace{Name: "system_traces",
+		Replication: schema.Replication{Class: "SimpleStrategy", Options: map[string]string{"replication_factor": "1"}}}
+	s := must(t, threeNodes(t, "3"), Install{Keyspaces: []*schema.Keyspace{traces}})
+	s = must(t, s, Cleaning{helenus.HostID{1}})
+	move := BeginMovement{Moving: []Relocation{{helenus.HostID{1}, []token.Token{token.FromInt64(150)}}}}
+	if begun := must(t, s, move); !slices.Contains(begun.Movement.Waits, helenus.HostID{1}) {
+		t.Errorf("the receivers are %v", begun.Movement.Waits)
+	}
+	s.Level = Level2
+	if _, err := Apply(s, move); err == nil {
+		t.Error("an entry of level 2 has a new effect")
+	}
+}
+
 func TestLeaveMoveAndAbort(t *testing.T) {
 	start := threeNodes(t, "2")
 	start = joined(t, start, member(4, 400))
@@ -193,6 +209,26 @@ func TestViewBuildOfRemovedNode(t *testing.T) {
 	}
 	s = must(t, s, EndMovement{s.ReadersEpoch})
 	if !s.Builds(view, helenus.HostID{1}) || !s.Builds(view, helenus.HostID{3}) {
+		t.Errorf("builds: %v", s.ViewBuilds)
+	}
+}
+
+func TestDropEndsViewBuild(t *testing.T) {
+	s := must(t, threeNodes(t, "2"), viewOfT(schema.TableID{9}))
+	if s = must(t, s, ddl.DropKeyspace{Name: "ks"}); len(s.ViewBuilds) > 0 {
+		t.Errorf("builds: %v", s.ViewBuilds)
+	}
+}
+
+func TestViewBuildOfAbortedJoin(t *testing.T) {
+	view := schema.TableID{9}
+	s := must(t, threeNodes(t, "2"), Join{Node: member(4, 400)})
+	s = must(t, s, BeginMovement{Joining: []helenus.HostID{{4}}})
+	s = must(t, s, viewOfT(view))
+	for _, id := range []byte{1, 2, 3} {
+		s = must(t, s, ViewBuilt{view, helenus.HostID{id}})
+	}
+	if s = must(t, s, AbortMovement{s.Movement.Began}); len(s.ViewBuilds) > 0 {
 		t.Errorf("builds: %v", s.ViewBuilds)
 	}
 }

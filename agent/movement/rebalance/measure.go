@@ -5,8 +5,10 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -37,6 +39,13 @@ type group struct {
 	report.Density
 	placement      *ring.Placement
 	bytes, traffic []token.Sample
+	files          []extent // of one node
+}
+
+// extent is the part of some SSTables that a node replicates.
+type extent struct {
+	first, last token.Token
+	bytes       float64
 }
 
 func (g *group) matches(d *report.Density) bool {
@@ -76,7 +85,7 @@ func groupsOf(s *meta.State) (out []*group) {
 	return out
 }
 
-// checkCaller protects partition keys, which ByteOrdered tokens reveal. encode blurs those of the other partitioners.
+// checkCaller protects partition keys, which ByteOrdered tokens reveal. blur hides those of the other partitioners.
 func checkCaller(ctx context.Context, s *meta.State) error {
 	if _, ordered := s.Partitioner.(token.ByteOrderedPartitioner); ordered &&
 		operation.CallerOf(ctx).Level < operation.Administer {
@@ -103,20 +112,19 @@ func (b *Rebalancer) measureNode(ctx context.Context, q report.NodeLoadRequest) 
 	if err != nil {
 		return out, err
 	}
+	var actual report.ActualLoad
 	groups := slices.DeleteFunc(groupsOf(s), func(g *group) bool { return !g.includes(me.Datacenter) })
 	for _, g := range groups {
 		for _, name := range g.Keyspaces {
 			for _, t := range s.Schema.Keyspaces[name].SortedTables() {
-				samples, unflushed, err := meter.Bytes(ctx, t.ID)
+				files, unflushed, err := meter.Bytes(ctx, t.ID)
 				if err != nil {
 					return out, report.Errorf(report.Conflict, "%v", err)
 				}
-				samples = slices.DeleteFunc(samples, func(x token.Sample) bool {
-					return !slices.ContainsFunc(g.placement.Replicas(x.Token),
-						func(n *ring.Node) bool { return n.HostID == me.HostID })
-				})
-				g.KeyspaceBytes[name] += int64(token.Total(samples))
-				g.bytes = append(g.bytes, qualify(name, samples)...)
+				for _, samples := range files {
+					all := token.Total(samples)
+					actual.LeftoverBytes += int64(all - g.addFile(me.HostID, name, samples))
+				}
 				machine.UnflushedBytes += unflushed
 			}
 			// The traffic of ranges that have moved away still counts, because their new replicas have not seen it.
@@ -124,11 +132,98 @@ func (b *Rebalancer) measureNode(ctx context.Context, q report.NodeLoadRequest) 
 				samples, requests := meter.Traffic(name)
 				g.traffic = append(g.traffic, qualify(name, samples)...)
 				machine.Requests += int64(requests)
+				requests, perSecond := meter.Rate(name)
+				actual.Requests += int64(requests)
+				actual.RequestsPerSecond += perSecond
 			}
 		}
 		machine.Bytes += int64(token.Total(g.bytes))
+		if s.Level >= meta.Level3 {
+			g.Files = map[string][]report.Extent{machine.HostID: encodeFiles(s, g.files)}
+		}
+	}
+	if s.Level >= meta.Level3 {
+		actual.DiskBytes, actual.SnapshotBytes = meter.DiskBytes(
+			func(keyspace string) bool { return !meta.IsSystemKeyspace(keyspace) })
+		machine.Actual = &actual
 	}
 	return report.RingLoad{Nodes: []report.MachineLoad{machine}, Densities: encode(s, groups, samplesPerNode(s))}, nil
+}
+
+// addFile adds the samples of an SSTable that are in the ranges of a node, and returns their total.
+func (g *group) addFile(self helenus.HostID, keyspace string, samples []token.Sample) float64 {
+	samples = slices.DeleteFunc(samples, func(x token.Sample) bool {
+		return !slices.ContainsFunc(g.placement.Replicas(x.Token), func(n *ring.Node) bool { return n.HostID == self })
+	})
+	if len(samples) == 0 {
+		return 0
+	}
+	bytes := token.Total(samples)
+	g.KeyspaceBytes[keyspace] += int64(bytes)
+	g.bytes = append(g.bytes, qualify(keyspace, samples)...)
+	g.files = append(g.files, extent{samples[0].Token, samples[len(samples)-1].Token, bytes})
+	return bytes
+}
+
+// restartRate makes the node's actual traffic that of the current ring.
+func (b *Rebalancer) restartRate(_ context.Context, s *meta.State) error {
+	if b.rateEpoch != s.WritersEpoch {
+		b.rateEpoch = s.WritersEpoch
+		b.opts.Store.LoadMeter.RestartRate()
+	}
+	return nil
+}
+
+// explain returns the actual and the expected load of all nodes.
+func (b *Rebalancer) explain(ctx context.Context, _ report.Empty) (report.NodeLoads, error) {
+	reader := operation.CallerOf(ctx)
+	reader.Level = operation.Administer // the result has no tokens; see checkCaller
+	v, err := b.view(operation.WithCaller(ctx, reader), balance.Goal{})
+	if err != nil {
+		return report.NodeLoads{}, report.Errorf(report.Conflict, "%v", err)
+	}
+	return live.Explain(v.ring, v.load, v.goal)
+}
+
+// encodeFiles limits the size of a report by merging the extents that begin and end close to each other.
+func encodeFiles(s *meta.State, files []extent) (out []report.Extent) {
+	var ends []token.Token
+	for _, f := range files {
+		ends = append(ends, f.first, f.last)
+	}
+	slices.SortFunc(ends, token.Token.Compare)
+	for shift := 1; len(files) > int(samplesPerNode(s))/2; shift++ {
+		var merged []extent
+		indexes := map[[2]int]int{}
+		for _, f := range files {
+			first, _ := slices.BinarySearchFunc(ends, f.first, token.Token.Compare)
+			last, _ := slices.BinarySearchFunc(ends, f.last, token.Token.Compare)
+			key := [2]int{first >> shift, last >> shift}
+			i, known := indexes[key]
+			if !known {
+				indexes[key] = len(merged)
+				merged = append(merged, f)
+				continue
+			}
+			bounds := []token.Token{merged[i].first, merged[i].last, f.first, f.last}
+			slices.SortFunc(bounds, token.Token.Compare)
+			merged[i] = extent{bounds[0], bounds[3], merged[i].bytes + f.bytes}
+		}
+		files = merged
+	}
+	for _, f := range files {
+		out = append(out, report.Extent{First: blur(s, f.first), Last: blur(s, f.last), Bytes: int64(f.bytes)})
+	}
+	return out
+}
+
+// blur formats a token for a report. It keeps only 32 bits of a hash, because that of a short key can be inverted.
+func blur(s *meta.State, at token.Token) string {
+	if _, ordered := s.Partitioner.(token.ByteOrderedPartitioner); !ordered {
+		at.Prefix |= math.MaxUint32
+		at.Tail = string(make([]byte, len(at.Tail)))
+	}
+	return s.Partitioner.Format(at)
 }
 
 func qualify(keyspace string, samples []token.Sample) []token.Sample {
@@ -144,16 +239,11 @@ func encode(s *meta.State, groups []*group, count float64) (out []report.Density
 	for _, g := range groups {
 		bytes, traffic = bytes+token.Total(g.bytes), traffic+token.Total(g.traffic)
 	}
-	_, ordered := s.Partitioner.(token.ByteOrderedPartitioner)
 	for _, g := range groups {
 		condense := func(samples []token.Sample, grain float64) (out report.TokenSamples) {
 			out.Tables = map[string]string{}
 			for _, x := range token.Condense(samples, grain, g.placement.Topology.Tokens()) {
-				if !ordered { // the hash of a short key can be inverted
-					x.Token.Prefix |= math.MaxUint32
-					x.Token.Tail = string(make([]byte, len(x.Token.Tail)))
-				}
-				text := s.Partitioner.Format(x.Token)
+				text := blur(s, x.Token)
 				out.Tokens, out.Amounts = append(out.Tokens, text), append(out.Amounts, int64(math.Round(x.Amount)))
 				if x.Amount >= largeGrains*grain && x.Table != "" {
 					out.Tables[text] = x.Table
@@ -167,23 +257,82 @@ func encode(s *meta.State, groups []*group, count float64) (out []report.Density
 	return out
 }
 
-// add adds a node's samples to a group's, so that the group gets the average of its replicas.
-func (g *group) add(s *meta.State, to *[]token.Sample, in report.TokenSamples) error {
-	replicas := 0
-	for _, n := range g.placement.Replicas(token.Token{}) {
-		if g.includes(n.Datacenter) {
-			replicas++
-		}
-	}
+func parseSamples(s *meta.State, in report.TokenSamples) (out []token.Sample, _ error) {
 	for i := range min(len(in.Tokens), len(in.Amounts)) {
 		at, err := s.Partitioner.Parse(in.Tokens[i])
 		if err != nil {
+			return nil, err
+		}
+		out = append(out, token.Sample{Token: at, Amount: float64(in.Amounts[i]), Table: in.Tables[in.Tokens[i]]})
+	}
+	return out, nil
+}
+
+// replicasOf returns the replicas of a token in the group's datacenter, as a key and as their number.
+func (g *group) replicasOf(at token.Token) (key string, count int) {
+	var ids []string
+	for _, n := range g.placement.Replicas(at) {
+		if g.includes(n.Datacenter) {
+			ids = append(ids, string(n.HostID[:]))
+		}
+	}
+	slices.Sort(ids)
+	return strings.Join(ids, ""), len(ids)
+}
+
+// merge gives the group the load of one replica, from the reports of all nodes. Its traffic is the average of the
+// replicas. Its bytes are their median, so that one node that lacks data or is behind on compaction makes no range look
+// light or heavy. Moves would not cure that.
+func (g *group) merge(s *meta.State, reports []report.Density) error {
+	_, replicas := g.replicasOf(token.Token{})
+	var keys []string               // of g.bytes
+	sizes := map[string][]float64{} // by key, what each of those replicas stores of the ranges that they share
+	g.Files = map[string][]report.Extent{}
+	for _, d := range reports {
+		bytes, bytesErr := parseSamples(s, d.Bytes)
+		traffic, trafficErr := parseSamples(s, d.Traffic)
+		if err := cmp.Or(bytesErr, trafficErr); err != nil {
 			return err
 		}
-		*to = append(*to, token.Sample{Token: at, Amount: float64(in.Amounts[i]) / float64(max(1, replicas)),
-			Table: in.Tables[in.Tokens[i]]})
+		g.bytes = append(g.bytes, bytes...)
+		g.traffic = append(g.traffic, traffic...)
+		own := map[string]float64{}
+		for _, x := range bytes {
+			key, _ := g.replicasOf(x.Token)
+			keys = append(keys, key)
+			own[key] += x.Amount
+		}
+		for key, size := range own {
+			sizes[key] = append(sizes[key], size)
+		}
+		for name, bytes := range d.KeyspaceBytes {
+			g.KeyspaceBytes[name] += bytes
+		}
+		maps.Copy(g.Files, d.Files)
+	}
+	for i := range g.traffic {
+		g.traffic[i].Amount /= float64(max(1, replicas))
+	}
+	for i := range g.bytes {
+		g.bytes[i].Amount *= medianPart(sizes[keys[i]], max(1, replicas))
 	}
 	return nil
+}
+
+// medianPart returns the median size of some replicas as a part of their sum. Those that are not listed have nothing.
+// If most have nothing, they have probably not flushed yet, and the average counts instead.
+func medianPart(sizes []float64, replicas int) float64 {
+	all := append(make([]float64, max(0, replicas-len(sizes))), sizes...)
+	slices.Sort(all)
+	sum := 0.0
+	for _, size := range all {
+		sum += size
+	}
+	median := (all[(len(all)-1)/2] + all[len(all)/2]) / 2
+	if median == 0 {
+		return 1 / float64(replicas)
+	}
+	return median / sum
 }
 
 // measure merges the loads of all nodes. They are taken on request, so none is stale.
@@ -193,24 +342,21 @@ func (b *Rebalancer) measure(ctx context.Context, q report.RingLoadRequest) (out
 	if err = cmp.Or(checkLevel(s), checkCaller(ctx, s), err); err != nil {
 		return out, err
 	}
+	out.DefersCleanup = s.Level >= meta.Level3
 	parts, err := b.collect(ctx, s, q.Traffic || out.Goal.By == balance.MeasureTraffic)
 	if err != nil {
 		out.Problem = err.Error()
 		return out, ctx.Err()
 	}
-	groups := groupsOf(s)
+	var reports []report.Density
 	for _, part := range parts {
 		out.Nodes = append(out.Nodes, part.Nodes...)
-		for _, d := range part.Densities {
-			for _, g := range groups {
-				if g.matches(&d) {
-					err = cmp.Or(err, g.add(s, &g.bytes, d.Bytes), g.add(s, &g.traffic, d.Traffic))
-					for name, bytes := range d.KeyspaceBytes {
-						g.KeyspaceBytes[name] += bytes
-					}
-				}
-			}
-		}
+		reports = append(reports, part.Densities...)
+	}
+	groups := groupsOf(s)
+	for _, g := range groups {
+		own := slices.DeleteFunc(slices.Clone(reports), func(d report.Density) bool { return !g.matches(&d) })
+		err = cmp.Or(err, g.merge(s, own))
 	}
 	out.Densities = encode(s, groups, samplesPerNode(s)*float64(len(parts)))
 	return out, err

@@ -337,6 +337,15 @@ var plants = []plant{
 		{"agent/replica/viewmovement.go", "if in == nil ||", "if true ||"}}},
 	{"a new view's writes do not wait for an ingestion", "views", "internal/test/sim:^TestViewWritesWaitForIngestion$",
 		[]edit{{"agent/replica/late.go", "v.start()", "v.enterQueues(true)"}}},
+	{"a new view's writes do not wait for earlier ones", "views",
+		"internal/test/sim:^TestViewWritesWaitForEarlierWrites$",
+		[]edit{{"agent/replica/viewmovement.go", "r.storing.drain(ctx)", "ctx.Err()"}}},
+	{
+		"a write keeps the views with which it began",
+		"views",
+		"internal/test/sim:^TestOvertakenWritesUpdateChangedViews$",
+		[]edit{{"agent/replica/views.go", "v.viewsDifferIn(s) {", "false {"}},
+	},
 	{"a new view gets rows that a movement discards", "views", "internal/test/sim:^TestViewsOfFailedWrites$", []edit{
 		{"internal/meta/viewbuild.go", "b.Created > s.Movement.Began", "false"}}},
 	{"a regained range keeps its counter id", "counters", "internal/test/sim:^TestCountersInRegainedRange$", []edit{
@@ -359,7 +368,7 @@ var plants = []plant{
 			{
 				"agent/hint/receive.go",
 				"if err == nil {",
-				"if err == nil || replica.ReasonOf(err) == replica.ReasonSchema {",
+				"if err == nil || replica.ReasonOf(err) == replica.ReasonStale {",
 			},
 		},
 	},
@@ -375,7 +384,7 @@ var plants = []plant{
 		[]edit{{"agent/coord/replan.go", "case w.isClientWrite():", "case true:"}}},
 	{"a decided round is committed in the next generation", "truncate", trials(65, schemaChanges), []edit{
 		{"agent/coord/replan.go", "w.isClientWrite():", "w.isClientWrite(), w.Type == helenus.WriteCAS:"}}},
-	{"a view is built beside earlier writes", "views", trials(119, schemaChanges),
+	{"a view is built beside earlier writes", "views", trials(162, schemaChanges),
 		[]edit{{"agent/job/job.go", "e.err = r.awaitEarlierWrites(ctx)", ""}}},
 	{"a generation adopts old SSTables", "truncate", "store:^TestNextGenerationAdoptsNoSSTables$",
 		[]edit{{"store/files.go", "isFirst && !stored", "isFirst || !stored"}}},
