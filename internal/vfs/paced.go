@@ -54,6 +54,12 @@ func (p *Paced) Remove(name string) error {
 	if err != nil || !info.Mode().IsRegular() || info.Size() < pacedBytesMin {
 		return p.Real.Remove(name)
 	}
+	// Both files are opened first, so that a lack of descriptors cannot fail the removal.
+	dir, err := os.Open(filepath.Dir(name))
+	if err != nil {
+		return p.Real.Remove(name)
+	}
+	defer dir.Close()
 	f, err := os.OpenFile(name, os.O_WRONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
 	if err != nil {
 		return p.Real.Remove(name)
@@ -63,11 +69,8 @@ func (p *Paced) Remove(name string) error {
 		_ = f.Close() // nothing was written
 		return err
 	}
-	if err := p.SyncDir(filepath.Dir(name)); err != nil {
+	if err := dir.Sync(); err != nil {
 		_ = f.Close()
-		if os.IsNotExist(err) { // the caller of another Remove was quick to remove the directory
-			return nil
-		}
 		return err // a second sync might not report it
 	}
 	if !p.enqueue(f) {

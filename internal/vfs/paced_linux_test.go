@@ -75,6 +75,26 @@ func TestPacedKeepsOtherLinks(t *testing.T) {
 	}
 }
 
+// The commit log fails for good if it cannot remove a segment.
+func TestPacedRemovesWithoutDescriptors(t *testing.T) {
+	for spare := range 3 {
+		f := newPacedFixture(t)
+		var before unix.Rlimit
+		lowest, err := unix.Open(os.DevNull, unix.O_RDONLY, 0)
+		if err != nil || unix.Close(lowest) != nil || unix.Getrlimit(unix.RLIMIT_NOFILE, &before) != nil {
+			t.Fatal("cannot find the lowest free descriptor and the limit")
+		}
+		func() {
+			if err := unix.Setrlimit(unix.RLIMIT_NOFILE,
+				&unix.Rlimit{Cur: uint64(lowest + spare), Max: before.Max}); err != nil {
+				t.Fatal(err)
+			}
+			defer func() { _ = unix.Setrlimit(unix.RLIMIT_NOFILE, &before) }()
+			f.remove(t, f.name)
+		}()
+	}
+}
+
 func TestPacedKeepsOpenFiles(t *testing.T) {
 	f := newPacedFixture(t)
 	reader, err := os.Open(f.name)
