@@ -289,9 +289,9 @@ func (l *Log) TrimArchive(freeBytes int64) {
 	}
 }
 
-// spareSegments is the number of segments for which TrimArchive leaves space: one that the syncer creates, one that
+// spareSegments is the number of segments for which TrimArchive leaves space: one that the syncer creates, those that
 // the preparer creates, and one to cover the catalog and other small files.
-const spareSegments = 3
+const spareSegments = 1 + preparedMin + 1
 
 // releaseRetained deletes at least deleteBytes of the oldest retained segments, and recycles those that have been
 // archived or exceed the limit.

@@ -280,6 +280,26 @@ func TestArchiveYieldsToFullDisk(t *testing.T) {
 	})
 }
 
+// The retained and the prepared segments together must leave space for the catalog and other small files.
+func TestArchiveLeavesSpaceBesidePreparedSegments(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newTap(t, commitlog.Group)
+		p.opts.PreparePause = time.Millisecond
+		p.mem.SetCapacity(12 * 4096)
+		p.Log = open(t, p.mem, p.opts)
+		defer p.Close()
+		for range 40 {
+			p.fill("unseen")
+			time.Sleep(time.Second) // lets the preparer finish
+			u, err := p.mem.DiskUsage("/")
+			must(t, err)
+			if u.Free < 4096 {
+				t.Fatalf("only %d bytes are free", u.Free)
+			}
+		}
+	})
+}
+
 // TestArchiveAfterStall checks that a stalled log has a gap exactly if it has lost something that took effect.
 func TestArchiveAfterStall(t *testing.T) {
 	for _, failedNote := range []bool{false, true} {
