@@ -220,6 +220,10 @@ func (t *table) removeDir() error {
 	if t.directory.users > 0 { // the directories have the files of another generation too
 		return t.indexes.RemoveEmptyDirs()
 	}
+	// vfs.Paced would have to free open entries at once. The release of their SSTable removes them, and comes back here.
+	if t.indexes.HasOpenEntries() {
+		return nil
+	}
 	var errs []error
 	for _, dir := range t.dirs {
 		if err := errors.Join(vfs.RemoveAll(t.store.opts.FS, dir+"/"+index.DirName),

@@ -2,14 +2,20 @@ package store
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/vfs"
 	"helenus/internal/vfs/vfstest"
+	"helenus/store/index"
+	"helenus/store/sstable"
 )
 
 // TestDropInBackground: a keyspace of many tables is gone at once, and the next
@@ -122,4 +128,66 @@ func TestConcurrentFlushes(t *testing.T) {
 		slow.Store(false)
 		must(t, s.Close())
 	})
+}
+
+// openFiles counts the open handles of each file, and fails a test that removes an open SSTable.
+type openFiles struct {
+	t *testing.T
+
+	mu      sync.Mutex
+	handles map[string]int
+}
+
+func (o *openFiles) note(op vfstest.Op) vfstest.Fault {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	switch op.Kind {
+	case vfstest.OpCreate, vfstest.OpOpenRead:
+		o.handles[op.Name]++
+	case vfstest.OpClose:
+		o.handles[op.Name]--
+	case vfstest.OpRemove:
+		if o.handles[op.Name] > 0 && strings.HasSuffix(op.Name, "Data.db") {
+			o.t.Errorf("%s was removed while it was open", op.Name)
+		}
+	}
+	return vfstest.Fault{}
+}
+
+// vfs.Paced can free a file slowly only if it is closed before it is removed.
+func TestSSTablesAreClosedBeforeRemoval(t *testing.T) {
+	for name, remove := range map[string]func(*Store, *schema.Table) error{
+		"compact":    func(s *Store, def *schema.Table) error { return s.Compact(t.Context(), def.ID) },
+		"truncate":   func(s *Store, def *schema.Table) error { return s.Truncate(t.Context(), def.ID) },
+		"drop index": func(s *Store, _ *schema.Table) error { return s.SetSchema(schemaOf(definition(t, 0, 864000)), 3) },
+		"drop table": func(s *Store, _ *schema.Table) error {
+			return errors.Join(s.SetSchema(schemaOf(), 3), s.drops.awaitAll(t.Context()))
+		},
+	} {
+		for _, inUse := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%s/inUse=%v", name, inUse), func(t *testing.T) {
+				mem, open := vfstest.NewMem(), &openFiles{t: t, handles: map[string]int{}}
+				s, plain := openTiny(t, vfstest.NewFaulty(mem, open.note), func(o *Options) { o.AutoSnapshot = true })
+				defer s.Close()
+				next := *plain
+				next.Indexes = testIndexes[:1]
+				def := next.Finish()
+				must(t, s.SetSchema(schemaOf(def), 2))
+				must(t, put(t, s, def, 1, 1))
+				must(t, s.Flush(t.Context(), def.ID))
+				table := s.table(def.ID)
+				must(t, table.buildIndexes(t.Context(), nil, nil))
+				must(t, put(t, s, def, 2, 2))
+				var held []*sstable.Table
+				if inUse {
+					held = table.view.Load().refFiles()
+				}
+				must(t, remove(s, def))
+				table.releaseFiles(held)
+				if name == "drop table" && vfs.IsDir(mem, table.dirs[0]+"/"+index.DirName) {
+					t.Error("the index entries are left")
+				}
+			})
+		}
+	}
 }

@@ -164,6 +164,18 @@ func (t *Set) Entries(f *sstable.Table, x *Index) *sstable.Table {
 	return nil
 }
 
+// HasOpenEntries reports whether an SSTable that is still open has entries.
+func (t *Set) HasOpenEntries() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, sets := range t.entries {
+		if len(sets) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
 // Closed must be called when f, one of the table's SSTables, is closed. It closes the index entries that belong to f,
 // and deletes them if f is obsolete.
 func (t *Set) Closed(f *sstable.Table, obsolete bool) {
