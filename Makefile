@@ -122,7 +122,7 @@ soak:
 test-concurrency:
 	$(if $(COVER),rm -rf $(BIN)/cover && mkdir -p $(BIN)/cover)
 	go test ./internal/test/e2e -vet=off -count=1 -timeout 3h -v \
-		-run '^TestConcurrency$$' -concurrency=$(or $(LENGTH),30s) \
+		-run '^Test(Concurrency|PipelinedWrites)$$' -concurrency=$(or $(LENGTH),30s) \
 		$(if $(COVER),-concurrency-cover=$(abspath $(BIN)/cover))
 	$(if $(COVER),go tool covdata percent -i $(BIN)/cover)
 

@@ -41,12 +41,16 @@ cas_contention_timeout: 300ms
 // fails the test.
 func TestConcurrency(t *testing.T) {
 	testenv.NeedLong(t)
-	t.Run("plain", func(t *testing.T) { runConcurrency(t) })
+	withAndWithoutRaceDetector(t, runConcurrency)
+}
+
+func withAndWithoutRaceDetector(t *testing.T, run func(t *testing.T, buildFlags ...string)) {
+	t.Run("plain", func(t *testing.T) { run(t) })
 	t.Run("race", func(t *testing.T) {
 		if _, err := exec.LookPath("cc"); err != nil {
 			t.Skip("the race detector needs a C compiler")
 		}
-		runConcurrency(t, "-race")
+		run(t, "-race")
 	})
 }
 
