@@ -17,7 +17,7 @@ GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.10.0
 PKG         ?= ./internal/test/sim ./...
 FUZZTIME    ?= 30s
 
-.PHONY: up down build test test-long test-hosts test-memory test-concurrency soak fmt vet check lint vuln bench bench-all bench-store bench-peer bench-backup charts clients sim fuzz freeze dist packages
+.PHONY: up down build test test-long test-hosts test-memory test-concurrency soak fmt vet check lint vuln bench bench-all bench-store bench-peer bench-backup charts clients sim fuzz freeze pgo dist packages
 
 # With its default GOGC, the compiler spends a fifth of its time collecting garbage.
 build fmt vet lint: export GOGC ?= 400
@@ -86,10 +86,16 @@ bench-peer:
 		$(SHAPES:%=-shapes=%) $(ROWS:%=-disk-rows=%) \
 		-out=$(abspath $(BIN)/bench-peer$(WHAT:%=-%)$(NODES:%=-%).md) $(FLAGS)
 
-# Measure all of docs/benchmarks.md and rewrite it. It takes about an hour, on a machine where nothing else runs.
-# Needs Linux, root, Java, Maven and micromamba.
+# Measure all of docs/benchmarks.md and rewrite it. It takes about half an hour, on a machine where nothing else runs.
+# Needs Linux, root, Java and Maven.
 bench-all:
 	@.ci/bench
+
+# Refresh the CPU profile that optimizes release builds. Other builds do without it, because it slows down the compiler.
+pgo:
+	rm -rf $(BIN)/pgo
+	go test ./internal/test/e2e -count=1 -v -run '^TestBenchProfile$$' -measure -profiles $(abspath $(BIN)/pgo)
+	go tool pprof -proto -output cmd/helenus-agent/release.pgo $(BIN)/pgo/*.cpu.pprof
 
 # Redraw the charts of docs/benchmarks.md from the figures in docs/benchmarks.txt.
 charts:

@@ -6,7 +6,7 @@ builds:
     main: ./cmd/helenus-agent
     binary: helenus-agent
     env: [CGO_ENABLED=0]
-    flags: [-trimpath]
+    flags: [-trimpath, -pgo=cmd/helenus-agent/release.pgo]
     ldflags: ["-s -w -X main.version={{ .Env.BUILD }}"]
     goos: [linux, darwin]
     goarch: [amd64, arm64]
@@ -14,6 +14,7 @@ builds:
     id: ctl
     main: ./cmd/ctl
     binary: ctl
+    flags: [-trimpath]
 archives:
   - name_template: "helenus_{{ .Version }}_{{ .Os }}_{{ .Arch }}"
     files: [LICENSE, README.md, CHANGELOG.md]

@@ -32,8 +32,7 @@ type timedConn struct {
 	stamp   time.Time // arrival of the last bytes; zero if unknown
 }
 
-// awayMin is the gap between reads below which time spent in the socket is ignored. It must be much less than
-// waitMaxAgain.
+// awayMin is the gap between reads below which time spent in the socket is ignored. It must be less than waitLate.
 const awayMin = 50 * time.Millisecond
 
 // controlBytes is the buffer size for the timestamp control message.

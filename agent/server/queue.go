@@ -19,24 +19,27 @@ import (
 // it can.
 
 const (
-	// waitMax is the queueing time above which a request counts as late. Clients that send large bursts and then wait
-	// for the responses usually stay below it.
+	// waitLate is the queueing time above which a request counts as late.
+	waitLate = 100 * time.Millisecond
+	// waitMax is the queueing time at which a standing queue is an overload. Clients that send large bursts and then
+	// wait for the responses usually stay below it.
 	waitMax = 500 * time.Millisecond
 	// waitMaxAgain replaces waitMax during and shortly after an overload.
 	waitMaxAgain = 250 * time.Millisecond
 	// waitUseless is the queueing time after which the client has certainly timed out.
 	waitUseless = 12 * time.Second
 
-	// Load is evaluated in periods of at least queuePeriod. A period is bad if half of its requests were late and, on
-	// average, crowdMin late requests were waiting at once. The second condition excludes a few clients with slow
+	// Load is evaluated in periods of at least queuePeriod. A period has a queue if half of its requests were late and,
+	// on average, crowdMin late requests were waiting at once. The second condition excludes a few clients with slow
 	// requests, or a machine that is busy with other work.
 	queuePeriod = 100 * time.Millisecond
 	crowdMin    = 400
 	crowdAgain  = 200 // replaces crowdMin shortly after an overload
-	// An overload begins when all periods are bad for badTime, or for badTimeAgain shortly after the previous overload.
-	// A brief pause of the whole machine does not last that long.
-	badTime      = time.Second
-	badTimeAgain = 200 * time.Millisecond
+	// An overload begins when there has been a queue for standingTime, and its mean wait has been above waitMax for the
+	// last severeTime. A brief pause of the whole machine does not last that long. The two times overlap, because the
+	// queue keeps growing while the node waits to be sure. Shortly after an overload, severeTime is enough.
+	standingTime = time.Second
+	severeTime   = 200 * time.Millisecond
 	// An overload ends when nothing has been rejected for quietTime. It also ends after overloadTime, to probe whether
 	// the clients were merely sending bursts. If it then resumes, its duration doubles, up to overloadTimeMax.
 	quietTime       = 5 * time.Second
@@ -60,18 +63,31 @@ type queue struct {
 	requests uint64        // total requests at the start of the period
 	late     uint64        // late requests in the period
 	waits    time.Duration // total queueing time of the late requests
-	bad      time.Time     // start of the current run of bad periods; zero if the last was good
+	standing streak        // of periods with a queue
+	severe   streak        // of periods with a queue whose mean wait was too long
 	lasts    time.Duration // duration of the last overload
+}
+
+// streak is the length of a run of consecutive periods.
+type streak time.Duration
+
+// extend adds a period to the run, or ends the run if the period does not belong to it.
+func (s *streak) extend(belongs bool, period time.Duration) {
+	if belongs {
+		*s += streak(period)
+	} else {
+		*s = 0
+	}
 }
 
 // refuses reports whether to reject a request. waited is the time that the request has been queued, and requests is the
 // total number received so far. began is true if this call detected the start of an overload.
 func (q *queue) refuses(now time.Time, waited time.Duration, t *timeSlice, requests uint64) (refuse, began bool) {
 	overloaded := q.isOverloaded(now)
-	if !overloaded && waited < waitMaxAgain {
+	if !overloaded && waited < waitLate {
 		return false, false // the common case
 	}
-	if waited >= waitMaxAgain || now.UnixNano() >= q.next.Load() {
+	if waited >= waitLate || now.UnixNano() >= q.next.Load() {
 		q.mu.Lock()
 		began = q.evaluateLocked(now, waited, requests)
 		q.mu.Unlock()
@@ -101,26 +117,23 @@ func (q *queue) evaluateLocked(now time.Time, waited time.Duration, requests uin
 	since := now.Sub(time.Unix(0, q.until.Load())) // since the last overload ended; negative during one
 	most := waitMax
 	crowd := int64(crowdMin)
-	enough := badTime
+	enough := standingTime
 	if since < overloadTime {
 		most = waitMaxAgain
 		crowd = crowdAgain
-		enough = badTimeAgain
+		enough = severeTime
 	}
 	if lasted := now.Sub(q.period); lasted >= queuePeriod {
-		switch {
-		// by Little's law
-		case q.late < (requests-q.requests)/2 || int64(q.waits) < crowd*int64(min(lasted, time.Minute)):
-			q.bad = time.Time{}
-		case q.bad.IsZero():
-			q.bad = q.period
-		}
+		crowded := int64(q.waits) >= crowd*int64(min(lasted, time.Minute)) // by Little's law
+		queued := crowded && q.late >= (requests-q.requests)/2
+		q.standing.extend(queued, lasted)
+		q.severe.extend(queued && q.waits >= most*time.Duration(q.late), lasted)
 		switch {
 		case since < 0 && now.UnixNano()-q.refused.Load() >= int64(quietTime):
 			q.until.Store(now.UnixNano())
 			q.lasts = 0
 		case since < 0:
-		case !q.bad.IsZero() && now.Sub(q.bad) >= enough:
+		case q.standing >= streak(enough) && q.severe >= streak(severeTime):
 			began = true
 			q.beginLocked(now, since < overloadTime)
 		}
@@ -130,7 +143,7 @@ func (q *queue) evaluateLocked(now time.Time, waited time.Duration, requests uin
 		q.waits = 0
 		q.next.Store(now.Add(queuePeriod).UnixNano())
 	}
-	if waited >= most {
+	if waited >= waitLate {
 		q.late++
 		q.waits += waited
 	}
@@ -142,7 +155,7 @@ func (q *queue) beginLocked(now time.Time, again bool) {
 	if !again || q.lasts == 0 {
 		q.lasts = overloadTime
 	}
-	q.bad = time.Time{}
+	q.standing, q.severe = 0, 0
 	q.refused.Store(now.UnixNano())
 	q.until.Store(now.Add(q.lasts).UnixNano())
 }

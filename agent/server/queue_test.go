@@ -45,7 +45,9 @@ func TestQueue(t *testing.T) {
 		}
 	}
 	calm("short waits", time.Minute, 1000, waitMax-1)
-	calm("a pause", badTime-queuePeriod, 1000, 2*time.Second)
+	calm("a hiccup of a standing queue", queuePeriod, 1000, 2*time.Second)
+	calm("no queue", time.Second, 1000, waitLate)
+	calm("a pause", standingTime-2*queuePeriod, 1000, 2*time.Second)
 	calm("few requests", time.Minute, 100, 2*time.Second)
 	// Overload is detected after a second. From then on a connection starts requests only during its turn, however long
 	// they have waited.
@@ -72,6 +74,22 @@ func TestQueue(t *testing.T) {
 	if refused, _ := l.run(time.Second, 1, waitUseless); refused != 1 {
 		t.Error("a request was begun whose client has given up")
 	}
+}
+
+// TestGrowingQueueIsShedEarly checks that the time in which a queue grows to waitMax counts as evidence of an overload.
+func TestGrowingQueueIsShedEarly(t *testing.T) {
+	l := &load{queue: queue{processors: 2}, now: time.Unix(1e9, 0)}
+	const step = 30 * time.Millisecond
+	// At 1.5 times the capacity, the wait grows by a third of the time that passes.
+	for waited := time.Duration(0); waited < waitMax*5/4; waited += step / 3 {
+		if _, overloads := l.run(step, 5000, waited); overloads > 0 {
+			if waited < waitMax {
+				t.Errorf("the overload began at a wait of %v", waited)
+			}
+			return
+		}
+	}
+	t.Error("no overload was detected")
 }
 
 // reader is a simulated connection with its unread requests.

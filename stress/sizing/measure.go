@@ -59,7 +59,7 @@ const (
 	// part of the sample. That is the ratio on a node that holds about twice its memory.
 	flushesPerSample = 64
 	// A sample of large partitions grows to this many of them, unless it would exceed sampleBytesMax.
-	samplePartitionsMin, sampleBytesMax = 300, 1 << 30
+	samplePartitionsMin, sampleBytesMax = 300, 384 << 20
 	rowOverheadBytes                    = 30 // for choosing the size of the sample
 )
 

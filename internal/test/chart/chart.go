@@ -111,10 +111,10 @@ func (p Panel) top() float64 {
 	return math.Ceil(most/unit) * unit
 }
 
-// Bar is a value, or a range of values from Low to High. A bar without Text is left out.
+// Bar is a median, and the range of the values from Low to High. A bar without Text is left out.
 type Bar struct {
-	Low, High float64
-	Text      string
+	Median, Low, High float64
+	Text              string
 }
 
 // Group is a row of Bars. It has a bar for each series.
@@ -123,12 +123,12 @@ type Group struct {
 	Bars  []Bar
 }
 
-// Bars draws horizontal bars on a common linear scale that starts at zero. A range is drawn in a lighter color.
+// Bars draws horizontal bars on a common linear scale that starts at zero. A line shows the range of each.
 func Bars(title string, series []string, groups []Group) string {
 	const (
 		barHeight = 14.0
 		gap       = 9.0
-		textWidth = 90.0
+		textWidth = 130.0
 	)
 	var left, most, height float64
 	for _, g := range groups {
@@ -148,11 +148,10 @@ func Bars(title string, series []string, groups []Group) string {
 			if b.Text == "" {
 				continue
 			}
-			const bar = `<rect x="%.1f" y="%.1f" width="%.1f" height="12" fill="%s" opacity="%g"/>`
+			d.put(`<rect x="%.1f" y="%.1f" width="%.1f" height="12" fill="%s"/>`, left, y, b.Median*scale, color(n))
 			if b.High > b.Low {
-				d.put(bar, left, y, b.High*scale, color(n), 0.35)
+				d.put(`<path d="M%.1f %.1fH%.1f" stroke="#24292f"/>`, left+b.Low*scale, y+6, left+b.High*scale)
 			}
-			d.put(bar, left, y, b.Low*scale, color(n), 1.0)
 			d.text(left+b.High*scale+5, y+10, grey, b.Text)
 			y += barHeight
 		}

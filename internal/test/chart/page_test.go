@@ -2,9 +2,10 @@ package chart
 
 import (
 	"fmt"
+	"maps"
 	"os"
 	"regexp"
-	"strconv"
+	"slices"
 	"strings"
 	"testing"
 
@@ -20,12 +21,13 @@ type figure struct {
 	groups []Group
 }
 
-var placeholder = regexp.MustCompile(`(?s)(<!-- (run|chart|table) ?(\S*) -->).*?<!-- end -->`)
+var placeholder = regexp.MustCompile(`(?s)(<!-- (run|chart|table|value) ?(\S*)(?:: (.*?); (.*?))? -->).*?<!-- end -->`)
 
 // TestBenchmarksPage checks that the charts and tables of docs/benchmarks.md agree with docs/benchmarks.txt, and that
 // none is left out. With -rewrite, as in make charts, it updates them.
 func TestBenchmarksPage(t *testing.T) {
 	run, figures := parseFigures(t, read(t, "benchmarks.txt"))
+	unused := maps.Clone(figures)
 	page := placeholder.ReplaceAllStringFunc(read(t, "benchmarks.md"), func(block string) string {
 		m := placeholder.FindStringSubmatch(block)
 		start := m[1]
@@ -37,6 +39,8 @@ func TestBenchmarksPage(t *testing.T) {
 			text = run
 		case f == nil:
 			t.Fatalf("docs/benchmarks.txt has no figures for %s", start)
+		case kind == "value":
+			return start + f.value(t, m[4], m[5]) + "<!-- end -->"
 		case kind == "table":
 			text = f.table()
 		default:
@@ -44,13 +48,23 @@ func TestBenchmarksPage(t *testing.T) {
 			compare(t, image, Bars(f.title, f.series, f.groups))
 			text = fmt.Sprintf("![%s](%s)", f.title, image)
 		}
-		delete(figures, name)
+		delete(unused, name)
 		return start + "\n" + text + "\n<!-- end -->"
 	})
-	for name := range figures {
+	for name := range unused {
 		t.Errorf("docs/benchmarks.md has no place for some figures; add <!-- chart %s --><!-- end -->", name)
 	}
 	compare(t, "benchmarks.md", page)
+}
+
+// value returns the text of one cell. A row's label may end with the mark of a footnote.
+func (f *figure) value(t *testing.T, label, series string) string {
+	row := slices.IndexFunc(f.groups, func(g Group) bool { return strings.TrimSuffix(g.Label, " *") == label })
+	column := slices.Index(f.series, series)
+	if row < 0 || column < 0 {
+		t.Fatalf("%q has no row %q with a series %q", f.title, label, series)
+	}
+	return f.groups[row].Bars[column].Text
 }
 
 // table formats the figure in Markdown.
@@ -120,14 +134,12 @@ func parseBar(cell string) (Bar, error) {
 	if cell == "-" {
 		return Bar{}, nil
 	}
-	from, to, isRange := strings.Cut(strings.ReplaceAll(cell, ",", ""), " to ")
-	if !isRange {
-		to = from
+	b := Bar{Text: cell}
+	switch n, _ := fmt.Sscanf(cell, "%g (%g to %g)", &b.Median, &b.Low, &b.High); {
+	case n == 1:
+		b.Low, b.High = b.Median, b.Median
+	case n != 3 || b.Median < b.Low || b.High < b.Median:
+		return Bar{}, fmt.Errorf("%q is not a number, a median with its range such as 2.5 (2 to 3), or -", cell)
 	}
-	low, err1 := strconv.ParseFloat(from, 64)
-	high, err2 := strconv.ParseFloat(to, 64)
-	if err1 != nil || err2 != nil || low < 0 || high < low {
-		return Bar{}, fmt.Errorf("%q is not a number, a range such as 2 to 3, or -", cell)
-	}
-	return Bar{Low: low, High: high, Text: cell}, nil
+	return b, nil
 }

@@ -39,7 +39,7 @@ func newFigure(t *testing.T, name, title string) *figure {
 	return f
 }
 
-// add records a value. Several values in one place become a range.
+// add records a value. Several values in one place, such as those of the rounds, are shown as their median and range.
 func (f *figure) add(row, series string, value float64) {
 	if !slices.Contains(f.rows, row) {
 		f.rows = append(f.rows, row)
@@ -56,15 +56,35 @@ func (f *figure) String() string {
 	for _, row := range f.rows {
 		fmt.Fprintf(&w, "%-50s", row)
 		for _, series := range f.series {
-			ends := []string{"-"}
-			if v := f.values[[2]string{row, series}]; len(v) > 0 {
-				ends = slices.Compact([]string{rounded(slices.Min(v)), rounded(slices.Max(v))})
-			}
-			w.WriteString(" | " + strings.Join(ends, " to "))
+			w.WriteString(" | " + summarize(f.values[[2]string{row, series}]))
 		}
 		w.WriteByte('\n')
 	}
 	return w.String()
+}
+
+// summarize formats values as "median (lowest to highest)".
+func summarize(values []float64) string {
+	if len(values) == 0 {
+		return "-"
+	}
+	sorted := slices.Sorted(slices.Values(values))
+	last := len(sorted) - 1
+	median := rounded((sorted[last/2] + sorted[(last+1)/2]) / 2)
+	low, high := rounded(sorted[0]), rounded(sorted[last])
+	if low == high {
+		return median
+	}
+	return fmt.Sprintf("%s (%s to %s)", median, low, high)
+}
+
+func TestSummarize(t *testing.T) {
+	for want, values := range map[string][]float64{"-": nil, "1200": {1234, 1180}, "2 (1 to 9)": {9, 1, 2},
+		"2.5 (1 to 9)": {9, 1, 2, 3}} {
+		if got := summarize(values); got != want {
+			t.Errorf("summarize(%v) = %q, want %q", values, got, want)
+		}
+	}
 }
 
 // rounded formats a value with two significant digits, which is all that a repeated run confirms.
@@ -81,30 +101,33 @@ func (b *bench) figures() {
 	if *tlsFlag && *passwordsFlag {
 		name, title = name+"-secure", title+" with TLS and passwords"
 	}
-	ratios := newFigure(b.t, name, title+": operations per CPU-second (Cassandra = 1)")
-	rates := newFigure(b.t, name+"-rates", "operations per second with the defaults (Cassandra = 1)")
-	costs := newFigure(b.t, "synced", "Writes: µs of CPU each (lower is better)")
+	ratios := newFigure(b.t, name, title+": operations per CPU-second ("+rival()+" = 1)")
+	rates := newFigure(b.t, name+"-rates", "operations per second ("+rival()+" = 1)")
+	costs := newFigure(b.t, name+"-costs", "µs of CPU per operation")
 	for _, l := range b.loads {
-		if slices.Contains(b.unsteady, l.name) {
-			l.title += " *"
-		}
 		for _, sh := range l.shapes {
+			row := fmt.Sprintf("%s, %d x %d", l.name, sh.connections, sh.depth)
+			if slices.Contains(b.unsteady, l.name) {
+				row += " *"
+			}
 			for _, p := range b.pairs {
 				ours, theirs := b.find(l.name, sh, 0, p.ours), b.find(l.name, sh, 0, p.theirs)
-				if ours != nil && theirs != nil {
-					ratios.add(l.title, p.name, perCPU(ours)/perCPU(theirs))
+				if ours == nil || theirs == nil {
+					continue
 				}
-				if ours != nil && theirs != nil && (l.readOnly || p.name == "defaults") {
-					rates.add(l.title, fmt.Sprintf("%d x %d", sh.connections, sh.depth),
-						ours.result.Rate/theirs.result.Rate)
+				if l.readOnly { // the mode of the commit log does not matter
+					p.name = "defaults"
+				}
+				// The machine's speed drifts, so each ratio is that of two neighboring measurements.
+				for i := range ours.rounds {
+					ratios.add(row, p.name, perCPU(&ours.rounds[i])/perCPU(&theirs.rounds[i]))
+					rates.add(row, p.name, ours.rounds[i].result.Rate/theirs.rounds[i].result.Rate)
 				}
 			}
-			if b.find(l.name, sh, 0, floorName) == nil {
-				continue
-			}
-			for _, name := range []string{"Helenus group", "Cassandra periodic", floorName} {
-				row := fmt.Sprintf("%s, %d x %d", l.name, sh.connections, sh.depth)
-				costs.add(row, name, 1e6/perCPU(b.find(l.name, sh, 0, name)))
+			for _, s := range b.serversOf(l) {
+				if c := b.find(l.name, sh, 0, s.name); c != nil {
+					costs.add(row, s.name, 1e6/perCPU(c))
+				}
 			}
 		}
 	}

@@ -36,52 +36,73 @@ type latencyBench struct {
 	data preset.Table
 	load benchLoad // half reads, half writes
 
+	round int // counts from 0
+
 	p99, percentiles, work *figure
 	coresAlone             float64 // used by the servers and the client under the paced load alone
 }
 
-// eachServer calls measure for Helenus with its defaults, and for Cassandra with its own. Neither has a throttle.
+// eachServer calls measure for Helenus with its defaults, and for Cassandra with its own, in alternating rounds. Neither
+// has a throttle, and each is suspended while the other is measured.
 func eachServer(t *testing.T, rows preset.Table, measure func(b *latencyBench)) {
-	const unthrottled = streamsFree + "compaction_throughput: 0MiB/s\n"
+	const (
+		unthrottled = streamsFree + "compaction_throughput: 0MiB/s\n"
+		oneNode     = testagent.LongTimeouts + unthrottled
+	)
 	data := writeFiles(t, rows)
-	for _, name := range []string{"Helenus", "Cassandra"} {
-		t.Run(name, func(t *testing.T) {
-			b := &latencyBench{bench: newBench(t), data: data.Table}
-			switch {
-			case name == "Cassandra":
-				b.s = newCassandra(t, name, b.size.heap, cassandraPeriodic+unthrottled, b.nodes)
-			case b.nodes == 1:
-				b.s = newHelenus(t, name, testagent.LongTimeouts+unthrottled, 1)
-			default:
-				b.s = newHelenusRing(b.bench, name, unthrottled, nil)
-			}
-			b.store(b.s, data)
+	var all []*latencyBench
+	for _, name := range []string{"Helenus", rival()} {
+		b := &latencyBench{bench: newBench(t), data: data.Table}
+		switch {
+		case name == rival():
+			b.s = b.newRival(name, cassandraPeriodic+unthrottled, oneNode)
+		case b.nodes == 1:
+			b.s = newHelenus(t, name, oneNode, 1)
+		default:
+			b.s = newHelenusRing(b.bench, name, unthrottled, nil)
+		}
+		b.store(b.s, data)
+		b.s.pause()
+		all = append(all, b)
+	}
+	for round := range all[0].size.rounds {
+		for _, b := range all {
+			t.Logf("%s, round %d", b.s.name, round+1)
+			b.round = round
+			b.s.resume()
+			b.agree(b.s)
 			measure(b)
-		})
+			b.s.pause()
+		}
 	}
 }
 
 // TestBenchLatency measures reads and writes at the first of -rates, alone and beside each kind of elastic work. With
-// -nodes=3 that includes repair and a joining node. -loads selects kinds.
+// -nodes=3 that includes repair and a joining node. -loads selects kinds, and -mib makes the table larger.
 func TestBenchLatency(t *testing.T) {
 	benchWanted(t)
 	suffix := map[int]string{1: "one node", 3: "three nodes"}[*nodesFlag]
 	p99 := newFigure(t, fmt.Sprint("latency-", *nodesFlag), "p99 latency on "+suffix+", in ms")
 	all := newFigure(t, fmt.Sprint("latency-table-", *nodesFlag), "Latency on "+suffix+", in ms")
 	work := newFigure(t, fmt.Sprint("latency-work-", *nodesFlag), "work done on "+suffix)
-	eachServer(t, table("disk", cmp.Or(*diskRowsFlag, 600_000), 1), func(b *latencyBench) {
+	rows := table("disk", cmp.Or(*diskRowsFlag, 600_000), 1)
+	if *mibFlag > 0 {
+		rows = movedTable(*mibFlag)
+		rows.Name = "disk"
+	}
+	eachServer(t, rows, func(b *latencyBench) {
 		b.p99 = p99
 		b.percentiles = all
 		b.work = work
 		b.load = benchLoad{workload: workload(b.data, preset.Uniform, preset.Insert, preset.Select),
 			level: helenus.Quorum}
-		b.warm(b.load, b.s)
-		b.s.resume()
-		b.agree(b.s)
-		saturating := b.config(b.load, b.s, shape{3, 16})
-		saturating.Duration = b.size.cell
-		work.add("capacity, requests per second", b.s.name, b.run(b.s, saturating).Rate)
-		b.s.flush() // or the saturating load's data would be flushed during the next measurement
+		if b.round == 0 {
+			b.warm(b.load, b.s)
+			b.s.resume()
+			b.agree(b.s)
+			b.s.flush() // or the warm-up's data would be flushed during the next measurement
+		}
+		last := b.round == b.size.rounds-1 // a join and an index build cannot be repeated
 		b.beside("alone", func() { wait(b.size.paced) })
 		if b.wants("idle-scans") {
 			work.add("scans per second, without the load", b.s.name, b.scan())
@@ -93,6 +114,9 @@ func TestBenchLatency(t *testing.T) {
 		}
 		if b.nodes > 1 {
 			b.beside("repair", func() { b.s.repair(true) })
+			if !last {
+				return
+			}
 			nodes := b.s.nodes
 			b.beside("join", func() {
 				joined, _ := b.s.join()
@@ -106,11 +130,25 @@ func TestBenchLatency(t *testing.T) {
 				b.s.flush()
 				b.s.compact()
 			}
+			for b.s.holdsDeletedFiles() { // freeing the inputs is a part of the work
+				wait(100 * time.Millisecond)
+			}
 		})
 		if b.s.isHelenus() {
 			b.beside("backup", b.backUp)
 		}
-		b.beside("index", b.buildIndex)
+		if last {
+			b.beside("index", b.buildIndex)
+		}
+	})
+}
+
+// holdsDeletedFiles reports whether a Helenus node has yet to free SSTables that it has unlinked.
+func (s *server) holdsDeletedFiles() bool {
+	open := must(filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", s.nodes[0].pid())))
+	return s.isHelenus() && slices.ContainsFunc(open, func(fd string) bool {
+		file, _ := os.Readlink(fd) // empty if it has been closed since
+		return strings.HasSuffix(file, ".db (deleted)")
 	})
 }
 
@@ -146,13 +184,12 @@ func (b *latencyBench) beside(name string, work func()) {
 		line := fmt.Sprintf("%-10s %.1f s, %d errors, cores: server %.2f, client %.2f", name, res.Seconds,
 			res.ErrorCount(), serverCores, clientCores)
 		for _, k := range res.Kinds {
-			line += fmt.Sprintf("; %s p50 %.2f, p99 %.2f, p99.9 %.2f ms", k.Kind, k.Latency.P50/1e3, k.Latency.P99/1e3,
-				k.Latency.P999/1e3)
+			line += fmt.Sprintf("; %s p50 %.2f, p99 %.2f, max %.2f ms", k.Kind, k.Latency.P50/1e3, k.Latency.P99/1e3,
+				k.Latency.Max/1e3)
 			row := name + ": " + k.Kind
 			b.p99.add(row, b.s.name, k.Latency.P99/1e3)
 			b.percentiles.add(row, b.s.name+" p50", k.Latency.P50/1e3)
-			b.percentiles.add(row, b.s.name+" p99", k.Latency.P99/1e3)
-			b.percentiles.add(row, b.s.name+" p99.9", k.Latency.P999/1e3)
+			b.percentiles.add(row, b.s.name+" max", k.Latency.Max/1e3)
 		}
 		b.t.Log(line)
 	})

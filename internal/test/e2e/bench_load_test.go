@@ -69,8 +69,9 @@ func nodePlan(size benchSize) plan {
 	return plan{nodes: 1, replication: "{'class': 'SimpleStrategy', 'replication_factor': 1}", launch: launchNodes,
 		crowd: shape{8, 64}, rampUp: 250 * time.Millisecond,
 		pairs: []pair{
-			{"both periodic", "Helenus periodic", "Cassandra periodic"},
-			{"defaults", "Helenus group", "Cassandra periodic"},
+			{"both periodic", "Helenus periodic", rival() + " periodic"},
+			{"defaults", "Helenus group", rival() + " periodic"},
+			{"both synced", "Helenus group", rival() + " synced"},
 		},
 		loads: nodeLoads(size),
 		kept:  []preset.Table{table("kept", size.keptRows, 1), table("wide", size.widePaths, wideRows)},
@@ -134,6 +135,7 @@ type cell struct {
 	sentPerOp float64       // bytes sent between nodes
 	behind    time.Duration // how long the server stayed busy after its last response
 	result    *stress.Result
+	rounds    []cell // all rounds in their order, in the cell that stands for them
 }
 
 // config returns the load generator's configuration for a load.
@@ -273,9 +275,11 @@ func (b *bench) measure(l benchLoad) {
 			}
 		}
 		for _, s := range b.serversOf(l) {
-			cells := rounds[s]
+			cells := slices.Clone(rounds[s])
 			slices.SortFunc(cells, func(a, b cell) int { return int(a.cpuPerOp - b.cpuPerOp) })
-			b.cells = append(b.cells, cells[(len(cells)-1)/2]) // with two rounds, the better one
+			median := cells[(len(cells)-1)/2] // with two rounds, the better one
+			median.rounds = rounds[s]
+			b.cells = append(b.cells, median)
 		}
 	}
 	b.t.Logf("%s: done", l.title)

@@ -23,26 +23,30 @@ import (
 	"helenus/stress/preset"
 )
 
-// TestBenchOverload measures a server's capacity, and then offers it fractions and multiples of that in an open loop.
+// TestBenchOverload measures a server's capacity, and then offers it multiples of that in an open loop.
 // Goodput counts the requests that succeed within stormPatience.
 func TestBenchOverload(t *testing.T) {
 	benchWanted(t)
 	goodput := newFigure(t, "overload", "Overload: goodput in percent of each server's capacity")
 	latency := newFigure(t, "overload-latency", "Overload: p99 of the successful requests, in ms")
 	eachServer(t, table("disk", stormKeys, stormRows), func(b *latencyBench) {
+		if b.s.isHelenus() && b.nodes == 1 { // a node that remembers an overload detects the next one sooner
+			b.s.kill()
+			b.s.restart()
+		}
 		s := b.newStorm()
 		defer s.close()
 		defer setPriority(b.t, 0)
 		setPriority(b.t, -10) // so that requests are sent on time however busy the server is
-		if b.s.warmDepth > 0 {
+		if b.s.warmDepth > 0 && b.round == 0 {
 			b.repeatUntilWarm("overload", b.s, func() int64 { return s.saturate(warmRound, 1) })
 		}
 		var capacity float64
 		for _, inFlight := range []int{4, 16, 256} {
-			capacity = max(capacity, float64(s.saturate(b.size.paced, inFlight))/b.size.paced.Seconds())
+			capacity = max(capacity, float64(s.saturate(b.size.cell, inFlight))/b.size.cell.Seconds())
 		}
 		b.t.Logf("capacity: %.0f requests per second", capacity)
-		for _, times := range []float64{0.5, 1, 1.5, 2, 3} {
+		for _, times := range []float64{1.5, 3} {
 			row := fmt.Sprintf("%g times the capacity", times)
 			b.t.Log(row)
 			var probe sync.WaitGroup

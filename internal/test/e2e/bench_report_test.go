@@ -121,7 +121,7 @@ func (b *bench) ratios(w *strings.Builder) {
 	if b.nodes > 1 {
 		columns = append(columns, column{"bytes between nodes", func(c *cell) float64 { return c.sentPerOp }})
 	}
-	b.columns(w, "\n#### At saturation: Helenus, Cassandra = 1\n\n| load | in flight |", columns)
+	b.columns(w, "\n#### At saturation: Helenus, "+rival()+" = 1\n\n| load | in flight |", columns)
 	for _, l := range b.loads {
 		for _, sh := range l.shapes {
 			if b.find(l.name, sh, 0, b.servers[0].name) == nil {
@@ -140,7 +140,7 @@ func (b *bench) ratios(w *strings.Builder) {
 func (b *bench) pacedRatios(w *strings.Builder) {
 	columns := []column{{"p99", func(c *cell) float64 { return c.result.Latency.P99 }},
 		{"p99.9", func(c *cell) float64 { return c.result.Latency.P999 }}}
-	b.columns(w, "\n#### At fixed rates: latency of Helenus, Cassandra = 1\n\n| load | rate |", columns)
+	b.columns(w, "\n#### At fixed rates: latency of Helenus, "+rival()+" = 1\n\n| load | rate |", columns)
 	for _, l := range b.loads {
 		for _, rate := range l.rates {
 			if b.find(l.name, b.crowd, rate, b.servers[0].name) == nil {
@@ -249,10 +249,10 @@ func TestBenchReport(t *testing.T) {
 				result: at(c.rate, c.p99)})
 	}
 	b.shows(
-		"| load | in flight | operations per CPU-second: both periodic | defaults | "+
-			"operations/s: both periodic | defaults |\n|---|---|---|---|---|---|\n",
-		"| insert | 1 x 1 | 4.00 | - | 2.50 | - |\n",
-		"| insert | 2000/s | 0.25 | - | 0.25 | - |\n",
+		"| load | in flight | operations per CPU-second: both periodic | defaults | both synced | "+
+			"operations/s: both periodic | defaults | both synced |\n|---|---|---|---|---|---|---|---|\n",
+		"| insert | 1 x 1 | 4.00 | - | - | 2.50 | - | - |\n",
+		"| insert | 2000/s | 0.25 | - | - | 0.25 | - | - |\n",
 		"| 1 x 1 | Helenus periodic | 10.0 | 2500 | 0.00 | 1.00 | 2.00 | 0.00 | 0.0 | 0 |\n",
 		"| 2000/s | Cassandra periodic | 40.0 | 0.00 | 4.00 | 8.00 | 0.00 | 1.50 | 0.25 | 1.50 % | 7 |\n",
 		"| Cassandra periodic | a note |\n",

@@ -222,7 +222,13 @@ func newCassandra(t *testing.T, name, heap, more string, nodes int) *server {
 
 func newHelenus(t *testing.T, name, more string, starts int) *server {
 	t.Helper()
-	p := newProcess(t, more)
+	return newProcess(t, more).server(name, starts)
+}
+
+// server starts the agent that many times, to measure its startup, and leaves it running.
+func (p *process) server(name string, starts int) *server {
+	t := p.t
+	t.Helper()
 	text, err := os.ReadFile(p.config())
 	if err == nil {
 		err = os.WriteFile(p.config(), append(text, newBenchSecurity(t).agentYAML(p)...), 0o600)

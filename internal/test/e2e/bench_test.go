@@ -42,6 +42,7 @@ var (
 		"memory_limit in TestBenchProfile; below the data size, reads miss the cache")
 	connectionsFlag = flag.Int("connections", 1, "connections of TestBenchProfile")
 	depthFlag       = flag.Int("depth", 64, "requests in flight on each connection of TestBenchProfile")
+	baselineFlag    = flag.String("baseline", "", "another build of helenus-agent, which takes Cassandra's place")
 	agentFlag       = flag.String("agent", "", "internal: configuration file of TestBenchAgent")
 )
 
@@ -56,6 +57,9 @@ func benchWanted(t *testing.T) {
 	}
 	if (*tlsFlag || *auditFlag || *shapesFlag != "") && t.Name() != "TestBenchPeer" {
 		t.Fatal("-tls, -audit and -shapes apply only to TestBenchPeer")
+	}
+	if *baselineFlag != "" && *nodesFlag != 1 {
+		t.Fatal("-baseline applies only to a single node")
 	}
 	if *passwordsFlag && (t.Name() != "TestBenchPeer" || *nodesFlag != 3) {
 		t.Fatal("-passwords applies only to TestBenchPeer with -nodes=3")
@@ -242,6 +246,8 @@ func (b *bench) wantsDisk() bool {
 const (
 	helenusPeriodic   = "commitlog_sync: periodic\ncommitlog_sync_period: 10s\ncommitlog_sync_decided: true\n"
 	cassandraPeriodic = "commitlog_sync: periodic\ncommitlog_sync_period: 10000ms\n"
+	// Cassandra's batch mode syncs at once and for all waiting writes, as Helenus's default does.
+	cassandraSynced = "commitlog_sync: batch\ncommitlog_sync_period: 0ms\n"
 )
 
 // idleFor is how long idle resource usage is measured.
@@ -276,11 +282,31 @@ func launchNodes(b *bench) []*server {
 	if !*tlsFlag {
 		b.floor = newFloor(b.t)
 	}
+	const views = "materialized_views_enabled: true\n"
 	return []*server{
-		newCassandra(b.t, "Cassandra periodic", b.size.heap, cassandraPeriodic+"materialized_views_enabled: true\n", 1),
+		b.newRival(rival()+" periodic", cassandraPeriodic+views, memory+helenusPeriodic),
 		newHelenus(b.t, "Helenus periodic", memory+helenusPeriodic, b.size.starts),
 		newHelenus(b.t, "Helenus group", memory, b.size.starts),
+		b.newRival(rival()+" synced", cassandraSynced+views, memory),
 	}
+}
+
+// rival returns the name of what Helenus is compared with.
+func rival() string {
+	if *baselineFlag != "" {
+		return "baseline"
+	}
+	return "Cassandra"
+}
+
+// newRival starts Cassandra, or the agent of -baseline, with the settings that are meant for it.
+func (b *bench) newRival(name, cassandraYAML, helenusYAML string) *server {
+	if *baselineFlag == "" {
+		return newCassandra(b.t, name, b.size.heap, cassandraYAML, b.nodes)
+	}
+	p := newProcess(b.t, helenusYAML)
+	p.binary = *baselineFlag
+	return p.server(name, 1)
 }
 
 // crash kills the servers and records how long they take to replay their commit logs and restart.

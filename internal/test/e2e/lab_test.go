@@ -71,7 +71,7 @@ func (l *lab) begin(places ...place) {
 	t := l.t
 	t.Helper()
 	if !l.clocks && l.binary == "" {
-		l.binary = testagent.Build(t)
+		l.binary = buildAgent(t)
 	}
 	if l.isolated {
 		n, err := netns.New(len(places) + l.spareHosts + 1 + guests)

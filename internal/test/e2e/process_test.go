@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"flag"
 	"fmt"
 	"io"
 	"net"
@@ -47,9 +48,20 @@ type process struct {
 // dialer connects to an address.
 type dialer func(ctx context.Context, network, address string) (net.Conn, error)
 
+var pgoFlag = flag.String("agent-pgo", "", "profile with which to build the agent, as for a release")
+
+// buildAgent builds the agent, with the profile of -agent-pgo if there is one.
+func buildAgent(t *testing.T) string {
+	t.Helper()
+	if *pgoFlag != "" {
+		return testagent.Build(t, "-pgo="+*pgoFlag)
+	}
+	return testagent.Build(t)
+}
+
 func newProcess(t *testing.T, more string) *process {
 	t.Helper()
-	p := &process{t: t, binary: testagent.Build(t), dir: t.TempDir(), host: "127.0.0.1", log: new(testlog.Buffer),
+	p := &process{t: t, binary: buildAgent(t), dir: t.TempDir(), host: "127.0.0.1", log: new(testlog.Buffer),
 		operator: "127.0.0.1"}
 	testagent.Ports(t, &p.admin, &p.cql, &p.messages)
 	p.onMachine()
