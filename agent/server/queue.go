@@ -21,11 +21,11 @@ import (
 const (
 	// waitLate is the queueing time above which a request counts as late.
 	waitLate = 100 * time.Millisecond
-	// waitMax is the queueing time at which a standing queue is an overload. Clients that send large bursts and then
-	// wait for the responses usually stay below it.
+	// waitSevere is the mean queueing time at which a standing queue is an overload. The slowest responses then take
+	// about four times as long, because a request also waits for the others of its socket read.
+	waitSevere = 250 * time.Millisecond
+	// waitMax is the queueing time above which no request is started during an overload.
 	waitMax = 500 * time.Millisecond
-	// waitMaxAgain replaces waitMax during and shortly after an overload.
-	waitMaxAgain = 250 * time.Millisecond
 	// waitUseless is the queueing time after which the client has certainly timed out.
 	waitUseless = 12 * time.Second
 
@@ -35,8 +35,8 @@ const (
 	queuePeriod = 100 * time.Millisecond
 	crowdMin    = 400
 	crowdAgain  = 200 // replaces crowdMin shortly after an overload
-	// An overload begins when there has been a queue for standingTime, and its mean wait has been above waitMax for the
-	// last severeTime. A brief pause of the whole machine does not last that long. The two times overlap, because the
+	// An overload begins when there has been a queue for standingTime, and its mean wait has been above waitSevere for
+	// the last severeTime. A brief pause of the whole machine does not last that long. The two times overlap, because the
 	// queue keeps growing while the node waits to be sure. Shortly after an overload, severeTime is enough.
 	standingTime = time.Second
 	severeTime   = 200 * time.Millisecond
@@ -115,11 +115,9 @@ func (q *queue) isOverloaded(now time.Time) bool { return now.UnixNano() < q.unt
 
 func (q *queue) evaluateLocked(now time.Time, waited time.Duration, requests uint64) (began bool) {
 	since := now.Sub(time.Unix(0, q.until.Load())) // since the last overload ended; negative during one
-	most := waitMax
 	crowd := int64(crowdMin)
 	enough := standingTime
 	if since < overloadTime {
-		most = waitMaxAgain
 		crowd = crowdAgain
 		enough = severeTime
 	}
@@ -127,7 +125,7 @@ func (q *queue) evaluateLocked(now time.Time, waited time.Duration, requests uin
 		crowded := int64(q.waits) >= crowd*int64(min(lasted, time.Minute)) // by Little's law
 		queued := crowded && q.late >= (requests-q.requests)/2
 		q.standing.extend(queued, lasted)
-		q.severe.extend(queued && q.waits >= most*time.Duration(q.late), lasted)
+		q.severe.extend(queued && q.waits >= waitSevere*time.Duration(q.late), lasted)
 		switch {
 		case since < 0 && now.UnixNano()-q.refused.Load() >= int64(quietTime):
 			q.until.Store(now.UnixNano())

@@ -44,7 +44,7 @@ func TestQueue(t *testing.T) {
 			t.Errorf("%s: %d requests were refused, in %d overloads", what, refused, overloads)
 		}
 	}
-	calm("short waits", time.Minute, 1000, waitMax-1)
+	calm("short waits", time.Minute, 2000, waitSevere-1)
 	calm("a hiccup of a standing queue", queuePeriod, 1000, 2*time.Second)
 	calm("no queue", time.Second, 1000, waitLate)
 	calm("a pause", standingTime-2*queuePeriod, 1000, 2*time.Second)
@@ -69,21 +69,21 @@ func TestQueue(t *testing.T) {
 	l.reads = true
 	l.turn = timeSlice{}
 	calm("requests that come one by one", quietTime+time.Second, 1000, 0)
-	calm("moderate waits soon after an overload", time.Minute, 1000, waitMaxAgain-1)
+	calm("moderate waits soon after an overload", time.Minute, 1000, waitSevere-1)
 	calm("long after an overload", time.Second, 1000, waitMax)
 	if refused, _ := l.run(time.Second, 1, waitUseless); refused != 1 {
 		t.Error("a request was begun whose client has given up")
 	}
 }
 
-// TestGrowingQueueIsShedEarly checks that the time in which a queue grows to waitMax counts as evidence of an overload.
+// TestGrowingQueueIsShedEarly checks that the time in which a queue grows to waitSevere counts as evidence of an overload.
 func TestGrowingQueueIsShedEarly(t *testing.T) {
 	l := &load{queue: queue{processors: 2}, now: time.Unix(1e9, 0)}
 	const step = 30 * time.Millisecond
 	// At 1.5 times the capacity, the wait grows by a third of the time that passes.
-	for waited := time.Duration(0); waited < waitMax*5/4; waited += step / 3 {
+	for waited := time.Duration(0); waited < waitMax; waited += step / 3 {
 		if _, overloads := l.run(step, 5000, waited); overloads > 0 {
-			if waited < waitMax {
+			if waited < waitSevere {
 				t.Errorf("the overload began at a wait of %v", waited)
 			}
 			return
