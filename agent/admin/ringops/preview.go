@@ -70,7 +70,7 @@ func (a *Admin) receivers(ctx context.Context, copies []meta.KeyspaceCopies) rep
 }
 
 // assumedBytesPerSec is the streaming rate assumed when no throttle is set: about 1 Gbit/s, which is less than
-// docs/benchmarks.md reports.
+// make bench-peer WHAT=Join measures.
 const assumedBytesPerSec = 100 << 20
 
 // estimate returns how many bytes each node receives for the given copies, and how long that takes. A range that is
