@@ -29,17 +29,20 @@ const (
 	// waitUseless is the queueing time after which the client has certainly timed out.
 	waitUseless = 12 * time.Second
 
-	// Load is evaluated in periods of at least queuePeriod. A period has a queue if half of its requests were late and,
-	// on average, crowdMin late requests were waiting at once. The second condition excludes a few clients with slow
-	// requests, or a machine that is busy with other work.
+	// Load is evaluated in periods of at least queuePeriod. A period has a queue if half of its requests were late. The
+	// queue is severe if their mean wait was waitSevere and, on average, crowdMin of them were waiting at once. The last
+	// condition excludes a few clients with slow requests, or a machine that is busy with other work.
 	queuePeriod = 100 * time.Millisecond
 	crowdMin    = 400
 	crowdAgain  = 200 // replaces crowdMin shortly after an overload
-	// An overload begins when there has been a queue for standingTime, and its mean wait has been above waitSevere for
-	// the last severeTime. A brief pause of the whole machine does not last that long. The two times overlap, because the
-	// queue keeps growing while the node waits to be sure. Shortly after an overload, severeTime is enough.
+	// An overload begins when there has been a queue for standingTime, and a severe one for the last severeTime. A brief
+	// pause of the whole machine does not last that long. The two times overlap, because the queue keeps growing while
+	// the node waits to be sure. Shortly after an overload, severeTime is enough.
 	standingTime = time.Second
 	severeTime   = 200 * time.Millisecond
+	// A queue that is older than steadyTime is probably that of clients with a fixed number of requests in flight. It
+	// must be severe for standingTime, so that a hiccup does not give them errors.
+	steadyTime = 5 * time.Second
 	// An overload ends when nothing has been rejected for quietTime. It also ends after overloadTime, to probe whether
 	// the clients were merely sending bursts. If it then resumes, its duration doubles, up to overloadTimeMax.
 	quietTime       = 5 * time.Second
@@ -64,7 +67,7 @@ type queue struct {
 	late     uint64        // late requests in the period
 	waits    time.Duration // total queueing time of the late requests
 	standing streak        // of periods with a queue
-	severe   streak        // of periods with a queue whose mean wait was too long
+	severe   streak        // of periods with a severe queue
 	lasts    time.Duration // duration of the last overload
 }
 
@@ -115,25 +118,24 @@ func (q *queue) isOverloaded(now time.Time) bool { return now.UnixNano() < q.unt
 
 func (q *queue) evaluateLocked(now time.Time, waited time.Duration, requests uint64) (began bool) {
 	since := now.Sub(time.Unix(0, q.until.Load())) // since the last overload ended; negative during one
+	again := since < overloadTime
 	crowd := int64(crowdMin)
-	enough := standingTime
-	if since < overloadTime {
+	if again {
 		crowd = crowdAgain
-		enough = severeTime
 	}
 	if lasted := now.Sub(q.period); lasted >= queuePeriod {
 		crowded := int64(q.waits) >= crowd*int64(min(lasted, time.Minute)) // by Little's law
-		queued := crowded && q.late >= (requests-q.requests)/2
+		queued := q.late > 0 && q.late >= (requests-q.requests)/2
 		q.standing.extend(queued, lasted)
-		q.severe.extend(queued && q.waits >= waitSevere*time.Duration(q.late), lasted)
+		q.severe.extend(queued && crowded && q.waits >= waitSevere*time.Duration(q.late), lasted)
 		switch {
 		case since < 0 && now.UnixNano()-q.refused.Load() >= int64(quietTime):
 			q.until.Store(now.UnixNano())
 			q.lasts = 0
 		case since < 0:
-		case q.standing >= streak(enough) && q.severe >= streak(severeTime):
+		case q.hasLastedLocked(again):
 			began = true
-			q.beginLocked(now, since < overloadTime)
+			q.beginLocked(now, again)
 		}
 		q.period = now
 		q.requests = requests
@@ -146,6 +148,18 @@ func (q *queue) evaluateLocked(now time.Time, waited time.Duration, requests uin
 		q.waits += waited
 	}
 	return began
+}
+
+// hasLastedLocked reports whether the queue has been severe for long enough to be an overload.
+func (q *queue) hasLastedLocked(again bool) bool {
+	standing, severe := time.Duration(q.standing), time.Duration(q.severe)
+	switch {
+	case again:
+		return severe >= severeTime
+	case standing >= steadyTime:
+		return severe >= standingTime
+	}
+	return standing >= standingTime && severe >= severeTime
 }
 
 func (q *queue) beginLocked(now time.Time, again bool) {

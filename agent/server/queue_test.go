@@ -45,8 +45,9 @@ func TestQueue(t *testing.T) {
 		}
 	}
 	calm("short waits", time.Minute, 2000, waitSevere-1)
-	calm("a hiccup of a standing queue", queuePeriod, 1000, 2*time.Second)
-	calm("no queue", time.Second, 1000, waitLate)
+	calm("a hiccup of a steady queue", standingTime/2, 1000, 2*time.Second)
+	calm("no queue", time.Second, 10, 0)
+	l.requests += 1000 // that have not waited
 	calm("a pause", standingTime-2*queuePeriod, 1000, 2*time.Second)
 	calm("few requests", time.Minute, 100, 2*time.Second)
 	// Overload is detected after a second. From then on a connection starts requests only during its turn, however long
@@ -70,7 +71,7 @@ func TestQueue(t *testing.T) {
 	l.turn = timeSlice{}
 	calm("requests that come one by one", quietTime+time.Second, 1000, 0)
 	calm("moderate waits soon after an overload", time.Minute, 1000, waitSevere-1)
-	calm("long after an overload", time.Second, 1000, waitMax)
+	calm("long after an overload", standingTime-queuePeriod, 1000, waitMax)
 	if refused, _ := l.run(time.Second, 1, waitUseless); refused != 1 {
 		t.Error("a request was begun whose client has given up")
 	}
@@ -82,7 +83,7 @@ func TestGrowingQueueIsShedEarly(t *testing.T) {
 	const step = 30 * time.Millisecond
 	// At 1.5 times the capacity, the wait grows by a third of the time that passes.
 	for waited := time.Duration(0); waited < waitMax; waited += step / 3 {
-		if _, overloads := l.run(step, 5000, waited); overloads > 0 {
+		if _, overloads := l.run(step, 2000, waited); overloads > 0 {
 			if waited < waitSevere {
 				t.Errorf("the overload began at a wait of %v", waited)
 			}
