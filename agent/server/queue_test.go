@@ -44,8 +44,11 @@ func TestQueue(t *testing.T) {
 			t.Errorf("%s: %d requests were refused, in %d overloads", what, refused, overloads)
 		}
 	}
-	calm("short waits", time.Minute, 1000, waitMax-1)
-	calm("a pause", badTime-queuePeriod, 1000, 2*time.Second)
+	calm("short waits", time.Minute, 2000, waitSevere-1)
+	calm("a hiccup of a steady queue", standingTime/2, 1000, 2*time.Second)
+	calm("no queue", time.Second, 10, 0)
+	l.requests += 1000 // that have not waited
+	calm("a pause", standingTime-2*queuePeriod, 1000, 2*time.Second)
 	calm("few requests", time.Minute, 100, 2*time.Second)
 	// Overload is detected after a second. From then on a connection starts requests only during its turn, however long
 	// they have waited.
@@ -67,11 +70,27 @@ func TestQueue(t *testing.T) {
 	l.reads = true
 	l.turn = timeSlice{}
 	calm("requests that come one by one", quietTime+time.Second, 1000, 0)
-	calm("moderate waits soon after an overload", time.Minute, 1000, waitMaxAgain-1)
-	calm("long after an overload", time.Second, 1000, waitMax)
+	calm("moderate waits soon after an overload", time.Minute, 1000, waitSevere-1)
+	calm("long after an overload", standingTime-queuePeriod, 1000, waitMax)
 	if refused, _ := l.run(time.Second, 1, waitUseless); refused != 1 {
 		t.Error("a request was begun whose client has given up")
 	}
+}
+
+// TestGrowingQueueIsShedEarly checks that the time in which a queue grows to waitSevere counts as evidence of an overload.
+func TestGrowingQueueIsShedEarly(t *testing.T) {
+	l := &load{queue: queue{processors: 2}, now: time.Unix(1e9, 0)}
+	const step = 30 * time.Millisecond
+	// At 1.5 times the capacity, the wait grows by a third of the time that passes.
+	for waited := time.Duration(0); waited < waitMax; waited += step / 3 {
+		if _, overloads := l.run(step, 2000, waited); overloads > 0 {
+			if waited < waitSevere {
+				t.Errorf("the overload began at a wait of %v", waited)
+			}
+			return
+		}
+	}
+	t.Error("no overload was detected")
 }
 
 // reader is a simulated connection with its unread requests.
