@@ -179,7 +179,7 @@ func replicated(c meta.ChangeReplicas, begun, s *meta.State) (err error) {
 
 // ReadyToReplicate is like Ready, for a replication change.
 func (m *Mover) ReadyToReplicate(ctx context.Context, c meta.ChangeReplicas) (*meta.State, error) {
-	return m.ready(ctx, func(s *meta.State) (*meta.State, error) { return m.PreviewReplication(s, c) })
+	return m.ready(ctx, func(s *meta.State) (*meta.State, error) { return m.possible(s, c) })
 }
 
 // Blocked returns why the data of altered keyspaces cannot begin to move, or nil if it can or there are none.

@@ -1,6 +1,7 @@
 package movement
 
 import (
+	"errors"
 	"slices"
 
 	"helenus"
@@ -11,13 +12,23 @@ import (
 // Preview returns the State that committing a topology change on top of s would produce, or the reason why the change
 // would be rejected. It changes nothing.
 func (m *Mover) Preview(s *meta.State, c meta.BeginMovement) (*meta.State, error) {
-	return m.possible(s, c)
+	return m.preview(s, c)
 }
 
 // PreviewReplication is like Preview, for a replication change. The state has no new movement if the change is already
 // complete or in progress.
 func (m *Mover) PreviewReplication(s *meta.State, c meta.ChangeReplicas) (*meta.State, error) {
-	return m.possible(s, c)
+	return m.preview(s, c)
+}
+
+// preview is like possible, but looks past the cleanups that the change would request and wait for. A balancing run can
+// put those off for days.
+func (m *Mover) preview(s *meta.State, c meta.Change) (*meta.State, error) {
+	next, err := m.possible(s, c)
+	if _, unclean := errors.AsType[*meta.CleanupPendingError](err); unclean && m.isTransient(s, err) {
+		return m.possible(s.AfterMovement(), c)
+	}
+	return next, err
 }
 
 // PreviewHost returns the host ID for the n-th hypothetical node in a preview. It cannot collide with a real ID, which

@@ -256,7 +256,8 @@ func retire(
 		}
 		return byDrain, nil
 	}
-	if _, err := meta.Apply(s, meta.BeginMovement{Leaving: []helenus.HostID{self}}); err != nil {
+	// Pending cleanups are no reason to wait here. A balancing run puts them off until the decommission requests them.
+	if _, err := meta.Apply(s.AfterMovement(), meta.BeginMovement{Leaving: []helenus.HostID{self}}); err != nil {
 		return 0, fmt.Errorf("the group's desired size was lowered, but this node cannot leave: %w", err)
 	}
 	return byDecommission, nil

@@ -11,6 +11,7 @@ import (
 	"helenus"
 	"helenus/cloud"
 	"helenus/internal/meta"
+	"helenus/internal/meta/ddl"
 	"helenus/internal/ring"
 	"helenus/internal/token"
 )
@@ -152,6 +153,11 @@ func TestRetire(t *testing.T) {
 		{"same size", 1, 0, 2, func(*world) {}, byDrain},
 		{"only voter", 1, 0, 2, func(w *world) { w.Voters = w.Voters[:1] }, "only metadata voter"},
 		{"lowered", 1, 0, 1, func(*world) {}, byDecommission},
+		{"lowered before a cleanup", 1, 0, 1, func(w *world) {
+			w.apply(t, ddl.CreateKeyspace{Name: "ks", Properties: []ddl.Property{{Name: "replication", IsMap: true,
+				Map: map[string]string{"class": "NetworkTopologyStrategy", region: "3"}}}})
+			w.apply(t, meta.Cleaning{Host: host(2)})
+		}, byDecommission},
 		{"not a member", 9, 3, 1, func(*world) {}, atOnce},
 		{"joining", 5, 3, 1, func(w *world) { w.apply(t, meta.Join{Node: node(5, "a")}) }, atOnce},
 		{"own turn", 1, 1, 1, func(*world) {}, byDecommission},
