@@ -87,6 +87,9 @@ func (b *Rebalancer) status(context.Context, report.Empty) (report.Balancing, er
 	if run.State.Over() {
 		return run, nil
 	}
+	if run.State == report.BalanceAborting {
+		run.Reason = "the current move and the cleanups finish first; repeat ctl balance abort to end the run at once"
+	}
 	for _, l := range s.Leftovers {
 		if n := s.Node(l.Host); n != nil && !isDeferred(&run, l.Host) {
 			run.Cleaning = append(run.Cleaning, n.Broadcast.Addr().String())
@@ -102,7 +105,8 @@ func (b *Rebalancer) status(context.Context, report.Empty) (report.Balancing, er
 	return run, nil
 }
 
-// order pauses, resumes or aborts a run. A move in progress finishes, unless abandonMove rolls it back.
+// order pauses, resumes or aborts a run. A move in progress finishes, unless abandonMove rolls it back. A second abort
+// ends the run at once, because a full disk or a corrupt SSTable can hold up a move or a cleanup forever.
 func (b *Rebalancer) order(ctx context.Context, r report.BalanceOrder) (report.Balancing, error) {
 	state, known := map[string]report.BalanceState{
 		"pause":  report.BalancePaused,
@@ -123,6 +127,10 @@ func (b *Rebalancer) order(ctx context.Context, r report.BalanceOrder) (report.B
 		return now, report.Errorf(report.Conflict, "the run is being aborted and will stop after the current move")
 	}
 	err = b.change(ctx, func(run *report.Balancing) bool {
+		if now.State == report.BalanceAborting && run.State == report.BalanceAborting {
+			return b.end(run, report.BalanceAborted,
+				"the abort was repeated: ctl movement shows what is still moving, and which nodes must clean up")
+		}
 		changes := !run.State.Over() && run.State != state && run.State != report.BalanceAborting
 		run.State = state
 		run.Reason = ""
