@@ -149,6 +149,9 @@ func explainDomain(members []member, by string, tolerance float64) []report.Node
 		// What all nodes have, such as snapshots, sets none of them apart.
 		side, most := math.Copysign(1, n.ActualRatio-1), tolerance/3*part*actual
 		for _, c := range n.Causes {
+			if c.Cause == report.CauseRanges && math.Abs(n.ExpectedRatio-1) <= tolerance {
+				continue // no plan would change them
+			}
 			if apart := side * (c.Amount - part*totals[c.Cause]); side*c.Amount > 0 && apart > most {
 				n.MainCause, most = c.Cause, apart
 			}

@@ -3,6 +3,7 @@ package live
 import (
 	"context"
 	"fmt"
+	"strings"
 	"testing"
 
 	"helenus/balance"
@@ -47,25 +48,52 @@ func TestLoadsExcludeEverywhereStrategy(t *testing.T) {
 	}
 }
 
-// TestExplainLargePartition has two nodes. One partition is 60 of the 70 MB of the first.
-func TestExplainLargePartition(t *testing.T) {
+// explainTwoNodes explains a ring with the tokens 10 and 20, one replica, and the given samples and nodes.
+func explainTwoNodes(t *testing.T, samples report.TokenSamples, nodes ...report.MachineLoad) report.NodeLoads {
+	t.Helper()
 	r, _ := balance.NewRing(balance.Murmur3)
-	load := &report.RingLoad{Densities: []report.Density{{Factor: 1, Bytes: report.TokenSamples{
-		Tokens: []string{"1", "2", "15"}, Amounts: []int64{60e6, 10e6, 30e6}, Tables: map[string]string{"1": "ks.t"}}}}}
-	for i, bytes := range []int64{70e6, 30e6} {
+	load := &report.RingLoad{Densities: []report.Density{{Factor: 1, Bytes: samples}}, Nodes: nodes}
+	for i := range nodes {
 		id := fmt.Sprint(10 * (i + 1))
 		at, _ := r.ParseToken(id)
 		r.Nodes = append(r.Nodes, balance.Node{ID: id, HostID: id, Tokens: []balance.Position{at}})
-		load.Nodes = append(load.Nodes,
-			report.MachineLoad{HostID: id, Bytes: bytes, Actual: &report.ActualLoad{DiskBytes: bytes}})
+		nodes[i].HostID = id
 	}
 	var g balance.Goal
 	if err := Apply(r, load, &g); err != nil {
 		t.Fatal(err)
 	}
 	loads, err := Explain(r, load, g)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return loads
+}
+
+func storing(bytes, snapshotBytes int64) report.MachineLoad {
+	return report.MachineLoad{Bytes: bytes,
+		Actual: &report.ActualLoad{DiskBytes: bytes + snapshotBytes, SnapshotBytes: snapshotBytes}}
+}
+
+// TestExplainLargePartition has two nodes. One partition is 60 of the 70 MB of the first.
+func TestExplainLargePartition(t *testing.T) {
+	loads := explainTwoNodes(t, report.TokenSamples{Tokens: []string{"1", "2", "15"},
+		Amounts: []int64{60e6, 10e6, 30e6}, Tables: map[string]string{"1": "ks.t"}}, storing(70e6, 0), storing(30e6, 0))
 	want := "[{token ranges 1e+07} {a single partition 1e+07}] [{token ranges -1e+07} {a single partition -1e+07}]"
-	if err != nil || fmt.Sprint(loads.Nodes[0].Causes, loads.Nodes[1].Causes) != want {
-		t.Errorf("Explain = %+v, %v", loads, err)
+	if fmt.Sprint(loads.Nodes[0].Causes, loads.Nodes[1].Causes) != want {
+		t.Errorf("Explain = %+v", loads)
+	}
+	// Only the planner knows whether moves are worthwhile.
+	if verdict := loads.Verdict(); strings.Contains(verdict, "balance run") {
+		t.Errorf("the verdict promises moves: %s", verdict)
+	}
+}
+
+// TestRangesWithinToleranceAreNoMainCause has a node with 8 % too much in its ranges, and snapshots that add less.
+func TestRangesWithinToleranceAreNoMainCause(t *testing.T) {
+	loads := explainTwoNodes(t, report.TokenSamples{Tokens: []string{"1", "15"}, Amounts: []int64{54e6, 46e6}},
+		storing(54e6, 6e6), storing(46e6, 0))
+	if out := loads.Outliers(); len(out) != 1 || out[0].MainCause != report.CauseSnapshots {
+		t.Errorf("the outliers are %+v, want one with snapshots", out)
 	}
 }

@@ -122,8 +122,7 @@ func (b *Rebalancer) measureNode(ctx context.Context, q report.NodeLoadRequest) 
 					return out, report.Errorf(report.Conflict, "%v", err)
 				}
 				for _, samples := range files {
-					all := token.Total(samples)
-					actual.LeftoverBytes += int64(all - g.addFile(me.HostID, name, samples))
+					actual.LeftoverBytes += int64(g.addFile(me.HostID, name, samples))
 				}
 				machine.UnflushedBytes += unflushed
 			}
@@ -150,19 +149,25 @@ func (b *Rebalancer) measureNode(ctx context.Context, q report.NodeLoadRequest) 
 	return report.RingLoad{Nodes: []report.MachineLoad{machine}, Densities: encode(s, groups, samplesPerNode(s))}, nil
 }
 
-// addFile adds the samples of an SSTable that are in the ranges of a node, and returns their total.
-func (g *group) addFile(self helenus.HostID, keyspace string, samples []token.Sample) float64 {
+// addFile adds the samples of an SSTable that are in the ranges from which a node serves reads. It returns the bytes that
+// a cleanup would remove, which do not include a range that is moving to or from the node.
+func (g *group) addFile(self helenus.HostID, keyspace string, samples []token.Sample) (leftover float64) {
+	for _, x := range samples {
+		if !g.placement.Replicates(self, x.Token) {
+			leftover += x.Amount
+		}
+	}
 	samples = slices.DeleteFunc(samples, func(x token.Sample) bool {
 		return !slices.ContainsFunc(g.placement.Replicas(x.Token), func(n *ring.Node) bool { return n.HostID == self })
 	})
 	if len(samples) == 0 {
-		return 0
+		return leftover
 	}
 	bytes := token.Total(samples)
 	g.KeyspaceBytes[keyspace] += int64(bytes)
 	g.bytes = append(g.bytes, qualify(keyspace, samples)...)
 	g.files = append(g.files, extent{samples[0].Token, samples[len(samples)-1].Token, bytes})
-	return bytes
+	return leftover
 }
 
 // restartRate makes the node's actual traffic that of the current ring.

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/movement"
 	"helenus/balance"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
@@ -318,6 +319,23 @@ func TestFilesOfLargeNode(t *testing.T) {
 	}
 	if len(merged) < 256 || len(merged) > 512 || bytes != 10_000 {
 		t.Errorf("%d extents have %d bytes", len(merged), bytes)
+	}
+}
+
+// TestMovingDataAwaitsNoCleanup gives every node an SSTable with all data, while a token moves.
+func TestMovingDataAwaitsNoCleanup(t *testing.T) {
+	c := newModelCluster(t, 6, 1)
+	c.fill(600, 1)
+	c.apply(meta.BeginMovement{Moving: []meta.Relocation{
+		{Host: c.state.Nodes[0].HostID, Tokens: []token.Token{{Prefix: c.state.Nodes[3].Tokens[0].Prefix - 1<<60}}}}})
+	for _, n := range c.state.Nodes {
+		kept := movement.Owned(c.state.Placement("ks"), n.HostID)
+		removed := slices.DeleteFunc(slices.Clone(c.data), func(x token.Sample) bool {
+			return slices.ContainsFunc(kept, func(r token.Range) bool { return r.Contains(x.Token) })
+		})
+		if got := groupsOf(c.state)[0].addFile(n.HostID, "ks", slices.Clone(c.data)); got != token.Total(removed) {
+			t.Errorf("%s reports %.0f bytes, and a cleanup removes %.0f", n.Broadcast, got, token.Total(removed))
+		}
 	}
 }
 

@@ -57,14 +57,14 @@ const (
 // Remedy says what an operator can do about the cause.
 func (c Cause) Remedy() string {
 	return map[Cause]string{
-		CauseRanges:     "move tokens with ctl balance run",
+		CauseRanges:     "ctl balance plan shows the moves that help, or why there are none",
 		CausePartition:  "it cannot be split; ctl balance plan names it",
 		CauseCompaction: "it stores more than the other replicas; see ctl compactionstats on it",
 		CauseMissing:    "it stores less than the other replicas; unless it has just compacted, run ctl repair on it",
 		CauseMemtables:  "run ctl flush --all",
 		CauseCleanup:    "run ctl cleanup on it",
 		CauseSnapshots:  "see ctl listsnapshots on it, and remove some with ctl clearsnapshot",
-		CauseOtherFiles: "these are indexes and the files of running compactions; see ctl compactionstats on it",
+		CauseOtherFiles: "these are indexes, running compactions and moving data; see ctl compactionstats on it",
 		CauseClients: "make drivers shuffle the replicas of a token, and give them all nodes; " +
 			"coordinators also avoid a slow replica",
 	}[c]
