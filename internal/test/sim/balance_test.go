@@ -323,6 +323,44 @@ func TestDeferredCleanupKeepsRowsDeleted(t *testing.T) {
 	})
 }
 
+// TestDryRunsDuringDeferredCleanup previews changes that stream to the donor, and makes one of them.
+func TestDryRunsDuringDeferredCleanup(t *testing.T) {
+	whileCleanupIsDeferred(t, func(r *testCluster, donor *Node) {
+		for _, n := range r.nodes {
+			r.mustCtl(n, "decommission --dry-run")
+		}
+		r.mustCtl(donor, "replication ks dc1:4 --dry-run")
+		if rewrittenBytes.MatchString(donor.Log()) {
+			r.Errorf("a dry run has caused a cleanup")
+		}
+		r.mustCtl(donor, "replication ks dc1:4")
+		if !rewrittenBytes.MatchString(donor.Log()) {
+			r.Errorf("the donor has received data without a cleanup")
+		}
+	})
+}
+
+// TestDataThatAwaitsCleanup compares the amount of that cause with what its remedy frees.
+func TestDataThatAwaitsCleanup(t *testing.T) {
+	whileCleanupIsDeferred(t, func(r *testCluster, donor *Node) {
+		awaiting := func() float64 {
+			for _, c := range r.loadOf(donor).Causes {
+				if c.Cause == report.CauseCleanup {
+					return c.Amount
+				}
+			}
+			return 0
+		}
+		shown, before := awaiting(), r.du(donor)
+		r.matches(r.mustCtl(donor, "balance show"), `data that awaits cleanup \+`, true)
+		r.mustCtl(donor, "cleanup")
+		r.RunFor(time.Second)
+		if freed := before - r.du(donor); math.Abs(shown-freed) > 0.05*before || awaiting() != 0 {
+			r.Errorf("%.0f bytes awaited the cleanup, which freed %.0f and left %.0f", shown, freed, awaiting())
+		}
+	})
+}
+
 func TestDeferredCleanupStartsEarly(t *testing.T) {
 	for name, cause := range map[string]func(r *testCluster, donor *Node){
 		"full disk": func(r *testCluster, donor *Node) {
@@ -546,6 +584,72 @@ func TestBalanceAbortWithDeadNode(t *testing.T) {
 			receiver := n.State().Movement.Waits[0]
 			abort(r, r.nodes[slices.IndexFunc(r.nodes, func(x *Node) bool { return x.HostID() == receiver })])
 		})
+	})
+}
+
+// TestBalanceAbortAfterStreaming aborts a run whose move has switched its reads. The move must not be rolled back.
+func TestBalanceAbortAfterStreaming(t *testing.T) {
+	testenv.Slow(t)
+	for name, donorDies := range map[string]bool{"all nodes up": false, "dead donor": true} {
+		t.Run(name, func(t *testing.T) {
+			inSkewedCluster(t, func(r *testCluster) {
+				n := r.nodes[0]
+				// With one replica, the move cannot end without the node that gives up the range.
+				r.define("CREATE KEYSPACE one WITH replication = {'class': 'NetworkTopologyStrategy', 'dc1': 1}",
+					"CREATE TABLE one.t (k int PRIMARY KEY)")
+				r.throttle("32KiB/s")
+				r.mustCtl(n, "balance run --background")
+				switched := func() bool { return n.State().Movement != nil && n.State().Movement.Phase == meta.Switched }
+				if !r.RunUntil(time.Minute, switched) {
+					t.Fatalf("no move has switched: %+v", runOf(n))
+				}
+				moving, copies := n.State().Movement.Nodes[0], n.State().Copies()
+				one := slices.IndexFunc(copies, func(c meta.KeyspaceCopies) bool { return c.Keyspace.Name == "one" })
+				isDonor := func(x *Node) bool { return x.HostID() == copies[one].Copies[0].Predecessor.HostID }
+				i := slices.IndexFunc(r.nodes, isDonor)
+				donor := r.nodes[i]
+				n = r.nodes[(i+1)%len(r.nodes)]
+				if donorDies {
+					r.die(donor)
+				}
+				r.mustCtl(n, "balance abort")
+				r.RunUntil(time.Minute, func() bool { return runOf(n).State.Over() })
+				if runOf(n).State != report.BalanceAborted || switched() != donorDies {
+					r.Errorf("the run is %+v, and the movement %+v", runOf(n), n.State().Movement)
+				}
+				if donorDies {
+					r.matches(r.mustCtl(n, "balance status"), "is down, and data is still moving", true)
+					r.restart(donor)
+					r.RunUntil(time.Minute, func() bool { return !switched() && r.agreed() })
+					for _, x := range r.nodes {
+						r.mustCtl(x, "cleanup")
+					}
+				}
+				r.awaitStable(time.Minute)
+				if got := n.State().Node(moving.Host).Tokens; !slices.Equal(got, moving.Tokens) {
+					r.Errorf("the node has the tokens %v, want %v", got, moving.Tokens)
+				}
+				r.wantsKeys("ks.bulk", helenus.One, 200)
+				r.verifyOwnership("ks")
+			})
+		})
+	}
+}
+
+// TestBalanceAbortWithFullDisk aborts a run whose cleanup cannot finish, although all nodes are up.
+func TestBalanceAbortWithFullDisk(t *testing.T) {
+	whileCleanupIsDeferred(t, func(r *testCluster, donor *Node) {
+		n := r.nodes[(slices.Index(r.nodes, donor)+1)%len(r.nodes)]
+		donor.setFreeSpace(40 << 10)
+		r.mustCtl(n, "balance abort")
+		r.RunFor(time.Minute)
+		r.matches(r.mustCtl(n, "balance status"), `(?s)State +: aborting.*repeat ctl balance abort`, true)
+		r.matches(r.mustCtl(n, "balance abort"), `State +: aborted`, true)
+		r.matches(r.mustCtl(n, "movement"), `To clean up.*`+donor.options.Address, true)
+		donor.setFreeSpace(1 << 30)
+		r.mustCtl(donor, "cleanup")
+		r.awaitStable(time.Minute)
+		r.wantsKeys("ks.bulk", helenus.One, 200)
 	})
 }
 

@@ -123,6 +123,11 @@ var plants = []plant{
 	{"the nodes that lose data delete it when readers have changed", "12", "nobody deletes before the end",
 		[]edit{{"agent/movement/clean.go",
 			"for ; p != nil; p = p.OtherRing() {", "for ; p != nil; p = nil {"}}},
+	{"a deferred cleanup is forgotten", "12", trials(222, "deferred cleanup"), []edit{{"agent/movement/clean.go",
+		"if !hasLeftovers(s, m.opts.Self) || ", `if hasLeftovers(s, m.opts.Self) && m.opts.Deferral.Defers(s) {
+			m.opts.Metadata.Commit(ctx, meta.Cleaned{Host: m.opts.Self, Epoch: s.Epoch})
+		}
+		if !hasLeftovers(s, m.opts.Self) || `}}},
 	{"a replica gives up a range without streaming it", "13", "internal/test/sim:^TestDonorsStream$", []edit{noDonors}},
 	{"a copy does not wait for a donor", "13", "internal/test/sim:^TestDonorIsDown$", []edit{{"agent/movement/copy.go",
 		"} else if lost == nil || !lost(n.HostID) {", "} else if false {"}}},

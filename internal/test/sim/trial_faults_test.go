@@ -56,6 +56,8 @@ func faultClasses() []faultClass {
 		{option: option{name: "decommission", percent: 30}, incident: (*trial).decommissionNodes},
 		{option: option{name: "lower replication", percent: 25}, incident: (*trial).lowerReplication},
 		{option: option{name: "automatic balancing", percent: 15}, incident: (*trial).balanceAutomatically},
+		{option: option{name: "deferred cleanup", percent: 20, excludes: "automatic balancing"},
+			incident: (*trial).regainUncleanRange},
 		{option: option{name: "truncation", percent: 30}, incident: func(x *trial) { x.insist(x.timeline.Truncate) }},
 		{option: option{name: "repair", percent: 30}, incident: (*trial).repairAndCompact},
 		{option: option{name: carelessness, percent: 30}, incident: (*trial).beCareless},
@@ -377,20 +379,8 @@ func (x *trial) lowerReplication() {
 // Measuring needs all nodes, so the faults pause until the run has started.
 func (x *trial) balanceAutomatically() {
 	x.calmDown()
-	x.define("CREATE TABLE ks.bulk (k int PRIMARY KEY, v blob)")
-	x.insertBlobs("ks.bulk", 0, 150, 2<<10)
-	// The racks have a copy each, so the node needs a neighbor in its own.
-	n := x.nodes[0]
-	for _, a := range x.nodesIn("dc1") {
-		if slices.ContainsFunc(
-			x.nodesIn("dc1"),
-			func(b *Node) bool { return a != b && a.options.Rack == b.options.Rack },
-		) {
-			n = a
-		}
-	}
-	x.operate(n, "/balance/goal", fmt.Sprintf(`{"automatic": true, "after_seconds": 1, "bytes_min": 1,
-		"budget_bytes": 1000000000, "weights": {%q: "0.05"}}`, n.options.Address))
+	n := x.lowerShare()
+	x.operate(n, "/balance/goal", `{"automatic": true, "after_seconds": 1, "budget_bytes": 1000000000}`)
 	for i := 0; i < 15 && runOf(n).State == ""; i++ {
 		x.everywhere("/flush", `{"keyspace": "ks"}`)
 	}
@@ -401,6 +391,52 @@ func (x *trial) balanceAutomatically() {
 	x.RunUntil(time.Minute, func() bool { return runOf(n).State == "" || runOf(n).State.Over() })
 	x.awaitStable(5 * time.Minute)
 	x.t.Logf("automatic balancing made %d moves", runOf(n).Moves)
+}
+
+// lowerShare adds data to measure, gives a node a smaller share of it, and returns that node.
+func (x *trial) lowerShare() *Node {
+	x.define("CREATE TABLE ks.bulk (k int PRIMARY KEY, v blob)")
+	x.insertBlobs("ks.bulk", 0, 150, 2<<10)
+	// The racks have a copy each, so the node needs a neighbor in its own.
+	n := x.nodes[0]
+	for _, a := range x.nodesIn("dc1") {
+		isNeighbor := func(b *Node) bool { return a != b && a.options.Rack == b.options.Rack }
+		if slices.ContainsFunc(x.nodesIn("dc1"), isNeighbor) {
+			n = a
+		}
+	}
+	x.operate(n, "/balance/goal", fmt.Sprintf(`{"bytes_min": 1, "weights": {%q: "0.05"}}`, n.options.Address))
+	return n
+}
+
+// regainUncleanRange holds a balancing run after its first move, so that nodes keep the rows that they have given up.
+// It purges those rows, and moves the token back while faults go on.
+func (x *trial) regainUncleanRange() {
+	x.calmDown()
+	n := x.lowerShare()
+	x.everywhere("/flush", `{"keyspace": "ks"}`)
+	const request = `{"goal": "{}", "delay_seconds": 86400}`
+	if tryAdmin[report.Balancing](x.testCluster, n, "/balance/run", request).State == "" {
+		x.t.Log("the ring has no plan")
+		return
+	}
+	x.RunUntil(5*time.Minute, func() bool { return len(runOf(n).Done) > 0 || runOf(n).State.Over() })
+	if run := runOf(n); len(run.Done) > 0 {
+		x.deleteForGood()
+		x.t.Logf("%d nodes have put off their cleanup", len(n.State().Leftovers))
+		x.calm = false
+		first := run.Done[0]
+		moved := x.nodes[slices.IndexFunc(x.nodes, func(n *Node) bool { return n.options.Address == first.Node })]
+		x.try(moved, "/move", fmt.Sprintf(`{"to": [%q]}`, first.From))
+		x.RunFor(10 * time.Second)
+		x.calmDown()
+	}
+	x.try(n, "/balance/order", `{"order": "abort"}`)
+	if !x.RunUntil(5*time.Minute, func() bool { return runOf(n).State.Over() }) {
+		x.Errorf("the aborted run has not ended: %+v", runOf(n))
+	}
+	x.RunFor(3 * time.Second) // the move may have waited for the last cleanup
+	x.awaitStable(5 * time.Minute)
 }
 
 func (x *trial) compactAll() {
@@ -425,6 +461,11 @@ func (x *trial) purge() {
 	if x.has(backedUp) && x.Rand().IntN(3) > 0 {
 		x.stalled = x.joinAndFindDonor()
 	}
+	x.deleteForGood()
+}
+
+// deleteForGood deletes rows, compacts their tombstones away, and makes base backups.
+func (x *trial) deleteForGood() {
 	// With periodic sync, a crash may lose the deletions on some replicas. Repair would not restore them, because it
 	// skips purgeable tombstones.
 	for maybeLost := true; maybeLost && !x.t.Failed(); {
