@@ -16,6 +16,10 @@ import (
 // While a datacenter has fewer racks than replicas, the nodes of the other racks may only be late. Once they have come,
 // each rack stores one replica, and no later token outside a rack changes the shares within it. A node with at least
 // anyOrderTokensMin tokens therefore evens out those shares too.
+//
+// Likewise, a late rack can take a range only from the rack that comes last among its replicas. So while each rack has a
+// replica, such a node also evens out the shares with one replica fewer than racks, which makes each node last in about
+// the same part of the ring.
 func JoinTokens(r *balance.Ring, j balance.Join, count, factor int, seed uint64) ([]balance.Position, error) {
 	if count < 1 || count > balance.TokensMax || factor < 1 || factor > balance.FactorMax {
 		return nil, fmt.Errorf("balance: cannot allocate %d tokens for replication factor %d", count, factor)
@@ -34,38 +38,56 @@ func JoinTokens(r *balance.Ring, j balance.Join, count, factor int, seed uint64)
 		}
 	}
 	anyOrder := factor <= anyOrderFactorMax && count >= anyOrderTokensMin
-	evensRack := anyOrder && !rackIsNew && len(racks) < factor
 	if len(held) < factor {
-		if tokens := gridTokens(r, held, count, factor, seed, evensRack); tokens != nil {
+		if tokens := gridTokens(r, held, count, factor, seed, anyOrder); tokens != nil {
 			return tokens, nil
 		}
 	}
+	if len(held) == 0 {
+		return nil, fmt.Errorf("balance: %d tokens do not fit into the ring", count)
+	}
+	// A node that stores a replica of everything, whatever its tokens, balances the shares with fewer replicas instead.
+	replicas, mode := factor, balance.ModeAuto
+	switch isWholeRack := rackIsNew && len(racks) <= factor; {
+	case len(held) < factor, isWholeRack && !anyOrder:
+		replicas, mode = 1, balance.ModePrimary
+	case isWholeRack:
+		replicas, mode = len(racks)-1, balance.ModeReplicated
+	}
+	a, err := joinAllocator(r, j, count, replicas, mode)
+	if err != nil {
+		return nil, err
+	}
+	if !anyOrder || rackIsNew {
+		return a.allocate(count)
+	}
+	if len(racks) < factor {
+		a.evenOutRack()
+	}
+	if 1 < len(racks) && len(racks) <= factor {
+		fewer, err := joinAllocator(r, j, count, len(racks)-1, balance.ModeReplicated)
+		if err != nil {
+			return nil, err
+		}
+		fewer.views[0].weight = lateRackWeight
+		a.views = append(a.views, fewer.views[0])
+	}
+	return a.allocate(count)
+}
+
+// joinAllocator returns an allocator that evens out the shares of a keyspace with the given replication factor.
+func joinAllocator(r *balance.Ring, j balance.Join, count, factor int, mode string) (*allocator, error) {
 	joined := r.Clone()
 	for i := range joined.Nodes {
 		// Weights are proportional to token counts, scaled so that the new node has WeightOne.
 		joined.Nodes[i].Weight = balance.WeightOne * balance.Weight(len(joined.Nodes[i].Tokens)) / balance.Weight(count)
-	}
-	goal := balance.Goal{NodesDown: true}
-	if len(held) < factor || (rackIsNew && len(racks) <= factor) {
-		// The node will store a replica of everything, whatever its tokens, so balance the primary ranges instead.
-		factor, goal.Mode = 1, balance.ModePrimary
 	}
 	joined.Keyspaces = []balance.Keyspace{{
 		Name:     "join",
 		Strategy: balance.NetworkStrategy,
 		DCs:      map[string]int{j.DC: factor},
 	}}
-	if len(held) == 0 {
-		return nil, fmt.Errorf("balance: %d tokens do not fit into the ring", count)
-	}
-	a, err := allocatorFor(joined, j, count, goal)
-	if err != nil {
-		return nil, err
-	}
-	if evensRack {
-		a.evenOutRack()
-	}
-	return a.allocate(count)
+	return allocatorFor(joined, j, count, balance.Goal{Mode: mode, NodesDown: true})
 }
 
 const (
@@ -73,6 +95,9 @@ const (
 	anyOrderTokensMin = 16
 	// anyOrderFactorMax is the highest replication factor at which that costs the present shares little.
 	anyOrderFactorMax = 3
+	// lateRackWeight is the weight of the shares that count only once another rack has come. At 0.1 they would cost
+	// the present shares up to 4%.
+	lateRackWeight = 0.02
 	// gridDraws is the number of random choices of slots that are compared.
 	gridDraws = 1000
 )
@@ -84,9 +109,9 @@ const (
 //
 // The ring is divided into count equal parts, each with one evenly spaced slot per replica, and the node takes a random
 // free slot in each part. held lists the tokens of the datacenter's other nodes. The result is nil if those tokens are
-// not on such a grid. With evensRack, the slots are those of chooseSlots.
+// not on such a grid. With evensPairs, the slots are those of chooseSlots.
 func gridTokens(
-	r *balance.Ring, held [][]balance.Position, count, factor int, seed uint64, evensRack bool,
+	r *balance.Ring, held [][]balance.Position, count, factor int, seed uint64, evensPairs bool,
 ) []balance.Position {
 	step, _ := r.Size().Div(uint64(count * factor))
 	if step.Less(balance.At(8 * slotOffMax)) {
@@ -111,7 +136,7 @@ func gridTokens(
 	}
 	rnd := rand.New(rand.NewPCG(seed, uint64(len(held))))
 	var slots []int
-	if evensRack {
+	if evensPairs {
 		slots = chooseSlots(owners, len(held), factor, rnd)
 	} else {
 		slots = drawSlots(owners, factor, rnd)
@@ -134,7 +159,8 @@ func gridTokens(
 const freeSlot = -1
 
 // chooseSlots returns a free slot in each part of the grid for a node, or nil. owners has the node of each slot. Any two
-// nodes may turn out to be a whole rack, so it prefers slots with which each pair divides the ring evenly.
+// nodes may turn out to be a whole rack, so it prefers slots with which each pair divides the ring evenly. That also
+// makes three nodes even at replication factor 2.
 func chooseSlots(owners []int, node, factor int, rnd *rand.Rand) (best []int) {
 	best = drawSlots(owners, factor, rnd)
 	if best == nil {

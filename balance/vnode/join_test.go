@@ -60,7 +60,7 @@ func TestJoinTokens(t *testing.T) {
 		racks, tokens, factor, nodes int
 		most                         float64
 	}{
-		{1, 16, 3, 12, 1.02}, {2, 16, 3, 12, 1.08}, {3, 16, 3, 12, 1.02}, {5, 16, 3, 12, 1.06}, {1, 16, 1, 8, 1.02},
+		{1, 16, 3, 12, 1.02}, {2, 16, 3, 12, 1.08}, {3, 16, 3, 12, 1.02}, {5, 16, 3, 12, 1.08}, {1, 16, 1, 8, 1.02},
 		{1, 16, 2, 8, 1.02},
 		{1, 16, 5, 10, 1.08}, {1, 4, 3, 12, 1.12}, {3, 4, 3, 12, 1.04}, {1, 64, 3, 8, 1.01}, {1, 1, 3, 3, 1.01},
 	} {
@@ -154,10 +154,11 @@ func TestJoinTokensIrregularRings(t *testing.T) {
 }
 
 // worstAfterJoins lets a node with 16 tokens join for each letter, which is its rack. It returns the largest deviation
-// from the mean at replication factor 3.
-func worstAfterJoins(t *testing.T, racks string, seed uint64) (worst float64) {
+// from the mean at a replication factor. The tokens are allocated for factor 3.
+func worstAfterJoins(t *testing.T, racks string, factor int, seed uint64) (worst float64) {
 	t.Helper()
 	r := joinedRing(t)
+	r.Keyspaces[0].DCs["dc1"] = factor
 	for i, rack := range racks {
 		j := balance.Join{ID: fmt.Sprint("n", i), DC: "dc1", Rack: string(rack)}
 		at, err := JoinTokens(r, j, 16, 3, seed*0x9e3779b97f4a7c15+uint64(i))
@@ -187,10 +188,35 @@ func TestJoinsInAnyOrder(t *testing.T) {
 	for _, racks := range []string{"aaaaaa", "aaabbb", "aabbcc", "aaabbbccc", "aaaabbbbcccc"} {
 		order := []byte(racks)
 		for seed := range uint64(8) {
-			if off := worstAfterJoins(t, string(order), seed); off > 0.1 {
+			if off := worstAfterJoins(t, string(order), 3, seed); off > 0.1 {
 				t.Errorf("order %s, seed %d: a node is %.1f%% from its share", order, seed, 100*off)
 			}
 			rand.New(rand.NewPCG(seed, 0)).Shuffle(len(order), reflect.Swapper(order))
+		}
+	}
+}
+
+// TestJoinsOfLateRacks adds more racks than replicas, after the others are complete.
+func TestJoinsOfLateRacks(t *testing.T) {
+	testenv.Slow(t)
+	for _, racks := range []string{"aabbccdd", "abcabcabcddd", "aaabbbcccddd", "aaaabbbbccccdddd", "aabbccddee"} {
+		for seed := range uint64(4) {
+			off := worstAfterJoins(t, racks, 3, seed)
+			t.Logf("order %s, seed %d: %.1f%%", racks, seed, 100*off)
+			if off > 0.2 {
+				t.Errorf("order %s, seed %d: a node is %.1f%% from its share", racks, seed, 100*off)
+			}
+		}
+	}
+}
+
+// TestFirstNodesAtFactorTwo checks what ctl status shows for a new cluster: the ownership of system_traces.
+func TestFirstNodesAtFactorTwo(t *testing.T) {
+	for _, racks := range []string{"aaa", "abc"} {
+		for seed := range uint64(8) {
+			if off := worstAfterJoins(t, racks, 2, seed); off > 0.04 { // one of 32 ranges is 3.1%
+				t.Errorf("order %s, seed %d: a node is %.1f%% from its share", racks, seed, 100*off)
+			}
 		}
 	}
 }
