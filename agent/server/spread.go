@@ -41,7 +41,8 @@ func (c *conn) execute(r *query.Request) {
 // The writes share one sync of the commit log. Only they run under the cork, so that no slow statement, and no wait of
 // the reader for the client or for its memory, can delay that sync.
 func (c *conn) startCollected() {
-	if cork := c.server.opts.SyncCork; len(c.writes) > 0 {
+	if len(c.writes) > 0 {
+		cork := c.server.opts.SyncCork
 		cork.Begin(len(c.writes))
 		c.writes = c.startAll(c.writes)
 		cork.End()

@@ -129,7 +129,8 @@ func TestResponsesWaitForCork(t *testing.T) {
 			h.engine.parked = nil
 			early := answered.Load()
 			end()
-			if synctest.Wait(); early != 0 || answered.Load() != 2 {
+			synctest.Wait()
+			if early != 0 || answered.Load() != 2 {
 				t.Errorf("%d responses during the batch, and %d after it", early, answered.Load())
 			}
 		}

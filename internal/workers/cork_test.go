@@ -15,7 +15,8 @@ func TestCork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var c Cork
 		woken := make(signal, 2)
-		if c.Begin(1); c.Hold(woken) {
+		c.Begin(1)
+		if c.Hold(woken) {
 			t.Fatal("a single item was held back")
 		}
 		for name, end := range map[string]func(){"End": c.End, "the time limit": func() { time.Sleep(corkTimeMax) }} {

@@ -5,9 +5,8 @@ import (
 	"io"
 	"sync/atomic"
 
-	"github.com/klauspost/compress/zstd"
-
 	"helenus"
+	"helenus/internal/compress"
 )
 
 const (
@@ -34,8 +33,8 @@ func (w *Wire) releaseStream(reserved bool) {
 // the earlier ones. Read and Write may run concurrently with each other.
 type stream struct {
 	socket  errorReader
-	decoder *zstd.Decoder
-	encoder *zstd.Encoder
+	decoder io.Reader
+	encoder compress.StreamWriter
 	out     *bufio.Writer // joins the blocks of one Write
 }
 
@@ -43,13 +42,10 @@ type stream struct {
 func newStream(socket io.ReadWriter) (s *stream, err error) {
 	s = &stream{socket: errorReader{Reader: bufio.NewReaderSize(socket, restBytes)},
 		out: bufio.NewWriterSize(socket, restBytes)}
-	s.encoder, err = zstd.NewWriter(s.out, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1),
-		zstd.WithWindowSize(windowBytes), zstd.WithLowerEncoderMem(true), zstd.WithEncoderCRC(false))
-	if err != nil {
+	if s.encoder, err = compress.NewStreamWriter(s.out, windowBytes); err != nil {
 		return nil, err
 	}
-	s.decoder, err = zstd.NewReader(&s.socket, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true),
-		zstd.WithDecoderMaxWindow(windowBytes))
+	s.decoder, err = compress.NewStreamReader(&s.socket, windowBytes)
 	return s, err
 }
 

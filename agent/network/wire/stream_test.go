@@ -10,9 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/klauspost/compress/zstd"
-
 	"helenus"
+	"helenus/internal/compress"
 )
 
 // streaming gives the nodes with the given numbers memory for one stream. node.end checks that they release it.
@@ -36,7 +35,8 @@ func exchange(t *testing.T, a, b *node, v VerbID) uint64 {
 		w := a.ask(b.self, v, message, 0)
 		time.Sleep(20 * time.Millisecond)
 		synctest.Wait()
-		if w.want(t, 0); !bytes.Equal(w.body, message) {
+		w.want(t, 0)
+		if !bytes.Equal(w.body, message) {
 			t.Fatalf("message %d came back as %q", i, w.body)
 		}
 	}
@@ -67,7 +67,8 @@ func TestStreamCarriesLargeMessages(t *testing.T) {
 			w := a.ask(b.self, verbEcho, message, 0)
 			time.Sleep(time.Second)
 			synctest.Wait()
-			if w.want(t, 0); !bytes.Equal(w.body, message) {
+			w.want(t, 0)
+			if !bytes.Equal(w.body, message) {
 				t.Errorf("a message of %d bytes has changed", len(message))
 			}
 		}
@@ -76,7 +77,7 @@ func TestStreamCarriesLargeMessages(t *testing.T) {
 
 func TestStreamRefusesLargeWindow(t *testing.T) {
 	socket := new(bytes.Buffer)
-	e, _ := zstd.NewWriter(socket, zstd.WithWindowSize(2*windowBytes), zstd.WithEncoderConcurrency(1))
+	e, _ := compress.NewStreamWriter(socket, 2*windowBytes)
 	_, _ = e.Write(noise(1 << 20))
 	_ = e.Flush()
 	s, _ := newStream(socket)
