@@ -81,7 +81,7 @@ func needPacing(t *testing.T) {
 	if err := unix.Fstatfs(int(f.Fd()), &disk); err != nil {
 		t.Fatal(err)
 	}
-	if disk.Bavail < disk.Blocks/10+(2<<30)/uint64(disk.Bsize) {
+	if block := uint64(disk.Bsize); disk.Bavail*block < min(disk.Blocks*block/10, 8<<30)+2<<30 {
 		t.Skip("the temporary directory is nearly full")
 	}
 }
