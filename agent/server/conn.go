@@ -84,6 +84,7 @@ type conn struct {
 	spare     []byte             // buffer for the next write
 	writing   bool               // a goroutine is in writeLocked
 	draining  bool               // the reader is starting requests, and will flush their responses afterwards
+	late      bool               // those requests are late, so their responses do not wait for that flush
 	corked    bool               // Options.ResponseCork holds back a wake-up of the writer
 	closed    bool               // nothing is appended or written any more
 	gone      bool               // nc is closed
@@ -307,6 +308,7 @@ func (c *conn) relieve() bool {
 func (c *conn) setDraining() {
 	c.mu.Lock()
 	c.draining = true
+	c.late = c.begins.Sub(c.arrived) >= waitLate
 	c.mu.Unlock()
 }
 

@@ -87,7 +87,7 @@ func (c *conn) writeLoop() {
 
 // wakeWriterLocked wakes the writer, unless another goroutine is going to write the pending output anyway.
 func (c *conn) wakeWriterLocked() {
-	if c.writing || c.draining || c.corked || c.closed {
+	if c.corked || !c.needsWriterLocked() {
 		return
 	}
 	if c.corked = c.server.opts.ResponseCork.Hold(c); !c.corked {
@@ -95,12 +95,19 @@ func (c *conn) wakeWriterLocked() {
 	}
 }
 
+// needsWriterLocked reports whether it is up to the writer to write the pending output. A reader that has fallen behind
+// takes about as long for its requests as they have waited, so waiting for its flush would double their latency.
+func (c *conn) needsWriterLocked() bool {
+	flushesSoon := c.draining && !c.late
+	return !c.writing && !c.closed && !flushesSoon
+}
+
 // Wake implements workers.Waker.
 func (c *conn) Wake() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.corked = false
-	if !c.writing && !c.draining && !c.closed {
+	if c.needsWriterLocked() {
 		c.signalWriterLocked()
 	}
 }

@@ -279,3 +279,18 @@ func TestQueueTimeShedding(t *testing.T) {
 		t.Errorf("the reader was held back, which counts as %v of waiting", busy)
 	}
 }
+
+func TestLateResponsesDoNotWaitForTheReader(t *testing.T) {
+	for _, waited := range []time.Duration{0, waitLate} {
+		c := newConn(New(Options{Engine: &fakeEngine{always: "void"}, Budget: unlimited()}), &sink{})
+		c.waited = func(time.Duration) time.Duration { return waited }
+		c.arrive(time.Now())
+		c.setDraining()
+		c.mu.Lock()
+		c.wakeWriterLocked()
+		c.mu.Unlock()
+		if woken := len(c.wake) > 0; woken != (waited > 0) {
+			t.Errorf("after a wait of %v, the writer was woken: %t", waited, woken)
+		}
+	}
+}
