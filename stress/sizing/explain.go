@@ -126,7 +126,10 @@ func (p *Plan) addAssumptions(need *Need, catalog *Catalog, loads []*load) {
 	add("Latency", "%v between zones, %v for a volume, %v for a local disk", zoneRoundTrip, volumeLatency,
 		localDiskLatency)
 	add("Imbalance", "%v, unless every node has all data", imbalance)
-	add("Zone traffic", "as measured; to price internode_compression: zstd, measure on nodes in three racks that set it")
+	add(
+		"Zone traffic",
+		"as measured; to price internode_compression: zstd, measure on nodes in three racks that set it",
+	)
 	add("Mean rate", "%v of the peak (--average)", percent(need.Average))
 	if o := catalog.Overhead; o != (Overhead{}) {
 		add("Node overhead", "%v vCPUs, %v GiB of memory and %v %v per month (--machines)", o.VCPUs, o.MemoryGiB,

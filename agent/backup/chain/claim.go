@@ -156,14 +156,20 @@ func listClaims(ctx context.Context, b bucket.Bucket, host helenus.HostID) (numb
 }
 
 // lastClaim returns the number of a chain's last claim, or 0. It fails with ErrDiverged if log lacks that claim.
-func lastClaim(ctx context.Context, b bucket.Bucket, host helenus.HostID, log *ClaimLog) (uint64, error) {
+// created is the number of a claim that the caller has just created, or 0. That one is the caller's even if it has
+// become corrupt since: pruning keeps the last claim, so nobody else can have taken its number while it is the last.
+func lastClaim(
+	ctx context.Context, b bucket.Bucket, host helenus.HostID, log *ClaimLog, created uint64,
+) (uint64, error) {
 	numbers, err := listClaims(ctx, b, host)
 	if err != nil || len(numbers) == 0 {
 		return 0, err
 	}
 	last := slices.Max(numbers)
 	c, err := readClaim(ctx, b, host, last)
-	if errors.Is(err, bucket.ErrCorrupt) {
+	if errors.Is(err, bucket.ErrCorrupt) && last == created {
+		return last, nil
+	} else if errors.Is(err, bucket.ErrCorrupt) {
 		return 0, fmt.Errorf("%w, or may do so: %w", ErrDiverged, err)
 	} else if err != nil {
 		return 0, err
@@ -291,7 +297,7 @@ func (w *Writer) putClaim(ctx context.Context) error {
 	// The number may have been free only because another writer has pruned its claims while this one was paused. That
 	// has deleted the previous claim first.
 	if _, err = readClaim(ctx, w.bucket, w.host, c.last); IsLost(err) {
-		number, err = lastClaim(ctx, w.bucket, w.host, c.log)
+		number, err = lastClaim(ctx, w.bucket, w.host, c.log, number)
 	}
 	if err == nil {
 		c.last = max(number, c.last+1)

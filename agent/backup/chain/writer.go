@@ -57,7 +57,7 @@ func (c *Catalog) NewWriter(
 	ctx context.Context, host helenus.HostID, log *ClaimLog, end commitlog.Position,
 ) (_ *Writer, err error) {
 	w := &Writer{bucket: c.bucket, host: host, chain: newChain(host), claims: claims{log: log}}
-	if w.claims.last, err = lastClaim(ctx, c.bucket, host, log); err != nil {
+	if w.claims.last, err = lastClaim(ctx, c.bucket, host, log, 0); err != nil {
 		return nil, err
 	}
 	if _, err = w.reload(ctx); err != nil {
