@@ -219,8 +219,8 @@ func TestRecoveryKeepsWriteInFlight(t *testing.T) {
 			}
 			r.die(slow, coordinator)
 			r.wants(victim, helenus.Quorum, fmt.Sprintf("SELECT v FROM ks.r WHERE k = '%s'", key), "2")
+			r.restart(slow, coordinator) // first, because Heal would start them too, in the same instant
 			r.Heal(r.nodes)
-			r.restart(slow, coordinator)
 		},
 	)
 }
