@@ -90,7 +90,8 @@ func (c *conn) wakeWriterLocked() {
 	if c.corked || !c.needsWriterLocked() {
 		return
 	}
-	if c.corked = c.server.opts.ResponseCork.Hold(c); !c.corked {
+	c.corked = c.server.opts.ResponseCork.Hold(c)
+	if !c.corked {
 		c.signalWriterLocked()
 	}
 }

@@ -137,7 +137,8 @@ func (l *Log) append(tables []TableID, w Waiter, waits bool, parts [][]byte) (Po
 		g.seg.dirty[t] = pos.Offset
 	}
 	if !g.wanted && !g.corked {
-		if g.corked = l.opts.Cork.Hold(syncRequest{l}); !g.corked {
+		g.corked = l.opts.Cork.Hold(syncRequest{l})
+		if !g.corked {
 			l.requestSyncLocked(g)
 		}
 	}

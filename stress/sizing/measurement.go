@@ -156,7 +156,7 @@ func (m *Measurement) cpuMicrosAt(inFlight float64) float64 {
 }
 
 // utilizationWithin returns the highest utilization at which the latency that a goal limits stays within micros, or 0
-// if there is none. If a step meets the goal, the lower ones count as met: their latency can be higher only by chance.
+// if there is none. If a step meets the goal, the lower ones count as met: a higher latency there is only noise.
 func (m *Measurement) utilizationWithin(g *capacity.Goal, micros float64) float64 {
 	for i, met := range slices.Backward(m.Curve) {
 		low := met.latency(g)

@@ -210,7 +210,10 @@ func (c *inbound) greet(h *hello) welcome {
 			reason: err.Error()}
 	}
 	answer.claim = string(w.opts.Fence.Claim(h.from)) // lets a stale peer find out that it is stale
-	if c.streamed = err == nil && h.zstd && w.reserveStream(h.lane, h.from); c.streamed {
+	if err == nil && h.zstd {
+		c.streamed = w.reserveStream(h.lane, h.from)
+	}
+	if c.streamed {
 		answer.zstd, answer.lz4 = true, false
 	}
 	c.generation, c.lz4 = from.generation, answer.lz4
