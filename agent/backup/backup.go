@@ -107,10 +107,7 @@ func (b *Backup) Applied(s *meta.State) {
 	if retains := b.opts.Store.Archive.SetLimit(store.ForBackup, limit); retains && stops {
 		b.note(chain.NoteDisabled())
 	}
-	// Repair times count too, because they decide which Paxos rounds and logged batches a restore may apply.
-	if limit > 0 && (before == nil || before.ContentEpoch != s.ContentEpoch || !before.SameRepairTimes(s) ||
-		ArchiveBytes(before, b.opts.Self) == 0 || before.Job(Kind).Changed != s.Job(Kind).Changed ||
-		!slices.Equal(before.Feeds(), s.Feeds())) {
+	if limit > 0 && (before == nil || ArchiveBytes(before, b.opts.Self) == 0 || !sameForRestore(before, s)) {
 		b.note(chain.NoteMetadata(before, s, restoreSettings(s), b.filled))
 	}
 	filled := b.filled
@@ -127,6 +124,15 @@ func (b *Backup) Applied(s *meta.State) {
 			b.Ingested(t)
 		}
 	}
+}
+
+// sameForRestore reports whether a restore would do the same with either of two States.
+func sameForRestore(before, s *meta.State) bool {
+	return before.ContentEpoch == s.ContentEpoch &&
+		before.SameRepairTimes(s) && // they decide which Paxos rounds and logged batches it may apply
+		before.Job(Kind).Changed == s.Job(Kind).Changed &&
+		slices.Equal(before.Feeds(), s.Feeds()) &&
+		slices.Equal(before.Backdatings, s.Backdatings)
 }
 
 // noteAgain notes the current metadata, which a run of the archive needs at its start.

@@ -354,6 +354,9 @@ func (r *cellsRun) build(counters bool, micros int64) ([]byte, error) {
 				if err := m.setTimestamp(c.Timestamp); err != nil {
 					return nil, err
 				}
+				if c.Value != nil {
+					r.x.noteIfBackdated(m.plan.table, c.Timestamp)
+				}
 			}
 			if err := cmp.Or(m.change(c), m.checkInput(r.x)); err != nil {
 				return nil, err

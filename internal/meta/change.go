@@ -110,6 +110,7 @@ func Apply(s *State, c Change) (*State, error) {
 	}
 	next.pruneRepairs(s)
 	next.forgetLoads(func(id schema.TableID) bool { return next.Schema.Table(id) == nil })
+	next.pruneBackdatings()
 	if proposal.Second != 0 {
 		next.recordPurgeHorizons(s, proposal.Second)
 	}

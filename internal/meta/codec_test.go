@@ -117,7 +117,7 @@ func everyChange(t testing.TB) []Change {
 		SetCIDRGroup{"g", []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8"), netip.MustParsePrefix("fe80::/10")}},
 		ReleaseDonors{78, []helenus.HostID{{2}}},
 		BeginLoad{schema.TableID{5}, "ctl load 1", 1700000000}, EndLoad{schema.TableID{5}, "ctl load 1", 1700000060},
-		ResumePurging{1700050000},
+		ResumePurging{1700050000}, RecordBackdating{[]schema.TableID{{5}}, 1700000000},
 		Proposal{Change: ChangeReplicas{}, Planned: 80, Second: 1700000000},
 		Refetch{helenus.HostID{2}, []schema.TableID{{5}}},
 		EditDenylist{"ks", "t", [][]byte{{1}}, [][]byte{{2}}, true},

@@ -98,6 +98,8 @@ type State struct {
 	Truncations []Truncation
 	// Loads has a record for each table that SSTables were loaded into, sorted by table ID.
 	Loads []TableLoads `cbor:",omitzero"`
+	// Backdatings is sorted by table ID.
+	Backdatings []Backdating `cbor:",omitzero"`
 	// Drops holds the latest statements that dropped or truncated tables, oldest first.
 	Drops []Drop `cbor:",omitzero"`
 	// ViewBuilds are the materialized views whose initial build has not finished on all members.

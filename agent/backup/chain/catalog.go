@@ -250,7 +250,7 @@ func (c *Catalog) OpenFile(ctx context.Context, host helenus.HostID, f File, key
 // Replay calls fn for each mutation in a chunk that reached the node before the restore point. The mutation is valid
 // only during the call. A corrupt chunk causes an error, possibly after some calls.
 func (c *Catalog) Replay(ctx context.Context, p Point, host helenus.HostID, chunk Chunk, keys bucket.Keys,
-	fn func(second int64, at commitlog.Position, mutation []byte) error) error {
+	fn func(at commitlog.Position, mutation []byte) error) error {
 	return readData(ctx, c.bucket, sequencePrefix(host)+chunk.Name, anySize, func(object io.Reader) error {
 		plain, err := keys.Decrypt(object)
 		if err != nil {

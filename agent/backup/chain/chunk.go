@@ -155,7 +155,7 @@ func (b *Batch) addNote(r *commitlog.Archived) error {
 
 // readChunk calls fn for each mutation of a chunk that has a second before the given one. It reads r to its end, which
 // is where the checksum is verified.
-func readChunk(r io.Reader, before int64, fn func(int64, commitlog.Position, []byte) error) error {
+func readChunk(r io.Reader, before int64, fn func(commitlog.Position, []byte) error) error {
 	var u unpacker
 	for r = bufio.NewReaderSize(r, 64<<10); ; {
 		block, err := u.next(r, blockBytesMax)
@@ -170,7 +170,7 @@ func readChunk(r io.Reader, before int64, fn func(int64, commitlog.Position, []b
 			at := commitlog.Position{Segment: records.Uvint(), Offset: uint32(records.UvintUpTo(1<<32 - 1))}
 			mutation := records.Block()
 			if records.OK() && second < before {
-				if err := fn(second, at, mutation); err != nil {
+				if err := fn(at, mutation); err != nil {
 					return err
 				}
 			}

@@ -67,7 +67,7 @@ func TestChunks(t *testing.T) {
 	replay := func(keys bucket.Keys) (count int, err error) {
 		err = c.chains[0].list(ctx, c.bucket, 0, 3, func(e entry) error {
 			return c.Replay(ctx, Point{Time: 109}, helenus.HostID{}, Chunk{Name: e.name()}, keys,
-				func(_ int64, at commitlog.Position, mutation []byte) error {
+				func(at commitlog.Position, mutation []byte) error {
 					count++
 					if !bytes.Equal(mutation, log[at.Offset-1].Payload) {
 						t.Errorf("the mutation at %s differs", at)
@@ -102,7 +102,7 @@ func FuzzDecode(f *testing.F) {
 			t.Errorf("%q is parsed as %q", b, e.name())
 		}
 		for _, object := range [][]byte{b, pack(nil, append(b, 0))} {
-			_ = readChunk(bytes.NewReader(object), 1<<62, func(int64, commitlog.Position, []byte) error { return nil })
+			_ = readChunk(bytes.NewReader(object), 1<<62, func(commitlog.Position, []byte) error { return nil })
 			_ = decodeAll(bytes.NewReader(object), new(manifest))
 		}
 		_, _ = decodeLayout(b)

@@ -61,7 +61,10 @@ func (w *worker) download(ctx context.Context) error {
 			return inChain(host, fmt.Errorf("download the backup of node %s: %w", host, err))
 		}
 	}
-	return nil
+	if src == nil {
+		return nil
+	}
+	return w.findInexact(src.state)
 }
 
 // downloadChain runs the tasks of a chain, which are numbered from first on, and returns the next number.
@@ -80,9 +83,6 @@ func (w *worker) downloadChain(ctx context.Context, src *source, part *chain.Par
 		}
 		if err == nil {
 			err = w.flush(ctx)
-		}
-		if err == nil {
-			err = w.findInexact(src.state)
 		}
 		if err != nil {
 			return 0, err
@@ -218,8 +218,7 @@ func (w *worker) replay(
 	ctx context.Context, src *source, part *chain.Part, tables map[schema.TableID]*chain.TablePart, c chain.Chunk,
 ) error {
 	var buf []byte
-	var decoder row.Update
-	replayOne := func(second int64, at commitlog.Position, mutation []byte) error {
+	replayOne := func(at commitlog.Position, mutation []byte) error {
 		m := row.ReadMutation(mutation)
 		for update, ok := m.Next(); ok; update, ok = m.Next() {
 			id, key, err := row.PeekUpdate(update)
@@ -230,9 +229,6 @@ func (w *worker) replay(
 				contains(t.Ranges, w.state.Partitioner.Token(key)) {
 				if buf, err = w.load(buf, id, update); err != nil {
 					return err
-				}
-				if def := src.state.Schema.Table(id); def != nil && decoder.ResetAt(update, def, 0) == nil {
-					w.backdated.add(&decoder, second)
 				}
 			}
 		}

@@ -68,7 +68,7 @@ func (r *Restorer) advance(ctx context.Context, s *meta.State, j *run) (err erro
 		return r.update(ctx, j, r.discard, func(c *cursor) { c.attempt, c.Step = attempt{}, 0 })
 	}
 	finished, results := true, report.Drill{}
-	var backdated, purgeable []int
+	var inexactIndexes []int
 	for _, x := range r.poll(s, r.workers(s, j), pollRequest{}) {
 		current := x.err == nil && j.isAt(x.Mask, x.Step)
 		if current && x.Failure != "" {
@@ -79,8 +79,7 @@ func (r *Restorer) advance(ctx context.Context, s *meta.State, j *run) (err erro
 			return err
 		}
 		finished = finished && current && x.Finished
-		backdated = append(backdated, x.Backdated...)
-		purgeable = append(purgeable, x.Purgeable...)
+		inexactIndexes = append(inexactIndexes, x.Inexact...)
 		results.Partitions, results.ComparedBytes = results.Partitions+x.Partitions,
 			results.ComparedBytes+x.ComparedBytes
 	}
@@ -95,7 +94,7 @@ func (r *Restorer) advance(ctx context.Context, s *meta.State, j *run) (err erro
 	case j.Steps[next].Phase == report.RestoreBuild:
 		return r.publish(ctx, s, j)
 	}
-	inexact := inexactTables(stagedTables(s.Schema.Staged), backdated, purgeable)
+	inexact := namesAt(stagedTables(s.Schema.Staged), inexactIndexes)
 	if len(inexact) > 0 {
 		r.opts.Log.Warn("restored tables may be inexact", "id", j.ID, "tables", strings.Join(inexact, ", "))
 	}

@@ -32,9 +32,9 @@ type progress struct {
 	Finished bool // all of them are
 	Dirs     int  `cbor:",omitzero"` // the node's data directories; with fewer, it has lost staged data
 
-	// Backdated and Purgeable are indexes of staged tables: those for which the node has downloaded a write from below
-	// the purge horizon, and a tombstone that the cluster may have purged. One node's can hide another node's write.
-	Backdated, Purgeable []int `cbor:",omitzero"`
+	// Inexact has the indexes of the staged tables for which the node has downloaded a tombstone that may hide a
+	// backdated write.
+	Inexact []int `cbor:",omitzero"`
 
 	// Partitions and ComparedBytes are the results of a drill.
 	Partitions, ComparedBytes int64
@@ -59,8 +59,6 @@ type worker struct {
 	tables []*schema.Table // all that are being restored
 	roles  map[string]roles
 	saved  progress
-
-	backdated backdatedWrites
 }
 
 // work runs the current step of the running job on this node.

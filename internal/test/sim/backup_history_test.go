@@ -493,3 +493,20 @@ func TestCopyOfFormerMembersLeavesBackupAlone(t *testing.T) {
 		})
 	}
 }
+
+// A node without its record of claims cannot be told from a clone.
+func TestBackupAfterLossOfClaims(t *testing.T) {
+	testenv.Slow(t)
+	inRestoring(t, Layout{Nodes: 3}, "", func(r restoring) {
+		n := r.nodes[2]
+		r.stop(n)
+		r.removeFiles(n, "/data/metadata/claims")
+		r.restart(n)
+		r.RunFor(30 * time.Second)
+		r.wantDiverged(true)
+
+		r.startNewHistory()
+		r.insert(100, 110)
+		r.wantRestored(report.RestoreRequest{Time: r.point(), History: 2}, r.lines(allRows))
+	})
+}

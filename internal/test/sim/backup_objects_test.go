@@ -286,7 +286,7 @@ func TestRestoreAfterPurgeOfFutureExpiredValue(t *testing.T) {
 	})
 }
 
-// A restore has a backdated write if an operator has purged its tombstone. It warns if a background compaction may have.
+// A restore has a backdated write if an operator has purged its tombstone.
 // Dropping the tombstones of the base backup instead would bring back row -1, which was never visible.
 func TestRestoreOfBackdatedWrite(t *testing.T) {
 	testenv.Slow(t)
@@ -304,7 +304,7 @@ func TestRestoreOfBackdatedWrite(t *testing.T) {
 
 		r.define("ALTER TABLE ks.t WITH gc_grace_seconds = 0")
 		r.RunFor(3 * time.Second)
-		wantRestored(true)
+		wantRestored(false) // the tombstone could not be purged yet when the write arrived
 
 		r.purge(r.nodes...)
 		r.define("ALTER TABLE ks.t WITH gc_grace_seconds = 864000")
@@ -357,6 +357,13 @@ func TestRestoreWarnsOfBackdatedCellInBatch(t *testing.T) {
 func TestRestoreWarnsOfTombstoneOfOtherReplica(t *testing.T) {
 	testenv.Slow(t)
 	inRestoring(t, Layout{Nodes: 3}, "", func(r restoring) {
+		wantWarning := func(as string) {
+			t.Helper()
+			r.restore(report.RestoreRequest{Keyspace: "ks", Table: "t", As: as, Time: r.point()})
+			r.wants(r.nodes[0], helenus.All, fmt.Sprintf("SELECT count(*) FROM ks.%s WHERE k = -1", as), "0")
+			r.wantInexact(true)
+			r.wantRows("SELECT v FROM ks.t WHERE k = -1", []string{"1"})
+		}
 		r.must(r.nodes[0], helenus.All, "DELETE FROM ks.t USING TIMESTAMP 20 WHERE k = -1")
 		r.runJob(r.nodes[0], "/backup/now", "{}", "")
 		r.define("ALTER TABLE ks.t WITH gc_grace_seconds = 0")
@@ -367,12 +374,12 @@ func TestRestoreWarnsOfTombstoneOfOtherReplica(t *testing.T) {
 		r.exec("INSERT INTO ks.t (k, v) VALUES (-1, 1) USING TIMESTAMP 10")
 		r.restart(r.nodes[2])
 		r.RunFor(15 * time.Second)
-		r.restore(report.RestoreRequest{Keyspace: "ks", Table: "t", As: "u", Time: r.point()})
-		r.wants(r.nodes[0], helenus.All, "SELECT count(*) FROM ks.u WHERE k = -1", "0")
-		r.wantInexact(true)
-		r.wantRows("SELECT v FROM ks.t WHERE k = -1", []string{"1"})
+		wantWarning("from_log")
 
-		// The remedy. A base backup alone would have the third replica's tombstone again.
+		r.runJob(r.nodes[0], "/backup/now", "{}", "")
+		wantWarning("from_base_backups")
+
+		// The remedy.
 		r.purge(r.nodes...)
 		r.runJob(r.nodes[0], "/backup/now", "{}", "")
 		r.wantRestored(report.RestoreRequest{Time: r.point()}, r.lines(allRows))

@@ -136,6 +136,7 @@ func (o *carelessOperator) anyPath(changed bool) string {
 	}
 	name := pick(o.Rand(), choices...)
 	o.t.Logf("path %s", name)
+	o.path = name
 	return name
 }
 

@@ -3,6 +3,7 @@ package sim
 import (
 	"context"
 	"fmt"
+	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -42,6 +43,7 @@ type carelessOperator struct {
 	tag     string       // of a snapshot on all nodes, from before the latest writes
 	image   *vfstest.Mem // the node's disk at that time
 	drained bool
+	path    string // the last result of anyPath
 	// undoSetting, if set, takes back the setting that he has changed.
 	undoSetting func()
 }
@@ -150,6 +152,18 @@ func (o *carelessOperator) make(m mistake) {
 	}
 	o.awaitRing()
 	o.calmDown()
+	o.continueBackup()
+}
+
+// continueBackup starts a new history if the node has lost its record of claims. It then cannot know that the last
+// claims in the bucket are its own, and stops the backup as a clone would.
+func (o *carelessOperator) continueBackup() {
+	if !o.has(backedUp) || path.Base(o.path) != "claims" || o.t.Failed() {
+		return
+	}
+	if o.RunUntil(30*time.Second, o.diverged) {
+		o.checkHistory(true)
+	}
 }
 
 // loseWeakWrites tells the checkers that the writes so far which only one node had may be lost since the given time.

@@ -555,7 +555,7 @@ func (x *trial) rollBackCluster() {
 	x.timeline.RollBack(takenByClock, takenByClock.Add(-unsynced))
 	x.RunFor(3 * skewMax) // so that no second belongs to both histories
 	x.calmDown()
-	if x.has(backedUp) {
+	if x.has(backedUp) && !x.t.Failed() {
 		x.RunUntil(30*time.Second, x.diverged)
 		x.checkHistory(true)
 	}
