@@ -17,7 +17,7 @@ GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.10.0
 PKG         ?= ./internal/test/sim ./...
 FUZZTIME    ?= 30s
 
-.PHONY: up down demo site build test test-long test-hosts test-image test-memory test-concurrency soak fmt vet check lint vuln bench bench-all bench-store bench-peer bench-backup charts clients sim fuzz freeze pgo dist packages image
+.PHONY: up down demo site build test test-long test-hosts test-image test-memory test-real-size test-concurrency soak fmt vet check lint vuln bench bench-all bench-store bench-peer bench-backup charts clients sim fuzz freeze pgo dist packages image
 
 # With its default GOGC, the compiler spends a fifth of its time collecting garbage.
 build fmt vet lint: export GOGC ?= 400
@@ -137,6 +137,13 @@ soak:
 	@mkdir -p $(BIN)
 	go test ./internal/test/e2e -count=1 -timeout 0 -v -run '^TestSoak$$' -soak=$(or $(LENGTH),45m) \
 		$(RATE:%=-soak-rate=%) -out=$(abspath $(BIN)/soak.svg)
+
+# Take four nodes with MIB= of data each (default 4096) through a kill, a join, balancing, a lost disk, a repair, a view
+# build and a restore, under a checked load, and plot their resources in bin/real-size.svg. Needs Linux and root.
+test-real-size:
+	@mkdir -p $(BIN)
+	go test ./internal/test/e2e -count=1 -timeout 3h -v -run '^TestRealSize$$' -real-size=$(or $(MIB),4096) \
+		$(RATE:%=-soak-rate=%) -out=$(abspath $(BIN)/real-size.svg)
 
 # Look for races between real threads: run a checked load for LENGTH= without the race detector, and again with it.
 # COVER=1 prints how much of the request path it has reached. Linux only.

@@ -441,3 +441,17 @@ func FuzzDecodeState(f *testing.F) {
 		}
 	})
 }
+
+// make freeze saves only the formats in that list.
+func TestChangesAreListedAsFormats(t *testing.T) {
+	const file = "../test/tidy/testdata/formats.txt"
+	list, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for kind := range changeTypes {
+		if !bytes.Contains(list, []byte("cbor change/"+kind+" ")) {
+			t.Errorf("%s lacks the change %s", file, kind)
+		}
+	}
+}

@@ -59,6 +59,7 @@ type Point struct{ X, Y float64 }
 type Panel struct {
 	Title string
 	Lines [][]Point
+	Marks []float64 // values of X that get a vertical line, numbered from 1
 }
 
 // Lines draws panels in two columns. All axes start at zero, and the x axes end at xMax.
@@ -79,6 +80,11 @@ func Lines(title string, series []string, xUnit string, xMax float64, panels []P
 			d.text(left-6, y+4, grey+` text-anchor="end"`, fmt.Sprintf("%.6g", part*yMax))
 			d.text(left+part*plotWidth, bottom+16, grey+` text-anchor="middle"`,
 				fmt.Sprintf("%.3g %s", part*xMax, xUnit))
+		}
+		for n, mark := range p.Marks {
+			x := left + mark/xMax*plotWidth
+			d.put(`<path d="M%.1f %.1fv-%d" stroke="#d8dee4"/>`, x, bottom, plotHeight)
+			d.text(x+1, bottom-plotHeight+8+float64(n%2*9), grey+` font-size="9"`, fmt.Sprint(n+1))
 		}
 		for n, line := range p.Lines {
 			var path strings.Builder

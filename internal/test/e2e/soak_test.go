@@ -30,7 +30,7 @@ import (
 
 var (
 	soakFlag     = flag.Duration("soak", 0, "length of TestSoak, which runs only if this is set")
-	soakRateFlag = flag.Uint64("soak-rate", 200, "requests per second in TestSoak")
+	soakRateFlag = flag.Uint64("soak-rate", 200, "requests per second in TestSoak and TestRealSize")
 )
 
 const (
@@ -324,7 +324,7 @@ func (s *soak) recentP99(p *process) float64 {
 
 // scrape returns the node's Prometheus metrics, each summed over its labels.
 func (p *process) scrape() (map[string]float64, error) {
-	c := http.Client{Timeout: adminTimeout, Transport: &http.Transport{DisableKeepAlives: true}}
+	c := http.Client{Timeout: adminTimeout, Transport: &http.Transport{DialContext: p.dialAdmin, DisableKeepAlives: true}}
 	resp, err := c.Get(fmt.Sprintf("http://%s:%d/metrics", p.operator, p.admin))
 	if err != nil {
 		return nil, err

@@ -33,6 +33,8 @@ type Machine struct {
 	Log testlog.Buffer
 	// Env has further environment variables for the agent.
 	Env []string
+	// Settings override the agent's configuration and MemoryLimit. Each has the form name=value.
+	Settings []string
 
 	t       *testing.T
 	root    string // holds the private directories
@@ -171,11 +173,15 @@ func (m *Machine) StartAgent() {
 	ctx, stop := context.WithCancel(context.Background())
 	stopped := make(chan struct{})
 	m.stop, m.stopped = stop, stopped
+	args := []string{"--reuid=helenus", "--regid=helenus", "--clear-groups", "--pdeathsig=keep", "helenus-agent",
+		"--set", fmt.Sprintf("memory_limit=%dMiB", MemoryLimit>>20)}
+	for _, setting := range m.Settings {
+		args = append(args, "--set", setting)
+	}
 	go func() {
 		defer close(stopped)
 		for err := error(nil); err == nil; {
-			cmd := m.command(ctx, "setpriv", "--reuid=helenus", "--regid=helenus", "--clear-groups",
-				"--pdeathsig=keep", "helenus-agent", "--set", fmt.Sprintf("memory_limit=%dMiB", MemoryLimit>>20))
+			cmd := m.command(ctx, "setpriv", args...)
 			cmd.Dir = "/"
 			cmd.Stdout = &m.Log
 			cmd.Stderr = &m.Log
