@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -14,6 +15,7 @@ import (
 	"helenus/agent/replica"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
+	"helenus/internal/test/testenv"
 	"helenus/store"
 	"helenus/store/row"
 	"helenus/store/row/rowtest"
@@ -101,6 +103,87 @@ func TestBatchWithoutCoordinator(t *testing.T) {
 	}
 	if all == 0 || none == 0 {
 		t.Errorf("%d batches were written, %d were not: want both", all, none)
+	}
+}
+
+// TestBatchSurvivesLossOfAnyNode writes a batch without hints while random nodes are cut off or have a stalled disk. At
+// no time may the loss of one node leave a part of the batch that nothing completes.
+func TestBatchSurvivesLossOfAnyNode(t *testing.T) {
+	s := spec{places: "dc1/r1 dc1/r2 dc1/r3 dc1/r4 dc1/r5", keyspaces: map[string]string{"ks": "3"}}
+	for _, seed := range testenv.SeedList(60) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			run(t, s, func(c *nodes) {
+				rng := rand.New(rand.NewPCG(uint64(seed), 0))
+				keys := []int{c.key(1), c.key(2 + rng.IntN(3))}
+				time.Sleep(time.Duration(rng.IntN(1000)) * time.Microsecond) // the time chooses the batchlog nodes
+				heal := c.disturb(rng)
+				err := c.batch(0, helenus.Quorum, keys...)
+				for range 4 {
+					synctest.Wait()
+					c.checkBatchSurvives(keys, err)
+					time.Sleep(10 * time.Second)
+				}
+				heal()
+				time.Sleep(30 * time.Second)
+				c.checkBatchSurvives(keys, err)
+				for i := range c.all {
+					if c.kept(i) > 0 {
+						t.Errorf("the batch remains in the batchlog of node %d", i)
+					}
+				}
+			})
+		})
+	}
+}
+
+// disturb disables hints, and gives a fault to some nodes. Node 0 can only have a stalled disk.
+func (c *nodes) disturb(rng *rand.Rand) (heal func()) {
+	var resumes []func()
+	for i, n := range c.all {
+		n.hints.off = true
+		switch fault := rng.IntN(8); {
+		case fault == 0:
+			resumes = append(resumes, n.disk.pause())
+		case fault < 4 && i > 0:
+			c.isolate(i, true)
+			c.setDead(i, fault == 1)
+		}
+	}
+	return func() {
+		for _, resume := range resumes {
+			resume()
+		}
+		for i := range c.all {
+			c.isolate(i, false)
+			c.setDead(i, false)
+		}
+	}
+}
+
+// checkBatchSurvives fails if, without some node, the others would have no batchlog entry and only a part of a batch.
+// They may have nothing of it, unless the client's result promises that it is applied.
+func (c *nodes) checkBatchSurvives(keys []int, result error) {
+	c.Helper()
+	coded, _ := errors.AsType[*helenus.Error](result)
+	promised := result == nil || (coded != nil && coded.WriteType == helenus.WriteBatch)
+	for lost := range c.all {
+		entries, written := 0, map[int]bool{}
+		for i := range c.all {
+			if i == lost {
+				continue
+			}
+			entries += c.kept(i)
+			for _, k := range keys {
+				if c.stored(i, "ks", k) != "" {
+					written[k] = true
+				}
+			}
+		}
+		isNeeded := promised || len(written) > 0
+		if isNeeded && entries == 0 && len(written) < len(keys) {
+			c.Errorf("without node %d, %d of %d partitions and no batchlog entry remain; the client got: %v", lost,
+				len(written), len(keys), result)
+		}
 	}
 }
 
@@ -226,7 +309,7 @@ func (c *nodes) truncatedBatch(ahead time.Duration) {
 	}
 }
 
-// One batchlog node is enough after half the timeout, even if it responds only then.
+// After half the timeout the coordinator stands in for the second batchlog node, even if the first responds only then.
 func TestBatchlogNodeRespondsInSecondHalf(t *testing.T) {
 	run(t, three, func(c *nodes) {
 		timeout := c.all[0].coord.timeouts().Write

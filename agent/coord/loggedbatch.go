@@ -49,27 +49,28 @@ func (c *Coordinator) writeLoggedBatch(w *Write) {
 // EntryDone implements batchlog.EntryOwner.
 func (b *loggedBatch) EntryDone(err error) {
 	c, w := b.c, b.w
-	switch {
-	case err == nil:
+	if err == nil {
 		w.logged, w.settled = true, func(reached bool) {
 			if reached {
 				b.entry.Remove()
 			}
 		}
 		c.writeToAll(w)
-	case c.isStale(err):
-		c.retryWrite(w, errStale)
-	default:
-		// Remove the entry anyway. A node that stored it too late would otherwise replay a batch that has failed.
-		b.entry.Remove()
-		w.Err = replica.WriteTimeout(helenus.One, helenus.WriteBatchLog, 0, 1)
-		// That type makes drivers retry, because it says that nothing was written. An earlier attempt has its own entry,
-		// though, and will be applied.
-		if w.sent {
-			w.Err = replica.WriteTimeout(w.Consistency, w.Type, 0, 1)
-		}
-		w.finish(c)
+		return
 	}
+	// A node that has stored the entry, or does so too late, would otherwise replay an attempt that has failed.
+	b.entry.Remove()
+	if c.isStale(err) {
+		c.retryWrite(w, errStale)
+		return
+	}
+	w.Err = replica.WriteTimeout(helenus.One, helenus.WriteBatchLog, 0, 1)
+	// That type makes drivers retry, because it says that nothing was written. An earlier attempt has its own entry,
+	// though, and will be applied.
+	if w.sent {
+		w.Err = replica.WriteTimeout(w.Consistency, w.Type, 0, 1)
+	}
+	w.finish(c)
 }
 
 // batchlogCluster adapts the Coordinator to batchlog.Cluster.

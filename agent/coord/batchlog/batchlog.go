@@ -1,6 +1,6 @@
 // Package batchlog makes logged batches atomic.
 //
-// Before the coordinator writes a batch that spans several partitions, two other nodes store it in their table
+// Before the coordinator writes a batch that spans several partitions, two nodes store it in their table
 // system.batches. The entry is removed once every replica has its part or a hint. If the coordinator dies first, the
 // nodes that store the entry replay it. Pending updates of materialized views use the same table and the same replay.
 //
@@ -86,31 +86,35 @@ func New(cluster Cluster, opts Options) *Log {
 // batchlogNodesMax is how many nodes store a logged batch.
 const batchlogNodesMax = 2
 
-// ErrNotStored is the outcome of an Entry that no node has stored in time.
-var ErrNotStored = errors.New("batchlog: no node has stored the batch")
+// ErrNotStored is the outcome of an Entry that too few nodes have stored in time.
+var ErrNotStored = errors.New("batchlog: too few nodes have stored the batch")
 
 // EntryOwner is notified when an Entry has been stored.
 type EntryOwner interface {
-	// EntryDone is called exactly once, on a goroutine that may start writes. err is nil if at least one node has
-	// stored the entry. Otherwise err has the reason replica.ReasonStale if a node has newer metadata, and is
-	// ErrNotStored in all other cases.
+	// EntryDone is called exactly once, on a goroutine that may start writes. err is nil if enough nodes have stored
+	// the entry. Otherwise err has the reason replica.ReasonStale if a node has newer metadata, and is ErrNotStored
+	// in all other cases.
 	EntryDone(err error)
 }
 
-// Entry is a logged batch while it is stored in the batchlog of other nodes. The zero value is ready for Store.
+// Entry is a logged batch while it is stored in batchlogs. The zero value is ready for Store.
 type Entry struct {
-	c     *Log
-	owner EntryOwner
-	id    [16]byte
-	nodes []batchlogNode
+	c        *Log
+	owner    EntryOwner
+	id       [16]byte
+	nodes    []batchlogNode
+	required int // how many nodes must store it
+	epoch    meta.Epoch
 
-	mu     checked.Mutex // guards the fields below
-	open   int           // nodes that have not responded
-	logged int           // nodes that have stored the batch
-	begun  bool          // the owner has been notified, possibly before all nodes responded
-	late   bool          // half the write timeout has passed
-	stale  error         // from a node that refused because the replicas have changed
-	timer  *time.Timer
+	mu       checked.Mutex // guards the fields below
+	mutation []byte        // of system.batches; nil once the owner has been notified
+	open     int           // nodes that have not responded
+	stored   int           // nodes that have stored the batch
+	askedOwn bool          // this node stands in for a second one; final once the owner has been notified
+	late     bool          // half the write timeout has passed
+	expired  bool          // all of it has passed
+	stale    error         // from a node that refused because the replicas have changed
+	timer    *time.Timer
 }
 
 // batchlogNode is one request that writes to a node's system.batches.
@@ -123,27 +127,33 @@ type batchlogNode struct {
 	local   replica.LocalWrite
 }
 
-// Store writes a batch to the batchlogs of the given nodes. There must be at least one node. The owner is notified
-// when all nodes have responded or, after half the write timeout, as soon as one node has stored the batch.
+// Store writes a batch to the batchlogs of the given nodes. There must be at least one node.
+//
+// The batch counts as stored only once two nodes have it. With one copy, the loss of that node could leave the batch
+// partly applied, although its coordinator is alive. If only one of the given nodes has stored the batch when all have
+// responded, or after half the write timeout, this node therefore stores the second copy. One copy is enough only if
+// this node is the only one given.
 func (c *Log) Store(b *Entry, s *meta.State, nodes []*ring.Node, id [16]byte, mutation []byte, owner EntryOwner) {
 	assert.That(len(nodes) > 0 && b.c == nil, "batchlog: Store needs nodes and an unused Entry")
 	entry := replica.AppendBatch(nil, s.Schema.Find("system", "batches"), id, mutation)
 	b.c = c
 	b.owner = owner
 	b.id = id
+	b.epoch = s.Epoch
+	b.mutation = entry
 	b.nodes, b.open = make([]batchlogNode, len(nodes)), len(nodes)
 	for i, n := range nodes {
 		b.nodes[i] = batchlogNode{c: c, node: n, done: b.responded}
 	}
-	timeout := c.cluster.WriteTimeout()
-	wait, expired := timeout/2, (*Entry).halfTimeoutPassed
+	b.required = batchlogNodesMax
 	if len(nodes) == 1 && nodes[0].HostID == c.opts.Self {
-		wait, expired = timeout, (*Entry).timeoutPassed
+		b.required = 1
 	}
+	timeout := c.cluster.WriteTimeout()
 	b.mu.Lock()
-	b.timer = time.AfterFunc(wait, func() {
+	b.timer = time.AfterFunc(timeout/2, func() {
 		defer c.opts.Panics.Contain("coord")
-		expired(b)
+		b.halfTimeoutPassed(timeout / 2)
 	})
 	b.mu.Unlock()
 	for i := range b.nodes {
@@ -244,47 +254,59 @@ func (b *Entry) responded(err error) {
 	b.mu.Lock()
 	b.open--
 	if err == nil {
-		b.logged++
+		b.stored++
 	}
 	if replica.ReasonOf(err) == replica.ReasonStale {
 		b.stale = err
 	}
-	oneSuffices := b.late && b.logged > 0
-	b.decideLocked(b.open == 0 || oneSuffices)
+	b.advanceLocked()
 }
 
-// halfTimeoutPassed runs after half the write timeout. From then on one node that has stored the batch is enough.
-func (b *Entry) halfTimeoutPassed() {
+// halfTimeoutPassed runs after each half of the write timeout. The second half ends the wait for this node's own
+// batchlog: unlike a call, a local write has no timeout.
+func (b *Entry) halfTimeoutPassed(half time.Duration) {
 	b.mu.Lock()
-	b.late = true
-	b.decideLocked(b.logged > 0)
-}
-
-// timeoutPassed ends the wait for this node's own batchlog. Unlike a call, a local write has no timeout.
-func (b *Entry) timeoutPassed() {
-	b.mu.Lock()
-	b.decideLocked(true)
-}
-
-// decideLocked releases mu. If the argument is true, enough nodes have responded, and decideLocked also notifies the
-// owner. The owner is notified only once.
-func (b *Entry) decideLocked(enough bool) {
-	begin := enough && !b.begun
-	b.begun = b.begun || begin
-	kept, stale := b.logged, b.stale
-	b.mu.Unlock()
-	if !begin {
-		return
+	if b.late {
+		b.expired = true
+	} else if b.mutation != nil {
+		b.late = true
+		b.timer.Reset(half)
 	}
+	b.advanceLocked()
+}
+
+// advanceLocked releases mu. It then stores this node's own copy or notifies the owner, if one of those is due.
+func (b *Entry) advanceLocked() {
+	mutation := b.mutation
+	lacksOne := b.stored > 0 && b.stored < b.required
+	hasWaited := b.open == 0 || b.late
+	switch {
+	case mutation == nil:
+		b.mu.Unlock()
+	case lacksOne && hasWaited && !b.askedOwn && !b.expired:
+		b.askedOwn = true
+		b.open++
+		b.mu.Unlock()
+		own := &batchlogNode{c: b.c, node: &ring.Node{HostID: b.c.opts.Self}, done: b.responded}
+		own.sendMutation(b.epoch, mutation, 0)
+	case b.stored >= b.required:
+		b.finishLocked(nil)
+	case b.open == 0 || b.expired:
+		b.finishLocked(cmp.Or(b.stale, ErrNotStored))
+	default:
+		b.mu.Unlock()
+	}
+}
+
+// finishLocked releases mu and notifies the owner.
+func (b *Entry) finishLocked(err error) {
+	b.mutation = nil
 	b.timer.Stop()
-	if kept > 0 {
-		b.owner.EntryDone(nil)
-	} else {
-		b.owner.EntryDone(cmp.Or(stale, ErrNotStored))
-	}
+	b.mu.Unlock()
+	b.owner.EntryDone(err)
 }
 
-// Remove schedules the removal of the entry from all nodes that it was sent to.
+// Remove schedules the removal of the entry from all nodes that it was sent to. The owner must have been notified.
 func (b *Entry) Remove() {
 	for i := range b.nodes {
 		n := b.nodes[i].node
@@ -292,6 +314,9 @@ func (b *Entry) Remove() {
 			n = nil
 		}
 		b.c.finishedBatches.add(b.c, n, b.id)
+	}
+	if b.askedOwn {
+		b.c.RemoveLocal(b.id)
 	}
 }
 
@@ -358,7 +383,7 @@ func (x *finishedBatches) remove(c *Log) {
 	}
 }
 
-// RemoveLocal schedules the removal of a batch of view updates from this node's batchlog.
+// RemoveLocal schedules the removal of a batch from this node's batchlog.
 func (c *Log) RemoveLocal(id [16]byte) { c.finishedBatches.add(c, nil, id) }
 
 // Relay sends a batch to one live node of b.RelayTo, preferably in this datacenter, and then removes it from this

@@ -278,7 +278,7 @@ var deliberateDifferences = []deliberateDifference{
 	// Unavailable reports the live replicas of the datacenter. At EACH_QUORUM Cassandra reports none.
 	differs(`down\+down \S+ EACH_QUORUM`, "Unavailable EACH_QUORUM 1/2"),
 
-	// One node suffices for the batchlog, where Cassandra needs two. So a batch survives one undetected failure.
+	// The coordinator stands in for a batchlog node that does not respond. So a batch survives one undetected failure.
 	differs(`up\+(paused|killed) logged-batch THREE`, "WriteTimeout THREE 2/3 BATCH"),
 	differs(`up\+(paused|killed) logged-batch ALL`, "WriteTimeout ALL 2/3 BATCH"),
 	differs(`up\+(paused|killed) logged-batch \S+`, "ok"),
