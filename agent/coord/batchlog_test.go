@@ -339,3 +339,17 @@ func TestThrottledReplayDoesNotDelayNextOne(t *testing.T) {
 		}
 	})
 }
+
+// A replay that failed at its deadline would be repeated, and store the same hints again each time.
+func TestReplayWaitsForHintsOfSilentReplicas(t *testing.T) {
+	run(t, spec{places: "dc1/r1 dc1/r2 dc1/r3", keyspaces: map[string]string{"ks": "3"}, hinted: true}, func(c *nodes) {
+		if err := c.put(0, helenus.All, "ks", 2, 5, "a"); err != nil { // opens the connections
+			t.Fatal(err)
+		}
+		c.isolate(0, true)
+		c.keepBatch(1, "ks")
+		if err := c.all[0].coord.batchlog.Replay(c.Context(), 0); err != nil || c.kept(0) > 0 {
+			t.Errorf("the replay has returned %v and left %d batches", err, c.kept(0))
+		}
+	})
+}

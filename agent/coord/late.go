@@ -10,8 +10,8 @@ import (
 )
 
 // A late write is an idempotent write that started some time ago on another node: a replayed batch. No client waits for
-// it. It counts as done when every replica has either the data or a durable hint. Building a materialized view needs
-// the same guarantee, and so uses writeToAllOrHint as well.
+// it. It counts as done when every replica has either the data or a durable hint; see levelAmong for hints that are
+// refused. Building a materialized view uses writeToAllOrHint as well.
 
 // lateWrite is a late write in progress.
 type lateWrite struct {

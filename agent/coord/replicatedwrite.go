@@ -155,14 +155,14 @@ func (op *replicatedWrite) planCopies() error {
 	for i := range w.Targets {
 		t := &w.Targets[i]
 		tally := &op.tallies[i]
-		tally.reset(op.level, t.placement.Strategy, c.opts.Datacenter)
+		tally.reset(op.levelAmong(t.replicas), t.placement.Strategy, c.opts.Datacenter)
 		for _, n := range t.replicas {
 			op.addReplica(n, int32(i), firstSet)
 		}
 		if t.second == nil {
 			continue
 		}
-		tally.addRequirements(op.level, t.placement.OtherRing().Strategy, c.opts.Datacenter, secondSet)
+		tally.addRequirements(op.levelAmong(t.second), t.placement.OtherRing().Strategy, c.opts.Datacenter, secondSet)
 		for _, n := range t.second {
 			op.addReplica(n, int32(i), secondSet)
 		}
@@ -172,6 +172,18 @@ func (op *replicatedWrite) planCopies() error {
 		c.stats.RemoteWrites.Add(1)
 	}
 	return op.splitUpdates()
+}
+
+// levelAmong returns the consistency level that the write must reach in a set of replicas.
+//
+// A replayed batch leaves the batchlog once it has reached that level. If hints are refused, ANY would leave a partition
+// on one replica, whose loss would make the batch partial. With fewer than three replicas that is accepted, because one
+// dead node would otherwise hold back the batchlog.
+func (op *replicatedWrite) levelAmong(replicas []*ring.Node) helenus.Consistency {
+	if op.late != 0 && len(replicas) > 2 {
+		return helenus.Two
+	}
+	return op.level
 }
 
 // isReplicaOfAll reports whether this node is a replica of all partitions.
@@ -569,7 +581,8 @@ func (op *replicatedWrite) expired() {
 	for i := range op.copies {
 		op.settleCopy(&op.copies[i], errNoResponse)
 	}
-	if op.level == helenus.Any {
+	// No client waits for a replay. If it failed now, its repetition would store the same hints again.
+	if op.level == helenus.Any && op.late == 0 {
 		op.endAtAny()
 	}
 }

@@ -71,16 +71,10 @@ var noReadFence = edit{"agent/replica/replica.go",
 
 var plants = []plant{
 	{"writes reach their level among the readers only", "2", "writes need both quorums",
-		[]edit{{"agent/coord/replicatedwrite.go",
-			"		tally.addRequirements(op.level, t.placement.OtherRing().Strategy, c.opts.Datacenter, secondSet)\n",
-			""}}},
-	{"any of the old and new replicas count for a write", "2", "writes need both quorums",
-		[]edit{{"agent/coord/replicatedwrite.go",
-			`		tally.addRequirements(op.level, t.placement.OtherRing().Strategy, c.opts.Datacenter, secondSet)
-		for _, n := range t.second {
-			op.addReplica(n, int32(i), secondSet)`,
-			`		for _, n := range t.second {
-			op.addReplica(n, int32(i), firstSet)`}}},
+		[]edit{{"agent/coord/replicatedwrite.go", "tally.addRequirements(", "// tally.addRequirements("}}},
+	{"any of the old and new replicas count for a write", "2", "writes need both quorums", []edit{
+		{"agent/coord/replicatedwrite.go", "tally.addRequirements(", "// tally.addRequirements("},
+		{"agent/coord/replicatedwrite.go", "int32(i), secondSet)", "int32(i), firstSet)"}}},
 	{"replicas accept writes that were planned before", "3", "late writes are refused",
 		[]edit{{"agent/replica/fence.go",
 			"r.admit(w.Epoch, writersEpoch,", "r.admit(w.Epoch, func(*meta.State) meta.Epoch { return 0 },"}}},
