@@ -152,7 +152,10 @@ func (t *table) recordLoss(lost Loss) error {
 		}
 	}
 	s.opts.Listener.Unlogged(def, token.Normalize(slices.Concat(lost.Missing, lost.Stale)))
-	if _, stored := t.manifest.current(); !stored || IsExpendable(def) {
+	// A manifest that is about to be stored must have the loss from the start, or no later start would find it.
+	_, stored := t.manifest.current()
+	isKept := stored || s.opts.Cluster.Level() >= meta.Level3
+	if !isKept || IsExpendable(def) {
 		return nil
 	}
 	return t.changeLoss(func(l *Loss) {
