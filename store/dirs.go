@@ -192,7 +192,7 @@ func codeOf(mark string) string { return mark[max(0, len(mark)-16):] }
 // serve the remaining SSTables as if they were all.
 func (d *directories) detectsLossOf(dir string) bool {
 	onlyLog := dir == d.opts.LogDir && !slices.Contains(d.opts.dataDirs(), dir)
-	return onlyLog || vfs.IsDir(d.opts.FS, d.opts.manifestsDir())
+	return onlyLog || d.opts.hasManifests()
 }
 
 // adviceIfLost tells the operator what to do about a listed directory that cannot be brought back.

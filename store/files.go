@@ -134,14 +134,16 @@ func (t *table) openFiles(epoch uint64, unknown unknownGeneration) error {
 	}
 	// These SSTables are the table's if its manifest was lost, and otherwise they have truncated rows. Loading them
 	// could resurrect rows, and ignoring them could hide writes.
-	if !stored && len(unlisted) > 0 && !isRestored && unknown == unknownMayBeLost {
+	hasUnknown := !stored && len(unlisted) > 0 && !isRestored && unknown == unknownMayBeLost
+	// A corrupt manifest may have had a loss, or SSTables that are missing.
+	if hasUnknown || t.manifest.wasCorrupt {
 		return t.recordLoss(Loss{Missing: []token.Range{token.Whole()}})
 	}
 	return nil
 }
 
 // renewCounterIDIfNewer takes a new counter ID if an unlisted SSTable of a counter table has a number that the manifest
-// has not given out. It was probably copied in. But if the manifest was replaced by an older version instead, this node
+// has not given out. It was probably copied in. But if both copies of the manifest were rolled back instead, this node
 // would count again from an older value of its shards, and overwrite them on all replicas.
 func (t *table) renewCounterIDIfNewer(unlisted []transfer.Location, sequence uint64) error {
 	isNewer := func(x transfer.Location) bool {

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"helenus/internal/checked"
-	"helenus/internal/codec"
 	"helenus/internal/cql/schema"
 	"helenus/internal/lock"
 	"helenus/store/sstable"
@@ -135,22 +134,23 @@ func (t *table) leaveDirectory() {
 // findRetiredManifests reads the manifests of the tables that the schema does not have. It runs before any table is
 // opened, so that none takes their SSTables for its own, or for leftovers.
 func (s *Store) findRetiredManifests(sch *schema.Schema) error {
-	names, err := s.opts.FS.List(s.opts.manifestsDir())
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("store: find the lists of SSTables: %w", err)
+	var names []string
+	for _, dir := range s.opts.manifestDirs() {
+		some, err := s.opts.FS.List(dir)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("store: find the lists of SSTables: %w", err)
+		}
+		names = append(names, some...)
 	}
-	for _, name := range names {
+	slices.Sort(names)
+	for _, name := range slices.Compact(names) {
 		var id schema.TableID
 		decoded, err := hex.DecodeString(name)
 		if err != nil || copy(id[:], decoded) != len(id) || sch.Table(id) != nil {
 			continue
 		}
 		m := &manifest{stored: true}
-		body, err := manifestEnvelope.Read(s.opts.FS, s.opts.manifestsDir()+"/"+name)
-		if err == nil {
-			err = codec.DecodeExact(body, &m.file)
-		}
-		if err != nil {
+		if m.file, _, err = s.opts.readManifest(id); err != nil {
 			s.opts.Log.Warn("cannot read the list of SSTables of a dropped or truncated table, keeping its SSTables",
 				"file", s.opts.manifestsDir()+"/"+name, "error", err)
 			continue

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"maps"
 	"math"
+	"path/filepath"
 	"slices"
 
 	"helenus/internal/codec"
@@ -23,15 +24,20 @@ import (
 // listed is left alone. Writing the manifest is the step that commits an SSTable transaction.
 //
 // Manifests are stored from feature level 3 on, because an older release would not keep them up to date. They are in
-// the first data directory, so they outlive any other disk. See docs/design/recovery.md.
+// the first data directory, so they outlive any other disk. Each has two copies, of which the newer intact one counts.
+// See docs/design/recovery.md.
 
-// manifestsName is the directory of the manifests. No keyspace has a dot in its name.
-const manifestsName = "sstables.manifests"
+// The directories of the first and the second copies. No keyspace has a dot in its name.
+const (
+	manifestsName      = "sstables.manifests"
+	manifestCopiesName = "manifests.copy"
+)
 
 var manifestEnvelope = vfs.Envelope{Kind: "manifest", Version: 1, MaxBytes: 1 << 30}
 
 // manifestFile is the body of a manifest's file. Its maps and slices are never modified.
 type manifestFile struct {
+	Revision uint64                   // grows with each write
 	SSTables map[string]manifestEntry // by name, such as nb-1-big
 	// Sequence is the highest number that the table has given to an SSTable. Names are not reused, so that an SSTable
 	// from one of the node's snapshots cannot overwrite a live one.
@@ -88,6 +94,8 @@ type manifest struct {
 	// adopts is set if the list is created from the SSTables in the table's directories. It does not change once the
 	// table is open.
 	adopts bool
+	// wasCorrupt is set if the table had a manifest, and no copy of it is intact.
+	wasCorrupt bool
 
 	mu     lock.Mutex // guards the fields below; held while the file is written
 	file   manifestFile
@@ -96,31 +104,106 @@ type manifest struct {
 
 func (o *Options) manifestsDir() string { return o.DataDir + "/" + manifestsName }
 
-func (m *manifest) path() string {
-	return fmt.Sprintf("%s/%x", m.t.store.opts.manifestsDir(), m.t.id[:])
+// manifestDirs returns the directories of the first and the second copies.
+func (o *Options) manifestDirs() [2]string {
+	return [2]string{o.manifestsDir(), o.DataDir + "/" + manifestCopiesName}
 }
 
-// load reads the file, if there is an intact one. It runs before the table is in use.
+func (o *Options) manifestPaths(id schema.TableID) (paths [2]string) {
+	for i, dir := range o.manifestDirs() {
+		paths[i] = fmt.Sprintf("%s/%x", dir, id[:])
+	}
+	return paths
+}
+
+// hasManifests reports whether the store has begun to store manifests.
+func (o *Options) hasManifests() bool {
+	dirs := o.manifestDirs()
+	return vfs.IsDir(o.FS, dirs[0]) || vfs.IsDir(o.FS, dirs[1])
+}
+
+// readManifest returns the newer intact copy of a manifest, and the paths of the copies that differ from it. If there is
+// none, the error wraps vfs.ErrCorrupt if a copy is corrupt, and otherwise fs.ErrNotExist.
+func (o *Options) readManifest(id schema.TableID) (newest manifestFile, outdated []string, err error) {
+	paths := o.manifestPaths(id)
+	var bodies [2][]byte
+	var newestBody []byte
+	unreadable := fs.ErrNotExist
+	for i, path := range paths {
+		bodies[i], err = manifestEnvelope.Read(o.FS, path)
+		switch {
+		case errors.Is(err, fs.ErrNotExist):
+			continue
+		case errors.Is(err, vfs.ErrCorrupt):
+			unreadable = err
+			continue
+		case err != nil:
+			return newest, nil, err
+		}
+		var file manifestFile
+		if err := codec.DecodeExact(bodies[i], &file); err != nil {
+			return newest, nil, fmt.Errorf("%s: %w", path, err)
+		}
+		if newestBody == nil || file.Revision > newest.Revision {
+			newest, newestBody = file, bodies[i]
+		}
+	}
+	if newestBody == nil {
+		return newest, nil, unreadable
+	}
+	for i, path := range paths {
+		if !bytes.Equal(bodies[i], newestBody) {
+			outdated = append(outdated, path)
+		}
+	}
+	return newest, outdated, nil
+}
+
+// load reads the file, if there is an intact copy. It runs before the table is in use.
 func (m *manifest) load(epoch uint64) error {
-	o := &m.t.store.opts
-	m.file = manifestFile{Directory: m.t.directory.name, FirstID: m.t.def.Load().FirstID(), Epoch: epoch}
-	body, err := manifestEnvelope.Read(o.FS, m.path())
+	o, def := &m.t.store.opts, m.t.def.Load()
+	m.file = manifestFile{Directory: m.t.directory.name, FirstID: def.FirstID(), Epoch: epoch}
+	file, outdated, err := o.readManifest(m.t.id)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil
 	case errors.Is(err, vfs.ErrCorrupt):
-		o.Log.Warn("the list of a table's SSTables is corrupt, creating it again from its directories",
-			"table", m.t.def.Load().QualifiedName(), "error", err)
+		o.Log.Error("the list of a table's SSTables has no intact copy, creating it again from its directories",
+			"table", def.QualifiedName(), "error", err)
 		m.adopts = true
+		m.wasCorrupt = true
 		return nil
 	case err != nil:
 		return err
 	}
-	if err := codec.DecodeExact(body, &m.file); err != nil {
-		return fmt.Errorf("%s: %w", m.path(), err)
-	}
+	m.file = file
 	m.stored = true
+	// The copies must agree before recovery deletes SSTables that the older one still lists.
+	for _, path := range outdated {
+		o.Log.Info("restoring a list of SSTables from its other copy", "table", def.QualifiedName(), "file", path)
+		if err := o.writeManifestCopy(path, codec.Append(nil, file)); err != nil {
+			return err
+		}
+	}
 	return nil
+}
+
+// writeManifestCopy brings a copy up to date with the other one. If it cannot, as on a full disk, it removes the copy,
+// which would otherwise pass for current once the other one is lost.
+func (o *Options) writeManifestCopy(path string, body []byte) error {
+	err := manifestEnvelope.Write(o.FS, path, body)
+	if err == nil {
+		return nil
+	}
+	o.Log.Warn("cannot write a copy of a list of SSTables, continuing with the other one", "file", path, "error", err)
+	return o.removeManifestCopy(path)
+}
+
+func (o *Options) removeManifestCopy(path string) error {
+	if err := o.FS.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return o.FS.SyncDir(filepath.Dir(path))
 }
 
 // current returns the manifest's content, and whether it is stored.
@@ -189,23 +272,29 @@ func (m *manifest) store() error {
 }
 
 func (m *manifest) writeLocked(next manifestFile) error {
-	fsys := m.t.store.opts.FS
+	o := &m.t.store.opts
+	paths := o.manifestPaths(m.t.id)
+	next.Revision++
 	next.Sequence = m.t.directory.sequence.Load()
 	body := codec.Append(nil, next)
-	err := manifestEnvelope.Write(fsys, m.path(), body)
+	err := manifestEnvelope.Write(o.FS, paths[0], body)
 	if err == nil {
 		m.file = next
+		// While an older copy exists, the transaction must keep its log and its old SSTables.
+		if err := o.writeManifestCopy(paths[1], body); err != nil {
+			return fmt.Errorf("write the list of SSTables: %w: %w", sstable.ErrInDoubt, err)
+		}
 		return nil
 	}
 	// The file is replaced by a rename. If it has other contents now, that has not happened, as on a full disk.
-	now, readErr := manifestEnvelope.Read(fsys, m.path())
+	now, readErr := manifestEnvelope.Read(o.FS, paths[0])
 	if errors.Is(readErr, fs.ErrNotExist) || (readErr == nil && !bytes.Equal(now, body)) {
 		return fmt.Errorf("write the list of SSTables: %w", err)
 	}
 	return fmt.Errorf("write the list of SSTables: %w: %w", sstable.ErrInDoubt, err)
 }
 
-// remove deletes the file of a dropped table.
+// remove deletes the files of a dropped table.
 func (m *manifest) remove() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -214,10 +303,21 @@ func (m *manifest) remove() error {
 	}
 	m.stored = false
 	o := &m.t.store.opts
-	if err := o.FS.Remove(m.path()); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
+	for _, path := range o.manifestPaths(m.t.id) {
+		if err := o.removeManifestCopy(path); err != nil {
+			return err
+		}
 	}
-	return o.FS.SyncDir(o.manifestsDir())
+	return nil
+}
+
+func (o *Options) createManifestDirs() error {
+	for _, dir := range o.manifestDirs() {
+		if err := o.FS.MkdirAll(dir); err != nil {
+			return fmt.Errorf("store: create directory %s: %w", dir, err)
+		}
+	}
+	return nil
 }
 
 // storeManifests stores the manifests that are only in memory, once the cluster's feature level allows it. The
@@ -227,9 +327,8 @@ func (s *Store) storeManifests(tables []*table) error {
 		return nil
 	}
 	if !s.storesManifests {
-		dir := s.opts.manifestsDir()
-		if err := s.opts.FS.MkdirAll(dir); err != nil {
-			return fmt.Errorf("store: create directory %s: %w", dir, err)
+		if err := s.opts.createManifestDirs(); err != nil {
+			return err
 		}
 	}
 	err := s.openEach(len(tables), func(i int) error {
@@ -245,10 +344,14 @@ func (s *Store) storeManifests(tables []*table) error {
 // syncManifests makes the manifests durable before recovery acts on them. If only the process has crashed, the latest
 // version of one may still be in the page cache.
 func (o *Options) syncManifests() error {
-	if !vfs.IsDir(o.FS, o.manifestsDir()) {
+	if !o.hasManifests() {
 		return nil
 	}
-	if err := errors.Join(o.FS.SyncDir(o.manifestsDir()), o.FS.SyncDir(o.DataDir)); err != nil {
+	if err := o.createManifestDirs(); err != nil { // one of them may be lost
+		return err
+	}
+	dirs := o.manifestDirs()
+	if err := errors.Join(o.FS.SyncDir(dirs[0]), o.FS.SyncDir(dirs[1]), o.FS.SyncDir(o.DataDir)); err != nil {
 		return fmt.Errorf("store: sync the lists of SSTables: %w", err)
 	}
 	return nil

@@ -157,10 +157,6 @@ func (o *carelessOperator) rollBackPath() {
 			o.copyFile(o.image, old, old)
 		}
 	}
-	// The node cannot notice this. The operator follows docs/operations/guarantees.md.
-	if strings.Contains(name, "/sstables.manifests/") {
-		o.replaceIt()
-	}
 }
 
 func (o *carelessOperator) restoreMachine() { o.restore(o.node, o.image) }
