@@ -220,6 +220,10 @@ func (s *Store) openNew(defs []*schema.Table, old *tableSet, epoch uint64) (fres
 			closeAll(fresh)
 			return nil, err
 		}
+		if err := t.manifest.limitFlushed(s.log.Appended()); err != nil {
+			closeAll(append(fresh, t))
+			return nil, fmt.Errorf("store: open %s: %w", def.QualifiedName(), err)
+		}
 		active := t.view.Load().active
 		active.lower = s.log.Appended()
 		// A truncated table has indexes from the start. Without entries, each search would scan the whole memtable.
@@ -360,6 +364,9 @@ func (t *table) removeAllRows() error {
 			g.writers.Wait()
 		}
 		if err := t.discardLog(upTo, v.flushing...); err != nil {
+			return err
+		}
+		if err := t.markFlushed(upTo, v.flushing...); err != nil {
 			return err
 		}
 	}

@@ -355,7 +355,7 @@ func (t *table) writeMemtableAs(
 		t.releaseFiles(written)
 		return nil, errors.Join(err, txn.Abort())
 	}
-	err = txn.CommitBy(func() error { return t.manifest.replace(written, nil) })
+	err = txn.CommitBy(func() error { return t.manifest.addFlushed(written, t.flushedWith(g)) })
 	if err != nil && !errors.Is(err, sstable.ErrInDoubt) {
 		t.releaseFiles(written)
 		return nil, err
@@ -383,6 +383,15 @@ func (t *table) writeMemtableAs(
 	s.opts.Log.Info("flushed", "table", o.Table.QualifiedName(), "partitions", stats.Partitions,
 		"memory_bytes", stats.Mapped, "file_bytes", fileBytes, "took", s.opts.Now().Sub(started))
 	return written, nil
+}
+
+// flushedWith returns the position up to which the table needs no commit log records once g is flushed. It is zero
+// during replay, for a dropped table, and if discardLog would refuse it.
+func (t *table) flushedWith(g *tableMemtable) commitlog.Position {
+	if t.isClosed() || t.checkDiscard(g.upper, g) != nil {
+		return commitlog.Position{}
+	}
+	return g.upper
 }
 
 // refuseInDoubt reacts to a failed transaction whose new SSTables may be part of the table after a restart. The store

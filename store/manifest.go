@@ -16,6 +16,7 @@ import (
 	"helenus/internal/meta"
 	"helenus/internal/token"
 	"helenus/internal/vfs"
+	"helenus/store/commitlog"
 	"helenus/store/sstable"
 )
 
@@ -42,6 +43,9 @@ type manifestFile struct {
 	// Sequence is the highest number that the table has given to an SSTable. Names are not reused, so that an SSTable
 	// from one of the node's snapshots cannot overwrite a live one.
 	Sequence uint64
+	// Flushed is the commit log position up to which replay skips the table's records. The log's own markers say the
+	// same, but may be rolled back with it, or fail to be written. A row would then return if its tombstone is purged.
+	Flushed commitlog.Position `cbor:",omitzero"`
 	// Unlisted are the other SSTables that the directories held at the last drain. They do not show a restore.
 	Unlisted []string `cbor:",omitzero"`
 	// Restored is set if SSTables were listed because an operator had put them in after the last drain.
@@ -231,17 +235,38 @@ func (m *manifest) spanOf(f *sstable.Table) token.Range {
 
 // replace is the deciding step of a transaction that adds and removes SSTables; see sstable.Txn.CommitBy.
 func (m *manifest) replace(added, removed []*sstable.Table) error {
+	return m.update(func(file *manifestFile) { file.replace(added, removed) })
+}
+
+// addFlushed is like replace, for a flush of all records up to a position. The position may be zero.
+func (m *manifest) addFlushed(added []*sstable.Table, upTo commitlog.Position) error {
 	return m.update(func(file *manifestFile) {
-		entries := make(map[string]manifestEntry, len(file.SSTables)+len(added))
-		maps.Copy(entries, file.SSTables)
-		for _, f := range removed {
-			delete(entries, f.Descriptor().String())
+		file.replace(added, nil)
+		if file.Flushed.Compare(upTo) < 0 {
+			file.Flushed = upTo
 		}
-		for _, f := range added {
-			entries[f.Descriptor().String()] = entryOf(f)
-		}
-		file.SSTables = entries
 	})
+}
+
+func (file *manifestFile) replace(added, removed []*sstable.Table) {
+	entries := make(map[string]manifestEntry, len(file.SSTables)+len(added))
+	maps.Copy(entries, file.SSTables)
+	for _, f := range removed {
+		delete(entries, f.Descriptor().String())
+	}
+	for _, f := range added {
+		entries[f.Descriptor().String()] = entryOf(f)
+	}
+	file.SSTables = entries
+}
+
+// limitFlushed lowers Flushed to the end of the commit log, and must precede the table's first write. A log that has
+// lost its end may use those positions again, and the next replay would skip the new records.
+func (m *manifest) limitFlushed(end commitlog.Position) error {
+	if file, _ := m.current(); file.Flushed.Compare(end) <= 0 {
+		return nil
+	}
+	return m.update(func(file *manifestFile) { file.Flushed = end })
 }
 
 // update durably changes the manifest. After an error the manifest is as it was, unless the error wraps

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"helenus/internal/assert"
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
 	"helenus/store/compact"
 	"helenus/store/sstable"
@@ -50,13 +51,7 @@ func (c *compaction) checkCleanup(job *compact.Job, outputs []*sstable.Table) er
 // longer needed, because they have been flushed or are being truncated. The step is refused if another memtable may
 // have some of those records, whose writes a crash would then lose. The table must not be closed.
 func (t *table) discardLog(upTo commitlog.Position, gone ...*tableMemtable) error {
-	var violation error
-	for _, g := range t.view.Load().memtables() {
-		if g.lower.Compare(upTo) < 0 && !slices.Contains(gone, g) {
-			violation = fmt.Errorf("records up to %s would be discarded, but those after %s are not flushed", upTo,
-				g.lower)
-		}
-	}
+	violation := t.checkDiscard(upTo, gone...)
 	err := t.store.opts.Refusals.Check(assert.DiscardCommitLog, violation, "table", t.def.Load().QualifiedName())
 	t.discardRefused.Store(err != nil)
 	if err != nil {
@@ -65,6 +60,31 @@ func (t *table) discardLog(upTo commitlog.Position, gone ...*tableMemtable) erro
 		return err
 	}
 	return t.store.log.DiscardSync(commitlog.TableID(t.id), upTo)
+}
+
+// checkDiscard returns an error if a memtable that is not among gone may have records up to a position.
+func (t *table) checkDiscard(upTo commitlog.Position, gone ...*tableMemtable) error {
+	for _, g := range t.view.Load().memtables() {
+		if g.lower.Compare(upTo) < 0 && !slices.Contains(gone, g) {
+			return fmt.Errorf("records up to %s would be discarded, but those after %s are not flushed", upTo, g.lower)
+		}
+	}
+	return nil
+}
+
+// markFlushed records in the manifest that the table needs no commit log records up to a position, where no flush has
+// done so. The arguments are those of discardLog.
+func (t *table) markFlushed(upTo commitlog.Position, gone ...*tableMemtable) error {
+	if t.checkDiscard(upTo, gone...) != nil {
+		return nil // discardLog reports it
+	}
+	err := t.manifest.addFlushed(nil, upTo)
+	if vfs.DiskFull(err) {
+		// The node must be able to start and to truncate. It keeps the tombstones of rows that a replay could bring back.
+		t.stopPurging()
+		return nil
+	}
+	return err
 }
 
 // discardFlushedLog is discardLog after a flush. A refusal is not an error here, because it only keeps records that are

@@ -49,8 +49,14 @@ func (s *Store) replay() error {
 	}
 	for _, t := range s.sortedTables() {
 		t.view.Load().active.lower = cmp.Or(t.view.Load().active.lower, s.log.Appended())
+		if err := t.manifest.limitFlushed(s.log.Appended()); err != nil {
+			return fmt.Errorf("store: replay: %w", err)
+		}
 		if t.flushedInReplay == (commitlog.Position{}) {
 			continue
+		}
+		if err := t.markFlushed(t.flushedInReplay); err != nil {
+			return fmt.Errorf("store: replay: %w", err)
 		}
 		if err := t.discardFlushedLog(t.flushedInReplay); isStalled(err) {
 			t.undiscardedLog = t.flushedInReplay
@@ -120,6 +126,7 @@ type replayer struct {
 	// droppedTables maps each table that is in the log but no longer exists to the position of its last record.
 	droppedTables map[commitlog.TableID]commitlog.Position
 	last          *table             // the table of the last update; the next one usually has the same
+	lastFlushed   commitlog.Position // its manifestFile.Flushed
 	at            commitlog.Position // position of the last record
 	diskFull      bool               // a flush found no space
 	batchMax      int
@@ -240,9 +247,10 @@ func (r *replayer) addUpdate(rec *commitlog.Record, number int, update []byte) (
 			r.droppedTables[commitlog.TableID(id)] = rec.Pos
 			return nil, nil
 		}
-		r.last = t
+		file, _ := t.manifest.current()
+		r.last, r.lastFlushed = t, file.Flushed
 	}
-	if rec.Covered(commitlog.TableID(id)) {
+	if rec.Covered(commitlog.TableID(id)) || rec.Pos.Compare(r.lastFlushed) <= 0 {
 		return nil, nil // already in an SSTable
 	}
 	if g := t.view.Load().active; g.lower == (commitlog.Position{}) {
