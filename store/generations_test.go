@@ -291,10 +291,11 @@ func TestSSTablesOfUnknownGenerationAreALoss(t *testing.T) {
 	mem := vfstest.NewMem()
 	s, _, next := openFilled(t, mem, withAutoSnapshot)
 	must(t, s.Close())
-	must(t, vfs.RemoveAll(mem, "data/"+manifestsName))
+	removeManifests(t, mem)
+	must(t, reopen(t, mem, next, 2).Close())
 	s = reopen(t, mem, next, 2)
 	defer s.Close()
-	if checkNothingLost(s) == nil || s.Tables()[0].Files != 0 {
+	if len(s.Losses()) == 0 || s.Tables()[0].Files != 0 {
 		t.Errorf("the table has %d SSTables, and the losses %v", s.Tables()[0].Files, s.Losses())
 	}
 }

@@ -302,7 +302,7 @@ func TestEntriesNeedFingerprint(t *testing.T) {
 		}
 	})
 	// Below feature level 3 there is no manifest, which would notice the other SSTable.
-	must(t, vfs.RemoveAll(o.mem, "data/"+manifestsName))
+	removeManifests(t, o.mem)
 	s, err = o.open(o.mem)
 	must(t, err)
 	defer s.Close()

@@ -38,13 +38,14 @@ type lossTrial struct {
 	running *Refetch
 	failIn  atomic.Int64 // the file system operation that fails, counted from now; 0 for none
 	steps   []string
+	earlier *vfstest.Mem // the disk at the last save
 }
 
 func (x *lossTrial) note(format string, args ...any) {
 	x.steps = append(x.steps, fmt.Sprintf(format, args...))
 }
 
-// start opens the store. If it refuses a restore, start removes the SSTable that the error names.
+// start opens the store. If it refuses a restore or an old commit log, start follows the advice of the error.
 func (x *lossTrial) start() {
 	o := tiny(vfstest.NewFaulty(x.mem, func(op vfstest.Op) vfstest.Fault {
 		if !strings.HasPrefix(op.Name, "log") && x.failIn.Add(-1) == 0 {
@@ -59,6 +60,13 @@ func (x *lossTrial) start() {
 	for {
 		s, err := Open(o, schemaOf(x.def), 1)
 		named := regexp.MustCompile(`but (\S+) is incomplete or corrupt`).FindStringSubmatch(fmt.Sprint(err))
+		if strings.Contains(fmt.Sprint(err), "empty the directory") {
+			x.note("empty the commit log directory as advised")
+			x.remove(slices.DeleteFunc(everyFile(x.t, x.mem, "log"), func(name string) bool {
+				return path.Base(name) == markerName
+			})...)
+			continue
+		}
 		if named == nil {
 			must(x.t, err)
 			x.store = s
@@ -113,7 +121,26 @@ func (x *lossTrial) restart(mayDamage bool) {
 	if all := x.sstables(dirs...); mayDamage && len(all) > 0 {
 		x.damage(all[x.r.IntN(len(all))], all)
 	}
+	if mayDamage && x.r.IntN(2) == 0 {
+		x.damageManifest()
+	}
 	x.start()
+}
+
+// damageManifest deletes, corrupts or rolls back one copy of the manifest.
+func (x *lossTrial) damageManifest() {
+	names := manifestFiles(x.t, x.mem)
+	name := names[x.r.IntN(len(names))]
+	switch n := x.r.IntN(4); {
+	case n == 0:
+		x.flipBit(name)
+	case n == 1 || x.earlier == nil:
+		x.note("delete %s", path.Dir(name))
+		must(x.t, vfs.RemoveAll(x.mem, path.Dir(name)))
+	default:
+		x.note("roll back %s", name)
+		rollBack(x.t, x.mem, x.earlier, path.Dir(name))
+	}
 }
 
 func (x *lossTrial) damage(at transfer.Location, all []transfer.Location) {
@@ -160,6 +187,7 @@ func (x *lossTrial) flipBit(name string) {
 
 // save keeps copies of the SSTables, if they are intact.
 func (x *lossTrial) save() {
+	x.earlier = x.mem.Kill()
 	if x.store.Verify(x.t.Context(), x.def.ID, VerifyOptions{}, func(int64) {}) != nil {
 		return
 	}
@@ -170,6 +198,25 @@ func (x *lossTrial) save() {
 			x.copySSTable(transfer.Location{Dir: f.Dir(), Descriptor: f.Descriptor()}, to)
 		}
 	}
+}
+
+// rollBackLog replaces the commit log with a copy that has a row, which has been deleted and purged since.
+func (x *lossTrial) rollBackLog() {
+	ctx, key := x.t.Context(), x.r.IntN(pairKeys)
+	x.note("roll back the commit log to a write of key %d", key)
+	x.writeKey(key, false)
+	earlier := x.mem.Kill()
+	x.writeKey(key, true)
+	must(x.t, x.store.Flush(ctx, x.def.ID))
+	x.note("compact: %v", x.store.Compact(ctx, x.def.ID))
+	must(x.t, x.healthy.Compact(ctx, x.def.ID))
+	if x.r.IntN(2) == 0 {
+		must(x.t, x.store.WitnessLog())
+	}
+	x.closeRefetch()
+	must(x.t, x.store.Close())
+	rollBack(x.t, x.mem, earlier, "log")
+	x.start()
 }
 
 // fetch adds the healthy store's data in some ranges.
@@ -221,7 +268,9 @@ func (x *lossTrial) checkRows() (refused int) {
 
 func (x *lossTrial) step() {
 	ctx, id := x.t.Context(), x.def.ID
-	switch n := x.r.IntN(20); {
+	switch n := x.r.IntN(21); {
+	case n == 20:
+		x.rollBackLog()
 	case n < 6:
 		x.note("write and flush")
 		x.write()

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"path"
 	"regexp"
 	"slices"
 	"strconv"
@@ -21,6 +22,7 @@ import (
 	"helenus/internal/vfs"
 	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
+	"helenus/store/compact"
 	"helenus/store/repairhash"
 	"helenus/store/row"
 	"helenus/store/row/rowtest"
@@ -88,17 +90,46 @@ func (p *replicaPair) start() {
 // write writes or deletes a few rows on both stores.
 func (p *replicaPair) write() {
 	for range 1 + p.r.IntN(4) {
-		p.clock++
-		key := p.r.IntN(pairKeys)
-		text := putText(key, p.clock)
-		p.rows[key] = p.clock
-		if p.r.IntN(3) == 0 {
-			text = fmt.Sprintf("partition %d del=%d/1", key, p.clock)
-			delete(p.rows, key)
-		}
-		for _, s := range []*Store{p.store, p.healthy} {
-			must(p.t, <-apply(s, mutate(p.t, []*schema.Table{p.def}, text)).done)
-		}
+		p.writeKey(p.r.IntN(pairKeys), p.r.IntN(3) == 0)
+	}
+}
+
+func (p *replicaPair) writeKey(key int, deletes bool) {
+	p.clock++
+	text := putText(key, p.clock)
+	p.rows[key] = p.clock
+	if deletes {
+		text = fmt.Sprintf("partition %d del=%d/1", key, p.clock)
+		delete(p.rows, key)
+	}
+	for _, s := range []*Store{p.store, p.healthy} {
+		must(p.t, <-apply(s, mutate(p.t, []*schema.Table{p.def}, text)).done)
+	}
+}
+
+// rollBack durably replaces the files in a directory with those of an earlier image.
+func rollBack(t *testing.T, mem, earlier *vfstest.Mem, dir string) {
+	t.Helper()
+	for _, name := range everyFile(t, mem, dir) {
+		must(t, mem.Remove(name))
+	}
+	for _, name := range everyFile(t, earlier, dir) {
+		content, err := vfs.ReadFile(earlier, name, 1<<30)
+		must(t, err)
+		must(t, vfs.WriteFile(mem, name, content))
+	}
+}
+
+// manifestFiles returns all copies of all manifests.
+func manifestFiles(t *testing.T, mem *vfstest.Mem) []string {
+	return slices.DeleteFunc(everyFile(t, mem, "data"), func(name string) bool {
+		return !strings.Contains(name, "manifests") || strings.HasSuffix(name, ".tmp")
+	})
+}
+
+func removeManifests(t *testing.T, mem *vfstest.Mem) {
+	for _, name := range manifestFiles(t, mem) {
+		must(t, vfs.RemoveAll(mem, path.Dir(name)))
 	}
 }
 
@@ -316,6 +347,81 @@ func TestLossEndsOnlyOnPurpose(t *testing.T) {
 			o.check(o.mem, map[string]string{"accept": "map[1:1 7:7]", "truncate": "map[]"}[name], false)
 		})
 	}
+}
+
+// Nothing shows which SSTables the table had, or whether it had a loss.
+func TestManifestWithoutIntactCopyIsALoss(t *testing.T) {
+	o := newOffline(t, false)
+	for _, name := range manifestFiles(t, o.mem) {
+		overwriteAt(t, o.mem, name, 0, []byte("?"))
+	}
+	for range 2 {
+		s, err := o.open(o.mem)
+		must(t, err)
+		wantUnserved(t, s, o.def)
+		must(t, s.Close())
+	}
+	s, err := o.open(o.mem)
+	must(t, err)
+	must(t, s.AcceptLoss(t.Context(), o.def.ID))
+	must(t, s.Close())
+	o.check(o.mem, "map[7:7 8:8]", false)
+}
+
+// A copy that cannot be written must not stay behind, because it would take the place of a lost first copy.
+func TestManifestCopyIsNeverOutOfDate(t *testing.T) {
+	mem := vfstest.NewMem()
+	var full atomic.Bool
+	s, def := openTiny(t, vfstest.NewFaulty(mem, func(op vfstest.Op) (fault vfstest.Fault) {
+		if full.Load() && op.Kind == vfstest.OpWrite && strings.Contains(op.Name, manifestCopiesName) {
+			fault.Err = syscall.ENOSPC
+		}
+		return fault
+	}), nil)
+	full.Store(true)
+	must(t, put(t, s, def, 1, 1))
+	must(t, s.Flush(t.Context(), def.ID))
+	must(t, s.Close())
+	must(t, vfs.RemoveAll(mem, "data/"+manifestsName))
+	s, def = openTiny(t, mem, nil)
+	defer s.Close()
+	checkRows(t, s, def, "without the first copy", "map[1:1]")
+}
+
+// A log that is lost with its witness uses the same positions again. Its records must not pass for flushed.
+func TestReusedLogPositionsAreReplayed(t *testing.T) {
+	o := newOffline(t, true)
+	o.remove("log", "")
+	o.remove("data", logWitnessName)
+	s, err := o.open(o.mem)
+	must(t, err)
+	must(t, put(t, s, o.def, 9, 9))
+	must(t, s.Close())
+	o.check(o.mem, "map[7:7 8:8 9:9]", false)
+}
+
+// The commit log cannot record a flush, and an operator then purges the tombstone of a row that the log still has.
+func TestUndiscardedRecordsAreNotReplayed(t *testing.T) {
+	ctx, mem := t.Context(), vfstest.NewMem()
+	var failing atomic.Bool
+	s, def := openTiny(t, vfstest.NewFaulty(mem, func(op vfstest.Op) (fault vfstest.Fault) {
+		if failing.Load() && op.Kind == vfstest.OpWrite && strings.HasPrefix(op.Name, "log/") {
+			fault.Err = syscall.EIO
+		}
+		return fault
+	}), func(o *Options) { o.Cluster = purgesBefore{times: &token.Times{Plus: 2}} })
+	must(t, <-apply(s, mutate(t, []*schema.Table{def}, "partition 1 del=5/1")).done)
+	must(t, s.Flush(ctx, def.ID))
+	must(t, put(t, s, def, 1, 1))
+	failing.Store(true)
+	if err := s.Flush(ctx, def.ID); !errors.Is(err, syscall.EIO) {
+		t.Fatalf("the flush returned %v", err)
+	}
+	must(t, s.Rewrite(ctx, def.ID, RewriteOptions{All: true, Garbage: compact.GarbageRows}, func(int64) {}))
+	_ = s.Close() // it repeats the error
+	s, def = openTiny(t, mem, nil)
+	defer s.Close()
+	checkRows(t, s, def, "after a restart", "map[]")
 }
 
 // The first start after a loss of commit log records is interrupted after each of its operations.

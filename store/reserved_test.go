@@ -28,7 +28,9 @@ func TestKeyspaceWithReservedName(t *testing.T) {
 			if os.Rename(o.DataDir+"/ks", o.DataDir+"/"+name) == nil { // it fails if a file has the name
 				want = 1
 			}
-			must(t, os.RemoveAll(o.manifestsDir())) // release 0.3.0 had none
+			for _, dir := range o.manifestDirs() { // release 0.3.0 had none
+				must(t, os.RemoveAll(dir))
+			}
 			must(t, CheckDirectories(o))
 			renamed := *def
 			renamed.Keyspace = name
