@@ -134,14 +134,16 @@ func (t *table) openFiles(epoch uint64, unknown unknownGeneration) error {
 	}
 	// These SSTables are the table's if its manifest was lost, and otherwise they have truncated rows. Loading them
 	// could resurrect rows, and ignoring them could hide writes.
-	if !stored && len(unlisted) > 0 && !isRestored && unknown == unknownMayBeLost {
+	hasUnknown := !stored && len(unlisted) > 0 && !isRestored && unknown == unknownMayBeLost
+	// A corrupt manifest may have had a loss, or SSTables that are missing.
+	if hasUnknown || t.manifest.wasCorrupt {
 		return t.recordLoss(Loss{Missing: []token.Range{token.Whole()}})
 	}
 	return nil
 }
 
 // renewCounterIDIfNewer takes a new counter ID if an unlisted SSTable of a counter table has a number that the manifest
-// has not given out. It was probably copied in. But if the manifest was replaced by an older version instead, this node
+// has not given out. It was probably copied in. But if both copies of the manifest were rolled back instead, this node
 // would count again from an older value of its shards, and overwrite them on all replicas.
 func (t *table) renewCounterIDIfNewer(unlisted []transfer.Location, sequence uint64) error {
 	isNewer := func(x transfer.Location) bool {
@@ -353,7 +355,7 @@ func (t *table) writeMemtableAs(
 		t.releaseFiles(written)
 		return nil, errors.Join(err, txn.Abort())
 	}
-	err = txn.CommitBy(func() error { return t.manifest.replace(written, nil) })
+	err = txn.CommitBy(func() error { return t.manifest.addFlushed(written, t.flushedWith(g)) })
 	if err != nil && !errors.Is(err, sstable.ErrInDoubt) {
 		t.releaseFiles(written)
 		return nil, err
@@ -381,6 +383,15 @@ func (t *table) writeMemtableAs(
 	s.opts.Log.Info("flushed", "table", o.Table.QualifiedName(), "partitions", stats.Partitions,
 		"memory_bytes", stats.Mapped, "file_bytes", fileBytes, "took", s.opts.Now().Sub(started))
 	return written, nil
+}
+
+// flushedWith returns the position up to which the table needs no commit log records once g is flushed. It is zero
+// during replay, for a dropped table, and if discardLog would refuse it.
+func (t *table) flushedWith(g *tableMemtable) commitlog.Position {
+	if t.isClosed() || t.checkDiscard(g.upper, g) != nil {
+		return commitlog.Position{}
+	}
+	return g.upper
 }
 
 // refuseInDoubt reacts to a failed transaction whose new SSTables may be part of the table after a restart. The store
