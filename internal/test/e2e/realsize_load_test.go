@@ -32,7 +32,7 @@ const (
 	eventsPerDevice = 16
 	eventShortTTL   = 60 * time.Second
 	eventLongTTL    = 30 * 24 * time.Hour
-	eventWorkers    = 32
+	eventWorkers    = 128
 )
 
 // eventsView returns the statement that creates a view of the events without their payloads.
@@ -207,7 +207,7 @@ func (l *eventLoad) run(work func(*eventWorker)) {
 
 // fill writes every row once. Each worker adds to many devices in turn, so that partitions span SSTables.
 func (l *eventLoad) fill(ctx context.Context) {
-	const window = 200 * eventWorkers
+	const window = 50 * eventWorkers
 	l.run(func(w *eventWorker) {
 		for first := 0; first < l.events.devices(); first += window {
 			for seq := range eventsPerDevice {

@@ -59,7 +59,7 @@ func TestRealSize(t *testing.T) {
 	s.step("join a node, clean up", s.joinNode)
 	s.step("balance", s.balance)
 	s.step("lose a disk, recover", s.loseDisk)
-	s.step("full repair", func() { s.operate(s.servers[0], "ctl repair --full k") })
+	s.step("full repair", func() { s.servers[0].Run("ctl repair --full k") })
 	s.step("build a view", s.buildView)
 	s.step("base backup, prune", s.pruneBackup)
 	at, rows := s.load.snapshot()
@@ -69,7 +69,9 @@ func TestRealSize(t *testing.T) {
 
 	s.step("read and check all rows", func() {
 		s.checkAll(rows, "restored", "tag", "owner", "payload")
+		s.checkAll(rows, "by_owner_1", "owner") // of the restored table
 		s.checkAll(s.load.events, "events", "tag", "owner", "payload")
+		s.awaitViewUpdates()
 		s.checkAll(s.load.events, "by_owner", "owner")
 		s.checkAll(s.load.events, "by_tag", "tag")
 	})
@@ -134,13 +136,6 @@ func (s *realSize) define(statements ...string) {
 	s.desk.Run(superuserCQL + `"` + strings.Join(statements, "; ") + `"`)
 }
 
-// operate runs a command, and logs the end of its output.
-func (s *realSize) operate(m *machine.Machine, command string, want ...string) {
-	s.t.Helper()
-	lines := strings.Split(strings.TrimSpace(m.Run(command, want...)), "\n")
-	s.t.Logf("%s\n%s", command, strings.Join(lines[max(0, len(lines)-12):], "\n"))
-}
-
 // step runs and measures one step. It ends the test after a failure, because the next steps would take long.
 func (s *realSize) step(name string, do func()) {
 	before := s.diskBytes()
@@ -191,7 +186,7 @@ func (s *realSize) awaitCompactions() {
 func (s *realSize) startBackup() {
 	s.desk.Run("ctl backup keygen backup.key > backup.pub")
 	s.desk.Run(superuserCtl + "backup enable file:///mnt/backup --encrypt-to backup.pub --retention 2m")
-	s.operate(s.desk, superuserCtl+"backup now", "restorable to")
+	s.desk.Run(superuserCtl+"backup now", "restorable to")
 }
 
 func (s *realSize) killNode() {
@@ -206,10 +201,14 @@ func (s *realSize) killNode() {
 	})
 }
 
-// joinNode adds a node with fewer tokens than the others, so that the ring needs balancing.
+// joinNode adds a node whose tokens are all in one half of the ring, so that the ring needs balancing.
 func (s *realSize) joinNode() {
+	var tokens []string
+	for i := range int64(16) {
+		tokens = append(tokens, fmt.Sprint(i<<59+12345))
+	}
 	m := s.servers[realSizeNodes]
-	m.Settings = append(m.Settings, "num_tokens=12")
+	m.Settings = append(m.Settings, "initial_token="+strings.Join(tokens, ","))
 	s.join(m, "")
 	for _, m := range s.members {
 		m.Run("ctl cleanup k")
@@ -217,7 +216,9 @@ func (s *realSize) joinNode() {
 }
 
 func (s *realSize) balance() {
-	s.operate(s.servers[0], "ctl balance run --by bytes")
+	if out := s.servers[0].Run("ctl balance run --by bytes"); strings.Contains(out, "no moves") {
+		s.t.Error("the ring needed no balancing")
+	}
 }
 
 func (s *realSize) loseDisk() {
@@ -234,8 +235,8 @@ func (s *realSize) loseDisk() {
 	m.Settings = append(m.Settings, remedy)
 	m.StartAgent()
 	s.awaitRing(s.members...)
-	s.operate(m, "ctl recover --lose-writes")
-	s.operate(m, "ctl verifyview --fix k by_owner")
+	m.Run("ctl recover --lose-writes")
+	m.Run("ctl verifyview --fix k by_owner")
 	m.Run("ctl clearsnapshot --all")
 }
 
@@ -245,14 +246,21 @@ func (s *realSize) buildView() {
 }
 
 func (s *realSize) pruneBackup() {
-	s.operate(s.desk, superuserCtl+"backup now", "restorable to")
-	s.operate(s.desk, superuserCtl+"backup prune")
+	s.desk.Run(superuserCtl+"backup now", "restorable to")
+	s.desk.Run(superuserCtl + "backup prune")
 }
 
 func (s *realSize) restoreTable(at time.Time) {
 	restore := superuserCtl + "restore k.events --as restored --key backup.key --to " + at.Format(time.RFC3339)
 	s.await(s.desk, restore+" --dry-run", "")
-	s.operate(s.desk, restore+" --yes")
+	s.desk.Run(restore + " --yes")
+}
+
+// awaitViewUpdates waits until no batchlog has an update of a view, which a write does not wait for.
+func (s *realSize) awaitViewUpdates() {
+	for _, m := range s.members {
+		s.await(m, `ctl cql -e "SELECT id FROM system.batches LIMIT 1"`, `\(0 rows\)`)
+	}
 }
 
 // checkAll scans a table or a view of the keyspace k, and compares it with the oracle.

@@ -4,12 +4,15 @@ package e2e
 
 import (
 	"context"
+	"encoding/binary"
+	"encoding/json"
 	"fmt"
 	"hash/crc32"
 	"io/fs"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -28,9 +31,9 @@ import (
 )
 
 // TestUpgradeFromPreviousRelease runs the commands of docs/operations/install.md on five secured nodes of the previous
-// release, under load and with backup on. It upgrades four nodes, rolls them back, and upgrades all five. If that has
+// release, under load and with backup and a changefeed. It upgrades four nodes, rolls them back, and upgrades all five. If that has
 // not raised the feature level, it rolls back all five too. No request may fail unless its own coordinator is stopping,
-// no write may be lost, and times along the way must be restorable.
+// no write may be lost or lack its event, and times along the way must be restorable.
 func TestUpgradeFromPreviousRelease(t *testing.T) {
 	testenv.NeedLong(t)
 	from := peer.Helenus041
@@ -75,6 +78,7 @@ func TestUpgradeFromPreviousRelease(t *testing.T) {
 	stopWriters()
 	finishRegisters()
 	s.checkNothingLost()
+	s.checkFeed()
 	s.desk.Run("ctl backup now; ctl backup verify", "intact")
 	for _, at := range []time.Time{before, mixed, during, after} {
 		s.restore(at)
@@ -115,7 +119,7 @@ func newUpgradeSite(t *testing.T, from peer.Previous) *upgradeSite {
 		m.Bind(shared, "/mnt")
 		s.desk.Run(fmt.Sprintf("ln -s '%s' %s; ssh %[2]s dpkg -i old", m.Programs, m.Address))
 	}
-	s.servers[0].Run("install -d -o helenus /mnt/backup /mnt/feed")
+	s.servers[0].Run("install -d -o helenus /mnt/backup /mnt/feed /mnt/registers")
 	s.install()
 	s.join(s.servers[3], "")
 	s.join(s.servers[4], "--rack rack2 ")
@@ -134,6 +138,7 @@ func newUpgradeSite(t *testing.T, from peer.Previous) *upgradeSite {
 	s.desk.Run("old/ctl backup keygen backup.key > backup.pub")
 	s.desk.Run("old/ctl backup enable file:///mnt/backup --encrypt-to backup.pub")
 	s.desk.Run("old/ctl backup now", "restorable to")
+	s.desk.Run("old/ctl feed create registers --tables k.registers --to file:///mnt/registers")
 	return s
 }
 
@@ -239,6 +244,73 @@ func (s *upgradeSite) checkNothingLost() {
 	s.t.Logf("acknowledged writes: %s", s.timeline)
 	if err != nil {
 		s.t.Error(err)
+	}
+}
+
+// checkFeed checks that the last events of the feed that the old release has created equal their table, whose writers
+// must have stopped.
+func (s *upgradeSite) checkFeed() {
+	type register struct{ Key, Row int32 }
+	type event struct {
+		Op       string
+		Key      register
+		After    struct{ Value int64 }
+		Resolved int64
+		Source   struct{ Version string }
+	}
+	stopped := time.Now().Unix()
+	read := func() (events []event) {
+		out, err := s.servers[0].Try("find /mnt/registers -name '*.jsonl.gz' -exec zcat {} +")
+		if err != nil {
+			s.t.Fatalf("read the feed: %v: %.1000s", err, out)
+		}
+		for line := range strings.Lines(out) {
+			var e event
+			if err := json.Unmarshal([]byte(line), &e); err != nil {
+				s.t.Fatalf("%v: %s", err, line)
+			}
+			events = append(events, e)
+		}
+		return events
+	}
+	eventually(s.t, "the feed to catch up", func() bool {
+		wait(time.Second)
+		return slices.ContainsFunc(read(), func(e event) bool { return e.Resolved > stopped })
+	})
+	// The rows are listed again, because the last listing may have passed them before their watermark was written.
+	events := read()
+	slices.SortStableFunc(events, func(a, b event) int { return strings.Compare(a.Source.Version, b.Source.Version) })
+	got := map[register]int64{}
+	for _, e := range events {
+		switch e.Op {
+		case "u", "r":
+			got[e.Key] = e.After.Value
+		case "d":
+			delete(got, e.Key)
+		}
+	}
+	c, err := s.connect(s.t.Context(), s.servers[0])
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	defer c.Close()
+	req := c.QueryRequest("SELECT key, row, value FROM k.registers")
+	req.Params.Consistency = helenus.All
+	want := map[register]int64{}
+	for row, err := range c.Rows(s.t.Context(), req) {
+		if err != nil {
+			s.t.Fatal(err)
+		}
+		want[register{decodeInt(row[0]), decodeInt(row[1])}] = int64(binary.BigEndian.Uint64(row[2]))
+	}
+	s.t.Logf("the feed has %d events, and its table %d rows", len(events), len(want))
+	for key, value := range want {
+		if got[key] != value {
+			s.t.Errorf("row %v is %d, but %d in the feed", key, value, got[key])
+		}
+	}
+	if len(got) != len(want) {
+		s.t.Errorf("the feed has %d rows, want %d", len(got), len(want))
 	}
 }
 
