@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"helenus/internal/cql/schema"
 	"helenus/internal/vfs"
 	"helenus/internal/vfs/vfstest"
 	"helenus/store/snapshot"
@@ -123,5 +124,38 @@ func TestImportKeepsSnapshots(t *testing.T) {
 			}
 		}
 		must(t, s.Close())
+	}
+}
+
+// No snapshot of a table that lacks an SSTable may pass for complete, whether or not the store has noticed the loss.
+func TestSnapshotAfterLossIsNotImported(t *testing.T) {
+	for _, noticed := range []bool{false, true} {
+		t.Run(fmt.Sprint(noticed), func(t *testing.T) {
+			mem := vfstest.NewMem()
+			s, old, next := openFilled(t, mem, withAutoSnapshot)
+			must(t, s.Flush(t.Context(), old.ID))
+			dir := tableDir("data/ks", old)
+			removeNewestSSTable(t, mem, dir)
+			if noticed {
+				must(t, s.Close())
+				s = reopen(t, mem, old, 1)
+			}
+			defer s.Close()
+			if s.Snapshots.Take(t.Context(), "manual", []schema.TableID{old.ID}, SnapshotOptions{}) == nil {
+				t.Error("a snapshot was taken")
+			}
+			must(t, s.SetSchema(schemaOf(next), 2))
+			all, err := s.Snapshots.List()
+			must(t, err)
+			automatic := []string{"copy"}
+			moveFiles(t, mem, all[len(all)-1].Dirs[0], automatic[0], "")
+			err = s.Import(t.Context(), next.ID, automatic, transfer.ImportOptions{})
+			if !strings.Contains(fmt.Sprint(err), "had lost data") {
+				t.Errorf("the import returned %v", err)
+			}
+			must(t, mem.Remove(automatic[0]+"/manifest.json")) // as the error says
+			must(t, s.Import(t.Context(), next.ID, automatic, transfer.ImportOptions{}))
+			checkRows(t, s, next, "after the import", "map[1:1]")
+		})
 	}
 }

@@ -69,7 +69,7 @@ func (sn *Snapshots) Take(ctx context.Context, tag string, ids []schema.TableID,
 		files, isComplete := v.refFiles(), v.loss.IsZero()
 		v.release()
 		defer t.releaseFiles(files)
-		// Nothing in a snapshot shows the loss, so a restore would miss rows and bring deleted ones back.
+		// A restore of the snapshot would miss rows and bring deleted ones back.
 		if !isComplete {
 			return &LossError{t.def.Load()}
 		}
@@ -102,12 +102,14 @@ func (sn *Snapshots) holdSchema(id schema.TableID) (exists bool, release func())
 }
 
 func (t *table) forSnapshot(files []*sstable.Table, cluster *snapshot.Cluster) snapshot.Table {
+	file, _ := t.manifest.current()
 	return snapshot.Table{
 		Schema:  t.store.tables.Load().schema,
 		Def:     t.def.Load(),
 		Dirs:    t.dirs,
 		Files:   files,
 		Cluster: cluster,
+		HasLoss: !file.Loss.IsZero(),
 	}
 }
 

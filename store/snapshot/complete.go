@@ -19,17 +19,21 @@ import (
 func listedFiles(manifestText []byte) ([]string, error) {
 	var m manifest
 	if err := json.Unmarshal(manifestText, &m); err != nil {
-		return nil, err
+		return nil, fmt.Errorf("%w; copy the snapshot again", err)
 	}
 	if m.ExpiresAt != nil && m.ExpiresAt.Unix() == 0 {
-		return nil, errors.New("the snapshot was still being created, or already being removed")
+		return nil, errors.New("the snapshot was still being created, or already being removed; copy it again")
+	}
+	if m.Incomplete {
+		return nil, errors.New("the table had lost data on that node, so use the snapshots of the other replicas")
 	}
 	// The files in a subdirectory belong to a secondary index.
 	return slices.DeleteFunc(m.Files, func(name string) bool { return strings.Contains(name, "/") }), nil
 }
 
-// CheckComplete returns an error if a manifest in one of the directories lists an SSTable that is missing. The other
-// SSTables may have rows that the missing one deletes. It leaves SSTables that lack only some components to the caller.
+// CheckComplete returns an error if a manifest in one of the directories lists an SSTable that is missing, or says that
+// its table had lost data. The other SSTables may have rows that the missing one deletes. It leaves SSTables that lack
+// only some components to the caller.
 //
 // A snapshot that spans several data directories has its manifest in only one, so a listed SSTable may also be in any
 // of the directories without a manifest. Different nodes use the same names, so each SSTable counts for one manifest.
@@ -51,7 +55,7 @@ func CheckComplete(fsys vfs.FS, dirs []string) error {
 			listed[dir], err = listedFiles(text)
 		}
 		if err != nil {
-			return fmt.Errorf("cannot use %s/%s: %w; copy the snapshot again. %s", dir, manifestName, err, remedy)
+			return fmt.Errorf("cannot use %s/%s: %w. %s", dir, manifestName, err, remedy)
 		}
 	}
 	for _, dir := range slices.Sorted(maps.Keys(listed)) {

@@ -83,6 +83,19 @@ type Table struct {
 	Dirs    []string         // its directory in each data directory
 	Files   []*sstable.Table // the caller holds a reference on each
 	Cluster *Cluster         // may be nil
+	// HasLoss is set if the table has lost data, so that Files may have rows without the tombstones that delete them.
+	HasLoss bool
+}
+
+// checkFiles returns an error if one of the table's SSTables was deleted while the node was running.
+func (t *Table) checkFiles(fsys vfs.FS) error {
+	for _, f := range t.Files {
+		if _, err := fsys.Stat(f.Path()); errors.Is(err, fs.ErrNotExist) {
+			return helenus.Invalid("The snapshot of %s would be incomplete, because %s is missing; restart the node "+
+				"and run ctl recover", t.Def.QualifiedName(), f.Path())
+		}
+	}
+	return nil
 }
 
 // CheckTag returns an error if tag cannot be the name of a snapshot.
@@ -125,6 +138,8 @@ type manifest struct {
 	CreatedAt *time.Time `json:"created_at"`
 	ExpiresAt *time.Time `json:"expires_at"`
 	Ephemeral bool       `json:"ephemeral"`
+	// Incomplete is an addition of Helenus, and is written only if it is set. The table had lost data.
+	Incomplete bool `json:"incomplete"`
 }
 
 // write writes the manifest in Cassandra's layout.
@@ -141,9 +156,13 @@ func (m *manifest) write(fsys vfs.FS, dir string) error {
 	if err != nil {
 		return err
 	}
+	incomplete := ""
+	if m.Incomplete {
+		incomplete = ",\n  \"incomplete\" : true"
+	}
 	text := fmt.Sprintf("{\n  \"files\" : [%s],\n  \"created_at\" : %s,\n  \"expires_at\" : %s,\n  "+
-		"\"ephemeral\" : %t\n}",
-		files, created, expires, m.Ephemeral)
+		"\"ephemeral\" : %t%s\n}",
+		files, created, expires, m.Ephemeral, incomplete)
 	return vfs.WriteFile(fsys, dir+"/"+manifestName, []byte(text))
 }
 
@@ -303,6 +322,9 @@ func (s *Catalog) Take(ctx context.Context, tag string, tables []Table, ttl time
 		if s.exists(t, tag) {
 			return helenus.Errorf(helenus.CodeAlreadyExists, "Snapshot %s already exists.", tag)
 		}
+		if err := t.checkFiles(s.opts.FS); err != nil {
+			return err
+		}
 	}
 	for i, t := range tables {
 		if err := s.link(t, tag, ttl); err != nil {
@@ -356,6 +378,7 @@ func (s *Catalog) link(t Table, tag string, ttl time.Duration) (err error) {
 	err = m.write(s.opts.FS, dir)
 	if err == nil {
 		m.Files, err = s.linkFiles(t, dirs)
+		m.Incomplete = t.HasLoss || len(m.Files) < len(t.Files)
 	}
 	if err == nil {
 		err = t.Cluster.addTo(s.opts.FS, dir, *s.described.Load())
