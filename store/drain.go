@@ -89,6 +89,12 @@ func (t *table) recordUnlisted() error {
 	if err != nil {
 		return err
 	}
+	// The next start removes those SSTables by their names, which a snapshot that is restored meanwhile has too.
+	if t.directory.hasFailedDrop(t.id) {
+		return fmt.Errorf("all tables are flushed, but %s still has SSTables from before a TRUNCATE or DROP whose "+
+			"snapshot has failed: fix the disk or free space, and restart the node before you remove or replace any "+
+			"of its files", t.def.Load().QualifiedName())
+	}
 	var names []string
 	for _, x := range unknown {
 		names = append(names, x.Descriptor.String())

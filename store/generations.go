@@ -82,6 +82,25 @@ func (d *tableDirectory) others(self schema.TableID) map[schema.TableID]manifest
 	return files
 }
 
+// hasFailedDrop reports whether the directories still have SSTables that this process should have removed with another
+// table than self. The caller has waited for the pending drops.
+func (d *tableDirectory) hasFailedDrop(self schema.TableID) bool {
+	d.mu.Lock()
+	hadDrop := d.hadDrop
+	d.mu.Unlock()
+	return hadDrop && d.hasOthersSSTables(self)
+}
+
+// hasOthersSSTables reports whether another table in the directories lists any SSTable.
+func (d *tableDirectory) hasOthersSSTables(self schema.TableID) bool {
+	for _, file := range d.others(self) {
+		if len(file.SSTables) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
 // listedIn returns a function that reports whether one of some manifests lists an SSTable.
 func listedIn(files map[schema.TableID]manifestFile) func(sstable.Descriptor) bool {
 	return func(d sstable.Descriptor) bool {

@@ -197,6 +197,15 @@ func TestRefreshAfterFailedSnapshot(t *testing.T) {
 	}
 	must(t, s.Import(t.Context(), next.ID, []string{"backup"}, transfer.ImportOptions{}))
 	checkRows(t, s, next, "after the import", "map[7:8 8:9 9:10]")
+
+	// The next start would remove the SSTables of an offline restore that have the old names.
+	if err := s.Drain(t.Context()); !strings.Contains(fmt.Sprint(err), "restart the node") {
+		t.Errorf("the drain returned %v", err)
+	}
+	must(t, s.Close())
+	s = reopen(t, mem, next, 2)
+	must(t, s.Drain(t.Context()))
+	must(t, s.Close())
 }
 
 // A TRUNCATE must not stall the metadata while a large memtable is flushed for the snapshot.

@@ -266,7 +266,7 @@ func (o *carelessOperator) other() *Node {
 
 func (o *carelessOperator) takeDown() {
 	if o.drained {
-		o.mustCtl(o.node, "drain")
+		o.drain(o.node)
 	}
 	if o.Rand().IntN(2) == 0 {
 		o.stop(o.node)
@@ -274,6 +274,18 @@ func (o *carelessOperator) takeDown() {
 		o.crashes++
 		o.kill(o.node)
 	}
+}
+
+// drain drains a node, after a restart if the error asks for one.
+func (o *carelessOperator) drain(n *Node) {
+	out, err := o.ctlOn(n, "drain")
+	if err == nil {
+		return
+	}
+	o.wantsAdvice(out, "restart the node")
+	o.kill(n)
+	o.restart(n)
+	o.mustCtl(n, "drain")
 }
 
 // readRegisters reads registers through a node, which prefers its own data, until a read fails.
