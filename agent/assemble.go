@@ -109,7 +109,6 @@ func (a *Agent) subsystems() admin.Subsystems {
 		Backup:       m.backup,
 		Fleet:        a.fleet,
 		Feeds:        m.feeds,
-		Restores:     d.restores,
 		Handlers: slices.Concat(a.keeper.Handlers(), m.views.Handlers(), m.restorer.Handlers(), m.recovery.Handlers(),
 			operation.Handlers{operation.CheckRestart.By(a.checkRestart)}),
 	}

@@ -36,7 +36,6 @@ type storage struct {
 	store       *store.Store
 	jobs        *job.Runner
 	compactions *tableops.CompactionHistory
-	restores    *tableops.Restores
 	events      *storeEvents
 }
 
@@ -61,12 +60,9 @@ func openStorage(r *platform.Resources, c *cluster.Member, opened *closers) (s s
 	opened.jobs = s.jobs
 	s.compactions = tableops.OpenHistory(r.PlainFS, r.DataDir()+"/compactions.history",
 		r.Loggers.For(liveconfig.LogCompaction))
-	if s.restores, err = tableops.OpenRestores(r.FS, r.MetadataDir()+"/offline_restores"); err != nil {
-		return s, err
-	}
 	s.events = &storeEvents{r: r, jobs: s.jobs, compactions: s.compactions}
 	opts, state := storeOptions(r, c), c.Log.State()
-	opts.Listener, opts.Cluster = s.events, &storeCluster{member: c, events: s.events, restores: s.restores}
+	opts.Listener, opts.Cluster = s.events, &storeCluster{member: c, events: s.events}
 	if s.store, err = store.Open(opts, state.Schema, uint64(state.Epoch)); err != nil {
 		return s, err
 	}
@@ -199,10 +195,9 @@ func (e *storeEvents) Indexing(t *schema.Table, total int64) (func(int64), func(
 
 // storeCluster implements store.Cluster.
 type storeCluster struct {
-	member   *cluster.Member
-	events   *storeEvents
-	restores *tableops.Restores
-	owned    ownedRanges
+	member *cluster.Member
+	events *storeEvents
+	owned  ownedRanges
 }
 
 // GCBefore tells the store which tombstones it may purge. It uses the applied State, because this node also uses that
@@ -211,15 +206,7 @@ func (c *storeCluster) GCBefore(t *schema.Table, now int64) token.Times {
 	if !c.events.wired.Load() { // the backup must learn of some purges
 		return token.Times{}
 	}
-	if c.restores.Has(t.ID) { // the metadata may not know of the restore yet
-		return token.Times{}
-	}
 	return c.member.Applied.State().GCBefore(t, now)
-}
-
-// Restored implements store.Cluster.
-func (c *storeCluster) Restored(tables []*schema.Table) error {
-	return c.restores.Add(c.member.Log.State(), tables)
 }
 
 // CheckGCBefore implements store.Cluster. It computes the horizon from the same State that it checks it against,
@@ -235,11 +222,6 @@ func (c *storeCluster) Level() meta.Level { return c.member.Log.State().Level }
 // LatestRepair implements store.Cluster.
 func (c *storeCluster) LatestRepair(id schema.TableID) int64 {
 	return c.member.Log.State().LatestRepair(id)
-}
-
-// ImportableFrom implements store.Cluster.
-func (c *storeCluster) ImportableFrom(t *schema.Table, now int64) int64 {
-	return c.member.Log.State().ImportableFrom(t, now)
 }
 
 // IsReplicated implements store.Cluster.

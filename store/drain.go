@@ -20,6 +20,9 @@ import (
 // the next Open finds that record, it accepts an empty commit log directory, and takes SSTables that are not on the list
 // for a restore of their table.
 //
+// From feature level 3 on, Open does not add those SSTables to the table, because it cannot check them against current
+// metadata. It leaves them in the directories for Refresh, and Restores lists the table until EndRestore is called.
+//
 // Open removes the record as its last step, before the first write is accepted. All earlier steps can be repeated, so
 // a start that fails or crashes changes nothing for the next one. See docs/format/directories.md.
 const drainedName = "drained"
@@ -99,13 +102,10 @@ func (t *table) recordUnlisted() error {
 	for _, x := range unknown {
 		names = append(names, x.Descriptor.String())
 	}
-	if file, _ := t.manifest.current(); slices.Equal(file.Unlisted, names) && !file.Restored {
+	if file, _ := t.manifest.current(); slices.Equal(file.Unlisted, names) {
 		return nil
 	}
-	return t.manifest.update(func(file *manifestFile) {
-		file.Unlisted = names
-		file.Restored = false // that restore has preceded this drain
-	})
+	return t.manifest.update(func(file *manifestFile) { file.Unlisted = names })
 }
 
 // readDrainRecord returns nil if there is no intact record.
@@ -138,7 +138,8 @@ func (s *Store) openDrained(def *schema.Table, was fingerprints) (t *table, repl
 	files := t.view.Load().files
 	_, stored := t.manifest.current()
 	// A stored manifest has recorded it as a loss if SSTables were only removed.
-	return t, t.manifest.showsRestore(files) || (!stored && len(files) != len(was)), nil
+	isChanged := !stored && (len(files) != len(was) || t.manifest.showsRestore(files))
+	return t, t.manifest.foundRestore || isChanged, nil
 }
 
 // showRestore reports whether an operator has put other SSTables in the place of the listed ones. files are those that
@@ -199,30 +200,104 @@ func removeLeftovers(fsys vfs.FS, dir string, was fingerprints) error {
 	return fsys.SyncDir(dir)
 }
 
-// lossOfRestore returns what the table may lack, now that its SSTables have been replaced. was lists those from before.
-// There is no loss in a table that was truncated first.
-func (t *table) lossOfRestore(was fingerprints) (lost Loss) {
-	cluster, def := t.store.opts.Cluster, t.def.Load()
-	if IsPaxos(def) { // rounds for any key may be gone, whichever keys the restored SSTables have
-		return Loss{Missing: []token.Range{token.Whole()}}
+// keptByRestore returns those of the SSTables that a restore leaves in the table. If it has removed any, that is none:
+// the others may lack their tombstones now, and must be checked and loaded together with the new ones.
+func (was fingerprints) keptByRestore(files []*sstable.Table) []*sstable.Table {
+	kept := slices.DeleteFunc(slices.Clone(files), func(f *sstable.Table) bool { return !was.lists(f) })
+	if len(kept) < len(was) {
+		return nil
 	}
-	files := t.view.Load().files
-	added := slices.DeleteFunc(slices.Clone(files), was.lists)
-	suspects := added
-	if kept := len(files) - len(added); kept < len(was) {
-		suspects = files // one that was removed may have had the tombstones for any other
-		if cluster.IsReplicated(def) {
-			lost = t.staleEverywhere() // the other replicas may not have gone back
+	return kept
+}
+
+// recordRestore records what the table lacks now that its SSTables have been replaced, and that it has others to load.
+// was lists those from before. Nothing is lost in a table that was truncated first.
+func (t *table) recordRestore(was fingerprints) error {
+	def, kept := t.def.Load(), t.view.Load().files
+	isEmptied := len(kept) < len(was)
+	var lost Loss
+	switch {
+	case !t.manifest.foundRestore: // without a manifest, the table has adopted SSTables that nothing will check
+		return t.recordLoss(Loss{Missing: []token.Range{token.Whole()}})
+	case IsPaxos(def): // rounds for any key may be gone, whichever keys the restored SSTables have
+		lost.Missing = []token.Range{token.Whole()}
+	case isEmptied && t.store.opts.Cluster.IsReplicated(def): // the other replicas may not have gone back
+		lost = t.staleEverywhere()
+	}
+	if err := t.recordLoss(lost); err != nil {
+		return err
+	}
+	err := t.manifest.update(func(file *manifestFile) {
+		file.SSTables = make(map[string]manifestEntry, len(kept))
+		for _, f := range kept {
+			file.SSTables[f.Descriptor().String()] = entryOf(f)
+		}
+		file.Restored = true
+		file.Loss.Emptied = file.Loss.Emptied || (isEmptied && !IsExpendable(def))
+	})
+	if err == nil {
+		t.publishLoss()
+	}
+	return err
+}
+
+// Restores returns the tables whose directories have the SSTables of an offline restore, sorted by id. The caller loads
+// those with Refresh, and then calls EndRestore.
+func (s *Store) Restores() (out []*schema.Table) {
+	for _, t := range s.sortedTables() {
+		if t.isRestoring() {
+			out = append(out, t.def.Load())
 		}
 	}
-	// This is the age check of an import, which has come too late to refuse the SSTables.
-	from := cluster.ImportableFrom(def, t.store.opts.Now().Unix())
-	for _, f := range suspects {
-		if from > 0 && f.Meta().MinTimestamp/1e6 < from {
-			lost.Missing = append(lost.Missing, t.manifest.spanOf(f))
+	return out
+}
+
+// IsRestoring reports whether Restores lists a table.
+func (s *Store) IsRestoring(id schema.TableID) bool {
+	t := s.table(id)
+	return t != nil && t.isRestoring()
+}
+
+func (t *table) isRestoring() bool {
+	file, _ := t.manifest.current()
+	return file.Restored
+}
+
+// EndRestore removes a table from Restores. If its SSTables were refused and not loaded, the table has a Loss, so that it
+// does not pass for restored.
+func (s *Store) EndRestore(ctx context.Context, id schema.TableID, loaded bool) error {
+	t := s.table(id)
+	if t == nil {
+		return nil
+	}
+	if err := t.endRestore(ctx, loaded); err != nil {
+		return fmt.Errorf("store: end the restore of %s: %w", t.def.Load().QualifiedName(), err)
+	}
+	s.opts.Listener.Ingested(t.def.Load()) // the table may have been waiting for a base backup
+	return nil
+}
+
+func (t *table) endRestore(ctx context.Context, loaded bool) error {
+	if err := t.filesMutex.LockContext(ctx); err != nil {
+		return err
+	}
+	defer t.filesMutex.Unlock()
+	if t.isClosed() {
+		return nil
+	}
+	if !loaded {
+		if err := t.recordLoss(Loss{Missing: []token.Range{token.Whole()}}); err != nil {
+			return err
 		}
 	}
-	return lost
+	err := t.manifest.update(func(file *manifestFile) {
+		file.Restored = false
+		file.Loss.Emptied = false
+	})
+	if err == nil {
+		t.publishLoss()
+	}
+	return err
 }
 
 // lists reports whether f is one of the SSTables.
@@ -237,9 +312,6 @@ func (s *Store) endDrain(replaced []*schema.Table) error {
 		if err := s.log.BreakArchive(); err != nil {
 			return err
 		}
-		if err := s.opts.Cluster.Restored(replaced); err != nil {
-			return err
-		}
 	}
 	// This node's counter shards may have gone back to older versions; see counterIDName.
 	if slices.ContainsFunc(replaced, func(t *schema.Table) bool { return slices.Contains(t.Flags(), "counter") }) {
@@ -249,7 +321,7 @@ func (s *Store) endDrain(replaced []*schema.Table) error {
 	}
 	for _, def := range replaced {
 		t := s.table(def.ID)
-		if err := t.recordLoss(t.lossOfRestore(s.dirs.drain[def.ID])); err != nil {
+		if err := t.recordRestore(s.dirs.drain[def.ID]); err != nil {
 			return fmt.Errorf("store: record the restore of %s: %w", def.QualifiedName(), err)
 		}
 		s.opts.Log.Warn("SSTables were replaced while the node was stopped; deleted rows may return. "+

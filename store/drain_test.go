@@ -13,6 +13,7 @@ import (
 	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 	"helenus/store/row"
+	"helenus/store/transfer"
 )
 
 // offline is a stopped store whose indexed table has the rows 7 and 8 in two SSTables. The directory "saved" has an
@@ -89,6 +90,14 @@ func (o *offline) check(fs vfs.FS, rows string, replaced bool) {
 	s, err := o.open(fs)
 	must(o.t, err)
 	defer s.Close()
+	if s.IsRestoring(o.def.ID) {
+		if got := values(o.t, s, o.def); len(got) > 0 || s.CheckComplete(everything(o.def)) == nil {
+			o.t.Errorf("before the restore is loaded, the table is served or has the rows %v", got)
+		}
+		must(o.t, s.Refresh(o.t.Context(), o.def.ID, transfer.ImportOptions{}))
+		must(o.t, s.EndRestore(o.t.Context(), o.def.ID, true))
+	}
+	must(o.t, s.CheckComplete(everything(o.def)))
 	if got := fmt.Sprint(values(o.t, s, o.def)); got != rows {
 		o.t.Errorf("got rows %s, want %s", got, rows)
 	}

@@ -124,6 +124,12 @@ func (t *table) removeDropped(n *dropRecord) error {
 	for _, g := range v.memtables() {
 		g.writers.Wait()
 	}
+	if t.truncated && t.isRestoring() {
+		def := t.def.Load()
+		// The next generation does not load them by itself, because the TRUNCATE may be later than the restore.
+		t.store.opts.Log.Error("a table was truncated before its restored SSTables were loaded; load or remove them",
+			"dirs", t.dirs, "load_with", "ctl refresh "+def.Keyspace+" "+def.Name)
+	}
 	files, err := t.snapshotDropped(n, v, upTo)
 	if err != nil {
 		// Keep the SSTables rather than lose data without a snapshot. The log records are discarded regardless, or they

@@ -468,6 +468,9 @@ func (t *table) refresh(ctx context.Context, o transfer.ImportOptions) error {
 	return t.importSSTables(ctx, transfer.Batches(t.store.opts.FS, sets), false, o)
 }
 
+// RefusedPrefix begins the names of the snapshots that SetAsideUnknown creates.
+const RefusedPrefix = "refused-"
+
 // SetAsideUnknown moves the SSTables that Refresh would add into a snapshot named refused-<ms>, and returns its
 // directories. It returns none if there are no such SSTables.
 func (s *Store) SetAsideUnknown(ctx context.Context, id schema.TableID) (dirs []string, err error) {
@@ -479,7 +482,7 @@ func (s *Store) SetAsideUnknown(ctx context.Context, id schema.TableID) (dirs []
 	if err != nil {
 		return nil, err
 	}
-	tag := fmt.Sprintf("refused-%d", s.opts.Now().UnixMilli())
+	tag := fmt.Sprintf("%s%d", RefusedPrefix, s.opts.Now().UnixMilli())
 	for _, x := range sets {
 		err := s.Snapshots.catalog.AddFiles(x.Dir, tag, func(dir string) error {
 			dirs = append(dirs, dir)

@@ -99,14 +99,8 @@ type Cluster interface {
 	// LatestRepair returns the latest repair time of a table that is recorded, or that a running repair may record, in
 	// Unix seconds.
 	LatestRepair(schema.TableID) int64
-	// ImportableFrom returns the earliest write time of data that cannot have been deleted by a purged tombstone, or 0 if
-	// any data may be added to the table. Both times are in Unix seconds.
-	ImportableFrom(t *schema.Table, now int64) int64
 	// IsReplicated reports whether other nodes have replicas of a table's rows too.
 	IsReplicated(t *schema.Table) bool
-	// Restored is called by Open with the tables whose SSTables were replaced after a drain, before any compaction. If
-	// it fails, so does Open. Once it has succeeded, a later Open may not report these tables again.
-	Restored([]*schema.Table) error
 }
 
 // Standalone is the Cluster of a Store that has no other replicas. It purges after gc_grace_seconds.
@@ -134,12 +128,6 @@ func (Standalone) Level() meta.Level { return meta.CurrentLevel }
 
 // LatestRepair implements Cluster.
 func (Standalone) LatestRepair(schema.TableID) int64 { return 0 }
-
-// Restored implements Cluster.
-func (Standalone) Restored([]*schema.Table) error { return nil }
-
-// ImportableFrom implements Cluster.
-func (Standalone) ImportableFrom(*schema.Table, int64) int64 { return 0 }
 
 // IsReplicated implements Cluster.
 func (Standalone) IsReplicated(*schema.Table) bool { return false }

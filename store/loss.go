@@ -23,10 +23,13 @@ type Loss struct {
 	Stale []token.Range `cbor:",omitzero"`
 	// StaleAt is the time that a repair time must exceed to end the loss in Stale, in Unix seconds.
 	StaleAt int64 `cbor:",omitzero"`
+	// Emptied is set while the table waits for the offline restore that has replaced its SSTables. It is stale
+	// everywhere until then, whatever is repaired.
+	Emptied bool `cbor:",omitzero"`
 }
 
 // IsZero reports whether nothing is lost.
-func (l Loss) IsZero() bool { return len(l.Missing) == 0 && len(l.Stale) == 0 }
+func (l Loss) IsZero() bool { return len(l.Missing) == 0 && len(l.Stale) == 0 && !l.Emptied }
 
 // TableLoss is the Loss of one table.
 type TableLoss struct {
@@ -182,6 +185,9 @@ func (t *table) changeLoss(change func(*Loss)) error {
 func (t *table) publishLoss() {
 	file, _ := t.manifest.current()
 	loss := file.Loss
+	if loss.Emptied {
+		loss.Stale = []token.Range{token.Whole()}
+	}
 	if r := t.refetch.Load(); r != nil {
 		loss.Missing = token.Normalize(slices.Concat(loss.Missing, r.Ranges))
 	}

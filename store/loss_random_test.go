@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"math"
 	"math/rand/v2"
 	"path"
 	"regexp"
@@ -28,8 +27,7 @@ import (
 // purgingCluster has other replicas, which may have purged any tombstone.
 type purgingCluster struct{ Standalone }
 
-func (purgingCluster) IsReplicated(*schema.Table) bool           { return true }
-func (purgingCluster) ImportableFrom(*schema.Table, int64) int64 { return math.MaxInt64 }
+func (purgingCluster) IsReplicated(*schema.Table) bool { return true }
 
 // lossTrial does random things to a replicaPair. Unlike TestLostSSTablesAreRefetched, it lets damage accumulate, leaves
 // corruption undetected, and interrupts refetches.
@@ -62,11 +60,21 @@ func (x *lossTrial) start() {
 		if named == nil {
 			must(x.t, err)
 			x.store = s
+			x.refuseRestore()
 			return
 		}
 		d, _, _ := sstable.ParseFile(path.Base(named[1]))
 		x.note("remove %s as advised", named[1])
 		x.remove(x.filesOf(transfer.Location{Dir: path.Dir(named[1]), Descriptor: d})...)
+	}
+}
+
+// refuseRestore does what a node does if the SSTables of an offline restore are too old.
+func (x *lossTrial) refuseRestore() {
+	if x.store.IsRestoring(x.def.ID) {
+		must(x.t, x.store.EndRestore(x.t.Context(), x.def.ID, false))
+		_, err := x.store.SetAsideUnknown(x.t.Context(), x.def.ID)
+		x.note("refuse the restore: %v", err)
 	}
 }
 

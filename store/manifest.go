@@ -38,7 +38,7 @@ type manifestFile struct {
 	Sequence uint64
 	// Unlisted are the other SSTables that the directories held at the last drain. They do not show a restore.
 	Unlisted []string `cbor:",omitzero"`
-	// Restored is set if SSTables were listed because an operator had put them in after the last drain.
+	// Restored is set while the SSTables that are not listed are an offline restore that has yet to be loaded.
 	Restored bool `cbor:",omitzero"`
 	Loss     Loss `cbor:",omitzero"`
 
@@ -88,6 +88,8 @@ type manifest struct {
 	// adopts is set if the list is created from the SSTables in the table's directories. It does not change once the
 	// table is open.
 	adopts bool
+	// foundRestore is set if the table was opened without the SSTables of an offline restore; see recordRestore.
+	foundRestore bool
 
 	mu     lock.Mutex // guards the fields below; held while the file is written
 	file   manifestFile
@@ -273,22 +275,25 @@ func (m *manifest) wasDrained() bool {
 // reconcile compares the manifest with the SSTables that were found when the table was opened. It returns those that
 // belong to the table, and records the loss of the listed ones that are missing.
 //
-// All of them belong to it if the manifest adopts them, or if an operator has put in other SSTables since a
-// drain, which is a restore.
+// All of them belong to it if the manifest adopts them. If an operator has put in other SSTables since a drain, it
+// changes nothing, and leaves the rest to recordRestore.
 func (m *manifest) reconcile(found []*sstable.Table) (own []*sstable.Table, err error) {
 	t := m.t
 	file, _ := m.current()
-	isRestored := m.showsRestore(found)
-	if isRestored {
+	if m.showsRestore(found) {
 		if err := checkRestored(found); err != nil {
 			return nil, err
+		}
+		if t.store.opts.Cluster.Level() >= meta.Level3 {
+			m.foundRestore = true
+			return t.store.dirs.drain[t.id].keptByRestore(found), nil
 		}
 	}
 	entries := make(map[string]manifestEntry, len(found))
 	for _, f := range found {
 		name := f.Descriptor().String()
 		switch e, listed := file.SSTables[name]; {
-		case m.adopts || isRestored:
+		case m.adopts:
 			entries[name] = entryOf(f)
 		case listed && e.describes(f):
 			entries[name] = e
@@ -300,7 +305,7 @@ func (m *manifest) reconcile(found []*sstable.Table) (own []*sstable.Table, err 
 	}
 	var lost Loss
 	for _, name := range slices.Sorted(maps.Keys(file.SSTables)) {
-		if _, ok := entries[name]; !ok && !isRestored {
+		if _, ok := entries[name]; !ok {
 			t.store.opts.Log.Error("an SSTable is missing or was overwritten", "table", t.def.Load().QualifiedName(),
 				"sstable", name)
 			lost.Missing = append(lost.Missing, file.SSTables[name].span())
@@ -310,13 +315,10 @@ func (m *manifest) reconcile(found []*sstable.Table) (own []*sstable.Table, err 
 	if err := t.recordLoss(lost); err != nil {
 		return nil, err
 	}
-	if maps.Equal(entries, file.SSTables) && !isRestored {
+	if maps.Equal(entries, file.SSTables) {
 		return own, nil
 	}
-	return own, m.update(func(file *manifestFile) {
-		file.SSTables = entries
-		file.Restored = file.Restored || isRestored
-	})
+	return own, m.update(func(file *manifestFile) { file.SSTables = entries })
 }
 
 // showsRestore reports whether an operator has put some of the given SSTables in since a drain. Those that the store has
@@ -327,7 +329,7 @@ func (m *manifest) showsRestore(files []*sstable.Table) bool {
 		e, listed := file.SSTables[f.Descriptor().String()]
 		return !listed || f.Unreadable() || !e.describes(f)
 	}
-	if stored && !file.Restored && !slices.ContainsFunc(files, mayBeForeign) {
+	if stored && !slices.ContainsFunc(files, mayBeForeign) {
 		return false
 	}
 	return m.wasDrained() && m.t.store.dirs.drain[m.t.id].showRestore(files)

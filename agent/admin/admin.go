@@ -56,7 +56,6 @@ import (
 type Subsystems struct {
 	Store       *store.Store
 	Compactions *tableops.CompactionHistory
-	Restores    *tableops.Restores
 	Jobs        *job.Runner
 	Tables      *system.Tables
 	Catalog     *catalog.Catalog
@@ -123,7 +122,6 @@ func New(r *platform.Resources, c *cluster.Cluster, s Subsystems) (*Admin, error
 		Settings: r.Settings,
 		Stream:   s.Stream,
 		History:  s.Compactions,
-		Restores: s.Restores,
 		Coord:    s.Coord,
 		Metadata: s.Catalog,
 		Rand:     r.Rand,

@@ -14,6 +14,7 @@ import (
 	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
 	"helenus/internal/cql/schema"
+	"helenus/internal/meta"
 	"helenus/store"
 	"helenus/store/transfer"
 )
@@ -71,7 +72,7 @@ func (a *Admin) importFiles(ctx context.Context, r report.ImportRequest, p *job.
 	o := transfer.ImportOptions{KeepLevel: r.KeepLevel, Copy: r.Copy, NoVerify: r.NoVerify, Rows: r.Rows,
 		Progress: p.Add}
 	p.Begin(a.opts.Store.ImportBytes(r.Directories), "bytes")
-	return a.loadLocalFiles(ctx, t, r.BringBackDeleted, o, func(o transfer.ImportOptions) error {
+	return a.loadLocalFiles(ctx, t, a.localLoad(t, r.BringBackDeleted), o, func(o transfer.ImportOptions) error {
 		err := a.opts.Store.Import(ctx, t.ID, r.Directories, o)
 		if failed, ok := errors.AsType[*helenus.Error](err); ok {
 			return report.Errorf(report.Invalid, "%s", failed.Message)
@@ -82,12 +83,9 @@ func (a *Admin) importFiles(ctx context.Context, r report.ImportRequest, p *job.
 
 // loadLocalFiles runs an import or a refresh as a load. stage must call the store with the options that it is given.
 func (a *Admin) loadLocalFiles(
-	ctx context.Context, t *schema.Table, bringBackDeleted bool, o transfer.ImportOptions,
+	ctx context.Context, t *schema.Table, x *load, o transfer.ImportOptions,
 	stage func(transfer.ImportOptions) error,
 ) error {
-	x := a.localLoad("ctl import or refresh", t)
-	x.bringBackDeleted = bringBackDeleted
-	x.keepsOwned = true
 	// Fail before reading any SSTable, if possible.
 	if _, err := a.loadTarget(ctx, x.loadSpec, 0); err != nil {
 		return err
@@ -105,37 +103,76 @@ func (a *Admin) loadLocalFiles(
 		"you run %s", err, endLoadCommand(t))
 }
 
-// refresh imports the SSTables that were placed in the table's own directory. If that fails, it moves them away,
-// because the next start would load them without any check.
+// refresh serves ctl refresh.
 func (a *Admin) refresh(ctx context.Context, r report.RefreshRequest) (report.Empty, error) {
 	t, err := a.oneTable(r.Keyspace, r.Table)
 	if err != nil {
 		return report.Empty{}, err
 	}
-	refusal := a.tryRefresh(ctx, r)
+	if err := a.refreshing.LockContext(ctx); err != nil {
+		return report.Empty{}, err
+	}
+	defer a.refreshing.Unlock()
+	return report.Empty{}, a.refreshLocked(ctx, t, r.BringBackDeleted)
+}
+
+// loadRestores refreshes the tables that were restored while this node was stopped. It fails if one must be tried again.
+func (a *Admin) loadRestores(ctx context.Context, _ *meta.State) error {
+	if err := a.refreshing.LockContext(ctx); err != nil {
+		return err
+	}
+	defer a.refreshing.Unlock()
+	var errs []error
+	for _, t := range a.opts.Store.Restores() {
+		switch err := a.refreshLocked(ctx, t, false); {
+		case err == nil:
+			a.opts.Log.Info("loaded restored SSTables", "table", t.QualifiedName())
+		case a.opts.Store.IsRestoring(t.ID):
+			errs = append(errs, fmt.Errorf("load the restored SSTables of %s: %w", t.QualifiedName(), err))
+		default:
+			a.opts.Log.Error("cannot load restored SSTables; run ctl recover", "table", t.QualifiedName(), "error", err)
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// refreshLocked imports the SSTables that were placed in the table's own directory, and so ends an offline restore. If
+// they are refused, it moves them away, because a later refresh or start could load them with others.
+func (a *Admin) refreshLocked(ctx context.Context, t *schema.Table, bringBackDeleted bool) error {
+	x := a.localLoad(t, bringBackDeleted)
+	x.isRestore = a.opts.Store.IsRestoring(t.ID)
+	refusal := a.loadLocalFiles(ctx, t, x, transfer.ImportOptions{},
+		func(o transfer.ImportOptions) error { return a.opts.Store.Refresh(ctx, t.ID, o) })
+	if x.isRestore {
+		if refusal != nil && (ctx.Err() != nil || !x.isFinal(refusal)) {
+			return refusal
+		}
+		// This precedes the move. After a crash, the node would otherwise load the SSTables that were not moved yet.
+		if err := a.opts.Store.EndRestore(ctx, t.ID, refusal == nil); err != nil {
+			return errors.Join(refusal, err)
+		}
+	}
 	if refusal == nil {
-		return report.Empty{}, nil
+		return nil
 	}
 	dirs, err := a.opts.Store.SetAsideUnknown(context.WithoutCancel(ctx), t.ID)
 	switch {
 	case err != nil:
-		return report.Empty{}, report.Errorf(report.KindOf(refusal), "%v. Remove the new SSTables from the table's "+
-			"directory; moving them failed: %v", refusal, err)
+		return report.Errorf(report.KindOf(refusal), "%v. Remove the new SSTables from the table's directory; moving "+
+			"them failed: %v", refusal, err)
 	case len(dirs) > 0:
-		return report.Empty{}, report.Errorf(report.KindOf(refusal), "%v. The new SSTables were moved to %s so that "+
-			"the next start does not load them; to try again, use ctl import or ctl load from there",
+		return report.Errorf(report.KindOf(refusal), "%v. The new SSTables were moved to %s so that the next start "+
+			"does not load them; to try again, use ctl import or ctl load from there",
 			refusal, strings.Join(dirs, " and "))
 	}
-	return report.Empty{}, refusal
+	return refusal
 }
 
-func (a *Admin) tryRefresh(ctx context.Context, r report.RefreshRequest) error {
-	t, err := a.importTable(r.Keyspace, r.Table)
-	if err != nil {
-		return err
-	}
-	return a.loadLocalFiles(ctx, t, r.BringBackDeleted, transfer.ImportOptions{},
-		func(o transfer.ImportOptions) error { return a.opts.Store.Refresh(ctx, t.ID, o) })
+// isFinal reports whether an error of the load is about its SSTables, and not about the state of the cluster, so that no
+// retry would help. The store's checks of the SSTables precede the record of the load, and their errors have no kind.
+func (x *load) isFinal(err error) bool {
+	kind := report.KindOf(err)
+	return kind == report.Invalid || (kind == report.Internal && !x.began)
 }
 
 // oneTable returns the table with the given name, or a NotFound error.

@@ -49,6 +49,8 @@ type loadSpec struct {
 	staged           bool   // the load is into the table's staged copy
 	version          string // see report.LoadPlan; empty if nothing is added
 	bringBackDeleted bool
+	// isRestore is set for an offline restore. The table may then have views, which have their own restores.
+	isRestore bool
 }
 
 // load is one command's part in a load, on the node that stages its SSTables.
@@ -63,14 +65,19 @@ type load struct {
 
 // localLoad returns a load of this node's own files. A repeated command gets the same name, so it ends the load that a
 // failure has left unfinished.
-func (a *Admin) localLoad(command string, t *schema.Table) *load {
+func (a *Admin) localLoad(t *schema.Table, bringBackDeleted bool) *load {
 	s := a.opts.Members.State()
 	where := a.opts.Members.Self().String()
 	if n := s.Node(a.opts.Members.Self()); n != nil {
 		where = n.Broadcast.String()
 	}
-	spec := loadSpec{keyspace: t.Keyspace, table: t.Name, version: tableVersion(s, t)}
-	return &load{loadSpec: spec, name: command + " on " + where}
+	spec := loadSpec{
+		keyspace:         t.Keyspace,
+		table:            t.Name,
+		version:          tableVersion(s, t),
+		bringBackDeleted: bringBackDeleted,
+	}
+	return &load{loadSpec: spec, name: "ctl import or refresh on " + where, keepsOwned: true}
 }
 
 // uploadName returns the name of the load that a client calls id.
@@ -103,7 +110,7 @@ func (a *Admin) loadTarget(ctx context.Context, spec loadSpec, planned meta.Epoc
 	if l.state.Node(a.opts.Members.Self()) == nil {
 		return l, a.opts.Members.ErrNotMember()
 	}
-	if l.def, err = a.loadTable(spec.keyspace, spec.table, spec.staged); err != nil {
+	if l.def, err = a.tableOf(spec); err != nil {
 		return l, err
 	}
 	l.placement = l.state.Placement(spec.keyspace)
@@ -114,6 +121,14 @@ func (a *Admin) loadTarget(ctx context.Context, spec loadSpec, planned meta.Epoc
 	}
 	l.planned = cmp.Or(planned, l.state.Epoch)
 	return l, nil
+}
+
+// tableOf returns the table that a load adds its SSTables to.
+func (a *Admin) tableOf(spec loadSpec) (*schema.Table, error) {
+	if spec.isRestore {
+		return a.oneTable(spec.keyspace, spec.table)
+	}
+	return a.loadTable(spec.keyspace, spec.table, spec.staged)
 }
 
 func errReplicasChanged() error {
@@ -265,6 +280,10 @@ func (a *Admin) route(ctx context.Context, x *load, staged *transfer.Staging) (t
 		if owned || err != nil {
 			return to, err
 		}
+		// The other replicas refuse a table with views, even from an offline restore.
+		if _, err := a.importTable(x.keyspace, x.table); err != nil {
+			return to, err
+		}
 	}
 	to.nodes, to.ranges, err = a.replicas(to.loadTarget)
 	return to, err
@@ -342,7 +361,7 @@ func (a *Admin) endLoads(ctx context.Context, r report.LoadEndRequest) (report.E
 func (a *Admin) Controllers() []job.Controller {
 	isIdle := func(s *meta.State) bool { return s.NextResumption() == meta.Never }
 	return []job.Controller{
-		{Kind: "offline restore", OnNode: a.completeRestores},
+		{Kind: "offline restore", OnNode: a.loadRestores},
 		{Kind: "resume purging", OnLeader: a.resumePurging, Interval: resumeInterval, Idle: isIdle},
 	}
 }
@@ -459,7 +478,7 @@ func (a *Admin) ingestLoaded(l loadTarget, staged *transfer.Staging, ingest func
 	}
 	err := a.opts.Replica.AsWrite(l.planned, l.def, func() error {
 		// The table may have got a view meanwhile. If it gets one after this check, the build waits for AsWrite.
-		t, err := a.loadTable(l.keyspace, l.table, l.staged)
+		t, err := a.tableOf(l.loadSpec)
 		if err != nil {
 			return err
 		}

@@ -26,6 +26,7 @@ import (
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/schema"
+	"helenus/internal/lock"
 	"helenus/internal/meta"
 	"helenus/store"
 )
@@ -42,7 +43,6 @@ type Options struct {
 	Jobs     *job.Runner
 	Settings *liveconfig.Settings
 	History  *CompactionHistory
-	Restores *Restores
 	Coord    *coord.Coordinator
 	Metadata meta.Committer
 	Rand     func([]byte)
@@ -56,10 +56,12 @@ type Options struct {
 type Admin struct {
 	opts    Options
 	uploads *semaphore.Weighted
+	// refreshing is held during a refresh. A second one could find only a part of the SSTables that the first is moving.
+	refreshing lock.Mutex
 }
 
 // New returns an Admin.
-func New(opts Options) *Admin { return &Admin{opts, semaphore.NewWeighted(uploadsMax)} }
+func New(opts Options) *Admin { return &Admin{opts: opts, uploads: semaphore.NewWeighted(uploadsMax)} }
 
 // Handlers returns the operations of this package.
 func (a *Admin) Handlers() operation.Handlers {

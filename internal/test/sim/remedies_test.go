@@ -195,10 +195,12 @@ func TestRestoredRowsAreNotRepaired(t *testing.T) {
 		r.mustCtl(victim, "recover --lose-writes")
 		r.wantsKeys("ks.t", helenus.All, 0)
 
-		// Once the loss has been accepted, only a validation finds the rows.
+		// Once the rows have been forced in, only a validation finds them.
 		r.mustCtl(first, "repair pause")
 		restore()
 		r.mustCtl(victim, "recover --accept-loss ks")
+		r.copyInto(victim, "/in", inserted)
+		r.mustCtl(victim, "import ks t /in --bring-back-deleted")
 		r.wantsAdvice(r.mustCtl(first, "repair ks t -vd"), "ctl repair pause", "replace the node")
 		r.wipeAndReplace(victim, victim.options.Address)
 		r.mustCtl(first, "repair resume")

@@ -1,8 +1,11 @@
 package sim
 
 import (
+	"context"
 	"fmt"
+	"maps"
 	"path"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -10,7 +13,6 @@ import (
 	"helenus"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/meta"
-	"helenus/internal/vfs"
 )
 
 // The tests in this file restore snapshots by ctl import, refresh and load and offline, which all are recorded loads.
@@ -276,8 +278,8 @@ func TestAbandonedLoad(t *testing.T) {
 	})
 }
 
-// A node that was restored offline purges nothing until it has recorded the load, also after a crash. It then sends the
-// rows that it does not replicate to their replicas.
+// A node that was restored offline adds nothing until it has recorded the load, also after a crash. It then sends the
+// rows to their replicas.
 func TestOfflineRestoreIsALoad(t *testing.T) {
 	inDeleted(t, Layout{Nodes: 1, Replicas: 1}, "", func(r *testCluster, rows, deletes map[string][]byte) {
 		first := r.nodes[0]
@@ -302,9 +304,7 @@ func TestOfflineRestoreIsALoad(t *testing.T) {
 				t.Fatalf("the restore was not recorded, or has not ended: %+v", loadsOf(first, "t"))
 			}
 			r.RunFor(5 * time.Second)
-			if _, err := vfs.ReadFile(restored.Disk(), "/data/metadata/offline_restores", 1<<10); err == nil {
-				r.Errorf("the restore is still pending")
-			}
+			r.mustCtl(restored, "recover") // it fails while a restore is not loaded
 		}
 
 		restore(deletes)
@@ -328,5 +328,118 @@ func TestOfflineRestoreIsALoad(t *testing.T) {
 		awaitEnd()
 		r.wantsKeys("ks.t", helenus.One, 2*restoredRows)
 		r.mustCtl(restored, "verify ks t -t")
+	})
+}
+
+// drainAndReplace drains and stops a node, calls meanwhile, and replaces the node's SSTables of ks.t.
+func (r *testCluster) drainAndReplace(n *Node, files map[string][]byte, meanwhile func()) {
+	dir := tableDir(n, "t")
+	r.mustCtl(n, "drain")
+	old := r.liveFiles(n, "t")
+	r.stop(n)
+	meanwhile()
+	r.removeFiles(n, slices.Sorted(maps.Keys(old))...)
+	r.copyInto(n, dir, files)
+}
+
+// A node must not decide about a restore by the metadata that it had when it stopped.
+func TestOfflineRestoreWithOldMetadata(t *testing.T) {
+	run := func(name string, test func(r *testCluster, victim *Node, rows map[string][]byte)) {
+		t.Run(name, func(t *testing.T) {
+			inDeleted(t, Layout{Nodes: 3}, "", func(r *testCluster, rows, _ map[string][]byte) {
+				test(r, r.nodes[2], rows)
+			})
+		})
+	}
+	run("purged", func(r *testCluster, victim *Node, rows map[string][]byte) {
+		r.jumpTo(3 * time.Hour)
+		r.drainAndReplace(victim, rows, func() {
+			r.must(r.nodes[0], helenus.One, "ALTER TABLE ks.t WITH gc_grace_seconds = 0")
+			r.RunFor(2 * time.Second)
+			for _, n := range r.nodes[:2] {
+				r.mustCtl(n, "flush ks t")
+				r.mustCtl(n, "compact ks t")
+			}
+		})
+		r.restart(victim)
+		r.RunFor(20 * time.Second)
+		r.wantsAdvice(r.failingCtl(victim, "recover"), "ctl recover --lose-writes", "refused-")
+		r.wantsAdvice(r.failingCtl(victim, "recover --lose-writes"), "ctl repair")
+		r.repairAt(3 * time.Hour)
+		r.mustCtl(victim, "recover")
+		r.wantsKeys("ks.t", helenus.All, 0)
+	})
+	run("truncated", func(r *testCluster, victim *Node, rows map[string][]byte) {
+		r.drainAndReplace(victim, rows, func() { r.must(r.nodes[0], helenus.Quorum, "TRUNCATE ks.t") })
+		r.restart(victim)
+		r.RunFor(10 * time.Second)
+		r.wantsKeys("ks.t", helenus.All, 0) // the TRUNCATE may have been meant for the restored rows
+		r.wantsAdvice(victim.Log(), "before its restored SSTables were loaded", "ctl refresh ks t")
+		r.mustCtl(victim, "refresh ks t")
+		r.wantsKeys("ks.t", helenus.All, restoredRows)
+	})
+	run("refused and imported", func(r *testCluster, victim *Node, rows map[string][]byte) {
+		r.jumpTo(3 * time.Hour)
+		r.define("ALTER TABLE ks.t WITH gc_grace_seconds = 0")
+		r.drainAndReplace(victim, rows, func() {})
+		r.restart(victim)
+		r.wantsAdvice(r.failingCtl(victim, "recover"), "TRUNCATE the table", "ctl import", "refused-*")
+		r.must(victim, helenus.All, "TRUNCATE ks.t")
+		snapshots := tableDir(victim, "t") + "/snapshots"
+		tags, err := victim.Disk().List(snapshots)
+		if err != nil {
+			r.t.Fatal(err)
+		}
+		r.mustCtl(victim, "import ks t "+snapshots+"/"+tags[0]) // it sorts before that of the TRUNCATE
+		r.wantsKeys("ks.t", helenus.All, restoredRows)
+	})
+}
+
+// A restore into a changed ring waits for a replica that is down. Neither a cleanup nor a further drain may cost it rows.
+func TestOfflineRestoreWaitsForReplica(t *testing.T) {
+	inDeleted(t, Layout{Nodes: 3, Replicas: 1}, "", func(r *testCluster, _, _ map[string][]byte) {
+		const rows = 40
+		source, restored := r.nodes[1], r.nodes[2]
+		r.must(source, helenus.All, "TRUNCATE ks.t")
+		r.insertKeys("ks.t", rows)
+		files := r.newFiles(source)
+		want := int(r.tableAt(source, "ks", "t").Partitions)
+		r.must(source, helenus.All, "TRUNCATE ks.t")
+		r.drainAndReplace(restored, files, func() { r.kill(source) })
+		r.restart(restored)
+		r.RunFor(convicted)
+		r.mustCtl(restored, "cleanup ks t")
+		r.mustCtl(restored, "drain")
+		r.stop(restored)
+		r.restart(restored)
+		run := &scriptRun{testCluster: r, ctx: context.Background()}
+		_ = run.ctl(restored, []string{"recover"}) // its advice is checked after the rows
+		r.restart(source)
+		r.RunFor(20 * time.Second)
+		r.wantsKeys("ks.t", helenus.One, want)
+		r.wantsAdvice(run.out, "not loaded yet", "ctl refresh ks t")
+		r.mustCtl(restored, "recover")
+	})
+}
+
+// Without a TRUNCATE, an only replica serves the snapshot by itself. The table's view is restored with it.
+func TestOfflineRestoreOfOnlyReplica(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 1, Replicas: 1}, func(r *testCluster) {
+		n := r.nodes[0]
+		r.define(fmt.Sprintf(createRestored, "ks.t"), "CREATE MATERIALIZED VIEW ks.w AS SELECT * FROM ks.t "+
+			"WHERE k IS NOT NULL AND v IS NOT NULL PRIMARY KEY (v, k)")
+		r.insertKeys("ks.t", restoredRows)
+		r.RunFor(2 * time.Second)
+		r.mustCtl(n, "snapshot ks -t kept")
+		r.deleteKeys("ks.t", restoredRows)
+		r.RunFor(2 * time.Second)
+		r.mustCtl(n, "flush ks")
+		r.mustCtl(n, "compact ks")
+		r.mustCtl(n, "drain")
+		r.stop(n)
+		restoreOffline(t, n, "kept", "t", "w")
+		r.restart(n)
+		r.wantsKeys("ks.t", helenus.One, restoredRows)
+		r.wantsKeys("ks.w", helenus.One, restoredRows)
 	})
 }

@@ -19,6 +19,7 @@ import (
 // system with those of a snapshot.
 func restoreOffline(t *testing.T, n *Node, tag string, tables ...string) {
 	n.Tamper()
+	n.sim.Ledger.Import()
 	disk := n.Disk()
 	check := func(err error) {
 		if err != nil {

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -257,10 +258,52 @@ func (o *carelessOperator) truncateAndRestore() {
 	o.mayGrow()
 	o.must(o.node, helenus.All, "TRUNCATE ks.purged")
 	for _, n := range holders {
-		o.retry("the restore", func() error { return o.loadSnapshot(n, "purged") })
+		if o.Rand().IntN(3) == 0 {
+			o.restoreWhileStopped(n, "purged")
+		} else {
+			o.retry("the restore", func() error { return o.loadSnapshot(n, "purged") })
+		}
 		o.everywhere("/compact", `{"keyspace": "ks", "tables": ["purged"]}`)
 	}
 	o.Ledger.Forget()
+}
+
+// restoreWhileStopped restores a node's snapshot of a truncated table offline. The node may clean up or crash before it
+// has loaded the SSTables.
+func (o *carelessOperator) restoreWhileStopped(n *Node, table string) {
+	o.drain(n)
+	o.stop(n)
+	o.Ledger.Import()
+	o.linkSnapshot(n, o.snapshotFiles(n, table))
+	o.Restart(n)
+	o.RunFor(o.upTo(2 * time.Second))
+	if o.Rand().IntN(2) == 0 {
+		o.crashes++
+		o.kill(n)
+		o.Restart(n)
+	}
+	o.retry("the restore", func() error {
+		_, _ = o.ctlOn(n, "cleanup ks "+table) // the node may not be up yet
+		_, err := o.ctlOn(n, "recover")
+		return err
+	})
+}
+
+// snapshotFiles returns the files of the SSTables in a node's snapshot of a table.
+func (o *carelessOperator) snapshotFiles(n *Node, table string) []string {
+	return slices.DeleteFunc(everyFile(o.t.(*testing.T), n.Disk(), "/"), func(name string) bool {
+		return !strings.Contains(name, "/ks/"+table+"-") || !strings.Contains(name, "/snapshots/"+o.tag+"/nb-")
+	})
+}
+
+// linkSnapshot links files of the snapshot into their table's directories, with other numbers than the node uses.
+func (o *carelessOperator) linkSnapshot(n *Node, files []string) {
+	for _, name := range files {
+		to := strings.Replace(name, "/snapshots/"+o.tag+"/nb-", "/nb-900", 1)
+		if err := errors.Join(n.Disk().Link(name, to), n.Disk().SyncDir(path.Dir(to))); err != nil {
+			o.t.Fatal(err)
+		}
+	}
 }
 
 func (o *carelessOperator) mayGrow() {
@@ -271,13 +314,10 @@ func (o *carelessOperator) mayGrow() {
 
 // loadSnapshot loads a node's snapshot of a table in one of the three ways.
 func (o *carelessOperator) loadSnapshot(n *Node, table string) (err error) {
-	snapshot := "/snapshots/" + o.tag
-	var dirs, files []string
-	for _, name := range everyFile(o.t.(*testing.T), n.Disk(), "/") {
-		if strings.Contains(name, "/ks/"+table+"-") && strings.Contains(name, snapshot+"/nb-") {
-			dirs = append(dirs, path.Dir(name))
-			files = append(files, name)
-		}
+	var dirs []string
+	files := o.snapshotFiles(n, table)
+	for _, name := range files {
+		dirs = append(dirs, path.Dir(name))
 	}
 	dirs = slices.Compact(dirs)
 	if len(dirs) == 0 {
@@ -289,11 +329,7 @@ func (o *carelessOperator) loadSnapshot(n *Node, table string) (err error) {
 		flag := pick(o.Rand(), []string{"", "--no-tokens", "--copy-data", "--quick"}...)
 		_, err = o.ctlOn(n, fmt.Sprint("import ks ", table, " ", strings.Join(dirs, " "), " ", flag))
 	case 1:
-		for _, name := range files { // with other numbers than the node uses
-			if err := n.Disk().Link(name, strings.Replace(name, snapshot+"/nb-", "/nb-900", 1)); err != nil {
-				o.t.Fatal(err)
-			}
-		}
+		o.linkSnapshot(n, files)
 		_, err = o.ctlOn(n, "refresh ks "+table)
 	default:
 		o.do("loader", func(*Actor) error {

@@ -415,6 +415,9 @@ func (o *carelessOperator) followAdvice() {
 			outcome, _ = o.ctl("recover --lose-writes")
 			o.Ledger.Forget()
 			o.loseWeakWrites(began)
+		case strings.Contains(advice, "not loaded yet"):
+			o.abortMovement()
+			o.RunFor(10 * time.Second)
 		case strings.Contains(advice, "ctl repair"):
 			o.RunFor(15 * time.Second) // as docs/operations/recovery.md says
 			outcome, _ = o.ctl("repair")
