@@ -24,6 +24,8 @@ import (
 const (
 	// LoadGraceMax is the longest grace period after a load, in seconds; see loadGrace.
 	LoadGraceMax = 12 * 3600
+	// longGrace is the least grace period, in seconds, that leaves time for a whole restore; see mayLackDeletes.
+	longGrace = 24 * 3600
 	// Never is later than any time.
 	Never = math.MaxInt64
 	// loadsMax limits the running loads of a table, and loadNameMax the bytes of a name.
@@ -154,7 +156,7 @@ func (s *State) ImportableFrom(t *schema.Table, now int64) int64 {
 	var from int64
 	l := s.LoadsOf(t.ID)
 	if l != nil {
-		if s.inFirstRestore(t.ID) {
+		if s.inFirstRestore(t, now) {
 			return 0
 		}
 		from = max(l.ImportableFrom, t.PurgedBefore)
@@ -176,7 +178,7 @@ func (s *State) ImportableFrom(t *schema.Table, now int64) int64 {
 		// The table has had only the tombstones of clients, and none from before it was emptied. The margin leaves time
 		// to begin a restore even if gc_grace_seconds is 0.
 		byAge = max(byAge, t.PurgedBefore)
-		if byAge <= s.emptiedAt(t, now)+PurgeMargin {
+		if byAge <= s.emptiedAt(t, now)+PurgeMargin && !s.mayLackDeletes(t, now) {
 			return from
 		}
 	}
@@ -187,9 +189,21 @@ func (s *State) ImportableFrom(t *schema.Table, now int64) int64 {
 	return from
 }
 
-// inFirstRestore reports whether purging is suspended by a load that began while the table accepted data of any age.
-func (s *State) inFirstRestore(id schema.TableID) bool {
-	return s.PurgingSuspended(id) && s.LoadsOf(id).ImportableFrom == 0
+// inFirstRestore reports whether purging is suspended by a load that began while the table accepted data of any age, and
+// the table still does.
+func (s *State) inFirstRestore(t *schema.Table, now int64) bool {
+	return s.PurgingSuspended(t.ID) && s.LoadsOf(t.ID).ImportableFrom == 0 && !s.mayLackDeletes(t, now)
+}
+
+// mayLackDeletes reports whether a node may have purged by age a tombstone from after the table was emptied. A load
+// does not rule that out, because a node keeps purging until it has applied the BeginLoad. It is false for a table that
+// purges sooner than after longGrace, which could otherwise not be restored.
+func (s *State) mayLackDeletes(t *schema.Table, now int64) bool {
+	if now-s.agePurgedBefore(t, now) < longGrace {
+		return false
+	}
+	// The margin allows for the clocks of the other nodes.
+	return max(s.agePurgedBefore(t, now+PurgeMargin), t.PurgedBefore) > s.emptiedAt(t, now)
 }
 
 // agePurgedBefore returns the purge horizon of a table that purges by age, regardless of loads. It is 0 for all others.

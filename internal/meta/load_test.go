@@ -100,13 +100,15 @@ func TestLoadIntoTableThatPurgesByAge(t *testing.T) {
 	x.want("an old table", loadStart, true, loadStart-grace+PurgeMargin)
 	x.apply(Truncate{Table: id, Millis: 1000 * loadStart})
 	id = x.table().ID
-	x.want("soon after TRUNCATE", loadStart+grace, true, 0)
+	x.want("soon after TRUNCATE", loadStart+grace-loadHour, true, 0)
+	x.want("when the first deletes can be purged", loadStart+grace+1, true, loadStart+1+PurgeMargin)
 	x.want("long after TRUNCATE", loadStart+grace+2*loadHour, true, loadStart+3*loadHour)
 
-	const ended = loadStart + 2*grace
+	const ended = loadStart + grace/2
 	const until = ended + LoadGraceMax
 	x.apply(BeginLoad{id, "a", loadStart})
 	x.want("during a long load", ended, false, 0)
+	x.want("when a node that is behind may purge", loadStart+2*grace, false, loadStart+grace)
 	x.apply(x.s.KeepingPurgeHorizon(gcMode("immediate"), ended), EndLoad{id, "a", ended})
 	x.apply(ResumePurging{until - 1})
 	x.want("until the end of the grace period is recorded", until, false, 0)

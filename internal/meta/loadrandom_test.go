@@ -27,6 +27,9 @@ type loadHistory struct {
 	purged     int64 // the time of the newest tombstone that was purged since emptied
 	// behind is the State of a node that has missed a BeginLoad and what followed, or nil.
 	behind *State
+	// keepsDefaults is set if the table's options never change. The age check then has no exceptions; see
+	// docs/design/tombstones.md.
+	keepsDefaults bool
 }
 
 type heldTombstone struct {
@@ -57,9 +60,13 @@ func oneOf[T any](r *rand.Rand, choices ...T) T { return choices[r.IntN(len(choi
 
 func (h *loadHistory) step() {
 	id, name := h.table().ID, oneOf(h.rand, "a", "a", "b")
-	switch h.rand.IntN(18) {
+	kind := h.rand.IntN(18)
+	if h.keepsDefaults && kind >= 3 && kind <= 5 {
+		return
+	}
+	switch kind {
 	case 0, 1, 2:
-		h.now += oneOf[int64](h.rand, 60, 2*loadHour, 13*loadHour, 11*loadDay)
+		h.now += oneOf[int64](h.rand, 60, 2*loadHour, 13*loadHour, 10*loadDay, 11*loadDay)
 		h.commit(ResumePurging{h.now})
 	case 3, 4:
 		h.commit(gcMode(oneOf(h.rand, "repair", "repair", "timeout", "immediate", "disabled", "loading")))
@@ -81,8 +88,8 @@ func (h *loadHistory) step() {
 			h.commit(EndLoad{id, name, h.now})
 		}
 	case 11:
-		// The age check does not allow for the deletes of the first hour; see docs/design/tombstones.md.
-		if h.now > h.emptied+PurgeMargin {
+		// With a short grace period, the age check does not allow for the deletes of the first hour.
+		if h.now > h.emptied+PurgeMargin || h.keepsDefaults {
 			h.steps = append(h.steps, "a client deletes")
 			h.tombstones = append(h.tombstones, heldTombstone{time: h.now})
 		}
@@ -99,8 +106,9 @@ func (h *loadHistory) step() {
 
 // missBeginLoad begins a load that one node does not hear of.
 func (h *loadHistory) missBeginLoad(name string) {
-	// The age check of a table's first restore does not allow for such a node; see docs/design/tombstones.md.
-	if h.behind == nil && h.s.ImportableFrom(h.table(), h.now) > 0 {
+	// With a short grace period, the age check of a table's first restore does not allow for such a node.
+	isAllowedFor := h.keepsDefaults || h.s.ImportableFrom(h.table(), h.now) > 0
+	if h.behind == nil && isAllowedFor {
 		h.steps = append(h.steps, "a node falls behind")
 		h.behind = h.s
 	}
@@ -228,9 +236,9 @@ func TestRandomLoadHistories(t *testing.T) {
 	for _, origin := range []string{"truncated", "restored"} {
 		t.Run(origin, func(t *testing.T) {
 			starts := []*State{threeNodes(t, "1"), threeNodes(t, "3")}
-			for seed := range uint64(2000) {
+			for seed := range uint64(3000) {
 				h := &loadHistory{t: t, rand: rand.New(rand.NewPCG(seed, 0)), s: starts[seed%2], now: loadStart,
-					emptied: loadStart}
+					emptied: loadStart, keepsDefaults: seed%3 == 0}
 				h.run(origin)
 			}
 		})

@@ -148,7 +148,7 @@ func (s *State) recordPurgeHorizons(old *State, now int64) {
 
 // purgedByAge returns the Unix second before which a table's tombstones are purged without a repair, or 0.
 func (s *State) purgedByAge(t *schema.Table, now int64) int64 {
-	if s.inFirstRestore(t.ID) { // a horizon would make the age check refuse the rest of the restore
+	if s.inFirstRestore(t, now) { // a horizon would make the age check refuse the rest of the restore
 		return 0
 	}
 	return s.agePurgedBefore(t, now)
