@@ -48,7 +48,7 @@ type manifestFile struct {
 	Flushed commitlog.Position `cbor:",omitzero"`
 	// Unlisted are the other SSTables that the directories held at the last drain. They do not show a restore.
 	Unlisted []string `cbor:",omitzero"`
-	// Restored is set if SSTables were listed because an operator had put them in after the last drain.
+	// Restored is set while the SSTables that are not listed are an offline restore that has yet to be loaded.
 	Restored bool `cbor:",omitzero"`
 	Loss     Loss `cbor:",omitzero"`
 
@@ -100,6 +100,8 @@ type manifest struct {
 	adopts bool
 	// wasCorrupt is set if the table had a manifest, and no copy of it is intact.
 	wasCorrupt bool
+	// foundRestore is set if the table was opened without the SSTables of an offline restore; see recordRestore.
+	foundRestore bool
 
 	mu     lock.Mutex // guards the fields below; held while the file is written
 	file   manifestFile
@@ -401,22 +403,25 @@ func (m *manifest) wasDrained() bool {
 // reconcile compares the manifest with the SSTables that were found when the table was opened. It returns those that
 // belong to the table, and records the loss of the listed ones that are missing.
 //
-// All of them belong to it if the manifest adopts them, or if an operator has put in other SSTables since a
-// drain, which is a restore.
+// All of them belong to it if the manifest adopts them. If an operator has put in other SSTables since a drain, it
+// changes nothing, and leaves the rest to recordRestore.
 func (m *manifest) reconcile(found []*sstable.Table) (own []*sstable.Table, err error) {
 	t := m.t
 	file, _ := m.current()
-	isRestored := m.showsRestore(found)
-	if isRestored {
+	if m.showsRestore(found) {
 		if err := checkRestored(found); err != nil {
 			return nil, err
+		}
+		if t.store.opts.Cluster.Level() >= meta.Level3 {
+			m.foundRestore = true
+			return t.store.dirs.drain[t.id].keptByRestore(found), nil
 		}
 	}
 	entries := make(map[string]manifestEntry, len(found))
 	for _, f := range found {
 		name := f.Descriptor().String()
 		switch e, listed := file.SSTables[name]; {
-		case m.adopts || isRestored:
+		case m.adopts:
 			entries[name] = entryOf(f)
 		case listed && e.describes(f):
 			entries[name] = e
@@ -428,7 +433,7 @@ func (m *manifest) reconcile(found []*sstable.Table) (own []*sstable.Table, err 
 	}
 	var lost Loss
 	for _, name := range slices.Sorted(maps.Keys(file.SSTables)) {
-		if _, ok := entries[name]; !ok && !isRestored {
+		if _, ok := entries[name]; !ok {
 			t.store.opts.Log.Error("an SSTable is missing or was overwritten", "table", t.def.Load().QualifiedName(),
 				"sstable", name)
 			lost.Missing = append(lost.Missing, file.SSTables[name].span())
@@ -438,13 +443,10 @@ func (m *manifest) reconcile(found []*sstable.Table) (own []*sstable.Table, err 
 	if err := t.recordLoss(lost); err != nil {
 		return nil, err
 	}
-	if maps.Equal(entries, file.SSTables) && !isRestored {
+	if maps.Equal(entries, file.SSTables) {
 		return own, nil
 	}
-	return own, m.update(func(file *manifestFile) {
-		file.SSTables = entries
-		file.Restored = file.Restored || isRestored
-	})
+	return own, m.update(func(file *manifestFile) { file.SSTables = entries })
 }
 
 // showsRestore reports whether an operator has put some of the given SSTables in since a drain. Those that the store has
@@ -455,7 +457,7 @@ func (m *manifest) showsRestore(files []*sstable.Table) bool {
 		e, listed := file.SSTables[f.Descriptor().String()]
 		return !listed || f.Unreadable() || !e.describes(f)
 	}
-	if stored && !file.Restored && !slices.ContainsFunc(files, mayBeForeign) {
+	if stored && !slices.ContainsFunc(files, mayBeForeign) {
 		return false
 	}
 	return m.wasDrained() && m.t.store.dirs.drain[m.t.id].showRestore(files)

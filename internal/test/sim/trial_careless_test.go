@@ -280,7 +280,7 @@ func (o *carelessOperator) other() *Node {
 
 func (o *carelessOperator) takeDown() {
 	if o.drained {
-		o.mustCtl(o.node, "drain")
+		o.drain(o.node)
 	}
 	if o.Rand().IntN(2) == 0 {
 		o.stop(o.node)
@@ -288,6 +288,18 @@ func (o *carelessOperator) takeDown() {
 		o.crashes++
 		o.kill(o.node)
 	}
+}
+
+// drain drains a node, after a restart if the error asks for one.
+func (o *carelessOperator) drain(n *Node) {
+	out, err := o.ctlOn(n, "drain")
+	if err == nil {
+		return
+	}
+	o.wantsAdvice(out, "restart the node")
+	o.kill(n)
+	o.restart(n)
+	o.mustCtl(n, "drain")
 }
 
 // readRegisters reads registers through a node, which prefers its own data, until a read fails.
@@ -417,6 +429,9 @@ func (o *carelessOperator) followAdvice() {
 			outcome, _ = o.ctl("recover --lose-writes")
 			o.Ledger.Forget()
 			o.loseWeakWrites(began)
+		case strings.Contains(advice, "not loaded yet"):
+			o.abortMovement()
+			o.RunFor(10 * time.Second)
 		case strings.Contains(advice, "ctl repair"):
 			o.RunFor(15 * time.Second) // as docs/operations/recovery.md says
 			outcome, _ = o.ctl("repair")
