@@ -204,7 +204,7 @@ func (c *Catalog) ChooseHistory(ctx context.Context, number int, q Query, v View
 	return c, c.Refresh(ctx)
 }
 
-// chooseAmong chooses the history that was the only one at a time, or in which alone there is a latest time. A history
+// chooseAmong chooses the history that was the only one at a time. Each has a latest time, which 0 stands for. A history
 // counts even if it cannot restore that time, because the caller may still have meant it.
 func chooseAmong(histories []HistoryWindows, time int64, v Viewer) (*Catalog, error) {
 	var candidates []HistoryWindows
@@ -216,7 +216,7 @@ func chooseAmong(histories []HistoryWindows, time int64, v Viewer) (*Catalog, er
 		continues := h.Number == v.History && v.Diverged == 0
 		covers := slices.ContainsFunc(h.Windows, func(w Window) bool { return time == 0 || w.holds(time) })
 		existed := h.Began < time && (continues || time <= h.mayReach(histories))
-		if covers || existed || (time == 0 && continues) {
+		if covers || existed || time == 0 {
 			candidates, restorable = append(candidates, h), restorable || covers
 		}
 	}

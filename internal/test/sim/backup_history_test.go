@@ -193,6 +193,23 @@ func TestRestoreOfLatestRevealsRollback(t *testing.T) {
 	})
 }
 
+// The history that has replaced the abandoned one cannot restore any time, and the reader is another cluster.
+func TestLatestIsAmbiguousIfNewHistoryIsIncomplete(t *testing.T) {
+	inRestoring(t, Layout{Nodes: 1}, "", func(r restoring) {
+		images := diskImages(r.nodes)
+		r.operate(r.nodes[0], "/backup/sync", "{}")
+		r.rollBackAll(images)
+		r.RunUntil(time.Minute, r.diverged)
+		r.RunFor(time.Second)
+		r.startNewHistory()
+		const url = "s3://bucket/copy"
+		r.Objects.copy(restoreURL, url, func(name string) bool {
+			return !strings.HasPrefix(name, "histories/") || !strings.Contains(name, "-manifest-")
+		})
+		r.wantRefused(report.RestoreRequest{From: url}, "ambiguous", "has no restorable time")
+	})
+}
+
 // A staging cluster has two of three nodes. One of them is down in production, so nobody else continues its chain.
 func TestStagingCloneLeavesBackupAlone(t *testing.T) {
 	testenv.Slow(t)

@@ -148,6 +148,7 @@ func (x *trial) checkBackup() {
 	x.RunFor(x.upTo(2 * time.Second))
 	x.copyBackup()
 	x.checkWindows()
+	x.checkLatestIsAmbiguous()
 	x.discard(x.nodes...)
 	if x.t.Failed() {
 		return
@@ -242,6 +243,28 @@ func (x *trial) checkWindows() {
 			}
 		}
 		x.Errorf("only %d seconds were restorable: %+v", len(restorable), x.copies)
+	}
+}
+
+// checkLatestIsAmbiguous checks that the latest time of a backup with several histories needs a choice, even if the later
+// ones have lost their base backups.
+func (x *trial) checkLatestIsAmbiguous() {
+	last := x.copies[len(x.copies)-1]
+	if last.history == chain.FirstHistory {
+		return
+	}
+	incomplete := last.url + "-incomplete"
+	x.Objects.copy(last.url, incomplete, func(name string) bool {
+		return !strings.HasPrefix(name, "histories/") || !strings.Contains(name, "-manifest-")
+	})
+	for _, url := range []string{last.url, incomplete} {
+		chosen, err := x.open(url).ChooseHistory(context.Background(), 0, chain.Query{}, chain.Viewer{})
+		if err == nil {
+			_, err = chosen.Plan(context.Background(), chain.Query{})
+		}
+		if err == nil {
+			x.Errorf("%s has several histories, but its latest time is that of history %d", url, chosen.History)
+		}
 	}
 }
 
