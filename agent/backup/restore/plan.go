@@ -29,6 +29,8 @@ type draft struct {
 	key   string
 	plan  *chain.Plan
 	shown report.RestorePlan
+	// current is set if the backup is this cluster's, and the nodes have just archived their commit logs.
+	current bool
 }
 
 // newDraft opens the backup that a request names, and finds the restore point.
@@ -44,8 +46,8 @@ func (r *Restorer) newDraft(ctx context.Context, kind string, q report.RestoreRe
 	}
 	if u, err := bucket.ParseURL(q.From); q.From == "" || (err == nil && u.String() == own.URL) {
 		q.From = own.URL
-		if _, err := operation.BackupSync.Ask(ctx, r.opts.Node, report.Empty{}); err != nil && own.Enabled {
-			d.warn("the newest writes may not be in the backup yet: %v", err)
+		if err := r.archiveNow(ctx, d, q); err != nil {
+			return nil, err
 		}
 	}
 	var id uuid.UUID
@@ -57,6 +59,25 @@ func (r *Restorer) newDraft(ctx context.Context, kind string, q report.RestoreRe
 	}
 	// The metadata is read again, because the request to archive may have revealed a rollback.
 	return d, r.findPoint(ctx, r.opts.Metadata.State(), d)
+}
+
+// archiveNow has the nodes bring this cluster's backup up to date. A restore must work even if they cannot, but then
+// nothing may have revealed a rollback yet, and the latest time could be that of the abandoned history.
+func (r *Restorer) archiveNow(ctx context.Context, d *draft, q report.RestoreRequest) error {
+	_, err := operation.BackupSync.Ask(ctx, r.opts.Node, report.Empty{})
+	s := r.opts.Metadata.State()
+	own := backup.SettingsOf(s)
+	d.current = own.Enabled && err == nil
+	if !own.Enabled || err == nil {
+		return nil
+	}
+	if _, checked := r.opts.Backup.Identity(s); !checked && q.Time == 0 && q.History == 0 {
+		return report.Errorf(report.Conflict, "cannot restore the latest time, because this node cannot tell yet "+
+			"whether the cluster was rolled back or cloned: %v; try again, or add --history %d", err,
+			max(own.History, chain.FirstHistory))
+	}
+	d.warn("the newest writes may not be in the backup yet: %v", err)
+	return nil
 }
 
 func checkNames(q report.RestoreRequest) error {
@@ -181,10 +202,11 @@ func (r *Restorer) describe(d *draft) error {
 	return nil
 }
 
-// checkLatest handles a restore to the latest time from this cluster's backup while that is disabled. The bucket then
-// cannot show that the time is long past, or that it would undo another restore.
+// checkLatest handles a restore to the latest time from this cluster's backup while that is disabled or failing. The
+// bucket then cannot show that the time is long past, or that it would undo another restore.
 func (d *draft) checkLatest(s *meta.State, keyspaces []*schema.Keyspace, m mask) error {
-	if own := backup.SettingsOf(s); d.Asked.Time != 0 || own.Enabled || d.Asked.From != own.URL {
+	own := backup.SettingsOf(s)
+	if d.Asked.Time != 0 || d.current || d.Asked.From != own.URL {
 		return nil
 	}
 	end := chain.FormatTime(d.Point.Time)
@@ -192,15 +214,17 @@ func (d *draft) checkLatest(s *meta.State, keyspaces []*schema.Keyspace, m mask)
 		for _, t := range ks.SortedTables() {
 			if live := s.Schema.Find(ks.Name, t.Name); live != nil && live.Published && live.ID != m.apply(t.ID) {
 				return fmt.Errorf(
-					"cannot restore the latest time: table %s was replaced by a restore after backup was "+
-						"disabled; to undo that restore, name the time %s",
+					"cannot restore the latest time: table %s was replaced by a restore that is not backed "+
+						"up; to undo that restore, name the time %s",
 					live.QualifiedName(),
 					end,
 				)
 			}
 		}
 	}
-	d.warn("backup is disabled, so the latest time is %s, and later writes are not restored", end)
+	if !own.Enabled {
+		d.warn("backup is disabled, so the latest time is %s, and later writes are not restored", end)
+	}
 	return nil
 }
 

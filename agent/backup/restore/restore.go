@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/backup"
 	"helenus/agent/backup/chain"
 	"helenus/agent/job"
 	"helenus/agent/movement/stream"
@@ -43,6 +44,7 @@ type Feeds interface {
 
 // Options configure a Restorer.
 type Options struct {
+	Backup   *backup.Backup
 	Feeds    Feeds
 	Self     helenus.HostID
 	Metadata meta.Committer

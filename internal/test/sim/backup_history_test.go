@@ -11,6 +11,7 @@ import (
 	"helenus"
 	"helenus/agent/backup"
 	"helenus/internal/adminapi/report"
+	"helenus/internal/bucket"
 	"helenus/internal/cql/client"
 	"helenus/internal/meta"
 	"helenus/internal/test/testenv"
@@ -188,6 +189,17 @@ func TestRestoreOfLatestRevealsRollback(t *testing.T) {
 		r.insert(200, 210)
 		r.RunFor(time.Minute)
 		r.wantDiverged(false)
+
+		// The request to archive fails, but the bucket works again when the restore is planned.
+		r.Objects.Before = func(q ObjectRequest) error {
+			if strings.Contains(q.Name, "/claims/") {
+				return bucket.ErrUnreachable
+			}
+			return nil
+		}
+		r.wantRefused(report.RestoreRequest{}, "rolled back", "--history")
+		r.operate(r.nodes[0], "/restore/plan", jsonOf(report.RestoreRequest{History: 1}))
+
 		r.Objects.Before = nil
 		r.wantRefused(report.RestoreRequest{}, "ambiguous", "--history")
 	})

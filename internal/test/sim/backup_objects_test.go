@@ -187,6 +187,19 @@ func TestLatestDoesNotUndoRestore(t *testing.T) {
 	})
 }
 
+// A full bucket does not even have the metadata that would show the earlier restore.
+func TestLatestDoesNotUndoRestoreWhileBucketIsFull(t *testing.T) {
+	inRestoring(t, Layout{Nodes: 1}, "", func(r restoring) {
+		at := r.point()
+		r.exec("UPDATE ks.t SET v = -1 WHERE k IN (1, 2, 3)")
+		r.operate(r.nodes[0], "/backup/sync", "{}")
+		r.Objects.Full = true
+		r.restore(report.RestoreRequest{Keyspace: "ks", Table: "t", Time: at})
+		r.wantRefused(report.RestoreRequest{Keyspace: "ks", Table: "t"}, "was replaced by a restore")
+		r.Objects.Full = false
+	})
+}
+
 func TestRestoreRepeatsNoFinishedRound(t *testing.T) {
 	inRestoring(t, Layout{Nodes: 3}, "", func(r restoring) {
 		r.must(r.nodes[0], helenus.All, "INSERT INTO ks.t (k, v) VALUES (-1, 1) IF NOT EXISTS",
