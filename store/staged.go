@@ -71,8 +71,8 @@ func (s *Store) Load(update []byte) (err error) {
 }
 
 // MayHavePurgeable reports whether a table's SSTables may have a tombstone, or data that has expired by now, that was
-// written before gcBefore. Both times are in Unix seconds.
-func (s *Store) MayHavePurgeable(id schema.TableID, gcBefore, now int64) (bool, error) {
+// written before gcBefore. Both times are in Unix seconds. Only timestamps from minTimestamp on count.
+func (s *Store) MayHavePurgeable(id schema.TableID, gcBefore, now, minTimestamp int64) (bool, error) {
 	t := s.table(id)
 	if t == nil {
 		return false, errDropped(id)
@@ -82,7 +82,9 @@ func (s *Store) MayHavePurgeable(id schema.TableID, gcBefore, now int64) (bool, 
 		return false, err
 	}
 	defer t.releaseFiles(files)
-	return slices.ContainsFunc(files, func(f *sstable.Table) bool { return mayHavePurgeable(f, gcBefore, now) }), nil
+	return slices.ContainsFunc(files, func(f *sstable.Table) bool {
+		return f.Meta().MaxTimestamp >= minTimestamp && mayHavePurgeable(f, gcBefore, now)
+	}), nil
 }
 
 // Merge flushes a table and merges its overlapping SSTables. It is a major compaction, except that a table with

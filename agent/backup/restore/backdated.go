@@ -2,6 +2,7 @@ package restore
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 
@@ -13,14 +14,8 @@ import (
 // point.
 func (w *worker) findInexact(backup *meta.State) error {
 	w.saved.Inexact = nil
-	point := w.job.Point.Time
 	for i, staged := range w.tables {
-		t := backup.Schema.Table(w.job.Mask.apply(staged.ID))
-		horizon := min(backup.BackdatingHorizon(t.ID), backup.PurgeHorizon(t, point))
-		if horizon == 0 {
-			continue
-		}
-		mayHide, err := w.opts.Store.MayHavePurgeable(staged.ID, horizon, point)
+		mayHide, err := w.mayHideWrites(backup, staged)
 		if err != nil {
 			return err
 		}
@@ -29,6 +24,27 @@ func (w *worker) findInexact(backup *meta.State) error {
 		}
 	}
 	return nil
+}
+
+// skewSeconds is how far clock errors can put an ordinary timestamp into the future.
+const skewSeconds = 60
+
+// mayHideWrites reports whether a staged table may have a tombstone that a replica had purged before it received a write
+// with a lower timestamp.
+func (w *worker) mayHideWrites(backup *meta.State, staged *schema.Table) (bool, error) {
+	t, point := backup.Schema.Table(w.job.Mask.apply(staged.ID)), w.job.Point.Time
+	has := func(gcBefore, minTimestamp int64) (bool, error) {
+		if gcBefore == 0 {
+			return false, nil
+		}
+		return w.opts.Store.MayHavePurgeable(staged.ID, gcBefore, point, minTimestamp)
+	}
+	horizon := backup.PurgeHorizon(t, point)
+	// A tombstone with a future timestamp hides writes that no coordinator takes for backdated.
+	if found, err := has(horizon, (point+skewSeconds)*1e6); found || err != nil {
+		return found, err
+	}
+	return has(min(horizon, backup.BackdatingHorizon(t.ID)), math.MinInt64)
 }
 
 // namesAt returns the names of the tables at some indexes, which may repeat.

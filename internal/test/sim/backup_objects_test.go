@@ -348,6 +348,31 @@ func (r restoring) wantInexact(want bool) {
 	}
 }
 
+// The compaction makes no break, because it leaves a future timestamp in the table. No hidden write looks backdated.
+func TestRestoreWarnsOfPurgedFutureTombstone(t *testing.T) {
+	testenv.Slow(t)
+	inRestoring(t, Layout{Nodes: 1}, "", func(r restoring) {
+		r.exec("DELETE FROM ks.t USING TIMESTAMP 4000000000000000 WHERE k = -1",
+			"INSERT INTO ks.t (k, v) VALUES (-2, 1) USING TIMESTAMP 4000000000000000")
+		r.runJob(r.nodes[0], "/backup/now", "{}", "")
+		r.wantRestored(report.RestoreRequest{Time: r.point()}, r.lines(allRows))
+		r.wantInexact(false) // the tombstone cannot have been purged yet
+
+		r.purgeInBackground()
+		r.exec("INSERT INTO ks.t (k, v) VALUES (-1, 1)")
+		r.wantRows("SELECT v FROM ks.t WHERE k = -1", []string{"1"})
+		r.restore(report.RestoreRequest{Keyspace: "ks", Table: "t", As: "u", Time: r.point()})
+		r.wants(r.nodes[0], helenus.All, "SELECT count(*) FROM ks.u WHERE k = -1", "0")
+		r.wantInexact(true)
+
+		// The remedy.
+		r.purge(r.nodes...)
+		r.runJob(r.nodes[0], "/backup/now", "{}", "")
+		r.wantRestored(report.RestoreRequest{Time: r.point()}, r.lines(allRows))
+		r.wantInexact(false)
+	})
+}
+
 // The hidden cell is not the first of its update, and the node restarts between the purge and the write.
 func TestRestoreWarnsOfBackdatedCellInBatch(t *testing.T) {
 	testenv.Slow(t)
