@@ -200,6 +200,30 @@ func TestLatestDoesNotUndoRestoreWhileBucketIsFull(t *testing.T) {
 	})
 }
 
+// The chain of a replica that has lost a write with its commit log must not make up a majority.
+func TestBackupOfStaleReplicaDoesNotCount(t *testing.T) {
+	testenv.Slow(t)
+	inRestoring(t, Layout{Nodes: 3, Settings: noHints}, "", func(r restoring) {
+		victim := r.nodes[0]
+		holder, absent := r.nodes[1], r.nodes[2]
+		r.die(absent)
+		r.insert(100, 101)
+		r.die(holder)
+		r.loseCommitLog(victim)
+		r.restart(absent)
+		r.RunFor(time.Minute)
+		r.wantRefused(report.RestoreRequest{Time: r.point()}, "lack a backup from a majority")
+
+		r.restart(holder)
+		r.repairAfterLoss(victim)
+		r.runJob(victim, "/backup/now", "{}", "")
+		const url = "s3://bucket/copy"
+		r.Objects.copy(restoreURL, url,
+			func(name string) bool { return !strings.Contains(name, holder.HostID().String()) })
+		r.wantRestored(report.RestoreRequest{From: url}, r.lines(allRows))
+	})
+}
+
 func TestRestoreRepeatsNoFinishedRound(t *testing.T) {
 	inRestoring(t, Layout{Nodes: 3}, "", func(r restoring) {
 		r.must(r.nodes[0], helenus.All, "INSERT INTO ks.t (k, v) VALUES (-1, 1) IF NOT EXISTS",
