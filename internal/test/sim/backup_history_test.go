@@ -11,6 +11,7 @@ import (
 	"helenus"
 	"helenus/agent/backup"
 	"helenus/internal/adminapi/report"
+	"helenus/internal/bucket"
 	"helenus/internal/cql/client"
 	"helenus/internal/meta"
 	"helenus/internal/test/testenv"
@@ -188,8 +189,36 @@ func TestRestoreOfLatestRevealsRollback(t *testing.T) {
 		r.insert(200, 210)
 		r.RunFor(time.Minute)
 		r.wantDiverged(false)
+
+		// The request to archive fails, but the bucket works again when the restore is planned.
+		r.Objects.Before = func(q ObjectRequest) error {
+			if strings.Contains(q.Name, "/claims/") {
+				return bucket.ErrUnreachable
+			}
+			return nil
+		}
+		r.wantRefused(report.RestoreRequest{}, "rolled back", "--history")
+		r.operate(r.nodes[0], "/restore/plan", jsonOf(report.RestoreRequest{History: 1}))
+
 		r.Objects.Before = nil
 		r.wantRefused(report.RestoreRequest{}, "ambiguous", "--history")
+	})
+}
+
+// The history that has replaced the abandoned one cannot restore any time, and the reader is another cluster.
+func TestLatestIsAmbiguousIfNewHistoryIsIncomplete(t *testing.T) {
+	inRestoring(t, Layout{Nodes: 1}, "", func(r restoring) {
+		images := diskImages(r.nodes)
+		r.operate(r.nodes[0], "/backup/sync", "{}")
+		r.rollBackAll(images)
+		r.RunUntil(time.Minute, r.diverged)
+		r.RunFor(time.Second)
+		r.startNewHistory()
+		const url = "s3://bucket/copy"
+		r.Objects.copy(restoreURL, url, func(name string) bool {
+			return !strings.HasPrefix(name, "histories/") || !strings.Contains(name, "-manifest-")
+		})
+		r.wantRefused(report.RestoreRequest{From: url}, "ambiguous", "has no restorable time")
 	})
 }
 

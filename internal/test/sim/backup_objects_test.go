@@ -187,6 +187,43 @@ func TestLatestDoesNotUndoRestore(t *testing.T) {
 	})
 }
 
+// A full bucket does not even have the metadata that would show the earlier restore.
+func TestLatestDoesNotUndoRestoreWhileBucketIsFull(t *testing.T) {
+	inRestoring(t, Layout{Nodes: 1}, "", func(r restoring) {
+		at := r.point()
+		r.exec("UPDATE ks.t SET v = -1 WHERE k IN (1, 2, 3)")
+		r.operate(r.nodes[0], "/backup/sync", "{}")
+		r.Objects.Full = true
+		r.restore(report.RestoreRequest{Keyspace: "ks", Table: "t", Time: at})
+		r.wantRefused(report.RestoreRequest{Keyspace: "ks", Table: "t"}, "was replaced by a restore")
+		r.Objects.Full = false
+	})
+}
+
+// The chain of a replica that has lost a write with its commit log must not make up a majority.
+func TestBackupOfStaleReplicaDoesNotCount(t *testing.T) {
+	testenv.Slow(t)
+	inRestoring(t, Layout{Nodes: 3, Settings: noHints}, "", func(r restoring) {
+		victim := r.nodes[0]
+		holder, absent := r.nodes[1], r.nodes[2]
+		r.die(absent)
+		r.insert(100, 101)
+		r.die(holder)
+		r.loseCommitLog(victim)
+		r.restart(absent)
+		r.RunFor(time.Minute)
+		r.wantRefused(report.RestoreRequest{Time: r.point()}, "lack a backup from a majority")
+
+		r.restart(holder)
+		r.repairAfterLoss(victim)
+		r.runJob(victim, "/backup/now", "{}", "")
+		const url = "s3://bucket/copy"
+		r.Objects.copy(restoreURL, url,
+			func(name string) bool { return !strings.Contains(name, holder.HostID().String()) })
+		r.wantRestored(report.RestoreRequest{From: url}, r.lines(allRows))
+	})
+}
+
 func TestRestoreRepeatsNoFinishedRound(t *testing.T) {
 	inRestoring(t, Layout{Nodes: 3}, "", func(r restoring) {
 		r.must(r.nodes[0], helenus.All, "INSERT INTO ks.t (k, v) VALUES (-1, 1) IF NOT EXISTS",
@@ -333,6 +370,31 @@ func (r restoring) wantInexact(want bool) {
 	if strings.Contains(fmt.Sprint(got), "may be inexact") != want {
 		r.t.Errorf("the warnings are %q; want inexact: %t", got, want)
 	}
+}
+
+// The compaction makes no break, because it leaves a future timestamp in the table. No hidden write looks backdated.
+func TestRestoreWarnsOfPurgedFutureTombstone(t *testing.T) {
+	testenv.Slow(t)
+	inRestoring(t, Layout{Nodes: 1}, "", func(r restoring) {
+		r.exec("DELETE FROM ks.t USING TIMESTAMP 4000000000000000 WHERE k = -1",
+			"INSERT INTO ks.t (k, v) VALUES (-2, 1) USING TIMESTAMP 4000000000000000")
+		r.runJob(r.nodes[0], "/backup/now", "{}", "")
+		r.wantRestored(report.RestoreRequest{Time: r.point()}, r.lines(allRows))
+		r.wantInexact(false) // the tombstone cannot have been purged yet
+
+		r.purgeInBackground()
+		r.exec("INSERT INTO ks.t (k, v) VALUES (-1, 1)")
+		r.wantRows("SELECT v FROM ks.t WHERE k = -1", []string{"1"})
+		r.restore(report.RestoreRequest{Keyspace: "ks", Table: "t", As: "u", Time: r.point()})
+		r.wants(r.nodes[0], helenus.All, "SELECT count(*) FROM ks.u WHERE k = -1", "0")
+		r.wantInexact(true)
+
+		// The remedy.
+		r.purge(r.nodes...)
+		r.runJob(r.nodes[0], "/backup/now", "{}", "")
+		r.wantRestored(report.RestoreRequest{Time: r.point()}, r.lines(allRows))
+		r.wantInexact(false)
+	})
 }
 
 // The hidden cell is not the first of its update, and the node restarts between the purge and the write.
