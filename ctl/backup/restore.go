@@ -101,9 +101,11 @@ func (r *restoring) run(ctx context.Context) (err error) {
 // isRunning reports whether the command line repeats the one that started a running restore.
 func (r *restoring) isRunning(now report.Restore) bool {
 	q := &r.request
-	return now.State == report.Running && now.Target == strings.TrimSuffix(q.Keyspace+"."+q.Table, ".") &&
-		now.As == q.As && now.From == cmp.Or(q.From, now.From) && now.Roles == q.Roles &&
-		now.Time.Unix() == cmp.Or(q.Time, now.Time.Unix()) && (q.History == 0 || q.History == max(now.History, 1))
+	sameTarget := now.Target == strings.TrimSuffix(q.Keyspace+"."+q.Table, ".") && now.As == q.As &&
+		now.Roles == q.Roles
+	sameSource := now.From == cmp.Or(q.From, now.From) && (q.History == 0 || q.History == max(now.History, 1))
+	sameTime := now.Time.Unix() == q.Time || (q.Time == 0 && now.Latest)
+	return now.State == report.Running && sameTarget && sameSource && sameTime
 }
 
 // parseTime parses the value of --to into Unix seconds, or 0 for the latest time.

@@ -59,7 +59,9 @@ func (n *restoreNode) Do(_ context.Context, s *operation.Spec, _ any) (any, erro
 
 func TestRestoreCommand(t *testing.T) {
 	running := report.Restore{ID: "1", State: report.Running, Target: "ks.t", Phase: report.RestoreMerge, Step: 3,
-		Steps: 5, Percent: 40, Waiting: []string{"node x is down"}}
+		Steps: 5, Percent: 40, Waiting: []string{"node x is down"}, Latest: true}
+	toOtherTime := running
+	toOtherTime.Latest = false
 	done := report.Restore{ID: "1", State: report.Done, Ended: new(time.Time)}
 	failed := report.Restore{ID: "1", State: report.Failed, Ended: new(time.Time), Error: "an object is corrupt"}
 	for _, c := range []struct {
@@ -76,6 +78,7 @@ func TestRestoreCommand(t *testing.T) {
 		{"--yes", "", []report.Restore{{}, running, failed}, true, false, "no live table was changed: an object is"},
 		{"--yes -o json", "", []report.Restore{{}, running, done}, true, true, `"state": "done"`},
 		{"--yes", "", []report.Restore{running, running, done}, false, true, "already running"},
+		{"--yes", "", []report.Restore{toOtherTime, done}, true, true, "done"},
 		{"--yes --as other", "", []report.Restore{running, done}, true, true, "done"},
 	} {
 		synctest.Test(t, func(t *testing.T) {

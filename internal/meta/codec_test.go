@@ -96,7 +96,7 @@ func everyChange(t testing.TB) []Change {
 		Stage{SetJob{Job{Kind: "restore"}, 80}, []*schema.Keyspace{ks}, 79},
 		Publish{SetJob{Job{Kind: "restore"}, 81}, nil, &RoleImport{[]*Role{{Name: "r", Login: true}},
 			map[string][]netip.Prefix{"g": {netip.MustParsePrefix("10.0.0.0/8")}},
-			map[string]Identity{"spiffe://a": {"r", 3}}, "ops"}, 1700000000000},
+			map[string]Identity{"spiffe://a": {"r", 3}}, "ops"}, 1700000000000, false},
 		BeginRepair{Repair{RepairID{1}, helenus.HostID{7}, []schema.TableID{{4}},
 			[]token.Range{{Left: token.FromInt64(1), Right: token.FromInt64(9)}}, 1700000000, true, 0, 0}},
 		LowerRepair{RepairID{1}, 1600000000}, EndRepair{RepairID{1}, true}, Truncate{Table: schema.TableID{5}},

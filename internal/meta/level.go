@@ -94,8 +94,14 @@ func setsPurgeHorizon(s ddl.Statement) bool {
 	return false
 }
 
-func (c Stage) minLevel() Level   { return levelOfTables(c.Keyspaces) }
-func (c Publish) minLevel() Level { return levelOfTables(c.Keyspaces) }
+func (c Stage) minLevel() Level { return levelOfTables(c.Keyspaces) }
+
+func (c Publish) minLevel() Level {
+	if c.KeepsTables {
+		return Level3
+	}
+	return levelOfTables(c.Keyspaces)
+}
 
 // levelOfTables is minLevel for a change that carries whole definitions of tables.
 func levelOfTables(keyspaces []*schema.Keyspace) Level {

@@ -42,6 +42,8 @@ type Publish struct {
 	Keyspaces []*schema.Keyspace
 	Roles     *RoleImport `cbor:",omitzero"`
 	Millis    int64       `cbor:",omitzero"` // the proposer's time, for the tables that are replaced; see Drop
+	// KeepsTables makes the change fail if it would replace a table. It needs feature level 3.
+	KeepsTables bool `cbor:",omitzero"`
 }
 
 // RoleImport holds roles, CIDR groups and identities that replace those of the same names. Others are kept.
@@ -152,7 +154,13 @@ func (c Publish) apply(s *State) (*State, error) {
 		for _, t := range ks.SortedTables() {
 			if t.View != nil {
 				builds = append(builds, s.newViewBuild(t.ID))
-			} else if s.Level >= Level3 {
+				continue
+			}
+			if c.KeepsTables && s.Schema.Find(ks.Name, t.Name) != nil {
+				return nil, helenus.Invalid("table %s was created during the restore; drop it, or abort the restore",
+					t.QualifiedName())
+			}
+			if s.Level >= Level3 {
 				// The table is new, but has old tombstones. Without a record, it would accept rows of any age after it
 				// has purged them; see ImportableFrom.
 				n.setLoads(TableLoads{Table: t.ID, Resumed: true})

@@ -66,6 +66,11 @@ func TestStagedTablesAreHiddenUntilPublished(t *testing.T) {
 			t.Errorf("the tables were published after %s", c.Kind())
 		}
 	}
+	keeping := publish
+	keeping.KeepsTables = true
+	if _, err := Apply(s, throughCodec(t, keeping)); err == nil {
+		t.Error("the live table was replaced despite KeepsTables")
+	}
 	s = must(t, s, throughCodec(t, publish))
 	checkState(t, s)
 	if s.Schema.Find("ks", "t").ID != id || !s.WasPublished(id) || s.Staging != nil || s.RemovedAt(old.ID) != 5 {

@@ -103,6 +103,7 @@ func (r *Restorer) status(s *meta.State, j *run) report.Restore {
 	if !j.isRunning() {
 		return out
 	}
+	out.Latest = j.Asked.Time == 0
 	out.Phase = j.phase()
 	out.Step = min(j.Step+1, len(j.Steps))
 	out.Steps = len(j.Steps)

@@ -82,6 +82,7 @@ type Restore struct {
 	Warnings []string `json:"warnings,omitempty"`
 
 	// The remaining fields are set only while it is running.
+	Latest     bool         `json:"latest,omitempty"` // the request was for the latest time
 	Phase      RestorePhase `json:"phase,omitempty"`
 	Step       int          `json:"step,omitempty"` // counted from 1
 	Steps      int          `json:"steps,omitempty"`
