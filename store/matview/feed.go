@@ -79,6 +79,7 @@ func SelectColumns(f *row.Filter, base, v *schema.Table) {
 // setAffectedSlices sets the command's slices to the rows that the update affects.
 func (f *Feed) setAffectedSlices() error {
 	var affected []row.Slice
+	inRange := false // the last slice is a range deletion that has not ended yet
 	for {
 		u, err := f.update.Next()
 		if err != nil {
@@ -88,9 +89,13 @@ func (f *Feed) setAffectedSlices() error {
 			break
 		}
 		if u.Row != nil {
-			affected = append(affected, row.RowSlice(f.base, u.Row.Clustering))
+			// A row within the range needs no slice. It would get the range's end, and leave the range without one.
+			if !inRange {
+				affected = append(affected, row.RowSlice(f.base, u.Row.Clustering))
+			}
 			continue
 		}
+		inRange = !u.Marker.After.IsLive()
 		at := row.Clustering{Order: f.arena.Bytes(u.Marker.Bound.Order), Values: f.arena.Bytes(u.Marker.Bound.Values)}
 		if n := len(affected); n > 0 && !u.Marker.Before.IsLive() {
 			s := &affected[n-1]
@@ -98,7 +103,7 @@ func (f *Feed) setAffectedSlices() error {
 			s.EndValues = at.Values
 			s.EndSize = u.Marker.Size
 		}
-		if !u.Marker.After.IsLive() {
+		if inRange {
 			affected = append(affected, row.Slice{Start: at.Order, StartValues: at.Values, StartSize: u.Marker.Size})
 		}
 	}
