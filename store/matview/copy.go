@@ -99,7 +99,7 @@ func (c *Copy) Pieces(ps row.Partitions, bytesMax int) ([][]byte, error) {
 			switch {
 			case !f.selects(v):
 			case v.View.Added == "":
-				f.updateSameKey(v, &change{written: page, deletion: c.deletion})
+				f.updateSameKey(v, &change{written: page, now: page, deletion: c.deletion})
 			default:
 				f.writeUnderKey(v, f.keyCell(v, &c.known), page, c.deletion)
 			}

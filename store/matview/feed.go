@@ -28,8 +28,9 @@ type Feed struct {
 	keys    [1]row.Key
 
 	arena   row.Arena
-	needed  row.Row // see neededCells
-	written version // the update
+	needed  row.Row    // see neededCells
+	written version    // the update
+	winners []row.Cell // see updateSameKey
 	merger  row.RowMerger
 	builder row.Builder
 	parts   [][]byte // components of the partition key
@@ -60,7 +61,7 @@ func (f *Feed) Reset(b []byte, base *schema.Table, views []*schema.Table, p toke
 	filter.PieceBytes = row.PieceBytes
 	filter.Statics, filter.Regulars = row.NoColumns(base)
 	for _, v := range views {
-		if v.View.Added != "" { // the other views get only the cells of the update
+		if v.View.Added != "" { // for the other views, see selectWritten
 			SelectColumns(filter, base, v)
 		}
 	}
@@ -93,6 +94,7 @@ func (f *Feed) setAffectedSlices() error {
 			if !inRange {
 				affected = append(affected, row.RowSlice(f.base, u.Row.Clustering))
 			}
+			f.selectWritten(u.Row)
 			continue
 		}
 		inRange = !u.Marker.After.IsLive()
@@ -112,6 +114,17 @@ func (f *Feed) setAffectedSlices() error {
 	}
 	f.command.Filter.Slices = affected
 	return nil
+}
+
+// selectWritten adds the columns of a written row to the command, if a view without an added key column needs to know
+// whether they win over the stored cells.
+func (f *Feed) selectWritten(r *row.Row) {
+	if r.Static || !slices.ContainsFunc(f.views, func(v *schema.Table) bool { return v.View.Added == "" }) {
+		return
+	}
+	for i := range r.Cells {
+		f.command.Filter.Select(f.base.Regulars[r.Cells[i].Column])
+	}
 }
 
 // Command returns the read that fetches the existing base rows that the update affects, or nil if it affects none. The
@@ -495,6 +508,9 @@ func (f *Feed) beginRow(v *schema.Table) {
 
 // updateSameKey updates a view whose primary key has the same columns as the base table's, so that rows correspond one
 // to one.
+//
+// The view gets the winning version of each cell that the update writes. The written one may lose to a tombstone that
+// the table still has, but that the view has purged.
 func (f *Feed) updateSameKey(v *schema.Table, c *change) {
 	if (c.written == nil && c.deletion.IsLive()) || !f.begin(v, nil) {
 		return
@@ -502,8 +518,19 @@ func (f *Feed) updateSameKey(v *schema.Table, c *change) {
 	if !c.deletion.IsLive() {
 		f.builder.DeleteRow(c.deletion)
 	}
-	if r := c.written; r != nil {
-		f.cells(v, r, r.Liveness)
+	if c.written != nil && c.now != nil {
+		winners := row.Row{Complex: c.written.Complex, Cells: f.winners[:0]}
+		for i := range c.now.Cells {
+			if cell := &c.now.Cells[i]; c.written.HasCell(cell) {
+				winners.Cells = append(winners.Cells, *cell)
+			}
+		}
+		f.winners = winners.Cells
+		marker := c.now.Liveness
+		if c.written.Liveness.IsEmpty() {
+			marker = row.NoLiveness()
+		}
+		f.cells(v, &winners, marker)
 	}
 	f.builder.EndRow()
 }

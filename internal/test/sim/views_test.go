@@ -100,7 +100,8 @@ func (r *testCluster) lines(text string) []string {
 // sameRows compares a table with its view, which omits rows where v is null.
 func (r *testCluster) sameRows(table, view string) {
 	want, got := r.lines(table), r.lines(view)
-	want = slices.DeleteFunc(want, func(line string) bool { return strings.HasPrefix(line, "null ") })
+	want = slices.DeleteFunc(want, func(line string) bool { return line == "" || strings.HasPrefix(line, "null ") })
+	got = slices.DeleteFunc(got, func(line string) bool { return line == "" })
 	if !slices.Equal(want, got) && !r.t.Failed() {
 		r.Errorf("%s:\n%s\n%s:\n%s", table, strings.Join(want, "\n"), view, strings.Join(got, "\n"))
 	}

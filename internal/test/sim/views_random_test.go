@@ -1,0 +1,75 @@
+package sim
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"testing"
+	"time"
+
+	"helenus"
+	"helenus/internal/test/testenv"
+)
+
+// TestViewsOfRandomMutations applies batches that combine all kinds of writes and deletions in one partition, with
+// timestamps in any order. After each one, every view must equal its table. The views purge their tombstones from time
+// to time, and the table never does.
+func TestViewsOfRandomMutations(t *testing.T) {
+	for _, seed := range testenv.SeedList(2) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			inCluster(t, seed, Layout{Nodes: 1, Replicas: 1}, func(r *testCluster) {
+				n, random := r.nodes[0], rand.New(rand.NewPCG(seed, 0))
+				const view = "CREATE MATERIALIZED VIEW ks.%s AS SELECT * FROM ks.b WHERE k IS NOT NULL AND " +
+					"c IS NOT NULL AND d IS NOT NULL AND v IS NOT NULL PRIMARY KEY (%s) WITH gc_grace_seconds = 60"
+				r.define(
+					"CREATE TABLE ks.b (k int, c int, d int, v int, w int, m map<int, int>, PRIMARY KEY (k, c, d)) "+
+						"WITH CLUSTERING ORDER BY (c "+[]string{"ASC", "DESC"}[seed%2]+", d ASC)",
+					fmt.Sprintf(view, "byv", "v, k, c, d"),
+					strings.Replace(fmt.Sprintf(view, "byc", "c, k, d"), " AND v IS NOT NULL", "", 1),
+				)
+				for step := 0; step < 90 && !t.Failed(); step++ {
+					text := "BEGIN UNLOGGED BATCH"
+					for range 1 + random.IntN(12) {
+						text += " " + randomMutation(random, step) + ";"
+					}
+					r.must(n, helenus.One, text+" APPLY BATCH")
+					r.sameRows("SELECT v, k, c, d, w, m FROM ks.b", "SELECT v, k, c, d, w, m FROM ks.byv")
+					r.sameRows("SELECT k, c, d, v, w, m FROM ks.b", "SELECT k, c, d, v, w, m FROM ks.byc")
+					if t.Failed() {
+						t.Logf("step %d: %s", step, text)
+					}
+					if step%6 == 5 {
+						r.RunFor(62 * time.Second)
+						r.mustCtl(n, "flush ks")
+						r.mustCtl(n, "compact ks byv byc")
+					}
+				}
+			})
+		})
+	}
+}
+
+// randomMutation returns a statement for one partition of twenty rows. Its timestamp may be that of much earlier steps.
+func randomMutation(random *rand.Rand, step int) string {
+	using := fmt.Sprint("USING TIMESTAMP ", 2*step+random.IntN(40))
+	c, d := random.IntN(10), random.IntN(2)
+	value := random.IntN(3)
+	row := fmt.Sprintf("WHERE k = 0 AND c = %d AND d = %d", c, d)
+	switch random.IntN(12) {
+	case 0:
+		return fmt.Sprintf("DELETE FROM ks.b %s %s", using, row)
+	case 1:
+		return fmt.Sprintf("DELETE FROM ks.b %s WHERE k = 0 AND c = %d", using, c)
+	case 2:
+		return fmt.Sprintf("DELETE FROM ks.b %s WHERE k = 0 AND c >= %d AND c < %d", using, c, c+1+value)
+	case 3, 4:
+		return fmt.Sprintf("DELETE %s FROM ks.b %s %s", []string{"v", "w", "m", "m[0]"}[random.IntN(4)], using, row)
+	case 5:
+		return fmt.Sprintf("UPDATE ks.b %s SET m[%d] = %d %s", using, random.IntN(2), value, row)
+	case 6, 7:
+		return fmt.Sprintf("UPDATE ks.b %s SET w = %d %s", using, value, row)
+	case 8, 9:
+		return fmt.Sprintf("UPDATE ks.b %s SET v = %d %s", using, value, row)
+	}
+	return fmt.Sprintf("INSERT INTO ks.b (k, c, d, v, w) VALUES (0, %d, %d, %d, %[3]d) %s", c, d, value, using)
+}
