@@ -199,20 +199,20 @@ func (d *dataPath) describe(
 	return columns, described.Rows, nil
 }
 
-func (d *dataPath) readAtQuorum(command *row.Command, c replica.ReadOwner) {
+func (d *dataPath) readCluster(level helenus.Consistency, command *row.Command, c replica.ReadOwner) {
 	d.coord.Read(&coord.Read{
 		Command:     command,
 		State:       d.c.Applied.State(),
-		Consistency: helenus.Quorum,
-		Done:        quorumRead{c},
+		Consistency: level,
+		Done:        clusterRead{c},
 	})
 }
 
-// quorumRead adapts a replica.ReadOwner to coord.ReadOwner, so that it can also consume a read from several replicas.
-type quorumRead struct{ replica.ReadOwner }
+// clusterRead adapts a replica.ReadOwner to coord.ReadOwner, so that it can also consume a read from several replicas.
+type clusterRead struct{ replica.ReadOwner }
 
 // ReadDone implements coord.ReadOwner.
-func (q quorumRead) ReadDone(r *coord.Read) { q.ReadOwner.ReadDone(r.Err) }
+func (q clusterRead) ReadDone(r *coord.Read) { q.ReadOwner.ReadDone(r.Err) }
 
 func (d *dataPath) viewOptions() views.Options {
 	r, c := d.r, d.c
@@ -220,7 +220,7 @@ func (d *dataPath) viewOptions() views.Options {
 		Self:       c.ID(),
 		Replica:    d.replica,
 		Fill:       d.coord.Fill,
-		Quorum:     d.readAtQuorum,
+		Read:       d.readCluster,
 		Jobs:       d.jobs,
 		Store:      d.store,
 		Scheduler:  r.Scheduler,

@@ -118,12 +118,12 @@ func (r *running) loseRow(view *schema.Table) {
 // A row that is written continuously is not reported as a difference.
 func TestViewVerificationIgnoresConcurrentWrites(t *testing.T) {
 	r, view, o := movedView(t)
-	read, n := o.Quorum, 0
-	o.Quorum = func(command *row.Command, c replica.ReadOwner) {
+	read, n := o.Read, 0
+	o.Read = func(level helenus.Consistency, command *row.Command, c replica.ReadOwner) {
 		n++
 		r.cql(fmt.Sprintf("UPDATE ks.t SET w = %d WHERE k = 1", n))
 		r.viewsBuilt()
-		read(command, c)
+		read(level, command, c)
 	}
 	if _, err := views.New(o).Verify(t.Context(), view, false, func(int64) {}); err != nil {
 		t.Error(err)

@@ -2,11 +2,13 @@ package views
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"hash/fnv"
 	"maps"
 	"slices"
 
+	"helenus"
 	"helenus/agent/job"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
@@ -68,8 +70,8 @@ func (b *Builder) verify(ctx context.Context, r report.VerifyViewRequest, p *job
 	return err
 }
 
-// Verify compares a view with its base table at QUORUM, and fixes the differences if fix is set. It calls progress with
-// the number of rows read, and returns a Conflict error if differences remain.
+// Verify compares a view with its base table at QUORUM. If fix is set, it confirms the differences at ALL and fixes
+// them. It calls progress with the number of rows read, and returns a Conflict error if differences remain.
 func (b *Builder) Verify(
 	ctx context.Context, v *schema.Table, fix bool, progress func(int64),
 ) (summary string, err error) {
@@ -85,7 +87,7 @@ func (b *Builder) Verify(
 			return nil
 		}
 	}
-	if err := b.compare(ctx, v, add(1), add(^uint64(0))); err != nil {
+	if err := b.compare(ctx, helenus.Quorum, v, add(1), add(^uint64(0))); err != nil {
 		return "", err
 	}
 	differ := map[int]bool{}
@@ -94,8 +96,18 @@ func (b *Builder) Verify(
 			differ[group] = true
 		}
 	}
-	wrong, err := b.differingRows(ctx, v, differ)
+	level := helenus.Quorum
+	if fix {
+		// A quorum can miss a write at ONE that the view has. Removing its row would be final, because a repair of the
+		// table sends the row with the same timestamp again.
+		level = helenus.All
+	}
+	wrong, err := b.differingRows(ctx, level, v, differ)
+	failure, _ := errors.AsType[*helenus.Error](err)
 	switch {
+	case fix && failure != nil && failure.Code == helenus.CodeUnavailable:
+		return "", report.Errorf(report.Conflict, "cannot fix the view without all replicas, because one may have "+
+			"rows that the others lack: start the nodes that are down, or replace them (%v)", err)
 	case err != nil:
 		return "", err
 	case len(wrong) == 0:
@@ -110,7 +122,7 @@ func (b *Builder) Verify(
 			return "", err
 		}
 	}
-	left, err := b.differingRows(ctx, v, differ)
+	left, err := b.differingRows(ctx, level, v, differ)
 	switch {
 	case err != nil:
 		return "", err
@@ -208,7 +220,12 @@ type difference struct {
 
 // differingRows returns the rows in the given buckets that show the same difference in every pass. To bound memory,
 // only the last pass keeps more of a row than its hashes.
-func (b *Builder) differingRows(ctx context.Context, v *schema.Table, differ map[int]bool) (out []viewRow, err error) {
+func (b *Builder) differingRows(
+	ctx context.Context,
+	level helenus.Consistency,
+	v *schema.Table,
+	differ map[int]bool,
+) (out []viewRow, err error) {
 	var before map[uint64]difference
 	for look := 1; len(differ) > 0; look++ {
 		if !pause.For(ctx, b.opts.Pause) {
@@ -233,7 +250,7 @@ func (b *Builder) differingRows(ctx context.Context, v *schema.Table, differ map
 				return err
 			}
 		}
-		err := b.compare(ctx, v, note(0, 1, (*viewRow).insertion),
+		err := b.compare(ctx, level, v, note(0, 1, (*viewRow).insertion),
 			note(1, ^uint64(0), func(s *viewRow) ([]byte, error) { return s.deletion(now) }))
 		if err != nil {
 			return nil, err
@@ -254,9 +271,14 @@ func (b *Builder) differingRows(ctx context.Context, v *schema.Table, differ map
 
 // compare scans the base table, and passes each row that the view should contain to the first callback. It then scans
 // the view, and passes each row that the view really contains to the second callback.
-func (b *Builder) compare(ctx context.Context, v *schema.Table, should, has func(*viewRow) error) error {
+func (b *Builder) compare(
+	ctx context.Context,
+	level helenus.Consistency,
+	v *schema.Table,
+	should, has func(*viewRow) error,
+) error {
 	var feed matview.Feed
-	err := b.scan(ctx, v.View.Base, func(update []byte, p *page) error {
+	err := b.scan(ctx, level, v.View.Base, func(update []byte, p *page) error {
 		view, err := b.derive(&feed, v.ID, update, p)
 		if err != nil {
 			return err
@@ -274,7 +296,7 @@ func (b *Builder) compare(ctx context.Context, v *schema.Table, should, has func
 		return m.Err()
 	})
 	if err == nil {
-		err = b.scan(ctx, v.ID, func(update []byte, p *page) error {
+		err = b.scan(ctx, level, v.ID, func(update []byte, p *page) error {
 			return b.eachLiveRow(p.command.Table, update, p.command.Now, has)
 		})
 	}

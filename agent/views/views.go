@@ -32,8 +32,8 @@ type Options struct {
 	Replica  Reader
 	// Fill writes a mutation to the replicas of a view, or stores durable hints for them. Calls may be concurrent.
 	Fill func(ctx context.Context, mutation []byte) error
-	// Quorum reads from the cluster at QUORUM.
-	Quorum    func(command *row.Command, c replica.ReadOwner)
+	// Read reads from the cluster.
+	Read      func(level helenus.Consistency, command *row.Command, c replica.ReadOwner)
 	Jobs      *job.Runner
 	Store     *store.Store       // a build syncs it, and estimates its own size from it
 	Scheduler *elastic.Scheduler // may be nil
@@ -70,13 +70,19 @@ func (b *Builder) derive(feed *matview.Feed, id schema.TableID, update []byte, p
 		p.command.Now)
 }
 
-// scan reads a whole table at QUORUM, page by page. For every partition in a page, it passes that partition's rows to
+// scan reads a whole table, page by page. For every partition in a page, it passes that partition's rows to
 // the callback, encoded as an update.
-func (b *Builder) scan(ctx context.Context, id schema.TableID, each func([]byte, *page) error) error {
+func (b *Builder) scan(
+	ctx context.Context,
+	level helenus.Consistency,
+	id schema.TableID,
+	each func([]byte, *page) error,
+) error {
+	read := func(command *row.Command, c replica.ReadOwner) { b.opts.Read(level, command, c) }
 	p := newPage(nil)
 	size := 0
 	for more := true; more; more = p.more {
-		if err := b.readPage(ctx, p, id, b.opts.Quorum); err != nil {
+		if err := b.readPage(ctx, p, id, read); err != nil {
 			return err
 		}
 		for _, update := range p.updates {

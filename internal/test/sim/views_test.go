@@ -542,3 +542,21 @@ func TestRowsThatDoNotFitAView(t *testing.T) {
 		r.wants(n, helenus.All, "SELECT k FROM ks.byp", "1")
 	})
 }
+
+// TestViewFixKeepsRowsOfOneReplica: writes at ONE have reached the view, but only one replica of the table. A dead marker
+// would hide them for good, because a repair of the table sends them with the same timestamps.
+func TestViewFixKeepsRowsOfOneReplica(t *testing.T) {
+	inCluster(t, 1, withoutHints(Layout{Nodes: 3, Replicas: 3}), func(r *testCluster) {
+		r.define(createBase, createView)
+		r.writeOnlyTo(r.nodes[0], setValues(1, 1))
+		r.RunFor(time.Minute)
+		r.stop(r.nodes[0])
+		const fix = `{"keyspace": "ks", "view": "byv", "fix": true}`
+		r.runJob(r.nodes[1], "/views/verify", fix, "start the nodes that are down")
+		r.restart(r.nodes[0])
+		clear(r.conns)
+		r.runJob(r.nodes[1], "/views/verify", fix, "")
+		r.runJob(r.nodes[1], "/repair", `{"keyspace": "ks"}`, "")
+		r.awaitSameView()
+	})
+}
