@@ -304,7 +304,7 @@ func (d *delivery) deliverablePart(s *meta.State, rec record, now time.Time) (mu
 	case len(kept) < count:
 		rec.mutation = row.AppendMutation(nil, kept...)
 	}
-	still, refused, err := replica.FilterLateWrite(s, rec.mutation, rec.created)
+	still, refused, err := replica.FilterLateWrite(s, rec.mutation, rec.created, now.UnixMilli())
 	if refused > 0 && s.LatestRepairTime() > now.Unix() {
 		// The repair's time is in the future, so it comes from a wrong clock and cannot be trusted. Keep the hint until
 		// that time has been discarded.

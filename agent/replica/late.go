@@ -1,8 +1,10 @@
 package replica
 
 import (
+	"math"
 	"time"
 
+	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/store/row"
 )
@@ -40,10 +42,14 @@ func (r *Replica) applyWrite(w *LocalWrite) {
 		// The State is read inside the fence, so a repair that it does not show yet waits for this write. Otherwise the
 		// write could be applied after that repair has hashed the partition.
 		s := r.opts.States.State()
-		w.Mutation, refused, w.Err = FilterLateWrite(s, w.Mutation, w.Began)
+		now := int64(math.MaxInt64) // without a clock, no write is recent
+		if r.opts.Now != nil {
+			now = r.opts.Now().UnixMilli()
+		}
+		w.Mutation, refused, w.Err = FilterLateWrite(s, w.Mutation, w.Began, now)
 		// A repair time in the future makes recent writes look old. A refusal is final and would lose such a write, so
 		// the sender must retry instead.
-		if refused > 0 && r.opts.Now != nil && s.LatestRepairTime() > r.opts.Now().Unix() {
+		if refused > 0 && s.LatestRepairTime() > now/1000 {
 			refused, w.Err = 0, Failed(ReasonRepair,
 				"a repair watermark is in the future; retry after it has been discarded")
 		}
@@ -77,9 +83,9 @@ func (r *Replica) storeWithViews(w *LocalWrite, deadline time.Time) {
 }
 
 // FilterLateWrite returns the part of a late write that may still be applied, or nil, and the number of updates that
-// are rejected permanently. began is in Unix milliseconds. It fails with ReasonRepair if an update must wait for a
-// running repair.
-func FilterLateWrite(s *meta.State, mutation []byte, began int64) (wanted []byte, refused int, err error) {
+// are rejected permanently. began and now are in Unix milliseconds. It fails with ReasonRepair if an update must
+// wait for a running repair.
+func FilterLateWrite(s *meta.State, mutation []byte, began, now int64) (wanted []byte, refused int, err error) {
 	if len(s.Watermarks)+len(s.Repairs) == 0 {
 		return mutation, 0, nil
 	}
@@ -94,6 +100,10 @@ func FilterLateWrite(s *meta.State, mutation []byte, began int64) (wanted []byte
 		case meta.LateAccepted:
 			kept = append(kept, update)
 		case meta.LateRefused:
+			if isRecentViewUpdate(s, id, now-began) {
+				kept = append(kept, update)
+				continue
+			}
 			// Only this update is dropped. The others belong to partitions with their own repair times, and this may be
 			// their only copy.
 			refused++
@@ -113,6 +123,17 @@ func FilterLateWrite(s *meta.State, mutation []byte, began int64) (wanted []byte
 		return nil, refused, nil
 	}
 	return row.AppendMutation(nil, kept...), refused, nil
+}
+
+// isRecentViewUpdate reports whether a late update is for a materialized view that still has all tombstones of its age.
+// A repair must not make that obsolete: it compares the view's replicas, but the update comes from a replica of the base
+// table, which may have been down. If only that replica had a row's old view key, nobody else writes the dead marker.
+func isRecentViewUpdate(s *meta.State, id schema.TableID, ageMillis int64) bool {
+	t := s.Schema.Table(id)
+	if t == nil || t.View == nil {
+		return false
+	}
+	return s.GCMode(t) == schema.GCRepair && ageMillis < int64(t.Options.GCGraceSeconds)*1000
 }
 
 // Window limits how many late writes a sender has in flight. A limit in bytes is not enough, because the writes to one

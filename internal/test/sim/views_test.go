@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"helenus/internal/adminapi/report"
+	"helenus/internal/cql/types"
 	"helenus/internal/test/testenv"
 
 	"helenus"
@@ -557,6 +558,61 @@ func TestViewFixKeepsRowsOfOneReplica(t *testing.T) {
 		clear(r.conns)
 		r.runJob(r.nodes[1], "/views/verify", fix, "")
 		r.runJob(r.nodes[1], "/repair", `{"keyspace": "ks"}`, "")
+		r.awaitSameView()
+	})
+}
+
+// TestViewUpdatesOutlastRepair: the only replica that had a row's old view key stops before it has sent the dead marker.
+// The view's replicas are repaired while it is down.
+func TestViewUpdatesOutlastRepair(t *testing.T) {
+	testenv.Slow(t)
+	inCluster(t, 1, withoutHints(Layout{Nodes: 3, Replicas: 2}), func(r *testCluster) {
+		a, b, c := r.nodes[0], r.nodes[1], r.nodes[2]
+		r.define(createBase, createView)
+		keyWithout := func(n *Node) int32 {
+			s := n.State()
+			for k := range int32(1000) {
+				if !s.Placement("ks").Replicates(n.HostID(), s.Partitioner.Token(types.AppendInt(nil, k))) {
+					return k
+				}
+			}
+			t.Fatalf("%s replicates all keys", n.name)
+			return 0
+		}
+		k, v := keyWithout(a), keyWithout(c)
+		const update = "UPDATE ks.b SET v = %d WHERE k = %d AND c = 0"
+		r.stop(b)
+		r.must(c, helenus.One, fmt.Sprintf(update, v, k))
+		r.restart(b)
+		r.RunFor(time.Minute)
+		r.wants(a, helenus.All, "SELECT k FROM ks.byv", fmt.Sprint(k))
+		r.cutOff(c, true)
+		r.RunFor(convicted)
+		r.must(c, helenus.One, fmt.Sprintf(update, v+1, k))
+		r.stop(c)
+		r.net.lose(c.host, a.host)
+		r.net.lose(c.host, b.host)
+		r.cutOff(c, false)
+		r.RunFor(2 * time.Minute)
+		s := a.State()
+		at := s.Partitioner.Token(types.AppendInt(nil, v))
+		for _, x := range s.Placement("ks").Ranges() {
+			if x.Range.Contains(at) {
+				r.runJob(a, "/repair", fmt.Sprintf(`{"keyspace": "ks", "start_token": %q, "end_token": %q}`,
+					s.Partitioner.Format(x.Range.Left), s.Partitioner.Format(x.Range.Right)), "")
+			}
+		}
+		if !r.RunUntil(
+			time.Minute,
+			func() bool { return a.State().RepairedAt(s.Schema.Find("ks", "byv").ID, at) > 0 },
+		) {
+			r.Errorf("the view was not repaired")
+		}
+		r.wants(a, helenus.All, fmt.Sprint("SELECT k FROM ks.byv WHERE v = ", v), fmt.Sprint(k))
+		r.restart(c)
+		clear(r.conns)
+		r.RunFor(time.Minute)
+		r.lines("SELECT * FROM ks.b") // read repair
 		r.awaitSameView()
 	})
 }
