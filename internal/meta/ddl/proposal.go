@@ -1,6 +1,7 @@
 package ddl
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -18,16 +19,48 @@ func CheckProposal(c Statement, old, next *schema.Schema) error {
 	case CopyTable:
 		return checkCopyable(old.Find(c.FromKeyspace, c.From), c.Keyspace)
 	case AddColumns:
-		return checkAddedAgain(old.Find(c.Keyspace, c.Table), next.Find(c.Keyspace, c.Table))
+		t := next.Find(c.Keyspace, c.Table)
+		return cmp.Or(checkAddedAgain(old.Find(c.Keyspace, c.Table), t), checkNoViewOfCounters(next, t))
 	case CreateView:
-		// A counter update would wait forever for the partition lock that it holds, and that other tables share.
-		if slices.ContainsFunc(old.Find(c.Keyspace, c.Base).Statics, isCounter) {
-			return errViewOfCounters
+		base := next.Find(c.Keyspace, c.Base)
+		if err := cmp.Or(
+			checkNoViewOfCounters(next, base),
+			checkDecimalKeys(base, next.Find(c.Keyspace, c.Name)),
+		); err != nil {
+			return err
 		}
 	case RenameColumns:
 		return checkRenamable(old.Find(c.Keyspace, c.Table), c.Renames)
 	}
 	return checkViewGrace(c, old, next)
+}
+
+// checkNoViewOfCounters returns an error if t takes counters and has a view. A counter update would wait until its
+// deadline for the partition lock that it holds, and that other tables share.
+func checkNoViewOfCounters(s *schema.Schema, t *schema.Table) error {
+	if isCounterTable(t) && len(s.ViewsOf(t)) > 0 {
+		return errViewOfCounters
+	}
+	return nil
+}
+
+// checkDecimalKeys returns an error if the rows of a view and its table would not correspond one to one. The decimals
+// 1.0 and 1.00 are different partition keys, but the same clustering value. A deleted row could therefore stay in
+// another partition of the view, or the deletion of one row could remove another from it.
+func checkDecimalKeys(base, view *schema.Table) error {
+	for _, c := range slices.Concat(base.PartitionKey, base.Clustering) {
+		if !containsKind(c.Type, types.Decimal) || view.ColumnByID(c.ID).Kind == c.Kind {
+			continue
+		}
+		place := "in the partition key"
+		if c.Kind == schema.Clustering {
+			place = "a clustering column"
+		}
+		return invalid("Cannot create materialized view '%s': column '%s' has decimals, and 1.0 and 1.00 are "+
+			"different partition keys but the same clustering value; keep it %s, as in table '%s'",
+			view.Name, c.Name, place, base.Name)
+	}
+	return nil
 }
 
 // checkCopyable returns an error unless a copy of t in a keyspace would be an ordinary table. The copy of a view would

@@ -616,3 +616,26 @@ func TestViewUpdatesOutlastRepair(t *testing.T) {
 		r.awaitSameView()
 	})
 }
+
+// TestViewsThatCannotWork: views of counter tables, and those whose key would tell other rows apart than their table's.
+func TestViewsThatCannotWork(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 1, Replicas: 1}, func(r *testCluster) {
+		r.define(
+			"CREATE TABLE ks.counted (k int, c int, n counter, PRIMARY KEY (k, c))",
+			"ALTER TABLE ks.counted DROP n",
+			"CREATE TABLE ks.clustered (k int, c decimal, PRIMARY KEY (k, c))",
+			"CREATE TABLE ks.partitioned (k tuple<decimal, int>, c int, PRIMARY KEY (k, c))",
+		)
+		const view = "CREATE MATERIALIZED VIEW ks.%s_view AS SELECT * FROM ks.%[1]s WHERE k IS NOT NULL AND " +
+			"c IS NOT NULL PRIMARY KEY (%s)"
+		for _, test := range []struct{ table, want string }{
+			{"counted", "not supported on counter tables"},
+			{"clustered", "keep it a clustering column"},
+			{"partitioned", "keep it in the partition key"},
+		} {
+			_, err := r.query(r.nodes[0], helenus.One, fmt.Sprintf(view, test.table, "c, k"))
+			r.wantsAdvice(fmt.Sprint(err), test.want)
+		}
+		r.define(fmt.Sprintf(view, "clustered", "k, c"), fmt.Sprintf(view, "partitioned", "(c, k)"))
+	})
+}
