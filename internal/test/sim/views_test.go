@@ -567,7 +567,9 @@ func TestViewFixKeepsRowsOfOneReplica(t *testing.T) {
 func TestViewUpdatesOutlastRepair(t *testing.T) {
 	testenv.Slow(t)
 	inCluster(t, 1, withoutHints(Layout{Nodes: 3, Replicas: 2}), func(r *testCluster) {
-		a, b, c := r.nodes[0], r.nodes[1], r.nodes[2]
+		a := r.nodes[0]
+		b := r.nodes[1]
+		c := r.nodes[2]
 		r.define(createBase, createView)
 		keyWithout := func(n *Node) int32 {
 			s := n.State()
