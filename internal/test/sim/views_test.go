@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"helenus/internal/adminapi/report"
+	"helenus/internal/cql/types"
 	"helenus/internal/test/testenv"
 
 	"helenus"
@@ -100,7 +101,8 @@ func (r *testCluster) lines(text string) []string {
 // sameRows compares a table with its view, which omits rows where v is null.
 func (r *testCluster) sameRows(table, view string) {
 	want, got := r.lines(table), r.lines(view)
-	want = slices.DeleteFunc(want, func(line string) bool { return strings.HasPrefix(line, "null ") })
+	want = slices.DeleteFunc(want, func(line string) bool { return line == "" || strings.HasPrefix(line, "null ") })
+	got = slices.DeleteFunc(got, func(line string) bool { return line == "" })
 	if !slices.Equal(want, got) && !r.t.Failed() {
 		r.Errorf("%s:\n%s\n%s:\n%s", table, strings.Join(want, "\n"), view, strings.Join(got, "\n"))
 	}
@@ -539,5 +541,103 @@ func TestRowsThatDoNotFitAView(t *testing.T) {
 		r.wants(r.nodes[1], helenus.One, "SELECT k FROM ks.t", "1")
 		r.must(n, helenus.All, "UPDATE ks.t SET p = '"+long[:65535]+"' WHERE k = 1")
 		r.wants(n, helenus.All, "SELECT k FROM ks.byp", "1")
+	})
+}
+
+// TestViewFixKeepsRowsOfOneReplica: writes at ONE have reached the view, but only one replica of the table. A dead marker
+// would hide them for good, because a repair of the table sends them with the same timestamps.
+func TestViewFixKeepsRowsOfOneReplica(t *testing.T) {
+	inCluster(t, 1, withoutHints(Layout{Nodes: 3, Replicas: 3}), func(r *testCluster) {
+		r.define(createBase, createView)
+		r.writeOnlyTo(r.nodes[0], setValues(1, 1))
+		r.RunFor(time.Minute)
+		r.stop(r.nodes[0])
+		const fix = `{"keyspace": "ks", "view": "byv", "fix": true}`
+		r.runJob(r.nodes[1], "/views/verify", fix, "start the nodes that are down")
+		r.restart(r.nodes[0])
+		clear(r.conns)
+		r.runJob(r.nodes[1], "/views/verify", fix, "")
+		r.runJob(r.nodes[1], "/repair", `{"keyspace": "ks"}`, "")
+		r.awaitSameView()
+	})
+}
+
+// TestViewUpdatesOutlastRepair: the only replica that had a row's old view key stops before it has sent the dead marker.
+// The view's replicas are repaired while it is down.
+func TestViewUpdatesOutlastRepair(t *testing.T) {
+	testenv.Slow(t)
+	inCluster(t, 1, withoutHints(Layout{Nodes: 3, Replicas: 2}), func(r *testCluster) {
+		a := r.nodes[0]
+		b := r.nodes[1]
+		c := r.nodes[2]
+		r.define(createBase, createView)
+		keyWithout := func(n *Node) int32 {
+			s := n.State()
+			for k := range int32(1000) {
+				if !s.Placement("ks").Replicates(n.HostID(), s.Partitioner.Token(types.AppendInt(nil, k))) {
+					return k
+				}
+			}
+			t.Fatalf("%s replicates all keys", n.name)
+			return 0
+		}
+		k, v := keyWithout(a), keyWithout(c)
+		const update = "UPDATE ks.b SET v = %d WHERE k = %d AND c = 0"
+		r.stop(b)
+		r.must(c, helenus.One, fmt.Sprintf(update, v, k))
+		r.restart(b)
+		r.RunFor(time.Minute)
+		r.wants(a, helenus.All, "SELECT k FROM ks.byv", fmt.Sprint(k))
+		r.cutOff(c, true)
+		r.RunFor(convicted)
+		r.must(c, helenus.One, fmt.Sprintf(update, v+1, k))
+		r.stop(c)
+		r.net.lose(c.host, a.host)
+		r.net.lose(c.host, b.host)
+		r.cutOff(c, false)
+		r.RunFor(2 * time.Minute)
+		s := a.State()
+		at := s.Partitioner.Token(types.AppendInt(nil, v))
+		for _, x := range s.Placement("ks").Ranges() {
+			if x.Range.Contains(at) {
+				r.runJob(a, "/repair", fmt.Sprintf(`{"keyspace": "ks", "start_token": %q, "end_token": %q}`,
+					s.Partitioner.Format(x.Range.Left), s.Partitioner.Format(x.Range.Right)), "")
+			}
+		}
+		if !r.RunUntil(
+			time.Minute,
+			func() bool { return a.State().RepairedAt(s.Schema.Find("ks", "byv").ID, at) > 0 },
+		) {
+			r.Errorf("the view was not repaired")
+		}
+		r.wants(a, helenus.All, fmt.Sprint("SELECT k FROM ks.byv WHERE v = ", v), fmt.Sprint(k))
+		r.restart(c)
+		clear(r.conns)
+		r.RunFor(time.Minute)
+		r.lines("SELECT * FROM ks.b") // read repair
+		r.awaitSameView()
+	})
+}
+
+// TestViewsThatCannotWork: views of counter tables, and those whose key would tell other rows apart than their table's.
+func TestViewsThatCannotWork(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 1, Replicas: 1}, func(r *testCluster) {
+		r.define(
+			"CREATE TABLE ks.counted (k int, c int, n counter, PRIMARY KEY (k, c))",
+			"ALTER TABLE ks.counted DROP n",
+			"CREATE TABLE ks.clustered (k int, c decimal, PRIMARY KEY (k, c))",
+			"CREATE TABLE ks.partitioned (k tuple<decimal, int>, c int, PRIMARY KEY (k, c))",
+		)
+		const view = "CREATE MATERIALIZED VIEW ks.%s_view AS SELECT * FROM ks.%[1]s WHERE k IS NOT NULL AND " +
+			"c IS NOT NULL PRIMARY KEY (%s)"
+		for _, test := range []struct{ table, want string }{
+			{"counted", "not supported on counter tables"},
+			{"clustered", "keep it a clustering column"},
+			{"partitioned", "keep it in the partition key"},
+		} {
+			_, err := r.query(r.nodes[0], helenus.One, fmt.Sprintf(view, test.table, "c, k"))
+			r.wantsAdvice(fmt.Sprint(err), test.want)
+		}
+		r.define(fmt.Sprintf(view, "clustered", "k, c"), fmt.Sprintf(view, "partitioned", "(c, k)"))
 	})
 }
