@@ -11,6 +11,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -28,7 +29,7 @@ const (
 		"PRIMARY KEY (device, seq))"
 	eventsIndex = "CREATE INDEX ON k.events (tag) USING 'sai'"
 
-	eventBytes      = 4000 // of a payload, which does not compress
+	eventBytes      = 8000 // of a payload, which does not compress
 	eventsPerDevice = 16
 	eventShortTTL   = 60 * time.Second
 	eventLongTTL    = 30 * 24 * time.Hour
@@ -205,14 +206,14 @@ func (l *eventLoad) run(work func(*eventWorker)) {
 	workers.Wait()
 }
 
-// fill writes every row once. Each worker adds to many devices in turn, so that partitions span SSTables.
+// fill writes every row once, in batches. Each worker adds to many devices in turn, so that partitions span SSTables.
 func (l *eventLoad) fill(ctx context.Context) {
-	const window = 50 * eventWorkers
+	const window, batch = 20 * eventWorkers, 4
 	l.run(func(w *eventWorker) {
 		for first := 0; first < l.events.devices(); first += window {
-			for seq := range eventsPerDevice {
+			for seq := 0; seq < eventsPerDevice; seq += batch {
 				for device := first + w.number; device < min(first+window, l.events.devices()); device += eventWorkers {
-					w.write(ctx, &l.events.of(device)[seq])
+					w.write(ctx, l.events.of(device)[seq:seq+batch])
 				}
 			}
 		}
@@ -242,7 +243,7 @@ func (l *eventLoad) serve(ctx context.Context, rate uint64, stop <-chan struct{}
 			case n < 11:
 				w.queryIndex(ctx, device, 4*device[0].device+r.Int32N(4))
 			default:
-				w.write(ctx, &device[seq])
+				w.write(ctx, device[seq:seq+1])
 			}
 		}
 	})
@@ -255,18 +256,34 @@ func (l *eventLoad) snapshot() (time.Time, events) {
 	return markTime(), slices.Clone(l.events)
 }
 
-func (w *eventWorker) write(ctx context.Context, e *event) {
+// statement returns the CQL that writes the event, and its values.
+func (e event) statement() (string, []proto.Value) {
+	key := []proto.Value{int32Value(e.device), int32Value(e.seq)}
+	if e.isDeletion() {
+		return "DELETE FROM k.events WHERE device = ? AND seq = ?", key
+	}
+	return "INSERT INTO k.events (device, seq, revision, tag, owner, payload) VALUES (?, ?, ?, ?, ?, ?) USING TTL ?",
+		append(key, int32Value(e.revision), int32Value(e.tag()), int32Value(e.owner()), client.Bytes(e.payload()),
+			int32Value(int32(e.ttl().Seconds())))
+}
+
+// write writes the next revisions of some rows of one device.
+func (w *eventWorker) write(ctx context.Context, rows events) {
 	w.paused.RLock()
 	defer w.paused.RUnlock()
 	now := time.Now()
-	e.revision++
-	e.sent = now.Unix()
-	text := "DELETE FROM k.events WHERE device = ? AND seq = ?"
-	values := []proto.Value{int32Value(e.device), int32Value(e.seq)}
-	if !e.isDeletion() {
-		text = "INSERT INTO k.events (device, seq, revision, tag, owner, payload) VALUES (?, ?, ?, ?, ?, ?) USING TTL ?"
-		values = append(values, int32Value(e.revision), int32Value(e.tag()), int32Value(e.owner()),
-			client.Bytes(e.payload()), int32Value(int32(e.ttl().Seconds())))
+	var statements []string
+	var values []proto.Value
+	for i := range rows {
+		rows[i].revision++
+		rows[i].sent = now.Unix()
+		statement, its := rows[i].statement()
+		statements = append(statements, statement)
+		values = append(values, its...)
+	}
+	text := strings.Join(statements, "; ")
+	if len(rows) > 1 {
+		text = "BEGIN UNLOGGED BATCH " + text + " APPLY BATCH"
 	}
 	w.insist(ctx, &w.writes, text, func(ctx context.Context, p *client.Prepared) error {
 		req := w.conn.ExecuteRequest(p, values...)
@@ -276,7 +293,9 @@ func (w *eventWorker) write(ctx context.Context, e *event) {
 		_, err := w.conn.DoPrepared(ctx, p, req)
 		return err
 	})
-	e.acked = time.Now().Unix()
+	for i := range rows {
+		rows[i].acked = time.Now().Unix()
+	}
 }
 
 func (w *eventWorker) read(ctx context.Context, row events) {
