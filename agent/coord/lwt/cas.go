@@ -63,14 +63,14 @@ func (r *paxosRun) attempt(op Write) (again bool, err error) {
 		return false, err
 	}
 	// The statement can start again only if none of its proposals may have been accepted.
-	if !r.command.Memory.Cover(f.sizeBytes()) && len(r.unsureBallots) == 0 {
+	if !r.command.Memory.Cover(f.sizeBytes()) && len(r.unsureRounds) == 0 {
 		return false, budget.ErrNoMemory
 	}
 	// Another coordinator may have completed an earlier proposal of this statement. Evaluating the condition again
 	// would then apply the statement twice, or report it as not applied because of its own write.
-	for _, b := range r.unsureBallots {
-		if took, sure := f.outcomeOf(b); took {
-			return r.finishEarlierRound(op, f)
+	for _, own := range r.unsureRounds {
+		if took, sure := f.outcomeOf(own.Ballot); took {
+			return r.finishEarlierRound(op, own, f)
 		} else if !sure {
 			return false, r.errUnknownOutcome()
 		}
@@ -121,7 +121,7 @@ func (r *paxosRun) attempt(op Write) (again bool, err error) {
 			return false, err
 		}
 	}
-	// Only this proposal has the statement's update, so only its ballot may be added to unsureBallots. If one that just
+	// Only this proposal has the statement's update, so only it may be added to unsureRounds. If one that just
 	// repeats the previous round were added, its success would be mistaken for that of the statement.
 	r.proposesOwnUpdate = true
 	again, err = r.propose(f, update, newest)
@@ -162,8 +162,9 @@ func (r *paxosRun) applyFound(f *roundSummary) error {
 }
 
 // finishEarlierRound completes a statement after a retry has shown that one of the statement's earlier proposals took
-// effect after all. The statement must not be applied twice, so it only completes the newest round.
-func (r *paxosRun) finishEarlierRound(op Write, f *roundSummary) (again bool, err error) {
+// effect after all. The statement must not be applied twice, so it only completes the newest round, f, and
+// commits that proposal, own.
+func (r *paxosRun) finishEarlierRound(op Write, own *paxos.Proposal, f *roundSummary) (again bool, err error) {
 	// The retry evaluated the condition again, and this time it did not hold. That evaluation has overwritten the
 	// result of the successful round, so there is no result to report to the client.
 	if !r.conditionHolds {
@@ -177,10 +178,12 @@ func (r *paxosRun) finishEarlierRound(op Write, f *roundSummary) (again bool, er
 		}
 		f.ballot = r.ballot
 	}
-	if len(f.update) == 0 {
-		return false, nil
+	if len(f.update) > 0 && f.ballot != own.Ballot {
+		r.commitAgain(f)
 	}
-	return false, r.waitForCommit(f.ballot, f.update, f.newest, op.Consistency)
+	// Later rounds omit the update once a majority has applied it. That may not satisfy the statement's consistency
+	// level, and neither would the commit of such a round.
+	return false, r.waitForCommit(own.Ballot, own.Update, own.Newest, op.Consistency)
 }
 
 // buildUpdate returns what the statement writes, or nil for nothing.
@@ -207,7 +210,7 @@ func (r *paxosRun) buildUpdate(op Write, f *roundSummary, micros int64) ([]byte,
 func (r *paxosRun) confirmFound(f *roundSummary) (again bool, err error) {
 	// One of this statement's own earlier proposals may be newer than the round that was found, and could still take
 	// effect. A new round must then be decided to override it.
-	open := slices.ContainsFunc(r.unsureBallots, func(b paxos.Ballot) bool { return b.After(f.ballot) })
+	open := slices.ContainsFunc(r.unsureRounds, func(p *paxos.Proposal) bool { return p.Ballot.After(f.ballot) })
 	if open && len(f.update) == 0 {
 		return false, r.errUnknownOutcome()
 	}
@@ -233,7 +236,7 @@ func (r *paxosRun) commitAgain(f *roundSummary) {
 
 // waitForCommit waits until as many replicas have applied the round as the statement's consistency level needs.
 func (r *paxosRun) waitForCommit(b paxos.Ballot, update []byte, newest int64, level helenus.Consistency) error {
-	r.unsureBallots = nil // the round is decided, even if the commit fails
+	r.unsureRounds = nil // the round is decided, even if the commit fails
 	if level == helenus.Any {
 		r.commit(b, update, newest, level, func(error) {})
 		return nil

@@ -80,7 +80,7 @@ func (r *paxosRun) errUnknownOutcome() error {
 // That is not certain while an earlier proposal with the statement's update may still take effect, so the client then
 // gets "unknown outcome" instead.
 func (r *paxosRun) clientError(err error) error {
-	if err == nil || len(r.unsureBallots) == 0 {
+	if err == nil || len(r.unsureRounds) == 0 {
 		return err
 	}
 	return r.errUnknownOutcome()

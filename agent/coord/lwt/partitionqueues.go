@@ -131,7 +131,7 @@ func (r *paxosRun) acquireLease() {
 	l := r.queue
 	// Do not wait if this statement has proposals with an unknown outcome. Replicas remember only the last few rounds
 	// (paxos.Past), so after a wait it might be impossible to learn whether those proposals took effect.
-	if l.lease != nil || r.participants.onlyOne || !time.Now().Before(l.contendedUntil) || len(r.unsureBallots) > 0 {
+	if l.lease != nil || r.participants.onlyOne || !time.Now().Before(l.contendedUntil) || len(r.unsureRounds) > 0 {
 		return
 	}
 	const id = len(schema.TableID{})

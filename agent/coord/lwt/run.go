@@ -30,9 +30,9 @@ type paxosRun struct {
 	ballot       paxos.Ballot
 	micros       int64 // the write timestamp for this round; after a clock jump, the ballot may be far ahead of it
 	latest       int64 // the next ballot must be later than this time, in microseconds
-	// unsureBallots are the rounds in which this statement proposed its own update without reaching a majority. Some
+	// unsureRounds are the rounds in which this statement proposed its own update without reaching a majority. Some
 	// replicas may have accepted the update, so it can still take effect until a later round is decided.
-	unsureBallots     []paxos.Ballot
+	unsureRounds      []*paxos.Proposal
 	proposesOwnUpdate bool // the current proposal contains the statement's own update
 	conditionHolds    bool // result of the last evaluation of the condition
 	contentions       int
@@ -89,7 +89,7 @@ func (r *paxosRun) replan() error {
 	if t != r.command.Table {
 		// Nobody can find out any more whether an earlier proposal took effect. If it did, and a client has seen that,
 		// the statement must not take effect again.
-		if len(r.unsureBallots) > 0 {
+		if len(r.unsureRounds) > 0 {
 			return r.errUnknownOutcome()
 		}
 		r.command.Table = t
@@ -315,7 +315,7 @@ func (r *paxosRun) propose(f *roundSummary, update []byte, newest int64) (again 
 	// written.
 	mayBe := refused < len(r.participants.nodes) // some replica may have accepted it
 	if mayBe && r.proposesOwnUpdate {
-		r.unsureBallots = append(r.unsureBallots, r.ballot)
+		r.unsureRounds = append(r.unsureRounds, &m)
 	}
 	switch {
 	case mayBe && r.participants.onlyOne:

@@ -1,0 +1,66 @@
+package coord
+
+import (
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"helenus"
+	"helenus/agent/network/wire"
+	"helenus/agent/replica"
+)
+
+// missingCommits loses the mutations that a coordinator sends to one node.
+type missingCommits struct {
+	wire.Caller
+	at helenus.HostID
+}
+
+func (m missingCommits) Call(to wire.Target, call *wire.Call) {
+	if call.Verb != replica.VerbMutation || to.ID != m.at {
+		m.Caller.Call(to, call)
+		return
+	}
+	call.Err = errNoResponse
+	call.Owner.CallDone(call)
+}
+
+// startAdding starts to add 1 to row 1 through node i. hinder is called before the first proposal.
+func (c *nodes) startAdding(i, k int, level helenus.Consistency, hinder func()) chan error {
+	a := &adding{c: c, k: k, done: make(chan error, 1)}
+	c.all[i].coord.CAS(&CAS{Command: c.command("ks", k), State: c.state, Serial: helenus.Serial, Consistency: level,
+		Done: hindered{a, sync.OnceFunc(hinder)}})
+	return a.done
+}
+
+// Node 0 completes the proposal of node 3, and has it applied on a majority. Node 3 has promised its client more.
+func TestCompletedProposalReachesItsLevel(t *testing.T) {
+	run(t, spec{places: "dc1/r1 dc1/r2 dc1/r3 dc1/r4", keyspaces: map[string]string{"ks": "3"},
+		latency: time.Millisecond}, func(c *nodes) {
+		k := c.key(0)
+		c.all[0].coord.opts.Wire = missingCommits{c.all[0].wire, hostID(2)}
+		delay := func(on bool) {
+			c.cut(3, 1, on)
+			c.cut(3, 2, on)
+		}
+		done := c.startAdding(3, k, helenus.All, func() { delay(true) })
+		for range 2 {
+			time.Sleep(2 * soon)
+			if _, err := c.writeIf(0, c.state, k, "v", nil); err != nil {
+				c.Fatal(err)
+			}
+			time.Sleep(soon)
+			c.cut(0, 2, true)
+		}
+		delay(false)
+		if err := <-done; err != nil {
+			c.Fatal(err)
+		}
+		for i := range 3 {
+			if got := rowsOf(c.stored(i, "ks", k)); !strings.Contains(got, "1=1") {
+				c.Errorf("after a write at ALL, node %d has %q", i, got)
+			}
+		}
+	})
+}
