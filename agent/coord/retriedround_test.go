@@ -9,6 +9,7 @@ import (
 	"helenus"
 	"helenus/agent/network/wire"
 	"helenus/agent/replica"
+	"helenus/internal/meta"
 )
 
 // missingCommits loses the mutations that a coordinator sends to one node.
@@ -63,4 +64,30 @@ func TestCompletedProposalReachesItsLevel(t *testing.T) {
 			}
 		}
 	})
+}
+
+// Only the new replica accepts a proposal, because the movement ends. As the sole replica, it then completes that
+// proposal with another one.
+func TestProposalCompletedBySoleReplica(t *testing.T) {
+	run(t, spec{places: "dc1/r1 dc1/r2 dc1/r3", keyspaces: map[string]string{"ks": "1"}, latency: time.Millisecond},
+		func(c *nodes) {
+			k := c.key(2)
+			c.state = c.apply(c.state, meta.BeginMovement{Leaving: []helenus.HostID{hostID(2)}})
+			c.copied()
+			c.publish(0, 1, 2)
+			first := c.startAdding(1, k, helenus.One, func() { c.cut(1, 2, true) })
+			time.Sleep(5 * soon)
+			c.state = c.apply(c.state, meta.EndMovement{Movement: c.state.ReadersEpoch})
+			c.publish(0, 1, 2)
+			if err := <-c.startAdding(0, k, helenus.One, func() {}); err != nil {
+				c.Fatal(err)
+			}
+			c.cut(1, 2, false)
+			if err := <-first; err != nil {
+				c.Fatal(err)
+			}
+			if got := rowsOf(c.stored(0, "ks", k)); got != "1=2" {
+				c.Errorf("after two increments, the partition has %q", got)
+			}
+		})
 }

@@ -530,7 +530,7 @@ func (s *proposeOp) mutation() []byte {
 	case s.before.ballot() == Ballot{} && s.before.promised == Ballot{}:
 		return row.AppendMutation(nil, s.m.Update)
 	}
-	return l.Commit(s.m.Table, s.m.Key, s.m.Ballot, s.m.Newest, s.m.Update)
+	return l.acceptAndCommit(s.m)
 }
 
 func (s *proposeOp) refuse(later Ballot) {

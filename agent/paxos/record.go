@@ -183,10 +183,20 @@ type recordCell struct {
 
 // accept returns the mutation that stores an accepted round.
 func (l *Ledger) accept(m *Proposal) []byte {
-	proposal := types.AppendUnsignedVInt(append(make([]byte, 0, len(m.Update)+20+16*len(m.Past)), 0), uint64(m.Epoch))
-	proposal = append(types.AppendVInt(m.Past.appendTo(proposal), m.Newest), m.Update...)
-	return l.write(nil, m.Table, m.Key, m.Ballot, recordCell{l.proposalBallot, m.Ballot[:]},
-		recordCell{l.proposal, proposal})
+	return l.write(nil, m.Table, m.Key, m.Ballot, l.acceptedCells(m, m.Update)...)
+}
+
+// acceptedCells returns the cells that record m as accepted, with the given update.
+func (l *Ledger) acceptedCells(m *Proposal, update []byte) []recordCell {
+	proposal := types.AppendUnsignedVInt(append(make([]byte, 0, len(update)+20+16*len(m.Past)), 0), uint64(m.Epoch))
+	proposal = append(types.AppendVInt(m.Past.appendTo(proposal), m.Newest), update...)
+	return []recordCell{{l.proposalBallot, m.Ballot[:]}, {l.proposal, proposal}}
+}
+
+// acceptAndCommit is Commit for a sole replica. It also stores the round's Past, without which the coordinator of an
+// earlier round would conclude that its proposal was lost, and apply its statement a second time.
+func (l *Ledger) acceptAndCommit(m *Proposal) []byte {
+	return l.commitWith(l.acceptedCells(m, nil), m.Table, m.Key, m.Ballot, m.Newest, m.Update)
 }
 
 // promise returns the mutation that stores a promise.
@@ -198,7 +208,14 @@ func (l *Ledger) promise(id schema.TableID, key []byte, b Ballot) []byte {
 // first marks the round as decided, the second writes its rows, and the third marks it as applied. A concurrent reader
 // that sees the rows therefore also sees the round, and a reader that sees the round as applied also sees the rows.
 func (l *Ledger) Commit(id schema.TableID, key []byte, b Ballot, newest int64, update []byte) []byte {
-	first := l.write(nil, id, key, b, recordCell{l.commitBallot, b[:]})
+	return l.commitWith(nil, id, key, b, newest, update)
+}
+
+// commitWith is like Commit, with further cells in the first update.
+func (l *Ledger) commitWith(
+	cells []recordCell, id schema.TableID, key []byte, b Ballot, newest int64, update []byte,
+) []byte {
+	first := l.write(nil, id, key, b, append(cells, recordCell{l.commitBallot, b[:]})...)
 	last := l.write(nil, id, key, b, recordCell{l.commit, types.AppendVInt(append([]byte(nil), b[:]...), newest)})
 	return row.AppendMutation(nil, only(first), update, only(last))
 }
