@@ -10,6 +10,7 @@ import (
 	"helenus/agent/network/wire"
 	"helenus/agent/replica"
 	"helenus/internal/meta"
+	"helenus/internal/token"
 )
 
 // missingCommits loses the mutations that a coordinator sends to one node.
@@ -90,4 +91,35 @@ func TestProposalCompletedBySoleReplica(t *testing.T) {
 				c.Errorf("after two increments, the partition has %q", got)
 			}
 		})
+}
+
+// A cleanup leaves system.paxos alone. Nodes that get a range back therefore still have the rounds that were open when
+// they gave it up. Since then, the other replicas have applied, deleted, repaired and purged the row.
+func TestOpenRoundEndsWithRepairElsewhere(t *testing.T) {
+	run(t, spec{places: "dc1/r1 dc1/r2 dc1/r3 dc1/r4", keyspaces: map[string]string{"ks": "3"}}, func(c *nodes) {
+		k := c.key(0)
+		commits := &withoutCommits{Caller: c.all[3].wire}
+		commits.Store(true)
+		c.all[3].coord.opts.Wire = commits
+		if _, err := c.writeIf(3, c.state, k, "v", nil); err != nil {
+			c.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		c.state = c.apply(c.state, createTable("ks", "other", c.table("ks").Column("v").Type.Kind))
+		whole := []token.Range{token.Whole()}
+		c.state.Watermarks = []meta.RepairWatermark{
+			{Table: c.table("ks").ID, Times: new(token.Times).With(whole, time.Now().Unix())},
+		}
+		c.learn(c.state, 0, 1, 2, 3)
+		time.Sleep(time.Minute)
+		if text, err := c.read(0, helenus.Serial, c.command("ks", k)); rowsOf(text) != "" || err != nil {
+			c.Errorf("the read returned %q, %v; want no row", rowsOf(text), err)
+		}
+		if err := c.all[0].acceptor.Load().Unfinished(whole, 0, nil); err != nil {
+			c.Fatal(err)
+		}
+		if left := c.livePartitions(0, c.state.Schema.Find("system", "paxos")); left > 0 {
+			c.Error("the round stays in system.paxos")
+		}
+	})
 }

@@ -200,11 +200,12 @@ func (w *ledgerScan) row(table schema.TableID, key []byte, r *record) (goOn bool
 	// The metadata is read after the record. Metadata from the start of the scan would lack a table that has been
 	// created or truncated since, and its live rounds would be deleted like those of a dropped table.
 	s := w.a.opts.States.State()
-	open := r.open() && !w.a.isVoid(table, r)
+	floor := w.a.floor(s, table, key)
+	open := r.open() && !w.a.isVoid(table, r) && r.ballot().After(floor) // see applyRepairs
 	// It is not enough that this replica has applied the round: the floor must show that all have. Otherwise a majority
 	// could take an older round for the newest, although another replica has yet to apply this one.
 	if newest := max(r.ballot().Micros(), r.promised.Micros()); !open &&
-		(newest <= w.a.floor(s, table, key).Micros() || s.Schema.Table(table) == nil) {
+		(newest <= floor.Micros() || s.Schema.Table(table) == nil) {
 		w.deletions.Begin(l.Table, bytes.Clone(key))
 		w.deletions.BeginRow(table[:])
 		// The tombstone has the time of the record's newest ballot, not the clock's. Otherwise it could delete a later
@@ -252,12 +253,15 @@ func (a *Acceptor) applyRepairs(reply *PrepareResponse, table schema.TableID, ke
 	at, now := a.opts.Partitioner.Token(key), a.opts.Clock.Now().Unix()
 	proven := s.RepairedAt(table, at)
 	switch floor := a.floor(s, table, key); {
-	case reply.Open:
-		// An open round keeps its update, because this replica's rows do not include it yet.
 	case !r.ballot().After(floor):
 		// The floor stands in for the ballot, whether or not the record still exists. Otherwise a deleted record would
 		// look like a partition that never had a round, and a read could mistake that for agreement.
 		reply.Ballot, reply.Update = floor, nil
+		// The round can still be open here if the repair ran while this node was no replica. Its update could then
+		// bring back a deleted row.
+		reply.Open = false
+	case reply.Open:
+		// An open round keeps its update, because this replica's rows do not include it yet.
 	case proven <= now && r.newest < proven*1e6 && r.accepted.Micros() > Horizon(r.newest):
 		// After a clock jump the ballot is ahead of the watermark, but the update's timestamp shows that the round is
 		// older.
