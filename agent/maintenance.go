@@ -79,7 +79,6 @@ func newMaintenance(r *platform.Resources, c *cluster.Cluster, d *dataPath, serv
 		Members:  c.Members,
 		Store:    d.store,
 		Mover:    m.mover,
-		Paxos:    d.paxos,
 		Jobs:     d.jobs,
 		Log:      log,
 	})

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"helenus"
@@ -120,6 +121,46 @@ func TestOpenRoundEndsWithRepairElsewhere(t *testing.T) {
 		}
 		if left := c.livePartitions(0, c.state.Schema.Find("system", "paxos")); left > 0 {
 			c.Error("the round stays in system.paxos")
+		}
+	})
+}
+
+// Node 0 has applied a round, given up its range, and gets it back from a replica that has only accepted that round.
+func TestAppliedRoundInRegainedRange(t *testing.T) {
+	run(t, three, func(c *nodes) {
+		k, table := c.key(0), c.table("ks").ID
+		c.all[1].coord.opts.Wire = missingCommits{c.all[1].wire, hostID(2)}
+		if err := <-c.startAdding(1, k, helenus.Quorum, func() {}); err != nil {
+			c.Fatal(err)
+		}
+		time.Sleep(soon)
+		synctest.Wait()
+		if _, err := c.all[0].store.Cleanup(c.Context(), table, nil, nil); err != nil {
+			c.Fatal(err)
+		}
+		err := c.all[0].acceptor.Load().Fetch(c.Context(), c.all[2].target, c.state.Epoch, table,
+			[]token.Range{token.Whole()})
+		if err != nil {
+			c.Fatal(err)
+		}
+
+		// A round that reads another row, and so repairs nothing, omits the update.
+		time.Sleep(soon)
+		c.cut(0, 2, true)
+		other := &adding{c: c, k: k, done: make(chan error, 1)}
+		command := c.command("ks", k)
+		command.Filter.Slices = nil
+		c.all[0].coord.CAS(&CAS{Command: command, State: c.state, Serial: helenus.Serial, Consistency: helenus.Quorum,
+			Done: otherRow{other}})
+		if err := <-other.done; err != nil {
+			c.Fatal(err)
+		}
+		c.cut(0, 2, false)
+		time.Sleep(soon)
+		c.isolate(1, true)
+		c.setDead(1, true)
+		if text, err := c.read(0, helenus.Serial, c.command("ks", k)); rowsOf(text) != "1=1 2=x" || err != nil {
+			c.Errorf("the read returned %q, %v; want both rows", rowsOf(text), err)
 		}
 	})
 }

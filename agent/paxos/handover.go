@@ -18,7 +18,7 @@ import (
 
 // A new replica needs the Paxos state of the replica that it replaces, because the rows alone do not show updates that
 // were accepted but not applied. The new replica fetches the rounds first and the rows afterwards. That way, the copied
-// rows include every round that it records as applied.
+// rows include every round that the source has recorded as applied. For the others, see reapply.
 
 // VerbRecords asks for the rounds of a table's partitions.
 const VerbRecords wire.VerbID = 92
@@ -186,6 +186,9 @@ func (a *Acceptor) Fetch(
 				got, err := ask[Records](ctx, a, from, VerbRecords, m)
 				if err == nil && len(got.Mutation) > 0 {
 					err = a.store(ctx, epoch, got.Mutation)
+				}
+				if err == nil {
+					err = a.reapply(ctx, m, got)
 				}
 				if err != nil {
 					return fmt.Errorf("paxos: fetch rounds from %s: %w", from, err)

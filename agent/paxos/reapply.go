@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 
 	"helenus/internal/cql/schema"
@@ -12,44 +13,78 @@ import (
 	"helenus/store/row"
 )
 
-// Reapply writes again the updates of the rounds in some ranges of a table that this node has recorded as applied. Call
-// it before the node discards its rows there, and after it has fetched the other replicas' rounds.
+// reapply writes again the updates of the rounds that this node has recorded as applied, and a source has not. page is
+// that source's response to m, and has been stored.
 //
-// A decided round may have been applied on this node alone, and be merely accepted on the others. Its update is then in
-// none of the fetched rows, and this node would report the round as applied without having it.
-func (a *Acceptor) Reapply(ctx context.Context, table schema.TableID, ranges []token.Range) error {
-	for _, r := range token.Normalize(ranges) {
-		var after []byte
-		for more := true; more; more = after != nil {
-			updates, last, err := a.appliedUpdates(table, r, after)
-			for _, update := range updates {
-				err = cmp.Or(err, ctx.Err())
-				if err == nil {
-					err = a.applyToStore(update)
-				}
+// The source's rows need not include such a round, and neither need this node's. It may have given up or lost its rows
+// since it applied the round, or have copied the record from another source that then failed. It would report the round
+// as applied without having it, and a later round would omit the update too early.
+func (a *Acceptor) reapply(ctx context.Context, m *Range, page *Records) error {
+	source, err := a.appliedIn(page)
+	if err != nil {
+		return err
+	}
+	for after, more := m.After, true; more; more = after != nil {
+		var updates [][]byte
+		updates, after, err = a.appliedUpdates(m, after, page.Last, source)
+		if _, lost := errors.AsType[*store.LossError](err); lost {
+			return nil // this node reports no rounds at all
+		}
+		for _, update := range updates {
+			err = cmp.Or(err, ctx.Err())
+			if err == nil {
+				err = a.applyToStore(update)
 			}
-			if err != nil {
-				return fmt.Errorf("paxos: apply decided rounds again: %w", err)
-			}
-			after = last
+		}
+		if err != nil {
+			return fmt.Errorf("apply decided rounds again: %w", err)
 		}
 	}
 	return nil
 }
 
-// appliedUpdates returns about recordsBytes of the updates for Reapply, from the partitions after a key. last is the key
-// at which to continue, or nil.
+// appliedIn returns the applied round of each partition in page, by key.
+func (a *Acceptor) appliedIn(page *Records) (map[string]Ballot, error) {
+	l, applied := a.opts.Ledger, map[string]Ballot{}
+	if len(page.Mutation) == 0 {
+		return applied, nil
+	}
+	updates, err := row.Updates(page.Mutation)
+	if err != nil {
+		return nil, err
+	}
+	var u row.Update
+	for _, update := range updates {
+		if err := u.Reset(update, l.Table, a.opts.Partitioner); err != nil {
+			return nil, err
+		}
+		var r record
+		if err := l.decode(&u, &r); err != nil {
+			return nil, err
+		}
+		applied[string(u.Key().Bytes)] = r.applied
+	}
+	return applied, nil
+}
+
+// appliedUpdates returns about recordsBytes of the updates for reapply, from the partitions of m after one key and up to
+// another. Either key may be empty. last is the key at which to continue, or nil.
 func (a *Acceptor) appliedUpdates(
-	table schema.TableID, in token.Range, after []byte,
+	m *Range, after, until []byte, source map[string]Ballot,
 ) (updates [][]byte, last []byte, err error) {
-	ps, err := a.opts.Store.ReadRanges(a.opts.Ledger.Table, []token.Range{in}, after, 0)
+	ps, err := a.opts.Store.ReadRanges(a.opts.Ledger.Table, []token.Range{{Left: m.Left, Right: m.Right}}, after, 0)
 	if err != nil {
 		return nil, nil, err
 	}
 	s, now := a.opts.States.State(), a.opts.Clock.Now().Unix()
+	by := a.opts.Partitioner
+	end := row.Key{Prefix: by.Prefix(until), Bytes: until}
 	size := 0
 	_, err = a.opts.Ledger.each(ps.Whole(), func(id schema.TableID, key []byte, r *record) (bool, error) {
-		if id != table || r.open() || !r.hasCurrentUpdate(s, id, key, now) {
+		if len(until) > 0 && row.CompareKeys(row.Key{Prefix: by.Prefix(key), Bytes: key}, end, by.CompareTie) > 0 {
+			return false, nil
+		}
+		if id != m.Table || r.open() || !r.applied.After(source[string(key)]) || !r.hasCurrentUpdate(s, id, key, now) {
 			return true, nil
 		}
 		updates = append(updates, bytes.Clone(r.update))

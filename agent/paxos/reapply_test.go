@@ -110,7 +110,7 @@ func TestReapplyDoesNotUndoTruncation(t *testing.T) {
 		must(t, <-done)
 	}
 	reapplies := func() bool {
-		must(t, a.Reapply(ctx, def.ID, whole))
+		must(t, a.reapply(ctx, &Range{Table: def.ID}, &Records{}))
 		ps, err := o.Store.ReadRanges(def, whole, nil, 0)
 		must(t, err)
 		p, err := ps.Next()

@@ -113,6 +113,11 @@ func (l *Ledger) find(ps row.Partitions, r *record) error {
 	if p == nil || err != nil {
 		return err
 	}
+	return l.decode(p, r)
+}
+
+// decode reads into r a partition that has at most one record.
+func (l *Ledger) decode(p row.Partition, r *record) error {
 	for {
 		u, err := p.Next()
 		if u == nil || err != nil {

@@ -16,7 +16,6 @@ import (
 	"helenus"
 	"helenus/agent/job"
 	"helenus/agent/movement"
-	"helenus/agent/paxos"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/schema"
@@ -34,7 +33,6 @@ type Options struct {
 	Members  movement.Members
 	Store    *store.Store
 	Mover    *movement.Mover
-	Paxos    *paxos.Acceptor
 	Jobs     *job.Runner
 	Log      *slog.Logger
 }
@@ -252,9 +250,6 @@ func (r *Recovery) fetch(ctx context.Context, x *store.Refetch) error {
 		// The views are not updated. That would need the table's old rows, which must not be read.
 		return r.opts.Store.Ingest(ctx, in)
 	})
-	if err == nil {
-		err = r.opts.Paxos.Reapply(ctx, t.ID, x.Ranges)
-	}
 	if err == nil {
 		err = x.Finish(ctx)
 	}

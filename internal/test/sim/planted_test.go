@@ -402,7 +402,7 @@ var plants = []plant{
 	{"a refetch does not fence writes", "recovery", "internal/test/sim:^TestRecoveryKeepsWriteInFlight$",
 		[]edit{{"internal/meta/refetch.go", "n.writersChange = true", ""}}},
 	{"a refetch drops decided rounds", "recovery", "internal/test/sim:^TestRecoveryKeepsDecidedRound$",
-		[]edit{{"agent/recovery/recovery.go", "r.opts.Paxos.Reapply(ctx, t.ID, x.Ranges)", "nil"}}},
+		[]edit{{"agent/paxos/handover.go", "a.reapply(ctx, m, got)", "nil"}}},
 	{"a stale replica counts for a quorum", "recovery", "internal/test/sim:^TestLostCommitLogEndsWithRepair$",
 		[]edit{{"store/loss.go", " || readsAny(c, l.Stale)", ""}}},
 	{"the caches are freed under a read", "memory", "store:^TestReadOutlivesClose$",
