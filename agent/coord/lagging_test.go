@@ -78,6 +78,30 @@ func TestCounterIsResentOnlyToNextGeneration(t *testing.T) {
 	})
 }
 
+// A leader's own copy belongs to the plan that the other replicas have rejected. Its refetch discards that copy.
+func TestReplannedCounterIsStoredByLeader(t *testing.T) {
+	run(t, three, func(c *nodes) {
+		k, table := c.key(0), c.counters("ks").ID
+		fenced := c.apply(c.state, meta.Refetch{Host: hostID(0), Tables: []schema.TableID{table}})
+		c.learn(fenced, 1, 2)
+		result := make(chan error, 1)
+		go func() { result <- c.add(0, helenus.All, "ks", k, 1) }()
+		time.Sleep(soon)
+		if _, err := c.all[0].store.Cleanup(c.Context(), table, nil, nil); err != nil {
+			c.Fatal(err)
+		}
+		c.learn(fenced, 0)
+		if err := <-result; err != nil {
+			c.Fatal(err)
+		}
+		for i := range c.all {
+			if got := c.counted(i, "ks", k); got != 1 {
+				c.Errorf("after an increment at ALL, node %d has %d", i, got)
+			}
+		}
+	})
+}
+
 // writing is a conditional write of some cells of row 2. It records the rows on which it has decided.
 type writing struct {
 	*adding

@@ -46,6 +46,7 @@ type replicatedWrite struct {
 	late        int64         // see Write.late
 	stamp       replica.Stamp
 	plain       bool // see Write.isPlain
+	storedHere  bool // see Write.isStoredHere
 	origin      writeOrigin
 	ofStatement bool           // see Write.isClientWrite
 	trace       *tracing.Trace // outlives w, so that the replicas that respond late are recorded too
@@ -115,6 +116,7 @@ func (c *Coordinator) writeToAll(w *Write) {
 		ofStatement:     w.isClientWrite(),
 		trace:           w.Trace,
 		plain:           w.isPlain(),
+		storedHere:      w.isStoredHere(),
 	}
 	if w.Err = op.planCopies(); w.Err != nil {
 		if w.settled != nil {
@@ -383,7 +385,7 @@ func (op *replicatedWrite) sendCopies(timeout time.Duration) {
 	if own < 0 {
 		return
 	}
-	if op.origin == fromCounterLeader {
+	if op.storedHere {
 		op.settleCopy(&op.copies[own], nil)
 		return
 	}

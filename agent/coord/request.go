@@ -69,6 +69,10 @@ func (w *Write) isClientWrite() bool {
 	return w.origin == fromClient && w.late == 0 && w.Type != helenus.WriteCAS
 }
 
+// isStoredHere reports whether this node has applied the write under its current plan, as the leader of a counter update
+// has at first. After a replan that copy does not count, because a refetch may have discarded it.
+func (w *Write) isStoredHere() bool { return w.origin == fromCounterLeader && !w.sent }
+
 // isPlain reports whether replicas with periodic sync may acknowledge the write before it is on disk. The batchlog
 // forgets a batch once the replicas have acknowledged it, so none of them may forget its part.
 func (w *Write) isPlain() bool { return w.isClientWrite() && !w.logged }

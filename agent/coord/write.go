@@ -68,7 +68,7 @@ func (c *Coordinator) startWrite(w *Write) {
 		c.writeLoggedBatch(w)
 	case !alone:
 		c.writeToAll(w)
-	case w.origin == fromCounterLeader:
+	case w.isStoredHere():
 		w.finish(c)
 	default:
 		c.writeLocally(w)
