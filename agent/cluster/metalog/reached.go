@@ -7,45 +7,51 @@ import (
 	"io/fs"
 
 	"helenus/internal/meta"
+	"helenus/internal/vfs"
 )
 
-// reachedName is a file that records an epoch that was once durable in the log. It shows whether a log that ends early
-// has lost committed entries, which would otherwise look like a harmless torn write from a power failure. The file is
-// written after the log and is never synced. It may therefore be behind the log or unreadable, but is never ahead of
-// it.
-const reachedName = "epoch"
+// reachedPath returns the file that records an epoch that was once durable in the log. It shows whether the log has lost
+// committed entries, which would otherwise look like a harmless torn write from a power failure. The file is written
+// after the log. It may therefore be behind the log or unreadable, but is never ahead of it.
+//
+// It lies beside the log's directory, so that it stays current if that is replaced by an older copy. With older metadata,
+// the node would discard the commit log records of newer tables, and look for rows on their former replicas.
+func (l *Log) reachedPath() string { return l.cfg.Dir + ".epoch" }
+
+// formerReachedName is that file's name in the log's directory, where releases before 0.5.0 kept it.
+const formerReachedName = "epoch"
 
 // noteReached records that an epoch is durable in both copies. The caller holds writeMu.
 func (l *Log) noteReached(epoch meta.Epoch) {
-	f, err := l.unmirrored.OpenReadWrite(l.path(reachedName))
-	if errors.Is(err, fs.ErrNotExist) {
-		f, err = l.unmirrored.Create(l.path(reachedName))
-	}
+	sealed := reachedEnvelope.Seal(binary.BigEndian.AppendUint64(nil, uint64(epoch)))
+	f, err := l.unmirrored.OpenReadWrite(l.reachedPath())
 	if err == nil {
-		_, err = f.WriteAt(reachedEnvelope.Seal(binary.BigEndian.AppendUint64(nil, uint64(epoch))), 0)
-		err = errors.Join(err, f.Close())
+		_, err = f.WriteAt(sealed, 0)
+		err = errors.Join(err, f.Sync(), f.Close())
+	} else if errors.Is(err, fs.ErrNotExist) {
+		err = vfs.WriteFile(l.unmirrored, l.reachedPath(), sealed)
 	}
 	if err != nil {
 		l.cfg.Log.Debug("cannot record the metadata epoch; retrying at the next change", "error", err)
 	}
 }
 
-// reached returns an epoch that was once durable on this node, or 0 if none is known.
-func (l *Log) reached() meta.Epoch {
-	b, err := reachedEnvelope.Read(l.fs, l.path(reachedName))
-	if err != nil || len(b) != 8 {
-		return 0
+// reached returns an epoch that was once durable on this node, or 0 if none is known, and the file that has it.
+func (l *Log) reached() (_ meta.Epoch, file string) {
+	for _, file := range []string{l.reachedPath(), l.path(formerReachedName)} {
+		if b, err := reachedEnvelope.Read(l.unmirrored, file); err == nil && len(b) == 8 {
+			return meta.Epoch(binary.BigEndian.Uint64(b)), file
+		}
 	}
-	return meta.Epoch(binary.BigEndian.Uint64(b))
+	return 0, ""
 }
 
 // checkReached returns an error if s, the result of replay, lacks changes that were durable.
 func (l *Log) checkReached(s *meta.State) error {
-	if reached := l.reached(); s.Epoch < reached {
-		return fmt.Errorf("cluster: %s reports that this node had epoch %d, but the log ends at %d (to start a single "+
-			"node without the later changes and without the unflushed rows of their tables, remove that file): "+
-			"the log is %w", l.path(reachedName),
-			reached, s.Epoch, errCorrupt)
+	if reached, file := l.reached(); s.Epoch < reached {
+		return fmt.Errorf("cluster: %s reports that this node had epoch %d, but the log ends at %d (if it is an older "+
+			"copy, put the current one back; if no member has the later changes, remove that file to start without "+
+			"them and without the unflushed rows of their tables): the log is %w", file, reached, s.Epoch, errCorrupt)
 	}
 	return nil
 }

@@ -37,7 +37,7 @@ func TestBothCopiesTruncated(t *testing.T) {
 		if _, err := Open(m, cfg); !errors.Is(err, errCorrupt) {
 			t.Fatalf("cut to %d bytes: %v", size, err)
 		}
-		if err := m.Remove(l.path(reachedName)); err != nil {
+		if err := m.Remove(l.reachedPath()); err != nil {
 			t.Fatal(err)
 		}
 		mustOpen(t, m, cfg).Close()

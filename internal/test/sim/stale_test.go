@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"regexp"
@@ -12,6 +13,7 @@ import (
 	"helenus"
 	"helenus/agent"
 	"helenus/internal/test/testenv"
+	"helenus/internal/vfs"
 	"helenus/internal/vfs/vfstest"
 )
 
@@ -267,6 +269,57 @@ func TestAcceptStaleData(t *testing.T) {
 		r.restore(n, snapshot)
 		r.wantsStale(r.startFails(n))
 	})
+}
+
+// TestOlderMetadataIsRefused replaces the metadata of all nodes by an older copy. A start would discard the commit log
+// records of the newer table.
+func TestOlderMetadataIsRefused(t *testing.T) {
+	for _, count := range []int{1, 3} {
+		inCluster(t, 1, Layout{Nodes: count}, func(r *testCluster) {
+			directories := []string{"/data/metadata", "/data/metadata_copy"}
+			save := func() map[*Node]map[string][]byte {
+				saved := map[*Node]map[string][]byte{}
+				for _, n := range r.nodes {
+					saved[n] = map[string][]byte{}
+					for _, dir := range directories {
+						for _, name := range everyFile(r.t.(*testing.T), n.Disk(), dir) {
+							saved[n][name], _ = vfs.ReadFile(n.Disk(), name, 1<<20)
+						}
+					}
+				}
+				return saved
+			}
+			putBack := func(saved map[*Node]map[string][]byte) {
+				for _, n := range r.nodes {
+					r.removeFiles(n, directories...)
+					r.epochs.RolledBack(n.name)
+					if err := errors.Join(
+						n.Disk().MkdirAll(directories[0]),
+						n.Disk().MkdirAll(directories[1]),
+					); err != nil {
+						r.t.Fatal(err)
+					}
+					r.putFiles(n, saved[n])
+				}
+			}
+			r.stop(r.nodes...)
+			older := save()
+			r.restart(r.nodes...)
+			r.RunFor(5 * time.Second)
+			r.define("CREATE TABLE ks.newer (k int PRIMARY KEY)")
+			r.must(r.nodes[0], helenus.Quorum, "INSERT INTO ks.newer (k) VALUES (1)")
+			r.die(r.nodes...)
+			current := save()
+
+			putBack(older)
+			for _, n := range r.nodes {
+				r.wantsAdvice(r.startFails(n).Error(), "older copy", "put the current")
+			}
+			putBack(current)
+			r.restart(r.nodes...)
+			r.wants(r.nodes[0], helenus.Quorum, "SELECT k FROM ks.newer", "1")
+		})
+	}
 }
 
 // TestClonedClusterCannotFence: a node from a copy of the whole cluster, which has run elsewhere,
