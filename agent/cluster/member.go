@@ -256,7 +256,9 @@ func (m *Member) openLineage() (err error) {
 		Log:         m.r.Loggers.For(liveconfig.LogRing),
 		Member: func(id helenus.HostID) bool {
 			s := m.Log.State()
-			return len(s.Nodes) == 0 || s.Node(id) != nil // a joining node trusts its seeds
+			// A joining node trusts its seeds. A node that is alone may have been rolled back to before the others joined.
+			// Unless they can stop it, it serves its old rows for good, as a quorum of its own.
+			return len(s.Nodes) < 2 || s.Node(id) != nil
 		},
 	})
 	return err

@@ -271,6 +271,33 @@ func TestAcceptStaleData(t *testing.T) {
 	})
 }
 
+// TestRollbackToFirstNodeAlone restores a snapshot from before the other members joined. The node knows none of them, and
+// would be a quorum by itself.
+func TestRollbackToFirstNodeAlone(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 1}, func(r *testCluster) {
+		first := r.nodes[0]
+		snapshot := first.Disk().Kill()
+		r.add()
+		r.add()
+		r.awaitStable(time.Minute)
+		r.replicate(map[helenus.Datacenter]int{"dc1": 3})
+		r.RunFor(time.Second)
+		r.awaitStable(time.Minute)
+		r.must(first, helenus.Quorum, "INSERT INTO ks.r (k, v) VALUES ('x', 7)")
+		r.RunFor(3 * time.Second)
+
+		r.restore(first, snapshot)
+		r.Restart(first)
+		r.RunFor(5 * time.Second)
+		if !first.Exited() {
+			r.wants(first, helenus.Quorum, "SELECT v FROM ks.r WHERE k = 'x'", "7")
+		}
+		r.wantsStale(r.exits(first))
+		r.wantsStale(r.startFails(first))
+		r.lose(first)
+	})
+}
+
 // TestOlderMetadataIsRefused replaces the metadata of all nodes by an older copy. A start would discard the commit log
 // records of the newer table.
 func TestOlderMetadataIsRefused(t *testing.T) {
