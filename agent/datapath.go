@@ -77,6 +77,7 @@ func openDataPath(r *platform.Resources, c *cluster.Cluster, s storage, opened *
 	d.catalog = catalog.New(catalog.Options{
 		Published: c.Applied,
 		Cluster:   c.Log,
+		Gossip:    c.Gossip,
 		Store:     d.store,
 		Now:       c.Clock.Now,
 		FS:        r.FS,

@@ -1,10 +1,12 @@
 package meta
 
 import (
+	"maps"
 	"slices"
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta/ddl"
+	"helenus/internal/ring"
 )
 
 // Drop is a statement that has retired table IDs. Nodes name their automatic snapshots after its time, so that they all
@@ -12,6 +14,10 @@ import (
 type Drop struct {
 	Tables []schema.TableID // sorted
 	Millis int64            // the proposer's time, in milliseconds since 1970
+	Epoch  Epoch            `cbor:",omitzero"`
+	// Names lists the tables of the keyspace From whose names a DROP has freed, sorted. See NameReuse.
+	Names []string             `cbor:",omitzero"`
+	From  *KeyspaceReplication `cbor:",omitzero"`
 }
 
 // dropsMax limits State.Drops. A node that has missed more drops names the snapshots of the older ones by its own
@@ -31,9 +37,17 @@ func (s *State) noteDrop(old *schema.Schema, statement ddl.Statement) {
 	case ddl.DropView:
 		keyspace, drop.Millis = c.Keyspace, c.Millis
 	}
-	if drop.Millis != 0 {
-		s.addDrop(drop, old.Keyspaces[keyspace])
+	if drop.Millis == 0 {
+		return
 	}
+	ks := old.Keyspaces[keyspace]
+	drop.From = &KeyspaceReplication{keyspace, s.PlacedBy(ks)}
+	for _, name := range slices.Sorted(maps.Keys(ks.Tables)) {
+		if s.Schema.Find(keyspace, name) == nil {
+			drop.Names = append(drop.Names, name)
+		}
+	}
+	s.addDrop(drop, ks)
 }
 
 // addDrop completes a Drop with the tables of the given keyspaces that s no longer has, and records it if there are
@@ -47,6 +61,7 @@ func (s *State) addDrop(drop Drop, old ...*schema.Keyspace) {
 		}
 	}
 	if len(drop.Tables) > 0 {
+		drop.Epoch = s.Epoch + 1
 		slices.SortFunc(drop.Tables, compareTables)
 		s.Drops = append(slices.Clone(s.Drops[max(0, len(s.Drops)+1-dropsMax):]), drop)
 	}
@@ -64,4 +79,45 @@ func (s *State) RemovedAt(id schema.TableID) int64 {
 		}
 	}
 	return 0
+}
+
+// NameReuse describes the creation of a table whose name a dropped table may have had. Replicas that have missed the DROP
+// acknowledge writes to the dropped table, which their clients would take for writes to the new one. So every quorum of
+// Replicas must have a node that has applied the epoch Freed before the table is used.
+type NameReuse struct {
+	Table    string // the qualified name
+	Freed    Epoch
+	Replicas *ring.Placement
+}
+
+// NameReuse returns nil unless c creates a table under the name of a dropped one. s may include c already.
+func (s *State) NameReuse(c Change) *NameReuse {
+	switch c := c.(type) {
+	case Proposal:
+		return s.NameReuse(c.Change)
+	case Creation:
+		return s.NameReuse(c.Change)
+	case ddl.CreateTable:
+		return s.nameReuse(c.Keyspace, c.Name, c.ID)
+	case ddl.CopyTable:
+		return s.nameReuse(c.Keyspace, c.Name, c.ID)
+	}
+	return nil
+}
+
+func (s *State) nameReuse(keyspace, name string, id schema.TableID) *NameReuse {
+	t := s.Schema.Find(keyspace, name)
+	isTaken := t != nil && t.FirstID() != id
+	if isTaken || s.Placement(keyspace) == nil {
+		return nil
+	}
+	for _, d := range slices.Backward(s.Drops) {
+		if d.From != nil && d.From.Keyspace == keyspace && slices.Contains(d.Names, name) {
+			return &NameReuse{keyspace + "." + name, d.Epoch, placementOf(d.From.Replication, s.Topology)}
+		}
+	}
+	if len(s.Drops) == dropsMax { // an earlier drop may have freed any name
+		return &NameReuse{keyspace + "." + name, s.Drops[0].Epoch, s.Placement(keyspace)}
+	}
+	return nil
 }

@@ -23,6 +23,38 @@ func TestDropsAreBounded(t *testing.T) {
 	}
 }
 
+func TestNameReuse(t *testing.T) {
+	create := func(name string, id byte) Change {
+		return Creation{By: "role", Change: ddl.CopyTable{Keyspace: "ks", Name: name, ID: schema.TableID{id},
+			FromKeyspace: "ks", From: "t"}}
+	}
+	s := goldenState(t)
+	s.Drops = nil
+	cycle := func(name string, id byte) {
+		s = must(t, s, create(name, id).(Creation).Change)
+		s.Level = Level3
+		s = must(t, s, ddl.DropTable{Keyspace: "ks", Name: name, Millis: 1})
+	}
+	cycle("old", 100)
+	freed := s.Epoch
+	if got := s.NameReuse(create("old", 101)); got == nil || got.Freed != freed {
+		t.Fatalf("a name that was freed in epoch %d: %+v", freed, got)
+	}
+	if s.NameReuse(create("new", 101)) != nil {
+		t.Error("a new name counts as reused")
+	}
+	created := must(t, s, create("old", 101).(Creation).Change)
+	if created.NameReuse(create("old", 101)) == nil || created.NameReuse(create("old", 102)) != nil {
+		t.Error("only the change that has created a table reuses its name")
+	}
+	for i := range dropsMax {
+		cycle("other", byte(110+i))
+	}
+	if got := s.NameReuse(create("old", 101)); got == nil || got.Freed < freed {
+		t.Errorf("a name whose drop is no longer listed: %+v", got)
+	}
+}
+
 // A node that has missed a drop must not show the dropped table's rows in a new one with its ID.
 func TestChosenIDTruncates(t *testing.T) {
 	id := schema.TableID{7}

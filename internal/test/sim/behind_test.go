@@ -176,3 +176,55 @@ func TestProposalsAreForwarded(t *testing.T) {
 		}
 	})
 }
+
+// separate cuts some nodes off from all others but not from each other, or reconnects them.
+func (r *testCluster) separate(side []*Node, on bool) {
+	for _, a := range side {
+		for _, b := range r.nodes {
+			if !slices.Contains(side, b) {
+				r.net.Cut(a.host, b.host, on)
+				r.net.Cut(b.host, a.host, on)
+			}
+		}
+	}
+}
+
+// Two replicas that have missed a DROP acknowledge QUORUM writes to the dropped table. A client must not take those for
+// writes to a new table of that name.
+func TestNameIsNotReusedWhileQuorumMissesDrop(t *testing.T) {
+	testenv.Slow(t)
+	const create = "CREATE TABLE ks.t (k text PRIMARY KEY)"
+	for name, drop := range map[string][]string{
+		"table": {"DROP TABLE ks.t"},
+		"keyspace": {"DROP KEYSPACE ks",
+			"CREATE KEYSPACE ks WITH replication = {'class': 'NetworkTopologyStrategy', 'dc1': 5}"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inFiveNodes(t, func(r *testCluster, key string, nodes []*Node) {
+				r.define(create)
+				behind, others := nodes[:2], nodes[2:]
+				r.separate(behind, true)
+				r.RunFor(convicted)
+				r.must(others[0], helenus.Quorum, drop...)
+				r.must(others[0], helenus.Quorum, "CREATE TABLE ks.unrelated (k int PRIMARY KEY)")
+				_, refusal := r.query(others[0], helenus.Quorum, create)
+				if refusal != nil {
+					r.wantsAdvice(refusal.Error(), "ks.t", "Start or remove", behind[0].options.Address)
+					r.separate(behind, false)
+					r.RunFor(convicted)
+					r.define(create)
+				}
+				r.must(behind[0], helenus.Quorum, "INSERT INTO ks.t (k) VALUES ('"+key+"')")
+				r.separate(behind, false)
+				r.RunFor(convicted)
+				r.wants(others[0], helenus.All, "SELECT k FROM ks.t", "'"+key+"'")
+
+				// One replica is no quorum.
+				r.stop(behind[0])
+				r.RunFor(convicted)
+				r.must(others[0], helenus.Quorum, "DROP TABLE ks.t", create)
+				r.restart(behind[0])
+			})
+		})
+	}
+}
