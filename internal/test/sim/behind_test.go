@@ -2,6 +2,7 @@ package sim
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"slices"
 	"syscall"
@@ -227,4 +228,43 @@ func TestNameIsNotReusedWhileQuorumMissesDrop(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The same holds for the table that a restore replaces: its clients resume their writes when the restore is done.
+func TestRestoreIsNotDoneWhileQuorumMissesIt(t *testing.T) {
+	testenv.Slow(t)
+	inRestoring(t, Layout{Nodes: 5, Racks: 1}, "", func(r restoring) {
+		_, followers := r.leaderAndFollowers()
+		behind := followers[2:]
+		r.start(report.RestoreRequest{Keyspace: "ks", Table: "t", Time: r.point()})
+		isBeforePublish := func(n *Node) bool {
+			var cursor struct {
+				Step  int
+				Steps []any
+			}
+			job := n.State().Job("restore")
+			return job != nil && json.Unmarshal([]byte(job.Cursor), &cursor) == nil &&
+				cursor.Step == len(cursor.Steps)-2
+		}
+		if !r.RunUntil(time.Minute, func() bool { return isBeforePublish(behind[0]) && isBeforePublish(behind[1]) }) {
+			r.t.Fatal("the restore does not reach its last step")
+		}
+		for _, n := range behind {
+			n.Hold(learning)
+		}
+		if !r.RunUntil(time.Minute, func() bool { return r.nodes[0].State().Staging == nil }) {
+			r.t.Fatal("the restore does not publish its table")
+		}
+		r.separate(behind, true)
+		r.RunFor(convicted + 5*time.Second)
+		if got := admin[report.Restore](r.testCluster, r.nodes[0], "/restore", ""); got.State != report.Running {
+			r.Errorf("the restore is %s, although a quorum still accepts writes to the replaced table", got.State)
+		}
+		for _, n := range behind {
+			n.Hold()
+		}
+		r.waitsFor(behind[0].options.Address)
+		r.separate(behind, false)
+		r.ends("/restore", report.Done, "")
+	})
 }
