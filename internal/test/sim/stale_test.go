@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"regexp"
@@ -12,6 +13,7 @@ import (
 	"helenus"
 	"helenus/agent"
 	"helenus/internal/test/testenv"
+	"helenus/internal/vfs"
 	"helenus/internal/vfs/vfstest"
 )
 
@@ -267,6 +269,84 @@ func TestAcceptStaleData(t *testing.T) {
 		r.restore(n, snapshot)
 		r.wantsStale(r.startFails(n))
 	})
+}
+
+// TestRollbackToFirstNodeAlone restores a snapshot from before the other members joined. The node knows none of them, and
+// would be a quorum by itself.
+func TestRollbackToFirstNodeAlone(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 1}, func(r *testCluster) {
+		first := r.nodes[0]
+		snapshot := first.Disk().Kill()
+		r.add()
+		r.add()
+		r.awaitStable(time.Minute)
+		r.replicate(map[helenus.Datacenter]int{"dc1": 3})
+		r.RunFor(time.Second)
+		r.awaitStable(time.Minute)
+		r.must(first, helenus.Quorum, "INSERT INTO ks.r (k, v) VALUES ('x', 7)")
+		r.RunFor(3 * time.Second)
+
+		r.restore(first, snapshot)
+		r.Restart(first)
+		r.RunFor(5 * time.Second)
+		if !first.Exited() {
+			r.wants(first, helenus.Quorum, "SELECT v FROM ks.r WHERE k = 'x'", "7")
+		}
+		r.wantsStale(r.exits(first))
+		r.wantsStale(r.startFails(first))
+		r.lose(first)
+	})
+}
+
+// TestOlderMetadataIsRefused replaces the metadata of all nodes by an older copy. A start would discard the commit log
+// records of the newer table.
+func TestOlderMetadataIsRefused(t *testing.T) {
+	for _, count := range []int{1, 3} {
+		inCluster(t, 1, Layout{Nodes: count}, func(r *testCluster) {
+			directories := []string{"/data/metadata", "/data/metadata_copy"}
+			save := func() map[*Node]map[string][]byte {
+				saved := map[*Node]map[string][]byte{}
+				for _, n := range r.nodes {
+					saved[n] = map[string][]byte{}
+					for _, dir := range directories {
+						for _, name := range everyFile(r.t.(*testing.T), n.Disk(), dir) {
+							saved[n][name], _ = vfs.ReadFile(n.Disk(), name, 1<<20)
+						}
+					}
+				}
+				return saved
+			}
+			putBack := func(saved map[*Node]map[string][]byte) {
+				for _, n := range r.nodes {
+					r.removeFiles(n, directories...)
+					r.epochs.RolledBack(n.name)
+					if err := errors.Join(
+						n.Disk().MkdirAll(directories[0]),
+						n.Disk().MkdirAll(directories[1]),
+					); err != nil {
+						r.t.Fatal(err)
+					}
+					r.putFiles(n, saved[n])
+				}
+			}
+			r.stop(r.nodes...)
+			older := save()
+			r.restart(r.nodes...)
+			r.RunFor(5 * time.Second)
+			r.define("CREATE TABLE ks.newer (k int PRIMARY KEY)")
+			r.must(r.nodes[0], helenus.Quorum, "INSERT INTO ks.newer (k) VALUES (1)")
+			r.die(r.nodes...)
+			current := save()
+
+			putBack(older)
+			for _, n := range r.nodes {
+				r.wantsAdvice(r.startFails(n).Error(), "older copy", "put the current")
+			}
+			putBack(current)
+			r.restart(r.nodes...)
+			r.wants(r.nodes[0], helenus.Quorum, "SELECT k FROM ks.newer", "1")
+		})
+	}
 }
 
 // TestClonedClusterCannotFence: a node from a copy of the whole cluster, which has run elsewhere,
