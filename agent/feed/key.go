@@ -97,7 +97,8 @@ func isLossy(t *types.Type, v []byte, asLiteral bool) bool {
 				return true
 			}
 		}
-		return t.Kind == types.UDT && len(elements) < len(t.Elems)
+		hasOddLengths := !bytes.Equal(v, encodeElements(t, elements)) // such as a null of length -2
+		return hasOddLengths || (t.Kind == types.UDT && len(elements) < len(t.Elems))
 	case len(v) == 0:
 		return asLiteral && t.FormatLiteral(v) == "null"
 	case t.Kind == types.Text: // Java's modified UTF-8 is valid too
@@ -184,15 +185,21 @@ func canonical(t *types.Type, v []byte) []byte {
 	for i, e := range elements {
 		elements[i] = canonical(t.Elems[i%len(t.Elems)], e)
 	}
+	if t.Kind == types.Tuple || t.Kind == types.UDT {
+		elements = append(elements, make([][]byte, max(0, len(t.Elems)-len(elements)))...)
+	}
+	return encodeElements(t, elements)
+}
+
+// encodeElements is the inverse of elementsOf.
+func encodeElements(t *types.Type, elements [][]byte) []byte {
 	switch {
-	case elements == nil:
-		return v
 	case t.Kind == types.Vector:
 		return types.EncodeVector(t, elements)
 	case t.IsCollection():
 		return types.EncodeCollection(t, elements)
 	}
-	return types.EncodeFields(append(elements, make([][]byte, max(0, len(t.Elems)-len(elements)))...))
+	return types.EncodeFields(elements)
 }
 
 // canonicalDecimal removes the trailing zeros of a decimal, except those that a plain integer needs.

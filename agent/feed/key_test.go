@@ -22,7 +22,7 @@ var oddValues = []struct {
 	{types.VarInt, []string{"", "\x01", "\x00\x01", "\xff", "\xff\xff"}},
 	{types.Inet, []string{"", "\x01\x02\x03\x04", strings.Repeat("\x00", 10) + "\xff\xff\x01\x02\x03\x04"}},
 	{types.Float, []string{"", "\x00\x00\x00\x00", "\x80\x00\x00\x00", "\x7f\xc0\x00\x00", "\x7f\xc0\x00\x01",
-		"\x7f\x80\x00\x00"}},
+		"\x7f\x80\x00\x00", "\xff\xc0\x00\x00"}},
 	{types.Decimal, []string{"", "\x00\x00\x00\x00\x01", "\x00\x00\x00\x00\x00\x01", "\x00\x00\x00\x01\x0a",
 		"\x00\x00\x00\x01", "\x00\x00\x00\x01\x00", "\x80\x00\x00\x00\x0a", "\x80\x00\x00\x00\x00\x0a"}},
 	{types.Date, []string{"\x00\x00\x00\x00", "\x80\x00\x00\x00", "\xff\xff\xff\xff"}},
@@ -62,7 +62,12 @@ func randomKeyType(r *rand.Rand, depth int) (*types.Type, func() []byte) {
 		if r.IntN(3) == 0 {
 			elements[r.IntN(2)] = nil
 		}
-		return types.EncodeFields(elements[:min(2, r.IntN(5))])
+		elements = elements[:min(2, r.IntN(5))]
+		v := types.EncodeFields(elements)
+		if len(elements) > 0 && elements[0] == nil {
+			v[3] -= byte(r.IntN(2)) // any negative length means null
+		}
+		return v
 	}
 }
 
