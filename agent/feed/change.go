@@ -44,7 +44,8 @@ type changeID [16]byte
 // tombstone that may hide its change, now or later. Once that can be purged, the same write may take effect again.
 type window struct {
 	young, old map[changeID]uint32
-	since      time.Time
+	since      time.Time // when young began
+	used       time.Time // when something was last added
 }
 
 const (
@@ -62,6 +63,7 @@ func (w *window) find(id changeID) (second int64, ok bool) {
 
 // add requires an earlier call of age.
 func (w *window) add(second int64, ids ...changeID) {
+	w.used = time.Now()
 	for _, id := range ids {
 		w.young[id] = uint32(max(0, second))
 	}
@@ -69,8 +71,9 @@ func (w *window) add(second int64, ids ...changeID) {
 
 // age forgets the old generation if the young one has reached half of a limit.
 func (w *window) age(idsMax int) {
-	if time.Since(w.since) > windowAgeMax {
-		w.young = nil
+	// By since, a report that took this long would be forgotten before its repetition is acknowledged, and never end.
+	if time.Since(w.used) > windowAgeMax {
+		*w = window{used: time.Now()}
 	}
 	if w.young == nil || len(w.young) >= idsMax/2 || time.Since(w.since) > windowAgeMax/2 {
 		w.old = w.young

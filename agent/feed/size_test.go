@@ -4,6 +4,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"helenus"
@@ -49,6 +50,23 @@ func TestFailedPageHalvesBatch(t *testing.T) {
 	if err := b.runAlone(r); err == nil || b.pageRows() != 50 {
 		t.Errorf("after the error %v, a page has %d rows, want 50", err, b.pageRows())
 	}
+}
+
+// The reporter has timed out by then and sends the report again, which must not repeat it for ever.
+func TestWindowKeepsIDsOfLongBatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var w window
+		w.age(windowIDsMax)
+		time.Sleep(2 * windowAgeMax)
+		w.add(1, changeID{1})
+		for _, want := range []bool{true, false} {
+			w.age(windowIDsMax)
+			if _, got := w.find(changeID{1}); got != want {
+				t.Errorf("the ID is known: %t, want %t", got, want)
+			}
+			time.Sleep(2 * windowAgeMax)
+		}
+	})
 }
 
 // Only a higher limit helps if an event has nothing left to drop, as with a delete_range that has huge bounds.
