@@ -89,16 +89,12 @@ func (b *batch) addChanges(ctx context.Context, changes []*change) error {
 
 // groupDeletions sets b.deletions, and returns the changes without the further deletions of each range.
 func (b *batch) groupDeletions(changes []*change) []*change {
-	type rangeID struct {
-		table           *schema.Table
-		key, start, end string
-	}
 	firsts, rest := map[rangeID]*change{}, make([]*change, 0, len(changes))
 	b.deletions = map[*change][]*change{}
 	for _, c := range changes {
 		first := c
-		if s := c.span; s != nil {
-			id := rangeID{c.table, string(c.key.Bytes), string(s.start.Bound.Order), string(s.end.Bound.Order)}
+		if c.span != nil {
+			id := c.rangeID()
 			first = cmp.Or(firsts[id], c)
 			firsts[id], b.deletions[first] = first, append(b.deletions[first], c)
 		}
@@ -304,36 +300,28 @@ func (b *batch) runReads(reads ...*read) (err error) {
 // addRangeDeletion adds the rows that survive in a deleted range, and then the event that deletes all others. In the
 // opposite order, a failure between two pages could leave the consumer without the survivors.
 func (b *batch) addRangeDeletion(ctx context.Context, c *change) error {
-	r, below := c.read, new(string)
-	addPage := func() {
-		b.addPage(r)
-		if r.page.more {
-			return
-		}
-		for _, one := range b.deletions[c] {
-			one.applied, one.since = r.includesDeletion(), one.second
-			b.events = append(b.events, event{control: rangeDeletion(one, below)})
-		}
+	r := c.read
+	if r.progress.below == nil {
+		r.progress.below = new(string)
+		b.events = append(b.events, event{mark: r.progress.below})
 	}
-	b.events = append(b.events, event{mark: below})
-	addPage()
-	if !r.page.more {
-		return nil
-	}
-	err := b.flush(ctx)
-	for err == nil && r.page.more {
+	b.addPage(r)
+	for r.page.more {
+		if err := b.flush(ctx); err != nil {
+			return err
+		}
+		r.saveProgress()
 		r.nextPage()
-		// A new batch would begin with the first page again, and never end if the sink fails now and then.
-		err = b.insist(ctx, func() error {
-			r.command.Limits.Rows = min(r.command.Limits.Rows, b.pageRows())
-			if err := b.runAlone(r); err != nil {
-				return err
-			}
-			addPage()
-			return b.flush(ctx)
-		})
+		if err := b.runAlone(r); err != nil {
+			return err
+		}
+		b.addPage(r)
 	}
-	return err
+	for _, one := range b.deletions[c] {
+		one.applied, one.since = r.includesDeletion(), one.second
+		b.events = append(b.events, event{control: rangeDeletion(one, r.progress.below)})
+	}
+	return nil
 }
 
 func (b *batch) addPage(r *read) {

@@ -36,6 +36,31 @@ type change struct {
 // span is a deleted range of rows. Both markers are zero for a whole partition.
 type span struct{ start, end row.Marker }
 
+// rangeID identifies a deleted range. The events of its deletions have the same key in Kafka.
+type rangeID struct {
+	table           schema.TableID
+	key, start, end string
+}
+
+// rangeID requires a span.
+func (c *change) rangeID() rangeID {
+	boundOf := func(m row.Marker) string {
+		if m.Size == 0 {
+			return ""
+		}
+		return string(m.Bound.Order)
+	}
+	return rangeID{c.table.ID, string(c.key.Bytes), boundOf(c.span.start), boundOf(c.span.end)}
+}
+
+// rangeProgress is how far the survivors of a range deletion have been published.
+type rangeProgress struct {
+	// arrivals has the second of each deletion that all those pages were read for.
+	arrivals map[changeID]int64
+	below    *string // a version from before the first survivor
+	last     page    // without its images
+}
+
 // changeID is a hash of a change's table, key and content. It is cryptographic, or a client could hide a write from the
 // feed by making it collide with another.
 type changeID [16]byte
@@ -46,6 +71,8 @@ type window struct {
 	young, old map[changeID]uint32
 	since      time.Time // when young began
 	used       time.Time // when something was last added
+	// ranges has the deletions of which only some pages have been published (rule 17).
+	ranges map[rangeID]rangeProgress
 }
 
 const (
@@ -67,6 +94,14 @@ func (w *window) add(second int64, ids ...changeID) {
 	for _, id := range ids {
 		w.young[id] = uint32(max(0, second))
 	}
+}
+
+func (w *window) setProgress(id rangeID, p rangeProgress) {
+	if w.ranges == nil {
+		w.ranges = map[rangeID]rangeProgress{}
+	}
+	w.used = time.Now()
+	w.ranges[id] = p
 }
 
 // age forgets the old generation if the young one has reached half of a limit.
@@ -230,12 +265,12 @@ func writeTimeOf(d row.ComplexDeletion, times []int64) int64 {
 // isPublished reports whether a change of the current update is a copy of one that has had its event.
 func (x *splitter) isPublished(id changeID) bool {
 	since, ok := x.published.find(id)
-	if !ok {
-		return false
-	}
-	t := x.update.Table()
-	purged := x.state.MayBePurgedBefore(t, x.second).AtPrefix(x.update.Key().Prefix)
-	return since >= max(purged, min(t.PurgedBefore, x.second))
+	return ok && since >= purgedBefore(x.state, x.update.Table(), x.update.Key(), x.second)
+}
+
+// purgedBefore returns the Unix second before which a partition's tombstones may have been purged when a write arrived.
+func purgedBefore(s *meta.State, t *schema.Table, key row.Key, arrival int64) int64 {
+	return max(s.MayBePurgedBefore(t, arrival).AtPrefix(key.Prefix), min(t.PurgedBefore, arrival))
 }
 
 // add adds a change of the current update, unless it is a copy.

@@ -156,16 +156,6 @@ func (l *lane) attempt(ctx context.Context, retry *retryState, work func() error
 	}
 }
 
-// insist repeats work for as long as the sink fails. It is for work that would otherwise lose its progress.
-func (l *lane) insist(ctx context.Context, work func() error) error {
-	for {
-		delay, err := l.attempt(ctx, &l.changeRetry, work)
-		if _, ofSink := errors.AsType[*sinkError](err); !ofSink || !pause.For(ctx, delay) {
-			return err
-		}
-	}
-}
-
 // plan returns the metadata for the next batch, and gives the batch's versions its last term (rule 8). That term is
 // below those of the lane's later publishers, and above all with which any lane has published a former table.
 func (l *lane) plan(ctx context.Context) (*view, error) {
@@ -263,7 +253,9 @@ func (l *lane) publishReports(ctx context.Context, reports []*submission) error 
 	for todo := x.changes; len(todo) > 0; {
 		batch := todo[:min(l.size.events, len(todo))]
 		err := l.publishBatch(ctx, s, batch)
-		if err != nil {
+		// A failed request, or a failed read of one change, has halved the size already. A single change may have many
+		// pages, which must not all shrink to one row.
+		if requestFailed := l.out == nil; err != nil && !requestFailed && len(batch) > 1 {
 			l.size.failed(len(batch))
 		}
 		if errors.Is(err, errFull) {
@@ -308,6 +300,8 @@ func (l *lane) publishBatch(ctx context.Context, s *meta.State, changes []*chang
 		if t := c.target; t != nil {
 			l.published.add(c.since, t.counters...)
 			t.counters = nil
+		} else {
+			delete(l.published.ranges, c.rangeID())
 		}
 	}
 	return nil

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"math"
+	"slices"
 
 	"helenus/agent/coord"
 	"helenus/internal/budget"
@@ -28,7 +29,8 @@ type read struct {
 
 	deletion *change // the deleted range, or nil in a scan
 	page     page
-	covered  coverage // by the pages before this one
+	covered  coverage      // by the pages before this one
+	progress rangeProgress // of deletion
 }
 
 // target is a changed row.
@@ -86,6 +88,38 @@ func (r *read) selectRange(deletions []*change) {
 	r.deletion, r.covered = c, coverage{reached: c.span.start.Bound.Order}
 	r.command.Keys, r.command.Filter.Slices = []row.Key{c.key}, []row.Slice{c.span.slice()}
 	r.command.Limits.Rows = r.batch.pageRows()
+	r.resume(deletions)
+}
+
+// resume skips the pages of a range that an earlier batch has published for the same deletions.
+func (r *read) resume(deletions []*change) {
+	id, ranges := r.deletion.rangeID(), r.batch.published.ranges
+	p := ranges[id]
+	isNew := func(c *change) bool { // as in rule 9
+		since, ok := p.arrivals[c.id]
+		return !ok || since < purgedBefore(r.batch.state, c.table, c.key, c.second)
+	}
+	if !slices.ContainsFunc(deletions, isNew) {
+		r.progress, r.page = p, p.last
+		r.nextPage()
+		return
+	}
+	// If the former deletions went on later, Kafka's compaction would keep only their event, which deletes less.
+	delete(ranges, id)
+	r.progress.arrivals = map[changeID]int64{}
+	for _, c := range deletions {
+		r.progress.arrivals[c.id] = c.second
+	}
+}
+
+// saveProgress records that the sink has a page of a range. Pages that lack the deletion must be read again, because
+// a later batch may include other reporters.
+func (r *read) saveProgress() {
+	if r.page.coverage.open || r.includesDeletion() {
+		r.progress.last = r.page
+		r.progress.last.images = nil
+		r.batch.published.setProgress(r.deletion.rangeID(), r.progress)
+	}
 }
 
 // purger drops what the replicas may leave out of their responses.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -102,6 +103,40 @@ func TestFeedToSlowWebhook(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestFeedContinuesRangeDeletion has reads that fail more often than the survivors of a deletion can be sent.
+func TestFeedContinuesRangeDeletion(t *testing.T) {
+	const rows = 25
+	inCluster(t, 1, Layout{Nodes: 2, Replicas: 2, Settings: roomyLog}, func(r *testCluster) {
+		r.define("CREATE TABLE ks.wide " + wideTable)
+		r.fillPartition(1, rows)
+		r.must(r.nodes[0], helenus.All, "UPDATE ks.wide USING TIMESTAMP 1 SET v = 1 WHERE k = 1 AND c IN (-1, -2, 99)")
+		c := r.createFeed(report.FeedSettings{Lanes: 1, BatchSize: 1}, "wide")
+		c.wantEqual("wide")
+		if admin[report.Feeds](r, r.nodes[0], "/feeds", "").Feeds[0].Nodes[0].Lanes == 0 {
+			slices.Reverse(r.nodes) // the webhook runs beside the publisher, which is never paused
+		}
+		h := r.startWebhook(func(int) (int, time.Duration) { return http.StatusOK, time.Second })
+		defer h.server.Close()
+		h.consumer.Store(c)
+		r.feedCtl("update f --interval 500ms --to "+h.url, 0)
+		for i, where := range []string{"k = 1 AND c > -2", "k = 1"} {
+			r.must(r.nodes[0], helenus.All, "DELETE FROM ks.wide USING TIMESTAMP 5 WHERE "+where)
+			isPublished := func() bool { return len(c.matching("delete_range")) > i }
+			for failures := 0; !r.RunUntil(15*time.Second, isPublished); failures++ {
+				if failures == 5 {
+					t.Errorf("the deletion of %s makes no progress", where)
+					break
+				}
+				r.nodes[1].Pause(true)
+				r.RunFor(7 * time.Second)
+				r.nodes[1].Pause(false)
+			}
+			c.wantEqual("wide")
+		}
+		r.feedCtl("drop f", 0)
+	})
 }
 
 func TestFeedBatchSizeAndProgress(t *testing.T) {
