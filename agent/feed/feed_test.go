@@ -27,6 +27,7 @@ func TestLargestRecordFits(t *testing.T) {
 		var r record
 		for i := range feeds {
 			d := &feed{definition: definition{ID: 1<<42 + feedID(i)}, scanReason: reasonLoss,
+				unfenced:     1<<(lanesTotalMax/feeds) - 1,
 				fingerprints: slices.Repeat([]uint32{math.MaxUint32}, min(tablesMax, 512/feeds))}
 			all := tableSet(1)<<len(d.fingerprints) - 1
 			d.lanes = slices.Repeat([]laneState{

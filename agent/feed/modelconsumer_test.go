@@ -12,10 +12,11 @@ import (
 // TestConsumerModel tries every order of events for one key whose table is created again with another partition key,
 // which moves it from lane 0 to lane 1. The consumer reads the rows and the control events at any pace, and remembers
 // no deletion. Unless the row has changed since the consumer's last resolved time, the consumer must have it.
+// At a resolved time, it must also be the last event of its key, which is all that Kafka's compaction keeps.
 // TestModel covers the replicas, so a read is one step here.
 func TestConsumerModel(t *testing.T) {
 	testenv.Slow(t)
-	for _, f := range []fault{none, sameTerm, unrecorded, noComparison, earlyDeletion, earlyResolved} {
+	for _, f := range []fault{none, sameTerm, unrecorded, earlyDeletion, earlyResolved, earlyScan} {
 		t.Run(string(f), func(t *testing.T) {
 			count, trace := searchPipeline(f)
 			if (trace == nil) != (f == none) {
@@ -29,9 +30,9 @@ func TestConsumerModel(t *testing.T) {
 const (
 	sameTerm      fault = "8: a new table does not raise the term"
 	unrecorded    fault = "8: a lane publishes a table that the record lacks"
-	noComparison  fault = "8: the consumer does not compare versions"
 	earlyDeletion fault = "16: a deletion does not wait for the rows before it"
 	earlyResolved fault = "16: a resolved time does not wait for the rows before it"
+	earlyScan     fault = "12: a scan does not wait for the batches of a former table"
 )
 
 type op uint8
@@ -75,6 +76,7 @@ func (t *topic) take() message {
 type pipelineLane struct {
 	count                     uint8
 	written, deleted, scanDue bool    // the work that waits: a write, a range deletion and a scan
+	unfenced                  bool    // its bit in feedProgress.Unfenced
 	row, control              message // read, but not sent
 }
 
@@ -83,6 +85,7 @@ type pipeline struct {
 	recorded, term        uint8 // in the feed's record
 	lanes                 [2]pipelineLane
 	rows, control         topic
+	last                  uint8 // the value of the last event in rows
 
 	copy      message
 	watermark uint8 // changes, as of the consumer's last resolved time
@@ -91,8 +94,16 @@ type pipeline struct {
 }
 
 func searchPipeline(f fault) (count int, trace []string) {
-	start := pipeline{value: 1, lanes: [2]pipelineLane{{count: 9}}, copy: message{op: rowEvent, version: 9, value: 1},
-		writes: 1, deletions: 1, scans: 1, resolves: 1}
+	start := pipeline{
+		value:     1,
+		last:      1,
+		lanes:     [2]pipelineLane{{count: 9}},
+		copy:      message{op: rowEvent, version: 9, value: 1},
+		writes:    1,
+		deletions: 1,
+		scans:     1,
+		resolves:  1,
+	}
 	type origin struct {
 		parent int
 		step   string
@@ -129,7 +140,15 @@ func (s pipeline) wrong() string {
 	if next := s.rows.unread[0]; next.lane > s.copy.lane && next.version <= s.copy.version {
 		return "a row of the new table has no higher version than that of the old one"
 	}
+	if s.isCaughtUp() && s.value != 0 && s.last != s.value {
+		return fmt.Sprintf("the table has the value %d, a compacted topic %d", s.value, s.last)
+	}
 	return ""
+}
+
+func (s pipeline) isCaughtUp() bool {
+	idle := func(l pipelineLane) bool { return l == pipelineLane{count: l.count} }
+	return s.recorded == s.table && idle(s.lanes[0]) && idle(s.lanes[1])
 }
 
 func (s pipeline) changeTable(f fault, emit func(pipeline, string)) {
@@ -161,6 +180,7 @@ func (s pipeline) changeTable(f fault, emit func(pipeline, string)) {
 		t := s
 		t.recorded = s.table
 		t.lanes[0].scanDue, t.lanes[1].scanDue = true, true
+		t.lanes[0].unfenced, t.lanes[1].unfenced = f != earlyScan, f != earlyScan
 		if f != sameTerm {
 			t.term++
 		}
@@ -172,9 +192,7 @@ func (s pipeline) changeTable(f fault, emit func(pipeline, string)) {
 		t.lanes[s.table].scanDue = true
 		emit(t, "a scan is requested")
 	}
-	idle := func(l pipelineLane) bool { return l == pipelineLane{count: l.count} }
-	caughtUp := s.recorded == s.table && idle(s.lanes[0]) && idle(s.lanes[1])
-	if s.resolves > 0 && caughtUp {
+	if s.resolves > 0 && s.isCaughtUp() {
 		t := s
 		t.resolves--
 		t.control.append(message{op: resolved, value: s.changes, offset: s.rows.end})
@@ -188,6 +206,7 @@ func (s pipeline) publish(lane uint8, f fault, emit func(pipeline, string)) {
 		t := s
 		if l.row.op != noEvent {
 			t.rows.append(l.row)
+			t.last = l.row.value
 		}
 		if l.control.op != noEvent {
 			l.control.offset = t.rows.end
@@ -223,7 +242,12 @@ func (s pipeline) publish(lane uint8, f fault, emit func(pipeline, string)) {
 		t.lanes[lane].deleted = false
 		emit(t, name+"reads the deleted range")
 	}
-	if l.scanDue {
+	if l.unfenced {
+		t := s
+		t.lanes[lane].unfenced = false
+		emit(t, name+"has no batch of the former table left")
+	}
+	if l.scanDue && !s.lanes[0].unfenced && !s.lanes[1].unfenced {
 		t := read(scanEnd)
 		t.lanes[lane].scanDue = false
 		emit(t, name+"scans")
@@ -233,7 +257,7 @@ func (s pipeline) publish(lane uint8, f fault, emit func(pipeline, string)) {
 func (s pipeline) consume(f fault, emit func(pipeline, string)) {
 	if s.rows.start < s.rows.end {
 		t := s
-		if m := t.rows.take(); m.version > s.copy.version || f == noComparison {
+		if m := t.rows.take(); m.version > s.copy.version {
 			t.copy = m
 		}
 		if t.copy.value == 0 {

@@ -57,6 +57,8 @@ type feedProgress struct {
 	// Fingerprints has, for each table, the result of fingerprint for which a scan was last requested.
 	Fingerprints []uint32
 	ScanReason   string `json:",omitzero"`
+	// Unfenced are the lanes from which the sink may still get rows of a former table. It needs feature level 3.
+	Unfenced laneSet `json:",omitzero"`
 }
 
 // laneState is a lane in the metadata.
@@ -75,6 +77,9 @@ type laneState struct {
 // tableSet has a bit for each index of a feed's tables.
 type tableSet uint64
 
+// laneSet has a bit for each of a feed's lanes.
+type laneSet uint64
+
 // laneID identifies one term of a lane.
 type laneID struct {
 	Feed feedID
@@ -88,6 +93,7 @@ type feed struct {
 	lanes        []laneState
 	fingerprints []uint32
 	scanReason   string
+	unfenced     laneSet
 }
 
 // record is the decoded job.
@@ -102,7 +108,7 @@ func decodeRecord(definitions []definition, p progress) record {
 	r := record{lastTerm: p.LastTerm}
 	for _, d := range definitions {
 		at := p.Feeds[d.ID]
-		r.feeds = append(r.feeds, &feed{d, at.Lanes, at.Fingerprints, at.ScanReason})
+		r.feeds = append(r.feeds, &feed{d, at.Lanes, at.Fingerprints, at.ScanReason, at.Unfenced})
 	}
 	return r
 }
@@ -110,14 +116,8 @@ func decodeRecord(definitions []definition, p progress) record {
 func (r *record) encode() (definitions []definition, p progress) {
 	p = progress{r.lastTerm, map[feedID]feedProgress{}}
 	for _, d := range r.feeds {
-		definitions, p.Feeds[d.ID] = append(
-			definitions,
-			d.definition,
-		), feedProgress{
-			d.lanes,
-			d.fingerprints,
-			d.scanReason,
-		}
+		definitions = append(definitions, d.definition)
+		p.Feeds[d.ID] = feedProgress{d.lanes, d.fingerprints, d.scanReason, d.unfenced}
 	}
 	return definitions, p
 }
@@ -403,7 +403,21 @@ func (r *record) recordTables(s *meta.State, d *feed, now time.Time) (changed bo
 		// old one did, and consumers would ignore the row (rule 8).
 		r.nextTerm(now)
 	}
+	if changed && s.Level >= meta.Level3 && !d.isTail() {
+		d.unfenced = 1<<len(d.lanes) - 1
+	}
 	return changed
+}
+
+// awaitsFence reports whether scans must wait for a lane (rule 12). A lane without a scan never fences. That happens
+// only if the changed table has left the feed.
+func (d *feed) awaitsFence() bool {
+	for i, l := range d.lanes {
+		if d.unfenced&(1<<i) != 0 && l.Due != 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // fingerprintsIn returns the fingerprint of each of the feed's tables.

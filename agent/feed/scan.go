@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"helenus"
 	"helenus/agent/job"
 	"helenus/agent/replica"
 	"helenus/internal/cql/schema"
@@ -61,6 +62,13 @@ func (l *lane) continueScan(ctx context.Context) bool {
 		if err != nil {
 			return err
 		}
+		switch d := v.byID(l.id.Feed); {
+		case d.unfenced&(1<<l.id.Lane) != 0:
+			return l.fence(ctx, v)
+		case d.awaitsFence():
+			l.scanAt = time.Now().Add(time.Second)
+			return nil
+		}
 		s, state := v.State, v.lane(l.id)
 		if l.scan == nil || l.scan.isOutdatedEarly(state) {
 			l.beginScan(s, state)
@@ -79,6 +87,27 @@ func (l *lane) continueScan(ctx context.Context) bool {
 		l.scanAt = time.Now().Add(delay)
 	}
 	return err == nil
+}
+
+// fence ensures that the sink gets no more rows of a former table from this lane, and records that. A key may have moved
+// to another lane, whose scan must come after those rows: Kafka's compaction keeps the last event, whatever its version.
+func (l *lane) fence(ctx context.Context, v *view) error {
+	// A former publisher that is cut off can open the sink again. From now on, it can no longer confirm a read.
+	responses := l.poll(ctx, nil)
+	if !l.def.hasMajorities(v.State, func(h helenus.HostID) bool { _, ok := responses[h]; return ok }) {
+		return errors.New("scan: some rows have no majority of live replicas; see ctl status")
+	}
+	l.closeSink()
+	if err := l.openSink(ctx); err != nil {
+		return &sinkError{error: err}
+	}
+	return l.update(ctx, func(r *record) error {
+		if r.lane(l.id) == nil {
+			return errNotPublisher
+		}
+		r.byID(l.id.Feed).unfenced &^= 1 << l.id.Lane
+		return nil
+	})
 }
 
 // beginScan starts a scan, or continues that of a former publisher.

@@ -139,6 +139,34 @@ func TestFeedContinuesRangeDeletion(t *testing.T) {
 	})
 }
 
+// TestFeedScansAfterLateEvent holds back an event until its table has been created again, with the key in another lane.
+// Kafka's compaction and stock sinks keep the event that arrives last, whatever its version.
+func TestFeedScansAfterLateEvent(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 2, Replicas: 1, Settings: roomyLog}, func(r *testCluster) {
+		r.define("CREATE TABLE ks.t (k int PRIMARY KEY, v text)")
+		var delay atomic.Int64
+		h := r.startWebhook(func(int) (int, time.Duration) { return http.StatusOK, time.Duration(delay.Swap(0)) })
+		defer h.server.Close()
+		c := r.createFeed(report.FeedSettings{URL: h.url}, "t")
+		h.consumer.Store(c)
+		c.awaitResolved()
+		for k, keyType := range []string{"bigint", "int", "bigint", "int"} {
+			const write = "INSERT INTO ks.t (k, v) VALUES (%d, '%s')"
+			delay.Store(int64(25 * time.Second))
+			r.must(r.nodes[0], helenus.One, fmt.Sprintf(write, k, "old"))
+			r.RunFor(time.Second)
+			r.define("DROP TABLE ks.t", "CREATE TABLE ks.t (k "+keyType+" PRIMARY KEY, v text)")
+			r.must(r.nodes[0], helenus.One, fmt.Sprintf(write, k, "new"))
+			c.wantEqual("t")
+			events := c.matching(fmt.Sprintf(`"key":{"k":%d}`, k))
+			if last := events[len(events)-1]; last.After["v"] != "new" {
+				t.Errorf("the last event of a row is %s", last.text)
+			}
+		}
+		r.feedCtl("drop f", 0)
+	})
+}
+
 func TestFeedBatchSizeAndProgress(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 1, Replicas: 1, Settings: roomyLog}, func(r *testCluster) {
 		r.define("CREATE TABLE ks.t (k int PRIMARY KEY, v int)")
