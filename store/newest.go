@@ -9,7 +9,8 @@ import (
 
 // A read of a single row can skip old SSTables, as in Cassandra. SSTables are visited in descending order of their
 // newest timestamp. Once all requested columns have been found with timestamps newer than anything in the next SSTable,
-// the remaining ones cannot change the result.
+// the remaining ones cannot change the result. Any read by key also skips the SSTables that are older than a deletion
+// of its partition.
 
 // peekedPartition is a partition from one source whose first row has been read already.
 type peekedPartition struct {

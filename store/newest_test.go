@@ -203,6 +203,28 @@ func TestOlderSSTablesAreSkipped(t *testing.T) {
 	must(t, s.Close())
 }
 
+func TestDeletedPartitionSkipsOlderSSTables(t *testing.T) {
+	def, err := rowtest.ParseTable("k int | c int | s int static, v int")
+	must(t, err)
+	def.Keyspace, def.Name = "ks", "t"
+	o := tiny(vfstest.NewMem(), commitlog.Group, rand.New(rand.NewPCG(1, 1)))
+	o.ManualCompaction = true
+	s, err := Open(o, schemaOf(def), 1)
+	must(t, err)
+	for _, text := range []string{"\nrow 1 v=1@1", "\nrow 2 v=2@2", " del=5/100", "\nrow 3 v=3@6"} {
+		must(t, <-apply(s, mutate(t, []*schema.Table{def}, "partition 1"+text)).done)
+		must(t, s.Flush(t.Context(), def.ID))
+	}
+	key := []byte{0, 0, 0, 1}
+	c := &row.Command{Table: def, Now: storeSecond, Keys: []row.Key{{Prefix: murmur.Prefix(key), Bytes: key}},
+		Filter: row.Filter{Slices: row.AllRows()}, Sources: new(row.Sources)}
+	h := &settling{t: t, s: s, def: def}
+	if got := h.read(c); len(got) != 1 || c.Sources.Skipped != 2 {
+		t.Errorf("got %q from %v, want one row, and two skipped SSTables", got, c.Sources)
+	}
+	must(t, s.Close())
+}
+
 // TestRowsLiveByAnyColumn: a row without a marker lives by a column that nobody
 // asks for, in memory and in a file.
 func TestRowsLiveByAnyColumn(t *testing.T) {

@@ -272,7 +272,14 @@ func (r *readState) getFromFiles(k row.Key) error {
 	r.peeked = r.peeked[:0]
 	looked, upTo := 0, int64(math.MinInt64)
 	for _, file := range r.files {
-		for ; r.maySkipFiles && looked < len(r.parts); looked++ {
+		for ; looked < len(r.parts); looked++ {
+			// Merging the rows of a large deleted partition only to drop them can take longer than any timeout.
+			if d := r.parts[looked].Deletion(); !d.IsLive() {
+				upTo = max(upTo, d.Timestamp)
+			}
+			if !r.maySkipFiles {
+				continue
+			}
 			p, to, err := r.peekFirstRow(r.parts[looked])
 			if err != nil {
 				return err
