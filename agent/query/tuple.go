@@ -22,6 +22,9 @@ type tupleRelation struct {
 	rows  [][]expr.Expr
 	list  expr.Expr
 	types []*types.Type
+	// wholes is set if each of rows is a single marker for a whole tuple. The marker's type does not show that, because
+	// a column can be a tuple too.
+	wholes bool
 }
 
 // tupleRelation checks the columns of a relation of table t, and compiles its values.
@@ -91,7 +94,7 @@ func (w *where) placeTuple(r *tupleRelation) error {
 	if isSlice(r.op) {
 		return w.placeTupleSlice(r, columns)
 	}
-	if len(r.rows) == 1 && r.list == nil && !r.wholes() {
+	if len(r.rows) == 1 && r.list == nil && !r.wholes {
 		for i, col := range columns {
 			w.clustering[col.Position] = choice{values: r.rows[0][i : i+1]}
 		}
@@ -155,17 +158,6 @@ func (e *tupleColumn) Eval(x *expr.Env, _ *expr.Row) (Value, error) {
 	return Value{Bytes: types.EncodeCollection(types.ListOf(e.relation.types[e.at], false), values)}, err
 }
 
-// wholes reports whether each right-hand side is a single expression for a whole tuple, rather than one expression per
-// column. In a one-column relation, only the bind marker's type distinguishes the two cases.
-func (r *tupleRelation) wholes() bool {
-	for _, row := range r.rows {
-		if m, ok := row[0].(*expr.MarkerExpr); ok && len(row) == 1 && m.Typ.Kind == types.Tuple {
-			return true
-		}
-	}
-	return false
-}
-
 func (c *compiler) tupleValues(out *tupleRelation, r *parse.Relation, whole ColumnSpec, t *schema.Table) error {
 	if m, ok := r.Value.(*parse.BindMarker); ok && (r.Op == parse.In || r.Op == parse.NotIn) {
 		out.list = c.Marker(m, expr.Part("in"+whole.Name, whole, types.ListOf(whole.Type, false)))
@@ -178,6 +170,7 @@ func (c *compiler) tupleValues(out *tupleRelation, r *parse.Relation, whole Colu
 	for _, e := range rights {
 		if m, ok := e.(*parse.BindMarker); ok {
 			out.rows = append(out.rows, []expr.Expr{c.Marker(m, whole)})
+			out.wholes = true // the grammar does not mix such markers with tuples
 			continue
 		}
 		tuple, ok := e.(*parse.TupleLit)
@@ -230,7 +223,7 @@ func (r *tupleRelation) evaluate(x *expr.Env, t *schema.Table) ([][][]byte, erro
 			if err != nil {
 				return nil, err
 			}
-			if m, ok := e.(*expr.MarkerExpr); ok && m.Typ.Kind == types.Tuple && len(exprs) == 1 {
+			if r.wholes {
 				if err := r.missing(t, v); err != nil {
 					return nil, err
 				}
