@@ -306,6 +306,10 @@ func (c *compiler) finishModify(p *modifyPlan, whole bool) (statement, error) {
 			return nil, helenus.Invalid("Some clustering keys are missing: %s",
 				missing(w.table.Clustering, w.clustering))
 		}
+	case w.excludes() && (w.prefix == len(w.clustering) || len(p.staticOperations) > 0):
+		// Rows that are named by = and IN, and the static row, are deleted without looking at other relations.
+		return nil, helenus.Invalid("A DELETE of single rows or static columns cannot use != or NOT IN; remove that " +
+			"relation, and name only the rows to delete")
 	case whole && w.prefix < len(w.clustering) && !p.conditional():
 		return nil, helenus.Invalid("Range deletions are not supported for specific columns")
 	}

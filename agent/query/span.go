@@ -372,6 +372,9 @@ func (w *where) spans(x *execution) ([]span, error) {
 		if err != nil {
 			return nil, err
 		}
+		for i := range before {
+			before[i] = before[i][:r.first] // a multi-column = or IN may reach into the excluded columns
+		}
 		if out, err = exclude(out, before, tuples); err != nil {
 			return nil, err
 		}
