@@ -357,3 +357,25 @@ func TestArgumentTypesAreBounded(t *testing.T) {
 		t.Errorf("got %v", got.err)
 	}
 }
+
+// TestRepeatedWritesAreBounded multiplies the columns, rows, assignments and statements of a write.
+func TestRepeatedWritesAreBounded(t *testing.T) {
+	to := smallNode(t)
+	var columns []string
+	for i := range 200 {
+		columns = append(columns, fmt.Sprint("v", i))
+	}
+	mustRun(t, to, "CREATE TABLE wide (k int PRIMARY KEY, "+strings.Join(columns, " int, ")+" int)")
+	for _, c := range []struct {
+		text    string
+		refused bool
+	}{
+		{"DELETE " + strings.Join(columns, ", ") + " FROM wide WHERE k IN (" + numberList(1000) + ")", true},
+	} {
+		var got answer
+		used := allocatedBy(func() { got = to.do(ask{text: c.text, cl: helenus.One, serial: helenus.Serial}) })
+		if (got.err != nil) != c.refused || used > 16*smallBytesMax {
+			t.Errorf("%.60s allocated %d bytes: %.200v", c.text, used, got.err)
+		}
+	}
+}

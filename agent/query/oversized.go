@@ -30,7 +30,7 @@ func (m *modifyRun) checkInput(x *execution) error {
 	if !x.Memory.Cover(m.builder.InputBytes() - m.sentBytes) {
 		return budget.ErrNoMemory
 	}
-	return nil
+	return x.Reserve(m.builder.CellCount() * row.CellBytes) // a cell needs memory even if it has no value
 }
 
 // oversized returns Cassandra's error for a mutation that is too large. It lists the
