@@ -44,11 +44,7 @@ func (c *compiler) addToColumn(p *modifyPlan, col *schema.Column, a *parse.Assig
 }
 
 func (o *addToColumn) apply(x *execution, m *modifyRun) error {
-	from := m.conditional.found.Static
-	if o.col.Kind == schema.Regular {
-		from = m.conditional.foundRow(m.order)
-	}
-	cs := expr.Cells(from, o.col)
+	cs := m.foundCells(o.col)
 	if len(cs) == 0 || !cs[0].IsLive(m.now) {
 		return nil
 	}

@@ -265,13 +265,6 @@ func (r *casRun) Decide(ps row.Partitions) (bool, error) {
 // Mutation implements coord.CASOwner.
 func (r *casRun) Mutation(ballotMicros int64) ([]byte, error) {
 	m := r.modify
-	m.lists = m.lists[:0]
-	for m.itemIndex = range m.items {
-		m.keepLists(r.keys[0], r.found.Static, schema.Static)
-		for _, u := range r.found.Rows {
-			m.keepLists(r.keys[0], u.Row, schema.Regular)
-		}
-	}
 	m.timestamp, r.listElements = ballotMicros, 0
 	mutation, err := m.build(r.x)
 	r.x.usage.Counts.Bytes = int64(len(mutation))

@@ -366,11 +366,17 @@ func TestRepeatedWritesAreBounded(t *testing.T) {
 		columns = append(columns, fmt.Sprint("v", i))
 	}
 	mustRun(t, to, "CREATE TABLE wide (k int PRIMARY KEY, "+strings.Join(columns, " int, ")+" int)")
+	const where = " WHERE k = 'a' AND a = 1 AND b = 'b' "
+	mustRun(t, to, "UPDATE w SET l = ["+numberList(1000)+"]"+where)
+	setFirst := "UPDATE w SET l[0] = 1" + where
 	for _, c := range []struct {
 		text    string
 		refused bool
 	}{
 		{"DELETE " + strings.Join(columns, ", ") + " FROM wide WHERE k IN (" + numberList(1000) + ")", true},
+		{"BEGIN BATCH " + strings.Repeat(setFirst, 300) + "APPLY BATCH", true},
+		{"BEGIN BATCH " + strings.Repeat(setFirst+"IF EXISTS ", 300) + "APPLY BATCH", false},
+		{"UPDATE w SET " + strings.Repeat("l[0] = 1, ", 300) + "l[1] = 1" + where, false},
 	} {
 		var got answer
 		used := allocatedBy(func() { got = to.do(ask{text: c.text, cl: helenus.One, serial: helenus.Serial}) })

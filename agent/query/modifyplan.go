@@ -347,6 +347,13 @@ func (p *modifyPlan) addOperation(col *schema.Column, op operation) {
 	}
 }
 
+// readList notes that a list must be read before the statement can change it.
+func (p *modifyPlan) readList(col *schema.Column) {
+	if !slices.Contains(p.readsColumns, col) {
+		p.readsColumns = append(p.readsColumns, col)
+	}
+}
+
 // operation plans one assignment.
 func (c *compiler) operation(p *modifyPlan, col *schema.Column, a *parse.Assignment) error {
 	to := expr.SpecOf(p.table, col)
@@ -404,7 +411,7 @@ func (c *compiler) operation(p *modifyPlan, col *schema.Column, a *parse.Assignm
 	case a.Op == parse.Prepend:
 		p.addOperation(col, &addElements{col: col, value: v, prepend: true})
 	case col.Type.Kind == types.List:
-		p.readsColumns = append(p.readsColumns, col)
+		p.readList(col)
 		p.listReads |= noListRemoval
 		p.addOperation(col, &discardFromList{col: col, value: v})
 	default:
@@ -451,7 +458,7 @@ func (c *compiler) elementKey(
 	p *modifyPlan, col *schema.Column, key parse.Expr, to ColumnSpec, forbiddenBy Guardrails,
 ) (expr.Expr, bool, error) {
 	if col.Type.Kind == types.List {
-		p.readsColumns = append(p.readsColumns, col)
+		p.readList(col)
 		p.listReads |= forbiddenBy
 		k, err := c.Term(key, expr.Part("idx("+col.Name+")", to, types.Native(types.Int)))
 		return k, true, err

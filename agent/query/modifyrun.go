@@ -65,10 +65,15 @@ type currentList struct {
 	key   []byte
 	order []byte
 	col   *schema.Column
-	elems []listElement
+	cells []row.Cell // with only their paths and values
 }
 
-type listElement struct{ path, value []byte }
+func listBytes(cells []row.Cell) (n int) {
+	for i := range cells {
+		n += row.CellBytes + len(cells[i].Path) + len(cells[i].Value)
+	}
+	return n
+}
 
 // execute implements statement.
 func (p *modifyPlan) execute(x *execution) {
@@ -222,7 +227,9 @@ func (m *modifyRun) consume(x *execution, ps row.Partitions) error {
 		if err != nil || p == nil {
 			return err
 		}
-		m.keepLists(p.Key(), p.StaticRow(), schema.Static)
+		if err := m.keepLists(p.Key(), p.StaticRow(), schema.Static); err != nil {
+			return err
+		}
 		for {
 			u, err := p.Next()
 			if err != nil {
@@ -231,7 +238,9 @@ func (m *modifyRun) consume(x *execution, ps row.Partitions) error {
 			if u == nil {
 				break
 			}
-			m.keepLists(p.Key(), u.Row, schema.Regular)
+			if err := m.keepLists(p.Key(), u.Row, schema.Regular); err != nil {
+				return err
+			}
 		}
 	}
 }
@@ -241,38 +250,59 @@ func (m *modifyRun) dropLists() {
 	n := len(m.lists)
 	for n > 0 && m.lists[n-1].item == m.itemIndex {
 		n--
+		m.x.Forget(listBytes(m.lists[n].cells))
 	}
 	m.lists = m.lists[:n]
 }
 
-func (m *modifyRun) keepLists(key row.Key, r *row.Row, kind schema.ColumnKind) {
-	if r == nil {
-		return
-	}
+// keepLists copies the lists of a row, which may be nil. Each statement of a batch has its own copies, so the request
+// must pay for them.
+func (m *modifyRun) keepLists(key row.Key, r *row.Row, kind schema.ColumnKind) error {
 	for _, col := range m.items[m.itemIndex].plan.readsColumns {
 		if col.Kind != kind {
 			continue
 		}
-		l := currentList{item: m.itemIndex, key: bytes.Clone(key.Bytes), col: col}
+		cells := expr.Cells(r, col)
+		if len(cells) == 0 {
+			continue
+		}
+		size := listBytes(cells)
+		if err := m.x.Retain(size); err != nil {
+			m.x.Forget(size)
+			return err
+		}
+		l := currentList{item: m.itemIndex, key: bytes.Clone(key.Bytes), col: col, cells: make([]row.Cell, len(cells))}
 		if kind == schema.Regular {
 			l.order = bytes.Clone(r.Clustering.Order)
 		}
-		for _, c := range expr.Cells(r, col) {
-			l.elems = append(l.elems, listElement{bytes.Clone(c.Path), bytes.Clone(c.Value)})
+		for i, c := range cells {
+			l.cells[i] = row.Cell{Path: bytes.Clone(c.Path), Value: bytes.Clone(c.Value)}
 		}
 		m.lists = append(m.lists, l)
 	}
+	return nil
 }
 
 // currentList returns the elements that a list column of the current row has.
-func (m *modifyRun) currentList(col *schema.Column) []listElement {
+func (m *modifyRun) currentList(col *schema.Column) []row.Cell {
+	if m.conditional != nil {
+		return m.foundCells(col)
+	}
 	for _, l := range m.lists {
 		sameColumn := l.item == m.itemIndex && l.col == col && bytes.Equal(l.key, m.key.Bytes)
 		if sameColumn && (col.Kind == schema.Static || bytes.Equal(l.order, m.order)) {
-			return l.elems
+			return l.cells
 		}
 	}
 	return nil
+}
+
+// foundCells returns the cells of a column in the current row, as a conditional statement has read them.
+func (m *modifyRun) foundCells(col *schema.Column) []row.Cell {
+	if col.Kind == schema.Static {
+		return expr.Cells(m.conditional.found.Static, col)
+	}
+	return expr.Cells(m.conditional.foundRow(m.order), col)
 }
 
 // writeOrReadOn continues after a read. It starts the next read or, if all lists have been read, the write.

@@ -215,7 +215,7 @@ func (o *setElement) apply(x *execution, m *modifyRun) error {
 		return helenus.Invalid("List index %d out of bound, list has size %d", i, len(list))
 	}
 	if !v.Unset {
-		m.cell(o.col, list[i].path, v.Bytes)
+		m.cell(o.col, list[i].Path, v.Bytes)
 	}
 	return nil
 }
@@ -237,8 +237,8 @@ func (o *discardFromList) apply(x *execution, m *modifyRun) error {
 	unwanted := expr.ElementsOf(o.col.Type, v.Bytes)
 	slices.SortFunc(unwanted, bytes.Compare)
 	for _, e := range m.currentList(o.col) {
-		if _, found := slices.BinarySearchFunc(unwanted, e.value, bytes.Compare); found {
-			m.cell(o.col, e.path, nil)
+		if _, found := slices.BinarySearchFunc(unwanted, e.Value, bytes.Compare); found {
+			m.cell(o.col, e.Path, nil)
 		}
 	}
 	return nil

@@ -22,7 +22,7 @@ type Meter struct {
 	// Cancel stops the evaluation. It may be nil.
 	Cancel row.Canceler
 
-	retainedBytes int // the state of the current group of rows
+	retainedBytes int // the state of the current group of rows, or the lists that a write has read
 	chargedBytes  int // computed values that are still in use
 	work          int // bytes processed since Cancel was last consulted
 }
@@ -60,13 +60,16 @@ func (m *Meter) Hold(sizeBytes int) error {
 	return err
 }
 
-// Retain counts memory that a group keeps from row to row, until ReleaseGroup. sizeBytes is negative if it has shrunk.
+// Retain counts memory that is kept from row to row, until ReleaseGroup. sizeBytes is negative if it has shrunk.
 func (m *Meter) Retain(sizeBytes int) error {
 	if m.retainedBytes += sizeBytes; m.BytesMax > 0 && m.retainedBytes > m.BytesMax {
 		return m.errTooLarge()
 	}
 	return m.Reserve(0)
 }
+
+// Forget undoes a call of Retain, whether or not it succeeded.
+func (m *Meter) Forget(sizeBytes int) { m.retainedBytes -= sizeBytes }
 
 // ReleaseGroup releases all that has been retained.
 func (m *Meter) ReleaseGroup() { m.retainedBytes = 0 }
