@@ -385,3 +385,33 @@ func TestRepeatedWritesAreBounded(t *testing.T) {
 		}
 	}
 }
+
+// TestStatementsDoNotAdvanceClock: if a statement took a timestamp for each element or call, it could take them faster
+// than time passes. The node's writes would then shadow later ones from other nodes.
+func TestStatementsDoNotAdvanceClock(t *testing.T) {
+	to := session(t)
+	mustRun(t, to, "CREATE TABLE l (k int PRIMARY KEY, l list<int>)")
+	list := "[" + numberList(1000) + "]"
+	for _, text := range []string{
+		"UPDATE l SET l = l + " + list + " WHERE k = 0",
+		"UPDATE l SET l = " + list + " + l WHERE k = 0",
+		"UPDATE l SET l = l + [1] WHERE k IN (" + numberList(1000)[2:] + ")",
+		"SELECT now() FROM l",
+	} {
+		before := to.engine.opts.Clock.Last()
+		mustRun(t, to, text)
+		if n := to.engine.opts.Clock.Last() - before; n > 2 {
+			t.Errorf("%.40s took %d timestamps", text, n)
+		}
+	}
+	rows := mustRun(t, to, "SELECT now() FROM l").rows
+	for i := 1; i < len(rows); i++ {
+		if types.Native(types.TimeUUID).Compare(rows[i-1][0], rows[i][0]) >= 0 {
+			t.Fatalf("now() returned %x after %x", rows[i][0], rows[i-1][0])
+		}
+	}
+	once := intList(1000).Bytes[4:]
+	if got := mustRun(t, to, "SELECT l FROM l WHERE k = 0").rows[0][0]; !slices.Equal(got[4:], slices.Repeat(once, 2)) {
+		t.Error("the list's elements are out of order")
+	}
+}

@@ -111,36 +111,24 @@ func (m *modifyRun) listElements(x *execution, col *schema.Column, b []byte, pre
 	}
 	for _, v := range values {
 		var node [8]byte
-		at := m.timestamp
+		var at int64
 		// In a conditional statement, use the ballot's time, so that elements are ordered like the Paxos rounds even if
-		// node clocks differ.
+		// node clocks differ. No request has more elements than can be counted.
 		if c := m.conditional; c != nil {
-			at = max(at, x.cas.BallotMicros)
+			at = max(m.timestamp, x.cas.BallotMicros)
 			c.listElements++
-			n := c.listElements
-			if prepend {
-				n = elementsMax - n
-			}
-			// These bytes of a timeuuid are compared as signed values, so use only seven bits of each to keep the
-			// order.
-			node[5] = byte(n >> 14 & 0x7f)
-			node[6] = byte(n >> 7 & 0x7f)
-			node[7] = byte(n & 0x7f)
+			expr.PutUniqueCount(&node, c.listElements)
 		} else {
-			x.engine.opts.Rand(node[:])
-			at = x.engine.opts.Clock.Micros()
+			at, node = x.NextUnique()
 		}
 		if prepend {
 			at = 2*prependReference - at
+			expr.ReverseUniqueCount(&node)
 		}
 		id := types.TimeUUIDFromMicros(at, node)
 		m.cell(col, id[:], v)
 	}
 }
-
-// elementsMax is the number of list elements whose order one conditional statement can preserve. No request is large
-// enough to reach it.
-const elementsMax = 1<<21 - 1
 
 // removeElements takes elements out of a set, or keys out of a map.
 type removeElements struct {

@@ -20,8 +20,8 @@ func TestPanics(t *testing.T) {
 		p := mustPrepare(t, to, "UPDATE l SET v = v + [2] WHERE k = ?")
 		logger, log := testlog.New()
 		panics := &assert.Panics{Log: logger}
-		fill := to.engine.opts.Rand
-		to.engine.opts.Panics, to.engine.opts.Rand = panics, func([]byte) { panic("no chance") }
+		fill := to.engine.node.Rand
+		to.engine.opts.Panics, to.engine.node.Rand = panics, func([]byte) { panic("no chance") }
 		for i, c := range []struct {
 			ask   ask
 			shown string
@@ -44,7 +44,7 @@ func TestPanics(t *testing.T) {
 			}
 			to.request = Request{} // it was abandoned
 		}
-		to.engine.opts.Rand = fill
+		to.engine.node.Rand = fill
 		mustRun(t, to, "UPDATE l SET v = v + [7] WHERE k = 1")
 		if got := mustRun(t, to, "SELECT v FROM l"); len(got.rows) != 1 || len(got.rows[0][0]) != 4+2*8 {
 			t.Errorf("got %x", got.rows)

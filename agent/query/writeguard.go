@@ -208,7 +208,7 @@ func (x *execution) guardTimestamp(table string, at int64) error {
 	if p == nil || max(p.MicrosAhead[0], p.MicrosAhead[1], p.MicrosBehind[0], p.MicrosBehind[1]) <= 0 {
 		return nil
 	}
-	limits, now := x.protection(), x.engine.opts.Clock.Micros()
+	limits, now := x.protection(), x.started.UnixMicro()
 	for _, g := range []struct {
 		name, where, reason string
 		threshold           [2]int

@@ -30,6 +30,7 @@ type Env struct {
 	// statement many times, and each occurrence gets its own generated values.
 	Statement int
 	json      jsonDocument
+	unique    uniqueSeries
 	generated map[generatedKey][]byte // results of generatedExprs in this execution
 }
 

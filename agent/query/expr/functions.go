@@ -90,10 +90,48 @@ func newUUID(x *Env, _ [][]byte) ([]byte, error) {
 	return id, nil
 }
 
-// newTimeUUID returns a unique value on each call, because it draws a new timestamp from the write clock.
 func newTimeUUID(x *Env, _ [][]byte) ([]byte, error) {
-	id := x.TimeUUID()
+	id := types.TimeUUIDFromMicros(x.NextUnique())
 	return id[:], nil
+}
+
+// uniqueCountMax is the greatest count that PutUniqueCount takes.
+const uniqueCountMax = 1<<21 - 1
+
+// uniqueSeries is the state of Env.NextUnique.
+type uniqueSeries struct {
+	micros int64
+	node   [8]byte
+	count  int
+}
+
+// NextUnique returns the parts of a timeuuid that is greater than all that this execution, and those before it, have
+// got. An execution takes one timestamp and counts from there. With one for each value, it could take them faster than
+// time passes, and the node's writes would shadow later ones from other nodes.
+func (x *Env) NextUnique() (micros int64, node [8]byte) {
+	u := &x.unique
+	if u.count == 0 {
+		u.micros = x.Clock.Micros()
+		x.Rand(u.node[:])
+	}
+	PutUniqueCount(&u.node, u.count)
+	u.count = (u.count + 1) % (uniqueCountMax + 1)
+	return u.micros, u.node
+}
+
+// PutUniqueCount stores a count in the last bytes of a timeuuid. They are compared as signed values, so it uses only
+// seven bits of each to keep the order.
+func PutUniqueCount(node *[8]byte, n int) {
+	node[5] = byte(n >> 14 & 0x7f)
+	node[6] = byte(n >> 7 & 0x7f)
+	node[7] = byte(n & 0x7f)
+}
+
+// ReverseUniqueCount replaces the count of a timeuuid with one that sorts in the opposite order.
+func ReverseUniqueCount(node *[8]byte) {
+	for i := 5; i < len(node); i++ {
+		node[i] ^= 0x7f
+	}
 }
 
 // TimeUUID makes a version 1 UUID from the write clock.
