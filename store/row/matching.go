@@ -116,7 +116,7 @@ func (m *predicateFilter) reset(ps *purgedPartitions, c *Command, o *ResponseOpt
 	m.tombstonesMax, m.scannedMax = o.TombstonesMax, cmp.Or(o.ScannedRowsMax, scannedRowsMax)
 	m.own = c.appendReplicaPredicates(m.own[:0])
 	m.rows = slices.ContainsFunc(m.own, func(p Predicate) bool { return p.Column.Kind == schema.Regular })
-	m.test = evaluator{t: c.Table, now: c.Now, predicates: m.own, parts: m.test.parts}
+	m.test.reset(c, m.own)
 }
 
 // scanLimitReached reports whether the response must end because too many rows were scanned.
@@ -127,6 +127,9 @@ func (m *predicateFilter) Next() (Partition, error) {
 	for {
 		p, err := m.ps.Next()
 		if p == nil || err != nil {
+			return nil, err
+		}
+		if err := m.test.canceled(); err != nil {
 			return nil, err
 		}
 		m.scanned++
@@ -157,6 +160,9 @@ func (m *predicateFilter) next() (*Unfiltered, error) {
 	for !m.none {
 		u, err := m.p.Next()
 		if u == nil || err != nil {
+			return nil, err
+		}
+		if err := m.test.canceled(); err != nil {
 			return nil, err
 		}
 		m.scanned++

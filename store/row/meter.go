@@ -17,16 +17,23 @@ var ErrWouldBlock = errors.New("the read would block")
 // connection wait meanwhile, so the limit is low: this much work takes about a third of a millisecond.
 const InlineRows = 1024
 
-// inlineOperandsMax is how many values the predicates of such a read may have. Each row is compared with all of them.
+// inlineOperandsMax is how many values the predicates of such a read may have; each KiB counts as another. Each row is
+// compared with all of them.
 const inlineOperandsMax = 64
 
 // IsCostly reports whether even a few rows may take too long for the goroutine of a network connection.
-func (c *Command) IsCostly() bool {
+func (c *Command) IsCostly() bool { return c.Costly || c.hasCostlyPredicates() }
+
+func (c *Command) hasCostlyPredicates() bool {
 	operands := 0
 	for i := range c.Predicates {
-		operands += len(c.Predicates[i].Values)
+		for _, v := range c.Predicates[i].Values {
+			if operands += Work(len(v)); operands > inlineOperandsMax {
+				return true
+			}
+		}
 	}
-	return c.Costly || operands > inlineOperandsMax
+	return false
 }
 
 // YieldRows is how many more rows a long read decodes before it gives way to other work; see Command.Task.

@@ -255,6 +255,24 @@ type evaluator struct {
 	now        int64
 	predicates []Predicate
 	parts      [][]byte // components of the partition key or clustering
+	cancel     Canceler // nil unless the predicates are costly
+}
+
+// reset prepares the evaluator for some of a command's predicates, and keeps its buffer.
+func (x *evaluator) reset(c *Command, predicates []Predicate) {
+	*x = evaluator{t: c.Table, now: c.Now, predicates: predicates, parts: x.parts}
+	if c.hasCostlyPredicates() {
+		x.cancel = c.Cancel
+	}
+}
+
+// canceled must be called for each partition and row. The Meter looks at the Canceler only after hundreds of rows, which
+// can take minutes with a long IN list.
+func (x *evaluator) canceled() error {
+	if x.cancel == nil {
+		return nil
+	}
+	return x.cancel.Canceled()
 }
 
 // partition evaluates the predicates on partition key and static columns.

@@ -101,6 +101,7 @@ func (a *Response) Reset() {
 	a.purger.p = nil
 	a.match.ps = nil
 	a.match.c = nil
+	a.match.test.cancel = nil
 	a.match.p = nil
 	a.match.peeked = peekedPartition{}
 	a.match.tombstones = 0

@@ -93,7 +93,7 @@ func (v *View) Reset(ps Partitions, c *Command, staticCounts bool, scan *Scan) {
 	v.parts = 0
 	v.done = false
 	v.buf = v.buf[:0]
-	v.test = evaluator{t: c.Table, now: c.Now, predicates: c.Predicates, parts: v.test.parts}
+	v.test.reset(c, c.Predicates)
 }
 
 // Capacity returns the number of cells and slices that the View's buffers can hold, so that a pool can discard large
@@ -150,6 +150,9 @@ func (v *View) begin(p Partition) (bool, error) {
 	if s := p.StaticRow(); s != nil {
 		v.hasStatic = v.visiblePart(s, &v.static, v.c.Filter.Statics) != nil
 	}
+	if err := v.test.canceled(); err != nil {
+		return false, err
+	}
 	if len(v.c.Predicates) > 0 && !v.test.partition(p.Key(), p.StaticRow()) {
 		v.scan.Filtered++
 		return false, v.checkTombstoneLimit()
@@ -204,6 +207,9 @@ func (v *View) nextLive() (*Row, error) {
 			continue
 		}
 		if r := v.visiblePart(u.Row, &v.row, v.c.Filter.Regulars); r != nil {
+			if err := v.test.canceled(); err != nil {
+				return nil, err
+			}
 			// All predicates are tested on the merged row. A replica may have tested only some of them, and on a
 			// version that has since lost the merge.
 			if len(v.c.Predicates) > 0 && !v.test.row(u.Row) {
