@@ -3,6 +3,7 @@ package query
 import (
 	"log/slog"
 	"math"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -289,18 +290,17 @@ func (x *execution) bind(specs []ColumnSpec) error {
 func (x *execution) bindNames(specs []ColumnSpec) error {
 	p := &x.req.Params
 	x.Values = make([]Value, len(specs))
+	byName := make(map[string]Value, len(p.Names))
+	for i, name := range slices.Backward(p.Names) { // the first value of a name counts
+		byName[name] = p.Values[i]
+	}
 	for i, spec := range specs {
-		found := false
-		for j, name := range p.Names {
-			if name == spec.Name {
-				x.Values[i], found = p.Values[j], true
-				break
-			}
-		}
+		v, found := byName[spec.Name]
 		if !found {
 			x.Values[i] = Value{Unset: true}
 			return helenus.Invalid("Invalid amount of bind variables")
 		}
+		x.Values[i] = v
 	}
 	return nil
 }

@@ -136,6 +136,7 @@ func TestEvaluationStopsAtDeadline(t *testing.T) {
 	for _, a := range []ask{
 		{text: "SELECT " + nested("to_json(", "v", ")", 16) + " FROM t"},
 		{text: "SELECT exp((decimal) 1.5) FROM t"},
+		{verb: VerbPrepare, text: "SELECT to_json([" + strings.Repeat("1,", 400) + "'a']) FROM t"},
 		{text: "SELECT * FROM w WHERE k = " + nested("to_json(", "'a'", ")", 16)},
 		{verb: VerbPrepare, text: "SELECT * FROM t WHERE k IN (" + strings.Repeat("1+1,", 1000) + "1)"},
 		{verb: VerbPrepare, text: "UPDATE w SET l = [" + numberList(2000) + "] WHERE k = ? AND a = ? AND b = ?"},
@@ -413,5 +414,27 @@ func TestStatementsDoNotAdvanceClock(t *testing.T) {
 	once := intList(1000).Bytes[4:]
 	if got := mustRun(t, to, "SELECT l FROM l WHERE k = 0").rows[0][0]; !slices.Equal(got[4:], slices.Repeat(once, 2)) {
 		t.Error("the list's elements are out of order")
+	}
+}
+
+// BenchmarkLongLists has statements that would take quadratic time to plan or bind with linear searches.
+func BenchmarkLongLists(b *testing.B) {
+	const n = 30_000
+	names := strings.Split("c"+strings.ReplaceAll(numberList(n), ",", ",c"), ",")
+	for name, a := range map[string]ask{
+		"orderings": {text: "SELECT * FROM q.t WHERE k = 0 ORDER BY " + strings.Join(names, ",")},
+		"names": {text: "SELECT * FROM q.t WHERE k IN (:" + strings.Join(names, ",:") + ")", names: names,
+			values: make([]Value, n)},
+	} {
+		b.Run(name, func(b *testing.B) {
+			to := newNodeTarget(newNode(b, false))
+			to.do(
+				ask{text: "CREATE KEYSPACE q WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}"},
+			)
+			to.do(ask{text: "CREATE TABLE q.t (k int PRIMARY KEY)"})
+			for b.Loop() {
+				to.do(a)
+			}
+		})
 	}
 }

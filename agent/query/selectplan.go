@@ -426,10 +426,12 @@ func (c *compiler) ordering(p *selectPlan, s *parse.Select) error {
 // Object mappers produce such duplicates by appending to a query's orderings.
 func lastOfEach(all []parse.Ordering) []parse.Ordering {
 	var each []parse.Ordering
+	positions := map[string]int{}
 	for _, o := range all {
-		if i := slices.IndexFunc(each, func(e parse.Ordering) bool { return e.Column == o.Column }); i >= 0 {
+		if i, seen := positions[o.Column]; seen {
 			each[i] = o
 		} else {
+			positions[o.Column] = len(each)
 			each = append(each, o)
 		}
 	}

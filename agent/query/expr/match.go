@@ -292,6 +292,9 @@ func (c *Compiler) likelyElement(elems []parse.Expr, s *Scope) *types.Type {
 		}
 	}
 	for _, t := range all {
+		if c.Env.step(len(all)) != nil { // the statement then fails at its next step
+			return nil
+		}
 		if !slices.ContainsFunc(all, func(other *types.Type) bool { return !assignable(other, t) }) {
 			return t
 		}
