@@ -359,3 +359,16 @@ func TestConditionalBatchReadsDisjointSlices(t *testing.T) {
 		t.Errorf("the batch was not applied: %v", got.rows)
 	}
 }
+
+func TestNullInBoundListMatchesNothing(t *testing.T) {
+	to := session(t)
+	mustRun(t, to, "INSERT INTO t (k, v) VALUES (0, '')")
+	onlyNull := Value{Bytes: types.AppendElement(types.AppendInt(nil, 1), nil)}
+	for op, want := range map[string]int{"IN": 0, "NOT IN": 1} {
+		got := to.do(ask{text: "SELECT k FROM t WHERE v " + op + " ? ALLOW FILTERING", values: []Value{onlyNull},
+			cl: helenus.One})
+		if got.err != nil || len(got.rows) != want {
+			t.Errorf("%s: %d rows, want %d: %v", op, len(got.rows), want, got.err)
+		}
+	}
+}

@@ -132,7 +132,8 @@ func (f *filter) refuse(v Value, what string) error {
 // wanted evaluates the operands of a filter. Nulls in an IN list are ignored.
 func (f *filter) wanted(x *execution) ([][]byte, error) {
 	if f.choice.list != nil {
-		return f.choice.elements(x, f.column)
+		values, err := f.choice.elements(x, f.column)
+		return slices.DeleteFunc(values, func(v []byte) bool { return v == nil }), err // or they equal empty values
 	}
 	var out [][]byte
 	what := "value"
