@@ -140,7 +140,7 @@ func (c *condition) subject(x *execution, got []byte) ([]byte, error) {
 		return nil, err
 	case k.Unset:
 		return nil, helenus.Invalid("Invalid 'unset' value in condition")
-	case k.Bytes == nil:
+	case k.Bytes == nil, what == "list" && len(k.Bytes) == 0:
 		return nil, helenus.Invalid("Invalid null value for %s element access", what)
 	case what == "map":
 		return row.MapValue(c.column.Type, got, k.Bytes), nil

@@ -372,3 +372,28 @@ func TestNullInBoundListMatchesNothing(t *testing.T) {
 		}
 	}
 }
+
+// TestExtremeValuesAreRejected binds values that are valid for their types, but not for their statements.
+func TestExtremeValuesAreRejected(t *testing.T) {
+	to := session(t)
+	mustRun(t, to, "CREATE TABLE l (k int PRIMARY KEY, l list<int>)")
+	mustRun(t, to, "INSERT INTO l (k, l) VALUES (0, [1])")
+	mustRun(t, to, "CREATE TABLE e (k int PRIMARY KEY) WITH default_time_to_live = 630720000")
+	mustRun(t, to, "CREATE TABLE c (a text, b text, PRIMARY KEY ((a, b)))")
+	empty := Value{Bytes: []byte{}}
+	for _, c := range []struct {
+		text  string
+		value Value
+		want  string
+	}{
+		{"INSERT INTO e (k) VALUES (0) USING TTL ?", Value{Unset: true}, "maximum supported expiration date"},
+		{"INSERT INTO c (a, b) VALUES ('', ?)", Value{Bytes: make([]byte, 65530)}, "Key length of 65536"},
+		{"UPDATE l SET l[?] = 1 WHERE k = 0", empty, "Invalid null"},
+		{"UPDATE l SET l = [] WHERE k = 0 IF l[?] = 1", empty, "Invalid null"},
+	} {
+		got := to.do(ask{text: c.text, values: []Value{c.value}, cl: helenus.One, serial: helenus.Serial, now: epoch})
+		if got.err == nil || got.err.Code != helenus.CodeInvalid || !strings.Contains(got.err.Message, c.want) {
+			t.Errorf("%s: %v, want %s", c.text, got.err, c.want)
+		}
+	}
+}

@@ -499,8 +499,11 @@ func (m *modifyRun) evaluateTimes(x *execution, p *modifyPlan) error {
 		return m.limitExpiry(x, p, "default ttl")
 	}
 	v, err := p.ttl.Eval(&x.Env, nil)
-	if err != nil || v.Unset {
+	if err != nil {
 		return err
+	}
+	if v.Unset {
+		return m.limitExpiry(x, p, "default ttl")
 	}
 	if err := m.setTTL(expr.Signed(v.Bytes)); err != nil {
 		return err

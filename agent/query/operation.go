@@ -181,7 +181,7 @@ func (o *setElement) apply(x *execution, m *modifyRun) error {
 	if k.Unset {
 		return helenus.Invalid("Invalid unset %s", what)
 	}
-	if k.Bytes == nil {
+	if k.Bytes == nil || (o.byIndex && len(k.Bytes) == 0) {
 		return helenus.Invalid("Invalid null %s", what)
 	}
 	if v.Unset && !o.byIndex {

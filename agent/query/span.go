@@ -236,6 +236,9 @@ func (x *execution) checkKeys(keys []row.Key, columns int) error {
 		if max := x.engine.opts.Limits.KeyBytesMax; n > max {
 			return keyTooLong(n, max)
 		}
+		if stored := len(keys[i].Bytes); stored > row.KeySizeMax {
+			return keyTooLong(stored, row.KeySizeMax)
+		}
 	}
 	return nil
 }
