@@ -174,6 +174,10 @@ func (e *Engine) execute(req *Request) {
 	x := &req.plan
 	x.start(e, req)
 	defer e.rescue(x, x.generation)
+	if req.Params.HasNow && req.Params.NowSeconds < 0 { // no SSTable could store a tombstone with that time
+		x.fail(helenus.Invalid("The request's now_in_seconds is %d, and must not be negative", req.Params.NowSeconds))
+		return
+	}
 	var err error
 	switch req.Verb {
 	case VerbQuery:

@@ -397,3 +397,11 @@ func TestExtremeValuesAreRejected(t *testing.T) {
 		}
 	}
 }
+
+// A tombstone from before 1970 would keep its table from being flushed.
+func TestNegativeNowIsRejected(t *testing.T) {
+	got := session(t).do(ask{text: "DELETE FROM t WHERE k = 0", cl: helenus.One, now: -1})
+	if got.err == nil || got.err.Code != helenus.CodeInvalid {
+		t.Errorf("got %v", got.err)
+	}
+}
