@@ -359,3 +359,49 @@ func TestConditionalBatchReadsDisjointSlices(t *testing.T) {
 		t.Errorf("the batch was not applied: %v", got.rows)
 	}
 }
+
+func TestNullInBoundListMatchesNothing(t *testing.T) {
+	to := session(t)
+	mustRun(t, to, "INSERT INTO t (k, v) VALUES (0, '')")
+	onlyNull := Value{Bytes: types.AppendElement(types.AppendInt(nil, 1), nil)}
+	for op, want := range map[string]int{"IN": 0, "NOT IN": 1} {
+		got := to.do(ask{text: "SELECT k FROM t WHERE v " + op + " ? ALLOW FILTERING", values: []Value{onlyNull},
+			cl: helenus.One})
+		if got.err != nil || len(got.rows) != want {
+			t.Errorf("%s: %d rows, want %d: %v", op, len(got.rows), want, got.err)
+		}
+	}
+}
+
+// TestExtremeValuesAreRejected binds values that are valid for their types, but not for their statements.
+func TestExtremeValuesAreRejected(t *testing.T) {
+	to := session(t)
+	mustRun(t, to, "CREATE TABLE l (k int PRIMARY KEY, l list<int>)")
+	mustRun(t, to, "INSERT INTO l (k, l) VALUES (0, [1])")
+	mustRun(t, to, "CREATE TABLE e (k int PRIMARY KEY) WITH default_time_to_live = 630720000")
+	mustRun(t, to, "CREATE TABLE c (a text, b text, PRIMARY KEY ((a, b)))")
+	empty := Value{Bytes: []byte{}}
+	for _, c := range []struct {
+		text  string
+		value Value
+		want  string
+	}{
+		{"INSERT INTO e (k) VALUES (0) USING TTL ?", Value{Unset: true}, "maximum supported expiration date"},
+		{"INSERT INTO c (a, b) VALUES ('', ?)", Value{Bytes: make([]byte, 65530)}, "Key length of 65536"},
+		{"UPDATE l SET l[?] = 1 WHERE k = 0", empty, "Invalid null"},
+		{"UPDATE l SET l = [] WHERE k = 0 IF l[?] = 1", empty, "Invalid null"},
+	} {
+		got := to.do(ask{text: c.text, values: []Value{c.value}, cl: helenus.One, serial: helenus.Serial, now: epoch})
+		if got.err == nil || got.err.Code != helenus.CodeInvalid || !strings.Contains(got.err.Message, c.want) {
+			t.Errorf("%s: %v, want %s", c.text, got.err, c.want)
+		}
+	}
+}
+
+// A tombstone from before 1970 would keep its table from being flushed.
+func TestNegativeNowIsRejected(t *testing.T) {
+	got := session(t).do(ask{text: "DELETE FROM t WHERE k = 0", cl: helenus.One, now: -1})
+	if got.err == nil || got.err.Code != helenus.CodeInvalid {
+		t.Errorf("got %v", got.err)
+	}
+}

@@ -136,6 +136,7 @@ func TestEvaluationStopsAtDeadline(t *testing.T) {
 	for _, a := range []ask{
 		{text: "SELECT " + nested("to_json(", "v", ")", 16) + " FROM t"},
 		{text: "SELECT exp((decimal) 1.5) FROM t"},
+		{verb: VerbPrepare, text: "SELECT to_json([" + strings.Repeat("1,", 400) + "'a']) FROM t"},
 		{text: "SELECT * FROM w WHERE k = " + nested("to_json(", "'a'", ")", 16)},
 		{verb: VerbPrepare, text: "SELECT * FROM t WHERE k IN (" + strings.Repeat("1+1,", 1000) + "1)"},
 		{verb: VerbPrepare, text: "UPDATE w SET l = [" + numberList(2000) + "] WHERE k = ? AND a = ? AND b = ?"},
@@ -355,5 +356,85 @@ func TestArgumentTypesAreBounded(t *testing.T) {
 	got := to.do(ask{verb: VerbPrepare, text: "DROP FUNCTION f (u" + strings.Repeat(", u", 500) + ")"})
 	if got.err == nil || !strings.Contains(got.err.Message, "exceed 8 MiB") {
 		t.Errorf("got %v", got.err)
+	}
+}
+
+// TestRepeatedWritesAreBounded multiplies the columns, rows, assignments and statements of a write.
+func TestRepeatedWritesAreBounded(t *testing.T) {
+	to := smallNode(t)
+	var columns []string
+	for i := range 200 {
+		columns = append(columns, fmt.Sprint("v", i))
+	}
+	mustRun(t, to, "CREATE TABLE wide (k int PRIMARY KEY, "+strings.Join(columns, " int, ")+" int)")
+	const where = " WHERE k = 'a' AND a = 1 AND b = 'b' "
+	mustRun(t, to, "UPDATE w SET l = ["+numberList(1000)+"]"+where)
+	setFirst := "UPDATE w SET l[0] = 1" + where
+	for _, c := range []struct {
+		text    string
+		refused bool
+	}{
+		{"DELETE " + strings.Join(columns, ", ") + " FROM wide WHERE k IN (" + numberList(1000) + ")", true},
+		{"BEGIN BATCH " + strings.Repeat(setFirst, 300) + "APPLY BATCH", true},
+		{"BEGIN BATCH " + strings.Repeat(setFirst+"IF EXISTS ", 300) + "APPLY BATCH", false},
+		{"UPDATE w SET " + strings.Repeat("l[0] = 1, ", 300) + "l[1] = 1" + where, false},
+	} {
+		var got answer
+		used := allocatedBy(func() { got = to.do(ask{text: c.text, cl: helenus.One, serial: helenus.Serial}) })
+		if (got.err != nil) != c.refused || used > 16*smallBytesMax {
+			t.Errorf("%.60s allocated %d bytes: %.200v", c.text, used, got.err)
+		}
+	}
+}
+
+// TestStatementsDoNotAdvanceClock: if a statement took a timestamp for each element or call, it could take them faster
+// than time passes. The node's writes would then shadow later ones from other nodes.
+func TestStatementsDoNotAdvanceClock(t *testing.T) {
+	to := session(t)
+	mustRun(t, to, "CREATE TABLE l (k int PRIMARY KEY, l list<int>)")
+	list := "[" + numberList(1000) + "]"
+	for _, text := range []string{
+		"UPDATE l SET l = l + " + list + " WHERE k = 0",
+		"UPDATE l SET l = " + list + " + l WHERE k = 0",
+		"UPDATE l SET l = l + [1] WHERE k IN (" + numberList(1000)[2:] + ")",
+		"SELECT now() FROM l",
+	} {
+		before := to.engine.opts.Clock.Last()
+		mustRun(t, to, text)
+		if n := to.engine.opts.Clock.Last() - before; n > 2 {
+			t.Errorf("%.40s took %d timestamps", text, n)
+		}
+	}
+	rows := mustRun(t, to, "SELECT now() FROM l").rows
+	for i := 1; i < len(rows); i++ {
+		if types.Native(types.TimeUUID).Compare(rows[i-1][0], rows[i][0]) >= 0 {
+			t.Fatalf("now() returned %x after %x", rows[i][0], rows[i-1][0])
+		}
+	}
+	once := intList(1000).Bytes[4:]
+	if got := mustRun(t, to, "SELECT l FROM l WHERE k = 0").rows[0][0]; !slices.Equal(got[4:], slices.Repeat(once, 2)) {
+		t.Error("the list's elements are out of order")
+	}
+}
+
+// BenchmarkLongLists has statements that would take quadratic time to plan or bind with linear searches.
+func BenchmarkLongLists(b *testing.B) {
+	const n = 30_000
+	names := strings.Split("c"+strings.ReplaceAll(numberList(n), ",", ",c"), ",")
+	for name, a := range map[string]ask{
+		"orderings": {text: "SELECT * FROM q.t WHERE k = 0 ORDER BY " + strings.Join(names, ",")},
+		"names": {text: "SELECT * FROM q.t WHERE k IN (:" + strings.Join(names, ",:") + ")", names: names,
+			values: make([]Value, n)},
+	} {
+		b.Run(name, func(b *testing.B) {
+			to := newNodeTarget(newNode(b, false))
+			to.do(
+				ask{text: "CREATE KEYSPACE q WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}"},
+			)
+			to.do(ask{text: "CREATE TABLE q.t (k int PRIMARY KEY)"})
+			for b.Loop() {
+				to.do(a)
+			}
+		})
 	}
 }

@@ -306,6 +306,10 @@ func (c *compiler) finishModify(p *modifyPlan, whole bool) (statement, error) {
 			return nil, helenus.Invalid("Some clustering keys are missing: %s",
 				missing(w.table.Clustering, w.clustering))
 		}
+	case w.excludes() && (w.prefix == len(w.clustering) || len(p.staticOperations) > 0):
+		// Rows that are named by = and IN, and the static row, are deleted without looking at other relations.
+		return nil, helenus.Invalid("A DELETE of single rows or static columns cannot use != or NOT IN; remove that " +
+			"relation, and name only the rows to delete")
 	case whole && w.prefix < len(w.clustering) && !p.conditional():
 		return nil, helenus.Invalid("Range deletions are not supported for specific columns")
 	}
@@ -340,6 +344,13 @@ func (p *modifyPlan) addOperation(col *schema.Column, op operation) {
 		p.staticOperations = append(p.staticOperations, op)
 	} else {
 		p.rowOperations = append(p.rowOperations, op)
+	}
+}
+
+// readList notes that a list must be read before the statement can change it.
+func (p *modifyPlan) readList(col *schema.Column) {
+	if !slices.Contains(p.readsColumns, col) {
+		p.readsColumns = append(p.readsColumns, col)
 	}
 }
 
@@ -400,7 +411,7 @@ func (c *compiler) operation(p *modifyPlan, col *schema.Column, a *parse.Assignm
 	case a.Op == parse.Prepend:
 		p.addOperation(col, &addElements{col: col, value: v, prepend: true})
 	case col.Type.Kind == types.List:
-		p.readsColumns = append(p.readsColumns, col)
+		p.readList(col)
 		p.listReads |= noListRemoval
 		p.addOperation(col, &discardFromList{col: col, value: v})
 	default:
@@ -447,7 +458,7 @@ func (c *compiler) elementKey(
 	p *modifyPlan, col *schema.Column, key parse.Expr, to ColumnSpec, forbiddenBy Guardrails,
 ) (expr.Expr, bool, error) {
 	if col.Type.Kind == types.List {
-		p.readsColumns = append(p.readsColumns, col)
+		p.readList(col)
 		p.listReads |= forbiddenBy
 		k, err := c.Term(key, expr.Part("idx("+col.Name+")", to, types.Native(types.Int)))
 		return k, true, err

@@ -111,36 +111,24 @@ func (m *modifyRun) listElements(x *execution, col *schema.Column, b []byte, pre
 	}
 	for _, v := range values {
 		var node [8]byte
-		at := m.timestamp
+		var at int64
 		// In a conditional statement, use the ballot's time, so that elements are ordered like the Paxos rounds even if
-		// node clocks differ.
+		// node clocks differ. No request has more elements than can be counted.
 		if c := m.conditional; c != nil {
-			at = max(at, x.cas.BallotMicros)
+			at = max(m.timestamp, x.cas.BallotMicros)
 			c.listElements++
-			n := c.listElements
-			if prepend {
-				n = elementsMax - n
-			}
-			// These bytes of a timeuuid are compared as signed values, so use only seven bits of each to keep the
-			// order.
-			node[5] = byte(n >> 14 & 0x7f)
-			node[6] = byte(n >> 7 & 0x7f)
-			node[7] = byte(n & 0x7f)
+			expr.PutUniqueCount(&node, c.listElements)
 		} else {
-			x.engine.opts.Rand(node[:])
-			at = x.engine.opts.Clock.Micros()
+			at, node = x.NextUnique()
 		}
 		if prepend {
 			at = 2*prependReference - at
+			expr.ReverseUniqueCount(&node)
 		}
 		id := types.TimeUUIDFromMicros(at, node)
 		m.cell(col, id[:], v)
 	}
 }
-
-// elementsMax is the number of list elements whose order one conditional statement can preserve. No request is large
-// enough to reach it.
-const elementsMax = 1<<21 - 1
 
 // removeElements takes elements out of a set, or keys out of a map.
 type removeElements struct {
@@ -193,7 +181,7 @@ func (o *setElement) apply(x *execution, m *modifyRun) error {
 	if k.Unset {
 		return helenus.Invalid("Invalid unset %s", what)
 	}
-	if k.Bytes == nil {
+	if k.Bytes == nil || (o.byIndex && len(k.Bytes) == 0) {
 		return helenus.Invalid("Invalid null %s", what)
 	}
 	if v.Unset && !o.byIndex {
@@ -215,7 +203,7 @@ func (o *setElement) apply(x *execution, m *modifyRun) error {
 		return helenus.Invalid("List index %d out of bound, list has size %d", i, len(list))
 	}
 	if !v.Unset {
-		m.cell(o.col, list[i].path, v.Bytes)
+		m.cell(o.col, list[i].Path, v.Bytes)
 	}
 	return nil
 }
@@ -237,8 +225,8 @@ func (o *discardFromList) apply(x *execution, m *modifyRun) error {
 	unwanted := expr.ElementsOf(o.col.Type, v.Bytes)
 	slices.SortFunc(unwanted, bytes.Compare)
 	for _, e := range m.currentList(o.col) {
-		if _, found := slices.BinarySearchFunc(unwanted, e.value, bytes.Compare); found {
-			m.cell(o.col, e.path, nil)
+		if _, found := slices.BinarySearchFunc(unwanted, e.Value, bytes.Compare); found {
+			m.cell(o.col, e.Path, nil)
 		}
 	}
 	return nil

@@ -236,6 +236,9 @@ func (x *execution) checkKeys(keys []row.Key, columns int) error {
 		if max := x.engine.opts.Limits.KeyBytesMax; n > max {
 			return keyTooLong(n, max)
 		}
+		if stored := len(keys[i].Bytes); stored > row.KeySizeMax {
+			return keyTooLong(stored, row.KeySizeMax)
+		}
 	}
 	return nil
 }
@@ -371,6 +374,9 @@ func (w *where) spans(x *execution) ([]span, error) {
 		before, err := w.combinations(x, r.first)
 		if err != nil {
 			return nil, err
+		}
+		for i := range before {
+			before[i] = before[i][:r.first] // a multi-column = or IN may reach into the excluded columns
 		}
 		if out, err = exclude(out, before, tuples); err != nil {
 			return nil, err
