@@ -7,6 +7,7 @@ import (
 
 	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/client"
+	"helenus/internal/meta"
 	"helenus/internal/test/thrifttest"
 	"helenus/internal/vfs/vfstest"
 )
@@ -126,6 +127,23 @@ func TestAttackerPoisonsSchema(t *testing.T) {
 		table := fmt.Sprint("t", i)
 		n.cql("CREATE TABLE " + table + " (k int PRIMARY KEY, u u, v vector<float, 65537>, \"a\x00b\" int)")
 		wantText(t, errorOf(t, n.Conn, strings.ReplaceAll(c.text, "$t", table)), c.want)
+	}
+}
+
+// The owner of a keyspace must not make the metadata undecodable. Nor may it exceed its share of the metadata, which has
+// a copy of the replication for each recent DROP.
+func TestAttackerPoisonsReplication(t *testing.T) {
+	n, ann := withFunctions(t)
+	n.cql("GRANT ALL ON KEYSPACE ks TO ann")
+	for _, factor := range []string{"+1", "-0", strings.Repeat("0", 100_000) + "1"} {
+		wantText(t, errorOf(t, ann, "ALTER KEYSPACE ks WITH replication = {'class': 'SimpleStrategy', "+
+			"'replication_factor': '"+factor+"'}"), "at most 10 digits")
+	}
+	for range 20 {
+		n.cql("CREATE TABLE ks.dropped (k int PRIMARY KEY)", "DROP TABLE ks.dropped")
+	}
+	if size := len(meta.EncodeState(nil, n.State())); size > 1<<20 {
+		t.Errorf("the metadata has %d bytes", size)
 	}
 }
 

@@ -26,7 +26,13 @@ var ddlGrammar = map[string]string{
 		ALTER TABLE $t ALTER $name $rule|ALTER TABLE $t DROP COMPACT STORAGE|COMMENT ON COLUMN $t.$name IS 'x'|
 		CREATE TYPE $u (a $type)|ALTER TYPE $u ADD $col $type|ALTER TYPE $u RENAME $col TO $col|DROP TYPE $u|
 		$index|$index|$index|DROP INDEX $i|$view|$view|DROP MATERIALIZED VIEW $v|
-		ALTER MATERIALIZED VIEW $v WITH $option`,
+		ALTER MATERIALIZED VIEW $v WITH $option|$keyspace`,
+	// This keyspace has no tables, whose reads would fail with most factors.
+	"keyspace": `CREATE KEYSPACE spare WITH replication = $replication|DROP KEYSPACE spare|
+		ALTER KEYSPACE spare WITH replication = $replication`,
+	"replication": `{'class': 'SimpleStrategy', 'replication_factor': '$factor'}|{'class': 'EverywhereStrategy'}|
+		{'class': 'NetworkTopologyStrategy', 'replication_factor': '$factor'}`,
+	"factor": `$n|+$n|-$n|0$n`,
 	"create": `CREATE TABLE $t (k int, c $frozen, a $type, b $type, d $type, PRIMARY KEY (k, c)) WITH $layout|
 		CREATE TABLE $t (k int, c int, a $simple STATIC, PRIMARY KEY (k, c))|
 		CREATE TABLE $t (k $frozen, c $frozen, a $type, PRIMARY KEY ($primary)) WITH $layout`,
@@ -178,10 +184,15 @@ func (n *ddlNode) rows() (rows string) {
 	return rows
 }
 
-// survives checks that the metadata can be decoded, and that none of the steps changes any rows.
-func (n *ddlNode) survives(steps string) {
+// checkDecodable checks that a node could start with the current metadata.
+func (n *ddlNode) checkDecodable() {
 	_, err := meta.DecodeState(meta.EncodeState(nil, n.State()), nil)
 	n.must(err)
+}
+
+// survives checks that none of the steps changes any rows.
+func (n *ddlNode) survives(steps string) {
+	n.checkDecodable()
 	want := n.rows()
 	for step := range strings.FieldsSeq(steps) {
 		n.t.Log(step)
@@ -218,6 +229,7 @@ func TestRandomDDL(t *testing.T) {
 					if !n.try(g.expand("$ddl")) {
 						continue
 					}
+					n.checkDecodable() // now, because the next statement may replace the definition
 					for _, table := range slices.Repeat(n.tables(), 2) {
 						n.try(g.write(table))
 					}

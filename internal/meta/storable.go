@@ -16,6 +16,8 @@ const (
 	indexedDimensionsMax = 1 << 16
 	// compressionOptionBytesMax keeps the options within the header of CompressionInfo.db.
 	compressionOptionBytesMax = 256
+	// factorDigitsMax is the length of the largest replication factor.
+	factorDigitsMax = 10
 )
 
 // checkStorable returns an error if a change adds something that nodes could not write to disk and read again. What an
@@ -25,6 +27,9 @@ func checkStorable(old, next *schema.Schema) error {
 		was := cmp.Or(old.Keyspaces[ks.Name], &schema.Keyspace{})
 		if was == ks {
 			continue
+		}
+		if err := checkKeyspace(was, ks); err != nil {
+			return err
 		}
 		for key := range ks.Notes {
 			// Zero bytes separate the parts of a schema.NoteKey. Release 0.3.0 cannot load a State with further ones.
@@ -47,6 +52,23 @@ func checkStorable(old, next *schema.Schema) error {
 				return err
 			}
 		}
+	}
+	return nil
+}
+
+// checkKeyspace returns an error if a change makes a keyspace undecodable, or gives it a padded replication factor. Each
+// of State.Drops has a copy of the factors, which counts towards no share. was has no name if the keyspace is new.
+func checkKeyspace(was, ks *schema.Keyspace) error {
+	for _, name := range slices.Sorted(maps.Keys(ks.Replication.Options)) {
+		factor := ks.Replication.Options[name]
+		isPlain := len(factor) <= factorDigitsMax && strings.Trim(factor, "0123456789") == ""
+		if !isPlain && factor != was.Replication.Options[name] {
+			return helenus.Errorf(helenus.CodeConfig, "Invalid replication factor %.20q of keyspace %s: it must have "+
+				"at most %d digits and no sign", factor, ks.Name, factorDigitsMax)
+		}
+	}
+	if err := validateKeyspace(ks); err != nil && (was.Name == "" || validateKeyspace(was) == nil) {
+		return helenus.Invalid("cannot change the schema of keyspace %s: %v", ks.Name, err)
 	}
 	return nil
 }

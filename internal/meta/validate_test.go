@@ -90,6 +90,24 @@ func TestExpandedSizes(t *testing.T) {
 	}
 }
 
+// A keyspace to which an earlier release has given a signed replication factor can be fixed.
+func TestSignedReplicationFactor(t *testing.T) {
+	alter := func(factor string) Change { return ddl.AlterKeyspace{Name: "ks", Properties: replication(factor)} }
+	s := tenants(t)
+	if CheckProposal(s, alter("+1")) == nil {
+		t.Error("a signed factor was accepted")
+	}
+	s = must(t, s, alter("+1"))
+	for _, c := range []Change{commented("ks", 1), alter("1")} {
+		if err := CheckProposal(s, c); err != nil {
+			t.Errorf("%s: %v", c.Kind(), err)
+		}
+	}
+	if _, err := DecodeState(EncodeState(nil, must(t, s, alter("1"))), s.LocalKeyspaces()); err != nil {
+		t.Error(err)
+	}
+}
+
 // TestInfiniteCompressRatio: the option is refused as a proposal, but is applied as release 0.4.0 applied it.
 func TestInfiniteCompressRatio(t *testing.T) {
 	ratio := func(text string) []ddl.Property {
