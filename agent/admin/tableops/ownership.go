@@ -30,7 +30,7 @@ func (a *Admin) verifyOwnership(ctx context.Context, t *schema.Table) error {
 	if err != nil {
 		return err
 	}
-	count, first, err := countPartitions(ctx, ps, s.Partitioner)
+	count, err := countPartitions(ctx, ps)
 	if err = errors.Join(err, ps.Close()); err != nil || count == 0 {
 		return err
 	}
@@ -42,22 +42,20 @@ func (a *Admin) verifyOwnership(ctx context.Context, t *schema.Table) error {
 	case slices.ContainsFunc(s.Leftovers, func(l meta.Leftover) bool { return l.Host == self }):
 		remedy = "the cleanup after the last topology change has not finished; run the check again when it has"
 	}
-	return fmt.Errorf("table %s has %d partitions outside this node's token ranges, the first at token %s: %s",
-		t.QualifiedName(), count, s.Partitioner.Format(first), remedy)
+	// The level view can read this error, so it names no token, which can reveal a key.
+	return fmt.Errorf(
+		"table %s has %d partitions outside this node's token ranges: %s",
+		t.QualifiedName(),
+		count,
+		remedy,
+	)
 }
 
-// countPartitions returns the number of partitions and the token of the first.
-func countPartitions(
-	ctx context.Context, ps row.Partitions, by token.Partitioner,
-) (n int, first token.Token, err error) {
+func countPartitions(ctx context.Context, ps row.Partitions) (n int, err error) {
 	for ; ctx.Err() == nil; n++ {
-		p, err := ps.Next()
-		if err != nil || p == nil {
-			return n, first, err
-		}
-		if n == 0 {
-			first = by.Token(p.Key().Bytes)
+		if p, err := ps.Next(); err != nil || p == nil {
+			return n, err
 		}
 	}
-	return n, first, ctx.Err()
+	return n, ctx.Err()
 }

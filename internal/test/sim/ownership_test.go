@@ -95,7 +95,7 @@ func TestVerifyReportsForeignPartitions(t *testing.T) {
 				}
 			}
 			r.awaitJob(first, admin[report.Job](r, first, "/verify", `{"keyspace":"ks"}`),
-				fmt.Sprintf("table ks.r has %d partitions outside this node's token ranges", moved))
+				fmt.Sprintf("table ks.r has %d partitions outside this node's token ranges: ", moved))
 			r.awaitJob(first, admin[report.Job](r, first, "/cleanup", `{"keyspace":"ks"}`), "")
 			r.verifyOwnership("ks")
 		})
