@@ -248,3 +248,82 @@ func TestRowsLiveByAnyColumn(t *testing.T) {
 	}
 	must(t, s.Close())
 }
+
+// A read by key has the digest of a scan of that key, which skips no SSTable. Unlike the live rows, the digest also shows
+// a missing tombstone, which the coordinator would need for the rows of other replicas.
+func TestSkippedSSTablesDoNotChangeDigests(t *testing.T) {
+	counters, err := rowtest.ParseTable("k int | c1 text, c2 int desc | s counter static, v counter")
+	must(t, err)
+	for _, seed := range testenv.ShortSeedList(6, 30) {
+		w := &words{r: rand.New(rand.NewPCG(seed, 3)), ordered: true}
+		def, line := definition(t, int(seed%3), 0), func() string { return w.line("") }
+		if seed%2 == 0 {
+			def, line = counters, w.counterLine
+		}
+		o := tiny(vfstest.NewMem(), commitlog.Group, rand.New(rand.NewPCG(seed, 4)))
+		o.ManualCompaction = true
+		o.RowCacheBytes = 1 << 20
+		s, err := Open(o, schemaOf(def), 1)
+		must(t, err)
+		for range 30 {
+			w.last -= w.r.IntN(4) // so that timestamps tie, and those of SSTables overlap
+			text := "partition 1\n" + line()
+			if w.r.IntN(4) == 0 {
+				text = fmt.Sprintf("partition 1 del=%d/%d", w.ts(), deletedSecond-w.r.IntN(3))
+			}
+			must(t, <-apply(s, mutate(t, []*schema.Table{def}, text)).done)
+			if w.r.IntN(2) == 0 {
+				must(t, s.Flush(t.Context(), def.ID))
+			}
+			for range 4 {
+				c := w.command(def)
+				want := respond(t, s, c)
+				key := []byte{0, 0, 0, 1}
+				c.Keys = []row.Key{{Prefix: murmur.Prefix(key), Bytes: key}}
+				if got := respond(t, s, c); got.Digest != want.Digest {
+					t.Fatalf("seed %d, after %q, %+v: by key %x, by scan %x", seed, text, c.Filter, got.Data, want.Data)
+				}
+			}
+		}
+		must(t, s.Close())
+	}
+}
+
+func (w *words) counterLine() string {
+	at := fmt.Sprintf("row a,%d v", w.r.IntN(2))
+	if w.r.IntN(3) == 0 {
+		at = "static s"
+	}
+	if w.r.IntN(5) == 0 {
+		return fmt.Sprintf("%s=~@%d/%d", at, w.ts(), deletedSecond)
+	}
+	return fmt.Sprintf("%s=#0x%x@%d", at, row.AppendCounterDelta(nil, 1+w.r.Int64N(99)), w.ts())
+}
+
+// command returns a scan with a random filter.
+func (w *words) command(def *schema.Table) *row.Command {
+	c := everything(def)
+	c.Filter.Reversed = w.r.IntN(2) == 0
+	if w.r.IntN(2) == 0 {
+		c.Filter.Statics, c.Filter.Regulars = row.NoColumns(def)
+		c.Filter.Select(def.Column("v"))
+	}
+	if size := w.r.IntN(3); size > 0 {
+		prefix := [][]byte{[]byte("a"), {0, 0, 0, byte(w.r.IntN(5))}}[:size]
+		_, from := row.AppendBound(nil, def, prefix, false)
+		_, to := row.AppendBound(nil, def, prefix, true)
+		c.Filter.Slices = []row.Slice{{Start: from.Order, StartValues: from.Values, StartSize: size, End: to.Order,
+			EndValues: to.Values, EndSize: size}}
+	}
+	return c
+}
+
+func respond(t *testing.T, s *Store, c *row.Command) *row.Response {
+	t.Helper()
+	ps, err := s.Read(c, Blocking)
+	must(t, err)
+	a := new(row.Response)
+	must(t, a.Write(ps, c, row.ResponseOptions{Data: true, Digest: true}))
+	must(t, ps.Close())
+	return a
+}
