@@ -34,6 +34,7 @@ func (o *mergedPart) confirmMatches(sources []row.Partitions) row.Partitions {
 func (c *confirmedMatches) Next() (row.Partition, error) {
 	for {
 		c.part.free()
+		c.o.lateDeletion = false
 		p, err := c.found.Next()
 		if p == nil || err != nil {
 			return nil, err
@@ -103,7 +104,7 @@ func (p *confirmedPartition) Next() (*row.Unfiltered, error) {
 			return nil, nil
 		}
 		u, err := p.from.Next()
-		if u == nil || err != nil || !p.c.rows || p.c.found.RowInAllSources() {
+		if u == nil || err != nil || !p.c.rows || (p.c.found.RowInAllSources() && !p.c.o.lateDeletion) {
 			return u, err
 		}
 		if err := p.confirmSome(u); err != nil {

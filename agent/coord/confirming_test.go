@@ -93,14 +93,14 @@ func TestFirstRereadFindsNothing(t *testing.T) {
 
 // interruptedRows calls first, once, when the first responses have arrived.
 type interruptedRows struct {
-	countedRows
+	ReadOwner
 	first func()
 }
 
 // Partitions implements ReadOwner.
 func (o *interruptedRows) Partitions(ps row.Partitions) error {
 	o.first()
-	return o.countedRows.Partitions(ps)
+	return o.ReadOwner.Partitions(ps)
 }
 
 // A replica's static row stops matching between two responses for one partition. The query may return the partition or
@@ -116,13 +116,36 @@ func TestStaticRowChangesBetweenResponses(t *testing.T) {
 		c.applyAt(1, "ks", "partition 1\nrow 1 v=b@6\nrow 2 del=6/999")
 		cmd := c.command("ks", 1)
 		cmd.Predicates = []row.Predicate{{Column: cmd.Table.Column("s"), Values: [][]byte{keyBytes(1)}}}
-		o := &interruptedRows{countedRows{c: cmd, done: make(chan struct{}, 1)},
-			sync.OnceFunc(func() { c.applyAt(1, "ks", "partition 1\nstatic s=2@7") })}
-		r := &Read{State: c.state, Consistency: helenus.All, Command: cmd, Done: o}
+		o := &countedRows{c: cmd, done: make(chan struct{}, 1)}
+		write := sync.OnceFunc(func() { c.applyAt(1, "ks", "partition 1\nstatic s=2@7") })
+		r := &Read{State: c.state, Consistency: helenus.All, Command: cmd, Done: &interruptedRows{o, write}}
 		c.all[0].coord.Read(r)
 		<-o.done
 		if r.Err != nil || o.rows > 1 {
 			t.Errorf("got %d rows and error %v, want at most the row that was not deleted", o.rows, r.Err)
+		}
+	})
+}
+
+// Both replicas return a matching row, but one has meanwhile dropped its newer value of another column.
+func TestPartitionDeletedBetweenFilteredResponses(t *testing.T) {
+	s := spec{places: "dc1/r1 dc1/r2", keyspaces: map[string]string{"ks": "2"},
+		columns: []ddl.ColumnDef{{Name: "w", Type: types.Native(types.Text)}},
+		change:  func(_ int, o *Options) { o.ResponseBytes = 1 }}
+	runServing(t, s, func(c *nodes) {
+		for i := range c.all {
+			c.applyAt(i, "ks", "partition 1\nrow 1 v=a@9\nrow 2 v=a@9 w=old@1")
+		}
+		c.applyAt(1, "ks", "partition 1\nrow 1 v=a@10\nrow 2 w=new@2")
+		cmd := c.command("ks", 1)
+		cmd.Predicates = []row.Predicate{{Column: cmd.Table.Column("v"), Values: [][]byte{{'a'}}}}
+		o := &shownRows{c: cmd, done: make(chan struct{}, 1)}
+		write := sync.OnceFunc(func() { c.applyAt(1, "ks", "partition 1 del=5/999") })
+		r := &Read{State: c.state, Consistency: helenus.All, Command: cmd, Done: &interruptedRows{o, write}}
+		c.all[0].coord.Read(r)
+		<-o.done
+		if r.Err != nil || rowsOf(o.text) != "1=a 2=a" || strings.Contains(o.text, "old") {
+			t.Errorf("got %q and error %v, want both rows without the overwritten value", o.text, r.Err)
 		}
 	})
 }

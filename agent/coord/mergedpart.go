@@ -29,6 +29,8 @@ type mergedPart struct {
 	of      []int          // for each source, its index in g.replicaCalls
 	ps      row.Partitions
 	diff    *row.RepairDiff // collects read repairs; nil if there is no read repair
+	// lateDeletion is set when a follow-up response has a deletion of the current partition that the merge lacks.
+	lateDeletion bool
 }
 
 func (s *partsReader) begin(x *replicatedRead, mayWait bool) {
@@ -496,8 +498,29 @@ func (p *replicaRowsPart) fetchMore(after, values []byte) error {
 	p.extra = g
 	p.rows.Reset(g.replicaCalls[o.of[0]].data, &g.command, s.o.x.c.opts.Partitioner)
 	p.from = &p.rows
-	p.at, err = p.rows.Next()
-	return err
+	if p.at, err = p.rows.Next(); p.at == nil || err != nil {
+		return err
+	}
+	return s.o.checkDeletion(p.at)
+}
+
+// checkDeletion checks the partition deletion of a follow-up response. The response omits the values and tombstones that
+// this deletion covers. If the merge does not have it, other replicas' older versions of them would win.
+func (o *mergedPart) checkDeletion(rest row.Partition) error {
+	hasDeletion := func(s *replicaRows) bool {
+		p := &s.part
+		return p.at != nil && bytes.Equal(p.Key().Bytes, rest.Key().Bytes) && !rest.Deletion().Supersedes(p.Deletion())
+	}
+	if len(o.sources) == 1 || slices.ContainsFunc(o.sources, hasDeletion) {
+		return nil
+	}
+	// Starting again need not help here. A replica that reads a single row through an index can skip the SSTable with
+	// an old deletion every time.
+	if o.g.command.RereadsRows() {
+		o.lateDeletion = true
+		return nil
+	}
+	return errPartitionDeleted
 }
 
 func (p *replicaRowsPart) free() {

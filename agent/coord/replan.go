@@ -238,6 +238,12 @@ func (c *Coordinator) retryRead(r *Read, err error) bool {
 		c.startRead(r)
 		return true
 	}
+	if errors.Is(err, errPartitionDeleted) { // readMore ends the attempts at the deadline
+		r.Tombstones = 0
+		r.Trace.Event("Repeating the read: a partition was deleted meanwhile")
+		c.startRead(r)
+		return true
+	}
 	if errors.Is(err, errBatchTooLarge) {
 		r.oneByOne, r.Tombstones = true, 0
 		r.Trace.Event("Replanning the read: its rows are too large to read several partitions at once")

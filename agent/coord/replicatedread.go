@@ -43,6 +43,10 @@ var errBatchTooLarge = errors.New("coord: the responses to a batch of parts are 
 // are then read separately. Keeping a spare for every part would double the requests of all healthy scans.
 var errNoSpare = errors.New("coord: merged ranges have no spare replica in common")
 
+// errPartitionDeleted ends a read if a replica has deleted a partition between two of its responses for it. The read
+// starts again; see mergedPart.checkDeletion.
+var errPartitionDeleted = errors.New("coord: a partition was deleted while it was read")
+
 // replicatedRead is a read that involves other nodes. It is split into parts, each of which is one key or one subrange,
 // and is read by a partRead.
 //
