@@ -4,7 +4,6 @@ import (
 	"math"
 	"time"
 
-	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/store/row"
 )
@@ -96,14 +95,10 @@ func FilterLateWrite(s *meta.State, mutation []byte, began, now int64) (wanted [
 		if err != nil {
 			return nil, 0, err
 		}
-		switch s.Late(id, s.Partitioner.Token(key), began) {
+		switch s.Late(id, s.Partitioner.Token(key), began, now) {
 		case meta.LateAccepted:
 			kept = append(kept, update)
 		case meta.LateRefused:
-			if isRecentViewUpdate(s, id, now-began) {
-				kept = append(kept, update)
-				continue
-			}
 			// Only this update is dropped. The others belong to partitions with their own repair times, and this may be
 			// their only copy.
 			refused++
@@ -123,17 +118,6 @@ func FilterLateWrite(s *meta.State, mutation []byte, began, now int64) (wanted [
 		return nil, refused, nil
 	}
 	return row.AppendMutation(nil, kept...), refused, nil
-}
-
-// isRecentViewUpdate reports whether a late update is for a materialized view that still has all tombstones of its age.
-// A repair must not make that obsolete: it compares the view's replicas, but the update comes from a replica of the base
-// table, which may have been down. If only that replica had a row's old view key, nobody else writes the dead marker.
-func isRecentViewUpdate(s *meta.State, id schema.TableID, ageMillis int64) bool {
-	t := s.Schema.Table(id)
-	if t == nil || t.View == nil {
-		return false
-	}
-	return s.GCMode(t) == schema.GCRepair && ageMillis < int64(t.Options.GCGraceSeconds)*1000
 }
 
 // Window limits how many late writes a sender has in flight. A limit in bytes is not enough, because the writes to one

@@ -42,7 +42,7 @@ func TestDiscardRepairTimes(t *testing.T) {
 		if got := s.GCBefore(table, 2*future).At(at); got != second-PurgeMargin {
 			t.Errorf("token %v: tombstones before %d may go when the clock has caught up", at, got)
 		}
-		if s.Late(id, at, now*1000) != LateAccepted || s.Late(id, at, first*1000) != LateRefused {
+		if s.Late(id, at, now*1000, now*1000) != LateAccepted || s.Late(id, at, first*1000, now*1000) != LateRefused {
 			t.Errorf("token %v: a new hint must be applied, and an old one refused", at)
 		}
 	}

@@ -93,7 +93,8 @@ func (a *Admin) retention(t *schema.Table) report.Retention {
 // horizonHold explains what keeps the purge horizon of a table from reaching r.Horizon.
 func (a *Admin) horizonHold(state *meta.State, t *schema.Table, r *store.Retention) (h report.Hold) {
 	mode, alter := state.GCMode(t), "ALTER TABLE "+t.QualifiedName()+" WITH "
-	repaired := state.MayBePurgedBefore(t, a.opts.Clock.Now().Unix()).Least(token.Whole()) >= r.Horizon
+	released := state.MayBePurgedBefore(t, a.opts.Clock.Now().Unix()).Least(token.Whole()) - meta.PurgeLag(t)
+	repaired := released >= r.Horizon
 	switch {
 	case r.Receiving:
 		return report.Hold{Why: "SSTables that are being streamed or imported may have the deleted rows",

@@ -268,7 +268,7 @@ func (w *worker) applyBatches(ctx context.Context, src *source, part *chain.Part
 			}
 			t, s := src.state.Schema.Table(id), src.state
 			if t == nil || !w.restores(id) || s.TruncatedAt(id) > part.Epoch ||
-				s.Late(id, s.Partitioner.Token(key), began.UnixMilli()) == meta.LateRefused ||
+				s.Late(id, s.Partitioner.Token(key), began.UnixMilli(), at.UnixMilli()) == meta.LateRefused ||
 				s.Outlived(t, began.UnixMilli(), at.UnixMilli()) {
 				return ctx.Err()
 			}
