@@ -42,7 +42,7 @@ func mayDrop(s *meta.State, t *schema.Table, key []byte, rec record, now time.Ti
 	graceMillis := 1000 * min(int64(rec.grace), int64(t.Options.GCGraceSeconds))
 	switch {
 	case isPaxosTable(t): // the record of a round is of no use without the round's update
-	case rec.created < 1000*s.RepairedAt(t.ID, s.Partitioner.Token(key)):
+	case rec.created < 1000*s.PaxosFloorAt(t.ID, s.Partitioner.Token(key)): // the repair time, or a discarded one
 	case rec.created < 1000*t.PurgedBefore:
 	case rec.created+graceMillis <= now.UnixMilli() && s.GCMode(t) != schema.GCRepair:
 	default:

@@ -60,8 +60,16 @@ func (c RecordBackdating) apply(s *State) (*State, error) {
 // second now, under the table's current options or earlier ones.
 func (s *State) PurgeHorizon(t *schema.Table, now int64) int64 {
 	horizon := max(t.PurgedBefore, s.agePurgedBefore(t, now))
-	if i, ok := s.findWatermark(t.ID); ok && s.Watermarks[i].purges() {
-		horizon = max(horizon, s.Watermarks[i].latest-PurgeMargin)
+	i, ok := s.findWatermark(t.ID)
+	if !ok {
+		return horizon
+	}
+	p := &s.Watermarks[i]
+	if p.purges() {
+		horizon = max(horizon, p.latest-PurgeMargin)
+	}
+	if len(p.DiscardedAt.Steps) > 0 {
+		horizon = max(horizon, discardedHorizon(t, p.Discarded.Most(), p.DiscardedAt.Most(), now))
 	}
 	return horizon
 }

@@ -114,6 +114,7 @@ type encodedWatermark struct {
 	Table            schema.TableID
 	Times, Discarded uint32
 	Since, Earlier   int64
+	DiscardedAt []token.Step `cbor:",omitzero"`
 }
 
 // EncodeState appends the encoding of s to dst. It leaves out the local keyspaces, which are built into each node.
@@ -141,7 +142,7 @@ func EncodeState(dst []byte, s *State) []byte {
 	}
 	for _, p := range s.Watermarks {
 		e.Repaired = append(e.Repaired,
-			encodedWatermark{p.Table, index(p.Times), index(p.Discarded), p.Since, p.Earlier})
+			encodedWatermark{p.Table, index(p.Times), index(p.Discarded), p.Since, p.Earlier, p.DiscardedAt.Steps})
 	}
 	return codec.Append(dst, &e)
 }
@@ -194,6 +195,7 @@ func decodeState(b []byte, local []*schema.Keyspace) (_ *State, err error) {
 			Table:     p.Table,
 			Earlier:   p.Earlier,
 			Discarded: token.Times{Steps: e.RepairTimes[p.Discarded]},
+			DiscardedAt: token.Times{Steps: p.DiscardedAt},
 		}
 		s.Watermarks = append(s.Watermarks,
 			derived.with(watermark, token.Times{Steps: e.RepairTimes[p.Times]}, p.Since))

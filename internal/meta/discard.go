@@ -30,6 +30,9 @@ func (c DiscardRepairTimes) apply(s *State) (*State, error) {
 	affected := map[schema.TableID]bool{}
 	for _, p := range s.Watermarks {
 		if p.latest > c.After {
+			if s.Level >= Level3 {
+				p.noteDiscard(c.After)
+			}
 			p, affected[p.Table] = p.discard(c.After), true
 		}
 		n.Watermarks = append(n.Watermarks, p)
@@ -80,6 +83,53 @@ func (p RepairWatermark) discard(after int64) RepairWatermark {
 	// would accept ballots below rounds that they no longer remember.
 	p.Discarded = p.Discarded.Max(p.Times.LaterThan(after))
 	return p.with(p.Times.Replace(after, p.Earlier), p.Since)
+}
+
+// discardDelay is the seconds that a discard may follow the correction of the clocks without costing the hints of the
+// writes in between. A repair takes longer, so the writes from before a wrong repair time are older still.
+const discardDelay = 10
+
+// noteDiscard updates DiscardedAt for the times that are about to be discarded at the Unix second now.
+func (p *RepairWatermark) noteDiscard(now int64) {
+	// An earlier discard may have reset Since, although the table has purged.
+	if p.purges() || len(p.DiscardedAt.Steps) > 0 {
+		p.DiscardedAt = p.DiscardedAt.Max(p.Times.LaterThan(now).Replace(0, max(1, now-discardDelay)))
+	}
+}
+
+// discardedHorizon returns the Unix second before which a discarded repair time may have released tombstones of t, as
+// far as that second has passed. discarded and at are entries of Discarded and DiscardedAt.
+//
+// If clocks were ahead, they may have purged any tombstone from before the discard. If they were behind, the time was
+// valid, and has released tombstones as usual. Nothing tells the two apart, so the result allows for both.
+func discardedHorizon(t *schema.Table, discarded, at, now int64) int64 {
+	if at == 0 {
+		return 0
+	}
+	horizon := now - max(int64(t.Options.GCGraceSeconds), PurgeMargin)
+	if at <= now { // otherwise clocks are behind now, and all new writes would be before the horizon
+		horizon = max(horizon, at)
+	}
+	return min(horizon, discarded-PurgeMargin-PurgeLag(t))
+}
+
+// mayPrecedeDiscarded reports whether a discarded repair time may have released a tombstone that deletes a late write.
+// began and now are in seconds since 1970.
+func (p *RepairWatermark) mayPrecedeDiscarded(t *schema.Table, tok token.Token, began, now int64) bool {
+	discarded, at := p.Discarded.At(tok), p.DiscardedAt.At(tok)
+	if at != 0 && began > now+PurgeMargin { // the write has the same clock as the discarded time
+		return began < discarded-PurgeMargin-PurgeLag(t)
+	}
+	return at != 0 && began < discardedHorizon(t, discarded, at, now)
+}
+
+// supersedesDiscarded reports whether there are discarded times, and every token has a valid time that is at least as
+// late. Dropping them earlier would lower PaxosFloorAt below rounds whose state the replicas have deleted.
+func (p *RepairWatermark) supersedesDiscarded() bool {
+	if len(p.DiscardedAt.Steps) > 0 && !p.purges() {
+		return false // PurgeHorizon ignores the valid times so far
+	}
+	return len(p.Discarded.Steps) > 0 && p.Discarded.Most() <= p.Times.Least(token.Whole())
 }
 
 // latestBefore returns the greatest of times that is less than limit, or 0.

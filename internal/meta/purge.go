@@ -213,6 +213,9 @@ func (s *State) Late(table schema.TableID, t token.Token, began, now int64) Late
 		if repaired := p.Times.At(t) * 1000; began < repaired && !s.isRecentViewUpdate(def, began, max(now, repaired)) {
 			return LateRefused
 		}
+		if p.mayPrecedeDiscarded(def, t, began/1000, now/1000) {
+			return LateRefused
+		}
 	}
 	for i := range s.Repairs {
 		// If the write were accepted, it could reach one replica after the comparison, and the repair time would

@@ -92,8 +92,11 @@ type RepairWatermark struct {
 	// Earlier is the time of an older repair of the table, more than PurgeMargin before the latest one, or 0. If the
 	// latest time turns out to be in the future, DiscardRepairTimes replaces it with Earlier.
 	Earlier int64
-	// Discarded holds the times that DiscardRepairTimes removed from Times. Only PaxosFloorAt uses them.
+	// Discarded holds the times that DiscardRepairTimes removed from Times. They release no tombstones.
 	Discarded token.Times
+	// DiscardedAt is, for each token whose discarded time may have released tombstones, a time shortly before the
+	// discard. It is empty below Level3. See discardedHorizon.
+	DiscardedAt token.Times
 
 	// The remaining fields are computed from the ones above by the method with.
 	purgeable token.Times // the part of Times that allows tombstones to be purged
@@ -333,12 +336,10 @@ func (s *State) advanceWatermarks(repairs []Repair) {
 			since = covering[id][0].Before
 		}
 		p.Earlier = max(p.Earlier, next.earlier)
-		// The discarded times are dropped only when every token has a valid time that is at least as late. Otherwise
-		// PaxosFloorAt would go back, below rounds whose state the replicas have deleted.
-		if len(p.Discarded.Steps) > 0 && p.Discarded.Most() <= next.times.Least(token.Whole()) {
-			p.Discarded = token.Times{}
-		}
 		*p = derived.with(*p, next.times, since)
+		if p.supersedesDiscarded() {
+			p.Discarded, p.DiscardedAt = token.Times{}, token.Times{}
+		}
 		s.noteRepairAfterLoad(id, p.Times)
 	}
 }

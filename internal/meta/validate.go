@@ -293,7 +293,7 @@ func (s *State) validate() error {
 	case m != nil && (m.Phase < Copying || m.Phase > Returning || !past(m.Began)):
 		return fmt.Errorf("invalid movement: epoch %d, phase %d", m.Began, m.Phase)
 	case slices.ContainsFunc(s.Watermarks, func(p RepairWatermark) bool {
-		return !p.Times.Valid() || !p.Discarded.Valid()
+		return !p.Times.Valid() || !p.Discarded.Valid() || !p.DiscardedAt.Valid()
 	}):
 		return errors.New("invalid repair times")
 	}
