@@ -189,7 +189,7 @@ func New(r *platform.Resources, c *cluster.Cluster, s Subsystems) (*Admin, error
 	for _, part := range []interface{ Handlers() operation.Handlers }{
 		status, s.Jobs, s.Service, r.Loggers, c.Credentials.TLS, a.Ring, tables, repairs, rebalancer, scheduler,
 		a.diagnose, s.Backup, s.Feeds, a.recorder, statements, r.Logs, r.Events, c.Audit, &usage{r, c, s},
-		&metalog.Admin{Log: c.Log},
+		&metalog.Admin{Log: c.Log, Now: c.Clock.Now},
 		&gossip.Admin{Gossip: c.Gossip, Self: c.ID(), Service: s.Service, Seeds: c, Log: r.Log},
 		&hint.Admin{Hints: s.Hints, States: c.Log, Members: c.Members},
 		&auth.Admin{Metadata: s.Catalog},

@@ -118,7 +118,7 @@ func (s *State) KeepingPurgeHorizon(c Change, now int64) Change {
 	}
 	p := proposalOf(c)
 	switch p.Change.(type) {
-	case ddl.AlterTableOptions, ddl.AlterView, ddl.AlterKeyspace, BeginReplication, ChangeReplicas:
+	case ddl.AlterTableOptions, ddl.AlterView, ddl.AlterKeyspace, BeginReplication, ChangeReplicas, Recover:
 		p.Second = now
 		return p
 	}
@@ -126,8 +126,9 @@ func (s *State) KeepingPurgeHorizon(c Change, now int64) Change {
 }
 
 // recordPurgeHorizons raises PurgedBefore of each table that has purged by age in old, and has another mode or grace
-// period in s. Without it, a hint or batch that is older than a purged tombstone would be accepted again. It also
-// calls suspendForNewMode. It modifies s, the unpublished successor of old.
+// period in s. After a Recover, it does so for each table that waits for repairs. Without it, a hint, batch or load that
+// is older than a purged tombstone would be accepted again. It also calls suspendForNewMode. It modifies s, the
+// unpublished successor of old.
 func (s *State) recordPurgeHorizons(old *State, now int64) {
 	for _, ks := range s.Schema.Sorted() {
 		changed := ks
@@ -137,8 +138,14 @@ func (s *State) recordPurgeHorizons(old *State, now int64) {
 				continue
 			}
 			same := old.GCMode(was) == s.GCMode(t) && was.Options.GCGraceSeconds == t.Options.GCGraceSeconds
-			horizon := old.purgedByAge(was, now)
-			if same || horizon <= t.PurgedBefore {
+			var horizon int64
+			switch {
+			case len(s.Recoveries) > len(old.Recoveries):
+				horizon = old.purgedByLostRepairs(was, now)
+			case !same:
+				horizon = old.purgedByAge(was, now)
+			}
+			if horizon <= t.PurgedBefore {
 				continue
 			}
 			raised := *t
@@ -167,6 +174,16 @@ func (s *State) purgedByAge(t *schema.Table, now int64) int64 {
 		return max(0, min(s.PurgeHorizon(t, now), now-int64(t.Options.GCGraceSeconds)))
 	}
 	return s.agePurgedBefore(t, now)
+}
+
+// purgedByLostRepairs returns the Unix second before which a table's tombstones may have been purged after repairs that
+// s does not know of, or 0.
+func (s *State) purgedByLostRepairs(t *schema.Table, now int64) int64 {
+	horizon := now - max(int64(t.Options.GCGraceSeconds), PurgeMargin)
+	if s.GCMode(t) != schema.GCRepair || horizon <= s.emptiedAt(t, now) {
+		return 0
+	}
+	return horizon
 }
 
 // withPurgedBefore is KeepingPurgeHorizon below Level3. The proposer computes the horizon there, from options that may

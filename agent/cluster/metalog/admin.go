@@ -2,6 +2,7 @@ package metalog
 
 import (
 	"context"
+	"time"
 
 	"helenus"
 	"helenus/agent/security/creator"
@@ -10,7 +11,10 @@ import (
 )
 
 // Admin serves the admin operations on the metadata log.
-type Admin struct{ Log *Log }
+type Admin struct {
+	Log *Log
+	Now func() time.Time // the cluster's time
+}
 
 // Handlers returns the operations of this package.
 func (a *Admin) Handlers() operation.Handlers {
@@ -55,7 +59,7 @@ func (a *Admin) reportMetadata() report.Metadata {
 }
 
 func (a *Admin) recoverMetadata(ctx context.Context, _ report.Empty) (report.Metadata, error) {
-	if _, err := a.Log.Recover(ctx); err != nil {
+	if _, err := a.Log.Recover(ctx, a.Now()); err != nil {
 		return report.Metadata{}, report.Errorf(report.Conflict, "%s", err.Error())
 	}
 	return a.reportMetadata(), nil

@@ -643,7 +643,7 @@ func TestRecover(t *testing.T) {
 		for b.equal().IsVoter(b.nodes[ahead].log.self) {
 			ahead++
 		}
-		if _, err := left.log.Recover(context.Background()); err == nil ||
+		if _, err := left.log.Recover(context.Background(), time.Now()); err == nil ||
 			!strings.Contains(err.Error(), "nothing to recover") {
 			t.Errorf("with a leader: %v", err)
 		}
@@ -656,7 +656,7 @@ func TestRecover(t *testing.T) {
 		if left.log.State().Schema.Keyspaces["ks1"] != nil {
 			t.Fatal("it knows already")
 		}
-		if _, err := left.log.Recover(context.Background()); err != nil {
+		if _, err := left.log.Recover(context.Background(), time.Now()); err != nil {
 			t.Fatal(err)
 		}
 		b.net.set(nil)

@@ -453,8 +453,8 @@ func (l *Log) Close() error {
 // Recover makes this node the sole voter, starting from its own copy of the metadata. It is the last resort when a
 // majority of the voters is permanently lost; changes that only they knew are lost with them. It must be run on one
 // node only, the one with the highest epoch. The others follow that node when they learn of it, or stop with
-// ErrDiverged if they would lose changes.
-func (l *Log) Recover(ctx context.Context) (*meta.State, error) {
+// ErrDiverged if they would lose changes. now is the cluster's time.
+func (l *Log) Recover(ctx context.Context, now time.Time) (*meta.State, error) {
 	change := meta.Recover{Voter: l.self}
 	if err := l.random(change.Group[:]); err != nil {
 		return nil, err
@@ -469,7 +469,8 @@ func (l *Log) Recover(ctx context.Context) (*meta.State, error) {
 		return nil, err
 	}
 	defer l.unlockWrites()
-	p := &proposal{Base: l.State().Epoch, Change: meta.EncodeChange(nil, change)}
+	base := l.State()
+	p := &proposal{Base: base.Epoch, Change: meta.EncodeChange(nil, base.KeepingPurgeHorizon(change, now.Unix()))}
 	s, err := l.decide(p)
 	if err != nil {
 		return nil, err

@@ -132,7 +132,7 @@ func TestLostMetadataIsNotRolledBack(t *testing.T) {
 	remedies := map[string]func(b *bubble){
 		"when the others are up": func(b *bubble) { b.start(1) },
 		"ctl metadata recover": func(b *bubble) {
-			if _, err := b.nodes[2].log.Recover(context.Background()); err != nil {
+			if _, err := b.nodes[2].log.Recover(context.Background(), time.Now()); err != nil {
 				b.t.Fatal(err)
 			}
 		},

@@ -1,0 +1,192 @@
+package meta
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"testing"
+
+	"helenus"
+	"helenus/internal/cql/schema"
+	"helenus/internal/meta/ddl"
+	"helenus/internal/token"
+)
+
+// lateHistory is a random history of a table or a view, with changes of its options, wrong clocks and recoveries of the
+// metadata. It purges each tombstone as early as State allows.
+type lateHistory struct {
+	t     *testing.T
+	rand  *rand.Rand
+	s     *State
+	name  string // of the table or view
+	now   int64
+	steps []string
+
+	tombstones []heldTombstone
+	purged     []int64 // the times of the tombstones that were purged
+	lagging    *State  // the copy of a member that has missed repairs since, or nil
+	// undisturbed is set while the history has had only deletes and repairs with right clocks.
+	undisturbed bool
+}
+
+func (h *lateHistory) table() *schema.Table { return h.s.Schema.Find("ks", h.name) }
+
+func (h *lateHistory) commit(c Change) {
+	h.steps = append(h.steps, fmt.Sprintf("at %d: %s %v", h.now-loadStart, c.Kind(), c))
+	h.s = must(h.t, h.s, h.s.KeepingPurgeHorizon(c, h.now))
+	switch c.(type) {
+	case BeginRepair, EndRepair:
+	default:
+		h.lagging = nil
+		h.undisturbed = false
+	}
+}
+
+func (h *lateHistory) failf(format string, args ...any) {
+	h.t.Fatalf("%s at %d, after\n%s", fmt.Sprintf(format, args...), h.now-loadStart, strings.Join(h.steps, "\n"))
+}
+
+// accepts reports whether a late write that began in a Unix second is sent and applied.
+func (h *lateHistory) accepts(began int64) bool {
+	t := h.table()
+	return !h.s.Outlived(t, began*1000, h.now*1000) &&
+		h.s.Late(t.ID, token.FromInt64(1), began*1000, h.now*1000) == LateAccepted
+}
+
+func (h *lateHistory) waitsForRepairs() bool { return h.s.GCMode(h.table()) == schema.GCRepair }
+
+func (h *lateHistory) step() {
+	switch h.rand.IntN(14) {
+	case 0, 1, 2:
+		h.now += oneOf[int64](h.rand, 60, 2*loadHour, 3*loadDay, 11*loadDay)
+	case 3, 4:
+		h.steps = append(h.steps, fmt.Sprint("a client deletes at ", h.now-loadStart))
+		h.tombstones = append(h.tombstones, heldTombstone{time: h.now})
+	case 5:
+		if began := h.now - oneOf[int64](h.rand, 2*loadHour, 9*loadDay); h.accepts(began) {
+			h.steps = append(h.steps, fmt.Sprint("one replica gets a late delete from ", began-loadStart))
+			h.tombstones = append(h.tombstones, heldTombstone{time: began, onOneReplica: true})
+		}
+	case 6:
+		h.alter()
+	case 7:
+		h.wrongClocks()
+	case 8:
+		h.loseRepairs()
+	default:
+		h.repair()
+	}
+}
+
+func (h *lateHistory) repair() {
+	h.commit(repairOfTable(h.table(), h.now-10))
+	h.now += 11
+	h.commit(EndRepair{RepairID{1}, true})
+	h.forgetMissing()
+}
+
+// forgetMissing stops expecting that a tombstone waits for a repair.
+func (h *lateHistory) forgetMissing() {
+	for i := range h.tombstones {
+		h.tombstones[i].onOneReplica = false
+	}
+}
+
+func (h *lateHistory) alter() {
+	properties := gcMode(oneOf(h.rand, "repair", "repair", "timeout", "disabled")).Properties
+	if h.rand.IntN(2) == 0 {
+		properties = []ddl.Property{{Name: "gc_grace_seconds", Text: oneOf(h.rand, "7200", "864000")}}
+	}
+	if h.table().View != nil {
+		h.commit(ddl.AlterView{Keyspace: "ks", Name: h.name, Properties: properties})
+	} else {
+		h.commit(ddl.AlterTableOptions{Keyspace: "ks", Table: h.name, Properties: properties})
+	}
+	h.forgetMissing() // the operator has asked for earlier purges
+}
+
+// wrongClocks sets all clocks wrong for a while, and discards the repair times that are in the future.
+func (h *lateHistory) wrongClocks() {
+	if !h.waitsForRepairs() {
+		return // nothing records what a wrong clock purges by age
+	}
+	jump := oneOf[int64](h.rand, -30*loadDay, 2*loadHour, 30*loadDay)
+	h.now += jump
+	if jump < 0 {
+		h.commit(DiscardRepairTimes{h.now})
+	} else if h.rand.IntN(4) > 0 {
+		h.repair()
+	}
+	h.purge()
+	h.now += 1 - jump
+	h.commit(DiscardRepairTimes{h.now})
+}
+
+// loseRepairs lets a member fall behind, or recovers the metadata from its copy.
+func (h *lateHistory) loseRepairs() {
+	if h.lagging == nil {
+		h.steps = append(h.steps, "a member falls behind")
+		h.lagging = h.s
+		return
+	}
+	h.s = h.lagging
+	h.commit(Recover{helenus.HostID{1}, GroupID{byte(len(h.s.Recoveries) + 100)}})
+}
+
+func (h *lateHistory) purge() {
+	horizon := h.s.GCBefore(h.table(), h.now).Most()
+	var kept []heldTombstone
+	for _, x := range h.tombstones {
+		switch {
+		case x.time >= horizon:
+			kept = append(kept, x)
+		case x.onOneReplica && h.waitsForRepairs():
+			h.failf("the tombstone from %d is purged before a repair has spread it", x.time-loadStart)
+		default:
+			h.purged = append(h.purged, x.time)
+		}
+	}
+	h.tombstones = kept
+}
+
+func (h *lateHistory) check() {
+	t := h.table()
+	for _, time := range h.purged {
+		switch {
+		case h.accepts(time):
+			h.failf("a late write is accepted that the purged tombstone from %d deletes", time-loadStart)
+		case h.s.PurgeHorizon(t, h.now) <= time:
+			h.failf("the purge horizon is before the purged tombstone from %d", time-loadStart)
+		case t.View == nil && h.s.ImportableFrom(t, h.now) <= time:
+			h.failf("a load is accepted that the purged tombstone from %d deletes", time-loadStart)
+		}
+	}
+	if !h.accepts(h.now - 1) {
+		h.failf("a new write is rejected")
+	}
+	if t.View != nil && h.undisturbed && !h.accepts(h.now-9*loadDay) {
+		h.failf("a view rejects an update within its grace period")
+	}
+}
+
+// TestRandomLateWrites checks that whatever admits old data allows for every tombstone that was purged, and that new
+// writes stay accepted.
+func TestRandomLateWrites(t *testing.T) {
+	start := must(t, threeNodes(t, "3"), viewOfT(schema.TableID{9}))
+	for _, name := range []string{"t", "w"} {
+		t.Run(name, func(t *testing.T) {
+			for seed := range uint64(1000) {
+				h := &lateHistory{t: t, rand: rand.New(rand.NewPCG(seed, 0)), s: start, name: name, now: loadStart,
+					undisturbed: true}
+				for range 40 {
+					h.step()
+					h.purge()
+					h.check()
+				}
+				if seed%20 == 0 {
+					checkState(t, h.s)
+				}
+			}
+		})
+	}
+}
