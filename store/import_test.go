@@ -142,7 +142,7 @@ func TestImportOfOldData(t *testing.T) {
 	defer s.Close()
 	from := func(second int64) transfer.ImportOptions {
 		return transfer.ImportOptions{Admit: func(staged *transfer.Staging, ingest func() error) error {
-			if err := staged.CheckAge(second); err != nil {
+			if err := staged.CheckAge(second, 2_000_000); err != nil {
 				return err
 			}
 			return ingest()
@@ -157,6 +157,24 @@ func TestImportOfOldData(t *testing.T) {
 	must(t, s.Import(ctx, def.ID, []string{"old"}, from(0)))
 	if got := fmt.Sprint(values(t, s, def)); got != "map[1:2]" {
 		t.Errorf("rows after the import of old data = %s, want map[1:2]", got)
+	}
+}
+
+// TestImportOfFutureTimestamps: a timestamp in nanoseconds looks newer than any purged tombstone, whatever its age.
+func TestImportOfFutureTimestamps(t *testing.T) {
+	ctx := context.Background()
+	mem := vfstest.NewMem()
+	const nanoseconds = 1_700_000_000e9
+	snapshotOf(t, mem, "future", nanoseconds)
+	s, def := openTiny(t, mem, nil)
+	defer s.Close()
+	err := s.Import(ctx, def.ID, []string{"future"}, transfer.ImportOptions{
+		Admit: func(staged *transfer.Staging, _ func() error) error {
+			must(t, staged.CheckAge(0, 1_800_000_000)) // the table has purged nothing
+			return staged.CheckAge(1_750_000_000, 1_800_000_000)
+		}})
+	if err == nil || !strings.Contains(err.Error(), "is in the future") {
+		t.Errorf("got %v, want a refusal of the timestamp", err)
 	}
 }
 

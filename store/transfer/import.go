@@ -261,19 +261,25 @@ func (in *Staging) Within(ranges []token.Range) (bool, error) {
 
 // CheckAge rejects the staged SSTables if they have data from before a Unix second, unless that is 0. Such a row may
 // have been deleted by a tombstone that the table has since purged, and adding the row would bring it back.
-func (in *Staging) CheckAge(from int64) error {
+// Timestamps after the Unix second until are rejected then too, because they do not tell when their rows were written.
+func (in *Staging) CheckAge(from, until int64) error {
 	if from <= 0 {
 		return nil
 	}
 	at := func(second int64) string { return time.Unix(second, 0).UTC().Format(time.DateTime) }
 	return in.each(func(f *sstable.Table) error {
-		oldest := f.Meta().MinTimestamp / 1e6
-		if oldest >= from {
+		var data string
+		switch m := f.Meta(); {
+		case m.MinTimestamp/1e6 < from:
+			data = "data from " + at(m.MinTimestamp/1e6)
+		case m.MaxTimestamp/1e6 > until:
+			data = fmt.Sprintf("data of unknown age, because its timestamp %d is in the future", m.MaxTimestamp)
+		default:
 			return nil
 		}
-		return fmt.Errorf("an SSTable has data from %s, and this table's tombstones from before %s may have been "+
+		return fmt.Errorf("an SSTable has %s, and this table's tombstones from before %s may have been "+
 			"purged, so deleted rows could come back. "+
-			"TRUNCATE the table first, or add --bring-back-deleted to accept that", at(oldest), at(from))
+			"TRUNCATE the table first, or add --bring-back-deleted to accept that", data, at(from))
 	})
 }
 

@@ -157,7 +157,8 @@ func (a *Admin) checkData(l loadTarget, staged *transfer.Staging) error {
 	if l.bringBackDeleted {
 		return nil
 	}
-	if err := staged.CheckAge(s.ImportableFrom(t, a.opts.Clock.Now().Unix())); err != nil {
+	now := a.opts.Clock.Now().Unix()
+	if err := staged.CheckAge(s.ImportableFrom(t, now), now+meta.PurgeMargin); err != nil {
 		return report.Errorf(report.Invalid, "%v", err)
 	}
 	return nil
