@@ -114,7 +114,7 @@ type encodedWatermark struct {
 	Table            schema.TableID
 	Times, Discarded uint32
 	Since, Earlier   int64
-	DiscardedAt []token.Step `cbor:",omitzero"`
+	DiscardedAt      []token.Step `cbor:",omitzero"`
 }
 
 // EncodeState appends the encoding of s to dst. It leaves out the local keyspaces, which are built into each node.
@@ -192,9 +192,9 @@ func decodeState(b []byte, local []*schema.Keyspace) (_ *State, err error) {
 			return nil, fmt.Errorf("the repair times of table %s are missing", p.Table)
 		}
 		watermark := RepairWatermark{
-			Table:     p.Table,
-			Earlier:   p.Earlier,
-			Discarded: token.Times{Steps: e.RepairTimes[p.Discarded]},
+			Table:       p.Table,
+			Earlier:     p.Earlier,
+			Discarded:   token.Times{Steps: e.RepairTimes[p.Discarded]},
 			DiscardedAt: token.Times{Steps: p.DiscardedAt},
 		}
 		s.Watermarks = append(s.Watermarks,

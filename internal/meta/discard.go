@@ -110,7 +110,7 @@ func discardedHorizon(t *schema.Table, discarded, at, now int64) int64 {
 	if at <= now { // otherwise clocks are behind now, and all new writes would be before the horizon
 		horizon = max(horizon, at)
 	}
-	return min(horizon, discarded-PurgeMargin-PurgeLag(t))
+	return min(horizon, discarded-PurgeMargin)
 }
 
 // mayPrecedeDiscarded reports whether a discarded repair time may have released a tombstone that deletes a late write.
@@ -118,7 +118,7 @@ func discardedHorizon(t *schema.Table, discarded, at, now int64) int64 {
 func (p *RepairWatermark) mayPrecedeDiscarded(t *schema.Table, tok token.Token, began, now int64) bool {
 	discarded, at := p.Discarded.At(tok), p.DiscardedAt.At(tok)
 	if at != 0 && began > now+PurgeMargin { // the write has the same clock as the discarded time
-		return began < discarded-PurgeMargin-PurgeLag(t)
+		return began < discarded-PurgeMargin
 	}
 	return at != 0 && began < discardedHorizon(t, discarded, at, now)
 }

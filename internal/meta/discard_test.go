@@ -63,6 +63,7 @@ func TestDiscardRepairTimes(t *testing.T) {
 		}
 	}
 	repair(6, future+60, token.Whole())
+	repair(7, future+60+2*RestoreTime, token.Whole()) // the table purges again
 	if left := s.Watermarks[0].Discarded.Steps; len(left) > 0 {
 		t.Errorf("discarded times %v stay after repairs have passed them", left)
 	}

@@ -3,6 +3,7 @@ package meta
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 
@@ -111,6 +112,10 @@ func (h *lateHistory) wrongClocks() {
 		return // nothing records what a wrong clock purges by age
 	}
 	jump := oneOf[int64](h.rand, -30*loadDay, 2*loadHour, 30*loadDay)
+	if jump < 0 {
+		// After such a discard, only the grace period protects the purged tombstones; see docs/design/clocks.md.
+		h.purged = slices.DeleteFunc(h.purged, func(time int64) bool { return time >= h.now-10*loadDay })
+	}
 	h.now += jump
 	if jump < 0 {
 		h.commit(DiscardRepairTimes{h.now})
