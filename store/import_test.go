@@ -160,18 +160,18 @@ func TestImportOfOldData(t *testing.T) {
 	}
 }
 
-// TestImportOfFutureTimestamps: a timestamp in nanoseconds looks newer than any purged tombstone, whatever its age.
+// TestImportOfFutureTimestamps: a timestamp in the future looks newer than any purged tombstone, whatever its age.
 func TestImportOfFutureTimestamps(t *testing.T) {
 	ctx := context.Background()
 	mem := vfstest.NewMem()
-	const nanoseconds = 1_700_000_000e9
-	snapshotOf(t, mem, "future", nanoseconds)
+	snapshotOf(t, mem, "future", 2000e6) // the row's timestamp is in second 2000
 	s, def := openTiny(t, mem, nil)
 	defer s.Close()
 	err := s.Import(ctx, def.ID, []string{"future"}, transfer.ImportOptions{
 		Admit: func(staged *transfer.Staging, _ func() error) error {
-			must(t, staged.CheckAge(0, 1_800_000_000)) // the table has purged nothing
-			return staged.CheckAge(1_750_000_000, 1_800_000_000)
+			must(t, staged.CheckAge(0, 1999)) // the table has purged nothing
+			must(t, staged.CheckAge(1000, 2000))
+			return staged.CheckAge(1000, 1999)
 		}})
 	if err == nil || !strings.Contains(err.Error(), "is in the future") {
 		t.Errorf("got %v, want a refusal of the timestamp", err)
