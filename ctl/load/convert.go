@@ -9,6 +9,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"helenus/internal/codec"
+	"helenus/internal/cql/schema"
 	"helenus/internal/token"
 	"helenus/internal/vfs"
 	"helenus/store/cache"
@@ -18,11 +20,17 @@ import (
 // convert is start for SSTables that must be converted. It writes one piece at a time to a temporary directory, so that
 // it needs disk space only for the pieces that are being uploaded and for the next one.
 func (l *Loader) convert(ctx context.Context, uploads *errgroup.Group, s *source, blocks *cache.Cache) error {
-	c, err := s.Converter(l.FS, s.table, s.partitioner, sstable.ToolValueBytesMax)
+	table := new(schema.Table)
+	if err := codec.Decode(s.plan.Schema, table); err != nil {
+		return fmt.Errorf("cannot decode the table's definition from the node: %w", err)
+	}
+	table.Finish()
+	c, err := s.Converter(l.FS, table, s.partitioner, sstable.ToolValueBytesMax)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = c.Close() }() // the files are only read
+	c.OnlyDeadAt = s.onlyDeadAt
 	var left atomic.Int64
 	left.Store(1) // for the pieces that have yet to be written
 	for counted := int64(0); ; {
@@ -41,7 +49,7 @@ func (l *Loader) convert(ctx context.Context, uploads *errgroup.Group, s *source
 		id := Digest(s.id, t.FirstKey().Bytes, t.LastKey().Bytes)
 		l.startPiece(ctx, uploads, s, piece{t, token.Whole(), id, share}, &left)
 	}
-	if c.HiddenRows > 0 {
+	if c.HiddenRows > 0 && s.onlyDeadAt == 0 {
 		fmt.Fprintf(l.Warnings, "ctl: warning: %s has undeclared Thrift columns (hidden rows: %d). They are loaded, "+
 			"and Thrift clients see them, but CQL shows them only after ALTER TABLE ... DROP COMPACT STORAGE\n",
 			s.path(), c.HiddenRows)

@@ -4,6 +4,9 @@
 // agent/admin/tableops). It records the pieces that all their replicas have in a journal, so that a later run can skip
 // them. Loading a piece twice does no harm, because its cells keep their timestamps. An SSTable in a format that nodes
 // do not read is converted first, one piece at a time.
+//
+// A row and its tombstone may be in different SSTables, and a load may end after any piece. So a first pass sends only
+// the tombstones and expired data of all SSTables, and the second sends the SSTables themselves.
 package load
 
 import (
@@ -13,11 +16,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/time/rate"
@@ -26,11 +31,10 @@ import (
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/budget"
-	"helenus/internal/codec"
-	"helenus/internal/cql/schema"
 	"helenus/internal/token"
 	"helenus/internal/vfs"
 	"helenus/store/cache"
+	"helenus/store/row"
 	"helenus/store/snapshot"
 	"helenus/store/sstable"
 	"helenus/store/transfer"
@@ -60,17 +64,21 @@ type Loader struct {
 	journal       *Journal
 	limiter       *rate.Limiter
 	sent, resumed atomic.Int64
+	uploaded      atomic.Bool // the table may have a part of the load
 }
 
 // source is an SSTable to load, or several that are converted together.
 type source struct {
 	transfer.Batch
-	table       *schema.Table      // set if the batch is converted
+	plan        report.LoadPlan
 	request     report.LoadRequest // without a body
 	partitioner token.Partitioner
 	bytes       int64  // the size of Data.db
 	id          string // identifies it in the journal
 	statistics  string // a digest of its Statistics.db files
+	// minTimestamp and minLocalTime are the lowest of those in its sstable.Meta.
+	minTimestamp, minLocalTime int64
+	onlyDeadAt                 int64 // see sstable.Converter.OnlyDeadAt
 }
 
 // path names the source in messages.
@@ -151,7 +159,7 @@ func (l *Loader) Prepare(ctx context.Context, dirs []string) error {
 			recorded[report.LoadEndRequest{Keyspace: r.Keyspace, Table: r.Table}] = true
 		}
 		for _, b := range transfer.Batches(l.FS, found) {
-			if err := l.add(source{Batch: b, request: r}, plan); err != nil {
+			if err := l.add(source{Batch: b, request: r, plan: plan}); err != nil {
 				return cli.Errorf("cannot load %s: %w", dir, err)
 			}
 		}
@@ -184,17 +192,11 @@ func (l *Loader) Prepare(ctx context.Context, dirs []string) error {
 	return nil
 }
 
-func (l *Loader) add(s source, plan report.LoadPlan) (err error) {
-	if s.partitioner, err = token.ByName(plan.Partitioner); err != nil {
+func (l *Loader) add(s source) (err error) {
+	if s.partitioner, err = token.ByName(s.plan.Partitioner); err != nil {
 		return err
 	}
-	if s.Convert {
-		s.table = new(schema.Table)
-		if err := codec.Decode(plan.Schema, s.table); err != nil {
-			return fmt.Errorf("cannot decode the table's definition from the node: %w", err)
-		}
-		s.table.Finish()
-	}
+	s.minTimestamp, s.minLocalTime = math.MaxInt64, math.MaxInt64
 	for _, x := range s.Sources {
 		info, err := l.FS.Stat(pathOf(x, sstable.Data))
 		if err != nil {
@@ -205,6 +207,12 @@ func (l *Loader) add(s source, plan report.LoadPlan) (err error) {
 		if err != nil {
 			return err
 		}
+		m, err := sstable.ReadMeta(l.FS, x.Dir, x.Descriptor)
+		if err != nil {
+			return fmt.Errorf("%s is corrupt: %w", x.Descriptor.File(sstable.Statistics), err)
+		}
+		s.minTimestamp = min(s.minTimestamp, m.MinTimestamp)
+		s.minLocalTime = min(s.minLocalTime, m.MinLocalTime)
 		s.bytes += info.Size
 		s.statistics = Digest(s.statistics, string(statistics))
 		s.id = Digest(s.id, pathOf(x, sstable.Data), info.Size, string(statistics), l.PieceBytes)
@@ -219,25 +227,69 @@ func (l *Loader) Run(ctx context.Context) error {
 	if l.BytesPerSec > 0 {
 		l.limiter.SetLimit(rate.Limit(l.BytesPerSec))
 	}
-	noCache := cache.New(budget.New("load", 0))
-	defer noCache.Close()
-	uploads, uploading := errgroup.WithContext(ctx)
-	uploads.SetLimit(l.Parallel)
-	var err error
-	for i := 0; i < len(l.sources) && err == nil && uploading.Err() == nil; i++ {
-		if s := &l.sources[i]; l.journal.Has(s.id) {
-			l.resumed.Add(s.bytes)
-		} else if err = l.start(uploading, uploads, s, noCache); err != nil {
-			err = cli.Errorf("cannot load %s: %w", s.path(), err)
-		}
+	err := l.checkAge()
+	// No row may be sent before all replicas have all tombstones. A failure would otherwise leave deleted rows visible.
+	if err == nil {
+		err = l.send(ctx, l.tombstones(time.Now().Unix()))
 	}
-	err = cmp.Or(uploads.Wait(), err, ctx.Err())
+	if err == nil {
+		err = l.send(ctx, l.sources)
+	}
 	// After a failure the load stays unfinished, because the rest may have rows that the loaded tombstones delete.
 	for i := 0; i < len(l.ends) && err == nil; i++ {
 		_, err = operation.LoadEnd.Ask(ctx, l.Node, l.ends[i])
 	}
 	l.journal.Close(err == nil)
 	return err
+}
+
+// checkAge refuses a load before it has changed anything, if the nodes would refuse one of its pieces.
+func (l *Loader) checkAge() error {
+	for _, s := range l.sources {
+		if l.BringBackDeleted || l.journal.Has(s.id) {
+			continue
+		}
+		if err := transfer.CheckAge(s.minTimestamp, s.plan.ImportableFrom); err != nil {
+			return cli.Errorf("cannot load %s: %w", s.path(), err)
+		}
+	}
+	return nil
+}
+
+// tombstones returns sources for what is deleted or expired in l.sources at the Unix second now. It leaves out a
+// table's only source, because its pieces consist of whole partitions.
+func (l *Loader) tombstones(now int64) (out []source) {
+	counts := map[[2]string]int{}
+	for _, s := range l.sources {
+		counts[[2]string{s.request.Keyspace, s.request.Table}]++
+	}
+	for _, s := range l.sources {
+		if s.minLocalTime == row.NoDeletionTime || counts[[2]string{s.request.Keyspace, s.request.Table}] == 1 {
+			continue
+		}
+		s.Convert = true
+		s.onlyDeadAt = now
+		s.id = Digest(s.id, "tombstones")
+		s.bytes = 0 // the progress counts each SSTable once
+		out = append(out, s)
+	}
+	return out
+}
+
+// send uploads some sources. If it returns nil, all their replicas have them.
+func (l *Loader) send(ctx context.Context, sources []source) (err error) {
+	noCache := cache.New(budget.New("load", 0))
+	defer noCache.Close()
+	uploads, uploading := errgroup.WithContext(ctx)
+	uploads.SetLimit(l.Parallel)
+	for i := 0; i < len(sources) && err == nil && uploading.Err() == nil; i++ {
+		if s := &sources[i]; l.journal.Has(s.id) {
+			l.resumed.Add(s.bytes)
+		} else if err = l.start(uploading, uploads, s, noCache); err != nil {
+			err = cli.Errorf("cannot load %s: %w", s.path(), err)
+		}
+	}
+	return cmp.Or(uploads.Wait(), err, ctx.Err())
 }
 
 // start opens an SSTable, which verifies it if Cassandra wrote it, and starts the uploads of its pieces.
@@ -310,6 +362,7 @@ func (l *Loader) upload(ctx context.Context, r report.LoadRequest, p piece) erro
 	var read, counted int64
 	b := &body{r: bufio.NewReaderSize(io.NewSectionReader(x, 0, x.Size()), int(min(x.Size(), 1<<20)))}
 	b.after = func(n int) error {
+		l.uploaded.Store(true)
 		read += int64(n)
 		before := counted
 		counted = int64(float64(read) / float64(x.Size()) * float64(p.share))

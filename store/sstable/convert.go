@@ -41,7 +41,11 @@ func ConversionOf(fsys vfs.FS, dir string, d Descriptor) Conversion {
 	return NoConversion
 }
 
-// readStatistics decodes a Statistics.db without opening its SSTable.
+// ReadMeta decodes a Statistics.db without opening its SSTable.
+func ReadMeta(fsys vfs.FS, dir string, d Descriptor) (*Meta, error) {
+	return readStatistics(fsys, dir, d, Limits{})
+}
+
 func readStatistics(fsys vfs.FS, dir string, d Descriptor, limits Limits) (*Meta, error) {
 	l, err := d.Version.readOnlyLayout()
 	if err != nil {
@@ -65,6 +69,8 @@ type Converter struct {
 	HiddenRows int64
 	// ValueBytesMax is the Limits.ValueBytes of the sources.
 	ValueBytesMax int64
+	// OnlyDeadAt, if not 0, is a Unix second. Everything that is live at that time is left out.
+	OnlyDeadAt int64
 
 	table       *schema.Table
 	partitioner token.Partitioner
@@ -216,6 +222,7 @@ func (c *Converter) Write(o WriterOptions, dataBytes int64) (out Converted, ok b
 
 func (c *Converter) fill(w *Writer, dataBytes int64) error {
 	counters := slices.ContainsFunc(c.sources, func(t *Table) bool { return t.meta.legacyShards })
+	dead := &deadPartition{now: c.OnlyDeadAt}
 	for w.Partitions() == 0 || (w.DataBytes() < dataBytes && !w.Full()) {
 		p, err := c.merged.Next()
 		if c.ended = p == nil; c.ended {
@@ -223,6 +230,10 @@ func (c *Converter) fill(w *Writer, dataBytes int64) error {
 		}
 		if counters {
 			p = &copiedCounters{Partition: p}
+		}
+		if c.OnlyDeadAt != 0 {
+			dead.Partition = p
+			p = dead
 		}
 		// Append would put the name of the new file, which means nothing to the user, before an error about the source.
 		if err := cmp.Or(w.append(p), w.check()); err != nil {

@@ -259,22 +259,25 @@ func (in *Staging) Within(ranges []token.Range) (bool, error) {
 	return within && err == nil, err
 }
 
-// CheckAge rejects the staged SSTables if they have data from before a Unix second, unless that is 0. Such a row may
-// have been deleted by a tombstone that the table has since purged, and adding the row would bring it back.
+// CheckAge applies the function CheckAge to each staged SSTable.
 func (in *Staging) CheckAge(from int64) error {
 	if from <= 0 {
 		return nil
 	}
+	return in.each(func(f *sstable.Table) error { return CheckAge(f.Meta().MinTimestamp, from) })
+}
+
+// CheckAge rejects an SSTable whose lowest timestamp is before a Unix second, unless that is 0. Such a row may have been
+// deleted by a tombstone that the table has since purged, and adding the row would bring it back.
+func CheckAge(minTimestamp, from int64) error {
+	oldest := minTimestamp / 1e6
+	if from <= 0 || oldest >= from {
+		return nil
+	}
 	at := func(second int64) string { return time.Unix(second, 0).UTC().Format(time.DateTime) }
-	return in.each(func(f *sstable.Table) error {
-		oldest := f.Meta().MinTimestamp / 1e6
-		if oldest >= from {
-			return nil
-		}
-		return fmt.Errorf("an SSTable has data from %s, and this table's tombstones from before %s may have been "+
-			"purged, so deleted rows could come back. "+
-			"TRUNCATE the table first, or add --bring-back-deleted to accept that", at(oldest), at(from))
-	})
+	return fmt.Errorf("an SSTable has data from %s, and this table's tombstones from before %s may have been "+
+		"purged, so deleted rows could come back. "+
+		"TRUNCATE the table first, or add --bring-back-deleted to accept that", at(oldest), at(from))
 }
 
 // each visits the staged SSTables. It opens one at a time, because an import may have thousands.

@@ -194,7 +194,8 @@ func (a *Admin) planLoad(ctx context.Context, r report.LoadPlanRequest) (report.
 	}
 	_, _, err = a.replicas(l)
 	return report.LoadPlan{Partitioner: l.state.Partitioner.Name(), Version: tableVersion(l.state, l.def),
-		Schema: codec.Append(nil, l.def), Recorded: l.state.RecordsLoads(l.def)}, err
+		Schema: codec.Append(nil, l.def), Recorded: l.state.RecordsLoads(l.def),
+		ImportableFrom: l.state.ImportableFrom(l.def, a.opts.Clock.Now().Unix())}, err
 }
 
 // load receives an upload, and returns when it is durable on all its replicas. After an error, some may have it.

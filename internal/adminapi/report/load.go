@@ -19,6 +19,8 @@ type LoadPlan struct {
 	Schema []byte `json:"schema"`
 	// Recorded asks the client to set LoadRequest.Load, and to send a LoadEndRequest after its last upload.
 	Recorded bool `json:"recorded,omitempty"`
+	// ImportableFrom is the Unix second before which data is refused without LoadRequest.BringBackDeleted, or 0.
+	ImportableFrom int64 `json:"importable_from,omitempty"`
 }
 
 // LoadRequest uploads all or part of an SSTable, for the node to pass on to the replicas.

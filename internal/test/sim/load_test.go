@@ -202,6 +202,9 @@ func TestLoadOfOldRows(t *testing.T) {
 			l.Errorf("the table purges no tombstones")
 		}
 		l.start()("deleted rows could come back")
+		if l.uploads > 0 {
+			l.Errorf("the load was refused only after %d uploads", l.uploads)
+		}
 		l.bringBack = true
 		l.start()("")
 		l.wantLoaded()
