@@ -156,7 +156,14 @@ func (l *loader) version(ctx context.Context, t *table, staged bool) (string, er
 func (t *table) digest() string { return load.Digest(t.id(), t.layout()) }
 
 // reconcile compares the state with both clusters, and drops what is no longer valid.
-func (l *loader) reconcile(ctx context.Context) error {
+func (l *loader) reconcile(ctx context.Context) (err error) {
+	for _, t := range l.tables {
+		if known := l.of(t); known.Loaded && !known.Done {
+			if known.Loaded, err = l.isStillLoaded(ctx, t); err != nil {
+				return err
+			}
+		}
+	}
 	for _, t := range l.unloaded() {
 		known, existing := l.of(t), l.to.tables[t.String()]
 		if existing == nil || !existing.isLoading() || len(t.statements(existing)) > 0 {
@@ -188,6 +195,20 @@ func (l *loader) reconcile(ctx context.Context) error {
 		}
 	}
 	return l.state.save()
+}
+
+// isStillLoaded reports whether the target's table is the one that an unfinished run has filled. The operator may have
+// dropped or truncated it since, in order to start again.
+func (l *loader) isStillLoaded(ctx context.Context, t *table) (bool, error) {
+	known, existing := l.of(t), l.to.tables[t.String()]
+	if existing == nil {
+		return false, nil
+	}
+	if !existing.isLoading() && len(existing.views) > 0 {
+		return true, nil // ctl was killed at the end of finish, and the target reports no version for such a table
+	}
+	version, err := l.version(ctx, t, false)
+	return version == cmp.Or(known.StagedVersion, known.Version), err
 }
 
 func errLayout(source, target *table) error {

@@ -408,3 +408,35 @@ func TestGoingBackKeepsTTLs(t *testing.T) {
 		r.want(r.source, "SELECT l, f, u FROM shop.t", "[1] null {a: null, b: null, c: 1}")
 	})
 }
+
+// TestStartingOver abandons a migration at each SSTable. The source then deletes a row and purges its tombstone, and
+// the operator starts over with only a part of what the first attempt has left.
+func TestStartingOver(t *testing.T) {
+	for name, discard := range map[string]func(*simRig){
+		"keyspace": func(r *simRig) { r.on(r.target, "DROP KEYSPACE shop") },
+		"rows":     func(r *simRig) { r.on(r.target, "TRUNCATE shop.plain", "TRUNCATE shop.lists") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			testenv.Slow(t)
+			inSim(t, 1, 1, nil, nil, func(r *simRig) {
+				for copied := range int64(5) {
+					r.stateDir = fmt.Sprint("/state-", copied)
+					r.createSmall(" WITH gc_grace_seconds = 1")
+					r.on(r.source, "CREATE TABLE shop.the_last (k int PRIMARY KEY)",
+						"INSERT INTO shop.the_last (k) VALUES (0)")
+					r.ctl("load --schema --skip-roles", 0)
+					r.failAfter(copied)
+					r.ctl("load --parallel 1", 2)
+					r.on(r.source, "DELETE FROM shop.lists WHERE k = 0")
+					r.purge()
+					discard(r)
+					r.ctl("load --schema --skip-roles", 0)
+					r.ctl("load --restart --final", 0)
+					r.want(r.target, "SELECT k FROM shop.lists", "1")
+					r.want(r.target, "SELECT k FROM shop.plain", "0", "1")
+					r.both("DROP KEYSPACE shop")
+				}
+			})
+		})
+	}
+}
