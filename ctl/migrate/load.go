@@ -284,6 +284,9 @@ func (l *loader) stage(ctx context.Context) error {
 		if version != known.StagedVersion {
 			known.forget()
 			known.StagedVersion = version
+			// The copy need not be new. If a run with another state has filled it, the source may since have purged the
+			// tombstones of its rows.
+			known.Partial = true
 		}
 	}
 	return l.state.save()

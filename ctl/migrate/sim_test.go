@@ -413,6 +413,7 @@ func TestGoingBackKeepsTTLs(t *testing.T) {
 // the operator starts over with only a part of what the first attempt has left.
 func TestStartingOver(t *testing.T) {
 	for name, discard := range map[string]func(*simRig){
+		"state":    func(r *simRig) { r.stateDir += "-again" },
 		"keyspace": func(r *simRig) { r.on(r.target, "DROP KEYSPACE shop") },
 		"rows":     func(r *simRig) { r.on(r.target, "TRUNCATE shop.plain", "TRUNCATE shop.lists") },
 	} {
