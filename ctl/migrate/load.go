@@ -399,6 +399,10 @@ func (l *loader) publish(ctx context.Context) error {
 
 // finish rebuilds the views of the tables that have all their data, and lets those tables purge tombstones.
 func (l *loader) finish(ctx context.Context) error {
+	now, err := readCatalog(ctx, l.target)
+	if err != nil {
+		return err
+	}
 	for _, t := range l.tables {
 		known := l.of(t)
 		if !known.Loaded {
@@ -409,7 +413,7 @@ func (l *loader) finish(ctx context.Context) error {
 		if known.Done {
 			continue
 		}
-		if err := l.rebuildViews(ctx, t); err != nil {
+		if err := l.rebuildViews(ctx, t, cmp.Or(now.tables[t.String()], &table{}).views); err != nil {
 			return err
 		}
 		if err := l.target.define(ctx, t.setGCMode(known.GCMode)); err != nil {
@@ -427,8 +431,20 @@ func (l *loader) finish(ctx context.Context) error {
 }
 
 // rebuildViews creates the views of a loaded table again. So far they have only let clients prepare their queries: they
-// lack the loaded rows, and may have rows that those have overwritten.
-func (l *loader) rebuildViews(ctx context.Context, t *table) error {
+// lack the loaded rows, and may have rows that those have overwritten. existing lists those on the target.
+func (l *loader) rebuildViews(ctx context.Context, t *table, existing []*table) error {
+	for _, v := range existing {
+		if !slices.ContainsFunc(
+			l.objects[t.name],
+			func(o object) bool { return o.view != nil && o.view.name == v.name },
+		) {
+			return cli.Errorf(
+				"materialized view %s was created during the load, and lacks loaded rows: run the command "+
+					"again to rebuild it, or drop it on the target",
+				v,
+			)
+		}
+	}
 	for _, o := range l.objects[t.name] {
 		if o.view == nil {
 			continue

@@ -441,3 +441,19 @@ func TestStartingOver(t *testing.T) {
 		})
 	}
 }
+
+// A view that is created through the proxy is built from the rows that the target has so far.
+func TestViewCreatedDuringLoad(t *testing.T) {
+	inSim(t, 1, 1, nil, nil, func(r *simRig) {
+		r.createSmall("")
+		r.ctl("load --schema --skip-roles shop.plain", 0)
+		r.duringLoad(func() {
+			r.both("CREATE MATERIALIZED VIEW shop.by_v AS SELECT * FROM shop.plain WHERE v IS NOT NULL AND " +
+				"k IS NOT NULL PRIMARY KEY (v, k)")
+			pause.For(r.t.Context(), 10*time.Second)
+		})
+		r.ctl("load --parallel 1", 1, "shop.by_v", "run the command again")
+		r.ctl("load", 0)
+		r.want(r.target, "SELECT k FROM shop.by_v", "0", "1")
+	})
+}
