@@ -156,7 +156,14 @@ func (l *loader) version(ctx context.Context, t *table, staged bool) (string, er
 func (t *table) digest() string { return load.Digest(t.id(), t.layout()) }
 
 // reconcile compares the state with both clusters, and drops what is no longer valid.
-func (l *loader) reconcile(ctx context.Context) error {
+func (l *loader) reconcile(ctx context.Context) (err error) {
+	for _, t := range l.tables {
+		if known := l.of(t); known.Loaded && !known.Done {
+			if known.Loaded, err = l.isStillLoaded(ctx, t); err != nil {
+				return err
+			}
+		}
+	}
 	for _, t := range l.unloaded() {
 		known, existing := l.of(t), l.to.tables[t.String()]
 		if existing == nil || !existing.isLoading() || len(t.statements(existing)) > 0 {
@@ -188,6 +195,20 @@ func (l *loader) reconcile(ctx context.Context) error {
 		}
 	}
 	return l.state.save()
+}
+
+// isStillLoaded reports whether the target's table is the one that an unfinished run has filled. The operator may have
+// dropped or truncated it since, in order to start again.
+func (l *loader) isStillLoaded(ctx context.Context, t *table) (bool, error) {
+	known, existing := l.of(t), l.to.tables[t.String()]
+	if existing == nil {
+		return false, nil
+	}
+	if !existing.isLoading() && len(existing.views) > 0 {
+		return true, nil // ctl was killed at the end of finish, and the target reports no version for such a table
+	}
+	version, err := l.version(ctx, t, false)
+	return version == cmp.Or(known.StagedVersion, known.Version), err
 }
 
 func errLayout(source, target *table) error {
@@ -263,6 +284,9 @@ func (l *loader) stage(ctx context.Context) error {
 		if version != known.StagedVersion {
 			known.forget()
 			known.StagedVersion = version
+			// The copy need not be new. If a run with another state has filled it, the source may since have purged the
+			// tombstones of its rows.
+			known.Partial = true
 		}
 	}
 	return l.state.save()
@@ -375,6 +399,10 @@ func (l *loader) publish(ctx context.Context) error {
 
 // finish rebuilds the views of the tables that have all their data, and lets those tables purge tombstones.
 func (l *loader) finish(ctx context.Context) error {
+	now, err := readCatalog(ctx, l.target)
+	if err != nil {
+		return err
+	}
 	for _, t := range l.tables {
 		known := l.of(t)
 		if !known.Loaded {
@@ -385,7 +413,7 @@ func (l *loader) finish(ctx context.Context) error {
 		if known.Done {
 			continue
 		}
-		if err := l.rebuildViews(ctx, t); err != nil {
+		if err := l.rebuildViews(ctx, t, cmp.Or(now.tables[t.String()], &table{}).views); err != nil {
 			return err
 		}
 		if err := l.target.define(ctx, t.setGCMode(known.GCMode)); err != nil {
@@ -403,8 +431,20 @@ func (l *loader) finish(ctx context.Context) error {
 }
 
 // rebuildViews creates the views of a loaded table again. So far they have only let clients prepare their queries: they
-// lack the loaded rows, and may have rows that those have overwritten.
-func (l *loader) rebuildViews(ctx context.Context, t *table) error {
+// lack the loaded rows, and may have rows that those have overwritten. existing lists those on the target.
+func (l *loader) rebuildViews(ctx context.Context, t *table, existing []*table) error {
+	for _, v := range existing {
+		if !slices.ContainsFunc(
+			l.objects[t.name],
+			func(o object) bool { return o.view != nil && o.view.name == v.name },
+		) {
+			return cli.Errorf(
+				"materialized view %s was created during the load, and lacks loaded rows: run the command "+
+					"again to rebuild it, or drop it on the target",
+				v,
+			)
+		}
+	}
 	for _, o := range l.objects[t.name] {
 		if o.view == nil {
 			continue

@@ -259,28 +259,34 @@ func (in *Staging) Within(ranges []token.Range) (bool, error) {
 	return within && err == nil, err
 }
 
-// CheckAge rejects the staged SSTables if they have data from before a Unix second, unless that is 0. Such a row may
-// have been deleted by a tombstone that the table has since purged, and adding the row would bring it back.
-// Timestamps after the Unix second until are rejected then too, because they do not tell when their rows were written.
+// CheckAge applies the function CheckAge to each staged SSTable.
 func (in *Staging) CheckAge(from, until int64) error {
 	if from <= 0 {
 		return nil
 	}
-	at := func(second int64) string { return time.Unix(second, 0).UTC().Format(time.DateTime) }
 	return in.each(func(f *sstable.Table) error {
-		var data string
-		switch m := f.Meta(); {
-		case m.MinTimestamp/1e6 < from:
-			data = "data from " + at(m.MinTimestamp/1e6)
-		case m.MaxTimestamp/1e6 > until:
-			data = fmt.Sprintf("data of unknown age, because its timestamp %d is in the future", m.MaxTimestamp)
-		default:
-			return nil
-		}
-		return fmt.Errorf("an SSTable has %s, and this table's tombstones from before %s may have been "+
-			"purged, so deleted rows could come back. "+
-			"TRUNCATE the table first, or add --bring-back-deleted to accept that", data, at(from))
+		return CheckAge(f.Meta().MinTimestamp, f.Meta().MaxTimestamp, from, until)
 	})
+}
+
+// CheckAge rejects an SSTable whose lowest timestamp is before the Unix second from, unless that is 0. Such a row may have
+// been deleted by a tombstone that the table has since purged, and adding the row would bring it back. Timestamps after
+// the Unix second until are rejected then too, because they do not tell when their rows were written.
+func CheckAge(minTimestamp, maxTimestamp, from, until int64) error {
+	at := func(second int64) string { return time.Unix(second, 0).UTC().Format(time.DateTime) }
+	var data string
+	switch {
+	case from <= 0:
+		return nil
+	case minTimestamp/1e6 < from:
+		data = "data from " + at(minTimestamp/1e6)
+	case maxTimestamp/1e6 > until:
+		data = fmt.Sprintf("data of unknown age, because its timestamp %d is in the future", maxTimestamp)
+	default:
+		return nil
+	}
+	return fmt.Errorf("an SSTable has %s, and this table's tombstones from before %s may have been purged, so deleted "+
+		"rows could come back. TRUNCATE the table first, or add --bring-back-deleted to accept that", data, at(from))
 }
 
 // each visits the staged SSTables. It opens one at a time, because an import may have thousands.

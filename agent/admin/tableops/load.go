@@ -194,8 +194,10 @@ func (a *Admin) planLoad(ctx context.Context, r report.LoadPlanRequest) (report.
 		return report.LoadPlan{}, err
 	}
 	_, _, err = a.replicas(l)
+	now := a.opts.Clock.Now().Unix()
 	return report.LoadPlan{Partitioner: l.state.Partitioner.Name(), Version: tableVersion(l.state, l.def),
-		Schema: codec.Append(nil, l.def), Recorded: l.state.RecordsLoads(l.def)}, err
+		Schema: codec.Append(nil, l.def), Recorded: l.state.RecordsLoads(l.def),
+		ImportableFrom: l.state.ImportableFrom(l.def, now), ImportableUntil: now + meta.PurgeMargin}, err
 }
 
 // load receives an upload, and returns when it is durable on all its replicas. After an error, some may have it.

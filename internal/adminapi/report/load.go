@@ -19,6 +19,10 @@ type LoadPlan struct {
 	Schema []byte `json:"schema"`
 	// Recorded asks the client to set LoadRequest.Load, and to send a LoadEndRequest after its last upload.
 	Recorded bool `json:"recorded,omitempty"`
+	// ImportableFrom is the Unix second before which data is refused without LoadRequest.BringBackDeleted, or 0.
+	ImportableFrom int64 `json:"importable_from,omitempty"`
+	// ImportableUntil is the Unix second after which it is refused too, unless ImportableFrom is 0.
+	ImportableUntil int64 `json:"importable_until,omitempty"`
 }
 
 // LoadRequest uploads all or part of an SSTable, for the node to pass on to the replicas.
