@@ -170,6 +170,7 @@ func (r *paxosRun) finishEarlierRound(op Write, own *paxos.Proposal, f *roundSum
 	if !r.conditionHolds {
 		return false, r.errUnknownOutcome()
 	}
+	isOwn := f.ballot == own.Ballot
 	// The statement's update is certain to take effect only once the newest round is decided. Reporting success before
 	// that could acknowledge a write that the next majority never sees.
 	if !f.decided {
@@ -178,12 +179,16 @@ func (r *paxosRun) finishEarlierRound(op Write, own *paxos.Proposal, f *roundSum
 		}
 		f.ballot = r.ballot
 	}
-	if len(f.update) > 0 && f.ballot != own.Ballot {
-		r.commitAgain(f)
+	// The commit below marks f as applied without having f's update, so a majority must have that first.
+	if len(f.update) > 0 && !isOwn {
+		if r.commitAndWait(f.ballot, f.update, f.newest, quorumOf(r.serial)) != nil {
+			return false, r.errTimeout()
+		}
 	}
-	// Later rounds omit the update once a majority has applied it. That may not satisfy the statement's consistency
-	// level, and neither would the commit of such a round.
-	return false, r.waitForCommit(own.Ballot, own.Update, own.Newest, op.Consistency)
+	// Later rounds omit own's update once a majority has applied it, which may not satisfy the statement's consistency
+	// level. It is committed under f's ballot, because only a minority may have accepted own's. A majority could then
+	// report own as its newest round without anybody knowing its past.
+	return false, r.waitForCommit(f.ballot, own.Update, max(own.Newest, f.newest), op.Consistency)
 }
 
 // buildUpdate returns what the statement writes, or nil for nothing.
