@@ -90,7 +90,7 @@ func openDataPath(r *platform.Resources, c *cluster.Cluster, s storage, opened *
 		return nil, err
 	}
 	d.paxos = paxos.New(paxos.Options{Store: d.store, Replica: d.replica, Wire: c.Wire, Clock: c.Clock, Partitioner: p,
-		Ledger: d.ledger, States: c.Applied, Panics: r.Panics})
+		Ledger: d.ledger, States: c.Applied, Panics: r.Panics, Self: self})
 
 	d.hints, err = hint.Open(hint.Options{
 		FS:           r.PlainFS,

@@ -424,7 +424,7 @@ func (c *nodes) startNode(i int, s spec) *testNode {
 		c.Fatal(err)
 	}
 	rounds := paxos.Options{Wire: n.wire, Store: n.store, Replica: n.replica, Clock: o.Clock,
-		Partitioner: o.Partitioner, Ledger: o.Ledger, States: n.states}
+		Partitioner: o.Partitioner, Ledger: o.Ledger, States: n.states, Self: n.id}
 	verbs := append(n.replica.Verbs(), n.roundVerbs(rounds)...)
 	if s.hinted {
 		n.kept, err = hint.Open(hint.Options{FS: n.fs, Dir: "/hints", Self: n.id, States: n.states, Liveness: n,

@@ -35,6 +35,7 @@ const (
 
 // Options configure an Acceptor.
 type Options struct {
+	Self        helenus.HostID
 	Store       *store.Store
 	Replica     *replica.Replica
 	Clock       *clock.Clock

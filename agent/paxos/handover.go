@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"helenus/agent/network/wire"
@@ -11,6 +12,7 @@ import (
 	"helenus/internal/cql/types"
 	"helenus/internal/field"
 	"helenus/internal/meta"
+	"helenus/internal/ring"
 	"helenus/internal/token"
 	"helenus/store"
 	"helenus/store/row"
@@ -185,7 +187,7 @@ func (a *Acceptor) Fetch(
 			for more := true; more; more = len(m.After) > 0 {
 				got, err := ask[Records](ctx, a, from, VerbRecords, m)
 				if err == nil && len(got.Mutation) > 0 {
-					err = a.store(ctx, epoch, got.Mutation)
+					err = a.storeFetched(ctx, epoch, table, got.Mutation)
 				}
 				if err == nil {
 					err = a.reapply(ctx, m, got)
@@ -203,6 +205,52 @@ func (a *Acceptor) Fetch(
 		return fmt.Errorf("paxos: fetch promises from %s: %w", from, err)
 	}
 	return nil
+}
+
+// storeFetched stores a source's records of a table.
+//
+// A current replica counts towards majorities while it waits for the source's rows, which may never arrive. If it
+// reported a round as applied, the next round would omit that update too early. It needs other nodes' rounds at all only
+// during a movement, which may leave it with fewer peers.
+func (a *Acceptor) storeFetched(ctx context.Context, epoch meta.Epoch, table schema.TableID, mutation []byte) error {
+	updates, err := row.Updates(mutation)
+	if err != nil {
+		return err
+	}
+	l, s := a.opts.Ledger, a.opts.States.State()
+	dropApplied := func(r *row.Row) {
+		r.Cells = slices.DeleteFunc(r.Cells, func(c row.Cell) bool { return int(c.Column) == l.commit.Position })
+	}
+	var kept [][]byte
+	for _, update := range updates {
+		_, key, err := row.PeekUpdate(update)
+		if err != nil {
+			return err
+		}
+		if a.isVoter(s, table, key) {
+			if s.Movement == nil {
+				continue
+			}
+			if update, err = editRows(update, l.Table, a.opts.Partitioner, dropApplied); err != nil {
+				return err
+			}
+		}
+		kept = append(kept, update)
+	}
+	if len(kept) == 0 {
+		return nil
+	}
+	return a.store(ctx, epoch, row.AppendMutation(nil, kept...))
+}
+
+// isVoter reports whether this node is a current replica of a partition, and has not lost data there.
+func (a *Acceptor) isVoter(s *meta.State, table schema.TableID, key []byte) bool {
+	t := s.Schema.Table(table)
+	if t == nil || a.opts.Store.CheckKeyComplete(table, key) != nil {
+		return false
+	}
+	replicas := s.Placement(t.Keyspace).Replicas(a.opts.Partitioner.Token(key))
+	return slices.ContainsFunc(replicas, func(n *ring.Node) bool { return n.HostID == a.opts.Self })
 }
 
 // ask sends a request and waits for the response.
