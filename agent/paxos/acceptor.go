@@ -385,7 +385,16 @@ func (s *prepareOp) end(err error) {
 		s.reply.Newest = s.newestWith(r.newest)
 	}
 	s.a.applyRepairs(&s.reply, id, key, r)
+	s.reply.MayBeCopy = s.reply.Open && s.a.mayBeCopy(r)
 	s.q.Reply(&s.reply)
+}
+
+// mayBeCopy reports whether a movement may have copied a round that is not known to be decided. Copies can give a round
+// a majority although another majority has promised a later ballot, whose proposal may yet replace it.
+func (a *Acceptor) mayBeCopy(r *record) bool {
+	s := a.opts.States.State()
+	hasMoved := s.Movement != nil || r.planned < s.WritersEpoch
+	return hasMoved && r.accepted.After(r.decided) && s.Level >= meta.Level3
 }
 
 // abandon ends a request whose coordinator no longer waits for it.

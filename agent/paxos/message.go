@@ -79,6 +79,7 @@ const (
 	responseOpen
 	responseMore
 	responseFuture
+	responseCopied
 )
 
 // PrepareResponse is a replica's state of a partition.
@@ -86,9 +87,12 @@ type PrepareResponse struct {
 	Refused bool   // no promise was given; Ballot is the one that takes precedence
 	Ballot  Ballot // the newest round that the replica accepted or applied
 	Open    bool   // the replica has not applied that round yet
-	Update  []byte // that round's row.Update; empty if it was applied without being accepted here
-	Past    Past   // the rounds before that round
-	Newest  int64  // the greatest timestamp among the rows asked for and in Update, up to the Horizon
+	// MayBeCopy is set if the replica may have the open round from a movement instead of a proposal. Agreement then does
+	// not show that the round is decided. It needs feature level 3.
+	MayBeCopy bool
+	Update    []byte // that round's row.Update; empty if it was applied without being accepted here
+	Past      Past   // the rounds before that round
+	Newest    int64  // the greatest timestamp among the rows asked for and in Update, up to the Horizon
 	// Future is a mutation with the parts of the requested rows whose timestamps are beyond the Horizon (see
 	// row.FutureParts). It is empty if there are none.
 	Future []byte
@@ -105,7 +109,7 @@ func (m *PrepareResponse) AppendTo(dst []byte) []byte {
 		on   bool
 		flag byte
 	}{{m.Refused, responseRefused}, {m.Open, responseOpen}, {m.More, responseMore},
-		{len(m.Future) > 0, responseFuture}} {
+		{len(m.Future) > 0, responseFuture}, {m.MayBeCopy, responseCopied}} {
 		if f.on {
 			flags |= f.flag
 		}
@@ -125,11 +129,12 @@ func (m *PrepareResponse) AppendTo(dst []byte) []byte {
 // Decode implements wire.Message.
 func (m *PrepareResponse) Decode(b []byte) error {
 	c := field.Read(b)
-	flags := c.Flags(responseRefused | responseOpen | responseMore | responseFuture)
+	flags := c.Flags(responseRefused | responseOpen | responseMore | responseFuture | responseCopied)
 	*m = PrepareResponse{
-		Refused: flags&responseRefused != 0,
-		Open:    flags&responseOpen != 0,
-		More:    flags&responseMore != 0,
+		Refused:   flags&responseRefused != 0,
+		Open:      flags&responseOpen != 0,
+		More:      flags&responseMore != 0,
+		MayBeCopy: flags&responseCopied != 0,
 	}
 	m.Ballot = c.ID()
 	if !m.Refused {

@@ -50,13 +50,14 @@ func summarize(answers []*paxos.PrepareResponse) *roundSummary {
 			f.future = append(f.future, a.Future)
 		}
 	}
-	agree, known := true, false
+	agree, known, copied := true, false, false
 	for _, a := range answers {
 		if a.Ballot != f.ballot {
 			agree = false
 			continue
 		}
 		known = known || !a.Open
+		copied = copied || a.MayBeCopy
 		f.partlyCommitted = f.partlyCommitted || a.Open
 		// A replica that got the commit without the proposal has no update to return, so take it from one that does.
 		if len(a.Update) > 0 {
@@ -69,7 +70,8 @@ func summarize(answers []*paxos.PrepareResponse) *roundSummary {
 	// One replica that has applied the round proves that it was decided, but the next proposal may omit the update only
 	// if all respondents have applied it. Otherwise a later majority could have it neither in its rows nor in its
 	// newest round.
-	f.decided, f.applied = agree || known, agree && !f.partlyCommitted
+	f.decided = known || (agree && !copied)
+	f.applied = agree && !f.partlyCommitted
 	if f.applied {
 		// The rows already include the update. Merging it in again could bring back data that has been deleted since.
 		f.update = nil

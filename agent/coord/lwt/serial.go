@@ -127,7 +127,7 @@ func (r *paxosRun) readWithoutBallot() (*roundSummary, error) {
 		switch {
 		case same != nil:
 			f := summarize(same)
-			if err := f.checkReceived(r.command.Table); err != nil || f.isAmbiguous(r.command.Table) {
+			if err := f.checkReceived(r.command.Table); err != nil || !f.decided || f.isAmbiguous(r.command.Table) {
 				return nil, err
 			}
 			if again, err := r.repair(f); again || err != nil || r.mayBeTorn(f) {
