@@ -19,6 +19,8 @@ import (
 // The source's rows need not include such a round, and neither need this node's. It may have given up or lost its rows
 // since it applied the round, or have copied the record from another source that then failed. It would report the round
 // as applied without having it, and a later round would omit the update too early.
+//
+// A round that was committed here without its proposal has no update. It is recorded as not applied instead.
 func (a *Acceptor) reapply(ctx context.Context, m *Range, page *Records) error {
 	source, err := a.appliedIn(page)
 	if err != nil {
@@ -84,11 +86,20 @@ func (a *Acceptor) appliedUpdates(
 		if len(until) > 0 && row.CompareKeys(row.Key{Prefix: by.Prefix(key), Bytes: key}, end, by.CompareTie) > 0 {
 			return false, nil
 		}
-		if id != m.Table || r.open() || !r.applied.After(source[string(key)]) || !r.hasCurrentUpdate(s, id, key, now) {
+		if id != m.Table || r.open() || !r.applied.After(source[string(key)]) {
 			return true, nil
 		}
-		updates = append(updates, bytes.Clone(r.update))
-		size += len(r.update)
+		var update []byte
+		switch {
+		case r.hasCurrentUpdate(s, id, key, now):
+			update = bytes.Clone(r.update)
+		case r.applied.After(r.accepted) && r.applied.After(a.floor(s, id, key)) && !a.isVoter(s, id, key):
+			update = a.opts.Ledger.reopen(id, key, r.applied, now)
+		default:
+			return true, nil
+		}
+		updates = append(updates, update)
+		size += len(update)
 		if size >= recordsBytes {
 			last = bytes.Clone(key)
 		}

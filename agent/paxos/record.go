@@ -209,6 +209,17 @@ func (l *Ledger) promise(id schema.TableID, key []byte, b Ballot) []byte {
 	return l.write(nil, id, key, b, recordCell{l.inProgress, b[:]})
 }
 
+// reopen returns the update that deletes the mark that round b is applied. now is in Unix seconds.
+func (l *Ledger) reopen(id schema.TableID, key []byte, b Ballot, now int64) []byte {
+	var w row.Builder
+	w.Reset()
+	w.Begin(l.Table, key)
+	w.BeginRow(id[:])
+	w.Cell(l.commit, row.Cell{Flags: row.Tombstone, Timestamp: b.Micros(), LocalTime: now})
+	w.EndRow()
+	return only(w.Finish(nil))
+}
+
 // Commit returns the mutation that applies a decided round. It has three updates, which become visible in order. The
 // first marks the round as decided, the second writes its rows, and the third marks it as applied. A concurrent reader
 // that sees the rows therefore also sees the round, and a reader that sees the round as applied also sees the rows.
