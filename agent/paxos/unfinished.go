@@ -215,8 +215,12 @@ func (w *ledgerScan) row(table schema.TableID, key []byte, r *record) (goOn bool
 		w.count++
 	}
 	// Visit the partition if its round is unfinished and old. The round's age is taken from its ballot or its write
-	// timestamp, whichever is earlier, because after a clock jump the ballot can be far ahead.
-	return !open || min(r.ballot().Micros(), r.newest) >= w.before || w.visit(table, key), nil
+	// timestamps, whichever is earliest. After a clock jump the ballot can be far ahead, and the update can include that
+	// of a much older round.
+	if !open || min(r.ballot().Micros(), r.newest, r.oldest(s, table)) >= w.before {
+		return true, nil
+	}
+	return w.visit(table, key), nil
 }
 
 // deleteObsolete deletes the obsolete records found so far.
@@ -266,6 +270,9 @@ func (a *Acceptor) applyRepairs(reply *PrepareResponse, table schema.TableID, ke
 		// After a clock jump the ballot is ahead of the watermark, but the update's timestamp shows that the round is
 		// older.
 		reply.Update = nil
+	}
+	if len(reply.Update) > 0 {
+		reply.Update = r.unrepairedUpdate(s, table, key, now)
 	}
 	// Dropping old updates is safe only if new rounds write timestamps after the watermark. Report the watermark as the
 	// newest timestamp, so that this holds even if the coordinator's clock is slow.

@@ -21,11 +21,11 @@ const (
 // finishPaxosRounds completes the Paxos rounds in the session's ranges that are too old to have a live coordinator.
 func (x *session) finishPaxosRounds(ctx context.Context) error {
 	r, seen := x.r, map[tableKey]bool{}
-	// The cutoff must not precede the repair time, even if the clock has been set back since. Otherwise a round between
+	// The cutoff must follow the repair time, even if the clock has been set back since. Otherwise a round between
 	// the two would stay open, although the repair time declares it finished.
 	before := r.opts.Now().Add(-r.opts.LongestRequest()).UnixMicro()
 	if running := r.opts.Metadata.State().Repair(x.about.ID); running != nil {
-		before = max(before, running.Before*1e6)
+		before = max(before, running.Before*1e6+1)
 	}
 	for {
 		// Every replica is asked, because a round that only one of them has accepted can still be completed.

@@ -1,0 +1,69 @@
+package paxos
+
+import (
+	"math"
+	"slices"
+
+	"helenus/internal/cql/schema"
+	"helenus/internal/meta"
+	"helenus/store/row"
+)
+
+// A round includes the previous round's update unless a majority has applied it, however old that update is. A round
+// that is newer than a repair can therefore have cells whose tombstones that repair has released. A repair finishes
+// every open round with an old cell, so from then on those cells are in the tables or deleted, and are left out.
+
+// oldest returns the earliest timestamp of the cells and row markers in the record's update. It returns math.MaxInt64 if
+// there are none, or if s cannot decode them.
+func (r *record) oldest(s *meta.State, table schema.TableID) int64 {
+	oldest, t := int64(math.MaxInt64), s.Schema.Table(table)
+	var u row.Update
+	if t == nil || len(r.update) == 0 || u.Reset(r.update, t, s.Partitioner) != nil {
+		return oldest
+	}
+	note := func(r *row.Row) {
+		if r == nil {
+			return
+		}
+		if !r.Liveness.IsEmpty() {
+			oldest = min(oldest, r.Liveness.Timestamp)
+		}
+		for i := range r.Cells {
+			oldest = min(oldest, r.Cells[i].Timestamp)
+		}
+	}
+	note(u.StaticRow())
+	for {
+		item, err := u.Next()
+		if item == nil || err != nil {
+			return oldest
+		}
+		note(item.Row)
+	}
+}
+
+// unrepairedUpdate returns the record's update without the cells and row markers whose tombstones a repair may have
+// released. now is in Unix seconds.
+func (r *record) unrepairedUpdate(s *meta.State, table schema.TableID, key []byte, now int64) []byte {
+	repaired := s.RepairedAt(table, s.Partitioner.Token(key))
+	before := (repaired - meta.PurgeMargin) * 1e6
+	// If the round's own write is that old, its clock was wrong, and the repair may not have seen it.
+	if repaired == 0 || repaired > now || r.newest < before || r.oldest(s, table) >= before {
+		return r.update
+	}
+	// A copy would lose the cells of columns that this node does not know yet.
+	t := s.Schema.Table(table)
+	if row.CheckReceived(r.update, t) != nil || row.HasDataAfterDrop(r.update, t) {
+		return r.update
+	}
+	update, err := editRows(r.update, t, s.Partitioner, func(r *row.Row) {
+		if r.Liveness.Timestamp < before {
+			r.Liveness = row.NoLiveness()
+		}
+		r.Cells = slices.DeleteFunc(r.Cells, func(c row.Cell) bool { return c.Timestamp < before })
+	})
+	if err != nil {
+		return r.update // the coordinator reports the error
+	}
+	return update
+}
