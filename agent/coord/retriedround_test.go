@@ -1,6 +1,8 @@
 package coord
 
 import (
+	"bytes"
+	"fmt"
 	"strings"
 	"sync"
 	"testing"
@@ -9,9 +11,13 @@ import (
 
 	"helenus"
 	"helenus/agent/network/wire"
+	"helenus/agent/paxos"
 	"helenus/agent/replica"
+	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/token"
+	"helenus/store"
+	"helenus/store/row"
 )
 
 // missingCommits loses the mutations that a coordinator sends to one node.
@@ -39,8 +45,7 @@ func (c *nodes) startAdding(i, k int, level helenus.Consistency, hinder func()) 
 
 // Node 0 completes the proposal of node 3, and has it applied on a majority. Node 3 has promised its client more.
 func TestCompletedProposalReachesItsLevel(t *testing.T) {
-	run(t, spec{places: "dc1/r1 dc1/r2 dc1/r3 dc1/r4", keyspaces: map[string]string{"ks": "3"},
-		latency: time.Millisecond}, func(c *nodes) {
+	run(t, fourNodes, func(c *nodes) {
 		k := c.key(0)
 		c.all[0].coord.opts.Wire = missingCommits{c.all[0].wire, hostID(2)}
 		delay := func(on bool) {
@@ -163,4 +168,235 @@ func TestAppliedRoundInRegainedRange(t *testing.T) {
 			c.Errorf("the read returned %q, %v; want both rows", rowsOf(text), err)
 		}
 	})
+}
+
+// acceptAt stores at one node a round that writes row 1, and returns that round. Its ballot is the current time.
+func (c *nodes) acceptAt(i, k int, value string) *paxos.Proposal {
+	c.Helper()
+	micros := time.Now().UnixMicro()
+	w, _ := c.newWrite(helenus.Quorum, "ks", rowText(k, micros, value))
+	updates, err := row.Updates(w.Mutation)
+	if err != nil {
+		c.Fatal(err)
+	}
+	m := &paxos.Proposal{Epoch: c.state.Epoch, Ballot: paxos.NewBallot(micros, hostID(i)), Table: c.table("ks").ID,
+		Key: keyBytes(k), Newest: micros, Update: updates[0]}
+	c.sendTo(i, paxos.VerbProposal, m)
+	return m
+}
+
+// sendTo sends a request from the last node to node i.
+func (c *nodes) sendTo(i int, verb wire.VerbID, m wire.Message) {
+	c.Helper()
+	call := wire.Call{Verb: verb, Request: m, Timeout: time.Second}
+	if _, err := wire.Do(c.Context(), c.all[len(c.all)-1].wire, c.all[i].target, call); err != nil {
+		c.Fatal(err)
+	}
+}
+
+// commitAt applies a round at one node.
+func (c *nodes) commitAt(i int, m *paxos.Proposal) {
+	c.Helper()
+	done := make(appliedTo, 1)
+	commit := c.all[i].coord.opts.Ledger.Commit(m.Table, m.Key, m.Ballot, m.Newest, m.Update)
+	c.all[i].store.Apply(&store.PendingWrite{Mutation: commit, Owner: done})
+	if err := <-done; err != nil {
+		c.Fatal(err)
+	}
+}
+
+type appliedTo chan error
+
+func (c appliedTo) WriteDone(w *store.PendingWrite) { c <- w.Err }
+
+// roundAt returns the response of node i to an ASK.
+func (c *nodes) roundAt(i, k int) *paxos.PrepareResponse {
+	c.Helper()
+	q := &paxos.PrepareRequest{Epoch: c.state.Epoch, BytesMax: 1 << 20,
+		Command: row.AppendCommand(nil, c.command("ks", k))}
+	call := wire.Call{Verb: paxos.VerbPrepare, Request: q, Timeout: time.Second}
+	response, err := wire.Do(c.Context(), c.all[len(c.all)-1].wire, c.all[i].target, call)
+	if err != nil {
+		c.Fatal(err)
+	}
+	return response.(*paxos.PrepareResponse)
+}
+
+func (c *nodes) fetchRounds(to, from int) {
+	c.Helper()
+	err := c.all[to].acceptor.Load().Fetch(c.Context(), c.all[from].target, c.state.Epoch, c.table("ks").ID,
+		[]token.Range{token.Whole()})
+	if err != nil {
+		c.Fatal(err)
+	}
+}
+
+// fourNodes has a coordinator, node 3, that is no replica of c.key(0).
+var fourNodes = spec{places: "dc1/r1 dc1/r2 dc1/r3 dc1/r4", keyspaces: map[string]string{"ks": "3"},
+	latency: time.Millisecond}
+
+// A replica without the proposal cannot report a round's past. That is safe only if a majority has accepted the round.
+func TestCompletedProposalIsCommittedUnderDecidedBallot(t *testing.T) {
+	run(t, fourNodes, func(c *nodes) {
+		k := c.key(0)
+		commits := &recordedCommits{Caller: c.all[3].wire}
+		c.all[3].coord.opts.Wire = commits
+		delay := func(on bool) {
+			c.cut(3, 1, on)
+			c.cut(3, 2, on)
+		}
+		done := c.startAdding(3, k, helenus.All, func() { delay(true) })
+		time.Sleep(2 * soon)
+		first := c.roundAt(0, k).Ballot
+		if _, err := c.writeIf(0, c.state, k, "v", nil); err != nil {
+			c.Fatal(err)
+		}
+		time.Sleep(soon)
+		delay(false)
+		if err := <-done; err != nil {
+			c.Fatal(err)
+		}
+		if commits.mention(first) {
+			c.Error("a ballot that only one replica has accepted was committed")
+		}
+	})
+}
+
+// recordedCommits keeps the mutations that a coordinator sends.
+type recordedCommits struct {
+	wire.Caller
+	mu   sync.Mutex
+	sent []byte
+}
+
+func (r *recordedCommits) Call(to wire.Target, call *wire.Call) {
+	if call.Verb == replica.VerbMutation {
+		r.mu.Lock()
+		r.sent = call.Request.AppendTo(r.sent)
+		r.mu.Unlock()
+	}
+	r.Caller.Call(to, call)
+}
+
+func (r *recordedCommits) mention(b paxos.Ballot) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return bytes.Contains(r.sent, b[:])
+}
+
+// A replica that votes gets a source's rows only after its rounds, if at all.
+func TestVotingReplicaFetchesRounds(t *testing.T) {
+	for _, moving := range []bool{false, true} {
+		run(t, fourNodes, func(c *nodes) {
+			k := c.key(0)
+			m := c.acceptAt(0, k, "1")
+			c.sendTo(1, paxos.VerbProposal, m)
+			c.commitAt(0, m)
+			if moving {
+				c.state = c.apply(c.state, meta.BeginMovement{Leaving: []helenus.HostID{hostID(0)}})
+				c.publish(0, 1, 2, 3)
+			}
+			c.fetchRounds(2, 0)
+			switch got := c.roundAt(2, k); {
+			case moving && (got.Ballot != m.Ballot || !got.Open):
+				c.Errorf("during a movement, the replica reports %+v; want the round as open", got)
+			case !moving && got.Ballot != paxos.Ballot{}:
+				c.Errorf("after a rebuild, the replica reports %+v; want no round", got)
+			}
+		})
+	}
+}
+
+// Node 0 alone has accepted a round, and node 1 a later one. A copy makes the first look decided.
+func TestCopiedRoundIsNoVote(t *testing.T) {
+	run(t, fourNodes, func(c *nodes) {
+		k := c.key(0)
+		c.acceptAt(0, k, "1")
+		time.Sleep(soon)
+		c.acceptAt(1, k, "2")
+		c.state = c.apply(c.state, meta.BeginMovement{Leaving: []helenus.HostID{hostID(2)}})
+		c.publish(0, 1, 2, 3)
+		c.fetchRounds(3, 0) // as while node 2 is down
+		c.fetchRounds(3, 2)
+		c.copied()
+		c.state = c.apply(c.state, meta.EndMovement{Movement: c.state.ReadersEpoch})
+		c.publish(0, 1, 2, 3)
+		for _, down := range []int{1, 0} {
+			c.isolate(down, true)
+			c.setDead(down, true)
+			if text, err := c.read(3, helenus.Serial, c.command("ks", k)); rowsOf(text) != "1=1" || err != nil {
+				c.Errorf("without node %d, the read returned %q, %v; want the first round", down, rowsOf(text), err)
+			}
+			c.isolate(down, false)
+			c.setDead(down, false)
+			time.Sleep(soon)
+		}
+	})
+}
+
+// Node 3 has applied a round without its proposal, and gets its range back from a replica that has missed both.
+func TestRegainedRoundWithoutUpdate(t *testing.T) {
+	run(t, fourNodes, func(c *nodes) {
+		k := c.key(0)
+		m := c.acceptAt(0, k, "1")
+		c.sendTo(1, paxos.VerbProposal, m)
+		c.commitAt(3, m)
+		if _, err := c.all[3].store.Cleanup(c.Context(), m.Table, nil, nil); err != nil {
+			c.Fatal(err)
+		}
+		c.state = c.apply(c.state, meta.BeginMovement{Leaving: []helenus.HostID{hostID(2)}})
+		c.publish(0, 1, 2, 3)
+		if got := c.roundAt(3, k); got.Ballot != m.Ballot || got.Open {
+			c.Fatalf("before the transfer, the replica reports %+v", got)
+		}
+		c.fetchRounds(3, 2)
+		if got := c.roundAt(3, k); got.Ballot != m.Ballot || !got.Open {
+			c.Errorf("the replica reports %+v; want the round as open", got)
+		}
+	})
+}
+
+// A round that follows the start of a repair includes a much older one, which node 2 has missed. The row of that one
+// has been deleted, and the repair releases the tombstone.
+func TestRoundIncludesPurgedRow(t *testing.T) {
+	for _, open := range []bool{false, true} {
+		run(t, fourNodes, func(c *nodes) {
+			k, whole := c.key(0), []token.Range{token.Whole()}
+			repairTime := time.Now().Unix() - 1
+			old, now := (repairTime-2*meta.PurgeMargin)*1e6, time.Now().UnixMicro()
+			w, _ := c.newWrite(helenus.Quorum, "ks",
+				fmt.Sprintf("%s\nrow 2 live=%d v=x@%[2]d", rowText(k, old, "1"), now))
+			updates, err := row.Updates(w.Mutation)
+			if err != nil {
+				c.Fatal(err)
+			}
+			m := &paxos.Proposal{Epoch: c.state.Epoch, Ballot: paxos.NewBallot(now, hostID(0)),
+				Table: c.table("ks").ID, Key: keyBytes(k), Newest: now, Update: updates[0]}
+			c.sendTo(0, paxos.VerbProposal, m)
+			c.sendTo(1, paxos.VerbProposal, m)
+			found := false
+			err = c.all[0].acceptor.Load().Unfinished(whole, repairTime*1e6, func(schema.TableID, []byte) bool {
+				found = true
+				return true
+			})
+			if err != nil || !found {
+				c.Errorf("the repair does not finish the round: %v", err)
+			}
+			if !open {
+				c.commitAt(0, m)
+				if _, err := c.all[0].store.Cleanup(c.Context(), m.Table, nil, nil); err != nil {
+					c.Fatal(err)
+				}
+			}
+			c.state = c.apply(c.state, createTable("ks", "other", c.table("ks").Column("v").Type.Kind))
+			c.state.Watermarks = []meta.RepairWatermark{
+				{Table: m.Table, Times: new(token.Times).With(whole, repairTime)},
+			}
+			c.learn(c.state, 0, 1, 2, 3)
+			c.fetchRounds(0, 2)
+			if text, err := c.read(0, helenus.Serial, c.command("ks", k)); rowsOf(text) != "2=x" || err != nil {
+				c.Errorf("open=%v: the read returned %q, %v; want only row 2", open, rowsOf(text), err)
+			}
+		})
+	}
 }

@@ -40,7 +40,18 @@ type rules struct {
 	tableOnly        bool // ... and gets no rounds
 	promisesStay     bool // ... and gets no promises
 	noFence          bool // replicas do not look at epochs
+	sole             bool // ... and there are no A and B
+	pastDropped      bool // ... and a sole replica does not record the earlier rounds
+	returns          bool // ... and C drops its rows, keeps its rounds, and takes the place of D again
+	notReapplied     bool // ... and does not apply its rounds again
+	marksKept        bool // ... and reports a round as applied although it cannot apply it again
+	repairTime       bool // ... and a repair ends all earlier rounds
+	openKept         bool // ... except those that are open on a node that is no replica
+	voterCopies      bool // ... and C gets the rounds of A or B, as when the replication factor is lowered
+	marksCopied      bool // ... including that they are applied
+	copiesVote       bool // ... and an open round counts as a vote, although it may be a copy
 	retries          bool // a write begins another round when the first one got no majority
+	firstBallot      bool // ... and commits its first proposal under that one's ballot
 	clocksGoBack     bool // rounds with later ballots get earlier times from their clocks
 	clockAlone       bool // ... and write these, whatever they have read
 	ballotsGoBack    bool // ... and promises go back with the clock at a restart
@@ -90,9 +101,11 @@ func askReplica(t *testing.T) *replicaRules {
 // that has reached only one replica (O). The last never returns, so it may take effect at any time, but only once.
 type planned struct {
 	kind     byte
-	from, to int8   // the condition, and the value that is written
-	time     int8   // of a plain write, as its node's clock says
-	epochs   string // in which it may be planned: before (b), during (d) or after (a) a movement; empty: any
+	from, to int8 // the condition, and the value that is written
+	time     int8 // of a plain write, as its node's clock says
+	// The epochs in which it may be planned: before (b), during (d) or after (a) a movement, and during (D) or after (A)
+	// the movement back. Empty means any.
+	epochs string
 }
 
 // parsePlan reads a plan such as "W01 R/da P5@9": ballots rise from left to right.
@@ -168,10 +181,10 @@ func (m *model) key(seed maphash.Seed, s *modelState) uint64 {
 		h[0], h[2] = h[0]+h[2], 0
 	}
 	return maphash.Comparable(seed, struct {
-		h                              [modelReplicas]uint64
-		o                              [modelOps]modelOperation
-		epoch, copied, handed, crashes int8
-	}{h, s.o, s.epoch, s.copied, s.handed, s.crashes})
+		h [modelReplicas]uint64
+		o [modelOps]modelOperation
+		c modelCluster
+	}{h, s.o, s.modelCluster})
 }
 
 // over reports whether nothing that follows can be judged.
@@ -303,7 +316,8 @@ var (
 	// Three operations in any epochs have too many states.
 	plansOfMoves = []string{"W01 R", "W01 W02", "R W01", "W01/b W12/d R/a", "W01/d W02/b R/a", "W01/a W02/b R/a",
 		"W01/b R/d R/a", "W01/d W12/d R/a"}
-	plansOfPlain = []string{"W01 P5@1 R", "P5@1 W51 R", "P5@30 W51 R", "W01 P5@30 R", "W51 P5@30 R", "W01 W12 P5@1 R"}
+	plansOfReturn = []string{"W01/d W12/A R/A"}
+	plansOfPlain  = []string{"W01 P5@1 R", "P5@1 W51 R", "P5@30 W51 R", "W01 P5@30 R", "W51 P5@30 R", "W01 W12 P5@1 R"}
 )
 
 type modelCase struct {
@@ -353,6 +367,17 @@ func TestAgreement(t *testing.T) {
 		{"a replica hands over to another", 2, rules{moves: true}, plansOfMoves},
 		{"that is aborted", 1, rules{moves: true, aborted: true}, []string{"W01 R", "R W01", "W01 W02", "W01 W12"}},
 		{"a dead replica is replaced", 1, rules{moves: true, lost: true}, plansOfMoves},
+		// Some cases have no read repair, as with read_repair = 'NONE' or with statements on other rows.
+		{"a write that builds on another is tried again", 1, rules{retries: true, unrepaired: true},
+			[]string{"W01 W12"}},
+		{"a sole replica hands over", 2, rules{moves: true, sole: true, retries: true},
+			[]string{"W01 W12", "W01 W02", "W01 W12 R"}},
+		{"a sole replica gets its range back after a repair", 1,
+			rules{moves: true, sole: true, returns: true, repairTime: true},
+			[]string{"W01/d W02/a R/A", "W01 W02 R", "W01 W12 R"}},
+		{"a replica gets its range back", 1, rules{moves: true, returns: true, unrepaired: true}, plansOfReturn},
+		{"a replica that votes copies rounds", 1, rules{moves: true, voterCopies: true, unrepaired: true},
+			[]string{"W01/b W12/d R/d", "W01/b W02/d R/d"}},
 	} {
 		t.Run(c.what, func(t *testing.T) {
 			if story := c.run(t); story != nil {
@@ -398,6 +423,21 @@ func TestAgreementRules(t *testing.T) {
 		{"a new replica gets rows and no rounds", 1, rules{moves: true, tableOnly: true}, []string{"W01 R"}},
 		{"a new replica gets no promises", 1, rules{moves: true, promisesStay: true}, []string{"W01/a W02/b R/a"}},
 		{"replicas do not look at epochs", 1, rules{moves: true, noFence: true}, []string{"W01 R"}},
+		{"an earlier proposal is committed under its own ballot", 1, rules{retries: true, unrepaired: true, firstBallot: true},
+			[]string{"W01 W12"}},
+		{"a sole replica does not record the earlier rounds", 1,
+			rules{moves: true, sole: true, retries: true, pastDropped: true}, []string{"W01 W12"}},
+		{"a round stays open beyond a repair", 1,
+			rules{moves: true, sole: true, returns: true, repairTime: true, openKept: true},
+			[]string{"W01/d W02/a R/A"}},
+		{"a replica that gets its range back does not apply its rounds again", 0,
+			rules{moves: true, returns: true, unrepaired: true, notReapplied: true}, plansOfReturn},
+		{"a replica that gets its range back reports a round without an update as applied", 0,
+			rules{moves: true, returns: true, unrepaired: true, marksKept: true}, plansOfReturn},
+		{"a replica that votes copies that a round is applied", 1,
+			rules{moves: true, voterCopies: true, unrepaired: true, marksCopied: true}, []string{"W01/b W12/d R/d"}},
+		{"the copy of an open round counts as a vote", 1, rules{moves: true, voterCopies: true, copiesVote: true},
+			[]string{"W01/b W02/d R/d"}},
 	} {
 		if c.quick == 0 && !all {
 			continue

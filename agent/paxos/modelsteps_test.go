@@ -1,6 +1,7 @@
 package paxos
 
 import (
+	"math/bits"
 	"slices"
 	"strings"
 )
@@ -43,6 +44,9 @@ type known struct {
 	newest   effect // of that round
 	open     bool   // accepted, and not known to be decided
 	data     effect // the table
+	past     uint8  // the writes that the round includes or builds on; kept only with rules.retries
+	stamp    int8   // the latest timestamp of a commit; kept only if there are plain writes
+	stored   bool   // a promise is in system.paxos, so a sole replica records its rounds
 }
 
 type modelReplica struct {
@@ -75,10 +79,14 @@ type modelOperation struct {
 	decided           bool   // commits may be sent
 	again             bool   // it has begun another round, for the first one got no majority
 	tried             effect // what that one proposed
+	past, triedPast   uint8  // known.past of the present proposal, and of the first
+	completedBy       int8   // the round that has made the first one take effect
 	before            uint8
 	result, mine      effect // the response, and what is proposed
 	// of the responses: some came; all name one round; somebody knows that it is decided; all have applied it
 	heard, agree, known, all bool
+	copied                   bool // some open round may be a copy
+	foundPast                uint8
 	ballot                   int8
 	newest, data             effect
 	common                   effect // the data that all responses have
@@ -86,12 +94,27 @@ type modelOperation struct {
 }
 
 type modelState struct {
-	r       [modelReplicas]modelReplica
-	o       [modelOps]modelOperation
-	epoch   int8 // the newest
-	copied  int8 // one bit for each replica from which D has the rows
-	handed  int8 // and for each from which it has the rounds
-	crashes int8
+	r [modelReplicas]modelReplica
+	o [modelOps]modelOperation
+	modelCluster
+}
+
+type modelCluster struct {
+	epoch       int8 // the newest
+	copied      int8 // one bit for each replica from which the new one has the rows
+	handed      int8 // and for each from which it has the rounds
+	crashes     int8
+	floor       int8 // the repair time, as a ballot
+	floorEpoch  int8 // a node that is in an earlier epoch does not know of floor
+	voterCopied bool
+}
+
+// floorAt returns the repair time that a replica knows if it accepts requests of an epoch.
+func (c *modelCluster) floorAt(epoch int8) int8 {
+	if epoch < c.floorEpoch {
+		return 0
+	}
+	return c.floor
 }
 
 type modelStep struct {
@@ -116,12 +139,24 @@ const (
 	beforeMove = iota
 	duringMove
 	afterMove
+	duringReturn
+	afterReturn
 )
+
+func isMoving(epoch int8) bool { return epoch == duringMove || epoch == duringReturn }
+
+// isAlone reports whether the rounds of an epoch have a single replica.
+func (m *model) isAlone(epoch int8) bool { return m.sole && !isMoving(epoch) }
 
 // thirds are the replicas beside A and B, one for each set whose majority a round needs.
 func (m *model) thirds(epoch int8) []int {
 	switch {
-	case epoch == beforeMove, epoch == afterMove && m.aborted, epoch == duringMove && m.oldMajority:
+	case epoch == beforeMove,
+		epoch == afterReturn,
+		epoch == afterMove && m.aborted,
+		epoch == duringMove && m.oldMajority:
+		return []int{2}
+	case m.voterCopies: // D plays no part
 		return []int{2}
 	case epoch == afterMove, m.newMajority:
 		return []int{3}
@@ -130,10 +165,12 @@ func (m *model) thirds(epoch int8) []int {
 }
 
 // member reports whether a replica gets messages of rounds that were planned in an epoch.
-func (m *model) member(epoch int8, r int) bool { return r < 2 || slices.Contains(m.thirds(epoch), r) }
+func (m *model) member(epoch int8, r int) bool {
+	return (r < 2 && !m.sole) || slices.Contains(m.thirds(epoch), r)
+}
 
 func (m *model) majority(epoch int8, yes func(r int) bool) bool {
-	if yes(0) == yes(1) {
+	if yes(0) == yes(1) && !m.sole {
 		return yes(0)
 	}
 	return !slices.ContainsFunc(m.thirds(epoch), func(r int) bool { return !yes(r) })
@@ -155,7 +192,7 @@ func (m *model) next(s *modelState, emit modelEmit) {
 			return
 		}
 		for e := int8(0); e <= s.epoch; e++ {
-			if only := m.plan[i].epochs; only != "" && !strings.ContainsRune(only, rune("bda"[e])) {
+			if only := m.plan[i].epochs; only != "" && !strings.ContainsRune(only, rune("bdaDA"[e])) {
 				continue
 			}
 			n := *s
@@ -166,6 +203,12 @@ func (m *model) next(s *modelState, emit modelEmit) {
 	m.faults(s, emit)
 	if m.moves {
 		m.handOver(s, emit)
+	}
+	if m.voterCopies {
+		m.copyToVoter(s, emit)
+	}
+	if m.repairTime {
+		m.setRepairTime(s, emit)
 	}
 }
 
@@ -211,9 +254,12 @@ func (m *model) deliver(s *modelState, i int, emit modelEmit) {
 			m.proposal(s, i, r, emit)
 		}
 		m.commit(s, i, r, emit)
+		m.commitFirst(s, i, r, emit)
 	}
-	if m.retries && !s.o[i].again && s.o[i].phase == proposes && m.plan[i].kind == 'W' {
+	if m.retries && !o.again && o.phase == proposes && m.plan[i].kind == 'W' && !m.isAlone(o.epoch) {
 		n := *s
+		n.o[i].epoch = s.epoch
+		n.o[i].triedPast = o.past
 		n.o[i].again = true
 		n.o[i].tried = o.mine
 		n.o[i].proposed = false
@@ -225,14 +271,18 @@ func (m *model) deliver(s *modelState, i int, emit modelEmit) {
 	}
 }
 
+func (m *model) hasPlainWrites() bool {
+	return slices.ContainsFunc(m.plan, func(p planned) bool { return p.kind == 'P' })
+}
+
 // plain is a plain write: a replica refuses one that is not newer than the newest
 // conditional one, and it is sent again everywhere.
 func (m *model) plain(s *modelState, i, r int, emit modelEmit) {
 	o, p := &s.o[i], &s.r[r]
-	if !m.plainTaken && o.mine.time <= p.newest.time {
+	if latest := max(p.newest.time, p.stamp); !m.plainTaken && o.mine.time <= latest {
 		if !o.returned {
 			n := *s
-			n.o[i].mine.time = p.newest.time + 1
+			n.o[i].mine.time = latest + 1
 			for r := range n.r {
 				n.r[r].applied[i] = false
 			}
@@ -258,7 +308,8 @@ func (m *model) question(s *modelState, i, r int, emit modelEmit) {
 	o := &s.o[i]
 	p := &s.r[r]
 	ballot := m.roundOf(s, i)
-	if p.answered[i] || (o.phase != asks && (o.phase != prepares || !m.code.promises(p.promised, p.ballot, ballot))) {
+	if p.answered[i] ||
+		(o.phase != asks && (o.phase != prepares || !m.code.promises(p.promised, max(p.ballot, s.floorAt(o.epoch)), ballot))) {
 		return
 	}
 	n := *s
@@ -267,9 +318,18 @@ func (m *model) question(s *modelState, i, r int, emit modelEmit) {
 	what := "asks $r"
 	if o.phase == prepares {
 		q.promised, what = ballot, "gets a promise of $r"
+		q.stored = q.stored || (m.sole && isMoving(o.epoch))
 	}
 	q.answered[i] = true
-	emit(&n, modelStep{what, int8(i), int8(r)}, m.answer(&n, i, q))
+	response := q.known
+	if floor := s.floorAt(o.epoch); floor > 0 && q.ballot <= floor && !(m.openKept && q.open) {
+		response = known{ballot: floor, data: q.data}
+	}
+	if response.open && !m.copiesVote {
+		planned := s.o[int(q.ballot/8-1)%len(m.plan)].epoch
+		n.o[i].copied = o.copied || isMoving(q.epoch) || planned < q.epoch
+	}
+	emit(&n, modelStep{what, int8(i), int8(r)}, m.answer(&n, i, &response))
 }
 
 // repair delivers a read repair, or the request that follows it. A statement that finds a later round starts again,
@@ -330,55 +390,103 @@ func (m *model) proposal(s *modelState, i, r int, emit modelEmit) {
 	o := &s.o[i]
 	p := &s.r[r]
 	ballot := m.roundOf(s, i)
-	if first := m.ballotOf(i); o.again && m.code.accepts(p.promised, p.ballot, first) { // a message that is late
+	// A message that is late. After a movement, the fence would reject it.
+	if first := m.ballotOf(i); o.again && !m.moves && m.code.accepts(p.promised, p.ballot, first) {
 		n := *s
 		q := &n.r[r]
 		q.promised = max(q.promised, first)
 		q.ballot = first
 		q.newest = o.tried
+		q.past = o.triedPast
 		q.open = true
 		q.disk = q.known
 		emit(&n, modelStep{"is accepted by $r, late", int8(i), int8(r)}, -1)
 	}
-	if !o.proposed || (!m.code.accepts(p.promised, p.ballot, ballot) && !(m.promiseIgnored && p.ballot < ballot)) {
+	accepts := m.code.accepts(p.promised, max(p.ballot, s.floorAt(o.epoch)), ballot) || (m.promiseIgnored && p.ballot < ballot)
+	if !o.proposed || !accepts {
 		return
 	}
 	n := *s
 	q := &n.r[r]
 	q.epoch = max(q.epoch, o.epoch)
 	q.promised = max(q.promised, ballot)
-	q.ballot = ballot
-	q.newest = o.mine
-	q.open = true
+	if m.isAlone(o.epoch) {
+		m.acceptAlone(q, o, ballot)
+	} else {
+		q.ballot = ballot
+		q.newest = o.mine
+		q.past = o.past
+		q.open = true
+	}
 	q.accepted[i] = o.phase == proposes
 	if !m.acceptUnsynced {
 		q.disk = q.known
 	}
 	returned := -1
 	if o.phase == proposes && m.majority(o.epoch, func(r int) bool { return n.r[r].accepted[i] }) {
-		n.o[i].decided = true
+		n.o[i].decided = !m.isAlone(o.epoch)
 		returned = finish(&n, i)
 	}
 	emit(&n, modelStep{"is accepted by $r", int8(i), int8(r)}, returned)
 }
 
+// acceptAlone applies a round at a sole replica.
+func (m *model) acceptAlone(r *modelReplica, o *modelOperation, ballot int8) {
+	r.data = r.data.with(o.mine)
+	if r.ballot == 0 && !r.stored {
+		return
+	}
+	r.ballot = ballot
+	r.newest = effect{}
+	r.open = false
+	r.past = o.past
+	if m.pastDropped {
+		r.past = 0
+	}
+}
+
 func (m *model) commit(s *modelState, i, r int, emit modelEmit) {
+	if s.o[i].decided {
+		m.apply(s, m.roundOf(s, i), s.o[i].mine, modelStep{"is applied by $r", int8(i), int8(r)}, emit)
+	}
+}
+
+// commitFirst commits a first proposal that a later round has completed, once a majority has applied that round.
+func (m *model) commitFirst(s *modelState, i, r int, emit modelEmit) {
 	o := &s.o[i]
-	p := &s.r[r]
-	ballot := m.roundOf(s, i)
-	if !o.decided || (p.data.with(o.mine) == p.data && ballot <= p.ballot && !(ballot == p.ballot && p.open)) {
+	if o.completedBy == 0 || !o.returned {
+		return
+	}
+	step := modelStep{"has its first proposal applied by $r", int8(i), int8(r)}
+	if m.firstBallot {
+		m.apply(s, m.ballotOf(i), o.tried, step, emit)
+	} else if m.majority(o.epoch, func(r int) bool { return s.r[r].ballot == o.completedBy && !s.r[r].open }) {
+		m.apply(s, o.completedBy, o.tried, step, emit)
+	}
+}
+
+// apply delivers a commit to the replica of a step.
+func (m *model) apply(s *modelState, ballot int8, update effect, step modelStep, emit modelEmit) {
+	p := &s.r[step.at]
+	if p.data.with(update) == p.data && ballot <= p.ballot && !(ballot == p.ballot && p.open) {
 		return
 	}
 	n := *s
-	q := &n.r[r]
-	q.data = q.data.with(o.mine)
-	if ballot >= q.ballot {
+	q := &n.r[step.at]
+	q.data = q.data.with(update)
+	if ballot > q.ballot {
 		q.ballot = ballot
-		q.newest = o.mine
+		q.newest = effect{} // a commit records neither the update nor the past
+		q.past = 0
+	}
+	if ballot == q.ballot {
 		q.open = false
 	}
+	if m.hasPlainWrites() {
+		q.stamp = max(q.stamp, update.time)
+	}
 	q.disk = q.known
-	emit(&n, modelStep{"is applied by $r", int8(i), int8(r)}, -1)
+	emit(&n, step, -1)
 }
 
 func finish(s *modelState, i int) int {
@@ -390,7 +498,7 @@ func finish(s *modelState, i int) int {
 }
 
 // answer merges a replica's response, and decides when a majority is there.
-func (m *model) answer(s *modelState, i int, r *modelReplica) int {
+func (m *model) answer(s *modelState, i int, r *known) int {
 	o, plan := &s.o[i], m.plan[i]
 	if !o.heard {
 		o.heard = true
@@ -402,10 +510,13 @@ func (m *model) answer(s *modelState, i int, r *modelReplica) int {
 	}
 	if r.ballot > o.ballot {
 		o.ballot = r.ballot
-		o.newest = r.newest
+		o.newest = effect{}
+		o.foundPast = 0
 		o.known = false
 	}
 	if r.ballot == o.ballot {
+		o.newest = o.newest.with(r.newest)
+		o.foundPast |= r.past
 		o.known = o.known || !r.open
 		o.all = o.all && !r.open
 	}
@@ -419,6 +530,8 @@ func (m *model) answer(s *modelState, i int, r *modelReplica) int {
 	o.agree = false
 	o.known = false
 	o.all = false
+	o.copied = false
+	o.foundPast = 0
 	o.ballot = 0
 	o.newest = effect{}
 	o.data = effect{}
@@ -426,12 +539,18 @@ func (m *model) answer(s *modelState, i int, r *modelReplica) int {
 		s.r[r].answered[i] = false
 	}
 	// Without promises the responses may be of different times: they must agree.
-	decided := found.agree || (found.known && o.phase == prepares)
+	decided := found.agree && !found.copied
+	if found.known {
+		decided = found.agree || o.phase == prepares
+	}
 	now := found.data
 	if !m.updateDropped || decided {
 		now = now.with(found.newest)
 	}
-	if o.again && now.writes&(1<<i) != 0 { // the first round took effect, or does so now
+	o.past = found.foundPast
+	isUnsure := o.tried.writes&(1<<i) != 0
+	if isUnsure &&
+		(found.ballot == m.ballotOf(i) || o.past&(1<<i) != 0) { // the first round took effect, or does so now
 		return m.complete(s, i, &found, decided)
 	}
 	o.result, o.done = now, plan.kind == 'W' && now.value == plan.from
@@ -453,6 +572,9 @@ func (m *model) answer(s *modelState, i int, r *modelReplica) int {
 	if o.done {
 		o.mine = o.mine.with(effect{plan.to, m.timestamp(m.roundOf(s, i), now.time), 1 << i})
 		o.result = effect{}
+		if m.retries {
+			o.past |= 1 << i
+		}
 	}
 	return m.repairAndEnter(s, i, &found, proposes)
 }
@@ -474,8 +596,10 @@ func (m *model) complete(s *modelState, i int, found *modelOperation, decided bo
 	o := &s.o[i]
 	o.done = true
 	if decided {
+		o.completedBy = found.ballot
 		return finish(s, i)
 	}
+	o.completedBy = m.roundOf(s, i)
 	o.mine = found.newest
 	o.phase = proposes
 	o.proposed = true
@@ -532,17 +656,55 @@ func settled(s *modelState, ballot int8) bool {
 	return true
 }
 
+// setRepairTime is a repair that finds no open round. The replicas delete their rounds, but other nodes do not.
+func (m *model) setRepairTime(s *modelState, emit modelEmit) {
+	if s.floor > 0 || isMoving(s.epoch) {
+		return
+	}
+	n := *s
+	n.floorEpoch = s.epoch
+	var data effect
+	for r := range s.r {
+		if m.member(s.epoch, r) {
+			if s.r[r].open {
+				return
+			}
+			data = data.with(s.r[r].data)
+			n.floor = max(n.floor, s.r[r].ballot+1)
+		}
+	}
+	for r := range n.r {
+		if q := &n.r[r]; m.member(s.epoch, r) {
+			q.known = known{promised: q.promised, stored: q.stored && q.promised > n.floor, data: data}
+			q.epoch = s.epoch
+			q.disk = q.known
+		}
+	}
+	emit(&n, modelStep{"a repair ends the rounds so far", -1, 0}, -1)
+}
+
 // handOver lets D take the place of C, of which it gets the rounds and then the table. If C is
 // lost, it gets those of both others. Whom D copies takes no part any more in rounds that were
-// planned before.
+// planned before. With rules.returns, C then takes the place of D in the same way.
 func (m *model) handOver(s *modelState, emit modelEmit) {
 	n := *s
-	sources := []int{2}
+	to, sources := 3, []int{2}
 	if m.lost {
 		sources = []int{0, 1}
 	}
+	if s.epoch == duringReturn {
+		to, sources = 2, []int{3}
+	}
 	switch {
-	case s.epoch == afterMove:
+	case s.epoch == afterMove && m.returns:
+		n.epoch = duringReturn
+		n.copied, n.handed = 0, 0
+		n.r[2].epoch = afterMove
+		n.r[2].data = effect{}
+		n.r[2].disk = n.r[2].known
+		emit(&n, modelStep{"$r has dropped its rows, and is to take the place of D", -1, 2}, -1)
+		return
+	case s.epoch == afterMove, s.epoch == afterReturn, s.epoch == duringMove && m.voterCopies:
 		return
 	case s.epoch == beforeMove:
 		n.epoch = duringMove
@@ -553,32 +715,75 @@ func (m *model) handOver(s *modelState, emit modelEmit) {
 		}
 		emit(&n, modelStep{"$r is to take the place of C", -1, 3}, -1)
 		return
-	case m.aborted || s.copied == 1<<2 || s.copied == 1<<0|1<<1:
-		n.epoch = afterMove
+	case m.aborted || bits.OnesCount8(uint8(s.copied)) == len(sources):
+		n.epoch++
 		emit(&n, modelStep{"the movement ends", -1, 3}, -1)
 	}
 	for _, from := range sources {
 		if s.copied&(1<<from) != 0 {
 			continue
 		}
-		n, what := *s, "D has the rows of $r"
-		c, d := &n.r[from], &n.r[3]
-		c.epoch = duringMove
+		n, what := *s, " has the rows of $r"
+		c, d := &n.r[from], &n.r[to]
+		c.epoch = s.epoch
 		if s.handed&(1<<from) != 0 || m.tableOnly {
 			d.data = d.data.with(c.data)
 			n.copied |= 1 << from
 		} else {
-			if !m.promisesStay {
-				d.promised = max(d.promised, c.promised)
-			}
-			if c.ballot > d.ballot || (c.ballot == d.ballot && !c.open) {
-				d.ballot = c.ballot
-				d.newest = c.newest
-				d.open = c.open
-			}
-			n.handed, what = n.handed|1<<from, "D has the rounds of $r"
+			m.copyRounds(&d.known, c.known)
+			m.reapply(&d.known, c.known)
+			n.handed, what = n.handed|1<<from, " has the rounds of $r"
 		}
 		d.disk = d.known
-		emit(&n, modelStep{what, -1, int8(from)}, -1)
+		emit(&n, modelStep{"ABCD"[to:to+1] + what, -1, int8(from)}, -1)
+	}
+}
+
+// copyRounds merges the rounds and promises of a source into those of another node.
+func (m *model) copyRounds(to *known, from known) {
+	if !m.promisesStay {
+		to.promised = max(to.promised, from.promised)
+	}
+	to.stored = to.stored || from.stored
+	if from.ballot > to.ballot {
+		to.ballot = from.ballot
+		to.newest = effect{}
+		to.past = 0
+		to.open = true
+	}
+	if from.ballot == to.ballot {
+		to.newest = to.newest.with(from.newest)
+		to.past |= from.past
+		to.open = to.open && from.open
+	}
+}
+
+// reapply handles a round that a node has recorded as applied, and its source has not.
+func (m *model) reapply(to *known, from known) {
+	switch {
+	case to.open, to.ballot == 0, from.ballot == to.ballot && !from.open:
+	case to.newest == effect{}:
+		to.open = !m.marksKept
+	case !m.notReapplied:
+		to.data = to.data.with(to.newest)
+	}
+}
+
+// copyToVoter gives C the rounds of another replica during the movement. The rows may take arbitrarily long.
+func (m *model) copyToVoter(s *modelState, emit modelEmit) {
+	if s.epoch != duringMove || s.voterCopied {
+		return
+	}
+	for from := range 2 {
+		n := *s
+		n.voterCopied = true
+		n.r[from].epoch = duringMove
+		n.r[2].epoch = duringMove
+		rounds := s.r[from].known
+		rounds.promised = 0 // they follow the rounds
+		rounds.open = rounds.open || !m.marksCopied
+		m.copyRounds(&n.r[2].known, rounds)
+		n.r[2].disk = n.r[2].known
+		emit(&n, modelStep{"C has the rounds of $r", -1, int8(from)}, -1)
 	}
 }
