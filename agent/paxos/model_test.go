@@ -372,7 +372,7 @@ func TestAgreement(t *testing.T) {
 			[]string{"W01 W12"}},
 		{"a sole replica hands over", 2, rules{moves: true, sole: true, retries: true},
 			[]string{"W01 W12", "W01 W02", "W01 W12 R"}},
-		{"a sole replica gets its range back after a repair", 1,
+		{"a sole replica gets its range back after a repair", 2,
 			rules{moves: true, sole: true, returns: true, repairTime: true},
 			[]string{"W01/d W02/a R/A", "W01 W02 R", "W01 W12 R"}},
 		{"a replica gets its range back", 1, rules{moves: true, returns: true, unrepaired: true}, plansOfReturn},

@@ -674,7 +674,8 @@ func (m *model) setRepairTime(s *modelState, emit modelEmit) {
 		}
 	}
 	for r := range n.r {
-		if q := &n.r[r]; m.member(s.epoch, r) {
+		if m.member(s.epoch, r) {
+			q := &n.r[r]
 			q.known = known{promised: q.promised, stored: q.stored && q.promised > n.floor, data: data}
 			q.epoch = s.epoch
 			q.disk = q.known

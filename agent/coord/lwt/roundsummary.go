@@ -50,7 +50,8 @@ func summarize(answers []*paxos.PrepareResponse) *roundSummary {
 			f.future = append(f.future, a.Future)
 		}
 	}
-	agree, known, copied := true, false, false
+	agree, known := true, false
+	copied := false
 	for _, a := range answers {
 		if a.Ballot != f.ballot {
 			agree = false
