@@ -139,6 +139,13 @@ func (s *Store) openDrained(def *schema.Table, was fingerprints) (t *table, repl
 	_, stored := t.manifest.current()
 	// A stored manifest has recorded it as a loss if SSTables were only removed.
 	isChanged := !stored && (len(files) != len(was) || t.manifest.showsRestore(files))
+	// Nothing will check what the table has now. Once its manifest is stored, a later start would see no change.
+	if isChanged && !t.manifest.foundRestore {
+		if err := t.recordLoss(Loss{Missing: []token.Range{token.Whole()}}); err != nil {
+			closeAll([]*table{t})
+			return nil, false, fmt.Errorf("store: open %s: %w", def.QualifiedName(), err)
+		}
+	}
 	return t, t.manifest.foundRestore || isChanged, nil
 }
 
@@ -217,8 +224,8 @@ func (t *table) recordRestore(was fingerprints) error {
 	isEmptied := len(kept) < len(was)
 	var lost Loss
 	switch {
-	case !t.manifest.foundRestore: // without a manifest, the table has adopted SSTables that nothing will check
-		return t.recordLoss(Loss{Missing: []token.Range{token.Whole()}})
+	case !t.manifest.foundRestore: // openDrained has recorded a loss
+		return nil
 	case IsPaxos(def): // rounds for any key may be gone, whichever keys the restored SSTables have
 		lost.Missing = []token.Range{token.Whole()}
 	case isEmptied && t.store.opts.Cluster.IsReplicated(def): // the other replicas may not have gone back
