@@ -169,6 +169,8 @@ func (o *Options) readManifest(id schema.TableID) (newest manifestFile, outdated
 func (m *manifest) load(epoch uint64) error {
 	o, def := &m.t.store.opts, m.t.def.Load()
 	m.file = manifestFile{Directory: m.t.directory.name, FirstID: def.FirstID(), Epoch: epoch}
+	// A new manifest must count as newer than a lost one, of which an operator may put a copy back.
+	m.file.Revision = uint64(max(0, o.Now().UnixMicro()))
 	file, outdated, err := o.readManifest(m.t.id)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
