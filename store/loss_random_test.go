@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/test/testenv"
@@ -20,6 +21,7 @@ import (
 	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 	"helenus/store/compact"
+	"helenus/store/snapshot"
 	"helenus/store/sstable"
 	"helenus/store/transfer"
 )
@@ -35,19 +37,26 @@ type lossTrial struct {
 	*replicaPair
 	running *Refetch
 	failIn  atomic.Int64 // the file system operation that fails, counted from now; 0 for none
+	failLog atomic.Bool  // nothing can be written to the commit log
 	steps   []string
 	earlier *vfstest.Mem // the disk at the last save
+	epoch   uint64
+	starts  int
 }
 
 func (x *lossTrial) note(format string, args ...any) {
 	x.steps = append(x.steps, fmt.Sprintf(format, args...))
 }
 
-// start opens the store. If it refuses a restore or an old commit log, start follows the advice of the error.
+// start opens the store. If it refuses a restore or an old commit log, start follows the advice of the error. The
+// first attempt may fail halfway.
 func (x *lossTrial) start() {
 	o := tiny(vfstest.NewFaulty(x.mem, func(op vfstest.Op) vfstest.Fault {
 		if !strings.HasPrefix(op.Name, "log") && x.failIn.Add(-1) == 0 {
 			return vfstest.Fault{Err: syscall.EMFILE}
+		}
+		if x.failLog.Load() && op.Kind == vfstest.OpWrite && strings.HasPrefix(op.Name, "log/") {
+			return vfstest.Fault{Err: syscall.EIO}
 		}
 		return vfstest.Fault{}
 	}), commitlog.Group, rand.New(rand.NewPCG(x.r.Uint64(), 1)))
@@ -55,8 +64,17 @@ func (x *lossTrial) start() {
 	o.Partitioner = x.partitioner
 	o.ManualCompaction = true
 	o.Cluster = purgingCluster{}
+	o.AutoSnapshot = true
+	x.starts++
+	now := o.Now().Add(time.Duration(x.starts) * time.Millisecond)
+	o.Now = func() time.Time { return now }
+	x.failLog.Store(x.r.IntN(2) == 0)
 	for {
-		s, err := Open(o, schemaOf(x.def), 1)
+		s, err := Open(o, schemaOf(x.def), x.epoch)
+		if x.failLog.Swap(false) && errors.Is(err, syscall.EIO) {
+			x.note("the start fails")
+			continue
+		}
 		named := regexp.MustCompile(`but (\S+) is incomplete or corrupt`).FindStringSubmatch(fmt.Sprint(err))
 		if strings.Contains(fmt.Sprint(err), "empty the directory") {
 			x.note("empty the commit log directory as advised")
@@ -68,6 +86,7 @@ func (x *lossTrial) start() {
 		if named == nil {
 			must(x.t, err)
 			x.store = s
+			must(x.t, s.AwaitDrops(x.t.Context()))
 			x.refuseRestore()
 			return
 		}
@@ -111,9 +130,9 @@ func (x *lossTrial) closeRefetch() {
 	}
 }
 
-// restart stops the store in one of three ways, and may damage an SSTable before it starts again.
-func (x *lossTrial) restart(mayDamage bool) {
-	dirs, image := x.store.DataDirs(x.def.ID), x.mem
+// stop stops the store in one of three ways.
+func (x *lossTrial) stop() {
+	image := x.mem
 	switch x.r.IntN(3) {
 	case 0:
 		x.note("power cut")
@@ -126,6 +145,12 @@ func (x *lossTrial) restart(mayDamage bool) {
 	x.closeRefetch()
 	_ = x.store.Close() // it fails after a disk error
 	x.mem = image
+}
+
+// restart may damage an SSTable and a manifest while the store is stopped.
+func (x *lossTrial) restart(mayDamage bool) {
+	dirs := x.store.DataDirs(x.def.ID)
+	x.stop()
 	if all := x.sstables(dirs...); mayDamage && len(all) > 0 {
 		x.damage(all[x.r.IntN(len(all))], all)
 	}
@@ -227,6 +252,97 @@ func (x *lossTrial) rollBackLog() {
 	x.start()
 }
 
+// failFlush keeps the commit log from recording the flush of a late write, and then purges that with its tombstone.
+func (x *lossTrial) failFlush() {
+	ctx, key := x.t.Context(), x.r.IntN(pairKeys)
+	x.clock++
+	late := x.clock
+	x.writeKey(key, true)
+	must(x.t, x.store.Flush(ctx, x.def.ID))
+	must(x.t, put(x.t, x.store, x.def, key, late))
+	x.failLog.Store(true)
+	x.note("flush a late write of key %d: %v", key, x.store.Flush(ctx, x.def.ID))
+	o := RewriteOptions{All: true, Garbage: compact.GarbageRows}
+	x.note("rewrite: %v", x.store.Rewrite(ctx, x.def.ID, o, func(int64) {}))
+	x.restart(false)
+}
+
+// flushRow makes sure that the table has an SSTable with a live row.
+func (x *lossTrial) flushRow() {
+	x.writeKey(x.r.IntN(pairKeys), false)
+	must(x.t, x.store.Flush(x.t.Context(), x.def.ID))
+}
+
+// loseManifest deletes or corrupts both copies. Only a truncated table can tell their deletion from an upgrade.
+func (x *lossTrial) loseManifest() {
+	x.flushRow()
+	x.earlier = x.mem.Kill()
+	x.stop()
+	if x.def.ID != x.def.PublicID() {
+		x.note("delete all manifests")
+		removeManifests(x.t, x.mem)
+	}
+	for _, name := range manifestFiles(x.t, x.mem) {
+		x.flipBit(name)
+	}
+	x.start()
+}
+
+// snapshot takes a snapshot by a command or by a TRUNCATE, perhaps just after an SSTable was deleted.
+func (x *lossTrial) snapshot(truncates bool) {
+	ctx, all := x.t.Context(), func(*snapshot.Info) bool { return true }
+	must(x.t, x.store.Snapshots.Clear(all))
+	x.flushRow()
+	deletes := x.r.IntN(2) == 0
+	if deletes {
+		files := x.store.table(x.def.ID).view.Load().files
+		f := files[x.r.IntN(len(files))]
+		x.note("delete %s under the running store", f.Path())
+		x.remove(x.filesOf(transfer.Location{Dir: f.Dir(), Descriptor: f.Descriptor()})...)
+	}
+	if truncates {
+		x.note("truncate")
+		x.closeRefetch()
+		x.epoch++
+		x.def = x.def.Emptied(schema.TableID{0xEE, byte(x.epoch)}, schema.TableID{})
+		must(
+			x.t,
+			errors.Join(x.store.SetSchema(schemaOf(x.def), x.epoch), x.healthy.SetSchema(schemaOf(x.def), x.epoch)),
+		)
+		defer clear(x.rows)
+	} else {
+		x.note("snapshot: %v", x.store.Snapshots.Take(ctx, "manual", []schema.TableID{x.def.ID}, SnapshotOptions{}))
+	}
+	taken, err := x.store.Snapshots.List()
+	must(x.t, err)
+	for _, one := range taken {
+		x.checkSnapshot(one)
+	}
+	if deletes {
+		x.restart(false)
+	}
+}
+
+// checkSnapshot fails if an empty store accepts a snapshot, and then has a wrong row.
+func (x *lossTrial) checkSnapshot(of snapshot.Info) {
+	disk := vfstest.NewMem()
+	for _, dir := range of.Dirs {
+		must(x.t, disk.MkdirAll("copy"))
+		for _, name := range everyFile(x.t, x.mem, dir) {
+			content, err := vfs.ReadFile(x.mem, name, 1<<20)
+			must(x.t, err)
+			must(x.t, vfs.WriteFile(disk, "copy/"+path.Base(name), content))
+		}
+	}
+	s := x.open(disk)
+	defer s.Close()
+	err := s.Import(x.t.Context(), x.def.ID, []string{"copy"}, transfer.ImportOptions{})
+	x.note("import %s elsewhere: %v", of.Tag, err)
+	if err == nil {
+		x.check(s, "in the snapshot")
+	}
+}
+
 // fetch adds the healthy store's data in some ranges.
 func (x *lossTrial) fetch(ranges []token.Range) {
 	ctx := x.t.Context()
@@ -276,7 +392,13 @@ func (x *lossTrial) checkRows() (refused int) {
 
 func (x *lossTrial) step() {
 	ctx, id := x.t.Context(), x.def.ID
-	switch n := x.r.IntN(21); {
+	switch n := x.r.IntN(25); {
+	case n > 22:
+		x.snapshot(n == 24)
+	case n == 22:
+		x.loseManifest()
+	case n == 21:
+		x.failFlush()
 	case n == 20:
 		x.rollBackLog()
 	case n < 6:
@@ -338,7 +460,7 @@ func TestRandomLosses(t *testing.T) {
 	testenv.Slow(t)
 	for _, seed := range testenv.ShortSeedList(4, 40) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			x := &lossTrial{replicaPair: newReplicaPair(t, seed)}
+			x := &lossTrial{replicaPair: newReplicaPair(t, seed), epoch: 1}
 			defer func() {
 				x.closeRefetch()
 				if t.Failed() {
