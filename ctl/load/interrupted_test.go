@@ -143,8 +143,8 @@ func randomWrites(random *rand.Rand) string {
 		sometimes(" del=%d/1000")
 		b.WriteString("\nstatic")
 		cell("s", "1")
-		for c := range 3 {
-			fmt.Fprintf(&b, "\nrow %d live=%d%s", c, random.IntN(100), []string{"", "!60/1000"}[random.IntN(2)])
+		for _, c := range []string{"null", "0", "1"} { // a table can keep a null from before DROP COMPACT STORAGE
+			fmt.Fprintf(&b, "\nrow %s live=%d%s", c, random.IntN(100), []string{"", "!60/1000"}[random.IntN(2)])
 			sometimes(" del=%d/1000")
 			cell("v", "x")
 			sometimes(" m[]=~@%d/1000")

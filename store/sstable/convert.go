@@ -333,6 +333,10 @@ func (s *convertedScan) check(u *row.Unfiltered) error {
 	if to.Compact == schema.Sparse {
 		s.c.HiddenRows++
 	}
+	// Nodes accept such an SSTable as it is, with the nulls that a table has kept from before DROP COMPACT STORAGE.
+	if s.t.o.Descriptor.Version.Native() {
+		return nil
+	}
 	values := row.ReadValues(to.ClusteringTypes(), len(to.Clustering), u.Row.Clustering.Values)
 	for i, c := range to.Clustering {
 		isShorterName := to.Compact == schema.Dense && i > 0
