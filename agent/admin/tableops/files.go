@@ -15,6 +15,7 @@ import (
 	"helenus/internal/bytesize"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
+	"helenus/internal/vfs"
 	"helenus/store"
 	"helenus/store/transfer"
 )
@@ -168,11 +169,12 @@ func (a *Admin) refreshLocked(ctx context.Context, t *schema.Table, bringBackDel
 	return refusal
 }
 
-// isFinal reports whether an error of the load is about its SSTables, and not about the state of the cluster, so that no
-// retry would help. The store's checks of the SSTables precede the record of the load, and their errors have no kind.
+// isFinal reports whether an error of the load is about its SSTables, and not about the state of the node or the
+// cluster, so that no retry would help. The store's checks of the SSTables precede the record of the load, and their
+// errors have no kind.
 func (x *load) isFinal(err error) bool {
 	kind := report.KindOf(err)
-	return kind == report.Invalid || (kind == report.Internal && !x.began)
+	return kind == report.Invalid || (kind == report.Internal && !x.began && !vfs.ResourceExhausted(err))
 }
 
 // oneTable returns the table with the given name, or a NotFound error.

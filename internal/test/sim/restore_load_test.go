@@ -7,6 +7,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -395,7 +396,8 @@ func TestOfflineRestoreWithOldMetadata(t *testing.T) {
 	})
 }
 
-// A restore into a changed ring waits for a replica that is down. Neither a cleanup nor a further drain may cost it rows.
+// A restore into a changed ring waits for a replica that is down. No full disk, cleanup or further drain may cost it
+// rows.
 func TestOfflineRestoreWaitsForReplica(t *testing.T) {
 	inDeleted(t, Layout{Nodes: 3, Replicas: 1}, "", func(r *testCluster, _, _ map[string][]byte) {
 		const rows = 40
@@ -408,6 +410,11 @@ func TestOfflineRestoreWaitsForReplica(t *testing.T) {
 		r.drainAndReplace(restored, files, func() { r.kill(source) })
 		r.restart(restored)
 		r.RunFor(convicted)
+		restored.failsOnly = "-Data.db"
+		restored.FailDisk(1000, syscall.ENOSPC)
+		r.RunFor(10 * time.Second)
+		restored.FailDisk(0, nil)
+		r.RunFor(2 * time.Second)
 		r.mustCtl(restored, "cleanup ks t")
 		r.mustCtl(restored, "drain")
 		r.stop(restored)
