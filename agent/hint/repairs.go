@@ -47,6 +47,22 @@ func (h *Hints) lowerRepairs(ctx context.Context) {
 	})
 }
 
+// LowerRepair is lowerRepairs for one repair. If it succeeds, the repair's time precedes all hints and batches on this
+// node that the repair covers.
+func (h *Hints) LowerRepair(ctx context.Context, r meta.Repair) error {
+	// The batches come first. A replay removes a batch once it has stored hints, so the other order could miss both.
+	changes, err := h.batches.LowerRepairs(ctx, []meta.Repair{r})
+	if err != nil {
+		return err
+	}
+	s := h.opts.States.State()
+	if s.Repair(r.ID) == nil {
+		return meta.ErrRepairAborted(r.ID)
+	}
+	ofOthers := func(c meta.LowerRepair) bool { return c.ID != r.ID }
+	return h.commitAll(ctx, append(changes, slices.DeleteFunc(h.lowered(s), ofOthers)...))
+}
+
 // mayHaveOldBatches reports whether the batchlog may have batches that precede a running repair, and that the scan at
 // the epoch checked has not seen. A batch that is stored after a scan is newer than the repairs that were running then,
 // unless a leaving node hands it over.

@@ -77,7 +77,7 @@ func (m *sizeResponse) Decode(b []byte) error {
 }
 
 // hashRequest asks for the hashes of a segment. One without grids ends a session, and asks the replica to flush the
-// tombstones that the repair releases.
+// tombstones that the repair releases. In a repair of views, all members get it, and first report their view updates.
 type hashRequest struct {
 	about
 	Grids []repairhash.Grid

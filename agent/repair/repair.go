@@ -90,6 +90,8 @@ type Result struct {
 	// Complete reports whether all replicas have all writes from before the session's start, so that the ranges can be
 	// marked as repaired.
 	Complete bool
+	// DownViewSender is the address of a node whose outage has kept the repair of a view from being complete, or "".
+	DownViewSender string
 }
 
 // Add accumulates the result of another session. The sum is complete only if both are.
@@ -103,11 +105,17 @@ func (r *Result) Add(o Result) {
 	r.LostRows += o.LostRows
 	r.Finished += o.Finished
 	r.Complete = r.Complete && o.Complete
+	r.DownViewSender = cmp.Or(r.DownViewSender, o.DownViewSender)
 }
 
 // Proposer completes the newest Paxos round of a partition on all replicas. It is a *coord.Coordinator.
 type Proposer interface {
 	Finish(t *schema.Table, key []byte) error
+}
+
+// Hints moves the time of a repair back to before this node's hints and batches. It is a *hint.Hints.
+type Hints interface {
+	LowerRepair(ctx context.Context, r meta.Repair) error
 }
 
 // Options configure Repairs.
@@ -120,6 +128,7 @@ type Options struct {
 	Members     meta.Liveness
 	Acceptor    *paxos.Acceptor // lists the unfinished Paxos rounds; may be nil
 	Proposer    Proposer
+	Hints       Hints // needed only for materialized views
 	// Copy streams SSTables from another replica into this node's store. If nil, all repair is row by row.
 	Copy func(ctx context.Context, c Copy) error
 	// LongestRequest returns the longest request timeout.

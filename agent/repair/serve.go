@@ -227,6 +227,9 @@ func (r *Repairs) sizes(_ context.Context, q *wire.Request) (wire.Message, error
 func (r *Repairs) hashes(ctx context.Context, q *wire.Request) (_ wire.Message, err error) {
 	m := q.Message.(*hashRequest)
 	if len(m.Grids) == 0 {
+		if err := r.reportViewUpdates(ctx, m.ID); err != nil {
+			return nil, err
+		}
 		return &hashResponse{}, r.flushReleased(ctx, m.ID)
 	}
 	h := r.recent.take(m.name())
@@ -242,6 +245,20 @@ func (r *Repairs) hashes(ctx context.Context, q *wire.Request) (_ wire.Message, 
 	}
 	response.List = h.Leaves
 	return wire.BlockOf(response), nil
+}
+
+// reportViewUpdates keeps a repair of materialized views from making this node's undelivered updates obsolete. Those that
+// began before the repair are all stored by now, because admit has waited for their writes.
+func (r *Repairs) reportViewUpdates(ctx context.Context, id meta.RepairID) error {
+	s := r.opts.Metadata.State()
+	running := s.Repair(id)
+	if running == nil {
+		return errEnded(id)
+	}
+	if s.ViewSenders(running.Tables) == nil {
+		return nil
+	}
+	return r.opts.Hints.LowerRepair(ctx, *running)
 }
 
 // flushReleased writes to SSTables the tombstones that a repair is about to release. The other replicas may then purge

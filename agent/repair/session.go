@@ -52,7 +52,7 @@ func (r *Repairs) Run(ctx context.Context, s Session) (Result, error) {
 	if err == nil {
 		x.trace("Repair %s started with %d replicas", x.about.ID, len(x.to))
 	}
-	ctx, cancel := x.whileAlive(ctx)
+	ctx, cancel := x.whileAlive(ctx, x.to)
 	defer cancel()
 	if err == nil && !s.SkipRounds && (complete || s.OnlyRounds) {
 		err = x.finishPaxosRounds(ctx)
@@ -98,9 +98,40 @@ func (x *session) settle(ctx context.Context) error {
 	defer x.r.finishing.Release(1)
 	// The request covers all tables of the repair. It names one because every request has that field.
 	q := &hashRequest{about: x.of(x.s.Tables[0])}
+	if senders := x.r.opts.Metadata.State().ViewSenders(x.s.Tables); senders != nil {
+		return x.askViewSenders(ctx, senders, q) // they include the replicas
+	}
 	return inParallel(len(x.to), func(i int) error {
 		return x.failed(i, ask(ctx, x.r, x.to[i], verbHash, q, new(hashResponse)))
 	})
+}
+
+// askViewSenders sends the last request of a session to all members that may hold updates of its views.
+func (x *session) askViewSenders(ctx context.Context, senders []*meta.Node, q *hashRequest) error {
+	var leaving, staying []wire.Target
+	for _, n := range senders {
+		to := wire.Target{ID: n.HostID, Addr: n.Broadcast}
+		if n.State == ring.Leaving {
+			leaving = append(leaving, to)
+		} else {
+			staying = append(staying, to)
+		}
+	}
+	ctx, cancel := x.whileAlive(ctx, slices.Concat(leaving, staying))
+	defer cancel()
+	// Leaving nodes come first, because they could otherwise hand an update over to a node that has already responded.
+	for _, group := range [][]wire.Target{leaving, staying} {
+		if err := inParallel(len(group), func(i int) error {
+			if err := ask(ctx, x.r, group[i], verbHash, q, new(hashResponse)); err != nil {
+				return fmt.Errorf("node %s has not confirmed the end of a repair of materialized views, which needs "+
+					"all nodes: repair again when they are up (%w)", group[i].Addr.Addr(), err)
+			}
+			return nil
+		}); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // settleInBackground starts a goroutine that settles and concludes the session. Until then the repair stays in the
@@ -122,7 +153,7 @@ func (x *session) settleInBackground(ctx context.Context) error {
 	r.wg.Go(func() {
 		defer r.settling.Release(1)
 		defer r.opts.Panics.Contain("repair")
-		ctx, cancel := x.whileAlive(r.member)
+		ctx, cancel := x.whileAlive(r.member, x.to)
 		defer cancel()
 		if err := x.conclude(true, x.settle(ctx)); err != nil {
 			r.opts.Log.Warn("data was repaired, but the repair time was not recorded", "repair", x.about.ID,
@@ -186,14 +217,14 @@ func (x *session) awaitOverlapping(ctx context.Context) error {
 	return err
 }
 
-// whileAlive returns a context that is cancelled when a replica has been down for goneAfter. Without it, the session
+// whileAlive returns a context that is cancelled when one of nodes has been down for goneAfter. Without it, the session
 // would wait for the long request timeouts.
-func (x *session) whileAlive(ctx context.Context) (context.Context, func()) {
+func (x *session) whileAlive(ctx context.Context, nodes []wire.Target) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	go func() {
-		since := make([]time.Time, len(x.to))
+		since := make([]time.Time, len(nodes))
 		for pause.For(ctx, watchPeriod) {
-			for i, to := range x.to {
+			for i, to := range nodes {
 				switch now := time.Now(); { // Use the monotonic clock, because the cluster's time may jump.
 				case x.r.opts.Members.Alive(to.ID):
 					since[i] = time.Time{}
@@ -269,6 +300,10 @@ func (x *session) begin(ctx context.Context) (complete bool, err error) {
 	// Only a session that brings every replica up to date may record a repair time. A replica that is left out or
 	// receives nothing, or an open Paxos round, could keep a row whose tombstone the others then purge.
 	complete = all && !x.s.Preview && !x.s.SkipRounds && !x.s.OnlyRounds && x.s.To == nil
+	if down := state.DownViewSender(x.s.Tables, r.opts.Members.Alive); complete && down != nil {
+		complete = false
+		x.result.DownViewSender = down.Broadcast.Addr().String()
+	}
 	// All replicas use this one time to decide what has expired and what is purgeable. With their own clocks, they
 	// would hash equal data differently, and send each other tombstones that are being purged.
 	x.about.Epoch, x.about.Now = state.Epoch, r.opts.Now().Unix()

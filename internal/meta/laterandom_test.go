@@ -26,6 +26,7 @@ type lateHistory struct {
 	tombstones []heldTombstone
 	purged     []int64 // the times of the tombstones that were purged
 	lagging    *State  // the copy of a member that has missed repairs since, or nil
+	held       int64   // when the write began that a member holds and reports to repairs, or 0
 	// undisturbed is set while the history has had only deletes and repairs with right clocks.
 	undisturbed bool
 }
@@ -36,7 +37,7 @@ func (h *lateHistory) commit(c Change) {
 	h.steps = append(h.steps, fmt.Sprintf("at %d: %s %v", h.now-loadStart, c.Kind(), c))
 	h.s = must(h.t, h.s, h.s.KeepingPurgeHorizon(c, h.now))
 	switch c.(type) {
-	case BeginRepair, EndRepair:
+	case BeginRepair, LowerRepair, EndRepair:
 	default:
 		h.lagging = nil
 		h.undisturbed = false
@@ -57,7 +58,7 @@ func (h *lateHistory) accepts(began int64) bool {
 func (h *lateHistory) waitsForRepairs() bool { return h.s.GCMode(h.table()) == schema.GCRepair }
 
 func (h *lateHistory) step() {
-	switch h.rand.IntN(14) {
+	switch h.rand.IntN(15) {
 	case 0, 1, 2:
 		h.now += oneOf[int64](h.rand, 60, 2*loadHour, 3*loadDay, 11*loadDay)
 	case 3, 4:
@@ -74,13 +75,32 @@ func (h *lateHistory) step() {
 		h.wrongClocks()
 	case 8:
 		h.loseRepairs()
+	case 9:
+		h.holdOrDeliver()
 	default:
 		h.repair()
 	}
 }
 
+// holdOrDeliver has a member hold a delete, as the replica of a table does for a view, or deliver it to one replica.
+func (h *lateHistory) holdOrDeliver() {
+	if h.held == 0 {
+		h.steps = append(h.steps, fmt.Sprint("a member holds a delete from ", h.now-loadStart))
+		h.held = h.now
+		return
+	}
+	h.steps = append(h.steps, "the member sends its delete")
+	if h.accepts(h.held) {
+		h.tombstones = append(h.tombstones, heldTombstone{time: h.held, onOneReplica: true})
+	}
+	h.held = 0
+}
+
 func (h *lateHistory) repair() {
 	h.commit(repairOfTable(h.table(), h.now-10))
+	if h.held != 0 {
+		h.commit(LowerRepair{RepairID{1}, h.held - 1})
+	}
 	h.now += 11
 	h.commit(EndRepair{RepairID{1}, true})
 	h.forgetMissing()
@@ -169,13 +189,13 @@ func (h *lateHistory) check() {
 	if !h.accepts(h.now - 1) {
 		h.failf("a new write is rejected")
 	}
-	if t.View != nil && h.undisturbed && !h.accepts(h.now-9*loadDay) {
-		h.failf("a view rejects an update within its grace period")
+	if h.held != 0 && h.undisturbed && !h.accepts(h.held) {
+		h.failf("a write is rejected that was reported to all repairs")
 	}
 }
 
 // TestRandomLateWrites checks that whatever admits old data allows for every tombstone that was purged, and that new
-// writes stay accepted.
+// and reported writes stay accepted.
 func TestRandomLateWrites(t *testing.T) {
 	start := must(t, threeNodes(t, "3"), viewOfT(schema.TableID{9}))
 	for _, name := range []string{"t", "w"} {

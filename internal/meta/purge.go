@@ -54,22 +54,11 @@ func (s *State) GCBefore(t *schema.Table, now int64) token.Times {
 	}
 	before := s.MayBePurgedBefore(t, now)
 	if s.GCMode(t) == schema.GCRepair {
-		before.Plus -= PurgeLag(t)
 		// A repair covers only the data that the replicas had. The grace period protects against old data that arrives
 		// later, from a restored file or a replayed write, for as long as it does in Cassandra.
 		return before.NoLaterThan(now - int64(t.Options.GCGraceSeconds))
 	}
 	return before
-}
-
-// PurgeLag returns the seconds by which a table's tombstones must be older than those that a repair releases in other
-// tables. A materialized view accepts late updates from gc_grace_seconds before its repair time. A tombstone among them
-// may reach only some replicas, and must wait for a repair that has compared it.
-func PurgeLag(t *schema.Table) int64 {
-	if t.View == nil {
-		return 0
-	}
-	return max(0, int64(t.Options.GCGraceSeconds)-PurgeMargin)
 }
 
 // MayBePurgedBefore is GCBefore without the grace period of the mode schema.GCRepair, and regardless of loads. A
@@ -164,14 +153,10 @@ func (s *State) recordPurgeHorizons(old *State, now int64) {
 	}
 }
 
-// purgedByAge returns the Unix second before which a table's tombstones are purged although no repair time rejects
-// older writes, or 0.
+// purgedByAge returns the Unix second before which a table's tombstones are purged without a repair, or 0.
 func (s *State) purgedByAge(t *schema.Table, now int64) int64 {
 	if s.inFirstRestore(t, now) { // a horizon would make the age check refuse the rest of the restore
 		return 0
-	}
-	if t.View != nil && s.GCMode(t) == schema.GCRepair { // see isRecentViewUpdate
-		return max(0, min(s.PurgeHorizon(t, now), now-int64(t.Options.GCGraceSeconds)))
 	}
 	return s.agePurgedBefore(t, now)
 }
@@ -226,11 +211,8 @@ const (
 // started. It and now are in milliseconds since 1970.
 func (s *State) Late(table schema.TableID, t token.Token, began, now int64) Lateness {
 	if i, ok := s.findWatermark(table); ok {
-		p, def := &s.Watermarks[i], s.Schema.Table(table)
-		if repaired := p.Times.At(t) * 1000; began < repaired && !s.isRecentViewUpdate(def, began, max(now, repaired)) {
-			return LateRefused
-		}
-		if p.mayPrecedeDiscarded(def, t, began/1000, now/1000) {
+		p := &s.Watermarks[i]
+		if began < p.Times.At(t)*1000 || p.mayPrecedeDiscarded(s.Schema.Table(table), t, began/1000, now/1000) {
 			return LateRefused
 		}
 	}
@@ -244,17 +226,6 @@ func (s *State) Late(table schema.TableID, t token.Token, began, now int64) Late
 	return LateAccepted
 }
 
-// isRecentViewUpdate reports whether a late update is for a materialized view that still has all tombstones of its age.
-// A repair must not make that obsolete: it compares the view's replicas, but the update comes from a replica of the base
-// table, which may have been down. If only that replica had a row's old view key, nobody else writes the dead marker.
-// began and now are in milliseconds since 1970.
-func (s *State) isRecentViewUpdate(t *schema.Table, began, now int64) bool {
-	if t.View == nil || s.GCMode(t) == schema.GCImmediate {
-		return false
-	}
-	return began >= t.PurgedBefore*1000 && now-began < int64(t.Options.GCGraceSeconds)*1000
-}
-
 // ReleasingRepairTime returns the earliest repair time that releases the tombstones before horizon in a table with the
 // mode schema.GCRepair. second is set if the table has yet to have its first repair, which releases nothing; the result
 // then assumes that this happens now. All times are in seconds.
@@ -263,9 +234,6 @@ func (s *State) ReleasingRepairTime(table schema.TableID, horizon, now int64) (a
 	i, ok := s.findWatermark(table)
 	if second = !ok || s.Watermarks[i].Since == neverRepaired; !second {
 		since = s.Watermarks[i].Since
-	}
-	if t := s.Schema.Table(table); t != nil {
-		horizon += PurgeLag(t)
 	}
 	return max(horizon+PurgeMargin, since+RestoreTime+1), second
 }

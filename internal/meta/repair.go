@@ -24,7 +24,7 @@ import (
 //  1. The node that runs the repair commits BeginRepair, with T set to the current time minus the longest request
 //     timeout. Every older write has either reached its replicas or is waiting in a hint or a batchlog. A node that
 //     holds such a hint lowers T with LowerRepair, because some replicas lack that write. The watermark advances only
-//     if all replicas of all datacenters take part.
+//     if all replicas of all datacenters take part, and for a materialized view only if all ViewSenders have lowered T.
 //
 //  2. Each replica confirms that it has reached the epoch Repair.Began (see Confirm in agent/replica), and from then on
 //     refuses hints and batches older than T. Only then does it read its data, including memtables. All replicas must
@@ -176,6 +176,31 @@ func compareTables(a, b schema.TableID) int { return bytes.Compare(a[:], b[:]) }
 func (r *Repair) Covers(table schema.TableID, t token.Token) bool {
 	_, ok := slices.BinarySearchFunc(r.Tables, table, compareTables)
 	return ok && slices.ContainsFunc(r.Ranges, func(in token.Range) bool { return in.Contains(t) })
+}
+
+// ViewSenders returns the members that must report their hints and batches before a repair of some tables records a
+// time, or nil if none of the tables is a materialized view.
+//
+// That time makes older updates obsolete. But those of a view come from the replicas of its table, and if only one of
+// them had a row's old view key, nobody else writes the dead marker. Any member may have been such a replica, or have
+// taken over the hints of one.
+func (s *State) ViewSenders(tables []schema.TableID) []*Node {
+	for _, id := range tables {
+		if t := s.Schema.Table(id); t != nil && t.View != nil {
+			return s.Nodes
+		}
+	}
+	return nil
+}
+
+// DownViewSender returns one of the ViewSenders that is down, or nil.
+func (s *State) DownViewSender(tables []schema.TableID, alive func(helenus.HostID) bool) *Node {
+	for _, n := range s.ViewSenders(tables) {
+		if !alive(n.HostID) {
+			return n
+		}
+	}
+	return nil
 }
 
 func (c BeginRepair) apply(s *State) (*State, error) {

@@ -93,8 +93,7 @@ func (a *Admin) retention(t *schema.Table) report.Retention {
 // horizonHold explains what keeps the purge horizon of a table from reaching r.Horizon.
 func (a *Admin) horizonHold(state *meta.State, t *schema.Table, r *store.Retention) (h report.Hold) {
 	mode, alter := state.GCMode(t), "ALTER TABLE "+t.QualifiedName()+" WITH "
-	released := state.MayBePurgedBefore(t, a.opts.Clock.Now().Unix()).Least(token.Whole()) - meta.PurgeLag(t)
-	repaired := released >= r.Horizon
+	repaired := state.MayBePurgedBefore(t, a.opts.Clock.Now().Unix()).Least(token.Whole()) >= r.Horizon
 	switch {
 	case r.Receiving:
 		return report.Hold{Why: "SSTables that are being streamed or imported may have the deleted rows",
@@ -184,11 +183,12 @@ func (a *Admin) repairHold(state *meta.State, t *schema.Table, horizon int64) re
 	return h
 }
 
-// downReplicas returns the addresses of the nodes that store a part of a table and are down.
+// downReplicas returns the addresses of the nodes that are down, and that store a part of a table or are among its
+// meta.State.ViewSenders.
 func (a *Admin) downReplicas(state *meta.State, t *schema.Table) (out []string) {
 	strategy := state.Placement(t.Keyspace).Strategy
 	for _, n := range state.Nodes {
-		if !a.opts.Members.Alive(n.HostID) && strategy.FactorIn(n.Datacenter) > 0 {
+		if !a.opts.Members.Alive(n.HostID) && (t.View != nil || strategy.FactorIn(n.Datacenter) > 0) {
 			out = append(out, n.Broadcast.Addr().String())
 		}
 	}

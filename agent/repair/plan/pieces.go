@@ -22,11 +22,12 @@ func (c *Cluster) cohorts() (out []cohort) {
 		repairedAt    token.TimesID
 		interval      time.Duration
 		underPressure bool
+		awaitsMember  bool
 	}
 	index := map[key]int{}
 	for i := range c.Tables {
 		t := &c.Tables[i]
-		k := key{t.Ring, t.RepairedAt.ID(), t.Interval, t.TombstonePressure}
+		k := key{t.Ring, t.RepairedAt.ID(), t.Interval, t.TombstonePressure, c.awaitsMember(i)}
 		at, known := index[k]
 		if !known {
 			at, index[k] = len(out), len(out)

@@ -15,7 +15,7 @@
 //     they cannot delay other tables.
 //   - The piece with the earliest deadline goes first.
 //   - A node takes part in one repair at a time.
-//   - Pieces with a replica that is down are skipped until it is back.
+//   - Pieces with a replica that is down are skipped until it is back. A materialized view needs all members.
 package plan
 
 import (
@@ -42,6 +42,7 @@ type Table struct {
 	// TombstonePressure is set if tombstones or expired SSTables that wait for a repair are causing trouble on some
 	// node.
 	TombstonePressure bool
+	IsView            bool // its repairs need all members; see meta.State.ViewSenders
 }
 
 // pressurePeriod is how often a table under tombstone pressure is repaired. A repair releases the tombstones that are
@@ -101,6 +102,7 @@ type Cluster struct {
 	Partitioner token.Partitioner
 	Tables      []Table
 	Nodes       map[helenus.HostID]Node
+	DownMember  string                  // the name of a member that is down; empty if all are up
 	Busy        map[helenus.HostID]bool // nodes that are taking part in a repair
 	Blackouts   []window.Window         // times at which no repair starts
 	// Intensity is the fraction of time, in (0, 1], that a node may spend on repairs.
@@ -208,6 +210,9 @@ func (c *Cluster) downReplica(p *Piece) (_ helenus.HostID, found bool) {
 	return helenus.HostID{}, false
 }
 
+// awaitsMember reports whether a table cannot be repaired in any range, because of a member that is down.
+func (c *Cluster) awaitsMember(table int) bool { return c.Tables[table].IsView && c.DownMember != "" }
+
 // bytes estimates the size of a table's range on one replica.
 func (c *Cluster) bytes(table int, r token.Range) int64 {
 	return int64(float64(c.Tables[table].Bytes) * c.Partitioner.Share(r.Left, r.Right))
@@ -312,6 +317,9 @@ func (c *Cluster) WhyWaiting(p *Piece) string {
 	if h, down := c.downReplica(p); down {
 		return "node " + cmp.Or(c.Nodes[h].Name, h.String()) + " is down"
 	}
+	if c.awaitsMember(p.Table) {
+		return "node " + c.DownMember + " is down, and may hold updates of the view"
+	}
 	if p.Replicas.Moving {
 		return "its data is moving to other nodes"
 	}
@@ -327,7 +335,7 @@ func (c *Cluster) Due() bool {
 		if !p.Replicas.needsRepair() || p.Replicas.Moving || c.due(&p).After(c.Now) {
 			continue
 		}
-		if _, down := c.downReplica(&p); !down {
+		if _, down := c.downReplica(&p); !down && !c.awaitsMember(p.Table) {
 			return true
 		}
 	}

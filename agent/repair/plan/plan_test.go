@@ -290,3 +290,30 @@ func TestReviewOfCohort(t *testing.T) {
 		t.Errorf("the old table: %+v", old)
 	}
 }
+
+// TestViewsAwaitAllMembers: a member that is down holds back the views in all ranges, but no table in other ranges.
+func TestViewsAwaitAllMembers(t *testing.T) {
+	c := &newModel(t, 1).c
+	table := Table{Ring: c.Tables[0].Ring, Interval: day, Created: epoch.Add(-day)}
+	view := table
+	view.ID = [16]byte{1}
+	view.IsView = true
+	c.DownMember = "10.0.1.1"
+	c.Tables = []Table{view, table}
+	sessions, _ := NewPlanner().Next(c)
+	if len(sessions) == 0 ||
+		slices.ContainsFunc(sessions, func(s Session) bool { return slices.Contains(s.Tables, view.ID) }) {
+		t.Errorf("sessions = %v, want some, and none with the view", sessions)
+	}
+	c.Tables = []Table{view}
+	if why := c.WhyWaiting(
+		c.Review()[0].Next,
+	); c.Due() ||
+		why != "node 10.0.1.1 is down, and may hold updates of the view" {
+		t.Errorf("due = %t, waits because %q", c.Due(), why)
+	}
+	c.DownMember = ""
+	if sessions, _ = NewPlanner().Next(c); len(sessions) == 0 || !c.Due() {
+		t.Error("the view is not repaired although all members are up")
+	}
+}

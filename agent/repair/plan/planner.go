@@ -135,7 +135,7 @@ func (p *Planner) ready(c *Cluster, piece *Piece, tables cohort, soon func(time.
 // free reports whether the replicas of a piece can repair it now. If not, until is the earliest time that they could,
 // when that is known.
 func (p *Planner) free(c *Cluster, piece *Piece) (until time.Time, free bool) {
-	if piece.Replicas.Moving {
+	if piece.Replicas.Moving || c.awaitsMember(piece.Table) {
 		return time.Time{}, false
 	}
 	urgent := c.urgent(piece)
@@ -206,7 +206,7 @@ func (p *Planner) join(c *Cluster, s *Session, table int, limit int64) {
 	var neighbours []Piece
 	for i := range c.Tables {
 		t := &c.Tables[i]
-		if i == table || t.Ring != c.Tables[table].Ring {
+		if i == table || t.Ring != c.Tables[table].Ring || c.awaitsMember(i) {
 			continue
 		}
 		neighbours = c.appendPieces(neighbours[:0], i, s.Replicas)

@@ -276,6 +276,9 @@ func (s *Scheduler) cluster(v *view, now time.Time) *plan.Cluster {
 	c.Busy = map[helenus.HostID]bool{}
 	for _, n := range v.state.Nodes {
 		c.Nodes[n.HostID] = plan.Node{Name: n.Broadcast.Addr().String(), Alive: s.opts.Members.Alive(n.HostID)}
+		if node := c.Nodes[n.HostID]; !node.Alive {
+			c.DownMember = node.Name
+		}
 	}
 	if v.schedule.Paused {
 		c.PauseReason = "repairs are paused: run ctl repair resume"
@@ -443,6 +446,7 @@ func (s *Scheduler) coordinate(ctx context.Context, r report.RepairTask) (report
 	case err == nil:
 		return report.RepairOutcome{Outcome: outcomes[plan.Done]}, nil
 	case ctx.Err() != nil, s.opts.Metadata.State().WritersEpoch != state.WritersEpoch,
+		state.DownViewSender(w.Tables, s.opts.Members.Alive) != nil,
 		slices.ContainsFunc(w.Replicas, func(h helenus.HostID) bool { return !s.opts.Members.Alive(h) }):
 		how = plan.Interrupted
 	case errors.Is(limited.Err(), context.DeadlineExceeded):

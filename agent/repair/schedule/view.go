@@ -77,7 +77,7 @@ func newView(s *meta.State, previous *view, now time.Time) *view {
 			}
 			v.tables = append(v.tables, t)
 			table := plan.Table{ID: t.ID, Ring: v.rings[p], RepairedAt: s.RepairedTimes(t.ID), Interval: interval,
-				Created: createdAt(s, t)}
+				Created: createdAt(s, t), IsView: t.View != nil}
 			if table.Created.IsZero() {
 				table.FirstSeen = now
 				if previous != nil && !previous.undated[t.ID].IsZero() {

@@ -11,7 +11,9 @@ import (
 
 	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/types"
+	"helenus/internal/ring"
 	"helenus/internal/test/testenv"
+	"helenus/internal/token"
 
 	"helenus"
 )
@@ -563,7 +565,7 @@ func TestViewFixKeepsRowsOfOneReplica(t *testing.T) {
 }
 
 // TestViewUpdatesOutlastRepair: the only replica that had a row's old view key stops before it has sent the dead marker.
-// The view's replicas are repaired while it is down.
+// The view's replicas are repaired while it is down, which must record a time only for the tables.
 func TestViewUpdatesOutlastRepair(t *testing.T) {
 	testenv.Slow(t)
 	inCluster(t, 1, withoutHints(Layout{Nodes: 3, Replicas: 2}), func(r *testCluster) {
@@ -598,24 +600,51 @@ func TestViewUpdatesOutlastRepair(t *testing.T) {
 		r.RunFor(2 * time.Minute)
 		s := a.State()
 		at := s.Partitioner.Token(types.AppendInt(nil, v))
-		for _, x := range s.Placement("ks").Ranges() {
-			if x.Range.Contains(at) {
-				r.runJob(a, "/repair", fmt.Sprintf(`{"keyspace": "ks", "start_token": %q, "end_token": %q}`,
-					s.Partitioner.Format(x.Range.Left), s.Partitioner.Format(x.Range.Right)), "")
-			}
+		repair := func() string {
+			ranges := s.Placement("ks").Ranges()
+			x := ranges[slices.IndexFunc(ranges, func(x ring.RangeReplicas) bool { return x.Range.Contains(at) })].Range
+			j := admin[report.Job](r, a, "/repair", fmt.Sprintf(`{"keyspace": "ks", "start_token": %q, "end_token": %q}`,
+				s.Partitioner.Format(x.Left), s.Partitioner.Format(x.Right)))
+			r.awaitJob(a, j, "")
+			return admin[report.Job](r, a, "/jobs/"+j.ID, "").Summary
 		}
-		if !r.RunUntil(
-			time.Minute,
-			func() bool { return a.State().RepairedAt(s.Schema.Find("ks", "byv").ID, at) > 0 },
-		) {
-			r.Errorf("the view was not repaired")
+		repairedAt := func(table string) int64 { return a.State().RepairedAt(s.Schema.Find("ks", table).ID, at) }
+		r.wantsAdvice(repair(), "is down and may hold updates of materialized views")
+		r.RunFor(time.Minute)
+		if repairedAt("b") == 0 || repairedAt("byv") != 0 {
+			r.Errorf("repair times: %d for the table, %d for the view", repairedAt("b"), repairedAt("byv"))
 		}
 		r.wants(a, helenus.All, fmt.Sprint("SELECT k FROM ks.byv WHERE v = ", v), fmt.Sprint(k))
+		r.RunFor(10 * time.Minute) // the first automatic repair is due
+		status := r.mustCtl(a, "repair status ks byv")
+		r.wantsAdvice(status, "is down")
+		if repairedAt("byv") != 0 {
+			r.Errorf("the view was repaired automatically:\n%s", status)
+		}
+
 		r.restart(c)
 		clear(r.conns)
+		repair()
 		r.RunFor(time.Minute)
 		r.lines("SELECT * FROM ks.b") // read repair
 		r.awaitSameView()
+		if !r.RunUntil(10*time.Minute, func() bool {
+			return a.State().RepairedSince(s.Schema.Find("ks", "byv").ID, token.Whole()) > 0
+		}) {
+			r.Errorf("the view is not repaired automatically although all nodes are up")
+		}
+
+		// It is not enough that the node was up when the repair began.
+		r.mustCtl(a, "repair pause")
+		r.RunFor(time.Minute)
+		last := repairedAt("byv")
+		repair()
+		r.stop(c)
+		r.RunFor(3 * time.Minute)
+		if repairedAt("byv") != last || len(a.State().Repairs) > 0 {
+			r.Errorf("the repair has recorded a time without a node's report, or has not ended")
+		}
+		r.restart(c)
 	})
 }
 
