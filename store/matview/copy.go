@@ -71,7 +71,7 @@ func (c *Copy) Pieces(ps row.Partitions, bytesMax int) ([][]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := Feed{base: c.base, pieceBytesMax: bytesMax}
+	f := Feed{base: c.base, now: c.command.Now, pieceBytesMax: bytesMax}
 	f.parts = types.SplitKey(nil, c.command.Keys[0].Bytes, len(c.base.PartitionKey))
 	if err := f.setClustering(c.known.Clustering); err != nil {
 		return nil, err

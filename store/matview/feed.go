@@ -516,7 +516,7 @@ func (f *Feed) updateSameKey(v *schema.Table, c *change) {
 		return
 	}
 	if !c.deletion.IsLive() {
-		f.builder.DeleteRow(c.deletion)
+		f.builder.DeleteRow(f.dated(c.deletion))
 	}
 	if c.written != nil && c.now != nil {
 		winners := row.Row{Complex: c.written.Complex, Cells: f.winners[:0]}
@@ -573,7 +573,7 @@ func (f *Feed) writeUnderKey(v *schema.Table, key *row.Cell, r *row.Row, deletio
 		return
 	}
 	if !deletion.IsLive() {
-		f.builder.DeleteRow(deletion)
+		f.builder.DeleteRow(f.dated(deletion))
 	}
 	f.cells(v, r, row.Liveness{Timestamp: key.Timestamp, TTL: key.WrittenTTL(), LocalTime: key.LocalTime})
 	f.builder.EndRow()
@@ -592,6 +592,15 @@ func (f *Feed) isSameViewRow(v *schema.Table, c *row.Cell, keyValue []byte) bool
 	return bytes.Equal(col.Type.WithAllFields(c.Value), col.Type.WithAllFields(keyValue))
 }
 
+// dated returns a deletion of the base table as the view stores it. Like a dead marker, it counts as written now. This
+// replica may have learned of it late, and the view could otherwise purge it before the replica's earlier updates arrive.
+func (f *Feed) dated(d row.Deletion) row.Deletion {
+	if !d.IsLive() {
+		d.LocalTime = max(d.LocalTime, f.now)
+	}
+	return d
+}
+
 // cells adds the row marker and the columns of the base row r to the view row that is being built. If the row is too
 // large for one mutation, every part of it gets the same marker, so that the view merges the parts instead of replacing
 // one with another.
@@ -599,7 +608,7 @@ func (f *Feed) cells(v *schema.Table, r *row.Row, marker row.Liveness) {
 	f.builder.Liveness(marker)
 	for _, d := range r.Complex {
 		if col := v.ColumnByID(f.base.Regulars[d.Column].ID); col != nil && col.Kind == schema.Regular {
-			f.builder.DeleteComplex(col, d.Deletion)
+			f.builder.DeleteComplex(col, f.dated(d.Deletion))
 		}
 	}
 	for _, cell := range r.Cells {
@@ -610,6 +619,9 @@ func (f *Feed) cells(v *schema.Table, r *row.Row, marker row.Liveness) {
 				f.finishPiece()
 				f.beginRow(v)
 				f.builder.Liveness(marker)
+			}
+			if cell.Flags&row.Tombstone != 0 {
+				cell.LocalTime = max(cell.LocalTime, f.now) // see dated
 			}
 			f.builtBytes += size
 			f.builder.Cell(col, cell)
