@@ -203,18 +203,18 @@ func (w *where) anyKeys(x *execution) ([]row.Key, error) {
 }
 
 // asStoredInView returns sorted values for a partition key column of t in the form that matview.Feed writes, if t is a
-// view. A driver with an older definition of a user-defined type omits its last fields, which gives another token.
+// view. Another spelling gives another token, as when a driver omits the last fields of a user-defined type.
 func (x *execution) asStoredInView(t *schema.Table, col *schema.Column, values [][]byte) [][]byte {
-	if t.View == nil || !col.Type.HasUserType() {
+	if t.View == nil || !col.Type.HasSpellings() {
 		return values
 	}
 	base := x.state.Schema.Table(t.View.Base)
-	if base == nil || slices.ContainsFunc(base.PartitionKey, func(c *schema.Column) bool { return c.ID == col.ID }) {
+	if base == nil {
 		return values
 	}
 	stored := make([][]byte, len(values))
 	for i, v := range values {
-		stored[i] = col.Type.WithAllFields(v)
+		stored[i] = t.View.PartitionValue(base.ColumnByID(col.ID), v)
 	}
 	return slices.CompactFunc(stored, bytes.Equal)
 }

@@ -104,15 +104,18 @@ func (c Publish) minLevel() Level {
 }
 
 // levelOfTables is minLevel for a change that carries whole definitions of tables.
-func levelOfTables(keyspaces []*schema.Keyspace) Level {
+func levelOfTables(keyspaces []*schema.Keyspace) (level Level) {
 	for _, ks := range keyspaces {
 		for _, t := range ks.Tables {
+			if t.View != nil && t.View.CanonicalKeys {
+				return Level3
+			}
 			if t.PurgedBefore != 0 || t.Options.ThriftLayout() != "" {
-				return Level2
+				level = Level2
 			}
 		}
 	}
-	return 0
+	return level
 }
 
 func (s *State) lowestLevel() (lowest Level) {

@@ -416,13 +416,7 @@ func (f *Feed) partitionKeyIn(v *schema.Table, added []byte) []byte {
 	f.key = f.key[:0]
 	for _, col := range v.PartitionKey {
 		from := f.base.Column(col.Name)
-		value := f.component(from, added)
-		// A value from before an ALTER TYPE lacks the new fields. It equals the value in which they are null, but would
-		// get another token. In the base table's partition key, the two are different partitions already.
-		if from.Kind != schema.PartitionKey {
-			value = from.Type.WithAllFields(value)
-		}
-		f.key = append(f.key, value)
+		f.key = append(f.key, v.View.PartitionValue(from, f.component(from, added)))
 	}
 	return types.AppendKey(nil, f.key)
 }

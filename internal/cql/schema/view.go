@@ -16,6 +16,21 @@ type View struct {
 	Added string
 	// Where are the conditions on columns of the base table, in the order in which they were written.
 	Where []Condition
+	// CanonicalKeys is set if the view's partition key has the base table's clustering values in their canonical form. It
+	// needs feature level 3, and is set only if such a value can have several spellings.
+	CanonicalKeys bool `cbor:",omitzero"`
+}
+
+// PartitionValue returns the form that a value of the base table's column from has in the view's partition key. Equal
+// values with different bytes would get different tokens, although they are the same row of the base table.
+func (v *View) PartitionValue(from *Column, value []byte) []byte {
+	switch {
+	case from.Kind == PartitionKey: // they are different partitions of the base table too
+		return value
+	case from.Kind == Clustering && v.CanonicalKeys:
+		return from.Type.Canonical(value)
+	}
+	return from.Type.WithAllFields(value) // a value from before an ALTER TYPE lacks the new fields
 }
 
 // Condition is one restriction in a view's WHERE clause. A restriction on several columns, such as (a, b) > (1, 2), is

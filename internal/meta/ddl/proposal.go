@@ -44,21 +44,15 @@ func checkNoViewOfCounters(s *schema.Schema, t *schema.Table) error {
 	return nil
 }
 
-// checkDecimalKeys returns an error if the rows of a view and its table would not correspond one to one. The decimals
-// 1.0 and 1.00 are different partition keys, but the same clustering value. A deleted row could therefore stay in
-// another partition of the view, or the deletion of one row could remove another from it.
+// checkDecimalKeys returns an error if a view has decimals of its table's partition key in a clustering column. 1.0 and
+// 1.00 are different partitions of the table, but would share a row of the view, which the deletion of either removes.
 func checkDecimalKeys(base, view *schema.Table) error {
-	for _, c := range slices.Concat(base.PartitionKey, base.Clustering) {
-		if !containsKind(c.Type, types.Decimal) || view.ColumnByID(c.ID).Kind == c.Kind {
-			continue
+	for _, c := range base.PartitionKey {
+		if containsKind(c.Type, types.Decimal) && view.ColumnByID(c.ID).Kind != c.Kind {
+			return invalid("Cannot create materialized view '%s': column '%s' has decimals, and 1.0 and 1.00 are "+
+				"different partition keys but the same clustering value; keep it in the partition key, as in table '%s'",
+				view.Name, c.Name, base.Name)
 		}
-		place := "in the partition key"
-		if c.Kind == schema.Clustering {
-			place = "a clustering column"
-		}
-		return invalid("Cannot create materialized view '%s': column '%s' has decimals, and 1.0 and 1.00 are "+
-			"different partition keys but the same clustering value; keep it %s, as in table '%s'",
-			view.Name, c.Name, place, base.Name)
 	}
 	return nil
 }

@@ -100,6 +100,9 @@ func (c CreateView) apply(s *Catalog) (*Catalog, error) {
 	if err := c.columns(t, base); err != nil {
 		return nil, err
 	}
+	t.View.CanonicalKeys = s.Level3 && slices.ContainsFunc(t.PartitionKey, func(col *schema.Column) bool {
+		return base.Column(col.Name).Kind == schema.Clustering && col.Type.HasSpellings()
+	})
 	t.Finish()
 	if err := checkTable(t); err != nil {
 		return nil, err

@@ -13,7 +13,7 @@ import (
 
 // TestViewsOfRandomMutations applies batches that combine all kinds of writes and deletions in one partition, with
 // timestamps in any order. After each one, every view must equal its table. The views purge their tombstones from time
-// to time, and the table never does.
+// to time, and the table never does. The values of c have several spellings.
 func TestViewsOfRandomMutations(t *testing.T) {
 	for _, seed := range testenv.SeedList(2) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -22,7 +22,7 @@ func TestViewsOfRandomMutations(t *testing.T) {
 				const view = "CREATE MATERIALIZED VIEW ks.%s AS SELECT * FROM ks.b WHERE k IS NOT NULL AND " +
 					"c IS NOT NULL AND d IS NOT NULL AND v IS NOT NULL PRIMARY KEY (%s) WITH gc_grace_seconds = 60"
 				r.define(
-					"CREATE TABLE ks.b (k int, c int, d int, v int, w int, m map<int, int>, PRIMARY KEY (k, c, d)) "+
+					"CREATE TABLE ks.b (k int, c decimal, d int, v int, w int, m map<int, int>, PRIMARY KEY (k, c, d)) "+
 						"WITH CLUSTERING ORDER BY (c "+[]string{"ASC", "DESC"}[seed%2]+", d ASC)",
 					fmt.Sprintf(view, "byv", "v, k, c, d"),
 					strings.Replace(fmt.Sprintf(view, "byc", "c, k, d"), " AND v IS NOT NULL", "", 1),
@@ -33,8 +33,11 @@ func TestViewsOfRandomMutations(t *testing.T) {
 						text += " " + randomMutation(random, step) + ";"
 					}
 					r.must(n, helenus.One, text+" APPLY BATCH")
-					r.sameRows("SELECT v, k, c, d, w, m FROM ks.b", "SELECT v, k, c, d, w, m FROM ks.byv")
-					r.sameRows("SELECT k, c, d, v, w, m FROM ks.b", "SELECT k, c, d, v, w, m FROM ks.byc")
+					const columns = "CAST(c AS int), d, w, m"
+					r.sameRows("SELECT v, "+columns+" FROM ks.b", "SELECT v, "+columns+" FROM ks.byv")
+					r.sameRows("SELECT k, v, "+columns+" FROM ks.b", "SELECT k, v, "+columns+" FROM ks.byc")
+					c := spelled(random, random.IntN(10))
+					r.sameRows("SELECT d FROM ks.b WHERE k = 0 AND c = "+c, "SELECT d FROM ks.byc WHERE c = "+c)
 					if t.Failed() {
 						t.Logf("step %d: %s", step, text)
 					}
@@ -54,7 +57,7 @@ func randomMutation(random *rand.Rand, step int) string {
 	using := fmt.Sprint("USING TIMESTAMP ", 2*step+random.IntN(40))
 	c, d := random.IntN(10), random.IntN(2)
 	value := random.IntN(3)
-	row := fmt.Sprintf("WHERE k = 0 AND c = %d AND d = %d", c, d)
+	row := fmt.Sprintf("WHERE k = 0 AND c = %s AND d = %d", spelled(random, c), d)
 	switch random.IntN(12) {
 	case 0:
 		return fmt.Sprintf("DELETE FROM ks.b %s %s", using, row)
@@ -71,5 +74,10 @@ func randomMutation(random *rand.Rand, step int) string {
 	case 8, 9:
 		return fmt.Sprintf("UPDATE ks.b %s SET v = %d %s", using, value, row)
 	}
-	return fmt.Sprintf("INSERT INTO ks.b (k, c, d, v, w) VALUES (0, %d, %d, %d, %[3]d) %s", c, d, value, using)
+	return fmt.Sprintf("INSERT INTO ks.b (k, c, d, v, w) VALUES (0, %s, %d, %d, %[3]d) %s", spelled(random, c), d, value, using)
+}
+
+// spelled returns one of several decimal literals for n.
+func spelled(random *rand.Rand, n int) string {
+	return fmt.Sprint(n) + []string{"", ".0", ".00"}[random.IntN(3)]
 }

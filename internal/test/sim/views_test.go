@@ -603,8 +603,13 @@ func TestViewUpdatesOutlastRepair(t *testing.T) {
 		repair := func() string {
 			ranges := s.Placement("ks").Ranges()
 			x := ranges[slices.IndexFunc(ranges, func(x ring.RangeReplicas) bool { return x.Range.Contains(at) })].Range
-			j := admin[report.Job](r, a, "/repair", fmt.Sprintf(`{"keyspace": "ks", "start_token": %q, "end_token": %q}`,
-				s.Partitioner.Format(x.Left), s.Partitioner.Format(x.Right)))
+			j := admin[report.Job](
+				r,
+				a,
+				"/repair",
+				fmt.Sprintf(`{"keyspace": "ks", "start_token": %q, "end_token": %q}`,
+					s.Partitioner.Format(x.Left), s.Partitioner.Format(x.Right)),
+			)
 			r.awaitJob(a, j, "")
 			return admin[report.Job](r, a, "/jobs/"+j.ID, "").Summary
 		}
@@ -654,19 +659,17 @@ func TestViewsThatCannotWork(t *testing.T) {
 		r.define(
 			"CREATE TABLE ks.counted (k int, c int, n counter, PRIMARY KEY (k, c))",
 			"ALTER TABLE ks.counted DROP n",
-			"CREATE TABLE ks.clustered (k int, c decimal, PRIMARY KEY (k, c))",
 			"CREATE TABLE ks.partitioned (k tuple<decimal, int>, c int, PRIMARY KEY (k, c))",
 		)
 		const view = "CREATE MATERIALIZED VIEW ks.%s_view AS SELECT * FROM ks.%[1]s WHERE k IS NOT NULL AND " +
 			"c IS NOT NULL PRIMARY KEY (%s)"
 		for _, test := range []struct{ table, want string }{
 			{"counted", "not supported on counter tables"},
-			{"clustered", "keep it a clustering column"},
 			{"partitioned", "keep it in the partition key"},
 		} {
 			_, err := r.query(r.nodes[0], helenus.One, fmt.Sprintf(view, test.table, "c, k"))
 			r.wantsAdvice(fmt.Sprint(err), test.want)
 		}
-		r.define(fmt.Sprintf(view, "clustered", "k, c"), fmt.Sprintf(view, "partitioned", "(c, k)"))
+		r.define(fmt.Sprintf(view, "partitioned", "(c, k)"))
 	})
 }
