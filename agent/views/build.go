@@ -40,8 +40,8 @@ type build struct {
 
 // position is how far a build has come. It is the cursor of its job; see docs/format/jobs.md.
 type position struct {
-	// Writers is the State.WritersEpoch of the build. In another one, the node may have received rows that the scan has
-	// already passed, so the build starts over.
+	// Writers is the result of epochOf. After a change, the scan may have passed rows or values that the node has got
+	// since, so the build starts over.
 	Writers    meta.Epoch `json:"writers"`
 	Key        []byte     `json:"key,omitempty"`   // the last partition that was read; nil at the start
 	After      []byte     `json:"after,omitempty"` // its last row that was read; nil if that was all of them
@@ -54,8 +54,8 @@ type sentPage struct {
 	done chan error
 }
 
-// errReplicasChanged ends a build that must start over.
-var errReplicasChanged = errors.New("the replicas have changed, so the build starts over")
+// errOutdated ends a build that must start over.
+var errOutdated = errors.New("the replicas or the columns have changed, so the build starts over")
 
 // Controller returns the cluster job that adds this node's existing rows to new views, one view at a time.
 func (b *Builder) Controller() job.Controller {
@@ -80,12 +80,13 @@ func (b *Builder) buildView(ctx context.Context, s *meta.State, view *schema.Tab
 			x := &build{Builder: b, view: view, progress: p, savedAt: began}
 			return x.run(ctx, s)
 		})
-	if errors.Is(err, errReplicasChanged) {
+	if errors.Is(err, errOutdated) {
 		return nil // that change of the metadata starts the next step
 	}
 	if err == nil {
+		built := meta.ViewBuilt{View: view.ID, Host: b.opts.Self, Restarted: s.ViewBuild(view.ID).Restarted}
 		// A movement that ends before the commit may give this node rows that the scan has not seen.
-		_, err = b.opts.Metadata.Commit(ctx, s.Planned(meta.ViewBuilt{View: view.ID, Host: b.opts.Self}))
+		_, err = b.opts.Metadata.Commit(ctx, s.Planned(built))
 	}
 	if err != nil {
 		return fmt.Errorf("build materialized view %s: %w", view.QualifiedName(), err)
@@ -110,8 +111,8 @@ func (b *Builder) due(s *meta.State) (views []*schema.Table) {
 // dropped meanwhile is not an error.
 func (x *build) run(ctx context.Context, s *meta.State) error {
 	x.progress.RefuseCancel("the view would miss rows; drop the view instead")
-	if err := x.progress.Cursor(&x.written); err != nil || x.written.Writers != s.WritersEpoch {
-		x.written = position{Writers: s.WritersEpoch}
+	if err := x.progress.Cursor(&x.written); err != nil || x.written.Writers != x.epochOf(s) {
+		x.written = position{Writers: x.epochOf(s)}
 	}
 	// With periodic sync, a crash could take a row from the table after the build has sent it to another node. Later
 	// writes need no such step: those that change the view are synced.
@@ -133,8 +134,8 @@ func (x *build) run(ctx context.Context, s *meta.State) error {
 	switch {
 	case x.opts.Metadata.State().Schema.Table(x.view.ID) == nil:
 		return nil
-	case x.replicasChanged():
-		return errReplicasChanged
+	case x.isOutdated():
+		return errOutdated
 	case err != nil:
 		return errors.Join(err, x.progress.Checkpoint(x.written))
 	}
@@ -142,8 +143,13 @@ func (x *build) run(ctx context.Context, s *meta.State) error {
 	return nil
 }
 
-func (x *build) replicasChanged() bool {
-	return x.opts.Metadata.State().WritersEpoch != x.written.Writers
+func (x *build) isOutdated() bool {
+	return x.epochOf(x.opts.Metadata.State()) != x.written.Writers
+}
+
+// epochOf returns the last epoch in which the replicas changed or the build was restarted.
+func (x *build) epochOf(s *meta.State) meta.Epoch {
+	return max(s.WritersEpoch, s.ViewBuild(x.view.ID).Restarted)
 }
 
 // sendPages reads the rest of the base table, and starts the writes of each page.
@@ -154,7 +160,7 @@ func (x *build) sendPages(ctx context.Context, by token.Partitioner) error {
 		p.next = row.Bound{Key: key, HasKey: true, Inclusive: read.After != nil}
 		p.after = read.After
 	}
-	for more := true; more && !x.replicasChanged(); more = p.more {
+	for more := true; more && !x.isOutdated(); more = p.more {
 		var mutations [][]byte
 		err := x.opts.Scheduler.Do(elastic.IndexBuild, func() (err error) {
 			mutations, err = x.nextPage(ctx, p)

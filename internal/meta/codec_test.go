@@ -86,7 +86,7 @@ func everyChange(t testing.TB) []Change {
 			PartitionKey: []string{"c"}, Clustering: []string{"k"}, Order: []ddl.Order{{Column: "k", Descending: true}},
 			Properties: props}, ddl.AlterView{Keyspace: "ks", Name: "w", IfExists: true, Properties: props},
 		ddl.DropView{Keyspace: "ks", Name: "w", IfExists: true},
-		ViewBuilt{schema.TableID{9}, helenus.HostID{3}},
+		ViewBuilt{View: schema.TableID{9}, Host: helenus.HostID{3}},
 		Renew{Node{HostID: helenus.HostID{3}, Broadcast: at, Listen: at, Native: at, Datacenter: "dc", Rack: "r",
 			Tokens: []token.Token{token.FromInt64(-5)}, Release: "5.0.9", Level: 8}}, Withdraw{helenus.HostID{7}},
 		ChangeReplicas{[]ReplicationChange{{"ks", schema.Replication{Class: "a", Options: map[string]string{"x": "1"}},

@@ -173,7 +173,7 @@ func TestViewBuildMoves(t *testing.T) {
 	view := schema.TableID{9}
 	s = must(t, s, viewOfT(view))
 	for _, id := range []byte{1, 3} {
-		s = must(t, s, ViewBuilt{view, helenus.HostID{id}})
+		s = must(t, s, ViewBuilt{View: view, Host: helenus.HostID{id}})
 	}
 	s = must(t, s, BeginMovement{Leaving: []helenus.HostID{{2}}})
 	for s.Movement.Phase == Copying {
@@ -183,8 +183,8 @@ func TestViewBuildMoves(t *testing.T) {
 	if got := replicas(s, 150); got != "3" || !s.Builds(view, helenus.HostID{3}) || !s.Builds(view, helenus.HostID{1}) {
 		t.Errorf("node %s has the data; builds: %v", got, s.ViewBuilds)
 	}
-	s = must(t, s, ViewBuilt{view, helenus.HostID{1}})
-	if s = must(t, s, ViewBuilt{view, helenus.HostID{3}}); len(s.ViewBuilds) > 0 {
+	s = must(t, s, ViewBuilt{View: view, Host: helenus.HostID{1}})
+	if s = must(t, s, ViewBuilt{View: view, Host: helenus.HostID{3}}); len(s.ViewBuilds) > 0 {
 		t.Errorf("the view is complete: %v", s.ViewBuilds)
 	}
 }
@@ -201,7 +201,7 @@ func TestViewBuildOfRemovedNode(t *testing.T) {
 	s = must(t, s, EndMovement{s.ReadersEpoch})
 	s = must(t, s, viewOfT(view))
 	for _, id := range []byte{1, 3, 4} {
-		s = must(t, s, ViewBuilt{view, helenus.HostID{id}})
+		s = must(t, s, ViewBuilt{View: view, Host: helenus.HostID{id}})
 	}
 	s = must(t, s, BeginMovement{Leaving: []helenus.HostID{{2}}, Force: true})
 	for s.Movement.Phase == Copying {
@@ -211,6 +211,37 @@ func TestViewBuildOfRemovedNode(t *testing.T) {
 	if !s.Builds(view, helenus.HostID{1}) || !s.Builds(view, helenus.HostID{3}) {
 		t.Errorf("builds: %v", s.ViewBuilds)
 	}
+}
+
+// A build that has read its rows before a dropped column returned must not count.
+func TestReturnedColumnRestartsViewBuild(t *testing.T) {
+	view := viewOfT(schema.TableID{9})
+	view.AllColumns = true
+	view.Columns = nil
+	add := func(name string) Change {
+		return ddl.AddColumns{
+			Keyspace: "ks",
+			Table:    "t",
+			Columns:  []ddl.ColumnDef{{Name: name, Type: types.Native(types.Int)}},
+		}
+	}
+	s := threeNodes(t, "2")
+	for _, c := range []Change{
+		add("x"), ddl.DropColumns{Keyspace: "ks", Table: "t", Names: []string{"x"}, Micros: 1}, view,
+		ViewBuilt{View: view.ID, Host: helenus.HostID{1}}, add("y"),
+	} {
+		s = must(t, s, c)
+	}
+	if s.Builds(view.ID, helenus.HostID{1}) {
+		t.Error("a new column has restarted the build")
+	}
+	s = must(t, s, add("x"))
+	s = must(t, s, ViewBuilt{View: view.ID, Host: helenus.HostID{2}})
+	s = must(t, s, ViewBuilt{View: view.ID, Host: helenus.HostID{3}, Restarted: s.ViewBuild(view.ID).Restarted})
+	if got := s.ViewBuild(view.ID).Hosts; !slices.Equal(got, []helenus.HostID{{1}, {2}}) {
+		t.Errorf("the build waits for %v", got)
+	}
+	checkState(t, s)
 }
 
 func TestDropEndsViewBuild(t *testing.T) {
@@ -226,7 +257,7 @@ func TestViewBuildOfAbortedJoin(t *testing.T) {
 	s = must(t, s, BeginMovement{Joining: []helenus.HostID{{4}}})
 	s = must(t, s, viewOfT(view))
 	for _, id := range []byte{1, 2, 3} {
-		s = must(t, s, ViewBuilt{view, helenus.HostID{id}})
+		s = must(t, s, ViewBuilt{View: view, Host: helenus.HostID{id}})
 	}
 	if s = must(t, s, AbortMovement{s.Movement.Began}); len(s.ViewBuilds) > 0 {
 		t.Errorf("builds: %v", s.ViewBuilds)

@@ -45,6 +45,8 @@ func (s *State) applyDDL(statement ddl.Statement) (*State, error) {
 		n.truncateIfIDChosen(next.Find(c.Keyspace, c.Name), c.ID, Level1)
 	case ddl.CopyTable:
 		n.truncateIfIDChosen(next.Find(c.Keyspace, c.Name), c.ID, Level2)
+	case ddl.AddColumns:
+		n.rebuildForReturnedColumns(s, next.Find(c.Keyspace, c.Table))
 	case ddl.AddField:
 		n.moveFunctionGrants(s.Schema.Keyspaces[c.Keyspace])
 	case ddl.RenameFields:

@@ -14,12 +14,16 @@ type ViewBuild struct {
 	Hosts []helenus.HostID // sorted
 	// Created is the epoch in which the view was created, if that was during a movement. It needs feature level 3.
 	Created Epoch `cbor:",omitzero"`
+	// Restarted is the last epoch in which the view got a dropped column back, or 0. It needs feature level 3.
+	Restarted Epoch `cbor:",omitzero"`
 }
 
 // ViewBuilt records that a member has finished building a view.
 type ViewBuilt struct {
 	View schema.TableID
 	Host helenus.HostID
+	// Restarted is the ViewBuild.Restarted under which the member has read its rows. The change has no effect after another.
+	Restarted Epoch `cbor:",omitzero"`
 }
 
 // Kind implements Change.
@@ -35,6 +39,35 @@ func (s *State) newViewBuild(view schema.TableID) ViewBuild {
 		build.Hosts = append(build.Hosts, node.HostID)
 	}
 	return build
+}
+
+// rebuildForReturnedColumns has all members build those views of a table again that have got one of its dropped columns
+// since old. The table shows that column's values from after the DROP again, and no write brings them to the views. It
+// modifies s, the unpublished successor of old.
+func (s *State) rebuildForReturnedColumns(old *State, base *schema.Table) {
+	if s.Level < Level3 {
+		return
+	}
+	for _, view := range s.Schema.ViewsOf(base) {
+		was := old.Schema.Table(view.ID)
+		returned := func(d schema.DroppedColumn) bool { return was.ColumnByID(d.ID) == nil && view.ColumnByID(d.ID) != nil }
+		if !slices.ContainsFunc(base.Dropped, returned) {
+			continue
+		}
+		build := s.ViewBuild(view.ID)
+		build.Hosts = s.newViewBuild(view.ID).Hosts
+		build.Restarted = old.Epoch + 1
+		others := slices.DeleteFunc(slices.Clone(s.ViewBuilds), func(b ViewBuild) bool { return b.View == view.ID })
+		s.ViewBuilds = append(others, build)
+	}
+}
+
+// ViewBuild returns the build of a view. It has no hosts if it has finished.
+func (s *State) ViewBuild(view schema.TableID) ViewBuild {
+	if i := slices.IndexFunc(s.ViewBuilds, func(b ViewBuild) bool { return b.View == view }); i >= 0 {
+		return s.ViewBuilds[i]
+	}
+	return ViewBuild{View: view}
 }
 
 // withBuilds returns a copy of s with ViewBuilds set to builds, omitting dropped views and hosts that have left.
@@ -77,9 +110,7 @@ func (s *State) addBuilders(hosts []helenus.HostID) {
 
 // Builds reports whether a member has yet to finish building a view.
 func (s *State) Builds(view schema.TableID, host helenus.HostID) bool {
-	return slices.ContainsFunc(s.ViewBuilds, func(b ViewBuild) bool {
-		return b.View == view && slices.Contains(b.Hosts, host)
-	})
+	return slices.Contains(s.ViewBuild(view).Hosts, host)
 }
 
 // CreatedInMovement reports whether a view was created during the movement that is in progress.
@@ -90,7 +121,7 @@ func (s *State) CreatedInMovement(view schema.TableID) bool {
 }
 
 func (c ViewBuilt) apply(s *State) (*State, error) {
-	if !s.Builds(c.View, c.Host) {
+	if !s.Builds(c.View, c.Host) || c.Restarted != s.ViewBuild(c.View).Restarted {
 		return s, nil
 	}
 	builds := slices.Clone(s.ViewBuilds)

@@ -13,7 +13,7 @@ import (
 
 // TestViewsOfRandomMutations applies batches that combine all kinds of writes and deletions in one partition, with
 // timestamps in any order. After each one, every view must equal its table. The views purge their tombstones from time
-// to time, and the table never does. The values of c have several spellings.
+// to time, and the table never does. The values of c have several spellings, and x is a dropped column that returns.
 func TestViewsOfRandomMutations(t *testing.T) {
 	for _, seed := range testenv.SeedList(2) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -22,18 +22,35 @@ func TestViewsOfRandomMutations(t *testing.T) {
 				const view = "CREATE MATERIALIZED VIEW ks.%s AS SELECT * FROM ks.b WHERE k IS NOT NULL AND " +
 					"c IS NOT NULL AND d IS NOT NULL AND v IS NOT NULL PRIMARY KEY (%s) WITH gc_grace_seconds = 60"
 				r.define(
-					"CREATE TABLE ks.b (k int, c decimal, d int, v int, w int, m map<int, int>, PRIMARY KEY (k, c, d)) "+
-						"WITH CLUSTERING ORDER BY (c "+[]string{"ASC", "DESC"}[seed%2]+", d ASC)",
+					"CREATE TABLE ks.b (k int, c decimal, d int, v int, w int, x int, m map<int, int>, PRIMARY KEY (k, c, d)) " +
+						"WITH CLUSTERING ORDER BY (c " + []string{"ASC", "DESC"}[seed%2] + ", d ASC)",
+				)
+				for i := range 20 {
+					r.must(
+						n,
+						helenus.One,
+						fmt.Sprintf("UPDATE ks.b USING TIMESTAMP %d SET v = 0, x = 1 WHERE k = 0 AND "+
+							"c = %d AND d = %d", random.IntN(80), i/2, i%2),
+					)
+				}
+				r.define(
+					"ALTER TABLE ks.b DROP x USING TIMESTAMP 20",
 					fmt.Sprintf(view, "byv", "v, k, c, d"),
 					strings.Replace(fmt.Sprintf(view, "byc", "c, k, d"), " AND v IS NOT NULL", "", 1),
 				)
+				r.RunFor(10 * time.Second) // the builds
+				columns := "CAST(c AS int), d, w, m"
 				for step := 0; step < 90 && !t.Failed(); step++ {
+					if step == 3 {
+						r.define("ALTER TABLE ks.b ADD x int")
+						r.RunFor(10 * time.Second)
+						columns += ", x"
+					}
 					text := "BEGIN UNLOGGED BATCH"
 					for range 1 + random.IntN(12) {
 						text += " " + randomMutation(random, step) + ";"
 					}
 					r.must(n, helenus.One, text+" APPLY BATCH")
-					const columns = "CAST(c AS int), d, w, m"
 					r.sameRows("SELECT v, "+columns+" FROM ks.b", "SELECT v, "+columns+" FROM ks.byv")
 					r.sameRows("SELECT k, v, "+columns+" FROM ks.b", "SELECT k, v, "+columns+" FROM ks.byc")
 					c := spelled(random, random.IntN(10))
@@ -74,7 +91,13 @@ func randomMutation(random *rand.Rand, step int) string {
 	case 8, 9:
 		return fmt.Sprintf("UPDATE ks.b %s SET v = %d %s", using, value, row)
 	}
-	return fmt.Sprintf("INSERT INTO ks.b (k, c, d, v, w) VALUES (0, %s, %d, %d, %[3]d) %s", spelled(random, c), d, value, using)
+	return fmt.Sprintf(
+		"INSERT INTO ks.b (k, c, d, v, w) VALUES (0, %s, %d, %d, %[3]d) %s",
+		spelled(random, c),
+		d,
+		value,
+		using,
+	)
 }
 
 // spelled returns one of several decimal literals for n.
