@@ -1,12 +1,17 @@
 package agent
 
 import (
+	"errors"
 	"fmt"
+	"math"
+	"slices"
 	"strings"
 	"testing"
 
+	"helenus"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/client"
+	"helenus/internal/cql/proto"
 	"helenus/internal/meta"
 	"helenus/internal/test/thrifttest"
 	"helenus/internal/vfs/vfstest"
@@ -272,7 +277,8 @@ func TestMasksStayApplicable(t *testing.T) {
 
 // Each of these statements would make writes hang or fail, or a flush change the rows.
 func TestAttackerPoisonsWrites(t *testing.T) {
-	n := start(t, vfstest.NewMem())
+	disk := vfstest.NewMem()
+	n := start(t, disk)
 	n.cql(keyspaceKS, "USE ks", "CREATE TABLE t (k int, c int, s counter STATIC, PRIMARY KEY (k, c))",
 		"CREATE TABLE cf (k int PRIMARY KEY, v int) WITH COMPACT STORAGE AND thrift = {'layout': 'declared'}")
 	for _, c := range []struct{ text, want string }{
@@ -288,6 +294,73 @@ func TestAttackerPoisonsWrites(t *testing.T) {
 		{"ALTER TABLE cf ADD l 'ListType(Int32Type)'", "not supported with COMPACT STORAGE"},
 	} {
 		wantText(t, errorOf(t, n.Conn, c.text), c.want)
+	}
+
+	n.cql("CREATE TABLE w (k int, c int, s int STATIC, v int, l list<int>, m map<int, int>, PRIMARY KEY (k, c)) "+
+		"WITH default_time_to_live = 100000",
+		"CREATE INDEX ON w (v)", "CREATE TABLE counts (k int PRIMARY KEY, n counter)",
+		"CREATE TABLE base (k int PRIMARY KEY, v int)",
+		"CREATE MATERIALIZED VIEW by_v AS SELECT * FROM base WHERE k IS NOT NULL AND v IS NOT NULL PRIMARY KEY (v, k)")
+	n.viewsBuilt()
+	key := 0
+	for _, now := range []int32{math.MinInt32, -1, 0, 1, math.MaxInt32 - 2, math.MaxInt32} {
+		for _, micros := range []helenus.Timestamp{math.MinInt64 + 1, -1, 0, math.MaxInt64} {
+			key++
+			writeExtremes(t, n, key, proto.Params{Flags: proto.ParamNow | proto.ParamTimestamp, Now: now,
+				Timestamp: micros, Consistency: helenus.One})
+		}
+		post[report.Empty](n, "/flush", `{"keyspace": "ks"}`)
+	}
+	wantText(t, n.ended(post[report.Job](n, "/compact", `{"keyspace": "ks"}`)).State, "done")
+	readAll := func(n *running) (rows string) {
+		for _, from := range []string{"w", "w WHERE v = 0", "counts", "base", "by_v"} {
+			rows += n.cql("SELECT * FROM ks." + from)
+		}
+		return rows
+	}
+	before := readAll(n)
+	n.stop()
+	if after := readAll(start(t, disk)); after != before {
+		t.Errorf("the rows were\n%sand after a restart are\n%s", before, after)
+	}
+}
+
+// writeExtremes runs each kind of write on a partition, with each value in turn unset, null and empty. A write must
+// succeed or be refused as invalid.
+func writeExtremes(t *testing.T, n *running, key int, params proto.Params) {
+	zero := client.Bytes(make([]byte, 4))
+	for _, text := range []string{
+		"INSERT INTO w (k, c, s, v, l) VALUES ($k, ?, ?, ?, [1, 2]) USING TTL ?",
+		"UPDATE w USING TTL 1 SET l = [?] + l, m = {1: 1} WHERE k = $k AND c = 0",
+		"UPDATE w USING TTL 0 SET l[?] = ?, m[?] = 1 WHERE k = $k AND c = 0",
+		"UPDATE w USING TTL 0 SET v = ? WHERE k = $k AND c = 1 IF l[?] = null",
+		"DELETE v, l[?], m FROM w WHERE k = $k AND c = ?",
+		"DELETE FROM w WHERE k = $k AND c = 2",
+		"DELETE FROM w WHERE k = $k AND c > 2 AND c < 4",
+		"DELETE FROM w WHERE k = -$k",
+		"UPDATE counts SET n = n + 1 WHERE k = $k",
+		"DELETE n FROM counts WHERE k = -$k",
+		"INSERT INTO base (k, v) VALUES ($k, ?) USING TTL ?",
+		"DELETE FROM base WHERE k = $k",
+	} {
+		text = strings.ReplaceAll(text, "$k", fmt.Sprint(key))
+		plain := slices.Repeat([]proto.Value{zero}, strings.Count(text, "?"))
+		variants := [][]proto.Value{plain}
+		for i := range plain {
+			for _, v := range []proto.Value{client.Unset(), client.Bytes(nil), client.Bytes([]byte{})} {
+				variants = append(variants, slices.Replace(slices.Clone(plain), i, i+1, v))
+			}
+		}
+		for _, params.Values = range variants {
+			req := n.QueryRequest(text)
+			req.Params = params
+			req.Params.Serial = helenus.Serial
+			_, err := n.Do(t.Context(), req)
+			if coded, _ := errors.AsType[*helenus.Error](err); err != nil &&
+				(coded == nil || coded.Code != helenus.CodeInvalid) {
+				t.Fatalf("%s with %+v: %v", text, params, err)
+			}
+		}
 	}
 }
 
