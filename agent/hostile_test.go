@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -360,6 +361,35 @@ func writeExtremes(t *testing.T, n *running, key int, params proto.Params) {
 				(coded == nil || coded.Code != helenus.CodeInvalid) {
 				t.Fatalf("%s with %+v: %v", text, params, err)
 			}
+		}
+	}
+}
+
+// The permissions on a function name its argument types in full, so a statement can copy a field for each use of its type
+// and for each grant.
+func TestAttackerExpandsGrants(t *testing.T) {
+	n, ann := withFunctions(t)
+	const copies = 200
+	field := strings.Repeat("x", 400_000) + " int"
+	n.cql("GRANT ALTER ON KEYSPACE ks TO ann", "CREATE TYPE ks.repeated (a int)", "CREATE TYPE ks.granted (a int)",
+		textFunction("f", "tuple<"+strings.Repeat("repeated, ", copies)+"int>", `""`),
+		textFunction("g", "granted", `""`))
+	for i := range copies {
+		n.cql(fmt.Sprint("CREATE ROLE r", i), fmt.Sprint("GRANT EXECUTE ON FUNCTION ks.g(granted) TO r", i))
+	}
+	n.cql("CREATE TYPE ks.large (" + field + ")")
+	for _, c := range []struct{ text, want string }{
+		{"ALTER TYPE ks.repeated ADD " + field, "would exceed"},
+		{"ALTER TYPE ks.granted ADD " + field, "would exceed"},
+		{"REVOKE EXECUTE ON FUNCTION ks.h(" + strings.Repeat("large, ", copies) + "int) FROM ann", "MiB"},
+	} {
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		err := errorOf(t, ann, c.text)
+		runtime.ReadMemStats(&after)
+		if mib := (after.TotalAlloc - before.TotalAlloc) >> 20; mib > 100 ||
+			!strings.Contains(fmt.Sprint(err), c.want) {
+			t.Errorf("%.40s has allocated %d MiB: %.200v", c.text, mib, err)
 		}
 	}
 }

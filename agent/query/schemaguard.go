@@ -67,6 +67,9 @@ type schemaGuard struct {
 // guardSchema checks the schema that a change would produce. It ignores invalid changes, which the commit rejects
 // later.
 func (x *execution) guardSchema(change meta.Change, show *SchemaChange) ([]string, error) {
+	if meta.CheckProposal(x.state, change) != nil { // first, because Apply writes out the types of functions
+		return nil, nil //nolint:nilerr // see above
+	}
 	next, err := meta.Apply(x.state, change)
 	if err != nil || next == x.state {
 		return nil, nil //nolint:nilerr // see above

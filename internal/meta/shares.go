@@ -85,17 +85,24 @@ func usageOf(s *State) usage {
 		}
 	}
 	roles := s.Roles.Export("")
+	for i, role := range roles.Roles {
+		// The grants in shares are not encoded. ALTER TYPE can make them huge, in any number of roles.
+		rest := *role
+		rest.Grants = nil
+		for _, g := range role.Grants {
+			kind, keyspace, _ := g.Resource.parts()
+			if kind == AllRoles || keyspace == "" {
+				rest.Grants = append(rest.Grants, g)
+				continue
+			}
+			n := len(g.Resource) + grantOverheadBytes
+			u.shares[share{keyspace: keyspace, grants: true}] += n
+			u.total += n
+		}
+		roles.Roles[i] = &rest
+	}
 	u.roles = len(codec.Append(buf[:0], roles))
 	u.total += u.roles
-	for _, role := range roles.Roles {
-		for _, g := range role.Grants {
-			if kind, keyspace, _ := g.Resource.parts(); kind != AllRoles && keyspace != "" {
-				n := len(g.Resource) + grantOverheadBytes
-				u.shares[share{keyspace: keyspace, grants: true}] += n
-				u.roles -= n
-			}
-		}
-	}
 	return u
 }
 
@@ -114,7 +121,6 @@ func (u usage) check(before func() usage) error {
 			return u.errShare(s, free)
 		}
 	}
-	// The size of a grant is an estimate, so a change of grants can move a few bytes to or from u.roles.
 	rolesGrew := u.total > was.total && u.roles > was.roles
 	if rolesGrew && u.total > stateBytesMax && u.roles > roleBytesReserved {
 		return errStateTooLarge

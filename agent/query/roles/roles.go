@@ -118,9 +118,13 @@ func functionResource(c *expr.Compiler, r *parse.Resource) (meta.Resource, error
 	defer func() { c.Keyspace = before }()
 	c.Keyspace = ks
 	var args []*types.Type
+	sumBytes := 0
 	for i := range r.Args {
 		t, err := c.ResolveType(r.Args[i])
 		if err != nil {
+			return "", err
+		}
+		if err := c.CountType(t, &sumBytes); err != nil { // the resource has each type in full
 			return "", err
 		}
 		args = append(args, t)
