@@ -41,7 +41,10 @@ func (s *State) noteDrop(old *schema.Schema, statement ddl.Statement) {
 		return
 	}
 	ks := old.Keyspaces[keyspace]
-	drop.From = &KeyspaceReplication{keyspace, s.PlacedBy(ks)}
+	// The decoder rejects some replication factors that earlier releases have accepted. They must not outlive the DROP.
+	if from := (&KeyspaceReplication{keyspace, s.PlacedBy(ks)}); validateStruct(from, false) == nil {
+		drop.From = from
+	}
 	for _, name := range slices.Sorted(maps.Keys(ks.Tables)) {
 		if s.Schema.Find(keyspace, name) == nil {
 			drop.Names = append(drop.Names, name)

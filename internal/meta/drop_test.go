@@ -75,3 +75,13 @@ func TestChosenIDTruncates(t *testing.T) {
 		}
 	}
 }
+
+// An earlier release has accepted a factor that the decoder rejects. Dropping that keyspace must be a remedy.
+func TestDropOfUndecodableKeyspace(t *testing.T) {
+	s := must(t, tenants(t), ddl.CreateKeyspace{Name: "signed", Properties: replication("+1")})
+	s = must(t, s, ddl.CopyTable{Keyspace: "signed", Name: "t", ID: schema.TableID{10}, FromKeyspace: "ks", From: "t"})
+	s = must(t, s, ddl.DropKeyspace{Name: "signed", Millis: 1})
+	if _, err := DecodeState(EncodeState(nil, s), s.LocalKeyspaces()); err != nil {
+		t.Error(err)
+	}
+}
