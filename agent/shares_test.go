@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http/httptest"
 	"strings"
+	"sync"
 	"testing"
 
 	"helenus/agent/security/audit"
@@ -45,6 +46,22 @@ func TestAttackerFloodsLogOfRoleChanges(t *testing.T) {
 	n.cql("GRANT MODIFY ON ks.t TO bob", "DROP TABLE ks.t")
 	if log := auditFiles(t, n.r.Env.FS, "drops"); !bytes.Contains(log, []byte("DROP TABLE ks.t")) {
 		t.Error("DROP TABLE was not recorded")
+	}
+}
+
+// Statements that have not been recorded yet count towards the allowance too.
+func TestAttackerFloodsLogConcurrently(t *testing.T) {
+	const logBytes = 1 << 20
+	n, ann := loggedIn(t, "authorizer=CassandraAuthorizer", "audit_logging_options={max_security_log_size: 6MiB}")
+	n.cql("GRANT ALL ON KEYSPACE ks TO ann")
+	text := "DROP TABLE IF EXISTS ks." + strings.Repeat("x", 15<<10)
+	var all sync.WaitGroup
+	for range 200 {
+		all.Go(func() { _ = errorOf(t, ann, text) }) // most are refused
+	}
+	all.Wait()
+	if size := len(auditFiles(t, n.r.Env.FS, "drops")); size == 0 || size > logBytes*6/10 {
+		t.Errorf("one role has written %d bytes to a log of %d", size, logBytes)
 	}
 }
 

@@ -25,6 +25,7 @@ type auditTrail struct {
 	keyspace string // the default keyspace; a later USE may change the session's
 	entries  []auditEntry
 	batch    [8]byte
+	release  func() // ends the reservation of checkAllowance; nil if there is none
 
 	logsQueries bool // the request goes to the full query log
 	statements  []loggedStatement
@@ -112,10 +113,20 @@ func (x *execution) checkAllowance(e auditEntry) error {
 	if x.engine.opts.Auth == nil || x.rights().Superuser() {
 		return nil
 	}
-	if err := x.engine.opts.Audit.CheckAllowance(e.kind, x.auditUser()); err != nil {
+	x.audit.endReservation() // the request may have been started again
+	release, err := x.engine.opts.Audit.Reserve(e.kind, x.auditUser())
+	if err != nil {
 		return helenus.Errorf(helenus.CodeOverloaded, "Role %v", err)
 	}
+	x.audit.release = release
 	return nil
+}
+
+func (a *auditTrail) endReservation() {
+	if a.release != nil {
+		a.release()
+		a.release = nil
+	}
 }
 
 // auditDrop is auditChange for a DROP or a TRUNCATE. If it returns an error, the statement must not run. It does
@@ -168,6 +179,7 @@ func (x *execution) auditUser() string { return cmp.Or(x.req.Session.User, "anon
 // endAudit records a request that has ended with err, which may be nil.
 func (x *execution) endAudit(err *helenus.Error) {
 	a, log := &x.audit, x.engine.opts.Audit
+	defer a.endReservation()
 	unauthorized := err != nil && err.Code == helenus.CodeUnauthorized
 	if log == nil || (!a.on && !unauthorized) {
 		return

@@ -37,8 +37,9 @@ func (s *Server) dispatch(
 		return nil, err
 	}
 	if op.Changes && caller.Via != operation.ViaSystem {
-		if full := s.opt.Audit.CheckAllowance(audit.AdminOperation, caller.Name); full != nil &&
-			caller.Level < operation.Administer {
+		release, full := s.opt.Audit.Reserve(audit.AdminOperation, caller.Name)
+		defer release()
+		if full != nil && caller.Level < operation.Administer {
 			return nil, report.Errorf(report.Conflict, "cannot run %s: %v", op.Name, full)
 		}
 		err = errors.New("panic") // what the record says if Do does not return

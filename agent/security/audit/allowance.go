@@ -19,6 +19,8 @@ type allowance struct {
 
 	mu      checked.Mutex
 	periods []allowancePeriod // oldest first
+	// reserved has the bytes that are set aside for the records of running operations, by role.
+	reserved map[string]int64
 }
 
 // allowancePeriod has the bytes that were written during a part of the minimum age.
@@ -57,8 +59,36 @@ func (a *allowance) charge(role string, sizeBytes int) {
 func (a *allowance) exhausted(role string) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	return a.exhaustedLocked(role)
+}
+
+// reserve sets aside the space of the largest record, unless the role has used up its allowance.
+func (a *allowance) reserve(role string) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.exhaustedLocked(role) {
+		return false
+	}
+	if a.reserved == nil {
+		a.reserved = map[string]int64{}
+	}
+	a.reserved[role] += lineBytesMax
+	return true
+}
+
+// release undoes reserve.
+func (a *allowance) release(role string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.reserved[role] -= lineBytesMax
+	if a.reserved[role] == 0 {
+		delete(a.reserved, role)
+	}
+}
+
+func (a *allowance) exhaustedLocked(role string) bool {
 	a.expireLocked(time.Now())
-	var own, total int64
+	own, total := a.reserved[role], a.reserved[role]
 	for _, p := range a.periods {
 		own += p.byRole[role]
 		total += p.total
@@ -74,17 +104,20 @@ func (a *allowance) expireLocked(now time.Time) {
 	}
 }
 
-// CheckAllowance returns an error if a role has filled its share of the security log that takes records of a type. The
-// caller must then refuse the operation, unless it removes access or the role controls the cluster anyway.
-func (l *Log) CheckAllowance(t Type, role string) error {
+// Reserve returns an error if a role has filled its share of the security log that takes records of a type. The caller
+// must then refuse the operation, unless it removes access or the role controls the cluster anyway. Otherwise the
+// operation counts towards the share at once, so that concurrent ones cannot exceed it together.
+//
+// release is never nil, and must be called once, after the operation has been recorded.
+func (l *Log) Reserve(t Type, role string) (release func(), err error) {
 	if l == nil {
-		return nil
+		return func() {}, nil
 	}
 	s := l.streams[t.info().stream]
-	if !s.allowance.exhausted(role) {
-		return nil
+	if s.allowance.reserve(role) {
+		return func() { s.allowance.release(role) }, nil
 	}
-	return fmt.Errorf(
+	return func() {}, fmt.Errorf(
 		"%s has filled its share of this node's audit log %q, which has %s and keeps records for %d days. "+
 			"Retry when its records are older, ask a superuser, or raise max_security_log_size",
 		role,

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -15,6 +16,12 @@ import (
 func (f *fixture) contents(log string) []byte {
 	files, _ := read(f.t, f.disk, log)
 	return bytes.Join(files, nil)
+}
+
+func (f *fixture) checkAllowance(t Type, role string) error {
+	release, err := f.Reserve(t, role)
+	release()
+	return err
 }
 
 func largeGrant(role string) Record {
@@ -31,7 +38,7 @@ func TestRecordsHaveMinimumAge(t *testing.T) {
 		for range 2 * logBytes / OperationBytesMax {
 			f.Record(largeGrant("ann"))
 		}
-		if err := f.CheckAllowance(Grant, "bob"); err != nil {
+		if err := f.checkAllowance(Grant, "bob"); err != nil {
 			t.Errorf("another role's flood has locked bob out: %v", err)
 		}
 		f.close()
@@ -54,7 +61,7 @@ func TestAttackerExhaustsAllowance(t *testing.T) {
 		const logBytes = 1 << 20
 		f := open(t, vfstest.NewMem(), "max_security_log_size=6MiB")
 		fill := func(role string) (sizeBytes int) {
-			for f.CheckAllowance(Grant, role) == nil && sizeBytes < logBytes {
+			for f.checkAllowance(Grant, role) == nil && sizeBytes < logBytes {
 				f.Record(largeGrant(role))
 				sizeBytes += OperationBytesMax
 			}
@@ -63,16 +70,36 @@ func TestAttackerExhaustsAllowance(t *testing.T) {
 		if ann, bob := fill("ann"), fill("bob"); ann != logBytes/2 || bob != logBytes/4 {
 			t.Errorf("the first role could write %d bytes and the second %d, want a half and a quarter", ann, bob)
 		}
-		if err := f.CheckAllowance(Truncate, "ann"); err != nil {
+		if err := f.checkAllowance(Truncate, "ann"); err != nil {
 			t.Errorf("another log: %v", err)
 		}
 		time.Sleep(7 * day)
-		if f.CheckAllowance(Grant, "ann") == nil {
+		if f.checkAllowance(Grant, "ann") == nil {
 			t.Error("the allowance has returned before the records could be deleted")
 		}
 		time.Sleep(day / 2)
-		if err := f.CheckAllowance(Grant, "ann"); err != nil {
+		if err := f.checkAllowance(Grant, "ann"); err != nil {
 			t.Error(err)
+		}
+	})
+}
+
+// No number of concurrent changes can push a record out of the queue of a disk that works.
+func TestAttackerFillsQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const changes = 2 * securityQueueBytes / OperationBytesMax
+		f := open(t, vfstest.NewMem())
+		f.fault.Store(new(func(vfstest.Op) vfstest.Fault {
+			time.Sleep(time.Millisecond)
+			return vfstest.Fault{}
+		}))
+		var all sync.WaitGroup
+		for range changes {
+			all.Go(func() { f.Record(largeGrant("ann")) })
+		}
+		all.Wait()
+		if n := bytes.Count(f.contents("roles"), []byte(`"user":"ann"`)); n != changes {
+			t.Errorf("%d of %d changes were recorded", n, changes)
 		}
 	})
 }

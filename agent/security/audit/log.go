@@ -198,7 +198,7 @@ func (l *Log) Record(r Record) {
 		if l.opts.OnChange != nil && to != dropsStream {
 			l.opts.OnChange(r)
 		}
-		if s := l.streams[to]; !s.awaitWritten(s.add(&r)) {
+		if !l.streams[to].addAndAwait(&r) {
 			line := r.appendJSON(nil, l.host)
 			l.opts.Log.Warn("audit record is not on disk", "record", string(line[:len(line)-1]))
 		}

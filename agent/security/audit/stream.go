@@ -17,6 +17,7 @@ type stream struct {
 
 	wake  chan struct{} // the queue is no longer empty
 	hurry chan struct{} // the writer should not wait for more records
+	turns chan struct{} // has an element for each call of addAndAwait whose record is in the queue
 	full  atomic.Bool   // limits.block is set, and the queue has reached limits.queueBytes
 
 	recordsWritten, recordsDropped, writeErrors metrics.Counter
@@ -57,14 +58,16 @@ const (
 	retryDelay = time.Second
 	// waitMax limits how long a request waits for the disk.
 	waitMax = time.Second
+	// turnsMax lets the records of waiting requests take half of a security log's queue.
+	turnsMax = securityQueueBytes / lineBytesMax / 2
 	// notQueued is the position of a record that was dropped.
 	notQueued = -1
 )
 
 func newStream(l *Log, dir, name string, limits limits, durable bool) *stream {
 	s := &stream{log: l, limits: limits, wake: make(chan struct{}, 1), hurry: make(chan struct{}, 1),
-		attempted: make(chan struct{}),
-		files:     series{fs: l.opts.FS, dir: dir, name: name, durable: durable}}
+		attempted: make(chan struct{}), turns: make(chan struct{}, turnsMax),
+		files: series{fs: l.opts.FS, dir: dir, name: name, durable: durable}}
 	if durable {
 		s.allowance.diskBytes = limits.diskBytes
 		s.allowance.age = limits.keep
@@ -133,8 +136,12 @@ func signal(c chan struct{}) {
 	}
 }
 
-// awaitWritten waits until the queue has been written up to a position, and reports whether it has.
-func (s *stream) awaitWritten(position int64) bool {
+// addAndAwait queues a record, waits until it has been written, and reports whether it has. Concurrent callers take
+// turns, so that only a failing disk can fill the queue.
+func (s *stream) addAndAwait(r *Record) bool {
+	s.turns <- struct{}{}
+	defer func() { <-s.turns }()
+	position := s.add(r)
 	return position != notQueued && s.await(func() bool { return s.written >= position })
 }
 
