@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"helenus/internal/test/testenv"
@@ -82,6 +83,10 @@ func TestBitFlips(t *testing.T) {
 							noticed[c]++
 							if !errors.Is(err, ErrCorrupt) && c != Checksums {
 								t.Fatalf("%s at %d: an error that does not say so: %v", name, at, err)
+							}
+							if text := err.Error(); strings.Contains(text, "partition 0x") ||
+								strings.Contains(text, errIndexOrder.Error()+": 0x") {
+								t.Fatalf("%s at %d: an error with a key, which the level view sees: %v", name, at, err)
 							}
 						}
 					})
