@@ -209,9 +209,12 @@ func (a *Acceptor) Fetch(
 
 // storeFetched stores a source's records of a table.
 //
-// A current replica counts towards majorities while it waits for the source's rows, which may never arrive. If it
-// reported a round as applied, the next round would omit that update too early. It needs other nodes' rounds at all only
-// during a movement, which may leave it with fewer peers.
+// A current replica needs other nodes' rounds only during a movement, which may leave it with fewer peers. At any other
+// time, a copy would pass for its vote; see mayBeCopy. That holds after a loss too: a refetch keeps the node's own rounds,
+// and a repair ends those that it has forgotten.
+//
+// It also counts towards majorities while it waits for the source's rows, which may never arrive. If it reported a round
+// as applied, the next round would omit that update too early.
 func (a *Acceptor) storeFetched(ctx context.Context, epoch meta.Epoch, table schema.TableID, mutation []byte) error {
 	updates, err := row.Updates(mutation)
 	if err != nil {
@@ -227,7 +230,7 @@ func (a *Acceptor) storeFetched(ctx context.Context, epoch meta.Epoch, table sch
 		if err != nil {
 			return err
 		}
-		if a.isVoter(s, table, key) {
+		if a.isReplica(s, table, key) {
 			if s.Movement == nil {
 				continue
 			}
@@ -245,8 +248,13 @@ func (a *Acceptor) storeFetched(ctx context.Context, epoch meta.Epoch, table sch
 
 // isVoter reports whether this node is a current replica of a partition, and has not lost data there.
 func (a *Acceptor) isVoter(s *meta.State, table schema.TableID, key []byte) bool {
+	return a.isReplica(s, table, key) && a.opts.Store.CheckKeyComplete(table, key) == nil
+}
+
+// isReplica reports whether this node is a current replica of a partition.
+func (a *Acceptor) isReplica(s *meta.State, table schema.TableID, key []byte) bool {
 	t := s.Schema.Table(table)
-	if t == nil || a.opts.Store.CheckKeyComplete(table, key) != nil {
+	if t == nil {
 		return false
 	}
 	replicas := s.Placement(t.Keyspace).Replicas(a.opts.Partitioner.Token(key))

@@ -14,7 +14,7 @@ import (
 )
 
 // reapply writes again the updates of the rounds that this node has recorded as applied, and a source has not. page is
-// that source's response to m, and has been stored.
+// that source's response to m, and has been passed to storeFetched.
 //
 // The source's rows need not include such a round, and neither need this node's. It may have given up or lost its rows
 // since it applied the round, or have copied the record from another source that then failed. It would report the round
