@@ -174,7 +174,7 @@ func (l *Ledger) NewestRounds(
 		if !r.hasCurrentUpdate(s, table, key, now) || (!r.open() && which == OpenRounds) {
 			return true, nil
 		}
-		return true, visit(table, s.Partitioner.Token(key), r.update)
+		return true, visit(table, s.Partitioner.Token(key), r.unrepairedUpdate(s, table, key, now))
 	})
 	return err
 }
