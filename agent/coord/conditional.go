@@ -107,6 +107,9 @@ func (l lwtCluster) Commit(c lwt.Commit, done func(error)) {
 		Stamp:       replica.Stamp{Micros: c.Stamp, PaxosCommit: c.Stamp != 0},
 		began:       l.c.deadlines.now(),
 	}
+	if !c.Hinted {
+		m.write.origin = fromPaxosRepair
+	}
 	l.c.startWrite(&m.write)
 }
 

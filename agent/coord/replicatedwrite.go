@@ -346,7 +346,7 @@ func (op *replicatedWrite) startTime() time.Time {
 // hintForAny stores a hint for a write at ANY, where a durable hint counts as an acknowledgement.
 func (op *replicatedWrite) hintForAny(x *replicaCopy, err error) {
 	h := op.c.opts.Hints
-	if h == nil {
+	if h == nil || !op.origin.isHinted() {
 		op.countAndComplete(x, err)
 		return
 	}

@@ -53,7 +53,7 @@ const (
 	fromBaseTable                        // a view update
 	fromViewBuild                        // rows for a new view, or for one that differs from its table
 	fromTracing                          // a trace; see WriteTrace
-	fromPaxosRepair                      // data that a Paxos round has found on only some replicas
+	fromPaxosRepair                      // data, possibly old, that a Paxos round has found on only some replicas
 )
 
 // isHinted reports whether replicas that miss the write get it later. A hint for a repair would carry old data past the

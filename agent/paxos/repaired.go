@@ -3,6 +3,7 @@ package paxos
 import (
 	"math"
 	"slices"
+	"time"
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
@@ -13,12 +14,19 @@ import (
 // that is newer than a repair can therefore have cells whose tombstones that repair has released. A repair finishes
 // every open round with an old cell, so from then on those cells are in the tables or deleted, and are left out.
 
-// oldest returns the earliest timestamp of the cells and row markers in the record's update. It returns math.MaxInt64 if
-// there are none, or if s cannot decode them.
-func (r *record) oldest(s *meta.State, table schema.TableID) int64 {
+// MayBeHinted reports whether the commit of an update may be stored as a hint. A repair accepts the hints that are newer
+// than its time, but releases the tombstones that are meta.PurgeMargin older, so a hint must have no cell of that age.
+// Half of the margin is left for differences between clocks.
+func MayBeHinted(s *meta.State, table schema.TableID, update []byte, now time.Time) bool {
+	return oldestIn(s, table, update) >= (now.Unix()-meta.PurgeMargin/2)*1e6
+}
+
+// oldestIn returns the earliest timestamp of the cells and row markers in an update. It returns math.MaxInt64 if there
+// are none, or if s cannot decode them.
+func oldestIn(s *meta.State, table schema.TableID, update []byte) int64 {
 	oldest, t := int64(math.MaxInt64), s.Schema.Table(table)
 	var u row.Update
-	if t == nil || len(r.update) == 0 || u.Reset(r.update, t, s.Partitioner) != nil {
+	if t == nil || len(update) == 0 || u.Reset(update, t, s.Partitioner) != nil {
 		return oldest
 	}
 	note := func(r *row.Row) {
@@ -48,7 +56,7 @@ func (r *record) unrepairedUpdate(s *meta.State, table schema.TableID, key []byt
 	repaired := s.RepairedAt(table, s.Partitioner.Token(key))
 	before := (repaired - meta.PurgeMargin) * 1e6
 	// If the round's own write is that old, its clock was wrong, and the repair may not have seen it.
-	if repaired == 0 || repaired > now || r.newest < before || r.oldest(s, table) >= before {
+	if repaired == 0 || repaired > now || r.newest < before || oldestIn(s, table, r.update) >= before {
 		return r.update
 	}
 	// A copy would lose the cells of columns that this node does not know yet.

@@ -36,7 +36,7 @@ type Cluster interface {
 	NoteStale(reason uint16, from *ring.Node, planned *meta.State)
 	// AwaitNewerState blocks until there is metadata newer than planned. It returns nil at the deadline or at shutdown.
 	AwaitNewerState(planned *meta.State, deadline time.Time) *meta.State
-	// Commit replicates a decided round like a plain write, with hints. done is called exactly once.
+	// Commit replicates a decided round like a plain write. done is called exactly once.
 	Commit(c Commit, done func(error))
 	// Repair writes a mutation of q's partition to its replicas, without hints, and waits for the consistency level.
 	Repair(q Request, mutation []byte, level helenus.Consistency) error
@@ -60,6 +60,7 @@ type Commit struct {
 	Key         row.Key
 	Mutation    []byte // paxos.CommitUpdates updates, all for the replicas of Key
 	Consistency helenus.Consistency
+	Hinted      bool // replicas that miss the commit get it later
 	// Stamp is the round's write timestamp, or 0. Replicas remember it, and reject later plain writes to the partition
 	// whose timestamps do not exceed it.
 	Stamp int64
