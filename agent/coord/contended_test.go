@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -74,6 +75,8 @@ type counters struct {
 	k     int
 	start time.Time
 
+	receipts atomic.Int32 // how many statements have begun in addWithReceipt
+
 	mu       sync.Mutex // guards the fields below
 	told     []counted
 	unknown  int
@@ -88,22 +91,28 @@ func (c *counters) addPast(i int, between func()) {
 	began := time.Since(c.start)
 	c.all[i].coord.CAS(&CAS{Command: c.command("ks", c.k), State: c.state, Serial: helenus.Serial,
 		Consistency: helenus.Any, Done: hindered{a, between}})
+	c.awaitAdded(a, began)
+}
+
+// awaitAdded records the result of a statement, and reports whether it has succeeded.
+func (c *counters) awaitAdded(a *adding, began time.Duration) bool {
 	err := <-a.done
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err == nil {
 		c.told = append(c.told, counted{began, time.Since(c.start), true, a.found})
-		return
+		return true
 	}
 	if code, _ := codeOf(err); code == helenus.CodeCASUnknown {
 		c.unknown++
 	}
 	c.failures[err.Error()]++
+	return false
 }
 
 func (c *counters) read(i int) {
 	began := time.Since(c.start)
-	text, err := c.nodes.read(i, helenus.Serial, c.command("ks", c.k))
+	text, err := c.nodes.read(i, helenus.Serial, c.selectRow(1))
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err == nil {
@@ -206,8 +215,9 @@ func TestNodesFailDuringRound(t *testing.T) {
 // simSeeds returns how many runs a randomized test makes.
 func simSeeds() int { return int(testenv.Seeds(1)) }
 
-// TestCountedInOrder: clients add to one row and read it while connections stand still and
-// replicas restart, so that messages of old rounds come late. More seeds: HELENUS_SEEDS.
+// TestCountedInOrder: clients add to one row and read it while connections stand still, commits are lost and
+// replicas restart, so that messages of old rounds come late. Each statement that succeeds must have reached its
+// consistency level. More seeds: HELENUS_SEEDS.
 func TestCountedInOrder(t *testing.T) {
 	for seed := range simSeeds() {
 		run(t, spec{places: "dc1/r1 dc1/r2 dc1/r3", keyspaces: map[string]string{"ks": "3"}, latency: time.Millisecond},
@@ -215,6 +225,8 @@ func TestCountedInOrder(t *testing.T) {
 				c := &counters{nodes: n, k: n.key(seed % 3), start: time.Now(), failures: map[string]int{}}
 				c.underFaults(rand.New(rand.NewPCG(uint64(seed), 19)))
 				c.judge()
+				time.Sleep(time.Minute) // late messages arrive
+				c.checkReceipts()
 				if c.Failed() {
 					t.Fatalf(": seed %d", seed)
 				}
@@ -228,12 +240,16 @@ func TestCountedInOrder(t *testing.T) {
 
 func (c *counters) underFaults(r *rand.Rand) {
 	until := c.start.Add(10 * time.Second)
+	for _, n := range c.all {
+		n.coord.opts.Wire = &lossyCommits{Caller: n.wire, until: until, r: rand.New(rand.NewPCG(r.Uint64(), 0))}
+	}
+	levels := []helenus.Consistency{helenus.Any, helenus.Quorum, helenus.All}
 	var wg sync.WaitGroup
 	for i := range 9 {
 		wg.Go(func() {
-			for time.Now().Before(until) {
+			for n := i; time.Now().Before(until); n++ {
 				if i < 6 {
-					c.add(i % 3)
+					c.addWithReceipt(i%3, levels[n%len(levels)])
 				} else {
 					c.read(i % 3)
 				}

@@ -3,6 +3,7 @@ package coord
 import (
 	"bytes"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -16,8 +17,10 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store"
 	"helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 // missingCommits loses the mutations that a coordinator sends to one node.
@@ -69,6 +72,36 @@ func TestCompletedProposalReachesItsLevel(t *testing.T) {
 			if got := rowsOf(c.stored(i, "ks", k)); !strings.Contains(got, "1=1") {
 				c.Errorf("after a write at ALL, node %d has %q", i, got)
 			}
+		}
+	})
+}
+
+// Node 0 completes the proposal of node 3 with a round whose commit is lost. Node 3 marks that round as applied, so it
+// must first apply that round's own update too.
+func TestCompletingRoundKeepsItsUpdate(t *testing.T) {
+	run(t, fourNodes, func(c *nodes) {
+		k := c.key(0)
+		commits := &withoutCommits{Caller: c.all[0].wire}
+		commits.Store(true)
+		c.all[0].coord.opts.Wire = commits
+		delay := func(on bool) {
+			c.cut(3, 1, on)
+			c.cut(3, 2, on)
+		}
+		done := c.startAdding(3, k, helenus.All, func() { delay(true) })
+		time.Sleep(2 * soon)
+		if _, err := c.writeIf(0, c.state, k, "v", nil); err != nil {
+			c.Fatal(err)
+		}
+		time.Sleep(soon)
+		delay(false)
+		if err := <-done; err != nil {
+			c.Fatal(err)
+		}
+		c.setDead(0, true)
+		text, err := c.read(1, helenus.Serial, c.command("ks", k))
+		if !strings.HasPrefix(rowsOf(text), "1=1 2=") || err != nil {
+			c.Errorf("the read returned %q, %v; want both rows", rowsOf(text), err)
 		}
 	})
 }
@@ -393,10 +426,129 @@ func TestRoundIncludesPurgedRow(t *testing.T) {
 				{Table: m.Table, Times: new(token.Times).With(whole, repairTime)},
 			}
 			c.learn(c.state, 0, 1, 2, 3)
+			if got := c.restoredRounds(1); got != "2=x" {
+				c.Errorf("a restore writes %q; want only row 2", got)
+			}
 			c.fetchRounds(0, 2)
 			if text, err := c.read(0, helenus.Serial, c.command("ks", k)); rowsOf(text) != "2=x" || err != nil {
 				c.Errorf("open=%v: the read returned %q, %v; want only row 2", open, rowsOf(text), err)
 			}
 		})
 	}
+}
+
+// beginRefetch corrupts an SSTable of node i that has partition k, and starts to replace it.
+func (c *nodes) beginRefetch(i, k int) *store.Refetch {
+	c.Helper()
+	must := func(err error) {
+		c.Helper()
+		if err != nil {
+			c.Fatal(err)
+		}
+	}
+	n, table := c.all[i], c.table("ks").ID
+	c.applyAt(i, "ks", rowText(k, 1, "lost"))
+	must(n.store.Flush(c.Context(), table))
+	dir := n.store.DataDirs(table)[0]
+	names, err := n.fs.List(dir)
+	must(err)
+	for _, name := range names {
+		if strings.Contains(name, "Data") {
+			f, err := n.fs.OpenReadWrite(vfs.Join(dir, name))
+			must(err)
+			must(vfs.WriteDurablyAt(f, []byte("corrupt"), 8))
+			must(f.Close())
+		}
+	}
+	if n.store.Verify(c.Context(), table, store.VerifyOptions{}, func(int64) {}) == nil {
+		c.Fatalf("none of %q is corrupt", names)
+	}
+	refetch, err := n.store.BeginRefetch(c.Context(), table)
+	must(err)
+	c.state = c.apply(c.state, meta.Refetch{Host: n.id, Tables: []schema.TableID{table}})
+	for _, n := range c.all {
+		n.states.publish(c.state)
+	}
+	return refetch
+}
+
+// While node 2 refetches, nodes 0 and 1 accept a round, and node 3 a later one. A copy makes the first look decided.
+func TestRefetchedRoundIsNoVote(t *testing.T) {
+	five := spec{places: "dc1/r1 dc1/r2 dc1/r3 dc1/r4 dc1/r5 dc1/r6", keyspaces: map[string]string{"ks": "5"}}
+	run(t, five, func(c *nodes) {
+		k := c.key(0)
+		refetch := c.beginRefetch(2, k)
+		c.sendTo(1, paxos.VerbProposal, c.acceptAt(0, k, "1"))
+		time.Sleep(soon)
+		for _, source := range []int{0, 1, 4} {
+			c.fetchRounds(2, source)
+		}
+		c.acceptAt(3, k, "2")
+		if err := refetch.Finish(c.Context()); err != nil {
+			c.Fatal(err)
+		}
+		refetch.Close()
+		time.Sleep(time.Second)
+		for _, down := range [][]int{{3, 4}, {0, 1}} {
+			for i := range 5 {
+				c.setDead(i, slices.Contains(down, i))
+			}
+			if text, err := c.read(2, helenus.Serial, c.command("ks", k)); rowsOf(text) != "1=1" || err != nil {
+				c.Errorf("without nodes %v, the read returned %q, %v; want the first round", down, rowsOf(text), err)
+			}
+			time.Sleep(soon)
+		}
+	})
+}
+
+// A hint is as old as its commit, so a repair may accept it and still release the tombstones of the cells in it.
+func TestOldRoundIsNotHinted(t *testing.T) {
+	for _, level := range []helenus.Consistency{helenus.Any, helenus.Quorum} {
+		for _, age := range []time.Duration{time.Minute, 2 * meta.PurgeMargin * time.Second} {
+			run(t, fourNodes, func(c *nodes) {
+				k := c.key(0)
+				c.sendTo(1, paxos.VerbProposal, c.acceptAt(0, k, "1"))
+				c.setDead(2, true)
+				time.Sleep(age)
+				a := &adding{c: c, k: k, done: make(chan error, 1)}
+				c.all[3].coord.CAS(&CAS{Command: c.command("ks", k), State: c.state, Serial: helenus.Serial,
+					Consistency: level, Done: otherRow{a}})
+				if err := <-a.done; err != nil {
+					c.Fatal(err)
+				}
+				time.Sleep(soon)
+				if got := c.all[3].hints.of(hostID(2)); (got > 0) != (age == time.Minute) {
+					c.Errorf("a write at %s that includes a round of %v ago has %d hints", level, age, got)
+				}
+			})
+		}
+	}
+}
+
+// restoredRounds returns the rows that a restore would write for the open rounds of node i.
+func (c *nodes) restoredRounds(i int) string {
+	c.Helper()
+	ledger := c.all[i].coord.opts.Ledger
+	ps, err := c.all[i].store.ReadRanges(ledger.Table, []token.Range{token.Whole()}, nil, 0)
+	if err != nil {
+		c.Fatal(err)
+	}
+	defer ps.Close()
+	var text []byte
+	err = ledger.NewestRounds(ps.Whole(), c.state, time.Now().Unix(), paxos.OpenRounds,
+		func(_ schema.TableID, _ token.Token, update []byte) error {
+			var u row.Update
+			if err := u.Reset(update, c.table("ks"), c.state.Partitioner); err != nil {
+				return err
+			}
+			p, err := row.Buffer(&u)
+			if err == nil {
+				text, err = rowtest.PrintAll(text, c.table("ks"), row.BufferedPartitions(false, p))
+			}
+			return err
+		})
+	if err != nil {
+		c.Fatal(err)
+	}
+	return rowsOf(string(text))
 }
