@@ -67,7 +67,10 @@ func (m *Mover) Clean(
 	if err := m.opts.Replica.Confirm(ctx, s.Epoch); err != nil {
 		return err
 	}
-	g, cleaning := errgroup.WithContext(ctx)
+	// The Cleaned of an earlier attempt may still take effect, and movements then no longer wait for this one.
+	listed, cancel := m.contextWhile(ctx, func(s *meta.State) bool { return hasLeftovers(s, m.opts.Self) })
+	defer cancel()
+	g, cleaning := errgroup.WithContext(listed)
 	g.SetLimit(jobs)
 	var written, freed atomic.Int64
 	for _, ks := range s.Schema.Sorted() {
@@ -98,7 +101,9 @@ func (m *Mover) Clean(
 			})
 		}
 	}
-	if err := g.Wait(); err != nil {
+	if err := g.Wait(); listed.Err() != nil {
+		return ctx.Err() // nil if the earlier attempt has left nothing to do
+	} else if err != nil {
 		return err
 	}
 	m.opts.Log.Info("cleanup finished", "rewritten_bytes", written.Load(), "freed_bytes", freed.Load())

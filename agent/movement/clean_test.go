@@ -1,26 +1,60 @@
 package movement
 
 import (
+	"context"
+	"errors"
+	"log/slog"
 	"net/netip"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"helenus"
+	"helenus/agent/replica"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
 	"helenus/internal/meta"
 	"helenus/internal/meta/ddl"
 	"helenus/internal/token"
+	"helenus/store"
 )
 
-func TestCheckKept(t *testing.T) {
-	s := meta.New(nil)
-	apply := func(c meta.Change) {
-		t.Helper()
-		var err error
-		if s, err = meta.Apply(s, c); err != nil {
-			t.Fatal(err)
-		}
+// localLog is a meta.Committer whose commits time out. Only apply changes it.
+type localLog struct {
+	t       *testing.T
+	state   atomic.Pointer[meta.State]
+	changed atomic.Pointer[chan struct{}]
+}
+
+func (l *localLog) State() *meta.State { return l.state.Load() }
+
+func (l *localLog) Changed() <-chan struct{} { return *l.changed.Load() }
+
+func (l *localLog) Commit(context.Context, meta.Change) (*meta.State, error) {
+	return nil, errors.New("the change may still commit")
+}
+
+func (l *localLog) apply(c meta.Change) {
+	l.t.Helper()
+	s, err := meta.Apply(l.State(), c)
+	if err != nil {
+		l.t.Fatal(err)
 	}
+	l.state.Store(s)
+	close(*l.changed.Swap(new(make(chan struct{}))))
+}
+
+func simpleReplication(factor string) []ddl.Property {
+	return []ddl.Property{{Name: "replication", IsMap: true,
+		Map: map[string]string{"class": "SimpleStrategy", "replication_factor": factor}}}
+}
+
+// threeNodesWithTable returns the log of a cluster whose table ks.t has one replica.
+func threeNodesWithTable(t *testing.T) *localLog {
+	l := &localLog{t: t}
+	l.state.Store(meta.New(nil))
+	l.changed.Store(new(make(chan struct{})))
+	apply := l.apply
 	apply(meta.Found{ClusterID: meta.ClusterID{1}, ClusterName: "test", Partitioner: token.Murmur3Partitioner{}.Name()})
 	for i := range byte(3) {
 		at := netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, i + 1}), 7000)
@@ -28,16 +62,60 @@ func TestCheckKept(t *testing.T) {
 			Datacenter: "dc1", Rack: "r1", Tokens: []token.Token{token.FromInt64(100 * int64(i))},
 			Level: meta.CurrentLevel}})
 	}
-	replication := func(factor string) []ddl.Property {
-		return []ddl.Property{{Name: "replication", IsMap: true,
-			Map: map[string]string{"class": "SimpleStrategy", "replication_factor": factor}}}
-	}
-	apply(ddl.CreateKeyspace{Name: "ks", Properties: replication("1")})
+	apply(ddl.CreateKeyspace{Name: "ks", Properties: simpleReplication("1")})
 	apply(ddl.CreateTable{Keyspace: "ks", Name: "t", ID: schema.TableID{1}, PartitionKey: []string{"k"}, KeyClauses: 1,
 		Columns: []ddl.ColumnDef{{Name: "k", Type: types.Native(types.Int)}}})
-	self := helenus.HostID{2}
-	current := Owned(s.Placement("ks"), self)
-	if err := checkKept(s.Placement("ks"), self, current); err != nil {
+	return l
+}
+
+// slowStore is a Store whose cleanups end when resume is closed.
+type slowStore struct {
+	Store
+	resume chan struct{}
+	keeps  func([]token.Range) // called when a cleanup deletes all other ranges
+}
+
+func (s slowStore) Cleanup(
+	ctx context.Context, _ schema.TableID, ranges []token.Range, _ func(store.CleanupResult),
+) (store.CleanupResult, error) {
+	<-s.resume
+	if ctx.Err() == nil {
+		s.keeps(ranges)
+	}
+	return store.CleanupResult{}, ctx.Err()
+}
+
+// The Cleaned of an earlier attempt can take effect while the cleanup is repeated. A movement may then give the node
+// new ranges, whose writes the cleanup must not delete.
+func TestLateCleanedEndsRepeatedCleanup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, self := threeNodesWithTable(t), helenus.HostID{2}
+		l.apply(meta.Cleaning{Host: self})
+		data := slowStore{resume: make(chan struct{}), keeps: func(ranges []token.Range) {
+			if err := checkKept(l.State().Placement("ks"), self, ranges); err != nil {
+				t.Error(err)
+			}
+		}}
+		m := New(Options{Self: self, Metadata: l, Store: data, Replica: replica.New(replica.Options{}),
+			Log: slog.New(slog.DiscardHandler)})
+		ended := make(chan error)
+		go func() { ended <- m.Clean(t.Context(), nil, 1, nil) }()
+		synctest.Wait()
+		l.apply(meta.Cleaned{Host: self, Epoch: l.State().Epoch})
+		l.apply(ddl.AlterKeyspace{Name: "ks", Properties: simpleReplication("2")})
+		l.apply(meta.BeginReplication{})
+		synctest.Wait()
+		close(data.resume)
+		if err := <-ended; err != nil {
+			t.Errorf("the node is clean, but its cleanup has failed: %v", err)
+		}
+	})
+}
+
+func TestCheckKept(t *testing.T) {
+	l, self := threeNodesWithTable(t), helenus.HostID{2}
+	current := Owned(l.State().Placement("ks"), self)
+	if err := checkKept(l.State().Placement("ks"), self, current); err != nil {
 		t.Errorf("keeping the node's ranges: %v", err)
 	}
 	for name, kept := range map[string][]token.Range{
@@ -45,16 +123,16 @@ func TestCheckKept(t *testing.T) {
 		"all but the first token": {{Left: token.FromInt64(1), Right: token.FromInt64(100)}},
 		"all but the last token":  {{Left: token.FromInt64(0), Right: token.FromInt64(99)}},
 	} {
-		if checkKept(s.Placement("ks"), self, kept) == nil {
+		if checkKept(l.State().Placement("ks"), self, kept) == nil {
 			t.Errorf("keeping %s is allowed", name)
 		}
 	}
-	apply(ddl.AlterKeyspace{Name: "ks", Properties: replication("2")})
-	apply(meta.BeginReplication{})
-	if err := checkKept(s.Placement("ks"), self, Owned(s.Placement("ks"), self)); err != nil {
+	l.apply(ddl.AlterKeyspace{Name: "ks", Properties: simpleReplication("2")})
+	l.apply(meta.BeginReplication{})
+	if err := checkKept(l.State().Placement("ks"), self, Owned(l.State().Placement("ks"), self)); err != nil {
 		t.Errorf("keeping the current and the pending ranges: %v", err)
 	}
-	if checkKept(s.Placement("ks"), self, current) == nil {
+	if checkKept(l.State().Placement("ks"), self, current) == nil {
 		t.Error("removing a pending range is allowed")
 	}
 }
