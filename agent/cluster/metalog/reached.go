@@ -36,14 +36,16 @@ func (l *Log) noteReached(epoch meta.Epoch) {
 	}
 }
 
-// reached returns an epoch that was once durable on this node, or 0 if none is known, and the file that has it.
-func (l *Log) reached() (_ meta.Epoch, file string) {
-	for _, file := range []string{l.reachedPath(), l.path(formerReachedName)} {
-		if b, err := reachedEnvelope.Read(l.unmirrored, file); err == nil && len(b) == 8 {
-			return meta.Epoch(binary.BigEndian.Uint64(b)), file
+// reached returns the latest epoch that is known to have been durable on this node, or 0, and the file that has it. After
+// a rollback of the release, that can be the former file.
+func (l *Log) reached() (epoch meta.Epoch, file string) {
+	for _, name := range []string{l.reachedPath(), l.path(formerReachedName)} {
+		b, err := reachedEnvelope.Read(l.unmirrored, name)
+		if err == nil && len(b) == 8 && meta.Epoch(binary.BigEndian.Uint64(b)) > epoch {
+			epoch, file = meta.Epoch(binary.BigEndian.Uint64(b)), name
 		}
 	}
-	return 0, ""
+	return epoch, file
 }
 
 // checkReached returns an error if s, the result of replay, lacks changes that were durable.
