@@ -247,11 +247,16 @@ func (m *Member) TokenAllocator() func(*meta.State, meta.Node, int) []token.Toke
 
 // openLineage loads the record of the processes that have run on this node's directories.
 func (m *Member) openLineage() (err error) {
+	var started time.Time
+	if len(m.Log.State().Nodes) > 1 {
+		started = m.r.Now()
+	}
 	m.Lineage, err = lineage.Open(lineage.Options{
 		FS:          m.r.FS,
 		File:        m.r.MetadataDir() + "/lineage",
 		Self:        m.Log.Self(),
 		AcceptStale: m.r.Config.AcceptStaleData,
+		Started:     started,
 		Rand:        m.r.Rand,
 		Log:         m.r.Loggers.For(liveconfig.LogRing),
 		Member: func(id helenus.HostID) bool {

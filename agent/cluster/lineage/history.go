@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"slices"
+	"time"
 
 	"helenus/internal/cql/types"
 	"helenus/internal/field"
@@ -84,6 +85,10 @@ func (h history) next(id uint64) history {
 func resetHistory(above, id uint64) history {
 	return history{firstMark((above/resetStep+1)*resetStep, id)}
 }
+
+// generationAt returns a generation that grows by resetStep every 8 seconds from 1970 on. It stays far below the limit
+// of the encoding, whatever the clock shows.
+func generationAt(t time.Time) uint64 { return uint64(min(max(t.Unix()/8, 0), 1<<30)) * resetStep }
 
 // markBytesMin is the size of the shortest encoded mark.
 const markBytesMin = 10

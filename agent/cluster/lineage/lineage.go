@@ -6,8 +6,8 @@
 // generation and checkpoint that they saw of each node. A process whose history lacks what a peer
 // remembers is stale: the peer refuses its connections, and the process fences itself and exits.
 //
-// agent opens it before the store, and agent/network/wire consults it in every handshake. It uses no leases
-// and no clocks, and never waits for a majority. docs/design/lineage.md has the design and its limits.
+// agent opens it before the store, and agent/network/wire consults it in every handshake. It uses no leases,
+// and never waits for a majority. docs/design/lineage.md has the design and its limits.
 package lineage
 
 import (
@@ -39,8 +39,12 @@ type Options struct {
 	// AcceptStale is the setting accept_stale_data, with which an operator starts a node on stale data anyway. It takes
 	// effect only if it equals the confirmation code in the error of this node's last start.
 	AcceptStale string
-	Rand        func(b []byte)
-	Log         *slog.Logger
+	// Started is the time of this start if the node's metadata lists other members, and otherwise zero. It orders a new
+	// history after the lost ones, which those members may remember. A node that has never joined must not get ahead
+	// like that: it may be a copy from before a member's first start.
+	Started time.Time
+	Rand    func(b []byte)
+	Log     *slog.Logger
 }
 
 // Lineage is this node's history and what it knows of the histories of its peers. It implements
@@ -107,7 +111,8 @@ func (l *Lineage) Begin() error {
 	return l.save(func(own history) history {
 		l.begun = true // no handshake runs during Begin
 		if l.forced || len(own) == 0 {
-			return resetHistory(max(l.newest, own.last().generation), binary.BigEndian.Uint64(id[:]))
+			above := max(l.newest, own.last().generation, generationAt(l.opts.Started))
+			return resetHistory(above, binary.BigEndian.Uint64(id[:]))
 		}
 		return own.next(binary.BigEndian.Uint64(id[:]))
 	})

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"math"
 	"testing"
+	"time"
 
 	"helenus"
 	"helenus/internal/vfs"
@@ -14,8 +15,14 @@ import (
 
 func open(t testing.TB, host byte, disk vfs.FS) *Lineage {
 	t.Helper()
+	return openAt(t, host, disk, time.Time{})
+}
+
+func openAt(t testing.TB, host byte, disk vfs.FS, started time.Time) *Lineage {
+	t.Helper()
 	l, err := Open(Options{FS: disk, File: "/lineage", Self: helenus.HostID{host}, Log: slog.New(slog.DiscardHandler),
-		Member: func(id helenus.HostID) bool { return id[0] < 10 }, Rand: func(b []byte) { rand.Read(b) }})
+		Member: func(id helenus.HostID) bool { return id[0] < 10 }, Rand: func(b []byte) { rand.Read(b) },
+		Started: started})
 	if err == nil {
 		err = l.Begin()
 	}

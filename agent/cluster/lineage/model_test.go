@@ -4,6 +4,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+	"time"
 
 	"helenus/internal/vfs/vfstest"
 )
@@ -14,26 +15,30 @@ type modelProcess struct {
 	*Lineage
 	disk   *vfstest.Mem
 	events []int
+	lost   int // the event at which its disk last lost the file, or 0
 }
 
 // TestRandomHistories starts, copies and advances the directories of one host at random, and lets
 // its processes meet two peers. A handshake must succeed if and only if the process has gone through
-// everything that the peer has seen. So no healthy node is ever fenced, and no stale one accepted.
+// everything that the peer has seen. So no healthy node is ever fenced, and no stale one accepted. The exception
+// is a process whose file was lost: it is accepted unless the peer has seen a history that began later.
 func TestRandomHistories(t *testing.T) {
 	for seed := range uint64(2000) {
 		r, event := rand.New(rand.NewPCG(seed, 0)), 0
 		start := func(from *modelProcess) *modelProcess {
 			event++
 			disk := from.disk.Kill()
-			return &modelProcess{open(t, 1, disk), disk, append(slices.Clone(from.events), event)}
+			return &modelProcess{openAt(t, 1, disk, time.Unix(int64(60*event), 0)), disk,
+				append(slices.Clone(from.events), event), from.lost}
 		}
 		running := []*modelProcess{start(&modelProcess{disk: vfstest.NewMem()})}
 		peers := []*Lineage{open(t, 2, vfstest.NewMem()), open(t, 3, vfstest.NewMem())}
 		seen := make([]int, len(peers)) // the last event that each peer has seen; 0: none
+		seenLost := make([]int, len(peers))
 		for step := 0; step < 25 && len(running) > 0; step++ {
 			i := r.IntN(len(running))
 			p := running[i]
-			switch r.IntN(6) {
+			switch r.IntN(7) {
 			case 0: // a restart
 				running[i] = start(p)
 			case 1: // a clone, or a snapshot that is restored later
@@ -44,9 +49,11 @@ func TestRandomHistories(t *testing.T) {
 				if err := p.save(nextCheckpoint); err != nil {
 					t.Fatal(err)
 				}
+			case 3: // a restart without the file
+				running[i] = start(&modelProcess{disk: vfstest.NewMem(), lost: event + 1})
 			default:
 				k := r.IntN(len(peers))
-				current := seen[k] == 0 || slices.Contains(p.events, seen[k])
+				current := seen[k] == 0 || slices.Contains(p.events, seen[k]) || p.lost > seenLost[k]
 				if ok := handshake(p.Lineage, peers[k]); ok != current || (p.Err() == nil) != current ||
 					peers[k].Err() != nil {
 					t.Fatalf("seed %d: peer saw %d, process has %v: accepted %v, error %v", seed, seen[k], p.events, ok,
@@ -54,6 +61,7 @@ func TestRandomHistories(t *testing.T) {
 				}
 				if current {
 					seen[k] = p.events[len(p.events)-1]
+					seenLost[k] = p.lost
 				} else {
 					running = slices.Delete(running, i, i+1)
 				}

@@ -298,6 +298,22 @@ func TestRollbackToFirstNodeAlone(t *testing.T) {
 	})
 }
 
+// A node without its lineage file is accepted, even if no peer tells it at its start which generations it has had.
+func TestLostLineageInIsolation(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
+		n := r.nodes[0]
+		r.stop(r.nodes...)
+		r.removeFiles(n, "/data/metadata/lineage")
+		r.restart(n)
+		r.restart(r.nodes[1:]...)
+		r.RunFor(5 * time.Second)
+		if n.Exited() {
+			r.t.Fatal(r.exits(n))
+		}
+		r.must(n, helenus.All, "INSERT INTO ks.r (k, v) VALUES ('x', 7)")
+	})
+}
+
 // TestOlderMetadataIsRefused replaces the metadata of all nodes by an older copy. A start would discard the commit log
 // records of the newer table.
 func TestOlderMetadataIsRefused(t *testing.T) {
