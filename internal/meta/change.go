@@ -94,6 +94,9 @@ func Apply(s *State, c Change) (*State, error) {
 	if proposal.Planned != 0 && s.PlanOutdated(proposal.Planned) {
 		return nil, errPlanOutdated
 	}
+	if proposal.NameChecked != 0 && s.nameFreedSince(c, proposal.NameChecked) {
+		return nil, errNameUnchecked
+	}
 	next.Epoch = max(next.Epoch, s.Epoch+1) // Recover has set a higher epoch itself
 	if changesContent(s, next, c) {
 		next.ContentEpoch = next.Epoch

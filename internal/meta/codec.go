@@ -50,16 +50,17 @@ type encodedChange struct {
 	Kind    string
 	Body    codec.Raw
 	Creator *string `cbor:",omitzero"` // set if the change is wrapped in a Creation; see Creation.By
-	// Planned and Second are the fields of a Proposal.
-	Planned Epoch `cbor:",omitzero"`
-	Second  int64 `cbor:",omitzero"`
+	// The fields of a Proposal follow.
+	Planned     Epoch `cbor:",omitzero"`
+	Second      int64 `cbor:",omitzero"`
+	NameChecked Epoch `cbor:",omitzero"`
 }
 
 // EncodeChange appends the encoding of c to dst.
 func EncodeChange(dst []byte, c Change) []byte {
 	proposal := proposalOf(c)
 	c = proposal.Change
-	e := encodedChange{Planned: proposal.Planned, Second: proposal.Second}
+	e := encodedChange{Planned: proposal.Planned, Second: proposal.Second, NameChecked: proposal.NameChecked}
 	if creation, ok := c.(Creation); ok {
 		e.Creator, c = &creation.By, creation.Change
 	}
@@ -87,8 +88,8 @@ func DecodeChange(b []byte) (Change, error) {
 	if e.Creator != nil {
 		c = Creation{By: *e.Creator, Change: c}
 	}
-	if e.Planned != 0 || e.Second != 0 {
-		c = Proposal{Change: c, Planned: e.Planned, Second: e.Second}
+	if e.Planned != 0 || e.Second != 0 || e.NameChecked != 0 {
+		c = Proposal{Change: c, Planned: e.Planned, Second: e.Second, NameChecked: e.NameChecked}
 	}
 	return c, nil
 }

@@ -1,9 +1,11 @@
 package meta
 
 import (
+	"errors"
 	"maps"
 	"slices"
 
+	"helenus"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta/ddl"
 	"helenus/internal/ring"
@@ -90,25 +92,25 @@ type NameReuse struct {
 	Replicas *ring.Placement
 }
 
-// NameReuse returns nil unless c creates a table under the name of a dropped one. s may include c already.
-func (s *State) NameReuse(c Change) *NameReuse {
+// createdTable returns the names of the table that c creates. They are empty for other changes.
+func createdTable(c Change) (keyspace, name string) {
 	switch c := c.(type) {
 	case Proposal:
-		return s.NameReuse(c.Change)
+		return createdTable(c.Change)
 	case Creation:
-		return s.NameReuse(c.Change)
+		return createdTable(c.Change)
 	case ddl.CreateTable:
-		return s.nameReuse(c.Keyspace, c.Name, c.ID)
+		return c.Keyspace, c.Name
 	case ddl.CopyTable:
-		return s.nameReuse(c.Keyspace, c.Name, c.ID)
+		return c.Keyspace, c.Name
 	}
-	return nil
+	return "", ""
 }
 
-func (s *State) nameReuse(keyspace, name string, id schema.TableID) *NameReuse {
-	t := s.Schema.Find(keyspace, name)
-	isTaken := t != nil && t.FirstID() != id
-	if isTaken || s.Placement(keyspace) == nil {
+// NameReuse returns nil unless c would create a table under the name of a dropped one.
+func (s *State) NameReuse(c Change) *NameReuse {
+	keyspace, name := createdTable(c)
+	if s.Placement(keyspace) == nil || s.Schema.Find(keyspace, name) != nil {
 		return nil
 	}
 	for _, d := range slices.Backward(s.Drops) {
@@ -120,4 +122,32 @@ func (s *State) nameReuse(keyspace, name string, id schema.TableID) *NameReuse {
 		return &NameReuse{keyspace + "." + name, s.Drops[0].Epoch, s.Placement(keyspace)}
 	}
 	return nil
+}
+
+// NameChecked returns c as a change whose proposer has waited for s.NameReuse(c). It fails if s lacks a DROP that matters:
+// once the table exists, nothing keeps clients from using it. Below Level3, and for other changes, it returns c itself.
+func (s *State) NameChecked(c Change) Change {
+	keyspace, name := createdTable(c)
+	if s.Level < Level3 || name == "" {
+		return c
+	}
+	p := proposalOf(c)
+	p.NameChecked = s.Epoch
+	if s.Placement(keyspace) == nil {
+		p.NameChecked = 1 // NameReuse has ignored all drops
+	}
+	return p
+}
+
+func (s *State) nameFreedSince(c Change, checked Epoch) bool {
+	reuse := s.NameReuse(c)
+	return reuse != nil && reuse.Freed > checked
+}
+
+var errNameUnchecked = helenus.Invalid("the proposer has missed a DROP that may have freed the table's name")
+
+// IsNameUnchecked reports whether a change from NameChecked has failed, on any node, because its State was too old.
+func IsNameUnchecked(err error) bool {
+	e, ok := errors.AsType[*helenus.Error](err)
+	return ok && e.Message == errNameUnchecked.Message
 }

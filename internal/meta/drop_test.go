@@ -35,6 +35,8 @@ func TestNameReuse(t *testing.T) {
 		s.Level = Level3
 		s = must(t, s, ddl.DropTable{Keyspace: "ks", Name: name, Millis: 1})
 	}
+	lagging := *s
+	lagging.Level = Level3
 	cycle("old", 100)
 	freed := s.Epoch
 	if got := s.NameReuse(create("old", 101)); got == nil || got.Freed != freed {
@@ -43,9 +45,13 @@ func TestNameReuse(t *testing.T) {
 	if s.NameReuse(create("new", 101)) != nil {
 		t.Error("a new name counts as reused")
 	}
-	created := must(t, s, create("old", 101).(Creation).Change)
-	if created.NameReuse(create("old", 101)) == nil || created.NameReuse(create("old", 102)) != nil {
-		t.Error("only the change that has created a table reuses its name")
+	s.Level = Level3
+	plain := create("old", 101).(Creation).Change
+	if _, err := Apply(s, lagging.NameChecked(plain)); !IsNameUnchecked(err) {
+		t.Errorf("a proposer that has missed the DROP: %v", err)
+	}
+	if must(t, s, s.NameChecked(plain)).NameReuse(create("old", 102)) != nil {
+		t.Error("a name that is taken counts as reused")
 	}
 	for i := range dropsMax {
 		cycle("other", byte(110+i))

@@ -94,22 +94,13 @@ func (c *Catalog) Commit(ctx context.Context, change meta.Change) (*meta.State, 
 			return nil, helenus.Invalid("%s", err.Error())
 		}
 	}
-	if err := c.awaitDropped(ctx, c.State().NameReuse(change)); err != nil {
-		return nil, err
-	}
-	change = c.State().KeepingPurgeHorizon(change, c.opts.Now().Unix())
-	state, err := c.opts.Cluster.Commit(ctx, change)
+	state, err := c.commitAfterDrops(ctx, c.State().KeepingPurgeHorizon(change, c.opts.Now().Unix()))
 	if err != nil {
 		return nil, err
 	}
 	if err := c.Apply(state); err != nil {
 		return nil, fmt.Errorf("the change is committed, but this node's store has not applied it yet and "+
 			"will retry: %w", err)
-	}
-	// This node may have learned of the DROP only now.
-	if err := c.awaitDropped(ctx, state.NameReuse(change)); err != nil {
-		err.Message += ". The table is created, but until then writes to it may be lost"
-		return nil, err
 	}
 	return state, nil
 }

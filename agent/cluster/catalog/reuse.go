@@ -10,9 +10,30 @@ import (
 	"helenus/internal/ring"
 )
 
+// commitAfterDrops commits a change. If it creates a table, it first waits for the DROP that has freed the name.
+func (c *Catalog) commitAfterDrops(ctx context.Context, change meta.Change) (*meta.State, error) {
+	for {
+		s := c.State()
+		if err := c.awaitDropped(ctx, s.NameReuse(change)); err != nil {
+			return nil, err
+		}
+		state, err := c.opts.Cluster.Commit(ctx, s.NameChecked(change))
+		if !meta.IsNameUnchecked(err) {
+			return state, err
+		}
+		if _, err := meta.Await(ctx, c, meta.AtLeast(s.Epoch+1)); err != nil {
+			return nil, helenus.Errorf(
+				helenus.CodeOverloaded,
+				"the table was not created, because this node is behind "+
+					"the cluster's metadata: use another node",
+			)
+		}
+	}
+}
+
 // awaitDropped waits until no quorum can still accept writes for a dropped table whose name is used again; see
 // meta.NameReuse. It fails at once if that depends on nodes that are down. reuse may be nil.
-func (c *Catalog) awaitDropped(ctx context.Context, reuse *meta.NameReuse) *helenus.Error {
+func (c *Catalog) awaitDropped(ctx context.Context, reuse *meta.NameReuse) error {
 	if reuse == nil {
 		return nil
 	}
@@ -40,7 +61,7 @@ func (c *Catalog) awaitDropped(ctx context.Context, reuse *meta.NameReuse) *hele
 	}
 }
 
-func errMissedDrop(reuse *meta.NameReuse, hasApplied func(*ring.Node) bool) *helenus.Error {
+func errMissedDrop(reuse *meta.NameReuse, hasApplied func(*ring.Node) bool) error {
 	nodes := reuse.Replicas.Topology.Nodes()
 	var behind []string
 	for _, n := range nodes {

@@ -2,13 +2,16 @@ package sim
 
 import (
 	"context"
+	"encoding/binary"
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"helenus"
 	"helenus/internal/adminapi/report"
+	placement "helenus/internal/ring"
 )
 
 // This file has the faults of TestSchemaChangesUnderFaults.
@@ -139,6 +142,98 @@ func (x *trial) truncateBesideSickReplica() {
 		x.RunFor(pause)
 	}
 	x.ddl.paused.Store(false)
+}
+
+// renewBesideCutOffQuorum renews a table while two of its replicas reach only each other, and then writes through them.
+// If the renewal has succeeded, they must not acknowledge a write to the old table.
+func (x *trial) renewBesideCutOffQuorum() {
+	d := x.ddl
+	x.calmDown()
+	d.pause()
+	defer d.paused.Store(false)
+	x.awaitStable(5 * time.Minute)
+	table := d.renewed[insertedTable]
+	pair, others := x.quorumWithoutMajority()
+	if pair == nil || d.latest().Schema.Find("ks", table.name) == nil {
+		return
+	}
+	x.separate(pair, true)
+	x.RunFor(5 * time.Second) // the others elect a leader
+	run := func(n *Node, text string) error {
+		_, err := x.query(n, helenus.Quorum, text)
+		x.t.Logf("at %v: through %s: %.50s: %.70v", x.Elapsed().Round(time.Millisecond), n.name, text, err)
+		return err
+	}
+	began := x.Elapsed()
+	d.beginAbsence(table)
+	renewal := "TRUNCATE ks." + table.name
+	if x.Rand().IntN(4) > 0 {
+		if x.Rand().IntN(2) == 0 { // the coordinator of the CREATE learns of the DROP late
+			d.hold(others[0], learning, time.Second)
+		}
+		x.retry("the DROP", func() error { return run(others[1], "DROP TABLE IF EXISTS ks."+table.name) })
+		renewal = strings.Replace(table.create, "TABLE", "TABLE IF NOT EXISTS", 1)
+	}
+	noteRenewal := func() {
+		table.renewal = span{began, x.Elapsed()}
+		table.generation = d.latest().Schema.Find("ks", table.name).ID
+	}
+	// Like a driver, the client tries a second node.
+	renewed := run(others[0], renewal) == nil || run(others[1], renewal) == nil
+	if renewed {
+		noteRenewal()
+	}
+	x.RunFor(time.Millisecond)
+	d.insertThrough(pair, table)
+	x.separate(pair, false)
+	x.calmDown()
+	if !renewed {
+		x.retry("the renewal", func() error { return run(others[0], renewal) })
+		x.awaitRecovery()
+	}
+	if x.t.Failed() {
+		return
+	}
+	if !renewed {
+		noteRenewal()
+	}
+	d.endAbsence(table)
+	d.scanThroughFirstNode(table)
+}
+
+// quorumWithoutMajority returns two nodes that are a quorum of some range, and the other nodes, which are a majority of
+// the voters. It returns nil if there are no such nodes.
+func (x *trial) quorumWithoutMajority() (pair, others []*Node) {
+	s := x.ddl.latest()
+	nodes := slices.Clone(x.nodes)
+	for range 20 {
+		x.Rand().Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
+		pair, others = nodes[:2], nodes[2:]
+		isOther := func(n *placement.Node) bool { return n.HostID != pair[0].HostID() && n.HostID != pair[1].HostID() }
+		voters := slices.DeleteFunc(slices.Clone(others), func(n *Node) bool { return !s.IsVoter(n.HostID()) })
+		if len(others) > 1 && 2*len(voters) > len(s.Voters) && !s.Placement("ks").InEveryQuorum(isOther) {
+			return pair, others
+		}
+	}
+	return nil, nil
+}
+
+// insertThrough writes a new row of which both nodes are replicas. The clients must be paused.
+func (d *ddlLoad) insertThrough(pair []*Node, t *renewedTable) {
+	s := pair[0].State()
+	for range 1000 {
+		k := d.number.Add(1)
+		at := s.Partitioner.Token(binary.BigEndian.AppendUint64(nil, uint64(k)))
+		if slices.ContainsFunc(pair, func(n *Node) bool { return !s.Placement("ks").Replicates(n.HostID(), at) }) {
+			continue
+		}
+		began := d.Elapsed()
+		_, err := d.query(pair[0], helenus.Quorum, fmt.Sprintf("INSERT INTO ks.%s (k, v) VALUES (%d, 1)", t.name, k))
+		if err == nil {
+			t.rows[k] = span{began, d.Elapsed()}
+		}
+		return
+	}
 }
 
 // restoreContended restores the table of the lightweight transactions in place, while they go on. The restore point is

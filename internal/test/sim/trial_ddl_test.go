@@ -37,7 +37,7 @@ var besideSchemaChanges = map[string]int{
 	"hints": 70, smallLimits: 15, backedUp: 15,
 	"partitions": 30, "bad links": 20, "pauses": 60, "crashes": 30,
 	"lagging nodes": 70, "hot partition": 50, "congested leader": 40,
-	"more schema changes": 100, "sick replica": 20, "restore of contended keys": 100,
+	"more schema changes": 100, "sick replica": 20, "cut-off quorum": 30, "restore of contended keys": 100,
 	"absent node": 15, "join": 15, "replacement": 5, "decommission": 5, "lower replication": 8,
 }
 

@@ -77,6 +77,7 @@ func faultClasses() []faultClass {
 		{option: option{name: "congested leader", needs: schemaChanges}, transient: (*trial).congestLeader},
 		{option: option{name: "more schema changes", needs: schemaChanges}, incident: (*trial).letSchemaChange},
 		{option: option{name: "sick replica", needs: schemaChanges}, incident: (*trial).truncateBesideSickReplica},
+		{option: option{name: "cut-off quorum", needs: schemaChanges}, incident: (*trial).renewBesideCutOffQuorum},
 		{option: option{name: "restore of contended keys", needs: backedUp}, incident: (*trial).restoreContended},
 		{option: option{name: disasters, percent: 25}}, // comes last; see suffer
 	}

@@ -307,16 +307,20 @@ func (d *ddlLoad) checkRows(
 	return nil
 }
 
+func (d *ddlLoad) scanThroughFirstNode(t *renewedTable) {
+	d.do("scanner of "+t.name, func(a *Actor) error {
+		c, err := d.conn(context.Background(), a, d.nodes[0])
+		if err == nil {
+			d.scan(c, t, map[string]*client.Prepared{})
+		}
+		return err
+	})
+}
+
 // checkGenerations runs after the load has ended.
 func (d *ddlLoad) checkGenerations() {
 	for _, name := range []string{insertedTable, countedTable} {
-		d.do("scanner of "+name, func(a *Actor) error {
-			c, err := d.conn(context.Background(), a, d.nodes[0])
-			if err == nil {
-				d.scan(c, d.renewed[name], map[string]*client.Prepared{})
-			}
-			return err
-		})
+		d.scanThroughFirstNode(d.renewed[name])
 	}
 	if d.contended.Count("applied") == 0 {
 		d.Errorf("no lightweight transaction was applied: %v", d.contended)
