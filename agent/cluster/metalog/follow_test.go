@@ -3,7 +3,6 @@ package metalog
 import (
 	"context"
 	"math/rand/v2"
-	"strings"
 	"testing"
 	"time"
 
@@ -25,9 +24,7 @@ func TestCrashFollowing(t *testing.T) {
 	var entries []entry
 	var states []*meta.State
 	for i := range 40 {
-		change := createKeyspace(i)
-		change.Properties[0].Map["replication_factor"] = strings.Repeat("0", 40*i) + "1"
-		states = append(states, mustCommit(t, source, change))
+		states = append(states, mustCommit(t, source, paddedChange(i, 40*i)))
 	}
 	entries = source.published.Load().history.entries
 	mem := vfstest.NewMem()
@@ -92,11 +89,7 @@ func TestCrashFollowing(t *testing.T) {
 // State, piece by piece, as a newcomer and as a member.
 func TestChunkedSnapshot(t *testing.T) {
 	inBubble(t, 2, 15, func(b *bubble) {
-		big := func(i int) ddl.CreateKeyspace {
-			c := createKeyspace(i)
-			c.Properties[0].Map["replication_factor"] = strings.Repeat("0", 40<<10) + "1"
-			return c
-		}
+		big := func(i int) meta.Change { return paddedChange(i, 40<<10) }
 		pieces := 0
 		b.net.lie = func(_ helenus.Endpoint, _ wire.VerbID, m wire.Message) {
 			if a, ok := m.(*pullResponse); ok && a.Total > 0 {

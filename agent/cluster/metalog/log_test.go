@@ -44,6 +44,11 @@ func createKeyspace(i int) ddl.CreateKeyspace {
 			Map: map[string]string{"class": "SimpleStrategy", "replication_factor": "1"}}}}
 }
 
+// paddedChange returns a change that adds at least the given number of bytes to the log and to the State.
+func paddedChange(i, bytes int) meta.Change {
+	return meta.SetJob{Job: meta.Job{Kind: fmt.Sprintf("job%d", i), Cursor: strings.Repeat("0", bytes) + "1"}}
+}
+
 func mustOpen(t *testing.T, fs vfs.FS, cfg Config) *Log {
 	t.Helper()
 	l, err := Open(fs, cfg)
@@ -180,9 +185,7 @@ func TestCrash(t *testing.T) {
 			l.Close()
 			l = mustOpen(t, fs, testConfig(1))
 		}
-		change := createKeyspace(i)
-		change.Properties[0].Map["replication_factor"] = strings.Repeat("0", 300*i) + "1" // over sector borders
-		mustCommit(t, l, change)
+		mustCommit(t, l, paddedChange(i, 300*i)) // over sector borders
 		run(l)
 	}
 	l.Close()
