@@ -101,16 +101,18 @@ func (m *Mover) Clean(
 			})
 		}
 	}
-	if err := g.Wait(); listed.Err() != nil {
+	err := g.Wait()
+	if listed.Err() != nil {
 		return ctx.Err() // nil if the earlier attempt has left nothing to do
-	} else if err != nil {
+	}
+	if err != nil {
 		return err
 	}
 	m.opts.Log.Info("cleanup finished", "rewritten_bytes", written.Load(), "freed_bytes", freed.Load())
 	if which != nil && known { // the other tables may still have leftovers
 		return nil
 	}
-	_, err := m.opts.Metadata.Commit(ctx, meta.Cleaned{Host: m.opts.Self, Epoch: s.Epoch})
+	_, err = m.opts.Metadata.Commit(ctx, meta.Cleaned{Host: m.opts.Self, Epoch: s.Epoch})
 	return err
 }
 
