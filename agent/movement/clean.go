@@ -67,7 +67,10 @@ func (m *Mover) Clean(
 	if err := m.opts.Replica.Confirm(ctx, s.Epoch); err != nil {
 		return err
 	}
-	g, cleaning := errgroup.WithContext(ctx)
+	// The Cleaned of an earlier attempt may still take effect, and movements then no longer wait for this one.
+	listed, cancel := m.contextWhile(ctx, func(s *meta.State) bool { return hasLeftovers(s, m.opts.Self) })
+	defer cancel()
+	g, cleaning := errgroup.WithContext(listed)
 	g.SetLimit(jobs)
 	var written, freed atomic.Int64
 	for _, ks := range s.Schema.Sorted() {
@@ -98,14 +101,18 @@ func (m *Mover) Clean(
 			})
 		}
 	}
-	if err := g.Wait(); err != nil {
+	err := g.Wait()
+	if listed.Err() != nil {
+		return ctx.Err() // nil if the earlier attempt has left nothing to do
+	}
+	if err != nil {
 		return err
 	}
 	m.opts.Log.Info("cleanup finished", "rewritten_bytes", written.Load(), "freed_bytes", freed.Load())
 	if which != nil && known { // the other tables may still have leftovers
 		return nil
 	}
-	_, err := m.opts.Metadata.Commit(ctx, meta.Cleaned{Host: m.opts.Self, Epoch: s.Epoch})
+	_, err = m.opts.Metadata.Commit(ctx, meta.Cleaned{Host: m.opts.Self, Epoch: s.Epoch})
 	return err
 }
 
