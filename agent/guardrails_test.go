@@ -100,6 +100,10 @@ func TestWriteGuardrails(t *testing.T) {
 			t.Errorf("%s from now: %q, want %q", c.away, got, c.want)
 		}
 	}
+	const lowest = "INSERT INTO ks.t (k) VALUES (1) USING TIMESTAMP -9223372036854775807"
+	if _, err := bob.Query(t.Context(), lowest); !strings.Contains(fmt.Sprint(err), "before the minimum") {
+		t.Errorf("the lowest timestamp: %v", err)
+	}
 }
 
 // guardedKinds are the settings of testdata/guardrails_kinds.txt.

@@ -75,11 +75,8 @@ func (s *Store) Cleanup(
 		if err = c.run(ctx); errors.Is(err, context.Canceled) && ctx.Err() == nil {
 			continue // cancelled by pauseCompactions
 		}
-		if errors.Is(err, sstable.ErrCorrupt) {
-			c.files[0].ReportCorruption(err)
-			if c.files[0].Corruption() != nil {
-				continue // skip the corrupt SSTable
-			}
+		if errors.Is(err, sstable.ErrCorrupt) && c.files[0].Corruption() != nil {
+			continue // skip the corrupt SSTable
 		}
 		if err != nil {
 			return sum, err

@@ -1,6 +1,7 @@
 package query
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -222,12 +223,14 @@ func (x *execution) guardTimestamp(table string, at int64) error {
 	} {
 		for i, kind := range []string{"failure", "warning"} {
 			away := int64(g.threshold[1-i])
-			if away <= 0 || g.sign*(at-now) <= away {
+			limit := now + g.sign*away
+			isBeyond := int64(cmp.Compare(at, limit)) == g.sign // their difference can overflow
+			if away <= 0 || !isBeyond {
 				continue
 			}
 			text := fmt.Sprintf("Guardrail %s violated: The modification to table %s has a timestamp %d %s "+
 				"allowable %s threshold %d. %s",
-				g.name, table, at, g.where, kind, now+g.sign*away, g.reason)
+				g.name, table, at, g.where, kind, limit, g.reason)
 			if i == 0 {
 				return helenus.Invalid("%s", text)
 			}

@@ -167,7 +167,7 @@ func (r *Recovery) recover(ctx context.Context, q report.RecoverRequest, acceptL
 	if slices.ContainsFunc(r.survey(s, ""), func(d damage) bool { return store.IsPaxos(d.table) }) {
 		return r.remedy(r.survey(s, ""))
 	}
-	if err := r.refetch(ctx, fetched, p); err != nil {
+	if err := r.refetchAll(ctx, fetched, p); err != nil {
 		return err
 	}
 	p.SetSummary(summary(accepted, fetched))
@@ -187,6 +187,23 @@ func (r *Recovery) accept(ctx context.Context, t *schema.Table) error {
 	}
 	r.opts.Log.Warn("serving what is left of a table after a loss", "table", t.QualifiedName())
 	return nil
+}
+
+// refetchAll repeats refetch for as long as that finds further corrupt SSTables. It reads those that overlap the known
+// ones, and a disk rarely corrupts only one.
+func (r *Recovery) refetchAll(ctx context.Context, tables []*schema.Table, p *job.Progress) error {
+	for {
+		known := map[schema.TableID][]token.Range{}
+		for _, t := range tables {
+			known[t.ID] = r.opts.Store.RangesToRefetch(t.ID)
+		}
+		hasMore := func(t *schema.Table) bool {
+			return len(token.Subtract(r.opts.Store.RangesToRefetch(t.ID), known[t.ID])) > 0
+		}
+		if err := r.refetch(ctx, tables, p); err == nil || !slices.ContainsFunc(tables, hasMore) {
+			return err
+		}
+	}
 }
 
 // refetch replaces the damaged ranges of some tables with the data of other replicas.

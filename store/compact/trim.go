@@ -26,6 +26,9 @@ func Trim(ctx context.Context, j *Job, ranges []token.Range) (*Result, error) {
 					j.Progress(min(done+n, total), total)
 				}
 			})
+			if errors.Is(err, sstable.ErrCorrupt) { // the writer checks the chunks, and does not know their SSTable
+				t.ReportCorruption(err)
+			}
 			if err != nil {
 				return nil, err
 			}

@@ -418,7 +418,7 @@ func (r *testCluster) wantsCause(n *Node, cause report.Cause) {
 	}
 }
 
-// inEvenCluster runs a test on five nodes with even token shares and 300 rows of 2 KiB.
+// inEvenCluster runs a test on five nodes with even shares of 300 rows of 2 KiB.
 func inEvenCluster(t *testing.T, test func(r *testCluster)) {
 	testenv.Slow(t)
 	inCluster(t, 1, Layout{Nodes: 5, Settings: withSettings(roomyLog, "num_tokens", "8")}, func(r *testCluster) {
@@ -426,6 +426,8 @@ func inEvenCluster(t *testing.T, test func(r *testCluster)) {
 		r.insertBlobs("ks.bulk", 0, 300, 2<<10)
 		r.flush(r.nodes...)
 		r.mustCtl(r.nodes[0], "balance goal --min-size 1")
+		// With so few keys, even token shares can differ by more than the default tolerance in bytes.
+		r.mustCtl(r.nodes[0], "balance run --by bytes --tolerance 7%")
 		test(r)
 	})
 }
