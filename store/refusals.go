@@ -75,7 +75,7 @@ func (t *table) checkDiscard(upTo commitlog.Position, gone ...*tableMemtable) er
 // markFlushed records in the manifest that the table needs no commit log records up to a position, where no flush has
 // done so. The arguments are those of discardLog.
 func (t *table) markFlushed(upTo commitlog.Position, gone ...*tableMemtable) error {
-	if t.checkDiscard(upTo, gone...) != nil {
+	if isRefused := t.checkDiscard(upTo, gone...) != nil; isRefused {
 		return nil // discardLog reports it
 	}
 	err := t.manifest.addFlushed(nil, upTo)

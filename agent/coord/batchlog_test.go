@@ -113,7 +113,7 @@ func TestBatchSurvivesLossOfAnyNode(t *testing.T) {
 	for _, seed := range testenv.SeedList(60) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			run(t, s, func(c *nodes) {
-				rng := rand.New(rand.NewPCG(uint64(seed), 0))
+				rng := rand.New(rand.NewPCG(seed, 0))
 				keys := []int{c.key(1), c.key(2 + rng.IntN(3))}
 				time.Sleep(time.Duration(rng.IntN(1000)) * time.Microsecond) // the time chooses the batchlog nodes
 				heal := c.disturb(rng)

@@ -402,7 +402,8 @@ func (m *model) proposal(s *modelState, i, r int, emit modelEmit) {
 		q.disk = q.known
 		emit(&n, modelStep{"is accepted by $r, late", int8(i), int8(r)}, -1)
 	}
-	accepts := m.code.accepts(p.promised, max(p.ballot, s.floorAt(o.epoch)), ballot) || (m.promiseIgnored && p.ballot < ballot)
+	accepts := m.code.accepts(p.promised, max(p.ballot, s.floorAt(o.epoch)), ballot) ||
+		(m.promiseIgnored && p.ballot < ballot)
 	if !o.proposed || !accepts {
 		return
 	}

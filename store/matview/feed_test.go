@@ -32,7 +32,7 @@ func TestReadOfRowInDeletedRange(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := f.Command().Filter.Slices; len(got) != 1 || !bytes.HasSuffix(got[0].EndValues, []byte{'c'}) {
-		t.Errorf("slices = %q, want one that ends at c", got)
+		t.Errorf("slices = %v, want one that ends at c", got)
 	}
 }
 

@@ -324,7 +324,10 @@ func (s *soak) recentP99(p *process) float64 {
 
 // scrape returns the node's Prometheus metrics, each summed over its labels.
 func (p *process) scrape() (map[string]float64, error) {
-	c := http.Client{Timeout: adminTimeout, Transport: &http.Transport{DialContext: p.dialAdmin, DisableKeepAlives: true}}
+	c := http.Client{
+		Timeout:   adminTimeout,
+		Transport: &http.Transport{DialContext: p.dialAdmin, DisableKeepAlives: true},
+	}
 	resp, err := c.Get(fmt.Sprintf("http://%s:%d/metrics", p.operator, p.admin))
 	if err != nil {
 		return nil, err
