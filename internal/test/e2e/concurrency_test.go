@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"helenus/internal/adminapi/report"
+	"helenus/internal/field"
 	"helenus/internal/test/history"
 	"helenus/internal/test/testagent"
 	"helenus/internal/test/testenv"
@@ -284,13 +285,34 @@ func checkProposals(p *process) {
 		}
 		return err == nil
 	})
+	solo := p.query(c, "SELECT id FROM system_schema.tables WHERE keyspace_name = 'solo'")
 	for _, r := range rows {
 		table := r[0]
 		key := r[1]
 		proposal := r[2]
-		if proposal != nil &&
-			!(bytes.Contains(proposal, table) && bytes.Contains(proposal, key)) {
+		if proposal == nil {
+			continue
+		}
+		// A sole replica has applied the update in the same step, and does not store it.
+		isSolo := slices.ContainsFunc(solo, func(id [][]byte) bool { return bytes.Equal(id[0], table) })
+		update := updateOf(proposal)
+		if isSolo && len(update) == 0 {
+			continue
+		}
+		if !bytes.Contains(update, table) || !bytes.Contains(update, key) {
 			p.t.Errorf("%s has accepted a foreign proposal for key %#x: %#x", p.host, key, proposal)
 		}
 	}
+}
+
+// updateOf returns the update in the column proposal of system.paxos; see docs/format/paxos.md.
+func updateOf(proposal []byte) []byte {
+	c := field.Read(proposal)
+	c.Flags(0)
+	c.Uvint() // the epoch
+	for range c.Byte() {
+		c.ID() // an earlier round
+	}
+	c.Vint() // the greatest timestamp
+	return c.Rest()
 }
