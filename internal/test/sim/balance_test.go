@@ -154,6 +154,11 @@ func TestAutomaticBalancing(t *testing.T) {
 				r.Errorf("move %d: %+v", m.N, e)
 			}
 		}
+		// A run omits the moves in which a node would regain data. On this ring they are left to the next day's.
+		first := runOf(n).Started.Unix()
+		r.jumpTo(25 * time.Hour)
+		hasRunAgain := func() bool { return runOf(n).Started.Unix() != first && runOf(n).State.Over() }
+		r.RunUntil(10*time.Minute, hasRunAgain)
 		for host, share := range r.shares() {
 			if math.Abs(share-1) > 0.1 {
 				r.Errorf("%s has %.2f times its share", host, share)
