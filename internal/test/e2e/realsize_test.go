@@ -242,7 +242,7 @@ func (s *realSize) loseDisk() {
 
 func (s *realSize) buildView() {
 	s.define(eventsView("by_tag", "tag"))
-	s.await(s.servers[0], "sleep 1; ctl viewbuildstatus k by_tag", "")
+	s.await(s.servers[0], "sleep 1; ctl viewbuildstatus k by_tag", "has finished building")
 }
 
 func (s *realSize) pruneBackup() {
@@ -259,7 +259,8 @@ func (s *realSize) restoreTable(at time.Time) {
 // awaitViewUpdates waits until no batchlog has an update of a view, which a write does not wait for.
 func (s *realSize) awaitViewUpdates() {
 	for _, m := range s.members {
-		s.await(m, `ctl cql -e "SELECT id FROM system.batches LIMIT 1"`, `\(0 rows\)`)
+		cql := strings.Replace(superuserCQL, "10.0.0.1", m.Address.String(), 1)
+		s.await(s.desk, cql+`"SELECT id FROM system.batches LIMIT 1"`, `\(0 rows\)`)
 	}
 }
 
