@@ -75,8 +75,8 @@ func (t *table) checkDiscard(upTo commitlog.Position, gone ...*tableMemtable) er
 // markFlushed records in the manifest that the table needs no commit log records up to a position, where no flush has
 // done so. The arguments are those of discardLog.
 func (t *table) markFlushed(upTo commitlog.Position, gone ...*tableMemtable) error {
-	if isRefused := t.checkDiscard(upTo, gone...) != nil; isRefused {
-		return nil // discardLog reports it
+	if t.checkDiscard(upTo, gone...) != nil {
+		return nil //nolint:nilerr // discardLog reports it
 	}
 	err := t.manifest.addFlushed(nil, upTo)
 	if vfs.DiskFull(err) {
