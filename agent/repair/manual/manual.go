@@ -235,7 +235,8 @@ func planSessions(
 			}
 			isOnlyReplica := len(arcs.Replicas) == 1 && len(s.Replicas) == 1
 			if len(s.Replicas) > 1 || (isOnlyReplica && state.NeedsRepair(keyspace)) {
-				for _, s.Tables = range groups {
+				for _, tables := range groups {
+					s.Tables = tables
 					out = append(out, s)
 				}
 			}

@@ -122,7 +122,7 @@ func (all events) check(
 		if err != nil {
 			return err
 		}
-		got := event{device: decodeInt(row[0]), seq: decodeInt(row[1]), revision: decodeInt(row[2])}
+		got := event{device: int32Of(row[0]), seq: int32Of(row[1]), revision: int32Of(row[2])}
 		i := int(got.device-all[0].device)*eventsPerDevice + int(got.seq-all[0].seq)
 		if i < 0 || i >= len(all) || found[i] {
 			return wrongRowsError{fmt.Errorf("unexpected or repeated row %+v", got)}
@@ -158,13 +158,6 @@ func (e event) hasValues(columns []string, values [][]byte) bool {
 		}
 	}
 	return true
-}
-
-func decodeInt(b []byte) int32 {
-	if len(b) != 4 {
-		return -1
-	}
-	return int32(binary.BigEndian.Uint32(b))
 }
 
 func anyEvent(event) bool { return true }

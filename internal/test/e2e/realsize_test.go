@@ -76,7 +76,7 @@ func TestRealSize(t *testing.T) {
 		s.checkAll(s.load.events, "by_tag", "tag")
 	})
 	for _, m := range s.servers {
-		s.checkPeakMemory(m)
+		s.checkPeakMemory(m, realSizeMemory)
 		checkLog(&process{t: t, host: m.Address.String(), log: &m.Log})
 	}
 	t.Logf("failed attempts: %v\n%s", s.load.why, s.report())
@@ -191,7 +191,7 @@ func (s *realSize) startBackup() {
 
 func (s *realSize) killNode() {
 	m := s.servers[2]
-	s.checkPeakMemory(m)
+	s.checkPeakMemory(m, realSizeMemory)
 	m.Kill()
 	wait(min(time.Minute, time.Duration(*realSizeFlag)*time.Second/4))
 	m.StartAgent()
@@ -223,7 +223,7 @@ func (s *realSize) balance() {
 
 func (s *realSize) loseDisk() {
 	m := s.withTwoDisks()
-	s.checkPeakMemory(m)
+	s.checkPeakMemory(m, realSizeMemory)
 	m.Kill()
 	m.Run("find " + secondDisk + " -mindepth 1 -delete")
 	refusal := m.Fail("setpriv --reuid=helenus --regid=helenus --clear-groups helenus-agent --set " +
@@ -274,15 +274,6 @@ func (s *realSize) checkAll(want events, table string, columns ...string) {
 	query := fmt.Sprintf("SELECT device, seq, revision, %s FROM k.%s", strings.Join(columns, ", "), table)
 	if err := want.check(s.t.Context(), c, c.QueryRequest(query), columns, anyEvent); err != nil {
 		s.t.Errorf("%s: %v", query, err)
-	}
-}
-
-// checkPeakMemory checks that the agent's current run has not exceeded its limit by more than TestMemoryLimit allows.
-func (s *realSize) checkPeakMemory(m *machine.Machine) {
-	peak := peakBytes(s.t, m.PID())
-	s.t.Logf("%s has used at most %d MiB", m.Address, peak>>20)
-	if peak > realSizeMemory*11/10 {
-		s.t.Errorf("that is more than its limit of %d MiB", realSizeMemory>>20)
 	}
 }
 

@@ -294,13 +294,19 @@ func (s *backupSite) check(keyspace string, at time.Time, wholeBatches bool) {
 	}
 }
 
-// checkMemory checks that no member has exceeded its memory limit by more than TestMemoryLimit allows.
+// checkMemory applies checkPeakMemory to all members.
 func (s *backupSite) checkMemory() {
 	for _, m := range s.members {
-		peak := peakBytes(s.t, m.PID())
-		s.t.Logf("%s has used at most %d MiB", m.Address, peak>>20)
-		if peak > machine.MemoryLimit*11/10 {
-			s.t.Errorf("that is more than its limit of %d MiB", machine.MemoryLimit>>20)
-		}
+		s.checkPeakMemory(m, machine.MemoryLimit)
+	}
+}
+
+// checkPeakMemory checks that an agent's current run has not exceeded a limit in bytes by more than TestMemoryLimit
+// allows.
+func (s *backupSite) checkPeakMemory(m *machine.Machine, limit int64) {
+	peak := peakBytes(s.t, m.PID())
+	s.t.Logf("%s has used at most %d MiB", m.Address, peak>>20)
+	if peak > limit*11/10 {
+		s.t.Errorf("that is more than its limit of %d MiB", limit>>20)
 	}
 }

@@ -301,7 +301,7 @@ func (s *upgradeSite) checkFeed() {
 		if err != nil {
 			s.t.Fatal(err)
 		}
-		want[register{decodeInt(row[0]), decodeInt(row[1])}] = int64(binary.BigEndian.Uint64(row[2]))
+		want[register{int32Of(row[0]), int32Of(row[1])}] = int64(binary.BigEndian.Uint64(row[2]))
 	}
 	s.t.Logf("the feed has %d events, and its table %d rows", len(events), len(want))
 	for key, value := range want {
