@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/internal/cql/schema"
 	"helenus/internal/test/testenv"
 	"helenus/store/row"
 	"helenus/store/row/rowtest"
@@ -20,15 +21,31 @@ import (
 
 // adding is a conditional write that adds one to the number in a row.
 type adding struct {
-	c     *nodes
+	// table is the definition that the statement started with. The coordinator's goroutine must not read nodes.state,
+	// which the test may change meanwhile.
+	table *schema.Table
 	k     int
 	found int
 	done  chan error
 }
 
+func (c *nodes) newAdding(k int) *adding {
+	return &adding{table: c.table("ks"), k: k, done: make(chan error, 1)}
+}
+
+// mutation encodes what the text says; see rowtest.Parse.
+func (a *adding) mutation(text string) ([]byte, error) {
+	var b row.Builder
+	b.Reset()
+	if err := rowtest.ParseInto(&b, a.table, text); err != nil {
+		return nil, err
+	}
+	return b.Finish(nil), nil
+}
+
 // Decide implements CASOwner.
 func (a *adding) Decide(ps row.Partitions) (bool, error) {
-	text, err := rowtest.PrintAll(nil, a.c.table("ks"), ps)
+	text, err := rowtest.PrintAll(nil, a.table, ps)
 	a.found = numberIn(string(text))
 	return true, err
 }
@@ -42,8 +59,7 @@ func numberIn(text string) int {
 
 // Mutation implements CASOwner.
 func (a *adding) Mutation(micros int64) ([]byte, error) {
-	w, _ := a.c.newWrite(helenus.Quorum, "ks", rowText(a.k, micros, fmt.Sprint(a.found+1)))
-	return w.Mutation, nil
+	return a.mutation(rowText(a.k, micros, fmt.Sprint(a.found+1)))
 }
 
 // CASDone implements CASOwner.
@@ -87,7 +103,7 @@ func (c *counters) add(i int) { c.addPast(i, func() {}) }
 
 // addPast calls between when it has the promises and has not proposed yet.
 func (c *counters) addPast(i int, between func()) {
-	a := &adding{c: c.nodes, k: c.k, done: make(chan error, 1)}
+	a := c.newAdding(c.k)
 	began := time.Since(c.start)
 	c.all[i].coord.CAS(&CAS{Command: c.command("ks", c.k), State: c.state, Serial: helenus.Serial,
 		Consistency: helenus.Any, Done: hindered{a, between}})
@@ -181,7 +197,7 @@ func TestNodesFailDuringRound(t *testing.T) {
 				c.setDead(2, is)
 			}
 			ask := func(hinder func()) *helenus.Error {
-				h := hindered{&adding{c: c, k: k, done: make(chan error, 1)}, hinder}
+				h := hindered{c.newAdding(k), hinder}
 				c.all[0].coord.CAS(&CAS{Command: c.command("ks", k), State: c.state, Serial: helenus.Serial,
 					Consistency: helenus.Quorum, Done: h})
 				var told *helenus.Error

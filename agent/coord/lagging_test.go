@@ -141,7 +141,7 @@ func (w *writing) Mutation(micros int64) ([]byte, error) {
 func (c *nodes) writeIf(i int, s *meta.State, k int, column string, hinder func()) (rowsFound int, err error) {
 	command := c.command("ks", k)
 	command.Table = s.Schema.Find("ks", "t")
-	w := &writing{adding: &adding{c: c, k: k, done: make(chan error, 1)}, table: command.Table, column: column,
+	w := &writing{adding: c.newAdding(k), table: command.Table, column: column,
 		hinder: hinder}
 	c.all[i].coord.CAS(&CAS{Command: command, State: s, Serial: helenus.Serial, Consistency: helenus.Any, Done: w})
 	err = <-w.done

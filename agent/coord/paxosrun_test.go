@@ -77,7 +77,7 @@ func foundUpdate(c *counters) {
 	c.read(3)
 	c.addPast(3, func() { c.cut(3, 2, true) })
 	c.isolate(3, true)
-	other := &adding{c: c.nodes, k: c.k, done: make(chan error, 1)}
+	other := c.newAdding(c.k)
 	c.all[0].coord.CAS(&CAS{Command: c.command("ks", c.k), State: c.state, Serial: helenus.Serial,
 		Consistency: helenus.Any, Done: otherRow{other}})
 	if err := <-other.done; err != nil {
@@ -92,8 +92,7 @@ type otherRow struct{ *adding }
 
 // Mutation implements CASOwner.
 func (o otherRow) Mutation(micros int64) ([]byte, error) {
-	w, _ := o.c.newWrite(helenus.Quorum, "ks", fmt.Sprintf("partition %d\nrow 2 live=%d v=x@%[2]d", o.k, micros))
-	return w.Mutation, nil
+	return o.mutation(fmt.Sprintf("partition %d\nrow 2 live=%d v=x@%[2]d", o.k, micros))
 }
 
 // readsFinish: only node 0 has accepted a round. A read by 0 and 1 shows it; so must the
@@ -130,7 +129,7 @@ func TestTornSerialRead(t *testing.T) {
 			result <- fmt.Sprintf("%s, %v", rowsOf(text), err)
 		}()
 		time.Sleep(10 * soon)
-		a := &adding{c: c, k: k, done: make(chan error, 1)}
+		a := c.newAdding(k)
 		c.all[0].coord.CAS(&CAS{Command: c.command("ks", k), State: c.state, Serial: helenus.Serial,
 			Consistency: helenus.Quorum, Done: twoRows{a}})
 		if err := <-a.done; err != nil {
@@ -149,8 +148,7 @@ type twoRows struct{ *adding }
 
 // Mutation implements CASOwner.
 func (o twoRows) Mutation(int64) ([]byte, error) {
-	w, _ := o.c.newWrite(helenus.Quorum, "ks", fmt.Sprintf("partition %d\nrow 1 live=5 v=x@5\nrow 2 live=5 v=y@5", o.k))
-	return w.Mutation, nil
+	return o.mutation(fmt.Sprintf("partition %d\nrow 1 live=5 v=x@5\nrow 2 live=5 v=y@5", o.k))
 }
 
 // largeRow writes a row of its own with a value of rowBytes.
@@ -161,9 +159,9 @@ type largeRow struct {
 
 // Mutation implements CASOwner.
 func (o largeRow) Mutation(micros int64) ([]byte, error) {
-	w, _ := o.c.newWrite(helenus.Quorum, "ks",
-		fmt.Sprintf("partition %d\nrow %d live=%d v=%s@%[3]d", o.k, o.row, micros, strings.Repeat("x", o.rowBytes)))
-	return w.Mutation, nil
+	return o.mutation(
+		fmt.Sprintf("partition %d\nrow %d live=%d v=%s@%[3]d", o.k, o.row, micros, strings.Repeat("x", o.rowBytes)),
+	)
 }
 
 // TestRoundsDoNotGrow makes the coordinator's own replica respond first and apply nothing, so that each round finds the
@@ -177,7 +175,7 @@ func TestRoundsDoNotGrow(t *testing.T) {
 			c.all[0].coord.opts.Wire = proposals
 			resume := c.all[0].disk.pause()
 			for i := range rows {
-				a := &adding{c: c, k: k, done: make(chan error, 1)}
+				a := c.newAdding(k)
 				c.all[0].coord.CAS(&CAS{Command: c.command("ks", k), State: c.state, Serial: helenus.Serial,
 					Consistency: helenus.Any, Done: largeRow{a, i, rowBytes}})
 				if err := <-a.done; err != nil {

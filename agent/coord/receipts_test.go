@@ -27,8 +27,7 @@ type withReceipt struct {
 // Mutation implements CASOwner.
 func (a withReceipt) Mutation(micros int64) ([]byte, error) {
 	text := fmt.Sprintf("%s\nrow %d live=%d", rowText(a.k, micros, fmt.Sprint(a.found+1)), a.receipt, micros)
-	w, _ := a.c.newWrite(helenus.Quorum, "ks", text)
-	return w.Mutation, nil
+	return a.mutation(text)
 }
 
 // firstReceipt follows the row with the number.
@@ -36,7 +35,7 @@ const firstReceipt = 2
 
 // addWithReceipt adds through node i. If that succeeds, enough of the three replicas must have the receipt.
 func (c *counters) addWithReceipt(i int, level helenus.Consistency) (ok bool) {
-	a := withReceipt{&adding{c: c.nodes, k: c.k, done: make(chan error, 1)}, firstReceipt + int(c.receipts.Add(1)) - 1}
+	a := withReceipt{c.newAdding(c.k), firstReceipt + int(c.receipts.Add(1)) - 1}
 	began := time.Since(c.start)
 	c.all[i].coord.CAS(
 		&CAS{Command: c.selectRow(1), State: c.state, Serial: helenus.Serial, Consistency: level, Done: a},

@@ -40,7 +40,7 @@ func (m missingCommits) Call(to wire.Target, call *wire.Call) {
 
 // startAdding starts to add 1 to row 1 through node i. hinder is called before the first proposal.
 func (c *nodes) startAdding(i, k int, level helenus.Consistency, hinder func()) chan error {
-	a := &adding{c: c, k: k, done: make(chan error, 1)}
+	a := c.newAdding(k)
 	c.all[i].coord.CAS(&CAS{Command: c.command("ks", k), State: c.state, Serial: helenus.Serial, Consistency: level,
 		Done: hindered{a, sync.OnceFunc(hinder)}})
 	return a.done
@@ -185,7 +185,7 @@ func TestAppliedRoundInRegainedRange(t *testing.T) {
 		// A round that reads another row, and so repairs nothing, omits the update.
 		time.Sleep(soon)
 		c.cut(0, 2, true)
-		other := &adding{c: c, k: k, done: make(chan error, 1)}
+		other := c.newAdding(k)
 		command := c.command("ks", k)
 		command.Filter.Slices = nil
 		c.all[0].coord.CAS(&CAS{Command: command, State: c.state, Serial: helenus.Serial, Consistency: helenus.Quorum,
@@ -510,7 +510,7 @@ func TestOldRoundIsNotHinted(t *testing.T) {
 				c.sendTo(1, paxos.VerbProposal, c.acceptAt(0, k, "1"))
 				c.setDead(2, true)
 				time.Sleep(age)
-				a := &adding{c: c, k: k, done: make(chan error, 1)}
+				a := c.newAdding(k)
 				c.all[3].coord.CAS(&CAS{Command: c.command("ks", k), State: c.state, Serial: helenus.Serial,
 					Consistency: level, Done: otherRow{a}})
 				if err := <-a.done; err != nil {
