@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 
@@ -373,6 +374,24 @@ func TestShardsHaveMinimumSize(t *testing.T) {
 		if got := u.shards(density); got != want {
 			t.Errorf("%.0f bytes are cut into %d shards, want %d", density, got, want)
 		}
+	}
+}
+
+// Partitions that exceed a shard are separated from each other, but not by empty shards without number.
+func TestBordersAroundLargePartitions(t *testing.T) {
+	const partitions = 20
+	n := newNode(t)
+	for k := range partitions {
+		n.flush(n.parse(fmt.Sprintf("partition %d del=1/1", k)))
+	}
+	borders := Borders(n.live, 1)
+	shards := map[int]bool{}
+	for _, table := range n.live {
+		shard, _ := slices.BinarySearch(borders, table.FirstKey().Prefix)
+		shards[shard] = true
+	}
+	if len(shards) != partitions || len(borders) > 3*partitions {
+		t.Errorf("%d borders divide %d partitions among %d shards", len(borders), partitions, len(shards))
 	}
 }
 

@@ -36,22 +36,30 @@ func (s span) cut(borders []uint64) (out []span) {
 // Borders returns the token prefixes that divide the SSTables' data into shards of at most about shardBytes. It halves
 // the ring repeatedly, so the shards of any two compactions are either disjoint or nested. Overlapping outputs
 // therefore never form a chain around the ring, which only one large step could merge.
-func Borders(tables []*sstable.Table, shardBytes int64) (out []uint64) {
-	var halve func(tables []*sstable.Table, s span)
-	halve = func(tables []*sstable.Table, s span) {
-		tables = slices.DeleteFunc(slices.Clone(tables), func(t *sstable.Table) bool {
-			return spanOf(t).last < s.first || s.last < spanOf(t).first
-		})
-		if s.first == s.last || sstable.EstimateBytes(tables, s.tokens()) <= shardBytes {
-			return
-		}
-		middle := s.first + (s.last-s.first)/2
-		halve(tables, span{s.first, middle})
-		out = append(out, middle)
-		halve(tables, span{middle + 1, s.last})
+func Borders(tables []*sstable.Table, shardBytes int64) []uint64 {
+	borders, _ := halve(tables, span{0, math.MaxUint64}, shardBytes)
+	return borders
+}
+
+// halve returns the borders within s, and the estimated size of the data in s.
+func halve(tables []*sstable.Table, s span, shardBytes int64) (borders []uint64, bytes int64) {
+	tables = slices.DeleteFunc(slices.Clone(tables), func(t *sstable.Table) bool {
+		return spanOf(t).last < s.first || s.last < spanOf(t).first
+	})
+	bytes = sstable.EstimateBytes(tables, s.tokens())
+	if s.first == s.last || bytes <= shardBytes {
+		return nil, bytes
 	}
-	halve(tables, span{0, math.MaxUint64})
-	return out
+	middle := s.first + (s.last-s.first)/2
+	left, leftBytes := halve(tables, span{s.first, middle}, shardBytes)
+	right, rightBytes := halve(tables, span{middle + 1, s.last}, shardBytes)
+	// A partition cannot be cut. Without this, each one that exceeds a shard would be surrounded by an empty shard for
+	// every bit of its token.
+	indivisible := len(left)+len(right) == 0 && min(leftBytes, rightBytes) == 0
+	if indivisible {
+		return nil, bytes
+	}
+	return slices.Concat(left, []uint64{middle}, right), bytes
 }
 
 // connected returns the sets of SSTables that overlap directly or through others, in token order.

@@ -283,11 +283,15 @@ func removeSSTables(fs vfs.FS, dir string, gone []Descriptor) error {
 		return err
 	}
 	for _, d := range gone {
-		for _, name := range names {
-			if strings.HasPrefix(name, d.String()+"-") {
-				if err := fs.Remove(vfs.Join(dir, name)); err != nil {
-					return err
-				}
+		// A cleanup or a TRUNCATE can remove thousands of SSTables, so do not compare each with every name.
+		prefix := d.String() + "-"
+		first, _ := slices.BinarySearch(names, prefix)
+		for _, name := range names[first:] {
+			if !strings.HasPrefix(name, prefix) {
+				break
+			}
+			if err := fs.Remove(vfs.Join(dir, name)); err != nil {
+				return err
 			}
 		}
 	}

@@ -151,7 +151,7 @@ func (m *Mem) Kill() *Mem {
 		return made[n]
 	}
 	for name, n := range m.names {
-		out.names[name] = copied(n)
+		out.bindLocked(name, copied(n))
 	}
 	for name, n := range m.durable {
 		out.durable[name] = copied(n)
@@ -229,7 +229,8 @@ func (m *Mem) imageLocked(names map[string]*node, chooser func() func(int) int) 
 			made[n] = n.crashed(chooser())
 			out.used += made[n].size
 		}
-		out.names[name], out.durable[name] = made[n], made[n]
+		out.bindLocked(name, made[n])
+		out.durable[name] = made[n]
 	}
 	return out
 }

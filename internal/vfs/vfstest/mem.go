@@ -6,10 +6,10 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
-	"sort"
-	"strings"
+	"slices"
 	"sync"
 	"syscall"
 
@@ -20,8 +20,10 @@ import (
 // Mem is an in-memory file system that tracks what has been synced. The root directories "/" and "." always exist. Use
 // NewMem to create one.
 type Mem struct {
-	mu      checked.Mutex
-	names   map[string]*node // by clean path, as the running process sees them
+	mu    checked.Mutex
+	names map[string]*node // by clean path, as the running process sees them
+	// entries indexes names by directory. A simulated node can have tens of thousands of files.
+	entries map[string]map[string]bool
 	durable map[string]*node // the names that are guaranteed to survive a power failure
 	pending []dirOp          // directory operations that are not yet durable, oldest first
 	locks   map[string]bool
@@ -45,9 +47,10 @@ type nameChange struct {
 
 // node is a file or directory, like an inode.
 type node struct {
-	dir  bool
-	size int64
-	data []byte // may be shorter than size, so that preallocation is free; the rest reads as zeros
+	dir   bool
+	links int // how often Mem.names has it
+	size  int64
+	data  []byte // may be shorter than size, so that preallocation is free; the rest reads as zeros
 
 	// State for simulating power failures; see crash.go.
 	syncedSize int64
@@ -59,7 +62,8 @@ const memCapacity = 1 << 40
 
 // NewMem returns an empty file system.
 func NewMem() *Mem {
-	m := &Mem{names: map[string]*node{}, durable: map[string]*node{}, locks: map[string]bool{}, total: memCapacity}
+	m := &Mem{names: map[string]*node{}, entries: map[string]map[string]bool{}, durable: map[string]*node{},
+		locks: map[string]bool{}, total: memCapacity}
 	for _, root := range []string{"/", "."} {
 		d := &node{dir: true}
 		m.names[root], m.durable[root] = d, d
@@ -109,9 +113,31 @@ func (m *Mem) applyLocked(changes ...nameChange) {
 	for i, c := range changes {
 		c.name = filepath.Clean(c.name)
 		op.set[i], op.dirs[i] = c, filepath.Dir(c.name)
-		c.applyTo(m.names)
+		m.bindLocked(c.name, c.node)
 	}
 	m.pending = append(m.pending, op)
+}
+
+// bindLocked binds a clean path to a node, or removes it if n is nil.
+func (m *Mem) bindLocked(name string, n *node) {
+	dir, base := filepath.Dir(name), filepath.Base(name)
+	if old := m.names[name]; old != nil {
+		old.links--
+	}
+	if n == nil {
+		delete(m.names, name)
+		delete(m.entries[dir], base)
+		return
+	}
+	m.names[name] = n
+	n.links++
+	if name == dir { // a root
+		return
+	}
+	if m.entries[dir] == nil {
+		m.entries[dir] = map[string]bool{}
+	}
+	m.entries[dir][base] = true
 }
 
 func (c nameChange) applyTo(names map[string]*node) {
@@ -235,12 +261,9 @@ func (m *Mem) Remove(name string) error {
 
 // unusedLocked releases the space of a node if it has no links left, even if it is still open.
 func (m *Mem) unusedLocked(n *node) {
-	for _, other := range m.names {
-		if other == n {
-			return
-		}
+	if n.links == 0 {
+		m.used -= n.size
 	}
-	m.used -= n.size
 }
 
 // MkdirAll implements vfs.FS.
@@ -277,19 +300,7 @@ func (m *Mem) List(dir string) ([]string, error) {
 }
 
 func (m *Mem) listLocked(dir string) []string {
-	dir = filepath.Clean(dir)
-	var names []string
-	for name := range m.names {
-		// filepath.Dir is slow, so first rule out the names that do not even begin with dir.
-		if name == dir || (dir != "." && !strings.HasPrefix(name, dir)) {
-			continue
-		}
-		if filepath.Dir(name) == dir && !strings.HasSuffix(name, "/") {
-			names = append(names, filepath.Base(name))
-		}
-	}
-	sort.Strings(names)
-	return names
+	return slices.Sorted(maps.Keys(m.entries[filepath.Clean(dir)]))
 }
 
 // Stat implements vfs.FS.
