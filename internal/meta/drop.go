@@ -1,7 +1,6 @@
 package meta
 
 import (
-	"errors"
 	"maps"
 	"slices"
 
@@ -16,8 +15,10 @@ import (
 type Drop struct {
 	Tables []schema.TableID // sorted
 	Millis int64            // the proposer's time, in milliseconds since 1970
-	Epoch  Epoch            `cbor:",omitzero"`
-	// Names lists the tables of the keyspace From whose names a DROP has freed, sorted. See NameReuse.
+
+	// The other fields are set from Level3 on, where a Drop has the tables of one keyspace. See Retirement.
+	Epoch Epoch `cbor:",omitzero"`
+	// Names lists the names of Tables in the keyspace From, sorted. Staged tables have none.
 	Names []string             `cbor:",omitzero"`
 	From  *KeyspaceReplication `cbor:",omitzero"`
 }
@@ -30,46 +31,61 @@ const dropsMax = 100
 // unpublished.
 func (s *State) noteDrop(old *schema.Schema, statement ddl.Statement) {
 	var keyspace string
-	var drop Drop
+	var millis int64
 	switch c := statement.(type) {
 	case ddl.DropKeyspace:
-		keyspace, drop.Millis = c.Name, c.Millis
+		keyspace, millis = c.Name, c.Millis
 	case ddl.DropTable:
-		keyspace, drop.Millis = c.Keyspace, c.Millis
+		keyspace, millis = c.Keyspace, c.Millis
 	case ddl.DropView:
-		keyspace, drop.Millis = c.Keyspace, c.Millis
+		keyspace, millis = c.Keyspace, c.Millis
 	}
-	if drop.Millis == 0 {
+	if millis != 0 {
+		s.addDrops(millis, old.Keyspaces[keyspace])
+	}
+}
+
+// addDrops records the tables of the given keyspaces that s no longer has, if any. It modifies s, which must be
+// unpublished.
+func (s *State) addDrops(millis int64, old ...*schema.Keyspace) {
+	var added []Drop
+	var all []schema.TableID
+	for _, ks := range old {
+		if drop := s.dropOf(ks, millis); len(drop.Tables) > 0 {
+			added = append(added, drop)
+			all = append(all, drop.Tables...)
+		}
+	}
+	if len(added) == 0 {
 		return
 	}
-	ks := old.Keyspaces[keyspace]
-	// The decoder rejects some replication factors that earlier releases have accepted. They must not outlive the DROP.
-	if from := (&KeyspaceReplication{keyspace, s.PlacedBy(ks)}); validateStruct(from, false) == nil {
-		drop.From = from
+	if s.Level < Level3 { // release 0.4.1 must compute the same State, and be able to decode it
+		slices.SortFunc(all, compareTables)
+		added = []Drop{{Tables: all, Millis: millis}}
 	}
-	for _, name := range slices.Sorted(maps.Keys(ks.Tables)) {
-		if s.Schema.Find(keyspace, name) == nil {
+	kept := min(len(s.Drops), max(0, dropsMax-len(added)))
+	s.Drops = slices.Concat(s.Drops[len(s.Drops)-kept:], added)
+}
+
+// dropOf describes the tables of a keyspace that s no longer has.
+func (s *State) dropOf(old *schema.Keyspace, millis int64) Drop {
+	drop := Drop{Millis: millis, Epoch: s.Epoch + 1}
+	for _, name := range slices.Sorted(maps.Keys(old.Tables)) {
+		t := old.Tables[name]
+		if s.Schema.Table(t.ID) != nil {
+			continue
+		}
+		drop.Tables = append(drop.Tables, t.ID)
+		if !t.Staged {
 			drop.Names = append(drop.Names, name)
 		}
 	}
-	s.addDrop(drop, ks)
-}
-
-// addDrop completes a Drop with the tables of the given keyspaces that s no longer has, and records it if there are
-// any. It modifies s, which must be unpublished.
-func (s *State) addDrop(drop Drop, old ...*schema.Keyspace) {
-	for _, ks := range old {
-		for _, t := range ks.Tables {
-			if s.Schema.Table(t.ID) == nil {
-				drop.Tables = append(drop.Tables, t.ID)
-			}
-		}
+	slices.SortFunc(drop.Tables, compareTables)
+	// The decoder rejects some replication factors that earlier releases have accepted. They must not outlive the DROP.
+	if from := (&KeyspaceReplication{old.Name, s.PlacedBy(old)}); validateStruct(from, false) == nil {
+		drop.From = from
 	}
-	if len(drop.Tables) > 0 {
-		drop.Epoch = s.Epoch + 1
-		slices.SortFunc(drop.Tables, compareTables)
-		s.Drops = append(slices.Clone(s.Drops[max(0, len(s.Drops)+1-dropsMax):]), drop)
-	}
+	return drop
 }
 
 // RemovedAt returns when a table's rows were last removed by TRUNCATE or DROP, by the proposer's clock and in
@@ -86,13 +102,48 @@ func (s *State) RemovedAt(id schema.TableID) int64 {
 	return 0
 }
 
-// NameReuse describes the creation of a table whose name a dropped table may have had. Replicas that have missed the DROP
-// acknowledge writes to the dropped table, which their clients would take for writes to the new one. So every quorum of
-// Replicas must have a node that has applied the epoch Freed before the table is used.
-type NameReuse struct {
+// Retirement is the last change that has dropped, truncated or replaced a table of some name. Replicas that have missed
+// it acknowledge writes to the retired table, which their clients would take for writes to its successor. So every
+// quorum of Replicas must have a node that has applied Epoch before clients are told that the successor is ready.
+type Retirement struct {
 	Table    string // the qualified name
-	Freed    Epoch
+	Epoch    Epoch
 	Replicas *ring.Placement
+}
+
+// retirement returns the Retirement of a name in an existing keyspace, or nil if there is none from Level3 on.
+func (s *State) retirement(keyspace, name string) *Retirement {
+	r := &Retirement{Table: keyspace + "." + name, Replicas: s.Placement(keyspace)}
+	for _, d := range slices.Backward(s.Drops) {
+		if d.From == nil || d.From.Keyspace != keyspace || !slices.Contains(d.Names, name) {
+			continue
+		}
+		r.Epoch = d.Epoch
+		if d.From.Replication.Key() != s.PlacedBy(s.Schema.Keyspaces[keyspace]).Key() {
+			r.Replicas = placementOf(d.From.Replication, s.Topology)
+		}
+		return r
+	}
+	if len(s.Drops) < dropsMax || s.Drops[0].Epoch == 0 {
+		return nil
+	}
+	r.Epoch = s.Drops[0].Epoch // an earlier drop may have had any name
+	return r
+}
+
+// Replacements returns the Retirements of the names of all tables that Publish has made live.
+func (s *State) Replacements() (out []*Retirement) {
+	for _, ks := range s.Schema.Sorted() {
+		for _, t := range ks.SortedTables() {
+			if !t.Published {
+				continue
+			}
+			if r := s.retirement(ks.Name, t.Name); r != nil {
+				out = append(out, r)
+			}
+		}
+	}
+	return out
 }
 
 // createdTable returns the names of the table that c creates. They are empty for other changes.
@@ -111,24 +162,17 @@ func createdTable(c Change) (keyspace, name string) {
 }
 
 // NameReuse returns nil unless c would create a table under the name of a dropped one.
-func (s *State) NameReuse(c Change) *NameReuse {
+func (s *State) NameReuse(c Change) *Retirement {
 	keyspace, name := createdTable(c)
 	if s.Placement(keyspace) == nil || s.Schema.Find(keyspace, name) != nil {
 		return nil
 	}
-	for _, d := range slices.Backward(s.Drops) {
-		if d.From != nil && d.From.Keyspace == keyspace && slices.Contains(d.Names, name) {
-			return &NameReuse{keyspace + "." + name, d.Epoch, placementOf(d.From.Replication, s.Topology)}
-		}
-	}
-	if len(s.Drops) == dropsMax { // an earlier drop may have freed any name
-		return &NameReuse{keyspace + "." + name, s.Drops[0].Epoch, s.Placement(keyspace)}
-	}
-	return nil
+	return s.retirement(keyspace, name)
 }
 
-// NameChecked returns c as a change whose proposer has waited for s.NameReuse(c). It fails if s lacks a DROP that matters:
-// once the table exists, nothing keeps clients from using it. Below Level3, and for other changes, it returns c itself.
+// NameChecked returns c as a change whose proposer has waited for s.NameReuse(c). It fails if s lacks a DROP that
+// matters: once the table exists, nothing keeps clients from using it. That is the only refusal with
+// helenus.CodeUnavailable. Below Level3, and for other changes, it returns c itself.
 func (s *State) NameChecked(c Change) Change {
 	keyspace, name := createdTable(c)
 	if s.Level < Level3 || name == "" {
@@ -144,13 +188,8 @@ func (s *State) NameChecked(c Change) Change {
 
 func (s *State) nameFreedSince(c Change, checked Epoch) bool {
 	reuse := s.NameReuse(c)
-	return reuse != nil && reuse.Freed > checked
+	return reuse != nil && reuse.Epoch > checked
 }
 
-var errNameUnchecked = helenus.Invalid("the proposer has missed a DROP that may have freed the table's name")
-
-// IsNameUnchecked reports whether a change from NameChecked has failed, on any node, because its State was too old.
-func IsNameUnchecked(err error) bool {
-	e, ok := errors.AsType[*helenus.Error](err)
-	return ok && e.Message == errNameUnchecked.Message
-}
+var errNameUnchecked = helenus.Errorf(helenus.CodeUnavailable,
+	"the proposer has missed a DROP that may have freed the table's name")

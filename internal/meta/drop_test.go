@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"errors"
 	"testing"
 
 	"helenus/internal/cql/schema"
@@ -39,7 +40,7 @@ func TestNameReuse(t *testing.T) {
 	lagging.Level = Level3
 	cycle("old", 100)
 	freed := s.Epoch
-	if got := s.NameReuse(create("old", 101)); got == nil || got.Freed != freed {
+	if got := s.NameReuse(create("old", 101)); got == nil || got.Epoch != freed {
 		t.Fatalf("a name that was freed in epoch %d: %+v", freed, got)
 	}
 	if s.NameReuse(create("new", 101)) != nil {
@@ -47,7 +48,7 @@ func TestNameReuse(t *testing.T) {
 	}
 	s.Level = Level3
 	plain := create("old", 101).(Creation).Change
-	if _, err := Apply(s, lagging.NameChecked(plain)); !IsNameUnchecked(err) {
+	if _, err := Apply(s, lagging.NameChecked(plain)); !errors.Is(err, errNameUnchecked) {
 		t.Errorf("a proposer that has missed the DROP: %v", err)
 	}
 	if must(t, s, s.NameChecked(plain)).NameReuse(create("old", 102)) != nil {
@@ -56,8 +57,24 @@ func TestNameReuse(t *testing.T) {
 	for i := range dropsMax {
 		cycle("other", byte(110+i))
 	}
-	if got := s.NameReuse(create("old", 101)); got == nil || got.Freed < freed {
+	if got := s.NameReuse(create("old", 101)); got == nil || got.Epoch < freed {
 		t.Errorf("a name whose drop is no longer listed: %+v", got)
+	}
+}
+
+// One change may replace the tables of more keyspaces than State.Drops otherwise has records.
+func TestRetirementsOfManyKeyspaces(t *testing.T) {
+	var old []*schema.Keyspace
+	for i := range dropsMax + 1 {
+		old = append(old, &schema.Keyspace{Tables: map[string]*schema.Table{"t": {ID: schema.TableID{1, byte(i)}}}})
+	}
+	for level, want := range map[Level]int{Level2: 1, Level3: len(old)} {
+		s := New(nil)
+		s.Level = level
+		s.addDrops(7, old...)
+		if len(s.Drops) != want || s.RemovedAt(schema.TableID{1, 0}) != 7 {
+			t.Errorf("level %d: %d records, want %d with the time of the first table", level, len(s.Drops), want)
+		}
 	}
 }
 
@@ -86,6 +103,7 @@ func TestChosenIDTruncates(t *testing.T) {
 func TestDropOfUndecodableKeyspace(t *testing.T) {
 	s := must(t, tenants(t), ddl.CreateKeyspace{Name: "signed", Properties: replication("+1")})
 	s = must(t, s, ddl.CopyTable{Keyspace: "signed", Name: "t", ID: schema.TableID{10}, FromKeyspace: "ks", From: "t"})
+	s.Level = Level3
 	s = must(t, s, ddl.DropKeyspace{Name: "signed", Millis: 1})
 	if _, err := DecodeState(EncodeState(nil, s), s.LocalKeyspaces()); err != nil {
 		t.Error(err)

@@ -171,7 +171,7 @@ func (c Publish) apply(s *State) (*State, error) {
 	if n.Schema, err = n.merged(keyspaces, s.Level >= Level2); err != nil {
 		return nil, err
 	}
-	n.addDrop(Drop{Millis: c.Millis}, s.Schema.Sorted()...)
+	n.addDrops(c.Millis, s.Schema.Sorted()...)
 	if c.Roles != nil {
 		n.Roles = s.Roles.with(c.Roles, s.Epoch+1)
 		if err := n.Roles.validate(); err != nil {

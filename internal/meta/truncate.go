@@ -51,7 +51,7 @@ func (c Truncate) apply(s *State) (*State, error) {
 	} else {
 		n.Schema = s.Schema.With(ks)
 	}
-	n.addDrop(Drop{Millis: c.Millis}, old)
+	n.addDrops(c.Millis, old)
 	return n.withBuilds(s.ViewBuilds), nil // the view of an empty table is complete
 }
 

@@ -57,7 +57,15 @@ func (a *Admin) stage(ctx context.Context, r report.LoadStageRequest) (report.Em
 			err = report.Errorf(report.Conflict, "cannot %s the staged tables: %v", r.Action, err)
 		}
 	}
-	return report.Empty{}, err
+	if err != nil {
+		return report.Empty{}, err
+	}
+	// Every action waits, because a run of ctl that finds its copies published does not publish them again.
+	if err := a.opts.Metadata.AwaitReplaced(ctx); err != nil {
+		return report.Empty{}, report.Errorf(report.Conflict, "%v. Keep the writers of that table paused, and run the "+
+			"command again", err)
+	}
+	return report.Empty{}, nil
 }
 
 // stageChanges returns the changes of the metadata that carry out a request.

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"helenus/agent/clock"
+	"helenus/agent/cluster/catalog"
 	"helenus/agent/cluster/members"
 	"helenus/agent/config/liveconfig"
 	"helenus/agent/coord"
@@ -27,7 +28,6 @@ import (
 	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/schema"
 	"helenus/internal/lock"
-	"helenus/internal/meta"
 	"helenus/store"
 )
 
@@ -44,7 +44,7 @@ type Options struct {
 	Settings *liveconfig.Settings
 	History  *CompactionHistory
 	Coord    *coord.Coordinator
-	Metadata meta.Committer
+	Metadata *catalog.Catalog
 	Rand     func([]byte)
 	Started  time.Time
 	Now      func() time.Time

@@ -18,7 +18,6 @@ import (
 	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
-	"helenus/internal/ring"
 )
 
 // lead advances the running job by at most one step. It runs on the metadata leader.
@@ -137,20 +136,9 @@ func (r *Restorer) workers(s *meta.State, j *run) []helenus.HostID {
 	if j.phase() != report.RestoreBuild {
 		return j.Nodes
 	}
-	// The tables are live. A node that is down builds its indexes when it is back. But nodes that are down and form a
-	// quorum may only be cut off, and still acknowledge writes to the tables that were replaced.
-	needsAll := r.isQuorumDown(s)
+	// The tables are live. A node that is down builds its indexes when it is back.
 	return slices.DeleteFunc(slices.Clone(j.Nodes),
-		func(id helenus.HostID) bool { return s.Node(id) == nil || !(needsAll || r.opts.Members.Alive(id)) })
-}
-
-// isQuorumDown reports whether some quorum of a restored table has no node that is up.
-func (r *Restorer) isQuorumDown(s *meta.State) bool {
-	isUp := func(n *ring.Node) bool { return r.opts.Members.Alive(n.HostID) }
-	return slices.ContainsFunc(s.Schema.Sorted(), func(ks *schema.Keyspace) bool {
-		isRestored := slices.ContainsFunc(ks.SortedTables(), func(t *schema.Table) bool { return t.Published })
-		return isRestored && !s.Placement(ks.Name).InEveryQuorum(isUp)
-	})
+		func(id helenus.HostID) bool { return s.Node(id) == nil || !r.opts.Members.Alive(id) })
 }
 
 var errMovement = errors.New("data is moving between nodes; see ctl movement")
@@ -249,6 +237,12 @@ func omitReusedNames(in *meta.RoleImport, live *meta.Roles, backup, after *schem
 
 // finish ends a run, and discards its staged tables. A run that has published its tables counts as done.
 func (r *Restorer) finish(ctx context.Context, j *run, state report.JobState, why string) error {
+	if j.phase() == report.RestoreBuild {
+		// Clients resume their writes when the restore is done.
+		if err := r.opts.Metadata.AwaitReplaced(ctx); err != nil {
+			return err
+		}
+	}
 	err := r.update(ctx, j, r.discard, func(c *cursor) {
 		if c.phase() == report.RestoreBuild {
 			state, why = report.Done, ""

@@ -18,6 +18,7 @@ import (
 	"helenus"
 	"helenus/agent/backup"
 	"helenus/agent/backup/chain"
+	"helenus/agent/cluster/catalog"
 	"helenus/agent/job"
 	"helenus/agent/movement/stream"
 	"helenus/agent/network/wire"
@@ -47,7 +48,7 @@ type Options struct {
 	Backup   *backup.Backup
 	Feeds    Feeds
 	Self     helenus.HostID
-	Metadata meta.Committer
+	Metadata *catalog.Catalog
 	Members  meta.Liveness
 	Wire     wire.Caller
 	Store    *store.Store

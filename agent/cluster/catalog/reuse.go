@@ -2,8 +2,10 @@ package catalog
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"helenus"
 	"helenus/internal/meta"
@@ -14,13 +16,14 @@ import (
 func (c *Catalog) commitAfterDrops(ctx context.Context, change meta.Change) (*meta.State, error) {
 	for {
 		s := c.State()
-		if err := c.awaitDropped(ctx, s.NameReuse(change)); err != nil {
+		if err := c.awaitRetired(ctx, s.NameReuse(change)); err != nil {
 			return nil, err
 		}
 		state, err := c.opts.Cluster.Commit(ctx, s.NameChecked(change))
-		if !meta.IsNameUnchecked(err) {
+		if refusal, ok := errors.AsType[*helenus.Error](err); !ok || refusal.Code != helenus.CodeUnavailable {
 			return state, err
 		}
+		// s lacks a DROP; see meta.State.NameChecked.
 		if _, err := meta.Await(ctx, c, meta.AtLeast(s.Epoch+1)); err != nil {
 			return nil, helenus.Errorf(
 				helenus.CodeOverloaded,
@@ -31,47 +34,68 @@ func (c *Catalog) commitAfterDrops(ctx context.Context, change meta.Change) (*me
 	}
 }
 
-// awaitDropped waits until no quorum can still accept writes for a dropped table whose name is used again; see
-// meta.NameReuse. It fails at once if that depends on nodes that are down. reuse may be nil.
-func (c *Catalog) awaitDropped(ctx context.Context, reuse *meta.NameReuse) error {
-	if reuse == nil {
+// replacedWaitMax is how long AwaitReplaced waits for nodes that are up.
+const replacedWaitMax = 10 * time.Second
+
+// AwaitReplaced waits until no quorum can still accept writes for the tables that meta.Publish has replaced. Unlike a
+// CREATE, that change cannot wait beforehand. Its job must call AwaitReplaced before it reports success, also if it has
+// found the change already committed.
+func (c *Catalog) AwaitReplaced(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, replacedWaitMax)
+	defer cancel()
+	for _, r := range c.State().Replacements() {
+		if err := c.awaitRetired(ctx, r); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// awaitRetired waits until no quorum can still accept writes for a retired table; see meta.Retirement. It fails at once
+// if that depends on nodes that are down. r may be nil.
+func (c *Catalog) awaitRetired(ctx context.Context, r *meta.Retirement) error {
+	if r == nil {
 		return nil
 	}
 	for {
 		changed, view := c.opts.Gossip.Changed(), c.opts.Gossip.View()
 		hasApplied := func(n *ring.Node) bool {
 			if n.HostID == c.opts.Cluster.Self() {
-				return c.State().Epoch >= reuse.Freed
+				return c.State().Epoch >= r.Epoch
 			}
 			peer := view.Endpoint(n.HostID)
-			return peer != nil && peer.AppliedEpoch() >= reuse.Freed
+			return peer != nil && peer.AppliedEpoch() >= r.Epoch
 		}
-		if reuse.Replicas.InEveryQuorum(hasApplied) {
+		if r.Replicas.InEveryQuorum(hasApplied) {
 			return nil
 		}
+		// Nodes that are up and only a moment behind must not be offered for removal.
 		mayApply := func(n *ring.Node) bool { return hasApplied(n) || view.Alive(n.HostID) }
-		if !reuse.Replicas.InEveryQuorum(mayApply) {
-			return errMissedDrop(reuse, hasApplied)
+		if !r.Replicas.InEveryQuorum(mayApply) {
+			return errMissed(r, mayApply, "Start or reconnect some of %s. If they are permanently lost, remove them "+
+				"(ctl assassinate)")
 		}
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return errMissedDrop(reuse, hasApplied)
+			return errMissed(r, hasApplied, "Wait until some of %s have caught up; see ctl status")
 		}
 	}
 }
 
-func errMissedDrop(reuse *meta.NameReuse, hasApplied func(*ring.Node) bool) error {
-	nodes := reuse.Replicas.Topology.Nodes()
+// errMissed returns the error for a Retirement that a quorum may have missed. remedy is a format for the addresses of
+// the nodes that are not current.
+func errMissed(r *meta.Retirement, isCurrent func(*ring.Node) bool, remedy string) error {
+	nodes := r.Replicas.Topology.Nodes()
 	var behind []string
 	for _, n := range nodes {
-		if !hasApplied(n) {
+		if !isCurrent(n) {
 			behind = append(behind, n.Endpoint.Addr().String())
 		}
 	}
 	err := helenus.Unavailable(helenus.Quorum, len(nodes), len(nodes)-len(behind))
-	err.Message += fmt.Sprintf(": nodes that may have missed the DROP of an earlier table %s could acknowledge writes "+
-		"to it among themselves. Start or remove some of %s, or wait until they have caught up", reuse.Table,
-		strings.Join(behind, ", "))
+	err.Message += fmt.Sprintf(": nodes that may have missed that an earlier table %s was dropped or replaced could "+
+		"acknowledge writes to it among themselves. ", r.Table)
+	err.Message += fmt.Sprintf(remedy, strings.Join(behind, ", "))
 	return err
 }

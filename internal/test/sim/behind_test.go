@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -210,7 +211,7 @@ func TestNameIsNotReusedWhileQuorumMissesDrop(t *testing.T) {
 				r.must(others[0], helenus.Quorum, "CREATE TABLE ks.unrelated (k int PRIMARY KEY)")
 				_, refusal := r.query(others[0], helenus.Quorum, create)
 				if refusal != nil {
-					r.wantsAdvice(refusal.Error(), "ks.t", "Start or remove", behind[0].options.Address)
+					r.wantsAdvice(refusal.Error(), "ks.t", "Start or reconnect", behind[0].options.Address)
 					r.separate(behind, false)
 					r.RunFor(convicted)
 					r.define(create)
@@ -228,6 +229,63 @@ func TestNameIsNotReusedWhileQuorumMissesDrop(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The error offers to remove the nodes that have missed the DROP.
+func TestNameIsReusedAfterRemovalOfLostQuorum(t *testing.T) {
+	testenv.Slow(t)
+	const create = "CREATE TABLE ks.t (k text PRIMARY KEY)"
+	inFiveNodes(t, func(r *testCluster, key string, nodes []*Node) {
+		r.define(create)
+		lost, at := nodes[:2], nodes[2]
+		r.loseAll(lost...)
+		r.must(at, helenus.Quorum, "DROP TABLE ks.t")
+		_, err := r.query(at, helenus.Quorum, create)
+		r.wantError("CREATE", err, "ctl assassinate")
+		for _, n := range nodes {
+			if named := strings.Contains(fmt.Sprint(err), n.options.Address); named != slices.Contains(lost, n) {
+				r.t.Fatalf("%s is offered for removal: %t: %v", n.name, named, err)
+			}
+		}
+		r.forcedJob(at, "/assassinate",
+			fmt.Sprintf(`{"addresses": [%q, %q]}`, lost[0].options.Address, lost[1].options.Address))
+		r.define(create)
+		r.must(at, helenus.Quorum, "INSERT INTO ks.t (k) VALUES ('"+key+"')")
+		r.wants(at, helenus.All, "SELECT k FROM ks.t", "'"+key+"'")
+	})
+}
+
+// ctl migrate load replaces a table with its staged copy. Each run begins with the action create, also one that finds
+// the copy published.
+func TestMigrationIsNotDoneWhileQuorumMissesIt(t *testing.T) {
+	testenv.Slow(t)
+	inFiveNodes(t, func(r *testCluster, key string, nodes []*Node) {
+		behind, at := nodes[:2], nodes[2]
+		stage := func(action report.LoadStageAction, tables ...report.StagedTable) (err error) {
+			body, _ := json.Marshal(report.LoadStageRequest{Action: action, Tables: tables})
+			r.do("operator", func(*Actor) error {
+				_, err = at.Operate(context.Background(), "/load/stage", string(body))
+				return nil
+			})
+			return err
+		}
+		table := report.StagedTable{Keyspace: "ks", Table: "n"}
+		if err := stage(report.StageCreate, table); err != nil {
+			r.t.Fatal(err)
+		}
+		table.Version = admin[report.LoadPlan](r, at, "/load/plan?keyspace=ks&table=n&staged=true", "").Version
+		r.separate(behind, true)
+		r.RunFor(convicted)
+		r.wantError("publish", stage(report.StagePublish, table), behind[0].options.Address)
+		r.wantError("the next run", stage(report.StageCreate), behind[0].options.Address)
+		r.separate(behind, false)
+		r.RunFor(convicted)
+		if err := stage(report.StageCreate); err != nil {
+			r.t.Fatal(err)
+		}
+		r.must(behind[0], helenus.Quorum, "UPDATE ks.n SET n = n + 1 WHERE k = '"+key+"'")
+		r.wants(at, helenus.All, "SELECT n FROM ks.n", "1")
+	})
 }
 
 // The same holds for the table that a restore replaces: its clients resume their writes when the restore is done.
@@ -264,6 +322,8 @@ func TestRestoreIsNotDoneWhileQuorumMissesIt(t *testing.T) {
 			n.Hold()
 		}
 		r.waitsFor(behind[0].options.Address)
+		// An abort would report the restore as done.
+		r.adminContains(r.nodes[0], "/restore/abort", "{}", "earlier table ks.t", behind[0].options.Address)
 		r.separate(behind, false)
 		r.ends("/restore", report.Done, "")
 	})
