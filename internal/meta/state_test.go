@@ -20,6 +20,7 @@ func must(t testing.TB, s *State, c Change) *State {
 	if err != nil {
 		t.Fatal(err)
 	}
+	checkReadableAtLevel2(t, s, next)
 	return next
 }
 
