@@ -41,7 +41,7 @@ func (r *Replica) applyWrite(w *LocalWrite) {
 		// The State is read inside the fence, so a repair that it does not show yet waits for this write. Otherwise the
 		// write could be applied after that repair has hashed the partition.
 		s := r.opts.States.State()
-		now := int64(math.MaxInt64) // without a clock, no write is recent
+		now := int64(math.MaxInt64) // without a clock, no repair time is in the future
 		if r.opts.Now != nil {
 			now = r.opts.Now().UnixMilli()
 		}

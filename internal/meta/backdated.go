@@ -69,7 +69,7 @@ func (s *State) PurgeHorizon(t *schema.Table, now int64) int64 {
 		horizon = max(horizon, p.latest-PurgeMargin)
 	}
 	if len(p.DiscardedAt.Steps) > 0 {
-		horizon = max(horizon, discardedHorizon(t, p.Discarded.Most(), p.DiscardedAt.Most(), now))
+		horizon = max(horizon, p.discardedHorizon(t, p.Discarded.Most(), p.DiscardedAt.Most(), now))
 	}
 	return horizon
 }

@@ -116,6 +116,7 @@ type encodedWatermark struct {
 	Times, Discarded uint32
 	Since, Earlier   int64
 	DiscardedAt      []token.Step `cbor:",omitzero"`
+	DiscardedLatest  []int64      `cbor:",omitzero"`
 }
 
 // EncodeState appends the encoding of s to dst. It leaves out the local keyspaces, which are built into each node.
@@ -142,8 +143,8 @@ func EncodeState(dst []byte, s *State) []byte {
 		return uint32(i)
 	}
 	for _, p := range s.Watermarks {
-		e.Repaired = append(e.Repaired,
-			encodedWatermark{p.Table, index(p.Times), index(p.Discarded), p.Since, p.Earlier, p.DiscardedAt.Steps})
+		e.Repaired = append(e.Repaired, encodedWatermark{p.Table, index(p.Times), index(p.Discarded), p.Since,
+			p.Earlier, p.DiscardedAt.Steps, p.DiscardedLatest})
 	}
 	return codec.Append(dst, &e)
 }
@@ -193,10 +194,11 @@ func decodeState(b []byte, local []*schema.Keyspace) (_ *State, err error) {
 			return nil, fmt.Errorf("the repair times of table %s are missing", p.Table)
 		}
 		watermark := RepairWatermark{
-			Table:       p.Table,
-			Earlier:     p.Earlier,
-			Discarded:   token.Times{Steps: e.RepairTimes[p.Discarded]},
-			DiscardedAt: token.Times{Steps: p.DiscardedAt},
+			Table:           p.Table,
+			Earlier:         p.Earlier,
+			Discarded:       token.Times{Steps: e.RepairTimes[p.Discarded]},
+			DiscardedAt:     token.Times{Steps: p.DiscardedAt},
+			DiscardedLatest: p.DiscardedLatest,
 		}
 		s.Watermarks = append(s.Watermarks,
 			derived.with(watermark, token.Times{Steps: e.RepairTimes[p.Times]}, p.Since))

@@ -89,11 +89,12 @@ func (p RepairWatermark) discard(after int64) RepairWatermark {
 // writes in between. A repair takes longer, so the writes from before a wrong repair time are older still.
 const discardDelay = 10
 
-// noteDiscard updates DiscardedAt for the times that are about to be discarded at the Unix second now.
+// noteDiscard updates DiscardedAt and DiscardedLatest for the times that are about to be discarded at the Unix second now.
 func (p *RepairWatermark) noteDiscard(now int64) {
 	// An earlier discard may have reset Since, although the table has purged.
 	if p.purges() || len(p.DiscardedAt.Steps) > 0 {
 		p.DiscardedAt = p.DiscardedAt.Max(p.Times.LaterThan(now).Replace(0, max(1, now-discardDelay)))
+		p.DiscardedLatest = append(slices.Clone(p.DiscardedLatest), p.latest)
 	}
 }
 
@@ -102,13 +103,21 @@ func (p *RepairWatermark) noteDiscard(now int64) {
 //
 // If clocks were ahead, they may have purged any tombstone from before the discard. If they were behind, the time was
 // valid, and has released tombstones as usual. Nothing tells the two apart, so the result allows for both.
-func discardedHorizon(t *schema.Table, discarded, at, now int64) int64 {
+func (p *RepairWatermark) discardedHorizon(t *schema.Table, discarded, at, now int64) int64 {
 	if at == 0 {
 		return 0
 	}
-	horizon := now - max(int64(t.Options.GCGraceSeconds), PurgeMargin)
+	horizon := now - purgeDelay(t)
 	if at <= now { // otherwise clocks are behind now, and all new writes would be before the horizon
 		horizon = max(horizon, at)
+	}
+	// A time that the clock has reached may have been valid all along. The grace period does not cover all that it has
+	// released, because that option may have been lower, or clocks ahead. A view needs no such rule: all members report
+	// to its repairs, so none has an update from before a valid time.
+	for _, time := range p.DiscardedLatest {
+		if time <= now && t.View == nil {
+			horizon = max(horizon, time-PurgeMargin)
+		}
 	}
 	return min(horizon, discarded-PurgeMargin)
 }
@@ -120,7 +129,7 @@ func (p *RepairWatermark) mayPrecedeDiscarded(t *schema.Table, tok token.Token, 
 	if at != 0 && began > now+PurgeMargin { // the write has the same clock as the discarded time
 		return began < discarded-PurgeMargin
 	}
-	return at != 0 && began < discardedHorizon(t, discarded, at, now)
+	return at != 0 && began < p.discardedHorizon(t, discarded, at, now)
 }
 
 // supersedesDiscarded reports whether there are discarded times, and every token has a valid time that is at least as

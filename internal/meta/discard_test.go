@@ -50,6 +50,16 @@ func TestDiscardRepairTimes(t *testing.T) {
 		t.Error("discarding nothing made an epoch")
 	}
 
+	// The time may have been valid, so it rejects older hints once the clock has reached it, but no sooner.
+	const began = (future - 2*PurgeMargin) * 1000
+	if s.Late(id, jumped, began, future*1000) != LateAccepted ||
+		s.Late(id, other, began, (future+60)*1000) != LateAccepted {
+		t.Error("a discarded time rejects a hint too early, or in another range")
+	}
+	if s.Late(id, jumped, began, (future+60)*1000) != LateRefused {
+		t.Error("a discarded time that has passed accepts an older hint")
+	}
+
 	// Clocks that jump far back discard everything.
 	for _, after := range []int64{now, first - 1} {
 		s = must(t, s, DiscardRepairTimes{after})

@@ -131,20 +131,39 @@ func (h *lateHistory) wrongClocks() {
 	if !h.waitsForRepairs() {
 		return // nothing records what a wrong clock purges by age
 	}
-	jump := oneOf[int64](h.rand, -30*loadDay, 2*loadHour, 30*loadDay)
-	if jump < 0 {
-		// After such a discard, only the grace period protects the purged tombstones; see docs/design/clocks.md.
-		h.purged = slices.DeleteFunc(h.purged, func(time int64) bool { return time >= h.now-10*loadDay })
-	}
+	jump := oneOf[int64](h.rand, -30*loadDay, -3*loadDay, 2*loadHour, 30*loadDay)
 	h.now += jump
 	if jump < 0 {
 		h.commit(DiscardRepairTimes{h.now})
+		h.checkWhileBehind()
+		h.forgetReported()
 	} else if h.rand.IntN(4) > 0 {
 		h.repair()
 	}
 	h.purge()
 	h.now += 1 - jump
 	h.commit(DiscardRepairTimes{h.now})
+}
+
+// checkWhileBehind checks the late writes that do not look recent to clocks that are behind.
+func (h *lateHistory) checkWhileBehind() {
+	for _, time := range h.purged {
+		looksRecent := time >= h.now-10*loadDay && time <= h.now+PurgeMargin
+		if !looksRecent && h.accepts(time) {
+			h.failf("clocks that are behind accept a write that the purged tombstone from %d deletes", time-loadStart)
+		}
+	}
+}
+
+// forgetReported forgets the recently purged tombstones of a view that no late update precedes. All members have reported
+// to its repairs, so the only update from before them is the one that is held.
+func (h *lateHistory) forgetReported() {
+	if h.table().View == nil {
+		return
+	}
+	h.purged = slices.DeleteFunc(h.purged, func(time int64) bool {
+		return time >= h.now-10*loadDay && (h.held == 0 || time < h.held)
+	})
 }
 
 // loseRepairs lets a member fall behind, or recovers the metadata from its copy.

@@ -92,12 +92,17 @@ func (s *State) MayBePurgedBefore(t *schema.Table, now int64) token.Times {
 // options. A tombstone that deletes it may then have been purged, so applying it could resurrect data. Late decides
 // about the tombstones that repairs have released. began and now are in milliseconds since 1970.
 func (s *State) Outlived(t *schema.Table, began, now int64) bool {
-	// A horizon in the future comes from a wrong clock.
-	if purged := t.PurgedBefore * 1000; began < purged && purged <= now {
+	// A horizon in the future comes from a wrong clock, and must not reject new writes. It still rejects the others,
+	// because it is valid if clocks are behind now.
+	isRecent := began >= now-1000*purgeDelay(t) && began <= now+1000*PurgeMargin
+	if purged := t.PurgedBefore * 1000; began < purged && (purged <= now || !isRecent) {
 		return true
 	}
 	return s.GCMode(t) != schema.GCRepair && now-began >= int64(t.Options.GCGraceSeconds)*1000
 }
+
+// purgeDelay returns the least age, in seconds, at which a table that waits for repairs purges a tombstone.
+func purgeDelay(t *schema.Table) int64 { return max(int64(t.Options.GCGraceSeconds), PurgeMargin) }
 
 // KeepingPurgeHorizon returns c. If c may change when a table's tombstones are purged, the result also records how far
 // they may have been purged until the Unix second now.
@@ -164,7 +169,7 @@ func (s *State) purgedByAge(t *schema.Table, now int64) int64 {
 // purgedByLostRepairs returns the Unix second before which a table's tombstones may have been purged after repairs that
 // s does not know of, or 0.
 func (s *State) purgedByLostRepairs(t *schema.Table, now int64) int64 {
-	horizon := now - max(int64(t.Options.GCGraceSeconds), PurgeMargin)
+	horizon := now - purgeDelay(t)
 	if s.GCMode(t) != schema.GCRepair || horizon <= s.emptiedAt(t, now) {
 		return 0
 	}

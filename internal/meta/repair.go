@@ -97,6 +97,9 @@ type RepairWatermark struct {
 	// DiscardedAt is, for each token whose discarded time may have released tombstones, a time shortly before the
 	// discard. It is empty below Level3. See discardedHorizon.
 	DiscardedAt token.Times
+	// DiscardedLatest has the latest of the removed times for each discard that is noted in DiscardedAt. Discarded does
+	// not suffice, because a wrong time in it can hide a valid one.
+	DiscardedLatest []int64
 
 	// The remaining fields are computed from the ones above by the method with.
 	purgeable token.Times // the part of Times that allows tombstones to be purged
@@ -364,6 +367,7 @@ func (s *State) advanceWatermarks(repairs []Repair) {
 		*p = derived.with(*p, next.times, since)
 		if p.supersedesDiscarded() {
 			p.Discarded, p.DiscardedAt = token.Times{}, token.Times{}
+			p.DiscardedLatest = nil
 		}
 		s.noteRepairAfterLoad(id, p.Times)
 	}

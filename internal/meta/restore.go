@@ -28,7 +28,7 @@ const neverRepaired = -1
 // with returns a copy of p with Times and Since replaced and the derived fields recomputed.
 func (p RepairWatermark) with(times token.Times, since int64) RepairWatermark {
 	next := RepairWatermark{Table: p.Table, Times: times, Since: since, Earlier: p.Earlier, Discarded: p.Discarded,
-		DiscardedAt: p.DiscardedAt}
+		DiscardedAt: p.DiscardedAt, DiscardedLatest: p.DiscardedLatest}
 	next.latest = times.Most()
 	if since != neverRepaired {
 		next.purgeable = times.LaterThan(since + RestoreTime)
@@ -56,6 +56,7 @@ func (d derivedTimes) with(p RepairWatermark, times token.Times, since int64) Re
 	next.Earlier = p.Earlier
 	next.Discarded = p.Discarded
 	next.DiscardedAt = p.DiscardedAt
+	next.DiscardedLatest = p.DiscardedLatest
 	return next
 }
 
