@@ -1,6 +1,7 @@
 package query
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -403,5 +404,28 @@ func TestNegativeNowIsRejected(t *testing.T) {
 	got := session(t).do(ask{text: "DELETE FROM t WHERE k = 0", cl: helenus.One, now: -1})
 	if got.err == nil || got.err.Code != helenus.CodeInvalid {
 		t.Errorf("got %v", got.err)
+	}
+}
+
+// A tombstone or expired cell from the past could be purged before all replicas have it.
+func TestPastNowNeedsSingleReplica(t *testing.T) {
+	to := session(t)
+	mustRun(t, to, "CREATE KEYSPACE r WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 3}")
+	mustRun(t, to, "CREATE TABLE r.t (k int PRIMARY KEY, v text)")
+	for _, text := range []string{
+		"DELETE FROM %s WHERE k = 0",
+		"INSERT INTO %s (k, v) VALUES (1, null) IF NOT EXISTS",
+		"UPDATE %s USING TTL 1 SET v = 'a' WHERE k = 0",
+		"BEGIN BATCH INSERT INTO %s (k, v) VALUES (0, null) APPLY BATCH",
+	} {
+		run := func(table string, now int64) *helenus.Error {
+			return to.do(ask{text: fmt.Sprintf(text, table), cl: helenus.One, serial: helenus.Serial, now: now}).err
+		}
+		if err := run("r.t", epoch-3600); err == nil || !strings.Contains(err.Message, "now_in_seconds") {
+			t.Errorf("%s, an hour ago: got %v, want a refusal", text, err)
+		}
+		if err := cmp.Or(run("r.t", epoch-60), run("q.t", epoch-3600)); err != nil {
+			t.Errorf("%s: %v", text, err)
+		}
 	}
 }

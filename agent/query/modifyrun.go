@@ -428,7 +428,26 @@ func (m *modifyRun) firstError(x *execution, err error) error {
 	return err
 }
 
+// pastNowSecondsMax is how far a write's now_in_seconds may be behind the clock. It is well below meta.PurgeMargin, which
+// must also cover the errors of the nodes' clocks.
+const pastNowSecondsMax = 600
+
+// checkPastNow refuses a write whose tombstones and expiring cells would seem to precede a repair that has not seen them.
+// They could be purged before all replicas have them.
+func (x *execution) checkPastNow(t *schema.Table) error {
+	behind := x.started.Unix() - x.nowSeconds
+	if behind <= pastNowSecondsMax || !x.state.NeedsRepair(t.Keyspace) {
+		return nil
+	}
+	return helenus.Invalid("Cannot write to %s with a now_in_seconds that is %d seconds ago, because deleted data "+
+		"could return. Use a time that is at most %d seconds ago, or a keyspace with a replication factor of 1",
+		t.QualifiedName(), behind, pastNowSecondsMax)
+}
+
 func (m *modifyRun) evaluate(x *execution, p *modifyPlan) error {
+	if err := x.checkPastNow(p.table); err != nil {
+		return err
+	}
 	m.plan, m.now = p, x.nowSeconds
 	x.usage.Counts.Deletes += count(p.verb == verbDelete)
 	if err := m.evaluateTimes(x, p); err != nil {

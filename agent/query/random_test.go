@@ -462,9 +462,12 @@ func (p *pair) world(seed uint64) {
 	}
 }
 
+// requestTime is the now_in_seconds of all requests. Writes to several replicas are refused if it is in the past.
+var requestTime = max(epoch, time.Now().AddDate(0, 0, 7).Unix())
+
 // request is a statement, or what the agent is notified.
 func (c *requestGenerator) request() ask {
-	a := ask{cl: c.level(), serial: helenus.Serial, now: epoch, version: proto.V5}
+	a := ask{cl: c.level(), serial: helenus.Serial, now: requestTime, version: proto.V5}
 	if c.Some(20) {
 		a.serial = helenus.LocalSerial
 	}

@@ -91,7 +91,8 @@ type randomTable struct {
 }
 
 func newDivergence(r *testCluster, l Layout, rnd *rand.Rand) *divergence {
-	d := &divergence{testCluster: r, layout: l, rand: rnd, now: int32(time.Now().Unix())}
+	d := &divergence{testCluster: r, layout: l, rand: rnd}
+	d.now = int32(time.Now().Add(time.Hour).Unix()) // writes are refused once it is in the past
 	d.downMax = 1 + rnd.IntN(min(3, l.Datacenters*l.Replicas-1))
 	r.instantReads.Store(rnd.IntN(4) > 0)
 	var err error

@@ -97,9 +97,10 @@ public class Suite {
     s.execute("ALTER TABLE cas ADD a text"); // the driver learns of it with the next response
     same("columns", s.execute(all.bind(1)).one().getColumnDefinitions().size(), 3);
     same("query's own keyspace", s.execute(SimpleStatement.newInstance("SELECT count(*) FROM local").setKeyspace("system")).one().getLong(0), 1L);
-    s.execute(SimpleStatement.newInstance("INSERT INTO cas (k, v) VALUES (5, 5) USING TTL 100").setNowInSeconds(1000));
-    same("expired long ago", s.execute("SELECT k FROM cas WHERE k = 5").one(), null);
-    same("alive then", s.execute(SimpleStatement.newInstance("SELECT ttl(v) FROM cas WHERE k = 5").setNowInSeconds(1050)).one().getInt(0), 50);
+    int tomorrow = (int) (System.currentTimeMillis() / 1000) + 86400;
+    s.execute(SimpleStatement.newInstance("INSERT INTO cas (k, v) VALUES (5, 5) USING TTL 100").setNowInSeconds(tomorrow));
+    same("expired then", s.execute(SimpleStatement.newInstance("SELECT k FROM cas WHERE k = 5").setNowInSeconds(tomorrow + 200)).one(), null);
+    same("alive then", s.execute(SimpleStatement.newInstance("SELECT ttl(v) FROM cas WHERE k = 5").setNowInSeconds(tomorrow + 50)).one().getInt(0), 50);
     same("trace", s.execute(SimpleStatement.newInstance("SELECT * FROM cas").setTracing(true)).getExecutionInfo().getQueryTrace().getEvents().isEmpty(), false);
     Map<String, Class<?>> errors = Map.of("SELEC", SyntaxError.class, "SELECT * FROM nope", InvalidQueryException.class, "CREATE TABLE cas (k int PRIMARY KEY)", AlreadyExistsException.class);
     errors.forEach((text, want) -> {
