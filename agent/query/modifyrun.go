@@ -428,12 +428,12 @@ func (m *modifyRun) firstError(x *execution, err error) error {
 	return err
 }
 
-// pastNowSecondsMax is how far a write's now_in_seconds may be behind the clock. It is well below meta.PurgeMargin, which
-// must also cover the errors of the nodes' clocks.
+// pastNowSecondsMax is how far a write's now_in_seconds may be behind the clock. It is well below meta.PurgeMargin,
+// which must also cover the errors of the nodes' clocks.
 const pastNowSecondsMax = 600
 
-// checkPastNow refuses a write whose tombstones and expiring cells would seem to precede a repair that has not seen them.
-// They could be purged before all replicas have them.
+// checkPastNow refuses a write whose tombstones and expiring cells would seem to precede a repair that has not seen
+// them. They could be purged before all replicas have them.
 func (x *execution) checkPastNow(t *schema.Table) error {
 	behind := x.started.Unix() - x.nowSeconds
 	if behind <= pastNowSecondsMax || !x.state.NeedsRepair(t.Keyspace) {

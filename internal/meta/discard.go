@@ -89,7 +89,7 @@ func (p RepairWatermark) discard(after int64) RepairWatermark {
 // writes in between. A repair takes longer, so the writes from before a wrong repair time are older still.
 const discardDelay = 10
 
-// noteDiscard updates DiscardedAt and DiscardedLatest for the times that are about to be discarded at the Unix second now.
+// noteDiscard records that the times after now are about to be discarded. now is a Unix second.
 func (p *RepairWatermark) noteDiscard(now int64) {
 	// An earlier discard may have reset Since, although the table has purged.
 	if p.purges() || len(p.DiscardedAt.Steps) > 0 {

@@ -155,8 +155,8 @@ func (h *lateHistory) checkWhileBehind() {
 	}
 }
 
-// forgetReported forgets the recently purged tombstones of a view that no late update precedes. All members have reported
-// to its repairs, so the only update from before them is the one that is held.
+// forgetReported forgets the recently purged tombstones of a view that no late update precedes. All members have
+// reported to its repairs, so the only update from before them is the one that is held.
 func (h *lateHistory) forgetReported() {
 	if h.table().View == nil {
 		return
