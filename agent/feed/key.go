@@ -2,12 +2,9 @@ package feed
 
 import (
 	"bytes"
-	"encoding/binary"
 	"encoding/hex"
-	"math"
 	"net/netip"
 	"slices"
-	"strings"
 	"time"
 	"unicode/utf8"
 
@@ -33,7 +30,7 @@ func appendKey(b []byte, columns []*schema.Column, values [][]byte) []byte {
 			continue
 		}
 		if c.Kind == schema.Clustering { // partitions differ whenever their bytes do
-			v = canonical(c.Type, v)
+			v = c.Type.Canonical(v)
 		}
 		b = appendName(b, c.Name)
 		switch {
@@ -118,30 +115,14 @@ func isLossy(t *types.Type, v []byte, asLiteral bool) bool {
 
 // usualEncoding returns a scalar that is not empty as the literal with its text would encode it.
 func usualEncoding(t *types.Type, v []byte) []byte {
-	switch {
-	case t.Kind == types.Boolean:
-		return types.AppendBoolean(nil, v[0] != 0)
-	case t.Kind == types.VarInt:
-		return withoutPadding(v)
-	case t.Kind == types.Decimal:
-		return slices.Concat(v[:scaleBytes], withoutPadding(v[scaleBytes:]))
-	case isFloat(t) && hasNonFinite(t, v):
-		if parsed, err := t.ParseBare(t.FormatLiteral(v)); err == nil {
-			return parsed
-		}
+	if t.Kind != types.Decimal {
+		return t.Canonical(v)
 	}
-	return v
-}
-
-// withoutPadding returns the shortest form of an integer in two's complement. No bytes mean 0.
-func withoutPadding(v []byte) []byte {
-	if len(v) == 0 {
-		return []byte{0}
+	unscaled := v[scaleBytes:] // the text keeps the scale
+	if len(unscaled) == 0 {
+		unscaled = []byte{0}
 	}
-	for len(v) > 1 && ((v[0] == 0 && v[1] < 0x80) || (v[0] == 0xff && v[1] >= 0x80)) {
-		v = v[1:]
-	}
-	return v
+	return slices.Concat(v[:scaleBytes], types.Native(types.VarInt).Canonical(unscaled))
 }
 
 func isFloat(t *types.Type) bool { return t.Kind == types.Float || t.Kind == types.Double }
@@ -171,26 +152,6 @@ func elementsOf(t *types.Type, v []byte) (out [][]byte) {
 	return out
 }
 
-// canonical returns the same bytes for all values that sort as equal to v.
-func canonical(t *types.Type, v []byte) []byte {
-	switch {
-	case len(v) == 0:
-		return v
-	case t.Kind == types.Decimal:
-		return canonicalDecimal(usualEncoding(t, v))
-	case len(t.Elems) == 0:
-		return usualEncoding(t, v)
-	}
-	elements := elementsOf(t, v)
-	for i, e := range elements {
-		elements[i] = canonical(t.Elems[i%len(t.Elems)], e)
-	}
-	if t.Kind == types.Tuple || t.Kind == types.UDT {
-		elements = append(elements, make([][]byte, max(0, len(t.Elems)-len(elements)))...)
-	}
-	return encodeElements(t, elements)
-}
-
 // encodeElements is the inverse of elementsOf.
 func encodeElements(t *types.Type, elements [][]byte) []byte {
 	switch {
@@ -200,26 +161,4 @@ func encodeElements(t *types.Type, elements [][]byte) []byte {
 		return types.EncodeCollection(t, elements)
 	}
 	return types.EncodeFields(elements)
-}
-
-// canonicalDecimal removes the trailing zeros of a decimal, except those that a plain integer needs.
-func canonicalDecimal(v []byte) []byte {
-	const plainZerosMax = 40
-	integer := types.Native(types.VarInt)
-	unscaled := integer.FormatLiteral(v[scaleBytes:])
-	digits := strings.TrimRight(unscaled, "0")
-	scale := int64(int32(binary.BigEndian.Uint32(v))) - int64(len(unscaled)-len(digits))
-	switch {
-	case digits == "":
-		digits, scale = "0", 0
-	case scale < 0 && scale >= -plainZerosMax:
-		digits, scale = digits+strings.Repeat("0", int(-scale)), 0
-	case scale < math.MinInt32:
-		digits, scale = digits+strings.Repeat("0", int(math.MinInt32-scale)), math.MinInt32
-	}
-	number, err := integer.ParseBare(digits)
-	if err != nil {
-		return v
-	}
-	return append(binary.BigEndian.AppendUint32(nil, uint32(scale)), number...)
 }

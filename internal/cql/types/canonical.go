@@ -19,7 +19,7 @@ func (t *Type) HasSpellings() bool {
 
 // Canonical returns the same bytes for all valid values that compare as equal to v. A tuple or user-defined type gets
 // all its fields, and a decimal loses the trailing zeros of its fraction. The partition keys of materialized views are
-// stored in this form, so it must never change.
+// stored in this form, and so are the keys of changefeed events by their consumers, so it must never change.
 func (t *Type) Canonical(v []byte) []byte {
 	if len(v) == 0 || !t.HasSpellings() {
 		return v
@@ -62,7 +62,7 @@ func canonicalNaN(v []byte) []byte {
 
 // integerZerosMax is the most trailing zeros that a canonical decimal spells out. So 100 stays as it is, but 1E+1000000
 // does not become huge.
-const integerZerosMax = 20
+const integerZerosMax = 40
 
 func canonicalDecimal(v []byte) []byte {
 	if len(v) < 4 {

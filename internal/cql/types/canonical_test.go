@@ -29,7 +29,7 @@ func TestCanonicalOfRandomValues(t *testing.T) {
 	}
 }
 
-// TestCanonicalBytes pins the form in which views store their partition keys.
+// TestCanonicalBytes pins the form of the partition keys of views, and of the keys of changefeed events.
 func TestCanonicalBytes(t *testing.T) {
 	for _, test := range []struct {
 		typ      *Type
@@ -39,10 +39,11 @@ func TestCanonicalBytes(t *testing.T) {
 		{Native(VarInt), "0001", "01"},
 		{Native(Float), "ffc00001", "7fc00000"},
 		{Native(Double), "7ff8000000000001", "7ff8000000000000"},
-		{Native(Decimal), "000000020096", "000000010f"}, // 1.50
-		{Native(Decimal), "fffffffe01", "0000000064"},   // 1E+2
-		{Native(Decimal), "ffffffeb0a", "ffffffea01"},   // 1.0E+22
-		{Native(Decimal), "800000000a", "800000000a"},   // the lowest scale
+		{Native(Decimal), "000000020096", "000000010f"},                               // 1.50
+		{Native(Decimal), "fffffffe01", "0000000064"},                                 // 1E+2
+		{Native(Decimal), "ffffffd80a", "ffffffd701"},                                 // 1.0E+41
+		{Native(Decimal), "ffffffd801", "000000001d6329f1c35ca4bfabb9f5610000000000"}, // 1E+40
+		{Native(Decimal), "800000000a", "800000000a"},                                 // the lowest scale
 		{Native(Decimal), "00000005", "0000000000"},
 		{&Type{Kind: Tuple, Elems: []*Type{Native(Boolean), Native(Int)}}, "0000000102", "0000000101ffffffff"},
 	} {
