@@ -322,6 +322,10 @@ func (b *Builder) eachLiveRow(v *schema.Table, update []byte, now int64, f func(
 		if err != nil {
 			return err
 		}
+		// The table may have another spelling. Taken for another row, this one would be removed as stale.
+		for i := range values {
+			values[i] = v.Clustering[i].Type.Canonical(values[i])
+		}
 		s := viewRow{key: fmt.Sprintf("%#x %#x", u.Key().Bytes, values), newest: r.Liveness.Timestamp, view: v, row: r,
 			at: row.Key{Prefix: u.Key().Prefix, Bytes: append([]byte(nil), u.Key().Bytes...)}}
 		h := fnv.New128a()

@@ -12,8 +12,9 @@ import (
 )
 
 // TestViewsOfRandomMutations applies batches that combine all kinds of writes and deletions in one partition, with
-// timestamps in any order. After each one, every view must equal its table. The views purge their tombstones from time
-// to time, and the table never does. The values of c have several spellings, and x is a dropped column that returns.
+// timestamps in any order. After each one, every view must equal its table, and ctl verifyview must agree. The views
+// purge their tombstones from time to time, and the table never does. The values of c have several spellings, and x is
+// a dropped column that returns.
 func TestViewsOfRandomMutations(t *testing.T) {
 	for _, seed := range testenv.SeedList(2) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -62,6 +63,8 @@ func TestViewsOfRandomMutations(t *testing.T) {
 						r.RunFor(62 * time.Second)
 						r.mustCtl(n, "flush ks")
 						r.mustCtl(n, "compact ks byv byc")
+						r.mustCtl(n, "verifyview ks byv")
+						r.mustCtl(n, "verifyview ks byc")
 					}
 				}
 			})

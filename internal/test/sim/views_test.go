@@ -673,3 +673,18 @@ func TestViewsThatCannotWork(t *testing.T) {
 		r.define(fmt.Sprintf(view, "partitioned", "(c, k)"))
 	})
 }
+
+// TestViewFixKeepsRespelledRows: the table and the view have different spellings of a row's clustering value.
+func TestViewFixKeepsRespelledRows(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 1, Replicas: 1}, func(r *testCluster) {
+		n := r.nodes[0]
+		r.define(strings.Replace(createBase, "c int", "c decimal", 1), createView)
+		r.RunFor(10 * time.Second) // the build
+		for _, c := range []string{"1.00", "1.0"} {
+			r.must(n, helenus.One, "INSERT INTO ks.b (k, c, v) VALUES (0, "+c+", 7)")
+			r.mustCtl(n, "flush ks")
+		}
+		r.runJob(n, "/views/verify", `{"keyspace": "ks", "view": "byv", "fix": true}`, "")
+		r.wants(n, helenus.One, "SELECT v FROM ks.byv", "7")
+	})
+}
