@@ -388,11 +388,27 @@ func (m *modifyRun) encode(x *execution) ([]byte, error) {
 	return m.buf, nil
 }
 
-// checkViewKeys rejects a write that a materialized view could not show, because its key there would be too long.
-// Replicas leave such a row out of the view instead, so that rows from before the view can still be repaired.
+// mayHaveBadViewKey reports whether checkViewKeys must decode the mutation.
+func (m *modifyRun) mayHaveBadViewKey(s *schema.Schema) bool {
+	if !s.HasViews() {
+		return false
+	}
+	for i := range m.builder.Len() {
+		t, _ := m.builder.Partition(i)
+		for _, v := range s.ViewsOf(t) {
+			// A key in a view consists of values of the mutation. The other half is a margin for its length prefixes.
+			if v.View.CanonicalKeys || len(m.buf) >= row.KeySizeMax/2 {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// checkViewKeys rejects a write that a materialized view could not show, because of its key there. Replicas leave such
+// a row out of the view instead, so that rows from before the view can still be repaired.
 func (m *modifyRun) checkViewKeys(x *execution) error {
-	// A key in a view consists of values of the mutation. The other half is a margin for its length prefixes.
-	if len(m.buf) < row.KeySizeMax/2 || !x.state.Schema.HasViews() {
+	if !m.mayHaveBadViewKey(x.state.Schema) {
 		return nil
 	}
 	updates, err := row.Updates(m.buf)

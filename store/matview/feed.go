@@ -421,8 +421,22 @@ func (f *Feed) partitionKeyIn(v *schema.Table, added []byte) []byte {
 	return types.AppendKey(nil, f.key)
 }
 
-// CheckKeys returns an error if the update writes a row whose key in one of the views would be too long. It accepts
-// deletions, so that a row from before the view can still be removed.
+// unusuallySpelled returns a column of the base table's partition key that is a clustering column of v, and whose value
+// is not canonical, or nil. The partition would share its rows in v with another one, and so is left out.
+func (f *Feed) unusuallySpelled(v *schema.Table) *schema.Column {
+	if !v.View.CanonicalKeys {
+		return nil
+	}
+	for i, col := range f.base.PartitionKey {
+		if v.Column(col.Name).Kind == schema.Clustering && !bytes.Equal(f.parts[i], col.Type.Canonical(f.parts[i])) {
+			return col
+		}
+	}
+	return nil
+}
+
+// CheckKeys returns an error if the update writes a row whose key in one of the views would be too long, or not
+// canonical. It accepts deletions, so that a row from before the view can still be removed.
 func (f *Feed) CheckKeys() error {
 	f.update.Rewind()
 	f.parts = types.SplitKey(f.parts[:0], f.update.Key().Bytes, len(f.base.PartitionKey))
@@ -441,6 +455,15 @@ func (f *Feed) CheckKeys() error {
 			if size := f.longestKey(v, u.Row); size > row.KeySizeMax {
 				return helenus.Invalid("Key length of %d is longer than maximum of %d in materialized view %s; "+
 					"write a shorter value", size, row.KeySizeMax, v.QualifiedName())
+			}
+			if col := f.unusuallySpelled(v); col != nil && f.selects(v) {
+				return helenus.Invalid(
+					"The value of partition key column %s has several encodings, which materialized "+
+						"view %s cannot tell apart; write it as %.200s, with all fields and in the standard encoding",
+					col.Name,
+					v.QualifiedName(),
+					col.Type.FormatLiteral(col.Type.Canonical(f.parts[col.Position])),
+				)
 			}
 		}
 	}
@@ -472,10 +495,10 @@ func (f *Feed) longestKey(v *schema.Table, r *row.Row) int {
 	return size
 }
 
-// begin starts a view row. It returns false if the resulting partition key is invalid.
+// begin starts a view row. It returns false if the view cannot have its key.
 func (f *Feed) begin(v *schema.Table, added []byte) bool {
 	key := f.arena.Bytes(f.partitionKeyIn(v, added))
-	if len(key) == 0 || len(key) > row.KeySizeMax {
+	if len(key) == 0 || len(key) > row.KeySizeMax || f.unusuallySpelled(v) != nil {
 		return false
 	}
 	f.key = f.key[:0]

@@ -100,9 +100,11 @@ func (c CreateView) apply(s *Catalog) (*Catalog, error) {
 	if err := c.columns(t, base); err != nil {
 		return nil, err
 	}
-	t.View.CanonicalKeys = s.Level3 && slices.ContainsFunc(t.PartitionKey, func(col *schema.Column) bool {
-		return base.Column(col.Name).Kind == schema.Clustering && col.Type.HasSpellings()
-	})
+	isRespelled := func(col *schema.Column) bool {
+		from := base.Column(col.Name)
+		return from.Kind != schema.Regular && from.Kind != col.Kind && col.Type.HasSpellings()
+	}
+	t.View.CanonicalKeys = s.Level3 && slices.ContainsFunc(slices.Concat(t.PartitionKey, t.Clustering), isRespelled)
 	t.Finish()
 	if err := checkTable(t); err != nil {
 		return nil, err

@@ -674,6 +674,40 @@ func TestViewsThatCannotWork(t *testing.T) {
 	})
 }
 
+// TestViewsOfSpelledKeys: two partitions of a table have keys that would be the same clustering value in its views. Only
+// the canonical one is in the views, and only it can be written.
+func TestViewsOfSpelledKeys(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 1, Replicas: 1}, func(r *testCluster) {
+		n := r.nodes[0]
+		for i, key := range []struct{ typ, usual, unusual string }{
+			{"tuple<int, int>", "(1, null)", "(1)"},
+			{"varint", "1", "blobAsVarint(0x0001)"},
+			{"boolean", "true", "blobAsBoolean(0x02)"},
+			{"float", "NaN", "blobAsFloat(0x7fc00001)"},
+		} {
+			table := fmt.Sprint("ks.t", i)
+			insert := "INSERT INTO " + table + " (k, c, v) VALUES (%s, 0, 0)"
+			view := "CREATE MATERIALIZED VIEW " + table + "_%s AS SELECT * FROM " + table +
+				" WHERE k IS NOT NULL AND c IS NOT NULL AND v IS NOT NULL PRIMARY KEY (%s)"
+			r.define(fmt.Sprintf("CREATE TABLE %s (k %s, c int, v int, PRIMARY KEY (k, c))", table, key.typ))
+			r.must(n, helenus.One, fmt.Sprintf(insert, key.usual))
+			r.must(n, helenus.One, fmt.Sprintf(insert, key.unusual))
+			r.define(
+				fmt.Sprintf(view, "byv", "v, k, c"),
+				strings.Replace(fmt.Sprintf(view, "byc", "c, k"), " AND v IS NOT NULL", "", 1),
+			)
+			r.RunFor(10 * time.Second) // the builds
+			r.must(n, helenus.One, "DELETE FROM "+table+" WHERE k = "+key.unusual)
+			for _, suffix := range []string{"", "_byv", "_byc"} {
+				r.wants(n, helenus.One, "SELECT v FROM "+table+suffix, "0")
+			}
+			_, err := r.query(n, helenus.One, fmt.Sprintf(insert, key.unusual))
+			r.wantsAdvice(fmt.Sprint(err), "write it as "+key.usual)
+			r.must(n, helenus.One, fmt.Sprintf(insert, key.usual))
+		}
+	})
+}
+
 // TestViewFixKeepsRespelledRows: the table and the view have different spellings of a row's clustering value.
 func TestViewFixKeepsRespelledRows(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 1, Replicas: 1}, func(r *testCluster) {
