@@ -217,6 +217,9 @@ func (v *view) compactionInfos(gcBefore token.Times, busy map[*sstable.Table]*co
 	for _, f := range v.files {
 		info := compact.InfoOf(f, gcBefore)
 		info.Busy = busy[f] != nil || v.t.isSetApart(f)
+		if v.t.def.Load().View != nil { // its cells are purged by their expiry; see row.Purger
+			info.MinTTL = 0
+		}
 		out = append(out, info)
 	}
 	return out

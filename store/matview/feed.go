@@ -314,6 +314,9 @@ func (f *Feed) row(order []byte, stored *row.Row, around row.Deletion) error {
 	var c change
 	c.written, c.deletion = f.written.at(order)
 	c.deletion = newerDeletion(around, c.deletion)
+	if c.written != nil && (stored != nil || !around.IsLive()) { // this replica may have sent an earlier version
+		f.dateExpired(c.written)
+	}
 	if stored != nil {
 		needed, partial, err := f.neededCells(stored, c.written, min(f.pieceBytesMax, row.PieceBytes))
 		if err != nil {
@@ -616,6 +619,19 @@ func (f *Feed) dated(d row.Deletion) row.Deletion {
 		d.LocalTime = max(d.LocalTime, f.now)
 	}
 	return d
+}
+
+// expiredForSeconds is how long ago dateExpired lets data expire. That keeps it dead for a reader whose clock is behind,
+// and is well within the hour by which purged tombstones must precede a repair.
+const expiredForSeconds = 600
+
+// dateExpired is like dated for the parts of r that have long expired. It modifies r.
+func (f *Feed) dateExpired(r *row.Row) {
+	earliest := f.now - expiredForSeconds
+	r.Liveness.LocalTime = max(r.Liveness.LocalTime, earliest)
+	for i := range r.Cells {
+		r.Cells[i].LocalTime = max(r.Cells[i].LocalTime, earliest)
+	}
 }
 
 // cells adds the row marker and the columns of the base row r to the view row that is being built. If the row is too

@@ -14,9 +14,10 @@ import (
 // Purger drops the tombstones that are older than GCBefore and cannot shadow data elsewhere. Compactions, reads and
 // repairs use it.
 //
-// An expired cell or row marker is purged like a tombstone that was created when it was written. Until then, the Purger
-// drops only a cell's value and leaves it an expiring cell. Turning it into a tombstone would change which version
-// wins: a tombstone beats a cell with the same timestamp that expires later, whereas the expiring cell loses to it.
+// An expired cell or row marker is purged like a tombstone that was created when it was written; see tombstoneTime.
+// Until then, the Purger drops only a cell's value and leaves it an expiring cell. Turning it into a tombstone would
+// change which version wins: a tombstone beats a cell with the same timestamp that expires later, whereas the expiring
+// cell loses to it.
 type Purger struct {
 	Table *schema.Table
 	// Now decides what has expired. Tombstones created before GCBefore may be purged. Both are in seconds.
@@ -85,6 +86,15 @@ func (x *Purger) Row(key Key, r *Row) *Row {
 	return x.row(r, &x.rows)
 }
 
+// tombstoneTime returns the time from which a dead cell or row marker counts as a tombstone. In a materialized view that
+// is its expiry. A replica of the base table may have missed the write, and sent the value that it replaces much later.
+func (x *Purger) tombstoneTime(written, expired int64) int64 {
+	if x.Table.View != nil {
+		return expired
+	}
+	return written
+}
+
 // purgeable reports whether a tombstone with these times may be purged.
 func (x *Purger) purgeable(timestamp, localTime int64) bool {
 	if localTime >= x.gcBefore {
@@ -146,7 +156,8 @@ func (x *Purger) row(r *Row, buf *purgedRow) *Row {
 		Liveness:   r.Liveness,
 		Deletion:   x.purged(r.Deletion),
 	}
-	if l := r.Liveness; !l.IsEmpty() && !l.IsLive(x.Now) && x.purgeable(l.Timestamp, l.writtenAt()) {
+	if l := r.Liveness; !l.IsEmpty() && !l.IsLive(x.Now) &&
+		x.purgeable(l.Timestamp, x.tombstoneTime(l.writtenAt(), l.LocalTime)) {
 		if r.Whole {
 			// Drop the cells along with the dead marker. If the row is written again, that write includes all of its
 			// cells.
@@ -183,7 +194,7 @@ func (x *Purger) appendCells(dst []Cell, static bool, cells []Cell) []Cell {
 		if !c.IsLive(x.Now) {
 			// An expired cell still shadows older versions of itself, so it must pass the same checks as a tombstone.
 			// Dropping it as soon as it expires would bring back the value that it overwrote.
-			if x.purgeable(c.Timestamp, c.LocalTime-int64(c.WrittenTTL())) {
+			if x.purgeable(c.Timestamp, x.tombstoneTime(c.LocalTime-int64(c.WrittenTTL()), c.LocalTime)) {
 				if !isSample || x.sampled.Filter.selectsCell(static, &cells[i]) {
 					continue
 				}
