@@ -621,8 +621,8 @@ func (f *Feed) dated(d row.Deletion) row.Deletion {
 	return d
 }
 
-// expiredForSeconds is how long ago dateExpired lets data expire. That keeps it dead for a reader whose clock is behind,
-// and is well within the hour by which purged tombstones must precede a repair.
+// expiredForSeconds is how long ago dateExpired lets data expire. That keeps it dead for a reader whose clock is
+// behind, and is well within the hour by which purged tombstones must precede a repair.
 const expiredForSeconds = 600
 
 // dateExpired is like dated for the parts of r that have long expired. It modifies r.

@@ -11,8 +11,8 @@ import (
 )
 
 // TestLateUpdatesStayReplaced: a replica of the table learns late of a write that replaces a row, and its two updates
-// reach the view in the wrong order. Between them, the view purges all that a repair can have released. The replaced row
-// must not return, however and whenever its successor has died.
+// reach the view in the wrong order. Between them, the view purges all that a repair can have released. The replaced
+// row must not return, however and whenever its successor has died.
 func TestLateUpdatesStayReplaced(t *testing.T) {
 	const (
 		written = 1_000_000
@@ -48,7 +48,8 @@ func TestLateUpdatesStayReplaced(t *testing.T) {
 					t.Errorf("the view has %+v", *x.stored)
 				}
 				x.apply(x.derive(old, successor, late))
-				if x.purge(end, end); x.stored != nil {
+				x.purge(end, end)
+				if x.stored != nil {
 					t.Errorf("a later repair has not released %+v", *x.stored)
 				}
 			})

@@ -86,8 +86,9 @@ func (x *Purger) Row(key Key, r *Row) *Row {
 	return x.row(r, &x.rows)
 }
 
-// tombstoneTime returns the time from which a dead cell or row marker counts as a tombstone. In a materialized view that
-// is its expiry. A replica of the base table may have missed the write, and sent the value that it replaces much later.
+// tombstoneTime returns the time from which a dead cell or row marker counts as a tombstone. In a materialized view
+// that is its expiry. A replica of the base table may have missed the write, and sent the value that it replaces much
+// later.
 func (x *Purger) tombstoneTime(written, expired int64) int64 {
 	if x.Table.View != nil {
 		return expired

@@ -16,9 +16,9 @@ type View struct {
 	Added string
 	// Where are the conditions on columns of the base table, in the order in which they were written.
 	Where []Condition
-	// CanonicalKeys is set if the key values that move between the partition key and the clustering columns are canonical
-	// in the view. A clustering value of the base table is converted; a partition with another spelling is left out. It
-	// needs feature level 3, and is set only if such a value can have several spellings.
+	// CanonicalKeys is set if the key values that move between the partition key and the clustering columns are
+	// canonical in the view. A clustering value of the base table is converted; a partition with another spelling is
+	// left out. It needs feature level 3, and is set only if such a value can have several spellings.
 	CanonicalKeys bool `cbor:",omitzero"`
 }
 

@@ -674,8 +674,8 @@ func TestViewsThatCannotWork(t *testing.T) {
 	})
 }
 
-// TestViewsOfSpelledKeys: two partitions of a table have keys that would be the same clustering value in its views. Only
-// the canonical one is in the views, and only it can be written.
+// TestViewsOfSpelledKeys: two partitions of a table have keys that would be the same clustering value in its views.
+// Only the canonical one is in the views, and only it can be written.
 func TestViewsOfSpelledKeys(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 1, Replicas: 1}, func(r *testCluster) {
 		n := r.nodes[0]
