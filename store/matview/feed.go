@@ -314,6 +314,9 @@ func (f *Feed) row(order []byte, stored *row.Row, around row.Deletion) error {
 	var c change
 	c.written, c.deletion = f.written.at(order)
 	c.deletion = newerDeletion(around, c.deletion)
+	if c.written != nil && (stored != nil || !around.IsLive()) { // this replica may have sent an earlier version
+		f.dateExpired(c.written)
+	}
 	if stored != nil {
 		needed, partial, err := f.neededCells(stored, c.written, min(f.pieceBytesMax, row.PieceBytes))
 		if err != nil {
@@ -421,8 +424,22 @@ func (f *Feed) partitionKeyIn(v *schema.Table, added []byte) []byte {
 	return types.AppendKey(nil, f.key)
 }
 
-// CheckKeys returns an error if the update writes a row whose key in one of the views would be too long. It accepts
-// deletions, so that a row from before the view can still be removed.
+// unusuallySpelled returns a column of the base table's partition key that is a clustering column of v, and whose value
+// is not canonical, or nil. The partition would share its rows in v with another one, and so is left out.
+func (f *Feed) unusuallySpelled(v *schema.Table) *schema.Column {
+	if !v.View.CanonicalKeys {
+		return nil
+	}
+	for i, col := range f.base.PartitionKey {
+		if v.Column(col.Name).Kind == schema.Clustering && !bytes.Equal(f.parts[i], col.Type.Canonical(f.parts[i])) {
+			return col
+		}
+	}
+	return nil
+}
+
+// CheckKeys returns an error if the update writes a row whose key in one of the views would be too long, or not
+// canonical. It accepts deletions, so that a row from before the view can still be removed.
 func (f *Feed) CheckKeys() error {
 	f.update.Rewind()
 	f.parts = types.SplitKey(f.parts[:0], f.update.Key().Bytes, len(f.base.PartitionKey))
@@ -441,6 +458,15 @@ func (f *Feed) CheckKeys() error {
 			if size := f.longestKey(v, u.Row); size > row.KeySizeMax {
 				return helenus.Invalid("Key length of %d is longer than maximum of %d in materialized view %s; "+
 					"write a shorter value", size, row.KeySizeMax, v.QualifiedName())
+			}
+			if col := f.unusuallySpelled(v); col != nil && f.selects(v) {
+				return helenus.Invalid(
+					"The value of partition key column %s has several encodings, which materialized "+
+						"view %s cannot tell apart; write it as %.200s, with all fields and in the standard encoding",
+					col.Name,
+					v.QualifiedName(),
+					col.Type.FormatLiteral(col.Type.Canonical(f.parts[col.Position])),
+				)
 			}
 		}
 	}
@@ -472,10 +498,10 @@ func (f *Feed) longestKey(v *schema.Table, r *row.Row) int {
 	return size
 }
 
-// begin starts a view row. It returns false if the resulting partition key is invalid.
+// begin starts a view row. It returns false if the view cannot have its key.
 func (f *Feed) begin(v *schema.Table, added []byte) bool {
 	key := f.arena.Bytes(f.partitionKeyIn(v, added))
-	if len(key) == 0 || len(key) > row.KeySizeMax {
+	if len(key) == 0 || len(key) > row.KeySizeMax || f.unusuallySpelled(v) != nil {
 		return false
 	}
 	f.key = f.key[:0]
@@ -593,6 +619,19 @@ func (f *Feed) dated(d row.Deletion) row.Deletion {
 		d.LocalTime = max(d.LocalTime, f.now)
 	}
 	return d
+}
+
+// expiredForSeconds is how long ago dateExpired lets data expire. That keeps it dead for a reader whose clock is
+// behind, and is well within the hour by which purged tombstones must precede a repair.
+const expiredForSeconds = 600
+
+// dateExpired is like dated for the parts of r that have long expired. It modifies r.
+func (f *Feed) dateExpired(r *row.Row) {
+	earliest := f.now - expiredForSeconds
+	r.Liveness.LocalTime = max(r.Liveness.LocalTime, earliest)
+	for i := range r.Cells {
+		r.Cells[i].LocalTime = max(r.Cells[i].LocalTime, earliest)
+	}
 }
 
 // cells adds the row marker and the columns of the base row r to the view row that is being built. If the row is too
