@@ -46,6 +46,7 @@ func (x *execution) beginAudit() {
 	a.running = false
 	a.change = false
 	a.logsQueries = log.LogsQueries()
+	a.statements = nil // the request may have been started again
 	if len(a.entries) == 0 {
 		return
 	}

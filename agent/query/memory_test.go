@@ -2,6 +2,7 @@ package query
 
 import (
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"runtime"
 	"slices"
@@ -11,8 +12,13 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/security/audit"
+	adminop "helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/budget"
 	"helenus/internal/cql/types"
+	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // smallBytesMax is the limit for the values of a request on a smallNode.
@@ -205,6 +211,48 @@ func TestValuesWaitForMemory(t *testing.T) {
 			Text: "SELECT k FROM t WHERE k = 0 AND v = 'later' ALLOW FILTERING"})
 		if len(out.rows) != 1 {
 			t.Error("the write that waited replaced a later one")
+		}
+	})
+}
+
+// A request that starts again logs each of its statements once.
+func TestWaitingBatchInQueryLog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		to, pool := smallNode(t), budget.NewPool(budget.New("responses", 4<<20))
+		fsys := vfstest.NewMem()
+		log, err := audit.Open(audit.Options{FS: fsys, Settings: audit.DefaultSettings(), DefaultDir: "/audit",
+			Queries: audit.DefaultQuerySettings(), Now: time.Now, Log: slog.New(slog.DiscardHandler)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := adminop.EnableQueryLog.Ask(t.Context(), log.Handlers(), report.AuditLogRequest{}); err != nil {
+			t.Fatal(err)
+		}
+		to.engine.opts.Audit = log
+		var other, own budget.Claim
+		other.SetPool(pool)
+		own.SetPool(pool)
+		other.Cover(4 << 20)
+		done := make(waiter, 1)
+		to.engine.Execute(&Request{Session: &to.session, Memory: &own, Params: Params{Consistency: helenus.One},
+			Owner: done, Verb: VerbBatch,
+			Batch: []BatchItem{{Text: "UPDATE t SET v = " + nested("to_json(", "'a'", ")", 16) + " WHERE k = 1"}}})
+		synctest.Wait()
+		other.Close()
+		if err := (<-done).Result.Err; err != nil {
+			t.Error(err)
+		}
+		if err := log.Close(); err != nil {
+			t.Fatal(err)
+		}
+		names, _ := fsys.List("/audit")
+		lines := 0
+		for _, name := range names {
+			text, _ := vfs.ReadFile(fsys, "/audit/"+name, 1<<20)
+			lines += strings.Count(string(text), "UPDATE t")
+		}
+		if lines != 1 {
+			t.Errorf("the statement is in %d lines of %v", lines, names)
 		}
 	})
 }
