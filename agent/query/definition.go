@@ -86,7 +86,16 @@ func (d *definition) execute(x *execution) {
 		decided = x.owned(change)
 	}
 	before := x.state
-	warnings, err := x.guardSchema(decided, &d.Event)
+	if err := meta.CheckProposal(before, decided); err != nil { // first, because Apply writes out types in full
+		x.runInBackground(func() { x.fail(err) }) // see auditChange
+		return
+	}
+	next, err := meta.Apply(before, decided)
+	if err != nil || next == before {
+		x.runInBackground(func() { x.finishWithoutEffect(err) })
+		return
+	}
+	warnings, err := x.guardSchema(decided, next, &d.Event)
 	if err != nil {
 		x.fail(err)
 		return
@@ -108,6 +117,31 @@ func (d *definition) execute(x *execution) {
 		}
 		x.finish()
 	})
+}
+
+// finishWithoutEffect handles a DDL statement that does nothing to this node's metadata, or fails there with the error
+// failure. Its change must not be committed, although the leader may have the missing object: the planner and the
+// guardrails have skipped whatever depends on that. If the node was behind, the statement is planned again instead.
+// finishWithoutEffect blocks.
+func (x *execution) finishWithoutEffect(failure error) {
+	if !x.caughtUp {
+		// No role has the empty name, so this commit is only a read barrier.
+		latest, err := x.commit(meta.DropRole{IfExists: true})
+		if err != nil {
+			x.fail(err)
+			return
+		}
+		if latest.Epoch != x.state.Epoch {
+			x.caughtUp = true
+			x.engine.execute(x.req)
+			return
+		}
+	}
+	if failure != nil {
+		x.fail(failure)
+		return
+	}
+	noOperation{}.execute(x)
 }
 
 // commit blocks until a change is in the metadata, and returns the resulting State.

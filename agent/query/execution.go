@@ -37,6 +37,8 @@ type execution struct {
 
 	// sessionKeyspace is from when the request arrived. A later USE may run while the request waits for memory.
 	sessionKeyspace string
+	// caughtUp is set once this node has every change of the metadata that was committed before the request arrived.
+	caughtUp bool
 
 	// Buffers for the results of evaluating WHERE clauses. Their contents stay valid until the request ends.
 	parts [][]byte

@@ -64,16 +64,8 @@ type schemaGuard struct {
 	err      error // error from the first guardrail that rejected the change
 }
 
-// guardSchema checks the schema that a change would produce. It ignores invalid changes, which the commit rejects
-// later.
-func (x *execution) guardSchema(change meta.Change, show *SchemaChange) ([]string, error) {
-	if meta.CheckProposal(x.state, change) != nil { // first, because Apply writes out the types of functions
-		return nil, nil //nolint:nilerr // see above
-	}
-	next, err := meta.Apply(x.state, change)
-	if err != nil || next == x.state {
-		return nil, nil //nolint:nilerr // see above
-	}
+// guardSchema checks the State next, which a change would produce.
+func (x *execution) guardSchema(change meta.Change, next *meta.State, show *SchemaChange) ([]string, error) {
 	g := &schemaGuard{Protection: x.protection(), change: change}
 	before, after := x.state.Schema.Keyspaces[show.Keyspace], next.Schema.Keyspaces[show.Keyspace]
 	if after == nil {
