@@ -64,7 +64,9 @@ func (r *Restorer) newDraft(ctx context.Context, kind string, q report.RestoreRe
 // archiveNow has the nodes bring this cluster's backup up to date. A restore must work even if they cannot, but then
 // nothing may have revealed a rollback yet, and the latest time could be that of the abandoned history.
 func (r *Restorer) archiveNow(ctx context.Context, d *draft, q report.RestoreRequest) error {
-	_, err := operation.BackupSync.Ask(ctx, r.opts.Node, report.Empty{})
+	caller := operation.CallerOf(ctx)
+	caller.Level = operation.Administer // the other nodes ask for it, but a drill needs only the level operate
+	_, err := operation.BackupSync.Ask(operation.WithCaller(ctx, caller), r.opts.Node, report.Empty{})
 	s := r.opts.Metadata.State()
 	own := backup.SettingsOf(s)
 	d.current = own.Enabled && err == nil

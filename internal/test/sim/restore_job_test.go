@@ -398,6 +398,23 @@ func TestRestoreDrill(t *testing.T) {
 	})
 }
 
+// The level operate suffices for all steps of a drill, also for those on other nodes.
+func TestDrillByOperator(t *testing.T) {
+	testenv.NeedLong(t)
+	inSecuredCluster(t, func(s *secured) {
+		r := restoring{s.testCluster}
+		s.administer("GRANT EXECUTE ON ALL MBEANS TO ann")
+		r.operate(r.nodes[0], "/backup/enable", fmt.Sprintf(`{"url": %q}`, restoreURL))
+		r.awaitJob(r.nodes[0], admin[report.Job](r.testCluster, r.nodes[0], "/backup/now", "{}"), "")
+		s.SuperuserName, s.SuperuserPassword = "ann", s.passwords["ann"]
+		if drill := r.operate(r.nodes[0], "/backup/drill", "{}"); strings.Contains(drill, "needs the access level") {
+			t.Error(drill)
+		}
+		r.ends("/restore?drill=true", report.Done, "")
+		s.SuperuserName, s.SuperuserPassword = "", s.passwords["cassandra"]
+	})
+}
+
 // TestRestoreRoles brings back a dropped role with its grant, and keeps the caller's new password.
 func TestRestoreRoles(t *testing.T) {
 	testenv.NeedLong(t)
