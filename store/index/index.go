@@ -165,17 +165,22 @@ func (x *Index) Serves(p *row.Predicate) bool {
 	if p.Column.ID != x.column || p.Op == row.NotEqual || p.Op.Excludes() || x.Vectors != nil {
 		return false
 	}
+	// A predicate ignores the same differences in text whichever index is read. If a column has several indexes, one
+	// that normalizes in another way would miss matching rows.
+	foldsAlike := x.folds == p.Column.FoldsOf(x.part)
 	switch {
 	case x.hasTextTerms():
-		return *p.Column.Analysis() == x.likes.Analysis && x.servesText(p)
+		return x.servesText(p)
 	case p.Op == row.Like:
 		return false
 	case p.Op == row.Contains:
-		return x.part == "values"
+		return x.part == "values" && foldsAlike
 	case p.Op == row.ContainsKey:
-		return x.part == "keys"
+		return x.part == "keys" && foldsAlike
 	case p.Element != nil:
 		return x.part == "entries" && p.Op == row.Equal
+	case p.Op == row.Equal && !foldsAlike:
+		return false
 	case x.folds != 0 && p.Op != row.Equal:
 		return false // folded terms do not sort like the original texts
 	}

@@ -39,9 +39,9 @@ func (x *Index) servesText(p *row.Predicate) bool {
 	}
 	if p.Op == row.Like {
 		pattern := fold.ParsePattern(p.Values[0])
-		return x.likes.indexSuffixes || !pattern.Leading
+		return *p.Column.Analysis() == x.likes.Analysis && (x.likes.indexSuffixes || !pattern.Leading)
 	}
-	return p.Op == row.Equal && x.likes.Split == fold.Whole
+	return p.Op == row.Equal && x.likes.Split == fold.Whole && x.likes.Rules == p.Column.FoldsOf("")
 }
 
 // likeTerm appends the term of a text that has been analysed.
