@@ -25,14 +25,7 @@ import (
 // leaves, with limits, in reverse, and where they stop after a few rows.
 func TestFilteredHistories(t *testing.T) {
 	for _, seed := range testenv.ShortSeedList(3, 12) {
-		s := spec{places: "dc1/r1 dc1/r2 dc1/r3 dc1/r1", keyspaces: map[string]string{"ks": "3"},
-			columns: []ddl.ColumnDef{
-				{Name: "w", Type: types.Native(types.Int)}, {Name: "s", Type: types.Native(types.Int), Static: true},
-				{Name: "m", Type: types.MapOf(types.Native(types.Int), types.Native(types.Text), false)}}}
-		if seed%2 == 0 {
-			s.replica = func(_ int, o *replica.Options) { o.ScannedRowsMax = 3 }
-		}
-		runServing(t, s, func(c *nodes) {
+		runServing(t, filteredSpec(seed), func(c *nodes) {
 			h := &filteredHistory{history: newHistory(c, rand.New(rand.NewPCG(seed, 22)))}
 			h.write = h.lineOfMore
 			if seed%3 != 2 { // read repair soon makes the replicas equal
@@ -51,6 +44,18 @@ func TestFilteredHistories(t *testing.T) {
 			}
 		})
 	}
+}
+
+// filteredSpec returns a cluster whose table has the columns that a filteredHistory writes.
+func filteredSpec(seed uint64) spec {
+	s := spec{places: "dc1/r1 dc1/r2 dc1/r3 dc1/r1", keyspaces: map[string]string{"ks": "3"},
+		columns: []ddl.ColumnDef{
+			{Name: "w", Type: types.Native(types.Int)}, {Name: "s", Type: types.Native(types.Int), Static: true},
+			{Name: "m", Type: types.MapOf(types.Native(types.Int), types.Native(types.Text), false)}}}
+	if seed%2 == 0 {
+		s.replica = func(_ int, o *replica.Options) { o.ScannedRowsMax = 3 }
+	}
+	return s
 }
 
 // secondReadElsewhere puts node 2 first for every read but the second, for which it comes last.

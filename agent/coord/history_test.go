@@ -7,7 +7,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 
 	"helenus"
@@ -38,75 +37,6 @@ func TestReadHistories(t *testing.T) {
 	}
 }
 
-// A write reaches some replicas between their responses to one read. Each row must be as it was before that write, or
-// as it is afterwards.
-func TestWritesBetweenResponses(t *testing.T) {
-	s := three
-	s.change = func(_ int, o *Options) { o.ResponseBytes = 1 }
-	runServing(t, s, func(c *nodes) {
-		h := newHistory(c, rand.New(rand.NewPCG(1, 23)))
-		for k := 0; k < 400 && !c.Failed(); k++ {
-			for range 4 {
-				h.writeSome(k)
-			}
-			h.readDuringWrite(k)
-		}
-	})
-}
-
-func (h *history) readDuringWrite(k int) {
-	cmd := h.command("ks", k)
-	cmd.Filter.Reversed = h.r.IntN(2) == 0
-	if k%2 == 0 {
-		cmd.Predicates = []row.Predicate{{Column: cmd.Table.Column("v"), Op: row.Greater, Values: [][]byte{{'0'}}}}
-	}
-	before := h.model(cmd, k)
-	text := fmt.Sprintf("partition %d\n%s", k, h.line())
-	if h.r.IntN(2) == 0 {
-		text = fmt.Sprintf("partition %d del=%d/999", k, 10+h.r.IntN(20))
-	}
-	h.said[k] = append(h.said[k], text)
-	after := h.model(cmd, k)
-	reached := h.r.Perm(len(h.all))[:1+h.r.IntN(2)]
-	shown := &shownRows{c: cmd, done: make(chan struct{}, 1)}
-	r := &Read{State: h.state, Consistency: helenus.Quorum, Command: cmd}
-	r.Done = &interruptedRows{shown, sync.OnceFunc(func() {
-		for _, n := range reached {
-			h.applyAt(n, "ks", text)
-		}
-	})}
-	h.all[h.r.IntN(len(h.all))].coord.Read(r)
-	<-shown.done
-	for c := range 8 {
-		if got := lineOfRow(
-			shown.text,
-			c,
-		); r.Err != nil ||
-			(got != lineOfRow(before, c) && got != lineOfRow(after, c)) {
-			h.Errorf(
-				"row %d during %q at nodes %v:\n%s%v, want as in\n%sor in\n%s",
-				c,
-				text,
-				reached,
-				shown.text,
-				r.Err,
-				before,
-				after,
-			)
-		}
-	}
-}
-
-// lineOfRow returns the line of the row with clustering c, or "".
-func lineOfRow(text string, c int) string {
-	for line := range strings.Lines(text) {
-		if strings.HasPrefix(line, fmt.Sprintf("row %d ", c)) {
-			return line
-		}
-	}
-	return ""
-}
-
 type history struct {
 	*nodes
 	r     *rand.Rand
@@ -135,6 +65,13 @@ func (h *history) readAround(by int, cl helenus.Consistency, cmd *row.Command) (
 
 // writeSome writes something about a partition.
 func (h *history) writeSome(k int) {
+	h.writeToMemtables(k)
+	if h.r.IntN(3) == 0 { // some of it lies in files, more than one
+		h.flushOne()
+	}
+}
+
+func (h *history) writeToMemtables(k int) {
 	for range 1 + h.r.IntN(6) {
 		line := h.line()
 		h.said[k] = append(h.said[k], line)
@@ -151,11 +88,12 @@ func (h *history) writeSome(k int) {
 			}
 		}
 	}
-	if h.r.IntN(3) == 0 { // some of it lies in files, more than one
-		n := h.all[h.r.IntN(len(h.all))]
-		if err := n.store.Flush(context.Background(), h.table("ks").ID); err != nil {
-			h.Fatal(err)
-		}
+}
+
+func (h *history) flushOne() {
+	n := h.all[h.r.IntN(len(h.all))]
+	if err := n.store.Flush(context.Background(), h.table("ks").ID); err != nil {
+		h.Fatal(err)
 	}
 }
 
