@@ -198,6 +198,33 @@ func TestRestoreBringsBackSchemaAndRows(t *testing.T) {
 	})
 }
 
+// A restore with --as waits if its name is taken meanwhile. The test follows both remedies.
+func TestRestoreKeepsTableThatIsCreatedMeanwhile(t *testing.T) {
+	testenv.Slow(t)
+	inRestoring(t, Layout{Nodes: 3}, "", func(r restoring) {
+		want, at := r.lines("SELECT * FROM ks.t"), r.point()
+		obstruct := func(name string) {
+			r.start(report.RestoreRequest{Keyspace: "ks", Table: "t", As: name, Time: at})
+			if !r.RunUntil(time.Minute, func() bool { return r.nodes[0].State().Staging != nil }) {
+				r.t.Fatal("the restore does not stage its table")
+			}
+			r.exec("CREATE TABLE ks."+name+" (k int PRIMARY KEY)", "INSERT INTO ks."+name+" (k) VALUES (99)")
+			r.waitsFor("drop it")
+		}
+		obstruct("dropped")
+		r.exec("DROP TABLE ks.dropped")
+		r.ends("/restore", report.Done, "")
+		r.wantRows("SELECT * FROM ks.dropped", want)
+
+		obstruct("kept")
+		r.operate(r.nodes[0], "/restore/abort", "{}")
+		r.ends("/restore", report.Cancelled, "aborted")
+		r.wantRows("SELECT * FROM ks.kept", []string{"99"})
+		r.restore(report.RestoreRequest{Keyspace: "ks", Table: "t", As: "other", Time: at})
+		r.wantRows("SELECT * FROM ks.other", want)
+	})
+}
+
 // TestRestoreCompletesRoundsAndBatches restores to a time at which a lightweight transaction was accepted and a batch
 // was logged, but no replica had applied either.
 func TestRestoreCompletesRoundsAndBatches(t *testing.T) {
