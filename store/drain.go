@@ -9,8 +9,10 @@ import (
 
 	"helenus/internal/codec"
 	"helenus/internal/cql/schema"
+	"helenus/internal/cql/types"
 	"helenus/internal/token"
 	"helenus/internal/vfs"
+	"helenus/store/commitlog"
 	"helenus/store/sstable"
 )
 
@@ -246,6 +248,53 @@ func (t *table) recordRestore(was fingerprints) error {
 		t.publishLoss()
 	}
 	return err
+}
+
+// dateRestores sets manifestFile.RestoreMillis of the tables that may have been restored since a drain. A restore of
+// SSTables that the table had anyway changes nothing in its directories. Only the emptied commit log hints at it, so
+// this must run before the log is opened.
+func (s *Store) dateRestores() error {
+	if s.dirs.drain == nil {
+		return nil
+	}
+	isLogEmptied, err := commitlog.IsEmpty(s.opts.FS, s.opts.LogDir)
+	if err != nil {
+		return err
+	}
+	tables, now := s.sortedTables(), s.opts.Now().UnixMilli()
+	return s.openEach(len(tables), func(i int) error {
+		t := tables[i]
+		mayBeUnnoticed := isLogEmptied && len(s.dirs.drain[t.id]) > 0
+		if !t.manifest.foundRestore && !mayBeUnnoticed {
+			return nil
+		}
+		return t.manifest.update(func(file *manifestFile) { file.RestoreMillis = now })
+	})
+}
+
+// recordMissedTruncate makes a new generation stale if its TRUNCATE precedes a start that may have followed an offline
+// restore. The other replicas then have the restored rows, while this node discards them with the old generation. It
+// cannot keep them, because the TRUNCATE may just as well have been meant for them. others are the manifests in the
+// table's directories.
+func (t *table) recordMissedTruncate(others map[schema.TableID]manifestFile) error {
+	def, o := t.def.Load(), &t.store.opts
+	var started int64
+	for _, file := range others {
+		if file.FirstID == def.FirstID() {
+			started = max(started, file.RestoreMillis)
+		}
+	}
+	if started == 0 || types.TimeUUIDMicros(t.id)/1000 >= started {
+		return nil
+	}
+	o.Log.Error("this node has missed a TRUNCATE, and now applies it to any SSTables that were restored meanwhile; "+
+		"if there were any, import their snapshot on this node; then run ctl repair", "table", def.QualifiedName())
+	// The node may have missed a further TRUNCATE, which would end the loss.
+	err := t.manifest.update(func(file *manifestFile) { file.RestoreMillis = started })
+	if err != nil || !o.Cluster.IsReplicated(def) {
+		return err
+	}
+	return t.recordLoss(t.staleEverywhere())
 }
 
 // Restores returns the tables whose directories have the SSTables of an offline restore, sorted by id. The caller loads

@@ -6,9 +6,11 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"strings"
+	"sync"
 	"testing"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/cql/types"
 	"helenus/internal/vfs"
 	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
@@ -204,6 +206,66 @@ func TestTruncateAfterDrainIsNoRestore(t *testing.T) {
 	must(t, s.Truncate(context.Background(), o.def.ID))
 	must(t, s.Close())
 	o.check(o.mem, "map[]", false)
+}
+
+// replicatedCluster is a Cluster in which every table has other replicas.
+type replicatedCluster struct{ Standalone }
+
+func (replicatedCluster) IsReplicated(*schema.Table) bool { return true }
+
+// A table is stale after TRUNCATEs if and only if they precede a start that may have followed its restore. The test
+// cuts the power after every file system operation of the start and of the TRUNCATEs.
+func TestTruncateMissedDuringRestore(t *testing.T) {
+	for name, c := range map[string]struct {
+		operate func(*offline)
+		seconds int64 // from the start to the TRUNCATEs
+		isStale bool
+	}{
+		"no restore":     {func(*offline) {}, -1, false},
+		"same SSTables":  {func(o *offline) { o.remove("log", "") }, -1, true},
+		"other SSTables": {(*offline).restore, -1, true},
+		"later TRUNCATE": {func(o *offline) { o.remove("log", "") }, 1, false},
+	} {
+		o, r := newOffline(t, true), rand.New(rand.NewPCG(5, 6))
+		c.operate(o)
+		generations := []*schema.Table{o.def}
+		for i := range byte(2) {
+			id := types.TimeUUIDFromMicros((storeSecond+c.seconds)*1e6, [8]byte{i})
+			generations = append(generations, generations[i].Emptied(id, schema.TableID{}))
+		}
+		// run starts in one generation, and applies the later ones.
+		run := func(fs vfs.FS, first int, applying func(generation int)) {
+			opts := tiny(fs, commitlog.Group, rand.New(rand.NewPCG(1, 1)))
+			opts.Cluster = replicatedCluster{}
+			s, err := Open(opts, schemaOf(generations[first]), uint64(first+1))
+			must(t, err)
+			for i := first + 1; i < len(generations); i++ {
+				applying(i)
+				must(t, s.SetSchema(schemaOf(generations[i]), uint64(i+1)))
+				must(t, s.AwaitDrops(t.Context()))
+			}
+			if got := s.CheckComplete(everything(generations[2])) != nil; got != c.isStale {
+				t.Fatalf("%s, started in generation %d: stale is %t", name, first, got)
+			}
+			must(t, s.Close())
+		}
+		var mu sync.Mutex
+		images, applied := make([][]*vfstest.Mem, len(generations)), 0
+		run(vfstest.NewTraced(o.mem, nil, func(vfstest.Op) {
+			mu.Lock()
+			defer mu.Unlock()
+			images[applied] = append(images[applied], o.mem.Crash(r))
+		}), 0, func(generation int) {
+			mu.Lock()
+			defer mu.Unlock()
+			applied = generation
+		})
+		for generation, all := range images {
+			for _, image := range all {
+				run(image, generation, func(int) {})
+			}
+		}
+	}
 }
 
 // An earlier attempt has left one of the snapshot's SSTables in the directory, where the drain has found it. Without it,

@@ -48,6 +48,11 @@ func (t *table) openFiles(epoch uint64, unknown unknownGeneration) error {
 	others := t.directory.others(t.id)
 	isFirst := !shared && len(others) == 0 && t.id == t.def.Load().PublicID()
 	t.manifest.adopts = t.manifest.adopts || (isFirst && !stored)
+	if !stored {
+		if err := t.recordMissedTruncate(others); err != nil {
+			return err
+		}
+	}
 	if shared && !stored && !t.manifest.adopts && unknown == unknownIsNew {
 		return nil // all that is there belongs to a retired table, which may still be writing its snapshot
 	}

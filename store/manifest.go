@@ -50,7 +50,10 @@ type manifestFile struct {
 	Unlisted []string `cbor:",omitzero"`
 	// Restored is set while the SSTables that are not listed are an offline restore that has yet to be loaded.
 	Restored bool `cbor:",omitzero"`
-	Loss     Loss `cbor:",omitzero"`
+	// RestoreMillis is the Unix millisecond of the last start that may have followed an offline restore, or 0. See
+	// recordMissedTruncate.
+	RestoreMillis int64 `cbor:",omitzero"`
+	Loss          Loss  `cbor:",omitzero"`
 
 	// The remaining fields describe a table that the schema no longer has; see findRetiredManifests.
 	Directory string         // see tableDirectory.name

@@ -306,6 +306,9 @@ func (s *Store) openAll() error {
 	if err := s.storeManifests(s.sortedTables()); err != nil {
 		return err
 	}
+	if err := s.dateRestores(); err != nil {
+		return fmt.Errorf("store: record an offline restore: %w", err)
+	}
 	notes, err := s.drops.openDropped(s.tables.Load())
 	if err != nil {
 		return fmt.Errorf("store: look for unfinished drops: %w", err)

@@ -52,6 +52,24 @@ func Open(fs vfs.FS, dir string, opts Options) (*Log, error) {
 	return l, nil
 }
 
+// IsEmpty reports whether dir has no segment file, not even a free one.
+func IsEmpty(fs vfs.FS, dir string) (bool, error) {
+	names, err := fs.List(dir)
+	if err != nil {
+		return false, fmt.Errorf("commitlog: %w", err)
+	}
+	return !slices.ContainsFunc(names, func(name string) bool { return slotNamed(name) != nil }), nil
+}
+
+// slotNamed returns the slot whose file has the given name, or nil if that is no segment file.
+func slotNamed(name string) *slot {
+	s := &slot{}
+	if _, err := fmt.Sscanf(name, slotPattern, &s.number); err != nil || fmt.Sprintf(slotPattern, s.number) != name {
+		return nil
+	}
+	return s
+}
+
 // scanDir classifies the directory's files as live segments or free files.
 func (l *Log) scanDir() error {
 	names, err := l.fs.List(l.dir)
@@ -66,9 +84,8 @@ func (l *Log) scanDir() error {
 	var all []foundSegment
 	var headless []*slot
 	for _, name := range names {
-		s := &slot{}
-		if _, err := fmt.Sscanf(name, slotPattern, &s.number); err != nil ||
-			fmt.Sprintf(slotPattern, s.number) != name {
+		s := slotNamed(name)
+		if s == nil {
 			continue
 		}
 		l.nextSlot = max(l.nextSlot, s.number+1)

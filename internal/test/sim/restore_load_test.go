@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -14,6 +15,7 @@ import (
 	"helenus"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/meta"
+	"helenus/internal/test/testenv"
 )
 
 // The tests in this file restore snapshots by ctl import, refresh and load and offline, which all are recorded loads.
@@ -374,6 +376,7 @@ func TestOfflineRestoreWithOldMetadata(t *testing.T) {
 		r.drainAndReplace(victim, rows, func() { r.must(r.nodes[0], helenus.Quorum, "TRUNCATE ks.t") })
 		r.restart(victim)
 		r.RunFor(10 * time.Second)
+		r.repairAt(0)
 		r.wantsKeys("ks.t", helenus.All, 0) // the TRUNCATE may have been meant for the restored rows
 		r.wantsAdvice(victim.Log(), "before its restored SSTables were loaded", "ctl refresh ks t")
 		r.mustCtl(victim, "refresh ks t")
@@ -393,6 +396,92 @@ func TestOfflineRestoreWithOldMetadata(t *testing.T) {
 		}
 		r.mustCtl(victim, "import ks t "+snapshots+"/"+tags[0]) // it sorts before that of the TRUNCATE
 		r.wantsKeys("ks.t", helenus.All, restoredRows)
+	})
+}
+
+// The victim is down during the TRUNCATE, and its snapshot has the SSTables that it has anyway. It cannot keep them, so
+// it must not count as a replica that has the restored rows.
+func TestOfflineRestoreAfterMissedTruncate(t *testing.T) {
+	testenv.Slow(t)
+	inCluster(t, 1, Layout{Nodes: 3}, func(r *testCluster) {
+		first := r.nodes[0]
+		others, victim := r.nodes[:2], r.nodes[2]
+		r.define(fmt.Sprintf(createRestored, "ks.t"))
+		r.mustCtl(first, "repair pause")
+		r.insertKeys("ks.t", restoredRows)
+		for _, n := range r.nodes {
+			r.mustCtl(n, "snapshot ks -t kept")
+		}
+		r.mustCtl(victim, "drain")
+		r.stop(victim)
+		r.must(first, helenus.Quorum, "TRUNCATE ks.t")
+		for _, n := range others {
+			r.mustCtl(n, "drain")
+		}
+		r.stop(others...)
+		for _, n := range r.nodes {
+			restoreOffline(t, n, "kept", "t")
+		}
+		r.restart(r.nodes...)
+		r.RunFor(10 * time.Second)
+		r.wantsKeys("ks.t", helenus.One, restoredRows)
+		r.wantsAdvice(victim.Log(), "has missed a TRUNCATE")
+		r.wantsAdvice(r.failingCtl(victim, "recover"), "ks.t", "ctl repair")
+		r.mustCtl(victim, "import ks t "+tableDir(victim, "t")+"/snapshots/kept")
+		r.repairAt(0)
+		r.mustCtl(victim, "recover")
+		r.wantsKeys("ks.t", helenus.All, restoredRows)
+	})
+}
+
+// refusedDir returns the directory to which a node's log says that it has moved a refused restore.
+func (r *testCluster) refusedDir(n *Node) string {
+	r.RunFor(5 * time.Second)
+	r.wantsAdvice(n.Log(), "cannot load restored SSTables; run ctl recover", "use ctl import or ctl load from there")
+	return regexp.MustCompile(`/data/\S+/refused-\d+`).FindString(n.Log())
+}
+
+func TestRemediesForRefusedOfflineRestore(t *testing.T) {
+	testenv.Slow(t)
+	t.Run("too old", func(t *testing.T) {
+		inDeleted(t, Layout{Nodes: 1, Replicas: 1}, "", func(r *testCluster, rows, _ map[string][]byte) {
+			n := r.nodes[0]
+			r.jumpTo(month)
+			r.drainAndReplace(n, rows, func() {})
+			r.restart(n)
+			dir := r.refusedDir(n)
+			r.wantsAdvice(r.failingCtl(n, "recover"), "ctl recover --accept-loss", "refused-*")
+			r.mustCtl(n, "recover --accept-loss")
+			r.wantsKeys("ks.t", helenus.One, 0)
+			r.wantsAdvice(r.ctlError(n, "import ks t "+dir), "--bring-back-deleted")
+			r.mustCtl(n, "import ks t --bring-back-deleted "+dir)
+			r.wantsKeys("ks.t", helenus.One, restoredRows)
+		})
+	})
+	t.Run("of another node, with a view", func(t *testing.T) {
+		inCluster(t, 1, Layout{Nodes: 2, Replicas: 1}, func(r *testCluster) {
+			const createView = "CREATE MATERIALIZED VIEW ks.w AS SELECT * FROM ks.t WHERE k IS NOT NULL AND " +
+				"v IS NOT NULL PRIMARY KEY (v, k)"
+			source, n := r.nodes[0], r.nodes[1]
+			r.define(fmt.Sprintf(createRestored, "ks.t"), createView)
+			r.insertKeys("ks.t", 40)
+			files := r.newFiles(source)
+			want := int(r.tableAt(source, "ks", "t").Partitions)
+			r.must(source, helenus.All, "TRUNCATE ks.t")
+			r.drainAndReplace(n, files, func() {})
+			r.restart(n)
+			dir := r.refusedDir(n)
+			r.wantsAdvice(r.failingCtl(n, "recover"), "TRUNCATE the table", "ctl import")
+			r.must(source, helenus.All, "TRUNCATE ks.t")
+			r.wantsAdvice(r.ctlError(n, "import ks t "+dir), "drop its views", "create the views again")
+			r.define("DROP MATERIALIZED VIEW ks.w")
+			r.mustCtl(n, "import ks t "+dir)
+			r.define(createView)
+			r.RunFor(15 * time.Second)
+			r.mustCtl(n, "recover")
+			r.wantsKeys("ks.t", helenus.One, want)
+			r.wantsKeys("ks.w", helenus.One, want)
+		})
 	})
 }
 
