@@ -151,7 +151,7 @@ func (x *replicatedRead) planKeys() (here bool, err error) {
 		}
 		// The whole command goes to the local store only if every key allows it. Otherwise this node would be asked for
 		// keys that it does not replicate, or would stand in for several replicas.
-		here = here && c.isOnlySelf(who) && !x.alwaysSpeculates(who)
+		here = here && c.isOnlySelf(who) && !x.wantsSpare(who)
 		remote = remote || !contains(replicas, c.opts.Self)
 	}
 	x.r.Remote = remote
@@ -161,10 +161,10 @@ func (x *replicatedRead) planKeys() (here bool, err error) {
 	return here, nil
 }
 
-// alwaysSpeculates reports whether the read contacts one more replica than it needs from the start, because the table
-// has speculative_retry = ALWAYS.
-func (x *replicatedRead) alwaysSpeculates(who *contacts) bool {
-	return len(who.nodes) > who.blockFor && x.r.Command.Table.Options.SpeculativeRetry == "ALWAYS"
+// wantsSpare reports whether the read has a spare replica that it must not give up by reading locally: it has already
+// failed for lack of one, or its table has speculative_retry = ALWAYS.
+func (x *replicatedRead) wantsSpare(who *contacts) bool {
+	return len(who.nodes) > who.blockFor && (x.r.keepSpares || x.r.Command.Table.Options.SpeculativeRetry == "ALWAYS")
 }
 
 // planRange prepares to split the range into parts. It reports whether this node can serve the whole range without
@@ -187,7 +187,7 @@ func (x *replicatedRead) planRange() (here bool, err error) {
 	}
 	// The contacts are those of the first part only. Unless that part is the whole range, the rest may belong to other
 	// nodes.
-	if x.rangeParts.done && c.isOnlySelf(who) && !x.alwaysSpeculates(who) {
+	if x.rangeParts.done && c.isOnlySelf(who) && !x.wantsSpare(who) {
 		return true, nil
 	}
 	// The check above has consumed the first part. Start over, or the read would skip its rows.

@@ -124,7 +124,7 @@ type Read struct {
 	c          *Coordinator
 	began      time.Duration // start time, measured with deadlines.now
 	from       []*ring.Node  // see ReadFrom
-	keepSpares bool          // see rangeParts.keepSpares
+	keepSpares bool          // see rangeParts.keepSpares and replicatedRead.wantsSpare
 	oneByOne   bool          // only one part is requested at a time; see errBatchTooLarge
 }
 

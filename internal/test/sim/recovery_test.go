@@ -169,8 +169,13 @@ func TestRecoveryOfTableWithViewAndIndex(t *testing.T) {
 }
 
 // With more nodes than replicas, a scan merges ranges until they have no spare replica in common.
-func TestScanAvoidsReplicaWithLoss(t *testing.T) {
-	inCluster(t, 1, Layout{Nodes: 5}, func(r *testCluster) {
+func TestScanAvoidsReplicaWithLoss(t *testing.T) { testReadsAvoidReplicaWithLoss(t, Layout{Nodes: 5}) }
+
+// Each node replicates all ranges, and first tries to serve a read at ONE alone.
+func TestLocalReadAvoidsLoss(t *testing.T) { testReadsAvoidReplicaWithLoss(t, Layout{Nodes: 3}) }
+
+func testReadsAvoidReplicaWithLoss(t *testing.T, layout Layout) {
+	inCluster(t, 1, layout, func(r *testCluster) {
 		const rows = 40
 		r.define("CREATE TABLE ks.t (k text PRIMARY KEY, v int)")
 		r.insertKeys("ks.t", rows)
@@ -180,6 +185,7 @@ func TestScanAvoidsReplicaWithLoss(t *testing.T) {
 				if got := r.count(n, level, "SELECT k FROM ks.t"); got != rows {
 					r.Errorf("%s finds %d rows at %s, want %d", n.name, got, level, rows)
 				}
+				r.wants(n, level, "SELECT v FROM ks.t WHERE k = 'k0'", "1")
 			}
 		}
 		r.mustCtl(r.nodes[2], "recover --lose-writes")
