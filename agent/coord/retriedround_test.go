@@ -392,7 +392,7 @@ func TestRegainedRoundWithoutUpdate(t *testing.T) {
 // A round that follows the start of a repair includes a much older one, which node 2 has missed. The row of that one
 // has been deleted, and the repair releases the tombstone.
 func TestRoundIncludesPurgedRow(t *testing.T) {
-	for _, open := range []bool{false, true} {
+	for _, test := range []struct{ open, discarded bool }{{false, false}, {true, false}, {false, true}, {true, true}} {
 		run(t, fourNodes, func(c *nodes) {
 			k, whole := c.key(0), []token.Range{token.Whole()}
 			repairTime := time.Now().Unix() - 1
@@ -415,23 +415,26 @@ func TestRoundIncludesPurgedRow(t *testing.T) {
 			if err != nil || !found {
 				c.Errorf("the repair does not finish the round: %v", err)
 			}
-			if !open {
+			if !test.open {
 				c.commitAt(0, m)
 				if _, err := c.all[0].store.Cleanup(c.Context(), m.Table, nil, nil); err != nil {
 					c.Fatal(err)
 				}
 			}
 			c.state = c.apply(c.state, createTable("ks", "other", c.table("ks").Column("v").Type.Kind))
-			c.state.Watermarks = []meta.RepairWatermark{
-				{Table: m.Table, Times: new(token.Times).With(whole, repairTime)},
+			watermark := meta.RepairWatermark{Table: m.Table, Times: new(token.Times).With(whole, repairTime)}
+			if test.discarded { // by clocks that were 90 minutes behind
+				watermark = meta.RepairWatermark{Table: m.Table, Discarded: watermark.Times,
+					DiscardedAt: new(token.Times).With(whole, repairTime-90*60)}
 			}
+			c.state.Watermarks = []meta.RepairWatermark{watermark}
 			c.learn(c.state, 0, 1, 2, 3)
 			if got := c.restoredRounds(1); got != "2=x" {
 				c.Errorf("a restore writes %q; want only row 2", got)
 			}
 			c.fetchRounds(0, 2)
 			if text, err := c.read(0, helenus.Serial, c.command("ks", k)); rowsOf(text) != "2=x" || err != nil {
-				c.Errorf("open=%v: the read returned %q, %v; want only row 2", open, rowsOf(text), err)
+				c.Errorf("%+v: the read returned %q, %v; want only row 2", test, rowsOf(text), err)
 			}
 		})
 	}

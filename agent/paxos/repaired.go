@@ -53,10 +53,8 @@ func oldestIn(s *meta.State, table schema.TableID, update []byte) int64 {
 // unrepairedUpdate returns the record's update without the cells and row markers whose tombstones a repair may have
 // released. now is in Unix seconds.
 func (r *record) unrepairedUpdate(s *meta.State, table schema.TableID, key []byte, now int64) []byte {
-	repaired := s.RepairedAt(table, s.Partitioner.Token(key))
-	before := (repaired - meta.PurgeMargin) * 1e6
-	// If the round's own write is that old, its clock was wrong, and the repair may not have seen it.
-	if repaired == 0 || repaired > now || r.newest < before || oldestIn(s, table, r.update) >= before {
+	before := s.PaxosRepairedBefore(table, s.Partitioner.Token(key), r.newest/1e6, now) * 1e6
+	if before == 0 || oldestIn(s, table, r.update) >= before {
 		return r.update
 	}
 	// A copy would lose the cells of columns that this node does not know yet.

@@ -173,3 +173,25 @@ func (s *State) PaxosFloorAt(table schema.TableID, t token.Token) int64 {
 	}
 	return 0
 }
+
+// PaxosRepairedBefore returns a time such that a repair has seen the earlier cells of a Paxos round, and may have
+// released their tombstones. It returns 0 if there is none. written is the time of the round's own write. All times are
+// in Unix seconds.
+//
+// A discarded time counts too, and so does one that is about to be discarded. They cover only the cells from before the
+// discard, because the clocks may show earlier times again afterwards.
+func (s *State) PaxosRepairedBefore(table schema.TableID, t token.Token, written, now int64) int64 {
+	i, ok := s.findWatermark(table)
+	if !ok {
+		return 0
+	}
+	covered := func(repaired, limit int64) int64 {
+		// If the round's own write is that old, it has another clock than the repair, which may not have seen it.
+		if written < repaired-PurgeMargin {
+			return 0
+		}
+		return min(repaired-PurgeMargin, limit)
+	}
+	p := &s.Watermarks[i]
+	return max(0, covered(p.Times.At(t), now-discardDelay), covered(p.Discarded.At(t), p.DiscardedAt.At(t)))
+}
