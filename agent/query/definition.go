@@ -78,9 +78,6 @@ func (d *definition) execute(x *execution) {
 		x.fail(err)
 		return
 	}
-	if d.finishUnauthorized(x, change) {
-		return
-	}
 	decided := change
 	if replaces := d.Function != "" && d.Function.Exists(x.state); !replaces {
 		decided = x.owned(change)
@@ -94,6 +91,12 @@ func (d *definition) execute(x *execution) {
 	if err != nil || next == before {
 		x.runInBackground(func() { x.finishWithoutEffect(err) })
 		return
+	}
+	if g := x.engine.opts.Auth; g != nil && g.Authorizes() && d.Missing(before) { // its permission is still unchecked
+		if err := x.checkPermission(d.Permission(before)); err != nil {
+			x.runInBackground(func() { x.fail(err) })
+			return
+		}
 	}
 	warnings, err := x.guardSchema(decided, next, &d.Event)
 	if err != nil {

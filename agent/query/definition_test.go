@@ -79,3 +79,30 @@ func TestDefinitionOnLaggingNode(t *testing.T) {
 		}
 	}
 }
+
+// A role that may change only one table can drop its index or view through a node that has not heard of them.
+func TestDropOnLaggingNode(t *testing.T) {
+	for create, drop := range map[string]string{
+		"CREATE INDEX i ON u (v)": "DROP INDEX IF EXISTS i",
+		"CREATE MATERIALIZED VIEW m AS SELECT k, v FROM u WHERE k IS NOT NULL AND v IS NOT NULL " +
+			"PRIMARY KEY (v, k)": "DROP MATERIALIZED VIEW IF EXISTS m",
+	} {
+		to := session(t)
+		mustRun(t, to, "CREATE TABLE u (k int PRIMARY KEY, v text)")
+		logIn(t, to.node, &to.session)
+		grant := meta.GrantPermissions{Role: "ann", Resource: meta.TableResource("q", "u"), Permissions: meta.MayAlter}
+		before, err := to.meta.Commit(t.Context(), grant)
+		if err != nil {
+			t.Fatal(err)
+		}
+		mustRun(t, to, create)
+		m := &laggingMetadata{fakeMetadata: to.meta}
+		m.earlier.Store(before)
+		to.engine.opts.Metadata = m
+		mustRun(t, to, drop)
+		s := to.meta.State().Schema
+		if u := s.Find("q", "u"); len(u.Indexes)+len(s.ViewsOf(u)) > 0 {
+			t.Errorf("%s has succeeded without an effect", drop)
+		}
+	}
+}

@@ -123,7 +123,7 @@ func (x *execution) checkPermissions(s statement) error {
 			}
 		}
 		if s.Missing(x.state) {
-			return nil // see finishUnauthorized
+			return nil // definition.execute checks it if the statement has an effect after all
 		}
 		err := x.checkPermission(p, on)
 		for _, t := range s.MaskedTables(x.state) {
@@ -193,28 +193,6 @@ func (x *execution) checkPermission(p meta.Permissions, on meta.Resource) error 
 
 func (x *execution) errNoPermission(p meta.Permissions, on meta.Resource) error {
 	return unauthorized("User %s has no %s permission on %s or any of its parents", x.req.Session.User, p, on)
-}
-
-// finishUnauthorized handles a DDL statement whose permission check was skipped because its target does not exist, such
-// as DROP INDEX IF EXISTS. If the role lacks the permission, it completes the request without committing anything, and
-// returns true. Committing would be unsafe, because another client may create the target before the change is applied.
-func (d *definition) finishUnauthorized(x *execution, change meta.Change) bool {
-	if g := x.engine.opts.Auth; g == nil || !g.Authorizes() || !d.Missing(x.state) {
-		return false
-	}
-	denied := x.checkPermission(d.Permission(x.state))
-	if denied == nil {
-		return false
-	}
-	switch after, err := meta.Apply(x.state, change); {
-	case err != nil:
-		x.fail(err)
-	case after != x.state:
-		x.fail(denied)
-	default:
-		noOperation{}.execute(x)
-	}
-	return true
 }
 
 // owned wraps a CREATE so that the session's role gets all permissions on the new object.
