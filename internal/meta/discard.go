@@ -42,6 +42,7 @@ func (c DiscardRepairTimes) apply(s *State) (*State, error) {
 			n.keepLoadRules(s, t, c.After)
 		}
 	}
+	n.forgetBaseRepairs(func(b BaseRepair) bool { return max(b.Settled, b.Pending) > c.After })
 	// Cancel the affected repairs, because the set of purgeable tombstones must not change during a repair.
 	n.Repairs = slices.DeleteFunc(slices.Clone(s.Repairs), func(r Repair) bool {
 		return r.Before > c.After || slices.ContainsFunc(r.Tables, func(id schema.TableID) bool { return affected[id] })

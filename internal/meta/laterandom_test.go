@@ -97,7 +97,11 @@ func (h *lateHistory) holdOrDeliver() {
 }
 
 func (h *lateHistory) repair() {
-	h.commit(repairOfTable(h.table(), h.now-10))
+	begin := repairOfTable(h.table(), h.now-10)
+	if view := h.table().View; view != nil { // otherwise the view purges nothing
+		begin.Repair.Tables = append(begin.Repair.Tables, view.Base)
+	}
+	h.commit(begin)
 	if h.held != 0 {
 		h.commit(LowerRepair{RepairID{1}, h.held - 1})
 	}

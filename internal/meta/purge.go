@@ -56,14 +56,14 @@ func (s *State) GCBefore(t *schema.Table, now int64) token.Times {
 	if s.GCMode(t) == schema.GCRepair {
 		// A repair covers only the data that the replicas had. The grace period protects against old data that arrives
 		// later, from a restored file or a replayed write, for as long as it does in Cassandra.
-		return before.NoLaterThan(now - int64(t.Options.GCGraceSeconds))
+		return before.NoLaterThan(min(now-int64(t.Options.GCGraceSeconds), s.BaseRepairedBefore(t)))
 	}
 	return before
 }
 
-// MayBePurgedBefore is GCBefore without the grace period of the mode schema.GCRepair, and regardless of loads. A
-// replica may lack any tombstone that is older, because gc_grace_seconds may have been lower, and release 0.4.0 did not
-// wait for it. Use it to decide whether a tombstone can be missing, and never to purge one.
+// MayBePurgedBefore is GCBefore without the grace period of the mode schema.GCRepair, and regardless of loads and base
+// tables. A replica may lack any tombstone that is older, because gc_grace_seconds may have been lower, and release
+// 0.4.0 did not wait for it. Use it to decide whether a tombstone can be missing, and never to purge one.
 //
 // If a repair time of the table is later than now, some clock is or was wrong, and no tombstone of the table may be
 // purged.

@@ -256,6 +256,9 @@ func (c BeginRepair) apply(s *State) (*State, error) {
 	}
 	n := s.clone()
 	n.Repairs = append(slices.Clone(s.Repairs), r)
+	for _, id := range r.Tables {
+		n.noteBaseRepair(s.Schema.Table(id), r.Before)
+	}
 	return n, nil
 }
 
@@ -370,6 +373,7 @@ func (s *State) advanceWatermarks(repairs []Repair) {
 			p.DiscardedLatest = nil
 		}
 		s.noteRepairAfterLoad(id, p.Times)
+		s.settleBaseRepair(id, p.Times)
 	}
 }
 
@@ -428,6 +432,7 @@ func (s *State) pruneRepairs(old *State) {
 		s.Watermarks = slices.DeleteFunc(slices.Clone(s.Watermarks),
 			func(p RepairWatermark) bool { return s.Schema.Table(p.Table) == nil })
 	}
+	s.forgetBaseRepairs(func(b BaseRepair) bool { return s.Schema.Table(b.View) == nil })
 }
 
 func (s *State) existing(tables []schema.TableID) []schema.TableID {

@@ -94,6 +94,8 @@ type State struct {
 	Jobs       []Job             // sorted by kind
 	Repairs    []Repair          // running repairs, in the order in which they began
 	Watermarks []RepairWatermark `cbor:"-"` // sorted by table id
+	// BaseRepairs is sorted by view ID.
+	BaseRepairs []BaseRepair `cbor:",omitzero"`
 	// Truncations is sorted by table ID.
 	Truncations []Truncation
 	// Loads has a record for each table that SSTables were loaded into, sorted by table ID.

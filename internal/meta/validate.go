@@ -282,6 +282,7 @@ func (s *State) validate() error {
 		!ascending(s.Altered, func(a, b KeyspaceReplication) int { return cmp.Compare(a.Keyspace, b.Keyspace) }),
 		!s.loadsAreSorted(),
 		!ascending(s.Backdatings, func(a, b Backdating) int { return compareTables(a.Table, b.Table) }),
+		!ascending(s.BaseRepairs, func(a, b BaseRepair) int { return compareTables(a.View, b.View) }),
 		!ascending(s.Denylist, compareDenied),
 		!ascending(s.Watermarks, func(a, b RepairWatermark) int { return compareTables(a.Table, b.Table) }),
 		!ascending(s.Truncations, func(a, b Truncation) int { return compareTables(a.Table, b.Table) }):

@@ -36,6 +36,9 @@ func (a *Admin) UnderTombstonePressure() (out []*schema.Table) {
 		isLoading := state.LoadsOf(t.ID).Open(a.opts.Clock.Now().Unix()) // no repair would release anything
 		if state.GCMode(t) == schema.GCRepair && !isLoading && a.repairWouldRelieve(t) {
 			out = append(out, t)
+			if t.View != nil && state.Schema.Table(t.View.Base) != nil { // see meta.BaseRepair
+				out = append(out, state.Schema.Table(t.View.Base))
+			}
 		}
 	}
 	return out
@@ -100,6 +103,8 @@ func (a *Admin) horizonHold(state *meta.State, t *schema.Table, r *store.Retenti
 			Until: "the transfer ends", Release: "none; ctl netstats shows the progress"}
 	case mode != schema.GCDisabled && state.PurgingSuspended(t.ID):
 		return loadHold(state, t)
+	case mode == schema.GCRepair && state.BaseRepairedBefore(t) < r.Horizon:
+		return a.baseRepairHold(state, t, r.Horizon)
 	case mode == schema.GCRepair && !repaired:
 		return a.repairHold(state, t, r.Horizon)
 	case mode == schema.GCDisabled:
@@ -179,6 +184,18 @@ func (a *Admin) repairHold(state *meta.State, t *schema.Table, horizon int64) re
 		h.Why = fmt.Sprintf("gc_grace_seconds is %d, and %s", grace, h.Why)
 		h.Until = end.Format(time.RFC3339) + " and " + h.Until
 		h.Release = lowerGrace(t, schema.GCRepair) + ", then " + h.Release
+	}
+	return h
+}
+
+// baseRepairHold is repairHold for a view that also waits for a repair of its base table.
+func (a *Admin) baseRepairHold(state *meta.State, view *schema.Table, horizon int64) report.Hold {
+	h := a.repairHold(state, view, horizon)
+	if base := state.Schema.Table(view.View.Base); base != nil {
+		h.Why += "; a view also waits for a repair of its table, " + base.QualifiedName()
+		h.Until += ", then a repair of the table and up to four of the view"
+		h.Release += "; then " + command("repair", base) + ", and " + command("repair", view) +
+			" up to four times, more than an hour apart"
 	}
 	return h
 }

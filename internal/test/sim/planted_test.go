@@ -242,7 +242,7 @@ var plants = []plant{
 		"tombstones are purged within gc_grace_seconds",
 		"tombstones",
 		"internal/test/sim:^TestGraceProtectsAgainstOldWrites$",
-		[]edit{{"internal/meta/purge.go", "before.NoLaterThan(now - int64(t.Options.GCGraceSeconds))", "before"}},
+		[]edit{{"internal/meta/purge.go", "min(now-int64(t.Options.GCGraceSeconds), ", "min(now, "}},
 	},
 	{"released tombstones stay in memtables", "tombstones 3", "agent/repair:^TestReleasedTombstonesAreFlushed$",
 		[]edit{{"agent/repair/serve.go", "running.Tables, running.Before", "nil, running.Before"}}},

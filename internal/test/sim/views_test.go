@@ -564,6 +564,40 @@ func TestViewFixKeepsRowsOfOneReplica(t *testing.T) {
 	})
 }
 
+// TestViewPurgesAfterItsTable: repairs of only a view release none of its tombstones, and the printed remedy does.
+func TestViewPurgesAfterItsTable(t *testing.T) {
+	testenv.Slow(t)
+	inCluster(t, 1, Layout{Nodes: 3, Replicas: 3}, func(r *testCluster) {
+		n := r.nodes[0]
+		r.mustCtl(n, "repair pause")
+		r.define(createBase, createView)
+		r.purgeByRepairAlone()
+		for v := range 2 {
+			r.must(n, helenus.All, fmt.Sprintf("UPDATE ks.b SET v = %d WHERE k = 0 AND c = 0", v))
+		}
+		var at time.Duration
+		repair := func(table string, times int) report.Retention {
+			for range times {
+				at += 65 * time.Minute
+				r.jumpTo(at)
+				r.runJob(n, "/repair", fmt.Sprintf(`{"keyspace": "ks", "tables": [%q]}`, table), "")
+				r.RunFor(time.Minute)
+			}
+			r.mustCtl(n, "flush ks")
+			r.runJob(n, "/compact", `{"keyspace": "ks"}`, "")
+			return r.tableAt(n, "ks", "byv").Retention
+		}
+		r.wantsAdvice(
+			fmt.Sprint(repair("byv", 3).Holds),
+			"ctl repair --all ks b, and ctl repair --all ks byv up to four",
+		)
+		repair("b", 1)
+		if left := repair("byv", 4); left.Retained+left.Purgeable > 0 {
+			r.Errorf("the view still has tombstones: %+v", left)
+		}
+	})
+}
+
 // TestViewUpdatesOutlastRepair: the only replica that had a row's old view key stops before it has sent the dead marker.
 // The view's replicas are repaired while it is down, which must record a time only for the tables.
 func TestViewUpdatesOutlastRepair(t *testing.T) {
