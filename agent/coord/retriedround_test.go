@@ -440,6 +440,57 @@ func TestRoundIncludesPurgedRow(t *testing.T) {
 	}
 }
 
+// Node 2 has missed an old round, so node 3 sends its row again: within a write's round, or as a commit of its own. The
+// row has been deleted. A repair ends after the promises, and the tombstone is purged before the commit arrives.
+func TestRepairEndsDuringRound(t *testing.T) {
+	s := fourNodes
+	s.replica = func(_ int, o *replica.Options) { o.Now = time.Now }
+	for _, rowBytes := range []int{1, 16 << 10} {
+		run(t, s, func(c *nodes) {
+			k, table, whole := c.key(0), c.table("ks").ID, []token.Range{token.Whole()}
+			old := c.acceptAt(0, k, strings.Repeat("1", rowBytes))
+			c.commitAt(0, old)
+			if _, err := c.all[0].store.Cleanup(c.Context(), table, nil, nil); err != nil {
+				c.Fatal(err)
+			}
+			time.Sleep(2 * meta.PurgeMargin * time.Second)
+
+			before := time.Now().Unix()
+			repairing := *c.apply(c.state, createTable("ks", "a", c.table("ks").Column("v").Type.Kind))
+			repaired := c.apply(&repairing, createTable("ks", "b", c.table("ks").Column("v").Type.Kind))
+			repaired.Watermarks = []meta.RepairWatermark{{Table: table, Times: new(token.Times).With(whole, before)}}
+			repairing.Repairs = []meta.Repair{
+				{Tables: []schema.TableID{table}, Ranges: whole, Before: before, AllReplicas: true},
+			}
+			c.state = &repairing
+			c.learn(c.state, 0, 1, 2, 3)
+			time.Sleep(time.Second)
+			c.setDead(1, true)
+			other := hinderedRow{otherRow{c.newAdding(k)}, sync.OnceFunc(func() { c.learn(repaired, 0, 1, 2) })}
+			c.all[3].coord.CAS(&CAS{Command: c.command("ks", k), State: c.state, Serial: helenus.Serial,
+				Consistency: helenus.Quorum, Done: other})
+			if err := <-other.done; err != nil {
+				c.Fatal(err)
+			}
+			if got := rowsOf(c.stored(2, "ks", k)); got != "2=x" {
+				c.Errorf("after an old round of %d bytes, the replica has %.20q; want only row 2", rowBytes, got)
+			}
+		})
+	}
+}
+
+// hinderedRow is an otherRow with something that happens between promise and proposal.
+type hinderedRow struct {
+	otherRow
+	hinder func()
+}
+
+// Mutation implements CASOwner.
+func (h hinderedRow) Mutation(micros int64) ([]byte, error) {
+	h.hinder()
+	return h.otherRow.Mutation(micros)
+}
+
 // beginRefetch corrupts an SSTable of node i that has partition k, and starts to replace it.
 func (c *nodes) beginRefetch(i, k int) *store.Refetch {
 	c.Helper()

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"helenus/agent/network/wire"
+	"helenus/agent/replica"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
 	"helenus/internal/field"
@@ -234,7 +235,7 @@ func (a *Acceptor) storeFetched(ctx context.Context, epoch meta.Epoch, table sch
 			if s.Movement == nil {
 				continue
 			}
-			if update, err = editRows(update, l.Table, a.opts.Partitioner, dropApplied); err != nil {
+			if update, err = replica.EditRows(update, l.Table, a.opts.Partitioner, dropApplied); err != nil {
 				return err
 			}
 		}

@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"helenus/agent/replica"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/token"
@@ -52,7 +53,7 @@ func (h *history) keeps(round, cell int64) bool {
 	b.Reset()
 	must(h.t, rowtest.ParseInto(&b, h.table, fmt.Sprintf("partition a\nrow live=%d v=1@%d", round*1e6, cell*1e6)))
 	r := record{newest: round * 1e6, update: only(b.Finish(nil))}
-	return oldestIn(h.s, h.table.ID, r.unrepairedUpdate(h.s, h.table.ID, []byte("a"), h.now)) <= cell*1e6
+	return replica.OldestIn(h.s, h.table.ID, r.unrepairedUpdate(h.s, h.table.ID, []byte("a"), h.now)) <= cell*1e6
 }
 
 // A round from the time of a repair must lose the cells whose tombstones may have been purged, and no round may lose a

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 
+	"helenus/agent/replica"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
 	"helenus/internal/meta"
@@ -217,7 +218,7 @@ func (w *ledgerScan) row(table schema.TableID, key []byte, r *record) (goOn bool
 	// Visit the partition if its round is unfinished and old. The round's age is taken from its ballot or its write
 	// timestamps, whichever is earliest. After a clock jump the ballot can be far ahead, and the update can include that
 	// of a much older round.
-	if !open || min(r.ballot().Micros(), r.newest, oldestIn(s, table, r.update)) >= w.before {
+	if !open || min(r.ballot().Micros(), r.newest, replica.OldestIn(s, table, r.update)) >= w.before {
 		return true, nil
 	}
 	return w.visit(table, key), nil

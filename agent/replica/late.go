@@ -36,6 +36,9 @@ func (r *Replica) applyWrite(w *LocalWrite) {
 		w.Owner.WriteDone(w)
 		return
 	}
+	if w.Stamp.PaxosCommit && r.opts.States != nil && r.opts.Now != nil {
+		w.Mutation = filterCommit(r.opts.States.State(), w.Mutation, w.Stamp.Micros, r.opts.Now().Unix())
+	}
 	if w.Began != 0 && r.opts.States != nil {
 		var refused int
 		// The State is read inside the fence, so a repair that it does not show yet waits for this write. Otherwise the

@@ -1,4 +1,4 @@
-package paxos
+package replica
 
 import (
 	"slices"
@@ -8,8 +8,8 @@ import (
 	"helenus/store/row"
 )
 
-// editRows returns a copy of an update in which edit has changed each row. Rows that it leaves empty are removed.
-func editRows(update []byte, t *schema.Table, by token.Partitioner, edit func(*row.Row)) ([]byte, error) {
+// EditRows returns a copy of an update in which edit has changed each row. Rows that it leaves empty are removed.
+func EditRows(update []byte, t *schema.Table, by token.Partitioner, edit func(*row.Row)) ([]byte, error) {
 	var u row.Update
 	if err := u.Reset(update, t, by); err != nil {
 		return nil, err
