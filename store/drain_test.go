@@ -268,6 +268,22 @@ func TestTruncateMissedDuringRestore(t *testing.T) {
 	}
 }
 
+// A restore that only adds SSTables may rely on those that the table has, and a TRUNCATE then removes just these.
+func TestRefreshAfterTruncateOfAddingRestore(t *testing.T) {
+	o := newOffline(t, true)
+	o.each("saved", "", func(name string) {
+		copyFile(t, o.mem, "saved/"+name, o.dir+"/"+strings.Replace(name, "nb-", "nb-10", 1))
+	})
+	s, err := o.open(o.mem)
+	must(t, err)
+	defer s.Close()
+	next := o.def.Emptied(schema.TableID{0xEE}, schema.TableID{})
+	must(t, s.SetSchema(schemaOf(next), 2))
+	if err := s.Refresh(t.Context(), next.ID, transfer.ImportOptions{}); !strings.Contains(fmt.Sprint(err), "import") {
+		t.Errorf("the refresh returned %v, and the table has %v", err, values(t, s, next))
+	}
+}
+
 // An earlier attempt has left one of the snapshot's SSTables in the directory, where the drain has found it. Without it,
 // the restore would lack rows and tombstones.
 func TestOfflineRestoreIncludesUnlistedSSTable(t *testing.T) {

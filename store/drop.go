@@ -150,6 +150,11 @@ func (t *table) removeDropped(n *dropRecord) error {
 	t.store.Caches.rows.clear(t)
 	t.releaseFiles(files[len(v.files):])
 	v.release()
+	areStillRead := t.obsoleteBytes.Load() > 0
+	mayBeInRestore := t.isRestoring() && len(v.files) > 0
+	if areStillRead || mayBeInRestore {
+		t.directory.mayLoseCopies.Store(true)
+	}
 	err = errors.Join(err, t.removeDir())
 	t.store.memory.wakeWriter()
 	if err != nil {

@@ -28,6 +28,9 @@ type tableDirectory struct {
 	// transactions has the counters of txnIDs, by kind. With counters of their own, two generations that flush in the
 	// same microsecond would write and remove one transaction log, and the node would refuse writes.
 	transactions [2]atomic.Uint32
+	// mayLoseCopies is set once SSTables of a removed table may be deleted after an operator has put a snapshot into the
+	// directories. The snapshot can have the same names, and what is left of it would lack rows and tombstones.
+	mayLoseCopies atomic.Bool
 
 	// mu is held while the directories are created or removed. It guards the fields below.
 	mu      lock.Mutex

@@ -178,16 +178,8 @@ func TestRefreshAfterFailedSnapshot(t *testing.T) {
 	defer s.Close()
 	must(t, s.SetSchema(schemaOf(next), 2))
 	must(t, s.AwaitDrops(t.Context()))
-	dir := tableDir("data/ks", old)
-	names, err := mem.List("backup")
-	must(t, err)
-	for _, name := range names {
-		if strings.HasPrefix(name, "nb-") {
-			_ = mem.Remove(dir + "/" + name) // most do not exist
-			must(t, mem.Link("backup/"+name, dir+"/"+name))
-		}
-	}
-	err = s.Refresh(t.Context(), next.ID, transfer.ImportOptions{})
+	linkSSTables(t, mem, "backup", tableDir("data/ks", old))
+	err := s.Refresh(t.Context(), next.ID, transfer.ImportOptions{})
 	if err == nil || !strings.Contains(err.Error(), "ctl import") {
 		t.Errorf("the refresh returned %v", err)
 	}
@@ -206,6 +198,57 @@ func TestRefreshAfterFailedSnapshot(t *testing.T) {
 	s = reopen(t, mem, next, 2)
 	must(t, s.Drain(t.Context()))
 	must(t, s.Close())
+}
+
+// A backup or a stream can hold SSTables long after their TRUNCATE, and then deletes them by name. A refresh must not
+// load the rest of a snapshot that has one of those names.
+func TestRefreshAfterTruncateOfHeldSSTables(t *testing.T) {
+	for _, released := range []string{"before the TRUNCATE", "before the refresh", "after the refresh"} {
+		mem := vfstest.NewMem()
+		snapshotOf(t, mem, "backup", 7, 8, 9)
+		s, old, next := openFilled(t, mem, withAutoSnapshot)
+		oldTable := s.table(old.ID)
+		held, err := oldTable.acquireFiles()
+		must(t, err)
+		reach := func(moment string) {
+			if moment == released {
+				oldTable.releaseFiles(held)
+			}
+		}
+		reach("before the TRUNCATE")
+		must(t, s.SetSchema(schemaOf(next), 2))
+		must(t, s.AwaitDrops(t.Context()))
+		linkSSTables(t, mem, "backup", tableDir("data/ks", old))
+		reach("before the refresh")
+		err = s.Refresh(t.Context(), next.ID, transfer.ImportOptions{})
+		reach("after the refresh")
+		if err != nil {
+			if released == "before the TRUNCATE" || !strings.Contains(err.Error(), "ctl import") {
+				t.Errorf("released %s: the refresh returned %v", released, err)
+			}
+			if dirs, _ := s.SetAsideUnknown(t.Context(), next.ID); len(dirs) > 0 {
+				t.Errorf("released %s: a part of the backup was moved to %v", released, dirs)
+			}
+			must(t, s.Import(t.Context(), next.ID, []string{"backup"}, transfer.ImportOptions{}))
+		}
+		if got := fmt.Sprint(values(t, s, next)); got != "map[7:8 8:9 9:10]" {
+			t.Errorf("released %s: the table has %s", released, got)
+		}
+		must(t, s.Close())
+	}
+}
+
+// linkSSTables puts the SSTables of one directory into another, in the place of any with the same names.
+func linkSSTables(t *testing.T, mem *vfstest.Mem, from, to string) {
+	t.Helper()
+	names, err := mem.List(from)
+	must(t, err)
+	for _, name := range names {
+		if strings.HasPrefix(name, "nb-") {
+			_ = mem.Remove(to + "/" + name) // most do not exist
+			must(t, mem.Link(from+"/"+name, to+"/"+name))
+		}
+	}
 }
 
 // A TRUNCATE must not stall the metadata while a large memtable is flushed for the snapshot.

@@ -510,9 +510,9 @@ func (t *table) copiedSSTables(ctx context.Context) ([]transfer.Location, error)
 	}
 	// A snapshot shares the names of some SSTables with the generation that it was taken of. Those would be skipped,
 	// and the others loaded without their tombstones.
-	if t.directory.hasOthersSSTables(t.id) {
-		return nil, errors.New("the directory still has SSTables from before a TRUNCATE or DROP, which cannot be " +
-			"told from new ones: use ctl import on the backup's own directory")
+	if t.directory.hasOthersSSTables(t.id) || t.directory.mayLoseCopies.Load() {
+		return nil, errors.New("SSTables from before a TRUNCATE or DROP have stayed in the directory, and cannot be " +
+			"told from copies with the same names: use ctl import on the backup's own directory")
 	}
 	if err := t.checkNotOverwritten(); err != nil {
 		return nil, err
