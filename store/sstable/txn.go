@@ -201,9 +201,17 @@ func (t *Txn) recordRemovals(sets []Descriptor) error {
 	}
 	records := make([]txnRecord, len(sets))
 	for i, d := range sets {
-		var err error
-		if records[i], err = t.removal(d); err != nil {
+		records[i] = txnRecord{kind: txnRemove, path: vfs.Join(t.dirs[0], d.String())}
+	}
+	for _, dir := range t.dirs {
+		names, err := t.fs.List(dir)
+		if err != nil {
 			return err
+		}
+		for i, d := range sets {
+			if err := t.countFiles(&records[i], dir, d, namesOf(d, names)); err != nil {
+				return err
+			}
 		}
 	}
 	return t.write(records...)
@@ -215,31 +223,37 @@ type modTimer interface {
 	ModTime(name string) (time.Time, error)
 }
 
-func (t *Txn) removal(d Descriptor) (txnRecord, error) {
-	r := txnRecord{kind: txnRemove, path: vfs.Join(t.dirs[0], d.String())}
+// countFiles adds the files that an SSTable has in dir to its REMOVE record.
+func (t *Txn) countFiles(r *txnRecord, dir string, d Descriptor, names []string) error {
 	times, _ := t.fs.(modTimer)
-	for _, dir := range t.dirs {
-		names, err := t.fs.List(dir)
-		if err != nil {
-			return r, err
+	for _, name := range names {
+		// Do not count temporary files, which a concurrent Relabel may have created.
+		if isTemporary(name) {
+			continue
 		}
-		for _, name := range names {
-			// Do not count temporary files, which a concurrent Relabel may have created.
-			if !strings.HasPrefix(name, d.String()+"-") || isTemporary(name) {
-				continue
+		r.path = vfs.Join(dir, d.String())
+		r.files++
+		if times != nil {
+			at, err := times.ModTime(vfs.Join(dir, name))
+			if err != nil {
+				return err
 			}
-			r.path = vfs.Join(dir, d.String())
-			r.files++
-			if times != nil {
-				at, err := times.ModTime(vfs.Join(dir, name))
-				if err != nil {
-					return r, err
-				}
-				r.updated = max(r.updated, at.UnixMilli())
-			}
+			r.updated = max(r.updated, at.UnixMilli())
 		}
 	}
-	return r, nil
+	return nil
+}
+
+// namesOf returns those of some sorted file names that belong to an SSTable. A cleanup or a TRUNCATE can remove
+// thousands of SSTables, so it does not compare each with every name.
+func namesOf(d Descriptor, sorted []string) []string {
+	prefix := d.String() + "-"
+	first, _ := slices.BinarySearch(sorted, prefix)
+	end := first
+	for end < len(sorted) && strings.HasPrefix(sorted[end], prefix) {
+		end++
+	}
+	return sorted[first:end]
 }
 
 // Release deletes the SSTables that Commit removed, and then the log. They must have no readers. If the node stops
@@ -283,13 +297,7 @@ func removeSSTables(fs vfs.FS, dir string, gone []Descriptor) error {
 		return err
 	}
 	for _, d := range gone {
-		// A cleanup or a TRUNCATE can remove thousands of SSTables, so do not compare each with every name.
-		prefix := d.String() + "-"
-		first, _ := slices.BinarySearch(names, prefix)
-		for _, name := range names[first:] {
-			if !strings.HasPrefix(name, prefix) {
-				break
-			}
+		for _, name := range namesOf(d, names) {
 			if err := fs.Remove(vfs.Join(dir, name)); err != nil {
 				return err
 			}

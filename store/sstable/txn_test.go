@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 
+	"helenus/internal/vfs"
 	"helenus/internal/vfs/vfstest"
 	"helenus/store/row"
 )
@@ -232,5 +233,38 @@ func TestCommitWhileRelabeled(t *testing.T) {
 	}
 	if got := state(w); got != oldText {
 		t.Errorf("after a restart:\n%s", got)
+	}
+}
+
+// listCounter counts the listings of directories.
+type listCounter struct {
+	*vfstest.Mem
+	lists int
+}
+
+func (c *listCounter) List(dir string) ([]string, error) {
+	c.lists++
+	return c.Mem.List(dir)
+}
+
+// A TRUNCATE removes thousands of SSTables in one transaction, which must not list the directory for each.
+func TestRemovalListsDirectoryOnce(t *testing.T) {
+	fs := &listCounter{Mem: vfstest.NewMem()}
+	errs := []error{fs.MkdirAll(dir)}
+	var old []Descriptor
+	for n := range uint64(20) {
+		d := Descriptor{Version: NB, ID: SequenceID(n + 1)}
+		old = append(old, d)
+		errs = append(errs, vfs.WriteFile(fs, vfs.Join(dir, d.File(Data)), nil))
+	}
+	txn, err := Begin(fs, dir, OpCompaction, [16]byte{1})
+	if err = errors.Join(append(errs, err)...); err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(txn.Commit(old[:19]...), txn.Release()); err != nil {
+		t.Fatal(err)
+	}
+	if left, _ := fs.Mem.List(dir); len(left) != 1 || fs.lists > 2 {
+		t.Errorf("%d listings have left %v", fs.lists, left)
 	}
 }
