@@ -127,7 +127,7 @@ func (t *table) nextCleanupStep(
 	c := &compaction{
 		t:          t,
 		def:        t.def.Load(),
-		task:       &compact.Task{Reason: "cleanup"},
+		task:       &compact.Task{Reason: reasonCleanup},
 		keepRanges: ranges,
 		dir:        t.pickDir(),
 		ended:      make(chan struct{}),

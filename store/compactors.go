@@ -256,11 +256,20 @@ func (c *compaction) info() CompactionInfo {
 	}
 }
 
+// The reasons of the tasks that the store makes itself.
+const (
+	reasonCleanup      = "cleanup"
+	reasonRecovery     = "recovery"
+	reasonScrub        = "scrub"
+	reasonCorruptIndex = "corrupt index"
+)
+
+// kind is called by other goroutines, so it reads only fields that are set before the compaction is registered.
 func (c *compaction) kind() CompactionKind {
 	switch {
-	case c.keepRanges != nil:
+	case c.task.Reason == reasonCleanup || c.task.Reason == reasonRecovery:
 		return Cleanup
-	case c.onLost != nil:
+	case c.task.Reason == reasonScrub || c.task.Reason == reasonCorruptIndex:
 		return Scrub
 	case c.task.Garbage != compact.KeepGarbage:
 		return GarbageCollection

@@ -141,3 +141,18 @@ func TestCompactionLeavesSpace(t *testing.T) {
 		t.Errorf("rows after compaction = %v, want 2 rows", got)
 	}
 }
+
+// Running may read a compaction as soon as it is registered, so its kind must not depend on fields that are set later.
+func TestKindIsKnownWhenRegistered(t *testing.T) {
+	s, def, _ := openFilled(t, vfstest.NewMem(), withAutoSnapshot)
+	defer s.Close()
+	table := s.table(def.ID)
+	for reason, want := range map[string]CompactionKind{"scrub": Scrub, "corrupt index": Scrub, "recovery": Cleanup} {
+		c, err := table.chooseCompaction(pickFile(table.view.Load().files[0].Descriptor(), reason), true)
+		must(t, err)
+		if got := s.Compactor.Running()[0].Kind; got != want {
+			t.Errorf("%s has the kind %d, want %d", reason, got, want)
+		}
+		c.unregister()
+	}
+}

@@ -108,7 +108,7 @@ func (t *table) chooseRebuild() (*compaction, error) {
 		if !f.IndexCorrupt() || slices.Contains(t.rebuilt, d) {
 			continue
 		}
-		c, err := t.chooseCompaction(pickFile(d, "corrupt index"), false)
+		c, err := t.chooseCompaction(pickFile(d, reasonCorruptIndex), false)
 		if c != nil {
 			t.rebuilt = append(t.rebuilt, d)
 			// Fail if a partition turns out to be unreadable. Only a scrub that an operator has requested may drop
@@ -202,7 +202,7 @@ func (t *table) scrub(ctx context.Context, f *sstable.Table, sum *ScrubResult) e
 		return err
 	}
 	defer release()
-	c, err := t.chooseCompaction(pickFile(f.Descriptor(), "scrub"), true)
+	c, err := t.chooseCompaction(pickFile(f.Descriptor(), reasonScrub), true)
 	if c == nil || err != nil { // c is nil if the SSTable was compacted in the meantime
 		return err
 	}

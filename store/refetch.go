@@ -169,7 +169,7 @@ func (r *Refetch) removeOld(ctx context.Context) error {
 			whole = append(whole, f)
 			continue
 		}
-		c, err := t.chooseCompaction(pickFile(f.Descriptor(), "recovery"), true)
+		c, err := t.chooseCompaction(pickFile(f.Descriptor(), reasonRecovery), true)
 		if err != nil {
 			return err
 		}
