@@ -447,7 +447,8 @@ func TestRepairEndsDuringRound(t *testing.T) {
 	s.replica = func(_ int, o *replica.Options) { o.Now = time.Now }
 	for _, rowBytes := range []int{1, 16 << 10} {
 		run(t, s, func(c *nodes) {
-			k, table, whole := c.key(0), c.table("ks").ID, []token.Range{token.Whole()}
+			k, table := c.key(0), c.table("ks").ID
+			whole := []token.Range{token.Whole()}
 			old := c.acceptAt(0, k, strings.Repeat("1", rowBytes))
 			c.commitAt(0, old)
 			if _, err := c.all[0].store.Cleanup(c.Context(), table, nil, nil); err != nil {
