@@ -457,3 +457,38 @@ func TestViewCreatedDuringLoad(t *testing.T) {
 		r.want(r.target, "SELECT k FROM shop.by_v", "0", "1")
 	})
 }
+
+// The schema should not change during a migration. If it does on both clusters, a staged copy from before the change
+// must not become the table.
+func TestSchemaChangeBetweenLoads(t *testing.T) {
+	const insert = "INSERT INTO shop.t (k, c, u) VALUES (1, %[1]s, %[1]s)"
+	for name, c := range map[string]struct{ change, before, after string }{
+		"new column":    {"ALTER TABLE shop.t ADD w int", "UPDATE shop.t SET w = 1 WHERE k = 1 AND c = {a: 1}", ""},
+		"new field":     {"ALTER TYPE shop.u ADD b int", "", fmt.Sprintf(insert, "{a: 1, b: 2}")},
+		"used field":    {"ALTER TYPE shop.u ADD b int", fmt.Sprintf(insert, "{a: 1, b: 2}"), ""},
+		"renamed field": {"ALTER TYPE shop.u RENAME a TO b", "", fmt.Sprintf(insert, "{b: 2}")},
+	} {
+		t.Run(name, func(t *testing.T) {
+			testenv.Slow(t)
+			inSim(t, 1, 1, nil, nil, func(r *simRig) {
+				r.on(r.source,
+					"CREATE KEYSPACE shop WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}",
+					"CREATE TYPE shop.u (a int)",
+					"CREATE TABLE shop.t (k int, c frozen<u>, u u, l list<int>, PRIMARY KEY (k, c))",
+					fmt.Sprintf(insert, "{a: 1}"))
+				r.ctl("load --schema --skip-roles", 0)
+				r.ctl("load", 0)
+				r.both(c.change)
+				if c.before != "" {
+					r.both(c.before)
+				}
+				r.ctl("load --final", 0)
+				if c.after != "" {
+					r.both(c.after)
+				}
+				r.ctl("verify --skip-roles", 0)
+				r.want(r.target, "SELECT c, u FROM shop.t", r.read(r.source, "SELECT c, u FROM shop.t")...)
+			})
+		})
+	}
+}

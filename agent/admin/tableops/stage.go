@@ -41,7 +41,10 @@ func stagedCopy(s *meta.State, live *schema.Table) *schema.Table {
 	t, want := ks.Tables[live.Name], *live
 	want.SetID(t.ID)
 	want.TruncatedFrom = t.TruncatedFrom
-	if want.CreateStatement(true) != t.CreateStatement(true) {
+	// The statement has only the names of user-defined types, and ALTER TYPE does not change a staged table.
+	sameType := func(a, b *schema.Column) bool { return a.Type.Equal(b.Type) }
+	if want.CreateStatement(true) != t.CreateStatement(true) ||
+		!slices.EqualFunc(live.AllColumns(), t.AllColumns(), sameType) {
 		return nil
 	}
 	return t
