@@ -63,8 +63,9 @@ func (a *Admin) stage(ctx context.Context, r report.LoadStageRequest) (report.Em
 	if err != nil {
 		return report.Empty{}, err
 	}
-	// Every action waits, because a run of ctl that finds its copies published does not publish them again.
-	if err := a.opts.Metadata.AwaitReplaced(ctx); err != nil {
+	// Every action waits, because a run of ctl that finds its copies published does not publish them again. Nor
+	// does it name them, but it needs all nodes up anyway.
+	if err := a.opts.Metadata.AwaitReplaced(ctx, func(string) bool { return true }); err != nil {
 		return report.Empty{}, report.Errorf(report.Conflict, "%v. Keep the writers of that table paused, and run the "+
 			"command again", err)
 	}

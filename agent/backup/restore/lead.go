@@ -239,7 +239,7 @@ func omitReusedNames(in *meta.RoleImport, live *meta.Roles, backup, after *schem
 func (r *Restorer) finish(ctx context.Context, j *run, state report.JobState, why string) error {
 	if j.phase() == report.RestoreBuild {
 		// Clients resume their writes when the restore is done.
-		if err := r.opts.Metadata.AwaitReplaced(ctx); err != nil {
+		if err := r.opts.Metadata.AwaitReplaced(ctx, j.mayRestoreInto); err != nil {
 			return err
 		}
 	}
@@ -259,6 +259,15 @@ func (r *Restorer) finish(ctx context.Context, j *run, state report.JobState, wh
 		r.release(ctx, j)
 	}
 	return err
+}
+
+// mayRestoreInto reports whether a run may publish tables in a keyspace. It does not need the backup.
+func (q *request) mayRestoreInto(keyspace string) bool {
+	if q.Asked.Keyspace == "" {
+		return !slices.Contains(q.Skipped, keyspace)
+	}
+	target, _ := q.target(q.Asked.Keyspace, "")
+	return keyspace == target
 }
 
 func levelOf(state report.JobState) slog.Level {

@@ -37,13 +37,16 @@ func (c *Catalog) commitAfterDrops(ctx context.Context, change meta.Change) (*me
 // replacedWaitMax is how long AwaitReplaced waits for nodes that are up.
 const replacedWaitMax = 10 * time.Second
 
-// AwaitReplaced waits until no quorum can still accept writes for the tables that meta.Publish has replaced. Unlike a
-// CREATE, that change cannot wait beforehand. Its job must call AwaitReplaced before it reports success, also if it has
-// found the change already committed.
-func (c *Catalog) AwaitReplaced(ctx context.Context) error {
+// AwaitReplaced waits until no quorum can still accept writes for the tables that meta.Publish has replaced in the
+// selected keyspaces. Unlike a CREATE, that change cannot wait beforehand. Its job must call AwaitReplaced before it
+// reports success, also if it has found the change already committed.
+func (c *Catalog) AwaitReplaced(ctx context.Context, selects func(keyspace string) bool) error {
 	ctx, cancel := context.WithTimeout(ctx, replacedWaitMax)
 	defer cancel()
 	for _, r := range c.State().Replacements() {
+		if keyspace, _, _ := strings.Cut(r.Table, "."); !selects(keyspace) {
+			continue
+		}
 		if err := c.awaitRetired(ctx, r); err != nil {
 			return err
 		}

@@ -328,3 +328,23 @@ func TestRestoreIsNotDoneWhileQuorumMissesIt(t *testing.T) {
 		r.ends("/restore", report.Done, "")
 	})
 }
+
+// After a restart, the others no longer know what a node that is down has applied. It must not hold up the restore of a
+// keyspace that it does not replicate.
+func TestRestoreIgnoresReplicasOfEarlierRestores(t *testing.T) {
+	testenv.Slow(t)
+	inRestoring(t, Layout{Nodes: 3, Datacenters: 2, Replicas: 1}, "", func(r restoring) {
+		r.restore(report.RestoreRequest{Keyspace: "ks", Table: "t", Time: r.point()})
+		r.define("CREATE KEYSPACE near WITH replication = {'class': 'NetworkTopologyStrategy', 'dc1': 1}")
+		r.define("CREATE TABLE near.t (k int PRIMARY KEY)")
+		at := r.point()
+		r.awaitJob(r.nodes[0], admin[report.Job](r.testCluster, r.nodes[0], "/backup/now", "{}"), "")
+		for _, n := range r.nodes {
+			r.stop(n)
+		}
+		r.restart(r.nodes[0], r.nodes[2])
+		r.RunFor(convicted)
+		r.restore(report.RestoreRequest{Keyspace: "near", Time: at})
+		r.restart(r.nodes[1])
+	})
+}
