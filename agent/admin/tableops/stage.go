@@ -41,7 +41,10 @@ func stagedCopy(s *meta.State, live *schema.Table) *schema.Table {
 	t, want := ks.Tables[live.Name], *live
 	want.SetID(t.ID)
 	want.TruncatedFrom = t.TruncatedFrom
-	if want.CreateStatement(true) != t.CreateStatement(true) {
+	// The statement has only the names of user-defined types, and ALTER TYPE does not change a staged table.
+	sameType := func(a, b *schema.Column) bool { return a.Type.Equal(b.Type) }
+	if want.CreateStatement(true) != t.CreateStatement(true) ||
+		!slices.EqualFunc(live.AllColumns(), t.AllColumns(), sameType) {
 		return nil
 	}
 	return t
@@ -60,8 +63,9 @@ func (a *Admin) stage(ctx context.Context, r report.LoadStageRequest) (report.Em
 	if err != nil {
 		return report.Empty{}, err
 	}
-	// Every action waits, because a run of ctl that finds its copies published does not publish them again.
-	if err := a.opts.Metadata.AwaitReplaced(ctx); err != nil {
+	// Every action waits, because a run of ctl that finds its copies published does not publish them again. Nor
+	// does it name them, but it needs all nodes up anyway.
+	if err := a.opts.Metadata.AwaitReplaced(ctx, func(string) bool { return true }); err != nil {
 		return report.Empty{}, report.Errorf(report.Conflict, "%v. Keep the writers of that table paused, and run the "+
 			"command again", err)
 	}
