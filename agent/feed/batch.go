@@ -77,7 +77,7 @@ func (b *batch) addChanges(ctx context.Context, changes []*change) error {
 		}
 		for _, c := range some {
 			if c.span == nil {
-				b.events = append(b.events, event{image: &c.target.image, change: c})
+				b.addRow(&c.target.image, c)
 			} else if err := b.addRangeDeletion(ctx, c); err != nil {
 				return err
 			}
@@ -326,8 +326,14 @@ func (b *batch) addRangeDeletion(ctx context.Context, c *change) error {
 
 func (b *batch) addPage(r *read) {
 	for i := range r.page.images {
-		b.events = append(b.events, event{image: &r.page.images[i]})
+		b.addRow(&r.page.images[i], nil)
 	}
+}
+
+// addRow adds the event of a row. c may be nil.
+func (b *batch) addRow(m *image, c *change) {
+	b.published.restartRanges(m)
+	b.events = append(b.events, event{image: m, change: c})
 }
 
 // flush sends the events so far.

@@ -2,6 +2,7 @@ package feed
 
 import (
 	"crypto/sha256"
+	"maps"
 	"slices"
 	"time"
 
@@ -59,6 +60,9 @@ type rangeProgress struct {
 	arrivals map[changeID]int64
 	below    *string // a version from before the first survivor
 	last     page    // without its images
+	// rows and timestamp are what the newest of the deletions covers.
+	rows      positionRange
+	timestamp int64
 }
 
 // changeID is a hash of a change's table, key and content. It is cryptographic, or a client could hide a write from the
@@ -102,6 +106,14 @@ func (w *window) setProgress(id rangeID, p rangeProgress) {
 	}
 	w.used = time.Now()
 	w.ranges[id] = p
+}
+
+// restartRanges forgets the progress of the deletions that cover data in a row that is about to be published. Its read
+// has lacked them, and its version will be above theirs, so their events would leave the row in place.
+func (w *window) restartRanges(m *image) {
+	maps.DeleteFunc(w.ranges, func(id rangeID, p rangeProgress) bool {
+		return id.table == m.layout.table.ID && p.rows.contains(m.position) && m.oldest <= p.timestamp
+	})
 }
 
 // age forgets the old generation if the young one has reached half of a limit.

@@ -90,6 +90,21 @@ type positionRange struct {
 	Last  string `json:"last"`
 }
 
+func (r positionRange) contains(position []byte) bool {
+	return r.First <= string(position) && string(position) <= r.Last
+}
+
+// positions requires a span.
+func (c *change) positions() positionRange {
+	positionAt := func(m row.Marker, isEnd bool) string {
+		if m.Size == 0 {
+			m.Bound.Order = types.AppendBound(nil, nil, nil, nil, isEnd)
+		}
+		return string(positionOf(c.key.Bytes, m.Bound.Order))
+	}
+	return positionRange{positionAt(c.span.start, false), positionAt(c.span.end, true)}
+}
+
 func sourceOf(table string) (s source) {
 	s.Keyspace, s.Table, _ = strings.Cut(table, ".")
 	return s
@@ -103,18 +118,12 @@ func rangeDeletion(c *change, below *string) *control {
 		}
 		return &bound{appendKey(nil, t.Clustering, appendClustering(nil, t, m.Size, m.Bound)), inclusive}
 	}
-	positionAt := func(m row.Marker, isEnd bool) string {
-		if m.Size == 0 {
-			m.Bound.Order = types.AppendBound(nil, nil, nil, nil, isEnd)
-		}
-		return string(positionOf(c.key.Bytes, m.Bound.Order))
-	}
 	return &control{
 		Op:        "delete_range",
 		Key:       appendKey(nil, t.PartitionKey, types.SplitKey(nil, c.key.Bytes, len(t.PartitionKey))),
 		Start:     boundAt(c.span.start, !c.span.start.AfterPrefix),
 		End:       boundAt(c.span.end, c.span.end.AfterPrefix),
-		Positions: &positionRange{positionAt(c.span.start, false), positionAt(c.span.end, true)},
+		Positions: new(c.positions()),
 		Below:     below,
 		Change:    string(appendChange(nil, t, &c.written)),
 		Source: source{Keyspace: t.Keyspace, Table: t.Name, Part: c.read.layouts.rows.part,

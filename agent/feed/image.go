@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"hash/crc32"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -79,6 +80,7 @@ type image struct {
 	after    []byte // nil if the row does not exist
 	expires  []byte // nil if nothing in it expires
 	unread   bool   // the row exists, but after has only its key
+	oldest   int64  // the lowest timestamp of what is live, or math.MaxInt64
 }
 
 // envelopeBytes is about what an event adds to its row.
@@ -116,9 +118,14 @@ func (x *imageBuilder) image(all *tableLayouts, key []byte, r *row.Row, now int6
 	m.layout = m.layout.forKey(x.parts, columns)
 	m.key = bytes.Clone(x.text)
 	x.live = x.live[:0]
+	m.oldest = math.MaxInt64
+	if r.Liveness.IsLive(now) {
+		m.oldest = r.Liveness.Timestamp
+	}
 	for i := range r.Cells {
 		if r.Cells[i].IsLive(now) {
 			x.live = append(x.live, r.Cells[i])
+			m.oldest = min(m.oldest, r.Cells[i].Timestamp)
 		}
 	}
 	if len(x.live) == 0 && !r.Liveness.IsLive(now) {

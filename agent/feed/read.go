@@ -106,6 +106,8 @@ func (r *read) resume(deletions []*change) {
 	}
 	// If the former deletions went on later, Kafka's compaction would keep only their event, which deletes less.
 	delete(ranges, id)
+	r.progress.rows = r.deletion.positions()
+	r.progress.timestamp = r.deletion.written.Deletion.Timestamp
 	r.progress.arrivals = map[changeID]int64{}
 	for _, c := range deletions {
 		r.progress.arrivals[c.id] = c.second

@@ -139,6 +139,47 @@ func TestFeedContinuesRangeDeletion(t *testing.T) {
 	})
 }
 
+// TestFeedRestartsRangeDeletion publishes a row between two attempts at a deletion that covers it, from replicas that
+// lack the deletion. They then get it as a hint, so no repair causes a further event.
+func TestFeedRestartsRangeDeletion(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 3, Settings: roomyLog}, func(r *testCluster) {
+		r.define("CREATE TABLE ks.wide " + wideTable)
+		r.fillPartition(1, 25)
+		c := r.createFeed(report.FeedSettings{Lanes: 1, BatchSize: 1}, "wide")
+		c.wantEqual("wide")
+		nodes := admin[report.Feeds](r, r.nodes[0], "/feeds", "").Feeds[0].Nodes
+		publisher := slices.IndexFunc(nodes, func(n report.FeedNode) bool { return n.Lanes > 0 })
+		r.nodes[0], r.nodes[publisher] = r.nodes[publisher], r.nodes[0]
+		h := r.startWebhook(func(int) (int, time.Duration) { return http.StatusOK, time.Second })
+		defer h.server.Close()
+		h.consumer.Store(c)
+		r.feedCtl("update f --interval 500ms --to "+h.url, 0)
+		c.awaitResolved()
+
+		deleter := r.nodes[2]
+		r.operate(deleter, "/hints/settings", `{"paused": true}`)
+		r.cutOff(deleter, true)
+		r.RunFor(15 * time.Second)
+		r.must(deleter, helenus.One, "DELETE FROM ks.wide USING TIMESTAMP 5 WHERE k = 1 AND c > -2")
+		r.RunFor(5 * time.Second)
+		r.cutOff(deleter, false)
+		scanned := len(c.matching(`"op":"r"`))
+		if !r.RunUntil(2*time.Minute, func() bool { return len(c.matching(`"op":"r"`)) >= scanned+3 }) {
+			t.Error("the survivors are not published")
+		}
+		r.cutOff(deleter, true)
+		r.must(r.nodes[0], helenus.Quorum, "UPDATE ks.wide USING TIMESTAMP 1 SET v = 1 WHERE k = 1 AND c = 99")
+		if !r.RunUntil(2*time.Minute, func() bool { return len(c.matching(`"after":{"k":1,"c":99`)) > 0 }) {
+			t.Error("the row is not published before its deletion")
+		}
+		r.cutOff(deleter, false)
+		r.operate(deleter, "/hints/settings", `{"paused": false}`)
+		r.RunFor(time.Minute)
+		c.wantEqual("wide")
+		r.feedCtl("drop f", 0)
+	})
+}
+
 // TestFeedScansAfterLateEvent holds back an event until its table has been created again, with the key in another lane.
 // Kafka's compaction and stock sinks keep the event that arrives last, whatever its version.
 func TestFeedScansAfterLateEvent(t *testing.T) {
