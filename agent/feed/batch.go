@@ -284,9 +284,12 @@ func (b *batch) runReads(reads ...*read) (err error) {
 		r := <-done
 		running--
 		for _, n := range r.replicas {
-			if r.err != nil && !errors.Is(r.err, errFull) {
+			switch failed := r.err != nil && !errors.Is(r.err, errFull); {
+			case failed && b.background:
+				// A scan reads all replicas. If all were suspects, the reads of changes could not avoid the faulty one.
+			case failed:
 				b.suspects[n.HostID] = time.Now()
-			} else if !has(b.asked, n.HostID) {
+			case !has(b.asked, n.HostID):
 				b.asked = append(b.asked, n)
 			}
 		}

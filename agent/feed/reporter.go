@@ -212,6 +212,8 @@ func (r *reporter) send(ctx context.Context, c *chunk) (err error) {
 		}
 		if to := meta.FindNode(v.State, d.lanes[i].Publisher); to == nil || d.lanes[i].Term == 0 {
 			err = fmt.Errorf("lane %d has no publisher yet", i)
+		} else if lost := r.checkReadable(updates); lost != nil {
+			err = lost
 		} else {
 			calls = append(calls, &call[reportRequest, struct{}]{to: to,
 				request: reportRequest{Epoch: v.Epoch, Lane: d.laneID(i), Lag: now - c.first, Updates: updates}})
@@ -232,6 +234,19 @@ func (r *reporter) send(ctx context.Context, c *chunk) (err error) {
 		}
 	}
 	return err
+}
+
+// checkReadable returns an error if this node has lost data in the partition of an update. A publisher must read the
+// reporter (rule 5), so such a report would fail its batch, and hold up the other replicas' reports too.
+func (r *reporter) checkReadable(updates []byte) error {
+	for in := field.Read(updates); in.OK() && in.Len() > 0; {
+		in.Vint()
+		table, key, _ := row.PeekUpdate(in.Block()) // the store has checked it
+		if err := r.opts.Store.CheckKeyComplete(table, key); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // whileTermsLast returns a context that ends when a lane of d gets another term, because its publisher may be dead.

@@ -485,6 +485,29 @@ func TestFeedHasNoExtraEvents(t *testing.T) {
 	})
 }
 
+// TestFeedBesideReplicaWithLoss checks that the other replicas' changes do not wait for ctl recover.
+func TestFeedBesideReplicaWithLoss(t *testing.T) {
+	inCluster(t, testenv.Seed(1), Layout{Nodes: 3, Settings: roomyLog}, func(r *testCluster) {
+		r.define("CREATE TABLE ks.t (k text PRIMARY KEY, v int)")
+		r.insertKeys("ks.t", 40)
+		c := r.createFeed(report.FeedSettings{}, "t")
+		c.wantEqual("t")
+		r.loseSSTables(r.nodes[2], "t")
+		for v := 2; v < 6; v++ {
+			for k := range 20 {
+				r.must(r.nodes[0], helenus.Quorum, fmt.Sprintf("INSERT INTO ks.t (k, v) VALUES ('k%d', %d)", k, v))
+			}
+			r.RunFor(15 * time.Second)
+			if got := len(c.matching(fmt.Sprintf(`"v":%d}`, v))); got < 20 {
+				t.Errorf("%d of 20 writes of the value %d have an event", got, v)
+			}
+		}
+		r.feedCtl("status", 2, "scan: read ks.t")
+		r.mustCtl(r.nodes[2], "recover --lose-writes")
+		c.wantEqual("t")
+	})
+}
+
 // TestFeedAfterPurge writes below tombstones that only two replicas have purged. Some writes repeat earlier ones.
 func TestFeedAfterPurge(t *testing.T) {
 	inCluster(t, testenv.Seed(1), Layout{Nodes: 3, Settings: roomyLog}, func(r *testCluster) {
