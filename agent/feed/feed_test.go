@@ -105,6 +105,39 @@ func TestKeysOfControlEvents(t *testing.T) {
 	}
 }
 
+// Compaction keeps a record whose key no later record has, and in the end drops the tombstone with the other key.
+func TestOtherRecordKeysCauseScan(t *testing.T) {
+	s := &meta.State{Partitioner: token.Murmur3Partitioner{}, Schema: new(schema.Schema)}
+	keyOf := func(d *feed) string {
+		table := (&schema.Table{Keyspace: "ks", Name: "t", NextColumnID: 1,
+			PartitionKey: []*schema.Column{{Name: "k", Kind: schema.PartitionKey, Type: types.Native(types.Text)}},
+		}).Finish()
+		f := New(Options{})
+		defer f.Close()
+		f.view.Store(&view{State: s})
+		x := &newLane(f, d, 0, nil).encoder
+		m := new(imageBuilder).image(x.layoutsOf(table), []byte("a"), new(row.Row), 0)
+		return string(x.encode(event{image: &m}, time.Now()).Key)
+	}
+	const settings = 8
+	definitionOf := func(bits int) (d definition) {
+		d.Tables = []string{"ks.t"}
+		d.Lanes = 1
+		d.URL = []string{"kafka://a/cdc", "kafka://b/cdc"}[bits&1]
+		d.NoSchema = bits&2 != 0
+		d.NoChange = bits&4 != 0
+		return d
+	}
+	for i := range settings * settings {
+		d := &feed{definition: definitionOf(i / settings), lanes: make([]laneState, 1), fingerprints: []uint32{0}}
+		before := keyOf(d)
+		d.redefine(s, definitionOf(i%settings))
+		if after := keyOf(d); (before != after) != (d.scanLanes() > 0) {
+			t.Errorf("the key %s becomes %s, and %d lanes scan", before, after, d.scanLanes())
+		}
+	}
+}
+
 // jobStore is metadata that has one job.
 type jobStore struct {
 	meta.Committer

@@ -346,6 +346,7 @@ const (
 	reasonLoss     = "nodes were removed that may have had the only copies of rows"
 	reasonCopy     = "the cluster was restored, rolled back or cloned"
 	reasonTopic    = "a Kafka topic was deleted and created again"
+	reasonKeys     = "the schema was added to or removed from Kafka's records"
 )
 
 // requestScan marks the affected lanes, and reports whether there are any. A tail never scans.

@@ -11,7 +11,7 @@ import (
 	"helenus/internal/meta"
 )
 
-// updateFeed changes a feed's settings. Its cursors stay, so no change is lost, and only added tables need a scan.
+// updateFeed changes a feed's settings. Its cursors stay, so no change is lost, and few changes need a scan.
 func (f *Feeds) updateFeed(ctx context.Context, q report.FeedUpdate) (report.FeedSettings, error) {
 	v := f.view.Load()
 	before := v.byName(q.Name)
@@ -115,5 +115,11 @@ func (d *feed) redefine(s *meta.State, next definition) {
 		} else if !d.NoInitialScan {
 			d.requestScan(s.Partitioner, scanRequest{Table: name, Reason: reasonAdded})
 		}
+	}
+	// A record's key includes the schema. So no later tombstone removes the records so far from a compacted topic, and
+	// without a scan_end a new consumer would keep their rows.
+	staysInKafka := sink.KindOf(before.URL) == sink.Kafka && sink.KindOf(d.URL) == sink.Kafka
+	if staysInKafka && before.NoSchema != d.NoSchema {
+		d.requestScan(s.Partitioner, scanRequest{Reason: reasonKeys})
 	}
 }
