@@ -47,11 +47,21 @@ func randomKeyType(r *rand.Rand, depth int) (*types.Type, func() []byte) {
 	pair := []*types.Type{a, b}
 	all := []*types.Type{
 		types.ListOf(a, true), types.SetOf(a, true), types.MapOf(a, b, true), {Kind: types.Tuple, Elems: pair},
-		{Kind: types.UDT, Elems: pair, FieldNames: []string{"a", "B"}, Frozen: true},
+		{Kind: types.UDT, Elems: pair, FieldNames: []string{"a", "B"}, Frozen: true}, types.VectorOf(a, 1),
 	}
 	t := all[r.IntN(len(all))]
 	return t, func() []byte {
 		var elements [][]byte
+		if t.Kind == types.Vector {
+			v := types.EncodeVector(t, [][]byte{first()})
+			for t.Validate(v) != nil { // an element of a fixed length cannot be empty
+				v = types.EncodeVector(t, [][]byte{first()})
+			}
+			if a.FixedLength() < 0 && v[0] < 0x80 && r.IntN(3) == 0 {
+				v = append([]byte{0x80}, v...) // the same length in two bytes
+			}
+			return v
+		}
 		if t.IsCollection() {
 			for i := range r.IntN(3) * len(t.Elems) {
 				elements = append(elements, []func() []byte{first, second}[i%len(t.Elems)]())

@@ -13,6 +13,10 @@ func (t *Type) HasSpellings() bool {
 	switch t.Kind {
 	case Boolean, Float, Double, VarInt, Decimal, Tuple, UDT:
 		return true
+	case Vector:
+		if t.Elems[0].FixedLength() < 0 { // the lengths are vints, which may be longer than necessary
+			return true
+		}
 	}
 	return slices.ContainsFunc(t.Elems, (*Type).HasSpellings)
 }

@@ -45,6 +45,7 @@ func TestCanonicalBytes(t *testing.T) {
 		{Native(Decimal), "ffffffd801", "000000001d6329f1c35ca4bfabb9f5610000000000"}, // 1E+40
 		{Native(Decimal), "800000000a", "800000000a"},                                 // the lowest scale
 		{Native(Decimal), "00000005", "0000000000"},
+		{VectorOf(Native(Text), 1), "800161", "0161"},
 		{&Type{Kind: Tuple, Elems: []*Type{Native(Boolean), Native(Int)}}, "0000000102", "0000000101ffffffff"},
 	} {
 		in, _ := hex.DecodeString(test.in)
