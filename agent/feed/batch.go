@@ -77,7 +77,7 @@ func (b *batch) addChanges(ctx context.Context, changes []*change) error {
 		}
 		for _, c := range some {
 			if c.span == nil {
-				b.events = append(b.events, event{image: &c.target.image, change: c})
+				b.addRow(&c.target.image, c)
 			} else if err := b.addRangeDeletion(ctx, c); err != nil {
 				return err
 			}
@@ -284,9 +284,12 @@ func (b *batch) runReads(reads ...*read) (err error) {
 		r := <-done
 		running--
 		for _, n := range r.replicas {
-			if r.err != nil && !errors.Is(r.err, errFull) {
+			switch failed := r.err != nil && !errors.Is(r.err, errFull); {
+			case failed && b.background:
+				// A scan reads all replicas. If all were suspects, the reads of changes could not avoid the faulty one.
+			case failed:
 				b.suspects[n.HostID] = time.Now()
-			} else if !has(b.asked, n.HostID) {
+			case !has(b.asked, n.HostID):
 				b.asked = append(b.asked, n)
 			}
 		}
@@ -326,8 +329,14 @@ func (b *batch) addRangeDeletion(ctx context.Context, c *change) error {
 
 func (b *batch) addPage(r *read) {
 	for i := range r.page.images {
-		b.events = append(b.events, event{image: &r.page.images[i]})
+		b.addRow(&r.page.images[i], nil)
 	}
+}
+
+// addRow adds the event of a row. c may be nil.
+func (b *batch) addRow(m *image, c *change) {
+	b.published.restartRanges(m)
+	b.events = append(b.events, event{image: m, change: c})
 }
 
 // flush sends the events so far.
