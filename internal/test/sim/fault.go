@@ -294,10 +294,13 @@ func (s *Sim) power(n *Node) {
 // Restart starts a node unless it is already running or was lost. It returns immediately; the start happens in a new
 // actor, which retries while a disk fault makes it fail.
 func (s *Sim) Restart(n *Node) {
-	if n.alive() || n.lost {
+	// Two actors for one incarnation would run at the same time, and could both start an agent.
+	next := len(n.lives) + 1
+	if n.alive() || n.lost || n.requestedLife == next {
 		return
 	}
-	s.Go(fmt.Sprintf("start of %s, life %d", n.name, len(n.lives)+1), func(a *Actor) {
+	n.requestedLife = next
+	s.Go(fmt.Sprintf("start of %s, life %d", n.name, next), func(a *Actor) {
 		for !n.alive() && !n.lost {
 			// Remember the index of this incarnation. If the node is killed while it starts, n.life may already be the
 			// next incarnation when Start returns.

@@ -53,6 +53,8 @@ type Node struct {
 	capacity  int64  // capacity before SetDiskFull; 0 if the disk is not full
 	filled    bool   // the disk has been full at some point, so a start may fail for lack of space
 	lost      bool
+	// requestedLife is the number of the last incarnation that Sim.Restart was asked for.
+	requestedLife int
 	// mayBeStale is set if the disk was cloned or rolled back, so the node may refuse to start.
 	mayBeStale bool
 	tampered   atomic.Bool // see Tamper
