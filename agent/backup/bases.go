@@ -40,6 +40,11 @@ type failure struct {
 	retry time.Time
 }
 
+// captureError is a failure to pin a table's SSTables, as opposed to uploading them.
+type captureError struct{ error }
+
+func (e captureError) Unwrap() error { return e.error }
+
 const (
 	// pinnedMax is how long base backups wait for an unreachable bucket. Their SSTables take disk space that
 	// compactions cannot free.
@@ -71,7 +76,7 @@ func (u *uploader) capture(ctx context.Context, id schema.TableID, how captureMo
 		}
 		return nil, nil
 	} else if err != nil {
-		return nil, err
+		return nil, captureError{err}
 	}
 	p := &pendingBase{export: base.Export, captured: time.Now(), taken: how == flushAndTake, left: base.Export.Size(),
 		Base: chain.Base{Table: id, From: base.From, At: base.At, Second: base.Second, Truncated: s.TruncatedAt(id)}}
@@ -90,6 +95,11 @@ func (u *uploader) capture(ctx context.Context, id schema.TableID, how captureMo
 	defer u.mu.Unlock()
 	u.pending = append(u.pending, p)
 	delete(u.logged, id)
+	// The cause is gone, as after ctl recover. The rest of the backoff would keep these SSTables pinned, and the error
+	// on display, for up to a quarter of an hour.
+	if errors.As(u.failures[id].err, new(captureError)) {
+		delete(u.failures, id)
+	}
 	return p, nil
 }
 

@@ -224,6 +224,32 @@ func TestBackupOfStaleReplicaDoesNotCount(t *testing.T) {
 	})
 }
 
+// Base backups fail while a replica has lost data, and back off for minutes. Recovering it must end that wait.
+func TestBackupResumesAfterRecovery(t *testing.T) {
+	testenv.Slow(t)
+	inRestoring(t, Layout{Nodes: 3}, "", func(r restoring) {
+		victim := r.nodes[2]
+		problems := func() (all string) {
+			for _, n := range admin[report.BackupStatus](r.testCluster, victim, "/backup", "").Nodes {
+				all += n.Problem
+			}
+			return all
+		}
+		r.loseSSTables(victim, "t")
+		r.try(victim, "/backup/now", "{}")
+		r.RunFor(6 * time.Minute)
+		if got := problems(); !strings.Contains(got, "run ctl recover") {
+			t.Errorf("before the recovery, the problems are %q", got)
+		}
+		r.mustCtl(victim, "recover --lose-writes")
+		r.RunFor(15 * time.Second)
+		if got := problems(); got != "" {
+			t.Errorf("after the recovery, the problems are %q", got)
+		}
+		r.runJob(victim, "/backup/now", "{}", "")
+	})
+}
+
 func TestRestoreRepeatsNoFinishedRound(t *testing.T) {
 	inRestoring(t, Layout{Nodes: 3}, "", func(r restoring) {
 		r.must(r.nodes[0], helenus.All, "INSERT INTO ks.t (k, v) VALUES (-1, 1) IF NOT EXISTS",
