@@ -158,12 +158,9 @@ func TestEvaluationStopsAtDeadline(t *testing.T) {
 func TestRepeatedValuesNeedMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		to, pool := smallNode(t), budget.NewPool(budget.New("responses", 4<<20))
-		var other, own budget.Claim
-		other.SetPool(pool)
-		own.SetPool(pool)
-		other.Cover(4 << 20)
+		other, own := competingClaims(pool)
 		write := func(keys int) *helenus.Error {
-			_, res := to.execute(&Request{Session: &to.session, Memory: &own,
+			_, res := to.execute(&Request{Session: &to.session, Memory: own,
 				Params: Params{Consistency: helenus.One, Values: []Value{{Bytes: make([]byte, 100<<10)}}},
 				Text:   "UPDATE t SET v = ? WHERE k IN (" + numberList(keys) + ")"})
 			return res.Err
@@ -187,12 +184,9 @@ func TestValuesWaitForMemory(t *testing.T) {
 		to := smallNode(t)
 		memory := budget.New("responses", 4<<20)
 		pool := budget.NewPool(memory)
-		var other, own budget.Claim
-		other.SetPool(pool)
-		own.SetPool(pool)
-		other.Cover(4 << 20)
+		other, own := competingClaims(pool)
 		write := func() *helenus.Error {
-			_, res := to.execute(&Request{Session: &to.session, Memory: &own, Params: Params{Consistency: helenus.One},
+			_, res := to.execute(&Request{Session: &to.session, Memory: own, Params: Params{Consistency: helenus.One},
 				Text: "UPDATE t SET v = " + nested("to_json(", "'a'", ")", 16) + " WHERE k = 0"})
 			return res.Err
 		}
@@ -229,12 +223,9 @@ func TestWaitingBatchInQueryLog(t *testing.T) {
 			t.Fatal(err)
 		}
 		to.engine.opts.Audit = log
-		var other, own budget.Claim
-		other.SetPool(pool)
-		own.SetPool(pool)
-		other.Cover(4 << 20)
+		other, own := competingClaims(pool)
 		done := make(waiter, 1)
-		to.engine.Execute(&Request{Session: &to.session, Memory: &own, Params: Params{Consistency: helenus.One},
+		to.engine.Execute(&Request{Session: &to.session, Memory: own, Params: Params{Consistency: helenus.One},
 			Owner: done, Verb: VerbBatch,
 			Batch: []BatchItem{{Text: "UPDATE t SET v = " + nested("to_json(", "'a'", ")", 16) + " WHERE k = 1"}}})
 		synctest.Wait()
@@ -260,12 +251,9 @@ func TestWaitingBatchInQueryLog(t *testing.T) {
 func TestUseDoesNotAffectWaitingStatement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		to, pool := smallNode(t), budget.NewPool(budget.New("responses", 4<<20))
-		var other, own budget.Claim
-		other.SetPool(pool)
-		own.SetPool(pool)
-		other.Cover(4 << 20)
+		other, own := competingClaims(pool)
 		done := make(waiter, 1)
-		to.engine.Execute(&Request{Session: &to.session, Memory: &own, Params: Params{Consistency: helenus.One},
+		to.engine.Execute(&Request{Session: &to.session, Memory: own, Params: Params{Consistency: helenus.One},
 			Owner: done, Text: "UPDATE t SET v = " + nested("to_json(", "'a'", ")", 16) + " WHERE k = 1"})
 		open(t, to, "other")
 		mustRun(t, to, "CREATE TABLE t (k int PRIMARY KEY, v text)")
@@ -485,4 +473,13 @@ func BenchmarkLongLists(b *testing.B) {
 			}
 		})
 	}
+}
+
+// competingClaims returns two claims on a pool of 4 MiB. The first has taken all of it, so the second has to wait.
+func competingClaims(pool *budget.Pool) (other, own *budget.Claim) {
+	other, own = new(budget.Claim), new(budget.Claim)
+	other.SetPool(pool)
+	own.SetPool(pool)
+	other.Cover(4 << 20)
+	return other, own
 }

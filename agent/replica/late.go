@@ -36,6 +36,7 @@ func (r *Replica) applyWrite(w *LocalWrite) {
 		w.Owner.WriteDone(w)
 		return
 	}
+	// A commit can carry the rows of a much older round. If their tombstones have been purged, they would return.
 	if w.Stamp.PaxosCommit && r.opts.States != nil && r.opts.Now != nil {
 		w.Mutation = filterCommit(r.opts.States.State(), w.Mutation, w.Stamp.Micros, r.opts.Now().Unix())
 	}

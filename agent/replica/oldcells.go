@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"bytes"
 	"math"
 	"slices"
 
@@ -74,7 +75,7 @@ func filterCommit(s *meta.State, mutation []byte, newest, now int64) []byte {
 			return mutation // the store reports it
 		}
 		kept := WithoutRepairedCells(s, id, key, update, newest, now)
-		changed = changed || !slices.Equal(kept, update)
+		changed = changed || !bytes.Equal(kept, update)
 		updates = append(updates, kept)
 	}
 	if !changed || m.Err() != nil {

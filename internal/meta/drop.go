@@ -104,7 +104,7 @@ func (s *State) RemovedAt(id schema.TableID) int64 {
 
 // Retirement is the last change that has dropped, truncated or replaced a table of some name. Replicas that have missed
 // it acknowledge writes to the retired table, which their clients would take for writes to its successor. So every
-// quorum of Replicas must have a node that has applied Epoch before clients are told that the successor is ready.
+// quorum of Replicas must have a node that has applied Epoch before the successor is reported as ready.
 type Retirement struct {
 	Table    string // the qualified name
 	Epoch    Epoch
