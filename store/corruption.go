@@ -50,6 +50,11 @@ func (s *Store) CorruptFiles() (out []CorruptFile) {
 	return out
 }
 
+// IsUnreadable reports whether err means that an SSTable is corrupt, lacks a file, or is on a failing disk.
+func IsUnreadable(err error) bool {
+	return errors.Is(err, sstable.ErrCorrupt) || errors.Is(err, syscall.EIO) || errors.Is(err, fs.ErrNotExist)
+}
+
 // openOrReplaceUnreadable opens an SSTable at startup. If it is unreadable, a placeholder takes its place, and reads
 // that may need it fail. Skipping the SSTable instead would lose its tombstones and resurrect deleted rows.
 func (t *table) openOrReplaceUnreadable(dir string, d sstable.Descriptor, created time.Time) (*sstable.Table, error) {
@@ -62,7 +67,7 @@ func (t *table) openOrReplaceUnreadable(dir string, d sstable.Descriptor, create
 		}
 		return f, nil
 	}
-	if !errors.Is(err, sstable.ErrCorrupt) && !errors.Is(err, syscall.EIO) && !errors.Is(err, fs.ErrNotExist) {
+	if !IsUnreadable(err) {
 		return nil, err
 	}
 	if t.store.opts.StopOnCorruption {

@@ -116,6 +116,25 @@ func (c *nodes) wantError(
 
 var three = spec{places: "dc1/r1 dc1/r2 dc1/r3", keyspaces: map[string]string{"ks": "3"}}
 
+// Drivers send a read to one of its replicas, which then prefers itself.
+func TestReadAvoidsOwnCorruptSSTable(t *testing.T) {
+	runServing(t, three, func(c *nodes) {
+		c.corruptSSTable(0, 1)
+		if err := c.put(0, helenus.All, "ks", 1, 2, "kept"); err != nil {
+			c.Fatal(err)
+		}
+		for _, cl := range []helenus.Consistency{helenus.One, helenus.LocalOne, helenus.Quorum} {
+			c.wantRows(0, cl, c.command("ks", 1), "1=kept")
+			c.wantRows(0, cl, c.command("ks"), "1=kept")
+		}
+		c.setDead(1, true)
+		c.setDead(2, true)
+		if text, err := c.read(0, helenus.One, c.command("ks", 1)); err == nil {
+			c.Errorf("without another replica, the read returned %q", text)
+		}
+	})
+}
+
 // TestReadLevels: a read succeeds if enough replicas live, and says how many do
 // if not (scenario 1).
 func TestReadLevels(t *testing.T) {

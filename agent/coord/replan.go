@@ -256,10 +256,10 @@ func (c *Coordinator) retryRead(r *Read, err error) bool {
 		c.startRead(r)
 		return true
 	}
-	// This node has tried to serve the read alone. Its store refuses before it returns any row.
+	// This node has tried to serve the read alone.
 	if replica.IsLoss(err) && !r.keepSpares {
 		r.keepSpares = true
-		r.Trace.Event("Replanning the read: this node has lost data")
+		r.Trace.Event("Replanning the read: this node has lost data or has a corrupt SSTable")
 		c.startRead(r)
 		return true
 	}

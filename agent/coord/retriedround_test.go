@@ -492,8 +492,8 @@ func (h hinderedRow) Mutation(micros int64) ([]byte, error) {
 	return h.otherRow.Mutation(micros)
 }
 
-// beginRefetch corrupts an SSTable of node i that has partition k, and starts to replace it.
-func (c *nodes) beginRefetch(i, k int) *store.Refetch {
+// corruptSSTable corrupts an SSTable of node i that has partition k.
+func (c *nodes) corruptSSTable(i, k int) {
 	c.Helper()
 	must := func(err error) {
 		c.Helper()
@@ -518,8 +518,17 @@ func (c *nodes) beginRefetch(i, k int) *store.Refetch {
 	if n.store.Verify(c.Context(), table, store.VerifyOptions{}, func(int64) {}) == nil {
 		c.Fatalf("none of %q is corrupt", names)
 	}
+}
+
+// beginRefetch corrupts an SSTable of node i that has partition k, and starts to replace it.
+func (c *nodes) beginRefetch(i, k int) *store.Refetch {
+	c.Helper()
+	c.corruptSSTable(i, k)
+	n, table := c.all[i], c.table("ks").ID
 	refetch, err := n.store.BeginRefetch(c.Context(), table)
-	must(err)
+	if err != nil {
+		c.Fatal(err)
+	}
 	c.state = c.apply(c.state, meta.Refetch{Host: n.id, Tables: []schema.TableID{table}})
 	for _, n := range c.all {
 		n.states.publish(c.state)

@@ -267,10 +267,10 @@ func (r *Replica) Read(planned meta.Epoch, command *row.Command, c ReadOwner) {
 	})
 }
 
-// IsLoss reports whether a local Read was refused because this node has lost data that it would read.
+// IsLoss reports whether a local Read has failed because this node has lost data that it needs, or cannot read it.
 func IsLoss(err error) bool {
 	_, ok := errors.AsType[*store.LossError](err)
-	return ok
+	return ok || store.IsUnreadable(err)
 }
 
 // ReadStored is like Read, but scans whatever this node stores: the command may cover tokens that the node does not
