@@ -594,7 +594,7 @@ func (c *compaction) publish(old []*sstable.Table, result *compact.Result, fresh
 		return &view{active: v.active, flushing: v.flushing, files: append(withoutFiles(v.files, old), fresh...)}
 	})
 	t.obsoleteBytes.Add(compact.Bytes(old))
-	result.Retire()
+	t.addRemoval(result.Retire())
 	return announced
 }
 

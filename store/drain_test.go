@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"helenus/internal/cql/schema"
@@ -15,6 +17,7 @@ import (
 	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 	"helenus/store/row"
+	"helenus/store/snapshot"
 	"helenus/store/transfer"
 )
 
@@ -268,19 +271,42 @@ func TestTruncateMissedDuringRestore(t *testing.T) {
 	}
 }
 
-// A restore that only adds SSTables may rely on those that the table has, and a TRUNCATE then removes just these.
+// A restore that only adds SSTables may rely on those that the table has. A TRUNCATE must not remove just these, and
+// leave the others to a refresh. The test cuts the power after every file system operation of the TRUNCATE.
 func TestRefreshAfterTruncateOfAddingRestore(t *testing.T) {
-	o := newOffline(t, true)
+	o, r := newOffline(t, true), rand.New(rand.NewPCG(7, 8))
 	o.each("saved", "", func(name string) {
 		copyFile(t, o.mem, "saved/"+name, o.dir+"/"+strings.Replace(name, "nb-", "nb-10", 1))
 	})
-	s, err := o.open(o.mem)
+	var mu sync.Mutex
+	var images []*vfstest.Mem
+	var truncating atomic.Bool
+	s, err := o.open(vfstest.NewTraced(o.mem, nil, func(op vfstest.Op) {
+		mu.Lock()
+		defer mu.Unlock()
+		if truncating.Load() && op.Mutates() {
+			images = append(images, o.mem.Crash(r))
+		}
+	}))
 	must(t, err)
-	defer s.Close()
 	next := o.def.Emptied(schema.TableID{0xEE}, schema.TableID{})
+	truncating.Store(true)
 	must(t, s.SetSchema(schemaOf(next), 2))
-	if err := s.Refresh(t.Context(), next.ID, transfer.ImportOptions{}); !strings.Contains(fmt.Sprint(err), "import") {
-		t.Errorf("the refresh returned %v, and the table has %v", err, values(t, s, next))
+	must(t, s.Close())
+	for i, image := range append(images, o.mem) {
+		s := reopen(t, image, next, 2)
+		must(t, s.AcceptLoss(t.Context(), next.ID)) // without its manifest, the generation cannot disown the SSTables
+		must(t, s.Refresh(t.Context(), next.ID, transfer.ImportOptions{}))
+		checkRows(t, s, next, fmt.Sprint("after crash ", i, " and a refresh"), "map[]")
+		all, err := s.Snapshots.List()
+		must(t, err)
+		all = slices.DeleteFunc(all, func(x snapshot.Info) bool { return !strings.HasPrefix(x.Tag, RefusedPrefix) })
+		if len(all) != 1 {
+			t.Fatalf("after crash %d, the restore is in %v", i, all)
+		}
+		importSnapshot(t, s, next, all[0])
+		checkRows(t, s, next, fmt.Sprint("after crash ", i, " and an import"), "map[1:2 7:7 8:8]")
+		must(t, s.Close())
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
@@ -14,6 +15,7 @@ import (
 	"helenus/store/repairhash"
 	"helenus/store/snapshot"
 	"helenus/store/sstable"
+	"helenus/store/transfer"
 )
 
 // pendingDrops removes the files of dropped tables in the background. Several workers run at once, because each removal
@@ -83,7 +85,7 @@ func (d *pendingDrops) work() {
 	}
 }
 
-// await waits until the files of a dropped table are removed, except those that are still being read.
+// await waits until the files of a dropped table are removed.
 func (d *pendingDrops) await(id schema.TableID) {
 	d.mu.Lock()
 	x := d.pending[id]
@@ -124,13 +126,10 @@ func (t *table) removeDropped(n *dropRecord) error {
 	for _, g := range v.memtables() {
 		g.writers.Wait()
 	}
-	if t.truncated && t.isRestoring() {
-		def := t.def.Load()
-		// The next generation does not load them by itself, because the TRUNCATE may be later than the restore.
-		t.store.opts.Log.Error("a table was truncated before its restored SSTables were loaded; load or remove them",
-			"dirs", t.dirs, "load_with", "ctl refresh "+def.Keyspace+" "+def.Name)
-	}
 	files, err := t.snapshotDropped(n, v, upTo)
+	if err == nil && t.isRestoring() {
+		err = t.abandonRestore(files, n.at[t.id])
+	}
 	if err != nil {
 		// Keep the SSTables rather than lose data without a snapshot. The log records are discarded regardless, or they
 		// would pin their segments forever.
@@ -150,17 +149,43 @@ func (t *table) removeDropped(n *dropRecord) error {
 	t.store.Caches.rows.clear(t)
 	t.releaseFiles(files[len(v.files):])
 	v.release()
-	areStillRead := t.obsoleteBytes.Load() > 0
-	mayBeInRestore := t.isRestoring() && len(v.files) > 0
-	if areStillRead || mayBeInRestore {
-		t.directory.mayLoseCopies.Store(true)
-	}
+	err = errors.Join(err, t.finishRemovals())
 	err = errors.Join(err, t.removeDir())
 	t.store.memory.wakeWriter()
 	if err != nil {
 		return fmt.Errorf("store: drop %s: %w", t.def.Load().QualifiedName(), err)
 	}
 	return nil
+}
+
+// abandonRestore deals with the SSTables of an offline restore that a dropped table has not loaded. The next generation
+// does not load them by itself, because the TRUNCATE may be later than the restore. own are the SSTables that are about
+// to be removed with the table, and at is the time of the drop.
+func (t *table) abandonRestore(own []*sstable.Table, at time.Time) error {
+	def, log := t.def.Load(), t.store.opts.Log
+	if len(own) == 0 {
+		if t.truncated {
+			log.Error("a table was truncated before its restored SSTables were loaded; load or remove them",
+				"dirs", t.dirs, "load_with", "ctl refresh "+def.Keyspace+" "+def.Name)
+		}
+		return nil
+	}
+	// The restore may include the table's own SSTables. A refresh would load the rest without their tombstones, so all
+	// are set aside together.
+	restored, err := t.sstablesBesides(own)
+	if err != nil {
+		return err
+	}
+	var kept []transfer.Location
+	for _, f := range own {
+		kept = append(kept, transfer.Location{Dir: f.Dir(), Descriptor: f.Descriptor()})
+	}
+	dirs, err := t.store.setAside(restored, kept, at)
+	if err == nil {
+		log.Error("a table was truncated or dropped before its restored SSTables were loaded; they are now in a "+
+			"snapshot, from which ctl import loads them", "table", def.QualifiedName(), "dirs", dirs)
+	}
+	return err
 }
 
 // snapshotDropped flushes a dropped table's memtables and takes its automatic snapshot, if that is enabled. It returns
@@ -224,7 +249,7 @@ func (t *table) detachView() (*view, commitlog.Position) {
 }
 
 // removeDir removes the table's index entries and saved repair hashes, and then its directories if they are empty. A
-// directory remains if it still contains open SSTables, snapshots or an operator's own files.
+// directory remains if it still contains open index entries, snapshots or an operator's own files.
 func (t *table) removeDir() error {
 	t.directory.mu.Lock()
 	defer t.directory.mu.Unlock()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -133,6 +134,8 @@ func TestConcurrentFlushes(t *testing.T) {
 // openFiles counts the open handles of each file, and fails a test that removes an open SSTable.
 type openFiles struct {
 	t *testing.T
+	// removesOpen is the directory from which open SSTables are removed, if any; see finishRemovals.
+	removesOpen string
 
 	mu      sync.Mutex
 	handles map[string]int
@@ -147,7 +150,7 @@ func (o *openFiles) note(op vfstest.Op) vfstest.Fault {
 	case vfstest.OpClose:
 		o.handles[op.Name]--
 	case vfstest.OpRemove:
-		if o.handles[op.Name] > 0 && strings.HasSuffix(op.Name, "Data.db") {
+		if o.handles[op.Name] > 0 && strings.HasSuffix(op.Name, "Data.db") && path.Dir(op.Name) != o.removesOpen {
 			o.t.Errorf("%s was removed while it was open", op.Name)
 		}
 	}
@@ -167,6 +170,9 @@ func TestSSTablesAreClosedBeforeRemoval(t *testing.T) {
 		for _, inUse := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s/inUse=%v", name, inUse), func(t *testing.T) {
 				mem, open := vfstest.NewMem(), &openFiles{t: t, handles: map[string]int{}}
+				if name == "drop table" && inUse {
+					open.removesOpen = tableDir("data/ks", definition(t, 0, 864000))
+				}
 				s, plain := openTiny(t, vfstest.NewFaulty(mem, open.note), func(o *Options) { o.AutoSnapshot = true })
 				defer s.Close()
 				next := *plain

@@ -476,7 +476,8 @@ func filePosition(p commitlog.Position) sstable.Position {
 	return sstable.Position{Segment: int64(p.Segment), Offset: int32(p.Offset)}
 }
 
-// removeFiles atomically marks SSTables as obsolete. They are deleted once all of them have been released.
+// removeFiles atomically marks SSTables as obsolete. They are deleted once all of them have been released. The caller
+// holds filesMutex.
 func (t *table) removeFiles(files []*sstable.Table) error {
 	remove := make([]sstable.Descriptor, len(files))
 	for i, f := range files {
@@ -495,17 +496,29 @@ func (t *table) removeFiles(files []*sstable.Table) error {
 		return err
 	}
 	t.obsoleteBytes.Add(compact.Bytes(files))
-	left := new(atomic.Int32)
-	left.Store(int32(len(files)))
-	for _, f := range files {
-		f.MarkObsolete(func() error {
-			if left.Add(-1) > 0 {
-				return nil
-			}
-			return txn.Release()
-		})
-	}
+	t.addRemoval(txn.Retire(slices.Clone(files)))
 	return nil
+}
+
+// addRemoval remembers a removal for finishRemovals. The caller holds filesMutex.
+func (t *table) addRemoval(r *sstable.Removal) {
+	t.removals = append(slices.DeleteFunc(t.removals, (*sstable.Removal).IsDone), r)
+}
+
+// finishRemovals deletes the obsolete SSTables of a dropped table that are still being read. An operator may next copy
+// a snapshot with the same names into the directories, and a later deletion would hit those copies. The caller holds
+// filesMutex.
+func (t *table) finishRemovals() (err error) {
+	t.removals = slices.DeleteFunc(t.removals, (*sstable.Removal).IsDone)
+	if len(t.removals) == 0 {
+		return nil
+	}
+	t.store.Snapshots.taking.Lock()
+	defer t.store.Snapshots.taking.Unlock()
+	for _, r := range t.removals {
+		err = errors.Join(err, r.Finish())
+	}
+	return err
 }
 
 // txnIDs generates the ids of SSTable transactions, which are version 1 UUIDs. The random part comes from one seed that

@@ -28,20 +28,17 @@ type tableDirectory struct {
 	// transactions has the counters of txnIDs, by kind. With counters of their own, two generations that flush in the
 	// same microsecond would write and remove one transaction log, and the node would refuse writes.
 	transactions [2]atomic.Uint32
-	// mayLoseCopies is set once SSTables of a removed table may be deleted after an operator has put a snapshot into the
-	// directories. The snapshot can have the same names, and what is left of it would lack rows and tombstones.
-	mayLoseCopies atomic.Bool
 
 	// mu is held while the directories are created or removed. It guards the fields below.
 	mu      lock.Mutex
-	hadDrop bool // a table has been removed; SSTables that are still being read remain, with their transaction log
+	hadDrop bool // a table has been removed
 	users   int  // the tables that are open and not being removed
 	// manifests has those of the open tables, and the stored ones of tables that the schema does not have.
 	manifests map[schema.TableID]*manifest
 }
 
 // tableDirectories holds a tableDirectory for each name that was used since the store was opened. None is removed,
-// because a stream or a backup may still hold SSTables of a dropped table, and deletes them by name when it ends.
+// because a stream or a backup may still hold SSTables of a dropped table, and cleans up its directories when it ends.
 type tableDirectories struct {
 	mu     checked.Mutex
 	byName map[string]*tableDirectory
@@ -220,5 +217,5 @@ func (t *table) inherit(old *table) {
 }
 
 // AwaitDrops waits until the tables that have been dropped or truncated so far have their automatic snapshots, and
-// their SSTables are removed. Only an SSTable that is still being read remains.
+// their SSTables are removed.
 func (s *Store) AwaitDrops(ctx context.Context) error { return s.drops.awaitAll(ctx) }

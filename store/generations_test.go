@@ -200,42 +200,90 @@ func TestRefreshAfterFailedSnapshot(t *testing.T) {
 	must(t, s.Close())
 }
 
-// A backup or a stream can hold SSTables long after their TRUNCATE, and then deletes them by name. A refresh must not
-// load the rest of a snapshot that has one of those names.
+// A backup or a stream can hold SSTables long after their TRUNCATE, also those that a compaction has replaced. Whenever
+// it ends, it must have read its own SSTables, and must leave alone the copies that have taken their names.
 func TestRefreshAfterTruncateOfHeldSSTables(t *testing.T) {
-	for _, released := range []string{"before the TRUNCATE", "before the refresh", "after the refresh"} {
-		mem := vfstest.NewMem()
-		snapshotOf(t, mem, "backup", 7, 8, 9)
-		s, old, next := openFilled(t, mem, withAutoSnapshot)
-		oldTable := s.table(old.ID)
-		held, err := oldTable.acquireFiles()
-		must(t, err)
-		reach := func(moment string) {
-			if moment == released {
-				oldTable.releaseFiles(held)
-			}
+	for _, isCompacted := range []bool{false, true} {
+		for _, ends := range []string{"before the TRUNCATE", "before the copy", "after the copy", "after the refresh",
+			"in a crash"} {
+			t.Run(fmt.Sprint(ends, ", compacted: ", isCompacted), func(t *testing.T) {
+				refreshAfterTruncate(t, isCompacted, ends)
+			})
 		}
-		reach("before the TRUNCATE")
-		must(t, s.SetSchema(schemaOf(next), 2))
-		must(t, s.AwaitDrops(t.Context()))
-		linkSSTables(t, mem, "backup", tableDir("data/ks", old))
-		reach("before the refresh")
-		err = s.Refresh(t.Context(), next.ID, transfer.ImportOptions{})
-		reach("after the refresh")
-		if err != nil {
-			if released == "before the TRUNCATE" || !strings.Contains(err.Error(), "ctl import") {
-				t.Errorf("released %s: the refresh returned %v", released, err)
-			}
-			if dirs, _ := s.SetAsideUnknown(t.Context(), next.ID); len(dirs) > 0 {
-				t.Errorf("released %s: a part of the backup was moved to %v", released, dirs)
-			}
-			must(t, s.Import(t.Context(), next.ID, []string{"backup"}, transfer.ImportOptions{}))
-		}
-		if got := fmt.Sprint(values(t, s, next)); got != "map[7:8 8:9 9:10]" {
-			t.Errorf("released %s: the table has %s", released, got)
-		}
-		must(t, s.Close())
 	}
+}
+
+func refreshAfterTruncate(t *testing.T, isCompacted bool, ends string) {
+	ctx, mem := t.Context(), vfstest.NewMem()
+	snapshotOf(t, mem, "backup", 7, 8, 9)
+	s, old, next := openFilled(t, mem, withAutoSnapshot)
+	defer s.Close()
+	dir := tableDir("data/ks", old)
+	held, err := s.Export(ctx, old.ID, []token.Range{token.Whole()})
+	must(t, err)
+	defer held.Close()
+	if isCompacted {
+		must(t, s.Compact(ctx, old.ID))
+	}
+	reach := func(moment string) {
+		if moment != ends {
+			return
+		}
+		must(t, held.Files[0].Table().SetRepairedAt(1))
+		receiver, def := openTiny(t, vfstest.NewMem(), nil)
+		defer receiver.Close()
+		in, err := receiver.NewIncoming(def.ID, nil)
+		must(t, err)
+		receive(t, held, in)
+		held.Close()
+		must(t, receiver.Ingest(ctx, in))
+		checkRows(t, receiver, def, "after the stream", "map[1:1 2:2]")
+	}
+	reach("before the TRUNCATE")
+	must(t, s.SetSchema(schemaOf(next), 2))
+	must(t, s.AwaitDrops(ctx))
+	reach("before the copy")
+	// A name that remained would be a link to the automatic snapshot, which cp overwrites in place.
+	names, err := mem.List(dir)
+	must(t, err)
+	if !slices.Equal(names, []string{snapshot.DirName}) {
+		t.Errorf("after the TRUNCATE, the directory has %v", names)
+	}
+	linkSSTables(t, mem, "backup", dir)
+	reach("after the copy")
+	if ends == "in a crash" {
+		s = reopen(t, mem.Kill(), next, 2)
+		defer s.Close()
+	}
+	must(t, s.Refresh(ctx, next.ID, transfer.ImportOptions{}))
+	reach("after the refresh")
+	checkRows(t, s, next, "after the refresh", "map[7:8 8:9 9:10]")
+}
+
+// A snapshot links the files of its SSTables by name, so a TRUNCATE must not remove them meanwhile.
+func TestTruncateDuringSnapshot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		release := make(chan struct{})
+		disk := vfstest.NewFaulty(vfstest.NewMem(), func(op vfstest.Op) (fault vfstest.Fault) {
+			if op.Kind == vfstest.OpLink && strings.Contains(op.String(), "/manual/") {
+				<-release
+			}
+			return fault
+		})
+		s, old, next := openFilled(t, disk, func(o *Options) { o.Now = time.Now })
+		taken := make(chan error)
+		go func() { taken <- s.Snapshots.Take(t.Context(), "manual", []schema.TableID{old.ID}, SnapshotOptions{}) }()
+		synctest.Wait()
+		must(t, s.SetSchema(schemaOf(next), 2))
+		synctest.Wait()
+		close(release)
+		must(t, <-taken)
+		all, err := s.Snapshots.List()
+		must(t, err)
+		importSnapshot(t, s, next, all[0])
+		checkRows(t, s, next, "after the import", "map[1:1 2:2]")
+		must(t, s.Close())
+	})
 }
 
 // linkSSTables puts the SSTables of one directory into another, in the place of any with the same names.

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"slices"
 	"strconv"
+	"time"
 
 	"helenus"
 	"helenus/internal/assert"
@@ -482,8 +483,14 @@ func (s *Store) SetAsideUnknown(ctx context.Context, id schema.TableID) (dirs []
 	if err != nil {
 		return nil, err
 	}
-	tag := fmt.Sprintf("%s%d", RefusedPrefix, s.opts.Now().UnixMilli())
-	for _, x := range sets {
+	return s.setAside(sets, nil, s.opts.Now())
+}
+
+// setAside puts SSTables into the snapshot refused-<at>, and returns its directories. It removes the originals of
+// moved, and leaves those of kept. It can be repeated after a crash.
+func (s *Store) setAside(moved, kept []transfer.Location, at time.Time) (dirs []string, err error) {
+	tag := fmt.Sprintf("%s%d", RefusedPrefix, at.UnixMilli())
+	for _, x := range slices.Concat(moved, kept) {
 		err := s.Snapshots.catalog.AddFiles(x.Dir, tag, func(dir string) error {
 			dirs = append(dirs, dir)
 			return transfer.Link(s.opts.FS, x, transfer.Location{Dir: dir, Descriptor: x.Descriptor}, false)
@@ -494,11 +501,12 @@ func (s *Store) SetAsideUnknown(ctx context.Context, id schema.TableID) (dirs []
 	}
 	// The originals go only now that all links are durable, so that a crash cannot leave the operator without a
 	// complete copy.
-	for _, x := range sets {
+	for _, x := range moved {
 		if err := transfer.Remove(s.opts.FS, x); err != nil {
 			return nil, err
 		}
 	}
+	slices.Sort(dirs)
 	return slices.Compact(dirs), nil
 }
 
@@ -510,7 +518,7 @@ func (t *table) copiedSSTables(ctx context.Context) ([]transfer.Location, error)
 	}
 	// A snapshot shares the names of some SSTables with the generation that it was taken of. Those would be skipped,
 	// and the others loaded without their tombstones.
-	if t.directory.hasOthersSSTables(t.id) || t.directory.mayLoseCopies.Load() {
+	if t.directory.hasOthersSSTables(t.id) {
 		return nil, errors.New("SSTables from before a TRUNCATE or DROP have stayed in the directory, and cannot be " +
 			"told from copies with the same names: use ctl import on the backup's own directory")
 	}
@@ -581,19 +589,28 @@ func listSSTables(fsys vfs.FS, dir string) ([]sstable.Descriptor, error) {
 }
 
 // unknownSSTables returns the SSTables in the table's directories that the table does not use. Some may lack Data.db.
-func (t *table) unknownSSTables(ctx context.Context) (out []transfer.Location, err error) {
-	// The SSTables of a retired generation are not an operator's either. Loading them would undo a TRUNCATE.
+func (t *table) unknownSSTables(ctx context.Context) ([]transfer.Location, error) {
 	if err := t.store.AwaitDrops(ctx); err != nil {
 		return nil, err
 	}
-	isRetired := listedIn(t.directory.others(t.id))
-	// An SSTable that the store itself is creating or removing is not in the view either, and must not be mistaken for
-	// an operator's. Holding filesMutex excludes flushes. Every other such operation keeps a transaction log in the
-	// directory until the view reflects its change, so the SSTables that those logs name are left out.
 	if err := t.filesMutex.LockContext(ctx); err != nil {
 		return nil, err
 	}
 	defer t.filesMutex.Unlock()
+	files, err := t.acquireFiles()
+	if err != nil {
+		return nil, err
+	}
+	defer t.releaseFiles(files)
+	return t.sstablesBesides(files)
+}
+
+// sstablesBesides returns the SSTables in the table's directories that are an operator's. files are the table's own.
+// The caller holds filesMutex.
+func (t *table) sstablesBesides(files []*sstable.Table) (out []transfer.Location, err error) {
+	// An SSTable that the store itself is creating or removing is not among files either. Holding filesMutex excludes
+	// the table's flushes. Every other such operation keeps a transaction log in the directory until the view reflects
+	// its change, so the SSTables that those logs name are left out.
 	fsys := t.store.opts.FS
 	before, err := sstable.InTransaction(fsys, t.dirs...)
 	if err != nil {
@@ -614,16 +631,14 @@ func (t *table) unknownSSTables(ctx context.Context) (out []transfer.Location, e
 	if err != nil {
 		return nil, err
 	}
-	files, err := t.acquireFiles()
-	if err != nil {
-		return nil, err
-	}
-	defer t.releaseFiles(files)
+	// The SSTables of another generation are not an operator's either. Loading a retired one would undo a TRUNCATE. The
+	// manifests are read last, because a later generation lists an SSTable before it removes its transaction log.
+	isOthers := listedIn(t.directory.others(t.id))
 	return slices.DeleteFunc(out, func(x transfer.Location) bool {
 		ours := slices.ContainsFunc(files, func(f *sstable.Table) bool {
 			return f.Dir() == x.Dir && f.Descriptor() == x.Descriptor
 		})
-		return ours || isRetired(x.Descriptor) || before[x.Descriptor] || after[x.Descriptor]
+		return ours || isOthers(x.Descriptor) || before[x.Descriptor] || after[x.Descriptor]
 	}), nil
 }
 

@@ -303,12 +303,22 @@ func (x *lossTrial) snapshot(truncates bool) {
 	if truncates {
 		x.note("truncate")
 		x.closeRefetch()
+		old := x.store.table(x.def.ID)
+		held, err := old.acquireFiles()
+		must(x.t, err)
 		x.epoch++
 		x.def = x.def.Emptied(schema.TableID{0xEE, byte(x.epoch)}, schema.TableID{})
 		must(
 			x.t,
 			errors.Join(x.store.SetSchema(schemaOf(x.def), x.epoch), x.healthy.SetSchema(schemaOf(x.def), x.epoch)),
 		)
+		must(x.t, x.store.AwaitDrops(ctx))
+		for _, f := range held {
+			if left := x.filesOf(transfer.Location{Dir: f.Dir(), Descriptor: f.Descriptor()}); len(left) > 0 {
+				x.t.Fatalf("%v have outlasted the TRUNCATE, and keep names that a copy can have", left)
+			}
+		}
+		old.releaseFiles(held)
 		defer clear(x.rows)
 	} else {
 		x.note("snapshot: %v", x.store.Snapshots.Take(ctx, "manual", []schema.TableID{x.def.ID}, SnapshotOptions{}))

@@ -117,8 +117,11 @@ func (r *Refetch) finish(ctx context.Context) error {
 	}
 	r.losses++
 	if len(r.old) > 0 {
-		err := s.Snapshots.catalog.TakeTimed(t.forSnapshot(r.old, s.opts.Cluster.Describe()), "recovered-%d-%s",
-			s.opts.Now(), 0)
+		old := t.forSnapshot(r.old, s.opts.Cluster.Describe())
+		// Outside a step, a TRUNCATE could delete the files while they are being linked.
+		err := r.step(ctx, func() error {
+			return s.Snapshots.catalog.TakeTimed(old, "recovered-%d-%s", s.opts.Now(), 0)
+		})
 		if err != nil {
 			return err
 		}

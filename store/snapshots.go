@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/lock"
 	"helenus/store/snapshot"
 	"helenus/store/sstable"
 )
@@ -16,6 +17,8 @@ type Snapshots struct {
 	store   *Store
 	catalog *snapshot.Catalog
 	backups atomic.Bool // incremental backups are on; see snapshot.BackupsName
+	// taking is held while Take refers to SSTables. It links them by name, so a DROP must not delete them meanwhile.
+	taking lock.Mutex
 }
 
 func newSnapshots(s *Store) *Snapshots {
@@ -57,6 +60,10 @@ func (sn *Snapshots) Take(ctx context.Context, tag string, ids []schema.TableID,
 	}
 	var tables []snapshot.Table
 	cluster := s.opts.Cluster.Describe()
+	if err := sn.taking.LockContext(ctx); err != nil {
+		return err
+	}
+	defer sn.taking.Unlock()
 	for _, id := range ids {
 		t := s.table(id)
 		if t == nil {

@@ -39,6 +39,9 @@ type table struct {
 	// compaction or ingestion.
 	filesMutex lock.Mutex
 
+	// removals delete the obsolete SSTables; some may be done. filesMutex guards it.
+	removals []*sstable.Removal
+
 	manifest manifest
 	refetch  atomic.Pointer[Refetch] // the one in progress, or nil; changed while holding filesMutex
 	losses   atomic.Uint64           // how often recordLoss was called; changed while holding filesMutex

@@ -96,28 +96,14 @@ type Job struct {
 // Result is a committed compaction. The old files remain until Retire has been called and all references to the inputs
 // are released.
 type Result struct {
-	New     []sstable.Descriptor // in key order; empty if everything was purged
-	job     *Job
-	txn     *sstable.Txn
-	pending atomic.Int32
+	New []sstable.Descriptor // in key order; empty if everything was purged
+	job *Job
+	txn *sstable.Txn
 }
 
 // Retire marks the inputs obsolete, so that they are deleted once all of them are unreferenced. The caller must take
 // the inputs out of service before calling Retire, and release its references afterwards.
-func (r *Result) Retire() {
-	old := r.job.old()
-	r.pending.Store(int32(len(old)))
-	for _, t := range old {
-		t.MarkObsolete(func() error {
-			// Release deletes all inputs at once, so it must wait for the last of them. Otherwise it would delete
-			// SSTables that are still in use.
-			if r.pending.Add(-1) > 0 {
-				return nil
-			}
-			return r.txn.Release()
-		})
-	}
-}
+func (r *Result) Retire() *sstable.Removal { return r.txn.Retire(r.job.old()) }
 
 func (j *Job) old() []*sstable.Table {
 	return append(append([]*sstable.Table(nil), j.Inputs...), j.Expired...)

@@ -48,6 +48,9 @@ func (t *Table) SetRepairedAt(millis int64) error {
 func (t *Table) relabel(change func(*Label)) error {
 	t.labelMutex.Lock()
 	defer t.labelMutex.Unlock()
+	if t.fs.isDetached() { // its files are deleted, and their names may be another SSTable's
+		return nil
+	}
 	to := Label{t.Level(), t.RepairedAt(), t.PendingRepair()}
 	change(&to)
 	if err := Relabel(t.o.FS, t.o.Dir, t.o.Descriptor, to); err != nil {

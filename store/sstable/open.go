@@ -51,6 +51,8 @@ type loader struct{ *Table }
 
 func newLoader(o OpenOptions) loader {
 	t := &Table{o: o}
+	t.fs.FS = o.FS
+	t.o.FS = &t.fs
 	t.files = componentSet{o: &t.o, lastCacheKey: cache.Key{File: o.Cache.NextFile()}}
 	t.refs.Store(1)
 	return loader{t}

@@ -48,6 +48,7 @@ type OpenOptions struct {
 // Unref closes the files, and removes them if the SSTable is obsolete. It is safe for concurrent use.
 type Table struct {
 	o       OpenOptions
+	fs      tableFS // o.FS points to it
 	layout  layout
 	meta    *Meta
 	view    atomic.Pointer[schemaView]
@@ -168,7 +169,7 @@ func (t *Table) Unref() error {
 	if n > 0 {
 		return nil
 	}
-	err := t.files.close()
+	err := errors.Join(t.files.close(), t.fs.closeHeld())
 	if t.unreadable == nil {
 		t.o.Keys.DropFile(t.segmentCacheID)
 	}
@@ -183,7 +184,7 @@ func (t *Table) Unref() error {
 }
 
 // MarkObsolete arranges for the SSTable to be deleted: the last call of Unref closes the files and then calls remove.
-// remove is usually the Release method of the transaction that replaced the SSTable.
+// Txn.Retire calls it for the SSTables that a transaction has replaced.
 func (t *Table) MarkObsolete(remove func() error) { t.obsolete.Store(&remove) }
 
 // Descriptor returns the SSTable's descriptor.

@@ -168,7 +168,7 @@ func (in *Staging) Check(o ImportOptions) error {
 }
 
 // Link durably gives all files of an SSTable a second location. It copies them if copied is set or links are
-// impossible.
+// impossible. It replaces the files that an earlier attempt has left there.
 func Link(fsys vfs.FS, from, to Location, copied bool) error {
 	return link(fsys, from, to, copied, func(sstable.Component) bool { return true })
 }
@@ -192,6 +192,10 @@ func link(fsys vfs.FS, from, to Location, copied bool, wanted func(sstable.Compo
 
 // linkOrCopy hard-links a file. It copies instead if the original must stay untouched or is on another file system.
 func linkOrCopy(fsys vfs.FS, from, to string, copied bool) error {
+	// An existing file may be a link to the original, which a copy would overwrite.
+	if err := fsys.Remove(to); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
 	// A hard link to a symbolic link would leave the table dependent on a file elsewhere.
 	if place, err := fsys.Resolve(from); err == nil && !copied && fsys.Link(place.Path, to) == nil {
 		return nil

@@ -1,0 +1,151 @@
+package sstable
+
+import (
+	"errors"
+	"io/fs"
+	"sync/atomic"
+
+	"helenus/internal/lock"
+	"helenus/internal/vfs"
+)
+
+// Removal deletes the SSTables that a transaction has replaced. It deletes them together, when the last one is closed.
+type Removal struct {
+	open atomic.Int32 // how many of them are not closed
+	done atomic.Bool
+
+	mu  lock.Mutex // guards the fields below; held while the files are deleted
+	txn *Txn       // nil once it is released
+	old []*Table
+}
+
+// Retire marks the SSTables that Commit has removed as obsolete. The caller must hold a reference on each, and take
+// them out of service.
+func (t *Txn) Retire(old []*Table) *Removal {
+	r := &Removal{txn: t, old: old}
+	r.open.Store(int32(len(old)))
+	for _, f := range old {
+		f.MarkObsolete(func() error {
+			if r.open.Add(-1) > 0 {
+				return nil
+			}
+			return r.release()
+		})
+	}
+	return r
+}
+
+// IsDone reports whether the Removal will delete nothing more.
+func (r *Removal) IsDone() bool { return r.done.Load() }
+
+// Finish deletes the SSTables and the transaction log at once, so that other files can take their names. An SSTable
+// that is still open stays readable through file descriptors, but can no longer be linked.
+func (r *Removal) Finish() (err error) {
+	r.mu.Lock()
+	old := r.old
+	r.mu.Unlock()
+	for _, f := range old {
+		if f.Ref() {
+			f.detach()
+			err = errors.Join(err, f.Unref())
+		}
+	}
+	return errors.Join(err, r.release())
+}
+
+func (r *Removal) release() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.txn == nil {
+		return nil
+	}
+	err := r.txn.Release()
+	r.txn = nil
+	r.old = nil
+	r.done.Store(true)
+	return err
+}
+
+// detach opens all components, so that the SSTable never uses their names again. The caller holds a reference.
+func (t *Table) detach() {
+	t.labelMutex.Lock() // a relabel replaces components
+	defer t.labelMutex.Unlock()
+	if t.fs.isDetached() {
+		return
+	}
+	held := map[string]heldFile{}
+	for _, c := range streamableComponents {
+		name := t.files.path(c)
+		f, err := t.fs.OpenRead(name)
+		held[name] = heldFile{f, err}
+	}
+	t.fs.held.Store(&held)
+}
+
+// tableFS is the file system through which a Table reads the components that it does not keep open.
+type tableFS struct {
+	vfs.FS
+	// held is nil until the Table is detached, which precedes the deletion of its files. It is checked after each access
+	// by name. If it is still nil then, the name has led to the Table's own file.
+	held atomic.Pointer[map[string]heldFile]
+}
+
+// heldFile is a component of a detached Table, or the error from opening it.
+type heldFile struct {
+	vfs.File
+	err error
+}
+
+// Close does nothing, because all readers share the file.
+func (heldFile) Close() error { return nil }
+
+func (s *tableFS) isDetached() bool { return s.held.Load() != nil }
+
+// OpenRead implements vfs.FS.
+func (s *tableFS) OpenRead(name string) (vfs.File, error) {
+	f, err := s.FS.OpenRead(name)
+	if !s.isDetached() {
+		return f, err
+	}
+	if err == nil {
+		_ = f.Close() // read-only, and possibly another SSTable's
+	}
+	return s.openHeld(name)
+}
+
+// Stat implements vfs.FS.
+func (s *tableFS) Stat(name string) (vfs.Info, error) {
+	info, err := s.FS.Stat(name)
+	if !s.isDetached() {
+		return info, err
+	}
+	f, err := s.openHeld(name)
+	if err != nil {
+		return vfs.Info{}, err
+	}
+	size, err := f.Size()
+	return vfs.Info{Size: size}, err
+}
+
+func (s *tableFS) openHeld(name string) (vfs.File, error) {
+	f, ok := (*s.held.Load())[name]
+	if !ok {
+		return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrNotExist}
+	}
+	if f.err != nil {
+		return nil, f.err
+	}
+	return f, nil
+}
+
+func (s *tableFS) closeHeld() (err error) {
+	if !s.isDetached() {
+		return nil
+	}
+	for _, f := range *s.held.Load() {
+		if f.err == nil {
+			err = errors.Join(err, f.File.Close())
+		}
+	}
+	return err
+}
