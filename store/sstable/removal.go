@@ -85,8 +85,8 @@ func (t *Table) detach() {
 // tableFS is the file system through which a Table reads the components that it does not keep open.
 type tableFS struct {
 	vfs.FS
-	// held is nil until the Table is detached, which precedes the deletion of its files. It is checked after each access
-	// by name. If it is still nil then, the name has led to the Table's own file.
+	// held is nil until the Table is detached, which precedes the deletion of its files. It is checked after each
+	// access by name. If it is still nil then, the name has led to the Table's own file.
 	held atomic.Pointer[map[string]heldFile]
 }
 
