@@ -127,7 +127,7 @@ func (r *read) saveProgress() {
 // purger drops what the replicas may leave out of their responses.
 func (r *read) purger() row.Purger {
 	t, now := r.command.Table, r.command.Now
-	return row.Purger{Table: t, Now: now, GCBefore: r.batch.state.MayBePurgedBefore(t, now)}
+	return row.Purger{Table: t, Now: now, GCBefore: r.batch.state.MayBePurgedBefore(t, now), AnyTimestamp: true}
 }
 
 // includesDeletion reports whether the pages of a range show that its deletion has been applied. Replicas do not send

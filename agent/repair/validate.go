@@ -17,7 +17,8 @@ func (x *session) countLostRows(t *schema.Table, mutation []byte) (n int64, err 
 	}
 	m := row.ReadMutation(mutation)
 	// One replica may have purged a tombstone that the others must now keep for longer. That is not a loss.
-	purger := row.Purger{Table: t, Now: x.about.Now, GCBefore: state.MayBePurgedBefore(t, x.about.Now)}
+	purger := row.Purger{Table: t, Now: x.about.Now, GCBefore: state.MayBePurgedBefore(t, x.about.Now),
+		AnyTimestamp: true}
 	var update row.Update
 	for b, ok := m.Next(); ok; b, ok = m.Next() {
 		if err := update.Reset(b, t, p); err != nil {

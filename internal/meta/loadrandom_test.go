@@ -10,6 +10,7 @@ import (
 	"helenus/internal/cql/types"
 	"helenus/internal/meta/ddl"
 	"helenus/internal/test/testenv"
+	"helenus/store/row"
 )
 
 // loadHistory is a random history of one table. Unlike the model of a restore, it changes the table's options and
@@ -24,7 +25,7 @@ type loadHistory struct {
 
 	emptied    int64 // when the table was created or truncated
 	tombstones []heldTombstone
-	purged     int64 // the time of the newest tombstone that was purged since emptied
+	purged     int64 // the greatest timestamp that was purged since emptied, in seconds
 	// behind is the State of a node that has missed a BeginLoad and what followed, or nil.
 	behind *State
 	// keepsDefaults is set if the table's options never change. The age check then has no exceptions; see
@@ -33,7 +34,8 @@ type loadHistory struct {
 }
 
 type heldTombstone struct {
-	time int64
+	time  int64
+	ahead int64 // the seconds by which its timestamp, and that of the row that it deletes, are after time
 	// onOneReplica is set from its import until a repair has compared the replicas and succeeded.
 	onOneReplica bool
 	compared     bool // by the running repair
@@ -91,7 +93,8 @@ func (h *loadHistory) step() {
 		// With a short grace period, the age check does not allow for the deletes of the first hour.
 		if h.now > h.emptied+PurgeMargin || h.keepsDefaults {
 			h.steps = append(h.steps, "a client deletes")
-			h.tombstones = append(h.tombstones, heldTombstone{time: h.now})
+			h.tombstones = append(h.tombstones,
+				heldTombstone{time: h.now, ahead: oneOf[int64](h.rand, 0, 0, 2*loadHour, 20*loadDay)})
 		}
 	case 12:
 		h.replicate(oneOf(h.rand, "1", "3"))
@@ -198,16 +201,21 @@ func (h *loadHistory) purgeAndCheck() {
 	}
 	var kept []heldTombstone
 	for _, x := range h.tombstones {
-		if h.behind != nil && !x.missed && x.time < h.behind.GCBefore(t, h.now).Most() {
-			h.purged = max(h.purged, x.time)
+		timestamp := x.time + x.ahead
+		purgeTime := row.PurgeTime(t, timestamp*1e6, x.time)
+		if t.Options.GCGraceSeconds == 0 { // the age check does not allow for future timestamps then
+			timestamp = x.time
+		}
+		if h.behind != nil && !x.missed && purgeTime < h.behind.GCBefore(t, h.now).Most() {
+			h.purged = max(h.purged, timestamp)
 		}
 		switch {
-		case x.time >= horizon.Most():
+		case purgeTime >= horizon.Most():
 			kept = append(kept, x)
 		case x.onOneReplica && h.s.GCMode(t) == schema.GCRepair:
 			h.failf("the tombstone from %d is purged before a repair has spread it", x.time-loadStart)
 		default:
-			h.purged = max(h.purged, x.time)
+			h.purged = max(h.purged, timestamp)
 		}
 	}
 	h.tombstones = kept

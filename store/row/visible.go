@@ -200,7 +200,7 @@ func (v *View) nextLive() (*Row, error) {
 			return nil, err
 		}
 		if u.Marker != nil {
-			v.scan.Tombstones += v.held(max(deletedAt(u.Marker.Before), deletedAt(u.Marker.After)))
+			v.scan.Tombstones += v.held(max(v.deletedAt(u.Marker.Before), v.deletedAt(u.Marker.After)))
 			continue
 		}
 		if !v.inSlice(u.Row.Clustering.Order) {
@@ -228,33 +228,33 @@ func (v *View) nextLive() (*Row, error) {
 
 const unknownHorizon = math.MinInt64
 
-// held returns 1 if a tombstone that was created at the given time counts towards the read's limits, and otherwise 0.
-func (v *View) held(localTime int64) int {
+// held returns 1 if a tombstone with the given PurgeTime counts towards the read's limits, and otherwise 0.
+func (v *View) held(purgeTime int64) int {
 	if v.gcBefore == unknownHorizon && v.scan.Horizon != nil {
 		v.gcBefore = v.scan.Horizon.GCBefore().AtPrefix(v.p.Key().Prefix)
 	}
-	if localTime < v.gcBefore {
+	if purgeTime < v.gcBefore {
 		return 0
 	}
 	return 1
 }
 
-// deletedAt returns the local time of a deletion, or the lowest time if d deletes nothing.
-func deletedAt(d Deletion) int64 {
+// deletedAt returns the PurgeTime of a deletion, or the lowest time if d deletes nothing.
+func (v *View) deletedAt(d Deletion) int64 {
 	if d.IsLive() {
 		return math.MinInt64
 	}
-	return d.LocalTime
+	return PurgeTime(v.c.Table, d.Timestamp, d.LocalTime)
 }
 
-// diedAt returns the latest time at which a deletion or the expired marker of a row that is not live was written.
-func (r *Row) diedAt() int64 {
-	at := deletedAt(r.Deletion)
+// diedAt returns the latest PurgeTime among the deletions and the expired marker of a row that is not live.
+func (v *View) diedAt(r *Row) int64 {
+	at := v.deletedAt(r.Deletion)
 	for _, d := range r.Complex {
-		at = max(at, deletedAt(d.Deletion))
+		at = max(at, v.deletedAt(d.Deletion))
 	}
 	if !r.Liveness.IsEmpty() {
-		at = max(at, r.Liveness.writtenAt())
+		at = max(at, PurgeTime(v.c.Table, r.Liveness.Timestamp, r.Liveness.writtenAt()))
 	}
 	return at
 }
@@ -286,7 +286,7 @@ func (v *View) visiblePart(r *Row, buf *visibleRow, selected []bool) *Row {
 	for i := range r.Cells {
 		c := &r.Cells[i]
 		if !c.IsLive(now) {
-			held += v.held(c.LocalTime - int64(c.WrittenTTL()))
+			held += v.held(PurgeTime(v.c.Table, c.Timestamp, c.LocalTime-int64(c.WrittenTTL())))
 			continue
 		}
 		live++
@@ -297,7 +297,7 @@ func (v *View) visiblePart(r *Row, buf *visibleRow, selected []bool) *Row {
 	v.scan.Tombstones += held
 	if (live == 0 || v.c.Table.NeedsMarkers()) && !r.Liveness.IsLive(now) {
 		if held == 0 && (!r.Deletion.IsLive() || len(r.Complex) > 0 || !r.Liveness.IsEmpty()) {
-			v.scan.Tombstones += v.held(r.diedAt())
+			v.scan.Tombstones += v.held(v.diedAt(r))
 		}
 		return nil
 	}

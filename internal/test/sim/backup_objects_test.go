@@ -337,7 +337,7 @@ func TestRestoreAfterPurgeOfFutureExpiredValue(t *testing.T) {
 	testenv.Slow(t)
 	inRestoring(t, Layout{Nodes: 1}, "", func(r restoring) {
 		r.define("ALTER TABLE ks.t WITH gc_grace_seconds = 60")
-		future := r.nodes[0].Now().Add(24 * time.Hour).UnixMicro()
+		future := r.nodes[0].Now().UnixNano() // a nearer timestamp would delay the purge
 		r.exec(fmt.Sprintf("INSERT INTO ks.t (k, v) VALUES (-1, 2) USING TIMESTAMP %d AND TTL 60", future))
 		r.runJob(r.nodes[0], "/backup/now", "{}", "")
 		r.RunFor(63 * time.Second)
