@@ -127,8 +127,8 @@ func (t *table) removeDropped(n *dropRecord) error {
 		g.writers.Wait()
 	}
 	files, err := t.snapshotDropped(n, v, upTo)
-	if err == nil && t.isRestoring() {
-		err = t.abandonRestore(files, n.at[t.id])
+	if err == nil {
+		err = t.setAsideCopies(files, n.at[t.id])
 	}
 	if err != nil {
 		// Keep the SSTables rather than lose data without a snapshot. The log records are discarded regardless, or they
@@ -158,13 +158,13 @@ func (t *table) removeDropped(n *dropRecord) error {
 	return nil
 }
 
-// abandonRestore deals with the SSTables of an offline restore that a dropped table has not loaded. The next generation
-// does not load them by itself, because the TRUNCATE may be later than the restore. own are the SSTables that are about
-// to be removed with the table, and at is the time of the drop.
-func (t *table) abandonRestore(own []*sstable.Table, at time.Time) error {
+// setAsideCopies deals with the SSTables that an operator has copied into the directories of a dropped table, and that
+// it has not loaded. The next generation does not load them by itself, because the TRUNCATE may be later than the
+// restore. own are the SSTables that are about to be removed with the table, and at is the time of the drop.
+func (t *table) setAsideCopies(own []*sstable.Table, at time.Time) error {
 	def, log := t.def.Load(), t.store.opts.Log
 	if len(own) == 0 {
-		if t.truncated {
+		if t.truncated && t.isRestoring() {
 			log.Error("a table was truncated before its restored SSTables were loaded; load or remove them",
 				"dirs", t.dirs, "load_with", "ctl refresh "+def.Keyspace+" "+def.Name)
 		}
@@ -173,7 +173,7 @@ func (t *table) abandonRestore(own []*sstable.Table, at time.Time) error {
 	// The restore may include the table's own SSTables. A refresh would load the rest without their tombstones, so all
 	// are set aside together.
 	restored, err := t.sstablesBesides(own)
-	if err != nil {
+	if err != nil || len(restored) == 0 {
 		return err
 	}
 	var kept []transfer.Location

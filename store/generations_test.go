@@ -260,6 +260,26 @@ func refreshAfterTruncate(t *testing.T, isCompacted bool, ends string) {
 	checkRows(t, s, next, "after the refresh", "map[7:8 8:9 9:10]")
 }
 
+// The copy shares a name with an SSTable that the TRUNCATE removes, so a refresh must not load the rest.
+func TestRefreshOfCopyFromBeforeTruncate(t *testing.T) {
+	ctx, mem := t.Context(), vfstest.NewMem()
+	snapshotOf(t, mem, "backup", 7, 8, 9)
+	s, old, next := openFilled(t, mem, nil)
+	defer s.Close()
+	linkSSTables(t, mem, "backup", tableDir("data/ks", old))
+	must(t, s.SetSchema(schemaOf(next), 2))
+	must(t, s.Refresh(ctx, next.ID, transfer.ImportOptions{}))
+	checkRows(t, s, next, "after the refresh", "map[]")
+
+	all, err := s.Snapshots.List()
+	must(t, err)
+	if len(all) != 1 || !strings.HasPrefix(all[0].Tag, RefusedPrefix) {
+		t.Fatalf("the table has the snapshots %v", all)
+	}
+	importSnapshot(t, s, next, all[0])
+	checkRows(t, s, next, "after the import", "map[7:8 8:9 9:10]")
+}
+
 // A snapshot links the files of its SSTables by name, so a TRUNCATE must not remove them meanwhile.
 func TestTruncateDuringSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
