@@ -294,7 +294,20 @@ func (l *localRead) ReadDone(err error) {
 	if s := r.Command.Sources; s != nil {
 		r.Trace.Event(s.String())
 	}
+	if !r.keepSpares && isStorageFailure(err) {
+		r.keepSpares = true
+		r.Trace.Event("Replanning the read: this node cannot read its data")
+		c.startRead(r)
+		return
+	}
 	c.readDone(r, err)
+}
+
+// isStorageFailure reports whether a local read has failed in a way that another replica need not, as with lost data, a
+// corrupt SSTable or an I/O error. Those have no common type, so it excludes the errors that have another remedy.
+func isStorageFailure(err error) bool {
+	return err != nil && !isForClient(err) && replica.ReasonOf(err) == replica.ReasonUnknown &&
+		!errors.Is(err, budget.ErrNoMemory) && !row.NeedsLaterDefinition(err)
 }
 
 func (c *Coordinator) readDone(r *Read, err error) {

@@ -256,13 +256,6 @@ func (c *Coordinator) retryRead(r *Read, err error) bool {
 		c.startRead(r)
 		return true
 	}
-	// This node has tried to serve the read alone. Its store refuses before it returns any row.
-	if replica.IsLoss(err) && !r.keepSpares {
-		r.keepSpares = true
-		r.Trace.Event("Replanning the read: this node has lost data")
-		c.startRead(r)
-		return true
-	}
 	if !c.isStale(err) {
 		return false
 	}

@@ -267,12 +267,6 @@ func (r *Replica) Read(planned meta.Epoch, command *row.Command, c ReadOwner) {
 	})
 }
 
-// IsLoss reports whether a local Read was refused because this node has lost data that it would read.
-func IsLoss(err error) bool {
-	_, ok := errors.AsType[*store.LossError](err)
-	return ok
-}
-
 // ReadStored is like Read, but scans whatever this node stores: the command may cover tokens that the node does not
 // replicate. Its result must not count towards a consistency level.
 func (r *Replica) ReadStored(planned meta.Epoch, command *row.Command, c ReadOwner) {

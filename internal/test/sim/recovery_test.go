@@ -117,6 +117,9 @@ func TestLostTombstonesDoNotBringRowsBack(t *testing.T) {
 				r.RunFor(15 * time.Second)
 
 				damage(r, victim, tombstones)
+				if got := r.count(victim, helenus.One, "SELECT k FROM ks.t"); got != kept {
+					r.Errorf("the damaged node finds %d rows at ONE, want %d", got, kept)
+				}
 				r.wantsKeys("ks.t", helenus.Quorum, kept)
 				r.failingCtl(first, "repair ks t -full")
 				r.adminContains(first, "/status", "", "trouble")
