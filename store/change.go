@@ -293,6 +293,11 @@ func (t *table) redefine(def *schema.Table) {
 	if slices.ContainsFunc(def.Statics, isBack) || slices.ContainsFunc(def.Regulars, isBack) {
 		t.store.Caches.rows.clear(t) // cached rows lack the re-added columns
 	}
+	// Cached partitions keep the tombstones that compactions have purged. Reads would now return those again, and read
+	// repair would spread them. One from the future would then hide new writes; see row.PurgeTime.
+	if def.Options.GCGraceSeconds > old.Options.GCGraceSeconds {
+		t.store.Caches.rows.clear(t)
+	}
 }
 
 // hasSameRows reports whether two definitions of a table have exactly the same columns, types and indexes.

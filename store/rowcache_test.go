@@ -104,6 +104,33 @@ func TestRowCache(t *testing.T) {
 	wants(1, "1", 0)
 }
 
+// TestRowCacheForgetsTombstoneFromFuture undoes a delete as docs/applications/writes.md advises. If the cache kept the
+// tombstone, read repair would write it back to the other replicas.
+func TestRowCacheForgetsTombstoneFromFuture(t *testing.T) {
+	s, def := openCached(t)
+	defer s.Close()
+	hasTombstone := func() bool {
+		ps, err := s.Read(byKey(def, 1), Blocking)
+		must(t, err)
+		text, err := rowtest.PrintAll(nil, def, ps)
+		must(t, err)
+		must(t, ps.Close())
+		return strings.Contains(string(text), "del=")
+	}
+	must(t, <-apply(s, mutate(t, []*schema.Table{def}, "partition 1 del=9000000000000000/1")).done)
+	purging := *def
+	purging.Options.GCGraceSeconds = 0
+	must(t, s.SetSchema(schemaOf(&purging), 3))
+	if !hasTombstone() {
+		t.Fatal("the tombstone is missing")
+	}
+	must(t, s.Compact(t.Context(), def.ID))
+	must(t, s.SetSchema(schemaOf(def), 4))
+	if hasTombstone() {
+		t.Error("the purged tombstone is still read")
+	}
+}
+
 // TestRowCacheWithConcurrentWrites: a reader finds what was acknowledged before it began,
 // whatever is put into the cache and taken out at the same time.
 func TestRowCacheWithConcurrentWrites(t *testing.T) {
