@@ -50,8 +50,8 @@ func (s *Store) CorruptFiles() (out []CorruptFile) {
 	return out
 }
 
-// IsUnreadable reports whether err means that an SSTable is corrupt, lacks a file, or is on a failing disk.
-func IsUnreadable(err error) bool {
+// isUnreadable reports whether err means that an SSTable is corrupt, lacks a file, or is on a failing disk.
+func isUnreadable(err error) bool {
 	return errors.Is(err, sstable.ErrCorrupt) || errors.Is(err, syscall.EIO) || errors.Is(err, fs.ErrNotExist)
 }
 
@@ -67,7 +67,7 @@ func (t *table) openOrReplaceUnreadable(dir string, d sstable.Descriptor, create
 		}
 		return f, nil
 	}
-	if !IsUnreadable(err) {
+	if !isUnreadable(err) {
 		return nil, err
 	}
 	if t.store.opts.StopOnCorruption {

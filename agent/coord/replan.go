@@ -256,13 +256,6 @@ func (c *Coordinator) retryRead(r *Read, err error) bool {
 		c.startRead(r)
 		return true
 	}
-	// This node has tried to serve the read alone.
-	if replica.IsLoss(err) && !r.keepSpares {
-		r.keepSpares = true
-		r.Trace.Event("Replanning the read: this node has lost data or has a corrupt SSTable")
-		c.startRead(r)
-		return true
-	}
 	if !c.isStale(err) {
 		return false
 	}
