@@ -527,19 +527,18 @@ func (t *table) compactionOptions(def *schema.Table) (compact.Options, error) {
 }
 
 // gcBefore returns the table's purge horizon: for each token, the time in Unix seconds before which tombstones may be
-// purged. While SSTables are being imported or streamed into the table, the horizon does not advance beyond the value
-// that it had when the oldest of these transfers started; see Incoming for the reason.
+// purged. It does not advance beyond that of the oldest PurgeHold.
 func (t *table) gcBefore(def *schema.Table) token.Times {
 	if t.purgeRefused.Load() {
 		return token.Times{}
 	}
-	// Compute the current horizon before looking at t.incoming. A transfer that starts after the look then records a
+	// Compute the current horizon before looking at t.purgeHolds. A hold that is taken after the look then records a
 	// horizon that is at least as recent as the one returned here.
 	now := t.store.opts.gcBefore(def)
 	held := now
 	t.mu.Lock()
-	if len(t.incoming) > 0 {
-		held = t.incoming[0].gcBefore
+	if len(t.purgeHolds) > 0 {
+		held = t.purgeHolds[0].gcBefore
 	}
 	t.mu.Unlock()
 	// The horizon can also go back, for example when gc_grace_seconds is raised. The held one alone would then purge

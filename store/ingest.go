@@ -132,7 +132,7 @@ type Incoming struct {
 	ranges    []token.Range
 	announced bool // Listener.Ingesting was called, and Listener.Ingested is due
 	discarded bool
-	gcBefore  token.Times // the tombstone purge horizon at the start
+	hold      *PurgeHold
 }
 
 // File starts receiving one SSTable; see transfer.Staging.File.
@@ -150,8 +150,8 @@ func (in *Incoming) Staging() *transfer.Staging { return in.staging }
 func (in *Incoming) Discard() error {
 	in.t.mu.Lock()
 	in.discarded = true
-	in.t.incoming = slices.DeleteFunc(in.t.incoming, func(o *Incoming) bool { return o == in })
 	in.t.mu.Unlock()
+	in.hold.Release()
 	if in.received != nil {
 		in.received.close()
 	}
@@ -169,16 +169,12 @@ func (s *Store) NewIncoming(id schema.TableID, ranges []token.Range) (*Incoming,
 	if t == nil {
 		return nil, errDropped(id)
 	}
-	in := &Incoming{
-		t:        t,
-		ranges:   ranges,
-		staging:  transfer.NewStaging(t.forTransfer(), strconv.FormatUint(t.directory.sequence.Add(1), 10)),
-		gcBefore: s.opts.gcBefore(t.def.Load()),
-	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.incoming = append(t.incoming, in)
-	return in, nil
+	return &Incoming{
+		t:       t,
+		ranges:  ranges,
+		staging: transfer.NewStaging(t.forTransfer(), strconv.FormatUint(t.directory.sequence.Add(1), 10)),
+		hold:    t.holdPurging(),
+	}, nil
 }
 
 // Narrow reduces the ranges that were given to NewIncoming to those that the sender has chosen to send.

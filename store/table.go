@@ -49,10 +49,10 @@ type table struct {
 	// view is nil once the table is closed. It is replaced with mu held, and read without it.
 	view atomic.Pointer[view]
 
-	mu       checked.Mutex // guards the fields below
-	loss     Loss          // what new views get; see publishLoss
-	running  []*compaction
-	incoming []*Incoming // in start order
+	mu         checked.Mutex // guards the fields below
+	loss       Loss          // what new views get; see publishLoss
+	running    []*compaction
+	purgeHolds []*PurgeHold // oldest first
 	// pausers counts the callers that hold or wait for compactionMutex. Background compactions do not start while it is
 	// above zero.
 	pausers    int

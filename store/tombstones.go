@@ -157,7 +157,7 @@ func (t *table) retention(gcBefore token.Times) (r Retention) {
 		}
 	}
 	t.mu.Lock()
-	r.Receiving = len(t.incoming) > 0
+	r.Receiving = len(t.purgeHolds) > 0
 	t.mu.Unlock()
 	t.heavyReads.mu.Lock()
 	r.HeavyRead = t.heavyReads.latest

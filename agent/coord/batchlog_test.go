@@ -291,7 +291,7 @@ func (c *nodes) truncatedBatch(ahead time.Duration) {
 	id := types.TimeUUIDFromMicros(n.opts.Clock.Micros()+ahead.Microseconds(), [8]byte{1})
 	done := make(written, 1)
 	n.opts.Replica.Write(&replica.LocalWrite{Epoch: c.state.Epoch,
-		Mutation: replica.AppendBatch(nil, log, id, b.Finish(nil)), Owner: done})
+		Mutation: replica.AppendBatch(nil, log, id, c.state.Epoch, b.Finish(nil)), Owner: done})
 	if err := <-done; err != nil || c.kept(1) != 1 {
 		c.Fatalf("writing to the batchlog: error %v and %d batches stored, want nil and 1", err, c.kept(1))
 	}

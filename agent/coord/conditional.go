@@ -104,7 +104,7 @@ func (l lwtCluster) Commit(c lwt.Commit, done func(error)) {
 		Type:        helenus.WriteCAS,
 		Trace:       c.Trace,
 		Done:        m,
-		Stamp:       replica.Stamp{Micros: c.Stamp, PaxosCommit: c.Stamp != 0},
+		Stamp:       replica.Stamp{Micros: c.Stamp, PaxosCommit: true},
 		began:       l.c.deadlines.now(),
 	}
 	if !c.Hinted {

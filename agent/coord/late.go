@@ -2,7 +2,6 @@ package coord
 
 import (
 	"sync"
-	"time"
 
 	"helenus"
 	"helenus/internal/meta"
@@ -22,7 +21,7 @@ type lateWrite struct {
 
 // writeLate writes updates to their current replicas. It skips updates that are too old to be applied safely. See
 // writeToAllOrHint for when done is called.
-func (c *Coordinator) writeLate(s *meta.State, updates [][]byte, began time.Time, done func(error)) {
+func (c *Coordinator) writeLate(s *meta.State, updates [][]byte, began meta.WriteStart, done func(error)) {
 	var wanted [][]byte
 	for _, update := range updates {
 		id, _, err := row.PeekUpdate(update)
@@ -30,19 +29,19 @@ func (c *Coordinator) writeLate(s *meta.State, updates [][]byte, began time.Time
 			done(err)
 			return
 		}
-		if t := s.Schema.Table(id); t != nil && s.Outlived(t, began.UnixMilli(), c.opts.Clock.Now().UnixMilli()) {
+		if t := s.Schema.Table(id); t != nil && s.Outlived(t, began, c.opts.Clock.Now().UnixMilli()) {
 			continue
 		}
 		wanted = append(wanted, update)
 	}
-	c.writeToAllOrHint(s, wanted, fromClient, began.UnixMilli(), done)
+	c.writeToAllOrHint(s, wanted, fromClient, began, done)
 }
 
 // writeToAllOrHint writes updates to all their replicas, and stores a durable hint for each replica that is down. done
-// is called when every replica has either the updates or a hint, and must not start a write. late is the time at which
-// the original write started, in Unix milliseconds, or 0 for a view build.
+// is called when every replica has either the updates or a hint, and must not start a write. late is the start of the
+// original write, or zero for a view build.
 func (c *Coordinator) writeToAllOrHint(
-	s *meta.State, updates [][]byte, origin writeOrigin, late int64, done func(error),
+	s *meta.State, updates [][]byte, origin writeOrigin, late meta.WriteStart, done func(error),
 ) {
 	l := &lateWrite{done: done}
 	updates, targets, err := targetsOf(s, updates)

@@ -77,7 +77,7 @@ func (b *loggedBatch) EntryDone(err error) {
 type batchlogCluster struct{ peers }
 
 // WriteLate implements batchlog.Cluster.
-func (b batchlogCluster) WriteLate(s *meta.State, updates [][]byte, began time.Time, done func(error)) {
+func (b batchlogCluster) WriteLate(s *meta.State, updates [][]byte, began meta.WriteStart, done func(error)) {
 	b.c.writeLate(s, updates, began, done)
 }
 

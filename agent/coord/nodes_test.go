@@ -179,21 +179,21 @@ type listedHints struct {
 }
 
 // Store implements Hints.
-func (h *listedHints) Store(to helenus.HostID, _ *meta.State, mutation []byte, began time.Time) bool {
+func (h *listedHints) Store(to helenus.HostID, _ *meta.State, mutation []byte, began meta.WriteStart) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.off {
 		return false
 	}
 	h.count[to]++
-	h.ages = append(h.ages, time.Since(began))
+	h.ages = append(h.ages, time.Since(time.UnixMilli(began.Millis)))
 	h.kept[to] = append(h.kept[to], append([]byte(nil), mutation...))
 	return true
 }
 
 // StoreSynced implements Hints.
 func (h *listedHints) StoreSynced(
-	to helenus.HostID, state *meta.State, mutation []byte, began time.Time, done func(bool),
+	to helenus.HostID, state *meta.State, mutation []byte, began meta.WriteStart, done func(bool),
 ) {
 	done(h.Store(to, state, mutation, began))
 }

@@ -21,10 +21,10 @@ type Hints interface {
 	// Store keeps a mutation until it can be delivered to a node. It returns false if the node has been down for too
 	// long, or if hints are disabled or full. began is when the write started. It dates the hint, so that no
 	// replica applies it after a later repair. Store copies mutation and does not block.
-	Store(to helenus.HostID, state *meta.State, mutation []byte, began time.Time) bool
+	Store(to helenus.HostID, state *meta.State, mutation []byte, began meta.WriteStart) bool
 	// StoreSynced is like Store, but calls done once, when the hint is durable or has been refused. done may be called
 	// before StoreSynced returns, and must not block.
-	StoreSynced(to helenus.HostID, state *meta.State, mutation []byte, began time.Time, done func(kept bool))
+	StoreSynced(to helenus.HostID, state *meta.State, mutation []byte, began meta.WriteStart, done func(kept bool))
 }
 
 // Proximity ranks nodes by their latency (the dynamic snitch).

@@ -115,6 +115,9 @@ func (w *Write) moveTo(s *meta.State) (done bool) {
 	planned := w.State
 	w.State = s
 	w.Err = nil
+	if w.Stamp.PaxosCommit { // with the new epoch, replicas would no longer apply a discarded repair time to it
+		w.Mutation = replica.FilterCommit(s, w.Mutation, planned.Epoch)
+	}
 	if !hasRetired(s, planned, w.Mutation) {
 		return false
 	}

@@ -42,8 +42,8 @@ type replicatedWrite struct {
 	ended           bool // see endIfSettled
 	ownCopyWrite    ownCopyWrite
 
-	began, end  time.Duration // immutable; measured with deadlines.now
-	late        int64         // see Write.late
+	began, end  time.Duration   // immutable; measured with deadlines.now
+	late        meta.WriteStart // see Write.late
 	stamp       replica.Stamp
 	plain       bool // see Write.isPlain
 	storedHere  bool // see Write.isStoredHere
@@ -182,7 +182,7 @@ func (op *replicatedWrite) planCopies() error {
 // on one replica, whose loss would make the batch partial. With fewer than three replicas that is accepted, because one
 // dead node would otherwise hold back the batchlog.
 func (op *replicatedWrite) levelAmong(replicas []*ring.Node) helenus.Consistency {
-	if op.late != 0 && len(replicas) > 2 {
+	if op.late.Millis != 0 && len(replicas) > 2 {
 		return helenus.Two
 	}
 	return op.level
@@ -334,13 +334,13 @@ func (op *replicatedWrite) hintCopy(x *replicaCopy) {
 	}
 }
 
-// startTime returns when the write began, by the node's clock.
-func (op *replicatedWrite) startTime() time.Time {
-	if op.late != 0 {
-		return time.UnixMilli(op.late)
+// startTime returns when the write began.
+func (op *replicatedWrite) startTime() meta.WriteStart {
+	if op.late.Millis != 0 {
+		return op.late
 	}
 	age := op.c.deadlines.now() - op.began
-	return op.c.opts.Clock.Now().Add(-age)
+	return op.state.WriteStartAt(op.c.opts.Clock.Now().Add(-age).UnixMilli())
 }
 
 // hintForAny stores a hint for a write at ANY, where a durable hint counts as an acknowledgement.
@@ -584,7 +584,7 @@ func (op *replicatedWrite) expired() {
 		op.settleCopy(&op.copies[i], errNoResponse)
 	}
 	// No client waits for a replay. If it failed now, its repetition would store the same hints again.
-	if op.level == helenus.Any && op.late == 0 {
+	if op.level == helenus.Any && op.late.Millis == 0 {
 		op.endAtAny()
 	}
 }

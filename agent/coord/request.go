@@ -34,11 +34,11 @@ type Write struct {
 	Stamp replica.Stamp
 
 	origin  writeOrigin
-	laterBy time.Duration // how far replicas have asked for Stamp to be raised
-	began   time.Duration // start time, measured with deadlines.now
-	late    int64         // for a replayed batch, when the write first started, in Unix ms; otherwise 0
-	logged  bool          // the batch is in the batchlog
-	sent    bool          // some replicas may have the write, or will get it
+	laterBy time.Duration   // how far replicas have asked for Stamp to be raised
+	began   time.Duration   // start time, measured with deadlines.now
+	late    meta.WriteStart // set only for a replayed batch
+	logged  bool            // the batch is in the batchlog
+	sent    bool            // some replicas may have the write, or will get it
 	// settled, if not nil, is called when every replica has acknowledged, been hinted, or failed permanently. Its
 	// argument reports whether the consistency level was reached. It must not start a write.
 	settled func(reached bool)
@@ -66,7 +66,7 @@ func (o writeOrigin) isDerived() bool { return o != fromClient }
 
 // isClientWrite reports whether the write comes straight from a statement, and is neither a replay nor a Paxos commit.
 func (w *Write) isClientWrite() bool {
-	return w.origin == fromClient && w.late == 0 && w.Type != helenus.WriteCAS
+	return w.origin == fromClient && w.late.Millis == 0 && w.Type != helenus.WriteCAS
 }
 
 // isStoredHere reports whether this node has applied the write under its current plan, as the leader of a counter update

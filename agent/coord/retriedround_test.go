@@ -425,7 +425,7 @@ func TestRoundIncludesPurgedRow(t *testing.T) {
 			watermark := meta.RepairWatermark{Table: m.Table, Times: new(token.Times).With(whole, repairTime)}
 			if test.discarded { // by clocks that were 90 minutes behind
 				watermark = meta.RepairWatermark{Table: m.Table, Discarded: watermark.Times,
-					DiscardedAt: new(token.Times).With(whole, repairTime-90*60)}
+					Discards: []meta.Discard{{Times: watermark.Times, RepairedIn: c.state.Epoch}}}
 			}
 			c.state.Watermarks = []meta.RepairWatermark{watermark}
 			c.learn(c.state, 0, 1, 2, 3)

@@ -154,7 +154,7 @@ func (c *nodes) keepBatch(key int, keyspaces ...string) {
 	}
 	n, done := c.all[0], make(written, 1)
 	n.replica.Write(&replica.LocalWrite{Epoch: c.state.Epoch, Owner: done,
-		Mutation: replica.AppendBatch(nil, c.state.Schema.Find("system", "batches"), n.NewID(), b.Finish(nil))})
+		Mutation: replica.AppendBatch(nil, c.state.Schema.Find("system", "batches"), n.NewID(), 0, b.Finish(nil))})
 	if err := <-done; err != nil {
 		c.Fatal(err)
 	}
@@ -200,7 +200,11 @@ func TestTruncateOvertakesHandOver(t *testing.T) {
 		for _, ks := range []string{"ks", "other"} {
 			w, _ := c.newWrite(helenus.One, ks, rowText(1, 5, "x"))
 			done := make(chan error, 1)
-			c.all[0].coord.batchlog.HandOver(w.Mutation, time.Now().UnixMilli(), func(err error) { done <- err })
+			c.all[0].coord.batchlog.HandOver(
+				w.Mutation,
+				c.state.WriteStartAt(time.Now().UnixMilli()),
+				func(err error) { done <- err },
+			)
 			<-done
 		}
 		finish()
@@ -330,7 +334,7 @@ type stalledHints struct {
 	stall func()
 }
 
-func (h stalledHints) Store(to helenus.HostID, s *meta.State, mutation []byte, began time.Time) bool {
+func (h stalledHints) Store(to helenus.HostID, s *meta.State, mutation []byte, began meta.WriteStart) bool {
 	h.stall()
 	return h.Hints.Store(to, s, mutation, began)
 }

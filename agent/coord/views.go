@@ -114,7 +114,13 @@ func (c *Coordinator) Fill(ctx context.Context, mutation []byte) error {
 		return err
 	}
 	done := make(chan error, 1)
-	c.writeToAllOrHint(c.opts.States.State(), updates, fromViewBuild, 0, func(err error) { done <- err })
+	c.writeToAllOrHint(
+		c.opts.States.State(),
+		updates,
+		fromViewBuild,
+		meta.WriteStart{},
+		func(err error) { done <- err },
+	)
 	select {
 	case err := <-done:
 		return err

@@ -374,7 +374,7 @@ func BenchmarkQuorumWrite(b *testing.B) {
 type slowHints struct{ listedHints }
 
 // StoreSynced implements Hints.
-func (*slowHints) StoreSynced(helenus.HostID, *meta.State, []byte, time.Time, func(bool)) {}
+func (*slowHints) StoreSynced(helenus.HostID, *meta.State, []byte, meta.WriteStart, func(bool)) {}
 
 // TestAnyWaitsForHint: a write at ANY that only hints hold is not acknowledged
 // before one is durable.

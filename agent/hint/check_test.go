@@ -20,7 +20,7 @@ func withHint(t *testing.T, f func(s *story, d *delivery)) {
 		h := s.all[0].hints
 		h.ended = false // the test takes the place of Run
 		h.opts.Refusals = &assert.Refusals{Log: slog.New(slog.DiscardHandler)}
-		h.Store(hostID(1), s.State(), s.mutation(1, "t", "u"), time.Now())
+		h.Store(hostID(1), s.State(), s.mutation(1, "t", "u"), startAt(time.Now()))
 		h.each(h.flush)
 		defer h.each(h.closeFile)
 		d := &delivery{h: h, q: h.findLocked(hostID(1)), grant: 1 << 20}

@@ -77,13 +77,19 @@ func (c *drainChecker) storeOne(node int, tables []string) {
 	for _, name := range tables {
 		hints = append(hints, durableHint{node, c.State().Schema.Find("ks", name).ID, fmt.Sprint(name, c.lastKey)})
 	}
-	c.all[0].hints.StoreSynced(hostID(node), c.State(), c.mutation(c.lastKey, tables...), c.now(), func(kept bool) {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		if kept {
-			c.durable = append(c.durable, hints...)
-		}
-	})
+	c.all[0].hints.StoreSynced(
+		hostID(node),
+		c.State(),
+		c.mutation(c.lastKey, tables...),
+		startAt(c.now()),
+		func(kept bool) {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			if kept {
+				c.durable = append(c.durable, hints...)
+			}
+		},
+	)
 }
 
 func (c *drainChecker) setFaults(node int, dead, refuses bool, table string) {

@@ -289,7 +289,7 @@ func (d *delivery) deliverablePart(s *meta.State, rec record, now time.Time) (mu
 			continue
 		}
 		expired := s.GCMode(t) != schema.GCRepair && rec.created+int64(rec.grace)*1000 < now.UnixMilli()
-		if expired || s.Outlived(t, rec.created, now.UnixMilli()) {
+		if expired || s.Outlived(t, rec.began(), now.UnixMilli()) {
 			h.mu.Lock()
 			h.markLocked(d.q, id, now)
 			h.mu.Unlock()
@@ -304,7 +304,7 @@ func (d *delivery) deliverablePart(s *meta.State, rec record, now time.Time) (mu
 	case len(kept) < count:
 		rec.mutation = row.AppendMutation(nil, kept...)
 	}
-	still, refused, err := replica.FilterLateWrite(s, rec.mutation, rec.created, now.UnixMilli())
+	still, refused, err := replica.FilterLateWrite(s, rec.mutation, rec.began())
 	if refused > 0 && s.LatestRepairTime() > now.Unix() {
 		// The repair's time is in the future, so it comes from a wrong clock and cannot be trusted. Keep the hint until
 		// that time has been discarded.
@@ -355,7 +355,7 @@ func (d *delivery) sendToTarget(hints []*attempt) error {
 	b := &batch{Epoch: d.state.Epoch, Need: uint32(d.need), Want: uint32(max(d.need, d.h.opts.BatchBytes))}
 	for _, a := range hints {
 		b.Hints = append(b.Hints, a.mutation)
-		b.Began = append(b.Began, a.created)
+		b.Began = append(b.Began, a.began())
 	}
 	response, err := d.ask(b)
 	d.grant = int(min(response.Bytes, b.Want))

@@ -15,6 +15,7 @@ import (
 	"helenus"
 	"helenus/internal/codec"
 	"helenus/internal/cql/schema"
+	"helenus/internal/meta"
 	"helenus/store/row"
 	"helenus/store/row/rowtest"
 )
@@ -70,7 +71,12 @@ func TestGolden(t *testing.T) {
 			return hex.Dump(file)
 		case "batch":
 			return hex.Dump((&batch{Epoch: 300, Need: 7, Want: 1 << 18, Hints: [][]byte{m, m},
-				Began: []int64{1700000000000, 1700000000001}}).AppendTo(nil))
+				Began: []meta.WriteStart{{Millis: 1700000000000}, {Millis: 1700000000001}}}).AppendTo(nil))
+		case "record-with-epoch":
+			return hex.Dump(appendRecord(nil, record{created: 1000, epoch: 299, grace: 864000, mutation: m}))
+		case "batch-with-epochs":
+			return hex.Dump((&batch{Epoch: 300, Hints: [][]byte{m, m},
+				Began: []meta.WriteStart{{Millis: 1}, {Millis: 2, Epoch: 299}}}).AppendTo(nil))
 		case "grant":
 			return hex.Dump((&grant{Bytes: 1 << 18}).AppendTo(nil))
 		case "rejections":
@@ -83,7 +89,10 @@ func TestGolden(t *testing.T) {
 // TestEveryBitFlipIsDetected: a bit turned over in a segment or in the notes is found.
 func TestEveryBitFlipIsDetected(t *testing.T) {
 	host := helenus.HostID{1, 15: 2}
-	good := appendRecord(appendHeader(nil, host), record{created: 1000, grace: 864000, mutation: smallMutation(t)})
+	good := appendRecord(
+		appendHeader(nil, host),
+		record{created: 1000, epoch: 7, grace: 864000, mutation: smallMutation(t)},
+	)
 	for bit := range len(good) * 8 {
 		b := bytes.Clone(good)
 		b[bit/8] ^= 1 << (bit % 8)
@@ -108,6 +117,7 @@ func TestEveryBitFlipIsDetected(t *testing.T) {
 // FuzzSegment: what is read is what was written, and nothing panics.
 func FuzzSegment(f *testing.F) {
 	f.Add(appendRecord(nil, record{created: 1000, grace: 864000, mutation: smallMutation(f)}))
+	f.Add(appendRecord(nil, record{created: 1000, epoch: 7, mutation: smallMutation(f)}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		_ = checkHeader(b, helenus.HostID{})
 		r, size, need, err := parseRecord(b)
@@ -137,7 +147,11 @@ func FuzzNotes(f *testing.F) {
 
 // FuzzMessages likewise.
 func FuzzMessages(f *testing.F) {
-	f.Add((&batch{Epoch: 300, Need: 7, Want: 8, Hints: [][]byte{smallMutation(f)}, Began: []int64{1}}).AppendTo(nil))
+	f.Add(
+		(&batch{Epoch: 300, Need: 7, Want: 8, Hints: [][]byte{smallMutation(f)}, Began: []meta.WriteStart{{Millis: 1, Epoch: 2}}}).AppendTo(
+			nil,
+		),
+	)
 	f.Add((&grant{Bytes: 5}).AppendTo(nil))
 	f.Add((&grant{Bytes: 5, Rejected: []uint16{1, 300}, Reason: "no"}).AppendTo(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {

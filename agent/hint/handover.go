@@ -16,7 +16,7 @@ func (d *delivery) handOver(ctx context.Context, hints []*attempt) (failed error
 	ends := make([]chan error, len(hints))
 	for i, a := range hints {
 		ends[i] = make(chan error, 1)
-		d.h.batches.HandOver(a.mutation, a.created, func(err error) { ends[i] <- err })
+		d.h.batches.HandOver(a.mutation, a.began(), func(err error) { ends[i] <- err })
 	}
 	for i, a := range hints {
 		select {

@@ -151,21 +151,27 @@ func (h *Hints) Stats() *Stats { return &h.stats }
 
 // Store stores a hint for a node; began is when the write started. It copies mutation and does not block. If it
 // returns false the hint was not stored, and the node, if it is a member, is marked as needing a repair.
-func (h *Hints) Store(to helenus.HostID, state *meta.State, mutation []byte, began time.Time) bool {
-	return h.store(to, state, mutation, began.UnixMilli(), nil)
+func (h *Hints) Store(to helenus.HostID, state *meta.State, mutation []byte, began meta.WriteStart) bool {
+	return h.store(to, state, mutation, began, nil)
 }
 
 // StoreSynced is like Store, and calls done once when the hint is durable, or with false if it was not stored or
 // this node is leaving the cluster. done must not block.
 func (h *Hints) StoreSynced(
-	to helenus.HostID, state *meta.State, mutation []byte, began time.Time, done func(kept bool),
+	to helenus.HostID, state *meta.State, mutation []byte, began meta.WriteStart, done func(kept bool),
 ) {
-	if !h.store(to, state, mutation, began.UnixMilli(), done) {
+	if !h.store(to, state, mutation, began, done) {
 		done(false)
 	}
 }
 
-func (h *Hints) store(to helenus.HostID, state *meta.State, mutation []byte, began int64, done func(bool)) bool {
+func (h *Hints) store(
+	to helenus.HostID,
+	state *meta.State,
+	mutation []byte,
+	began meta.WriteStart,
+	done func(bool),
+) bool {
 	n := state.Node(to)
 	if n == nil {
 		return false
@@ -183,7 +189,8 @@ func (h *Hints) store(to helenus.HostID, state *meta.State, mutation []byte, beg
 	if !alive && q.downSince == 0 {
 		q.downSince, h.dirty = now.UnixMilli(), true
 	}
-	size := int64(recordSize(len(mutation)))
+	r := record{began.Millis, began.Epoch, graces.least, mutation}
+	size := r.size()
 	kept := true
 	switch {
 	case h.ended, !s.Enabled || slices.Contains(s.DisabledDCs, n.Datacenter), graces.most == 0,
@@ -193,9 +200,9 @@ func (h *Hints) store(to helenus.HostID, state *meta.State, mutation []byte, beg
 		h.missedLocked(q, state, mutation, now)
 		return false
 	case graces.least == graces.most:
-		h.appendLocked(q, record{began, graces.least, mutation}, now)
+		h.appendLocked(q, r, now)
 	default:
-		kept = h.appendPartsLocked(q, state, record{began, 0, mutation}, now)
+		kept = h.appendPartsLocked(q, state, r, now)
 	}
 	if kept {
 		q.unwritten++
@@ -248,14 +255,14 @@ func (h *Hints) appendPartsLocked(q *queue, state *meta.State, r record, now tim
 			h.missedLocked(q, state, part, now)
 			all = false
 		default:
-			h.appendLocked(q, record{r.created, g.least, part}, now)
+			h.appendLocked(q, record{r.created, r.epoch, g.least, part}, now)
 		}
 	}
 }
 
 func (h *Hints) appendLocked(q *queue, r record, now time.Time) {
 	q.buffer = appendRecord(q.buffer, r)
-	size := int64(recordSize(len(r.mutation)))
+	size := r.size()
 	if q.bytes == 0 {
 		h.dirty = true // see mayLoseHintsLocked
 	}
@@ -455,8 +462,7 @@ type Batches interface {
 	// moves a repair's time back to before the oldest batch; see Hints.lowerRepairs.
 	LowerRepairs(ctx context.Context, repairs []meta.Repair) ([]meta.LowerRepair, error)
 	// HandOver stores a hint of this node, which is leaving, in the batchlog of nodes that stay, and calls done once.
-	// began is in milliseconds since 1970.
-	HandOver(mutation []byte, began int64, done func(error))
+	HandOver(mutation []byte, began meta.WriteStart, done func(error))
 }
 
 // Connect adds the batchlog. It belongs to the coordinator, which stores hints and is therefore created later. Call it

@@ -2,6 +2,7 @@ package hint
 
 import (
 	"encoding/binary"
+	"slices"
 	"time"
 
 	"helenus/agent/network/wire"
@@ -24,7 +25,7 @@ type batch struct {
 	Need  uint32 // size of the next hint, and so the smallest useful grant; 0 if unknown
 	Want  uint32 // the desired size of the next grant
 	Hints [][]byte
-	Began []int64 // when each hint's write began, in milliseconds since 1970
+	Began []meta.WriteStart // of each hint's write
 }
 
 // AppendTo implements wire.Message.
@@ -34,7 +35,12 @@ func (m *batch) AppendTo(dst []byte) []byte {
 	dst = binary.BigEndian.AppendUint32(dst, m.Want)
 	dst = types.AppendUnsignedVInt(dst, uint64(len(m.Hints)))
 	for i, h := range m.Hints {
-		dst = field.AppendBlock(types.AppendUnsignedVInt(dst, uint64(m.Began[i])), h)
+		dst = field.AppendBlock(types.AppendUnsignedVInt(dst, uint64(m.Began[i].Millis)), h)
+	}
+	if slices.ContainsFunc(m.Began, func(began meta.WriteStart) bool { return began.Epoch != 0 }) {
+		for _, began := range m.Began {
+			dst = types.AppendUnsignedVInt(dst, uint64(began.Epoch))
+		}
 	}
 	return dst
 }
@@ -50,7 +56,12 @@ func (m *batch) Decode(b []byte) error {
 		} else if began == 0 {
 			r.Failf("missing start time")
 		}
-		m.Began, m.Hints = append(m.Began, began), append(m.Hints, hint)
+		m.Began, m.Hints = append(m.Began, meta.WriteStart{Millis: began}), append(m.Hints, hint)
+	}
+	if r.Len() > 0 {
+		for i := range m.Began {
+			m.Began[i].Epoch = meta.Epoch(r.Uvint())
+		}
 	}
 	return r.Done("hint: decode batch")
 }

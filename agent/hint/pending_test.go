@@ -67,8 +67,8 @@ func TestDrainWaitsForKeptHints(t *testing.T) {
 		defer s.all[1].end()
 		s.all[1].refuses, s.all[1].refused = true, "u"
 		h := s.all[0].hints
-		h.Store(hostID(1), s.State(), s.mutation(1, "u"), s.now())
-		time.AfterFunc(time.Millisecond, func() { h.Store(hostID(1), s.State(), s.mutation(2, "t"), s.now()) })
+		h.Store(hostID(1), s.State(), s.mutation(1, "u"), startAt(s.now()))
+		time.AfterFunc(time.Millisecond, func() { h.Store(hostID(1), s.State(), s.mutation(2, "t"), startAt(s.now())) })
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		if h.Drain(ctx) == nil {
@@ -86,8 +86,8 @@ func TestKeptHintLowersOnlyRepairsOfItsTable(t *testing.T) {
 		defer s.all[1].end()
 		s.all[1].refuses = true
 		h := s.all[0].hints
-		h.Store(hostID(1), s.State(), s.mutation(1, "t"), s.now())
-		h.Store(hostID(1), s.State(), s.mutation(1, "u"), s.now())
+		h.Store(hostID(1), s.State(), s.mutation(1, "t"), startAt(s.now()))
+		h.Store(hostID(1), s.State(), s.mutation(1, "u"), startAt(s.now()))
 		time.Sleep(time.Minute)
 		s.all[1].mu.Lock()
 		s.all[1].refused = "u"

@@ -88,7 +88,7 @@ func copiesOf(s *meta.State, r record) (copies []hintCopy) {
 			}
 		}
 		if isReplica {
-			copies = append(copies, hintCopy{n.HostID, record{r.created, r.grace, row.AppendMutation(nil, part...)}})
+			copies = append(copies, hintCopy{n.HostID, r.with(row.AppendMutation(nil, part...))})
 		}
 	}
 	return copies
@@ -118,7 +118,7 @@ func (d *delivery) splitRejected(ctx context.Context) {
 		}
 		hints = append(hints, a)
 		for _, part := range parts {
-			copies = append(copies, hintCopy{d.q.host, record{a.created, a.grace, part}})
+			copies = append(copies, hintCopy{d.q.host, a.with(part)})
 		}
 	}
 	// After an error the hints are kept whole. It must not stop the delivery, which frees space on a full volume.

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"helenus"
+	"helenus/internal/meta"
 	"helenus/internal/vfs"
 )
 
@@ -20,6 +21,9 @@ const (
 	segmentHeader  = 4 + 4 + 16 + 4
 	recordHeader   = 4 + 8 + 4 + 4
 	recordTail     = 4
+	// recordHasEpoch is set in the length of a record whose body has epochBytes of an epoch before the mutation.
+	recordHasEpoch = 1 << 31
+	epochBytes     = 8
 	// mutationBytesMax limits the size of one record, so that a corrupt length cannot cause a huge allocation.
 	mutationBytesMax = 64 << 20
 )
@@ -30,21 +34,44 @@ func crc(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
 
 // record is one hint.
 type record struct {
-	created  int64 // when its write began, in milliseconds since 1970
+	created  int64      // when its write began, in milliseconds since 1970
+	epoch    meta.Epoch // see meta.WriteStart
 	grace    uint32
 	mutation []byte
 }
 
-func recordSize(mutation int) int { return recordHeader + mutation + recordTail }
+func (r record) began() meta.WriteStart { return meta.WriteStart{Millis: r.created, Epoch: r.epoch} }
+
+// with returns the hint of the same write with another mutation.
+func (r record) with(mutation []byte) record {
+	r.mutation = mutation
+	return r
+}
+
+func (r record) size() int64 {
+	size := recordHeader + len(r.mutation) + recordTail
+	if r.epoch != 0 {
+		size += epochBytes
+	}
+	return int64(size)
+}
 
 func appendRecord(dst []byte, r record) []byte {
+	length := uint32(len(r.mutation))
+	if r.epoch != 0 {
+		length |= recordHasEpoch
+	}
 	from := len(dst)
-	dst = binary.BigEndian.AppendUint32(dst, uint32(len(r.mutation)))
+	dst = binary.BigEndian.AppendUint32(dst, length)
 	dst = binary.BigEndian.AppendUint64(dst, uint64(r.created))
 	dst = binary.BigEndian.AppendUint32(dst, r.grace)
 	dst = binary.BigEndian.AppendUint32(dst, crc(dst[from:]))
+	from = len(dst)
+	if r.epoch != 0 {
+		dst = binary.BigEndian.AppendUint64(dst, uint64(r.epoch))
+	}
 	dst = append(dst, r.mutation...)
-	return binary.BigEndian.AppendUint32(dst, crc(dst[len(dst)-len(r.mutation):]))
+	return binary.BigEndian.AppendUint32(dst, crc(dst[from:]))
 }
 
 var (
@@ -61,17 +88,25 @@ func parseRecord(b []byte) (r record, size, need int, err error) {
 	if crc(b[:recordHeader-4]) != binary.BigEndian.Uint32(b[recordHeader-4:]) {
 		return r, 0, 0, errCorrupt
 	}
-	length := binary.BigEndian.Uint32(b)
+	length := binary.BigEndian.Uint32(b) &^ recordHasEpoch
+	hasEpoch := binary.BigEndian.Uint32(b)&recordHasEpoch != 0
 	if length > mutationBytesMax {
 		return r, 0, 0, fmt.Errorf("invalid mutation length %d", length)
 	}
-	size = recordSize(int(length))
+	start := recordHeader // of the mutation
+	if hasEpoch {
+		start += epochBytes
+	}
+	size = start + int(length) + recordTail
 	if len(b) < size {
 		return r, 0, size, errShort
 	}
-	r = record{int64(binary.BigEndian.Uint64(b[4:])), binary.BigEndian.Uint32(b[12:]),
-		b[recordHeader : size-recordTail]}
-	if crc(r.mutation) != binary.BigEndian.Uint32(b[size-recordTail:]) {
+	r = record{created: int64(binary.BigEndian.Uint64(b[4:])), grace: binary.BigEndian.Uint32(b[12:]),
+		mutation: b[start : size-recordTail]}
+	if hasEpoch {
+		r.epoch = meta.Epoch(binary.BigEndian.Uint64(b[recordHeader:]))
+	}
+	if crc(b[recordHeader:size-recordTail]) != binary.BigEndian.Uint32(b[size-recordTail:]) || r.size() != int64(size) {
 		return record{}, size, 0, errCorrupt
 	}
 	return r, size, 0, nil

@@ -89,17 +89,20 @@ func (s *story) LowerRepairs(context.Context, []meta.Repair) ([]meta.LowerRepair
 }
 
 // HandOver implements Batches. It fails while node 2 is dead.
-func (s *story) HandOver(mutation []byte, began int64, done func(error)) {
+func (s *story) HandOver(mutation []byte, began meta.WriteStart, done func(error)) {
 	if !s.Alive(hostID(2)) {
 		done(fmt.Errorf("nobody is there"))
 		return
 	}
-	text := fmt.Sprintf("%s(%v)", s.describe(mutation), time.Since(time.UnixMilli(began)).Round(time.Second))
+	text := fmt.Sprintf("%s(%v)", s.describe(mutation), time.Since(time.UnixMilli(began.Millis)).Round(time.Second))
 	s.mu.Lock()
 	s.inherited = append(s.inherited, text)
 	s.mu.Unlock()
 	done(nil)
 }
+
+// startAt returns the start of a write that has no epoch, as below feature level 3.
+func startAt(t time.Time) meta.WriteStart { return meta.WriteStart{Millis: t.UnixMilli()} }
 
 // member is one node.
 type member struct {
@@ -422,7 +425,12 @@ func (s *story) store(d *datadriven.TestData) string {
 	kept, from := 0, number(d, "from", 1)
 	to := number(d, "to", from)
 	for i := from; i <= to; i++ {
-		if s.all[0].hints.Store(hostID(number(d, "for", 1)), s.State(), s.mutation(i, tables...), s.now().Add(-age)) {
+		if s.all[0].hints.Store(
+			hostID(number(d, "for", 1)),
+			s.State(),
+			s.mutation(i, tables...),
+			startAt(s.now().Add(-age)),
+		) {
 			kept++
 		}
 	}
@@ -525,10 +533,10 @@ func TestHintAfterShutdown(t *testing.T) {
 			m.end()
 		}
 		h := s.all[0].hints
-		if h.Store(hostID(1), s.State(), s.mutation(1, "t"), s.now()) {
+		if h.Store(hostID(1), s.State(), s.mutation(1, "t"), startAt(s.now())) {
 			t.Error("it is taken")
 		}
-		h.StoreSynced(hostID(1), s.State(), s.mutation(2, "t"), s.now(), func(kept bool) {
+		h.StoreSynced(hostID(1), s.State(), s.mutation(2, "t"), startAt(s.now()), func(kept bool) {
 			if kept {
 				t.Error("it is kept")
 			}
@@ -559,7 +567,7 @@ func TestCrash(t *testing.T) {
 			for range 3 {
 				first := next
 				for range 1 + rng.IntN(30) {
-					s.all[0].hints.Store(hostID(1), s.State(), s.mutation(next, "t"), s.now())
+					s.all[0].hints.Store(hostID(1), s.State(), s.mutation(next, "t"), startAt(s.now()))
 					next++
 				}
 				if rng.IntN(2) == 0 {
@@ -612,7 +620,7 @@ func TestStoreSynced(t *testing.T) {
 		var told []bool
 		began := time.Now()
 		store := func(to int) {
-			s.all[0].hints.StoreSynced(hostID(to), s.State(), s.mutation(1, "t"), s.now(),
+			s.all[0].hints.StoreSynced(hostID(to), s.State(), s.mutation(1, "t"), startAt(s.now()),
 				func(kept bool) { told = append(told, kept) })
 			synctest.Wait()
 		}
@@ -660,7 +668,13 @@ func TestCutoffsAreConverted(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withAbsentNode(t, func(t *testing.T, s *story, m *member, id schema.TableID) {
 				store := func(key int) {
-					m.hints.StoreSynced(hostID(1), s.State(), s.mutation(key, "t", "u"), s.now(), func(bool) {})
+					m.hints.StoreSynced(
+						hostID(1),
+						s.State(),
+						s.mutation(key, "t", "u"),
+						startAt(s.now()),
+						func(bool) {},
+					)
 					time.Sleep(time.Second)
 				}
 				cutoff := s.now().UnixMilli()
@@ -726,7 +740,7 @@ func TestSyncedHintSurvivesOldTruncation(t *testing.T) {
 					}
 				}
 				image := make(chan *vfstest.Mem, 1)
-				m.hints.StoreSynced(hostID(1), s.State(), s.mutation(1, "t"), s.now(), func(kept bool) {
+				m.hints.StoreSynced(hostID(1), s.State(), s.mutation(1, "t"), startAt(s.now()), func(kept bool) {
 					if !kept {
 						t.Error("the hint was refused")
 					}
@@ -765,12 +779,12 @@ func TestDeletedHintIsNotKept(t *testing.T) {
 		s.mu.Lock()
 		s.dead[hostID(1)] = false
 		s.mu.Unlock()
-		m.hints.Store(hostID(1), s.State(), s.mutation(1, "t"), s.now())
+		m.hints.Store(hostID(1), s.State(), s.mutation(1, "t"), startAt(s.now()))
 		time.Sleep(4 * time.Hour)
 		if held := m.hints.earliestHints([]schema.TableID{id}); len(held) > 0 {
 			t.Errorf("an empty queue holds back repairs: %v", held)
 		}
-		if !m.hints.Store(hostID(1), s.State(), s.mutation(2, "t"), s.now()) {
+		if !m.hints.Store(hostID(1), s.State(), s.mutation(2, "t"), startAt(s.now())) {
 			t.Error("the table gets no more hints")
 		}
 	})
@@ -783,7 +797,7 @@ func TestRepairClearsLossDespiteDroppedWrites(t *testing.T) {
 		repaired := s.now().Add(time.Second)
 		time.Sleep(time.Minute)
 		s.set(&datadriven.TestData{CmdArgs: []datadriven.CmdArg{{Key: "enabled", Vals: []string{"false"}}}})
-		m.hints.Store(hostID(0), s.State(), s.mutation(1, "t"), s.now())
+		m.hints.Store(hostID(0), s.State(), s.mutation(1, "t"), startAt(s.now()))
 		m.hints.Repaired(hostID(0), schema.TableID{}, repaired)
 		m.hints.Repaired(hostID(0), id, repaired)
 		if missed := m.hints.Hosts()[0].Missed; len(missed) != 1 || missed[0].Table != id {
@@ -816,7 +830,7 @@ func TestEmptyQueueHasNoAge(t *testing.T) {
 			}
 		}
 		m.failOnce(vfstest.OpCreate, syscall.ENOSPC)
-		m.hints.StoreSynced(hostID(1), s.State(), s.mutation(1, "t"), s.now(), func(bool) {})
+		m.hints.StoreSynced(hostID(1), s.State(), s.mutation(1, "t"), startAt(s.now()), func(bool) {})
 		check("a failed write")
 		m.end()
 		for _, number := range []uint64{5, 6} {
@@ -834,7 +848,7 @@ func TestSegmentSurvivesFailedOpen(t *testing.T) {
 	for _, err := range []error{syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.EACCES} {
 		withAbsentNode(t, func(t *testing.T, s *story, m *member, _ schema.TableID) {
 			m.failOnce(vfstest.OpOpenRead, err)
-			m.hints.StoreSynced(hostID(1), s.State(), s.mutation(1, "t"), s.now(), func(bool) {})
+			m.hints.StoreSynced(hostID(1), s.State(), s.mutation(1, "t"), startAt(s.now()), func(bool) {})
 			s.mu.Lock()
 			s.dead[hostID(1)] = false
 			s.mu.Unlock()
@@ -849,7 +863,7 @@ func TestSegmentSurvivesFailedOpen(t *testing.T) {
 // The age of a queue holds back repair times, so the node must not start without having read it.
 func TestStartNeedsReadableSegments(t *testing.T) {
 	withAbsentNode(t, func(t *testing.T, s *story, m *member, _ schema.TableID) {
-		m.hints.StoreSynced(hostID(1), s.State(), s.mutation(1, "t"), s.now(), func(bool) {})
+		m.hints.StoreSynced(hostID(1), s.State(), s.mutation(1, "t"), startAt(s.now()), func(bool) {})
 		m.end()
 		m.failOnce(vfstest.OpOpenRead, syscall.EACCES)
 		if _, err := Open(m.hints.opts); !errors.Is(err, syscall.EACCES) {

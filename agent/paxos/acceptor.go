@@ -9,6 +9,7 @@
 package paxos
 
 import (
+	"cmp"
 	"errors"
 	"time"
 
@@ -245,7 +246,8 @@ func (s *prepareOp) read(mode store.ReadMode) error {
 		}
 		if same {
 			s.after = record{}
-			return s.checkDrops() // a check before the read would miss a DROP that is applied during it
+			// Checks before the read would miss a change that is applied during it.
+			return cmp.Or(s.checkDrops(), checkPlanned(o.States.State(), s.m.Epoch))
 		}
 	}
 	return helenus.Errorf(helenus.CodeOverloaded,
@@ -501,6 +503,9 @@ func (s *proposeOp) checkBallot() error {
 	}
 	if s.before.promised.After(s.m.Ballot) {
 		return &supersededError{s.before.promised}
+	}
+	if err := s.m.checkRepairs(s.a.opts.States.State()); err != nil {
+		return err
 	}
 	// The timestamp is noted before the vote is sent. Otherwise a plain write that follows the acknowledged LWT could
 	// be accepted with a lower timestamp, and would lose to it.

@@ -92,7 +92,7 @@ func (a *Acceptor) appliedUpdates(
 		var update []byte
 		switch {
 		case r.hasCurrentUpdate(s, id, key, now):
-			update = bytes.Clone(r.unrepairedUpdate(s, id, key, now))
+			update = bytes.Clone(r.unrepairedUpdate(s, id, key))
 		case r.applied.After(r.accepted) && r.applied.After(a.floor(s, id, key)) && !a.isVoter(s, id, key):
 			update = a.opts.Ledger.reopen(id, key, r.applied, now)
 		default:

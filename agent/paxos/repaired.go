@@ -19,8 +19,35 @@ func MayBeHinted(s *meta.State, table schema.TableID, update []byte, now time.Ti
 	return replica.OldestIn(s, table, update) >= (now.Unix()-meta.PurgeMargin/2)*1e6
 }
 
+// MayWrite reports whether a round may have the timestamp micros. It may not if that is so far before a repair time that
+// its cells would be left out, although the repair has not seen them. Replicas raise a round's timestamp to a valid
+// repair time, so this happens only until a time in the future has been discarded.
+func MayWrite(s *meta.State, table schema.TableID, key []byte, micros int64) bool {
+	at := s.Partitioner.Token(key)
+	repaired := max(s.RepairedAt(table, at), s.RepairingBefore(table, at))
+	return repaired == 0 || micros >= (repaired-meta.PurgeMargin)*1e6
+}
+
+// checkPlanned rejects a request from before the last discard of repair times. Those times would apply to its round, which
+// could have or take over a cell that was written after the discard.
+func checkPlanned(s *meta.State, planned meta.Epoch) error {
+	if planned >= s.DiscardEpoch {
+		return nil
+	}
+	return replica.Failed(replica.ReasonStale,
+		"repair times were discarded in epoch %d, and the request was planned in epoch %d", s.DiscardEpoch, planned)
+}
+
+// checkRepairs rejects a proposal that could lose a cell which no repair has seen.
+func (m *Proposal) checkRepairs(s *meta.State) error {
+	if !MayWrite(s, m.Table, m.Key, m.Newest) {
+		return replica.Failed(replica.ReasonStale, "the round's timestamp is over an hour before a repair time")
+	}
+	return checkPlanned(s, m.Epoch)
+}
+
 // unrepairedUpdate returns the record's update without the cells and row markers whose tombstones a repair may have
-// released. now is in Unix seconds.
-func (r *record) unrepairedUpdate(s *meta.State, table schema.TableID, key []byte, now int64) []byte {
-	return replica.WithoutRepairedCells(s, table, key, r.update, r.newest, now)
+// released.
+func (r *record) unrepairedUpdate(s *meta.State, table schema.TableID, key []byte) []byte {
+	return replica.WithoutRepairedCells(s, table, key, r.update, r.planned)
 }

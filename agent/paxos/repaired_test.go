@@ -13,96 +13,131 @@ import (
 	"helenus/store/row/rowtest"
 )
 
-const (
-	hour = int64(3600)
-	day  = 24 * hour
-)
+const day = int64(24 * 3600)
 
-// history is a table's metadata under clocks that may jump.
+// history is a random history of one partition whose rounds carry all earlier cells forward, and are never applied
+// except by repairs. Clocks jump at any time, discards come late or never, and nodes have old metadata.
 type history struct {
-	t     *testing.T
-	s     *meta.State
-	table *schema.Table
-	now   int64 // what the clocks show, in Unix seconds
-	// purged is the second before which tombstones may have been purged so far.
-	purged int64
+	t      *testing.T
+	rand   *rand.Rand
+	table  *schema.Table
+	states []*meta.State // the last one is current
+	now    int64         // what the clocks show, in Unix seconds
+	round  record
+	cells  []writtenCell
+}
+
+// writtenCell is the cell that a round has added.
+type writtenCell struct {
+	time     int64
+	finished bool // a repair has put it into the tables
+	released bool // its tombstone may have been purged
+	dropped  bool // a later round has left it out
+}
+
+func (h *history) state() *meta.State { return h.states[len(h.states)-1] }
+
+// stateSince returns the metadata of a node that has applied an epoch.
+func (h *history) stateSince(e meta.Epoch) *meta.State {
+	s := h.states[max(0, len(h.states)-1-h.rand.IntN(4))]
+	if s.Epoch < e {
+		return h.state()
+	}
+	return s
 }
 
 func (h *history) apply(c meta.Change) {
-	s := *h.s
+	s := *h.state()
 	s.Level = meta.Level3 // it has no members to derive that from
-	var err error
-	h.s, err = meta.Apply(&s, c)
+	next, err := meta.Apply(&s, c)
 	must(h.t, err)
+	h.states = append(h.states, next)
 }
 
-// repair records a successful repair that begins now.
-func (h *history) repair() {
-	running := *h.s
+// beginRepair finishes the round if it has a cell from before the repair's time.
+func (h *history) beginRepair() {
+	running := *h.state()
+	running.Epoch++
 	running.Repairs = []meta.Repair{{ID: meta.RepairID{1}, Tables: []schema.TableID{h.table.ID},
 		Ranges: []token.Range{token.Whole()}, Before: h.now - 10, AllReplicas: true}}
-	h.s = &running
-	h.now += 20
-	h.apply(meta.EndRepair{ID: meta.RepairID{1}, Success: true})
-	h.purged = max(h.purged, h.s.GCBefore(h.table, h.now).Most())
+	h.states = append(h.states, &running)
+	for i := range h.cells {
+		c := &h.cells[i]
+		c.finished = c.finished || c.time < h.now-10
+	}
 }
 
-// keeps reports whether a round of one second still has a cell of another, which it took over from an earlier round.
-func (h *history) keeps(round, cell int64) bool {
+// keeps reports whether a node with the metadata s leaves a cell in the newest round.
+func (h *history) keeps(s *meta.State, c writtenCell) bool {
 	var b row.Builder
 	b.Reset()
-	must(h.t, rowtest.ParseInto(&b, h.table, fmt.Sprintf("partition a\nrow live=%d v=1@%d", round*1e6, cell*1e6)))
-	r := record{newest: round * 1e6, update: only(b.Finish(nil))}
-	return replica.OldestIn(h.s, h.table.ID, r.unrepairedUpdate(h.s, h.table.ID, []byte("a"), h.now)) <= cell*1e6
+	must(h.t, rowtest.ParseInto(&b, h.table, fmt.Sprintf("partition a\nrow v=1@%d", c.time*1e6)))
+	r := record{planned: h.round.planned, update: only(b.Finish(nil))}
+	return !c.dropped && replica.OldestIn(s, h.table.ID, r.unrepairedUpdate(s, h.table.ID, []byte("a"))) == c.time*1e6
 }
 
-// A round from the time of a repair must lose the cells whose tombstones may have been purged, and no round may lose a
-// cell that was written after the repair. That holds whether the clocks are wrong during the repair or after it.
+// write runs a round whose coordinator may have old metadata.
+func (h *history) write() {
+	s := h.state()
+	m := Proposal{Epoch: h.stateSince(0).Epoch, Table: h.table.ID, Key: []byte("a"), Newest: h.now * 1e6}
+	if m.checkRepairs(s) != nil {
+		if m.Epoch == s.Epoch && s.LatestRepairTime() <= h.now {
+			h.t.Fatal("a round is rejected although no repair time is in the future")
+		}
+		return
+	}
+	for i, c := range h.cells {
+		h.cells[i].dropped = !h.keeps(s, c)
+	}
+	h.cells = append(h.cells, writtenCell{time: h.now})
+	h.round.planned = m.Epoch
+}
+
+func (h *history) step() {
+	span := 1 + h.rand.Int64N(30*day)>>h.rand.IntN(12)
+	switch h.rand.IntN(8) {
+	case 0, 1:
+		h.now += span
+	case 2:
+		h.now -= span
+	case 3:
+		h.apply(meta.DiscardRepairTimes{After: h.now})
+	case 4, 5:
+		h.write()
+	default:
+		if len(h.state().Repairs) == 0 {
+			h.beginRepair()
+		} else {
+			h.apply(meta.EndRepair{ID: meta.RepairID{1}, Success: true})
+		}
+	}
+}
+
+func (h *history) check() {
+	purged := h.state().GCBefore(h.table, h.now).Most()
+	for i := range h.cells {
+		c := &h.cells[i]
+		c.released = c.released || c.time < purged
+		if c.released && h.keeps(h.state(), *c) {
+			h.t.Fatal("a round has a cell whose tombstone may be purged")
+		}
+		if !c.finished && !h.keeps(h.stateSince(h.round.planned), *c) {
+			h.t.Fatal("a round has lost a cell that no repair has seen")
+		}
+	}
+}
+
+// A round must lose the cells whose tombstones may have been purged, and no others that the tables may lack.
 func TestRandomRoundHistories(t *testing.T) {
 	a, table := newAcceptor(t)
 	for seed := range uint64(500) {
-		random := rand.New(rand.NewPCG(seed, 0))
-		span := func(limit int64) int64 { return 1 + random.Int64N(limit)>>random.IntN(12) }
-		h := &history{t: t, s: a.opts.States.State(), table: table, now: 20_000 * day}
-		for range 2 {
-			h.repair()
-			h.now += 2*hour + span(30*day)
-		}
-		old := h.now
-		h.now += 11*day*random.Int64N(2) + span(day)
-
-		var ahead, behind int64
-		switch random.IntN(3) {
-		case 0:
-			ahead = span(100 * day)
-		case 1:
-			behind = span(9 * day) // see the limitations in docs/design/clocks.md
-		}
-		h.now += ahead
-		overlapping := h.now
-		h.repair()
-		h.now -= ahead + behind
-
-		var later []int64
-		check := func(when string) {
-			later = append(later, h.now)
-			if old < h.purged && h.keeps(overlapping, old) {
-				t.Fatalf("seed %d: %s, a round has a cell whose tombstone may be purged", seed, when)
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			h := &history{t: t, rand: rand.New(rand.NewPCG(seed, 0)), table: table, now: 20_000 * day,
+				states: []*meta.State{a.opts.States.State()}}
+			for range 50 {
+				h.step()
+				h.check()
 			}
-			for _, cell := range later {
-				if !h.keeps(cell, cell) || !h.keeps(max(cell, h.now, overlapping), cell) {
-					t.Fatalf("seed %d: %s, a round has lost a cell that no repair has seen", seed, when)
-				}
-			}
-		}
-		check("before the discard")
-		h.now += random.Int64N(10)
-		h.apply(meta.DiscardRepairTimes{After: h.now})
-		check("after the discard")
-		h.now += behind
-		for range 3 {
-			check("with correct clocks")
-			h.now += span(200 * day)
-		}
+		})
 	}
 }

@@ -175,7 +175,7 @@ func (l *Ledger) NewestRounds(
 		if !r.hasCurrentUpdate(s, table, key, now) || (!r.open() && which == OpenRounds) {
 			return true, nil
 		}
-		return true, visit(table, s.Partitioner.Token(key), r.unrepairedUpdate(s, table, key, now))
+		return true, visit(table, s.Partitioner.Token(key), r.unrepairedUpdate(s, table, key))
 	})
 	return err
 }
@@ -256,40 +256,21 @@ func (a *Acceptor) applyRepairs(reply *PrepareResponse, table schema.TableID, ke
 		return
 	}
 	at, now := a.opts.Partitioner.Token(key), a.opts.Clock.Now().Unix()
-	proven := s.RepairedAt(table, at)
-	switch floor := a.floor(s, table, key); {
-	case !r.ballot().After(floor):
+	if floor := a.floor(s, table, key); !r.ballot().After(floor) {
 		// The floor stands in for the ballot, whether or not the record still exists. Otherwise a deleted record would
 		// look like a partition that never had a round, and a read could mistake that for agreement.
 		reply.Ballot, reply.Update = floor, nil
 		// The round can still be open here if the repair ran while this node was no replica. Its update could then
 		// bring back a deleted row.
 		reply.Open = false
-	case reply.Open:
-		// An open round keeps its update, because this replica's rows do not include it yet.
-	case proven <= now && r.newest < proven*1e6 && r.accepted.Micros() > Horizon(r.newest):
-		// After a clock jump the ballot is ahead of the watermark, but the update's timestamp shows that the round is
-		// older.
-		reply.Update = nil
 	}
 	if len(reply.Update) > 0 {
-		reply.Update = r.unrepairedUpdate(s, table, key, now)
+		reply.Update = r.unrepairedUpdate(s, table, key)
 	}
-	// Dropping old updates is safe only if new rounds write timestamps after the watermark. Report the watermark as the
-	// newest timestamp, so that this holds even if the coordinator's clock is slow.
-	if repaired := max(proven, repairingBefore(s, table, at)); repaired > 0 && repaired <= now {
+	// The watermark is reported as the newest timestamp, so that a coordinator whose clock is slow passes MayWrite.
+	if repaired := max(s.RepairedAt(table, at), s.RepairingBefore(table, at)); repaired > 0 && repaired <= now {
 		reply.Newest = max(reply.Newest, repaired*1e6)
 	}
-}
-
-// repairingBefore returns the watermark that a running repair will set for a token, in Unix seconds, or 0.
-func repairingBefore(s *meta.State, table schema.TableID, at token.Token) int64 {
-	for i := range s.Repairs {
-		if p := &s.Repairs[i]; p.AllReplicas && p.Covers(table, at) { // repairs do not overlap
-			return p.Before
-		}
-	}
-	return 0
 }
 
 // latest returns the ballot that a new ballot must exceed. It is the latest of three: the stored round, the partition's
@@ -298,7 +279,7 @@ func (a *Acceptor) latest(table schema.TableID, key []byte, r *record) Ballot {
 	s := a.opts.States.State()
 	latest := a.floor(s, table, key)
 	if len(s.Repairs) > 0 {
-		if before := repairingBefore(s, table, a.opts.Partitioner.Token(key)) * 1e6; before > latest.Micros() {
+		if before := s.RepairingBefore(table, a.opts.Partitioner.Token(key)) * 1e6; before > latest.Micros() {
 			latest = types.TimeUUIDFromMicros(before, [8]byte{})
 		}
 	}

@@ -12,6 +12,7 @@ import (
 
 	"helenus"
 	"helenus/agent/network/wire"
+	"helenus/internal/meta"
 	"helenus/store/row"
 	"helenus/store/row/rowtest"
 )
@@ -44,11 +45,19 @@ func messages(t testing.TB) []wire.Message {
 			Forward: []helenus.HostID{{4}, {5}},
 			Bytes:   m,
 		},
-		&Mutation{Epoch: 1, Plain: true, AckTo: helenus.HostID{1, 15: 2}, ID: 3, Began: 1700000000000, Bytes: m},
+		&Mutation{
+			Epoch: 1,
+			Plain: true,
+			AckTo: helenus.HostID{1, 15: 2},
+			ID:    3,
+			Began: meta.WriteStart{Millis: 1700000000000},
+			Bytes: m,
+		},
 		&Mutation{Epoch: 1, Plain: true, Stamp: Stamp{Micros: 1700000000000000}, Bytes: m},
 		&Mutation{Epoch: 1, Plain: true, Stamp: Stamp{Micros: 1700000000000000, Raised: true}, Bytes: m},
 		&Mutation{Epoch: 1, Plain: true, Stamp: Stamp{Micros: 1700000000000000, PaxosCommit: true}, Bytes: m},
 		&Mutation{Epoch: 1, Bytes: m},
+		&Mutation{Epoch: 301, Began: meta.WriteStart{Millis: 1700000000000, Epoch: 300}, Bytes: m},
 		&Ack{ID: 7},
 		&Ack{ID: 7, Failed: true, Reason: ReasonSchema},
 		&Confirmation{Epoch: 300},
@@ -96,6 +105,7 @@ func TestDecodeRefuses(t *testing.T) {
 	good := mutationOf(t, "partition 1\nrow 1 live=5 v=a@5")
 	for name, b := range map[string][]byte{
 		"nothing": {}, "an epoch": {1}, "no mutation": {1, 0}, "unknown flags": append([]byte{1, 4}, good...),
+		"an epoch without a start time": append([]byte{1, mutationLateEpoch, 1}, good...),
 		"forwarded without coordinator": append([]byte{1, 2, 1}, append(make([]byte, 16), good...)...),
 		"acknowledged to nobody":        append([]byte{1, 1}, append(make([]byte, 24), good...)...),
 		"too few replicas":              append([]byte{1, 3}, append(bytes.Repeat([]byte{1}, 24), 200, 1, 2, 3)...),

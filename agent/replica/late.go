@@ -37,10 +37,12 @@ func (r *Replica) applyWrite(w *LocalWrite) {
 		return
 	}
 	// A commit can carry the rows of a much older round. If their tombstones have been purged, they would return.
-	if w.Stamp.PaxosCommit && r.opts.States != nil && r.opts.Now != nil {
-		w.Mutation = filterCommit(r.opts.States.State(), w.Mutation, w.Stamp.Micros, r.opts.Now().Unix())
+	if w.Stamp.PaxosCommit && r.opts.States != nil {
+		r.holdPurging(w)
+		// The State is read after the hold was taken, so it has every repair that the held horizon depends on.
+		w.Mutation = FilterCommit(r.opts.States.State(), w.Mutation, w.Epoch)
 	}
-	if w.Began != 0 && r.opts.States != nil {
+	if w.Began.Millis != 0 && r.opts.States != nil {
 		var refused int
 		// The State is read inside the fence, so a repair that it does not show yet waits for this write. Otherwise the
 		// write could be applied after that repair has hashed the partition.
@@ -49,7 +51,7 @@ func (r *Replica) applyWrite(w *LocalWrite) {
 		if r.opts.Now != nil {
 			now = r.opts.Now().UnixMilli()
 		}
-		w.Mutation, refused, w.Err = FilterLateWrite(s, w.Mutation, w.Began, now)
+		w.Mutation, refused, w.Err = FilterLateWrite(s, w.Mutation, w.Began)
 		// A repair time in the future makes recent writes look old. A refusal is final and would lose such a write, so
 		// the sender must retry instead.
 		if refused > 0 && s.LatestRepairTime() > now/1000 {
@@ -86,9 +88,8 @@ func (r *Replica) storeWithViews(w *LocalWrite, deadline time.Time) {
 }
 
 // FilterLateWrite returns the part of a late write that may still be applied, or nil, and the number of updates that
-// are rejected permanently. began and now are in Unix milliseconds. It fails with ReasonRepair if an update must
-// wait for a running repair.
-func FilterLateWrite(s *meta.State, mutation []byte, began, now int64) (wanted []byte, refused int, err error) {
+// are rejected permanently. It fails with ReasonRepair if an update must wait for a running repair.
+func FilterLateWrite(s *meta.State, mutation []byte, began meta.WriteStart) (wanted []byte, refused int, err error) {
 	if len(s.Watermarks)+len(s.Repairs) == 0 {
 		return mutation, 0, nil
 	}
@@ -99,7 +100,7 @@ func FilterLateWrite(s *meta.State, mutation []byte, began, now int64) (wanted [
 		if err != nil {
 			return nil, 0, err
 		}
-		switch s.Late(id, s.Partitioner.Token(key), began, now) {
+		switch s.Late(id, s.Partitioner.Token(key), began) {
 		case meta.LateAccepted:
 			kept = append(kept, update)
 		case meta.LateRefused:

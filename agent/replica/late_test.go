@@ -63,7 +63,7 @@ func TestFilterLateWrite(t *testing.T) {
 	all := mutation("a", "b", "c")
 	want := func(when string, began int64, m []byte, refused int, waits bool) {
 		t.Helper()
-		got, n, err := FilterLateWrite(s, all, began, began)
+		got, n, err := FilterLateWrite(s, all, s.WriteStartAt(began))
 		if !bytes.Equal(got, m) || n != refused || (ReasonOf(err) == ReasonRepair) != waits || (err != nil && !waits) {
 			t.Errorf("%s: %q with %d refused, %v", when, got, n, err)
 		}

@@ -18,11 +18,12 @@ import (
 const (
 	mutationAcked       = 1 << iota // AckTo and ID follow
 	mutationForwarded               // Forward follows
-	mutationLate                    // Began follows
+	mutationLate                    // Began.Millis follows
 	mutationStamped                 // Stamp.Micros follows
 	mutationStampRaised             // Stamp.Raised is true; valid only with mutationStamped
 	mutationPaxosCommit             // Stamp.PaxosCommit is true; valid only with mutationStamped
 	mutationDurable                 // Plain is false
+	mutationLateEpoch               // Began.Epoch follows; valid only with mutationLate
 )
 
 // Mutation is the message by which a coordinator asks a replica to apply Bytes.
@@ -33,7 +34,7 @@ type Mutation struct {
 	Forward []helenus.HostID
 	AckTo   helenus.HostID
 	ID      uint64
-	Began   int64 // see LocalWrite for this field and the next two
+	Began   meta.WriteStart // see LocalWrite for this field and the next two
 	Stamp   Stamp
 	Plain   bool
 	Bytes   []byte // a row.Mutation
@@ -52,8 +53,11 @@ func (m *Mutation) AppendTo(dst []byte) []byte {
 	if len(m.Forward) > 0 {
 		flags |= mutationForwarded
 	}
-	if m.Began != 0 {
+	if m.Began.Millis != 0 {
 		flags |= mutationLate
+		if m.Began.Epoch != 0 {
+			flags |= mutationLateEpoch
+		}
 	}
 	if !m.Plain {
 		flags |= mutationDurable
@@ -78,7 +82,10 @@ func (m *Mutation) AppendTo(dst []byte) []byte {
 		}
 	}
 	if flags&mutationLate != 0 {
-		dst = types.AppendUnsignedVInt(dst, uint64(m.Began))
+		dst = types.AppendUnsignedVInt(dst, uint64(m.Began.Millis))
+	}
+	if flags&mutationLateEpoch != 0 {
+		dst = types.AppendUnsignedVInt(dst, uint64(m.Began.Epoch))
 	}
 	if m.Stamp.Micros > 0 {
 		dst = types.AppendUnsignedVInt(dst, uint64(m.Stamp.Micros))
@@ -92,7 +99,7 @@ func (m *Mutation) Decode(b []byte) error {
 	r := field.Read(b)
 	epoch := meta.Epoch(r.Uvint())
 	flags := r.Flags(mutationAcked | mutationForwarded | mutationLate | mutationStamped | mutationStampRaised |
-		mutationPaxosCommit | mutationDurable)
+		mutationPaxosCommit | mutationDurable | mutationLateEpoch)
 	*m = Mutation{
 		Epoch:   epoch,
 		Forward: m.Forward[:0],
@@ -101,7 +108,8 @@ func (m *Mutation) Decode(b []byte) error {
 	}
 	lacksAck := flags&(mutationAcked|mutationForwarded) == mutationForwarded
 	lacksStamp := flags&(mutationStampRaised|mutationPaxosCommit) != 0 && flags&mutationStamped == 0
-	if lacksAck || lacksStamp {
+	lacksStart := flags&(mutationLate|mutationLateEpoch) == mutationLateEpoch
+	if lacksAck || lacksStamp || lacksStart {
 		r.Failf("invalid combination of flags %#x", flags)
 	}
 	if flags&mutationAcked != 0 {
@@ -119,9 +127,12 @@ func (m *Mutation) Decode(b []byte) error {
 		}
 	}
 	if flags&mutationLate != 0 {
-		if m.Began = r.Uvint63(); m.Began == 0 {
+		if m.Began.Millis = r.Uvint63(); m.Began.Millis == 0 {
 			r.Failf("missing start time")
 		}
+	}
+	if flags&mutationLateEpoch != 0 {
+		m.Began.Epoch = meta.Epoch(r.Uvint())
 	}
 	if flags&mutationStamped != 0 {
 		if m.Stamp.Micros = r.Uvint63(); m.Stamp.Micros == 0 {

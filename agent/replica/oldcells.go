@@ -7,6 +7,7 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
+	"helenus/store"
 	"helenus/store/row"
 )
 
@@ -40,10 +41,12 @@ func OldestIn(s *meta.State, table schema.TableID, update []byte) int64 {
 }
 
 // WithoutRepairedCells returns the update of a Paxos round without the cells and row markers whose tombstones a repair
-// may have released. newest is the round's timestamp in microseconds, and now is in Unix seconds.
-func WithoutRepairedCells(s *meta.State, table schema.TableID, key, update []byte, newest, now int64) []byte {
-	before := s.PaxosRepairedBefore(table, s.Partitioner.Token(key), newest/1e6, now) * 1e6
-	if before == 0 || OldestIn(s, table, update) >= before {
+// may have released. planned is the epoch of the round.
+//
+// A repair has put every such cell into the tables, whatever the clocks show; see paxos.MayWrite.
+func WithoutRepairedCells(s *meta.State, table schema.TableID, key, update []byte, planned meta.Epoch) []byte {
+	before := (s.RepairedAtFor(table, s.Partitioner.Token(key), planned) - meta.PurgeMargin) * 1e6
+	if before <= 0 || OldestIn(s, table, update) >= before {
 		return update
 	}
 	// A copy would lose the cells of columns that this node does not know yet.
@@ -63,9 +66,9 @@ func WithoutRepairedCells(s *meta.State, table schema.TableID, key, update []byt
 	return edited
 }
 
-// filterCommit applies WithoutRepairedCells to the commit of a Paxos round. The acceptors have done so too, but a repair
+// FilterCommit applies WithoutRepairedCells to the commit of a Paxos round. The acceptors have done so too, but a repair
 // may have ended since they responded.
-func filterCommit(s *meta.State, mutation []byte, newest, now int64) []byte {
+func FilterCommit(s *meta.State, mutation []byte, planned meta.Epoch) []byte {
 	var updates [][]byte
 	changed := false
 	m := row.ReadMutation(mutation)
@@ -74,7 +77,7 @@ func filterCommit(s *meta.State, mutation []byte, newest, now int64) []byte {
 		if err != nil {
 			return mutation // the store reports it
 		}
-		kept := WithoutRepairedCells(s, id, key, update, newest, now)
+		kept := WithoutRepairedCells(s, id, key, update, planned)
 		changed = changed || !bytes.Equal(kept, update)
 		updates = append(updates, kept)
 	}
@@ -82,4 +85,38 @@ func filterCommit(s *meta.State, mutation []byte, newest, now int64) []byte {
 		return mutation
 	}
 	return row.AppendMutation(nil, updates...)
+}
+
+// holdPurging keeps the tombstones that a running repair may release until a commit with old cells has been stored. The
+// repair could otherwise end, and a compaction purge them, while the commit waits for the commit log or a view's lock.
+// A repair that this node does not know of yet waits for the commit, which is inside the fence.
+func (r *Replica) holdPurging(w *LocalWrite) {
+	s := r.opts.States.State()
+	m := row.ReadMutation(w.Mutation)
+	for update, ok := m.Next(); ok && len(s.Repairs) > 0; update, ok = m.Next() {
+		id, key, err := row.PeekUpdate(update)
+		if err != nil {
+			return // the store reports it
+		}
+		before := (s.RepairingBefore(id, s.Partitioner.Token(key)) - meta.PurgeMargin) * 1e6
+		if before <= 0 || OldestIn(s, id, update) >= before {
+			continue
+		}
+		if hold := r.opts.Store.HoldPurging(id); hold != nil {
+			w.Owner = &holdingOwner{w.Owner, hold}
+		}
+	}
+}
+
+// holdingOwner stands in for the owner of a write, and releases a hold when the write has ended.
+type holdingOwner struct {
+	owner WriteOwner
+	hold  *store.PurgeHold
+}
+
+// WriteDone implements WriteOwner.
+func (h *holdingOwner) WriteDone(w *LocalWrite) {
+	h.hold.Release()
+	w.Owner = h.owner
+	w.Owner.WriteDone(w)
 }

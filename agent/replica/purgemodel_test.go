@@ -125,7 +125,7 @@ func decide(t *testing.T) *decisions {
 
 // latenessOf returns what a replica does with the update of t in a late write, which began at a time in Unix seconds.
 func latenessOf(s *meta.State, t *schema.Table, mutation []byte, began int64) meta.Lateness {
-	wanted, _, err := FilterLateWrite(s, mutation, began*1000, began*1000)
+	wanted, _, err := FilterLateWrite(s, mutation, s.WriteStartAt(began*1000))
 	if ReasonOf(err) == ReasonRepair {
 		return meta.LateDeferred
 	}

@@ -34,7 +34,7 @@ import (
 type LocalWrite struct {
 	Epoch    meta.Epoch // epoch of the State that the write was planned with
 	Mutation []byte
-	Began    int64 // for a hint or replayed batch, when the write first started, in Unix ms; otherwise 0
+	Began    meta.WriteStart // set only for a hint or a replayed batch
 	// Repair is set if the write is sent by a repair. The write is rejected once that repair has ended, because its
 	// rows may be older than tombstones that have then become purgeable.
 	Repair    meta.RepairID
@@ -76,7 +76,7 @@ func (w *LocalWrite) startDeadline() time.Time {
 
 // isPlain reports whether the write may complete without a commit log sync in periodic mode. A hint or a replayed batch
 // never does, although a node of release 0.4.1 sends the latter as a plain write.
-func (w *LocalWrite) isPlain() bool { return w.Plain && w.Began == 0 }
+func (w *LocalWrite) isPlain() bool { return w.Plain && w.Began.Millis == 0 }
 
 // WriteOwner is notified when a write completes.
 type WriteOwner interface {

@@ -71,7 +71,8 @@ func eachBatchedPartition(s *meta.State, mutation []byte, visit func(id schema.T
 			}
 			for _, cell := range un.Row.Cells {
 				if int(cell.Column) == t.Column("mutations").Position {
-					eachPartition(cell.Value, visit)
+					batched, _ := SplitBatchElement(cell.Value)
+					eachPartition(batched, visit)
 				}
 			}
 		}

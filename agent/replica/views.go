@@ -8,6 +8,7 @@ import (
 	"helenus/internal/assert"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
+	"helenus/internal/field"
 	"helenus/internal/meta"
 	"helenus/internal/ring"
 	"helenus/store"
@@ -67,7 +68,7 @@ type viewedWrite struct {
 
 // isBackground reports whether the write is a hint or a replayed batch, or comes from a repair or a stream.
 func (w *LocalWrite) isBackground() bool {
-	return w.Began != 0 || w.Repair != (meta.RepairID{}) || w.streamed
+	return w.Began.Millis != 0 || w.Repair != (meta.RepairID{}) || w.streamed
 }
 
 // viewedUpdate is one update of a table with views.
@@ -239,8 +240,8 @@ func (v *viewedWrite) stage() (err error) {
 
 func (v *viewedWrite) stageBatch(id [16]byte, mutation []byte) error {
 	t, done := v.state.Schema.Find("system", "batches"), make(stagedWrite, 1)
-	v.r.opts.Store.Apply(&store.PendingWrite{Mutation: appendBatchRow(nil, t, id, mutation, false), Owner: done,
-		Deadline: time.Now().Add(writeWaitMax)})
+	staged := appendBatchRow(nil, t, id, BatchStart(v.state, id).Epoch, mutation, false)
+	v.r.opts.Store.Apply(&store.PendingWrite{Mutation: staged, Owner: done, Deadline: time.Now().Add(writeWaitMax)})
 	return <-done
 }
 
@@ -264,7 +265,7 @@ func (v *viewedWrite) commit(staged bool) {
 			if staged {
 				b.Mutation = nil
 			}
-			all = append(all, appendBatchRow(nil, t, b.ID, b.Mutation, true))
+			all = append(all, appendBatchRow(nil, t, b.ID, BatchStart(v.state, b.ID).Epoch, b.Mutation, true))
 		}
 		updates, err := row.Updates(all...)
 		if err != nil {
@@ -338,17 +339,36 @@ func (v *viewedWrite) leaveQueues() {
 }
 
 // BatchVersion is the value of the version column in system.batches. In this version, each element of the mutations
-// column is a row.Mutation with a single update.
+// column is a row.Mutation with a single update, followed by the batch's meta.WriteStart.Epoch unless that is 0.
 const BatchVersion = 1
 
-// AppendBatch appends a mutation that adds a batch to table t, which is system.batches.
-func AppendBatch(dst []byte, t *schema.Table, id [16]byte, mutation []byte) []byte {
-	return appendBatchRow(dst, t, id, mutation, true)
+// BatchStart returns the start of the batch with an ID, if it is coordinated with s.
+func BatchStart(s *meta.State, id [16]byte) meta.WriteStart {
+	return s.WriteStartAt(types.TimeUUIDMicros(id) / 1000)
+}
+
+// SplitBatchElement returns the parts of an element of the mutations column. It returns a malformed one as the mutation.
+func SplitBatchElement(element []byte) (mutation []byte, began meta.Epoch) {
+	r := field.Read(element)
+	r.Uvint() // the number of updates
+	r.Block()
+	end := len(element) - r.Len()
+	began = meta.Epoch(r.Uvint())
+	if !r.OK() || r.Len() > 0 {
+		return element, 0
+	}
+	return element[:end], began
+}
+
+// AppendBatch appends a mutation that adds a batch to table t, which is system.batches. began is its
+// meta.WriteStart.Epoch.
+func AppendBatch(dst []byte, t *schema.Table, id [16]byte, began meta.Epoch, mutation []byte) []byte {
+	return appendBatchRow(dst, t, id, began, mutation, true)
 }
 
 // appendBatchRow is like AppendBatch, but writes the version column only if version is set. With a nil mutation it
 // writes only the version.
-func appendBatchRow(dst []byte, t *schema.Table, id [16]byte, mutation []byte, version bool) []byte {
+func appendBatchRow(dst []byte, t *schema.Table, id [16]byte, began meta.Epoch, mutation []byte, version bool) []byte {
 	micros := types.TimeUUIDMicros(id)
 	var b row.Builder
 	b.Reset()
@@ -368,7 +388,11 @@ func appendBatchRow(dst []byte, t *schema.Table, id [16]byte, mutation []byte, v
 		}
 		path := append([]byte(nil), id[:]...)
 		binary.BigEndian.PutUint32(path[12:], i)
-		cell("mutations", path, row.AppendMutation(nil, update))
+		element := row.AppendMutation(nil, update)
+		if began != 0 {
+			element = types.AppendUnsignedVInt(element, uint64(began))
+		}
+		cell("mutations", path, element)
 	}
 	b.EndRow()
 	return b.Finish(dst)

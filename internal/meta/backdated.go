@@ -68,8 +68,8 @@ func (s *State) PurgeHorizon(t *schema.Table, now int64) int64 {
 	if p.purges() {
 		horizon = max(horizon, p.latest-PurgeMargin)
 	}
-	if len(p.DiscardedAt.Steps) > 0 {
-		horizon = max(horizon, p.discardedHorizon(t, p.Discarded.Most(), p.DiscardedAt.Most(), now))
+	for i := range p.Discards {
+		horizon = max(horizon, p.Discards[i].purgeHorizon(now))
 	}
 	return horizon
 }

@@ -115,8 +115,15 @@ type encodedWatermark struct {
 	Table            schema.TableID
 	Times, Discarded uint32
 	Since, Earlier   int64
-	DiscardedAt      []token.Step `cbor:",omitzero"`
-	DiscardedLatest  []int64      `cbor:",omitzero"`
+	RepairedIn       Epoch            `cbor:",omitzero"`
+	Discards         []encodedDiscard `cbor:",omitzero"`
+}
+
+// encodedDiscard is a Discard whose times are an index into encodedState.RepairTimes.
+type encodedDiscard struct {
+	Times      uint32
+	RepairedIn Epoch
+	At         int64
 }
 
 // EncodeState appends the encoding of s to dst. It leaves out the local keyspaces, which are built into each node.
@@ -143,8 +150,11 @@ func EncodeState(dst []byte, s *State) []byte {
 		return uint32(i)
 	}
 	for _, p := range s.Watermarks {
-		e.Repaired = append(e.Repaired, encodedWatermark{p.Table, index(p.Times), index(p.Discarded), p.Since,
-			p.Earlier, p.DiscardedAt.Steps, p.DiscardedLatest})
+		w := encodedWatermark{p.Table, index(p.Times), index(p.Discarded), p.Since, p.Earlier, p.RepairedIn, nil}
+		for _, d := range p.Discards {
+			w.Discards = append(w.Discards, encodedDiscard{index(d.Times), d.RepairedIn, d.At})
+		}
+		e.Repaired = append(e.Repaired, w)
 	}
 	return codec.Append(dst, &e)
 }
@@ -190,15 +200,22 @@ func decodeState(b []byte, local []*schema.Keyspace) (_ *State, err error) {
 	}
 	derived := derivedTimes{}
 	for _, p := range e.Repaired {
-		if int(max(p.Times, p.Discarded)) >= len(e.RepairTimes) {
+		last := max(p.Times, p.Discarded)
+		for _, d := range p.Discards {
+			last = max(last, d.Times)
+		}
+		if int(last) >= len(e.RepairTimes) {
 			return nil, fmt.Errorf("the repair times of table %s are missing", p.Table)
 		}
 		watermark := RepairWatermark{
-			Table:           p.Table,
-			Earlier:         p.Earlier,
-			Discarded:       token.Times{Steps: e.RepairTimes[p.Discarded]},
-			DiscardedAt:     token.Times{Steps: p.DiscardedAt},
-			DiscardedLatest: p.DiscardedLatest,
+			Table:      p.Table,
+			Earlier:    p.Earlier,
+			Discarded:  token.Times{Steps: e.RepairTimes[p.Discarded]},
+			RepairedIn: p.RepairedIn,
+		}
+		for _, d := range p.Discards {
+			times := token.Times{Steps: e.RepairTimes[d.Times]}
+			watermark.Discards = append(watermark.Discards, Discard{times, d.RepairedIn, d.At})
 		}
 		s.Watermarks = append(s.Watermarks,
 			derived.with(watermark, token.Times{Steps: e.RepairTimes[p.Times]}, p.Since))

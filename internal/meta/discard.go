@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"cmp"
 	"slices"
 
 	"helenus/internal/cql/schema"
@@ -11,6 +12,16 @@ import (
 // during the repair, that time is in the future, and the record makes a claim about writes that have not happened yet.
 // Nodes cannot simply ignore such a time, because it would look valid once the clock has caught up with it.
 // DiscardRepairTimes therefore removes it from the metadata. See docs/design/clocks.md.
+
+// Discard records repair times that DiscardRepairTimes has removed after they may have released tombstones. They still
+// apply to the writes from before their repairs, and to no others. Epochs tell the two apart, because clocks have been
+// wrong. It needs Level3.
+type Discard struct {
+	Times token.Times // in Unix seconds; 0 for the tokens that have kept their time
+	// RepairedIn is RepairWatermark.RepairedIn at the discard. If that was unknown, it is the epoch of the discard.
+	RepairedIn Epoch
+	At         int64 // DiscardRepairTimes.After
+}
 
 // DiscardRepairTimes removes the recorded repair times that are later than After. It also cancels every running repair
 // that would record such a time, or that includes a table whose times were removed.
@@ -26,12 +37,16 @@ func (c DiscardRepairTimes) apply(s *State) (*State, error) {
 		return s, nil
 	}
 	n := s.clone()
+	if s.Level >= Level3 {
+		n.DiscardEpoch = s.Epoch + 1
+	}
 	n.Watermarks = make([]RepairWatermark, 0, len(s.Watermarks))
 	affected := map[schema.TableID]bool{}
 	for _, p := range s.Watermarks {
 		if p.latest > c.After {
-			if s.Level >= Level3 {
-				p.noteDiscard(c.After)
+			if s.Level >= Level3 && p.purges() {
+				d := Discard{p.Times.LaterThan(c.After), cmp.Or(p.RepairedIn, n.DiscardEpoch), c.After}
+				p.Discards = append(slices.Clone(p.Discards), d)
 			}
 			p, affected[p.Table] = p.discard(c.After), true
 		}
@@ -86,57 +101,20 @@ func (p RepairWatermark) discard(after int64) RepairWatermark {
 	return p.with(p.Times.Replace(after, p.Earlier), p.Since)
 }
 
-// discardDelay is the seconds that a discard may follow the correction of the clocks without costing the hints of the
-// writes in between. A repair takes longer, so the writes from before a wrong repair time are older still.
-const discardDelay = 10
-
-// noteDiscard records that the times after now are about to be discarded. now is a Unix second.
-func (p *RepairWatermark) noteDiscard(now int64) {
-	// An earlier discard may have reset Since, although the table has purged.
-	if p.purges() || len(p.DiscardedAt.Steps) > 0 {
-		p.DiscardedAt = p.DiscardedAt.Max(p.Times.LaterThan(now).Replace(0, max(1, now-discardDelay)))
-		p.DiscardedLatest = append(slices.Clone(p.DiscardedLatest), p.latest)
+// purgeHorizon returns the Unix second before which the discarded times may have released tombstones. now is a Unix
+// second too.
+func (d *Discard) purgeHorizon(now int64) int64 {
+	latest := d.Times.Most()
+	if latest <= now { // it may have been valid, and discarded by clocks that were behind
+		return latest - PurgeMargin
 	}
-}
-
-// discardedHorizon returns the Unix second before which a discarded repair time may have released tombstones of t, as
-// far as that second has passed. discarded and at are entries of Discarded and DiscardedAt.
-//
-// If clocks were ahead, they may have purged any tombstone from before the discard. If they were behind, the time was
-// valid, and has released tombstones as usual. Nothing tells the two apart, so the result allows for both.
-func (p *RepairWatermark) discardedHorizon(t *schema.Table, discarded, at, now int64) int64 {
-	if at == 0 {
-		return 0
-	}
-	horizon := now - purgeDelay(t)
-	if at <= now { // otherwise clocks are behind now, and all new writes would be before the horizon
-		horizon = max(horizon, at)
-	}
-	// A time that the clock has reached may have been valid all along. The grace period does not cover all that it has
-	// released, because that option may have been lower, or clocks ahead. A view needs no such rule: all members report
-	// to its repairs, so none has an update from before a valid time.
-	for _, time := range p.DiscardedLatest {
-		if time <= now && t.View == nil {
-			horizon = max(horizon, time-PurgeMargin)
-		}
-	}
-	return min(horizon, discarded-PurgeMargin)
-}
-
-// mayPrecedeDiscarded reports whether a discarded repair time may have released a tombstone that deletes a late write.
-// began and now are in seconds since 1970.
-func (p *RepairWatermark) mayPrecedeDiscarded(t *schema.Table, tok token.Token, began, now int64) bool {
-	discarded, at := p.Discarded.At(tok), p.DiscardedAt.At(tok)
-	if at != 0 && began > now+PurgeMargin { // the write has the same clock as the discarded time
-		return began < discarded-PurgeMargin
-	}
-	return at != 0 && began < p.discardedHorizon(t, discarded, at, now)
+	return min(latest-PurgeMargin, d.At, now)
 }
 
 // supersedesDiscarded reports whether there are discarded times, and every token has a valid time that is at least as
 // late. Dropping them earlier would lower PaxosFloorAt below rounds whose state the replicas have deleted.
 func (p *RepairWatermark) supersedesDiscarded() bool {
-	if len(p.DiscardedAt.Steps) > 0 && !p.purges() {
+	if len(p.Discards) > 0 && !p.purges() {
 		return false // PurgeHorizon ignores the valid times so far
 	}
 	return len(p.Discarded.Steps) > 0 && p.Discarded.Most() <= p.Times.Least(token.Whole())
@@ -175,24 +153,18 @@ func (s *State) PaxosFloorAt(table schema.TableID, t token.Token) int64 {
 	return 0
 }
 
-// PaxosRepairedBefore returns a time such that a repair has seen the earlier cells of a Paxos round, and may have
-// released their tombstones. It returns 0 if there is none. written is the time of the round's own write. All times are
-// in Unix seconds.
-//
-// A discarded time counts too, and so does one that is about to be discarded. They cover only the cells from before the
-// discard, because the clocks may show earlier times again afterwards.
-func (s *State) PaxosRepairedBefore(table schema.TableID, t token.Token, written, now int64) int64 {
+// RepairedAtFor is RepairedAt for a write that was coordinated in an epoch. It includes the discarded times whose repairs
+// had not ended by then.
+func (s *State) RepairedAtFor(table schema.TableID, t token.Token, coordinated Epoch) int64 {
 	i, ok := s.findWatermark(table)
 	if !ok {
 		return 0
 	}
-	covered := func(repaired, limit int64) int64 {
-		// If the round's own write is that old, it has another clock than the repair, which may not have seen it.
-		if written < repaired-PurgeMargin {
-			return 0
+	repaired := s.Watermarks[i].Times.At(t)
+	for _, d := range s.Watermarks[i].Discards {
+		if coordinated < d.RepairedIn {
+			repaired = max(repaired, d.Times.At(t))
 		}
-		return min(repaired-PurgeMargin, limit)
 	}
-	p := &s.Watermarks[i]
-	return max(0, covered(p.Times.At(t), now-discardDelay), covered(p.Discarded.At(t), p.DiscardedAt.At(t)))
+	return repaired
 }

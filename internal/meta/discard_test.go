@@ -26,9 +26,11 @@ func TestDiscardRepairTimes(t *testing.T) {
 	}
 	repair(1, first, token.Whole())
 	repair(2, second, token.Whole())
+	early := s.WriteStartAt(now * 1000)
 	repair(3, future, arc(100, 200))
 	repair(4, future+60, arc(100, 200))
 	s = must(t, s, repairOf(5, now-10, arc(200, 300)))
+	afterRepair := s.WriteStartAt(now * 1000)
 	table := s.Schema.Find("ks", "t")
 	if got := s.MayBePurgedBefore(table, now).Most(); got > 0 {
 		t.Errorf("tombstones before %d may go while a repair time is in the future", got)
@@ -42,7 +44,7 @@ func TestDiscardRepairTimes(t *testing.T) {
 		if got := s.GCBefore(table, 2*future).At(at); got != second-PurgeMargin {
 			t.Errorf("token %v: tombstones before %d may go when the clock has caught up", at, got)
 		}
-		if s.Late(id, at, now*1000, now*1000) != LateAccepted || s.Late(id, at, first*1000, now*1000) != LateRefused {
+		if s.Late(id, at, afterRepair) != LateAccepted || s.Late(id, at, s.WriteStartAt(first*1000)) != LateRefused {
 			t.Errorf("token %v: a new hint must be applied, and an old one refused", at)
 		}
 	}
@@ -50,14 +52,8 @@ func TestDiscardRepairTimes(t *testing.T) {
 		t.Error("discarding nothing made an epoch")
 	}
 
-	// The time may have been valid, so it rejects older hints once the clock has reached it, but no sooner.
-	const began = (future - 2*PurgeMargin) * 1000
-	if s.Late(id, jumped, began, future*1000) != LateAccepted ||
-		s.Late(id, other, began, (future+60)*1000) != LateAccepted {
-		t.Error("a discarded time rejects a hint too early, or in another range")
-	}
-	if s.Late(id, jumped, began, (future+60)*1000) != LateRefused {
-		t.Error("a discarded time that has passed accepts an older hint")
+	if s.Late(id, jumped, early) != LateRefused || s.Late(id, other, early) != LateAccepted {
+		t.Error("a discarded time must reject a hint from before its repair, but only in its own range")
 	}
 
 	// Clocks that jump far back discard everything.

@@ -3,7 +3,6 @@ package meta
 import (
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"strings"
 	"testing"
 
@@ -23,12 +22,28 @@ type lateHistory struct {
 	now   int64
 	steps []string
 
-	tombstones []heldTombstone
-	purged     []int64 // the times of the tombstones that were purged
-	lagging    *State  // the copy of a member that has missed repairs since, or nil
-	held       int64   // when the write began that a member holds and reports to repairs, or 0
+	tombstones []lateTombstone
+	purged     []lateTombstone
+	lagging    *State     // the copy of a member that has missed repairs since, or nil
+	held       WriteStart // of the write that a member holds and reports to repairs, if any
 	// undisturbed is set while the history has had only deletes and repairs with right clocks.
 	undisturbed bool
+}
+
+// lateTombstone is a delete. No write that it covers has a later time or epoch.
+type lateTombstone struct {
+	began        WriteStart
+	onOneReplica bool
+}
+
+func (x lateTombstone) time() int64 { return x.began.Millis / 1000 }
+
+// start returns the start of a write in the current epoch, at a Unix second.
+func (h *lateHistory) start(second int64) WriteStart { return h.s.WriteStartAt(second * 1000) }
+
+func (h *lateHistory) delete() {
+	h.steps = append(h.steps, fmt.Sprint("a client deletes at ", h.now-loadStart))
+	h.tombstones = append(h.tombstones, lateTombstone{began: h.start(h.now)})
 }
 
 func (h *lateHistory) table() *schema.Table { return h.s.Schema.Find("ks", h.name) }
@@ -48,11 +63,10 @@ func (h *lateHistory) failf(format string, args ...any) {
 	h.t.Fatalf("%s at %d, after\n%s", fmt.Sprintf(format, args...), h.now-loadStart, strings.Join(h.steps, "\n"))
 }
 
-// accepts reports whether a late write that began in a Unix second is sent and applied.
-func (h *lateHistory) accepts(began int64) bool {
+// accepts reports whether a late write is sent and applied.
+func (h *lateHistory) accepts(began WriteStart) bool {
 	t := h.table()
-	return !h.s.Outlived(t, began*1000, h.now*1000) &&
-		h.s.Late(t.ID, token.FromInt64(1), began*1000, h.now*1000) == LateAccepted
+	return !h.s.Outlived(t, began, h.now*1000) && h.s.Late(t.ID, token.FromInt64(1), began) == LateAccepted
 }
 
 func (h *lateHistory) waitsForRepairs() bool { return h.s.GCMode(h.table()) == schema.GCRepair }
@@ -62,12 +76,11 @@ func (h *lateHistory) step() {
 	case 0, 1, 2:
 		h.now += oneOf[int64](h.rand, 60, 2*loadHour, 3*loadDay, 11*loadDay)
 	case 3, 4:
-		h.steps = append(h.steps, fmt.Sprint("a client deletes at ", h.now-loadStart))
-		h.tombstones = append(h.tombstones, heldTombstone{time: h.now})
+		h.delete()
 	case 5:
-		if began := h.now - oneOf[int64](h.rand, 2*loadHour, 9*loadDay); h.accepts(began) {
-			h.steps = append(h.steps, fmt.Sprint("one replica gets a late delete from ", began-loadStart))
-			h.tombstones = append(h.tombstones, heldTombstone{time: began, onOneReplica: true})
+		if began := h.start(h.now - oneOf[int64](h.rand, 2*loadHour, 9*loadDay)); h.accepts(began) {
+			h.steps = append(h.steps, fmt.Sprint("one replica gets a late delete from ", began.Millis/1000-loadStart))
+			h.tombstones = append(h.tombstones, lateTombstone{began, true})
 		}
 	case 6:
 		h.alter()
@@ -84,16 +97,16 @@ func (h *lateHistory) step() {
 
 // holdOrDeliver has a member hold a delete, as the replica of a table does for a view, or deliver it to one replica.
 func (h *lateHistory) holdOrDeliver() {
-	if h.held == 0 {
+	if h.held.Millis == 0 {
 		h.steps = append(h.steps, fmt.Sprint("a member holds a delete from ", h.now-loadStart))
-		h.held = h.now
+		h.held = h.start(h.now)
 		return
 	}
 	h.steps = append(h.steps, "the member sends its delete")
 	if h.accepts(h.held) {
-		h.tombstones = append(h.tombstones, heldTombstone{time: h.held, onOneReplica: true})
+		h.tombstones = append(h.tombstones, lateTombstone{h.held, true})
 	}
-	h.held = 0
+	h.held = WriteStart{}
 }
 
 func (h *lateHistory) repair() {
@@ -102,8 +115,8 @@ func (h *lateHistory) repair() {
 		begin.Repair.Tables = append(begin.Repair.Tables, view.Base)
 	}
 	h.commit(begin)
-	if h.held != 0 {
-		h.commit(LowerRepair{RepairID{1}, h.held - 1})
+	if h.held.Millis != 0 {
+		h.commit(LowerRepair{RepairID{1}, h.held.Millis/1000 - 1})
 	}
 	h.now += 11
 	h.commit(EndRepair{RepairID{1}, true})
@@ -135,39 +148,32 @@ func (h *lateHistory) wrongClocks() {
 	if !h.waitsForRepairs() {
 		return // nothing records what a wrong clock purges by age
 	}
-	jump := oneOf[int64](h.rand, -30*loadDay, -3*loadDay, 2*loadHour, 30*loadDay)
+	jump := oneOf[int64](h.rand, -30*loadDay, -11*loadDay, -3*loadDay, -2*loadHour, 2*loadHour, 30*loadDay)
 	h.now += jump
 	if jump < 0 {
-		h.commit(DiscardRepairTimes{h.now})
-		h.checkWhileBehind()
-		h.forgetReported()
-	} else if h.rand.IntN(4) > 0 {
+		h.discard()
+		h.checkLateWrites()
+		h.delete()
+	}
+	if h.rand.IntN(4) > 0 {
 		h.repair()
 	}
 	h.purge()
+	h.checkLateWrites()
 	h.now += 1 - jump
+	h.discard()
+}
+
+// discard discards the repair times that are in the future, at once or after a while.
+func (h *lateHistory) discard() {
+	meanwhile := h.start(h.now)
+	h.now += oneOf[int64](h.rand, 0, 600)
 	h.commit(DiscardRepairTimes{h.now})
-}
-
-// checkWhileBehind checks the late writes that do not look recent to clocks that are behind.
-func (h *lateHistory) checkWhileBehind() {
-	for _, time := range h.purged {
-		looksRecent := time >= h.now-10*loadDay && time <= h.now+PurgeMargin
-		if !looksRecent && h.accepts(time) {
-			h.failf("clocks that are behind accept a write that the purged tombstone from %d deletes", time-loadStart)
-		}
+	// A time that has passed meanwhile stays, and so does a purge horizon.
+	hasPassed := func(second int64) bool { return second*1000 > meanwhile.Millis && second <= h.now }
+	if !h.accepts(meanwhile) && !hasPassed(h.s.LatestRepairTime()) && !hasPassed(h.table().PurgedBefore) {
+		h.failf("a write between a jump and the discard is rejected")
 	}
-}
-
-// forgetReported forgets the recently purged tombstones of a view that no late update precedes. All members have
-// reported to its repairs, so the only update from before them is the one that is held.
-func (h *lateHistory) forgetReported() {
-	if h.table().View == nil {
-		return
-	}
-	h.purged = slices.DeleteFunc(h.purged, func(time int64) bool {
-		return time >= h.now-10*loadDay && (h.held == 0 || time < h.held)
-	})
 }
 
 // loseRepairs lets a member fall behind, or recovers the metadata from its copy.
@@ -183,36 +189,44 @@ func (h *lateHistory) loseRepairs() {
 
 func (h *lateHistory) purge() {
 	horizon := h.s.GCBefore(h.table(), h.now).Most()
-	var kept []heldTombstone
+	var kept []lateTombstone
 	for _, x := range h.tombstones {
 		switch {
-		case x.time >= horizon:
+		case x.time() >= horizon:
 			kept = append(kept, x)
 		case x.onOneReplica && h.waitsForRepairs():
-			h.failf("the tombstone from %d is purged before a repair has spread it", x.time-loadStart)
+			h.failf("the tombstone from %d is purged before a repair has spread it", x.time()-loadStart)
 		default:
-			h.purged = append(h.purged, x.time)
+			h.purged = append(h.purged, x)
 		}
 	}
 	h.tombstones = kept
 }
 
+// checkLateWrites checks what must hold whatever the clocks show.
+func (h *lateHistory) checkLateWrites() {
+	for _, x := range h.purged {
+		if h.accepts(x.began) || h.accepts(WriteStart{Millis: x.began.Millis}) {
+			h.failf("a late write is accepted that the purged tombstone from %d deletes", x.time()-loadStart)
+		}
+	}
+	if !h.accepts(h.start(h.now)) {
+		h.failf("a new write is rejected")
+	}
+}
+
 func (h *lateHistory) check() {
+	h.checkLateWrites()
 	t := h.table()
-	for _, time := range h.purged {
-		switch {
-		case h.accepts(time):
-			h.failf("a late write is accepted that the purged tombstone from %d deletes", time-loadStart)
+	for _, x := range h.purged {
+		switch time := x.time(); {
 		case h.s.PurgeHorizon(t, h.now) <= time:
 			h.failf("the purge horizon is before the purged tombstone from %d", time-loadStart)
 		case t.View == nil && h.s.ImportableFrom(t, h.now) <= time:
 			h.failf("a load is accepted that the purged tombstone from %d deletes", time-loadStart)
 		}
 	}
-	if !h.accepts(h.now - 1) {
-		h.failf("a new write is rejected")
-	}
-	if h.held != 0 && h.undisturbed && !h.accepts(h.held) {
+	if h.held.Millis != 0 && h.undisturbed && !h.accepts(h.held) {
 		h.failf("a write is rejected that was reported to all repairs")
 	}
 }

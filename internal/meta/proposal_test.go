@@ -98,7 +98,7 @@ func TestPurgeHorizonIsRecorded(t *testing.T) {
 		if table.PurgedBefore != c.want {
 			t.Errorf("%s: the horizon is %d, want %d", c.what, table.PurgedBefore, c.want)
 		}
-		if c.want > 0 && !c.s.Outlived(table, c.want*1000-1, now*1000) {
+		if c.want > 0 && !c.s.Outlived(table, WriteStart{Millis: c.want*1000 - 1}, now*1000) {
 			t.Errorf("%s: an older hint is accepted", c.what)
 		}
 	}

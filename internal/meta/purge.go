@@ -88,17 +88,32 @@ func (s *State) MayBePurgedBefore(t *schema.Table, now int64) token.Times {
 	return token.Times{Plus: now - int64(t.Options.GCGraceSeconds)}
 }
 
+// WriteStart says when a write began. Hints and batches keep it, because it decides whether they may still be applied.
+type WriteStart struct {
+	Millis int64 // since 1970
+	// Epoch is that of the write's coordinator, or 0 below Level3. It orders the write and a repair even if clocks were
+	// wrong during either.
+	Epoch Epoch
+}
+
+// WriteStartAt returns the start of a write that is coordinated with s, at a time in milliseconds since 1970.
+func (s *State) WriteStartAt(millis int64) WriteStart {
+	if s.Level < Level3 { // release 0.4.1 can neither receive nor read an epoch
+		return WriteStart{Millis: millis}
+	}
+	return WriteStart{millis, s.Epoch}
+}
+
 // Outlived reports whether a delayed write to a table is older than gc_grace_seconds, now or under the table's earlier
 // options. A tombstone that deletes it may then have been purged, so applying it could resurrect data. Late decides
-// about the tombstones that repairs have released. began and now are in milliseconds since 1970.
-func (s *State) Outlived(t *schema.Table, began, now int64) bool {
-	// A horizon in the future comes from a wrong clock, and must not reject new writes. It still rejects the others,
-	// because it is valid if clocks are behind now.
-	isRecent := began >= now-1000*purgeDelay(t) && began <= now+1000*PurgeMargin
-	if purged := t.PurgedBefore * 1000; began < purged && (purged <= now || !isRecent) {
+// about the tombstones that repairs have released. now is in milliseconds since 1970.
+func (s *State) Outlived(t *schema.Table, began WriteStart, now int64) bool {
+	// A horizon in the future means that clocks were or are wrong. It must not reject the writes that have followed it.
+	precedesRecord := s.Level >= Level3 && began.Epoch < max(1, s.PurgeHorizonEpoch)
+	if purged := t.PurgedBefore * 1000; began.Millis < purged && (purged <= now || precedesRecord) {
 		return true
 	}
-	return s.GCMode(t) != schema.GCRepair && now-began >= int64(t.Options.GCGraceSeconds)*1000
+	return s.GCMode(t) != schema.GCRepair && now-began.Millis >= int64(t.Options.GCGraceSeconds)*1000
 }
 
 // purgeDelay returns the least age, in seconds, at which a table that waits for repairs purges a tombstone.
@@ -138,6 +153,9 @@ func (s *State) recordPurgeHorizons(old *State, now int64) {
 				horizon = old.purgedByLostRepairs(was, now)
 			case !same:
 				horizon = old.purgedByAge(was, now)
+			}
+			if horizon > 0 {
+				s.PurgeHorizonEpoch = s.Epoch
 			}
 			if horizon <= t.PurgedBefore {
 				continue
@@ -212,21 +230,15 @@ const (
 	LateRefused
 )
 
-// Late returns what to do with a delayed write to a token of a table. began is the time at which the original write
-// started. It and now are in milliseconds since 1970.
-func (s *State) Late(table schema.TableID, t token.Token, began, now int64) Lateness {
-	if i, ok := s.findWatermark(table); ok {
-		p := &s.Watermarks[i]
-		if began < p.Times.At(t)*1000 || p.mayPrecedeDiscarded(s.Schema.Table(table), t, began/1000, now/1000) {
-			return LateRefused
-		}
+// Late returns what to do with a delayed write to a token of a table.
+func (s *State) Late(table schema.TableID, t token.Token, began WriteStart) Lateness {
+	if began.Millis < s.RepairedAtFor(table, t, began.Epoch)*1000 {
+		return LateRefused
 	}
-	for i := range s.Repairs {
-		// If the write were accepted, it could reach one replica after the comparison, and the repair time would
-		// wrongly cover it. It cannot be refused yet either, because the repair may fail or lower its time.
-		if r := &s.Repairs[i]; r.AllReplicas && began < r.Before*1000 && r.Covers(table, t) {
-			return LateDeferred
-		}
+	// If the write were accepted, it could reach one replica after the comparison, and the repair time would wrongly
+	// cover it. It cannot be refused yet either, because the repair may fail or lower its time.
+	if began.Millis < s.RepairingBefore(table, t)*1000 {
+		return LateDeferred
 	}
 	return LateAccepted
 }

@@ -94,12 +94,9 @@ type RepairWatermark struct {
 	Earlier int64
 	// Discarded holds the times that DiscardRepairTimes removed from Times. They release no tombstones.
 	Discarded token.Times
-	// DiscardedAt is, for each token whose discarded time may have released tombstones, a time shortly before the
-	// discard. It is empty below Level3. See discardedHorizon.
-	DiscardedAt token.Times
-	// DiscardedLatest has the latest of the removed times for each discard that is noted in DiscardedAt. Discarded does
-	// not suffice, because a wrong time in it can hide a valid one.
-	DiscardedLatest []int64
+	// RepairedIn is the epoch in which the latest successful repair of any range ended, or 0 if that was below Level3.
+	RepairedIn Epoch
+	Discards   []Discard // oldest first; cleared together with Discarded
 
 	// The remaining fields are computed from the ones above by the method with.
 	purgeable token.Times // the part of Times that allows tombstones to be purged
@@ -161,6 +158,16 @@ func (s *State) RepairedTimes(table schema.TableID) token.Times {
 // RepairedAt is RepairedTimes for one token.
 func (s *State) RepairedAt(table schema.TableID, t token.Token) int64 {
 	return s.RepairedTimes(table).At(t)
+}
+
+// RepairingBefore returns the time that a running repair will record for a token if it succeeds, or 0.
+func (s *State) RepairingBefore(table schema.TableID, t token.Token) int64 {
+	for i := range s.Repairs {
+		if r := &s.Repairs[i]; r.AllReplicas && r.Covers(table, t) { // repairs do not overlap
+			return r.Before
+		}
+	}
+	return 0
 }
 
 // RepairedSince returns the earliest of the RepairedTimes in a range.
@@ -369,8 +376,10 @@ func (s *State) advanceWatermarks(repairs []Repair) {
 		p.Earlier = max(p.Earlier, next.earlier)
 		*p = derived.with(*p, next.times, since)
 		if p.supersedesDiscarded() {
-			p.Discarded, p.DiscardedAt = token.Times{}, token.Times{}
-			p.DiscardedLatest = nil
+			p.Discarded, p.Discards = token.Times{}, nil
+		}
+		if s.Level >= Level3 {
+			p.RepairedIn = s.Epoch + 1
 		}
 		s.noteRepairAfterLoad(id, p.Times)
 		s.settleBaseRepair(id, p.Times)

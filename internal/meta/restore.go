@@ -27,13 +27,13 @@ const neverRepaired = -1
 
 // with returns a copy of p with Times and Since replaced and the derived fields recomputed.
 func (p RepairWatermark) with(times token.Times, since int64) RepairWatermark {
-	next := RepairWatermark{Table: p.Table, Times: times, Since: since, Earlier: p.Earlier, Discarded: p.Discarded,
-		DiscardedAt: p.DiscardedAt, DiscardedLatest: p.DiscardedLatest}
-	next.latest = times.Most()
+	p.Times, p.Since = times, since
+	p.latest = times.Most()
+	p.purgeable = token.Times{}
 	if since != neverRepaired {
-		next.purgeable = times.LaterThan(since + RestoreTime)
+		p.purgeable = times.LaterThan(since + RestoreTime)
 	}
-	return next
+	return p
 }
 
 // derivedTimes caches the derived fields of watermarks, so that tables with the same times share those too.
@@ -52,12 +52,9 @@ func (d derivedTimes) with(p RepairWatermark, times token.Times, since int64) Re
 		next = p.with(times, since)
 		d[key] = next
 	}
-	next.Table = p.Table
-	next.Earlier = p.Earlier
-	next.Discarded = p.Discarded
-	next.DiscardedAt = p.DiscardedAt
-	next.DiscardedLatest = p.DiscardedLatest
-	return next
+	p.Times, p.Since = times, since
+	p.latest, p.purgeable = next.latest, next.purgeable
+	return p
 }
 
 // keepTombstones makes a table with a new Truncation keep all its tombstones again, like a new one. It modifies s,

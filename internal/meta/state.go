@@ -94,6 +94,10 @@ type State struct {
 	Jobs       []Job             // sorted by kind
 	Repairs    []Repair          // running repairs, in the order in which they began
 	Watermarks []RepairWatermark `cbor:"-"` // sorted by table id
+	// DiscardEpoch is the epoch of the last DiscardRepairTimes, and PurgeHorizonEpoch that of the last change that
+	// recorded the PurgedBefore of a table. Changes below Level3 set neither.
+	DiscardEpoch      Epoch `cbor:",omitzero"`
+	PurgeHorizonEpoch Epoch `cbor:",omitzero"`
 	// BaseRepairs is sorted by view ID.
 	BaseRepairs []BaseRepair `cbor:",omitzero"`
 	// Truncations is sorted by table ID.

@@ -294,7 +294,8 @@ func (s *State) validate() error {
 	case m != nil && (m.Phase < Copying || m.Phase > Returning || !past(m.Began)):
 		return fmt.Errorf("invalid movement: epoch %d, phase %d", m.Began, m.Phase)
 	case slices.ContainsFunc(s.Watermarks, func(p RepairWatermark) bool {
-		return !p.Times.Valid() || !p.Discarded.Valid() || !p.DiscardedAt.Valid()
+		isInvalid := func(d Discard) bool { return !d.Times.Valid() || !past(d.RepairedIn) }
+		return !p.Times.Valid() || !p.Discarded.Valid() || slices.ContainsFunc(p.Discards, isInvalid)
 	}):
 		return errors.New("invalid repair times")
 	}

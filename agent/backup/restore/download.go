@@ -261,15 +261,15 @@ func (w *worker) applyBatches(ctx context.Context, src *source, part *chain.Part
 	batches, at := w.scratch(batchesTable), time.Unix(w.job.Point.Time, 0)
 	var buf []byte
 	err := w.scan(batches, []token.Range{token.Whole()}, func(ps row.Partitions) error {
-		return batchlog.EachUpdate(ps, batches, at.Unix(), func(began time.Time, update []byte) error {
+		return batchlog.EachUpdate(ps, batches, at.Unix(), func(began meta.WriteStart, update []byte) error {
 			id, key, err := row.PeekUpdate(update)
 			if err != nil {
 				return fatalError{err}
 			}
 			t, s := src.state.Schema.Table(id), src.state
 			if t == nil || !w.restores(id) || s.TruncatedAt(id) > part.Epoch ||
-				s.Late(id, s.Partitioner.Token(key), began.UnixMilli(), at.UnixMilli()) == meta.LateRefused ||
-				s.Outlived(t, began.UnixMilli(), at.UnixMilli()) {
+				s.Late(id, s.Partitioner.Token(key), began) == meta.LateRefused ||
+				s.Outlived(t, began, at.UnixMilli()) {
 				return ctx.Err()
 			}
 			buf, err = w.load(buf, id, update)

@@ -41,7 +41,7 @@ type Cluster interface {
 	NoteStale(reason uint16, from *ring.Node, planned *meta.State)
 	// WriteLate writes the updates of a replayed batch. It calls done once, with a nil error if every replica has
 	// either its updates or a durable hint. done must not start a write.
-	WriteLate(s *meta.State, updates [][]byte, began time.Time, done func(error))
+	WriteLate(s *meta.State, updates [][]byte, began meta.WriteStart, done func(error))
 	WriteTimeout() time.Duration
 	// ReplayBytesPerSec limits the replay rate of all nodes together. Zero means no limit.
 	ReplayBytesPerSec() int64
@@ -135,7 +135,7 @@ type batchlogNode struct {
 // this node is the only one given.
 func (c *Log) Store(b *Entry, s *meta.State, nodes []*ring.Node, id [16]byte, mutation []byte, owner EntryOwner) {
 	assert.That(len(nodes) > 0 && b.c == nil, "batchlog: Store needs nodes and an unused Entry")
-	entry := replica.AppendBatch(nil, s.Schema.Find("system", "batches"), id, mutation)
+	entry := replica.AppendBatch(nil, s.Schema.Find("system", "batches"), id, replica.BatchStart(s, id).Epoch, mutation)
 	b.c = c
 	b.owner = owner
 	b.id = id
@@ -406,6 +406,6 @@ func (c *Log) Relay(b replica.ViewBatch, done func(error)) {
 		}
 		done(err)
 	}}
-	k.message.Began = types.TimeUUIDMicros(b.ID) / 1000 // as in a replay
+	k.message.Began = replica.BatchStart(c.opts.States.State(), b.ID) // as in a replay
 	k.sendMutation(b.Epoch, b.Mutation, c.cluster.WriteTimeout())
 }

@@ -17,17 +17,16 @@ import (
 )
 
 // HandOver passes on a hint or batch that is stored on this node, which is leaving the cluster or has left it. Members
-// that stay store the mutation in their batchlog, and replay it like the batch of a failed coordinator. began is when
-// the write first started, in Unix milliseconds. done is called with nil if at least one member has stored the
-// mutation. It must not block.
-func (c *Log) HandOver(mutation []byte, began int64, done func(error)) {
+// that stay store the mutation in their batchlog, and replay it like the batch of a failed coordinator. done is called
+// with nil if at least one member has stored the mutation. It must not block.
+func (c *Log) HandOver(mutation []byte, began meta.WriteStart, done func(error)) {
 	s := c.opts.States.State()
 	var unique [8]byte
 	binary.BigEndian.PutUint64(unique[:], c.handedOver.Add(1))
 	copy(unique[1:4], c.opts.Self[:]) // keep the ids of two leaving nodes distinct
-	id := types.TimeUUIDFromMicros(began*1000, unique)
+	id := types.TimeUUIDFromMicros(began.Millis*1000, unique)
 	e := &handingOver{c: c, epoch: s.Epoch, keepers: c.keepers(s, id), done: done,
-		entry: replica.AppendBatch(nil, s.Schema.Find("system", "batches"), id, mutation),
+		entry: replica.AppendBatch(nil, s.Schema.Find("system", "batches"), id, began.Epoch, mutation),
 		err:   errors.New("batchlog: no other node is alive to store it")}
 	e.next()
 }
@@ -42,7 +41,7 @@ func (c *Log) HandOverAll(ctx context.Context) error {
 			if b := &page[i]; b.version != 0 {
 				if updates, ok := c.updatesOf(b); ok && len(updates) > 0 {
 					ends[i] = make(chan error, 1)
-					c.HandOver(row.AppendMutation(nil, updates...), b.began().UnixMilli(),
+					c.HandOver(row.AppendMutation(nil, updates...), b.start(),
 						func(err error) { ends[i] <- err })
 				}
 			}

@@ -39,7 +39,8 @@ const (
 // storedBatch is a batch in this node's batchlog.
 type storedBatch struct {
 	id      [16]byte
-	version int32 // 0 for staged view updates whose base write has not been applied
+	version int32      // 0 for staged view updates whose base write has not been applied
+	epoch   meta.Epoch // see meta.WriteStart
 	parts   []storedPart
 }
 
@@ -50,6 +51,10 @@ type storedPart struct {
 }
 
 func (b *storedBatch) began() time.Time { return time.UnixMicro(types.TimeUUIDMicros(b.id)) }
+
+func (b *storedBatch) start() meta.WriteStart {
+	return meta.WriteStart{Millis: b.began().UnixMilli(), Epoch: b.epoch}
+}
 
 // Run periodically replays the batches of failed coordinators, which are those older than twice the write timeout,
 // until ctx is done.
@@ -281,7 +286,9 @@ func readBatch(t *schema.Table, p row.Partition) (storedBatch, error) {
 		case t.Column("version").Position:
 			b.version, _ = types.ReadInt(cell.Value)
 		case t.Column("mutations").Position:
-			b.parts = append(b.parts, storedPart{slices.Clone(cell.Path), slices.Clone(cell.Value)})
+			var mutation []byte
+			mutation, b.epoch = replica.SplitBatchElement(cell.Value)
+			b.parts = append(b.parts, storedPart{slices.Clone(cell.Path), slices.Clone(mutation)})
 		}
 	}
 	return b, nil
@@ -289,7 +296,12 @@ func readBatch(t *schema.Table, p row.Partition) (storedBatch, error) {
 
 // EachUpdate calls visit for each update that a replay of the batches in ps would write, with the start time of its
 // batch. ps reads t, a copy of system.batches from the Unix second now, such as one from a backup.
-func EachUpdate(ps row.Partitions, t *schema.Table, now int64, visit func(began time.Time, update []byte) error) error {
+func EachUpdate(
+	ps row.Partitions,
+	t *schema.Table,
+	now int64,
+	visit func(began meta.WriteStart, update []byte) error,
+) error {
 	live := row.Visible(ps, &row.Command{Table: t, Now: now, Filter: row.Filter{Slices: row.AllRows()}}, true, nil)
 	for {
 		p, err := live.Next()
@@ -300,7 +312,7 @@ func EachUpdate(ps row.Partitions, t *schema.Table, now int64, visit func(began 
 		for i := 0; i < len(b.parts) && b.version == replica.BatchVersion && err == nil; i++ {
 			m := row.ReadMutation(b.parts[i].mutation)
 			update, _ := m.Next()
-			err = visit(b.began(), update)
+			err = visit(b.start(), update)
 		}
 		if err != nil {
 			return err
@@ -320,7 +332,7 @@ func (c *Log) replay(s *meta.State, b *storedBatch, ends chan<- error) {
 		return
 	}
 	c.opts.Replayed.Add(1)
-	c.cluster.WriteLate(s, updates, b.began(), func(err error) {
+	c.cluster.WriteLate(s, updates, b.start(), func(err error) {
 		if err != nil {
 			ends <- err
 			return

@@ -101,6 +101,9 @@ func (r *paxosRun) attempt(op Write) (again bool, err error) {
 		return r.confirmFound(f)
 	}
 	newest := r.writeTimestamp(f)
+	if !paxos.MayWrite(r.state, r.command.Table.ID, r.command.Keys[0].Bytes, newest) {
+		return true, r.replan() // the acceptors would reject it until a repair time in the future has been discarded
+	}
 	update, err := r.buildUpdate(op, f, newest)
 	if err != nil {
 		return false, err
@@ -188,7 +191,8 @@ func (r *paxosRun) finishEarlierRound(op Write, own *paxos.Proposal, f *roundSum
 	// Later rounds omit own's update once a majority has applied it, which may not satisfy the statement's consistency
 	// level. It is committed under f's ballot, because only a minority may have accepted own's. A majority could then
 	// report own as its newest round without anybody knowing its past.
-	return false, r.waitForCommit(f.ballot, own.Update, max(own.Newest, f.newest), op.Consistency)
+	update := replica.WithoutRepairedCells(r.state, own.Table, own.Key, own.Update, own.Epoch)
+	return false, r.waitForCommit(f.ballot, update, max(own.Newest, f.newest), op.Consistency)
 }
 
 // buildUpdate returns what the statement writes, or nil for nothing.

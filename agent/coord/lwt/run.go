@@ -357,6 +357,7 @@ func (r *paxosRun) commit(
 		Mutation:    r.c.opts.Ledger.Commit(t.ID, key.Bytes, b, newest, update),
 		Consistency: level,
 		Hinted:      paxos.MayBeHinted(r.state, t.ID, update, r.c.opts.Clock.Now()),
+		Stamp:       1, // replicas recognize a commit only if it has one
 		Trace:       r.trace,
 	}
 	// Send the round's timestamp with the commit, so that replicas that did not vote also reject older plain writes.

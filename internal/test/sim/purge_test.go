@@ -205,7 +205,7 @@ func TestSingleNodePurges(t *testing.T) {
 		}
 		s := second.State()
 		table, at := s.Schema.Find("ks", "r"), s.Partitioner.Token([]byte("deleted"))
-		if s.Late(table.ID, at, began.UnixMilli(), second.Now().UnixMilli()) != meta.LateRefused {
+		if s.Late(table.ID, at, s.WriteStartAt(began.UnixMilli())) != meta.LateRefused {
 			r.Errorf("the second node accepts a hint from before the purged tombstone")
 		}
 	})

@@ -1,0 +1,198 @@
+package coord
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"helenus"
+	"helenus/agent/coord/batchlog"
+	"helenus/agent/network/wire"
+	"helenus/agent/paxos"
+	"helenus/agent/replica"
+	"helenus/internal/cql/schema"
+	"helenus/internal/meta"
+	"helenus/internal/token"
+	"helenus/store/row"
+)
+
+const monthSeconds = 30 * 24 * 3600
+
+// beginRepair begins a repair of ks.t with a time in Unix seconds. The nodes do not learn of it.
+func (c *nodes) beginRepair(before int64) {
+	c.state = c.apply(c.state, meta.BeginRepair{Repair: meta.Repair{ID: meta.RepairID{1}, Host: hostID(0),
+		Tables: []schema.TableID{c.table("ks").ID}, Ranges: []token.Range{token.Whole()}, Before: before,
+		AllReplicas: true}})
+}
+
+// repairAhead records two repairs, so that ks.t purges. Clocks are a month ahead during the second. The nodes do not learn
+// of them.
+func (c *nodes) repairAhead() {
+	for _, ahead := range []int64{-monthSeconds, monthSeconds} {
+		c.beginRepair(time.Now().Unix() + ahead)
+		c.state = c.apply(c.state, meta.EndRepair{ID: meta.RepairID{1}, Success: true})
+	}
+}
+
+func (c *nodes) discardRepairTimes() {
+	c.state = c.apply(c.state, meta.DiscardRepairTimes{After: time.Now().Unix()})
+}
+
+// Two writes have the same time, but one precedes a repair. Only the epochs that they keep on their way tell them apart.
+func TestLateWritesAroundDiscardedRepair(t *testing.T) {
+	for _, path := range []string{"hint", "batch", "handover"} {
+		run(
+			t,
+			spec{places: "dc1/r1 dc1/r2 dc1/r3", keyspaces: map[string]string{"ks": "3"}, hinted: true},
+			func(c *nodes) {
+				c.setDead(2, true)
+				early := c.state
+				c.repairAhead()
+				late := c.state
+				c.discardRepairTimes()
+				c.learn(c.state, 0, 1, 2)
+				for k, s := range []*meta.State{early, late} {
+					if err := c.writeWithoutLastNode(path, s, k); err != nil {
+						c.Fatal(err)
+					}
+				}
+				time.Sleep(30 * time.Second) // the batches become hints
+				c.setDead(2, false)
+				time.Sleep(30 * time.Second)
+				synctest.Wait()
+				if before, after := c.stored(2, "ks", 0), c.stored(2, "ks", 1); before != "" || after == "" {
+					c.Errorf(
+						"%s: the node has %q from before the repair and %q from after it; want only the latter",
+						path,
+						before,
+						after,
+					)
+				}
+				if got := c.stored(1, "ks", 1); got == "" {
+					c.Errorf("%s: a live node lacks the write from after the repair", path)
+				}
+			},
+		)
+	}
+}
+
+// writeWithoutLastNode has node 0 coordinate a write of partition k with s. It is left in a hint or in a batchlog.
+func (c *nodes) writeWithoutLastNode(path string, s *meta.State, k int) error {
+	n, done := c.all[0].coord, make(written, 1)
+	w, _ := c.newWrite(helenus.Quorum, "ks", rowText(k, 5, "a"))
+	switch path {
+	case "hint":
+		w.State = s
+		w.Done = &commitWrite{done: func(err error) { done <- err }}
+		n.Write(w)
+	case "batch":
+		n.batchlog.Store(new(batchlog.Entry), s, s.Topology.Nodes()[:2], n.NewID(), w.Mutation, storedEntry(done))
+	default:
+		n.batchlog.HandOver(w.Mutation, s.WriteStartAt(time.Now().UnixMilli()), func(err error) { done <- err })
+	}
+	return <-done
+}
+
+type storedEntry chan error
+
+// EntryDone implements batchlog.EntryOwner.
+func (c storedEntry) EntryDone(err error) { c <- err }
+
+// A round with the corrected time would lose its cells to the repair time, so it waits for the discard. That also holds
+// if its coordinator does not know of the repair.
+func TestRoundWaitsForDiscard(t *testing.T) {
+	for _, informed := range []bool{true, false} {
+		run(t, fourNodes, func(c *nodes) {
+			k, planned := c.key(0), c.state
+			c.repairAhead()
+			c.learn(c.state, 0, 1, 2)
+			if informed {
+				planned = c.state
+			}
+			commits := &withoutCommits{Caller: c.all[3].wire}
+			commits.Store(true)
+			c.all[3].coord.opts.Wire = commits
+			a := c.newAdding(k)
+			c.all[3].coord.CAS(&CAS{Command: c.command("ks", k), State: planned, Serial: helenus.Serial,
+				Consistency: helenus.Any, Done: a})
+			time.Sleep(time.Second)
+			synctest.Wait()
+			if len(c.roundAt(0, k).Update) > 0 {
+				c.Error("a round was accepted before the discard")
+			}
+			c.discardRepairTimes()
+			c.learn(c.state, 0, 1, 2, 3)
+			if err := <-a.done; err != nil {
+				c.Fatal(err)
+			}
+			if text, err := c.read(0, helenus.Serial, c.command("ks", k)); rowsOf(text) != "1=1" || err != nil {
+				c.Errorf("the read returned %q, %v; want the row", rowsOf(text), err)
+			}
+		})
+	}
+}
+
+func TestRoundFromBeforeDiscardIsStale(t *testing.T) {
+	run(t, fourNodes, func(c *nodes) {
+		k := c.key(0)
+		proposal := c.acceptAt(0, k, "1")
+		proposal.Ballot = paxos.NewBallot((time.Now().Unix()+2*monthSeconds)*1e6, hostID(3))
+		ask := &paxos.PrepareRequest{Epoch: c.state.Epoch, BytesMax: 1 << 20,
+			Command: row.AppendCommand(nil, c.command("ks", k))}
+		c.repairAhead()
+		c.discardRepairTimes()
+		c.learn(c.state, 1)
+		for _, call := range []wire.Call{
+			{Verb: paxos.VerbPrepare, Request: ask, Timeout: time.Second},
+			{Verb: paxos.VerbProposal, Request: proposal, Timeout: time.Second},
+		} {
+			_, err := wire.Do(c.Context(), c.all[3].wire, c.all[1].target, call)
+			if replica.ReasonOf(err) != replica.ReasonStale {
+				c.Errorf("%T has ended with %v; want it to be stale", call.Request, err)
+			}
+		}
+	})
+}
+
+// The repair could end, and release the tombstone of an old row, while the commit of that row waits for the disk.
+func TestOldCommitHoldsPurging(t *testing.T) {
+	for _, age := range []time.Duration{time.Minute, 2 * meta.PurgeMargin * time.Second} {
+		run(t, fourNodes, func(c *nodes) {
+			n := c.all[2]
+			m := c.acceptAt(0, c.key(0), "1")
+			c.beginRepair(time.Now().Add(age).Unix())
+			c.learn(c.state, 2)
+			resume := n.disk.pause()
+			done := make(written, 1)
+			n.replica.Write(&replica.LocalWrite{Epoch: c.state.Epoch, Owner: done,
+				Mutation: n.coord.opts.Ledger.Commit(m.Table, m.Key, m.Ballot, m.Newest, m.Update),
+				Stamp:    replica.Stamp{Micros: m.Newest, PaxosCommit: true}})
+			synctest.Wait()
+			if held := n.store.Retention(m.Table).Receiving; held != (age > time.Hour) {
+				c.Errorf("a commit from %v before the repair holds back purging: %t", age, held)
+			}
+			resume()
+			if err := <-done; err != nil || n.store.Retention(m.Table).Receiving {
+				c.Errorf("the commit has failed, or still holds back purging: %v", err)
+			}
+		})
+	}
+}
+
+// Replicas would take a commit with the newer epoch for one from after the repair.
+func TestReplannedCommitLosesRepairedCells(t *testing.T) {
+	run(t, fourNodes, func(c *nodes) {
+		m := c.acceptAt(0, c.key(0), "1")
+		w := &Write{State: c.state, Mutation: row.AppendMutation(nil, m.Update),
+			Stamp: replica.Stamp{Micros: m.Newest, PaxosCommit: true}}
+		c.repairAhead()
+		c.discardRepairTimes()
+		w.moveTo(c.state)
+		if updates, err := row.Updates(
+			w.Mutation,
+		); err != nil ||
+			replica.OldestIn(c.state, m.Table, updates[0]) == m.Newest {
+			c.Errorf("the commit keeps its old cell: %v", err)
+		}
+	})
+}
