@@ -321,7 +321,7 @@ func (b *batch) addRangeDeletion(ctx context.Context, c *change) error {
 		b.addPage(r)
 	}
 	for _, one := range b.deletions[c] {
-		one.applied, one.since = r.includesDeletion(), one.second
+		one.applied, one.since = r.includesDeletion(one.written.Deletion), one.second
 		b.events = append(b.events, event{control: rangeDeletion(one, r.progress.below)})
 	}
 	return nil

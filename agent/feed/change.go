@@ -60,9 +60,10 @@ type rangeProgress struct {
 	arrivals map[changeID]int64
 	below    *string // a version from before the first survivor
 	last     page    // without its images
-	// rows and timestamp are what the newest of the deletions covers.
-	rows      positionRange
-	timestamp int64
+	rows     positionRange
+	// newest is the newest of those deletions. Every page must include it, even in a batch that has only older ones, or a
+	// later batch could skip rows that it deletes.
+	newest row.Deletion
 }
 
 // changeID is a hash of a change's table, key and content. It is cryptographic, or a client could hide a write from the
@@ -112,7 +113,7 @@ func (w *window) setProgress(id rangeID, p rangeProgress) {
 // has lacked them, and its version will be above theirs, so their events would leave the row in place.
 func (w *window) restartRanges(m *image) {
 	maps.DeleteFunc(w.ranges, func(id rangeID, p rangeProgress) bool {
-		return id.table == m.layout.table.ID && p.rows.contains(m.position) && m.oldest <= p.timestamp
+		return id.table == m.layout.table.ID && p.rows.contains(m.position) && p.newest.Covers(m.oldest)
 	})
 }
 

@@ -107,7 +107,7 @@ func (r *read) resume(deletions []*change) {
 	// If the former deletions went on later, Kafka's compaction would keep only their event, which deletes less.
 	delete(ranges, id)
 	r.progress.rows = r.deletion.positions()
-	r.progress.timestamp = r.deletion.written.Deletion.Timestamp
+	r.progress.newest = r.deletion.written.Deletion
 	r.progress.arrivals = map[changeID]int64{}
 	for _, c := range deletions {
 		r.progress.arrivals[c.id] = c.second
@@ -117,7 +117,7 @@ func (r *read) resume(deletions []*change) {
 // saveProgress records that the sink has a page of a range. Pages that lack the deletion must be read again, because
 // a later batch may include other reporters.
 func (r *read) saveProgress() {
-	if r.page.coverage.open || r.includesDeletion() {
+	if r.page.coverage.open || r.includesDeletion(r.progress.newest) {
 		r.progress.last = r.page
 		r.progress.last.images = nil
 		r.batch.published.setProgress(r.deletion.rangeID(), r.progress)
@@ -130,11 +130,11 @@ func (r *read) purger() row.Purger {
 	return row.Purger{Table: t, Now: now, GCBefore: r.batch.state.MayBePurgedBefore(t, now), AnyTimestamp: true}
 }
 
-// includesDeletion reports whether the pages of a range show that its deletion has been applied. Replicas do not send
-// a purgeable tombstone, so then it suffices that nothing is left for it to delete.
-func (r *read) includesDeletion() bool {
-	c, found := r.deletion, r.page.coverage
-	purgeable := c.written.Deletion.LocalTime < r.purger().GCBefore.AtPrefix(c.key.Prefix)
+// includesDeletion reports whether the pages of a range show that one of its deletions has been applied. Replicas do
+// not send a purgeable tombstone, so then it suffices that nothing is left for it to delete.
+func (r *read) includesDeletion(d row.Deletion) bool {
+	found := r.page.coverage
+	purgeable := d.LocalTime < r.purger().GCBefore.AtPrefix(r.deletion.key.Prefix)
 	return found.complete || (purgeable && !found.undeleted)
 }
 
@@ -369,8 +369,8 @@ func (r *pageReader) readAll(ps row.Partitions) error {
 func (r *pageReader) readPartition(p row.Partition) error {
 	t, deleted := r.command.Table, !p.Deletion().IsLive()
 	var err error
-	if c := r.deletion; c != nil {
-		r.page.coverage.complete = p.Deletion().Covers(c.written.Deletion.Timestamp)
+	if r.deletion != nil {
+		r.page.coverage.complete = p.Deletion().Covers(r.progress.newest.Timestamp)
 	} else if hasStatic := p.StaticRow() != nil || (deleted && len(t.Statics) > 0); hasStatic && !r.command.Continues(p.Key()) {
 		err = r.add(p, cmp.Or(p.StaticRow(), deletedRow(p.Deletion(), true)))
 	}
@@ -392,7 +392,7 @@ func (r *pageReader) readPartition(p row.Partition) error {
 				r.endIfFull(p, item.Row.Clustering)
 			}
 		case r.deletion != nil:
-			r.page.coverage.add(item.Marker, r.deletion)
+			r.page.coverage.add(item.Marker, r.deletion.span, r.progress.newest)
 		}
 	}
 	return err
@@ -400,11 +400,11 @@ func (r *pageReader) readPartition(p row.Partition) error {
 
 func (r *pageReader) add(p row.Partition, current *row.Row) error {
 	m := r.scratch.image(r.layouts, p.Key().Bytes, current, r.batch.now)
-	if c := r.deletion; c != nil {
+	if r.deletion != nil {
 		if m.after == nil {
 			return nil
 		}
-		if rest := r.merger.Merge([]*row.Row{current}, c.written.Deletion); rest == nil || !rest.Equal(current) {
+		if rest := r.merger.Merge([]*row.Row{current}, r.progress.newest); rest == nil || !rest.Equal(current) {
 			r.page.coverage.undeleted = true
 		}
 	}
@@ -428,10 +428,10 @@ type coverage struct {
 	undeleted bool // a row has data that the deletion covers
 }
 
-func (v *coverage) add(m *row.Marker, c *change) {
+func (v *coverage) add(m *row.Marker, deleted *span, d row.Deletion) {
 	if !v.open && bytes.Compare(m.Bound.Order, v.reached) > 0 {
 		return
 	}
-	v.reached, v.open = bytes.Clone(m.Bound.Order), m.After.Covers(c.written.Deletion.Timestamp)
-	v.complete = v.complete || bytes.Compare(v.reached, c.span.end.Bound.Order) >= 0
+	v.reached, v.open = bytes.Clone(m.Bound.Order), m.After.Covers(d.Timestamp)
+	v.complete = v.complete || bytes.Compare(v.reached, deleted.end.Bound.Order) >= 0
 }

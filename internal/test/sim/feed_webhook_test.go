@@ -14,6 +14,7 @@ import (
 	"helenus"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/pause"
+	"helenus/internal/test/testenv"
 )
 
 // webhook passes the events that it gets to a consumer.
@@ -173,6 +174,66 @@ func TestFeedRestartsRangeDeletion(t *testing.T) {
 			t.Error("the row is not published before its deletion")
 		}
 		r.cutOff(deleter, false)
+		r.operate(deleter, "/hints/settings", `{"paused": false}`)
+		r.RunFor(time.Minute)
+		c.wantEqual("wide")
+		r.feedCtl("drop f", 0)
+	})
+}
+
+// TestFeedContinuesOneOfTwoDeletions has an attempt in between that lacks the newer deletion of a range, and its only
+// replica. The last attempt must not skip those pages for it.
+func TestFeedContinuesOneOfTwoDeletions(t *testing.T) {
+	testenv.Slow(t)
+	inCluster(t, 1, Layout{Nodes: 3, Settings: roomyLog}, func(r *testCluster) {
+		r.define("CREATE TABLE ks.wide " + wideTable)
+		r.fillPartition(1, 400)
+		r.must(
+			r.nodes[0],
+			helenus.All,
+			"UPDATE ks.wide USING TIMESTAMP 4 SET tags = tags + {1} WHERE k = 1 AND c = 100",
+		)
+		c := r.createFeed(report.FeedSettings{Lanes: 1, BatchSize: 8}, "wide")
+		c.wantEqual("wide")
+		nodes := admin[report.Feeds](r, r.nodes[0], "/feeds", "").Feeds[0].Nodes
+		publisher := slices.IndexFunc(nodes, func(n report.FeedNode) bool { return n.Lanes > 0 })
+		r.nodes[0], r.nodes[publisher] = r.nodes[publisher], r.nodes[0]
+		var failOnce atomic.Bool
+		h := r.startWebhook(func(int) (int, time.Duration) {
+			if failOnce.Swap(false) {
+				return http.StatusInternalServerError, 0
+			}
+			return http.StatusOK, time.Second
+		})
+		defer h.server.Close()
+		h.consumer.Store(c)
+		r.feedCtl("update f --interval 500ms --to "+h.url, 0)
+		c.awaitResolved()
+
+		r.feedCtl("pause f", 0)
+		deleter := r.nodes[2]
+		r.operate(deleter, "/hints/settings", `{"paused": true}`)
+		r.cutOff(deleter, true)
+		r.RunFor(15 * time.Second)
+		r.must(deleter, helenus.One, "DELETE FROM ks.wide USING TIMESTAMP 5 WHERE k = 1 AND c > -2")
+		r.cutOff(deleter, false)
+		r.RunFor(5 * time.Second)
+		r.must(r.nodes[0], helenus.All, "DELETE FROM ks.wide USING TIMESTAMP 3 WHERE k = 1 AND c > -2")
+		awaitSurvivor := func(row int) {
+			text := fmt.Sprintf(`"after":{"k":1,"c":%d,`, row)
+			before := len(c.matching(text))
+			if !r.RunUntil(2*time.Minute, func() bool { return len(c.matching(text)) > before }) {
+				t.Errorf("row %d is not published", row)
+			}
+		}
+		r.feedCtl("resume f", 0)
+		awaitSurvivor(20)
+		r.cutOff(deleter, true)
+		awaitSurvivor(150)
+		r.cutOff(deleter, false)
+		awaitSurvivor(300)
+		failOnce.Store(true)
+		r.RunFor(2 * time.Minute)
 		r.operate(deleter, "/hints/settings", `{"paused": false}`)
 		r.RunFor(time.Minute)
 		c.wantEqual("wide")
