@@ -35,6 +35,7 @@ import (
 	"helenus/internal/elastic"
 	"helenus/internal/lock"
 	"helenus/internal/meta"
+	"helenus/internal/ring"
 	"helenus/internal/token"
 	"helenus/internal/vfs"
 	"helenus/store"
@@ -45,6 +46,11 @@ type Backup interface {
 	Identity(*meta.State) (diverged int64, checked bool)
 }
 
+// Coordinator reads and repairs chosen replicas; see coord.Coordinator.ReadFrom.
+type Coordinator interface {
+	ReadFrom([]*ring.Node, *coord.Read)
+}
+
 // Options configure Feeds.
 type Options struct {
 	Self     helenus.HostID
@@ -52,7 +58,7 @@ type Options struct {
 	Members  *members.Directory
 	Wire     wire.Caller
 	Store    *store.Store
-	Coord    *coord.Coordinator
+	Coord    Coordinator
 	Backup   Backup
 	Clock    *clock.Clock
 	Sinks    sink.Env

@@ -117,7 +117,7 @@ func (r *read) resume(deletions []*change) {
 // saveProgress records that the sink has a page of a range. Pages that lack the deletion must be read again, because
 // a later batch may include other reporters.
 func (r *read) saveProgress() {
-	if r.page.coverage.open || r.includesDeletion(r.progress.newest) {
+	if found := r.page.coverage; (found.open && !found.missed) || r.includesDeletion(r.progress.newest) {
 		r.progress.last = r.page
 		r.progress.last.images = nil
 		r.batch.published.setProgress(r.deletion.rangeID(), r.progress)
@@ -135,7 +135,7 @@ func (r *read) purger() row.Purger {
 func (r *read) includesDeletion(d row.Deletion) bool {
 	found := r.page.coverage
 	purgeable := d.LocalTime < r.purger().GCBefore.AtPrefix(r.deletion.key.Prefix)
-	return found.complete || (purgeable && !found.undeleted)
+	return (found.complete && !found.missed) || (purgeable && !found.undeleted)
 }
 
 // nextPage moves the command past its page.
@@ -369,6 +369,7 @@ func (r *pageReader) readAll(ps row.Partitions) error {
 func (r *pageReader) readPartition(p row.Partition) error {
 	t, deleted := r.command.Table, !p.Deletion().IsLive()
 	var err error
+	covering := row.Live() // the range tombstone at the next row
 	if r.deletion != nil {
 		r.page.coverage.complete = p.Deletion().Covers(r.progress.newest.Timestamp)
 	} else if hasStatic := p.StaticRow() != nil || (deleted && len(t.Statics) > 0); hasStatic && !r.command.Continues(p.Key()) {
@@ -387,11 +388,16 @@ func (r *pageReader) readPartition(p row.Partition) error {
 			}
 			return err
 		case item.Row != nil:
+			if at := r.progress.newest.Timestamp; r.deletion != nil && !p.Deletion().Covers(at) &&
+				!covering.Covers(at) {
+				r.page.coverage.missed = true
+			}
 			err = r.add(p, item.Row)
 			if len(t.Clustering) > 0 {
 				r.endIfFull(p, item.Row.Clustering)
 			}
 		case r.deletion != nil:
+			covering = item.Marker.After
 			r.page.coverage.add(item.Marker, r.deletion.span, r.progress.newest)
 		}
 	}
@@ -425,6 +431,7 @@ type coverage struct {
 	reached   []byte // the range is covered from its start to this position
 	open      bool   // and beyond, up to the next marker
 	complete  bool
+	missed    bool // a row was read without the deletion, which a later page cannot make up for
 	undeleted bool // a row has data that the deletion covers
 }
 

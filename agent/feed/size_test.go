@@ -41,8 +41,9 @@ func TestBatchEndsWhenMemoryIsShort(t *testing.T) {
 // A page of a scan that takes too long to read would otherwise never get shorter.
 func TestFailedPageHalvesBatch(t *testing.T) {
 	opts := Options{Clock: clock.New(time.Now), Memory: budget.New("feeds", budget.Unlimited)}
-	opts.Coord = coord.New(coord.Options{Clock: opts.Clock})
-	defer opts.Coord.Close()
+	coordinator := coord.New(coord.Options{Clock: opts.Clock})
+	defer coordinator.Close()
+	opts.Coord = coordinator
 	l := &lane{Feeds: New(opts), size: batchSize{100, 100}, suspects: map[helenus.HostID]time.Time{}}
 	defer l.Close()
 	b := l.newBatch(new(meta.State))
