@@ -160,10 +160,30 @@ func (x *rangeTrial) addDeletions(b *batch) error {
 	x.attempt = x.attempt[:1+x.rand.IntN(len(x.attempt))]
 	first := b.groupDeletions(x.attempt)[0]
 	b.newRead(x.table, nil).selectRange(x.attempt)
+	x.checkSkipped(x.rowsBefore(&first.read.command))
 	if err := b.runAlone(first.read); err != nil {
 		return err
 	}
 	return b.addRangeDeletion(x.t.Context(), first)
+}
+
+func (x *rangeTrial) rowsBefore(c *row.Command) (n int) {
+	for n < len(x.written) && bytes.Compare(x.rowAt(n).Clustering.Order, c.After) <= 0 {
+		n++
+	}
+	return n
+}
+
+// checkSkipped checks the first rows, for which an attempt does not read its reporters.
+func (x *rangeTrial) checkSkipped(count int) {
+	if slices.ContainsFunc(x.deletions, func(c *change) bool { return isPurgeable(c.written.Deletion) }) {
+		return
+	}
+	for _, c := range x.attempt {
+		if count > 0 && slices.Min(x.repaired[:count]) < c.written.Deletion.Timestamp {
+			x.t.Errorf("seed %d: an attempt skips rows at which no read has found its deletion", x.seed)
+		}
+	}
 }
 
 // addRow adds the event of another change in the range.
@@ -188,10 +208,7 @@ func (x *rangeTrial) nextDeletion() row.Deletion {
 
 // ReadFrom implements Coordinator.
 func (x *rangeTrial) ReadFrom(_ []*ring.Node, r *coord.Read) {
-	from := 0
-	for from < len(x.written) && bytes.Compare(x.rowAt(from).Clustering.Order, r.Command.After) <= 0 {
-		from++
-	}
+	from := x.rowsBefore(r.Command)
 	isNew := func(c *change) bool { return !slices.Contains(x.began, c) }
 	if x.reliable && from < x.lastPage && !slices.ContainsFunc(x.attempt, isNew) {
 		x.t.Errorf("seed %d: the deletions go back from row %d to %d", x.seed, x.lastPage, from)

@@ -388,8 +388,7 @@ func (r *pageReader) readPartition(p row.Partition) error {
 			}
 			return err
 		case item.Row != nil:
-			if at := r.progress.newest.Timestamp; r.deletion != nil && !p.Deletion().Covers(at) &&
-				!covering.Covers(at) {
+			if r.deletion != nil && max(p.Deletion().Timestamp, covering.Timestamp) < r.progress.newest.Timestamp {
 				r.page.coverage.missed = true
 			}
 			err = r.add(p, item.Row)
