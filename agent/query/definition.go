@@ -128,8 +128,9 @@ func (d *definition) execute(x *execution) {
 // finishWithoutEffect blocks.
 func (x *execution) finishWithoutEffect(failure error) {
 	if !x.caughtUp {
-		// No role has the empty name, so this commit is only a read barrier.
-		latest, err := x.commit(meta.DropRole{IfExists: true})
+		ctx, cancel := context.WithTimeout(context.Background(), x.engine.opts.RequestTimeout())
+		defer cancel()
+		latest, err := meta.CatchUp(ctx, x.engine.opts.Metadata)
 		if err != nil {
 			x.fail(err)
 			return

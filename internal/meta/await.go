@@ -51,6 +51,12 @@ type Committer interface {
 	Commit(ctx context.Context, c Change) (*State, error)
 }
 
+// CatchUp is a read barrier: it returns a State with every change that was committed before the call. Like a commit, it
+// blocks and needs a majority of the voters, but it adds nothing to the log.
+func CatchUp(ctx context.Context, c Committer) (*State, error) {
+	return c.Commit(ctx, Install{}) // every release accepts this change, and it never has an effect
+}
+
 // Liveness reports whether this node considers a member to be up.
 type Liveness interface {
 	Alive(id helenus.HostID) bool

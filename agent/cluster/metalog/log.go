@@ -488,6 +488,6 @@ func (l *Log) majorityDecides(ctx context.Context) bool {
 		func(id helenus.HostID) bool { return !l.loop.alive(id) }); 2*len(alive) <= len(voters) {
 		return false
 	}
-	_, err := l.Commit(ctx, meta.Install{})
+	_, err := meta.CatchUp(ctx, l)
 	return err == nil
 }

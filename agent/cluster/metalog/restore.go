@@ -215,14 +215,8 @@ func (l *Log) revote(ctx context.Context) {
 
 // regroup makes the voters form a new raft group if this node is a voter, and then allows this node to vote again.
 func (l *Log) regroup(ctx context.Context) error {
-	s := l.State()
-	node, err := l.node(s)
+	s, err := meta.CatchUp(ctx, l) // s includes every entry that this node may have voted on
 	if err != nil {
-		return err
-	}
-	// This commit is a read barrier. The change has no effect, but the State that it returns includes every entry that
-	// this node may have voted on.
-	if s, err = l.Commit(ctx, meta.Renew{Node: node}); err != nil {
 		return err
 	}
 	if s.IsVoter(l.self) {
