@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 
+	"helenus"
 	"helenus/agent/query/ddlplan"
 	"helenus/agent/query/roles"
 	"helenus/internal/cql/parse"
@@ -103,8 +104,18 @@ func (d *definition) execute(x *execution) {
 		x.fail(err)
 		return
 	}
+	proposal := x.authorized(decided)
+	if d.AttachesUserMask { // even a superuser relies on the absence of other roles' overloads
+		proposal = before.Authorized(decided)
+	}
 	x.runInBackground(func() {
-		after, err := x.commit(decided)
+		after, err := x.commit(proposal)
+		if meta.AccessChanged(err) {
+			if _, err = x.awaitAccessChange(); err == nil {
+				x.engine.execute(x.req)
+				return
+			}
+		}
 		if err != nil {
 			x.fail(err)
 			return
@@ -155,6 +166,28 @@ func (x *execution) commit(change meta.Change) (*meta.State, error) {
 	return x.engine.opts.Metadata.Commit(ctx, change)
 }
 
+// authorized returns c as a change that fails if the check of its permissions is out of date. A superuser is exempt, so
+// that no stream of other changes can keep it from locking a role out.
+func (x *execution) authorized(c meta.Change) meta.Change {
+	if x.engine.opts.Auth == nil || x.rights().Superuser() {
+		return c
+	}
+	return x.state.Authorized(c)
+}
+
+// awaitAccessChange blocks until this node has the change that has caused a refusal with meta.AccessChanged. It fails once the
+// request's time is up.
+func (x *execution) awaitAccessChange() (*meta.State, error) {
+	ctx, cancel := context.WithDeadline(context.Background(), x.deadline.End())
+	defer cancel()
+	s, err := meta.Await(ctx, x.engine.opts.Metadata, func(s *meta.State) bool { return s.AccessEpoch > x.state.Epoch })
+	if err != nil || ctx.Err() != nil {
+		return nil, helenus.Errorf(helenus.CodeOverloaded, "Nothing was changed, because other statements keep "+
+			"changing the schema or the roles, or this node is behind them. Try again, or use another node")
+	}
+	return s, nil
+}
+
 // roleStatement is a statement about roles or permissions.
 type roleStatement struct {
 	*roles.Statement
@@ -165,21 +198,9 @@ func (s roleStatement) current(*meta.State) bool { return true }
 
 // execute implements statement.
 func (s roleStatement) execute(x *execution) {
-	o := &x.engine.opts
-	if o.Auth == nil {
+	if x.engine.opts.Auth == nil {
 		x.fail(anonymous())
 		return
-	}
-	session := &roles.Session{
-		State:   x.state,
-		Auth:    o.Auth,
-		Policy:  &o.Policy,
-		Rand:    o.Rand,
-		User:    x.req.Session.User,
-		Client:  x.req.Session.Client.Addr(),
-		Rights:  x.rights(),
-		Require: x.checkPermission,
-		Warn:    x.warn,
 	}
 	finish := func(rows roles.Rows, err error) {
 		switch {
@@ -191,7 +212,7 @@ func (s roleStatement) execute(x *execution) {
 			noOperation{}.execute(x)
 		}
 	}
-	rows, pending, err := s.Run(session)
+	rows, pending, err := s.Run(x.roleSession())
 	if pending == nil {
 		finish(rows, err)
 		return
@@ -204,6 +225,43 @@ func (s roleStatement) execute(x *execution) {
 	}
 	x.auditChange(audited)
 	x.runInBackground(func() {
-		finish(pending.Commit(func(c meta.Change) (*meta.State, error) { return x.commit(x.owned(c)) }))
+		finish(pending.Commit(func(c meta.Change) (*meta.State, error) { return s.commit(x, x.owned(c)) }))
 	})
+}
+
+// commit commits the statement's change, and authorizes it again whenever the leader asks for that. Starting the
+// request again would hash a password again, and count as another change of it.
+func (s roleStatement) commit(x *execution, change meta.Change) (*meta.State, error) {
+	for {
+		after, err := x.commit(x.authorized(change))
+		if !meta.AccessChanged(err) {
+			return after, err
+		}
+		latest, err := x.awaitAccessChange()
+		if err != nil {
+			return nil, err
+		}
+		x.state = latest
+		if err := x.checkAccess(); err != nil {
+			return nil, err
+		}
+		if err := s.Authorize(*x.roleSession()); err != nil {
+			return nil, err
+		}
+	}
+}
+
+func (x *execution) roleSession() *roles.Session {
+	o := &x.engine.opts
+	return &roles.Session{
+		State:   x.state,
+		Auth:    o.Auth,
+		Policy:  &o.Policy,
+		Rand:    o.Rand,
+		User:    x.req.Session.User,
+		Client:  x.req.Session.Client.Addr(),
+		Rights:  x.rights(),
+		Require: x.checkPermission,
+		Warn:    x.warn,
+	}
 }

@@ -2,12 +2,16 @@ package query
 
 import (
 	"context"
+	"crypto/x509"
 	"fmt"
 	"maps"
+	"net/url"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 
+	"helenus/agent/security/auth"
 	"helenus/internal/meta"
 )
 
@@ -104,5 +108,114 @@ func TestDropOnLaggingNode(t *testing.T) {
 		if u := s.Find("q", "u"); len(u.Indexes)+len(s.ViewsOf(u)) > 0 {
 			t.Errorf("%s has succeeded without an effect", drop)
 		}
+	}
+}
+
+// A role gains nothing from a node that has missed changes by others, and loses nothing that it may still do.
+func TestAttackerOnLaggingNode(t *testing.T) {
+	const (
+		table    = "CREATE TABLE u (k int PRIMARY KEY, v text)"
+		view     = "CREATE MATERIALIZED VIEW m AS SELECT * FROM %s WHERE k IS NOT NULL AND v IS NOT NULL PRIMARY KEY (v, k)"
+		function = "FUNCTION %s CALLED ON NULL INPUT RETURNS text LANGUAGE java AS 'return null;'"
+		keyspace = "CREATE KEYSPACE own WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}"
+		hash     = "'$2a$10$N9qo8uLOickgx2ZMRZoMyeIjZAgcfl7p92ldGxad68LJZdL17lhWy'"
+	)
+	setup := []string{
+		table,
+		keyspace,
+		"CREATE INDEX i ON u (v)",
+		"CREATE TABLE b (k int PRIMARY KEY, v text)",
+		fmt.Sprintf(view, "b"),
+		"CREATE ROLE r",
+		"CREATE ROLE su WITH SUPERUSER = true",
+		"CREATE " + fmt.Sprintf(function, "own.hide (v text)"),
+		"CREATE TABLE own.s (k int PRIMARY KEY, v text, a ascii)",
+		"GRANT ALL ON u TO ann",
+		"GRANT ALL ON b TO ann",
+		"GRANT ALL ON FUNCTION own.hide (text) TO ann",
+		"GRANT DROP ON KEYSPACE own TO ann",
+		"GRANT CREATE ON ALL FUNCTIONS TO ann",
+		"GRANT ALL ON ALL ROLES TO ann",
+	}
+	missed := [][]string{
+		{"DROP TABLE u", table},
+		{"DROP KEYSPACE own", keyspace},
+		{"DROP INDEX i", "CREATE INDEX i ON t (v)"},
+		{"DROP MATERIALIZED VIEW m", fmt.Sprintf(view, "t")},
+		{"CREATE " + fmt.Sprintf(function, "f (v text)")},
+		{"ALTER TABLE own.s ALTER v MASKED WITH own.hide()"},
+		{"CREATE ROLE boss WITH SUPERUSER = true"},
+		{"ALTER ROLE r WITH SUPERUSER = true"},
+		{"GRANT su TO r"},
+		{"GRANT MODIFY ON ALL MBEANS TO r"},
+		{"REVOKE ALL ON u FROM ann"},
+		{"DROP IDENTITY 'spiffe://test/ann'"},
+		{"DROP ROLE ann"},
+	}
+	statements := []string{
+		"DROP TABLE u", "GRANT SELECT ON u TO r", "DROP KEYSPACE own", "DROP INDEX i", "DROP MATERIALIZED VIEW m",
+		"CREATE OR REPLACE " + fmt.Sprintf(function, "f (w text)"),
+		"CREATE OR REPLACE " + fmt.Sprintf(function, "own.hide (w text)"),
+		"ALTER ROLE boss WITH HASHED PASSWORD = " + hash, "ALTER ROLE r WITH HASHED PASSWORD = " + hash,
+		"GRANT boss TO ann", "DROP ROLE r",
+	}
+	to := session(t)
+	logIn(t, to.node, &to.session)
+	ann := to.session.Principal
+	actAs := func(p auth.Principal) {
+		to.session.Principal = p
+		to.session.access.Store(nil)
+	}
+	if _, err := to.meta.Commit(t.Context(), meta.CreateRole{Name: "root", Login: true, Superuser: true}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := to.meta.Commit(
+		t.Context(),
+		meta.AddIdentity{Identity: "spiffe://test/root", Role: "root"},
+	); err != nil {
+		t.Fatal(err)
+	}
+	root, err := to.engine.opts.Auth.LoginCertificate(
+		&x509.Certificate{URIs: []*url.URL{{Scheme: "spiffe", Host: "test", Path: "/root"}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	runAsRoot := func(texts []string) *meta.State {
+		actAs(root)
+		for _, text := range texts {
+			mustRun(t, to, text)
+		}
+		return to.meta.State()
+	}
+	before := runAsRoot(setup)
+	m := &laggingMetadata{fakeMetadata: to.meta}
+	to.engine.opts.Metadata = m
+	outcome := func(p auth.Principal, text string, leader, local *meta.State) string {
+		to.meta.state = leader
+		m.earlier.Store(local)
+		defer m.earlier.Store(nil)
+		actAs(p)
+		to.engine.opts.Auth = auth.New(auth.Options{States: m, Authorize: true, Rand: to.engine.opts.Rand})
+		err := to.do(ask{text: text}).err
+		return fmt.Sprintf("%v; %d changes", err, to.meta.State().Epoch-leader.Epoch)
+	}
+	for _, texts := range missed {
+		to.meta.state = before
+		leader := runAsRoot(texts)
+		for _, text := range statements {
+			if got, want := outcome(ann, text, leader, before), outcome(ann, text, leader, leader); got != want {
+				t.Errorf("%s, after missing %q: %s, want %s", text, texts, got, want)
+			}
+		}
+	}
+
+	// Even a superuser must not attach a mask whose function has just been overloaded.
+	const overload = "CREATE FUNCTION own.veil (v %s) CALLED ON NULL INPUT RETURNS ascii LANGUAGE java AS 'return null;'"
+	to.meta.state = before
+	local := runAsRoot([]string{fmt.Sprintf(overload, "text")})
+	leader := runAsRoot([]string{fmt.Sprintf(overload, "ascii")})
+	got := outcome(root, "ALTER TABLE own.s ALTER a MASKED WITH own.veil()", leader, local)
+	if !strings.Contains(got, "ambiguous") {
+		t.Errorf("mask with an overload: %s", got)
 	}
 }

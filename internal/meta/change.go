@@ -83,6 +83,9 @@ func Apply(s *State, c Change) (*State, error) {
 		return nil, err
 	}
 	proposal := proposalOf(c)
+	if err := s.checkAuthorized(proposal); err != nil {
+		return nil, err
+	}
 	c = proposal.Change
 	next, err := s.transition(c)
 	if err != nil {
@@ -100,6 +103,9 @@ func Apply(s *State, c Change) (*State, error) {
 	next.Epoch = max(next.Epoch, s.Epoch+1) // Recover has set a higher epoch itself
 	if changesContent(s, next, c) {
 		next.ContentEpoch = next.Epoch
+	}
+	if s.Level >= Level3 && changesAccess(s, next, c) {
+		next.AccessEpoch = next.Epoch
 	}
 	next.setReplicaEpochs()
 	next.revokeOnDropped(c)

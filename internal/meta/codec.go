@@ -54,13 +54,15 @@ type encodedChange struct {
 	Planned     Epoch `cbor:",omitzero"`
 	Second      int64 `cbor:",omitzero"`
 	NameChecked Epoch `cbor:",omitzero"`
+	Authorized  Epoch `cbor:",omitzero"`
 }
 
 // EncodeChange appends the encoding of c to dst.
 func EncodeChange(dst []byte, c Change) []byte {
 	proposal := proposalOf(c)
 	c = proposal.Change
-	e := encodedChange{Planned: proposal.Planned, Second: proposal.Second, NameChecked: proposal.NameChecked}
+	e := encodedChange{Planned: proposal.Planned, Second: proposal.Second, NameChecked: proposal.NameChecked,
+		Authorized: proposal.Authorized}
 	if creation, ok := c.(Creation); ok {
 		e.Creator, c = &creation.By, creation.Change
 	}
@@ -88,8 +90,9 @@ func DecodeChange(b []byte) (Change, error) {
 	if e.Creator != nil {
 		c = Creation{By: *e.Creator, Change: c}
 	}
-	if e.Planned != 0 || e.Second != 0 || e.NameChecked != 0 {
-		c = Proposal{Change: c, Planned: e.Planned, Second: e.Second, NameChecked: e.NameChecked}
+	if e.Planned != 0 || e.Second != 0 || e.NameChecked != 0 || e.Authorized != 0 {
+		c = Proposal{Change: c, Planned: e.Planned, Second: e.Second, NameChecked: e.NameChecked,
+			Authorized: e.Authorized}
 	}
 	return c, nil
 }

@@ -119,6 +119,7 @@ func everyChange(t testing.TB) []Change {
 		BeginLoad{schema.TableID{5}, "ctl load 1", 1700000000}, EndLoad{schema.TableID{5}, "ctl load 1", 1700000060},
 		ResumePurging{1700050000}, RecordBackdating{[]schema.TableID{{5}}, 1700000000},
 		Proposal{Change: ChangeReplicas{}, Planned: 80, Second: 1700000000},
+		Proposal{Change: DropRole{"r", true}, Authorized: 80},
 		Refetch{helenus.HostID{2}, []schema.TableID{{5}}},
 		EditDenylist{"ks", "t", [][]byte{{1}}, [][]byte{{2}}, true},
 	}

@@ -2,8 +2,8 @@ package meta
 
 import "helenus"
 
-// Proposal wraps a Change with facts that only its proposer knows. State.Planned, State.KeepingPurgeHorizon and
-// State.NameChecked create it. It needs Level3, and is always the outermost wrapper.
+// Proposal wraps a Change with facts that only its proposer knows. State.Planned, State.KeepingPurgeHorizon,
+// State.NameChecked and State.Authorized create it. It needs Level3, and is always the outermost wrapper.
 type Proposal struct {
 	Change
 	// Planned is the epoch of the State on which the proposer has based its checks and copies, or 0. The change fails
@@ -14,6 +14,9 @@ type Proposal struct {
 	// NameChecked is the epoch up to which the proposer has waited for the DROPs of a new table's name, or 0. The change
 	// fails if a later one may have freed the name; see NameReuse.
 	NameChecked Epoch
+	// Authorized is the epoch of the State on which the proposer has checked a statement's permissions, or 0. The change
+	// fails if State.AccessEpoch is later.
+	Authorized Epoch
 }
 
 func (c Proposal) minLevel() Level { return max(Level3, minLevel(c.Change)) }

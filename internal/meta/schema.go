@@ -105,6 +105,9 @@ func CheckProposal(s *State, c Change) error {
 	}
 	switch c := c.(type) {
 	case Proposal:
+		if err := s.checkAuthorized(c); err != nil { // first, because the other checks are expensive
+			return err
+		}
 		return CheckProposal(s, c.Change)
 	case Creation:
 		return CheckProposal(s, c.Change)

@@ -115,7 +115,10 @@ type State struct {
 	// ContentEpoch is the epoch of the last change of schema, replicas, roles or Security, or of the last TRUNCATE.
 	// DivergenceFrom uses it to decide whether a node would lose anything in a recovery.
 	ContentEpoch Epoch
-	Recoveries   []Recovery // oldest first
+	// AccessEpoch is the epoch of the last change, from Level3 on, that may forbid a statement which was allowed before.
+	// See Authorized.
+	AccessEpoch Epoch      `cbor:",omitzero"`
+	Recoveries  []Recovery // oldest first
 	// PagingKey is zero until a node with authentication has started. Like the password hashes, it must not be shown.
 	PagingKey PagingKey `cbor:",omitzero"`
 	// Security is nil unless the cluster manages its own certificates.

@@ -89,7 +89,11 @@ func (c *Catalog) notify(s *meta.State) {
 // Commit commits a change to the cluster metadata and applies it locally, so that the caller can use the result at
 // once. If only the second step fails, the change is still committed.
 func (c *Catalog) Commit(ctx context.Context, change meta.Change) (*meta.State, error) {
-	if alter, ok := change.(ddl.AlterKeyspace); ok {
+	statement := change
+	if proposal, ok := change.(meta.Proposal); ok {
+		statement = proposal.Change
+	}
+	if alter, ok := statement.(ddl.AlterKeyspace); ok {
 		if err := c.space.CheckSpaceForReplicas(ctx, c.State(), alter); err != nil {
 			return nil, helenus.Invalid("%s", err.Error())
 		}

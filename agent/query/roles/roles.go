@@ -160,6 +160,17 @@ func (s *Statement) Run(x *Session) (rows Rows, pending *Pending, err error) {
 	return rows, p, nil
 }
 
+// Authorize repeats the checks of Run for a session with a later State. It has no effects, and adds no warnings.
+func (s *Statement) Authorize(x Session) error {
+	if t, ok := s.tree.(*parse.Role); ok {
+		_, err := x.authorizedOptions(t)
+		return err
+	}
+	x.Warn = func(string) {}
+	_, _, err := s.Run(&x)
+	return err
+}
+
 // credentials are the name and password that CREATE or ALTER ROLE gives a role.
 type credentials struct {
 	role     string
@@ -290,15 +301,7 @@ func (x *Session) needEqualPower(role, what string) error {
 
 // changeRole builds the metadata change for CREATE ROLE or ALTER ROLE.
 func (x *Session) changeRole(t *parse.Role) (change meta.Change, login credentials, err error) {
-	o, err := roleOptions(t)
-	if err != nil {
-		return nil, login, err
-	}
-	if t.Alter {
-		err = x.mayAlter(t, &o)
-	} else {
-		err = x.mayCreate(&o)
-	}
+	o, err := x.authorizedOptions(t)
 	if err != nil {
 		return nil, login, err
 	}
@@ -359,6 +362,18 @@ func (x *Session) credentials(t *parse.Role, o *roleChanges) (c credentials, err
 		}
 	}
 	return c, err
+}
+
+// authorizedOptions returns the options of CREATE ROLE or ALTER ROLE, and an error if the session may not set them.
+func (x *Session) authorizedOptions(t *parse.Role) (roleChanges, error) {
+	o, err := roleOptions(t)
+	switch {
+	case err != nil:
+		return o, err
+	case t.Alter:
+		return o, x.mayAlter(t, &o)
+	}
+	return o, x.mayCreate(&o)
 }
 
 func (x *Session) mayCreate(o *roleChanges) error {

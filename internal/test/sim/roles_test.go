@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -276,5 +277,35 @@ func TestPermissionsDoNotGrow(t *testing.T) {
 			}
 			return nil
 		})
+	})
+}
+
+// Statements that invalidate each other's permission checks all succeed, each exactly once, on every coordinator.
+func TestConcurrentStatementsOfRoles(t *testing.T) {
+	testenv.Slow(t)
+	inSecuredCluster(t, func(r *secured) {
+		const clients = 30
+		r.administer("CREATE KEYSPACE own WITH replication = {'class': 'NetworkTopologyStrategy', 'dc1': 3}",
+			"GRANT CREATE ON KEYSPACE own TO ann")
+		var done atomic.Int64
+		for i := range clients {
+			r.Go(fmt.Sprint("client", i), func(a *Actor) {
+				defer done.Add(1)
+				c, err := r.login("ann", r.nodes[i%len(r.nodes)])
+				if err != nil {
+					t.Error(err)
+					return
+				}
+				defer c.Close()
+				for _, format := range []string{"CREATE TABLE own.t%d (k int PRIMARY KEY)",
+					"GRANT SELECT ON own.t%d TO bob", "REVOKE SELECT ON own.t%d FROM bob", "DROP TABLE own.t%d"} {
+					a.Turn()
+					if _, err := c.Query(context.Background(), fmt.Sprintf(format, i)); err != nil {
+						t.Errorf(format+": %v", i, err)
+					}
+				}
+			})
+		}
+		r.RunUntil(time.Minute, func() bool { return done.Load() == clients })
 	})
 }
