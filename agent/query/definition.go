@@ -175,8 +175,8 @@ func (x *execution) authorized(c meta.Change) meta.Change {
 	return x.state.Authorized(c)
 }
 
-// awaitAccessChange blocks until this node has the change that has caused a refusal with meta.AccessChanged. It fails once the
-// request's time is up.
+// awaitAccessChange blocks until this node has the change that has caused a refusal with meta.AccessChanged. It fails
+// once the request's time is up.
 func (x *execution) awaitAccessChange() (*meta.State, error) {
 	ctx, cancel := context.WithDeadline(context.Background(), x.deadline.End())
 	defer cancel()

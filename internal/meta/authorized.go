@@ -26,8 +26,8 @@ func (s *State) Authorized(c Change) Change {
 var errAccessChanged = helenus.Errorf(helenus.CodeUnprepared,
 	"the schema or the roles have changed since the statement was authorized")
 
-// AccessChanged reports whether err is the refusal of a change from State.Authorized. That change has had no effect, and
-// may be authorized again on a State with a later AccessEpoch.
+// AccessChanged reports whether err is the refusal of a change from State.Authorized. That change has had no effect,
+// and may be authorized again on a State with a later AccessEpoch.
 func AccessChanged(err error) bool {
 	refusal, ok := errors.AsType[*helenus.Error](err)
 	return ok && refusal.Code == errAccessChanged.Code
