@@ -122,7 +122,7 @@ func TestPurgeByToken(t *testing.T) {
 }
 
 // TestPurgeOfFutureTimestamps gives each kind of tombstone two random timestamps. Compactions, reads and the statistics
-// must agree on which of them stay.
+// must agree on which of them stay, and a view keeps the same ones as a table.
 func TestPurgeOfFutureTimestamps(t *testing.T) {
 	const now, written = 1_000_000, 1000
 	kinds := []string{"partition %d del=%d/1000", "partition %d\nrow a,1 del=%d/1000",
@@ -134,6 +134,9 @@ func TestPurgeOfFutureTimestamps(t *testing.T) {
 		})
 		def := *first
 		def.Options.GCGraceSeconds = []int32{0, 100, 100}[r.IntN(3)]
+		if seed%2 == 1 {
+			def.View = &schema.View{Base: schema.TableID{0xBA}}
+		}
 		must(t, s.SetSchema(schemaOf(&def), 2))
 		horizon := now - int64(def.Options.GCGraceSeconds)
 		held := 0

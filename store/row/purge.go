@@ -123,9 +123,8 @@ func TimestampHolds(t *schema.Table, minTimestamp, maxTimestamp int64) (least, m
 }
 
 // waitsForTimestamps reports whether timestamps count in a table's PurgeTime. Operators set gc_grace_seconds to 0 to
-// get rid of tombstones from the future. A view must not keep such a tombstone after its table has purged it, because
-// it would hide the rows that the table then accepts.
-func waitsForTimestamps(t *schema.Table) bool { return t.Options.GCGraceSeconds > 0 && t.View == nil }
+// get rid of tombstones from the future.
+func waitsForTimestamps(t *schema.Table) bool { return t.Options.GCGraceSeconds > 0 }
 
 // purgeable reports whether a tombstone with these times may be purged.
 func (x *Purger) purgeable(timestamp, localTime int64) bool {
