@@ -91,8 +91,8 @@ func (x *Purger) Row(key Key, r *Row) *Row {
 // tombstoneTime returns the time from which a dead cell or row marker counts as a tombstone. In a materialized view
 // that is its expiry. A replica of the base table may have missed the write, and sent the value that it replaces much
 // later.
-func (x *Purger) tombstoneTime(written, expired int64) int64 {
-	if x.Table.View != nil {
+func tombstoneTime(t *schema.Table, written, expired int64) int64 {
+	if t.View != nil {
 		return expired
 	}
 	return written
@@ -191,7 +191,7 @@ func (x *Purger) row(r *Row, buf *purgedRow) *Row {
 		Deletion:   x.purged(r.Deletion),
 	}
 	if l := r.Liveness; !l.IsEmpty() && !l.IsLive(x.Now) &&
-		x.purgeable(l.Timestamp, x.tombstoneTime(l.writtenAt(), l.LocalTime)) {
+		x.purgeable(l.Timestamp, tombstoneTime(x.Table, l.writtenAt(), l.LocalTime)) {
 		if r.Whole {
 			// Drop the cells along with the dead marker. If the row is written again, that write includes all of its
 			// cells.
@@ -228,7 +228,7 @@ func (x *Purger) appendCells(dst []Cell, static bool, cells []Cell) []Cell {
 		if !c.IsLive(x.Now) {
 			// An expired cell still shadows older versions of itself, so it must pass the same checks as a tombstone.
 			// Dropping it as soon as it expires would bring back the value that it overwrote.
-			if x.purgeable(c.Timestamp, x.tombstoneTime(c.LocalTime-int64(c.WrittenTTL()), c.LocalTime)) {
+			if x.purgeable(c.Timestamp, tombstoneTime(x.Table, c.LocalTime-int64(c.WrittenTTL()), c.LocalTime)) {
 				if !isSample || x.sampled.Filter.selectsCell(static, &cells[i]) {
 					continue
 				}

@@ -247,6 +247,11 @@ func (v *View) deletedAt(d Deletion) int64 {
 	return PurgeTime(v.c.Table, d.Timestamp, d.LocalTime)
 }
 
+// deadAt returns the PurgeTime of a cell or row marker that is not live.
+func (v *View) deadAt(timestamp, written, expired int64) int64 {
+	return PurgeTime(v.c.Table, timestamp, tombstoneTime(v.c.Table, written, expired))
+}
+
 // diedAt returns the latest PurgeTime among the deletions and the expired marker of a row that is not live.
 func (v *View) diedAt(r *Row) int64 {
 	at := v.deletedAt(r.Deletion)
@@ -254,7 +259,7 @@ func (v *View) diedAt(r *Row) int64 {
 		at = max(at, v.deletedAt(d.Deletion))
 	}
 	if !r.Liveness.IsEmpty() {
-		at = max(at, PurgeTime(v.c.Table, r.Liveness.Timestamp, r.Liveness.writtenAt()))
+		at = max(at, v.deadAt(r.Liveness.Timestamp, r.Liveness.writtenAt(), r.Liveness.LocalTime))
 	}
 	return at
 }
@@ -286,7 +291,7 @@ func (v *View) visiblePart(r *Row, buf *visibleRow, selected []bool) *Row {
 	for i := range r.Cells {
 		c := &r.Cells[i]
 		if !c.IsLive(now) {
-			held += v.held(PurgeTime(v.c.Table, c.Timestamp, c.LocalTime-int64(c.WrittenTTL())))
+			held += v.held(v.deadAt(c.Timestamp, c.LocalTime-int64(c.WrittenTTL()), c.LocalTime))
 			continue
 		}
 		live++
