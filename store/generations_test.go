@@ -280,6 +280,50 @@ func TestRefreshOfCopyFromBeforeTruncate(t *testing.T) {
 	checkRows(t, s, next, "after the import", "map[7:8 8:9 9:10]")
 }
 
+// afterListFS calls a function after each listing of a directory.
+type afterListFS struct {
+	vfs.FS
+	after atomic.Pointer[func()]
+}
+
+func (f *afterListFS) List(dir string) ([]string, error) {
+	names, err := f.FS.List(dir)
+	if after := f.after.Load(); after != nil {
+		(*after)()
+	}
+	return names, err
+}
+
+// The next generation replaces its SSTables at each point of the old one's search for an operator's copies.
+func TestNextGenerationIsNoCopy(t *testing.T) {
+	for at := int32(1); ; at++ {
+		ctx, fsys := t.Context(), &afterListFS{FS: vfstest.NewMem()}
+		s, old, next := openFilled(t, fsys, withAutoSnapshot)
+		retired := s.table(old.ID)
+		must(t, s.SetSchema(schemaOf(next), 2))
+		must(t, s.AwaitDrops(ctx))
+		must(t, put(t, s, next, 3, 3))
+		must(t, s.Flush(ctx, next.ID))
+		var listings atomic.Int32
+		fsys.after.Store(new(func() {
+			if listings.Add(1) == at {
+				must(t, put(t, s, next, 4, 4))
+				must(t, s.Flush(ctx, next.ID))
+				must(t, s.Compact(ctx, next.ID))
+			}
+		}))
+		copies, err := retired.sstablesBesides(nil)
+		fsys.after.Store(nil)
+		if len(copies) > 0 || err != nil {
+			t.Errorf("with a compaction after listing %d: found %v, %v", at, copies, err)
+		}
+		must(t, s.Close())
+		if listings.Load() < at {
+			return
+		}
+	}
+}
+
 // A snapshot links the files of its SSTables by name, so a TRUNCATE must not remove them meanwhile.
 func TestTruncateDuringSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -603,17 +603,41 @@ func (t *table) unknownSSTables(ctx context.Context) ([]transfer.Location, error
 
 // sstablesBesides returns the SSTables in the table's directories that are an operator's. files are the table's own.
 // The caller holds filesMutex.
-func (t *table) sstablesBesides(files []*sstable.Table) (out []transfer.Location, err error) {
-	// An SSTable that the store itself is creating or removing is not among files either. Holding filesMutex excludes
-	// the table's flushes. Every other such operation keeps a transaction log in the directory until the view reflects
-	// its change, so the SSTables that those logs name are left out.
-	fsys := t.store.opts.FS
-	before, err := sstable.InTransaction(fsys, t.dirs...)
+func (t *table) sstablesBesides(files []*sstable.Table) ([]transfer.Location, error) {
+	// The store may be creating or removing an SSTable that is not among files, for this table or for another
+	// generation. A transaction log names it until a manifest does, and another log from before it leaves the manifest
+	// until it is deleted. The steps below follow that order, so one of them rules it out, however far it gets
+	// meanwhile. It would otherwise be taken for an operator's, and be imported or moved.
+	found, err := t.allSSTables()
 	if err != nil {
 		return nil, err
 	}
+	created, err := sstable.InTransaction(t.store.opts.FS, t.dirs...)
+	if err != nil {
+		return nil, err
+	}
+	isOthers := listedIn(t.directory.others(t.id)) // loading one of a retired generation would undo a TRUNCATE
+	removed, err := sstable.InTransaction(t.store.opts.FS, t.dirs...)
+	if err != nil {
+		return nil, err
+	}
+	left, err := t.allSSTables()
+	if err != nil {
+		return nil, err
+	}
+	return slices.DeleteFunc(found, func(x transfer.Location) bool {
+		ours := slices.ContainsFunc(files, func(f *sstable.Table) bool {
+			return f.Dir() == x.Dir && f.Descriptor() == x.Descriptor
+		})
+		return ours || created[x.Descriptor] || isOthers(x.Descriptor) || removed[x.Descriptor] ||
+			!slices.Contains(left, x)
+	}), nil
+}
+
+// allSSTables returns the SSTables in the table's directories, whoever they belong to.
+func (t *table) allSSTables() (out []transfer.Location, _ error) {
 	for _, dir := range t.dirs {
-		sets, err := listSSTables(fsys, dir)
+		sets, err := listSSTables(t.store.opts.FS, dir)
 		if err != nil {
 			return nil, err
 		}
@@ -621,21 +645,7 @@ func (t *table) sstablesBesides(files []*sstable.Table) (out []transfer.Location
 			out = append(out, transfer.Location{Dir: dir, Descriptor: d})
 		}
 	}
-	// The logs are read both before and after the listing, because a transaction can end or begin during it. Its
-	// SSTables would otherwise be taken for an operator's, and be imported or moved.
-	after, err := sstable.InTransaction(fsys, t.dirs...)
-	if err != nil {
-		return nil, err
-	}
-	// The SSTables of another generation are not an operator's either. Loading a retired one would undo a TRUNCATE. The
-	// manifests are read last, because a later generation lists an SSTable before it removes its transaction log.
-	isOthers := listedIn(t.directory.others(t.id))
-	return slices.DeleteFunc(out, func(x transfer.Location) bool {
-		ours := slices.ContainsFunc(files, func(f *sstable.Table) bool {
-			return f.Dir() == x.Dir && f.Descriptor() == x.Descriptor
-		})
-		return ours || isOthers(x.Descriptor) || before[x.Descriptor] || after[x.Descriptor]
-	}), nil
+	return out, nil
 }
 
 // importSSTables adds SSTables to the table: all or none. It then removes the originals, unless keep is set.
