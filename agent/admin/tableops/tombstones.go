@@ -95,7 +95,7 @@ func (a *Admin) retention(t *schema.Table) report.Retention {
 
 // horizonHold explains what keeps the purge horizon of a table from reaching r.Horizon.
 func (a *Admin) horizonHold(state *meta.State, t *schema.Table, r *store.Retention) (h report.Hold) {
-	mode, alter := state.GCMode(t), "ALTER TABLE "+t.QualifiedName()+" WITH "
+	mode := state.GCMode(t)
 	repaired := state.MayBePurgedBefore(t, a.opts.Clock.Now().Unix()).Least(token.Whole()) >= r.Horizon
 	switch {
 	case r.Receiving:
@@ -109,7 +109,7 @@ func (a *Admin) horizonHold(state *meta.State, t *schema.Table, r *store.Retenti
 		return a.repairHold(state, t, r.Horizon)
 	case mode == schema.GCDisabled:
 		return report.Hold{Why: "tombstone_gc is 'disabled'", Until: "that option changes",
-			Release: alter + "tombstone_gc = {'mode': 'repair'}"}
+			Release: alterWith(t, "tombstone_gc = {'mode': 'repair'}")}
 	case mode == schema.GCImmediate:
 		h = report.Hold{Why: "they are less than a minute old", After: time.Unix(r.Horizon, 0),
 			Release: purgeCommand(t, r)}
@@ -144,9 +144,17 @@ func loadHold(state *meta.State, t *schema.Table) report.Hold {
 		Release: command("repair", t) + " after that time"}
 }
 
+// alterWith returns the statement that sets an option of a table or view.
+func alterWith(t *schema.Table, option string) string {
+	if t.View != nil {
+		return "ALTER MATERIALIZED VIEW " + t.QualifiedName() + " WITH " + option
+	}
+	return "ALTER TABLE " + t.QualifiedName() + " WITH " + option
+}
+
 // lowerGrace returns the statement that makes a table with the given tombstone_gc mode purge sooner.
 func lowerGrace(t *schema.Table, mode string) string {
-	text := "ALTER TABLE " + t.QualifiedName() + " WITH gc_grace_seconds = SECONDS"
+	text := alterWith(t, "gc_grace_seconds = SECONDS")
 	if mode == schema.GCRepair {
 		text += " (above 0, so that tombstones still wait for a repair)"
 	}
