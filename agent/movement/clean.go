@@ -44,7 +44,7 @@ func hasLeftovers(s *meta.State, id helenus.HostID) bool {
 // after each table, possibly concurrently.
 //
 // The metadata lists the nodes that still have such leftover data, and Clean removes this node from that list
-// afterwards. If the node was already listed and only some tables were cleaned, it stays listed.
+// afterwards. If a movement may have listed the node and only some tables were cleaned, it stays listed.
 func (m *Mover) Clean(
 	ctx context.Context, which func(*schema.Table) bool, jobs int, done func(*schema.Table, store.CleanupResult),
 ) error {
@@ -54,14 +54,16 @@ func (m *Mover) Clean(
 	}
 	defer m.copying.Unlock()
 	s := m.opts.Metadata.State()
-	known := hasLeftovers(s, m.opts.Self)
+	needed := hasLeftovers(s, m.opts.Self)
 	// The node must be listed before it deletes anything. Otherwise a movement could give it a new range meanwhile, and
 	// the cleanup, which keeps only the ranges of s, would delete the writes to that range.
-	if !known {
-		var err error
-		if s, err = m.opts.Metadata.Commit(ctx, meta.Cleaning{Host: m.opts.Self}); err != nil {
+	if !needed {
+		latest, err := m.opts.Metadata.Commit(ctx, meta.Cleaning{Host: m.opts.Self})
+		if err != nil {
 			return err
 		}
+		needed = latest.WritersEpoch != s.WritersEpoch // a movement may have ended, and listed this node too
+		s = latest
 	}
 	// Wait for requests that were routed while this node still owned the ranges (rule 12).
 	if err := m.opts.Replica.Confirm(ctx, s.Epoch); err != nil {
@@ -109,7 +111,7 @@ func (m *Mover) Clean(
 		return err
 	}
 	m.opts.Log.Info("cleanup finished", "rewritten_bytes", written.Load(), "freed_bytes", freed.Load())
-	if which != nil && known { // the other tables may still have leftovers
+	if which != nil && needed { // the other tables may still have leftovers
 		return nil
 	}
 	_, err = m.opts.Metadata.Commit(ctx, meta.Cleaned{Host: m.opts.Self, Epoch: s.Epoch})

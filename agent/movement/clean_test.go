@@ -112,6 +112,68 @@ func TestLateCleanedEndsRepeatedCleanup(t *testing.T) {
 	})
 }
 
+// racingLog is a localLog whose commits succeed. It calls before and after around each one.
+type racingLog struct {
+	*localLog
+	before, after func()
+}
+
+func (l racingLog) Commit(_ context.Context, c meta.Change) (*meta.State, error) {
+	l.before()
+	l.apply(c)
+	l.after()
+	return l.State(), nil
+}
+
+// nextStep returns the change that advances the movement in s.
+func nextStep(s *meta.State) meta.Change {
+	if m := s.Movement; len(m.Waits) > 0 {
+		return meta.Copied{Movement: m.CopyEpoch(), Host: m.Waits[0]}
+	}
+	return meta.EndMovement{Movement: s.ReadersEpoch}
+}
+
+// Wherever a movement ends during a cleanup, the node stays listed unless all its tables have lost the ranges that it
+// has given up.
+func TestCleanupBesideEndOfMovement(t *testing.T) {
+	const points = 6 // before the cleanup, before and after each of its two commits, and after it
+	for _, selected := range []bool{true, false} {
+		for end := range points {
+			synctest.Test(t, func(t *testing.T) {
+				l, self := threeNodesWithTable(t), helenus.HostID{2}
+				l.apply(meta.BeginMovement{Moving: []meta.Relocation{
+					{Host: self, Tokens: []token.Token{token.FromInt64(50)}}}})
+				passed := 0
+				pass := func() {
+					for passed == end && l.State().Movement != nil {
+						l.apply(nextStep(l.State()))
+					}
+					passed++
+				}
+				stored := Owned(l.State().Placement("ks"), self)
+				data := slowStore{resume: make(chan struct{}), keeps: func(kept []token.Range) { stored = kept }}
+				close(data.resume)
+				m := New(Options{Self: self, Metadata: racingLog{l, pass, pass}, Store: data,
+					Replica: replica.New(replica.Options{}), Log: slog.New(slog.DiscardHandler)})
+				var which func(*schema.Table) bool
+				if !selected {
+					which = func(*schema.Table) bool { return false }
+				}
+				pass()
+				if err := m.Clean(t.Context(), which, 1, nil); err != nil {
+					t.Fatal(err)
+				}
+				pass()
+				stale := token.Subtract(stored, Owned(l.State().Placement("ks"), self))
+				if listed := hasLeftovers(l.State(), self); listed != (len(stale) > 0) {
+					t.Errorf("table selected: %t, end at point %d: listed: %t, with the stale ranges %v", selected, end,
+						listed, stale)
+				}
+			})
+		}
+	}
+}
+
 func TestCheckKept(t *testing.T) {
 	l, self := threeNodesWithTable(t), helenus.HostID{2}
 	current := Owned(l.State().Placement("ks"), self)
