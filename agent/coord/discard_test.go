@@ -1,6 +1,7 @@
 package coord
 
 import (
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -130,6 +131,80 @@ func TestRoundWaitsForDiscard(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A tombstone with the corrected time would look repaired, so its write waits for the discard. That also holds if its
+// coordinator does not know of the repair. Other writes do not wait.
+func TestDeleteWaitsForDiscard(t *testing.T) {
+	for _, informed := range []bool{true, false} {
+		run(t, fourNodes, func(c *nodes) {
+			k, planned := c.key(0), c.state
+			c.repairAhead()
+			c.learn(c.state, 0, 1, 2)
+			if informed {
+				planned = c.state
+			}
+			start := func(deletes bool) written {
+				w, _ := c.newWrite(helenus.Quorum, "ks", rowText(k, 5, "a"))
+				w.State, w.Second = planned, time.Now().Unix()
+				if deletes {
+					var b row.Builder
+					b.Reset()
+					b.Begin(c.table("ks"), w.Targets[0].Key.Bytes)
+					b.DeletePartition(row.Deletion{Timestamp: 6, LocalTime: w.Second})
+					w.Mutation = b.Finish(nil)
+				}
+				done := make(written, 1)
+				w.Done = &commitWrite{done: func(err error) { done <- err }}
+				c.all[3].coord.Write(w)
+				return done
+			}
+			if err := <-start(false); err != nil {
+				c.Errorf("an insert has failed: %v", err)
+			}
+			if err := <-start(true); !isWriteTimeout(err) || (informed && !strings.Contains(err.Error(), "clock")) {
+				c.Errorf("a delete before the discard has ended with %v; want a timeout", err)
+			}
+			done := start(true)
+			synctest.Wait()
+			c.discardRepairTimes()
+			c.learn(c.state, 0, 1, 2, 3)
+			if err := <-done; err != nil {
+				c.Errorf("a delete has failed despite the discard: %v", err)
+			}
+		})
+	}
+}
+
+// A write without tombstones can still make replicas derive dead markers.
+func TestViewUpdateWaitsForDiscard(t *testing.T) {
+	run(t, viewSpec(), func(c *nodes) {
+		c.repairAhead()
+		c.learn(c.state, 0, 1, 2, 3)
+		if err := c.write(0, helenus.Quorum, "ks", rowText(1, 5, "a")); !isWriteTimeout(err) {
+			c.Errorf("a write before the discard has ended with %v; want a timeout", err)
+		}
+		c.discardRepairTimes()
+		c.learn(c.state, 0, 1, 2, 3)
+		if err := c.write(0, helenus.Quorum, "ks", rowText(1, 5, "a")); err != nil {
+			c.Error(err)
+		}
+	})
+}
+
+// A batch lowers the fence of a later repair, even if its time is after that of the repair.
+func TestBatchLowersFence(t *testing.T) {
+	run(t, spec{places: "dc1/r1 dc1/r2 dc1/r3", keyspaces: map[string]string{"ks": "3"}}, func(c *nodes) {
+		planned := c.state
+		if err := c.writeWithoutLastNode("batch", planned, 1); err != nil {
+			c.Fatal(err)
+		}
+		c.beginRepair(time.Now().Unix() - monthSeconds)
+		changes, err := c.all[0].coord.batchlog.LowerRepairs(c.Context(), c.state.Repairs)
+		if err != nil || len(changes) != 1 || changes[0].Epoch != planned.Epoch {
+			c.Errorf("got the changes %v, %v; want one with epoch %d", changes, err, planned.Epoch)
+		}
+	})
 }
 
 func TestRoundFromBeforeDiscardIsStale(t *testing.T) {

@@ -418,7 +418,7 @@ func (d *delivery) settle() {
 		}
 		for id := range updates(a.mutation) {
 			t := d.state.Schema.Table(id)
-			if t != nil && !isPaxosTable(t) && d.q.keepLocked(id, a.created, a.rejection, now) {
+			if t != nil && !isPaxosTable(t) && d.q.keepLocked(id, a.began(), a.rejection, now) {
 				newlyRejected[t.QualifiedName()] = a.rejection
 			}
 		}

@@ -95,6 +95,7 @@ type Hints struct {
 	// batchesChecked is the epoch at which lowerRepairs last scanned the batchlog. It may be used only by the goroutine
 	// that lowerRepairs starts, of which there is at most one at a time.
 	batchesChecked meta.Epoch
+	rescanAt       time.Time // when it scans again, or zero; used by the same goroutine
 	lowerers       sync.WaitGroup
 	notesMu        lock.Mutex // held while the state file or a segment is written; acquired before mu
 	wroteNotes     bool       // this process has written the state file; guarded by notesMu
@@ -268,9 +269,9 @@ func (h *Hints) appendLocked(q *queue, r record, now time.Time) {
 	}
 	if q.bytes == q.keptBytes {
 		q.waitingSince = now.UnixMilli()
-		q.earliestUntried = r.created
+		q.earliestUntried = r.began()
 	}
-	q.earliestUntried = min(q.earliestUntried, r.created)
+	q.earliestUntried = q.earliestUntried.Earliest(r.began())
 	q.bytes += size
 	q.added += size
 	h.spaceBytes -= size

@@ -98,7 +98,8 @@ func sizeOf(spans []span) (bytes int64) {
 
 // resetPendingLocked makes all hints from q.offset on pending, as they are when the node starts.
 func (q *queue) resetPendingLocked() {
-	q.earliestUntried = 1 // It is unknown without reading all hints, so assume the oldest possible time.
+	// It is unknown without reading all hints, so assume the oldest possible start.
+	q.earliestUntried = meta.WriteStart{Millis: 1}
 	from := q.offset
 	for _, s := range q.segments {
 		s.pending = appendSpan(nil, span{from: from, to: s.size})
@@ -203,24 +204,24 @@ func (q *queue) pruneLocked() {
 
 // keptTable describes the kept hints of one table. It is forgotten after a pass that has kept none of them.
 type keptTable struct {
-	earliest      int64  // the lowest write time among them
-	rejectedSince int64  // 0 if the node has not rejected any
-	reason        string // of the latest rejection
-	recent        bool   // one has been kept since the last pass ended
+	earliest      meta.WriteStart // the lowest time and epoch among them
+	rejectedSince int64           // 0 if the node has not rejected any
+	reason        string          // of the latest rejection
+	recent        bool            // one has been kept since the last pass ended
 }
 
 // keepLocked records that a hint of a table is kept. rejection is the error of the node, if it has rejected the hint.
 // It reports whether that is the first rejection for the table.
-func (q *queue) keepLocked(id schema.TableID, created int64, rejection string, now time.Time) (isFirst bool) {
+func (q *queue) keepLocked(id schema.TableID, began meta.WriteStart, rejection string, now time.Time) (isFirst bool) {
 	t := q.keptTables[id]
 	if t == nil {
 		if q.keptTables == nil {
 			q.keptTables = map[schema.TableID]*keptTable{}
 		}
-		t = &keptTable{earliest: created}
+		t = &keptTable{}
 		q.keptTables[id] = t
 	}
-	t.earliest = min(t.earliest, created)
+	t.earliest = t.earliest.Earliest(began)
 	t.recent = true
 	if rejection == "" {
 		return false
@@ -233,15 +234,15 @@ func (q *queue) keepLocked(id schema.TableID, created int64, rejection string, n
 	return true
 }
 
-// earliestLocked returns a time that no hint for some tables precedes, or 0 if there are none. The tables of a hint are
-// known only once it has been tried.
-func (q *queue) earliestLocked(tables []schema.TableID) (at int64) {
+// earliestLocked returns a start that no hint for some tables precedes, or zero if there are none. The tables of a hint
+// are known only once it has been tried.
+func (q *queue) earliestLocked(tables []schema.TableID) (at meta.WriteStart) {
 	if q.bytes > q.keptBytes {
 		at = q.earliestUntried
 	}
 	for _, id := range tables {
-		if t := q.keptTables[id]; t != nil && (at == 0 || t.earliest < at) {
-			at = t.earliest
+		if t := q.keptTables[id]; t != nil {
+			at = at.Earliest(t.earliest)
 		}
 	}
 	return at

@@ -10,6 +10,7 @@ import (
 	"helenus"
 	"helenus/agent/replica"
 	"helenus/internal/cql/schema"
+	"helenus/internal/meta"
 	"helenus/internal/vfs"
 )
 
@@ -28,8 +29,8 @@ type queue struct {
 	keptBytes   int64 // a part of bytes
 	keptTables  map[schema.TableID]*keptTable
 	retryKeptAt time.Time // when the next pass over the kept hints may begin
-	// earliestUntried is the lowest write time among the hints that were added since all others had been tried.
-	earliestUntried int64
+	// earliestUntried is the lowest time and epoch of the hints that were added since all others had been tried.
+	earliestUntried meta.WriteStart
 
 	segments  []*segment
 	offset    int64 // offset of the first undelivered hint in the first segment

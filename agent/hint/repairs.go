@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"helenus"
 	"helenus/internal/cql/schema"
@@ -13,17 +14,18 @@ import (
 )
 
 // lowerRepairs keeps running repairs from invalidating the hints and logged batches on this node. When a repair
-// completes, its time becomes a watermark, and replicas reject hints and replayed batches from before it. That is
-// harmless if the repair has delivered the same data, but a hint may be the only copy of its write. So lowerRepairs
-// moves the time of each affected repair back to before the oldest write that this node holds for the repair's
-// replicas.
+// completes, replicas reject hints and replayed batches from before it. That is harmless if the repair has delivered
+// the same data, but a hint may be the only copy of its write. So lowerRepairs moves the time and the fence of each
+// affected repair back to before the oldest write that this node holds for the repair's replicas.
 func (h *Hints) lowerRepairs(ctx context.Context) {
 	if h.opts.Commit == nil || !h.lowering.CompareAndSwap(false, true) {
 		return
 	}
 	s := h.opts.States.State()
 	changes := h.lowered(s)
-	scan := h.batches != nil && mayHaveOldBatches(s, h.batchesChecked)
+	isFirstScan := mayHaveOldBatches(s, h.batchesChecked)
+	isRescan := len(s.Repairs) > 0 && !h.rescanAt.IsZero() && time.Now().After(h.rescanAt)
+	scan := h.batches != nil && (isFirstScan || isRescan)
 	if len(changes) == 0 && !scan {
 		h.lowering.Store(false)
 		return
@@ -39,6 +41,11 @@ func (h *Hints) lowerRepairs(ctx context.Context) {
 			h.opts.Log.Info("cannot lower a repair's watermark for local hints or batches; retrying", "error", err)
 			return
 		}
+		if isFirstScan {
+			h.rescanAt = time.Now().Add(rescanAfter)
+		} else if isRescan {
+			h.rescanAt = time.Time{}
+		}
 		if s.Movement == nil { // otherwise one more scan must follow the movement's end
 			h.batchesChecked = s.Epoch
 		} else {
@@ -47,8 +54,13 @@ func (h *Hints) lowerRepairs(ctx context.Context) {
 	})
 }
 
-// LowerRepair is lowerRepairs for one repair. If it succeeds, the repair's time precedes all hints and batches on this
-// node that the repair covers.
+// rescanAfter is the time after which the batchlog is scanned again for a new repair. Coordinators that had not heard
+// of the repair yet may have stored batches since. A repair takes at least the longest request timeout, 10 s by
+// default.
+const rescanAfter = 5 * time.Second
+
+// LowerRepair is lowerRepairs for one repair. If it succeeds, the repair admits all hints and batches on this node that
+// it covers.
 func (h *Hints) LowerRepair(ctx context.Context, r meta.Repair) error {
 	// The batches come first. A replay removes a batch once it has stored hints, so the other order could miss both.
 	changes, err := h.batches.LowerRepairs(ctx, []meta.Repair{r})
@@ -64,8 +76,7 @@ func (h *Hints) LowerRepair(ctx context.Context, r meta.Repair) error {
 }
 
 // mayHaveOldBatches reports whether the batchlog may have batches that precede a running repair, and that the scan at
-// the epoch checked has not seen. A batch that is stored after a scan is newer than the repairs that were running then,
-// unless a leaving node hands it over.
+// the epoch checked has not seen. A leaving node can hand such a batch over at any time.
 func mayHaveOldBatches(s *meta.State, checked meta.Epoch) bool {
 	return slices.ContainsFunc(s.Repairs, func(r meta.Repair) bool { return r.Began > checked || s.Movement != nil })
 }
@@ -78,35 +89,35 @@ func (h *Hints) commitAll(ctx context.Context, changes []meta.LowerRepair) (all 
 	return all
 }
 
-// lowered returns a change for each running repair whose watermark is later than a stored hint for one of the repair's
+// lowered returns a change for each running repair that is later than a stored hint for one of the repair's
 // replicas. Hints for a live host affect every repair, because they are about to be delivered and may be readdressed
 // to any replica.
 func (h *Hints) lowered(s *meta.State) (out []meta.LowerRepair) {
 	for i := range s.Repairs {
 		r := &s.Repairs[i]
-		before := r.Before
+		c := r.Unlowered()
 		for host, earliest := range h.earliestHints(r.Tables) {
-			at := max(1, earliest/1000-oldestMargin)
-			if at < before && (h.alive(host) || isReplica(s, r, host)) {
-				before = at
+			earliest.Millis -= oldestMargin * 1000
+			if lower := c.Admitting(r, earliest); lower != c && (h.alive(host) || isReplica(s, r, host)) {
+				c = lower
 			}
 		}
-		if r.AllReplicas && before < r.Before {
-			out = append(out, meta.LowerRepair{ID: r.ID, Before: before})
+		if r.AllReplicas && c != r.Unlowered() {
+			out = append(out, c)
 		}
 	}
 	return out
 }
 
-// earliestHints returns a time for each node that no hint of some tables precedes. A hint that stays rejected therefore
-// holds back only the tombstones of its own table. All queues are read at once, because readdressing moves hints
-// between them.
-func (h *Hints) earliestHints(tables []schema.TableID) map[helenus.HostID]int64 {
+// earliestHints returns a start for each node that no hint of some tables precedes. A hint that stays rejected
+// therefore holds back only the tombstones of its own table. All queues are read at once, because readdressing moves
+// hints between them.
+func (h *Hints) earliestHints(tables []schema.TableID) map[helenus.HostID]meta.WriteStart {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	out := map[helenus.HostID]int64{}
+	out := map[helenus.HostID]meta.WriteStart{}
 	for _, q := range h.queues {
-		if at := q.earliestLocked(tables); at != 0 {
+		if at := q.earliestLocked(tables); at.Millis != 0 {
 			out[q.host] = at
 		}
 	}

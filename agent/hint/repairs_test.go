@@ -3,6 +3,8 @@ package hint
 import (
 	"context"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"helenus/internal/meta"
 )
@@ -39,4 +41,22 @@ func TestBatchlogIsScannedThroughoutMovement(t *testing.T) {
 			t.Fatalf("%d scans after step %d, want %d", c.scans, i, step.scans)
 		}
 	}
+}
+
+// A coordinator that has not heard of a repair yet can store a batch after the first scan.
+func TestBatchlogIsScannedAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &scanCounter{state: &meta.State{Epoch: 5, Repairs: []meta.Repair{{Began: 5}}}}
+		h := &Hints{batches: c}
+		h.opts.States = c
+		h.opts.Commit = func(context.Context, meta.Change) (*meta.State, error) { return c.state, nil }
+		for range 20 {
+			h.lowerRepairs(t.Context())
+			h.lowerers.Wait()
+			time.Sleep(time.Second)
+		}
+		if c.scans != 2 {
+			t.Errorf("%d scans, want 2", c.scans)
+		}
+	})
 }

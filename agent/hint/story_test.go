@@ -81,6 +81,7 @@ type story struct {
 	dead     map[helenus.HostID]bool
 
 	inherited []string
+	hasEpochs bool // the command store gives its hints the current epoch
 }
 
 // LowerRepairs implements Batches.
@@ -294,6 +295,7 @@ func (s *story) step(t *testing.T, d *datadriven.TestData) string {
 		d.MaybeScanArgs(t, "grace", &grace)
 		s.cluster(number(d, "nodes", 2), grace)
 		s.setLevel(number(d, "level", int(meta.CurrentLevel)))
+		s.hasEpochs = d.HasArg("epochs")
 	case "set":
 		return s.set(d)
 	case "dead", "alive":
@@ -425,12 +427,11 @@ func (s *story) store(d *datadriven.TestData) string {
 	kept, from := 0, number(d, "from", 1)
 	to := number(d, "to", from)
 	for i := from; i <= to; i++ {
-		if s.all[0].hints.Store(
-			hostID(number(d, "for", 1)),
-			s.State(),
-			s.mutation(i, tables...),
-			startAt(s.now().Add(-age)),
-		) {
+		began := startAt(s.now().Add(-age))
+		if s.hasEpochs {
+			began = s.State().WriteStartAt(began.Millis)
+		}
+		if s.all[0].hints.Store(hostID(number(d, "for", 1)), s.State(), s.mutation(i, tables...), began) {
 			kept++
 		}
 	}
@@ -473,6 +474,12 @@ func (s *story) setLevel(level int) {
 	defer s.mu.Unlock()
 	next := *s.state
 	next.Level = meta.Level(level)
+	next.Nodes = nil
+	for _, n := range s.state.Nodes {
+		changed := *n
+		changed.Level = next.Level
+		next.Nodes = append(next.Nodes, &changed)
+	}
 	s.state = &next
 }
 

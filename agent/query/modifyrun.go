@@ -344,6 +344,7 @@ func (m *modifyRun) send(mutation []byte, done coord.WriteOwner) {
 	}
 	x.write = Write{Mutation: mutation, State: x.state, Targets: m.targets,
 		Consistency: x.req.Params.Consistency, Type: m.kind, Trace: x.req.Trace, Done: done}
+	x.write.Second = max(x.nowSeconds, x.started.Unix()-pastNowSecondsMax) // checkPastNow handles an earlier time
 	if m.usesNodeTimestamp {
 		x.write.Stamp.Micros = x.timestamp
 	}

@@ -139,6 +139,9 @@ func (r *Replica) admitWrite(w *LocalWrite) bool {
 		if err := checkTables(s, w.Epoch, w.Mutation); err != nil {
 			return err
 		}
+		if err := checkDates(s, w); err != nil {
+			return err
+		}
 		return r.checkMutation(s, w)
 	})
 	return w.Err == nil

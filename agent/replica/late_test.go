@@ -61,23 +61,25 @@ func TestFilterLateWrite(t *testing.T) {
 		return b.Finish(nil)
 	}
 	all := mutation("a", "b", "c")
-	want := func(when string, began int64, m []byte, refused int, waits bool) {
+	want := func(when string, began meta.WriteStart, m []byte, refused int, waits bool) {
 		t.Helper()
-		got, n, err := FilterLateWrite(s, all, s.WriteStartAt(began))
+		got, n, err := FilterLateWrite(s, all, began)
 		if !bytes.Equal(got, m) || n != refused || (ReasonOf(err) == ReasonRepair) != waits || (err != nil && !waits) {
 			t.Errorf("%s: %q with %d refused, %v", when, got, n, err)
 		}
 	}
-	want("no repair yet", 1, all, 0, false)
+	older := s.WriteStartAt(2_000_000)
+	want("no repair yet", older, all, 0, false)
 	apply(repair(1))
-	want("while one runs", 999_999, nil, 0, true)
-	want("while one runs, younger", 1_000_000, all, 0, false)
+	younger := s.WriteStartAt(1)
+	want("while one runs", older, nil, 0, true)
+	want("while one runs, younger", younger, all, 0, false)
 	apply(meta.EndRepair{ID: meta.RepairID{1}, Success: true}, repair(2), meta.EndRepair{ID: meta.RepairID{2}})
-	want("after one of a", 999_999, mutation("b", "c"), 1, false)
-	want("after one of a, younger", 1_000_000, all, 0, false)
+	want("after one of a", older, mutation("b", "c"), 1, false)
+	want("after one of a, younger", younger, all, 0, false)
 	apply(repair(2), meta.EndRepair{ID: meta.RepairID{2}, Success: true}, repair(3),
 		meta.EndRepair{ID: meta.RepairID{3}, Success: true})
-	want("after all", 1, nil, 3, false)
+	want("after all", older, nil, 3, false)
 }
 
 // fixed is metadata that does not change.

@@ -36,6 +36,7 @@ type decisions struct {
 	may                 [3][3]bool          // whether a tombstone may go, by its stamp
 	grace               [3]bool             // the same where gc_grace_seconds decide
 	takes               [3]bool             // a file with the row may be imported
+	takesMisdated       bool                // a delete is written that a running repair would release
 	whileMoving, goesOn bool                // a repair begins while data moves, or goes on when it begins to
 	outlastsRefetch     bool                // a repair goes on when a refetch begins
 }
@@ -81,25 +82,37 @@ func decide(t *testing.T) *decisions {
 			Columns: []ddl.ColumnDef{{Name: "k", Type: types.Native(types.Blob)}}},
 		ddl.CreateTable{Keyspace: "ks", Name: "unrepaired", ID: schema.TableID{2}, KeyClauses: 1,
 			PartitionKey: []string{"k"}, Columns: []ddl.ColumnDef{{Name: "k", Type: types.Native(types.Blob)}}},
-		gc(schema.GCRepair), repairAt(9, begins[0]/2), success(9), repairAt(0, begins[0]), success(0))
+		gc(schema.GCRepair), repairAt(9, begins[0]/2), success(9))
+	first := s.Epoch
+	second := apply(repairAt(0, begins[0]), success(0)).Epoch
 	var states [3]*meta.State
 	states[endUnheard] = apply(repairAt(1, begins[1]))
 	states[atRest] = apply(success(1))
 	states[repairRuns] = apply(repairAt(2, begins[2]))
 
 	table, other := s.Schema.Find("ks", "t"), s.Schema.Find("ks", "unrepaired")
-	began := [5]int64{young: begins[2], before: begins[2] - 1, old: begins[1] - 1, settled: begins[2],
-		ancient: begins[0] - 1}
+	began := [5]meta.WriteStart{
+		young:   s.WriteStartAt(begins[2] * 1000),
+		settled: s.WriteStartAt(begins[2] * 1000),
+		before:  states[atRest].WriteStartAt((begins[2] - 1) * 1000),
+		old:     {Millis: (begins[1] - 1) * 1000, Epoch: second},
+		ancient: {Millis: (begins[0] - 1) * 1000, Epoch: first},
+	}
 	made := [3]int64{begins[2], begins[2] - hour - 1, begins[1] - hour - 1} // by the stamp of a tombstone
-	d := &decisions{}
+	d := &decisions{takesMisdated: !s.PrecedesRepair(made[1])}
 	tok := s.Partitioner.Token([]byte("key"))
 	for knows, state := range states {
 		for age, at := range began {
-			// The row may come alone or in a batch. The model assumes the most permissive of these decisions.
-			d.late[knows][age] = min(
-				latenessOf(state, table, liveRows(table), at),
-				latenessOf(state, table, liveRows(table, other), at),
-				latenessOf(state, table, liveRows(other, table), at))
+			// The row may come alone or in a batch, and clocks may have been wrong when it was written. The model
+			// assumes the most permissive of these decisions.
+			d.late[knows][age] = meta.LateRefused
+			for _, jump := range []int64{0, -500_000_000, 5_000_000_000} {
+				at := meta.WriteStart{Millis: at.Millis + jump, Epoch: at.Epoch}
+				d.late[knows][age] = min(d.late[knows][age],
+					latenessOf(state, table, liveRows(table), at),
+					latenessOf(state, table, liveRows(table, other), at),
+					latenessOf(state, table, liveRows(other, table), at))
+			}
 		}
 		for stamp, at := range made {
 			d.may[knows][stamp] = at < state.GCBefore(table, begins[2]*2).At(tok)
@@ -123,9 +136,9 @@ func decide(t *testing.T) *decisions {
 	return d
 }
 
-// latenessOf returns what a replica does with the update of t in a late write, which began at a time in Unix seconds.
-func latenessOf(s *meta.State, t *schema.Table, mutation []byte, began int64) meta.Lateness {
-	wanted, _, err := FilterLateWrite(s, mutation, s.WriteStartAt(began*1000))
+// latenessOf returns what a replica does with the update of t in a late write.
+func latenessOf(s *meta.State, t *schema.Table, mutation []byte, began meta.WriteStart) meta.Lateness {
+	wanted, _, err := FilterLateWrite(s, mutation, began)
 	if ReasonOf(err) == ReasonRepair {
 		return meta.LateDeferred
 	}

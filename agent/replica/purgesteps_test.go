@@ -192,7 +192,7 @@ type rule struct {
 	unquiet   bool // requests from before the repair may arrive after a snapshot
 	hasty     bool // no pause between the last stream and success
 	noMargin  bool // a client's clock may be further behind than D is old
-	behind    bool // a node's clock may be behind
+	behind    bool // a node deletes although its clock is behind
 	moves     bool // repairs while a replica is replaced, which takes no part
 	oneSource bool // a lost replica is rebuilt from one other
 	green     bool // a new replica takes writes before it knows what was repaired
@@ -274,7 +274,7 @@ func (r *rule) write(s moment, p int, emit emitter) {
 	s.wrote = s.wrote || p == 0
 	if p == 1 {
 		s.del = true
-		if r.behind && s.repair != idle {
+		if (r.behind || r.code.takesMisdated) && s.repair != idle {
 			s.stamp = 1
 		}
 	}

@@ -67,7 +67,7 @@ func (s *State) noteBaseRepair(t *schema.Table, now int64) {
 	s.BaseRepairs[i] = BaseRepair{View: t.ID, Settled: was.Settled, Pending: repaired, NotedAt: now}
 }
 
-// settleBaseRepair is called when a table has got new repair times. It modifies s, which must be unpublished.
+// settleBaseRepair is called when a table has got new released times. It modifies s, which must be unpublished.
 func (s *State) settleBaseRepair(id schema.TableID, times token.Times) {
 	i, ok := s.findBaseRepair(id)
 	if !ok {

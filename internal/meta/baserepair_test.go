@@ -64,7 +64,7 @@ func (h *staleHistory) beginOrEnd(t *schema.Table, half int, success bool) {
 	for i := range h.deletes {
 		switch d := &h.deletes[i]; {
 		case t == h.view && d.held != 0:
-			h.s = must(h.t, h.s, LowerRepair{id, d.held - 1})
+			h.s = must(h.t, h.s, LowerRepair{ID: id, Before: d.held - 1})
 		case t == h.base && success && d.half == half && d.time < r.Before:
 			d.missed = false
 		}

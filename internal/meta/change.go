@@ -112,6 +112,7 @@ func Apply(s *State, c Change) (*State, error) {
 		}
 	}
 	next.pruneRepairs(s)
+	next.latestRepairTime = next.LatestRepairTime()
 	next.forgetLoads(func(id schema.TableID) bool { return next.Schema.Table(id) == nil })
 	next.pruneBackdatings()
 	if proposal.Second != 0 {

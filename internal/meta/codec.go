@@ -117,7 +117,11 @@ type encodedWatermark struct {
 	Since, Earlier   int64
 	RepairedIn       Epoch            `cbor:",omitzero"`
 	Discards         []encodedDiscard `cbor:",omitzero"`
+	Fenced           *encodedFences   `cbor:",omitzero"` // nil if there are no Fences, and Released equals Times
 }
+
+// encodedFences has two more indexes of an encodedWatermark.
+type encodedFences struct{ Fences, Released uint32 }
 
 // encodedDiscard is a Discard whose times are an index into encodedState.RepairTimes.
 type encodedDiscard struct {
@@ -150,7 +154,10 @@ func EncodeState(dst []byte, s *State) []byte {
 		return uint32(i)
 	}
 	for _, p := range s.Watermarks {
-		w := encodedWatermark{p.Table, index(p.Times), index(p.Discarded), p.Since, p.Earlier, p.RepairedIn, nil}
+		w := encodedWatermark{p.Table, index(p.Times), index(p.Discarded), p.Since, p.Earlier, p.RepairedIn, nil, nil}
+		if len(p.Fences.Steps) > 0 || !p.Released.Equal(p.Times) {
+			w.Fenced = &encodedFences{index(p.Fences), index(p.Released)}
+		}
 		for _, d := range p.Discards {
 			w.Discards = append(w.Discards, encodedDiscard{index(d.Times), d.RepairedIn, d.At})
 		}
@@ -204,6 +211,9 @@ func decodeState(b []byte, local []*schema.Keyspace) (_ *State, err error) {
 		for _, d := range p.Discards {
 			last = max(last, d.Times)
 		}
+		if p.Fenced != nil {
+			last = max(last, p.Fenced.Fences, p.Fenced.Released)
+		}
 		if int(last) >= len(e.RepairTimes) {
 			return nil, fmt.Errorf("the repair times of table %s are missing", p.Table)
 		}
@@ -212,6 +222,11 @@ func decodeState(b []byte, local []*schema.Keyspace) (_ *State, err error) {
 			Earlier:    p.Earlier,
 			Discarded:  token.Times{Steps: e.RepairTimes[p.Discarded]},
 			RepairedIn: p.RepairedIn,
+			Released:   token.Times{Steps: e.RepairTimes[p.Times]},
+		}
+		if p.Fenced != nil {
+			watermark.Fences.Steps = e.RepairTimes[p.Fenced.Fences]
+			watermark.Released.Steps = e.RepairTimes[p.Fenced.Released]
 		}
 		for _, d := range p.Discards {
 			times := token.Times{Steps: e.RepairTimes[d.Times]}
@@ -226,6 +241,7 @@ func decodeState(b []byte, local []*schema.Keyspace) (_ *State, err error) {
 	// A valid input is exactly what EncodeState would write. Encoding the decoded State and comparing the bytes
 	// therefore detects unsorted lists, duplicates, and stored values that contradict the derived ones.
 	s.derive(nil)
+	s.latestRepairTime = s.LatestRepairTime()
 	if !bytes.Equal(EncodeState(nil, s), b) {
 		return nil, errors.New("it is inconsistent or not in its canonical form")
 	}

@@ -98,8 +98,8 @@ func everyChange(t testing.TB) []Change {
 			map[string][]netip.Prefix{"g": {netip.MustParsePrefix("10.0.0.0/8")}},
 			map[string]Identity{"spiffe://a": {"r", 3}}, "ops"}, 1700000000000, false},
 		BeginRepair{Repair{RepairID{1}, helenus.HostID{7}, []schema.TableID{{4}},
-			[]token.Range{{Left: token.FromInt64(1), Right: token.FromInt64(9)}}, 1700000000, true, 0, 0}},
-		LowerRepair{RepairID{1}, 1600000000}, EndRepair{RepairID{1}, true}, Truncate{Table: schema.TableID{5}},
+			[]token.Range{{Left: token.FromInt64(1), Right: token.FromInt64(9)}}, 1700000000, true, 0, 0, Fence{}}},
+		LowerRepair{RepairID{1}, 1600000000, 0}, EndRepair{RepairID{1}, true}, Truncate{Table: schema.TableID{5}},
 		DiscardRepairTimes{1700000000},
 		RepairSteps{[]EndRepair{{RepairID{1}, true}, {RepairID{2}, false}},
 			[]Repair{{ID: RepairID{3}, Host: helenus.HostID{1}, Tables: []schema.TableID{{1}, {2}},
@@ -121,6 +121,7 @@ func everyChange(t testing.TB) []Change {
 		Proposal{Change: ChangeReplicas{}, Planned: 80, Second: 1700000000},
 		Refetch{helenus.HostID{2}, []schema.TableID{{5}}},
 		EditDenylist{"ks", "t", [][]byte{{1}}, [][]byte{{2}}, true},
+		LowerRepair{RepairID{1}, 1600000000, 7},
 	}
 }
 

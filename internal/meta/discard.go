@@ -14,8 +14,7 @@ import (
 // DiscardRepairTimes therefore removes it from the metadata. See docs/design/clocks.md.
 
 // Discard records repair times that DiscardRepairTimes has removed after they may have released tombstones. They still
-// apply to the writes from before their repairs, and to no others. Epochs tell the two apart, because clocks have been
-// wrong. It needs Level3.
+// apply to the Paxos rounds from before their repairs, and to late writes without an epoch. It needs Level3.
 type Discard struct {
 	Times token.Times // in Unix seconds; 0 for the tokens that have kept their time
 	// RepairedIn is RepairWatermark.RepairedIn at the discard. If that was unknown, it is the epoch of the discard.
@@ -57,10 +56,17 @@ func (c DiscardRepairTimes) apply(s *State) (*State, error) {
 			n.keepLoadRules(s, t, c.After)
 		}
 	}
+	n.Fences = nil
+	for _, f := range s.Fences {
+		if f.Second <= c.After {
+			n.Fences = append(n.Fences, f)
+		}
+	}
 	n.forgetBaseRepairs(func(b BaseRepair) bool { return max(b.Settled, b.Pending) > c.After })
 	// Cancel the affected repairs, because the set of purgeable tombstones must not change during a repair.
 	n.Repairs = slices.DeleteFunc(slices.Clone(s.Repairs), func(r Repair) bool {
-		return r.Before > c.After || slices.ContainsFunc(r.Tables, func(id schema.TableID) bool { return affected[id] })
+		return max(r.Before, r.Fence.Second) > c.After ||
+			slices.ContainsFunc(r.Tables, func(id schema.TableID) bool { return affected[id] })
 	})
 	return n, nil
 }
@@ -98,7 +104,13 @@ func (p RepairWatermark) discard(after int64) RepairWatermark {
 	// The replicas may have deleted the Paxos state up to the removed times. If PaxosFloorAt lost those times, they
 	// would accept ballots below rounds that they no longer remember.
 	p.Discarded = p.Discarded.Max(p.Times.LaterThan(after))
-	return p.with(p.Times.Replace(after, p.Earlier), p.Since)
+	times := p.Times.Replace(after, p.Earlier)
+	// Neither list has a Plus or a limit, so their minimum may be stored.
+	p.Released = p.Released.Replace(after, p.Earlier).Min(times)
+	if p.Released.Equal(times) {
+		p.Released = times // to share the memory
+	}
+	return p.with(times, p.Since)
 }
 
 // purgeHorizon returns the Unix second before which the discarded times may have released tombstones. now is a Unix
@@ -130,14 +142,17 @@ func latestBefore(times token.Times, limit int64) (latest int64) {
 	return latest
 }
 
-// LatestRepairTime returns the latest time that any finished repair has recorded or any running repair will record, in
-// seconds since 1970. The result can be in the future only if some node's clock is or was wrong.
+// LatestRepairTime returns the latest time that a finished repair has recorded, a running repair will record, or one of
+// Fences has, in seconds since 1970. The result can be in the future only if some node's clock is or was wrong.
 func (s *State) LatestRepairTime() (latest int64) {
 	for i := range s.Watermarks {
 		latest = max(latest, s.Watermarks[i].latest)
 	}
 	for i := range s.Repairs {
 		latest = max(latest, s.Repairs[i].Before)
+	}
+	for _, f := range s.Fences {
+		latest = max(latest, f.Second)
 	}
 	return latest
 }

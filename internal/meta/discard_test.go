@@ -24,6 +24,7 @@ func TestDiscardRepairTimes(t *testing.T) {
 	repair := func(n byte, before int64, r token.Range) {
 		s = must(t, must(t, s, repairOf(n, before, r)), EndRepair{RepairID{n}, true})
 	}
+	oldest := s.WriteStartAt(first * 1000)
 	repair(1, first, token.Whole())
 	repair(2, second, token.Whole())
 	early := s.WriteStartAt(now * 1000)
@@ -44,7 +45,7 @@ func TestDiscardRepairTimes(t *testing.T) {
 		if got := s.GCBefore(table, 2*future).At(at); got != second-PurgeMargin {
 			t.Errorf("token %v: tombstones before %d may go when the clock has caught up", at, got)
 		}
-		if s.Late(id, at, afterRepair) != LateAccepted || s.Late(id, at, s.WriteStartAt(first*1000)) != LateRefused {
+		if s.Late(id, at, afterRepair) != LateAccepted || s.Late(id, at, oldest) != LateRefused {
 			t.Errorf("token %v: a new hint must be applied, and an old one refused", at)
 		}
 	}

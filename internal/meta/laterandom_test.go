@@ -20,13 +20,15 @@ type lateHistory struct {
 	s     *State
 	name  string // of the table or view
 	now   int64
+	skew  int64 // by which now is wrong
 	steps []string
 
 	tombstones []lateTombstone
 	purged     []lateTombstone
-	lagging    *State     // the copy of a member that has missed repairs since, or nil
-	held       WriteStart // of the write that a member holds and reports to repairs, if any
-	// undisturbed is set while the history has had only deletes and repairs with right clocks.
+	lagging    *State          // the copy of a member that has missed repairs since, or nil
+	held       WriteStart      // of the write that a member holds and reports to repairs, if any
+	written    []lateTombstone // all deletes so far
+	// undisturbed is set while the history has had no ALTER and no recovery.
 	undisturbed bool
 }
 
@@ -34,6 +36,10 @@ type lateHistory struct {
 type lateTombstone struct {
 	began        WriteStart
 	onOneReplica bool
+	ahead        bool // its time was in the future
+	// fenced is set if it was purged after a repair that the metadata still has. No time may then admit a write that it
+	// covers. Purging by age and a recovery can only go by the time.
+	fenced bool
 }
 
 func (x lateTombstone) time() int64 { return x.began.Millis / 1000 }
@@ -41,9 +47,23 @@ func (x lateTombstone) time() int64 { return x.began.Millis / 1000 }
 // start returns the start of a write in the current epoch, at a Unix second.
 func (h *lateHistory) start(second int64) WriteStart { return h.s.WriteStartAt(second * 1000) }
 
+// delete writes a tombstone that some replica misses, unless the write has to wait.
 func (h *lateHistory) delete() {
-	h.steps = append(h.steps, fmt.Sprint("a client deletes at ", h.now-loadStart))
-	h.tombstones = append(h.tombstones, lateTombstone{began: h.start(h.now)})
+	if h.s.PrecedesRepair(h.now) {
+		return
+	}
+	h.steps = append(h.steps, fmt.Sprint("a client deletes at ", h.now-loadStart, " in epoch ", h.s.Epoch))
+	x := lateTombstone{began: h.start(h.now), onOneReplica: true, ahead: h.skew > 0}
+	h.written = append(h.written, x)
+	h.tombstones = append(h.tombstones, x)
+}
+
+// deliver sends a late delete to one replica.
+func (h *lateHistory) deliver(x lateTombstone) {
+	if h.accepts(x.began) {
+		h.steps = append(h.steps, fmt.Sprint("one replica gets a late delete from ", x.time()-loadStart))
+		h.tombstones = append(h.tombstones, x)
+	}
 }
 
 func (h *lateHistory) table() *schema.Table { return h.s.Schema.Find("ks", h.name) }
@@ -53,6 +73,8 @@ func (h *lateHistory) commit(c Change) {
 	h.s = must(h.t, h.s, h.s.KeepingPurgeHorizon(c, h.now))
 	switch c.(type) {
 	case BeginRepair, LowerRepair, EndRepair:
+	case DiscardRepairTimes:
+		h.lagging = nil
 	default:
 		h.lagging = nil
 		h.undisturbed = false
@@ -78,9 +100,8 @@ func (h *lateHistory) step() {
 	case 3, 4:
 		h.delete()
 	case 5:
-		if began := h.start(h.now - oneOf[int64](h.rand, 2*loadHour, 9*loadDay)); h.accepts(began) {
-			h.steps = append(h.steps, fmt.Sprint("one replica gets a late delete from ", began.Millis/1000-loadStart))
-			h.tombstones = append(h.tombstones, lateTombstone{began, true})
+		if len(h.written) > 0 {
+			h.deliver(oneOf(h.rand, h.written...))
 		}
 	case 6:
 		h.alter()
@@ -98,14 +119,15 @@ func (h *lateHistory) step() {
 // holdOrDeliver has a member hold a delete, as the replica of a table does for a view, or deliver it to one replica.
 func (h *lateHistory) holdOrDeliver() {
 	if h.held.Millis == 0 {
+		if h.s.PrecedesRepair(h.now) {
+			return
+		}
 		h.steps = append(h.steps, fmt.Sprint("a member holds a delete from ", h.now-loadStart))
 		h.held = h.start(h.now)
 		return
 	}
 	h.steps = append(h.steps, "the member sends its delete")
-	if h.accepts(h.held) {
-		h.tombstones = append(h.tombstones, lateTombstone{h.held, true})
-	}
+	h.deliver(lateTombstone{began: h.held, onOneReplica: true})
 	h.held = WriteStart{}
 }
 
@@ -116,11 +138,32 @@ func (h *lateHistory) repair() {
 	}
 	h.commit(begin)
 	if h.held.Millis != 0 {
-		h.commit(LowerRepair{RepairID{1}, h.held.Millis/1000 - 1})
+		r := h.s.Repair(RepairID{1})
+		h.commit(r.Unlowered().Admitting(r, h.held))
+	}
+	compared := len(h.tombstones)
+	if h.rand.IntN(4) == 0 { // clocks jump after the comparison, too briefly for a discard
+		back := h.jump()
+		h.delete()
+		back()
 	}
 	h.now += 11
-	h.commit(EndRepair{RepairID{1}, true})
-	h.forgetMissing()
+	success := h.rand.IntN(8) > 0
+	h.commit(EndRepair{RepairID{1}, success})
+	for i := 0; i < compared && success; i++ {
+		h.tombstones[i].onOneReplica = false
+	}
+}
+
+// jump sets all clocks ahead or behind, until back is called.
+func (h *lateHistory) jump() (back func()) {
+	by := oneOf[int64](h.rand, -30*loadDay, -11*loadDay, -3*loadDay, -2*loadHour, -2400, 2*loadHour, 30*loadDay)
+	h.now += by
+	h.skew += by
+	return func() {
+		h.now -= by
+		h.skew -= by
+	}
 }
 
 // forgetMissing stops expecting that a tombstone waits for a repair.
@@ -143,24 +186,25 @@ func (h *lateHistory) alter() {
 	h.forgetMissing() // the operator has asked for earlier purges
 }
 
-// wrongClocks sets all clocks wrong for a while, and discards the repair times that are in the future.
+// wrongClocks sets all clocks wrong for a while, and may discard the repair times that are in the future.
 func (h *lateHistory) wrongClocks() {
 	if !h.waitsForRepairs() {
 		return // nothing records what a wrong clock purges by age
 	}
-	jump := oneOf[int64](h.rand, -30*loadDay, -11*loadDay, -3*loadDay, -2*loadHour, 2*loadHour, 30*loadDay)
-	h.now += jump
-	if jump < 0 {
+	back := h.jump()
+	if h.rand.IntN(2) == 0 {
 		h.discard()
 		h.checkLateWrites()
-		h.delete()
 	}
+	h.delete()
 	if h.rand.IntN(4) > 0 {
 		h.repair()
 	}
 	h.purge()
 	h.checkLateWrites()
-	h.now += 1 - jump
+	back()
+	h.now++
+	h.delete()
 	h.discard()
 }
 
@@ -169,9 +213,9 @@ func (h *lateHistory) discard() {
 	meanwhile := h.start(h.now)
 	h.now += oneOf[int64](h.rand, 0, 600)
 	h.commit(DiscardRepairTimes{h.now})
-	// A time that has passed meanwhile stays, and so does a purge horizon.
+	// A purge horizon that has passed meanwhile stays.
 	hasPassed := func(second int64) bool { return second*1000 > meanwhile.Millis && second <= h.now }
-	if !h.accepts(meanwhile) && !hasPassed(h.s.LatestRepairTime()) && !hasPassed(h.table().PurgedBefore) {
+	if !h.accepts(meanwhile) && !hasPassed(h.table().PurgedBefore) {
 		h.failf("a write between a jump and the discard is rejected")
 	}
 }
@@ -184,6 +228,9 @@ func (h *lateHistory) loseRepairs() {
 		return
 	}
 	h.s = h.lagging
+	for i := range h.purged {
+		h.purged[i].fenced = false
+	}
 	h.commit(Recover{helenus.HostID{1}, GroupID{byte(len(h.s.Recoveries) + 100)}})
 }
 
@@ -197,6 +244,7 @@ func (h *lateHistory) purge() {
 		case x.onOneReplica && h.waitsForRepairs():
 			h.failf("the tombstone from %d is purged before a repair has spread it", x.time()-loadStart)
 		default:
+			x.fenced = h.waitsForRepairs()
 			h.purged = append(h.purged, x)
 		}
 	}
@@ -209,6 +257,10 @@ func (h *lateHistory) checkLateWrites() {
 		if h.accepts(x.began) || h.accepts(WriteStart{Millis: x.began.Millis}) {
 			h.failf("a late write is accepted that the purged tombstone from %d deletes", x.time()-loadStart)
 		}
+		ahead := x.began.Millis + oneOf[int64](h.rand, 2*loadHour, 30*loadDay, 1000*loadDay)*1000
+		if x.fenced && (h.accepts(WriteStart{ahead, x.began.Epoch}) || h.accepts(WriteStart{Millis: ahead})) {
+			h.failf("a write with a clock that was ahead outlasts the tombstone from %d", x.time()-loadStart)
+		}
 	}
 	if !h.accepts(h.start(h.now)) {
 		h.failf("a new write is rejected")
@@ -220,7 +272,8 @@ func (h *lateHistory) check() {
 	t := h.table()
 	for _, x := range h.purged {
 		switch time := x.time(); {
-		case h.s.PurgeHorizon(t, h.now) <= time:
+		// A horizon in the future would make every write count as backdated.
+		case !x.ahead && h.s.PurgeHorizon(t, h.now) <= time:
 			h.failf("the purge horizon is before the purged tombstone from %d", time-loadStart)
 		case t.View == nil && h.s.ImportableFrom(t, h.now) <= time:
 			h.failf("a load is accepted that the purged tombstone from %d deletes", time-loadStart)

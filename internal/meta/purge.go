@@ -52,34 +52,39 @@ func (s *State) GCBefore(t *schema.Table, now int64) token.Times {
 	if s.PurgingSuspended(t.ID) {
 		return token.Times{}
 	}
-	before := s.MayBePurgedBefore(t, now)
-	if s.GCMode(t) == schema.GCRepair {
-		// A repair covers only the data that the replicas had. The grace period protects against old data that arrives
-		// later, from a restored file or a replayed write, for as long as it does in Cassandra.
-		return before.NoLaterThan(min(now-int64(t.Options.GCGraceSeconds), s.BaseRepairedBefore(t)))
+	if s.GCMode(t) != schema.GCRepair {
+		return s.MayBePurgedBefore(t, now)
 	}
-	return before
+	_, before := s.repairHorizons(t.ID, now)
+	// A repair covers only the data that the replicas had. The grace period protects against old data that arrives
+	// later, from a restored file or a replayed write, for as long as it does in Cassandra.
+	return before.NoLaterThan(min(now-int64(t.Options.GCGraceSeconds), s.BaseRepairedBefore(t)))
 }
 
-// MayBePurgedBefore is GCBefore without the grace period of the mode schema.GCRepair, and regardless of loads and base
-// tables. A replica may lack any tombstone that is older, because gc_grace_seconds may have been lower, and release
-// 0.4.0 did not wait for it. Use it to decide whether a tombstone can be missing, and never to purge one.
+// repairHorizons returns the times before which a table's tombstones are repaired, and before which they are released.
+func (s *State) repairHorizons(table schema.TableID, now int64) (repaired, released token.Times) {
+	if i, ok := s.findWatermark(table); ok && s.Watermarks[i].latest <= now {
+		// This uses purgeable instead of Times, so that a table's first repairs release nothing. A backup that is
+		// imported after them may have rows that the table's tombstones delete.
+		repaired, released = s.Watermarks[i].purgeable, s.Watermarks[i].released
+	}
+	// With a slow clock, a delete that is written after the comparison can appear to precede the repair. Without the
+	// margin, its tombstone could be purged although some replica never got it.
+	repaired.Plus, released.Plus = -PurgeMargin, -PurgeMargin
+	return repaired, released
+}
+
+// MayBePurgedBefore is GCBefore without the grace period of the mode schema.GCRepair, and regardless of loads, fences
+// and base tables. A replica may lack any tombstone that is older, because gc_grace_seconds may have been lower, and
+// release 0.4.0 did not wait for it. Use it to decide whether a tombstone can be missing, and never to purge one.
 //
 // If a repair time of the table is later than now, some clock is or was wrong, and no tombstone of the table may be
 // purged.
 func (s *State) MayBePurgedBefore(t *schema.Table, now int64) token.Times {
 	switch s.GCMode(t) {
 	case schema.GCRepair:
-		var watermark token.Times
-		if i, ok := s.findWatermark(t.ID); ok && s.Watermarks[i].latest <= now {
-			// This uses purgeable instead of Times, so that a table's first repairs release nothing. A backup that is
-			// imported after them may have rows that the table's tombstones delete.
-			watermark = s.Watermarks[i].purgeable
-		}
-		// With a slow clock, a delete that is written after the comparison can appear to precede the repair. Without
-		// the margin, its tombstone could be purged although some replica never got it.
-		watermark.Plus = -PurgeMargin
-		return watermark
+		repaired, _ := s.repairHorizons(t.ID, now)
+		return repaired
 	case schema.GCImmediate:
 		return token.Times{Plus: now}
 	case schema.GCDisabled:
@@ -94,6 +99,14 @@ type WriteStart struct {
 	// Epoch is that of the write's coordinator, or 0 below Level3. It orders the write and a repair even if clocks were
 	// wrong during either.
 	Epoch Epoch
+}
+
+// Earliest returns the lower time and the lower epoch of two starts. A zero w stands for none.
+func (w WriteStart) Earliest(other WriteStart) WriteStart {
+	if w == (WriteStart{}) {
+		return other
+	}
+	return WriteStart{min(w.Millis, other.Millis), min(w.Epoch, other.Epoch)}
 }
 
 // WriteStartAt returns the start of a write that is coordinated with s, at a time in milliseconds since 1970.
@@ -232,12 +245,16 @@ const (
 
 // Late returns what to do with a delayed write to a token of a table.
 func (s *State) Late(table schema.TableID, t token.Token, began WriteStart) Lateness {
-	if began.Millis < s.RepairedAtFor(table, t, began.Epoch)*1000 {
+	// Only a write without an epoch is judged by its time too, because the repairs below Level3 have no fence.
+	precedes := func(fence Epoch, second int64) bool {
+		return began.Epoch < fence || (began.Epoch == 0 && began.Millis < second*1000)
+	}
+	if precedes(s.fenceAt(table, t), s.RepairedAtFor(table, t, 0)) {
 		return LateRefused
 	}
-	// If the write were accepted, it could reach one replica after the comparison, and the repair time would wrongly
-	// cover it. It cannot be refused yet either, because the repair may fail or lower its time.
-	if began.Millis < s.RepairingBefore(table, t)*1000 {
+	// If the write were accepted, it could reach one replica after the comparison, and the repair would wrongly cover
+	// it. It cannot be refused yet either, because the repair may fail or be lowered.
+	if r := s.repairAt(table, t); r != nil && precedes(r.Fence.Epoch, r.Before) {
 		return LateDeferred
 	}
 	return LateAccepted

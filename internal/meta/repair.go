@@ -18,8 +18,9 @@ import (
 // Repairs decide when tombstones may be purged. A successful repair of all replicas guarantees that each of them has
 // every write and tombstone from before a time T, which is shortly before the repair began. T is called the repair
 // watermark. From then on, replicas purge the tombstones older than T minus PurgeMargin whose gc_grace_seconds have
-// passed. They also refuse any write that began before T, because it might resurrect deleted data. A repair has five
-// steps, and docs/design/tombstones.md explains why each is needed.
+// passed. They also refuse any late write from before the repair, because it might resurrect deleted data. From Level3
+// on, a Fence decides which those are, and otherwise T does. A repair has five steps, and
+// docs/design/tombstones.md explains why each is needed.
 //
 //  1. The node that runs the repair commits BeginRepair, with T set to the current time minus the longest request
 //     timeout. Every older write has either reached its replicas or is waiting in a hint or a batchlog. A node that
@@ -27,7 +28,7 @@ import (
 //     if all replicas of all datacenters take part, and for a materialized view only if all ViewSenders have lowered T.
 //
 //  2. Each replica confirms that it has reached the epoch Repair.Began (see Confirm in agent/replica), and from then on
-//     refuses hints and batches older than T. Only then does it read its data, including memtables. All replicas must
+//     defers older hints and batches. Only then does it read its data, including memtables. All replicas must
 //     skip the same purgeable tombstones, or they would appear to differ. So the watermark must not change
 //     during the repair, and all replicas pass GCBefore the same current time.
 //
@@ -78,6 +79,9 @@ type Repair struct {
 	Began       Epoch            // the epoch of BeginRepair
 	// LoweredBy is the number of seconds by which LowerRepair has moved Before back.
 	LoweredBy int64 `cbor:",omitzero"`
+	// Fence rejects the late writes of earlier epochs. It is the repair's own beginning, or an earlier one after a
+	// LowerRepair. It is zero if the repair began below Level3.
+	Fence Fence `cbor:",omitzero"`
 }
 
 // RepairWatermark records how far a table has been repaired. For each token, every replica is known to have every write
@@ -85,6 +89,10 @@ type Repair struct {
 type RepairWatermark struct {
 	Table schema.TableID
 	Times token.Times // in seconds since 1970; tables with equal times share the memory
+	// Fences has the greatest Repair.Fence.Epoch of each token's successful repairs, in place of a time. It is never
+	// discarded. Released is Times, lowered to the times of those fences. Only Released allows purging, because a late
+	// write that a newer tombstone deletes may still be accepted. The two lists are usually equal, and share memory.
+	Fences, Released token.Times
 	// Since is the time of the first successful repair after the table was created or truncated, or neverRepaired.
 	// Purging starts only with a later repair; see RestoreTime.
 	Since int64
@@ -100,6 +108,7 @@ type RepairWatermark struct {
 
 	// The remaining fields are computed from the ones above by the method with.
 	purgeable token.Times // the part of Times that allows tombstones to be purged
+	released  token.Times // the same part of Released
 	latest    int64       // the greatest of Times
 }
 
@@ -108,15 +117,23 @@ func (p *RepairWatermark) purges() bool { return len(p.purgeable.Steps) > 0 }
 
 // BeginRepair registers a repair. Its tables and ranges may be in any order.
 type BeginRepair struct {
-	Repair Repair // Began is ignored
+	Repair Repair // Began and Fence are ignored
 }
 
-// LowerRepair moves Repair.Before of a running repair to an earlier time. A node proposes it when it holds a hint or
-// batch older than that time, because some replicas may lack that write. Lowering the time is always safe, since the
-// repair then claims less.
+// LowerRepair moves Repair.Before and Repair.Fence of a running repair back. A node proposes it when it holds a hint or
+// batch that precedes either, because some replicas may lack that write. Lowering is always safe, since the repair then
+// claims less.
 type LowerRepair struct {
 	ID     RepairID
 	Before int64 // see Repair
+	Epoch  Epoch `cbor:",omitzero"` // if not 0, the fence must admit the writes of this epoch
+}
+
+func (c LowerRepair) minLevel() Level {
+	if c.Epoch != 0 {
+		return Level3
+	}
+	return 0
 }
 
 // EndRepair records the end of a repair.
@@ -162,12 +179,20 @@ func (s *State) RepairedAt(table schema.TableID, t token.Token) int64 {
 
 // RepairingBefore returns the time that a running repair will record for a token if it succeeds, or 0.
 func (s *State) RepairingBefore(table schema.TableID, t token.Token) int64 {
-	for i := range s.Repairs {
-		if r := &s.Repairs[i]; r.AllReplicas && r.Covers(table, t) { // repairs do not overlap
-			return r.Before
-		}
+	if r := s.repairAt(table, t); r != nil {
+		return r.Before
 	}
 	return 0
+}
+
+// repairAt returns the running repair of all replicas of a token, or nil.
+func (s *State) repairAt(table schema.TableID, t token.Token) *Repair {
+	for i := range s.Repairs {
+		if r := &s.Repairs[i]; r.AllReplicas && r.Covers(table, t) { // repairs do not overlap
+			return r
+		}
+	}
+	return nil
 }
 
 // RepairedSince returns the earliest of the RepairedTimes in a range.
@@ -262,9 +287,15 @@ func (c BeginRepair) apply(s *State) (*State, error) {
 		}
 	}
 	n := s.clone()
+	r.Fence = Fence{}
+	if s.Level >= Level3 {
+		r.Fence = Fence{r.Began, r.Before}
+		n.noteFence(r.Fence)
+	}
 	n.Repairs = append(slices.Clone(s.Repairs), r)
 	for _, id := range r.Tables {
-		n.noteBaseRepair(s.Schema.Table(id), r.Before)
+		// With a clock that is behind, the view's earlier repairs would otherwise seem to follow this one.
+		n.noteBaseRepair(s.Schema.Table(id), max(r.Before, s.latestRepairTime))
 	}
 	return n, nil
 }
@@ -298,17 +329,29 @@ func (s *State) repairOf(table schema.TableID, ranges []token.Range) *Repair {
 func (c LowerRepair) apply(s *State) (*State, error) {
 	i := s.findRepair(c.ID)
 	switch {
-	case i < 0 || c.Before >= s.Repairs[i].Before:
-		// The time is never raised. The replicas have deferred only the writes before the current one, so newer writes
-		// may have arrived after the comparison.
+	case i < 0:
 		return s, nil
 	case c.Before <= 0:
 		return nil, fmt.Errorf("meta: invalid repair time %d", c.Before)
 	}
+	// Neither is ever raised. The replicas have deferred only the writes before the current values, so newer writes may
+	// have arrived after the comparison.
+	r := s.Repairs[i]
+	if c.Before < r.Before {
+		r.LoweredBy += r.Before - c.Before
+		r.Before = c.Before
+	}
+	if c.Epoch != 0 && c.Epoch < r.Fence.Epoch {
+		// The fence cannot simply move to c.Epoch. A node that is down may hold another write of that epoch, so none of
+		// its tombstones may be released, and only an earlier fence says which those are.
+		r.Fence = s.fenceAdmitting(c.Epoch, r.Fence.Second)
+	}
+	if r.Before == s.Repairs[i].Before && r.Fence == s.Repairs[i].Fence {
+		return s, nil
+	}
 	n := s.clone()
 	n.Repairs = slices.Clone(s.Repairs)
-	n.Repairs[i].LoweredBy += n.Repairs[i].Before - c.Before
-	n.Repairs[i].Before = c.Before
+	n.Repairs[i] = r
 	return n, nil
 }
 
@@ -362,18 +405,26 @@ func (s *State) advanceWatermarks(repairs []Repair) {
 		}
 	}
 	s.Watermarks = slices.Clone(s.Watermarks)
-	raise, derived := timesRaiser{done: map[token.TimesID][]raisedTimes{}}, derivedTimes{}
+	raise, derived := timesRaiser{done: map[raisedKey][]raisedTimes{}}, derivedTimes{}
 	for _, id := range slices.SortedFunc(maps.Keys(covering), compareTables) {
 		i, ok := s.findWatermark(id)
 		if !ok {
 			s.Watermarks = slices.Insert(s.Watermarks, i, RepairWatermark{Table: id, Since: neverRepaired})
 		}
 		p := &s.Watermarks[i]
-		next, since := raise.by(p.Times, covering[id]), p.Since
+		next, since := raise.by(p.Times, covering[id], repairTime), p.Since
 		if since == neverRepaired {
 			since = covering[id][0].Before
 		}
 		p.Earlier = max(p.Earlier, next.earlier)
+		released := repairTime // the usual case needs no further work
+		if s.Level >= Level3 {
+			p.Fences = raise.by(p.Fences, covering[id], fenceEpoch).times
+			if slices.ContainsFunc(covering[id], func(r *Repair) bool { return releasedTime.of(r) < r.Before }) {
+				released = releasedTime
+			}
+		}
+		p.Released = raise.by(p.Released, covering[id], released).times
 		*p = derived.with(*p, next.times, since)
 		if p.supersedesDiscarded() {
 			p.Discarded, p.Discards = token.Times{}, nil
@@ -382,7 +433,7 @@ func (s *State) advanceWatermarks(repairs []Repair) {
 			p.RepairedIn = s.Epoch + 1
 		}
 		s.noteRepairAfterLoad(id, p.Times)
-		s.settleBaseRepair(id, p.Times)
+		s.settleBaseRepair(id, p.Released)
 	}
 }
 
@@ -390,20 +441,46 @@ func (s *State) advanceWatermarks(repairs []Repair) {
 // megabytes. So it computes each result once, keeps intermediate results in two buffers, and lets equal results share
 // their memory.
 type timesRaiser struct {
-	done     map[token.TimesID][]raisedTimes // by the times before the repairs
+	done     map[raisedKey][]raisedTimes
 	distinct []token.Times
 	buffers  [2][]token.Step
+}
+
+type raisedKey struct {
+	from  token.TimesID // the times before the repairs
+	value repairValue
+}
+
+// repairValue selects what a repair contributes to one of the lists of a RepairWatermark.
+type repairValue uint8
+
+const (
+	repairTime repairValue = iota
+	releasedTime
+	fenceEpoch
+)
+
+func (v repairValue) of(r *Repair) int64 {
+	switch v {
+	case releasedTime:
+		return min(r.Before, r.Fence.Second)
+	case fenceEpoch:
+		return int64(r.Fence.Epoch)
+	default:
+		return r.Before
+	}
 }
 
 // raisedTimes is the result of some repairs.
 type raisedTimes struct {
 	repairs []*Repair
 	times   token.Times
-	earlier int64 // see RepairWatermark.Earlier
+	earlier int64 // see RepairWatermark.Earlier; only for repairTime
 }
 
-func (x *timesRaiser) by(from token.Times, repairs []*Repair) raisedTimes {
-	for _, known := range x.done[from.ID()] {
+func (x *timesRaiser) by(from token.Times, repairs []*Repair, value repairValue) raisedTimes {
+	key := raisedKey{from.ID(), value}
+	for _, known := range x.done[key] {
 		if slices.Equal(known.repairs, repairs) {
 			return known
 		}
@@ -411,7 +488,7 @@ func (x *timesRaiser) by(from token.Times, repairs []*Repair) raisedTimes {
 	out := raisedTimes{repairs: repairs, times: from}
 	for i, r := range repairs {
 		out.earlier = max(out.earlier, latestBefore(out.times, r.Before-PurgeMargin))
-		out.times = out.times.WithInto(x.buffers[i%2], r.Ranges, r.Before)
+		out.times = out.times.WithInto(x.buffers[i%2], r.Ranges, value.of(r))
 		x.buffers[i%2] = out.times.Steps
 	}
 	i := slices.IndexFunc(x.distinct, out.times.Equal)
@@ -419,7 +496,7 @@ func (x *timesRaiser) by(from token.Times, repairs []*Repair) raisedTimes {
 		i, x.distinct = len(x.distinct), append(x.distinct, token.Times{Steps: slices.Clone(out.times.Steps)})
 	}
 	out.times = x.distinct[i]
-	x.done[from.ID()] = append(x.done[from.ID()], out)
+	x.done[key] = append(x.done[key], out)
 	return out
 }
 

@@ -134,7 +134,7 @@ func TestRepairsAndMovements(t *testing.T) {
 // TestRepairBehindHintsOfUnknownAge: the table counts as never repaired, and the repair keeps its start time.
 func TestRepairBehindHintsOfUnknownAge(t *testing.T) {
 	begin := repairOf(1, 1000, token.Whole())
-	s := must(t, must(t, threeNodes(t, "3"), begin), LowerRepair{RepairID{1}, 1})
+	s := must(t, must(t, threeNodes(t, "3"), begin), LowerRepair{ID: RepairID{1}, Before: 1})
 	if r := s.Repair(RepairID{1}); r.Before+r.LoweredBy != 1000 {
 		t.Errorf("the repair is %+v", r)
 	}

@@ -29,9 +29,14 @@ const neverRepaired = -1
 func (p RepairWatermark) with(times token.Times, since int64) RepairWatermark {
 	p.Times, p.Since = times, since
 	p.latest = times.Most()
-	p.purgeable = token.Times{}
-	if since != neverRepaired {
-		p.purgeable = times.LaterThan(since + RestoreTime)
+	p.purgeable, p.released = token.Times{}, token.Times{}
+	if since == neverRepaired {
+		return p
+	}
+	p.purgeable = times.LaterThan(since + RestoreTime)
+	p.released = p.purgeable
+	if !p.Released.Equal(times) {
+		p.released = p.Released.LaterThan(since + RestoreTime)
 	}
 	return p
 }
@@ -40,20 +45,21 @@ func (p RepairWatermark) with(times token.Times, since int64) RepairWatermark {
 type derivedTimes map[derivedKey]RepairWatermark
 
 type derivedKey struct {
-	times token.TimesID
-	since int64
+	times, released token.TimesID
+	since           int64
 }
 
 // with is like p.with.
 func (d derivedTimes) with(p RepairWatermark, times token.Times, since int64) RepairWatermark {
-	key := derivedKey{times.ID(), since}
+	key := derivedKey{times.ID(), p.Released.ID(), since}
 	next, known := d[key]
 	if !known {
 		next = p.with(times, since)
 		d[key] = next
 	}
 	p.Times, p.Since = times, since
-	p.latest, p.purgeable = next.latest, next.purgeable
+	p.latest = next.latest
+	p.purgeable, p.released = next.purgeable, next.released
 	return p
 }
 
@@ -71,7 +77,7 @@ func (s *State) keepTombstones(id schema.TableID) {
 // from State.Repair and State.RepairedSince.
 type RepairSteps struct {
 	Ended []EndRepair
-	Begun []Repair // Began is ignored
+	Begun []Repair // Began and Fence are ignored
 }
 
 // Kind implements Change.

@@ -94,6 +94,8 @@ type State struct {
 	Jobs       []Job             // sorted by kind
 	Repairs    []Repair          // running repairs, in the order in which they began
 	Watermarks []RepairWatermark `cbor:"-"` // sorted by table id
+	// Fences has the beginnings of a few recent repairs, oldest first. LowerRepair falls back to them. It needs Level3.
+	Fences []Fence `cbor:",omitzero"`
 	// DiscardEpoch is the epoch of the last DiscardRepairTimes, and PurgeHorizonEpoch that of the last change that
 	// recorded the PurgedBefore of a table. Changes below Level3 set neither.
 	DiscardEpoch      Epoch `cbor:",omitzero"`
@@ -136,6 +138,8 @@ type State struct {
 
 	placements     map[string]*ring.Placement
 	lastTruncation Epoch
+	// latestRepairTime caches LatestRepairTime, because every write needs it.
+	latestRepairTime int64
 	// A change sets these flags if it alters the read or write replicas. Apply turns them into ReadersEpoch and
 	// WritersEpoch, and clears them.
 	readersChange, writersChange bool

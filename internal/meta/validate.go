@@ -295,7 +295,8 @@ func (s *State) validate() error {
 		return fmt.Errorf("invalid movement: epoch %d, phase %d", m.Began, m.Phase)
 	case slices.ContainsFunc(s.Watermarks, func(p RepairWatermark) bool {
 		isInvalid := func(d Discard) bool { return !d.Times.Valid() || !past(d.RepairedIn) }
-		return !p.Times.Valid() || !p.Discarded.Valid() || slices.ContainsFunc(p.Discards, isInvalid)
+		valid := p.Times.Valid() && p.Discarded.Valid() && p.Fences.Valid() && p.Released.Valid()
+		return !valid || slices.ContainsFunc(p.Discards, isInvalid)
 	}):
 		return errors.New("invalid repair times")
 	}

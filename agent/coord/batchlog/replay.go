@@ -118,17 +118,21 @@ func (c *Log) replayAll(ctx context.Context, ageMin time.Duration) (scanTime tim
 	return scanTime, errors.Join(err, first)
 }
 
-// LowerRepairs protects the batches in this node's batchlog from running repairs. When a repair completes, its time
-// becomes a watermark, and replicas reject replayed writes that started before the watermark. A batch that is still
-// waiting here would then stay partly applied forever. LowerRepairs returns the metadata changes that move the time of
-// each affected repair back to before its oldest batch.
+// LowerRepairs protects the batches in this node's batchlog from running repairs. When a repair completes, replicas
+// reject replayed writes that started before it. A batch that is still waiting here would then stay partly applied
+// forever. LowerRepairs returns the metadata changes that move each affected repair back to before its oldest batch.
 func (c *Log) LowerRepairs(ctx context.Context, repairs []meta.Repair) (out []meta.LowerRepair, err error) {
-	lowered := slices.Clone(repairs)
+	lowered := make([]meta.LowerRepair, len(repairs))
+	for i := range repairs {
+		lowered[i] = repairs[i].Unlowered()
+	}
 	lower := func(s *meta.State, page []storedBatch) {
 		for _, b := range page {
-			for i := range lowered {
-				if r := &lowered[i]; r.AllReplicas && b.began().Unix() <= r.Before && b.isCoveredBy(s, r) {
-					r.Before = max(1, b.began().Unix()-1)
+			for i := range repairs {
+				r := &repairs[i]
+				next := lowered[i].Admitting(r, b.start())
+				if r.AllReplicas && next != lowered[i] && b.isCoveredBy(s, r) {
+					lowered[i] = next
 				}
 			}
 		}
@@ -136,9 +140,9 @@ func (c *Log) LowerRepairs(ctx context.Context, repairs []meta.Repair) (out []me
 	// Read the pages without replayMutex, and so without eachPage. A replay can hold the mutex for long while it waits
 	// for an unresponsive replica.
 	err = c.scan(ctx, lower)
-	for i := range lowered {
-		if r := &lowered[i]; r.Before < repairs[i].Before {
-			out = append(out, meta.LowerRepair{ID: r.ID, Before: r.Before})
+	for i, change := range lowered {
+		if change != repairs[i].Unlowered() {
+			out = append(out, change)
 		}
 	}
 	return out, err

@@ -279,6 +279,7 @@ var plants = []plant{
 	{"repair times in the future count", "clocks", "internal/test/sim:^TestClockJumps$", []edit{
 		{"internal/meta/discard.go", "latest = max(latest, s.Watermarks[i].latest)", "_ = i"},
 		{"internal/meta/discard.go", "latest = max(latest, s.Repairs[i].Before)", "_ = i"},
+		{"internal/meta/discard.go", "latest = max(latest, f.Second)", "_ = f"},
 		{"internal/meta/purge.go", " && s.Watermarks[i].latest <= now", ""}}},
 	{"timestamps stay ahead after a correction", "clocks", "internal/test/sim:^TestClockJumps$", []edit{
 		{"agent/clock/members.go", "		c.stepBackLocked(machine + offset)\n", "		_ = machine\n"}}},

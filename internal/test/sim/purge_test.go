@@ -174,7 +174,8 @@ func replicates(id helenus.HostID, arc ring.RangeReplicas) bool {
 func TestSingleNodePurges(t *testing.T) {
 	testenv.Slow(t)
 	inCluster(t, 1, Layout{Nodes: 1}, func(r *testCluster) {
-		n, began := r.nodes[0], time.Now()
+		n := r.nodes[0]
+		began := n.State().WriteStartAt(time.Now().UnixMilli())
 		r.define("ALTER KEYSPACE ks WITH replication = {'class': 'NetworkTopologyStrategy', 'dc1': 3}")
 		r.must(n, helenus.One, "INSERT INTO ks.r (k, v) VALUES ('deleted', 1)", "DELETE FROM ks.r WHERE k = 'deleted'",
 			"INSERT INTO ks.r (k, v) VALUES ('expired', 1) USING TTL 60")
@@ -205,7 +206,7 @@ func TestSingleNodePurges(t *testing.T) {
 		}
 		s := second.State()
 		table, at := s.Schema.Find("ks", "r"), s.Partitioner.Token([]byte("deleted"))
-		if s.Late(table.ID, at, s.WriteStartAt(began.UnixMilli())) != meta.LateRefused {
+		if s.Late(table.ID, at, began) != meta.LateRefused {
 			r.Errorf("the second node accepts a hint from before the purged tombstone")
 		}
 	})
