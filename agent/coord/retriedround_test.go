@@ -570,8 +570,9 @@ func TestOldRoundIsNotHinted(t *testing.T) {
 	for _, level := range []helenus.Consistency{helenus.Any, helenus.Quorum} {
 		for _, age := range []time.Duration{time.Minute, 2 * meta.PurgeMargin * time.Second} {
 			run(t, fourNodes, func(c *nodes) {
+				const value = "earlier_value"
 				k := c.key(0)
-				c.sendTo(1, paxos.VerbProposal, c.acceptAt(0, k, "1"))
+				c.sendTo(1, paxos.VerbProposal, c.acceptAt(0, k, value))
 				c.setDead(2, true)
 				time.Sleep(age)
 				a := c.newAdding(k)
@@ -581,12 +582,19 @@ func TestOldRoundIsNotHinted(t *testing.T) {
 					c.Fatal(err)
 				}
 				time.Sleep(soon)
-				if got := c.all[3].hints.of(hostID(2)); (got > 0) != (age == time.Minute) {
-					c.Errorf("a write at %s that includes a round of %v ago has %d hints", level, age, got)
+				if got := c.all[3].hints.mention(hostID(2), value); got != (age == time.Minute) {
+					c.Errorf("a write at %s has hinted a round of %v ago: %t", level, age, got)
 				}
 			})
 		}
 	}
+}
+
+// mention reports whether a hint for a node contains a value.
+func (h *listedHints) mention(id helenus.HostID, value string) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return slices.ContainsFunc(h.kept[id], func(m []byte) bool { return bytes.Contains(m, []byte(value)) })
 }
 
 // restoredRounds returns the rows that a restore would write for the open rounds of node i.

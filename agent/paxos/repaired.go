@@ -8,14 +8,14 @@ import (
 	"helenus/internal/meta"
 )
 
-// A round includes the previous round's update unless a majority has applied it, however old that update is. A round
+// A round can repeat the previous round's update, however old that is, and release 0.4.1 also merges it. A round
 // that is newer than a repair can therefore have cells whose tombstones that repair has released. A repair finishes
 // every open round with an old cell, so from then on those cells are in the tables or deleted, and are left out.
 
-// MayBeHinted reports whether the commit of an update may be stored as a hint. A repair accepts the hints that are newer
-// than its time, but releases the tombstones that are meta.PurgeMargin older, so a hint must have no cell of that age.
-// Half of the margin is left for differences between clocks.
-func MayBeHinted(s *meta.State, table schema.TableID, update []byte, now time.Time) bool {
+// IsRecent reports whether an update may be merged into a new round, and its commit be stored as a hint. A repair accepts
+// the rounds and hints that are newer than its time, but releases the tombstones that are meta.PurgeMargin older, so
+// they must have no data of that age. Half of the margin is left for differences between clocks.
+func IsRecent(s *meta.State, table schema.TableID, update []byte, now time.Time) bool {
 	return replica.OldestIn(s, table, update) >= (now.Unix()-meta.PurgeMargin/2)*1e6
 }
 
@@ -43,7 +43,22 @@ func (m *Proposal) checkRepairs(s *meta.State) error {
 	if !MayWrite(s, m.Table, m.Key, m.Newest) {
 		return replica.Failed(replica.ReasonStale, "the round's timestamp is over an hour before a repair time")
 	}
+	if m.mayEscapeRepair(s) {
+		return replica.Failed(replica.ReasonRepair, "the round has old data, and a running repair must finish it")
+	}
 	return checkPlanned(s, m.Epoch)
+}
+
+// mayEscapeRepair reports whether a proposal has data that a running repair must see. That repair may have scanned this
+// replica already, and another round may replace the data at its source before the scan there.
+//
+// The repair's own proposals are unanimous, which they can show only from feature level 3 on.
+func (m *Proposal) mayEscapeRepair(s *meta.State) bool {
+	if m.Unanimous || s.Level < meta.Level3 {
+		return false
+	}
+	before := s.RepairingBefore(m.Table, s.Partitioner.Token(m.Key))
+	return before > 0 && replica.OldestIn(s, m.Table, m.Update) < (before-meta.PurgeMargin)*1e6
 }
 
 // unrepairedUpdate returns the record's update without the cells and row markers whose tombstones a repair may have

@@ -11,17 +11,26 @@ import (
 	"helenus/store/row"
 )
 
-// OldestIn returns the earliest timestamp of the cells and row markers in an update. It returns math.MaxInt64 if there
-// are none, or if s cannot decode them.
+// OldestIn returns the earliest timestamp of the cells, row markers and deletions in an update. It returns math.MaxInt64
+// if there are none, or if s cannot decode them.
 func OldestIn(s *meta.State, table schema.TableID, update []byte) int64 {
 	oldest, t := int64(math.MaxInt64), s.Schema.Table(table)
 	var u row.Update
 	if t == nil || len(update) == 0 || u.Reset(update, t, s.Partitioner) != nil {
 		return oldest
 	}
+	noteDeletion := func(d row.Deletion) {
+		if !d.IsLive() {
+			oldest = min(oldest, d.Timestamp)
+		}
+	}
 	note := func(r *row.Row) {
 		if r == nil {
 			return
+		}
+		noteDeletion(r.Deletion)
+		for _, c := range r.Complex {
+			noteDeletion(c.Deletion)
 		}
 		if !r.Liveness.IsEmpty() {
 			oldest = min(oldest, r.Liveness.Timestamp)
@@ -30,11 +39,15 @@ func OldestIn(s *meta.State, table schema.TableID, update []byte) int64 {
 			oldest = min(oldest, r.Cells[i].Timestamp)
 		}
 	}
+	noteDeletion(u.Deletion())
 	note(u.StaticRow())
 	for {
 		item, err := u.Next()
 		if item == nil || err != nil {
 			return oldest
+		}
+		if item.Row == nil {
+			noteDeletion(item.Marker.After)
 		}
 		note(item.Row)
 	}

@@ -114,7 +114,7 @@ func (r *paxosRun) attempt(op Write) (again bool, err error) {
 	if o := r.c.opts.Observer; o != nil {
 		o.ClientWrite(r.state, row.AppendMutation(nil, update))
 	}
-	if !f.applied && len(f.update) > carriedBytesMax(len(update)) {
+	if !f.applied && (len(f.update) > carriedBytesMax(len(update)) || !r.isRecent(f.update)) {
 		return true, r.applyFound(f)
 	}
 	// The new round replaces the previous one on the acceptors, so it must include that round's update. Otherwise an
@@ -140,6 +140,11 @@ func (r *paxosRun) attempt(op Write) (again bool, err error) {
 // without a limit proposals would grow forever. Including a few updates of the statement's own size is cheaper than
 // extra round trips.
 func carriedBytesMax(ownBytes int) int { return min(max(8<<10, 3*ownBytes), 1<<20) }
+
+// isRecent is paxos.IsRecent for an update of this partition.
+func (r *paxosRun) isRecent(update []byte) bool {
+	return paxos.IsRecent(r.state, r.command.Table.ID, update, r.c.opts.Clock.Now())
+}
 
 // applyFound commits the previous round, which prepare found unapplied, and waits until a majority has applied it. The
 // next attempt then need not include that round's update in its proposal (rule 9).

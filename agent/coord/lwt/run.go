@@ -356,7 +356,7 @@ func (r *paxosRun) commit(
 		Key:         key,
 		Mutation:    r.c.opts.Ledger.Commit(t.ID, key.Bytes, b, newest, update),
 		Consistency: level,
-		Hinted:      paxos.MayBeHinted(r.state, t.ID, update, r.c.opts.Clock.Now()),
+		Hinted:      r.isRecent(update),
 		Stamp:       1, // replicas recognize a commit only if it has one
 		Trace:       r.trace,
 	}

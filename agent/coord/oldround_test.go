@@ -1,0 +1,236 @@
+package coord
+
+import (
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"helenus"
+	"helenus/agent/network/wire"
+	"helenus/agent/paxos"
+	"helenus/agent/replica"
+	"helenus/internal/cql/schema"
+	"helenus/internal/meta"
+	"helenus/internal/token"
+	"helenus/store/row"
+)
+
+// oldMicros returns a timestamp whose tombstones a repair would release if it began now.
+func oldMicros() int64 { return time.Now().Add(-2 * meta.PurgeMargin * time.Second).UnixMicro() }
+
+// newRound returns a round with the given mutation. Its ballot and its newest timestamp are the current time.
+func (c *nodes) newRound(k int, mutation []byte) *paxos.Proposal {
+	c.Helper()
+	updates, err := row.Updates(mutation)
+	if err != nil {
+		c.Fatal(err)
+	}
+	now := time.Now().UnixMicro()
+	return &paxos.Proposal{Epoch: c.state.Epoch, Ballot: paxos.NewBallot(now, hostID(3)), Table: c.table("ks").ID,
+		Key: keyBytes(k), Newest: now, Update: updates[0]}
+}
+
+// oldRound is newRound for row 1 with an old timestamp.
+func (c *nodes) oldRound(k int) *paxos.Proposal {
+	w, _ := c.newWrite(helenus.Quorum, "ks", rowText(k, oldMicros(), "1"))
+	return c.newRound(k, w.Mutation)
+}
+
+// hasUnfinished reports whether a repair with a time in Unix seconds would find a round at node i.
+func (c *nodes) hasUnfinished(i int, before int64) (found bool) {
+	c.Helper()
+	err := c.all[i].acceptor.Load().Unfinished([]token.Range{token.Whole()}, before*1e6+1,
+		func(schema.TableID, []byte) bool {
+			found = true
+			return true
+		})
+	if err != nil {
+		c.Fatal(err)
+	}
+	return found
+}
+
+// Node 0 has an old round, and node 1 a new one. One proposer has found the first at nodes 0 and 2, and another the second
+// at nodes 0 and 1. Their proposals move the old round to node 2 after its scan, and off node 0 before its scan.
+func TestOldRoundCannotEscapeRepair(t *testing.T) {
+	run(t, fourNodes, func(c *nodes) {
+		k, before := c.key(0), time.Now().Unix()-10
+		c.sendTo(0, paxos.VerbProposal, c.oldRound(k))
+		time.Sleep(soon)
+		c.acceptAt(1, k, "2")
+		c.beginRepair(before)
+		c.learn(c.state, 0, 1, 2, 3)
+		found := c.hasUnfinished(1, before) || c.hasUnfinished(2, before)
+		time.Sleep(soon)
+		call := wire.Call{Verb: paxos.VerbProposal, Request: c.oldRound(k), Timeout: time.Second}
+		_, _ = wire.Do(c.Context(), c.all[3].wire, c.all[2].target, call) // the reads show the outcome
+		time.Sleep(soon)
+		c.acceptAt(0, k, "2")
+		if found || c.hasUnfinished(0, before) {
+			c.Fatal("the repair has found a round")
+		}
+
+		commits := &withoutCommits{Caller: c.all[3].wire}
+		commits.Store(true)
+		c.all[3].coord.opts.Wire = commits
+		c.setDead(0, true)
+		read := func() string {
+			time.Sleep(soon)
+			text, err := c.read(3, helenus.Serial, c.command("ks", k))
+			if err != nil {
+				c.Fatal(err)
+			}
+			return rowsOf(text)
+		}
+		during := read()
+		c.state = c.apply(c.state, meta.EndRepair{ID: meta.RepairID{1}, Success: true})
+		c.learn(c.state, 0, 1, 2, 3)
+		if after := read(); after != during {
+			c.Errorf("reads at SERIAL have returned %q and then %q", during, after)
+		}
+	})
+}
+
+// A statement need not wait for the end of a repair, whether the old round is known to be decided or not.
+func TestOldRoundDuringRepair(t *testing.T) {
+	for _, committed := range []bool{true, false} {
+		run(t, fourNodes, func(c *nodes) {
+			k := c.key(0)
+			m := c.oldRound(k)
+			c.sendTo(0, paxos.VerbProposal, m)
+			c.sendTo(1, paxos.VerbProposal, m)
+			if committed {
+				c.commitAt(0, m)
+			}
+			time.Sleep(soon)
+			c.beginRepair(time.Now().Unix() - 10)
+			c.learn(c.state, 0, 1, 2, 3)
+			c.cut(3, 1, true)
+			done := c.startAdding(3, k, helenus.Quorum, func() {})
+			time.Sleep(2 * soon)
+			if !committed {
+				if err := c.all[0].coord.Finish(c.table("ks"), keyBytes(k)); err != nil {
+					c.Fatal(err)
+				}
+			}
+			if err := <-done; err != nil {
+				c.Fatalf("committed = %t: %v", committed, err)
+			}
+			if got := rowsOf(c.stored(2, "ks", k)); got != "1=2" {
+				c.Errorf("committed = %t: the replica has %q", committed, got)
+			}
+		})
+	}
+}
+
+// An old tombstone that reached only some replicas after the repair would be purged at once.
+func TestRepairFinishesOldDeletions(t *testing.T) {
+	for name, add := range map[string]func(*row.Builder, row.Deletion){
+		"partition": (*row.Builder).DeletePartition,
+		"row": func(b *row.Builder, d row.Deletion) {
+			b.BeginRow(keyBytes(1))
+			b.DeleteRow(d)
+			b.EndRow()
+		},
+	} {
+		run(t, fourNodes, func(c *nodes) {
+			k := c.key(0)
+			var b row.Builder
+			b.Reset()
+			b.Begin(c.table("ks"), keyBytes(k))
+			add(&b, row.Deletion{Timestamp: oldMicros(), LocalTime: oldMicros() / 1e6})
+			c.sendTo(0, paxos.VerbProposal, c.newRound(k, b.Finish(nil)))
+			if !c.hasUnfinished(0, time.Now().Unix()-10) {
+				c.Errorf("the repair does not finish a new round with an old deletion of a %s", name)
+			}
+		})
+	}
+}
+
+// markedCommits counts the mutations that a replica would take for Paxos commits.
+type markedCommits struct {
+	wire.Caller
+	atomic.Int64
+}
+
+func (m *markedCommits) Call(to wire.Target, call *wire.Call) {
+	var got replica.Mutation
+	if call.Verb == replica.VerbMutation && got.Decode(call.Request.AppendTo(nil)) == nil && got.Stamp.PaxosCommit {
+		m.Add(1)
+	}
+	m.Caller.Call(to, call)
+}
+
+// Replicas remove old cells only from what they recognize as a commit.
+func TestCommitsAreMarked(t *testing.T) {
+	for _, newest := range []int64{0, 5, 1 << 60} {
+		run(t, fourNodes, func(c *nodes) {
+			k := c.key(0)
+			commits := &markedCommits{Caller: c.all[3].wire}
+			c.all[3].coord.opts.Wire = commits
+			m := c.oldRound(k)
+			m.Newest = newest
+			c.sendTo(0, paxos.VerbProposal, m)
+			if err := c.all[3].coord.Finish(c.table("ks"), keyBytes(k)); err != nil || commits.Load() != 3 {
+				c.Errorf("with timestamp %d, %d of 3 commits are marked: %v", newest, commits.Load(), err)
+			}
+		})
+	}
+}
+
+// Node 0 completes the proposal of node 3, which commits it again after a repair time has been discarded. Replicas
+// would take that commit for one from after the repair.
+func TestCompletedProposalLosesRepairedCells(t *testing.T) {
+	run(t, fourNodes, func(c *nodes) {
+		k := c.key(0)
+		c.all[0].coord.opts.Wire = missingCommits{c.all[0].wire, hostID(2)}
+		delay := func(on bool) {
+			c.cut(3, 1, on)
+			c.cut(3, 2, on)
+		}
+		done := c.startAdding(3, k, helenus.All, func() { delay(true) })
+		time.Sleep(2 * soon)
+		if _, err := c.writeIf(0, c.state, k, "v", nil); err != nil {
+			c.Fatal(err)
+		}
+		time.Sleep(soon)
+		c.repairAhead()
+		c.discardRepairTimes()
+		c.learn(c.state, 0, 1, 2, 3)
+		delay(false)
+		if err := <-done; err != nil {
+			c.Fatal(err)
+		}
+		if got := rowsOf(c.stored(2, "ks", k)); got != "" {
+			c.Errorf("the replica has received %q", got)
+		}
+	})
+}
+
+// A tombstone becomes purgeable while its row is on the way. TestOldCommitHoldsPurging checks that commits take the hold.
+func TestCompactionRespectsPurgeHold(t *testing.T) {
+	run(t, fourNodes, func(c *nodes) {
+		n, k, table := c.all[2], c.key(0), c.table("ks")
+		var b row.Builder
+		b.Reset()
+		b.Begin(table, keyBytes(k))
+		deleted := time.Now().Unix() - int64(table.Options.GCGraceSeconds) + 1
+		b.DeletePartition(row.Deletion{Timestamp: deleted * 1e6, LocalTime: deleted})
+		done := make(written, 1)
+		n.replica.Write(&replica.LocalWrite{Epoch: c.state.Epoch, Owner: done, Mutation: b.Finish(nil)})
+		if err := <-done; err != nil {
+			c.Fatal(err)
+		}
+		hold := n.store.HoldPurging(table.ID)
+		time.Sleep(3 * time.Second)
+		for _, held := range []bool{true, false} {
+			if err := n.store.Compact(c.Context(), table.ID); err != nil {
+				c.Fatal(err)
+			}
+			if got := c.stored(2, "ks", k); (got != "") != held {
+				c.Errorf("held = %t: a compaction has left %q", held, got)
+			}
+			hold.Release()
+		}
+	})
+}
