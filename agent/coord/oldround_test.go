@@ -1,6 +1,7 @@
 package coord
 
 import (
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -142,6 +143,38 @@ func TestRepairFinishesOldDeletions(t *testing.T) {
 			c.sendTo(0, paxos.VerbProposal, c.newRound(k, b.Finish(nil)))
 			if !c.hasUnfinished(0, time.Now().Unix()-10) {
 				c.Errorf("the repair does not finish a new round with an old deletion of a %s", name)
+			}
+		})
+	}
+}
+
+// A commit cannot undo the deletion of its own mark, so the round needs another ballot.
+func TestReopenedRoundIsApplied(t *testing.T) {
+	for _, repairs := range []bool{true, false} {
+		run(t, fourNodes, func(c *nodes) {
+			k := c.key(0)
+			m := c.acceptAt(0, k, strings.Repeat("1", 16<<10))
+			c.sendTo(1, paxos.VerbProposal, m)
+			c.commitAt(0, m)
+			c.commitAt(3, m)
+			c.state = c.apply(c.state, meta.BeginMovement{Leaving: []helenus.HostID{hostID(2)}})
+			c.publish(0, 1, 2, 3)
+			c.fetchRounds(3, 2)
+			c.copied()
+			c.state = c.apply(c.state, meta.EndMovement{Movement: c.state.ReadersEpoch})
+			c.publish(0, 1, 2, 3)
+			if !c.roundAt(3, k).Open {
+				c.Fatal("the round was not marked as open")
+			}
+			if repairs {
+				if err := c.all[0].coord.Finish(c.table("ks"), keyBytes(k)); err != nil || c.roundAt(3, k).Open {
+					c.Errorf("the repair has left the round open: %v", err)
+				}
+				return
+			}
+			c.setDead(1, true)
+			if err := <-c.startAdding(0, k, helenus.Quorum, func() {}); err != nil {
+				c.Errorf("a write without node 1 has failed: %v", err)
 			}
 		})
 	}

@@ -51,7 +51,7 @@ func summarize(answers []*paxos.PrepareResponse) *roundSummary {
 		}
 	}
 	agree, known := true, false
-	copied := false
+	copied, reopened := false, false
 	for _, a := range answers {
 		if a.Ballot != f.ballot {
 			agree = false
@@ -59,6 +59,7 @@ func summarize(answers []*paxos.PrepareResponse) *roundSummary {
 		}
 		known = known || !a.Open
 		copied = copied || a.MayBeCopy
+		reopened = reopened || (a.Open && len(a.Update) == 0)
 		f.partlyCommitted = f.partlyCommitted || a.Open
 		// A replica that got the commit without the proposal has no update to return, so take it from one that does.
 		if len(a.Update) > 0 {
@@ -72,6 +73,11 @@ func summarize(answers []*paxos.PrepareResponse) *roundSummary {
 	// if all respondents have applied it. Otherwise a later majority could have it neither in its rows nor in its
 	// newest round.
 	f.decided = known || (agree && !copied)
+	// A replica that has marked the round as open again cannot record it as applied under the same ballot (rule 5).
+	// Treating it as undecided gives it a new one.
+	if reopened && len(f.update) > 0 {
+		f.decided = false
+	}
 	f.applied = agree && !f.partlyCommitted
 	if f.applied {
 		// The rows already include the update. Merging it in again could bring back data that has been deleted since.
