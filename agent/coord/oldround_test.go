@@ -244,7 +244,8 @@ func TestCompletedProposalLosesRepairedCells(t *testing.T) {
 // A tombstone becomes purgeable while its row is on the way. TestOldCommitHoldsPurging checks that commits take the hold.
 func TestCompactionRespectsPurgeHold(t *testing.T) {
 	run(t, fourNodes, func(c *nodes) {
-		n, k, table := c.all[2], c.key(0), c.table("ks")
+		n := c.all[2]
+		k, table := c.key(0), c.table("ks")
 		var b row.Builder
 		b.Reset()
 		b.Begin(table, keyBytes(k))
