@@ -37,6 +37,8 @@ type Replica interface {
 	NoteScan(command *row.Command, s *row.Scan, err error)
 	// Count applies a counter update to this node's shards.
 	Count(c *replica.Count)
+	// IsStaging reports whether a write that has staged a batch of view updates is still running.
+	IsStaging(batch [16]byte) bool
 	// AtEpoch calls run(q) as soon as this node has applied the metadata of epoch e. The store then has all tables that
 	// exist in that epoch.
 	AtEpoch(e meta.Epoch, q *wire.Request, run func(*wire.Request))

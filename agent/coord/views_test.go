@@ -9,12 +9,13 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"helenus"
-	"helenus/agent/coord/batchlog"
+	"helenus/agent/clock"
 	"helenus/agent/replica"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
@@ -424,7 +425,7 @@ func TestStagedViewChanges(t *testing.T) {
 			c.kept(i) == 0 {
 			t.Fatalf("%v, %d batches staged", err, c.kept(i))
 		}
-		time.Sleep(batchlog.StagedAgeMax + time.Minute)
+		time.Sleep(time.Minute)
 		if rows, _ := c.compareViews(helenus.All); rows != 80 || c.kept(i) > 0 {
 			t.Fatalf("%d rows, %d batches", rows, c.kept(i))
 		}
@@ -439,4 +440,75 @@ func TestStagedViewChanges(t *testing.T) {
 			t.Errorf("the view has %v", left)
 		}
 	})
+}
+
+// stagingHook is a replica that calls a function, if one is set, before it next reports on a staged batch.
+type stagingHook struct {
+	Replica
+	before *atomic.Pointer[func()]
+}
+
+func (h stagingHook) IsStaging(id [16]byte) bool {
+	if f := h.before.Swap(nil); f != nil {
+		(*f)()
+	}
+	return h.Replica.IsStaging(id)
+}
+
+// TestReplayKeepsStagedViewChanges replays the batchlog after a clock jump, while a write stages its view updates. The
+// write ends either after the replay, or just after the replay has read its first batches.
+func TestReplayKeepsStagedViewChanges(t *testing.T) {
+	for _, endsDuringReplay := range []bool{false, true} {
+		var ahead atomic.Int64
+		var before atomic.Pointer[func()]
+		s := viewSpec()
+		s.change = func(_ int, o *Options) {
+			o.Clock = clock.New(func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) })
+			o.Replica = stagingHook{o.Replica, &before}
+		}
+		run(t, s, func(c *nodes) {
+			for _, text := range wideRows() {
+				if err := c.write(0, helenus.All, "ks", "partition 1\n"+text); err != nil {
+					t.Fatal(err)
+				}
+			}
+			time.Sleep(time.Second)
+			i := 0
+			for c.stored(i, "ks", 1) == "" {
+				i++
+			}
+			c.isolate(i, true) // so that the views depend on the batchlog
+			n, done, syncs := c.all[i], make(written, 1), make(chan struct{})
+			n.disk.mu.Lock()
+			n.disk.paused = syncs
+			n.disk.mu.Unlock()
+			w, _ := c.newWrite(helenus.One, "ks", "partition 1 del=9/1")
+			n.replica.Write(&replica.LocalWrite{Epoch: c.state.Epoch, Mutation: w.Mutation, Owner: done})
+			for synctest.Wait(); c.kept(i) == 0; synctest.Wait() {
+				syncs <- struct{}{}
+			}
+			ahead.Store(int64(time.Hour))
+			finish := sync.OnceFunc(func() {
+				close(syncs)
+				if err := <-done; err != nil {
+					t.Error(err)
+				}
+			})
+			if endsDuringReplay {
+				before.Store(&finish)
+			}
+			var replay sync.WaitGroup
+			replay.Go(func() { _ = n.coord.Batchlog().Replay(context.Background(), 0) }) // it may time out
+			synctest.Wait()
+			if !endsDuringReplay {
+				finish()
+			}
+			replay.Wait()
+			c.isolate(i, false)
+			time.Sleep(5 * time.Minute)
+			if left := c.show(helenus.All, "byv", "v", "c"); len(left) > 0 {
+				t.Errorf("ends during the replay: %t: the view keeps %d rows", endsDuringReplay, len(left))
+			}
+		})
+	}
 }

@@ -144,6 +144,7 @@ type Replica struct {
 	fence          fence
 	partitionLocks partitionLocks // serializes read-modify-write operations per partition
 	copyMutex      lock.Mutex     // held while a page of a matview.Copy is in memory
+	staging        sync.Map       // has the IDs of the batches that running writes have staged
 
 	// storing counts the writes that the store is applying. Unlike those in the fence, none of them waits for a
 	// partition lock, a read or an ingestion. No write that chose its views before storedEpoch is still among them.

@@ -9,8 +9,8 @@ import (
 	"helenus/store/row"
 )
 
-// StagingTimeMax is how long a write may take to stage its view updates. The batchlog removes them after twice as long.
-const StagingTimeMax = 5 * time.Minute
+// stagingTimeMax is how long a write may take to stage its view updates. It holds its partition locks meanwhile.
+const stagingTimeMax = 5 * time.Minute
 
 // CopyPage is the ReadOwner for one page of a matview.Copy.
 type CopyPage struct {
@@ -65,9 +65,9 @@ func (v *viewedWrite) stageCopies() error {
 			if err := v.stagePage(c); err != nil {
 				return err
 			}
-			if time.Since(began) > StagingTimeMax {
+			if time.Since(began) > stagingTimeMax {
 				return helenus.Errorf(helenus.CodeOverloaded, "Copying large rows to their materialized views took "+
-					"more than %v; change the view key of fewer rows at a time", StagingTimeMax)
+					"more than %v; change the view key of fewer rows at a time", stagingTimeMax)
 			}
 		}
 	}

@@ -61,6 +61,7 @@ type viewedWrite struct {
 	at     int   // the index of the next lock in queues while locking, and then of the next update in parts
 	update ViewUpdate
 	copies []rowCopy
+	staged [][16]byte // its entries in Replica.staging
 	stored store.PendingWrite
 
 	deadline time.Time // see LocalWrite.Deadline
@@ -206,7 +207,7 @@ func (v *viewedWrite) applyAll() {
 			v.finish(err)
 			return
 		}
-		v.deadline = time.Now().Add(writeWaitMax) // staging has its own limit, StagingTimeMax
+		v.deadline = time.Now().Add(writeWaitMax) // staging has its own limit, stagingTimeMax
 		v.commit(true)
 	}()
 }
@@ -244,10 +245,19 @@ func (v *viewedWrite) stage() (err error) {
 }
 
 func (v *viewedWrite) stageBatch(id [16]byte, mutation []byte) error {
+	v.staged = append(v.staged, id)
+	v.r.staging.Store(id, nil)
 	t, done := v.state.Schema.Find("system", "batches"), make(stagedWrite, 1)
 	staged := appendBatchRow(nil, t, id, BatchStart(v.state, id).Epoch, mutation, false)
 	v.r.opts.Store.Apply(&store.PendingWrite{Mutation: staged, Owner: done, Deadline: time.Now().Add(writeWaitMax)})
 	return <-done
+}
+
+// IsStaging reports whether a write that has staged a batch is still running. If it is not, the batch either has its
+// version or will never get one.
+func (r *Replica) IsStaging(batch [16]byte) bool {
+	_, ok := r.staging.Load(batch)
+	return ok
 }
 
 type stagedWrite chan error
@@ -310,7 +320,7 @@ func (v *viewedWrite) startOver(s *meta.State) {
 		v.finish(v.r.stale(v.w.Epoch, s.WritersEpoch))
 		return
 	}
-	v.leaveQueues()
+	v.release()
 	v.r.storeWithViews(v.w, v.deadline)
 }
 
@@ -321,7 +331,7 @@ func (v *viewedWrite) WriteDone(stored *store.PendingWrite) {
 		v.finish(stored.Err)
 		return
 	}
-	v.leaveQueues()
+	v.release()
 	v.r.fence.leave(v.w.counter)
 	v.update.Done = func() { v.w.Owner.WriteDone(v.w) }
 	go func() { // WriteDone must not start a write: see store.WriteOwner
@@ -332,12 +342,16 @@ func (v *viewedWrite) WriteDone(stored *store.PendingWrite) {
 
 func (v *viewedWrite) finish(err error) {
 	v.w.Err = err
-	v.leaveQueues()
+	v.release()
 	v.r.fence.leave(v.w.counter)
 	v.w.Owner.WriteDone(v.w)
 }
 
-func (v *viewedWrite) leaveQueues() {
+// release gives up the write's staged batches and partition locks, once it has been applied or never will be.
+func (v *viewedWrite) release() {
+	for _, id := range v.staged {
+		v.r.staging.Delete(id)
+	}
 	for _, q := range v.queues {
 		v.r.partitionLocks.queues[q].Leave(v.r.opts.Panics)
 	}

@@ -51,6 +51,7 @@ type Cluster interface {
 type Replica interface {
 	Write(*replica.LocalWrite)
 	Read(planned meta.Epoch, command *row.Command, owner replica.ReadOwner)
+	IsStaging(batch [16]byte) bool
 }
 
 // Options configure a Log.

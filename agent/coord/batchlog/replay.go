@@ -30,10 +30,6 @@ const (
 	// see eachPage.
 	replayBatchesMax = 64
 	replayBytesMax   = 1 << 20
-	// StagedAgeMax is the age at which a staged batch is removed. A staged batch holds view updates that were stored
-	// ahead of their base write, and has no version until that write is applied. If it is still staged at this age, the
-	// base write must have failed.
-	StagedAgeMax = 2 * replica.StagingTimeMax
 )
 
 // storedBatch is a batch in this node's batchlog.
@@ -95,9 +91,7 @@ func (c *Log) replayAll(ctx context.Context, ageMin time.Duration) (scanTime tim
 				continue // its coordinator may still be writing it
 			}
 			if b.version == 0 {
-				if c.opts.Clock.Now().Sub(b.began()) > StagedAgeMax {
-					first = cmp.Or(first, c.removeBatch(b.id, nil))
-				}
+				first = cmp.Or(first, c.removeIfAbandoned(s, b.id))
 				continue
 			}
 			waiting++
@@ -116,6 +110,20 @@ func (c *Log) replayAll(ctx context.Context, ageMin time.Duration) (scanTime tim
 		return 0
 	})
 	return scanTime, errors.Join(err, first)
+}
+
+// removeIfAbandoned removes a staged batch if its base write has failed. Such a batch holds view updates that were
+// stored ahead of that write, and has no version until the write is applied.
+func (c *Log) removeIfAbandoned(s *meta.State, id [16]byte) error {
+	if c.opts.Replica.IsStaging(id) {
+		return nil
+	}
+	// The write may have succeeded since the caller has read the batch.
+	b, err := c.read(s, id)
+	if b == nil || b.version != 0 {
+		return err
+	}
+	return c.removeBatch(id, nil)
 }
 
 // LowerRepairs protects the batches in this node's batchlog from running repairs. When a repair completes, replicas
@@ -231,6 +239,19 @@ func (c *Log) page(from row.Bound, countMax int, f func(*meta.State, []storedBat
 
 // Load returns the updates of a batch in this node's batchlog, or none if it has been removed. It waits for the disk.
 func (c *Log) Load(s *meta.State, id [16]byte) ([][]byte, error) {
+	b, err := c.read(s, id)
+	if b == nil {
+		return nil, err
+	}
+	updates, ok := c.updatesOf(b)
+	if !ok {
+		return nil, errors.New("batchlog: cannot decode a batch")
+	}
+	return updates, nil
+}
+
+// read returns a batch in this node's batchlog, or nil if it has been removed or cannot be read.
+func (c *Log) read(s *meta.State, id [16]byte) (*storedBatch, error) {
 	r := &batchReader{countMax: 1, done: make(chan error, 1), command: row.Command{
 		Table:  s.Schema.Find("system", "batches"),
 		Now:    c.opts.Clock.Now().Unix(),
@@ -241,11 +262,7 @@ func (c *Log) Load(s *meta.State, id [16]byte) ([][]byte, error) {
 	if err := <-r.done; err != nil || len(r.found) == 0 {
 		return nil, err
 	}
-	updates, ok := c.updatesOf(&r.found[0])
-	if !ok {
-		return nil, errors.New("batchlog: cannot decode a batch")
-	}
-	return updates, nil
+	return &r.found[0], nil
 }
 
 // batchReader reads a page of system.batches.
