@@ -1,6 +1,7 @@
 package coord
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -47,15 +48,15 @@ func TestLateWritesAroundDiscardedRepair(t *testing.T) {
 			spec{places: "dc1/r1 dc1/r2 dc1/r3", keyspaces: map[string]string{"ks": "3"}, hinted: true},
 			func(c *nodes) {
 				c.setDead(2, true)
-				early := c.state
+				if err := c.writeWithoutLastNode(path, c.state, 0); err != nil {
+					c.Fatal(err)
+				}
 				c.repairAhead()
 				late := c.state
 				c.discardRepairTimes()
 				c.learn(c.state, 0, 1, 2)
-				for k, s := range []*meta.State{early, late} {
-					if err := c.writeWithoutLastNode(path, s, k); err != nil {
-						c.Fatal(err)
-					}
+				if err := c.writeWithoutLastNode(path, late, 1); err != nil {
+					c.Fatal(err)
 				}
 				time.Sleep(30 * time.Second) // the batches become hints
 				c.setDead(2, false)
@@ -270,4 +271,32 @@ func TestReplannedCommitLosesRepairedCells(t *testing.T) {
 			c.Errorf("the commit keeps its old cell: %v", err)
 		}
 	})
+}
+
+// A coordinator has not heard of a repair, to which the batchlog nodes have reported their batches already. They must
+// not store a batch whose replay the repair rejects.
+func TestBatchOfCoordinatorThatMissedRepair(t *testing.T) {
+	for _, hasEnded := range []bool{false, true} {
+		run(t, spec{places: "dc1/r1 dc1/r2 dc1/r3", keyspaces: map[string]string{"ks": "1"}}, func(c *nodes) {
+			end, first, last := meta.EndRepair{ID: meta.RepairID{1}, Success: true}, c.key(1), c.key(0)
+			w, owner := c.newWrite(helenus.One, "ks",
+				fmt.Sprintf("partition %d\nrow 1 live=5 v=x@5\npartition %d\nrow 1 live=5 v=x@5", first, last))
+			w.Type = helenus.WriteBatch
+			c.beginRepair(time.Now().Unix() - 10)
+			if hasEnded {
+				c.state = c.apply(c.state, end)
+			}
+			c.learn(c.state, 0, 1)
+			c.all[2].coord.Write(w)
+			time.Sleep(100 * time.Millisecond)
+			if len(c.all[2].toldOf()) == 0 || c.kept(1) > 0 || c.stored(1, "ks", first) != "" {
+				t.Fatalf("ended: %t: the batch has begun in the old epoch", hasEnded)
+			}
+			c.learn(c.state, 2)
+			<-owner.done
+			if w.Err != nil || c.stored(1, "ks", first) == "" || c.stored(0, "ks", last) == "" {
+				t.Errorf("ended: %t: the batch is not applied with the new metadata: %v", hasEnded, w.Err)
+			}
+		})
+	}
 }

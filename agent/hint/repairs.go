@@ -54,8 +54,8 @@ func (h *Hints) lowerRepairs(ctx context.Context) {
 	})
 }
 
-// rescanAfter is the time after which the batchlog is scanned again for a new repair. Coordinators that had not heard
-// of the repair yet may have stored batches since. A repair takes at least the longest request timeout, 10 s by
+// rescanAfter is the time after which the batchlog is scanned again for a new repair. A batch that this node admitted
+// before it heard of the repair may have been stored since. A repair takes at least the longest request timeout, 10 s by
 // default.
 const rescanAfter = 5 * time.Second
 

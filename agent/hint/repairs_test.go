@@ -43,7 +43,7 @@ func TestBatchlogIsScannedThroughoutMovement(t *testing.T) {
 	}
 }
 
-// A coordinator that has not heard of a repair yet can store a batch after the first scan.
+// A batch from before a repair can reach the batchlog after the first scan.
 func TestBatchlogIsScannedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &scanCounter{state: &meta.State{Epoch: 5, Repairs: []meta.Repair{{Began: 5}}}}

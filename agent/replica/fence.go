@@ -142,6 +142,9 @@ func (r *Replica) admitWrite(w *LocalWrite) bool {
 		if err := checkDates(s, w); err != nil {
 			return err
 		}
+		if err := checkNewBatch(s, w); err != nil {
+			return err
+		}
 		return r.checkMutation(s, w)
 	})
 	return w.Err == nil

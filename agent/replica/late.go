@@ -4,6 +4,7 @@ import (
 	"math"
 	"time"
 
+	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/store/row"
 )
@@ -123,6 +124,42 @@ func FilterLateWrite(s *meta.State, mutation []byte, began meta.WriteStart) (wan
 		return nil, refused, nil
 	}
 	return row.AppendMutation(nil, kept...), refused, nil
+}
+
+// checkNewBatch fails if a write stores a batch whose coordinator has not heard of a repair that covers it. This node
+// may have reported its batches to that repair already, so a replay would be rejected and leave the batch partly
+// applied. The coordinator tries again with newer metadata.
+func checkNewBatch(s *meta.State, w *LocalWrite) error {
+	if w.Epoch >= s.Epoch || s.Level < meta.Level3 {
+		return nil
+	}
+	m := row.ReadMutation(w.Mutation)
+	update, _ := m.Next() // a batch is stored by a mutation of its own
+	id, _, err := row.PeekUpdate(update)
+	t := s.Schema.Find("system", "batches")
+	var u row.Update
+	if err != nil || t == nil || id != t.ID || u.Reset(update, t, s.Partitioner) != nil {
+		return nil // the store reports a malformed mutation
+	}
+	item, err := u.Next()
+	if err != nil || item == nil || item.Row == nil {
+		return nil
+	}
+	fenced, column := false, t.Column("mutations").Position
+	for _, cell := range item.Row.Cells {
+		if int(cell.Column) != column {
+			continue
+		}
+		mutation, _ := SplitBatchElement(cell.Value)
+		eachPartition(mutation, func(table schema.TableID, key []byte) {
+			late := s.Late(table, s.Partitioner.Token(key), meta.WriteStart{Epoch: w.Epoch})
+			fenced = fenced || late != meta.LateAccepted
+		})
+	}
+	if fenced {
+		return Failed(ReasonStale, "the batch was planned in epoch %d, before a repair of its partitions", w.Epoch)
+	}
+	return nil
 }
 
 // Window limits how many late writes a sender has in flight. A limit in bytes is not enough, because the writes to one
