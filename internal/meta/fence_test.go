@@ -3,6 +3,7 @@ package meta
 import (
 	"testing"
 
+	"helenus/internal/cql/schema"
 	"helenus/internal/token"
 )
 
@@ -39,5 +40,37 @@ func TestLoweredFence(t *testing.T) {
 	if err != nil || len(s.Fences) != fencesMax || !decoded.PrecedesRepair(start) ||
 		!decoded.GCBefore(table, later).Equal(s.GCBefore(table, later)) {
 		t.Errorf("the state with the fences %v decodes differently: %v", s.Fences, err)
+	}
+}
+
+// Every session is lowered for a write that is in progress as it begins. Purging must still follow the repairs, by one
+// round in a table and by six in a view, however the sessions of a round are spread out.
+func TestBusyTablesPurge(t *testing.T) {
+	const sessions = 8
+	for _, gap := range []int64{1, 600, fenceSeconds + 1, 3 * loadHour} {
+		s := must(t, threeNodes(t, "3"), viewOfT(schema.TableID{9}))
+		table, view := s.Schema.Find("ks", "t"), s.Schema.Find("ks", "w")
+		startOf := func(round int64) int64 { return loadStart + round*3*loadDay }
+		for round := range int64(16) {
+			for i := range int64(sessions) {
+				now := startOf(round) + i*gap
+				held := s.WriteStartAt(now * 1000)
+				begin := repairOf(
+					1,
+					now,
+					token.Range{Left: token.FromInt64(i), Right: token.FromInt64((i + 1) % sessions)},
+				)
+				begin.Repair.Tables = append(begin.Repair.Tables, view.ID)
+				s = must(t, s, begin)
+				r := s.Repair(RepairID{1})
+				s = must(t, must(t, s, r.Unlowered().Admitting(r, held)), EndRepair{r.ID, true})
+			}
+			for x, lag := range map[*schema.Table]int64{table: 1, view: 6} {
+				got := s.GCBefore(x, startOf(100)).Least(token.Whole())
+				if want := startOf(round-lag) - PurgeMargin - 1; round > lag && got < want {
+					t.Fatalf("gap %d, round %d: %s purges before %d, want at least %d", gap, round, x.Name, got, want)
+				}
+			}
+		}
 	}
 }

@@ -55,10 +55,17 @@ func (s *State) GCBefore(t *schema.Table, now int64) token.Times {
 	if s.GCMode(t) != schema.GCRepair {
 		return s.MayBePurgedBefore(t, now)
 	}
-	_, before := s.repairHorizons(t.ID, now)
+	before := s.ReleasedBefore(t.ID, now)
 	// A repair covers only the data that the replicas had. The grace period protects against old data that arrives
 	// later, from a restored file or a replayed write, for as long as it does in Cassandra.
 	return before.NoLaterThan(min(now-int64(t.Options.GCGraceSeconds), s.BaseRepairedBefore(t)))
+}
+
+// ReleasedBefore returns the times before which repairs have released a table's tombstones. They are earlier than those
+// of MayBePurgedBefore where the fence of the last repair was lowered.
+func (s *State) ReleasedBefore(table schema.TableID, now int64) token.Times {
+	_, released := s.repairHorizons(table, now)
+	return released
 }
 
 // repairHorizons returns the times before which a table's tombstones are repaired, and before which they are released.

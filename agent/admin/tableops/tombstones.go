@@ -96,7 +96,7 @@ func (a *Admin) retention(t *schema.Table) report.Retention {
 // horizonHold explains what keeps the purge horizon of a table from reaching r.Horizon.
 func (a *Admin) horizonHold(state *meta.State, t *schema.Table, r *store.Retention) (h report.Hold) {
 	mode := state.GCMode(t)
-	repaired := state.MayBePurgedBefore(t, a.opts.Clock.Now().Unix()).Least(token.Whole()) >= r.Horizon
+	released := state.ReleasedBefore(t.ID, a.opts.Clock.Now().Unix()).Least(token.Whole()) >= r.Horizon
 	switch {
 	case r.Receiving:
 		return report.Hold{Why: "SSTables that are being streamed or imported may have the deleted rows",
@@ -105,7 +105,7 @@ func (a *Admin) horizonHold(state *meta.State, t *schema.Table, r *store.Retenti
 		return loadHold(state, t)
 	case mode == schema.GCRepair && state.BaseRepairedBefore(t) < r.Horizon:
 		return a.baseRepairHold(state, t, r.Horizon)
-	case mode == schema.GCRepair && !repaired:
+	case mode == schema.GCRepair && !released:
 		return a.repairHold(state, t, r.Horizon)
 	case mode == schema.GCDisabled:
 		return report.Hold{Why: "tombstone_gc is 'disabled'", Until: "that option changes",
@@ -181,6 +181,11 @@ func (a *Admin) repairHold(state *meta.State, t *schema.Table, horizon int64) re
 		h.Release += " after that time"
 	default:
 		h.Until = "the next repair"
+	}
+	now := a.opts.Clock.Now().Unix()
+	if state.ReleasedBefore(t.ID, now).Least(token.Whole()) < horizon &&
+		state.MayBePurgedBefore(t, now).Least(token.Whole()) >= horizon {
+		h.Why = "the last repair had to admit hints or batches that were in progress, and " + h.Why
 	}
 	if down := a.downReplicas(state, t); len(down) > 0 {
 		h.Why += fmt.Sprintf(", which it cannot while %s is down", down[0])

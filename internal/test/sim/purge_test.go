@@ -1,18 +1,23 @@
 package sim
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"helenus"
 	"helenus/internal/adminapi/report"
+	"helenus/internal/cql/client"
+	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/ring"
 	"helenus/internal/test/testenv"
+	"helenus/internal/token"
 )
 
 // TestDeletedStaysDeleted keeps a node down for longer than gc_grace_seconds, without hints, while rows are deleted and
@@ -248,4 +253,98 @@ func (h *hinting) wantTombstones(want bool) {
 			}
 		}
 	}
+}
+
+// TestPurgingUnderLoad checks that automatic repairs release tombstones although logged batches, view updates and hints
+// are in progress.
+func TestPurgingUnderLoad(t *testing.T) {
+	testenv.Slow(t)
+	inCluster(t, 1, Layout{Nodes: 3, Replicas: 3}, func(r *testCluster) {
+		n := r.nodes[0]
+		r.define(createBase, createView)
+		r.purgeByRepairAlone()
+		r.must(n, helenus.All, "UPDATE ks.b SET v = 1 WHERE k = -1 AND c = 0", "DELETE FROM ks.b WHERE k = -1")
+		var stop atomic.Bool
+		defer stop.Store(true)
+		r.Go("writer", func(a *Actor) {
+			a.Pause = 200 * time.Millisecond
+			conns := map[*Node]*client.Conn{}
+			defer a.closeAll(conns)
+			for i := 0; !stop.Load(); i++ {
+				a.Turn()
+				if conn := r.load.connection(a, conns, r.nodes[i%len(r.nodes)]); conn != nil {
+					ctx, cancel := context.WithTimeout(context.Background(), clientTimeout)
+					_, _ = conn.Do(ctx, conn.QueryRequest(fmt.Sprintf("BEGIN BATCH INSERT INTO ks.r (k, v) VALUES "+
+						"('%d', 1); UPDATE ks.b SET v = 1 WHERE k = %[1]d AND c = 0; APPLY BATCH", i%20))) // may time out
+					cancel()
+				}
+			}
+		})
+		kept := func(table string) (tombstones int64) {
+			r.flush(n)
+			r.runJob(n, "/compact", `{"keyspace": "ks"}`, "")
+			left := r.tableAt(n, "ks", table).Retention
+			return left.Retained + left.Purgeable
+		}
+		repaired := func(skew time.Duration) bool {
+			s := n.State()
+			return !slices.ContainsFunc(s.Schema.Keyspaces["ks"].SortedTables(), func(t *schema.Table) bool {
+				return s.RepairedSince(t.ID, token.Whole()) < time.Now().Add(skew-time.Hour).Unix()
+			})
+		}
+		for round := 1; round <= 8 && !t.Failed(); round++ {
+			skew := time.Duration(round) * 3 * day
+			r.setClocks(skew)
+			r.net.Cut(n.host, r.nodes[1].host, true)
+			r.RunFor(3 * time.Second) // writes time out, and leave hints
+			r.net.Cut(n.host, r.nodes[1].host, false)
+			if !r.RunUntil(10*time.Minute, func() bool { return repaired(skew) }) {
+				r.Errorf("round %d of the repairs has not finished", round)
+			}
+			if round == 3 && kept("b") > 0 {
+				r.Errorf("the table keeps tombstones after three rounds")
+			}
+		}
+		if kept("byv") > 0 {
+			r.Errorf("the view keeps tombstones: %+v", r.tableAt(n, "ks", "byv").Retention)
+		}
+		stop.Store(true)
+		r.RunFor(15 * time.Second)
+	})
+}
+
+// TestLoweredRepairIsExplained has a repair admit a write that began just before it. It then releases nothing new, and
+// tablestats must ask for another one.
+func TestLoweredRepairIsExplained(t *testing.T) {
+	testenv.Slow(t)
+	inCluster(t, 1, Layout{Nodes: 3, Replicas: 3}, func(r *testCluster) {
+		n := r.nodes[0]
+		r.mustCtl(n, "repair pause")
+		r.purgeByRepairAlone()
+		repair := func(skew time.Duration, before func()) report.Retention {
+			r.jumpTo(skew)
+			before()
+			r.runJob(n, "/repair", `{"keyspace": "ks"}`, "")
+			r.RunFor(time.Minute)
+			r.flush(n)
+			r.runJob(n, "/compact", `{"keyspace": "ks"}`, "")
+			return r.tableAt(n, "ks", "r").Retention
+		}
+		repair(day, func() {})
+		repair(2*day, func() { r.must(n, helenus.All, "DELETE FROM ks.r WHERE k = 'a'") })
+		left := repair(3*day, func() {
+			r.mustCtl(n, "pausehandoff")
+			r.net.Cut(n.host, r.nodes[1].host, true)
+			r.must(n, helenus.Quorum, "INSERT INTO ks.r (k, v) VALUES ('b', 1)")
+			r.RunFor(3 * time.Second)
+			r.net.Cut(n.host, r.nodes[1].host, false)
+			r.RunFor(30 * time.Second)
+		})
+		r.wantsAdvice(fmt.Sprint(left.Holds), "had to admit hints", "ctl repair --all ks r")
+		r.mustCtl(n, "resumehandoff")
+		r.RunFor(time.Minute)
+		if left = repair(3*day, func() {}); left.Retained+left.Purgeable > 0 {
+			r.Errorf("the table still has tombstones: %+v", left)
+		}
+	})
 }
