@@ -278,24 +278,24 @@ func TestReplannedCommitLosesRepairedCells(t *testing.T) {
 func TestBatchOfCoordinatorThatMissedRepair(t *testing.T) {
 	for _, hasEnded := range []bool{false, true} {
 		run(t, spec{places: "dc1/r1 dc1/r2 dc1/r3", keyspaces: map[string]string{"ks": "1"}}, func(c *nodes) {
-			end, first, last := meta.EndRepair{ID: meta.RepairID{1}, Success: true}, c.key(1), c.key(0)
+			first, last := c.key(1), c.key(0)
 			w, owner := c.newWrite(helenus.One, "ks",
 				fmt.Sprintf("partition %d\nrow 1 live=5 v=x@5\npartition %d\nrow 1 live=5 v=x@5", first, last))
 			w.Type = helenus.WriteBatch
 			c.beginRepair(time.Now().Unix() - 10)
 			if hasEnded {
-				c.state = c.apply(c.state, end)
+				c.state = c.apply(c.state, meta.EndRepair{ID: meta.RepairID{1}, Success: true})
 			}
 			c.learn(c.state, 0, 1)
 			c.all[2].coord.Write(w)
 			time.Sleep(100 * time.Millisecond)
 			if len(c.all[2].toldOf()) == 0 || c.kept(1) > 0 || c.stored(1, "ks", first) != "" {
-				t.Fatalf("ended: %t: the batch has begun in the old epoch", hasEnded)
+				c.Errorf("ended: %t: the batch has begun in the old epoch", hasEnded)
 			}
 			c.learn(c.state, 2)
 			<-owner.done
 			if w.Err != nil || c.stored(1, "ks", first) == "" || c.stored(0, "ks", last) == "" {
-				t.Errorf("ended: %t: the batch is not applied with the new metadata: %v", hasEnded, w.Err)
+				c.Errorf("ended: %t: the batch is not applied with the new metadata: %v", hasEnded, w.Err)
 			}
 		})
 	}

@@ -469,7 +469,7 @@ func TestReplayKeepsStagedViewChanges(t *testing.T) {
 		run(t, s, func(c *nodes) {
 			for _, text := range wideRows() {
 				if err := c.write(0, helenus.All, "ks", "partition 1\n"+text); err != nil {
-					t.Fatal(err)
+					c.Fatal(err)
 				}
 			}
 			time.Sleep(time.Second)
@@ -478,20 +478,21 @@ func TestReplayKeepsStagedViewChanges(t *testing.T) {
 				i++
 			}
 			c.isolate(i, true) // so that the views depend on the batchlog
-			n, done, syncs := c.all[i], make(written, 1), make(chan struct{})
+			n := c.all[i]
+			done, syncs := make(written, 1), make(chan struct{})
 			n.disk.mu.Lock()
 			n.disk.paused = syncs
 			n.disk.mu.Unlock()
 			w, _ := c.newWrite(helenus.One, "ks", "partition 1 del=9/1")
 			n.replica.Write(&replica.LocalWrite{Epoch: c.state.Epoch, Mutation: w.Mutation, Owner: done})
-			for synctest.Wait(); c.kept(i) == 0; synctest.Wait() {
+			for synctest.Wait(); c.kept(i) < 3; synctest.Wait() {
 				syncs <- struct{}{}
 			}
 			ahead.Store(int64(time.Hour))
 			finish := sync.OnceFunc(func() {
 				close(syncs)
 				if err := <-done; err != nil {
-					t.Error(err)
+					c.Error(err)
 				}
 			})
 			if endsDuringReplay {
@@ -504,10 +505,11 @@ func TestReplayKeepsStagedViewChanges(t *testing.T) {
 				finish()
 			}
 			replay.Wait()
+			time.Sleep(5 * time.Second) // until the write has given up sending them
 			c.isolate(i, false)
 			time.Sleep(5 * time.Minute)
 			if left := c.show(helenus.All, "byv", "v", "c"); len(left) > 0 {
-				t.Errorf("ends during the replay: %t: the view keeps %d rows", endsDuringReplay, len(left))
+				c.Errorf("ends during the replay: %t: the view keeps %d rows", endsDuringReplay, len(left))
 			}
 		})
 	}

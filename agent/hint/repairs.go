@@ -55,8 +55,8 @@ func (h *Hints) lowerRepairs(ctx context.Context) {
 }
 
 // rescanAfter is the time after which the batchlog is scanned again for a new repair. A batch that this node admitted
-// before it heard of the repair may have been stored since. A repair takes at least the longest request timeout, 10 s by
-// default.
+// before it heard of the repair may have been stored since. A repair takes at least the longest request timeout, 10 s
+// by default.
 const rescanAfter = 5 * time.Second
 
 // LowerRepair is lowerRepairs for one repair. If it succeeds, the repair admits all hints and batches on this node that

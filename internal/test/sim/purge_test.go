@@ -274,8 +274,9 @@ func TestPurgingUnderLoad(t *testing.T) {
 				a.Turn()
 				if conn := r.load.connection(a, conns, r.nodes[i%len(r.nodes)]); conn != nil {
 					ctx, cancel := context.WithTimeout(context.Background(), clientTimeout)
+					// It may time out, which leaves it to the batchlog.
 					_, _ = conn.Do(ctx, conn.QueryRequest(fmt.Sprintf("BEGIN BATCH INSERT INTO ks.r (k, v) VALUES "+
-						"('%d', 1); UPDATE ks.b SET v = 1 WHERE k = %[1]d AND c = 0; APPLY BATCH", i%20))) // may time out
+						"('%d', 1); UPDATE ks.b SET v = 1 WHERE k = %[1]d AND c = 0; APPLY BATCH", i%20)))
 					cancel()
 				}
 			}
