@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/client"
 	"helenus/internal/cql/types"
 	"helenus/internal/test/peer"
@@ -185,11 +186,12 @@ func TestPeerSwapsFiles(t *testing.T) {
 	}
 
 	c.Nodetool(t, "flush", "ks")
-	ours.stop()
 	for i := range all {
 		copyFiles(t, onlyDir(t, fmt.Sprintf("%s/ks/theirs%d-*", c.DataDir(), i)),
 			onlyDir(t, fmt.Sprintf("%s/data/ks/theirs%d-*", dir, i)))
+		post[report.Empty](ours, "/refresh", fmt.Sprintf(`{"keyspace": "ks", "table": "theirs%d"}`, i))
 	}
+	ours.stop()
 	ours = open()
 	for i, s := range all {
 		table := fmt.Sprint("theirs", i)
