@@ -182,8 +182,8 @@ func (t *table) setAsideCopies(own []*sstable.Table, at time.Time) error {
 	}
 	dirs, err := t.store.setAside(restored, kept, at)
 	if err == nil {
-		log.Error("a table was truncated or dropped before its restored SSTables were loaded; they are now in a "+
-			"snapshot, from which ctl import loads them", "table", def.QualifiedName(), "dirs", dirs)
+		log.Error("a truncated or dropped table had SSTables that it had not loaded; they are now in a snapshot, "+
+			"together with its own", "table", def.QualifiedName(), "dirs", dirs)
 	}
 	return err
 }

@@ -326,6 +326,9 @@ func (x *lossTrial) snapshot(truncates bool) {
 	taken, err := x.store.Snapshots.List()
 	must(x.t, err)
 	for _, one := range taken {
+		if strings.HasPrefix(one.Tag, RefusedPrefix) {
+			continue // it has the SSTables that the table did not accept as its own, such as old copies
+		}
 		x.checkSnapshot(one)
 	}
 	if deletes {

@@ -251,6 +251,7 @@ func TestThreeNodes(t *testing.T) {
 
 // TestClusterIsDeterministic checks that a cluster under faults produces the same trace for the same seed.
 func TestClusterIsDeterministic(t *testing.T) {
+	useOneProcessor(t)
 	run := func(seed uint64) (trace string) {
 		inCluster(t, seed, fiveNodes, func(r *testCluster) {
 			now := r.Elapsed()

@@ -18,3 +18,10 @@ func TestMain(m *testing.M) {
 	}
 	m.Run()
 }
+
+// useOneProcessor makes the rest of a test repeatable. The seed does not order the goroutines that one event wakes,
+// such as two flushes that share a write of the commit log's catalog, and on several processors they race.
+func useOneProcessor(t *testing.T) {
+	previous := runtime.GOMAXPROCS(1)
+	t.Cleanup(func() { runtime.GOMAXPROCS(previous) })
+}
