@@ -134,41 +134,14 @@ func checkNewBatch(s *meta.State, w *LocalWrite) error {
 		return nil
 	}
 	fenced := false
-	for _, element := range batchElements(s, w.Mutation) {
-		mutation, _ := SplitBatchElement(element)
-		eachPartition(mutation, func(table schema.TableID, key []byte) {
-			late := s.Late(table, s.Partitioner.Token(key), meta.WriteStart{Epoch: w.Epoch})
-			fenced = fenced || late != meta.LateAccepted
-		})
-	}
+	eachBatchedPartition(s, w.Mutation, func(table schema.TableID, key []byte) {
+		late := s.Late(table, s.Partitioner.Token(key), meta.WriteStart{Epoch: w.Epoch})
+		fenced = fenced || late != meta.LateAccepted
+	})
 	if fenced {
 		return Failed(ReasonStale, "the batch was planned in epoch %d, before a repair of its partitions", w.Epoch)
 	}
 	return nil
-}
-
-// batchElements returns the elements of the batch that a mutation stores in the batchlog. It returns none for any other
-// mutation, and for a malformed one, which the store reports.
-func batchElements(s *meta.State, mutation []byte) (elements [][]byte) {
-	m := row.ReadMutation(mutation)
-	update, _ := m.Next() // a batch is stored by a mutation of its own
-	id, _, err := row.PeekUpdate(update)
-	t := s.Schema.Find("system", "batches")
-	var u row.Update
-	if err != nil || t == nil || id != t.ID || u.Reset(update, t, s.Partitioner) != nil {
-		return nil
-	}
-	item, err := u.Next()
-	if err != nil || item == nil || item.Row == nil {
-		return nil
-	}
-	column := t.Column("mutations").Position
-	for _, cell := range item.Row.Cells {
-		if int(cell.Column) == column {
-			elements = append(elements, cell.Value)
-		}
-	}
-	return elements
 }
 
 // Window limits how many late writes a sender has in flight. A limit in bytes is not enough, because the writes to one

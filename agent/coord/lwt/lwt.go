@@ -61,8 +61,8 @@ type Commit struct {
 	Mutation    []byte // paxos.CommitUpdates updates, all for the replicas of Key
 	Consistency helenus.Consistency
 	Hinted      bool // replicas that miss the commit get it later
-	// Stamp is the round's write timestamp, or 1 if that is in the future. Replicas remember it, and reject later plain writes to the partition
-	// whose timestamps do not exceed it.
+	// Stamp is the round's write timestamp, or 1 if that is in the future. Replicas remember it, and reject later
+	// plain writes to the partition whose timestamps do not exceed it.
 	Stamp int64
 	Trace *tracing.Trace // the Request's
 }
