@@ -183,7 +183,7 @@ func (t *table) setAsideCopies(own []*sstable.Table, at time.Time) error {
 	dirs, err := t.store.setAside(restored, kept, at)
 	if err == nil {
 		log.Error("a truncated or dropped table had SSTables that it had not loaded; they are now in a snapshot, "+
-			"together with its own", "table", def.QualifiedName(), "dirs", dirs)
+			"together with its own; to restore them, copy them again", "table", def.QualifiedName(), "dirs", dirs)
 	}
 	return err
 }

@@ -58,8 +58,11 @@ type Options struct {
 	// Commit commits a change to the cluster metadata. lowerRepairs uses it to keep running repairs from invalidating
 	// stored hints, and does nothing if it is nil.
 	Commit func(ctx context.Context, c meta.Change) (*meta.State, error)
-	Now    func() time.Time
-	Log    *slog.Logger
+	// LongestRequest returns the longest request timeout. It is needed only with Commit.
+	LongestRequest func() time.Duration
+
+	Now func() time.Time
+	Log *slog.Logger
 	// Refusals counts the hints that were about to be discarded without a reason. It may be nil.
 	Refusals *assert.Refusals
 

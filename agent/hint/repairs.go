@@ -42,7 +42,7 @@ func (h *Hints) lowerRepairs(ctx context.Context) {
 			return
 		}
 		if isFirstScan {
-			h.rescanAt = time.Now().Add(rescanAfter)
+			h.rescanAt = time.Now().Add(h.rescanAfter())
 		} else if isRescan {
 			h.rescanAt = time.Time{}
 		}
@@ -54,10 +54,10 @@ func (h *Hints) lowerRepairs(ctx context.Context) {
 	})
 }
 
-// rescanAfter is the time after which the batchlog is scanned again for a new repair. A batch that this node admitted
-// before it heard of the repair may have been stored since. A repair takes at least the longest request timeout, 10 s
-// by default.
-const rescanAfter = 5 * time.Second
+// rescanAfter returns the time after which the batchlog is scanned again for a new repair. A batch that this node
+// admitted before it heard of the repair may have been stored since. The scan must precede the end of the repair, which
+// takes at least the longest request timeout.
+func (h *Hints) rescanAfter() time.Duration { return h.opts.LongestRequest() / 2 }
 
 // LowerRepair is lowerRepairs for one repair. If it succeeds, the repair admits all hints and batches on this node that
 // it covers.

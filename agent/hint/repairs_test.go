@@ -24,12 +24,19 @@ func (c *scanCounter) LowerRepairs(context.Context, []meta.Repair) ([]meta.Lower
 	return nil, nil
 }
 
+// hints returns a Hints that has c as its batchlog and metadata.
+func (c *scanCounter) hints(longestRequest time.Duration) *Hints {
+	return &Hints{batches: c, opts: Options{
+		States:         c,
+		Commit:         func(context.Context, meta.Change) (*meta.State, error) { return c.state, nil },
+		LongestRequest: func() time.Duration { return longestRequest },
+	}}
+}
+
 // A leaving node can hand over an old batch at any time during its movement.
 func TestBatchlogIsScannedThroughoutMovement(t *testing.T) {
 	c := &scanCounter{state: &meta.State{Epoch: 5, Repairs: []meta.Repair{{Began: 5}}}}
-	h := &Hints{batches: c}
-	h.opts.States = c
-	h.opts.Commit = func(context.Context, meta.Change) (*meta.State, error) { return c.state, nil }
+	h := c.hints(10 * time.Second)
 	for i, step := range []struct {
 		movement *meta.Movement
 		scans    int
@@ -43,20 +50,23 @@ func TestBatchlogIsScannedThroughoutMovement(t *testing.T) {
 	}
 }
 
-// A batch from before a repair can reach the batchlog after the first scan.
+// A batch from before a repair can reach the batchlog after the first scan. The repair may end after the longest request
+// timeout.
 func TestBatchlogIsScannedAgain(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := &scanCounter{state: &meta.State{Epoch: 5, Repairs: []meta.Repair{{Began: 5}}}}
-		h := &Hints{batches: c}
-		h.opts.States = c
-		h.opts.Commit = func(context.Context, meta.Change) (*meta.State, error) { return c.state, nil }
-		for range 20 {
-			h.lowerRepairs(t.Context())
-			h.lowerers.Wait()
-			time.Sleep(time.Second)
-		}
-		if c.scans != 2 {
-			t.Errorf("%d scans, want 2", c.scans)
-		}
-	})
+	for _, timeout := range []time.Duration{3 * time.Second, 10 * time.Second, time.Minute} {
+		synctest.Test(t, func(t *testing.T) {
+			c := &scanCounter{state: &meta.State{Epoch: 5, Repairs: []meta.Repair{{Began: 5}}}}
+			h := c.hints(timeout)
+			for timeouts := 1; timeouts <= 2; timeouts++ {
+				for range timeout / time.Second {
+					h.lowerRepairs(t.Context())
+					h.lowerers.Wait()
+					time.Sleep(time.Second)
+				}
+				if c.scans != 2 {
+					t.Errorf("%d scans after %d times %v, want 2", c.scans, timeouts, timeout)
+				}
+			}
+		})
+	}
 }

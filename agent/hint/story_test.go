@@ -208,7 +208,7 @@ func (m *member) start() {
 	s := m.s
 	var err error
 	m.hints, err = Open(Options{FS: m.fs, Dir: "/hints", Self: m.target.ID, States: s, Liveness: s, Replica: m,
-		Commit: s.commit, Now: s.now,
+		Commit: s.commit, Now: s.now, LongestRequest: func() time.Duration { return 10 * time.Second },
 		Log: slog.New(slog.DiscardHandler), SegmentBytes: 2000, BatchBytes: 500, ReceiveBytes: 1000,
 		Settings: func() Settings {
 			s.mu.Lock()
