@@ -78,7 +78,7 @@ lint:
 	go run $(ACTIONLINT)
 
 # Check the dependencies and the installed Go's standard library for known vulnerabilities. Needs access to the Go
-# vulnerability database, or a copy of it in VULNDB=file:///DIR.
+# vulnerability database, or a copy of it in VULNDB=file:///DIR, such as data/osv of the module golang.org/x/vulndb.
 vuln:
 	go run $(GOVULNCHECK) $(if $(VULNDB),-db $(VULNDB)) ./...
 
