@@ -42,8 +42,8 @@ func (s *State) fenceAdmitting(e Epoch, now int64) Fence {
 	return Fence{}
 }
 
-// fenceAt returns the first epoch whose late writes to a token of a table are not refused.
-func (s *State) fenceAt(table schema.TableID, t token.Token) Epoch {
+// FenceAt returns the first epoch whose late writes to a token of a table are not refused.
+func (s *State) FenceAt(table schema.TableID, t token.Token) Epoch {
 	if i, ok := s.findWatermark(table); ok {
 		return Epoch(s.Watermarks[i].Fences.At(t))
 	}

@@ -256,7 +256,7 @@ func (s *State) Late(table schema.TableID, t token.Token, began WriteStart) Late
 	precedes := func(fence Epoch, second int64) bool {
 		return began.Epoch < fence || (began.Epoch == 0 && began.Millis < second*1000)
 	}
-	if precedes(s.fenceAt(table, t), s.RepairedAtFor(table, t, 0)) {
+	if precedes(s.FenceAt(table, t), s.RepairedAtFor(table, t, 0)) {
 		return LateRefused
 	}
 	// If the write were accepted, it could reach one replica after the comparison, and the repair would wrongly cover

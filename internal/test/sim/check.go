@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 
 	"helenus/internal/meta"
@@ -126,10 +127,22 @@ func (s *Sim) checkRefusals() {
 		for _, l := range n.lives {
 			// A node that failed to start has no metrics.
 			if count, err := l.metrics.Number("unsafe_steps_refused"); err == nil && count > 0 {
-				s.t.Errorf("seed %d: %s refused %v steps that could destroy data; see its log", s.seed, n.name, count)
+				s.t.Errorf("seed %d: %s refused %v steps that could destroy data:\n%s", s.seed, n.name, count,
+					linesWith(n.Log(), "refused a step"))
 			}
 		}
 	}
+}
+
+// linesWith returns the lines of a log that contain a text.
+func linesWith(log, text string) string {
+	var found strings.Builder
+	for line := range strings.Lines(log) {
+		if strings.Contains(line, text) {
+			found.WriteString(line)
+		}
+	}
+	return found.String()
 }
 
 // checkRouting fails the test if any node ever received a request for a token that it did not replicate.
