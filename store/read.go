@@ -21,7 +21,7 @@ type ReadMode uint8
 const (
 	NonBlocking ReadMode = iota
 	Blocking
-	Sequential // like Blocking, but reads ahead and bypasses the cache; for large scans
+	Sequential // like Blocking, but reads ahead and bypasses the caches; for large scans and repair
 )
 
 // ErrWouldBlock ends a NonBlocking read that needs the disk or takes long.
@@ -200,7 +200,7 @@ func (r *readState) options() sstable.ReadOptions {
 
 // getPartition returns one partition, or nil if there is no data for it.
 func (r *readState) getPartition(k row.Key) (row.Partition, error) {
-	if r.t.store.Caches.rows != nil && cachedRowsMax(r.t.def.Load()) > 0 {
+	if r.mode != Sequential && r.t.store.Caches.rows != nil && cachedRowsMax(r.t.def.Load()) > 0 {
 		r.filter = r.c.FilterFor(k, r.slices)
 		r.filter.Meter = &r.meter
 		if p, known, err := r.getCached(k); known {

@@ -104,6 +104,21 @@ func TestRowCache(t *testing.T) {
 	wants(1, "1", 0)
 }
 
+// Repair compares the rows that it reads with hashes of the SSTables, so it must not get them from the cache.
+func TestSequentialReadBypassesRowCache(t *testing.T) {
+	s, def := openCached(t)
+	defer s.Close()
+	must(t, put(t, s, def, 1, 1))
+	for _, mode := range []ReadMode{Sequential, Blocking, Sequential} {
+		if got, err := valueAt(s, def, 1, mode); got != "1" || err != nil {
+			t.Errorf("v is %q, error %v; want 1", got, err)
+		}
+	}
+	if hits := s.Caches.Stats(RowCache).Hits; hits != 0 {
+		t.Errorf("%d hits, want none", hits)
+	}
+}
+
 // TestRowCacheForgetsTombstoneFromFuture undoes a delete as docs/applications/writes.md advises. If the cache kept the
 // tombstone, read repair would write it back to the other replicas.
 func TestRowCacheForgetsTombstoneFromFuture(t *testing.T) {

@@ -421,7 +421,9 @@ func (r *Repairs) rows(_ context.Context, q *wire.Request) (wire.Message, error)
 			return nil, err
 		}
 	}
-	ps, err := r.opts.Store.Read(c, store.Blocking)
+	// The row cache can have what a compaction has dropped since. The replica would then seem not to lack it, although
+	// its hash differs.
+	ps, err := r.opts.Store.Read(c, store.Sequential)
 	if err != nil {
 		return nil, err
 	}
