@@ -97,7 +97,8 @@ func (r *testCluster) fulfilled(a *Actor, w *intent) bool {
 		return false
 	}
 	if s.Movement != nil {
-		if slices.Contains(s.Movement.Waits, w.lost) { // it started before the loss was detected
+		// A movement that started before the loss was detected may have to copy to or from the lost node.
+		if slices.Contains(s.Movement.Waits, w.lost) || s.Movement.NeedsDonor(w.lost) {
 			r.Note("%s: the movement is aborted: %v", w.name, r.within(n, n.Agent().Mover().Abort))
 		}
 		return false
