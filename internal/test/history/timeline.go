@@ -229,6 +229,15 @@ func (l *Timeline) LoseDisk(at time.Time) {
 	})
 }
 
+// LoseFailedBatches records that, from the given time on, the logged batches that have failed so far may be partial.
+func (l *Timeline) LoseFailedBatches(at time.Time) {
+	l.eachWrite(func(_ Place, w *write) {
+		if w.kind == Batch && w.acked.IsZero() {
+			w.mayBeLostFrom(at)
+		}
+	})
+}
+
 // Lose records that, from the given time on, some partitions may lack any write so far.
 func (l *Timeline) Lose(at time.Time, match func(p Place, k Kind) bool) {
 	l.eachWrite(func(p Place, w *write) {

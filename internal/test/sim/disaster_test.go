@@ -99,6 +99,10 @@ func (x *trial) sufferDisaster() {
 		d.checkHistory(d.diverged())
 	}
 	d.timeline.LoseDisk(d.began)
+	// A replay is content with one of two replicas if the other has failed and gets no hint (docs/design/writes.md).
+	if d.shrinks && !d.has("hints") {
+		d.timeline.LoseFailedBatches(d.began)
+	}
 	d.timeline.Lose(d.began, func(p history.Place, k history.Kind) bool {
 		// A stale process is detected only once it reaches a peer that knows better (docs/design/lineage.md).
 		unsafe := d.staleProcessRan && (k == history.Increment || k == history.Conditional)

@@ -117,7 +117,7 @@ var plants = []plant{
 	{"the nodes that lose data delete it when readers have changed", "12", "nobody deletes before the end",
 		[]edit{{"agent/movement/clean.go",
 			"for ; p != nil; p = p.OtherRing() {", "for ; p != nil; p = nil {"}}},
-	{"a deferred cleanup is forgotten", "12", trials(222, "deferred cleanup"), []edit{{"agent/movement/clean.go",
+	{"a deferred cleanup is forgotten", "12", trials(266, "deferred cleanup"), []edit{{"agent/movement/clean.go",
 		"if !hasLeftovers(s, m.opts.Self) || ", `if hasLeftovers(s, m.opts.Self) && m.opts.Deferral.Defers(s) {
 			m.opts.Metadata.Commit(ctx, meta.Cleaned{Host: m.opts.Self, Epoch: s.Epoch})
 		}
@@ -162,9 +162,9 @@ var plants = []plant{
 	},
 	{"a shorter name as a finish includes longer ones", "thrift", trials(127, "Thrift"),
 		[]edit{{"agent/thrift/family.go", "p.complete(s.end.prefix), 1}", "s.end.prefix, 1}"}}},
-	{"movements wait for lost nodes", "forced commands", trials(325, disasters), []edit{{"agent/movement/gap.go",
+	{"movements wait for lost nodes", "forced commands", trials(455, disasters), []edit{{"agent/movement/gap.go",
 		"return slices.Contains(s.Movement.Lost, id) && !alive(id)", "return false"}}},
-	{"clones are not fenced", "lineage", trials(455, disasters), []edit{{"agent/cluster/lineage/history.go",
+	{"clones are not fenced", "lineage", trials(205, disasters), []edit{{"agent/cluster/lineage/history.go",
 		"return have.sameProcess(m) && have.checkpoint >= m.checkpoint",
 		"return !have.sameProcess(m) && have.generation == m.generation || have.sameProcess(m) && have.checkpoint >= " +
 			"m.checkpoint"}}},
