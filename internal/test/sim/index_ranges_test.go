@@ -146,6 +146,23 @@ func TestIndexReadOfRangeDeletionKeepsOtherRows(t *testing.T) {
 	}
 }
 
+// TestStaticRowOnOtherReplica: one replica has only the matching static row, and the others only the indexed row. No
+// replica would find the partition through the index.
+func TestStaticRowOnOtherReplica(t *testing.T) {
+	layout := Layout{Nodes: 3, Racks: 3, Settings: map[string]string{"hinted_handoff_enabled": "false"}}
+	inCluster(t, 1, layout, func(r *testCluster) {
+		alone, others := r.nodes[0], r.nodes[1:]
+		r.define("CREATE TABLE ks.t "+rangesTable, "CREATE INDEX ON ks.t (b)")
+		r.stop(alone)
+		r.must(others[0], helenus.Quorum, "INSERT INTO ks.t (p, a, b) VALUES (1, 7, 1)")
+		r.restart(alone)
+		r.stop(others...)
+		r.must(alone, helenus.One, "INSERT INTO ks.t (p, s) VALUES (1, 1)")
+		r.restart(others...)
+		r.wants(alone, helenus.All, "SELECT a FROM ks.t WHERE s = 1 AND b = 1 ALLOW FILTERING", "7")
+	})
+}
+
 // TestIndexAndVectorQueriesAfterRangeDeletion writes a deleted row again, and reads it from another node's SSTable.
 func TestIndexAndVectorQueriesAfterRangeDeletion(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 5}, func(r *testCluster) {

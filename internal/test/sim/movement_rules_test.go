@@ -301,11 +301,12 @@ func lateWrites(f *forced) {
 func lateReads(f *forced) {
 	f.fresh = f.join(f.given, 1, copied)
 	f.await(meta.Copying, f.nodes...)
+	// A node that stays behind for 30 s refuses clients, so this wait comes before stays falls behind.
+	f.apart(f.stays, f.other, true)
+	f.RunFor(20 * time.Second)
 	f.stays.Hold(learning)
 	f.fresh.Hold()
 	f.RunUntil(time.Minute, func() bool { return f.other.State().Movement == nil && f.given.State().Movement == nil })
-	f.apart(f.stays, f.other, true)
-	f.RunFor(20 * time.Second)
 	if f.write(f.aside) {
 		f.checkRead(f.stays)
 	}

@@ -199,14 +199,13 @@ var plants = []plant{
 	{"more replicas forget the purge horizon", "tombstones", "internal/test/sim:^TestMoreReplicasKeepPurgeHorizon$",
 		[]edit{{"internal/meta/purge.go", "ddl.AlterKeyspace, BeginReplication, ", "ddl.AlterKeyspace, "}}},
 	{"a trimmed range tombstone reaches the partition's edge", "reads",
-		"internal/test/sim:^TestIndexReadOfRangeDeletionKeepsOtherRows$/SSTable",
-		[]edit{{"store/sstable/partition.go", "Size: row.NoSize, ", ""},
-			{"store/row/row.go", " && len(m.Bound.Order) == 1", ""}}},
-	{"a range tombstone stays open between slices", "reads", "internal/test/sim:^TestIndexReadsBesideRangeDeletions$",
+		"store/row:^TestResponseKeepsPositionOfUnsetMarker$",
+		[]edit{{"store/row/row.go", " && len(m.Bound.Order) == 1", ""}}},
+	{"a range tombstone stays open between slices", "reads", "store/memtable:^TestMatchesMerge$",
 		[]edit{{"store/memtable/largeread.go", "if !r.open.IsLive() && r.nextMarker() != edge {", "if false {"}}},
 	{"a scan's position counts as a match", "reads", "internal/test/sim:^TestQueriesOnDivergentReplicas$",
 		[]edit{{"store/row/partitions.go", "return !f.test.partition(p.Key(), p.StaticRow())", "return false"}}},
-	{"a clustering index serves a static filter", "reads", "internal/test/sim:^TestQueriesOnDivergentReplicas$", []edit{
+	{"a clustering index serves a static filter", "reads", "internal/test/sim:^TestStaticRowOnOtherReplica$", []edit{
 		{"store/index/cursor.go", "> 0 && !c.RereadsRows()", "> 0 && c.LeadColumn() == nil"},
 		{"store/index/cursor.go", "!f.r.from.Command.RereadsRows()", "f.r.from.Command.LeadColumn() == nil"}}},
 	{"a read repair goes to the replica that a spare replaced", "reads", "agent/coord:^TestReadHistories$",
