@@ -378,6 +378,24 @@ func TestRestoreOfBackdatedWrite(t *testing.T) {
 	})
 }
 
+// A restore reads the log from the oldest base backup of any table on. That part has a write to ks.t, but not the
+// tombstone that hid it. Both were purged before the base backup of ks.t.
+func TestRestoreSkipsLogBeforeBaseBackup(t *testing.T) {
+	testenv.Slow(t)
+	inRestoring(t, Layout{Nodes: 1, Settings: roomyLog}, "", func(r restoring) {
+		n := r.nodes[0]
+		r.exec("DELETE FROM ks.t USING TIMESTAMP 20 WHERE k = -1")
+		r.RunFor(15 * time.Second) // ends the chunk
+		r.runJob(n, "/backup/now", "{}", "")
+		r.define("ALTER TABLE ks.t WITH gc_grace_seconds = 0")
+		r.RunFor(3 * time.Second)
+		r.exec("INSERT INTO ks.t (k, v) VALUES (-1, 1) USING TIMESTAMP 10")
+		r.purge(n) // causes a base backup of this table alone
+		r.RunFor(15 * time.Second)
+		r.wantRestored(report.RestoreRequest{Time: r.point()}, r.lines(allRows))
+	})
+}
+
 // purgeInBackground has background compactions purge the tombstones of ks.t.
 func (r restoring) purgeInBackground() {
 	r.define("ALTER TABLE ks.t WITH gc_grace_seconds = 0 AND " +

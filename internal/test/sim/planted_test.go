@@ -290,8 +290,9 @@ var plants = []plant{
 		[]edit{{"agent/network/wire/second.go",
 			"if second == *sent {", "if true {"}},
 	},
-	{"a restore replays the log from before the base backup", "backup 6", trials(150, backedUp, "truncation"), []edit{
-		{"agent/backup/restore/download.go", "at.Compare(t.From) > 0 &&", ""}}},
+	{"a restore replays the log from before the base backup", "backup 6",
+		"internal/test/sim:^TestRestoreSkipsLogBeforeBaseBackup$", []edit{
+			{"agent/backup/restore/download.go", "at.Compare(t.From) > 0 &&", ""}}},
 	{"a minority of the replicas is enough for a restore", "backup 12", trials(325, backedUp), []edit{
 		{"agent/backup/chain/cover.go", "counted && count <= 0 &&", "counted && count < -1 &&"}}},
 	{
