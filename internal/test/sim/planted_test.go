@@ -298,7 +298,7 @@ var plants = []plant{
 	{
 		"a restore uses the chains of former replicas",
 		"backup 13",
-		trials(386, backedUp, "purge"),
+		trials(303, backedUp, "purge"),
 		[]edit{{"agent/backup/chain/plan.go",
 			"if slices.Contains(r.Replicas, uint16(n)) {", "if true {"}},
 	},
@@ -312,7 +312,7 @@ var plants = []plant{
 	{
 		"a topology change deletes the only copy of a write",
 		"movement 13",
-		trials(34, weakWrites, "lower replication"),
+		trials(55, weakWrites, "lower replication"),
 		[]edit{noDonors},
 	},
 	{"a job scans beside the writes of earlier epochs", "jobs", "internal/test/sim:^TestViewBuildWaitsForWrites$",
@@ -384,7 +384,7 @@ var plants = []plant{
 		[]edit{{"agent/coord/replan.go", "case w.isClientWrite():", "case true:"}}},
 	{"a decided round is committed in the next generation", "truncate", trials(65, schemaChanges), []edit{
 		{"agent/coord/replan.go", "w.isClientWrite():", "w.isClientWrite(), w.Type == helenus.WriteCAS:"}}},
-	{"a view is built beside earlier writes", "views", trials(162, schemaChanges),
+	{"a view is built beside earlier writes", "views", trials(1, schemaChanges),
 		[]edit{{"agent/job/job.go", "e.err = r.awaitEarlierWrites(ctx)", ""}}},
 	{"a generation adopts old SSTables", "truncate", "store:^TestNextGenerationAdoptsNoSSTables$",
 		[]edit{{"store/files.go", "isFirst && !stored", "isFirst || !stored"}}},
@@ -412,7 +412,7 @@ var plants = []plant{
 	{
 		"a counter leader does not sync",
 		"periodic sync",
-		trials(222, "counters", "kill after a burst"),
+		trials(490, "counters", "kill after a burst"),
 		[]edit{{"agent/replica/count.go",
 			"Mutation: c.Counted, ", "Mutation: c.Counted, Plain: true, "}},
 	},
