@@ -84,21 +84,24 @@ func (e *corkedEngine) Execute(r *query.Request) {
 
 // No statement that may be slow starts while the sync of earlier writes is held back.
 func TestOnlyBatchesOfWritesAreCorked(t *testing.T) {
-	engine := &corkedEngine{seen: map[string]int{}}
-	c := newConn(New(Options{Engine: engine, Statements: fakeStatements{}, SyncCork: &engine.cork}), &sink{})
-	c.arrive(time.Now())
-	for text := range strings.FieldsSeq("void read void void other void other read") {
-		r := &query.Request{Verb: query.VerbExecute, ID: []byte(text), Owner: ignoringOwner{}}
-		if text == "other" {
-			r.Verb = query.VerbQuery
+	// In real time, the cork could time out in the middle of a batch.
+	synctest.Test(t, func(t *testing.T) {
+		engine := &corkedEngine{seen: map[string]int{}}
+		c := newConn(New(Options{Engine: engine, Statements: fakeStatements{}, SyncCork: &engine.cork}), &sink{})
+		c.arrive(time.Now())
+		for text := range strings.FieldsSeq("void read void void other void other read") {
+			r := &query.Request{Verb: query.VerbExecute, ID: []byte(text), Owner: ignoringOwner{}}
+			if text == "other" {
+				r.Verb = query.VerbQuery
+			}
+			c.execute(r)
 		}
-		c.execute(r)
-	}
-	c.startCollected()
-	want := map[string]int{"void true": 3, "void false": 1, "read false": 2, "other false": 2}
-	if !maps.Equal(engine.seen, want) {
-		t.Errorf("got %v, want %v", engine.seen, want)
-	}
+		c.startCollected()
+		want := map[string]int{"void true": 3, "void false": 1, "read false": 2, "other false": 2}
+		if !maps.Equal(engine.seen, want) {
+			t.Errorf("got %v, want %v", engine.seen, want)
+		}
+	})
 }
 
 type ignoringOwner struct{}
