@@ -226,7 +226,10 @@ func (h *Host) begin() *nic {
 	h.down = false
 	p := &nic{h, h.life}
 	h.net.mu.Unlock()
-	h.net.sim.unhold()
+	// An unscheduled node may start while the scheduler runs, and no event waits for it.
+	if !h.net.unscheduled {
+		h.net.sim.unhold()
+	}
 	return p
 }
 
