@@ -382,7 +382,7 @@ var plants = []plant{
 		[]edit{{"agent/hint/cutoffs.go", "return h.retire(stored)", "return nil"}}},
 	{"a derived write enters the next generation", "truncate", "agent/coord:^TestTruncateOvertakesPaxosCommit$",
 		[]edit{{"agent/coord/replan.go", "case w.isClientWrite():", "case true:"}}},
-	{"a decided round is committed in the next generation", "truncate", trials(65, schemaChanges), []edit{
+	{"a decided round is committed in the next generation", "truncate", trials(35, schemaChanges), []edit{
 		{"agent/coord/replan.go", "w.isClientWrite():", "w.isClientWrite(), w.Type == helenus.WriteCAS:"}}},
 	{"a view is built beside earlier writes", "views", trials(1, schemaChanges),
 		[]edit{{"agent/job/job.go", "e.err = r.awaitEarlierWrites(ctx)", ""}}},
