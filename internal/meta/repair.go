@@ -271,8 +271,8 @@ func (c BeginRepair) apply(s *State) (*State, error) {
 		// that row after the others have purged the tombstone.
 		if p := s.Placement(t.Keyspace); p.OtherRing() != nil && !ring.SameReplicasIn(p, p.OtherRing(), r.Ranges) {
 			return nil, helenus.Invalid("table %s cannot be repaired in these ranges while their data moves (since "+
-				"epoch %d, %s): wait for the movement to finish, or run ctl movement abort if ctl movement shows that "+
-				"it needs this repair", t.QualifiedName(), s.Movement.Began, s.Movement.Phase)
+				"epoch %d, %s): wait for the movement to finish, or run ctl movement abort if ctl doctor reports that "+
+				"a node has lost data", t.QualifiedName(), s.Movement.Began, s.Movement.Phase)
 		}
 		// Repairs must not overlap. The success of one would move the watermark during the other, whose replicas would
 		// then disagree about which tombstones are purgeable.
