@@ -7,7 +7,9 @@ import (
 
 	"helenus/agent/replica"
 	"helenus/internal/cql/schema"
+	"helenus/internal/cql/types"
 	"helenus/internal/meta"
+	"helenus/internal/meta/ddl"
 	"helenus/internal/token"
 	"helenus/store/row"
 	"helenus/store/row/rowtest"
@@ -139,5 +141,44 @@ func TestRandomRoundHistories(t *testing.T) {
 				h.check()
 			}
 		})
+	}
+}
+
+// A statement that races with the DROP of a column can write it afterwards. That cell is visible once the column is added
+// again, so the same rule must apply to it as to the others.
+func TestOldCellsBesideDroppedColumn(t *testing.T) {
+	const dropped, old, now = 19_000 * day, 19_500 * day, 20_000 * day
+	cell := func(column string, second int64) string { return fmt.Sprintf(" %s=1@%d", column, second*1e6) }
+	for _, c := range []struct{ written, kept string }{
+		{cell("v", old) + cell("w", now), cell("w", now)},
+		{cell("v", now) + cell("w", old), cell("v", now)},
+	} {
+		a, table := newAcceptor(t)
+		h := &history{t: t, table: table, now: now, states: []*meta.State{a.opts.States.State()}}
+		h.apply(ddl.AddColumns{Keyspace: "ks", Table: "t",
+			Columns: []ddl.ColumnDef{{Name: "w", Type: types.Native(types.Int)}}})
+		withColumn := h.state().Schema.Table(table.ID)
+		update := func(cells string) []byte {
+			var b row.Builder
+			b.Reset()
+			must(t, rowtest.ParseInto(&b, withColumn, "partition a\nrow"+cells))
+			return only(b.Finish(nil))
+		}
+		text := func(update []byte) string {
+			var u row.Update
+			must(t, u.Reset(update, withColumn, h.state().Partitioner))
+			out, err := rowtest.Print(nil, withColumn, &u)
+			must(t, err)
+			return string(out)
+		}
+		r := record{planned: h.state().Epoch, update: update(c.written)}
+		h.apply(ddl.DropColumns{Keyspace: "ks", Table: "t", Names: []string{"w"}, Micros: dropped * 1e6})
+		h.beginRepair()
+		h.apply(meta.EndRepair{ID: meta.RepairID{1}, Success: true})
+
+		got, want := text(r.unrepairedUpdate(h.state(), table.ID, []byte("a"))), text(update(c.kept))
+		if got != want {
+			t.Errorf("a round with%s keeps\n%s, want\n%s", c.written, got, want)
+		}
 	}
 }

@@ -12,11 +12,12 @@ import (
 )
 
 // OldestIn returns the earliest timestamp of the cells, row markers and deletions in an update. It returns math.MaxInt64
-// if there are none, or if s cannot decode them.
+// if there are none, or if s cannot decode them. Cells from after the DROP of their column count, because they become
+// visible if it is added again.
 func OldestIn(s *meta.State, table schema.TableID, update []byte) int64 {
 	oldest, t := int64(math.MaxInt64), s.Schema.Table(table)
 	var u row.Update
-	if t == nil || len(update) == 0 || u.Reset(update, t, s.Partitioner) != nil {
+	if t == nil || len(update) == 0 || u.Reset(update, t.WithDropped(), s.Partitioner) != nil {
 		return oldest
 	}
 	noteDeletion := func(d row.Deletion) {
@@ -64,10 +65,10 @@ func WithoutRepairedCells(s *meta.State, table schema.TableID, key, update []byt
 	}
 	// A copy would lose the cells of columns that this node does not know yet.
 	t := s.Schema.Table(table)
-	if row.CheckReceived(update, t) != nil || row.HasDataAfterDrop(update, t) {
+	if row.CheckReceived(update, t) != nil {
 		return update
 	}
-	edited, err := EditRows(update, t, s.Partitioner, func(r *row.Row) {
+	edited, err := EditRows(update, t.WithDropped(), s.Partitioner, func(r *row.Row) {
 		if r.Liveness.Timestamp < before {
 			r.Liveness = row.NoLiveness()
 		}
