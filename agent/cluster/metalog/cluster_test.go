@@ -683,6 +683,37 @@ func TestRecover(t *testing.T) {
 	})
 }
 
+// A node that has been cut off may know only voters that have been replaced. Its recovery would stop all other nodes.
+func TestRecoverIsRefusedOnOldCopy(t *testing.T) {
+	inBubble(t, 9, 11, func(b *bubble) {
+		for _, n := range b.nodes {
+			n.cfg.VoterTimeout = 15 * time.Second
+		}
+		b.start(all(9)...)
+		pass(40 * time.Second)
+		voters := b.voters()
+		others := slices.DeleteFunc(all(9), func(i int) bool { return slices.Contains(voters, i) })
+		behind := b.nodes[others[0]]
+		b.net.set(func(from, to helenus.Endpoint) bool { return from == behind.at || to == behind.at })
+		for _, i := range voters[:len(voters)/2+1] {
+			if err := b.nodes[i].stop(); err != nil {
+				t.Fatal(err)
+			}
+			pass(time.Minute)
+		}
+		b.commit(others[1], createKeyspace(1))
+		b.net.set(nil)
+		for _, want := range []string{"again when this node has caught up", "nothing to recover"} {
+			_, err := behind.log.Recover(context.Background(), time.Now())
+			if err == nil || !strings.Contains(err.Error(), want) {
+				t.Fatalf("Recover returns %v, want %q", err, want)
+			}
+			pass(time.Second)
+		}
+		b.equal()
+	})
+}
+
 // TestSameSeedSameTrace: a run with crashes and lost messages repeats byte for
 // byte.
 func TestSameSeedSameTrace(t *testing.T) {

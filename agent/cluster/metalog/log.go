@@ -20,6 +20,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -462,6 +463,10 @@ func (l *Log) Recover(ctx context.Context, now time.Time) (*meta.State, error) {
 	if leader := l.Status().Leader; leader != (helenus.HostID{}) {
 		return nil, helenus.Invalid("the metadata has a leader, node %s: there is nothing to recover", leader)
 	}
+	// An old copy may name voters that have been replaced since, so it could not tell whether a majority is up.
+	if err := l.checkLatest(ctx); err != nil {
+		return nil, err
+	}
 	if l.majorityDecides(ctx) {
 		return nil, helenus.Invalid("a majority of the voters is up: there is nothing to recover")
 	}
@@ -478,6 +483,27 @@ func (l *Log) Recover(ctx context.Context, now time.Time) (*meta.State, error) {
 	l.cfg.Log.Warn("metadata recovered with this node as the only voter; changes after its epoch are lost",
 		"copy_epoch", p.Base, "epoch", s.Epoch)
 	return s, nil
+}
+
+// checkLatest returns an error if a member responds with a later epoch than this node's, and starts to pull from it. It
+// also asks the members that are considered down, because a node that has just started has not heard from any.
+func (l *Log) checkLatest(ctx context.Context) error {
+	s := l.State()
+	// A member sends no entries to a node that claims to be ahead of it.
+	request := pullRequest{Have: point{Epoch: math.MaxUint64}}
+	others := slices.DeleteFunc(slices.Clone(s.Nodes), func(n *meta.Node) bool { return n.HostID == l.self })
+	var responses []<-chan response[pullResponse]
+	for _, n := range others {
+		responses = append(responses, begin[pullResponse](l, l.target(n.HostID), verbPull, &request))
+	}
+	for i, n := range others {
+		if a := await(ctx, responses[i]); a.err == nil && a.value.Epoch > s.Epoch {
+			l.NotifyEpoch(l.target(n.HostID), a.value.Epoch)
+			return helenus.Invalid("node %s has metadata epoch %d, and this node only %d: run the command there, or "+
+				"here again when this node has caught up", n.Broadcast.Addr(), a.value.Epoch, s.Epoch)
+		}
+	}
+	return ctx.Err()
 }
 
 // majorityDecides reports whether the voters can still commit changes. A node that is not a voter does not know whether
