@@ -125,6 +125,7 @@ func TestPurgeByToken(t *testing.T) {
 // must agree on which of them stay, and a view keeps the same ones as a table.
 func TestPurgeOfFutureTimestamps(t *testing.T) {
 	const now, written = 1_000_000, 1000
+	const nanoseconds = 1.8e12 // a timestamp in that unit, taken for microseconds and converted to seconds
 	kinds := []string{"partition %d del=%d/1000", "partition %d\nrow a,1 del=%d/1000",
 		"partition %d\nrow a,1 v=1@%d!50/1050", "partition %d\nrow a,1 live=%d!50/1050"}
 	for seed := range uint64(100) {
@@ -134,6 +135,7 @@ func TestPurgeOfFutureTimestamps(t *testing.T) {
 		})
 		def := *first
 		def.Options.GCGraceSeconds = []int32{0, 100, 100}[r.IntN(3)]
+		def.HasFarTimestamps = r.IntN(2) == 0
 		if seed%2 == 1 {
 			def.View = &schema.View{Base: schema.TableID{0xBA}}
 		}
@@ -141,8 +143,9 @@ func TestPurgeOfFutureTimestamps(t *testing.T) {
 		horizon := now - int64(def.Options.GCGraceSeconds)
 		held := 0
 		for key := range 2 {
-			second := []int64{written, horizon - 1, horizon, 2 * now, 1.8e12}[r.IntN(5)]
-			if def.Options.GCGraceSeconds > 0 && (second == horizon || second == 2*now) {
+			second := []int64{written, horizon - 1, horizon, 2 * now, nanoseconds}[r.IntN(5)]
+			released := second == nanoseconds && def.HasFarTimestamps
+			if def.Options.GCGraceSeconds > 0 && second >= horizon && !released {
 				held++
 			}
 			text := fmt.Sprintf(kinds[r.IntN(len(kinds))], key, second*1e6)

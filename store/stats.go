@@ -38,6 +38,7 @@ type TableInfo struct {
 	Files         int
 	FileBytes     int64
 	Partitions    int64 // an estimate: a partition counts once per SSTable
+	MaxTimestamp  int64 // of the SSTables, in microseconds; at least 0
 }
 
 // Tables lists all live tables with their sizes.
@@ -53,6 +54,7 @@ func (s *Store) Tables() []TableInfo {
 		for _, f := range v.files {
 			info.FileBytes += f.Bytes()
 			info.Partitions += f.Keys()
+			info.MaxTimestamp = max(info.MaxTimestamp, f.Meta().MaxTimestamp)
 		}
 		v.release()
 		out = append(out, info)

@@ -147,7 +147,11 @@ func TestRandomRoundHistories(t *testing.T) {
 // A statement that races with the DROP of a column can write it afterwards. That cell is visible once the column is added
 // again, so the same rule must apply to it as to the others.
 func TestOldCellsBesideDroppedColumn(t *testing.T) {
-	const dropped, old, now = 19_000 * day, 19_500 * day, 20_000 * day
+	const (
+		dropped = 19_000 * day
+		old     = 19_500 * day
+		now     = 20_000 * day
+	)
 	cell := func(column string, second int64) string { return fmt.Sprintf(" %s=1@%d", column, second*1e6) }
 	for _, c := range []struct{ written, kept string }{
 		{cell("v", old) + cell("w", now), cell("w", now)},

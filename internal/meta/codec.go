@@ -31,7 +31,7 @@ var changeTypes = func() map[string]reflect.Type {
 		Join{}, BeginMovement{}, Copied{}, EndMovement{}, AbortMovement{}, AcceptLoss{}, Cleaning{}, Cleaned{},
 		BeginReplication{}, ChangeReplicas{}, ReleaseDonors{}, Refetch{},
 		BeginRepair{}, LowerRepair{}, EndRepair{}, RepairSteps{}, DiscardRepairTimes{},
-		BeginLoad{}, EndLoad{}, ResumePurging{}, RecordBackdating{},
+		BeginLoad{}, EndLoad{}, ResumePurging{}, RecordBackdating{}, RecordFarTimestamps{},
 		CreateRole{}, AlterRole{}, DropRole{}, GrantRole{}, GrantPermissions{}, SetCIDRGroup{},
 		AddIdentity{}, DropIdentity{}, InitPagingKey{}, EditDenylist{},
 		ddl.CreateKeyspace{}, ddl.AlterKeyspace{}, ddl.DropKeyspace{}, ddl.Annotate{},

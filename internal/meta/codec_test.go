@@ -118,6 +118,7 @@ func everyChange(t testing.TB) []Change {
 		ReleaseDonors{78, []helenus.HostID{{2}}},
 		BeginLoad{schema.TableID{5}, "ctl load 1", 1700000000}, EndLoad{schema.TableID{5}, "ctl load 1", 1700000060},
 		ResumePurging{1700050000}, RecordBackdating{[]schema.TableID{{5}}, 1700000000},
+		RecordFarTimestamps{schema.TableID{5}},
 		Proposal{Change: ChangeReplicas{}, Planned: 80, Second: 1700000000},
 		Proposal{Change: DropRole{"r", true}, Authorized: 80},
 		Refetch{helenus.HostID{2}, []schema.TableID{{5}}},

@@ -107,7 +107,8 @@ func (c Publish) minLevel() Level {
 func levelOfTables(keyspaces []*schema.Keyspace) (level Level) {
 	for _, ks := range keyspaces {
 		for _, t := range ks.Tables {
-			if t.View != nil && t.View.CanonicalKeys {
+			hasCanonicalKeys := t.View != nil && t.View.CanonicalKeys
+			if hasCanonicalKeys || t.HasFarTimestamps {
 				return Level3
 			}
 			if t.PurgedBefore != 0 || t.Options.ThriftLayout() != "" {

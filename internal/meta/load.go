@@ -72,6 +72,14 @@ type ResumePurging struct {
 	Now int64 // the proposer's time, in seconds since 1970
 }
 
+// RecordFarTimestamps sets schema.Table.HasFarTimestamps. It ignores a table that is staged or no longer exists.
+type RecordFarTimestamps struct {
+	Table schema.TableID
+}
+
+// Kind implements Change.
+func (RecordFarTimestamps) Kind() string { return "record_far_timestamps" }
+
 // Kind implements Change.
 func (ResumePurging) Kind() string { return "resume_purging" }
 
@@ -81,9 +89,10 @@ func (BeginLoad) Kind() string { return "begin_load" }
 // Kind implements Change.
 func (EndLoad) Kind() string { return "end_load" }
 
-func (BeginLoad) minLevel() Level     { return Level3 }
-func (EndLoad) minLevel() Level       { return Level3 }
-func (ResumePurging) minLevel() Level { return Level3 }
+func (BeginLoad) minLevel() Level           { return Level3 }
+func (EndLoad) minLevel() Level             { return Level3 }
+func (ResumePurging) minLevel() Level       { return Level3 }
+func (RecordFarTimestamps) minLevel() Level { return Level3 }
 
 // RecordsLoads reports whether SSTables may be loaded into a table only after a BeginLoad. A staged table and one in
 // the mode schema.GCLoading need none, because they purge nothing until their job has loaded everything.
@@ -151,8 +160,18 @@ func (s *State) ResumesAt(l *TableLoads) int64 {
 
 // ImportableFrom returns the earliest write time that data may have if it is loaded into a table now, or 0 if it may
 // have any. An older row may have been deleted by a tombstone that is already purged, and loading it would bring it
-// back. Both times are in seconds since 1970.
+// back. Both times are in seconds since 1970. The result is Never if no timestamp shows that a row is new enough.
 func (s *State) ImportableFrom(t *schema.Table, now int64) int64 {
+	from := s.loadHorizon(t, now)
+	// Such a table purges tombstones without waiting for their timestamps, so they may have deleted rows with any.
+	if from > 0 && t.HasFarTimestamps {
+		return Never
+	}
+	return from
+}
+
+// loadHorizon is ImportableFrom for a table whose tombstones wait for their timestamps; see row.PurgeTime.
+func (s *State) loadHorizon(t *schema.Table, now int64) int64 {
 	var from int64
 	l := s.LoadsOf(t.ID)
 	if l != nil {
@@ -307,6 +326,26 @@ func (c ResumePurging) apply(s *State) (*State, error) {
 			n = n.withLoads(l)
 		}
 	}
+	return n, nil
+}
+
+// NeedsRecordFarTimestamps reports whether RecordFarTimestamps is possible for a table, and would have an effect.
+func (s *State) NeedsRecordFarTimestamps(id schema.TableID) bool {
+	t := s.Schema.Table(id)
+	if t == nil || t.Staged || t.HasFarTimestamps {
+		return false
+	}
+	return s.Level >= Level3 && !ddl.IsLocal(s.Schema.Keyspaces[t.Keyspace])
+}
+
+func (c RecordFarTimestamps) apply(s *State) (*State, error) {
+	if !s.NeedsRecordFarTimestamps(c.Table) {
+		return s, nil
+	}
+	t := *s.Schema.Table(c.Table)
+	t.HasFarTimestamps = true
+	n := s.clone()
+	n.Schema = s.Schema.With(s.Schema.Keyspaces[t.Keyspace].WithTable(t.Finish()))
 	return n, nil
 }
 

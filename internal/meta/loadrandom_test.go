@@ -3,6 +3,7 @@ package meta
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 
@@ -62,7 +63,7 @@ func oneOf[T any](r *rand.Rand, choices ...T) T { return choices[r.IntN(len(choi
 
 func (h *loadHistory) step() {
 	id, name := h.table().ID, oneOf(h.rand, "a", "a", "b")
-	kind := h.rand.IntN(18)
+	kind := h.rand.IntN(19)
 	if h.keepsDefaults && kind >= 3 && kind <= 5 {
 		return
 	}
@@ -94,7 +95,7 @@ func (h *loadHistory) step() {
 		if h.now > h.emptied+PurgeMargin || h.keepsDefaults {
 			h.steps = append(h.steps, "a client deletes")
 			h.tombstones = append(h.tombstones,
-				heldTombstone{time: h.now, ahead: oneOf[int64](h.rand, 0, 0, 2*loadHour, 20*loadDay)})
+				heldTombstone{time: h.now, ahead: oneOf[int64](h.rand, 0, 0, 2*loadHour, 20*loadDay, row.FarFuture/1e6)})
 		}
 	case 12:
 		h.replicate(oneOf(h.rand, "1", "3"))
@@ -102,8 +103,17 @@ func (h *loadHistory) step() {
 		h.missBeginLoad(name)
 	case 14:
 		h.repairWithWrongClock()
+	case 15:
+		h.recordFarTimestamps()
 	default:
 		h.advanceRepair()
+	}
+}
+
+// recordFarTimestamps lets a node notice that it has a tombstone from the row.FarFuture.
+func (h *loadHistory) recordFarTimestamps() {
+	if slices.ContainsFunc(h.tombstones, func(x heldTombstone) bool { return x.ahead >= row.FarFuture/1e6 }) {
+		h.commit(RecordFarTimestamps{h.table().ID})
 	}
 }
 
@@ -267,6 +277,7 @@ func (h *loadHistory) run(origin string) {
 		h.step()
 	}
 	h.commit(gcMode("repair"))
+	h.recordFarTimestamps()
 	h.commit(EndLoad{h.table().ID, "", h.now})
 	for range 6 {
 		h.now += 11 * loadDay

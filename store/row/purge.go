@@ -98,14 +98,15 @@ func tombstoneTime(t *schema.Table, written, expired int64) int64 {
 	return written
 }
 
-// farFuture is a timestamp in the year 2286. Those in nanoseconds are all later.
-const farFuture = 1e16
+// FarFuture is a timestamp in the year 2286. Those in nanoseconds are all later.
+const FarFuture = 1e16
 
 // PurgeTime returns the Unix second that the purge horizon must pass before a tombstone is purged: the later of its
 // local time and its timestamp. The age check of a load knows only the timestamps of rows, so it would otherwise accept
-// a row from the future whose tombstone is gone. It never accepts one from the farFuture.
+// a row from the future whose tombstone is gone. A tombstone from the FarFuture would stay for ever, so it waits only
+// until the table refuses all loads; see schema.Table.HasFarTimestamps.
 func PurgeTime(t *schema.Table, timestamp, localTime int64) int64 {
-	if second := timestamp / 1e6; second > localTime && timestamp < farFuture && waitsForTimestamps(t) {
+	if second := holdOf(timestamp); second > localTime && waitsForTimestamps(t) && !isReleased(t, timestamp) {
 		return second
 	}
 	return localTime
@@ -114,12 +115,20 @@ func PurgeTime(t *schema.Table, timestamp, localTime int64) int64 {
 // TimestampHolds bounds the Unix seconds until which the timestamps in a range delay purging; see PurgeTime.
 func TimestampHolds(t *schema.Table, minTimestamp, maxTimestamp int64) (least, most int64) {
 	switch {
-	case minTimestamp >= farFuture || !waitsForTimestamps(t):
+	case !waitsForTimestamps(t) || isReleased(t, minTimestamp):
 		return 0, 0
-	case maxTimestamp >= farFuture:
-		return 0, math.MaxInt64
+	case isReleased(t, maxTimestamp):
+		return 0, holdOf(maxTimestamp)
 	}
-	return max(0, minTimestamp/1e6), max(0, maxTimestamp/1e6)
+	return max(0, holdOf(minTimestamp)), max(0, holdOf(maxTimestamp))
+}
+
+// holdOf returns the Unix second of a timestamp, but at most that of the FarFuture, so that it can be shown as a date.
+func holdOf(timestamp int64) int64 { return min(timestamp, FarFuture) / 1e6 }
+
+// isReleased reports whether a timestamp is from the FarFuture, and the table no longer waits for those.
+func isReleased(t *schema.Table, timestamp int64) bool {
+	return timestamp >= FarFuture && t.HasFarTimestamps
 }
 
 // waitsForTimestamps reports whether timestamps count in a table's PurgeTime. Operators set gc_grace_seconds to 0 to

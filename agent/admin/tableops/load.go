@@ -25,6 +25,7 @@ import (
 	"helenus/internal/ring"
 	"helenus/internal/token"
 	"helenus/store"
+	"helenus/store/row"
 	"helenus/store/transfer"
 )
 
@@ -38,6 +39,7 @@ const (
 	fetchesMax        = 8  // replicas that fetch one upload at a time
 	liveCheckInterval = time.Second
 	resumeInterval    = 10 * time.Second // at which the leader looks for grace periods that have passed
+	farScanInterval   = 30 * time.Second // at which each node looks for timestamps in the row.FarFuture
 	// A load that adds SSTables records that it is active every activeSeconds. It counts as abandoned once it has not
 	// done so for abandonedSeconds.
 	activeSeconds, abandonedSeconds = 600, 3600
@@ -360,12 +362,13 @@ func (a *Admin) endLoads(ctx context.Context, r report.LoadEndRequest) (report.E
 	return report.Empty{}, a.endLoad(ctx, t, uploadName(r.Load))
 }
 
-// Controllers returns the controllers that finish loads.
+// Controllers returns the controllers that finish loads, and those that decide when their tables purge.
 func (a *Admin) Controllers() []job.Controller {
 	isIdle := func(s *meta.State) bool { return s.NextResumption() == meta.Never }
 	return []job.Controller{
 		{Kind: "offline restore", OnNode: a.loadRestores},
 		{Kind: "resume purging", OnLeader: a.resumePurging, Interval: resumeInterval, Idle: isIdle},
+		{Kind: "record far timestamps", OnNode: a.recordFarTimestamps, Interval: farScanInterval},
 	}
 }
 
@@ -377,6 +380,22 @@ func (a *Admin) resumePurging(ctx context.Context, s *meta.State) error {
 	}
 	_, err := a.opts.Metadata.Commit(ctx, meta.ResumePurging{Now: now})
 	return err
+}
+
+// recordFarTimestamps records which of this node's tables have timestamps in the row.FarFuture. Their tombstones are kept
+// until then, so a delay is harmless.
+func (a *Admin) recordFarTimestamps(ctx context.Context, s *meta.State) error {
+	for _, info := range a.opts.Store.Tables() {
+		if info.MaxTimestamp < row.FarFuture || !s.NeedsRecordFarTimestamps(info.Table.ID) {
+			continue
+		}
+		if _, err := a.opts.Metadata.Commit(ctx, meta.RecordFarTimestamps{Table: info.Table.ID}); err != nil {
+			return err
+		}
+		a.opts.Log.Info("table has timestamps after the year 2286; once it purges tombstones, loads need a TRUNCATE or "+
+			"--bring-back-deleted", "table", info.Table.QualifiedName(), "timestamp", info.MaxTimestamp)
+	}
+	return nil
 }
 
 // abandonedLoads returns the names of a table's loads that have neither ended nor been active recently.

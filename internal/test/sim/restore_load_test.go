@@ -197,6 +197,36 @@ func TestOldSnapshotIsRefusedInEveryMode(t *testing.T) {
 	}
 }
 
+// A row from the future looks new when its time has come. Only a tombstone from the row.FarFuture does not wait for that.
+func TestRowDeletedByFarTimestampIsRefused(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 3}, func(r *testCluster) {
+		const ahead = 30 * 24 * time.Hour
+		first := r.nodes[0]
+		r.define(fmt.Sprintf(createRestored, "ks.t"))
+		r.mustCtl(first, "repair pause")
+		r.must(first, helenus.All,
+			fmt.Sprintf("INSERT INTO ks.t (k, v) VALUES ('k0', 1) USING TIMESTAMP %d", first.Now().Add(ahead).UnixMicro()))
+		r.copyInto(first, "/in", r.newFiles(first))
+		r.must(first, helenus.All, fmt.Sprintf("DELETE FROM ks.t USING TIMESTAMP %d WHERE k = 'k0'", first.Now().UnixNano()))
+		r.repairAt(0)
+		r.repairAt(11 * 24 * time.Hour)
+		r.RunFor(time.Minute) // for a node to notice the timestamp
+		if got := r.compactRestored(); got != 0 {
+			t.Fatalf("%d tombstones are left", got)
+		}
+
+		r.jumpTo(ahead + time.Hour)
+		r.wantsAdvice(r.ctlError(first, "import ks t /in"), "after the year 2286", "TRUNCATE the table first")
+		r.wantsKeys("ks.t", helenus.All, 0)
+		r.must(first, helenus.All, "TRUNCATE ks.t")
+		r.mustCtl(first, "import ks t /in")
+		r.wantsKeys("ks.t", helenus.All, 1)
+		if first.State().Schema.Find("ks", "t").HasFarTimestamps {
+			t.Error("the truncated table would refuse all later loads")
+		}
+	})
+}
+
 // A table that purges by age must keep a snapshot's old tombstones until its rows have arrived.
 func TestRestoreOfOldTombstones(t *testing.T) {
 	inDeleted(t, Layout{Nodes: 1, Replicas: 1}, "", func(r *testCluster, rows, deletes map[string][]byte) {
