@@ -86,7 +86,7 @@ func gcGraceIn(fsys vfs.FS, dir string) int64 {
 func (r *blockersReport) fill(x *tool, found []transfer.Location) error {
 	state := compact.State{MemtableMinTimestamp: compact.NoMemtable}
 	gcBefore := token.Times{Plus: time.Now().Unix() - r.GCGraceSeconds}
-	def := &schema.Table{}
+	def := &schema.Table{HasFarTimestamps: true} // a node records that soon after it has stored one
 	def.Options.GCGraceSeconds = int32(min(r.GCGraceSeconds, math.MaxInt32))
 	var infos []compact.Info
 	byID := map[sstable.Descriptor]*blocker{}

@@ -584,3 +584,10 @@ func TestForgedLines(t *testing.T) {
 		}
 	}
 }
+
+func TestBlockersWithNanosecondTimestamps(t *testing.T) {
+	d := newDisk(t)
+	d.write("/a", 1, true, "partition 1\nrow 1 v=old@1700000000000000005\n")
+	d.write("/b", 1, true, "partition 1\nrow 3 v=expired@1700000000000000010!60/1000\n")
+	d.expect("expired-blockers /a /b", "blocks 1 expired sstables")
+}

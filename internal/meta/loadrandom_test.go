@@ -94,8 +94,8 @@ func (h *loadHistory) step() {
 		// With a short grace period, the age check does not allow for the deletes of the first hour.
 		if h.now > h.emptied+PurgeMargin || h.keepsDefaults {
 			h.steps = append(h.steps, "a client deletes")
-			h.tombstones = append(h.tombstones,
-				heldTombstone{time: h.now, ahead: oneOf[int64](h.rand, 0, 0, 2*loadHour, 20*loadDay, row.FarFuture/1e6)})
+			ahead := oneOf[int64](h.rand, 0, 0, 2*loadHour, 20*loadDay, row.FarFuture/1e6)
+			h.tombstones = append(h.tombstones, heldTombstone{time: h.now, ahead: ahead})
 		}
 	case 12:
 		h.replicate(oneOf(h.rand, "1", "3"))
@@ -245,6 +245,7 @@ func (h *loadHistory) publish() {
 	h.commit(Publish{Job: SetJob{Job: Job{Kind: "restore"}, Was: h.s.Job("restore").Changed}, Keyspaces: keyspaces,
 		Millis: 1000 * h.now})
 	h.tombstones = []heldTombstone{{time: h.now - 100*loadDay}}
+	h.purged = h.now - loadHour // by the table that was backed up
 }
 
 // TestRandomLoadHistories checks three things. The age check refuses every row whose tombstone is purged. A table that

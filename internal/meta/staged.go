@@ -41,7 +41,7 @@ type Publish struct {
 	// Keyspaces are merged into the schema; see ddl.Catalog.Merge. All their tables, except views, must be staged.
 	Keyspaces []*schema.Keyspace
 	Roles     *RoleImport `cbor:",omitzero"`
-	Millis    int64       `cbor:",omitzero"` // the proposer's time, for the tables that are replaced; see Drop
+	Millis    int64       `cbor:",omitzero"` // the proposer's time, for Drop and TableLoads
 	// KeepsTables makes the change fail if it would replace a table. It needs feature level 3.
 	KeepsTables bool `cbor:",omitzero"`
 }
@@ -161,9 +161,9 @@ func (c Publish) apply(s *State) (*State, error) {
 					t.QualifiedName())
 			}
 			if s.Level >= Level3 {
-				// The table is new, but has old tombstones. Without a record, it would accept rows of any age after it
-				// has purged them; see ImportableFrom.
-				n.setLoads(TableLoads{Table: t.ID, Resumed: true})
+				// The table is new, but lacks the tombstones that its source has purged, and may purge its old ones at
+				// once. Without a record, it would accept the rows that they have deleted; see ImportableFrom.
+				n.setLoads(TableLoads{Table: t.ID, Resumed: true, ImportableFrom: c.Millis / 1000})
 			}
 		}
 	}

@@ -286,8 +286,8 @@ func CheckAge(minTimestamp, maxTimestamp, from, until int64) error {
 	case from <= 0:
 		return nil
 	case from == math.MaxInt64:
-		return errors.New("this table has had timestamps after the year 2286, such as those in nanoseconds, and may have " +
-			"purged tombstones that deleted rows of any age, so deleted rows could come back. " + remedy)
+		return errors.New("this table has had timestamps after the year 2286, such as those in nanoseconds, and may " +
+			"have purged tombstones that deleted rows of any age, so deleted rows could come back. " + remedy)
 	case minTimestamp/1e6 < from:
 		data = "data from " + at(minTimestamp/1e6)
 	case maxTimestamp/1e6 > until:

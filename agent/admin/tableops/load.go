@@ -392,8 +392,8 @@ func (a *Admin) recordFarTimestamps(ctx context.Context, s *meta.State) error {
 		if _, err := a.opts.Metadata.Commit(ctx, meta.RecordFarTimestamps{Table: info.Table.ID}); err != nil {
 			return err
 		}
-		a.opts.Log.Info("table has timestamps after the year 2286; once it purges tombstones, loads need a TRUNCATE or "+
-			"--bring-back-deleted", "table", info.Table.QualifiedName(), "timestamp", info.MaxTimestamp)
+		a.opts.Log.Info("found a timestamp after the year 2286; loads will need a TRUNCATE or --bring-back-deleted",
+			"table", info.Table.QualifiedName(), "timestamp", info.MaxTimestamp)
 	}
 	return nil
 }

@@ -200,7 +200,7 @@ func TestOldSnapshotIsRefusedInEveryMode(t *testing.T) {
 // A row from the future looks new when its time has come. Only a tombstone from the row.FarFuture does not wait for that.
 func TestRowDeletedByFarTimestampIsRefused(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 3}, func(r *testCluster) {
-		const ahead = 30 * 24 * time.Hour
+		const ahead = 30 * day
 		first := r.nodes[0]
 		r.define(fmt.Sprintf(createRestored, "ks.t"))
 		r.mustCtl(first, "repair pause")
@@ -209,7 +209,7 @@ func TestRowDeletedByFarTimestampIsRefused(t *testing.T) {
 		r.copyInto(first, "/in", r.newFiles(first))
 		r.must(first, helenus.All, fmt.Sprintf("DELETE FROM ks.t USING TIMESTAMP %d WHERE k = 'k0'", first.Now().UnixNano()))
 		r.repairAt(0)
-		r.repairAt(11 * 24 * time.Hour)
+		r.repairAt(11 * day)
 		r.RunFor(time.Minute) // for a node to notice the timestamp
 		if got := r.compactRestored(); got != 0 {
 			t.Fatalf("%d tombstones are left", got)
@@ -224,6 +224,50 @@ func TestRowDeletedByFarTimestampIsRefused(t *testing.T) {
 		if first.State().Schema.Find("ks", "t").HasFarTimestamps {
 			t.Error("the truncated table would refuse all later loads")
 		}
+	})
+}
+
+// A restored table has no repair times, but lacks the tombstones that were purged before its backup.
+func TestOldSnapshotIsRefusedAfterRestore(t *testing.T) {
+	inDeleted(t, Layout{Nodes: 3}, "", func(c *testCluster, rows, _ map[string][]byte) {
+		r, first := restoring{c}, c.nodes[0]
+		r.repairAt(0)
+		r.repairAt(11 * day)
+		if got := r.compactRestored(); got != 0 {
+			t.Fatalf("%d tombstones are left", got)
+		}
+		r.operate(first, "/backup/enable", fmt.Sprintf(`{"url": %q}`, restoreURL))
+		r.runJob(first, "/backup/now", "{}", "")
+		at := r.point()
+		r.RunFor(30 * time.Second)
+		r.restore(report.RestoreRequest{Keyspace: "ks", Table: "t", Time: at})
+
+		r.copyInto(first, "/in", rows)
+		r.wantsAdvice(r.ctlError(first, "import ks t /in"), "could come back", "TRUNCATE the table first")
+		r.wantsKeys("ks.t", helenus.All, 0)
+	})
+}
+
+// An unreadable SSTable claims to have all timestamps. That must not make its table refuse loads.
+func TestCorruptSSTableHasNoFarTimestamps(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 3}, func(r *testCluster) {
+		first := r.nodes[0]
+		r.define(fmt.Sprintf(createRestored, "ks.t"))
+		r.insertKeys("ks.t", restoredRows)
+		files := r.newFiles(first)
+		r.stop(first)
+		for name := range files {
+			if strings.HasSuffix(name, ".db") {
+				r.putFiles(first, map[string][]byte{name: []byte("corrupt")})
+			}
+		}
+		r.restart(first)
+		r.RunFor(time.Minute)
+		if first.State().Schema.Find("ks", "t").HasFarTimestamps {
+			t.Error("the table has HasFarTimestamps")
+		}
+		r.mustCtl(first, "recover --lose-writes")
+		r.wantsKeys("ks.t", helenus.All, restoredRows)
 	})
 }
 
