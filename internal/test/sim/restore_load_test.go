@@ -204,10 +204,11 @@ func TestRowDeletedByFarTimestampIsRefused(t *testing.T) {
 		first := r.nodes[0]
 		r.define(fmt.Sprintf(createRestored, "ks.t"))
 		r.mustCtl(first, "repair pause")
-		r.must(first, helenus.All,
-			fmt.Sprintf("INSERT INTO ks.t (k, v) VALUES ('k0', 1) USING TIMESTAMP %d", first.Now().Add(ahead).UnixMicro()))
+		future := first.Now().Add(ahead).UnixMicro()
+		r.must(first, helenus.All, fmt.Sprintf("INSERT INTO ks.t (k, v) VALUES ('k0', 1) USING TIMESTAMP %d", future))
 		r.copyInto(first, "/in", r.newFiles(first))
-		r.must(first, helenus.All, fmt.Sprintf("DELETE FROM ks.t USING TIMESTAMP %d WHERE k = 'k0'", first.Now().UnixNano()))
+		nanos := first.Now().UnixNano()
+		r.must(first, helenus.All, fmt.Sprintf("DELETE FROM ks.t USING TIMESTAMP %d WHERE k = 'k0'", nanos))
 		r.repairAt(0)
 		r.repairAt(11 * day)
 		r.RunFor(time.Minute) // for a node to notice the timestamp
