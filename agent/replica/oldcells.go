@@ -68,6 +68,7 @@ func WithoutRepairedCells(s *meta.State, table schema.TableID, key, update []byt
 	if row.CheckReceived(update, t) != nil {
 		return update
 	}
+	// Without the dropped columns, the copy would lose newer cells that are visible once their column is added again.
 	edited, err := EditRows(update, t.WithDropped(), s.Partitioner, func(r *row.Row) {
 		if r.Liveness.Timestamp < before {
 			r.Liveness = row.NoLiveness()

@@ -72,7 +72,7 @@ type ResumePurging struct {
 	Now int64 // the proposer's time, in seconds since 1970
 }
 
-// RecordFarTimestamps sets schema.Table.HasFarTimestamps. It ignores a table that is staged or no longer exists.
+// RecordFarTimestamps sets schema.Table.HasFarTimestamps. It ignores staged, local and dropped tables.
 type RecordFarTimestamps struct {
 	Table schema.TableID
 }

@@ -463,7 +463,7 @@ func (l *Log) Recover(ctx context.Context, now time.Time) (*meta.State, error) {
 	if leader := l.Status().Leader; leader != (helenus.HostID{}) {
 		return nil, helenus.Invalid("the metadata has a leader, node %s: there is nothing to recover", leader)
 	}
-	// An old copy may name voters that have been replaced since, so it could not tell whether a majority is up.
+	// An old copy may name voters that have been replaced since, so a healthy majority would seem to be down.
 	if err := l.checkLatest(ctx); err != nil {
 		return nil, err
 	}
