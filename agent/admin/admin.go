@@ -28,6 +28,7 @@ import (
 	"helenus/agent/job"
 	"helenus/agent/lifecycle"
 	"helenus/agent/lifecycle/health"
+	"helenus/agent/load"
 	"helenus/agent/movement"
 	"helenus/agent/movement/rebalance"
 	"helenus/agent/movement/stream"
@@ -116,21 +117,31 @@ func New(r *platform.Resources, c *cluster.Cluster, s Subsystems) (*Admin, error
 	tables := tableops.New(tableops.Options{
 		Members:  c.Members,
 		Store:    s.Store,
-		Replica:  s.Replica,
 		Mover:    s.Mover,
 		Jobs:     s.Jobs,
 		Settings: r.Settings,
-		Stream:   s.Stream,
 		History:  s.Compactions,
 		Coord:    s.Coord,
-		Metadata: s.Catalog,
-		Rand:     r.Rand,
 		Started:  r.Started,
 		Now:      r.Now,
 		Log:      r.Log,
 		Clock:    c.Clock,
 
 		Statements: s.Statements,
+	})
+	loader := load.New(load.Options{
+		Tables:   tables,
+		Members:  c.Members,
+		Store:    s.Store,
+		Replica:  s.Replica,
+		Stream:   s.Stream,
+		Jobs:     s.Jobs,
+		Settings: r.Settings,
+		Metadata: s.Catalog,
+		Rand:     r.Rand,
+		Now:      r.Now,
+		Log:      r.Log,
+		Clock:    c.Clock,
 	})
 	repairs := manual.New(manual.Options{
 		Members:  c.Members,
@@ -157,7 +168,7 @@ func New(r *platform.Resources, c *cluster.Cluster, s Subsystems) (*Admin, error
 		Log:      log,
 	})
 	a.Controllers = append(rebalancer.Controllers(), scheduler.Controller())
-	a.Controllers = append(a.Controllers, tables.Controllers()...)
+	a.Controllers = append(a.Controllers, loader.Controllers()...)
 
 	a.recorder = newRecorder(r, c, s)
 	a.archive = history.OpenArchive(r.PlainFS, r.DataDir(), a.recorder, r.Events, r.Log)
@@ -187,8 +198,8 @@ func New(r *platform.Resources, c *cluster.Cluster, s Subsystems) (*Admin, error
 
 	*r.Operations = slices.Concat(s.Handlers, r.Settings.Handlers(s.Catalog), batchlog.Handlers(s.Coord.Batchlog()))
 	for _, part := range []interface{ Handlers() operation.Handlers }{
-		status, s.Jobs, s.Service, r.Loggers, c.Credentials.TLS, a.Ring, tables, repairs, rebalancer, scheduler,
-		a.diagnose, s.Backup, s.Feeds, a.recorder, statements, r.Logs, r.Events, c.Audit, &usage{r, c, s},
+		status, s.Jobs, s.Service, r.Loggers, c.Credentials.TLS, a.Ring, tables, loader, repairs, rebalancer,
+		scheduler, a.diagnose, s.Backup, s.Feeds, a.recorder, statements, r.Logs, r.Events, c.Audit, &usage{r, c, s},
 		&metalog.Admin{Log: c.Log, Now: c.Clock.Now},
 		&gossip.Admin{Gossip: c.Gossip, Self: c.ID(), Service: s.Service, Seeds: c, Log: r.Log},
 		&hint.Admin{Hints: s.Hints, States: c.Log, Members: c.Members},

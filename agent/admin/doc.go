@@ -6,13 +6,13 @@
 //   - relay forwards an operation to another node over the wire.
 //   - console renders the read-only web pages.
 //   - nodestatus reports on the node as a whole: ctl status, info, netstats and tpstats, metrics and system views.
-//   - tableops has the operations on this node's tables, such as flush, compact, cleanup, snapshot and import.
+//   - tableops has the operations on this node's tables, such as flush, compact, cleanup and snapshot.
 //   - ringops has those that change the ring or replication, such as decommission, move and removenode.
 //   - diagnose collects what ctl doctor needs, and profiles.
 //   - history records recent load, events and log records.
 //
-// An operation that concerns only one subsystem is handled there: see the Handlers methods of backup, repair/manual,
-// hint and others. New collects them all.
+// An operation that concerns only one subsystem is handled there: see the Handlers methods of backup, load,
+// repair/manual, hint and others. New collects them all.
 //
 // # The life of an operation
 //

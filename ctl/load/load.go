@@ -1,7 +1,7 @@
 // Package load implements ctl load, which sends SSTables to their replicas.
 //
 // A Loader cuts each SSTable into pieces by token, and uploads them as excerpts to one node, which passes them on (see
-// agent/admin/tableops). It records the pieces that all their replicas have in a journal, so that a later run can skip
+// agent/load). It records the pieces that all their replicas have in a journal, so that a later run can skip
 // them. Loading a piece twice does no harm, because its cells keep their timestamps. An SSTable in a format that nodes
 // do not read is converted first, one piece at a time.
 //

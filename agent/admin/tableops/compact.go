@@ -255,7 +255,7 @@ func (a *Admin) scrub(ctx context.Context, r report.ScrubRequest, p *job.Progres
 }
 
 func (a *Admin) thresholds(_ context.Context, r report.TablesRequest) (out report.CompactionThresholds, err error) {
-	t, err := a.oneTable(r.Keyspace, strings.Join(r.Tables, ","))
+	t, err := a.Table(r.Keyspace, strings.Join(r.Tables, ","))
 	if err != nil {
 		return out, err
 	}
@@ -265,7 +265,7 @@ func (a *Admin) thresholds(_ context.Context, r report.TablesRequest) (out repor
 }
 
 func (a *Admin) setThresholds(_ context.Context, r report.CompactionThresholds) (report.Empty, error) {
-	t, err := a.oneTable(r.Keyspace, r.Table)
+	t, err := a.Table(r.Keyspace, r.Table)
 	switch {
 	case err != nil:
 	case r.Min > r.Max:

@@ -17,7 +17,7 @@ import (
 
 // rebuildIndex rebuilds some secondary indexes of a table.
 func (a *Admin) rebuildIndex(ctx context.Context, r report.IndexesRequest, p *job.Progress) error {
-	t, err := a.oneTable(r.Keyspace, r.Table)
+	t, err := a.Table(r.Keyspace, r.Table)
 	if err != nil {
 		return err
 	}

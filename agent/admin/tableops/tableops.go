@@ -1,5 +1,5 @@
-// Package tableops implements the admin operations on one node's tables: flush, compaction, cleanup, scrub, import,
-// load, snapshots, index rebuilds and statistics. It also renders the system tables and the metrics that describe them.
+// Package tableops implements the admin operations on one node's tables: flush, compaction, cleanup, scrub,
+// snapshots, index rebuilds and statistics. It also renders the system tables and the metrics that describe them.
 //
 // It validates requests against the cluster metadata, runs the long ones as local jobs, and leaves the work itself to
 // package store. Errors that nodetool also has keep nodetool's text.
@@ -11,23 +11,17 @@ import (
 	"slices"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
 	"helenus/agent/clock"
-	"helenus/agent/cluster/catalog"
 	"helenus/agent/cluster/members"
 	"helenus/agent/config/liveconfig"
 	"helenus/agent/coord"
 	"helenus/agent/job"
 	"helenus/agent/movement"
-	"helenus/agent/movement/stream"
 	"helenus/agent/query/stats"
 	"helenus/agent/query/system"
-	"helenus/agent/replica"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/schema"
-	"helenus/internal/lock"
 	"helenus/store"
 )
 
@@ -37,15 +31,11 @@ type Options struct {
 
 	Members  *members.Directory
 	Store    *store.Store
-	Replica  *replica.Replica
 	Mover    *movement.Mover
-	Stream   *stream.Stream
 	Jobs     *job.Runner
 	Settings *liveconfig.Settings
 	History  *CompactionHistory
 	Coord    *coord.Coordinator
-	Metadata *catalog.Catalog
-	Rand     func([]byte)
 	Started  time.Time
 	Now      func() time.Time
 	Log      *slog.Logger
@@ -54,14 +44,11 @@ type Options struct {
 
 // Admin serves the operations on this node's tables.
 type Admin struct {
-	opts    Options
-	uploads *semaphore.Weighted
-	// refreshing is held during a refresh. A second one could find only a part of the SSTables that the first is moving.
-	refreshing lock.Mutex
+	opts Options
 }
 
 // New returns an Admin.
-func New(opts Options) *Admin { return &Admin{opts: opts, uploads: semaphore.NewWeighted(uploadsMax)} }
+func New(opts Options) *Admin { return &Admin{opts: opts} }
 
 // Handlers returns the operations of this package.
 func (a *Admin) Handlers() operation.Handlers {
@@ -74,15 +61,8 @@ func (a *Admin) Handlers() operation.Handlers {
 		job.HandleResumable(jobs, operation.Cleanup, a.cleanup),
 		job.HandleResumable(jobs, operation.Rewrite, a.rewrite),
 		job.HandleResumable(jobs, operation.RebuildIndex, a.rebuildIndex),
-		job.Handle(jobs, operation.Import, a.importFiles),
 		job.Handle(jobs, operation.Scrub, a.scrub),
 		operation.Flush.By(a.flush),
-		operation.Refresh.By(a.refresh),
-		operation.LoadPlan.By(a.planLoad),
-		operation.Load.By(a.load),
-		operation.LoadFetch.By(a.fetchLoad),
-		operation.LoadEnd.By(a.endLoads),
-		operation.LoadStage.By(a.stage),
 		operation.TableStats.By(a.tableStats),
 		operation.TableTroubles.By(a.troubles),
 		operation.LargePartitions.By(a.largePartitions),
@@ -134,4 +114,16 @@ func (a *Admin) Tables(r report.TablesRequest) ([]*schema.Table, error) {
 		}
 	}
 	return out, nil
+}
+
+// Table returns the table with the given name, or a NotFound error.
+func (a *Admin) Table(keyspace, table string) (*schema.Table, error) {
+	tables, err := a.Tables(report.TablesRequest{Keyspace: keyspace, Tables: []string{table}})
+	if err == nil && (keyspace == "" || len(tables) != 1) {
+		err = report.Errorf(report.NotFound, "Unknown keyspace/cf pair (%s.%s)", keyspace, table)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return tables[0], nil
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"helenus/agent/load"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
 	"helenus/internal/cql/schema"
@@ -131,7 +132,7 @@ func loadHold(state *meta.State, t *schema.Table) report.Hold {
 	loads := state.LoadsOf(t.ID)
 	if len(loads.Running) > 0 {
 		return report.Hold{Why: "an unfinished load (" + loads.Running[0].Name + ") may add the deleted rows",
-			Until: "that load and its grace period end", Release: "finish the load, or run " + endLoadCommand(t)}
+			Until: "that load and its grace period end", Release: "finish the load, or run " + load.EndCommand(t)}
 	}
 	if at := state.ResumesAt(loads); at != meta.Never {
 		after := time.Unix(at, 0).UTC()
@@ -315,7 +316,7 @@ func (a *Admin) troubles(context.Context, report.Empty) (report.TableTroubles, e
 		if n := len(f.Sizes); large > 0 && n > 0 && f.Sizes[n-1].Begin > large {
 			one.LargePartitionBytes = f.Sizes[n-1].Begin
 		}
-		one.AbandonedLoads = a.abandonedLoads(f.Table)
+		one.AbandonedLoads = load.Abandoned(a.opts.Members.State(), f.Table, a.opts.Clock.Now())
 		hasGarbage := one.Retention.HeavyRead != nil || one.Retention.WastesSpace
 		if hasGarbage || one.LargePartitionBytes > 0 || len(one.AbandonedLoads) > 0 {
 			out.Tables = append(out.Tables, one)

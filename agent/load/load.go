@@ -1,4 +1,4 @@
-package tableops
+package load
 
 import (
 	"cmp"
@@ -28,11 +28,6 @@ import (
 	"helenus/store/row"
 	"helenus/store/transfer"
 )
-
-// This file adds an operator's SSTables to a table. They are first staged and checked on one node: as an upload of ctl
-// load, or from its own disk by ctl import, ctl refresh or an offline restore. That node then records the load in the
-// metadata, and has each replica fetch its ranges by streaming. An operator can often reach only one admin port,
-// because the others listen on loopback or lie behind ssh, so ctl load does not send to the replicas itself.
 
 const (
 	uploadsMax        = 16 // concurrent uploads to one node
@@ -67,7 +62,7 @@ type load struct {
 
 // localLoad returns a load of this node's own files. A repeated command gets the same name, so it ends the load that a
 // failure has left unfinished.
-func (a *Admin) localLoad(t *schema.Table, bringBackDeleted bool) *load {
+func (a *Loader) localLoad(t *schema.Table, bringBackDeleted bool) *load {
 	s := a.opts.Members.State()
 	where := a.opts.Members.Self().String()
 	if n := s.Node(a.opts.Members.Self()); n != nil {
@@ -103,7 +98,7 @@ func tableVersion(s *meta.State, t *schema.Table) string {
 //
 // It returns an error while the table's data is moving. A new replica may already have finished streaming and would
 // miss the rows, which the old one would later clean up.
-func (a *Admin) loadTarget(ctx context.Context, spec loadSpec, planned meta.Epoch) (l loadTarget, err error) {
+func (a *Loader) loadTarget(ctx context.Context, spec loadSpec, planned meta.Epoch) (l loadTarget, err error) {
 	if err := a.opts.Replica.Confirm(ctx, max(planned, a.opts.Members.State().Epoch)); err != nil {
 		return l, err
 	}
@@ -126,9 +121,9 @@ func (a *Admin) loadTarget(ctx context.Context, spec loadSpec, planned meta.Epoc
 }
 
 // tableOf returns the table that a load adds its SSTables to.
-func (a *Admin) tableOf(spec loadSpec) (*schema.Table, error) {
+func (a *Loader) tableOf(spec loadSpec) (*schema.Table, error) {
 	if spec.isRestore {
-		return a.oneTable(spec.keyspace, spec.table)
+		return a.opts.Tables.Table(spec.keyspace, spec.table)
 	}
 	return a.loadTable(spec.keyspace, spec.table, spec.staged)
 }
@@ -148,7 +143,7 @@ func isNodeLocal(p *ring.Placement) bool {
 }
 
 // checkData returns an error if staged SSTables must not be added to a table now.
-func (a *Admin) checkData(l loadTarget, staged *transfer.Staging) error {
+func (a *Loader) checkData(l loadTarget, staged *transfer.Staging) error {
 	s := a.opts.Members.State()
 	t := s.Schema.Table(l.def.ID)
 	// A client would otherwise report success although its earlier uploads are gone.
@@ -167,7 +162,7 @@ func (a *Admin) checkData(l loadTarget, staged *transfer.Staging) error {
 }
 
 // replicas returns the nodes that replicate a table, each with its ranges. It fails if one of them is down.
-func (a *Admin) replicas(l loadTarget) (nodes []*meta.Node, ranges [][]token.Range, err error) {
+func (a *Loader) replicas(l loadTarget) (nodes []*meta.Node, ranges [][]token.Range, err error) {
 	hasNoReplica := func(r ring.RangeReplicas) bool { return len(r.Replicas) == 0 }
 	if isNodeLocal(l.placement) || slices.ContainsFunc(l.placement.Ranges(), hasNoReplica) {
 		return nil, nil, report.Errorf(report.Invalid, "cannot load into table %s, because its keyspace has no "+
@@ -190,7 +185,7 @@ func errReplicaDown(n *meta.Node) error {
 }
 
 // planLoad makes the checks that need no data, so that a client learns of a problem before it reads any SSTable.
-func (a *Admin) planLoad(ctx context.Context, r report.LoadPlanRequest) (report.LoadPlan, error) {
+func (a *Loader) planLoad(ctx context.Context, r report.LoadPlanRequest) (report.LoadPlan, error) {
 	l, err := a.loadTarget(ctx, loadSpec{keyspace: r.Keyspace, table: r.Table, staged: r.Staged}, 0)
 	if err != nil {
 		return report.LoadPlan{}, err
@@ -203,7 +198,7 @@ func (a *Admin) planLoad(ctx context.Context, r report.LoadPlanRequest) (report.
 }
 
 // load receives an upload, and returns when it is durable on all its replicas. After an error, some may have it.
-func (a *Admin) load(ctx context.Context, r report.LoadRequest) (_ report.Empty, err error) {
+func (a *Loader) load(ctx context.Context, r report.LoadRequest) (_ report.Empty, err error) {
 	if r.Body == nil || r.Bytes <= 0 {
 		return report.Empty{}, report.Errorf(report.Invalid, "load needs a body and its size, and cannot be forwarded")
 	}
@@ -232,7 +227,7 @@ func (a *Admin) load(ctx context.Context, r report.LoadRequest) (_ report.Empty,
 }
 
 // receive stages the body of an upload.
-func (a *Admin) receive(in *store.Incoming, r report.LoadRequest) error {
+func (a *Loader) receive(in *store.Incoming, r report.LoadRequest) error {
 	if err := a.opts.Store.CheckSpaceFor(min(r.Bytes, 1<<60)); err != nil {
 		return report.Errorf(report.Conflict, "the node cannot hold the upload: %v", err)
 	}
@@ -268,7 +263,7 @@ type route struct {
 }
 
 // route checks staged SSTables and chooses their replicas, as of the current metadata.
-func (a *Admin) route(ctx context.Context, x *load, staged *transfer.Staging) (to route, err error) {
+func (a *Loader) route(ctx context.Context, x *load, staged *transfer.Staging) (to route, err error) {
 	if to.loadTarget, err = a.loadTarget(ctx, x.loadSpec, 0); err != nil {
 		return to, err
 	}
@@ -296,7 +291,7 @@ func (a *Admin) route(ctx context.Context, x *load, staged *transfer.Staging) (t
 
 // add adds staged SSTables to their table. ingest adds all of them to this node's store. After an error, some replicas
 // may have them.
-func (a *Admin) add(ctx context.Context, x *load, staged *transfer.Staging, ingest func() error) error {
+func (a *Loader) add(ctx context.Context, x *load, staged *transfer.Staging, ingest func() error) error {
 	// The checks come first, so that a load that is refused does not suspend purging.
 	to, err := a.route(ctx, x, staged)
 	if err != nil {
@@ -321,7 +316,7 @@ func (a *Admin) add(ctx context.Context, x *load, staged *transfer.Staging, inge
 }
 
 // beginLoad records a load in the metadata, unless that was done recently. This node has applied it on return.
-func (a *Admin) beginLoad(ctx context.Context, x *load, t *schema.Table) error {
+func (a *Loader) beginLoad(ctx context.Context, x *load, t *schema.Table) error {
 	s, now := a.opts.Metadata.State(), a.opts.Clock.Now().Unix()
 	if !s.RecordsLoads(t) {
 		return nil
@@ -336,23 +331,24 @@ func (a *Admin) beginLoad(ctx context.Context, x *load, t *schema.Table) error {
 }
 
 // endLoad ends the load with a name, or all loads of the table if that is empty.
-func (a *Admin) endLoad(ctx context.Context, t *schema.Table, name string) error {
+func (a *Loader) endLoad(ctx context.Context, t *schema.Table, name string) error {
 	if s := a.opts.Members.State(); !s.RecordsLoads(t) && s.LoadsOf(t.ID) == nil {
 		return nil
 	}
 	end := meta.EndLoad{Table: t.ID, Name: name, Now: a.opts.Clock.Now().Unix()}
 	if _, err := a.opts.Metadata.Commit(ctx, end); err != nil {
 		return report.Errorf(report.Conflict, "cannot record the end of the load into table %s, which purges no "+
-			"tombstones until you run %s: %v", t.QualifiedName(), endLoadCommand(t), err)
+			"tombstones until you run %s: %v", t.QualifiedName(), EndCommand(t), err)
 	}
 	return nil
 }
 
-func endLoadCommand(t *schema.Table) string { return "ctl endload " + t.Keyspace + " " + t.Name }
+// EndCommand returns the command that ends all loads of a table.
+func EndCommand(t *schema.Table) string { return "ctl endload " + t.Keyspace + " " + t.Name }
 
 // endLoads serves the end of ctl load, and ctl endload.
-func (a *Admin) endLoads(ctx context.Context, r report.LoadEndRequest) (report.Empty, error) {
-	t, err := a.oneTable(r.Keyspace, r.Table)
+func (a *Loader) endLoads(ctx context.Context, r report.LoadEndRequest) (report.Empty, error) {
+	t, err := a.opts.Tables.Table(r.Keyspace, r.Table)
 	if err != nil {
 		return report.Empty{}, err
 	}
@@ -363,7 +359,7 @@ func (a *Admin) endLoads(ctx context.Context, r report.LoadEndRequest) (report.E
 }
 
 // Controllers returns the controllers that finish loads, and those that decide when their tables purge.
-func (a *Admin) Controllers() []job.Controller {
+func (a *Loader) Controllers() []job.Controller {
 	isIdle := func(s *meta.State) bool { return s.NextResumption() == meta.Never }
 	return []job.Controller{
 		{Kind: "offline restore", OnNode: a.loadRestores},
@@ -373,7 +369,7 @@ func (a *Admin) Controllers() []job.Controller {
 }
 
 // resumePurging records that the grace period after a load has passed.
-func (a *Admin) resumePurging(ctx context.Context, s *meta.State) error {
+func (a *Loader) resumePurging(ctx context.Context, s *meta.State) error {
 	now := a.opts.Clock.Now().Unix()
 	if now < s.NextResumption() {
 		return nil
@@ -384,7 +380,7 @@ func (a *Admin) resumePurging(ctx context.Context, s *meta.State) error {
 
 // recordFarTimestamps records which of this node's tables have timestamps in the row.FarFuture. Their tombstones are kept
 // until then, so a delay is harmless.
-func (a *Admin) recordFarTimestamps(ctx context.Context, s *meta.State) error {
+func (a *Loader) recordFarTimestamps(ctx context.Context, s *meta.State) error {
 	for _, info := range a.opts.Store.Tables() {
 		if info.MaxTimestamp < row.FarFuture || !s.NeedsRecordFarTimestamps(info.Table.ID) {
 			continue
@@ -398,14 +394,14 @@ func (a *Admin) recordFarTimestamps(ctx context.Context, s *meta.State) error {
 	return nil
 }
 
-// abandonedLoads returns the names of a table's loads that have neither ended nor been active recently.
-func (a *Admin) abandonedLoads(t *schema.Table) (names []string) {
-	loads := a.opts.Members.State().LoadsOf(t.ID)
+// Abandoned returns the names of a table's loads that have neither ended nor been active recently.
+func Abandoned(s *meta.State, t *schema.Table, now time.Time) (names []string) {
+	loads := s.LoadsOf(t.ID)
 	if loads == nil {
 		return nil
 	}
 	for _, l := range loads.Running {
-		if a.opts.Clock.Now().Unix()-l.Active > abandonedSeconds {
+		if now.Unix()-l.Active > abandonedSeconds {
 			names = append(names, l.Name)
 		}
 	}
@@ -414,7 +410,7 @@ func (a *Admin) abandonedLoads(t *schema.Table) (names []string) {
 
 // distribute has each replica fetch and add its share of staged SSTables. If this node replicates everything, it does
 // not stream a copy to itself. keep then tells the caller to ingest the staged SSTables.
-func (a *Admin) distribute(ctx context.Context, to route, staged *transfer.Staging) (keep bool, err error) {
+func (a *Loader) distribute(ctx context.Context, to route, staged *transfer.Staging) (keep bool, err error) {
 	exports, err := staged.Split(ctx, to.ranges)
 	if err != nil {
 		return false, err
@@ -437,7 +433,7 @@ func (a *Admin) distribute(ctx context.Context, to route, staged *transfer.Stagi
 }
 
 // send has a replica fetch an export, and closes that. It fails if the replica goes down.
-func (a *Admin) send(ctx context.Context, to, self *meta.Node, x *transfer.Export, r report.LoadFetchRequest) error {
+func (a *Loader) send(ctx context.Context, to, self *meta.Node, x *transfer.Export, r report.LoadFetchRequest) error {
 	// The client limits the rate of a load. The limit on all of this node's streaming is meant for its own share of a
 	// movement, and would be divided among the replicas of the whole cluster.
 	var throttle func(context.Context, int64) error
@@ -469,7 +465,7 @@ func (a *Admin) send(ctx context.Context, to, self *meta.Node, x *transfer.Expor
 }
 
 // fetchLoad streams this replica's share of an upload from the node that has staged it.
-func (a *Admin) fetchLoad(ctx context.Context, r report.LoadFetchRequest) (report.Empty, error) {
+func (a *Loader) fetchLoad(ctx context.Context, r report.LoadFetchRequest) (report.Empty, error) {
 	spec := loadSpec{keyspace: r.Keyspace, table: r.Table, staged: r.Staged, version: r.Version,
 		bringBackDeleted: r.BringBackDeleted}
 	l, err := a.loadTarget(ctx, spec, meta.Epoch(r.Epoch))
@@ -494,7 +490,7 @@ func (a *Admin) fetchLoad(ctx context.Context, r report.LoadFetchRequest) (repor
 
 // ingestLoaded adds staged SSTables to this node's table by calling ingest. The store rejects them if the table is
 // truncated after the check here. It fails if the replicas have changed since they were chosen.
-func (a *Admin) ingestLoaded(l loadTarget, staged *transfer.Staging, ingest func() error) error {
+func (a *Loader) ingestLoaded(l loadTarget, staged *transfer.Staging, ingest func() error) error {
 	if err := a.checkData(l, staged); err != nil {
 		return err
 	}

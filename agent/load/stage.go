@@ -1,4 +1,4 @@
-package tableops
+package load
 
 import (
 	"context"
@@ -16,7 +16,7 @@ import (
 const stageJob = "migrate"
 
 // loadTable returns the table to load into: the live one, or its staged copy.
-func (a *Admin) loadTable(keyspace, table string, staged bool) (*schema.Table, error) {
+func (a *Loader) loadTable(keyspace, table string, staged bool) (*schema.Table, error) {
 	live, err := a.importTable(keyspace, table)
 	if err != nil || !staged {
 		return live, err
@@ -50,7 +50,7 @@ func stagedCopy(s *meta.State, live *schema.Table) *schema.Table {
 	return t
 }
 
-func (a *Admin) stage(ctx context.Context, r report.LoadStageRequest) (report.Empty, error) {
+func (a *Loader) stage(ctx context.Context, r report.LoadStageRequest) (report.Empty, error) {
 	if err := a.opts.Replica.Confirm(ctx, a.opts.Members.State().Epoch); err != nil {
 		return report.Empty{}, err
 	}
@@ -73,7 +73,7 @@ func (a *Admin) stage(ctx context.Context, r report.LoadStageRequest) (report.Em
 }
 
 // stageChanges returns the changes of the metadata that carry out a request.
-func (a *Admin) stageChanges(s *meta.State, r report.LoadStageRequest) (out []meta.Change, err error) {
+func (a *Loader) stageChanges(s *meta.State, r report.LoadStageRequest) (out []meta.Change, err error) {
 	job := meta.SetJob{Job: meta.Job{Kind: stageJob}}
 	if old := s.Job(stageJob); old != nil {
 		job.Was = old.Changed
