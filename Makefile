@@ -17,15 +17,21 @@ GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.10.0
 PKG         ?= ./internal/test/sim ./...
 FUZZTIME    ?= 30s
 
-.PHONY: up down demo site build test test-long test-hosts test-image test-memory test-real-size test-concurrency soak fmt vet check lint vuln bench bench-all bench-store bench-peer bench-backup charts clients sim fuzz freeze pgo dist packages image
+.PHONY: help up down demo site build test test-long test-hosts test-image test-memory test-real-size test-concurrency soak fmt vet check lint vuln bench bench-all bench-store bench-peer bench-backup charts clients sim fuzz freeze pgo dist packages image
 
 # With its default GOGC, the compiler spends a fifth of its time collecting garbage.
 build fmt vet lint: export GOGC ?= 400
+
+# Print this list.
+help:
+	@echo 'Usage: make TARGET. The comments in the Makefile describe the options.'
+	@awk -f .ci/help.awk Makefile
 
 # Start a three-node cluster on this machine, in the background. Running it again is harmless.
 up: build
 	@$(BIN)/ctl up $(if $(wildcard .lab),,--nodes 3)
 
+# Stop the cluster of make up, and keep its data.
 down:
 	@$(BIN)/ctl down
 
@@ -37,15 +43,16 @@ demo: build
 site:
 	@.ci/site/build
 
+# Build helenus-agent and ctl into bin/.
 build:
 	@mkdir -p $(BIN)
 	go build -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cmd/helenus-agent ./cmd/ctl
 
-# The everyday tests; CI=true adds the slow ones. The output ends with the skipped tests and the reasons.
+# Run the everyday tests; CI=true adds the slow ones. The output ends with the skipped tests and the reasons.
 test:
 	@.ci/test -short $(PKG)
 
-# Also the long tests: more seeds, larger data, and real processes that are killed.
+# Also run the long tests: more seeds, larger data, and real processes that are killed.
 test-long:
 	@.ci/test $(PKG)
 
@@ -65,14 +72,15 @@ test-image:
 fmt:
 	go run $(GOLANGCI) fmt
 
-# go vet, and the rules of docs/style.md that a test can check.
+# Run go vet, and check the rules of docs/style.md that a program can check.
 vet:
 	go vet ./...
 	go test ./internal/test/tidy
 
+# Run make vet and make test.
 check: vet test
 
-# The linters and formatters of .golangci.yml, and actionlint for the GitHub workflows.
+# Run the linters and formatters of .golangci.yml, and actionlint for the GitHub workflows.
 lint:
 	go run $(GOLANGCI) run ./...
 	go run $(ACTIONLINT)
@@ -82,6 +90,7 @@ lint:
 vuln:
 	go run $(GOVULNCHECK) $(if $(VULNDB),-db $(VULNDB)) ./...
 
+# Run the Go benchmarks of PKG, COUNT= times each.
 bench:
 	go test -run '^$$' -bench . -benchmem -count $(or $(COUNT),10) $(PKG)
 
@@ -131,15 +140,16 @@ clients:
 test-memory:
 	HELENUS_SOAK=1 go test ./internal/test/e2e -count=1 -timeout 6h -v -run '^TestBounded' $(PARTITIONS:%=-partitions=%)
 
-# Run five nodes under a checked load with repairs, backups and restarts, and plot their resources in bin/soak.svg.
+# Run five nodes under a checked load with repairs, backups and restarts. Their resources are plotted in bin/soak.svg.
 # LENGTH= is the duration and RATE= the requests per second. Linux only.
 soak:
 	@mkdir -p $(BIN)
 	go test ./internal/test/e2e -count=1 -timeout 0 -v -run '^TestSoak$$' -soak=$(or $(LENGTH),45m) \
 		$(RATE:%=-soak-rate=%) -out=$(abspath $(BIN)/soak.svg)
 
-# Take four nodes with MIB= of data each (default 4096) through a kill, a join, balancing, a lost disk, a repair, a view
-# build and a restore, under a checked load, and plot their resources in bin/real-size.svg. Needs Linux and root.
+# Test with gigabytes of data. It takes four nodes with MIB= of data each (default 4096) through a kill, a join,
+# balancing, a lost disk, a repair, a view build and a restore, under a checked load, and plots their resources in
+# bin/real-size.svg. Needs Linux and root.
 test-real-size:
 	@mkdir -p $(BIN)
 	go test ./internal/test/e2e -count=1 -timeout 3h -v -run '^TestRealSize$$' -real-size=$(or $(MIB),4096) \
