@@ -82,15 +82,15 @@ func TestCounterIsResentOnlyToNextGeneration(t *testing.T) {
 func TestReplannedCounterIsStoredByLeader(t *testing.T) {
 	run(t, three, func(c *nodes) {
 		k, table := c.key(0), c.counters("ks").ID
-		fenced := c.apply(c.state, meta.Refetch{Host: hostID(0), Tables: []schema.TableID{table}})
-		c.learn(fenced, 1, 2)
+		refetching := c.apply(c.state, meta.Refetch{Host: hostID(0), Tables: []schema.TableID{table}})
+		c.learn(refetching, 1, 2)
 		result := make(chan error, 1)
 		go func() { result <- c.add(0, helenus.All, "ks", k, 1) }()
 		time.Sleep(soon)
 		if _, err := c.all[0].store.Cleanup(c.Context(), table, nil, nil); err != nil {
 			c.Fatal(err)
 		}
-		c.learn(fenced, 0)
+		c.learn(refetching, 0)
 		if err := <-result; err != nil {
 			c.Fatal(err)
 		}

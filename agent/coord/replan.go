@@ -14,7 +14,7 @@ import (
 	"helenus/store/row"
 )
 
-// A replica rejects requests that were planned before the replicas of some token changed; see agent/replica/fence.go.
+// A replica rejects requests that were planned before the replicas of some token changed; see agent/replica/barrier.go.
 // If the remaining replicas cannot reach the consistency level, the request is replanned from scratch with newer
 // metadata, and responses to the old plan are discarded. Clients only see higher latency. The same happens if the
 // request's table has been truncated; see agent/replica/retired.go.

@@ -151,10 +151,10 @@ func TestLocalJobResumesFromCursor(t *testing.T) {
 	})
 }
 
-// heldFence confirms an epoch only when it is received from the channel.
-type heldFence chan meta.Epoch
+// heldConfirmer confirms an epoch only when it is received from the channel.
+type heldConfirmer chan meta.Epoch
 
-func (f heldFence) Confirm(ctx context.Context, e meta.Epoch) error {
+func (f heldConfirmer) Confirm(ctx context.Context, e meta.Epoch) error {
 	select {
 	case f <- e:
 		return nil
@@ -165,13 +165,13 @@ func (f heldFence) Confirm(ctx context.Context, e meta.Epoch) error {
 
 func TestJobsWaitForEarlierWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m, fence := newMetadata(t), make(heldFence)
+		m, confirmer := newMetadata(t), make(heldConfirmer)
 		r, err := Open(Options{FS: vfstest.NewMem(), States: m, Log: slog.New(slog.DiscardHandler)})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer r.Close()
-		r.Connect(fence)
+		r.Connect(confirmer)
 		ran := 0
 		start := func() {
 			if _, err := r.Start("scan", "t", func(context.Context, *Progress) error {
@@ -184,9 +184,9 @@ func TestJobsWaitForEarlierWrites(t *testing.T) {
 		}
 		start()
 		if ran != 0 {
-			t.Fatal("the job did not wait for the fence")
+			t.Fatal("the job did not wait for the confirmer")
 		}
-		if got := <-fence; got != m.State().Epoch {
+		if got := <-confirmer; got != m.State().Epoch {
 			t.Errorf("confirmed epoch %d, want %d", got, m.State().Epoch)
 		}
 		synctest.Wait()

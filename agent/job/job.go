@@ -61,8 +61,8 @@ type Options struct {
 	OnFailure func(report.Job)
 }
 
-// Fence tracks the running requests of a node. *replica.Replica implements it.
-type Fence interface {
+// Confirmer confirms epochs. *replica.Replica implements it with its epoch barrier.
+type Confirmer interface {
 	// Confirm waits for the requests that were admitted before epoch e.
 	Confirm(ctx context.Context, e meta.Epoch) error
 }
@@ -75,11 +75,11 @@ type Runner struct {
 	wg     sync.WaitGroup
 
 	// Lock order: saving, mu, Progress.mu.
-	mu     checked.Mutex
-	jobs   map[string]*entry // guarded by mu
-	closed bool              // guarded by mu
-	fence  Fence             // guarded by mu; nil until Connect
-	// confirmed is an epoch that the fence has confirmed. It is guarded by mu.
+	mu        checked.Mutex
+	jobs      map[string]*entry // guarded by mu
+	closed    bool              // guarded by mu
+	confirmer Confirmer         // guarded by mu; nil until Connect
+	// confirmed is an epoch that the confirmer has confirmed. It is guarded by mu.
 	confirmed meta.Epoch
 	// resumers holds, for each kind of job, the function that turns a stored request back into work. It is filled
 	// before Resume and is read-only afterwards.
@@ -222,11 +222,11 @@ func Open(opts Options) (*Runner, error) {
 
 func (r *Runner) name() string { return vfs.Join(r.opts.Dir, fileName) }
 
-// Connect adds the fence, which is created after the Runner. It must be called before the node's first write.
-func (r *Runner) Connect(f Fence) {
+// Connect adds the confirmer, which is created after the Runner. It must be called before the node's first write.
+func (r *Runner) Connect(f Confirmer) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.fence = f
+	r.confirmer = f
 }
 
 // Start runs a local job in a new goroutine and returns at once. The job's context is cancelled by Cancel and by Close.
@@ -332,16 +332,16 @@ func (r *Runner) start(e *entry, run work) (report.Job, error) {
 // miss it too.
 func (r *Runner) awaitEarlierWrites(ctx context.Context) error {
 	r.mu.Lock()
-	fence, confirmed := r.fence, r.confirmed
+	confirmer, confirmed := r.confirmer, r.confirmed
 	r.mu.Unlock()
-	if fence == nil {
+	if confirmer == nil {
 		return nil
 	}
 	epoch := r.opts.States.State().Epoch
 	if epoch == confirmed {
 		return nil
 	}
-	if err := fence.Confirm(ctx, epoch); err != nil {
+	if err := confirmer.Confirm(ctx, epoch); err != nil {
 		return fmt.Errorf("wait for the writes of earlier epochs: %w", err)
 	}
 	r.mu.Lock()

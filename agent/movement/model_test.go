@@ -19,9 +19,9 @@ import (
 
 // rules selects deliberate violations of the protocol. The zero value is the correct protocol.
 type rules struct {
-	noWriteFence   bool // replicas accept writes routed before their writers changed
-	noReadFence    bool // replicas serve reads routed before their readers changed
-	ownPassFence   bool // node A's local writes bypass the fence
+	noWriteBarrier bool // replicas accept writes routed before their writers changed
+	noReadBarrier  bool // replicas serve reads routed before their readers changed
+	ownSkipBarrier bool // node A's local writes bypass the barrier
 	behind         bool // a node serves requests with epochs that it does not know yet
 	forgets        bool // a restarted node serves before it has its metadata
 	keepResponses  bool // a rerouted write keeps its earlier responses
@@ -235,19 +235,19 @@ func name(n int) string { return string(rune('A' + n)) }
 func (s *search) epoch(id uint8) meta.Epoch { return s.entries[id].state.Epoch }
 func (s *search) number(id uint8) int       { return int(s.epoch(id)) }
 
-// passes models the fence of node n; see admit and atEpoch in agent/replica.
+// passes models the barrier of node n; see admit and atEpoch in agent/replica.
 func (s *search) passes(m *moment, n int, plan uint8, write bool) bool {
 	planned, knows := s.epoch(plan), s.entries[m.knows[n]].state
 	switch {
 	case planned > knows.Epoch:
 		return s.rules.behind
 	case write:
-		return planned >= knows.WritersEpoch || s.rules.noWriteFence || (s.rules.ownPassFence && n == 0)
+		return planned >= knows.WritersEpoch || s.rules.noWriteBarrier || (s.rules.ownSkipBarrier && n == 0)
 	}
-	return planned >= knows.ReadersEpoch || s.rules.noReadFence
+	return planned >= knows.ReadersEpoch || s.rules.noReadBarrier
 }
 
-// confirms reports whether node n has applied an epoch and has no request in flight that its fence would now reject.
+// confirms reports whether node n has applied an epoch and has no request in flight that its barrier would now reject.
 func (s *search) confirms(m *moment, n int, e meta.Epoch) bool {
 	if m.lost.has(n) || s.epoch(m.knows[n]) < e {
 		return false
@@ -647,9 +647,9 @@ func TestRules(t *testing.T) {
 	}{
 		{"2: a write must reach its level among the readers only", rules{oneLevel: true}, calm},
 		{"2: a quorum of any old and new replicas is enough", rules{anyReplicas: true}, calm},
-		{"3: replicas accept writes that were planned before their writers changed", rules{noWriteFence: true}, calm},
-		{"3: the writes of a coordinator to itself pass the fence", rules{ownPassFence: true}, calm},
-		{"3: replicas serve reads that were planned before their readers changed", rules{noReadFence: true}, calm},
+		{"3: replicas accept writes that were planned before their writers changed", rules{noWriteBarrier: true}, calm},
+		{"3: the writes of a coordinator to itself pass the barrier", rules{ownSkipBarrier: true}, calm},
+		{"3: replicas serve reads that were planned before their readers changed", rules{noReadBarrier: true}, calm},
 		{"4: a node serves requests with epochs that it does not know yet", rules{behind: true}, long},
 		{"5: a write that is planned again keeps its responses", rules{keepResponses: true}, long},
 		{"6: a hint goes straight to a replica that is in one ring only", rules{hintsStay: true}, onlyHint},
@@ -676,7 +676,7 @@ func TestRules(t *testing.T) {
 		{"phases: a restart forgets that reads had switched", rules{restartForgets: true}, restarted},
 		{"refetch 1: the node keeps serving", rules{servesMeanwhile: true}, refetched},
 		{"refetch 1: later writes are not kept apart from the old data", rules{notApart: true}, refetched},
-		{"refetch 2: earlier writes are not fenced", rules{notAnnounced: true}, refetched},
+		{"refetch 2: earlier writes are not rejected", rules{notAnnounced: true}, refetched},
 		{"refetch 3: data of any one replica is enough", rules{anySource: true}, refetched},
 		{"refetch 3: sources stream immediately", rules{exportAtOnce: true}, refetched},
 		{"refetch 4: rounds are not applied again", rules{noReapply: true}, decided},

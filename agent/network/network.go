@@ -71,7 +71,7 @@ func (n *Network) dialPeer(ctx context.Context, address string) (net.Conn, error
 }
 
 // WireOptions returns the options of a wire, except those that need gossip or the clock.
-func (n *Network) WireOptions(fence wire.Fence) wire.Options {
+func (n *Network) WireOptions(check wire.LineageCheck) wire.Options {
 	identity := func() wire.Identity {
 		id := n.opts.Log.Identity()
 		id.Key = gossip.KeyID(n.opts.Credentials.GossipKeyFile())
@@ -96,7 +96,7 @@ func (n *Network) WireOptions(fence wire.Fence) wire.Options {
 		TLS:              n.opts.Credentials.TLS.Inbound.ForServer(),
 		Gate:             n.Dialer.Gate(),
 		Refusals:         n,
-		Fence:            fence,
+		LineageCheck:     check,
 		SmallConnections: liveconfig.PeerConnections(n.r.Cores),
 		IdleMax:          liveconfig.IdleMax(n.r.OpenFilesMax, n.r.Config.MemoryLimitBytes),
 	}
@@ -171,10 +171,10 @@ func (n *Network) checkMistaken(expected helenus.HostID) error {
 }
 
 // WithOutboundWire runs use with a wire that accepts no connections, for the steps of startup that need other members.
-func (n *Network) WithOutboundWire(ctx context.Context, fence wire.Fence, use func(*wire.Wire) error) error {
+func (n *Network) WithOutboundWire(ctx context.Context, check wire.LineageCheck, use func(*wire.Wire) error) error {
 	n.starting.Store(true)
 	defer n.starting.Store(false)
-	opts := n.WireOptions(fence)
+	opts := n.WireOptions(check)
 	opts.Verbs = n.opts.Log.Verbs()
 	w, err := wire.New(opts)
 	if err != nil {

@@ -493,8 +493,8 @@ type supersededError struct{ later Ballot }
 
 func (e *supersededError) Error() string { return "the ballot has been superseded" }
 
-// checkBallot decides whether the round may be stored. It runs inside the fence of that write. Outside of it, a repair
-// could begin after the check and look for unfinished rounds before the write, and would miss this one.
+// checkBallot decides whether the round may be stored. It runs inside the barrier of that write. Outside of it, a
+// repair could begin after the check and look for unfinished rounds before the write, and would miss this one.
 func (s *proposeOp) checkBallot() error {
 	// The ballot must be later than the repair times as well as the stored round. A repair has to finish every round
 	// before its time, so one that is accepted afterwards could resurrect a row whose tombstone has been purged.

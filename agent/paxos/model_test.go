@@ -39,7 +39,7 @@ type rules struct {
 	newMajority      bool // ... of A, B, D
 	tableOnly        bool // ... and gets no rounds
 	promisesStay     bool // ... and gets no promises
-	noFence          bool // replicas do not look at epochs
+	noBarrier        bool // replicas do not look at epochs
 	sole             bool // ... and there are no A and B
 	pastDropped      bool // ... and a sole replica does not record the earlier rounds
 	returns          bool // ... and C drops its rows, keeps its rounds, and takes the place of D again
@@ -422,7 +422,7 @@ func TestAgreementRules(t *testing.T) {
 			[]string{"W01 R"}},
 		{"a new replica gets rows and no rounds", 1, rules{moves: true, tableOnly: true}, []string{"W01 R"}},
 		{"a new replica gets no promises", 1, rules{moves: true, promisesStay: true}, []string{"W01/a W02/b R/a"}},
-		{"replicas do not look at epochs", 1, rules{moves: true, noFence: true}, []string{"W01 R"}},
+		{"replicas do not look at epochs", 1, rules{moves: true, noBarrier: true}, []string{"W01 R"}},
 		{"an earlier proposal is committed under its own ballot", 1, rules{retries: true, unrepaired: true, firstBallot: true},
 			[]string{"W01 W12"}},
 		{"a sole replica does not record the earlier rounds", 1,

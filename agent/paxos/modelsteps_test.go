@@ -247,7 +247,7 @@ func (m *model) deliver(s *modelState, i int, emit modelEmit) {
 			m.plain(s, i, r, emit)
 			continue
 		}
-		stale := (o.epoch < s.r[r].epoch && !m.noFence) || s.r[r].out
+		stale := (o.epoch < s.r[r].epoch && !m.noBarrier) || s.r[r].out
 		if !stale {
 			m.question(s, i, r, emit)
 			m.repair(s, i, r, emit)
@@ -390,7 +390,7 @@ func (m *model) proposal(s *modelState, i, r int, emit modelEmit) {
 	o := &s.o[i]
 	p := &s.r[r]
 	ballot := m.roundOf(s, i)
-	// A message that is late. After a movement, the fence would reject it.
+	// A message that is late. After a movement, the barrier would reject it.
 	if first := m.ballotOf(i); o.again && !m.moves && m.code.accepts(p.promised, p.ballot, first) {
 		n := *s
 		q := &n.r[r]

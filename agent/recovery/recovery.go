@@ -211,8 +211,8 @@ func (r *Recovery) refetch(ctx context.Context, tables []*schema.Table, p *job.P
 	if len(tables) == 0 {
 		return nil
 	}
-	fence := meta.Refetch{Host: r.opts.Self}
-	if _, err := meta.Apply(r.opts.Metadata.State(), fence); err != nil {
+	announcement := meta.Refetch{Host: r.opts.Self}
+	if _, err := meta.Apply(r.opts.Metadata.State(), announcement); err != nil {
 		return report.AsConflict(err) // before any range is taken out of service
 	}
 	var begun []*store.Refetch
@@ -227,11 +227,11 @@ func (r *Recovery) refetch(ctx context.Context, tables []*schema.Table, p *job.P
 			return err
 		}
 		begun = append(begun, x)
-		fence.Tables = append(fence.Tables, t.ID)
+		announcement.Tables = append(announcement.Tables, t.ID)
 	}
-	// The fence follows BeginRefetch. A write that is among the old data could otherwise reach the other replica of its
-	// quorum after that has streamed, and be left on that replica alone.
-	if _, err := r.opts.Metadata.Commit(ctx, fence); err != nil {
+	// The announcement follows BeginRefetch. A write that is among the old data could otherwise reach the other replica
+	// of its quorum after that has streamed, and be left on that replica alone.
+	if _, err := r.opts.Metadata.Commit(ctx, announcement); err != nil {
 		return err
 	}
 	var errs []error

@@ -479,8 +479,8 @@ func (r *Repairs) write(ctx context.Context, q *wire.Request) (wire.Message, err
 	w := &written{done: make(chan struct{})}
 	w.Epoch = m.Epoch
 	w.Mutation = m.Mutation
-	// The repair may have ended since admit, so the replica checks it again inside the fence. Otherwise a delayed write
-	// could arrive after a later repair has released the tombstones that delete its rows.
+	// The repair may have ended since admit, so the replica checks it again inside the barrier. Otherwise a delayed
+	// write could arrive after a later repair has released the tombstones that delete its rows.
 	w.Repair = m.ID
 	w.Deadline = q.Deadline()
 	w.Owner = w

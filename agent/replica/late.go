@@ -27,13 +27,13 @@ func (r *Replica) ApplyHint(w *LocalWrite) {
 	r.applyWrite(w)
 }
 
-// applyWrite passes a write on to the store. The write must have entered the fence.
+// applyWrite passes a write on to the store. The write must have entered the barrier.
 func (r *Replica) applyWrite(w *LocalWrite) {
 	// A repair may have read these rows before they were deleted. Once it has ended, another repair can release their
 	// tombstones, so applying the rows could resurrect them.
 	if w.Repair != (meta.RepairID{}) && r.opts.States.State().Repair(w.Repair) == nil {
 		w.Err = Failed(ReasonStale, "repair %s has ended or was cancelled", w.Repair)
-		r.fence.leave(w.counter)
+		r.barrier.leave(w.counter)
 		w.Owner.WriteDone(w)
 		return
 	}
@@ -45,8 +45,8 @@ func (r *Replica) applyWrite(w *LocalWrite) {
 	}
 	if w.Began.Millis != 0 && r.opts.States != nil {
 		var refused int
-		// The State is read inside the fence, so a repair that it does not show yet waits for this write. Otherwise the
-		// write could be applied after that repair has hashed the partition.
+		// The State is read inside the barrier, so a repair that it does not show yet waits for this write. Otherwise
+		// the write could be applied after that repair has hashed the partition.
 		s := r.opts.States.State()
 		now := int64(math.MaxInt64) // without a clock, no repair time is in the future
 		if r.opts.Now != nil {
@@ -61,7 +61,7 @@ func (r *Replica) applyWrite(w *LocalWrite) {
 		}
 		r.stats.Outdated.Add(uint64(refused))
 		if w.Err != nil || len(w.Mutation) == 0 {
-			r.fence.leave(w.counter)
+			r.barrier.leave(w.counter)
 			w.Owner.WriteDone(w)
 			return
 		}

@@ -101,7 +101,7 @@ func TestRowsOfAnEndedRepair(t *testing.T) {
 	if err := <-done; ReasonOf(err) != ReasonStale {
 		t.Errorf("got %v", err)
 	}
-	if err := r.Confirm(t.Context(), 0); err != nil { // nothing is left in the fence
+	if err := r.Confirm(t.Context(), 0); err != nil { // nothing is left in the barrier
 		t.Error(err)
 	}
 }

@@ -104,7 +104,7 @@ func FilterCommit(s *meta.State, mutation []byte, planned meta.Epoch) []byte {
 
 // holdPurging keeps the tombstones that a running repair may release until a commit with old cells has been stored. The
 // repair could otherwise end, and a compaction purge them, while the commit waits for the commit log or a view's lock.
-// A repair that this node does not know of yet waits for the commit, which is inside the fence.
+// A repair that this node does not know of yet waits for the commit, which is inside the barrier.
 func (r *Replica) holdPurging(w *LocalWrite) {
 	s := r.opts.States.State()
 	m := row.ReadMutation(w.Mutation)

@@ -15,9 +15,10 @@ import (
 // sends such requests, so the check only catches bugs. Without it, a misrouted write would be acknowledged and never
 // read again.
 //
-// The checks use the State with which the fence admitted the request. That State has the same replicas as the request's
-// epoch, or the fence would have refused the request. The exception is a changefeed's read of a pending replica: the end
-// of a movement removes that replica without changing ReadersEpoch. Such a read is stale, not misrouted.
+// The checks use the State with which the barrier admitted the request. That State has the same replicas as the
+// request's epoch, or the barrier would have refused the request. The exception is a changefeed's read of a pending
+// replica: the end of a movement removes that replica without changing ReadersEpoch. Such a read is stale, not
+// misrouted.
 
 // notReplicaError is the result of a failed check. Replica.admit replaces it.
 type notReplicaError struct {

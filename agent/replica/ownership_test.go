@@ -90,7 +90,7 @@ func TestMisroutedRequests(t *testing.T) {
 	if n := r.Stats().Misrouted.Load(); n != uint64(len(requests)) {
 		t.Errorf("counted %d of %d requests", n, len(requests))
 	}
-	if err := r.Confirm(t.Context(), s.Epoch); err != nil { // hangs if a rejected request stays in the fence
+	if err := r.Confirm(t.Context(), s.Epoch); err != nil { // hangs if a rejected request stays in the barrier
 		t.Error(err)
 	}
 	for _, c := range []row.Command{{Keys: []row.Key{key("m"), key("u")}}, {Start: open, End: at("m", true)},

@@ -48,7 +48,7 @@ func (r *Replica) LockWaiters() (count int64) {
 // resume must arrange for Leave to be called.
 //
 // A partition takes only one write per commit log sync, and the copy of a large row holds its lock for minutes. A
-// waiter that stayed beyond its deadline would keep its memory and stall the fence for that long.
+// waiter that stayed beyond its deadline would keep its memory and stall the barrier for that long.
 func (q *LockQueue) Enter(deadline time.Time, panics *assert.Panics, resume func(locked bool)) {
 	q.mu.Lock()
 	if !q.busy {

@@ -38,12 +38,12 @@ func (r *Replica) ReadSeveral(planned meta.Epoch, table schema.TableID, key []by
 	s := &severalReads{read, done}
 	err = s.run(store.NonBlocking)
 	if errors.Is(err, store.ErrWouldBlock) {
-		// The read stays inside the fence while it is queued. Otherwise Confirm would not wait for it, and a movement
+		// The read stays inside the barrier while it is queued. Otherwise Confirm would not wait for it, and a movement
 		// could end and delete the partition before it is read.
 		r.enqueue(queuedRead{several: s, counter: counter})
 		return
 	}
-	r.fence.leave(counter)
+	r.barrier.leave(counter)
 	done(err)
 }
 

@@ -49,21 +49,21 @@ type LocalWrite struct {
 	// locks, memtable space or a log buffer. Zero means writeWaitMax after its start.
 	Deadline time.Time
 	// Check, if set, is called before the write is applied, and rejects it by returning an error. It runs inside the
-	// fence, so Confirm waits for a write that was checked against older metadata. It must not block.
+	// barrier, so Confirm waits for a write that was checked against older metadata. It must not block.
 	Check func() error
 	Owner WriteOwner
 	Err   error
 
 	replica  *Replica
 	streamed bool  // the mutation comes from SSTables that are being ingested
-	counter  uint8 // the fence counter that this write entered
+	counter  uint8 // the barrier counter that this write entered
 	stored   store.PendingWrite
 
 	storingCounter uint8 // the counter of Replica.storing that this write entered
 }
 
 // writeWaitMax is the deadline of a write whose caller has none. No write waits without a limit, because it would stall
-// the fence, and with that every change of the schema or the topology.
+// the barrier, and with that every change of the schema or the topology.
 const writeWaitMax = 10 * time.Second
 
 // startDeadline returns the deadline of a write that starts now.
@@ -141,14 +141,14 @@ type Replica struct {
 	wg             sync.WaitGroup
 	ctx            context.Context // canceled by Close
 	stop           context.CancelFunc
-	fence          fence
+	barrier        epochBarrier
 	partitionLocks partitionLocks // serializes read-modify-write operations per partition
 	copyMutex      lock.Mutex     // held while a page of a matview.Copy is in memory
 	staging        sync.Map       // has the IDs of the batches that running writes have staged
 
-	// storing counts the writes that the store is applying. Unlike those in the fence, none of them waits for a
+	// storing counts the writes that the store is applying. Unlike those in the barrier, none of them waits for a
 	// partition lock, a read or an ingestion. No write that chose its views before storedEpoch is still among them.
-	storing     fence
+	storing     epochBarrier
 	storedEpoch atomic.Uint64
 
 	conditional conditionalTimes
@@ -191,7 +191,7 @@ type queuedRead struct {
 	command *row.Command
 	owner   ReadOwner
 	several *severalReads // if set, command and owner are unset
-	counter uint8         // the fence counter that this read entered
+	counter uint8         // the barrier counter that this read entered
 }
 
 // New returns a Replica and starts its reader goroutines. Close stops them.
@@ -221,7 +221,7 @@ func (r *Replica) Close() {
 		default:
 			return
 		}
-		r.fence.leave(p.counter)
+		r.barrier.leave(p.counter)
 		p.finish(errShuttingDown)
 	}
 }
@@ -239,7 +239,7 @@ func (r *Replica) Write(w *LocalWrite) {
 		w.Err = w.Check()
 	}
 	if w.Err != nil {
-		r.fence.leave(w.counter)
+		r.barrier.leave(w.counter)
 		w.Owner.WriteDone(w)
 		return
 	}
@@ -252,7 +252,7 @@ func (w *LocalWrite) WriteDone(stored *store.PendingWrite) {
 	stored.Mutation = nil
 	stored.Err = nil
 	w.replica.storing.leave(w.storingCounter)
-	w.replica.fence.leave(w.counter)
+	w.replica.barrier.leave(w.counter)
 	w.Owner.WriteDone(w)
 }
 
@@ -288,11 +288,11 @@ func (r *Replica) read(planned meta.Epoch, command *row.Command, c ReadOwner, ch
 	r.readAdmitted(counter, command, c)
 }
 
-// readAdmitted runs a command that has entered the fence.
+// readAdmitted runs a command that has entered the barrier.
 func (r *Replica) readAdmitted(counter uint8, command *row.Command, c ReadOwner) {
 	err := r.readStore(command, c, store.NonBlocking)
 	if !errors.Is(err, store.ErrWouldBlock) {
-		r.fence.leave(counter)
+		r.barrier.leave(counter)
 		c.ReadDone(err)
 		return
 	}
@@ -318,7 +318,7 @@ func (r *Replica) enqueue(p queuedRead) {
 		default:
 		}
 	}
-	r.fence.leave(p.counter)
+	r.barrier.leave(p.counter)
 	p.finish(helenus.Errorf(helenus.CodeOverloaded, "Too many reads are waiting for the disk (%d); try again later",
 		waiting))
 }
@@ -359,7 +359,7 @@ func (r *Replica) readWaiting(q *readQueue, p queuedRead, task *elastic.Task) {
 	before := q.meanNanos.Load()
 	// a moving average; losing a sample to a race is harmless
 	q.meanNanos.Store(before + (int64(time.Since(began))-before)/16)
-	r.fence.leave(p.counter)
+	r.barrier.leave(p.counter)
 	p.finish(err)
 }
 

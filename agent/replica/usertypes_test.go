@@ -77,7 +77,7 @@ func TestWriteWithSurplusFields(t *testing.T) {
 		b.EndRow()
 		w := &LocalWrite{Epoch: old.Epoch, Mutation: b.Finish(nil), Repair: meta.RepairID{1}}
 		if r.admitWrite(w) {
-			r.fence.leave(w.counter)
+			r.barrier.leave(w.counter)
 		}
 		if strings.Contains(fmt.Sprint(w.Err), "more fields than its type") != test.rejected {
 			t.Errorf("case %d, column %s: got %v", i, test.column, w.Err)

@@ -88,7 +88,7 @@ func (r *Replica) Ingest(ctx context.Context, t *schema.Table, in *store.Incomin
 	defer r.ingestion.Store(nil)
 	for { // A view that is created during the comparison has missed a part of it.
 		views := r.opts.States.State().Schema.ViewsOf(t)
-		if err := r.fence.drain(ctx); err != nil {
+		if err := r.barrier.drain(ctx); err != nil {
 			return err
 		}
 		if err := r.writeConflicts(ctx, files); err != nil {
@@ -104,10 +104,10 @@ func (r *Replica) Ingest(ctx context.Context, t *schema.Table, in *store.Incomin
 func (r *Replica) ingestIfCompared(
 	ctx context.Context, t *schema.Table, in *store.Incoming, compared []*schema.Table,
 ) (added bool, _ error) {
-	// Look for views inside the fence, as a write does. The build of a view that is created meanwhile then waits for
+	// Look for views inside the barrier, as a write does. The build of a view that is created meanwhile then waits for
 	// the SSTables, instead of scanning the table without them.
-	counter := r.fence.enter()
-	defer r.fence.leave(counter)
+	counter := r.barrier.enter()
+	defer r.barrier.leave(counter)
 	a := r.additions.begin(t, r.opts.States)
 	defer r.additions.end(a)
 	if hasOtherView(a.views, compared) {

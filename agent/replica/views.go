@@ -146,7 +146,7 @@ func (v *viewedWrite) readNext() {
 	for ; v.at < len(v.parts); v.at++ {
 		p := &v.parts[v.at]
 		if command := p.feed.Command(); command != nil {
-			v.r.readAdmitted(v.r.fence.enter(), command, v)
+			v.r.readAdmitted(v.r.barrier.enter(), command, v)
 			return
 		}
 		if err := v.Partitions(nil); err != nil {
@@ -332,7 +332,7 @@ func (v *viewedWrite) WriteDone(stored *store.PendingWrite) {
 		return
 	}
 	v.release()
-	v.r.fence.leave(v.w.counter)
+	v.r.barrier.leave(v.w.counter)
 	v.update.Done = func() { v.w.Owner.WriteDone(v.w) }
 	go func() { // WriteDone must not start a write: see store.WriteOwner
 		defer v.r.opts.Panics.Contain("replica")
@@ -343,7 +343,7 @@ func (v *viewedWrite) WriteDone(stored *store.PendingWrite) {
 func (v *viewedWrite) finish(err error) {
 	v.w.Err = err
 	v.release()
-	v.r.fence.leave(v.w.counter)
+	v.r.barrier.leave(v.w.counter)
 	v.w.Owner.WriteDone(v.w)
 }
 

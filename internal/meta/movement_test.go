@@ -264,7 +264,7 @@ func TestViewBuildOfAbortedJoin(t *testing.T) {
 	}
 }
 
-// TestViewCreatedInMovement: a view counts as new until its movement ends, whatever else fences writes meanwhile.
+// TestViewCreatedInMovement: a view counts as new until its movement ends, whatever else rejects writes meanwhile.
 func TestViewCreatedInMovement(t *testing.T) {
 	view := schema.TableID{9}
 	s := must(t, threeNodes(t, "1"), Decommission(helenus.HostID{2}, false))

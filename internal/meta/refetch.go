@@ -9,7 +9,7 @@ import (
 )
 
 // Refetch announces that a member is about to replace its data of some tables with that of the other replicas. It
-// changes no replica, but fences earlier writes as the start of a movement does. A write that the member has already
+// changes no replica, but rejects earlier writes as the start of a movement does. A write that the member has already
 // acknowledged is then either on its other replicas before they stream, or rejected there and sent again. See
 // docs/design/recovery.md.
 type Refetch struct {

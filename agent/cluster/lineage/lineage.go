@@ -4,7 +4,7 @@
 // The main type is Lineage. Each process start is a new generation of the node's directories, and a
 // running process writes a checkpoint every second in which its data changed. Peers remember the last
 // generation and checkpoint that they saw of each node. A process whose history lacks what a peer
-// remembers is stale: the peer refuses its connections, and the process fences itself and exits.
+// remembers is stale: the peer refuses its connections, and the process stops serving and exits.
 //
 // agent opens it before the store, and agent/network/wire consults it in every handshake. It uses no leases,
 // and never waits for a majority. docs/design/lineage.md has the design and its limits.
@@ -48,7 +48,7 @@ type Options struct {
 }
 
 // Lineage is this node's history and what it knows of the histories of its peers. It implements
-// wire.Fence.
+// wire.LineageCheck.
 type Lineage struct {
 	opts    Options
 	forced  bool          // an operator has accepted stale data for this start
@@ -138,8 +138,8 @@ func (l *Lineage) Err() error {
 		l.opts.Self, l.codeLocked())
 }
 
-// Claim implements wire.Fence. It returns what this node sends in a handshake: the last mark that it remembers of the
-// receiver, followed by its own history. The history is empty before Begin.
+// Claim implements wire.LineageCheck. It returns what this node sends in a handshake: the last mark that it remembers
+// of the receiver, followed by its own history. The history is empty before Begin.
 func (l *Lineage) Claim(to helenus.HostID) []byte {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -154,7 +154,7 @@ func (l *Lineage) Claim(to helenus.HostID) []byte {
 	return appendHistory(appendMark(nil, known), own)
 }
 
-// Check implements wire.Fence.
+// Check implements wire.LineageCheck.
 func (l *Lineage) Check(from helenus.HostID, claim []byte) (generation uint64, err error) {
 	r := field.Read(claim)
 	ofSelf, theirs := readMark(&r), readHistory(&r)
@@ -167,7 +167,7 @@ func (l *Lineage) Check(from helenus.HostID, claim []byte) (generation uint64, e
 	if !l.acceptLocked(from, theirs) {
 		return 0, fmt.Errorf("host %s is stale: node %s has seen a newer state of it", from, l.opts.Self)
 	}
-	// Only a member that is not stale itself can fence this node. Otherwise a node from a cloned test cluster could
+	// Only a member that is not stale itself can stop this node. Otherwise a node from a cloned test cluster could
 	// stop the entire original cluster, because it remembers generations that only the clones had.
 	if member {
 		l.checkSelfLocked(from, ofSelf)
@@ -207,7 +207,7 @@ func (l *Lineage) advanceLocked(p *peer, m mark) {
 	}
 }
 
-// checkSelfLocked fences this node if a peer remembers a mark that is not in this node's history.
+// checkSelfLocked stops this node if a peer remembers a mark that is not in this node's history.
 func (l *Lineage) checkSelfLocked(by helenus.HostID, m mark) {
 	l.newest = max(l.newest, m.generation)
 	if l.own.includes(m) || (l.forced && !l.begun) || l.staleBy != (helenus.HostID{}) {
@@ -217,7 +217,7 @@ func (l *Lineage) checkSelfLocked(by helenus.HostID, m mark) {
 	close(l.stopped)
 }
 
-// Generation implements wire.Fence.
+// Generation implements wire.LineageCheck.
 func (l *Lineage) Generation(host helenus.HostID) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -108,8 +108,8 @@ func TestCheckpointIsDurableFirst(t *testing.T) {
 	}
 }
 
-// TestNonMemberCannotFence: a host outside the cluster cannot stop a node by what it claims to remember.
-func TestNonMemberCannotFence(t *testing.T) {
+// TestNonMemberCannotStopNode: a host outside the cluster cannot stop a node by what it claims to remember.
+func TestNonMemberCannotStopNode(t *testing.T) {
 	node := open(t, 1, vfstest.NewMem())
 	claim := appendHistory(appendMark(nil, mark{generation: 1 << 50}), history{{generation: 1}})
 	if _, err := node.Check(helenus.HostID{10}, claim); err != nil || node.Err() != nil {

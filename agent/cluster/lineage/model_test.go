@@ -20,7 +20,7 @@ type modelProcess struct {
 
 // TestRandomHistories starts, copies and advances the directories of one host at random, and lets
 // its processes meet two peers. A handshake must succeed if and only if the process has gone through
-// everything that the peer has seen. So no healthy node is ever fenced, and no stale one accepted. The exception
+// everything that the peer has seen. So no healthy node is ever refused, and no stale one accepted. The exception
 // is a process whose file was lost: it is accepted unless the peer has seen a history that began later.
 func TestRandomHistories(t *testing.T) {
 	for seed := range uint64(2000) {

@@ -310,7 +310,7 @@ func (r *paxosRun) propose(f *roundSummary, update []byte, newest int64) (again 
 	if r.hasMajority() {
 		return false, nil
 	}
-	// Only a rejection, by the acceptor or by the fence, shows that a replica has not accepted the update. Counting a
+	// Only a rejection, by the acceptor or by the barrier, shows that a replica has not accepted the update. Counting a
 	// timeout or another failure as one could apply the statement twice, or report to the client that nothing was
 	// written.
 	mayBe := refused < len(r.participants.nodes) // some replica may have accepted it

@@ -80,7 +80,7 @@ func (l *link) dial() (net.Conn, error) {
 func (l *link) greet(nc net.Conn) (frames io.ReadWriter, err error) {
 	l.streamed = l.w.reserveStream(l.lane, l.p.to.ID)
 	me := l.w.hello(l.lane, l.p.to.ID)
-	me.claim = string(l.w.opts.Fence.Claim(l.p.to.ID))
+	me.claim = string(l.w.opts.LineageCheck.Claim(l.p.to.ID))
 	me.zstd = l.streamed
 	if _, err := nc.Write(appendHello(nil, &me)); err != nil {
 		return nil, fmt.Errorf("send hello: %w", err)
@@ -142,7 +142,7 @@ func (l *link) accepts(nc net.Conn, a *welcome) error {
 	case a.status == statusDenied && !shown.Encrypted && l.w.opts.Refusals != nil:
 		l.w.opts.Refusals.PlaintextDenied(l.w.opts.Locate(l.p.to))
 		return refused(a.reason)
-	case a.status != statusWelcome && a.status != statusFenced:
+	case a.status != statusWelcome && a.status != statusClaimRefused:
 		return refused(a.reason)
 	case a.status == statusWelcome && (a.version < versionMin || a.version > versionMax):
 		return garbagef("the peer chose version %d of %d to %d", a.version, versionMin, versionMax)
@@ -160,7 +160,7 @@ func (l *link) accepts(nc net.Conn, a *welcome) error {
 	}
 	peer, err := l.w.checkClaim(a.from, a.claim, l.lane)
 	switch {
-	case a.status == statusFenced:
+	case a.status == statusClaimRefused:
 		return refused(a.reason)
 	case err != nil:
 		return refused(err.Error())

@@ -43,7 +43,7 @@ type hello struct {
 	from     helenus.HostID
 	to       helenus.HostID // the expected peer; zero accepts any node
 	key      KeyID          // identifies the gossip key
-	claim    string         // see Fence
+	claim    string         // see LineageCheck
 }
 
 // status says whether a hello was accepted, or why not.
@@ -59,7 +59,7 @@ const (
 	statusKey
 	statusDenied  // by Gate.Admit
 	statusRemoved // by Gate.Admit, with ErrRemoved
-	statusFenced
+	statusClaimRefused
 )
 
 // welcome is the response to a hello. It accepts or refuses the peer.
@@ -71,7 +71,7 @@ type welcome struct {
 	since041 bool // see flagSince041
 	feature  uint32
 	from     helenus.HostID // zero in refusals, unless the peer already knows it
-	claim    string         // see Fence; only with statusWelcome and statusFenced
+	claim    string         // see LineageCheck; only with statusWelcome and statusClaimRefused
 	reason   string         // when refused
 }
 

@@ -206,10 +206,10 @@ func (c *inbound) greet(h *hello) welcome {
 	}
 	from, err := w.checkClaim(h.from, h.claim, h.lane)
 	if err != nil {
-		answer = welcome{status: statusFenced, since041: me.since041, feature: me.feature, from: me.from,
+		answer = welcome{status: statusClaimRefused, since041: me.since041, feature: me.feature, from: me.from,
 			reason: err.Error()}
 	}
-	answer.claim = string(w.opts.Fence.Claim(h.from)) // lets a stale peer find out that it is stale
+	answer.claim = string(w.opts.LineageCheck.Claim(h.from)) // lets a stale peer find out that it is stale
 	if err == nil && h.zstd {
 		c.streamed = w.reserveStream(h.lane, h.from)
 	}

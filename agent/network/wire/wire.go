@@ -92,8 +92,8 @@ type Options struct {
 	// Gate decides which peers may connect, and which verbs they may use. If it is nil, all may use all.
 	Gate     Gate
 	Refusals Refusals // may be nil
-	// Fence decides which process may speak for a host. If it is nil, any may.
-	Fence Fence
+	// LineageCheck decides which process may speak for a host. If it is nil, any may.
+	LineageCheck LineageCheck
 	// Seconds receives the seconds of other nodes, and supplies the one that is sent to them. It may be nil.
 	Seconds Seconds
 
@@ -146,8 +146,8 @@ func (o *Options) setDefaults() {
 	if o.Seconds == nil {
 		o.Seconds = noSeconds{}
 	}
-	if o.Fence == nil {
-		o.Fence = noFence{}
+	if o.LineageCheck == nil {
+		o.LineageCheck = noLineageCheck{}
 	}
 	if o.OtherProtocol == nil {
 		o.OtherProtocol = func(byte, net.Conn) bool { return false }

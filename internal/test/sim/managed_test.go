@@ -216,7 +216,8 @@ func (r *testCluster) intrude(host helenus.HostID, certs []tls.Certificate) *int
 	identity := wire.Identity{Cluster: wire.ClusterID(r.nodes[0].State().ClusterID)}
 	w, err := wire.New(wire.Options{Self: wire.Target{ID: host}, Verbs: verbs, Rand: func([]byte) {},
 		Identity: func() wire.Identity { return identity }, Log: slog.New(slog.DiscardHandler),
-		Budget: budget.New(name, 1<<30), Net: intruderNet{r.Network().Host(name), certs}, Fence: blindFence{}})
+		Budget: budget.New(name, 1<<30), Net: intruderNet{r.Network().Host(name), certs},
+		LineageCheck: blindLineageCheck{}})
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -269,13 +270,13 @@ type callDone chan error
 
 func (d callDone) CallDone(c *wire.Call) { d <- c.Err }
 
-// blindFence sends the claim of a process that is still starting, and accepts any.
-type blindFence struct{}
+// blindLineageCheck sends the claim of a process that is still starting, and accepts any.
+type blindLineageCheck struct{}
 
 // a zero mark and no history
-func (blindFence) Claim(helenus.HostID) []byte                  { return make([]byte, 11) }
-func (blindFence) Check(helenus.HostID, []byte) (uint64, error) { return 1, nil }
-func (blindFence) Generation(helenus.HostID) uint64             { return 1 }
+func (blindLineageCheck) Claim(helenus.HostID) []byte                  { return make([]byte, 11) }
+func (blindLineageCheck) Check(helenus.HostID, []byte) (uint64, error) { return 1, nil }
+func (blindLineageCheck) Generation(helenus.HostID) uint64             { return 1 }
 
 type intruderNet struct {
 	host  *Host

@@ -65,8 +65,8 @@ func trialSeeds(found, forced string) (seeds []string) {
 // noDonors removes rule 13, which would otherwise make up for some violations of rule 8.
 var noDonors = edit{"internal/meta/movement.go", "after), donors...)", "after), donors[:0]...)"}
 
-// noReadFence removes rule 3 for reads.
-var noReadFence = edit{"agent/replica/replica.go",
+// noReadBarrier removes rule 3 for reads.
+var noReadBarrier = edit{"agent/replica/replica.go",
 	"r.admit(planned, readersEpoch,", "r.admit(planned, func(*meta.State) meta.Epoch { return 0 },"}
 
 var plants = []plant{
@@ -76,12 +76,12 @@ var plants = []plant{
 		{"agent/coord/replicatedwrite.go", "tally.addRequirements(", "// tally.addRequirements("},
 		{"agent/coord/replicatedwrite.go", "int32(i), secondSet)", "int32(i), firstSet)"}}},
 	{"replicas accept writes that were planned before", "3", "late writes are refused",
-		[]edit{{"agent/replica/fence.go",
+		[]edit{{"agent/replica/barrier.go",
 			"r.admit(w.Epoch, writersEpoch,", "r.admit(w.Epoch, func(*meta.State) meta.Epoch { return 0 },"}}},
 	{"replicas serve reads that were planned before", "3", "agent/replica:^TestReadOfEarlierReadersIsStale$",
-		[]edit{noReadFence}},
+		[]edit{noReadBarrier}},
 	// A former replica also rejects such a read because it no longer replicates the key, so remove both checks.
-	{"former replicas serve reads", "3", "late reads are refused", []edit{noReadFence,
+	{"former replicas serve reads", "3", "late reads are refused", []edit{noReadBarrier,
 		{"agent/replica/replica.go", "err := r.checkCommand(s, command)", "err := error(nil)"}}},
 	{"nothing is copied", "8", "data is copied",
 		[]edit{{"agent/movement/copy.go", "began, m.pieces(s))", "began, m.pieces(s)[:0])"}}},
@@ -164,7 +164,7 @@ var plants = []plant{
 		[]edit{{"agent/thrift/family.go", "p.complete(s.end.prefix), 1}", "s.end.prefix, 1}"}}},
 	{"movements wait for lost nodes", "forced commands", trials(455, disasters), []edit{{"agent/movement/gap.go",
 		"return slices.Contains(s.Movement.Lost, id) && !alive(id)", "return false"}}},
-	{"clones are not fenced", "lineage", trials(205, disasters), []edit{{"agent/cluster/lineage/history.go",
+	{"clones are not detected", "lineage", trials(205, disasters), []edit{{"agent/cluster/lineage/history.go",
 		"return have.sameProcess(m) && have.checkpoint >= m.checkpoint",
 		"return !have.sameProcess(m) && have.generation == m.generation || have.sameProcess(m) && have.checkpoint >= " +
 			"m.checkpoint"}}},
@@ -400,7 +400,7 @@ var plants = []plant{
 		[]edit{{"store/manifest.go", "t.recordLoss(lost)", "t.recordLoss(Loss{})"}}},
 	{"a refetch merges the old data", "recovery", "internal/test/sim:^TestLostTombstonesDoNotBringRowsBack$",
 		[]edit{{"store/refetch.go", "r.removeOld(ctx)", "ctx.Err()"}}},
-	{"a refetch does not fence writes", "recovery", "internal/test/sim:^TestRecoveryKeepsWriteInFlight$",
+	{"a refetch does not reject earlier writes", "recovery", "internal/test/sim:^TestRecoveryKeepsWriteInFlight$",
 		[]edit{{"internal/meta/refetch.go", "n.writersChange = true", ""}}},
 	{"a refetch drops decided rounds", "recovery", "internal/test/sim:^TestRecoveryKeepsDecidedRound$",
 		[]edit{{"agent/paxos/handover.go", "a.reapply(ctx, m, got)", "nil"}}},
@@ -432,11 +432,12 @@ var carelessPlants = []plant{
 // plantVariable is the environment variable that names the active bug in a binary with all of them.
 const plantVariable = "HELENUS_PLANTED_FAULT"
 
-// TestPlantedFaults activates each bug in turn and checks that its test fails. Without HELENUS_SOAK it only checks that
-// the edits still apply to the code.
+// TestPlantedFaults activates each bug in turn and checks that its test fails. It needs HELENUS_SOAK, even to check
+// that the edits still apply, so that renaming a variable in another package does not fail make test.
 //
 // Compiling takes longer than most of the tests, so each package is built once, with all the bugs.
 func TestPlantedFaults(t *testing.T) {
+	testenv.NeedSoak(t)
 	root, err := filepath.Abs("../../..")
 	if err != nil {
 		t.Fatal(err)
@@ -446,9 +447,6 @@ func TestPlantedFaults(t *testing.T) {
 		if !slices.ContainsFunc(plants, func(other plant) bool { return other.name == p.name }) {
 			t.Errorf("there is no plant %q", p.name)
 		}
-	}
-	if testenv.Soak() == 0 {
-		return
 	}
 	dir := t.TempDir()
 	overlay := writeOverlay(t, dir, sources)

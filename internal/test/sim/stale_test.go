@@ -365,9 +365,9 @@ func TestOlderMetadataIsRefused(t *testing.T) {
 	}
 }
 
-// TestClonedClusterCannotFence: a node from a copy of the whole cluster, which has run elsewhere,
+// TestClonedClusterCannotStopNode: a node from a copy of the whole cluster, which has run elsewhere,
 // remembers generations that the originals never had. It must not stop them.
-func TestClonedClusterCannotFence(t *testing.T) {
+func TestClonedClusterCannotStopNode(t *testing.T) {
 	inCluster(t, testenv.SeedList(1)[0], Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
 		run := func(disks []*vfstest.Mem) (after []*vfstest.Mem) {
 			for i, n := range r.nodes {

@@ -15,15 +15,15 @@ import (
 	"helenus/internal/meta"
 )
 
-// The fence rejects requests that were planned before the replicas of some token changed. A request is planned when its
-// coordinator chooses the replicas, and carries the epoch of the metadata that was used for that. Without the fence, a
-// write could be acknowledged by former replicas that nobody reads from any more. docs/design/movement.md shows such
-// executions.
+// The epoch barrier rejects requests that were planned before the replicas of some token changed. A request is planned
+// when its coordinator chooses the replicas, and carries the epoch of the metadata that was used for that. Without the
+// barrier, a write could be acknowledged by former replicas that nobody reads from any more. docs/design/movement.md
+// shows such executions.
 
-// fence counts the running requests, so that Confirm can wait for the requests that began with older metadata. There
-// are two counters, and a new request increments the current one. drain switches to the other counter and waits until
-// the previous one drops to zero.
-type fence struct {
+// epochBarrier counts the running requests, so that Confirm can wait for the requests that began with older metadata.
+// There are two counters, and a new request increments the current one. drain switches to the other counter and waits
+// until the previous one drops to zero.
+type epochBarrier struct {
 	current atomic.Uint32 // its lowest bit is the counter that new requests enter
 	running [2]struct {
 		atomic.Int64
@@ -38,20 +38,20 @@ type fence struct {
 
 // enter registers a request. It must be called before the request reads the State, so that drain waits for every
 // request that saw an older one.
-func (f *fence) enter() (counter uint8) {
-	counter = uint8(f.current.Load() & 1)
-	f.running[counter].Add(1)
+func (b *epochBarrier) enter() (counter uint8) {
+	counter = uint8(b.current.Load() & 1)
+	b.running[counter].Add(1)
 	return counter
 }
 
-func (f *fence) leave(counter uint8) {
-	if n := f.running[counter].Add(-1); n != 0 {
+func (b *epochBarrier) leave(counter uint8) {
+	if n := b.running[counter].Add(-1); n != 0 {
 		if n < 0 { // Confirm would fail to wait for a running request
-			assert.That(false, "replica: a request has left the fence twice")
+			assert.That(false, "replica: a request has left the barrier twice")
 		}
 		return
 	}
-	if w := f.waiter.Load(); w != nil {
+	if w := b.waiter.Load(); w != nil {
 		select {
 		case *w <- struct{}{}:
 		default:
@@ -63,25 +63,25 @@ func (f *fence) leave(counter uint8) {
 // choose its counter just before a switch and increment it just after, so an old request can be in either counter.
 //
 // Calls that queue up during one drain share the next.
-func (f *fence) drain(ctx context.Context) error {
-	earlier := f.begun.Load()
-	if err := f.confirmer.LockContext(ctx); err != nil {
+func (b *epochBarrier) drain(ctx context.Context) error {
+	earlier := b.begun.Load()
+	if err := b.confirmer.LockContext(ctx); err != nil {
 		return err
 	}
-	defer f.confirmer.Unlock()
+	defer b.confirmer.Unlock()
 	// Only a drain that began after this call can stand for it. An earlier one may have missed the latest requests.
-	if f.completed > earlier {
+	if b.completed > earlier {
 		return nil
 	}
-	number := f.begun.Add(1)
+	number := b.begun.Add(1)
 	empty := make(chan struct{}, 1)
 	// The channel is published before the counters are read. In the other order, the last request could leave in
 	// between, and nothing would end the wait.
-	f.waiter.Store(&empty)
-	defer f.waiter.Store(nil)
+	b.waiter.Store(&empty)
+	defer b.waiter.Store(nil)
 	for range 2 {
-		counter := (f.current.Add(1) - 1) & 1
-		for f.running[counter].Load() != 0 {
+		counter := (b.current.Add(1) - 1) & 1
+		for b.running[counter].Load() != 0 {
 			select {
 			case <-empty:
 			case <-ctx.Done():
@@ -91,17 +91,17 @@ func (f *fence) drain(ctx context.Context) error {
 	}
 	// Only a drain that has seen both counters at zero is recorded. A canceled one must not let the queued calls return
 	// while old requests are still running.
-	f.completed = number
+	b.completed = number
 	return nil
 }
 
-// admit lets a request pass the fence, or returns an error if the replicas have changed since the epoch in which the
+// admit lets a request pass the barrier, or returns an error if the replicas have changed since the epoch in which the
 // request was planned. The callback changed returns the epoch of the last such change; callers pass readersEpoch for
 // reads and writersEpoch for writes. The optional callback check can reject the request for other reasons, and sees the
-// same State. When an admitted request ends, the caller must pass the returned counter to fence.leave.
+// same State. When an admitted request ends, the caller must pass the returned counter to barrier.leave.
 func (r *Replica) admit(planned meta.Epoch, changed func(*meta.State) meta.Epoch,
 	check func(*meta.State) error) (counter uint8, err error) {
-	counter = r.fence.enter()
+	counter = r.barrier.enter()
 	if r.opts.States == nil {
 		return counter, nil
 	}
@@ -114,7 +114,7 @@ func (r *Replica) admit(planned meta.Epoch, changed func(*meta.State) meta.Epoch
 	if err == nil {
 		return counter, nil
 	}
-	r.fence.leave(counter)
+	r.barrier.leave(counter)
 	if foreign, ok := errors.AsType[*notReplicaError](err); ok {
 		// The end of a movement can take a token from this node without changing ReadersEpoch. A read from before that
 		// was routed correctly, so it must be planned again and not be reported as a bug.
@@ -126,7 +126,7 @@ func (r *Replica) admit(planned meta.Epoch, changed func(*meta.State) meta.Epoch
 	return counter, err
 }
 
-// stale counts a request that the fence rejects, and returns its error.
+// stale counts a request that the barrier rejects, and returns its error.
 func (r *Replica) stale(planned, changed meta.Epoch) error {
 	r.stats.Refused.Add(1)
 	return Failed(ReasonStale, "the replicas have changed in epoch %d, and the request was planned in epoch %d",
@@ -150,7 +150,7 @@ func (r *Replica) admitWrite(w *LocalWrite) bool {
 	return w.Err == nil
 }
 
-// AsWrite runs a callback that modifies table t without a mutation, for example by importing SSTables. The fence
+// AsWrite runs a callback that modifies table t without a mutation, for example by importing SSTables. The barrier
 // treats the call like a write that was planned in the given epoch: it is rejected if the replicas have changed, and
 // Confirm waits for it. It updates no views.
 func (r *Replica) AsWrite(planned meta.Epoch, t *schema.Table, change func() error) error {
@@ -158,15 +158,15 @@ func (r *Replica) AsWrite(planned meta.Epoch, t *schema.Table, change func() err
 	if err != nil {
 		return err
 	}
-	defer r.fence.leave(counter)
+	defer r.barrier.leave(counter)
 	a := r.additions.begin(t, r.opts.States)
 	defer r.additions.end(a)
 	return change()
 }
 
-// plannedIn returns the epoch that the fence should check for a mutation from another node. That is normally m.Epoch.
+// plannedIn returns the epoch that the barrier should check for a mutation from another node. That is normally m.Epoch.
 //
-// The exception is a node that has left the cluster. It gets no newer metadata, so the fence would reject all its
+// The exception is a node that has left the cluster. It gets no newer metadata, so the barrier would reject all its
 // writes, but it must still hand over its hints by writing them to system.batches. Its old epoch does no harm there,
 // because this node looks up the current tables and replicas when it replays the batch. Such a write is therefore
 // treated as current, unless it may predate a meta.Truncation, or this node may leave too.
@@ -200,7 +200,7 @@ func (r *Replica) Confirm(ctx context.Context, e meta.Epoch) error {
 	}
 	// The drain comes after the epoch has been applied. In the other order, a request could be admitted under the older
 	// metadata after the drain, and still be running when Confirm returns.
-	return r.fence.drain(ctx)
+	return r.barrier.drain(ctx)
 }
 
 // Confirmation is a request to confirm an epoch. The receiver responds once it has applied that epoch and has completed

@@ -7,9 +7,9 @@ import (
 	"helenus"
 )
 
-// Fence decides which process may speak for a host. Each side of a handshake sends a claim, and
+// LineageCheck decides which process may speak for a host. Each side of a handshake sends a claim, and
 // checks the other's. *lineage.Lineage implements it.
-type Fence interface {
+type LineageCheck interface {
 	// Claim returns this node's claim for a handshake with the host to. The host id is zero if it is not known yet. A
 	// claim is at most claimBytesMax long.
 	Claim(to helenus.HostID) []byte
@@ -39,17 +39,17 @@ func (p process) supersedes(o process) bool {
 	return p.host == o.host && o.generation != 0 && o.generation < p.generation
 }
 
-// noFence accepts every process.
-type noFence struct{}
+// noLineageCheck accepts every process.
+type noLineageCheck struct{}
 
-func (noFence) Claim(helenus.HostID) []byte                  { return nil }
-func (noFence) Check(helenus.HostID, []byte) (uint64, error) { return 1, nil }
-func (noFence) Generation(helenus.HostID) uint64             { return 1 }
+func (noLineageCheck) Claim(helenus.HostID) []byte                  { return nil }
+func (noLineageCheck) Check(helenus.HostID, []byte) (uint64, error) { return 1, nil }
+func (noLineageCheck) Generation(helenus.HostID) uint64             { return 1 }
 
 // checkClaim checks the process at the other end of a handshake. If the process is accepted, all connections to older
 // processes of the same host are closed, because their requests and responses are no longer valid.
 func (w *Wire) checkClaim(host helenus.HostID, claim string, lane Lane) (process, error) {
-	generation, err := w.opts.Fence.Check(host, []byte(claim))
+	generation, err := w.opts.LineageCheck.Check(host, []byte(claim))
 	if err != nil {
 		return process{}, err
 	}
@@ -82,7 +82,7 @@ func (w *Wire) checkClaim(host helenus.HostID, claim string, lane Lane) (process
 // itself where checkClaim can find it, because the newer process may have completed its handshake just before the
 // registration.
 func (w *Wire) superseded(p process) bool {
-	return process{p.host, w.opts.Fence.Generation(p.host)}.supersedes(p)
+	return process{p.host, w.opts.LineageCheck.Generation(p.host)}.supersedes(p)
 }
 
 func (l *link) connectedTo() process {

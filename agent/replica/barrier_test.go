@@ -12,30 +12,30 @@ import (
 // TestConfirmWaits for the requests that began before it.
 func TestConfirmWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := fence{}
-		before := f.enter()
+		b := epochBarrier{}
+		before := b.enter()
 		done := make(chan error, 1)
-		go func() { done <- f.drain(t.Context()) }()
+		go func() { done <- b.drain(t.Context()) }()
 		synctest.Wait()
-		after := f.enter()
+		after := b.enter()
 		select {
 		case <-done:
 			t.Fatal("confirmed while an older request runs")
 		default:
 		}
-		f.leave(before)
-		f.leave(after)
+		b.leave(before)
+		b.leave(after)
 		if err := <-done; err != nil {
 			t.Error(err)
 		}
-		late := f.enter()
+		late := b.enter()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if f.drain(ctx) == nil {
+		if b.drain(ctx) == nil {
 			t.Error("confirmed while a request runs that began between two confirmations")
 		}
-		f.leave(late)
-		if err := f.drain(t.Context()); err != nil {
+		b.leave(late)
+		if err := b.drain(t.Context()); err != nil {
 			t.Error(err)
 		}
 	})
@@ -45,41 +45,41 @@ func TestConfirmWaits(t *testing.T) {
 func TestDrainsAreShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const waiters = 40
-		f := fence{}
+		b := epochBarrier{}
 		done := make(chan error, 1+waiters)
-		drain := func() { done <- f.drain(t.Context()) }
-		first := f.enter()
+		drain := func() { done <- b.drain(t.Context()) }
+		first := b.enter()
 		go drain()
 		synctest.Wait()
-		second := f.enter()
-		f.leave(first)
+		second := b.enter()
+		b.leave(first)
 		synctest.Wait()
-		third := f.enter() // in a counter that the running drain has already found empty
+		third := b.enter() // in a counter that the running drain has already found empty
 		for range waiters {
 			go drain()
 		}
 		synctest.Wait()
-		f.leave(second)
+		b.leave(second)
 		synctest.Wait()
 		if len(done) != 1 {
 			t.Errorf("%d calls have returned while a request runs that only the first need not wait for", len(done))
 		}
-		f.leave(third)
+		b.leave(third)
 		for range 1 + waiters {
 			if err := <-done; err != nil {
 				t.Error(err)
 			}
 		}
-		if drains := f.current.Load() / 2; drains != 2 {
+		if drains := b.current.Load() / 2; drains != 2 {
 			t.Errorf("got %d drains, want 2", drains)
 		}
 	})
 }
 
-// TestFenceUnderLoad: what enters before a change can be seen has left when drain
+// TestBarrierUnderLoad: what enters before a change can be seen has left when drain
 // returns.
-func TestFenceUnderLoad(t *testing.T) {
-	f := fence{}
+func TestBarrierUnderLoad(t *testing.T) {
+	b := epochBarrier{}
 	var epoch atomic.Uint64
 	var running [64]atomic.Int64 // by epoch
 	ctx, stop := context.WithCancel(t.Context())
@@ -87,17 +87,17 @@ func TestFenceUnderLoad(t *testing.T) {
 	for range 4 {
 		wg.Go(func() {
 			for ctx.Err() == nil {
-				counter := f.enter()
+				counter := b.enter()
 				e := epoch.Load()
 				running[e].Add(1)
 				running[e].Add(-1)
-				f.leave(counter)
+				b.leave(counter)
 			}
 		})
 	}
 	for e := uint64(1); e < uint64(len(running)); e++ {
 		epoch.Store(e)
-		if err := f.drain(ctx); err != nil {
+		if err := b.drain(ctx); err != nil {
 			t.Fatal(err)
 		}
 		for old := range e {
