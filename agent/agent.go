@@ -17,7 +17,6 @@
 package agent
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,7 +27,6 @@ import (
 	"helenus/agent/admin"
 	"helenus/agent/admin/history"
 	"helenus/agent/cluster"
-	"helenus/agent/cluster/catalog"
 	"helenus/agent/cluster/ec2"
 	"helenus/agent/cluster/lineage"
 	"helenus/agent/cluster/metalog"
@@ -80,9 +78,6 @@ func Check(cfg config.Config, env platform.Env) error {
 	return nil
 }
 
-// ErrRestart is wrapped by the error of Run if the caller must close the Agent and create a new one.
-var ErrRestart = catalog.ErrRestart
-
 // Close releases what New opened. Run must have returned.
 func (a *Agent) Close() error { return a.opened.close(a.r) }
 
@@ -128,9 +123,6 @@ func (a *Agent) Run(ctx context.Context) error {
 	a.data.coord.Close()
 	stopHints() // must come last, because the calls that were just cancelled have stored hints
 	err = errors.Join(append(errs, <-hinted)...)
-	if errors.Is(err, ErrRestart) {
-		err = cmp.Or(a.data.catalog.PrepareRestart(), err)
-	}
 	a.r.Events.Stopped(a.cluster.Node.Broadcast, err)
 	a.admin.SaveHistory()
 	return err

@@ -9,7 +9,7 @@ import (
 	"helenus/agent/admin/relay"
 	"helenus/agent/admin/tableops"
 	"helenus/agent/cluster"
-	"helenus/agent/cluster/catalog"
+	"helenus/agent/cluster/metalog"
 	"helenus/agent/config/liveconfig"
 	"helenus/agent/hint"
 	"helenus/agent/job"
@@ -56,8 +56,7 @@ func (a *Agent) assemble() error {
 	}
 
 	a.maintenance.mover.Connect(a.maintenance.repairs, a.admin.Ring)
-	d.catalog.Connect(a.admin.Ring, []catalog.DelayedWrites{d.coord.Batchlog(), d.hints},
-		a.maintenance.backup, a.maintenance.feeds, r.Settings)
+	d.catalog.Connect(a.admin.Ring, a.maintenance.backup, a.maintenance.feeds, r.Settings)
 	c.Wire.ServeJoins(a.keeper.ServeJoin)
 	if err := c.Wire.Register(a.verbs()); err != nil {
 		return err
@@ -65,11 +64,16 @@ func (a *Agent) assemble() error {
 	if err := a.maintenance.restorer.Recover(); err != nil {
 		return err
 	}
-	return d.catalog.Recover()
+	d.catalog.Start()
+	return nil
 }
 
 // configure validates the configuration, and loads the files and other data that it refers to. It writes nothing.
+// It refuses the data of an unsupported build first, so that ctl rolling finds that out before the node stops.
 func configure(r *platform.Resources) (cluster.Setup, error) {
+	if err := metalog.CheckSupported(r.FS, r.MetadataDir()); err != nil {
+		return cluster.Setup{}, err
+	}
 	setup, err := cluster.Configure(r)
 	return setup, errors.Join(err,
 		helenus.Misconfigured(errors.Join(liveconfig.CheckMemory(r.Config, r.MemoryBytes), checkFleet(&r.Config))))

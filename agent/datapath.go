@@ -80,8 +80,6 @@ func openDataPath(r *platform.Resources, c *cluster.Cluster, s storage, opened *
 		Gossip:    c.Gossip,
 		Store:     d.store,
 		Now:       c.Clock.Now,
-		FS:        r.FS,
-		File:      r.MetadataDir() + "/truncated",
 		Log:       r.Log,
 	})
 	var err error
@@ -94,7 +92,6 @@ func openDataPath(r *platform.Resources, c *cluster.Cluster, s storage, opened *
 
 	d.hints, err = hint.Open(hint.Options{
 		FS:             r.PlainFS,
-		ReserveFS:      r.FS,
 		Dir:            r.Config.HintsDir(),
 		Self:           self,
 		Settings:       r.Settings.Hints,

@@ -94,7 +94,7 @@ type Cluster interface {
 	// Describe returns the files that describe the cluster in a snapshot, or nil. For a dropped table it is called
 	// during SetSchema.
 	Describe() *snapshot.Cluster
-	// Level returns the cluster's feature level, as this node has stored it.
+	// Level returns the cluster's feature level, as this node has stored it. It is 0 while it has no metadata.
 	Level() meta.Level
 	// LatestRepair returns the latest repair time of a table that is recorded, or that a running repair may record, in
 	// Unix seconds.

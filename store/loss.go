@@ -140,8 +140,8 @@ func IsExpendable(def *schema.Table) bool {
 }
 
 // recordLoss durably records that the table has lost data, and triggers every reaction to that. It must be called
-// before a read can succeed without the data. Below feature level 3 nothing is recorded, and the table stays in
-// service. The caller holds filesMutex, or the table is being opened.
+// before a read can succeed without the data. A node that has no metadata yet records nothing.
+// The caller holds filesMutex, or the table is being opened.
 func (t *table) recordLoss(lost Loss) error {
 	if lost.IsZero() {
 		return nil
@@ -157,7 +157,7 @@ func (t *table) recordLoss(lost Loss) error {
 	s.opts.Listener.Unlogged(def, token.Normalize(slices.Concat(lost.Missing, lost.Stale)))
 	// A manifest that is about to be stored must have the loss from the start, or no later start would find it.
 	_, stored := t.manifest.current()
-	isKept := stored || s.opts.Cluster.Level() >= meta.Level3
+	isKept := stored || s.opts.Cluster.Level() > 0
 	if !isKept || IsExpendable(def) {
 		return nil
 	}

@@ -521,17 +521,16 @@ type levelCluster struct {
 
 func (c levelCluster) Level() meta.Level { return meta.Level(c.level.Load()) }
 
-func TestManifestsBeginAtLevel3(t *testing.T) {
+func TestManifestsBeginWithMetadata(t *testing.T) {
 	mem, level := vfstest.NewMem(), new(atomic.Uint32)
-	level.Store(uint32(meta.Level2))
 	s, def := openTiny(t, mem, func(o *Options) { o.Cluster = levelCluster{level: level} })
 	must(t, put(t, s, def, 1, 1))
 	must(t, s.Flush(t.Context(), def.ID))
 	must(t, s.SetSchema(schemaOf(def), 2))
 	if vfs.IsDir(mem, s.opts.manifestsDir()) {
-		t.Error("manifests are stored at level 2")
+		t.Error("manifests are stored before the node has metadata")
 	}
-	level.Store(uint32(meta.Level3))
+	level.Store(uint32(meta.CurrentLevel))
 	must(t, s.SetSchema(schemaOf(def), 3))
 	dir := s.DataDirs(def.ID)[0]
 	must(t, s.Close())

@@ -24,9 +24,8 @@ import (
 // decides what the table consists of: an SSTable that is listed and missing is a loss, and one that is there and not
 // listed is left alone. Writing the manifest is the step that commits an SSTable transaction.
 //
-// Manifests are stored from feature level 3 on, because an older release would not keep them up to date. They are in
-// the first data directory, so they outlive any other disk. Each has two copies, of which the newer intact one counts.
-// See docs/design/recovery.md.
+// Manifests are stored once the node has metadata. They are in the first data directory, so they outlive any other
+// disk. Each has two copies, of which the newer intact one counts. See docs/design/recovery.md.
 
 // The directories of the first and the second copies. No keyspace has a dot in its name.
 const (
@@ -352,10 +351,10 @@ func (o *Options) createManifestDirs() error {
 	return nil
 }
 
-// storeManifests stores the manifests that are only in memory, once the cluster's feature level allows it. The
+// storeManifests stores the manifests that are only in memory, once the node has metadata. The
 // caller holds schemaMutex, or the store is being opened.
 func (s *Store) storeManifests(tables []*table) error {
-	if s.opts.Cluster.Level() < meta.Level3 {
+	if s.opts.Cluster.Level() == 0 {
 		return nil
 	}
 	if !s.storesManifests {

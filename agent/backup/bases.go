@@ -79,7 +79,7 @@ func (u *uploader) capture(ctx context.Context, id schema.TableID, how captureMo
 		return nil, captureError{err}
 	}
 	p := &pendingBase{export: base.Export, captured: time.Now(), taken: how == flushAndTake, left: base.Export.Size(),
-		Base: chain.Base{Table: id, From: base.From, At: base.At, Second: base.Second, Truncated: s.TruncatedAt(id)}}
+		Base: chain.Base{Table: id, From: base.From, At: base.At, Second: base.Second}}
 	key := chain.KeyOf(SettingsOf(s).Recipients)
 	for _, f := range base.Export.Files {
 		content, err := f.ContentID()
@@ -322,7 +322,7 @@ func (u *uploader) due(w *chain.Writer, s *meta.State) (out []schema.TableID) {
 			continue
 		}
 		base := w.Base(t.ID)
-		if base == nil || base.Truncated < s.TruncatedAt(t.ID) || now-base.Second >= settings.BaseSeconds ||
+		if base == nil || now-base.Second >= settings.BaseSeconds ||
 			(base.Second < cursor.Requested && cursor.Requested <= now) ||
 			!base.EncryptedWith(key) ||
 			u.logged[t.ID] > max(logBytesMin, base.Bytes()) { // replaying would take longer than downloading
@@ -488,10 +488,7 @@ func (u *uploader) status(out *report.BackupNode) {
 		out.Archived, out.OldestBase = timeOf(u.writer.Progress().Archived), timeOf(oldest)
 	}
 	now, _ := u.opts.Clock.Second()
-	if u.diverged != nil && !hasHistories(s) {
-		out.Problem = u.diverged.Error() + ", because the cluster was rolled back or cloned; choose another URL, " +
-			"or finish the upgrade and start a new history"
-	} else if problem != nil {
+	if problem != nil {
 		out.Problem = problem.Error()
 	} else if out.Archived != nil && now-out.Archived.Unix() > lagMax(SettingsOf(s)) {
 		out.Problem = "its commit log archive is " + seconds(now-out.Archived.Unix()).String() + " behind"

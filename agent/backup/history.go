@@ -41,9 +41,6 @@ func ViewerOf(settings report.BackupSettings, url string) (v chain.Viewer) {
 	return v
 }
 
-// hasHistories reports whether the cluster's feature level has claims and histories.
-func hasHistories(s *meta.State) bool { return s.Level >= meta.Level2 }
-
 const (
 	// confirmTimeout bounds one round of requests to confirm a history.
 	confirmTimeout = 30 * time.Second
@@ -64,9 +61,6 @@ var errUnconfirmed = errors.New("waiting for other nodes to confirm that the bac
 // peers, and a process that has not uploaded for the grace period looks for a copy before it resumes. Each side claims
 // before it looks, so at least one of them finds the other.
 func (u *uploader) admit(ctx context.Context, w *chain.Writer) error {
-	if !hasHistories(u.state()) {
-		return nil
-	}
 	grace := seconds(SettingsOf(u.state()).ArchiveSeconds) + graceSlack
 	if u.admitted.Load() {
 		return u.resume(ctx, w, grace)
@@ -230,7 +224,7 @@ func (b *Backup) confirmOwn(ctx context.Context, r report.BackupConfirm) (report
 			err = chain.ErrDiverged
 		}
 	case !r.Claim:
-	case !uploading || !hasHistories(b.state()):
+	case !uploading:
 		err = errors.New("the node has not started to upload yet")
 	default:
 		var w *chain.Writer
@@ -274,9 +268,6 @@ func (u *uploader) stopIfDiverged(ctx context.Context, err error) {
 		u.opts.Log.Error("the backup has stopped after a rollback or a clone; see ctl backup status",
 			"url", u.url, "history", u.history, "error", err)
 	}
-	if !hasHistories(u.state()) {
-		return
-	}
 	ctx, cancel := context.WithTimeout(ctx, memberTimeout)
 	defer cancel()
 	// After a failure, the next pass over the commit log tries again.
@@ -313,9 +304,6 @@ func (b *Backup) chooseHistory(
 	}
 	if !slices.ContainsFunc(all, func(h chain.History) bool { return h.Number == next.History }) {
 		next.History, catalog = 0, catalog.In(chain.FirstHistory)
-	}
-	if !hasHistories(s) {
-		return next.History, nil
 	}
 	// Claims prove nothing if no member has a chain there.
 	if err = catalog.Refresh(ctx); err == nil && catalog.Archived() != 0 &&

@@ -283,11 +283,8 @@ func (b *Backup) prune(ctx context.Context, settings report.BackupSettings) (hor
 		err = catalog.Refresh(ctx)
 	}
 	// A copy of the cluster would take the nodes that have joined its original for former members.
-	u := b.current()
-	if err == nil && hasHistories(s) {
+	if err == nil {
 		err = b.checkClaims(ctx, to, aMajority)
-	} else if err == nil && u != nil {
-		err = u.divergence()
 	}
 	if err != nil {
 		return 0, sum, err

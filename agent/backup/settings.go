@@ -68,9 +68,6 @@ func changed(s *meta.State, old report.BackupSettings, c report.BackupChange) (r
 		return next, report.Errorf(report.Invalid, "%v", err)
 	}
 	switch same := next.URL == old.URL; {
-	case c.NewHistory && !hasHistories(s):
-		return next, report.Errorf(report.Conflict, "a new history needs feature level 2; upgrade all nodes, or "+
-			"choose another URL")
 	case c.NewHistory && same && old.Enabled && old.Diverged == nil:
 		return next, report.Errorf(report.Conflict, "this cluster continues history %d, and needs no new one",
 			destinationOf(old).history)
@@ -190,7 +187,7 @@ func (b *Backup) prepare(
 	members := b.uploaders(next)
 	errs := b.each(ctx, members, func(ctx context.Context, i int, n operation.Node) error {
 		_, err := operation.BackupProbe.Ask(ctx, n, report.BackupProbe{URL: next.URL})
-		if err != nil || !hasHistories(s) {
+		if err != nil {
 			return err
 		}
 		result, err := operation.BackupConfirm.Ask(ctx, n, last.addTo(confirm, members[i].HostID))

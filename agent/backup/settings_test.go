@@ -14,8 +14,8 @@ import (
 
 const testURL = "s3://bucket/prefix"
 
-func stateAt(level meta.Level) *meta.State {
-	return &meta.State{Level: level, Nodes: []*meta.Node{{Datacenter: "east"}}}
+func testState() *meta.State {
+	return &meta.State{Nodes: []*meta.Node{{Datacenter: "east"}}}
 }
 
 func enabledSettings() report.BackupSettings {
@@ -25,7 +25,7 @@ func enabledSettings() report.BackupSettings {
 }
 
 func TestChangeKeepsOtherSettings(t *testing.T) {
-	s, want := stateAt(meta.Level2), enabledSettings()
+	s, want := testState(), enabledSettings()
 	want.ArchiveSeconds = 3
 	got, err := changed(s, report.BackupSettings{}, report.BackupChange{URL: new(testURL),
 		ArchiveSeconds: new(int64(3))})
@@ -50,7 +50,7 @@ func TestInvalidChangesAreRefused(t *testing.T) {
 		"at least 1MiB":        {LogBytes: new(int64(1<<20 - 1))},
 		"needs no new one":     {NewHistory: true},
 	} {
-		_, err := changed(stateAt(meta.Level2), enabledSettings(), change)
+		_, err := changed(testState(), enabledSettings(), change)
 		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
@@ -62,17 +62,15 @@ func TestDivergedClusterNeedsNewHistoryOrURL(t *testing.T) {
 	old.Diverged = &report.BackupDivergence{}
 	for _, c := range []struct {
 		name    string
-		level   meta.Level
 		change  report.BackupChange
 		resumes bool
 	}{
-		{"same history", meta.Level2, report.BackupChange{}, false},
-		{"same URL with a slash", meta.Level2, report.BackupChange{URL: new(testURL + "/")}, false},
-		{"new history", meta.Level2, report.BackupChange{NewHistory: true}, true},
-		{"new history during an upgrade", meta.Level2 - 1, report.BackupChange{NewHistory: true}, false},
-		{"other URL", meta.Level2, report.BackupChange{URL: new("s3://bucket/other")}, true},
+		{"same history", report.BackupChange{}, false},
+		{"same URL with a slash", report.BackupChange{URL: new(testURL + "/")}, false},
+		{"new history", report.BackupChange{NewHistory: true}, true},
+		{"other URL", report.BackupChange{URL: new("s3://bucket/other")}, true},
 	} {
-		s := stateAt(c.level)
+		s := testState()
 		if next, err := changed(s, old, c.change); (err == nil) != c.resumes || uploads(next, s.Nodes[0]) != c.resumes {
 			t.Errorf("%s: got %+v, %v", c.name, next, err)
 		}

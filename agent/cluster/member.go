@@ -275,8 +275,7 @@ const restoreTimeout = time.Minute
 
 // consultPeers runs the startup steps that need other members and must precede opening the store. If this node's
 // metadata is corrupt, it fetches the metadata from them, because commit log replay needs the schema. Then it checks
-// that this node has been neither cloned nor rolled back, and that no member runs a release before 0.4.1. It accepts no
-// connections.
+// that this node has been neither cloned nor rolled back. It accepts no connections.
 func (m *Member) consultPeers() error {
 	if m.Log.Corruption() == nil && len(m.Log.State().Nodes) < 2 {
 		return nil

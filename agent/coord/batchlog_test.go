@@ -1,7 +1,6 @@
 package coord
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -12,13 +11,10 @@ import (
 
 	"helenus"
 	"helenus/agent/coord/batchlog"
-	"helenus/agent/replica"
 	"helenus/internal/cql/schema"
-	"helenus/internal/cql/types"
 	"helenus/internal/test/testenv"
 	"helenus/store"
 	"helenus/store/row"
-	"helenus/store/row/rowtest"
 )
 
 // batch writes a row to each of some partitions, as a logged batch.
@@ -267,46 +263,6 @@ func TestBatchesRemovedTogether(t *testing.T) {
 			}
 		}
 	})
-}
-
-// TestTruncatedBatch: a batch that is written again does not bring back what TRUNCATE
-// has removed, and the rest of it is written: also when its coordinator's clock was ahead.
-func TestTruncatedBatch(t *testing.T) {
-	for _, ahead := range []time.Duration{0, 2 * time.Second} {
-		run(t, spec{places: "dc1/r1 dc1/r2 dc1/r3", keyspaces: map[string]string{"ks": "3", "other": "3"},
-			hinted: true}, func(c *nodes) { c.truncatedBatch(ahead) })
-	}
-}
-
-func (c *nodes) truncatedBatch(ahead time.Duration) {
-	var b row.Builder
-	b.Reset()
-	for _, ks := range []string{"ks", "other"} {
-		if err := rowtest.ParseInto(&b, c.table(ks), "partition 1\nrow 1 live=5 v=x@5"); err != nil {
-			c.Fatal(err)
-		}
-	}
-	log := c.state.Schema.Find("system", "batches")
-	n := c.all[1].coord
-	id := types.TimeUUIDFromMicros(n.opts.Clock.Micros()+ahead.Microseconds(), [8]byte{1})
-	done := make(written, 1)
-	n.opts.Replica.Write(&replica.LocalWrite{Epoch: c.state.Epoch,
-		Mutation: replica.AppendBatch(nil, log, id, c.state.Epoch, b.Finish(nil)), Owner: done})
-	if err := <-done; err != nil || c.kept(1) != 1 {
-		c.Fatalf("writing to the batchlog: error %v and %d batches stored, want nil and 1", err, c.kept(1))
-	}
-	if err := n.batchlog.Discard(context.Background(), c.table("ks").ID); err != nil {
-		c.Fatal(err)
-	}
-	time.Sleep(time.Minute)
-	for i := range c.all {
-		if got := c.stored(i, "ks", 1); got != "" {
-			c.Errorf("a clock %v ahead: node %d has again: %s", ahead, i, got)
-		}
-		if got := c.stored(i, "other", 1); got == "" {
-			c.Errorf("a clock %v ahead: node %d lacks the rest of the batch", ahead, i)
-		}
-	}
 }
 
 // After half the timeout the coordinator stands in for the second batchlog node, even if the first responds only then.

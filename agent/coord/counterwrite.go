@@ -162,7 +162,7 @@ func (p *counterPartition) retryAt(s *meta.State) {
 	}
 	// s may still be older than the leader's metadata. Another leader that lags too would count the delta a second time
 	// in the old generation.
-	if p.counted && !hasRetired(s, p.state, p.request.Mutation) {
+	if p.counted && !hasRetired(s, p.request.Mutation) {
 		p.state = s
 		p.done(errStale)
 		return

@@ -13,7 +13,6 @@ import (
 	"helenus/agent/replica"
 	"helenus/internal/budget"
 	"helenus/internal/elastic"
-	"helenus/internal/meta"
 	"helenus/store"
 	"helenus/store/row"
 	"helenus/store/row/rowtest"
@@ -195,11 +194,9 @@ func TestLargeRowsWaitOnReplicas(t *testing.T) {
 		own.SetPool(pool)
 		other.SetPool(pool)
 		other.Cover(1 << 19)
-		state := *c.state
-		state.Level = meta.Level2
 		o := &shownRows{c: c.command("ks", 1), done: make(chan struct{}, 2)}
-		r := &Read{State: &state, Consistency: helenus.All, Command: o.c, Done: o, Memory: &own}
-		received := &coordinator.latencies.of(o.c.Table, o.c.Table.Options.SpeculativeRetry, &state).rowBytes
+		r := &Read{State: c.state, Consistency: helenus.All, Command: o.c, Done: o, Memory: &own}
+		received := &coordinator.latencies.of(o.c.Table, o.c.Table.Options.SpeculativeRetry, c.state).rowBytes
 		coordinator.Read(r)
 		time.Sleep(time.Second)
 		if n := received.Load(); n != 0 {

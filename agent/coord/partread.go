@@ -13,7 +13,6 @@ import (
 	"helenus/internal/assert"
 	"helenus/internal/budget"
 	"helenus/internal/checked"
-	"helenus/internal/meta"
 	"helenus/internal/ring"
 	"helenus/store/row"
 )
@@ -168,7 +167,7 @@ func (g *partRead) prepareCallLocked(i int, data bool) *replicaCall {
 	// without being compared with the other replicas.
 	s.request = replica.ReadRequest{Epoch: g.x.r.State.Epoch, Data: data, Digest: !g.full && g.contacts.blockFor > 1,
 		Traced: s.trace != nil, BytesMax: cmp.Or(g.c.opts.ResponseBytes, g.bytesMax), Command: g.encoded,
-		AllTombstones: g.x.r.from != nil, CountFiltered: g.x.r.State.Level >= meta.Level3}
+		AllTombstones: g.x.r.from != nil}
 	s.sent = time.Now()
 	s.call.Verb = g.verb
 	s.call.Request = &s.request

@@ -122,7 +122,7 @@ func (w *Write) moveTo(s *meta.State) (done bool) {
 	if w.Stamp.PaxosCommit { // with the new epoch, replicas would no longer apply a discarded repair time to it
 		w.Mutation = replica.FilterCommit(s, w.Mutation, planned.Epoch)
 	}
-	if !hasRetired(s, planned, w.Mutation) {
+	if !hasRetired(s, w.Mutation) {
 		return false
 	}
 	switch {
@@ -168,11 +168,11 @@ func (w *Write) afterDrop(err error) error {
 	return failure
 }
 
-// hasRetired reports whether s has retired one of the tables of a mutation that was planned with an earlier State.
-func hasRetired(s, planned *meta.State, mutation []byte) bool {
+// hasRetired reports whether s has retired one of the tables of a mutation.
+func hasRetired(s *meta.State, mutation []byte) bool {
 	m := row.ReadMutation(mutation)
 	for update, ok := m.Next(); ok; update, ok = m.Next() {
-		if id, _, err := row.PeekUpdate(update); err == nil && s.Retired(id, planned.Epoch) {
+		if id, _, err := row.PeekUpdate(update); err == nil && s.Retired(id) {
 			return true
 		}
 	}

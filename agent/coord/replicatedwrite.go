@@ -367,7 +367,7 @@ func (op *replicatedWrite) hintForAny(x *replicaCopy, err error) {
 // hasRetired reports whether this node has learned that a table of the copy is retired.
 func (op *replicatedWrite) hasRetired(x *replicaCopy) bool {
 	states := op.c.opts.States
-	return states != nil && hasRetired(states.State(), op.state, x.payload)
+	return states != nil && hasRetired(states.State(), x.payload)
 }
 
 // sendCopies sends the copies. Responses may come before it returns.

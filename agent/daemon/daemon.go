@@ -143,6 +143,7 @@ func Run(ctx context.Context, version string, args []string, now func() time.Tim
 		Zone:         time.Local,
 		Rand:         random,
 		Log:          log,
+		Metrics:      metrics.New(),
 		Build:        version,
 		PID:          os.Getpid(),
 		MemoryBytes:  host.MemoryBytes,
@@ -160,17 +161,10 @@ func Run(ctx context.Context, version string, args []string, now func() time.Tim
 		OpenBucket:   bucketOpener(*file),
 		Origins:      loaded.Origins,
 	}
-	for {
-		env.Metrics = metrics.New()
-		if err := env.Metrics.Register(httpapi.HostMetrics(dirs)...); err != nil {
-			return err
-		}
-		err := runAgent(ctx, loaded.Config, env)
-		if !errors.Is(err, agent.ErrRestart) || ctx.Err() != nil {
-			return err
-		}
-		log.Info("restarting", "reason", agent.ErrRestart)
+	if err := env.Metrics.Register(httpapi.HostMetrics(dirs)...); err != nil {
+		return err
 	}
+	return runAgent(ctx, loaded.Config, env)
 }
 
 // runAgent creates an agent, runs it until it stops, and closes it.

@@ -62,7 +62,7 @@ func parseVersion(text string) (build string, level meta.Level) {
 	release, build, _ := strings.Cut(strings.TrimSuffix(text, ")\n"), "(")
 	_, number, _ := strings.Cut(release, levelLabel)
 	if _, err := fmt.Sscan(number, &level); err != nil {
-		return build, meta.Level1 // release 0.3.0 does not print it
+		return build, 0
 	}
 	return build, level
 }

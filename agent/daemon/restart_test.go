@@ -8,8 +8,8 @@ import (
 
 func TestParseVersion(t *testing.T) {
 	for text, want := range map[string]meta.Level{
-		"helenus-agent 0.3.0 (v1-dirty)\n": meta.Level1,
-		formatVersion("v1-dirty"):          meta.CurrentLevel,
+		"another program (v1-dirty)\n": 0,
+		formatVersion("v1-dirty"):      meta.CurrentLevel,
 	} {
 		if build, level := parseVersion(text); build != "v1-dirty" || level != want {
 			t.Errorf("%q: build %q, level %d", text, build, level)

@@ -302,6 +302,9 @@ func (s *setup) prepare(c *config.Config, work func(node) error) error {
 		if err := checkDirectories(c); err != nil {
 			return fmt.Errorf("%w; run this command with sudo, and give --data an empty or new directory", err)
 		}
+		if err := metalog.CheckSupported(disk, metadata); err != nil {
+			return err
+		}
 		n.used = metalog.IsUsed(disk, metadata)
 		if n.host, err = metalog.HostID(disk, metadata, crand.Reader); err != nil {
 			return fmt.Errorf("%w; free some space if the disk is full, run this command with sudo, or give "+

@@ -196,7 +196,6 @@ func (x *encoder) encode(e event, now time.Time) sink.Event {
 		Version: version,
 		Time:    now,
 		RowKey:  m.key,
-		Hash:    m.hash,
 		Deletes: m.after == nil,
 		Key:     withSchema(m.layout.keySchema, m.key),
 		Value:   withSchema(m.layout.valueSchema, x.text),

@@ -158,18 +158,14 @@ func (f *fenced) Fence(_ context.Context, p sink.Producers) error {
 	return nil
 }
 
-// TestTopicsAfterRestore checks that a restored feed succeeds its original and keeps the partitioning of release 0.4,
+// TestTopicsAfterRestore checks that a restored feed succeeds its original and keeps its number of partitions,
 // and that dropped feeds free their space.
 func TestTopicsAfterRestore(t *testing.T) {
 	var brokers fenced
 	original, restored := New(Options{Metadata: new(jobStore)}), New(Options{Metadata: new(jobStore)})
-	claim := func(f *Feeds, id feedID, name string, partitions int) (sink.Partitioning, error) {
+	claim := func(f *Feeds, id feedID, name string, partitions int) (int, error) {
 		l := &lane{Feeds: f, def: definition{ID: id}, id: laneID{Feed: id, Lane: 1}}
-		level := meta.Level3
-		if f == original {
-			level = meta.Level2
-		}
-		f.view.Store(&view{&meta.State{Level: level}, record{feeds: []*feed{{definition: l.def}}}})
+		f.view.Store(&view{&meta.State{}, record{feeds: []*feed{{definition: l.def}}}})
 		used, err := l.Claim(t.Context(), []sink.Topic{{Name: name, ID: 7, Partitions: partitions}}, &brokers)
 		return used[name], err
 	}
@@ -180,15 +176,15 @@ func TestTopicsAfterRestore(t *testing.T) {
 	if err := restored.adoptTopics(t.Context(), &meta.State{Jobs: original.opts.Metadata.State().Feeds()}); err != nil {
 		t.Fatal(err)
 	}
-	if used, err := claim(restored, 2, long, 5); used != (sink.Partitioning{Count: 3}) ||
+	if used, err := claim(restored, 2, long, 5); used != 3 ||
 		!slices.Equal(brokers, fenced{{ID: 1}}) {
-		t.Errorf("the restored feed uses the partitioning %+v, and has fenced %v: %v", used, brokers, err)
+		t.Errorf("the restored feed uses %d partitions, and has fenced %v: %v", used, brokers, err)
 	}
 	if _, err := claim(restored, 2, long+"2", 1); err == nil {
 		t.Error("the topics have outgrown their job")
 	}
-	if used, err := claim(restored, 3, long+"2", 1); err != nil || !used.ByKey {
-		t.Errorf("a new topic has the partitioning %+v: %v", used, err)
+	if used, err := claim(restored, 3, long+"2", 1); err != nil || used != 1 {
+		t.Errorf("a new topic uses %d partitions: %v", used, err)
 	}
 }
 

@@ -6,7 +6,6 @@ import (
 	"encoding/base64"
 	"encoding/binary"
 	"encoding/hex"
-	"hash/crc32"
 	"math"
 	"slices"
 	"strconv"
@@ -73,7 +72,6 @@ func newTableLayouts(t *schema.Table, slots slotMap, withSchema bool) *tableLayo
 // image is the state of a row, as JSON objects.
 type image struct {
 	layout   *eventLayout
-	hash     uint32 // of the partition key
 	slot     int
 	position []byte // nil unless a range deletion can select the row
 	key      []byte
@@ -105,7 +103,7 @@ type imageBuilder struct {
 // image returns what is live in a row at a Unix second.
 func (x *imageBuilder) image(all *tableLayouts, key []byte, r *row.Row, now int64) image {
 	t := all.rows.table
-	m := image{layout: &all.static, hash: crc32.ChecksumIEEE(key), slot: all.slots.slotOf(key)}
+	m := image{layout: &all.static, slot: all.slots.slotOf(key)}
 	x.parts = types.SplitKey(x.parts[:0], key, len(t.PartitionKey))
 	if !r.Static {
 		m.layout, x.parts = &all.rows, appendClustering(x.parts, t, len(t.Clustering), r.Clustering)

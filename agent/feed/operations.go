@@ -88,10 +88,6 @@ func (f *Feeds) validate(s *meta.State, d definition) error {
 func (f *Feeds) checkInCluster(s *meta.State, d definition) error {
 	if s.Node(f.opts.Self) == nil {
 		return f.opts.Members.ErrNotMember()
-	} else if s.Level < meta.Level2 {
-		return report.Errorf(report.Conflict, "changefeeds need feature level 2; upgrade all nodes")
-	} else if usesLevel3 := d.NoChange || d.ByTable || d.BatchSize != 0; usesLevel3 && s.Level < meta.Level3 {
-		return errLevel3("a feed with --no-change, --by-table or --batch-size")
 	} else if err := cmp.Or(d.checkSettings(), d.checkTables(s)); err != nil {
 		return invalid(err)
 	}
@@ -100,9 +96,7 @@ func (f *Feeds) checkInCluster(s *meta.State, d definition) error {
 
 // probe checks that this node can write to the sink of a definition, which must have passed validate.
 func (f *Feeds) probe(ctx context.Context, s *meta.State, d definition) (warnings []string, _ error) {
-	options := d.sinkOptions(0)
-	options.CompactControl = s.Level >= meta.Level3
-	warnings, err := f.opts.Sinks.Probe(ctx, options)
+	warnings, err := f.opts.Sinks.Probe(ctx, d.sinkOptions(0))
 	if err != nil {
 		return nil, report.Errorf(
 			report.Conflict,
@@ -301,7 +295,7 @@ func (f *Feeds) add(s *meta.State, r *record, def definition) error {
 func (f *Feeds) Adopt(ctx context.Context, from *meta.State, restored []*schema.Keyspace) error {
 	s := f.opts.Metadata.State()
 	self := s.Node(f.opts.Self)
-	if s.Level < meta.Level2 || self == nil {
+	if self == nil {
 		return nil
 	}
 	if err := f.adoptTopics(ctx, from); err != nil {

@@ -404,7 +404,7 @@ func (r *record) recordTables(s *meta.State, d *feed, now time.Time) (changed bo
 		// old one did, and consumers would ignore the row (rule 8).
 		r.nextTerm(now)
 	}
-	if changed && s.Level >= meta.Level3 && !d.isTail() {
+	if changed && !d.isTail() {
 		d.unfenced = 1<<len(d.lanes) - 1
 	}
 	return changed
@@ -435,7 +435,7 @@ func fingerprint(s *meta.State, t *schema.Table) uint32 {
 	if t == nil {
 		return 0
 	}
-	b := fmt.Appendf(nil, "%x %d %d %d", t.ID[:], s.TruncatedAt(t.ID), s.Epoch.Incarnation(), t.Compact)
+	b := fmt.Appendf(nil, "%x %d %d", t.ID[:], s.Epoch.Incarnation(), t.Compact)
 	for _, c := range slices.Concat(t.PartitionKey, t.Clustering) {
 		b = fmt.Appendf(b, " %q", c.Name)
 	}

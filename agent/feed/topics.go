@@ -25,7 +25,6 @@ type topicOwner struct {
 type ownedTopic struct {
 	ID         uint64
 	Partitions int
-	ByKey      bool `json:",omitzero"` // see sink.Partitioning; it needs feature level 3
 }
 
 // is reports whether t is still the same topic. Without an ID, only a loss of partitions reveals another.
@@ -74,7 +73,7 @@ func (l *lane) Claim(
 	ctx context.Context,
 	topics []sink.Topic,
 	brokers sink.Fencer,
-) (map[string]sink.Partitioning, error) {
+) (map[string]int, error) {
 	var c claim
 	err := l.updateTopics(ctx, func(owners *topicOwners) (err error) {
 		if c, err = owners.claim(l.view.Load(), l.def.producers(), topics); err != nil {
@@ -97,7 +96,7 @@ func (l *lane) Claim(
 		return nil, fmt.Errorf("claim Kafka topics: %w", err)
 	}
 	for _, t := range topics {
-		if used := c.partitions[t.Name].Count; used < t.Partitions && l.id.Lane == 0 {
+		if used := c.partitions[t.Name]; used < t.Partitions && l.id.Lane == 0 {
 			l.opts.Log.Warn("changefeed leaves added Kafka partitions unused, to keep each key in order",
 				"feed", l.def.Name, "topic", t.Name, "partitions", t.Partitions, "used", used)
 		}
@@ -107,15 +106,15 @@ func (l *lane) Claim(
 
 // claim is the result of claiming some topics.
 type claim struct {
-	partitions   map[string]sink.Partitioning // by topic
-	predecessors []sink.Producers             // the dropped feeds that have written to them
-	recreated    []string                     // the topics that have lost events of this feed
+	partitions   map[string]int   // by topic
+	predecessors []sink.Producers // the dropped feeds that have written to them
+	recreated    []string         // the topics that have lost events of this feed
 	changed      bool
 }
 
 // claim gives some topics to a feed, unless another feed that exists has one of them.
 func (all *topicOwners) claim(v *view, self sink.Producers, topics []sink.Topic) (claim, error) {
-	c := claim{partitions: map[string]sink.Partitioning{}}
+	c := claim{partitions: map[string]int{}}
 	if (topicOwner{Producers: self}).isDropped(v) {
 		return c, errNoFeed(self.Feed)
 	}
@@ -124,9 +123,9 @@ func (all *topicOwners) claim(v *view, self sink.Producers, topics []sink.Topic)
 		kept, known := owner.Topics[t.Name]
 		isNew := !known || !kept.is(t)
 		if isNew {
-			kept = ownedTopic{t.ID, t.Partitions, v.Level >= meta.Level3}
+			kept = ownedTopic{t.ID, t.Partitions}
 		}
-		c.partitions[t.Name] = sink.Partitioning{Count: kept.Partitions, ByKey: kept.ByKey}
+		c.partitions[t.Name] = kept.Partitions
 		switch {
 		case !known:
 		case owner.Producers == self && !isNew:

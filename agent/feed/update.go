@@ -22,9 +22,6 @@ func (f *Feeds) updateFeed(ctx context.Context, q report.FeedUpdate) (report.Fee
 	if err := f.validate(v.State, next); err != nil {
 		return report.FeedSettings{}, err
 	}
-	if v.Level < meta.Level3 { // earlier releases keep following the tables with which a feed began
-		return report.FeedSettings{}, errLevel3("changing a feed")
-	}
 	var warnings []string
 	if q.URL != "" || q.Credentials != nil {
 		var err error
@@ -59,10 +56,6 @@ func (f *Feeds) updateFeed(ctx context.Context, q report.FeedUpdate) (report.Fee
 	}
 	next.Warnings = append(warnings, warnOfDeletions(v.State, added)...)
 	return next.FeedSettings, nil
-}
-
-func errLevel3(what string) error {
-	return report.Errorf(report.Conflict, "%s needs feature level 3; upgrade all nodes", what)
 }
 
 // updated returns a definition with the settings of a request.

@@ -13,7 +13,6 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"helenus"
-	"helenus/internal/codec"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/store/row"
@@ -43,17 +42,6 @@ func goldenNotes() *Hints {
 	return h
 }
 
-// withCutoffs returns a state file as release 0.4.1 writes it after a TRUNCATE.
-func withCutoffs(file []byte, truncated cutoffs) ([]byte, error) {
-	var n notes
-	body, err := notesEnvelope.Unseal(file)
-	if err == nil {
-		err = codec.DecodeExact(body, &n)
-	}
-	n.Truncated = truncated
-	return notesEnvelope.Seal(codec.Append(nil, n)), err
-}
-
 // TestGolden keeps the bytes of version 1.
 func TestGolden(t *testing.T) {
 	datadriven.RunTest(t, "testdata/v1.txt", func(t *testing.T, d *datadriven.TestData) string {
@@ -64,11 +52,7 @@ func TestGolden(t *testing.T) {
 				255) + "\n" + hex.Dump(appendRecord(appendHeader(nil, helenus.HostID{1, 15: 2}),
 				record{created: 1000, grace: 864000, mutation: m}))
 		case "notes":
-			file, err := withCutoffs(goldenNotes().encodeNotesLocked(), cutoffs{{7}: 70})
-			if err != nil {
-				t.Fatal(err)
-			}
-			return hex.Dump(file)
+			return hex.Dump(goldenNotes().encodeNotesLocked())
 		case "batch":
 			return hex.Dump((&batch{Epoch: 300, Need: 7, Want: 1 << 18, Hints: [][]byte{m, m},
 				Began: []meta.WriteStart{{Millis: 1700000000000}, {Millis: 1700000000001}}}).AppendTo(nil))
@@ -108,7 +92,7 @@ func TestEveryBitFlipIsDetected(t *testing.T) {
 	for bit := range len(notes) * 8 {
 		b := bytes.Clone(notes)
 		b[bit/8] ^= 1 << (bit % 8)
-		if _, err := new(Hints).parseNotesLocked(b); err == nil {
+		if err := new(Hints).parseNotesLocked(b); err == nil {
 			t.Errorf("bit %d of the notes", bit)
 		}
 	}
@@ -135,11 +119,11 @@ func FuzzNotes(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		b = notesEnvelope.Seal(b) // the fuzzer cannot guess a checksum
 		h := new(Hints)
-		if _, err := h.parseNotesLocked(b); err != nil {
+		if err := h.parseNotesLocked(b); err != nil {
 			return
 		}
 		again := new(Hints)
-		if _, err := again.parseNotesLocked(h.encodeNotesLocked()); err != nil || len(again.queues) != len(h.queues) {
+		if err := again.parseNotesLocked(h.encodeNotesLocked()); err != nil || len(again.queues) != len(h.queues) {
 			t.Errorf("% x: %v", b, err)
 		}
 	})

@@ -44,15 +44,13 @@ type Settings struct {
 
 // Options configures Hints. Zero sizes and durations get the default in their comment.
 type Options struct {
-	FS vfs.FS
-	// ReserveFS rewrites segments while the node starts, which must work on a full disk. The default is FS.
-	ReserveFS vfs.FS
-	Dir       string
-	Self      helenus.HostID
-	Settings  func() Settings
-	States    meta.Reader
-	Liveness  meta.Liveness
-	Replica   Replica
+	FS       vfs.FS
+	Dir      string
+	Self     helenus.HostID
+	Settings func() Settings
+	States   meta.Reader
+	Liveness meta.Liveness
+	Replica  Replica
 	// Fetcher is notified when a sender has a newer epoch than this node. It may be nil.
 	Fetcher meta.Fetcher
 	// Commit commits a change to the cluster metadata. lowerRepairs uses it to keep running repairs from invalidating
@@ -76,7 +74,6 @@ type Options struct {
 }
 
 func (o *Options) fill() {
-	o.ReserveFS = cmp.Or(o.ReserveFS, o.FS)
 	o.Interval = cmp.Or(o.Interval, time.Second)
 	o.SegmentBytes = cmp.Or(o.SegmentBytes, 32<<20)
 	o.BufferBytes = cmp.Or(o.BufferBytes, 32<<20)
@@ -101,7 +98,6 @@ type Hints struct {
 	rescanAt       time.Time // when it scans again, or zero; used by the same goroutine
 	lowerers       sync.WaitGroup
 	notesMu        lock.Mutex // held while the state file or a segment is written; acquired before mu
-	wroteNotes     bool       // this process has written the state file; guarded by notesMu
 
 	mu         checked.Mutex // guards what follows; never held during I/O
 	queues     []*queue      // sorted by host id
@@ -135,14 +131,10 @@ func Open(opts Options) (*Hints, error) {
 	if err := opts.FS.MkdirAll(opts.Dir); err != nil {
 		return nil, fmt.Errorf("hint: %w", err)
 	}
-	truncated, hasNotes, err := h.readNotes()
-	if err != nil {
+	if err := h.readNotes(); err != nil {
 		return nil, err
 	}
 	if err := h.findSegments(); err != nil {
-		return nil, err
-	}
-	if err := h.convertCutoffs(truncated, hasNotes); err != nil {
 		return nil, err
 	}
 	h.spaceBytes = opts.BufferBytes // in case the volume cannot be measured

@@ -76,7 +76,7 @@ func (m *batch) size() (n int) {
 // grant is the response to a batch. It confirms that the hints of the batch are durable, except the rejected ones.
 type grant struct {
 	Bytes    uint32   // how many bytes of hints the sender may put in its next batch
-	Rejected []uint16 // indexes in batch.Hints; may be set from meta.Level3 on
+	Rejected []uint16 // indexes in batch.Hints
 	Reason   string   // why the first of them was rejected
 }
 

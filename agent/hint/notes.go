@@ -22,8 +22,7 @@ var notesEnvelope = vfs.Envelope{Kind: "hint-notes", Version: 1, MaxBytes: 256 <
 
 // notes is the body of the hint state file.
 type notes struct {
-	Queues    []queueNote // sorted by host
-	Truncated cutoffs     // only earlier releases write any
+	Queues []queueNote // sorted by host
 }
 
 // queueNote is the durable part of a queue.
@@ -35,20 +34,20 @@ type queueNote struct {
 	Missed    map[schema.TableID]int64
 }
 
-// readNotes loads the hint state file, and reports whether it exists. It is the first step of Open.
-func (h *Hints) readNotes() (truncated cutoffs, exists bool, err error) {
+// readNotes loads the hint state file. It is the first step of Open.
+func (h *Hints) readNotes() error {
 	name := h.opts.Dir + "/" + notesName
 	b, err := vfs.ReadFile(h.opts.FS, name, notesEnvelope.MaxBytes)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, false, nil
+		return nil
 	}
 	if err != nil {
-		return nil, true, fmt.Errorf("hint: %w", err)
+		return fmt.Errorf("hint: %w", err)
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if truncated, err = h.parseNotesLocked(b); err != nil {
-		return nil, true, fmt.Errorf("hint: %s is corrupt: %w; remove it, and repair all nodes", name, err)
+	if err := h.parseNotesLocked(b); err != nil {
+		return fmt.Errorf("hint: %s is corrupt: %w; remove it, and repair all nodes", name, err)
 	}
 	for _, q := range h.queues {
 		// The time of the last missed write is not stored. Assume that it was just now, so that only a later repair
@@ -56,12 +55,12 @@ func (h *Hints) readNotes() (truncated cutoffs, exists bool, err error) {
 		q.lastMissed = h.opts.Now().UnixMilli()
 		q.lastLost = q.lastMissed
 	}
-	return truncated, true, nil
+	return nil
 }
 
 // encodeNotesLocked returns the contents of the file.
 func (h *Hints) encodeNotesLocked() []byte {
-	n := notes{Truncated: cutoffs{}}
+	var n notes
 	for _, q := range h.queues {
 		first := q.number + 1
 		if len(q.segments) > 0 {
@@ -83,25 +82,25 @@ func (h *Hints) mayLoseHintsLocked(q *queue) bool {
 	return h.running && (q.bytes > 0 || q.downSince != 0)
 }
 
-func (h *Hints) parseNotesLocked(file []byte) (cutoffs, error) {
+func (h *Hints) parseNotesLocked(file []byte) error {
 	body, err := notesEnvelope.Unseal(file)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	var n notes
 	if err := codec.DecodeExact(body, &n); err != nil {
-		return nil, err
+		return err
 	}
 	for i, q := range n.Queues {
 		if q.Offset < segmentHeader || (i > 0 && bytes.Compare(n.Queues[i-1].Host[:], q.Host[:]) >= 0) {
-			return nil, errors.New("nodes are out of order, or an offset is inside a segment's header")
+			return errors.New("nodes are out of order, or an offset is inside a segment's header")
 		}
 		missed := map[schema.TableID]int64{}
 		maps.Copy(missed, q.Missed)
 		h.queues = append(h.queues,
 			&queue{host: q.Host, downSince: q.DownSince, number: q.Segment, offset: q.Offset, missed: missed})
 	}
-	return n.Truncated, nil
+	return nil
 }
 
 // tryWriteNotes is writeNotes for callers that can try again later. It logs an error instead of returning it.
@@ -138,6 +137,5 @@ func (h *Hints) writeNotesLocked() error {
 		h.mu.Unlock()
 		return err
 	}
-	h.wroteNotes = true
 	return nil
 }

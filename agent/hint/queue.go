@@ -335,16 +335,6 @@ func (h *Hints) write(q *queue, b []byte) error {
 
 // createSegment starts the next segment of a queue. The caller holds notesMu.
 func (h *Hints) createSegment(q *queue) error {
-	// The state file comes first. A start that finds none, or one with cutoffs, would discard the new hints of a table
-	// that an earlier release has truncated; see convertCutoffs.
-	if !h.wroteNotes {
-		h.mu.Lock()
-		h.dirty = true
-		h.mu.Unlock()
-		if err := h.writeNotesLocked(); err != nil {
-			return err
-		}
-	}
 	h.mu.Lock()
 	q.number++
 	s := &segment{number: q.number, size: segmentHeader, tried: segmentHeader}

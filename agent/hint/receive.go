@@ -8,7 +8,6 @@ import (
 	"helenus"
 	"helenus/agent/network/wire"
 	"helenus/agent/replica"
-	"helenus/internal/meta"
 )
 
 // credits is the receiver's side of flow control, and limits the total size of incoming hints. A sender must ask for a
@@ -127,15 +126,13 @@ func (a *receivedBatch) WriteDone(*replica.LocalWrite) {
 	if a.left.Add(-1) > 0 {
 		return
 	}
-	// An older sender cannot decode results. It keeps all hints of a batch that fails.
-	hasResults := a.h.opts.States.State().Level >= meta.Level3
 	var response grant
 	for i := range a.writes {
 		err := a.writes[i].Err
 		if err == nil {
 			continue
 		}
-		if !hasResults || replica.ReasonOf(err) == replica.ReasonStale {
+		if replica.ReasonOf(err) == replica.ReasonStale {
 			a.h.release(a.size)
 			a.q.Fail(fmt.Errorf("apply hints: %w", err))
 			return

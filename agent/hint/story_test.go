@@ -39,7 +39,7 @@ import (
 // TestScenarios runs the scenarios of hints: node 0 keeps them, the others get
 // them. Each file is a cluster of its own.
 //
-//	cluster nodes=3 [grace=864000] [level=2]  table t, and table u without gc_grace_seconds=grace
+//	cluster nodes=3 [grace=864000]           table t, and table u without gc_grace_seconds=grace
 //	inherited                         the hints that node 0 has handed over, and how old they were
 //	set enabled=false | window=1h | max=1000 | rate=1000 | paused=true | without=dc1
 //	dead 1 | alive 1                  what node 0 believes
@@ -294,7 +294,6 @@ func (s *story) step(t *testing.T, d *datadriven.TestData) string {
 		grace := ""
 		d.MaybeScanArgs(t, "grace", &grace)
 		s.cluster(number(d, "nodes", 2), grace)
-		s.setLevel(number(d, "level", int(meta.CurrentLevel)))
 		s.hasEpochs = d.HasArg("epochs")
 	case "set":
 		return s.set(d)
@@ -467,20 +466,6 @@ func (s *story) facts() string {
 	}
 	fmt.Fprintf(&out, "%d files\n", len(names))
 	return out.String()
-}
-
-func (s *story) setLevel(level int) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	next := *s.state
-	next.Level = meta.Level(level)
-	next.Nodes = nil
-	for _, n := range s.state.Nodes {
-		changed := *n
-		changed.Level = next.Level
-		next.Nodes = append(next.Nodes, &changed)
-	}
-	s.state = &next
 }
 
 func (s *story) leave(node int) {
@@ -658,116 +643,6 @@ func withAbsentNode(t *testing.T, f func(t *testing.T, s *story, m *member, id s
 		s.dead[hostID(1)] = true
 		f(t, s, s.all[0], s.State().Schema.Find("ks", "t").ID)
 	})
-}
-
-// TestCutoffsAreConverted starts a node with the hints and the state file that release 0.4.1 leaves after a TRUNCATE.
-func TestCutoffsAreConverted(t *testing.T) {
-	for name, tt := range map[string]struct {
-		losesNotes, missed bool
-		corrupt            bool // the first hint
-		want               string
-	}{
-		"carried out":            {want: "u1 t2+u2 t3+u3"},
-		"without the state file": {losesNotes: true, want: "u1 u2 t3+u3"},
-		"missed":                 {missed: true, want: "u1 u2 t3+u3"},
-		"behind a corrupt hint":  {missed: true, corrupt: true, want: "u2 t3+u3"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			withAbsentNode(t, func(t *testing.T, s *story, m *member, id schema.TableID) {
-				store := func(key int) {
-					m.hints.StoreSynced(
-						hostID(1),
-						s.State(),
-						s.mutation(key, "t", "u"),
-						startAt(s.now()),
-						func(bool) {},
-					)
-					time.Sleep(time.Second)
-				}
-				cutoff := s.now().UnixMilli()
-				store(1)
-				store(2)
-				m.end()
-				file, err := withCutoffs(m.hints.encodeNotesLocked(), cutoffs{id: cutoff})
-				err = errors.Join(err, vfs.WriteFile(m.fs, "/hints/"+notesName, file))
-				if tt.losesNotes {
-					s.state.Truncations = []meta.Truncation{{Table: id, Epoch: 1}}
-					err = errors.Join(err, m.fs.Remove("/hints/"+notesName))
-				}
-				if tt.corrupt {
-					s.damage()
-				}
-				if tt.missed {
-					err = errors.Join(err, m.hints.Discard(t.Context(), id))
-				}
-				if err != nil {
-					t.Fatal(err)
-				}
-				m.start()
-				store(3)
-				m.end()
-				m.start()
-				s.mu.Lock()
-				s.dead[hostID(1)] = false
-				s.mu.Unlock()
-				time.Sleep(time.Minute)
-				if got := taken(&s.all[1].mu, &s.all[1].received); strings.TrimSpace(got) != tt.want {
-					t.Errorf("got the hints %q, want %q", got, tt.want)
-				}
-			})
-		})
-	}
-}
-
-// A start without the state file discards the hints of tables that release 0.4.1 has truncated. That file must
-// therefore be durable before a hint is, which may be the only copy of an acknowledged write.
-func TestSyncedHintSurvivesOldTruncation(t *testing.T) {
-	for name, restarts := range map[string]bool{"new node": false, "converted cutoff": true} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				s := &story{t: t}
-				s.cluster(2, "")
-				m := s.all[0]
-				defer m.end()
-				defer s.all[1].end()
-				id := s.State().Schema.Find("ks", "t").ID
-				s.state.Truncations = []meta.Truncation{{Table: id, Epoch: 1}}
-				if restarts {
-					m.end()
-					file, err := withCutoffs(
-						m.hints.encodeNotesLocked(),
-						cutoffs{id: s.now().Add(time.Hour).UnixMilli()},
-					)
-					if err := errors.Join(err, vfs.WriteFile(m.fs, "/hints/"+notesName, file)); err != nil {
-						t.Fatal(err)
-					}
-					// The hint is stored before Run has had a chance to write the state file.
-					if m.hints, err = Open(m.hints.opts); err != nil {
-						t.Fatal(err)
-					}
-				}
-				image := make(chan *vfstest.Mem, 1)
-				m.hints.StoreSynced(hostID(1), s.State(), s.mutation(1, "t"), startAt(s.now()), func(kept bool) {
-					if !kept {
-						t.Error("the hint was refused")
-					}
-					image <- m.fs.CrashNone()
-				})
-				if restarts {
-					m.hints.each(m.hints.flush)
-				}
-				crashed := <-image
-				m.end()
-				taken(&s.all[1].mu, &s.all[1].received)
-				m.fs = crashed
-				m.start()
-				time.Sleep(time.Minute)
-				if got := taken(&s.all[1].mu, &s.all[1].received); got != "t1\n" {
-					t.Errorf("got the hints %q, want t1", got)
-				}
-			})
-		})
-	}
 }
 
 // forgetfulReplica rejects a hint, after its holder has deleted it as `ctl truncatehints` does.

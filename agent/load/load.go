@@ -90,7 +90,7 @@ type loadTarget struct {
 }
 
 func tableVersion(s *meta.State, t *schema.Table) string {
-	return fmt.Sprintf("%x-%x-%d", s.ClusterID[:], t.ID[:], s.TruncatedAt(t.ID))
+	return fmt.Sprintf("%x-%x", s.ClusterID[:], t.ID[:])
 }
 
 // loadTarget checks that a table can be loaded into. planned is the epoch in which the replicas were chosen, or 0 for

@@ -92,11 +92,8 @@ func (m *Mover) renewCounterID(s *meta.State) error {
 			ranges = append(ranges, p.copy.Range)
 		}
 	}
-	switch {
-	case len(ranges) == 0:
+	if len(ranges) == 0 {
 		return nil
-	case s.Level < meta.Level2:
-		return m.opts.Store.RenewCounterID()
 	}
 	return m.opts.Store.RenewCounterIDIn(token.Normalize(ranges))
 }

@@ -8,7 +8,6 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
-	"sync/atomic"
 
 	"helenus"
 	"helenus/agent/cluster/gossip"
@@ -41,8 +40,6 @@ type Network struct {
 
 	r    *platform.Resources
 	opts Options
-
-	starting atomic.Bool // set during WithOutboundWire
 }
 
 // New returns a Network. It opens no connection.
@@ -83,6 +80,7 @@ func (n *Network) WireOptions(check wire.LineageCheck) wire.Options {
 	return wire.Options{
 		Self:             wire.Target{ID: n.opts.Self.HostID, Addr: n.opts.Self.Broadcast},
 		Identity:         identity,
+		CheckFeature:     func(subject string, level uint32) error { return meta.Level(level).CheckSupported(subject) },
 		Net:              n.Dialer,
 		Rand:             n.r.Rand,
 		Log:              n.r.Loggers.For(liveconfig.LogRing),
@@ -142,15 +140,6 @@ func (n *Network) WrongCluster(expected helenus.HostID) {
 	}
 }
 
-// OldRelease stops this node if it is starting or joining. A member that already serves keeps running, and treats the
-// other node as unreachable.
-func (n *Network) OldRelease(at helenus.Endpoint) {
-	if n.starting.Load() || !n.opts.Log.State().Founded() {
-		n.r.RequestExit(helenus.Misconfigured(fmt.Errorf("the node at %s runs release 0.4.0 or earlier, and this "+
-			"release cannot run beside it: upgrade all nodes to 0.4.1 first", at)))
-	}
-}
-
 // checkMistaken is called when a node of another cluster expects to find its member with the given ID at this node's
 // address. It returns an error if this node is alone and has no data. In that case this node is probably the expected
 // member, which lost its data and then founded a new cluster because it is its own seed. The node must exit, or the
@@ -172,8 +161,6 @@ func (n *Network) checkMistaken(expected helenus.HostID) error {
 
 // WithOutboundWire runs use with a wire that accepts no connections, for the steps of startup that need other members.
 func (n *Network) WithOutboundWire(ctx context.Context, check wire.LineageCheck, use func(*wire.Wire) error) error {
-	n.starting.Store(true)
-	defer n.starting.Store(false)
 	opts := n.WireOptions(check)
 	opts.Verbs = n.opts.Log.Verbs()
 	w, err := wire.New(opts)

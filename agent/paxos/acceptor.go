@@ -396,7 +396,7 @@ func (s *prepareOp) end(err error) {
 func (a *Acceptor) mayBeCopy(r *record) bool {
 	s := a.opts.States.State()
 	hasMoved := s.Movement != nil || r.planned < s.WritersEpoch
-	return hasMoved && r.accepted.After(r.decided) && s.Level >= meta.Level3
+	return hasMoved && r.accepted.After(r.decided)
 }
 
 // abandon ends a request whose coordinator no longer waits for it.

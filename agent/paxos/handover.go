@@ -181,7 +181,7 @@ func (a *Acceptor) Fetch(
 	// A movement can last longer than its starting epoch stays usable: after a recovery of the metadata, replicas
 	// reject older epochs. Use an epoch that is still accepted.
 	s := a.opts.States.State()
-	epoch = max(epoch, s.LastTruncation(), s.Epoch.IncarnationStart())
+	epoch = max(epoch, s.Epoch.IncarnationStart())
 	for _, whole := range ranges {
 		for _, r := range whole.Unwrap() {
 			m := &Range{Epoch: epoch, Table: table, Left: r.Left, Right: r.Right}

@@ -52,9 +52,9 @@ func (m *Proposal) checkRepairs(s *meta.State) error {
 // mayEscapeRepair reports whether a proposal has data that a running repair must see. That repair may have scanned this
 // replica already, and another round may replace the data at its source before the scan there.
 //
-// The repair's own proposals are unanimous, which they can show only from feature level 3 on.
+// The repair's own proposals are unanimous.
 func (m *Proposal) mayEscapeRepair(s *meta.State) bool {
-	if m.Unanimous || s.Level < meta.Level3 {
+	if m.Unanimous {
 		return false
 	}
 	before := s.RepairingBefore(m.Table, s.Partitioner.Token(m.Key))

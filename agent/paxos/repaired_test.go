@@ -50,7 +50,7 @@ func (h *history) stateSince(e meta.Epoch) *meta.State {
 
 func (h *history) apply(c meta.Change) {
 	s := *h.state()
-	s.Level = meta.Level3 // it has no members to derive that from
+	s.Level = meta.CurrentLevel // it has no members to derive that from
 	next, err := meta.Apply(&s, c)
 	must(h.t, err)
 	h.states = append(h.states, next)

@@ -185,7 +185,7 @@ func (l *Ledger) NewestRounds(
 func (r *record) hasCurrentUpdate(s *meta.State, table schema.TableID, key []byte, now int64) bool {
 	t, at := s.Schema.Table(table), s.Partitioner.Token(key)
 	switch {
-	case s.Retired(table, r.planned), len(r.update) == 0, r.ballot() != r.accepted,
+	case s.Retired(table), len(r.update) == 0, r.ballot() != r.accepted,
 		r.accepted.Micros() <= s.PaxosFloorAt(table, at)*1e6:
 		return false
 	}
@@ -292,5 +292,5 @@ func (a *Acceptor) latest(table schema.TableID, key []byte, r *record) Ballot {
 // isVoid reports whether the newest round belongs to a retired table. Such a round must have no effect, no matter how
 // many replicas have accepted it.
 func (a *Acceptor) isVoid(table schema.TableID, r *record) bool {
-	return r.ballot() == r.accepted && a.opts.States.State().Retired(table, r.planned)
+	return r.ballot() == r.accepted && a.opts.States.State().Retired(table)
 }

@@ -398,7 +398,7 @@ func (m *modifyRun) mayHaveBadViewKey(s *schema.Schema) bool {
 		t, _ := m.builder.Partition(i)
 		for _, v := range s.ViewsOf(t) {
 			// A key in a view consists of values of the mutation. The other half is a margin for its length prefixes.
-			if v.View.CanonicalKeys || len(m.buf) >= row.KeySizeMax/2 {
+			if slices.ContainsFunc(t.PartitionKey, v.NeedsCanonical) || len(m.buf) >= row.KeySizeMax/2 {
 				return true
 			}
 		}

@@ -140,14 +140,6 @@ func (r *Recovery) recover(ctx context.Context, q report.RecoverRequest, acceptL
 	if q.Keyspace != "" && s.Schema.Keyspaces[q.Keyspace] == nil {
 		return report.Errorf(report.NotFound, "Keyspace [%s] does not exist.", q.Keyspace)
 	}
-	if s.Level < meta.Level3 {
-		return report.Errorf(
-			report.Conflict,
-			"ctl recover needs feature level %d: upgrade all members first, or replace "+
-				"this node",
-			meta.Level3,
-		)
-	}
 	var accepted, fetched []*schema.Table
 	for _, d := range r.survey(s, q.Keyspace) {
 		// Without a keyspace, the flag does not give up data that another replica may still have.

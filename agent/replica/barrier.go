@@ -169,13 +169,13 @@ func (r *Replica) AsWrite(planned meta.Epoch, t *schema.Table, change func() err
 // The exception is a node that has left the cluster. It gets no newer metadata, so the barrier would reject all its
 // writes, but it must still hand over its hints by writing them to system.batches. Its old epoch does no harm there,
 // because this node looks up the current tables and replicas when it replays the batch. Such a write is therefore
-// treated as current, unless it may predate a meta.Truncation, or this node may leave too.
+// treated as current, unless this node may leave too.
 func (r *Replica) plannedIn(m *Mutation, from helenus.HostID) meta.Epoch {
 	if r.opts.States == nil {
 		return m.Epoch
 	}
 	s := r.opts.States.State()
-	if m.Epoch >= s.Epoch || s.Node(from) != nil || m.Epoch < s.LastTruncation() || !s.Stays(r.opts.Self) {
+	if m.Epoch >= s.Epoch || s.Node(from) != nil || !s.Stays(r.opts.Self) {
 		return m.Epoch
 	}
 	planned, batches := s.Epoch, s.Schema.Find("system", "batches")

@@ -107,11 +107,10 @@ func (c *Count) startRead(locked bool) {
 func (c *Count) Partitions(ps row.Partitions) error {
 	id := c.r.opts.Store.CounterID(c.Self, c.State.Partitioner.Token(c.Key().Bytes))
 	// A new table and a TRUNCATE start new shards, because the import of a snapshot may bring back any version of the
-	// old ones. The table id is hashed so that a difference between two ids cannot cancel one between two epochs.
+	// old ones.
 	table, hash := c.Table().ID, fnv.New64a()
 	_, _ = hash.Write(table[:]) // cannot fail
-	incarnation := hash.Sum64() ^ uint64(c.State.TruncatedAt(table))
-	binary.BigEndian.PutUint64(id[:], binary.BigEndian.Uint64(id[:])^incarnation)
+	binary.BigEndian.PutUint64(id[:], binary.BigEndian.Uint64(id[:])^hash.Sum64())
 	update, err := c.update.Append(nil, ps, id, c.Now.UnixMicro())
 	c.Counted = row.AppendMutation(nil, update)
 	return err

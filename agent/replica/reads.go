@@ -24,7 +24,7 @@ const (
 	readMore          // only in responses: there may be further partitions
 	readTraced        // the response has Sources
 	readAllTombstones // only in requests
-	readFiltered      // the response may have, or has, Filtered
+	readFiltered      // only in responses: it has Filtered
 
 	readAsked = readData | readDigest
 )
@@ -35,10 +35,8 @@ type ReadRequest struct {
 	Epoch        meta.Epoch
 	Data, Digest bool
 	Traced       bool // the response must have Sources
-	// AllTombstones lifts the limit on tombstones, so that only BytesMax ends the response. It needs feature level 2.
+	// AllTombstones lifts the limit on tombstones, so that only BytesMax ends the response.
 	AllTombstones bool
-	// CountFiltered asks for ReadResponse.Filtered. It needs feature level 3.
-	CountFiltered bool
 	BytesMax      int    // approximate size limit of the response
 	Command       []byte // a row.Command
 }
@@ -62,9 +60,6 @@ func (m *ReadRequest) AppendTo(dst []byte) []byte {
 	if m.AllTombstones {
 		flags |= readAllTombstones
 	}
-	if m.CountFiltered {
-		flags |= readFiltered
-	}
 	dst = types.AppendUnsignedVInt(append(dst, flags), uint64(m.BytesMax))
 	return append(dst, m.Command...)
 }
@@ -72,7 +67,7 @@ func (m *ReadRequest) AppendTo(dst []byte) []byte {
 // Decode implements wire.Message. Command stays encoded, because decoding it needs the schema.
 func (m *ReadRequest) Decode(b []byte) error {
 	r := field.Read(b)
-	epoch, flags := meta.Epoch(r.Uvint()), r.Flags(readAsked|readTraced|readAllTombstones|readFiltered)
+	epoch, flags := meta.Epoch(r.Uvint()), r.Flags(readAsked|readTraced|readAllTombstones)
 	if flags&readAsked == 0 {
 		r.Failf("neither data nor a digest is requested")
 	}
@@ -82,7 +77,6 @@ func (m *ReadRequest) Decode(b []byte) error {
 		Digest:        flags&readDigest != 0,
 		Traced:        flags&readTraced != 0,
 		AllTombstones: flags&readAllTombstones != 0,
-		CountFiltered: flags&readFiltered != 0,
 		BytesMax:      int(r.UvintUpTo(math.MaxInt32)),
 		Command:       r.Rest(),
 	}
@@ -94,7 +88,7 @@ type ReadResponse struct {
 	HasData, HasDigest bool
 	More               bool
 	Rows, Tombstones   int
-	Filtered           int    // see row.Response; only if it was requested
+	Filtered           int    // see row.Response
 	Sources            string // see row.Sources; only for a traced request
 	Digest             [16]byte
 	Data               []byte
@@ -359,11 +353,9 @@ func (s *servedRead) finish(err error) {
 			More:       a.More,
 			Rows:       a.Rows,
 			Tombstones: a.Tombstones,
+			Filtered:   a.Filtered,
 			Digest:     a.Digest,
 			Data:       a.Data,
-		}
-		if m.CountFiltered {
-			s.reply.Filtered = a.Filtered
 		}
 		if m.Traced {
 			s.reply.Sources = s.command.Sources.String()

@@ -55,7 +55,6 @@ func readMessages(t testing.TB) map[string]wire.Message {
 		"elementsrequest": elements,
 		"sampledresponse": sampled,
 		"tracedscan":      &ReadRequest{Epoch: 300, Data: true, Traced: true, Command: row.AppendCommand(nil, &scan)},
-		"countingrequest": &ReadRequest{Epoch: 300, Data: true, CountFiltered: true, Command: []byte{0}},
 		"countedanswer":   &ReadResponse{HasData: true, Rows: 1, Tombstones: 2, Filtered: 300},
 		"tracedanswer":    &ReadResponse{HasDigest: true, Sources: "1 memtable", Digest: a.Digest},
 		"filtered":        &ReadRequest{Epoch: 300, Data: true, Command: row.AppendCommand(nil, &filtered)},

@@ -14,26 +14,22 @@ import (
 
 // checkTable returns an error if a request names a table that has been retired.
 func checkTable(s *meta.State, planned meta.Epoch, id schema.TableID) error {
-	if planned < s.Epoch && s.Retired(id, planned) {
+	if planned < s.Epoch && s.Retired(id) {
 		return Failed(ReasonStale, "table %s was dropped or truncated after epoch %d, in which the request was planned",
 			id, planned)
 	}
 	return nil
 }
 
-// checkTables is checkTable for a mutation. It covers the tables of a batch that the mutation adds to the batchlog: its
-// client may have sent the batch after the TRUNCATE, and a replay would apply only a part of it.
+// checkTables is checkTable for the tables of a batch that a mutation adds to the batchlog: its client may have sent
+// the batch after the TRUNCATE, and a replay would apply only a part of it. The mutation's own tables are left to the
+// store, which applies the updates for the others; see SkipDropped.
 func checkTables(s *meta.State, planned meta.Epoch, mutation []byte) (err error) {
 	if planned >= s.Epoch {
 		return nil
 	}
 	check := func(id schema.TableID, _ []byte) { err = cmp.Or(err, checkTable(s, planned, id)) }
 	eachBatchedPartition(s, mutation, check)
-	// The mutation's own tables are left to the store, which applies the updates for the others; see SkipDropped. It
-	// knows nothing of a meta.Truncation, though.
-	if planned < s.LastTruncation() {
-		eachPartition(mutation, check)
-	}
 	return err
 }
 
@@ -45,14 +41,6 @@ func Undecodable(s *meta.State, planned meta.Epoch, cause error) error {
 		reason = ReasonStale
 	}
 	return Failed(reason, "%s (at epoch %d)", cause.Error(), s.Epoch)
-}
-
-// LastTruncation returns the epoch of the last meta.Truncation that this node has carried out, or 0.
-func (r *Replica) LastTruncation() meta.Epoch {
-	if r.opts.States == nil {
-		return 0
-	}
-	return r.opts.States.State().LastTruncation()
 }
 
 // eachBatchedPartition visits the partitions of the batches that a mutation adds to system.batches. It skips malformed

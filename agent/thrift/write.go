@@ -9,7 +9,6 @@ import (
 	"helenus"
 	"helenus/agent/query"
 	"helenus/internal/cql/schema"
-	"helenus/internal/meta"
 	"helenus/store/row"
 )
 
@@ -194,8 +193,6 @@ func (w *writer) change(p parent, name []byte, c query.Change) error {
 		return err
 	case p.ofSuperColumns():
 		return w.deleteSpan(spanOf(clustering), c.Timestamp)
-	case clustering[len(clustering)-1] == nil && w.s.state.Level < meta.Level2:
-		return helenus.Invalid("Composite names must have all their components until every node has been upgraded")
 	}
 	c.Key, c.Column = w.key, w.declared(name)
 	if c.Column == nil {

@@ -100,13 +100,9 @@ func subtractEverywhere(ctx context.Context, n operation.Node, r *balance.Ring, 
 	return nil
 }
 
-// CheckGoal rejects goals that can be planned but that a cluster cannot run: joins, leaves, byte limits for token
-// shares, and deferred cleanups before feature level 3. load may be nil.
-func CheckGoal(goal balance.Goal, load *report.RingLoad) error {
-	if goal.Cleanup == balance.CleanupDeferred && (load == nil || !load.DefersCleanup) {
-		return report.Errorf(report.Invalid, "deferring cleanups needs feature level 3: upgrade all nodes, or use "+
-			"--cleanup needed")
-	}
+// CheckGoal rejects goals that can be planned but that a cluster cannot run: joins, leaves, and byte limits for
+// token shares.
+func CheckGoal(goal balance.Goal) error {
 	byLoad := goal.By == balance.MeasureBytes || goal.By == balance.MeasureTraffic
 	if len(goal.Join)+len(goal.Leave) > 0 || (goal.BytesMax != "" && !byLoad) {
 		return report.Errorf(report.Invalid, "a run only moves tokens: start nodes to join them, "+

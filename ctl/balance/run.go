@@ -204,7 +204,7 @@ func (b *balancing) planAndStart(
 		}
 		b.defaultTolerance(ring)
 		goal, err := json.Marshal(b.goal)
-		if err = cmp.Or(err, live.CheckGoal(b.goal, b.source.load)); err != nil {
+		if err = cmp.Or(err, live.CheckGoal(b.goal)); err != nil {
 			return err
 		}
 		o.request.Goal = string(goal)

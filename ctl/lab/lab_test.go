@@ -22,6 +22,7 @@ import (
 	"helenus/ctl/cli"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
+	"helenus/internal/meta"
 	"helenus/internal/test/testagent"
 )
 
@@ -44,6 +45,10 @@ func playAgent(mode string) int {
 	if mode == "die" || (mode == "die3" && me.number == 3) {
 		fmt.Println("FATAL: the disk is made of cheese")
 		return 3
+	}
+	if exists(filepath.Join(me.dir, "old")) {
+		fmt.Println(meta.Level(0).CheckSupported("its data"))
+		return helenus.ExitMisconfigured
 	}
 	if exists(filepath.Join(me.dir, "data", "removed")) {
 		return helenus.ExitRemoved
@@ -567,6 +572,21 @@ func TestUpReportsWhyTheAgentExited(t *testing.T) {
 	b := newBench(t, "die")
 	b.wants(b.ctl("up", 2), "the disk is made of cheese")
 	b.wants(b.ctl("down", 0), "is not running")
+}
+
+func TestUpOnLabOfOldBuild(t *testing.T) {
+	b := newBench(t, "serve")
+	b.ctl("up", 0)
+	b.ctl("down", 0)
+	if err := os.WriteFile(filepath.Join(b.dir, "node1", "old"), nil, 0o644); err != nil {
+		t.Fatal(err)
+	}
+	b.wants(b.ctl("up", 2), "start afresh", "rm -r "+b.dir)
+	b.ctl("down", 0)
+	if err := os.RemoveAll(b.dir); err != nil {
+		t.Fatal(err)
+	}
+	b.ctl("up", 0)
 }
 
 // TestAgentExitsImmediately checks that a process which exits before its PID file is written counts as not running,

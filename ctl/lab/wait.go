@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -19,6 +20,7 @@ import (
 	"helenus/ctl/cli"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
+	"helenus/internal/meta"
 	"helenus/internal/pause"
 )
 
@@ -314,6 +316,12 @@ func (n *upNode) checkAlive() error {
 				error(leftError{cli.Errorf("node %[1]d is no longer a member of the cluster; run ctl up --node %[1]d "+
 					"to add it as a new node", n.number)}))
 		}
+	}
+	if strings.Contains(n.logTail(1), meta.ErrTooOld.Error()) {
+		dir := cli.ShellQuote(filepath.Dir(n.dir))
+		remedy := fmt.Errorf("to delete this lab's data and start afresh, run `ctl down --dir %[1]s; rm -r %[1]s`, "+
+			"and then this command again", dir)
+		return errors.Join(n.exitError(how), remedy, n.removePID())
 	}
 	return errors.Join(n.exitError(how), n.removePID())
 }

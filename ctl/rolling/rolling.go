@@ -127,6 +127,9 @@ func subcommand(c *cli.Context, work func(*rolling, context.Context, report.Memb
 
 func (r *rolling) run(ctx context.Context, work func(context.Context, report.Member) error) error {
 	members, err := r.which.Members(ctx, r.c.Node())
+	if err == nil && r.upgrades {
+		err = r.checkSupported(ctx)
+	}
 	if err == nil && r.build != "" {
 		members, err = r.outdated(ctx, members)
 	}

@@ -12,6 +12,7 @@ import (
 	"helenus/ctl/cli"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
+	"helenus/internal/meta"
 )
 
 // racks is a fake cluster of nodes a to c in racks r1 to r3, reached through a.
@@ -23,8 +24,9 @@ type racks struct {
 	stays      string // the node that comes back with its old build
 	upgraded   string // the node that already has the new build
 	down       string
-	broken     string // the node whose configuration is invalid
-	installed  string // the build that is installed on all nodes; if set, systemd runs them
+	broken     string     // the node whose configuration is invalid
+	installed  string     // the build that is installed on all nodes; if set, systemd runs them
+	level      meta.Level // that of the cluster; 0 means the current one
 }
 
 func (r *racks) Do(ctx context.Context, s *operation.Spec, request any) (any, error) {
@@ -47,6 +49,9 @@ func (r *racks) To(id string) operation.Node {
 				out.Members = append(out.Members, m)
 			}
 			return out, nil
+		}),
+		operation.Metadata.By(func(context.Context, report.Empty) (report.Metadata, error) {
+			return report.Metadata{Level: uint64(cmp.Or(r.level, meta.CurrentLevel))}, nil
 		}),
 		operation.Info.By(func(context.Context, report.Empty) (report.Info, error) {
 			return report.Info{HostID: id, Generation: r.generation[id], NativeActive: true}, nil
@@ -105,6 +110,7 @@ func TestRolling(t *testing.T) {
 		{"restart --all --dry-run", racks{}, "", ""},
 		{"drain", racks{}, "", "select nodes with"},
 		{"upgrade --all", racks{}, "drain b, stop b, drain c, stop c, drain a, stop a", ""},
+		{"upgrade --all --install false --skip-check", racks{level: meta.MinLevel - 1}, "", meta.ErrTooOld.Error()},
 		{"upgrade --all --to v2", racks{upgraded: "b"}, "drain c, stop c, drain a, stop a", ""},
 		{"upgrade --all", racks{stays: "c"}, "drain b, stop b, drain c, stop c",
 			"stopped at fd00::c after 1 of 3 nodes: waited 10m0s for the node to come back: it runs v1 instead of " +

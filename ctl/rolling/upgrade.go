@@ -4,9 +4,24 @@ import (
 	"context"
 	"fmt"
 
+	"helenus/ctl/cli"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
+	"helenus/internal/meta"
 )
+
+// checkSupported returns an error if this release cannot upgrade the cluster. It runs before --install, which would
+// leave a node with a build that refuses its data.
+func (r *rolling) checkSupported(ctx context.Context) error {
+	m, err := operation.Metadata.Ask(ctx, r.c.Node(), report.Empty{})
+	if err != nil {
+		return err
+	}
+	if err := meta.Level(m.Level).CheckSupported("the cluster"); err != nil {
+		return cli.Errorf("no node was stopped, because %v", err)
+	}
+	return nil
+}
 
 // outdated returns the members that do not run the target build yet.
 func (r *rolling) outdated(ctx context.Context, members []report.Member) (out []report.Member, err error) {

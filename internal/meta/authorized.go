@@ -12,11 +12,8 @@ import (
 // State. This file refuses it if the check may have another result there. See docs/design/security.md.
 
 // Authorized returns c as a change whose permissions were checked on s. It fails if that check may be out of date; see
-// AccessChanged. Below Level3 it returns c itself.
+// AccessChanged.
 func (s *State) Authorized(c Change) Change {
-	if s.Level < Level3 {
-		return c
-	}
 	p := proposalOf(c)
 	p.Authorized = s.Epoch
 	return p

@@ -104,7 +104,7 @@ func Apply(s *State, c Change) (*State, error) {
 	if changesContent(s, next, c) {
 		next.ContentEpoch = next.Epoch
 	}
-	if s.Level >= Level3 && changesAccess(s, next, c) {
+	if changesAccess(s, next, c) {
 		next.AccessEpoch = next.Epoch
 	}
 	next.setReplicaEpochs()
@@ -112,10 +112,8 @@ func Apply(s *State, c Change) (*State, error) {
 	next.revokeTokensOfDropped(s)
 	next.dismiss(s)
 	next.derive(s)
-	if s.Level >= Level3 { // earlier logs may have such changes; see CheckProposal
-		if err := s.checkOwners(next); err != nil {
-			return nil, err
-		}
+	if err := s.checkOwners(next); err != nil {
+		return nil, err
 	}
 	next.pruneRepairs(s)
 	next.latestRepairTime = next.LatestRepairTime()

@@ -176,11 +176,29 @@ func DecodeState(b []byte, local []*schema.Keyspace) (*State, error) {
 	if err == nil {
 		return s, nil
 	}
-	var head struct{ Level Level }
-	if codec.Decode(b, &head) == nil {
-		err = cmp.Or((&State{Level: head.Level}).CheckLevel(CurrentLevel), err)
-	}
+	err = cmp.Or((&State{Level: LevelOfState(b)}).CheckLevel(CurrentLevel), err)
 	return nil, fmt.Errorf("meta: decode state: %w", err)
+}
+
+// LevelOfState returns the feature level of a State that any build has encoded, or 0 if it has none. It works even if
+// DecodeState would reject the other fields.
+func LevelOfState(b []byte) Level {
+	var head struct{ Level Level }
+	if codec.Decode(b, &head) != nil {
+		return 0
+	}
+	return head.Level
+}
+
+// LevelOfChange is like LevelOfState for an encoded change. It returns the level of the node that the change registers.
+func LevelOfChange(b []byte) Level {
+	var head struct {
+		Body struct{ Node struct{ Level Level } }
+	}
+	if codec.Decode(b, &head) != nil {
+		return 0
+	}
+	return head.Body.Node.Level
 }
 
 func decodeState(b []byte, local []*schema.Keyspace) (_ *State, err error) {

@@ -253,9 +253,23 @@ func votedState(t testing.TB) *State {
 	for i := range byte(3) {
 		node.HostID, node.Tokens = helenus.HostID{7 + i}, []token.Token{token.FromInt64(int64(i))}
 		node.Broadcast = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 9, 1 + i}), 7000)
-		s = must(t, s, Register{node})
+		s = withMember(t, s, node)
 	}
 	return must(t, s, SetVoters{[]helenus.HostID{{7}, {8}, {9}}, GroupID{1}})
+}
+
+// withMember returns s as if a node had joined and all nodes had cleaned up.
+func withMember(t testing.TB, s *State, node Node) *State {
+	next, err := Register{node}.apply(s)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if next != s {
+		next.Epoch++
+		next.setReplicaEpochs()
+		next.derive(s)
+	}
+	return next
 }
 
 // singleVoterState is votedState with a single voter.
@@ -312,14 +326,9 @@ func TestGolden(t *testing.T) {
 		}
 		fmt.Fprintln(&now, text)
 	}
-	var later [][]byte // what came after 0.3.0 goes at the end, because the beginning of the file is frozen
 	for _, c := range everyChange(t) {
 		b := EncodeChange(nil, c)
-		if minLevel(c) > Level1 {
-			later = append(later, b)
-		} else {
-			add(b)
-		}
+		add(b)
 		if got, err := DecodeChange(b); err != nil || got.Kind() != c.Kind() ||
 			!bytes.Equal(EncodeChange(nil, got), b) {
 			t.Errorf("%s: %v", c.Kind(), err)
@@ -334,9 +343,6 @@ func TestGolden(t *testing.T) {
 			!bytes.Equal(EncodeState(nil, s), b) {
 			t.Errorf("state: %v", err)
 		}
-	}
-	for _, b := range later {
-		add(b)
 	}
 	if testenv.Rewrite() {
 		if err := os.WriteFile(path, []byte(now.String()), 0o644); err != nil {

@@ -54,8 +54,6 @@ func compareDenied(a, b DeniedPartition) int {
 // Kind implements Change.
 func (EditDenylist) Kind() string { return "edit_denylist" }
 
-func (EditDenylist) minLevel() Level { return Level3 }
-
 func (c EditDenylist) apply(s *State) (*State, error) {
 	if len(c.Add) > 0 && (IsSystemKeyspace(c.Keyspace) || s.Schema.Find(c.Keyspace, c.Table) == nil) {
 		return nil, helenus.Invalid("Cannot denylist a partition of %q.%q: there is no such user table", c.Keyspace,

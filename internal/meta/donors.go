@@ -18,8 +18,6 @@ type ReleaseDonors struct {
 // Kind implements Change.
 func (ReleaseDonors) Kind() string { return "release_donors" }
 
-func (ReleaseDonors) minLevel() Level { return Level2 }
-
 func (c ReleaseDonors) apply(s *State) (*State, error) {
 	// After a restart, the donors must stream again, possibly to other receivers. A release that was delayed from
 	// before the restart would let the movement end without their data.

@@ -16,11 +16,11 @@ type Drop struct {
 	Tables []schema.TableID // sorted
 	Millis int64            // the proposer's time, in milliseconds since 1970
 
-	// The other fields are set from Level3 on, where a Drop has the tables of one keyspace. See Retirement.
-	Epoch Epoch `cbor:",omitzero"`
+	// A Drop has the tables of one keyspace. The other fields are for Retirement.
+	Epoch Epoch
 	// Names lists the names of Tables in the keyspace From, sorted. Staged tables have none.
-	Names []string             `cbor:",omitzero"`
-	From  *KeyspaceReplication `cbor:",omitzero"`
+	Names []string `cbor:",omitzero"`
+	From  KeyspaceReplication
 }
 
 // dropsMax limits State.Drops. A node that has missed more drops names the snapshots of the older ones by its own
@@ -49,19 +49,13 @@ func (s *State) noteDrop(old *schema.Schema, statement ddl.Statement) {
 // unpublished.
 func (s *State) addDrops(millis int64, old ...*schema.Keyspace) {
 	var added []Drop
-	var all []schema.TableID
 	for _, ks := range old {
 		if drop := s.dropOf(ks, millis); len(drop.Tables) > 0 {
 			added = append(added, drop)
-			all = append(all, drop.Tables...)
 		}
 	}
 	if len(added) == 0 {
 		return
-	}
-	if s.Level < Level3 { // release 0.4.1 must compute the same State, and be able to decode it
-		slices.SortFunc(all, compareTables)
-		added = []Drop{{Tables: all, Millis: millis}}
 	}
 	kept := min(len(s.Drops), max(0, dropsMax-len(added)))
 	s.Drops = slices.Concat(s.Drops[len(s.Drops)-kept:], added)
@@ -69,7 +63,7 @@ func (s *State) addDrops(millis int64, old ...*schema.Keyspace) {
 
 // dropOf describes the tables of a keyspace that s no longer has.
 func (s *State) dropOf(old *schema.Keyspace, millis int64) Drop {
-	drop := Drop{Millis: millis, Epoch: s.Epoch + 1}
+	drop := Drop{Millis: millis, Epoch: s.Epoch + 1, From: KeyspaceReplication{old.Name, s.PlacedBy(old)}}
 	for _, name := range slices.Sorted(maps.Keys(old.Tables)) {
 		t := old.Tables[name]
 		if s.Schema.Table(t.ID) != nil {
@@ -81,19 +75,12 @@ func (s *State) dropOf(old *schema.Keyspace, millis int64) Drop {
 		}
 	}
 	slices.SortFunc(drop.Tables, compareTables)
-	// The decoder rejects some replication factors that earlier releases have accepted. They must not outlive the DROP.
-	if from := (&KeyspaceReplication{old.Name, s.PlacedBy(old)}); validateStruct(from, false) == nil {
-		drop.From = from
-	}
 	return drop
 }
 
 // RemovedAt returns when a table's rows were last removed by TRUNCATE or DROP, by the proposer's clock and in
 // milliseconds since 1970. It returns 0 if that is not known.
 func (s *State) RemovedAt(id schema.TableID) int64 {
-	if i, ok := s.findTruncation(id); ok && s.Truncations[i].Millis != 0 {
-		return s.Truncations[i].Millis
-	}
 	for _, d := range slices.Backward(s.Drops) {
 		if _, ok := slices.BinarySearchFunc(d.Tables, id, compareTables); ok {
 			return d.Millis
@@ -111,11 +98,11 @@ type Retirement struct {
 	Replicas *ring.Placement
 }
 
-// retirement returns the Retirement of a name in an existing keyspace, or nil if there is none from Level3 on.
+// retirement returns the Retirement of a name in an existing keyspace, or nil if there is none.
 func (s *State) retirement(keyspace, name string) *Retirement {
 	r := &Retirement{Table: keyspace + "." + name, Replicas: s.Placement(keyspace)}
 	for _, d := range slices.Backward(s.Drops) {
-		if d.From == nil || d.From.Keyspace != keyspace || !slices.Contains(d.Names, name) {
+		if d.From.Keyspace != keyspace || !slices.Contains(d.Names, name) {
 			continue
 		}
 		r.Epoch = d.Epoch
@@ -124,7 +111,7 @@ func (s *State) retirement(keyspace, name string) *Retirement {
 		}
 		return r
 	}
-	if len(s.Drops) < dropsMax || s.Drops[0].Epoch == 0 {
+	if len(s.Drops) < dropsMax {
 		return nil
 	}
 	r.Epoch = s.Drops[0].Epoch // an earlier drop may have had any name
@@ -172,10 +159,10 @@ func (s *State) NameReuse(c Change) *Retirement {
 
 // NameChecked returns c as a change whose proposer has waited for s.NameReuse(c). It fails if s lacks a DROP that
 // matters: once the table exists, nothing keeps clients from using it. That is the only refusal with
-// helenus.CodeUnavailable. Below Level3, and for other changes, it returns c itself.
+// helenus.CodeUnavailable. For other changes it returns c itself.
 func (s *State) NameChecked(c Change) Change {
 	keyspace, name := createdTable(c)
-	if s.Level < Level3 || name == "" {
+	if name == "" {
 		return c
 	}
 	p := proposalOf(c)

@@ -33,11 +33,9 @@ func TestNameReuse(t *testing.T) {
 	s.Drops = nil
 	cycle := func(name string, id byte) {
 		s = must(t, s, create(name, id).(Creation).Change)
-		s.Level = Level3
 		s = must(t, s, ddl.DropTable{Keyspace: "ks", Name: name, Millis: 1})
 	}
 	lagging := *s
-	lagging.Level = Level3
 	cycle("old", 100)
 	freed := s.Epoch
 	if got := s.NameReuse(create("old", 101)); got == nil || got.Epoch != freed {
@@ -46,7 +44,6 @@ func TestNameReuse(t *testing.T) {
 	if s.NameReuse(create("new", 101)) != nil {
 		t.Error("a new name counts as reused")
 	}
-	s.Level = Level3
 	plain := create("old", 101).(Creation).Change
 	if _, err := Apply(s, lagging.NameChecked(plain)); !errors.Is(err, errNameUnchecked) {
 		t.Errorf("a proposer that has missed the DROP: %v", err)
@@ -68,44 +65,9 @@ func TestRetirementsOfManyKeyspaces(t *testing.T) {
 	for i := range dropsMax + 1 {
 		old = append(old, &schema.Keyspace{Tables: map[string]*schema.Table{"t": {ID: schema.TableID{1, byte(i)}}}})
 	}
-	for level, want := range map[Level]int{Level2: 1, Level3: len(old)} {
-		s := New(nil)
-		s.Level = level
-		s.addDrops(7, old...)
-		if len(s.Drops) != want || s.RemovedAt(schema.TableID{1, 0}) != 7 {
-			t.Errorf("level %d: %d records, want %d with the time of the first table", level, len(s.Drops), want)
-		}
-	}
-}
-
-// A node that has missed a drop must not show the dropped table's rows in a new one with its ID.
-func TestChosenIDTruncates(t *testing.T) {
-	id := schema.TableID{7}
-	with := []ddl.Property{{Name: "id", Text: id.String()}}
-	for _, c := range []Change{
-		ddl.CopyTable{Keyspace: "ks", Name: "w", ID: schema.TableID{9}, FromKeyspace: "ks", From: "t",
-			Properties: with},
-		ddl.CreateView{Keyspace: "ks", Name: "w", ID: schema.TableID{9}, Base: "t", Columns: []string{"k", "c"},
-			PartitionKey: []string{"c", "k"}, Properties: with,
-			Where: []schema.Condition{{Column: "k"}, {Column: "c"}}},
-	} {
-		for _, level := range []Level{Level1, Level2} {
-			s := goldenState(t)
-			s.Level = level
-			if got := must(t, s, c).TruncatedAt(id) != 0; got != (level == Level2) {
-				t.Errorf("%s at level %d: truncated = %t", c.Kind(), level, got)
-			}
-		}
-	}
-}
-
-// An earlier release has accepted a factor that the decoder rejects. Dropping that keyspace must be a remedy.
-func TestDropOfUndecodableKeyspace(t *testing.T) {
-	s := must(t, tenants(t), ddl.CreateKeyspace{Name: "signed", Properties: replication("+1")})
-	s = must(t, s, ddl.CopyTable{Keyspace: "signed", Name: "t", ID: schema.TableID{10}, FromKeyspace: "ks", From: "t"})
-	s.Level = Level3
-	s = must(t, s, ddl.DropKeyspace{Name: "signed", Millis: 1})
-	if _, err := DecodeState(EncodeState(nil, s), s.LocalKeyspaces()); err != nil {
-		t.Error(err)
+	s := New(nil)
+	s.addDrops(7, old...)
+	if len(s.Drops) != len(old) || s.RemovedAt(schema.TableID{1, 0}) != 7 {
+		t.Errorf("%d records, want %d with the time of the first table", len(s.Drops), len(old))
 	}
 }

@@ -3,11 +3,8 @@ package meta
 import (
 	"errors"
 	"fmt"
-	"slices"
 
 	"helenus"
-	"helenus/internal/cql/schema"
-	"helenus/internal/meta/ddl"
 )
 
 // Level is a feature level: the set of changes, fields and messages that a build understands. The cluster's
@@ -16,17 +13,28 @@ import (
 // time, and can be rolled back until the last one is upgraded. See docs/design/metadata.md.
 type Level uint32
 
-// The feature levels of the releases; docs/format/README.md lists what each has added.
 const (
-	// Level1 is the level of release 0.3.0.
-	Level1 Level = 1
-	// Level2 is the level of releases 0.4.0 and 0.4.1.
-	Level2 Level = 2
-	// Level3 is the level of release 0.5.0. Its formats may change until that release.
-	Level3 Level = 3
-	// CurrentLevel is the level of this build.
-	CurrentLevel = Level3
+	// Level2 and Level3 are the levels of development builds.
+	Level2, Level3 Level = 2, 3
+	// MinLevel is the lowest level that this build supports: that of release 0.6.0.
+	MinLevel Level = 4
+	// CurrentLevel is the level of this build. docs/format/README.md says when to raise it.
+	CurrentLevel Level = 4
 )
+
+// ErrTooOld means that a data directory, backup or peer has a feature level below MinLevel.
+var ErrTooOld = errors.New("is from a build before release 0.6.0")
+
+// CheckSupported returns an error that wraps ErrTooOld if l is below MinLevel. subject names what has that level, for
+// example "this backup".
+func (l Level) CheckSupported(subject string) error {
+	if l < MinLevel {
+		return fmt.Errorf("%s %w (feature level below %d), which this build does not support. To move the data, take "+
+			"a snapshot with the old build, create its schema in a new cluster, and load it with ctl load; see "+
+			"docs/operations/old-builds.md", subject, ErrTooOld, MinLevel)
+	}
+	return nil
+}
 
 // ErrLevel means that the cluster uses a feature level that this node's build does not support.
 var ErrLevel = errors.New("upgrade this node")
@@ -41,21 +49,7 @@ func (s *State) CheckLevel(build Level) error {
 	return nil
 }
 
-// checkNoTruncation returns an error if a change would record a Truncation once a member has been upgraded, because
-// such a node must restart to carry it out. Release 0.4.1 makes the same check.
-func (s *State) checkNoTruncation(c Change) error {
-	if s.Level >= Level3 || !slices.ContainsFunc(s.Nodes, func(n *Node) bool { return n.Level >= Level3 }) {
-		return nil
-	}
-	next, err := Apply(s, c)
-	if truncates := err == nil && next.LastTruncation() > s.Epoch; !truncates {
-		return nil // if the change is invalid, its commit reports that
-	}
-	return helenus.Invalid("TRUNCATE and CREATE ... WITH id are not possible during an upgrade: they need feature "+
-		"level %d, and some member is at %d; finish the upgrade or roll it back first", Level3, s.Level)
-}
-
-// leveled must be implemented by every Change type that was added after level 1, or that has gained a field since then.
+// leveled must be implemented by every Change type that was added, or has gained a field, after MinLevel.
 // CheckProposal and Apply reject the change until all members have been upgraded.
 //
 // Forgetting to implement it does not corrupt the metadata. Older nodes then fail to decode the change and stop
@@ -78,45 +72,7 @@ func minLevel(c Change) Level {
 	if l, ok := c.(leveled); ok {
 		return l.minLevel()
 	}
-	if s, ok := c.(ddl.Statement); ok && (ddl.SetsThrift(s) || setsPurgeHorizon(s)) {
-		return Level2
-	}
 	return 0
-}
-
-func setsPurgeHorizon(s ddl.Statement) bool {
-	switch s := s.(type) {
-	case ddl.AlterTableOptions:
-		return s.PurgedBefore != 0
-	case ddl.AlterView:
-		return s.PurgedBefore != 0
-	}
-	return false
-}
-
-func (c Stage) minLevel() Level { return levelOfTables(c.Keyspaces) }
-
-func (c Publish) minLevel() Level {
-	if c.KeepsTables {
-		return Level3
-	}
-	return levelOfTables(c.Keyspaces)
-}
-
-// levelOfTables is minLevel for a change that carries whole definitions of tables.
-func levelOfTables(keyspaces []*schema.Keyspace) (level Level) {
-	for _, ks := range keyspaces {
-		for _, t := range ks.Tables {
-			hasCanonicalKeys := t.View != nil && t.View.CanonicalKeys
-			if hasCanonicalKeys || t.HasFarTimestamps {
-				return Level3
-			}
-			if t.PurgedBefore != 0 || t.Options.ThriftLayout() != "" {
-				level = Level2
-			}
-		}
-	}
-	return level
 }
 
 func (s *State) lowestLevel() (lowest Level) {

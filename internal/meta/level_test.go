@@ -7,8 +7,6 @@ import (
 	"testing"
 
 	"helenus/internal/codec"
-	"helenus/internal/cql/schema"
-	"helenus/internal/meta/ddl"
 )
 
 // futureChange stands for a change that a later release adds.
@@ -47,26 +45,5 @@ func TestFeatureLevel(t *testing.T) {
 	newer := codec.Append(nil, struct{ Level, Unknown Level }{CurrentLevel + 1, 1})
 	if _, err := DecodeState(newer, nil); !errors.Is(err, ErrLevel) {
 		t.Errorf("the State of a newer build: %v", err)
-	}
-}
-
-// TestLevel2FieldsAreRefused covers the fields that release 0.3.0 cannot decode or would misread, in changes that it
-// knows. A restore can bring them from the backup of another cluster.
-func TestLevel2FieldsAreRefused(t *testing.T) {
-	s := threeNodes(t, "1").clone()
-	s.Level = Level1
-	changes := []Change{ddl.AlterTableOptions{PurgedBefore: 1}, ddl.AlterView{PurgedBefore: 1}}
-	super := schema.Options{Extensions: map[string][]byte{schema.Thrift: []byte(schema.ThriftSuper)}}
-	for _, table := range []*schema.Table{{PurgedBefore: 1}, {Options: super}} {
-		keyspaces := []*schema.Keyspace{{Tables: map[string]*schema.Table{"t": table}}}
-		changes = append(changes, Stage{Keyspaces: keyspaces}, Publish{Keyspaces: keyspaces})
-	}
-	for _, c := range changes {
-		_, applyErr := Apply(s, c)
-		for check, err := range map[string]error{"Apply": applyErr, "CheckProposal": CheckProposal(s, c)} {
-			if err == nil || !strings.Contains(err.Error(), "needs feature level 2") {
-				t.Errorf("%s of %s: %v", check, c.Kind(), err)
-			}
-		}
 	}
 }

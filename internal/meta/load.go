@@ -233,9 +233,6 @@ func (s *State) agePurgedBefore(t *schema.Table, now int64) int64 {
 // emptiedAt returns the Unix second in which a table was created or last truncated, or 0 if that is unknown.
 func (s *State) emptiedAt(t *schema.Table, now int64) int64 {
 	millis := millisOfID(t.ID)
-	if i, ok := s.findTruncation(t.ID); ok {
-		millis = s.Truncations[i].Millis
-	}
 	if millis/1000 > now+PurgeMargin { // a wrong clock, or a random ID
 		return 0
 	}

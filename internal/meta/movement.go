@@ -48,13 +48,13 @@ type Movement struct {
 	// Lost lists dead nodes that the movement does not wait for. An operator must allow this, because they may hold the
 	// only copies of acknowledged writes.
 	Lost []helenus.HostID
-	// LostEpoch is the last epoch in which AcceptLoss extended Lost without a restart. It is 0 before Level3.
+	// LostEpoch is the last epoch in which AcceptLoss extended Lost without a restart.
 	LostEpoch Epoch `cbor:",omitzero"`
 	// Voluntary lists the nodes that leave at their own request, and are therefore running.
 	Voluntary []helenus.HostID `cbor:",omitzero"`
 	// Donors lists the nodes that give up a range or leave the cluster, except those that are removed because they are
 	// dead. Each must stream the ranges that it gives up, and a leaving one must also hand off its hints and batches.
-	// The list is sorted by host ID, and is empty if the movement began before Level2.
+	// The list is sorted by host ID.
 	Donors []helenus.HostID `cbor:",omitzero"`
 	// Released lists the donors from which the movement needs nothing more; see ReleaseDonors.
 	Released []helenus.HostID `cbor:",omitzero"`
@@ -346,9 +346,7 @@ func (s *State) startMovement(old *State, m *Movement, running []helenus.HostID,
 	s.writersChange = true
 	// The donors must be set before the receivers are computed. A node that receives data only from a donor would
 	// otherwise be missing from Waits, and the donor would delete a range that it has not streamed.
-	if old.Level >= Level2 {
-		m.Donors, m.Released = s.donors(running), nil
-	}
+	m.Donors, m.Released = s.donors(running), nil
 	if m.Waits = s.receivers(); len(m.Waits) == 0 {
 		m.Phase, s.readersChange = Switched, true
 	}
@@ -358,13 +356,8 @@ func (s *State) startMovement(old *State, m *Movement, running []helenus.HostID,
 		return slices.IndexFunc(s.Leftovers, func(l Leftover) bool { return l.Host == id })
 	}
 	unclean := slices.DeleteFunc(slices.Clone(m.Waits), func(id helenus.HostID) bool { return leftover(id) < 0 })
-	// The data of system keyspaces can be recreated, so it is no reason to rewrite a node's SSTables. Before Level3 it
-	// is, on a node whose tokens change.
-	if old.Level >= Level3 {
-		unclean = s.userDataReceivers(unclean)
-	} else {
-		unclean = s.EssentialReceivers(unclean)
-	}
+	// The data of system keyspaces can be recreated, so it is no reason to rewrite a node's SSTables.
+	unclean = s.userDataReceivers(unclean)
 	if len(unclean) > 0 {
 		id := unclean[0]
 		return nil, &CleanupPendingError{unclean,
@@ -634,7 +627,7 @@ func (s *State) rollBackMovement() *State {
 		}
 	}
 	n.restoreReplications(s.Movement.Before)
-	if s.Level >= Level3 && len(s.ViewBuilds) > 0 {
+	if len(s.ViewBuilds) > 0 {
 		n.ViewBuilds = n.withBuilds(s.ViewBuilds).ViewBuilds // no build may wait for a node whose join was aborted
 	}
 	return n
@@ -660,13 +653,13 @@ func (c AbortMovement) apply(s *State) (*State, error) {
 }
 
 // readsHaveSwitched reports whether the new replicas of the movement in progress serve reads, or did so before it was
-// restarted. Before Level3, a restart forgets that.
+// restarted.
 func (s *State) readsHaveSwitched() bool {
 	m := s.Movement
 	if m.Phase == Switched {
 		return true
 	}
-	return s.Level >= Level3 && m.Restarted != 0 && s.ReadersEpoch >= m.Began
+	return m.Restarted != 0 && s.ReadersEpoch >= m.Began
 }
 
 func (c AcceptLoss) apply(s *State) (*State, error) {
@@ -686,9 +679,7 @@ func (c AcceptLoss) apply(s *State) (*State, error) {
 	if len(m.Lost) == len(s.Movement.Lost) {
 		return s, nil
 	}
-	if s.Level >= Level3 {
-		m.LostEpoch = s.Epoch + 1
-	}
+	m.LostEpoch = s.Epoch + 1
 	n.Movement = &m
 	return n, nil
 }

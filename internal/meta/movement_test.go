@@ -117,10 +117,6 @@ func TestLeftoversDoNotBlockSystemData(t *testing.T) {
 	if begun := must(t, s, move); !slices.Contains(begun.Movement.Waits, helenus.HostID{1}) {
 		t.Errorf("the receivers are %v", begun.Movement.Waits)
 	}
-	s.Level = Level2
-	if _, err := Apply(s, move); err == nil {
-		t.Error("an entry of level 2 has a new effect")
-	}
 }
 
 func TestLeaveMoveAndAbort(t *testing.T) {

@@ -20,16 +20,6 @@ func joined(t testing.TB, s *State, n Node) *State {
 	return s
 }
 
-// atLevel2 returns s with one member that runs release 0.4.1.
-func atLevel2(s *State) *State {
-	old := *s.Nodes[0]
-	old.Level = Level2
-	n := s.clone()
-	n.Nodes = append([]*Node{&old}, s.Nodes[1:]...)
-	n.derive(s)
-	return n
-}
-
 func TestOwnersChangeOnlyInMovement(t *testing.T) {
 	s := threeNodes(t, "1")
 	refused := func(err error) bool {
@@ -39,12 +29,6 @@ func TestOwnersChangeOnlyInMovement(t *testing.T) {
 	takesRanges := Register{member(4, 150)}
 	if _, err := Apply(s, takesRanges); !refused(err) {
 		t.Errorf("a node takes ranges of a table without its rows: %v", err)
-	}
-
-	old := atLevel2(s)
-	must(t, old, takesRanges) // release 0.4.1 may have logged it
-	if err := CheckProposal(old, takesRanges); !refused(err) {
-		t.Errorf("at level 2, it may be proposed: %v", err)
 	}
 
 	must(t, must(t, s, ddl.DropTable{Keyspace: "ks", Name: "t"}), takesRanges)

@@ -3,7 +3,7 @@ package meta
 import "helenus"
 
 // Proposal wraps a Change with facts that only its proposer knows. State.Planned, State.KeepingPurgeHorizon,
-// State.NameChecked and State.Authorized create it. It needs Level3, and is always the outermost wrapper.
+// State.NameChecked and State.Authorized create it. It is always the outermost wrapper.
 type Proposal struct {
 	Change
 	// Planned is the epoch of the State on which the proposer has based its checks and copies, or 0. The change fails
@@ -19,7 +19,7 @@ type Proposal struct {
 	Authorized Epoch
 }
 
-func (c Proposal) minLevel() Level { return max(Level3, minLevel(c.Change)) }
+func (c Proposal) minLevel() Level { return minLevel(c.Change) }
 
 // proposalOf returns c if it is a Proposal, and otherwise a Proposal of c without any facts.
 func proposalOf(c Change) Proposal {
@@ -30,11 +30,7 @@ func proposalOf(c Change) Proposal {
 }
 
 // Planned returns c as a change that relies on the replicas and the movement in s, and fails once those have changed.
-// Below Level3 it returns c itself.
 func (s *State) Planned(c Change) Change {
-	if s.Level < Level3 {
-		return c
-	}
 	p := proposalOf(c)
 	p.Planned = s.Epoch
 	return p

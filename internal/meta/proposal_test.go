@@ -30,14 +30,6 @@ func TestOutdatedPlanIsRefused(t *testing.T) {
 		must(t, next, next.Planned(AbortMovement{began}))
 	}
 	must(t, must(t, s, gcMode("timeout")), abort)
-
-	old := atLevel2(s)
-	if _, wrapped := old.Planned(AbortMovement{began}).(Proposal); wrapped || CheckProposal(old, abort) == nil {
-		t.Error("a node of release 0.4.1 could get a Proposal")
-	}
-	if lost := must(t, old, AcceptLoss{Movement: began, Hosts: []helenus.HostID{{2}}}); lost.Movement.LostEpoch != 0 {
-		t.Error("a node of release 0.4.1 would compute another State")
-	}
 }
 
 func TestAbortAfterRestart(t *testing.T) {
@@ -51,7 +43,6 @@ func TestAbortAfterRestart(t *testing.T) {
 		{"while copying", copying, false},
 		{"after the switch", copiedAll(t, copying), true},
 		{"while returning", must(t, copiedAll(t, copying), AbortMovement{began}), true},
-		{"after the switch, at level 2", atLevel2(copiedAll(t, copying)), false},
 	} {
 		s := must(t, c.s, AcceptLoss{Movement: began, Leaving: []helenus.HostID{{3}}})
 		s = must(t, s, AbortMovement{began})
@@ -91,7 +82,6 @@ func TestPurgeHorizonIsRecorded(t *testing.T) {
 		{"fewer replicas", commit(commit(three, setFactor("2")), BeginReplication{}), 0},
 		{"a grace period in the mode repair", commit(three, setGrace("60")), 0},
 		{"the end of gc_grace_seconds = 0", commit(commit(three, setGrace("0")), setGrace("60")), now},
-		{"the same at level 2", commit(commit(atLevel2(three), setGrace("0")), setGrace("60")), now},
 		{"concurrent statements", must(t, commit(three, setGrace("0")), uninformed), now},
 	} {
 		table := c.s.Schema.Table(schema.TableID{1})

@@ -10,8 +10,6 @@ import (
 // withKeyspace returns a cluster of the current level with the keyspace ks.
 func withKeyspace(t *testing.T) *State {
 	s := founded(t).clone()
-	s.Nodes[0].Level = CurrentLevel
-	s.Level = CurrentLevel
 	return mustRun(t, s, "CREATE KEYSPACE ks WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}")
 }
 

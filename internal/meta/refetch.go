@@ -20,8 +20,6 @@ type Refetch struct {
 // Kind implements Change.
 func (Refetch) Kind() string { return "refetch" }
 
-func (Refetch) minLevel() Level { return Level3 }
-
 func (c Refetch) apply(s *State) (*State, error) {
 	switch {
 	case s.Node(c.Host) == nil:

@@ -120,10 +120,6 @@ func TestRepairsAndMovements(t *testing.T) {
 	s = must(t, s, Cleaned{helenus.HostID{1}, s.Epoch})
 	s = must(t, s, Cleaned{helenus.HostID{3}, s.Epoch})
 	s = must(t, s, repairOf(4, 3000, arc(240, 250)))
-	s = must(t, atLevel2(s), Register{member(5, 245)}) // without a movement, as release 0.4.1 may have logged it
-	if s.Repair(RepairID{4}) != nil {
-		t.Error("the replicas have changed under a repair")
-	}
 	s = must(t, s, BeginMovement{Leaving: []helenus.HostID{{3}}})
 	s = copiedAll(t, s)
 	if s = must(t, s, EndMovement{s.ReadersEpoch}); len(s.Repairs) > 0 {

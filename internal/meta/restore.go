@@ -2,9 +2,7 @@ package meta
 
 import (
 	"fmt"
-	"slices"
 
-	"helenus/internal/cql/schema"
 	"helenus/internal/token"
 )
 
@@ -61,15 +59,6 @@ func (d derivedTimes) with(p RepairWatermark, times token.Times, since int64) Re
 	p.latest = next.latest
 	p.purgeable, p.released = next.purgeable, next.released
 	return p
-}
-
-// keepTombstones makes a table with a new Truncation keep all its tombstones again, like a new one. It modifies s,
-// which must be unpublished.
-func (s *State) keepTombstones(id schema.TableID) {
-	if i, ok := s.findWatermark(id); ok && s.Watermarks[i].Since != neverRepaired {
-		s.Watermarks = slices.Clone(s.Watermarks)
-		s.Watermarks[i] = s.Watermarks[i].with(s.Watermarks[i].Times, neverRepaired)
-	}
 }
 
 // RepairSteps batches many EndRepair and BeginRepair changes into one log entry. A step that fails, such as beginning a

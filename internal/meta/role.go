@@ -154,9 +154,6 @@ func (s *State) revokeOnDropped(c Change) {
 // moveFunctionGrants keeps the permissions on the functions of a keyspace in which a type was altered. A function's
 // Resource includes the fields of its argument types. It modifies s, which must be unpublished.
 func (s *State) moveFunctionGrants(old *schema.Keyspace) {
-	if s.Level < Level2 {
-		return
-	}
 	moved, after := map[Resource]Resource{}, functionResources(s.Schema.Keyspaces[old.Name])
 	for signature, from := range functionResources(old) {
 		if to := after[signature]; to != from {
@@ -413,7 +410,7 @@ func (c Creation) apply(s *State) (*State, error) {
 		made = []Resource{RoleResource(m.Name)}
 	}
 	for _, r := range made {
-		if s.Level < Level2 || !r.Exists(s) { // replacing a function does not create it, but did at level 1
+		if !r.Exists(s) { // replacing a function does not create it
 			role = role.withPermissions(r, r.Applicable())
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"slices"
 
-	"helenus/internal/cql/schema"
 	"helenus/internal/meta/ddl"
 	"helenus/internal/ring"
 )
@@ -41,10 +40,6 @@ func (s *State) applyDDL(statement ddl.Statement) (*State, error) {
 		}
 	case ddl.DropKeyspace:
 		n.forgetReplications(c.Name)
-	case ddl.CreateTable:
-		n.truncateIfIDChosen(next.Find(c.Keyspace, c.Name), c.ID, Level1)
-	case ddl.CopyTable:
-		n.truncateIfIDChosen(next.Find(c.Keyspace, c.Name), c.ID, Level2)
 	case ddl.AddColumns:
 		n.rebuildForReturnedColumns(s, next.Find(c.Keyspace, c.Table))
 	case ddl.AddField:
@@ -52,24 +47,16 @@ func (s *State) applyDDL(statement ddl.Statement) (*State, error) {
 	case ddl.RenameFields:
 		n.moveFunctionGrants(s.Schema.Keyspaces[c.Keyspace])
 	case ddl.CreateView:
-		n.truncateIfIDChosen(next.Find(c.Keyspace, c.Name), c.ID, Level2)
 		n = n.withBuilds(append(slices.Clone(s.ViewBuilds), s.newViewBuild(next.Find(c.Keyspace, c.Name).ID)))
 	}
-	if s.Level >= Level3 && len(n.ViewBuilds) > 0 {
+	if len(n.ViewBuilds) > 0 {
 		n.ViewBuilds = n.withBuilds(n.ViewBuilds).ViewBuilds // a DROP ends a view's build
 	}
 	return n, nil
 }
 
-// truncateIfIDChosen records a Truncation of a new table whose ID is not the generated one, from the given level on.
-func (s *State) truncateIfIDChosen(t *schema.Table, generated schema.TableID, from Level) {
-	if t.ID != generated && s.Level >= from {
-		s.truncateInPlace(0, t)
-	}
-}
-
 func (s *State) catalog() *ddl.Catalog {
-	c := &ddl.Catalog{Schema: s.Schema, Nodes: len(s.Nodes), Datacenters: map[string]int{}, Level3: s.Level >= Level3}
+	c := &ddl.Catalog{Schema: s.Schema, Nodes: len(s.Nodes), Datacenters: map[string]int{}}
 	for _, n := range s.Nodes {
 		if n.State != ring.Leaving {
 			c.Datacenters[string(n.Datacenter)]++
@@ -96,9 +83,9 @@ func Warnings(old, new *State, c Change) []string {
 	return warnings
 }
 
-// CheckProposal returns an error for a change that Apply accepts only because an earlier release may have logged it.
-// A node calls it before it proposes a change to s. It checks the feature level too, because the leader may run an
-// earlier release, which does not know what the change needs.
+// CheckProposal makes the checks that are not part of Apply, and can therefore become stricter without a new feature
+// level. A node calls it before it proposes a change to s. It checks the feature level too, because the leader may run
+// an earlier release, which does not know what the change needs.
 func CheckProposal(s *State, c Change) error {
 	if err := s.checkMinLevel(c); err != nil {
 		return err
@@ -111,14 +98,8 @@ func CheckProposal(s *State, c Change) error {
 		return CheckProposal(s, c.Change)
 	case Creation:
 		return CheckProposal(s, c.Change)
-	case Register:
-		if next, err := Apply(s, c); err == nil { // other errors are left to Apply
-			return s.checkOwners(next)
-		}
-	case Truncate:
-		return s.checkNoTruncation(c)
 	case ddl.Statement:
-		if err := cmp.Or(ddl.CheckNames(c), s.checkNoTruncation(c)); err != nil {
+		if err := ddl.CheckNames(c); err != nil {
 			return err
 		}
 		if next, err := s.catalog().Apply(c); err == nil { // other errors are left to Apply

@@ -87,7 +87,7 @@ type ClientCertificate struct {
 	Certificate Fingerprint
 	Identity    string
 	Expires     int64 // Unix seconds
-	// Creator says who has issued it; see report.Creator. It is empty below Level3.
+	// Creator says who has issued it; see report.Creator.
 	Creator string `cbor:",omitzero"`
 }
 
@@ -143,13 +143,6 @@ func (SetSecurity) Kind() string { return "set_security" }
 
 // Kind implements Change.
 func (Depart) Kind() string { return "depart" }
-
-func (c SetSecurity) minLevel() Level {
-	if slices.ContainsFunc(c.Security.Clients, func(c ClientCertificate) bool { return c.Creator != "" }) {
-		return Level3
-	}
-	return 0
-}
 
 func (c SetSecurity) apply(s *State) (*State, error) {
 	var was uint64
@@ -211,7 +204,7 @@ func (s *State) revoke(host helenus.HostID, erased bool) {
 // which must be unpublished.
 func (s *State) revokeTokensOfDropped(old *State) {
 	orphaned := func(t JoinToken) bool { return old.Roles.Find(t.Creator) != nil && s.Roles.Find(t.Creator) == nil }
-	if old.Level < Level2 || s.Security == nil || !slices.ContainsFunc(s.Security.Tokens, orphaned) {
+	if s.Security == nil || !slices.ContainsFunc(s.Security.Tokens, orphaned) {
 		return
 	}
 	s.Security = s.Security.Clone()

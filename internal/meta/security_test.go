@@ -54,16 +54,10 @@ func TestFormerMembersStayOut(t *testing.T) {
 }
 
 func TestDroppingRoleRevokesItsJoinTokens(t *testing.T) {
-	for level, left := range map[Level]int{Level1: 2, Level2: 1} {
-		s := must(t, threeNodes(t, "1"), CreateRole{Name: "ann"})
-		s = must(
-			t,
-			s,
-			SetSecurity{Security{Chain: [][]byte{{1}}, Tokens: []JoinToken{{Creator: "ann"}, {Creator: "root"}}}},
-		)
-		s.Level = level
-		if got := must(t, s, DropRole{Name: "ann"}).Security.Tokens; len(got) != left || len(s.Security.Tokens) != 2 {
-			t.Errorf("level %d: tokens %v are left of %v", level, got, s.Security.Tokens)
-		}
+	s := must(t, threeNodes(t, "1"), CreateRole{Name: "ann"})
+	tokens := []JoinToken{{Creator: "ann"}, {Creator: "root"}}
+	s = must(t, s, SetSecurity{Security{Chain: [][]byte{{1}}, Tokens: tokens}})
+	if got := must(t, s, DropRole{Name: "ann"}).Security.Tokens; len(got) != 1 || len(s.Security.Tokens) != 2 {
+		t.Errorf("tokens %v are left of %v", got, s.Security.Tokens)
 	}
 }

@@ -42,7 +42,7 @@ type Publish struct {
 	Keyspaces []*schema.Keyspace
 	Roles     *RoleImport `cbor:",omitzero"`
 	Millis    int64       `cbor:",omitzero"` // the proposer's time, for Drop and TableLoads
-	// KeepsTables makes the change fail if it would replace a table. It needs feature level 3.
+	// KeepsTables makes the change fail if it would replace a table.
 	KeepsTables bool `cbor:",omitzero"`
 }
 
@@ -160,15 +160,12 @@ func (c Publish) apply(s *State) (*State, error) {
 				return nil, helenus.Invalid("table %s was created during the restore; drop it, or abort the restore",
 					t.QualifiedName())
 			}
-			if s.Level >= Level3 {
-				// The table is new, but lacks the tombstones that its source has purged, and may purge its old ones at
-				// once. Without a record, it would accept the rows that they have deleted; see ImportableFrom.
-				n.setLoads(TableLoads{Table: t.ID, Resumed: true, ImportableFrom: c.Millis / 1000})
-			}
+			// The table is new, but lacks the tombstones that its source has purged, and may purge its old ones at
+			// once. Without a record, it would accept the rows that they have deleted; see ImportableFrom.
+			n.setLoads(TableLoads{Table: t.ID, Resumed: true, ImportableFrom: c.Millis / 1000})
 		}
 	}
-	// At level 1 the result must be that of release 0.3.0, so only the proposer checks the functions.
-	if n.Schema, err = n.merged(keyspaces, s.Level >= Level2); err != nil {
+	if n.Schema, err = n.Merged(keyspaces); err != nil {
 		return nil, err
 	}
 	n.addDrops(c.Millis, s.Schema.Sorted()...)
@@ -182,15 +179,11 @@ func (c Publish) apply(s *State) (*State, error) {
 }
 
 // Merged returns the schema that publishing the keyspaces would result in.
-func (s *State) Merged(keyspaces []*schema.Keyspace) (*schema.Schema, error) {
-	return s.merged(keyspaces, true)
-}
-
-func (s *State) merged(keyspaces []*schema.Keyspace, checkFunctions bool) (_ *schema.Schema, err error) {
+func (s *State) Merged(keyspaces []*schema.Keyspace) (_ *schema.Schema, err error) {
 	c := s.catalog()
 	c.Schema = s.Schema.WithStaged(nil)
 	for _, ks := range keyspaces {
-		if c.Schema, err = c.Merge(ks); err == nil && checkFunctions {
+		if c.Schema, err = c.Merge(ks); err == nil {
 			err = ddl.CheckMergedFunctions(s.Schema.Keyspaces[ks.Name], c.Schema.Keyspaces[ks.Name], ks)
 		}
 		if err != nil {

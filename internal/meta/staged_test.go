@@ -60,8 +60,10 @@ func TestStagedTablesAreHiddenUntilPublished(t *testing.T) {
 	joining := *s.Nodes[0]
 	joining.HostID, joining.Tokens = helenus.HostID{8}, []token.Token{token.FromInt64(5)}
 	joining.Broadcast = netip.MustParseAddrPort("127.0.9.2:7000")
-	for _, c := range []Change{Register{joining}, ddl.AlterKeyspace{Name: "ks", Properties: replication("2")},
-		jobUpdate(s, "restore")} {
+	if _, err := Apply(withMember(t, s, joining), publish); err == nil {
+		t.Error("the tables were published after a node has joined")
+	}
+	for _, c := range []Change{ddl.AlterKeyspace{Name: "ks", Properties: replication("2")}, jobUpdate(s, "restore")} {
 		if _, err := Apply(must(t, s, c), publish); err == nil {
 			t.Errorf("the tables were published after %s", c.Kind())
 		}

@@ -94,16 +94,14 @@ type State struct {
 	Jobs       []Job             // sorted by kind
 	Repairs    []Repair          // running repairs, in the order in which they began
 	Watermarks []RepairWatermark `cbor:"-"` // sorted by table id
-	// Fences has the beginnings of a few recent repairs, oldest first. LowerRepair falls back to them. It needs Level3.
+	// Fences has the beginnings of a few recent repairs, oldest first. LowerRepair falls back to them.
 	Fences []Fence `cbor:",omitzero"`
 	// DiscardEpoch is the epoch of the last DiscardRepairTimes, and PurgeHorizonEpoch that of the last change that
-	// recorded the PurgedBefore of a table. Changes below Level3 set neither.
+	// recorded the PurgedBefore of a table.
 	DiscardEpoch      Epoch `cbor:",omitzero"`
 	PurgeHorizonEpoch Epoch `cbor:",omitzero"`
 	// BaseRepairs is sorted by view ID.
 	BaseRepairs []BaseRepair `cbor:",omitzero"`
-	// Truncations is sorted by table ID.
-	Truncations []Truncation
 	// Loads has a record for each table that SSTables were loaded into, sorted by table ID.
 	Loads []TableLoads `cbor:",omitzero"`
 	// Backdatings is sorted by table ID.
@@ -121,7 +119,7 @@ type State struct {
 	// ContentEpoch is the epoch of the last change of schema, replicas, roles or Security, or of the last TRUNCATE.
 	// DivergenceFrom uses it to decide whether a node would lose anything in a recovery.
 	ContentEpoch Epoch
-	// AccessEpoch is the epoch of the last change, from Level3 on, that may forbid a statement which was allowed before.
+	// AccessEpoch is the epoch of the last change that may forbid a statement which was allowed before.
 	// See Authorized.
 	AccessEpoch Epoch      `cbor:",omitzero"`
 	Recoveries  []Recovery // oldest first
@@ -139,8 +137,7 @@ type State struct {
 	// Topology is the ring that reads use.
 	Topology *ring.Topology `cbor:"-"`
 
-	placements     map[string]*ring.Placement
-	lastTruncation Epoch
+	placements map[string]*ring.Placement
 	// latestRepairTime caches LatestRepairTime, because every write needs it.
 	latestRepairTime int64
 	// A change sets these flags if it alters the read or write replicas. Apply turns them into ReadersEpoch and
@@ -183,9 +180,6 @@ func (s *State) SchemaVersion() (uuid [16]byte) {
 	return uuid
 }
 
-// SchemaEpochOf returns the SchemaEpoch of the State that has a SchemaVersion.
-func SchemaEpochOf(version [16]byte) Epoch { return Epoch(binary.BigEndian.Uint64(version[8:])) }
-
 // UserTable returns the name of any table that does not belong to the system, or "" if
 // there is none.
 func (s *State) UserTable() string {
@@ -213,7 +207,6 @@ func (s *State) LocalKeyspaces() []*schema.Keyspace {
 // where neither the ring nor the replication has changed. old may be nil.
 func (s *State) derive(old *State) {
 	s.Level = s.lowestLevel()
-	s.finishTruncations()
 	shared := make(map[string]*ring.Placement)
 	var before, after *ring.Topology
 	if s.sameRing(old) {

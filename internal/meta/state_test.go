@@ -20,7 +20,6 @@ func must(t testing.TB, s *State, c Change) *State {
 	if err != nil {
 		t.Fatal(err)
 	}
-	checkReadableAtLevel2(t, s, next)
 	return next
 }
 
@@ -107,7 +106,7 @@ func TestSchemaVersion(t *testing.T) {
 		change Change
 		moves  bool
 	}{
-		{Register{joins}, false},
+		{Join{Node: joins}, false},
 		{ddl.CreateKeyspace{Name: "k2", IfNotExists: false, Properties: replication("1")}, true},
 		{SetVoters{[]helenus.HostID{{8}}, GroupID{3}}, false},
 		{ddl.DropKeyspace{Name: "k2", IfExists: false}, true},
@@ -195,9 +194,10 @@ func TestRegister(t *testing.T) {
 	if _, err := Apply(s, Register{node}); err == nil || !strings.Contains(err.Error(), "upgrade this node") {
 		t.Errorf("a node of level 0: %v", err)
 	}
-	node.Level = 1
+	node.Level = CurrentLevel
 	two := must(t, s, Register{node})
-	if two.Level != 1 || len(two.Topology.Tokens()) != 3 || two.Placement("system_auth") == s.Placement("system_auth") {
+	if two.Level != CurrentLevel || len(two.Topology.Tokens()) != 3 ||
+		two.Placement("system_auth") == s.Placement("system_auth") {
 		t.Errorf("two nodes: level %d, %d tokens", two.Level, len(two.Topology.Tokens()))
 	}
 	if same := must(t, two, Register{node}); same != two {

@@ -284,13 +284,12 @@ func (s *State) validate() error {
 		!ascending(s.Backdatings, func(a, b Backdating) int { return compareTables(a.Table, b.Table) }),
 		!ascending(s.BaseRepairs, func(a, b BaseRepair) int { return compareTables(a.View, b.View) }),
 		!ascending(s.Denylist, compareDenied),
-		!ascending(s.Watermarks, func(a, b RepairWatermark) int { return compareTables(a.Table, b.Table) }),
-		!ascending(s.Truncations, func(a, b Truncation) int { return compareTables(a.Table, b.Table) }):
+		!ascending(s.Watermarks, func(a, b RepairWatermark) int { return compareTables(a.Table, b.Table) }):
 		return errors.New("a list is out of order")
 	case slices.ContainsFunc(s.Voters, func(id helenus.HostID) bool { return s.Node(id) == nil }):
 		return errors.New("a voter is not a member")
-	case !past(s.SchemaEpoch), slices.ContainsFunc(s.Truncations, func(t Truncation) bool { return !past(t.Epoch) }):
-		return errors.New("the schema or a truncation has an invalid epoch")
+	case !past(s.SchemaEpoch):
+		return errors.New("the schema has an invalid epoch")
 	case m != nil && (m.Phase < Copying || m.Phase > Returning || !past(m.Began)):
 		return fmt.Errorf("invalid movement: epoch %d, phase %d", m.Began, m.Phase)
 	case slices.ContainsFunc(s.Watermarks, func(p RepairWatermark) bool {

@@ -12,9 +12,9 @@ import (
 type ViewBuild struct {
 	View  schema.TableID
 	Hosts []helenus.HostID // sorted
-	// Created is the epoch in which the view was created, if that was during a movement. It needs feature level 3.
+	// Created is the epoch in which the view was created, if that was during a movement.
 	Created Epoch `cbor:",omitzero"`
-	// Restarted is the last epoch in which the view got a dropped column back, or 0. It needs feature level 3.
+	// Restarted is the last epoch in which the view got a dropped column back, or 0.
 	Restarted Epoch `cbor:",omitzero"`
 }
 
@@ -32,7 +32,7 @@ func (ViewBuilt) Kind() string { return "view_built" }
 // newViewBuild returns the build of a new view, in which all members take part.
 func (s *State) newViewBuild(view schema.TableID) ViewBuild {
 	build := ViewBuild{View: view}
-	if s.Movement != nil && s.Level >= Level3 {
+	if s.Movement != nil {
 		build.Created = s.Epoch + 1
 	}
 	for _, node := range s.Nodes {
@@ -45,9 +45,6 @@ func (s *State) newViewBuild(view schema.TableID) ViewBuild {
 // since old. The table shows that column's values from after the DROP again, and no write brings them to the views. It
 // modifies s, the unpublished successor of old.
 func (s *State) rebuildForReturnedColumns(old *State, base *schema.Table) {
-	if s.Level < Level3 {
-		return
-	}
 	for _, view := range s.Schema.ViewsOf(base) {
 		was := old.Schema.Table(view.ID)
 		returned := func(d schema.DroppedColumn) bool { return was.ColumnByID(d.ID) == nil && view.ColumnByID(d.ID) != nil }
@@ -94,7 +91,7 @@ func (s *State) addBuilders(hosts []helenus.HostID) {
 	builds := make([]ViewBuild, 0, len(s.ViewBuilds))
 	for _, b := range s.ViewBuilds {
 		all := append(slices.Clone(b.Hosts), hosts...)
-		if s.Level >= Level3 && slices.ContainsFunc(b.Hosts, left) {
+		if slices.ContainsFunc(b.Hosts, left) {
 			for _, node := range s.Nodes {
 				all = append(all, node.HostID)
 			}

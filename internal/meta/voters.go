@@ -46,7 +46,7 @@ func (s *State) VoteBlocksLeaving(id helenus.HostID) bool {
 
 // heirOf returns the node that replaces a voter in the current movement and inherits its vote, or nil.
 func (s *State) heirOf(voter helenus.HostID) *Node {
-	if s.Level < Level2 || s.Movement == nil || len(s.Voters) == 1 {
+	if s.Movement == nil || len(s.Voters) == 1 {
 		return nil
 	}
 	for _, n := range s.Nodes {

@@ -427,11 +427,8 @@ func (f *Feed) partitionKeyIn(v *schema.Table, added []byte) []byte {
 // unusuallySpelled returns a column of the base table's partition key that is a clustering column of v, and whose value
 // is not canonical, or nil. The partition would share its rows in v with another one, and so is left out.
 func (f *Feed) unusuallySpelled(v *schema.Table) *schema.Column {
-	if !v.View.CanonicalKeys {
-		return nil
-	}
 	for i, col := range f.base.PartitionKey {
-		if v.Column(col.Name).Kind == schema.Clustering && !bytes.Equal(f.parts[i], col.Type.Canonical(f.parts[i])) {
+		if v.NeedsCanonical(col) && !bytes.Equal(f.parts[i], col.Type.Canonical(f.parts[i])) {
 			return col
 		}
 	}

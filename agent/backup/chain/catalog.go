@@ -29,7 +29,8 @@ type Cluster struct {
 	Version     int
 	ID          meta.ClusterID
 	Name        string
-	Partitioner string // the full class name
+	Partitioner string     // the full class name
+	Level       meta.Level // the cluster's when the marker was written
 }
 
 // ErrEmpty means that there is no backup at a URL.
@@ -61,7 +62,8 @@ func Create(ctx context.Context, b bucket.Bucket, s *meta.State) error {
 }
 
 func markerOf(s *meta.State) []byte {
-	return pack(nil, codec.Append(nil, Cluster{formatVersion, s.ClusterID, s.ClusterName, s.Partitioner.Name()}))
+	marker := Cluster{formatVersion, s.ClusterID, s.ClusterName, s.Partitioner.Name(), s.Level}
+	return pack(nil, codec.Append(nil, marker))
 }
 
 // Open reads the marker of a backup, and returns the Catalog of its first history. It returns ErrEmpty if there is no
@@ -79,6 +81,9 @@ func Open(ctx context.Context, b bucket.Bucket) (*Catalog, error) {
 	case c.Cluster.Version != formatVersion:
 		return nil, fmt.Errorf("the backup has format version %d, and this build reads only version %d; upgrade",
 			c.Cluster.Version, formatVersion)
+	}
+	if err := c.Cluster.Level.CheckSupported("the backup at this URL"); err != nil {
+		return nil, err
 	}
 	return c.In(FirstHistory), nil
 }

@@ -27,8 +27,6 @@ type Base struct {
 	// From is where replay begins. At is the end of the log when the files were chosen; they hold nothing newer.
 	From, At commitlog.Position
 	Second   int64
-	// Truncated is the epoch of the last TRUNCATE of the table that the node had carried out, or 0.
-	Truncated meta.Epoch
 	// Files is nil in a base backup that was read from a chain, to save memory; see chain.files.
 	Files []File
 

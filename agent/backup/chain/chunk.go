@@ -139,11 +139,8 @@ func (b *Batch) addNote(r *commitlog.Archived) error {
 	if m := note.Metadata; m != nil {
 		b.states = append(b.states,
 			noted{entry{kind: stateEntry, end: r.Pos, start: second, epoch: m.Epoch, content: m.Content}, m})
-		for _, base := range m.Emptied {
-			base.From = r.Pos
-			base.At = r.Pos
-			base.Second = second
-			b.manifest.Bases = append(b.manifest.Bases, base)
+		for _, id := range m.Emptied {
+			b.manifest.Bases = append(b.manifest.Bases, Base{Table: id, From: r.Pos, At: r.Pos, Second: second})
 		}
 	}
 	if x := note.Break; x != nil {

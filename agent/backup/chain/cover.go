@@ -117,11 +117,11 @@ func (s *source) cover(t *layoutTable, l *layout) *cover {
 		known := s.applied.table(t.ID)
 		if known == nil && t.Filled {
 			return nil
-		} else if known == nil || known.Truncated != t.Truncated {
+		} else if known == nil {
 			return &cover{}
 		}
 	}
-	if b := s.base(t.ID); b != nil && b.Truncated == t.Truncated {
+	if b := s.base(t.ID); b != nil {
 		return &cover{b, s.broken(b)}
 	}
 	return nil
@@ -257,7 +257,7 @@ func (c *chain) appendBoundaries(out []int64, r *run) []int64 {
 		var old *Base
 		for i := range bases {
 			if b := &bases[i]; r.holds(b.From, b.Second) {
-				if old == nil || old.Truncated != b.Truncated || old.Second > b.Second || c.breaks[table] != nil {
+				if old == nil || old.Second > b.Second || c.breaks[table] != nil {
 					out = append(out, b.Second)
 				}
 				old = b

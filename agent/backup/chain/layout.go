@@ -73,7 +73,6 @@ type replicaRange struct {
 type layoutTable struct {
 	Table
 	Placement uint16         // index into layout.Placements
-	Truncated meta.Epoch     // of its meta.Truncation, or 0
 	FirstID   schema.TableID `cbor:",omitzero"` // zero in the table's first generation
 	// Filled is set if the table already had rows when it appeared in the schema, because a restore published it.
 	Filled bool
@@ -118,7 +117,6 @@ func layoutOf(s *meta.State, settings Settings) *layout {
 		l.Tables = append(l.Tables, layoutTable{
 			Table:     Table{t.ID, t.Keyspace, t.Name},
 			Placement: uint16(i),
-			Truncated: s.TruncatedAt(t.ID),
 			FirstID:   t.TruncatedFrom,
 			Filled:    t.Published,
 		})
@@ -181,9 +179,8 @@ type Metadata struct {
 	Epoch         meta.Epoch
 	Content       meta.Epoch // of the last change that can have altered the layout
 	Layout, State []byte     // compressed
-	// Emptied are the tables that this epoch has created or truncated. The note is an empty base backup of each. Only
-	// Table and Truncated are set.
-	Emptied []Base
+	// Emptied are the tables that this epoch has created or truncated. The note is an empty base backup of each.
+	Emptied []schema.TableID
 }
 
 // NoteMetadata returns the note for a State. before is the State that the node used until now; it is nil if the node
@@ -197,13 +194,11 @@ func NoteMetadata(before, s *meta.State, settings Settings, filled []schema.Tabl
 	m := &Metadata{Epoch: s.Epoch, Content: max(s.ContentEpoch, settings.Changed),
 		Layout: pack(nil, codec.Append(nil, layoutOf(s, settings))), State: pack(nil, meta.EncodeState(nil, &stored))}
 	for _, t := range Tables(s) {
-		truncated := s.TruncatedAt(t.ID)
 		if before == nil || slices.Contains(filled, t.ID) {
 			continue
 		}
-		createdEmpty := before.Schema.Table(t.ID) == nil && !t.Published
-		if createdEmpty || truncated != before.TruncatedAt(t.ID) {
-			m.Emptied = append(m.Emptied, Base{Table: t.ID, Truncated: truncated})
+		if before.Schema.Table(t.ID) == nil && !t.Published {
+			m.Emptied = append(m.Emptied, t.ID)
 		}
 	}
 	return codec.Append(nil, Note{Metadata: m})

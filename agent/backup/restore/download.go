@@ -267,7 +267,7 @@ func (w *worker) applyBatches(ctx context.Context, src *source, part *chain.Part
 				return fatalError{err}
 			}
 			t, s := src.state.Schema.Table(id), src.state
-			if t == nil || !w.restores(id) || s.TruncatedAt(id) > part.Epoch ||
+			if t == nil || !w.restores(id) ||
 				s.Late(id, s.Partitioner.Token(key), began) == meta.LateRefused ||
 				s.Outlived(t, began, at.UnixMilli()) {
 				return ctx.Err()

@@ -286,10 +286,8 @@ func scratch(live *meta.State, m mask) *schema.Keyspace {
 		t.Keyspace, t.ID = scratchKeyspace, m.apply(t.ID)
 		ks.Tables[name] = t.Finish()
 	}
-	if live.Level >= meta.Level2 {
-		t := *ks.Tables[paxosTable]
-		t.Name, t.ID[15] = roundsTable, ^t.ID[15]
-		ks.Tables[roundsTable] = t.Finish()
-	}
+	t := *ks.Tables[paxosTable]
+	t.Name, t.ID[15] = roundsTable, ^t.ID[15]
+	ks.Tables[roundsTable] = t.Finish()
 	return ks
 }

@@ -184,7 +184,7 @@ func (r *Restorer) publish(ctx context.Context, s *meta.State, j *run) error {
 		return err
 	}
 	// The checks below use s, so they miss a table that is created from now on.
-	change := meta.Publish{Millis: r.opts.Now().UnixMilli(), KeepsTables: j.Asked.As != "" && s.Level >= meta.Level3}
+	change := meta.Publish{Millis: r.opts.Now().UnixMilli(), KeepsTables: j.Asked.As != ""}
 	if change.Keyspaces, _, err = j.keyspaces(src.state, s, j.Mask); err != nil {
 		return err
 	}

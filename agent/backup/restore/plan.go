@@ -120,9 +120,6 @@ func (r *Restorer) findPoint(ctx context.Context, s *meta.State, d *draft) (err 
 		return err
 	}
 	q.History = 0
-	if src.History != chain.FirstHistory && s.Level < meta.Level2 { // the Point records the choice
-		return fmt.Errorf("restoring from history %d needs feature level 2; upgrade all nodes", src.History)
-	}
 	if d.plan, err = src.Plan(ctx, query); err != nil {
 		return err
 	}

@@ -175,9 +175,7 @@ func (w *worker) resume() error {
 
 // save stores and publishes w.saved.
 func (w *worker) save() error {
-	if w.state.Level >= meta.Level2 {
-		w.saved.Dirs = w.opts.Store.DataDirCount()
-	}
+	w.saved.Dirs = w.opts.Store.DataDirCount()
 	if err := cursorEnvelope.Write(w.opts.FS, w.opts.Cursor, codec.Append(nil, &w.saved)); err != nil {
 		return err
 	}

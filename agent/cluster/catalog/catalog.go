@@ -9,7 +9,6 @@ package catalog
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"sync/atomic"
@@ -23,7 +22,6 @@ import (
 	"helenus/internal/lock"
 	"helenus/internal/meta"
 	"helenus/internal/meta/ddl"
-	"helenus/internal/vfs"
 	"helenus/store"
 )
 
@@ -34,8 +32,6 @@ type Options struct {
 	Gossip    *gossip.Gossip
 	Store     *store.Store
 	Now       func() time.Time
-	FS        vfs.FS
-	File      string // stores the epoch of the last meta.Truncation carried out
 	Log       *slog.Logger
 }
 
@@ -54,14 +50,12 @@ type Observer interface {
 type Catalog struct {
 	opts      Options
 	applying  lock.Mutex // held while a State is applied
-	truncated meta.Epoch // guarded by applying: truncations up to this epoch are done
 	failure   atomic.Pointer[error]
 	space     SpaceChecker
 	observers []Observer
-	delayed   []DelayedWrites
 }
 
-// New returns a Catalog. Call Connect and then Recover before Commit, Apply or Run.
+// New returns a Catalog. Call Connect and then Start before Commit, Apply or Run.
 func New(opts Options) *Catalog {
 	assert.That(opts.Published.State() != nil, "catalog: the State that the store was opened with is not published")
 	return &Catalog{opts: opts}
@@ -74,11 +68,13 @@ func (c *Catalog) State() *meta.State { return c.opts.Published.State() }
 func (c *Catalog) Changed() <-chan struct{} { return c.opts.Published.Changed() }
 
 // Connect adds the subsystems that commit changes themselves, and are therefore created after the Catalog.
-func (c *Catalog) Connect(space SpaceChecker, delayed []DelayedWrites, observers ...Observer) {
+func (c *Catalog) Connect(space SpaceChecker, observers ...Observer) {
 	c.space = space
-	c.delayed = delayed
 	c.observers = observers
 }
+
+// Start tells the observers of the State with which the node starts.
+func (c *Catalog) Start() { c.notify(c.State()) }
 
 func (c *Catalog) notify(s *meta.State) {
 	for _, o := range c.observers {
@@ -114,14 +110,8 @@ func (c *Catalog) Apply(state *meta.State) error {
 	assert.That(state.Epoch <= c.opts.Cluster.State().Epoch, "catalog: epoch %d is not in the log yet", state.Epoch)
 	c.applying.Lock()
 	defer c.applying.Unlock()
-	if err := c.checkNoneMissed(state); err != nil {
-		return err
-	}
 	c.opts.Published.target.Store(state)
 	if err := c.opts.Store.SetSchema(state.Schema, uint64(state.Epoch)); err != nil {
-		return err
-	}
-	if err := c.applyTruncations(state, nil); err != nil {
 		return err
 	}
 	c.notify(state)
@@ -132,17 +122,13 @@ func (c *Catalog) Apply(state *meta.State) error {
 // followRetry is the delay after a failed Apply.
 const followRetry = time.Second
 
-// Run applies the changes that other nodes commit, and retries failed ones, until ctx is done. It may return
-// ErrRestart.
+// Run applies the changes that other nodes commit, and retries failed ones, until ctx is done.
 func (c *Catalog) Run(ctx context.Context) error {
 	for {
 		changed := c.opts.Cluster.Changed()
 		var again <-chan time.Time
 		err := c.Apply(c.opts.Cluster.State())
 		c.failure.Store(&err)
-		if errors.Is(err, ErrRestart) {
-			return err
-		}
 		if err != nil {
 			c.opts.Log.Error("cannot apply the schema to the store; retrying", "error", err)
 			again = time.After(followRetry)

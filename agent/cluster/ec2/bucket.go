@@ -119,8 +119,6 @@ func (p *publisher) wanted(s *meta.State) []byte {
 			e.Members = append(e.Members, n.Broadcast.String())
 		}
 	}
-	if s.Level >= meta.Level2 {
-		e.Hosts = resumable(s)
-	}
+	e.Hosts = resumable(s)
 	return e.encode()
 }

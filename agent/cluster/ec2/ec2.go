@@ -172,7 +172,7 @@ func (f *Fleet) Vouch(ctx context.Context, from netip.Addr, claimed meta.Instanc
 	if err != nil {
 		return nil, err
 	}
-	if c.volumes, err = f.volumes(ctx, c.region); err != nil {
+	if c.volumes, err = f.opts.Cloud.Volumes(ctx, c.region, f.opts.Cluster); err != nil {
 		return nil, err
 	}
 	return func(state *meta.State, s *meta.Security, key *meta.NodeKey) (err error) {
@@ -180,15 +180,6 @@ func (f *Fleet) Vouch(ctx context.Context, from netip.Addr, claimed meta.Instanc
 		key.Replaces, err = place(state, s, c, f.opts.Members.Alive)
 		return err
 	}, nil
-}
-
-// volumes returns the volumes in a region that successors would take. Before level 2 they take none, because the entry
-// lists no hosts.
-func (f *Fleet) volumes(ctx context.Context, region string) ([]cloud.Volume, error) {
-	if f.opts.Metadata.State().Level < meta.Level2 {
-		return nil, nil
-	}
-	return f.opts.Cloud.Volumes(ctx, region, f.opts.Cluster)
 }
 
 // volumeOf returns the volume of a host, or the zero Volume.

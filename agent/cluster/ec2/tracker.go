@@ -100,7 +100,7 @@ func (t *tracker) returning(ctx context.Context, s *meta.State) (map[helenus.Hos
 	out := map[helenus.HostID]bool{}
 	for _, k := range s.Security.Nodes {
 		if s.Movement != nil && k.Instance.Terminated && slices.Contains(resumable(s), k.Host.String()) {
-			volumes, err := t.volumes(ctx, k.Instance.Region)
+			volumes, err := t.opts.Cloud.Volumes(ctx, k.Instance.Region, t.opts.Cluster)
 			if err != nil {
 				return nil, err
 			}

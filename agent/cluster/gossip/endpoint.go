@@ -188,12 +188,11 @@ func (e *Endpoint) Schema() (version [16]byte) {
 // Epoch returns the epoch of the node's metadata, or zero.
 func (e *Endpoint) Epoch() meta.Epoch { return epochOf(e.values) }
 
-// AppliedEpoch returns the epoch of the metadata that the node's store has applied. Below meta.Level3, nodes do not
-// announce that, and the result is the epoch of the last schema change that it has applied.
+// AppliedEpoch returns the epoch of the metadata that the node's store has applied, or zero.
 func (e *Endpoint) AppliedEpoch() meta.Epoch {
 	n, err := strconv.ParseUint(e.Text(KeyApplied), 10, 64)
 	if err != nil {
-		return meta.SchemaEpochOf(e.Schema())
+		return 0
 	}
 	return meta.Epoch(n)
 }

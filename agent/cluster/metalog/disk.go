@@ -54,24 +54,48 @@ func crc(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
 
 // recoveryAdvice is appended to the error if corruption cannot be repaired from the second copy or from another member.
 const recoveryAdvice = ", and so is its second copy; restore the directories metadata and metadata_copy " +
-	"from a backup (all their files, not this one alone). Without a backup, " + importAdvice
+	"from a backup (all their files, not this one alone). Without a backup, run `ctl drain` with the build that " +
+	"wrote it, because only flushed data can be imported. Then move the data and commit log directories away, start " +
+	"this node with empty ones, create the tables again, and load the old SSTables with " +
+	"`ctl import KEYSPACE TABLE DIRECTORY`"
 
-const importAdvice = "run `ctl drain` with the build that wrote it, because only flushed data can be imported. Then " +
-	"move the data and commit log directories away, start this node with empty ones, create the tables again, and " +
-	"load the old SSTables with `ctl import KEYSPACE TABLE DIRECTORY`"
-
-// refusePrerelease fails if the directory was written by a development build from before the first format version. Such
-// files would look corrupt, and the node would overwrite them, so this check runs before anything is written.
-func refusePrerelease(fsys vfs.FS, dir string) error {
+// CheckSupported returns an error if the metadata in dir has a feature level below meta.MinLevel. It writes nothing.
+// Call it before any of the node's files is opened: they would look corrupt, and the node would try to repair them.
+func CheckSupported(fsys vfs.FS, dir string) error {
 	for _, one := range []string{dir, dir + copySuffix} {
-		b, _ := vfs.ReadFile(fsys, vfs.Join(one, identityName), identityEnvelope.MaxBytes) // Open reports errors
-		if bytes.HasPrefix(b, []byte("HELI")) {
-			return fmt.Errorf("cluster: %s was written by a pre-release build, whose format is not supported: %s", dir,
-				importAdvice)
+		level := storedLevel(fsys, one)
+		if level == 0 {
+			continue // the node is new, or Open reports what is wrong
+		}
+		if err := level.CheckSupported("the metadata in " + one); err != nil {
+			return helenus.Misconfigured(fmt.Errorf("no file was changed, because %w", err))
 		}
 	}
 	return nil
 }
+
+// storedLevel returns the feature level at which a replay of one copy would begin: that of the snapshot, or else that
+// of the founder. It returns 0 if neither can be read.
+func storedLevel(fsys vfs.FS, dir string) (level meta.Level) {
+	if b, err := snapshotEnvelope.Read(fsys, vfs.Join(dir, snapshotName)); err == nil && len(b) > hashSize {
+		return meta.LevelOfState(b[hashSize:])
+	}
+	b, _ := vfs.ReadFile(fsys, vfs.Join(dir, logName(1)), logSizeMax) // empty after an error
+	for at := logHeaderSize; at < len(b) && level == 0; {
+		f, size, err := parseFrame(b[at:])
+		if err != nil {
+			return 0
+		}
+		if e, err := f.entry(); err == nil {
+			level = meta.LevelOfChange(e.change())
+		}
+		at += size
+	}
+	return level
+}
+
+// logName returns the name of the log file whose entries begin with the given epoch.
+func logName(first meta.Epoch) string { return fmt.Sprintf("%s%020d", logPrefix, first) }
 
 // errCorrupt marks errors about files that are corrupt in both copies.
 var errCorrupt = errors.New("corrupt")
@@ -394,7 +418,7 @@ func isTorn(b []byte, at, size int) bool {
 
 // create starts a new log file for entries from epoch first on.
 func (l *Log) create(first meta.Epoch) error {
-	name := l.path(fmt.Sprintf("%s%020d", logPrefix, first))
+	name := l.path(logName(first))
 	err := vfs.WriteFile(l.fs, name, []byte(logHeader))
 	if err == nil {
 		l.file, err = l.fs.OpenReadWrite(name)

@@ -1,7 +1,6 @@
 package metalog
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -46,11 +45,6 @@ func (l *Log) begin() error {
 	}
 	if err := l.checkStored(s); err != nil || !l.isSoleVoter() {
 		return helenus.Misconfigured(err)
-	}
-	// After an upgrade, Probe may still find that this build cannot run beside the other members. The files must then
-	// be as the earlier release has left them, so Run records the new level.
-	if len(s.Nodes) > 1 && s.Node(l.self).Level < l.cfg.Node.Level {
-		return nil
 	}
 	return l.decideOwn()
 }
@@ -484,10 +478,9 @@ func (l *Log) joining(ctx context.Context, s *meta.State) (meta.Change, error) {
 	if table := s.UserTable(); table != "" && s.Node(l.self) == nil && !l.cfg.JoinWithoutData {
 		change = meta.Join{Node: node}
 	}
-	// The leader repeats both checks. If the first table has been created meanwhile, it refuses a Register, and joinBy
+	// The leader repeats this check. If the first table has been created meanwhile, it refuses a Register, and joinBy
 	// chooses again.
 	_, err = meta.Apply(s, change)
-	err = cmp.Or(err, meta.CheckProposal(s, change))
 	if _, takesData := errors.AsType[*meta.OwnerChangeError](err); takesData {
 		err = helenus.Misconfigured(fmt.Errorf("%w; remove auto_bootstrap: false, so that it streams them first", err))
 	}

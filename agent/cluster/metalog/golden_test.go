@@ -2,9 +2,9 @@ package metalog
 
 import (
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"os"
-	"slices"
 	"strings"
 	"testing"
 
@@ -49,22 +49,21 @@ func TestGolden(t *testing.T) {
 	readGolden(t, path, 7, 7)
 }
 
-func TestPrereleaseDirectoryIsRefused(t *testing.T) {
+// The fixture has a snapshot with fields that this build cannot decode.
+func TestUnsupportedSnapshotIsRefused(t *testing.T) {
 	cfg := testConfig(5)
-	mem := goldenFiles(t, "testdata/prerelease.txt", cfg)
-	before, _ := mem.List(cfg.Dir)
-	if _, err := Open(mem, cfg); err == nil || !strings.Contains(err.Error(), "pre-release") ||
-		!strings.Contains(err.Error(), "ctl import") {
-		t.Errorf("got %v", err)
+	old := goldenFiles(t, "testdata/unsupported.txt", cfg)
+	if err := CheckSupported(old, cfg.Dir); !errors.Is(err, meta.ErrTooOld) {
+		t.Errorf("got %v, want ErrTooOld", err)
 	}
-	if after, _ := mem.List(cfg.Dir); !slices.Equal(before, after) {
-		t.Errorf("the directory had %v and now has %v", before, after)
+	if err := CheckSupported(goldenFiles(t, "testdata/v1.txt", cfg), cfg.Dir); err != nil {
+		t.Error(err)
 	}
 }
 
 func readGolden(t *testing.T, path string, epoch, schemaEpoch meta.Epoch) {
 	cfg := testConfig(5)
-	cfg.Node.Level = meta.Level1 // an upgrade would add an epoch
+	cfg.Node.Level = meta.MinLevel // an upgrade would add an epoch
 	mem := goldenFiles(t, path, cfg)
 	l := mustOpen(t, mem, cfg)
 	defer l.Close()
@@ -84,7 +83,7 @@ func readGolden(t *testing.T, path string, epoch, schemaEpoch meta.Epoch) {
 func writeGolden(t *testing.T, path string) {
 	mem := vfstest.NewMem()
 	cfg := testConfig(1)
-	cfg.Node.Level = meta.Level1
+	cfg.Node.Level = meta.MinLevel
 	l := mustOpen(t, mem, cfg)
 	for i := range 4 {
 		mustCommit(t, l, createKeyspace(i))

@@ -189,9 +189,6 @@ var ErrClosed = errors.New("cluster: the metadata log is closed")
 // entry; all other nodes do that in Run. The caller must check Corruption before it uses the Log.
 func Open(fs vfs.FS, cfg Config) (_ *Log, err error) {
 	cfg.fill()
-	if err := refusePrerelease(fs, cfg.Dir); err != nil {
-		return nil, err
-	}
 	both := mirror{fs, cfg.Dir}
 	if err := both.MkdirAll(cfg.Dir); err != nil {
 		return nil, fmt.Errorf("cluster: %w", err)

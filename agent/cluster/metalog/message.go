@@ -42,8 +42,7 @@ type proposal struct {
 	ID     proposalID
 	Base   meta.Epoch
 	Change []byte
-	// Forward asks a voter that is not the leader to pass the proposal on, instead of naming the leader. It is sent
-	// from meta.Level3 on.
+	// Forward asks a voter that is not the leader to pass the proposal on, instead of naming the leader.
 	Forward bool `cbor:",omitzero"`
 }
 

@@ -132,7 +132,7 @@ func (l *Log) proposeTo(
 		to.Addr = n.Broadcast
 	}
 	request := *p
-	request.Forward = t.forward && s.Level >= meta.Level3
+	request.Forward = t.forward
 	a := await(ctx, begin[outcome](l, to, verbPropose, &request))
 	if t.hint == id {
 		t.hint = helenus.HostID{}

@@ -18,9 +18,6 @@ import (
 // the node would discard the commit log records of newer tables, and look for rows on their former replicas.
 func (l *Log) reachedPath() string { return l.cfg.Dir + ".epoch" }
 
-// formerReachedName is that file's name in the log's directory, where releases before 0.5.0 kept it.
-const formerReachedName = "epoch"
-
 // noteReached records that an epoch is durable in both copies. The caller holds writeMu.
 func (l *Log) noteReached(epoch meta.Epoch) {
 	sealed := reachedEnvelope.Seal(binary.BigEndian.AppendUint64(nil, uint64(epoch)))
@@ -36,24 +33,22 @@ func (l *Log) noteReached(epoch meta.Epoch) {
 	}
 }
 
-// reached returns the latest epoch that is known to have been durable on this node, or 0, and the file that has it. After
-// a rollback of the release, that can be the former file.
-func (l *Log) reached() (epoch meta.Epoch, file string) {
-	for _, name := range []string{l.reachedPath(), l.path(formerReachedName)} {
-		b, err := reachedEnvelope.Read(l.unmirrored, name)
-		if err == nil && len(b) == 8 && meta.Epoch(binary.BigEndian.Uint64(b)) > epoch {
-			epoch, file = meta.Epoch(binary.BigEndian.Uint64(b)), name
-		}
+// reached returns the latest epoch that is known to have been durable on this node, or 0.
+func (l *Log) reached() meta.Epoch {
+	b, err := reachedEnvelope.Read(l.unmirrored, l.reachedPath())
+	if err != nil || len(b) != 8 {
+		return 0
 	}
-	return epoch, file
+	return meta.Epoch(binary.BigEndian.Uint64(b))
 }
 
 // checkReached returns an error if s, the result of replay, lacks changes that were durable.
 func (l *Log) checkReached(s *meta.State) error {
-	if reached, file := l.reached(); s.Epoch < reached {
+	if reached := l.reached(); s.Epoch < reached {
 		return fmt.Errorf("cluster: %s reports that this node had epoch %d, but the log ends at %d (if it is an older "+
 			"copy, put the current one back; if no member has the later changes, remove that file to start without "+
-			"them and without the unflushed rows of their tables): the log is %w", file, reached, s.Epoch, errCorrupt)
+			"them and without the unflushed rows of their tables): the log is %w", l.reachedPath(), reached, s.Epoch,
+			errCorrupt)
 	}
 	return nil
 }

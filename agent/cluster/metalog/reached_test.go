@@ -1,7 +1,6 @@
 package metalog
 
 import (
-	"encoding/binary"
 	"errors"
 	"testing"
 
@@ -42,20 +41,5 @@ func TestBothCopiesTruncated(t *testing.T) {
 			t.Fatal(err)
 		}
 		mustOpen(t, m, cfg).Close()
-	}
-}
-
-// After a rollback to 0.4.1 and another upgrade, the file of that release has the later epoch.
-func TestReachedAfterRollback(t *testing.T) {
-	mem := vfstest.NewMem()
-	l := mustOpen(t, mem, testConfig(1))
-	defer l.Close()
-	want := l.State().Epoch + 1
-	former := l.path(formerReachedName)
-	if err := reachedEnvelope.Write(mem, former, binary.BigEndian.AppendUint64(nil, uint64(want))); err != nil {
-		t.Fatal(err)
-	}
-	if got, file := l.reached(); got != want || file != former {
-		t.Errorf("got epoch %d from %s, want %d from %s", got, file, want, former)
 	}
 }

@@ -100,7 +100,7 @@ func (l *Log) Restore(ctx context.Context, w wire.Caller) error {
 func (l *Log) newest(ctx context.Context) (*meta.State, history, error) {
 	var s *meta.State
 	var h history
-	reached, _ := l.reached()
+	reached := l.reached()
 	had := max(reached, l.State().Epoch)
 	began, results := time.Now(), map[helenus.Endpoint]string{}
 	for {

@@ -52,7 +52,7 @@ func (c *Log) HandOverAll(ctx context.Context) error {
 			}
 			err := <-end // bounded by the write timeout of each keeper
 			if err == nil {
-				err = c.removeBatch(page[i].id, nil)
+				err = c.removeBatch(page[i].id)
 			}
 			first = cmp.Or(first, err)
 		}

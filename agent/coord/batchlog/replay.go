@@ -37,13 +37,7 @@ type storedBatch struct {
 	id      [16]byte
 	version int32      // 0 for staged view updates whose base write has not been applied
 	epoch   meta.Epoch // see meta.WriteStart
-	parts   []storedPart
-}
-
-// storedPart is a partition's update.
-type storedPart struct {
-	path     []byte
-	mutation []byte
+	parts   [][]byte   // a mutation for each partition
 }
 
 func (b *storedBatch) began() time.Time { return time.UnixMicro(types.TimeUUIDMicros(b.id)) }
@@ -123,7 +117,7 @@ func (c *Log) removeIfAbandoned(s *meta.State, id [16]byte) error {
 	if b == nil || b.version != 0 {
 		return err
 	}
-	return c.removeBatch(id, nil)
+	return c.removeBatch(id)
 }
 
 // LowerRepairs protects the batches in this node's batchlog from running repairs. When a repair completes, replicas
@@ -158,8 +152,8 @@ func (c *Log) LowerRepairs(ctx context.Context, repairs []meta.Repair) (out []me
 
 // isCoveredBy reports whether a repair includes a partition of the batch.
 func (b *storedBatch) isCoveredBy(s *meta.State, r *meta.Repair) bool {
-	return b.version == replica.BatchVersion && slices.ContainsFunc(b.parts, func(p storedPart) bool {
-		m := row.ReadMutation(p.mutation)
+	return b.version == replica.BatchVersion && slices.ContainsFunc(b.parts, func(p []byte) bool {
+		m := row.ReadMutation(p)
 		update, _ := m.Next()
 		id, key, err := row.PeekUpdate(update)
 		return err == nil && r.Covers(id, s.Partitioner.Token(key))
@@ -168,7 +162,7 @@ func (b *storedBatch) isCoveredBy(s *meta.State, r *meta.Repair) bool {
 
 func (b *storedBatch) size() (n int) {
 	for _, p := range b.parts {
-		n += len(p.mutation)
+		n += len(p)
 	}
 	return n
 }
@@ -309,7 +303,7 @@ func readBatch(t *schema.Table, p row.Partition) (storedBatch, error) {
 		case t.Column("mutations").Position:
 			var mutation []byte
 			mutation, b.epoch = replica.SplitBatchElement(cell.Value)
-			b.parts = append(b.parts, storedPart{slices.Clone(cell.Path), slices.Clone(mutation)})
+			b.parts = append(b.parts, slices.Clone(mutation))
 		}
 	}
 	return b, nil
@@ -331,7 +325,7 @@ func EachUpdate(
 		}
 		b, err := readBatch(t, p)
 		for i := 0; i < len(b.parts) && b.version == replica.BatchVersion && err == nil; i++ {
-			m := row.ReadMutation(b.parts[i].mutation)
+			m := row.ReadMutation(b.parts[i])
 			update, _ := m.Next()
 			err = visit(b.start(), update)
 		}
@@ -359,14 +353,14 @@ func (c *Log) replay(s *meta.State, b *storedBatch, ends chan<- error) {
 			return
 		}
 		// the caller may be inside WriteDone, which must not start a write
-		c.opts.Go(func() { ends <- c.removeBatch(b.id, nil) })
+		c.opts.Go(func() { ends <- c.removeBatch(b.id) })
 	})
 }
 
 // updatesOf returns the updates of a batch. It logs a batch that cannot be decoded, and reports false for it.
 func (c *Log) updatesOf(b *storedBatch) (updates [][]byte, ok bool) {
 	for _, p := range b.parts {
-		m := row.ReadMutation(p.mutation)
+		m := row.ReadMutation(p)
 		update, ok := m.Next()
 		if _, _, err := row.PeekUpdate(update); b.version != replica.BatchVersion || !ok || err != nil {
 			c.opts.Log.Error("cannot decode a batch in system.batches, skipping it",
@@ -378,60 +372,13 @@ func (c *Log) updatesOf(b *storedBatch) (updates [][]byte, ok bool) {
 	return updates, true
 }
 
-// removeBatch removes some parts of a batch from this node's batchlog, or the whole batch if parts is empty.
-func (c *Log) removeBatch(id [16]byte, parts []storedPart) error {
+// removeBatch removes a batch from this node's batchlog.
+func (c *Log) removeBatch(id [16]byte) error {
 	s := c.opts.States.State()
 	t := s.Schema.Find("system", "batches")
 	now, micros := c.opts.Clock.Now(), c.opts.Clock.Micros()
 	mutation := appendBatchRemoval(nil, t, now, micros, id)
-	if len(parts) > 0 {
-		var b row.Builder
-		b.Reset()
-		b.Begin(t, id[:])
-		b.BeginRow()
-		for _, p := range parts {
-			b.Cell(t.Column("mutations"),
-				row.Cell{
-					Flags:     row.Tombstone,
-					Timestamp: removalMicros(id, micros),
-					LocalTime: now.Unix(),
-					Path:      p.path,
-				})
-		}
-		b.EndRow()
-		mutation = b.Finish(nil)
-	}
 	done := make(replica.WriteResult, 1)
 	c.opts.Replica.Write(&replica.LocalWrite{Epoch: s.Epoch, Mutation: mutation, Essential: true, Owner: done})
 	return <-done
-}
-
-// Discard removes the updates for a table from this node's batchlog. It implements catalog.DelayedWrites.
-func (c *Log) Discard(ctx context.Context, table schema.TableID) error {
-	if err := c.replayMutex.LockContext(ctx); err != nil {
-		return err
-	}
-	defer c.replayMutex.Unlock()
-	var failed error
-	err := c.scan(ctx, func(_ *meta.State, page []storedBatch) {
-		for i := range page {
-			var of []storedPart
-			for _, p := range page[i].parts {
-				m := row.ReadMutation(p.mutation)
-				update, _ := m.Next()
-				if id, _, err := row.PeekUpdate(update); err == nil && id == table {
-					of = append(of, p)
-				}
-			}
-			if len(of) == len(page[i].parts) {
-				of = nil // remove the whole batch
-			} else if len(of) == 0 {
-				continue
-			}
-			if err := c.removeBatch(page[i].id, of); err != nil {
-				failed = err
-			}
-		}
-	})
-	return errors.Join(err, failed)
 }

@@ -64,9 +64,6 @@ func (r *paxosRun) findParticipants() (err error) {
 	return err
 }
 
-// isUnanimous returns the value of paxos.PrepareRequest.Unanimous. Below feature level 3, no replica records a loss.
-func (r *paxosRun) isUnanimous() bool { return r.needsAll && r.state.Level >= meta.Level3 }
-
 // hasMajority reports whether enough replicas voted yes in the last poll.
 func (r *paxosRun) hasMajority() bool { return r.received.reach(r.participants.need) }
 
@@ -120,7 +117,7 @@ func (r *paxosRun) prepareRequest(b paxos.Ballot) func(v *paxosCall) wire.Messag
 		written = row.AppendCommand(nil, r.written)
 	}
 	q := paxos.PrepareRequest{Epoch: r.state.Epoch, Ballot: b, BytesMax: bytesMax, Command: encoded, Written: written}
-	q.Unanimous = r.isUnanimous()
+	q.Unanimous = r.needsAll
 	if b != (paxos.Ballot{}) && !r.reads && !r.needsAll {
 		q.Horizon = paxos.Horizon(r.micros)
 	}
@@ -276,7 +273,7 @@ func (r *paxosRun) propose(f *roundSummary, update []byte, newest int64) (again 
 		Epoch:     r.state.Epoch,
 		Ballot:    r.ballot,
 		Alone:     r.participants.onlyOne,
-		Unanimous: r.isUnanimous(),
+		Unanimous: r.needsAll,
 		Table:     r.command.Table.ID,
 		Key:       r.command.Keys[0].Bytes,
 		Past:      f.past.With(f.ballot),

@@ -185,7 +185,7 @@ func (s *kafka) recordsOf(events []Event) []record {
 			Topic:     t.Name,
 			Key:       e.Key,
 			Value:     e.Value,
-			Partition: t.partitioning.partitionOf(e, s.standard),
+			Partition: partitionOf(e, t.partitions, s.standard),
 		}
 		records = append(records, record{r, e.Version})
 		if e.Deletes {

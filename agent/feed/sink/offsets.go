@@ -52,7 +52,7 @@ func (s *kafka) endOffsets(ctx context.Context, names []string) (map[string][]in
 	var unclaimed []string
 	for _, name := range names {
 		if t, ok := s.topics[name]; ok {
-			counts[name] = t.partitioning.Count
+			counts[name] = t.partitions
 		} else {
 			unclaimed = append(unclaimed, name)
 		}

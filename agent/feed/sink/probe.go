@@ -59,17 +59,15 @@ func (s *objects) probe(ctx context.Context) ([]string, error) {
 // probe creates the control topic if it may, and warns if that topic loses records.
 func (s *kafka) probe(ctx context.Context) ([]string, error) {
 	name := s.prefix + ControlTopic
-	if s.opts.CompactControl {
-		create := kmsg.NewPtrCreateTopicsRequest()
-		create.Topics = []kmsg.CreateTopicsRequestTopic{{Topic: name, NumPartitions: 1, ReplicationFactor: -1,
-			Configs: []kmsg.CreateTopicsRequestTopicConfig{{Name: "cleanup.policy", Value: new("compact")}}}}
-		_, _ = create.RequestWith(ctx, s.producer) // it may exist, or be left to an administrator
-	}
+	create := kmsg.NewPtrCreateTopicsRequest()
+	create.Topics = []kmsg.CreateTopicsRequestTopic{{Topic: name, NumPartitions: 1, ReplicationFactor: -1,
+		Configs: []kmsg.CreateTopicsRequestTopicConfig{{Name: "cleanup.policy", Value: new("compact")}}}}
+	_, _ = create.RequestWith(ctx, s.producer) // it may exist, or be left to an administrator
 	err := retry(ctx, func() error {
 		_, err := s.describe(ctx, []string{name}, true)
 		return err
 	})
-	if err != nil || !s.opts.CompactControl || !s.losesRecords(ctx, name) {
+	if err != nil || !s.losesRecords(ctx, name) {
 		return nil, err
 	}
 	return []string{fmt.Sprintf("topic %s deletes old records, so a consumer that starts later can keep deleted rows; "+

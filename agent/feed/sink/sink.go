@@ -45,8 +45,7 @@ type Event struct {
 	// RowKey is Key without its schema. It stays the same if the table is created again with other types or another
 	// partition key.
 	RowKey  []byte
-	Hash    uint32 // of the partition key's bytes
-	Deletes bool   // the row does not exist
+	Deletes bool // the row does not exist
 	// Covers has the topics of the rows that a control event is about. It takes effect after their earlier events.
 	Covers []string
 }
@@ -102,8 +101,6 @@ type Options struct {
 	// Only Kafka uses the following fields.
 	Claims        Claims
 	BatchBytesMax int // of a record batch with several events; 0 means about EventBytesMax
-	// CompactControl means that all publishers give control events a key, so that Probe may create their topic compacted.
-	CompactControl bool
 }
 
 // Kind is a kind of destination.

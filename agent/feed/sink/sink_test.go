@@ -45,10 +45,10 @@ type allPartitions struct{}
 
 func (allPartitions) Claimed() []string { return nil }
 
-func (allPartitions) Claim(_ context.Context, topics []Topic, _ Fencer) (map[string]Partitioning, error) {
-	used := map[string]Partitioning{}
+func (allPartitions) Claim(_ context.Context, topics []Topic, _ Fencer) (map[string]int, error) {
+	used := map[string]int{}
 	for _, t := range topics {
-		used[t.Name] = Partitioning{Count: t.Partitions}
+		used[t.Name] = t.Partitions
 	}
 	return used, nil
 }
@@ -134,11 +134,12 @@ func TestKafka(t *testing.T) {
 	t.Cleanup(brokers.Close)
 	login := "ca_file=ca.pem\nmechanism=SCRAM-SHA-256\nusername=me\npassword=" + secret
 	e, address := testEnv(login, server), "kafka+tls://"+brokers.ListenAddrs()[0]+"/p"
-	one := Event{Topic: "t", Key: []byte("1"), Value: []byte("1"), Hash: 10, Deletes: true}
+	one := Event{Topic: "t", Key: []byte("1"), Value: []byte("1"), RowKey: []byte("1"), Deletes: true}
 	former, err := open(t, e, address)
 	wantError(t, err, "")
 	wantError(t, send(t, e, address, one), "")
-	if got := brokers.PartitionInfo("p.t", 2).HighWatermark; got != 3 {
+	partition := partitionOf(one, 3, kgo.StickyKeyPartitioner(nil).ForTopic(""))
+	if got := brokers.PartitionInfo("p.t", partition).HighWatermark; got != 3 {
 		t.Errorf("the partition has %d records, want the event, a tombstone and the commit", got)
 	}
 	wantError(t, former.Send(t.Context(), []Event{one}), "Kafka")
@@ -158,9 +159,11 @@ func TestControlEventsHaveOffsets(t *testing.T) {
 	brokers := kfake.MustCluster(kfake.NumBrokers(2), kfake.SeedTopics(2, "p.t", "p.u", "p.other", "p.control"))
 	t.Cleanup(brokers.Close)
 	e, address := testEnv("", nil), "kafka://"+brokers.ListenAddrs()[0]+"/p"
-	row := func(topic string) Event { return Event{Topic: topic, Key: []byte("1"), Value: []byte("1"), Hash: 2} }
+	row := func(topic string) Event {
+		return Event{Topic: topic, Key: []byte("1"), RowKey: []byte("1"), Value: []byte("1")}
+	}
 	control := func(covers ...string) Event {
-		return Event{Topic: ControlTopic, Key: []byte("{}"), Value: []byte(`{"op":"x"}`), Hash: 2, Covers: covers}
+		return Event{Topic: ControlTopic, Key: []byte("{}"), Value: []byte(`{"op":"x"}`), Covers: covers}
 	}
 	wantError(t, send(t, e, address, row("u")), "")
 	wantError(t, send(t, e, address, control("none"), row("t"), row("t"), control("t", "t.static", "u")), "")
@@ -219,7 +222,8 @@ func TestOffsetsOfUnavailableTopic(t *testing.T) {
 }
 
 func TestTombstoneHasVersion(t *testing.T) {
-	s := &kafka{topics: map[string]claimedTopic{"t": {partitioning: Partitioning{Count: 1}}}}
+	s := &kafka{topics: map[string]claimedTopic{"t": {partitions: 1}},
+		standard: kgo.StickyKeyPartitioner(nil).ForTopic("")}
 	records := s.recordsOf([]Event{{Topic: "t", Version: "7", Deletes: true}})
 	if h := records[1].Headers; len(h) != 1 || h[0].Key != "helenus.version" || string(h[0].Value) != "7" {
 		t.Errorf("the tombstone has the headers %q", h)
@@ -248,7 +252,7 @@ func TestProbe(t *testing.T) {
 		{"http://127.0.0.1:1", "", "refused"},
 	} {
 		warnings, err := testEnv("", nil).Probe(t.Context(),
-			Options{URL: c.url, Producers: testProducers(), EventBytesMax: 1 << 10, CompactControl: true})
+			Options{URL: c.url, Producers: testProducers(), EventBytesMax: 1 << 10})
 		wantError(t, err, c.err)
 		if got := strings.Join(warnings, ""); !strings.Contains(got, c.warning) || (got == "") != (c.warning == "") {
 			t.Errorf("%s has the warnings %q, want %q", c.url, got, c.warning)
@@ -260,8 +264,8 @@ func TestProbe(t *testing.T) {
 func TestStandardPartitioner(t *testing.T) {
 	standard := kgo.StickyKeyPartitioner(nil).ForTopic("")
 	for key, hash := range map[string]int32{"21": -973932308, "foobar": -790332482, "abc": 479470107} {
-		e := Event{Key: []byte("with a schema"), RowKey: []byte(key), Hash: 2}
-		if got, want := (Partitioning{1000, true}).partitionOf(e, standard), hash&0x7fffffff%1000; got != want {
+		e := Event{Key: []byte("with a schema"), RowKey: []byte(key)}
+		if got, want := partitionOf(e, 1000, standard), hash&0x7fffffff%1000; got != want {
 			t.Errorf("%q is in partition %d, want %d", key, got, want)
 		}
 	}

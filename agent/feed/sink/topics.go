@@ -24,23 +24,13 @@ type Topic struct {
 	Partitions int
 }
 
-// Partitioning says how the events of a topic are divided among its partitions. It must never change, because a key that
-// moved would have its events out of order.
-type Partitioning struct {
-	Count int // the partitions in use
-	// ByKey selects Kafka's standard partitioner on Event.RowKey. The topics of release 0.4 use Event.Hash instead.
-	ByKey bool
-}
-
-// partitionOf returns the partition of an event. All control events share the first, which keeps them in order.
-func (p Partitioning) partitionOf(e Event, standard kgo.TopicPartitioner) int32 {
-	switch {
-	case e.Topic == ControlTopic:
+// partitionOf returns the partition of an event, by Kafka's standard partitioner on Event.RowKey. All control events
+// share the first, which keeps them in order.
+func partitionOf(e Event, partitions int, standard kgo.TopicPartitioner) int32 {
+	if e.Topic == ControlTopic {
 		return 0
-	case p.ByKey:
-		return int32(standard.Partition(&kgo.Record{Key: e.RowKey}, p.Count))
 	}
-	return int32(int(e.Hash>>1) % p.Count)
+	return int32(standard.Partition(&kgo.Record{Key: e.RowKey}, partitions))
 }
 
 // Producers identifies the Kafka producers of one feed, which has one for each lane.
@@ -61,8 +51,9 @@ type Fencer interface {
 
 // Claims is where all lanes of a feed agree on its Kafka topics.
 type Claims interface {
-	// Claim makes the feed the only writer of some topics. It returns their Partitioning by name.
-	Claim(context.Context, []Topic, Fencer) (map[string]Partitioning, error)
+	// Claim makes the feed the only writer of some topics. It returns the number of partitions to use, by name.
+	// That number must never change, because a key that moved would have its events out of order.
+	Claim(context.Context, []Topic, Fencer) (map[string]int, error)
 	// Claimed returns the names of the feed's topics so far.
 	Claimed() []string
 }
@@ -70,7 +61,7 @@ type Claims interface {
 // claimedTopic is a topic as it was when this Sink claimed it.
 type claimedTopic struct {
 	Topic
-	partitioning Partitioning
+	partitions int // those in use
 }
 
 // A new topic takes a moment to appear, and an open transaction to be aborted.

@@ -53,14 +53,7 @@ func (m *Monitor) peersEpoch() meta.Epoch {
 		if !isPeer || !view.Alive(n.HostID) {
 			continue
 		}
-		peer := view.Endpoint(n.HostID)
-		epoch := peer.AppliedEpoch()
-		// Below Level3, AppliedEpoch shows only schema changes. What the peer has stored then stands in for the others,
-		// but only if this node has not stored it too. All nodes would otherwise stop if none can apply a change.
-		if stored.Level < meta.Level3 && peer.Epoch() > stored.Epoch {
-			epoch = peer.Epoch()
-		}
-		epochs = append(epochs, epoch)
+		epochs = append(epochs, view.Endpoint(n.HostID).AppliedEpoch())
 	}
 	return reachedByMost(epochs)
 }

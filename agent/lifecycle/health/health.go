@@ -109,9 +109,7 @@ func (m *Monitor) Advertise() {
 		Native:     m.opts.Node.Native,
 		Trouble:    m.advertisedTrouble(),
 		DiskUsage:  m.measureDisk(),
-	}
-	if state.Level >= meta.Level3 {
-		own.Applied = state.Epoch
+		Applied:    state.Epoch,
 	}
 	if n := state.Node(m.opts.Cluster.Self()); n != nil {
 		own.Status = gossipStatus(n.State) + "," + state.Partitioner.Format(n.Tokens[0])

@@ -137,15 +137,11 @@ func (b *Rebalancer) measureNode(ctx context.Context, q report.NodeLoadRequest) 
 			}
 		}
 		machine.Bytes += int64(token.Total(g.bytes))
-		if s.Level >= meta.Level3 {
-			g.Files = map[string][]report.Extent{machine.HostID: encodeFiles(s, g.files)}
-		}
+		g.Files = map[string][]report.Extent{machine.HostID: encodeFiles(s, g.files)}
 	}
-	if s.Level >= meta.Level3 {
-		actual.DiskBytes, actual.SnapshotBytes = meter.DiskBytes(
-			func(keyspace string) bool { return !meta.IsSystemKeyspace(keyspace) })
-		machine.Actual = &actual
-	}
+	actual.DiskBytes, actual.SnapshotBytes = meter.DiskBytes(
+		func(keyspace string) bool { return !meta.IsSystemKeyspace(keyspace) })
+	machine.Actual = &actual
 	return report.RingLoad{Nodes: []report.MachineLoad{machine}, Densities: encode(s, groups, samplesPerNode(s))}, nil
 }
 
@@ -344,10 +340,9 @@ func medianPart(sizes []float64, replicas int) float64 {
 func (b *Rebalancer) measure(ctx context.Context, q report.RingLoadRequest) (out report.RingLoad, err error) {
 	s := b.opts.Metadata.State()
 	out.Goal, _, err = b.goal.Load(s)
-	if err = cmp.Or(checkLevel(s), checkCaller(ctx, s), err); err != nil {
+	if err = cmp.Or(checkCaller(ctx, s), err); err != nil {
 		return out, err
 	}
-	out.DefersCleanup = s.Level >= meta.Level3
 	parts, err := b.collect(ctx, s, q.Traffic || out.Goal.By == balance.MeasureTraffic)
 	if err != nil {
 		out.Problem = err.Error()
@@ -390,13 +385,6 @@ func (b *Rebalancer) collect(ctx context.Context, s *meta.State, traffic bool) (
 		})
 	}
 	return parts, g.Wait()
-}
-
-func checkLevel(s *meta.State) error {
-	if s.Level < meta.Level2 {
-		return report.Errorf(report.Unsupported, "balancing by load needs feature level 2; upgrade all nodes")
-	}
-	return nil
 }
 
 // viewRow is a measurement for system_views.ring_load.

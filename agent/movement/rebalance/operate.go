@@ -35,7 +35,7 @@ func (b *Rebalancer) begin(ctx context.Context, r report.BalanceRequest) (report
 	run := report.Balancing{Request: r}
 	v, err := b.view(ctx, goal)
 	if err == nil {
-		if err := live.CheckGoal(goal, v.load); err != nil {
+		if err := live.CheckGoal(goal); err != nil {
 			return report.Balancing{}, err
 		}
 		err = b.prepare(v, &run)

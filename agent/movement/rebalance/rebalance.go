@@ -241,7 +241,7 @@ func (b *Rebalancer) settle(ctx context.Context, s *meta.State, step *report.Bal
 		run.Next = run.Next[min(1, len(run.Next)):]
 		// Balancing an empty cluster is no reason to hold back automatic runs.
 		counts := run.Automatic() || run.Bytes >= goal.WithDefaults().BytesMin
-		if s.Level >= meta.Level2 && counts {
+		if counts {
 			run.LastMoved = &now
 		}
 		run.Done = append(run.Done, ended)

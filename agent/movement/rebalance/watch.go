@@ -36,7 +36,7 @@ const (
 type watchState struct{ measured, planned time.Time }
 
 func isUnwatched(s *meta.State) bool {
-	return checkLevel(s) != nil || len(s.Nodes) < 2 || s.UserTable() == "" || s.Movement != nil || Active(s)
+	return len(s.Nodes) < 2 || s.UserTable() == "" || s.Movement != nil || Active(s)
 }
 
 func (b *Rebalancer) watch(ctx context.Context, s *meta.State) error {

@@ -206,9 +206,7 @@ func (f *fetch) unit(ctx context.Context, c Copy) (err error) {
 
 // fill fetches the files of one unit into in, and returns the ranges that the source has left for later units.
 func (f *fetch) fill(ctx context.Context, in *store.Incoming, c Copy) (rest []token.Range, err error) {
-	// A source that has missed a meta.Truncation would send truncated rows.
-	epoch := max(c.Epoch, f.s.opts.Replica.LastTruncation())
-	response, err := f.ask(ctx, verbOpen, &openRequest{Epoch: epoch, Table: c.Table.ID, Ranges: f.left,
+	response, err := f.ask(ctx, verbOpen, &openRequest{Epoch: c.Epoch, Table: c.Table.ID, Ranges: f.left,
 		Operation: c.Operation, UnitBytes: cmp.Or(f.s.opts.UnitBytes, unitBytes), Flushed: f.flushed,
 		DoneBytes: f.kept, Elapsed: time.Since(f.began), Session: c.Session})
 	if err != nil {

@@ -72,4 +72,3 @@ func TestSessionEndsWithItsSource(t *testing.T) {
 type idleReplica struct{}
 
 func (idleReplica) Confirm(context.Context, meta.Epoch) error { return nil }
-func (idleReplica) LastTruncation() meta.Epoch                { return 0 }

@@ -30,8 +30,6 @@ import (
 type Replica interface {
 	// Confirm blocks until this node has applied an epoch and has finished all requests planned before it.
 	Confirm(ctx context.Context, e meta.Epoch) error
-	// LastTruncation returns the epoch of the last meta.Truncation that this node has carried out.
-	LastTruncation() meta.Epoch
 }
 
 // Feeds are the changefeeds of this node.

@@ -115,16 +115,15 @@ func (l *link) releaseStream() {
 func (w *Wire) hello(lane Lane, to helenus.HostID) hello {
 	id := w.opts.Identity()
 	return hello{
-		min:      versionMin,
-		max:      versionMax,
-		lane:     lane,
-		lz4:      lane != Bulk && (w.opts.Uncompressed == nil || !w.opts.Uncompressed(to)),
-		since041: true,
-		feature:  id.Feature,
-		cluster:  id.Cluster,
-		from:     w.opts.Self.ID,
-		to:       to,
-		key:      id.Key,
+		min:     versionMin,
+		max:     versionMax,
+		lane:    lane,
+		lz4:     lane != Bulk && (w.opts.Uncompressed == nil || !w.opts.Uncompressed(to)),
+		feature: id.Feature,
+		cluster: id.Cluster,
+		from:    w.opts.Self.ID,
+		to:      to,
+		key:     id.Key,
 	}
 }
 
@@ -133,6 +132,11 @@ func (l *link) accepts(nc net.Conn, a *welcome) error {
 	refused := func(reason string) error { return &Error{Kind: Refused, To: l.p.to, By: a.from, Reason: reason} }
 	shown := peerOf(nc)
 	shown.Host = a.from
+	if a.status == statusWelcome || a.status == statusVersion {
+		if err := l.w.opts.CheckFeature("the node", a.feature); err != nil {
+			return refused(err.Error())
+		}
+	}
 	switch want := l.p.to.ID; {
 	case a.status == statusRemoved:
 		if o := &l.w.opts; o.Refusals != nil && shown.Certificate != nil && o.Gate.Verify(shown) == nil {
@@ -151,12 +155,6 @@ func (l *link) accepts(nc net.Conn, a *welcome) error {
 	}
 	if err := l.w.opts.Gate.Verify(shown); err != nil {
 		return refused(err.Error())
-	}
-	if a.status == statusWelcome && !a.since041 {
-		if o := &l.w.opts; o.Refusals != nil {
-			o.Refusals.OldRelease(o.Locate(l.p.to))
-		}
-		return refused("it runs a release before 0.4.1; upgrade it to 0.4.1 first")
 	}
 	peer, err := l.w.checkClaim(a.from, a.claim, l.lane)
 	switch {

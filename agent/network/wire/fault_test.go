@@ -2,6 +2,7 @@ package wire
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"strings"
@@ -82,7 +83,7 @@ func TestKeys(t *testing.T) {
 		{}: statusWelcome, {{1}, {1}}: statusWelcome, {{1}, {2}}: statusKey, {{1}, {}}: statusKey, {{}, {1}}: statusKey,
 	} {
 		if w := answerHello(&hello{from: target(1).ID, key: keys[0]},
-			&hello{since041: true, from: target(2).ID, key: keys[1]}, false); w.status != want {
+			&hello{from: target(2).ID, key: keys[1]}, false); w.status != want {
 			t.Errorf("%v: %+v", keys, w)
 		}
 	}
@@ -101,7 +102,7 @@ func TestVersions(t *testing.T) {
 		{[2]uint8{1, 3}, [2]uint8{3, 1}, 0},
 	} {
 		w := answerHello(&hello{min: c.me[0], max: c.me[1], from: target(1).ID},
-			&hello{min: c.peer[0], max: c.peer[1], since041: true, from: target(2).ID}, false)
+			&hello{min: c.peer[0], max: c.peer[1], from: target(2).ID}, false)
 		if w.version != c.version || (w.status == statusVersion) != (c.version == 0) {
 			t.Errorf("%v %v: %+v", c.me, c.peer, w)
 		}
@@ -361,24 +362,33 @@ func TestCallWhileClosingIdle(t *testing.T) {
 	})
 }
 
-// TestOldReleasesAreRefused checks both directions of a handshake with a release before 0.4.1.
-func TestOldReleasesAreRefused(t *testing.T) {
+// TestUnsupportedLevelIsRefused checks both directions of a handshake with a build that is too old.
+func TestUnsupportedLevelIsRefused(t *testing.T) {
+	const advice = "is too old"
+	needsLevel1 := func(o *Options) {
+		o.CheckFeature = func(subject string, level uint32) error {
+			if level < 1 {
+				return fmt.Errorf("%s %s", subject, advice)
+			}
+			return nil
+		}
+	}
 	synctest.Test(t, func(t *testing.T) {
 		fn := fakenet.New(0)
-		b := start(t, fn, 2, nil)
+		b := start(t, fn, 2, needsLevel1)
 		defer b.end(t)
 		synctest.Wait()
 		nc := raw(t, fn, b)
 		defer nc.Close()
 		_, _ = nc.Write(appendHello(nil, &hello{min: 1, max: 1, lane: Small, cluster: testCluster, from: target(9).ID}))
-		const advice = "to 0.4.1 first"
 		if w, err := readWelcome(nc); err != nil || w.status != statusVersion || !strings.Contains(w.reason, advice) {
 			t.Errorf("the node's welcome is %+v, error %v", w, err)
 		}
 		l := &link{w: b.Wire, p: &peer{to: target(9)}}
-		err := l.accepts(nc, &welcome{version: 1, from: target(9).ID})
-		if KindOf(err) != Refused || !strings.Contains(err.Error(), advice) {
-			t.Errorf("the welcome of an old release: %v", err)
+		for _, old := range []welcome{{version: 1, from: target(9).ID}, refusal(statusVersion, "its own advice")} {
+			if err := l.accepts(nc, &old); KindOf(err) != Refused || !strings.Contains(err.Error(), advice) {
+				t.Errorf("the welcome %+v: %v", old, err)
+			}
 		}
 	})
 }
@@ -386,7 +396,7 @@ func TestOldReleasesAreRefused(t *testing.T) {
 // TestMalformedRequests: a peer that does not keep to the format is cut off, the reason is
 // in the log, and it is counted; nothing else happens.
 func TestMalformedRequests(t *testing.T) {
-	good := hello{min: 1, max: 1, since041: true, lane: Small, cluster: testCluster, from: target(9).ID}
+	good := hello{min: 1, max: 1, lane: Small, cluster: testCluster, from: target(9).ID}
 	head := string(appendHello(nil, &good))
 	frame := func(h header, body string, spoil int) string {
 		h.length, h.sum = uint32(len(body)), checksum([]byte(body))
@@ -449,7 +459,7 @@ func raw(t *testing.T, fn *fakenet.Net, to *node) net.Conn {
 // TestMalformedResponses: a peer that answers with nonsense fails the calls on the
 // connection, and nothing waits for ever.
 func TestMalformedResponses(t *testing.T) {
-	ok := string(appendWelcome(nil, &welcome{version: 1, since041: true, from: target(2).ID, feature: 1}))
+	ok := string(appendWelcome(nil, &welcome{version: 1, from: target(2).ID, feature: 1}))
 	for name, c := range map[string]struct {
 		send string
 		kind Kind
@@ -499,7 +509,7 @@ func TestHalfFrame(t *testing.T) {
 		fn := fakenet.New(0)
 		b := start(t, fn, 2, nil)
 		synctest.Wait()
-		good := hello{min: 1, max: 1, since041: true, lane: Small, cluster: testCluster, from: target(9).ID}
+		good := hello{min: 1, max: 1, lane: Small, cluster: testCluster, from: target(9).ID}
 		nc, mute := raw(t, fn, b), raw(t, fn, b)
 		_, _ = nc.Write(appendHello(nil, &good))
 		_, _ = nc.Write(appendFrame(nil, header{length: 1 << 20, kind: kindRequest, verb: verbEcho, arg: 1e6},

@@ -27,10 +27,6 @@ func TestGolden(t *testing.T) {
 			return hex.Dump(appendHello(nil,
 				&hello{min: 1, max: 1, feature: 7, cluster: ClusterID{1, 15: 2}, from: helenus.HostID{3, 15: 4},
 					key: KeyID{7, 7: 8}}))
-		case "since-0.4.1":
-			me := hello{min: 1, max: 1, since041: true, feature: 2, from: helenus.HostID{3, 15: 4}}
-			response := answerHello(&me, &hello{min: 1, max: 1, since041: true, feature: 2}, false)
-			return hex.Dump(appendHello(nil, &me)) + hex.Dump(appendWelcome(nil, &response))
 		case "welcome":
 			return hex.Dump(appendWelcome(nil,
 				&welcome{version: 1, lz4: true, feature: 7, from: helenus.HostID{3, 15: 4}}))

@@ -37,7 +37,6 @@ type hello struct {
 	lane     Lane
 	lz4      bool
 	zstd     bool // see flagZstd
-	since041 bool // see flagSince041
 	feature  uint32
 	cluster  ClusterID
 	from     helenus.HostID
@@ -64,15 +63,14 @@ const (
 
 // welcome is the response to a hello. It accepts or refuses the peer.
 type welcome struct {
-	status   status
-	version  uint8
-	lz4      bool
-	zstd     bool // see flagZstd
-	since041 bool // see flagSince041
-	feature  uint32
-	from     helenus.HostID // zero in refusals, unless the peer already knows it
-	claim    string         // see LineageCheck; only with statusWelcome and statusClaimRefused
-	reason   string         // when refused
+	status  status
+	version uint8
+	lz4     bool
+	zstd    bool // see flagZstd
+	feature uint32
+	from    helenus.HostID // zero in refusals, unless the peer already knows it
+	claim   string         // see LineageCheck; only with statusWelcome and statusClaimRefused
+	reason  string         // when refused
 }
 
 const (
@@ -87,16 +85,13 @@ const (
 // The flags of a hello and a welcome. A reader ignores those that it does not know.
 const (
 	flagLZ4 byte = 1 << iota
-	// flagSince041 is set by release 0.4.1 and all later ones. Rolling upgrades to 0.5.0 can start only from 0.4.1,
-	// which has the same feature level as 0.4.0.
-	flagSince041
 	// flagZstd offers a stream in a hello, and accepts it in a welcome.
 	flagZstd
 )
 
 func appendHello(dst []byte, h *hello) []byte {
 	at := len(dst)
-	dst = append(dst, FirstMessages, 0, 0, h.min, h.max, byte(h.lane), flagsOf(h.lz4, h.since041, h.zstd))
+	dst = append(dst, FirstMessages, 0, 0, h.min, h.max, byte(h.lane), flagsOf(h.lz4, h.zstd))
 	dst = binary.BigEndian.AppendUint32(dst, h.feature)
 	dst = append(dst, h.cluster[:]...)
 	dst = append(dst, h.from[:]...)
@@ -107,7 +102,7 @@ func appendHello(dst []byte, h *hello) []byte {
 
 func appendWelcome(dst []byte, w *welcome) []byte {
 	at := len(dst)
-	dst = append(dst, FirstMessages, 0, 0, byte(w.status), w.version, flagsOf(w.lz4, w.since041, w.zstd), 0)
+	dst = append(dst, FirstMessages, 0, 0, byte(w.status), w.version, flagsOf(w.lz4, w.zstd), 0)
 	dst = binary.BigEndian.AppendUint32(dst, w.feature)
 	dst = appendClaim(append(dst, w.from[:]...), w.claim)
 	return endHello(append(dst, bounded(w.reason)...), at)
@@ -126,12 +121,9 @@ func cutClaim(b []byte) (claim string, rest []byte, err error) {
 	return string(b[:n]), b[n:], nil
 }
 
-func flagsOf(lz4, since041, zstd bool) (flags byte) {
+func flagsOf(lz4, zstd bool) (flags byte) {
 	if lz4 {
 		flags |= flagLZ4
-	}
-	if since041 {
-		flags |= flagSince041
 	}
 	if zstd {
 		flags |= flagZstd
@@ -179,7 +171,6 @@ func readHello(r io.Reader, first byte) (hello, error) {
 		return hello{}, err
 	}
 	h := hello{min: b[0], max: b[1], lane: Lane(b[2]), lz4: b[3]&flagLZ4 != 0, feature: binary.BigEndian.Uint32(b[4:])}
-	h.since041 = b[3]&flagSince041 != 0
 	h.zstd = b[3]&flagZstd != 0
 	copy(h.cluster[:], b[8:])
 	copy(h.from[:], b[24:])
@@ -195,7 +186,6 @@ func readWelcome(r io.Reader) (welcome, error) {
 		return welcome{}, err
 	}
 	w := welcome{status: status(b[0]), version: b[1], lz4: b[2]&flagLZ4 != 0, feature: binary.BigEndian.Uint32(b[4:])}
-	w.since041 = b[2]&flagSince041 != 0
 	w.zstd = b[2]&flagZstd != 0
 	copy(w.from[:], b[8:])
 	w.claim, b, err = cutClaim(b[welcomeBytes-2:])
@@ -213,11 +203,9 @@ func answerHello(me, h *hello, encrypted bool) welcome {
 	outside := me.cluster == none || h.cluster == none
 	switch {
 	case h.min > h.max || version < max(me.min, h.min):
-		return refusal(statusVersion, fmt.Sprintf(
+		return versionRefusal(me, fmt.Sprintf(
 			"no common version: this node speaks %d to %d, the peer %d to %d; upgrade the older one",
 			me.min, me.max, h.min, h.max))
-	case !h.since041:
-		return refusal(statusVersion, "releases before 0.4.1 cannot run beside 0.5.0 or later; upgrade to 0.4.1 first")
 	case h.key != me.key && (!encrypted || (h.key != KeyID{} && me.key != KeyID{})):
 		// Over TLS, the connection would have been accepted if only one side had a key. That allows a rolling restart
 		// to replace gossip_key_file with a managed key.
@@ -239,7 +227,12 @@ func answerHello(me, h *hello, encrypted bool) welcome {
 		return refusal(statusCluster,
 			fmt.Sprintf("a node that has not joined a cluster may only use the %s lane", Urgent))
 	}
-	return welcome{version: version, lz4: me.lz4 && h.lz4, since041: me.since041, feature: me.feature, from: me.from}
+	return welcome{version: version, lz4: me.lz4 && h.lz4, feature: me.feature, from: me.from}
 }
 
 func refusal(s status, reason string) welcome { return welcome{status: s, reason: reason} }
+
+// versionRefusal is the only refusal that has this node's feature level, so that the peer knows which side is older.
+func versionRefusal(me *hello, reason string) welcome {
+	return welcome{status: statusVersion, feature: me.feature, reason: reason}
+}

@@ -196,6 +196,9 @@ func (c *inbound) greet(h *hello) welcome {
 		return refusal(statusDenied, err.Error())
 	}
 	me := w.hello(h.lane, h.from)
+	if err := w.opts.CheckFeature("the connecting node", h.feature); err != nil {
+		return versionRefusal(&me, err.Error())
+	}
 	answer := answerHello(&me, h, c.peer.Encrypted)
 	if answer.status == statusCluster && h.to != (helenus.HostID{}) && h.to != me.from && h.cluster != (ClusterID{}) &&
 		w.opts.Refusals != nil {
@@ -206,7 +209,7 @@ func (c *inbound) greet(h *hello) welcome {
 	}
 	from, err := w.checkClaim(h.from, h.claim, h.lane)
 	if err != nil {
-		answer = welcome{status: statusClaimRefused, since041: me.since041, feature: me.feature, from: me.from,
+		answer = welcome{status: statusClaimRefused, feature: me.feature, from: me.from,
 			reason: err.Error()}
 	}
 	answer.claim = string(w.opts.LineageCheck.Claim(h.from)) // lets a stale peer find out that it is stale

@@ -198,7 +198,7 @@ func TestFlood(t *testing.T) {
 			synctest.Wait()
 			nc := raw(t, fn, b)
 			_, _ = nc.Write(appendHello(nil,
-				&hello{min: 1, max: 1, since041: true, lane: Small, cluster: testCluster, from: target(9).ID}))
+				&hello{min: 1, max: 1, lane: Small, cluster: testCluster, from: target(9).ID}))
 			body := make([]byte, 500)
 			frame := appendFrame(nil, header{kind: kindRequest, verb: verb, length: 500, sum: checksum(body), arg: 1e9},
 				body)
@@ -271,7 +271,7 @@ func TestFloodOfRefusals(t *testing.T) {
 		_, _ = nc.Write(
 			appendHello(
 				nil,
-				&hello{min: 1, max: 1, since041: true, lane: Small, cluster: testCluster, from: target(9).ID},
+				&hello{min: 1, max: 1, lane: Small, cluster: testCluster, from: target(9).ID},
 			),
 		)
 		_, _ = nc.Write(appendFrame(nil, header{kind: kindRequest, verb: verbPark, arg: 1e9}, nil))

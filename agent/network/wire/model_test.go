@@ -104,7 +104,7 @@ func (m *modelRun) step() {
 	case p < 98:
 		if nc, err := m.net.Host(target(9).Addr.Addr()).Dial(m.Context(), target(i+1).Addr.String()); err == nil {
 			_, _ = nc.Write(
-				append(appendHello(nil, &hello{min: 1, max: 1, since041: true, cluster: testCluster}), noise(100)...),
+				append(appendHello(nil, &hello{min: 1, max: 1, cluster: testCluster}), noise(100)...),
 			)
 			_ = nc.Close()
 		}

@@ -62,16 +62,16 @@ type Refusals interface {
 	Removed()
 	// WrongCluster is called when a node of another cluster expected one of its members at this node's address.
 	WrongCluster(expected helenus.HostID)
-	// OldRelease is called when this node has connected to a peer of a release before 0.4.1, and refuses it.
-	OldRelease(at helenus.Endpoint)
 }
 
 // Options configures a Wire. Zero sizes and durations get the default in their comment.
 type Options struct {
 	Self     Target
 	Identity func() Identity
-	Verbs    []Verb
-	Net      Net
+	// CheckFeature returns an error about the subject if a peer's feature level is not supported. It may be nil.
+	CheckFeature func(subject string, level uint32) error
+	Verbs        []Verb
+	Net          Net
 	// Locate returns the current address of a node, which may differ from that in its
 	// Target. If it is nil, the Target's address is used.
 	Locate func(to Target) helenus.Endpoint
@@ -136,6 +136,9 @@ func (o *Options) setDefaults() {
 	o.IdleTimeout = cmp.Or(o.IdleTimeout, 5*time.Minute)
 	if o.Locate == nil {
 		o.Locate = func(to Target) helenus.Endpoint { return to.Addr }
+	}
+	if o.CheckFeature == nil {
+		o.CheckFeature = func(string, uint32) error { return nil }
 	}
 	if o.Gate == nil {
 		o.Gate = openGate{}

@@ -39,7 +39,7 @@ func (m *Keeper) ServeJoin(nc net.Conn, from wire.Peer) error {
 	if err := nc.SetDeadline(time.Now().Add(joinTimeout + time.Second)); err != nil {
 		return err
 	}
-	response := joinResponse{InCluster: m.opts.Metadata.State().Founded()}
+	response := joinResponse{Level: meta.CurrentLevel, InCluster: m.opts.Metadata.State().Founded()}
 	var refusal error
 	if request.Token != (tokenHash{}) {
 		if refusal = m.enroll(ctx, nc, from, &request, &response); refusal != nil {
@@ -56,6 +56,9 @@ func (m *Keeper) enroll(ctx context.Context, nc net.Conn, from wire.Peer, r *joi
 	secured, ok := nc.(wire.Secured)
 	if !ok || from.Certificate == nil || m.id == nil {
 		return errors.New("joining with a token needs TLS, and a cluster with `certificates: managed`")
+	}
+	if err := r.Level.CheckSupported("the joining node"); err != nil {
+		return err
 	}
 	signed, err := challenge(secured.ConnectionState())
 	if err != nil {

@@ -44,9 +44,11 @@ type joinRequest struct {
 	Now       int64             // the node's clock, in Unix seconds
 	Instance  meta.Instance     `cbor:",omitzero"`
 	Chosen    map[string]string `cbor:",omitempty"`
+	Level     meta.Level        // of the node's build
 }
 
 type joinResponse struct {
+	Level     meta.Level // of the member's build
 	InCluster bool
 	Refusal   string
 	Uncertain bool   // the refusal is a failed commit, which may still take effect
@@ -203,12 +205,16 @@ func (a *Applicant) ask(
 		Now:       a.Now().Unix(),
 		Instance:  a.Instance,
 		Chosen:    a.Chosen,
+		Level:     meta.CurrentLevel,
 	}
 	if err = writeMessage(conn, []byte{wire.FirstJoin}, request); err == nil {
 		response, err = readMessage[joinResponse](conn, securityBytesMax)
 	}
 	if err != nil {
 		return response, fmt.Errorf("%w at %s: no response: %w; %w", ErrUnreachable, address, err, ErrUncertain)
+	}
+	if err := response.Level.CheckSupported("the node at " + address); err != nil {
+		return response, err
 	}
 	if response.Refusal == "" && !isMember(known, state) &&
 		!hmac.Equal(response.Proof, memberProof(token.publicKey(), signed)) {

@@ -194,9 +194,7 @@ func (m *Keeper) issue(ctx context.Context, r report.IssueRequest) (out report.I
 		}
 		issued := meta.ClientCertificate{Certificate: pki.Fingerprint(cert.Raw), Identity: identity.String(),
 			Expires: cert.NotAfter.Unix()}
-		if state.Level >= meta.Level3 {
-			issued.Creator = string(operation.CallerOf(ctx).Creator())
-		}
+		issued.Creator = string(operation.CallerOf(ctx).Creator())
 		s.Clients = append(s.Clients, issued)
 		out = report.IssuedCertificate{ID: certificateID(issued.Certificate), Identity: issued.Identity,
 			Expires: cert.NotAfter, Chain: string(pki.Encode(append([][]byte{cert.Raw}, s.Chain...)...))}

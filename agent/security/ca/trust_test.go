@@ -7,6 +7,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
+	"errors"
 	"log/slog"
 	"net"
 	"net/netip"
@@ -141,6 +142,13 @@ func TestOrganizationCA(t *testing.T) {
 
 // A removed node has the CA's key, but does not know a token that was created after its removal.
 func TestAttackerPosesAsMember(t *testing.T) {
+	if err := joinImpostor(t, meta.CurrentLevel); err == nil || !strings.Contains(err.Error(), "impostor") {
+		t.Errorf("join: %v", err)
+	}
+}
+
+// joinImpostor joins a node with the given feature level that has the CA's key, but no token.
+func joinImpostor(t *testing.T, level meta.Level) error {
 	now := time.Now()
 	removed := founder(t, nil, &now)
 	cert, err := removed.Certificate()
@@ -159,7 +167,8 @@ func TestAttackerPosesAsMember(t *testing.T) {
 		signed, _ := challenge(state)
 		stolen.Nodes = append(stolen.Nodes,
 			meta.NodeKey{Host: r.Host, TLS: pki.KeyFingerprint(state.PeerCertificates[0].PublicKey)})
-		_ = writeMessage(conn, nil, joinResponse{Security: stolen, Epoch: 1, Proof: memberProof(r.Token[:], signed)})
+		_ = writeMessage(conn, nil, joinResponse{Level: level, Security: stolen, Epoch: 1,
+			Proof: memberProof(r.Token[:], signed)})
 	}()
 	_, err = Join(
 		t.Context(),
@@ -168,7 +177,11 @@ func TestAttackerPosesAsMember(t *testing.T) {
 		"member",
 		Token{ca: pki.Fingerprint(stolen.Chain[0])},
 	)
-	if err == nil || !strings.Contains(err.Error(), "impostor") {
+	return err
+}
+
+func TestJoinRefusesOldMember(t *testing.T) {
+	if err := joinImpostor(t, 0); !errors.Is(err, meta.ErrTooOld) {
 		t.Errorf("join: %v", err)
 	}
 }

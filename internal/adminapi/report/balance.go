@@ -205,8 +205,6 @@ type RingLoad struct {
 	Goal      BalanceGoal   `json:"goal"`
 	Nodes     []MachineLoad `json:"nodes"`
 	Densities []Density     `json:"densities"`
-	// DefersCleanup reports whether a run can defer cleanups, which needs feature level 3.
-	DefersCleanup bool `json:"defers_cleanup,omitempty"`
 	// Problem says why the load could not be measured. Nodes and Densities are then empty.
 	Problem string `json:"problem,omitempty"`
 }

@@ -16,10 +16,6 @@ type View struct {
 	Added string
 	// Where are the conditions on columns of the base table, in the order in which they were written.
 	Where []Condition
-	// CanonicalKeys is set if the key values that move between the partition key and the clustering columns are
-	// canonical in the view. A clustering value of the base table is converted; a partition with another spelling is
-	// left out. It needs feature level 3, and is set only if such a value can have several spellings.
-	CanonicalKeys bool `cbor:",omitzero"`
 }
 
 // PartitionValue returns the form that a value of the base table's column from has in the view's partition key. Equal
@@ -28,10 +24,16 @@ func (v *View) PartitionValue(from *Column, value []byte) []byte {
 	switch {
 	case from.Kind == PartitionKey: // they are different partitions of the base table too
 		return value
-	case from.Kind == Clustering && v.CanonicalKeys:
+	case from.Kind == Clustering:
 		return from.Type.Canonical(value)
 	}
 	return from.Type.WithAllFields(value) // a value from before an ALTER TYPE lacks the new fields
+}
+
+// NeedsCanonical reports whether a view accepts only the canonical form of a column of its base table's partition key.
+// That is so if the column is a clustering column of the view, where two spellings would share one row.
+func (t *Table) NeedsCanonical(base *Column) bool {
+	return base.Type.HasSpellings() && t.Column(base.Name).Kind == Clustering
 }
 
 // Condition is one restriction in a view's WHERE clause. A restriction on several columns, such as (a, b) > (1, 2), is

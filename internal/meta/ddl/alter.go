@@ -43,10 +43,7 @@ func (c AddColumns) apply(s *Catalog) (*Catalog, error) {
 	if t == nil {
 		return s, err
 	}
-	counter := slices.ContainsFunc(slices.Concat(t.Regulars, t.Statics), isCounter)
-	if s.Level3 {
-		counter = isCounterTable(t)
-	}
+	counter := isCounterTable(t)
 	known := make(map[string]bool)
 	for _, col := range t.AllColumns() {
 		known[col.Name] = true

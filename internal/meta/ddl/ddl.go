@@ -34,16 +34,11 @@ type Catalog struct {
 	Schema      *schema.Schema
 	Nodes       int            // the number of members
 	Datacenters map[string]int // the number of members in each datacenter, without those that are leaving
-	// Level3 is set from feature level 3 on. Earlier releases reject some statements that are accepted then.
-	Level3 bool
 }
 
 // identify gives a new table its IDs. chosen is the property id, or zero.
 func (s *Catalog) identify(t *schema.Table, generated, chosen schema.TableID) error {
 	public := cmp.Or(chosen, generated)
-	if !s.Level3 { // the chosen ID was then the only one
-		generated = public
-	}
 	for _, id := range []schema.TableID{public, generated} {
 		if id == (schema.TableID{}) || s.Schema.UsesID(id) {
 			return config("Table id %s is not free", id)

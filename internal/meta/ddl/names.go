@@ -9,7 +9,6 @@ import (
 const indexNameLengthMax = 222
 
 // CheckNames returns an error if a new statement would create an object whose name is not safe as that of a directory.
-// It is not part of Apply, because release 0.3.0 accepted such names and its log must be replayed as it was.
 func CheckNames(s Statement) error {
 	switch s := s.(type) {
 	case CreateKeyspace:

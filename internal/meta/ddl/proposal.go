@@ -9,8 +9,7 @@ import (
 	"helenus/internal/cql/types"
 )
 
-// CheckProposal returns an error for a statement that turns old into next, but that Apply accepts only because release
-// 0.3.0 may have logged it.
+// CheckProposal returns an error if a statement that turns old into next must not be proposed. See meta.CheckProposal.
 func CheckProposal(c Statement, old, next *schema.Schema) error {
 	if old == next {
 		return nil

@@ -39,7 +39,7 @@ func (c CreateTable) apply(s *Catalog) (*Catalog, error) {
 	if err := s.identify(t, c.ID, id); err != nil {
 		return nil, err
 	}
-	recreates := s.Level3 && id != (schema.TableID{})
+	recreates := id != (schema.TableID{})
 	if err := c.columns(t, ks, recreates); err != nil {
 		return nil, err
 	}

@@ -7,24 +7,6 @@ import (
 	"helenus/internal/cql/types"
 )
 
-// SetsThrift reports whether a statement has the option schema.Thrift, which needs feature level 2.
-func SetsThrift(s Statement) bool {
-	var properties []Property
-	switch s := s.(type) {
-	case CreateTable:
-		properties = s.Properties
-	case AlterTableOptions:
-		properties = s.Properties
-	case CopyTable:
-		properties = s.Properties
-	case CreateView:
-		properties = s.Properties
-	case AlterView:
-		properties = s.Properties
-	}
-	return slices.ContainsFunc(properties, isThrift)
-}
-
 func isThrift(p Property) bool { return p.Name == schema.Thrift }
 
 // setThriftLayout stores the layout of the option schema.Thrift. An empty map removes it.

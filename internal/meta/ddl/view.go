@@ -100,11 +100,6 @@ func (c CreateView) apply(s *Catalog) (*Catalog, error) {
 	if err := c.columns(t, base); err != nil {
 		return nil, err
 	}
-	isRespelled := func(col *schema.Column) bool {
-		from := base.Column(col.Name)
-		return from.Kind != schema.Regular && from.Kind != col.Kind && col.Type.HasSpellings()
-	}
-	t.View.CanonicalKeys = s.Level3 && slices.ContainsFunc(slices.Concat(t.PartitionKey, t.Clustering), isRespelled)
 	t.Finish()
 	if err := checkTable(t); err != nil {
 		return nil, err
@@ -356,7 +351,7 @@ const graceReason = ", since this value is used to TTL undelivered updates. Sett
 	"cause undelivered updates to expire before being replayed."
 
 // checkViewGrace returns an error if a statement, which turns old into next, gives a view a base table with a
-// gc_grace_seconds of 0. Release 0.3.0 has accepted such statements.
+// gc_grace_seconds of 0.
 func checkViewGrace(c Statement, old, next *schema.Schema) error {
 	lacksGrace := func(s *schema.Schema, keyspace, table string) bool {
 		t := s.Find(keyspace, table)

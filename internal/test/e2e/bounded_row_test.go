@@ -18,8 +18,6 @@ import (
 	"helenus/internal/adminapi/report"
 	"helenus/internal/bucket"
 	"helenus/internal/cql/client"
-	"helenus/internal/test/peer"
-	"helenus/internal/test/testagent"
 	"helenus/internal/test/testenv"
 )
 
@@ -154,41 +152,6 @@ func TestBoundedRowInView(t *testing.T) {
 		run("DELETE FROM k.t WHERE k = 0")
 		eventually(t, "the view is empty", func() bool { return len(run("SELECT * FROM k.v")) == 0 })
 	})
-}
-
-// TestLargeRowDuringUpgrade upgrades a cluster of release 0.4.1 node by node. Each node misses a part of a large row,
-// and the row is then read, updated and repaired by old and new coordinators.
-func TestLargeRowDuringUpgrade(t *testing.T) {
-	testenv.NeedLong(t)
-	previous := peer.Helenus041.Programs(t) + "/helenus-agent"
-	l := &largeRow{lab: &lab{t: t, binary: previous, more: "hinted_handoff_enabled: false\n"}}
-	current := testagent.Build(t)
-	l.begin(racks("dc1", 3)...)
-	l.awaitUp()
-	l.run(l.nodes[0], helenus.All,
-		"CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 3}")
-	l.run(l.nodes[0], helenus.All, "CREATE TABLE k.t (k int PRIMARY KEY, name int, parts map<int, blob>, z int)")
-	l.awaitSchema()
-	for k := range smallRows + 1 {
-		l.run(l.nodes[0], helenus.All, fmt.Sprintf("UPDATE k.t SET name = 0 WHERE k = %d", k))
-	}
-	l.grow(8_000_000) // with the next writes, more than a page of a repair
-	for i := range l.nodes {
-		upgraded := l.nodes[0]
-		l.nodes = append(l.nodes[1:], upgraded)
-		upgraded.kill()
-		l.grow(1_000_000)
-		upgraded.binary = current
-		upgraded.start()
-		l.awaitUp()
-		by := l.nodes[min(2, 2*i)] // an old node at first, and then the new one
-		t.Log(by.awaitJob(by.startJob("/repair", map[string]any{"keyspace": "k"})))
-		rows := l.run(upgraded, helenus.One, "SELECT collection_count(parts) FROM k.t WHERE k = 0")
-		if n := int(binary.BigEndian.Uint32(rows[0][0])); n != l.elements {
-			t.Errorf("after %d upgrades: %d of %d elements", i+1, n, l.elements)
-		}
-		l.use("t")
-	}
 }
 
 func (l *largeRow) run(p *process, cl helenus.Consistency, text string) [][][]byte {

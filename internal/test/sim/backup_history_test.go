@@ -13,7 +13,6 @@ import (
 	"helenus/internal/adminapi/report"
 	"helenus/internal/bucket"
 	"helenus/internal/cql/client"
-	"helenus/internal/meta"
 	"helenus/internal/test/testenv"
 	"helenus/internal/vfs/vfstest"
 )
@@ -418,57 +417,6 @@ func TestRollbackOfOneNodeKeepsBackup(t *testing.T) {
 		n.disk, r.Objects.Before = current, nil
 		r.restart(n)
 		r.wantRestored(report.RestoreRequest{}, r.lines(allRows))
-	})
-}
-
-// At level 1 nothing of histories is written. A rollback that the log positions reveal still stops the nodes, and the
-// chains become the first history with the upgrade.
-func TestBackupHistoriesAcrossUpgrade(t *testing.T) {
-	testenv.Slow(t)
-	inCluster(t, testenv.SeedList(1)[0], Layout{Nodes: 3, FeatureLevel: meta.Level1}, func(c *testCluster) {
-		r := restoring{c}
-		r.define("CREATE TABLE ks.t (k int PRIMARY KEY, v int)")
-		r.operate(r.nodes[0], "/backup/enable", fmt.Sprintf(`{"url": %q}`, restoreURL))
-		r.runJob(r.nodes[0], "/backup/now", "{}", "")
-		r.stop(r.nodes...)
-		images := diskImages(r.nodes)
-		r.restart(r.nodes...)
-		r.insert(0, 100)
-		want, at := r.lines(allRows), r.point()
-		r.stop(r.nodes...)
-		current := diskImages(r.nodes)
-
-		r.forbidChanges(r.nodes)
-		r.rollBackAll(images)
-		r.RunFor(15 * time.Second)
-		r.adminContains(r.nodes[0], "/backup", "", "rolled back or cloned")
-		r.adminContains(r.nodes[0], "/backup/enable", `{"new_history": true}`, "feature level 2")
-		r.wantRestored(report.RestoreRequest{Time: at}, want)
-		r.die(r.nodes...)
-		r.Objects.Before = nil
-		r.rollBackAll(current)
-		for _, n := range r.nodes {
-			_, err := n.Disk().Stat("/data/metadata/claims")
-			if claims := r.objectsWith("claims"); err == nil || claims != nil || r.diverged() {
-				t.Fatalf("before the upgrade of %s there are claims: %v, %v", n.name, err, claims)
-			}
-			r.stop(n)
-			n.options.FeatureLevel = meta.Level2
-			r.restart(n)
-		}
-		r.RunFor(30 * time.Second)
-		r.wantDiverged(false)
-		if _, err := r.nodes[0].Disk().Stat("/data/metadata/claims"); err != nil {
-			t.Fatal(err)
-		}
-		r.wantRestored(report.RestoreRequest{}, want)
-
-		r.die(r.nodes...)
-		r.forbidChanges(r.nodes)
-		r.rollBackAll(images)
-		r.RunFor(15 * time.Second)
-		r.wantDiverged(true)
-		r.wantRestored(report.RestoreRequest{Time: at}, want)
 	})
 }
 

@@ -208,19 +208,6 @@ func TestJoinTakesMeasuredShare(t *testing.T) {
 	})
 }
 
-func TestBalanceAtLevel1(t *testing.T) {
-	inCluster(t, 1, Layout{Nodes: 4, FeatureLevel: meta.Level1}, func(r *testCluster) {
-		n := r.nodes[0]
-		r.try(n, "/balance/goal", `{"automatic": true}`)
-		r.matches(r.ctlError(n, "balance run --cleanup deferred"), "needs feature level 3", true)
-		r.balancing(n, "/balance/run", `{"goal": "{}"}`)
-		r.RunFor(time.Minute)
-		if run := runOf(n); run.State != report.BalanceDone || run.Moves == 0 || n.State().Job("balance_goal") != nil {
-			r.Errorf("the run has ended as %+v, and the goal is %+v", run, n.State().Job("balance_goal"))
-		}
-	})
-}
-
 var rewrittenBytes = regexp.MustCompile(`cleanup finished.* rewritten_bytes=([1-9]\d{3,})`)
 
 // rewrites returns how many cleanups have rewritten SSTables of some size, and how many bytes they have written.

@@ -51,15 +51,13 @@ func TestNodeThatStaysBehindRefusesClients(t *testing.T) {
 	for _, test := range []struct {
 		name, advice string
 		fault        func(*Node)
-		level        meta.Level
 	}{
-		{"failing disk", "restart", fail(syscall.EIO), meta.Level3},
-		{"full disk", "no free space", fail(syscall.ENOSPC), meta.Level3},
-		{"hung disk", "check its disks", func(n *Node) { n.Hold(learning) }, meta.Level3},
-		{"hung disk during an upgrade", "check its disks", func(n *Node) { n.Hold(learning) }, meta.Level2},
+		{"failing disk", "restart", fail(syscall.EIO)},
+		{"full disk", "no free space", fail(syscall.ENOSPC)},
+		{"hung disk", "check its disks", func(n *Node) { n.Hold(learning) }},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			inCluster(t, 1, Layout{Nodes: 3, Racks: 3, FeatureLevel: test.level}, func(r *testCluster) {
+			inCluster(t, 1, Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
 				leader, followers := r.leaderAndFollowers()
 				victim := followers[0]
 				test.fault(victim)
@@ -106,13 +104,7 @@ func TestNodeThatMissesRoleChangeRefusesClients(t *testing.T) {
 // A change that every node stores and none can apply must not stop the whole cluster.
 func TestChangeThatNoNodeAppliesStopsNone(t *testing.T) {
 	testenv.Slow(t)
-	for _, level := range []meta.Level{meta.Level2, meta.Level3} {
-		t.Run(fmt.Sprint(level), func(t *testing.T) { testChangeThatNoNodeApplies(t, level) })
-	}
-}
-
-func testChangeThatNoNodeApplies(t *testing.T, level meta.Level) {
-	inCluster(t, 1, Layout{Nodes: 3, Racks: 3, FeatureLevel: level}, func(r *testCluster) {
+	inCluster(t, 1, Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
 		r.define("CREATE TABLE ks.dropped (k int PRIMARY KEY)")
 		leader, _ := r.leaderAndFollowers()
 		for _, n := range r.nodes {

@@ -14,7 +14,6 @@ import (
 	"helenus"
 	"helenus/agent/platform"
 	"helenus/internal/cql/client"
-	"helenus/internal/meta"
 	"helenus/internal/test/testenv"
 	"helenus/internal/vfs"
 	"helenus/internal/vfs/vfstest"
@@ -271,37 +270,8 @@ func TestLostMetadata(t *testing.T) {
 	}
 }
 
-// TestLostMetadataAndTruncationRecord: the node cannot know whether it has missed a TRUNCATE, and must not guess.
-func TestLostMetadataAndTruncationRecord(t *testing.T) {
-	inCluster(t, 1, Layout{Nodes: 3, Racks: 3, FeatureLevel: meta.Level2}, func(r *testCluster) {
-		victim := r.nodes[1]
-		r.truncateInPlace("TRUNCATE ks.r")
-		r.must(victim, helenus.All, "INSERT INTO ks.r (k, v) VALUES ('a', 1)")
-		r.die(victim)
-		dir := platform.MetadataDir(victim.cfg.DataDirectories[0])
-		for _, name := range everyFile(t, victim.Disk(), dir) {
-			if strings.HasPrefix(path.Base(name), "log-") {
-				corrupt(t, victim.Disk(), name, corruptions[0], r.Rand())
-				corrupt(t, victim.Disk(), dir+"_copy/"+path.Base(name), corruptions[0], r.Rand())
-			}
-		}
-		corrupt(t, victim.Disk(), dir+"/truncated", "flipped", r.Rand())
-		for range 2 { // the second start finds intact metadata
-			if err := r.startFails(victim); err == nil || !strings.Contains(err.Error(), "truncated rows of ks.r") {
-				r.Errorf("start: %v", err)
-				return
-			}
-		}
-		if err := vfs.WriteFile(victim.Disk(), dir+"/truncated", []byte("keep\n")); err != nil {
-			r.Errorf("%v", err)
-		}
-		r.restart(victim)
-		r.wants(victim, helenus.One, "SELECT k FROM ks.r", "'a'")
-	})
-}
-
 func TestTruncateWithCorruptBatchlog(t *testing.T) {
-	inCluster(t, 1, Layout{Nodes: 3, Racks: 3, FeatureLevel: meta.Level2}, func(r *testCluster) {
+	inCluster(t, 1, Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
 		victim, found := r.nodes[1], false
 		r.must(r.nodes[0], helenus.All, "BEGIN BATCH INSERT INTO ks.r (k, v) VALUES ('a', 1); "+
 			"INSERT INTO ks.r (k, v) VALUES ('b', 1); APPLY BATCH")
@@ -317,7 +287,7 @@ func TestTruncateWithCorruptBatchlog(t *testing.T) {
 		if !found {
 			r.Errorf("the batchlog has no SSTable")
 		}
-		r.truncateInPlace("TRUNCATE ks.r")
+		r.must(r.nodes[0], helenus.All, "TRUNCATE ks.r")
 		r.wants(victim, helenus.One, "SELECT k FROM ks.r", "")
 	})
 }

@@ -208,60 +208,46 @@ func (r *testCluster) inRingOrder() []*Node {
 // TestHandedOverHintsSurvive decommissions a node with hints, and then the nodes to which it has handed them, while
 // they are too young for a replay.
 func TestHandedOverHintsSurvive(t *testing.T) {
-	for _, level := range []meta.Level{meta.Level1, meta.Level2} {
-		t.Run(fmt.Sprint("level ", level), func(t *testing.T) {
-			layout := Layout{Nodes: 4, Replicas: 1, FeatureLevel: level,
-				Settings: map[string]string{"write_request_timeout": "120s"}}
-			inCluster(t, 1, layout, func(r *testCluster) {
-				order := r.inRingOrder()
-				stays := order[3]
-				r.hintsFor(stays, order[0], "ks.r", helenus.Any)
-				for i, n := range order[:3] {
-					r.runJob(n, "/decommission", "{}", "")
-					r.removed(n)
-					if i == 0 {
-						r.restart(stays)
-					}
-				}
-				r.operate(stays, "/batches/replay", "{}") // which includes young batches
-				r.wantsRows(hintedRows)
-			})
-		})
-	}
+	layout := Layout{Nodes: 4, Replicas: 1,
+		Settings: map[string]string{"write_request_timeout": "120s"}}
+	inCluster(t, 1, layout, func(r *testCluster) {
+		order := r.inRingOrder()
+		stays := order[3]
+		r.hintsFor(stays, order[0], "ks.r", helenus.Any)
+		for i, n := range order[:3] {
+			r.runJob(n, "/decommission", "{}", "")
+			r.removed(n)
+			if i == 0 {
+				r.restart(stays)
+			}
+		}
+		r.operate(stays, "/batches/replay", "{}") // which includes young batches
+		r.wantsRows(hintedRows)
+	})
 }
 
 // TestHandoffIsPaused checks that a node does not leave with hints that it may not deliver.
 func TestHandoffIsPaused(t *testing.T) {
-	for _, level := range []meta.Level{meta.Level1, meta.Level2} {
-		t.Run(fmt.Sprint("level ", level), func(t *testing.T) {
-			inCluster(t, 1, Layout{Nodes: 4, Replicas: 1, FeatureLevel: level}, func(r *testCluster) {
-				order := r.inRingOrder()
-				leaves, down := order[0], order[3]
-				pause := func(on bool) { r.operate(leaves, "/hints/settings", fmt.Sprintf(`{"paused": %t}`, on)) }
-				r.hintsFor(down, leaves, "ks.r", helenus.Any)
-				pause(true)
-				r.runJob(leaves, "/decommission", "{}", "resumehandoff")
-				pause(false)
-				j := admin[report.Job](r, leaves, "/decommission", "{}")
-				r.RunUntil(time.Minute, func() bool { return leaves.State().Movement != nil })
-				pause(true)
-				r.RunFor(time.Minute)
-				if level == meta.Level1 {
-					r.awaitJob(leaves, j, "repeat ctl decommission")
-					pause(false)
-					j = admin[report.Job](r, leaves, "/decommission", "{}")
-				} else {
-					r.adminContains(order[1], "/movement", "", "switched", "resumehandoff")
-					pause(false)
-				}
-				r.awaitJob(leaves, j, "")
-				r.removed(leaves)
-				r.restart(down)
-				r.RunFor(time.Minute)
-				r.wantsRows(hintedRows)
-			})
-		})
-	}
+	inCluster(t, 1, Layout{Nodes: 4, Replicas: 1}, func(r *testCluster) {
+		order := r.inRingOrder()
+		leaves, down := order[0], order[3]
+		pause := func(on bool) { r.operate(leaves, "/hints/settings", fmt.Sprintf(`{"paused": %t}`, on)) }
+		r.hintsFor(down, leaves, "ks.r", helenus.Any)
+		pause(true)
+		r.runJob(leaves, "/decommission", "{}", "resumehandoff")
+		pause(false)
+		j := admin[report.Job](r, leaves, "/decommission", "{}")
+		r.RunUntil(time.Minute, func() bool { return leaves.State().Movement != nil })
+		pause(true)
+		r.RunFor(time.Minute)
+		r.adminContains(order[1], "/movement", "", "switched", "resumehandoff")
+		pause(false)
+		r.awaitJob(leaves, j, "")
+		r.removed(leaves)
+		r.restart(down)
+		r.RunFor(time.Minute)
+		r.wantsRows(hintedRows)
+	})
 }
 
 // TestRemovedDatacenterHandsOff checks that the hints of a removed datacenter reach the nodes that stay.
@@ -295,40 +281,36 @@ func TestDrainedNodeDoesNotMove(t *testing.T) {
 // TestCountersInRegainedRange: a node leads counters, gives them up, and gets them back from a replica that lacks them.
 func TestCountersInRegainedRange(t *testing.T) {
 	testenv.Slow(t)
-	for _, level := range []meta.Level{meta.Level1, meta.Level2} {
-		t.Run(fmt.Sprint("level ", level), func(t *testing.T) {
-			inCluster(t, 1, withoutHints(Layout{Nodes: 4, Replicas: 3, FeatureLevel: level}), func(r *testCluster) {
-				r.define("CREATE TABLE ks.c (k int PRIMARY KEY, n counter)")
-				order := r.inRingOrder()
-				leader, absent := order[2], order[1]
-				add := func(cl helenus.Consistency, amount int) {
-					for k := range 30 {
-						r.must(leader, cl, fmt.Sprintf("UPDATE ks.c SET n = n + %d WHERE k = %d", amount, k))
-					}
-				}
-				// swap moves a node just behind another, which takes its place in some range.
-				swap := func(n, behind *Node) {
-					s := n.State()
-					at := s.Node(behind.HostID()).Tokens[0]
-					at.Prefix++
-					r.runJob(n, "/move", fmt.Sprintf(`{"to": [%q]}`, s.Partitioner.Format(at)), "")
-					r.awaitStable(time.Minute)
-				}
-				r.stop(absent)
-				add(helenus.Quorum, 50)
-				r.restart(absent)
-				swap(leader, order[3])
-				swap(absent, leader)
-				r.stop(leader)
-				r.restart(leader)
-				clear(r.conns)
-				add(helenus.All, 1)
-				if got := slices.Compact(r.lines("SELECT n FROM ks.c")); !slices.Equal(got, []string{"51"}) {
-					r.Errorf("the counters are %v, want 51", got)
-				}
-			})
-		})
-	}
+	inCluster(t, 1, withoutHints(Layout{Nodes: 4, Replicas: 3}), func(r *testCluster) {
+		r.define("CREATE TABLE ks.c (k int PRIMARY KEY, n counter)")
+		order := r.inRingOrder()
+		leader, absent := order[2], order[1]
+		add := func(cl helenus.Consistency, amount int) {
+			for k := range 30 {
+				r.must(leader, cl, fmt.Sprintf("UPDATE ks.c SET n = n + %d WHERE k = %d", amount, k))
+			}
+		}
+		// swap moves a node just behind another, which takes its place in some range.
+		swap := func(n, behind *Node) {
+			s := n.State()
+			at := s.Node(behind.HostID()).Tokens[0]
+			at.Prefix++
+			r.runJob(n, "/move", fmt.Sprintf(`{"to": [%q]}`, s.Partitioner.Format(at)), "")
+			r.awaitStable(time.Minute)
+		}
+		r.stop(absent)
+		add(helenus.Quorum, 50)
+		r.restart(absent)
+		swap(leader, order[3])
+		swap(absent, leader)
+		r.stop(leader)
+		r.restart(leader)
+		clear(r.conns)
+		add(helenus.All, 1)
+		if got := slices.Compact(r.lines("SELECT n FROM ks.c")); !slices.Equal(got, []string{"51"}) {
+			r.Errorf("the counters are %v, want 51", got)
+		}
+	})
 }
 
 // TestHintsAfterTemporaryGrace delivers hints whose rows were deleted, and purged while gc_grace_seconds was 0.

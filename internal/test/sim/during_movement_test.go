@@ -2,6 +2,7 @@ package sim
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"helenus"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/meta"
+	"helenus/internal/pause"
 	"helenus/internal/test/testenv"
 )
 
@@ -199,9 +201,9 @@ func TestRebuildCopiesTheRest(t *testing.T) {
 }
 
 // TestHintsOutliveTheNextMovement checks that a decommissioned node hands off its hints even if the replicas have
-// changed again without its knowledge. Only at level 1 can it leave the ring with all its hints.
+// changed again without its knowledge. It is released as a donor too early, so that it leaves the ring with its hints.
 func TestHintsOutliveTheNextMovement(t *testing.T) {
-	inCluster(t, 1, Layout{Nodes: 4, FeatureLevel: meta.Level1}, func(r *testCluster) {
+	inCluster(t, 1, Layout{Nodes: 4}, func(r *testCluster) {
 		r.define("CREATE KEYSPACE one WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}",
 			WorkloadTable("one.r"))
 		coordinator := r.nodes[0]
@@ -211,7 +213,14 @@ func TestHintsOutliveTheNextMovement(t *testing.T) {
 		r.hintsFor(down, keeper, "one.r", helenus.Any)
 		r.restart(down)
 		r.do("operator", func(*Actor) error { // ctl decommission would refuse
-			return keeper.Agent().Mover().Leave(context.Background(), keeper.HostID(), false)
+			left := make(chan error, 1)
+			go func() { left <- keeper.Agent().Mover().Leave(context.Background(), keeper.HostID(), false) }()
+			for coordinator.State().Movement == nil {
+				pause.For(context.Background(), 10*time.Millisecond)
+			}
+			_, err := coordinator.Agent().Commit(context.Background(), meta.ReleaseDonors{
+				Movement: coordinator.State().Movement.CopyEpoch(), Hosts: []helenus.HostID{keeper.HostID()}})
+			return errors.Join(err, <-left)
 		})
 		r.forget(keeper)
 		r.define("ALTER KEYSPACE one WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 2}")

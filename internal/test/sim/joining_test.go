@@ -10,35 +10,30 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/internal/meta"
 	"helenus/internal/test/testenv"
 )
 
 // TestReplacementInheritsVote checks that a cluster of three keeps three voters while one of them is replaced, and so
 // survives the loss of another right afterwards.
 func TestReplacementInheritsVote(t *testing.T) {
-	for _, level := range []meta.Level{meta.Level1, meta.Level2} {
-		inCluster(t, 1, Layout{Nodes: 3, Racks: 3, FeatureLevel: level}, func(r *testCluster) {
-			lost, id := r.nodes[2], r.nodes[2].HostID()
-			r.loseAll(lost)
-			heir, fewest := r.replace(lost, false), 3
-			r.RunUntil(2*time.Minute, func() bool {
-				s := r.nodes[0].State()
-				fewest = min(fewest, len(s.Voters))
-				return s.Node(id) == nil && r.agreed()
-			})
-			if level == meta.Level1 { // as in release 0.3.0
-				r.RunFor(10 * time.Second)
-			} else if fewest < 3 {
-				r.Errorf("the metadata had %d voters during the replacement", fewest)
-			}
-			if voters := r.nodes[0].State().Voters; len(voters) != 3 || !slices.Contains(voters, heir.HostID()) {
-				r.Errorf("level %d: the voters are %v after the replacement", level, voters)
-			}
-			r.loseAll(r.nodes[0])
-			r.define("CREATE TABLE ks.later (k int PRIMARY KEY)")
+	inCluster(t, 1, Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
+		lost, id := r.nodes[2], r.nodes[2].HostID()
+		r.loseAll(lost)
+		heir, fewest := r.replace(lost, false), 3
+		r.RunUntil(2*time.Minute, func() bool {
+			s := r.nodes[0].State()
+			fewest = min(fewest, len(s.Voters))
+			return s.Node(id) == nil && r.agreed()
 		})
-	}
+		if fewest < 3 {
+			r.Errorf("the metadata had %d voters during the replacement", fewest)
+		}
+		if voters := r.nodes[0].State().Voters; len(voters) != 3 || !slices.Contains(voters, heir.HostID()) {
+			r.Errorf("the voters are %v after the replacement", voters)
+		}
+		r.loseAll(r.nodes[0])
+		r.define("CREATE TABLE ks.later (k int PRIMARY KEY)")
+	})
 }
 
 // TestJoiningNodeRefusesClients checks that the client port is closed until the node serves.

@@ -13,24 +13,22 @@ import (
 // table has been created and filled.
 func TestJoinRacesWithFirstTable(t *testing.T) {
 	testenv.Slow(t)
-	for _, level := range []meta.Level{meta.Level2, meta.Level3} {
-		inCluster(t, 1, Layout{Nodes: 2, Replicas: 1, FeatureLevel: level}, func(r *testCluster) {
-			const rows = 30
-			leader, _ := r.leaderAndFollowers()
-			r.define("DROP TABLE ks.r")
-			joins := r.newNodeIn("dc1")
-			r.Network().Cut(joins.Host(), leader.Host(), true)
-			r.Restart(joins)
-			r.RunFor(4 * time.Second)
-			r.define(WorkloadTable("ks.r"))
-			r.insertKeys("ks.r", rows)
-			r.Network().Cut(joins.Host(), leader.Host(), false)
-			r.nodes = append(r.nodes, joins)
-			r.awaitStable(time.Minute)
-			r.wantsRows(rows)
-			r.wantsAdvice(joins.Log(), "without its existing rows") // or the race has not happened
-		})
-	}
+	inCluster(t, 1, Layout{Nodes: 2, Replicas: 1}, func(r *testCluster) {
+		const rows = 30
+		leader, _ := r.leaderAndFollowers()
+		r.define("DROP TABLE ks.r")
+		joins := r.newNodeIn("dc1")
+		r.Network().Cut(joins.Host(), leader.Host(), true)
+		r.Restart(joins)
+		r.RunFor(4 * time.Second)
+		r.define(WorkloadTable("ks.r"))
+		r.insertKeys("ks.r", rows)
+		r.Network().Cut(joins.Host(), leader.Host(), false)
+		r.nodes = append(r.nodes, joins)
+		r.awaitStable(time.Minute)
+		r.wantsRows(rows)
+		r.wantsAdvice(joins.Log(), "without its existing rows") // or the race has not happened
+	})
 }
 
 // A node that is being replaced comes back with the only copies of some writes.

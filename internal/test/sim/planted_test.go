@@ -173,7 +173,7 @@ var plants = []plant{
 	{"a diverged node follows a recovery", "metadata", "internal/test/sim:^TestRecoveryOnPartitionedNode$", []edit{
 		{"agent/cluster/metalog/diverged.go", "if d == nil {", "if true {"}}},
 	{"a replacement does not inherit the vote", "metadata", "internal/test/sim:^TestReplacementInheritsVote$", []edit{
-		{"internal/meta/voters.go", "if s.Level < Level2 ||", "if true ||"}}},
+		{"internal/meta/voters.go", "if s.Movement == nil || len(s.Voters) == 1 {", "if true {"}}},
 	{"owners change without a movement", "metadata", "internal/test/sim:^TestJoinRacesWithFirstTable$", []edit{
 		{"internal/meta/owners.go", "if replicasDiffer(was, is) {", "if false {"}}},
 	{"an outdated plan takes effect", "metadata", "agent/movement:^TestLiveness$", []edit{
@@ -185,7 +185,7 @@ var plants = []plant{
 		[]edit{
 			{
 				"internal/meta/movement.go",
-				"return s.Level >= Level3 && m.Restarted != 0",
+				"return m.Restarted != 0",
 				"return false && m.Restarted != 0",
 			},
 		},
@@ -378,8 +378,6 @@ var plants = []plant{
 		[]edit{{"agent/hint/deliver.go", "if a.done {", `if a.done || a.rejection != "" {`}}},
 	{"hints are not readdressed", "6", "agent/coord:^TestHintForFormerReplica$",
 		[]edit{{"agent/hint/readdress.go", "if addressedIn == s.WritersEpoch {", "if true {"}}},
-	{"an upgrade forgets a truncation", "hints", "agent/hint:^TestCutoffsAreConverted$",
-		[]edit{{"agent/hint/cutoffs.go", "return h.retire(stored)", "return nil"}}},
 	{"a derived write enters the next generation", "truncate", "agent/coord:^TestTruncateOvertakesPaxosCommit$",
 		[]edit{{"agent/coord/replan.go", "case w.isClientWrite():", "case true:"}}},
 	{"a decided round is committed in the next generation", "truncate", trials(35, schemaChanges), []edit{

@@ -55,7 +55,7 @@ type release struct {
 	// Restore restores the backup under another name, after which the queries of RestoredRows have those results.
 	Restore      report.RestoreRequest
 	RestoredRows map[string][]string
-	// Events has the number of events with each text that the paused feed f must publish. Release 0.3.0 has no feed.
+	// Events has the number of events with each text that the paused feed f must publish.
 	Events map[string]int
 }
 
@@ -173,9 +173,6 @@ func (r *testCluster) checkRecovery(want *release) {
 
 // checkFeed checks that a changefeed continues where the release has stopped it.
 func (r *testCluster) checkFeed(want *release) {
-	if len(want.Events) == 0 {
-		return
-	}
 	c := r.newConsumer()
 	r.feedCtl("resume f", 0)
 	c.awaitResolved()

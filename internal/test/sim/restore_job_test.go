@@ -548,18 +548,12 @@ func TestRestoreOfChangedType(t *testing.T) {
 
 func TestRestoreOfChangedFunction(t *testing.T) {
 	testenv.Slow(t)
-	for _, level := range []meta.Level{meta.Level1, meta.Level2} {
-		t.Run(fmt.Sprint("level", level), func(t *testing.T) { restoreChangedFunction(t, level) })
-	}
-}
-
-func restoreChangedFunction(t *testing.T, level meta.Level) {
 	on := map[string]string{"user_defined_functions_enabled": "true", "dynamic_data_masking_enabled": "true"}
 	function := func(head, returns, value string) string {
 		return fmt.Sprintf("CREATE OR REPLACE FUNCTION ks.%s CALLED ON NULL INPUT RETURNS %s LANGUAGE java AS "+
 			"'return %s;'", head, returns, value)
 	}
-	inRestoring(t, Layout{Nodes: 3, Settings: on, FeatureLevel: level}, "", func(r restoring) {
+	inRestoring(t, Layout{Nodes: 3, Settings: on}, "", func(r restoring) {
 		r.define(function("m(x int)", "int", "0"), function("step(s int, x int)", "int", "x"),
 			"CREATE AGGREGATE ks.newest(int) SFUNC step STYPE int",
 			"CREATE TABLE ks.masked (k int PRIMARY KEY, v int MASKED WITH ks.m())")

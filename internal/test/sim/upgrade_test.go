@@ -3,15 +3,15 @@ package sim
 import (
 	"errors"
 	"fmt"
-	"slices"
+	"maps"
 	"strings"
 	"testing"
 	"time"
 
 	"helenus"
-	"helenus/agent"
 	"helenus/internal/meta"
 	"helenus/internal/test/testenv"
+	"helenus/internal/vfs"
 )
 
 // TestRollingUpgradeAndRollback restarts nodes one at a time, under load, with a build of the next feature
@@ -58,108 +58,41 @@ func TestRollingUpgradeAndRollback(t *testing.T) {
 	})
 }
 
-// upgrade restarts nodes with the current feature level.
-func (r *testCluster) upgrade(nodes ...*Node) {
-	for _, n := range nodes {
-		r.stop(n)
-		n.options.FeatureLevel = meta.CurrentLevel
-		r.restart(n)
-	}
-	r.RunFor(time.Second)
-}
-
-// truncateInPlace runs a statement that records a meta.Truncation, in a cluster of level 2. It then restarts the nodes
-// that are up, as their daemons would.
-func (r *testCluster) truncateInPlace(statement string) {
-	up := slices.DeleteFunc(slices.Clone(r.nodes), func(n *Node) bool { return !n.Up() })
-	_, _ = r.query(up[0], helenus.One, statement) // its coordinator stops
-	for range up {                                // a node learns of it from those that have restarted
-		r.RunFor(5 * time.Second)
-		r.restartIfAsked(up...)
-	}
-	r.restart(up...)
-	r.Ledger.Forget() // the table has kept its ID
-	clear(r.conns)
-}
-
-// restartIfAsked restarts the nodes whose agent has stopped with agent.ErrRestart, and returns their number.
-func (r *testCluster) restartIfAsked(nodes ...*Node) (count int) {
-	for _, n := range nodes {
-		if len(n.life.ended) == 0 {
-			continue
-		}
-		r.do("daemon", func(*Actor) error {
-			if err := n.Stop(); !errors.Is(err, agent.ErrRestart) {
-				return fmt.Errorf("%s has stopped: %w", n.name, err)
+// A build that is too old has written the node's files, and was killed with unflushed rows.
+func TestUnsupportedDataIsLeftAlone(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 1, Replicas: 1, FeatureLevel: meta.MinLevel - 1}, func(r *testCluster) {
+		n := r.nodes[0]
+		r.must(n, helenus.One, "INSERT INTO ks.r (k, v) VALUES ('a', 1)")
+		r.die(n)
+		files := func() map[string]string {
+			content := map[string]string{}
+			for _, name := range everyFile(t, n.Disk(), "/") {
+				b, _ := vfs.ReadFile(n.Disk(), name, 1<<30) // a file that becomes unreadable differs too
+				content[name] = string(b)
 			}
-			return nil
-		})
-		r.Restart(n)
-		count++
-	}
-	return count
-}
-
-// TestMissedTruncationOfEarlierRelease upgrades a node that was down during a TRUNCATE of level 2. Neither its rows nor
-// its hints may come back.
-func TestMissedTruncationOfEarlierRelease(t *testing.T) {
-	inCluster(t, 1, Layout{Nodes: 3, Racks: 3, FeatureLevel: meta.Level2}, func(r *testCluster) {
-		first := r.nodes[0]
-		missing, hinted := r.nodes[1], r.nodes[2]
-		r.define("CREATE TABLE ks.kept (k text PRIMARY KEY)")
-		r.die(hinted)
-		r.must(missing, helenus.Quorum, "INSERT INTO ks.r (k, v) VALUES ('old', 1)",
-			"INSERT INTO ks.kept (k) VALUES ('hinted')")
-		r.stop(missing)
-		r.restart(hinted)
-		r.RunFor(convicted)
-		r.truncateInPlace("TRUNCATE ks.r")
-		r.must(first, helenus.Quorum, "INSERT INTO ks.r (k, v) VALUES ('new', 1)")
-		missing.options.FeatureLevel = meta.CurrentLevel
-		r.Restart(missing)
-		r.RunFor(10 * time.Second)
-		if r.restartIfAsked(missing) != 1 {
-			t.Fatalf("%s has not asked for a restart", missing.name)
+			return content
 		}
-		r.restart(missing)
-		r.upgrade(first, hinted)
-		r.RunFor(time.Minute)
-		clear(r.conns)
-		r.wants(missing, helenus.All, "SELECT k FROM ks.r", "'new'")
-		r.die(first, missing)
-		r.wants(hinted, helenus.One, "SELECT k FROM ks.kept", "'hinted'")
+		before := files()
+		n.options.FeatureLevel = meta.CurrentLevel
+		if err := r.startFails(n); !errors.Is(err, meta.ErrTooOld) || !strings.Contains(err.Error(), "ctl load") {
+			r.Errorf("start: got %v, want ErrTooOld and its remedy", err)
+		}
+		if len(before) == 0 || !maps.Equal(before, files()) {
+			r.Errorf("some of the %d files have changed", len(before))
+		}
 	})
 }
 
-// TestNoTruncationDuringUpgrade checks that all nodes refuse everything that would record a meta.Truncation, from the
-// first upgraded member until the last.
-func TestNoTruncationDuringUpgrade(t *testing.T) {
-	inCluster(t, 1, Layout{Nodes: 3, Racks: 3, FeatureLevel: meta.Level2}, func(h *testCluster) {
-		h.define("CREATE TABLE ks.h (k text PRIMARY KEY, v text)")
-		const withID = " WITH id = 11111111-1111-1111-1111-11111111111"
-		truncating := []string{
-			"TRUNCATE ks.h",
-			"CREATE TABLE ks.created (k int PRIMARY KEY)" + withID + "1",
-			"CREATE TABLE ks.copied LIKE ks.h" + withID + "2",
-			"CREATE MATERIALIZED VIEW ks.byv AS SELECT * FROM ks.h WHERE k IS NOT NULL AND v IS NOT NULL " +
-				"PRIMARY KEY (v, k)" + withID + "3",
+func TestUnsupportedSeedIsRefused(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 1, Replicas: 1, FeatureLevel: meta.MinLevel - 1}, func(r *testCluster) {
+		joins := r.newNodeIn("dc1")
+		joins.options.FeatureLevel = meta.CurrentLevel
+		r.Restart(joins)
+		r.RunFor(10 * time.Second)
+		r.wantsAdvice(joins.Log(), meta.ErrTooOld.Error())
+		if joins.State().Founded() || len(r.nodes[0].State().Nodes) != 1 {
+			r.Errorf("the node has joined a cluster")
 		}
-		h.upgrade(h.nodes[0])
-		for _, n := range h.nodes[:2] {
-			for _, text := range truncating {
-				_, err := h.query(n, helenus.Quorum, text)
-				told, ok := errors.AsType[*helenus.Error](err)
-				if !ok || told.Code != helenus.CodeInvalid || !strings.Contains(told.Message, "feature level") {
-					t.Errorf("%s through %s: got %v, want a refusal", text, n.name, err)
-				}
-			}
-		}
-		if e := h.nodes[0].State().LastTruncation(); e != 0 {
-			t.Fatalf("a table was truncated in epoch %d", e)
-		}
-		h.define("CREATE TABLE ks.plain (k int PRIMARY KEY)",
-			"CREATE TABLE IF NOT EXISTS ks.plain (k int PRIMARY KEY)"+withID+"4")
-		h.upgrade(h.nodes[1:]...)
-		h.define(truncating...)
+		r.die(joins)
 	})
 }

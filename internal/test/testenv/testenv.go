@@ -27,7 +27,6 @@ const (
 	Cloud      Dependency = "cloud"      // emulators of AWS, OpenTofu and cloud-init; needs Python and micromamba
 	Containers Dependency = "containers" // Podman, Compose and Testcontainers; needs root, apt-get and micromamba
 	Kafka      Dependency = "kafka"      // Kafka, Debezium and PostgreSQL; needs Java 17, Maven and micromamba
-	Previous   Dependency = "previous"   // the previous release of Helenus; needs the history of the Git repository
 	Systemd    Dependency = "systemd"    // Debian hosts with a real systemd; needs root and mmdebstrap
 )
 
@@ -35,7 +34,7 @@ const (
 func With(d Dependency) bool {
 	listed := strings.FieldsFunc(os.Getenv("HELENUS_WITH"), func(r rune) bool { return r == ',' })
 	for _, name := range listed {
-		known := []Dependency{"all", Cassandra, Clients, Cloud, Containers, Kafka, Previous, Systemd}
+		known := []Dependency{"all", Cassandra, Clients, Cloud, Containers, Kafka, Systemd}
 		if !slices.Contains(known, Dependency(name)) {
 			panic(fmt.Sprintf("HELENUS_WITH lists %q; use some of %s", name, known))
 		}
