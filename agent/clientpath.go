@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/agent/backup"
 	"helenus/agent/cluster"
 	"helenus/agent/config"
 	"helenus/agent/config/liveconfig"
@@ -26,7 +25,6 @@ import (
 type clientPath struct {
 	auth       *auth.Guard // nil if authentication is disabled
 	statements *stats.Registry
-	backdated  *backup.BackdatedWrites
 	engine     *query.Engine
 	memory     *budget.Budget // for client requests
 	server     *server.Server
@@ -39,7 +37,6 @@ const connectionBytesMax = 16 << 20
 func newClientPath(r *platform.Resources, c *cluster.Cluster, d *dataPath) *clientPath {
 	log := r.Loggers.For(liveconfig.LogCQL)
 	p := &clientPath{auth: security.NewGuard(r, c.Node.Datacenter, c.Applied), statements: newStatementStats(r, c)}
-	p.backdated = backup.NewBackdatedWrites(d.catalog, c.Clock)
 	var authenticator server.Authenticator
 	if p.auth != nil {
 		authenticator = p.auth
@@ -58,7 +55,6 @@ func newClientPath(r *platform.Resources, c *cluster.Cluster, d *dataPath) *clie
 		Describe:         d.describe,
 		Auth:             p.auth,
 		Audit:            c.Audit,
-		Backdated:        p.backdated,
 		PreparedBytesMax: int(r.Config.PreparedStatementsBytes),
 		Limits:           queryLimits(&r.Config),
 		Tombstones: func() (warn, fail int) {

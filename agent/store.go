@@ -206,14 +206,14 @@ func (c *storeCluster) GCBefore(t *schema.Table, now int64) token.Times {
 	if !c.events.wired.Load() { // the backup must learn of some purges
 		return token.Times{}
 	}
-	return c.member.Applied.State().GCBefore(t, now)
+	return c.member.Applied.State().PurgePolicy(t).Horizon(now)
 }
 
 // CheckGCBefore implements store.Cluster. It computes the horizon from the same State that it checks it against,
 // because an ALTER or a repair since the store's call of GCBefore would fail the check.
 func (c *storeCluster) CheckGCBefore(t *schema.Table, now int64) error {
-	s := c.member.Applied.State()
-	return s.CheckGCBefore(t, now, s.GCBefore(t, now))
+	policy := c.member.Applied.State().PurgePolicy(t)
+	return policy.CheckHorizon(now, policy.Horizon(now))
 }
 
 // Level implements store.Cluster.

@@ -164,7 +164,7 @@ func (r *repairing) Changed() <-chan struct{} {
 
 func (r *repairing) State() *meta.State {
 	s := *r.Committer.State()
-	s.Watermarks = r.proven
+	s.RepairRecords = r.proven
 	return &s
 }
 

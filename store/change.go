@@ -294,7 +294,7 @@ func (t *table) redefine(def *schema.Table) {
 		t.store.Caches.rows.clear(t) // cached rows lack the re-added columns
 	}
 	// Cached partitions keep the tombstones that compactions have purged. Reads would now return those again, and read
-	// repair would spread them. One from the future would then hide new writes; see row.PurgeTime.
+	// repair would spread them. One from the future would then hide new writes.
 	if def.Options.GCGraceSeconds > old.Options.GCGraceSeconds {
 		t.store.Caches.rows.clear(t)
 	}

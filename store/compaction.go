@@ -166,7 +166,7 @@ func (t *table) chooseCompaction(pick picker, requested bool) (*compaction, erro
 	if c.options, err = t.compactionOptions(def); err != nil || !free {
 		return nil, err
 	}
-	infos := v.compactionInfos(def, c.gcBefore, busy)
+	infos := v.compactionInfos(c.gcBefore, busy)
 	c.dir = t.pickDir()
 	for first := true; ; first = false {
 		if c.task = pick(infos, c.state, c.options); c.task == nil {
@@ -212,14 +212,12 @@ func (t *table) busyLocked() map[*sstable.Table]*compaction {
 
 // compactionInfos describes the view's SSTables to the compaction strategy. Those that are set apart are reported as
 // busy, so that the strategy does not choose them.
-func (v *view) compactionInfos(
-	def *schema.Table, gcBefore token.Times, busy map[*sstable.Table]*compaction,
-) []compact.Info {
+func (v *view) compactionInfos(gcBefore token.Times, busy map[*sstable.Table]*compaction) []compact.Info {
 	var out []compact.Info
 	for _, f := range v.files {
-		info := compact.InfoOf(f, def, gcBefore)
+		info := compact.InfoOf(f, gcBefore)
 		info.Busy = busy[f] != nil || v.t.isSetApart(f)
-		if def.View != nil { // its cells are purged by their expiry; see row.Purger
+		if v.t.def.Load().View != nil { // its cells are purged by their expiry; see row.Purger
 			info.MinTTL = 0
 		}
 		out = append(out, info)

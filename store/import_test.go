@@ -142,7 +142,9 @@ func TestImportOfOldData(t *testing.T) {
 	defer s.Close()
 	from := func(second int64) transfer.ImportOptions {
 		return transfer.ImportOptions{Admit: func(staged *transfer.Staging, ingest func() error) error {
-			if err := staged.CheckAge(second, 2_000_000); err != nil {
+			age, err := staged.Age()
+			must(t, err)
+			if err := age.Check(second, 2_000_000); err != nil {
 				return err
 			}
 			return ingest()
@@ -169,9 +171,11 @@ func TestImportOfFutureTimestamps(t *testing.T) {
 	defer s.Close()
 	err := s.Import(ctx, def.ID, []string{"future"}, transfer.ImportOptions{
 		Admit: func(staged *transfer.Staging, _ func() error) error {
-			must(t, staged.CheckAge(0, 1999)) // the table has purged nothing
-			must(t, staged.CheckAge(1000, 2000))
-			return staged.CheckAge(1000, 1999)
+			age, err := staged.Age()
+			must(t, err)
+			must(t, age.Check(0, 1999)) // the table has purged nothing
+			must(t, age.Check(1000, 2000))
+			return age.Check(1000, 1999)
 		}})
 	if err == nil || !strings.Contains(err.Error(), "is in the future") {
 		t.Errorf("got %v, want a refusal of the timestamp", err)

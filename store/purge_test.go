@@ -2,9 +2,7 @@ package store
 
 import (
 	"context"
-	"fmt"
 	"maps"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
@@ -14,7 +12,6 @@ import (
 	"helenus/internal/token"
 	"helenus/internal/vfs/vfstest"
 	"helenus/store/compact"
-	"helenus/store/row"
 	"helenus/store/row/rowtest"
 )
 
@@ -118,59 +115,6 @@ func TestPurgeByToken(t *testing.T) {
 		if got := strings.Count(string(text), "partition "); got != tt.want {
 			t.Errorf("with %v repaired there is\n%swant %d partitions", tt.repaired, text, tt.want)
 		}
-	}
-}
-
-// TestPurgeOfFutureTimestamps gives each kind of tombstone two random timestamps. Compactions, reads and the statistics
-// must agree on which of them stay, and a view keeps the same ones as a table.
-func TestPurgeOfFutureTimestamps(t *testing.T) {
-	const now, written = 1_000_000, 1000
-	const nanoseconds = 1.8e12 // a timestamp in that unit, taken for microseconds and converted to seconds
-	kinds := []string{"partition %d del=%d/1000", "partition %d\nrow a,1 del=%d/1000",
-		"partition %d\nrow a,1 v=1@%d!50/1050", "partition %d\nrow a,1 live=%d!50/1050"}
-	for seed := range uint64(100) {
-		r := rand.New(rand.NewPCG(seed, 0))
-		s, first := openTiny(t, vfstest.NewMem(), func(o *Options) {
-			o.Now = func() time.Time { return time.Unix(now, 0) }
-		})
-		def := *first
-		def.Options.GCGraceSeconds = []int32{0, 100, 100}[r.IntN(3)]
-		def.HasFarTimestamps = r.IntN(2) == 0
-		if seed%2 == 1 {
-			def.View = &schema.View{Base: schema.TableID{0xBA}}
-		}
-		must(t, s.SetSchema(schemaOf(&def), 2))
-		horizon := now - int64(def.Options.GCGraceSeconds)
-		held := 0
-		for key := range 2 {
-			second := []int64{written, horizon - 1, horizon, 2 * now, nanoseconds}[r.IntN(5)]
-			released := second == nanoseconds && def.HasFarTimestamps
-			if def.Options.GCGraceSeconds > 0 && second >= horizon && !released {
-				held++
-			}
-			text := fmt.Sprintf(kinds[r.IntN(len(kinds))], key, second*1e6)
-			must(t, <-apply(s, mutate(t, []*schema.Table{&def}, text)).done)
-		}
-		must(t, s.Flush(t.Context(), def.ID))
-		if got := s.Retention(def.ID); held == 0 && got.Retained > 0 {
-			t.Errorf("seed %d: %d tombstones are reported as retained", seed, got.Retained)
-		}
-		for _, pick := range []picker{compact.Pick, compact.PickAll} {
-			_, err := s.table(def.ID).compact(t.Context(), pick)
-			must(t, err)
-		}
-		ps, err := s.Read(everything(&def), Blocking)
-		must(t, err)
-		ps = row.PurgePartitions(ps, &row.Purger{Table: &def, Now: now, GCBefore: token.Times{Plus: horizon}})
-		text, err := rowtest.PrintAll(nil, &def, ps)
-		must(t, err)
-		must(t, ps.Close())
-		got := s.Retention(def.ID)
-		if strings.Count(string(text), "partition ") != held || got.Purgeable > 0 ||
-			(got.Horizon > horizon) != (held > 0) {
-			t.Errorf("seed %d: want %d tombstones, got %+v and\n%s", seed, held, got.Retention, text)
-		}
-		must(t, s.Close())
 	}
 }
 

@@ -34,7 +34,7 @@ func (c *compaction) checkChoice(all []*sstable.Table) error {
 			return err
 		}
 	}
-	violation := compact.CheckExpired(c.def, filesNamed(c.files, c.task.Expired), all, c.gcBefore, c.state, c.options)
+	violation := compact.CheckExpired(filesNamed(c.files, c.task.Expired), all, c.gcBefore, c.state, c.options)
 	return o.Refusals.Check(assert.DropSSTable, violation, "table", name)
 }
 

@@ -11,7 +11,6 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/store/compact"
 	"helenus/store/row"
-	"helenus/store/sstable"
 )
 
 // A staged table (see schema.Schema.Staged) is stored like any other, but gets no automatic snapshots and is left out
@@ -68,23 +67,6 @@ func (s *Store) Load(update []byte) (err error) {
 		return fmt.Errorf("%w: %w", ErrInvalidUpdate, err)
 	}
 	return nil
-}
-
-// MayHavePurgeable reports whether a table's SSTables may have a tombstone, or data that has expired by now, that was
-// written before gcBefore. Both times are in Unix seconds. Only timestamps from minTimestamp on count.
-func (s *Store) MayHavePurgeable(id schema.TableID, gcBefore, now, minTimestamp int64) (bool, error) {
-	t := s.table(id)
-	if t == nil {
-		return false, errDropped(id)
-	}
-	files, err := t.acquireFiles()
-	if err != nil {
-		return false, err
-	}
-	defer t.releaseFiles(files)
-	return slices.ContainsFunc(files, func(f *sstable.Table) bool {
-		return f.Meta().MaxTimestamp >= minTimestamp && mayHavePurgeable(f, gcBefore, now)
-	}), nil
 }
 
 // Merge flushes a table and merges its overlapping SSTables. It is a major compaction, except that a table with

@@ -1,7 +1,6 @@
 package store
 
 import (
-	"math"
 	"sync/atomic"
 
 	"helenus/internal/cql/schema"
@@ -39,7 +38,6 @@ type TableInfo struct {
 	Files         int
 	FileBytes     int64
 	Partitions    int64 // an estimate: a partition counts once per SSTable
-	MaxTimestamp  int64 // the highest that an SSTable is known to have, in microseconds; at least 0
 }
 
 // Tables lists all live tables with their sizes.
@@ -55,10 +53,6 @@ func (s *Store) Tables() []TableInfo {
 		for _, f := range v.files {
 			info.FileBytes += f.Bytes()
 			info.Partitions += f.Keys()
-			// An SSTable whose timestamps are unknown, such as an unreadable one, claims to have all.
-			if m := f.Meta(); m.MinTimestamp != math.MinInt64 {
-				info.MaxTimestamp = max(info.MaxTimestamp, m.MaxTimestamp)
-			}
 		}
 		v.release()
 		out = append(out, info)

@@ -109,7 +109,7 @@ func (t *table) pendingCompactions(limit int) (running, waiting, inputs int) {
 	if err != nil {
 		return running, 0, 0 // Compactor.run logs this error
 	}
-	infos := v.compactionInfos(def, gcBefore, busy)
+	infos := v.compactionInfos(gcBefore, busy)
 	for ; waiting < limit; waiting++ {
 		task := compact.Pick(infos, now, options)
 		if task == nil {

@@ -131,8 +131,7 @@ func sameForRestore(before, s *meta.State) bool {
 	return before.ContentEpoch == s.ContentEpoch &&
 		before.SameRepairTimes(s) && // they decide which Paxos rounds and logged batches it may apply
 		before.Job(Kind).Changed == s.Job(Kind).Changed &&
-		slices.Equal(before.Feeds(), s.Feeds()) &&
-		slices.Equal(before.Backdatings, s.Backdatings)
+		slices.Equal(before.Feeds(), s.Feeds())
 }
 
 // noteAgain notes the current metadata, which a run of the archive needs at its start.

@@ -174,11 +174,6 @@ func (p *counterPartition) retryAt(s *meta.State) {
 		return
 	}
 	p.state, p.request.Mutation = s, mutation
-	// With the newer epoch, the leader would rely on this check.
-	if again := (Write{State: s, Mutation: mutation, Second: p.op.w.Second}); again.isMisdated() {
-		p.done(errStale)
-		return
-	}
 	if err := p.op.c.locate(s, p.request.Level, &p.target); err != nil {
 		p.done(err)
 		return

@@ -2,20 +2,16 @@ package coord
 
 import (
 	"fmt"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"helenus"
 	"helenus/agent/coord/batchlog"
-	"helenus/agent/network/wire"
-	"helenus/agent/paxos"
 	"helenus/agent/replica"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/token"
-	"helenus/store/row"
 )
 
 const monthSeconds = 30 * 24 * 3600
@@ -37,7 +33,7 @@ func (c *nodes) repairAhead() {
 }
 
 func (c *nodes) discardRepairTimes() {
-	c.state = c.apply(c.state, meta.DiscardRepairTimes{After: time.Now().Unix()})
+	c.state = c.apply(c.state, meta.DiscardRepairTimes{Now: time.Now().Unix()})
 }
 
 // Two writes have the same time, but one precedes a repair. Only the epochs that they keep on their way tell them apart.
@@ -134,67 +130,21 @@ func TestRoundWaitsForDiscard(t *testing.T) {
 	}
 }
 
-// A tombstone with the corrected time would look repaired, so its write waits for the discard. That also holds if its
-// coordinator does not know of the repair. Other writes do not wait.
-func TestDeleteWaitsForDiscard(t *testing.T) {
-	for _, informed := range []bool{true, false} {
-		run(t, fourNodes, func(c *nodes) {
-			k, planned := c.key(0), c.state
-			c.repairAhead()
-			c.learn(c.state, 0, 1, 2)
-			if informed {
-				planned = c.state
-			}
-			start := func(deletes bool) written {
-				w, _ := c.newWrite(helenus.Quorum, "ks", rowText(k, 5, "a"))
-				w.State, w.Second = planned, time.Now().Unix()
-				if deletes {
-					var b row.Builder
-					b.Reset()
-					b.Begin(c.table("ks"), w.Targets[0].Key.Bytes)
-					b.DeletePartition(row.Deletion{Timestamp: 6, LocalTime: w.Second})
-					w.Mutation = b.Finish(nil)
-				}
-				done := make(written, 1)
-				w.Done = &commitWrite{done: func(err error) { done <- err }}
-				c.all[3].coord.Write(w)
-				return done
-			}
-			if err := <-start(false); err != nil {
-				c.Errorf("an insert has failed: %v", err)
-			}
-			if err := <-start(true); !isWriteTimeout(err) || (informed && !strings.Contains(err.Error(), "clock")) {
-				c.Errorf("a delete before the discard has ended with %v; want a timeout", err)
-			}
-			done := start(true)
-			synctest.Wait()
-			c.discardRepairTimes()
-			c.learn(c.state, 0, 1, 2, 3)
-			if err := <-done; err != nil {
-				c.Errorf("a delete has failed despite the discard: %v", err)
-			}
-		})
-	}
-}
-
-// A write without tombstones can still make replicas derive dead markers.
-func TestViewUpdateWaitsForDiscard(t *testing.T) {
+// Neither a delete nor a write that makes replicas derive dead markers waits for the discard of a repair time.
+func TestPlainWritesDoNotWaitForDiscard(t *testing.T) {
 	run(t, viewSpec(), func(c *nodes) {
 		c.repairAhead()
 		c.learn(c.state, 0, 1, 2, 3)
-		if err := c.write(0, helenus.Quorum, "ks", rowText(1, 5, "a")); !isWriteTimeout(err) {
-			c.Errorf("a write before the discard has ended with %v; want a timeout", err)
-		}
-		c.discardRepairTimes()
-		c.learn(c.state, 0, 1, 2, 3)
-		if err := c.write(0, helenus.Quorum, "ks", rowText(1, 5, "a")); err != nil {
-			c.Error(err)
+		for _, text := range []string{rowText(1, 5, "a"), fmt.Sprintf("partition 1 del=6/%d", time.Now().Unix())} {
+			if err := c.write(0, helenus.Quorum, "ks", text); err != nil {
+				c.Errorf("%s: %v", text, err)
+			}
 		}
 	})
 }
 
-// A batch lowers the fence of a later repair, even if its time is after that of the repair.
-func TestBatchLowersFence(t *testing.T) {
+// A batch lowers the cutoff of a later repair, even if its time is after that of the repair.
+func TestBatchLowersCutoff(t *testing.T) {
 	run(t, spec{places: "dc1/r1 dc1/r2 dc1/r3", keyspaces: map[string]string{"ks": "3"}}, func(c *nodes) {
 		planned := c.state
 		if err := c.writeWithoutLastNode("batch", planned, 1); err != nil {
@@ -204,28 +154,6 @@ func TestBatchLowersFence(t *testing.T) {
 		changes, err := c.all[0].coord.batchlog.LowerRepairs(c.Context(), c.state.Repairs)
 		if err != nil || len(changes) != 1 || changes[0].Epoch != planned.Epoch {
 			c.Errorf("got the changes %v, %v; want one with epoch %d", changes, err, planned.Epoch)
-		}
-	})
-}
-
-func TestRoundFromBeforeDiscardIsStale(t *testing.T) {
-	run(t, fourNodes, func(c *nodes) {
-		k := c.key(0)
-		proposal := c.acceptAt(0, k, "1")
-		proposal.Ballot = paxos.NewBallot((time.Now().Unix()+2*monthSeconds)*1e6, hostID(3))
-		ask := &paxos.PrepareRequest{Epoch: c.state.Epoch, BytesMax: 1 << 20,
-			Command: row.AppendCommand(nil, c.command("ks", k))}
-		c.repairAhead()
-		c.discardRepairTimes()
-		c.learn(c.state, 1)
-		for _, call := range []wire.Call{
-			{Verb: paxos.VerbPrepare, Request: ask, Timeout: time.Second},
-			{Verb: paxos.VerbProposal, Request: proposal, Timeout: time.Second},
-		} {
-			_, err := wire.Do(c.Context(), c.all[3].wire, c.all[1].target, call)
-			if replica.ReasonOf(err) != replica.ReasonStale {
-				c.Errorf("%T has ended with %v; want it to be stale", call.Request, err)
-			}
 		}
 	})
 }
@@ -253,24 +181,6 @@ func TestOldCommitHoldsPurging(t *testing.T) {
 			}
 		})
 	}
-}
-
-// Replicas would take a commit with the newer epoch for one from after the repair.
-func TestReplannedCommitLosesRepairedCells(t *testing.T) {
-	run(t, fourNodes, func(c *nodes) {
-		m := c.acceptAt(0, c.key(0), "1")
-		w := &Write{State: c.state, Mutation: row.AppendMutation(nil, m.Update),
-			Stamp: replica.Stamp{Micros: m.Newest, PaxosCommit: true}}
-		c.repairAhead()
-		c.discardRepairTimes()
-		w.moveTo(c.state)
-		if updates, err := row.Updates(
-			w.Mutation,
-		); err != nil ||
-			replica.OldestIn(c.state, m.Table, updates[0]) == m.Newest {
-			c.Errorf("the commit keeps its old cell: %v", err)
-		}
-	})
 }
 
 // A coordinator has not heard of a repair, to which the batchlog nodes have reported their batches already. They must

@@ -29,7 +29,7 @@ func (c *Coordinator) writeLate(s *meta.State, updates [][]byte, began meta.Writ
 			done(err)
 			return
 		}
-		if t := s.Schema.Table(id); t != nil && s.Outlived(t, began, c.opts.Clock.Now().UnixMilli()) {
+		if s.PurgePolicyOf(id).Expired(began, c.opts.Clock.Now().UnixMilli()) {
 			continue
 		}
 		wanted = append(wanted, update)

@@ -212,8 +212,7 @@ func TestCommitsAreMarked(t *testing.T) {
 	}
 }
 
-// Node 0 completes the proposal of node 3, which commits it again after a repair time has been discarded. Replicas
-// would take that commit for one from after the repair.
+// Node 0 completes the proposal of node 3, which commits it again after a repair has made its cells obsolete.
 func TestCompletedProposalLosesRepairedCells(t *testing.T) {
 	run(t, fourNodes, func(c *nodes) {
 		k := c.key(0)
@@ -228,8 +227,8 @@ func TestCompletedProposalLosesRepairedCells(t *testing.T) {
 			c.Fatal(err)
 		}
 		time.Sleep(soon)
+		synctest.Wait()
 		c.repairAhead()
-		c.discardRepairTimes()
 		c.learn(c.state, 0, 1, 2, 3)
 		delay(false)
 		if err := <-done; err != nil {
@@ -266,39 +265,6 @@ func TestCompactionRespectsPurgeHold(t *testing.T) {
 				c.Errorf("held = %t: a compaction has left %q", held, got)
 			}
 			hold.Release()
-		}
-	})
-}
-
-// A counter's delete is sent again without startWrite, which makes other deletes wait.
-func TestCounterDeleteWaitsForDiscard(t *testing.T) {
-	run(t, fourNodes, func(c *nodes) {
-		k, planned := c.key(0), c.state
-		c.repairAhead()
-		c.learn(c.state, 0, 1, 2, 3)
-		start := func() written {
-			done := make(written, 1)
-			w := &Write{State: planned, Consistency: helenus.Quorum, Type: helenus.WriteCounter,
-				Targets: []Target{{Keyspace: "ks", Key: keyOf(k)}}, Second: time.Now().Unix(),
-				Done: &commitWrite{done: func(err error) { done <- err }}}
-			var b row.Builder
-			b.Reset()
-			b.Begin(c.state.Schema.Find("ks", "n"), keyBytes(k))
-			b.DeletePartition(row.Deletion{Timestamp: 6, LocalTime: w.Second})
-			w.Mutation = b.Finish(nil)
-			c.all[3].coord.Write(w)
-			return done
-		}
-		if err := <-start(); !isWriteTimeout(err) {
-			c.Errorf("a delete before the discard has ended with %v; want a timeout", err)
-		}
-		done := start()
-		time.Sleep(soon)
-		synctest.Wait()
-		c.discardRepairTimes()
-		c.learn(c.state, 0, 1, 2, 3)
-		if err := <-done; err != nil {
-			c.Errorf("a delete has failed despite the discard: %v", err)
 		}
 	})
 }

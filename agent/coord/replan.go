@@ -93,10 +93,6 @@ func (c *Coordinator) retryWrite(w *Write, err error) bool {
 	c.whenNewerState(w.State, w.began+c.timeouts().Write, func(s *meta.State) {
 		if s == nil {
 			w.Err = replica.WriteTimeout(w.Consistency, w.Type, 0, 1)
-			if e, ok := errors.AsType[*helenus.Error](w.Err); ok && w.isMisdated() {
-				e.Message += " The coordinator's time is long before that of the last repair, so a deleted row " +
-					"could return. Correct its clock, and make sure that a majority of the metadata voters is up."
-			}
 			w.finish(c)
 			return
 		}
@@ -119,9 +115,6 @@ func (w *Write) moveTo(s *meta.State) (done bool) {
 	planned := w.State
 	w.State = s
 	w.Err = nil
-	if w.Stamp.PaxosCommit { // with the new epoch, replicas would no longer apply a discarded repair time to it
-		w.Mutation = replica.FilterCommit(s, w.Mutation, planned.Epoch)
-	}
 	if !hasRetired(s, w.Mutation) {
 		return false
 	}

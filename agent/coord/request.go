@@ -32,8 +32,6 @@ type Write struct {
 	// If a replica rejects the write because the partition has a conditional write with an equal or later timestamp,
 	// the coordinator raises Stamp, rewrites Mutation, and tries again.
 	Stamp replica.Stamp
-	// Second is the Unix second at which a statement has dated the tombstones in Mutation, or 0.
-	Second int64
 
 	origin  writeOrigin
 	laterBy time.Duration   // how far replicas have asked for Stamp to be raised
@@ -59,7 +57,7 @@ const (
 )
 
 // isHinted reports whether replicas that miss the write get it later. A hint for a repair would carry old data past the
-// fence of docs/design/tombstones.md.
+// cutoff of docs/design/tombstones.md.
 func (o writeOrigin) isHinted() bool { return o != fromTracing && o != fromPaxosRepair }
 
 // isDerived reports whether the write follows from something that has already happened and cannot be undone. It is
@@ -69,12 +67,6 @@ func (o writeOrigin) isDerived() bool { return o != fromClient }
 // isClientWrite reports whether the write comes straight from a statement, and is neither a replay nor a Paxos commit.
 func (w *Write) isClientWrite() bool {
 	return w.origin == fromClient && w.late.Millis == 0 && w.Type != helenus.WriteCAS
-}
-
-// isMisdated reports whether a statement's write has tombstones that a repair would seem to cover. The write waits
-// until the repair time has been discarded.
-func (w *Write) isMisdated() bool {
-	return w.Second != 0 && w.State.PrecedesRepair(w.Second) && replica.HasMisdatedTombstone(w.State, w.Mutation)
 }
 
 // isStoredHere reports whether this node has applied the write under its current plan, as the leader of a counter update

@@ -146,7 +146,7 @@ func TestOpenRoundEndsWithRepairElsewhere(t *testing.T) {
 		time.Sleep(time.Minute)
 		c.state = c.apply(c.state, createTable("ks", "other", c.table("ks").Column("v").Type.Kind))
 		whole := []token.Range{token.Whole()}
-		c.state.Watermarks = []meta.RepairWatermark{
+		c.state.RepairRecords = []meta.RepairRecord{
 			{Table: c.table("ks").ID, Times: new(token.Times).With(whole, time.Now().Unix())},
 		}
 		c.learn(c.state, 0, 1, 2, 3)
@@ -392,7 +392,7 @@ func TestRegainedRoundWithoutUpdate(t *testing.T) {
 // A round that follows the start of a repair includes a much older one, which node 2 has missed. The row of that one
 // has been deleted, and the repair releases the tombstone.
 func TestRoundIncludesPurgedRow(t *testing.T) {
-	for _, test := range []struct{ open, discarded bool }{{false, false}, {true, false}, {false, true}, {true, true}} {
+	for _, open := range []bool{false, true} {
 		run(t, fourNodes, func(c *nodes) {
 			k, whole := c.key(0), []token.Range{token.Whole()}
 			repairTime := time.Now().Unix() - 1
@@ -415,26 +415,21 @@ func TestRoundIncludesPurgedRow(t *testing.T) {
 			if err != nil || !found {
 				c.Errorf("the repair does not finish the round: %v", err)
 			}
-			if !test.open {
+			if !open {
 				c.commitAt(0, m)
 				if _, err := c.all[0].store.Cleanup(c.Context(), m.Table, nil, nil); err != nil {
 					c.Fatal(err)
 				}
 			}
 			c.state = c.apply(c.state, createTable("ks", "other", c.table("ks").Column("v").Type.Kind))
-			watermark := meta.RepairWatermark{Table: m.Table, Times: new(token.Times).With(whole, repairTime)}
-			if test.discarded { // by clocks that were 90 minutes behind
-				watermark = meta.RepairWatermark{Table: m.Table, Discarded: watermark.Times,
-					Discards: []meta.Discard{{Times: watermark.Times, RepairedIn: c.state.Epoch}}}
-			}
-			c.state.Watermarks = []meta.RepairWatermark{watermark}
+			c.state.RepairRecords = []meta.RepairRecord{{Table: m.Table, Times: new(token.Times).With(whole, repairTime)}}
 			c.learn(c.state, 0, 1, 2, 3)
 			if got := c.restoredRounds(1); got != "2=x" {
 				c.Errorf("a restore writes %q; want only row 2", got)
 			}
 			c.fetchRounds(0, 2)
 			if text, err := c.read(0, helenus.Serial, c.command("ks", k)); rowsOf(text) != "2=x" || err != nil {
-				c.Errorf("%+v: the read returned %q, %v; want only row 2", test, rowsOf(text), err)
+				c.Errorf("open: %t: the read returned %q, %v; want only row 2", open, rowsOf(text), err)
 			}
 		})
 	}
@@ -459,7 +454,7 @@ func TestRepairEndsDuringRound(t *testing.T) {
 			before := time.Now().Unix()
 			repairing := *c.apply(c.state, createTable("ks", "a", c.table("ks").Column("v").Type.Kind))
 			repaired := c.apply(&repairing, createTable("ks", "b", c.table("ks").Column("v").Type.Kind))
-			repaired.Watermarks = []meta.RepairWatermark{{Table: table, Times: new(token.Times).With(whole, before)}}
+			repaired.RepairRecords = []meta.RepairRecord{{Table: table, Times: new(token.Times).With(whole, before)}}
 			repairing.Repairs = []meta.Repair{
 				{Tables: []schema.TableID{table}, Ranges: whole, Before: before, AllReplicas: true},
 			}

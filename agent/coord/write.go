@@ -45,9 +45,6 @@ func (w *Write) hasOnePartition() bool {
 
 // startWrite plans a write with w.State and sends it. It is called again if the replicas have changed.
 func (c *Coordinator) startWrite(w *Write) {
-	if w.isMisdated() && c.retryWrite(w, errStale) {
-		return
-	}
 	if w.Consistency.IsSerial() {
 		w.Err = helenus.Invalid("You must use conditional updates for serializable writes")
 	} else {

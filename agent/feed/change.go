@@ -283,7 +283,7 @@ func (x *splitter) isPublished(id changeID) bool {
 
 // purgedBefore returns the Unix second before which a partition's tombstones may have been purged when a write arrived.
 func purgedBefore(s *meta.State, t *schema.Table, key row.Key, arrival int64) int64 {
-	return max(s.MayBePurgedBefore(t, arrival).AtPrefix(key.Prefix), min(t.PurgedBefore, arrival))
+	return s.PurgePolicy(t).MissingBefore(s.Partitioner.Token(key.Bytes), arrival)
 }
 
 // add adds a change of the current update, unless it is a copy.

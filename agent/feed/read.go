@@ -10,6 +10,7 @@ import (
 	"helenus/internal/budget"
 	"helenus/internal/cql/schema"
 	"helenus/internal/ring"
+	"helenus/internal/token"
 	"helenus/store/row"
 )
 
@@ -124,17 +125,17 @@ func (r *read) saveProgress() {
 	}
 }
 
-// purger drops what the replicas may leave out of their responses.
-func (r *read) purger() row.Purger {
+// purger drops what the replicas may leave out of their responses for a partition.
+func (r *read) purger(key row.Key) row.Purger {
 	t, now := r.command.Table, r.command.Now
-	return row.Purger{Table: t, Now: now, GCBefore: r.batch.state.MayBePurgedBefore(t, now), AnyTimestamp: true}
+	return row.Purger{Table: t, Now: now, GCBefore: token.Times{Plus: purgedBefore(r.batch.state, t, key, now)}}
 }
 
 // includesDeletion reports whether the pages of a range show that one of its deletions has been applied. Replicas do
 // not send a purgeable tombstone, so then it suffices that nothing is left for it to delete.
 func (r *read) includesDeletion(d row.Deletion) bool {
 	found := r.page.coverage
-	purgeable := d.LocalTime < r.purger().GCBefore.AtPrefix(r.deletion.key.Prefix)
+	purgeable := d.LocalTime < purgedBefore(r.batch.state, r.command.Table, r.deletion.key, r.command.Now)
 	return (found.complete && !found.missed) || (purgeable && !found.undeleted)
 }
 
@@ -304,7 +305,7 @@ func (r *targetReader) includes(c *change, current *row.Row, covering row.Deleti
 	if merged == nil || (current != nil && merged.Equal(current)) {
 		return true
 	}
-	before, after := r.purger(), r.purger()
+	before, after := r.purger(c.key), r.purger(c.key)
 	if current, merged = before.Row(c.key, current), after.Row(c.key, merged); current == nil || merged == nil {
 		return current == merged
 	}

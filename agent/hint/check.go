@@ -39,16 +39,8 @@ func (d *delivery) checkDropped(s *meta.State, rec record, kept []byte, now time
 
 // mayDrop reports whether a hint's update of one partition is obsolete, or could bring back deleted data.
 func mayDrop(s *meta.State, t *schema.Table, key []byte, rec record, now time.Time) bool {
-	graceMillis := 1000 * min(int64(rec.grace), int64(t.Options.GCGraceSeconds))
-	at := s.Partitioner.Token(key)
-	switch {
-	case isPaxosTable(t): // the record of a round is of no use without the round's update
-	case rec.epoch < s.FenceAt(t.ID, at):
-	case rec.epoch == 0 && rec.created < 1000*s.PaxosFloorAt(t.ID, at): // the repair time, or a discarded one
-	case rec.created < 1000*t.PurgedBefore:
-	case rec.created+graceMillis <= now.UnixMilli() && s.GCMode(t) != schema.GCRepair:
-	default:
-		return false
+	if isPaxosTable(t) { // the record of a round is of no use without the round's update
+		return true
 	}
-	return true
+	return s.PurgePolicy(t).IsDispensable(s.Partitioner.Token(key), rec.began(), int64(rec.grace), now.UnixMilli())
 }

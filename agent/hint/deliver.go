@@ -288,8 +288,9 @@ func (d *delivery) deliverablePart(s *meta.State, rec record, now time.Time) (mu
 			rounds++
 			continue
 		}
-		expired := s.GCMode(t) != schema.GCRepair && rec.created+int64(rec.grace)*1000 < now.UnixMilli()
-		if expired || s.Outlived(t, rec.began(), now.UnixMilli()) {
+		policy := s.PurgePolicy(t)
+		expired := !policy.WaitsForRepair() && rec.created+int64(rec.grace)*1000 < now.UnixMilli()
+		if expired || policy.Expired(rec.began(), now.UnixMilli()) {
 			h.mu.Lock()
 			h.markLocked(d.q, id, now)
 			h.mu.Unlock()
@@ -304,12 +305,7 @@ func (d *delivery) deliverablePart(s *meta.State, rec record, now time.Time) (mu
 	case len(kept) < count:
 		rec.mutation = row.AppendMutation(nil, kept...)
 	}
-	still, refused, err := replica.FilterLateWrite(s, rec.mutation, rec.began())
-	if refused > 0 && s.LatestRepairTime() > now.Unix() {
-		// The repair's time is in the future, so it comes from a wrong clock and cannot be trusted. Keep the hint until
-		// that time has been discarded.
-		return nil, true
-	}
+	still, _, err := replica.FilterLateWrite(s, rec.mutation, rec.began())
 	return still, replica.ReasonOf(err) == replica.ReasonRepair
 }
 

@@ -300,10 +300,9 @@ func gcGraces(s *meta.State, mutation []byte) (g graces) {
 			return graces{}
 		}
 		if t := s.Schema.Table(id); t != nil && !isPaxosTable(t) {
-			seconds := uint32(t.Options.GCGraceSeconds)
-			if s.GCMode(t) == schema.GCRepair {
-				// the hint does not expire by age; it is dropped only once a repair has covered it
-				seconds = math.MaxUint32
+			seconds := uint32(math.MaxUint32) // the hint is dropped only once a repair has covered it
+			if lifetime, expires := s.PurgePolicy(t).LateWriteLifetime(); expires {
+				seconds = uint32(lifetime)
 			}
 			if g.count == 0 || seconds < g.least {
 				g.least = seconds

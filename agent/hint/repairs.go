@@ -15,7 +15,7 @@ import (
 
 // lowerRepairs keeps running repairs from invalidating the hints and logged batches on this node. When a repair
 // completes, replicas reject hints and replayed batches from before it. That is harmless if the repair has delivered
-// the same data, but a hint may be the only copy of its write. So lowerRepairs moves the time and the fence of each
+// the same data, but a hint may be the only copy of its write. So lowerRepairs moves the time and the cutoff of each
 // affected repair back to before the oldest write that this node holds for the repair's replicas.
 func (h *Hints) lowerRepairs(ctx context.Context) {
 	if h.opts.Commit == nil || !h.lowering.CompareAndSwap(false, true) {
@@ -38,7 +38,7 @@ func (h *Hints) lowerRepairs(ctx context.Context) {
 			err = errors.Join(err, h.commitAll(ctx, changes))
 		}
 		if err != nil {
-			h.opts.Log.Info("cannot lower a repair's watermark for local hints or batches; retrying", "error", err)
+			h.opts.Log.Info("cannot lower a repair's time for local hints or batches; retrying", "error", err)
 			return
 		}
 		if isFirstScan {

@@ -377,7 +377,7 @@ func taken(mu *sync.Mutex, list *[]string) string {
 func (s *story) repair(d *datadriven.TestData) {
 	switch d.Cmd {
 	case "discard":
-		s.apply(meta.DiscardRepairTimes{After: s.now().Unix()})
+		s.apply(meta.DiscardRepairTimes{Now: s.now().Unix()})
 	case "spare":
 		s.spares.Store(true)
 	case "repaired":

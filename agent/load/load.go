@@ -25,7 +25,6 @@ import (
 	"helenus/internal/ring"
 	"helenus/internal/token"
 	"helenus/store"
-	"helenus/store/row"
 	"helenus/store/transfer"
 )
 
@@ -34,7 +33,6 @@ const (
 	fetchesMax        = 8  // replicas that fetch one upload at a time
 	liveCheckInterval = time.Second
 	resumeInterval    = 10 * time.Second // at which the leader looks for grace periods that have passed
-	farScanInterval   = 30 * time.Second // at which each node looks for timestamps in the row.FarFuture
 	// A load that adds SSTables records that it is active every activeSeconds. It counts as abandoned once it has not
 	// done so for abandonedSeconds.
 	activeSeconds, abandonedSeconds = 600, 3600
@@ -57,7 +55,8 @@ type load struct {
 	// keepsOwned adds SSTables only to this node if it replicates all their partitions. The other replicas then import
 	// their own snapshots, and sending each snapshot to all of them would multiply the data.
 	keepsOwned bool
-	began      bool // the load is recorded, and SSTables may have been added
+	announced  int64 // see report.LoadRequest.Oldest
+	began      bool  // the load is recorded, and SSTables may have been added
 }
 
 // localLoad returns a load of this node's own files. A repeated command gets the same name, so it ends the load that a
@@ -142,8 +141,8 @@ func isNodeLocal(p *ring.Placement) bool {
 	return local
 }
 
-// checkData returns an error if staged SSTables must not be added to a table now.
-func (a *Loader) checkData(l loadTarget, staged *transfer.Staging) error {
+// checkData returns an error if SSTables of some age must not be added to a table now.
+func (a *Loader) checkData(l loadTarget, age transfer.Age) error {
 	s := a.opts.Members.State()
 	t := s.Schema.Table(l.def.ID)
 	// A client would otherwise report success although its earlier uploads are gone.
@@ -154,8 +153,7 @@ func (a *Loader) checkData(l loadTarget, staged *transfer.Staging) error {
 	if l.bringBackDeleted {
 		return nil
 	}
-	now := a.opts.Clock.Now().Unix()
-	if err := staged.CheckAge(s.ImportableFrom(t, now), now+meta.PurgeMargin); err != nil {
+	if err := age.Check(s.PurgePolicy(t).Importable(a.opts.Clock.Now().Unix())); err != nil {
 		return report.Errorf(report.Invalid, "%v", err)
 	}
 	return nil
@@ -191,10 +189,11 @@ func (a *Loader) planLoad(ctx context.Context, r report.LoadPlanRequest) (report
 		return report.LoadPlan{}, err
 	}
 	_, _, err = a.replicas(l)
-	now := a.opts.Clock.Now().Unix()
-	return report.LoadPlan{Partitioner: l.state.Partitioner.Name(), Version: tableVersion(l.state, l.def),
-		Schema: codec.Append(nil, l.def), Recorded: l.state.RecordsLoads(l.def),
-		ImportableFrom: l.state.ImportableFrom(l.def, now), ImportableUntil: now + meta.PurgeMargin}, err
+	policy := l.state.PurgePolicy(l.def)
+	plan := report.LoadPlan{Partitioner: l.state.Partitioner.Name(), Version: tableVersion(l.state, l.def),
+		Schema: codec.Append(nil, l.def), Recorded: policy.RecordsLoads()}
+	plan.ImportableFrom, plan.ImportableUntil = policy.Importable(a.opts.Clock.Now().Unix())
+	return plan, err
 }
 
 // load receives an upload, and returns when it is durable on all its replicas. After an error, some may have it.
@@ -215,8 +214,8 @@ func (a *Loader) load(ctx context.Context, r report.LoadRequest) (_ report.Empty
 	if err != nil {
 		return report.Empty{}, err
 	}
-	x := &load{name: uploadName(r.Load), loadSpec: loadSpec{keyspace: r.Keyspace, table: r.Table, staged: r.Staged,
-		version: r.Version, bringBackDeleted: r.BringBackDeleted}}
+	x := &load{name: uploadName(r.Load), announced: r.Oldest, loadSpec: loadSpec{keyspace: r.Keyspace, table: r.Table,
+		staged: r.Staged, version: r.Version, bringBackDeleted: r.BringBackDeleted}}
 	if err = a.receive(in, r); err == nil {
 		err = a.add(ctx, x, in.Staging(), func() error { return a.opts.Store.Ingest(ctx, in) })
 	}
@@ -263,11 +262,11 @@ type route struct {
 }
 
 // route checks staged SSTables and chooses their replicas, as of the current metadata.
-func (a *Loader) route(ctx context.Context, x *load, staged *transfer.Staging) (to route, err error) {
+func (a *Loader) route(ctx context.Context, x *load, staged *transfer.Staging, age transfer.Age) (to route, err error) {
 	if to.loadTarget, err = a.loadTarget(ctx, x.loadSpec, 0); err != nil {
 		return to, err
 	}
-	if err := a.checkData(to.loadTarget, staged); err != nil {
+	if err := a.checkData(to.loadTarget, age); err != nil {
 		return to, err
 	}
 	if x.keepsOwned {
@@ -292,37 +291,54 @@ func (a *Loader) route(ctx context.Context, x *load, staged *transfer.Staging) (
 // add adds staged SSTables to their table. ingest adds all of them to this node's store. After an error, some replicas
 // may have them.
 func (a *Loader) add(ctx context.Context, x *load, staged *transfer.Staging, ingest func() error) error {
-	// The checks come first, so that a load that is refused does not suspend purging.
-	to, err := a.route(ctx, x, staged)
+	age, err := staged.Age()
 	if err != nil {
 		return err
 	}
-	if err := a.beginLoad(ctx, x, to.def); err != nil {
+	// The checks come first, so that a load that is refused does not hold back purging.
+	to, err := a.route(ctx, x, staged, age)
+	if err != nil {
+		return err
+	}
+	if err := a.beginLoad(ctx, x, to.def, age); err != nil {
 		return err
 	}
 	// Each replica waits for the epoch of the route before it adds anything, so that epoch must include the load.
 	if to.state != a.opts.Metadata.State() {
-		if to, err = a.route(ctx, x, staged); err != nil {
+		if to, err = a.route(ctx, x, staged, age); err != nil {
 			return err
 		}
 	}
-	if to.nodes != nil {
-		keep, err := a.distribute(ctx, to, staged)
-		if err != nil || !keep {
+	keep := to.nodes == nil
+	if !keep {
+		if keep, err = a.distribute(ctx, to, staged); err != nil {
 			return err
 		}
 	}
-	return a.ingestLoaded(to.loadTarget, staged, ingest)
+	if keep {
+		if err := a.ingestLoaded(to.loadTarget, age, ingest); err != nil {
+			return err
+		}
+	}
+	// Another command may have ended the load meanwhile. Its grace period must begin after the SSTables were added, or a
+	// repair that has missed them could lift its cap.
+	return a.beginLoad(ctx, x, to.def, age)
 }
 
-// beginLoad records a load in the metadata, unless that was done recently. This node has applied it on return.
-func (a *Loader) beginLoad(ctx context.Context, x *load, t *schema.Table) error {
-	s, now := a.opts.Metadata.State(), a.opts.Clock.Now().Unix()
-	if !s.RecordsLoads(t) {
+// beginLoad records a load in the metadata, unless that was done recently and for data that is as old. This node has
+// applied it on return.
+func (a *Loader) beginLoad(ctx context.Context, x *load, t *schema.Table, age transfer.Age) error {
+	policy := a.opts.Metadata.State().PurgePolicyOf(t.ID)
+	if !policy.RecordsLoads() {
 		return nil
 	}
-	if known := s.LoadsOf(t.ID).Find(x.name); known == nil || now-known.Active >= activeSeconds {
-		if _, err := a.opts.Metadata.Commit(ctx, meta.BeginLoad{Table: t.ID, Name: x.name, Now: now}); err != nil {
+	begin := meta.BeginLoad{Table: t.ID, Name: x.name, Now: a.opts.Clock.Now().Unix()}
+	if _, until := policy.Importable(begin.Now); age.IsKnown(until) {
+		begin.Oldest = max(0, min(age.Oldest(), cmp.Or(x.announced, meta.Never)))
+	}
+	known, isRunning := policy.RunningLoad(x.name)
+	if !isRunning || begin.Oldest < known.Cap || begin.Now-known.Active >= activeSeconds {
+		if _, err := a.opts.Metadata.Commit(ctx, begin); err != nil {
 			return report.Errorf(report.Conflict, "cannot record the load into table %s: %v", t.QualifiedName(), err)
 		}
 	}
@@ -332,13 +348,13 @@ func (a *Loader) beginLoad(ctx context.Context, x *load, t *schema.Table) error 
 
 // endLoad ends the load with a name, or all loads of the table if that is empty.
 func (a *Loader) endLoad(ctx context.Context, t *schema.Table, name string) error {
-	if s := a.opts.Members.State(); !s.RecordsLoads(t) && s.LoadsOf(t.ID) == nil {
+	if p := a.opts.Members.State().PurgePolicy(t); !p.RecordsLoads() && len(p.RunningLoads()) == 0 {
 		return nil
 	}
 	end := meta.EndLoad{Table: t.ID, Name: name, Now: a.opts.Clock.Now().Unix()}
 	if _, err := a.opts.Metadata.Commit(ctx, end); err != nil {
-		return report.Errorf(report.Conflict, "cannot record the end of the load into table %s, which purges no "+
-			"tombstones until you run %s: %v", t.QualifiedName(), EndCommand(t), err)
+		return report.Errorf(report.Conflict, "cannot record the end of the load into table %s, which holds back "+
+			"purging until you run %s: %v", t.QualifiedName(), EndCommand(t), err)
 	}
 	return nil
 }
@@ -364,7 +380,6 @@ func (a *Loader) Controllers() []job.Controller {
 	return []job.Controller{
 		{Kind: "offline restore", OnNode: a.loadRestores},
 		{Kind: "resume purging", OnLeader: a.resumePurging, Interval: resumeInterval, Idle: isIdle},
-		{Kind: "record far timestamps", OnNode: a.recordFarTimestamps, Interval: farScanInterval},
 	}
 }
 
@@ -378,29 +393,9 @@ func (a *Loader) resumePurging(ctx context.Context, s *meta.State) error {
 	return err
 }
 
-// recordFarTimestamps records which of this node's tables have timestamps in the row.FarFuture. Their tombstones are kept
-// until then, so a delay is harmless.
-func (a *Loader) recordFarTimestamps(ctx context.Context, s *meta.State) error {
-	for _, info := range a.opts.Store.Tables() {
-		if info.MaxTimestamp < row.FarFuture || !s.NeedsRecordFarTimestamps(info.Table.ID) {
-			continue
-		}
-		if _, err := a.opts.Metadata.Commit(ctx, meta.RecordFarTimestamps{Table: info.Table.ID}); err != nil {
-			return err
-		}
-		a.opts.Log.Info("found a timestamp after the year 2286; loads will need a TRUNCATE or --bring-back-deleted",
-			"table", info.Table.QualifiedName(), "timestamp", info.MaxTimestamp)
-	}
-	return nil
-}
-
 // Abandoned returns the names of a table's loads that have neither ended nor been active recently.
 func Abandoned(s *meta.State, t *schema.Table, now time.Time) (names []string) {
-	loads := s.LoadsOf(t.ID)
-	if loads == nil {
-		return nil
-	}
-	for _, l := range loads.Running {
+	for _, l := range s.PurgePolicy(t).RunningLoads() {
 		if now.Unix()-l.Active > abandonedSeconds {
 			names = append(names, l.Name)
 		}
@@ -483,15 +478,19 @@ func (a *Loader) fetchLoad(ctx context.Context, r report.LoadFetchRequest) (repo
 			if err := checkReceived(in); err != nil {
 				return err
 			}
-			return a.ingestLoaded(l, in.Staging(), func() error { return a.opts.Store.Ingest(ctx, in) })
+			age, err := in.Staging().Age()
+			if err != nil {
+				return err
+			}
+			return a.ingestLoaded(l, age, func() error { return a.opts.Store.Ingest(ctx, in) })
 		},
 	}, nil, nil)
 }
 
 // ingestLoaded adds staged SSTables to this node's table by calling ingest. The store rejects them if the table is
 // truncated after the check here. It fails if the replicas have changed since they were chosen.
-func (a *Loader) ingestLoaded(l loadTarget, staged *transfer.Staging, ingest func() error) error {
-	if err := a.checkData(l, staged); err != nil {
+func (a *Loader) ingestLoaded(l loadTarget, age transfer.Age, ingest func() error) error {
+	if err := a.checkData(l, age); err != nil {
 		return err
 	}
 	err := a.opts.Replica.AsWrite(l.planned, l.def, func() error {
@@ -500,9 +499,8 @@ func (a *Loader) ingestLoaded(l loadTarget, staged *transfer.Staging, ingest fun
 		if err != nil {
 			return err
 		}
-		// Without the suspension, a compaction could purge these tombstones at once.
-		s := a.opts.Metadata.State()
-		if s.RecordsLoads(t) && !s.PurgingSuspended(t.ID) {
+		// Without the cap, a compaction could purge these tombstones at once.
+		if !a.opts.Metadata.State().PurgePolicy(t).Protects(age.Oldest()) {
 			return report.Errorf(report.Conflict, "the load into table %s is not recorded, or was ended: run the "+
 				"command again", t.QualifiedName())
 		}

@@ -55,14 +55,15 @@ func (a *Loader) loadLocalFiles(
 	}
 	o.Admit = func(staged *transfer.Staging, ingest func() error) error { return a.add(ctx, x, staged, ingest) }
 	err := stage(o)
+	_, isRunning := a.opts.Members.State().PurgePolicy(t).RunningLoad(x.name)
 	switch {
-	case a.opts.Members.State().LoadsOf(t.ID).Find(x.name) == nil && !x.began:
+	case !isRunning && !x.began:
 		return err // nothing was added
 	case err == nil:
 		return a.endLoad(ctx, t, x.name)
 	}
 	// The load stays unfinished, because the rest may have rows that the imported tombstones delete.
-	return fmt.Errorf("%w. The table purges no tombstones until an import or refresh succeeds on this node, or "+
+	return fmt.Errorf("%w. The load holds back purging until an import or refresh succeeds on this node, or "+
 		"you run %s", err, EndCommand(t))
 }
 

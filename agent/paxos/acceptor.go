@@ -9,7 +9,6 @@
 package paxos
 
 import (
-	"cmp"
 	"errors"
 	"time"
 
@@ -246,8 +245,8 @@ func (s *prepareOp) read(mode store.ReadMode) error {
 		}
 		if same {
 			s.after = record{}
-			// Checks before the read would miss a change that is applied during it.
-			return cmp.Or(s.checkDrops(), checkPlanned(o.States.State(), s.m.Epoch))
+			// A check before the read would miss a change that is applied during it.
+			return s.checkDrops()
 		}
 	}
 	return helenus.Errorf(helenus.CodeOverloaded,
@@ -310,7 +309,7 @@ func (s *prepareOp) readRows(mode store.ReadMode) error {
 			Data:            true,
 			MessageBytesMax: s.a.opts.Replica.MessageBytesMax(s.q),
 			BytesMax:        s.m.BytesMax,
-			GCBefore:        s.a.opts.States.State().GCBefore(c.Table, c.Now),
+			GCBefore:        s.a.opts.States.State().PurgePolicy(c.Table).Horizon(c.Now),
 			TombstonesMax:   s.a.opts.Replica.TombstonesMax(),
 		})
 	})

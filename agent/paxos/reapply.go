@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 
+	"helenus/agent/replica"
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
 	"helenus/store"
@@ -92,7 +93,7 @@ func (a *Acceptor) appliedUpdates(
 		var update []byte
 		switch {
 		case r.hasCurrentUpdate(s, id, key, now):
-			update = bytes.Clone(r.unrepairedUpdate(s, id, key))
+			update = bytes.Clone(replica.WithoutRepairedCells(s, id, key, r.update))
 		case r.applied.After(r.accepted) && r.applied.After(a.floor(s, id, key)) && !a.isVoter(s, id, key):
 			update = a.opts.Ledger.reopen(id, key, r.applied, now)
 		default:

@@ -25,8 +25,12 @@ type history struct {
 	table  *schema.Table
 	states []*meta.State // the last one is current
 	now    int64         // what the clocks show, in Unix seconds
-	round  record
-	cells  []writtenCell
+	skew   int64         // by which the clocks are wrong, unless hasFarJumps
+	// hasFarJumps is set if clocks may be wrong by more than the fault model allows. A round may then keep cells whose
+	// tombstones were purged before a discard.
+	hasFarJumps bool
+	planned     meta.Epoch // the least epoch of the nodes that handle the newest round
+	cells       []writtenCell
 }
 
 // writtenCell is the cell that a round has added.
@@ -74,8 +78,8 @@ func (h *history) keeps(s *meta.State, c writtenCell) bool {
 	var b row.Builder
 	b.Reset()
 	must(h.t, rowtest.ParseInto(&b, h.table, fmt.Sprintf("partition a\nrow v=1@%d", c.time*1e6)))
-	r := record{planned: h.round.planned, update: only(b.Finish(nil))}
-	return !c.dropped && replica.OldestIn(s, h.table.ID, r.unrepairedUpdate(s, h.table.ID, []byte("a"))) == c.time*1e6
+	kept := replica.WithoutRepairedCells(s, h.table.ID, []byte("a"), only(b.Finish(nil)))
+	return !c.dropped && replica.OldestIn(s, h.table.ID, kept) == c.time*1e6
 }
 
 // write runs a round whose coordinator may have old metadata.
@@ -83,7 +87,7 @@ func (h *history) write() {
 	s := h.state()
 	m := Proposal{Epoch: h.stateSince(0).Epoch, Table: h.table.ID, Key: []byte("a"), Newest: h.now * 1e6}
 	if m.checkRepairs(s) != nil {
-		if m.Epoch == s.Epoch && s.LatestRepairTime() <= h.now {
+		if s.FutureRepairTime(h.now) == 0 {
 			h.t.Fatal("a round is rejected although no repair time is in the future")
 		}
 		return
@@ -92,7 +96,10 @@ func (h *history) write() {
 		h.cells[i].dropped = !h.keeps(s, c)
 	}
 	h.cells = append(h.cells, writtenCell{time: h.now})
-	h.round.planned = m.Epoch
+	h.planned = m.Epoch
+	if h.hasFarJumps { // a node that has yet to hear of a discard would leave the new cell out
+		h.planned = s.Epoch
+	}
 }
 
 func (h *history) step() {
@@ -101,9 +108,15 @@ func (h *history) step() {
 	case 0, 1:
 		h.now += span
 	case 2:
-		h.now -= span
+		if h.hasFarJumps {
+			h.now -= span
+			break
+		}
+		skew := (h.rand.Int64N(3) - 1) * meta.PurgeMargin / 2
+		h.now += skew - h.skew
+		h.skew = skew
 	case 3:
-		h.apply(meta.DiscardRepairTimes{After: h.now})
+		h.apply(meta.DiscardRepairTimes{Now: h.now})
 	case 4, 5:
 		h.write()
 	default:
@@ -116,14 +129,14 @@ func (h *history) step() {
 }
 
 func (h *history) check() {
-	purged := h.state().GCBefore(h.table, h.now).Most()
+	purged := h.state().PurgePolicy(h.table).Horizon(h.now).Most()
 	for i := range h.cells {
 		c := &h.cells[i]
 		c.released = c.released || c.time < purged
-		if c.released && h.keeps(h.state(), *c) {
+		if c.released && !h.hasFarJumps && h.keeps(h.state(), *c) {
 			h.t.Fatal("a round has a cell whose tombstone may be purged")
 		}
-		if !c.finished && !h.keeps(h.stateSince(h.round.planned), *c) {
+		if !c.finished && !h.keeps(h.stateSince(h.planned), *c) {
 			h.t.Fatal("a round has lost a cell that no repair has seen")
 		}
 	}
@@ -132,10 +145,10 @@ func (h *history) check() {
 // A round must lose the cells whose tombstones may have been purged, and no others that the tables may lack.
 func TestRandomRoundHistories(t *testing.T) {
 	a, table := newAcceptor(t)
-	for seed := range uint64(500) {
+	for seed := range uint64(1000) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			h := &history{t: t, rand: rand.New(rand.NewPCG(seed, 0)), table: table, now: 20_000 * day,
-				states: []*meta.State{a.opts.States.State()}}
+				states: []*meta.State{a.opts.States.State()}, hasFarJumps: seed%2 == 0}
 			for range 50 {
 				h.step()
 				h.check()
@@ -175,13 +188,13 @@ func TestOldCellsBesideDroppedColumn(t *testing.T) {
 			must(t, err)
 			return string(out)
 		}
-		r := record{planned: h.state().Epoch, update: update(c.written)}
+		written := update(c.written)
 		h.apply(ddl.DropColumns{Keyspace: "ks", Table: "t", Names: []string{"w"}, Micros: dropped * 1e6})
 		h.beginRepair()
 		h.apply(meta.EndRepair{ID: meta.RepairID{1}, Success: true})
 
-		got, want := text(r.unrepairedUpdate(h.state(), table.ID, []byte("a"))), text(update(c.kept))
-		if got != want {
+		got := text(replica.WithoutRepairedCells(h.state(), table.ID, []byte("a"), written))
+		if want := text(update(c.kept)); got != want {
 			t.Errorf("a round with%s keeps\n%s, want\n%s", c.written, got, want)
 		}
 	}

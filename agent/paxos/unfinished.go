@@ -175,7 +175,7 @@ func (l *Ledger) NewestRounds(
 		if !r.hasCurrentUpdate(s, table, key, now) || (!r.open() && which == OpenRounds) {
 			return true, nil
 		}
-		return true, visit(table, s.Partitioner.Token(key), r.unrepairedUpdate(s, table, key))
+		return true, visit(table, s.Partitioner.Token(key), replica.WithoutRepairedCells(s, table, key, r.update))
 	})
 	return err
 }
@@ -183,13 +183,13 @@ func (l *Ledger) NewestRounds(
 // hasCurrentUpdate reports whether the record has the update of its newest round, and no TRUNCATE, repair or purge has
 // made it wrong to write that update. now is in Unix seconds.
 func (r *record) hasCurrentUpdate(s *meta.State, table schema.TableID, key []byte, now int64) bool {
-	t, at := s.Schema.Table(table), s.Partitioner.Token(key)
+	at := s.Partitioner.Token(key)
 	switch {
 	case s.Retired(table), len(r.update) == 0, r.ballot() != r.accepted,
 		r.accepted.Micros() <= s.PaxosFloorAt(table, at)*1e6:
 		return false
 	}
-	return r.open() || min(r.accepted.Micros(), r.newest)/1e6 > s.MayBePurgedBefore(t, now).At(at)
+	return r.open() || min(r.accepted.Micros(), r.newest)/1e6 > s.PurgePolicyOf(table).MissingBefore(at, now)
 }
 
 func (w *ledgerScan) row(table schema.TableID, key []byte, r *record) (goOn bool, err error) {
@@ -238,7 +238,7 @@ func (w *ledgerScan) deleteObsolete() error {
 // floor returns the ballot up to which a partition's rows in system.paxos may be deleted, because a repair has
 // established that every replica applied those rounds. Ballots up to the floor are no longer promised or accepted. The
 // floor comes from the metadata, so replicas at the same epoch agree on it. It never decreases, even if a repair
-// watermark is discarded.
+// time is discarded.
 func (a *Acceptor) floor(s *meta.State, table schema.TableID, key []byte) Ballot {
 	if proven := s.PaxosFloorAt(table, a.opts.Partitioner.Token(key)); proven > 0 {
 		return types.TimeUUIDFromMicros(proven*1e6, [8]byte{})
@@ -246,13 +246,13 @@ func (a *Acceptor) floor(s *meta.State, table schema.TableID, key []byte) Ballot
 	return Ballot{}
 }
 
-// applyRepairs adjusts a response for completed and running repairs. The repair watermark is the time up to which all
+// applyRepairs adjusts a response for completed and running repairs. The repair time is the time up to which all
 // replicas are known to have the same data. The update of an older round is removed from the response, so that no
 // coordinator proposes it again. Its rows are either in the table already, or were deleted by a tombstone that may have
 // been purged since.
 func (a *Acceptor) applyRepairs(reply *PrepareResponse, table schema.TableID, key []byte, r *record) {
 	s := a.opts.States.State()
-	if len(s.Watermarks)+len(s.Repairs) == 0 {
+	if len(s.RepairRecords)+len(s.Repairs) == 0 {
 		return
 	}
 	at, now := a.opts.Partitioner.Token(key), a.opts.Clock.Now().Unix()
@@ -265,16 +265,16 @@ func (a *Acceptor) applyRepairs(reply *PrepareResponse, table schema.TableID, ke
 		reply.Open = false
 	}
 	if len(reply.Update) > 0 {
-		reply.Update = r.unrepairedUpdate(s, table, key)
+		reply.Update = replica.WithoutRepairedCells(s, table, key, r.update)
 	}
-	// The watermark is reported as the newest timestamp, so that a coordinator whose clock is slow passes MayWrite.
+	// The repair time is reported as the newest timestamp, so that a coordinator whose clock is slow passes MayWrite.
 	if repaired := max(s.RepairedAt(table, at), s.RepairingBefore(table, at)); repaired > 0 && repaired <= now {
 		reply.Newest = max(reply.Newest, repaired*1e6)
 	}
 }
 
 // latest returns the ballot that a new ballot must exceed. It is the latest of three: the stored round, the partition's
-// floor, and the watermark that a running repair will set.
+// floor, and the repair time that a running repair will set.
 func (a *Acceptor) latest(table schema.TableID, key []byte, r *record) Ballot {
 	s := a.opts.States.State()
 	latest := a.floor(s, table, key)

@@ -243,7 +243,9 @@ func (r *cellsRun) Partitions(ps row.Partitions) error {
 }
 
 // GCBefore implements row.Horizon.
-func (r *cellsRun) GCBefore() token.Times { return r.State.GCBefore(r.Command.Table, r.Command.Now) }
+func (r *cellsRun) GCBefore() token.Times {
+	return r.State.PurgePolicy(r.Command.Table).Horizon(r.Command.Now)
+}
 
 // ReadDone implements coord.ReadOwner.
 func (r *cellsRun) ReadDone(read *Read) {
@@ -353,9 +355,6 @@ func (r *cellsRun) build(counters bool, micros int64) ([]byte, error) {
 			if !counters && !r.conditional() {
 				if err := m.setTimestamp(c.Timestamp); err != nil {
 					return nil, err
-				}
-				if c.Value != nil {
-					r.x.noteIfBackdated(m.plan.table, c.Timestamp)
 				}
 			}
 			if err := cmp.Or(m.change(c), m.checkInput(r.x)); err != nil {

@@ -13,19 +13,12 @@ import (
 	"helenus/agent/security/audit"
 	"helenus/agent/security/auth"
 	"helenus/internal/assert"
-	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/metrics"
 	"helenus/internal/token"
 )
 
-// BackdatedWrites records that tables have received backdated writes; see meta.Backdating.
-type BackdatedWrites interface {
-	// Add must not block.
-	Add(table schema.TableID)
-}
-
-// Options configure an Engine. Auth, Audit, Backdated, Panics, Statements, Zone and FullDisks are optional.
+// Options configure an Engine. Auth, Audit, Panics, Statements, Zone and FullDisks are optional.
 type Options struct {
 	Coordinator Coordinator
 	Metadata    Metadata
@@ -43,9 +36,8 @@ type Options struct {
 	Describe Describer
 	// Auth knows the permissions of roles. If it is nil, there is no authentication, and every client may do everything
 	// except manage roles.
-	Auth      *auth.Guard
-	Audit     *audit.Log
-	Backdated BackdatedWrites
+	Auth  *auth.Guard
+	Audit *audit.Log
 	// PreparedBytesMax limits the memory for prepared statements. The least recently used
 	// are removed first.
 	PreparedBytesMax int

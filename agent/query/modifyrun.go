@@ -344,7 +344,6 @@ func (m *modifyRun) send(mutation []byte, done coord.WriteOwner) {
 	}
 	x.write = Write{Mutation: mutation, State: x.state, Targets: m.targets,
 		Consistency: x.req.Params.Consistency, Type: m.kind, Trace: x.req.Trace, Done: done}
-	x.write.Second = max(x.nowSeconds, x.started.Unix()-pastNowSecondsMax) // checkPastNow handles an earlier time
 	if m.usesNodeTimestamp {
 		x.write.Stamp.Micros = x.timestamp
 	}
@@ -526,9 +525,6 @@ func (m *modifyRun) evaluateTimes(x *execution, p *modifyPlan) error {
 		}
 		m.usesNodeTimestamp = m.usesNodeTimestamp || (m.timestamp == x.timestamp && !x.req.Params.HasTimestamp &&
 			!p.counters)
-		if p.verb != verbDelete {
-			x.noteIfBackdated(p.table, m.timestamp)
-		}
 	}
 	m.ttl = p.table.Options.DefaultTTLSeconds
 	if p.ttl == nil {
@@ -554,21 +550,6 @@ func (m *modifyRun) setTimestamp(micros int64) error {
 		return helenus.Invalid("Out of bound timestamp, must be in [%d, %d]", row.NoTimestamp+1, int64(1<<63-1))
 	}
 	return m.x.guardTimestamp(m.plan.table.Name, micros)
-}
-
-// backdatedSeconds is the age from which a write's timestamp is not explained by its delay and the clocks' errors.
-const backdatedSeconds = 60
-
-// noteIfBackdated reports a value that a purged tombstone may have hidden, given its timestamp. Deletions need no such
-// report, because it makes no difference if a tombstone hides them.
-func (x *execution) noteIfBackdated(t *schema.Table, micros int64) {
-	opts := &x.engine.opts
-	if opts.Backdated == nil || micros/1e6 >= x.nowSeconds-backdatedSeconds {
-		return
-	}
-	if x.state.NeedsRecordBackdating(t, micros, opts.Now().Unix()) {
-		opts.Backdated.Add(t.ID)
-	}
 }
 
 // setTTL sets a TTL that the client has chosen.

@@ -422,7 +422,9 @@ func (r *selectRun) consume(x *execution, ps row.Partitions) error {
 }
 
 // GCBefore implements row.Horizon.
-func (r *selectRun) GCBefore() token.Times { return r.x.state.GCBefore(r.command.Table, r.command.Now) }
+func (r *selectRun) GCBefore() token.Times {
+	return r.x.state.PurgePolicy(r.command.Table).Horizon(r.command.Now)
+}
 
 // isFull reports whether the page must end. It is called before each further row.
 func (r *selectRun) isFull() bool { return r.hasNextPage || r.rows >= r.rowsMax }

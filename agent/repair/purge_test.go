@@ -72,21 +72,25 @@ func TestReleasedTombstonesAreFlushed(t *testing.T) {
 	}
 }
 
-// withoutGrace is the metadata of a node that purges as release 0.4.0 does.
+func setGrace(seconds string) meta.Change {
+	return ddl.AlterTableOptions{Keyspace: "ks", Table: "t",
+		Properties: []ddl.Property{{Name: "gc_grace_seconds", Text: seconds}}}
+}
+
+// withoutGrace is the metadata of a node that behaves as if it had compacted while gc_grace_seconds was 1.
 type withoutGrace struct{ metadataOf }
 
 // State implements meta.Source.
 func (m withoutGrace) State() *meta.State {
-	s, err := meta.Apply(m.metadataOf.State(), ddl.AlterTableOptions{Keyspace: "ks", Table: "t",
-		Properties: []ddl.Property{{Name: "gc_grace_seconds", Text: "1"}}})
+	s, err := meta.Apply(m.metadataOf.State(), setGrace("1"))
 	if err != nil {
 		m.Fatal(err)
 	}
 	return s
 }
 
-// A replica of release 0.4.0 leaves out tombstones that the others still keep. Repairs must finish all the same,
-// deliver the other differences, and report no loss.
+// After gc_grace_seconds was raised, one replica lacks tombstones that the others still keep. Repairs must finish all
+// the same, deliver the other differences, and report no loss.
 func TestReplicasDisagreeAboutPurging(t *testing.T) {
 	run(t, 3, func(c *nodes) {
 		now := time.Now()
@@ -99,6 +103,11 @@ func TestReplicasDisagreeAboutPurging(t *testing.T) {
 		for range 2 {
 			c.repairInParts()
 			pause.For(c.Context(), 2*time.Hour)
+		}
+		for _, seconds := range []string{"1", "864000"} {
+			if _, err := c.commit(c.Context(), meta.KeepingPurgeHorizon(setGrace(seconds), time.Now().Unix())); err != nil {
+				c.Fatal(err)
+			}
 		}
 		old := c.all[2]
 		old.repairs.opts.Metadata = withoutGrace{metadataOf{c, old}}

@@ -67,8 +67,8 @@ func TestRepairTimeIsRecordedInBackground(t *testing.T) {
 		}
 		pause.For(c.Context(), 9*time.Second)
 		state := c.State()
-		if len(state.Repairs) != len(parts) || len(state.Watermarks) > 0 {
-			c.Fatalf("during the pause: %d repairs, repair times %v", len(state.Repairs), state.Watermarks)
+		if len(state.Repairs) != len(parts) || len(state.RepairRecords) > 0 {
+			c.Fatalf("during the pause: %d repairs, repair times %v", len(state.Repairs), state.RepairRecords)
 		}
 		if _, err := c.commit(c.Context(), meta.EndRepair{ID: state.Repairs[0].ID}); err != nil {
 			c.Fatal(err)

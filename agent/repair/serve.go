@@ -279,7 +279,7 @@ func (r *Repairs) flushReleased(ctx context.Context, id meta.RepairID) error {
 		return err
 	}
 	defer r.flushing.Unlock()
-	return r.opts.Store.FlushTombstones(ctx, running.Tables, running.Before-meta.PurgeMargin)
+	return r.opts.Store.FlushTombstones(ctx, running.Tables, running.ReleasesBefore())
 }
 
 // checkNothingLostDuring fails a repair that may have compared this node before it restarted without its recent writes.
@@ -354,7 +354,7 @@ func (r *Repairs) yield(ctx context.Context) error {
 // not change while it is being repaired. If they differ all the same, as a replica of release 0.4.0 does, the repair
 // only sends tombstones that it need not send.
 func (r *Repairs) gcBefore(t *schema.Table, now int64) token.Times {
-	return r.opts.Metadata.State().GCBefore(t, now)
+	return r.opts.Metadata.State().PurgePolicy(t).Horizon(now)
 }
 
 var errNoTable = replica.Failed(replica.ReasonSchema, "the table no longer exists")

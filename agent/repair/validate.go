@@ -16,16 +16,17 @@ func (x *session) countLostRows(t *schema.Table, mutation []byte) (n int64, err 
 		return 0, nil
 	}
 	m := row.ReadMutation(mutation)
-	// One replica may have purged a tombstone that the others must now keep for longer. That is not a loss.
-	purger := row.Purger{Table: t, Now: x.about.Now, GCBefore: state.MayBePurgedBefore(t, x.about.Now),
-		AnyTimestamp: true}
+	purger := row.Purger{Table: t, Now: x.about.Now}
 	var update row.Update
 	for b, ok := m.Next(); ok; b, ok = m.Next() {
 		if err := update.Reset(b, t, p); err != nil {
 			return n, err
 		}
+		at := p.Token(update.Key().Bytes)
+		// One replica may have purged a tombstone that the others must now keep for longer. That is not a loss.
+		purger.GCBefore.Plus = state.PurgePolicy(t).MissingBefore(at, x.about.Now)
 		u := purger.Reset(&update)
-		repairedMicros := state.RepairedAt(t.ID, p.Token(u.Key().Bytes)) * 1e6
+		repairedMicros := state.RepairedAt(t.ID, at) * 1e6
 		count := func(oldest int64) {
 			if oldest < repairedMicros {
 				n++

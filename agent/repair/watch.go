@@ -69,7 +69,7 @@ func (r *Repairs) Marker() job.Controller {
 		Kind:     "repair_marker",
 		Debounce: markDelay,
 		OnNode: func(ctx context.Context, s *meta.State) error {
-			for _, p := range s.Watermarks {
+			for _, p := range s.RepairRecords {
 				if marked[p.Table].Equal(p.Times) || p.Times.Most() > r.opts.Now().Unix() {
 					continue
 				}

@@ -133,23 +133,6 @@ func (r *Replica) stale(planned, changed meta.Epoch) error {
 		changed, planned)
 }
 
-// admitWrite is like admit, but for a write. It sets w.counter and w.Err, and reports whether w may begin.
-func (r *Replica) admitWrite(w *LocalWrite) bool {
-	w.counter, w.Err = r.admit(w.Epoch, writersEpoch, func(s *meta.State) error {
-		if err := checkTables(s, w.Epoch, w.Mutation); err != nil {
-			return err
-		}
-		if err := checkDates(s, w); err != nil {
-			return err
-		}
-		if err := checkNewBatch(s, w); err != nil {
-			return err
-		}
-		return r.checkMutation(s, w)
-	})
-	return w.Err == nil
-}
-
 // AsWrite runs a callback that modifies table t without a mutation, for example by importing SSTables. The barrier
 // treats the call like a write that was planned in the given epoch: it is rejected if the replicas have changed, and
 // Confirm waits for it. It updates no views.

@@ -54,12 +54,23 @@ func OldestIn(s *meta.State, table schema.TableID, update []byte) int64 {
 	}
 }
 
+// ObsoleteCells returns which cells of a partition's Paxos rounds repairs have made obsolete.
+func ObsoleteCells(s *meta.State, table schema.TableID, key []byte) meta.ObsoleteCells {
+	return s.PurgePolicyOf(table).Obsolete(s.Partitioner.Token(key))
+}
+
+// HasPendingObsoleteCells reports whether a running repair may release the tombstones of some cell in an update.
+func HasPendingObsoleteCells(s *meta.State, table schema.TableID, key, update []byte) bool {
+	before := ObsoleteCells(s, table, key).PendingBefore
+	return before > 0 && OldestIn(s, table, update) < before
+}
+
 // WithoutRepairedCells returns the update of a Paxos round without the cells and row markers whose tombstones a repair
-// may have released. planned is the epoch of the round.
+// may have released.
 //
 // A repair has put every such cell into the tables, whatever the clocks show; see paxos.MayWrite.
-func WithoutRepairedCells(s *meta.State, table schema.TableID, key, update []byte, planned meta.Epoch) []byte {
-	before := (s.RepairedAtFor(table, s.Partitioner.Token(key), planned) - meta.PurgeMargin) * 1e6
+func WithoutRepairedCells(s *meta.State, table schema.TableID, key, update []byte) []byte {
+	before := ObsoleteCells(s, table, key).Before
 	if before <= 0 || OldestIn(s, table, update) >= before {
 		return update
 	}
@@ -83,7 +94,7 @@ func WithoutRepairedCells(s *meta.State, table schema.TableID, key, update []byt
 
 // FilterCommit applies WithoutRepairedCells to the commit of a Paxos round. The acceptors have done so too, but a repair
 // may have ended since they responded.
-func FilterCommit(s *meta.State, mutation []byte, planned meta.Epoch) []byte {
+func FilterCommit(s *meta.State, mutation []byte) []byte {
 	var updates [][]byte
 	changed := false
 	m := row.ReadMutation(mutation)
@@ -92,7 +103,7 @@ func FilterCommit(s *meta.State, mutation []byte, planned meta.Epoch) []byte {
 		if err != nil {
 			return mutation // the store reports it
 		}
-		kept := WithoutRepairedCells(s, id, key, update, planned)
+		kept := WithoutRepairedCells(s, id, key, update)
 		changed = changed || !bytes.Equal(kept, update)
 		updates = append(updates, kept)
 	}
@@ -113,8 +124,7 @@ func (r *Replica) holdPurging(w *LocalWrite) {
 		if err != nil {
 			return // the store reports it
 		}
-		before := (s.RepairingBefore(id, s.Partitioner.Token(key)) - meta.PurgeMargin) * 1e6
-		if before <= 0 || OldestIn(s, id, update) >= before {
+		if !HasPendingObsoleteCells(s, id, key, update) {
 			continue
 		}
 		if hold := r.opts.Store.HoldPurging(id); hold != nil {

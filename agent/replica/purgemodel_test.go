@@ -36,14 +36,23 @@ type decisions struct {
 	may                 [3][3]bool          // whether a tombstone may go, by its stamp
 	grace               [3]bool             // the same where gc_grace_seconds decide
 	takes               [3]bool             // a file with the row may be imported
-	takesMisdated       bool                // a delete is written that a running repair would release
 	whileMoving, goesOn bool                // a repair begins while data moves, or goes on when it begins to
 	outlastsRefetch     bool                // a repair goes on when a refetch begins
 }
 
+// history says what happens in the metadata besides the repairs.
+type history string
+
+const (
+	plainRepairs   history = "plain repairs"
+	loweredRepairs history = "lowered repairs" // each is lowered for a hint from just before it began
+	discardedTime  history = "a discard"       // the second has a clock that is far ahead, and its time is discarded
+	freshLoad      history = "a fresh load"    // a load of the row has begun before the second
+)
+
 // decide asks the code about three repairs in a row, of which the last one runs, of a table
 // that has lost tombstones already.
-func decide(t *testing.T) *decisions {
+func decide(t *testing.T, h history) *decisions {
 	const hour = meta.PurgeMargin
 	begins := [3]int64{1_000_000, 2_000_000, 3_000_000}
 	s := meta.New(nil)
@@ -83,12 +92,33 @@ func decide(t *testing.T) *decisions {
 		ddl.CreateTable{Keyspace: "ks", Name: "unrepaired", ID: schema.TableID{2}, KeyClauses: 1,
 			PartitionKey: []string{"k"}, Columns: []ddl.ColumnDef{{Name: "k", Type: types.Native(types.Blob)}}},
 		gc(schema.GCRepair), repairAt(9, begins[0]/2), success(9))
-	first := s.Epoch
-	second := apply(repairAt(0, begins[0]), success(0)).Epoch
+	grace := ddl.Property{Name: "gc_grace_seconds", Text: "3600"}
+	first := apply(ddl.AlterTableOptions{Keyspace: "ks", Table: "t", Properties: []ddl.Property{grace}}).Epoch
+	begin := func(i int) *meta.State {
+		held, before := s.WriteStartAt((begins[i]-1)*1000), begins[i]
+		if h == discardedTime && i == 1 {
+			before *= 1000
+		}
+		apply(repairAt(i, before))
+		if h == loweredRepairs {
+			r := &s.Repairs[0]
+			apply(r.Unlowered().Admitting(r, held))
+		}
+		return s
+	}
+	made := [3]int64{begins[2], begins[2] - hour - 1, begins[1] - hour - 1} // by the stamp of a tombstone
+	rowTime := begins[0] - hour - 1
+	begin(0)
+	apply(success(0))
+	if h == freshLoad {
+		rowTime = made[2]
+		apply(meta.BeginLoad{Table: schema.TableID{1}, Name: "load", Now: begins[1], Oldest: rowTime})
+	}
+	second := s.Epoch
 	var states [3]*meta.State
-	states[endUnheard] = apply(repairAt(1, begins[1]))
-	states[atRest] = apply(success(1))
-	states[repairRuns] = apply(repairAt(2, begins[2]))
+	states[endUnheard] = begin(1)
+	states[atRest] = apply(success(1), meta.DiscardRepairTimes{Now: begins[1]})
+	states[repairRuns] = begin(2)
 
 	table, other := s.Schema.Find("ks", "t"), s.Schema.Find("ks", "unrepaired")
 	began := [5]meta.WriteStart{
@@ -98,8 +128,7 @@ func decide(t *testing.T) *decisions {
 		old:     {Millis: (begins[1] - 1) * 1000, Epoch: second},
 		ancient: {Millis: (begins[0] - 1) * 1000, Epoch: first},
 	}
-	made := [3]int64{begins[2], begins[2] - hour - 1, begins[1] - hour - 1} // by the stamp of a tombstone
-	d := &decisions{takesMisdated: !s.PrecedesRepair(made[1])}
+	d := &decisions{}
 	tok := s.Partitioner.Token([]byte("key"))
 	for knows, state := range states {
 		for age, at := range began {
@@ -115,9 +144,10 @@ func decide(t *testing.T) *decisions {
 			}
 		}
 		for stamp, at := range made {
-			d.may[knows][stamp] = at < state.GCBefore(table, begins[2]*2).At(tok)
+			d.may[knows][stamp] = at < state.PurgePolicy(table).Horizon(begins[2]*2).At(tok)
 		}
-		d.takes[knows] = state.ImportableFrom(table, begins[2]*2) < begins[0] // the row is older
+		from, _ := state.PurgePolicy(table).Importable(begins[2] * 2)
+		d.takes[knows] = from <= rowTime
 	}
 	refetching, err := meta.Apply(s, meta.Refetch{Host: helenus.HostID{1}, Tables: []schema.TableID{table.ID}})
 	if err != nil {
@@ -131,7 +161,7 @@ func decide(t *testing.T) *decisions {
 	apply(gc(schema.GCTimeout))
 	table = s.Schema.Find("ks", "t")
 	for stamp, at := range made {
-		d.grace[stamp] = at < s.GCBefore(table, made[2]+1+int64(table.Options.GCGraceSeconds)).At(tok)
+		d.grace[stamp] = at < s.PurgePolicy(table).Horizon(made[2]+1+int64(table.Options.GCGraceSeconds)).At(tok)
 	}
 	return d
 }
@@ -258,7 +288,7 @@ func (x *purgeSearch) stuck() int {
 // TestPurgeProtocol tries every order of events. With HELENUS_SOAK it also looks whether
 // the tombstone can always go.
 func TestPurgeProtocol(t *testing.T) {
-	x := &purgeSearch{r: &rule{width: 1, code: decide(t)}}
+	x := &purgeSearch{r: &rule{width: 1, code: decide(t, plainRepairs)}}
 	if story := x.run(); story != nil {
 		t.Errorf("a deleted row returns:\n%s", strings.Join(story, "\n"))
 	} else if testenv.Soak() > 0 {
@@ -272,11 +302,24 @@ func TestPurgeProtocol(t *testing.T) {
 // TestPurgeProtocolWithRefetches tries every order of events with refetches in the place of movements.
 func TestPurgeProtocolWithRefetches(t *testing.T) {
 	testenv.Slow(t)
-	x := &purgeSearch{r: &rule{width: 1, code: decide(t), refetches: true}}
+	x := &purgeSearch{r: &rule{width: 1, code: decide(t, plainRepairs), refetches: true}}
 	if story := x.run(); story != nil {
 		t.Errorf("a deleted row returns:\n%s", strings.Join(story, "\n"))
 	}
 	t.Logf("%d moments", len(x.moments))
+}
+
+// TestPurgeProtocolWithOtherHistories tries every order of events with lowered repairs, a discard or a load.
+// TestPurgeModel in internal/meta also tries every order of those.
+func TestPurgeProtocolWithOtherHistories(t *testing.T) {
+	testenv.NeedLong(t)
+	for _, h := range []history{loweredRepairs, discardedTime, freshLoad} {
+		x := &purgeSearch{r: &rule{width: 1, code: decide(t, h)}}
+		if story := x.run(); story != nil {
+			t.Errorf("with %s, a deleted row returns:\n%s", h, strings.Join(story, "\n"))
+		}
+		t.Logf("%s: %d moments", h, len(x.moments))
+	}
 }
 
 // TestPurgeRules leaves out one rule at a time. testdata/purge.txt has the shortest run that resurrects the row without
@@ -288,7 +331,7 @@ func TestPurgeRules(t *testing.T) {
 	const file = "testdata/purge.txt"
 	rewrite := testenv.Rewrite()
 	all := testenv.Soak() > 0
-	code := decide(t)
+	code := decide(t, plainRepairs)
 	want, err := os.ReadFile(file)
 	if err != nil && !rewrite {
 		t.Fatal(err)

@@ -274,7 +274,7 @@ func (r *rule) write(s moment, p int, emit emitter) {
 	s.wrote = s.wrote || p == 0
 	if p == 1 {
 		s.del = true
-		if (r.behind || r.code.takesMisdated) && s.repair != idle {
+		if r.behind && s.repair != idle {
 			s.stamp = 1
 		}
 	}

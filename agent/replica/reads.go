@@ -275,7 +275,7 @@ func (s *servedRead) Partitions(ps row.Partitions) error {
 		Digest:          m.Digest,
 		BytesMax:        bytesMax,
 		MessageBytesMax: s.r.MessageBytesMax(s.request),
-		GCBefore:        s.state.GCBefore(c.Table, c.Now),
+		GCBefore:        s.state.PurgePolicy(c.Table).Horizon(c.Now),
 		TombstonesMax:   tombstonesMax,
 		ScannedRowsMax:  s.r.opts.ScannedRowsMax,
 	})

@@ -29,68 +29,6 @@ import (
 	"helenus/store/row"
 )
 
-// LocalWrite is one mutation to apply on this node. The caller must not modify Mutation until Owner is notified. After
-// that the LocalWrite can be reused.
-type LocalWrite struct {
-	Epoch    meta.Epoch // epoch of the State that the write was planned with
-	Mutation []byte
-	Began    meta.WriteStart // set only for a hint or a replayed batch
-	// Repair is set if the write is sent by a repair. The write is rejected once that repair has ended, because its
-	// rows may be older than tombstones that have then become purgeable.
-	Repair    meta.RepairID
-	Stamp     Stamp
-	Essential bool // see store.PendingWrite
-	Plain     bool // see store.PendingWrite; ignored if Began is set
-	// SkipDropped is as in store.PendingWrite. Set it if other replicas get the same mutation, or if it is a hint.
-	// A DROP would otherwise cost this replica the updates for the other tables, which nobody sends again. The write
-	// still fails, with ReasonStale, because its client may have meant a new table of the same name.
-	SkipDropped bool
-	// Deadline is when the write fails with ReasonTimeout if it is still waiting to enter the commit log: for partition
-	// locks, memtable space or a log buffer. Zero means writeWaitMax after its start.
-	Deadline time.Time
-	// Check, if set, is called before the write is applied, and rejects it by returning an error. It runs inside the
-	// barrier, so Confirm waits for a write that was checked against older metadata. It must not block.
-	Check func() error
-	Owner WriteOwner
-	Err   error
-
-	replica  *Replica
-	streamed bool  // the mutation comes from SSTables that are being ingested
-	counter  uint8 // the barrier counter that this write entered
-	stored   store.PendingWrite
-
-	storingCounter uint8 // the counter of Replica.storing that this write entered
-}
-
-// writeWaitMax is the deadline of a write whose caller has none. No write waits without a limit, because it would stall
-// the barrier, and with that every change of the schema or the topology.
-const writeWaitMax = 10 * time.Second
-
-// startDeadline returns the deadline of a write that starts now.
-func (w *LocalWrite) startDeadline() time.Time {
-	if w.Deadline.IsZero() {
-		return time.Now().Add(writeWaitMax)
-	}
-	return w.Deadline
-}
-
-// isPlain reports whether the write may complete without a commit log sync in periodic mode. A hint or a replayed batch
-// never does, although a node of release 0.4.1 sends the latter as a plain write.
-func (w *LocalWrite) isPlain() bool { return w.Plain && w.Began.Millis == 0 }
-
-// WriteOwner is notified when a write completes.
-type WriteOwner interface {
-	// WriteDone is called exactly once, possibly from another goroutine. If w.Err is nil, the store has applied the
-	// mutation. WriteDone must not start a write; see store.WriteOwner.
-	WriteDone(w *LocalWrite)
-}
-
-// WriteResult is a WriteOwner that receives the write's error. It needs a capacity of one.
-type WriteResult chan error
-
-// WriteDone implements WriteOwner.
-func (c WriteResult) WriteDone(w *LocalWrite) { c <- w.Err }
-
 // ReadOwner consumes the partitions of a read. If the read needs the disk, Partitions fails and is called again from
 // the first partition, on a goroutine that may block.
 type ReadOwner interface {
@@ -227,34 +165,6 @@ func (r *Replica) Close() {
 }
 
 var errShuttingDown = errors.New("replica: shutting down")
-
-// Write starts applying a mutation. w.Owner is notified at the end, possibly before Write returns.
-func (r *Replica) Write(w *LocalWrite) {
-	if !r.admitWrite(w) {
-		w.Owner.WriteDone(w)
-		return
-	}
-	w.Err = r.checkNewer(w)
-	if w.Err == nil && w.Check != nil {
-		w.Err = w.Check()
-	}
-	if w.Err != nil {
-		r.barrier.leave(w.counter)
-		w.Owner.WriteDone(w)
-		return
-	}
-	r.applyWrite(w)
-}
-
-// WriteDone implements store.WriteOwner, for Write.
-func (w *LocalWrite) WriteDone(stored *store.PendingWrite) {
-	w.Err = stored.Err
-	stored.Mutation = nil
-	stored.Err = nil
-	w.replica.storing.leave(w.storingCounter)
-	w.replica.barrier.leave(w.counter)
-	w.Owner.WriteDone(w)
-}
 
 // Read runs a command on this node's data. planned is the epoch of the metadata that the coordinator used to choose the
 // replicas. The read runs on the caller's goroutine as long as all blocks are in memory and the work is small.

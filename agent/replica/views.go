@@ -184,11 +184,6 @@ func (r *Replica) ViewPieceBytes() int { return min(1<<20, r.opts.Store.Mutation
 
 // applyAll applies the write together with the changes of the views.
 func (v *viewedWrite) applyAll() {
-	// This node's clock dates the dead markers, whatever the time of the write.
-	if v.state.PrecedesRepair(types.TimeUUIDMicros(v.id) / 1e6) {
-		v.finish(errMisdated)
-		return
-	}
 	if err := v.makeBatches(); err != nil {
 		v.finish(err)
 		return

@@ -16,7 +16,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -76,10 +75,12 @@ type source struct {
 	bytes       int64  // the size of Data.db
 	id          string // identifies it in the journal
 	statistics  string // a digest of its Statistics.db files
-	// These are the extremes of those in its sstable.Meta.
-	minTimestamp, maxTimestamp, minLocalTime int64
-	onlyDeadAt                               int64 // see sstable.Converter.OnlyDeadAt
+	age         transfer.Age
+	onlyDeadAt  int64 // see sstable.Converter.OnlyDeadAt
 }
+
+// table returns the names of the keyspace and the table that the source is loaded into.
+func (s *source) table() [2]string { return [2]string{s.request.Keyspace, s.request.Table} }
 
 // path names the source in messages.
 func (s *source) path() string { return pathOf(s.Sources[0], sstable.Data) }
@@ -184,6 +185,7 @@ func (l *Loader) Prepare(ctx context.Context, dirs []string) error {
 			l.ends = append(l.ends, end)
 		}
 	}
+	l.announceOldest()
 	var err error
 	if l.journal, err = OpenJournal(l.FS, l.JournalDir, journalID); err != nil {
 		fmt.Fprintf(l.Warnings, "ctl: warning: if this load is interrupted, it will start from the beginning: %v\n",
@@ -192,11 +194,28 @@ func (l *Loader) Prepare(ctx context.Context, dirs []string) error {
 	return nil
 }
 
+// announceOldest sets the Oldest of each upload to that of its whole table. Otherwise a repair between two uploads could
+// release tombstones that the later one needs, and the load would be refused halfway.
+func (l *Loader) announceOldest() {
+	ages := map[[2]string]transfer.Age{}
+	for _, s := range l.sources {
+		age, known := ages[s.table()]
+		if !known {
+			age = transfer.NoAge()
+		}
+		ages[s.table()] = age.With(s.age)
+	}
+	for i := range l.sources {
+		s := &l.sources[i]
+		s.request.Oldest = max(1, ages[s.table()].Oldest())
+	}
+}
+
 func (l *Loader) add(s source) (err error) {
 	if s.partitioner, err = token.ByName(s.plan.Partitioner); err != nil {
 		return err
 	}
-	s.minTimestamp, s.minLocalTime = math.MaxInt64, math.MaxInt64
+	s.age = transfer.NoAge()
 	for _, x := range s.Sources {
 		info, err := l.FS.Stat(pathOf(x, sstable.Data))
 		if err != nil {
@@ -211,9 +230,7 @@ func (l *Loader) add(s source) (err error) {
 		if err != nil {
 			return fmt.Errorf("%s is corrupt: %w", x.Descriptor.File(sstable.Statistics), err)
 		}
-		s.minTimestamp = min(s.minTimestamp, m.MinTimestamp)
-		s.maxTimestamp = max(s.maxTimestamp, m.MaxTimestamp)
-		s.minLocalTime = min(s.minLocalTime, m.MinLocalTime)
+		s.age = s.age.With(transfer.AgeOf(m))
 		s.bytes += info.Size
 		s.statistics = Digest(s.statistics, string(statistics))
 		s.id = Digest(s.id, pathOf(x, sstable.Data), info.Size, string(statistics), l.PieceBytes)
@@ -250,8 +267,7 @@ func (l *Loader) checkAge() error {
 		if l.BringBackDeleted || l.journal.Has(s.id) {
 			continue
 		}
-		err := transfer.CheckAge(s.minTimestamp, s.maxTimestamp, s.plan.ImportableFrom, s.plan.ImportableUntil)
-		if err != nil {
+		if err := s.age.Check(s.plan.ImportableFrom, s.plan.ImportableUntil); err != nil {
 			return cli.Errorf("cannot load %s: %w", s.path(), err)
 		}
 	}
@@ -263,10 +279,10 @@ func (l *Loader) checkAge() error {
 func (l *Loader) tombstones(now int64) (out []source) {
 	counts := map[[2]string]int{}
 	for _, s := range l.sources {
-		counts[[2]string{s.request.Keyspace, s.request.Table}]++
+		counts[s.table()]++
 	}
 	for _, s := range l.sources {
-		if s.minLocalTime == row.NoDeletionTime || counts[[2]string{s.request.Keyspace, s.request.Table}] == 1 {
+		if s.age.MinLocalTime == row.NoDeletionTime || counts[s.table()] == 1 {
 			continue
 		}
 		s.Convert = true

@@ -3,7 +3,6 @@ package sstabletool
 import (
 	"fmt"
 	"io"
-	"math"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -86,13 +85,11 @@ func gcGraceIn(fsys vfs.FS, dir string) int64 {
 func (r *blockersReport) fill(x *tool, found []transfer.Location) error {
 	state := compact.State{MemtableMinTimestamp: compact.NoMemtable}
 	gcBefore := token.Times{Plus: time.Now().Unix() - r.GCGraceSeconds}
-	def := &schema.Table{HasFarTimestamps: true} // a node records that soon after it has stored one
-	def.Options.GCGraceSeconds = int32(min(r.GCGraceSeconds, math.MaxInt32))
 	var infos []compact.Info
 	byID := map[sstable.Descriptor]*blocker{}
 	for i, at := range found {
 		err := x.with(at, func(t *sstable.Table) error {
-			info := compact.InfoOf(t, def, gcBefore)
+			info := compact.InfoOf(t, gcBefore)
 			// The names of SSTables are unique only within a directory.
 			info.ID.ID, state.Compare = sstable.SequenceID(uint64(i)), t.Partitioner().CompareTie
 			infos = append(infos, info)

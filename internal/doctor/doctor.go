@@ -131,6 +131,7 @@ func rules() []rule {
 		{name: "expired-sstables", check: eachTable(wastedBytes, expiredSSTables)},
 		{name: "large-partition", check: eachTable(largePartitionBytes, largePartition)},
 		{name: "abandoned-load", check: eachTable(abandonedLoads, abandonedLoad)},
+		{name: "purging-suspended", check: eachTable(suspensions, suspendedPurging)},
 		{name: "unprepared", check: eachStatement(unprepared), statements: true},
 		{name: "bound-nulls", check: eachStatement(boundNulls), statements: true},
 		{name: "queue", check: eachStatement(queue), statements: true},

@@ -145,6 +145,9 @@ func TestRules(t *testing.T) {
 		{func(_ *Cluster, n *Node) {
 			n.Tables = []report.TableTrouble{{Keyspace: "shop", Table: "events", AbandonedLoads: []string{"ctl load 1"}}}
 		}, "warning abandoned-load [10.0.0.2]", "ctl endload shop events"},
+		{func(_ *Cluster, n *Node) {
+			n.Tables = []report.TableTrouble{{Suspension: &report.Suspension{Hold: report.Hold{Release: "ctl repair"}}}}
+		}, "warning purging-suspended [10.0.0.2]", "To resume purging: ctl repair"},
 		{func(_ *Cluster, n *Node) { n.Hints.Enabled = false }, "warning handoff [10.0.0.2]", "ctl enablehandoff"},
 		{func(_ *Cluster, n *Node) { n.Hints.Paused = true }, "warning handoff [10.0.0.2]", "ctl resumehandoff"},
 		{func(_ *Cluster, n *Node) { n.Hints.DisabledDatacenters = []string{"dc1"} },

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
@@ -106,8 +107,26 @@ func abandonedLoad(name string, t *report.TableTrouble) report.Finding {
 		Severity: report.Warning,
 		Problem: fmt.Sprintf("%s has an unfinished load that has been inactive for over an hour: %s.", name,
 			strings.Join(t.AbandonedLoads, ", ")),
-		Why: "The table purges no tombstones until the load ends, and may have rows without their tombstones.",
+		Why: "The load holds back the purging of tombstones until it ends, and the table may lack some of its rows.",
 		Fix: fmt.Sprintf("If the command is no longer running, run it again. To abandon it instead: ctl endload %s %s",
 			t.Keyspace, t.Table),
+	}
+}
+
+func suspensions(t *report.TableTrouble) int64 {
+	if t.Suspension == nil {
+		return 0
+	}
+	return 1
+}
+
+func suspendedPurging(name string, t *report.TableTrouble) report.Finding {
+	s := t.Suspension
+	return report.Finding{
+		Severity: report.Warning,
+		Problem: fmt.Sprintf("%s has purged no tombstones since %s, because of loads of old SSTables.", name,
+			s.Since.Format(time.RFC3339)),
+		Why: "Its deleted and expired data fills the disks. It is kept until " + s.Hold.Until + ".",
+		Fix: "Load no old SSTables until then; see docs/operations/load.md. To resume purging: " + s.Hold.Release,
 	}
 }

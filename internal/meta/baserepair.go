@@ -1,7 +1,6 @@
 package meta
 
 import (
-	"math"
 	"slices"
 
 	"helenus/internal/cql/schema"
@@ -12,7 +11,7 @@ import (
 // the replaced row to the view at any time, until the table is repaired. The view must keep its tombstone until then,
 // and until those updates have arrived. See docs/design/views.md.
 //
-// All times are in seconds since 1970. It needs Level3.
+// All times are in seconds since 1970.
 type BaseRepair struct {
 	View schema.TableID
 	// Settled is a repair time of the whole base table. The view accepts no update that was derived before those
@@ -28,15 +27,15 @@ func (s *State) findBaseRepair(view schema.TableID) (int, bool) {
 		func(b BaseRepair, id schema.TableID) int { return compareTables(b.View, id) })
 }
 
-// BaseRepairedBefore returns the Unix second before which the repairs of its base table allow a view to purge
-// tombstones. It is math.MaxInt64 for other tables, and below Level3.
-func (s *State) BaseRepairedBefore(t *schema.Table) int64 {
-	if t.View == nil || s.Level < Level3 {
-		return math.MaxInt64
+// baseRepairedBefore returns the Unix second before which the repairs of its base table allow a view to purge
+// tombstones. It is Never for other tables.
+func (p PurgePolicy) baseRepairedBefore() int64 {
+	if p.t.View == nil {
+		return Never
 	}
 	var settled int64
-	if i, ok := s.findBaseRepair(t.ID); ok {
-		settled = s.BaseRepairs[i].Settled
+	if i, ok := p.s.findBaseRepair(p.id); ok {
+		settled = p.s.BaseRepairs[i].Settled
 	}
 	return settled - PurgeMargin
 }
@@ -44,7 +43,7 @@ func (s *State) BaseRepairedBefore(t *schema.Table) int64 {
 // noteBaseRepair records how far the base table has been repaired when a repair of t begins, if t is a view. now is the
 // time of that repair. It modifies s, which must be unpublished.
 func (s *State) noteBaseRepair(t *schema.Table, now int64) {
-	if t.View == nil || s.Level < Level3 {
+	if t.View == nil {
 		return
 	}
 	var was BaseRepair
@@ -83,6 +82,6 @@ func (s *State) settleBaseRepair(id schema.TableID, times token.Times) {
 // forgetBaseRepairs removes the matching records. It modifies s, which must be unpublished.
 func (s *State) forgetBaseRepairs(match func(BaseRepair) bool) {
 	if slices.ContainsFunc(s.BaseRepairs, match) {
-		s.BaseRepairs = append([]BaseRepair(nil), slices.DeleteFunc(slices.Clone(s.BaseRepairs), match)...)
+		s.BaseRepairs = without(s.BaseRepairs, match)
 	}
 }

@@ -88,7 +88,7 @@ func (h *staleHistory) step() {
 	default:
 		h.beginOrEnd(oneOf(h.rand, h.base, h.view), h.rand.IntN(2), h.rand.IntN(8) > 0)
 	}
-	horizon := h.s.GCBefore(h.view, h.now).Most()
+	horizon := h.s.PurgePolicy(h.view).Horizon(h.now).Most()
 	for _, d := range h.deletes {
 		if d.time < horizon && (d.missed || d.held != 0) {
 			h.failf("the view purges the tombstone from %d before a stale update: %+v", d.time-loadStart, d)
@@ -117,7 +117,7 @@ func (h *staleHistory) checkReleases() {
 	for range 4 {
 		h.repairAll()
 	}
-	if horizon := h.s.GCBefore(h.view, h.now+11*loadDay).Least(token.Whole()); horizon <= last {
+	if horizon := h.s.PurgePolicy(h.view).Horizon(h.now + 11*loadDay).Least(token.Whole()); horizon <= last {
 		h.failf("the view purges only before %d", horizon-loadStart)
 	}
 }
@@ -161,17 +161,5 @@ func TestViewPurgingAfterWrongClocks(t *testing.T) {
 			t.Errorf("after %d rounds: %+v", rounds, h.s.BaseRepairs)
 		}
 		h.checkReleases()
-	}
-}
-
-func TestBaseRepairsNeedLevel3(t *testing.T) {
-	s := threeNodes(t, "3")
-	old := *s.Nodes[0]
-	old.Level = Level2
-	s.Nodes[0] = &old
-	h := newStaleHistory(t, must(t, s, viewOfT(schema.TableID{9})), 0)
-	h.checkReleases()
-	if h.s.BaseRepairs != nil {
-		t.Errorf("level %d has %+v", h.s.Level, h.s.BaseRepairs)
 	}
 }

@@ -116,9 +116,7 @@ func Apply(s *State, c Change) (*State, error) {
 		return nil, err
 	}
 	next.pruneRepairs(s)
-	next.latestRepairTime = next.LatestRepairTime()
-	next.forgetLoads(func(id schema.TableID) bool { return next.Schema.Table(id) == nil })
-	next.pruneBackdatings()
+	next.prunePurgeRecords()
 	if proposal.Second != 0 {
 		next.recordPurgeHorizons(s, proposal.Second)
 	}

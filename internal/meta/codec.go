@@ -31,7 +31,7 @@ var changeTypes = func() map[string]reflect.Type {
 		Join{}, BeginMovement{}, Copied{}, EndMovement{}, AbortMovement{}, AcceptLoss{}, Cleaning{}, Cleaned{},
 		BeginReplication{}, ChangeReplicas{}, ReleaseDonors{}, Refetch{},
 		BeginRepair{}, LowerRepair{}, EndRepair{}, RepairSteps{}, DiscardRepairTimes{},
-		BeginLoad{}, EndLoad{}, ResumePurging{}, RecordBackdating{}, RecordFarTimestamps{},
+		BeginLoad{}, EndLoad{}, ResumePurging{},
 		CreateRole{}, AlterRole{}, DropRole{}, GrantRole{}, GrantPermissions{}, SetCIDRGroup{},
 		AddIdentity{}, DropIdentity{}, InitPagingKey{}, EditDenylist{},
 		ddl.CreateKeyspace{}, ddl.AlterKeyspace{}, ddl.DropKeyspace{}, ddl.Annotate{},
@@ -107,30 +107,17 @@ type encodedState struct {
 	RoleList        []*Role                     // sorted by name
 	CIDRGroups      map[string][]netip.Prefix
 	Identities      map[string]Identity `cbor:",omitzero"`
-	Repaired        []encodedWatermark
-	// RepairTimes holds each distinct token.Times once, and the watermarks refer to them by index. This saves space,
+	Repaired        []encodedRepairRecord
+	// RepairTimes holds each distinct token.Times once, and the records refer to them by index. This saves space,
 	// because the values are large and most tables have identical ones.
 	RepairTimes [][]token.Step
 }
 
-// encodedWatermark is a RepairWatermark whose times are indexes into encodedState.RepairTimes.
-type encodedWatermark struct {
-	Table            schema.TableID
-	Times, Discarded uint32
-	Since, Earlier   int64
-	RepairedIn       Epoch            `cbor:",omitzero"`
-	Discards         []encodedDiscard `cbor:",omitzero"`
-	Fenced           *encodedFences   `cbor:",omitzero"` // nil if there are no Fences, and Released equals Times
-}
-
-// encodedFences has two more indexes of an encodedWatermark.
-type encodedFences struct{ Fences, Released uint32 }
-
-// encodedDiscard is a Discard whose times are an index into encodedState.RepairTimes.
-type encodedDiscard struct {
-	Times      uint32
-	RepairedIn Epoch
-	At         int64
+// encodedRepairRecord is a RepairRecord whose lists are indexes into encodedState.RepairTimes.
+type encodedRepairRecord struct {
+	Table                               schema.TableID
+	Times, Released, Cutoffs, Discarded uint32
+	Since, Earlier                      int64
 }
 
 // EncodeState appends the encoding of s to dst. It leaves out the local keyspaces, which are built into each node.
@@ -156,15 +143,10 @@ func EncodeState(dst []byte, s *State) []byte {
 		}
 		return uint32(i)
 	}
-	for _, p := range s.Watermarks {
-		w := encodedWatermark{p.Table, index(p.Times), index(p.Discarded), p.Since, p.Earlier, p.RepairedIn, nil, nil}
-		if len(p.Fences.Steps) > 0 || !p.Released.Equal(p.Times) {
-			w.Fenced = &encodedFences{index(p.Fences), index(p.Released)}
-		}
-		for _, d := range p.Discards {
-			w.Discards = append(w.Discards, encodedDiscard{index(d.Times), d.RepairedIn, d.At})
-		}
-		e.Repaired = append(e.Repaired, w)
+	for _, r := range s.RepairRecords {
+		e.Repaired = append(e.Repaired, encodedRepairRecord{Table: r.Table, Times: index(r.Times),
+			Released: index(r.Released), Cutoffs: index(r.Cutoffs), Discarded: index(r.Discarded), Since: r.Since,
+			Earlier: r.Earlier})
 	}
 	return codec.Append(dst, &e)
 }
@@ -227,34 +209,19 @@ func decodeState(b []byte, local []*schema.Keyspace) (_ *State, err error) {
 		}
 	}
 	derived := derivedTimes{}
+	timesAt := func(i uint32) token.Times { return token.Times{Steps: e.RepairTimes[i]} }
 	for _, p := range e.Repaired {
-		last := max(p.Times, p.Discarded)
-		for _, d := range p.Discards {
-			last = max(last, d.Times)
-		}
-		if p.Fenced != nil {
-			last = max(last, p.Fenced.Fences, p.Fenced.Released)
-		}
-		if int(last) >= len(e.RepairTimes) {
+		if int(max(p.Times, p.Released, p.Cutoffs, p.Discarded)) >= len(e.RepairTimes) {
 			return nil, fmt.Errorf("the repair times of table %s are missing", p.Table)
 		}
-		watermark := RepairWatermark{
-			Table:      p.Table,
-			Earlier:    p.Earlier,
-			Discarded:  token.Times{Steps: e.RepairTimes[p.Discarded]},
-			RepairedIn: p.RepairedIn,
-			Released:   token.Times{Steps: e.RepairTimes[p.Times]},
+		r := RepairRecord{
+			Table:     p.Table,
+			Released:  timesAt(p.Released),
+			Cutoffs:   timesAt(p.Cutoffs),
+			Discarded: timesAt(p.Discarded),
+			Earlier:   p.Earlier,
 		}
-		if p.Fenced != nil {
-			watermark.Fences.Steps = e.RepairTimes[p.Fenced.Fences]
-			watermark.Released.Steps = e.RepairTimes[p.Fenced.Released]
-		}
-		for _, d := range p.Discards {
-			times := token.Times{Steps: e.RepairTimes[d.Times]}
-			watermark.Discards = append(watermark.Discards, Discard{times, d.RepairedIn, d.At})
-		}
-		s.Watermarks = append(s.Watermarks,
-			derived.with(watermark, token.Times{Steps: e.RepairTimes[p.Times]}, p.Since))
+		s.RepairRecords = append(s.RepairRecords, derived.with(r, timesAt(p.Times), p.Since))
 	}
 	if err := s.validate(); err != nil {
 		return nil, err
@@ -262,7 +229,6 @@ func decodeState(b []byte, local []*schema.Keyspace) (_ *State, err error) {
 	// A valid input is exactly what EncodeState would write. Encoding the decoded State and comparing the bytes
 	// therefore detects unsorted lists, duplicates, and stored values that contradict the derived ones.
 	s.derive(nil)
-	s.latestRepairTime = s.LatestRepairTime()
 	if !bytes.Equal(EncodeState(nil, s), b) {
 		return nil, errors.New("it is inconsistent or not in its canonical form")
 	}

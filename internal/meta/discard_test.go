@@ -33,19 +33,22 @@ func TestDiscardRepairTimes(t *testing.T) {
 	s = must(t, s, repairOf(5, now-10, arc(200, 300)))
 	afterRepair := s.WriteStartAt(now * 1000)
 	table := s.Schema.Find("ks", "t")
-	if got := s.MayBePurgedBefore(table, now).Most(); got > 0 {
+	if got := s.PurgePolicy(table).Horizon(now).Most(); got > 0 {
 		t.Errorf("tombstones before %d may go while a repair time is in the future", got)
 	}
 
+	if same := must(t, s, DiscardRepairTimes{future + 60 - PurgeMargin}); same != s {
+		t.Error("a time was discarded that the clock errors of the fault model explain")
+	}
 	s = must(t, s, DiscardRepairTimes{now})
-	if len(s.Repairs) > 0 || s.LatestRepairTime() != second {
-		t.Errorf("repairs %v run, the latest time is %d", s.Repairs, s.LatestRepairTime())
+	if len(s.Repairs) > 0 || s.LatestRepair(id) != second {
+		t.Errorf("repairs %v run, the latest time is %d", s.Repairs, s.LatestRepair(id))
 	}
 	for _, at := range []token.Token{jumped, other} {
-		if got := s.GCBefore(table, 2*future).At(at); got != second-PurgeMargin {
+		if got := s.PurgePolicy(table).Horizon(2 * future).At(at); got != second-PurgeMargin {
 			t.Errorf("token %v: tombstones before %d may go when the clock has caught up", at, got)
 		}
-		if s.Late(id, at, afterRepair) != LateAccepted || s.Late(id, at, oldest) != LateRefused {
+		if s.PurgePolicyOf(id).Late(at, afterRepair) != LateAccepted || s.PurgePolicyOf(id).Late(at, oldest) != LateRefused {
 			t.Errorf("token %v: a new hint must be applied, and an old one refused", at)
 		}
 	}
@@ -53,12 +56,12 @@ func TestDiscardRepairTimes(t *testing.T) {
 		t.Error("discarding nothing made an epoch")
 	}
 
-	if s.Late(id, jumped, early) != LateRefused || s.Late(id, other, early) != LateAccepted {
+	if s.PurgePolicyOf(id).Late(jumped, early) != LateRefused || s.PurgePolicyOf(id).Late(other, early) != LateAccepted {
 		t.Error("a discarded time must reject a hint from before its repair, but only in its own range")
 	}
 
 	// Clocks that jump far back discard everything.
-	for _, after := range []int64{now, first - 1} {
+	for _, after := range []int64{now, first - PurgeMargin - 1} {
 		s = must(t, s, DiscardRepairTimes{after})
 		checkState(t, s)
 		decoded, err := DecodeState(EncodeState(nil, s), s.LocalKeyspaces())
@@ -70,8 +73,7 @@ func TestDiscardRepairTimes(t *testing.T) {
 		}
 	}
 	repair(6, future+60, token.Whole())
-	repair(7, future+60+2*RestoreTime, token.Whole()) // the table purges again
-	if left := s.Watermarks[0].Discarded.Steps; len(left) > 0 {
+	if left := s.RepairRecords[0].Discarded.Steps; len(left) > 0 {
 		t.Errorf("discarded times %v stay after repairs have passed them", left)
 	}
 }

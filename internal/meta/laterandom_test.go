@@ -30,16 +30,18 @@ type lateHistory struct {
 	written    []lateTombstone // all deletes so far
 	// undisturbed is set while the history has had no ALTER and no recovery.
 	undisturbed bool
+	// hasFarJumps is set if clocks may be wrong by more than the fault model allows. Clients then delete only while the
+	// clocks are right, and the age check of loads is not checked.
+	hasFarJumps bool
 }
 
 // lateTombstone is a delete. No write that it covers has a later time or epoch.
 type lateTombstone struct {
 	began        WriteStart
 	onOneReplica bool
-	ahead        bool // its time was in the future
-	// fenced is set if it was purged after a repair that the metadata still has. No time may then admit a write that it
+	// cutOff is set if it was purged after a repair that the metadata still has. No time may then admit a write that it
 	// covers. Purging by age and a recovery can only go by the time.
-	fenced bool
+	cutOff bool
 }
 
 func (x lateTombstone) time() int64 { return x.began.Millis / 1000 }
@@ -47,13 +49,18 @@ func (x lateTombstone) time() int64 { return x.began.Millis / 1000 }
 // start returns the start of a write in the current epoch, at a Unix second.
 func (h *lateHistory) start(second int64) WriteStart { return h.s.WriteStartAt(second * 1000) }
 
-// delete writes a tombstone that some replica misses, unless the write has to wait.
+// clocksAreWithinModel reports whether neither the clocks nor a repair time are wrong beyond the fault model.
+func (h *lateHistory) clocksAreWithinModel() bool {
+	return max(h.skew, -h.skew) <= clockError && h.s.FutureRepairTime(h.now) == 0
+}
+
+// delete writes a tombstone that some replica misses.
 func (h *lateHistory) delete() {
-	if h.s.PrecedesRepair(h.now) {
+	if !h.clocksAreWithinModel() {
 		return
 	}
 	h.steps = append(h.steps, fmt.Sprint("a client deletes at ", h.now-loadStart, " in epoch ", h.s.Epoch))
-	x := lateTombstone{began: h.start(h.now), onOneReplica: true, ahead: h.skew > 0}
+	x := lateTombstone{began: h.start(h.now), onOneReplica: true}
 	h.written = append(h.written, x)
 	h.tombstones = append(h.tombstones, x)
 }
@@ -70,7 +77,7 @@ func (h *lateHistory) table() *schema.Table { return h.s.Schema.Find("ks", h.nam
 
 func (h *lateHistory) commit(c Change) {
 	h.steps = append(h.steps, fmt.Sprintf("at %d: %s %v", h.now-loadStart, c.Kind(), c))
-	h.s = must(h.t, h.s, h.s.KeepingPurgeHorizon(c, h.now))
+	h.s = must(h.t, h.s, KeepingPurgeHorizon(c, h.now))
 	switch c.(type) {
 	case BeginRepair, LowerRepair, EndRepair:
 	case DiscardRepairTimes:
@@ -88,10 +95,12 @@ func (h *lateHistory) failf(format string, args ...any) {
 // accepts reports whether a late write is sent and applied.
 func (h *lateHistory) accepts(began WriteStart) bool {
 	t := h.table()
-	return !h.s.Outlived(t, began, h.now*1000) && h.s.Late(t.ID, token.FromInt64(1), began) == LateAccepted
+	return !h.s.PurgePolicy(t).Expired(began, h.now*1000) && h.s.PurgePolicyOf(t.ID).Late(token.FromInt64(1), began) == LateAccepted
 }
 
-func (h *lateHistory) waitsForRepairs() bool { return h.s.GCMode(h.table()) == schema.GCRepair }
+func (h *lateHistory) waitsForRepairs() bool {
+	return h.s.PurgePolicy(h.table()).Mode() == schema.GCRepair
+}
 
 func (h *lateHistory) step() {
 	switch h.rand.IntN(15) {
@@ -119,9 +128,6 @@ func (h *lateHistory) step() {
 // holdOrDeliver has a member hold a delete, as the replica of a table does for a view, or deliver it to one replica.
 func (h *lateHistory) holdOrDeliver() {
 	if h.held.Millis == 0 {
-		if h.s.PrecedesRepair(h.now) {
-			return
-		}
 		h.steps = append(h.steps, fmt.Sprint("a member holds a delete from ", h.now-loadStart))
 		h.held = h.start(h.now)
 		return
@@ -157,7 +163,10 @@ func (h *lateHistory) repair() {
 
 // jump sets all clocks ahead or behind, until back is called.
 func (h *lateHistory) jump() (back func()) {
-	by := oneOf[int64](h.rand, -30*loadDay, -11*loadDay, -3*loadDay, -2*loadHour, -2400, 2*loadHour, 30*loadDay)
+	by := oneOf[int64](h.rand, -clockError, clockError) - h.skew
+	if h.hasFarJumps {
+		by = oneOf[int64](h.rand, -30*loadDay, -11*loadDay, -3*loadDay, -2*loadHour, 2*loadHour, 30*loadDay)
+	}
 	h.now += by
 	h.skew += by
 	return func() {
@@ -213,9 +222,7 @@ func (h *lateHistory) discard() {
 	meanwhile := h.start(h.now)
 	h.now += oneOf[int64](h.rand, 0, 600)
 	h.commit(DiscardRepairTimes{h.now})
-	// A purge horizon that has passed meanwhile stays.
-	hasPassed := func(second int64) bool { return second*1000 > meanwhile.Millis && second <= h.now }
-	if !h.accepts(meanwhile) && !hasPassed(h.table().PurgedBefore) {
+	if !h.accepts(meanwhile) {
 		h.failf("a write between a jump and the discard is rejected")
 	}
 }
@@ -229,13 +236,13 @@ func (h *lateHistory) loseRepairs() {
 	}
 	h.s = h.lagging
 	for i := range h.purged {
-		h.purged[i].fenced = false
+		h.purged[i].cutOff = false
 	}
 	h.commit(Recover{helenus.HostID{1}, GroupID{byte(len(h.s.Recoveries) + 100)}})
 }
 
 func (h *lateHistory) purge() {
-	horizon := h.s.GCBefore(h.table(), h.now).Most()
+	horizon := h.s.PurgePolicy(h.table()).Horizon(h.now).Most()
 	var kept []lateTombstone
 	for _, x := range h.tombstones {
 		switch {
@@ -244,7 +251,7 @@ func (h *lateHistory) purge() {
 		case x.onOneReplica && h.waitsForRepairs():
 			h.failf("the tombstone from %d is purged before a repair has spread it", x.time()-loadStart)
 		default:
-			x.fenced = h.waitsForRepairs()
+			x.cutOff = h.waitsForRepairs()
 			h.purged = append(h.purged, x)
 		}
 	}
@@ -254,11 +261,11 @@ func (h *lateHistory) purge() {
 // checkLateWrites checks what must hold whatever the clocks show.
 func (h *lateHistory) checkLateWrites() {
 	for _, x := range h.purged {
-		if h.accepts(x.began) || h.accepts(WriteStart{Millis: x.began.Millis}) {
+		if h.accepts(x.began) {
 			h.failf("a late write is accepted that the purged tombstone from %d deletes", x.time()-loadStart)
 		}
 		ahead := x.began.Millis + oneOf[int64](h.rand, 2*loadHour, 30*loadDay, 1000*loadDay)*1000
-		if x.fenced && (h.accepts(WriteStart{ahead, x.began.Epoch}) || h.accepts(WriteStart{Millis: ahead})) {
+		if x.cutOff && h.accepts(WriteStart{ahead, x.began.Epoch}) {
 			h.failf("a write with a clock that was ahead outlasts the tombstone from %d", x.time()-loadStart)
 		}
 	}
@@ -271,12 +278,11 @@ func (h *lateHistory) check() {
 	h.checkLateWrites()
 	t := h.table()
 	for _, x := range h.purged {
-		switch time := x.time(); {
-		// A horizon in the future would make every write count as backdated.
-		case !x.ahead && h.s.PurgeHorizon(t, h.now) <= time:
-			h.failf("the purge horizon is before the purged tombstone from %d", time-loadStart)
-		case t.View == nil && h.s.ImportableFrom(t, h.now) <= time:
-			h.failf("a load is accepted that the purged tombstone from %d deletes", time-loadStart)
+		if !h.hasFarJumps && t.View == nil && importableFrom(h.s, t, h.now) <= x.time() {
+			h.failf("a load is accepted that the purged tombstone from %d deletes", x.time()-loadStart)
+		}
+		if !h.hasFarJumps && h.s.PurgePolicy(t).MissingBefore(token.FromInt64(1), h.now+PurgeMargin) <= x.time() {
+			h.failf("the purged tombstone from %d does not count as missing", x.time()-loadStart)
 		}
 	}
 	if h.held.Millis != 0 && h.undisturbed && !h.accepts(h.held) {
@@ -290,9 +296,9 @@ func TestRandomLateWrites(t *testing.T) {
 	start := must(t, threeNodes(t, "3"), viewOfT(schema.TableID{9}))
 	for _, name := range []string{"t", "w"} {
 		t.Run(name, func(t *testing.T) {
-			for seed := range uint64(1000) {
+			for seed := range uint64(2000) {
 				h := &lateHistory{t: t, rand: rand.New(rand.NewPCG(seed, 0)), s: start, name: name, now: loadStart,
-					undisturbed: true}
+					undisturbed: true, hasFarJumps: seed%2 == 0}
 				for range 40 {
 					h.step()
 					h.purge()

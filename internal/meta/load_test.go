@@ -44,14 +44,20 @@ func repairOfTable(t *schema.Table, before int64) BeginRepair {
 	return c
 }
 
-func (x *loadStory) want(what string, now int64, purges bool, importableFrom int64) {
+// importableFrom returns the first result of PurgePolicy.Importable.
+func importableFrom(s *State, t *schema.Table, now int64) int64 {
+	from, _ := s.PurgePolicy(t).Importable(now)
+	return from
+}
+
+func (x *loadStory) want(what string, now int64, purges bool, wantFrom int64) {
 	x.t.Helper()
-	horizon := x.s.GCBefore(x.table(), now)
-	if from := x.s.ImportableFrom(x.table(), now); (horizon.Most() > 0) != purges || from != importableFrom {
+	horizon := x.s.PurgePolicy(x.table()).Horizon(now)
+	if from := importableFrom(x.s, x.table(), now); (horizon.Most() > 0) != purges || from != wantFrom {
 		x.t.Errorf("%s: purges before %d and accepts data from %d, want %t and %d", what, horizon.Most(), from, purges,
-			importableFrom)
+			wantFrom)
 	}
-	if err := x.s.CheckGCBefore(x.table(), now, horizon); err != nil {
+	if err := x.s.PurgePolicy(x.table()).CheckHorizon(now, horizon); err != nil {
 		x.t.Errorf("%s: %v", what, err)
 	}
 }
@@ -63,33 +69,34 @@ func TestLoadSuspendsPurgingUntilRepair(t *testing.T) {
 	const until = ended + LoadGraceMax
 	x.repair(loadStart, token.Whole())
 	x.repair(repaired, token.Whole())
-	x.want("before the load", repaired, true, repaired)
+	const released, grace = repaired - PurgeMargin, 10 * loadDay
+	x.want("before the load", repaired, true, repaired-grace+PurgeMargin)
 
-	x.apply(BeginLoad{id, "a", repaired}, BeginLoad{id, "b", repaired})
+	x.apply(BeginLoad{id, "a", repaired, 0}, BeginLoad{id, "b", repaired, 0})
 	x.repair(repaired+loadDay, token.Whole())
 	x.apply(EndLoad{id, "a", repaired})
 	x.repair(repaired+2*loadDay, token.Whole())
-	x.want("while one load runs", ended, false, repaired)
-	if x.s.CheckGCBefore(x.table(), ended, token.Times{Plus: 1}) == nil {
+	x.want("while one load runs", ended, false, released)
+	if x.s.PurgePolicy(x.table()).CheckHorizon(ended, token.Times{Plus: 1}) == nil {
 		t.Error("the check accepts a horizon during a load")
 	}
 
 	x.apply(repairOf(2, ended, token.Whole()), EndLoad{id, "", ended}, EndRepair{RepairID{2}, true})
 	x.apply(ResumePurging{until + 1})
-	x.want("after a repair that overlapped the load", until+1, false, repaired)
+	x.want("after a repair that overlapped the load", until+1, false, released)
 	x.repair(until+1, arc(0, 100))
-	x.want("after a repair of one range", until+1, false, repaired)
+	x.want("after a repair of one range", until+1, false, released)
 	x.repair(until+2, token.Whole())
-	x.want("after a repair of all ranges", until+2, true, until+2)
+	x.want("after a repair of all ranges", until+2, true, until+2-grace+PurgeMargin)
 
 	if again := must(t, x.s, EndLoad{id, "", until + 2}); again != x.s {
 		t.Error("ending no load has changed the metadata")
 	}
-	x.apply(BeginLoad{id, "a", until + 2}, Truncate{Table: id, Millis: 1000 * (until + 2)})
+	x.apply(BeginLoad{id, "a", until + 2, 0}, Truncate{Table: id, Millis: 1000 * (until + 2)})
 	x.want("after TRUNCATE", until+2, false, 0)
-	x.apply(BeginLoad{x.table().ID, "a", until + 2}, ddl.DropTable{Keyspace: "ks", Name: "t"})
-	if x.s.Loads != nil {
-		t.Errorf("a dropped table has the loads %v", x.s.Loads)
+	x.apply(BeginLoad{x.table().ID, "a", until + 2, 0}, ddl.DropTable{Keyspace: "ks", Name: "t"})
+	if x.s.PurgeRecords != nil {
+		t.Errorf("a dropped table has the loads %v", x.s.PurgeRecords)
 	}
 }
 
@@ -100,21 +107,21 @@ func TestLoadIntoTableThatPurgesByAge(t *testing.T) {
 	x.want("an old table", loadStart, true, loadStart-grace+PurgeMargin)
 	x.apply(Truncate{Table: id, Millis: 1000 * loadStart})
 	id = x.table().ID
-	x.want("soon after TRUNCATE", loadStart+grace-loadHour, true, 0)
+	x.want("soon after TRUNCATE", loadStart+grace-2*loadHour, true, 0)
 	x.want("when the first deletes can be purged", loadStart+grace+1, true, loadStart+1+PurgeMargin)
 	x.want("long after TRUNCATE", loadStart+grace+2*loadHour, true, loadStart+3*loadHour)
 
 	const ended = loadStart + grace/2
 	const until = ended + LoadGraceMax
-	x.apply(BeginLoad{id, "a", loadStart})
+	x.apply(BeginLoad{id, "a", loadStart, 0})
 	x.want("during a long load", ended, false, 0)
-	x.want("when a node that is behind may purge", loadStart+2*grace, false, loadStart+grace)
-	x.apply(x.s.KeepingPurgeHorizon(gcMode("immediate"), ended), EndLoad{id, "a", ended})
+	x.want("when a node that is behind may purge", loadStart+2*grace, false, loadStart+grace+PurgeMargin)
+	x.apply(KeepingPurgeHorizon(gcMode("immediate"), ended), EndLoad{id, "a", ended})
 	x.apply(ResumePurging{until - 1})
 	x.want("until the end of the grace period is recorded", until, false, 0)
 	x.apply(ResumePurging{until})
-	x.want("after the grace period", until, true, until+PurgeMargin)
-	x.apply(x.s.KeepingPurgeHorizon(gcMode("disabled"), until))
+	x.want("after the grace period", until, true, until)
+	x.apply(KeepingPurgeHorizon(gcMode("disabled"), until))
 	x.want("after purging was disabled", until+loadDay, false, until)
 }
 
@@ -122,12 +129,12 @@ func TestLoadIntoTableThatPurgesByAge(t *testing.T) {
 func TestLoadIntoReplicatedTableThatPurgesByAge(t *testing.T) {
 	x := &loadStory{t, threeNodes(t, "3")}
 	id := x.table().ID
-	x.apply(gcMode("timeout"), BeginLoad{id, "a", loadStart}, EndLoad{id, "a", loadStart})
+	x.apply(gcMode("timeout"), BeginLoad{id, "a", loadStart, 0}, EndLoad{id, "a", loadStart})
 	if got := x.s.NextResumption(); got != loadStart+10*loadDay {
 		t.Errorf("purging resumes %d seconds after the load", got-loadStart)
 	}
 	x.repair(loadStart+loadDay, token.Whole())
-	if x.s.PurgingSuspended(id) || x.s.NextResumption() != Never {
+	if x.s.PurgePolicyOf(id).SuspendedAt() != 0 || x.s.NextResumption() != Never {
 		t.Error("a repair has not resumed purging")
 	}
 }
@@ -137,13 +144,13 @@ func TestAgeCheckAllowsForLowerHorizon(t *testing.T) {
 	x := &loadStory{t, threeNodes(t, "1")}
 	id := x.table().ID
 	x.apply(gcMode("immediate"))
-	x.apply(x.s.KeepingPurgeHorizon(gcMode("timeout"), loadStart), Truncate{Table: id, Millis: 1000 * loadStart})
+	x.apply(KeepingPurgeHorizon(gcMode("timeout"), loadStart), Truncate{Table: id, Millis: 1000 * loadStart})
 	id = x.table().ID
-	x.apply(BeginLoad{id, "a", loadStart}, EndLoad{id, "a", loadStart})
+	x.apply(BeginLoad{id, "a", loadStart, 0}, EndLoad{id, "a", loadStart})
 	x.want("during the restore", loadStart, false, 0)
 	x.apply(ResumePurging{loadStart + loadDay})
-	x.apply(x.s.KeepingPurgeHorizon(gcMode("disabled"), loadStart+loadDay))
-	x.want("after purging was disabled", loadStart+loadDay, false, loadStart-9*loadDay)
+	x.apply(KeepingPurgeHorizon(gcMode("disabled"), loadStart+loadDay))
+	x.want("after purging was disabled", loadStart+loadDay, false, loadStart-9*loadDay+PurgeMargin)
 }
 
 // A table that has resumed by time must not rely on a repair that overlapped the load when it returns to the default.
@@ -152,13 +159,13 @@ func TestRepairModeAwaitsRepairAfterLoad(t *testing.T) {
 	id := x.table().ID
 	const loaded, altered = loadStart + loadDay, loadStart + 20*loadDay
 	x.repair(loadStart, token.Whole())
-	x.apply(gcMode("disabled"), BeginLoad{id, "a", loaded})
+	x.apply(gcMode("disabled"), BeginLoad{id, "a", loaded, 0})
 	x.repair(loaded, token.Whole())
 	x.apply(EndLoad{id, "a", loaded}, ResumePurging{altered})
-	x.apply(x.s.KeepingPurgeHorizon(gcMode("repair"), altered))
-	x.want("before a repair", altered, false, loaded)
+	x.apply(KeepingPurgeHorizon(gcMode("repair"), altered))
+	x.want("before a repair", altered, false, 0)
 	x.repair(altered, token.Whole())
-	x.want("after a repair", altered, true, altered)
+	x.want("after a repair", altered, true, altered-10*loadDay+PurgeMargin)
 }
 
 // A table that purges by age accepts any backup while it is new, also if it has the ID from the backup's schema.cql.
@@ -174,6 +181,101 @@ func TestNewTableAcceptsOldData(t *testing.T) {
 	}
 }
 
+// inRepairedTable returns a table with a short grace period, whose last repair was at loadStart.
+func inRepairedTable(t *testing.T) *loadStory {
+	x := &loadStory{t, threeNodes(t, "3")}
+	grace := ddl.Property{Name: "gc_grace_seconds", Text: "3600"}
+	x.apply(ddl.AlterTableOptions{Keyspace: "ks", Table: "t", Properties: []ddl.Property{grace}})
+	x.repair(loadStart-9*loadDay, token.Whole())
+	x.repair(loadStart, token.Whole())
+	return x
+}
+
+func (x *loadStory) wantHorizon(what string, now, want int64) {
+	x.t.Helper()
+	if got := x.s.PurgePolicy(x.table()).Horizon(now).Most(); got != want {
+		x.t.Errorf("%s: the horizon is %d, want %d", what, got, want)
+	}
+}
+
+func TestWhichLoadsAreFresh(t *testing.T) {
+	const now = loadStart + 3*loadDay
+	for _, c := range []struct {
+		grace       string
+		oldest, cap int64
+	}{
+		{"3600", now - loadDay, now - loadDay},
+		{"3600", now - loadDay - 1, suspended},
+		{"3600", 0, suspended},
+		{"172800", now - 2*loadDay, now - 2*loadDay},
+		{"172800", now - 2*loadDay - 1, suspended},
+		{"864000", now - 9*loadDay, suspended}, // the table has purged further with its earlier option
+	} {
+		x := inRepairedTable(t)
+		grace := ddl.Property{Name: "gc_grace_seconds", Text: c.grace}
+		alter := ddl.AlterTableOptions{Keyspace: "ks", Table: "t", Properties: []ddl.Property{grace}}
+		x.apply(KeepingPurgeHorizon(alter, loadStart), BeginLoad{x.table().ID, "a", now, c.oldest})
+		// It stays fresh however long it takes.
+		x.apply(BeginLoad{x.table().ID, "a", now + 20*loadDay, c.oldest})
+		if l, _ := x.s.PurgePolicy(x.table()).RunningLoad("a"); l.Cap != c.cap {
+			t.Errorf("%+v: the cap is %d", c, l.Cap)
+		}
+	}
+}
+
+// Each hour has a load, and a repair that is in progress during the next load.
+func TestHourlyFreshLoadsLetPurgingAdvance(t *testing.T) {
+	x := inRepairedTable(t)
+	id := x.table().ID
+	for hour := range int64(48) {
+		now := loadStart + (hour+1)*loadHour
+		if from := importableFrom(x.s, x.table(), now); from > now-600 {
+			t.Fatalf("hour %d: SSTables that are ten minutes old are refused", hour)
+		}
+		x.apply(repairOf(1, now-60, token.Whole()), BeginLoad{id, "a", now, now - 600}, EndRepair{RepairID{1}, true})
+		x.apply(EndLoad{id, "a", now + 60})
+		if hour >= 2 {
+			x.wantHorizon(fmt.Sprint("hour ", hour), now+60, now-loadHour-600)
+		}
+	}
+}
+
+// A fresh load does not prolong a suspension, and its cap outlasts that suspension.
+func TestFreshLoadDuringSuspension(t *testing.T) {
+	x := inRepairedTable(t)
+	id := x.table().ID
+	const fresh = loadStart + 2*loadHour
+	x.apply(BeginLoad{id, "old", loadStart, 0}, EndLoad{id, "old", loadStart})
+	x.apply(BeginLoad{id, "fresh", fresh, fresh - 60}, EndLoad{id, "fresh", fresh + 5*loadHour})
+	x.wantHorizon("before a repair", fresh+6*loadHour, 0)
+	if got := x.s.PurgePolicyOf(id).SuspendedAt(); got != loadStart {
+		t.Errorf("purging is suspended since %d", got)
+	}
+	x.repair(fresh+6*loadHour, token.Whole())
+	x.wantHorizon("within the fresh load's grace period", fresh+6*loadHour, fresh-60)
+	if got := x.s.PurgePolicyOf(id).SuspendedAt(); got != 0 {
+		t.Errorf("purging is still suspended, since %d", got)
+	}
+	x.repair(fresh+7*loadHour, token.Whole())
+	x.wantHorizon("after it", fresh+7*loadHour, fresh+6*loadHour)
+}
+
+// While no repair succeeds, the caps of regular loads must not make the metadata grow without limit.
+func TestCapsAreLimited(t *testing.T) {
+	x := inRepairedTable(t)
+	s, id := x.s, x.table().ID
+	const loads = 3 * loadsMax
+	for i := range int64(loads) {
+		now := loadStart + i*loadHour
+		s = must(t, must(t, s, BeginLoad{id, "a", now, now}), EndLoad{id, "a", now})
+	}
+	checkState(t, s)
+	caps := s.PurgePolicyOf(id).record().Caps
+	if len(caps) != loadsMax || caps[0].Before != loadStart || caps[len(caps)-1].Until != loadStart+loads*loadHour {
+		t.Errorf("got %d caps, from %+v to %+v", len(caps), caps[0], caps[len(caps)-1])
+	}
+}
+
 func TestLoadLimits(t *testing.T) {
 	s := threeNodes(t, "3")
 	id := schema.TableID{1}
@@ -183,23 +285,17 @@ func TestLoadLimits(t *testing.T) {
 			t.Errorf("%+v: got %v, want %q", c, err, words)
 		}
 	}
-	refused(s, BeginLoad{id, "", 1}, "name of a load")
-	refused(s, BeginLoad{schema.TableID{99}, "a", 1}, "does not exist")
-	old := s.clone()
-	old.Level = Level2
-	refused(old, BeginLoad{id, "a", 1}, "needs feature level 3")
-	if table := s.Schema.Table(id); old.RecordsLoads(table) || old.ImportableFrom(table, loadStart) != 0 {
-		t.Error("loads are recorded or checked by age at level 2")
-	}
+	refused(s, BeginLoad{id, "", 1, 0}, "name of a load")
+	refused(s, BeginLoad{schema.TableID{99}, "a", 1, 0}, "does not exist")
 
 	for i := range loadsMax {
-		s = must(t, s, BeginLoad{id, fmt.Sprint(i), 1})
+		s = must(t, s, BeginLoad{id, fmt.Sprint(i), 1, 0})
 	}
-	refused(s, BeginLoad{id, "one more", 1}, "ctl endload ks t")
+	refused(s, BeginLoad{id, "one more", 1, 0}, "ctl endload ks t")
 
 	// The same command corrects a grace period that a wrong clock has set.
 	s = must(t, must(t, s, EndLoad{id, "", 2 * loadStart}), EndLoad{id, "", loadStart})
-	if l := s.LoadsOf(id); len(l.Running) > 0 || l.Until != loadStart+LoadGraceMax {
+	if l := s.PurgePolicyOf(id).record(); len(l.Running) > 0 || l.Caps[0].Until != loadStart+LoadGraceMax {
 		t.Errorf("got %+v", l)
 	}
 }

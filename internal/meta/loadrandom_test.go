@@ -3,7 +3,6 @@ package meta
 import (
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"strings"
 	"testing"
 
@@ -11,7 +10,6 @@ import (
 	"helenus/internal/cql/types"
 	"helenus/internal/meta/ddl"
 	"helenus/internal/test/testenv"
-	"helenus/store/row"
 )
 
 // loadHistory is a random history of one table. Unlike the model of a restore, it changes the table's options and
@@ -27,6 +25,8 @@ type loadHistory struct {
 	emptied    int64 // when the table was created or truncated
 	tombstones []heldTombstone
 	purged     int64 // the greatest timestamp that was purged since emptied, in seconds
+	highest    int64 // the highest purge horizon since emptied, or since the clocks were set
+	skew       int64 // by which the clocks are wrong; now is what they show
 	// behind is the State of a node that has missed a BeginLoad and what followed, or nil.
 	behind *State
 	// keepsDefaults is set if the table's options never change. The age check then has no exceptions; see
@@ -35,8 +35,7 @@ type loadHistory struct {
 }
 
 type heldTombstone struct {
-	time  int64
-	ahead int64 // the seconds by which its timestamp, and that of the row that it deletes, are after time
+	time int64
 	// onOneReplica is set from its import until a repair has compared the replicas and succeeded.
 	onOneReplica bool
 	compared     bool // by the running repair
@@ -47,7 +46,7 @@ func (h *loadHistory) table() *schema.Table { return h.s.Schema.Find("ks", "t") 
 
 func (h *loadHistory) commit(c Change) {
 	h.steps = append(h.steps, fmt.Sprintf("at %d: %s %v", h.now-loadStart, c.Kind(), c))
-	h.s = must(h.t, h.s, h.s.KeepingPurgeHorizon(c, h.now))
+	h.s = must(h.t, h.s, KeepingPurgeHorizon(c, h.now))
 	switch c.(type) {
 	case BeginLoad, EndLoad, ResumePurging:
 	default:
@@ -81,46 +80,39 @@ func (h *loadHistory) step() {
 		h.emptied = h.now
 		h.tombstones = nil
 		h.purged = 0
+		h.highest = 0
 	case 7, 8:
 		h.importTombstone(name)
 	case 9:
 		h.importTombstone(name)
 		h.commit(EndLoad{id, "", h.now})
 	case 10:
-		if h.s.LoadsOf(id).Find(name) != nil {
+		if _, isRunning := h.s.PurgePolicyOf(id).RunningLoad(name); isRunning {
 			h.commit(EndLoad{id, name, h.now})
 		}
 	case 11:
 		// With a short grace period, the age check does not allow for the deletes of the first hour.
 		if h.now > h.emptied+PurgeMargin || h.keepsDefaults {
 			h.steps = append(h.steps, "a client deletes")
-			ahead := oneOf[int64](h.rand, 0, 0, 2*loadHour, 20*loadDay, row.FarFuture/1e6)
-			h.tombstones = append(h.tombstones, heldTombstone{time: h.now, ahead: ahead})
+			h.tombstones = append(h.tombstones, heldTombstone{time: h.now})
 		}
 	case 12:
 		h.replicate(oneOf(h.rand, "1", "3"))
 	case 13:
 		h.missBeginLoad(name)
 	case 14:
-		h.repairWithWrongClock()
+		h.skewClocks()
 	case 15:
-		h.recordFarTimestamps()
+		h.repairWithWrongClock()
 	default:
 		h.advanceRepair()
-	}
-}
-
-// recordFarTimestamps lets a node notice that it has a tombstone from the row.FarFuture.
-func (h *loadHistory) recordFarTimestamps() {
-	if slices.ContainsFunc(h.tombstones, func(x heldTombstone) bool { return x.ahead >= row.FarFuture/1e6 }) {
-		h.commit(RecordFarTimestamps{h.table().ID})
 	}
 }
 
 // missBeginLoad begins a load that one node does not hear of.
 func (h *loadHistory) missBeginLoad(name string) {
 	// With a short grace period, the age check of a table's first restore does not allow for such a node.
-	isAllowedFor := h.keepsDefaults || h.s.ImportableFrom(h.table(), h.now) > 0
+	isAllowedFor := h.keepsDefaults || importableFrom(h.s, h.table(), h.now) > 0
 	if h.behind == nil && isAllowedFor {
 		h.steps = append(h.steps, "a node falls behind")
 		h.behind = h.s
@@ -128,41 +120,41 @@ func (h *loadHistory) missBeginLoad(name string) {
 	h.importTombstone(name)
 }
 
-// repairWithWrongClock ends a repair while clocks are wrong, and discards the times that are then in the future.
+// skewClocks makes the clocks of a table that waits for repairs as wrong as the fault model allows. A table that purges
+// by age has a smaller margin.
+func (h *loadHistory) skewClocks() {
+	if h.keepsDefaults && h.s.PurgePolicy(h.table()).WaitsForRepair() {
+		skew := oneOf[int64](h.rand, -clockError, 0, clockError)
+		h.steps = append(h.steps, fmt.Sprint("the clocks are off by ", skew))
+		h.now += skew - h.skew
+		h.skew = skew
+		h.highest = 0
+		h.commit(DiscardRepairTimes{h.now})
+	}
+}
+
+// repairWithWrongClock runs a repair on a node whose clock is a month ahead, and discards its time. That lifts the caps
+// of loads too early, so it does nothing if there are any.
 func (h *loadHistory) repairWithWrongClock() {
-	const jump = 30 * loadDay
-	if len(h.s.Repairs) > 0 {
-		h.advanceRepair()
-	}
-	switch h.rand.IntN(3) {
-	case 0: // all clocks are behind
-		h.commit(DiscardRepairTimes{h.now - jump})
+	if len(h.s.Repairs) > 0 || len(h.s.PurgePolicy(h.table()).record().Caps) > 0 {
 		return
-	case 1: // all clocks are ahead
-		h.now += jump
-		h.advanceRepair()
-		h.advanceRepair()
-		if h.s.GCMode(h.table()) == schema.GCRepair { // nothing records what a wrong clock purges by age
-			h.purgeAndCheck()
-		}
-		h.now -= jump
-	case 2: // the clock of the repair's node is ahead, and a load overlaps the repair
-		h.now += jump
-		h.advanceRepair()
-		h.now -= jump
-		h.importTombstone("a")
-		h.commit(EndLoad{h.table().ID, "", h.now})
-		h.advanceRepair()
 	}
+	h.now += 30 * loadDay
+	h.advanceRepair()
+	h.advanceRepair()
+	h.now -= 30 * loadDay
 	h.commit(DiscardRepairTimes{h.now})
 }
 
-// importTombstone adds an old tombstone to one replica, whatever the age check says.
+// importTombstone adds a tombstone to one replica, whatever the age check says.
 func (h *loadHistory) importTombstone(name string) {
-	if h.s.RecordsLoads(h.table()) {
-		h.commit(BeginLoad{h.table().ID, name, h.now})
+	time := h.now - oneOf[int64](h.rand, 60, 3*loadHour, 5*loadDay, 100*loadDay)
+	if h.s.PurgePolicy(h.table()).RecordsLoads() {
+		h.commit(BeginLoad{h.table().ID, name, h.now, time})
 	}
-	time := h.now - oneOf[int64](h.rand, 60, 3*loadHour, 100*loadDay)
+	if !h.s.PurgePolicy(h.table()).Protects(time) {
+		h.failf("the load is not protected")
+	}
 	h.steps = append(h.steps, fmt.Sprint("a tombstone is imported from ", time-loadStart))
 	h.tombstones = append(h.tombstones,
 		heldTombstone{time: time, onOneReplica: h.s.NeedsRepair("ks"), missed: h.behind != nil})
@@ -205,33 +197,33 @@ func (h *loadHistory) advanceRepair() {
 // purgeAndCheck purges what it may, and checks that no deleted row can return.
 func (h *loadHistory) purgeAndCheck() {
 	t := h.table()
-	horizon := h.s.GCBefore(t, h.now)
-	if err := h.s.CheckGCBefore(t, h.now, horizon); err != nil {
+	horizon := h.s.PurgePolicy(t).Horizon(h.now)
+	if err := h.s.PurgePolicy(t).CheckHorizon(h.now, horizon); err != nil {
 		h.failf("%v", err)
 	}
 	var kept []heldTombstone
 	for _, x := range h.tombstones {
-		timestamp := x.time + x.ahead
-		purgeTime := row.PurgeTime(t, timestamp*1e6, x.time)
-		if t.Options.GCGraceSeconds == 0 { // the age check does not allow for future timestamps then
-			timestamp = x.time
-		}
-		if h.behind != nil && !x.missed && purgeTime < h.behind.GCBefore(t, h.now).Most() {
-			h.purged = max(h.purged, timestamp)
+		if h.behind != nil && !x.missed && x.time < h.behind.PurgePolicy(t).Horizon(h.now).Most() {
+			h.purged = max(h.purged, x.time)
 		}
 		switch {
-		case purgeTime >= horizon.Most():
+		case x.time >= horizon.Most():
 			kept = append(kept, x)
-		case x.onOneReplica && h.s.GCMode(t) == schema.GCRepair:
+		case x.onOneReplica && h.s.PurgePolicy(t).Mode() == schema.GCRepair:
 			h.failf("the tombstone from %d is purged before a repair has spread it", x.time-loadStart)
 		default:
-			h.purged = max(h.purged, timestamp)
+			h.purged = max(h.purged, x.time)
 		}
 	}
 	h.tombstones = kept
-	if from := h.s.ImportableFrom(t, h.now); from < h.purged {
+	if from := importableFrom(h.s, t, h.now); from <= h.purged && h.purged > 0 {
 		h.failf("rows are accepted that the purged tombstone from %d has deleted", h.purged-loadStart)
 	}
+	highest := h.s.PurgePolicy(t).highestHorizon(h.now)
+	if highest < max(h.highest, horizon.Most()) {
+		h.failf("the highest horizon is %d, after %d, and the horizon is %d", highest, h.highest, horizon.Most())
+	}
+	h.highest = max(h.highest, horizon.Most())
 }
 
 // publish replaces the table by one that ctl restore has filled.
@@ -278,7 +270,6 @@ func (h *loadHistory) run(origin string) {
 		h.step()
 	}
 	h.commit(gcMode("repair"))
-	h.recordFarTimestamps()
 	h.commit(EndLoad{h.table().ID, "", h.now})
 	for range 6 {
 		h.now += 11 * loadDay

@@ -2,7 +2,7 @@ package meta
 
 import "helenus"
 
-// Proposal wraps a Change with facts that only its proposer knows. State.Planned, State.KeepingPurgeHorizon,
+// Proposal wraps a Change with facts that only its proposer knows. State.Planned, KeepingPurgeHorizon,
 // State.NameChecked and State.Authorized create it. It is always the outermost wrapper.
 type Proposal struct {
 	Change

@@ -55,7 +55,7 @@ func TestAbortAfterRestart(t *testing.T) {
 func TestPurgeHorizonIsRecorded(t *testing.T) {
 	const now, grace = 9_000_000, 864_000
 	commit := func(s *State, c Change) *State {
-		s = must(t, s, throughCodec(t, s.KeepingPurgeHorizon(c, now)))
+		s = must(t, s, throughCodec(t, KeepingPurgeHorizon(c, now)))
 		checkState(t, s)
 		return s
 	}
@@ -69,7 +69,7 @@ func TestPurgeHorizonIsRecorded(t *testing.T) {
 	raised.Options = map[string]string{"replication_factor": "3"}
 	byCommand := ChangeReplicas{Keyspaces: []ReplicationChange{{"ks", one.Schema.Keyspaces["ks"].Replication, raised}}}
 	// Its proposer has not seen the ALTER that lets the table purge by age.
-	uninformed := three.KeepingPurgeHorizon(setGrace("60"), now)
+	uninformed := KeepingPurgeHorizon(setGrace("60"), now)
 
 	for _, c := range []struct {
 		what string
@@ -85,10 +85,14 @@ func TestPurgeHorizonIsRecorded(t *testing.T) {
 		{"concurrent statements", must(t, commit(three, setGrace("0")), uninformed), now},
 	} {
 		table := c.s.Schema.Table(schema.TableID{1})
-		if table.PurgedBefore != c.want {
-			t.Errorf("%s: the horizon is %d, want %d", c.what, table.PurgedBefore, c.want)
+		var got int64
+		for _, a := range c.s.PurgePolicy(table).record().Earlier {
+			got = max(got, a.Limit)
 		}
-		if c.want > 0 && !c.s.Outlived(table, WriteStart{Millis: c.want*1000 - 1}, now*1000) {
+		if got != c.want {
+			t.Errorf("%s: the horizon is %d, want %d", c.what, got, c.want)
+		}
+		if c.want > 0 && !c.s.PurgePolicy(table).Expired(WriteStart{Millis: c.want*1000 - 1}, now*1000) {
 			t.Errorf("%s: an older hint is accepted", c.what)
 		}
 	}

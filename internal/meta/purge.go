@@ -2,32 +2,68 @@ package meta
 
 import (
 	"fmt"
-	"slices"
+	"math"
 
 	"helenus/internal/cql/schema"
-	"helenus/internal/meta/ddl"
 	"helenus/internal/token"
 )
 
-// GCMode returns the rule that decides when a table's tombstones may be purged. The table option tombstone_gc selects
-// it.
+// PurgeMargin is the greatest difference between two clocks that the fault model allows, in seconds: each may be half
+// an hour off. A tombstone must be that much older than a repair time, or it may have been written after the repair.
+const PurgeMargin = 3600
+
+// Never is later than any time.
+const Never = math.MaxInt64
+
+// PurgePolicy holds the rules for one table's tombstones, as of one State. It answers three questions, and no other
+// package computes these times. docs/design/tombstones.md explains the rules.
+//
+//   - What may be purged? Horizon says so, for compactions, reads and repairs.
+//   - What may be missing? MissingBefore says how far some replica may have purged. That can be later than Horizon,
+//     which loads and changed options lower. Importable applies this to SSTables.
+//   - May a late write be applied? Late and Expired say so for a hint or batch, and Obsolete for a Paxos round.
+//
+// Times are in seconds since 1970, unless their names say otherwise.
+type PurgePolicy struct {
+	s  *State
+	id schema.TableID
+	t  *schema.Table // nil if s does not have the table
+}
+
+// PurgePolicy returns the policy of a table with the definition t.
+func (s *State) PurgePolicy(t *schema.Table) PurgePolicy { return PurgePolicy{s, t.ID, t} }
+
+// PurgePolicyOf returns the policy of the table with an ID. A table that s does not have purges nothing.
+func (s *State) PurgePolicyOf(id schema.TableID) PurgePolicy {
+	return PurgePolicy{s, id, s.Schema.Table(id)}
+}
+
+// Mode returns the table's effective tombstone_gc mode.
 //
 // The default is schema.GCRepair, which purges a tombstone once a repair has ensured that all replicas have it and
 // gc_grace_seconds have passed. Keyspaces with a replication factor of 1 and system keyspaces cannot count on repairs,
 // so they use schema.GCTimeout instead, which waits only for gc_grace_seconds. So does a table that sets
 // gc_grace_seconds to 0 and does not set tombstone_gc.
-func (s *State) GCMode(t *schema.Table) string {
-	mode := t.Options.GCMode()
+func (p PurgePolicy) Mode() string {
+	if p.t == nil {
+		return schema.GCDisabled
+	}
+	mode := p.t.Options.GCMode()
 	switch {
-	case t.Staged, mode == schema.GCLoading: // rows that a tombstone deletes may still arrive
+	case p.t.Staged, mode == schema.GCLoading: // rows that a tombstone deletes may still arrive
 		return schema.GCDisabled
 	case mode != "" && mode != schema.GCRepair:
 		return mode
-	case !s.NeedsRepair(t.Keyspace), mode == "" && t.Options.GCGraceSeconds == 0:
+	case !p.s.NeedsRepair(p.t.Keyspace), mode == "" && p.grace() == 0:
 		return schema.GCTimeout
 	}
 	return schema.GCRepair
 }
+
+// WaitsForRepair reports whether the mode is schema.GCRepair.
+func (p PurgePolicy) WaitsForRepair() bool { return p.Mode() == schema.GCRepair }
+
+func (p PurgePolicy) grace() int64 { return int64(p.t.Options.GCGraceSeconds) }
 
 // NeedsRepair reports whether the tombstones of a keyspace wait for repairs by default. They do in a user keyspace
 // whose replication factor is above 1, either before or after a running movement.
@@ -46,65 +82,72 @@ func (s *State) NeedsRepair(keyspace string) bool {
 	return false
 }
 
-// GCBefore returns, for each token, the time in seconds before which a table's tombstones and expired cells may be
-// purged. Compaction, reads and repairs all use it.
-func (s *State) GCBefore(t *schema.Table, now int64) token.Times {
-	if s.PurgingSuspended(t.ID) {
+// Horizon returns the purge horizon: for each token, the time before which tombstones and expired cells may be purged.
+func (p PurgePolicy) Horizon(now int64) token.Times {
+	loadCap := p.record().loadCap()
+	mode := p.Mode()
+	switch {
+	case mode == schema.GCDisabled, loadCap == suspended:
 		return token.Times{}
+	case mode == schema.GCImmediate:
+		return token.Times{Plus: min(now, loadCap)}
+	case mode == schema.GCTimeout:
+		return token.Times{Plus: min(now-p.grace(), loadCap)}
 	}
-	if s.GCMode(t) != schema.GCRepair {
-		return s.MayBePurgedBefore(t, now)
-	}
-	before := s.ReleasedBefore(t.ID, now)
 	// A repair covers only the data that the replicas had. The grace period protects against old data that arrives
 	// later, from a restored file or a replayed write, for as long as it does in Cassandra.
-	return before.NoLaterThan(min(now-int64(t.Options.GCGraceSeconds), s.BaseRepairedBefore(t)))
+	return p.released(now).NoLaterThan(min(now-p.grace(), loadCap, p.baseRepairedBefore()))
 }
 
-// ReleasedBefore returns the times before which repairs have released a table's tombstones. They are earlier than those
-// of MayBePurgedBefore where the fence of the last repair was lowered.
-func (s *State) ReleasedBefore(table schema.TableID, now int64) token.Times {
-	_, released := s.repairHorizons(table, now)
-	return released
-}
-
-// repairHorizons returns the times before which a table's tombstones are repaired, and before which they are released.
-func (s *State) repairHorizons(table schema.TableID, now int64) (repaired, released token.Times) {
-	if i, ok := s.findWatermark(table); ok && s.Watermarks[i].latest <= now {
-		// This uses purgeable instead of Times, so that a table's first repairs release nothing. A backup that is
-		// imported after them may have rows that the table's tombstones delete.
-		repaired, released = s.Watermarks[i].purgeable, s.Watermarks[i].released
+// released returns the times before which repairs have released the table's tombstones.
+func (p PurgePolicy) released(now int64) (times token.Times) {
+	// A repair time from a wrong clock would release tombstones that no repair has seen. It will be discarded.
+	if r := p.s.repairRecord(p.id); r.latest <= latestPlausible(now) {
+		times = r.released
 	}
 	// With a slow clock, a delete that is written after the comparison can appear to precede the repair. Without the
 	// margin, its tombstone could be purged although some replica never got it.
-	repaired.Plus, released.Plus = -PurgeMargin, -PurgeMargin
-	return repaired, released
+	times.Plus = -PurgeMargin
+	return times
 }
 
-// MayBePurgedBefore is GCBefore without the grace period of the mode schema.GCRepair, and regardless of loads, fences
-// and base tables. A replica may lack any tombstone that is older, because gc_grace_seconds may have been lower, and
-// release 0.4.0 did not wait for it. Use it to decide whether a tombstone can be missing, and never to purge one.
-//
-// If a repair time of the table is later than now, some clock is or was wrong, and no tombstone of the table may be
-// purged.
-func (s *State) MayBePurgedBefore(t *schema.Table, now int64) token.Times {
-	switch s.GCMode(t) {
-	case schema.GCRepair:
-		repaired, _ := s.repairHorizons(t.ID, now)
-		return repaired
-	case schema.GCImmediate:
-		return token.Times{Plus: now}
-	case schema.GCDisabled:
-		return token.Times{}
+// MissingBefore returns the time before which some replica may lack tombstones of a token, because it has purged them.
+// The result allows for the table's earlier options, and for nodes that have not heard of a load. Use it to decide
+// whether a tombstone can be missing, and never to purge one.
+func (p PurgePolicy) MissingBefore(at token.Token, now int64) (missing int64) {
+	repaired := p.s.RepairedAt(p.id, at) - PurgeMargin
+	for a := range p.allowances() {
+		before := a.horizon(now)
+		if !a.ByAge {
+			before = min(before, repaired)
+		}
+		missing = max(missing, before)
 	}
-	return token.Times{Plus: now - int64(t.Options.GCGraceSeconds)}
+	return missing
+}
+
+// Importable returns the range of write times that the SSTables of a load may have. An older row may have been deleted
+// by a tombstone that is already purged, and loading it would bring it back. A later timestamp does not say when its
+// row was written. If from is 0, no tombstone is missing, and any timestamp is accepted.
+func (p PurgePolicy) Importable(now int64) (from, until int64) {
+	if !p.hasAllTombstones(now) {
+		from = p.highestHorizon(now)
+	}
+	return from, latestPlausible(now)
+}
+
+// highestHorizon returns the highest purge horizon that was ever allowed, for any token and by any node's clock.
+func (p PurgePolicy) highestHorizon(now int64) (highest int64) {
+	for a := range p.allowances() {
+		highest = max(highest, a.horizonOnAnyNode(now))
+	}
+	return highest
 }
 
 // WriteStart says when a write began. Hints and batches keep it, because it decides whether they may still be applied.
 type WriteStart struct {
 	Millis int64 // since 1970
-	// Epoch is that of the write's coordinator, or 0 below Level3. It orders the write and a repair even if clocks were
-	// wrong during either.
+	// Epoch is that of the write's coordinator. It orders the write and a repair even if clocks were wrong during either.
 	Epoch Epoch
 }
 
@@ -117,124 +160,7 @@ func (w WriteStart) Earliest(other WriteStart) WriteStart {
 }
 
 // WriteStartAt returns the start of a write that is coordinated with s, at a time in milliseconds since 1970.
-func (s *State) WriteStartAt(millis int64) WriteStart {
-	if s.Level < Level3 { // release 0.4.1 can neither receive nor read an epoch
-		return WriteStart{Millis: millis}
-	}
-	return WriteStart{millis, s.Epoch}
-}
-
-// Outlived reports whether a delayed write to a table is older than gc_grace_seconds, now or under the table's earlier
-// options. A tombstone that deletes it may then have been purged, so applying it could resurrect data. Late decides
-// about the tombstones that repairs have released. now is in milliseconds since 1970.
-func (s *State) Outlived(t *schema.Table, began WriteStart, now int64) bool {
-	// A horizon in the future means that clocks were or are wrong. It must not reject the writes that have followed it.
-	precedesRecord := s.Level >= Level3 && began.Epoch < max(1, s.PurgeHorizonEpoch)
-	if purged := t.PurgedBefore * 1000; began.Millis < purged && (purged <= now || precedesRecord) {
-		return true
-	}
-	return s.GCMode(t) != schema.GCRepair && now-began.Millis >= int64(t.Options.GCGraceSeconds)*1000
-}
-
-// purgeDelay returns the least age, in seconds, at which a table that waits for repairs purges a tombstone.
-func purgeDelay(t *schema.Table) int64 { return max(int64(t.Options.GCGraceSeconds), PurgeMargin) }
-
-// KeepingPurgeHorizon returns c. If c may change when a table's tombstones are purged, the result also records how far
-// they may have been purged until the Unix second now.
-func (s *State) KeepingPurgeHorizon(c Change, now int64) Change {
-	if s.Level < Level3 {
-		return s.withPurgedBefore(c, now)
-	}
-	p := proposalOf(c)
-	switch p.Change.(type) {
-	case ddl.AlterTableOptions, ddl.AlterView, ddl.AlterKeyspace, BeginReplication, ChangeReplicas, Recover:
-		p.Second = now
-		return p
-	}
-	return c
-}
-
-// recordPurgeHorizons raises PurgedBefore of each table that has purged by age in old, and has another mode or grace
-// period in s. After a Recover, it does so for each table that waits for repairs. Without it, a hint, batch or load that
-// is older than a purged tombstone would be accepted again. It also calls suspendForNewMode. It modifies s, the
-// unpublished successor of old.
-func (s *State) recordPurgeHorizons(old *State, now int64) {
-	for _, ks := range s.Schema.Sorted() {
-		changed := ks
-		for _, t := range ks.SortedTables() {
-			was := old.Schema.Table(t.ID)
-			if was == nil {
-				continue
-			}
-			same := old.GCMode(was) == s.GCMode(t) && was.Options.GCGraceSeconds == t.Options.GCGraceSeconds
-			var horizon int64
-			switch {
-			case len(s.Recoveries) > len(old.Recoveries):
-				horizon = old.purgedByLostRepairs(was, now)
-			case !same:
-				horizon = old.purgedByAge(was, now)
-			}
-			if horizon > 0 {
-				s.PurgeHorizonEpoch = s.Epoch
-			}
-			if horizon <= t.PurgedBefore {
-				continue
-			}
-			raised := *t
-			raised.PurgedBefore = horizon
-			changed = changed.WithTable(raised.Finish())
-		}
-		if changed != ks {
-			s.Schema = s.Schema.With(changed)
-		}
-		// This comes second, because the age check of a suspended table must allow for the raised horizon.
-		for _, t := range ks.SortedTables() {
-			if was := old.Schema.Table(t.ID); was != nil {
-				s.suspendForNewMode(old, was, now)
-			}
-		}
-	}
-}
-
-// purgedByAge returns the Unix second before which a table's tombstones are purged without a repair, or 0.
-func (s *State) purgedByAge(t *schema.Table, now int64) int64 {
-	if s.inFirstRestore(t, now) { // a horizon would make the age check refuse the rest of the restore
-		return 0
-	}
-	return s.agePurgedBefore(t, now)
-}
-
-// purgedByLostRepairs returns the Unix second before which a table's tombstones may have been purged after repairs that
-// s does not know of, or 0.
-func (s *State) purgedByLostRepairs(t *schema.Table, now int64) int64 {
-	horizon := now - purgeDelay(t)
-	if s.GCMode(t) != schema.GCRepair || horizon <= s.emptiedAt(t, now) {
-		return 0
-	}
-	return horizon
-}
-
-// withPurgedBefore is KeepingPurgeHorizon below Level3. The proposer computes the horizon there, from options that may
-// be out of date, and only for a change of a table.
-func (s *State) withPurgedBefore(c Change, now int64) Change {
-	horizon := func(keyspace, table string, properties []ddl.Property) int64 {
-		t := s.Schema.Find(keyspace, table)
-		changes := func(p ddl.Property) bool { return p.Name == "gc_grace_seconds" || p.Name == "tombstone_gc" }
-		if s.Level < Level2 || t == nil || !slices.ContainsFunc(properties, changes) {
-			return 0
-		}
-		return s.purgedByAge(t, now)
-	}
-	switch c := c.(type) {
-	case ddl.AlterTableOptions:
-		c.PurgedBefore = horizon(c.Keyspace, c.Table, c.Properties)
-		return c
-	case ddl.AlterView:
-		c.PurgedBefore = horizon(c.Keyspace, c.Name, c.Properties)
-		return c
-	}
-	return c
-}
+func (s *State) WriteStartAt(millis int64) WriteStart { return WriteStart{millis, s.Epoch} }
 
 // Lateness is what a replica must do with a write that arrives long after the client sent it, such as a hint or a
 // replayed batch.
@@ -250,33 +176,66 @@ const (
 	LateRefused
 )
 
-// Late returns what to do with a delayed write to a token of a table.
-func (s *State) Late(table schema.TableID, t token.Token, began WriteStart) Lateness {
-	// Only a write without an epoch is judged by its time too, because the repairs below Level3 have no fence.
-	precedes := func(fence Epoch, second int64) bool {
-		return began.Epoch < fence || (began.Epoch == 0 && began.Millis < second*1000)
-	}
-	if precedes(s.FenceAt(table, t), s.RepairedAtFor(table, t, 0)) {
+// Late returns what a replica must do with a hint or replayed batch for a token. It goes by epochs, and uses no clock.
+func (p PurgePolicy) Late(at token.Token, began WriteStart) Lateness {
+	if began.Epoch < p.s.cutoffAt(p.id, at) {
 		return LateRefused
 	}
 	// If the write were accepted, it could reach one replica after the comparison, and the repair would wrongly cover
 	// it. It cannot be refused yet either, because the repair may fail or be lowered.
-	if r := s.repairAt(table, t); r != nil && precedes(r.Fence.Epoch, r.Before) {
+	if r := p.s.repairAt(p.id, at); r != nil && began.Epoch < r.Cutoff.Epoch {
 		return LateDeferred
 	}
 	return LateAccepted
 }
 
-// ReleasingRepairTime returns the earliest repair time that releases the tombstones before horizon in a table with the
-// mode schema.GCRepair. second is set if the table has yet to have its first repair, which releases nothing; the result
-// then assumes that this happens now. All times are in seconds.
-func (s *State) ReleasingRepairTime(table schema.TableID, horizon, now int64) (at int64, second bool) {
-	since := now
-	i, ok := s.findWatermark(table)
-	if second = !ok || s.Watermarks[i].Since == neverRepaired; !second {
-		since = s.Watermarks[i].Since
+// Expired reports whether the holder of a hint or batch must drop it, because the table purges by age or has done so,
+// and the write is older than gc_grace_seconds. No repair rejects such a write, although its tombstone may be gone.
+func (p PurgePolicy) Expired(began WriteStart, nowMillis int64) bool {
+	for _, a := range p.record().Earlier {
+		// The epoch keeps a horizon from a clock that was ahead from rejecting the writes that have followed it.
+		if a.ByAge && began.Epoch < a.Changed && began.Millis < a.Limit*1000 {
+			return true
+		}
 	}
-	return max(horizon+PurgeMargin, since+RestoreTime+1), second
+	lifetime, expires := p.LateWriteLifetime()
+	return expires && nowMillis-began.Millis >= lifetime*1000
+}
+
+// LateWriteLifetime returns the seconds after which the table's hints and batches expire, if they do.
+func (p PurgePolicy) LateWriteLifetime() (seconds int64, expires bool) {
+	if p.t == nil || p.WaitsForRepair() {
+		return 0, false
+	}
+	return p.grace(), true
+}
+
+// ObsoleteCells says which cells of a Paxos round may have tombstones that a repair releases. A round can repeat the
+// update of a much older one, so its epoch does not tell. A repair puts all such cells into the tables, and from then on
+// they are left out of rounds. The fields are timestamps in microseconds, and at most 0 if there is no such repair.
+type ObsoleteCells struct {
+	Before        int64 // cells with a lower timestamp are obsolete
+	PendingBefore int64 // they will be if the running repair succeeds
+}
+
+// Obsolete returns which cells of a token's Paxos rounds repairs have made obsolete.
+func (p PurgePolicy) Obsolete(at token.Token) ObsoleteCells {
+	return ObsoleteCells{
+		Before:        (p.s.RepairedAt(p.id, at) - PurgeMargin) * 1e6,
+		PendingBefore: (p.s.RepairingBefore(p.id, at) - PurgeMargin) * 1e6,
+	}
+}
+
+// Admits reports whether no repair, finished or running, makes a cell with a timestamp obsolete.
+func (o ObsoleteCells) Admits(micros int64) bool {
+	before := max(o.Before, o.PendingBefore)
+	return before <= 0 || micros >= before
+}
+
+// IsRecent reports whether a cell with a timestamp is as safe as a new one, so that a hint may carry it. A repair that is
+// lowered for the hint releases the tombstones from PurgeMargin before it; half of that is left for clock errors.
+func (o ObsoleteCells) IsRecent(micros, now int64) bool {
+	return o.Admits(micros) && micros >= (now-PurgeMargin/2)*1e6
 }
 
 // graceWarning warns if a statement has changed the gc_grace_seconds of a table whose tombstones do not depend on it,
@@ -286,8 +245,8 @@ func graceWarning(old, new *State, keyspace, name string) []string {
 	if was == nil || t == nil || was.Options.GCGraceSeconds == t.Options.GCGraceSeconds {
 		return nil
 	}
-	mode := new.GCMode(t)
-	if mode == schema.GCTimeout && old.GCMode(was) == schema.GCRepair && t.Options.GCMode() == "" {
+	mode := new.PurgePolicy(t).Mode()
+	if mode == schema.GCTimeout && old.PurgePolicy(was).Mode() == schema.GCRepair && t.Options.GCMode() == "" {
 		return []string{fmt.Sprintf("With gc_grace_seconds = 0, tombstones of %s no longer wait for a repair, so a "+
 			"deleted row returns if any replica has missed the delete. To prevent that, set "+
 			"tombstone_gc = {'mode': 'repair'}", t.QualifiedName())}

@@ -15,8 +15,8 @@ func gcMode(mode string) ddl.AlterTableOptions {
 		Properties: []ddl.Property{{Name: "tombstone_gc", IsMap: true, Map: map[string]string{"mode": mode}}}}
 }
 
-// TestGCBefore checks which tombstones each mode of tombstone_gc allows to purge when half of the ring is repaired.
-func TestGCBefore(t *testing.T) {
+// TestHorizon checks which tombstones each mode of tombstone_gc allows to purge when half of the ring is repaired.
+func TestHorizon(t *testing.T) {
 	const (
 		now    = 10_000_000
 		grace  = 864000
@@ -41,15 +41,15 @@ func TestGCBefore(t *testing.T) {
 			next = must(t, s, gcMode(c.mode))
 		}
 		table := next.Schema.Find("ks", "t")
-		before := next.GCBefore(table, now)
-		if err := next.CheckGCBefore(table, now, before); err != nil {
+		before := next.PurgePolicy(table).Horizon(now)
+		if err := next.PurgePolicy(table).CheckHorizon(now, before); err != nil {
 			t.Errorf("%q: %v", c.mode, err)
 		}
 		for _, wrong := range []token.Times{
 			{Plus: max(c.there, c.other) + 1},
 			before.With([]token.Range{arc(300, 400)}, max(0, c.other)+1),
 		} {
-			if next.CheckGCBefore(table, now, wrong) == nil {
+			if next.PurgePolicy(table).CheckHorizon(now, wrong) == nil {
 				t.Errorf("%q: the horizon %v passes the check", c.mode, wrong)
 			}
 		}
@@ -63,7 +63,7 @@ func TestGCBefore(t *testing.T) {
 			t.Errorf("%q is described as\n%s", c.mode, got)
 		}
 		if back := must(t, next, gcMode("timeout")); len(s.Schema.Find("ks", "t").Options.Extensions) > 0 ||
-			back.GCMode(back.Schema.Find("ks", "t")) != schema.GCTimeout {
+			back.PurgePolicy(back.Schema.Find("ks", "t")).Mode() != schema.GCTimeout {
 			t.Errorf("%q: another schema has changed", c.mode)
 		}
 	}
@@ -72,12 +72,12 @@ func TestGCBefore(t *testing.T) {
 			ddl.AlterTableOptions{Keyspace: "ks", Table: "t",
 				Properties: []ddl.Property{{Name: "gc_grace_seconds", Text: "0"}}}),
 	} {
-		if got := next.GCMode(next.Schema.Find("ks", "t")); got != schema.GCTimeout {
+		if got := next.PurgePolicy(next.Schema.Find("ks", "t")).Mode(); got != schema.GCTimeout {
 			t.Errorf("%s: %s", what, got)
 		}
 	}
 	alone := must(t, threeNodes(t, "1"), gcMode("repair"))
-	if got := alone.GCMode(alone.Schema.Find("ks", "t")); got != schema.GCTimeout {
+	if got := alone.PurgePolicy(alone.Schema.Find("ks", "t")).Mode(); got != schema.GCTimeout {
 		t.Errorf("with one replica: %s", got)
 	}
 	if _, err := Apply(s, gcMode("never")); err == nil ||
@@ -86,9 +86,9 @@ func TestGCBefore(t *testing.T) {
 	}
 }
 
-// TestGCBeforeWaitsForGrace checks that the default mode purges by the earlier of the repair time and gc_grace_seconds,
-// and that imports are still checked against the repair time alone, by which release 0.4.0 has purged.
-func TestGCBeforeWaitsForGrace(t *testing.T) {
+// TestHorizonWaitsForGrace checks that the default mode purges by the earlier of the repair time and gc_grace_seconds,
+// and that the age check of loads follows that horizon.
+func TestHorizonWaitsForGrace(t *testing.T) {
 	const repaired, day = 9_000_000, 86400
 	s := threeNodes(t, "3")
 	s = must(t, must(t, s, repairOf(2, repaired-RestoreTime-1, arc(0, 200))), EndRepair{RepairID{2}, true})
@@ -105,14 +105,14 @@ func TestGCBeforeWaitsForGrace(t *testing.T) {
 		next := must(t, s, ddl.AlterTableOptions{Keyspace: "ks", Table: "t",
 			Properties: []ddl.Property{{Name: "gc_grace_seconds", Text: fmt.Sprint(c.grace)}}})
 		table := next.Schema.Find("ks", "t")
-		if got := next.GCBefore(table, c.now).At(at); got != c.want {
+		if got := next.PurgePolicy(table).Horizon(c.now).At(at); got != c.want {
 			t.Errorf("%+v: purges before %d", c, got)
 		}
-		if got := next.GCBefore(table, c.now).At(token.FromInt64(300)); got > 0 {
+		if got := next.PurgePolicy(table).Horizon(c.now).At(token.FromInt64(300)); got > 0 {
 			t.Errorf("%+v: purges before %d in a range that was never repaired", c, got)
 		}
-		if got := next.ImportableFrom(table, c.now); got != repaired {
-			t.Errorf("%+v: imports data from %d, want %d", c, got, repaired)
+		if got := importableFrom(next, table, c.now); got < max(0, c.want) || got > max(0, c.want)+PurgeMargin {
+			t.Errorf("%+v: imports data from %d", c, got)
 		}
 	}
 }

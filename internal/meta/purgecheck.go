@@ -7,19 +7,25 @@ import (
 	"helenus/internal/token"
 )
 
-// CheckGCBefore verifies that a purge horizon, as returned by GCBefore for the same arguments, allows no more than the
-// table's options and its repair times do. It does not use GCMode or the derived repair times, on purpose; see
-// docs/design/safety.md.
-func (s *State) CheckGCBefore(t *schema.Table, now int64, horizon token.Times) error {
+// The checks in this file share no logic with the decisions that they verify, on purpose; see docs/design/safety.md.
+
+// CheckHorizon verifies that a purge horizon, as returned by Horizon for the same time, allows no more than the table's
+// options, loads and repair times do.
+func (p PurgePolicy) CheckHorizon(now int64, horizon token.Times) error {
+	s, t := p.s, p.t
 	mode, grace := t.Options.GCMode(), int64(t.Options.GCGraceSeconds)
 	latest := now - grace
-	loads := s.LoadsOf(t.ID)
-	isLoading := loads != nil && (len(loads.Running) > 0 || !loads.Resumed)
 	switch {
-	case isLoading, t.Staged, mode == schema.GCLoading, mode == schema.GCDisabled:
+	case t.Staged, mode == schema.GCLoading, mode == schema.GCDisabled:
 		latest = 0
 	case mode == schema.GCImmediate:
 		latest = now
+	}
+	for _, l := range p.record().Running {
+		latest = min(latest, l.Cap)
+	}
+	for _, c := range p.record().Caps {
+		latest = min(latest, c.Before)
 	}
 	waitsForRepair := mode == schema.GCRepair || (mode == "" && grace > 0)
 	needsRepair := waitsForRepair && !IsSystemKeyspace(t.Keyspace) && s.hasSeveralCopies(t.Keyspace)
@@ -34,6 +40,20 @@ func (s *State) CheckGCBefore(t *schema.Table, now int64, horizon token.Times) e
 		}
 	}
 	return nil
+}
+
+// IsDispensable reports whether there is a reason to drop a late write to a token: a repair or a horizon has passed it,
+// or it is older than the table's gc_grace_seconds or the lifetime, in seconds, with which it was stored.
+func (p PurgePolicy) IsDispensable(at token.Token, began WriteStart, lifetime, nowMillis int64) bool {
+	if int64(began.Epoch) < p.s.repairRecord(p.id).Cutoffs.At(at) {
+		return true
+	}
+	for _, a := range p.record().Earlier {
+		if a.ByAge && began.Millis < 1000*a.Limit {
+			return true
+		}
+	}
+	return !p.WaitsForRepair() && began.Millis+1000*min(lifetime, p.grace()) <= nowMillis
 }
 
 // hasSeveralCopies reports whether a keyspace has a replication factor above 1, and enough nodes for a second replica.

@@ -41,7 +41,7 @@ func (c Refetch) apply(s *State) (*State, error) {
 // LatestRepair returns the latest repair time of a table that is recorded, or that a running repair may record, in
 // seconds since 1970. A later one can only come from a repair that has not begun yet.
 func (s *State) LatestRepair(table schema.TableID) int64 {
-	latest := s.RepairedTimes(table).Most()
+	latest := s.repairRecord(table).latest
 	for _, r := range s.Repairs {
 		if slices.Contains(r.Tables, table) {
 			latest = max(latest, r.Before)

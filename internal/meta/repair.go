@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/hex"
 	"fmt"
-	"maps"
 	"slices"
 
 	"helenus"
@@ -17,20 +16,19 @@ import (
 
 // Repairs decide when tombstones may be purged. A successful repair of all replicas guarantees that each of them has
 // every write and tombstone from before a time T, which is shortly before the repair began. T is called the repair
-// watermark. From then on, replicas purge the tombstones older than T minus PurgeMargin whose gc_grace_seconds have
-// passed. They also refuse any late write from before the repair, because it might resurrect deleted data. From Level3
-// on, a Fence decides which those are, and otherwise T does. A repair has five steps, and
-// docs/design/tombstones.md explains why each is needed.
+// time. From then on, replicas purge the tombstones older than T minus PurgeMargin whose gc_grace_seconds have passed.
+// They also refuse any late write from before the repair's Cutoff, because it might resurrect deleted data. A repair has
+// five steps, and docs/design/tombstones.md explains why each is needed.
 //
 //  1. The node that runs the repair commits BeginRepair, with T set to the current time minus the longest request
 //     timeout. Every older write has either reached its replicas or is waiting in a hint or a batchlog. A node that
-//     holds such a hint lowers T with LowerRepair, because some replicas lack that write. The watermark advances only
+//     holds such a hint lowers T with LowerRepair, because some replicas lack that write. The repair time advances only
 //     if all replicas of all datacenters take part, and for a materialized view only if all ViewSenders have lowered T.
 //
 //  2. Each replica confirms that it has reached the epoch Repair.Began (see Confirm in agent/replica), and from then on
 //     defers older hints and batches. Only then does it read its data, including memtables. All replicas must
-//     skip the same purgeable tombstones, or they would appear to differ. So the watermark must not change
-//     during the repair, and all replicas pass GCBefore the same current time.
+//     skip the same purgeable tombstones, or they would appear to differ. So the repair time must not change
+//     during the repair, and all replicas pass PurgePolicy.Horizon the same current time.
 //
 //  3. Differences are streamed to the replicas that lack them. A replica accepts a stream only while the repair is
 //     listed in its latest State, so no data arrives after a repair was canceled.
@@ -44,12 +42,8 @@ import (
 // returns nil, and an EndRepair that reports success fails. A node that restarts ends the repairs that it was running.
 // While it is down, any other node may end them.
 //
-// Watermarks stay valid when data moves. Before a new replica accepts its first write, it has fetched the metadata that
-// describes the movement, and that metadata includes all earlier watermarks.
-
-// PurgeMargin is how much older than the repair watermark a tombstone must be before it is purged, in seconds. It is
-// the largest error of a node's or client's clock that we tolerate.
-const PurgeMargin = 3600
+// Repair times stay valid when data moves. Before a new replica accepts its first write, it has fetched the metadata that
+// describes the movement, and that metadata includes all earlier repair times.
 
 // RepairsMax limits how many repairs run at once.
 const RepairsMax = 1024
@@ -74,66 +68,28 @@ type Repair struct {
 	Host        helenus.HostID   // the member that runs it
 	Tables      []schema.TableID // sorted
 	Ranges      []token.Range    // normalized; see token.Normalize
-	Before      int64            // the time T that a success records as the watermark, in seconds since 1970
+	Before      int64            // the time T that a success records as the repair time, in seconds since 1970
 	AllReplicas bool             // all replicas of all datacenters take part
 	Began       Epoch            // the epoch of BeginRepair
 	// LoweredBy is the number of seconds by which LowerRepair has moved Before back.
 	LoweredBy int64 `cbor:",omitzero"`
-	// Fence rejects the late writes of earlier epochs. It is the repair's own beginning, or an earlier one after a
-	// LowerRepair. It is zero if the repair began below Level3.
-	Fence Fence `cbor:",omitzero"`
+	// Cutoff rejects the late writes of earlier epochs. It is the repair's own beginning, or an earlier one after a
+	// LowerRepair.
+	Cutoff Cutoff
 }
-
-// RepairWatermark records how far a table has been repaired. For each token, every replica is known to have every write
-// that is older than that token's entry in Times.
-type RepairWatermark struct {
-	Table schema.TableID
-	Times token.Times // in seconds since 1970; tables with equal times share the memory
-	// Fences has the greatest Repair.Fence.Epoch of each token's successful repairs, in place of a time. It is never
-	// discarded. Released is Times, lowered to the times of those fences. Only Released allows purging, because a late
-	// write that a newer tombstone deletes may still be accepted. The two lists are usually equal, and share memory.
-	Fences, Released token.Times
-	// Since is the time of the first successful repair after the table was created or truncated, or neverRepaired.
-	// Purging starts only with a later repair; see RestoreTime.
-	Since int64
-
-	// Earlier is the time of an older repair of the table, more than PurgeMargin before the latest one, or 0. If the
-	// latest time turns out to be in the future, DiscardRepairTimes replaces it with Earlier.
-	Earlier int64
-	// Discarded holds the times that DiscardRepairTimes removed from Times. They release no tombstones.
-	Discarded token.Times
-	// RepairedIn is the epoch in which the latest successful repair of any range ended, or 0 if that was below Level3.
-	RepairedIn Epoch
-	Discards   []Discard // oldest first; cleared together with Discarded
-
-	// The remaining fields are computed from the ones above by the method with.
-	purgeable token.Times // the part of Times that allows tombstones to be purged
-	released  token.Times // the same part of Released
-	latest    int64       // the greatest of Times
-}
-
-// purges reports whether there is any range in which the table's tombstones may be purged.
-func (p *RepairWatermark) purges() bool { return len(p.purgeable.Steps) > 0 }
 
 // BeginRepair registers a repair. Its tables and ranges may be in any order.
 type BeginRepair struct {
-	Repair Repair // Began and Fence are ignored
+	Repair Repair // Began and Cutoff are ignored
 }
 
-// LowerRepair moves Repair.Before and Repair.Fence of a running repair back. A node proposes it when it holds a hint or
+// LowerRepair moves Repair.Before and Repair.Cutoff of a running repair back. A node proposes it when it holds a hint or
 // batch that precedes either, because some replicas may lack that write. Lowering is always safe, since the repair then
 // claims less.
 type LowerRepair struct {
 	ID     RepairID
 	Before int64 // see Repair
-	Epoch  Epoch `cbor:",omitzero"` // if not 0, the fence must admit the writes of this epoch
-}
-
-func (c LowerRepair) minLevel() Level {
-	if c.Epoch != 0 {
-		return Level3
-	}
-	return 0
+	Epoch  Epoch `cbor:",omitzero"` // if not 0, the cutoff must admit the writes of this epoch
 }
 
 // EndRepair records the end of a repair.
@@ -163,20 +119,6 @@ func (s *State) findRepair(id RepairID) int {
 	return slices.IndexFunc(s.Repairs, func(r Repair) bool { return r.ID == id })
 }
 
-// RepairedTimes returns, for each token, the time before which all replicas of a table are known to have the same
-// writes, in seconds since 1970. It is 0 for ranges that were never repaired.
-func (s *State) RepairedTimes(table schema.TableID) token.Times {
-	if i, ok := s.findWatermark(table); ok {
-		return s.Watermarks[i].Times
-	}
-	return token.Times{}
-}
-
-// RepairedAt is RepairedTimes for one token.
-func (s *State) RepairedAt(table schema.TableID, t token.Token) int64 {
-	return s.RepairedTimes(table).At(t)
-}
-
 // RepairingBefore returns the time that a running repair will record for a token if it succeeds, or 0.
 func (s *State) RepairingBefore(table schema.TableID, t token.Token) int64 {
 	if r := s.repairAt(table, t); r != nil {
@@ -195,17 +137,10 @@ func (s *State) repairAt(table schema.TableID, t token.Token) *Repair {
 	return nil
 }
 
-// RepairedSince returns the earliest of the RepairedTimes in a range.
-func (s *State) RepairedSince(table schema.TableID, r token.Range) int64 {
-	return s.RepairedTimes(table).Least(r)
-}
-
-func (s *State) findWatermark(table schema.TableID) (int, bool) {
-	return slices.BinarySearchFunc(s.Watermarks, table,
-		func(p RepairWatermark, id schema.TableID) int { return compareTables(p.Table, id) })
-}
-
 func compareTables(a, b schema.TableID) int { return bytes.Compare(a[:], b[:]) }
+
+// ReleasesBefore returns the Unix second before which a success of the repair may release tombstones.
+func (r *Repair) ReleasesBefore() int64 { return r.Before - PurgeMargin }
 
 // Covers reports whether a repair includes a token of a table.
 func (r *Repair) Covers(table schema.TableID, t token.Token) bool {
@@ -274,7 +209,7 @@ func (c BeginRepair) apply(s *State) (*State, error) {
 				"epoch %d, %s): wait for the movement to finish, or run ctl movement abort if ctl doctor reports that "+
 				"a node has lost data", t.QualifiedName(), s.Movement.Began, s.Movement.Phase)
 		}
-		// Repairs must not overlap. The success of one would move the watermark during the other, whose replicas would
+		// Repairs must not overlap. The success of one would move the repair time during the other, whose replicas would
 		// then disagree about which tombstones are purgeable.
 		if other := s.repairOf(id, r.Ranges); other != nil {
 			by := other.Host.String()
@@ -287,15 +222,12 @@ func (c BeginRepair) apply(s *State) (*State, error) {
 		}
 	}
 	n := s.clone()
-	r.Fence = Fence{}
-	if s.Level >= Level3 {
-		r.Fence = Fence{r.Began, r.Before}
-		n.noteFence(r.Fence)
-	}
+	r.Cutoff = Cutoff{r.Began, r.Before}
+	n.noteCutoff(r.Cutoff)
 	n.Repairs = append(slices.Clone(s.Repairs), r)
 	for _, id := range r.Tables {
 		// With a clock that is behind, the view's earlier repairs would otherwise seem to follow this one.
-		n.noteBaseRepair(s.Schema.Table(id), max(r.Before, s.latestRepairTime))
+		n.noteBaseRepair(s.Schema.Table(id), max(r.Before, s.LatestRepair(id)))
 	}
 	return n, nil
 }
@@ -341,12 +273,12 @@ func (c LowerRepair) apply(s *State) (*State, error) {
 		r.LoweredBy += r.Before - c.Before
 		r.Before = c.Before
 	}
-	if c.Epoch != 0 && c.Epoch < r.Fence.Epoch {
-		// The fence cannot simply move to c.Epoch. A node that is down may hold another write of that epoch, so none of
-		// its tombstones may be released, and only an earlier fence says which those are.
-		r.Fence = s.fenceAdmitting(c.Epoch, r.Fence.Second)
+	if c.Epoch != 0 && c.Epoch < r.Cutoff.Epoch {
+		// The cutoff cannot simply move to c.Epoch. A node that is down may hold another write of that epoch, so none of
+		// its tombstones may be released, and only an earlier cutoff says which those are.
+		r.Cutoff = s.cutoffAdmitting(c.Epoch, r.Cutoff.Second)
 	}
-	if r.Before == s.Repairs[i].Before && r.Fence == s.Repairs[i].Fence {
+	if r.Before == s.Repairs[i].Before && r.Cutoff == s.Repairs[i].Cutoff {
 		return s, nil
 	}
 	n := s.clone()
@@ -368,6 +300,31 @@ func ErrRepairAborted(id RepairID) error {
 		"cancelled. Run it again", id)
 }
 
+// RepairSteps batches many EndRepair and BeginRepair changes into one log entry. A step that fails, such as beginning a
+// repair that overlaps a running one, is skipped without an error. The proposer can find out which steps took effect
+// from State.Repair and State.RepairedSince.
+type RepairSteps struct {
+	Ended []EndRepair
+	Begun []Repair // Began and Cutoff are ignored
+}
+
+// Kind implements Change.
+func (RepairSteps) Kind() string { return "repair_steps" }
+
+func (c RepairSteps) apply(s *State) (*State, error) {
+	if len(c.Ended)+len(c.Begun) > RepairsMax {
+		return nil, fmt.Errorf("meta: %d repair steps in one change; the limit is %d", len(c.Ended)+len(c.Begun),
+			RepairsMax)
+	}
+	s = s.endRepairs(c.Ended)
+	for _, r := range c.Begun {
+		if next, err := (BeginRepair{r}).apply(s); err == nil {
+			s = next
+		}
+	}
+	return s, nil
+}
+
 // endRepairs returns the State after some repairs have ended. It skips those that are not running.
 func (s *State) endRepairs(ends []EndRepair) *State {
 	n := s
@@ -383,7 +340,7 @@ func (s *State) endRepairs(ends []EndRepair) *State {
 			n = s.clone()
 			n.Repairs = slices.Clone(s.Repairs)
 		}
-		// A hint of unknown age lowers Before to 1. Such a repair guarantees nothing, so it records no watermark;
+		// A hint of unknown age lowers Before to 1. Such a repair guarantees nothing, so it records no repair time;
 		// otherwise the table would be shown as last repaired in 1970.
 		if r := n.Repairs[i]; end.Success && r.AllReplicas && r.Before > 1 {
 			proven = append(proven, r)
@@ -391,117 +348,13 @@ func (s *State) endRepairs(ends []EndRepair) *State {
 		n.Repairs = slices.Delete(n.Repairs, i, i+1)
 	}
 	if len(proven) > 0 {
-		n.advanceWatermarks(proven)
+		n.recordRepairs(proven)
 	}
 	return n
 }
 
-// advanceWatermarks records successful repairs of all replicas. It modifies s, which must be unpublished.
-func (s *State) advanceWatermarks(repairs []Repair) {
-	covering := map[schema.TableID][]*Repair{}
-	for i := range repairs {
-		for _, id := range repairs[i].Tables {
-			covering[id] = append(covering[id], &repairs[i])
-		}
-	}
-	s.Watermarks = slices.Clone(s.Watermarks)
-	raise, derived := timesRaiser{done: map[raisedKey][]raisedTimes{}}, derivedTimes{}
-	for _, id := range slices.SortedFunc(maps.Keys(covering), compareTables) {
-		i, ok := s.findWatermark(id)
-		if !ok {
-			s.Watermarks = slices.Insert(s.Watermarks, i, RepairWatermark{Table: id, Since: neverRepaired})
-		}
-		p := &s.Watermarks[i]
-		next, since := raise.by(p.Times, covering[id], repairTime), p.Since
-		if since == neverRepaired {
-			since = covering[id][0].Before
-		}
-		p.Earlier = max(p.Earlier, next.earlier)
-		released := repairTime // the usual case needs no further work
-		if s.Level >= Level3 {
-			p.Fences = raise.by(p.Fences, covering[id], fenceEpoch).times
-			if slices.ContainsFunc(covering[id], func(r *Repair) bool { return releasedTime.of(r) < r.Before }) {
-				released = releasedTime
-			}
-		}
-		p.Released = raise.by(p.Released, covering[id], released).times
-		*p = derived.with(*p, next.times, since)
-		if p.supersedesDiscarded() {
-			p.Discarded, p.Discards = token.Times{}, nil
-		}
-		if s.Level >= Level3 {
-			p.RepairedIn = s.Epoch + 1
-		}
-		s.noteRepairAfterLoad(id, p.Times)
-		s.settleBaseRepair(id, p.Released)
-	}
-}
-
-// timesRaiser computes the repair times of tables after a batch of repairs. In a large ring, one table's times take
-// megabytes. So it computes each result once, keeps intermediate results in two buffers, and lets equal results share
-// their memory.
-type timesRaiser struct {
-	done     map[raisedKey][]raisedTimes
-	distinct []token.Times
-	buffers  [2][]token.Step
-}
-
-type raisedKey struct {
-	from  token.TimesID // the times before the repairs
-	value repairValue
-}
-
-// repairValue selects what a repair contributes to one of the lists of a RepairWatermark.
-type repairValue uint8
-
-const (
-	repairTime repairValue = iota
-	releasedTime
-	fenceEpoch
-)
-
-func (v repairValue) of(r *Repair) int64 {
-	switch v {
-	case releasedTime:
-		return min(r.Before, r.Fence.Second)
-	case fenceEpoch:
-		return int64(r.Fence.Epoch)
-	default:
-		return r.Before
-	}
-}
-
-// raisedTimes is the result of some repairs.
-type raisedTimes struct {
-	repairs []*Repair
-	times   token.Times
-	earlier int64 // see RepairWatermark.Earlier; only for repairTime
-}
-
-func (x *timesRaiser) by(from token.Times, repairs []*Repair, value repairValue) raisedTimes {
-	key := raisedKey{from.ID(), value}
-	for _, known := range x.done[key] {
-		if slices.Equal(known.repairs, repairs) {
-			return known
-		}
-	}
-	out := raisedTimes{repairs: repairs, times: from}
-	for i, r := range repairs {
-		out.earlier = max(out.earlier, latestBefore(out.times, r.Before-PurgeMargin))
-		out.times = out.times.WithInto(x.buffers[i%2], r.Ranges, value.of(r))
-		x.buffers[i%2] = out.times.Steps
-	}
-	i := slices.IndexFunc(x.distinct, out.times.Equal)
-	if i < 0 {
-		i, x.distinct = len(x.distinct), append(x.distinct, token.Times{Steps: slices.Clone(out.times.Steps)})
-	}
-	out.times = x.distinct[i]
-	x.done[key] = append(x.done[key], out)
-	return out
-}
-
 // pruneRepairs runs after every change. It cancels the repairs whose replicas differ from those in old or whose node
-// was removed, and it removes dropped tables from the repairs and watermarks. It modifies s, which must be unpublished.
+// was removed, and it removes dropped tables from the repairs and repair times. It modifies s, which must be unpublished.
 func (s *State) pruneRepairs(old *State) {
 	if len(s.Repairs) > 0 {
 		kept := make([]Repair, 0, len(s.Repairs))
@@ -513,10 +366,9 @@ func (s *State) pruneRepairs(old *State) {
 		}
 		s.Repairs = kept[:len(kept):len(kept)]
 	}
-	if s.Schema != old.Schema &&
-		slices.ContainsFunc(s.Watermarks, func(p RepairWatermark) bool { return s.Schema.Table(p.Table) == nil }) {
-		s.Watermarks = slices.DeleteFunc(slices.Clone(s.Watermarks),
-			func(p RepairWatermark) bool { return s.Schema.Table(p.Table) == nil })
+	isGone := func(r RepairRecord) bool { return s.Schema.Table(r.Table) == nil }
+	if s.Schema != old.Schema && slices.ContainsFunc(s.RepairRecords, isGone) {
+		s.RepairRecords = without(s.RepairRecords, isGone)
 	}
 	s.forgetBaseRepairs(func(b BaseRepair) bool { return s.Schema.Table(b.View) == nil })
 }
@@ -545,10 +397,4 @@ func (s *State) sameReplicasAs(old *State, r *Repair) bool {
 		}
 	}
 	return true
-}
-
-// SameRepairTimes reports whether a later State certainly has the same repair times as s. It compares no tokens.
-func (s *State) SameRepairTimes(later *State) bool {
-	return len(s.Watermarks) == len(later.Watermarks) &&
-		(len(s.Watermarks) == 0 || &s.Watermarks[0] == &later.Watermarks[0])
 }

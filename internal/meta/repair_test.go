@@ -59,8 +59,8 @@ func TestRepairWatermarks(t *testing.T) {
 		t.Errorf("a repair without some replicas proves %d", got)
 	}
 	s = must(t, s, repairOf(6, 9000, token.Whole()))
-	if s = must(t, s, ddl.DropTable{Keyspace: "ks", Name: "t", IfExists: false}); len(s.Watermarks)+len(s.Repairs) > 0 {
-		t.Errorf("after DROP TABLE: %v, %v", s.Watermarks, s.Repairs)
+	if s = must(t, s, ddl.DropTable{Keyspace: "ks", Name: "t", IfExists: false}); len(s.RepairRecords)+len(s.Repairs) > 0 {
+		t.Errorf("after DROP TABLE: %v, %v", s.RepairRecords, s.Repairs)
 	}
 	if _, err := Apply(s, EndRepair{RepairID{6}, true}); err == nil || !strings.Contains(err.Error(), "was aborted") {
 		t.Errorf("the end of a repair that was aborted: %v", err)
@@ -115,7 +115,7 @@ func TestRepairsAndMovements(t *testing.T) {
 	s = copiedAll(t, s)
 	s = must(t, s, EndMovement{s.ReadersEpoch})
 	if s.Repair(RepairID{2}) == nil || s.RepairedSince(schema.TableID{1}, token.Whole()) != 1000 {
-		t.Errorf("after it: %v, %v", s.Repairs, s.Watermarks)
+		t.Errorf("after it: %v, %v", s.Repairs, s.RepairRecords)
 	}
 	s = must(t, s, Cleaned{helenus.HostID{1}, s.Epoch})
 	s = must(t, s, Cleaned{helenus.HostID{3}, s.Epoch})
@@ -134,7 +134,7 @@ func TestRepairBehindHintsOfUnknownAge(t *testing.T) {
 	if r := s.Repair(RepairID{1}); r.Before+r.LoweredBy != 1000 {
 		t.Errorf("the repair is %+v", r)
 	}
-	if s = must(t, s, EndRepair{RepairID{1}, true}); len(s.Watermarks) > 0 {
-		t.Errorf("the watermarks are %+v", s.Watermarks)
+	if s = must(t, s, EndRepair{RepairID{1}, true}); len(s.RepairRecords) > 0 {
+		t.Errorf("the watermarks are %+v", s.RepairRecords)
 	}
 }

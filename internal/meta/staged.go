@@ -160,9 +160,7 @@ func (c Publish) apply(s *State) (*State, error) {
 				return nil, helenus.Invalid("table %s was created during the restore; drop it, or abort the restore",
 					t.QualifiedName())
 			}
-			// The table is new, but lacks the tombstones that its source has purged, and may purge its old ones at
-			// once. Without a record, it would accept the rows that they have deleted; see ImportableFrom.
-			n.setLoads(TableLoads{Table: t.ID, Resumed: true, ImportableFrom: c.Millis / 1000})
+			n.recordPublished(t.ID, c.Millis/1000)
 		}
 	}
 	if n.Schema, err = n.Merged(keyspaces); err != nil {

@@ -51,7 +51,7 @@ func TestStagedTablesAreHiddenUntilPublished(t *testing.T) {
 	s, publish := staging(t, live, backup)
 	s = must(t, s, ddl.CreateKeyspace{Name: "other", Properties: replication("1")})
 	if staged := s.Schema.Table(id); staged == nil || s.Schema.Find("ks", "t") != old || s.WasPublished(id) ||
-		s.GCBefore(staged, 1<<31).Most() > 0 {
+		s.PurgePolicy(staged).Horizon(1<<31).Most() > 0 {
 		t.Fatalf("the staged table is missing, live or purging: %+v", staged)
 	}
 	if _, err := Apply(s, Stage{Job: jobUpdate(s, "migration")}); err == nil {

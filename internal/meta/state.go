@@ -90,22 +90,17 @@ type State struct {
 	Altered []KeyspaceReplication
 	// Leftovers lists the members that need a cleanup, because they still store data that has moved to other nodes. It
 	// is sorted by host ID.
-	Leftovers  []Leftover
-	Jobs       []Job             // sorted by kind
-	Repairs    []Repair          // running repairs, in the order in which they began
-	Watermarks []RepairWatermark `cbor:"-"` // sorted by table id
-	// Fences has the beginnings of a few recent repairs, oldest first. LowerRepair falls back to them.
-	Fences []Fence `cbor:",omitzero"`
-	// DiscardEpoch is the epoch of the last DiscardRepairTimes, and PurgeHorizonEpoch that of the last change that
-	// recorded the PurgedBefore of a table.
-	DiscardEpoch      Epoch `cbor:",omitzero"`
-	PurgeHorizonEpoch Epoch `cbor:",omitzero"`
+	Leftovers []Leftover
+	Jobs      []Job    // sorted by kind
+	Repairs   []Repair // running repairs, in the order in which they began
+	// RepairRecords is sorted by table ID.
+	RepairRecords []RepairRecord `cbor:"-"`
+	// Cutoffs has the beginnings of a few recent repairs, oldest first. LowerRepair falls back to them.
+	Cutoffs []Cutoff `cbor:",omitzero"`
 	// BaseRepairs is sorted by view ID.
 	BaseRepairs []BaseRepair `cbor:",omitzero"`
-	// Loads has a record for each table that SSTables were loaded into, sorted by table ID.
-	Loads []TableLoads `cbor:",omitzero"`
-	// Backdatings is sorted by table ID.
-	Backdatings []Backdating `cbor:",omitzero"`
+	// PurgeRecords is sorted by table ID.
+	PurgeRecords []PurgeRecord `cbor:",omitzero"`
 	// Drops holds the latest statements that dropped or truncated tables, oldest first.
 	Drops []Drop `cbor:",omitzero"`
 	// ViewBuilds are the materialized views whose initial build has not finished on all members.
@@ -138,8 +133,6 @@ type State struct {
 	Topology *ring.Topology `cbor:"-"`
 
 	placements map[string]*ring.Placement
-	// latestRepairTime caches LatestRepairTime, because every write needs it.
-	latestRepairTime int64
 	// A change sets these flags if it alters the read or write replicas. Apply turns them into ReadersEpoch and
 	// WritersEpoch, and clears them.
 	readersChange, writersChange bool

@@ -280,11 +280,10 @@ func (s *State) validate() error {
 		!ascending(s.Voters, compareHosts),
 		!ascending(s.Jobs, func(a, b Job) int { return cmp.Compare(a.Kind, b.Kind) }),
 		!ascending(s.Altered, func(a, b KeyspaceReplication) int { return cmp.Compare(a.Keyspace, b.Keyspace) }),
-		!s.loadsAreSorted(),
-		!ascending(s.Backdatings, func(a, b Backdating) int { return compareTables(a.Table, b.Table) }),
+		!s.purgeRecordsAreSorted(),
 		!ascending(s.BaseRepairs, func(a, b BaseRepair) int { return compareTables(a.View, b.View) }),
 		!ascending(s.Denylist, compareDenied),
-		!ascending(s.Watermarks, func(a, b RepairWatermark) int { return compareTables(a.Table, b.Table) }):
+		!ascending(s.RepairRecords, func(a, b RepairRecord) int { return compareTables(a.Table, b.Table) }):
 		return errors.New("a list is out of order")
 	case slices.ContainsFunc(s.Voters, func(id helenus.HostID) bool { return s.Node(id) == nil }):
 		return errors.New("a voter is not a member")
@@ -292,10 +291,8 @@ func (s *State) validate() error {
 		return errors.New("the schema has an invalid epoch")
 	case m != nil && (m.Phase < Copying || m.Phase > Returning || !past(m.Began)):
 		return fmt.Errorf("invalid movement: epoch %d, phase %d", m.Began, m.Phase)
-	case slices.ContainsFunc(s.Watermarks, func(p RepairWatermark) bool {
-		isInvalid := func(d Discard) bool { return !d.Times.Valid() || !past(d.RepairedIn) }
-		valid := p.Times.Valid() && p.Discarded.Valid() && p.Fences.Valid() && p.Released.Valid()
-		return !valid || slices.ContainsFunc(p.Discards, isInvalid)
+	case slices.ContainsFunc(s.RepairRecords, func(p RepairRecord) bool {
+		return !p.Times.Valid() || !p.Discarded.Valid() || !p.Cutoffs.Valid() || !p.Released.Valid()
 	}):
 		return errors.New("invalid repair times")
 	}

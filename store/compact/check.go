@@ -8,7 +8,6 @@ import (
 	"slices"
 
 	"helenus/internal/assert"
-	"helenus/internal/cql/schema"
 	"helenus/internal/token"
 	"helenus/store/row"
 	"helenus/store/sstable"
@@ -148,16 +147,14 @@ func (c *purgeCheck) checkOthers(timestamp int64) (violation error) {
 
 // CheckExpired verifies that the SSTables named expired may be dropped without being read. all are the table's
 // SSTables. The arguments must be those from which the task was picked, so that later writes cannot fail the check.
-func CheckExpired(def *schema.Table, expired, all []*sstable.Table, gcBefore token.Times, s State, o Options) error {
+func CheckExpired(expired, all []*sstable.Table, gcBefore token.Times, s State, o Options) error {
 	for _, t := range expired {
 		m := t.Meta()
-		_, hold := row.TimestampHolds(def, m.MinTimestamp, m.MaxTimestamp)
 		// Live data counts too: its local time is that of its expiry, or else later than any horizon.
-		last := max(m.MaxLocalTime, hold)
 		for part, horizon := range gcBefore.Parts(token.Whole()) {
-			if last >= horizon && t.Overlaps(part) {
+			if m.MaxLocalTime >= horizon && t.Overlaps(part) {
 				return fmt.Errorf("%s has data that lives until %d, which is not before the purge horizon %d", t.Path(),
-					last, horizon)
+					m.MaxLocalTime, horizon)
 			}
 		}
 		if m.MaxTimestamp >= s.MemtableMinTimestamp {

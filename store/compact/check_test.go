@@ -90,7 +90,6 @@ func TestCheckExpired(t *testing.T) {
 	}{
 		{"expired before the horizon", expired, "partition 1\nrow 1 v=1@6", everywhere, 6, "<nil>"},
 		{"expired at the horizon", expired, "", token.Times{Plus: 950}, 6, "purge horizon"},
-		{"a timestamp at the horizon", "partition 1 del=951000000/900", "", everywhere, NoMemtable, "purge horizon"},
 		{"no TTL", "partition 1\nrow 1 v=1@5", "", everywhere, 6, "purge horizon"},
 		{"shadows a memtable", expired, "", everywhere, 5, "in a memtable"},
 		{"shadows an SSTable", expired, "partition 1\nrow 1 v=1@5", everywhere, 6, "in /data"},
@@ -99,13 +98,11 @@ func TestCheckExpired(t *testing.T) {
 		{"only other ranges are unrepaired", "partition 2 del=5/900", "", onlySecond, 6, "<nil>"},
 	} {
 		n := newNode(t)
-		n.table.Options.GCGraceSeconds = 1
 		n.flush(n.parse(c.dropped))
 		if c.stays != "" {
 			n.flush(n.parse(c.stays))
 		}
-		err := CheckExpired(n.table, n.live[:1], n.live, c.horizon, State{MemtableMinTimestamp: c.memtableMin},
-			Options{})
+		err := CheckExpired(n.live[:1], n.live, c.horizon, State{MemtableMinTimestamp: c.memtableMin}, Options{})
 		if !strings.Contains(fmt.Sprint(err), c.want) {
 			t.Errorf("%s: got %v, want %q", c.name, err, c.want)
 		}

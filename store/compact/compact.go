@@ -15,7 +15,6 @@ import (
 	"strconv"
 	"strings"
 
-	"helenus/internal/cql/schema"
 	"helenus/internal/token"
 	"helenus/store/row"
 	"helenus/store/sstable"
@@ -32,9 +31,6 @@ type Info struct {
 	MaxLocalTime int64
 	MinTTL       int64 // seconds
 	DropTimes    sstable.DropTimes
-	// MinHold and MaxHold are the result of row.TimestampHolds. No tombstone is purged until GCBefore has passed the
-	// first, and some may stay until it has passed the second.
-	MinHold, MaxHold int64
 	// GCBefore is the time, in Unix seconds, before which tombstones may be purged. It is the minimum over the
 	// SSTable's keys.
 	GCBefore   int64
@@ -52,9 +48,8 @@ type Info struct {
 }
 
 // InfoOf describes an open SSTable. gcBefore gives, by token, the time before which tombstones are purgeable.
-func InfoOf(t *sstable.Table, def *schema.Table, gcBefore token.Times) Info {
+func InfoOf(t *sstable.Table, gcBefore token.Times) Info {
 	m, before := t.Meta(), gcBefore.LeastBetween(t.FirstKey().Prefix, t.LastKey().Prefix)
-	minHold, maxHold := row.TimestampHolds(def, m.MinTimestamp, m.MaxTimestamp)
 	return Info{
 		ID:           t.Descriptor(),
 		Bytes:        t.Bytes(),
@@ -66,8 +61,6 @@ func InfoOf(t *sstable.Table, def *schema.Table, gcBefore token.Times) Info {
 		MaxLocalTime: m.MaxLocalTime,
 		MinTTL:       int64(m.MinTTL),
 		DropTimes:    m.DropTimes,
-		MinHold:      minHold,
-		MaxHold:      maxHold,
 		GCBefore:     before,
 		Level:        int(t.Level()),
 		Cells:        m.PartitionCells.Mean() * m.PartitionCells.Total(),

@@ -359,12 +359,7 @@ func countNotOlder(sorted []*Info, timestamp int64) int {
 }
 
 // purgeable reports whether all data of the SSTable is deleted or expired, and old enough to be purged.
-func (t *Info) purgeable(o Options) bool {
-	return t.mayPurge(o) && max(t.MaxLocalTime, t.MaxHold) < t.GCBefore
-}
-
-// isHeld reports whether the SSTable's timestamps keep all its tombstones from being purged at a horizon.
-func (t *Info) isHeld(horizon int64) bool { return t.MinHold > 0 && t.MinHold >= horizon }
+func (t *Info) purgeable(o Options) bool { return t.mayPurge(o) && t.MaxLocalTime < t.GCBefore }
 
 // mayPurge reports whether the SSTable's tombstones may be purged at all. Purging is forbidden during a repair session
 // and, with only_purge_repaired_tombstones, until the SSTable is repaired.
@@ -377,7 +372,7 @@ func worthRewriting(t *Info, all []Info, s State, o Options) bool {
 	if s.Now-t.Created <= o.TombstoneInterval || t.Droppable <= o.TombstoneThreshold {
 		return false
 	}
-	if !t.mayPurge(o) || t.isHeld(t.GCBefore) {
+	if !t.mayPurge(o) {
 		return false
 	}
 	if o.Unchecked {

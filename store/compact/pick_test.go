@@ -20,8 +20,8 @@ import (
 //
 // Each input line describes an SSTable by its number and any non-default properties: size= (bytes, with K or M),
 // keys=a-b (token prefixes), ts=a-b, ldt= (maximum local deletion time; if absent, some data never expires), drop=
-// (droppable fraction), created=, repaired, pending, busy, level=, ring=a-b (keys in percent of the ring),
-// hold=a-b (MinHold and MaxHold) and samples=a,b,...
+// (droppable fraction), created=, repaired, pending, busy, level=, ring=a-b (keys in percent of the ring) and
+// samples=a,b,...
 //
 // The command's arguments are compaction options and now=, gcbefore=, memtable=, rounds= (of all levels), flush=
 // (typical flush size), owned=a-b (percent of the ring), grace= and repaired=a-b:time (a later purge horizon in that
@@ -159,8 +159,6 @@ func parseInfo(t *testing.T, line string) Info {
 			i.First, i.Last = key(int64(percent(t, from))), key(int64(percent(t, to)))
 		case "ts":
 			i.MinTimestamp, i.MaxTimestamp = number(t, from), number(t, to)
-		case "hold":
-			i.MinHold, i.MaxHold = number(t, from), number(t, to)
 		case "ldt":
 			i.MaxLocalTime = number(t, value)
 		case "ttl":

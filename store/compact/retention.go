@@ -82,17 +82,13 @@ func RetentionOf(tables []Info, s State, o Options) (r Retention) {
 		}
 		// An expired cell is purged by the time of its write, which is at least MinTTL before its expiry.
 		purgeable, _ := t.DropTimes.Through(min(s.Now, t.GCBefore+t.MinTTL))
-		// MaxHold may be that of a live row. If only some tombstones are held, a compaction will tell which.
-		if t.isHeld(t.GCBefore) {
-			purgeable = 0
-		}
 		r.Purgeable, r.Retained = r.Purgeable+purgeable, r.Retained+dead-purgeable
 		if dead > purgeable {
-			r.Horizon = max(r.Horizon, latest-t.MinTTL+1, t.MinHold+1)
+			r.Horizon = max(r.Horizon, latest-t.MinTTL+1)
 		}
-		if last := max(t.MaxLocalTime, t.MinHold); t.GCBefore <= last && t.MaxLocalTime <= s.Now {
+		if t.GCBefore <= t.MaxLocalTime && t.MaxLocalTime <= s.Now {
 			r.Expired.add(t)
-			r.Horizon = max(r.Horizon, last+1)
+			r.Horizon = max(r.Horizon, t.MaxLocalTime+1)
 		}
 	}
 	// ExpiryBlockers is too costly here: its lists grow with the square of the number of blocked SSTables.

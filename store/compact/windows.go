@@ -82,14 +82,8 @@ func overdue(group, all []Info, s State, o Options) []Info {
 	}
 	horizon := s.ownedGCBefore()
 	for i := range candidates {
-		// The changes apply to this copy only, so that fullyExpired looks for the data that it shadows.
-		t := &candidates[i]
-		before := max(horizon, t.GCBefore)
-		if !t.isHeld(before) {
-			t.MaxHold = 0 // a compaction leaves only the rows from the future
-		}
-		if o.newestSeconds(t) < before {
-			t.GCBefore = s.Now
+		if t := &candidates[i]; o.newestSeconds(t) < max(horizon, t.GCBefore) {
+			t.GCBefore = s.Now // in this copy only, so that fullyExpired looks for the data that it shadows
 		}
 	}
 	o.IgnoreOverlaps = false // a compaction keeps what shadows other data, whatever this option says

@@ -22,7 +22,7 @@ type Hasher struct {
 	Bytes int64
 	// Expires and Deleted say when the hash of the last partition becomes outdated without a write. Expires is the
 	// earliest time at which one of its live cells expires. Deleted is the local time of its oldest tombstone, which
-	// is not purged any earlier; an expired cell counts as a tombstone from the time it was written. Both are
+	// leaves the hash when it is purged; an expired cell counts as a tombstone from the time it was written. Both are
 	// in Unix seconds, and are zero if there is no such time.
 	Expires, Deleted int64
 	// BlockBytes is the target size of the blocks of a large partition; zero disables blocks. Blocks holds the blocks

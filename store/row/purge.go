@@ -20,7 +20,7 @@ import (
 // cell loses to it.
 type Purger struct {
 	Table *schema.Table
-	// Now decides what has expired. Tombstones with a PurgeTime before GCBefore may be purged. Both are in seconds.
+	// Now decides what has expired. Tombstones created before GCBefore may be purged. Both are in seconds.
 	Now      int64
 	GCBefore token.Times
 	// MaxPurgeable returns the timestamp below which the tombstones of a key may be purged: the minimum timestamp for
@@ -29,8 +29,6 @@ type Purger struct {
 	MaxPurgeable func(Key) int64
 	// Forced lists partition keys to which GCBefore does not apply: their tombstones may be purged at any age.
 	Forced [][]byte
-	// AnyTimestamp purges regardless of PurgeTime, as release 0.4.1 does. It is for finding what a replica may lack.
-	AnyTimestamp bool
 
 	p         Partition
 	gcBefore  int64 // GCBefore for the token of p
@@ -98,48 +96,8 @@ func tombstoneTime(t *schema.Table, written, expired int64) int64 {
 	return written
 }
 
-// FarFuture is a timestamp in the year 2286. Those in nanoseconds are all later.
-const FarFuture = 1e16
-
-// PurgeTime returns the Unix second that the purge horizon must pass before a tombstone is purged: the later of its
-// local time and its timestamp. The age check of a load knows only the timestamps of rows, so it would otherwise accept
-// a row from the future whose tombstone is gone. A tombstone from the FarFuture would stay for ever, so it waits only
-// until the table refuses all loads; see schema.Table.HasFarTimestamps.
-func PurgeTime(t *schema.Table, timestamp, localTime int64) int64 {
-	if second := holdOf(timestamp); second > localTime && waitsForTimestamps(t) && !isReleased(t, timestamp) {
-		return second
-	}
-	return localTime
-}
-
-// TimestampHolds bounds the Unix seconds until which the timestamps in a range delay purging; see PurgeTime.
-func TimestampHolds(t *schema.Table, minTimestamp, maxTimestamp int64) (least, most int64) {
-	switch {
-	case !waitsForTimestamps(t) || isReleased(t, minTimestamp):
-		return 0, 0
-	case isReleased(t, maxTimestamp):
-		return 0, holdOf(maxTimestamp)
-	}
-	return max(0, holdOf(minTimestamp)), max(0, holdOf(maxTimestamp))
-}
-
-// holdOf returns the Unix second of a timestamp, but at most that of the FarFuture, so that it can be shown as a date.
-func holdOf(timestamp int64) int64 { return min(timestamp, FarFuture) / 1e6 }
-
-// isReleased reports whether a timestamp is from the FarFuture, and the table no longer waits for those.
-func isReleased(t *schema.Table, timestamp int64) bool {
-	return timestamp >= FarFuture && t.HasFarTimestamps
-}
-
-// waitsForTimestamps reports whether timestamps count in a table's PurgeTime. Operators set gc_grace_seconds to 0 to
-// get rid of tombstones from the future.
-func waitsForTimestamps(t *schema.Table) bool { return t.Options.GCGraceSeconds > 0 }
-
 // purgeable reports whether a tombstone with these times may be purged.
 func (x *Purger) purgeable(timestamp, localTime int64) bool {
-	if !x.AnyTimestamp {
-		localTime = PurgeTime(x.Table, timestamp, localTime)
-	}
 	if localTime >= x.gcBefore {
 		return false
 	}
@@ -159,7 +117,7 @@ func (x *Purger) purgeable(timestamp, localTime int64) bool {
 	return true
 }
 
-// NewestPurged returns the greatest timestamp and the latest PurgeTime among the tombstones and expired cells that
+// NewestPurged returns the greatest timestamp and the latest write time among the tombstones and expired cells that
 // have been purged since Reset. The result is live if there were none.
 func (x *Purger) NewestPurged() Deletion { return x.newest }
 

@@ -200,7 +200,7 @@ func (v *View) nextLive() (*Row, error) {
 			return nil, err
 		}
 		if u.Marker != nil {
-			v.scan.Tombstones += v.held(max(v.deletedAt(u.Marker.Before), v.deletedAt(u.Marker.After)))
+			v.scan.Tombstones += v.held(max(deletedAt(u.Marker.Before), deletedAt(u.Marker.After)))
 			continue
 		}
 		if !v.inSlice(u.Row.Clustering.Order) {
@@ -228,38 +228,33 @@ func (v *View) nextLive() (*Row, error) {
 
 const unknownHorizon = math.MinInt64
 
-// held returns 1 if a tombstone with the given PurgeTime counts towards the read's limits, and otherwise 0.
-func (v *View) held(purgeTime int64) int {
+// held returns 1 if a tombstone that was created at the given time counts towards the read's limits, and otherwise 0.
+func (v *View) held(localTime int64) int {
 	if v.gcBefore == unknownHorizon && v.scan.Horizon != nil {
 		v.gcBefore = v.scan.Horizon.GCBefore().AtPrefix(v.p.Key().Prefix)
 	}
-	if purgeTime < v.gcBefore {
+	if localTime < v.gcBefore {
 		return 0
 	}
 	return 1
 }
 
-// deletedAt returns the PurgeTime of a deletion, or the lowest time if d deletes nothing.
-func (v *View) deletedAt(d Deletion) int64 {
+// deletedAt returns the local time of a deletion, or the lowest time if d deletes nothing.
+func deletedAt(d Deletion) int64 {
 	if d.IsLive() {
 		return math.MinInt64
 	}
-	return PurgeTime(v.c.Table, d.Timestamp, d.LocalTime)
+	return d.LocalTime
 }
 
-// deadAt returns the PurgeTime of a cell or row marker that is not live.
-func (v *View) deadAt(timestamp, written, expired int64) int64 {
-	return PurgeTime(v.c.Table, timestamp, tombstoneTime(v.c.Table, written, expired))
-}
-
-// diedAt returns the latest PurgeTime among the deletions and the expired marker of a row that is not live.
+// diedAt returns the latest time of the deletions and the expired marker of a row that is not live.
 func (v *View) diedAt(r *Row) int64 {
-	at := v.deletedAt(r.Deletion)
+	at := deletedAt(r.Deletion)
 	for _, d := range r.Complex {
-		at = max(at, v.deletedAt(d.Deletion))
+		at = max(at, deletedAt(d.Deletion))
 	}
 	if !r.Liveness.IsEmpty() {
-		at = max(at, v.deadAt(r.Liveness.Timestamp, r.Liveness.writtenAt(), r.Liveness.LocalTime))
+		at = max(at, tombstoneTime(v.c.Table, r.Liveness.writtenAt(), r.Liveness.LocalTime))
 	}
 	return at
 }
@@ -291,7 +286,7 @@ func (v *View) visiblePart(r *Row, buf *visibleRow, selected []bool) *Row {
 	for i := range r.Cells {
 		c := &r.Cells[i]
 		if !c.IsLive(now) {
-			held += v.held(v.deadAt(c.Timestamp, c.LocalTime-int64(c.WrittenTTL()), c.LocalTime))
+			held += v.held(tombstoneTime(v.c.Table, c.LocalTime-int64(c.WrittenTTL()), c.LocalTime))
 			continue
 		}
 		live++

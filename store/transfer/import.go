@@ -6,10 +6,8 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"math"
 	"slices"
 	"strings"
-	"time"
 
 	"helenus/internal/token"
 	"helenus/internal/vfs"
@@ -262,41 +260,6 @@ func (in *Staging) Within(ranges []token.Range) (bool, error) {
 		return err
 	})
 	return within && err == nil, err
-}
-
-// CheckAge applies the function CheckAge to each staged SSTable.
-func (in *Staging) CheckAge(from, until int64) error {
-	if from <= 0 {
-		return nil
-	}
-	return in.each(func(f *sstable.Table) error {
-		return CheckAge(f.Meta().MinTimestamp, f.Meta().MaxTimestamp, from, until)
-	})
-}
-
-// CheckAge rejects an SSTable whose lowest timestamp is before the Unix second from, unless that is 0. Such a row may have
-// been deleted by a tombstone that the table has since purged, and adding the row would bring it back. Timestamps after
-// the Unix second until are rejected then too, because they do not tell when their rows were written.
-// If from is math.MaxInt64, every SSTable is rejected.
-func CheckAge(minTimestamp, maxTimestamp, from, until int64) error {
-	at := func(second int64) string { return time.Unix(second, 0).UTC().Format(time.DateTime) }
-	const remedy = "TRUNCATE the table first, or add --bring-back-deleted to accept that"
-	var data string
-	switch {
-	case from <= 0:
-		return nil
-	case from == math.MaxInt64:
-		return errors.New("this table has had timestamps after the year 2286, such as those in nanoseconds, and may " +
-			"have purged tombstones that deleted rows of any age, so deleted rows could come back. " + remedy)
-	case minTimestamp/1e6 < from:
-		data = "data from " + at(minTimestamp/1e6)
-	case maxTimestamp/1e6 > until:
-		data = fmt.Sprintf("data of unknown age, because its timestamp %d is in the future", maxTimestamp)
-	default:
-		return nil
-	}
-	return fmt.Errorf("an SSTable has %s, and this table's tombstones from before %s may have been purged, so deleted "+
-		"rows could come back. %s", data, at(from), remedy)
 }
 
 // each visits the staged SSTables. It opens one at a time, because an import may have thousands.

@@ -7,7 +7,6 @@ import (
 	"helenus/agent/network/wire"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/assert"
-	"helenus/internal/cql/schema"
 	"helenus/internal/elastic"
 	"helenus/internal/meta"
 	"helenus/internal/metrics"
@@ -265,13 +264,14 @@ func (a *Admin) tombstonesKept(emit func(metrics.Value)) {
 	for _, ks := range s.Schema.Sorted() {
 		p := s.Placement(ks.Name)
 		for _, t := range ks.SortedTables() {
-			if s.GCMode(t) != schema.GCRepair || meta.IsSystemKeyspace(ks.Name) {
+			policy := s.PurgePolicy(t)
+			if !policy.WaitsForRepair() || meta.IsSystemKeyspace(ks.Name) {
 				continue
 			}
 			if _, known := owned[p]; !known {
 				owned[p] = movement.Owned(p, a.opts.Members.Self())
 			}
-			before, least := s.GCBefore(t, now), now
+			before, least := policy.Horizon(now), now
 			for _, r := range owned[p] {
 				least = min(least, before.Least(r))
 			}

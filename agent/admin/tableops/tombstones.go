@@ -24,6 +24,9 @@ const (
 	wasteBytesMin, wasteShare = 64 << 20, 5
 	// blockersShown is how many of the SSTables that block expired ones are named.
 	blockersShown = 3
+	// suspensionMax is how long loads may suspend purging before ctl doctor warns. It leaves time for a restore, its grace
+	// period, and the next automatic repair.
+	suspensionMax = 4 * 24 * time.Hour
 	// keptLinesMax limits the summary of a compaction, which may cover thousands of tables.
 	keptLinesMax = 20
 )
@@ -34,8 +37,7 @@ func (a *Admin) UnderTombstonePressure() (out []*schema.Table) {
 	state := a.opts.Members.State()
 	for _, info := range a.opts.Store.Tables() {
 		t := info.Table
-		isLoading := state.LoadsOf(t.ID).Open(a.opts.Clock.Now().Unix()) // no repair would release anything
-		if state.GCMode(t) == schema.GCRepair && !isLoading && a.repairWouldRelieve(t) {
+		if policy := state.PurgePolicy(t); policy.WaitsForRepair() && a.repairWouldRelieve(t, policy) {
 			out = append(out, t)
 			if t.View != nil && state.Schema.Table(t.View.Base) != nil { // see meta.BaseRepair
 				out = append(out, state.Schema.Table(t.View.Base))
@@ -46,14 +48,14 @@ func (a *Admin) UnderTombstonePressure() (out []*schema.Table) {
 }
 
 // repairWouldRelieve reports whether a table is under tombstone pressure that a repair would reduce now. No repair
-// releases data whose gc_grace_seconds have not passed.
-func (a *Admin) repairWouldRelieve(t *schema.Table) bool {
+// releases data whose gc_grace_seconds have not passed, or that a load holds back.
+func (a *Admin) repairWouldRelieve(t *schema.Table, policy meta.PurgePolicy) bool {
 	r := a.opts.Store.Retention(t.ID)
 	heavyReads := a.hasHeavyReads(&r)
 	if !heavyReads && !wastes(r.Expired.Bytes, &r) {
 		return false
 	}
-	horizon := a.opts.Clock.Now().Unix() - max(int64(t.Options.GCGraceSeconds), meta.PurgeMargin)
+	horizon := policy.HorizonAfterRepair(a.opts.Clock.Now().Unix())
 	repaired := a.opts.Store.RetentionAt(t.ID, token.Times{Plus: horizon})
 	if heavyReads && repaired.Retained < r.Retained {
 		return true
@@ -72,8 +74,8 @@ func wastes(bytes int64, r *store.Retention) bool {
 // retention reports the deleted and expired data of a table, and explains why it is kept.
 func (a *Admin) retention(t *schema.Table) report.Retention {
 	r, state := a.opts.Store.Retention(t.ID), a.opts.Members.State()
-	out := report.Retention{Mode: state.GCMode(t), Retained: r.Retained + r.Unrepaired, Purgeable: r.Purgeable,
-		ExpiredBytes: r.Expired.Bytes + r.Blocked.Bytes}
+	out := report.Retention{Mode: state.PurgePolicy(t).Mode(), Retained: r.Retained + r.Unrepaired,
+		Purgeable: r.Purgeable, ExpiredBytes: r.Expired.Bytes + r.Blocked.Bytes}
 	out.WastesSpace = wastes(out.ExpiredBytes, &r)
 	var held []string
 	if r.Retained > 0 {
@@ -96,27 +98,27 @@ func (a *Admin) retention(t *schema.Table) report.Retention {
 
 // horizonHold explains what keeps the purge horizon of a table from reaching r.Horizon.
 func (a *Admin) horizonHold(state *meta.State, t *schema.Table, r *store.Retention) (h report.Hold) {
-	mode := state.GCMode(t)
-	released := state.ReleasedBefore(t.ID, a.opts.Clock.Now().Unix()).Least(token.Whole()) >= r.Horizon
+	policy := state.PurgePolicy(t)
+	mode, wait := policy.Mode(), policy.Wait(r.Horizon, a.opts.Clock.Now().Unix())
 	switch {
 	case r.Receiving:
 		return report.Hold{Why: "SSTables that are being streamed or imported may have the deleted rows",
 			Until: "the transfer ends", Release: "none; ctl netstats shows the progress"}
-	case mode != schema.GCDisabled && state.PurgingSuspended(t.ID):
-		return loadHold(state, t)
-	case mode == schema.GCRepair && state.BaseRepairedBefore(t) < r.Horizon:
-		return a.baseRepairHold(state, t, r.Horizon)
-	case mode == schema.GCRepair && !released:
-		return a.repairHold(state, t, r.Horizon)
 	case mode == schema.GCDisabled:
 		return report.Hold{Why: "tombstone_gc is 'disabled'", Until: "that option changes",
 			Release: alterWith(t, "tombstone_gc = {'mode': 'repair'}")}
+	case wait.RunningLoad != "" || wait.LoadUntil != 0:
+		return loadHold(t, policy, wait)
+	case wait.BaseRepair:
+		return a.baseRepairHold(state, t, wait)
+	case wait.RepairTime != 0:
+		return a.repairHold(state, t, wait)
 	case mode == schema.GCImmediate:
 		h = report.Hold{Why: "they are less than a minute old", After: time.Unix(r.Horizon, 0),
 			Release: purgeCommand(t, r)}
 	default:
 		grace := int64(t.Options.GCGraceSeconds)
-		h = report.Hold{Why: fmt.Sprintf("gc_grace_seconds is %d", grace), After: time.Unix(r.Horizon+grace, 0),
+		h = report.Hold{Why: fmt.Sprintf("gc_grace_seconds is %d", grace), After: time.Unix(wait.GraceUntil, 0),
 			Release: lowerGrace(t, mode) + ", then " + purgeCommand(t, r)}
 		if p := state.Placement(t.Keyspace); mode == schema.GCTimeout && p != nil && p.Strategy.Factor() > 1 {
 			h.Release = command("repair", t) + ", so that deleted rows cannot return, then " + h.Release
@@ -127,19 +129,17 @@ func (a *Admin) horizonHold(state *meta.State, t *schema.Table, r *store.Retenti
 	return h
 }
 
-// loadHold explains when a table whose purging is suspended by a load resumes it.
-func loadHold(state *meta.State, t *schema.Table) report.Hold {
-	loads := state.LoadsOf(t.ID)
-	if len(loads.Running) > 0 {
-		return report.Hold{Why: "an unfinished load (" + loads.Running[0].Name + ") may add the deleted rows",
+// loadHold explains when the loads into a table stop holding back its purge horizon.
+func loadHold(t *schema.Table, policy meta.PurgePolicy, wait meta.PurgeWait) report.Hold {
+	if wait.RunningLoad != "" {
+		return report.Hold{Why: "an unfinished load (" + wait.RunningLoad + ") may add the deleted rows",
 			Until: "that load and its grace period end", Release: "finish the load, or run " + load.EndCommand(t)}
 	}
-	if at := state.ResumesAt(loads); at != meta.Never {
-		after := time.Unix(at, 0).UTC()
+	after := time.Unix(wait.LoadUntil, 0).UTC()
+	if !policy.WaitsForRepair() {
 		return report.Hold{Why: "SSTables were loaded, and a further command may add the deleted rows", After: after,
 			Until: after.Format(time.RFC3339), Release: command("compact", t) + " after that time"}
 	}
-	after := time.Unix(loads.Until, 0).UTC()
 	return report.Hold{Why: "SSTables were loaded, and a repair must confirm that all replicas have their deletes",
 		After: after, Until: "a repair of all ranges that starts after " + after.Format(time.RFC3339),
 		Release: command("repair", t) + " after that time"}
@@ -162,19 +162,18 @@ func lowerGrace(t *schema.Table, mode string) string {
 	return text
 }
 
-// repairHold explains which repair moves the purge horizon of a table to the given time, and whether gc_grace_seconds
-// holds it back for longer.
-func (a *Admin) repairHold(state *meta.State, t *schema.Table, horizon int64) report.Hold {
-	at, second := state.ReleasingRepairTime(t.ID, horizon, a.opts.Clock.Now().Unix())
+// repairHold explains which repair releases the tombstones of a table, and whether gc_grace_seconds holds them back for
+// longer.
+func (a *Admin) repairHold(state *meta.State, t *schema.Table, wait meta.PurgeWait) report.Hold {
 	h := report.Hold{
 		Why: "tombstone_gc is 'repair': a repair must first confirm that all replicas have the deletes",
 		// A repair records a time that is the longest request timeout before its start.
-		After:   time.Unix(at, 0).Add(a.opts.Settings.LongestRequest()).UTC(),
+		After:   time.Unix(wait.RepairTime, 0).Add(a.opts.Settings.LongestRequest()).UTC(),
 		Release: command("repair", t),
 	}
 	after := h.After.Format(time.RFC3339)
 	switch {
-	case second:
+	case wait.SecondRepair:
 		h.Until = "the table's second repair, which must start an hour after its first and after " + after
 		h.Release += ", now and again after that time"
 	case h.After.After(a.opts.Clock.Now()):
@@ -183,9 +182,7 @@ func (a *Admin) repairHold(state *meta.State, t *schema.Table, horizon int64) re
 	default:
 		h.Until = "the next repair"
 	}
-	now := a.opts.Clock.Now().Unix()
-	if state.ReleasedBefore(t.ID, now).Least(token.Whole()) < horizon &&
-		state.MayBePurgedBefore(t, now).Least(token.Whole()) >= horizon {
+	if wait.Lowered {
 		h.Why = "the last repair had to admit hints or batches that were in progress, and " + h.Why
 	}
 	if down := a.downReplicas(state, t); len(down) > 0 {
@@ -193,7 +190,7 @@ func (a *Admin) repairHold(state *meta.State, t *schema.Table, horizon int64) re
 		h.Release = fmt.Sprintf("start or replace %s, then %s", strings.Join(down, ", "), h.Release)
 	}
 	grace := int64(t.Options.GCGraceSeconds)
-	if end := time.Unix(horizon+grace, 0).UTC(); end.After(h.After) && end.After(a.opts.Clock.Now()) {
+	if end := time.Unix(wait.GraceUntil, 0).UTC(); end.After(h.After) && end.After(a.opts.Clock.Now()) {
 		h.After = end
 		h.Why = fmt.Sprintf("gc_grace_seconds is %d, and %s", grace, h.Why)
 		h.Until = end.Format(time.RFC3339) + " and " + h.Until
@@ -203,8 +200,8 @@ func (a *Admin) repairHold(state *meta.State, t *schema.Table, horizon int64) re
 }
 
 // baseRepairHold is repairHold for a view that also waits for a repair of its base table.
-func (a *Admin) baseRepairHold(state *meta.State, view *schema.Table, horizon int64) report.Hold {
-	h := a.repairHold(state, view, horizon)
+func (a *Admin) baseRepairHold(state *meta.State, view *schema.Table, wait meta.PurgeWait) report.Hold {
+	h := a.repairHold(state, view, wait)
 	if base := state.Schema.Table(view.View.Base); base != nil {
 		h.Why += "; a view also waits for a repair of its table, " + base.QualifiedName()
 		h.Until += ", then a repair of the table and up to four of the view"
@@ -317,12 +314,25 @@ func (a *Admin) troubles(context.Context, report.Empty) (report.TableTroubles, e
 			one.LargePartitionBytes = f.Sizes[n-1].Begin
 		}
 		one.AbandonedLoads = load.Abandoned(a.opts.Members.State(), f.Table, a.opts.Clock.Now())
+		one.Suspension = a.longSuspension(f.Table)
 		hasGarbage := one.Retention.HeavyRead != nil || one.Retention.WastesSpace
-		if hasGarbage || one.LargePartitionBytes > 0 || len(one.AbandonedLoads) > 0 {
+		isHeldByLoads := len(one.AbandonedLoads) > 0 || one.Suspension != nil
+		if hasGarbage || isHeldByLoads || one.LargePartitionBytes > 0 {
 			out.Tables = append(out.Tables, one)
 		}
 	}
 	return out, nil
+}
+
+// longSuspension describes a suspension of a table's purging that has lasted for suspensionMax, or returns nil.
+func (a *Admin) longSuspension(t *schema.Table) *report.Suspension {
+	policy, now := a.opts.Members.State().PurgePolicy(t), a.opts.Clock.Now()
+	since := time.Unix(policy.SuspendedAt(), 0).UTC()
+	if policy.SuspendedAt() == 0 || now.Sub(since) < suspensionMax {
+		return nil
+	}
+	// Only the loads that suspend purging keep the horizon from reaching the first second.
+	return &report.Suspension{Since: since, Hold: loadHold(t, policy, policy.Wait(1, now.Unix()))}
 }
 
 // hasLargePartitions reports whether largePartitions may find any in a table.

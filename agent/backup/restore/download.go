@@ -61,10 +61,7 @@ func (w *worker) download(ctx context.Context) error {
 			return inChain(host, fmt.Errorf("download the backup of node %s: %w", host, err))
 		}
 	}
-	if src == nil {
-		return nil
-	}
-	return w.findInexact(src.state)
+	return nil
 }
 
 // downloadChain runs the tasks of a chain, which are numbered from first on, and returns the next number.
@@ -268,8 +265,8 @@ func (w *worker) applyBatches(ctx context.Context, src *source, part *chain.Part
 			}
 			t, s := src.state.Schema.Table(id), src.state
 			if t == nil || !w.restores(id) ||
-				s.Late(id, s.Partitioner.Token(key), began) == meta.LateRefused ||
-				s.Outlived(t, began, at.UnixMilli()) {
+				s.PurgePolicy(t).Late(s.Partitioner.Token(key), began) == meta.LateRefused ||
+				s.PurgePolicy(t).Expired(began, at.UnixMilli()) {
 				return ctx.Err()
 			}
 			buf, err = w.load(buf, id, update)

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -68,7 +67,6 @@ func (r *Restorer) advance(ctx context.Context, s *meta.State, j *run) (err erro
 		return r.update(ctx, j, r.discard, func(c *cursor) { c.attempt, c.Step = attempt{}, 0 })
 	}
 	finished, results := true, report.Drill{}
-	var inexactIndexes []int
 	for _, x := range r.poll(s, r.workers(s, j), pollRequest{}) {
 		current := x.err == nil && j.isAt(x.Mask, x.Step)
 		if current && x.Failure != "" {
@@ -79,7 +77,6 @@ func (r *Restorer) advance(ctx context.Context, s *meta.State, j *run) (err erro
 			return err
 		}
 		finished = finished && current && x.Finished
-		inexactIndexes = append(inexactIndexes, x.Inexact...)
 		results.Partitions, results.ComparedBytes = results.Partitions+x.Partitions,
 			results.ComparedBytes+x.ComparedBytes
 	}
@@ -94,14 +91,7 @@ func (r *Restorer) advance(ctx context.Context, s *meta.State, j *run) (err erro
 	case j.Steps[next].Phase == report.RestoreBuild:
 		return r.publish(ctx, s, j)
 	}
-	inexact := namesAt(stagedTables(s.Schema.Staged), inexactIndexes)
-	if len(inexact) > 0 {
-		r.opts.Log.Warn("restored tables may be inexact", "id", j.ID, "tables", strings.Join(inexact, ", "))
-	}
-	return r.update(ctx, j, nil, func(c *cursor) {
-		c.Step++
-		c.warnOfInexact(inexact)
-	})
+	return r.update(ctx, j, nil, func(c *cursor) { c.Step++ })
 }
 
 // dropChain starts a restore again without a chain. The staged tables are discarded, because a corrupt object is

@@ -32,10 +32,6 @@ type progress struct {
 	Finished bool // all of them are
 	Dirs     int  `cbor:",omitzero"` // the node's data directories; with fewer, it has lost staged data
 
-	// Inexact has the indexes of the staged tables for which the node has downloaded a tombstone that may hide a
-	// backdated write.
-	Inexact []int `cbor:",omitzero"`
-
 	// Partitions and ComparedBytes are the results of a drill.
 	Partitions, ComparedBytes int64
 

@@ -94,7 +94,7 @@ func (c *Catalog) Commit(ctx context.Context, change meta.Change) (*meta.State, 
 			return nil, helenus.Invalid("%s", err.Error())
 		}
 	}
-	state, err := c.commitAfterDrops(ctx, c.State().KeepingPurgeHorizon(change, c.opts.Now().Unix()))
+	state, err := c.commitAfterDrops(ctx, meta.KeepingPurgeHorizon(change, c.opts.Now().Unix()))
 	if err != nil {
 		return nil, err
 	}

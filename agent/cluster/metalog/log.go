@@ -472,7 +472,7 @@ func (l *Log) Recover(ctx context.Context, now time.Time) (*meta.State, error) {
 	}
 	defer l.unlockWrites()
 	base := l.State()
-	p := &proposal{Base: base.Epoch, Change: meta.EncodeChange(nil, base.KeepingPurgeHorizon(change, now.Unix()))}
+	p := &proposal{Base: base.Epoch, Change: meta.EncodeChange(nil, meta.KeepingPurgeHorizon(change, now.Unix()))}
 	s, err := l.decide(p)
 	if err != nil {
 		return nil, err

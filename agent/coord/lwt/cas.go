@@ -143,7 +143,7 @@ func carriedBytesMax(ownBytes int) int { return min(max(8<<10, 3*ownBytes), 1<<2
 
 // isRecent is paxos.IsRecent for an update of this partition.
 func (r *paxosRun) isRecent(update []byte) bool {
-	return paxos.IsRecent(r.state, r.command.Table.ID, update, r.c.opts.Clock.Now())
+	return paxos.IsRecent(r.state, r.command.Table.ID, r.command.Keys[0].Bytes, update, r.c.opts.Clock.Now())
 }
 
 // applyFound commits the previous round, which prepare found unapplied, and waits until a majority has applied it. The
@@ -196,8 +196,7 @@ func (r *paxosRun) finishEarlierRound(op Write, own *paxos.Proposal, f *roundSum
 	// Later rounds omit own's update once a majority has applied it, which may not satisfy the statement's consistency
 	// level. It is committed under f's ballot, because only a minority may have accepted own's. A majority could then
 	// report own as its newest round without anybody knowing its past.
-	update := replica.WithoutRepairedCells(r.state, own.Table, own.Key, own.Update, own.Epoch)
-	return false, r.waitForCommit(f.ballot, update, max(own.Newest, f.newest), op.Consistency)
+	return false, r.waitForCommit(f.ballot, own.Update, max(own.Newest, f.newest), op.Consistency)
 }
 
 // buildUpdate returns what the statement writes, or nil for nothing.

@@ -33,9 +33,12 @@ type LoadRequest struct {
 	BringBackDeleted bool   `json:"bring_back_deleted,omitempty"` // see ImportRequest
 	Staged           bool   `json:"staged,omitempty"`             // as in the LoadPlanRequest
 	Bytes            int64  `json:"bytes"`                        // the size of Body
-	// Load is a name of up to 64 bytes that all uploads of one load share, also when it is resumed. The table purges no
-	// tombstones until that load is ended. Without a name, the upload is a load of its own.
+	// Load is a name of up to 64 bytes that all uploads of one load share, also when it is resumed. The table's purge
+	// horizon is capped until that load is ended. Without a name, the upload is a load of its own.
 	Load string `json:"load,omitempty"`
+	// Oldest is the Unix second of the earliest timestamp or deletion time in all uploads of the load, or 0 if the client
+	// does not know it. It can only lower the load's cap.
+	Oldest int64 `json:"oldest,omitempty"`
 	// Body is an excerpt; see docs/format/excerpt.md.
 	Body io.Reader `json:"-"`
 }

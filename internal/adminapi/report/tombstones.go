@@ -49,6 +49,14 @@ type TableTrouble struct {
 	LargePartitionBytes int64 `json:"large_partition_bytes,omitempty"`
 	// AbandonedLoads names the loads that have neither ended nor been active in the last hour.
 	AbandonedLoads []string `json:"abandoned_loads,omitempty"`
+	// Suspension is set if loads have kept the table from purging anything for days.
+	Suspension *Suspension `json:"suspension,omitempty"`
+}
+
+// Suspension describes a table that purges no tombstones, because old SSTables were loaded into it.
+type Suspension struct {
+	Since time.Time `json:"since"`
+	Hold  Hold      `json:"hold"` // what ends it
 }
 
 // TableTroubles lists the user tables of a node that need attention.

@@ -37,8 +37,6 @@ func (t *Table) InGeneration(id TableID) *Table {
 func (t *Table) Emptied(id, base TableID) *Table {
 	next := t.InGeneration(id)
 	next.Published = false
-	next.PurgedBefore = 0
-	next.HasFarTimestamps = false
 	if t.View != nil {
 		view := *t.View
 		view.Base = base

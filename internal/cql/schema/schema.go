@@ -100,11 +100,6 @@ type Table struct {
 	// Staged is true for a table in Schema.Staged. Published is true for a live table that was staged before.
 	Staged    bool `cbor:",omitzero"`
 	Published bool `cbor:",omitzero"`
-	// PurgedBefore is the Unix second up to which earlier options of the table let tombstones be purged by their age.
-	PurgedBefore int64 `cbor:",omitzero"`
-	// HasFarTimestamps is set once a node has stored a timestamp of the table that is at least row.FarFuture. Only then
-	// are such tombstones purged, and the age check refuses all loads once the table purges. A TRUNCATE clears it.
-	HasFarTimestamps bool `cbor:",omitzero"`
 	// HasMasks is true if any column is masked.
 	HasMasks bool `cbor:"-"`
 	// Virtual tables are those of virtual keyspaces, which clients cannot write.

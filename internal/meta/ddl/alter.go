@@ -277,6 +277,6 @@ func (c AlterTableOptions) apply(s *Catalog) (*Catalog, error) {
 	if hiddenTypes(c.Properties) != nil {
 		return nil, errHiddenTypes()
 	}
-	t.Options, t.PurgedBefore = options, max(t.PurgedBefore, c.PurgedBefore)
+	t.Options = options
 	return s.withTable(t)
 }

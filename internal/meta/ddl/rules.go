@@ -195,7 +195,6 @@ func (c CopyTable) apply(s *Catalog) (*Catalog, error) {
 	t.Dropped = nil
 	t.Indexes = nil
 	t.Published = false
-	t.HasFarTimestamps = false
 	options, id, err := tableOptions(source.Options.Clone(), c.Properties)
 	if err != nil {
 		return nil, err

@@ -103,8 +103,6 @@ type AlterTableOptions struct {
 	Table      string
 	IfExists   bool
 	Properties []Property
-	// PurgedBefore raises schema.Table.PurgedBefore. It needs feature level 2.
-	PurgedBefore int64 `cbor:",omitzero"`
 }
 
 // DropTable is DROP TABLE.

@@ -31,8 +31,6 @@ type AlterView struct {
 	Name       string
 	IfExists   bool
 	Properties []Property
-	// PurgedBefore raises schema.Table.PurgedBefore. It needs feature level 2.
-	PurgedBefore int64 `cbor:",omitzero"`
 }
 
 // DropView is DROP MATERIALIZED VIEW.
@@ -256,7 +254,7 @@ func (c AlterView) apply(s *Catalog) (*Catalog, error) {
 			"view always expire at the same time than the corresponding data in the parent table. " +
 			"default_time_to_live must be set to zero, see CASSANDRA-12868 for more information")
 	}
-	altered.Options, altered.PurgedBefore = options, max(t.PurgedBefore, c.PurgedBefore)
+	altered.Options = options
 	return s.withTable(&altered)
 }
 

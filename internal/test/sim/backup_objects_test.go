@@ -337,7 +337,7 @@ func TestRestoreAfterPurgeOfFutureExpiredValue(t *testing.T) {
 	testenv.Slow(t)
 	inRestoring(t, Layout{Nodes: 1}, "", func(r restoring) {
 		r.define("ALTER TABLE ks.t WITH gc_grace_seconds = 60")
-		future := r.nodes[0].Now().UnixNano() // a nearer timestamp would delay the purge
+		future := r.nodes[0].Now().Add(24 * time.Hour).UnixMicro()
 		r.exec(fmt.Sprintf("INSERT INTO ks.t (k, v) VALUES (-1, 2) USING TIMESTAMP %d AND TTL 60", future))
 		r.runJob(r.nodes[0], "/backup/now", "{}", "")
 		r.RunFor(63 * time.Second)
@@ -355,26 +355,25 @@ func TestRestoreOfBackdatedWrite(t *testing.T) {
 	testenv.Slow(t)
 	inRestoring(t, Layout{Nodes: 3}, "", func(r restoring) {
 		const backdated = "INSERT INTO ks.t (k, v) VALUES (%d, 1) USING TIMESTAMP 10"
-		wantRestored := func(inexact bool) {
+		wantRestored := func() {
 			t.Helper()
 			r.wantRestored(report.RestoreRequest{Time: r.point()}, r.lines(allRows))
-			r.wantInexact(inexact)
 		}
 		r.must(r.nodes[0], helenus.All, "DELETE FROM ks.t USING TIMESTAMP 20 WHERE k IN (-1, -2)")
 		r.runJob(r.nodes[0], "/backup/now", "{}", "")
 		r.must(r.nodes[0], helenus.All, fmt.Sprintf(backdated, -1))
-		wantRestored(false)
+		wantRestored()
 
 		r.define("ALTER TABLE ks.t WITH gc_grace_seconds = 0")
 		r.RunFor(3 * time.Second)
-		wantRestored(false) // the tombstone could not be purged yet when the write arrived
+		wantRestored()
 
 		r.purge(r.nodes...)
 		r.define("ALTER TABLE ks.t WITH gc_grace_seconds = 864000")
 		r.must(r.nodes[0], helenus.All, fmt.Sprintf(backdated, -2))
 		r.wantRows("SELECT k FROM ks.t WHERE k IN (-1, -2)", []string{"-2"})
 		r.RunFor(15 * time.Second)
-		wantRestored(false)
+		wantRestored()
 	})
 }
 
@@ -396,78 +395,14 @@ func TestRestoreSkipsLogBeforeBaseBackup(t *testing.T) {
 	})
 }
 
-// purgeInBackground has background compactions purge the tombstones of ks.t.
-func (r restoring) purgeInBackground() {
-	r.define("ALTER TABLE ks.t WITH gc_grace_seconds = 0 AND " +
-		"compaction = {'class': 'SizeTieredCompactionStrategy', 'min_threshold': 2}")
-	r.RunFor(3 * time.Second)
-	r.insert(0, 1)
-	for _, n := range r.nodes {
-		r.do("operator", func(*Actor) error { return n.Flush(context.Background(), "ks", "t") })
-	}
-	r.RunFor(5 * time.Second)
-}
-
-func (r restoring) wantInexact(want bool) {
-	r.t.Helper()
-	got := admin[report.Restore](r.testCluster, r.nodes[0], "/restore", "").Warnings
-	if strings.Contains(fmt.Sprint(got), "may be inexact") != want {
-		r.t.Errorf("the warnings are %q; want inexact: %t", got, want)
-	}
-}
-
-// The compaction makes no break, because it leaves a future timestamp in the table. No hidden write looks backdated.
-func TestRestoreWarnsOfPurgedFutureTombstone(t *testing.T) {
-	testenv.Slow(t)
-	inRestoring(t, Layout{Nodes: 1}, "", func(r restoring) {
-		r.exec("DELETE FROM ks.t USING TIMESTAMP 4000000000000000 WHERE k = -1",
-			"INSERT INTO ks.t (k, v) VALUES (-2, 1) USING TIMESTAMP 4000000000000000")
-		r.runJob(r.nodes[0], "/backup/now", "{}", "")
-		r.wantRestored(report.RestoreRequest{Time: r.point()}, r.lines(allRows))
-		r.wantInexact(false) // the tombstone cannot have been purged yet
-
-		r.purgeInBackground()
-		r.exec("INSERT INTO ks.t (k, v) VALUES (-1, 1)")
-		r.wantRows("SELECT v FROM ks.t WHERE k = -1", []string{"1"})
-		r.restore(report.RestoreRequest{Keyspace: "ks", Table: "t", As: "u", Time: r.point()})
-		r.wants(r.nodes[0], helenus.All, "SELECT count(*) FROM ks.u WHERE k = -1", "0")
-		r.wantInexact(true)
-
-		// The remedy.
-		r.purge(r.nodes...)
-		r.runJob(r.nodes[0], "/backup/now", "{}", "")
-		r.wantRestored(report.RestoreRequest{Time: r.point()}, r.lines(allRows))
-		r.wantInexact(false)
-	})
-}
-
-// The hidden cell is not the first of its update, and the node restarts between the purge and the write.
-func TestRestoreWarnsOfBackdatedCellInBatch(t *testing.T) {
-	testenv.Slow(t)
-	inRestoring(t, Layout{Nodes: 1}, "", func(r restoring) {
-		r.define("ALTER TABLE ks.t ADD w int")
-		r.exec("DELETE FROM ks.t USING TIMESTAMP 20 WHERE k = -1")
-		r.runJob(r.nodes[0], "/backup/now", "{}", "")
-		r.purgeInBackground()
-		r.define("ALTER TABLE ks.t WITH gc_grace_seconds = 864000")
-		r.killAndRestart(r.nodes...)
-		r.exec("BEGIN BATCH INSERT INTO ks.t (k, v) VALUES (-1, 1); " +
-			"UPDATE ks.t USING TIMESTAMP 10 SET w = 2 WHERE k = -1; APPLY BATCH")
-		r.wantRows("SELECT w FROM ks.t WHERE k = -1", []string{"2"})
-		r.restore(report.RestoreRequest{Keyspace: "ks", Table: "t", As: "u", Time: r.point()})
-		r.wantInexact(true)
-	})
-}
-
-// The write and the tombstone that hides it are in different chains, which different nodes download.
-func TestRestoreWarnsOfTombstoneOfOtherReplica(t *testing.T) {
+// A restore hides a backdated write if one replica still has its tombstone. The documented remedy makes it exact again.
+func TestRestoreWithTombstoneOfOtherReplica(t *testing.T) {
 	testenv.Slow(t)
 	inRestoring(t, Layout{Nodes: 3}, "", func(r restoring) {
-		wantWarning := func(as string) {
+		wantHidden := func(as string) {
 			t.Helper()
 			r.restore(report.RestoreRequest{Keyspace: "ks", Table: "t", As: as, Time: r.point()})
 			r.wants(r.nodes[0], helenus.All, fmt.Sprintf("SELECT count(*) FROM ks.%s WHERE k = -1", as), "0")
-			r.wantInexact(true)
 			r.wantRows("SELECT v FROM ks.t WHERE k = -1", []string{"1"})
 		}
 		r.must(r.nodes[0], helenus.All, "DELETE FROM ks.t USING TIMESTAMP 20 WHERE k = -1")
@@ -480,71 +415,15 @@ func TestRestoreWarnsOfTombstoneOfOtherReplica(t *testing.T) {
 		r.exec("INSERT INTO ks.t (k, v) VALUES (-1, 1) USING TIMESTAMP 10")
 		r.restart(r.nodes[2])
 		r.RunFor(15 * time.Second)
-		wantWarning("from_log")
+		wantHidden("from_log")
 
 		r.runJob(r.nodes[0], "/backup/now", "{}", "")
-		wantWarning("from_base_backups")
+		wantHidden("from_base_backups")
 
 		// The remedy.
 		r.purge(r.nodes...)
 		r.runJob(r.nodes[0], "/backup/now", "{}", "")
 		r.wantRestored(report.RestoreRequest{Time: r.point()}, r.lines(allRows))
-		r.wantInexact(false)
-	})
-}
-
-// An expired value is a tombstone from the time of its write, so it can be purged as soon as it expires.
-func TestRestoreWarnsOfPurgedExpiredValue(t *testing.T) {
-	testenv.Slow(t)
-	inRestoring(t, Layout{Nodes: 1}, "", func(r restoring) {
-		r.define("ALTER TABLE ks.t WITH gc_grace_seconds = 60 AND " +
-			"compaction = {'class': 'SizeTieredCompactionStrategy', 'min_threshold': 2}")
-		r.exec("INSERT INTO ks.t (k, v) VALUES (-1, 2) USING TIMESTAMP 20 AND TTL 60")
-		r.runJob(r.nodes[0], "/backup/now", "{}", "")
-		r.RunFor(63 * time.Second)
-		r.insert(0, 1)
-		r.do("operator", func(*Actor) error { return r.nodes[0].Flush(context.Background(), "ks", "t") })
-		r.RunFor(5 * time.Second)
-		r.exec("INSERT INTO ks.t (k, v) VALUES (-1, 1) USING TIMESTAMP 10")
-		r.wantRows("SELECT v FROM ks.t WHERE k = -1", []string{"1"})
-		r.restore(report.RestoreRequest{Keyspace: "ks", Table: "t", As: "u", Time: r.point()})
-		r.wants(r.nodes[0], helenus.All, "SELECT count(*) FROM ks.u WHERE k = -1", "0")
-		r.wantInexact(true)
-	})
-}
-
-func TestRestoreReportsAllInexactTables(t *testing.T) {
-	testenv.Slow(t)
-	inRestoring(t, Layout{Nodes: 1}, "", func(r restoring) {
-		for i := range 12 {
-			r.define(fmt.Sprintf("CREATE TABLE ks.t%02d (k int PRIMARY KEY) WITH gc_grace_seconds = 0", i))
-			r.exec(fmt.Sprintf("DELETE FROM ks.t%02d USING TIMESTAMP 20 WHERE k = 1", i),
-				fmt.Sprintf("INSERT INTO ks.t%02d (k) VALUES (1) USING TIMESTAMP 10", i))
-		}
-		r.restore(report.RestoreRequest{Keyspace: "ks", Time: r.point()})
-		r.adminContains(r.nodes[0], "/restore", "", "ks.t09 and 2 more")
-		if log := r.nodes[0].Log(); !strings.Contains(log, "ks.t10, ks.t11") {
-			t.Errorf("the log does not name the other tables:\n%s", tail(log))
-		}
-	})
-}
-
-// A write that is as late as a hint is newer than all tombstones that were purged when it arrived, though not than
-// those that are purgeable at the restore point. Nor does it matter if a deletion is hidden.
-func TestRestoreDoesNotWarnOfLateWrite(t *testing.T) {
-	testenv.Slow(t)
-	inRestoring(t, Layout{Nodes: 1}, "", func(r restoring) {
-		r.define("ALTER TABLE ks.t WITH gc_grace_seconds = 100 AND tombstone_gc = {'mode': 'timeout'}")
-		late := r.nodes[0].Now().Add(-70 * time.Second).UnixMicro()
-		r.exec("DELETE FROM ks.t WHERE k = 1",
-			fmt.Sprintf("INSERT INTO ks.t (k, v) VALUES (-1, 1) USING TIMESTAMP %d", late))
-		r.RunFor(110 * time.Second)
-		r.wantRestored(report.RestoreRequest{Time: r.point()}, r.lines(allRows))
-		r.wantInexact(false)
-
-		r.exec("DELETE FROM ks.t USING TIMESTAMP 10 WHERE k = 2")
-		r.wantRestored(report.RestoreRequest{Time: r.point()}, r.lines(allRows))
-		r.wantInexact(false)
 	})
 }
 

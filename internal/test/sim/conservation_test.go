@@ -21,7 +21,7 @@ func (r *testCluster) noteMembers(s *meta.State) {
 		return
 	}
 	r.newest = s
-	for _, w := range s.Watermarks {
+	for _, w := range s.RepairRecords {
 		r.repairedUntil = max(r.repairedUntil, w.Times.Most())
 	}
 	if s.Movement != nil && len(s.Movement.Lost) > 0 {
@@ -97,8 +97,8 @@ func (r *testCluster) checkStored(s *meta.State, began plain.Moment, nodes []*No
 	}
 	now := time.Now().Unix() + int64(time.Duration(r.skews.most.Load()).Seconds()) + 1
 	for _, t := range tables {
-		gcBefore := s.MayBePurgedBefore(t, now)
-		purgedBefore := t.PurgedBefore
+		policy := s.PurgePolicy(t)
+		var purgedBefore int64
 		if r.repairedUntil > nodes[0].Now().Unix() { // the clocks have gone back, which discards repair times
 			purgedBefore = max(purgedBefore, r.repairedUntil-meta.PurgeMargin)
 		}
@@ -106,13 +106,22 @@ func (r *testCluster) checkStored(s *meta.State, began plain.Moment, nodes []*No
 			AppliedBefore: began,
 			Wanted:        replicatedBy(s, t, members...),
 			Now:           now,
-			GCBefore:      func(key []byte) int64 { return max(gcBefore.At(s.Partitioner.Token(key)), purgedBefore) },
-			PurgesByAge:   s.GCMode(t) != schema.GCRepair || t.PurgedBefore > 0,
+			GCBefore: func(key []byte) int64 {
+				return max(policy.MissingBefore(s.Partitioner.Token(key), now), purgedBefore)
+			},
+			PurgesByAge: !policy.WaitsForRepair() || hasPurgedByAge(s, t),
 		}); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// hasPurgedByAge reports whether earlier options have let a table purge tombstones without a repair.
+func hasPurgedByAge(s *meta.State, t *schema.Table) bool {
+	return slices.ContainsFunc(s.PurgeRecords, func(r meta.PurgeRecord) bool {
+		return r.Table == t.ID && slices.ContainsFunc(r.Earlier, func(a meta.Allowance) bool { return a.ByAge })
+	})
 }
 
 // replicatedBy returns a function that reports whether one of the hosts replicates a partition of t.

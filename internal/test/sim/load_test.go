@@ -197,7 +197,8 @@ func TestLoadOfOldRows(t *testing.T) {
 		l.jumpUntilRepaired(month)
 		if !l.RunUntil(5*time.Minute, func() bool {
 			s := l.nodes[0].State()
-			return s.ImportableFrom(s.Schema.Find("ks", "copy"), l.nodes[0].Now().Unix()) > 0
+			from, _ := s.PurgePolicy(s.Schema.Find("ks", "copy")).Importable(l.nodes[0].Now().Unix())
+			return from > 0
 		}) {
 			l.Errorf("the table purges no tombstones")
 		}

@@ -103,7 +103,7 @@ func TestMoreReplicasKeepPurgeHorizon(t *testing.T) {
 		for _, n := range r.nodes {
 			s, now := n.State(), n.Now()
 			began := now.Add(-5 * time.Minute)
-			if !s.Outlived(s.Schema.Find("ks", "r"), s.WriteStartAt(began.UnixMilli()), now.UnixMilli()) {
+			if !s.PurgePolicy(s.Schema.Find("ks", "r")).Expired(s.WriteStartAt(began.UnixMilli()), now.UnixMilli()) {
 				r.Errorf("%s accepts a hint that is older than gc_grace_seconds", n.name)
 			}
 		}

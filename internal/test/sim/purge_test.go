@@ -211,7 +211,7 @@ func TestSingleNodePurges(t *testing.T) {
 		}
 		s := second.State()
 		table, at := s.Schema.Find("ks", "r"), s.Partitioner.Token([]byte("deleted"))
-		if s.Late(table.ID, at, began) != meta.LateRefused {
+		if s.PurgePolicyOf(table.ID).Late(at, began) != meta.LateRefused {
 			r.Errorf("the second node accepts a hint from before the purged tombstone")
 		}
 	})

@@ -60,8 +60,9 @@ func tableDir(n *Node, table string) string {
 	return fmt.Sprintf("/data/ks/%s-%x", table, [16]byte(n.State().Schema.Find("ks", table).PublicID()))
 }
 
-func loadsOf(n *Node, table string) *meta.TableLoads {
-	return n.State().LoadsOf(n.State().Schema.Find("ks", table).ID)
+func purgePolicyOf(n *Node, table string) meta.PurgePolicy {
+	s := n.State()
+	return s.PurgePolicy(s.Schema.Find("ks", table))
 }
 
 // compactRestored compacts ks.t on all nodes, and returns the number of tombstones that they keep.
@@ -176,8 +177,8 @@ func TestOldSnapshotIsRefusedInEveryMode(t *testing.T) {
 				r.stop(first)
 				r.restart(first)
 
-				if l := loadsOf(first, "t"); l != nil {
-					r.Errorf("a refused load has suspended purging: %+v", l)
+				if purgePolicyOf(first, "t").SuspendedAt() != 0 {
+					r.Errorf("a refused load has suspended purging")
 				}
 
 				r.copyInto(first, "/in", rows)
@@ -186,7 +187,7 @@ func TestOldSnapshotIsRefusedInEveryMode(t *testing.T) {
 					r.wantsAdvice(r.ctlError(first, "import ks t /in"), "could come back", "TRUNCATE the table first")
 				}
 				r.wantsKeys("ks.t", helenus.All, 0)
-				if l := loadsOf(first, "t"); len(l.Running) > 0 { // the end of the mode loading has made a record
+				if l := purgePolicyOf(first, "t").RunningLoads(); len(l) > 0 {
 					r.Errorf("refused loads are running: %+v", l)
 				}
 				r.must(first, helenus.All, "TRUNCATE ks.t")
@@ -195,81 +196,6 @@ func TestOldSnapshotIsRefusedInEveryMode(t *testing.T) {
 			})
 		})
 	}
-}
-
-// A row from the future looks new when its time has come. Only a tombstone from the row.FarFuture does not wait for that.
-func TestRowDeletedByFarTimestampIsRefused(t *testing.T) {
-	inCluster(t, 1, Layout{Nodes: 3}, func(r *testCluster) {
-		const ahead = 30 * day
-		first := r.nodes[0]
-		r.define(fmt.Sprintf(createRestored, "ks.t"))
-		r.mustCtl(first, "repair pause")
-		future := first.Now().Add(ahead).UnixMicro()
-		r.must(first, helenus.All, fmt.Sprintf("INSERT INTO ks.t (k, v) VALUES ('k0', 1) USING TIMESTAMP %d", future))
-		r.copyInto(first, "/in", r.newFiles(first))
-		nanos := first.Now().UnixNano()
-		r.must(first, helenus.All, fmt.Sprintf("DELETE FROM ks.t USING TIMESTAMP %d WHERE k = 'k0'", nanos))
-		r.repairAt(0)
-		r.repairAt(11 * day)
-		r.RunFor(time.Minute) // for a node to notice the timestamp
-		if got := r.compactRestored(); got != 0 {
-			t.Fatalf("%d tombstones are left", got)
-		}
-
-		r.jumpTo(ahead + time.Hour)
-		r.wantsAdvice(r.ctlError(first, "import ks t /in"), "after the year 2286", "TRUNCATE the table first")
-		r.wantsKeys("ks.t", helenus.All, 0)
-		r.must(first, helenus.All, "TRUNCATE ks.t")
-		r.mustCtl(first, "import ks t /in")
-		r.wantsKeys("ks.t", helenus.All, 1)
-		if first.State().Schema.Find("ks", "t").HasFarTimestamps {
-			t.Error("the truncated table would refuse all later loads")
-		}
-	})
-}
-
-// A restored table has no repair times, but lacks the tombstones that were purged before its backup.
-func TestOldSnapshotIsRefusedAfterRestore(t *testing.T) {
-	inDeleted(t, Layout{Nodes: 3}, "", func(c *testCluster, rows, _ map[string][]byte) {
-		r, first := restoring{c}, c.nodes[0]
-		r.repairAt(0)
-		r.repairAt(11 * day)
-		if got := r.compactRestored(); got != 0 {
-			t.Fatalf("%d tombstones are left", got)
-		}
-		r.operate(first, "/backup/enable", fmt.Sprintf(`{"url": %q}`, restoreURL))
-		r.runJob(first, "/backup/now", "{}", "")
-		at := r.point()
-		r.RunFor(30 * time.Second)
-		r.restore(report.RestoreRequest{Keyspace: "ks", Table: "t", Time: at})
-
-		r.copyInto(first, "/in", rows)
-		r.wantsAdvice(r.ctlError(first, "import ks t /in"), "could come back", "TRUNCATE the table first")
-		r.wantsKeys("ks.t", helenus.All, 0)
-	})
-}
-
-// An unreadable SSTable claims to have all timestamps. That must not make its table refuse loads.
-func TestCorruptSSTableHasNoFarTimestamps(t *testing.T) {
-	inCluster(t, 1, Layout{Nodes: 3}, func(r *testCluster) {
-		first := r.nodes[0]
-		r.define(fmt.Sprintf(createRestored, "ks.t"))
-		r.insertKeys("ks.t", restoredRows)
-		files := r.newFiles(first)
-		r.stop(first)
-		for name := range files {
-			if strings.HasSuffix(name, ".db") {
-				r.putFiles(first, map[string][]byte{name: []byte("corrupt")})
-			}
-		}
-		r.restart(first)
-		r.RunFor(time.Minute)
-		if first.State().Schema.Find("ks", "t").HasFarTimestamps {
-			t.Error("the table has HasFarTimestamps")
-		}
-		r.mustCtl(first, "recover --lose-writes")
-		r.wantsKeys("ks.t", helenus.All, restoredRows)
-	})
 }
 
 // A table that purges by age must keep a snapshot's old tombstones until its rows have arrived.
@@ -377,9 +303,12 @@ func TestOfflineRestoreIsALoad(t *testing.T) {
 			r.copyInto(restored, dir, files)
 		}
 		awaitEnd := func() {
-			hasEnded := func() bool { l := loadsOf(first, "t"); return l != nil && len(l.Running) == 0 }
+			hasEnded := func() bool {
+				p := purgePolicyOf(first, "t")
+				return p.SuspendedAt() != 0 && len(p.RunningLoads()) == 0
+			}
 			if !r.RunUntil(2*time.Minute, hasEnded) {
-				t.Fatalf("the restore was not recorded, or has not ended: %+v", loadsOf(first, "t"))
+				t.Fatalf("the restore was not recorded, or has not ended: %+v", purgePolicyOf(first, "t").RunningLoads())
 			}
 			r.RunFor(5 * time.Second)
 			r.mustCtl(restored, "recover") // it fails while a restore is not loaded

@@ -21,10 +21,10 @@ func TestRestoreTime(t *testing.T) {
 	}{
 		{"the first repair", first, 0, -PurgeMargin},
 		{"one an hour later", first + hour, 0, -PurgeMargin},
-		{"one after that", first + hour + 1, first + hour + 1, first + hour + 1 - PurgeMargin},
+		{"one after that", first + hour + 1, first + hour + 1 - PurgeMargin, first + hour + 1 - PurgeMargin},
 		{"TRUNCATE", 0, 0, -PurgeMargin},
 		{"the next repair", first + 2*hour, 0, -PurgeMargin},
-		{"one two hours later", first + 4*hour, first + 4*hour, first + 4*hour - PurgeMargin},
+		{"one two hours later", first + 4*hour, first + 4*hour - PurgeMargin, first + 4*hour - PurgeMargin},
 	} {
 		if step.before == 0 {
 			s = must(t, s, Truncate{Table: id})
@@ -35,15 +35,15 @@ func TestRestoreTime(t *testing.T) {
 		}
 		checkState(t, s)
 		table, at := s.Schema.Find("ks", "t"), token.FromInt64(150)
-		takes, purges := s.ImportableFrom(table, 10*first), s.GCBefore(table, 10*first).At(at)
+		takes, purges := importableFrom(s, table, 10*first), s.PurgePolicy(table).Horizon(10*first).At(at)
 		if takes != step.takes || purges != step.purges {
 			t.Errorf("after %s: takes data from %d, want %d; purges before %d, want %d", step.what, takes, step.takes,
 				purges, step.purges)
 		}
 	}
 	for _, mode := range []string{"disabled", "loading"} {
-		s = must(t, s, gcMode(mode))
-		if got := s.ImportableFrom(s.Schema.Find("ks", "t"), 10*first); got != first+4*hour {
+		s = must(t, s, KeepingPurgeHorizon(gcMode(mode), 10*first))
+		if got := importableFrom(s, s.Schema.Find("ks", "t"), 10*first); got != first+4*hour-PurgeMargin {
 			t.Errorf("after a change to the mode %s, data is taken from %d", mode, got)
 		}
 	}
@@ -59,7 +59,7 @@ func TestRestoreTimeEndsByRange(t *testing.T) {
 	s = must(t, s, EndRepair{s.Repairs[0].ID, true})
 	checkState(t, s)
 	for at, want := range map[int64]int64{100: 0, 101: late, 200: late, 201: 0} {
-		if got := s.GCBefore(s.Schema.Find("ks", "t"), 10*first).At(token.FromInt64(at)); got != want-PurgeMargin {
+		if got := s.PurgePolicy(s.Schema.Find("ks", "t")).Horizon(10*first).At(token.FromInt64(at)); got != want-PurgeMargin {
 			t.Errorf("at token %d tombstones from before %d may go, want %d", at, got, want-PurgeMargin)
 		}
 	}
@@ -83,7 +83,7 @@ func TestRepairSteps(t *testing.T) {
 	if s.Epoch != was.Epoch+1 || len(s.Repairs) != 1 || s.Repair(RepairID{4}) == nil ||
 		s.RepairedSince(first.Tables[0], first.Ranges[0]) < first.Before ||
 		s.RepairedSince(second.Tables[0], second.Ranges[0]) >= second.Before {
-		t.Errorf("epoch %d: %+v run, %+v is proven", s.Epoch, s.Repairs, s.Watermarks)
+		t.Errorf("epoch %d: %+v run, %+v is proven", s.Epoch, s.Repairs, s.RepairRecords)
 	}
 	checkState(t, s)
 	if same := must(t, s, RepairSteps{Ended: []EndRepair{{RepairID{1}, true}}}); same != s {

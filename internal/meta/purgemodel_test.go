@@ -1,0 +1,391 @@
+package meta
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"helenus/internal/cql/schema"
+	"helenus/internal/meta/ddl"
+	"helenus/internal/test/testenv"
+	"helenus/internal/token"
+)
+
+// The model of the purge policy has two replicas of one key, one row and a delete of that row. Each comes from a client
+// or from a load. The model tries every order of writes, hints, the steps of loads and repairs, lowered repairs,
+// discards, purges and the passing of time, while replica B hears of the metadata late. Once a replica has purged the
+// delete, no replica may have the row without it. Every decision is made by Apply and PurgePolicy.
+//
+// A repair is one step here. The model in agent/replica has the steps of a repair, three replicas and movements.
+
+// clockError is the most by which the fault model lets a clock be wrong. Each node of the model errs by that much, in
+// the direction that makes purging least safe.
+const clockError = PurgeMargin / 2
+
+const theRow, theDelete = 0, 1
+
+// purgeScenario says where the row and the delete come from.
+type purgeScenario struct {
+	factor      string // the replication factor; with 1, the table purges by age and B is its only replica
+	grace, tick int64  // gc_grace_seconds, and the seconds that pass in one step
+	ticks       int64
+	repairs     uint8
+	loaded      [2]bool // by theRow or theDelete
+	age         int64   // of a loaded delete, at the start
+	wrongRepair bool    // a repair's clock may be a year ahead, beyond the fault model
+}
+
+// purgeRules says which rule the model leaves out.
+type purgeRules struct {
+	unrecorded  bool // loads are not recorded
+	unchecked   bool // SSTables of any age are accepted
+	unconfirmed bool // a replica adds SSTables before it has heard of the load
+	uncapped    bool // a load claims that its data is new
+	noCutoff    bool // every late write is applied
+	slowClock   bool // a client's delete is dated by a clock that is further behind than the fault model allows
+}
+
+// The steps of a write or a load.
+const (
+	notBegun = iota
+	begun
+	added
+	finished
+)
+
+// The steps of a repair.
+const (
+	noRepair = iota
+	repairBegun
+	repairCompared
+)
+
+// modelHint is a late write that has not arrived. It is absent if began is zero.
+type modelHint struct {
+	what, to int
+	began    WriteStart
+}
+
+type purgeMoment struct {
+	state, lagging *State     // what A and B have applied
+	has            [2][2]bool // by replica, then theRow or theDelete
+	steps          [2]uint8   // by theRow or theDelete
+	deletedAt      int64      // also the timestamp of a loaded row, which is the latest that the delete covers
+	hint           modelHint
+	repair         uint8
+	repairs        uint8 // how many have begun
+	ticks          int64
+	purged         bool
+}
+
+func (m *purgeMoment) known(replica int) *State { return [...]*State{m.state, m.lagging}[replica] }
+
+func (m *purgeMoment) rowReturns() bool {
+	shows := func(has [2]bool) bool { return has[theRow] && !has[theDelete] }
+	return m.purged && (shows(m.has[0]) || shows(m.has[1]))
+}
+
+type purgeModel struct {
+	t *testing.T
+	purgeScenario
+	without purgeRules
+	table   schema.TableID
+	states  map[string]*State // by what matters of them, so that equal moments are equal values
+	applied map[appliedKey]*State
+}
+
+type appliedKey struct {
+	from   *State
+	change string
+}
+
+type emitMoment func(next purgeMoment, what string)
+
+func (x *purgeModel) apply(s *State, c Change) *State {
+	key := appliedKey{s, fmt.Sprintf("%T%v", c, c)}
+	if x.applied[key] != nil {
+		return x.applied[key]
+	}
+	next := must(x.t, s, c)
+	repairs := next.repairRecord(x.table)
+	id := fmt.Sprint(next.PurgeRecords, repairs.Times, repairs.Released, repairs.Since, repairs.Earlier)
+	for _, r := range next.Repairs {
+		id += fmt.Sprint(r.Before, r.Cutoff.Second)
+	}
+	if hasHints := !x.loaded[theRow]; hasHints {
+		id += fmt.Sprint(next.Epoch, next.Cutoffs, next.Repairs, repairs.Cutoffs)
+	}
+	if x.states[id] == nil {
+		x.states[id] = next
+	}
+	x.applied[key] = x.states[id]
+	return x.states[id]
+}
+
+func (x *purgeModel) now(m *purgeMoment) int64 { return loadStart + m.ticks*x.tick }
+
+func (x *purgeModel) replicas() []int {
+	if x.factor == "1" {
+		return []int{1}
+	}
+	return []int{0, 1}
+}
+
+func (x *purgeModel) purges(m *purgeMoment, replica int) bool {
+	return m.deletedAt < m.known(replica).PurgePolicyOf(x.table).Horizon(x.now(m)+clockError).Most()
+}
+
+var modelNames = [...]string{theRow: "the row", theDelete: "the delete"}
+
+func (x *purgeModel) steps(m purgeMoment, emit emitMoment) {
+	now := x.now(&m)
+	commit := func(c Change, what string) {
+		next := m
+		next.state = x.apply(m.state, c)
+		if len(next.state.Repairs) == 0 {
+			next.repair = noRepair
+		}
+		emit(next, what)
+	}
+	// A time in the future is discarded long before the clocks reach it.
+	if m.ticks < x.ticks && m.state.FutureRepairTime(now) == 0 {
+		next := m
+		next.ticks++
+		emit(next, "time passes")
+	}
+	commit(ResumePurging{now + clockError}, "the leader resumes purging")
+	commit(DiscardRepairTimes{now - clockError}, "the leader discards repair times")
+	heard := m
+	heard.lagging = m.state
+	emit(heard, "B hears")
+	for _, i := range x.replicas() {
+		if m.has[i][theDelete] && x.purges(&m, i) {
+			next := m
+			next.has[i] = [2]bool{}
+			next.purged = true
+			emit(next, "AB"[i:i+1]+" purges")
+		}
+	}
+	for what, isLoaded := range x.loaded {
+		if isLoaded {
+			x.loadSteps(m, what, emit)
+		} else {
+			x.writeSteps(m, what, emit)
+		}
+	}
+	if h := m.hint; h.began != (WriteStart{}) {
+		late := m.known(h.to).PurgePolicyOf(x.table).Late(token.FromInt64(1), h.began)
+		if late == LateAccepted || x.without.noCutoff {
+			next := m
+			next.has[h.to][h.what] = true
+			next.hint = modelHint{}
+			emit(next, "the hint arrives")
+		}
+		// The hint's node may also be down, and not lower the repair.
+		if r := m.state.Repair(RepairID{1}); r != nil {
+			commit(r.Unlowered().Admitting(r, h.began), "the repair is lowered for the hint")
+		}
+	}
+	x.repairSteps(m, emit)
+}
+
+// writeSteps has a client write to one replica or to none, perhaps with a hint for one.
+func (x *purgeModel) writeSteps(m purgeMoment, what int, emit emitMoment) {
+	awaitsRow := what == theDelete && !x.loaded[theRow] && m.steps[theRow] == notBegun
+	if m.steps[what] != notBegun || awaitsRow {
+		return
+	}
+	m.steps[what] = finished
+	if what == theDelete {
+		m.deletedAt = x.now(&m) - clockError
+		if x.without.slowClock {
+			m.deletedAt--
+		}
+	}
+	for _, i := range x.replicas() {
+		next := m
+		next.has[i][what] = true
+		emit(next, modelNames[what]+" is written to "+"AB"[i:i+1])
+		if !x.loaded[theRow] && m.hint == (modelHint{}) {
+			next = m
+			next.hint = modelHint{what, i, m.state.WriteStartAt(1000 * (x.now(&m) + clockError))}
+			emit(next, modelNames[what]+" is hinted for "+"AB"[i:i+1])
+		}
+	}
+}
+
+func (x *purgeModel) loadSteps(m purgeMoment, what int, emit emitMoment) {
+	if m.deletedAt == 0 {
+		return // the row's timestamp is not known yet
+	}
+	name, now := modelNames[what], x.now(&m)-clockError
+	commit := func(c Change, what string) {
+		next := m
+		if !x.without.unrecorded {
+			next.state = x.apply(m.state, c)
+		}
+		emit(next, what)
+	}
+	step := m.steps[what]
+	m.steps[what]++
+	switch step {
+	case notBegun:
+		begin := BeginLoad{x.table, name, now, m.deletedAt}
+		if x.without.uncapped {
+			begin.Oldest = now + PurgeMargin
+		}
+		commit(begin, "a load begins with "+name)
+	case begun:
+		for _, i := range x.replicas() {
+			// The epoch barrier makes a replica wait for the epoch of the load, and so for all before it.
+			hasHeard := m.known(i) == m.state || x.without.unconfirmed
+			from, _ := m.known(i).PurgePolicyOf(x.table).Importable(now)
+			if hasHeard && (from <= m.deletedAt || x.without.unchecked) {
+				next := m
+				next.has[i][what] = true
+				emit(next, "AB"[i:i+1]+" adds "+name)
+			}
+		}
+	case added:
+		commit(EndLoad{x.table, name, now}, "the load ends with "+name)
+	}
+}
+
+func (x *purgeModel) repairSteps(m purgeMoment, emit emitMoment) {
+	next := m
+	switch m.repair {
+	case noRepair:
+		if m.repairs == x.repairs {
+			return
+		}
+		table, before := m.state.Schema.Table(x.table), x.now(&m)+clockError
+		next.repair = repairBegun
+		next.repairs++
+		next.state = x.apply(m.state, repairOfTable(table, before))
+		emit(next, "a repair begins")
+		if x.wrongRepair {
+			next.state = x.apply(m.state, repairOfTable(table, before+365*loadDay))
+			emit(next, "a repair begins with a wrong clock")
+		}
+	case repairBegun:
+		// Each replica confirms the epoch first, and leaves what it may purge out of the comparison.
+		next.repair = repairCompared
+		next.lagging = m.state
+		for i := range 2 {
+			switch {
+			case m.has[i][theDelete] && !x.purges(&next, i):
+				next.has[1-i][theDelete] = true
+			case m.has[i][theRow] && !m.has[i][theDelete]:
+				next.has[1-i][theRow] = true
+			}
+		}
+		emit(next, "the repair compares the replicas")
+	case repairCompared:
+		next.repair = noRepair
+		next.state = x.apply(m.state, EndRepair{RepairID{1}, true})
+		emit(next, "the repair succeeds")
+	}
+}
+
+// start returns a table that has just been truncated. If it is replicated, it has had its first repair, which releases
+// nothing.
+func (x *purgeModel) start() purgeMoment {
+	const truncated = loadStart - 2*loadHour
+	grace := ddl.Property{Name: "gc_grace_seconds", Text: fmt.Sprint(x.grace)}
+	s := must(x.t, threeNodes(x.t, x.factor),
+		ddl.AlterTableOptions{Keyspace: "ks", Table: "t", Properties: []ddl.Property{grace}})
+	s = must(x.t, s, Truncate{Table: schema.TableID{1}, Millis: 1000 * truncated})
+	table := s.Schema.Find("ks", "t")
+	x.table = table.ID
+	if x.repairs > 0 {
+		s = must(x.t, must(x.t, s, repairOfTable(table, truncated)), EndRepair{RepairID{1}, true})
+	}
+	m := purgeMoment{state: s, lagging: s}
+	if x.loaded[theDelete] {
+		m.deletedAt = loadStart - x.age
+	}
+	return m
+}
+
+// search returns the shortest run in which the row returns, or nil. In that case it also requires a run in which both
+// the row and the delete arrive, and the delete is purged.
+func (x *purgeModel) search() (run []string) {
+	type step struct {
+		from purgeMoment
+		what string
+	}
+	start, completes := x.start(), false
+	reached := map[purgeMoment]step{start: {}}
+	for queue := []purgeMoment{start}; len(queue) > 0; queue = queue[1:] {
+		m := queue[0]
+		if m.rowReturns() {
+			for ; m != start; m = reached[m].from {
+				run = append(run, reached[m].what)
+			}
+			slices.Reverse(run)
+			return run
+		}
+		completes = completes || (m.purged && m.steps == [2]uint8{finished, finished})
+		x.steps(m, func(next purgeMoment, what string) {
+			if _, known := reached[next]; !known {
+				reached[next] = step{m, what}
+				queue = append(queue, next)
+			}
+		})
+	}
+	if !completes {
+		x.t.Error("no run gets as far as purging the delete")
+	}
+	x.t.Logf("%d moments", len(reached))
+	return nil
+}
+
+// TestPurgeModel checks the rules of the purge policy, and that a row returns without any one of them.
+func TestPurgeModel(t *testing.T) {
+	testenv.Slow(t)
+	const short, long = loadHour, 10 * loadDay
+	both, onlyRow := [2]bool{true, true}, [2]bool{theRow: true}
+	loadRules := []purgeRules{{unrecorded: true}, {unchecked: true}}
+	for _, c := range []struct {
+		name string
+		purgeScenario
+		needs []purgeRules
+	}{
+		{"hints and lowered repairs", purgeScenario{factor: "3", grace: short, tick: 2 * loadHour, ticks: 2, repairs: 3},
+			[]purgeRules{{noCutoff: true}, {slowClock: true}}},
+		{"discards", purgeScenario{factor: "3", grace: short, tick: 2 * loadHour, ticks: 2, repairs: 2,
+			wrongRepair: true}, nil},
+		{"restore", purgeScenario{factor: "3", grace: long, tick: 4 * loadDay, ticks: 3, repairs: 2, loaded: both,
+			age: 100 * loadDay}, loadRules},
+		{"fresh loads", purgeScenario{factor: "3", grace: short, tick: 3 * loadHour, ticks: 3, repairs: 2, loaded: both,
+			age: 2 * loadHour}, append(loadRules, purgeRules{uncapped: true})},
+		{"a backup of a deleted row", purgeScenario{factor: "3", grace: short, tick: 2 * loadHour, ticks: 3, repairs: 3,
+			loaded: onlyRow}, []purgeRules{{unchecked: true}}},
+		{"the same with a long grace period", purgeScenario{factor: "3", grace: long, tick: long / 2, ticks: 3,
+			repairs: 2, loaded: onlyRow}, []purgeRules{{unchecked: true}}},
+		{"the same with a discard", purgeScenario{factor: "3", grace: short, tick: 2 * loadHour, ticks: 2, repairs: 2,
+			loaded: onlyRow, wrongRepair: true}, nil},
+		{"the same by age", purgeScenario{factor: "1", grace: long, tick: long / 2, ticks: 4, loaded: onlyRow},
+			[]purgeRules{{unchecked: true}}},
+		{"restore by age", purgeScenario{factor: "1", grace: long, tick: loadDay, ticks: 3, loaded: both,
+			age: 100 * loadDay}, append(loadRules, purgeRules{unconfirmed: true})},
+		{"restore with a short grace period", purgeScenario{factor: "1", grace: 3 * loadHour, tick: 4 * loadHour,
+			ticks: 3, loaded: both, age: 100 * loadDay}, loadRules},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			for _, without := range append([]purgeRules{{}}, c.needs...) {
+				x := &purgeModel{t: t, purgeScenario: c.purgeScenario, without: without, states: map[string]*State{},
+					applied: map[appliedKey]*State{}}
+				switch run, wantSafe := x.search(), without == (purgeRules{}); {
+				case wantSafe && run != nil:
+					t.Errorf("the row returns:\n%s", strings.Join(run, "\n"))
+				case !wantSafe && run == nil:
+					t.Errorf("no row returns with %+v", without)
+				case !wantSafe:
+					t.Logf("%+v: %s", without, strings.Join(run, "; "))
+				}
+			}
+		})
+	}
+}

@@ -1,0 +1,133 @@
+package sim
+
+import (
+	"cmp"
+	"fmt"
+	"path"
+	"strings"
+	"testing"
+	"time"
+
+	"helenus"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/test/testenv"
+	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
+)
+
+// inRegularLoads runs a test with the table ks.t, which has an hour of grace and has begun to purge. Automatic repair is
+// paused. The clocks are a day ahead.
+func inRegularLoads(t *testing.T, test func(l *loading)) {
+	inCluster(t, 1, Layout{Nodes: 3}, func(r *testCluster) {
+		r.define(fmt.Sprintf(createRestored, "ks.t")+" AND gc_grace_seconds = 3600",
+			fmt.Sprintf(createRestored, "ks.source"))
+		r.mustCtl(r.nodes[0], "repair pause")
+		r.repairAt(0)
+		r.repairAt(day)
+		r.Ledger.Import()
+		test(&loading{testCluster: r, files: vfstest.NewMem()})
+	})
+}
+
+// prepare has an application write SSTables for the next load into ks.t: one for each key, each older than the one
+// before. The oldest has the given age.
+func (l *loading) prepare(age time.Duration, keys ...string) {
+	first, dir := l.nodes[0], "/"+keys[0]+"/ks/t"
+	l.must(first, helenus.All, "TRUNCATE ks.source")
+	for i, key := range keys {
+		written := first.Now().Add(-age * time.Duration(i+1) / time.Duration(len(keys)))
+		l.must(first, helenus.All,
+			fmt.Sprintf("INSERT INTO ks.source (k, v) VALUES ('%s', 1) USING TIMESTAMP %d", key, written.UnixMicro()))
+		l.mustCtl(first, "flush ks source")
+	}
+	for name, data := range l.liveFiles(first, "source") {
+		if err := cmp.Or(l.files.MkdirAll(dir), vfs.WriteFile(l.files, dir+"/"+path.Base(name), data)); err != nil {
+			l.t.Fatal(err)
+		}
+	}
+	l.dirs = []string{dir}
+}
+
+// A job loads two rows every hour, and the application deletes one of them. A repair runs between the writing of the
+// SSTables and their load.
+func TestHourlyLoadsLetTombstonesBePurged(t *testing.T) {
+	testenv.Slow(t)
+	inRegularLoads(t, func(l *loading) {
+		const hours = 6
+		var firstDirs []string
+		for hour := range hours {
+			skew := day + time.Duration(hour+1)*time.Hour
+			l.jumpTo(skew)
+			l.prepare(6*time.Minute, fmt.Sprint("kept", hour), fmt.Sprint("deleted", hour))
+			l.repairAt(skew)
+			l.start()("")
+			l.must(l.nodes[0], helenus.All, fmt.Sprintf("DELETE FROM ks.t WHERE k = 'deleted%d'", hour))
+			if got, most := l.compactRestored(), int64(2*len(l.nodes)); got == 0 || got > most {
+				l.Errorf("hour %d: the nodes keep %d tombstones, want those of one or two hours", hour, got)
+			}
+			l.wantsKeys("ks.t", helenus.One, hour+1)
+			if hour == 0 {
+				firstDirs = l.dirs
+			}
+		}
+		// Repeating the last load does no harm, because its tombstone is kept. That of the first is gone.
+		l.start()("")
+		l.dirs = firstDirs
+		l.start()("deleted rows could come back")
+		l.compactRestored()
+		l.wantsKeys("ks.t", helenus.One, hours)
+	})
+}
+
+// The first upload has recent data. A repair then releases the tombstones that are as old as the data of the second.
+func TestRepairDuringFreshLoad(t *testing.T) {
+	testenv.Slow(t)
+	inRegularLoads(t, func(l *loading) {
+		const skew = day + 10*time.Hour
+		l.jumpTo(skew)
+		l.prepare(8*time.Hour, "newer", "older")
+		l.beforeUpload = func(count int) { l.nodes[1].SetDiskFull(count > 0) }
+		l.start()("space")
+		l.beforeUpload = nil
+		l.nodes[1].SetDiskFull(false)
+		l.RunFor(time.Minute)
+		l.repairAt(skew)
+		l.start()("")
+		l.wantsKeys("ks.t", helenus.One, 2)
+	})
+}
+
+// Daily loads of old SSTables keep purging suspended, if each comes before the repair. The doctor's advice ends that.
+func TestDoctorReportsLongSuspension(t *testing.T) {
+	testenv.Slow(t)
+	inRegularLoads(t, func(l *loading) {
+		advice := func() string {
+			for _, f := range admin[report.Diagnosis](l.testCluster, l.nodes[0], "/doctor", "").Findings {
+				if strings.Contains(f.Problem, "has purged no tombstones") {
+					return f.Problem + f.Why + f.Fix
+				}
+			}
+			return ""
+		}
+		l.must(l.nodes[0], helenus.All, "DELETE FROM ks.t WHERE k = 'deleted'")
+		skew := 3 * day
+		for i := range 3 {
+			if got := advice(); got != "" {
+				l.Errorf("the doctor warns before load %d: %s", i, got)
+			}
+			skew += 50 * time.Hour
+			l.jumpTo(skew)
+			l.prepare(2*day, fmt.Sprint("k", i))
+			l.start()("")
+			l.repairAt(skew)
+		}
+		l.wantsAdvice(advice(), "ks.t", "a repair of all ranges that starts after", "ctl repair --all ks t")
+		if l.compactRestored() == 0 {
+			l.Errorf("the tombstone was purged during the suspension")
+		}
+		l.repairAt(skew + 2*time.Hour)
+		if got, tombstones := advice(), l.compactRestored(); got != "" || tombstones > 0 {
+			l.Errorf("after the repair, %d tombstones are left, and the doctor says %q", tombstones, got)
+		}
+	})
+}
