@@ -146,8 +146,8 @@ func TestViewFixReportsUnfixableRows(t *testing.T) {
 // repairing wraps the metadata so that each call of Changed advances some repairs by one step.
 type repairing struct {
 	meta.Committer
-	proven []meta.RepairWatermark
-	steps  [][]meta.RepairWatermark
+	proven []meta.RepairRecord
+	steps  [][]meta.RepairRecord
 	stop   func() // is called when none is left
 }
 
@@ -172,15 +172,15 @@ func (r *repairing) State() *meta.State {
 func TestRepairTriggersViewVerification(t *testing.T) {
 	r, view, o := movedView(t)
 	r.loseRow(view)
-	proven := func(ofTable, ofView int64) []meta.RepairWatermark {
-		all := []meta.RepairWatermark{{Table: view.View.Base, Times: token.Times{Plus: ofTable}},
+	proven := func(ofTable, ofView int64) []meta.RepairRecord {
+		all := []meta.RepairRecord{{Table: view.View.Base, Times: token.Times{Plus: ofTable}},
 			{Table: view.ID, Times: token.Times{Plus: ofView}}}
-		slices.SortFunc(all, func(a, b meta.RepairWatermark) int { return bytes.Compare(a.Table[:], b.Table[:]) })
+		slices.SortFunc(all, func(a, b meta.RepairRecord) int { return bytes.Compare(a.Table[:], b.Table[:]) })
 		return all
 	}
 	ctx, stop := context.WithCancel(t.Context())
 	o.Metadata = &repairing{Committer: o.Metadata, stop: stop,
-		steps: [][]meta.RepairWatermark{proven(1, 1), proven(2, 1), proven(2, 2), proven(3, 3)}}
+		steps: [][]meta.RepairRecord{proven(1, 1), proven(2, 1), proven(2, 2), proven(3, 3)}}
 	if err := runController(ctx, o, views.New(o).Verifier()); err != nil {
 		t.Fatal(err)
 	}
