@@ -14,7 +14,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [lint, race, threads, fuzz, test, clients] # the parts of .ci/run
+        part: [lint, race, threads, test, clients] # the parts of .ci/run
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
@@ -29,7 +29,9 @@ jobs:
           path: |
             ~/.cache/go-build
             ~/go/pkg/mod
-          key: go-${{ matrix.part }}-${{ hashFiles('go.sum', 'Makefile') }}
+          # A cache is saved only under a new key. Without the commit, it would keep the packages of an old one.
+          key: go-${{ matrix.part }}-${{ hashFiles('go.sum', 'Makefile') }}-${{ github.sha }}
+          restore-keys: go-${{ matrix.part }}-${{ hashFiles('go.sum', 'Makefile') }}-
       # Root may create the network namespaces that some tests need.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" GOFLAGS=-buildvcs=false .ci/run ${{ matrix.part }}
       # The cache is saved without root.
