@@ -2,6 +2,7 @@ package metalog
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
@@ -87,7 +88,10 @@ func (l *Log) propose(ctx context.Context, p *proposal, view func() *meta.State)
 			}
 		}
 		if t.hint == (helenus.HostID{}) || t.followed {
-			pause.For(limited, proposePause)
+			// Proposals that were refused together would otherwise retry at the same instant, in an order that a
+			// simulation cannot replay.
+			jitter := time.Duration(binary.BigEndian.Uint16(p.ID[:]))
+			pause.For(limited, proposePause+jitter)
 		}
 		t.followed = t.hint != (helenus.HostID{}) && !t.followed
 	}

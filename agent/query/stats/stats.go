@@ -223,7 +223,8 @@ type TableLatency struct {
 	Reads, Writes   metrics.Snapshot
 }
 
-// TableLatencies returns the latencies of the tables that clients have used, in no particular order.
+// TableLatencies returns the latencies of the tables that clients have used, sorted by keyspace and table. The
+// order of a map would change the size of a compressed response, and with that the course of a simulation.
 func (r *Registry) TableLatencies() (out []*TableLatency) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -238,6 +239,9 @@ func (r *Registry) TableLatencies() (out []*TableLatency) {
 	for _, t := range tables {
 		out = append(out, t)
 	}
+	slices.SortFunc(out, func(a, b *TableLatency) int {
+		return cmp.Or(cmp.Compare(a.Keyspace, b.Keyspace), cmp.Compare(a.Table, b.Table))
+	})
 	return out
 }
 
