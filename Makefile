@@ -164,9 +164,12 @@ test-concurrency:
 		$(if $(COVER),-concurrency-cover=$(abspath $(BIN)/cover))
 	$(if $(COVER),go tool covdata percent -i $(BIN)/cover)
 
-# Simulate whole clusters. SEED= is the first seed, HOURS= the simulated time under faults, RUN= one test.
+# Simulate whole clusters. SEED= is the first seed, SEEDS= their number, HOURS= the simulated time under faults, and
+# RUN= one test. SHORT=1 uses the sizes of make test.
+sim: PKG = ./internal/test/sim
 sim:
-	HELENUS_SEED=$(SEED) HELENUS_SOAK=$(HOURS) go test -count=1 -timeout 24h -v $(if $(RUN),-run '^$(RUN)$$') ./internal/test/sim
+	HELENUS_SEED=$(SEED) HELENUS_SEEDS=$(or $(SEEDS),$(HELENUS_SEEDS)) HELENUS_SOAK=$(HOURS) CI=true \
+		go test -vet=off -count=1 -timeout 24h -v $(if $(SHORT),-short) $(if $(RUN),-run '^$(RUN)$$') $(PKG)
 
 # Run every fuzz target of PKG for FUZZTIME.
 fuzz:

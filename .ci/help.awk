@@ -2,7 +2,7 @@
 
 /^$/  { comment = "" }
 /^# / { comment = comment substr($0, 2) }
-/^[a-z-]+:/ && !/: export / && comment != "" {
+/^[a-z-]+:/ && !/=/ && comment != "" {
 	sub(/[.;:]( .*)?$/, "", comment)
 	printf "  %-17s%s\n", substr($1, 1, length($1) - 1), comment
 	comment = ""

@@ -21,7 +21,10 @@ function report(name,  i) {
 # finish is called when all results of a test and its subtests have been read.
 function finish(  name) {
 	if (ended == "") return
-	if (test == ended) report(test)
+	if (test == ended) {
+		for (name in lines) if (index(name, ended "/") == 1) report(name) # subtests that a crash has interrupted
+		report(test)
+	}
 	for (name in lines) if (name == ended || index(name, ended "/") == 1) delete lines[name]
 	test = ended = ""
 }
@@ -37,7 +40,7 @@ function unfinished(  name) {
 /^--- SKIP: /                       { ended = $3; skip($3, reason[$3]); next }
 /^--- FAIL: /                       { ended = test = $3; failed++; fail($0); names = names " " $3; next }
 ended != "" && /^ +--- FAIL: /      { fail($0); report($3); next }
-ended != "" && /^ +--- (PASS|SKIP)/ { next }
+ended != "" && /^ +--- (PASS|SKIP)/ { delete lines[$3]; next }
 /^(PASS$|FAIL$|\? |testing: warning)/ { next }
 /^FAIL\t/                           { broken++; unfinished(); fail($0) }
 /^(ok  |FAIL)\t/                    { split("", output); split("", lines) }

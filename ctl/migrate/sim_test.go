@@ -101,6 +101,7 @@ func (c simCluster) cluster() Cluster {
 
 // inSim runs a scenario on a source and a target with the given numbers of nodes and settings.
 func inSim(t *testing.T, sources, targets int, source, target map[string]string, scenario func(*simRig)) {
+	testenv.OneProcessor(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := sim.New(t, 1)
 		from, to := startCluster(t, s, 1, sources, source), startCluster(t, s, 2, targets, target)

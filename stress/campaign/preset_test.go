@@ -13,6 +13,7 @@ import (
 
 	"helenus"
 	"helenus/internal/test/sim"
+	"helenus/internal/test/testenv"
 	"helenus/stress"
 	"helenus/stress/classic"
 	"helenus/stress/preset"
@@ -31,6 +32,7 @@ func (c countingConn) Write(b []byte) (int, error) {
 
 // The built-in workload has one contact point and one request in flight, so only routing can spread it over the nodes.
 func TestPresetRoutesToAllNodes(t *testing.T) {
+	testenv.OneProcessor(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := sim.New(t, 1)
 		nodes := []*sim.Node{}

@@ -18,6 +18,7 @@ import (
 	"helenus"
 	"helenus/agent/network/wire"
 	"helenus/internal/meta"
+	"helenus/internal/test/testenv"
 	"helenus/internal/token"
 	"helenus/internal/vfs"
 	"helenus/internal/vfs/vfstest"
@@ -25,6 +26,7 @@ import (
 
 // inBubble runs a scenario with count nodes in virtual time.
 func inBubble(t *testing.T, count int, seed uint64, story func(b *bubble)) {
+	testenv.OneProcessor(t)
 	cryptotest.SetGlobalRandom(t, seed)
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, count, seed)

@@ -57,33 +57,31 @@ func TestCountersUnderFaults(t *testing.T) {
 	if hours := testenv.Soak(); hours > 0 {
 		few = 60 * hours
 	}
-	for _, seed := range testenv.SeedList(few) {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			inCluster(t, seed, fiveNodes, func(r *testCluster) {
-				r.define("CREATE TABLE ks.n (k text PRIMARY KEY, v counter)")
-				var load counting
-				now := r.Elapsed()
-				for i := range 4 {
-					r.Go(fmt.Sprint("client", i+1), load.script(r, now+time.Minute))
+	eachSeed(t, testenv.SeedList(few), func(t *testing.T, seed uint64) {
+		inCluster(t, seed, fiveNodes, func(r *testCluster) {
+			r.define("CREATE TABLE ks.n (k text PRIMARY KEY, v counter)")
+			var load counting
+			now := r.Elapsed()
+			for i := range 4 {
+				r.Go(fmt.Sprint("client", i+1), load.script(r, now+time.Minute))
+			}
+			r.Inject(r.nodes, PlanFaults(r.Rand(), len(r.nodes), now, now+time.Minute))
+			r.RunFor(80 * time.Second)
+			r.Heal(r.nodes)
+			r.RunFor(convergenceMax)
+			clear(r.conns) // their nodes may have crashed
+			for _, n := range r.nodes {
+				got, err := r.query(n, helenus.All, "SELECT v FROM ks.n WHERE k = 'a0'")
+				var v int64
+				if _, bad := fmt.Sscan(got, &v); err != nil || bad != nil || v < load.acknowledged ||
+					v > load.attempted {
+					r.Errorf("%s reads %q (%v) after %d attempts, of which %d were acknowledged", n.name, got, err,
+						load.attempted, load.acknowledged)
 				}
-				r.Inject(r.nodes, PlanFaults(r.Rand(), len(r.nodes), now, now+time.Minute))
-				r.RunFor(80 * time.Second)
-				r.Heal(r.nodes)
-				r.RunFor(convergenceMax)
-				clear(r.conns) // their nodes may have crashed
-				for _, n := range r.nodes {
-					got, err := r.query(n, helenus.All, "SELECT v FROM ks.n WHERE k = 'a0'")
-					var v int64
-					if _, bad := fmt.Sscan(got, &v); err != nil || bad != nil || v < load.acknowledged ||
-						v > load.attempted {
-						r.Errorf("%s reads %q (%v) after %d attempts, of which %d were acknowledged", n.name, got, err,
-							load.attempted, load.acknowledged)
-					}
-				}
-				t.Logf("%+v", load)
-			})
+			}
+			t.Logf("%+v", load)
 		})
-	}
+	})
 }
 
 // TestCountersDuringMovement increments counters while nodes join and leave. No update may fail, and each must count

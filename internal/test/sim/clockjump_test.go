@@ -171,33 +171,31 @@ func (r *testCluster) wantsSkew(at, wrong *Node, skew time.Duration) {
 func TestClockJumps(t *testing.T) {
 	testenv.NeedLong(t)
 	const d = 2 * time.Minute
-	for _, seed := range testenv.SeedList(2) {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			inCluster(t, seed, Layout{Nodes: 5}, func(r *testCluster) {
-				r.repairEarlier()
-				now := r.Elapsed()
-				r.load.Clocks = true
-				r.load.Keys = 40
-				r.load.Pause = 400 * time.Millisecond
-				r.clients(4, now+d)
-				r.Go("repairer", r.repairsUntil(now+d))
-				r.Inject(r.nodes, PlanFaults(r.Rand(), len(r.nodes), now, now+d, ClockJump))
-				r.Inject(r.nodes, PlanFaults(r.Rand(), len(r.nodes), now+d/2, now+d, Kill, Isolate))
-				r.RunFor(d + 20*time.Second)
-				r.Heal(r.nodes)
-				r.RunFor(time.Minute) // a jump of up to 30 s is not corrected; wait it out
-				r.define(stampsTable)
-				for _, n := range r.nodes {
-					r.wantsPresentTimestamp(n, "")
-					r.wantsPresentTimestamp(n, " IF NOT EXISTS")
-					if at := r.latestRepair(n); at.After(time.Now()) {
-						r.Errorf("%s has a repair time %v in the future", n.name, time.Until(at))
-					}
+	eachSeed(t, testenv.SeedList(2), func(t *testing.T, seed uint64) {
+		inCluster(t, seed, Layout{Nodes: 5}, func(r *testCluster) {
+			r.repairEarlier()
+			now := r.Elapsed()
+			r.load.Clocks = true
+			r.load.Keys = 40
+			r.load.Pause = 400 * time.Millisecond
+			r.clients(4, now+d)
+			r.Go("repairer", r.repairsUntil(now+d))
+			r.Inject(r.nodes, PlanFaults(r.Rand(), len(r.nodes), now, now+d, ClockJump))
+			r.Inject(r.nodes, PlanFaults(r.Rand(), len(r.nodes), now+d/2, now+d, Kill, Isolate))
+			r.RunFor(d + 20*time.Second)
+			r.Heal(r.nodes)
+			r.RunFor(time.Minute) // a jump of up to 30 s is not corrected; wait it out
+			r.define(stampsTable)
+			for _, n := range r.nodes {
+				r.wantsPresentTimestamp(n, "")
+				r.wantsPresentTimestamp(n, " IF NOT EXISTS")
+				if at := r.latestRepair(n); at.After(time.Now()) {
+					r.Errorf("%s has a repair time %v in the future", n.name, time.Until(at))
 				}
-				r.settle(false)
-			})
+			}
+			r.settle(false)
 		})
-	}
+	})
 }
 
 // repairEarlier backdates a first repair of ks.r by three hours, so that later repairs allow purging tombstones.

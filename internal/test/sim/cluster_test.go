@@ -251,7 +251,7 @@ func TestThreeNodes(t *testing.T) {
 
 // TestClusterIsDeterministic checks that a cluster under faults produces the same trace for the same seed.
 func TestClusterIsDeterministic(t *testing.T) {
-	useOneProcessor(t)
+	needDeterminism(t)
 	run := func(seed uint64) (trace string) {
 		inCluster(t, seed, fiveNodes, func(r *testCluster) {
 			now := r.Elapsed()
@@ -275,37 +275,33 @@ func TestFaultyCluster(t *testing.T) {
 	if hours := testenv.Soak(); hours > 0 {
 		few, d = 6*hours, 10*time.Minute
 	}
-	for _, seed := range testenv.SeedList(few) {
+	eachSeed(t, testenv.SeedList(few), func(t *testing.T, seed uint64) {
 		layout := []Layout{fiveNodes, {Nodes: 5, Racks: 3, Replicas: 1}, {Nodes: 8, Datacenters: 2, Racks: 3},
 			{Nodes: 3, Racks: 3}}[seed%4]
 		layout.Managed = seed%3 == 2
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			inCluster(t, seed, layout, func(r *testCluster) {
-				now := r.Elapsed()
-				r.clients(4, now+d)
-				r.Inject(r.nodes, PlanFaults(r.Rand(), len(r.nodes), now, now+d))
-				r.RunFor(d + 20*time.Second)
-				r.settle(false)
-			})
+		inCluster(t, seed, layout, func(r *testCluster) {
+			now := r.Elapsed()
+			r.clients(4, now+d)
+			r.Inject(r.nodes, PlanFaults(r.Rand(), len(r.nodes), now, now+d))
+			r.RunFor(d + 20*time.Second)
+			r.settle(false)
 		})
-	}
+	})
 }
 
 // TestHintsAlone checks that hints deliver every missed write as long as no coordinator crashes.
 func TestHintsAlone(t *testing.T) {
 	testenv.NeedLong(t)
-	for _, seed := range testenv.SeedList(2) {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			inCluster(t, seed, fiveNodes, func(r *testCluster) {
-				now := r.Elapsed()
-				r.clients(4, now+time.Minute)
-				r.Inject(r.nodes, PlanFaults(r.Rand(), len(r.nodes), now, now+time.Minute, CutOneWay, CutBoth, Isolate,
-					Split, Slow, Lossy, Narrow, Break, Pause, Skew, SlowDisk))
-				r.RunFor(80 * time.Second)
-				r.settle(true)
-			})
+	eachSeed(t, testenv.SeedList(2), func(t *testing.T, seed uint64) {
+		inCluster(t, seed, fiveNodes, func(r *testCluster) {
+			now := r.Elapsed()
+			r.clients(4, now+time.Minute)
+			r.Inject(r.nodes, PlanFaults(r.Rand(), len(r.nodes), now, now+time.Minute, CutOneWay, CutBoth, Isolate,
+				Split, Slow, Lossy, Narrow, Break, Pause, Skew, SlowDisk))
+			r.RunFor(80 * time.Second)
+			r.settle(true)
 		})
-	}
+	})
 }
 
 // recorder is a testing.TB that records failures instead of reporting them.

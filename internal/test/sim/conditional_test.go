@@ -70,21 +70,19 @@ func TestConditionalStatements(t *testing.T) {
 	if hours := testenv.Soak(); hours > 0 {
 		few = 60 * hours
 	}
-	for _, seed := range testenv.SeedList(few) {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			inCluster(t, seed, fiveNodes, func(r *testCluster) {
-				p, now := r.partitions(), r.Elapsed()
-				for i := range 5 {
-					r.lwtClient(p, fmt.Sprint("client", i+1), r.nodes, now+d, 100*time.Millisecond)
-				}
-				r.Inject(r.nodes, PlanFaults(r.Rand(), len(r.nodes), now, now+d))
-				r.RunFor(d + 20*time.Second)
-				r.Heal(r.nodes)
-				r.RunFor(20 * time.Second)
-				r.checkLinearizable(p)
-			})
+	eachSeed(t, testenv.SeedList(few), func(t *testing.T, seed uint64) {
+		inCluster(t, seed, fiveNodes, func(r *testCluster) {
+			p, now := r.partitions(), r.Elapsed()
+			for i := range 5 {
+				r.lwtClient(p, fmt.Sprint("client", i+1), r.nodes, now+d, 100*time.Millisecond)
+			}
+			r.Inject(r.nodes, PlanFaults(r.Rand(), len(r.nodes), now, now+d))
+			r.RunFor(d + 20*time.Second)
+			r.Heal(r.nodes)
+			r.RunFor(20 * time.Second)
+			r.checkLinearizable(p)
 		})
-	}
+	})
 }
 
 // TestConditionalStatementsMove checks linearizability while replicas change. The seed selects a replication factor of

@@ -22,14 +22,12 @@ import (
 // The queries and their read repairs must also leave the data as it is, and a repair must bring it to every replica
 // while clients read and write the same rows.
 func TestQueriesOnDivergentReplicas(t *testing.T) {
-	for _, seed := range testenv.ShortSeedList(3, 30) {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			rnd := rand.New(rand.NewPCG(seed, 71))
-			layout := divergentLayout(rnd)
-			t.Logf("%+v", layout)
-			inCluster(t, seed, layout, func(r *testCluster) { newDivergence(r, layout, rnd).run() })
-		})
-	}
+	eachSeed(t, testenv.ShortSeedList(3, 30), func(t *testing.T, seed uint64) {
+		rnd := rand.New(rand.NewPCG(seed, 71))
+		layout := divergentLayout(rnd)
+		t.Logf("%+v", layout)
+		inCluster(t, seed, layout, func(r *testCluster) { newDivergence(r, layout, rnd).run() })
+	})
 }
 
 func pick[T any](rnd *rand.Rand, from ...T) T { return from[rnd.IntN(len(from))] }

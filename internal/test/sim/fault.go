@@ -5,12 +5,14 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
+	"os"
 	"strings"
 	"syscall"
 	"time"
 
 	"helenus/agent"
 	"helenus/agent/cluster/metalog"
+	"helenus/internal/test/testenv"
 	"helenus/internal/vfs"
 )
 
@@ -353,9 +355,11 @@ func (s *Sim) Errorf(format string, args ...any) {
 
 // Replay returns the command that reproduces this run, followed by the end of the trace.
 func (s *Sim) Replay() string {
-	return fmt.Sprintf("to reproduce: make sim SEED=%d RUN=%s\nthe last events:\n%s", s.seed,
-		strings.SplitN(s.t.Name(), "/", 2)[0], tail(s.Trace()))
+	test, _, _ := strings.Cut(s.t.Name(), "/")
+	return replayPrefix + testenv.ReplayCommand(test, os.Environ()) + "\nthe last events:\n" + tail(s.Trace())
 }
+
+const replayPrefix = "to reproduce: "
 
 // tail returns the last 4 KiB of text, starting at a line boundary.
 func tail(text string) string {

@@ -19,13 +19,11 @@ import (
 // off. Breaking any rule of docs/design/movement.md then loses writes.
 func TestMovementsKeepQuorums(t *testing.T) {
 	testenv.NeedLong(t)
-	for _, seed := range testenv.SeedList(1) {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			layout := Layout{Nodes: 4, Racks: 1 + 2*int(seed%2),
-				Settings: map[string]string{"hinted_handoff_enabled": "false"}}
-			inCluster(t, seed, layout, func(r *testCluster) { r.changeWithoutRepair() })
-		})
-	}
+	eachSeed(t, testenv.SeedList(1), func(t *testing.T, seed uint64) {
+		layout := Layout{Nodes: 4, Racks: 1 + 2*int(seed%2),
+			Settings: map[string]string{"hinted_handoff_enabled": "false"}}
+		inCluster(t, seed, layout, func(r *testCluster) { r.changeWithoutRepair() })
+	})
 }
 
 func (r *testCluster) changeWithoutRepair() {

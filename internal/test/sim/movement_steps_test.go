@@ -21,11 +21,9 @@ import (
 // be linearizable, and all changes must complete.
 func TestMovementSteps(t *testing.T) {
 	testenv.NeedLong(t)
-	for _, seed := range testenv.SeedList(2) {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			inCluster(t, seed, Layout{Nodes: 4, Racks: 3}, func(r *testCluster) { r.changeStepByStep() })
-		})
-	}
+	eachSeed(t, testenv.SeedList(2), func(t *testing.T, seed uint64) {
+		inCluster(t, seed, Layout{Nodes: 4, Racks: 3}, func(r *testCluster) { r.changeStepByStep() })
+	})
 }
 
 // intent is a change that an operator wants. try is repeated until done reports that some node's metadata reflects it.

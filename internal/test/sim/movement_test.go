@@ -137,14 +137,12 @@ func TestMovementsUnderFaults(t *testing.T) {
 	if hours := testenv.Soak(); hours > 0 {
 		few = 30 * hours
 	}
-	for _, seed := range testenv.SeedList(few) {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			inCluster(t, seed, Layout{Nodes: 4, Racks: 3}, func(r *testCluster) {
-				r.changeUnderFaults(40 * time.Second)
-				r.settle(false)
-			})
+	eachSeed(t, testenv.SeedList(few), func(t *testing.T, seed uint64) {
+		inCluster(t, seed, Layout{Nodes: 4, Racks: 3}, func(r *testCluster) {
+			r.changeUnderFaults(40 * time.Second)
+			r.settle(false)
 		})
-	}
+	})
 }
 
 func (r *testCluster) changeUnderFaults(d time.Duration) {

@@ -2,7 +2,6 @@ package sim
 
 import (
 	"context"
-	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -18,12 +17,10 @@ import (
 // remain.
 func TestRepairsUnderFaults(t *testing.T) {
 	testenv.NeedSoak(t)
-	for _, seed := range testenv.SeedList(6 * testenv.Soak()) {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			inCluster(t, seed, Layout{Nodes: 4, Racks: 3},
-				func(r *testCluster) { r.repairUnderFaults(40 * time.Second) })
-		})
-	}
+	eachSeed(t, testenv.SeedList(6*testenv.Soak()), func(t *testing.T, seed uint64) {
+		inCluster(t, seed, Layout{Nodes: 4, Racks: 3},
+			func(r *testCluster) { r.repairUnderFaults(40 * time.Second) })
+	})
 }
 
 func (r *testCluster) repairUnderFaults(d time.Duration) {

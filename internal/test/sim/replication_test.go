@@ -101,12 +101,10 @@ func TestReplicationUnderFaults(t *testing.T) {
 	if hours := testenv.Soak(); hours > 0 {
 		few = 30 * hours
 	}
-	for _, seed := range testenv.SeedList(few) {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			inCluster(t, seed, Layout{Nodes: 4, Racks: 3},
-				func(r *testCluster) { r.alterUnderFaults(50 * time.Second) })
-		})
-	}
+	eachSeed(t, testenv.SeedList(few), func(t *testing.T, seed uint64) {
+		inCluster(t, seed, Layout{Nodes: 4, Racks: 3},
+			func(r *testCluster) { r.alterUnderFaults(50 * time.Second) })
+	})
 }
 
 func (r *testCluster) alterUnderFaults(d time.Duration) {

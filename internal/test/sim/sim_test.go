@@ -142,7 +142,7 @@ func (w *world) recovered(image *vfstest.Mem) error {
 
 // TestSameSeedSameTrace checks that a node's trace depends only on the seed.
 func TestSameSeedSameTrace(t *testing.T) {
-	useOneProcessor(t)
+	needDeterminism(t)
 	for _, seed := range testenv.SeedList(2) {
 		first := traceOf(t, seed)
 		second := traceOf(t, seed)

@@ -24,15 +24,32 @@ func TestFeaturesUnderFaults(t *testing.T) {
 	runTrials(t, max(3, 100*testenv.Soak()), "")
 }
 
+// TestFeaturesAreDeterministic checks that a seed of TestFeaturesUnderFaults produces the same trace twice.
+func TestFeaturesAreDeterministic(t *testing.T) {
+	needDeterminism(t)
+	testenv.NeedLong(t)
+	eachSeed(t, testenv.SeedList(1), func(t *testing.T, seed uint64) {
+		run := func() (s *Sim) {
+			x := newTrial(seed, "")
+			inCluster(t, seed, x.layout, func(r *testCluster) {
+				s = r.Sim
+				x.run(r)
+			})
+			return s
+		}
+		if first, second := run(), run(); first.Digest() != second.Digest() {
+			t.Fatal(difference(first.Trace(), second.Trace()))
+		}
+	})
+}
+
 // runTrials runs some seeds, all of which have the feature named by forced, if any.
 func runTrials(t *testing.T, seeds uint64, forced string) {
-	for _, seed := range testenv.SeedList(seeds) {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			x := newTrial(seed, forced)
-			t.Log(strings.Join(x.chosen, ", "))
-			inCluster(t, seed, x.layout, x.run)
-		})
-	}
+	eachSeed(t, testenv.SeedList(seeds), func(t *testing.T, seed uint64) {
+		x := newTrial(seed, forced)
+		t.Log(strings.Join(x.chosen, ", "))
+		inCluster(t, seed, x.layout, x.run)
+	})
 }
 
 // trial is one seed of TestFeaturesUnderFaults.

@@ -16,60 +16,58 @@ import (
 // purge their tombstones from time to time, and the table never does. The values of c have several spellings, and x is
 // a dropped column that returns.
 func TestViewsOfRandomMutations(t *testing.T) {
-	for _, seed := range testenv.SeedList(2) {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			inCluster(t, seed, Layout{Nodes: 1, Replicas: 1}, func(r *testCluster) {
-				n, random := r.nodes[0], rand.New(rand.NewPCG(seed, 0))
-				const view = "CREATE MATERIALIZED VIEW ks.%s AS SELECT * FROM ks.b WHERE k IS NOT NULL AND " +
-					"c IS NOT NULL AND d IS NOT NULL AND v IS NOT NULL PRIMARY KEY (%s) WITH gc_grace_seconds = 60"
-				r.define(
-					"CREATE TABLE ks.b (k int, c decimal, d int, v int, w int, x int, m map<int, int>, PRIMARY KEY (k, c, d)) " +
-						"WITH CLUSTERING ORDER BY (c " + []string{"ASC", "DESC"}[seed%2] + ", d ASC)",
+	eachSeed(t, testenv.SeedList(2), func(t *testing.T, seed uint64) {
+		inCluster(t, seed, Layout{Nodes: 1, Replicas: 1}, func(r *testCluster) {
+			n, random := r.nodes[0], rand.New(rand.NewPCG(seed, 0))
+			const view = "CREATE MATERIALIZED VIEW ks.%s AS SELECT * FROM ks.b WHERE k IS NOT NULL AND " +
+				"c IS NOT NULL AND d IS NOT NULL AND v IS NOT NULL PRIMARY KEY (%s) WITH gc_grace_seconds = 60"
+			r.define(
+				"CREATE TABLE ks.b (k int, c decimal, d int, v int, w int, x int, m map<int, int>, PRIMARY KEY (k, c, d)) " +
+					"WITH CLUSTERING ORDER BY (c " + []string{"ASC", "DESC"}[seed%2] + ", d ASC)",
+			)
+			for i := range 20 {
+				r.must(
+					n,
+					helenus.One,
+					fmt.Sprintf("UPDATE ks.b USING TIMESTAMP %d SET v = 0, x = 1 WHERE k = 0 AND "+
+						"c = %d AND d = %d", random.IntN(80), i/2, i%2),
 				)
-				for i := range 20 {
-					r.must(
-						n,
-						helenus.One,
-						fmt.Sprintf("UPDATE ks.b USING TIMESTAMP %d SET v = 0, x = 1 WHERE k = 0 AND "+
-							"c = %d AND d = %d", random.IntN(80), i/2, i%2),
-					)
+			}
+			r.define(
+				"ALTER TABLE ks.b DROP x USING TIMESTAMP 20",
+				fmt.Sprintf(view, "byv", "v, k, c, d"),
+				strings.Replace(fmt.Sprintf(view, "byc", "c, k, d"), " AND v IS NOT NULL", "", 1),
+			)
+			r.RunFor(10 * time.Second) // the builds
+			columns := "CAST(c AS int), d, w, m"
+			for step := 0; step < 90 && !t.Failed(); step++ {
+				if step == 3 {
+					r.define("ALTER TABLE ks.b ADD x int")
+					r.RunFor(10 * time.Second)
+					columns += ", x"
 				}
-				r.define(
-					"ALTER TABLE ks.b DROP x USING TIMESTAMP 20",
-					fmt.Sprintf(view, "byv", "v, k, c, d"),
-					strings.Replace(fmt.Sprintf(view, "byc", "c, k, d"), " AND v IS NOT NULL", "", 1),
-				)
-				r.RunFor(10 * time.Second) // the builds
-				columns := "CAST(c AS int), d, w, m"
-				for step := 0; step < 90 && !t.Failed(); step++ {
-					if step == 3 {
-						r.define("ALTER TABLE ks.b ADD x int")
-						r.RunFor(10 * time.Second)
-						columns += ", x"
-					}
-					text := "BEGIN UNLOGGED BATCH"
-					for range 1 + random.IntN(12) {
-						text += " " + randomMutation(random, step) + ";"
-					}
-					r.must(n, helenus.One, text+" APPLY BATCH")
-					r.sameRows("SELECT v, "+columns+" FROM ks.b", "SELECT v, "+columns+" FROM ks.byv")
-					r.sameRows("SELECT k, v, "+columns+" FROM ks.b", "SELECT k, v, "+columns+" FROM ks.byc")
-					c := spelled(random, random.IntN(10))
-					r.sameRows("SELECT d FROM ks.b WHERE k = 0 AND c = "+c, "SELECT d FROM ks.byc WHERE c = "+c)
-					if t.Failed() {
-						t.Logf("step %d: %s", step, text)
-					}
-					if step%6 == 5 {
-						r.RunFor(62 * time.Second)
-						r.mustCtl(n, "flush ks")
-						r.mustCtl(n, "compact ks byv byc")
-						r.mustCtl(n, "verifyview ks byv")
-						r.mustCtl(n, "verifyview ks byc")
-					}
+				text := "BEGIN UNLOGGED BATCH"
+				for range 1 + random.IntN(12) {
+					text += " " + randomMutation(random, step) + ";"
 				}
-			})
+				r.must(n, helenus.One, text+" APPLY BATCH")
+				r.sameRows("SELECT v, "+columns+" FROM ks.b", "SELECT v, "+columns+" FROM ks.byv")
+				r.sameRows("SELECT k, v, "+columns+" FROM ks.b", "SELECT k, v, "+columns+" FROM ks.byc")
+				c := spelled(random, random.IntN(10))
+				r.sameRows("SELECT d FROM ks.b WHERE k = 0 AND c = "+c, "SELECT d FROM ks.byc WHERE c = "+c)
+				if t.Failed() {
+					t.Logf("step %d: %s", step, text)
+				}
+				if step%6 == 5 {
+					r.RunFor(62 * time.Second)
+					r.mustCtl(n, "flush ks")
+					r.mustCtl(n, "compact ks byv byc")
+					r.mustCtl(n, "verifyview ks byv")
+					r.mustCtl(n, "verifyview ks byc")
+				}
+			}
 		})
-	}
+	})
 }
 
 // randomMutation returns a statement for one partition of twenty rows. Its timestamp may be that of much earlier steps.

@@ -26,47 +26,45 @@ func TestViewsUnderFaults(t *testing.T) {
 	if hours := testenv.Soak(); hours > 0 {
 		few = 60 * hours
 	}
-	for _, seed := range testenv.SeedList(few) {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			inCluster(t, seed, fiveNodes, func(r *testCluster) {
-				r.define("CREATE TABLE ks.b (k int, c int, v text, w text, PRIMARY KEY (k, c))",
-					"CREATE MATERIALIZED VIEW ks.byv AS SELECT * FROM ks.b WHERE v IS NOT NULL AND k IS NOT NULL AND "+
-						"c IS NOT NULL PRIMARY KEY (v, k, c)")
-				now, changes := r.Elapsed(), 0
-				for i := range 3 {
-					r.Go(fmt.Sprint("client", i+1), func(a *Actor) {
-						a.Pause = 100 * time.Millisecond
-						for a.Turn(); r.Elapsed() < now+time.Minute; a.Turn() {
-							if _, err := r.queryAs(a, r.nodes[a.Rand.IntN(3)], helenus.Quorum,
-								rowChange(a)); err == nil {
-								changes++
-							}
+	eachSeed(t, testenv.SeedList(few), func(t *testing.T, seed uint64) {
+		inCluster(t, seed, fiveNodes, func(r *testCluster) {
+			r.define("CREATE TABLE ks.b (k int, c int, v text, w text, PRIMARY KEY (k, c))",
+				"CREATE MATERIALIZED VIEW ks.byv AS SELECT * FROM ks.b WHERE v IS NOT NULL AND k IS NOT NULL AND "+
+					"c IS NOT NULL PRIMARY KEY (v, k, c)")
+			now, changes := r.Elapsed(), 0
+			for i := range 3 {
+				r.Go(fmt.Sprint("client", i+1), func(a *Actor) {
+					a.Pause = 100 * time.Millisecond
+					for a.Turn(); r.Elapsed() < now+time.Minute; a.Turn() {
+						if _, err := r.queryAs(a, r.nodes[a.Rand.IntN(3)], helenus.Quorum,
+							rowChange(a)); err == nil {
+							changes++
 						}
-					})
-				}
-				r.RunFor(5 * time.Second)
-				r.define("CREATE MATERIALIZED VIEW ks.byc AS SELECT k, c, w FROM ks.b WHERE k IS NOT NULL AND c IS " +
-					"NOT NULL PRIMARY KEY (c, k)")
-				r.add()
-				r.Inject(r.nodes[:5], PlanFaults(r.Rand(), 5, r.Elapsed(), now+time.Minute))
-				r.RunFor(80 * time.Second)
-				r.Heal(r.nodes)
-				r.awaitStable(5 * time.Minute)
-				r.RunFor(convergenceMax)
-				clear(r.conns) // their nodes may have crashed
-				for range 2 {  // read repair delivers writes without hints, and updates the views
-					r.lines("SELECT * FROM ks.b")
-					r.RunFor(30 * time.Second)
-				}
-				r.sameRows("SELECT v, k, c, w FROM ks.b", "SELECT v, k, c, w FROM ks.byv")
-				r.sameRows("SELECT k, c, w FROM ks.b", "SELECT k, c, w FROM ks.byc")
-				t.Logf("%d changes", changes)
-				if changes < 100 {
-					r.Errorf("only %d changes succeeded", changes)
-				}
-			})
+					}
+				})
+			}
+			r.RunFor(5 * time.Second)
+			r.define("CREATE MATERIALIZED VIEW ks.byc AS SELECT k, c, w FROM ks.b WHERE k IS NOT NULL AND c IS " +
+				"NOT NULL PRIMARY KEY (c, k)")
+			r.add()
+			r.Inject(r.nodes[:5], PlanFaults(r.Rand(), 5, r.Elapsed(), now+time.Minute))
+			r.RunFor(80 * time.Second)
+			r.Heal(r.nodes)
+			r.awaitStable(5 * time.Minute)
+			r.RunFor(convergenceMax)
+			clear(r.conns) // their nodes may have crashed
+			for range 2 {  // read repair delivers writes without hints, and updates the views
+				r.lines("SELECT * FROM ks.b")
+				r.RunFor(30 * time.Second)
+			}
+			r.sameRows("SELECT v, k, c, w FROM ks.b", "SELECT v, k, c, w FROM ks.byv")
+			r.sameRows("SELECT k, c, w FROM ks.b", "SELECT k, c, w FROM ks.byc")
+			t.Logf("%d changes", changes)
+			if changes < 100 {
+				r.Errorf("only %d changes succeeded", changes)
+			}
 		})
-	}
+	})
 }
 
 // rowChange returns a random statement that changes some of forty rows.

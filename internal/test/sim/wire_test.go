@@ -158,7 +158,7 @@ func chat(t *testing.T, seed uint64, count int, d time.Duration) (digest, trace 
 // TestWireIsDeterministic checks that internode messaging produces the same trace for the same seed under network
 // faults.
 func TestWireIsDeterministic(t *testing.T) {
-	useOneProcessor(t)
+	needDeterminism(t)
 	for _, seed := range testenv.SeedList(3) {
 		digest, trace := chat(t, seed, 5, time.Minute)
 		if again, other := chat(t, seed, 5, time.Minute); digest != again {
