@@ -7,8 +7,6 @@ import (
 	"testing"
 
 	"helenus/internal/cql/schema"
-	"helenus/internal/meta"
-	"helenus/internal/vfs"
 	"helenus/internal/vfs/vfstest"
 )
 
@@ -87,43 +85,6 @@ func TestTableOptions(t *testing.T) {
 	r.wants(fmt.Sprintf("SELECT extensions FROM system_schema.tables WHERE keyspace_name = 'ks' AND table_name = 't%d'",
 		len(options)-1),
 		"{'tombstone_gc': 0x"+hex.EncodeToString([]byte("disabled"))+"}\n")
-}
-
-// A table to which release 0.4.0 has given an infinite min_compress_ratio can be restored, flushed and altered, and its
-// snapshot's schema.cql recreates it.
-func TestStoredInfiniteCompressRatio(t *testing.T) {
-	disk := vfstest.NewMem()
-	r := start(t, disk)
-	r.cql(keyspaceKS, "CREATE TABLE ks.t (k int PRIMARY KEY, v int)")
-	// No statement can set the option any more, so replace the table as a restore does.
-	table := *r.State().Schema.Find("ks", "t")
-	table.ID = schema.TableID{1}
-	table.Options = table.Options.Clone()
-	table.Options.Compression["min_compress_ratio"] = "+Inf.0E0"
-	keyspaces := []*schema.Keyspace{r.State().Schema.Keyspaces["ks"].WithTable(table.Finish())}
-	job := meta.SetJob{Job: meta.Job{Kind: "test"}}
-	s, err := r.data.catalog.Commit(t.Context(), meta.Stage{Job: job, Keyspaces: keyspaces, Planned: r.State().Epoch})
-	if err != nil {
-		t.Fatal(err)
-	}
-	job.Was = s.Job("test").Changed
-	if _, err := r.data.catalog.Commit(t.Context(), meta.Publish{Job: job, Keyspaces: keyspaces}); err != nil {
-		t.Fatal(err)
-	}
-	r.cql("INSERT INTO ks.t (k, v) VALUES (1, 2)")
-	if code, body := r.ask("/snapshots", `{"name": "saved", "keyspaces": ["ks"]}`); code != 200 {
-		t.Fatalf("/snapshots returned %d %s, want 200", code, body)
-	}
-	r.stop()
-	r = start(t, disk)
-	r.wants("SELECT v FROM ks.t", "2\n")
-	r.cql("ALTER TABLE ks.t ADD w int", "ALTER TABLE ks.t WITH compression = {'class': 'LZ4Compressor'}")
-
-	script, err := vfs.ReadFile(disk, fmt.Sprintf("/data/ks/t-%x/snapshots/saved/schema.cql", table.ID[:]), 1<<20)
-	if err != nil {
-		t.Fatal(err)
-	}
-	start(t, vfstest.NewMem()).cql(keyspaceKS, string(script))
 }
 
 // Elements of sets and keys of maps may be larger than 64 KiB, in memory and in files.

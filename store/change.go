@@ -212,8 +212,8 @@ func (s *Store) openNew(defs []*schema.Table, old *tableSet, epoch uint64) (fres
 		if old.byID[def.ID] != nil {
 			continue
 		}
-		// A recovery of the metadata can bring back the ID of a table that was just dropped, and so could CREATE ...
-		// WITH id below feature level 3. Both tables would use one manifest.
+		// A recovery of the metadata can bring back the ID of a table that was just dropped. Both tables would use
+		// one manifest.
 		s.drops.await(def.ID)
 		t := newTable(s, def)
 		if err := t.open(epoch, unknownIsNew); err != nil {

@@ -32,7 +32,7 @@ const counterIDName = "counter_id"
 
 var counterIDEnvelope = vfs.Envelope{Kind: "counter-id", Version: 1, MaxBytes: 1 << 20}
 
-// generationsName is the file that holds the generations. It needs feature level 2.
+// generationsName is the file that holds the generations.
 const generationsName = counterIDName + ".generations"
 
 var generationsEnvelope = vfs.Envelope{Kind: "counter-generations", Version: 1, MaxBytes: 64 << 20}
@@ -61,7 +61,7 @@ func (s *Store) CounterID(host helenus.HostID, at token.Token) helenus.HostID {
 	return host
 }
 
-// RenewCounterIDIn is like RenewCounterID, but only for some ranges. It needs feature level 2. Calls must not overlap.
+// RenewCounterIDIn is like RenewCounterID, but only for some ranges. Calls must not overlap.
 func (s *Store) RenewCounterIDIn(ranges []token.Range) error {
 	old := s.counterID.generations.Load()
 	if next := old.With(ranges, old.Most()+1); len(next.Steps) <= generationStepsMax {

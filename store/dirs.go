@@ -71,9 +71,6 @@ func (d *directories) claim() error {
 	if err != nil {
 		return err
 	}
-	if err := d.opts.moveReservedKeyspaces(); err != nil {
-		return err
-	}
 	var text []byte
 	for _, m := range markers {
 		if m.value == "" {
@@ -105,7 +102,7 @@ type marker struct {
 // belongs to another node.
 func (d *directories) survey() (markers []marker, list []byte, err error) {
 	list, err = vfs.ReadFile(d.opts.FS, d.opts.DataDir+"/"+markerListName, markerEnvelope.MaxBytes)
-	there := !d.opts.isAbsent(markerListName, err)
+	there := !errors.Is(err, fs.ErrNotExist)
 	if err != nil && there {
 		return nil, nil, err
 	}
@@ -243,51 +240,6 @@ func (d *directories) unlock() error {
 	return errors.Join(errs...)
 }
 
-// reservedSuffix ends the name of a keyspace's directory if one of the node's files has the keyspace's name. Release
-// 0.3.0 accepted such keyspaces. No keyspace has a dot in its name.
-const reservedSuffix = ".keyspace"
-
-// keyspaceDir returns the directory of a keyspace in a data directory.
-func (o *Options) keyspaceDir(data, keyspace string) string {
-	plain, lower := data+"/"+keyspace, strings.ToLower(keyspace)
-	if !slices.Contains([]string{lockName, markerName, markerListName, drainedName, counterIDName}, lower) {
-		return plain
-	}
-	// Release 0.3.0 stored tables under the plain name if no file had it. Some file systems ignore case.
-	info, err := o.FS.Stat(plain)
-	isTaken := err == nil && !info.IsDir
-	mayBeTaken := errors.Is(err, fs.ErrNotExist) && keyspace == lower
-	if isTaken || mayBeTaken || vfs.IsDir(o.FS, plain+reservedSuffix) {
-		return plain + reservedSuffix
-	}
-	return plain
-}
-
-// moveReservedKeyspaces renames the keyspace directories that have taken the place of a file in DataDir. Release 0.3.0
-// cannot start with them, so this keeps no node from going back to it.
-func (o *Options) moveReservedKeyspaces() error {
-	for _, name := range []string{markerListName, drainedName, counterIDName} {
-		dir := o.DataDir + "/" + name
-		if !vfs.IsDir(o.FS, dir) {
-			continue
-		}
-		err := o.FS.Rename(dir, dir+reservedSuffix)
-		if err == nil {
-			err = o.FS.SyncDir(o.DataDir)
-		}
-		if err != nil {
-			return fmt.Errorf("move keyspace %s, whose name is reserved for a file: %w", name, err)
-		}
-		o.Log.Warn("moved a keyspace whose name is reserved for a file", "from", dir, "to", dir+reservedSuffix)
-	}
-	return nil
-}
-
-// isAbsent reports whether reading a file in DataDir has failed because there is none; see moveReservedKeyspaces.
-func (o *Options) isAbsent(name string, err error) bool {
-	return errors.Is(err, fs.ErrNotExist) || (err != nil && vfs.IsDir(o.FS, o.DataDir+"/"+name))
-}
-
 // listTableDirs returns the directories of all tables, including dropped ones. It skips entries that cannot be listed,
 // such as plain files.
 func (o *Options) listTableDirs() (out []snapshot.TableDirs) {
@@ -296,7 +248,6 @@ func (o *Options) listTableDirs() (out []snapshot.TableDirs) {
 		keyspaces, _ := o.FS.List(data)
 		for _, ks := range keyspaces {
 			names, _ := o.FS.List(data + "/" + ks)
-			ks = strings.TrimSuffix(ks, reservedSuffix)
 			for _, name := range names {
 				f := snapshot.TableDirs{Keyspace: ks}
 				i := strings.LastIndexByte(name, '-')
@@ -309,7 +260,7 @@ func (o *Options) listTableDirs() (out []snapshot.TableDirs) {
 				seen = append(seen, ks+"/"+name)
 				f.Table = name[:i]
 				for _, data := range o.dataDirs() {
-					f.Dirs = append(f.Dirs, o.keyspaceDir(data, ks)+"/"+name)
+					f.Dirs = append(f.Dirs, data+"/"+ks+"/"+name)
 				}
 				out = append(out, f)
 			}

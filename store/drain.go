@@ -114,7 +114,7 @@ func (t *table) recordUnlisted() error {
 func (o *Options) readDrainRecord() (record drainRecord, err error) {
 	b, err := drainedEnvelope.Read(o.FS, o.DataDir+"/"+drainedName)
 	switch {
-	case o.isAbsent(drainedName, err):
+	case errors.Is(err, fs.ErrNotExist):
 		return nil, nil
 	case errors.Is(err, vfs.ErrCorrupt):
 		o.Log.Warn("the record of the last drain is corrupt, starting as if the node had not been drained",

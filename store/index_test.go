@@ -301,7 +301,7 @@ func TestEntriesNeedFingerprint(t *testing.T) {
 			must(t, errors.Join(err, vfs.WriteFile(o.mem, o.dir+"/"+name, b)))
 		}
 	})
-	// Below feature level 3 there is no manifest, which would notice the other SSTable.
+	// The manifest would notice the other SSTable.
 	removeManifests(t, o.mem)
 	s, err = o.open(o.mem)
 	must(t, err)

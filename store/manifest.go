@@ -13,7 +13,6 @@ import (
 	"helenus/internal/codec"
 	"helenus/internal/cql/schema"
 	"helenus/internal/lock"
-	"helenus/internal/meta"
 	"helenus/internal/token"
 	"helenus/internal/vfs"
 	"helenus/store/commitlog"
@@ -416,7 +415,7 @@ func (m *manifest) reconcile(found []*sstable.Table) (own []*sstable.Table, err 
 		if err := checkRestored(found); err != nil {
 			return nil, err
 		}
-		if t.store.opts.Cluster.Level() >= meta.Level3 {
+		if t.store.opts.Cluster.Level() > 0 {
 			m.foundRestore = true
 			return t.store.dirs.drain[t.id].keptByRestore(found), nil
 		}

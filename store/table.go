@@ -31,8 +31,7 @@ type table struct {
 	dirs      []string // its directory in each data directory
 	directory *tableDirectory
 	// alwaysDurable makes every write to the table wait for a commit log sync, even in periodic mode. It is set for the
-	// system keyspace, which holds Paxos rounds and batches, and for views, whose updates are sent only once. A
-	// node of release 0.4.1 sends those writes as plain ones.
+	// system keyspace, which holds Paxos rounds and batches, and for views, whose updates are sent only once.
 	alwaysDurable bool
 
 	// filesMutex is held while the set of SSTables changes: during a flush or truncation, and at the end of a
@@ -175,7 +174,7 @@ func newTable(s *Store, def *schema.Table) *table {
 func (o *Options) tableDirs(def *schema.Table) []string {
 	var out []string
 	for _, data := range o.dataDirs() {
-		out = append(out, tableDir(o.keyspaceDir(data, def.Keyspace), def))
+		out = append(out, tableDir(data+"/"+def.Keyspace, def))
 	}
 	return out
 }

@@ -77,7 +77,7 @@ type Options struct {
 	Memory *budget.Budget
 	// MutationBytesMax is the size of the largest mutation that replicas accept. Zero means no limit.
 	MutationBytesMax int
-	// RowBytesMax is the row.Command.RowBytesMax of all reads from feature level 2 on.
+	// RowBytesMax is the row.Command.RowBytesMax of all reads.
 	RowBytesMax int
 	Panics      *assert.Panics   // recovers from panics in requests; if nil, a panic crashes the node
 	Refusals    *assert.Refusals // counts the read repairs that are refused; may be nil

@@ -223,7 +223,7 @@ func TestProposerBetweenDropAndAdd(t *testing.T) {
 					c.state,
 					ddl.DropColumns{Keyspace: "ks", Table: "t", Names: []string{"w"}, Micros: 1},
 				)
-				dropped.SchemaEpoch = c.state.SchemaEpoch // as in release 0.4.1, replicas accept a lagging proposer
+				dropped.SchemaEpoch = c.state.SchemaEpoch // so that replicas accept a lagging proposer
 				c.learn(dropped, 0, 1, 2, 3)
 				if tt.added {
 					c.state = c.apply(dropped, ddl.AddColumns{Keyspace: "ks", Table: "t", Columns: columnW()})

@@ -354,7 +354,7 @@ func (op *replicatedWrite) hintForAny(x *replicaCopy, err error) {
 	if op.ofStatement && (op.c.isStale(err) || op.hasRetired(x)) {
 		stored = errStale // the client may have sent the write after a TRUNCATE, and the hint would be dropped
 	} else if op.ofStatement && replica.ReasonOf(err) == replica.ReasonSchema {
-		stored = err // the write is too large for the replica, or one of release 0.4.1 has dropped its table
+		stored = err // the write is too large for the replica
 	}
 	h.StoreSynced(x.node.HostID, op.state, x.payload, op.startTime(), func(kept bool) {
 		if kept {

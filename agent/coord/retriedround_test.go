@@ -602,7 +602,7 @@ func (c *nodes) restoredRounds(i int) string {
 	}
 	defer ps.Close()
 	var text []byte
-	err = ledger.NewestRounds(ps.Whole(), c.state, time.Now().Unix(), paxos.OpenRounds,
+	err = ledger.NewestRounds(ps.Whole(), c.state, time.Now().Unix(),
 		func(_ schema.TableID, _ token.Token, update []byte) error {
 			var u row.Update
 			if err := u.Reset(update, c.table("ks"), c.state.Partitioner); err != nil {

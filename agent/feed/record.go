@@ -57,7 +57,7 @@ type feedProgress struct {
 	// Fingerprints has, for each table, the result of fingerprint for which a scan was last requested.
 	Fingerprints []uint32
 	ScanReason   string `json:",omitzero"`
-	// Unfenced are the lanes from which the sink may still get rows of a former table. It needs feature level 3.
+	// Unfenced are the lanes from which the sink may still get rows of a former table.
 	Unfenced laneSet `json:",omitzero"`
 }
 

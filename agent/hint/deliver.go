@@ -355,13 +355,6 @@ func (d *delivery) sendToTarget(hints []*attempt) error {
 	}
 	response, err := d.ask(b)
 	d.grant = int(min(response.Bytes, b.Want))
-	// Below feature level 3 a batch has one result. The node has applied the hints that it could, but all are kept.
-	if wire.KindOf(err) == wire.Failed && replica.ReasonOf(err) != replica.ReasonStale && len(hints) > 0 {
-		for _, a := range hints {
-			a.rejection = err.Error()
-		}
-		return nil
-	}
 	if err != nil {
 		return fmt.Errorf("hint: deliver to %s: %w", d.q.host, err)
 	}

@@ -102,7 +102,7 @@ func (s *story) HandOver(mutation []byte, began meta.WriteStart, done func(error
 	done(nil)
 }
 
-// startAt returns the start of a write that has no epoch, as below feature level 3.
+// startAt returns the start of a write that has no epoch.
 func startAt(t time.Time) meta.WriteStart { return meta.WriteStart{Millis: t.UnixMilli()} }
 
 // member is one node.

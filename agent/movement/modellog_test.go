@@ -224,7 +224,7 @@ func (h *history) fetching(c *ring.RangeFetch, epoch meta.Epoch) fetching {
 	for _, g := range c.From {
 		f.sources |= setOf(g.Nodes...)
 	}
-	// Quorums must be safe without donors, which may be dead or released, and do not exist before level 2.
+	// Quorums must be safe without donors, which may be dead or released.
 	if h.rules.noDonors || !h.scene.writeOne {
 		c = &ring.RangeFetch{Range: c.Range, To: c.To, Predecessor: c.Predecessor, From: c.From, Handover: c.Handover}
 	}

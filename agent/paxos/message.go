@@ -23,7 +23,7 @@ type PrepareRequest struct {
 	Epoch  meta.Epoch
 	Ballot Ballot
 	// Unanimous is set if the sender needs the responses of all replicas. One that has lost recent writes may then take
-	// part, because it does not stand for any other. It needs feature level 3.
+	// part, because it does not stand for any other.
 	Unanimous bool
 	// Timestamps above Horizon are reported in PrepareResponse.Future, not in Newest. It is 0 if the request writes
 	// nothing.
@@ -88,7 +88,7 @@ type PrepareResponse struct {
 	Ballot  Ballot // the newest round that the replica accepted or applied
 	Open    bool   // the replica has not applied that round yet
 	// MayBeCopy is set if the replica may have the open round from a movement instead of a proposal. Agreement then does
-	// not show that the round is decided. It needs feature level 3.
+	// not show that the round is decided.
 	MayBeCopy bool
 	Update    []byte // that round's row.Update; empty if it was applied without being accepted here
 	Past      Past   // the rounds before that round

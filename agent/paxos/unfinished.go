@@ -153,26 +153,15 @@ func (s *selectedRounds) Next() (*row.Unfiltered, error) {
 	}
 }
 
-// Rounds says which rounds NewestRounds returns.
-type Rounds bool
-
-const (
-	// OpenRounds leaves out the rounds that some replica has applied. The caller must have the rows of every replica
-	// whose records it passes.
-	OpenRounds Rounds = false
-	// AllRounds includes them. That brings back rows that were deleted since, if their tombstones were purged early.
-	AllRounds Rounds = true
-)
-
-// NewestRounds calls visit with the update of each partition's newest round, unless a TRUNCATE or a repair has ended
-// that round. ps reads the merged system.paxos of a majority of the replicas, such as from a backup. s is the metadata
-// of that time, and now the time in Unix seconds.
+// NewestRounds calls visit with the update of each partition's newest round, unless some replica has applied it, or
+// a TRUNCATE or a repair has ended it. ps reads the merged system.paxos of a majority of the replicas, such as from a
+// backup, and the caller must have their rows. s is the metadata of that time, and now the time in Unix seconds.
 func (l *Ledger) NewestRounds(
-	ps row.Partitions, s *meta.State, now int64, which Rounds,
+	ps row.Partitions, s *meta.State, now int64,
 	visit func(table schema.TableID, at token.Token, update []byte) error,
 ) error {
 	_, err := l.each(ps, func(table schema.TableID, key []byte, r *record) (bool, error) {
-		if !r.hasCurrentUpdate(s, table, key, now) || (!r.open() && which == OpenRounds) {
+		if !r.hasCurrentUpdate(s, table, key, now) || !r.open() {
 			return true, nil
 		}
 		return true, visit(table, s.Partitioner.Token(key), replica.WithoutRepairedCells(s, table, key, r.update))

@@ -28,7 +28,6 @@ func messages() []wire.Message {
 		&hashRequest{about: a, Grids: []repairhash.Grid{{Range: some, Leaves: 300}, {Leaves: 1}}, Mode: rereadLeaves},
 		&hashRequest{about: a, Grids: []repairhash.Grid{{Leaves: 1}}, Mode: withLeaves},
 		&hashResponse{Sum: 9, Partitions: 5, Bytes: 300, List: []byte("8 bytes.")},
-		&hashRequest{about: a, Grids: []repairhash.Grid{{Leaves: 1}}, Mode: 3}, // retired
 		&hashResponse{Sum: 9, Partitions: 5, Bytes: 300,
 			List: []byte{7: 1, 15: 2, 23: 3}},
 		&rowsRequest{about: a, Ranges: []token.Range{some}, Behind: []byte("key")},
@@ -39,8 +38,7 @@ func messages() []wire.Message {
 			Blocks: []row.Block{{End: row.Clustering{Order: []byte("order"), Values: []byte("values")}, Sum: 5},
 				{Sum: 6}}}}},
 		&rowsRequest{about: a, Key: []byte("key"), ResponseID: []byte("name"), Offset: 1 << 21},
-		&rowsRequest{about: a, Key: []byte("key"), Paged: true},
-		&rowsRequest{about: a, Key: []byte("key"), Paged: true, AfterCell: &cellPosition{true, 300, []byte("path")}},
+		&rowsRequest{about: a, Key: []byte("key"), AfterCell: &cellPosition{true, 300, []byte("path")}},
 		&rowsResponse{Done: 300, Data: []byte("rows")},
 		&rowsResponse{ResponseID: []byte("name"), Data: []byte("ro")},
 		&roundsRequest{about: a, Before: 1e15, Tables: []schema.TableID{{7}}, Ranges: []token.Range{some}},
@@ -54,9 +52,6 @@ func messages() []wire.Message {
 // TestGolden pins the encoding of version 1.
 func TestGolden(t *testing.T) {
 	datadriven.RunTest(t, "testdata/v1.txt", func(t *testing.T, d *datadriven.TestData) string {
-		if d.Cmd == "tokensrequest" {
-			return d.Expected // only release 0.3.0 has this message
-		}
 		if d.Cmd == "partial-rows" {
 			list := partialRows{{[]byte("key"), []byte("order"), cellPosition{false, 300, []byte("path")}}}
 			return hex.Dump(list.appendTo([]byte("rows")))
@@ -64,9 +59,6 @@ func TestGolden(t *testing.T) {
 		var out strings.Builder
 		for _, m := range messages() {
 			name := strings.TrimPrefix(fmt.Sprintf("%T", m), "*repair.")
-			if m, ok := m.(*rowsRequest); ok && m.Paged {
-				name = "paged-rowsrequest" // newer examples go at the end of the file
-			}
 			if strings.EqualFold(name, d.Cmd) {
 				out.WriteString(hex.Dump(m.AppendTo(nil)))
 			}

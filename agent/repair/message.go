@@ -204,10 +204,7 @@ type rowsRequest struct {
 	// ResponseID, if set, asks for the piece at Offset of a response that the replica holds; see rowsResponse.
 	ResponseID []byte
 	Offset     uint64
-	// Paged lets the replica send only a page of a large row's cells, and asks for the list of partialRows. It needs
-	// feature level 2.
-	Paged bool
-	// AfterCell, if not nil, asks only for the next page of the row Until, or of the static row. It needs Paged.
+	// AfterCell, if not nil, asks only for the next page of the row Until, or of the static row.
 	AfterCell *cellPosition
 }
 
@@ -218,13 +215,10 @@ func (m *rowsRequest) AppendTo(dst []byte) []byte {
 		dst = field.AppendBlock(dst, b)
 	}
 	dst = types.AppendUnsignedVInt(dst, m.Offset)
-	switch {
-	case m.AfterCell != nil:
+	if m.AfterCell != nil {
 		return m.AfterCell.appendTo(append(dst, 1))
-	case m.Paged:
-		return append(dst, 0)
 	}
-	return dst
+	return append(dst, 0)
 }
 
 // Decode implements wire.Message.
@@ -238,7 +232,7 @@ func (m *rowsRequest) Decode(b []byte) error {
 		*to = r.Block()
 	}
 	m.Offset = r.Uvint()
-	if m.Paged = r.Len() > 0; m.Paged && r.Flags(1) != 0 {
+	if r.Flags(1) != 0 {
 		after := readCellPosition(&r)
 		m.AfterCell = &after
 		if len(m.Key) == 0 {

@@ -13,9 +13,9 @@ import (
 	"helenus/store/row"
 )
 
-// A row may be too large for memory. From feature level 2 on, a replica sends only the first page of such a row's
-// cells, and the coordinator asks for each further page when its merge gets there. The replica keeps nothing open in
-// between, because an open read would keep memtables from being freed while repair writes to the same node.
+// A row may be too large for memory. A replica sends only the first page of such a row's cells, and the coordinator
+// asks for each further page when its merge gets there. The replica keeps nothing open in between,
+// because an open read would keep memtables from being freed while repair writes to the same node.
 
 // piecesPerPage gives the memory for one page of a row, as a multiple of Store.PieceBytes.
 const piecesPerPage = 64
@@ -198,7 +198,7 @@ func (c *remoteCells) Next() (cells []row.Cell, _ error) {
 // fetch returns the next page. A write since the first page may have deleted cells, which then need no repair.
 func (c *remoteCells) fetch() ([]row.Cell, error) {
 	s, at := c.s, c.first.Clustering
-	q := rowsRequest{about: s.request.about, Key: c.key.Bytes, Until: at.Order, UntilValues: at.Values, Paged: true,
+	q := rowsRequest{about: s.request.about, Key: c.key.Bytes, Until: at.Order, UntilValues: at.Values,
 		AfterCell: c.after}
 	data, partial, err := s.ask(&q)
 	if err != nil {

@@ -181,7 +181,7 @@ func (x *session) newSource(ctx context.Context, t *schema.Table, d *difference,
 		at:      at,
 		left:    d.ranges,
 		skip:    d.repairedByBlock,
-		request: rowsRequest{about: x.of(t.ID), Paged: true},
+		request: rowsRequest{about: x.of(t.ID)},
 		command: row.Command{
 			Table:  t,
 			Now:    x.about.Now,
@@ -239,8 +239,7 @@ func (s *source) more() error {
 	return nil
 }
 
-// responseBytesMax bounds the pieces of one response together. At feature level 1, it therefore limits the size of a
-// row that can be repaired.
+// responseBytesMax bounds the pieces of one response together.
 const responseBytesMax = 1 << 30
 
 // ask requests rows, and joins the pieces of the response.
@@ -263,10 +262,8 @@ func (s *source) ask(q *rowsRequest) (a rowsResponse, partial partialRows, err e
 		}
 		a.ResponseID, a.Data = piece.ResponseID, append(a.Data, piece.Data...)
 	}
-	if q.Paged {
-		if a.Data, partial, err = cutPartialRows(a.Data); err != nil {
-			return a, nil, s.x.failed(s.at, err)
-		}
+	if a.Data, partial, err = cutPartialRows(a.Data); err != nil {
+		return a, nil, s.x.failed(s.at, err)
 	}
 	s.x.mu.Lock()
 	defer s.x.mu.Unlock()

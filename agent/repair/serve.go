@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"time"
 
@@ -31,7 +30,6 @@ const (
 	verbRounds wire.VerbID = 74
 	verbBlocks wire.VerbID = 75
 	verbCopy   wire.VerbID = 76
-	// 77 was used by release 0.3.0.
 )
 
 const (
@@ -351,8 +349,8 @@ func (r *Repairs) yield(ctx context.Context) error {
 
 // gcBefore returns, for each token range, the time before which tombstones are purgeable. Such tombstones are left out
 // of the comparison. All replicas get the same result, because they use the same time, and a range's repair time does
-// not change while it is being repaired. If they differ all the same, as a replica of release 0.4.0 does, the repair
-// only sends tombstones that it need not send.
+// not change while it is being repaired. If they differ all the same, the repair only sends
+// tombstones that it need not send.
 func (r *Repairs) gcBefore(t *schema.Table, now int64) token.Times {
 	return r.opts.Metadata.State().PurgePolicy(t).Horizon(now)
 }
@@ -379,17 +377,12 @@ func (r *Repairs) rows(_ context.Context, q *wire.Request) (wire.Message, error)
 	write := func(ps row.Partitions, c *row.Command) error {
 		// Purge first, so that a page is not left without cells.
 		gcBefore := r.gcBefore(t, m.Now)
-		pages := &pager{table: t, pageBytes: math.MaxInt, filter: &c.Filter,
+		pages := &pager{table: t, pageBytes: piecesPerPage * r.opts.Store.PieceBytes(), filter: &c.Filter,
 			Partitions: row.PurgePartitions(ps, &row.Purger{Table: t, Now: m.Now, GCBefore: gcBefore})}
-		if m.Paged {
-			pages.pageBytes = piecesPerPage * r.opts.Store.PieceBytes()
-		}
 		err := r.opts.Scheduler.Do(elastic.Repair, func() error {
 			return a.Write(pages, c, row.ResponseOptions{Data: true, GCBefore: gcBefore, BytesMax: r.opts.PageBytes})
 		})
-		if m.Paged {
-			a.Data = pages.partial.appendTo(a.Data)
-		}
+		a.Data = pages.partial.appendTo(a.Data)
 		return cmp.Or(err, ps.Close())
 	}
 	if len(m.Ranges) > 0 {

@@ -68,7 +68,7 @@ func (r *Replica) checkKeyOf(s *meta.State, t *schema.Table, key []byte) error {
 // needs a later definition than that in s.
 func (r *Replica) checkMutation(s *meta.State, w *LocalWrite) error {
 	// Other writes were encoded or checked in their epoch, for which they have waited. A repair keeps the epoch in
-	// which it began, and a proposer of release 0.4.1 commits an earlier round without checking its columns.
+	// which it began, and a Paxos commit may be that of another proposer's round.
 	mayBeNewer := w.Repair != (meta.RepairID{}) || w.Stamp.PaxosCommit
 	m := row.ReadMutation(w.Mutation)
 	for update, ok := m.Next(); ok; update, ok = m.Next() {

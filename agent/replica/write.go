@@ -63,7 +63,7 @@ func (w *LocalWrite) startDeadline() time.Time {
 }
 
 // isPlain reports whether the write may complete without a commit log sync in periodic mode. A hint or a replayed batch
-// never does, although a node of release 0.4.1 sends the latter as a plain write.
+// never does.
 func (w *LocalWrite) isPlain() bool { return w.Plain && w.Began.Millis == 0 }
 
 // WriteOwner is notified when a write completes.

@@ -117,10 +117,6 @@ resource "aws_launch_template" "node" {
 
   lifecycle {
     precondition {
-      condition     = !can(regex("[-_]0\\.3\\.[0-9]", basename(var.package)))
-      error_message = "New instances could not start with ${basename(var.package)}; this module needs release 0.4.0 or later."
-    }
-    precondition {
       condition     = var.instance_store || data.aws_ec2_instance_type.node.hypervisor != "xen"
       error_message = "${var.instance_type} does not attach volumes as NVMe devices; choose a Nitro type such as m7i.xlarge."
     }

@@ -70,7 +70,7 @@ func (r *cassandraRun) close() {
 }
 
 // measureCassandra gives r the sizes that JMX offers, if n is Cassandra and the goal can use them. If that is optional,
-// a failure is only noted. Any other n is a Helenus node that cannot measure its load yet.
+// a failure is only noted.
 func measureCassandra(ctx context.Context, n operation.Node, r *balance.Ring, g *balance.Goal, optional bool) error {
 	if g.By != "" && g.By != balance.MeasureBytes && g.By != balance.MeasureTraffic {
 		return nil
@@ -78,8 +78,6 @@ func measureCassandra(ctx context.Context, n operation.Node, r *balance.Ring, g 
 	switch is, err := orchestrate.IsCassandra(ctx, n); {
 	case err != nil:
 		return err
-	case !is && g.By != "":
-		return cli.Errorf("balancing by %s needs feature level 2; upgrade all nodes, or use --by tokens", g.By)
 	case !is, g.By == balance.MeasureTraffic:
 		return nil
 	}

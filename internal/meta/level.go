@@ -14,8 +14,6 @@ import (
 type Level uint32
 
 const (
-	// Level2 and Level3 are the levels of development builds.
-	Level2, Level3 Level = 2, 3
 	// MinLevel is the lowest level that this build supports: that of release 0.6.0.
 	MinLevel Level = 4
 	// CurrentLevel is the level of this build. docs/format/README.md says when to raise it.

@@ -29,7 +29,7 @@ func TestCommentsFollowRenamedColumns(t *testing.T) {
 	}
 }
 
-// Release 0.3.0 accepted a comment on a name with a zero byte. Such a State must be loadable and open to changes.
+// Apply accepts a comment on a name with a zero byte, so such a State must be loadable and open to changes.
 func TestCommentOnNameWithZeroByte(t *testing.T) {
 	s := must(t, goldenState(t), ddl.Annotate{Keyspace: "ks", Object: "FIELD", Name: "u", Part: "f", Text: "x"})
 	s = must(t, s, ddl.RenameFields{Keyspace: "ks", Type: "u", Renames: []ddl.Rename{{From: "f", To: "a\x00b"}}})

@@ -39,7 +39,7 @@ func wantSize(t *testing.T, s *State, c Change, want string) {
 	}
 }
 
-// Comments stand for any large definition here. Apply accepts them, as it must for the logs of earlier releases.
+// Comments stand for any large definition here. Only the proposer checks their size.
 func TestAttackerFillsSchema(t *testing.T) {
 	const mib = 1 << 20
 	s := tenants(t)

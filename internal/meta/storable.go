@@ -32,7 +32,7 @@ func checkStorable(old, next *schema.Schema) error {
 			return err
 		}
 		for key := range ks.Notes {
-			// Zero bytes separate the parts of a schema.NoteKey. Release 0.3.0 cannot load a State with further ones.
+			// Zero bytes separate the parts of a schema.NoteKey.
 			if _, had := was.Notes[key]; !had && strings.Count(key, "\x00") > 2 {
 				return helenus.Invalid("A name with a zero byte cannot have a comment or a security label")
 			}
@@ -41,12 +41,6 @@ func checkStorable(old, next *schema.Schema) error {
 			before := was.Tables[t.Name]
 			if before == t {
 				continue
-			}
-			// A node of release 0.4.0 cannot flush such a table, and then refuses all writes.
-			hadInfiniteRatio := before != nil && before.Options.HasInfiniteRatio()
-			if t.Options.HasInfiniteRatio() && !hadInfiniteRatio {
-				return helenus.Errorf(helenus.CodeConfig, "Invalid value for %s of %s: it must be a finite number",
-					schema.CompressRatio, t.QualifiedName())
 			}
 			if err := checkFlushable(ks, t); err != nil && (before == nil || checkFlushable(was, before) == nil) {
 				return err

@@ -90,61 +90,20 @@ func TestExpandedSizes(t *testing.T) {
 	}
 }
 
-// A keyspace to which an earlier release has given a signed replication factor can be fixed.
 func TestSignedReplicationFactor(t *testing.T) {
 	alter := func(factor string) Change { return ddl.AlterKeyspace{Name: "ks", Properties: replication(factor)} }
 	s := tenants(t)
 	if CheckProposal(s, alter("+1")) == nil {
 		t.Error("a signed factor was accepted")
 	}
-	s = must(t, s, alter("+1"))
-	for _, c := range []Change{commented("ks", 1), alter("1")} {
-		if err := CheckProposal(s, c); err != nil {
-			t.Errorf("%s: %v", c.Kind(), err)
-		}
-	}
-	if _, err := DecodeState(EncodeState(nil, must(t, s, alter("1"))), s.LocalKeyspaces()); err != nil {
-		t.Error(err)
-	}
 }
 
-// TestInfiniteCompressRatio: the option is refused as a proposal, but is applied as release 0.4.0 applied it.
-func TestInfiniteCompressRatio(t *testing.T) {
-	ratio := func(text string) []ddl.Property {
-		return []ddl.Property{{Name: "compression", IsMap: true,
-			Map: map[string]string{"class": "LZ4Compressor", "min_compress_ratio": text}}}
-	}
-	create := func(text string) Change {
-		return ddl.CreateTable{Keyspace: "ks", Name: "z", ID: [16]byte{78}, KeyClauses: 1, PartitionKey: []string{"k"},
-			Columns: []ddl.ColumnDef{{Name: "k", Type: types.Native(types.Int)}}, Properties: ratio(text)}
-	}
-	alter := func(properties []ddl.Property) Change {
-		return ddl.AlterTableOptions{Keyspace: "ks", Table: "z", Properties: properties}
-	}
-	wantsRefusal := func(s *State, c Change) {
-		t.Helper()
-		if err := CheckProposal(s, c); !strings.Contains(fmt.Sprint(err), "min_compress_ratio") {
-			t.Errorf("%+v: %v", c, err)
-		}
-	}
-	s := goldenState(t)
-	for _, text := range []string{"Infinity", "+inf"} {
-		wantsRefusal(s, create(text))
-		wantsRefusal(must(t, s, create("2")), alter(ratio(text)))
-	}
-	for _, text := range []string{"NaN", "-Infinity", "1e999"} {
-		if _, err := Apply(s, create(text)); err == nil {
-			t.Errorf("the ratio %s was applied", text)
-		}
-	}
-	s = must(t, s, create("Infinity"))
-	if got := s.Schema.Find("ks", "z").Options.Compression["min_compress_ratio"]; got != "+Inf.0E0" {
-		t.Errorf("the ratio is stored as %q", got)
-	}
-	wantsRefusal(s, ddl.CopyTable{Keyspace: "ks", Name: "copy", ID: [16]byte{79}, FromKeyspace: "ks", From: "z"})
-	for _, c := range []Change{alter(ratio("2")), alter([]ddl.Property{{Name: "comment", Text: "x"}})} {
-		if err := CheckProposal(s, c); err != nil {
-			t.Errorf("%+v: %v", c, err)
+func TestCompressRatioIsFinite(t *testing.T) {
+	for _, text := range []string{"Infinity", "+inf", "NaN", "-Infinity", "1e999"} {
+		alter := ddl.AlterTableOptions{Keyspace: "ks", Table: "t", Properties: []ddl.Property{{Name: "compression",
+			IsMap: true, Map: map[string]string{"class": "LZ4Compressor", "min_compress_ratio": text}}}}
+		if _, err := Apply(goldenState(t), alter); err == nil {
+			t.Errorf("%s was accepted", text)
 		}
 	}
 }

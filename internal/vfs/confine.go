@@ -32,8 +32,7 @@ func Join(dir, name string) string {
 	return filepath.Join(dir, name)
 }
 
-// IsDir reports whether name is known to be a directory. Release 0.3.0 let an index name create directories anywhere,
-// so code that finds its files by their names ignores directories.
+// IsDir reports whether name is known to be a directory.
 func IsDir(fsys FS, name string) bool {
 	info, err := fsys.Stat(name)
 	return err == nil && info.IsDir

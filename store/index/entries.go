@@ -53,7 +53,7 @@ func (t *Set) writeEntries(x *Index, base *sstable.Table, m *memtable.Memtable) 
 // operator can put another SSTable in its place.
 //
 // The stamp is the SSTable's fingerprint, stored as the commit log interval of the entries. They have no other use for
-// that field, it is written atomically with them, and older releases ignore it.
+// that field, and it is written atomically with them.
 func stampOf(base *sstable.Table) []sstable.Interval {
 	at := sstable.Position{Segment: int64(base.Fingerprint())}
 	return []sstable.Interval{{Start: at, End: at}}
@@ -126,10 +126,7 @@ func (t *Set) openEntrySet(f *sstable.Table, x *Index) error {
 	if !slices.Equal(set.Meta().Intervals, stampOf(f)) {
 		s.opts.Log.Info("index entries lack the fingerprint of their SSTable, will rebuild them", "index", x.Name,
 			"file", f.Path())
-		// Remove them now and not only before the build, because an older release would use them after a rollback.
-		return errors.Join(fmt.Errorf("index: %s was not built from %s", set.Path(), f.Path()), set.Unref(),
-			t.removeEntrySets(dir, func(d sstable.Descriptor) bool { return d == f.Descriptor() }),
-			s.opts.FS.SyncDir(dir))
+		return errors.Join(fmt.Errorf("index: %s was not built from %s", set.Path(), f.Path()), set.Unref())
 	}
 	t.mu.Lock()
 	if t.entries == nil {

@@ -115,19 +115,16 @@ func newIndex(t *schema.Table, x *schema.Index, unicode fold.Unicode) *Index {
 }
 
 // hashUnicode writes the versions of the Unicode tables that an analysis uses. Other tables give other terms for some
-// characters, so a query would miss rows in entries that were written with them. It writes nothing for Unicode 15,
-// with which the releases up to 0.4.1 were built, so that their entries stay in use.
+// characters, so a query would miss rows in entries that were written with them.
 func hashUnicode(h io.Writer, unicode fold.Unicode, a fold.Analysis) {
-	released := fold.Unicode{Case: "15.0.0", Form: "15.0.0", Words: "15.0.0"}
-	if used := unicode.UsedBy(a); used != released.UsedBy(a) {
-		fmt.Fprintf(h, " with Unicode %s,%s,%s", used.Case, used.Form, used.Words)
-	}
+	used := unicode.UsedBy(a)
+	fmt.Fprintf(h, " with Unicode %s,%s,%s", used.Case, used.Form, used.Words)
 }
 
 var safeNames = regexp.MustCompile(`^\w{1,238}$`)
 
-// safeName returns an index's name if that can be part of a file name, and otherwise a hash of it. Release 0.3.0
-// accepted any name, and a backup may have any.
+// safeName returns an index's name if that can be part of a file name, and otherwise a hash of it. A forged backup
+// may have any name.
 func safeName(name string) string {
 	if safeNames.MatchString(name) {
 		return name

@@ -29,18 +29,13 @@ const (
 // repairs need no such limit.
 type TooLargeError struct {
 	Table             string
-	Bytes, LimitBytes int  // Bytes is a lower bound, because the read stops early
-	Message           bool // the limit is that of an internode message at feature level 1
+	Bytes, LimitBytes int // Bytes is a lower bound, because the read stops early
 }
 
 func (e *TooLargeError) Error() string {
-	remedy := "Raise native_transport_max_request_data_in_flight or memory_limit"
-	if e.Message {
-		remedy = "Finish the upgrade of all nodes"
-	}
-	return fmt.Sprintf("row too large: reading a row of %s needs at least %s, and the limit is %s. %s, select fewer "+
-		"columns, or delete the row or some of its elements", e.Table, bytesize.Format(int64(e.Bytes)),
-		bytesize.Format(int64(e.LimitBytes)), remedy)
+	return fmt.Sprintf("row too large: reading a row of %s needs at least %s, and the limit is %s. Raise "+
+		"native_transport_max_request_data_in_flight or memory_limit, select fewer columns, or delete the row or some "+
+		"of its elements", e.Table, bytesize.Format(int64(e.Bytes)), bytesize.Format(int64(e.LimitBytes)))
 }
 
 // CoverRow is called before a read allocates rowBytes for one row, in addition to the heldBytes that its response has

@@ -298,8 +298,7 @@ func (a *Response) coverRow(r *Row, mask []bool) error {
 // checkMessage returns an error if Data of the given size could not be sent.
 func (a *Response) checkMessage(size int) error {
 	if limit := max(a.o.MessageBytesMax, a.c.RowBytesMax); a.o.MessageBytesMax > 0 && size > limit {
-		return &TooLargeError{Table: a.c.Table.QualifiedName(), Bytes: size, LimitBytes: limit,
-			Message: a.c.RowBytesMax == 0}
+		return &TooLargeError{Table: a.c.Table.QualifiedName(), Bytes: size, LimitBytes: limit}
 	}
 	return nil
 }

@@ -331,6 +331,22 @@ func resolveAll(t *testing.T, c *Command, parts [][]write) error {
 	return WatchNewest(Resolve(murmur.CompareTie, c.Filter.Reversed, &diff, responsesTo(t, c, parts)...), 0).Drain()
 }
 
+// withoutPartialColumns returns c without the columns of which SelectForRepair has selected only some elements. The
+// client has not asked for such a column, and its other elements are not repaired, but View would show them.
+func withoutPartialColumns(c *Command) *Command {
+	shown := *c
+	shown.Filter.Regulars = slices.Clone(c.Filter.Regulars)
+	shown.Filter.Statics = slices.Clone(c.Filter.Statics)
+	for _, e := range c.Filter.Elements {
+		if e.Column.Kind == schema.Static {
+			shown.Filter.Statics[e.Column.Position] = false
+		} else {
+			shown.Filter.Regulars[e.Column.Position] = false
+		}
+	}
+	return &shown
+}
+
 func checkLacks(t *testing.T, r *rand.Rand, name string, c *Command, parts [][]write, heard []write, masked bool) {
 	t.Helper()
 	table, reversed := c.Table, c.Filter.Reversed
@@ -390,8 +406,8 @@ func checkLacks(t *testing.T, r *rand.Rand, name string, c *Command, parts [][]w
 		if early {
 			continue
 		}
-		if got, want := visibleText(t, BufferedPartitions(reversed, repaired...), c),
-			visibleText(t, BufferedPartitions(reversed, together...), c); got != want {
+		if got, want := visibleText(t, BufferedPartitions(reversed, repaired...), withoutPartialColumns(c)),
+			visibleText(t, BufferedPartitions(reversed, together...), withoutPartialColumns(c)); got != want {
 			t.Fatalf("%s: source %d repaired shows\n%swant\n%s", name, i, got, want)
 		}
 		if masked {

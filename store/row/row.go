@@ -236,7 +236,7 @@ type Filter struct {
 	Statics  []bool
 	Regulars []bool
 	// Elements, for the selected columns that it names, limits the selection to some elements. A Collector treats the
-	// others like those of an unselected column, but View does not drop them. It needs feature level 2.
+	// others like those of an unselected column, but View does not drop them.
 	Elements []ElementRange
 	// Meter is charged by the memtables and SSTables that are read. It may be nil.
 	Meter *Meter
@@ -316,8 +316,6 @@ type Command struct {
 	// merges several responses must use CheckSamples.
 	SampleSize int
 	// RowBytesMax, if not zero, is the coordinator's limit on the memory for one row, and on the size of a response.
-	//
-	// Nodes of feature level 1 cannot decode a command with SampleSize or RowBytesMax.
 	RowBytesMax int
 
 	// The remaining fields are local to the caller and are not sent to other nodes.

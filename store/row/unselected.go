@@ -44,10 +44,8 @@ func (c *Command) SelectForRepair(err error) bool {
 		f.Select(e.column)
 	}
 	others := slices.DeleteFunc(slices.Clone(f.Elements), func(r ElementRange) bool { return r.Column == e.column })
-	// Nodes of feature level 1 cannot decode element ranges, so they must be asked for the whole column.
-	isLevel2 := c.SampleSize > 0 || c.RowBytesMax > 0
 	hasSpace := len(f.Elements) < min(len(others)+repairElementsMax, ElementRangesMax)
-	if e.column.IsComplex() && isLevel2 && hasSpace {
+	if e.column.IsComplex() && hasSpace {
 		f.Elements = append(slices.Clip(f.Elements), ElementRange{e.column, e.pathOrder, e.pathOrder})
 	} else {
 		c.widened.canUndo = c.widened.canUndo || len(f.Elements) > len(c.widened.original.Elements)

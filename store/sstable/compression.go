@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	"helenus/internal/compress"
-	"helenus/internal/cql/schema"
 )
 
 // Chunking describes how Data.db is compressed.
@@ -46,10 +45,7 @@ func ChunkingOf(options map[string]string) (Chunking, error) {
 			kb, err = strconv.Atoi(v)
 			// CREATE TABLE accepts larger chunks than the reader does, so cap the size.
 			c.ChunkBytes = min(kb, chunkMax>>10) << 10
-		case schema.CompressRatio:
-			if v == schema.InfiniteRatio {
-				continue // an error would fail every flush of the table, and with that all writes of the node
-			}
+		case "min_compress_ratio":
 			var ratio float64
 			if ratio, err = strconv.ParseFloat(v, 64); err == nil && ratio > 0 {
 				// MaxStored depends on the chunk size, which may not have been parsed yet. Store the ratio as a

@@ -262,7 +262,7 @@ func TestLargeExcerpts(t *testing.T) {
 	}
 }
 
-// TestExcerptGolden reads an excerpt of Data blocks as an earlier release sends it; see docs/format/excerpt.md. It does
+// TestExcerptGolden reads an excerpt of Data blocks as another build sends it; see docs/format/excerpt.md. It does
 // not compare what this build sends, because the output of a compressor may change.
 func TestExcerptGolden(t *testing.T) {
 	const name = "testdata/excerpt-v1.bin"

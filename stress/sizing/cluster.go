@@ -45,10 +45,10 @@ func Inspect(ctx context.Context, here operation.Node, member func(id string) op
 		}
 		c.nodes, c.hostIDs = append(c.nodes, member(m.HostID)), append(c.hostIDs, m.HostID)
 	}
-	// Nodes that cannot empty the page cache also lack some of the counters. No keyspace has this name.
+	// Check that the page cache can be emptied. No keyspace has this name.
 	evict := report.CacheRequest{Name: "page", Keyspace: "-"}
 	if err := tellAll(ctx, c, operation.InvalidateCache.Ask, evict); err != nil {
-		return nil, fmt.Errorf("measuring needs Helenus 0.5.0 or later, and the access level operate: %w", err)
+		return nil, fmt.Errorf("measuring needs the access level operate: %w", err)
 	}
 	tables, err := c.tables(ctx, report.TablesRequest{})
 	for _, t := range tables {

@@ -80,13 +80,7 @@ func ParseMeasurement(data []byte) (*Measurement, error) {
 	if err := json.Unmarshal(data, m); err != nil {
 		return nil, err
 	}
-	switch m.Version {
-	case measurementVersion:
-	case 1:
-		if err := m.upgradeVersion1(data); err != nil {
-			return nil, err
-		}
-	default:
+	if m.Version != measurementVersion {
 		return nil, fmt.Errorf("its version is %d instead of %d; give the profile instead, to measure again", m.Version,
 			measurementVersion)
 	}

@@ -16,16 +16,14 @@ import (
 
 // Whatever the files hold, the result is an error or finite numbers. A gp3 volume is one that AWS can create.
 func FuzzSolve(f *testing.F) {
-	for _, name := range []string{"testdata/v1.json", "testdata/v2.json"} {
-		saved, err := os.ReadFile(name)
-		if err == nil {
-			_, err = ParseMeasurement(saved)
-		}
-		if err != nil {
-			f.Fatal(err)
-		}
-		f.Add(saved, BuiltInMachines)
+	saved, err := os.ReadFile("testdata/v2.json")
+	if err == nil {
+		_, err = ParseMeasurement(saved)
 	}
+	if err != nil {
+		f.Fatal(err)
+	}
+	f.Add(saved, BuiltInMachines)
 	f.Add([]byte(`{"version":1}`), "")
 	f.Fuzz(func(t *testing.T, measurement []byte, machines string) {
 		m, err := ParseMeasurement(measurement)

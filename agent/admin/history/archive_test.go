@@ -183,7 +183,7 @@ func TestFormat(t *testing.T) {
 	checkGolden(t, "testdata/v1-elastic.txt", got)
 }
 
-// TestFewerColumns reads the files of release 0.3.0, which has no columns for elastic work.
+// TestFewerColumns reads a file that lacks the last columns, as it does after an upgrade that adds some.
 func TestFewerColumns(t *testing.T) {
 	text, err := os.ReadFile("testdata/v1.txt")
 	var name, file string

@@ -30,8 +30,7 @@ import (
 // VerbOperate carries an operation. docs/format/operate.md specifies its messages.
 const VerbOperate wire.VerbID = 120
 
-// VerbLoad is like VerbOperate, but always runs operation.BalanceLoad, and is open to nodes that are about to join. It
-// needs feature level 2.
+// VerbLoad is like VerbOperate, but always runs operation.BalanceLoad, and is open to nodes that are about to join.
 const VerbLoad wire.VerbID = 121
 
 const (

@@ -41,8 +41,8 @@ func (a *Admin) decommission(ctx context.Context, r report.LeaveRequest, p *job.
 	return a.depart(ctx)
 }
 
-// depart hands off the hints and batches that this node has stored during its last moments as a member, or all of them
-// before feature level 2. It then ends the node's access to the cluster.
+// depart hands off the hints and batches that this node has stored during its last moments as a member. It then ends
+// the node's access to the cluster.
 func (a *Admin) depart(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, handoffTimeout)
 	defer cancel()

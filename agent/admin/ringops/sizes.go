@@ -13,7 +13,7 @@ import (
 )
 
 // measure returns the load of the cluster. It has no nodes and no densities if it cannot be measured, for example
-// because a node is down or the feature level is 1.
+// because a node is down.
 func (a *Admin) measure(ctx context.Context) report.RingLoad {
 	ctx, cancel := context.WithTimeout(ctx, members.QueryTimeout)
 	defer cancel()

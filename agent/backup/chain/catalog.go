@@ -58,6 +58,9 @@ func Create(ctx context.Context, b bucket.Bucket, s *meta.State) error {
 		return err
 	}
 	_, err = OpenOwn(ctx, b, s.ClusterID)
+	if errors.Is(err, meta.ErrTooOld) {
+		return fmt.Errorf("choose another prefix, because %w", err)
+	}
 	return err
 }
 

@@ -231,7 +231,7 @@ func (c *Catalog) LastClaims(ctx context.Context, log *ClaimLog) (map[helenus.Ho
 // claims is a Writer's place in the claims of its chain.
 type claims struct {
 	log *ClaimLog
-	// required is false until Writer.Claim is first called, because feature level 1 has no claims.
+	// required is false until Writer.Claim is first called.
 	required bool
 	last     uint64 // the number of the last claim
 	made     bool   // this Writer has made it
@@ -240,7 +240,7 @@ type claims struct {
 
 // Claim claims the chain, unless this Writer has done so already and again is false. From then on, the Writer claims it
 // again before every upload to the sequence and before pruning. All of these fail with ErrDiverged once another copy of
-// the node's disks has made a claim. Claim needs feature level 2.
+// the node's disks has made a claim.
 func (w *Writer) Claim(ctx context.Context, again bool) error {
 	if err := w.appending.LockContext(ctx); err != nil {
 		return err

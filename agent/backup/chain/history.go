@@ -26,8 +26,8 @@ type History struct {
 	Began int64
 }
 
-// FirstHistory is the number of the history that a backup starts with. It has no marker and no prefix, because it is
-// all that feature level 1 knows. Wherever a number is stored, 0 stands for it.
+// FirstHistory is the number of the history that a backup starts with. It has no marker and no prefix.
+// Wherever a number is stored, 0 stands for it.
 const FirstHistory = 1
 
 // historiesMax limits the number of histories in one backup.
@@ -71,7 +71,7 @@ func (c *Catalog) Histories(ctx context.Context) ([]History, error) {
 	return out, nil
 }
 
-// NewHistory creates an empty history, and returns its number. It needs feature level 2.
+// NewHistory creates an empty history, and returns its number.
 func (c *Catalog) NewHistory(ctx context.Context, began int64) (int, error) {
 	all, err := c.Histories(ctx)
 	if err != nil {
@@ -110,7 +110,7 @@ func (c *Catalog) isEmpty(ctx context.Context, prefix string) (bool, error) {
 }
 
 // CheckMembers returns ErrDiverged if the history has gone on without any member of s. Claims cannot show that if the
-// members' chains have none, as in release 0.3.0, or if the bucket has lost them. It does not need Refresh.
+// bucket has lost them. It does not need Refresh.
 func (c *Catalog) CheckMembers(ctx context.Context, s *meta.State) error {
 	for _, n := range s.Nodes {
 		if empty, err := c.isEmpty(ctx, sequencePrefix(n.HostID)); err != nil || !empty {

@@ -13,7 +13,6 @@ import (
 
 	"helenus/agent/backup/chain"
 	"helenus/agent/coord/batchlog"
-	"helenus/agent/paxos"
 	"helenus/internal/assert"
 	"helenus/internal/bucket"
 	"helenus/internal/cql/schema"
@@ -287,9 +286,6 @@ func (w *worker) applyBatches(ctx context.Context, src *source, part *chain.Part
 // it has been deleted since.
 func (w *worker) selectRounds(ctx context.Context, part *chain.Part) error {
 	all, selected := w.scratch(paxosTable), w.scratch(roundsTable)
-	if selected == nil {
-		return nil
-	}
 	contributed := map[schema.TableID][]token.Range{}
 	for _, t := range part.Tables {
 		contributed[t.ID] = t.Ranges
@@ -322,10 +318,7 @@ func (w *worker) applyRounds(ctx context.Context) error {
 	if len(ranges) == 0 {
 		return nil
 	}
-	rounds, which := w.scratch(roundsTable), paxos.OpenRounds
-	if rounds == nil {
-		rounds, which = w.scratch(paxosTable), paxos.AllRounds
-	}
+	rounds := w.scratch(roundsTable)
 	if err := w.fetch(ctx, rounds, w.fromDownloaders(ranges)); err != nil {
 		return err
 	}
@@ -335,7 +328,7 @@ func (w *worker) applyRounds(ctx context.Context) error {
 	}
 	var buf []byte
 	if err = w.scan(rounds, ranges, func(ps row.Partitions) error {
-		return w.opts.Ledger.NewestRounds(ps, src.state, w.job.Point.Time, which,
+		return w.opts.Ledger.NewestRounds(ps, src.state, w.job.Point.Time,
 			func(id schema.TableID, at token.Token, update []byte) (err error) {
 				if t := w.state.Schema.Table(w.job.Mask.apply(id)); t != nil && contains(w.merges(t), at) {
 					buf, err = w.load(buf, id, update)

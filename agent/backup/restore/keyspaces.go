@@ -38,7 +38,6 @@ func (q *request) keyspaces(backup, live *meta.State, m mask) (out []*schema.Key
 			if err := checkStoredNames(t); err != nil {
 				return nil, nil, err
 			}
-			warnings = append(warnings, renameIllegalIndexes(ks, t)...)
 			if q.Asked.As != "" && t.View == nil && live.Schema.Find(ks.Name, t.Name) != nil {
 				return nil, nil, fmt.Errorf("%s.%s exists, and --as never replaces a table; choose another name, or "+
 					"drop it", ks.Name, t.Name)
@@ -55,32 +54,6 @@ func (q *request) keyspaces(backup, live *meta.State, m mask) (out []*schema.Key
 		out = append(out, ks)
 	}
 	return out, warnings, nil
-}
-
-// renameIllegalIndexes gives the indexes of t names that CREATE INDEX accepts, and returns a warning for each that it
-// has renamed. To refuse them would make backups of release 0.3.0 unusable, which accepted any name.
-func renameIllegalIndexes(ks *schema.Keyspace, t *schema.Table) (warnings []string) {
-	t.Indexes = slices.Clone(t.Indexes) // the backup's schema has them too
-	for i, x := range t.Indexes {
-		legal := ddl.LegalIndexName(x.Name)
-		if legal == x.Name {
-			continue
-		}
-		name := legal
-		for n := 1; hasIndex(ks, name); n++ {
-			name = legal + "_" + strconv.Itoa(n)
-		}
-		t.Indexes[i].Name = name
-		warnings = append(warnings, fmt.Sprintf("index %q of %s has an illegal name, and is restored as %s", x.Name,
-			t.QualifiedName(), name))
-	}
-	slices.SortFunc(t.Indexes, func(a, b schema.Index) int { return cmp.Compare(a.Name, b.Name) })
-	return warnings
-}
-
-func hasIndex(ks *schema.Keyspace, name string) bool {
-	_, x := ks.FindIndex(name)
-	return x != nil
 }
 
 // checkStoredNames checks the names that become directories and files, because the backup may be forged.
@@ -273,8 +246,7 @@ func replicationIn(live *meta.State, ks *schema.Keyspace) (_ schema.Replication,
 const (
 	paxosTable   = "paxos"
 	batchesTable = "batches"
-	// roundsTable exists only from feature level 2 on, because older nodes do not fill it; see worker.selectRounds.
-	roundsTable = "rounds"
+	roundsTable  = "rounds" // see worker.selectRounds
 )
 
 // scratch returns the keyspace in which the nodes collect the backup's Paxos rounds and logged batches.

@@ -50,25 +50,3 @@ func TestPanicEndsOnlyTheRun(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
-
-// Release 0.3.0 accepted any name for an index.
-func TestIndexWithPathAsNameIsRestored(t *testing.T) {
-	table := (&schema.Table{Keyspace: "ks", Name: "t", ID: schema.TableID{1}, NextColumnID: 1,
-		PartitionKey: []*schema.Column{{Name: "k", Type: types.Native(types.Int)}},
-		Indexes:      []schema.Index{{Name: "../../x"}, {Name: "./x"}, {Name: "a_b"}}}).Finish()
-	backup := meta.New(nil)
-	backup.Schema = schema.New(map[string]*schema.Keyspace{
-		"ks": {Name: "ks", Tables: map[string]*schema.Table{"t": table}}})
-	out, warnings, err := new(request).keyspaces(backup, meta.New(nil), mask{1})
-	if err != nil || len(out) != 1 {
-		t.Fatalf("got %v, %v", out, err)
-	}
-	var names []string
-	for _, x := range out[0].Tables["t"].Indexes {
-		names = append(names, x.Name)
-	}
-	if got := strings.Join(names, " "); got != "a_b idx_x idx_x_1" || table.Indexes[0].Name != "../../x" ||
-		!strings.Contains(strings.Join(warnings, " "), "is restored as idx_x_1") {
-		t.Errorf("the indexes are restored as %s, with the warnings %q", got, warnings)
-	}
-}

@@ -111,7 +111,7 @@ func (r *paxosRun) prepareRequest(b paxos.Ballot) func(v *paxosCall) wire.Messag
 	}
 	bytesMax := roundBytes << (3 * r.enlarged)
 	// Half of the limit is left for the row that ends a response.
-	bytesMax = min(bytesMax, max(c.RowBytesMax/2, level1RoundBytesMax))
+	bytesMax = min(bytesMax, max(c.RowBytesMax/2, enlargedBytesMin))
 	encoded, written := row.AppendCommand(nil, &c), []byte(nil)
 	if r.written != nil {
 		written = row.AppendCommand(nil, r.written)
@@ -130,11 +130,11 @@ func (r *paxosRun) prepareRequest(b paxos.Ballot) func(v *paxosCall) wire.Messag
 // enlargedMax is how many times the response limits may be raised, by a factor of eight each time.
 const enlargedMax = 3
 
-// roundBytes is the initial limit on the rows in one response, and level1RoundBytesMax the highest without
-// row.Command.RowBytesMax.
+// roundBytes is the initial limit on the rows in one response, and enlargedBytesMin is how far it may be raised
+// even if row.Command.RowBytesMax is low.
 const (
-	roundBytes          = 1 << 20
-	level1RoundBytesMax = 24 << 20
+	roundBytes       = 1 << 20
+	enlargedBytesMin = 24 << 20
 )
 
 // ErrReadTooLarge ends a serial read or a condition that needs more of a partition than one round can carry.

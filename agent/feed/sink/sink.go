@@ -134,7 +134,7 @@ func (e Env) Check(o Options) error {
 	if _, err := e.prepare(o); err != nil {
 		return err
 	}
-	if slices.Contains(strings.Split(o.URL, "/"), "..") { // Open accepts it, as earlier releases did
+	if slices.Contains(strings.Split(o.URL, "/"), "..") {
 		return errors.New(`invalid sink URL: its path must not have the element ".."`)
 	}
 	return nil

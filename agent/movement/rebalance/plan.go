@@ -21,7 +21,7 @@ const nextMax = 200
 type view struct {
 	ring *balance.Ring
 	goal balance.Goal
-	load *report.RingLoad // nil below feature level 2
+	load *report.RingLoad
 }
 
 func (b *Rebalancer) view(ctx context.Context, goal balance.Goal) (_ *view, err error) {

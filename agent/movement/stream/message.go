@@ -21,7 +21,7 @@ const codeCorrupt helenus.ErrorCode = 0x20001
 // codeUnread is an internode error code: the source could not read a file.
 const codeUnread helenus.ErrorCode = 0x20002
 
-// codeLost is an internode error code: the source has lost data in the requested ranges. It needs feature level 3.
+// codeLost is an internode error code: the source has lost data in the requested ranges.
 const codeLost helenus.ErrorCode = 0x20003
 
 // openRequest asks a source for its data of a table in some ranges.

@@ -270,10 +270,8 @@ func (m *Mirror) addControl(r Record) error {
 		if err := json.Unmarshal(r.Value, &c.event); err != nil {
 			return err
 		}
-		if c.Offsets == nil && !m.SkipLost {
-			return fmt.Errorf("the event is from release 0.4, so upgrade any node that still runs it: %w", ErrLost)
-		} else if c.Offsets == nil {
-			c.event = event{}
+		if c.Offsets == nil {
+			return errors.New("the event has no offsets")
 		}
 	}
 	for topic, ends := range c.Offsets {

@@ -110,15 +110,6 @@ func TestLostRecords(t *testing.T) {
 		if err := m.StartAt("p.control", 0, 7); errors.Is(err, ErrLost) == skip {
 			t.Errorf("with SkipLost %t, a truncated topic gives %v", skip, err)
 		}
-		old := Record{Topic: "p.control", Offset: 7, Value: []byte(`{"op":"resolved","resolved":5}`)}
-		if err := m.Apply(
-			t.Context(),
-			Memory{},
-			[]Record{old},
-		); errors.Is(err, ErrLost) == skip ||
-			m.Progress.Resolved != 0 {
-			t.Errorf("with SkipLost %t, an event without offsets gives %v and %+v", skip, err, m.Progress)
-		}
 	}
 }
 

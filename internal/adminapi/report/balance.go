@@ -211,15 +211,14 @@ type RingLoad struct {
 
 // MachineLoad is a node's size and its total load.
 type MachineLoad struct {
-	HostID         string `json:"host_id"`
-	Cores          int    `json:"cores"`
-	CapacityBytes  int64  `json:"capacity_bytes"`
-	FreeBytes      int64  `json:"free_bytes"` // less the reserve for flushes and compactions
-	Bytes          int64  `json:"bytes"`      // of the ranges that it replicates
-	UnflushedBytes int64  `json:"unflushed_bytes"`
-	Requests       int64  `json:"requests"` // recent ones; 0 unless traffic was requested
-	// Actual is null below feature level 3.
-	Actual *ActualLoad `json:"actual,omitempty"`
+	HostID         string      `json:"host_id"`
+	Cores          int         `json:"cores"`
+	CapacityBytes  int64       `json:"capacity_bytes"`
+	FreeBytes      int64       `json:"free_bytes"` // less the reserve for flushes and compactions
+	Bytes          int64       `json:"bytes"`      // of the ranges that it replicates
+	UnflushedBytes int64       `json:"unflushed_bytes"`
+	Requests       int64       `json:"requests"` // recent ones; 0 unless traffic was requested
+	Actual         *ActualLoad `json:"actual,omitempty"`
 }
 
 // ActualLoad is what a node stores and serves of the user keyspaces, whatever its token ranges are.
@@ -242,7 +241,7 @@ type Density struct {
 	Traffic    TokenSamples `json:"traffic"` // requests per day
 	// KeyspaceBytes is the size of each keyspace, summed over the replicas.
 	KeyspaceBytes map[string]int64 `json:"keyspace_bytes,omitempty"`
-	// Files says which tokens the SSTables span, by host ID. It needs feature level 3.
+	// Files says which tokens the SSTables span, by host ID.
 	Files map[string][]Extent `json:"files,omitempty"`
 }
 

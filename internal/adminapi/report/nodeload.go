@@ -14,7 +14,7 @@ import (
 type NodeLoads struct {
 	By        string  `json:"by"`        // bytes or traffic
 	Tolerance float64 `json:"tolerance"` // a fraction of a node's share
-	// Nodes is empty if the load is unknown: below feature level 3, and with too little data or too few requests.
+	// Nodes is empty if the load is unknown, because there is too little data or there are too few requests.
 	Nodes []NodeLoad `json:"nodes"`
 }
 

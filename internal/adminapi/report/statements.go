@@ -20,7 +20,7 @@ type Statements struct {
 	Others StatementCounts `json:"others"`
 	// Withheld is set if texts, roles and clients are missing, because they need the access level administer.
 	Withheld bool `json:"withheld,omitempty"`
-	// Missing has the addresses of the nodes that are down, did not respond or run an older release.
+	// Missing has the addresses of the nodes that are down or did not respond.
 	Missing []string `json:"missing,omitempty"`
 }
 

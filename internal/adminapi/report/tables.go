@@ -227,8 +227,7 @@ type ImportRequest struct {
 	Copy        bool     `json:"copy,omitempty"` // copy the files instead of moving them
 	KeepLevel   bool     `json:"keep_level,omitempty"`
 	NoVerify    bool     `json:"no_verify,omitempty"`
-	Rows        bool     `json:"rows,omitempty"`       // also decode every row
-	AnyTokens   bool     `json:"any_tokens,omitempty"` // ignored; ctl 0.4.0 sends it for --no-tokens
+	Rows        bool     `json:"rows,omitempty"` // also decode every row
 	// BringBackDeleted accepts SSTables that are so old that tombstones for their rows may already have been purged.
 	// Importing them can make deleted rows reappear.
 	BringBackDeleted bool `json:"bring_back_deleted,omitempty"`

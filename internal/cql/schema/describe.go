@@ -250,11 +250,6 @@ func (o *Options) lines() []string {
 		}
 		extensions = append(extensions, Literal(k)+": 0x"+hex.EncodeToString(o.Extensions[k]))
 	}
-	compression := o.Compression
-	if o.HasInfiniteRatio() { // CREATE TABLE would reject it, so a snapshot's schema.cql would not recreate the table
-		compression = maps.Clone(compression)
-		delete(compression, CompressRatio)
-	}
 	lines := []string{
 		"additional_write_policy = " + Literal(o.AdditionalWritePolicy),
 		fmt.Sprintf("allow_auto_snapshot = %t", o.AllowAutoSnapshot),
@@ -263,7 +258,7 @@ func (o *Options) lines() []string {
 		fmt.Sprintf("cdc = %t", o.CDC),
 		"comment = " + Literal(o.Comment),
 		"compaction = " + MapLiteral(o.Compaction),
-		"compression = " + MapLiteral(compression),
+		"compression = " + MapLiteral(o.Compression),
 		"memtable = " + Literal(o.Memtable),
 		"crc_check_chance = " + FormatDouble(o.CRCCheckChance),
 		fmt.Sprintf("default_time_to_live = %d", o.DefaultTTLSeconds),

@@ -67,17 +67,6 @@ const (
 // GCMode returns the table's tombstone_gc mode, or "" if it is not set.
 func (o *Options) GCMode() string { return string(o.Extensions[TombstoneGC]) }
 
-// CompressRatio is a sub-option of compression, and InfiniteRatio is what releases up to 0.4.0 stored in it for
-// 'Infinity'. That text is not a number. No new table gets it, and an existing table behaves as if the sub-option were
-// not set.
-const (
-	CompressRatio = "min_compress_ratio"
-	InfiniteRatio = "+Inf.0E0"
-)
-
-// HasInfiniteRatio reports whether min_compress_ratio is InfiniteRatio.
-func (o *Options) HasInfiniteRatio() bool { return o.Compression[CompressRatio] == InfiniteRatio }
-
 // Clone returns a copy with its own maps, so that changing it does not affect an older schema.
 func (o Options) Clone() Options {
 	o.Caching = maps.Clone(o.Caching)

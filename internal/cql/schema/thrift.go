@@ -7,7 +7,7 @@ import (
 )
 
 // Thrift is the table option that says how Thrift clients see a table, where its columns leave that open. Like
-// TombstoneGC, it is stored in Extensions. It needs feature level 2.
+// TombstoneGC, it is stored in Extensions.
 const Thrift = "thrift"
 
 // The sub-options of Thrift. Only the layout is stored; the others give the types of a new table's hidden columns.

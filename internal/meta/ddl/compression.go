@@ -2,6 +2,7 @@ package ddl
 
 import (
 	"maps"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -97,6 +98,8 @@ func compressRatio(options, out map[string]string) error {
 		return config(`For input string: "%s"`, text)
 	case f < 0:
 		return config("Invalid negative min_compress_ratio")
+	case math.IsInf(f, 1):
+		return config("Invalid value for min_compress_ratio: it must be a finite number")
 	case f != 0 && !(f >= 1):
 		return config("min_compress_ratio can either be 0 or greater than or equal to 1")
 	}

@@ -25,16 +25,6 @@ func CheckNames(s Statement) error {
 	return nil
 }
 
-// LegalIndexName returns name if CREATE INDEX accepts it, and otherwise a similar name that it accepts, with space for a
-// numeric suffix.
-func LegalIndexName(name string) string {
-	if validName(name) && len(name) <= indexNameLengthMax {
-		return name
-	}
-	name = "idx_" + notInNames.ReplaceAllString(name, "")
-	return name[:min(len(name), indexNameLengthMax-10)]
-}
-
 // CheckKeyspaceName returns an error if a keyspace's directory would take the place of one of the node's own files in
 // the data directory. It ignores case, as some file systems do.
 func CheckKeyspaceName(name string) error {

@@ -112,7 +112,7 @@ func TestEC2SuccessorsTakeVolumes(t *testing.T) {
 // A node without a volume is replaced, and the volume of a replaced node is not used if it turns up again.
 func TestEC2ReplacesNodesWithoutVolumes(t *testing.T) {
 	onEC2(t, func(r ec2Cluster) {
-		_, _, c := r.form() // with their data on the root volumes, as 0.3.0 has it
+		_, _, c := r.form() // with their data on the root volumes
 		r.aws.spec = &cloud.VolumeSpec{}
 		r.terminate(c)
 		c = r.launch("c")

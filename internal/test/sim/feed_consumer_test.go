@@ -21,7 +21,7 @@ import (
 	"helenus/internal/cql/client"
 )
 
-// consumer applies a changefeed's events as they arrive, with only the fields of release 0.4, for tables whose clustering
+// consumer applies a changefeed's events as they arrive, without using positions, for tables whose clustering
 // columns are ascending integers named in alphabetical order. It also checks resolved times, and passes the events on to
 // the reference consumer.
 type consumer struct {

@@ -42,7 +42,7 @@ func runFeedCtl(n *Node, line string, code int, words ...string) error {
 }
 
 // TestFeedEvents pins the format of events, and that each change has exactly one on three replicas. The command write
-// shows them as a consumer of release 0.4 sees them, and write-all with the fields that were added since.
+// shows them without their positions and field names, and write-all shows everything.
 func TestFeedEvents(t *testing.T) {
 	varying := regexp.MustCompile(`,"(ts_ms|version|id|below|lane|slot)":("\w+"|\d+)|"feed":"f","keyspace":"ks",`)
 	added := regexp.MustCompile(`,"position":"\w+"|,"positions":{.*?}|,\\"fields\\":{.*?}`)

@@ -204,9 +204,9 @@ func (r *secured) flushAndRestart(n *Node) {
 	r.as("cassandra", n, func(*client.Conn) error { return nil })
 }
 
-// TestDirectoriesOfHostileIndexAreIgnored starts a node in which an index of release 0.3.0 has created directories with
-// the names of files. The node must leave them alone.
-func TestDirectoriesOfHostileIndexAreIgnored(t *testing.T) {
+// TestDirectoriesNamedLikeFilesAreIgnored starts a node that has directories with the names of its files.
+// The node must leave them alone.
+func TestDirectoriesNamedLikeFilesAreIgnored(t *testing.T) {
 	testenv.Slow(t)
 	inSecuredCluster(t, func(r *secured) {
 		n := r.nodes[0]

@@ -104,8 +104,7 @@ func TestGraceProtectsAgainstOldWrites(t *testing.T) {
 	})
 }
 
-// TestReadsOfPartlyPurgedTombstones has one replica purge tombstones that the others must then keep, as happens in an
-// upgrade from release 0.4.0.
+// TestReadsOfPartlyPurgedTombstones has one replica purge tombstones that the others must then keep.
 func TestReadsOfPartlyPurgedTombstones(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 3}, func(r *testCluster) {
 		const rows = 10

@@ -69,21 +69,11 @@ func TestTwoRegions(t *testing.T) {
 	}
 }
 
-// TestUpgrade applies the module to a cluster that release 0.3.0 has created, with a provider that assumes a role.
-func TestUpgrade(t *testing.T) {
+// TestAssumedRole applies the module with a provider that assumes a role.
+func TestAssumedRole(t *testing.T) {
 	t.Parallel()
 	a := newAccount(t, "one-region")
-	repository, err := filepath.Abs("../../..")
-	check(t, err)
-	const released = "dc3a6c76:cloud/terraform"
-	if out, err := a.try("git", "-C", repository, "cat-file", "-e", released); err != nil {
-		t.Skipf("needs the repository's history: %s", out)
-	}
-	a.run("sh", "-ec", `rm ../../*.tf; git -C "$0" archive $1 | tar -xC ../..`, repository, released)
 	usePlaceholderPackage(a)
-	a.apply()
-
-	a.run("cp", "-r", repository+"/cloud/terraform/.", "../..")
 	a.env = append(a.env, "AWS_DEFAULT_REGION="+east)
 	role := a.run("aws", "iam", "create-role", "--role-name", "deploy", "--assume-role-policy-document", "{}",
 		"--query", "Role.Arn", "--output", "text")
@@ -95,16 +85,8 @@ module "helenus" {
   key_name        = "operator"
   load_generators = { count = 2 }
 }`)
-	before := len(a.sent("autoscaling:UpdateAutoScalingGroup"))
 	a.apply()
-	for _, action := range []string{"autoscaling:DeleteAutoScalingGroup", "autoscaling:DeleteLifecycleHook",
-		"autoscaling:StartInstanceRefresh", "autoscaling:TerminateInstanceInAutoScalingGroup", "ec2:TerminateInstances",
-		"ec2:DeleteSecurityGroup", "iam:DeleteRole"} {
-		if len(a.sent(action)) > 0 {
-			t.Errorf("the upgrade has called %s", action)
-		}
-	}
-	updates := a.sent("autoscaling:UpdateAutoScalingGroup")[before:]
+	updates := a.sent("autoscaling:UpdateAutoScalingGroup")
 	if !slices.ContainsFunc(updates, func(c call) bool { return c.form.Has(hookTrigger) }) {
 		t.Error("the AWS CLI has not run")
 	}
