@@ -203,7 +203,7 @@ func (d *directories) adviceIfLost(dir, mark string) string {
 	}
 	return fmt.Sprintf(
 		"If it is permanently lost, replace this node: empty its data, commit log and hints directories, "+
-			"and start it with replace_address_first_boot=%s and other members as seeds. Until all members are upgraded, "+
+			"and start it with replace_address_first_boot=%s and other members as seeds. Without its manifests, "+
 			"a node cannot tell which SSTables it lacks",
 		d.opts.HostID,
 	)

@@ -32,7 +32,7 @@ func TestLargeRow(t *testing.T) {
 	l.refuses("a read of the memtable", size/2, nil)
 	l.allocates("a response beyond a message", 1<<20+size, func() { // the row, but not its encoding
 		err := l.read(0, func(_ *row.Command, o *row.ResponseOptions) { o.MessageBytesMax = size / 2 })
-		if e, _ := errors.AsType[*row.TooLargeError](err); e == nil || !e.Message {
+		if e, _ := errors.AsType[*row.TooLargeError](err); e == nil || e.LimitBytes != size/2 {
 			t.Errorf("got %v", err)
 		}
 	})

@@ -16,7 +16,7 @@ import (
 )
 
 // Measure returns the load of n's cluster, for a plan that balances the given measure. It returns nil if the cluster is
-// Cassandra, or is below feature level 2.
+// Cassandra.
 func Measure(ctx context.Context, n operation.Node, by string) (*report.RingLoad, error) {
 	load, err := operation.BalanceLoad.Ask(ctx, n, report.RingLoadRequest{Traffic: by == balance.MeasureTraffic})
 	if report.KindOf(err) == report.Unsupported {

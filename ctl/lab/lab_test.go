@@ -581,7 +581,7 @@ func TestUpOnLabOfOldBuild(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(b.dir, "node1", "old"), nil, 0o644); err != nil {
 		t.Fatal(err)
 	}
-	b.wants(b.ctl("up", 2), "start afresh", "rm -r "+b.dir)
+	b.wants(b.ctl("up", 2), "start afresh", "rm -r "+cli.ShellQuote(b.dir))
 	b.ctl("down", 0)
 	if err := os.RemoveAll(b.dir); err != nil {
 		t.Fatal(err)
