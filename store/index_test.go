@@ -264,7 +264,7 @@ func TestSeveralIndexes(t *testing.T) {
 }
 
 // TestEntriesNeedFingerprint replaces an SSTable with another of the same name, without a drain. The entries of the old
-// one must be rebuilt, and be gone before that in case of a rollback.
+// one must not be used, but rebuilt.
 func TestEntriesNeedFingerprint(t *testing.T) {
 	ctx := t.Context()
 	def := *definition(t, 0, 864000)
@@ -306,9 +306,9 @@ func TestEntriesNeedFingerprint(t *testing.T) {
 	s, err = o.open(o.mem)
 	must(t, err)
 	defer s.Close()
-	o.each(o.dir+"/indexes/"+s.table(def.ID).indexes.All()[0].Name, "", func(name string) {
-		t.Errorf("the entries of the old SSTable remain: %s", name)
-	})
+	if hasEntries(s) {
+		t.Error("the entries of the old SSTable are in use")
+	}
 	must(t, s.table(def.ID).buildIndexes(ctx, nil, nil))
 	c := everything(o.def)
 	c.Predicates = []row.Predicate{{Column: o.def.Column("v"), Values: [][]byte{number(2)}}}

@@ -33,6 +33,9 @@ func currentFormats(t *testing.T) (root string, now Formats) {
 func TestFreeze(t *testing.T) {
 	testenv.NeedFreeze(t, thisRelease)
 	_, now := currentFormats(t)
+	if err := os.MkdirAll(filepath.Dir(thisRelease), 0o755); err != nil {
+		t.Fatal(err)
+	}
 	if err := os.WriteFile(thisRelease, []byte(now.String()), 0o644); err != nil {
 		t.Fatal(err)
 	}
