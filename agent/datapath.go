@@ -111,7 +111,7 @@ func openDataPath(r *platform.Resources, c *cluster.Cluster, s storage, opened *
 		return nil, err
 	}
 	opened.hints = d.hints
-	if d.hasLostData() || d.store.Stats().TablesReplaced.Load() > 0 {
+	if d.hasLostData() {
 		d.hints.NoteLoss()
 	}
 

@@ -224,12 +224,6 @@ func (c *storeCluster) LatestRepair(id schema.TableID) int64 {
 	return c.member.Log.State().LatestRepair(id)
 }
 
-// IsReplicated implements store.Cluster.
-func (c *storeCluster) IsReplicated(t *schema.Table) bool {
-	s := c.member.Log.State()
-	return len(s.Nodes) > 1 && s.NeedsRepair(t.Keyspace)
-}
-
 // RemovedAt implements store.Cluster.
 func (c *storeCluster) RemovedAt(id schema.TableID) int64 {
 	return cmp.Or(c.member.Applied.Applying(), c.member.Log.State()).RemovedAt(id)

@@ -39,30 +39,23 @@ func tablesNotIn(keyspaces, other map[string]*schema.Keyspace) (out []*schema.Ta
 	return out
 }
 
-// openTables opens the SSTables of all tables. It returns the tables whose SSTables were replaced after a drain.
-func (s *Store) openTables() (replaced []*schema.Table, err error) {
+// openTables opens the SSTables of all tables.
+func (s *Store) openTables() error {
 	first := s.tables.Load()
 	set := &tableSet{schema: first.schema, epoch: first.epoch, byID: make(map[schema.TableID]*table)}
 	defs := storedTables(first.schema)
-	opened, differs := make([]*table, len(defs)), make([]bool, len(defs))
-	err = s.openEach(len(defs), func(i int) (err error) {
-		if s.dirs.drain == nil {
-			opened[i], err = openTable(s, defs[i])
-		} else {
-			opened[i], differs[i], err = s.openDrained(defs[i], s.dirs.drain[defs[i].ID])
-		}
+	opened := make([]*table, len(defs))
+	err := s.openEach(len(defs), func(i int) (err error) {
+		opened[i], err = openTable(s, defs[i])
 		return err
 	})
-	for i, t := range opened {
+	for _, t := range opened {
 		if t != nil {
 			set.byID[t.id], set.sorted = t, append(set.sorted, t)
 		}
-		if differs[i] {
-			replaced = append(replaced, defs[i])
-		}
 	}
 	s.tables.Store(set) // also after an error, so that closeParts closes the tables that were opened
-	return replaced, err
+	return err
 }
 
 // openEach calls open with each number below n until a call fails, and returns the first error. A call runs on its own

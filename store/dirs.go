@@ -33,9 +33,9 @@ var markerEnvelope = vfs.Envelope{Kind: "directory", Version: 1, MaxBytes: 1 << 
 
 // directories holds the locks on the data and commit log directories.
 type directories struct {
-	opts  *Options
-	locks []io.Closer
-	drain drainRecord // as survey found it
+	opts    *Options
+	locks   []io.Closer
+	drained bool // survey has found the record of a drain
 }
 
 // dataDirs returns all data directories, DataDir first.
@@ -106,7 +106,7 @@ func (d *directories) survey() (markers []marker, list []byte, err error) {
 	if err != nil && there {
 		return nil, nil, err
 	}
-	if d.drain, err = d.opts.readDrainRecord(); err != nil {
+	if d.drained, err = d.opts.wasDrained(); err != nil {
 		return nil, nil, err
 	}
 	where := map[string]string{} // maps each listed marker to the last known path of its directory
@@ -114,7 +114,7 @@ func (d *directories) survey() (markers []marker, list []byte, err error) {
 	for _, line := range strings.Split(strings.TrimSuffix(string(list), "\n"), "\n") {
 		if entry, err := markerEnvelope.Unseal([]byte(line + "\n")); err == nil {
 			mark, dir, _ := strings.Cut(string(entry), "\t")
-			if d.drain != nil && dir == d.opts.LogDir && !slices.Contains(d.opts.dataDirs(), dir) {
+			if d.drained && dir == d.opts.LogDir && !slices.Contains(d.opts.dataDirs(), dir) {
 				continue // the commit log of a drained node holds nothing, so its directory may have been emptied
 			}
 			if slices.Contains(d.opts.LostDirectories, codeOf(mark)) && d.detectsLossOf(dir) {

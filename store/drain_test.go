@@ -12,7 +12,6 @@ import (
 	"testing"
 
 	"helenus/internal/cql/schema"
-	"helenus/internal/cql/types"
 	"helenus/internal/vfs"
 	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
@@ -88,36 +87,41 @@ func (o *offline) restore() {
 	must(o.t, o.mem.SyncDir(o.dir))
 }
 
-// check opens a store, and compares its rows and whether the table counts as replaced.
-func (o *offline) check(fs vfs.FS, rows string, replaced bool) {
+// check opens a store, which must serve the table with the given rows.
+func (o *offline) check(fs vfs.FS, rows string) {
 	o.t.Helper()
-	_, drained := fs.Stat("data/" + drainedName) // an earlier Open may have finished the restore
 	s, err := o.open(fs)
 	must(o.t, err)
 	defer s.Close()
-	if s.IsRestoring(o.def.ID) {
-		if got := values(o.t, s, o.def); len(got) > 0 || s.CheckComplete(everything(o.def)) == nil {
-			o.t.Errorf("before the restore is loaded, the table is served or has the rows %v", got)
-		}
-		must(o.t, s.Refresh(o.t.Context(), o.def.ID, transfer.ImportOptions{}))
-		must(o.t, s.EndRestore(o.t.Context(), o.def.ID, true))
-	}
 	must(o.t, s.CheckComplete(everything(o.def)))
-	if got := fmt.Sprint(values(o.t, s, o.def)); got != rows {
-		o.t.Errorf("got rows %s, want %s", got, rows)
-	}
-	if got := s.Stats().TablesReplaced.Load() > 0; got != (replaced && drained == nil) {
-		o.t.Errorf("replaced is %t, want %t", got, !got)
-	}
+	checkRows(o.t, s, o.def, "after the start", rows)
 	if n := s.Stats().LogCorruptions.Load(); n > 0 {
 		o.t.Errorf("%d commit log corruptions", n)
 	}
-	if !replaced {
-		return
+}
+
+// completeRestore opens a store after restore, which must have loaded nothing, and then follows the advice.
+func (o *offline) completeRestore(mem *vfstest.Mem) {
+	o.t.Helper()
+	s, err := o.open(mem)
+	must(o.t, err)
+	defer s.Close()
+	if s.CheckKeyComplete(o.def.ID, number(7)) == nil || s.TableStats()[0].Files > 0 || len(s.CorruptFiles()) > 0 {
+		o.t.Errorf("the table has the losses %v and %d SSTables", s.Losses(), s.TableStats()[0].Files)
 	}
-	c := everything(o.def)
-	c.Predicates = []row.Predicate{{Column: o.def.Column("v"), Values: [][]byte{number(2)}}}
-	if rowsOf(o.t, o.def, func() (row.Partitions, error) { return s.Read(c, Blocking) }, c) == "" {
+	if got := s.UnlistedSSTables(o.def.ID); !slices.Equal(got, []string{o.dir + "/nb-1-big-Data.db"}) {
+		o.t.Errorf("the unlisted SSTables are %v", got)
+	}
+	next := o.def.Emptied(schema.TableID{0xEE}, schema.TableID{})
+	must(o.t, s.SetSchema(schemaOf(next), 2))
+	must(o.t, s.Refresh(o.t.Context(), next.ID, transfer.ImportOptions{}))
+	checkRows(o.t, s, next, "after the refresh", "map[1:2]")
+	if got := s.UnlistedSSTables(next.ID); len(got) > 0 {
+		o.t.Errorf("%v are still unlisted", got)
+	}
+	c := everything(next)
+	c.Predicates = []row.Predicate{{Column: next.Column("v"), Values: [][]byte{number(2)}}}
+	if rowsOf(o.t, next, func() (row.Partitions, error) { return s.Read(c, Blocking) }, c) == "" {
 		o.t.Error("the index does not find the restored row")
 	}
 }
@@ -141,14 +145,10 @@ func TestOfflineRestore(t *testing.T) {
 	var images []*vfstest.Mem
 	s, err := o.open(vfstest.NewTraced(o.mem, nil, func(vfstest.Op) { images = append(images, o.mem.Crash(r)) }))
 	must(t, err)
-	if n := s.Stats().TablesReplaced.Load(); n != 1 {
-		t.Errorf("%d tables were replaced, want 1", n)
-	}
 	must(t, s.Close())
 	for _, image := range images {
-		o.check(image, "map[1:2]", true)
+		o.completeRestore(image)
 	}
-	o.check(o.mem, "map[1:2]", true)
 	o.remove("log", "")
 	o.wantRefusal("only after ctl drain") // a drain counts for one start
 }
@@ -156,8 +156,9 @@ func TestOfflineRestore(t *testing.T) {
 func TestOfflineRestoreOfCassandraFiles(t *testing.T) {
 	o := newOffline(t, true)
 	o.remove("saved", "Checksums.db")
+	o.remove(o.dir, "Digest.crc32") // it would pass for that of the SSTable with the same name
 	o.restore()
-	o.check(o.mem, "map[1:2]", true)
+	o.completeRestore(o.mem)
 }
 
 func TestRestoredPaxosStateIsLostForAllKeys(t *testing.T) {
@@ -179,95 +180,11 @@ func TestOfflineRestoreNeedsDrain(t *testing.T) {
 	o.wantRefusal("only after ctl drain")
 }
 
-func TestOfflineRestoreStopsAtIncompleteCopy(t *testing.T) {
-	for _, missing := range []string{"Data.db", "Index.db"} {
-		o := newOffline(t, true)
-		o.restore()
-		o.remove(o.dir, missing)
-		if missing == "Index.db" { // it can be rebuilt only from an intact Data.db
-			must(t, vfs.WriteFile(o.mem, o.dir+"/nb-1-big-Data.db", []byte("cut")))
-		}
-		o.wantRefusal("copy all its files again")
-		o.restore()
-		o.check(o.mem, "map[1:2]", true)
-	}
-}
-
 func TestDrainWithoutRestore(t *testing.T) {
 	for _, removed := range []string{"nothing", ".log", ""} {
 		o := newOffline(t, true)
 		o.remove("log", removed)
-		o.check(o.mem, "map[7:7 8:8]", false)
-	}
-}
-
-func TestTruncateAfterDrainIsNoRestore(t *testing.T) {
-	o := newOffline(t, false)
-	s, err := o.open(o.mem)
-	must(t, err)
-	must(t, s.Drain(context.Background()))
-	must(t, s.Truncate(context.Background(), o.def.ID))
-	must(t, s.Close())
-	o.check(o.mem, "map[]", false)
-}
-
-// replicatedCluster is a Cluster in which every table has other replicas.
-type replicatedCluster struct{ Standalone }
-
-func (replicatedCluster) IsReplicated(*schema.Table) bool { return true }
-
-// A table is stale after TRUNCATEs if and only if they precede a start that may have followed its restore. The test
-// cuts the power after every file system operation of the start and of the TRUNCATEs.
-func TestTruncateMissedDuringRestore(t *testing.T) {
-	for name, c := range map[string]struct {
-		operate func(*offline)
-		seconds int64 // from the start to the TRUNCATEs
-		isStale bool
-	}{
-		"no restore":     {func(*offline) {}, -1, false},
-		"same SSTables":  {func(o *offline) { o.remove("log", "") }, -1, true},
-		"other SSTables": {(*offline).restore, -1, true},
-		"later TRUNCATE": {func(o *offline) { o.remove("log", "") }, 1, false},
-	} {
-		o, r := newOffline(t, true), rand.New(rand.NewPCG(5, 6))
-		c.operate(o)
-		generations := []*schema.Table{o.def}
-		for i := range byte(2) {
-			id := types.TimeUUIDFromMicros((storeSecond+c.seconds)*1e6, [8]byte{i})
-			generations = append(generations, generations[i].Emptied(id, schema.TableID{}))
-		}
-		// run starts in one generation, and applies the later ones.
-		run := func(fs vfs.FS, first int, applying func(generation int)) {
-			opts := tiny(fs, commitlog.Group, rand.New(rand.NewPCG(1, 1)))
-			opts.Cluster = replicatedCluster{}
-			s, err := Open(opts, schemaOf(generations[first]), uint64(first+1))
-			must(t, err)
-			for i := first + 1; i < len(generations); i++ {
-				applying(i)
-				must(t, s.SetSchema(schemaOf(generations[i]), uint64(i+1)))
-				must(t, s.AwaitDrops(t.Context()))
-			}
-			if got := s.CheckComplete(everything(generations[2])) != nil; got != c.isStale {
-				t.Fatalf("%s, started in generation %d: stale is %t", name, first, got)
-			}
-			must(t, s.Close())
-		}
-		var mu sync.Mutex
-		images, applied := make([][]*vfstest.Mem, len(generations)), 0
-		run(vfstest.NewTraced(o.mem, nil, func(vfstest.Op) {
-			mu.Lock()
-			defer mu.Unlock()
-			images[applied] = append(images[applied], o.mem.Crash(r))
-		}), 0, func(generation int) {
-			mu.Lock()
-			defer mu.Unlock()
-			applied = generation
-		})
-		for generation, all := range images {
-			for _, image := range all {
-				run(image, generation, func(int) {})
-			}
-		}
+		o.check(o.mem, "map[7:7 8:8]")
 	}
 }
 
@@ -300,7 +217,7 @@ func TestRefreshAfterTruncateOfAddingRestore(t *testing.T) {
 		checkRows(t, s, next, fmt.Sprint("after crash ", i, " and a refresh"), "map[]")
 		all, err := s.Snapshots.List()
 		must(t, err)
-		all = slices.DeleteFunc(all, func(x snapshot.Info) bool { return !strings.HasPrefix(x.Tag, RefusedPrefix) })
+		all = slices.DeleteFunc(all, func(x snapshot.Info) bool { return !strings.HasPrefix(x.Tag, refusedPrefix) })
 		if len(all) != 1 {
 			t.Fatalf("after crash %d, the restore is in %v", i, all)
 		}
@@ -310,29 +227,8 @@ func TestRefreshAfterTruncateOfAddingRestore(t *testing.T) {
 	}
 }
 
-// An earlier attempt has left one of the snapshot's SSTables in the directory, where the drain has found it. Without it,
-// the restore would lack rows and tombstones.
-func TestOfflineRestoreIncludesUnlistedSSTable(t *testing.T) {
-	o := newOffline(t, false)
-	copySaved := func() {
-		o.each("saved", "", func(name string) {
-			copyFile(t, o.mem, "saved/"+name, o.dir+"/"+strings.Replace(name, "nb-", "nb-10", 1))
-		})
-	}
-	copySaved()
-	s, err := o.open(o.mem)
-	must(t, err)
-	must(t, s.Drain(t.Context()))
-	must(t, s.Close())
-	o.remove(o.dir, ".db")
-	copySaved()
-	snapshotOf(t, o.mem, "rest", 3)
-	o.each("rest", ".db", func(name string) { copyFile(t, o.mem, "rest/"+name, o.dir+"/"+name) })
-	o.check(o.mem, "map[1:2 3:4]", true)
-}
-
-// An incomplete copy that the drain has found is no restore, and must not stop the next start.
-func TestIncompleteCopyBeforeDrainIsNoRestore(t *testing.T) {
+// An incomplete copy must not stop the next start.
+func TestIncompleteCopyIsIgnored(t *testing.T) {
 	o := newOffline(t, false)
 	o.remove("saved", "Data.db")
 	o.each("saved", "", func(name string) {
@@ -342,5 +238,44 @@ func TestIncompleteCopyBeforeDrainIsNoRestore(t *testing.T) {
 	must(t, err)
 	must(t, s.Drain(t.Context()))
 	must(t, s.Close())
-	o.check(o.mem, "map[7:7 8:8]", false)
+	o.check(o.mem, "map[7:7 8:8]")
+}
+
+// A copy of the volume has kept SSTables that a compaction has replaced.
+func TestObsoleteSSTablesAreNoLoss(t *testing.T) {
+	o := newOffline(t, false)
+	must(t, o.mem.MkdirAll("old"))
+	o.each(o.dir, ".db", func(name string) { copyFile(t, o.mem, o.dir+"/"+name, "old/"+name) })
+	s, err := o.open(o.mem)
+	must(t, err)
+	must(t, s.Flush(t.Context(), o.def.ID))
+	must(t, s.Compact(t.Context(), o.def.ID))
+	must(t, s.Drain(t.Context()))
+	must(t, s.Close())
+	o.each("old", "", func(name string) { copyFile(t, o.mem, "old/"+name, o.dir+"/"+name) })
+
+	o.check(o.mem, "map[7:7 8:8]")
+	s, err = o.open(o.mem)
+	must(t, err)
+	defer s.Close()
+	if got := s.UnlistedSSTables(o.def.ID); !slices.Equal(got, []string{o.dir + "/nb-1-big-Data.db"}) {
+		t.Errorf("the unlisted SSTables are %v", got)
+	}
+	o.each("old", "", func(name string) { must(t, o.mem.Remove(o.dir+"/"+name)) })
+	if got := s.UnlistedSSTables(o.def.ID); len(got) > 0 {
+		t.Errorf("%v are still reported after their removal", got)
+	}
+}
+
+// CREATE TABLE WITH ID must not load what is in the directory, unchecked.
+func TestCreatedTableAdoptsNothing(t *testing.T) {
+	mem, def := vfstest.NewMem(), definition(t, 0, 864000)
+	snapshotOf(t, mem, tableDir("data/ks", def), 1)
+	s, err := Open(tiny(mem, commitlog.Group, rand.New(rand.NewPCG(1, 1))), schemaOf(), 1)
+	must(t, err)
+	defer s.Close()
+	must(t, s.SetSchema(schemaOf(def), 2))
+	checkRows(t, s, def, "after the CREATE", "map[]")
+	must(t, s.Refresh(t.Context(), def.ID, transfer.ImportOptions{}))
+	checkRows(t, s, def, "after the refresh", "map[1:2]")
 }

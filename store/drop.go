@@ -158,16 +158,14 @@ func (t *table) removeDropped(n *dropRecord) error {
 	return nil
 }
 
-// setAsideCopies deals with the SSTables that an operator has copied into the directories of a dropped table, and that
-// it has not loaded. The next generation does not load them by itself, because the TRUNCATE may be later than the
-// restore. own are the SSTables that are about to be removed with the table, and at is the time of the drop.
+// refusedPrefix begins the names of the snapshots that setAsideCopies creates.
+const refusedPrefix = "refused-"
+
+// setAsideCopies moves the SSTables that an operator has copied into the directories of a dropped table, and that it
+// has not loaded, into the snapshot refused-<at>. own are the SSTables that are about to be removed with the table, and
+// at is the time of the drop. It can be repeated after a crash.
 func (t *table) setAsideCopies(own []*sstable.Table, at time.Time) error {
-	def, log := t.def.Load(), t.store.opts.Log
 	if len(own) == 0 {
-		if t.truncated && t.isRestoring() {
-			log.Error("a table was truncated before its restored SSTables were loaded; load or remove them",
-				"dirs", t.dirs, "load_with", "ctl refresh "+def.Keyspace+" "+def.Name)
-		}
 		return nil
 	}
 	// The restore may include the table's own SSTables. A refresh would load the rest without their tombstones, so all
@@ -180,12 +178,26 @@ func (t *table) setAsideCopies(own []*sstable.Table, at time.Time) error {
 	for _, f := range own {
 		kept = append(kept, transfer.Location{Dir: f.Dir(), Descriptor: f.Descriptor()})
 	}
-	dirs, err := t.store.setAside(restored, kept, at)
-	if err == nil {
-		log.Error("a truncated or dropped table had SSTables that it had not loaded; they are now in a snapshot, "+
-			"together with its own; to restore them, copy them again", "table", def.QualifiedName(), "dirs", dirs)
+	tag := fmt.Sprintf("%s%d", refusedPrefix, at.UnixMilli())
+	for _, x := range slices.Concat(restored, kept) {
+		err := t.store.Snapshots.catalog.AddFiles(x.Dir, tag, func(dir string) error {
+			return transfer.Link(t.store.opts.FS, x, transfer.Location{Dir: dir, Descriptor: x.Descriptor}, false)
+		})
+		if err != nil {
+			return err
+		}
 	}
-	return err
+	// The originals go only now that all links are durable, so that a crash cannot leave the operator without a
+	// complete copy.
+	for _, x := range restored {
+		if err := transfer.Remove(t.store.opts.FS, x); err != nil {
+			return err
+		}
+	}
+	t.store.opts.Log.Error("a truncated or dropped table had SSTables that it had not loaded; they are now in a "+
+		"snapshot, together with its own; to restore them, copy them again",
+		"table", t.def.Load().QualifiedName(), "snapshot", tag)
+	return nil
 }
 
 // snapshotDropped flushes a dropped table's memtables and takes its automatic snapshot, if that is enabled. It returns

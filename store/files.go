@@ -47,12 +47,8 @@ func (t *table) openFiles(epoch uint64, unknown unknownGeneration) error {
 	}
 	others := t.directory.others(t.id)
 	isFirst := !shared && len(others) == 0 && t.id == t.def.Load().PublicID()
-	t.manifest.adopts = t.manifest.adopts || (isFirst && !stored)
-	if !stored {
-		if err := t.recordMissedTruncate(others); err != nil {
-			return err
-		}
-	}
+	// A table that is created now starts empty, even if CREATE TABLE WITH ID leads to a directory with SSTables.
+	t.manifest.adopts = t.manifest.adopts || (isFirst && !stored && unknown == unknownMayBeLost)
 	if shared && !stored && !t.manifest.adopts && unknown == unknownIsNew {
 		return nil // all that is there belongs to a retired table, which may still be writing its snapshot
 	}
@@ -67,6 +63,9 @@ func (t *table) openFiles(epoch uint64, unknown unknownGeneration) error {
 	defer func() { t.releaseFiles(files) }()
 	for _, dir := range t.dirs {
 		if err := t.skipSequencesOfBackups(dir); err != nil {
+			return err
+		}
+		if err := t.removeRemains(dir); err != nil {
 			return err
 		}
 		sets, incomplete, err := sstable.List(s.opts.FS, dir)
@@ -91,7 +90,7 @@ func (t *table) openFiles(epoch uint64, unknown unknownGeneration) error {
 			t.skipSequence(d)
 			switch {
 			case isOthers(d) && !t.manifest.lists(d):
-			case t.manifest.mayBelong(d):
+			case t.manifest.adopts || t.manifest.lists(d):
 				candidates = append(candidates, d)
 			default:
 				unlisted = append(unlisted, transfer.Location{Dir: dir, Descriptor: d})
@@ -108,28 +107,14 @@ func (t *table) openFiles(epoch uint64, unknown unknownGeneration) error {
 			return err
 		}
 	}
-	// A restore consists of all SSTables in the directories. One that was there before the drain may be from the same
-	// snapshot, and have the tombstones for the others.
-	isRestored := t.manifest.showsRestore(files)
-	for _, x := range unlisted {
-		dir, d := x.Dir, x.Descriptor
-		if !isRestored {
-			t.warnOfUnlisted(dir, d)
-			continue
-		}
-		if err := checkNameIsFree(files, dir, d); err != nil {
-			return err
-		}
-		f, err := t.openOrReplaceUnreadable(dir, d, s.opts.created(dir+"/"+d.File(sstable.Data)))
-		if err != nil {
-			return err
-		}
-		files = append(files, f)
-	}
 	own, err := t.manifest.reconcile(files)
 	if err != nil {
 		return err
 	}
+	for _, f := range withoutFiles(files, own) { // it has overwritten a listed SSTable
+		unlisted = append(unlisted, transfer.Location{Dir: f.Dir(), Descriptor: f.Descriptor()})
+	}
+	t.noteUnlisted(unlisted)
 	t.replaceView(func(v *view) *view { return &view{active: v.active, files: own} })
 	if !file.Loss.IsZero() {
 		t.publishLoss()
@@ -139,12 +124,32 @@ func (t *table) openFiles(epoch uint64, unknown unknownGeneration) error {
 	}
 	// These SSTables are the table's if its manifest was lost, and otherwise they have truncated rows. Loading them
 	// could resurrect rows, and ignoring them could hide writes.
-	hasUnknown := !stored && len(unlisted) > 0 && !isRestored && unknown == unknownMayBeLost
+	hasUnknown := !stored && len(unlisted) > 0 && unknown == unknownMayBeLost
 	// A corrupt manifest may have had a loss, or SSTables that are missing.
 	if hasUnknown || t.manifest.wasCorrupt {
 		return t.recordLoss(Loss{Missing: []token.Range{token.Whole()}})
 	}
 	return nil
+}
+
+// removeRemains removes the files in dir that remain of listed SSTables after "rm *.db", such as TOC.txt. Those
+// SSTables are missing, and would otherwise count as corrupt.
+func (t *table) removeRemains(dir string) error {
+	fsys := t.store.opts.FS
+	names, err := sstable.Leftovers(fsys, dir)
+	names = slices.DeleteFunc(names, func(name string) bool {
+		d, _, _ := sstable.ParseFile(name)
+		return !t.manifest.lists(d)
+	})
+	if err != nil || len(names) == 0 {
+		return err
+	}
+	for _, name := range names {
+		if err := fsys.Remove(dir + "/" + name); err != nil {
+			return err
+		}
+	}
+	return fsys.SyncDir(dir)
 }
 
 // renewCounterIDIfNewer takes a new counter ID if an unlisted SSTable of a counter table has a number that the manifest

@@ -15,6 +15,7 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/lock"
 	"helenus/store/sstable"
+	"helenus/store/transfer"
 )
 
 // To the store, a TRUNCATE drops one table and creates another; see schema.Table.FirstID. Both use the same
@@ -28,6 +29,7 @@ type tableDirectory struct {
 	// transactions has the counters of txnIDs, by kind. With counters of their own, two generations that flush in the
 	// same microsecond would write and remove one transaction log, and the node would refuse writes.
 	transactions [2]atomic.Uint32
+	unlisted     atomic.Pointer[[]transfer.Location] // see UnlistedSSTables; nil if there were none
 
 	// mu is held while the directories are created or removed. It guards the fields below.
 	mu      lock.Mutex
@@ -79,15 +81,6 @@ func (d *tableDirectory) others(self schema.TableID) map[schema.TableID]manifest
 		}
 	}
 	return files
-}
-
-// hasFailedDrop reports whether the directories still have SSTables that this process should have removed with another
-// table than self. The caller has waited for the pending drops.
-func (d *tableDirectory) hasFailedDrop(self schema.TableID) bool {
-	d.mu.Lock()
-	hadDrop := d.hadDrop
-	d.mu.Unlock()
-	return hadDrop && d.hasOthersSSTables(self)
 }
 
 // hasOthersSSTables reports whether another table in the directories lists any SSTable.

@@ -184,20 +184,8 @@ func TestRefreshAfterFailedSnapshot(t *testing.T) {
 		t.Errorf("the refresh returned %v", err)
 	}
 	checkRows(t, s, next, "after the refresh", "map[]")
-	if dirs, _ := s.SetAsideUnknown(t.Context(), next.ID); len(dirs) > 0 {
-		t.Errorf("a part of the backup was moved to %v", dirs)
-	}
 	must(t, s.Import(t.Context(), next.ID, []string{"backup"}, transfer.ImportOptions{}))
 	checkRows(t, s, next, "after the import", "map[7:8 8:9 9:10]")
-
-	// The next start would remove the SSTables of an offline restore that have the old names.
-	if err := s.Drain(t.Context()); !strings.Contains(fmt.Sprint(err), "restart the node") {
-		t.Errorf("the drain returned %v", err)
-	}
-	must(t, s.Close())
-	s = reopen(t, mem, next, 2)
-	must(t, s.Drain(t.Context()))
-	must(t, s.Close())
 }
 
 // A backup or a stream can hold SSTables long after their TRUNCATE, also those that a compaction has replaced. Whenever
@@ -273,7 +261,7 @@ func TestRefreshOfCopyFromBeforeTruncate(t *testing.T) {
 
 	all, err := s.Snapshots.List()
 	must(t, err)
-	if len(all) != 1 || !strings.HasPrefix(all[0].Tag, RefusedPrefix) {
+	if len(all) != 1 || !strings.HasPrefix(all[0].Tag, refusedPrefix) {
 		t.Fatalf("the table has the snapshots %v", all)
 	}
 	importSnapshot(t, s, next, all[0])

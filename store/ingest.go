@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"slices"
 	"strconv"
-	"time"
 
 	"helenus"
 	"helenus/internal/assert"
@@ -438,8 +437,8 @@ func (s *Store) ImportBytes(dirs []string) (n int64) {
 	return n
 }
 
-// Refresh adds SSTables that an operator has copied into the table's own directories while the node was running. It
-// uses only Admit of the options.
+// Refresh adds SSTables that an operator has copied into the table's own directories. It uses only
+// Admit of the options.
 func (s *Store) Refresh(ctx context.Context, id schema.TableID, o transfer.ImportOptions) error {
 	t := s.table(id)
 	if t == nil {
@@ -463,47 +462,6 @@ func (t *table) refresh(ctx context.Context, o transfer.ImportOptions) error {
 		return err
 	}
 	return t.importSSTables(ctx, transfer.Batches(t.store.opts.FS, sets), false, o)
-}
-
-// RefusedPrefix begins the names of the snapshots that SetAsideUnknown creates.
-const RefusedPrefix = "refused-"
-
-// SetAsideUnknown moves the SSTables that Refresh would add into a snapshot named refused-<ms>, and returns its
-// directories. It returns none if there are no such SSTables.
-func (s *Store) SetAsideUnknown(ctx context.Context, id schema.TableID) (dirs []string, err error) {
-	t := s.table(id)
-	if t == nil {
-		return nil, nil // the table was dropped, so no start will load them
-	}
-	sets, err := t.copiedSSTables(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return s.setAside(sets, nil, s.opts.Now())
-}
-
-// setAside puts SSTables into the snapshot refused-<at>, and returns its directories. It removes the originals of
-// moved, and leaves those of kept. It can be repeated after a crash.
-func (s *Store) setAside(moved, kept []transfer.Location, at time.Time) (dirs []string, err error) {
-	tag := fmt.Sprintf("%s%d", RefusedPrefix, at.UnixMilli())
-	for _, x := range slices.Concat(moved, kept) {
-		err := s.Snapshots.catalog.AddFiles(x.Dir, tag, func(dir string) error {
-			dirs = append(dirs, dir)
-			return transfer.Link(s.opts.FS, x, transfer.Location{Dir: dir, Descriptor: x.Descriptor}, false)
-		})
-		if err != nil {
-			return nil, err
-		}
-	}
-	// The originals go only now that all links are durable, so that a crash cannot leave the operator without a
-	// complete copy.
-	for _, x := range moved {
-		if err := transfer.Remove(s.opts.FS, x); err != nil {
-			return nil, err
-		}
-	}
-	slices.Sort(dirs)
-	return slices.Compact(dirs), nil
 }
 
 // copiedSSTables returns all SSTables that an operator has copied into the table's directories. It fails if it cannot

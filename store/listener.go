@@ -99,8 +99,6 @@ type Cluster interface {
 	// LatestRepair returns the latest repair time of a table that is recorded, or that a running repair may record, in
 	// Unix seconds.
 	LatestRepair(schema.TableID) int64
-	// IsReplicated reports whether other nodes have replicas of a table's rows too.
-	IsReplicated(t *schema.Table) bool
 }
 
 // Standalone is the Cluster of a Store that has no other replicas. It purges after gc_grace_seconds.
@@ -128,6 +126,3 @@ func (Standalone) Level() meta.Level { return meta.CurrentLevel }
 
 // LatestRepair implements Cluster.
 func (Standalone) LatestRepair(schema.TableID) int64 { return 0 }
-
-// IsReplicated implements Cluster.
-func (Standalone) IsReplicated(*schema.Table) bool { return false }

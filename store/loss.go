@@ -18,18 +18,15 @@ type Loss struct {
 	// Missing are the ranges in which SSTables, or partitions of them, are gone. What remains may include rows whose
 	// tombstones were lost here and purged elsewhere. Nothing may read it, and a Refetch replaces it.
 	Missing []token.Range `cbor:",omitzero"`
-	// Stale are the ranges in which recent writes are gone, with commit log records or by a restore. What remains is
-	// merely out of date, because no replica has purged their tombstones. Repair may read it, and ends the loss.
+	// Stale are the ranges in which recent writes are gone with commit log records. What remains is merely out of
+	// date, because no replica has purged their tombstones. Repair may read it, and ends the loss.
 	Stale []token.Range `cbor:",omitzero"`
 	// StaleAt is the time that a repair time must exceed to end the loss in Stale, in Unix seconds.
 	StaleAt int64 `cbor:",omitzero"`
-	// Emptied is set while the table waits for the offline restore that has replaced its SSTables. It is stale
-	// everywhere until then, whatever is repaired.
-	Emptied bool `cbor:",omitzero"`
 }
 
 // IsZero reports whether nothing is lost.
-func (l Loss) IsZero() bool { return len(l.Missing) == 0 && len(l.Stale) == 0 && !l.Emptied }
+func (l Loss) IsZero() bool { return len(l.Missing) == 0 && len(l.Stale) == 0 }
 
 // TableLoss is the Loss of one table.
 type TableLoss struct {
@@ -188,9 +185,6 @@ func (t *table) changeLoss(change func(*Loss)) error {
 func (t *table) publishLoss() {
 	file, _ := t.manifest.current()
 	loss := file.Loss
-	if loss.Emptied {
-		loss.Stale = []token.Range{token.Whole()}
-	}
 	if r := t.refetch.Load(); r != nil {
 		loss.Missing = token.Normalize(slices.Concat(loss.Missing, r.Ranges))
 	}

@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"math/rand/v2"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -28,8 +27,6 @@ import (
 
 // purgingCluster has other replicas, which may have purged any tombstone.
 type purgingCluster struct{ Standalone }
-
-func (purgingCluster) IsReplicated(*schema.Table) bool { return true }
 
 // lossTrial does random things to a replicaPair. Unlike TestLostSSTablesAreRefetched, it lets damage accumulate, leaves
 // corruption undetected, and interrupts refetches.
@@ -75,7 +72,6 @@ func (x *lossTrial) start() {
 			x.note("the start fails")
 			continue
 		}
-		named := regexp.MustCompile(`but (\S+) is incomplete or corrupt`).FindStringSubmatch(fmt.Sprint(err))
 		if strings.Contains(fmt.Sprint(err), "empty the directory") {
 			x.note("empty the commit log directory as advised")
 			x.remove(slices.DeleteFunc(everyFile(x.t, x.mem, "log"), func(name string) bool {
@@ -83,25 +79,10 @@ func (x *lossTrial) start() {
 			})...)
 			continue
 		}
-		if named == nil {
-			must(x.t, err)
-			x.store = s
-			must(x.t, s.AwaitDrops(x.t.Context()))
-			x.refuseRestore()
-			return
-		}
-		d, _, _ := sstable.ParseFile(path.Base(named[1]))
-		x.note("remove %s as advised", named[1])
-		x.remove(x.filesOf(transfer.Location{Dir: path.Dir(named[1]), Descriptor: d})...)
-	}
-}
-
-// refuseRestore does what a node does if the SSTables of an offline restore are too old.
-func (x *lossTrial) refuseRestore() {
-	if x.store.IsRestoring(x.def.ID) {
-		must(x.t, x.store.EndRestore(x.t.Context(), x.def.ID, false))
-		_, err := x.store.SetAsideUnknown(x.t.Context(), x.def.ID)
-		x.note("refuse the restore: %v", err)
+		must(x.t, err)
+		x.store = s
+		must(x.t, s.AwaitDrops(x.t.Context()))
+		return
 	}
 }
 
@@ -326,7 +307,7 @@ func (x *lossTrial) snapshot(truncates bool) {
 	taken, err := x.store.Snapshots.List()
 	must(x.t, err)
 	for _, one := range taken {
-		if strings.HasPrefix(one.Tag, RefusedPrefix) {
+		if strings.HasPrefix(one.Tag, refusedPrefix) {
 			continue // it has the SSTables that the table did not accept as its own, such as old copies
 		}
 		x.checkSnapshot(one)

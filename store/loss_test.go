@@ -344,7 +344,7 @@ func TestLossEndsOnlyOnPurpose(t *testing.T) {
 				}
 				must(t, s.Close())
 			}
-			o.check(o.mem, map[string]string{"accept": "map[1:1 7:7]", "truncate": "map[]"}[name], false)
+			o.check(o.mem, map[string]string{"accept": "map[1:1 7:7]", "truncate": "map[]"}[name])
 		})
 	}
 }
@@ -365,7 +365,7 @@ func TestManifestWithoutIntactCopyIsALoss(t *testing.T) {
 	must(t, err)
 	must(t, s.AcceptLoss(t.Context(), o.def.ID))
 	must(t, s.Close())
-	o.check(o.mem, "map[7:7 8:8]", false)
+	o.check(o.mem, "map[7:7 8:8]")
 }
 
 // A copy that cannot be written must not stay behind, because it would take the place of a lost first copy.
@@ -397,7 +397,7 @@ func TestReusedLogPositionsAreReplayed(t *testing.T) {
 	must(t, err)
 	must(t, put(t, s, o.def, 9, 9))
 	must(t, s.Close())
-	o.check(o.mem, "map[7:7 8:8 9:9]", false)
+	o.check(o.mem, "map[7:7 8:8 9:9]")
 }
 
 // The commit log cannot record a flush, and an operator then purges the tombstone of a row that the log still has.
@@ -461,7 +461,7 @@ func TestStaleTableHasNoBaseBackup(t *testing.T) {
 }
 
 // The node is killed after it has changed its own SSTables since a drain.
-func TestCompactionAfterDrainIsNoRestore(t *testing.T) {
+func TestCompactionAfterDrainIsNoLoss(t *testing.T) {
 	o := newOffline(t, false)
 	s, err := o.open(o.mem)
 	must(t, err)
@@ -469,7 +469,7 @@ func TestCompactionAfterDrainIsNoRestore(t *testing.T) {
 	must(t, s.Compact(t.Context(), o.def.ID))
 	image := o.mem.CrashNone()
 	must(t, s.Close())
-	o.check(image, "map[7:7 8:8]", false)
+	o.check(image, "map[7:7 8:8]")
 }
 
 // An SSTable that was copied in is not loaded by a restart, with or without a drain, and is not deleted.
@@ -483,7 +483,7 @@ func TestUnlistedSSTableIsLeftAlone(t *testing.T) {
 		must(t, err)
 		must(t, s.Drain(t.Context()))
 		must(t, s.Close())
-		o.check(o.mem, "map[7:7 8:8]", false)
+		o.check(o.mem, "map[7:7 8:8]")
 	}
 	_, err := o.mem.Stat(o.dir + "/nb-101-big-Data.db")
 	must(t, err)

@@ -44,14 +44,7 @@ type manifestFile struct {
 	// Flushed is the commit log position up to which replay skips the table's records. The log's own markers say the
 	// same, but may be rolled back with it, or fail to be written. A row would then return if its tombstone is purged.
 	Flushed commitlog.Position `cbor:",omitzero"`
-	// Unlisted are the other SSTables that the directories held at the last drain. They do not show a restore.
-	Unlisted []string `cbor:",omitzero"`
-	// Restored is set while the SSTables that are not listed are an offline restore that has yet to be loaded.
-	Restored bool `cbor:",omitzero"`
-	// RestoreMillis is the Unix millisecond of the last start that may have followed an offline restore, or 0. See
-	// recordMissedTruncate.
-	RestoreMillis int64 `cbor:",omitzero"`
-	Loss          Loss  `cbor:",omitzero"`
+	Loss    Loss               `cbor:",omitzero"`
 
 	// The remaining fields describe a table that the schema no longer has; see findRetiredManifests.
 	Directory string         // see tableDirectory.name
@@ -101,8 +94,6 @@ type manifest struct {
 	adopts bool
 	// wasCorrupt is set if the table had a manifest, and no copy of it is intact.
 	wasCorrupt bool
-	// foundRestore is set if the table was opened without the SSTables of an offline restore; see recordRestore.
-	foundRestore bool
 
 	mu     lock.Mutex // guards the fields below; held while the file is written
 	file   manifestFile
@@ -387,39 +378,11 @@ func (o *Options) syncManifests() error {
 	return nil
 }
 
-// mayBelong reports whether an SSTable in the table's directories may be part of the table, judging by its name.
-func (m *manifest) mayBelong(d sstable.Descriptor) bool {
-	file, _ := m.current()
-	_, listed := file.SSTables[d.String()]
-	mayBeRestored := m.wasDrained() && !slices.Contains(file.Unlisted, d.String())
-	return m.adopts || listed || mayBeRestored
-}
-
-// wasDrained reports whether an operator may have replaced the table's SSTables since a drain. A generation that began
-// after the drain does not know which files were there before, and which of them were refused.
-func (m *manifest) wasDrained() bool {
-	drain := m.t.store.dirs.drain
-	_, recorded := drain[m.t.id]
-	return recorded || (drain != nil && m.t.id == m.t.def.Load().PublicID())
-}
-
 // reconcile compares the manifest with the SSTables that were found when the table was opened. It returns those that
-// belong to the table, and records the loss of the listed ones that are missing.
-//
-// All of them belong to it if the manifest adopts them. If an operator has put in other SSTables since a drain, it
-// changes nothing, and leaves the rest to recordRestore.
+// belong to the table, and records the loss of the listed ones that are missing or overwritten.
 func (m *manifest) reconcile(found []*sstable.Table) (own []*sstable.Table, err error) {
 	t := m.t
 	file, _ := m.current()
-	if m.showsRestore(found) {
-		if err := checkRestored(found); err != nil {
-			return nil, err
-		}
-		if t.store.opts.Cluster.Level() > 0 {
-			m.foundRestore = true
-			return t.store.dirs.drain[t.id].keptByRestore(found), nil
-		}
-	}
 	entries := make(map[string]manifestEntry, len(found))
 	for _, f := range found {
 		name := f.Descriptor().String()
@@ -429,7 +392,6 @@ func (m *manifest) reconcile(found []*sstable.Table) (own []*sstable.Table, err 
 		case listed && e.describes(f):
 			entries[name] = e
 		default:
-			t.warnOfUnlisted(f.Dir(), f.Descriptor())
 			continue
 		}
 		own = append(own, f)
@@ -450,24 +412,4 @@ func (m *manifest) reconcile(found []*sstable.Table) (own []*sstable.Table, err 
 		return own, nil
 	}
 	return own, m.update(func(file *manifestFile) { file.SSTables = entries })
-}
-
-// showsRestore reports whether an operator has put some of the given SSTables in since a drain. Those that the store has
-// listed itself do not count, although the record of the drain lacks them if the node was killed after a compaction.
-func (m *manifest) showsRestore(files []*sstable.Table) bool {
-	file, stored := m.current()
-	mayBeForeign := func(f *sstable.Table) bool {
-		e, listed := file.SSTables[f.Descriptor().String()]
-		return !listed || f.Unreadable() || !e.describes(f)
-	}
-	if stored && !slices.ContainsFunc(files, mayBeForeign) {
-		return false
-	}
-	return m.wasDrained() && m.t.store.dirs.drain[m.t.id].showRestore(files)
-}
-
-func (t *table) warnOfUnlisted(dir string, d sstable.Descriptor) {
-	def := t.def.Load()
-	t.store.opts.Log.Warn("ignoring an SSTable that was copied into a table's directory; load it or remove it",
-		"file", dir+"/"+d.File(sstable.Data), "load_with", "ctl refresh "+def.Keyspace+" "+def.Name)
 }

@@ -11,15 +11,12 @@ import (
 	"helenus/store/transfer"
 )
 
-// wantRefreshRefused checks that a refresh fails with some words, and that no part of the copy is set aside either.
+// wantRefreshRefused checks that a refresh fails with some words.
 func wantRefreshRefused(t *testing.T, s *Store, def *schema.Table, words string) {
 	t.Helper()
 	err := s.Refresh(t.Context(), def.ID, transfer.ImportOptions{})
 	if err == nil || !strings.Contains(err.Error(), words) {
 		t.Fatalf("the refresh returned %v and left the rows %v, want an error with %q", err, values(t, s, def), words)
-	}
-	if dirs, _ := s.SetAsideUnknown(t.Context(), def.ID); len(dirs) > 0 {
-		t.Errorf("a part of the backup was moved to %v", dirs)
 	}
 }
 

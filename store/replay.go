@@ -77,7 +77,7 @@ func (s *Store) replay() error {
 
 // isLogUnneeded reports whether the store was drained, so that whatever is missing from its log was flushed.
 func (s *Store) isLogUnneeded(stats *commitlog.ReplayStats) bool {
-	return s.dirs.drain != nil && stats.Records == 0
+	return s.dirs.drained && stats.Records == 0
 }
 
 // onLogCorruption records the loss of commit log records. The log reports it only once, so after a start that fails or

@@ -15,8 +15,6 @@ type Stats struct {
 	AbortedCompactions                  atomic.Uint64
 	// LogCorruptions counts the parts of the commit log that held acknowledged writes but could not be replayed.
 	LogCorruptions atomic.Uint64
-	// TablesReplaced counts the tables whose SSTables this Open found replaced; see Store.Replaced.
-	TablesReplaced atomic.Uint64
 }
 
 // Stats returns the live counters.

@@ -175,8 +175,6 @@ type Store struct {
 
 	counterID counterID
 
-	drained atomic.Bool // Drain has succeeded
-
 	memory          memtableMemory
 	appliers        appliers
 	flusher         flusher
@@ -299,15 +297,11 @@ func (s *Store) openAll() error {
 	if err := s.findRetiredManifests(s.tables.Load().schema); err != nil {
 		return err
 	}
-	replaced, err := s.openTables()
-	if err != nil {
+	if err := s.openTables(); err != nil {
 		return err
 	}
 	if err := s.storeManifests(s.sortedTables()); err != nil {
 		return err
-	}
-	if err := s.dateRestores(); err != nil {
-		return fmt.Errorf("store: record an offline restore: %w", err)
 	}
 	notes, err := s.drops.openDropped(s.tables.Load())
 	if err != nil {
@@ -328,7 +322,7 @@ func (s *Store) openAll() error {
 	if err := s.replay(); err != nil {
 		return err
 	}
-	if err := s.endDrain(replaced); err != nil {
+	if err := s.endDrain(); err != nil {
 		return err
 	}
 	s.LoadMeter.start()
@@ -360,12 +354,7 @@ func (s *Store) Close() error {
 	s.stop()
 	s.memory.close()
 	s.run.Wait()
-	var err error
-	if s.drained.Load() {
-		// A TRUNCATE, or a compaction that an operator requested, may have changed the SSTables since the drain.
-		err = s.recordDrain()
-	}
-	return errors.Join(err, s.closeParts())
+	return s.closeParts()
 }
 
 // closeParts waits for flushes, truncations and compactions that are running. It closes the

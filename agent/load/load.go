@@ -44,8 +44,6 @@ type loadSpec struct {
 	staged           bool   // the load is into the table's staged copy
 	version          string // see report.LoadPlan; empty if nothing is added
 	bringBackDeleted bool
-	// isRestore is set for an offline restore. The table may then have views, which have their own restores.
-	isRestore bool
 }
 
 // load is one command's part in a load, on the node that stages its SSTables.
@@ -106,7 +104,7 @@ func (a *Loader) loadTarget(ctx context.Context, spec loadSpec, planned meta.Epo
 	if l.state.Node(a.opts.Members.Self()) == nil {
 		return l, a.opts.Members.ErrNotMember()
 	}
-	if l.def, err = a.tableOf(spec); err != nil {
+	if l.def, err = a.loadTable(spec.keyspace, spec.table, spec.staged); err != nil {
 		return l, err
 	}
 	l.placement = l.state.Placement(spec.keyspace)
@@ -117,14 +115,6 @@ func (a *Loader) loadTarget(ctx context.Context, spec loadSpec, planned meta.Epo
 	}
 	l.planned = cmp.Or(planned, l.state.Epoch)
 	return l, nil
-}
-
-// tableOf returns the table that a load adds its SSTables to.
-func (a *Loader) tableOf(spec loadSpec) (*schema.Table, error) {
-	if spec.isRestore {
-		return a.opts.Tables.Table(spec.keyspace, spec.table)
-	}
-	return a.loadTable(spec.keyspace, spec.table, spec.staged)
 }
 
 func errReplicasChanged() error {
@@ -279,10 +269,6 @@ func (a *Loader) route(ctx context.Context, x *load, staged *transfer.Staging, a
 		if owned || err != nil {
 			return to, err
 		}
-		// The other replicas refuse a table with views, even from an offline restore.
-		if _, err := a.importTable(x.keyspace, x.table); err != nil {
-			return to, err
-		}
 	}
 	to.nodes, to.ranges, err = a.replicas(to.loadTarget)
 	return to, err
@@ -374,11 +360,10 @@ func (a *Loader) endLoads(ctx context.Context, r report.LoadEndRequest) (report.
 	return report.Empty{}, a.endLoad(ctx, t, uploadName(r.Load))
 }
 
-// Controllers returns the controllers that finish loads, and those that decide when their tables purge.
+// Controllers returns the controllers that decide when tables purge after a load.
 func (a *Loader) Controllers() []job.Controller {
 	isIdle := func(s *meta.State) bool { return s.NextResumption() == meta.Never }
 	return []job.Controller{
-		{Kind: "offline restore", OnNode: a.loadRestores},
 		{Kind: "resume purging", OnLeader: a.resumePurging, Interval: resumeInterval, Idle: isIdle},
 	}
 }
@@ -495,7 +480,7 @@ func (a *Loader) ingestLoaded(l loadTarget, age transfer.Age, ingest func() erro
 	}
 	err := a.opts.Replica.AsWrite(l.planned, l.def, func() error {
 		// The table may have got a view meanwhile. If it gets one after this check, the build waits for AsWrite.
-		t, err := a.tableOf(l.loadSpec)
+		t, err := a.loadTable(l.keyspace, l.table, l.staged)
 		if err != nil {
 			return err
 		}

@@ -1,10 +1,10 @@
 // Package load adds an operator's SSTables to a table, and has the controllers that decide when the table purges
 // tombstones again.
 //
-// The SSTables are first staged and checked on one node: as an upload of ctl load, or from its own disk by ctl import or
-// ctl refresh. That node then records the load in the metadata, and has each replica fetch its ranges by streaming. An
-// operator can often reach only one admin port, because the others listen on loopback or lie behind ssh, so ctl load does
-// not send to the replicas itself.
+// The SSTables are first staged and checked on one node: as an upload of ctl load, or from its own disk by ctl import
+// or ctl refresh. That node then records the load in the metadata, and has each replica fetch its ranges by streaming.
+// An operator can often reach only one admin port, because the others listen on loopback or lie behind ssh, so ctl load
+// does not send to the replicas itself.
 package load
 
 import (

@@ -5,14 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"strings"
 
 	"helenus"
 	"helenus/agent/job"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/schema"
-	"helenus/internal/meta"
-	"helenus/internal/vfs"
 	"helenus/store/transfer"
 )
 
@@ -77,67 +74,8 @@ func (a *Loader) refresh(ctx context.Context, r report.RefreshRequest) (report.E
 		return report.Empty{}, err
 	}
 	defer a.refreshing.Unlock()
-	return report.Empty{}, a.refreshLocked(ctx, t, r.BringBackDeleted)
-}
-
-// loadRestores refreshes the tables that were restored while this node was stopped. It fails if one must be tried again.
-func (a *Loader) loadRestores(ctx context.Context, _ *meta.State) error {
-	if err := a.refreshing.LockContext(ctx); err != nil {
-		return err
-	}
-	defer a.refreshing.Unlock()
-	var errs []error
-	for _, t := range a.opts.Store.Restores() {
-		switch err := a.refreshLocked(ctx, t, false); {
-		case err == nil:
-			a.opts.Log.Info("loaded restored SSTables", "table", t.QualifiedName())
-		case a.opts.Store.IsRestoring(t.ID):
-			errs = append(errs, fmt.Errorf("load the restored SSTables of %s: %w", t.QualifiedName(), err))
-		default:
-			a.opts.Log.Error("cannot load restored SSTables; run ctl recover", "table", t.QualifiedName(), "error", err)
-		}
-	}
-	return errors.Join(errs...)
-}
-
-// refreshLocked imports the SSTables that were placed in the table's own directory, and so ends an offline restore. If
-// they are refused, it moves them away, because a later refresh or start could load them with others.
-func (a *Loader) refreshLocked(ctx context.Context, t *schema.Table, bringBackDeleted bool) error {
-	x := a.localLoad(t, bringBackDeleted)
-	x.isRestore = a.opts.Store.IsRestoring(t.ID)
-	refusal := a.loadLocalFiles(ctx, t, x, transfer.ImportOptions{},
+	return report.Empty{}, a.loadLocalFiles(ctx, t, a.localLoad(t, r.BringBackDeleted), transfer.ImportOptions{},
 		func(o transfer.ImportOptions) error { return a.opts.Store.Refresh(ctx, t.ID, o) })
-	if x.isRestore {
-		if refusal != nil && (ctx.Err() != nil || !x.isFinal(refusal)) {
-			return refusal
-		}
-		// This precedes the move. After a crash, the node would otherwise load the SSTables that were not moved yet.
-		if err := a.opts.Store.EndRestore(ctx, t.ID, refusal == nil); err != nil {
-			return errors.Join(refusal, err)
-		}
-	}
-	if refusal == nil {
-		return nil
-	}
-	dirs, err := a.opts.Store.SetAsideUnknown(context.WithoutCancel(ctx), t.ID)
-	switch {
-	case err != nil:
-		return report.Errorf(report.KindOf(refusal), "%v. Remove the new SSTables from the table's directory; moving "+
-			"them failed: %v", refusal, err)
-	case len(dirs) > 0:
-		return report.Errorf(report.KindOf(refusal), "%v. The new SSTables were moved to %s so that the next start "+
-			"does not load them; to try again, use ctl import or ctl load from there",
-			refusal, strings.Join(dirs, " and "))
-	}
-	return refusal
-}
-
-// isFinal reports whether an error of the load is about its SSTables, and not about the state of the node or the
-// cluster, so that no retry would help. The store's checks of the SSTables precede the record of the load, and their
-// errors have no kind.
-func (x *load) isFinal(err error) bool {
-	kind := report.KindOf(err)
-	return kind == report.Invalid || (kind == report.Internal && !x.began && !vfs.ResourceExhausted(err))
 }
 
 // importTable returns the table to import into. It must have no views, unless ctl migrate is loading it, which

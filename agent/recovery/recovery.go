@@ -72,8 +72,6 @@ type damage struct {
 	// refetch are the ranges in which SSTables are missing or corrupt.
 	refetch []token.Range
 	stale   bool // recent writes are missing
-	// restoring is set while the SSTables of an offline restore are not loaded.
-	restoring bool
 	// alone is set if this node is the only replica of some of the affected ranges.
 	alone bool
 	// down is another replica of the affected ranges that is down, or nil.
@@ -92,8 +90,7 @@ func (r *Recovery) survey(s *meta.State, keyspace string) (out []damage) {
 		}
 		for _, t := range ks.SortedTables() {
 			d := damage{table: t, refetch: r.opts.Store.RangesToRefetch(t.ID), stale: len(stale[t.ID]) > 0}
-			d.restoring = r.opts.Store.IsRestoring(t.ID)
-			if len(d.refetch) > 0 || d.stale || d.restoring {
+			if len(d.refetch) > 0 || d.stale {
 				ranges := slices.Concat(d.refetch, stale[t.ID])
 				d.alone = r.isAlone(s, t, ranges)
 				d.down = r.downReplica(s, t, ranges)
@@ -145,7 +142,6 @@ func (r *Recovery) recover(ctx context.Context, q report.RecoverRequest, acceptL
 		// Without a keyspace, the flag does not give up data that another replica may still have.
 		accepts := acceptLoss && (d.alone || (q.Keyspace != "" && !q.LoseWrites))
 		switch {
-		case d.restoring && !d.stale && len(d.refetch) == 0: // nothing is lost
 		case accepts || store.IsExpendable(d.table):
 			if err := r.accept(ctx, d.table); err != nil {
 				return err
@@ -284,11 +280,9 @@ func summary(accepted, fetched []*schema.Table) string {
 
 // remedy returns an error that names the command for each kind of damage, or nil if there is none.
 func (r *Recovery) remedy(all []damage) error {
-	var restoring, alone, refetch, stale []*schema.Table
+	var alone, refetch, stale []*schema.Table
 	for _, d := range all {
 		switch {
-		case d.restoring && len(d.refetch) == 0:
-			restoring = append(restoring, d.table)
 		case d.alone:
 			alone = append(alone, d.table)
 		case store.IsPaxos(d.table):
@@ -307,15 +301,10 @@ func (r *Recovery) remedy(all []damage) error {
 		}
 	}
 	var advice []string
-	if len(restoring) > 0 {
-		advice = append(advice, fmt.Sprintf("the restored SSTables of %s are not loaded yet: the node keeps trying, "+
-			"and ctl refresh %s %s shows why that fails. If a movement waits for this node, run ctl movement abort",
-			names(restoring), restoring[0].Keyspace, restoring[0].Name))
-	}
 	if len(refetch) > 0 {
 		advice = append(
 			advice,
-			"SSTables of "+names(refetch)+" are missing, corrupt or too old: ctl recover --lose-writes "+
+			"SSTables of "+names(refetch)+" are missing or corrupt: ctl recover --lose-writes "+
 				"fetches their ranges again, and drops the writes that only this node had",
 		)
 	}
@@ -334,33 +323,16 @@ func (r *Recovery) remedy(all []damage) error {
 		advice = append(advice, "data of "+names(alone)+" is lost and has no other replica: ctl recover --accept-loss "+
 			"serves what is left, which can lack rows and have deleted ones")
 	}
-	if refused := r.withRefusedSSTables(slices.Concat(refetch, alone)); len(refused) > 0 {
-		advice = append(
-			advice,
-			"restored SSTables of "+names(refused)+" may have been refused, as the log shows: only "+
-				"if all nodes are to go back to them, TRUNCATE the table instead and run ctl import on its snapshots named "+
-				store.RefusedPrefix+"*",
-		)
+	isAdvised := func(t *schema.Table) bool {
+		return slices.ContainsFunc(all, func(d damage) bool { return d.table.ID == t.ID })
+	}
+	if slices.ContainsFunc(mayBeRestored(r.opts.Store), isAdvised) {
+		advice = append(advice, restoreAdvice)
 	}
 	if len(advice) == 0 {
 		return nil
 	}
 	return report.Errorf(report.Conflict, "%s", strings.Join(advice, "; "))
-}
-
-// withRefusedSSTables returns those of some tables that have a snapshot of refused SSTables, as after a failed restore.
-func (r *Recovery) withRefusedSSTables(tables []*schema.Table) (out []*schema.Table) {
-	if len(tables) == 0 {
-		return nil
-	}
-	snapshots, _ := r.opts.Store.Snapshots.List() // the other advice does not depend on it
-	refused := map[[2]string]bool{}
-	for _, x := range snapshots {
-		if strings.HasPrefix(x.Tag, store.RefusedPrefix) {
-			refused[[2]string{x.Keyspace, x.Table}] = true
-		}
-	}
-	return slices.DeleteFunc(tables, func(t *schema.Table) bool { return !refused[[2]string{t.Keyspace, t.Name}] })
 }
 
 // namesMax is how many tables a message names.

@@ -153,6 +153,9 @@ func printStatus(c *cli.Context, w io.Writer, ring report.Ring) {
 			if m.Trouble != "" {
 				fmt.Fprintf(w, "Problem on %s: %s\n", c.Endpoint(m.Address, m.Port), m.Trouble)
 			}
+			if m.Notice != "" {
+				fmt.Fprintf(w, "Notice for %s: %s\n", c.Endpoint(m.Address, m.Port), m.Notice)
+			}
 			if skew := m.ClockSkew(); skew != "" {
 				fmt.Fprintf(w, "Clock skew at %s: %s; check its time synchronization\n", c.Endpoint(m.Address, m.Port),
 					skew)

@@ -329,6 +329,9 @@ func printTable(w io.Writer, t *report.TableStats, indent, name string, human bo
 			}
 		}
 	}
+	for _, path := range t.UnlistedSSTables {
+		fmt.Fprintf(w, "%sUnlisted SSTable: %s\n", indent, path)
+	}
 	printRetention(w, t, indent)
 	printLargePartitions(w, t, indent, human)
 	fmt.Fprintln(w)

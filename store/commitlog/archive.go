@@ -104,7 +104,7 @@ func (l *Log) AppendNote(note []byte) (pos Position, err error) {
 		pos, _, err = l.appendForArchive(append([]byte{kindNote}, note...))
 	}
 	if err != nil {
-		return Position{}, errors.Join(err, l.BreakArchive())
+		return Position{}, errors.Join(err, l.breakArchive())
 	}
 	return pos, nil
 }
@@ -166,9 +166,9 @@ func (l *Log) putTimeLocked(g *group, now reading) {
 	a.gap = false
 }
 
-// BreakArchive durably records a gap at the end of the log. Call it before the node's data changes in a way that
+// breakArchive durably records a gap at the end of the log. Call it before the node's data changes in a way that
 // neither a record nor a note describes.
-func (l *Log) BreakArchive() error {
+func (l *Log) breakArchive() error {
 	l.mu.Lock()
 	l.archive.gap = true
 	l.mu.Unlock()
@@ -182,7 +182,7 @@ func (l *Log) SyncArchive() error {
 		return nil
 	}
 	if l.SyncAndWait() != nil {
-		return l.BreakArchive()
+		return l.breakArchive()
 	}
 	return l.syncContinuity() // an earlier stall may have lost records
 }

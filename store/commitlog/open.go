@@ -52,15 +52,6 @@ func Open(fs vfs.FS, dir string, opts Options) (*Log, error) {
 	return l, nil
 }
 
-// IsEmpty reports whether dir has no segment file, not even a free one.
-func IsEmpty(fs vfs.FS, dir string) (bool, error) {
-	names, err := fs.List(dir)
-	if err != nil {
-		return false, fmt.Errorf("commitlog: %w", err)
-	}
-	return !slices.ContainsFunc(names, func(name string) bool { return slotNamed(name) != nil }), nil
-}
-
 // slotNamed returns the slot whose file has the given name, or nil if that is no segment file.
 func slotNamed(name string) *slot {
 	s := &slot{}

@@ -105,6 +105,7 @@ func (a *Admin) ring(_ context.Context, r report.KeyspaceRequest) (report.Ring, 
 			m.LoadBytes = &load
 		}
 		m.Trouble = a.opts.Health.TroubleOf(n.HostID)
+		m.Notice = a.opts.Health.NoticeOf(n.HostID)
 		// Do not report a skew below a second, which may just be network delay.
 		if skew := skews[n.HostID]; skew.Abs() >= time.Second && m.Liveness == report.Up {
 			m.ClockSkewMillis = skew.Milliseconds()

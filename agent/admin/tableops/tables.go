@@ -128,6 +128,7 @@ func (a *Admin) tableReport(f *store.TableStats) report.TableStats {
 	out.TombstoneWarnings, out.TombstoneFailures = f.Counters.TombstoneWarnings.Load(),
 		f.Counters.TombstoneFailures.Load()
 	out.Retention, out.HasLargePartitions = a.retention(f.Table), a.hasLargePartitions(f)
+	out.UnlistedSSTables = a.opts.Store.UnlistedSSTables(f.Table.ID)
 	if f.Fanout > 0 {
 		out.LevelBytes, out.Fanout = f.LevelBytes, f.Fanout
 	}

@@ -33,6 +33,7 @@ const (
 	KeyTrouble
 	KeyDiskUsage
 	KeyApplied
+	KeyNotice
 )
 
 // String returns the name that nodetool gossipinfo prints.
@@ -53,6 +54,7 @@ func (k Key) String() string {
 		KeyTrouble:    "TROUBLE",
 		KeyDiskUsage:  "DISK_USAGE",
 		KeyApplied:    "APPLIED_EPOCH",
+		KeyNotice:     "NOTICE",
 	}
 	if k == 0 || int(k) >= len(names) {
 		return fmt.Sprintf("KEY_%d", uint8(k))
@@ -89,6 +91,7 @@ type LocalState struct {
 	Trouble    string           // a problem with its disks, or NoTrouble
 	DiskUsage  DiskUsage
 	Applied    meta.Epoch // the metadata that its store has applied
+	Notice     string     // advice for operators that is no reason to avoid the node, or NoTrouble
 }
 
 // texts returns the non-empty fields as gossip values, sorted by key.
@@ -110,6 +113,7 @@ func (o *LocalState) texts() []value {
 	if o.Applied != 0 {
 		list = append(list, value{key: KeyApplied, text: strconv.FormatUint(uint64(o.Applied), 10)})
 	}
+	list = append(list, value{key: KeyNotice, text: o.Notice})
 	return slices.DeleteFunc(list, func(v value) bool { return v.text == "" })
 }
 
@@ -148,8 +152,13 @@ func (e *Endpoint) RPCReady() bool { return e.Text(KeyRPCReady) == "true" }
 const NoTrouble = "none"
 
 // Trouble returns what is wrong with its disks, or "".
-func (e *Endpoint) Trouble() string {
-	if text := e.Text(KeyTrouble); text != NoTrouble {
+func (e *Endpoint) Trouble() string { return e.problem(KeyTrouble) }
+
+// Notice returns its advice for operators, or "".
+func (e *Endpoint) Notice() string { return e.problem(KeyNotice) }
+
+func (e *Endpoint) problem(key Key) string {
+	if text := e.Text(key); text != NoTrouble {
 		return text
 	}
 	return ""

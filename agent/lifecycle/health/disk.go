@@ -10,6 +10,7 @@ import (
 	"helenus"
 	"helenus/agent/cluster/gossip"
 	"helenus/agent/config"
+	"helenus/agent/recovery"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/metrics"
 	"helenus/store"
@@ -123,6 +124,26 @@ func (m *Monitor) TroubleOf(id helenus.HostID) string {
 		return ""
 	}
 	return e.Trouble()
+}
+
+// NoticeOf returns a node's advice about missing and unlisted SSTables, or "". Unlike a problem, it keeps no command
+// from running. That of another node may be a minute old.
+func (m *Monitor) NoticeOf(id helenus.HostID) string {
+	if id == m.opts.Cluster.Self() {
+		return recovery.Notice(m.opts.Store)
+	}
+	e := m.opts.Gossip.View().Endpoint(id)
+	if e == nil {
+		return ""
+	}
+	return e.Notice()
+}
+
+// updateNotice is not part of Advertise, which must not read a hung disk.
+func (m *Monitor) updateNotice() {
+	if text := recovery.Notice(m.opts.Store); text != "" || m.notice.Load() != nil {
+		m.notice.Store(cmp.Or(text, gossip.NoTrouble))
+	}
 }
 
 // advertisedTrouble returns the description to put into gossip.

@@ -75,6 +75,7 @@ type Monitor struct {
 	opts      Options
 	reported  atomic.Bool  // a problem has been advertised since startup, so its end must be advertised too
 	diskUsage atomic.Value // the last gossip.DiskUsage measured
+	notice    atomic.Value // the string to advertise; unset until there has been a notice
 	backlog   backlog
 }
 
@@ -90,6 +91,7 @@ func (m *Monitor) Advertiser() job.Controller {
 		Kind:     "advertise",
 		Interval: advertisePeriod,
 		OnNode: func(context.Context, *meta.State) error {
+			m.updateNotice()
 			m.Advertise()
 			return nil
 		},
@@ -98,6 +100,7 @@ func (m *Monitor) Advertiser() job.Controller {
 
 // Advertise updates this node's gossip state: load, schema version, status and problems.
 func (m *Monitor) Advertise() {
+	notice, _ := m.notice.Load().(string)
 	state := m.opts.States.State()
 	own := gossip.LocalState{
 		LoadBytes:  m.LoadBytes(),
@@ -108,6 +111,7 @@ func (m *Monitor) Advertise() {
 		RPCReady:   m.opts.Service.Address() != "",
 		Native:     m.opts.Node.Native,
 		Trouble:    m.advertisedTrouble(),
+		Notice:     notice,
 		DiskUsage:  m.measureDisk(),
 		Applied:    state.Epoch,
 	}

@@ -75,6 +75,8 @@ type TableStats struct {
 	TombstoneWarnings uint64    `json:"tombstone_warnings"`
 	TombstoneFailures uint64    `json:"tombstone_failures"`
 	Retention         Retention `json:"retention"`
+	// UnlistedSSTables are the Data.db files in the table's directories that the node has ignored since its start.
+	UnlistedSSTables []string `json:"unlisted_sstables,omitempty"`
 	// HasLargePartitions is set if the operation "large partitions" may list some. Keys need a higher access level, so
 	// LargePartitions is filled by ctl and not by the node.
 	HasLargePartitions bool             `json:"has_large_partitions,omitempty"`

@@ -269,10 +269,8 @@ var plants = []plant{
 		[]edit{{"agent/load/load.go", "if owned || err != nil {", "if owned || true {"}}},
 	{"loads of any age are accepted", "tombstones 9", "internal/test/sim:^TestOldSnapshotIsRefusedInEveryMode$",
 		[]edit{{"agent/load/load.go", "if l.bringBackDeleted {", "if true {"}}},
-	{"an offline restore is not loaded", "tombstones 8", "internal/test/sim:^TestOfflineRestoreIsALoad$",
-		[]edit{{"store/drain.go", "file.Restored = true", "file.Restored = false"}}},
-	{"an offline restore is not checked", "tombstones 9", "internal/test/sim:^TestOfflineRestoreWithOldMetadata$",
-		[]edit{{"agent/load/local.go", "a.refreshLocked(ctx, t, false)", "a.refreshLocked(ctx, t, true)"}}},
+	{"a start loads unlisted SSTables", "tombstones 8", "internal/test/sim:^TestMoveToNewVolumes$",
+		[]edit{{"store/files.go", "(isFirst && !stored && unknown == unknownMayBeLost)", "isFirst"}}},
 	{"a purged tombstone counts as lost", "tombstones", "agent/repair:^TestReplicasDisagreeAboutPurging$",
 		[]edit{{"agent/repair/validate.go", "state.MayBePurgedBefore(", "state.GCBefore("}}},
 	{"repair times in the future count", "clocks", "internal/test/sim:^TestClockJumps$", []edit{

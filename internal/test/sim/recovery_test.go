@@ -407,7 +407,6 @@ func TestRestoredPaxosStateIsALoss(t *testing.T) {
 		r.mustCtl(victim, "snapshot -t old")
 		r.leaveRoundOpen()
 		r.die(first)
-		// The snapshot's SSTables show that this is a restore only if the table no longer has them.
 		r.mustCtl(victim, "flush system paxos")
 		r.mustCtl(victim, "compact system paxos")
 		r.mustCtl(victim, "drain")

@@ -2,7 +2,9 @@ package sim
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io/fs"
 	"path"
 	"slices"
 	"strings"
@@ -27,29 +29,39 @@ func restoreOffline(t *testing.T, n *Node, tag string, tables ...string) {
 		}
 	}
 	check(vfs.RemoveAll(disk, "/log"))
-	var files []string
-	for _, dir := range n.cfg.DataDirectories {
-		files = slices.Concat(files, everyFile(t, disk, dir+"/ks"), everyFile(t, disk, dir+"/system"))
-	}
-	files = slices.DeleteFunc(files, func(name string) bool {
-		table, _, _ := strings.Cut(strings.Split(name, "/")[3], "-") // as in /data/ks/t-ID/nb-1-big-Data.db
-		return !slices.Contains(tables, table) || !strings.HasSuffix(name, ".db")
-	})
-	for _, name := range files {
+	for _, name := range dbFiles(t, n, tables) {
 		if strings.Count(name, "/") == 4 {
 			check(disk.Remove(name))
 			check(disk.SyncDir(path.Dir(name)))
 		}
 	}
-	for _, name := range files {
+	copySnapshotIn(t, n, tag, tables...)
+}
+
+// copySnapshotIn puts the *.db files of a snapshot into the directories of some tables, unless they are there.
+func copySnapshotIn(t *testing.T, n *Node, tag string, tables ...string) {
+	for _, name := range dbFiles(t, n, tables) {
 		if dir, file, ok := strings.Cut(name, "/snapshots/"+tag+"/"); ok {
-			check(disk.Link(name, dir+"/"+file))
+			if err := n.Disk().Link(name, dir+"/"+file); err != nil && !errors.Is(err, fs.ErrExist) {
+				t.Fatal(err)
+			}
 		}
 	}
 }
 
+// dbFiles returns the *.db files of some tables of ks or system, including those of their snapshots.
+func dbFiles(t *testing.T, n *Node, tables []string) (files []string) {
+	for _, dir := range n.cfg.DataDirectories {
+		files = slices.Concat(files, everyFile(t, n.Disk(), dir+"/ks"), everyFile(t, n.Disk(), dir+"/system"))
+	}
+	return slices.DeleteFunc(files, func(name string) bool {
+		table, _, _ := strings.Cut(strings.Split(name, "/")[3], "-") // as in /data/ks/t-ID/nb-1-big-Data.db
+		return !slices.Contains(tables, table) || !strings.HasSuffix(name, ".db")
+	})
+}
+
 // TestOfflineRestore follows Cassandra's runbook on five nodes at RF 3: first on all nodes, which takes the tables back
-// to the snapshot, and then on one, which repair must bring up to date again.
+// to the snapshot, and then on one, which ctl recover must bring up to date again.
 func TestOfflineRestore(t *testing.T) {
 	testenv.Slow(t)
 	inFiveNodes(t, func(r *testCluster, key string, replicas []*Node) {
@@ -100,16 +112,12 @@ func TestOfflineRestore(t *testing.T) {
 			r.mustCtl(n, "compact ks") // so that the snapshot's SSTables are not just some of the current ones
 		}
 		restore(r.nodes...)
-		r.wantsAdvice(
-			r.failingCtl(first, "recover"),
-			"ctl repair",
-		) // without a TRUNCATE, it cannot tell that all went back
+		r.completeRestore("good", "t", "n")
 		repair()
 		wantRows(helenus.All, 1, 30)
 		wantRows(helenus.All, 2, 0)
 		r.wantsCounter(key, 5)
-		if !strings.Contains(first.Log(), "deleted rows may return") ||
-			strings.Contains(first.Log(), "writes are lost") {
+		if strings.Contains(first.Log(), "writes are lost") {
 			r.Errorf("unexpected log: %s", tail(first.Log()))
 		}
 
@@ -124,6 +132,7 @@ func TestOfflineRestore(t *testing.T) {
 		}
 		wantRows(helenus.Quorum, 3, 30)
 		r.increment(first, key, 1)
+		r.mustCtl(first, "recover --lose-writes")
 		repair()
 		wantRows(helenus.One, 3, 30)
 		r.wantsCounter(key, 16)

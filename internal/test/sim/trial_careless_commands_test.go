@@ -268,8 +268,8 @@ func (o *carelessOperator) truncateAndRestore() {
 	o.Ledger.Forget()
 }
 
-// restoreWhileStopped restores a node's snapshot of a truncated table offline. The node may clean up or crash before it
-// has loaded the SSTables.
+// restoreWhileStopped restores a node's snapshot of a truncated table offline. The node may clean up or crash before
+// ctl refresh has loaded the SSTables.
 func (o *carelessOperator) restoreWhileStopped(n *Node, table string) {
 	o.drain(n)
 	o.stop(n)
@@ -284,7 +284,7 @@ func (o *carelessOperator) restoreWhileStopped(n *Node, table string) {
 	}
 	o.retry("the restore", func() error {
 		_, _ = o.ctlOn(n, "cleanup ks "+table) // the node may not be up yet
-		_, err := o.ctlOn(n, "recover")
+		_, err := o.ctlOn(n, "refresh ks "+table)
 		return err
 	})
 }

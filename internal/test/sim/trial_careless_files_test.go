@@ -82,15 +82,9 @@ func (o *carelessOperator) flipBit() {
 	corrupt(o.t.(*testing.T), o.node.Disk(), name, "flipped", o.Rand())
 }
 
-// isRestorable reports whether a file may come back by itself.
-func (o *carelessOperator) isRestorable(name string) bool {
-	return !o.drained || o.isAgeChecked(name)
-}
-
 func (o *carelessOperator) copyOldSSTable() {
 	snapshot := "/snapshots/" + o.tag
-	old := slices.DeleteFunc(o.dataFiles(snapshot), func(name string) bool { return !o.isRestorable(name) })
-	files := o.anySSTable(old)
+	files := o.anySSTable(o.dataFiles(snapshot))
 	o.t.Logf("%s", files[0])
 	for _, name := range files {
 		o.copyFile(o.node.Disk(), name, strings.Replace(name, snapshot, "", 1))
@@ -154,7 +148,7 @@ func (o *carelessOperator) rollBackPath() {
 	o.epochs.RolledBack(o.node.name)
 	for _, old := range everyFile(o.t.(*testing.T), o.image, "/") {
 		isInside := old == name || (strings.HasSuffix(name, "/") && strings.HasPrefix(old, name))
-		if isInside && o.isRestorable(old) {
+		if isInside {
 			o.copyFile(o.image, old, old)
 		}
 	}

@@ -52,7 +52,7 @@ type carelessOperator struct {
 type mistake struct {
 	name   string
 	weight int
-	// bringsOldFiles is set if SSTables from the past appear. After a drain, the node takes them for a restore.
+	// bringsOldFiles is set if SSTables from the past appear.
 	bringsOldFiles bool
 	needsDrain     bool
 	// One of these is set. Only damage may lose writes below QUORUM.
@@ -429,9 +429,6 @@ func (o *carelessOperator) followAdvice() {
 			outcome, _ = o.ctl("recover --lose-writes")
 			o.Ledger.Forget()
 			o.loseWeakWrites(began)
-		case strings.Contains(advice, "not loaded yet"):
-			o.abortMovement()
-			o.RunFor(10 * time.Second)
 		case strings.Contains(advice, "ctl repair"):
 			o.RunFor(15 * time.Second) // as docs/operations/recovery.md says
 			outcome, _ = o.ctl("repair")

@@ -1,0 +1,46 @@
+package recovery
+
+import (
+	"helenus/internal/cql/schema"
+	"helenus/internal/meta"
+	"helenus/store"
+)
+
+// Notice returns the advice of ctl status for a node whose directories do not have the SSTables that its manifests
+// list, or "". The node cannot tell an accident from a restore, so the advice covers both. Notice may read directories.
+//
+// The tables are named last, because gossip cuts the text after 256 bytes.
+func Notice(s *store.Store) string {
+	if tables := mayBeRestored(s); len(tables) > 0 {
+		return "SSTables are missing: run ctl recover on that node; " + restoreAdvice + ". Tables: " + names(tables)
+	}
+	var tables []*schema.Table
+	for _, info := range s.Tables() {
+		if len(s.UnlistedSSTables(info.Table.ID)) > 0 {
+			tables = append(tables, info.Table)
+		}
+	}
+	if len(tables) == 0 {
+		return ""
+	}
+	return "it ignores unlisted SSTables, which ctl tablestats on that node names: remove them, unless they are a " +
+		"deliberate restore, which ctl refresh loads. Tables: " + names(tables)
+}
+
+// mayBeRestored returns the user tables that lack SSTables, as after an operator has replaced those with a snapshot.
+func mayBeRestored(s *store.Store) (tables []*schema.Table) {
+	for _, l := range s.Losses() {
+		if len(l.Missing) > 0 && l.Table.View == nil && !meta.IsSystemKeyspace(l.Table.Keyspace) {
+			tables = append(tables, l.Table)
+		}
+	}
+	return tables
+}
+
+// restoreAdvice has the steps that complete Cassandra's offline restore.
+//
+// The TRUNCATE ends the loss on all nodes, discards the hints with newer writes, and lets old SSTables pass the age
+// check. It also removes the snapshot's SSTables that were part of the table, so the operator must copy them again. A
+// refresh without it would load rows whose tombstones some replica may have purged since its start.
+const restoreAdvice = "only if all nodes are to go back to a snapshot, TRUNCATE the table instead, then on each node " +
+	"copy the snapshot in again and run ctl refresh"
