@@ -13,11 +13,13 @@ import (
 	"helenus/store/row"
 )
 
-// HeavyRead is a read that scanned more tombstones than the warning threshold, or failed because of their number.
+// HeavyRead is a read that scanned more tombstones than the warning threshold, or failed because of their number. Those
+// past gc_grace_seconds count here, although they cause no warning, because they make the read just as slow.
 type HeavyRead struct {
-	At               time.Time
-	Rows, Tombstones int
-	Failed           bool
+	At   time.Time
+	Rows int
+	row.TombstoneCount
+	Failed bool
 }
 
 // heavyReadPause is the least time between two calls of Options.HeavyRead for the same table and outcome.
@@ -35,12 +37,17 @@ type reportedReads struct {
 	suppressed int // reads since then
 }
 
-// note records a read, and returns whether to report it and how many like it were not reported.
+func (h *heavyReads) remember(r HeavyRead) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.latest = r
+}
+
+// note counts a read above a threshold, and returns whether to report it and how many like it were not reported.
 func (h *heavyReads) note(r HeavyRead) (report bool, suppressed int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	last := &h.warnings
-	h.latest = r
 	if r.Failed {
 		last = &h.failures
 	}
@@ -54,9 +61,9 @@ func (h *heavyReads) note(r HeavyRead) (report bool, suppressed int) {
 
 // NoteScan records how many live rows and tombstones a client's read of this store has scanned. err is the result of
 // the read. The most common read, of one row without tombstones, costs nothing; see Counters.PerRead.
-func (s *Store) NoteScan(c *row.Command, rows, tombstones int, err error) {
-	if rows != 1 || tombstones != 0 || err != nil {
-		s.noteScan(c, HeavyRead{Rows: rows, Tombstones: tombstones}, err)
+func (s *Store) NoteScan(c *row.Command, rows int, n row.TombstoneCount, err error) {
+	if rows != 1 || n.Tombstones != 0 || err != nil {
+		s.noteScan(c, HeavyRead{Rows: rows, TombstoneCount: n}, err)
 	}
 }
 
@@ -66,7 +73,7 @@ func (s *Store) noteScan(c *row.Command, r HeavyRead, err error) {
 		if !ok {
 			return
 		}
-		r.Failed, r.Tombstones = true, many.Scanned
+		r.Failed, r.TombstoneCount = true, many.Scanned
 	}
 	t := s.table(c.Table.ID)
 	if t == nil {
@@ -79,15 +86,23 @@ func (s *Store) noteScan(c *row.Command, r HeavyRead, err error) {
 		return
 	}
 	t.counters.tombstones.Record(int64(r.Tombstones))
+	warnsAbove := math.MaxInt
+	if s.opts.TombstonesWarn != nil {
+		warnsAbove = s.opts.TombstonesWarn()
+	}
+	if !r.Failed && r.Tombstones <= warnsAbove {
+		return
+	}
+	r.At = s.opts.Now()
+	t.heavyReads.remember(r)
 	switch {
 	case r.Failed:
 		t.counters.TombstoneFailures.Add(1)
-	case s.opts.TombstonesWarn != nil && r.Tombstones > s.opts.TombstonesWarn():
+	case r.WithinGrace() > warnsAbove:
 		t.counters.TombstoneWarnings.Add(1)
 	default:
 		return
 	}
-	r.At = s.opts.Now()
 	if report, suppressed := t.heavyReads.note(r); report {
 		s.opts.Listener.HeavyRead(c, r, suppressed)
 	}

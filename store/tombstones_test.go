@@ -24,14 +24,14 @@ func TestNoteScan(t *testing.T) {
 		ps, err := s.Read(c, Blocking)
 		must(t, err)
 		must(t, s.Finish(ps, failure))
-		s.NoteScan(c, rows, tombstones, failure)
+		s.NoteScan(c, rows, row.TombstoneCount{Tombstones: tombstones}, failure)
 	}
 	read(1, 0, nil)
 	read(1, 99, ErrWouldBlock)
 	read(5, 10, nil)
 	read(1, 11, nil)
 	read(1, 12, nil)
-	read(0, 0, &row.TombstonesError{Scanned: 50})
+	read(0, 0, &row.TombstonesError{Scanned: row.TombstoneCount{Tombstones: 50}})
 	now = now.Add(heavyReadPause)
 	read(1, 13, nil)
 	if want := "11/false/0 50/true/0 13/false/1 "; logged != want {
@@ -43,6 +43,13 @@ func TestNoteScan(t *testing.T) {
 		c.TombstoneFailures.Load())
 	if want := "6 9 6 96 50 3 1"; got != want {
 		t.Errorf("got %s, want %s", got, want)
+	}
+
+	// Tombstones past their grace period cause no warning, but the doctor and the repair scheduler must see them.
+	now = now.Add(heavyReadPause)
+	s.NoteScan(everything(def), 1, row.TombstoneCount{Tombstones: 500, PastGrace: 490}, nil)
+	if heavy := s.Retention(def.ID).HeavyRead; heavy.PastGrace != 490 || c.TombstoneWarnings.Load() != 3 {
+		t.Errorf("the heavy read is %+v, after %d warnings", heavy, c.TombstoneWarnings.Load())
 	}
 }
 

@@ -439,35 +439,31 @@ func (p *replicaRowsPart) Next() (*row.Unfiltered, error) {
 		}
 		// The replica counted its own live rows against the limit, but other replicas may have deleted some of them.
 		// The merge can therefore need rows beyond the end of the response.
-		after, values, cut := p.from.Cut()
-		if !cut {
+		if _, _, cut := p.from.Cut(); !cut {
 			break
 		}
-		if err := p.fetchMore(after, values); err != nil {
+		if err := p.fetchMore(); err != nil {
 			return nil, err
 		}
 	}
 	return nil, nil
 }
 
-// fetchMore fetches the rows that follow the given row, after a response ended in the middle of a partition. There are
-// two cases.
+// fetchMore fetches the next rows after a response ended in the middle of a partition. There are two cases.
 //
 // If the digests matched, this replica's response was used on behalf of all replicas. The digests covered only that
 // response, so the further rows are read at the full consistency level.
 //
 // If the digests did not match, each replica's rows are a separate input of the merge, and only this replica is asked
 // for more.
-func (p *replicaRowsPart) fetchMore(after, values []byte) error {
+func (p *replicaRowsPart) fetchMore() error {
 	s := p.s
 	k := p.first.Key()
 	c := *s.command
 	c.Keys = []row.Key{{Prefix: k.Prefix, Bytes: append([]byte(nil), k.Bytes...)}}
 	c.Start = row.Bound{}
 	c.End = row.Bound{}
-	// The position points into the previous response and its reader, which are freed and reset below. The new command
-	// outlives them, so it needs a copy.
-	c.After, c.AfterValues = append([]byte(nil), after...), append([]byte(nil), values...)
+	p.from.Resume(&c)
 	var g *partRead
 	var err error
 	if s.o.g.dataReplica >= 0 && s.o.g.contacts.blockFor > 1 {

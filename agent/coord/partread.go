@@ -70,7 +70,7 @@ type replicaCall struct {
 	data       []byte
 	more       bool
 	rows       int
-	tombstones int
+	tombstones row.TombstoneCount
 	filtered   int
 }
 
@@ -288,7 +288,7 @@ func (s *replicaCall) noteLocked(call *wire.Call, claimed bool) {
 	}
 	s.more = m.More
 	s.rows = m.Rows
-	s.tombstones = m.Tombstones
+	s.tombstones = m.TombstoneCount
 	s.filtered = m.Filtered
 	if !m.HasData {
 		return
@@ -560,14 +560,16 @@ func (g *partRead) took() (d time.Duration) {
 	return d
 }
 
-// tombstones returns the highest number of tombstones that any replica scanned.
-func (g *partRead) tombstones() (n int) {
+// tombstones returns the highest numbers of tombstones that any replica scanned: of all, and of those that count
+// towards the thresholds.
+func (g *partRead) tombstones() (all, withinGrace int) {
 	for i := range g.responses {
 		if g.responses[i].hasData || g.responses[i].hasDigest {
-			n = max(n, g.replicaCalls[i].tombstones)
+			n := g.replicaCalls[i].tombstones
+			all, withinGrace = max(all, n.Tombstones), max(withinGrace, n.WithinGrace())
 		}
 	}
-	return n
+	return all, withinGrace
 }
 
 // filtered returns the highest number of rows that any replica filtered out.

@@ -69,6 +69,7 @@ type replicatedRead struct {
 	small bool // the responses are expected to be small, and use the small lane
 
 	rows         int // live rows in the parts so far
+	tombstones   int // tombstones in those parts
 	partsRead    int // parts that have ended
 	partsCounted int // number of parts whose rows have been added to rows
 	reader       partsReader
@@ -274,7 +275,9 @@ func (x *replicatedRead) failure() error {
 			x.scanLat.Record(g.took())
 		}
 		x.rows += g.rows()
-		x.r.Tombstones = max(x.r.Tombstones, g.tombstones())
+		all, withinGrace := g.tombstones()
+		x.tombstones += all
+		x.r.Tombstones = max(x.r.Tombstones, withinGrace)
 		x.countScanned(g)
 		x.partsRead++
 		x.partsCounted++
@@ -284,7 +287,8 @@ func (x *replicatedRead) failure() error {
 
 // countScanned adds a part that has succeeded to Read.Scanned.
 func (x *replicatedRead) countScanned(g *partRead) {
-	x.r.Scanned.Tombstones += g.tombstones()
+	tombstones, _ := g.tombstones()
+	x.r.Scanned.Tombstones += tombstones
 	x.r.Scanned.Filtered += g.filtered()
 }
 
@@ -499,7 +503,7 @@ func (x *replicatedRead) consume() {
 
 // isLong reports whether the responses so far are too large to process on the caller's goroutine.
 func (x *replicatedRead) isLong() bool {
-	work := x.rows + x.r.Tombstones
+	work := x.rows + x.tombstones
 	for _, g := range x.partReads {
 		work += row.Work(g.bytes())
 	}

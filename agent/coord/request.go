@@ -105,8 +105,8 @@ type Read struct {
 	Abandoned *atomic.Bool
 	// Memory, if not nil, becomes the command's Memory. When it cannot grow, the read waits for it and starts again.
 	Memory *budget.Claim
-	// Tombstones is set at the end to the highest number of tombstones that any remote replica scanned. The owner must
-	// count the tombstones of a local read itself.
+	// Tombstones is set at the end to the highest number of tombstones within gc_grace_seconds that any remote replica
+	// scanned. The owner must count the tombstones of a local read itself.
 	Tombstones int
 	// Scanned is set at the end to what the replicas have read but the owner has not seen.
 	Scanned Scanned

@@ -304,19 +304,22 @@ func (s *prepareOp) readRows(mode store.ReadMode) error {
 		}
 	}
 	c := s.command
+	policy := s.a.opts.States.State().PurgePolicy(c.Table)
 	err := s.readTrackingNewest(c, mode, func(seen *row.Newest) error {
 		return s.answer.Write(seen, c, row.ResponseOptions{
 			Data:            true,
 			MessageBytesMax: s.a.opts.Replica.MessageBytesMax(s.q),
 			BytesMax:        s.m.BytesMax,
-			GCBefore:        s.a.opts.States.State().PurgePolicy(c.Table).Horizon(c.Now),
+			EndsAtMarkers:   true,
+			GCBefore:        policy.Horizon(c.Now),
+			PastGraceBefore: policy.PastGraceBefore(c.Now),
 			TombstonesMax:   s.a.opts.Replica.TombstonesMax(),
 		})
 	})
 	if errors.Is(err, budget.ErrNoMemory) {
 		return err
 	}
-	s.a.opts.Store.NoteScan(c, s.answer.Rows, s.answer.Tombstones, err)
+	s.a.opts.Store.NoteScan(c, s.answer.Rows, s.answer.TombstoneCount, err)
 	if err == nil && s.future {
 		s.reply.Future, err = s.readFuture(mode)
 	}
@@ -375,7 +378,7 @@ func (s *prepareOp) end(err error) {
 		Newest:     s.newestWith(r.written),
 		Future:     s.reply.Future,
 		More:       s.answer.More,
-		Tombstones: s.answer.Tombstones,
+		Tombstones: s.answer.WithinGrace(),
 		Data:       s.answer.Data,
 	}
 	// The stored update belongs to the accepted round. If a later round was committed here without its proposal, the

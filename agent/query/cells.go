@@ -238,7 +238,8 @@ func (r *cellsRun) startRead() error {
 // Partitions implements coord.ReadOwner.
 func (r *cellsRun) Partitions(ps row.Partitions) error {
 	_, fail := r.x.engine.opts.Tombstones()
-	r.scan = row.Scan{TombstonesMax: fail, Horizon: r}
+	pastGrace := r.State.PurgePolicy(r.Command.Table).PastGraceBefore(r.Command.Now)
+	r.scan = row.Scan{TombstonesMax: fail, PastGraceBefore: pastGrace, Horizon: r}
 	return r.Reader.Read(ps, &r.scan)
 }
 

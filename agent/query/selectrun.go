@@ -397,7 +397,8 @@ func (r *selectRun) consume(x *execution, ps row.Partitions) error {
 		x.Cancel = r.command.Cancel
 	}
 	_, fail := x.engine.opts.Tombstones()
-	r.scan = row.Scan{TombstonesMax: fail, Horizon: r}
+	pastGrace := x.state.PurgePolicy(r.command.Table).PastGraceBefore(r.command.Now)
+	r.scan = row.Scan{TombstonesMax: fail, PastGraceBefore: pastGrace, Horizon: r}
 	ps, command := r.ownRows(ps)
 	r.live.Reset(ps, command, r.plan.staticRow, &r.scan)
 	for !r.isFull() {
@@ -677,7 +678,7 @@ func (r *selectRun) finish(x *execution, err error) {
 }
 
 func (x *execution) warnOfTombstones(scan *row.Scan) {
-	if dead := max(scan.Tombstones, x.read.Tombstones); dead > 0 {
+	if dead := max(scan.WithinGrace(), x.read.Tombstones); dead > 0 {
 		if warn, _ := x.engine.opts.Tombstones(); dead > warn {
 			x.warn(fmt.Sprintf("Read %d live rows and %d tombstone cells for query %s (see tombstone_warn_threshold)",
 				scan.Rows, dead, shortenedName(x.engine.textOf(x.req))))

@@ -25,6 +25,7 @@ const (
 	readTraced        // the response has Sources
 	readAllTombstones // only in requests
 	readFiltered      // only in responses: it has Filtered
+	readPastGrace     // only in responses: it has PastGrace
 
 	readAsked = readData | readDigest
 )
@@ -87,11 +88,12 @@ func (m *ReadRequest) Decode(b []byte) error {
 type ReadResponse struct {
 	HasData, HasDigest bool
 	More               bool
-	Rows, Tombstones   int
-	Filtered           int    // see row.Response
-	Sources            string // see row.Sources; only for a traced request
-	Digest             [16]byte
-	Data               []byte
+	Rows               int
+	row.TombstoneCount
+	Filtered int    // see row.Response
+	Sources  string // see row.Sources; only for a traced request
+	Digest   [16]byte
+	Data     []byte
 }
 
 // Borrowed implements wire.Borrowed.
@@ -115,9 +117,15 @@ func (m *ReadResponse) AppendTo(dst []byte) []byte {
 	if m.Filtered > 0 {
 		flags |= readFiltered
 	}
+	if m.PastGrace > 0 {
+		flags |= readPastGrace
+	}
 	dst = append(dst, flags)
 	dst = types.AppendUnsignedVInt(dst, uint64(m.Rows))
 	dst = types.AppendUnsignedVInt(dst, uint64(m.Tombstones))
+	if m.PastGrace > 0 {
+		dst = types.AppendUnsignedVInt(dst, uint64(m.PastGrace))
+	}
 	if m.Filtered > 0 {
 		dst = types.AppendUnsignedVInt(dst, uint64(m.Filtered))
 	}
@@ -133,12 +141,15 @@ func (m *ReadResponse) AppendTo(dst []byte) []byte {
 // Decode implements wire.Message.
 func (m *ReadResponse) Decode(b []byte) error {
 	r := field.Read(b)
-	flags := r.Flags(readAsked | readMore | readTraced | readFiltered)
+	flags := r.Flags(readAsked | readMore | readTraced | readFiltered | readPastGrace)
 	if flags&readAsked == 0 {
 		r.Failf("it has neither data nor a digest")
 	}
 	*m = ReadResponse{HasData: flags&readData != 0, HasDigest: flags&readDigest != 0, More: flags&readMore != 0}
 	m.Rows, m.Tombstones = int(r.UvintUpTo(math.MaxInt32)), int(r.UvintUpTo(math.MaxInt32))
+	if flags&readPastGrace != 0 {
+		m.PastGrace = int(r.UvintUpTo(uint64(m.Tombstones)))
+	}
 	if flags&readFiltered != 0 {
 		m.Filtered = int(r.UvintUpTo(math.MaxInt32))
 	}
@@ -274,9 +285,11 @@ func (s *servedRead) Partitions(ps row.Partitions) error {
 		Data:            m.Data,
 		Digest:          m.Digest,
 		BytesMax:        bytesMax,
+		EndsAtMarkers:   true,
 		MessageBytesMax: s.r.MessageBytesMax(s.request),
 		GCBefore:        s.state.PurgePolicy(c.Table).Horizon(c.Now),
 		TombstonesMax:   tombstonesMax,
+		PastGraceBefore: s.state.PurgePolicy(c.Table).PastGraceBefore(c.Now),
 		ScannedRowsMax:  s.r.opts.ScannedRowsMax,
 	})
 }
@@ -299,7 +312,7 @@ func (r *Replica) TombstonesMax() int {
 
 // NoteScan records what a read that the coordinator served from this replica alone has scanned.
 func (r *Replica) NoteScan(c *row.Command, s *row.Scan, err error) {
-	r.opts.Store.NoteScan(c, s.Rows, s.Tombstones, err)
+	r.opts.Store.NoteScan(c, s.Rows, s.TombstoneCount, err)
 }
 
 // ReadDone implements ReadOwner.
@@ -309,7 +322,7 @@ func (s *servedRead) ReadDone(err error) {
 		s.r.AwaitMemory(s.request, &s.memory, s.start, func() { s.finish(errAbandoned) })
 		return
 	}
-	s.r.opts.Store.NoteScan(s.command, s.answer.Rows, s.answer.Tombstones, err)
+	s.r.opts.Store.NoteScan(s.command, s.answer.Rows, s.answer.TombstoneCount, err)
 	s.finish(err)
 }
 
@@ -348,14 +361,13 @@ func (s *servedRead) finish(err error) {
 	} else {
 		m, a := q.Message.(*ReadRequest), &s.answer
 		s.reply = ReadResponse{
-			HasData:    m.Data,
-			HasDigest:  m.Digest,
-			More:       a.More,
-			Rows:       a.Rows,
-			Tombstones: a.Tombstones,
-			Filtered:   a.Filtered,
-			Digest:     a.Digest,
-			Data:       a.Data,
+			HasData:        m.Data,
+			HasDigest:      m.Digest,
+			More:           a.More,
+			Rows:           a.Rows,
+			TombstoneCount: a.TombstoneCount,
+			Digest:         a.Digest,
+			Data:           a.Data,
 		}
 		if m.Traced {
 			s.reply.Sources = s.command.Sources.String()

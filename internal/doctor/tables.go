@@ -67,10 +67,16 @@ func tombstoneReads(name string, t *report.TableTrouble) report.Finding {
 	if read.Failed {
 		outcome = " and failed"
 	}
+	why := "Such reads are slow, and fail above tombstone_failure_threshold."
+	if read.PastGrace > 0 {
+		why = fmt.Sprintf("%d of them are past gc_grace_seconds, and do not count towards "+
+			"tombstone_failure_threshold. Replicas still read and compare them, so such reads get slower until they "+
+			"time out.", read.PastGrace)
+	}
 	return withHolds(report.Finding{
 		Severity: criticalIf(read.Failed),
 		Problem:  fmt.Sprintf("A recent read of %s scanned %d tombstones%s.", name, read.Tombstones, outcome),
-		Why:      "Such reads are slow, and fail above tombstone_failure_threshold.",
+		Why:      why,
 	}, t)
 }
 

@@ -99,6 +99,10 @@ func (p PurgePolicy) Horizon(now int64) token.Times {
 	return p.released(now).NoLaterThan(min(now-p.grace(), loadCap, p.baseRepairedBefore()))
 }
 
+// PastGraceBefore returns the time before which tombstones are past gc_grace_seconds. Cassandra would purge them, so
+// they do not count towards a read's thresholds. Only Horizon allows purging.
+func (p PurgePolicy) PastGraceBefore(now int64) int64 { return now - p.grace() }
+
 // released returns the times before which repairs have released the table's tombstones.
 func (p PurgePolicy) released(now int64) (times token.Times) {
 	// A repair time from a wrong clock would release tombstones that no repair has seen. It will be discarded.

@@ -31,18 +31,26 @@ func TestScanCountsUnpurgedTombstones(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		c := &Command{Table: table, Now: now, Start: Bound{Open: true}, End: Bound{Open: true},
+			Filter: Filter{Slices: AllRows()}}
 		count := func(ps Partitions, scan Scan) int {
-			c := &Command{Table: table, Now: now, Start: Bound{Open: true}, End: Bound{Open: true},
-				Filter: Filter{Slices: AllRows()}}
 			if _, err := rowtest.PrintAll(nil, table, Visible(ps, c, false, &scan)); err != nil {
 				t.Fatal(err)
 			}
-			return scan.Tombstones
+			return scan.WithinGrace()
 		}
 		purger := &Purger{Table: table, Now: now, GCBefore: token.Times{Plus: horizon}}
 		want := count(PurgePartitions(BufferedPartitions(false, parsed...), purger), Scan{})
 		if got := count(BufferedPartitions(false, parsed...), Scan{Horizon: fixedHorizon(horizon)}); got != want {
 			t.Errorf("seed %d, view %t: %d tombstones instead of %d in %q", seed, table.View != nil, got, want, text)
+		}
+		// Cassandra purges at the end of the grace period, so the same ones count if the others must be kept.
+		if got := count(BufferedPartitions(false, parsed...), Scan{PastGraceBefore: horizon}); got != want {
+			t.Errorf("seed %d: %d tombstones within the grace period instead of %d in %q", seed, got, want, text)
+		}
+		a := answer(t, BufferedPartitions(false, parsed...), c, ResponseOptions{PastGraceBefore: horizon})
+		if got := a.WithinGrace(); got != want {
+			t.Errorf("seed %d: a response has %d within the grace period instead of %d in %q", seed, got, want, text)
 		}
 	}
 }

@@ -88,14 +88,14 @@ const scannedRowsMax = 100_000
 // When it has scanned scannedMax rows, the filter yields the current row whether or not it matches. The response can
 // then end at that row, and the next request resumes after it.
 type predicateFilter struct {
-	ps         *purgedPartitions
-	c          *Command
-	test       evaluator
-	own        []Predicate // backs test.predicates
-	rows       bool        // yield only matching rows, and no markers
-	tombstones int         // tombstones in the data that was filtered out
-	filtered   int         // live rows and whole partitions that were filtered out
-	scanned    int         // rows, markers and partitions scanned
+	ps       *purgedPartitions
+	c        *Command
+	test     evaluator
+	own      []Predicate       // backs test.predicates
+	rows     bool              // yield only matching rows, and no markers
+	counter  *tombstoneCounter // the Response's, for the data that is filtered out
+	filtered int               // live rows and whole partitions that were filtered out
+	scanned  int               // rows, markers and partitions scanned
 
 	tombstonesMax, scannedMax int
 
@@ -107,11 +107,11 @@ type predicateFilter struct {
 	u      Unfiltered
 }
 
-func (m *predicateFilter) reset(ps *purgedPartitions, c *Command, o *ResponseOptions) {
+func (m *predicateFilter) reset(ps *purgedPartitions, c *Command, o *ResponseOptions, counter *tombstoneCounter) {
 	m.ps = ps
 	m.c = c
 	m.scanned = 0
-	m.tombstones = 0
+	m.counter = counter
 	m.filtered = 0
 	m.tombstonesMax, m.scannedMax = o.TombstonesMax, cmp.Or(o.ScannedRowsMax, scannedRowsMax)
 	m.own = c.appendReplicaPredicates(m.own[:0])
@@ -134,6 +134,7 @@ func (m *predicateFilter) Next() (Partition, error) {
 		}
 		m.scanned++
 		m.p = p
+		m.counter.gcBefore = m.ps.x.gcBefore
 		m.open = Live()
 		m.none = !m.test.partition(p.Key(), p.StaticRow())
 		if m.none {
@@ -176,19 +177,17 @@ func (m *predicateFilter) next() (*Unfiltered, error) {
 			if m.c.Filter.Reversed {
 				m.open = u.Marker.Before
 			}
-			m.tombstones++
+			m.counter.addMarker(u.Marker)
 		} else {
 			if m.test.row(u.Row) || m.scanLimitReached() {
 				return m.withOpenDeletion(u), nil
 			}
-			live, dead := u.Row.count(m.c.Now)
-			m.tombstones += dead
-			if live {
+			if m.counter.addRow(u.Row) {
 				m.filtered++
 			}
 		}
-		if m.tombstonesMax > 0 && m.tombstones-m.ps.x.spared > m.tombstonesMax {
-			return nil, &TombstonesError{Table: m.c.Table.QualifiedName(), Scanned: m.tombstones}
+		if err := m.counter.count.check(m.c.Table, m.tombstonesMax); err != nil {
+			return nil, err
 		}
 	}
 	return nil, nil

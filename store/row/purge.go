@@ -44,9 +44,8 @@ type Purger struct {
 	guard     undeclaredGuard
 
 	// sampled is the command of a Response. Its full samples of dead cells are not purged, because they tell
-	// CheckSamples that there may be more. spared counts the cells that were kept only for that reason.
+	// CheckSamples that there may be more.
 	sampled *Command
-	spared  int
 }
 
 type purgedRow struct {
@@ -199,7 +198,6 @@ func (x *Purger) appendCells(dst []Cell, static bool, cells []Cell) []Cell {
 				if !isSample || x.sampled.Filter.selectsCell(static, &cells[i]) {
 					continue
 				}
-				x.spared++
 			}
 			if len(c.Value) > 0 {
 				least := leastValue(ValueType(ColumnsOf(x.Table, static)[c.Column], c.Path), c.Value)

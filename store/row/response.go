@@ -29,13 +29,18 @@ type ResponseOptions struct {
 	Data, Digest bool
 	// GCBefore gives the time, in seconds, before which tombstones may be purged.
 	GCBefore token.Times
-	// BytesMax ends a response early, though never before its first row. Zero means no limit.
+	// BytesMax ends a response early, though never before its first row or range tombstone. Zero means no limit.
 	BytesMax int
+	// EndsAtMarkers lets a response end at the bound of a range tombstone, and not only after a row. Otherwise nothing
+	// limits the size of a run of range tombstones. The reader must then continue by ResponseReader.Resume.
+	EndsAtMarkers bool
 	// MessageBytesMax fails a read with a *TooLargeError if a row takes Data beyond this size, and beyond
 	// Command.RowBytesMax. Zero means no limit.
 	MessageBytesMax int
-	// TombstonesMax fails a read that scans more tombstones than this. Zero means no limit.
-	TombstonesMax int
+	// TombstonesMax fails a read that scans more tombstones than this, not counting those from before PastGraceBefore,
+	// a Unix second. Zero means no limit. Neither changes Data or Digest.
+	TombstonesMax   int
+	PastGraceBefore int64
 	// ScannedRowsMax ends a response after this many rows have been tested against the predicates. Zero means 100,000.
 	ScannedRowsMax int
 }
@@ -46,18 +51,19 @@ type ResponseOptions struct {
 // To that end, range tombstones are trimmed to the slices, and purgeable tombstones and values that were not requested
 // are left out. If two replicas have equal digests, either response alone gives the same result as merging both.
 type Response struct {
-	Data       []byte
-	Digest     [16]byte
-	More       bool // the response ended before all partitions were read
-	Rows       int  // live rows
-	Tombstones int  // tombstones scanned
-	Filtered   int  // rows that were left out because of the predicates; see Scan.Filtered
+	Data     []byte
+	Digest   [16]byte
+	More     bool // the response ended before all partitions were read
+	Rows     int  // live rows
+	Filtered int  // rows that were left out because of the predicates; see Scan.Filtered
+	TombstoneCount
 
 	c              *Command
 	o              ResponseOptions
 	purged         purgedPartitions
 	match          predicateFilter // filters the input if there are predicates
 	purger         Purger
+	counter        tombstoneCounter
 	simpleColumns  bool // only simple regular columns are requested; see plan
 	singleRow      bool // simpleColumns is set and exactly one row is requested
 	regularsWanted int  // number of regular columns requested; used only if singleRow is set
@@ -92,7 +98,8 @@ func (a *Response) Reset() {
 	a.Digest = [16]byte{}
 	a.More = false
 	a.Rows = 0
-	a.Tombstones = 0
+	a.TombstoneCount = TombstoneCount{}
+	a.counter = tombstoneCounter{}
 	a.Filtered = 0
 	a.c = nil
 	a.parts = 0
@@ -104,9 +111,8 @@ func (a *Response) Reset() {
 	a.match.test.cancel = nil
 	a.match.p = nil
 	a.match.peeked = peekedPartition{}
-	a.match.tombstones = 0
 	a.match.filtered = 0
-	a.purger.sampled, a.purger.spared = nil, 0
+	a.purger.sampled = nil
 	clear(a.match.own)
 }
 
@@ -122,10 +128,11 @@ func (a *Response) Write(ps Partitions, c *Command, o ResponseOptions) error {
 	a.purger.Now = c.Now
 	a.purger.GCBefore = o.GCBefore
 	a.purger.sampled = c
+	a.counter = tombstoneCounter{c: c, count: &a.TombstoneCount, pastGraceBefore: o.PastGraceBefore}
 	a.purged.ps, a.purged.x = ps, &a.purger
 	from := Partitions(&a.purged)
 	if len(c.Predicates) > 0 {
-		a.match.reset(&a.purged, c, &o)
+		a.match.reset(&a.purged, c, &o, &a.counter)
 		from = &a.match
 	}
 	a.plan()
@@ -151,7 +158,6 @@ func (a *Response) Write(ps Partitions, c *Command, o ResponseOptions) error {
 
 // seal finishes the response and computes its digest.
 func (a *Response) seal() {
-	a.Tombstones = max(0, a.Tombstones+a.match.tombstones-a.purger.spared)
 	a.Filtered = a.match.filtered
 	if !a.o.Digest {
 		return
@@ -232,8 +238,8 @@ func (a *Response) partition(p Partition) error {
 			return err
 		}
 		more = a.emit(u, hashFrom)
-		if n := a.o.TombstonesMax; n > 0 && a.Tombstones-a.purger.spared > n {
-			return &TombstonesError{Table: a.c.Table.QualifiedName(), Scanned: a.Tombstones}
+		if err := a.check(a.c.Table, a.o.TombstonesMax); err != nil {
+			return err
 		}
 		// The response cannot end early for lack of memory, because all replicas must end theirs at the same row.
 		if !a.c.Memory.Cover(len(a.Data) + len(a.hashed)) {
@@ -329,6 +335,7 @@ func (a *Response) begin(p Partition) {
 		a.at = len(a.slices) - 1
 	}
 	a.deletion = p.Deletion()
+	a.counter.gcBefore = a.purger.gcBefore
 	a.rows = 0
 	a.rowComplete = false
 	a.cut = false
@@ -352,9 +359,7 @@ func (a *Response) begin(p Partition) {
 	if static == nil {
 		return
 	}
-	live, dead := static.count(a.c.Now)
-	a.Tombstones += dead
-	if live {
+	if a.counter.addRow(static) {
 		a.parts++
 	}
 	if a.o.Data {
@@ -424,7 +429,7 @@ func (a *Response) emit(u *Unfiltered, hashFrom int) bool {
 			a.open = m.Before
 		}
 		if inside {
-			a.change(m.Bound, m.Size, m.AfterPrefix, a.open)
+			a.emitMarker(m)
 		}
 		return true
 	}
@@ -432,6 +437,19 @@ func (a *Response) emit(u *Unfiltered, hashFrom int) bool {
 		a.row(u.Row, hashFrom)
 	}
 	return true
+}
+
+// emitMarker emits a marker that is inside the current slice, and ends the partition there if a limit has been reached.
+func (a *Response) emitMarker(m *Marker) {
+	next := a.open
+	// The reader learns where to resume from the last marker, so that must close a range deletion and have clustering
+	// values. The next page opens the following range deletion at the same position.
+	canEnd := a.o.EndsAtMarkers && !a.emitted.IsLive() && m.HasValues() && m.Size > 0
+	if canEnd && a.overLimit() {
+		next = Live()
+		a.cut = true
+	}
+	a.change(m.Bound, m.Size, m.AfterPrefix, next)
 }
 
 // pastSlice reports whether order is past the current slice, in the direction of the read.
@@ -504,7 +522,7 @@ func (a *Response) change(at Clustering, size int, after bool, next Deletion) {
 		a.marker.Before, a.marker.After = next, a.emitted
 	}
 	a.emitted, a.nonEmpty = next, true
-	a.Tombstones++
+	a.counter.addMarker(&a.marker)
 	if a.o.Data {
 		a.Data = a.e.appendResponseMarker(a.Data, &a.marker)
 	}
@@ -541,9 +559,7 @@ func (e *Encoding) appendResponseMarker(dst []byte, m *Marker) []byte {
 // row emits a row, and ends the partition if a limit has been reached.
 func (a *Response) row(r *Row, hashFrom int) {
 	a.nonEmpty = true
-	live, dead := r.count(a.c.Now)
-	live = live && (!a.c.Table.NeedsMarkers() || r.Liveness.IsLive(a.c.Now))
-	a.Tombstones += dead
+	live := a.counter.addRow(r)
 	f := &a.c.Filter
 	if a.o.Data {
 		a.Data = a.e.AppendRow(a.Data, a.data.withoutValues(r, f.Regulars))
@@ -614,23 +630,6 @@ func isComplete(r *Row, mask []bool, wants int, now int64) bool {
 		have++
 	}
 	return have >= wants
-}
-
-// count reports whether r is live at time now, and how many tombstones it adds to the read's tombstone count. That is
-// the number of its dead cells, or 1 for a deleted or expired row that has none.
-func (r *Row) count(now int64) (live bool, dead int) {
-	for i := range r.Cells {
-		if r.Cells[i].IsLive(now) {
-			live = true
-		} else {
-			dead++
-		}
-	}
-	live = live || r.Liveness.IsLive(now)
-	if !live && dead == 0 && (!r.Deletion.IsLive() || len(r.Complex) > 0 || !r.Liveness.IsEmpty()) {
-		dead = 1
-	}
-	return live, dead
 }
 
 // withoutValues returns r without the values of unrequested columns. Their cells remain, because they may be what makes

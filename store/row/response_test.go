@@ -3,6 +3,7 @@ package row_test
 import (
 	"bytes"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -142,6 +143,7 @@ func TestResponses(t *testing.T) {
 		c.Limits.PerPartition = r.IntN(3)
 		if r.IntN(2) == 0 {
 			o.BytesMax = 1 + r.IntN(100)
+			o.EndsAtMarkers = r.IntN(4) > 0
 		}
 		if got := readOn(t, source, c, o); got != want {
 			t.Fatalf("seed %d: limits %+v, %d bytes: piece by piece\n%swant\n%s", seed, c.Limits, o.BytesMax, got, want)
@@ -149,13 +151,19 @@ func TestResponses(t *testing.T) {
 	}
 }
 
-// readOn pages through truncated responses, passing each command through the codec, and returns their rows as one
-// partition.
+// readOn returns what a client sees of all pages.
 func readOn(t *testing.T, source func() Partitions, c *Command, o ResponseOptions) string {
 	t.Helper()
-	at := *c
 	unlimited := *c
 	unlimited.Limits = Limits{}
+	return visibleText(t, BufferedPartitions(c.Filter.Reversed, pagesOf(t, source, c, o)...), &unlimited)
+}
+
+// pagesOf pages through truncated responses, passing each command through the codec, and returns their rows as at most
+// one partition.
+func pagesOf(t *testing.T, source func() Partitions, c *Command, o ResponseOptions) []*Buffered {
+	t.Helper()
+	at := *c
 	var all Buffered
 	for n := 0; ; n++ {
 		if n > 1000 {
@@ -183,19 +191,71 @@ func readOn(t *testing.T, source func() Partitions, c *Command, o ResponseOption
 		} else {
 			all.Rows = append(all.Rows, k.Rows...)
 		}
-		after, values, cut := as.Cut()
-		if !cut {
+		if _, _, cut := as.Cut(); !cut {
 			break
 		}
-		at.After, at.AfterValues = bytes.Clone(after), bytes.Clone(values)
+		as.Resume(&at)
 	}
 	if all.PartitionKey.Bytes == nil {
-		return ""
+		return nil
 	}
 	if c.Filter.Reversed {
 		slices.Reverse(all.Rows)
 	}
-	return visibleText(t, BufferedPartitions(c.Filter.Reversed, &all), &unlimited)
+	return []*Buffered{&all}
+}
+
+// TestPagesKeepTombstones checks that the pages of one replica delete the same rows of another as its whole response,
+// wherever they end, and that the grace period changes no response.
+func TestPagesKeepTombstones(t *testing.T) {
+	table := modelTable(t)
+	for seed := range uint64(3000) {
+		r := rand.New(rand.NewPCG(seed, 14))
+		paged := kept(t, table, randomWrites(r, table, 1+r.IntN(25)))
+		stale := kept(t, table, randomWrites(r, table, 1+r.IntN(25)))
+		c := randomCommand(r, table)
+		source := func() Partitions { return BufferedPartitions(c.Filter.Reversed, paged...) }
+		withStale := func(ps []*Buffered) string {
+			return visibleText(t, MergePartitions(murmur.CompareTie, c.Filter.Reversed,
+				BufferedPartitions(c.Filter.Reversed, ps...), BufferedPartitions(c.Filter.Reversed, stale...)), c)
+		}
+		o := ResponseOptions{BytesMax: 1 + r.IntN(60), EndsAtMarkers: true}
+		if got, want := withStale(pagesOf(t, source, c, o)), withStale(paged); got != want {
+			t.Fatalf("seed %d: pages of %d bytes give\n%swant\n%s", seed, o.BytesMax, got, want)
+		}
+		within := answer(t, source(), c, o)
+		o.PastGraceBefore, o.TombstonesMax = math.MaxInt64, 1
+		past := answer(t, source(), c, o)
+		if past.Digest != within.Digest || !bytes.Equal(past.Data, within.Data) || past.PastGrace != within.Tombstones {
+			t.Fatalf("seed %d: the grace period changes the response, or %+v and %+v differ", seed,
+				past.TombstoneCount, within.TombstoneCount)
+		}
+	}
+}
+
+// No row lies between these range tombstones, so only a response that ends at a marker has a bounded size.
+func TestRunOfRangeTombstonesIsPaged(t *testing.T) {
+	const bytesMax = 100
+	table, err := rowtest.ParseTable("k int | c int, d int | v int")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, format := range []string{"range >=%d <%d del=%d/50\n", "range >%d,0 <%d,0 del=%d/50\n"} {
+		text := "partition 1\n"
+		for i := range 500 {
+			text += fmt.Sprintf(format, i, i+1, 10+i)
+		}
+		parsed, err := rowtest.Parse(table, murmur, text)
+		if err != nil {
+			t.Fatal(err)
+		}
+		c := &Command{Table: table, Now: 100, Keys: []Key{parsed[0].PartitionKey}, Filter: Filter{Slices: AllRows()}}
+		o := ResponseOptions{BytesMax: bytesMax, EndsAtMarkers: true}
+		a := answer(t, BufferedPartitions(false, parsed...), c, o)
+		if len(a.Data) > 2*bytesMax || !a.More {
+			t.Errorf("%q: the response has %d bytes, and More is %t", format, len(a.Data), a.More)
+		}
+	}
 }
 
 // TestDigests checks that if two digests are equal, either response shows the same as their merge.

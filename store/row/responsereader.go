@@ -31,7 +31,8 @@ type responsePartition struct {
 	scratch  Scratch
 	rest     []byte // unread input
 	last     []byte // Order of the previous row or marker, to check ordering
-	values   []byte // clustering values of the last row
+	values   []byte // its clustering values, if known
+	size     int    // the number of those values
 	rows     int
 	open     Deletion
 	ended    bool
@@ -102,10 +103,32 @@ func (a *ResponseReader) expected(last Key) bool {
 func (a *ResponseReader) Close() error { return nil }
 
 // Cut reports whether the replica may have more rows of the current partition, which must have been read to its end. If
-// so, after and values identify the last row, as Command.After and Command.AfterValues do. They are valid until the
-// reader is next used.
+// so, after and values identify the last row, as Command.After and Command.AfterValues do, unless the response
+// was written with EndsAtMarkers. They are valid until the reader is next used.
 func (a *ResponseReader) Cut() (after, values []byte, cut bool) {
 	return a.at.last, a.at.values, a.at.ended && a.at.cut && len(a.at.last) > 0
+}
+
+// Resume makes c read the rest of the current partition, for which Cut must have reported true. c is a copy of the
+// reader's command, or of an earlier one for that partition, and has only its key. It does not alias the reader.
+func (a *ResponseReader) Resume(c *Command) {
+	at, values := bytes.Clone(a.at.last), bytes.Clone(a.at.values)
+	if values == nil || a.at.size == len(c.Table.Clustering) {
+		c.After, c.AfterValues = at, values
+		return
+	}
+	// The response has ended at a marker with only a prefix of the clustering. After cannot hold its values, without
+	// which read repair could not send a range tombstone that starts there.
+	c.After, c.AfterValues = nil, nil
+	rest := SlicesAfter(nil, c.Filter.Slices, at, c.Filter.Reversed)
+	c.Filter.Slices = rest
+	switch last := len(rest) - 1; {
+	case last < 0:
+	case c.Filter.Reversed && bytes.Equal(rest[last].End, at):
+		rest[last].EndValues, rest[last].EndSize = values, a.at.size
+	case !c.Filter.Reversed && bytes.Equal(rest[0].Start, at):
+		rest[0].StartValues, rest[0].StartSize = values, a.at.size
+	}
 }
 
 func (p *responsePartition) begin(b []byte, c *Command, by token.Partitioner) error {
@@ -250,9 +273,10 @@ func (p *responsePartition) checkOrder(u *Unfiltered) error {
 	p.last = append(p.last[:0], order...)
 	p.rows++
 	if u.Row != nil {
-		p.values = u.Row.Clustering.Values
+		p.values, p.size = u.Row.Clustering.Values, len(p.e.Table.Clustering)
 	}
 	if m := u.Marker; m != nil {
+		p.values, p.size = m.Bound.Values, m.Size
 		was, is := m.Before, m.After
 		if p.reversed {
 			was, is = is, was

@@ -2,7 +2,6 @@ package row
 
 import (
 	"bytes"
-	"fmt"
 	"math"
 	"slices"
 
@@ -16,9 +15,10 @@ type Scan struct {
 	Matched    int // live rows that satisfy the predicates
 	Filtered   int // live rows that fail the predicates; a partition that fails them as a whole counts as one
 	Partitions int // partitions returned
-	Tombstones int // dead cells, dead rows and markers skipped
-	// TombstonesMax fails a read that scans more tombstones than this. Zero means no limit.
-	TombstonesMax int
+	TombstoneCount
+	// TombstonesMax and PastGraceBefore are as in ResponseOptions.
+	TombstonesMax   int
+	PastGraceBefore int64
 	// Horizon, if set, excludes purgeable tombstones from Tombstones, as a Response does.
 	Horizon Horizon
 }
@@ -26,16 +26,6 @@ type Scan struct {
 // Horizon gives the times before which a table's tombstones may be purged; see Purger.GCBefore. A View asks for them
 // only when it meets a tombstone.
 type Horizon interface{ GCBefore() token.Times }
-
-// TombstonesError means that a read scanned more tombstones than its limit allows.
-type TombstonesError struct {
-	Table   string
-	Scanned int
-}
-
-func (e *TombstonesError) Error() string {
-	return fmt.Sprintf("row: read of %s: too many tombstones", e.Table)
-}
 
 // View filters merged partitions down to what a client may see at the command's time. It yields the live rows that are
 // in the slices, satisfy the predicates and are within the limits, each with only its live cells of the selected
@@ -60,7 +50,7 @@ type View struct {
 	static   visibleRow
 	// hasStatic is true if the partition has a live static row.
 	hasStatic bool
-	gcBefore  int64 // for the current partition, or unknownHorizon
+	counter   tombstoneCounter // use it through tombstones
 	row       visibleRow
 	u         Unfiltered
 }
@@ -146,7 +136,8 @@ func (v *View) begin(p Partition) (bool, error) {
 	if f.Reversed {
 		v.slice = len(v.slices) - 1
 	}
-	v.hasStatic, v.gcBefore = false, unknownHorizon
+	v.hasStatic = false
+	v.counter.c = nil
 	if s := p.StaticRow(); s != nil {
 		v.hasStatic = v.visiblePart(s, &v.static, v.c.Filter.Statics) != nil
 	}
@@ -174,12 +165,7 @@ func (v *View) begin(p Partition) (bool, error) {
 	return false, v.checkTombstoneLimit()
 }
 
-func (v *View) checkTombstoneLimit() error {
-	if v.scan.TombstonesMax > 0 && v.scan.Tombstones > v.scan.TombstonesMax {
-		return &TombstonesError{Table: v.c.Table.QualifiedName(), Scanned: v.scan.Tombstones}
-	}
-	return nil
-}
+func (v *View) checkTombstoneLimit() error { return v.scan.check(v.c.Table, v.scan.TombstonesMax) }
 
 func (v *View) nextLive() (*Row, error) {
 	if n := v.c.Limits.PerPartition; n > 0 && v.returned >= n {
@@ -200,7 +186,7 @@ func (v *View) nextLive() (*Row, error) {
 			return nil, err
 		}
 		if u.Marker != nil {
-			v.scan.Tombstones += v.held(max(deletedAt(u.Marker.Before), deletedAt(u.Marker.After)))
+			v.tombstones().addMarker(u.Marker)
 			continue
 		}
 		if !v.inSlice(u.Row.Clustering.Order) {
@@ -226,37 +212,16 @@ func (v *View) nextLive() (*Row, error) {
 	}
 }
 
-const unknownHorizon = math.MinInt64
-
-// held returns 1 if a tombstone that was created at the given time counts towards the read's limits, and otherwise 0.
-func (v *View) held(localTime int64) int {
-	if v.gcBefore == unknownHorizon && v.scan.Horizon != nil {
-		v.gcBefore = v.scan.Horizon.GCBefore().AtPrefix(v.p.Key().Prefix)
+// tombstones returns the counter for the current partition. Most partitions have no tombstone, and need none.
+func (v *View) tombstones() *tombstoneCounter {
+	if v.counter.c == nil {
+		v.counter = tombstoneCounter{c: v.c, count: &v.scan.TombstoneCount, gcBefore: math.MinInt64,
+			pastGraceBefore: v.scan.PastGraceBefore}
+		if v.scan.Horizon != nil {
+			v.counter.gcBefore = v.scan.Horizon.GCBefore().AtPrefix(v.p.Key().Prefix)
+		}
 	}
-	if localTime < v.gcBefore {
-		return 0
-	}
-	return 1
-}
-
-// deletedAt returns the local time of a deletion, or the lowest time if d deletes nothing.
-func deletedAt(d Deletion) int64 {
-	if d.IsLive() {
-		return math.MinInt64
-	}
-	return d.LocalTime
-}
-
-// diedAt returns the latest time of the deletions and the expired marker of a row that is not live.
-func (v *View) diedAt(r *Row) int64 {
-	at := deletedAt(r.Deletion)
-	for _, d := range r.Complex {
-		at = max(at, deletedAt(d.Deletion))
-	}
-	if !r.Liveness.IsEmpty() {
-		at = max(at, tombstoneTime(v.c.Table, r.Liveness.writtenAt(), r.Liveness.LocalTime))
-	}
-	return at
+	return &v.counter
 }
 
 // inSlice advances the current slice to a row and reports whether the row is in it.
@@ -281,12 +246,10 @@ func (v *View) visiblePart(r *Row, buf *visibleRow, selected []bool) *Row {
 	}
 	now := v.c.Now
 	live := 0
-	held := 0
 	keep := 0
 	for i := range r.Cells {
 		c := &r.Cells[i]
 		if !c.IsLive(now) {
-			held += v.held(tombstoneTime(v.c.Table, c.LocalTime-int64(c.WrittenTTL()), c.LocalTime))
 			continue
 		}
 		live++
@@ -294,11 +257,11 @@ func (v *View) visiblePart(r *Row, buf *visibleRow, selected []bool) *Row {
 			keep++
 		}
 	}
-	v.scan.Tombstones += held
-	if (live == 0 || v.c.Table.NeedsMarkers()) && !r.Liveness.IsLive(now) {
-		if held == 0 && (!r.Deletion.IsLive() || len(r.Complex) > 0 || !r.Liveness.IsEmpty()) {
-			v.scan.Tombstones += v.held(v.diedAt(r))
-		}
+	isDead := (live == 0 || v.c.Table.NeedsMarkers()) && !r.Liveness.IsLive(now)
+	if isDead || live < len(r.Cells) {
+		v.tombstones().addRow(r)
+	}
+	if isDead {
 		return nil
 	}
 	buf.out = Row{

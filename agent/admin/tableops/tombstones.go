@@ -82,7 +82,8 @@ func (a *Admin) retention(t *schema.Table) report.Retention {
 		held = append(held, tombstonesText(r.Retained))
 	}
 	if a.hasHeavyReads(&r) {
-		out.HeavyRead = &report.HeavyRead{Tombstones: r.HeavyRead.Tombstones, Failed: r.HeavyRead.Failed}
+		out.HeavyRead = &report.HeavyRead{Tombstones: r.HeavyRead.Tombstones, PastGrace: r.HeavyRead.PastGrace,
+			Failed: r.HeavyRead.Failed}
 	}
 	if r.Expired.SSTables > 0 {
 		held = append(held, expiredText(r.Expired))

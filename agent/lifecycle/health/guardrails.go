@@ -60,7 +60,7 @@ func LogHeavyRead(c *row.Command, r store.HeavyRead, suppressed int, log *slog.L
 		message = "read aborted at tombstone_failure_threshold"
 	}
 	log.Warn(message, "table", c.Table.QualifiedName(), "key", key, "partitions", len(c.Keys), "live_rows", r.Rows,
-		"tombstones", r.Tombstones, "suppressed", suppressed)
+		"tombstones", r.WithinGrace(), "suppressed", suppressed)
 }
 
 func keyField(t *schema.Table, key []byte) string {

@@ -19,8 +19,10 @@ type Retention struct {
 
 // HeavyRead is a read that scanned more tombstones than tombstone_warn_threshold or tombstone_failure_threshold.
 type HeavyRead struct {
-	Tombstones int  `json:"tombstones"`
-	Failed     bool `json:"failed"`
+	Tombstones int `json:"tombstones"`
+	// PastGrace is how many of them are past gc_grace_seconds. Those cause no warning or failure, but cost as much.
+	PastGrace int  `json:"past_grace,omitempty"`
+	Failed    bool `json:"failed"`
 }
 
 // Hold explains why some deleted or expired data is kept. The texts are parts of the sentence that String returns.

@@ -213,6 +213,7 @@ func TestRunbookQueue(t *testing.T) {
 		}
 		b.run("ALTER TABLE")
 		b.jumpTo(2 * time.Minute)
+		b.wants(b.at, helenus.Quorum, readQueue, "300\n301")
 		b.matches(b.run("ctl compact"), "about 300 tombstones", true)
 
 		b.run("ctl repair")
@@ -255,8 +256,8 @@ func (r *testCluster) metricsOf(n *Node) (page string) {
 	return page
 }
 
-// TestTombstonePressureAdvancesRepair checks that reads which fail on tombstones recover without an operator, that a
-// replica which is down prevents that, and that other tables keep their schedule.
+// TestTombstonePressureAdvancesRepair checks that tombstones past their grace period, which slow reads down, are
+// released without an operator, that a replica which is down prevents that, and that other tables keep their schedule.
 func TestTombstonePressureAdvancesRepair(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 3, Settings: lowThresholds}, func(r *testCluster) {
 		n := r.nodes[0]
@@ -264,7 +265,10 @@ func TestTombstonePressureAdvancesRepair(t *testing.T) {
 			s := n.State()
 			return s.RepairedSince(s.Schema.Find(keyspace, table).ID, token.Whole())
 		}
-		fails := func() bool { _, err := r.query(n, helenus.One, readQueue); return err != nil }
+		areKept := func() bool {
+			r.wants(n, helenus.One, readQueue, "300\n301")
+			return r.tableAt(n, "shop", "queue").Retention.Retained > 0
+		}
 		r.fillQueue()
 		r.define("ALTER TABLE shop.queue WITH gc_grace_seconds = 60")
 		r.jumpTo(11 * time.Minute)
@@ -273,20 +277,20 @@ func TestTombstonePressureAdvancesRepair(t *testing.T) {
 		}
 		first := repaired("ks", "r")
 		r.die(r.nodes[2])
-		if !fails() {
+		if !areKept() {
 			r.Errorf("the first repair has released the tombstones")
 		}
 		r.jumpTo(80 * time.Minute)
-		fails()
+		areKept()
 		r.jumpTo(91 * time.Minute) // the leader polls every ten minutes
 		r.RunFor(time.Minute)
-		if !fails() {
+		if !areKept() {
 			r.Errorf("the tombstones were released while a replica was down")
 		}
 		r.matches(fmt.Sprint(r.tableAt(n, "shop", "queue").Retention.Holds),
 			"start or replace 10.0.0.3, then ctl repair", true)
 		r.restart(r.nodes[2])
-		if !r.RunUntil(3*time.Minute, func() bool { return repaired("shop", "queue") > first+3600 }) || fails() {
+		if !r.RunUntil(3*time.Minute, func() bool { return repaired("shop", "queue") > first+3600 }) || areKept() {
 			r.Errorf("the table was not repaired early")
 		}
 		if repaired("ks", "r") != first {
