@@ -124,9 +124,12 @@ func TestReadOfEarlierReadersIsStale(t *testing.T) {
 	if err := r.checkCommand(s, command); err != nil {
 		t.Fatal(err)
 	}
-	var o outcome
-	r.Read(s.Epoch-1, command, &o)
-	if ReasonOf(o.err) != ReasonStale {
-		t.Errorf("got %v, want a stale read", o.err)
+	// ReadStored comes first: if it is admitted, it reports the missing store as an error, whereas Read would panic.
+	for _, read := range []func(meta.Epoch, *row.Command, ReadOwner){r.ReadStored, r.Read} {
+		var o outcome
+		read(s.Epoch-1, command, &o)
+		if ReasonOf(o.err) != ReasonStale {
+			t.Fatalf("got %v, want a stale read", o.err)
+		}
 	}
 }
