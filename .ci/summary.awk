@@ -1,6 +1,7 @@
 # Summarizes the output of `go test -v`. Prints a line for each package as it finishes, then the reasons
 # for which tests were skipped, then each failed test with its own output, then the totals.
-# Subtests come before their parent, whose output is often a long log.
+# Subtests come before their parent, whose output is often a long log. A line that begins with "=== NOTE " is
+# printed at once, even if its test passes.
 
 BEGIN { namesMax = 3 }
 
@@ -34,6 +35,7 @@ function unfinished(  name) {
 	for (name in lines) { fail("--- did not finish: " name); report(name) }
 }
 
+/^=== NOTE /                        { print substr($0, 10); next }
 /^(=== (RUN|NAME|CONT|PAUSE) |--- (PASS|SKIP|FAIL): |ok  \t|FAIL\t)/ { finish(); test = "" }
 /^=== (RUN|NAME|CONT|PAUSE) /       { test = $3; next }
 /^--- PASS: /                       { ended = $3; passed++; next }
