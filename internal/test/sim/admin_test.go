@@ -2,8 +2,6 @@ package sim
 
 import (
 	"context"
-	"encoding/json"
-	"fmt"
 	"maps"
 	"math/rand/v2"
 	"slices"
@@ -16,52 +14,6 @@ import (
 	"helenus/internal/meta"
 	"helenus/internal/test/testenv"
 )
-
-// admin calls a node's admin API and decodes the response.
-func admin[T any](r *testCluster, n *Node, path, body string) (out T) {
-	if err := json.Unmarshal([]byte(r.operate(n, path, body)), &out); err != nil {
-		r.Errorf("%s: %v", path, err)
-	}
-	return out
-}
-
-// adminContains checks that an admin API response, which may be an error, contains all the given words.
-func (r *testCluster) adminContains(n *Node, path, body string, words ...string) {
-	r.do("operator", func(*Actor) error {
-		got, _ := n.Operate(context.Background(), path, body)
-		for _, w := range words {
-			if !strings.Contains(got, w) {
-				return fmt.Errorf("%s of %s does not contain %q: %s", path, n.name, w, got)
-			}
-		}
-		return nil
-	})
-}
-
-// awaitJob waits for a job. The job must fail with an error that contains words, or succeed if words is empty.
-func (r *testCluster) awaitJob(n *Node, j report.Job, words string) {
-	for i := 0; i < 120 && admin[report.Job](r, n, "/jobs/"+j.ID, "").State == report.Running; i++ {
-		r.RunFor(time.Second)
-	}
-	if j = admin[report.Job](r, n, "/jobs/"+j.ID, ""); (j.State == report.Done) != (words == "") ||
-		!strings.Contains(j.Error, words) {
-		r.Errorf("%+v, want %q\n%s", j, words, tail(n.Log()))
-	}
-}
-
-// fillLarge creates the table large.t and fills it with rows of 8 KiB.
-func (r *testCluster) fillLarge(factor, rows int) {
-	r.define(fmt.Sprintf("CREATE KEYSPACE large WITH replication = {'class': 'SimpleStrategy', "+
-		"'replication_factor': %d}", factor),
-		"CREATE TABLE large.t (k int PRIMARY KEY, v text)")
-	for i := range rows {
-		var text strings.Builder
-		for range 1 << 9 {
-			fmt.Fprintf(&text, "%016x", r.Rand().Uint64())
-		}
-		r.must(r.nodes[0], helenus.All, fmt.Sprintf("INSERT INTO large.t (k, v) VALUES (%d, '%s')", i, text.String()))
-	}
-}
 
 // TestSoleVoterMustBeAlive shrinks three nodes to two, while the node that would become the only voter dies unnoticed,
 // before or after the data has moved. Metadata changes must remain possible.
@@ -172,13 +124,6 @@ func TestCorruptSource(t *testing.T) {
 	}
 }
 
-// throttle sets the streaming throughput of all nodes.
-func (r *testCluster) throttle(rate string) {
-	for _, n := range r.nodes {
-		r.operate(n, "/settings", fmt.Sprintf(`{"name": "stream_throughput_outbound", "value": %q}`, rate))
-	}
-}
-
 // TestRebuildResumes checks that a rebuild resumes after its node restarts, and that one without a source fails.
 func TestRebuildResumes(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 3, Racks: 1}, func(r *testCluster) {
@@ -216,17 +161,6 @@ func TestDryRuns(t *testing.T) {
 		check(dead)
 		r.adminContains(r.nodes[0], "/rebuild/preview", "", "too few replicas are up to copy")
 	})
-}
-
-// awaitProgress waits until a job reports an ETA.
-func (r *testCluster) awaitProgress(n *Node, j report.Job) {
-	for i := 0; i < 120 && j.ETASeconds == nil && j.State == report.Running; i++ {
-		r.RunFor(time.Second)
-		j = admin[report.Job](r, n, "/jobs/"+j.ID, "")
-	}
-	if j.ETASeconds == nil {
-		r.Errorf("no progress: %+v", j)
-	}
 }
 
 // streams checks that one of the nodes lists a stream for the operation.

@@ -26,19 +26,6 @@ func (r *testCluster) wantsServing(n *Node, want bool) {
 	}
 }
 
-// leaderAndFollowers returns the metadata leader, and the other nodes.
-func (r *testCluster) leaderAndFollowers() (leader *Node, followers []*Node) {
-	id := admin[report.Metadata](r, r.nodes[0], "/metadata", "").Leader
-	i := slices.IndexFunc(r.nodes, func(n *Node) bool {
-		return n.HostID().String() == id || slices.Equal(n.State().Voters, []helenus.HostID{n.HostID()})
-	})
-	if i < 0 {
-		r.t.Fatal("the metadata has no leader")
-	}
-	leader = r.nodes[i]
-	return leader, slices.DeleteFunc(slices.Clone(r.nodes), func(n *Node) bool { return n == leader })
-}
-
 // A node that stays behind would keep serving a dropped table, and acknowledge writes to it.
 func TestNodeThatStaysBehindRefusesClients(t *testing.T) {
 	testenv.Slow(t)

@@ -20,12 +20,6 @@ const (
 	stampsTable = "CREATE TABLE ks.stamps (k text PRIMARY KEY, v bigint)"
 )
 
-func (r *testCluster) setClocks(skew time.Duration) {
-	for _, n := range r.nodes {
-		n.SetSkew(skew)
-	}
-}
-
 // latestRepair returns the latest repair time of ks.r in a node's metadata.
 func (r *testCluster) latestRepair(n *Node) time.Time {
 	s := n.State()

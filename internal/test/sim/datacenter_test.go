@@ -13,12 +13,6 @@ import (
 	"helenus/internal/test/testenv"
 )
 
-// runJob starts a job and waits for it. The job must fail with an error that contains words, or succeed if words is
-// empty.
-func (r *testCluster) runJob(n *Node, path, body, words string) {
-	r.awaitJob(n, admin[report.Job](r, n, path, body), words)
-}
-
 func (r *testCluster) wantsReplication(n *Node, keyspace, want string) {
 	options := n.State().Schema.Keyspaces[keyspace].Replication.Options
 	var pairs []string

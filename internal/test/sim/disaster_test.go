@@ -115,26 +115,6 @@ func (d *disaster) isAtRisk(key []byte) bool {
 	return slices.ContainsFunc(d.atRisk, func(r token.Range) bool { return r.Contains(at) })
 }
 
-// try sends a request that may fail. It returns the job that the request has started, if any.
-func (r *testCluster) try(n *Node, path, body string) report.Job {
-	return tryAdmin[report.Job](r, n, path, body)
-}
-
-// tryAdmin is like admin for a request that may fail. It then returns the zero value.
-func tryAdmin[T any](r *testCluster, n *Node, path, body string) (out T) {
-	r.do("operator", func(*Actor) error {
-		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-		defer cancel()
-		text, err := n.Operate(ctx, path, body)
-		if err != nil || body != "" {
-			r.Note("%s %s at %s: %v", path, body, n.name, err)
-		}
-		_ = json.Unmarshal([]byte(text), &out) // not every response is a T
-		return nil
-	})
-	return out
-}
-
 // prepare adds data that makes a movement take some seconds.
 func (d *disaster) prepare() {
 	d.fillLarge(3, 10)

@@ -94,12 +94,6 @@ func (r *testCluster) blankNode() *Node {
 	return n
 }
 
-func (r *testCluster) wantError(what string, err error, words string) {
-	if err == nil || !strings.Contains(err.Error(), words) {
-		r.Errorf("%s: got %v, want %q", what, err, words)
-	}
-}
-
 // quorumLoad starts clients that use QUORUM through the given nodes.
 func (r *testCluster) quorumLoad(d time.Duration, nodes ...*Node) {
 	r.load.Writes = []helenus.Consistency{helenus.Quorum}

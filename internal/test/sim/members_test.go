@@ -11,7 +11,6 @@ import (
 	"helenus"
 	"helenus/internal/cql/client"
 	"helenus/internal/cql/proto"
-	"helenus/internal/meta"
 	"helenus/internal/test/testenv"
 )
 
@@ -99,22 +98,6 @@ func (r *testCluster) withoutVoters(recovered bool) {
 	r.sameSchema(10 * time.Second)
 	r.wants(replicas[1], helenus.All, read, "9")
 	r.must(voters[0], helenus.Quorum, "INSERT INTO ks.n (k) VALUES (1)")
-}
-
-// electorate returns one non-voting node and all voters.
-func (r *testCluster) electorate() (other *Node, voters []*Node) {
-	s := r.nodes[0].State()
-	for _, n := range r.nodes {
-		votes := slices.ContainsFunc(s.Nodes, func(m *meta.Node) bool {
-			return m.Broadcast.Addr() == n.host.addr && s.IsVoter(m.HostID)
-		})
-		if votes {
-			voters = append(voters, n)
-		} else {
-			other = n
-		}
-	}
-	return other, voters
 }
 
 // TestEventsOfARestart checks that a registered client gets exactly one DOWN and one UP event when a node is killed,

@@ -79,16 +79,6 @@ func newKeys() func(a *Actor, write bool) string {
 	}
 }
 
-// nothingMoves reports whether no running node knows about a movement.
-func (r *testCluster) nothingMoves() bool {
-	for _, n := range r.nodes {
-		if s := n.State(); s != nil && s.Movement != nil {
-			return false
-		}
-	}
-	return true
-}
-
 func (r *testCluster) abortAfter(ctx context.Context, rnd *rand.Rand, after time.Duration) {
 	r.At(after, "the operator aborts", func() {
 		if n := r.nodes[rnd.IntN(len(r.nodes))]; n.Up() {

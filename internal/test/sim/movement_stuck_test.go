@@ -16,14 +16,6 @@ import (
 	"helenus/internal/test/testenv"
 )
 
-// loseAll destroys nodes and waits until the others consider them down.
-func (r *testCluster) loseAll(nodes ...*Node) {
-	for _, n := range nodes {
-		r.lose(n)
-	}
-	r.RunFor(convicted)
-}
-
 // recoverMetadata runs ctl metadata recover if no majority of the voters is left.
 func (r *testCluster) recoverMetadata() {
 	newest := r.nodes[0]
@@ -46,13 +38,6 @@ func assassination(nodes ...*Node) string {
 	}
 	body, _ := json.Marshal(r)
 	return string(body)
-}
-
-// forcedJob runs a job that must succeed, and returns its summary.
-func (r *testCluster) forcedJob(n *Node, path, body string) string {
-	j := admin[report.Job](r, n, path, body)
-	r.awaitJob(n, j, "")
-	return admin[report.Job](r, n, "/jobs/"+j.ID, "").Summary
 }
 
 // TestLiveNodeIsNotAssassinated: a node that has just started has not heard from the others yet.

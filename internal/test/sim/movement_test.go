@@ -3,7 +3,6 @@ package sim
 import (
 	"context"
 	"errors"
-	"fmt"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -11,39 +10,11 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/agent/cluster/metalog"
-	"helenus/agent/config"
 	"helenus/internal/meta"
 	placement "helenus/internal/ring"
 	"helenus/internal/test/testenv"
 	"helenus/internal/token"
 )
-
-// add starts one more node.
-func (r *testCluster) add() *Node { return r.addIn(r.nodes[0].options.Datacenter) }
-
-func (r *testCluster) addIn(dc helenus.Datacenter) *Node {
-	n := r.newNodeIn(dc)
-	if n.cfg.Certificates == config.CertificatesManaged {
-		r.mustJoin(n, r.joinToken(r.nodes[0], 1))
-	}
-	r.Restart(n)
-	r.nodes = append(r.nodes, n)
-	return n
-}
-
-// newNodeIn creates a node that is to join the cluster.
-func (r *testCluster) newNodeIn(dc helenus.Datacenter) *Node {
-	i := len(r.Sim.nodes)
-	first := r.nodes[0].options
-	n, err := r.NewNode(Options{Name: fmt.Sprint("n", i+1), Address: address(i), Seeds: r.withMember(first.Seeds),
-		Settings: first.Settings, Files: first.Files, Thresholds: first.Thresholds,
-		Datacenter: dc, Rack: helenus.Rack(fmt.Sprint("rack", i%3+1))})
-	if err != nil {
-		r.t.Fatal(err)
-	}
-	return n
-}
 
 // withMember returns the seeds for a new node. If all the given ones have left, an operator would name another node.
 func (r *testCluster) withMember(seeds []string) []string {
@@ -51,54 +22,6 @@ func (r *testCluster) withMember(seeds []string) []string {
 		return seeds
 	}
 	return []string{r.nodes[0].options.Address}
-}
-
-// awaitStable waits until no data is moving and every node is in the normal state.
-func (r *testCluster) awaitStable(within time.Duration) {
-	done := r.RunUntil(within, func() bool {
-		if !r.agreed() {
-			return false
-		}
-		s := r.nodes[0].State()
-		for _, n := range r.nodes {
-			me := s.Node(n.HostID())
-			if me == nil || me.State != placement.Normal {
-				return false
-			}
-		}
-		for _, l := range s.Leftovers { // leftovers of lost nodes are never cleaned up
-			if slices.ContainsFunc(r.nodes, func(n *Node) bool { return n.HostID() == l.Host }) {
-				return false
-			}
-		}
-		return s.Movement == nil && len(s.Altered) == 0
-	})
-	if !done && !r.t.Failed() {
-		for _, n := range r.nodes {
-			if s := n.State(); s != nil {
-				r.t.Logf("%s: epoch %d, movement %+v, leftovers %v", n.name, s.Epoch, s.Movement, s.Leftovers)
-			}
-			r.t.Logf("%s: %s", n.name, quiet(n.Log()))
-		}
-		r.Errorf("data is still moving after %v", within)
-	}
-}
-
-// removed stops a node that has left the cluster and drops it from the test.
-func (r *testCluster) removed(gone *Node) {
-	r.do("operator", func(*Actor) error {
-		if err := gone.Stop(); !errors.Is(err, metalog.ErrRemoved) {
-			return err
-		}
-		return nil
-	})
-	var left []*Node
-	for _, n := range r.nodes {
-		if n != gone {
-			left = append(left, n)
-		}
-	}
-	r.nodes, r.load.Nodes = left, left
 }
 
 // TestGrowAndShrink adds a node and immediately decommissions another under load. No acknowledged write may be lost,
@@ -207,19 +130,6 @@ func (r *testCluster) change(ctx context.Context, rnd *rand.Rand) (leaves *Node)
 		begin(func() error { return mover.Move(ctx, to) })
 	}
 	return nil
-}
-
-// withoutAborted drops the nodes that have exited because their join was aborted.
-func (r *testCluster) withoutAborted() {
-	var aborted []*Node
-	for _, n := range r.nodes {
-		if n.life != nil && !n.life.dead.Load() && len(n.life.ended) > 0 {
-			aborted = append(aborted, n)
-		}
-	}
-	for _, n := range aborted {
-		r.removed(n)
-	}
 }
 
 // quiet returns the end of a log without routine messages.

@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"context"
 	"fmt"
 	"maps"
 	"regexp"
@@ -11,40 +10,9 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/internal/vfs"
 )
 
 // The tests in this file make a node lose data, and then do what its messages advise; see docs/design/recovery.md.
-
-// failingCtl runs a nodetool command that must fail, and returns its output.
-func (r *testCluster) failingCtl(n *Node, line string) string {
-	run := &scriptRun{testCluster: r, ctx: context.Background()}
-	if run.ctl(n, strings.Fields(line)) == nil {
-		r.t.Fatalf("ctl %s has succeeded:\n%s", line, run.out)
-	}
-	return run.out
-}
-
-// removeFiles deletes files from the disk of a node that is down.
-func (r *testCluster) removeFiles(n *Node, names ...string) {
-	n.Tamper()
-	for _, name := range names {
-		if err := vfs.RemoveAll(n.Disk(), name); err != nil {
-			r.t.Fatal(err)
-		}
-	}
-}
-
-// loseSSTables flushes some tables on a node, and restarts it without the SSTables that this has written.
-func (r *testCluster) loseSSTables(n *Node, tables ...string) {
-	var flushed []string
-	for _, table := range tables {
-		flushed = append(flushed, r.flushedFiles(n, table)...)
-	}
-	r.stop(n)
-	r.removeFiles(n, flushed...)
-	r.restart(n)
-}
 
 // flushedFiles flushes a table on a node, and returns the new files.
 func (r *testCluster) flushedFiles(n *Node, table string) []string {

@@ -1,53 +1,16 @@
 package sim
 
 import (
-	"context"
 	"encoding/hex"
 	"fmt"
-	"path"
 	"strings"
 	"testing"
 	"time"
 
 	"helenus"
-	"helenus/internal/vfs"
 )
 
 // The tests in this file provoke a refusal or a warning, and then do what its message advises.
-
-// mustCtl runs a nodetool command that must succeed, and returns its output.
-func (r *testCluster) mustCtl(n *Node, line string) string {
-	run := &scriptRun{testCluster: r, ctx: context.Background()}
-	if err := run.ctl(n, strings.Fields(line)); err != nil {
-		r.t.Fatalf("ctl %s: %v\n%s", line, err, run.out)
-	}
-	return run.out
-}
-
-// wantsAdvice ends the test unless a message contains all words.
-func (r *testCluster) wantsAdvice(message string, words ...string) {
-	r.t.Helper()
-	for _, w := range words {
-		if !strings.Contains(message, w) {
-			r.t.Fatalf("want %q in: %s", w, message)
-		}
-	}
-}
-
-// wantsKeys checks the number of rows in a table, through every node.
-func (r *testCluster) wantsKeys(table string, cl helenus.Consistency, want int) {
-	for _, n := range r.nodes {
-		if got := r.count(n, cl, "SELECT k FROM "+table); got != want {
-			r.Errorf("%s finds %d rows in %s, want %d", n.name, got, table, want)
-		}
-	}
-}
-
-func (r *testCluster) insertKeys(table string, count int) {
-	for i := range count {
-		r.must(r.nodes[0], helenus.All, fmt.Sprintf("INSERT INTO %s (k, v) VALUES ('k%d', 1)", table, i))
-	}
-}
 
 // wipeAndReplace empties a node's disk, and starts a node on its machine with the given replace_address_first_boot.
 func (r *testCluster) wipeAndReplace(old *Node, setting string) {
@@ -59,34 +22,6 @@ func (r *testCluster) wipeAndReplace(old *Node, setting string) {
 	r.nodes = append(r.nodes, n)
 	r.awaitStable(2 * time.Minute)
 	r.restart(n) // waits for its client port
-}
-
-// liveFiles returns the contents of the files directly in the first directory of ks.table, by path.
-func (r *testCluster) liveFiles(n *Node, table string) map[string][]byte {
-	t := r.t.(*testing.T)
-	dir := fmt.Sprintf("/data/ks/%s-%x", table, [16]byte(n.State().Schema.Find("ks", table).PublicID()))
-	files := map[string][]byte{}
-	for _, name := range everyFile(t, n.Disk(), dir) {
-		if path.Dir(name) != dir {
-			continue
-		}
-		data, err := vfs.ReadFile(n.Disk(), name, 1<<20)
-		if err != nil {
-			t.Fatal(err)
-		}
-		files[name] = data
-	}
-	return files
-}
-
-// putFiles writes files to the disk of a node that is down.
-func (r *testCluster) putFiles(n *Node, files map[string][]byte) {
-	r.Ledger.Import()
-	for name, data := range files {
-		if err := vfs.WriteFile(n.Disk(), name, data); err != nil {
-			r.t.Fatal(err)
-		}
-	}
 }
 
 func TestJoinWithoutBootstrap(t *testing.T) {

@@ -2,7 +2,6 @@ package sim
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"testing"
 	"time"
@@ -10,54 +9,6 @@ import (
 	"helenus"
 	"helenus/internal/test/testenv"
 )
-
-// lose destroys a node with its disk and drops it from the test.
-func (r *testCluster) lose(n *Node) {
-	n.Lose()
-	r.forget(n)
-}
-
-// forget drops a node from the test.
-func (r *testCluster) forget(gone *Node) {
-	var left []*Node
-	for _, n := range r.nodes {
-		if n != gone {
-			left = append(left, n)
-		}
-	}
-	r.nodes, r.load.Nodes = left, left
-}
-
-// replace starts a replacement for a lost node, at the same address or a new one.
-func (r *testCluster) replace(lost *Node, sameAddress bool) *Node {
-	n := r.newReplacement(lost, sameAddress)
-	r.Restart(n)
-	r.nodes = append(r.nodes, n)
-	return n
-}
-
-func (r *testCluster) newReplacement(lost *Node, sameAddress bool) *Node {
-	i := len(r.Sim.nodes)
-	o := lost.options
-	o.Seeds = r.withMember(o.Seeds)
-	o.Name = fmt.Sprint("n", i+1)
-	o.Disk = nil
-	o.Settings = maps.Clone(o.Settings)
-	if o.Settings == nil {
-		o.Settings = map[string]string{}
-	}
-	o.Settings["replace_address_first_boot"] = o.Address
-	if !sameAddress {
-		o.Address = address(i)
-	} else if err := r.Readdress([]*Node{lost}, []string{address(i + 100)}, nil); err != nil {
-		r.t.Fatal(err)
-	}
-	n, err := r.NewNode(o)
-	if err != nil {
-		r.t.Fatal(err)
-	}
-	return n
-}
 
 // quorums makes clients use only levels that survive the loss of a disk.
 func (r *testCluster) quorums() {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -139,22 +138,6 @@ func (r *testCluster) statement(a *Actor, n *Node, cl helenus.Consistency, text 
 	}
 	rows, err := linesOf(res)
 	return strings.Join(append([]string{rows}, res.Warnings...), "\n"), err
-}
-
-// jumpTo moves all clocks ahead of the simulation's time, which is much cheaper than simulating hours.
-func (r *testCluster) jumpTo(skew time.Duration) {
-	r.setClocks(skew)
-	r.RunFor(5 * time.Second)
-}
-
-// tableAt returns a node's statistics of one table.
-func (r *testCluster) tableAt(n *Node, keyspace, table string) report.TableStats {
-	all := admin[report.TableList](r, n, "/tables", "").Tables
-	if i := slices.IndexFunc(all,
-		func(t report.TableStats) bool { return t.Keyspace == keyspace && t.Table == table }); i >= 0 {
-		return all[i]
-	}
-	return report.TableStats{}
 }
 
 // replicaOf returns a node that has SSTables or memtable data of a table.

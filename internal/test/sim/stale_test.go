@@ -3,7 +3,6 @@ package sim
 import (
 	"errors"
 	"fmt"
-	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -47,41 +46,6 @@ func (r *testCluster) wantsCounter(key string, want int) {
 	}
 }
 
-// clone creates a node at another address from a copy of n's directories. It does not start the node.
-func (r *testCluster) clone(n *Node) *Node {
-	o := n.options
-	o.Name = fmt.Sprint("n", len(r.Sim.nodes)+1)
-	o.Address = address(len(r.Sim.nodes))
-	o.Disk = n.Disk().Kill()
-	clone, err := r.NewNode(o)
-	if err != nil {
-		r.t.Fatal(err)
-	}
-	clone.Tamper()
-	clone.capacity, clone.filled = n.capacity, n.filled // so that Heal frees a disk that was copied while full
-	return clone
-}
-
-// restore powers a node off and replaces its disk with an earlier snapshot.
-func (r *testCluster) restore(n *Node, snapshot *vfstest.Mem) {
-	n.Tamper()
-	n.CutPower(snapshot)
-	r.epochs.RolledBack(n.name)
-	delete(r.conns, n)
-}
-
-// startFails starts a node that must refuse to start, and returns its error.
-func (r *testCluster) startFails(n *Node) (err error) {
-	r.do("operator", func(*Actor) error {
-		err = n.Start()
-		return nil
-	})
-	if err == nil {
-		r.t.Fatalf("%s has started", n.name)
-	}
-	return err
-}
-
 // wantsStale checks that err is that of a stale node, and returns the code for accept_stale_data.
 func (r *testCluster) wantsStale(err error) string {
 	code := regexp.MustCompile(`accept_stale_data=(\w+)`).FindStringSubmatch(fmt.Sprint(err))
@@ -89,41 +53,6 @@ func (r *testCluster) wantsStale(err error) string {
 		r.t.Fatalf("got %v, want the error of a stale node", err)
 	}
 	return code[1]
-}
-
-// exits waits until a running node has exited by itself, and returns its error.
-func (r *testCluster) exits(n *Node) (err error) {
-	if !r.RunUntil(time.Minute, n.Exited) {
-		r.t.Fatalf("%s is still running:\n%s", n.name, tail(n.Log()))
-	}
-	r.do("operator", func(*Actor) error {
-		err = n.Stop()
-		return nil
-	})
-	return err
-}
-
-// cutOff cuts a node off from all others, or reconnects it.
-func (r *testCluster) cutOff(n *Node, on bool) {
-	for _, other := range r.Sim.nodes {
-		if other != n {
-			r.net.Cut(n.host, other.host, on)
-			r.net.Cut(other.host, n.host, on)
-		}
-	}
-}
-
-// set changes a setting of a node that is down.
-func (r *testCluster) set(n *Node, name, value string) {
-	n.options.Settings = maps.Clone(n.options.Settings)
-	if n.options.Settings == nil {
-		n.options.Settings = map[string]string{}
-	}
-	n.options.Settings[name] = value
-	var err error
-	if n.cfg, err = n.options.config(); err != nil {
-		r.t.Fatal(err)
-	}
 }
 
 // TestCloneSupersedesStoppedOriginal: a copy of a stopped node takes its place, and the original

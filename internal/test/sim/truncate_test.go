@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"context"
 	"fmt"
 	"strings"
 	"sync/atomic"
@@ -145,28 +144,6 @@ func TestTruncateRightAfterAKill(t *testing.T) {
 		h.must(h.coordinator, helenus.Quorum, "TRUNCATE ks.h")
 		h.restart(h.absent)
 		h.wantHas("h", 0)
-	})
-}
-
-// start runs a statement on a connection of its own, and does not wait for it. done is called with the result.
-func (r *testCluster) start(name string, n *Node, text string, done func(result string, err error)) {
-	r.Go(name, func(a *Actor) {
-		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-		defer cancel()
-		c, err := a.Connect(ctx, n)
-		if err != nil {
-			done("", err)
-			return
-		}
-		defer c.Close()
-		req := c.QueryRequest(text)
-		req.Params.Consistency = helenus.Quorum
-		res, err := c.Do(ctx, req)
-		if err != nil {
-			done("", err)
-			return
-		}
-		done(linesOf(res))
 	})
 }
 

@@ -87,17 +87,6 @@ func rowChange(a *Actor) string {
 		value())
 }
 
-// lines returns the sorted rows of a query at ALL.
-func (r *testCluster) lines(text string) []string {
-	got, err := r.query(r.nodes[0], helenus.All, text)
-	if err != nil && !r.t.Failed() {
-		r.Errorf("%s: %v", text, err)
-	}
-	lines := strings.Split(got, "\n")
-	slices.Sort(lines)
-	return lines
-}
-
 // sameRows compares a table with its view, which omits rows where v is null.
 func (r *testCluster) sameRows(table, view string) {
 	want, got := r.lines(table), r.lines(view)

@@ -11,15 +11,10 @@ import (
 	"helenus"
 	"helenus/internal/cql/client"
 	"helenus/internal/cql/proto"
-	"helenus/internal/test/testenv"
 	"helenus/internal/token"
 )
 
-// This file has the building blocks of scripted scenarios: running statements, stopping and starting nodes, and
-// checking results.
-
-// long reports whether tests should run their long variants.
-func long() bool { return testenv.Soak() > 0 }
+// This file has the helpers that run statements and check their results.
 
 // request sends a statement on the cached connection to n. prepare sets its options.
 func (r *testCluster) request(
@@ -105,6 +100,28 @@ func (r *testCluster) define(texts ...string) {
 	r.RunFor(time.Second) // let the stores create the tables
 }
 
+// start runs a statement on a connection of its own, and does not wait for it. done is called with the result.
+func (r *testCluster) start(name string, n *Node, text string, done func(result string, err error)) {
+	r.Go(name, func(a *Actor) {
+		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+		defer cancel()
+		c, err := a.Connect(ctx, n)
+		if err != nil {
+			done("", err)
+			return
+		}
+		defer c.Close()
+		req := c.QueryRequest(text)
+		req.Params.Consistency = helenus.Quorum
+		res, err := c.Do(ctx, req)
+		if err != nil {
+			done("", err)
+			return
+		}
+		done(linesOf(res))
+	})
+}
+
 // wants checks the result of a query, in the format of queryAs.
 func (r *testCluster) wants(n *Node, cl helenus.Consistency, text, want string) {
 	got, err := r.query(n, cl, text)
@@ -125,15 +142,22 @@ func (r *testCluster) count(n *Node, cl helenus.Consistency, text string) int {
 	return strings.Count(got, "\n") + 1
 }
 
-// operate calls a node's admin API. The request must succeed.
-func (r *testCluster) operate(n *Node, path, body string) (out string) {
-	r.do("operator", func(*Actor) (err error) {
-		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-		defer cancel()
-		out, err = n.Operate(ctx, path, body)
-		return err
-	})
-	return out
+// lines returns the sorted rows of a query at ALL.
+func (r *testCluster) lines(text string) []string {
+	got, err := r.query(r.nodes[0], helenus.All, text)
+	if err != nil && !r.t.Failed() {
+		r.Errorf("%s: %v", text, err)
+	}
+	lines := strings.Split(got, "\n")
+	slices.Sort(lines)
+	return lines
+}
+
+// sorted sorts lines.
+func sorted(text string) string {
+	lines := strings.Split(text, "\n")
+	slices.Sort(lines)
+	return strings.Join(lines, "\n")
 }
 
 // unavailable reports whether err is an Unavailable error with the given level and counts.
@@ -141,60 +165,6 @@ func unavailable(err error, cl helenus.Consistency, required, alive int) bool {
 	var e *helenus.Error
 	return errors.As(err, &e) && e.Code == helenus.CodeUnavailable && e.Consistency == cl && e.Required == required &&
 		e.Alive == alive
-}
-
-// convicted is long enough for all nodes to detect that a node is down.
-const convicted = 25 * time.Second
-
-// die kills nodes and waits until the others have noticed.
-func (r *testCluster) die(nodes ...*Node) {
-	if len(nodes) == 0 || r.t.Failed() {
-		return
-	}
-	for _, n := range nodes {
-		r.kill(n)
-	}
-	r.RunFor(convicted)
-}
-
-// flush flushes keyspace ks on the given nodes.
-func (r *testCluster) flush(nodes ...*Node) {
-	for _, n := range nodes {
-		r.operate(n, "/flush", `{"keyspace": "ks"}`)
-	}
-}
-
-// stop shuts nodes down gracefully, which notifies their peers.
-func (r *testCluster) stop(nodes ...*Node) {
-	for _, n := range nodes {
-		r.do("operator", func(*Actor) error { return n.Stop() })
-	}
-	if len(nodes) > 0 {
-		r.RunFor(2 * time.Second)
-	}
-}
-
-// restart starts nodes and waits until the running nodes have noticed.
-func (r *testCluster) restart(nodes ...*Node) {
-	if len(nodes) == 0 || r.t.Failed() {
-		return
-	}
-	for _, n := range nodes {
-		r.Restart(n)
-	}
-	r.do("observer", func(a *Actor) error {
-		a.Pause = 100 * time.Millisecond
-		for _, n := range nodes {
-			for ; ; a.Turn() {
-				c, err := a.Connect(context.Background(), n)
-				if err == nil {
-					return c.Close()
-				}
-			}
-		}
-		return nil
-	})
-	r.RunFor(4 * time.Second)
 }
 
 // keysOf returns partition keys whose replicas are exactly the given nodes.
@@ -217,9 +187,31 @@ func (r *testCluster) keysOf(count int, nodes ...*Node) (keys []string) {
 	return keys
 }
 
-// sorted sorts lines.
-func sorted(text string) string {
-	lines := strings.Split(text, "\n")
-	slices.Sort(lines)
-	return strings.Join(lines, "\n")
+func (r *testCluster) insertKeys(table string, count int) {
+	for i := range count {
+		r.must(r.nodes[0], helenus.All, fmt.Sprintf("INSERT INTO %s (k, v) VALUES ('k%d', 1)", table, i))
+	}
+}
+
+// wantsKeys checks the number of rows in a table, through every node.
+func (r *testCluster) wantsKeys(table string, cl helenus.Consistency, want int) {
+	for _, n := range r.nodes {
+		if got := r.count(n, cl, "SELECT k FROM "+table); got != want {
+			r.Errorf("%s finds %d rows in %s, want %d", n.name, got, table, want)
+		}
+	}
+}
+
+// fillLarge creates the table large.t and fills it with rows of 8 KiB.
+func (r *testCluster) fillLarge(factor, rows int) {
+	r.define(fmt.Sprintf("CREATE KEYSPACE large WITH replication = {'class': 'SimpleStrategy', "+
+		"'replication_factor': %d}", factor),
+		"CREATE TABLE large.t (k int PRIMARY KEY, v text)")
+	for i := range rows {
+		var text strings.Builder
+		for range 1 << 9 {
+			fmt.Fprintf(&text, "%016x", r.Rand().Uint64())
+		}
+		r.must(r.nodes[0], helenus.All, fmt.Sprintf("INSERT INTO large.t (k, v) VALUES (%d, '%s')", i, text.String()))
+	}
 }
