@@ -99,7 +99,7 @@ func (q *queue) skipLocked() {
 }
 
 // shrinkLocked accounts for hints that have left the queue. An empty queue has no age, which would hold back repair
-// watermarks and close the hint window.
+// times and close the hint window.
 func (q *queue) shrinkLocked(bytes int64) {
 	if q.bytes -= bytes; q.bytes == 0 {
 		q.oldest = 0

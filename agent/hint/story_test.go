@@ -373,7 +373,7 @@ func taken(mu *sync.Mutex, list *[]string) string {
 	return cmp.Or(text, "nothing") + "\n"
 }
 
-// repair begins or ends a repair of a table. With "spare", the repair's watermark is lowered for stored hints.
+// repair begins or ends a repair of a table. With "spare", the repair's time is lowered for stored hints.
 func (s *story) repair(d *datadriven.TestData) {
 	switch d.Cmd {
 	case "discard":
@@ -654,7 +654,7 @@ func (r forgetfulReplica) ApplyHint(w *replica.LocalWrite) {
 	w.Owner.WriteDone(w)
 }
 
-// A table that counts as rejected holds back its repair watermarks, and gets no hints after the hint window.
+// A table that counts as rejected holds back its repair times, and gets no hints after the hint window.
 func TestDeletedHintIsNotKept(t *testing.T) {
 	withAbsentNode(t, func(t *testing.T, s *story, m *member, id schema.TableID) {
 		s.all[1].hints.opts.Replica = forgetfulReplica{m.hints}
@@ -702,7 +702,7 @@ func (m *member) failOnce(kind vfstest.OpKind, err error) {
 	})
 }
 
-// TestEmptyQueueHasNoAge: the age of a queue holds back all repair watermarks, and closes the hint window.
+// TestEmptyQueueHasNoAge: the age of a queue holds back all repair times, and closes the hint window.
 func TestEmptyQueueHasNoAge(t *testing.T) {
 	withAbsentNode(t, func(t *testing.T, s *story, m *member, _ schema.TableID) {
 		check := func(after string) {

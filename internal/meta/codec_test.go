@@ -202,7 +202,7 @@ func alteredState(t testing.TB) *State {
 	return must(t, s, ddl.AlterKeyspace{Name: "ks", Properties: replication("2")})
 }
 
-// repairedState is goldenState with one running repair and the watermarks of two finished ones.
+// repairedState is goldenState with one running repair and the repair times of two finished ones.
 func repairedState(t testing.TB) *State {
 	s := goldenState(t)
 	s = must(t, s, ddl.CreateTable{Keyspace: "ks", Name: "t2", ID: schema.TableID{5}, KeyClauses: 1,

@@ -20,9 +20,9 @@ func repairOf(id byte, before int64, ranges ...token.Range) BeginRepair {
 		Before: before, AllReplicas: true}}
 }
 
-// TestRepairWatermarks follows the watermarks of three tokens through repairs that succeed, that are aborted, and that
+// TestRepairTimes follows the repair times of three tokens through repairs that succeed, that are aborted, and that
 // do not include all replicas.
-func TestRepairWatermarks(t *testing.T) {
+func TestRepairTimes(t *testing.T) {
 	s := threeNodes(t, "3")
 	table := schema.TableID{1}
 	for _, c := range []struct {
@@ -93,7 +93,7 @@ func TestRepairsRefused(t *testing.T) {
 }
 
 // TestRepairsAndMovements checks that a movement cancels the repairs of its ranges, and that no repair can begin there
-// until it has ended. Existing watermarks are kept.
+// until it has ended. Existing repair times are kept.
 func TestRepairsAndMovements(t *testing.T) {
 	s := threeNodes(t, "2")
 	s = must(t, must(t, s, repairOf(1, 1000, token.Whole())), EndRepair{RepairID{1}, true})
@@ -135,6 +135,6 @@ func TestRepairBehindHintsOfUnknownAge(t *testing.T) {
 		t.Errorf("the repair is %+v", r)
 	}
 	if s = must(t, s, EndRepair{RepairID{1}, true}); len(s.RepairRecords) > 0 {
-		t.Errorf("the watermarks are %+v", s.RepairRecords)
+		t.Errorf("the repair times are %+v", s.RepairRecords)
 	}
 }
