@@ -87,7 +87,7 @@ func (h *history) write() {
 	s := h.state()
 	m := Proposal{Epoch: h.stateSince(0).Epoch, Table: h.table.ID, Key: []byte("a"), Newest: h.now * 1e6}
 	if m.checkRepairs(s) != nil {
-		if s.FutureRepairTime(h.now) == 0 {
+		if s.FutureRepairTime(h.now) == 0 || !h.hasFarJumps {
 			h.t.Fatal("a round is rejected although no repair time is in the future")
 		}
 		return

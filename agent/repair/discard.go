@@ -11,7 +11,7 @@ import (
 // discardPeriod is the time between two checks for repair times in the future.
 const discardPeriod = 1039 * time.Millisecond
 
-// DiscardFutureTimes runs until ctx is done, and removes repair times that lie far in the future from the metadata. Such
+// DiscardFutureTimes runs until ctx is done, and removes repair times that lie in the future from the metadata. Such
 // a time comes from a wrong clock, and would allow tombstones to be purged that no repair has covered. trusted reports
 // whether this node's clock is reliable enough to decide what is in the future.
 func (r *Repairs) DiscardFutureTimes(ctx context.Context, trusted func() bool) error {

@@ -24,7 +24,7 @@ func (x *session) countLostRows(t *schema.Table, mutation []byte) (n int64, err 
 		}
 		at := p.Token(update.Key().Bytes)
 		// One replica may have purged a tombstone that the others must now keep for longer. That is not a loss.
-		purger.GCBefore.Plus = state.PurgePolicy(t).MissingBefore(at, x.about.Now)
+		purger.GCBefore.Plus = state.PurgePolicy(t).MissingBefore(at, max(x.about.Now, x.r.opts.Now().Unix()))
 		u := purger.Reset(&update)
 		repairedMicros := state.RepairedAt(t.ID, at) * 1e6
 		count := func(oldest int64) {

@@ -7,18 +7,20 @@ import (
 	"helenus/internal/token"
 )
 
-// A successful repair records a time before which all replicas are known to have all writes. If clocks were far ahead
-// during the repair, that time is in the future, and the record makes a claim about writes that have not happened yet.
-// Nodes cannot simply ignore such a time, because it would look valid once the clock has caught up with it.
-// DiscardRepairTimes therefore removes it from the metadata. PurgeMargin covers the clock errors of the fault model, so
-// this happens only beyond that model. See docs/design/clocks.md.
+// A successful repair records a time before which all replicas are known to have all writes. If clocks were ahead during
+// the repair, that time is in the future, and the record makes a claim about writes that have not happened yet. Nodes
+// cannot simply ignore such a time, because it would look valid once the clock has caught up with it.
+// DiscardRepairTimes therefore removes it from the metadata. See docs/design/clocks.md.
 
 // latestPlausible returns the latest time that another node's clock may show while this node's shows now.
 func latestPlausible(now int64) int64 { return now + PurgeMargin }
 
-// DiscardRepairTimes removes the recorded repair times that are more than PurgeMargin after Now. It also cancels every
-// running repair that would record such a time, or that includes a table whose times were removed. A discarded time is
-// forgotten, except by PaxosFloorAt.
+// DiscardRepairTimes removes the recorded repair times that are after Now. It also cancels every running repair that
+// would record such a time, or that includes a table whose times were removed. A discarded time is forgotten, except by
+// PaxosFloorAt.
+//
+// The tombstones that a time has released stay released unless it is more than PurgeMargin ahead. That margin makes them
+// safe to purge, so within the fault model a discard never lowers the purge horizon.
 type DiscardRepairTimes struct {
 	Now int64 // the proposer's time, in seconds since 1970
 }
@@ -27,19 +29,21 @@ type DiscardRepairTimes struct {
 func (DiscardRepairTimes) Kind() string { return "discard_repair_times" }
 
 // FutureRepairTime returns the latest time that DiscardRepairTimes would remove at the Unix second now, or 0.
-func (s *State) FutureRepairTime(now int64) int64 {
-	var latest int64
+func (s *State) FutureRepairTime(now int64) (latest int64) {
+	note := func(time, limit int64) {
+		if time > limit {
+			latest = max(latest, time)
+		}
+	}
 	for i := range s.RepairRecords {
-		latest = max(latest, s.RepairRecords[i].latest)
+		note(s.RepairRecords[i].latest, now)
+		note(s.RepairRecords[i].latestReleased, latestPlausible(now))
 	}
 	for i := range s.Repairs {
-		latest = max(latest, s.Repairs[i].Before)
+		note(s.Repairs[i].Before, now)
 	}
 	for _, c := range s.Cutoffs {
-		latest = max(latest, c.Second)
-	}
-	if latest <= latestPlausible(now) {
-		return 0
+		note(c.Second, latestPlausible(now))
 	}
 	return latest
 }
@@ -48,43 +52,44 @@ func (c DiscardRepairTimes) apply(s *State) (*State, error) {
 	if s.FutureRepairTime(c.Now) == 0 {
 		return s, nil
 	}
-	after := latestPlausible(c.Now)
+	plausible := latestPlausible(c.Now)
 	n := s.clone()
 	n.RepairRecords = slices.Clone(s.RepairRecords)
 	affected := map[schema.TableID]bool{}
 	for i, r := range s.RepairRecords {
-		if r.latest > after {
-			affected[r.Table] = true
-			n.RepairRecords[i] = r.discard(after)
-			// The table falls back to an earlier time, but the age check of loads must not.
+		if r.latest <= c.Now && r.latestReleased <= plausible {
+			continue
+		}
+		affected[r.Table] = true
+		n.RepairRecords[i] = r.discard(c.Now)
+		if r.latestReleased > plausible { // the horizon falls back, but the age check of loads must not
 			n.setPurgeRecord(s.PurgePolicyOf(r.Table).recordWithAllowance(c.Now))
 		}
 	}
-	n.Cutoffs = without(s.Cutoffs, func(c Cutoff) bool { return c.Second > after })
-	n.forgetBaseRepairs(func(b BaseRepair) bool { return max(b.Settled, b.Pending) > after })
+	n.Cutoffs = without(s.Cutoffs, func(c Cutoff) bool { return c.Second > plausible })
+	n.forgetBaseRepairs(func(b BaseRepair) bool { return max(b.Settled, b.Pending) > plausible })
 	// Cancel the affected repairs, because the set of purgeable tombstones must not change during a repair.
 	n.Repairs = slices.DeleteFunc(slices.Clone(s.Repairs), func(r Repair) bool {
-		return max(r.Before, r.Cutoff.Second) > after ||
+		return r.Before > c.Now || r.Cutoff.Second > plausible ||
 			slices.ContainsFunc(r.Tables, func(id schema.TableID) bool { return affected[id] })
 	})
 	return n, nil
 }
 
-// discard returns the record with every time later than the argument after replaced by r.Earlier. That is safe: the
-// repairs that recorded the wrong times did synchronize the replicas, and they did so later than r.Earlier.
-func (r RepairRecord) discard(after int64) RepairRecord {
-	if r.Earlier > after {
+// discard returns the record with the times in the future replaced by r.Earlier. That is safe: the repairs that recorded
+// the wrong times did synchronize the replicas, and they did so later than r.Earlier.
+func (r RepairRecord) discard(now int64) RepairRecord {
+	if r.Earlier > now {
 		r.Earlier = 0
 	}
-	if r.Since > after {
+	if r.Since > latestPlausible(now) {
 		r.Since = neverRepaired
 	}
 	// The replicas may have deleted the Paxos state up to the removed times. If PaxosFloorAt lost those times, they
 	// would accept ballots below rounds that they no longer remember.
-	r.Discarded = r.Discarded.Max(r.Times.LaterThan(after))
-	times := r.Times.Replace(after, r.Earlier)
-	// Neither list has a Plus or a limit, so their minimum may be stored.
-	r.Released = r.Released.Replace(after, r.Earlier).Min(times)
+	r.Discarded = r.Discarded.Max(r.Times.LaterThan(now))
+	times := r.Times.Replace(now, r.Earlier)
+	r.Released = r.Released.Replace(latestPlausible(now), r.Earlier)
 	if r.Released.Equal(times) {
 		r.Released = times // to share the memory
 	}

@@ -37,8 +37,15 @@ func TestDiscardRepairTimes(t *testing.T) {
 		t.Errorf("tombstones before %d may go while a repair time is in the future", got)
 	}
 
-	if same := must(t, s, DiscardRepairTimes{future + 60 - PurgeMargin}); same != s {
-		t.Error("a time was discarded that the clock errors of the fault model explain")
+	// The clock errors of the fault model explain a time that is an hour ahead, so its tombstones may be gone.
+	slight := must(t, s, DiscardRepairTimes{future + 60 - PurgeMargin})
+	checkState(t, slight)
+	policy := slight.PurgePolicy(table)
+	horizon := policy.Horizon(2 * future)
+	if err := policy.CheckHorizon(2*future, horizon); err != nil || slight.RepairedAt(id, jumped) != second ||
+		horizon.At(jumped) != future+60-PurgeMargin || policy.Obsolete(jumped).Before != horizon.At(jumped)*1e6 {
+		t.Errorf("after a slight error, the repair time is %d and the horizon %d: %v", slight.RepairedAt(id, jumped),
+			horizon.At(jumped), err)
 	}
 	s = must(t, s, DiscardRepairTimes{now})
 	if len(s.Repairs) > 0 || s.LatestRepair(id) != second {

@@ -51,7 +51,7 @@ func (h *lateHistory) start(second int64) WriteStart { return h.s.WriteStartAt(s
 
 // clocksAreWithinModel reports whether neither the clocks nor a repair time are wrong beyond the fault model.
 func (h *lateHistory) clocksAreWithinModel() bool {
-	return max(h.skew, -h.skew) <= clockError && h.s.FutureRepairTime(h.now) == 0
+	return max(h.skew, -h.skew) <= clockError && h.s.FutureRepairTime(latestPlausible(h.now)) == 0
 }
 
 // delete writes a tombstone that some replica misses.
@@ -281,7 +281,7 @@ func (h *lateHistory) check() {
 		if !h.hasFarJumps && t.View == nil && importableFrom(h.s, t, h.now) <= x.time() {
 			h.failf("a load is accepted that the purged tombstone from %d deletes", x.time()-loadStart)
 		}
-		if !h.hasFarJumps && h.s.PurgePolicy(t).MissingBefore(token.FromInt64(1), h.now+PurgeMargin) <= x.time() {
+		if !h.hasFarJumps && h.s.PurgePolicy(t).MissingBefore(token.FromInt64(1), h.now) <= x.time() {
 			h.failf("the purged tombstone from %d does not count as missing", x.time()-loadStart)
 		}
 	}

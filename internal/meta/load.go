@@ -256,9 +256,10 @@ func (r *PurgeRecord) addCap(c LoadCap) {
 	if len(r.Caps) <= loadsMax {
 		return
 	}
-	// Merge the two caps that end closest together, which prolongs the lower one least.
-	closest := 1
-	for i := 2; i < len(r.Caps); i++ {
+	// Merge the two caps that end closest together, which prolongs the lower one least. The lowest of all is left alone,
+	// because regular loads could prolong it again and again, so that the horizon would never advance.
+	closest := 2
+	for i := 3; i < len(r.Caps); i++ {
 		if r.Caps[i].Until-r.Caps[i-1].Until < r.Caps[closest].Until-r.Caps[closest-1].Until {
 			closest = i
 		}

@@ -125,6 +125,18 @@ func TestLoadIntoTableThatPurgesByAge(t *testing.T) {
 	x.want("after purging was disabled", until+loadDay, false, until)
 }
 
+// A table without a grace period accepts its first restore however long that takes, also if its options change.
+func TestLongFirstRestore(t *testing.T) {
+	x := &loadStory{t, threeNodes(t, "1")}
+	x.apply(gcMode("immediate"), Truncate{Table: x.table().ID, Millis: 1000 * loadStart})
+	for now := int64(loadStart + 60); now < loadStart+6*loadHour; now += 600 {
+		x.apply(BeginLoad{x.table().ID, "a", now, 1})
+		x.want("during the restore", now, false, 0)
+	}
+	x.apply(KeepingPurgeHorizon(gcMode("timeout"), loadStart+6*loadHour))
+	x.want("after an ALTER", loadStart+6*loadHour, false, 0)
+}
+
 // Replicas that have imported different snapshots get gc_grace_seconds for a repair, even if the table purges by age.
 func TestLoadIntoReplicatedTableThatPurgesByAge(t *testing.T) {
 	x := &loadStory{t, threeNodes(t, "3")}
@@ -271,8 +283,9 @@ func TestCapsAreLimited(t *testing.T) {
 	}
 	checkState(t, s)
 	caps := s.PurgePolicyOf(id).record().Caps
-	if len(caps) != loadsMax || caps[0].Before != loadStart || caps[len(caps)-1].Until != loadStart+loads*loadHour {
-		t.Errorf("got %d caps, from %+v to %+v", len(caps), caps[0], caps[len(caps)-1])
+	first, last := LoadCap{loadStart, loadStart + loadHour}, caps[len(caps)-1]
+	if len(caps) != loadsMax || caps[0] != first || last.Until != loadStart+loads*loadHour {
+		t.Errorf("got %d caps, from %+v to %+v", len(caps), caps[0], last)
 	}
 }
 

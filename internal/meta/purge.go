@@ -105,8 +105,8 @@ func (p PurgePolicy) PastGraceBefore(now int64) int64 { return now - p.grace() }
 
 // released returns the times before which repairs have released the table's tombstones.
 func (p PurgePolicy) released(now int64) (times token.Times) {
-	// A repair time from a wrong clock would release tombstones that no repair has seen. It will be discarded.
-	if r := p.s.repairRecord(p.id); r.latest <= latestPlausible(now) {
+	// A time from a clock that was far ahead would release tombstones that no repair has seen. It will be discarded.
+	if r := p.s.repairRecord(p.id); r.latestReleased <= latestPlausible(now) {
 		times = r.released
 	}
 	// With a slow clock, a delete that is written after the comparison can appear to precede the repair. Without the
@@ -115,13 +115,20 @@ func (p PurgePolicy) released(now int64) (times token.Times) {
 	return times
 }
 
+// repairedBefore returns the time before which a token's data is the same on all replicas, whatever the errors of the
+// clocks. It is never before the token's purge horizon, even if its repair time has been discarded.
+func (p PurgePolicy) repairedBefore(at token.Token) int64 {
+	r := p.s.repairRecord(p.id)
+	return max(r.Times.At(at), r.released.At(at)) - PurgeMargin
+}
+
 // MissingBefore returns the time before which some replica may lack tombstones of a token, because it has purged them.
-// The result allows for the table's earlier options, and for nodes that have not heard of a load. Use it to decide
-// whether a tombstone can be missing, and never to purge one.
+// The result allows for the table's earlier options, for clocks that are ahead, and for nodes that have not heard of a
+// load. Use it to decide whether a tombstone can be missing, and never to purge one.
 func (p PurgePolicy) MissingBefore(at token.Token, now int64) (missing int64) {
-	repaired := p.s.RepairedAt(p.id, at) - PurgeMargin
+	repaired := p.repairedBefore(at)
 	for a := range p.allowances() {
-		before := a.horizon(now)
+		before := a.horizonOnAnyNode(now)
 		if !a.ByAge {
 			before = min(before, repaired)
 		}
@@ -225,7 +232,7 @@ type ObsoleteCells struct {
 // Obsolete returns which cells of a token's Paxos rounds repairs have made obsolete.
 func (p PurgePolicy) Obsolete(at token.Token) ObsoleteCells {
 	return ObsoleteCells{
-		Before:        (p.s.RepairedAt(p.id, at) - PurgeMargin) * 1e6,
+		Before:        p.repairedBefore(at) * 1e6,
 		PendingBefore: (p.s.RepairingBefore(p.id, at) - PurgeMargin) * 1e6,
 	}
 }

@@ -30,6 +30,9 @@ func (p PurgePolicy) CheckHorizon(now int64, horizon token.Times) error {
 	waitsForRepair := mode == schema.GCRepair || (mode == "" && grace > 0)
 	needsRepair := waitsForRepair && !IsSystemKeyspace(t.Keyspace) && s.hasSeveralCopies(t.Keyspace)
 	repaired := s.RepairedTimes(t.ID)
+	if discarded := s.repairRecord(t.ID).Discarded; len(discarded.Steps) > 0 {
+		repaired = repaired.Max(discarded) // a time that was only slightly ahead still allows purging
+	}
 	for part, time := range horizon.Parts(token.Whole()) {
 		switch {
 		case time <= 0: // nothing is that old

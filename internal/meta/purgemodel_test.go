@@ -33,7 +33,9 @@ type purgeScenario struct {
 	repairs     uint8
 	loaded      [2]bool // by theRow or theDelete
 	age         int64   // of a loaded delete, at the start
-	wrongRepair bool    // a repair's clock may be a year ahead, beyond the fault model
+	// finishes is set if no load may be refused that belongs to the first restore, and began in its first hour.
+	finishes    bool
+	wrongRepair bool // a repair's clock may be a year ahead, beyond the fault model
 }
 
 // purgeRules says which rule the model leaves out.
@@ -77,6 +79,7 @@ type purgeMoment struct {
 	repairs        uint8 // how many have begun
 	ticks          int64
 	purged         bool
+	restoring      bool // a load has begun at the start
 }
 
 func (m *purgeMoment) known(replica int) *State { return [...]*State{m.state, m.lagging}[replica] }
@@ -149,7 +152,7 @@ func (x *purgeModel) steps(m purgeMoment, emit emitMoment) {
 		emit(next, what)
 	}
 	// A time in the future is discarded long before the clocks reach it.
-	if m.ticks < x.ticks && m.state.FutureRepairTime(now) == 0 {
+	if m.ticks < x.ticks && m.state.FutureRepairTime(latestPlausible(now)) == 0 {
 		next := m
 		next.ticks++
 		emit(next, "time passes")
@@ -231,16 +234,27 @@ func (x *purgeModel) loadSteps(m purgeMoment, what int, emit emitMoment) {
 	m.steps[what]++
 	switch step {
 	case notBegun:
+		m.restoring = m.restoring || (x.finishes && m.ticks == 0)
 		begin := BeginLoad{x.table, name, now, m.deletedAt}
 		if x.without.uncapped {
 			begin.Oldest = now + PurgeMargin
 		}
 		commit(begin, "a load begins with "+name)
 	case begun:
+		repeated := m
+		repeated.steps[what] = begun
+		if !x.without.unrecorded && !x.without.uncapped && x.repairs == 0 {
+			repeated.state = x.apply(m.state, BeginLoad{x.table, name, now, m.deletedAt})
+			emit(repeated, "the load repeats its beginning")
+		}
 		for _, i := range x.replicas() {
 			// The epoch barrier makes a replica wait for the epoch of the load, and so for all before it.
 			hasHeard := m.known(i) == m.state || x.without.unconfirmed
 			from, _ := m.known(i).PurgePolicyOf(x.table).Importable(now)
+			isFirstRestore := m.restoring && m.state.PurgePolicyOf(x.table).record().Lifted.Until == 0
+			if hasHeard && isFirstRestore && from > 0 && x.without == (purgeRules{}) {
+				x.t.Fatalf("the restore is refused halfway, with %+v", m.state.PurgeRecords)
+			}
 			if hasHeard && (from <= m.deletedAt || x.without.unchecked) {
 				next := m
 				next.has[i][what] = true
@@ -371,7 +385,7 @@ func TestPurgeModel(t *testing.T) {
 		{"restore by age", purgeScenario{factor: "1", grace: long, tick: loadDay, ticks: 3, loaded: both,
 			age: 100 * loadDay}, append(loadRules, purgeRules{unconfirmed: true})},
 		{"restore with a short grace period", purgeScenario{factor: "1", grace: 3 * loadHour, tick: 4 * loadHour,
-			ticks: 3, loaded: both, age: 100 * loadDay}, loadRules},
+			ticks: 3, loaded: both, age: 100 * loadDay, finishes: true}, loadRules},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			for _, without := range append([]purgeRules{{}}, c.needs...) {

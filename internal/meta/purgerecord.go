@@ -132,6 +132,10 @@ func (p PurgePolicy) emptiedAt(now int64) int64 {
 // allowanceUntil returns what the current allowance has allowed if it ends now.
 func (p PurgePolicy) allowanceUntil(now int64) Allowance {
 	a := p.current()
+	// Recording it would make the age check refuse the rest of the table's first restore.
+	if a.isBrief() && p.record().loadCap() == suspended && p.hasAllTombstones(now) {
+		return Allowance{}
+	}
 	if a.ByAge {
 		a.Limit = a.horizon(now)
 	}

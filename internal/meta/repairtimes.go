@@ -16,6 +16,7 @@ type RepairRecord struct {
 	// Cutoffs has the greatest Repair.Cutoff.Epoch of each token's successful repairs, in place of a time. It is never
 	// discarded. Released is Times, lowered to the times of those cutoffs. Only Released allows purging, because a late
 	// write that a newer tombstone deletes may still be accepted. The two lists are usually equal, and share memory.
+	// Released can also be later, after a DiscardRepairTimes.
 	Cutoffs, Released token.Times
 	// Since is the time of the first successful repair after the table was created or truncated, or neverRepaired.
 	// Purging starts only with a later repair; see RestoreTime.
@@ -24,7 +25,7 @@ type RepairRecord struct {
 	// Earlier is the time of an older repair of the table, more than PurgeMargin before the latest one, or 0. If the
 	// latest time turns out to be in the future, DiscardRepairTimes replaces it with Earlier.
 	Earlier int64
-	// Discarded holds the times that DiscardRepairTimes removed from Times. Only PaxosFloorAt uses them.
+	// Discarded holds the times that DiscardRepairTimes removed from Times. They are the floor for Paxos ballots.
 	Discarded token.Times
 
 	// The remaining fields are computed from the ones above by the method with.

@@ -109,7 +109,7 @@ func (a *Admin) horizonHold(state *meta.State, t *schema.Table, r *store.Retenti
 		return report.Hold{Why: "tombstone_gc is 'disabled'", Until: "that option changes",
 			Release: alterWith(t, "tombstone_gc = {'mode': 'repair'}")}
 	case wait.RunningLoad != "" || wait.LoadUntil != 0:
-		return loadHold(t, policy, wait)
+		return a.withGrace(a.loadHold(t, policy, wait), t, mode, wait)
 	case wait.BaseRepair:
 		return a.baseRepairHold(state, t, wait)
 	case wait.RepairTime != 0:
@@ -131,7 +131,7 @@ func (a *Admin) horizonHold(state *meta.State, t *schema.Table, r *store.Retenti
 }
 
 // loadHold explains when the loads into a table stop holding back its purge horizon.
-func loadHold(t *schema.Table, policy meta.PurgePolicy, wait meta.PurgeWait) report.Hold {
+func (a *Admin) loadHold(t *schema.Table, policy meta.PurgePolicy, wait meta.PurgeWait) report.Hold {
 	if wait.RunningLoad != "" {
 		return report.Hold{Why: "an unfinished load (" + wait.RunningLoad + ") may add the deleted rows",
 			Until: "that load and its grace period end", Release: "finish the load, or run " + load.EndCommand(t)}
@@ -141,6 +141,7 @@ func loadHold(t *schema.Table, policy meta.PurgePolicy, wait meta.PurgeWait) rep
 		return report.Hold{Why: "SSTables were loaded, and a further command may add the deleted rows", After: after,
 			Until: after.Format(time.RFC3339), Release: command("compact", t) + " after that time"}
 	}
+	after = after.Add(a.opts.Settings.LongestRequest()) // a repair records a time that much before its start
 	return report.Hold{Why: "SSTables were loaded, and a repair must confirm that all replicas have their deletes",
 		After: after, Until: "a repair of all ranges that starts after " + after.Format(time.RFC3339),
 		Release: command("repair", t) + " after that time"}
@@ -190,12 +191,17 @@ func (a *Admin) repairHold(state *meta.State, t *schema.Table, wait meta.PurgeWa
 		h.Why += fmt.Sprintf(", which it cannot while %s is down", down[0])
 		h.Release = fmt.Sprintf("start or replace %s, then %s", strings.Join(down, ", "), h.Release)
 	}
+	return a.withGrace(h, t, schema.GCRepair, wait)
+}
+
+// withGrace adds gc_grace_seconds to a hold, if they keep the tombstones for longer.
+func (a *Admin) withGrace(h report.Hold, t *schema.Table, mode string, wait meta.PurgeWait) report.Hold {
 	grace := int64(t.Options.GCGraceSeconds)
 	if end := time.Unix(wait.GraceUntil, 0).UTC(); end.After(h.After) && end.After(a.opts.Clock.Now()) {
 		h.After = end
 		h.Why = fmt.Sprintf("gc_grace_seconds is %d, and %s", grace, h.Why)
 		h.Until = end.Format(time.RFC3339) + " and " + h.Until
-		h.Release = lowerGrace(t, schema.GCRepair) + ", then " + h.Release
+		h.Release = lowerGrace(t, mode) + ", then " + h.Release
 	}
 	return h
 }
@@ -333,7 +339,7 @@ func (a *Admin) longSuspension(t *schema.Table) *report.Suspension {
 		return nil
 	}
 	// Only the loads that suspend purging keep the horizon from reaching the first second.
-	return &report.Suspension{Since: since, Hold: loadHold(t, policy, policy.Wait(1, now.Unix()))}
+	return &report.Suspension{Since: since, Hold: a.loadHold(t, policy, policy.Wait(1, now.Unix()))}
 }
 
 // hasLargePartitions reports whether largePartitions may find any in a table.
