@@ -97,6 +97,7 @@ func TestTLSFiles(t *testing.T) {
 	}
 	files["words.txt"], files["secret"] = "hello", "cassandra\n"
 	env := platform.Env{
+		FS:  vfstest.NewMem(),
 		Log: slog.New(slog.DiscardHandler),
 		Net: platform.RealNet(),
 		ReadFile: func(name string) ([]byte, error) {

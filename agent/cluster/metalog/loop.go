@@ -134,7 +134,7 @@ func (p *loop) begin() (err error) {
 	if p.entry.promise, err = p.l.readPromise(); err != nil {
 		return err
 	}
-	if p.abstains, err = p.l.Abstains(); err != nil {
+	if p.abstains, err = p.l.abstains(); err != nil {
 		return err
 	}
 	p.mu.Lock()

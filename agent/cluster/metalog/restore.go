@@ -183,8 +183,8 @@ func (l *Log) Abstain() error {
 	return nil
 }
 
-// Abstains reports whether this node has lost or rolled back its metadata, and has not joined a new raft group since.
-func (l *Log) Abstains() (bool, error) {
+// abstains reports whether this node has lost or rolled back its metadata, and has not joined a new raft group since.
+func (l *Log) abstains() (bool, error) {
 	_, err := l.fs.Stat(l.path(abstainName))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return false, fmt.Errorf("cluster: %w", err)
