@@ -33,7 +33,7 @@ func (t *Table) AppendPrefixes(dst []uint64, first, last uint64) ([]uint64, erro
 }
 
 // fingerprintBlocks is how many checksums from each end of a large Data.db go into its fingerprint, along with its
-// size. A start after a drain needs the fingerprints of all SSTables, and must not read more as they grow.
+// size. A start needs the fingerprints of all SSTables, and must not read more as they grow.
 const fingerprintBlocks = 1024
 
 // Fingerprint identifies the SSTable by its name and contents. It survives restarts and relabeling, and differs for a
