@@ -50,17 +50,12 @@ func TestGolden(t *testing.T) {
 		case "segment":
 			return segmentName(helenus.HostID{1, 15: 2},
 				255) + "\n" + hex.Dump(appendRecord(appendHeader(nil, helenus.HostID{1, 15: 2}),
-				record{created: 1000, grace: 864000, mutation: m}))
+				record{created: 1000, epoch: 299, grace: 864000, mutation: m}))
 		case "notes":
 			return hex.Dump(goldenNotes().encodeNotesLocked())
 		case "batch":
 			return hex.Dump((&batch{Epoch: 300, Need: 7, Want: 1 << 18, Hints: [][]byte{m, m},
-				Began: []meta.WriteStart{{Millis: 1700000000000}, {Millis: 1700000000001}}}).AppendTo(nil))
-		case "record-with-epoch":
-			return hex.Dump(appendRecord(nil, record{created: 1000, epoch: 299, grace: 864000, mutation: m}))
-		case "batch-with-epochs":
-			return hex.Dump((&batch{Epoch: 300, Hints: [][]byte{m, m},
-				Began: []meta.WriteStart{{Millis: 1}, {Millis: 2, Epoch: 299}}}).AppendTo(nil))
+				Began: []meta.WriteStart{{Millis: 1700000000000, Epoch: 298}, {Millis: 1700000000001, Epoch: 299}}}).AppendTo(nil))
 		case "grant":
 			return hex.Dump((&grant{Bytes: 1 << 18}).AppendTo(nil))
 		case "rejections":

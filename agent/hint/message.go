@@ -2,7 +2,6 @@ package hint
 
 import (
 	"encoding/binary"
-	"slices"
 	"time"
 
 	"helenus/agent/network/wire"
@@ -35,12 +34,9 @@ func (m *batch) AppendTo(dst []byte) []byte {
 	dst = binary.BigEndian.AppendUint32(dst, m.Want)
 	dst = types.AppendUnsignedVInt(dst, uint64(len(m.Hints)))
 	for i, h := range m.Hints {
-		dst = field.AppendBlock(types.AppendUnsignedVInt(dst, uint64(m.Began[i].Millis)), h)
-	}
-	if slices.ContainsFunc(m.Began, func(began meta.WriteStart) bool { return began.Epoch != 0 }) {
-		for _, began := range m.Began {
-			dst = types.AppendUnsignedVInt(dst, uint64(began.Epoch))
-		}
+		dst = types.AppendUnsignedVInt(dst, uint64(m.Began[i].Millis))
+		dst = types.AppendUnsignedVInt(dst, uint64(m.Began[i].Epoch))
+		dst = field.AppendBlock(dst, h)
 	}
 	return dst
 }
@@ -50,18 +46,14 @@ func (m *batch) Decode(b []byte) error {
 	r := field.Read(b)
 	*m = batch{Epoch: meta.Epoch(r.Uvint()), Need: r.Uint32(), Want: r.Uint32(), Hints: m.Hints[:0], Began: m.Began[:0]}
 	for n := r.UvintUpTo(batchHintsMax); n > 0 && r.OK(); n-- {
-		began, hint := r.Uvint63(), r.Block()
+		began := meta.WriteStart{Millis: r.Uvint63(), Epoch: meta.Epoch(r.Uvint())}
+		hint := r.Block()
 		if err := row.CheckMutation(hint); err != nil {
 			r.Fail(err)
-		} else if began == 0 {
+		} else if began.Millis == 0 {
 			r.Failf("missing start time")
 		}
-		m.Began, m.Hints = append(m.Began, meta.WriteStart{Millis: began}), append(m.Hints, hint)
-	}
-	if r.Len() > 0 {
-		for i := range m.Began {
-			m.Began[i].Epoch = meta.Epoch(r.Uvint())
-		}
+		m.Began, m.Hints = append(m.Began, began), append(m.Hints, hint)
 	}
 	return r.Done("hint: decode batch")
 }

@@ -19,11 +19,8 @@ const (
 	segmentVersion = 1
 	segmentSuffix  = ".hints"
 	segmentHeader  = 4 + 4 + 16 + 4
-	recordHeader   = 4 + 8 + 4 + 4
+	recordHeader   = 4 + 8 + 8 + 4 + 4
 	recordTail     = 4
-	// recordHasEpoch is set in the length of a record whose body has epochBytes of an epoch before the mutation.
-	recordHasEpoch = 1 << 31
-	epochBytes     = 8
 	// mutationBytesMax limits the size of one record, so that a corrupt length cannot cause a huge allocation.
 	mutationBytesMax = 64 << 20
 )
@@ -48,30 +45,17 @@ func (r record) with(mutation []byte) record {
 	return r
 }
 
-func (r record) size() int64 {
-	size := recordHeader + len(r.mutation) + recordTail
-	if r.epoch != 0 {
-		size += epochBytes
-	}
-	return int64(size)
-}
+func (r record) size() int64 { return int64(recordHeader + len(r.mutation) + recordTail) }
 
 func appendRecord(dst []byte, r record) []byte {
-	length := uint32(len(r.mutation))
-	if r.epoch != 0 {
-		length |= recordHasEpoch
-	}
 	from := len(dst)
-	dst = binary.BigEndian.AppendUint32(dst, length)
+	dst = binary.BigEndian.AppendUint32(dst, uint32(len(r.mutation)))
 	dst = binary.BigEndian.AppendUint64(dst, uint64(r.created))
+	dst = binary.BigEndian.AppendUint64(dst, uint64(r.epoch))
 	dst = binary.BigEndian.AppendUint32(dst, r.grace)
 	dst = binary.BigEndian.AppendUint32(dst, crc(dst[from:]))
-	from = len(dst)
-	if r.epoch != 0 {
-		dst = binary.BigEndian.AppendUint64(dst, uint64(r.epoch))
-	}
 	dst = append(dst, r.mutation...)
-	return binary.BigEndian.AppendUint32(dst, crc(dst[from:]))
+	return binary.BigEndian.AppendUint32(dst, crc(r.mutation))
 }
 
 var (
@@ -88,25 +72,21 @@ func parseRecord(b []byte) (r record, size, need int, err error) {
 	if crc(b[:recordHeader-4]) != binary.BigEndian.Uint32(b[recordHeader-4:]) {
 		return r, 0, 0, errCorrupt
 	}
-	length := binary.BigEndian.Uint32(b) &^ recordHasEpoch
-	hasEpoch := binary.BigEndian.Uint32(b)&recordHasEpoch != 0
+	length := binary.BigEndian.Uint32(b)
 	if length > mutationBytesMax {
 		return r, 0, 0, fmt.Errorf("invalid mutation length %d", length)
 	}
-	start := recordHeader // of the mutation
-	if hasEpoch {
-		start += epochBytes
-	}
-	size = start + int(length) + recordTail
+	size = recordHeader + int(length) + recordTail
 	if len(b) < size {
 		return r, 0, size, errShort
 	}
-	r = record{created: int64(binary.BigEndian.Uint64(b[4:])), grace: binary.BigEndian.Uint32(b[12:]),
-		mutation: b[start : size-recordTail]}
-	if hasEpoch {
-		r.epoch = meta.Epoch(binary.BigEndian.Uint64(b[recordHeader:]))
+	r = record{
+		created:  int64(binary.BigEndian.Uint64(b[4:])),
+		epoch:    meta.Epoch(binary.BigEndian.Uint64(b[12:])),
+		grace:    binary.BigEndian.Uint32(b[20:]),
+		mutation: b[recordHeader : size-recordTail],
 	}
-	if crc(b[recordHeader:size-recordTail]) != binary.BigEndian.Uint32(b[size-recordTail:]) || r.size() != int64(size) {
+	if crc(r.mutation) != binary.BigEndian.Uint32(b[size-recordTail:]) {
 		return record{}, size, 0, errCorrupt
 	}
 	return r, size, 0, nil

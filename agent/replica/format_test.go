@@ -105,7 +105,6 @@ func TestDecodeRefuses(t *testing.T) {
 	good := mutationOf(t, "partition 1\nrow 1 live=5 v=a@5")
 	for name, b := range map[string][]byte{
 		"nothing": {}, "an epoch": {1}, "no mutation": {1, 0}, "unknown flags": append([]byte{1, 4}, good...),
-		"an epoch without a start time": append([]byte{1, mutationLateEpoch, 1}, good...),
 		"forwarded without coordinator": append([]byte{1, 2, 1}, append(make([]byte, 16), good...)...),
 		"acknowledged to nobody":        append([]byte{1, 1}, append(make([]byte, 24), good...)...),
 		"too few replicas":              append([]byte{1, 3}, append(bytes.Repeat([]byte{1}, 24), 200, 1, 2, 3)...),

@@ -18,12 +18,11 @@ import (
 const (
 	mutationAcked       = 1 << iota // AckTo and ID follow
 	mutationForwarded               // Forward follows
-	mutationLate                    // Began.Millis follows
+	mutationLate                    // Began follows
 	mutationStamped                 // Stamp.Micros follows
 	mutationStampRaised             // Stamp.Raised is true; valid only with mutationStamped
 	mutationPaxosCommit             // Stamp.PaxosCommit is true; valid only with mutationStamped
 	mutationDurable                 // Plain is false
-	mutationLateEpoch               // Began.Epoch follows; valid only with mutationLate
 )
 
 // Mutation is the message by which a coordinator asks a replica to apply Bytes.
@@ -55,9 +54,6 @@ func (m *Mutation) AppendTo(dst []byte) []byte {
 	}
 	if m.Began.Millis != 0 {
 		flags |= mutationLate
-		if m.Began.Epoch != 0 {
-			flags |= mutationLateEpoch
-		}
 	}
 	if !m.Plain {
 		flags |= mutationDurable
@@ -83,8 +79,6 @@ func (m *Mutation) AppendTo(dst []byte) []byte {
 	}
 	if flags&mutationLate != 0 {
 		dst = types.AppendUnsignedVInt(dst, uint64(m.Began.Millis))
-	}
-	if flags&mutationLateEpoch != 0 {
 		dst = types.AppendUnsignedVInt(dst, uint64(m.Began.Epoch))
 	}
 	if m.Stamp.Micros > 0 {
@@ -99,7 +93,7 @@ func (m *Mutation) Decode(b []byte) error {
 	r := field.Read(b)
 	epoch := meta.Epoch(r.Uvint())
 	flags := r.Flags(mutationAcked | mutationForwarded | mutationLate | mutationStamped | mutationStampRaised |
-		mutationPaxosCommit | mutationDurable | mutationLateEpoch)
+		mutationPaxosCommit | mutationDurable)
 	*m = Mutation{
 		Epoch:   epoch,
 		Forward: m.Forward[:0],
@@ -108,8 +102,7 @@ func (m *Mutation) Decode(b []byte) error {
 	}
 	lacksAck := flags&(mutationAcked|mutationForwarded) == mutationForwarded
 	lacksStamp := flags&(mutationStampRaised|mutationPaxosCommit) != 0 && flags&mutationStamped == 0
-	lacksStart := flags&(mutationLate|mutationLateEpoch) == mutationLateEpoch
-	if lacksAck || lacksStamp || lacksStart {
+	if lacksAck || lacksStamp {
 		r.Failf("invalid combination of flags %#x", flags)
 	}
 	if flags&mutationAcked != 0 {
@@ -130,8 +123,6 @@ func (m *Mutation) Decode(b []byte) error {
 		if m.Began.Millis = r.Uvint63(); m.Began.Millis == 0 {
 			r.Failf("missing start time")
 		}
-	}
-	if flags&mutationLateEpoch != 0 {
 		m.Began.Epoch = meta.Epoch(r.Uvint())
 	}
 	if flags&mutationStamped != 0 {
