@@ -323,7 +323,7 @@ func (a *Loader) beginLoad(ctx context.Context, x *load, t *schema.Table, age tr
 		begin.Oldest = max(0, min(age.Oldest(), cmp.Or(x.announced, meta.Never)))
 	}
 	known, isRunning := policy.RunningLoad(x.name)
-	if !isRunning || begin.Oldest < known.Cap || begin.Now-known.Active >= activeSeconds {
+	if !isRunning || !known.Covers(begin.Oldest) || begin.Now-known.Active >= activeSeconds {
 		if _, err := a.opts.Metadata.Commit(ctx, begin); err != nil {
 			return report.Errorf(report.Conflict, "cannot record the load into table %s: %v", t.QualifiedName(), err)
 		}

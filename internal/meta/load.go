@@ -17,7 +17,7 @@ import (
 //   - A load is refused if it has data whose tombstones may be gone already; see PurgePolicy.Importable.
 //   - A load caps the purge horizon, from BeginLoad until a grace period after its EndLoad. In the mode schema.GCRepair,
 //     the cap then also waits for a repair. Otherwise a tombstone could be purged before it has met its row. The cap of a
-//     fresh load is the time of its oldest data. Any other load may be part of a restore, and suspends purging.
+//     fresh load is just before its oldest data. Any other load may be part of a restore, and suspends purging.
 
 const (
 	// LoadGraceMax is the longest grace period after a load, in seconds; see loadGrace.
@@ -99,8 +99,15 @@ func (p PurgePolicy) RunningLoad(name string) (l Load, ok bool) {
 // Protects reports whether the loads on record keep every tombstone that matters to data from the time oldest on. If
 // not, a compaction could purge such a tombstone as soon as the data has been added.
 func (p PurgePolicy) Protects(oldest int64) bool {
-	return !p.RecordsLoads() || p.record().loadCap() <= max(oldest, suspended)
+	return !p.RecordsLoads() || p.record().loadCap() <= freshCap(oldest)
 }
+
+// Covers reports whether a load's cap suffices for data from the time oldest on.
+func (l Load) Covers(oldest int64) bool { return l.Cap <= freshCap(oldest) }
+
+// freshCap returns the cap for data from the time oldest on. An expired cell is purged by the time at which its
+// coordinator wrote it. SSTables do not list those times, which can be PurgeMargin before the timestamps.
+func freshCap(oldest int64) int64 { return max(oldest, suspended+PurgeMargin) - PurgeMargin }
 
 // SuspendedAt returns the time since which loads have kept the table from purging anything, or 0.
 func (p PurgePolicy) SuspendedAt() int64 {
@@ -121,10 +128,11 @@ func (s *State) NextResumption() int64 {
 	return at
 }
 
-// liftsAt returns the time at which a cap is lifted without a repair, or Never if it waits for one.
+// liftsAt returns the time at which a cap is lifted without a repair, or Never if it waits for one. A table that purges
+// nothing keeps its caps, because the age check would take the loaded tombstones for purged.
 func (p PurgePolicy) liftsAt(c LoadCap) int64 {
 	switch {
-	case p.t == nil, p.WaitsForRepair():
+	case p.Mode() == schema.GCDisabled, p.WaitsForRepair():
 		return Never
 	case p.s.NeedsRepair(p.t.Keyspace):
 		// The replicas may have got different data. As after a delete, the operator has gc_grace_seconds to repair them.
@@ -143,7 +151,7 @@ func (p PurgePolicy) capFor(oldest, now int64) int64 {
 	if isFresh := oldest >= max(p.highestHorizon(now), now-max(p.grace(), oneDay)); !isFresh {
 		return suspended
 	}
-	return max(oldest, suspended)
+	return freshCap(oldest)
 }
 
 // loadCap returns the lowest cap of all loads, or Never.
@@ -181,7 +189,7 @@ func (c BeginLoad) apply(s *State) (*State, error) {
 	}
 	l := &r.Running[i]
 	l.Active = c.Now
-	if c.Oldest < l.Cap { // a load does not stop being fresh because it takes long
+	if !l.Covers(c.Oldest) { // a load does not stop being fresh because it takes long
 		l.Cap = p.capFor(c.Oldest, c.Now)
 	}
 	// This load outlasts the caps that are no lower. If one of them were lifted meanwhile, the age check would take its
@@ -235,8 +243,9 @@ func (c ResumePurging) apply(s *State) (*State, error) {
 // liftRepairedCaps lifts the caps of a table that its new repair times have passed in every range. It modifies s, which
 // must be unpublished.
 func (s *State) liftRepairedCaps(id schema.TableID, times token.Times) {
-	r := s.PurgePolicyOf(id).record()
-	if len(r.Caps) == 0 {
+	p := s.PurgePolicyOf(id)
+	r := p.record()
+	if len(r.Caps) == 0 || p.Mode() == schema.GCDisabled {
 		return
 	}
 	repaired := times.Least(token.Whole())

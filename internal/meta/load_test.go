@@ -137,6 +137,15 @@ func TestLongFirstRestore(t *testing.T) {
 	x.want("after an ALTER", loadStart+6*loadHour, false, 0)
 }
 
+// A table that purges nothing goes on accepting a restore, however long the pause between its commands.
+func TestRestoreWhilePurgingIsDisabled(t *testing.T) {
+	x := &loadStory{t, threeNodes(t, "1")}
+	x.apply(Truncate{Table: x.table().ID, Millis: 1000 * loadStart})
+	x.apply(BeginLoad{x.table().ID, "a", loadStart, 1}, EndLoad{x.table().ID, "a", loadStart})
+	x.apply(KeepingPurgeHorizon(gcMode("disabled"), loadStart), ResumePurging{loadStart + 20*loadDay})
+	x.want("weeks later", loadStart+20*loadDay, false, 0)
+}
+
 // Replicas that have imported different snapshots get gc_grace_seconds for a repair, even if the table purges by age.
 func TestLoadIntoReplicatedTableThatPurgesByAge(t *testing.T) {
 	x := &loadStory{t, threeNodes(t, "3")}
@@ -171,11 +180,11 @@ func TestRepairModeAwaitsRepairAfterLoad(t *testing.T) {
 	id := x.table().ID
 	const loaded, altered = loadStart + loadDay, loadStart + 20*loadDay
 	x.repair(loadStart, token.Whole())
-	x.apply(gcMode("disabled"), BeginLoad{id, "a", loaded, 0})
+	x.apply(gcMode("timeout"), BeginLoad{id, "a", loaded, 0})
 	x.repair(loaded, token.Whole())
 	x.apply(EndLoad{id, "a", loaded}, ResumePurging{altered})
 	x.apply(KeepingPurgeHorizon(gcMode("repair"), altered))
-	x.want("before a repair", altered, false, 0)
+	x.want("before a repair", altered, false, altered-10*loadDay+PurgeMargin)
 	x.repair(altered, token.Whole())
 	x.want("after a repair", altered, true, altered-10*loadDay+PurgeMargin)
 }
@@ -216,10 +225,10 @@ func TestWhichLoadsAreFresh(t *testing.T) {
 		grace       string
 		oldest, cap int64
 	}{
-		{"3600", now - loadDay, now - loadDay},
+		{"3600", now - loadDay, now - loadDay - PurgeMargin},
 		{"3600", now - loadDay - 1, suspended},
 		{"3600", 0, suspended},
-		{"172800", now - 2*loadDay, now - 2*loadDay},
+		{"172800", now - 2*loadDay, now - 2*loadDay - PurgeMargin},
 		{"172800", now - 2*loadDay - 1, suspended},
 		{"864000", now - 9*loadDay, suspended}, // the table has purged further with its earlier option
 	} {
@@ -247,7 +256,7 @@ func TestHourlyFreshLoadsLetPurgingAdvance(t *testing.T) {
 		x.apply(repairOf(1, now-60, token.Whole()), BeginLoad{id, "a", now, now - 600}, EndRepair{RepairID{1}, true})
 		x.apply(EndLoad{id, "a", now + 60})
 		if hour >= 2 {
-			x.wantHorizon(fmt.Sprint("hour ", hour), now+60, now-loadHour-600)
+			x.wantHorizon(fmt.Sprint("hour ", hour), now+60, now-loadHour-600-PurgeMargin)
 		}
 	}
 }
@@ -264,7 +273,7 @@ func TestFreshLoadDuringSuspension(t *testing.T) {
 		t.Errorf("purging is suspended since %d", got)
 	}
 	x.repair(fresh+6*loadHour, token.Whole())
-	x.wantHorizon("within the fresh load's grace period", fresh+6*loadHour, fresh-60)
+	x.wantHorizon("within the fresh load's grace period", fresh+6*loadHour, fresh-60-PurgeMargin)
 	if got := x.s.PurgePolicyOf(id).SuspendedAt(); got != 0 {
 		t.Errorf("purging is still suspended, since %d", got)
 	}
@@ -283,7 +292,7 @@ func TestCapsAreLimited(t *testing.T) {
 	}
 	checkState(t, s)
 	caps := s.PurgePolicyOf(id).record().Caps
-	first, last := LoadCap{loadStart, loadStart + loadHour}, caps[len(caps)-1]
+	first, last := LoadCap{loadStart - PurgeMargin, loadStart + loadHour}, caps[len(caps)-1]
 	if len(caps) != loadsMax || caps[0] != first || last.Until != loadStart+loads*loadHour {
 		t.Errorf("got %d caps, from %+v to %+v", len(caps), caps[0], last)
 	}

@@ -6,6 +6,7 @@ import (
 
 	"helenus"
 	"helenus/internal/cql/schema"
+	"helenus/internal/cql/types"
 	"helenus/internal/meta/ddl"
 )
 
@@ -68,6 +69,17 @@ func TestPurgeHorizonIsRecorded(t *testing.T) {
 	raised := one.Schema.Keyspaces["ks"].Replication
 	raised.Options = map[string]string{"replication_factor": "3"}
 	byCommand := ChangeReplicas{Keyspaces: []ReplicationChange{{"ks", one.Schema.Keyspaces["ks"].Replication, raised}}}
+	alone := must(t, New(nil), Found{ClusterID: ClusterID{1}, ClusterName: "c", Partitioner: one.Partitioner.Name()})
+	for _, c := range []Change{
+		Register{member(1, 100)},
+		ddl.CreateKeyspace{Name: "ks", Properties: []ddl.Property{{Name: "replication", IsMap: true,
+			Map: map[string]string{"class": "EverywhereStrategy"}}}},
+		ddl.CreateTable{Keyspace: "ks", Name: "t", ID: schema.TableID{1}, KeyClauses: 1, PartitionKey: []string{"k"},
+			Columns: []ddl.ColumnDef{{Name: "k", Type: types.Native(types.Int)}}},
+		Join{Node: member(2, 200)},
+	} {
+		alone = must(t, alone, c)
+	}
 	// Its proposer has not seen the ALTER that lets the table purge by age.
 	uninformed := KeepingPurgeHorizon(setGrace("60"), now)
 
@@ -79,6 +91,8 @@ func TestPurgeHorizonIsRecorded(t *testing.T) {
 		{"ALTER KEYSPACE waits for its movement", commit(one, setFactor("3")), 0},
 		{"its movement begins", commit(commit(one, setFactor("3")), BeginReplication{}), now - grace},
 		{"ctl replication", commit(one, byCommand), now - grace},
+		{"a second node with EverywhereStrategy", commit(alone, BeginMovement{Joining: []helenus.HostID{{2}}}),
+			now - grace},
 		{"fewer replicas", commit(commit(three, setFactor("2")), BeginReplication{}), 0},
 		{"a grace period in the mode repair", commit(three, setGrace("60")), 0},
 		{"the end of gc_grace_seconds = 0", commit(commit(three, setGrace("0")), setGrace("60")), now},

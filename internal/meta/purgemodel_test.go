@@ -33,6 +33,9 @@ type purgeScenario struct {
 	repairs     uint8
 	loaded      [2]bool // by theRow or theDelete
 	age         int64   // of a loaded delete, at the start
+	// timestampAhead is set if the delete is an expired cell. Its SSTable then shows only its timestamp, which can be
+	// that much after its write.
+	timestampAhead int64
 	// finishes is set if no load may be refused that belongs to the first restore, and began in its first hour.
 	finishes    bool
 	wrongRepair bool // a repair's clock may be a year ahead, beyond the fault model
@@ -230,21 +233,25 @@ func (x *purgeModel) loadSteps(m purgeMoment, what int, emit emitMoment) {
 		}
 		emit(next, what)
 	}
+	oldest := m.deletedAt
+	if what == theDelete {
+		oldest += x.timestampAhead
+	}
 	step := m.steps[what]
 	m.steps[what]++
 	switch step {
 	case notBegun:
 		m.restoring = m.restoring || (x.finishes && m.ticks == 0)
-		begin := BeginLoad{x.table, name, now, m.deletedAt}
+		begin := BeginLoad{x.table, name, now, oldest}
 		if x.without.uncapped {
-			begin.Oldest = now + PurgeMargin
+			begin.Oldest = now + 2*PurgeMargin
 		}
 		commit(begin, "a load begins with "+name)
 	case begun:
 		repeated := m
 		repeated.steps[what] = begun
 		if !x.without.unrecorded && !x.without.uncapped && x.repairs == 0 {
-			repeated.state = x.apply(m.state, BeginLoad{x.table, name, now, m.deletedAt})
+			repeated.state = x.apply(m.state, BeginLoad{x.table, name, now, oldest})
 			emit(repeated, "the load repeats its beginning")
 		}
 		for _, i := range x.replicas() {
@@ -255,7 +262,7 @@ func (x *purgeModel) loadSteps(m purgeMoment, what int, emit emitMoment) {
 			if hasHeard && isFirstRestore && from > 0 && x.without == (purgeRules{}) {
 				x.t.Fatalf("the restore is refused halfway, with %+v", m.state.PurgeRecords)
 			}
-			if hasHeard && (from <= m.deletedAt || x.without.unchecked) {
+			if hasHeard && (from <= oldest || x.without.unchecked) {
 				next := m
 				next.has[i][what] = true
 				emit(next, "AB"[i:i+1]+" adds "+name)
@@ -373,7 +380,7 @@ func TestPurgeModel(t *testing.T) {
 		{"restore", purgeScenario{factor: "3", grace: long, tick: 4 * loadDay, ticks: 3, repairs: 2, loaded: both,
 			age: 100 * loadDay}, loadRules},
 		{"fresh loads", purgeScenario{factor: "3", grace: short, tick: 3 * loadHour, ticks: 3, repairs: 2, loaded: both,
-			age: 2 * loadHour}, append(loadRules, purgeRules{uncapped: true})},
+			age: 2 * loadHour, timestampAhead: PurgeMargin}, append(loadRules, purgeRules{uncapped: true})},
 		{"a backup of a deleted row", purgeScenario{factor: "3", grace: short, tick: 2 * loadHour, ticks: 3, repairs: 3,
 			loaded: onlyRow}, []purgeRules{{unchecked: true}}},
 		{"the same with a long grace period", purgeScenario{factor: "3", grace: long, tick: long / 2, ticks: 3,

@@ -177,7 +177,8 @@ func (r *PurgeRecord) addAllowance(a Allowance) {
 func KeepingPurgeHorizon(c Change, now int64) Change {
 	p := proposalOf(c)
 	switch p.Change.(type) {
-	case ddl.AlterTableOptions, ddl.AlterView, ddl.AlterKeyspace, BeginReplication, ChangeReplicas, Recover:
+	case ddl.AlterTableOptions, ddl.AlterView, ddl.AlterKeyspace, BeginReplication, ChangeReplicas, Recover,
+		BeginMovement: // the factor of EverywhereStrategy follows the number of nodes
 		p.Second = now
 		return p
 	}

@@ -18,7 +18,7 @@ type RepairRecord struct {
 	// write that a newer tombstone deletes may still be accepted. The two lists are usually equal, and share memory.
 	// Released can also be later, after a DiscardRepairTimes.
 	Cutoffs, Released token.Times
-	// Since is the time of the first successful repair after the table was created or truncated, or neverRepaired.
+	// Since is the start of the first successful repair after the table was created or truncated, or neverRepaired.
 	// Purging starts only with a later repair; see RestoreTime.
 	Since int64
 
@@ -128,7 +128,7 @@ func (s *State) recordRepairs(repairs []Repair) {
 		r := &s.RepairRecords[i]
 		next, since := raise.by(r.Times, covering[id], repairTime), r.Since
 		if since == neverRepaired {
-			since = covering[id][0].Before
+			since = covering[id][0].Before + covering[id][0].LoweredBy
 		}
 		r.Earlier = max(r.Earlier, next.earlier)
 		r.Cutoffs = raise.by(r.Cutoffs, covering[id], cutoffEpoch).times

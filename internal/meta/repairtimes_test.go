@@ -59,7 +59,7 @@ func TestRestoreTimeEndsByRange(t *testing.T) {
 	s = must(t, s, EndRepair{s.Repairs[0].ID, true})
 	checkState(t, s)
 	for at, want := range map[int64]int64{100: 0, 101: late, 200: late, 201: 0} {
-		if got := s.PurgePolicy(s.Schema.Find("ks", "t")).Horizon(10*first).At(token.FromInt64(at)); got != want-PurgeMargin {
+		if got := s.PurgePolicy(s.Schema.Find("ks", "t")).Horizon(10 * first).At(token.FromInt64(at)); got != want-PurgeMargin {
 			t.Errorf("at token %d tombstones from before %d may go, want %d", at, got, want-PurgeMargin)
 		}
 	}
@@ -89,4 +89,13 @@ func TestRepairSteps(t *testing.T) {
 	if same := must(t, s, RepairSteps{Ended: []EndRepair{{RepairID{1}, true}}}); same != s {
 		t.Error("nothing makes an epoch")
 	}
+}
+
+// The hour for a restore counts from the start of the first repair, even if an old hint has lowered its time.
+func TestRestoreTimeAfterLoweredRepair(t *testing.T) {
+	x := &loadStory{t, threeNodes(t, "3")}
+	x.apply(repairOf(1, loadStart, token.Whole()), LowerRepair{ID: RepairID{1}, Before: loadStart - 2*loadHour},
+		EndRepair{RepairID{1}, true})
+	x.repair(loadStart+300, token.Whole())
+	x.want("after a second repair", loadStart+20*loadDay, false, 0)
 }

@@ -62,8 +62,8 @@ func TestHourlyLoadsLetTombstonesBePurged(t *testing.T) {
 			l.repairAt(skew)
 			l.start()("")
 			l.must(l.nodes[0], helenus.All, fmt.Sprintf("DELETE FROM ks.t WHERE k = 'deleted%d'", hour))
-			if got, most := l.compactRestored(), int64(2*len(l.nodes)); got == 0 || got > most {
-				l.Errorf("hour %d: the nodes keep %d tombstones, want those of one or two hours", hour, got)
+			if got, most := l.compactRestored(), int64(3*len(l.nodes)); got == 0 || got > most {
+				l.Errorf("hour %d: the nodes keep %d tombstones, want those of up to three hours", hour, got)
 			}
 			l.wantsKeys("ks.t", helenus.One, hour+1)
 			if hour == 0 {
