@@ -244,7 +244,7 @@ var plants = []plant{
 		`merging slices .* into the partition gives`,
 		[]edit{{"store/memtable/largeread.go", "if !r.open.IsLive() && r.nextMarker() != edge {", "if false {"}}},
 	{"a scan's position counts as a match", "reads", "internal/test/sim:^TestQueriesOnDivergentReplicas$",
-		`(?s)got\n.*\nbut .* has\n`,
+		`(?s): got\n.* but [^\n]* has\n`,
 		[]edit{{"store/row/partitions.go", "return !f.test.partition(p.Key(), p.StaticRow())", "return false"}}},
 	{"a clustering index serves a static filter", "reads", "internal/test/sim:^TestStaticRowOnOtherReplica$",
 		`WHERE s = 1 AND b = 1 .*<nil>; want`, []edit{
