@@ -53,7 +53,7 @@ type load struct {
 	// keepsOwned adds SSTables only to this node if it replicates all their partitions. The other replicas then import
 	// their own snapshots, and sending each snapshot to all of them would multiply the data.
 	keepsOwned bool
-	announced  int64 // see report.LoadRequest.Oldest
+	announced  int64 // see report.LoadRequest.MinTimestamp
 	began      bool  // the load is recorded, and SSTables may have been added
 }
 
@@ -204,7 +204,7 @@ func (a *Loader) load(ctx context.Context, r report.LoadRequest) (_ report.Empty
 	if err != nil {
 		return report.Empty{}, err
 	}
-	x := &load{name: uploadName(r.Load), announced: r.Oldest, loadSpec: loadSpec{keyspace: r.Keyspace, table: r.Table,
+	x := &load{name: uploadName(r.Load), announced: r.MinTimestamp, loadSpec: loadSpec{keyspace: r.Keyspace, table: r.Table,
 		staged: r.Staged, version: r.Version, bringBackDeleted: r.BringBackDeleted}}
 	if err = a.receive(in, r); err == nil {
 		err = a.add(ctx, x, in.Staging(), func() error { return a.opts.Store.Ingest(ctx, in) })
@@ -281,6 +281,13 @@ func (a *Loader) add(ctx context.Context, x *load, staged *transfer.Staging, ing
 	if err != nil {
 		return err
 	}
+	// The first upload is checked and recorded for the whole load, so that no later one is too old.
+	s := a.opts.Metadata.State()
+	if t := s.Schema.Find(x.keyspace, x.table); t != nil && x.announced != 0 {
+		if _, isRunning := s.PurgePolicy(t).RunningLoad(x.name); !isRunning {
+			age.MinTimestamp = min(age.MinTimestamp, x.announced)
+		}
+	}
 	// The checks come first, so that a load that is refused does not hold back purging.
 	to, err := a.route(ctx, x, staged, age)
 	if err != nil {
@@ -320,7 +327,7 @@ func (a *Loader) beginLoad(ctx context.Context, x *load, t *schema.Table, age tr
 	}
 	begin := meta.BeginLoad{Table: t.ID, Name: x.name, Now: a.opts.Clock.Now().Unix()}
 	if _, until := policy.Importable(begin.Now); age.IsKnown(until) {
-		begin.Oldest = max(0, min(age.Oldest(), cmp.Or(x.announced, meta.Never)))
+		begin.Oldest = max(0, age.Oldest())
 	}
 	known, isRunning := policy.RunningLoad(x.name)
 	if !isRunning || !known.Covers(begin.Oldest) || begin.Now-known.Active >= activeSeconds {
@@ -485,7 +492,7 @@ func (a *Loader) ingestLoaded(l loadTarget, age transfer.Age, ingest func() erro
 			return err
 		}
 		// Without the cap, a compaction could purge these tombstones at once.
-		if !a.opts.Metadata.State().PurgePolicy(t).Protects(age.Oldest()) {
+		if !a.opts.Metadata.State().PurgePolicy(t).Protects(age.Oldest(), a.opts.Clock.Now().Unix()) {
 			return report.Errorf(report.Conflict, "the load into table %s is not recorded, or was ended: run the "+
 				"command again", t.QualifiedName())
 		}

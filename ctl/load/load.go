@@ -185,7 +185,6 @@ func (l *Loader) Prepare(ctx context.Context, dirs []string) error {
 			l.ends = append(l.ends, end)
 		}
 	}
-	l.announceOldest()
 	var err error
 	if l.journal, err = OpenJournal(l.FS, l.JournalDir, journalID); err != nil {
 		fmt.Fprintf(l.Warnings, "ctl: warning: if this load is interrupted, it will start from the beginning: %v\n",
@@ -194,20 +193,19 @@ func (l *Loader) Prepare(ctx context.Context, dirs []string) error {
 	return nil
 }
 
-// announceOldest sets the Oldest of each upload to that of its whole table. Otherwise a repair between two uploads could
-// release tombstones that the later one needs, and the load would be refused halfway.
-func (l *Loader) announceOldest() {
-	ages := map[[2]string]transfer.Age{}
+// announceMinTimestamps sets the MinTimestamp of each upload to that of all that remains of its table. Otherwise a repair
+// between two uploads could release tombstones that the later one needs, and the load would be refused halfway.
+func (l *Loader) announceMinTimestamps() {
+	lowest := map[[2]string]int64{}
 	for _, s := range l.sources {
-		age, known := ages[s.table()]
-		if !known {
-			age = transfer.NoAge()
+		known, ok := lowest[s.table()]
+		if !l.journal.Has(s.id) && (!ok || s.age.MinTimestamp < known) {
+			lowest[s.table()] = s.age.MinTimestamp
 		}
-		ages[s.table()] = age.With(s.age)
 	}
 	for i := range l.sources {
 		s := &l.sources[i]
-		s.request.Oldest = max(1, ages[s.table()].Oldest())
+		s.request.MinTimestamp = lowest[s.table()]
 	}
 }
 
@@ -245,6 +243,7 @@ func (l *Loader) Run(ctx context.Context) error {
 	if l.BytesPerSec > 0 {
 		l.limiter.SetLimit(rate.Limit(l.BytesPerSec))
 	}
+	l.announceMinTimestamps()
 	err := l.checkAge()
 	// No row may be sent before all replicas have all tombstones. A failure would otherwise leave deleted rows visible.
 	if err == nil {

@@ -98,8 +98,11 @@ func (p PurgePolicy) RunningLoad(name string) (l Load, ok bool) {
 
 // Protects reports whether the loads on record keep every tombstone that matters to data from the time oldest on. If
 // not, a compaction could purge such a tombstone as soon as the data has been added.
-func (p PurgePolicy) Protects(oldest int64) bool {
-	return !p.RecordsLoads() || p.record().loadCap() <= freshCap(oldest)
+func (p PurgePolicy) Protects(oldest, now int64) bool {
+	r := p.record()
+	// A repair that began after a cap's grace period can lift it, although it has missed the data.
+	r.liftCaps(func(c LoadCap) bool { return c.Until <= now })
+	return !p.RecordsLoads() || r.loadCap() <= freshCap(oldest)
 }
 
 // Covers reports whether a load's cap suffices for data from the time oldest on.
@@ -206,12 +209,13 @@ func (c EndLoad) apply(s *State) (*State, error) {
 	}
 	r, until := p.record(), c.Now+p.loadGrace()
 	ends := func(l Load) bool { return c.Name == "" || l.Name == c.Name }
-	// The change also corrects the grace periods that a wrong clock has made too long.
-	isTooLong := func(x LoadCap) bool { return x.Until > until+PurgeMargin }
+	// Ending all loads also corrects the grace periods that a wrong clock has made too long.
+	isTooLong := func(x LoadCap) bool { return c.Name == "" && x.Until > c.Now+p.loadGrace()+PurgeMargin }
 	lowest := int64(Never)
 	for _, l := range r.Running {
 		if ends(l) {
 			lowest = min(lowest, l.Cap)
+			until = max(until, l.Active+p.loadGrace()) // the proposer may have paused since it read its clock
 		}
 	}
 	if i := slices.IndexFunc(r.Caps, isTooLong); i >= 0 {
@@ -240,15 +244,16 @@ func (c ResumePurging) apply(s *State) (*State, error) {
 	return n, nil
 }
 
-// liftRepairedCaps lifts the caps of a table that its new repair times have passed in every range. It modifies s, which
-// must be unpublished.
-func (s *State) liftRepairedCaps(id schema.TableID, times token.Times) {
+// liftRepairedCaps lifts the caps of a table that its released times have passed in every range. Its repair times do not
+// suffice: a lowered repair still admits hints from before the load, whose rows a loaded tombstone may delete. It
+// modifies s, which must be unpublished.
+func (s *State) liftRepairedCaps(id schema.TableID, released token.Times) {
 	p := s.PurgePolicyOf(id)
 	r := p.record()
 	if len(r.Caps) == 0 || p.Mode() == schema.GCDisabled {
 		return
 	}
-	repaired := times.Least(token.Whole())
+	repaired := released.Least(token.Whole())
 	if r.liftCaps(func(c LoadCap) bool { return c.Until < repaired }) {
 		s.setPurgeRecord(r)
 	}
@@ -309,7 +314,8 @@ func (r *PurgeRecord) capForNewMode(was, is PurgePolicy, now int64) {
 	}
 	// Another mode lifts caps by time. The repair times may then be those of repairs that have missed loaded data.
 	beginsWaiting := !was.WaitsForRepair() && is.WaitsForRepair()
-	if beginsWaiting && r.Lifted.Until > 0 && is.s.RepairedSince(is.id, token.Whole()) <= r.Lifted.Until {
+	released := is.s.repairRecord(is.id).Released.Least(token.Whole())
+	if beginsWaiting && r.Lifted.Until > 0 && released <= r.Lifted.Until {
 		r.addCap(r.Lifted)
 	}
 	r.noteSuspension(now)

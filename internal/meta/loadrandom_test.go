@@ -152,7 +152,7 @@ func (h *loadHistory) importTombstone(name string) {
 	if h.s.PurgePolicy(h.table()).RecordsLoads() {
 		h.commit(BeginLoad{h.table().ID, name, h.now, time})
 	}
-	if !h.s.PurgePolicy(h.table()).Protects(time) {
+	if !h.s.PurgePolicy(h.table()).Protects(time, h.now) {
 		h.failf("the load is not protected")
 	}
 	h.steps = append(h.steps, fmt.Sprint("a tombstone is imported from ", time-loadStart))

@@ -23,6 +23,9 @@ import (
 // the direction that makes purging least safe.
 const clockError = PurgeMargin / 2
 
+// momentsMax limits the memory of a search.
+const momentsMax = 2_000_000
+
 const theRow, theDelete = 0, 1
 
 // purgeScenario says where the row and the delete come from.
@@ -191,6 +194,10 @@ func (x *purgeModel) steps(m purgeMoment, emit emitMoment) {
 		// The hint's node may also be down, and not lower the repair.
 		if r := m.state.Repair(RepairID{1}); r != nil {
 			commit(r.Unlowered().Admitting(r, h.began), "the repair is lowered for the hint")
+			if x.loaded[theDelete] { // the hint is older than the load, so its own lowering would keep the cap
+				recent := WriteStart{Millis: 1000 * (now + clockError), Epoch: r.Began - 1}
+				commit(r.Unlowered().Admitting(r, recent), "the repair is lowered for another write")
+			}
 		}
 	}
 	x.repairSteps(m, emit)
@@ -199,7 +206,8 @@ func (x *purgeModel) steps(m purgeMoment, emit emitMoment) {
 // writeSteps has a client write to one replica or to none, perhaps with a hint for one.
 func (x *purgeModel) writeSteps(m purgeMoment, what int, emit emitMoment) {
 	awaitsRow := what == theDelete && !x.loaded[theRow] && m.steps[theRow] == notBegun
-	if m.steps[what] != notBegun || awaitsRow {
+	followsDelete := what == theRow && m.steps[theDelete] != notBegun
+	if m.steps[what] != notBegun || awaitsRow || followsDelete {
 		return
 	}
 	m.steps[what] = finished
@@ -340,6 +348,9 @@ func (x *purgeModel) search() (run []string) {
 	reached := map[purgeMoment]step{start: {}}
 	for queue := []purgeMoment{start}; len(queue) > 0; queue = queue[1:] {
 		m := queue[0]
+		if len(reached) > momentsMax {
+			x.t.Fatalf("the scenario has more than %d moments", momentsMax)
+		}
 		if m.rowReturns() {
 			for ; m != start; m = reached[m].from {
 				run = append(run, reached[m].what)
@@ -381,6 +392,8 @@ func TestPurgeModel(t *testing.T) {
 			age: 100 * loadDay}, loadRules},
 		{"fresh loads", purgeScenario{factor: "3", grace: short, tick: 3 * loadHour, ticks: 3, repairs: 2, loaded: both,
 			age: 2 * loadHour, timestampAhead: PurgeMargin}, append(loadRules, purgeRules{uncapped: true})},
+		{"a hint of a row that a load deletes", purgeScenario{factor: "3", grace: long, tick: loadDay, ticks: 1,
+			repairs: 2, loaded: [2]bool{theDelete: true}, age: 100 * loadDay}, nil},
 		{"a backup of a deleted row", purgeScenario{factor: "3", grace: short, tick: 2 * loadHour, ticks: 3, repairs: 3,
 			loaded: onlyRow}, []purgeRules{{unchecked: true}}},
 		{"the same with a long grace period", purgeScenario{factor: "3", grace: long, tick: long / 2, ticks: 3,

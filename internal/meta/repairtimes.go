@@ -141,7 +141,7 @@ func (s *State) recordRepairs(repairs []Repair) {
 		if r.supersedesDiscarded() {
 			r.Discarded = token.Times{}
 		}
-		s.liftRepairedCaps(id, r.Times)
+		s.liftRepairedCaps(id, r.Released)
 		s.settleBaseRepair(id, r.Released)
 	}
 }

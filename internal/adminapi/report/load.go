@@ -36,9 +36,9 @@ type LoadRequest struct {
 	// Load is a name of up to 64 bytes that all uploads of one load share, also when it is resumed. The table's purge
 	// horizon is capped until that load is ended. Without a name, the upload is a load of its own.
 	Load string `json:"load,omitempty"`
-	// Oldest is the Unix second of the earliest timestamp or deletion time in all uploads of the load, or 0 if the client
-	// does not know it. It can only lower the load's cap.
-	Oldest int64 `json:"oldest,omitempty"`
+	// MinTimestamp is the lowest timestamp in all remaining uploads of the load, in microseconds, or 0 if the client does
+	// not know it.
+	MinTimestamp int64 `json:"min_timestamp,omitempty"`
 	// Body is an excerpt; see docs/format/excerpt.md.
 	Body io.Reader `json:"-"`
 }
