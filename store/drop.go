@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
@@ -128,7 +127,7 @@ func (t *table) removeDropped(n *dropRecord) error {
 	}
 	files, err := t.snapshotDropped(n, v, upTo)
 	if err == nil {
-		err = t.setAsideCopies(files, n.at[t.id])
+		err = t.setAsideCopies(files, n)
 	}
 	if err != nil {
 		// Keep the SSTables rather than lose data without a snapshot. The log records are discarded regardless, or they
@@ -162,10 +161,12 @@ func (t *table) removeDropped(n *dropRecord) error {
 const refusedPrefix = "refused-"
 
 // setAsideCopies moves the SSTables that an operator has copied into the directories of a dropped table, and that it
-// has not loaded, into the snapshot refused-<at>. own are the SSTables that are about to be removed with the table, and
-// at is the time of the drop. It can be repeated after a crash.
-func (t *table) setAsideCopies(own []*sstable.Table, at time.Time) error {
-	if len(own) == 0 {
+// has not loaded, into the snapshot refused-<ms>. own are the SSTables that are about to be removed with the table.
+// It can be repeated after a crash.
+func (t *table) setAsideCopies(own []*sstable.Table, n *dropRecord) error {
+	// Without SSTables of its own, the drop may be finished already, and the copies be meant for the next generation.
+	// Those that were unlisted before the drop are not: they may be obsolete, and a refresh would bring their rows back.
+	if len(own) == 0 && (n.resumed || len(t.unlistedSSTables()) == 0) {
 		return nil
 	}
 	// The restore may include the table's own SSTables. A refresh would load the rest without their tombstones, so all
@@ -178,7 +179,7 @@ func (t *table) setAsideCopies(own []*sstable.Table, at time.Time) error {
 	for _, f := range own {
 		kept = append(kept, transfer.Location{Dir: f.Dir(), Descriptor: f.Descriptor()})
 	}
-	tag := fmt.Sprintf("%s%d", refusedPrefix, at.UnixMilli())
+	tag := fmt.Sprintf("%s%d", refusedPrefix, n.at[t.id].UnixMilli())
 	for _, x := range slices.Concat(restored, kept) {
 		err := t.store.Snapshots.catalog.AddFiles(x.Dir, tag, func(dir string) error {
 			return transfer.Link(t.store.opts.FS, x, transfer.Location{Dir: dir, Descriptor: x.Descriptor}, false)

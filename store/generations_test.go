@@ -499,3 +499,30 @@ func TestGenerationsShareNoTransactionID(t *testing.T) {
 		t.Error("two generations use the same name for a transaction log")
 	}
 }
+
+// A copy of the volume has kept an obsolete SSTable, or parts of one, in a table that has none of its own any more. The
+// refresh of a restore must neither load it nor fail because of it.
+func TestTruncateSetsUnlistedSSTablesAside(t *testing.T) {
+	for _, hasData := range []bool{true, false} {
+		mem, def := vfstest.NewMem(), definition(t, 0, 0)
+		snapshotOf(t, mem, "obsolete", 7)
+		must(t, reopen(t, mem, def, 1).Close())
+		dir := tableDir("data/ks", def)
+		linkSSTables(t, mem, "obsolete", dir)
+		s := reopen(t, mem, def, 1)
+		unlisted := s.UnlistedSSTables(def.ID)
+		if len(unlisted) != 1 {
+			t.Fatalf("the unlisted SSTables are %v", unlisted)
+		}
+		if !hasData {
+			must(t, mem.Remove(unlisted[0]))
+			must(t, put(t, s, def, 1, 1))
+			must(t, s.Flush(t.Context(), def.ID))
+		}
+		next := def.Emptied(schema.TableID{0xEE}, schema.TableID{})
+		must(t, s.SetSchema(schemaOf(next), 2))
+		must(t, s.Refresh(t.Context(), next.ID, transfer.ImportOptions{}))
+		checkRows(t, s, next, "after the refresh", "map[]")
+		must(t, s.Close())
+	}
+}

@@ -14,11 +14,15 @@ import (
 
 // UnlistedSSTables returns the paths of the Data.db files of the unlisted SSTables that a table's directories had at
 // the start, and still have. It reads the directories only if there were any.
-func (s *Store) UnlistedSSTables(id schema.TableID) (paths []string) {
+func (s *Store) UnlistedSSTables(id schema.TableID) []string {
 	t := s.table(id)
 	if t == nil {
 		return nil
 	}
+	return t.unlistedSSTables()
+}
+
+func (t *table) unlistedSSTables() (paths []string) {
 	atStart := t.directory.unlisted.Load()
 	if atStart == nil {
 		return nil

@@ -923,3 +923,37 @@ func (c *nodes) behind(cmd *row.Command, text string) *row.Command {
 	next.After = k.Rows[len(k.Rows)-1].Row.Clustering.Order
 	return &next
 }
+
+func TestReplicasReportFilteredRows(t *testing.T) {
+	runServing(t, three, func(c *nodes) {
+		for i := range c.all {
+			c.applyAt(i, "ks", "partition 1\nrow 1 live=5 v=a@5\nrow 2 live=5 v=b@5\nrow 3 live=5 v=b@5")
+		}
+		command := c.command("ks", 1)
+		command.Predicates = []row.Predicate{{Column: command.Table.Column("v"), Values: [][]byte{{'a'}}}}
+		if _, r := c.readWhole(0, helenus.Quorum, command); r.Err != nil || r.Scanned.Filtered != 2 {
+			c.Errorf("the read has scanned %+v, %v; want 2 rows that were filtered out", r.Scanned, r.Err)
+		}
+	})
+}
+
+// The replicas have the same range tombstones, but their responses end at different ones, because node 1 has a row too.
+func TestPagesOfEqualRangeTombstonesNeedNoRepair(t *testing.T) {
+	s := three
+	s.change = func(_ int, o *Options) { o.ResponseBytes = 60 }
+	runServing(t, s, func(c *nodes) {
+		var text strings.Builder
+		text.WriteString("partition 1\n")
+		for i := range 40 {
+			fmt.Fprintf(&text, "range >=%d <%d del=%d/999\n", i, i+1, 10+i)
+		}
+		for i := range c.all {
+			c.applyAt(i, "ks", text.String())
+		}
+		c.applyAt(1, "ks", "partition 1\nrow 0 live=500 v=a@500")
+		_, r := c.readWhole(0, helenus.All, c.command("ks", 1))
+		if got := c.all[0].coord.Stats().Repairs.Load(); r.Err != nil || got != 2 {
+			c.Errorf("the read has repaired %d replicas, %v; want 2", got, r.Err)
+		}
+	})
+}

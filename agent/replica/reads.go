@@ -366,6 +366,7 @@ func (s *servedRead) finish(err error) {
 			More:           a.More,
 			Rows:           a.Rows,
 			TombstoneCount: a.TombstoneCount,
+			Filtered:       a.Filtered,
 			Digest:         a.Digest,
 			Data:           a.Data,
 		}

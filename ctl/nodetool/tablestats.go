@@ -13,6 +13,7 @@ import (
 	"helenus/ctl/cli"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
+	"helenus/internal/escape"
 )
 
 // tableStat is one line of tablestats. Its value is an int64 or a float64.
@@ -330,7 +331,7 @@ func printTable(w io.Writer, t *report.TableStats, indent, name string, human bo
 		}
 	}
 	for _, path := range t.UnlistedSSTables {
-		fmt.Fprintf(w, "%sUnlisted SSTable: %s\n", indent, path)
+		fmt.Fprintf(w, "%sUnlisted SSTable: %s\n", indent, escape.Line(path))
 	}
 	printRetention(w, t, indent)
 	printLargePartitions(w, t, indent, human)

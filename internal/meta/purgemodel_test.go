@@ -24,7 +24,7 @@ import (
 const clockError = PurgeMargin / 2
 
 // momentsMax limits the memory of a search.
-const momentsMax = 2_000_000
+const momentsMax = 3_000_000
 
 const theRow, theDelete = 0, 1
 
@@ -408,6 +408,9 @@ func TestPurgeModel(t *testing.T) {
 			ticks: 3, loaded: both, age: 100 * loadDay, finishes: true}, loadRules},
 	} {
 		t.Run(c.name, func(t *testing.T) {
+			if isLarge := c.repairs > 0 && c.loaded != onlyRow; isLarge {
+				testenv.NeedLong(t)
+			}
 			for _, without := range append([]purgeRules{{}}, c.needs...) {
 				x := &purgeModel{t: t, purgeScenario: c.purgeScenario, without: without, states: map[string]*State{},
 					applied: map[appliedKey]*State{}}

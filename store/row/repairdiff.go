@@ -1,6 +1,7 @@
 package row
 
 import (
+	"bytes"
 	"cmp"
 	"slices"
 
@@ -371,6 +372,10 @@ func (l *RepairDiff) close(s *sourceDiff, reversed bool, at *Marker) {
 	}
 	if (from.Size == 0 && from.AfterPrefix) || (to.Size == 0 && !to.AfterPrefix) {
 		return // the range is empty
+	}
+	// So is one between two pages of a response, which close and open a range tombstone at the same position.
+	if from.Size == to.Size && from.AfterPrefix == to.AfterPrefix && bytes.Equal(from.Bound.Values, to.Bound.Values) {
+		return
 	}
 	start, end := l.components(from), l.components(to)
 	if !l.allows(l.evidence.checkRange(l.table, l.filter.Slices, start, !from.AfterPrefix, end, to.AfterPrefix, d)) {

@@ -132,7 +132,8 @@ func (c *core) beat() {
 // setValue sets one of this node's values.
 func (c *core) setValue(k Key, text string) {
 	if len(text) > valueBytesMax {
-		text = strings.ToValidUTF8(text[:valueBytesMax], "")
+		const mark = "..." // so that a part of a name is not taken for a whole one
+		text = strings.ToValidUTF8(text[:valueBytesMax-len(mark)], "") + mark
 	}
 	if i, ok := find(c.self.values, k); ok && c.self.values[i].text == text {
 		return
