@@ -318,8 +318,8 @@ func (r *rule) arrivals(s moment, emit emitter) {
 		to := int(l.to)
 		t.late[k] = lateOne{}
 		emit(t, r.say("the late ", names[p], " for $a is lost"), to, 0)
-		fenced := l.where != copied && r.fenced(&s, to, l.age)
-		if l.travels() || !fenced || (r.green && int(s.moving) == to+1 && !s.both) {
+		isCutOff := l.where != copied && r.isCutOff(&s, to, l.age)
+		if l.travels() || !isCutOff || (r.green && int(s.moving) == to+1 && !s.both) {
 			text := r.say(carriers[l.where], " brings the ", names[p])
 			if s.both && int(s.moving) == to+1 {
 				u := t
@@ -346,8 +346,8 @@ func (r *rule) arrivals(s moment, emit emitter) {
 	}
 }
 
-// fenced reports whether a replica takes no late write of an age.
-func (r *rule) fenced(s *moment, i int, age uint8) bool {
+// isCutOff reports whether a replica takes no late write of an age.
+func (r *rule) isCutOff(s *moment, i int, age uint8) bool {
 	switch r.code.late[s.knows(i)][age] {
 	case meta.LateDeferred:
 		return !r.noWait && !(r.forget && s.unsure[i])

@@ -43,6 +43,9 @@ func (b *Rebalancer) showGoal(context.Context, report.Empty) (out report.Balance
 
 func (b *Rebalancer) changeGoal(ctx context.Context, c report.BalanceGoalChange) (report.BalanceGoalStatus, error) {
 	s, latest := b.opts.Metadata.State(), b.goal
+	if err := checkFounded(s); err != nil {
+		return report.BalanceGoalStatus{}, err
+	}
 	latest.Overwrite = true
 	err := latest.Update(ctx, func(g *report.BalanceGoal, seen *report.BalanceWatch) error {
 		seen.Waiting = ""

@@ -85,6 +85,14 @@ func groupsOf(s *meta.State) (out []*group) {
 	return out
 }
 
+// checkFounded returns an error if this node has not found its cluster, and so knows no ring to measure.
+func checkFounded(s *meta.State) error {
+	if !s.Founded() {
+		return report.Errorf(report.Overloaded, "the node is not a member of a cluster yet")
+	}
+	return nil
+}
+
 // checkCaller protects partition keys, which ByteOrdered tokens reveal. blur hides those of the other partitioners.
 func checkCaller(ctx context.Context, s *meta.State) error {
 	if _, ordered := s.Partitioner.(token.ByteOrderedPartitioner); ordered &&
@@ -340,7 +348,7 @@ func medianPart(sizes []float64, replicas int) float64 {
 func (b *Rebalancer) measure(ctx context.Context, q report.RingLoadRequest) (out report.RingLoad, err error) {
 	s := b.opts.Metadata.State()
 	out.Goal, _, err = b.goal.Load(s)
-	if err = cmp.Or(checkCaller(ctx, s), err); err != nil {
+	if err = cmp.Or(checkFounded(s), checkCaller(ctx, s), err); err != nil {
 		return out, err
 	}
 	parts, err := b.collect(ctx, s, q.Traffic || out.Goal.By == balance.MeasureTraffic)

@@ -254,7 +254,8 @@ func TestRead(t *testing.T) {
 
 func TestPeerRowsAreComplete(t *testing.T) {
 	at := func(s string) helenus.Endpoint { return netip.MustParseAddrPort(s) }
-	s := testState(t, meta.Register{Node: meta.Node{HostID: helenus.HostID{9}, Broadcast: at("127.0.9.2:7000"),
+	empty := ddl.DropTable{Keyspace: "Ks", Name: "t"} // otherwise the peer would have to join
+	s := testState(t, empty, meta.Register{Node: meta.Node{HostID: helenus.HostID{9}, Broadcast: at("127.0.9.2:7000"),
 		Listen: at("127.0.9.2:7000"),
 		Native: at("127.0.9.2:9042"), Datacenter: "dc2", Rack: "r", Tokens: []token.Token{token.FromInt64(3)},
 		Release: "5.0.9"}})

@@ -21,6 +21,7 @@ import (
 	"helenus/agent/security/ca"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/budget"
+	"helenus/internal/meta"
 	"helenus/internal/pki"
 	"helenus/internal/test/testenv"
 	"helenus/internal/vfs"
@@ -207,7 +208,7 @@ func (r *testCluster) intrude(host helenus.HostID, certs []tls.Certificate) *int
 	for id := range wire.VerbID(verbIDs) {
 		verbs = append(verbs, wire.Verb{ID: id, Name: fmt.Sprint(id), Lane: wire.Urgent, Timeout: time.Second})
 	}
-	identity := wire.Identity{Cluster: wire.ClusterID(r.nodes[0].State().ClusterID)}
+	identity := wire.Identity{Cluster: wire.ClusterID(r.nodes[0].State().ClusterID), Feature: uint32(meta.CurrentLevel)}
 	w, err := wire.New(wire.Options{Self: wire.Target{ID: host}, Verbs: verbs, Rand: func([]byte) {},
 		Identity: func() wire.Identity { return identity }, Log: slog.New(slog.DiscardHandler),
 		Budget: budget.New(name, 1<<30), Net: intruderNet{r.Network().Host(name), certs},
