@@ -422,7 +422,8 @@ func TestRoundIncludesPurgedRow(t *testing.T) {
 				}
 			}
 			c.state = c.apply(c.state, createTable("ks", "other", c.table("ks").Column("v").Type.Kind))
-			c.state.RepairRecords = []meta.RepairRecord{{Table: m.Table, Times: new(token.Times).With(whole, repairTime)}}
+			times := new(token.Times).With(whole, repairTime)
+			c.state.RepairRecords = []meta.RepairRecord{{Table: m.Table, Times: times}}
 			c.learn(c.state, 0, 1, 2, 3)
 			if got := c.restoredRounds(1); got != "2=x" {
 				c.Errorf("a restore writes %q; want only row 2", got)

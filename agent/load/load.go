@@ -204,8 +204,9 @@ func (a *Loader) load(ctx context.Context, r report.LoadRequest) (_ report.Empty
 	if err != nil {
 		return report.Empty{}, err
 	}
-	x := &load{name: uploadName(r.Load), announced: r.MinTimestamp, loadSpec: loadSpec{keyspace: r.Keyspace, table: r.Table,
-		staged: r.Staged, version: r.Version, bringBackDeleted: r.BringBackDeleted}}
+	spec := loadSpec{keyspace: r.Keyspace, table: r.Table, staged: r.Staged, version: r.Version,
+		bringBackDeleted: r.BringBackDeleted}
+	x := &load{loadSpec: spec, name: uploadName(r.Load), announced: r.MinTimestamp}
 	if err = a.receive(in, r); err == nil {
 		err = a.add(ctx, x, in.Staging(), func() error { return a.opts.Store.Ingest(ctx, in) })
 	}

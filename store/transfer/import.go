@@ -111,7 +111,8 @@ func Remove(fsys vfs.FS, x Location) error {
 		return err
 	}
 	// An interrupted copy may lack Data.db.
-	if err := fsys.Remove(x.Dir + "/" + x.Descriptor.File(sstable.Data)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	err = fsys.Remove(x.Dir + "/" + x.Descriptor.File(sstable.Data))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	if err := fsys.SyncDir(x.Dir); err != nil {

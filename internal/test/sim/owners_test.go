@@ -98,12 +98,13 @@ func TestDeadJoiningNodeIsDropped(t *testing.T) {
 // repair.
 func TestMoreReplicasKeepPurgeHorizon(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 2, Replicas: 1}, func(r *testCluster) {
-		r.define("ALTER TABLE ks.r WITH gc_grace_seconds = 60", alterTo(map[helenus.Datacenter]int{"dc1": 2}))
+		r.define("ALTER TABLE ks.r WITH gc_grace_seconds = 60")
+		began := r.nodes[0].State().WriteStartAt(r.nodes[0].Now().Add(-5 * time.Minute).UnixMilli())
+		r.define(alterTo(map[helenus.Datacenter]int{"dc1": 2}))
 		r.awaitStable(time.Minute)
 		for _, n := range r.nodes {
 			s, now := n.State(), n.Now()
-			began := now.Add(-5 * time.Minute)
-			if !s.PurgePolicy(s.Schema.Find("ks", "r")).Expired(s.WriteStartAt(began.UnixMilli()), now.UnixMilli()) {
+			if !s.PurgePolicy(s.Schema.Find("ks", "r")).Expired(began, now.UnixMilli()) {
 				r.Errorf("%s accepts a hint that is older than gc_grace_seconds", n.name)
 			}
 		}
