@@ -2,11 +2,15 @@ package meta
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
+	"helenus"
+
 	"helenus/internal/cql/schema"
 	"helenus/internal/ring"
+	"helenus/internal/token"
 )
 
 // ALTER KEYSPACE changes the replication in the schema immediately, but the data reaches its new replicas only later,
@@ -127,6 +131,37 @@ func replicationPendingWarning(new *State, name string) []string {
 			"finishes, reads and writes use its old replicas as well; ctl movement shows its progress.", name)}
 	}
 	return nil
+}
+
+// fewerReplicasWarning returns the client warning for an ALTER KEYSPACE that removes replicas. Their data is cleaned up
+// automatically, so a mistake must be noticed at once.
+func fewerReplicasWarning(old, new *State, name string) []string {
+	was, is := old.Schema.Keyspaces[name], new.Schema.Keyspaces[name]
+	if was == nil || is == nil || len(is.Tables) == 0 {
+		return nil
+	}
+	before, after := placementOf(was.Replication, new.Topology), placementOf(is.Replication, new.Topology)
+	// Every token has as many replicas as any other. A factor above the number of nodes can be lowered without a loss.
+	had, kept := before.Replicas(token.Token{}), after.Replicas(token.Token{})
+	var lowered []string
+	if was.Replication.Class == ring.NetworkName && is.Replication.Class == ring.NetworkName {
+		for _, name := range slices.Sorted(maps.Keys(was.Replication.Options)) {
+			dc := helenus.Datacenter(name)
+			elsewhere := func(n *ring.Node) bool { return n.Datacenter != dc }
+			if len(without(kept, elsewhere)) < len(without(had, elsewhere)) {
+				lowered = append(lowered, fmt.Sprintf("from %d to %d in datacenter %s", before.Strategy.FactorIn(dc),
+					after.Strategy.FactorIn(dc), dc))
+			}
+		}
+	} else if len(kept) < len(had) {
+		lowered = append(lowered, fmt.Sprintf("from %d to %d", before.Strategy.Factor(), after.Strategy.Factor()))
+	}
+	if len(lowered) == 0 {
+		return nil
+	}
+	return []string{fmt.Sprintf("The replication factor of keyspace %s was lowered %s. The copies that are no longer "+
+		"needed will be deleted automatically. If that was not intended, restore the factor with ALTER KEYSPACE.", name,
+		strings.Join(lowered, ", and "))}
 }
 
 // forgetReplications removes a dropped keyspace from s.Altered and from the movement in progress, so that a new

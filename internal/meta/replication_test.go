@@ -199,3 +199,31 @@ func TestEverywhereStrategy(t *testing.T) {
 		t.Errorf("joined: factor %d, replicas %s", got, replicas(s, 150))
 	}
 }
+
+// A statement that is repeated must not lower the factor, and one that does lower it says so.
+func TestAlterKeyspaceWithoutFactor(t *testing.T) {
+	s := threeNodes(t, "3")
+	dc := string(s.Nodes[0].Datacenter)
+	for i, step := range []struct {
+		options       map[string]string
+		factor, warns string
+	}{
+		{map[string]string{"class": "NetworkTopologyStrategy"}, "3", ""},
+		{map[string]string{"class": "NetworkTopologyStrategy"}, "3", ""},
+		{map[string]string{"class": "NetworkTopologyStrategy", dc: "2"}, "2", "from 3 to 2 in datacenter " + dc},
+		{map[string]string{"class": "SimpleStrategy"}, "1", "from 2 to 1."},
+	} {
+		option := ddl.Property{Name: "replication", IsMap: true, Map: step.options}
+		c := ddl.AlterKeyspace{Name: "ks", Properties: []ddl.Property{option}}
+		next := must(t, s, c)
+		options := next.Schema.Keyspaces["ks"].Replication.Options
+		if got := options[dc] + options["replication_factor"]; got != step.factor {
+			t.Errorf("step %d: the factor is %s, want %s", i, got, step.factor)
+		}
+		got := strings.Join(Warnings(s, next, c), "\n")
+		if !strings.Contains(got, step.warns) || strings.Contains(got, "was lowered") != (step.warns != "") {
+			t.Errorf("step %d: the warnings are %q", i, got)
+		}
+		s = next
+	}
+}

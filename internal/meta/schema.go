@@ -74,6 +74,7 @@ func Warnings(old, new *State, c Change) []string {
 	warnings := new.catalog().Warnings(statement)
 	switch alter := c.(type) {
 	case ddl.AlterKeyspace:
+		warnings = append(warnings, fewerReplicasWarning(old, new, alter.Name)...)
 		warnings = append(warnings, replicationPendingWarning(new, alter.Name)...)
 	case ddl.AlterTableOptions:
 		warnings = append(warnings, graceWarning(old, new, alter.Keyspace, alter.Table)...)

@@ -256,11 +256,9 @@ func (c *Planner) keyspaceProperties(name string, in []parse.Property) []ddl.Pro
 		if p.Name != "replication" || len(p.Map) != 1 {
 			continue
 		}
-		isSimple, isNetwork := strings.HasSuffix(p.Map["class"], ring.SimpleName),
+		hasFactors := strings.HasSuffix(p.Map["class"], ring.SimpleName) ||
 			strings.HasSuffix(p.Map["class"], ring.NetworkName)
-		isNew := before == nil
-		lacksFactor := isNew || before.Replication.Options[ring.FactorOption] == ""
-		if (isSimple && lacksFactor) || (isNetwork && isNew) {
+		if hasFactors && (before == nil || before.Replication.Options[ring.FactorOption] == "") {
 			p.Map[ring.FactorOption] = strconv.Itoa(c.KeyspaceFactor)
 		}
 	}

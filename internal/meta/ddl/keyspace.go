@@ -233,13 +233,16 @@ func noStrategy(class string) error {
 // holds the options from before an ALTER KEYSPACE.
 //
 // The shorthand applies only to datacenters that have no factor yet, either in this statement or in previous. As in
-// Cassandra, it never changes the factor of an existing datacenter by accident.
+// Cassandra, it never changes the factor of an existing datacenter by accident. A statement without any factor
+// counts as one with the shorthand.
 func (s *Catalog) expand(options, previous map[string]string) {
 	rf, said := options[ring.FactorOption]
 	delete(options, ring.FactorOption)
 	if !said && len(options) == 0 {
 		rf = cmp.Or(previous[ring.FactorOption], defaultFactor)
-	} else if said {
+		said = true
+	}
+	if said {
 		for dc, n := range previous {
 			if _, there := options[dc]; !there && dc != ring.FactorOption {
 				options[dc] = n
