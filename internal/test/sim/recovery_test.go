@@ -480,6 +480,7 @@ func TestCopiedSSTableIsNotLoaded(t *testing.T) {
 		r.putFiles(n, old)
 		r.restart(n)
 		r.wantsKeys("ks.t", helenus.One, 0)
-		r.wantsAdvice(n.Log(), "ctl refresh ks t")
+		r.wantsAdvice(n.Log(), "ignoring an SSTable", "see ctl status")
+		r.wantsAdvice(r.mustCtl(n, "status"), "remove them", "ctl refresh", "ks.t")
 	})
 }

@@ -118,22 +118,16 @@ func TestRestoredRowsAreNotRepaired(t *testing.T) {
 			r.mustCtl(n, "flush ks t")
 			r.mustCtl(n, "compact ks t")
 		}
-		restore := func() {
-			r.mustCtl(victim, "drain")
-			r.stop(victim)
-			r.putFiles(victim, inserted)
-			r.restart(victim)
-			r.wantsKeys("ks.t", helenus.Quorum, 0)
-			r.wantsAdvice(r.failingCtl(victim, "recover"), "too old", "ctl recover --lose-writes")
-		}
-		restore()
-		r.mustCtl(victim, "recover --lose-writes")
+		r.mustCtl(victim, "drain")
+		r.stop(victim)
+		r.putFiles(victim, inserted)
+		r.restart(victim)
+		r.wantsAdvice(r.failingCtl(victim, "refresh ks t"), "deleted rows could come back")
+		r.mustCtl(first, "repair ks t -full")
 		r.wantsKeys("ks.t", helenus.All, 0)
 
 		// Once the rows have been forced in, only a validation finds them.
 		r.mustCtl(first, "repair pause")
-		restore()
-		r.mustCtl(victim, "recover --accept-loss ks")
 		r.copyInto(victim, "/in", inserted)
 		r.mustCtl(victim, "import ks t /in --bring-back-deleted")
 		r.wantsAdvice(r.mustCtl(first, "repair ks t -vd"), "ctl repair pause", "replace the node")
