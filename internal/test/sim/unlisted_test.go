@@ -218,7 +218,7 @@ func TestNoticeRecoversOneRestoredNode(t *testing.T) {
 	})
 }
 
-// After a TRUNCATE no listed SSTable is missing. The table is empty until each node is told to load its snapshot.
+// After a TRUNCATE no listed SSTable is missing. The table is empty until each node has loaded its snapshot.
 func TestNoticeLoadsDeliberateRestore(t *testing.T) {
 	inRestorable(t, func(r *testCluster) {
 		r.must(r.nodes[0], helenus.All, "TRUNCATE ks.t")
