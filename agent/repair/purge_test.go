@@ -105,7 +105,8 @@ func TestReplicasDisagreeAboutPurging(t *testing.T) {
 			pause.For(c.Context(), 2*time.Hour)
 		}
 		for _, seconds := range []string{"1", "864000"} {
-			if _, err := c.commit(c.Context(), meta.KeepingPurgeHorizon(setGrace(seconds), time.Now().Unix())); err != nil {
+			alter := meta.KeepingPurgeHorizon(setGrace(seconds), time.Now().Unix())
+			if _, err := c.commit(c.Context(), alter); err != nil {
 				c.Fatal(err)
 			}
 		}

@@ -55,7 +55,8 @@ func TestDiscardRepairTimes(t *testing.T) {
 		if got := s.PurgePolicy(table).Horizon(2 * future).At(at); got != second-PurgeMargin {
 			t.Errorf("token %v: tombstones before %d may go when the clock has caught up", at, got)
 		}
-		if s.PurgePolicyOf(id).Late(at, afterRepair) != LateAccepted || s.PurgePolicyOf(id).Late(at, oldest) != LateRefused {
+		if s.PurgePolicyOf(id).Late(at, afterRepair) != LateAccepted ||
+			s.PurgePolicyOf(id).Late(at, oldest) != LateRefused {
 			t.Errorf("token %v: a new hint must be applied, and an old one refused", at)
 		}
 	}
@@ -63,7 +64,8 @@ func TestDiscardRepairTimes(t *testing.T) {
 		t.Error("discarding nothing made an epoch")
 	}
 
-	if s.PurgePolicyOf(id).Late(jumped, early) != LateRefused || s.PurgePolicyOf(id).Late(other, early) != LateAccepted {
+	if s.PurgePolicyOf(id).Late(jumped, early) != LateRefused ||
+		s.PurgePolicyOf(id).Late(other, early) != LateAccepted {
 		t.Error("a discarded time must reject a hint from before its repair, but only in its own range")
 	}
 

@@ -95,7 +95,8 @@ func (h *lateHistory) failf(format string, args ...any) {
 // accepts reports whether a late write is sent and applied.
 func (h *lateHistory) accepts(began WriteStart) bool {
 	t := h.table()
-	return !h.s.PurgePolicy(t).Expired(began, h.now*1000) && h.s.PurgePolicyOf(t.ID).Late(token.FromInt64(1), began) == LateAccepted
+	return !h.s.PurgePolicy(t).Expired(began, h.now*1000) &&
+		h.s.PurgePolicyOf(t.ID).Late(token.FromInt64(1), began) == LateAccepted
 }
 
 func (h *lateHistory) waitsForRepairs() bool {

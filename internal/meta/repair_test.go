@@ -59,7 +59,8 @@ func TestRepairTimes(t *testing.T) {
 		t.Errorf("a repair without some replicas proves %d", got)
 	}
 	s = must(t, s, repairOf(6, 9000, token.Whole()))
-	if s = must(t, s, ddl.DropTable{Keyspace: "ks", Name: "t", IfExists: false}); len(s.RepairRecords)+len(s.Repairs) > 0 {
+	s = must(t, s, ddl.DropTable{Keyspace: "ks", Name: "t"})
+	if len(s.RepairRecords)+len(s.Repairs) > 0 {
 		t.Errorf("after DROP TABLE: %v, %v", s.RepairRecords, s.Repairs)
 	}
 	if _, err := Apply(s, EndRepair{RepairID{6}, true}); err == nil || !strings.Contains(err.Error(), "was aborted") {

@@ -59,7 +59,8 @@ func TestRestoreTimeEndsByRange(t *testing.T) {
 	s = must(t, s, EndRepair{s.Repairs[0].ID, true})
 	checkState(t, s)
 	for at, want := range map[int64]int64{100: 0, 101: late, 200: late, 201: 0} {
-		if got := s.PurgePolicy(s.Schema.Find("ks", "t")).Horizon(10 * first).At(token.FromInt64(at)); got != want-PurgeMargin {
+		horizon := s.PurgePolicy(s.Schema.Find("ks", "t")).Horizon(10 * first)
+		if got := horizon.At(token.FromInt64(at)); got != want-PurgeMargin {
 			t.Errorf("at token %d tombstones from before %d may go, want %d", at, got, want-PurgeMargin)
 		}
 	}

@@ -171,7 +171,8 @@ func TestRandomReadsPastGrace(t *testing.T) {
 				}
 				limit := 1 + random.IntN(groups)
 				text += fmt.Sprintf(" LIMIT %d ALLOW FILTERING", limit)
-				r.wants(pick(random, r.nodes...), helenus.Quorum, text, strings.Join(want[:min(limit, len(want))], "\n"))
+				rows := strings.Join(want[:min(limit, len(want))], "\n")
+				r.wants(pick(random, r.nodes...), helenus.Quorum, text, rows)
 			}
 		})
 	}
