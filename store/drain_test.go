@@ -114,6 +114,13 @@ func (o *offline) completeRestore(mem *vfstest.Mem) {
 	}
 	next := o.def.Emptied(schema.TableID{0xEE}, schema.TableID{})
 	must(o.t, s.SetSchema(schemaOf(next), 2))
+	must(o.t, s.AwaitDrops(o.t.Context()))
+	// The TRUNCATE has set the unlisted SSTables aside, so the advice is to copy the snapshot in again.
+	o.each("saved", ".db", func(name string) {
+		data, err := vfs.ReadFile(o.mem, "saved/"+name, 1<<20)
+		must(o.t, err)
+		must(o.t, vfs.WriteFile(mem, o.dir+"/"+name, data))
+	})
 	must(o.t, s.Refresh(o.t.Context(), next.ID, transfer.ImportOptions{}))
 	checkRows(o.t, s, next, "after the refresh", "map[1:2]")
 	if got := s.UnlistedSSTables(next.ID); len(got) > 0 {
