@@ -12,6 +12,7 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/token"
+	"helenus/store/row"
 )
 
 const monthSeconds = 30 * 24 * 3600
@@ -181,6 +182,38 @@ func TestOldCommitHoldsPurging(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The same goes for the write of an unregistered repair. It is refused once the replica has left the session's epoch.
+func TestUnregisteredRepairHoldsPurging(t *testing.T) {
+	run(t, fourNodes, func(c *nodes) {
+		n, epoch := c.all[2], c.state.Epoch
+		m := c.acceptAt(0, c.key(0), "1")
+		done := make(written, 1)
+		write := func() {
+			n.replica.Write(&replica.LocalWrite{Epoch: epoch, Owner: done, Repair: meta.UnregisteredRepair,
+				Mutation: row.AppendMutation(nil, m.Update)})
+		}
+		resume := n.disk.pause()
+		write()
+		synctest.Wait()
+		if !n.store.Retention(m.Table).Receiving {
+			c.Error("the write does not hold back purging")
+		}
+		resume()
+		if err := <-done; err != nil {
+			c.Error(err)
+		}
+		c.beginRepair(time.Now().Unix())
+		c.learn(c.state, 2)
+		write()
+		if err := <-done; replica.ReasonOf(err) != replica.ReasonStale {
+			c.Errorf("a write of an earlier epoch: %v", err)
+		}
+		if n.store.Retention(m.Table).Receiving {
+			c.Error("purging is still held back")
+		}
+	})
 }
 
 // A coordinator has not heard of a repair, to which the batchlog nodes have reported their batches already. They must

@@ -27,8 +27,8 @@ func (r *Repairs) Ended() []Ended {
 }
 
 func (r *Repairs) noteEnd(x *session, complete bool, err error) {
-	if x.about.ID == (meta.RepairID{}) {
-		return // a preview
+	if !x.isRegistered() {
+		return
 	}
 	one := Ended{meta.Repair{
 		ID:          x.about.ID,

@@ -33,6 +33,10 @@ type Session struct {
 	// Announced is set if the caller has already recorded the start of this repair in the metadata. The caller then
 	// records the result too.
 	Announced Announced
+	// Unregistered runs the session without an entry in the metadata, so that it needs no majority of the voters. It
+	// then sends rows only, finishes no Paxos rounds and records no time. It fails with ErrEpochChanged if a replica
+	// applies a further change of the metadata.
+	Unregistered bool
 	// Replicas are the participants. The ranges are marked as repaired only if these are all their replicas, in all
 	// datacenters.
 	Replicas []helenus.HostID
@@ -90,6 +94,8 @@ type Result struct {
 	// Complete reports whether all replicas have all writes from before the session's start, so that the ranges can be
 	// marked as repaired.
 	Complete bool
+	// Unregistered reports whether the session was; see Session.Unregistered.
+	Unregistered bool
 	// DownViewSender is the address of a node whose outage has kept the repair of a view from being complete, or "".
 	DownViewSender string
 }
@@ -105,6 +111,7 @@ func (r *Result) Add(o Result) {
 	r.LostRows += o.LostRows
 	r.Finished += o.Finished
 	r.Complete = r.Complete && o.Complete
+	r.Unregistered = r.Unregistered || o.Unregistered
 	r.DownViewSender = cmp.Or(r.DownViewSender, o.DownViewSender)
 }
 

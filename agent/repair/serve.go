@@ -184,11 +184,11 @@ func (r *Repairs) admit(ctx context.Context, m *about) error {
 	if m.ID == (meta.RepairID{}) {
 		return nil
 	}
-	running := s.Repair(m.ID)
-	if running == nil {
+	if !s.ServesRepair(m.ID, m.Epoch) {
 		return errEnded(m.ID)
 	}
-	if meta.Epoch(r.confirmed.Load()) >= running.Began {
+	running := s.Repair(m.ID) // nil if it is unregistered; it then records no time, so old writes may still arrive
+	if running == nil || meta.Epoch(r.confirmed.Load()) >= running.Began {
 		return nil
 	}
 	if err := r.opts.Replica.Confirm(ctx, running.Began); err != nil {
@@ -392,7 +392,7 @@ func (r *Repairs) rows(_ context.Context, q *wire.Request) (wire.Message, error)
 			return nil, err
 		}
 		err = write(ps, store.RangesCommand(t, ranges, m.Now))
-		return r.firstPiece(uint64(ps.Done()), a.Data, err)
+		return r.firstPiece(&m.about, uint64(ps.Done()), a.Data, err)
 	}
 	c := &row.Command{Table: t, Now: m.Now,
 		Filter: row.Filter{Slices: row.AllRows(), PieceBytes: r.opts.Store.PieceBytes()}}
@@ -421,14 +421,18 @@ func (r *Repairs) rows(_ context.Context, q *wire.Request) (wire.Message, error)
 		return nil, err
 	}
 	err = write(ps, c)
-	return r.firstPiece(0, a.Data, err)
+	return r.firstPiece(&m.about, 0, a.Data, err)
 }
 
 // firstPiece returns the response with the rows that were read, and holds them if they exceed pieceBytes. Such rows
 // have outgrown the pooled block, so they need no copy.
-func (r *Repairs) firstPiece(done uint64, rows []byte, err error) (wire.Message, error) {
+func (r *Repairs) firstPiece(m *about, done uint64, rows []byte, err error) (wire.Message, error) {
 	if err != nil {
 		return nil, err
+	}
+	// A load may have begun since admit. A replica that has not heard of it would purge its old tombstones on arrival.
+	if m.ID == meta.UnregisteredRepair && !r.opts.Metadata.State().ServesRepair(m.ID, m.Epoch) {
+		return nil, errEnded(m.ID)
 	}
 	out := &rowsResponse{Done: done, Data: rows}
 	if len(rows) > r.pieceBytes() {

@@ -80,6 +80,7 @@ func (r *Repairs) Run(ctx context.Context, s Session) (Result, error) {
 	}
 	x.trace("Repair %s finished: %s", x.about.ID, ending(err))
 	x.result.Complete = complete && err == nil
+	x.result.Unregistered = s.Unregistered
 	return x.result, err
 }
 
@@ -185,6 +186,10 @@ func (x *session) loop() job.Tables { return job.Tables{Metadata: x.r.opts.Metad
 // errOverlap reports that another repair covers a part of the session's tables and ranges, or that the cluster already
 // runs meta.RepairsMax repairs.
 var errOverlap = errors.New("another repair is running in these ranges")
+
+// ErrEpochChanged reports that a replica has newer metadata than an unregistered session. The caller can run the
+// session again.
+var ErrEpochChanged = errors.New("the metadata has changed during a repair without a majority of the voters")
 
 // errTableRetired reports that a table was dropped or truncated just as the session began.
 var errTableRetired = errors.New("a table was dropped or truncated")
@@ -297,11 +302,10 @@ func (x *session) begin(ctx context.Context) (complete bool, err error) {
 		if !ok {
 			return false, helenus.Invalid("node %s is not a member of the cluster", id)
 		}
-		if !r.opts.Members.Alive(id) {
-			return false, helenus.Invalid("replica %s is down: start it, replace it, or repair without it "+
-				"(--force), which does not mark the ranges as repaired", to.Addr.Addr())
-		}
 		x.to = append(x.to, to)
+	}
+	if err := r.CheckAvailable(state, x.s); err != nil {
+		return false, err
 	}
 	x.waves = waves(state, x.s.Replicas, x.s.Parallel)
 	all, err := x.checkParticipants(state)
@@ -323,6 +327,10 @@ func (x *session) begin(ctx context.Context) (complete bool, err error) {
 	// would hash equal data differently, and send each other tombstones that are being purged.
 	x.about.Epoch, x.about.Now = state.Epoch, r.opts.Now().Unix()
 	if x.s.Preview || x.s.OnlyRounds {
+		return false, nil
+	}
+	if x.s.Unregistered {
+		x.about.ID = meta.UnregisteredRepair
 		return false, nil
 	}
 	if x.s.Announced.ID != (meta.RepairID{}) {
@@ -385,6 +393,32 @@ func (x *session) begin(ctx context.Context) (complete bool, err error) {
 	return complete, nil
 }
 
+// CheckAvailable returns an error if a session cannot begin now, because a participant is down or its ranges are moving.
+func (r *Repairs) CheckAvailable(state *meta.State, s Session) error {
+	for _, id := range s.Replicas {
+		if n := state.Node(id); n != nil && !r.opts.Members.Alive(id) {
+			return helenus.Invalid("replica %s is down: start it, replace it, or repair without it "+
+				"(--force), which does not mark the ranges as repaired", n.Broadcast.Addr())
+		}
+	}
+	if s.Preview || s.OnlyRounds {
+		return nil // they send no rows
+	}
+	for _, id := range s.Tables {
+		if t := state.Schema.Table(id); t != nil {
+			if err := state.CheckNotMoving(t, s.Ranges); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// isRegistered reports whether the session has had an entry in the metadata.
+func (x *session) isRegistered() bool {
+	return x.about.ID != (meta.RepairID{}) && x.about.ID != meta.UnregisteredRepair
+}
+
 // tablesIn returns the session's tables that are not retired in a State.
 func (x *session) tablesIn(state *meta.State) (tables []*schema.Table) {
 	for _, id := range x.s.Tables {
@@ -429,7 +463,7 @@ const endTimeout = 20 * time.Second
 // end records the result in the metadata, and returns the session's final error.
 func (x *session) end(err error) error {
 	// There is nothing to commit if the caller records the result, or if the repair was never recorded.
-	if x.about.ID == x.s.Announced.ID || x.about.ID == (meta.RepairID{}) {
+	if x.about.ID == x.s.Announced.ID || !x.isRegistered() {
 		return err
 	}
 	// Do not use the session's context: the result must be recorded even if the session was canceled.
@@ -486,8 +520,9 @@ func (x *session) tables(ctx context.Context) error {
 		one := plan[t.ID]
 		x.traceTable(t.ID, one.held.totals(), len(one.parts))
 		x.held = one.held
-		// Streaming would change the replicas, which a preview must not do.
-		if x.s.Preview {
+		// Streaming would change the replicas, which a preview must not do. An unregistered session may not stream
+		// either, because a stream does not end with the session's epoch.
+		if x.s.Preview || x.s.Unregistered {
 			x.held = nil
 		}
 		for parts := range slices.Chunk(one.parts, x.r.opts.window()) {
@@ -591,6 +626,8 @@ func (x *session) failed(i int, err error) error {
 	switch {
 	case err == nil || errors.Is(err, context.Canceled):
 		return err
+	case replica.ReasonOf(err) == replica.ReasonStale && x.s.Unregistered:
+		return fmt.Errorf("%w, on replica %s: repair again", ErrEpochChanged, x.to[i].Addr.Addr())
 	case replica.ReasonOf(err) == replica.ReasonStale:
 		return helenus.Invalid("the replicas changed during the repair, or it was cancelled: repair again (%s)",
 			err.Error())

@@ -124,12 +124,27 @@ func (r *Replica) holdPurging(w *LocalWrite) {
 		if err != nil {
 			return // the store reports it
 		}
-		if !HasPendingObsoleteCells(s, id, key, update) {
-			continue
+		if HasPendingObsoleteCells(s, id, key, update) {
+			r.holdTable(w, id)
 		}
-		if hold := r.opts.Store.HoldPurging(id); hold != nil {
-			w.Owner = &holdingOwner{w.Owner, hold}
+	}
+}
+
+// holdAllTables calls holdTable for the tables that a write updates.
+func (r *Replica) holdAllTables(w *LocalWrite) {
+	var last schema.TableID
+	eachPartition(w.Mutation, func(id schema.TableID, _ []byte) {
+		if id != last {
+			r.holdTable(w, id)
 		}
+		last = id
+	})
+}
+
+// holdTable keeps the purge horizon of a table from advancing until a write has ended.
+func (r *Replica) holdTable(w *LocalWrite, id schema.TableID) {
+	if hold := r.opts.Store.HoldPurging(id); hold != nil {
+		w.Owner = &holdingOwner{w.Owner, hold}
 	}
 }
 

@@ -23,8 +23,8 @@ type LocalWrite struct {
 	Epoch    meta.Epoch // epoch of the State that the write was planned with
 	Mutation []byte
 	Began    meta.WriteStart // set only for a hint or a replayed batch
-	// Repair is set if the write is sent by a repair. The write is rejected once that repair has ended, because its
-	// rows may be older than tombstones that have then become purgeable.
+	// Repair is set if the write is sent by a repair. The write is rejected unless meta.State.ServesRepair allows it,
+	// because its rows may be older than tombstones that have become purgeable.
 	Repair    meta.RepairID
 	Stamp     Stamp
 	Essential bool // see store.PendingWrite
@@ -125,9 +125,14 @@ func (r *Replica) admitWrite(w *LocalWrite) bool {
 
 // applyWrite passes a write on to the store. The write must have entered the barrier.
 func (r *Replica) applyWrite(w *LocalWrite) {
+	if w.Repair == meta.UnregisteredRepair {
+		// A repair that is already running does not wait for this write, and could release tombstones while it waits for
+		// the commit log. The hold comes before the check of the epoch, so it has the horizon of that epoch.
+		r.holdAllTables(w)
+	}
 	// A repair may have read these rows before they were deleted. Once it has ended, another repair can release their
 	// tombstones, so applying the rows could resurrect them.
-	if w.Repair != (meta.RepairID{}) && r.opts.States.State().Repair(w.Repair) == nil {
+	if w.Repair != (meta.RepairID{}) && !r.opts.States.State().ServesRepair(w.Repair, w.Epoch) {
 		w.Err = Failed(ReasonStale, "repair %s has ended or was cancelled", w.Repair)
 		r.endUnstored(w)
 		return

@@ -57,6 +57,17 @@ func CatchUp(ctx context.Context, c Committer) (*State, error) {
 	return c.Commit(ctx, Install{}) // every release accepts this change, and it never has an effect
 }
 
+// HasLiveMajority reports whether a majority of the voters is up.
+func (s *State) HasLiveMajority(alive func(helenus.HostID) bool) bool {
+	up := 0
+	for _, id := range s.Voters {
+		if alive(id) {
+			up++
+		}
+	}
+	return 2*up > len(s.Voters)
+}
+
 // Liveness reports whether this node considers a member to be up.
 type Liveness interface {
 	Alive(id helenus.HostID) bool

@@ -17,6 +17,8 @@ import (
 // discards, purges and the passing of time, while replica B hears of the metadata late. Once a replica has purged the
 // delete, no replica may have the row without it. Every decision is made by Apply and PurgePolicy.
 //
+// Some scenarios also have an unregistered repair, which can run at any time, also during a registered one.
+//
 // A repair is one step here. The model in agent/replica has the steps of a repair, three replicas and movements.
 
 // clockError is the most by which the fault model lets a clock be wrong. Each node of the model errs by that much, in
@@ -42,6 +44,8 @@ type purgeScenario struct {
 	// finishes is set if no load may be refused that belongs to the first restore, and began in its first hour.
 	finishes    bool
 	wrongRepair bool // a repair's clock may be a year ahead, beyond the fault model
+	// unregistered adds an unregistered repair, and leaves out hints.
+	unregistered bool
 }
 
 // purgeRules says which rule the model leaves out.
@@ -52,6 +56,12 @@ type purgeRules struct {
 	uncapped    bool // a load claims that its data is new
 	noCutoff    bool // every late write is applied
 	slowClock   bool // a client's delete is dated by a clock that is further behind than the fault model allows
+
+	// The rules of an unregistered repair.
+	readsAnyEpoch  bool // a replica in another epoch returns its rows
+	writesAnyEpoch bool // a replica in another epoch admits a write
+	unheld         bool // a replica's horizon advances between admitting a write and storing it
+	recordsTime    bool // it records a repair time, although it has left out a replica
 }
 
 // The steps of a write or a load.
@@ -75,12 +85,28 @@ type modelHint struct {
 	began    WriteStart
 }
 
+// The steps of an unregistered repair, after notBegun.
+const (
+	rowsRead = iota + 1
+	writeAdmitted
+	writeStored
+)
+
+// modelSession is an unregistered repair that sends the row or the delete from one replica to the other.
+type modelSession struct {
+	step     uint8
+	what, to int
+	epoch    Epoch
+	held     int64 // the receiver's horizon when it admitted the write
+}
+
 type purgeMoment struct {
 	state, lagging *State     // what A and B have applied
 	has            [2][2]bool // by replica, then theRow or theDelete
 	steps          [2]uint8   // by theRow or theDelete
 	deletedAt      int64      // also the timestamp of a loaded row, which is the latest that the delete covers
 	hint           modelHint
+	session        modelSession
 	repair         uint8
 	repairs        uint8 // how many have begun
 	ticks          int64
@@ -122,7 +148,7 @@ func (x *purgeModel) apply(s *State, c Change) *State {
 	for _, r := range next.Repairs {
 		id += fmt.Sprint(r.Before, r.Cutoff.Second)
 	}
-	if hasHints := !x.loaded[theRow]; hasHints {
+	if usesEpochs := x.hasHints() || x.unregistered; usesEpochs {
 		id += fmt.Sprint(next.Epoch, next.Cutoffs, next.Repairs, repairs.Cutoffs)
 	}
 	if x.states[id] == nil {
@@ -141,8 +167,20 @@ func (x *purgeModel) replicas() []int {
 	return []int{0, 1}
 }
 
+func (x *purgeModel) hasHints() bool { return !x.loaded[theRow] && !x.unregistered }
+
+func (x *purgeModel) horizon(m *purgeMoment, replica int) int64 {
+	return m.known(replica).PurgePolicyOf(x.table).Horizon(x.now(m) + clockError).Most()
+}
+
 func (x *purgeModel) purges(m *purgeMoment, replica int) bool {
-	return m.deletedAt < m.known(replica).PurgePolicyOf(x.table).Horizon(x.now(m)+clockError).Most()
+	return m.deletedAt < x.horizon(m, replica)
+}
+
+// holds reports whether a replica keeps the delete for a write of the unregistered repair.
+func (x *purgeModel) holds(m *purgeMoment, replica int) bool {
+	isStoring := m.session.step == writeAdmitted && m.session.to == replica
+	return isStoring && m.deletedAt >= m.session.held && !x.without.unheld
 }
 
 var modelNames = [...]string{theRow: "the row", theDelete: "the delete"}
@@ -169,7 +207,7 @@ func (x *purgeModel) steps(m purgeMoment, emit emitMoment) {
 	heard.lagging = m.state
 	emit(heard, "B hears")
 	for _, i := range x.replicas() {
-		if m.has[i][theDelete] && x.purges(&m, i) {
+		if m.has[i][theDelete] && x.purges(&m, i) && !x.holds(&m, i) {
 			next := m
 			next.has[i] = [2]bool{}
 			next.purged = true
@@ -201,6 +239,48 @@ func (x *purgeModel) steps(m purgeMoment, emit emitMoment) {
 		}
 	}
 	x.repairSteps(m, emit)
+	if x.unregistered {
+		x.unregisteredSteps(m, emit)
+	}
+}
+
+// unregisteredSteps has a session read one replica and write to the other. Either may be its coordinator. The session
+// waits for no other repair, and none waits for it.
+func (x *purgeModel) unregisteredSteps(m purgeMoment, emit emitMoment) {
+	next, s := m, m.session
+	switch s.step {
+	case notBegun:
+		for _, epoch := range []Epoch{m.state.Epoch, m.lagging.Epoch} {
+			for from, has := range m.has {
+				what := theRow
+				if has[theDelete] {
+					what = theDelete
+				}
+				serves := m.known(from).ServesRepair(UnregisteredRepair, epoch) || x.without.readsAnyEpoch
+				if has[what] && serves {
+					next.session = modelSession{step: rowsRead, what: what, to: 1 - from, epoch: epoch}
+					emit(next, "an unregistered repair reads "+modelNames[what]+" from "+"AB"[from:from+1])
+				}
+			}
+		}
+	case rowsRead:
+		if m.known(s.to).ServesRepair(UnregisteredRepair, s.epoch) || x.without.writesAnyEpoch {
+			next.session = modelSession{step: writeAdmitted, what: s.what, to: s.to, held: x.horizon(&m, s.to)}
+			emit(next, "AB"[s.to:s.to+1]+" admits its write")
+		}
+	case writeAdmitted:
+		next.has[s.to][s.what] = true
+		next.session = modelSession{step: writeStored}
+		emit(next, "AB"[s.to:s.to+1]+" stores its write")
+	}
+	// A may also be the only replica in its datacenter. The session then has nothing to send.
+	if x.without.recordsTime && s.step == notBegun && m.repair == noRepair {
+		next = m
+		next.session.step = writeStored
+		next.state = x.apply(m.state, repairOfTable(m.state.Schema.Table(x.table), x.now(&m)+clockError))
+		next.state = x.apply(next.state, EndRepair{RepairID{1}, true})
+		emit(next, "an unregistered repair of A alone records its time")
+	}
 }
 
 // writeSteps has a client write to one replica or to none, perhaps with a hint for one.
@@ -221,7 +301,7 @@ func (x *purgeModel) writeSteps(m purgeMoment, what int, emit emitMoment) {
 		next := m
 		next.has[i][what] = true
 		emit(next, modelNames[what]+" is written to "+"AB"[i:i+1])
-		if !x.loaded[theRow] && m.hint == (modelHint{}) {
+		if x.hasHints() && m.hint == (modelHint{}) {
 			next = m
 			next.hint = modelHint{what, i, m.state.WriteStartAt(1000 * (x.now(&m) + clockError))}
 			emit(next, modelNames[what]+" is hinted for "+"AB"[i:i+1])
@@ -386,6 +466,10 @@ func TestPurgeModel(t *testing.T) {
 	}{
 		{"hints and lowered repairs", purgeScenario{factor: "3", grace: short, tick: 2 * loadHour, ticks: 2, repairs: 3},
 			[]purgeRules{{noCutoff: true}, {slowClock: true}}},
+		{"an unregistered repair", purgeScenario{factor: "3", grace: short, tick: 3 * loadHour, ticks: 1, repairs: 2,
+			unregistered: true}, []purgeRules{{writesAnyEpoch: true}, {unheld: true}, {recordsTime: true}}},
+		{"an unregistered repair during a restore", purgeScenario{factor: "3", grace: long, tick: loadDay, ticks: 1,
+			repairs: 1, loaded: both, age: 100 * loadDay, unregistered: true}, []purgeRules{{readsAnyEpoch: true}}},
 		{"discards", purgeScenario{factor: "3", grace: short, tick: 2 * loadHour, ticks: 2, repairs: 2,
 			wrongRepair: true}, nil},
 		{"restore", purgeScenario{factor: "3", grace: long, tick: 4 * loadDay, ticks: 3, repairs: 2, loaded: both,
@@ -408,7 +492,8 @@ func TestPurgeModel(t *testing.T) {
 			ticks: 3, loaded: both, age: 100 * loadDay, finishes: true}, loadRules},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if isLarge := c.repairs > 0 && c.loaded != onlyRow; isLarge {
+			isSmall := c.repairs == 0 || c.loaded == onlyRow || (c.unregistered && c.loaded != both)
+			if !isSmall {
 				testenv.NeedLong(t)
 			}
 			for _, without := range append([]purgeRules{{}}, c.needs...) {

@@ -137,6 +137,22 @@ func (s *State) repairAt(table schema.TableID, t token.Token) *Repair {
 	return nil
 }
 
+// UnregisteredRepair is the ID of every repair that runs without an entry in the metadata, because no majority of the
+// voters is up. No registered repair has it, because it is not a time-based UUID.
+var UnregisteredRepair = RepairID{15: 1}
+
+// ServesRepair reports whether a replica with the metadata s may serve a repair whose session has the given epoch.
+//
+// A repair may have read its rows before they were deleted, so they must not arrive once another repair has released
+// the tombstones. For a registered repair, the rule against overlaps ensures that. Nothing waits for an unregistered
+// one, so it is valid in one epoch only, and the replica must also hold its purge horizon until a write is stored.
+func (s *State) ServesRepair(id RepairID, session Epoch) bool {
+	if id == UnregisteredRepair {
+		return s.Epoch == session
+	}
+	return s.Repair(id) != nil
+}
+
 func compareTables(a, b schema.TableID) int { return bytes.Compare(a[:], b[:]) }
 
 // ReleasesBefore returns the Unix second before which a success of the repair may release tombstones.
@@ -183,7 +199,7 @@ func (c BeginRepair) apply(s *State) (*State, error) {
 	slices.SortFunc(r.Tables, compareTables)
 	r.Tables = slices.Compact(r.Tables)
 	switch {
-	case r.ID == (RepairID{}) || s.Repair(r.ID) != nil:
+	case r.ID == (RepairID{}) || r.ID == UnregisteredRepair || s.Repair(r.ID) != nil:
 		return nil, fmt.Errorf("meta: a repair needs a unique id")
 	case s.Node(r.Host) == nil:
 		return nil, fmt.Errorf("meta: node %s is not a member and cannot run a repair", r.Host)
@@ -202,12 +218,8 @@ func (c BeginRepair) apply(s *State) (*State, error) {
 		if ddl.IsLocal(s.Schema.Keyspaces[t.Keyspace]) {
 			return nil, helenus.Invalid("table %s cannot be repaired: it is local to each node", t.QualifiedName())
 		}
-		// A new replica takes no part in the repair, and may be streaming a row from before its delete. It would keep
-		// that row after the others have purged the tombstone.
-		if p := s.Placement(t.Keyspace); p.OtherRing() != nil && !ring.SameReplicasIn(p, p.OtherRing(), r.Ranges) {
-			return nil, helenus.Invalid("table %s cannot be repaired in these ranges while their data moves (since "+
-				"epoch %d, %s): wait for the movement to finish, or run ctl movement abort if ctl doctor reports that "+
-				"a node has lost data", t.QualifiedName(), s.Movement.Began, s.Movement.Phase)
+		if err := s.CheckNotMoving(t, r.Ranges); err != nil {
+			return nil, err
 		}
 		// Repairs must not overlap. The success of one would move the repair time during the other, whose replicas would
 		// then disagree about which tombstones are purgeable.
@@ -230,6 +242,19 @@ func (c BeginRepair) apply(s *State) (*State, error) {
 		n.noteBaseRepair(s.Schema.Table(id), max(r.Before, s.LatestRepair(id)))
 	}
 	return n, nil
+}
+
+// CheckNotMoving returns an error if some ranges of a table cannot be repaired, because their replicas are changing.
+//
+// A new replica takes no part in a repair, and may be streaming a row from before its delete. It would keep that row
+// after the others have purged the tombstone.
+func (s *State) CheckNotMoving(t *schema.Table, ranges []token.Range) error {
+	if p := s.Placement(t.Keyspace); p.OtherRing() != nil && !ring.SameReplicasIn(p, p.OtherRing(), ranges) {
+		return helenus.Invalid("table %s cannot be repaired in these ranges while their data moves (since "+
+			"epoch %d, %s): wait for the movement to finish, or run ctl movement abort if ctl doctor reports that "+
+			"a node has lost data", t.QualifiedName(), s.Movement.Began, s.Movement.Phase)
+	}
+	return nil
 }
 
 // OverlappingRepair returns a running repair that covers any of the ranges in any of the tables, or nil.

@@ -506,9 +506,7 @@ func (l *Log) checkLatest(ctx context.Context) error {
 // majorityDecides reports whether the voters can still commit changes. A node that is not a voter does not know whether
 // there is a leader, so it finds out by proposing a change that has no effect.
 func (l *Log) majorityDecides(ctx context.Context) bool {
-	voters := l.State().Voters
-	if alive := slices.DeleteFunc(slices.Clone(voters),
-		func(id helenus.HostID) bool { return !l.loop.alive(id) }); 2*len(alive) <= len(voters) {
+	if !l.State().HasLiveMajority(l.loop.alive) {
 		return false
 	}
 	_, err := meta.CatchUp(ctx, l)

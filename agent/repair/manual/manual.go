@@ -5,6 +5,7 @@ package manual
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -73,8 +74,16 @@ const jobThreadsDefault = 2
 
 // repair repairs the ranges of this node against their other replicas.
 func (a *Admin) repair(ctx context.Context, r report.RepairRequest, p *job.Progress) error {
-	if err := a.awaitReplication(ctx, r.Keyspace, p); err != nil {
+	a.opts.Members.AwaitPeers(ctx) // just after a start, all voters would look down
+	unregistered, err := a.mustRunUnregistered(ctx, r)
+	if err != nil {
 		return err
+	}
+	// Without a majority, no change of replication can advance.
+	if !unregistered {
+		if err := a.awaitReplication(ctx, r.Keyspace, p); err != nil {
+			return err
+		}
 	}
 	sessions, err := a.sessionsOf(r)
 	if err != nil {
@@ -95,13 +104,14 @@ func (a *Admin) repair(ctx context.Context, r report.RepairRequest, p *job.Progr
 	for _, s := range sessions {
 		var done repair.Progress
 		s.Trace, s.Slots = trace.event, turns
+		s.Unregistered = unregistered
 		s.Progress = func(now repair.Progress) {
 			p.Grow(now.TotalBytes - done.TotalBytes)
 			p.Add(now.DoneBytes - done.DoneBytes)
 			done = now
 		}
 		g.Go(func() error {
-			result, err := a.opts.Repairs.Run(ctx, s)
+			result, err := a.runSession(ctx, r, s)
 			mu.Lock()
 			defer mu.Unlock()
 			sum.Add(result)
@@ -111,6 +121,55 @@ func (a *Admin) repair(ctx context.Context, r report.RepairRequest, p *job.Progr
 	err = g.Wait()
 	p.SetSummary(repaired(r, &sum) + trace.where)
 	return report.AsConflict(err)
+}
+
+// mustRunUnregistered reports whether a repair has to do without the metadata, because no majority of the voters is
+// reachable. It returns an error if the request does not allow that.
+func (a *Admin) mustRunUnregistered(ctx context.Context, r report.RepairRequest) (bool, error) {
+	if r.Preview || r.Validate || r.PaxosOnly {
+		return false, nil // they never change the metadata
+	}
+	// Gossip answers at once in a lasting outage, but takes some seconds to show a new one.
+	if a.opts.Members.State().HasLiveMajority(a.opts.Members.Alive) {
+		if _, err := meta.CatchUp(ctx, a.opts.Metadata); err == nil || ctx.Err() != nil {
+			return false, ctx.Err()
+		}
+	}
+	if !r.Local {
+		return false, report.Errorf(report.Conflict, "cannot record the repair, because a majority of the metadata "+
+			"voters is not reachable: start or reconnect them (see ctl metadata status), or run ctl repair -local, "+
+			"which compares the replicas in this datacenter without marking the ranges as repaired")
+	}
+	return true, nil
+}
+
+const (
+	// sessionTriesMax bounds how often a session starts again because the majority has come or gone.
+	sessionTriesMax = 10
+	// sessionRetryPause lets this node fetch the epoch that a replica has applied.
+	sessionRetryPause = time.Second
+)
+
+// runSession runs a session. One of ctl repair -local starts again if it fails because the majority of the voters has
+// returned or is lost.
+func (a *Admin) runSession(ctx context.Context, r report.RepairRequest, s repair.Session) (repair.Result, error) {
+	var earlier repair.Result // what the failed tries have sent
+	for try := 1; ; try++ {
+		result, err := a.opts.Repairs.Run(ctx, s)
+		result.SentRows += earlier.SentRows
+		result.SentBytes += earlier.SentBytes
+		if err == nil || !r.Local || try == sessionTriesMax {
+			return result, err
+		}
+		unregistered, stopped := a.mustRunUnregistered(ctx, r)
+		hasLostMajority := unregistered && !s.Unregistered
+		mayRetry := hasLostMajority || errors.Is(err, repair.ErrEpochChanged)
+		if stopped != nil || !mayRetry || !pause.For(ctx, sessionRetryPause) {
+			return result, err
+		}
+		earlier = result
+		s.Unregistered = unregistered
+	}
 }
 
 // awaitReplication waits until an ALTER KEYSPACE has taken effect, for one keyspace or, if that is empty, for all.
@@ -147,6 +206,10 @@ func repaired(r report.RepairRequest, sum *repair.Result) string {
 	switch {
 	case r.PaxosOnly:
 		return fmt.Sprintf("%d incomplete lightweight transactions completed", sum.Finished)
+	case sum.Unregistered:
+		return did + "; a majority of the metadata voters was not reachable, so the repair has not marked the ranges " +
+			"as repaired, released tombstones, completed lightweight transactions, or ended the staleness of a " +
+			"replica that has lost writes. A repair of all replicas does that when the majority is back"
 	case r.SkipPaxos:
 		return did + "; Paxos repair was skipped, so the ranges are not marked as repaired"
 	case r.Validate && sum.LostRows == 0: // scripts look for nodetool's sentences about being in sync
