@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"time"
 
 	"helenus"
 	"helenus/agent/query/ddlplan"
@@ -90,7 +91,7 @@ func (d *definition) execute(x *execution) {
 	}
 	next, err := meta.Apply(before, decided)
 	if err != nil || next == before {
-		x.runInBackground(func() { x.finishWithoutEffect(err) })
+		x.runInBackground(func() { x.finishWithoutEffect(change, err) })
 		return
 	}
 	if g := x.engine.opts.Auth; g != nil && g.Authorizes() && d.Missing(before) { // its permission is still unchecked
@@ -109,6 +110,12 @@ func (d *definition) execute(x *execution) {
 		proposal = before.Authorized(decided)
 	}
 	x.runInBackground(func() {
+		if before.Satisfies(change) { // such as an ALTER that sets options to their current values
+			if _, err := x.catchUpIfReachable(); meta.NoMajority(err) {
+				x.finishFromLocalSchema(nil)
+				return
+			}
+		}
 		after, err := x.commit(proposal)
 		if meta.AccessChanged(err) {
 			if _, err = x.awaitAccessChange(); err == nil {
@@ -137,26 +144,72 @@ func (d *definition) execute(x *execution) {
 // failure. Its change must not be committed, although the leader may have the missing object: the planner and the
 // guardrails have skipped whatever depends on that. If the node was behind, the statement is planned again instead.
 // finishWithoutEffect blocks.
-func (x *execution) finishWithoutEffect(failure error) {
+func (x *execution) finishWithoutEffect(change meta.Change, failure error) {
 	if !x.caughtUp {
-		ctx, cancel := context.WithTimeout(context.Background(), x.engine.opts.RequestTimeout())
-		defer cancel()
-		latest, err := meta.CatchUp(ctx, x.engine.opts.Metadata)
-		if err != nil {
+		satisfied := x.state.Satisfies(change)
+		catchUp := x.catchUp
+		if satisfied {
+			catchUp = x.catchUpIfReachable
+		}
+		latest, err := catchUp()
+		switch {
+		case satisfied && meta.NoMajority(err):
+			x.finishFromLocalSchema(failure)
+			return
+		case err != nil:
 			x.fail(err)
 			return
-		}
-		if latest.Epoch != x.state.Epoch {
+		case latest.Epoch != x.state.Epoch:
 			x.caughtUp = true
 			x.engine.execute(x.req)
 			return
 		}
 	}
+	x.finishUnchanged(failure)
+}
+
+// finishUnchanged ends a DDL statement that has changed nothing. failure may be nil.
+func (x *execution) finishUnchanged(failure error) {
 	if failure != nil {
 		x.fail(failure)
 		return
 	}
 	noOperation{}.execute(x)
+}
+
+// finishFromLocalSchema ends a DDL statement that this node's schema satisfies, although the leader's may not. The node
+// serves reads and writes from that schema anyway, and an application that ensures its schema could otherwise not start
+// in a datacenter that has lost the voters.
+func (x *execution) finishFromLocalSchema(failure error) {
+	x.warn("A majority of the metadata voters is unreachable, so this statement was answered from this node's copy " +
+		"of the schema, which already satisfies it. That copy may lack recent changes; see ctl metadata status.")
+	x.finishUnchanged(failure)
+}
+
+// catchUp blocks until this node has all committed changes of the metadata.
+func (x *execution) catchUp() (*meta.State, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), x.engine.opts.RequestTimeout())
+	defer cancel()
+	return meta.CatchUp(ctx, x.engine.opts.Metadata)
+}
+
+// catchUpPatience is how long a statement waits for the leader before it checks whether the voters are reachable. With
+// that check it stays below two seconds, the request timeout of the Java driver.
+const catchUpPatience = time.Second
+
+// catchUpIfReachable is like catchUp, but fails early with a *meta.NoMajorityError even if gossip does not show the
+// outage yet. It keeps waiting for voters that are busy or are electing a leader.
+func (x *execution) catchUpIfReachable() (*meta.State, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), catchUpPatience)
+	defer cancel()
+	latest, err := meta.CatchUp(ctx, x.engine.opts.Metadata)
+	if err == nil || meta.NoMajority(err) {
+		return latest, err
+	}
+	if err := x.engine.opts.Metadata.CheckMajority(context.Background()); err != nil {
+		return nil, err
+	}
+	return x.catchUp()
 }
 
 // commit blocks until a change is in the metadata, and returns the resulting State.

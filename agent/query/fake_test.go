@@ -37,6 +37,8 @@ func (m *fakeMetadata) State() *meta.State {
 
 func (m *fakeMetadata) Changed() <-chan struct{} { return nil }
 
+func (m *fakeMetadata) CheckMajority(context.Context) error { return nil }
+
 func (m *fakeMetadata) Commit(_ context.Context, c meta.Change) (*meta.State, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -25,6 +25,8 @@ type Metadata interface {
 	meta.Source
 	// Commit applies a change to the cluster's metadata. It blocks, so it is called on a separate goroutine.
 	Commit(ctx context.Context, change meta.Change) (*meta.State, error)
+	// CheckMajority returns a *meta.NoMajorityError if most voters are unreachable. It blocks for up to half a second.
+	CheckMajority(ctx context.Context) error
 }
 
 // Short names for types of other packages.

@@ -34,7 +34,7 @@ func (s *session) describeSchemaVersions() (map[string][]string, error) {
 			version, known = s.state.SchemaVersion(), true
 		}
 		name := "UNREACHABLE"
-		if known && members.Alive(n.HostID) {
+		if known {
 			name = helenus.HostID(version).String()
 		}
 		out[name] = append(out[name], n.Broadcast.Addr().String())

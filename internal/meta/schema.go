@@ -65,6 +65,12 @@ func (s *State) catalog() *ddl.Catalog {
 	return c
 }
 
+// Satisfies reports whether c is a DDL statement that asks for nothing but what s has; see ddl.Catalog.Satisfies.
+func (s *State) Satisfies(c Change) bool {
+	statement, ok := c.(ddl.Statement)
+	return ok && s.catalog().Satisfies(statement)
+}
+
 // Warnings returns the client warnings for a change that has led from old to new.
 func Warnings(old, new *State, c Change) []string {
 	statement, ok := c.(ddl.Statement)

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -37,6 +38,21 @@ func (c SetVoters) apply(s *State) (*State, error) {
 
 // IsVoter reports whether a node is one of the voters.
 func (s *State) IsVoter(id helenus.HostID) bool { return slices.Contains(s.Voters, id) }
+
+// NoMajorityError reports that a node has contacted the voters, and most of them are unreachable. A timeout proves
+// less, because the voters may be busy or electing a leader.
+type NoMajorityError struct{ Refusal *helenus.Error }
+
+func (e *NoMajorityError) Error() string { return e.Refusal.Error() }
+
+// Unwrap returns the error that clients and operators receive.
+func (e *NoMajorityError) Unwrap() error { return e.Refusal }
+
+// NoMajority reports whether err is a NoMajorityError.
+func NoMajority(err error) bool {
+	_, ok := errors.AsType[*NoMajorityError](err)
+	return ok
+}
 
 // VoteBlocksLeaving reports whether a leaving node must lose its vote before the current movement can end. A node that
 // is being replaced need not, because its successor inherits the vote.

@@ -105,6 +105,9 @@ func (c *Catalog) Commit(ctx context.Context, change meta.Change) (*meta.State, 
 	return state, nil
 }
 
+// CheckMajority is metalog.Log.CheckMajority.
+func (c *Catalog) CheckMajority(ctx context.Context) error { return c.opts.Cluster.CheckMajority(ctx) }
+
 // Apply updates the store to match state, and then publishes state.
 func (c *Catalog) Apply(state *meta.State) error {
 	assert.That(state.Epoch <= c.opts.Cluster.State().Epoch, "catalog: epoch %d is not in the log yet", state.Epoch)

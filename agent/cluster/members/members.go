@@ -154,10 +154,11 @@ func (d *Directory) Behind(from helenus.HostID, e meta.Epoch) {
 	}
 }
 
-// SchemaVersion returns the schema version that a node advertises in gossip, if it is known.
+// SchemaVersion returns the schema version that a live node advertises in gossip, if it is known. The last version of a
+// node that is down would keep the drivers that compare all peers waiting for schema agreement.
 func (d *Directory) SchemaVersion(id helenus.HostID) ([16]byte, bool) {
 	e := d.opts.Gossip.View().Endpoint(id)
-	if e == nil {
+	if e == nil || !e.Alive() {
 		return [16]byte{}, false
 	}
 	version := e.Schema()

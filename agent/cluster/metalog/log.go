@@ -262,8 +262,8 @@ func (l *Log) publish(s *meta.State, h history) {
 // current State.
 //
 // If the change is invalid, the error is that of meta.CheckProposal or meta.Apply. If no quorum responds within
-// Config.CommitTimeout, it is a *helenus.Error whose text says whether the change may still take effect. After any
-// other error the outcome is unknown.
+// Config.CommitTimeout, or gossip shows that none will, it is a *helenus.Error whose text says whether the change may
+// still take effect. After any other error the outcome is unknown.
 func (l *Log) Commit(ctx context.Context, c meta.Change) (*meta.State, error) {
 	if err := meta.CheckProposal(l.State(), c); err != nil {
 		return nil, err

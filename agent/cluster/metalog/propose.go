@@ -71,13 +71,21 @@ func (l *Log) Depart(ctx context.Context, erased bool) error {
 }
 
 // propose finds the leader and sends it the proposal, retrying until CommitTimeout. view returns the State whose voters
-// are tried. The change is applied at most once, however often it is sent.
+// are tried. The change is applied at most once, however often it is sent. Once gossip shows that most voters are down,
+// and they do not respond either, it fails with a *meta.NoMajorityError instead of waiting.
 func (l *Log) propose(ctx context.Context, p *proposal, view func() *meta.State) (outcome, error) {
 	limited, cancel := context.WithTimeout(ctx, l.cfg.CommitTimeout)
 	defer cancel()
 	t := attempt{hint: l.Status().Leader, lastResult: make(map[helenus.HostID]string)}
 	for limited.Err() == nil {
 		s := view()
+		// Gossip alone is not enough, because to a node that has just started all others look down. It says nothing to a
+		// node that is not a member.
+		if s.Node(l.self) != nil && !s.HasLiveMajority(l.loop.alive) {
+			if err := l.checkMajority(limited, s, &t); err != nil {
+				return outcome{}, err
+			}
+		}
 		for _, id := range l.order(s, t.hint) {
 			out, ok := l.proposeTo(limited, p, s, id, &t)
 			if ok {
@@ -171,6 +179,11 @@ func noMajority(s *meta.State, t *attempt) error {
 		}
 		each = append(each, fmt.Sprintf("%s %s", id, result))
 	}
+	return t.refusal(s, strings.Join(each, "; "))
+}
+
+// refusal returns the error for an attempt that has failed because of the state of the voters, which cause describes.
+func (t *attempt) refusal(s *meta.State, cause string) *helenus.Error {
 	after := "nothing was changed"
 	if t.mayCommit {
 		after = "the change may still commit when they return, so check before retrying"
@@ -178,5 +191,5 @@ func noMajority(s *meta.State, t *attempt) error {
 	return helenus.Errorf(helenus.CodeServer,
 		"metadata cannot be changed now, %d of %d voters must agree (%s); reads and writes continue; %s. If those "+
 			"voters are permanently lost, see ctl metadata recover",
-		len(s.Voters)/2+1, len(s.Voters), strings.Join(each, "; "), after)
+		len(s.Voters)/2+1, len(s.Voters), cause, after)
 }

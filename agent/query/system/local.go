@@ -70,8 +70,8 @@ func (t *Tables) others(f func(*meta.State, *meta.Node) Record) []Record {
 	return out
 }
 
-// schemaOf returns the last known schema version of another node. Drivers wait until all versions agree, so an unknown
-// version is reported as our own to avoid blocking them.
+// schemaOf returns the schema version of another node. Drivers wait until all versions agree, so the version of a node
+// that is down or unknown is reported as our own to avoid blocking them.
 func (t *Tables) schemaOf(s *meta.State, n *meta.Node) [16]byte {
 	if t.env.PeerSchema != nil {
 		if version, ok := t.env.PeerSchema(n.HostID); ok {

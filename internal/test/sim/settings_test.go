@@ -84,11 +84,12 @@ func TestConnectTimeout(t *testing.T) {
 		})
 }
 
-// request_timeout limits how long a statement waits for a change of the metadata, which here lacks a quorum.
+// request_timeout limits how long a statement waits for a change of the metadata, which here lacks a quorum. Gossip
+// does not show that yet, or the statement would be refused at once.
 func TestRequestTimeout(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 3, Settings: map[string]string{"request_timeout": "2s"}}, func(r *testCluster) {
-		r.die(r.nodes[1])
-		r.die(r.nodes[2])
+		r.kill(r.nodes[1])
+		r.kill(r.nodes[2])
 		began := r.Elapsed()
 		_, err := r.query(r.nodes[0], helenus.One, "CREATE TABLE ks.t (k int PRIMARY KEY)")
 		if took := (r.Elapsed() - began).Round(time.Second); err == nil || took != 2*time.Second {

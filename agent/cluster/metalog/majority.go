@@ -1,0 +1,100 @@
+package metalog
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"helenus"
+	"helenus/internal/meta"
+)
+
+// majorityTimeout is how long the voters have to show that they are reachable. Statements wait for it during an outage.
+const majorityTimeout = 500*time.Millisecond - offTick
+
+// poll is what the voters have responded to a change that has no effect.
+type poll struct {
+	leader    helenus.HostID // the node that has decided the change; zero if none has
+	responded []helenus.HostID
+}
+
+// pollVoters sends a change without an effect to all voters of s at once. It returns when the leader has decided that
+// change, when all voters have responded, or when ctx is done.
+//
+// Each voter gets two requests. It responds to the first by itself, even if its leader is dead. It forwards the second,
+// because this node may have no link to the leader.
+func (l *Log) pollVoters(ctx context.Context, s *meta.State) (out poll) {
+	type reply struct {
+		voter helenus.HostID
+		response[outcome]
+	}
+	replies := make(chan reply, 2*len(s.Voters))
+	for _, forward := range []bool{false, true} {
+		request := proposal{Base: s.Epoch, Change: meta.EncodeChange(nil, meta.Install{}), Forward: forward}
+		if l.loop.transport.Load() == nil || l.random(request.ID[:]) != nil {
+			return out
+		}
+		for _, id := range s.Voters {
+			ask(l, l.target(id), verbPropose, &request, func(a response[outcome]) { replies <- reply{id, a} })
+		}
+	}
+	for range cap(replies) {
+		select {
+		case r := <-replies:
+			if r.err != nil {
+				continue
+			}
+			out.responded = append(out.responded, r.voter)
+			if r.value.Verdict != elsewhere {
+				out.leader = cmp.Or(r.value.Leader, r.voter) // a sole voter names no leader
+				return out
+			}
+		case <-ctx.Done():
+			return out
+		}
+	}
+	return out
+}
+
+// CheckMajority contacts the voters directly, and returns a *meta.NoMajorityError if neither the leader nor a majority
+// responds within half a second. Voters that are only electing a leader pass the check.
+func (l *Log) CheckMajority(ctx context.Context) error {
+	return l.checkMajority(ctx, l.State(), new(attempt))
+}
+
+// checkMajority is CheckMajority for the voters of s, during an attempt to commit a change.
+func (l *Log) checkMajority(ctx context.Context, s *meta.State, t *attempt) error {
+	if l.isSoleVoter() {
+		return nil
+	}
+	limited, cancel := context.WithTimeout(ctx, majorityTimeout)
+	defer cancel()
+	p := l.pollVoters(limited, s)
+	responds := func(id helenus.HostID) bool { return slices.Contains(p.responded, id) }
+	pollCutShort := ctx.Err() != nil
+	if p.leader != (helenus.HostID{}) || s.HasLiveMajority(responds) || pollCutShort {
+		return nil
+	}
+	var silent []string
+	for _, id := range s.Voters {
+		if !responds(id) {
+			silent = append(silent, l.target(id).Addr.Addr().String())
+		}
+	}
+	cause := fmt.Sprintf("this node cannot reach %s", strings.Join(silent, ", "))
+	return &meta.NoMajorityError{Refusal: t.refusal(s, cause)}
+}
+
+// leader returns the leader, or zero if there is none. A node that is not a voter has to ask the voters.
+func (l *Log) leader(ctx context.Context) helenus.HostID {
+	s := l.State()
+	if s.IsVoter(l.self) || s.Node(l.self) == nil || !s.HasLiveMajority(l.loop.alive) {
+		return l.Status().Leader
+	}
+	ctx, cancel := context.WithTimeout(ctx, 4*majorityTimeout)
+	defer cancel()
+	return l.pollVoters(ctx, s).leader
+}

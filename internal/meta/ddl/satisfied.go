@@ -1,0 +1,61 @@
+package ddl
+
+// Satisfies reports whether the schema already is as a statement asks for: the object that it creates or the column that
+// it adds exists, or the options that it sets have those values. Applications send such statements whenever they start.
+// Without IF NOT EXISTS, the statement may fail for that very reason.
+//
+// It reports false for all statements that drop, rename or mask something, or replace a function, which may be a mask.
+// Their authors rely on the effect in the whole cluster.
+func (s *Catalog) Satisfies(statement Statement) bool {
+	switch c := statement.(type) {
+	case CreateKeyspace:
+		c.IfNotExists = true
+		statement = c
+	case CreateTable:
+		c.IfNotExists = true
+		statement = c
+	case CopyTable:
+		c.IfNotExists = true
+		statement = c
+	case CreateType:
+		c.IfNotExists = true
+		statement = c
+	case CreateIndex:
+		c.IfNotExists = true
+		statement = c
+	case CreateView:
+		c.IfNotExists = true
+		statement = c
+	case CreateFunction:
+		c.IfNotExists = true
+		return !c.OrReplace && s.unchangedBy(c)
+	case CreateAggregate:
+		c.IfNotExists = true
+		return !c.OrReplace && s.unchangedBy(c)
+	case AddColumns:
+		c.IfExists = false
+		c.IfNotExists = true
+		statement = c
+	case AddField:
+		c.IfExists = false
+		c.IfNotExists = true
+		statement = c
+	case AlterKeyspace:
+		c.IfExists = false
+		statement = c
+	case AlterTableOptions:
+		c.IfExists = false
+		statement = c
+	case AlterView:
+		c.IfExists = false
+		statement = c
+	default:
+		return false
+	}
+	return s.unchangedBy(statement)
+}
+
+func (s *Catalog) unchangedBy(statement Statement) bool {
+	next, err := s.Apply(statement)
+	return err == nil && len(Diff(s.Schema, next)) == 0
+}
