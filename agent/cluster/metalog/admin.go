@@ -21,12 +21,13 @@ func (a *Admin) Handlers() operation.Handlers {
 	return operation.Handlers{operation.Metadata.By(a.metadataStatus), operation.RecoverMetadata.By(a.recoverMetadata)}
 }
 
-func (a *Admin) metadataStatus(context.Context, report.Empty) (report.Metadata, error) {
-	return a.reportMetadata(), nil
+func (a *Admin) metadataStatus(ctx context.Context, _ report.Empty) (report.Metadata, error) {
+	return a.reportMetadata(ctx), nil
 }
 
-func (a *Admin) reportMetadata() report.Metadata {
+func (a *Admin) reportMetadata(ctx context.Context) report.Metadata {
 	st, state := a.Log.Status(), a.Log.State()
+	st.Leader = a.Log.leader(ctx)
 	out := report.Metadata{Epoch: uint64(st.Epoch), Level: uint64(st.Level), Member: st.Member, Waiting: st.Waiting,
 		Problem: st.Problem, Term: st.Term, Applied: st.Applied, Voters: []report.Voter{},
 		Orphans: creator.Orphans(state)}
@@ -62,5 +63,5 @@ func (a *Admin) recoverMetadata(ctx context.Context, _ report.Empty) (report.Met
 	if _, err := a.Log.Recover(ctx, a.Now()); err != nil {
 		return report.Metadata{}, report.Errorf(report.Conflict, "%s", err.Error())
 	}
-	return a.reportMetadata(), nil
+	return a.reportMetadata(ctx), nil
 }
