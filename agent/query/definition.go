@@ -134,7 +134,8 @@ func (d *definition) execute(x *execution) {
 			event, more := d.Result(before, after, change, x.started)
 			r.Kind = ResultSchemaChange
 			r.Change = event
-			r.Warnings = slices.Concat(r.Warnings, warnings, more)
+			r.Warnings = slices.Concat(r.Warnings, warnings, more,
+				x.engine.opts.Metadata.Warnings(before, after, change))
 		}
 		x.finish()
 	})

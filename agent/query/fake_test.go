@@ -39,6 +39,8 @@ func (m *fakeMetadata) Changed() <-chan struct{} { return nil }
 
 func (m *fakeMetadata) CheckMajority(context.Context) error { return nil }
 
+func (m *fakeMetadata) Warnings(_, _ *meta.State, _ meta.Change) []string { return nil }
+
 func (m *fakeMetadata) Commit(_ context.Context, c meta.Change) (*meta.State, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -27,6 +27,9 @@ type Metadata interface {
 	Commit(ctx context.Context, change meta.Change) (*meta.State, error)
 	// CheckMajority returns a *meta.NoMajorityError if most voters are unreachable. It blocks for up to half a second.
 	CheckMajority(ctx context.Context) error
+	// Warnings returns the client warnings that depend on which nodes are up, for a change that has led from before to
+	// after.
+	Warnings(before, after *meta.State, change meta.Change) []string
 }
 
 // Short names for types of other packages.

@@ -105,6 +105,17 @@ func (c *Catalog) Commit(ctx context.Context, change meta.Change) (*meta.State, 
 	return state, nil
 }
 
+// Warnings implements query.Metadata.
+func (c *Catalog) Warnings(before, after *meta.State, change meta.Change) []string {
+	switch statement := change.(type) {
+	case ddl.DropTable:
+		return c.dropWarning(before, statement.Keyspace, "The name "+statement.Keyspace+"."+statement.Name)
+	case ddl.DropKeyspace:
+		return c.dropWarning(before, statement.Name, "The names of the tables of keyspace "+statement.Name)
+	}
+	return nil
+}
+
 // CheckMajority is metalog.Log.CheckMajority.
 func (c *Catalog) CheckMajority(ctx context.Context) error { return c.opts.Cluster.CheckMajority(ctx) }
 

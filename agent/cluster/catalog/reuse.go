@@ -75,30 +75,53 @@ func (c *Catalog) awaitRetired(ctx context.Context, r *meta.Retirement) error {
 		// Nodes that are up and only a moment behind must not be offered for removal.
 		mayApply := func(n *ring.Node) bool { return hasApplied(n) || view.Alive(n.HostID) }
 		if !r.Replicas.InEveryQuorum(mayApply) {
-			return errMissed(r, mayApply, "Start or reconnect some of %s. If they are permanently lost, remove them "+
-				"(ctl assassinate)")
+			return errMissed(r, mayApply, "Start or reconnect some of %s, and try again.",
+				" Only if they are permanently lost, remove them (ctl removenode; ctl assassinate for several).")
 		}
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return errMissed(r, hasApplied, "Wait until some of %s have caught up; see ctl status")
+			return errMissed(r, hasApplied, "Wait until some of %s have caught up (ctl status), and try again.", "")
 		}
 	}
 }
 
 // errMissed returns the error for a Retirement that a quorum may have missed. remedy is a format for the addresses of
-// the nodes that are not current.
-func errMissed(r *meta.Retirement, isCurrent func(*ring.Node) bool, remedy string) error {
+// the nodes that are not current. lastResort ends the message.
+func errMissed(r *meta.Retirement, isCurrent func(*ring.Node) bool, remedy, lastResort string) error {
 	nodes := r.Replicas.Topology.Nodes()
-	var behind []string
+	behind := addressesWithout(nodes, isCurrent)
+	err := helenus.Unavailable(helenus.Quorum, len(nodes), len(nodes)-len(behind))
+	err.Message += fmt.Sprintf(": the name %s cannot be used again yet. ", r.Table)
+	err.Message += fmt.Sprintf(remedy, strings.Join(behind, ", "))
+	err.Message += " They may have missed that the earlier table was dropped or replaced, and could acknowledge " +
+		"writes to it among themselves." + lastResort
+	return err
+}
+
+// addressesWithout returns the addresses of the nodes that are not selected.
+func addressesWithout(nodes []*ring.Node, selected func(*ring.Node) bool) (out []string) {
 	for _, n := range nodes {
-		if !isCurrent(n) {
-			behind = append(behind, n.Endpoint.Addr().String())
+		if !selected(n) {
+			out = append(out, n.Endpoint.Addr().String())
 		}
 	}
-	err := helenus.Unavailable(helenus.Quorum, len(nodes), len(nodes)-len(behind))
-	err.Message += fmt.Sprintf(": nodes that may have missed that an earlier table %s was dropped or replaced could "+
-		"acknowledge writes to it among themselves. ", r.Table)
-	err.Message += fmt.Sprintf(remedy, strings.Join(behind, ", "))
-	return err
+	return out
+}
+
+// dropWarning warns if awaitRetired would refuse to create the tables again that were just dropped from a keyspace of
+// before. The DROP itself stays possible, because it frees space. subject begins the warning.
+func (c *Catalog) dropWarning(before *meta.State, keyspace, subject string) []string {
+	ks := before.Schema.Keyspaces[keyspace]
+	if ks == nil || len(ks.Tables) == 0 {
+		return nil
+	}
+	replicas := before.Placement(keyspace)
+	isUp := func(n *ring.Node) bool { return n.HostID == c.opts.Cluster.Self() || c.opts.Gossip.Alive(n.HostID) }
+	if replicas.InEveryQuorum(isUp) {
+		return nil
+	}
+	return []string{fmt.Sprintf("%s cannot be used again yet, because too many replicas are down and have missed "+
+		"this statement. CREATE TABLE is refused until you start or reconnect some of %s. Other names can be used.",
+		subject, strings.Join(addressesWithout(replicas.Topology.Nodes(), isUp), ", "))}
 }
