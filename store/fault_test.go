@@ -435,7 +435,8 @@ func TestReadAcrossAlter(t *testing.T) {
 }
 
 // TestWritesResumeAfterFullDisk: writes that are refused because a flush found no space are taken
-// again once there is some, without a restart.
+// again once there is some, without a restart. The store never sees the disk full, as if the other program's file had
+// been removed before it looked.
 func TestWritesResumeAfterFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := vfstest.NewMem()
@@ -468,10 +469,7 @@ func TestWritesResumeAfterFullDisk(t *testing.T) {
 			t.Errorf("a minute later: %v", err)
 		}
 		full.Store(false)
-		u, err := mem.DiskUsage("data")
-		must(t, err)
-		mem.SetCapacity(int64(u.Total) + 1) // simulate an operator freeing space
-		time.Sleep(2 * time.Second)
+		time.Sleep(flushBackoffMax + 2*time.Second)
 		last, err := write(n, 300)
 		must(t, err)
 		if got := values(t, s, def); len(got) < last-2 { // that one write was refused
@@ -569,6 +567,26 @@ func TestStalledWriteEndsAtDeadline(t *testing.T) {
 		must(t, put(t, s, def, 0, 2))
 		if got := len(values(t, s, def)); got != written {
 			t.Errorf("%d rows, want %d", got, written)
+		}
+	})
+}
+
+// TestCompactionsResumeAfterFullDisk: the compaction that became due while writes were refused starts with them.
+func TestCompactionsResumeAfterFullDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, def := openTiny(t, vfstest.NewMem(), func(o *Options) {
+			o.Now = time.Now
+			o.ManualCompaction = false
+		})
+		defer s.Close()
+		for key := range usualInputs {
+			must(t, put(t, s, def, key, 1))
+			must(t, s.Flush(t.Context(), def.ID))
+		}
+		s.health.failFlush(syscall.ENOSPC)
+		time.Sleep(compactionInterval / 2)
+		if n := len(s.table(def.ID).view.Load().files); n != 1 || s.Failure() != nil {
+			t.Errorf("%d SSTables, and the failure %v", n, s.Failure())
 		}
 	})
 }

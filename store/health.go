@@ -6,6 +6,7 @@ import (
 	"path"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"helenus/internal/vfs"
 	"helenus/store/commitlog"
@@ -25,15 +26,17 @@ type health struct {
 // failure is the reason why the store refuses writes.
 type failure struct {
 	err error
-	// full is set if the failure is temporary, usually because the disk is full. free is how many bytes of disk space
-	// were free when a flush failed. The flush is retried only once more space than that is free.
+	// full is set if the failure is temporary: the disk is full, or the commit log cannot create a segment.
 	full bool
-	free uint64
-	// stalled means that the commit log could not create a segment. It retries by itself, and writes resume when it
-	// succeeds.
-	stalled bool
-	log     bool // the commit log has failed
+	log  bool // the commit log has failed
+	// After each retry of a flush that finds the disk still full, the next one waits for backoff, until retryAt.
+	backoff time.Duration
+	retryAt time.Time
 }
+
+// flushBackoffMax is the longest time between two retries of a flush on a full disk. They back off because each retry
+// fills the disk again for a moment.
+const flushBackoffMax = 8 * time.Second
 
 // WriteFailure says whether and why writes are refused.
 type WriteFailure struct {
@@ -60,7 +63,7 @@ func (h *health) failLog(err error) {
 			"commit log write failed, refusing writes; fix the disk and restart the node")
 		return
 	}
-	h.refuseWrites(&failure{err: err, full: true, stalled: true, log: true},
+	h.refuseWrites(&failure{err: err, full: true, log: true},
 		"cannot create a commit log segment, refusing writes until it succeeds; "+
 			"check for a full disk or too many open files")
 }
@@ -91,7 +94,7 @@ func (h *health) refuseForDrain() bool {
 	}
 }
 
-// failFlush refuses writes after a flush has failed with an I/O error. If the disk was full, resume retries the flush.
+// failFlush refuses writes after a flush has failed with an I/O error. If the disk was full, resumeWrites retries it.
 func (h *health) failFlush(err error) {
 	if isUnflushable(err) {
 		return // only that table refuses writes
@@ -104,7 +107,7 @@ func (h *health) failFlush(err error) {
 		h.refuseUntilRestart(err)
 		return
 	}
-	h.refuseWrites(&failure{err: err, full: true, free: h.opts.freeBytes()},
+	h.refuseWrites(&failure{err: err, full: true},
 		"the disk is full; writes are refused until there is space for a flush: clear snapshots or remove "+
 			"other files")
 }
@@ -172,16 +175,6 @@ func (h *health) refusal(w *PendingWrite) error {
 	return nil
 }
 
-// freeBytes returns the free space in the data directory that has the most.
-func (o *Options) freeBytes() (most uint64) {
-	for _, dir := range o.dataDirs() {
-		if u, err := o.FS.DiskUsage(dir); err == nil {
-			most = max(most, u.Free)
-		}
-	}
-	return most
-}
-
 // resumeWrites accepts writes again after a full disk, if there is space now and the failed flushes succeed.
 // flusher.run calls it every second.
 func (fl *flusher) resumeWrites(ctx context.Context) {
@@ -201,8 +194,7 @@ func (fl *flusher) resumeWrites(ctx context.Context) {
 		if !t.isFlushing() || t.isUnflushable() {
 			continue
 		}
-		// No space has been freed since the flush failed, so a retry would only fill the disk again.
-		if !f.stalled && s.opts.freeBytes() <= f.free {
+		if time.Now().Before(f.retryAt) {
 			return
 		}
 		if err := t.flushInactive(ctx); err != nil && !isUnflushable(err) {
@@ -217,6 +209,7 @@ func (fl *flusher) resumeWrites(ctx context.Context) {
 	}
 	s.opts.Log.Info("disk space is available, accepting writes again")
 	s.health.opts.Listener.HealthChanged()
+	s.Compactor.wake()
 }
 
 // retryDiscardLog retries discarding the log records of a flushed memtable. Compactions must not run until it succeeds;
@@ -236,14 +229,15 @@ func (t *table) retryDiscardLog(ctx context.Context) error {
 	return err
 }
 
-// handleResumeError handles an error that occurred while Store.resume was trying to clear the failure f.
+// handleResumeError handles an error that occurred while resumeWrites was trying to clear the failure f.
 func (h *health) handleResumeError(f *failure, err error) {
 	switch {
-	// The commit log still cannot create a segment. Nothing needs to be recorded, because Store.resume checks
+	// The commit log still cannot create a segment. Nothing needs to be recorded, because resumeWrites checks
 	// Log.Stalled each time it runs.
 	case isStalled(err):
 	case vfs.DiskFull(err):
-		h.failure.CompareAndSwap(f, &failure{err: f.err, full: true, free: h.opts.freeBytes()})
+		backoff := min(max(time.Second, 2*f.backoff), flushBackoffMax)
+		h.failure.CompareAndSwap(f, &failure{err: f.err, full: true, backoff: backoff, retryAt: time.Now().Add(backoff)})
 	case !errors.Is(err, context.Canceled):
 		h.refuseUntilRestart(err)
 	}
