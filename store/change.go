@@ -213,7 +213,8 @@ func (s *Store) openNew(defs []*schema.Table, old *tableSet, epoch uint64) (fres
 			closeAll(fresh)
 			return nil, err
 		}
-		if err := t.manifest.limitFlushed(s.log.Appended()); err != nil {
+		// The log may still have records of a dropped table with this ID, which a replay must not bring back.
+		if err := t.manifest.setFlushed(s.log.Appended()); err != nil {
 			closeAll(append(fresh, t))
 			return nil, fmt.Errorf("store: open %s: %w", def.QualifiedName(), err)
 		}

@@ -29,6 +29,7 @@ func (s *Store) Drain(ctx context.Context) error {
 	if err := s.FlushAll(ctx); err != nil {
 		return err
 	}
+	s.discardRetiredLog()
 	if !healthy {
 		// After a disk failure, the SSTables on disk may differ from the ones in use.
 		s.opts.Log.Warn("the drain is not recorded because of an earlier disk failure; keep the commit log")

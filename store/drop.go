@@ -94,6 +94,13 @@ func (d *pendingDrops) await(id schema.TableID) {
 	}
 }
 
+// has reports whether the files of a dropped table are still being removed.
+func (d *pendingDrops) has(id schema.TableID) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.pending[id] != nil
+}
+
 // awaitAll waits for all tables that have been dropped until now.
 func (d *pendingDrops) awaitAll(ctx context.Context) error {
 	d.mu.Lock()
@@ -130,13 +137,14 @@ func (t *table) removeDropped(n *dropRecord) error {
 		err = t.setAsideCopies(files, n)
 	}
 	if err != nil {
-		// Keep the SSTables rather than lose data without a snapshot. The log records are discarded regardless, or they
-		// would pin their segments forever.
+		// Keep the SSTables rather than lose data without a snapshot.
 		t.store.opts.Log.Error("cannot snapshot a dropped table, keeping its SSTables", "dirs", t.dirs, "error", err)
 	} else if len(files) > 0 {
 		err = t.removeFiles(files)
 	}
-	discardErr := t.store.log.DiscardSync(commitlog.TableID(t.id), upTo)
+	// If the metadata is rolled back, a replay would bring back rows whose tombstones were in the removed SSTables.
+	// After an error, discardRetiredLog tries again.
+	_ = t.store.log.DiscardSync(commitlog.TableID(t.id), upTo)
 	if err == nil {
 		err = t.handOverSequence()
 	}
@@ -144,7 +152,6 @@ func (t *table) removeDropped(n *dropRecord) error {
 	if err == nil {
 		err = t.manifest.remove()
 	}
-	err = errors.Join(err, discardErr)
 	t.dropped.Store(true)
 	t.leaveDirectory()
 	t.store.hasher.RemoveSaved(t.dirs[0])

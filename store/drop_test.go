@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -196,4 +197,60 @@ func TestSSTablesAreClosedBeforeRemoval(t *testing.T) {
 			})
 		}
 	}
+}
+
+// TestRetiredTableDoesNotPinLog drops or truncates a table with an unflushed row while the commit log is stalled.
+func TestRetiredTableDoesNotPinLog(t *testing.T) {
+	for _, statement := range []string{"DROP", "TRUNCATE"} {
+		synctest.Test(t, func(t *testing.T) {
+			var full atomic.Bool
+			disk := vfstest.NewFaulty(vfstest.NewMem(), func(op vfstest.Op) (fault vfstest.Fault) {
+				if full.Load() && op.Kind == vfstest.OpPreallocate && strings.HasPrefix(op.Name, "log/") {
+					fault.Err = syscall.ENOSPC
+				}
+				return fault
+			})
+			s, retired := openTiny(t, disk, func(o *Options) { o.Now = time.Now })
+			defer s.Close()
+			busy := definition(t, 1, 0)
+			must(t, s.SetSchema(schemaOf(retired, busy), 2))
+			must(t, put(t, s, retired, 1, 1))
+			full.Store(true)
+			for put(t, s, busy, 1, 1) == nil {
+			}
+			next := schemaOf(busy)
+			if statement == "TRUNCATE" {
+				next = schemaOf(busy, retired.Emptied(schema.TableID{0xEE}, schema.TableID{}))
+			}
+			must(t, s.SetSchema(next, 3))
+			must(t, s.AwaitDrops(t.Context()))
+			full.Store(false)
+			time.Sleep(5 * time.Second)
+			for key := range 500 {
+				must(t, put(t, s, busy, key, 1))
+			}
+			time.Sleep(5 * time.Second)
+			if size := s.log.TotalSize(); size > s.opts.LogBytesMax {
+				t.Errorf("after %s, the commit log has %d bytes", statement, size)
+			}
+		})
+	}
+}
+
+// TestReusedIDDoesNotReplayDroppedRows: a recovery of the metadata brings back the ID of a table whose records are
+// still in the commit log.
+func TestReusedIDDoesNotReplayDroppedRows(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		mem := vfstest.NewMem()
+		s, def := openTiny(t, mem, nil)
+		must(t, put(t, s, def, 1, 1))
+		must(t, s.Close())
+		s = reopen(t, mem, definition(t, 1, 0), 2)
+		defer s.Close()
+		must(t, s.SetSchema(schemaOf(def), 3))
+		must(t, put(t, s, def, 2, 2))
+		after := reopen(t, mem.Kill(), def, 3)
+		defer after.Close()
+		checkRows(t, after, def, "after a restart", "map[2:2]")
+	})
 }

@@ -126,6 +126,7 @@ func (fl *flusher) run(ctx context.Context) {
 			s.memory.wakeWriter()
 			s.measureUnflushable()
 			s.Archive.trim()
+			s.discardRetiredLog()
 			fl.resumeWrites(ctx)
 			if s.Failure() == nil && s.log.Stalled() == nil {
 				if err := s.flushUnlogged(ctx); err != nil && !errors.Is(err, context.Canceled) {
@@ -142,6 +143,38 @@ func (fl *flusher) run(ctx context.Context) {
 			pause.For(ctx, flushPause) // every write wakes the flusher now
 		}
 	}
+}
+
+// discardRetiredLog discards the commit log records of the dropped and truncated tables that pin the oldest segment. No
+// flush would ever release them. If it cannot do so now, the flusher calls it again a second later.
+func (s *Store) discardRetiredLog() {
+	// During a schema change, a table that is about to be dropped may be neither open nor pending.
+	if !s.schemaMutex.TryLock() {
+		return
+	}
+	defer s.schemaMutex.Unlock()
+	// The records of a pending drop belong in its automatic snapshot, also after a crash.
+	isNeeded := func(id commitlog.TableID) bool {
+		return s.HasTable(schema.TableID(id)) || s.drops.has(schema.TableID(id))
+	}
+	for {
+		retired := slices.DeleteFunc(s.oldestInLog(), isNeeded)
+		if len(retired) == 0 {
+			return
+		}
+		for _, id := range retired {
+			if s.log.Discard(id, s.log.Appended(), nil) != nil {
+				return // writes report a log that has stalled or failed
+			}
+		}
+	}
+}
+
+// oldestInLog returns the sorted IDs of the tables that pin the oldest segment of the commit log.
+func (s *Store) oldestInLog() []commitlog.TableID {
+	ids, _ := s.log.OldestDirty()
+	slices.SortFunc(ids, func(a, b commitlog.TableID) int { return slices.Compare(a[:], b[:]) })
+	return ids
 }
 
 // flushRedefined flushes the memtables that a new definition has replaced. Nothing else would free their memory,
@@ -209,11 +242,9 @@ func (fl *flusher) candidates() (tables []*table) {
 	return tables
 }
 
-// oldestTables returns the tables that pin the oldest segment of the commit log.
+// oldestTables returns the open tables that pin the oldest segment of the commit log.
 func (fl *flusher) oldestTables() (tables []*table) {
-	ids, _ := fl.store.log.OldestDirty()
-	slices.SortFunc(ids, func(a, b commitlog.TableID) int { return slices.Compare(a[:], b[:]) })
-	for _, id := range ids {
+	for _, id := range fl.store.oldestInLog() {
 		// If the discard is refused again, flushing frees nothing, and the flusher would never rest.
 		if t := fl.store.table(schema.TableID(id)); t != nil && !t.discardRefused.Load() {
 			tables = append(tables, t)

@@ -262,7 +262,12 @@ func (m *manifest) limitFlushed(end commitlog.Position) error {
 	if file, _ := m.current(); file.Flushed.Compare(end) <= 0 {
 		return nil
 	}
-	return m.update(func(file *manifestFile) { file.Flushed = end })
+	return m.setFlushed(end)
+}
+
+// setFlushed makes replay skip the table's records up to a position, and no others.
+func (m *manifest) setFlushed(upTo commitlog.Position) error {
+	return m.update(func(file *manifestFile) { file.Flushed = upTo })
 }
 
 // update durably changes the manifest. After an error the manifest is as it was, unless the error wraps

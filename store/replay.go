@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"maps"
 	"math/bits"
 	"runtime"
 	"slices"
@@ -39,14 +38,6 @@ func (s *Store) replay() error {
 		}
 	}
 	r.warnOfLogCorruption(&stats)
-	// Records of dropped tables would otherwise pin their segments forever.
-	ids := slices.SortedFunc(maps.Keys(r.droppedTables),
-		func(a, b commitlog.TableID) int { return slices.Compare(a[:], b[:]) })
-	for _, id := range ids {
-		if err := s.log.Discard(id, r.droppedTables[id], nil); err != nil && !isStalled(err) {
-			return fmt.Errorf("store: replay: %w", err)
-		}
-	}
 	for _, t := range s.sortedTables() {
 		t.view.Load().active.lower = cmp.Or(t.view.Load().active.lower, s.log.Appended())
 		if err := t.manifest.limitFlushed(s.log.Appended()); err != nil {
@@ -122,18 +113,16 @@ func (r *replayer) warnOfLogCorruption(stats *commitlog.ReplayStats) {
 // matter, because timestamps decide which one wins. They are therefore divided by token among several workers, which
 // run while the log is still being read and verified.
 type replayer struct {
-	s *Store
-	// droppedTables maps each table that is in the log but no longer exists to the position of its last record.
-	droppedTables map[commitlog.TableID]commitlog.Position
-	last          *table             // the table of the last update; the next one usually has the same
-	lastFlushed   commitlog.Position // its manifestFile.Flushed
-	at            commitlog.Position // position of the last record
-	diskFull      bool               // a flush found no space
-	batchMax      int
-	workers       []replayWorker
-	running       sync.WaitGroup
-	busy          sync.WaitGroup // batches that have not been applied yet
-	free          checked.Pool   // *replayBatch
+	s           *Store
+	last        *table             // the table of the last update; the next one usually has the same
+	lastFlushed commitlog.Position // its manifestFile.Flushed
+	at          commitlog.Position // position of the last record
+	diskFull    bool               // a flush found no space
+	batchMax    int
+	workers     []replayWorker
+	running     sync.WaitGroup
+	busy        sync.WaitGroup // batches that have not been applied yet
+	free        checked.Pool   // *replayBatch
 
 	mu  checked.Mutex
 	err error // guarded by mu; the first error of any worker
@@ -170,7 +159,7 @@ const (
 )
 
 func newReplayer(s *Store) *replayer {
-	r := &replayer{s: s, droppedTables: make(map[commitlog.TableID]commitlog.Position)}
+	r := &replayer{s: s}
 	r.free.New = func() any { return new(replayBatch) }
 	r.batchMax = int(min(replayBatchBytes, s.memory.limit/256))
 	shared := r.batchMax == replayBatchBytes
@@ -244,8 +233,7 @@ func (r *replayer) addUpdate(rec *commitlog.Record, number int, update []byte) (
 	t := r.last
 	if t == nil || t.id != id {
 		if t = r.s.table(id); t == nil {
-			r.droppedTables[commitlog.TableID(id)] = rec.Pos
-			return nil, nil
+			return nil, nil // see discardRetiredLog
 		}
 		file, _ := t.manifest.current()
 		r.last, r.lastFlushed = t, file.Flushed
