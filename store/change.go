@@ -83,8 +83,8 @@ func (s *Store) openEach(n int, open func(i int) error) error {
 	return cmp.Or(errs...)
 }
 
-// warnOfOrphanDirs warns about table directories that belong to no table. Such a directory may be left by a crash just
-// before a drop is recorded, or may hold data that an operator copied in. It is therefore removed only if it is empty.
+// warnOfOrphanDirs warns about table directories that belong to no table. Such a directory may be newer than the
+// metadata, or may hold data that an operator copied in. It is therefore removed only if it is empty.
 func (set *tableSet) warnOfOrphanDirs(o *Options) {
 	used := map[schema.TableID]bool{}
 	for _, t := range set.sorted {

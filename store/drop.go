@@ -191,10 +191,7 @@ func (t *table) setAsideCopies(own []*sstable.Table, n *dropRecord) error {
 	}
 	tag := fmt.Sprintf("%s%d", refusedPrefix, n.at[t.id].UnixMilli())
 	for _, x := range slices.Concat(restored, kept) {
-		err := t.store.Snapshots.catalog.AddFiles(x.Dir, tag, func(dir string) error {
-			return transfer.Link(t.store.opts.FS, x, transfer.Location{Dir: dir, Descriptor: x.Descriptor}, false)
-		})
-		if err != nil {
+		if err := t.store.addToSnapshot(x, tag); err != nil {
 			return err
 		}
 	}
@@ -209,6 +206,13 @@ func (t *table) setAsideCopies(own []*sstable.Table, n *dropRecord) error {
 		"snapshot, together with its own; to restore them, copy them again",
 		"table", t.def.Load().QualifiedName(), "snapshot", tag)
 	return nil
+}
+
+// addToSnapshot links an SSTable that is not open into a snapshot without a manifest.
+func (s *Store) addToSnapshot(x transfer.Location, tag string) error {
+	return s.Snapshots.catalog.AddFiles(x.Dir, tag, func(dir string) error {
+		return transfer.Link(s.opts.FS, x, transfer.Location{Dir: dir, Descriptor: x.Descriptor}, false)
+	})
 }
 
 // snapshotDropped flushes a dropped table's memtables and takes its automatic snapshot, if that is enabled. It returns
@@ -285,13 +289,17 @@ func (t *table) removeDir() error {
 	}
 	var errs []error
 	for _, dir := range t.dirs {
-		if err := errors.Join(vfs.RemoveAll(t.store.opts.FS, dir+"/"+index.DirName),
-			vfs.RemoveAll(t.store.opts.FS, dir+"/"+repairhash.DirName)); err != nil {
-			errs = append(errs, err)
-		}
-		if err := vfs.RemoveEmpty(t.store.opts.FS, dir); err != nil {
-			errs = append(errs, err)
-		}
+		errs = append(errs, removeTableDir(t.store.opts.FS, dir))
 	}
 	return errors.Join(errs...)
+}
+
+// removeTableDir removes what the store has derived from the SSTables of a directory, and then the directory if it is
+// empty.
+func removeTableDir(fsys vfs.FS, dir string) error {
+	return errors.Join(
+		vfs.RemoveAll(fsys, dir+"/"+index.DirName),
+		vfs.RemoveAll(fsys, dir+"/"+repairhash.DirName),
+		vfs.RemoveEmpty(fsys, dir),
+	)
 }

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
+	"path"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -15,6 +17,8 @@ import (
 	"helenus/internal/meta"
 	"helenus/internal/vfs"
 	"helenus/store/snapshot"
+	"helenus/store/sstable"
+	"helenus/store/transfer"
 )
 
 // dropRecord is a file that holds the definitions of the tables that one schema change has dropped. It exists until
@@ -176,4 +180,78 @@ func (d *pendingDrops) resume(notes []*dropRecord) {
 		n.describeCluster(&d.store.opts)
 		d.enqueue(n)
 	}
+}
+
+// finishUnrecorded completes the drops that no dropRecord names, because the node stopped just after it had stored the
+// DROP in its metadata. The tables cannot be opened without their definitions, but their manifests name their files. It
+// runs during Open, when all other tables are open.
+func (d *pendingDrops) finishUnrecorded() {
+	o := &d.store.opts
+	all := d.store.tableDirectories.byName
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		directory := all[name]
+		if directory.users > 0 {
+			continue
+		}
+		for _, id := range slices.SortedFunc(maps.Keys(directory.manifests), compareIDs) {
+			// Unless the metadata has the drop, it may be the metadata that is out of date.
+			millis := o.Cluster.RemovedAt(id)
+			if millis == 0 {
+				continue
+			}
+			if err := d.removeUnopened(directory, id, millis); err != nil {
+				o.Log.Warn("cannot complete an interrupted table drop, keeping its SSTables", "dir", name, "error", err)
+			}
+		}
+	}
+}
+
+// removeUnopened removes the files of a table that was dropped at the given time, and keeps its SSTables in a snapshot
+// if automatic snapshots are enabled. It can be repeated after a crash.
+func (d *pendingDrops) removeUnopened(directory *tableDirectory, id schema.TableID, millis int64) error {
+	o := &d.store.opts
+	var dirs []string
+	for _, data := range o.dataDirs() {
+		if dir := data + "/" + directory.name; vfs.IsDir(o.FS, dir) {
+			dirs = append(dirs, dir)
+		}
+	}
+	isOwn, isOthers := directory.manifests[id].lists, listedIn(directory.others(id))
+	isListed := func(x sstable.Descriptor) bool { return isOwn(x) || isOthers(x) }
+	if err := sstable.RecoverListed(o.FS, isListed, dirs...); err != nil {
+		return err
+	}
+	tableName, _, _ := strings.Cut(path.Base(directory.name), "-")
+	tag := fmt.Sprintf(snapshot.DroppedTag, millis, tableName)
+	for _, dir := range dirs {
+		complete, incomplete, err := sstable.List(o.FS, dir)
+		if err != nil {
+			return err
+		}
+		for _, found := range slices.Concat(complete, incomplete) {
+			if !isOwn(found) {
+				continue
+			}
+			x := transfer.Location{Dir: dir, Descriptor: found}
+			if o.AutoSnapshot && slices.Contains(complete, found) {
+				if err := d.store.addToSnapshot(x, tag); err != nil {
+					return err
+				}
+			}
+			if err := transfer.Remove(o.FS, x); err != nil {
+				return err
+			}
+		}
+		if err := errors.Join(vfs.RemoveAll(o.FS, dir+"/"+transfer.DirName), removeTableDir(o.FS, dir)); err != nil {
+			return err
+		}
+	}
+	// The manifest goes last, because nothing else says whose SSTables these are.
+	for _, file := range o.manifestPaths(id) {
+		if err := o.removeManifestCopy(file); err != nil {
+			return err
+		}
+	}
+	delete(directory.manifests, id)
+	return nil
 }

@@ -309,6 +309,7 @@ func (s *Store) openAll() error {
 		return fmt.Errorf("store: look for unfinished drops: %w", err)
 	}
 	notes = append(notes, s.drops.openTruncated(s.tables.Load()))
+	s.drops.finishUnrecorded()
 	s.tables.Load().warnOfOrphanDirs(&s.opts)
 	lo := s.opts.CommitLog
 	lo.Refusals = s.opts.Refusals
