@@ -20,9 +20,8 @@ const (
 	shrinkPauseMin = 2 * time.Millisecond
 	// pacedFilesMax limits the file descriptors of the queue.
 	pacedFilesMax = 1024
-	// Space is short if less than 1/freeShareMin of a volume is free, and less than plentyBytes.
+	// Space is short if less than 1/freeShareMin of a volume is free.
 	freeShareMin = 10
-	plentyBytes  = 8 << 30
 )
 
 // Paced is Real, except that Remove frees the blocks of large files in the background, a few at a time. Freeing them
@@ -106,8 +105,10 @@ func spaceOf(f *os.File) (volume uint64, short bool) {
 		return 0, true
 	}
 	u := usageOf(&st)
-	return u.Volume, u.Free < min(u.Total/freeShareMin, plentyBytes)
+	return u.Volume, u.isShort()
 }
+
+func (u Usage) isShort() bool { return u.Free < u.Total/freeShareMin }
 
 // freeAll frees the files of the queue, from its first one until it is empty.
 func (p *Paced) freeAll(u *unlinked) {

@@ -123,3 +123,9 @@ func TestPacedKeepsMappedFiles(t *testing.T) {
 		t.Errorf("the mapping has changed in %d steps", steps)
 	}
 }
+
+func TestPacedHurriesOnLargeFullVolume(t *testing.T) {
+	if u := (Usage{Total: 1000 << 30, Free: 50 << 30}); !u.isShort() {
+		t.Errorf("files are freed slowly with %+v", u)
+	}
+}
