@@ -11,10 +11,12 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/test/testenv"
+	"helenus/internal/test/testlog"
 	"helenus/internal/vfs"
 	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
@@ -477,4 +479,43 @@ func TestCorruptIndexEntries(t *testing.T) {
 		t.Error("the entries were not made again")
 	}
 	must(t, h.s.Close())
+}
+
+// TestDropIndexDuringCompaction drops an index while a compaction is about to write its entries.
+func TestDropIndexDuringCompaction(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var compacting atomic.Bool
+		resume := make(chan struct{})
+		mem := vfstest.NewMem()
+		logger, log := testlog.New()
+		s, plain := openTiny(t, vfstest.NewFaulty(mem, func(op vfstest.Op) vfstest.Fault {
+			isEntries := strings.Contains(op.Name, "/indexes/") && strings.HasSuffix(op.Name, "Data.db")
+			if isEntries && compacting.CompareAndSwap(true, false) {
+				<-resume
+			}
+			return vfstest.Fault{}
+		}), func(o *Options) { o.Log = logger })
+		defer s.Close()
+		def := *plain
+		def.Indexes = testIndexes[:1]
+		must(t, s.SetSchema(schemaOf(def.Finish()), 2))
+		for key := range 2 {
+			must(t, put(t, s, plain, key, 1))
+			must(t, s.Flush(t.Context(), def.ID))
+			synctest.Wait()
+		}
+		compacting.Store(true)
+		compacted := make(chan error)
+		go func() { compacted <- s.Compact(t.Context(), def.ID) }()
+		synctest.Wait()
+		must(t, s.SetSchema(schemaOf(plain), 3))
+		synctest.Wait()
+		close(resume)
+		must(t, <-compacted)
+		synctest.Wait()
+		left, _ := mem.List(s.DataDirs(def.ID)[0] + "/indexes") // it may be gone
+		if len(left) > 0 || strings.Contains(log.String(), "cannot") {
+			t.Errorf("the entries of %v are left, and the log has %s", left, log.String())
+		}
+	})
 }

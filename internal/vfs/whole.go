@@ -73,7 +73,8 @@ func WriteFile(fsys FS, name string, data []byte) error {
 	return fsys.SyncDir(filepath.Dir(name))
 }
 
-// RemoveAll removes name and everything below it, without syncing. It is not an error if name does not exist.
+// RemoveAll removes name and everything below it, without syncing. It is not an error if name does not exist,
+// or if another goroutine removes some of the files meanwhile.
 func RemoveAll(fsys FS, name string) error {
 	info, err := fsys.Stat(name)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -84,7 +85,7 @@ func RemoveAll(fsys FS, name string) error {
 	}
 	if info.IsDir {
 		names, err := fsys.List(name)
-		if err != nil {
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 		for _, child := range names {
@@ -93,5 +94,8 @@ func RemoveAll(fsys FS, name string) error {
 			}
 		}
 	}
-	return fsys.Remove(name)
+	if err := fsys.Remove(name); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
 }

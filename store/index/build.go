@@ -93,9 +93,11 @@ func (t *Set) indexFiles(ctx context.Context, files []*sstable.Table, all []*Ind
 // BuildFor builds the entries of a compaction's outputs before they become visible, on up to workers goroutines. An
 // error is only logged: Open then finds the entries missing and requests a Build.
 func (t *Set) BuildFor(ctx context.Context, files []*sstable.Table, workers int) {
+	all, release := t.useIndexes()
+	defer release()
 	var todo []missingEntries
 	for _, f := range files {
-		for _, x := range t.All() {
+		for _, x := range all {
 			todo = append(todo, missingEntries{f, x})
 		}
 	}

@@ -200,7 +200,7 @@ func (t *Set) removeEntrySets(dir string, gone func(sstable.Descriptor) bool) er
 	}
 	for _, name := range names {
 		if d, _, ok := sstable.ParseFile(name); ok && gone(d) {
-			err = errors.Join(err, t.storage.opts.FS.Remove(dir+"/"+name))
+			err = errors.Join(err, vfs.RemoveAll(t.storage.opts.FS, dir+"/"+name)) // DROP INDEX may remove it too
 		}
 	}
 	return err
@@ -255,7 +255,8 @@ func (t *Set) removeSorting(dir string) error {
 	return err
 }
 
-// removeDroppedIndexes closes and removes the entries of indexes that were dropped.
+// removeDroppedIndexes closes and removes the entries of indexes that were dropped. It leaves the files of those that a
+// compaction is still writing; see useIndexes.
 func (t *Set) removeDroppedIndexes() {
 	had := t.ownNames()
 	all := t.All()
@@ -266,13 +267,40 @@ func (t *Set) removeDroppedIndexes() {
 	for _, dir := range t.dirs {
 		names, _ := t.storage.opts.FS.List(dir + "/" + DirName)
 		for _, name := range names {
-			if isGone(name) {
+			if isGone(name) && !t.isInUse(name) {
 				if err := vfs.RemoveAll(t.storage.opts.FS, dir+"/"+DirName+"/"+name); err != nil {
 					t.storage.opts.Log.Warn("cannot remove the entries of a dropped index", "index", name, "error", err)
 				}
 			}
 		}
 	}
+}
+
+// useIndexes returns the current indexes, and keeps their directories until release is called. If one of them has been
+// dropped by then, release requests the Build that removes it.
+func (t *Set) useIndexes() (all []*Index, release func()) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	all = t.All()
+	for _, x := range all {
+		t.users[x.Name]++
+	}
+	return all, func() {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		for _, used := range all {
+			t.users[used.Name]--
+			if !slices.ContainsFunc(t.All(), func(x *Index) bool { return x.Name == used.Name }) {
+				t.storage.Wake()
+			}
+		}
+	}
+}
+
+func (t *Set) isInUse(name string) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.users[name] > 0
 }
 
 // ownNames returns Set.names, sorted.

@@ -83,6 +83,7 @@ type Set struct {
 	// names has the Index.Name of each index that the table has had since it was opened. Any other directory of entries
 	// may belong to another generation of the table.
 	names map[string]bool
+	users map[string]int // by Index.Name; see useIndexes
 	// entries holds the open SSTables of index entries. The outer key is the table's SSTable whose rows were indexed,
 	// and the inner key is Index.Name.
 	entries map[*sstable.Table]map[string]*sstable.Table
@@ -90,7 +91,7 @@ type Set struct {
 
 // NewSet returns the indexes of a table that is stored in dirs. newTxnID returns unique ids for SSTable transactions.
 func (s *Storage) NewSet(def *schema.Table, dirs []string, newTxnID func() [16]byte) *Set {
-	t := &Set{storage: s, dirs: dirs, newTxnID: newTxnID, names: map[string]bool{}}
+	t := &Set{storage: s, dirs: dirs, newTxnID: newTxnID, names: map[string]bool{}, users: map[string]int{}}
 	t.SetDefinition(def)
 	return t
 }
