@@ -136,12 +136,16 @@ func (l *Log) reconcile(m mirror) error {
 		switch {
 		case errA == nil && errB == nil && a != nil && b != nil && bytes.Equal(a, b):
 		case a != nil && validBytes(name, a) >= validBytes(name, b):
-			if (b != nil && !bytes.HasPrefix(a, b)) || (len(b) == 0 && b != nil) {
-				l.cfg.Log.Warn("rewrote the missing or corrupt second copy of a metadata file", "file", m.second(path))
+			if isCorrupt(name, b) {
+				l.cfg.Log.Warn("rewrote the corrupt second copy of a metadata file", "file", m.second(path))
 			}
 			err = vfs.WriteFile(m.FS, m.second(path), a)
 		default:
-			l.cfg.Log.Warn("restored a corrupt metadata file from its second copy", "file", path)
+			if isCorrupt(name, a) {
+				l.cfg.Log.Warn("restored a corrupt metadata file from its second copy", "file", path)
+			} else {
+				l.cfg.Log.Info("restored a metadata file from its second copy", "file", path)
+			}
 			err = vfs.WriteFile(m.FS, path, b)
 		}
 		if err != nil {
@@ -149,6 +153,23 @@ func (l *Log) reconcile(m mirror) error {
 		}
 	}
 	return nil
+}
+
+// isCorrupt reports whether a copy of a file has damage that no power failure explains. After a power failure, a copy
+// may be missing, be another version than the other copy, or end in a torn frame.
+func isCorrupt(name string, b []byte) bool {
+	if b == nil {
+		return false
+	}
+	valid := validBytes(name, b)
+	if valid == 0 { // headers and envelopes are written atomically
+		return true
+	}
+	if valid == len(b) {
+		return false
+	}
+	_, size, _ := parseFrame(b[valid:])
+	return !isTorn(b, valid, size)
 }
 
 // readIfThere returns a file's contents, or nil if it does not exist. An unreadable file yields an empty, non-nil slice

@@ -2,6 +2,7 @@ package metalog
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
@@ -10,6 +11,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"helenus/internal/meta"
+	"helenus/internal/test/testlog"
 	"helenus/internal/vfs"
 	"helenus/internal/vfs/vfstest"
 )
@@ -85,6 +87,34 @@ func TestSecondCopy(t *testing.T) {
 	}
 	if damaged < 24 {
 		t.Errorf("only %d corruptions were tested", damaged)
+	}
+}
+
+// TestPowerFailureIsNotCorruption cuts the power at every step of some changes and of a snapshot.
+func TestPowerFailureIsNotCorruption(t *testing.T) {
+	mem, r := vfstest.NewMem(), rand.New(rand.NewPCG(1, 1))
+	var images []*vfstest.Mem
+	l := mustOpen(t, vfstest.NewTraced(mem, nil, func(op vfstest.Op) {
+		if op.Mutates() {
+			images = append(images, mem.Crash(r))
+		}
+	}), testConfig(1))
+	for i := range 20 {
+		mustCommit(t, l, meta.CreateRole{Name: fmt.Sprint(strings.Repeat("r", 200), i)})
+	}
+	if err := l.Close(); err != nil {
+		t.Fatal(err)
+	}
+	for i, image := range images {
+		logger, log := testlog.New()
+		cfg := testConfig(1)
+		cfg.Log = logger
+		if err := mustOpen(t, image, cfg).Close(); err != nil {
+			t.Fatal(err)
+		}
+		if strings.Contains(log.String(), "corrupt") {
+			t.Fatalf("crash %d: %s", i, log.String())
+		}
 	}
 }
 
