@@ -104,6 +104,7 @@ func rules() []rule {
 		{name: "disk-space", check: eachNode(diskSpace)},
 		{name: "disk-growth", check: eachNode(diskGrowth)},
 		{name: "filesystem", check: eachNode(fileSystem), production: true},
+		{name: "root-reserve", check: eachNode(rootReserve), production: true},
 		{name: "limits", check: eachNode(limits)},
 		{name: "memory", check: eachNode(memory)},
 		{name: "swap", check: eachNode(swap), production: true},

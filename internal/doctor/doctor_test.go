@@ -225,6 +225,14 @@ func TestRules(t *testing.T) {
 			"critical filesystem [10.0.0.2]", "reboot"},
 		{func(_ *Cluster, n *Node) { n.Host.Volumes[0].FileSystem = "fuse.s3fs" },
 			"warning filesystem [10.0.0.2]", "/data is on fuse.s3fs"},
+		{func(_ *Cluster, n *Node) {
+			n.Host.Volumes[0].FileSystem = "ext4"
+			n.Host.Volumes[0].RootReservedBytes = 50 * gib
+		}, "warning root-reserve [10.0.0.2]", "tune2fs -m 0"},
+		{func(_ *Cluster, n *Node) {
+			n.Host.Volumes[0].FileSystem = "ext4"
+			n.Host.Volumes[0].RootReservedBytes = 16 << 20 // as after tune2fs -m 0
+		}, "", ""},
 		{func(_ *Cluster, n *Node) { n.Host.System.OpenFilesMax = 4096 },
 			"warning limits [10.0.0.2]", "only 4096 files"},
 		{func(_ *Cluster, n *Node) { n.Host.System.OpenFiles = 900_000 },

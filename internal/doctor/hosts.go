@@ -21,6 +21,8 @@ const (
 	openFilesMin                         = 65536
 	swappedBytesMax                      = 64 << 20
 	skewCritical                         = 10 * time.Second
+	// rootReservedBytesMax is half of a node's usual disk reserve. ext4 always keeps up to 16 MiB for itself.
+	rootReservedBytesMax = 32 << 20
 	// compactionsMax is also the backlog at which a node postpones automatic repairs.
 	compactionsMax      = 32
 	traceProbabilityMax = 0.01
@@ -242,6 +244,22 @@ func fileSystem(n *Node) (out []report.Finding) {
 			continue
 		}
 		out = append(out, f)
+	}
+	return out
+}
+
+func rootReserve(n *Node) (out []report.Finding) {
+	for _, v := range n.Host.Volumes {
+		if !strings.HasPrefix(v.FileSystem, "ext") || v.RootReservedBytes <= rootReservedBytesMax {
+			continue
+		}
+		out = append(out, report.Finding{
+			Severity: report.Warning,
+			Problem:  fmt.Sprintf("The volume of %s reserves space for root.", v.Directory),
+			Why: "If a root process fills the volume, the node cannot use its own disk reserve. It then cannot " +
+				"start or change the schema until space is freed.",
+			Fix: fmt.Sprintf("On the node: tune2fs -m 0 $(findmnt -no SOURCE -T %s)", v.Directory),
+		})
 	}
 	return out
 }

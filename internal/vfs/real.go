@@ -198,7 +198,8 @@ func (Real) DiskUsage(dir string) (Usage, error) {
 func usageOf(st *unix.Statfs_t) Usage {
 	block := uint64(st.Bsize)
 	volume := uint64(uint32(st.Fsid.Val[0]))<<32 | uint64(uint32(st.Fsid.Val[1]))
-	return Usage{Total: st.Blocks * block, Free: st.Bavail * block, Volume: volume}
+	reserved := st.Bfree - min(st.Bavail, st.Bfree)
+	return Usage{Total: st.Blocks * block, Free: st.Bavail * block, Reserved: reserved * block, Volume: volume}
 }
 
 type realFile struct {

@@ -127,6 +127,8 @@ func (p Place) Same(o Place) bool {
 type Usage struct {
 	Total uint64
 	Free  uint64 // available to this process, excluding reserved blocks
+	// Reserved is the free space that only root may use.
+	Reserved uint64
 	// Volume identifies the volume on this machine.
 	Volume uint64
 }

@@ -158,7 +158,7 @@ func (a *Admin) volumes() (out []report.Volume) {
 			seen = append(seen, u.Volume)
 			// Some file systems report unlimited space, which would overflow.
 			out = append(out, report.Volume{Directory: dir, TotalBytes: int64(min(u.Total, 1<<56)),
-				FreeBytes: int64(min(u.Free, 1<<56))})
+				FreeBytes: int64(min(u.Free, 1<<56)), RootReservedBytes: int64(min(u.Reserved, 1<<56))})
 		}
 	}
 	return out

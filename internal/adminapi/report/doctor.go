@@ -97,6 +97,8 @@ type Volume struct {
 	FileSystem string `json:"file_system,omitempty"` // such as xfs; empty if unknown
 	TotalBytes int64  `json:"total_bytes"`
 	FreeBytes  int64  `json:"free_bytes"`
+	// RootReservedBytes is the free space that only root may use.
+	RootReservedBytes int64 `json:"root_reserved_bytes,omitempty"`
 	// GrowthBytesPerDay is how fast the volume fills. It is null until the node has run for some hours.
 	GrowthBytesPerDay *int64 `json:"growth_bytes_per_day"`
 	Error             string `json:"error,omitempty"` // why the sizes are unknown
