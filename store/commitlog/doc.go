@@ -101,6 +101,9 @@ type Options struct {
 	// first segment, as proof that it has existed. A log whose directory has been emptied is then reported as lost,
 	// instead of being mistaken for a new one. See also Log.Witness.
 	Witness string
+	// AcceptRollback makes Replay report a Corruption instead of failing if the log lacks whole segments that the
+	// witness names.
+	AcceptRollback bool
 
 	// OnCorruption, if set, is called by Replay with its stats if it has found new Corruptions, before it notes them as
 	// reported. No later Replay finds them again, so this is the caller's chance to record them. An error stops Replay.

@@ -85,11 +85,12 @@ func (l *Log) checkReached(ends []uint32, stats *ReplayStats) error {
 	isReported := func(d Corruption) bool { return d.Segment == newest.id && d.To >= end.Offset && d.LosesWrites() }
 	switch {
 	case reached.Compare(end) < 0:
-	case reached.Segment > newest.id && l.catalog.exists && l.catalog.bad == 0:
+	case reached.Segment > newest.id && l.catalog.exists && l.catalog.bad == 0 && !l.opts.AcceptRollback:
 		// The markers are gone too, so replay would bring back rows that have since been truncated or purged.
 		return &CorruptError{Segment: reached.Segment, Offset: reached.Offset, File: l.dir, Reason: fmt.Sprintf(
 			"the log ends in segment %d, so its directory is older than the data directories. Mount the current "+
-				"one. If that is lost, empty the directory and start the node again", newest.id)}
+				"one. If all nodes were restored from snapshots, see accept_stale_data in docs/operations/recovery.md. "+
+				"Otherwise, if the current one is lost, empty the directory and start the node again", newest.id)}
 	case !slices.ContainsFunc(stats.Corruptions, isReported):
 		stats.Corruptions = append(stats.Corruptions, Corruption{Segment: newest.id, From: end.Offset,
 			To: newest.segmentSize, Reason: fmt.Sprintf("the log ends before %s, which was durable", reached)})

@@ -110,6 +110,14 @@ func TestRolledBackLog(t *testing.T) {
 	if _, _, _, err := replay(m, witnessed()); !strings.Contains(fmt.Sprint(err), "empty the directory") {
 		t.Fatalf("the replay of a log without its later segments returns %v", err)
 	}
+	accepted, accepting := m.Kill(), witnessed()
+	accepting.AcceptRollback = true
+	restored, records, stats, err := replay(accepted, accepting)
+	must(t, err)
+	must(t, restored.Close())
+	if len(records) != 1 || len(stats.Corruptions) != 1 || certainLosses(t, accepted) != 0 {
+		t.Errorf("with AcceptRollback: the records %v, and the losses %v", records, stats.Corruptions)
+	}
 	uncataloged := m.Kill()
 	must(t, uncataloged.Remove(dir+"/commitlog-catalog"))
 	if first, second := certainLosses(t, uncataloged), certainLosses(t, uncataloged); first != 1 || second != 0 {
