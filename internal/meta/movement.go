@@ -398,17 +398,22 @@ func (s *State) checkEnoughNodes(after *ring.Topology) error {
 // checkReplicasRemain returns an error if a keyspace would have no replicas after the movement.
 func (s *State) checkReplicasRemain(before, after *ring.Topology) error {
 	for _, ks := range s.Schema.Sorted() {
-		if ddl.IsLocal(ks) || len(ks.Tables) == 0 || IsSystemKeyspace(ks.Name) {
-			continue
-		}
-		if ring.HasReplicas(strategyOf(s.replicationBefore(ks)), before) &&
-			!ring.HasReplicas(strategyOf(s.replicationOf(ks)), after) {
+		if s.losesAllReplicas(ks, s.replicationOf(ks), before, after) {
 			return helenus.Invalid("no node would hold keyspace %s any more: alter its replication to datacenters "+
 				"whose nodes own tokens and stay. If its datacenter is lost, follow that with ctl datacenter remove "+
 				"--lose-writes", ks.Name)
 		}
 	}
 	return nil
+}
+
+// losesAllReplicas reports whether a user's tables have replicas in the ring before, and would have none in the ring
+// after with the given replication.
+func (s *State) losesAllReplicas(ks *schema.Keyspace, to schema.Replication, before, after *ring.Topology) bool {
+	if ddl.IsLocal(ks) || len(ks.Tables) == 0 || IsSystemKeyspace(ks.Name) {
+		return false
+	}
+	return ring.HasReplicas(strategyOf(s.replicationBefore(ks)), before) && !ring.HasReplicas(strategyOf(to), after)
 }
 
 // countTokenOwners returns how many nodes own tokens.

@@ -106,6 +106,21 @@ func (s *State) replicationAltered(old *State, keyspace string) {
 	}
 }
 
+// checkKeepsReplicas rejects an ALTER KEYSPACE that gives a keyspace of s a replication whose movement could never
+// begin. altered is the keyspace after the statement, or nil if it does not exist.
+func (s *State) checkKeepsReplicas(altered *schema.Keyspace) error {
+	if altered == nil {
+		return nil
+	}
+	ks := s.Schema.Keyspaces[altered.Name]
+	before, after := s.rings()
+	if ks.Replication.Key() == altered.Replication.Key() || !s.losesAllReplicas(ks, altered.Replication, before, after) {
+		return nil
+	}
+	return helenus.Invalid("no node would hold keyspace %s any more: give it at least one replica in a datacenter "+
+		"whose nodes own tokens, or drop it", ks.Name)
+}
+
 // dataMustMove reports whether a movement is needed to change a keyspace from its old replication, the argument by, to
 // ks.Replication. While another movement is in progress the final ring is not known, so every keyspace with tables is
 // assumed to need one.

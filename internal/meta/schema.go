@@ -113,6 +113,11 @@ func CheckProposal(s *State, c Change) error {
 			if err := checkExpandedSizes(s.Schema, next); err != nil { // first, because checkStorable expands types
 				return err
 			}
+			if alter, ok := c.(ddl.AlterKeyspace); ok {
+				if err := s.checkKeepsReplicas(next.Keyspaces[alter.Name]); err != nil {
+					return err
+				}
+			}
 			return cmp.Or(checkStorable(s.Schema, next), ddl.CheckProposal(c, s.Schema, next))
 		}
 	}
