@@ -119,7 +119,7 @@ func (m *Mover) admit(ctx context.Context, s *meta.State) {
 	if len(joining) == 0 || time.Since(c.settled) < settleTime {
 		return
 	}
-	begin, err := m.admissible(ctx, s, joining)
+	begin, err := admissible(joining, func(ids ...helenus.HostID) error { return m.mayJoin(ctx, s, ids...) })
 	if len(begin) > 0 {
 		_, err = m.opts.Metadata.Commit(ctx, meta.BeginMovement{Joining: begin})
 	}
@@ -132,17 +132,15 @@ func (m *Mover) admit(ctx context.Context, s *meta.State) {
 	}
 }
 
-// admissible returns the joining nodes whose movement can begin now: all of them, or else the first that can join
-// alone. The error says why the others cannot.
-func (m *Mover) admissible(
-	ctx context.Context, s *meta.State, joining []helenus.HostID,
-) (begin []helenus.HostID, err error) {
-	if err = m.mayJoin(ctx, s, joining...); err == nil {
-		return joining, nil
+// admissible returns the candidates whose movement can begin now, according to check: all of them, or else the first
+// that can move alone. The error says why they cannot all move.
+func admissible[T any](candidates []T, check func(...T) error) (begin []T, err error) {
+	if err = check(candidates...); err == nil {
+		return candidates, nil
 	}
-	for _, id := range joining {
-		if len(joining) > 1 && m.mayJoin(ctx, s, id) == nil {
-			return []helenus.HostID{id}, err
+	for _, one := range candidates {
+		if len(candidates) > 1 && check(one) == nil {
+			return []T{one}, err
 		}
 	}
 	return nil, err
@@ -201,14 +199,24 @@ func (m *Mover) JoinsBlocked(ctx context.Context, s *meta.State) error {
 	return m.mayJoin(ctx, s, joining...)
 }
 
-// beginReplication begins the movement for keyspaces whose replication was altered.
+// beginReplication begins the movement for the altered keyspaces that can move.
 func (m *Mover) beginReplication(ctx context.Context, s *meta.State) {
 	if len(s.Altered) == 0 || s != m.opts.Metadata.State() {
 		return // nothing to do, or admit has just begun a movement
 	}
-	err := m.Blocked(ctx, s)
-	if err == nil {
-		_, err = m.opts.Metadata.Commit(ctx, meta.BeginReplication{})
+	var altered []string
+	for _, k := range s.Altered {
+		altered = append(altered, k.Keyspace)
+	}
+	begin, err := admissible(altered, func(keyspaces ...string) error {
+		begun, err := m.possible(s, meta.BeginReplication{Keyspaces: keyspaces})
+		if err != nil {
+			return err
+		}
+		return m.space.CheckSpace(ctx, begun)
+	})
+	if len(begin) > 0 {
+		_, err = m.opts.Metadata.Commit(ctx, meta.BeginReplication{Keyspaces: begin})
 	} else {
 		// Pause before the next attempt, because the check queries other nodes.
 		defer pause.For(ctx, retryAfter)

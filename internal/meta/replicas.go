@@ -12,8 +12,7 @@ import (
 
 // ChangeReplicas alters the replication of keyspaces and removes members in a single movement. This lets a datacenter
 // be added or removed atomically: there is no second step that a crashed node could fail to run, and an abort rolls
-// everything back. The movement also includes the keyspaces in State.Altered, whose earlier ALTER KEYSPACE is still
-// waiting for one.
+// everything back. Other keyspaces in State.Altered keep waiting, because their change may be unable to begin.
 //
 // The change has no effect if everything that it requests is already done or in progress.
 type ChangeReplicas struct {
@@ -46,13 +45,14 @@ func (c ChangeReplicas) apply(s *State) (_ *State, err error) {
 	if err := s.checkNoMovement(); err != nil {
 		return nil, err
 	}
-	before := n.Altered
+	begun := n.clone()
+	before := begun.takeAltered(func(name string) bool {
+		return slices.ContainsFunc(c.Keyspaces, func(k ReplicationChange) bool { return k.Keyspace == name })
+	})
 	if len(before)+len(c.Leaving) == 0 {
 		return n, nil
 	}
-	n = n.clone()
-	n.Altered = nil
-	return BeginMovement{Leaving: c.Leaving, Lost: c.Lost}.start(s, n, before, c.Leaving)
+	return BeginMovement{Leaving: c.Leaving, Lost: c.Lost}.start(s, begun, before, c.Leaving)
 }
 
 // apply is ALTER KEYSPACE, except that it records the old replication even if no data has to move, so that an abort can

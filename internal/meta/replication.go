@@ -15,23 +15,40 @@ import (
 // in a movement. Until that movement begins, reads and writes keep using the old replication, which is stored in
 // State.Altered.
 
-// BeginReplication starts the movement that copies the data of all altered keyspaces to
-// their new replicas.
-type BeginReplication struct{}
+// BeginReplication starts the movement that copies the data of altered keyspaces to their new replicas.
+type BeginReplication struct {
+	// Keyspaces selects among the keyspaces that are waiting; the others keep waiting. If it is empty, all move.
+	Keyspaces []string `cbor:",omitzero"`
+}
 
 // Kind implements Change.
 func (BeginReplication) Kind() string { return "begin_replication" }
 
-func (BeginReplication) apply(s *State) (*State, error) {
+func (c BeginReplication) apply(s *State) (*State, error) {
 	if err := s.checkNoMovement(); err != nil {
 		return nil, err
 	}
-	if len(s.Altered) == 0 {
+	n := s.clone()
+	before := n.takeAltered(func(name string) bool { return len(c.Keyspaces) == 0 || slices.Contains(c.Keyspaces, name) })
+	if len(before) == 0 {
 		return nil, fmt.Errorf("meta: no keyspace has a pending replication change")
 	}
-	n := s.clone()
-	n.Altered = nil
-	return n.startMovement(s, &Movement{Phase: Copying, Before: s.Altered}, nil, true)
+	return n.startMovement(s, &Movement{Phase: Copying, Before: before}, nil, true)
+}
+
+// takeAltered removes the selected keyspaces from s.Altered, and returns their entries. It modifies s, which must be
+// unpublished.
+func (s *State) takeAltered(selects func(keyspace string) bool) (taken []KeyspaceReplication) {
+	var rest []KeyspaceReplication
+	for _, k := range s.Altered {
+		if selects(k.Keyspace) {
+			taken = append(taken, k)
+		} else {
+			rest = append(rest, k)
+		}
+	}
+	s.Altered = rest
+	return taken
 }
 
 // replicationOf returns the replication that determines a keyspace's replicas. During a movement, it returns the

@@ -334,6 +334,10 @@ func (p *replicationPlan) withdraw(s *meta.State, ks *schema.Keyspace, datacente
 			return report.Errorf(report.Conflict, "keyspace %s has %d replicas, but the node count would drop to %d: "+
 				"lower its replication factor (ctl replication)", ks.Name, factor, stay)
 		}
+		if s.PlacedBy(ks).Options[datacenter] != "" { // its ALTER KEYSPACE is waiting, and must move with the nodes
+			p.change.Keyspaces = append(p.change.Keyspaces,
+				meta.ReplicationChange{Keyspace: ks.Name, From: ks.Replication, To: ks.Replication})
+		}
 		return nil
 	}
 	if options[datacenter] == "" && s.PlacedBy(ks).Options[datacenter] == "" {

@@ -40,10 +40,10 @@ func (a *Admin) CheckSpace(ctx context.Context, begun *meta.State) error {
 // in progress it accepts the change, and the leader checks the space before it moves the keyspace.
 func (a *Admin) CheckSpaceForReplicas(ctx context.Context, s *meta.State, c ddl.AlterKeyspace) error {
 	next, err := meta.Apply(s, c)
-	if err != nil || len(next.Altered) == 0 {
+	if err != nil || !next.ReplicationPending(c.Name) {
 		return nil //nolint:nilerr // the leader rejects an invalid change with its own error
 	}
-	begun, err := meta.Apply(next, meta.BeginReplication{})
+	begun, err := meta.Apply(next, meta.BeginReplication{Keyspaces: []string{c.Name}})
 	if err != nil {
 		return nil //nolint:nilerr // another movement is in progress
 	}
