@@ -146,6 +146,7 @@ func New(r *platform.Resources, c *cluster.Cluster, s Subsystems) (*Admin, error
 	})
 	repairs := manual.New(manual.Options{
 		Members:  c.Members,
+		Mover:    s.Mover,
 		Repairs:  s.Repairs,
 		Store:    s.Store,
 		Jobs:     s.Jobs,

@@ -136,8 +136,8 @@ func missingIn(s *meta.State, gaps []Gap) (out []helenus.HostID) {
 	return out
 }
 
-// errGaps returns the error that rejects a change because of gaps. remedy is the command with which the operator can
-// accept the loss.
+// errGaps returns the error that rejects a change because of gaps. remedy says how the operator can accept the
+// loss.
 func errGaps(s *meta.State, gaps []Gap, remedy string) error {
 	g := gaps[0]
 	more := ""
@@ -146,16 +146,19 @@ func errGaps(s *meta.State, gaps []Gap, remedy string) error {
 	}
 	if !slices.ContainsFunc(gaps, func(g Gap) bool { return !g.Donors }) {
 		return helenus.Invalid("writes at ONE or ANY to keyspace %s could be lost: nodes that give up range "+
-			"(%s,%s]%s must stream it first, but are down (%s). Start these nodes, replace or remove them first, or "+
-			"accept the loss (%s --lose-writes; ctl assassinate for several nodes)",
+			"(%s,%s]%s must stream it first, but are down (%s). Start these nodes, replace or remove them first, or %s",
 			g.Keyspace, s.Partitioner.Format(g.Range.Left), s.Partitioner.Format(g.Range.Right), more,
 			addressList(s, missingIn(s, gaps)), remedy)
 	}
 	return helenus.Invalid("data of keyspace %s would be lost: too few replicas of range (%s,%s]%s are alive "+
-		"(down: %s). Start these nodes, or remove them and accept the loss (%s --lose-writes; ctl assassinate for "+
-		"several nodes)",
+		"(down: %s). Start these nodes, or %s",
 		g.Keyspace, s.Partitioner.Format(g.Range.Left), s.Partitioner.Format(g.Range.Right), more,
 		addressList(s, missingIn(s, gaps)), remedy)
+}
+
+// removeWith returns the remedy for errGaps that removes the dead nodes with a command.
+func removeWith(command string) string {
+	return "remove them and accept the loss (" + command + " --lose-writes; ctl assassinate for several nodes)"
 }
 
 func addressList(s *meta.State, ids []helenus.HostID) string {

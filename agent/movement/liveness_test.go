@@ -160,16 +160,63 @@ func (l liveness) assassinate(w world) (_ world, ok bool) {
 			hosts = append(hosts, host(n))
 		}
 	}
-	removal := Removal{Change: RemoveNodes(hosts, true), Hosts: hosts, LoseWrites: true}
-	p, err := w.mover().planRemoval(w.state, removal, allNodes)
+	next, ok, err := l.force(w, Removal{Change: RemoveNodes(hosts, true), Hosts: hosts, LoseWrites: true})
 	if err != nil {
 		l.fail(w, "assassinate is refused: %v", err)
 	}
-	if p.step == nil {
-		return w, false
+	return next, ok
+}
+
+// force takes the next step of a forced command. It reports false if the command waits, is done or is refused.
+func (l liveness) force(w world, r Removal) (_ world, ok bool, _ error) {
+	p, err := w.mover().planRemoval(w.state, r, allNodes)
+	if err != nil || p.step == nil {
+		return w, false, err
 	}
 	w.effect.names = slices.ContainsFunc(p.AtRisk, Gap.hasKey)
-	return l.commit(w.salvaged(p.salvages), p.step), true
+	return l.commit(w.salvaged(p.salvages), p.step), true, nil
+}
+
+// withdrawal is ctl replication --lose-writes, for the scene's change of replication.
+func (l liveness) withdrawal() (_ Removal, ok bool) {
+	c, ok := l.scene.moves[0][0].(meta.ChangeReplicas)
+	if !ok || len(c.Leaving) > 0 {
+		return Removal{}, false
+	}
+	return ForceReplication("ks", c.Keyspaces[0].To), true
+}
+
+// checkWithdrawal checks that ctl replication --lose-writes takes the second datacenter out of the keyspace in any
+// phase, without removing a member, unless a node of the first datacenter is lost too.
+func (l liveness) checkWithdrawal(w world) {
+	r, ok := l.withdrawal()
+	if !ok || w.lost&l.scene.local() != 0 {
+		return
+	}
+	members := len(w.state.AfterMovement().Nodes)
+	for range 100 {
+		next, ok, err := l.force(w, r)
+		if err != nil {
+			l.fail(w, "ctl replication --lose-writes is refused: %v", err)
+		}
+		if !ok {
+			steps := l.automatic(w)
+			if len(steps) == 0 {
+				break
+			}
+			next = steps[0]
+		}
+		w = next
+	}
+	replicas := setOf(w.state.Placement("ks").Replicas(theKey)...)
+	if w.state.Movement != nil || replicas&^l.scene.local() != 0 || len(w.state.Nodes) < members {
+		l.fail(
+			w,
+			"ctl replication --lose-writes ends with the replicas %05b and %d members",
+			replicas,
+			len(w.state.Nodes),
+		)
+	}
 }
 
 func (w world) salvaged(list []salvage) world {
@@ -186,6 +233,11 @@ func (l liveness) disturbances(w world) (out []world) {
 	s := w.state
 	if !w.started {
 		out = append(out, l.start(w)...)
+	}
+	if r, ok := l.withdrawal(); ok {
+		if next, ok, _ := l.force(w, r); ok { // checkWithdrawal says when it may be refused
+			out = append(out, next)
+		}
 	}
 	if s.Movement != nil && mayAbort(s, w.mover().opts.Members.Alive) == nil {
 		salvaged := w.salvaged(salvages(s, true, (^w.lost).hasHost))
@@ -365,7 +417,18 @@ func TestLiveness(t *testing.T) {
 	remove.Keyspaces[0].From.Class, remove.Keyspaces[0].To.Class = ring.NetworkName, ring.NetworkName
 	remove.Keyspaces[0].From.Options = map[string]string{"datacenter1": "3", "datacenter2": "2"}
 	remove.Keyspaces[0].To.Options = map[string]string{"datacenter1": "3"}
+	withdraw := func(local, remote string) [][]meta.Change {
+		c := remove.Keyspaces[0]
+		c.From.Options = map[string]string{"datacenter1": local, "datacenter2": remote}
+		c.To.Options = map[string]string{"datacenter1": local}
+		return [][]meta.Change{{meta.ChangeReplicas{Keyspaces: []meta.ReplicationChange{c}}}}
+	}
 	for _, sc := range []*scene{
+		{name: "a keyspace leaves a datacenter", nodes: 2, factor: 2, remote: 2, moves: withdraw("2", "2"),
+			long: true},
+		{name: "a keyspace leaves its larger datacenter", nodes: 1, factor: 1, remote: 2, moves: withdraw("1", "2")},
+		{name: "a keyspace leaves its smaller datacenter", nodes: 3, factor: 3, remote: 2, moves: withdraw("3", "2"),
+			long: true},
 		{name: "join", nodes: 3, factor: 3, moves: joins(3, helenus.HostID{})},
 		{name: "move, one replica", nodes: 3, factor: 1,
 			moves: [][]meta.Change{{meta.BeginMovement{Moving: []meta.Relocation{moves(2, 60)}}}}},
@@ -389,6 +452,7 @@ func TestLiveness(t *testing.T) {
 			worlds := l.explore(world{state: h.apply(meta.New(nil), sc.founding()...)})
 			for _, v := range worlds {
 				l.checkRecovery(v)
+				l.checkWithdrawal(v.world)
 			}
 			t.Logf("%d worlds, %d states", len(worlds), l.checkWrites(worlds[0]))
 		})

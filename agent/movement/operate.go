@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"helenus"
@@ -182,18 +183,6 @@ func (m *Mover) ReadyToReplicate(ctx context.Context, c meta.ChangeReplicas) (*m
 	return m.ready(ctx, func(s *meta.State) (*meta.State, error) { return m.possible(s, c) })
 }
 
-// Blocked returns why the data of altered keyspaces cannot begin to move, or nil if it can or there are none.
-func (m *Mover) Blocked(ctx context.Context, s *meta.State) error {
-	if len(s.Altered) == 0 {
-		return nil
-	}
-	next, err := m.possible(s, meta.BeginReplication{})
-	if err != nil {
-		return err
-	}
-	return m.space.CheckSpace(ctx, next)
-}
-
 // possible applies a change to s without committing it, and returns the resulting State. It rejects a change whose
 // movement could not finish with the nodes that are up now.
 func (m *Mover) possible(s *meta.State, c meta.Change) (*meta.State, error) {
@@ -203,7 +192,7 @@ func (m *Mover) possible(s *meta.State, c meta.Change) (*meta.State, error) {
 	}
 	alive := func(id helenus.HostID) bool { return m.opts.Members.Alive(id) || isPreviewHost(id) }
 	if open := openGaps(next, alive, alive); len(open) > 0 {
-		return nil, errGaps(next, open, removal(c))
+		return nil, errGaps(next, open, acceptingLoss(next, c, open[0]))
 	}
 	return next, nil
 }
@@ -231,22 +220,37 @@ func deadReceivers(s *meta.State, alive nodeSet) []helenus.HostID {
 	return s.EssentialReceivers(slices.DeleteFunc(slices.Clone(s.Movement.Waits), alive))
 }
 
-// removal returns the command that removes the dead nodes that block a change.
-func removal(c meta.Change) string {
+// acceptingLoss returns the remedy for a gap that blocks the change c, if its missing nodes cannot be started. begun is
+// the State after c.
+func acceptingLoss(begun *meta.State, c meta.Change, g Gap) string {
 	if c, ok := c.(meta.ChangeReplicas); ok && len(c.Leaving) > 0 {
-		return "ctl datacenter remove"
+		return removeWith("ctl datacenter remove")
 	}
-	return "ctl removenode"
+	if command := replicationCommand(
+		begun.Schema.Keyspaces[g.Keyspace],
+	); command != "" &&
+		len(begun.Movement.Nodes) == 0 {
+		return "go on without them and accept the loss (" + command + " --lose-writes)"
+	}
+	return removeWith("ctl removenode")
 }
 
 // Abort aborts the current movement and returns once that is committed. The movement may end later, and no other can
 // begin until then. If an old replica is down, the new replicas of its ranges first stream them back (rule 13).
 func (m *Mover) Abort(ctx context.Context) error {
 	s := m.opts.Metadata.State()
-	if s.Movement == nil {
+	switch {
+	case s.Movement != nil:
+		return m.abort(ctx, s)
+	case len(s.Altered) == 0:
 		return helenus.Invalid("no data is being moved")
 	}
-	return m.abort(ctx, s)
+	var statements []string
+	for _, k := range s.Altered {
+		statements = append(statements, s.RevertStatement(k.Keyspace))
+	}
+	return helenus.Invalid("no data is being moved, but a change of replication is waiting and has not begun (ctl "+
+		"movement). To take it back: %s", strings.Join(statements, "; "))
 }
 
 // abort aborts the movement in s. It starts over if the movement advances meanwhile.

@@ -43,7 +43,7 @@ const (
 // the keyspaces that these changes have just streamed to this node. If the replicas change during the rebuild, it
 // starts over, because data in flight could come from a node that is no longer a replica and resurrect deleted rows.
 func (m *Mover) Rebuild(ctx context.Context, r Rebuild) error {
-	streamed, err := m.settle(ctx)
+	streamed, err := m.settle(ctx, r.Keyspace)
 	if err == nil {
 		err = m.missed(r, streamed)
 	}
@@ -140,16 +140,15 @@ func (m *Mover) holds(s *meta.State, r schema.Replication) bool {
 	return err == nil && len(Owned(ring.NewPlacement(strategy, s.Topology), m.opts.Self)) > 0
 }
 
-// settle waits until the data of all keyspaces with altered replication has moved. It returns the keyspaces that those
-// changes bring to this node for the first time, which a rebuild need not copy again.
-func (m *Mover) settle(ctx context.Context) (streamed map[string]bool, err error) {
+// settle waits until the data of a keyspace with altered replication has moved, or that of all if keyspace is empty. It
+// returns the keyspaces that those changes bring to this node for the first time, which a rebuild need not copy again.
+func (m *Mover) settle(ctx context.Context, keyspace string) (streamed map[string]bool, err error) {
 	streamed = map[string]bool{}
 	began := time.Now()
 	for seen := (*meta.State)(nil); ; {
 		changed, s := m.opts.Metadata.Changed(), m.opts.Metadata.State()
-		waiting := s.Altered
+		waiting := s.PendingReplications(keyspace)
 		if s.Movement != nil {
-			waiting = slices.Concat(waiting, s.Movement.Before)
 			began = time.Now()
 		}
 		if len(waiting) == 0 {
@@ -159,8 +158,10 @@ func (m *Mover) settle(ctx context.Context) (streamed map[string]bool, err error
 			seen = s
 			m.noteNewKeyspaces(s, streamed)
 		}
-		if err := m.Blocked(ctx, s); err != nil && s.Movement == nil && time.Since(began) > blockedTime {
-			return streamed, err
+		if time.Since(began) > blockedTime {
+			if err := m.FirstBlocked(ctx, s, waiting); err != nil {
+				return streamed, err
+			}
 		}
 		wait := time.NewTimer(pollInterval)
 		select {

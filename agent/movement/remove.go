@@ -13,8 +13,8 @@ import (
 	"helenus/internal/ring"
 )
 
-// Removal is a forced command that removes dead nodes. It works in every phase of another movement: it first finishes
-// or aborts that movement, and then starts its own.
+// Removal is a forced command that removes dead nodes, from the cluster or from the replicas of one keyspace. It works
+// in every phase of another movement: it first finishes or aborts that movement, and then starts its own.
 type Removal struct {
 	// Change returns the metadata change that completes the removal, with its Lost field set to lost. s must have no
 	// movement in progress. The change is nil if nothing is left to do.
@@ -23,6 +23,8 @@ type Removal struct {
 	Hosts []helenus.HostID
 	// LoseWrites allows movements to continue without the nodes that are down when the command starts.
 	LoseWrites bool
+	// Keyspace, if set, is the only keyspace for which LoseWrites holds.
+	Keyspace string
 	// CheckSpace refuses the removal if its data would not fit on a disk.
 	CheckSpace bool
 	// Announce is called with the plan before each step. It may be nil.
@@ -94,6 +96,10 @@ func (m *Mover) planRemoval(s *meta.State, r Removal, wasDown nodeSet) (*Removal
 			return nil, err
 		}
 	}
+	if other := gapOutside(p.AtRisk, r.Keyspace); other != nil && r.Keyspace != "" {
+		return nil, helenus.Invalid("the movement in progress cannot finish without losing writes to keyspace %s: "+
+			"abort it first (ctl movement abort)", other.Keyspace)
+	}
 	if withoutReplica(p.salvages) > 0 {
 		restarted, err := m.planRestart(s, rest, r, usable)
 		if err != nil {
@@ -155,7 +161,7 @@ func (p *RemovalPlan) endMovement(s *meta.State, usable nodeSet, r Removal) (_ *
 	}
 	open := openGaps(s, usable, usable)
 	if len(open) > 0 && !r.LoseWrites {
-		return nil, errGaps(s, open, "ctl removenode")
+		return nil, errGaps(s, open, removeWith("ctl removenode"))
 	}
 	if len(open) > 0 && p.step == nil {
 		p.step = meta.AcceptLoss{Movement: began, Hosts: missingIn(s, open)}
@@ -197,7 +203,7 @@ func (m *Mover) planRestart(s, rest *meta.State, r Removal, usable nodeSet) (*Re
 	}
 	atRisk := gaps(next, usable, usable)
 	if len(atRisk) > 0 && !r.LoseWrites {
-		return nil, errGaps(next, atRisk, "ctl removenode")
+		return nil, errGaps(next, atRisk, removeWith("ctl removenode"))
 	}
 	step.Hosts = missingIn(next, atRisk)
 	return &RemovalPlan{Restarts: true, AtRisk: atRisk, Begun: next, step: step}, nil

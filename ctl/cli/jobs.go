@@ -72,6 +72,8 @@ func (c *Context) ShowProgress(line string) {
 func progressLine(j report.Job) string {
 	parts := []string{fmt.Sprintf("%s of %s: ", j.Kind, j.Target)}
 	switch {
+	case j.Total == 0 && j.Summary != "" && !strings.Contains(j.Summary, "\n"): // such as what the job waits for
+		parts = append(parts, j.Summary)
 	case j.Total == 0:
 		parts = append(parts, "started")
 	case j.Unit == "bytes":

@@ -9,7 +9,7 @@ import (
 )
 
 func replicationCmd(c *cli.Context) *cobra.Command {
-	var force bool
+	var r report.ReplicationRequest
 	cmd := runJobWithDryRun(c, operation.Replicate, operation.ReplicatePlan,
 		func(args []string) (report.ReplicationRequest, error) {
 			if len(args) != 2 {
@@ -17,14 +17,17 @@ func replicationCmd(c *cli.Context) *cobra.Command {
 					cli.Usagef("replication requires a keyspace and replication factors, " +
 						"for example: ctl replication shop dc1:3,dc2:2")
 			}
-			return report.ReplicationRequest{Keyspace: args[0], Factors: args[1], Force: force}, nil
+			r.Keyspace, r.Factors = args[0], args[1]
+			return r, nil
 		})
 	cmd.Long = `This is ALTER KEYSPACE followed by a wait for the data to be streamed. Clients can read and
 write throughout, and "ctl movement abort" rolls the change back. A datacenter that is not
 listed loses its replicas.`
-	cmd.Flags().BoolVarP(&force, "force", "f", false,
+	cmd.Flags().BoolVarP(&r.Force, "force", "f", false,
 		"Proceed even if the keyspace stops using NetworkTopologyStrategy or loses a datacenter "+
 			"that has clients")
+	cmd.Flags().BoolVar(&r.LoseWrites, "lose-writes", false,
+		"Proceed without the replicas that are down, and lose the writes to this keyspace that only they have")
 	return cmd
 }
 

@@ -136,6 +136,9 @@ func printStatus(c *cli.Context, w io.Writer, ring report.Ring) {
 	if ring.Repair != "" {
 		fmt.Fprintf(w, "Repair: %s\n", ring.Repair)
 	}
+	for _, line := range ring.Replication {
+		fmt.Fprintf(w, "Replication: %s\n", line)
+	}
 	if ring.Skew != nil {
 		fmt.Fprintf(w, "Balance: %s; fix it with ctl balance run\n", ring.Skew)
 	}

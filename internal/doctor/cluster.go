@@ -46,6 +46,22 @@ func metadataQuorum(c *Cluster) []report.Finding {
 	return []report.Finding{f}
 }
 
+func replicationBlocked(c *Cluster) (out []report.Finding) {
+	for _, k := range c.Movement.BlockedKeyspaces {
+		f := report.Finding{
+			Severity: report.Warning,
+			Problem:  fmt.Sprintf("The change of the replication of keyspace %s is blocked: %s.", k.Keyspace, k.Reason),
+			Why:      "The schema shows the new replication, but reads and writes still depend on the old replicas.",
+			Fix:      "Follow that advice; the change then continues by itself.",
+		}
+		if k.Revert != "" {
+			f.Fix += " To take it back instead: " + k.Revert
+		}
+		out = append(out, f)
+	}
+	return out
+}
+
 func connectivity(c *Cluster) (out []report.Finding) {
 	// A node that is halted or has just started disagrees with its peers about who is up, without a network fault.
 	// One with a hung disk does not respond to their probes.

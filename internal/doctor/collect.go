@@ -49,6 +49,10 @@ func Collect(
 		if m, err := operation.Metadata.Ask(ctx, here, report.Empty{}); note("the metadata status", err) {
 			c.Metadata = &m
 		}
+		if len(ring.Replication) > 0 { // otherwise spare the requests that the report of a running movement sends
+			c.Movement, err = operation.Movement.Ask(ctx, here, report.Empty{})
+			note("the movement status", err)
+		}
 		goal, err := operation.BalanceGoal.Ask(ctx, here, report.Empty{})
 		if report.KindOf(err) != report.Unsupported && note("the balance of the ring", err) {
 			c.Balance, c.BalanceRuns = goal.Watch, goal.Running

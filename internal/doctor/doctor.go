@@ -27,6 +27,7 @@ type Cluster struct {
 	// Keyspaces lists the user keyspaces, sorted by name.
 	Keyspaces    []Keyspace
 	Metadata     *report.Metadata
+	Movement     report.DataMovement
 	Repairs      report.RepairStatus
 	Certificates report.Certificates  // empty unless certificates are managed
 	Backup       *report.BackupHealth // nil unless backup is enabled
@@ -97,6 +98,7 @@ func rules() []rule {
 		{name: "flush-failure", check: eachNode(flushFailure)},
 		{name: "incomplete", check: incomplete, cassandra: true},
 		{name: "metadata-quorum", check: metadataQuorum},
+		{name: "replication-blocked", check: replicationBlocked},
 		{name: "connectivity", check: connectivity, cassandra: true},
 		{name: "cql-port", check: eachNode(cqlPort)},
 		{name: "open-port", check: eachNode(openPort)},

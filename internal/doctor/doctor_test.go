@@ -103,6 +103,9 @@ func TestRules(t *testing.T) {
 			n.Trouble = report.DiskHung + ": /data"
 			c.Nodes[0].Host.Blocked = []string{n.HostID}
 		}, "critical disk-hung [10.0.0.2]", "/data"},
+		{func(c *Cluster, _ *Node) {
+			c.Movement.BlockedKeyspaces = []report.BlockedKeyspace{{Keyspace: "shop", Reason: "down", Revert: "ALTER"}}
+		}, "warning replication-blocked []", "To take it back instead: ALTER"},
 		{func(c *Cluster, _ *Node) { c.Failures = []string{"the repair status: busy"} },
 			"warning incomplete []", "Cannot read the repair status: busy"},
 		{func(c *Cluster, _ *Node) {

@@ -8,6 +8,7 @@ import (
 
 	"helenus"
 	"helenus/internal/cql/schema"
+	"helenus/internal/cql/types"
 	"helenus/internal/ring"
 )
 
@@ -29,7 +30,9 @@ func (c BeginReplication) apply(s *State) (*State, error) {
 		return nil, err
 	}
 	n := s.clone()
-	before := n.takeAltered(func(name string) bool { return len(c.Keyspaces) == 0 || slices.Contains(c.Keyspaces, name) })
+	before := n.takeAltered(
+		func(name string) bool { return len(c.Keyspaces) == 0 || slices.Contains(c.Keyspaces, name) },
+	)
 	if len(before) == 0 {
 		return nil, fmt.Errorf("meta: no keyspace has a pending replication change")
 	}
@@ -82,6 +85,41 @@ func (s *State) ReplicationPending(keyspace string) bool {
 	return moves
 }
 
+// ReplicationQueued reports whether a keyspace's replication was altered and its movement has not begun.
+func (s *State) ReplicationQueued(keyspace string) bool {
+	_, waits := findReplication(s.Altered, keyspace)
+	return waits
+}
+
+// PendingReplications returns the keyspaces for which ReplicationPending is true, sorted. If only is not empty, it
+// ignores all other keyspaces.
+func (s *State) PendingReplications(only string) (keyspaces []string) {
+	pending := s.Altered
+	if s.Movement != nil {
+		pending = slices.Concat(pending, s.Movement.Before)
+	}
+	for _, k := range pending {
+		if only == "" || k.Keyspace == only {
+			keyspaces = append(keyspaces, k.Keyspace)
+		}
+	}
+	slices.Sort(keyspaces)
+	return slices.Compact(keyspaces)
+}
+
+// RevertStatement returns the ALTER KEYSPACE that takes back a change whose movement has not begun, or "" if the keyspace
+// has no such change.
+func (s *State) RevertStatement(keyspace string) string {
+	i, waits := findReplication(s.Altered, keyspace)
+	if !waits {
+		return ""
+	}
+	old := s.Altered[i].Replication
+	options := map[string]string{"class": old.Class}
+	maps.Copy(options, old.Options)
+	return fmt.Sprintf("ALTER KEYSPACE %s WITH replication = %s", types.QuoteName(keyspace), schema.MapLiteral(options))
+}
+
 // PlacedBy returns the replication that describes where a keyspace's data is stored now. While ReplicationPending is
 // true, this is the replication from before the ALTER KEYSPACE.
 func (s *State) PlacedBy(ks *schema.Keyspace) schema.Replication { return s.replicationBefore(ks) }
@@ -131,7 +169,8 @@ func (s *State) checkKeepsReplicas(altered *schema.Keyspace) error {
 	}
 	ks := s.Schema.Keyspaces[altered.Name]
 	before, after := s.rings()
-	if ks.Replication.Key() == altered.Replication.Key() || !s.losesAllReplicas(ks, altered.Replication, before, after) {
+	if ks.Replication.Key() == altered.Replication.Key() ||
+		!s.losesAllReplicas(ks, altered.Replication, before, after) {
 		return nil
 	}
 	return helenus.Invalid("no node would hold keyspace %s any more: give it at least one replica in a datacenter "+
@@ -152,15 +191,6 @@ func (s *State) dataMustMove(ks *schema.Keyspace, by schema.Replication) bool {
 	now, _ := s.rings()
 	before, after := placementOf(by, now), placementOf(ks.Replication, now)
 	return !ring.SameReplicas(before, after) || len(ring.FetchesBetween(before, after)) > 0
-}
-
-// replicationPendingWarning returns the client warning for an ALTER KEYSPACE whose data must be copied.
-func replicationPendingWarning(new *State, name string) []string {
-	if _, waits := findReplication(new.Altered, name); waits {
-		return []string{fmt.Sprintf("The data of keyspace %s is being copied to its new replicas. Until that "+
-			"finishes, reads and writes use its old replicas as well; ctl movement shows its progress.", name)}
-	}
-	return nil
 }
 
 // fewerReplicasWarning returns the client warning for an ALTER KEYSPACE that removes replicas. Their data is cleaned up

@@ -81,7 +81,6 @@ func Warnings(old, new *State, c Change) []string {
 	switch alter := c.(type) {
 	case ddl.AlterKeyspace:
 		warnings = append(warnings, fewerReplicasWarning(old, new, alter.Name)...)
-		warnings = append(warnings, replicationPendingWarning(new, alter.Name)...)
 	case ddl.AlterTableOptions:
 		warnings = append(warnings, graceWarning(old, new, alter.Keyspace, alter.Table)...)
 	case ddl.AlterView:

@@ -11,7 +11,6 @@ import (
 
 	"helenus"
 	"helenus/agent/cluster/members"
-	"helenus/agent/cluster/metalog"
 	"helenus/agent/job"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/meta"
@@ -233,9 +232,12 @@ func (a *Admin) dataMovement(ctx context.Context, _ report.Empty) (report.DataMo
 	for _, k := range s.Altered {
 		out.Altered = append(out.Altered, k.Keyspace)
 	}
+	out.BlockedKeyspaces = a.blockedKeyspaces(ctx, s)
 	if s.Movement == nil {
-		if err := cmp.Or(a.opts.Mover.JoinsBlocked(ctx, s), a.opts.Mover.Blocked(ctx, s)); err != nil {
+		if err := a.opts.Mover.JoinsBlocked(ctx, s); err != nil {
 			out.Blocked = err.Error()
+		} else if len(out.BlockedKeyspaces) > 0 {
+			out.Blocked = out.BlockedKeyspaces[0].Reason
 		}
 	}
 	if m := s.Movement; m != nil {
@@ -276,9 +278,8 @@ func (a *Admin) movementWaits(ctx context.Context, s *meta.State) (addresses []s
 		remedy = "abort the movement (ctl movement abort) or " + remedy
 	}
 	returned := a.opts.Mover.Returned(s)
-	voters := a.opts.Cluster.Status().Voters
-	switch alive := len(slices.DeleteFunc(voters, func(v metalog.VoterStatus) bool { return !v.Alive })); {
-	case 2*alive <= len(s.Voters):
+	switch {
+	case !s.HasLiveMajority(a.opts.Members.Alive):
 		reason = "the metadata has no majority of voters (ctl metadata status): start " +
 			"them, or if they are lost, run ctl metadata recover"
 	case len(down) > 0:

@@ -35,9 +35,12 @@ type Options struct {
 	Log       *slog.Logger
 }
 
-// SpaceChecker rejects a change of replication whose data would not fit on the new replicas.
-type SpaceChecker interface {
+// ReplicationChecker judges changes of replication.
+type ReplicationChecker interface {
+	// CheckSpaceForReplicas rejects a change whose data would not fit on the new replicas.
 	CheckSpaceForReplicas(context.Context, *meta.State, ddl.AlterKeyspace) error
+	// ReplicationWarnings tells the client of an ALTER KEYSPACE whether and when the data moves.
+	ReplicationWarnings(s *meta.State, keyspace string) []string
 }
 
 // Observer acts on the metadata.
@@ -51,7 +54,7 @@ type Catalog struct {
 	opts      Options
 	applying  lock.Mutex // held while a State is applied
 	failure   atomic.Pointer[error]
-	space     SpaceChecker
+	checker   ReplicationChecker
 	observers []Observer
 }
 
@@ -68,8 +71,8 @@ func (c *Catalog) State() *meta.State { return c.opts.Published.State() }
 func (c *Catalog) Changed() <-chan struct{} { return c.opts.Published.Changed() }
 
 // Connect adds the subsystems that commit changes themselves, and are therefore created after the Catalog.
-func (c *Catalog) Connect(space SpaceChecker, observers ...Observer) {
-	c.space = space
+func (c *Catalog) Connect(checker ReplicationChecker, observers ...Observer) {
+	c.checker = checker
 	c.observers = observers
 }
 
@@ -90,7 +93,7 @@ func (c *Catalog) Commit(ctx context.Context, change meta.Change) (*meta.State, 
 		statement = proposal.Change
 	}
 	if alter, ok := statement.(ddl.AlterKeyspace); ok {
-		if err := c.space.CheckSpaceForReplicas(ctx, c.State(), alter); err != nil {
+		if err := c.checker.CheckSpaceForReplicas(ctx, c.State(), alter); err != nil {
 			return nil, helenus.Invalid("%s", err.Error())
 		}
 	}
@@ -108,6 +111,8 @@ func (c *Catalog) Commit(ctx context.Context, change meta.Change) (*meta.State, 
 // Warnings implements query.Metadata.
 func (c *Catalog) Warnings(before, after *meta.State, change meta.Change) []string {
 	switch statement := change.(type) {
+	case ddl.AlterKeyspace:
+		return c.checker.ReplicationWarnings(after, statement.Name)
 	case ddl.DropTable:
 		return c.dropWarning(before, statement.Keyspace, "The name "+statement.Keyspace+"."+statement.Name)
 	case ddl.DropKeyspace:

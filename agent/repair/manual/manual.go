@@ -21,6 +21,7 @@ import (
 	"helenus/agent/cluster/members"
 	"helenus/agent/config/liveconfig"
 	"helenus/agent/job"
+	"helenus/agent/movement"
 	"helenus/agent/repair"
 	"helenus/agent/tracing"
 	"helenus/internal/adminapi/operation"
@@ -37,6 +38,7 @@ import (
 // Options configure an Admin.
 type Options struct {
 	Members  *members.Directory
+	Mover    *movement.Mover
 	Repairs  *repair.Repairs
 	Store    *store.Store
 	Jobs     *job.Runner
@@ -72,19 +74,34 @@ const sessionsMax = 32
 // jobThreadsDefault is the default of --job-threads: how many sessions compare data at once.
 const jobThreadsDefault = 2
 
-// repair repairs the ranges of this node against their other replicas.
+// repair is ctl repair. A blocked change of replication does not keep the old replicas or other keyspaces from being
+// repaired. The job fails in the end, because its success would tell the operator that the new replicas have their data.
 func (a *Admin) repair(ctx context.Context, r report.RepairRequest, p *job.Progress) error {
 	a.opts.Members.AwaitPeers(ctx) // just after a start, all voters would look down
 	unregistered, err := a.mustRunUnregistered(ctx, r)
 	if err != nil {
 		return err
 	}
-	// Without a majority, no change of replication can advance.
-	if !unregistered {
-		if err := a.awaitReplication(ctx, r.Keyspace, p); err != nil {
-			return err
-		}
+	if unregistered { // without a majority, no change of replication can advance
+		return a.repairRanges(ctx, r, p, unregistered)
 	}
+	if err := a.awaitReplication(ctx, r.Keyspace, p); err != nil {
+		return err
+	}
+	s := a.opts.Members.State()
+	blocked := a.opts.Mover.FirstBlocked(ctx, s, s.PendingReplications(r.Keyspace))
+	err = a.repairRanges(ctx, r, p, unregistered)
+	switch {
+	case blocked == nil || ctx.Err() != nil:
+		return err
+	case err != nil:
+		return report.Errorf(report.Conflict, "%s. Besides, %s", err.Error(), blocked.Error())
+	}
+	return report.Errorf(report.Conflict, "only the old replicas were repaired, because %s", blocked.Error())
+}
+
+// repairRanges repairs the ranges of this node against their other replicas.
+func (a *Admin) repairRanges(ctx context.Context, r report.RepairRequest, p *job.Progress, unregistered bool) error {
 	sessions, err := a.sessionsOf(r)
 	if err != nil {
 		return err
@@ -173,20 +190,18 @@ func (a *Admin) runSession(ctx context.Context, r report.RepairRequest, s repair
 }
 
 // awaitReplication waits until an ALTER KEYSPACE has taken effect, for one keyspace or, if that is empty, for all.
-// Cassandra's procedure is to repair straight after the statement, and to rely on the new replicas after the repair.
+// Cassandra's procedure is to repair straight after the statement, and to rely on the new replicas after the repair. It
+// does not wait for changes that need an operator.
 func (a *Admin) awaitReplication(ctx context.Context, keyspace string, p *job.Progress) error {
-	selected := func(k meta.KeyspaceReplication) bool { return keyspace == "" || k.Keyspace == keyspace }
+	defer p.SetSummary("")
 	for {
 		s := a.opts.Members.State()
-		moving := s.Movement != nil && slices.ContainsFunc(s.Movement.Before, selected)
-		if !moving && !slices.ContainsFunc(s.Altered, selected) {
+		pending := s.PendingReplications(keyspace)
+		i := slices.IndexFunc(pending, func(name string) bool { return a.opts.Mover.Blocked(ctx, s, name) == nil })
+		if i < 0 {
 			return nil
 		}
-		if slices.ContainsFunc(s.Nodes, func(n *meta.Node) bool { return !a.opts.Members.Alive(n.HostID) }) {
-			return report.Errorf(report.Conflict, "cannot repair before a change of replication has finished, which "+
-				"may need a node that is down; see ctl movement")
-		}
-		p.SetSummary("waiting for a change of replication; see ctl movement")
+		p.SetSummary(fmt.Sprintf("waiting for the new replicas of keyspace %s; see ctl movement", pending[i]))
 		if !pause.For(ctx, 100*time.Millisecond) {
 			return ctx.Err()
 		}

@@ -48,6 +48,8 @@ type ReplicationRequest struct {
 	Factors string `json:"factors"`
 	// Force allows a switch to SimpleStrategy, and removing all replicas from a datacenter that has clients.
 	Force bool `json:"force,omitempty"`
+	// LoseWrites changes the replication without the replicas that are down. Writes that only they have are lost.
+	LoseWrites bool `json:"lose_writes,omitempty"`
 }
 
 // Target returns what the operation acts on, as shown in the list of jobs.
@@ -130,6 +132,8 @@ type DataMovement struct {
 	Keyspaces []string `json:"keyspaces,omitempty"`
 	Altered   []string `json:"altered,omitempty"`
 	Blocked   string   `json:"blocked,omitempty"`
+	// BlockedKeyspaces lists the changes of replication, queued or running, that cannot finish without an operator.
+	BlockedKeyspaces []BlockedKeyspace `json:"blocked_keyspaces,omitempty"`
 	// DoneBytes and TotalBytes are the streaming progress of the responding node.
 	DoneBytes  int64 `json:"done_bytes"`
 	TotalBytes int64 `json:"total_bytes"`
@@ -138,6 +142,14 @@ type DataMovement struct {
 	ETASeconds    *int64 `json:"eta_seconds,omitempty"`
 	// Received is what the responding node has streamed for the last movement that it has copied in one attempt.
 	Received *ReceivedData `json:"received,omitempty"`
+}
+
+// BlockedKeyspace is a keyspace whose data cannot move to its new replicas.
+type BlockedKeyspace struct {
+	Keyspace string `json:"keyspace"`
+	Reason   string `json:"reason"` // the cause and the remedy
+	// Revert is the ALTER KEYSPACE that takes the change back. It is empty once the movement has begun.
+	Revert string `json:"revert,omitempty"`
 }
 
 // ReceivedData is what a node has received in a movement.

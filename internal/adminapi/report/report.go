@@ -94,6 +94,8 @@ type Ring struct {
 	Repair    string   `json:"repair,omitempty"`   // the one-line repair summary; only in status
 	Security  string   `json:"security,omitempty"` // a warning if the cluster is not secured; only in status
 	Skew      *Skew    `json:"skew,omitempty"`     // one that ctl balance run would fix; only in status
+	// Replication has a line for each change of replication that is waiting; only in status.
+	Replication []string `json:"replication,omitempty"`
 	// Backup is the leader's last check of the backup. It is null unless backup is enabled.
 	Backup *BackupHealth `json:"backup,omitempty"`
 	// Feeds is the leader's last check of each changefeed.
