@@ -19,7 +19,7 @@ import (
 	"helenus/internal/token"
 )
 
-// runbook runs the commands of one section of docs/operations/sick-tables.md, in their order.
+// runbook runs the commands of one section of a page in docs/operations, in their order.
 type runbook struct {
 	*testCluster
 	at    *Node         // where the operator works
@@ -33,15 +33,26 @@ type runbookStep struct {
 	shown   []string
 }
 
-// inRunbook calls test with a section of the page, and checks that it runs all its commands.
+// inRunbook calls test with a section of sick-tables.md, and checks that it runs all its commands.
 func inRunbook(t *testing.T, title string, l Layout, test func(b *runbook)) {
-	page, err := os.ReadFile("../../../docs/operations/sick-tables.md")
+	inCluster(t, 1, l, func(r *testCluster) {
+		b := &runbook{testCluster: r, at: r.nodes[0]}
+		b.read("sick-tables.md", title)
+		r.operate(b.at, "/repair/schedule", `{"paused": true}`) // so that the commands must do the work
+		test(b)
+		b.checkAllRun()
+	})
+}
+
+// read loads the commands of a section.
+func (b *runbook) read(file, title string) {
+	page, err := os.ReadFile("../../../docs/operations/" + file)
 	if err != nil {
-		t.Fatal(err)
+		b.t.Fatal(err)
 	}
 	_, section, _ := strings.Cut(string(page), "\n## "+title+"\n")
 	section, _, _ = strings.Cut(section, "\n## ")
-	b, fenced := &runbook{}, false
+	fenced := false
 	for line := range strings.SplitSeq(section, "\n") {
 		switch {
 		case strings.HasPrefix(line, "```"):
@@ -55,14 +66,12 @@ func inRunbook(t *testing.T, title string, l Layout, test func(b *runbook)) {
 			b.steps = append(b.steps, runbookStep{command: strings.TrimSpace(line)})
 		}
 	}
-	inCluster(t, 1, l, func(r *testCluster) {
-		b.testCluster, b.at = r, r.nodes[0]
-		r.operate(b.at, "/repair/schedule", `{"paused": true}`) // so that the commands must do the work
-		test(b)
-		if len(b.steps) > 0 && !t.Failed() {
-			r.Errorf("not run: %s", b.steps[0].command)
-		}
-	})
+}
+
+func (b *runbook) checkAllRun() {
+	if len(b.steps) > 0 && !b.t.Failed() {
+		b.Errorf("not run: %s", b.steps[0].command)
+	}
 }
 
 // run runs the next command of the page, which must start with prefix, and returns its output. The command must succeed
