@@ -42,7 +42,7 @@ type Table struct {
 	// TombstonePressure is set if tombstones or expired SSTables that wait for a repair are causing trouble on some
 	// node.
 	TombstonePressure bool
-	IsView            bool // its repairs need all members; see meta.State.ViewSenders
+	IsView            bool // its repair times need all members; see meta.State.ViewSenders
 }
 
 // pressurePeriod is how often a table under tombstone pressure is repaired. A repair releases the tombstones that are
@@ -119,6 +119,9 @@ type Session struct {
 	Bytes    int64         // per replica
 	Limit    time.Duration // timeout; after it, the session is retried at half the size
 	Deadline time.Time     // deadline of the piece that the session was planned for
+	Planned  time.Time
+	// RecordsNoTime is set for views while a member is down. Their replicas are compared all the same.
+	RecordsNoTime bool
 }
 
 // Limits on the size of a session. Each table has a budget, the most bytes that one of its sessions may cover. It
@@ -210,7 +213,7 @@ func (c *Cluster) downReplica(p *Piece) (_ helenus.HostID, found bool) {
 	return helenus.HostID{}, false
 }
 
-// awaitsMember reports whether a table cannot be repaired in any range, because of a member that is down.
+// awaitsMember reports whether a table gets no repair time in any range, because of a member that is down.
 func (c *Cluster) awaitsMember(table int) bool { return c.Tables[table].IsView && c.DownMember != "" }
 
 // bytes estimates the size of a table's range on one replica.
@@ -335,7 +338,7 @@ func (c *Cluster) Due() bool {
 		if !p.Replicas.needsRepair() || p.Replicas.Moving || c.due(&p).After(c.Now) {
 			continue
 		}
-		if _, down := c.downReplica(&p); !down && !c.awaitsMember(p.Table) {
+		if _, down := c.downReplica(&p); !down {
 			return true
 		}
 	}

@@ -291,7 +291,7 @@ func TestReviewOfCohort(t *testing.T) {
 	}
 }
 
-// TestViewsAwaitAllMembers: a member that is down holds back the views in all ranges, but no table in other ranges.
+// While a member is down, views are compared once per period, in sessions of their own that record no time.
 func TestViewsAwaitAllMembers(t *testing.T) {
 	c := &newModel(t, 1).c
 	table := Table{Ring: c.Tables[0].Ring, Interval: day, Created: epoch.Add(-day)}
@@ -301,19 +301,37 @@ func TestViewsAwaitAllMembers(t *testing.T) {
 	c.DownMember = "10.0.1.1"
 	c.Tables = []Table{view, table}
 	sessions, _ := NewPlanner().Next(c)
-	if len(sessions) == 0 ||
-		slices.ContainsFunc(sessions, func(s Session) bool { return slices.Contains(s.Tables, view.ID) }) {
-		t.Errorf("sessions = %v, want some, and none with the view", sessions)
+	for _, s := range sessions {
+		if len(s.Tables) != 1 || s.RecordsNoTime != (s.Tables[0] == view.ID) {
+			t.Errorf("got the session %+v", s)
+		}
 	}
 	c.Tables = []Table{view}
-	if why := c.WhyWaiting(
-		c.Review()[0].Next,
-	); c.Due() ||
-		why != "node 10.0.1.1 is down, and may hold updates of the view" {
-		t.Errorf("due = %t, waits because %q", c.Due(), why)
+	if why := c.WhyWaiting(c.Review()[0].Next); why != "node 10.0.1.1 is down, and may hold updates of the view" {
+		t.Errorf("the view waits because %q", why)
+	}
+	p := NewPlanner()
+	isDue := func() bool {
+		c.Tables = []Table{view}
+		p.AddComparisons(c)
+		return c.Due()
+	}
+	rounds := 0
+	for ; isDue(); rounds++ {
+		if rounds > len(view.Ring.Sets) {
+			t.Fatal("the view stays due")
+		}
+		sessions, _ = p.Next(c)
+		for i := range sessions {
+			p.Ended(c.Now, 1, &sessions[i], Done, 0)
+		}
+		c.Now = c.Now.Add(restMin)
+	}
+	if rounds == 0 {
+		t.Error("the view is not compared")
 	}
 	c.DownMember = ""
-	if sessions, _ = NewPlanner().Next(c); len(sessions) == 0 || !c.Due() {
+	if !isDue() {
 		t.Error("the view is not repaired although all members are up")
 	}
 }

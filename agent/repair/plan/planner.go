@@ -17,6 +17,7 @@ type Planner struct {
 	failures map[tableReplicas]*failureHistory
 	rests    map[helenus.HostID]time.Time // each node gets no new repair before this time
 	runs     map[helenus.HostID]int
+	compared map[[16]byte]token.Times // by view, the starts of the sessions that have recorded no time
 
 	seedBuffer []Piece // reused, because it takes megabytes in a large cluster
 }
@@ -55,7 +56,25 @@ const (
 // NewPlanner returns a Planner without history.
 func NewPlanner() *Planner {
 	return &Planner{budgets: map[[16]byte]int64{}, failures: map[tableReplicas]*failureHistory{},
-		rests: map[helenus.HostID]time.Time{}, runs: map[helenus.HostID]int{}}
+		rests: map[helenus.HostID]time.Time{}, runs: map[helenus.HostID]int{},
+		compared: map[[16]byte]token.Times{}}
+}
+
+// AddComparisons counts the sessions that have recorded no time as repairs in c, for as long as a member is down. The
+// views would otherwise stay due, and be compared without a pause. It modifies c.Tables.
+func (p *Planner) AddComparisons(c *Cluster) {
+	if c.DownMember == "" {
+		return
+	}
+	kept := map[[16]byte]token.Times{} // leaves out the views that were dropped
+	for i := range c.Tables {
+		if t := &c.Tables[i]; t.IsView {
+			kept[t.ID] = p.compared[t.ID]
+			t.RepairedAt = t.RepairedAt.Max(p.compared[t.ID])
+			t.TombstonePressure = false // no session can relieve it
+		}
+	}
+	p.compared = kept
 }
 
 // Next returns the sessions that may start now, and when to call it again if nothing changes.
@@ -135,7 +154,7 @@ func (p *Planner) ready(c *Cluster, piece *Piece, tables cohort, soon func(time.
 // free reports whether the replicas of a piece can repair it now. If not, until is the earliest time that they could,
 // when that is known.
 func (p *Planner) free(c *Cluster, piece *Piece) (until time.Time, free bool) {
-	if piece.Replicas.Moving || c.awaitsMember(piece.Table) {
+	if piece.Replicas.Moving {
 		return time.Time{}, false
 	}
 	urgent := c.urgent(piece)
@@ -167,12 +186,14 @@ func (p *Planner) session(c *Cluster, seed *Piece) Session {
 		r.Right = middle
 	}
 	s := Session{
-		Tables:   [][16]byte{table.ID},
-		Ranges:   []token.Range{r},
-		Replicas: seed.Replicas,
-		Runner:   p.runner(c, seed.Replicas),
-		Limit:    sessionLimit,
-		Deadline: c.Deadline(seed),
+		Tables:        [][16]byte{table.ID},
+		Ranges:        []token.Range{r},
+		Replicas:      seed.Replicas,
+		Runner:        p.runner(c, seed.Replicas),
+		Limit:         sessionLimit,
+		Deadline:      c.Deadline(seed),
+		Planned:       c.Now,
+		RecordsNoTime: c.awaitsMember(seed.Table),
 	}
 	s.Bytes = c.bytes(seed.Table, r)
 	if p.shares(table, seed.Replicas) {
@@ -206,7 +227,7 @@ func (p *Planner) join(c *Cluster, s *Session, table int, limit int64) {
 	var neighbours []Piece
 	for i := range c.Tables {
 		t := &c.Tables[i]
-		if i == table || t.Ring != c.Tables[table].Ring || c.awaitsMember(i) {
+		if i == table || t.Ring != c.Tables[table].Ring || c.awaitsMember(i) != s.RecordsNoTime {
 			continue
 		}
 		neighbours = c.appendPieces(neighbours[:0], i, s.Replicas)
@@ -268,6 +289,9 @@ func (p *Planner) Ended(now time.Time, intensity float64, s *Session, how Outcom
 		switch how {
 		case Done:
 			delete(p.failures, at)
+			if s.RecordsNoTime {
+				p.compared[id] = p.compared[id].With(s.Ranges, s.Planned.Unix())
+			}
 			if took < s.Limit/4 && s.Bytes > budget/2 {
 				p.budgets[id] = min(2*budget, bytesMax)
 			}

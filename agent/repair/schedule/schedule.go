@@ -342,6 +342,7 @@ func (s *Scheduler) addLeaderState(c *plan.Cluster) {
 	for i := range c.Tables {
 		c.Tables[i].TombstonePressure = s.underPressure[c.Tables[i].ID]
 	}
+	s.planner.AddComparisons(c)
 	for host, p := range s.nodes {
 		if n, member := c.Nodes[host]; member {
 			n.MissedWritesAt = p.missedWritesAt
@@ -446,13 +447,20 @@ func (s *Scheduler) coordinate(ctx context.Context, r report.RepairTask) (report
 	case err == nil:
 		return report.RepairOutcome{Outcome: outcomes[plan.Done]}, nil
 	case ctx.Err() != nil, s.opts.Metadata.State().WritersEpoch != state.WritersEpoch,
-		state.DownViewSender(w.Tables, s.opts.Members.Alive) != nil,
+		s.lacksViewSender(w),
 		slices.ContainsFunc(w.Replicas, func(h helenus.HostID) bool { return !s.opts.Members.Alive(h) }):
 		how = plan.Interrupted
 	case errors.Is(limited.Err(), context.DeadlineExceeded):
 		how = plan.TimedOut
 	}
 	return report.RepairOutcome{Outcome: outcomes[how], Reason: err.Error()}, nil
+}
+
+// lacksViewSender reports whether a session was to record a time for a view, which it cannot because a member is down.
+func (s *Scheduler) lacksViewSender(w Work) bool {
+	state := s.opts.Metadata.State()
+	r := state.Repair(w.Repair)
+	return (r == nil || r.AllReplicas) && state.DownViewSender(w.Tables, s.opts.Members.Alive) != nil
 }
 
 // workOf decodes and validates the leader's request.

@@ -1,12 +1,15 @@
 package sim
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 	"time"
 
 	"helenus"
 	"helenus/internal/adminapi/report"
+	"helenus/internal/meta"
+	"helenus/internal/token"
 )
 
 // splitByMajority returns the nodes of the datacenter that has most voters, and those of the other one.
@@ -64,5 +67,43 @@ func TestMajorityReturnsDuringLocalRepair(t *testing.T) {
 		r.awaitJob(left[0], j, "")
 		r.die(lost[0], lost[1], left[0])
 		r.wants(left[1], helenus.LocalOne, "SELECT v FROM ks.r WHERE k = 'a'", "1")
+	})
+}
+
+// inClusterWithView runs a test on four nodes that are repaired every minute. The view ks.by_v has eight rows.
+func inClusterWithView(t *testing.T, test func(r *testCluster, dead *Node)) {
+	settings := withSettings(noHints, "num_tokens", "1")
+	inCluster(t, 1, Layout{Nodes: 4, Settings: settings}, func(r *testCluster) {
+		r.define("CREATE TABLE ks.t (k int PRIMARY KEY, v int)", "CREATE MATERIALIZED VIEW ks.by_v AS SELECT k, v "+
+			"FROM ks.t WHERE k IS NOT NULL AND v IS NOT NULL PRIMARY KEY (v, k)")
+		for k := range 8 {
+			r.must(r.nodes[0], helenus.All, fmt.Sprintf("INSERT INTO ks.t (k, v) VALUES (%d, %[1]d)", k))
+		}
+		dead, _ := r.electorate()
+		r.die(dead)
+		r.operate(r.nodes[0], "/repair/schedule", `{"interval_seconds": 60}`)
+		test(r, dead)
+	})
+}
+
+func TestViewsAreRepairedBesideDeadNode(t *testing.T) {
+	inClusterWithView(t, func(r *testCluster, dead *Node) {
+		n := r.nodes[0]
+		view := n.State().Schema.Find("ks", "by_v").ID
+		isCompared := func() bool {
+			return slices.ContainsFunc(n.State().Repairs,
+				func(one meta.Repair) bool { return slices.Contains(one.Tables, view) })
+		}
+		if !r.RunUntil(3*time.Minute, isCompared) || !r.RunUntil(time.Minute, func() bool { return !isCompared() }) {
+			t.Fatalf("the view has not been compared: %+v", n.State().Repairs)
+		}
+		if at := n.State().RepairedTimes(view).Most(); at != 0 {
+			t.Errorf("the view has the repair time %d", at)
+		}
+		r.wantsAdvice(r.mustCtl(n, "repair status ks by_v"), dead.options.Address+" is down")
+		r.restart(dead)
+		if !r.RunUntil(5*time.Minute, func() bool { return n.State().RepairedSince(view, token.Whole()) > 0 }) {
+			t.Error("the view gets no repair time although all nodes are up")
+		}
 	})
 }
