@@ -218,6 +218,7 @@ func (d *dataPath) viewOptions() views.Options {
 	return views.Options{
 		Self:       c.ID(),
 		Replica:    d.replica,
+		Members:    c.Members,
 		Fill:       d.coord.Fill,
 		Read:       d.readCluster,
 		Jobs:       d.jobs,

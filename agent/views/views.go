@@ -29,6 +29,7 @@ type Options struct {
 
 	Self     helenus.HostID
 	Metadata meta.Committer
+	Members  meta.Liveness
 	Replica  Reader
 	// Fill writes a mutation to the replicas of a view, or stores durable hints for them. Calls may be concurrent.
 	Fill func(ctx context.Context, mutation []byte) error

@@ -6,10 +6,12 @@ import (
 	"fmt"
 	"slices"
 
+	"helenus"
 	"helenus/agent/job"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
+	"helenus/internal/ring"
 	"helenus/internal/token"
 )
 
@@ -28,7 +30,7 @@ func (b *Builder) Verifier() job.Controller {
 		Kind: "view_verify",
 		// Every node tracks repairs, so that a new leader knows which ones are new.
 		OnNode: func(_ context.Context, s *meta.State) error {
-			due, proved = repaired(s, proved, b.opts.Now().Unix())
+			due, proved = repaired(s, b.opts.Members, proved, b.opts.Now().Unix())
 			return nil
 		},
 		OnLeader: func(ctx context.Context, _ *meta.State) error {
@@ -41,10 +43,10 @@ func (b *Builder) Verifier() job.Controller {
 }
 
 // repaired returns the views that are due for verification. The argument proved maps each view to the Unix time of its
-// last verification, and a view is due once all ranges of both the view and its base table have been repaired since
-// then. The result next is the updated map, which the caller passes to the following call.
+// last verification, and a view is due once repairedSince is later.
+// The result next is the updated map, which the caller passes to the following call.
 func repaired(
-	s *meta.State, proved map[schema.TableID]int64, now int64,
+	s *meta.State, members meta.Liveness, proved map[schema.TableID]int64, now int64,
 ) (due []*schema.Table, next map[schema.TableID]int64) {
 	if s.Schema == nil || !s.Schema.HasViews() {
 		return nil, nil
@@ -56,7 +58,7 @@ func repaired(
 				func(b meta.ViewBuild) bool { return b.View == v.ID }) {
 				continue
 			}
-			since := min(s.RepairedSince(v.ID, token.Whole()), s.RepairedSince(v.View.Base, token.Whole()))
+			since := repairedSince(s, members, v)
 			switch last, known := proved[v.ID]; {
 			case !known:
 				// This is the first time that this process sees the view. Only record the time, so that a restart does
@@ -73,6 +75,25 @@ func repaired(
 	return due, next
 }
 
+// repairedSince returns the Unix time since which all ranges of a view and its base table have been repaired. While a
+// member is down, the view gets no repair time, so only the table's ranges whose replicas are up count.
+func repairedSince(s *meta.State, members meta.Liveness, v *schema.Table) int64 {
+	if s.DownViewSender([]schema.TableID{v.ID}, members.Alive) == nil {
+		return min(s.RepairedSince(v.ID, token.Whole()), s.RepairedSince(v.View.Base, token.Whole()))
+	}
+	isDown := func(n *ring.Node) bool { return !members.Alive(n.HostID) }
+	times, since := s.RepairedTimes(v.View.Base), int64(meta.Never)
+	for _, r := range s.Placement(v.Keyspace).Ranges() {
+		if !slices.ContainsFunc(r.Replicas, isDown) {
+			since = min(since, times.Least(r.Range))
+		}
+	}
+	if since == meta.Never {
+		return 0
+	}
+	return since
+}
+
 // verifyAsJob verifies a view as a local job, unless it is too large, and waits for the job.
 func (b *Builder) verifyAsJob(ctx context.Context, v *schema.Table) {
 	limited := Builder{opts: b.opts, scanBytesMax: watchedBytesMax}
@@ -84,6 +105,10 @@ func (b *Builder) verifyAsJob(ctx context.Context, v *schema.Table) {
 				summary, err = fmt.Sprintf("not verified, because the base table is larger than %d MiB: use "+
 					"ctl verifyview",
 					watchedBytesMax>>20), nil
+			}
+			if failure, ok := errors.AsType[*helenus.Error](err); ok && failure.Code == helenus.CodeUnavailable {
+				summary = "not verified, because a quorum of some range is down: start or replace those nodes"
+				err = nil
 			}
 			p.SetSummary(summary)
 			return err

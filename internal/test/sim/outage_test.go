@@ -107,3 +107,16 @@ func TestViewsAreRepairedBesideDeadNode(t *testing.T) {
 		}
 	})
 }
+
+func TestViewsAreVerifiedBesideDeadNode(t *testing.T) {
+	inClusterWithView(t, func(r *testCluster, _ *Node) {
+		r.RunFor(2 * time.Minute)
+		jobs := ""
+		for _, n := range r.nodes {
+			if n.Up() {
+				jobs += r.operate(n, "/jobs", "")
+			}
+		}
+		r.wantsAdvice(jobs, "8 rows, consistent with the base table")
+	})
+}
