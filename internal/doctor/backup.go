@@ -67,7 +67,7 @@ func backupDrill(c *Cluster) []report.Finding {
 		Severity: report.Warning,
 		Problem:  "The backup is unproven, because " + c.Backup.DrillProblem() + ".",
 		Why:      "A real restore could fail in the same way.",
-		Fix:      "Scheduled drills wait until all nodes are up and no data is moving. To try now: ctl backup drill",
+		Fix:      "Scheduled drills wait until no data is moving. To try now: ctl backup drill",
 	}}
 }
 

@@ -37,8 +37,9 @@ func (q *request) rolesIn(s *meta.State, keyspaces map[string]*schema.Keyspace) 
 func (q *request) rolesOf(s *meta.State, ks *schema.Keyspace) roles {
 	out := roles{map[helenus.HostID][]token.Range{}, map[helenus.HostID]map[helenus.HostID][]token.Range{}}
 	for _, r := range s.StagedPlacement(ks).Ranges() {
-		for i, n := range r.Replicas {
-			first := r.Replicas[0].HostID
+		replicas := q.Sample.workers(r.Replicas)
+		for i, n := range replicas {
+			first := replicas[0].HostID
 			if i == 0 {
 				out.merges[first] = append(out.merges[first], r.Range)
 			} else if q.Sample == nil {

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"helenus"
 	"helenus/agent/backup"
 	"helenus/agent/backup/chain"
 	"helenus/internal/adminapi/report"
@@ -28,6 +29,30 @@ import (
 type sample struct {
 	Tables []schema.TableID // as in the backup
 	Ranges ranges
+	// Down lists the members that were down when the drill began. Other replicas take over their work.
+	Down []helenus.HostID `json:",omitzero"`
+}
+
+// workers returns those of a range's replicas that take part in a run.
+func (x *sample) workers(replicas []*ring.Node) []*ring.Node {
+	if x == nil {
+		return replicas
+	}
+	isDown := func(n *ring.Node) bool { return slices.Contains(x.Down, n.HostID) }
+	return slices.DeleteFunc(slices.Clone(replicas), isDown)
+}
+
+// available returns the ranges of a placement that have a replica which is up.
+func (x *sample) available(p *ring.Placement) []ring.RangeReplicas {
+	return slices.DeleteFunc(slices.Clone(p.Ranges()),
+		func(r ring.RangeReplicas) bool { return len(x.workers(r.Replicas)) == 0 })
+}
+
+// isAvailable reports whether each of the sample's ranges has a replica in a placement which is up.
+func (x *sample) isAvailable(p *ring.Placement) bool {
+	return !slices.ContainsFunc(p.Ranges(), func(r ring.RangeReplicas) bool {
+		return len(x.workers(r.Replicas)) == 0 && slices.ContainsFunc(x.Ranges, r.Range.Intersects)
+	})
 }
 
 // ranges are normalized token ranges. JSON holds them as CBOR, because a token may contain any bytes.
@@ -57,13 +82,19 @@ const (
 
 // newSample chooses ranges that had the same replicas, so that only a few chains are needed, and then as many tables as
 // fit into bytesMax. An SSTable is downloaded whole however few of its ranges are used. If no table fits, the sample
-// has the smallest.
-func newSample(random *rand.Rand, backup *meta.State, plan *chain.Plan, bytesMax int64) *sample {
-	tables := slices.Clone(plan.Tables)
+// has the smallest. It leaves out what only the nodes in down replicate, and fails if that is everything.
+func newSample(
+	random *rand.Rand, backup *meta.State, plan *chain.Plan, bytesMax int64, down []helenus.HostID,
+) (*sample, error) {
+	x := &sample{Down: down}
+	tables := whereKeyspace(plan.Tables, func(name string) bool { return len(x.available(backup.Placement(name))) > 0 })
+	if len(tables) == 0 {
+		return nil, report.Errorf(report.Conflict, "cannot run a drill, because all replicas of its tables are down: "+
+			"start or replace them")
+	}
 	random.Shuffle(len(tables), func(i, j int) { tables[i], tables[j] = tables[j], tables[i] })
-	all := slices.Clone(backup.Placement(tables[0].Keyspace).Ranges())
+	all := x.available(backup.Placement(tables[0].Keyspace))
 	random.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
-	x := new(sample)
 	for _, r := range all {
 		if len(x.Ranges) < drillRangesMax && !slices.ContainsFunc(r.Replicas,
 			func(n *ring.Node) bool { return !slices.Contains(all[0].Replicas, n) }) {
@@ -71,6 +102,7 @@ func newSample(random *rand.Rand, backup *meta.State, plan *chain.Plan, bytesMax
 		}
 	}
 	x.Ranges = token.Normalize(x.Ranges)
+	tables = whereKeyspace(tables, func(name string) bool { return x.isAvailable(backup.Placement(name)) })
 	bytes := map[schema.TableID]int64{}
 	for _, part := range plan.Parts {
 		for _, t := range part.Tables {
@@ -88,7 +120,21 @@ func newSample(random *rand.Rand, backup *meta.State, plan *chain.Plan, bytesMax
 		x.Tables = append(x.Tables,
 			slices.MinFunc(tables, func(a, b chain.Table) int { return cmp.Compare(bytes[a.ID], bytes[b.ID]) }).ID)
 	}
-	return x
+	return x, nil
+}
+
+// whereKeyspace returns the tables of the keyspaces that keep accepts. It calls keep once for each keyspace.
+func whereKeyspace(tables []chain.Table, keep func(keyspace string) bool) (out []chain.Table) {
+	kept := map[string]bool{}
+	for _, t := range tables {
+		if _, known := kept[t.Keyspace]; !known {
+			kept[t.Keyspace] = keep(t.Keyspace)
+		}
+		if kept[t.Keyspace] {
+			out = append(out, t)
+		}
+	}
+	return out
 }
 
 // restrict returns those of the normalized ranges that are in the sample.
@@ -163,7 +209,11 @@ func (r *Restorer) startDrill(ctx context.Context, q report.DrillRequest) (err e
 	}) {
 		return fmt.Errorf("the backup's metadata lacks one of its tables: %w", bucket.ErrCorrupt)
 	}
-	d.Sample = newSample(rand.New(rand.NewChaCha8(seed)), d.src.state, d.plan, cmp.Or(q.BytesMax, drillBytesDefault))
+	down := slices.DeleteFunc(members(r.opts.Metadata.State()), r.opts.Members.Alive)
+	bytesMax := cmp.Or(q.BytesMax, drillBytesDefault)
+	if d.Sample, err = newSample(rand.New(rand.NewChaCha8(seed)), d.src.state, d.plan, bytesMax, down); err != nil {
+		return err
+	}
 	if err := r.describe(d); err != nil {
 		return err
 	}
@@ -178,11 +228,10 @@ func (r *Restorer) drillInterval(s *meta.State) time.Duration {
 	return 0
 }
 
-// scheduleDrill starts a drill when one is due and the cluster is healthy. It runs on the metadata leader.
+// scheduleDrill starts a drill when one is due and no data is moving. It runs on the metadata leader.
 func (r *Restorer) scheduleDrill(ctx context.Context, s *meta.State) error {
 	interval := r.drillInterval(s)
-	if interval == 0 || running(s) != nil || s.Movement != nil || s.UserTable() == "" ||
-		slices.ContainsFunc(s.Nodes, func(n *meta.Node) bool { return !r.opts.Members.Alive(n.HostID) }) {
+	if interval == 0 || running(s) != nil || s.Movement != nil || s.UserTable() == "" {
 		return nil
 	}
 	result := report.Restore{Started: r.now()}

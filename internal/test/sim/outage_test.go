@@ -120,3 +120,18 @@ func TestViewsAreVerifiedBesideDeadNode(t *testing.T) {
 		r.wantsAdvice(jobs, "8 rows, consistent with the base table")
 	})
 }
+
+// With a replication factor of 3, the dead node is the first replica of some ranges in every sample.
+func TestDrillBesideDeadNode(t *testing.T) {
+	inRestoring(t, Layout{Nodes: 3}, `, "drill_seconds": 120`, func(r restoring) {
+		const path = "/restore?drill=true"
+		r.die(r.nodes[2])
+		r.RunFor(4 * time.Minute)
+		if x := admin[report.Restore](r.testCluster, r.nodes[0], path, ""); x.Drill == nil {
+			t.Fatalf("no drill has started: %+v", x)
+		}
+		if d := r.ends(path, report.Done, "").Drill; d.Partitions != 60 {
+			t.Errorf("the drill has checked %+v", d)
+		}
+	})
+}
