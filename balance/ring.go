@@ -36,6 +36,8 @@ type Ring struct {
 	Estimated bool
 	// CleansBeforeReceiving says that a node with leftovers can receive no range at all, as in Helenus.
 	CleansBeforeReceiving bool
+	// MovesWhileDown says that a node which is down stops only the moves that need it, as in Helenus.
+	MovesWhileDown bool
 	// Notes are caveats about the input. They become warnings in the plan.
 	Notes []string
 	// long holds the full text of ByteOrdered tokens that do not fit in a Position, such as the 16-byte tokens that

@@ -114,6 +114,9 @@ func checkNodesReady(r *Ring, g *Goal) error {
 		if n.State == "" || n.State == "UN" || slices.ContainsFunc(g.Join, func(j Join) bool { return j.ID == n.ID }) {
 			continue
 		}
+		if r.MovesWhileDown && n.isDown() {
+			continue
+		}
 		word := map[byte]string{'L': "leaving", 'J': "joining", 'M': "moving"}[n.State[len(n.State)-1]]
 		if n.State[0] == 'D' || word == "" {
 			word = "down"
@@ -122,6 +125,42 @@ func checkNodesReady(r *Ring, g *Goal) error {
 			n.State)}
 	}
 	return nil
+}
+
+// isDown reports whether a node is down, and neither joining, leaving nor moving.
+func (n *Node) isDown() bool { return n.State == "DN" }
+
+// Down returns the IDs of the nodes that are down, if the ring can be balanced without them.
+func (r *Ring) Down() (ids []string) {
+	for i := range r.Nodes {
+		if r.MovesWhileDown && r.Nodes[i].isDown() {
+			ids = append(ids, r.Nodes[i].ID)
+		}
+	}
+	return ids
+}
+
+// Avoided returns the IDs of the nodes that are down, and must keep exactly the ranges that they have. Only a plan that
+// moves tokens for a measured load has the freedom to avoid them.
+func (w *Task) Avoided() []string {
+	changesMembers := len(w.Goal.Join)+len(w.Goal.Leave) > 0
+	if changesMembers || w.Goal.NodesDown || !w.Ring.Sampled() {
+		return nil
+	}
+	return w.Ring.Down()
+}
+
+// DownWarnings says what the nodes that are down mean for a plan.
+func (w *Task) DownWarnings() (out []string) {
+	effect := "a step that streams to or from it must wait until it is back"
+	if len(w.Avoided()) > 0 {
+		effect = "its load is estimated from the other replicas, and no data moves to or from it; plan again when " +
+			"it is back or replaced"
+	}
+	for _, id := range w.Ring.Down() {
+		out = append(out, id+" is down, so "+effect)
+	}
+	return out
 }
 
 // Settled reports whether the ring already meets the goal.

@@ -104,7 +104,26 @@ func (m *Mover) isTransient(s *meta.State, refusal error) bool {
 		return m.opts.Members.Alive(unclean.Hosts[0]) && m.opts.Cleanup()
 	}
 	return s.Movement != nil && (s.Movement.Phase != meta.Copying || m.opts.Yields(s)) && len(m.Returned(s)) == 0 &&
-		!slices.ContainsFunc(s.Nodes, func(n *meta.Node) bool { return !m.opts.Members.Alive(n.HostID) })
+		len(m.neededDown(s)) == 0
+}
+
+// neededDown returns the nodes that are down, and without which the movement in s cannot finish.
+func (m *Mover) neededDown(s *meta.State) []helenus.HostID {
+	alive := m.opts.Members.Alive
+	return slices.Concat(deadReceivers(s, alive), missingIn(s, openGaps(s, alive, alive)))
+}
+
+// NeededDown returns the nodes that are down, and without which a change cannot begin or finish. It ignores other
+// reasons for a refusal.
+func (m *Mover) NeededDown(s *meta.State, c meta.BeginMovement) []helenus.HostID {
+	next, err := meta.Apply(s, c)
+	if unclean, ok := errors.AsType[*meta.CleanupPendingError](err); ok {
+		return slices.DeleteFunc(slices.Clone(unclean.Hosts), m.opts.Members.Alive)
+	}
+	if err != nil || next.Movement == nil {
+		return nil
+	}
+	return m.neededDown(next)
 }
 
 // runMovement begins a movement and waits for it to end. It then calls done with the resulting State, and returns

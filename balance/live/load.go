@@ -40,6 +40,7 @@ func Apply(r *balance.Ring, load *report.RingLoad, g *balance.Goal) error {
 	stored := load.Goal.WithDefaults()
 	g.By = cmp.Or(g.By, stored.By)
 	r.CleansBeforeReceiving = true
+	r.MovesWhileDown = true
 	g.Cleanup = cmp.Or(g.Cleanup, balance.CleanupDeferred)
 	var bytes, unflushed, requests int64
 	for _, n := range load.Nodes {

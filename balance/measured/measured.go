@@ -226,6 +226,9 @@ func (p *problem) bytesBound(deviation float64) (bytes float64) {
 	for _, c := range p.Circles {
 		var excess, deficit float64
 		for _, v := range c.Nodes {
+			if p.avoided[int32(v)] {
+				continue
+			}
 			excess += max(0, loads[v]-float64(p.ideal[v]*(1+deviation)))
 			deficit += max(0, float64(p.ideal[v]*(1-deviation))-loads[v])
 		}

@@ -77,6 +77,9 @@ func (s *search) movesToTarget() (out []balance.Action) {
 // because a run can be stopped at any time. ok is false if the move is not allowed now.
 func (q *sequence) score(a balance.Action) (score float64, ok bool) {
 	penalty := q.try(a)
+	if q.blocked {
+		return 0, false
+	}
 	waste := 0.0
 	bytes := q.Bytes
 	gains := map[int32]float64{}

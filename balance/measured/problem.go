@@ -16,6 +16,7 @@ type problem struct {
 	points     [][]balance.Position // per datacenter, the tokens of the samples that the goal balances
 	start      [][]balance.Position // per node, its tokens once nodes have joined and left
 	movable    []int                // the nodes whose tokens may change
+	avoided    map[int32]bool       // the nodes of Task.Avoided
 	ideal      []float64            // per node, its ideal load; 0 if its load does not matter
 	budgets    []float64            // per node, the bytes that it may receive; nil if unknown
 	tolerance  float64
@@ -67,12 +68,18 @@ func newProblem(t *balance.Task) *problem {
 	p.nodeBytes = max(p.nodeBytes/float64(len(r.Stored)), 1)
 	p.changeMembers(r)
 	loads := r.Loads(&t.Goal)
+	p.avoided = map[int32]bool{}
+	for _, id := range t.Avoided() {
+		p.avoided[int32(m.ByID[id])] = true
+	}
 	for _, c := range t.Circles {
+		// The load of an avoided node cannot change, so the others share the rest.
+		nodes := slices.DeleteFunc(slices.Clone(c.Nodes), func(v int) bool { return p.avoided[int32(v)] })
 		var total, weights float64
-		for _, v := range c.Nodes {
+		for _, v := range nodes {
 			total, weights = total+loads[v].Float(), weights+float64(m.Ring.Nodes[v].Weight.Value())
 		}
-		for _, v := range c.Nodes {
+		for _, v := range nodes {
 			p.ideal[v] = total * float64(m.Ring.Nodes[v].Weight.Value()) / weights
 			if total > 0 {
 				p.movable = append(p.movable, v)
@@ -223,6 +230,7 @@ type state struct {
 	// The effect of the last call of try.
 	transfers []transfer
 	changes   []change
+	blocked   bool // it needs an avoided node
 }
 
 // transfer is some samples that a node gains (sign 1) or loses (sign -1).
@@ -254,6 +262,7 @@ func (p *problem) newState() *state {
 // try computes the effect of an action, and returns by how much it would change the penalty.
 func (s *state) try(a balance.Action) (penalty float64) {
 	s.transfers, s.changes = s.transfers[:0], s.changes[:0]
+	s.blocked = false
 	s.replay.Try(a, s.addTransfers)
 	for _, t := range s.transfers {
 		i := slices.IndexFunc(s.changes, func(c change) bool { return c.node == t.node })
@@ -272,7 +281,32 @@ func (s *state) try(a balance.Action) (penalty float64) {
 	return penalty
 }
 
+// needsAvoided reports whether an avoided node gains or loses a range, however empty, or whether the range changes
+// hands although most of its replicas are avoided.
+func (p *problem) needsAvoided(r balance.RangeChange) bool {
+	down, moves := 0, false
+	for _, v := range r.After {
+		gains := !slices.Contains(r.Before, v)
+		if gains && p.avoided[v] {
+			return true
+		}
+		moves = moves || gains
+	}
+	for _, v := range r.Before {
+		if p.avoided[v] {
+			if !slices.Contains(r.After, v) {
+				return true
+			}
+			down++
+		}
+	}
+	return moves && 2*down > len(r.Before)
+}
+
 func (s *state) addTransfers(r balance.RangeChange) {
+	if len(s.avoided) > 0 && s.needsAvoided(r) {
+		s.blocked = true
+	}
 	c := s.curves[r.Place]
 	for _, part := range c.spans(r.Left, r.Right) {
 		if part.from == part.to {

@@ -159,6 +159,9 @@ func (s *search) step(v, i int, to balance.Position) {
 	}
 	a := balance.Action{Kind: balance.MoveToken, Node: v, From: s.from[:], To: s.to[:]}
 	penalty := s.try(a)
+	if s.blocked {
+		return
+	}
 	var bytes, rewrites float64
 	for _, c := range s.changes {
 		bytes += c.received

@@ -24,21 +24,25 @@ type work struct {
 
 // MakePlan returns a plan that takes ring r to goal g. If it finds none, the error is a *balance.Impossible.
 func MakePlan(r *balance.Ring, g balance.Goal) (*balance.Plan, error) {
-	p, err := makePlan(r, g)
-	if err == nil && r.Estimated && len(p.Steps) > 0 {
-		p.Summary.Proof = balance.ProofHeuristic
-		p.Summary.LowerBound = "0"
-		p.Summary.Gap = -1
-	}
-	return p, err
-}
-
-func makePlan(r *balance.Ring, g balance.Goal) (*balance.Plan, error) {
 	t, err := balance.NewTask(r, g)
 	if err != nil {
 		return nil, err
 	}
-	if r.Sampled() {
+	p, err := makePlan(t)
+	if err != nil {
+		return nil, err
+	}
+	p.Warnings = append(p.Warnings, t.DownWarnings()...)
+	if r.Estimated && len(p.Steps) > 0 {
+		p.Summary.Proof = balance.ProofHeuristic
+		p.Summary.LowerBound = "0"
+		p.Summary.Gap = -1
+	}
+	return p, nil
+}
+
+func makePlan(t *balance.Task) (*balance.Plan, error) {
+	if t.Ring.Sampled() {
 		return planMeasured(t)
 	}
 	w := &work{Task: t, nodes: single.New(t), tokens: vnode.New(t)}

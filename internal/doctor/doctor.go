@@ -34,7 +34,7 @@ type Cluster struct {
 	Feeds        []report.FeedHealth
 	Balance      report.BalanceWatch
 	BalanceRuns  bool
-	Loads        report.NodeLoads  // without nodes unless all have measured their load
+	Loads        report.NodeLoads  // without nodes unless all that are up have measured their load
 	Statements   report.Statements // of the last minutes
 	Failures     []string          // the requests for the fields above that failed
 }

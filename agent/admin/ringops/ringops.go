@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"helenus"
 	"helenus/agent/cluster/members"
 	"helenus/agent/cluster/metalog"
 	"helenus/agent/config/liveconfig"
@@ -87,6 +88,11 @@ func (a *Admin) MoveTokens(ctx context.Context, to []meta.Relocation) error {
 		return err
 	}
 	return a.opts.Mover.Move(ctx, to)
+}
+
+// NeededDown returns the nodes that are down, and that a change needs.
+func (a *Admin) NeededDown(s *meta.State, c meta.BeginMovement) []helenus.HostID {
+	return a.opts.Mover.NeededDown(s, c)
 }
 
 // AbortMove rolls back the movement in progress.

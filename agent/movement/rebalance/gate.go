@@ -59,6 +59,9 @@ func (b *Rebalancer) checkLoad(ctx context.Context, s *meta.State, loadMax float
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	for _, n := range s.Nodes {
+		if !b.opts.Members.Alive(n.HostID) {
+			continue
+		}
 		address := n.Broadcast.Addr().String()
 		node, err := b.opts.Members.Node(n.HostID.String())
 		if err != nil {

@@ -277,11 +277,12 @@ func parseSamples(s *meta.State, in report.TokenSamples) (out []token.Sample, _ 
 	return out, nil
 }
 
-// replicasOf returns the replicas of a token in the group's datacenter, as a key and as their number.
-func (g *group) replicasOf(at token.Token) (key string, count int) {
+// replicasOf returns the replicas of a token in the group's datacenter, as a key and as their number. It leaves out
+// the nodes in down.
+func (g *group) replicasOf(at token.Token, down map[helenus.HostID]bool) (key string, count int) {
 	var ids []string
 	for _, n := range g.placement.Replicas(at) {
-		if g.includes(n.Datacenter) {
+		if g.includes(n.Datacenter) && !down[n.HostID] {
 			ids = append(ids, string(n.HostID[:]))
 		}
 	}
@@ -291,9 +292,10 @@ func (g *group) replicasOf(at token.Token) (key string, count int) {
 
 // merge gives the group the load of one replica, from the reports of all nodes. Its traffic is the average of the
 // replicas. Its bytes are their median, so that one node that lacks data or is behind on compaction makes no range look
-// light or heavy. Moves would not cure that.
-func (g *group) merge(s *meta.State, reports []report.Density) error {
-	_, replicas := g.replicasOf(token.Token{})
+// light or heavy. Moves would not cure that. The nodes in down have sent no report, so the median omits them.
+func (g *group) merge(s *meta.State, reports []report.Density, down map[helenus.HostID]bool) error {
+	_, replicas := g.replicasOf(token.Token{}, nil)
+	reporting := map[string]int{}   // by key, the number of those replicas
 	var keys []string               // of g.bytes
 	sizes := map[string][]float64{} // by key, what each of those replicas stores of the ranges that they share
 	g.Files = map[string][]report.Extent{}
@@ -307,7 +309,8 @@ func (g *group) merge(s *meta.State, reports []report.Density) error {
 		g.traffic = append(g.traffic, traffic...)
 		own := map[string]float64{}
 		for _, x := range bytes {
-			key, _ := g.replicasOf(x.Token)
+			key, count := g.replicasOf(x.Token, down)
+			reporting[key] = count
 			keys = append(keys, key)
 			own[key] += x.Amount
 		}
@@ -323,7 +326,7 @@ func (g *group) merge(s *meta.State, reports []report.Density) error {
 		g.traffic[i].Amount /= float64(max(1, replicas))
 	}
 	for i := range g.bytes {
-		g.bytes[i].Amount *= medianPart(sizes[keys[i]], max(1, replicas))
+		g.bytes[i].Amount *= medianPart(sizes[keys[i]], max(1, reporting[keys[i]]))
 	}
 	return nil
 }
@@ -344,14 +347,18 @@ func medianPart(sizes []float64, replicas int) float64 {
 	return median / sum
 }
 
-// measure merges the loads of all nodes. They are taken on request, so none is stale.
+// measure merges the loads of all nodes that are up. They are taken on request, so none is stale.
 func (b *Rebalancer) measure(ctx context.Context, q report.RingLoadRequest) (out report.RingLoad, err error) {
 	s := b.opts.Metadata.State()
 	out.Goal, _, err = b.goal.Load(s)
 	if err = cmp.Or(checkFounded(s), checkCaller(ctx, s), err); err != nil {
 		return out, err
 	}
-	parts, err := b.collect(ctx, s, q.Traffic || out.Goal.By == balance.MeasureTraffic)
+	down := map[helenus.HostID]bool{}
+	for _, n := range s.Nodes {
+		down[n.HostID] = !b.opts.Members.Alive(n.HostID)
+	}
+	parts, err := b.collect(ctx, s, down, q.Traffic || out.Goal.By == balance.MeasureTraffic)
 	if err != nil {
 		out.Problem = err.Error()
 		return out, ctx.Err()
@@ -364,23 +371,25 @@ func (b *Rebalancer) measure(ctx context.Context, q report.RingLoadRequest) (out
 	groups := groupsOf(s)
 	for _, g := range groups {
 		own := slices.DeleteFunc(slices.Clone(reports), func(d report.Density) bool { return !g.matches(&d) })
-		err = cmp.Or(err, g.merge(s, own))
+		err = cmp.Or(err, g.merge(s, own, down))
 	}
 	out.Densities = encode(s, groups, samplesPerNode(s)*float64(len(parts)))
 	return out, err
 }
 
-func (b *Rebalancer) collect(ctx context.Context, s *meta.State, traffic bool) ([]report.RingLoad, error) {
+func (b *Rebalancer) collect(
+	ctx context.Context, s *meta.State, down map[helenus.HostID]bool, traffic bool,
+) ([]report.RingLoad, error) {
 	ctx, cancel := context.WithTimeout(ctx, measureTimeout)
 	defer cancel()
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(measureConcurrency)
 	parts := make([]report.RingLoad, len(s.Nodes))
 	for i, n := range s.Nodes {
+		if down[n.HostID] {
+			continue
+		}
 		g.Go(func() error {
-			if !b.opts.Members.Alive(n.HostID) {
-				return fmt.Errorf("%s is down; start, replace or remove it", n.Broadcast.Addr())
-			}
 			node, err := b.opts.Members.Node(n.HostID.String())
 			if err == nil {
 				parts[i], err = operation.BalanceNodeLoad.Ask(ctx, node,

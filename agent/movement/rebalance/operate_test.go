@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"helenus"
 	"helenus/agent/movement"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/meta"
@@ -49,6 +50,8 @@ type abortedMover struct{}
 
 func (abortedMover) MoveTokens(context.Context, []meta.Relocation) error { return movement.ErrAborted }
 func (abortedMover) AbortMove(context.Context) error                     { return nil }
+
+func (abortedMover) NeededDown(*meta.State, meta.BeginMovement) []helenus.HostID { return nil }
 
 // stateWithRun returns metadata with one node, which has token 1.
 func stateWithRun(t *testing.T, run report.Balancing) *meta.State {

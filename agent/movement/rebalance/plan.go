@@ -120,6 +120,18 @@ func (v *view) remaining(run *report.Balancing) ([]balance.Step, error) {
 	return p.Steps, nil
 }
 
+// withDown adds the nodes that are down to the reason why nothing more moves.
+func (v *view) withDown(reason string) string {
+	down := v.ring.Down()
+	if len(down) == 0 || !v.ring.Sampled() {
+		return reason
+	}
+	if reason != "" {
+		reason += "; "
+	}
+	return reason + "no data moves to or from the nodes that are down: " + strings.Join(down, ", ")
+}
+
 // verdict judges the actual load of the nodes. It is empty if the run has balanced token shares.
 func (v *view) verdict() string {
 	loads, err := live.Explain(v.ring, v.load, v.goal)

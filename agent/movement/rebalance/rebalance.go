@@ -42,6 +42,8 @@ const (
 type Mover interface {
 	// MoveTokens returns when the data has moved.
 	MoveTokens(ctx context.Context, to []meta.Relocation) error
+	// NeededDown returns the nodes that are down, and that a change needs.
+	NeededDown(s *meta.State, c meta.BeginMovement) []helenus.HostID
 	// AbortMove rolls back the movement in progress.
 	AbortMove(ctx context.Context) error
 }
@@ -70,12 +72,21 @@ type Rebalancer struct {
 	record    record
 	goal      goalRecord
 	watched   watchState
+	postponed postponedMove
 	rateEpoch meta.Epoch // see restartRate
 
 	// See Views.
 	viewRow    atomic.Pointer[viewRow]
 	viewWanted atomic.Bool
 	viewWake   chan struct{}
+}
+
+// postponedMove is the last move that had to wait for a node that is down. The leader remembers it, so that it does not
+// measure the whole cluster at every poll.
+type postponedMove struct {
+	step    *report.BalanceMove
+	started time.Time // of its run
+	moves   int       // that its run had made
 }
 
 // record is the metadata job that holds the latest run. Its cursor is the run's status, without the request.
@@ -140,14 +151,36 @@ func (b *Rebalancer) step(ctx context.Context, s *meta.State) error {
 		return nil
 	}
 	if err := b.checkMayMove(ctx, s, &run); err != nil {
-		reason := err.Error()
-		return b.change(ctx, func(run *report.Balancing) bool {
-			same := run.Reason == reason
-			run.Reason = reason
-			return !same
-		})
+		return b.showWaiting(ctx, err)
+	}
+	if p := b.postponed; p.step != nil && p.started.Equal(run.Started) && p.moves == run.Moves {
+		if err := b.checkNodesUp(s, p.step); err != nil {
+			return b.showWaiting(ctx, err)
+		}
 	}
 	return b.next(ctx, s, &run)
+}
+
+// showWaiting records why the run makes no move now.
+func (b *Rebalancer) showWaiting(ctx context.Context, why error) error {
+	reason := why.Error()
+	return b.change(ctx, func(run *report.Balancing) bool {
+		same := run.Reason == reason
+		run.Reason = reason
+		return !same
+	})
+}
+
+// checkNodesUp returns an error if a move needs a node that is down.
+func (b *Rebalancer) checkNodesUp(s *meta.State, step *report.BalanceMove) error {
+	// The move itself reports any other error.
+	if to, err := relocation(s, step); err == nil {
+		if down := b.opts.Mover.NeededDown(s, meta.BeginMovement{Moving: []meta.Relocation{to}}); len(down) > 0 {
+			return fmt.Errorf("%s is down, and the next move needs it: start or replace it, or end the run with "+
+				"ctl balance abort", s.Node(down[0]).Broadcast.Addr())
+		}
+	}
+	return nil
 }
 
 // isAbortWaiting reports whether a run is being aborted, and waits for a movement to end.
@@ -339,11 +372,15 @@ func (b *Rebalancer) next(ctx context.Context, s *meta.State, run *report.Balanc
 	case err != nil:
 		return errors.Join(err, b.change(ctx, func(run *report.Balancing) bool { return b.failed(run, err.Error()) }))
 	case step == nil:
-		return b.finish(ctx, s, report.BalanceDone, v.verdict())
+		return b.finish(ctx, s, report.BalanceDone, v.withDown(v.verdict()))
 	case run.Moves >= 2*run.Planned+triesMax:
 		return b.finish(ctx, s, report.BalanceFailed,
 			fmt.Sprintf("the ring is still unbalanced after %d moves, although %d were planned: the "+
 				"data is growing unevenly, or the membership is changing", run.Moves, run.Planned))
+	}
+	if err := b.checkNodesUp(s, step); err != nil {
+		b.postponed = postponedMove{step: step, started: run.Started, moves: run.Moves}
+		return b.showWaiting(ctx, err)
 	}
 	if hosts := blockers(s, step); len(hosts) > 0 {
 		return requestCleanup(ctx, b.record, hosts)
@@ -420,10 +457,7 @@ func (b *Rebalancer) checkStable(s *meta.State) error {
 		return errors.New("waiting for a restore to finish")
 	}
 	for _, n := range s.Nodes {
-		switch {
-		case !b.opts.Members.Alive(n.HostID):
-			return errors.New(n.Broadcast.Addr().String() + " is down")
-		case n.State != ring.Normal:
+		if n.State != ring.Normal {
 			return errors.New(n.Broadcast.Addr().String() + " is " + strings.ToLower(n.State.String()))
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math"
 	"reflect"
+	"slices"
 	"time"
 
 	"helenus/agent/job"
@@ -33,7 +34,10 @@ const (
 )
 
 // watchState is the leader's volatile state.
-type watchState struct{ measured, planned time.Time }
+type watchState struct {
+	measured, planned time.Time
+	down              []string // the nodes that were down at the last measurement
+}
 
 func isUnwatched(s *meta.State) bool {
 	return len(s.Nodes) < 2 || s.UserTable() == "" || s.Movement != nil || Active(s)
@@ -58,6 +62,10 @@ func (b *Rebalancer) watch(ctx context.Context, s *meta.State) error {
 	if err == nil {
 		seen.Measured = v.ring.Sampled()
 		seen.Skew, err = b.findSkew(s, v, before.Skew)
+		if down := v.ring.Down(); !slices.Equal(down, b.watched.down) {
+			b.watched.down = down
+			b.watched.planned = time.Time{} // other moves are possible now
+		}
 	}
 	if err == nil && goal.Automatic {
 		err = b.startAutomatic(ctx, s, v, seen.Skew)
@@ -100,7 +108,11 @@ func (b *Rebalancer) findSkew(s *meta.State, v *view, previous *report.Skew) (*r
 			k = *previous
 		}
 	}
-	if known := same || (k.Fixable && k.Epoch == previous.Epoch); k.Exceeds && !known {
+	known := same || (k.Fixable && k.Epoch == previous.Epoch)
+	if !slices.Equal(v.ring.Down(), b.watched.down) {
+		known = false // a plan avoids the nodes that are down
+	}
+	if k.Exceeds && !known {
 		p, err := planner.MakePlan(v.ring, v.goal)
 		if err != nil {
 			return previous, err
@@ -121,8 +133,8 @@ func (b *Rebalancer) startAutomatic(ctx context.Context, s *meta.State, v *view,
 	}
 	goal, now := v.load.Goal.WithDefaults(), b.opts.Now()
 	within := func(since *time.Time, d time.Duration) bool { return since != nil && now.Sub(*since).Abs() < d }
-	errNoPlan := errors.New("no move improves the ring within the budget for streaming and cleanup; " +
-		"ctl balance plan shows what is needed")
+	errNoPlan := errors.New(v.withDown("no move improves the ring within the budget for streaming and cleanup; " +
+		"ctl balance plan shows what is needed"))
 	switch after := time.Duration(goal.AfterSeconds) * time.Second; {
 	case within(&skew.Since, after):
 		return fmt.Errorf("the skew must last until %s", skew.Since.Add(after).Format(time.RFC3339))

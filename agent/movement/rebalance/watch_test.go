@@ -154,6 +154,8 @@ func (c *modelCluster) report(name string) report.RingLoad {
 
 func (c *modelCluster) AbortMove(context.Context) error { return nil }
 
+func (c *modelCluster) NeededDown(*meta.State, meta.BeginMovement) []helenus.HostID { return nil }
+
 func (c *modelCluster) MoveTokens(_ context.Context, to []meta.Relocation) error {
 	before := c.state.Placement("ks")
 	c.apply(meta.BeginMovement{Moving: to})

@@ -142,7 +142,7 @@ func TestAutomaticBalancing(t *testing.T) {
 		r.die(r.nodes[3])
 		r.operate(n, "/balance/goal", `{"automatic": true, "after_seconds": 240, "budget_bytes": 10000000}`)
 		r.RunFor(time.Minute)
-		r.adminContains(n, "/balance/goal", "", r.nodes[3].options.Address+" is down")
+		r.adminContains(n, "/balance/goal", "", "the skew must last until")
 		r.restart(r.nodes[3])
 		r.RunFor(45 * time.Second)
 		r.adminContains(n, "/balance/goal", "", "the skew must last until")

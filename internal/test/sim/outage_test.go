@@ -9,6 +9,7 @@ import (
 	"helenus"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/meta"
+	"helenus/internal/test/testenv"
 	"helenus/internal/token"
 )
 
@@ -132,6 +133,52 @@ func TestDrillBesideDeadNode(t *testing.T) {
 		}
 		if d := r.ends(path, report.Done, "").Drill; d.Partitions != 60 {
 			t.Errorf("the drill has checked %+v", d)
+		}
+	})
+}
+
+// inSkewedClusterWithDeadNode runs a test on six nodes with sequential keys, all of which are on the same three
+// nodes. One of those is dead.
+func inSkewedClusterWithDeadNode(t *testing.T, test func(r *testCluster, n, dead *Node)) {
+	settings := withSettings(roomyLog, "partitioner", "ByteOrderedPartitioner", "num_tokens", "1")
+	inCluster(t, 1, Layout{Nodes: 6, Settings: settings}, func(r *testCluster) {
+		r.define("CREATE TABLE ks.bulk (k int PRIMARY KEY, v blob)")
+		r.insertBlobs("ks.bulk", 0, 100, 1<<10)
+		r.flush(r.nodes...)
+		r.operate(r.nodes[0], "/balance/goal", `{"bytes_min": 1}`)
+		full := slices.DeleteFunc(slices.Clone(r.nodes), func(n *Node) bool { return len(r.liveFiles(n, "bulk")) == 0 })
+		r.die(full[1])
+		test(r, full[0], full[1])
+	})
+}
+
+func TestBalancingBesideDeadNode(t *testing.T) {
+	testenv.Slow(t)
+	inSkewedClusterWithDeadNode(t, func(r *testCluster, n, dead *Node) {
+		r.wantsAdvice(r.mustCtl(n, "balance plan"), dead.options.Address+" is down")
+		r.operate(n, "/balance/goal", `{"automatic": true, "after_seconds": 30, "budget_bytes": 10000000}`)
+		r.RunUntil(10*time.Minute, func() bool { return runOf(n).Ended != nil })
+		if run := runOf(n); run.State != report.BalanceDone || run.Moves == 0 {
+			t.Fatalf("the run is %+v, and the goal %s", run, r.operate(n, "/balance/goal", ""))
+		}
+		r.wantsAdvice(runOf(n).Reason, "down: "+dead.options.Address)
+		if got := r.count(n, helenus.Quorum, "SELECT k FROM ks.bulk"); got != 100 {
+			t.Errorf("the table has %d rows", got)
+		}
+	})
+}
+
+// A plan for token shares does not avoid a dead node.
+func TestBalancingWaitsForNodeThatItNeeds(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 4, Settings: map[string]string{"num_tokens": "1"}}, func(r *testCluster) {
+		n, dead := r.nodes[0], r.nodes[3]
+		r.die(dead)
+		r.balancing(n, "/balance/run", `{"goal": "{}"}`)
+		r.RunFor(time.Minute)
+		r.wantsAdvice(runOf(n).Reason, dead.options.Address+" is down, and the next move needs it")
+		r.restart(dead)
+		if !r.RunUntil(5*time.Minute, func() bool { return runOf(n).State == report.BalanceDone }) {
+			t.Errorf("the run has not finished: %+v", runOf(n))
 		}
 	})
 }
