@@ -110,9 +110,16 @@ func (a *Admin) repairRanges(ctx context.Context, r report.RepairRequest, p *job
 		p.SetSummary("nothing to repair: no range has two participating replicas")
 		return nil
 	}
+	sessions, skipped := a.available(sessions)
+	if len(sessions) == 0 {
+		return report.AsConflict(skipped)
+	}
 	p.Begin(0, "bytes")
 	var mu checked.Mutex
 	sum := repair.Result{Complete: true}
+	if skipped != nil {
+		p.SetSummary("repairing the available ranges; for the others, " + skipped.Error())
+	}
 	trace := a.traceRepair(r, p)
 	defer trace.end()
 	turns := semaphore.NewWeighted(int64(cmp.Or(r.Jobs, jobThreadsDefault)))
@@ -137,7 +144,25 @@ func (a *Admin) repairRanges(ctx context.Context, r report.RepairRequest, p *job
 	}
 	err = g.Wait()
 	p.SetSummary(repaired(r, &sum) + trace.where)
+	if err == nil && skipped != nil {
+		return report.Errorf(report.Conflict, "only the available ranges were repaired (%s); for the others, %v",
+			repaired(r, &sum), skipped)
+	}
 	return report.AsConflict(err)
+}
+
+// available returns the sessions that can begin now. If it leaves any out, skipped is the reason for the first of them.
+// They would otherwise fail, and cancel the sessions of all other ranges.
+func (a *Admin) available(all []repair.Session) (out []repair.Session, skipped error) {
+	state := a.opts.Members.State()
+	for _, s := range all {
+		if err := a.opts.Repairs.CheckAvailable(state, s); err != nil {
+			skipped = cmp.Or(skipped, err)
+		} else {
+			out = append(out, s)
+		}
+	}
+	return out, skipped
 }
 
 // mustRunUnregistered reports whether a repair has to do without the metadata, because no majority of the voters is

@@ -182,3 +182,16 @@ func TestBalancingWaitsForNodeThatItNeeds(t *testing.T) {
 		}
 	})
 }
+
+func TestRepairSkipsRangesOfDeadNode(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 4}, func(r *testCluster) {
+		n, dead := r.nodes[0], r.nodes[3]
+		r.die(dead)
+		r.wantsAdvice(r.failingCtl(n, "repair ks r"), "only the available ranges", dead.options.Address+" is down")
+		r.RunFor(15 * time.Second)
+		times := n.State().RepairedTimes(n.State().Schema.Find("ks", "r").ID)
+		if times.Most() == 0 || times.Least(token.Whole()) != 0 {
+			t.Errorf("got the repair times %+v, want some for only a part of the ring", times)
+		}
+	})
+}
