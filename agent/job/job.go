@@ -22,6 +22,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"math"
+	"slices"
 	"sort"
 	"sync"
 	"sync/atomic"
@@ -120,6 +121,40 @@ type Progress struct {
 
 	mu      checked.Mutex // guards refusal, and is held while the job is cancelled
 	refusal string        // why the job cannot be cancelled; empty if it can
+
+	waitsMu checked.Mutex // guards waits; no other lock is taken while it is held
+	waits   []*wait       // oldest first
+}
+
+// wait is a call of Progress.Waiting that has not ended.
+type wait struct {
+	report.JobWait
+	began time.Time // from the monotonic clock
+}
+
+// Waiting shows operators what the job waits for, until end is called. ctl doctor reports a wait that lasts.
+func (p *Progress) Waiting(w report.JobWait) (end func()) {
+	one := &wait{w, time.Now()}
+	p.waitsMu.Lock()
+	defer p.waitsMu.Unlock()
+	p.waits = append(p.waits, one)
+	return func() {
+		p.waitsMu.Lock()
+		defer p.waitsMu.Unlock()
+		p.waits = slices.DeleteFunc(p.waits, func(other *wait) bool { return other == one })
+	}
+}
+
+// longestWait returns nil if the job does not wait.
+func (p *Progress) longestWait() *report.JobWait {
+	p.waitsMu.Lock()
+	defer p.waitsMu.Unlock()
+	if len(p.waits) == 0 {
+		return nil
+	}
+	w := p.waits[0].JobWait
+	w.Seconds = int64(time.Since(p.waits[0].began).Seconds())
+	return &w
 }
 
 // ID returns the job's ID, which stays the same when it resumes after a restart.
@@ -439,6 +474,7 @@ func (e *entry) snapshot(now time.Time) report.Job {
 	if summary := e.progress.summary.Load(); summary != nil {
 		job.Summary = *summary
 	}
+	job.Waiting = e.progress.longestWait()
 	job.ETASeconds = ETA(job.Done, job.Total, now.Sub(job.Started))
 	return job
 }

@@ -56,6 +56,8 @@ type Session struct {
 	Slots *semaphore.Weighted
 	// Trace, if set, receives a description of each step.
 	Trace func(activity string)
+	// Waiting, if set, is called when the session begins to wait for other repairs, and its result when that ends.
+	Waiting func() (end func())
 	// Progress, if set, is called after each segment. It must not block.
 	Progress func(Progress)
 }

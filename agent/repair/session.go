@@ -219,6 +219,9 @@ func (x *session) start(ctx context.Context) (leave func(), complete bool, err e
 }
 
 func (x *session) awaitOverlapping(ctx context.Context) error {
+	if x.s.Waiting != nil {
+		defer x.s.Waiting()()
+	}
 	var logged meta.RepairID
 	_, err := meta.Await(ctx, x.r.opts.Metadata, func(s *meta.State) bool {
 		other := s.OverlappingRepair(x.s.Tables, x.s.Ranges)

@@ -28,15 +28,18 @@ func incomplete(c *Cluster) (out []report.Finding) {
 	return out
 }
 
+func (c *Cluster) lacksMajority() bool { return c.Metadata != nil && !c.Metadata.Available }
+
 func metadataQuorum(c *Cluster) []report.Finding {
-	if c.Metadata == nil || c.Metadata.Available {
+	if !c.lacksMajority() {
 		return nil
 	}
 	f := report.Finding{
 		Severity: report.Critical,
 		Problem:  "A majority of the metadata voters is not up.",
-		Why:      "Schema, roles and the ring cannot change, so failed nodes cannot be replaced.",
-		Fix:      "Start these nodes. If they are lost for good, follow docs/operations/recovery.md.",
+		Why: "Schema, roles and the ring cannot change, so failed nodes cannot be replaced. Automatic repair " +
+			"has stopped, and with it the purging of tombstones.",
+		Fix: "Start these nodes. If they are lost for good, follow docs/operations/recovery.md.",
 	}
 	for _, v := range c.Metadata.Voters {
 		if v.Liveness != report.Up {
@@ -221,12 +224,41 @@ func repairOverdue(c *Cluster) []report.Finding {
 	if waits != "" {
 		problem += ": " + waits
 	}
+	fix := "See what holds repair up: ctl repair status. To repair now: ctl repair --all"
+	if c.lacksMajority() {
+		fix = "Bring back a majority of the metadata voters. Until then, on each node: ctl repair -local"
+	}
 	return []report.Finding{{
 		Severity: report.Warning,
 		Problem:  problem + ".",
 		Why:      "Until they are repaired, replicas can lack writes, and tombstones are not purged.",
-		Fix:      "See what holds repair up: ctl repair status. To repair now: ctl repair --all",
+		Fix:      fix,
 	}}
+}
+
+// jobWaitSeconds is how long a job may wait before it is reported.
+const jobWaitSeconds = 60
+
+func waitingJobs(c *Cluster) (out []report.Finding) {
+	for _, n := range c.responding() {
+		for _, j := range n.Jobs {
+			if j.Waiting == nil || j.Waiting.Seconds < jobWaitSeconds {
+				continue
+			}
+			fix := j.Waiting.Remedy
+			if c.lacksMajority() {
+				fix = "Bring back a majority of the metadata voters"
+			}
+			out = append(out, report.Finding{
+				Severity: report.Warning,
+				Nodes:    []string{n.Address},
+				Problem:  fmt.Sprintf("The %s job %s waits for %s.", j.Kind, j.ID, j.Waiting.For),
+				Why:      "It cannot finish until then.",
+				Fix:      fix + ". To end the job instead, on the node: ctl jobs cancel " + j.ID,
+			})
+		}
+	}
+	return out
 }
 
 // A certificate is reported when it expires within these times.

@@ -190,6 +190,11 @@ func queryHelenus(ctx context.Context, at operation.Node, n *Node) (err error) {
 	if err != nil {
 		return err
 	}
+	jobs, err := operation.Jobs.Ask(ctx, at, report.Empty{})
+	if err != nil {
+		return err
+	}
+	n.Jobs = jobs.Jobs
 	hints, err := operation.HintSettings.Ask(ctx, at, report.Empty{})
 	n.Tables, n.Hints = troubles.Tables, &hints
 	return err

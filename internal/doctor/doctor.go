@@ -58,6 +58,7 @@ type Node struct {
 	Settings    []report.Setting
 	Compactions report.CompactionStats
 	Tables      []report.TableTrouble
+	Jobs        []report.Job
 	Hints       *report.HintSettings
 	Tracing     report.TraceProbability
 	Backup      report.BackupNode
@@ -122,6 +123,7 @@ func rules() []rule {
 		{name: "versions", check: versions, cassandra: true},
 		{name: "settings", check: settings, cassandra: true},
 		{name: "repair-overdue", check: repairOverdue},
+		{name: "job-waiting", check: waitingJobs},
 		{name: "backup", check: backupCurrent},
 		{name: "backup-diverged", check: backupDiverged},
 		{name: "backup-upload", check: eachNode(backupUpload)},

@@ -114,6 +114,10 @@ func TestRules(t *testing.T) {
 		{func(c *Cluster, _ *Node) {
 			c.Metadata.Orphans = []report.Creation{{Kind: report.FeedCreation, Name: "leak", Creator: "role ann"}}
 		}, "warning dropped-creator []", "ctl feed drop leak"},
+		{func(_ *Cluster, n *Node) {
+			n.Jobs = []report.Job{{ID: "7", Kind: "repair", Waiting: &report.JobWait{For: "a move", Seconds: 60}},
+				{ID: "8", Waiting: &report.JobWait{Seconds: 59}}, {ID: "9"}}
+		}, "warning job-waiting [10.0.0.2]", "The repair job 7 waits for a move"},
 		{func(_ *Cluster, n *Node) { n.SeesDown = []string{"id5"} },
 			"critical connectivity [10.0.0.5]", "cannot be reached from 10.0.0.2"},
 		{func(_ *Cluster, n *Node) { n.Host.Blocked = []string{"id5"} },

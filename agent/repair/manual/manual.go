@@ -129,6 +129,10 @@ func (a *Admin) repairRanges(ctx context.Context, r report.RepairRequest, p *job
 		var done repair.Progress
 		s.Trace, s.Slots = trace.event, turns
 		s.Unregistered = unregistered
+		s.Waiting = func() func() {
+			return p.Waiting(report.JobWait{For: "another repair of the same ranges", Remedy: "ctl repair_admin lists " +
+				"the running repairs, and ctl repair_admin cancel -f -s ID ends one"})
+		}
 		s.Progress = func(now repair.Progress) {
 			p.Grow(now.TotalBytes - done.TotalBytes)
 			p.Add(now.DoneBytes - done.DoneBytes)
@@ -219,6 +223,9 @@ func (a *Admin) runSession(ctx context.Context, r report.RepairRequest, s repair
 // does not wait for changes that need an operator.
 func (a *Admin) awaitReplication(ctx context.Context, keyspace string, p *job.Progress) error {
 	defer p.SetSummary("")
+	endWait := p.Waiting(report.JobWait{For: "a change of replication",
+		Remedy: "ctl movement shows its progress, and what it waits for"})
+	defer endWait()
 	for {
 		s := a.opts.Members.State()
 		pending := s.PendingReplications(keyspace)

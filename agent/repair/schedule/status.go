@@ -44,6 +44,16 @@ func wanted(v *view, r report.TablesRequest) (func(*schema.Table) bool, error) {
 	}, nil
 }
 
+// observed returns the cluster as this node reports it. The leader does not plan with it, because it has a majority
+// whatever gossip says.
+func (s *Scheduler) observed(v *view) *plan.Cluster {
+	c := s.cluster(v, s.opts.Now())
+	if v.state.Founded() && !v.state.HasLiveMajority(s.opts.Members.Alive) {
+		c.PauseReason = "repairs wait for a majority of the metadata voters, except for ctl repair -local"
+	}
+	return c
+}
+
 // status returns the running repairs and the age of each table's last repair.
 func (s *Scheduler) status(ctx context.Context, r report.TablesRequest) (report.RepairStatus, error) {
 	v := s.view()
@@ -51,7 +61,7 @@ func (s *Scheduler) status(ctx context.Context, r report.TablesRequest) (report.
 	if err != nil {
 		return report.RepairStatus{}, err
 	}
-	c := s.cluster(v, s.opts.Now())
+	c := s.observed(v)
 	reviews := c.Review()
 	out := report.RepairStatus{
 		Summary: summary(v, c, reviews),
@@ -173,7 +183,7 @@ func span(d time.Duration) string {
 // Line returns the summary for ctl status, or "" if there is nothing to repair.
 func (s *Scheduler) Line() string {
 	v := s.view()
-	c := s.cluster(v, s.opts.Now())
+	c := s.observed(v)
 	return summary(v, c, c.Review())
 }
 

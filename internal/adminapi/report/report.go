@@ -313,6 +313,14 @@ type Job struct {
 	Summary    string     `json:"summary,omitempty" multiline:"true"` // its status or result, in words
 	Error      string     `json:"error,omitempty"`
 	ErrorKind  ErrorKind  `json:"error_kind,omitempty"`
+	Waiting    *JobWait   `json:"waiting,omitempty"` // the longest of its current waits
+}
+
+// JobWait is something that a running job waits for.
+type JobWait struct {
+	For     string `json:"for"`     // completes the sentence "The job waits for"
+	Seconds int64  `json:"seconds"` // so far
+	Remedy  string `json:"remedy"`
 }
 
 // Jobs are the jobs of a node, newest first.

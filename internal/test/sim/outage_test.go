@@ -49,6 +49,7 @@ func inSurvivingDatacenter(t *testing.T, test func(r *testCluster, lost, left []
 func TestLocalRepairWithoutMajority(t *testing.T) {
 	inSurvivingDatacenter(t, func(r *testCluster, _, left []*Node) {
 		r.wantsAdvice(r.failingCtl(left[0], "repair --force ks"), "majority of the metadata voters", "ctl repair -local")
+		r.wantsAdvice(r.mustCtl(left[0], "repair status"), "repairs wait for a majority")
 		r.wantsAdvice(r.mustCtl(left[0], "repair -local ks"), "1 rows sent", "has not marked the ranges as repaired")
 		r.die(left[0])
 		r.wants(left[1], helenus.LocalOne, "SELECT v FROM ks.r WHERE k = 'a'", "1")
@@ -193,5 +194,33 @@ func TestRepairSkipsRangesOfDeadNode(t *testing.T) {
 		if times.Most() == 0 || times.Least(token.Whole()) != 0 {
 			t.Errorf("got the repair times %+v, want some for only a part of the ring", times)
 		}
+	})
+}
+
+// finding returns the text of the doctor's findings under a rule.
+func (r *testCluster) finding(n *Node, rule string) (text string) {
+	for _, f := range admin[report.Diagnosis](r, n, "/doctor", "").Findings {
+		if f.Rule == rule {
+			text += fmt.Sprintln(f.Problem, f.Why, f.Fix)
+		}
+	}
+	return text
+}
+
+func TestDoctorNamesWaitingRepair(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 3, Settings: map[string]string{"range_request_timeout": "5m"}}, func(r *testCluster) {
+		n := r.nodes[0]
+		r.mustCtl(n, "repair ks") // it stays in the metadata for the longest request timeout
+		j := admin[report.Job](r, n, "/repair", `{"keyspace": "ks"}`)
+		r.RunFor(70 * time.Second)
+		r.wantsAdvice(r.finding(n, "job-waiting"), "waits for another repair", "ctl repair_admin cancel -f -s ID")
+		cancelAll := func() {
+			for _, one := range n.State().Repairs {
+				r.mustCtl(n, "repair_admin cancel -f -s "+one.ID.String())
+			}
+		}
+		cancelAll()
+		r.awaitJob(n, j, "")
+		cancelAll() // the final check of the cluster repairs it too
 	})
 }
