@@ -134,6 +134,7 @@ func rules() []rule {
 		{name: "compaction-disabled", check: eachNode(compactionDisabled)},
 		{name: "tombstones", check: eachTable(tombstonesScanned, tombstoneReads)},
 		{name: "expired-sstables", check: eachTable(wastedBytes, expiredSSTables)},
+		{name: "unpurged-data", check: eachTable(unpurgedUrgency, unpurgedData)},
 		{name: "large-partition", check: eachTable(largePartitionBytes, largePartition)},
 		{name: "abandoned-load", check: eachTable(abandonedLoads, abandonedLoad)},
 		{name: "purging-suspended", check: eachTable(suspensions, suspendedPurging)},

@@ -118,6 +118,10 @@ func TestRules(t *testing.T) {
 			n.Jobs = []report.Job{{ID: "7", Kind: "repair", Waiting: &report.JobWait{For: "a move", Seconds: 60}},
 				{ID: "8", Waiting: &report.JobWait{Seconds: 59}}, {ID: "9"}}
 		}, "warning job-waiting [10.0.0.2]", "The repair job 7 waits for a move"},
+		{func(_ *Cluster, n *Node) {
+			n.Tables = []report.TableTrouble{{Keyspace: "shop", Table: "events", Unpurged: &report.Unpurged{Bytes: gib,
+				NodeBytes: 2 * gib, FreeBytes: 4 * gib, Hold: report.Hold{Why: "a node is down"}}}}
+		}, "warning unpurged-data [10.0.0.2]", "until the disk is full, because a node is down"},
 		{func(_ *Cluster, n *Node) { n.SeesDown = []string{"id5"} },
 			"critical connectivity [10.0.0.5]", "cannot be reached from 10.0.0.2"},
 		{func(_ *Cluster, n *Node) { n.Host.Blocked = []string{"id5"} },

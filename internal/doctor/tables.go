@@ -95,6 +95,26 @@ func expiredSSTables(name string, t *report.TableTrouble) report.Finding {
 	}, t)
 }
 
+// unpurgedUrgency is higher the less free space a node has for its unpurged data.
+func unpurgedUrgency(t *report.TableTrouble) int64 {
+	if t.Unpurged == nil {
+		return 0
+	}
+	return 1 + 100*t.Unpurged.NodeBytes/max(t.Unpurged.FreeBytes, 1)
+}
+
+func unpurgedData(name string, t *report.TableTrouble) report.Finding {
+	u := t.Unpurged
+	return report.Finding{
+		Severity: criticalIf(u.NodeBytes >= u.FreeBytes),
+		Problem: fmt.Sprintf("%s keeps about %s of expired and deleted data beyond gc_grace_seconds. All tables keep "+
+			"%s, and %s are free.", name, bytesize.Format(u.Bytes), bytesize.Format(u.NodeBytes),
+			bytesize.Format(u.FreeBytes)),
+		Why: "It grows until the disk is full, because " + u.Hold.Why + ".",
+		Fix: "Enlarge the disk, or release the data: " + u.Hold.Release + "; see docs/operations/sick-tables.md",
+	}
+}
+
 func largePartitionBytes(t *report.TableTrouble) int64 { return t.LargePartitionBytes }
 
 func largePartition(name string, t *report.TableTrouble) report.Finding {

@@ -1,6 +1,7 @@
 package compact
 
 import (
+	"math"
 	"slices"
 
 	"helenus/store/sstable"
@@ -50,8 +51,10 @@ func blockedAmong(tables []Info, s State, o Options) (blocked, stay []Info) {
 // Retention describes the deleted and expired data that a table's SSTables still contain. Tombstones are estimated from
 // the SSTables' histograms, and include expired cells.
 type Retention struct {
-	Retained  int64 // tombstones that are newer than the purge horizon
-	Purgeable int64 // tombstones that only wait for a compaction
+	Retained int64 // tombstones that are newer than the purge horizon
+	// RetainedBytes estimates the disk space of Retained, as if all cells of an SSTable had the same size.
+	RetainedBytes int64
+	Purgeable     int64 // tombstones that only wait for a compaction
 	// Unrepaired counts the tombstones that are kept because of the repair state of their SSTables; see Info.mayPurge.
 	Unrepaired int64
 	// Expired are the SSTables that have no live data, but are newer than the purge horizon.
@@ -71,6 +74,15 @@ type Amount struct {
 
 func (a *Amount) add(t *Info) { a.SSTables, a.Bytes = a.SSTables+1, a.Bytes+t.Bytes }
 
+// shareOf estimates which part of an SSTable some of its tombstones take.
+func (t *Info) shareOf(tombstones, now int64) float64 {
+	all, _ := t.DropTimes.Through(math.MaxInt64)
+	if hasLiveData := t.MaxLocalTime > now; hasLiveData {
+		all = max(all, t.Cells)
+	}
+	return float64(tombstones) / float64(max(all, tombstones))
+}
+
 // RetentionOf returns the Retention of all SSTables of a table. It is cheap enough for every scrape of the metrics.
 func RetentionOf(tables []Info, s State, o Options) (r Retention) {
 	for i := range tables {
@@ -85,6 +97,7 @@ func RetentionOf(tables []Info, s State, o Options) (r Retention) {
 		r.Purgeable, r.Retained = r.Purgeable+purgeable, r.Retained+dead-purgeable
 		if dead > purgeable {
 			r.Horizon = max(r.Horizon, latest-t.MinTTL+1)
+			r.RetainedBytes += int64(float64(t.Bytes) * t.shareOf(dead-purgeable, s.Now))
 		}
 		if t.GCBefore <= t.MaxLocalTime && t.MaxLocalTime <= s.Now {
 			r.Expired.add(t)

@@ -1,8 +1,10 @@
 package tableops
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -27,6 +29,9 @@ const (
 	// suspensionMax is how long loads may suspend purging before ctl doctor warns. It leaves time for a restore, its grace
 	// period, and the next automatic repair.
 	suspensionMax = 4 * 24 * time.Hour
+	// Unpurged data threatens to fill a disk once it takes 1/unpurgedShare of the free space. ctl doctor then names the
+	// unpurgedShown tables that have most of it.
+	unpurgedShare, unpurgedShown = 4, 3
 	// keptLinesMax limits the summary of a compaction, which may cover thousands of tables.
 	keptLinesMax = 20
 )
@@ -191,6 +196,10 @@ func (a *Admin) repairHold(state *meta.State, t *schema.Table, wait meta.PurgeWa
 		h.Why += fmt.Sprintf(", which it cannot while %s is down", down[0])
 		h.Release = fmt.Sprintf("start or replace %s, then %s", strings.Join(down, ", "), h.Release)
 	}
+	if !state.HasLiveMajority(a.opts.Members.Alive) {
+		h.Why += "; no repair counts without a majority of the metadata voters"
+		h.Release = "bring back a majority of the voters (see ctl metadata status), then " + h.Release
+	}
 	return a.withGrace(h, t, schema.GCRepair, wait)
 }
 
@@ -312,6 +321,7 @@ func (a *Admin) explainKept(tables []*schema.Table) string {
 func (a *Admin) troubles(context.Context, report.Empty) (report.TableTroubles, error) {
 	out := report.TableTroubles{Tables: []report.TableTrouble{}}
 	large := a.opts.Settings.Config().Partitions.WarnBytes
+	unpurged := a.unpurged()
 	for _, f := range a.opts.Store.TableStats() {
 		if meta.IsSystemKeyspace(f.Table.Keyspace) {
 			continue
@@ -322,13 +332,67 @@ func (a *Admin) troubles(context.Context, report.Empty) (report.TableTroubles, e
 		}
 		one.AbandonedLoads = load.Abandoned(a.opts.Members.State(), f.Table, a.opts.Clock.Now())
 		one.Suspension = a.longSuspension(f.Table)
-		hasGarbage := one.Retention.HeavyRead != nil || one.Retention.WastesSpace
+		one.Unpurged = unpurged[f.Table.ID]
+		hasGarbage := one.Retention.HeavyRead != nil || one.Retention.WastesSpace || one.Unpurged != nil
 		isHeldByLoads := len(one.AbandonedLoads) > 0 || one.Suspension != nil
 		if hasGarbage || isHeldByLoads || one.LargePartitionBytes > 0 {
 			out.Tables = append(out.Tables, one)
 		}
 	}
 	return out, nil
+}
+
+// unpurged describes the tables with most data that is kept beyond its gc_grace_seconds, if all such data together
+// threatens to fill the disk.
+func (a *Admin) unpurged() map[schema.TableID]*report.Unpurged {
+	type overdue struct {
+		store.Retention
+		table *schema.Table
+		bytes int64
+	}
+	state, now := a.opts.Members.State(), a.opts.Clock.Now().Unix()
+	var all []overdue
+	var total int64
+	for _, info := range a.opts.Store.Tables() {
+		t := info.Table
+		if meta.IsSystemKeyspace(t.Keyspace) || state.Schema.Table(t.ID) == nil || t.Staged {
+			continue
+		}
+		pastGrace := state.PurgePolicy(t).PastGraceBefore(now)
+		r := a.opts.Store.Retention(t.ID)
+		r.Horizon = min(r.Horizon, pastGrace) // so that the hold does not blame gc_grace_seconds
+		withinGrace := a.opts.Store.RetentionAt(t.ID, token.Times{Plus: pastGrace}).RetainedBytes
+		if bytes := r.RetainedBytes - withinGrace; bytes > 0 {
+			all = append(all, overdue{r, t, bytes})
+			total += bytes
+		}
+	}
+	free, _, err := a.opts.Store.Space()
+	if err != nil || total*unpurgedShare < free { // the rule disk-space reports the error
+		return nil
+	}
+	slices.SortStableFunc(all, func(x, y overdue) int { return cmp.Compare(y.bytes, x.bytes) })
+	out := map[schema.TableID]*report.Unpurged{}
+	for _, o := range all[:min(len(all), unpurgedShown)] {
+		out[o.table.ID] = &report.Unpurged{Bytes: o.bytes, NodeBytes: total, FreeBytes: free,
+			Hold: a.unpurgedHold(state, o.table, &o.Retention)}
+	}
+	return out
+}
+
+// unpurgedHold is horizonHold for data whose space is needed back.
+func (a *Admin) unpurgedHold(state *meta.State, t *schema.Table, r *store.Retention) report.Hold {
+	h := a.horizonHold(state, t, r)
+	h.What = "expired and deleted data"
+	if !state.PurgePolicy(t).WaitsForRepair() {
+		return h
+	}
+	h.Release += ", then " + purgeCommand(t, r)
+	if len(a.downReplicas(state, t)) > 0 && state.HasLiveMajority(a.opts.Members.Alive) {
+		h.Release += ". If the disk would fill first: " + alterWith(t, "tombstone_gc = {'mode': 'timeout'}") +
+			", then " + purgeCommand(t, r) + "; deleted rows then return from a replica that has missed their delete"
+	}
+	return h
 }
 
 // longSuspension describes a suspension of a table's purging that has lasted for suspensionMax, or returns nil.

@@ -53,6 +53,17 @@ type TableTrouble struct {
 	AbandonedLoads []string `json:"abandoned_loads,omitempty"`
 	// Suspension is set if loads have kept the table from purging anything for days.
 	Suspension *Suspension `json:"suspension,omitempty"`
+	// Unpurged is set if the table is among the main causes for which unpurged data threatens to fill the node's disk.
+	Unpurged *Unpurged `json:"unpurged,omitempty"`
+}
+
+// Unpurged describes the expired and deleted data that a node keeps although its gc_grace_seconds have passed. The
+// sizes are estimates.
+type Unpurged struct {
+	Bytes     int64 `json:"bytes"`      // of the table
+	NodeBytes int64 `json:"node_bytes"` // of all tables
+	FreeBytes int64 `json:"free_bytes"` // of the node's data directories
+	Hold      Hold  `json:"hold"`
 }
 
 // Suspension describes a table that purges no tombstones, because old SSTables were loaded into it.

@@ -224,3 +224,48 @@ func TestDoctorNamesWaitingRepair(t *testing.T) {
 		cancelAll() // the final check of the cluster repairs it too
 	})
 }
+
+// Each SSTable also has live rows, so none of them is expired.
+func TestDoctorWarnsOfUnpurgedData(t *testing.T) {
+	const byAge = "ALTER TABLE ks.bulk WITH tombstone_gc = {'mode': 'timeout'}"
+	for _, remedy := range []string{"repair", "alter"} {
+		t.Run(remedy, func(t *testing.T) {
+			inCluster(t, 1, Layout{Nodes: 3, Settings: roomyLog}, func(r *testCluster) {
+				n, dead := r.nodes[0], r.nodes[2]
+				r.define("CREATE TABLE ks.bulk (k int PRIMARY KEY, v blob) WITH default_time_to_live = 60 AND " +
+					"gc_grace_seconds = 3600")
+				r.insertBlobs("ks.bulk", 0, 40, 16<<10)
+				r.must(n, helenus.All, "INSERT INTO ks.bulk (k, v) VALUES (-1, 0x00) USING TTL 0")
+				r.flush(r.nodes...)
+				r.die(dead)
+				r.jumpTo(3 * time.Hour)
+				if text := r.finding(n, "unpurged-data"); text != "" {
+					t.Errorf("a warning although the disk is nearly empty: %s", text)
+				}
+				usage, _ := n.Disk().DiskUsage("/")
+				n.Disk().SetCapacity(int64(usage.Total-usage.Free) + 2<<20)
+				r.wantsAdvice(r.finding(n, "unpurged-data"), "ks.bulk keeps about", dead.options.Address+" is down",
+					"start or replace", "ctl repair --all ks bulk, now and again", byAge, "ctl compact --all ks bulk")
+				if remedy == "alter" {
+					r.must(n, helenus.One, byAge)
+				} else {
+					r.restart(dead)
+					r.RunFor(convicted)
+					r.mustCtl(n, "repair ks bulk")
+					r.RunFor(15 * time.Second)
+					r.jumpTo(5 * time.Hour)
+					r.mustCtl(n, "repair ks bulk")
+					r.RunFor(15 * time.Second)
+				}
+				r.mustCtl(n, "compact ks bulk")
+				size := 0
+				for _, data := range r.liveFiles(n, "bulk") {
+					size += len(data)
+				}
+				if text := r.finding(n, "unpurged-data"); text != "" || size > 32<<10 {
+					t.Errorf("the table still has %d bytes: %s", size, text)
+				}
+			})
+		})
+	}
+}
