@@ -95,6 +95,7 @@ func rules() []rule {
 		{name: UnavailableRule, check: nodeUnavailable, cassandra: true},
 		{name: "disk-hung", check: eachNode(diskHung)},
 		{name: "node-trouble", check: eachNode(nodeTrouble)},
+		{name: "stale-ranges", check: staleRanges},
 		{name: "node-drained", check: eachNode(nodeDrained)},
 		{name: "flush-failure", check: eachNode(flushFailure)},
 		{name: "incomplete", check: incomplete, cassandra: true},

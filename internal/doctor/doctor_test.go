@@ -122,6 +122,9 @@ func TestRules(t *testing.T) {
 			n.Tables = []report.TableTrouble{{Keyspace: "shop", Table: "events", Unpurged: &report.Unpurged{Bytes: gib,
 				NodeBytes: 2 * gib, FreeBytes: 4 * gib, Hold: report.Hold{Why: "a node is down"}}}}
 		}, "warning unpurged-data [10.0.0.2]", "until the disk is full, because a node is down"},
+		{func(_ *Cluster, n *Node) {
+			n.Tables = []report.TableTrouble{{Keyspace: "shop", Table: "events", StaleAwaits: []string{"id5"}}}
+		}, "critical stale-ranges [10.0.0.2]", "shop.events, and their repair waits for 10.0.0.5"},
 		{func(_ *Cluster, n *Node) { n.SeesDown = []string{"id5"} },
 			"critical connectivity [10.0.0.5]", "cannot be reached from 10.0.0.2"},
 		{func(_ *Cluster, n *Node) { n.Host.Blocked = []string{"id5"} },

@@ -156,3 +156,62 @@ func suspendedPurging(name string, t *report.TableTrouble) report.Finding {
 		Fix: "Load no old SSTables until then; see docs/operations/load.md. To resume purging: " + s.Hold.Release,
 	}
 }
+
+// staleRanges reports the nodes that have lost recent writes, and whose repair waits for replicas that are down.
+func staleRanges(c *Cluster) (out []report.Finding) {
+	for _, n := range c.responding() {
+		var tables []string
+		awaited := map[string]bool{}
+		for _, t := range n.Tables {
+			for _, id := range t.StaleAwaits {
+				awaited[id] = true
+			}
+			if len(t.StaleAwaits) > 0 {
+				tables = append(tables, t.Keyspace+"."+t.Table)
+			}
+		}
+		if len(tables) == 0 {
+			continue
+		}
+		nodes, datacenters := c.describeDown(awaited)
+		f := report.Finding{
+			Severity: report.Critical,
+			Nodes:    []string{n.Address},
+			Why: "It does not serve those ranges until a repair of all their replicas has succeeded, which ctl repair " +
+				"-local is not. One more failure can make them unavailable.",
+			Fix: "Start those nodes, and automatic repair follows. If one is lost for good, on this node: ctl recover",
+		}
+		if len(datacenters) > 0 {
+			nodes = append([]string{"the datacenter " + list(datacenters)}, nodes...)
+			f.Fix = "Bring the datacenter back, and automatic repair follows. To serve before that, check on the node " +
+				"that ctl recover reports no missing or corrupt SSTables, and run ctl repair -local KEYSPACE and then " +
+				"ctl recover --accept-loss KEYSPACE. The node then lacks the writes that no other replica in its " +
+				"datacenter has, until the next full repair."
+		}
+		f.Problem = fmt.Sprintf("The node has lost recent writes to %s, and their repair waits for %s.", list(tables),
+			list(nodes))
+		out = append(out, f)
+	}
+	return out
+}
+
+// describeDown divides some members that are down, given by host ID, into the datacenters that have no member up, and
+// the addresses of the rest.
+func (c *Cluster) describeDown(ids map[string]bool) (addresses, datacenters []string) {
+	isUp := map[string]bool{}
+	for _, n := range c.Nodes {
+		if n.Liveness != report.Down {
+			isUp[n.Datacenter] = true
+		}
+	}
+	for _, n := range c.Nodes {
+		switch {
+		case !ids[n.HostID]:
+		case isUp[n.Datacenter]:
+			addresses = append(addresses, n.Address)
+		case !slices.Contains(datacenters, n.Datacenter):
+			datacenters = append(datacenters, n.Datacenter)
+		}
+	}
+	return addresses, datacenters
+}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"helenus/internal/bytesize"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
+	"helenus/internal/ring"
 	"helenus/internal/token"
 	"helenus/store"
 	"helenus/store/compact"
@@ -322,6 +324,7 @@ func (a *Admin) troubles(context.Context, report.Empty) (report.TableTroubles, e
 	out := report.TableTroubles{Tables: []report.TableTrouble{}}
 	large := a.opts.Settings.Config().Partitions.WarnBytes
 	unpurged := a.unpurged()
+	stale := a.staleAwaits()
 	for _, f := range a.opts.Store.TableStats() {
 		if meta.IsSystemKeyspace(f.Table.Keyspace) {
 			continue
@@ -333,13 +336,39 @@ func (a *Admin) troubles(context.Context, report.Empty) (report.TableTroubles, e
 		one.AbandonedLoads = load.Abandoned(a.opts.Members.State(), f.Table, a.opts.Clock.Now())
 		one.Suspension = a.longSuspension(f.Table)
 		one.Unpurged = unpurged[f.Table.ID]
+		one.StaleAwaits = stale[f.Table.ID]
 		hasGarbage := one.Retention.HeavyRead != nil || one.Retention.WastesSpace || one.Unpurged != nil
 		isHeldByLoads := len(one.AbandonedLoads) > 0 || one.Suspension != nil
-		if hasGarbage || isHeldByLoads || one.LargePartitionBytes > 0 {
+		if hasGarbage || isHeldByLoads || one.LargePartitionBytes > 0 || len(one.StaleAwaits) > 0 {
 			out.Tables = append(out.Tables, one)
 		}
 	}
 	return out, nil
+}
+
+// staleAwaits returns the report.TableTrouble.StaleAwaits of each table.
+func (a *Admin) staleAwaits() map[schema.TableID][]string {
+	state, out := a.opts.Members.State(), map[schema.TableID][]string{}
+	isSelf := func(n *ring.Node) bool { return n.HostID == a.opts.Members.Self() }
+	for _, l := range a.opts.Store.Losses() {
+		placement := state.Placement(l.Table.Keyspace)
+		if placement == nil {
+			continue // it was dropped, and the store has yet to follow
+		}
+		down := map[string]bool{}
+		for _, r := range placement.Ranges() {
+			if !slices.ContainsFunc(r.Replicas, isSelf) || !slices.ContainsFunc(l.Stale, r.Range.Intersects) {
+				continue
+			}
+			for _, n := range r.Replicas {
+				if !a.opts.Members.Alive(n.HostID) {
+					down[n.HostID.String()] = true
+				}
+			}
+		}
+		out[l.Table.ID] = slices.Sorted(maps.Keys(down))
+	}
+	return out
 }
 
 // unpurged describes the tables with most data that is kept beyond its gc_grace_seconds, if all such data together

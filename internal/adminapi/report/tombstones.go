@@ -55,6 +55,9 @@ type TableTrouble struct {
 	Suspension *Suspension `json:"suspension,omitempty"`
 	// Unpurged is set if the table is among the main causes for which unpurged data threatens to fill the node's disk.
 	Unpurged *Unpurged `json:"unpurged,omitempty"`
+	// StaleAwaits lists the host IDs of the replicas that are down, and that share a range in which the node has lost
+	// recent writes. The node serves that range again only after a repair with all of them.
+	StaleAwaits []string `json:"stale_awaits,omitempty"`
 }
 
 // Unpurged describes the expired and deleted data that a node keeps although its gc_grace_seconds have passed. The

@@ -269,3 +269,34 @@ func TestDoctorWarnsOfUnpurgedData(t *testing.T) {
 		})
 	}
 }
+
+func TestDoctorNamesStaleRangesOfLostDatacenter(t *testing.T) {
+	const read = "SELECT v FROM ks.r WHERE k = 'a'"
+	for _, remedy := range []string{"return", "accept"} {
+		t.Run(remedy, func(t *testing.T) {
+			inSurvivingDatacenter(t, func(r *testCluster, lost, left []*Node) {
+				victim := left[1]
+				r.must(victim, helenus.LocalQuorum, "INSERT INTO ks.r (k, v) VALUES ('b', 2)")
+				r.loseCommitLog(victim)
+				r.RunFor(time.Minute)
+				r.mustCtl(victim, "repair -local ks")
+				if got, err := r.query(left[0], helenus.LocalQuorum, read); err == nil {
+					t.Fatalf("the unregistered repair has ended the staleness: the read returns %q", got)
+				}
+				r.wantsAdvice(r.finding(left[0], "stale-ranges"), "ks.r",
+					"waits for the datacenter "+string(lost[0].options.Datacenter), "ctl recover --accept-loss KEYSPACE")
+				if remedy == "accept" {
+					r.mustCtl(victim, "recover --accept-loss ks")
+				} else {
+					r.restart(lost...)
+					r.RunUntil(20*time.Minute, func() bool { return oldestRepair(victim.State()).Unix() > 0 })
+				}
+				r.RunFor(15 * time.Second)
+				r.wants(left[0], helenus.LocalQuorum, read, "1")
+				if text := r.finding(left[0], "stale-ranges"); text != "" {
+					t.Error(text)
+				}
+			})
+		})
+	}
+}
