@@ -77,7 +77,7 @@ const jobThreadsDefault = 2
 // repair is ctl repair. A blocked change of replication does not keep the old replicas or other keyspaces from being
 // repaired. The job fails in the end, because its success would tell the operator that the new replicas have their data.
 func (a *Admin) repair(ctx context.Context, r report.RepairRequest, p *job.Progress) error {
-	a.opts.Members.AwaitPeers(ctx) // just after a start, all voters would look down
+	a.opts.Members.AwaitPeers(ctx) // just after a start, all replicas would look down
 	unregistered, err := a.mustRunUnregistered(ctx, r)
 	if err != nil {
 		return err
@@ -175,16 +175,14 @@ func (a *Admin) mustRunUnregistered(ctx context.Context, r report.RepairRequest)
 	if r.Preview || r.Validate || r.PaxosOnly {
 		return false, nil // they never change the metadata
 	}
-	// Gossip answers at once in a lasting outage, but takes some seconds to show a new one.
-	if a.opts.Members.State().HasLiveMajority(a.opts.Members.Alive) {
-		if _, err := meta.CatchUp(ctx, a.opts.Metadata); err == nil || ctx.Err() != nil {
-			return false, ctx.Err()
-		}
+	_, err := meta.CatchUp(ctx, a.opts.Metadata)
+	if err == nil || ctx.Err() != nil {
+		return false, ctx.Err()
 	}
 	if !r.Local {
-		return false, report.Errorf(report.Conflict, "cannot record the repair, because a majority of the metadata "+
-			"voters is not reachable: start or reconnect them (see ctl metadata status), or run ctl repair -local, "+
-			"which compares the replicas in this datacenter without marking the ranges as repaired")
+		return false, report.Errorf(report.Conflict, "cannot record the repair without a majority of the metadata "+
+			"voters: start or reconnect them, or run ctl repair -local, which compares the replicas in this "+
+			"datacenter without marking the ranges as repaired (%v)", err)
 	}
 	return true, nil
 }
