@@ -130,8 +130,10 @@ func (a *Admin) repairRanges(ctx context.Context, r report.RepairRequest, p *job
 		s.Trace, s.Slots = trace.event, turns
 		s.Unregistered = unregistered
 		s.Waiting = func() func() {
-			return p.Waiting(report.JobWait{For: "another repair of the same ranges", Remedy: "ctl repair_admin lists " +
-				"the running repairs, and ctl repair_admin cancel -f -s ID ends one"})
+			return p.Waiting(
+				report.JobWait{For: "another repair of the same ranges", Remedy: "ctl repair_admin lists " +
+					"the running repairs, and ctl repair_admin cancel -f -s ID ends one"},
+			)
 		}
 		s.Progress = func(now repair.Progress) {
 			p.Grow(now.TotalBytes - done.TotalBytes)

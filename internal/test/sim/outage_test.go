@@ -48,7 +48,11 @@ func inSurvivingDatacenter(t *testing.T, test func(r *testCluster, lost, left []
 
 func TestLocalRepairWithoutMajority(t *testing.T) {
 	inSurvivingDatacenter(t, func(r *testCluster, _, left []*Node) {
-		r.wantsAdvice(r.failingCtl(left[0], "repair --force ks"), "majority of the metadata voters", "ctl repair -local")
+		r.wantsAdvice(
+			r.failingCtl(left[0], "repair --force ks"),
+			"majority of the metadata voters",
+			"ctl repair -local",
+		)
 		r.wantsAdvice(r.mustCtl(left[0], "repair status"), "repairs wait for a majority")
 		r.wantsAdvice(r.mustCtl(left[0], "repair -local ks"), "1 rows sent", "has not marked the ranges as repaired")
 		r.die(left[0])
@@ -283,8 +287,14 @@ func TestDoctorNamesStaleRangesOfLostDatacenter(t *testing.T) {
 				if got, err := r.query(left[0], helenus.LocalQuorum, read); err == nil {
 					t.Fatalf("the unregistered repair has ended the staleness: the read returns %q", got)
 				}
-				r.wantsAdvice(r.finding(left[0], "stale-ranges"), "ks.r",
-					"waits for the datacenter "+string(lost[0].options.Datacenter), "ctl recover --accept-loss KEYSPACE")
+				r.wantsAdvice(
+					r.finding(left[0], "stale-ranges"),
+					"ks.r",
+					"waits for the datacenter "+string(
+						lost[0].options.Datacenter,
+					),
+					"ctl recover --accept-loss KEYSPACE",
+				)
 				if remedy == "accept" {
 					r.mustCtl(victim, "recover --accept-loss ks")
 				} else {
