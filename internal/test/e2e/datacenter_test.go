@@ -3,13 +3,18 @@
 package e2e
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"helenus"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/cql/proto"
 )
 
 // TestDatacenterLost partitions or kills one of two datacenters and then restores it. LOCAL_QUORUM must keep working,
@@ -85,6 +90,94 @@ func TestDatacenterLost(t *testing.T) {
 		}
 	}
 	t.Logf("%d rounds, %d writes were acknowledged, none lost", rounds, here.acked.Load()+there.acked.Load())
+}
+
+// TestApplicationStartsWithoutVoters kills the datacenter that has most voters. An application that creates its schema if
+// needed must then start and serve in the other one: at once, when gossip shows the outage, and on a restarted node.
+func TestApplicationStartsWithoutVoters(t *testing.T) {
+	l := &lab{t: t, more: faultTimeouts}
+	l.begin(append(racks("dc1", 3), racks("dc2", 3)...)...)
+	var status report.Metadata
+	eventually(t, "five voters with a leader", func() bool {
+		status = report.Metadata{}
+		return l.nodes[0].call("/metadata", nil, &status) == nil && len(status.Voters) == 5 && status.Leader != ""
+	})
+	lost, left := l.nodes[:3], l.nodes[3:]
+	if len(slices.DeleteFunc(status.Voters, func(v report.Voter) bool { return v.Datacenter != "dc1" })) < 3 {
+		lost, left = left, lost
+	}
+	runApplication(t, l.nodes[0], 0, l.awaitSchema)
+
+	killAll(lost)
+	runApplication(t, left[0], 1, nil)
+	awaitLiveness(t, left, lost, false)
+	runApplication(t, left[1], 2, nil)
+	left[2].kill()
+	left[2].start()
+	awaitLiveness(t, left[2:], left[:2], true)
+	runApplication(t, left[2], 3, nil)
+
+	c := left[0].session()
+	defer c.Close()
+	_, err := c.Query(t.Context(), "CREATE TABLE IF NOT EXISTS app.fresh (k int PRIMARY KEY)")
+	if err == nil || !strings.Contains(err.Error(), "nothing was changed") {
+		t.Errorf("a real schema change: %v", err)
+	}
+}
+
+// runApplication connects to a node, ensures its schema, and uses one key at LOCAL_QUORUM and LOCAL_SERIAL. created is
+// called once the schema exists. If it is nil, the node must warn that it has used its own copy of the schema.
+func runApplication(t *testing.T, p *process, key int32, created func()) {
+	t.Helper()
+	c := p.session()
+	defer c.Close()
+	for _, text := range []string{
+		"CREATE KEYSPACE IF NOT EXISTS app WITH replication = {'class': 'NetworkTopologyStrategy', 'dc1': 3, 'dc2': 3}",
+		"CREATE TYPE IF NOT EXISTS app.address (street text)",
+		"CREATE TABLE IF NOT EXISTS app.users (k int PRIMARY KEY, v int, home frozen<address>)",
+		"ALTER TABLE app.users ADD IF NOT EXISTS name text",
+		"CREATE INDEX IF NOT EXISTS ON app.users (name)",
+	} {
+		res, err := c.Query(t.Context(), text)
+		if err != nil {
+			t.Fatalf("start %d: %s: %v", key, text, err)
+		}
+		if warned := strings.Contains(fmt.Sprint(res.Warnings), "copy of the schema"); warned != (created == nil) {
+			t.Errorf("start %d: %s: the warnings are %q", key, text, res.Warnings)
+		}
+	}
+	if created != nil {
+		created()
+	}
+	for _, step := range []struct {
+		text  string
+		level helenus.Consistency
+		want  []byte // the first cell of the result, if there is one
+	}{
+		{"INSERT INTO app.users (k, v) VALUES (?, 1)", helenus.LocalQuorum, nil},
+		{"SELECT v FROM app.users WHERE k = ?", helenus.LocalQuorum, []byte{0, 0, 0, 1}},
+		{"UPDATE app.users SET v = 2 WHERE k = ? IF v = 1", helenus.LocalQuorum, []byte{1}},
+		{"SELECT v FROM app.users WHERE k = ?", helenus.LocalSerial, []byte{0, 0, 0, 2}},
+	} {
+		statement, err := c.Prepare(t.Context(), step.text, "")
+		if err != nil {
+			t.Fatalf("start %d: prepare %s: %v", key, step.text, err)
+		}
+		req := c.ExecuteRequest(statement, int32Value(key))
+		req.Params.Consistency = step.level
+		req.Params.Flags |= proto.ParamSerial
+		req.Params.Serial = helenus.LocalSerial
+		res, err := c.Do(t.Context(), req)
+		if err != nil {
+			t.Fatalf("start %d: %s: %v", key, step.text, err)
+		}
+		if step.want == nil {
+			continue
+		}
+		if rows, err := res.All(); err != nil || len(rows) != 1 || !bytes.Equal(rows[0][0], step.want) {
+			t.Errorf("start %d: %s returns %v, %v, want %v", key, step.text, rows, err, step.want)
+		}
+	}
 }
 
 // awaitLiveness waits until each of nodes sees all others as up, or all as down.
