@@ -47,7 +47,12 @@ func inOutageRunbook(t *testing.T, losesMajority bool, hintWindow string, test f
 func (b outageRunbook) open(title string) {
 	b.checkAllRun()
 	b.read("datacenter-outage.md", title)
-	names := strings.NewReplacer("dc1", string(b.left[0].options.Datacenter), "dc2", string(b.lost[0].options.Datacenter))
+	names := strings.NewReplacer(
+		"dc1",
+		string(b.left[0].options.Datacenter),
+		"dc2",
+		string(b.lost[0].options.Datacenter),
+	)
 	for i := range b.steps {
 		b.steps[i].command = names.Replace(b.steps[i].command)
 	}
