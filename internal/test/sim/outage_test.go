@@ -310,3 +310,18 @@ func TestDoctorNamesStaleRangesOfLostDatacenter(t *testing.T) {
 		})
 	}
 }
+
+// A session that has registered cannot record its end, so it runs again unregistered.
+func TestMajorityIsLostDuringLocalRepair(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 4, Datacenters: 2, Replicas: 2}, func(r *testCluster) {
+		lost, left := r.splitByMajority()
+		r.net.SetLink(left[0].host, left[1].host, &Link{Delay: time.Second})
+		j := admin[report.Job](r, left[0], "/repair", `{"keyspace": "ks", "local": true}`)
+		if !r.RunUntil(time.Minute, func() bool { return len(left[0].State().Repairs) > 0 }) {
+			t.Fatal("the repair has not registered")
+		}
+		r.die(lost...)
+		r.awaitJob(left[0], j, "")
+		r.adminContains(left[0], "/jobs/"+j.ID, "", "has not marked the ranges as repaired")
+	})
+}
