@@ -453,10 +453,6 @@ func (l *Log) Close() error {
 // node only, the one with the highest epoch. The others follow that node when they learn of it, or stop with
 // ErrDiverged if they would lose changes. now is the cluster's time.
 func (l *Log) Recover(ctx context.Context, now time.Time) (*meta.State, error) {
-	change := meta.Recover{Voter: l.self}
-	if err := l.random(change.Group[:]); err != nil {
-		return nil, err
-	}
 	if leader := l.Status().Leader; leader != (helenus.HostID{}) {
 		return nil, helenus.Invalid("the metadata has a leader, node %s: there is nothing to recover", leader)
 	}
@@ -467,18 +463,30 @@ func (l *Log) Recover(ctx context.Context, now time.Time) (*meta.State, error) {
 	if l.majorityDecides(ctx) {
 		return nil, helenus.Invalid("a majority of the voters is up: there is nothing to recover")
 	}
+	return l.becomeSoleVoter(ctx, now)
+}
+
+// becomeSoleVoter is Recover without its checks.
+func (l *Log) becomeSoleVoter(ctx context.Context, now time.Time) (*meta.State, error) {
+	change := meta.Recover{Voter: l.self}
+	if err := l.random(change.Group[:]); err != nil {
+		return nil, err
+	}
 	if err := l.lockWrites(ctx); err != nil {
 		return nil, err
 	}
-	defer l.unlockWrites()
-	base := l.State()
-	p := &proposal{Base: base.Epoch, Change: meta.EncodeChange(nil, meta.KeepingPurgeHorizon(change, now.Unix()))}
+	p := &proposal{Base: l.State().Epoch, Change: meta.EncodeChange(nil, meta.KeepingPurgeHorizon(change, now.Unix()))}
 	s, err := l.decide(p)
+	l.unlockWrites()
 	if err != nil {
 		return nil, err
 	}
 	l.cfg.Log.Warn("metadata recovered with this node as the only voter; changes after its epoch are lost",
 		"copy_epoch", p.Base, "epoch", s.Epoch)
+	// The group is new, so this node has no votes in it that it could have forgotten.
+	if err := l.resumeVoting(ctx); err != nil && !errors.Is(err, ErrClosed) {
+		l.cfg.Log.Warn("cannot resume voting after the recovery; retrying", "error", err)
+	}
 	return s, nil
 }
 

@@ -269,19 +269,23 @@ func (p *loop) chooseVoters() {
 }
 
 // probe contacts the nodes one after the other. It then runs the callback end on the loop's goroutine, and passes it
-// the nodes that responded.
+// the nodes that responded and can vote. A node that abstains would do so in the new group too, and needs a leader to
+// stop.
 func (p *loop) probe(nodes, answered []helenus.HostID, end func(answered []helenus.HostID)) {
 	switch {
 	case len(nodes) == 0 || p.ended:
 		end(answered)
 	case nodes[0] == p.l.self:
-		p.probe(nodes[1:], append(answered, nodes[0]), end)
+		if !p.abstains {
+			answered = append(answered, nodes[0])
+		}
+		p.probe(nodes[1:], answered, end)
 	case !p.alive(nodes[0]):
 		p.probe(nodes[1:], answered, end)
 	default:
 		ask(p.l, p.l.target(nodes[0]), verbPull, &pullRequest{Have: p.l.published.Load().history.end()},
 			func(a response[pullResponse]) {
-				if a.err == nil {
+				if a.err == nil && !a.value.Abstains {
 					answered = append(answered, nodes[0])
 				}
 				p.post(func() { p.probe(nodes[1:], answered, end) })

@@ -79,6 +79,8 @@ type pullResponse struct {
 	Epoch   meta.Epoch // the responder's latest epoch
 	Entries []entry    // sent without their hashes; Last is the hash of the last entry
 	Last    [hashSize]byte
+	// Abstains is set if the responder may have forgotten votes; see abstainName.
+	Abstains bool `cbor:",omitzero"`
 
 	// If Total is not zero, the response carries a piece of a snapshot instead of entries.
 	Snapshot point

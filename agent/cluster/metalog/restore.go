@@ -228,14 +228,23 @@ func (l *Log) regroup(ctx context.Context) error {
 			return err
 		}
 	}
+	return l.resumeVoting(ctx)
+}
+
+// resumeVoting ends this node's abstention. The node must not have voted in the current group.
+func (l *Log) resumeVoting(ctx context.Context) error {
+	var failure error
 	stop := func() {
 		if !l.loop.abstains {
 			return
 		}
-		if err = l.fs.Remove(l.path(abstainName)); err == nil {
+		if failure = l.fs.Remove(l.path(abstainName)); failure == nil {
 			l.loop.abstains, l.loop.lostVotesIn = false, meta.GroupID{}
-			err = l.dropRaft(l.State().Group) // the files of earlier groups
+			failure = l.dropRaft(l.State().Group) // the files of earlier groups
 		}
 	}
-	return errors.Join(l.loop.do(ctx, stop), err)
+	if err := l.loop.do(ctx, stop); err != nil {
+		return err
+	}
+	return failure
 }

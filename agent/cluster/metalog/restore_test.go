@@ -2,6 +2,7 @@ package metalog
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -204,4 +205,38 @@ func TestOnlyVoterLostMetadata(t *testing.T) {
 		pass(10 * time.Second)
 		b.equal()
 	})
+}
+
+// restartAbstaining stops some nodes, and starts them again as if they had been rolled back.
+func (b *bubble) restartAbstaining(t *testing.T, indices ...int) {
+	for _, i := range indices {
+		if err := errors.Join(b.nodes[i].log.Abstain(), b.nodes[i].stop()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	b.start(indices...)
+}
+
+// TestRecoverLeavesLeader recovers the metadata while the other voters abstain. The leader must not hand the vote back
+// to them before they can use it.
+func TestRecoverLeavesLeader(t *testing.T) {
+	for seed := range uint64(4) {
+		inBubble(t, 3, seed, func(b *bubble) {
+			b.start(all(3)...)
+			pass(40 * time.Second)
+			b.restartAbstaining(t, 1, 2)
+			pass(time.Duration(seed+20) * time.Second)
+			if _, err := b.nodes[0].log.Recover(context.Background(), time.Now()); err != nil {
+				t.Fatal(err)
+			}
+			for i := range 30 {
+				b.commit(0, createKeyspace(i))
+				pass(time.Second)
+			}
+			pass(10 * time.Second)
+			if s := b.equal(); len(s.Voters) != 3 {
+				t.Errorf("seed %d: the voters are %v", seed, s.Voters)
+			}
+		})
+	}
 }
