@@ -203,6 +203,7 @@ func (m *Member) openLog() error {
 		OnChange:        r.Events.MetadataChanged,
 		JoinWithoutData: !r.Config.AutoBootstrap,
 		Replaces:        r.Resolve.Replaced(&r.Config),
+		Now:             func() time.Time { return m.Clock.Now() }, // the clock is opened after the log
 		AcceptDiverged:  r.Config.AcceptStaleData,
 		MayJoin:         func(s *meta.State) error { return m.Snitch.Check(s.Topology.Nodes()) },
 		Seeds:           seeds,

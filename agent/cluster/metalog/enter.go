@@ -214,11 +214,8 @@ func (l *Log) enter(ctx context.Context) error {
 	if err := l.dropPromise(); err != nil {
 		return err
 	}
-	if err := l.refresh(ctx); err != nil {
-		return err
-	}
-	l.revote(ctx)
-	return nil
+	l.revote(ctx) // first, because refresh may need a leader
+	return l.refresh(ctx)
 }
 
 // enterRound asks all seeds once, and then joins, founds or waits.

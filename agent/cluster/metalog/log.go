@@ -86,9 +86,10 @@ type Config struct {
 	OnStorageError func()
 	// SnapshotEntries is the number of entries between two snapshots; the default is 1024.
 	SnapshotEntries int
-	VoterTimeout    time.Duration // how long before a dead voter is replaced; default 10 min
-	CommitTimeout   time.Duration // how long Commit waits for a quorum; default 10 s
-	PollInterval    time.Duration // between two pulls from a random member; default 5 s
+	VoterTimeout    time.Duration    // how long before a dead voter is replaced; default 10 min
+	Now             func() time.Time // the cluster's time; default time.Now
+	CommitTimeout   time.Duration    // how long Commit waits for a quorum; default 10 s
+	PollInterval    time.Duration    // between two pulls from a random member; default 5 s
 
 	// Tests with a thousand nodes replace apply and decode with caching versions, so that each State is computed only
 	// once.
@@ -101,6 +102,9 @@ const snapshotEntriesDefault = 1024
 func (c *Config) fill() {
 	c.SnapshotEntries = cmp.Or(c.SnapshotEntries, snapshotEntriesDefault)
 	c.VoterTimeout = cmp.Or(c.VoterTimeout, 10*time.Minute)
+	if c.Now == nil {
+		c.Now = time.Now
+	}
 	c.CommitTimeout = cmp.Or(c.CommitTimeout, 10*time.Second)
 	c.PollInterval = cmp.Or(c.PollInterval, 5*time.Second)
 	if c.Log == nil {
@@ -457,7 +461,7 @@ func (l *Log) Recover(ctx context.Context, now time.Time) (*meta.State, error) {
 		return nil, helenus.Invalid("the metadata has a leader, node %s: there is nothing to recover", leader)
 	}
 	// An old copy may name voters that have been replaced since, so a healthy majority would seem to be down.
-	if err := l.checkLatest(ctx); err != nil {
+	if _, err := l.takeCensus(ctx); err != nil {
 		return nil, err
 	}
 	if l.majorityDecides(ctx) {
@@ -490,9 +494,16 @@ func (l *Log) becomeSoleVoter(ctx context.Context, now time.Time) (*meta.State, 
 	return s, nil
 }
 
-// checkLatest returns an error if a member responds with a later epoch than this node's, and starts to pull from it. It
-// also asks the members that are considered down, because a node that has just started has not heard from any.
-func (l *Log) checkLatest(ctx context.Context) error {
+// census is what the other members have reported about their metadata.
+type census struct {
+	silent     []string         // the addresses of the members that have not responded
+	abstaining []helenus.HostID // the members that do not vote; see abstainName
+}
+
+// takeCensus asks all other members. It returns an error if one responds with a later epoch than this node's, and
+// starts to pull from it. It also asks the members that are considered down, because a node that has just started has
+// not heard from any.
+func (l *Log) takeCensus(ctx context.Context) (out census, err error) {
 	s := l.State()
 	// A member sends no entries to a node that claims to be ahead of it.
 	request := pullRequest{Have: point{Epoch: math.MaxUint64}}
@@ -502,13 +513,18 @@ func (l *Log) checkLatest(ctx context.Context) error {
 		responses = append(responses, begin[pullResponse](l, l.target(n.HostID), verbPull, &request))
 	}
 	for i, n := range others {
-		if a := await(ctx, responses[i]); a.err == nil && a.value.Epoch > s.Epoch {
+		switch a := await(ctx, responses[i]); {
+		case a.err != nil:
+			out.silent = append(out.silent, n.Broadcast.Addr().String())
+		case a.value.Epoch > s.Epoch:
 			l.NotifyEpoch(l.target(n.HostID), a.value.Epoch)
-			return helenus.Invalid("node %s has metadata epoch %d, and this node only %d: run the command there, or "+
-				"here again when this node has caught up", n.Broadcast.Addr(), a.value.Epoch, s.Epoch)
+			return out, helenus.Invalid("node %s has metadata epoch %d, and this node only %d: run the command there, "+
+				"or here again when this node has caught up", n.Broadcast.Addr(), a.value.Epoch, s.Epoch)
+		case a.value.Abstains:
+			out.abstaining = append(out.abstaining, n.HostID)
 		}
 	}
-	return ctx.Err()
+	return out, ctx.Err()
 }
 
 // majorityDecides reports whether the voters can still commit changes. A node that is not a voter does not know whether

@@ -194,7 +194,7 @@ func (l *Log) abstains() (bool, error) {
 
 // revote makes the voters form a new group if this node has lost its votes, and retries until that succeeds.
 func (l *Log) revote(ctx context.Context) {
-	for ctx.Err() == nil {
+	for ctx.Err() == nil && !l.wasRemoved() {
 		forgot := false
 		look := func() {
 			forgot = l.loop.abstains ||
@@ -205,7 +205,10 @@ func (l *Log) revote(ctx context.Context) {
 		if l.loop.do(ctx, func() {}) != nil || l.loop.do(ctx, look) != nil || !forgot {
 			return
 		}
-		err := l.regroup(ctx)
+		recovered, err := l.recoverIfAllAbstain(ctx)
+		if !recovered && err == nil {
+			err = l.regroup(ctx)
+		}
 		if err != nil && ctx.Err() == nil {
 			l.cfg.Log.Warn("cannot form a new raft group yet; retrying", "error", err)
 			pause.For(ctx, l.cfg.PollInterval)
@@ -213,8 +216,39 @@ func (l *Log) revote(ctx context.Context) {
 	}
 }
 
+// recoverIfAllAbstain recovers the metadata if every voter has forgotten its votes, as after a restore of the whole
+// cluster, and reports whether it did. Their group can never elect a leader again. Only its first voter acts, and only
+// once it has the latest epoch of all members, so that no node diverges from the result.
+func (l *Log) recoverIfAllAbstain(ctx context.Context) (bool, error) {
+	s := l.State()
+	if len(s.Voters) < 2 || s.Voters[0] != l.self {
+		return false, nil
+	}
+	c, err := l.takeCensus(ctx)
+	// This is no error: the metadata may be changing because there is a leader, which regroup can then use.
+	if isBehind := err != nil || l.State() != s; isBehind {
+		return false, nil
+	}
+	mayVote := func(id helenus.HostID) bool { return id != l.self && !slices.Contains(c.abstaining, id) }
+	if slices.ContainsFunc(s.Voters, mayVote) {
+		return false, nil
+	}
+	if len(c.silent) > 0 {
+		return false, fmt.Errorf("all voters have lost their votes, and %s may have newer metadata: start them, or "+
+			"run ctl metadata recover if they are permanently lost", abridge(c.silent))
+	}
+	_, err = l.becomeSoleVoter(ctx, l.cfg.Now())
+	return err == nil, err
+}
+
 // regroup makes the voters form a new raft group if this node is a voter, and then allows this node to vote again.
 func (l *Log) regroup(ctx context.Context) error {
+	// A sole voter that was rolled back must not commit an epoch that another member already has.
+	if l.isSoleVoter() {
+		if c, err := l.takeCensus(ctx); err != nil || len(c.silent) > 0 {
+			return errors.New("another member may have newer metadata than this node, which is the only voter")
+		}
+	}
 	s, err := meta.CatchUp(ctx, l) // s includes every entry that this node may have voted on
 	if err != nil {
 		return err

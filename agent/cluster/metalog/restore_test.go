@@ -11,6 +11,7 @@ import (
 
 	"helenus/internal/meta"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // spoil changes a file of a node's metadata in both copies.
@@ -238,5 +239,41 @@ func TestRecoverLeavesLeader(t *testing.T) {
 				t.Errorf("seed %d: the voters are %v", seed, s.Voters)
 			}
 		})
+	}
+}
+
+// TestAllVotersAbstain restores all nodes from different times. Whichever has the latest metadata, and however late it
+// starts, the cluster must keep that metadata and get a leader without a command.
+func TestAllVotersAbstain(t *testing.T) {
+	for _, count := range []int{2, 4} {
+		for latest := range count {
+			inBubble(t, count, 1, func(b *bubble) {
+				b.start(all(count)...)
+				pass(40 * time.Second)
+				var snapshots []*vfstest.Mem
+				for _, n := range b.nodes {
+					snapshots = append(snapshots, n.fs.Kill())
+				}
+				b.commit(latest, createKeyspace(1))
+				snapshots[latest] = b.nodes[latest].fs.Kill()
+				b.stopAll()
+				for i, n := range b.nodes {
+					n.fs = snapshots[i]
+					l := mustOpen(t, n.fs, n.cfg)
+					if err := errors.Join(l.Abstain(), l.Close()); err != nil {
+						t.Fatal(err)
+					}
+				}
+				b.start(slices.Delete(all(count), latest, latest+1)...)
+				pass(time.Minute)
+				b.start(latest)
+				pass(time.Minute)
+				b.commit(0, createKeyspace(2))
+				pass(10 * time.Second)
+				if s := b.equal(); s.Schema.Keyspaces["ks1"] == nil || len(s.Voters) != votersOf(count) {
+					t.Errorf("%d nodes, node %d latest: epoch %d has the voters %v", count, latest, s.Epoch, s.Voters)
+				}
+			})
+		}
 	}
 }
