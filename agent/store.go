@@ -84,6 +84,8 @@ func storeOptions(r *platform.Resources, c *cluster.Member) store.Options {
 		GroupWindow: cfg.CommitLogSyncGroupWindow,
 		Period:      cfg.CommitLogSyncPeriod,
 		Cork:        &r.SyncCork,
+		// Emptying the log, which is the remedy otherwise, would lose its writes on all replicas.
+		AcceptRollback: c.Lineage.AllRestored(),
 	}
 	// Recycle as many segments as the log may hold, so that in steady state none has to be created.
 	log.FreeSegmentsMax = max(1, int(cfg.CommitLogTotalBytes/max(1, cfg.CommitLogSegmentBytes)))
@@ -151,8 +153,7 @@ type storeEvents struct {
 	r           *platform.Resources
 	jobs        *job.Runner
 	compactions *tableops.CompactionHistory
-	// Backup provides Ingesting and Ingested. It needs the store, and is set later; nothing is ingested before the node
-	// runs.
+	// Backup provides Ingesting. It needs the store, and is set later; nothing is ingested before the node runs.
 	*backup.Backup
 	feeds *feed.Feeds // set with Backup
 	wired atomic.Bool // both are set
@@ -167,6 +168,14 @@ func (e *storeEvents) Unlogged(t *schema.Table, ranges []token.Range) {
 		return
 	}
 	e.feeds.Unlogged(t, ranges)
+}
+
+// Ingested implements store.Listener. It is also called when a loss ends, which a restore of all nodes does before the
+// backup exists.
+func (e *storeEvents) Ingested(t *schema.Table) {
+	if e.wired.Load() {
+		e.Backup.Ingested(t)
+	}
 }
 
 // HealthChanged implements store.Listener.

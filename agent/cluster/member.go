@@ -257,6 +257,7 @@ func (m *Member) openLineage() (err error) {
 		File:        m.r.MetadataDir() + "/lineage",
 		Self:        m.Log.Self(),
 		AcceptStale: m.r.Config.AcceptStaleData,
+		Now:         m.r.Now,
 		Started:     started,
 		Rand:        m.r.Rand,
 		Log:         m.r.Loggers.For(liveconfig.LogRing),

@@ -41,7 +41,7 @@ type Config struct {
 	// ReplaceAddress identifies the dead member that a new node replaces, by address, host name or host ID. It is
 	// ignored once the node is a member.
 	ReplaceAddress string
-	// AcceptStaleData is the confirmation code that lets a node start although its data was rolled back.
+	// AcceptStaleData is the confirmation that lets a node start although its data was rolled back.
 	AcceptStaleData string
 	// LostDirectories are the confirmation codes that let a node start without data or commit log directories.
 	LostDirectories []string

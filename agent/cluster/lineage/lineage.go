@@ -37,8 +37,10 @@ type Options struct {
 	// Member reports whether a host belongs to this node's cluster.
 	Member func(helenus.HostID) bool
 	// AcceptStale is the setting accept_stale_data, with which an operator starts a node on stale data anyway. It takes
-	// effect only if it equals the confirmation code in the error of this node's last start.
+	// effect only if it equals the confirmation code in the error of this node's last start, or confirms a restore of
+	// all nodes that this node's directories precede; see restoreConfirmation.
 	AcceptStale string
+	Now         func() time.Time
 	// Started is the time of this start if the node's metadata lists other members, and otherwise zero. It orders a new
 	// history after the lost ones, which those members may remember. A node that has never joined must not get ahead
 	// like that: it may be a copy from before a member's first start.
@@ -53,6 +55,9 @@ type Lineage struct {
 	opts    Options
 	forced  bool          // an operator has accepted stale data for this start
 	stopped chan struct{} // closed when staleBy is set
+	// restoredAt is the first generation of all nodes after the restore that an operator has confirmed. It is 0 unless
+	// the confirmation is valid, and these directories have not used it yet.
+	restoredAt uint64
 
 	saving  lock.Mutex // held while the file is written; taken before mu
 	changes uint64     // guarded by saving: the value of Node.Changes at the last checkpoint
@@ -88,7 +93,11 @@ func Open(opts Options) (*Lineage, error) {
 	if err := l.load(); err != nil {
 		return nil, fmt.Errorf("lineage: %w", err)
 	}
-	if l.forced = len(l.own) > 0 && opts.AcceptStale == l.codeLocked(); l.forced {
+	if err := l.readConfirmation(); err != nil {
+		return nil, helenus.Misconfigured(err)
+	}
+	isAccepted := l.restoredAt != 0 || opts.AcceptStale == l.codeLocked()
+	if l.forced = len(l.own) > 0 && isAccepted; l.forced {
 		l.staleBy = helenus.HostID{}
 	}
 	if err := l.Err(); err != nil {
@@ -104,17 +113,23 @@ func (l *Lineage) codeLocked() string { return fmt.Sprintf("%016x", l.own.last()
 // Forced reports whether an operator has accepted stale data for this start.
 func (l *Lineage) Forced() bool { return l.forced }
 
+// AllRestored reports whether the start is Forced because an operator has confirmed that all nodes were restored.
+func (l *Lineage) AllRestored() bool { return l.forced && l.restoredAt != 0 }
+
 // Begin makes this process the node's newest generation.
 func (l *Lineage) Begin() error {
-	var id [8]byte
-	l.opts.Rand(id[:])
+	var random [8]byte
+	l.opts.Rand(random[:])
+	id := binary.BigEndian.Uint64(random[:])
 	return l.save(func(own history) history {
 		l.begun = true // no handshake runs during Begin
-		if l.forced || len(own) == 0 {
-			above := max(l.newest, own.last().generation, generationAt(l.opts.Started))
-			return resetHistory(above, binary.BigEndian.Uint64(id[:]))
+		if l.AllRestored() {
+			return history{firstMark(l.restoredAt, id)}
 		}
-		return own.next(binary.BigEndian.Uint64(id[:]))
+		if l.forced || len(own) == 0 {
+			return resetHistory(max(l.newest, own.last().generation, generationAt(l.opts.Started), l.restoredAt), id)
+		}
+		return own.next(id)
 	})
 }
 
@@ -130,12 +145,13 @@ func (l *Lineage) Err() error {
 	}
 	return fmt.Errorf("%w: node %s has seen a newer state of this node (host id %s). "+
 		"Another process has run on a copy of its directories, or they were restored from a VM or disk snapshot. "+
+		"If you have restored all nodes of the cluster, keep the directories, set `accept_stale_data: %[4]s` on all "+
+		"nodes and restart them, as docs/operations/recovery.md describes. "+
 		"If another process serves as this node, keep that one and remove these directories. Otherwise "+
 		"empty the data, commit log and hints directories, list other members as seeds, and start with "+
 		"replace_address_first_boot=%[3]s, which rebuilds the node from its replicas. If there is no other copy of "+
-		"the data, start with accept_stale_data=%s: acknowledged writes may be lost and deleted rows may return",
-		ErrStale, l.staleBy,
-		l.opts.Self, l.codeLocked())
+		"the data, start with accept_stale_data=%[5]s: acknowledged writes may be lost and deleted rows may return",
+		ErrStale, l.staleBy, l.opts.Self, restoreConfirmation(l.opts.Now()), l.codeLocked())
 }
 
 // Claim implements wire.LineageCheck. It returns what this node sends in a handshake: the last mark that it remembers
@@ -210,8 +226,16 @@ func (l *Lineage) advanceLocked(p *peer, m mark) {
 // checkSelfLocked stops this node if a peer remembers a mark that is not in this node's history.
 func (l *Lineage) checkSelfLocked(by helenus.HostID, m mark) {
 	l.newest = max(l.newest, m.generation)
-	if l.own.includes(m) || (l.forced && !l.begun) || l.staleBy != (helenus.HostID{}) {
+	if l.own.includes(m) || l.staleBy != (helenus.HostID{}) {
 		return
+	}
+	if l.forced && !l.begun {
+		if !l.AllRestored() || m.generation < l.restoredAt {
+			return
+		}
+		// The node has run since the restore, and was rolled back again. Use up the confirmation, or the next start
+		// would accept it while no peer is reachable.
+		l.own = history{firstMark(l.restoredAt, l.own.last().id)}
 	}
 	l.staleBy, l.dirty = by, true
 	close(l.stopped)

@@ -3,8 +3,10 @@ package lineage
 import (
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"log/slog"
 	"math"
+	"strings"
 	"testing"
 	"time"
 
@@ -20,9 +22,18 @@ func open(t testing.TB, host byte, disk vfs.FS) *Lineage {
 
 func openAt(t testing.TB, host byte, disk vfs.FS, started time.Time) *Lineage {
 	t.Helper()
-	l, err := Open(Options{FS: disk, File: "/lineage", Self: helenus.HostID{host}, Log: slog.New(slog.DiscardHandler),
+	return begin(t, options(host, disk, started))
+}
+
+func options(host byte, disk vfs.FS, started time.Time) Options {
+	return Options{FS: disk, File: "/lineage", Self: helenus.HostID{host}, Log: slog.New(slog.DiscardHandler),
 		Member: func(id helenus.HostID) bool { return id[0] < 10 }, Rand: func(b []byte) { rand.Read(b) },
-		Started: started})
+		Started: started, Now: func() time.Time { return started }}
+}
+
+func begin(t testing.TB, opts Options) *Lineage {
+	t.Helper()
+	l, err := Open(opts)
 	if err == nil {
 		err = l.Begin()
 	}
@@ -138,4 +149,32 @@ func FuzzDecode(f *testing.F) {
 			t.Errorf("cannot read back the file: %v", err)
 		}
 	})
+}
+
+func TestRestoreConfirmation(t *testing.T) {
+	at := time.Date(2027, 1, 1, 12, 0, 0, 0, time.UTC)
+	snapshot := vfstest.NewMem()
+	openAt(t, 1, snapshot, at.Add(-24*time.Hour))
+	for _, tt := range []struct {
+		value    string
+		after    time.Duration
+		accepted bool
+		err      string
+	}{
+		{"restored-2027-01-01T12:00:00Z", 59 * time.Minute, true, ""},
+		{"restored-2027-01-01T13:00:00+01:00", -time.Minute, true, ""},
+		{"restored-2027-01-01T12:00:00Z", 61 * time.Minute, false, ""},
+		{"restored-2027-01-01T12:00:00Z", -time.Hour, false, "in the future"},
+		{"restored-now", 0, false, "restored-2027-01-01T12:00:00Z"},
+	} {
+		opts := options(1, snapshot.Kill(), at.Add(tt.after))
+		opts.AcceptStale = tt.value
+		l, err := Open(opts)
+		if (err != nil) != (tt.err != "") || !strings.Contains(fmt.Sprint(err), tt.err) {
+			t.Errorf("%+v: %v", tt, err)
+		}
+		if err == nil && l.AllRestored() != tt.accepted {
+			t.Errorf("%+v: accepted is %v", tt, l.AllRestored())
+		}
+	}
 }

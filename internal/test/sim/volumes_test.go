@@ -1,0 +1,198 @@
+package sim
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"helenus"
+	"helenus/internal/test/testenv"
+	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
+)
+
+// volumeSnapshots are snapshots of all nodes, taken seconds apart while the cluster was busy.
+type volumeSnapshots struct {
+	disks map[*Node]*vfstest.Mem
+	// Before the earliest snapshot, the keys below written were inserted, and every third one was deleted again.
+	written int
+}
+
+// writeKeys inserts the next keys into ks.v, and deletes every third one.
+func (r *testCluster) writeKeys(next *int, count int) {
+	for range count {
+		n := r.nodes[r.Rand().IntN(len(r.nodes))]
+		r.must(n, helenus.Quorum, fmt.Sprintf("INSERT INTO ks.v (k) VALUES (%d)", *next))
+		if *next%3 == 0 {
+			r.must(n, helenus.Quorum, fmt.Sprintf("DELETE FROM ks.v WHERE k = %d", *next))
+		}
+		*next++
+		r.RunFor(300 * time.Millisecond)
+	}
+}
+
+// snapshotVolumes takes the snapshots in a random order, with writes and a schema change between them. With
+// logsFirst, the commit log volumes of all nodes are copied before any data volume.
+func (r *testCluster) snapshotVolumes(name string, logsFirst bool) volumeSnapshots {
+	next := 0
+	r.writeKeys(&next, 6)
+	r.flush(r.nodes[0])
+	r.writeKeys(&next, 6)
+	out := volumeSnapshots{disks: map[*Node]*vfstest.Mem{}, written: next}
+	logs := map[*Node]*vfstest.Mem{}
+	if logsFirst {
+		for _, n := range r.nodes {
+			logs[n] = n.Disk().CrashNone()
+		}
+		r.writeKeys(&next, 10)
+	}
+	for i, k := range r.Rand().Perm(len(r.nodes)) {
+		n := r.nodes[k]
+		out.disks[n] = n.Disk().CrashNone()
+		if logsFirst {
+			r.replaceDirectory(out.disks[n], logs[n], n.cfg.CommitLogDirectory)
+		}
+		r.define(fmt.Sprintf("CREATE TABLE ks.%s%d (k int PRIMARY KEY)", name, i))
+		r.writeKeys(&next, 8)
+	}
+	return out
+}
+
+func (r *testCluster) replaceDirectory(to, from *vfstest.Mem, dir string) {
+	must := func(err error) {
+		if err != nil {
+			r.t.Fatal(err)
+		}
+	}
+	must(vfs.RemoveAll(to, dir))
+	must(to.MkdirAll(dir))
+	for _, name := range everyFile(r.t.(*testing.T), from, dir) {
+		b, err := vfs.ReadFile(from, name, 1<<30)
+		must(err)
+		must(vfs.WriteFile(to, name, b))
+	}
+}
+
+// restoreVolumes restores and starts all nodes, and returns the confirmation. Some node must refuse to serve.
+func (r *testCluster) restoreVolumes(from volumeSnapshots) (confirmation string) {
+	r.die(r.nodes...)
+	for _, n := range r.nodes {
+		r.restore(n, from.disks[n].Kill())
+	}
+	r.epochs = Epochs{} // the epochs after the snapshots will be used again
+	errs := map[*Node]error{}
+	for _, n := range r.nodes {
+		r.do("operator", func(*Actor) error {
+			errs[n] = n.Start()
+			return nil
+		})
+	}
+	r.RunFor(10 * time.Second)
+	stopped := false
+	confirmation = "restored-" + time.Now().UTC().Format(time.RFC3339) // as the documentation says
+	for _, n := range r.nodes {
+		err := errs[n]
+		if n.Exited() {
+			err = r.exits(n)
+		}
+		if err == nil {
+			continue
+		}
+		stopped = true
+		if strings.Contains(err.Error(), "older than the data directories") {
+			r.wantsAdvice(err.Error(), "accept_stale_data")
+			continue
+		}
+		r.wantsStale(err)
+		advice, _, _ := strings.Cut(err.Error(), "empty the")
+		confirmation = regexp.MustCompile(`restored-[0-9T:-]+Z`).FindString(advice)
+	}
+	if !stopped {
+		r.t.Fatal("no node has stopped")
+	}
+	return confirmation
+}
+
+// confirmRestore follows "Restore all nodes from volume snapshots" in docs/operations/recovery.md, and checks the
+// result.
+func (r *testCluster) confirmRestore(from volumeSnapshots, confirmation, newTable string) {
+	for _, n := range r.nodes {
+		if n.Up() {
+			r.stop(n)
+		}
+		r.set(n, "accept_stale_data", confirmation)
+	}
+	r.restart(r.nodes...)
+	r.wantsRestoredKeys(from, helenus.Quorum)
+	hasVoters := func() bool {
+		s := r.nodes[0].State()
+		return s.Epoch.Incarnation() > 0 && len(s.Voters) >= 3 && r.agreed()
+	}
+	if !r.RunUntil(time.Minute, hasVoters) {
+		r.t.Fatalf("the metadata has not recovered: %s", tail(r.nodes[0].Log()))
+	}
+	r.RunFor(5 * time.Second)
+	r.define("CREATE TABLE ks." + newTable + " (k int PRIMARY KEY)")
+	r.mustCtl(r.nodes[0], "repair --full -pr --all")
+	r.wantsRestoredKeys(from, helenus.One)
+}
+
+func (r *testCluster) wantsRestoredKeys(from volumeSnapshots, cl helenus.Consistency) {
+	for _, n := range r.nodes {
+		for k := range from.written {
+			want := "1"
+			if k%3 == 0 {
+				want = "0"
+			}
+			r.wants(n, cl, fmt.Sprintf("SELECT count(*) FROM ks.v WHERE k = %d", k), want)
+		}
+	}
+}
+
+// TestRestoreAllVolumes: a cluster that is restored from volume snapshots serves again after one confirmation.
+func TestRestoreAllVolumes(t *testing.T) {
+	for _, seed := range testenv.SeedList(2) {
+		inCluster(t, seed, Layout{Nodes: 3 + int(seed/2%3)}, func(r *testCluster) {
+			r.define("CREATE TABLE ks.v (k int PRIMARY KEY)")
+			snapshots := r.snapshotVolumes("during", seed%2 == 0)
+			r.confirmRestore(snapshots, r.restoreVolumes(snapshots), "later")
+		})
+	}
+}
+
+// TestRestoreIsConfirmedOnce leaves the confirmation in the configuration. It must accept no other rollback.
+func TestRestoreIsConfirmedOnce(t *testing.T) {
+	for name, rollBack := range map[string]func(*testCluster, volumeSnapshots){
+		"one node to the same snapshot": func(r *testCluster, first volumeSnapshots) {
+			n := r.nodes[0]
+			r.restore(n, first.disks[n].Kill())
+			r.wantsStale(r.startFails(n))
+			r.cutOff(n, true)
+			r.wantsStale(r.startFails(n))
+			r.lose(n)
+		},
+		"all nodes to later snapshots": func(r *testCluster, _ volumeSnapshots) {
+			later := r.snapshotVolumes("again", false)
+			r.confirmRestore(later, r.restoreVolumes(later), "last")
+		},
+		"all nodes to the same snapshots": func(r *testCluster, first volumeSnapshots) {
+			r.die(r.nodes...)
+			r.RunFor(time.Hour)
+			r.confirmRestore(first, r.restoreVolumes(first), "last")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			if testing.Short() && strings.HasPrefix(name, "all nodes") {
+				t.Skip("restores the cluster twice")
+			}
+			inCluster(t, 1, Layout{Nodes: 3}, func(r *testCluster) {
+				r.define("CREATE TABLE ks.v (k int PRIMARY KEY)")
+				first := r.snapshotVolumes("during", false)
+				r.confirmRestore(first, r.restoreVolumes(first), "later")
+				rollBack(r, first)
+			})
+		})
+	}
+}
