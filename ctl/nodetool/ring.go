@@ -156,6 +156,10 @@ func printStatus(c *cli.Context, w io.Writer, ring report.Ring) {
 			if m.Trouble != "" {
 				fmt.Fprintf(w, "Problem on %s: %s\n", c.Endpoint(m.Address, m.Port), m.Trouble)
 			}
+			if m.Unreachable {
+				fmt.Fprintf(w, "Cannot connect to %s, although it is up: allow TCP and UDP port %d between all nodes; "+
+					"ctl doctor lists the broken links\n", c.Endpoint(m.Address, m.Port), m.Port)
+			}
 			if m.Notice != "" {
 				fmt.Fprintf(w, "Notice for %s: %s\n", c.Endpoint(m.Address, m.Port), m.Notice)
 			}

@@ -241,6 +241,8 @@ func (r *rolling) ready(ctx context.Context, m report.Member) error {
 			return fmt.Errorf("%s is %s", other.Address, other.Liveness)
 		case other.Movement != report.Normal:
 			return fmt.Errorf("%s is %s", other.Address, other.Movement)
+		case other.Unreachable && other.HostID != m.HostID:
+			return fmt.Errorf("%s is up, but other nodes cannot connect to it; run ctl doctor", other.Address)
 		case other.Trouble != "":
 			return fmt.Errorf("%s reports a problem: %s", other.Address, other.Trouble)
 		}

@@ -24,6 +24,7 @@ type racks struct {
 	stays      string // the node that comes back with its old build
 	upgraded   string // the node that already has the new build
 	down       string
+	blocked    string // a node that accepts no connections
 	broken     string     // the node whose configuration is invalid
 	installed  string     // the build that is installed on all nodes; if set, systemd runs them
 	level      meta.Level // that of the cluster; 0 means the current one
@@ -42,7 +43,7 @@ func (r *racks) To(id string) operation.Node {
 		operation.Status.By(func(context.Context, report.KeyspaceRequest) (out report.Ring, _ error) {
 			for i, host := range []string{"a", "b", "c"} {
 				m := report.Member{Address: "fd00::" + host, HostID: host, Rack: fmt.Sprint("r", i+1),
-					Datacenter: "dc", Liveness: report.Up, Movement: report.Normal}
+					Datacenter: "dc", Liveness: report.Up, Movement: report.Normal, Unreachable: host == r.blocked}
 				if host == r.down {
 					m.Liveness = report.Down
 				}
@@ -105,6 +106,8 @@ func TestRolling(t *testing.T) {
 				"replicas would be up"},
 		{"restart --all --timeout 5m", racks{hints: 1e6}, "", "waited 5m0s for hints: fd00::a has hints for fd00::b"},
 		{"drain --rack r2", racks{down: "a"}, "", "fd00::a is down"},
+		{"drain --rack r2", racks{blocked: "a"}, "", "fd00::a is up, but other nodes cannot connect to it"},
+		{"drain --rack r2", racks{blocked: "b"}, "drain b", ""},
 		{"drain --rack r2", racks{}, "drain b", ""},
 		{"drain --all --dry-run", racks{}, "", "would stop at fd00::c, after 1 of 3 nodes"},
 		{"restart --all --dry-run", racks{}, "", ""},

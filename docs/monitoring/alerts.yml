@@ -10,14 +10,24 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is down"
           do: Restart it. If it is permanently lost, replace it (docs/operations/topology.md).
-      # A node that is cut off considers all others down, so it takes half of the nodes to blame one.
+      # A node that is cut off considers all others down, so it takes half of the nodes to blame one. A node whose
+      # port is blocked only for inbound connections stays up, and shows in helenus_peer_unreachable.
       - alert: HelenusPeerUnreachable
-        expr: count by (job, peer) (helenus_peer_down) * 2 >= on (job) group_left count by (job) (helenus_peers_down)
+        expr: >-
+          count by (job, peer) (helenus_peer_down or helenus_peer_unreachable) * 2
+          >= on (job) group_left count by (job) (helenus_peers_down)
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: At least half of the nodes cannot reach {{ $labels.peer }}
           do: If it is running, open its internode port for TCP and UDP. ctl doctor shows which nodes cannot connect.
+      - alert: HelenusLinkBroken
+        expr: count by (job) (helenus_peer_unreachable) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} links between running nodes do not work"
+          do: ctl doctor shows which nodes cannot connect to which. Open the internode port between them for TCP and UDP.
       - alert: HelenusPeersDown
         expr: helenus_peers_down > 0
         for: 15m

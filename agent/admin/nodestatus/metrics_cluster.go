@@ -30,6 +30,14 @@ func (a *Admin) clusterMetrics() []metrics.Metric {
 					emit(1, n.Broadcast.String())
 				}
 			}),
+		gauge("peer_unreachable", "1 for each member that is up, but to which this node cannot connect.", metrics.None,
+			[]string{"peer"}, func(s *meta.State, emit func(float64, ...string)) {
+				for _, n := range s.Nodes {
+					if n.HostID != a.opts.Members.Self() && a.opts.Health.Unreachable(n.HostID) {
+						emit(1, n.Broadcast.String())
+					}
+				}
+			}),
 		gauge("metadata_epoch", "Version of the metadata on this node. It rises with each change of schema, ring or "+
 			"roles.", metrics.None, nil, func(s *meta.State, emit func(float64, ...string)) { emit(float64(s.Epoch)) }),
 		gauge("topology_change", "Epoch at which the running topology change began, or 0 if there is none.",

@@ -118,6 +118,7 @@ func (a *Admin) ring(_ context.Context, r report.KeyspaceRequest) (report.Ring, 
 		if load, ok := a.opts.Health.LoadOf(n.HostID); ok {
 			m.LoadBytes = &load
 		}
+		m.Unreachable = m.Liveness == report.Up && a.opts.Health.Unreachable(n.HostID)
 		m.Trouble = a.opts.Health.TroubleOf(n.HostID)
 		m.Notice = a.opts.Health.NoticeOf(n.HostID)
 		// Do not report a skew below a second, which may just be network delay.

@@ -77,6 +77,7 @@ type Monitor struct {
 	diskUsage atomic.Value // the last gossip.DiskUsage measured
 	notice    atomic.Value // the string to advertise; unset until there has been a notice
 	backlog   backlog
+	blocked   blockedMembers
 }
 
 // New returns a Monitor.

@@ -8,12 +8,17 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/internal/checked"
+	"helenus/internal/meta"
 	"helenus/internal/pause"
 )
 
 // A node that accepts connections but cannot open any still works as a replica, but not as a coordinator. Gossip shows
 // it as up, because it responds. So the node has to detect the problem itself, and stops serving clients until it can
 // connect again.
+//
+// A node that opens connections but accepts none is up as well, because its heartbeats arrive. It misses the writes of
+// all other coordinators, so its peers report it; see Unreachable.
 const (
 	reachPeriod = 2003 * time.Millisecond // not a multiple of the node's other periods
 	// reachRounds is how many checks in a row must fail before clients are refused. These checks span more time than
@@ -30,7 +35,9 @@ func (m *Monitor) WatchReadiness(ctx context.Context) error {
 	hung := false
 	for failed := 0; pause.For(ctx, reachPeriod); {
 		hung = m.noteHungDisk(hung)
-		unreachable := m.checkReachability()
+		running, blocked := m.findBlocked()
+		m.noteBlocked(running, blocked)
+		unreachable := m.checkReachability(running, blocked)
 		failed++
 		if unreachable == nil {
 			failed = 0
@@ -43,31 +50,78 @@ func (m *Monitor) WatchReadiness(ctx context.Context) error {
 	return nil
 }
 
+// findBlocked returns the members that are evidently running, and those of them to which this node has failed to
+// connect. It tries those again, so that a failure counts only for as long as it persists.
+func (m *Monitor) findBlocked() (running, blocked []helenus.HostID) {
+	running = m.opts.Gossip.HeardWithin(heardWithin)
+	blocked = slices.DeleteFunc(m.opts.Wire.Unreachable(),
+		func(id helenus.HostID) bool { return !slices.Contains(running, id) })
+	if len(blocked) > 0 {
+		m.opts.Wire.Redial(blocked)
+	}
+	return running, blocked
+}
+
+// noteBlocked counts for how many checks in a row each member has been blocked. This node counts as blocked itself if
+// other members are running and none has a connection to it.
+func (m *Monitor) noteBlocked(running, blocked []helenus.HostID) {
+	m.blocked.mu.Lock()
+	defer m.blocked.mu.Unlock()
+	self := m.opts.Cluster.Self()
+	before := m.blocked.rounds
+	rounds := map[helenus.HostID]int{}
+	for id, n := range before {
+		// In a large cluster, the heartbeats of a blocked member can be further apart than heardWithin.
+		if id != self && m.opts.Gossip.Alive(id) && !slices.Contains(running, id) {
+			rounds[id] = n
+		}
+	}
+	for _, id := range blocked {
+		rounds[id] = before[id] + 1
+	}
+	if len(running) > 0 && len(m.opts.Wire.Inbound()) == 0 {
+		rounds[self] = before[self] + 1
+	}
+	m.blocked.rounds = rounds
+}
+
+// blockedMembers is the result of noteBlocked.
+type blockedMembers struct {
+	mu     checked.Mutex
+	rounds map[helenus.HostID]int
+}
+
+// Unreachable reports whether this node has been unable to connect to a member for some seconds, although that is up.
+// For this node itself, it reports whether no member has connected to it.
+func (m *Monitor) Unreachable(id helenus.HostID) bool {
+	m.blocked.mu.Lock()
+	defer m.blocked.mu.Unlock()
+	return m.blocked.rounds[id] >= reachRounds
+}
+
 // checkReachability returns an error if this node cannot connect to most of the running nodes in its datacenter, and at
 // least one of those nodes can take over its clients.
-func (m *Monitor) checkReachability() error {
-	unreachable := m.opts.Wire.Unreachable()
-	if len(unreachable) == 0 {
+func (m *Monitor) checkReachability(running, blocked []helenus.HostID) error {
+	if len(blocked) == 0 {
 		return nil
 	}
 	s, view := m.opts.Cluster.State(), m.opts.Gossip.View()
-	var blocked []helenus.HostID
-	running, serving := 0, false
-	for _, id := range m.opts.Gossip.HeardWithin(heardWithin) {
+	var localBlocked []*meta.Node
+	local, serving := 0, false
+	for _, id := range running {
 		n, e := s.Node(id), view.Endpoint(id)
 		if n == nil || e == nil || n.Datacenter != m.opts.Node.Datacenter {
 			continue
 		}
-		running++
+		local++
 		serving = serving || e.RPCReady()
-		if slices.Contains(unreachable, id) {
-			blocked = append(blocked, id)
+		if slices.Contains(blocked, id) {
+			localBlocked = append(localBlocked, n)
 		}
 	}
-	if 2*len(blocked) <= running || !serving {
+	if 2*len(localBlocked) <= local || !serving {
 		return nil
 	}
-	m.opts.Wire.Redial(blocked)
 	return fmt.Errorf("not serving clients: cannot open connections to most nodes of its datacenter, such as %s; "+
-		"check outbound firewall rules, routes and the open file limit", s.Node(blocked[0]).Broadcast)
+		"check outbound firewall rules, routes and the open file limit", localBlocked[0].Broadcast)
 }

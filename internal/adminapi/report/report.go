@@ -52,6 +52,9 @@ type Member struct {
 	Owns       *float64 `json:"owns"`              // the fraction of the data that the node owns; null if unknown
 	Trouble    string   `json:"trouble,omitempty"` // the problems that the node reports about itself
 	Notice     string   `json:"notice,omitempty"`  // its advice about missing or unlisted SSTables
+	// Unreachable is set if the member is up, but the reporting node cannot connect to it. For the reporting node
+	// itself, it means that no member connects to it.
+	Unreachable bool `json:"unreachable,omitempty"`
 	// ClockSkewMillis is how far the node's clock is ahead of the clocks of most members; it is negative if the clock
 	// is behind. A difference of less than a second is reported as 0.
 	ClockSkewMillis int64 `json:"clock_skew_millis,omitempty"`

@@ -56,8 +56,9 @@ var defaultLink = Link{Delay: 50 * time.Microsecond, Jitter: 300 * time.Microsec
 
 type link struct {
 	Link
-	cut  bool
-	busy time.Time // with a bandwidth limit: when the data sent so far will have been transmitted
+	cut     bool
+	noDials bool      // see Network.RejectDials
+	busy    time.Time // with a bandwidth limit: when the data sent so far will have been transmitted
 }
 
 func newNetwork(s *Sim) *Network {
@@ -165,6 +166,14 @@ func (n *Network) Cut(from, to *Host, cut bool) {
 	n.linkLocked(from, to).cut = cut
 	n.mu.Unlock()
 	n.sim.unhold()
+}
+
+// RejectDials controls whether the connections that one host opens to another are rejected, as by a firewall. The
+// opposite direction and established connections are not affected.
+func (n *Network) RejectDials(from, to *Host, on bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.linkLocked(from, to).noDials = on
 }
 
 // Break resets all connections between two hosts.
@@ -405,7 +414,7 @@ func (p *nic) Dial(ctx context.Context, address string) (net.Conn, error) {
 	if addr.Addr().IsLoopback() && to == nil {
 		to = h
 	}
-	rejected := h.noDials && to != h
+	rejected := to != nil && to != h && (h.noDials || n.linkLocked(h, to).noDials)
 	n.mu.Unlock()
 	switch {
 	case p.life != life || n.sim.isOver():

@@ -8,6 +8,7 @@ tests:
       - {series: 'up{job="helenus", instance="a"}', values: '1x60 0x90'}
       - {series: 'helenus_peer_down{job="helenus", instance="a", peer="b"}', values: '_x61 1x90'}
       - {series: 'helenus_peers_down{job="helenus", instance="a"}', values: '0x60 1x90'}
+      - {series: 'helenus_peer_unreachable{job="helenus", instance="a", peer="c"}', values: '_x61 1x90'}
       - {series: 'helenus_topology_change{instance="a"}', values: '7x150'}
       - {series: 'helenus_streamed_bytes_total{instance="a"}', values: '0+100x60 6000x90'}
       - {series: 'helenus_balance_skew_ratio{instance="a", node="b", by="bytes"}', values: '_x61 1.5x90'}
@@ -42,7 +43,8 @@ tests:
         eval_time: 140m
         exp_samples:
           - {labels: '{alertname="HelenusNodeDown"}', value: 1}
-          - {labels: '{alertname="HelenusPeerUnreachable"}', value: 1}
+          - {labels: '{alertname="HelenusPeerUnreachable"}', value: 2} # b is down, and c accepts no connections
+          - {labels: '{alertname="HelenusLinkBroken"}', value: 1}
           - {labels: '{alertname="HelenusPeersDown"}', value: 1}
           - {labels: '{alertname="HelenusTopologyChangeStalled"}', value: 1}
           - {labels: '{alertname="HelenusUnbalanced"}', value: 1}
