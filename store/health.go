@@ -237,7 +237,10 @@ func (h *health) handleResumeError(f *failure, err error) {
 	case isStalled(err):
 	case vfs.DiskFull(err):
 		backoff := min(max(time.Second, 2*f.backoff), flushBackoffMax)
-		h.failure.CompareAndSwap(f, &failure{err: f.err, full: true, backoff: backoff, retryAt: time.Now().Add(backoff)})
+		h.failure.CompareAndSwap(
+			f,
+			&failure{err: f.err, full: true, backoff: backoff, retryAt: time.Now().Add(backoff)},
+		)
 	case !errors.Is(err, context.Canceled):
 		h.refuseUntilRestart(err)
 	}

@@ -89,8 +89,9 @@ func (l *Log) checkReached(ends []uint32, stats *ReplayStats) error {
 		// The markers are gone too, so replay would bring back rows that have since been truncated or purged.
 		return &CorruptError{Segment: reached.Segment, Offset: reached.Offset, File: l.dir, Reason: fmt.Sprintf(
 			"the log ends in segment %d, so its directory is older than the data directories. Mount the current "+
-				"one. If all nodes were restored from snapshots, see accept_stale_data in docs/operations/recovery.md. "+
-				"Otherwise, if the current one is lost, empty the directory and start the node again", newest.id)}
+				"one. If all nodes were restored from snapshots, see accept_stale_data in "+
+				"docs/operations/recovery.md. Otherwise, if the current one is lost, empty the directory and start "+
+				"the node again", newest.id)}
 	case !slices.ContainsFunc(stats.Corruptions, isReported):
 		stats.Corruptions = append(stats.Corruptions, Corruption{Segment: newest.id, From: end.Offset,
 			To: newest.segmentSize, Reason: fmt.Sprintf("the log ends before %s, which was durable", reached)})
