@@ -221,12 +221,13 @@ func (b *bubble) restartAbstaining(t *testing.T, indices ...int) {
 // TestRecoverLeavesLeader recovers the metadata while the other voters abstain. The leader must not hand the vote back
 // to them before they can use it.
 func TestRecoverLeavesLeader(t *testing.T) {
-	for seed := range uint64(4) {
+	for seed := range uint64(6) {
 		inBubble(t, 3, seed, func(b *bubble) {
 			b.start(all(3)...)
 			pass(40 * time.Second)
 			b.restartAbstaining(t, 1, 2)
-			pass(time.Duration(seed+20) * time.Second)
+			// They ask for a leader for ten seconds, and then pause for five. Recover at several moments of that cycle.
+			pass(time.Duration(15+3*seed) * time.Second)
 			if _, err := b.nodes[0].log.Recover(context.Background(), time.Now()); err != nil {
 				t.Fatal(err)
 			}
