@@ -216,8 +216,11 @@ func (p *loop) tick() {
 }
 
 // target returns the address of a member.
-func (l *Log) target(id helenus.HostID) wire.Target {
-	if n := l.State().Node(id); n != nil {
+func (l *Log) target(id helenus.HostID) wire.Target { return targetIn(l.State(), id) }
+
+// targetIn returns a node with its address in s, or without an address if it is not a member of s.
+func targetIn(s *meta.State, id helenus.HostID) wire.Target {
+	if n := s.Node(id); n != nil {
 		return wire.Target{ID: id, Addr: n.Broadcast}
 	}
 	return wire.Target{ID: id}

@@ -38,7 +38,7 @@ func (l *Log) pollVoters(ctx context.Context, s *meta.State) (out poll) {
 			return out
 		}
 		for _, id := range s.Voters {
-			ask(l, l.target(id), verbPropose, &request, func(a response[outcome]) { replies <- reply{id, a} })
+			ask(l, targetIn(s, id), verbPropose, &request, func(a response[outcome]) { replies <- reply{id, a} })
 		}
 	}
 	for range cap(replies) {
@@ -81,7 +81,7 @@ func (l *Log) checkMajority(ctx context.Context, s *meta.State, t *attempt) erro
 	var silent []string
 	for _, id := range s.Voters {
 		if !responds(id) {
-			silent = append(silent, l.target(id).Addr.Addr().String())
+			silent = append(silent, targetIn(s, id).Addr.Addr().String())
 		}
 	}
 	cause := fmt.Sprintf("this node cannot reach %s", strings.Join(silent, ", "))

@@ -80,8 +80,8 @@ func (l *Log) propose(ctx context.Context, p *proposal, view func() *meta.State)
 	for limited.Err() == nil {
 		s := view()
 		// Gossip alone is not enough, because to a node that has just started all others look down. It says nothing to a
-		// node that is not a member.
-		if s.Node(l.self) != nil && !s.HasLiveMajority(l.loop.alive) {
+		// node that has not adopted the metadata yet, even if s already lists that node.
+		if l.State().Node(l.self) != nil && !s.HasLiveMajority(l.loop.alive) {
 			if err := l.checkMajority(limited, s, &t); err != nil {
 				return outcome{}, err
 			}
@@ -139,10 +139,7 @@ func (l *Log) proposeTo(
 ) (outcome, bool) {
 	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()
-	to := wire.Target{ID: id}
-	if n := s.Node(id); n != nil {
-		to.Addr = n.Broadcast
-	}
+	to := targetIn(s, id)
 	request := *p
 	request.Forward = t.forward
 	a := await(ctx, begin[outcome](l, to, verbPropose, &request))
