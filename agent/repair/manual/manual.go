@@ -82,14 +82,12 @@ func (a *Admin) repair(ctx context.Context, r report.RepairRequest, p *job.Progr
 	if err != nil {
 		return err
 	}
-	if unregistered { // without a majority, no change of replication can advance
-		return a.repairRanges(ctx, r, p, unregistered)
+	if !unregistered { // without a majority, no change of replication can advance
+		if err := a.awaitReplication(ctx, r.Keyspace, p); err != nil {
+			return err
+		}
 	}
-	if err := a.awaitReplication(ctx, r.Keyspace, p); err != nil {
-		return err
-	}
-	s := a.opts.Members.State()
-	blocked := a.opts.Mover.FirstBlocked(ctx, s, s.PendingReplications(r.Keyspace))
+	blocked := a.checkReplication(ctx, r.Keyspace)
 	err = a.repairRanges(ctx, r, p, unregistered)
 	switch {
 	case blocked == nil || ctx.Err() != nil:
@@ -238,6 +236,19 @@ func (a *Admin) awaitReplication(ctx context.Context, keyspace string, p *job.Pr
 			return ctx.Err()
 		}
 	}
+}
+
+// checkReplication returns an error if a change of replication is pending, for one keyspace or, if that is empty, for
+// any.
+func (a *Admin) checkReplication(ctx context.Context, keyspace string) error {
+	s := a.opts.Members.State()
+	pending := s.PendingReplications(keyspace)
+	if len(pending) == 0 {
+		return nil
+	}
+	// The cause can be unknown, for example while voters that have just died still seem to be up.
+	return cmp.Or(a.opts.Mover.FirstBlocked(ctx, s, pending),
+		fmt.Errorf("the change of the replication of keyspace %s has not finished: see ctl movement", pending[0]))
 }
 
 // repaired returns the summary of a finished repair.
