@@ -218,12 +218,14 @@ func (x *session) start(ctx context.Context) (leave func(), complete bool, err e
 	}
 }
 
+// awaitOverlapping waits until no other repair keeps the session from beginning. It fails if the majority of the voters
+// is lost, because no repair can end without it.
 func (x *session) awaitOverlapping(ctx context.Context) error {
 	if x.s.Waiting != nil {
 		defer x.s.Waiting()()
 	}
 	var logged meta.RepairID
-	_, err := meta.Await(ctx, x.r.opts.Metadata, func(s *meta.State) bool {
+	mayBegin := func(s *meta.State) bool {
 		other := s.OverlappingRepair(x.s.Tables, x.s.Ranges)
 		if other != nil && other.ID != logged {
 			logged = other.ID
@@ -232,8 +234,18 @@ func (x *session) awaitOverlapping(ctx context.Context) error {
 			x.trace("Waiting for repair %s, which covers some of the same ranges", other.ID)
 		}
 		return other == nil && len(s.Repairs) < meta.RepairsMax
-	})
-	return err
+	}
+	for {
+		period, cancel := context.WithTimeout(ctx, watchPeriod)
+		_, err := meta.Await(period, x.r.opts.Metadata, mayBegin)
+		cancel()
+		if err == nil || ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if _, err := meta.CatchUp(ctx, x.r.opts.Metadata); err != nil {
+			return fmt.Errorf("wait for another repair of the same ranges: %w", err)
+		}
+	}
 }
 
 // whileAlive returns a context that is cancelled when one of nodes has been down for goneAfter. Without it, the session

@@ -195,20 +195,23 @@ const (
 )
 
 // runSession runs a session. One of ctl repair -local starts again if it fails because the majority of the voters has
-// returned or is lost.
+// returned or is lost. Other sessions that have lost the majority fail with the advice to use -local.
 func (a *Admin) runSession(ctx context.Context, r report.RepairRequest, s repair.Session) (repair.Result, error) {
 	var earlier repair.Result // what the failed tries have sent
 	for try := 1; ; try++ {
 		result, err := a.opts.Repairs.Run(ctx, s)
 		result.SentRows += earlier.SentRows
 		result.SentBytes += earlier.SentBytes
-		if err == nil || !r.Local || try == sessionTriesMax {
+		if err == nil || try == sessionTriesMax {
 			return result, err
 		}
-		unregistered, stopped := a.mustRunUnregistered(ctx, r)
+		unregistered, refusal := a.mustRunUnregistered(ctx, r)
+		if refusal != nil && ctx.Err() == nil {
+			return result, refusal
+		}
 		hasLostMajority := unregistered && !s.Unregistered
 		mayRetry := hasLostMajority || errors.Is(err, repair.ErrEpochChanged)
-		if stopped != nil || !mayRetry || !pause.For(ctx, sessionRetryPause) {
+		if !mayRetry || !pause.For(ctx, sessionRetryPause) {
 			return result, err
 		}
 		earlier = result
