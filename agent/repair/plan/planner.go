@@ -17,7 +17,8 @@ type Planner struct {
 	failures map[tableReplicas]*failureHistory
 	rests    map[helenus.HostID]time.Time // each node gets no new repair before this time
 	runs     map[helenus.HostID]int
-	compared map[[16]byte]token.Times // by view, the starts of the sessions that have recorded no time
+	// compared has the repair times that the views would have if the sessions of the current outage recorded theirs.
+	compared map[[16]byte]token.Times
 
 	seedBuffer []Piece // reused, because it takes megabytes in a large cluster
 }
@@ -63,18 +64,36 @@ func NewPlanner() *Planner {
 // AddComparisons counts the sessions that have recorded no time as repairs in c, for as long as a member is down. The
 // views would otherwise stay due, and be compared without a pause. It modifies c.Tables.
 func (p *Planner) AddComparisons(c *Cluster) {
-	if c.DownMember == "" {
-		return
-	}
-	kept := map[[16]byte]token.Times{} // leaves out the views that were dropped
+	kept := map[[16]byte]token.Times{} // leaves out the views that were dropped, and all once the outage has ended
 	for i := range c.Tables {
-		if t := &c.Tables[i]; t.IsView {
-			kept[t.ID] = p.compared[t.ID]
-			t.RepairedAt = t.RepairedAt.Max(p.compared[t.ID])
-			t.TombstonePressure = false // no session can relieve it
+		if !c.awaitsMember(i) {
+			continue
 		}
+		t := &c.Tables[i]
+		// The recorded times do not advance during the outage, so there is nothing to merge.
+		if times, known := p.compared[t.ID]; known {
+			t.RepairedAt = times
+		}
+		t.TombstonePressure = false // no session can relieve it
+		kept[t.ID] = t.RepairedAt
 	}
 	p.compared = kept
+}
+
+// noteCompared adds a successful session that has recorded no time to p.compared. Views that shared their times before
+// share the new ones, so that they stay in one cohort.
+func (p *Planner) noteCompared(s *Session) {
+	updated := map[token.TimesID]token.Times{}
+	for _, id := range s.Tables {
+		old, known := p.compared[id]
+		if !known {
+			continue // the outage has ended, or the view was dropped
+		}
+		if _, done := updated[old.ID()]; !done {
+			updated[old.ID()] = old.With(s.Ranges, s.Planned.Unix())
+		}
+		p.compared[id] = updated[old.ID()]
+	}
 }
 
 // Next returns the sessions that may start now, and when to call it again if nothing changes.
@@ -284,14 +303,14 @@ func (p *Planner) Ended(now time.Time, intensity float64, s *Session, how Outcom
 	for _, h := range s.Replicas.Hosts {
 		p.rests[h] = now.Add(rest)
 	}
+	if how == Done && s.RecordsNoTime {
+		p.noteCompared(s)
+	}
 	for _, id := range s.Tables {
 		at, budget := tableReplicasOf(id, s.Replicas), p.budget(id)
 		switch how {
 		case Done:
 			delete(p.failures, at)
-			if s.RecordsNoTime {
-				p.compared[id] = p.compared[id].With(s.Ranges, s.Planned.Unix())
-			}
 			if took < s.Limit/4 && s.Bytes > budget/2 {
 				p.budgets[id] = min(2*budget, bytesMax)
 			}

@@ -18,8 +18,8 @@ import (
 	"helenus/internal/token"
 )
 
-// largeCluster returns 300 nodes with 256 tokens each in three datacenters, and 500 tables in 50 keyspaces with nine
-// replicas. Neighbouring ranges have different repair times, and all are due.
+// largeCluster returns 300 nodes with 256 tokens each in three datacenters, and 500 tables and 50 views in 50 keyspaces
+// with nine replicas. Neighbouring ranges have different repair times, and all are due.
 func largeCluster(t *testing.T) *cluster {
 	c := foundRing(t, 0, 0, 0, 0)
 	commit := func(change meta.Change) {
@@ -55,6 +55,10 @@ func largeCluster(t *testing.T) *cluster {
 				PartitionKey: []string{"k"}, KeyClauses: 1,
 				Columns: []ddl.ColumnDef{{Name: "k", Type: types.Native(types.Int)}}})
 		}
+		tables = append(tables, schema.TableID{11, byte(k)})
+		commit(ddl.CreateView{ID: tables[len(tables)-1], Keyspace: name, Name: "v", Base: "t0", AllColumns: true,
+			PartitionKey: []string{"k"},
+			Where:        []schema.Condition{{Column: "k", Operator: schema.IsNotNull, Text: schema.IsNotNull}}})
 	}
 	var halves [2][]token.Range
 	for i, arc := range c.state.Placement("ks0").Ranges() {
@@ -99,7 +103,7 @@ func TestPlanningOfLargeCluster(t *testing.T) {
 		step("the view of a new ring", func() { s.view() })
 		step("the first plan", lead)
 		measured := s.opts.Host.(*host).measured.Load()
-		if n := len(c.State().Repairs); n < 10 || len(c.State().Repairs[0].Tables) != 500 || measured != 1 {
+		if n := len(c.State().Repairs); n < 10 || len(c.State().Repairs[0].Tables) != 550 || measured != 1 {
 			t.Fatalf("%d repairs have begun, after measuring the tables %d times", n, measured)
 		}
 		step("planning while repairs run", lead)
@@ -114,5 +118,9 @@ func TestPlanningOfLargeCluster(t *testing.T) {
 			t.Errorf("the repair time is %d, want %d", got, first.Before)
 		}
 		step("the status", func() { c.status() })
+		c.mu.Lock()
+		c.dead[c.all[299].id] = true
+		c.mu.Unlock()
+		step("planning while a member is down", lead)
 	})
 }
