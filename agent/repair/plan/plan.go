@@ -15,7 +15,9 @@
 //     they cannot delay other tables.
 //   - The piece with the earliest deadline goes first.
 //   - A node takes part in one repair at a time.
-//   - Pieces with a replica that is down are skipped until it is back. A materialized view needs all members.
+//   - Pieces with a replica that is down are skipped until it is back.
+//   - A materialized view gets no repair time while any member is down. It is still compared, but only on nodes that no
+//     other table is waiting for.
 package plan
 
 import (
@@ -198,9 +200,31 @@ func (c *Cluster) Deadline(p *Piece) time.Time {
 	return p.RepairedAt.Add(t.Interval)
 }
 
-// urgent reports whether less than a quarter of the interval is left before the deadline.
+// rank compares two pieces by the order in which they are repaired: the earliest deadline first, and the pieces that
+// can get no repair time last. Those look overdue to every new leader, and no session can meet their deadline.
+func (c *Cluster) rank(a, b *Piece) int {
+	switch x, y := c.awaitsMember(a.Table), c.awaitsMember(b.Table); {
+	case x == y:
+		return c.Deadline(a).Compare(c.Deadline(b))
+	case x:
+		return 1
+	}
+	return -1
+}
+
+// urgent reports whether a piece can get a repair time, and less than a quarter of the interval is left before its
+// deadline.
 func (c *Cluster) urgent(p *Piece) bool {
-	return !c.Now.Before(c.Deadline(p).Add(-c.Tables[p.Table].Interval / 4))
+	return !c.awaitsMember(p.Table) && !c.Now.Before(c.Deadline(p).Add(-c.Tables[p.Table].Interval/4))
+}
+
+// isRepairable reports whether a piece needs repairs, and its replicas are up and not moving.
+func (c *Cluster) isRepairable(p *Piece) bool {
+	if !p.Replicas.needsRepair() || p.Replicas.Moving {
+		return false
+	}
+	_, down := c.downReplica(p)
+	return !down
 }
 
 // downReplica returns a replica of p that is down, if there is one.
@@ -335,10 +359,7 @@ func (c *Cluster) Due() bool {
 		return false
 	}
 	for p := range c.leadingPieces() {
-		if !p.Replicas.needsRepair() || p.Replicas.Moving || c.due(&p).After(c.Now) {
-			continue
-		}
-		if _, down := c.downReplica(&p); !down {
+		if !c.due(&p).After(c.Now) && c.isRepairable(&p) {
 			return true
 		}
 	}

@@ -116,17 +116,23 @@ func (m *model) pieces() (all []Piece) {
 	return all
 }
 
+// busyIn returns the replicas of some sessions.
+func busyIn(running []*run) map[helenus.HostID]bool {
+	busy := map[helenus.HostID]bool{}
+	for _, r := range running {
+		for _, h := range r.Replicas.Hosts {
+			busy[h] = true
+		}
+	}
+	return busy
+}
+
 // live simulates some days, and calls check after each event.
 func (m *model) live(days int, check func()) {
 	end := epoch.Add(time.Duration(days) * day)
 	for m.c.Now.Before(end) {
 		check()
-		m.c.Busy = map[helenus.HostID]bool{}
-		for _, r := range m.running {
-			for _, h := range r.Replicas.Hosts {
-				m.c.Busy[h] = true
-			}
-		}
+		m.c.Busy = busyIn(m.running)
 		if m.rnd.IntN(200) == 0 {
 			m.p = NewPlanner() // another node leads
 		}

@@ -123,12 +123,24 @@ func (p *Planner) Next(c *Cluster) (sessions []Session, wake time.Time) {
 	return sessions, wake
 }
 
-// seeds returns the most urgent piece of each replica set that is due and can be repaired now, earliest deadline first.
+// seeds returns the first piece of each replica set that is due and can be repaired now, in the order of Cluster.rank.
 // It calls soon with the times at which other pieces may become ready. The result is valid until the next call.
 func (p *Planner) seeds(c *Cluster, soon func(time.Time)) []Piece {
 	seeds := p.seedBuffer[:0]
+	// A piece that would get a repair time reserves its replicas, even if it must wait for one of them. Comparisons of
+	// views could otherwise occupy them in turn, so that they are never all free at once.
+	reserved := map[helenus.HostID]bool{}
 	for piece, tables := range c.leadingPieces() {
 		if !p.ready(c, &piece, tables, soon) {
+			continue
+		}
+		if c.DownMember != "" && !c.awaitsMember(piece.Table) {
+			for _, h := range piece.Replicas.Hosts {
+				reserved[h] = true
+			}
+		}
+		if until, free := p.free(c, &piece); !free {
+			soon(until)
 			continue
 		}
 		if last := len(seeds) - 1; last < 0 || seeds[last].Replicas != piece.Replicas {
@@ -136,55 +148,52 @@ func (p *Planner) seeds(c *Cluster, soon func(time.Time)) []Piece {
 				seeds = slices.Grow(seeds, len(c.Tables[piece.Table].Ring.Sets))
 			}
 			seeds = append(seeds, piece)
-		} else if c.Deadline(&piece).Before(c.Deadline(&seeds[last])) {
+		} else if c.rank(&piece, &seeds[last]) < 0 {
 			seeds[last] = piece
 		}
 	}
+	isReserved := func(h helenus.HostID) bool { return reserved[h] }
+	seeds = slices.DeleteFunc(seeds, func(seed Piece) bool {
+		return c.awaitsMember(seed.Table) && slices.ContainsFunc(seed.Replicas.Hosts, isReserved)
+	})
 	slices.SortFunc(seeds, func(a, b Piece) int {
-		return cmp.Or(c.Deadline(&a).Compare(c.Deadline(&b)), a.Table-b.Table, a.Range.Left.Compare(b.Range.Left))
+		return cmp.Or(c.rank(&a, &b), a.Table-b.Table, a.Range.Left.Compare(b.Range.Left))
 	})
 	p.seedBuffer = seeds
 	return seeds
 }
 
-// ready reports whether a leading piece is due and can be repaired now in some table of its cohort. It sets piece.Table
-// to the first table that is not waiting for a retry.
+// ready reports whether a leading piece is due in some table of its cohort, and could be repaired now if its replicas
+// were free. It sets piece.Table to the first table that is not waiting for a retry.
 func (p *Planner) ready(c *Cluster, piece *Piece, tables cohort, soon func(time.Time)) bool {
 	for _, piece.Table = range tables {
 		if at := c.due(piece); at.After(c.Now) {
 			soon(at)
 			return false
 		}
-		if !piece.Replicas.needsRepair() {
+		if !c.isRepairable(piece) {
 			return false
 		}
 		failed := p.failures[tableReplicasOf(c.Tables[piece.Table].ID, piece.Replicas)]
-		if failed != nil && failed.until.After(c.Now) {
-			soon(failed.until)
-			continue
+		if failed == nil || !failed.until.After(c.Now) {
+			return true
 		}
-		until, free := p.free(c, piece)
-		soon(until)
-		return free
+		soon(failed.until)
 	}
 	return false
 }
 
-// free reports whether the replicas of a piece can repair it now. If not, until is the earliest time that they could,
-// when that is known.
+// free reports whether the replicas of a piece have time to repair it now. If not, until is the earliest time that they
+// could, when that is known.
 func (p *Planner) free(c *Cluster, piece *Piece) (until time.Time, free bool) {
-	if piece.Replicas.Moving {
-		return time.Time{}, false
-	}
 	urgent := c.urgent(piece)
 	for _, h := range piece.Replicas.Hosts {
-		n := c.Nodes[h]
 		switch rest := p.rests[h]; {
-		case !n.Alive, c.Busy[h]:
+		case c.Busy[h]:
 			return time.Time{}, false
 		case rest.After(c.Now):
 			return rest, false
-		case n.Overloaded && !urgent:
+		case c.Nodes[h].Overloaded && !urgent:
 			return time.Time{}, false
 		}
 	}
