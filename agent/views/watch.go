@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"helenus"
@@ -26,11 +27,13 @@ var errLarge = errors.New("views: the table is too large")
 func (b *Builder) Verifier() job.Controller {
 	var proved map[schema.TableID]int64
 	var due []*schema.Table
+	var up availability
 	return job.Controller{
 		Kind: "view_verify",
 		// Every node tracks repairs, so that a new leader knows which ones are new.
 		OnNode: func(_ context.Context, s *meta.State) error {
-			due, proved = repaired(s, b.opts.Members, proved, b.opts.Now().Unix())
+			up = up.next(s, b.opts.Members)
+			due, proved = repaired(s, up, proved, b.opts.Now().Unix())
 			return nil
 		},
 		OnLeader: func(ctx context.Context, _ *meta.State) error {
@@ -46,7 +49,7 @@ func (b *Builder) Verifier() job.Controller {
 // last verification, and a view is due once repairedSince is later.
 // The result next is the updated map, which the caller passes to the following call.
 func repaired(
-	s *meta.State, members meta.Liveness, proved map[schema.TableID]int64, now int64,
+	s *meta.State, up availability, proved map[schema.TableID]int64, now int64,
 ) (due []*schema.Table, next map[schema.TableID]int64) {
 	if s.Schema == nil || !s.Schema.HasViews() {
 		return nil, nil
@@ -58,7 +61,7 @@ func repaired(
 				func(b meta.ViewBuild) bool { return b.View == v.ID }) {
 				continue
 			}
-			since := repairedSince(s, members, v)
+			since := repairedSince(s, up, v)
 			switch last, known := proved[v.ID]; {
 			case !known:
 				// This is the first time that this process sees the view. Only record the time, so that a restart does
@@ -77,21 +80,64 @@ func repaired(
 
 // repairedSince returns the Unix time since which all ranges of a view and its base table have been repaired. While a
 // member is down, the view gets no repair time, so only the table's ranges whose replicas are up count.
-func repairedSince(s *meta.State, members meta.Liveness, v *schema.Table) int64 {
-	if s.DownViewSender([]schema.TableID{v.ID}, members.Alive) == nil {
+func repairedSince(s *meta.State, up availability, v *schema.Table) int64 {
+	if len(up.down) == 0 {
 		return min(s.RepairedSince(v.ID, token.Whole()), s.RepairedSince(v.View.Base, token.Whole()))
 	}
-	isDown := func(n *ring.Node) bool { return !members.Alive(n.HostID) }
-	times, since := s.RepairedTimes(v.View.Base), int64(meta.Never)
-	for _, r := range s.Placement(v.Keyspace).Ranges() {
-		if !slices.ContainsFunc(r.Replicas, isDown) {
-			since = min(since, times.Least(r.Range))
-		}
-	}
-	if since == meta.Never {
+	ranges := up.ranges[s.Placement(v.Keyspace)]
+	if len(ranges) == 0 {
 		return 0
 	}
+	times, since := s.RepairedTimes(v.View.Base), int64(meta.Never)
+	for _, r := range ranges {
+		since = min(since, times.Least(r))
+	}
 	return since
+}
+
+// availability has the ranges whose replicas are all up, for the placements of views. It is empty if all members are up.
+type availability struct {
+	down   map[helenus.HostID]bool
+	ranges map[*ring.Placement][]token.Range // normalized, which joins neighbours
+}
+
+// next returns the availability in s. It reuses the ranges of a, because finding them takes a scan of the whole ring.
+func (a availability) next(s *meta.State, members meta.Liveness) availability {
+	next := availability{down: map[helenus.HostID]bool{}, ranges: map[*ring.Placement][]token.Range{}}
+	for _, n := range s.Nodes {
+		if !members.Alive(n.HostID) {
+			next.down[n.HostID] = true
+		}
+	}
+	if len(next.down) == 0 || s.Schema == nil {
+		return next
+	}
+	isReusable := maps.Equal(a.down, next.down)
+	for _, ks := range s.Schema.Sorted() {
+		for _, t := range ks.Tables {
+			if t.View == nil {
+				continue
+			}
+			p := s.Placement(ks.Name)
+			if ranges, known := a.ranges[p]; known && isReusable {
+				next.ranges[p] = ranges
+			} else if _, known := next.ranges[p]; !known {
+				next.ranges[p] = rangesWithout(p, next.down)
+			}
+		}
+	}
+	return next
+}
+
+// rangesWithout returns the ranges of a placement that have none of some nodes as a replica.
+func rangesWithout(p *ring.Placement, nodes map[helenus.HostID]bool) []token.Range {
+	var out []token.Range
+	for _, r := range p.Ranges() {
+		if !slices.ContainsFunc(r.Replicas, func(n *ring.Node) bool { return nodes[n.HostID] }) {
+			out = append(out, r.Range)
+		}
+	}
+	return token.Normalize(out)
 }
 
 // verifyAsJob verifies a view as a local job, unless it is too large, and waits for the job.
