@@ -75,6 +75,8 @@ type damage struct {
 	alone bool
 	// down is another replica of the affected ranges that is down, or nil.
 	down *ring.Node
+	// lostDatacenter has replicas of the affected ranges, and no member that is up. It is empty if there is none.
+	lostDatacenter helenus.Datacenter
 }
 
 // survey returns the damaged tables of a keyspace, or of all if it is empty.
@@ -83,6 +85,13 @@ func (r *Recovery) survey(s *meta.State, keyspace string) (out []damage) {
 	for _, l := range r.opts.Store.Losses() {
 		stale[l.Table.ID] = l.Stale
 	}
+	isUp := map[helenus.Datacenter]bool{}
+	for _, n := range s.Topology.Nodes() {
+		if !r.isDown(n) {
+			isUp[n.Datacenter] = true
+		}
+	}
+	isInLostDatacenter := func(n *ring.Node) bool { return !isUp[n.Datacenter] }
 	for _, ks := range s.Schema.Sorted() {
 		if keyspace != "" && keyspace != ks.Name {
 			continue
@@ -92,7 +101,10 @@ func (r *Recovery) survey(s *meta.State, keyspace string) (out []damage) {
 			if len(d.refetch) > 0 || d.stale {
 				ranges := slices.Concat(d.refetch, stale[t.ID])
 				d.alone = r.isAlone(s, t, ranges)
-				d.down = r.downReplica(s, t, ranges)
+				d.down = r.findReplica(s, t, ranges, r.isDown)
+				if n := r.findReplica(s, t, ranges, isInLostDatacenter); n != nil {
+					d.lostDatacenter = n.Datacenter
+				}
 				out = append(out, d)
 			}
 		}
@@ -110,12 +122,13 @@ func (r *Recovery) isAlone(s *meta.State, t *schema.Table, ranges []token.Range)
 	})
 }
 
-// downReplica returns a node that is down and shares one of some ranges of a table with this node, or nil.
-func (r *Recovery) downReplica(s *meta.State, t *schema.Table, ranges []token.Range) *ring.Node {
-	isDown := func(n *ring.Node) bool { return !r.isSelf(n) && !r.opts.Members.Alive(n.HostID) }
+// findReplica returns a matching node that shares one of some ranges of a table with this node, or nil.
+func (r *Recovery) findReplica(
+	s *meta.State, t *schema.Table, ranges []token.Range, matches func(*ring.Node) bool,
+) *ring.Node {
 	for _, p := range s.Placement(t.Keyspace).Ranges() {
 		isAffected := slices.ContainsFunc(p.Replicas, r.isSelf) && slices.ContainsFunc(ranges, p.Range.Intersects)
-		if i := slices.IndexFunc(p.Replicas, isDown); isAffected && i >= 0 {
+		if i := slices.IndexFunc(p.Replicas, matches); isAffected && i >= 0 {
 			return p.Replicas[i]
 		}
 	}
@@ -123,6 +136,8 @@ func (r *Recovery) downReplica(s *meta.State, t *schema.Table, ranges []token.Ra
 }
 
 func (r *Recovery) isSelf(n *ring.Node) bool { return n.HostID == r.opts.Self }
+
+func (r *Recovery) isDown(n *ring.Node) bool { return !r.isSelf(n) && !r.opts.Members.Alive(n.HostID) }
 
 // recover is ctl recover. It does what the request's flags allow, and fails with the remedy for the rest.
 // acceptLoss applies to the tables that have no other replica, and without q.LoseWrites to all tables of q.Keyspace.
@@ -319,12 +334,8 @@ func (r *Recovery) remedy(all []damage) error {
 		advice = append(advice, "recent writes to "+names(stale)+" are lost: this node serves them again after "+
 			"the next automatic repair, or after ctl repair")
 	}
-	// A repair or a refetch waits for the dead replica, and its replacement for this node, which refuses to stream.
-	if i := slices.IndexFunc(all, func(d damage) bool { return d.down != nil }); i >= 0 {
-		advice = append(advice, fmt.Sprintf("the replica %s is down, so first start it, or replace it if it is "+
-			"permanently lost. If the replacement waits for this node, two replicas have lost data: ctl recover "+
-			"--accept-loss %s lets it continue with what is left, which can lack rows and have deleted ones",
-			all[i].down.Endpoint, all[i].table.Keyspace))
+	if text := outageAdvice(all); text != "" {
+		advice = append(advice, text)
 	}
 	if len(alone) > 0 {
 		advice = append(advice, "data of "+names(alone)+" is lost and has no other replica: ctl recover --accept-loss "+
@@ -340,6 +351,31 @@ func (r *Recovery) remedy(all []damage) error {
 		return nil
 	}
 	return report.Errorf(report.Conflict, "%s", strings.Join(advice, "; "))
+}
+
+// outageAdvice returns what to do about the replicas that are down, or "" if all are up. For a lost datacenter it gives
+// the same remedy as the doctor's rule stale-ranges.
+func outageAdvice(all []damage) string {
+	if i := slices.IndexFunc(all, func(d damage) bool { return d.lostDatacenter != "" }); i >= 0 {
+		keyspace := all[i].table.Keyspace
+		text := fmt.Sprintf("the datacenter %s is down, so first bring it back, or remove it if it is permanently "+
+			"lost (docs/operations/datacenter-outage.md)", all[i].lostDatacenter)
+		// The flag would accept the loss of these SSTables too, which can bring deleted rows back.
+		if slices.ContainsFunc(all, func(d damage) bool { return d.table.Keyspace == keyspace && len(d.refetch) > 0 }) {
+			return text
+		}
+		return fmt.Sprintf("%s. To serve before that, run ctl repair -local %s and then ctl recover --accept-loss "+
+			"%[2]s. This node then lacks the writes that no other replica in its datacenter has, until the next "+
+			"full repair", text, keyspace)
+	}
+	// A repair or a refetch waits for the dead replica, and its replacement for this node, which refuses to stream.
+	if i := slices.IndexFunc(all, func(d damage) bool { return d.down != nil }); i >= 0 {
+		return fmt.Sprintf("the replica %s is down, so first start it, or replace it if it is "+
+			"permanently lost. If the replacement waits for this node, two replicas have lost data: ctl recover "+
+			"--accept-loss %s lets it continue with what is left, which can lack rows and have deleted ones",
+			all[i].down.Endpoint, all[i].table.Keyspace)
+	}
+	return ""
 }
 
 // namesMax is how many tables a message names.
