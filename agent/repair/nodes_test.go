@@ -78,6 +78,17 @@ type testNode struct {
 	dead    atomic.Bool // or cut off
 }
 
+// purgingCluster lets a store purge the tombstones that the metadata has released.
+type purgingCluster struct {
+	store.Standalone
+	nodes *nodes
+}
+
+// GCBefore implements store.Cluster.
+func (p purgingCluster) GCBefore(t *schema.Table, now int64) token.Times {
+	return p.nodes.State().PurgePolicyOf(t.ID).Horizon(now)
+}
+
 // State implements meta.Source.
 func (c *nodes) State() *meta.State {
 	c.mu.Lock()
@@ -181,7 +192,7 @@ func (c *nodes) start(i int, fs *vfstest.Mem) *testNode {
 	n.store, err = store.Open(store.Options{FS: fs, DataDir: "/data", LogDir: "/log", HostID: self.HostID,
 		Partitioner: token.Murmur3Partitioner{},
 		Log:         quiet, Now: time.Now, Rand: random, Budget: budget.New("store", 1<<30), MemtableBytes: 64 << 20,
-		CacheBytes: 1 << 20, ManualCompaction: true, Thresholds: c.lowered.store,
+		Cluster: purgingCluster{nodes: c}, CacheBytes: 1 << 20, ManualCompaction: true, Thresholds: c.lowered.store,
 		CommitLog: commitlog.Options{Mode: commitlog.Periodic, Period: time.Hour}}, c.State().Schema,
 		uint64(c.State().Epoch))
 	if err != nil {

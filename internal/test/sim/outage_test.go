@@ -76,6 +76,38 @@ func TestMajorityReturnsDuringLocalRepair(t *testing.T) {
 	})
 }
 
+// A repair that waits for another one cannot rely on that one's end, which needs the majority.
+func TestMajorityIsLostWhileRepairWaits(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 4, Datacenters: 2, Replicas: 2}, func(r *testCluster) {
+		lost, left := r.splitByMajority()
+		r.mustCtl(lost[0], "repair ks") // it stays in the metadata for the longest request timeout
+		local := admin[report.Job](r, left[0], "/repair", `{"keyspace": "ks", "local": true}`)
+		global := admin[report.Job](r, left[1], "/repair", `{"keyspace": "ks"}`)
+		r.RunFor(time.Second)
+		r.die(lost...)
+		r.RunFor(time.Minute)
+		r.adminContains(left[0], "/jobs/"+local.ID, "", "has not marked the ranges as repaired")
+		r.adminContains(left[1], "/jobs/"+global.ID, "", "ctl repair -local")
+		r.restart(lost...)
+		r.RunUntil(2*time.Minute, func() bool { return len(left[0].State().Repairs) == 0 })
+	})
+}
+
+// Success would tell the operator that the new replica has its data.
+func TestLocalRepairFailsWhileReplicationIsPending(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 6, Datacenters: 2, Replicas: 2}, func(r *testCluster) {
+		lost, left := r.splitByMajority()
+		r.die(lost[2])
+		r.warningsOf(left[0], fmt.Sprintf("ALTER KEYSPACE ks WITH replication = {'class': 'NetworkTopologyStrategy', "+
+			"'%s': 3, '%s': 3}", lost[0].options.Datacenter, left[0].options.Datacenter))
+		r.RunFor(5 * time.Second)
+		r.die(lost[0], lost[1])
+		r.wantsAdvice(r.failingCtl(left[0], "repair -local ks"), "only the old replicas were repaired", "keyspace ks")
+		r.restart(lost...)
+		r.awaitStable(3 * time.Minute)
+	})
+}
+
 // inClusterWithView runs a test on four nodes that are repaired every minute. The view ks.by_v has eight rows.
 func inClusterWithView(t *testing.T, test func(r *testCluster, dead *Node)) {
 	settings := withSettings(noHints, "num_tokens", "1")
@@ -287,14 +319,11 @@ func TestDoctorNamesStaleRangesOfLostDatacenter(t *testing.T) {
 				if got, err := r.query(left[0], helenus.LocalQuorum, read); err == nil {
 					t.Fatalf("the unregistered repair has ended the staleness: the read returns %q", got)
 				}
-				r.wantsAdvice(
-					r.finding(left[0], "stale-ranges"),
-					"ks.r",
-					"waits for the datacenter "+string(
-						lost[0].options.Datacenter,
-					),
-					"ctl recover --accept-loss KEYSPACE",
-				)
+				datacenter := "the datacenter " + string(lost[0].options.Datacenter)
+				r.wantsAdvice(r.finding(left[0], "stale-ranges"), "ks.r", "waits for "+datacenter,
+					"ctl repair -local KEYSPACE and then ctl recover --accept-loss KEYSPACE")
+				r.wantsAdvice(r.failingCtl(victim, "recover"), datacenter+" is down",
+					"ctl repair -local ks and then ctl recover --accept-loss ks")
 				if remedy == "accept" {
 					r.mustCtl(victim, "recover --accept-loss ks")
 				} else {
