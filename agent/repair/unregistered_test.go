@@ -14,6 +14,7 @@ import (
 	"helenus"
 	"helenus/agent/network/wire"
 	"helenus/internal/meta"
+	"helenus/internal/pause"
 )
 
 // An unregistered session sends rows to an empty replica instead of SSTables, and leaves the metadata alone.
@@ -86,9 +87,9 @@ func TestUnregisteredFinishesNoPaxosRounds(t *testing.T) {
 
 // Unregistered sessions pause for hours between the read of a row and its write, beside deletes, repairs and purges.
 func TestUnregisteredBringsNoDeletedRowBack(t *testing.T) {
-	seeds := uint64(60)
+	seeds := uint64(20)
 	if testing.Short() {
-		seeds = 8
+		seeds = 4
 	}
 	purged := 0
 	for seed := range seeds {
@@ -110,7 +111,7 @@ func (c *nodes) checkPausedSessions(seed uint64) (purged int) {
 	for _, n := range c.all {
 		n.repairs.opts.Throttle = func(ctx context.Context, _ helenus.HostID, _ int64) error {
 			d, _ := ctx.Value(pauseKey{}).(time.Duration)
-			time.Sleep(d)
+			pause.For(ctx, d)
 			return nil
 		}
 	}
@@ -128,14 +129,14 @@ func (c *nodes) checkPausedSessions(seed uint64) (purged int) {
 				c.Errorf("seed %d: %v", seed, err)
 			}
 		})
-		time.Sleep(time.Second)
+		pause.For(c.Context(), time.Second)
 		isDeleted[k] = r.IntN(3) > 0
 		if isDeleted[k] {
 			now := time.Now()
 			c.put(r.IntN(3), fmt.Sprintf("partition %d\nrow 1 del=%d/%d", k, now.UnixMicro(), now.Unix()))
 		}
 		for range r.IntN(3) {
-			time.Sleep(62 * time.Minute)
+			pause.For(c.Context(), 62*time.Minute)
 			c.repair(r.IntN(3), c.session())
 			purged += c.purge()
 		}

@@ -95,7 +95,8 @@ func repairedSince(s *meta.State, up availability, v *schema.Table) int64 {
 	return since
 }
 
-// availability has the ranges whose replicas are all up, for the placements of views. It is empty if all members are up.
+// availability has the ranges whose replicas are all up, for the placements of views. It is empty if no member is
+// down.
 type availability struct {
 	down   map[helenus.HostID]bool
 	ranges map[*ring.Placement][]token.Range // normalized, which joins neighbours

@@ -101,7 +101,10 @@ func TestComparisonsGiveWay(t *testing.T) {
 		c.Tables[0].RepairedAt = token.Times{Plus: c.Now.Add(-day).Unix()}
 		test.change(c)
 		sessions, _ := NewPlanner().Next(c)
-		if got := slices.ContainsFunc(sessions, func(s Session) bool { return s.RecordsNoTime }); got != test.isCompared {
+		if got := slices.ContainsFunc(
+			sessions,
+			func(s Session) bool { return s.RecordsNoTime },
+		); got != test.isCompared {
 			t.Errorf("%s: compared = %t", test.name, got)
 		}
 	}
