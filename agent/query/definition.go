@@ -110,12 +110,6 @@ func (d *definition) execute(x *execution) {
 		proposal = before.Authorized(decided)
 	}
 	x.runInBackground(func() {
-		if before.Satisfies(change) { // such as an ALTER that sets options to their current values
-			if _, err := x.catchUpIfReachable(); meta.NoMajority(err) {
-				x.finishFromLocalSchema(nil)
-				return
-			}
-		}
 		after, err := x.commit(proposal)
 		if meta.AccessChanged(err) {
 			if _, err = x.awaitAccessChange(); err == nil {

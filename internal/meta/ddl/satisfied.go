@@ -1,11 +1,11 @@
 package ddl
 
 // Satisfies reports whether the schema already is as a statement asks for: the object that it creates or the column that
-// it adds exists, or the options that it sets have those values. Applications send such statements whenever they start.
-// Without IF NOT EXISTS, the statement may fail for that very reason.
+// it adds exists. Applications send such statements whenever they start. Without IF NOT EXISTS, the statement may fail
+// for that very reason.
 //
-// It reports false for all statements that drop, rename or mask something, or replace a function, which may be a mask.
-// Their authors rely on the effect in the whole cluster.
+// It reports false for all statements that set options, that drop, rename or mask something, or that replace a function,
+// which may be a mask. Their authors rely on the effect in the whole cluster, whose schema may be newer than s.
 func (s *Catalog) Satisfies(statement Statement) bool {
 	switch c := statement.(type) {
 	case CreateKeyspace:
@@ -39,15 +39,6 @@ func (s *Catalog) Satisfies(statement Statement) bool {
 	case AddField:
 		c.IfExists = false
 		c.IfNotExists = true
-		statement = c
-	case AlterKeyspace:
-		c.IfExists = false
-		statement = c
-	case AlterTableOptions:
-		c.IfExists = false
-		statement = c
-	case AlterView:
-		c.IfExists = false
 		statement = c
 	default:
 		return false

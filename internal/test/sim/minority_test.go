@@ -123,8 +123,6 @@ func TestSchemaWithoutMajority(t *testing.T) {
 			_, err := r.responseWithin(time.Second, n, o[0]+o[1])
 			r.wantError(o[0], err, "exist")
 		}
-		satisfied(time.Second, n, "ALTER KEYSPACE"+keyspace)
-		satisfied(time.Second, n, "ALTER TABLE app.t WITH default_time_to_live = 0")
 		_, err := r.responseWithin(time.Second, n, objects[1][0]+objects[1][1])
 		if e, ok := errors.AsType[*helenus.Error](err); !ok || e.Code != helenus.CodeAlreadyExists {
 			r.Errorf("a plain CREATE TABLE: %v", err)
@@ -133,6 +131,10 @@ func TestSchemaWithoutMajority(t *testing.T) {
 			"CREATE TABLE IF NOT EXISTS app.fresh (k int PRIMARY KEY)",
 			"CREATE TABLE IF NOT EXISTS missing.t (k int PRIMARY KEY)",
 			"ALTER TABLE app.t ADD IF NOT EXISTS (w int, x int)",
+			// These set the values that this node has, but the majority may have changed them.
+			"ALTER KEYSPACE" + keyspace,
+			"ALTER TABLE app.t WITH default_time_to_live = 0",
+			"ALTER MATERIALIZED VIEW app.m WITH comment = ''",
 			"ALTER TABLE app.t WITH comment = 'new'",
 			"ALTER TABLE IF EXISTS app.missing WITH comment = 'new'",
 			"DROP TABLE IF EXISTS app.missing",
