@@ -49,7 +49,10 @@ func (d data) after(e effect) data {
 
 func (w world) key() string {
 	var b strings.Builder
-	fmt.Fprint(&b, w.started, w.lost, w.state.Schema.Keyspaces["ks"].Replication.Key())
+	fmt.Fprint(&b, w.started, w.lost)
+	for _, ks := range w.state.Schema.Sorted() {
+		fmt.Fprint(&b, ks.Replication.Key(), w.state.ReplicationPending(ks.Name))
+	}
 	for _, n := range w.state.Nodes {
 		fmt.Fprint(&b, n.HostID[0], n.State, n.Tokens)
 	}
@@ -143,7 +146,7 @@ func (l liveness) copyData(w world, to helenus.HostID) (_ world, ok bool) {
 			if err != nil {
 				return w, false
 			}
-			if c.Range.Contains(theKey) {
+			if ks.Keyspace.Name == "ks" && c.Range.Contains(theKey) {
 				w.effect.sources, w.effect.receiver = w.effect.sources|setOf(sources...), setOf(c.To)
 			}
 		}
@@ -155,9 +158,9 @@ func (l liveness) copyData(w world, to helenus.HostID) (_ world, ok bool) {
 // command waits or is done.
 func (l liveness) assassinate(w world) (_ world, ok bool) {
 	var hosts []helenus.HostID
-	for n := range nodesMax {
-		if w.lost.has(n) {
-			hosts = append(hosts, host(n))
+	for _, n := range w.state.Nodes {
+		if w.lost.hasHost(n.HostID) {
+			hosts = append(hosts, n.HostID)
 		}
 	}
 	next, ok, err := l.force(w, Removal{Change: RemoveNodes(hosts, true), Hosts: hosts, LoseWrites: true})
@@ -177,51 +180,32 @@ func (l liveness) force(w world, r Removal) (_ world, ok bool, _ error) {
 	return l.commit(w.salvaged(p.salvages), p.step), true, nil
 }
 
-// withdrawal is ctl replication --lose-writes, for the scene's change of replication.
-func (l liveness) withdrawal() (_ Removal, ok bool) {
+// withdrawal is ctl replication --lose-writes, for the scene's change of replication. If that is refused, it is the
+// command that the refusal advises.
+func (l liveness) withdrawal(w world) (_ ForcedReplication, ok bool) {
 	c, ok := l.scene.moves[0][0].(meta.ChangeReplicas)
 	if !ok || len(c.Leaving) > 0 {
-		return Removal{}, false
+		return ForcedReplication{}, false
 	}
-	return ForceReplication("ks", c.Keyspaces[0].To), true
+	return w.asAdvised(ForcedReplication{Keyspace: "ks", To: c.Keyspaces[0].To}), true
 }
 
 // checkWithdrawal checks that ctl replication --lose-writes takes the second datacenter out of the keyspace in any
 // phase, without removing a member, unless a node of the first datacenter is lost too.
 func (l liveness) checkWithdrawal(w world) {
-	r, ok := l.withdrawal()
+	f, ok := l.withdrawal(w)
 	if !ok || w.lost&l.scene.local() != 0 {
 		return
 	}
 	members := len(w.state.AfterMovement().Nodes)
-	for range 100 {
-		next, ok, err := l.force(w, r)
-		if err != nil {
-			l.fail(w, "ctl replication --lose-writes is refused: %v", err)
-		}
-		if !ok {
-			steps := l.automatic(w)
-			if len(steps) == 0 {
-				break
-			}
-			next = steps[0]
-		}
-		w = next
-	}
-	replicas := setOf(w.state.Placement("ks").Replicas(theKey)...)
-	if w.state.Movement != nil || replicas&^l.scene.local() != 0 || len(w.state.Nodes) < members {
-		l.fail(
-			w,
-			"ctl replication --lose-writes ends with the replicas %05b and %d members",
-			replicas,
-			len(w.state.Nodes),
-		)
+	if w = l.replicate(w, f); len(w.state.Nodes) < members {
+		l.fail(w, "ctl replication --lose-writes has removed a member")
 	}
 }
 
 func (w world) salvaged(list []salvage) world {
 	for _, x := range list {
-		if x.arc.Contains(theKey) {
+		if x.keyspace == "ks" && x.arc.Contains(theKey) {
 			w.effect.sources, w.effect.receiver = setOf(x.from...), setOf(x.to...)
 		}
 	}
@@ -234,8 +218,8 @@ func (l liveness) disturbances(w world) (out []world) {
 	if !w.started {
 		out = append(out, l.start(w)...)
 	}
-	if r, ok := l.withdrawal(); ok {
-		if next, ok, _ := l.force(w, r); ok { // checkWithdrawal says when it may be refused
+	if f, ok := l.withdrawal(w); ok {
+		if next, ok, _ := l.force(w, f.Removal()); ok { // checkWithdrawal says when it may be refused
 			out = append(out, next)
 		}
 	}
@@ -417,16 +401,23 @@ func TestLiveness(t *testing.T) {
 	remove.Keyspaces[0].From.Class, remove.Keyspaces[0].To.Class = ring.NetworkName, ring.NetworkName
 	remove.Keyspaces[0].From.Options = map[string]string{"datacenter1": "3", "datacenter2": "2"}
 	remove.Keyspaces[0].To.Options = map[string]string{"datacenter1": "3"}
-	withdraw := func(local, remote string) [][]meta.Change {
-		c := remove.Keyspaces[0]
-		c.From.Options = map[string]string{"datacenter1": local, "datacenter2": remote}
-		c.To.Options = map[string]string{"datacenter1": local}
-		return [][]meta.Change{{meta.ChangeReplicas{Keyspaces: []meta.ReplicationChange{c}}}}
+	withdraw := func(local, remote string, others ...string) [][]meta.Change {
+		var change meta.ChangeReplicas
+		for _, name := range append([]string{"ks"}, others...) {
+			c := remove.Keyspaces[0]
+			c.Keyspace = name
+			c.From.Options = map[string]string{"datacenter1": local, "datacenter2": remote}
+			c.To.Options = map[string]string{"datacenter1": local}
+			change.Keyspaces = append(change.Keyspaces, c)
+		}
+		return [][]meta.Change{{change}}
 	}
 	for _, sc := range []*scene{
 		{name: "a keyspace leaves a datacenter", nodes: 2, factor: 2, remote: 2, moves: withdraw("2", "2"),
 			long: true},
 		{name: "a keyspace leaves its larger datacenter", nodes: 1, factor: 1, remote: 2, moves: withdraw("1", "2")},
+		{name: "two keyspaces leave a datacenter", nodes: 1, factor: 1, remote: 2, other: byDatacenter(1, 2),
+			moves: withdraw("1", "2", "other")},
 		{name: "a keyspace leaves its smaller datacenter", nodes: 3, factor: 3, remote: 2, moves: withdraw("3", "2"),
 			long: true},
 		{name: "join", nodes: 3, factor: 3, moves: joins(3, helenus.HostID{})},

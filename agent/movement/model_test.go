@@ -71,7 +71,8 @@ type scene struct {
 	// restartWithout lists dead nodes that a forced command may remove once reads have switched, which restarts the
 	// movement. They must not be replicas of the key.
 	restartWithout []helenus.HostID
-	long           bool // runs only with HELENUS_SOAK
+	other          []ddl.Property // the replication of a second keyspace, "other", if there is one
+	long           bool           // runs only with HELENUS_SOAK
 }
 
 // moment is one state of the model.

@@ -111,10 +111,19 @@ func (s *scene) founding() []meta.Change {
 	if s.remote > 0 {
 		properties = byDatacenter(s.factor, s.remote)
 	}
-	return append(changes,
-		ddl.CreateKeyspace{Name: "ks", Properties: properties},
-		ddl.CreateTable{Keyspace: "ks", Name: "t", ID: schema.TableID{1}, KeyClauses: 1, PartitionKey: []string{"k"},
-			Columns: []ddl.ColumnDef{{Name: "k", Type: types.Native(types.Int)}}})
+	changes = append(changes, keyspaceWithTable("ks", schema.TableID{1}, properties)...)
+	if s.other != nil {
+		changes = append(changes, keyspaceWithTable("other", schema.TableID{2}, s.other)...)
+	}
+	return changes
+}
+
+func keyspaceWithTable(name string, table schema.TableID, properties []ddl.Property) []meta.Change {
+	return []meta.Change{
+		ddl.CreateKeyspace{Name: name, Properties: properties},
+		ddl.CreateTable{Keyspace: name, Name: "t", ID: table, KeyClauses: 1, PartitionKey: []string{"k"},
+			Columns: []ddl.ColumnDef{{Name: "k", Type: types.Native(types.Int)}}},
+	}
 }
 
 func byDatacenter(local, remote int) []ddl.Property {
@@ -206,7 +215,7 @@ func (h *history) add(after *entry, what string, s *meta.State) *entry {
 
 func (s set) hasHost(id helenus.HostID) bool { return s.has(int(id[0]) - 1) }
 
-func (g Gap) hasKey() bool { return g.Range.Contains(theKey) }
+func (g Gap) hasKey() bool { return g.Keyspace == "ks" && g.Range.Contains(theKey) }
 
 func (h *history) addCopies(e *entry) {
 	for _, ks := range e.state.Copies() {

@@ -211,7 +211,7 @@ func (m *Mover) possible(s *meta.State, c meta.Change) (*meta.State, error) {
 	}
 	alive := func(id helenus.HostID) bool { return m.opts.Members.Alive(id) || isPreviewHost(id) }
 	if open := openGaps(next, alive, alive); len(open) > 0 {
-		return nil, errGaps(next, open, acceptingLoss(next, c, open[0]))
+		return nil, errGaps(next, open, acceptingLoss(next, c, open))
 	}
 	return next, nil
 }
@@ -239,19 +239,20 @@ func deadReceivers(s *meta.State, alive nodeSet) []helenus.HostID {
 	return s.EssentialReceivers(slices.DeleteFunc(slices.Clone(s.Movement.Waits), alive))
 }
 
-// acceptingLoss returns the remedy for a gap that blocks the change c, if its missing nodes cannot be started. begun is
-// the State after c.
-func acceptingLoss(begun *meta.State, c meta.Change, g Gap) string {
+// acceptingLoss returns the remedy for the gaps that block the change c, if their missing nodes cannot be started. begun
+// is the State after c.
+func acceptingLoss(begun *meta.State, c meta.Change, open []Gap) string {
 	if c, ok := c.(meta.ChangeReplicas); ok && len(c.Leaving) > 0 {
 		return removeWith("ctl datacenter remove")
 	}
-	if command := replicationCommand(
-		begun.Schema.Keyspaces[g.Keyspace],
-	); command != "" &&
-		len(begun.Movement.Nodes) == 0 {
-		return "go on without them and accept the loss (" + command + " --lose-writes)"
+	forced, ok := forcing(begun.Schema.Keyspaces[open[0].Keyspace])
+	if !ok || len(begun.Movement.Nodes) > 0 {
+		return removeWith("ctl removenode")
 	}
-	return removeWith("ctl removenode")
+	// The command moves only its own keyspace, whichever others c would move.
+	return forced.remedy(
+		slices.DeleteFunc(slices.Clone(open), func(g Gap) bool { return g.Keyspace != forced.Keyspace }),
+	)
 }
 
 // Abort aborts the current movement and returns once that is committed. The movement may end later, and no other can
@@ -307,7 +308,14 @@ func (m *Mover) awaitOutdated(ctx context.Context, s *meta.State) *meta.State {
 // mayAbort rejects an abort if too many old replicas are down and the new ones may have the last copy of a write,
 // because an abort cannot be undone.
 func mayAbort(s *meta.State, alive nodeSet) error {
-	if s.Movement.Phase == meta.Returning || len(quorumSalvages(s, true, alive)) == 0 {
+	if s.Movement.Phase == meta.Returning {
+		return nil
+	}
+	var atRisk []Gap
+	for _, x := range quorumSalvages(s, true, alive) {
+		atRisk = append(atRisk, Gap{Keyspace: x.keyspace, Range: x.arc, Missing: x.down})
+	}
+	if len(atRisk) == 0 {
 		return nil
 	}
 	// After reads have switched, an abort goes through the returning phase, which waits for the dead replicas and so
@@ -318,5 +326,14 @@ func mayAbort(s *meta.State, alive nodeSet) error {
 	return helenus.Invalid("cannot abort the movement: too many of the old replicas are down (%s), so the new "+
 		"replicas may have the only live copy of some writes. Start these nodes, or if they are lost, remove them "+
 		"(ctl assassinate)",
-		addressList(s, missingIn(s, gaps(s, alive, allNodes))))
+		addressList(s, missingIn(s, atRisk)))
+}
+
+// abortHelps reports whether an abort of the movement in s is allowed, and would end it without the nodes that are down.
+func abortHelps(s *meta.State, alive nodeSet) bool {
+	if mayAbort(s, alive) != nil {
+		return false
+	}
+	aborted, err := meta.Apply(s, meta.AbortMovement{Movement: s.Movement.Began})
+	return err == nil && (aborted.Movement == nil || len(openGaps(aborted, alive, alive)) == 0)
 }

@@ -23,8 +23,8 @@ type Removal struct {
 	Hosts []helenus.HostID
 	// LoseWrites allows movements to continue without the nodes that are down when the command starts.
 	LoseWrites bool
-	// Keyspace, if set, is the only keyspace for which LoseWrites holds.
-	Keyspace string
+	// Replication is set if the command is ctl replication. It limits the loss that LoseWrites allows.
+	Replication *ForcedReplication
 	// CheckSpace refuses the removal if its data would not fit on a disk.
 	CheckSpace bool
 	// Announce is called with the plan before each step. It may be nil.
@@ -88,6 +88,18 @@ func (m *Mover) explainRefusal(s *meta.State, dead []helenus.HostID, err error) 
 // planRemoval plans and checks the whole removal before its first step. Otherwise it might abort the current movement,
 // and only then find that the removal must be refused. Only nodes in wasDown may be declared lost.
 func (m *Mover) planRemoval(s *meta.State, r Removal, wasDown nodeSet) (*RemovalPlan, error) {
+	p, err := m.planSteps(s, r, wasDown)
+	if err != nil || r.Replication == nil {
+		return p, err
+	}
+	if err := r.Replication.checkLoss(p.AtRisk); err != nil {
+		return nil, err
+	}
+	return p, nil
+}
+
+// planSteps is planRemoval without the limits of r.Replication.
+func (m *Mover) planSteps(s *meta.State, r Removal, wasDown nodeSet) (*RemovalPlan, error) {
 	p, rest := &RemovalPlan{}, s
 	usable := func(id helenus.HostID) bool { return m.opts.Members.Alive(id) || !wasDown(id) }
 	if s.Movement != nil {
@@ -95,10 +107,6 @@ func (m *Mover) planRemoval(s *meta.State, r Removal, wasDown nodeSet) (*Removal
 		if rest, err = p.endMovement(s, usable, r); err != nil {
 			return nil, err
 		}
-	}
-	if other := gapOutside(p.AtRisk, r.Keyspace); other != nil && r.Keyspace != "" {
-		return nil, helenus.Invalid("the movement in progress cannot finish without losing writes to keyspace %s: "+
-			"abort it first (ctl movement abort)", other.Keyspace)
 	}
 	if withoutReplica(p.salvages) > 0 {
 		restarted, err := m.planRestart(s, rest, r, usable)

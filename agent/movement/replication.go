@@ -59,58 +59,60 @@ func (m *Mover) checkPending(s *meta.State, keyspace string) (begun *meta.State,
 // checkMoving returns an error if the movement in s, which a keyspace is part of or waits for, needs a dead node.
 func (m *Mover) checkMoving(s *meta.State, keyspace string) error {
 	alive := m.opts.Members.Alive
-	const waits = "the movement in progress needs nodes that are down (%s). Start them, or abort it " +
-		"(ctl movement abort)"
-	if dead := deadReceivers(s, alive); len(dead) > 0 {
-		return helenus.Invalid(waits, addressList(s, dead))
+	dead := deadReceivers(s, alive)
+	if len(dead) == 0 {
+		dead = missingIn(s, openGaps(s, alive, alive))
 	}
-	open := openGaps(s, alive, alive)
-	if len(open) == 0 {
+	if len(dead) == 0 {
 		return nil
 	}
-	dead := addressList(s, missingIn(s, open))
-	command := replicationCommand(s.Schema.Keyspaces[keyspace])
-	if command == "" || gapOutside(open, keyspace) != nil {
-		return helenus.Invalid(waits, dead)
+	var remedies []string
+	if abortHelps(s, alive) {
+		remedies = append(remedies, "abort it (ctl movement abort)")
 	}
-	return helenus.Invalid(waits+", or accept the loss (%s --lose-writes)", dead, command)
-}
-
-// gapOutside returns a gap in another keyspace than the given one, or nil.
-func gapOutside(gaps []Gap, keyspace string) *Gap {
-	if i := slices.IndexFunc(gaps, func(g Gap) bool { return g.Keyspace != keyspace }); i >= 0 {
-		return &gaps[i]
-	}
-	return nil
-}
-
-// replicationCommand returns the ctl command that gives a keyspace its replication, or "" if ctl has none for that
-// strategy.
-func replicationCommand(ks *schema.Keyspace) string {
-	var factors []string
-	for _, option := range slices.Sorted(maps.Keys(ks.Replication.Options)) {
-		factor := ks.Replication.Options[option]
-		if ks.Replication.Class == ring.NetworkName {
-			factor = option + ":" + factor
+	if forced, ok := forcing(s.Schema.Keyspaces[keyspace]); ok {
+		// Only the plan shows whether the command would work, and which keyspaces it must name.
+		if p, err := m.planSteps(s, forced.Removal(), allNodes); err == nil && len(p.AtRisk) > 0 {
+			remedies = append(remedies, forced.remedy(p.AtRisk))
 		}
-		factors = append(factors, factor)
 	}
-	if len(factors) == 0 {
-		return ""
+	if len(remedies) == 0 {
+		remedies = append(remedies, removeWith("ctl removenode"))
 	}
-	return fmt.Sprintf("ctl replication %s %s", ks.Name, strings.Join(factors, ","))
+	return helenus.Invalid("the movement in progress needs nodes that are down (%s). Start them, or %s",
+		addressList(s, dead), strings.Join(remedies, ", or "))
 }
 
-// ForceReplication returns the Removal that changes a keyspace's replication without waiting for its dead replicas. They
-// remain members, and clean up when they return.
-func ForceReplication(keyspace string, to schema.Replication) Removal {
+// CutOffWarning tells an operator what a ForcedReplication loses besides the writes of the past.
+const CutOffWarning = "A datacenter that is only cut off keeps acknowledging writes, which are lost when it returns"
+
+// ForcedReplication is ctl replication --lose-writes. It changes a keyspace's replication without waiting for its dead
+// replicas. They remain members, and clean up when they return.
+type ForcedReplication struct {
+	Keyspace string
+	To       schema.Replication
+	// AlsoIn are the other keyspaces whose writes may be lost. The movement in progress must end first, and it goes on
+	// without a dead node either in all its keyspaces or in none.
+	AlsoIn []string
+	// Force allows the loss of all data of a range; see Gap.AllData.
+	Force bool
+}
+
+// forcing returns the command that forces the replication that a keyspace has in the schema. It reports false if ctl
+// cannot express that replication.
+func forcing(ks *schema.Keyspace) (_ ForcedReplication, ok bool) {
+	return ForcedReplication{Keyspace: ks.Name, To: ks.Replication}, len(ks.Replication.Options) > 0
+}
+
+// Removal returns the Removal that carries out f.
+func (f ForcedReplication) Removal() Removal {
 	change := func(s *meta.State, lost []helenus.HostID) (meta.Change, error) {
-		ks := s.Schema.Keyspaces[keyspace]
+		ks := s.Schema.Keyspaces[f.Keyspace]
 		if ks == nil {
-			return nil, helenus.Invalid("keyspace %s was dropped", keyspace)
+			return nil, helenus.Invalid("keyspace %s was dropped", f.Keyspace)
 		}
 		c := meta.ChangeReplicas{
-			Keyspaces: []meta.ReplicationChange{{Keyspace: keyspace, From: ks.Replication, To: to}},
+			Keyspaces: []meta.ReplicationChange{{Keyspace: f.Keyspace, From: ks.Replication, To: f.To}},
 			Lost:      lost,
 		}
 		if next, err := meta.Apply(s, c); err == nil && next == s {
@@ -118,5 +120,59 @@ func ForceReplication(keyspace string, to schema.Replication) Removal {
 		}
 		return c, nil
 	}
-	return Removal{Change: change, LoseWrites: true, Keyspace: keyspace, CheckSpace: true}
+	return Removal{Change: change, LoseWrites: true, Replication: &f, CheckSpace: true}
+}
+
+// checkLoss returns an error unless f accepts the loss in all the ranges.
+func (f ForcedReplication) checkLoss(atRisk []Gap) error {
+	for _, g := range atRisk {
+		if !f.names(g.Keyspace) {
+			return helenus.Invalid("the movement in progress cannot end without losing writes to keyspace %s too. "+
+				"Start the nodes that are down, or %s", g.Keyspace, f.remedy(atRisk))
+		}
+		if g.AllData && !f.Force {
+			return helenus.Invalid("a range of keyspace %s has no live replica to copy from. Start the nodes that are "+
+				"down, or %s", g.Keyspace, f.remedy(atRisk))
+		}
+	}
+	return nil
+}
+
+func (f ForcedReplication) names(keyspace string) bool {
+	return keyspace == f.Keyspace || slices.Contains(f.AlsoIn, keyspace)
+}
+
+// remedy returns the advice to run f with the flags that accept the loss in all the ranges.
+func (f ForcedReplication) remedy(atRisk []Gap) string {
+	f.AlsoIn = slices.Clone(f.AlsoIn)
+	loss := "accept the loss"
+	for _, g := range atRisk {
+		if !f.names(g.Keyspace) {
+			f.AlsoIn = append(f.AlsoIn, g.Keyspace)
+		}
+		if g.AllData {
+			f.Force = true
+			loss = "discard ALL data of the ranges that have no live replica, even if those nodes return"
+		}
+	}
+	return fmt.Sprintf("go on without them and %s (%s). %s", loss, f.command(), CutOffWarning)
+}
+
+func (f ForcedReplication) command() string {
+	var factors []string
+	for _, option := range slices.Sorted(maps.Keys(f.To.Options)) {
+		factor := f.To.Options[option]
+		if f.To.Class == ring.NetworkName {
+			factor = option + ":" + factor
+		}
+		factors = append(factors, factor)
+	}
+	command := fmt.Sprintf("ctl replication %s %s --lose-writes", f.Keyspace, strings.Join(factors, ","))
+	if len(f.AlsoIn) > 0 {
+		command += " --also-in " + strings.Join(f.AlsoIn, ",")
+	}
+	if f.Force {
+		command += " --force"
+	}
+	return command
 }

@@ -22,6 +22,7 @@ type salvage struct {
 	keyspace string
 	arc      token.Range
 	from, to []*ring.Node
+	down     []*ring.Node // the other replicas that keep the range
 	// quorum reports that writes at QUORUM are at stake, so that all live replicas need them. Otherwise one is enough.
 	quorum bool
 }
@@ -42,7 +43,14 @@ func salvages(s *meta.State, abort bool, alive nodeSet) (out []salvage) {
 			from, to = to, from
 		}
 		for _, h := range ring.Handovers(from, to) {
-			x := salvage{ks.Name, h.Range, dead.missing(h.Leaving()), dead.missing(h.To), dropsLastCopy(&h, alive)}
+			x := salvage{
+				keyspace: ks.Name,
+				arc:      h.Range,
+				from:     dead.missing(h.Leaving()),
+				to:       dead.missing(h.To),
+				down:     alive.missing(h.To),
+				quorum:   dropsLastCopy(&h, alive),
+			}
 			if x.quorum {
 				out = append(out, x)
 			} else if len(x.from) > 0 && len(x.to) > 0 && len(x.to) < len(h.To) {

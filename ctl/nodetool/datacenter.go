@@ -24,10 +24,13 @@ func replicationCmd(c *cli.Context) *cobra.Command {
 write throughout, and "ctl movement abort" rolls the change back. A datacenter that is not
 listed loses its replicas.`
 	cmd.Flags().BoolVarP(&r.Force, "force", "f", false,
-		"Proceed even if the keyspace stops using NetworkTopologyStrategy or loses a datacenter "+
-			"that has clients")
+		"Proceed even if the keyspace stops using NetworkTopologyStrategy, loses a datacenter "+
+			"that has clients, or with --lose-writes loses all replicas of a range")
 	cmd.Flags().BoolVar(&r.LoseWrites, "lose-writes", false,
-		"Proceed without the replicas that are down, and lose the writes to this keyspace that only they have")
+		"Proceed without the replicas that are down, and lose the writes to this keyspace that only they have, "+
+			"including those that a datacenter that is only cut off keeps acknowledging")
+	cmd.Flags().StringSliceVar(&r.AlsoIn, "also-in", nil,
+		"With --lose-writes, accept a loss in these keyspaces too if the movement in progress cannot end otherwise")
 	return cmd
 }
 

@@ -127,6 +127,14 @@ func (a *Admin) planReplication(
 	if ks == nil {
 		return plan, errNoKeyspace(r.Keyspace)
 	}
+	if len(r.AlsoIn) > 0 && !r.LoseWrites {
+		return plan, report.Errorf(report.Invalid, "--also-in requires --lose-writes")
+	}
+	for _, name := range r.AlsoIn {
+		if s.Schema.Keyspaces[name] == nil {
+			return plan, errNoKeyspace(name)
+		}
+	}
 	to, err := parseFactors(s, r.Factors)
 	if err != nil {
 		return plan, err

@@ -36,8 +36,8 @@ func (r rangesAtRisk) add(gaps []movement.Gap) (grown bool) {
 // all ranges.
 const shownRangesMax = 16
 
-// lines returns one sentence per keyspace.
-func (r rangesAtRisk) lines(p token.Partitioner) (out []string) {
+// lines returns one sentence per keyspace, and a warning if the removal leaves the dead nodes in the cluster.
+func (r rangesAtRisk) lines(p token.Partitioner, removal movement.Removal) (out []string) {
 	for _, keyspace := range slices.Sorted(maps.Keys(r)) {
 		share := 0.0
 		for _, x := range r[keyspace] {
@@ -49,6 +49,9 @@ func (r rangesAtRisk) lines(p token.Partitioner) (out []string) {
 		}
 		out = append(out, fmt.Sprintf("Acknowledged writes may be lost in keyspace %s, in %.3g%% of the ring: %s.",
 			keyspace, 100*share, strings.Join(texts, ", ")))
+	}
+	if len(out) > 0 && removal.Replication != nil {
+		out = append(out, movement.CutOffWarning+".")
 	}
 	return out
 }
@@ -70,8 +73,8 @@ func (a *Admin) remove(
 	partitioner, atRisk := a.opts.Members.State().Partitioner, rangesAtRisk{}
 	var notes []string
 	say := func(last string) {
-		p.SetSummary(strings.TrimSpace(strings.Join(slices.Concat(notes, atRisk.lines(partitioner), []string{last}),
-			"\n")))
+		lines := slices.Concat(notes, atRisk.lines(partitioner, r), []string{last})
+		p.SetSummary(strings.TrimSpace(strings.Join(lines, "\n")))
 	}
 	r.Announce = func(plan *movement.RemovalPlan) {
 		if plan.Aborts {
@@ -125,7 +128,7 @@ func (a *Admin) previewRemoval(ctx context.Context, r movement.Removal) (report.
 		out.Notes = append(out.Notes, "The movement in progress would be finished first.")
 	}
 	atRisk.add(plan.AtRisk)
-	out.Notes = append(out.Notes, atRisk.lines(s.Partitioner)...)
+	out.Notes = append(out.Notes, atRisk.lines(s.Partitioner, r)...)
 	for _, keyspace := range slices.Sorted(maps.Keys(atRisk)) {
 		for _, x := range atRisk[keyspace] {
 			out.AtRisk = append(out.AtRisk, report.RangeAtRisk{Keyspace: keyspace,

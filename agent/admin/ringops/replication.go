@@ -47,7 +47,13 @@ func (a *Admin) forcedReplication(ctx context.Context, r report.ReplicationReque
 	if err != nil {
 		return movement.Removal{}, "", err
 	}
-	return movement.ForceReplication(r.Keyspace, plan.change.Keyspaces[0].To), plan.done, nil
+	forced := movement.ForcedReplication{
+		Keyspace: r.Keyspace,
+		To:       plan.change.Keyspaces[0].To,
+		AlsoIn:   r.AlsoIn,
+		Force:    r.Force,
+	}
+	return forced.Removal(), plan.done, nil
 }
 
 func (a *Admin) replicate(ctx context.Context, r report.ReplicationRequest, p *job.Progress) error {

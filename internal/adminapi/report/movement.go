@@ -46,10 +46,13 @@ type ReplicationRequest struct {
 	Keyspace string `json:"keyspace"`
 	// Factors is a number for SimpleStrategy, or dc1:3,dc2:2 for NetworkTopologyStrategy.
 	Factors string `json:"factors"`
-	// Force allows a switch to SimpleStrategy, and removing all replicas from a datacenter that has clients.
+	// Force allows a switch to SimpleStrategy, and removing all replicas from a datacenter that has clients. With
+	// LoseWrites, it also allows discarding all data of the ranges that have no live replica.
 	Force bool `json:"force,omitempty"`
 	// LoseWrites changes the replication without the replicas that are down. Writes that only they have are lost.
 	LoseWrites bool `json:"lose_writes,omitempty"`
+	// AlsoIn lists other keyspaces in which LoseWrites may lose writes, to end the movement in progress.
+	AlsoIn []string `json:"also_in,omitempty"`
 }
 
 // Target returns what the operation acts on, as shown in the list of jobs.

@@ -1,12 +1,14 @@
 package sim
 
 import (
+	"context"
 	"fmt"
 	"regexp"
 	"testing"
 	"time"
 
 	"helenus"
+	"helenus/internal/meta"
 )
 
 // onlyBeside returns the statement that gives a keyspace replicas only in the datacenter of n.
@@ -38,7 +40,7 @@ func (r *testCluster) awaitReplicas(n *Node, keyspace string, factor int) {
 	}
 }
 
-const loseWritesRemedy = `ctl (replication ks \S+ --lose-writes)`
+const loseWritesRemedy = `\(ctl (replication ks \S+ --lose-writes[^)]*)\)`
 
 // An ALTER KEYSPACE that needs a dead datacenter says so everywhere, holds up nothing else, and its remedies work.
 func TestBlockedReplicationChange(t *testing.T) {
@@ -89,9 +91,57 @@ func TestReplicationChangeLosesDatacenter(t *testing.T) {
 		r.ctlPrints(n, "status", "Replication: ", "keyspace ks", far[0].options.Address)
 		// The flag accepts no loss in another keyspace.
 		r.wantsAdvice(r.failingCtl(n, fmt.Sprintf("replication other %s:3 --lose-writes", n.options.Datacenter)),
-			"keyspace ks", "ctl movement abort")
+			"keyspace ks", "--also-in ks")
 		r.mustCtl(n, r.remedyIn(r.ctlPrints(n, "doctor"), loseWritesRemedy))
 		r.awaitReplicas(n, "ks", 3)
+		r.cutApart(near, far, false)
+		r.awaitStable(time.Minute)
+	})
+}
+
+// Two keyspaces move together when a datacenter is cut off. The remedy names both, and their tombstones are purged
+// afterwards although the datacenter stays away.
+func TestTwoKeyspacesLoseDatacenter(t *testing.T) {
+	inCluster(t, 1, unevenDatacenters(), func(r *testCluster) {
+		near, far := r.sides()
+		n := near[0]
+		r.define("CREATE KEYSPACE other WITH replication = {'class': 'NetworkTopologyStrategy', 'dc1': 3, 'dc2': 3}",
+			"CREATE TABLE other.t (k int PRIMARY KEY)",
+			"CREATE TABLE ks.kept (k int PRIMARY KEY) WITH gc_grace_seconds = 60")
+		r.RunFor(5 * time.Second)
+		var both meta.ChangeReplicas
+		for _, name := range []string{"ks", "other"} {
+			from := n.State().Schema.Keyspaces[name].Replication
+			to := from
+			to.Options = map[string]string{string(n.options.Datacenter): "3"}
+			both.Keyspaces = append(both.Keyspaces, meta.ReplicationChange{Keyspace: name, From: from, To: to})
+		}
+		r.cutApart(near, far, true)
+		r.do("operator", func(*Actor) error {
+			_, err := n.Agent().Commit(context.Background(), both)
+			return err
+		})
+		r.RunFor(2 * convicted)
+		command := fmt.Sprintf("replication ks %s:3 --lose-writes", n.options.Datacenter)
+		remedy := r.remedyIn(r.failingCtl(n, command), loseWritesRemedy)
+		r.ctlPrints(n, "doctor", "--also-in other")
+		r.wantsAdvice(r.mustCtl(n, remedy), "may be lost in keyspace ks", "may be lost in keyspace other")
+		r.awaitReplicas(n, "other", 3)
+
+		r.must(n, helenus.All, "DELETE FROM ks.kept WHERE k = 1")
+		r.flush(n)
+		if got := r.tableAt(n, "ks", "kept").SSTables; got != 1 {
+			t.Fatalf("the tombstone is in %d SSTables, want 1", got)
+		}
+		for _, skew := range []time.Duration{day, 2 * day} { // a table's first repair releases nothing
+			r.jumpTo(skew)
+			r.mustCtl(n, "repair ks")
+		}
+		r.RunFor(time.Minute)
+		r.mustCtl(n, "compact ks")
+		if table := r.tableAt(n, "ks", "kept"); table.SSTables != 0 {
+			r.Errorf("the tombstone is not purged: %+v", table.Retention)
+		}
 		r.cutApart(near, far, false)
 		r.awaitStable(time.Minute)
 	})
@@ -118,7 +168,7 @@ func TestDatacenterReturnsAfterLoseWrites(t *testing.T) {
 		command := fmt.Sprintf("replication ks %s:3", n.options.Datacenter)
 		r.wantsAdvice(r.failingCtl(n, command), command+" --lose-writes")
 		r.wantsAdvice(r.mustCtl(n, command+" --lose-writes --dry-run"), "may be lost in keyspace ks, in 100%")
-		r.wantsAdvice(r.mustCtl(n, command+" --lose-writes"), "may be lost in keyspace ks, in 100%")
+		r.wantsAdvice(r.mustCtl(n, command+" --lose-writes"), "may be lost in keyspace ks, in 100%", "only cut off")
 		r.cutOff(n, true)
 		r.RunFor(convicted)
 		r.wants(near[1], helenus.Quorum, "SELECT v FROM ks.t WHERE k = 2", "2")
