@@ -239,8 +239,8 @@ func deadReceivers(s *meta.State, alive nodeSet) []helenus.HostID {
 	return s.EssentialReceivers(slices.DeleteFunc(slices.Clone(s.Movement.Waits), alive))
 }
 
-// acceptingLoss returns the remedy for the gaps that block the change c, if their missing nodes cannot be started. begun
-// is the State after c.
+// acceptingLoss returns the remedy for the gaps that block the change c, if their missing nodes cannot be started.
+// begun is the State after c.
 func acceptingLoss(begun *meta.State, c meta.Change, open []Gap) string {
 	if c, ok := c.(meta.ChangeReplicas); ok && len(c.Leaving) > 0 {
 		return removeWith("ctl datacenter remove")
@@ -329,7 +329,7 @@ func mayAbort(s *meta.State, alive nodeSet) error {
 		addressList(s, missingIn(s, atRisk)))
 }
 
-// abortHelps reports whether an abort of the movement in s is allowed, and would end it without the nodes that are down.
+// abortHelps reports whether an abort of the movement in s is allowed, and would end it without the dead nodes.
 func abortHelps(s *meta.State, alive nodeSet) bool {
 	if mayAbort(s, alive) != nil {
 		return false

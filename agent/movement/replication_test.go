@@ -48,8 +48,8 @@ func (w world) asAdvised(f ForcedReplication) ForcedReplication {
 	return f
 }
 
-// replicate runs ctl replication --lose-writes to its end. The command must not be refused, and must risk writes only in
-// the keyspaces that it names.
+// replicate runs ctl replication --lose-writes to its end. The command must not be refused, and must risk writes only
+// in the keyspaces that it names.
 func (l liveness) replicate(w world, f ForcedReplication) world {
 	w = w.then("%s", f.command())
 	for range 100 {
@@ -155,7 +155,7 @@ func randomOutage(t *testing.T, seed uint64) (liveness, world) {
 }
 
 // checkLeaving checks that keyspace ks can leave the second datacenter. The exception is a live node with the last copy
-// of a range of a SimpleStrategy keyspace, whose replicas may all be in that datacenter. Its nodes must then be removed.
+// of a range of a SimpleStrategy keyspace, whose replicas may all be in that datacenter. Only a removal helps then.
 func (l liveness) checkLeaving(w world) {
 	local := schema.Replication{Class: ring.NetworkName, Options: map[string]string{"datacenter1": "3"}}
 	f := w.asAdvised(ForcedReplication{Keyspace: "ks", To: local})
