@@ -58,6 +58,9 @@ type Lineage struct {
 	// restoredAt is the first generation of all nodes after the restore that an operator has confirmed. It is 0 unless
 	// the confirmation is valid, and these directories have not used it yet.
 	restoredAt uint64
+	// expiredAt is the generation at the time of a confirmation that has expired, or 0. A new history begins above it,
+	// so that the node ignores the leftover setting whatever its clock shows later.
+	expiredAt uint64
 
 	saving  lock.Mutex // held while the file is written; taken before mu
 	changes uint64     // guarded by saving: the value of Node.Changes at the last checkpoint
@@ -127,7 +130,8 @@ func (l *Lineage) Begin() error {
 			return history{firstMark(l.restoredAt, id)}
 		}
 		if l.forced || len(own) == 0 {
-			return resetHistory(max(l.newest, own.last().generation, generationAt(l.opts.Started), l.restoredAt), id)
+			above := max(l.newest, own.last().generation, generationAt(l.opts.Started), l.restoredAt, l.expiredAt)
+			return resetHistory(above, id)
 		}
 		return own.next(id)
 	})

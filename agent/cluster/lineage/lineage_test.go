@@ -178,3 +178,17 @@ func TestRestoreConfirmation(t *testing.T) {
 		}
 	}
 }
+
+// A node joins a month after a restore, with the confirmation still in the shared configuration. Later it boots with a
+// clock that was set back.
+func TestLaterNodeIgnoresRestoreConfirmation(t *testing.T) {
+	at := time.Date(2027, 1, 1, 12, 0, 0, 0, time.UTC)
+	opts := options(1, vfstest.NewMem(), time.Time{})
+	opts.AcceptStale = restoreConfirmation(at)
+	for _, now := range []time.Time{at.AddDate(0, 1, 0), at.AddDate(-7, 0, 0), at} {
+		opts.Now = func() time.Time { return now }
+		if begin(t, opts).Forced() {
+			t.Errorf("at %v, the node accepts stale data", now)
+		}
+	}
+}

@@ -41,9 +41,11 @@ func (l *Lineage) readConfirmation() error {
 	case l.own.last().generation >= first:
 	case at.After(now.Add(restoreSkew)):
 		// It would become valid later, and accept whatever has happened by then.
-		return fmt.Errorf("accept_stale_data: the time %s is in the future; use the current time, as in %s", text,
-			restoreConfirmation(now))
+		return fmt.Errorf("accept_stale_data: the time %s is in the future, because this node's clock shows %s; "+
+			"correct whichever is wrong, or remove the setting unless you have just restored all nodes", text,
+			now.UTC().Format(time.RFC3339))
 	case now.After(at.Add(restoreWindow)):
+		l.expiredAt = generationAt(at)
 		l.opts.Log.Warn("ignoring accept_stale_data because its time is more than an hour ago", "time", text)
 	default:
 		l.restoredAt = first
