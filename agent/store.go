@@ -153,7 +153,8 @@ type storeEvents struct {
 	r           *platform.Resources
 	jobs        *job.Runner
 	compactions *tableops.CompactionHistory
-	// Backup provides Ingesting. It needs the store, and is set later; nothing is ingested before the node runs.
+	// Backup provides Ingesting and Ingested. It needs the store, and is set later; nothing is ingested before the node
+	// runs.
 	*backup.Backup
 	feeds *feed.Feeds // set with Backup
 	wired atomic.Bool // both are set
@@ -168,14 +169,6 @@ func (e *storeEvents) Unlogged(t *schema.Table, ranges []token.Range) {
 		return
 	}
 	e.feeds.Unlogged(t, ranges)
-}
-
-// Ingested implements store.Listener. It is also called when a loss ends, which a restore of all nodes does before the
-// backup exists.
-func (e *storeEvents) Ingested(t *schema.Table) {
-	if e.wired.Load() {
-		e.Backup.Ingested(t)
-	}
 }
 
 // HealthChanged implements store.Listener.

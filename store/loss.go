@@ -197,13 +197,39 @@ func (t *table) publishLoss() {
 
 // recordLostLog records the loss of commit log records, which may have belonged to any table and token.
 func (s *Store) recordLostLog() error {
-	tables := slices.DeleteFunc(s.liveTables(), func(t *table) bool {
-		// The Paxos state of a partition is not used while its table is stale, and a repair finishes its rounds.
-		return meta.IsSystemKeyspace(t.def.Load().Keyspace)
-	})
-	for _, t := range tables {
+	for _, t := range s.userTables() {
 		if err := t.recordLoss(t.staleEverywhere()); err != nil {
 			return fmt.Errorf("store: record the loss of writes to %s: %w", t.def.Load().QualifiedName(), err)
+		}
+	}
+	return nil
+}
+
+// userTables returns the tables that become stale if commit log records are lost. The Paxos state of a partition
+// is not used while its table is stale, and a repair finishes its rounds.
+func (s *Store) userTables() []*table {
+	isSystem := func(t *table) bool { return meta.IsSystemKeyspace(t.def.Load().Keyspace) }
+	return slices.DeleteFunc(s.liveTables(), isSystem)
+}
+
+// acceptLostLog takes the place of recordLostLog after a restore of all nodes. If each node's commit log is a little
+// older than its data, all replicas are stale, and refusing reads would protect nothing.
+func (s *Store) acceptLostLog() {
+	for _, t := range s.userTables() {
+		s.opts.Listener.Unlogged(t.def.Load(), []token.Range{token.Whole()})
+	}
+}
+
+// renewStale makes the losses from before a restore of all nodes wait for a repair that follows the restore. Another
+// node's snapshot may record a repair that reached this node only after its own snapshot.
+func (s *Store) renewStale() error {
+	for _, t := range s.userTables() {
+		if file, _ := t.manifest.current(); len(file.Loss.Stale) == 0 {
+			continue
+		}
+		at := t.staleEverywhere().StaleAt
+		if err := t.changeLoss(func(l *Loss) { l.StaleAt = max(l.StaleAt, at) }); err != nil {
+			return fmt.Errorf("store: renew the loss of writes to %s: %w", t.def.Load().QualifiedName(), err)
 		}
 	}
 	return nil

@@ -19,6 +19,11 @@ import (
 // the way. It discards the flushed records from the log only at the end. That is early enough, because compactions have
 // not started yet; flushMemtable explains why the order matters.
 func (s *Store) replay() error {
+	if s.opts.CommitLog.AcceptRollback {
+		if err := s.renewStale(); err != nil {
+			return err
+		}
+	}
 	started := s.opts.Now()
 	r := newReplayer(s)
 	stats, err := s.log.Replay(r.replayRecord)
@@ -75,6 +80,10 @@ func (s *Store) isLogUnneeded(stats *commitlog.ReplayStats) bool {
 // crashes any later, the node would serve as if it had lost nothing.
 func (s *Store) onLogCorruption(stats *commitlog.ReplayStats) error {
 	if s.isLogUnneeded(stats) || !slices.ContainsFunc(stats.Corruptions, commitlog.Corruption.LosesWrites) {
+		return nil
+	}
+	if s.opts.CommitLog.AcceptRollback {
+		s.acceptLostLog()
 		return nil
 	}
 	return s.recordLostLog()

@@ -109,23 +109,7 @@ func (c *Cluster) beginGeneration() error {
 			return err
 		}
 	}
-	if c.Lineage.AllRestored() {
-		if err := c.serveStaleRanges(); err != nil {
-			return err
-		}
-	}
 	return c.Lineage.Begin()
-}
-
-// serveStaleRanges ends the loss of commit log records after a restore of all nodes. If each node's commit log is a
-// little older than its data, all replicas are stale, and refusing reads would protect nothing.
-func (c *Cluster) serveStaleRanges() error {
-	for _, loss := range c.store.Losses() {
-		if err := c.store.EndStale(context.Background(), loss.Table.ID, loss.Stale); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // prober returns the implementation with which gossip probes its peers, or nil to use memberlist. A node that has

@@ -75,13 +75,32 @@ func (r *testCluster) replaceDirectory(to, from *vfstest.Mem, dir string) {
 	}
 }
 
-// restoreVolumes restores and starts all nodes, and returns the confirmation. Some node must refuse to serve.
-func (r *testCluster) restoreVolumes(from volumeSnapshots) (confirmation string) {
+// rollBackAll stops all nodes, and restores their volumes.
+func (r *testCluster) rollBackAll(disks map[*Node]*vfstest.Mem) {
 	r.die(r.nodes...)
 	for _, n := range r.nodes {
-		r.restore(n, from.disks[n].Kill())
+		r.restore(n, disks[n].Kill())
 	}
 	r.epochs = Epochs{} // the epochs after the snapshots will be used again
+}
+
+// confirmationAt returns the value of accept_stale_data that the documentation prescribes.
+func confirmationAt(now time.Time) string { return "restored-" + now.UTC().Format(time.RFC3339) }
+
+// startConfirmed starts some nodes with a value of accept_stale_data.
+func (r *testCluster) startConfirmed(confirmation string, nodes ...*Node) {
+	for _, n := range nodes {
+		if n.Up() {
+			r.stop(n)
+		}
+		r.set(n, "accept_stale_data", confirmation)
+	}
+	r.restart(nodes...)
+}
+
+// restoreVolumes restores and starts all nodes, and returns the confirmation. Some node must refuse to serve.
+func (r *testCluster) restoreVolumes(from volumeSnapshots) (confirmation string) {
+	r.rollBackAll(from.disks)
 	errs := map[*Node]error{}
 	for _, n := range r.nodes {
 		r.do("operator", func(*Actor) error {
@@ -91,7 +110,7 @@ func (r *testCluster) restoreVolumes(from volumeSnapshots) (confirmation string)
 	}
 	r.RunFor(10 * time.Second)
 	stopped := false
-	confirmation = "restored-" + time.Now().UTC().Format(time.RFC3339) // as the documentation says
+	confirmation = confirmationAt(time.Now())
 	for _, n := range r.nodes {
 		err := errs[n]
 		if n.Exited() {
@@ -118,13 +137,7 @@ func (r *testCluster) restoreVolumes(from volumeSnapshots) (confirmation string)
 // confirmRestore follows "Restore all nodes from volume snapshots" in docs/operations/recovery.md, and checks the
 // result.
 func (r *testCluster) confirmRestore(from volumeSnapshots, confirmation, newTable string) {
-	for _, n := range r.nodes {
-		if n.Up() {
-			r.stop(n)
-		}
-		r.set(n, "accept_stale_data", confirmation)
-	}
-	r.restart(r.nodes...)
+	r.startConfirmed(confirmation, r.nodes...)
 	r.wantsRestoredKeys(from, helenus.Quorum)
 	hasVoters := func() bool {
 		s := r.nodes[0].State()
@@ -195,4 +208,32 @@ func TestRestoreIsConfirmedOnce(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestRestoreKeepsEarlierLoss: a replica was waiting for a repair when its snapshot was taken. It must not count towards
+// a quorum after the restore, although the later snapshots of the others record that repair.
+func TestRestoreKeepsEarlierLoss(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 3, Settings: noHints}, func(r *testCluster) {
+		a, b, c := r.nodes[0], r.nodes[1], r.nodes[2]
+		r.die(c)
+		r.must(a, helenus.Quorum, "INSERT INTO ks.r (k, v) VALUES ('a', 1) IF NOT EXISTS")
+		r.loseCommitLog(a)
+		r.mustCtl(a, "repair pause")
+		r.restart(c)
+		disks := map[*Node]*vfstest.Mem{a: a.Disk().CrashNone(), c: c.Disk().CrashNone()}
+		r.RunFor(20 * time.Second)
+		r.mustCtl(a, "repair --full ks r")
+		disks[b] = b.Disk().CrashNone()
+		r.rollBackAll(disks)
+		r.startConfirmed(confirmationAt(time.Now()), r.nodes...)
+		r.RunFor(time.Minute)
+		r.die(b)
+		if out, err := r.query(a, helenus.Quorum, "INSERT INTO ks.r (k, v) VALUES ('a', 2) IF NOT EXISTS"); err == nil {
+			t.Errorf("two replicas without the row have made a quorum: %v", out)
+		}
+		r.restart(b)
+		r.RunFor(15 * time.Second)
+		r.mustCtl(a, "repair --full -pr --all")
+		r.wants(b, helenus.All, "SELECT v FROM ks.r WHERE k = 'a'", "1")
+	})
 }
