@@ -31,7 +31,8 @@ func incomplete(c *Cluster) (out []report.Finding) {
 func (c *Cluster) lacksMajority() bool { return c.Metadata != nil && !c.Metadata.Available }
 
 func metadataQuorum(c *Cluster) []report.Finding {
-	if !c.lacksMajority() {
+	isStuck := c.Metadata != nil && c.Metadata.Leader == "" && c.Metadata.Problem != ""
+	if !c.lacksMajority() && !isStuck {
 		return nil
 	}
 	f := report.Finding{
@@ -40,6 +41,10 @@ func metadataQuorum(c *Cluster) []report.Finding {
 		Why: "Schema, roles and the ring cannot change, so failed nodes cannot be replaced. Automatic repair " +
 			"has stopped, and with it the purging of tombstones.",
 		Fix: "Start these nodes. If they are lost for good, follow docs/operations/recovery.md.",
+	}
+	if !c.lacksMajority() {
+		f.Problem = fmt.Sprintf("The metadata has no leader: %s.", c.Metadata.Problem)
+		f.Fix = "Follow that advice, or docs/operations/recovery.md."
 	}
 	for _, v := range c.Metadata.Voters {
 		if v.Liveness != report.Up {

@@ -1,6 +1,7 @@
 package metalog
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -36,6 +37,8 @@ func (a *Admin) reportMetadata(ctx context.Context) report.Metadata {
 	}
 	if st.Leader != (helenus.HostID{}) {
 		out.Leader = st.Leader.String()
+	} else {
+		out.Problem = cmp.Or(a.Log.recoveryProblem(ctx), out.Problem)
 	}
 	live := 0
 	for _, v := range st.Voters {

@@ -496,9 +496,12 @@ func (l *Log) becomeSoleVoter(ctx context.Context, now time.Time) (*meta.State, 
 
 // census is what the other members have reported about their metadata.
 type census struct {
-	silent     []string         // the addresses of the members that have not responded
-	abstaining []helenus.HostID // the members that do not vote; see abstainName
+	silent []string         // the addresses of the members that have not responded
+	voting []helenus.HostID // the members that have responded, and do not abstain
 }
+
+// canVote reports whether another member has responded that it remembers its votes.
+func (c census) canVote(id helenus.HostID) bool { return slices.Contains(c.voting, id) }
 
 // takeCensus asks all other members. It returns an error if one responds with a later epoch than this node's, and
 // starts to pull from it. It also asks the members that are considered down, because a node that has just started has
@@ -520,8 +523,8 @@ func (l *Log) takeCensus(ctx context.Context) (out census, err error) {
 			l.NotifyEpoch(l.target(n.HostID), a.value.Epoch)
 			return out, helenus.Invalid("node %s has metadata epoch %d, and this node only %d: run the command there, "+
 				"or here again when this node has caught up", n.Broadcast.Addr(), a.value.Epoch, s.Epoch)
-		case a.value.Abstains:
-			out.abstaining = append(out.abstaining, n.HostID)
+		case !a.value.Abstains:
+			out.voting = append(out.voting, n.HostID)
 		}
 	}
 	return out, ctx.Err()

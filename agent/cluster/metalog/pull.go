@@ -232,7 +232,7 @@ type server struct {
 // loop.
 func (p *loop) answerPull(req *pullRequest) (*pullResponse, error) {
 	pub := p.l.published.Load()
-	out := &pullResponse{Epoch: pub.state.Epoch, Abstains: p.abstains}
+	out := &pullResponse{Epoch: pub.state.Epoch, Abstains: p.forgotVotes()}
 	if req.Snapshot != 0 && req.Snapshot == p.serve.at.Epoch && req.Offset < uint64(len(p.serve.b)) {
 		p.serve.piece(out, req.Offset)
 		return out, nil

@@ -192,53 +192,76 @@ func (l *Log) abstains() (bool, error) {
 	return err == nil, nil
 }
 
+// forgotVotes reports whether this node must not vote in the current raft group.
+func (p *loop) forgotVotes() bool {
+	return p.abstains || (p.lostVotesIn != (meta.GroupID{}) && p.lostVotesIn == p.l.State().Group)
+}
+
 // revote makes the voters form a new group if this node has lost its votes, and retries until that succeeds.
 func (l *Log) revote(ctx context.Context) {
 	for ctx.Err() == nil && !l.wasRemoved() {
 		forgot := false
-		look := func() {
-			forgot = l.loop.abstains ||
-				(l.loop.lostVotesIn != (meta.GroupID{}) && l.loop.lostVotesIn == l.State().Group)
-		}
+		look := func() { forgot = l.loop.forgotVotes() }
 		// The loop opens the raft file after each event, and only then detects corruption in it. So post an empty event
 		// before looking at the result.
 		if l.loop.do(ctx, func() {}) != nil || l.loop.do(ctx, look) != nil || !forgot {
 			return
 		}
-		recovered, err := l.recoverIfAllAbstain(ctx)
+		recovered, err := l.recoverIfMajorityAbstains(ctx)
 		if !recovered && err == nil {
 			err = l.regroup(ctx)
 		}
 		if err != nil && ctx.Err() == nil {
-			l.cfg.Log.Warn("cannot form a new raft group yet; retrying", "error", err)
+			cause := err.Error()
+			if l.State().IsVoter(l.self) { // a census by every member would be too costly in a large cluster
+				cause = cmp.Or(l.recoveryProblem(ctx), cause)
+			}
+			l.cfg.Log.Warn("cannot form a new raft group yet; retrying", "error", cause)
 			pause.For(ctx, l.cfg.PollInterval)
 		}
 	}
 }
 
-// recoverIfAllAbstain recovers the metadata if every voter has forgotten its votes, as after a restore of the whole
-// cluster, and reports whether it did. Their group can never elect a leader again. Only its first voter acts, and only
-// once it has the latest epoch of all members, so that no node diverges from the result.
-func (l *Log) recoverIfAllAbstain(ctx context.Context) (bool, error) {
+// recoverIfMajorityAbstains recovers the metadata if so many voters have forgotten their votes that their group can
+// never elect a leader again, as after a restore of the whole cluster. It reports whether it did. This node must be one
+// that has forgotten its votes.
+func (l *Log) recoverIfMajorityAbstains(ctx context.Context) (bool, error) {
 	s := l.State()
-	if len(s.Voters) < 2 || s.Voters[0] != l.self {
+	// A census is not atomic. A voter that it counts may be about to resume voting, and one that it does not count may
+	// be restarting, and then take itself for the first. Either shows in a second census.
+	if !l.mustRecover(ctx, s) || !pause.For(ctx, l.cfg.PollInterval) || !l.mustRecover(ctx, s) {
 		return false, nil
+	}
+	_, err := l.becomeSoleVoter(ctx, l.cfg.Now())
+	return err == nil, err
+}
+
+// mustRecover reports whether the voters of s that can still vote are no majority, and this node is the one to act. That
+// is the first voter that abstains, once it has the latest epoch of all members, so that none diverges from the result.
+func (l *Log) mustRecover(ctx context.Context, s *meta.State) bool {
+	if len(s.Voters) < 2 || !s.IsVoter(l.self) {
+		return false
 	}
 	c, err := l.takeCensus(ctx)
-	// This is no error: the metadata may be changing because there is a leader, which regroup can then use.
-	if isBehind := err != nil || l.State() != s; isBehind {
-		return false, nil
+	if isBehind := err != nil || l.State() != s; isBehind || len(c.silent) > 0 {
+		return false
 	}
-	mayVote := func(id helenus.HostID) bool { return id != l.self && !slices.Contains(c.abstaining, id) }
-	if slices.ContainsFunc(s.Voters, mayVote) {
-		return false, nil
+	first := slices.IndexFunc(s.Voters, func(id helenus.HostID) bool { return !c.canVote(id) })
+	return s.Voters[first] == l.self && !s.HasLiveMajority(c.canVote)
+}
+
+// recoveryProblem returns why the automatic recovery is waiting, or "" if this node does not depend on one.
+func (l *Log) recoveryProblem(ctx context.Context) string {
+	if abstains, err := l.abstains(); err != nil || !abstains || l.loop.transport.Load() == nil {
+		return ""
 	}
-	if len(c.silent) > 0 {
-		return false, fmt.Errorf("all voters have lost their votes, and %s may have newer metadata: start them, or "+
-			"run ctl metadata recover if they are permanently lost", abridge(c.silent))
+	c, err := l.takeCensus(ctx)
+	if err != nil || len(c.silent) == 0 || l.State().HasLiveMajority(c.canVote) {
+		return ""
 	}
-	_, err = l.becomeSoleVoter(ctx, l.cfg.Now())
-	return err == nil, err
+	return fmt.Sprintf("too few voters remember their votes, and the recovery of the metadata is waiting for %s, "+
+		"which may have a newer copy: start them, or run ctl metadata recover if they are permanently lost",
+		abridge(c.silent))
 }
 
 // regroup makes the voters form a new raft group if this node is a voter, and then allows this node to vote again.

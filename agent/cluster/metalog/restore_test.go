@@ -4,12 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"helenus"
 	"helenus/internal/meta"
+	"helenus/internal/test/testenv"
 	"helenus/internal/vfs"
 	"helenus/internal/vfs/vfstest"
 )
@@ -218,21 +221,30 @@ func (b *bubble) restartAbstaining(t *testing.T, indices ...int) {
 	b.start(indices...)
 }
 
-// TestRecoverLeavesLeader recovers the metadata while the other voters abstain. The leader must not hand the vote back
-// to them before they can use it.
+// TestRecoverLeavesLeader recovers the metadata while the other voters abstain, and a member is lost. The leader must not
+// hand the vote back to them before they can use it.
 func TestRecoverLeavesLeader(t *testing.T) {
 	for seed := range uint64(6) {
-		inBubble(t, 3, seed, func(b *bubble) {
-			b.start(all(3)...)
+		inBubble(t, 4, seed, func(b *bubble) {
+			b.start(all(4)...)
 			pass(40 * time.Second)
-			b.restartAbstaining(t, 1, 2)
+			voters := b.voters()
+			lost := b.nodes[slices.IndexFunc(all(4), func(i int) bool { return !slices.Contains(voters, i) })]
+			if err := lost.stop(); err != nil {
+				t.Fatal(err)
+			}
+			b.restartAbstaining(t, voters[1:]...)
 			// They ask for a leader for ten seconds, and then pause for five. Recover at several moments of that cycle.
 			pass(time.Duration(15+3*seed) * time.Second)
-			if _, err := b.nodes[0].log.Recover(context.Background(), time.Now()); err != nil {
+			problem := (&Admin{Log: b.nodes[voters[1]].log}).reportMetadata(context.Background()).Problem
+			if !strings.Contains(problem, lost.at.Addr().String()) || !strings.Contains(problem, "metadata recover") {
+				t.Errorf("seed %d: the status shows the problem %q", seed, problem)
+			}
+			if _, err := b.nodes[voters[0]].log.Recover(context.Background(), time.Now()); err != nil {
 				t.Fatal(err)
 			}
 			for i := range 30 {
-				b.commit(0, createKeyspace(i))
+				b.commit(voters[0], createKeyspace(i))
 				pass(time.Second)
 			}
 			pass(10 * time.Second)
@@ -257,14 +269,8 @@ func TestAllVotersAbstain(t *testing.T) {
 				}
 				b.commit(latest, createKeyspace(1))
 				snapshots[latest] = b.nodes[latest].fs.Kill()
-				b.stopAll()
-				for i, n := range b.nodes {
-					n.fs = snapshots[i]
-					l := mustOpen(t, n.fs, n.cfg)
-					if err := errors.Join(l.Abstain(), l.Close()); err != nil {
-						t.Fatal(err)
-					}
-				}
+				b.rollBack(snapshots)
+				b.abstainStopped(all(count)...)
 				b.start(slices.Delete(all(count), latest, latest+1)...)
 				pass(time.Minute)
 				b.start(latest)
@@ -277,4 +283,123 @@ func TestAllVotersAbstain(t *testing.T) {
 			})
 		}
 	}
+}
+
+// rollBack stops all nodes, and gives each its snapshot.
+func (b *bubble) rollBack(snapshots []*vfstest.Mem) {
+	b.stopAll()
+	for i, n := range b.nodes {
+		n.fs = snapshots[i]
+	}
+}
+
+// abstainStopped makes some stopped nodes abstain, as a confirmed restore does.
+func (b *bubble) abstainStopped(indices ...int) {
+	for _, i := range indices {
+		l := mustOpen(b.t, b.nodes[i].fs, b.nodes[i].cfg)
+		if err := errors.Join(l.Abstain(), l.Close()); err != nil {
+			b.t.Fatal(err)
+		}
+	}
+}
+
+// TestMajorityAbstains confirms a restore in two waves. The first node votes again before the others abstain.
+func TestMajorityAbstains(t *testing.T) {
+	for first := range 3 {
+		inBubble(t, 3, 1, func(b *bubble) {
+			b.start(all(3)...)
+			pass(40 * time.Second)
+			b.restartAbstaining(t, first)
+			pass(20 * time.Second)
+			b.restartAbstaining(t, slices.Delete(all(3), first, first+1)...)
+			pass(time.Minute)
+			b.commit(first, createKeyspace(1))
+			pass(10 * time.Second)
+			if s := b.equal(); len(s.Recoveries) != 1 || len(s.Voters) != 3 {
+				t.Errorf("node %d first: %d recoveries, %d voters", first, len(s.Recoveries), len(s.Voters))
+			}
+		})
+	}
+}
+
+// TestMinorityAbstains: voters that can still elect a leader must not be overruled, even if they cannot do so yet.
+func TestMinorityAbstains(t *testing.T) {
+	inBubble(t, 5, 1, func(b *bubble) {
+		b.start(all(5)...)
+		pass(40 * time.Second)
+		abstains := func(at helenus.Endpoint) bool { return at == b.nodes[0].at || at == b.nodes[1].at }
+		b.net.set(func(from, to helenus.Endpoint) bool { return !abstains(from) && !abstains(to) })
+		b.restartAbstaining(t, 0, 1)
+		pass(time.Minute)
+		b.net.set(nil)
+		pass(30 * time.Second)
+		if s := b.commit(0, createKeyspace(1)); len(s.Recoveries) != 0 {
+			t.Error("the metadata was recovered")
+		}
+	})
+}
+
+// TestRandomRestores restores all nodes from different times, with crashes and partitions during the recovery. There
+// must be one recovery, which loses no change.
+func TestRandomRestores(t *testing.T) {
+	for _, seed := range testenv.SeedList(8) {
+		count := 3 + int(seed%4)
+		inBubble(t, count, seed, func(b *bubble) {
+			r := rand.New(rand.NewPCG(seed, 1))
+			b.start(all(count)...)
+			pass(40 * time.Second)
+			snapshots := make([]*vfstest.Mem, count)
+			for k, i := range r.Perm(count) {
+				b.commit(i, createKeyspace(k))
+				snapshots[i] = b.nodes[i].fs.Kill()
+			}
+			b.rollBack(snapshots)
+			b.abstainStopped(all(count)...)
+			committed := append(all(count), b.commitDuringFaults(r, count)...)
+			pass(90 * time.Second)
+			b.commit(0, createKeyspace(99))
+			pass(15 * time.Second)
+			s := b.equal()
+			for _, k := range committed {
+				if s.Schema.Keyspaces[fmt.Sprint("ks", k)] == nil {
+					t.Errorf("seed %d: ks%d is lost", seed, k)
+				}
+			}
+			if len(s.Recoveries) != 1 || len(s.Voters) != votersOf(count) {
+				t.Errorf("seed %d: %d recoveries, %d voters", seed, len(s.Recoveries), len(s.Voters))
+			}
+		})
+	}
+}
+
+// commitDuringFaults starts, crashes and isolates random nodes, and tries to create keyspaces with numbers from first on.
+// It returns the numbers of those that were acknowledged. In the end, all nodes are running and connected.
+func (b *bubble) commitDuringFaults(r *rand.Rand, first int) (committed []int) {
+	for k := first; k < first+40; k++ {
+		i := r.IntN(len(b.nodes))
+		switch n, x := b.nodes[i], r.IntN(10); {
+		case n.log == nil:
+			b.start(i)
+		case x == 0:
+			n.crash(r)
+		case x == 1:
+			b.net.set(func(from, to helenus.Endpoint) bool { return from == n.at || to == n.at })
+		case x < 6:
+			b.net.set(nil)
+		default:
+			ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+			if _, err := n.log.Commit(ctx, createKeyspace(k)); err == nil {
+				committed = append(committed, k)
+			}
+			cancel()
+		}
+		pass(time.Duration(r.IntN(4000)) * time.Millisecond)
+	}
+	b.net.set(nil)
+	for i, n := range b.nodes {
+		if n.log == nil {
+			b.start(i)
+		}
+	}
+	return committed
 }

@@ -237,3 +237,24 @@ func TestRestoreKeepsEarlierLoss(t *testing.T) {
 		r.wants(b, helenus.All, "SELECT v FROM ks.r WHERE k = 'a'", "1")
 	})
 }
+
+// TestRestoreIsConfirmedInTwoWaves confirms the restore first on the node that has exited, and then on the others.
+func TestRestoreIsConfirmedInTwoWaves(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 3}, func(r *testCluster) {
+		a, b, c := r.nodes[0], r.nodes[1], r.nodes[2]
+		r.define("CREATE TABLE ks.v (k int PRIMARY KEY)")
+		next := 0
+		disks := map[*Node]*vfstest.Mem{a: a.Disk().CrashNone()}
+		r.writeKeys(&next, 15)
+		disks[b], disks[c] = b.Disk().CrashNone(), c.Disk().CrashNone()
+		r.rollBackAll(disks)
+		confirmation := confirmationAt(time.Now())
+		r.restart(b, c)
+		r.wantsStale(r.startFails(a))
+		r.startConfirmed(confirmation, a)
+		r.RunFor(10 * time.Second)
+		r.startConfirmed(confirmation, b, c)
+		r.RunFor(time.Minute)
+		r.define("CREATE TABLE ks.later (k int PRIMARY KEY)")
+	})
+}
