@@ -95,7 +95,7 @@ func changesContent(s, next *State, c Change) bool {
 
 // Divergence describes what a node would lose by abandoning its own metadata history for the history of a recovery.
 type Divergence struct {
-	Recovery Recovery // the point at which the two histories fork
+	Recovery Recovery // the point at which the two histories fork; zero in the result of CompareWith
 	// Dropped names the tables and columns that only the node's history has.
 	Dropped []string
 	// Conflicts names the columns and types whose data would be misread under the recovered schema.
@@ -115,7 +115,15 @@ func (s *State) DivergenceFrom(later *State) *Divergence {
 	if shared == len(later.Recoveries) || s.ContentEpoch <= later.Recoveries[shared].From {
 		return nil
 	}
-	d := &Divergence{Recovery: later.Recoveries[shared]}
+	d := s.CompareWith(later)
+	d.Recovery = later.Recoveries[shared]
+	return d
+}
+
+// CompareWith returns what a node at State s would lose by switching to later, whose history is known to lack some of
+// the node's changes.
+func (s *State) CompareWith(later *State) *Divergence {
+	d := &Divergence{}
 	for _, ks := range s.Schema.Sorted() {
 		if replicasDiffer(s.Placement(ks.Name), later.Placement(ks.Name)) {
 			d.RingDiffers = true

@@ -9,20 +9,29 @@ import (
 	"helenus/internal/meta"
 )
 
-// ErrDiverged means that the node has stopped because the metadata was recovered from a copy that lacks some of this
-// node's changes.
+// ErrDiverged means that the node has stopped because the cluster's metadata continues from a copy that lacks some of
+// this node's changes.
 var ErrDiverged = errors.New("this node's metadata has diverged from the cluster's")
 
-// checkHistory is called before this node adopts a State that may come from `ctl metadata recover` on another node. It
-// returns an error if that would undo changes that this node has applied, unless the operator has accepted the loss.
-// The error leaves no trace on disk, so if the operator stops the recovered nodes instead, this node can start as
-// before.
-func (l *Log) checkHistory(have, recovered *meta.State) error {
+// checkHistory is called before this node adopts a State that may come from `ctl metadata recover` on another node, or
+// from the other branch of the fork f, which may be nil. It returns an error if that would undo changes that this node
+// has applied, unless the operator has accepted the loss. The error leaves no trace on disk, so if the operator stops
+// the other nodes instead, this node can start as before.
+func (l *Log) checkHistory(have, recovered *meta.State, f *fork) error {
+	var cause, code string
 	d := have.DivergenceFrom(recovered)
+	switch {
+	case f != nil && have.ContentEpoch > f.shared:
+		d = have.CompareWith(recovered)
+		cause = "restored nodes have changed the metadata before they had its latest copy"
+		code = hex.EncodeToString(f.own.Hash[:4])
+	case d != nil:
+		cause = fmt.Sprintf("ctl metadata recover was run on a copy of epoch %d", d.Recovery.From)
+		code = hex.EncodeToString(d.Recovery.Group[:4])
+	}
 	if d == nil {
 		return nil
 	}
-	code := hex.EncodeToString(d.Recovery.Group[:4])
 	// Under another ring, rows would be read from nodes that never received them or have cleaned them up, and no repair
 	// would find the copies on the other nodes.
 	acceptable := len(d.Conflicts) == 0 && !d.RingDiffers
@@ -50,11 +59,25 @@ func (l *Log) checkHistory(have, recovered *meta.State) error {
 	if acceptable {
 		follow += ", or start it with accept_stale_data=" + code + " and run ctl repair --full"
 	}
-	return fmt.Errorf("cluster: %w: ctl metadata recover was run on a copy of epoch %d (its voters are now %s), "+
+	return fmt.Errorf("cluster: %w: %s (its voters are now %s), "+
 		"and this node has changes of schema, ring, roles or table contents up to epoch %d.%s Nothing was "+
 		"changed here. To keep this node's history, stop all nodes that run with the recovered one, start this "+
 		"node again, and replace them. To keep the recovered history, %s",
-		ErrDiverged, d.Recovery.From, strings.Join(voters, ", "), have.ContentEpoch, effect, follow)
+		ErrDiverged, cause, strings.Join(voters, ", "), have.ContentEpoch, effect, follow)
+}
+
+// leaveBranch prepares this node for a snapshot from the other branch of a fork. Its votes and raft entries belong to
+// its own branch, so it abstains, and its entry in the other branch may be out of date.
+func (p *loop) leaveBranch() error {
+	if err := p.l.Abstain(); err != nil {
+		return err
+	}
+	p.l.cfg.Log.Warn("following another branch of the metadata; not voting until the voters form a new raft group")
+	p.abstains = true
+	if cancel := p.cancelRejoin.Load(); cancel != nil {
+		(*cancel)()
+	}
+	return nil
 }
 
 func abridge(names []string) string {

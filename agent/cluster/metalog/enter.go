@@ -214,8 +214,26 @@ func (l *Log) enter(ctx context.Context) error {
 	if err := l.dropPromise(); err != nil {
 		return err
 	}
-	l.revote(ctx) // first, because refresh may need a leader
-	return l.refresh(ctx)
+	for ctx.Err() == nil {
+		if err := l.rejoin(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// rejoin lets a member vote again, and updates its entry. It then waits until ctx ends, or until the node leaves its
+// branch of the metadata, which undoes both.
+func (l *Log) rejoin(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	l.loop.cancelRejoin.Store(&cancel)
+	l.revote(ctx) // first, because the rest may need a leader
+	if err := l.refresh(ctx); err != nil {
+		return err
+	}
+	<-ctx.Done()
+	return nil
 }
 
 // enterRound asks all seeds once, and then joins, founds or waits.

@@ -60,7 +60,7 @@ const (
 func (p *loop) followGroup() {
 	s := p.l.State()
 	want := len(s.Voters) > 1 && s.IsVoter(p.l.self)
-	if p.group != nil && (!want || p.group.id != s.Group) {
+	if p.group != nil && (!want || p.group.id != s.Group || p.abstains) {
 		p.group.close()
 		p.group = nil
 		if err := p.l.dropRaft(s.Group); err != nil {

@@ -115,3 +115,33 @@ func (h history) find(id proposalID, base meta.Epoch) (at meta.Epoch, found, com
 	}
 	return 0, false, base >= h.base.Epoch
 }
+
+// points returns all positions of the history, oldest first.
+func (h history) points() []point {
+	out := []point{h.base}
+	for _, e := range h.entries {
+		out = append(out, point{e.Epoch, e.Hash})
+	}
+	return out
+}
+
+// fork describes two histories that have different entries for the same epoch. That happens if voters were rolled back,
+// and have committed changes before they learned of it.
+type fork struct {
+	shared meta.Epoch // the last epoch at which the histories are known to be equal, or 0
+	own    point      // the end of this node's history
+}
+
+// forkFrom compares h with the points of another history. It returns nil if they do not contradict each other.
+func (h history) forkFrom(other []point) *fork {
+	f := fork{own: h.end()}
+	for _, at := range other {
+		switch _, hash, known := h.after(at.Epoch); {
+		case known && hash == at.Hash:
+			f.shared = at.Epoch
+		case known:
+			return &f
+		}
+	}
+	return nil
+}

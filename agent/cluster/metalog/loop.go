@@ -22,7 +22,8 @@ type loop struct {
 	l    *Log
 	wake chan struct{} // capacity 1
 
-	transport atomic.Pointer[transport]
+	transport    atomic.Pointer[transport]
+	cancelRejoin atomic.Pointer[context.CancelFunc] // makes Log.rejoin start over
 
 	mu      checked.Mutex // guards the next two fields
 	queue   []func()

@@ -87,6 +87,8 @@ type pullResponse struct {
 	Total    uint64
 	Offset   uint64
 	Piece    []byte
+	// Points comes with a snapshot if the requester may be on another branch. It has the responder's recent positions.
+	Points []point `cbor:",omitzero"`
 }
 
 // AppendTo implements wire.Message.

@@ -158,8 +158,14 @@ func (u *puller) use(p *loop, req *pullRequest, a *pullResponse) error {
 	if err := l.checkSnapshot(pub.state, whole); err != nil {
 		return err
 	}
-	if p.diverged = l.checkHistory(pub.state, whole); p.diverged != nil {
+	f := pub.history.forkFrom(a.Points)
+	if p.diverged = l.checkHistory(pub.state, whole, f); p.diverged != nil {
 		return p.diverged
+	}
+	if f != nil {
+		if err := p.leaveBranch(); err != nil {
+			return err
+		}
 	}
 	if whole.Epoch.Incarnation() > pub.state.Epoch.Incarnation() {
 		l.cfg.Log.Warn("following metadata that was recovered on another node",
@@ -233,6 +239,11 @@ type server struct {
 func (p *loop) answerPull(req *pullRequest) (*pullResponse, error) {
 	pub := p.l.published.Load()
 	out := &pullResponse{Epoch: pub.state.Epoch, Abstains: p.forgotVotes()}
+	entries, hash, known := pub.history.after(req.Have.Epoch)
+	isPrefix := known && hash == req.Have.Hash
+	if !isPrefix && pub.history.base.Epoch <= req.Have.Epoch && req.Have.Epoch < pub.state.Epoch {
+		out.Points = pub.history.points()
+	}
 	if req.Snapshot != 0 && req.Snapshot == p.serve.at.Epoch && req.Offset < uint64(len(p.serve.b)) {
 		p.serve.piece(out, req.Offset)
 		return out, nil
@@ -240,10 +251,10 @@ func (p *loop) answerPull(req *pullRequest) (*pullResponse, error) {
 	if req.Have.Epoch > pub.state.Epoch {
 		return out, nil
 	}
-	entries, hash, known := pub.history.after(req.Have.Epoch)
 	recovered := pub.state.Epoch.Incarnation() > req.Have.Epoch.Incarnation()
+	skipped := !known && req.Have.Epoch > pub.history.base.Epoch
 	switch {
-	case known && hash == req.Have.Hash:
+	case isPrefix:
 		size := 0
 		for _, e := range entries {
 			if size += len(e.Payload); size > pieceBytes && len(out.Entries) > 0 {
@@ -252,12 +263,12 @@ func (p *loop) answerPull(req *pullRequest) (*pullResponse, error) {
 			out.Entries, out.Last = append(out.Entries, e), e.Hash
 		}
 		return out, nil
-	case known || (!recovered && req.Have.Epoch > pub.history.base.Epoch):
-		return nil, helenus.Invalid("the two nodes' metadata differs at epoch %d: one was recovered or belongs to "+
-			"another cluster; remove the metadata of the wrong one so that it joins again", req.Have.Epoch)
+	case req.Have.Epoch == pub.state.Epoch, skipped && !recovered:
+		return nil, helenus.Invalid("the two nodes' metadata differs at epoch %d: one was restored or recovered; "+
+			"if this lasts after the next change of the metadata, replace the wrong one", req.Have.Epoch)
 	}
-	// The requester is too far behind for the history, and needs a snapshot. Reuse the cached one if it is newer than
-	// what the requester has, and if the history still has the entries that follow it.
+	// The requester is too far behind for the history, or on another branch, and needs a snapshot. Reuse the cached one
+	// if it is newer than what the requester has, and if the history still has the entries that follow it.
 	if _, _, known := pub.history.after(p.serve.at.Epoch); !known || p.serve.at.Epoch <= req.Have.Epoch {
 		p.serve = server{pub.history.end(), meta.EncodeState(nil, pub.state)}
 	}

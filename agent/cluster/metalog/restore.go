@@ -71,7 +71,7 @@ func (l *Log) Restore(ctx context.Context, w wire.Caller) error {
 		return fmt.Errorf("%w, and so is its second copy; the seeds belong to another cluster, %s", l.corruption,
 			s.ClusterName)
 	}
-	if err := l.checkHistory(l.State(), s); err != nil {
+	if err := l.checkHistory(l.State(), s, nil); err != nil {
 		return err
 	}
 	if err := l.Abstain(); err != nil {
@@ -175,7 +175,7 @@ func (l *Log) nextSource(s *meta.State, results map[helenus.Endpoint]string) hel
 }
 
 // Abstain keeps this node from voting until the voters have formed a new raft group, because it may
-// have forgotten votes and entries. It is durable, and must be called before Run.
+// have forgotten votes and entries. It is durable. Other packages must call it before Run.
 func (l *Log) Abstain() error {
 	if err := vfs.WriteFile(l.fs, l.path(abstainName), []byte(abstainText)); err != nil {
 		return fmt.Errorf("cluster: %w", err)
@@ -284,6 +284,9 @@ func (l *Log) regroup(ctx context.Context) error {
 		if _, err = l.Commit(ctx, change); err != nil {
 			return err
 		}
+		if l.State().Group == s.Group {
+			return errors.New("the leader is on another branch of the metadata, which is behind this node's")
+		}
 	}
 	return l.resumeVoting(ctx)
 }
@@ -292,7 +295,8 @@ func (l *Log) regroup(ctx context.Context) error {
 func (l *Log) resumeVoting(ctx context.Context) error {
 	var failure error
 	stop := func() {
-		if !l.loop.abstains {
+		// If ctx has ended, the node may have left its branch since the new group was formed.
+		if !l.loop.abstains || ctx.Err() != nil {
 			return
 		}
 		if failure = l.fs.Remove(l.path(abstainName)); failure == nil {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -402,4 +403,87 @@ func (b *bubble) commitDuringFaults(r *rand.Rand, first int) (committed []int) {
 		}
 	}
 	return committed
+}
+
+// TestRestoredNodesFork: two restored nodes commit a change before the node with the latest snapshot is up. All nodes
+// must end on one history, and none may give up a keyspace without the operator's consent.
+func TestRestoredNodesFork(t *testing.T) {
+	changes := map[string]meta.Change{
+		"keyspace":   createKeyspace(7),
+		"paging key": meta.InitPagingKey{Key: meta.PagingKey{1}}, // like a new address, it can be lost without harm
+	}
+	for name, change := range changes {
+		for _, confirmed := range []string{"all", "latest"} {
+			for variant := range 6 {
+				latest, ahead := variant%3, 1+variant/3*3
+				title := fmt.Sprintf("%s,%s confirmed,node %d ahead by %d", name, confirmed, latest, ahead)
+				t.Run(title, func(t *testing.T) {
+					inBubble(t, 3, 1, func(b *bubble) {
+						b.fork(latest, ahead, change)
+						b.abstainStopped(latest)
+						if confirmed == "all" {
+							b.abstainStopped(all(3)...)
+						}
+						b.start(all(3)...)
+						b.wantsOneHistory(name == "keyspace")
+					})
+				})
+			}
+		}
+	}
+}
+
+// fork leaves all nodes stopped. The node latest has created some keyspaces, and the others have committed a change
+// instead.
+func (b *bubble) fork(latest, keyspaces int, change meta.Change) {
+	b.start(all(3)...)
+	pass(40 * time.Second)
+	var snapshots []*vfstest.Mem
+	for _, n := range b.nodes {
+		snapshots = append(snapshots, n.fs.Kill())
+	}
+	for i := range keyspaces {
+		b.commit(latest, createKeyspace(i))
+	}
+	snapshots[latest] = b.nodes[latest].fs.Kill()
+	b.rollBack(snapshots)
+	early := slices.Delete(all(3), latest, latest+1)
+	b.start(early...)
+	pass(10 * time.Second)
+	b.commit(early[0], change)
+	pass(time.Second)
+	b.stopAll()
+}
+
+// wantsOneHistory follows the advice of the nodes that exit after a fork, and checks that the cluster works again.
+// createdBoth says whether both branches have a keyspace of their own.
+func (b *bubble) wantsOneHistory(createdBoth bool) {
+	accepted := false
+	for range 4 {
+		pass(30 * time.Second)
+		for i, n := range b.nodes {
+			if n.log.loop.post(func() {}) {
+				continue
+			}
+			err := n.stop()
+			code := regexp.MustCompile(`accept_stale_data=(\w+)`).FindStringSubmatch(fmt.Sprint(err))
+			if !errors.Is(err, ErrDiverged) || code == nil {
+				b.t.Fatalf("node %d exits with %v", i, err)
+			}
+			accepted = true
+			n.cfg.AcceptDiverged = code[1]
+			b.start(i)
+		}
+	}
+	b.commit(0, createKeyspace(9))
+	pass(10 * time.Second)
+	s := b.equal()
+	if isLost := createdBoth || s.Schema.Keyspaces["ks0"] == nil; isLost != accepted {
+		b.t.Errorf("a keyspace is lost: %v; the operator was asked: %v", isLost, accepted)
+	}
+	for i, n := range b.nodes {
+		if st := n.log.Status(); st.Leader == (helenus.HostID{}) || st.Problem != "" {
+			b.t.Errorf("node %d does not vote: %+v", i, st)
+		}
+	}
 }

@@ -258,3 +258,17 @@ func TestRestoreIsConfirmedInTwoWaves(t *testing.T) {
 		r.define("CREATE TABLE ks.later (k int PRIMARY KEY)")
 	})
 }
+
+// TestRestoreAtNewAddresses restores the volumes on other machines, whose addresses the nodes must commit.
+func TestRestoreAtNewAddresses(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 3}, func(r *testCluster) {
+		r.define("CREATE TABLE ks.v (k int PRIMARY KEY)")
+		snapshots := r.snapshotVolumes("during", false)
+		r.rollBackAll(snapshots.disks)
+		to := []string{"10.0.0.11", "10.0.0.12", "10.0.0.13"}
+		if err := r.Readdress(r.nodes, to, to[1:2]); err != nil {
+			t.Fatal(err)
+		}
+		r.confirmRestore(snapshots, confirmationAt(time.Now()), "later")
+	})
+}
