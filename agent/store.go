@@ -208,7 +208,12 @@ func (c *storeCluster) GCBefore(t *schema.Table, now int64) token.Times {
 	if !c.events.wired.Load() { // the backup must learn of some purges
 		return token.Times{}
 	}
-	return c.member.Applied.State().PurgePolicy(t).Horizon(now)
+	s := c.member.Applied.State()
+	policy := s.PurgePolicy(t)
+	if c.member.Log.PrecedesRollback(s) && policy.WaitsForRepair() {
+		return token.Times{}
+	}
+	return policy.Horizon(now)
 }
 
 // CheckGCBefore implements store.Cluster. It computes the horizon from the same State that it checks it against,

@@ -109,6 +109,11 @@ func (c *Cluster) beginGeneration() error {
 			return err
 		}
 	}
+	if c.Lineage.AllRestored() {
+		if err := c.Log.NoteRollback(); err != nil {
+			return err
+		}
+	}
 	return c.Lineage.Begin()
 }
 

@@ -30,7 +30,7 @@ var changeTypes = func() map[string]reflect.Type {
 		SetSecurity{}, SetSetting{}, Depart{}, Stage{}, Publish{},
 		Join{}, BeginMovement{}, Copied{}, EndMovement{}, AbortMovement{}, AcceptLoss{}, Cleaning{}, Cleaned{},
 		BeginReplication{}, ChangeReplicas{}, ReleaseDonors{}, Refetch{},
-		BeginRepair{}, LowerRepair{}, EndRepair{}, RepairSteps{}, DiscardRepairTimes{},
+		BeginRepair{}, LowerRepair{}, EndRepair{}, RepairSteps{}, DiscardRepairTimes{}, RecordRollback{},
 		BeginLoad{}, EndLoad{}, ResumePurging{},
 		CreateRole{}, AlterRole{}, DropRole{}, GrantRole{}, GrantPermissions{}, SetCIDRGroup{},
 		AddIdentity{}, DropIdentity{}, InitPagingKey{}, EditDenylist{},

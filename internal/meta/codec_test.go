@@ -100,7 +100,7 @@ func everyChange(t testing.TB) []Change {
 		BeginRepair{Repair{RepairID{1}, helenus.HostID{7}, []schema.TableID{{4}},
 			[]token.Range{{Left: token.FromInt64(1), Right: token.FromInt64(9)}}, 1700000000, true, 0, 0, Cutoff{}}},
 		LowerRepair{RepairID{1}, 1600000000, 0}, EndRepair{RepairID{1}, true}, Truncate{Table: schema.TableID{5}},
-		DiscardRepairTimes{1700000000},
+		DiscardRepairTimes{1700000000}, RecordRollback{77, 1700000000},
 		RepairSteps{[]EndRepair{{RepairID{1}, true}, {RepairID{2}, false}},
 			[]Repair{{ID: RepairID{3}, Host: helenus.HostID{1}, Tables: []schema.TableID{{1}, {2}},
 				Ranges: []token.Range{token.Whole()}, Before: 1600000000, AllReplicas: true}}},

@@ -16,7 +16,7 @@ type RepairRecord struct {
 	// Cutoffs has the greatest Repair.Cutoff.Epoch of each token's successful repairs, in place of a time. It is never
 	// discarded. Released is Times, lowered to the times of those cutoffs. Only Released allows purging, because a late
 	// write that a newer tombstone deletes may still be accepted. The two lists are usually equal, and share memory.
-	// Released can also be later, after a DiscardRepairTimes.
+	// Released can also be later, after a DiscardRepairTimes. A RecordRollback empties it.
 	Cutoffs, Released token.Times
 	// Since is the start of the first successful repair after the table was created or truncated, or neverRepaired.
 	// Purging starts only with a later repair; see RestoreTime.

@@ -118,6 +118,8 @@ type State struct {
 	// See Authorized.
 	AccessEpoch Epoch      `cbor:",omitzero"`
 	Recoveries  []Recovery // oldest first
+	// RollbackEpoch is the epoch of the last RecordRollback, or 0.
+	RollbackEpoch Epoch `cbor:",omitzero"`
 	// PagingKey is zero until a node with authentication has started. Like the password hashes, it must not be shown.
 	PagingKey PagingKey `cbor:",omitzero"`
 	// Security is nil unless the cluster manages its own certificates.

@@ -29,6 +29,9 @@ const (
 // peers: a new node without other seeds founds a cluster, and a sole voter updates its own entry in the metadata. All
 // other nodes join or update their entry later, in Run.
 func (l *Log) begin() error {
+	if err := l.loadRollback(); err != nil {
+		return err
+	}
 	s := l.State()
 	needsOthers := l.cfg.NeverFound || !l.isAlone() || l.cfg.Replaces.given()
 	switch {
@@ -229,6 +232,7 @@ func (l *Log) rejoin(ctx context.Context) error {
 	defer cancel()
 	l.loop.cancelRejoin.Store(&cancel)
 	l.revote(ctx) // first, because the rest may need a leader
+	l.recordRollback(ctx)
 	if err := l.refresh(ctx); err != nil {
 		return err
 	}

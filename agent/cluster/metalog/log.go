@@ -150,6 +150,7 @@ type Log struct {
 
 	published atomic.Pointer[publication]
 	unstored  atomic.Pointer[meta.State] // see Unstored
+	restored  atomic.Pointer[meta.Epoch] // the epoch at this start; nil unless NoteRollback was called
 	seeds     atomic.Pointer[seeds]
 	joined    chan struct{} // closed when this node is a member
 	join      sync.Once     // closes joined

@@ -9,6 +9,7 @@ import (
 
 	"helenus"
 	"helenus/internal/test/testenv"
+	"helenus/internal/token"
 	"helenus/internal/vfs"
 	"helenus/internal/vfs/vfstest"
 )
@@ -270,5 +271,43 @@ func TestRestoreAtNewAddresses(t *testing.T) {
 			t.Fatal(err)
 		}
 		r.confirmRestore(snapshots, confirmationAt(time.Now()), "later")
+	})
+}
+
+// TestRepairBetweenSnapshots: a repair delivers a tombstone to a node after that node's snapshot, and the later
+// snapshots record the repair. After the restore, the others must keep the tombstone until the next repair.
+func TestRepairBetweenSnapshots(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 3, Settings: noHints}, func(r *testCluster) {
+		a, b, c := r.nodes[0], r.nodes[1], r.nodes[2]
+		r.define("CREATE TABLE ks.t (k int PRIMARY KEY)")
+		r.must(a, helenus.All, "INSERT INTO ks.t (k) VALUES (1)")
+		r.mustCtl(a, "repair --full ks t")
+		r.RunFor(15 * time.Second)
+		r.flush(r.nodes...)
+		r.die(a)
+		r.must(b, helenus.Quorum, "DELETE FROM ks.t WHERE k = 1")
+		r.flush(b, c)
+		r.jumpTo(3 * time.Hour)
+		r.RunFor(time.Minute)
+		r.restart(a)
+		disks := map[*Node]*vfstest.Mem{a: a.Disk().CrashNone()}
+		r.RunFor(15 * time.Second) // automatic repair
+		disks[b], disks[c] = b.Disk().CrashNone(), c.Disk().CrashNone()
+		r.rollBackAll(disks)
+		r.setClocks(11 * day)
+		confirmation := confirmationAt(time.Now().Add(11 * day))
+		// The metadata cannot change until a is up, and a restart must not end the wait.
+		r.startConfirmed(confirmation, b, c)
+		r.startConfirmed(confirmation, c)
+		r.mustCtl(b, "compact ks t")
+		r.mustCtl(c, "compact ks t")
+		r.startConfirmed(confirmation, a)
+		r.RunFor(time.Minute)
+		r.mustCtl(a, "repair --full -pr --all")
+		r.wants(b, helenus.All, "SELECT count(*) FROM ks.t WHERE k = 1", "0")
+		s, now := a.State(), time.Now().Add(11*day).Unix()
+		if s.PurgePolicy(s.Schema.Find("ks", "t")).Horizon(now).Least(token.Whole()) <= 0 {
+			t.Error("purging has not resumed after the repair")
+		}
 	})
 }
