@@ -76,8 +76,8 @@ func (r *testCluster) replaceDirectory(to, from *vfstest.Mem, dir string) {
 	}
 }
 
-// rollBackAll stops all nodes, and restores their volumes.
-func (r *testCluster) rollBackAll(disks map[*Node]*vfstest.Mem) {
+// restoreDisks stops all nodes, and restores their volumes.
+func (r *testCluster) restoreDisks(disks map[*Node]*vfstest.Mem) {
 	r.die(r.nodes...)
 	for _, n := range r.nodes {
 		r.restore(n, disks[n].Kill())
@@ -101,7 +101,7 @@ func (r *testCluster) startConfirmed(confirmation string, nodes ...*Node) {
 
 // restoreVolumes restores and starts all nodes, and returns the confirmation. Some node must refuse to serve.
 func (r *testCluster) restoreVolumes(from volumeSnapshots) (confirmation string) {
-	r.rollBackAll(from.disks)
+	r.restoreDisks(from.disks)
 	errs := map[*Node]error{}
 	for _, n := range r.nodes {
 		r.do("operator", func(*Actor) error {
@@ -149,8 +149,15 @@ func (r *testCluster) confirmRestore(from volumeSnapshots, confirmation, newTabl
 	}
 	r.RunFor(5 * time.Second)
 	r.define("CREATE TABLE ks." + newTable + " (k int PRIMARY KEY)")
-	r.mustCtl(r.nodes[0], "repair --full -pr --all")
+	r.repairAfterRestore()
 	r.wantsRestoredKeys(from, helenus.One)
+}
+
+// repairAfterRestore stands for ctl repair --full -pr --all. The client of mustCtl cannot relay to other nodes.
+func (r *testCluster) repairAfterRestore() {
+	for _, n := range r.nodes {
+		r.mustCtl(n, "repair --full -pr")
+	}
 }
 
 func (r *testCluster) wantsRestoredKeys(from volumeSnapshots, cl helenus.Consistency) {
@@ -225,7 +232,7 @@ func TestRestoreKeepsEarlierLoss(t *testing.T) {
 		r.RunFor(20 * time.Second)
 		r.mustCtl(a, "repair --full ks r")
 		disks[b] = b.Disk().CrashNone()
-		r.rollBackAll(disks)
+		r.restoreDisks(disks)
 		r.startConfirmed(confirmationAt(time.Now()), r.nodes...)
 		r.RunFor(time.Minute)
 		r.die(b)
@@ -234,7 +241,8 @@ func TestRestoreKeepsEarlierLoss(t *testing.T) {
 		}
 		r.restart(b)
 		r.RunFor(15 * time.Second)
-		r.mustCtl(a, "repair --full -pr --all")
+		r.repairAfterRestore()
+		r.RunFor(15 * time.Second) // a repair records its time after the longest request timeout
 		r.wants(b, helenus.All, "SELECT v FROM ks.r WHERE k = 'a'", "1")
 	})
 }
@@ -248,7 +256,7 @@ func TestRestoreIsConfirmedInTwoWaves(t *testing.T) {
 		disks := map[*Node]*vfstest.Mem{a: a.Disk().CrashNone()}
 		r.writeKeys(&next, 15)
 		disks[b], disks[c] = b.Disk().CrashNone(), c.Disk().CrashNone()
-		r.rollBackAll(disks)
+		r.restoreDisks(disks)
 		confirmation := confirmationAt(time.Now())
 		r.restart(b, c)
 		r.wantsStale(r.startFails(a))
@@ -265,7 +273,7 @@ func TestRestoreAtNewAddresses(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 3}, func(r *testCluster) {
 		r.define("CREATE TABLE ks.v (k int PRIMARY KEY)")
 		snapshots := r.snapshotVolumes("during", false)
-		r.rollBackAll(snapshots.disks)
+		r.restoreDisks(snapshots.disks)
 		to := []string{"10.0.0.11", "10.0.0.12", "10.0.0.13"}
 		if err := r.Readdress(r.nodes, to, to[1:2]); err != nil {
 			t.Fatal(err)
@@ -293,7 +301,7 @@ func TestRepairBetweenSnapshots(t *testing.T) {
 		disks := map[*Node]*vfstest.Mem{a: a.Disk().CrashNone()}
 		r.RunFor(15 * time.Second) // automatic repair
 		disks[b], disks[c] = b.Disk().CrashNone(), c.Disk().CrashNone()
-		r.rollBackAll(disks)
+		r.restoreDisks(disks)
 		r.setClocks(11 * day)
 		confirmation := confirmationAt(time.Now().Add(11 * day))
 		// The metadata cannot change until a is up, and a restart must not end the wait.
@@ -303,9 +311,11 @@ func TestRepairBetweenSnapshots(t *testing.T) {
 		r.mustCtl(c, "compact ks t")
 		r.startConfirmed(confirmation, a)
 		r.RunFor(time.Minute)
-		r.mustCtl(a, "repair --full -pr --all")
+		r.repairAfterRestore()
 		r.wants(b, helenus.All, "SELECT count(*) FROM ks.t WHERE k = 1", "0")
-		s, now := a.State(), time.Now().Add(11*day).Unix()
+		r.RunFor(15 * time.Second)
+		s := a.State()
+		now := time.Now().Add(11 * day).Unix()
 		if s.PurgePolicy(s.Schema.Find("ks", "t")).Horizon(now).Least(token.Whole()) <= 0 {
 			t.Error("purging has not resumed after the repair")
 		}
