@@ -31,8 +31,8 @@ func incomplete(c *Cluster) (out []report.Finding) {
 func (c *Cluster) lacksMajority() bool { return c.Metadata != nil && !c.Metadata.Available }
 
 func metadataQuorum(c *Cluster) []report.Finding {
-	isStuck := c.Metadata != nil && c.Metadata.Leader == "" && c.Metadata.Problem != ""
-	if !c.lacksMajority() && !isStuck {
+	awaitsRecovery := c.Metadata != nil && c.Metadata.Member && c.Metadata.Waiting != ""
+	if !c.lacksMajority() && !awaitsRecovery {
 		return nil
 	}
 	f := report.Finding{
@@ -42,8 +42,8 @@ func metadataQuorum(c *Cluster) []report.Finding {
 			"has stopped, and with it the purging of tombstones.",
 		Fix: "Start these nodes. If they are lost for good, follow docs/operations/recovery.md.",
 	}
-	if !c.lacksMajority() {
-		f.Problem = fmt.Sprintf("The metadata has no leader: %s.", c.Metadata.Problem)
+	if awaitsRecovery {
+		f.Problem = fmt.Sprintf("The metadata has no leader: %s.", c.Metadata.Waiting)
 		f.Fix = "Follow that advice, or docs/operations/recovery.md."
 	}
 	for _, v := range c.Metadata.Voters {

@@ -112,6 +112,10 @@ func TestRules(t *testing.T) {
 			c.Metadata = &report.Metadata{Voters: []report.Voter{{Address: "a", Liveness: report.Up}, {Address: "b"}}}
 		}, "critical metadata-quorum [b]", "recovery.md"},
 		{func(c *Cluster, _ *Node) {
+			c.Metadata.Member = true
+			c.Metadata.Waiting = "the recovery is waiting for 10.0.0.2"
+		}, "critical metadata-quorum []", "recovery.md"},
+		{func(c *Cluster, _ *Node) {
 			c.Metadata.Orphans = []report.Creation{{Kind: report.FeedCreation, Name: "leak", Creator: "role ann"}}
 		}, "warning dropped-creator []", "ctl feed drop leak"},
 		{func(_ *Cluster, n *Node) {

@@ -38,7 +38,7 @@ func (a *Admin) reportMetadata(ctx context.Context) report.Metadata {
 	if st.Leader != (helenus.HostID{}) {
 		out.Leader = st.Leader.String()
 	} else {
-		out.Problem = cmp.Or(a.Log.recoveryProblem(ctx), out.Problem)
+		out.Waiting = cmp.Or(a.Log.recoveryProblem(ctx), out.Waiting)
 	}
 	live := 0
 	for _, v := range st.Voters {

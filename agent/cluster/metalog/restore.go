@@ -236,8 +236,8 @@ func (l *Log) recoverIfMajorityAbstains(ctx context.Context) (bool, error) {
 	return err == nil, err
 }
 
-// mustRecover reports whether the voters of s that can still vote are no majority, and this node is the one to act. That
-// is the first voter that abstains, once it has the latest epoch of all members, so that none diverges from the result.
+// mustRecover reports whether the voters of s that can still vote are no majority, and this node is the one to act.
+// That is the first voter that abstains. It needs the latest epoch of all members, so that none diverges.
 func (l *Log) mustRecover(ctx context.Context, s *meta.State) bool {
 	if len(s.Voters) < 2 || !s.IsVoter(l.self) {
 		return false

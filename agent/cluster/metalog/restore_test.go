@@ -222,8 +222,8 @@ func (b *bubble) restartAbstaining(t *testing.T, indices ...int) {
 	b.start(indices...)
 }
 
-// TestRecoverLeavesLeader recovers the metadata while the other voters abstain, and a member is lost. The leader must not
-// hand the vote back to them before they can use it.
+// TestRecoverLeavesLeader recovers the metadata while the other voters abstain, and a member is lost. The leader must
+// not hand the vote back to them before they can use it.
 func TestRecoverLeavesLeader(t *testing.T) {
 	for seed := range uint64(6) {
 		inBubble(t, 4, seed, func(b *bubble) {
@@ -237,7 +237,7 @@ func TestRecoverLeavesLeader(t *testing.T) {
 			b.restartAbstaining(t, voters[1:]...)
 			// They ask for a leader for ten seconds, and then pause for five. Recover at several moments of that cycle.
 			pass(time.Duration(15+3*seed) * time.Second)
-			problem := (&Admin{Log: b.nodes[voters[1]].log}).reportMetadata(context.Background()).Problem
+			problem := (&Admin{Log: b.nodes[voters[1]].log}).reportMetadata(context.Background()).Waiting
 			if !strings.Contains(problem, lost.at.Addr().String()) || !strings.Contains(problem, "metadata recover") {
 				t.Errorf("seed %d: the status shows the problem %q", seed, problem)
 			}
@@ -373,7 +373,7 @@ func TestRandomRestores(t *testing.T) {
 	}
 }
 
-// commitDuringFaults starts, crashes and isolates random nodes, and tries to create keyspaces with numbers from first on.
+// commitDuringFaults starts, crashes and isolates random nodes, and tries to create keyspaces numbered from first on.
 // It returns the numbers of those that were acknowledged. In the end, all nodes are running and connected.
 func (b *bubble) commitDuringFaults(r *rand.Rand, first int) (committed []int) {
 	for k := first; k < first+40; k++ {
@@ -416,6 +416,9 @@ func TestRestoredNodesFork(t *testing.T) {
 		for _, confirmed := range []string{"all", "latest"} {
 			for variant := range 6 {
 				latest, ahead := variant%3, 1+variant/3*3
+				if testing.Short() && variant%2 == 1 {
+					continue
+				}
 				title := fmt.Sprintf("%s,%s confirmed,node %d ahead by %d", name, confirmed, latest, ahead)
 				t.Run(title, func(t *testing.T) {
 					inBubble(t, 3, 1, func(b *bubble) {

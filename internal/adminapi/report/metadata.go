@@ -17,7 +17,7 @@ type Metadata struct {
 	Epoch     uint64 `json:"epoch"`             // the epoch of this node's copy of the metadata
 	Level     uint64 `json:"level"`             // the feature level of the cluster
 	Member    bool   `json:"member"`            // this node is a member of the cluster
-	Waiting   string `json:"waiting,omitempty"` // what a new node is waiting for
+	Waiting   string `json:"waiting,omitempty"` // what a new node, or a recovery, is waiting for
 	Problem   string `json:"problem,omitempty"` // why this node cannot replicate the metadata
 	Leader    string `json:"leader,omitempty"`  // host ID; empty if unknown
 	Term      uint64 `json:"term"`              // the Raft term; 0 unless this node is one of several voters

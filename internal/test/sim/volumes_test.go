@@ -218,11 +218,12 @@ func TestRestoreIsConfirmedOnce(t *testing.T) {
 	}
 }
 
-// TestRestoreKeepsEarlierLoss: a replica was waiting for a repair when its snapshot was taken. It must not count towards
-// a quorum after the restore, although the later snapshots of the others record that repair.
+// TestRestoreKeepsEarlierLoss: a replica was waiting for a repair when its snapshot was taken. It must not count
+// towards a quorum after the restore, although the later snapshots of the others record that repair.
 func TestRestoreKeepsEarlierLoss(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 3, Settings: noHints}, func(r *testCluster) {
-		a, b, c := r.nodes[0], r.nodes[1], r.nodes[2]
+		a := r.nodes[0]
+		b, c := r.nodes[1], r.nodes[2]
 		r.die(c)
 		r.must(a, helenus.Quorum, "INSERT INTO ks.r (k, v) VALUES ('a', 1) IF NOT EXISTS")
 		r.loseCommitLog(a)
@@ -250,7 +251,8 @@ func TestRestoreKeepsEarlierLoss(t *testing.T) {
 // TestRestoreIsConfirmedInTwoWaves confirms the restore first on the node that has exited, and then on the others.
 func TestRestoreIsConfirmedInTwoWaves(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 3}, func(r *testCluster) {
-		a, b, c := r.nodes[0], r.nodes[1], r.nodes[2]
+		a := r.nodes[0]
+		b, c := r.nodes[1], r.nodes[2]
 		r.define("CREATE TABLE ks.v (k int PRIMARY KEY)")
 		next := 0
 		disks := map[*Node]*vfstest.Mem{a: a.Disk().CrashNone()}
@@ -286,7 +288,8 @@ func TestRestoreAtNewAddresses(t *testing.T) {
 // snapshots record the repair. After the restore, the others must keep the tombstone until the next repair.
 func TestRepairBetweenSnapshots(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 3, Settings: noHints}, func(r *testCluster) {
-		a, b, c := r.nodes[0], r.nodes[1], r.nodes[2]
+		a := r.nodes[0]
+		b, c := r.nodes[1], r.nodes[2]
 		r.define("CREATE TABLE ks.t (k int PRIMARY KEY)")
 		r.must(a, helenus.All, "INSERT INTO ks.t (k) VALUES (1)")
 		r.mustCtl(a, "repair --full ks t")
