@@ -232,6 +232,7 @@ func TestRestoreKeepsEarlierLoss(t *testing.T) {
 		disks := map[*Node]*vfstest.Mem{a: a.Disk().CrashNone(), c: c.Disk().CrashNone()}
 		r.RunFor(20 * time.Second)
 		r.mustCtl(a, "repair --full ks r")
+		r.RunFor(15 * time.Second)
 		disks[b] = b.Disk().CrashNone()
 		r.restoreDisks(disks)
 		r.startConfirmed(confirmationAt(time.Now()), r.nodes...)
