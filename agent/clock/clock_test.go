@@ -156,6 +156,44 @@ func TestMembersTime(t *testing.T) {
 	})
 }
 
+// A suspended machine's monotonic clock stands still, so its clock appears to jump ahead when it resumes.
+func TestDeadMembersDoNotOutvoteRunningOnes(t *testing.T) {
+	for name, test := range map[string]struct {
+		members, running int
+		theirs, want     time.Duration // how far the running members' clocks jump, and then this node's time
+	}{
+		"resumed beside a dead datacenter": {members: 7, running: 2, theirs: 8 * time.Hour, want: 8 * time.Hour},
+		"wrong beside a dead datacenter":   {members: 7, running: 2},
+		"wrong beside one dead node":       {members: 2, running: 1},
+		"wrong and alone":                  {members: 2},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			own, theirs := &machine{}, &machine{}
+			c := open(t, vfstest.NewMem(), own, new(testlog.Buffer))
+			var members []wire.Target
+			for i := range test.members {
+				members = append(members, wire.Target{ID: helenus.HostID{byte(i)}})
+			}
+			var outage atomic.Bool
+			go c.Run(t.Context(), asks(func(to wire.Target, q *wire.Call) {
+				if !outage.Load() || int(to.ID[0]) < test.running {
+					q.Response = &reading{theirs.now().UnixMicro()}
+				}
+				q.Owner.CallDone(q)
+			}), func() []wire.Target { return members })
+			time.Sleep(10 * time.Second)
+			outage.Store(true)
+			time.Sleep(2 * sampleAgeMax)
+			own.set(8 * time.Hour)
+			theirs.set(test.theirs)
+			time.Sleep(2 * time.Second)
+			if got := time.Until(c.Now()); (got - test.want).Abs() > time.Second {
+				t.Errorf("%s: the time has moved by %v, want %v", name, got, test.want)
+			}
+		})
+	}
+}
+
 // asks is a wire.Caller that completes each call at once.
 type asks func(to wire.Target, c *wire.Call)
 

@@ -29,6 +29,8 @@ const (
 	queriesPerRound = 4
 	samplesMax      = 16
 	timeout         = 871 * time.Millisecond // timeout of one request
+	// sampleAgeMax is longer than it takes the regular rounds to refresh all samples of members that respond.
+	sampleAgeMax = time.Minute
 )
 
 // reading is a time in microseconds since 1970, or 0 if it is unknown.
@@ -57,6 +59,7 @@ func (c *Clock) Verbs() []wire.Verb {
 type sample struct {
 	id     helenus.HostID
 	offset int64 // the member's clock minus this machine's, in microseconds
+	taken  time.Time
 }
 
 // Run compares this node's clock with those of other members until ctx ends. It keeps a sample of each of a few
@@ -240,7 +243,7 @@ func (q *timeRequest) CallDone(*wire.Call) {
 	there := m.micros + time.Since(q.began).Microseconds()/2
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	next := sample{q.to, there - c.checkStepLocked()}
+	next := sample{id: q.to, offset: there - c.checkStepLocked(), taken: time.Now()}
 	if i := c.findLocked(q.to); i >= 0 {
 		c.samples = slices.Delete(c.samples, i, i+1)
 	}
@@ -276,25 +279,38 @@ func (c *Clock) checkStepLocked() (micros int64) {
 	return machine.UnixMicro()
 }
 
-// offsetsLocked returns how far each sampled member's clock is ahead of this machine's. The last element is 0, and
-// stands for this node itself.
-func (c *Clock) offsetsLocked() []int64 {
-	offsets := make([]int64, 0, len(c.samples)+1)
-	for _, s := range c.samples {
+// votingSamplesLocked returns the samples that decide the time. An old sample only says how much time has passed on
+// this machine since it was taken, which is wrong after the machine was suspended. Members that have long been down
+// must therefore not outvote running ones that agree. Otherwise their samples still count: with one node of three down,
+// nothing else shows which of the other two clocks has jumped.
+func (c *Clock) votingSamplesLocked() []sample {
+	isOld := func(s sample) bool { return time.Since(s.taken) > sampleAgeMax }
+	recent := slices.DeleteFunc(slices.Clone(c.samples), isOld)
+	if _, votes := majority(append(offsetsOf(recent), 0)); votes > 1 {
+		return recent
+	}
+	return c.samples
+}
+
+// offsetsOf returns how far each sampled clock is ahead of this machine's, whose own offset is 0.
+func offsetsOf(samples []sample) []int64 {
+	offsets := make([]int64, 0, len(samples)+1)
+	for _, s := range samples {
 		offsets = append(offsets, s.offset)
 	}
-	return append(offsets, 0)
+	return offsets
 }
 
 // compareLocked recomputes offset: the majority's time is used if the machine's clock is far from it.
 func (c *Clock) compareLocked() {
 	machine := c.checkStepLocked()
-	offset, votes := majority(c.offsetsLocked())
+	samples := c.votingSamplesLocked()
+	offset, votes := majority(append(offsetsOf(samples), 0))
 	c.agreed = votes > 1 && 2*votes > min(c.members, samplesMax)+1
 	// No majority of clocks agrees, and this node's clock has gone back, so this node's clock is probably the wrong
 	// one. Follow the other members if they agree among themselves.
 	if votes == 0 && c.behind() > errorMax {
-		offset = majorityOffset(c.offsetsLocked()[:len(c.samples)])
+		offset = majorityOffset(offsetsOf(samples))
 	}
 	if near(offset, 0) {
 		offset = 0

@@ -44,9 +44,10 @@ func (c *Clock) Skews(self helenus.HostID) map[helenus.HostID]time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.compareLocked()
-	most := majorityOffset(c.offsetsLocked())
+	samples := c.votingSamplesLocked()
+	most := majorityOffset(append(offsetsOf(samples), 0))
 	out := map[helenus.HostID]time.Duration{self: time.Duration(-most) * time.Microsecond}
-	for _, s := range c.samples {
+	for _, s := range samples {
 		out[s.id] = time.Duration(s.offset-most) * time.Microsecond
 	}
 	return out
@@ -57,7 +58,7 @@ func (c *Clock) ownSkew() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.compareLocked()
-	others := c.offsetsLocked()[:len(c.samples)]
+	others := offsetsOf(c.votingSamplesLocked())
 	if len(others) == 0 {
 		return 0
 	}
