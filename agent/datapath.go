@@ -2,16 +2,19 @@ package agent
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"helenus"
 	"helenus/agent/admin/tableops"
 	"helenus/agent/cluster"
 	"helenus/agent/cluster/catalog"
+	"helenus/agent/cluster/gossip"
 	"helenus/agent/cluster/snitch"
 	"helenus/agent/config/liveconfig"
 	"helenus/agent/coord"
 	"helenus/agent/hint"
+	"helenus/agent/network/wire"
 	"helenus/agent/paxos"
 	"helenus/agent/platform"
 	"helenus/agent/query"
@@ -19,6 +22,7 @@ import (
 	"helenus/agent/replica"
 	"helenus/agent/tracing"
 	"helenus/agent/views"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/parse"
 	"helenus/internal/meta"
 	"helenus/store/row"
@@ -135,7 +139,7 @@ func openDataPath(r *platform.Resources, c *cluster.Cluster, s storage, opened *
 		Tables:      d.tables,
 		Clock:       c.Clock,
 		Ledger:      d.ledger,
-		Liveness:    c.Gossip,
+		Liveness:    peerHealth{c.Gossip, c.Wire},
 		Hints:       d.hints,
 		Proximity:   proximity,
 		Timeouts:    r.Settings.Timeouts,
@@ -230,4 +234,21 @@ func (d *dataPath) viewOptions() views.Options {
 		Pause:      2 * time.Second,
 		PieceBytes: d.replica.ViewPieceBytes(),
 	}
+}
+
+// peerHealth implements coord.Liveness.
+type peerHealth struct {
+	*gossip.Gossip
+	wire *wire.Wire
+}
+
+// Healthy also considers this node's connections. Gossip shows a node behind a broken link as up, because its
+// heartbeats arrive through others.
+func (p peerHealth) Healthy(id helenus.HostID) bool {
+	e := p.View().Endpoint(id)
+	if e == nil || !e.RPCReady() || p.wire.Unreachable()[id] {
+		return false
+	}
+	trouble := e.Trouble()
+	return trouble == "" || strings.HasPrefix(trouble, report.StreamingStalled)
 }

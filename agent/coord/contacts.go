@@ -48,11 +48,29 @@ func (c *contacts) preferOthersTo(slow []*ring.Node) {
 	}
 }
 
-// sortByProximity sorts nodes so that the nearest come first.
+// sortByProximity sorts nodes so that the nearest come first. Unhealthy nodes come last among the local nodes, and
+// among the remote ones: they may not respond, or may reject the write of a read repair.
 func (c *Coordinator) sortByProximity(nodes []*ring.Node) {
 	if len(nodes) < 2 {
 		return
 	}
+	c.sortByDistance(nodes)
+	if !slices.ContainsFunc(nodes, func(n *ring.Node) bool { return !c.healthy(n) }) {
+		return
+	}
+	rank := func(n *ring.Node) (rank int) {
+		if n.Datacenter != c.opts.Datacenter {
+			rank += 2
+		}
+		if !c.healthy(n) {
+			rank++
+		}
+		return rank
+	}
+	slices.SortStableFunc(nodes, func(a, b *ring.Node) int { return rank(a) - rank(b) })
+}
+
+func (c *Coordinator) sortByDistance(nodes []*ring.Node) {
 	if c.opts.Proximity != nil {
 		c.opts.Proximity.Sort(nodes)
 		return

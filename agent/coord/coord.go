@@ -376,3 +376,8 @@ func (r *Read) passPartitions(ps row.Partitions) (err error) {
 func (c *Coordinator) alive(n *ring.Node) bool {
 	return n.HostID == c.opts.Self || (c.opts.Liveness != nil && c.opts.Liveness.Alive(n.HostID))
 }
+
+// healthy reports whether a live node is likely to complete a request; see Liveness.
+func (c *Coordinator) healthy(n *ring.Node) bool {
+	return c.opts.Liveness == nil || c.opts.Liveness.Healthy(n.HostID)
+}

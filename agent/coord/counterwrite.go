@@ -93,29 +93,19 @@ func (p *counterPartition) start() {
 // A failed update cannot be retried, so a replica that is starting, stopping or out of disk space is chosen only as a
 // last resort (CASSANDRA-13043). Replicas that are still streaming the partition are not in t.replicas.
 func (c *Coordinator) leader(t *Target) *ring.Node {
-	var healthy, others []*ring.Node
 	for _, n := range t.replicas {
-		switch {
-		case !c.alive(n):
-		case c.opts.Liveness != nil && !c.opts.Liveness.Healthy(n.HostID):
-			others = append(others, n)
-		case n.HostID == c.opts.Self:
+		if n.HostID == c.opts.Self && c.healthy(n) {
 			return n
-		default:
-			healthy = append(healthy, n)
 		}
 	}
-	// The leader evaluates a level such as LOCAL_QUORUM against its own datacenter, which should be the client's. So
-	// prefer a leader in this datacenter, even an unhealthy one.
-	local := func(n *ring.Node) bool { return n.Datacenter == c.opts.Datacenter }
-	if len(healthy) == 0 || (!slices.ContainsFunc(healthy, local) && slices.ContainsFunc(others, local)) {
-		healthy = others
-	}
-	if len(healthy) == 0 {
+	live := slices.DeleteFunc(slices.Clone(t.replicas), func(n *ring.Node) bool { return !c.alive(n) })
+	if len(live) == 0 {
 		return nil
 	}
-	c.sortByProximity(healthy)
-	return healthy[0]
+	// The leader evaluates a level such as LOCAL_QUORUM against its own datacenter, which should be the client's. The
+	// order has this datacenter's replicas first, even unhealthy ones.
+	c.sortByProximity(live)
+	return live[0]
 }
 
 // CallDone implements wire.CallOwner.

@@ -12,7 +12,8 @@ import (
 // Liveness knows which nodes are alive.
 type Liveness interface {
 	Alive(id helenus.HostID) bool
-	// Healthy reports whether a node serves clients and has no disk problem, as far as is known.
+	// Healthy reports whether a node serves clients, has no disk problem and accepts this node's connections, as far as
+	// is known. A request that can choose among live nodes prefers the healthy ones.
 	Healthy(id helenus.HostID) bool
 }
 

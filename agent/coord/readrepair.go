@@ -3,6 +3,7 @@ package coord
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"time"
 
 	"helenus"
@@ -135,16 +136,21 @@ func (r *readRepair) watch(o *mergedPart) []*repairCall {
 	t := o.g.command.Table
 	r.lat = r.c.repairs.of(t, t.Options.AdditionalWritePolicy, r.x.r.State)
 	wait := r.lat.Wait(time.Now(), r.c.timeouts().Write)
-	// Only replicas that the read has not contacted are spares. A replica that is already counted must not count again
-	// by acknowledging another replica's repair.
-	others := o.g.contacts.nodes[len(o.g.responses):]
-	if len(others) == 0 || wait < 0 {
+	if wait < 0 {
 		return nil
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, n := range others {
-		r.others = append(r.others, target(n))
+	// A replica whose response was merged is already counted, and must not count again by acknowledging another
+	// replica's repair. All others are spares, even one that a speculative retry has contacted.
+	for _, n := range o.g.contacts.nodes {
+		isMerged := func(call int) bool { return o.g.replicaCalls[call].node.HostID == n.HostID }
+		if !slices.ContainsFunc(o.of, isMerged) {
+			r.others = append(r.others, target(n))
+		}
+	}
+	if len(r.others) == 0 {
+		return nil
 	}
 	if wait == 0 {
 		return r.speculateLocked()

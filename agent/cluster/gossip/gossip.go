@@ -162,12 +162,6 @@ func (g *Gossip) Changed() <-chan struct{} { return g.published.Load().changed }
 // Alive reports whether a node is up. This node always is.
 func (g *Gossip) Alive(id helenus.HostID) bool { return g.View().Alive(id) }
 
-// Healthy reports whether a node announces that it serves clients and has no disk problem.
-func (g *Gossip) Healthy(id helenus.HostID) bool {
-	e := g.View().Endpoint(id)
-	return e != nil && e.RPCReady() && e.Trouble() == ""
-}
-
 // Locate returns the address that a node announces, or else the target's.
 func (g *Gossip) Locate(to wire.Target) helenus.Endpoint {
 	if e := g.View().Endpoint(to.ID); e != nil && e.Target.Addr.IsValid() {

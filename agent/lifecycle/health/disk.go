@@ -107,8 +107,8 @@ func (d diskTrouble) String() string {
 	if d.changes != nil {
 		all = append(all, d.changes.Error())
 	}
-	if d.moving != nil {
-		all = append(all, d.moving.Error())
+	if d.moving != nil { // last, because coordinators do not avoid a node whose text begins with this
+		all = append(all, report.StreamingStalled+": "+d.moving.Error())
 	}
 	text := strings.Join(all, "; ")
 	return text[:min(len(text), troubleBytesMax)]

@@ -51,11 +51,12 @@ func (m *Monitor) WatchReadiness(ctx context.Context) error {
 }
 
 // findBlocked returns the members that are evidently running, and those of them to which this node has failed to
-// connect. It tries those again, so that a failure counts only for as long as it persists.
+// connect. It tries those again, so that a failure counts only for as long as it persists. Requests avoid
+// such a member, so they might never notice that the cause has passed.
 func (m *Monitor) findBlocked() (running, blocked []helenus.HostID) {
 	running = m.opts.Gossip.HeardWithin(heardWithin)
-	blocked = slices.DeleteFunc(m.opts.Wire.Unreachable(),
-		func(id helenus.HostID) bool { return !slices.Contains(running, id) })
+	unreachable := m.opts.Wire.Unreachable()
+	blocked = slices.DeleteFunc(slices.Clone(running), func(id helenus.HostID) bool { return !unreachable[id] })
 	if len(blocked) > 0 {
 		m.opts.Wire.Redial(blocked)
 	}

@@ -22,8 +22,12 @@ func (l *link) run() {
 	for {
 		nc, frames, err := l.connect()
 		l.mu.Lock()
+		changed := l.connectFailed != (err != nil)
 		l.connectFailed = err != nil
 		l.mu.Unlock()
+		if changed {
+			l.w.publishUnreachable()
+		}
 		if err == nil {
 			l.p.peerConnected(l)
 			l.serve(nc, frames)

@@ -9,15 +9,27 @@ import (
 	"helenus/internal/pause"
 )
 
-// Unreachable returns the hosts to which the last attempt to connect, on any lane, has failed.
-func (w *Wire) Unreachable() (hosts []helenus.HostID) {
+// Unreachable returns the hosts to which the last attempt to connect, on any lane, has failed. It is cheap enough for
+// every request. The caller must not modify the set.
+func (w *Wire) Unreachable() map[helenus.HostID]bool {
+	if hosts := w.unreachable.Load(); hosts != nil {
+		return *hosts
+	}
+	return nil
+}
+
+// publishUnreachable recomputes the result of Unreachable. The caller must hold no lock.
+func (w *Wire) publishUnreachable() {
+	w.publishing.Lock()
+	defer w.publishing.Unlock()
+	hosts := map[helenus.HostID]bool{}
 	w.eachLink(func(l *link) {
 		further := l != &l.p.links[l.lane] // no call depends on it; see linkFor
-		if id := l.p.to.ID; l.connectFailed && !further && id != (helenus.HostID{}) && !slices.Contains(hosts, id) {
-			hosts = append(hosts, id)
+		if id := l.p.to.ID; l.connectFailed && !further && id != (helenus.HostID{}) {
+			hosts[id] = true
 		}
 	})
-	return hosts
+	w.unreachable.Store(&hosts)
 }
 
 // Redial retries the failed connections to the given hosts now, without waiting for a call or for the backoff.

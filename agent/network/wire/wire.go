@@ -177,6 +177,9 @@ type Wire struct {
 	peers      atomic.Pointer[map[Target]*peer]
 	refusalLog *rate.Limiter // limits how often refusals are logged
 
+	unreachable atomic.Pointer[map[helenus.HostID]bool] // see Unreachable
+	publishing  checked.Mutex                           // keeps an older result from replacing a newer one
+
 	mu       checked.Mutex // guards what follows; only clock.mu is taken under it
 	order    []*peer       // the peers, oldest first; copied on write
 	inbound  []*inbound
@@ -331,6 +334,7 @@ func (w *Wire) forgetUnused(now time.Duration) {
 	if gone == nil {
 		return
 	}
+	defer w.publishUnreachable()
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	var kept []*peer

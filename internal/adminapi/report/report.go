@@ -97,8 +97,8 @@ type Ring struct {
 	Repair    string   `json:"repair,omitempty"`   // the one-line repair summary; only in status
 	Security  string   `json:"security,omitempty"` // a warning if the cluster is not secured; only in status
 	Skew      *Skew    `json:"skew,omitempty"`     // one that ctl balance run would fix; only in status
-	// Replication has a line for each change of replication that is waiting; only in status.
-	Replication []string `json:"replication,omitempty"`
+	// Waits has a line for each movement, change of replication or job of this node that is waiting; only in status.
+	Waits []string `json:"waits,omitempty"`
 	// Backup is the leader's last check of the backup. It is null unless backup is enabled.
 	Backup *BackupHealth `json:"backup,omitempty"`
 	// Feeds is the leader's last check of each changefeed.
@@ -453,3 +453,6 @@ func CompareAddresses(a, b string) int {
 
 // DiskHung begins the Trouble of a Member while one of its disks does not complete a write.
 const DiskHung = "a disk is hung"
+
+// StreamingStalled begins the Trouble of a Member whose only problem is that it cannot stream. It serves as usual.
+const StreamingStalled = "streaming is stalled"
