@@ -2,12 +2,14 @@ package admin
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"helenus"
 	"helenus/agent/admin/tableops"
 	"helenus/agent/cluster"
 	"helenus/agent/config/liveconfig"
+	"helenus/agent/network/wire"
 	"helenus/agent/repair"
 	"helenus/agent/repair/manual"
 	"helenus/agent/repair/schedule"
@@ -28,6 +30,9 @@ type repairHost struct {
 func (h *repairHost) Repair(ctx context.Context, w schedule.Work) error {
 	_, err := h.s.Repairs.Run(ctx, repair.Session{Tables: w.Tables, Ranges: w.Ranges, Replicas: w.Replicas,
 		Announced: repair.Announced{ID: w.Repair, Epoch: w.Epoch}})
+	if wire.KindOf(err) == wire.Unreachable {
+		return fmt.Errorf("%w: %w", schedule.ErrUnreachable, err)
+	}
 	return err
 }
 

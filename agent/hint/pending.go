@@ -234,16 +234,24 @@ func (q *queue) keepLocked(id schema.TableID, began meta.WriteStart, rejection s
 	return true
 }
 
-// earliestLocked returns a start that no hint for some tables precedes, or zero if there are none. The tables of a hint
+// earliestLocked returns starts that no hint for some tables precedes, or zero if there are none. The tables of a hint
 // are known only once it has been tried.
-func (q *queue) earliestLocked(tables []schema.TableID) (at meta.WriteStart) {
+func (q *queue) earliestLocked(tables []schema.TableID) (at hintStarts) {
 	if q.bytes > q.keptBytes {
-		at = q.earliestUntried
+		at = hintStarts{all: q.earliestUntried, deliverable: q.earliestUntried}
 	}
 	for _, id := range tables {
-		if t := q.keptTables[id]; t != nil {
-			at = at.Earliest(t.earliest)
+		t := q.keptTables[id]
+		if t == nil {
+			continue
 		}
+		at.all = at.all.Earliest(t.earliest)
+		if t.rejectedSince == 0 {
+			at.deliverable = at.deliverable.Earliest(t.earliest)
+		}
+	}
+	if q.unreachable {
+		at.deliverable = meta.WriteStart{}
 	}
 	return at
 }

@@ -10,6 +10,7 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
+	"helenus/internal/token"
 )
 
 // TestPendingSpans compares a segment with a list of its hints, each of one byte.
@@ -96,9 +97,13 @@ func TestKeptHintLowersOnlyRepairsOfItsTable(t *testing.T) {
 		for table, want := range map[string]int{"t": 0, "u": 1} {
 			state := *s.State()
 			state.Repairs = []meta.Repair{{Tables: []schema.TableID{state.Schema.Find("ks", table).ID},
-				Before: s.now().Unix(), AllReplicas: true}}
+				Ranges: []token.Range{token.Whole()}, Before: s.now().Unix(), AllReplicas: true}}
 			if got := len(h.lowered(&state)); got != want {
 				t.Errorf("table %s: %d repairs are lowered, want %d", table, got, want)
+			}
+			state.Repairs[0].Ranges = nil
+			if got := h.lowered(&state); len(got) > 0 {
+				t.Errorf("table %s: a repair of other ranges than the node's is lowered: %+v", table, got)
 			}
 		}
 	})

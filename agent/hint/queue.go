@@ -43,13 +43,14 @@ type queue struct {
 	// incremented by skipLocked, so that a concurrent flush can tell that its hints were discarded
 	skips int
 
-	delivering bool
-	retryAt    time.Time
-	yieldedAt  time.Time // when the last delivery gave up its slot to other queues; zero if it did not
-	window     replica.Window
-	missed     map[schema.TableID]int64
-	lastMissed int64 // time of the latest missed write to any table
-	lastLost   int64 // the same, but only of writes whose tables are unknown
+	delivering  bool
+	unreachable bool // the last delivery has failed to connect
+	retryAt     time.Time
+	yieldedAt   time.Time // when the last delivery gave up its slot to other queues; zero if it did not
+	window      replica.Window
+	missed      map[schema.TableID]int64
+	lastMissed  int64 // time of the latest missed write to any table
+	lastLost    int64 // the same, but only of writes whose tables are unknown
 
 	number uint64 // number of the last segment
 	file   vfs.File

@@ -9,8 +9,6 @@ import (
 	"helenus"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
-	"helenus/internal/ring"
-	"helenus/internal/token"
 )
 
 // lowerRepairs keeps running repairs from invalidating the hints and logged batches on this node. When a repair
@@ -90,15 +88,16 @@ func (h *Hints) commitAll(ctx context.Context, changes []meta.LowerRepair) (all 
 }
 
 // lowered returns a change for each running repair that is later than a stored hint for one of the repair's
-// replicas. Hints for a live host affect every repair, because they are about to be delivered and may be readdressed
-// to any replica.
+// replicas. Hints that are about to be delivered affect every repair, because they may be readdressed to any replica.
 func (h *Hints) lowered(s *meta.State) (out []meta.LowerRepair) {
 	for i := range s.Repairs {
 		r := &s.Repairs[i]
 		c := r.Unlowered()
 		for host, earliest := range h.earliestHints(r.Tables) {
-			earliest.Millis -= oldestMargin * 1000
-			if lower := c.Admitting(r, earliest); lower != c && (h.alive(host) || isReplica(s, r, host)) {
+			if lower := admitting(c, r, earliest.deliverable); lower != c && h.alive(host) {
+				c = lower
+			}
+			if lower := admitting(c, r, earliest.all); lower != c && isReplica(s, r, host) {
 				c = lower
 			}
 		}
@@ -109,15 +108,32 @@ func (h *Hints) lowered(s *meta.State) (out []meta.LowerRepair) {
 	return out
 }
 
-// earliestHints returns a start for each node that no hint of some tables precedes. A hint that stays rejected
-// therefore holds back only the tombstones of its own table. All queues are read at once, because readdressing moves
-// hints between them.
-func (h *Hints) earliestHints(tables []schema.TableID) map[helenus.HostID]meta.WriteStart {
+// admitting lowers c further, so that it admits the hints from the given start on. A zero start stands for no hints.
+func admitting(c meta.LowerRepair, r *meta.Repair, earliest meta.WriteStart) meta.LowerRepair {
+	if earliest.Millis == 0 {
+		return c
+	}
+	earliest.Millis -= oldestMargin * 1000
+	return c.Admitting(r, earliest)
+}
+
+// hintStarts has starts that none of a node's hints precede.
+type hintStarts struct {
+	all meta.WriteStart
+	// deliverable leaves out the hints that the node has rejected, and all if it cannot be reached. Like those for a
+	// node that is down, they can stay for days, and would keep all other ranges from being repaired.
+	deliverable meta.WriteStart
+}
+
+// earliestHints returns the starts of each node's hints for some tables. A hint that stays rejected therefore holds
+// back only the tombstones of its own table. All queues are read at once, because readdressing moves hints between
+// them.
+func (h *Hints) earliestHints(tables []schema.TableID) map[helenus.HostID]hintStarts {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	out := map[helenus.HostID]meta.WriteStart{}
+	out := map[helenus.HostID]hintStarts{}
 	for _, q := range h.queues {
-		if at := q.earliestLocked(tables); at.Millis != 0 {
+		if at := q.earliestLocked(tables); at.all.Millis != 0 {
 			out[q.host] = at
 		}
 	}
@@ -132,20 +148,5 @@ const oldestMargin = 60
 // isReplica reports whether a host is a replica in a repair. A former member counts as one, because its hints are
 // readdressed.
 func isReplica(s *meta.State, r *meta.Repair, host helenus.HostID) bool {
-	if s.Node(host) == nil {
-		return true
-	}
-	for _, id := range r.Tables {
-		t := s.Schema.Table(id)
-		if t == nil || s.Placement(t.Keyspace) == nil {
-			continue
-		}
-		for _, arc := range s.Placement(t.Keyspace).Ranges() {
-			if slices.ContainsFunc(arc.Replicas, func(n *ring.Node) bool { return n.HostID == host }) &&
-				slices.ContainsFunc(r.Ranges, func(in token.Range) bool { return in.Intersects(arc.Range) }) {
-				return true
-			}
-		}
-	}
-	return false
+	return s.Node(host) == nil || s.IsReplicaIn(r, host)
 }

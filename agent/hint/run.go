@@ -201,6 +201,7 @@ func (h *Hints) deliverIfDue(ctx context.Context, wg *sync.WaitGroup, q *queue, 
 		defer h.mu.Unlock()
 		q.delivering = false
 		h.delivering--
+		q.unreachable = wire.KindOf(err) == wire.Unreachable
 		if err != nil {
 			q.retryAt = h.opts.Now().Add(retryAfter)
 			h.opts.Log.Info("hint delivery stopped", "node", q.host.String(), "error", err)

@@ -395,6 +395,8 @@ func (m *Mover) Fetch(
 		Table:     t,
 		Ranges:    ranges,
 		Operation: stream.Repair,
+		// A repair that waited for space would keep its other replicas from repairing their other ranges.
+		FailIfFull: true,
 	}, total, done)
 }
 

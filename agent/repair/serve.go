@@ -265,9 +265,14 @@ func (r *Repairs) reportViewUpdates(ctx context.Context, id meta.RepairID) error
 // Only tombstones that are older than meta.PurgeMargin are released. So the many sessions that repair a table's ranges
 // cause one flush, and not one each.
 func (r *Repairs) flushReleased(ctx context.Context, id meta.RepairID) error {
-	running := r.opts.Metadata.State().Repair(id)
+	s := r.opts.Metadata.State()
+	running := s.Repair(id)
 	if running == nil {
 		return errEnded(id)
+	}
+	// A repair of views asks all members. One with a full disk must not fail the repairs of other nodes' ranges.
+	if !s.IsReplicaIn(running, r.opts.Self) {
+		return nil
 	}
 	if err := r.checkNothingLostDuring(running); err != nil {
 		return err

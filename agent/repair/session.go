@@ -408,7 +408,8 @@ func (x *session) begin(ctx context.Context) (complete bool, err error) {
 	return complete, nil
 }
 
-// CheckAvailable returns an error if a session cannot begin now, because a participant is down or its ranges are moving.
+// CheckAvailable returns an error if a session cannot begin now, because a participant is down or its ranges are
+// moving.
 func (r *Repairs) CheckAvailable(state *meta.State, s Session) error {
 	for _, id := range s.Replicas {
 		if n := state.Node(id); n != nil && !r.opts.Members.Alive(id) {

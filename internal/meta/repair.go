@@ -423,3 +423,20 @@ func (s *State) sameReplicasAs(old *State, r *Repair) bool {
 	}
 	return true
 }
+
+// IsReplicaIn reports whether a member replicates some of the data that a repair covers.
+func (s *State) IsReplicaIn(r *Repair, host helenus.HostID) bool {
+	for _, id := range r.Tables {
+		t := s.Schema.Table(id)
+		if t == nil || s.Placement(t.Keyspace) == nil {
+			continue
+		}
+		p := s.Placement(t.Keyspace)
+		for at := range p.Topology.Samples(r.Ranges) {
+			if p.Replicates(host, at) {
+				return true
+			}
+		}
+	}
+	return false
+}

@@ -107,8 +107,8 @@ func (s *State) PendingReplications(only string) (keyspaces []string) {
 	return slices.Compact(keyspaces)
 }
 
-// RevertStatement returns the ALTER KEYSPACE that takes back a change whose movement has not begun, or "" if the keyspace
-// has no such change.
+// RevertStatement returns the ALTER KEYSPACE that takes back a change whose movement has not begun, or "" if the
+// keyspace has no such change.
 func (s *State) RevertStatement(keyspace string) string {
 	i, waits := findReplication(s.Altered, keyspace)
 	if !waits {

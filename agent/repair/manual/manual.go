@@ -75,7 +75,8 @@ const sessionsMax = 32
 const jobThreadsDefault = 2
 
 // repair is ctl repair. A blocked change of replication does not keep the old replicas or other keyspaces from being
-// repaired. The job fails in the end, because its success would tell the operator that the new replicas have their data.
+// repaired. The job fails in the end, because its success would tell the operator that the new replicas have their
+// data.
 func (a *Admin) repair(ctx context.Context, r report.RepairRequest, p *job.Progress) error {
 	a.opts.Members.AwaitPeers(ctx) // just after a start, all replicas would look down
 	unregistered, err := a.mustRunUnregistered(ctx, r)

@@ -341,3 +341,52 @@ func TestViewsAwaitAllMembers(t *testing.T) {
 		t.Error("the view is not repaired although all members are up")
 	}
 }
+
+// dueCluster returns a cluster of four nodes whose tables are all due on two sets. The sets have the same first and
+// last replica, and the first set has the earlier deadline.
+func dueCluster(tables int) *Cluster {
+	middle := token.Token{Prefix: 1 << 63}
+	ring := &Ring{Sets: []*Set{
+		{Hosts: []helenus.HostID{host(0), host(1), host(3)}, Ranges: []token.Range{{Right: middle}}},
+		{Hosts: []helenus.HostID{host(0), host(2), host(3)}, Ranges: []token.Range{{Left: middle}}},
+	}}
+	c := &Cluster{Now: epoch, Partitioner: token.Murmur3Partitioner{}, Nodes: map[helenus.HostID]Node{}, Intensity: 1}
+	for i := range 4 {
+		c.Nodes[host(i)] = Node{Alive: true}
+	}
+	times := token.Times{}.With(ring.Sets[0].Ranges, epoch.Add(-4*day).Unix()).
+		With(ring.Sets[1].Ranges, epoch.Add(-3*day).Unix())
+	for i := range tables {
+		c.Tables = append(c.Tables, Table{ID: [16]byte{byte(i + 1)}, Ring: ring, Interval: 5 * day, RepairedAt: times})
+	}
+	return c
+}
+
+func TestFailingRangesGoLast(t *testing.T) {
+	c, p := dueCluster(10), NewPlanner()
+	failing, healthy := c.Tables[0].Ring.Sets[0], c.Tables[0].Ring.Sets[1]
+	for i, want := range []*Set{failing, healthy} {
+		sessions, _ := p.Next(c)
+		if len(sessions) != 1 || sessions[0].Replicas != want || len(sessions[0].Tables) != len(c.Tables) {
+			t.Fatalf("step %d has the sessions %+v, want one of all tables on %v", i, sessions, want.Hosts)
+		}
+		p.Ended(c.Now, 1, &sessions[0], Failed, 0)
+		c.Now = c.Now.Add(10 * time.Minute)
+	}
+}
+
+// The replica that has run the fewest sessions may be the one that cannot reach the others.
+func TestRetriesChangeTheRunner(t *testing.T) {
+	c, p := dueCluster(1), NewPlanner()
+	p.runs[host(1)], p.runs[host(3)] = 100, 100
+	var runners []helenus.HostID
+	for range 3 {
+		sessions, _ := p.Next(c)
+		runners = append(runners, sessions[0].Runner)
+		p.Ended(c.Now, 1, &sessions[0], Interrupted, 0)
+		c.Now = c.Now.Add(10 * time.Minute)
+	}
+	if want := c.Tables[0].Ring.Sets[0].Hosts; !slices.Equal(runners, want) {
+		t.Errorf("the runners are %v, want %v", runners, want)
+	}
+}

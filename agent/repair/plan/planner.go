@@ -2,6 +2,7 @@ package plan
 
 import (
 	"cmp"
+	"hash/maphash"
 	"slices"
 	"time"
 
@@ -26,20 +27,26 @@ type Planner struct {
 // tableReplicas identifies a table on one replica set. Failures are tracked for each such pair.
 type tableReplicas struct {
 	table [16]byte
-	// Set pointers change whenever the ring does, so the set is identified by its first and last replica.
-	first helenus.HostID
-	last  helenus.HostID
+	// Set pointers change whenever the ring does, so the set is identified by a hash of its replicas.
+	hosts uint64
 }
 
+var hostSeed = maphash.MakeSeed()
+
 func tableReplicasOf(table [16]byte, s *Set) tableReplicas {
-	return tableReplicas{table, s.Hosts[0], s.Hosts[len(s.Hosts)-1]}
+	out := tableReplicas{table: table}
+	for _, h := range s.Hosts {
+		out.hosts += maphash.Comparable(hostSeed, h)
+	}
+	return out
 }
 
 // failureHistory records the consecutive failed sessions of one table on one replica set.
 type failureHistory struct {
-	tries int
-	until time.Time // the earliest retry
-	alone bool      // repair this table in sessions of its own until one succeeds
+	tries  int
+	until  time.Time      // the earliest retry
+	alone  bool           // repair this table in sessions of its own until one succeeds
+	runner helenus.HostID // of the last session
 }
 
 // Outcome is how a session ended.
@@ -109,7 +116,7 @@ func (p *Planner) Next(c *Cluster) (sessions []Session, wake time.Time) {
 		return nil, wake
 	}
 	busy := map[helenus.HostID]bool{}
-	for _, seed := range p.seeds(c, soon) {
+	for _, seed := range p.failingLast(c, p.seeds(c, soon)) {
 		if slices.ContainsFunc(seed.Replicas.Hosts, func(h helenus.HostID) bool { return busy[h] }) {
 			continue
 		}
@@ -200,6 +207,23 @@ func (p *Planner) free(c *Cluster, piece *Piece) (until time.Time, free bool) {
 	return time.Time{}, true
 }
 
+// failingLast moves the seeds whose last session has failed to the end. They soon have the earliest deadlines, and each
+// of their tables is retried alone. One replica with a full disk would otherwise keep all its neighbors busy, and with
+// them the ranges that can be repaired.
+func (p *Planner) failingLast(c *Cluster, seeds []Piece) []Piece {
+	if len(p.failures) == 0 {
+		return seeds
+	}
+	rank := func(seed *Piece) int {
+		if p.shares(&c.Tables[seed.Table], seed.Replicas) {
+			return 0
+		}
+		return 1
+	}
+	slices.SortStableFunc(seeds, func(a, b Piece) int { return rank(&a) - rank(&b) })
+	return seeds
+}
+
 // session plans a session around one piece, the seed. If the seed exceeds the table's budget, the session covers only
 // its first part. If there is budget left, the session also takes those neighbours that are due soon. Neighbours are
 // the pieces with the same replicas as the seed.
@@ -217,7 +241,7 @@ func (p *Planner) session(c *Cluster, seed *Piece) Session {
 		Tables:        [][16]byte{table.ID},
 		Ranges:        []token.Range{r},
 		Replicas:      seed.Replicas,
-		Runner:        p.runner(c, seed.Replicas),
+		Runner:        p.runner(c, table.ID, seed.Replicas),
 		Limit:         sessionLimit,
 		Deadline:      c.Deadline(seed),
 		Planned:       c.Now,
@@ -288,8 +312,11 @@ func (p *Planner) budget(table [16]byte) int64 {
 }
 
 // runner chooses the coordinator: a replica that is not overloaded if possible, and then the one that has coordinated
-// the fewest sessions.
-func (p *Planner) runner(c *Cluster, s *Set) helenus.HostID {
+// the fewest sessions. Retries go through the replicas in turn instead, because some may be unable to reach the others.
+func (p *Planner) runner(c *Cluster, table [16]byte, s *Set) helenus.HostID {
+	if failed := p.failures[tableReplicasOf(table, s)]; failed != nil {
+		return s.Hosts[(slices.Index(s.Hosts, failed.runner)+1)%len(s.Hosts)]
+	}
 	return slices.MinFunc(s.Hosts, func(a, b helenus.HostID) int {
 		if x, y := c.Nodes[a].Overloaded, c.Nodes[b].Overloaded; x != y {
 			if x {
@@ -326,16 +353,16 @@ func (p *Planner) Ended(now time.Time, intensity float64, s *Session, how Outcom
 		case TimedOut:
 			p.budgets[id] = max(min(budget, s.Bytes)/2, bytesMin)
 		case Failed:
-			p.retry(at, now, retryMax)
+			p.retry(at, s.Runner, now, retryMax)
 			p.failures[at].alone = true
 		case Interrupted:
-			p.retry(at, now, interruptedRetryMax)
+			p.retry(at, s.Runner, now, interruptedRetryMax)
 		}
 	}
 }
 
 // retry delays the next session for a table and replica set, with exponential backoff.
-func (p *Planner) retry(at tableReplicas, now time.Time, most time.Duration) {
+func (p *Planner) retry(at tableReplicas, runner helenus.HostID, now time.Time, most time.Duration) {
 	t := p.failures[at]
 	if t == nil {
 		t = &failureHistory{}
@@ -343,4 +370,5 @@ func (p *Planner) retry(at tableReplicas, now time.Time, most time.Duration) {
 	}
 	t.until = now.Add(pause.Backoff{Min: retryFirst, Max: most}.Delay(t.tries))
 	t.tries++
+	t.runner = runner
 }

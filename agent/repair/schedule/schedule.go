@@ -78,6 +78,10 @@ type Host interface {
 	Repaired(host helenus.HostID, table schema.TableID, before time.Time)
 }
 
+// ErrUnreachable is wrapped in the error of Host.Repair if this node could not connect to another. The tables are not
+// the cause, and another replica may be able to run the session.
+var ErrUnreachable = errors.New("a connection has failed")
+
 // Options configure a Scheduler.
 type Options struct {
 	Self     helenus.HostID
@@ -206,8 +210,23 @@ func (s *Scheduler) settle(e ended) {
 		if e.how == plan.Done {
 			worked = max(0, worked-s.opts.Host.LongestRequest())
 		}
-		s.planner.Ended(s.opts.Now(), s.view().base.Intensity, &e.Session, e.how, worked)
+		s.planner.Ended(s.opts.Now(), s.view().base.Intensity, &e.Session, s.progressOf(e), worked)
 	}
+}
+
+// loweredSecondsMax is how far a session may be lowered and still count as progress. It is below the shortest time
+// after which a table is normally due again.
+const loweredSecondsMax = 3600
+
+// progressOf returns the outcome of a session for the planner. One that old hints have lowered leaves its ranges due.
+// It counts as failed, or it would be repeated without a pause, and ahead of all others, until the hints are delivered.
+func (s *Scheduler) progressOf(e ended) plan.Outcome {
+	if r := s.opts.Metadata.State().
+		Repair(e.repair); e.how == plan.Done && r != nil &&
+		r.LoweredBy > loweredSecondsMax {
+		return plan.Failed
+	}
+	return e.how
 }
 
 // lead is the leader's step. It plans only if something has changed or the planner's wake-up time has come.
@@ -431,8 +450,8 @@ func request(v *view, session *run, epoch meta.Epoch) report.RepairTask {
 }
 
 // coordinate runs a session that the leader has assigned to this node. If the session fails because of a topology
-// change or a dead replica, it reports the outcome Interrupted. The planner then retries soon, and does not treat the
-// range's data as the cause.
+// change, a dead replica or a broken link, it reports the outcome Interrupted. The planner then retries soon, and does
+// not treat the range's data as the cause.
 func (s *Scheduler) coordinate(ctx context.Context, r report.RepairTask) (report.RepairOutcome, error) {
 	state := s.opts.Metadata.State()
 	w, err := workOf(state, r)
@@ -447,7 +466,7 @@ func (s *Scheduler) coordinate(ctx context.Context, r report.RepairTask) (report
 	case err == nil:
 		return report.RepairOutcome{Outcome: outcomes[plan.Done]}, nil
 	case ctx.Err() != nil, s.opts.Metadata.State().WritersEpoch != state.WritersEpoch,
-		s.lacksViewSender(w),
+		s.lacksViewSender(w), errors.Is(err, ErrUnreachable),
 		slices.ContainsFunc(w.Replicas, func(h helenus.HostID) bool { return !s.opts.Members.Alive(h) }):
 		how = plan.Interrupted
 	case errors.Is(limited.Err(), context.DeadlineExceeded):
