@@ -176,7 +176,7 @@ func New(r *platform.Resources, c *cluster.Cluster, s Subsystems) (*Admin, error
 	a.archive = history.OpenArchive(r.PlainFS, r.DataDir(), a.recorder, r.Events, r.Log)
 	statements := &stats.Admin{Registry: s.Statements, State: c.Members.State, Alive: c.Members.Alive,
 		Members: c.Members.Direct()}
-	status := newStatus(r, c, s, scheduler, statements)
+	status := newStatus(r, c, s, a.Ring, scheduler, statements)
 	a.diagnose = diagnose.New(diagnose.Options{
 		Config:      &r.Config,
 		System:      r.System,
@@ -216,6 +216,7 @@ func newStatus(
 	r *platform.Resources,
 	c *cluster.Cluster,
 	s Subsystems,
+	ring *ringops.Admin,
 	scheduler *schedule.Scheduler,
 	statements *stats.Admin,
 ) *nodestatus.Admin {
@@ -235,6 +236,8 @@ func newStatus(
 		Engine:        s.Engine,
 		Server:        s.Server,
 		Mover:         s.Mover,
+		Ring:          ring,
+		Jobs:          s.Jobs,
 		Stream:        s.Stream,
 		Repairs:       s.Repairs,
 		Statements:    statements,

@@ -187,16 +187,31 @@ func (m *Mover) SelfJoinBlocked(ctx context.Context, s *meta.State) error {
 
 // JoinsBlocked returns why the nodes that are waiting to join cannot begin, or nil if they can or there are none.
 func (m *Mover) JoinsBlocked(ctx context.Context, s *meta.State) error {
-	var joining []helenus.HostID
+	joining := joiningIn(s)
+	if len(joining) == 0 {
+		return nil
+	}
+	return m.mayJoin(ctx, s, joining...)
+}
+
+// JoinsBlockedByNodes is like JoinsBlocked, but sends no requests. It therefore checks neither the free space, nor that
+// a replaced node has stopped.
+func (m *Mover) JoinsBlockedByNodes(s *meta.State) error {
+	joining := joiningIn(s)
+	if len(joining) == 0 {
+		return nil
+	}
+	_, err := m.possible(s, meta.BeginMovement{Joining: joining})
+	return err
+}
+
+func joiningIn(s *meta.State) (joining []helenus.HostID) {
 	for _, n := range s.Nodes {
 		if n.State == ring.Joining {
 			joining = append(joining, n.HostID)
 		}
 	}
-	if len(joining) == 0 {
-		return nil
-	}
-	return m.mayJoin(ctx, s, joining...)
+	return joining
 }
 
 // beginReplication begins the movement for the altered keyspaces that can move.

@@ -329,7 +329,9 @@ func mayAbort(s *meta.State, alive nodeSet) error {
 		addressList(s, missingIn(s, atRisk)))
 }
 
-// abortHelps reports whether an abort of the movement in s is allowed, and would end it without the dead nodes.
+// AbortHelps reports whether an abort of the movement in s is allowed, and would end it without the dead nodes.
+func (m *Mover) AbortHelps(s *meta.State) bool { return abortHelps(s, m.opts.Members.Alive) }
+
 func abortHelps(s *meta.State, alive nodeSet) bool {
 	if mayAbort(s, alive) != nil {
 		return false

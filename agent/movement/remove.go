@@ -312,7 +312,7 @@ func (m *Mover) awaitRemoval(ctx context.Context, r Removal, s *meta.State) erro
 // WaitingFor returns the nodes that block the movement in s, sorted by host ID. While data is copied, these are the
 // nodes that are still streaming and the dead nodes that the movement needs. In later phases it asks the live nodes
 // whether they have confirmed the phase.
-func (m *Mover) WaitingFor(ctx context.Context, s *meta.State) (out []helenus.HostID) {
+func (m *Mover) WaitingFor(ctx context.Context, s *meta.State) []helenus.HostID {
 	assert.That(s.Movement != nil, "movement: WaitingFor needs a movement in progress")
 	confirmed := m.opts.Members.Alive
 	if s.Movement.Phase != meta.Copying {
@@ -320,6 +320,16 @@ func (m *Mover) WaitingFor(ctx context.Context, s *meta.State) (out []helenus.Ho
 		m.confirm(ctx, s, nodes)
 		confirmed = func(id helenus.HostID) bool { return nodes[id] }
 	}
+	return m.waitingFor(s, confirmed)
+}
+
+// WaitingForByGossip is like WaitingFor, but sends no requests: it assumes that all live nodes have confirmed the
+// phase.
+func (m *Mover) WaitingForByGossip(s *meta.State) []helenus.HostID {
+	return m.waitingFor(s, m.opts.Members.Alive)
+}
+
+func (m *Mover) waitingFor(s *meta.State, confirmed func(helenus.HostID) bool) (out []helenus.HostID) {
 	missing := slices.Concat(missingIn(s, openGaps(s, confirmed, m.opts.Members.Alive)), m.handingOff(s), m.Returned(s))
 	for _, n := range s.Nodes {
 		leavingVoter := s.Movement.Phase == meta.Switched && n.State == ring.Leaving &&

@@ -126,8 +126,8 @@ func (r *Replica) admitWrite(w *LocalWrite) bool {
 // applyWrite passes a write on to the store. The write must have entered the barrier.
 func (r *Replica) applyWrite(w *LocalWrite) {
 	if w.Repair == meta.UnregisteredRepair {
-		// A repair that is already running does not wait for this write, and could release tombstones while it waits for
-		// the commit log. The hold comes before the check of the epoch, so it has the horizon of that epoch.
+		// A repair that is already running does not wait for this write, and could release tombstones while it waits
+		// for the commit log. The hold comes before the check of the epoch, so it has the horizon of that epoch.
 		r.holdAllTables(w)
 	}
 	// A repair may have read these rows before they were deleted. Once it has ended, another repair can release their

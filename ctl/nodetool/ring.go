@@ -1,6 +1,7 @@
 package nodetool
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -20,6 +21,28 @@ import (
 	"helenus/internal/bytesize"
 )
 
+// withCause adds why queued data movements cannot begin, if the node's status has left that out. Some causes, such as a
+// lack of disk space, take requests to other nodes to find.
+func withCause(ctx context.Context, c *cli.Context, waits []string) []string {
+	m, err := operation.Movement.Ask(ctx, c.Node(), report.Empty{})
+	if err != nil || m.Began != 0 {
+		return waits
+	}
+	isNew := func(cause string) bool {
+		return cause != "" &&
+			!slices.ContainsFunc(waits, func(line string) bool { return strings.Contains(line, cause) })
+	}
+	for _, k := range m.BlockedKeyspaces {
+		if isNew(k.Reason) {
+			waits = append(waits, fmt.Sprintf("the change of keyspace %s is blocked: %s", k.Keyspace, k.Reason))
+		}
+	}
+	if isNew(m.Blocked) {
+		waits = append(waits, "the data movement cannot begin: "+m.Blocked)
+	}
+	return waits
+}
+
 func statusCmd(c *cli.Context) *cobra.Command {
 	cmd := &cobra.Command{
 		Args: cli.MaxArgs(1),
@@ -27,6 +50,9 @@ func statusCmd(c *cli.Context) *cobra.Command {
 			ring, err := operation.Status.Ask(cmd.Context(), c.Node(), report.KeyspaceRequest{Keyspace: first(args)})
 			if err != nil {
 				return noKeyspace(c, first(args), err)
+			}
+			if len(ring.Waits) > 0 {
+				ring.Waits = withCause(cmd.Context(), c, ring.Waits)
 			}
 			return c.Print(ring, func(w io.Writer) { printStatus(c, w, ring) })
 		},
@@ -136,8 +162,8 @@ func printStatus(c *cli.Context, w io.Writer, ring report.Ring) {
 	if ring.Repair != "" {
 		fmt.Fprintf(w, "Repair: %s\n", ring.Repair)
 	}
-	for _, line := range ring.Replication {
-		fmt.Fprintf(w, "Replication: %s\n", line)
+	for _, line := range ring.Waits {
+		fmt.Fprintf(w, "Waiting: %s\n", line)
 	}
 	if ring.Skew != nil {
 		fmt.Fprintf(w, "Balance: %s; fix it with ctl balance run\n", ring.Skew)

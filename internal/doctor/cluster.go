@@ -54,13 +54,23 @@ func metadataQuorum(c *Cluster) []report.Finding {
 	return []report.Finding{f}
 }
 
-func replicationBlocked(c *Cluster) (out []report.Finding) {
+func movementBlocked(c *Cluster) (out []report.Finding) {
+	const fix = "Follow that advice; the change then continues by itself."
+	isAboutKeyspace := func(k report.BlockedKeyspace) bool { return k.Reason == c.Movement.Blocked }
+	if c.Movement.Blocked != "" && !slices.ContainsFunc(c.Movement.BlockedKeyspaces, isAboutKeyspace) {
+		out = append(out, report.Finding{
+			Severity: report.Warning,
+			Problem:  fmt.Sprintf("The data movement is blocked: %s.", c.Movement.Blocked),
+			Why:      "Until it ends, no other node can join or leave, and the ranges that move are not repaired.",
+			Fix:      fix,
+		})
+	}
 	for _, k := range c.Movement.BlockedKeyspaces {
 		f := report.Finding{
 			Severity: report.Warning,
 			Problem:  fmt.Sprintf("The change of the replication of keyspace %s is blocked: %s.", k.Keyspace, k.Reason),
 			Why:      "The schema shows the new replication, but reads and writes still depend on the old replicas.",
-			Fix:      "Follow that advice; the change then continues by itself.",
+			Fix:      fix,
 		}
 		if k.Revert != "" {
 			f.Fix += " To take it back instead: " + k.Revert

@@ -49,7 +49,7 @@ func Collect(
 		if m, err := operation.Metadata.Ask(ctx, here, report.Empty{}); note("the metadata status", err) {
 			c.Metadata = &m
 		}
-		if len(ring.Replication) > 0 { // otherwise spare the requests that the report of a running movement sends
+		if len(ring.Waits) > 0 { // otherwise spare the requests that the report of a running movement sends
 			c.Movement, err = operation.Movement.Ask(ctx, here, report.Empty{})
 			note("the movement status", err)
 		}

@@ -100,7 +100,7 @@ func rules() []rule {
 		{name: "flush-failure", check: eachNode(flushFailure)},
 		{name: "incomplete", check: incomplete, cassandra: true},
 		{name: "metadata-quorum", check: metadataQuorum},
-		{name: "replication-blocked", check: replicationBlocked},
+		{name: "movement-blocked", check: movementBlocked},
 		{name: "connectivity", check: connectivity, cassandra: true},
 		{name: "cql-port", check: eachNode(cqlPort)},
 		{name: "open-port", check: eachNode(openPort)},

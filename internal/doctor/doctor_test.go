@@ -105,7 +105,7 @@ func TestRules(t *testing.T) {
 		}, "critical disk-hung [10.0.0.2]", "/data"},
 		{func(c *Cluster, _ *Node) {
 			c.Movement.BlockedKeyspaces = []report.BlockedKeyspace{{Keyspace: "shop", Reason: "down", Revert: "ALTER"}}
-		}, "warning replication-blocked []", "To take it back instead: ALTER"},
+		}, "warning movement-blocked []", "To take it back instead: ALTER"},
 		{func(c *Cluster, _ *Node) { c.Failures = []string{"the repair status: busy"} },
 			"warning incomplete []", "Cannot read the repair status: busy"},
 		{func(c *Cluster, _ *Node) {

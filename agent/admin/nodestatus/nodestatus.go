@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"helenus/agent/admin/history"
+	"helenus/agent/admin/ringops"
 	"helenus/agent/backup"
 	"helenus/agent/clock"
 	"helenus/agent/cluster/gossip"
@@ -18,6 +19,7 @@ import (
 	"helenus/agent/coord"
 	"helenus/agent/feed"
 	"helenus/agent/hint"
+	"helenus/agent/job"
 	"helenus/agent/lifecycle"
 	"helenus/agent/lifecycle/health"
 	"helenus/agent/movement"
@@ -53,6 +55,8 @@ type Options struct {
 	Engine   *query.Engine
 	Server   *server.Server
 	Mover    *movement.Mover
+	Ring     *ringops.Admin
+	Jobs     *job.Runner
 	Stream   *stream.Stream
 	Repairs  *repair.Repairs
 	Logs     *history.Logs

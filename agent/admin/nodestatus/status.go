@@ -57,19 +57,16 @@ func (a *Admin) status(ctx context.Context, r report.KeyspaceRequest) (report.Ri
 	if err == nil {
 		out.Repair, out.Security = a.opts.Scheduler.Line(), securityWarning(a.opts.Members.State())
 		out.Skew = rebalance.SkewOf(a.opts.Members.State())
-		out.Replication = a.waitingReplications(a.opts.Members.State())
+		out.Waits = append(a.opts.Ring.Waits(a.opts.Members.State()), a.jobWaits()...)
 	}
 	return out, err
 }
 
-// waitingReplications returns a line for ctl status for each change of replication that is queued or blocked. It leaves
-// the check of free space to ctl movement, because ctl doctor asks every node for its status.
-func (a *Admin) waitingReplications(s *meta.State) (lines []string) {
-	for _, name := range s.PendingReplications("") {
-		if err := a.opts.Mover.BlockedByNodes(s, name); err != nil {
-			lines = append(lines, fmt.Sprintf("the change of keyspace %s is blocked: %s", name, err.Error()))
-		} else if s.ReplicationQueued(name) {
-			lines = append(lines, fmt.Sprintf("the change of keyspace %s has not begun yet; see ctl movement", name))
+// jobWaits returns a line for ctl status for each of this node's jobs that waits.
+func (a *Admin) jobWaits() (lines []string) {
+	for _, j := range a.opts.Jobs.List() {
+		if j.Waiting != nil {
+			lines = append(lines, fmt.Sprintf("this node's %s job %s waits for %s", j.Kind, j.ID, j.Waiting.For))
 		}
 	}
 	return lines

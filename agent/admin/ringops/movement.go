@@ -3,6 +3,7 @@ package ringops
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -238,6 +239,8 @@ func (a *Admin) dataMovement(ctx context.Context, _ report.Empty) (report.DataMo
 			out.Blocked = err.Error()
 		} else if len(out.BlockedKeyspaces) > 0 {
 			out.Blocked = out.BlockedKeyspaces[0].Reason
+		} else if len(out.Altered)+len(out.Joining) > 0 {
+			out.Blocked = a.stuckCleanup(s)
 		}
 	}
 	if m := s.Movement; m != nil {
@@ -264,9 +267,23 @@ func (a *Admin) dataMovement(ctx context.Context, _ report.Empty) (report.DataMo
 func (a *Admin) movementWaits(ctx context.Context, s *meta.State) (addresses []string, reason string) {
 	ctx, cancel := context.WithTimeout(ctx, members.QueryTimeout)
 	defer cancel()
-	var down []string
-	for _, id := range a.opts.Mover.WaitingFor(ctx, s) {
+	awaited := a.opts.Mover.WaitingFor(ctx, s)
+	for _, id := range awaited {
 		addresses = append(addresses, nodeName(s, id))
+	}
+	reason = a.obstacle(s, awaited)
+	if reason == "" && len(addresses) > 0 && s.Movement.Phase != meta.Copying {
+		reason = "these nodes have not confirmed the phase yet, or are still handing over their hints, batches " +
+			"or metadata vote"
+	}
+	return addresses, reason
+}
+
+// obstacle returns why the movement in s cannot go on, and the remedy, given the nodes that it waits for. It returns ""
+// if gossip shows no such reason.
+func (a *Admin) obstacle(s *meta.State, awaited []helenus.HostID) (reason string) {
+	var down []string
+	for _, id := range awaited {
 		if id != a.opts.Members.Self() && !a.opts.Members.Alive(id) {
 			down = append(down, nodeName(s, id))
 		} else if trouble := a.opts.Health.TroubleOf(id); trouble != "" && reason == "" {
@@ -274,7 +291,8 @@ func (a *Admin) movementWaits(ctx context.Context, s *meta.State) (addresses []s
 		}
 	}
 	remedy := "remove the lost nodes (ctl assassinate, or ctl datacenter remove --lose-writes)"
-	if s.Movement.Phase == meta.Copying {
+	mayAbort := s.Movement.Phase == meta.Copying && a.opts.Mover.AbortHelps(s)
+	if mayAbort {
 		remedy = "abort the movement (ctl movement abort) or " + remedy
 	}
 	returned := a.opts.Mover.Returned(s)
@@ -288,11 +306,46 @@ func (a *Admin) movementWaits(ctx context.Context, s *meta.State) (addresses []s
 	case len(returned) > 0:
 		reason = nodeName(s, returned[0]) + " is being replaced, but is up again: keep it (ctl movement abort), or " +
 			"stop it permanently, which discards the writes that only it has"
-	case reason == "" && len(addresses) > 0 && s.Movement.Phase != meta.Copying:
-		reason = "these nodes have not confirmed the phase yet, or are still handing over their hints, batches " +
-			"or metadata vote"
+	case reason != "" && mayAbort:
+		reason += ". Fix that, or abort the movement (ctl movement abort)"
 	}
-	return addresses, reason
+	return reason
+}
+
+// stuckCleanup describes a member that is unlikely to finish the cleanup for which the next movement waits, or returns
+// "".
+func (a *Admin) stuckCleanup(s *meta.State) string {
+	for _, l := range s.Leftovers {
+		if trouble := a.opts.Health.TroubleOf(l.Host); trouble != "" {
+			return fmt.Sprintf("%s must first clean up, but reports: %s. Fix that", nodeName(s, l.Host), trouble)
+		}
+	}
+	return ""
+}
+
+// Waits returns a line for ctl status for each change of the ring or of a replication that is blocked or queued. It
+// sends no requests, because ctl doctor asks every node for its status, and leaves the check of free space to ctl
+// movement.
+func (a *Admin) Waits(s *meta.State) (lines []string) {
+	if s.Movement != nil {
+		if reason := a.obstacle(s, a.opts.Mover.WaitingForByGossip(s)); reason != "" {
+			lines = append(lines, "the data movement is blocked: "+reason)
+		}
+	} else if err := a.opts.Mover.JoinsBlockedByNodes(s); err != nil {
+		lines = append(lines, "the data movement for the joining nodes cannot begin: "+err.Error())
+	} else if slices.ContainsFunc(s.Nodes, func(n *meta.Node) bool { return n.State == ring.Joining }) {
+		lines = append(lines, "the joining nodes have not begun to stream yet; see ctl movement")
+	}
+	for _, name := range s.PendingReplications("") {
+		if err := a.opts.Mover.BlockedByNodes(s, name); err != nil {
+			lines = append(lines, fmt.Sprintf("the change of keyspace %s is blocked: %s", name, err.Error()))
+		} else if s.ReplicationQueued(name) && s.Movement != nil {
+			lines = append(lines, fmt.Sprintf("the change of keyspace %s is queued behind the data movement", name))
+		} else if s.ReplicationQueued(name) {
+			lines = append(lines, fmt.Sprintf("the change of keyspace %s has not begun yet; see ctl movement", name))
+		}
+	}
+	return lines
 }
 
 // expected caches the estimated bytes that this node receives in one movement, identified by the epoch at which it

@@ -79,8 +79,8 @@ func (l *Log) propose(ctx context.Context, p *proposal, view func() *meta.State)
 	t := attempt{hint: l.Status().Leader, lastResult: make(map[helenus.HostID]string)}
 	for limited.Err() == nil {
 		s := view()
-		// Gossip alone is not enough, because to a node that has just started all others look down. It says nothing to a
-		// node that has not adopted the metadata yet, even if s already lists that node.
+		// Gossip alone is not enough, because to a node that has just started all others look down. It says nothing to
+		// a node that has not adopted the metadata yet, even if s already lists that node.
 		if l.State().Node(l.self) != nil && !s.HasLiveMajority(l.loop.alive) {
 			if err := l.checkMajority(limited, s, &t); err != nil {
 				return outcome{}, err

@@ -57,19 +57,19 @@ func TestBlockedReplicationChange(t *testing.T) {
 		r.mustCtl(n, "repair loc")
 		r.mustCtl(n, "rebuild --keyspace loc")
 
-		r.ctlPrints(near[1], "status", "Replication: ", "keyspace ks", "--lose-writes")
+		r.ctlPrints(near[1], "status", "Waiting: ", "keyspace ks", "--lose-writes")
 		r.wantsAdvice(r.failingCtl(n, "repair ks"), "keyspace ks", "--lose-writes")
 		r.wantsAdvice(r.failingCtl(n, "repair -local"), "only the old replicas were repaired", "keyspace ks")
 		r.wantsAdvice(r.failingCtl(n, "movement abort"), "has not begun", "ALTER KEYSPACE ks")
-		revert := r.remedyIn(r.ctlPrints(n, "doctor", "replication-blocked"), `(ALTER KEYSPACE [^}]*})`)
+		revert := r.remedyIn(r.ctlPrints(n, "doctor", "movement-blocked"), `(ALTER KEYSPACE [^}]*})`)
 		r.must(n, helenus.One, revert)
-		r.matches(r.ctlPrints(n, "doctor"), "replication-blocked", false)
-		r.matches(r.ctlPrints(n, "status"), "Replication: ", false)
+		r.matches(r.ctlPrints(n, "doctor"), "movement-blocked", false)
+		r.matches(r.ctlPrints(n, "status"), "Waiting: ", false)
 
 		r.must(n, helenus.One, onlyBeside("ks", n, 3))
 		r.mustCtl(n, r.remedyIn(r.ctlPrints(n, "doctor"), loseWritesRemedy))
 		r.must(n, helenus.Quorum, "INSERT INTO ks.r (k, v) VALUES ('a', 1)")
-		r.matches(r.ctlPrints(n, "doctor"), "replication-blocked", false)
+		r.matches(r.ctlPrints(n, "doctor"), "movement-blocked", false)
 		r.restart(far...)
 		r.awaitStable(time.Minute)
 	})
@@ -88,7 +88,7 @@ func TestReplicationChangeLosesDatacenter(t *testing.T) {
 		if n.State().Movement == nil {
 			t.Fatal("the movement has not begun")
 		}
-		r.ctlPrints(n, "status", "Replication: ", "keyspace ks", far[0].options.Address)
+		r.ctlPrints(n, "status", "Waiting: ", "keyspace ks", far[0].options.Address)
 		// The flag accepts no loss in another keyspace.
 		r.wantsAdvice(r.failingCtl(n, fmt.Sprintf("replication other %s:3 --lose-writes", n.options.Datacenter)),
 			"keyspace ks", "--also-in ks")
