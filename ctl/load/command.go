@@ -86,7 +86,7 @@ func run(ctx context.Context, c *cli.Context, l *Loader, dirs []string) error {
 	watcher.Wait()
 	p := l.Progress()
 	if err != nil {
-		if l.uploaded.Load() {
+		if l.Incomplete() {
 			fmt.Fprintln(c.Err, "The load is incomplete. Run the same command again to resume it. Until then the "+
 				"table may purge no tombstones; to abandon the load, run ctl endload KEYSPACE TABLE.")
 		}

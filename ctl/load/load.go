@@ -97,6 +97,9 @@ type Progress struct {
 	Resumed  int64 `json:"resumed_bytes"` // loaded by an earlier run
 }
 
+// Incomplete reports, after Run has failed, whether the table may have a part of the load.
+func (l *Loader) Incomplete() bool { return l.uploaded.Load() }
+
 // Progress may be called while Run is running.
 func (l *Loader) Progress() Progress {
 	p := Progress{Sent: l.sent.Load(), Resumed: l.resumed.Load()}

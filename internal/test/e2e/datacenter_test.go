@@ -92,8 +92,8 @@ func TestDatacenterLost(t *testing.T) {
 	t.Logf("%d rounds, %d writes were acknowledged, none lost", rounds, here.acked.Load()+there.acked.Load())
 }
 
-// TestApplicationStartsWithoutVoters kills the datacenter that has most voters. An application that creates its schema if
-// needed must then start and serve in the other one: at once, when gossip shows the outage, and on a restarted node.
+// TestApplicationStartsWithoutVoters kills the datacenter that has most voters. An application that creates its schema
+// if needed must then start and serve in the other one: at once, when gossip shows the outage, and on a restarted node.
 func TestApplicationStartsWithoutVoters(t *testing.T) {
 	l := &lab{t: t, more: faultTimeouts}
 	l.begin(append(racks("dc1", 3), racks("dc2", 3)...)...)

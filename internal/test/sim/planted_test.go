@@ -36,18 +36,24 @@ func trials(needs ...string) string { return trialsPrefix + strings.Join(needs, 
 // careless is trials for TestCarelessOperator. needs may also name the mistake.
 func careless(needs string) string { return carelessPrefix + needs }
 
+// enduring is trials for TestLiveness. needs may also name the outage.
+func enduring(needs ...string) string { return livenessPrefix + strings.Join(needs, ":") }
+
 const (
+	livenessPrefix = "liveness:"
 	trialsPrefix   = "trials:"
 	carelessPrefix = "careless:"
 )
 
-// trialSeeds returns the seeds to try for a result of trials or careless, the cheapest first.
+// trialSeeds returns the seeds to try for a result of trials, careless or enduring, the cheapest first.
 func trialSeeds(found, forced string) (seeds []string) {
 	needs := strings.Split(found, ":")[1:]
 	var suitable []*trial
 	for seed := range uint64(500) {
 		x := newTrial(seed, forced)
-		lacks := func(name string) bool { return !x.has(name) && x.mistake().name != name }
+		lacks := func(name string) bool {
+			return !x.has(name) && x.mistake().name != name && x.outageKind().name != name
+		}
 		if !slices.ContainsFunc(needs, lacks) {
 			suitable = append(suitable, x)
 		}
@@ -192,7 +198,7 @@ var plants = []plant{
 		`one of three new replicas was enough`, []edit{{"agent/coord/lwt/participants.go", " && v[1] >= need[1]", ""}}},
 	{"a new replica has no rounds", "5", "rounds are handed over",
 		`FROM ks\.r .* at SERIAL .*<nil>; want`,
-		[]edit{{"agent/paxos/handover.go", "m.Epoch, fetched)", "m.Epoch, nil)"}}},
+		[]edit{{"agent/paxos/handover.go", "m.Epoch, fetched, noteApplied)", "m.Epoch, nil, noteApplied)"}}},
 
 	{
 		"generated keys are evaluated twice",
@@ -510,6 +516,46 @@ var plants = []plant{
 	},
 	{"writes that a stalled log has dropped are not flushed", "periodic sync", "store:^TestPeriodicWritesSurviveStall$",
 		`\d+ rows of \d+`, []edit{{"store/apply.go", "if stalls == s.flushedStalls.Load() {", "if true {"}}},
+
+	{
+		"DDL without effect needs a majority",
+		"liveness",
+		enduring(cutOffDatacenter),
+		`had enough replicas has failed: CREATE`,
+		[]edit{
+			{
+				"internal/meta/schema.go",
+				"return ok && s.catalog().Satisfies(",
+				"return false && ok && s.catalog().Satisfies(",
+			},
+		},
+	},
+	{"a change without a majority is refused late", "liveness", enduring(cutOffDatacenter), `is refused only after`,
+		[]edit{{"agent/cluster/metalog/propose.go", "l.State().Node(l.self) != nil &&", "false &&"}}},
+	{"a local repair needs a majority", "liveness", enduring(cutOffDatacenter), `-local on \w+ has all that it needs`,
+		[]edit{{"agent/repair/manual/manual.go", "if !r.Local {", "if true {"}}},
+	{
+		"a DROP does not warn",
+		"liveness",
+		enduring(deadNode),
+		`gave no warning`,
+		[]edit{
+			{
+				"agent/cluster/catalog/reuse.go",
+				"if replicas.InEveryQuorum(isUp) {",
+				"if replicas.InEveryQuorum(isUp) || true {",
+			},
+		},
+	},
+	{"a blocked ALTER is not shown", "liveness", enduring(deadDatacenter), `does not say why the ALTER`,
+		[]edit{{"agent/admin/ringops/movement.go", `range s.PendingReplications("") {`, `range []string(nil) {`}}},
+	{"only voters know the leader", "liveness", enduring(deadDatacenter), `but ctl metadata status says`,
+		[]edit{{"agent/cluster/metalog/admin.go", "st.Leader = a.Log.leader(ctx)", "_ = ctx"}}},
+	{"reads rely on a replica with a full disk", "liveness", enduring(fullDisk), `did not acknowledge the read repair`,
+		[]edit{{"agent/coord/coord.go", "return c.opts.Liveness == nil ||", "return true ||"}}},
+	{"writes do not resume after a brief lack of space", "liveness", enduring(brieflyFullDisks, deadNode),
+		`had enough replicas has failed|keeps failing`,
+		[]edit{{"store/health.go", "if time.Now().Before(f.retryAt) {", "if !f.log {"}}},
 }
 
 // carelessPlants are those of the plants that a careless operator must find too: at least one for each rule that keeps
@@ -583,6 +629,8 @@ func (p plant) test() (pkg, pattern string, seeds []string) {
 		return sim, "^TestFeaturesUnderFaults$", trialSeeds(p.found, "")
 	case strings.HasPrefix(p.found, carelessPrefix):
 		return sim, "^TestCarelessOperator$", trialSeeds(p.found, carelessness)
+	case strings.HasPrefix(p.found, livenessPrefix):
+		return sim, "^TestLiveness$", trialSeeds(p.found, liveness)
 	}
 	if pkg, pattern, elsewhere := strings.Cut(p.found, ":"); elsewhere {
 		return pkg, pattern, []string{""}

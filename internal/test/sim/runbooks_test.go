@@ -127,9 +127,12 @@ func (r *testCluster) matches(out, expression string, want bool) {
 }
 
 // runCtl runs ctl on the host of a node.
-func runCtl(n *Node, args string) (string, error) {
+func runCtl(n *Node, args string) (string, error) { return runCtlUntil(context.Background(), n, args) }
+
+// runCtlUntil is like runCtl, but interrupts the command when ctx ends.
+func runCtlUntil(ctx context.Context, n *Node, args string) (string, error) {
 	var out bytes.Buffer
-	code := ctl.Run(context.Background(), ctl.Env{Args: strings.Fields(args), Out: &out, Err: &out,
+	code := ctl.Run(ctx, ctl.Env{Args: strings.Fields(args), Out: &out, Err: &out,
 		Dial: func(address string) operation.Node {
 			return adminclient.New(address).With(adminclient.Options{Dial: n.host.Dial})
 		}})

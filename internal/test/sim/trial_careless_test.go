@@ -13,9 +13,7 @@ import (
 	"helenus"
 	"helenus/agent"
 	"helenus/internal/adminapi/report"
-	"helenus/internal/cql/schema"
 	"helenus/internal/test/testenv"
-	"helenus/internal/token"
 	"helenus/internal/vfs/vfstest"
 )
 
@@ -230,26 +228,11 @@ const (
 
 // outlastGrace lets gc_grace_seconds pass, waits for the automatic repair, and purges tombstones on some nodes.
 func (x *trial) outlastGrace(purging ...*Node) {
-	x.awaitsRepair.Store(true)
-	x.behind.Add(-int64(pastGrace))
-	x.setClocks()
-	since := x.now().Add(-time.Hour).Unix()
-	isRepaired := func() bool {
-		s := x.nodes[0].State()
-		return !slices.ContainsFunc(s.Schema.Keyspaces["ks"].SortedTables(), func(t *schema.Table) bool {
-			return s.RepairedSince(t.ID, token.Range{}) < since
-		})
-	}
-	// After a session has failed on a replica with a loss, each table is repaired alone, which takes about 47 s.
-	tables := len(x.nodes[0].State().Schema.Keyspaces["ks"].Tables)
-	deadline := x.Elapsed() + time.Duration(3+tables)*time.Minute
-	for !x.t.Failed() && !(x.agreed() && isRepaired()) {
-		if x.Elapsed() > deadline {
-			x.Errorf("automatic repair does not finish: %s", x.mustCtl(x.nodes[0], "repair status"))
-		}
-		x.RunFor(time.Second)
-	}
-	x.awaitsRepair.Store(false)
+	x.advanceClocks(pastGrace)
+	x.mostlyWaits.Store(true)
+	x.awaitRepair("ks")
+	x.mostlyWaits.Store(false)
+	x.RunUntil(time.Minute, x.agreed)
 	x.t.Logf("at %v: gc_grace_seconds have passed, and all tables are repaired", x.Elapsed().Round(time.Millisecond))
 	x.everywhere("/flush", `{"keyspace": "ks"}`)
 	for _, n := range purging {

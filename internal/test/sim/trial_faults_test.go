@@ -1,10 +1,12 @@
 package sim
 
 import (
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
+	"syscall"
 	"time"
 
 	"helenus"
@@ -24,12 +26,13 @@ type faultClass struct {
 
 // The faults that other code asks for.
 const (
-	skewedClocks    = "skewed clocks"
-	wrongClocks     = "wrong clocks"
-	clocksJumpAhead = "all clocks jump ahead"
-	failingRequests = "failures and crashes at requests to the bucket"
-	disasters       = "disaster"
-	carelessness    = "careless operator"
+	skewedClocks     = "skewed clocks"
+	wrongClocks      = "wrong clocks"
+	clocksJumpAhead  = "all clocks jump ahead"
+	failingRequests  = "failures and crashes at requests to the bucket"
+	disasters        = "disaster"
+	brieflyFullDisks = "briefly full disks"
+	carelessness     = "careless operator"
 )
 
 func faultClasses() []faultClass {
@@ -41,6 +44,7 @@ func faultClasses() []faultClass {
 		{option: option{name: "crashes", percent: 70}, kinds: []Kind{Kill, Power}},
 		{option: option{name: "crashes of all nodes", percent: 30}, kinds: []Kind{KillAll, PowerAll}},
 		{option: option{name: "full and failing disks", percent: 30}, kinds: []Kind{FullDisk, BadDisk}},
+		{option: option{name: brieflyFullDisks, percent: 30}, transient: (*trial).fillBriefly},
 		// A restore is only as accurate as the clocks, so with an error of a month it would guarantee nothing.
 		{option: option{name: wrongClocks, percent: 40, excludes: backedUp}, kinds: []Kind{Skew, ClockJump}},
 		{option: option{name: skewedClocks, percent: 40, excludes: wrongClocks}},
@@ -142,6 +146,28 @@ func (x *trial) inject(nodes []*Node, faults ...Fault) {
 	x.Inject(nodes, faults)
 }
 
+// fillBriefly lets a few writes of a flush find no space, as if another program had filled the disk and then removed
+// its file. Unlike after a BadDisk, nobody restarts the node.
+func (x *trial) fillBriefly(lasts time.Duration) {
+	n := x.anyNode()
+	if !n.Up() || n.diskFails > 0 {
+		return
+	}
+	x.diskStalls[n] = append(x.diskStalls[n], Fault{At: x.Elapsed(), For: lasts})
+	x.faultsEnd = max(x.faultsEnd, x.Elapsed()+lasts)
+	n.FailDisk(1+x.Rand().IntN(3), fmt.Errorf("%w: %w", errDisk, syscall.ENOSPC))
+	n.failsOnly = "Data.db"
+	x.Go(fmt.Sprint("flush at ", x.Elapsed()), func(*Actor) {
+		ctx, cancel := context.WithTimeout(context.Background(), lasts)
+		defer cancel()
+		_, _ = n.Operate(ctx, "/flush", "{}") // it should fail
+	})
+	x.At(lasts, "space on "+n.name, func() {
+		n.failsOnly = ""
+		n.FailDisk(0, nil)
+	})
+}
+
 // crash kills a node or cuts its power, and restarts it within the given time.
 func (x *trial) crash(n *Node, within time.Duration) {
 	if !n.Up() {
@@ -167,8 +193,10 @@ func (x *trial) calmDown() {
 	x.awaitRecovery()
 }
 
+// heal ends all faults but the lasting outage.
 func (x *trial) heal() {
-	x.Heal(x.nodes)
+	x.Heal(x.outage.Load().running(x.nodes))
+	x.outage.Load().impose(x)
 	x.Objects.Full = false
 	clear(x.unreachable)
 	x.setClocks()

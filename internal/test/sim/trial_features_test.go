@@ -36,6 +36,7 @@ const (
 	managedCertificates = "managed certificates"
 	twoDatacenters      = "two datacenters"
 	smallLimits         = "small limits"
+	liveness            = "liveness"
 )
 
 func features() []trialFeature {
@@ -68,6 +69,9 @@ func features() []trialFeature {
 		{option: option{name: schemaChanges}, settings: []string{"sasi_indexes_enabled", "true"},
 			start: (*trial).startDDL, check: (*trial).checkDDL},
 		{option: option{name: "statement statistics", percent: 15}, start: (*trial).watchStatements},
+		{option: option{name: liveness}, start: (*trial).startApplication, // see endure
+			settings: []string{"tombstone_warn_threshold", fmt.Sprint(queueTombstonesMax / 2),
+				"tombstone_failure_threshold", fmt.Sprint(queueTombstonesMax)}},
 	}
 }
 

@@ -38,6 +38,7 @@ func (x *trial) feedTables() []string {
 func (x *trial) startFeed() {
 	x.define("CREATE TABLE ks.wide " + wideTable)
 	x.fillRekeyed("int")
+	x.RunFor(time.Second) // until all nodes have the table
 	x.consumer = x.createFeed(report.FeedSettings{IntervalMillis: 1000}, x.feedTables()...)
 	x.Objects.Unreachable = func(n *Node) bool { return x.Elapsed() < x.unreachable[n] }
 	c := x.consumer

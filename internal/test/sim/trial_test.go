@@ -59,6 +59,9 @@ type trial struct {
 	disaster *disaster // nil unless one has struck
 	consumer *consumer // nil without a changefeed
 	ddl      *ddlLoad  // nil without schema changes
+	// application is nil, and outage has no fault, except in TestLiveness.
+	application *application
+	outage      atomic.Pointer[lastingOutage]
 
 	seed     uint64
 	forced   string
@@ -73,8 +76,8 @@ type trial struct {
 	over     atomic.Bool // the load has ended
 	// writeOnly is set before the first command that may lose writes. From then on clients read no registers.
 	writeOnly atomic.Bool
-	// awaitsRepair slows the clients down, whose requests would otherwise be most of the cost of the wait.
-	awaitsRepair atomic.Bool
+	// mostlyWaits slows the clients down, whose requests would otherwise be most of the cost of a long wait.
+	mostlyWaits atomic.Bool
 
 	calm      bool          // no transient fault starts
 	faultsEnd time.Duration // the elapsed time at which the last transient fault so far ends
@@ -100,6 +103,7 @@ func newTrial(seed uint64, forced string) *trial {
 		writes:     []history.Kind{history.Plain, history.Plain, history.Truncatable},
 		diskStalls: map[*Node][]Fault{}, skews: map[*Node]time.Duration{},
 		backups: backups{unreachable: map[*Node]time.Duration{}, weak: map[helenus.HostID]bool{}}}
+	x.outage.Store(&lastingOutage{})
 	for _, f := range features() {
 		if x.choose(f.option) {
 			x.features, x.writes = append(x.features, f), append(x.writes, f.writes...)
@@ -121,6 +125,10 @@ func newTrial(seed uint64, forced string) *trial {
 	if x.has(smallLimits) {
 		x.layout.Thresholds = RandomThresholds((&Sim{seed: seed}).newRand("thresholds"))
 	}
+	if x.has(liveness) { // smaller ones would fill the disks with the fixed parts of SSTables
+		x.layout.Thresholds.Store.ShardBytes = shardBytes
+		x.layout.Thresholds.Store.FlushPartBytes = shardBytes
+	}
 	if x.has(wrongClocks) { // they would keep such a row for up to a month
 		x.writes = slices.DeleteFunc(x.writes, func(k history.Kind) bool { return k == history.ShortLived })
 	}
@@ -137,6 +145,9 @@ func (x *trial) choose(o option) bool {
 	possible := (o.needs == "" || x.has(o.needs)) && !x.has(o.excludes)
 	if x.forced == schemaChanges {
 		o.percent = besideSchemaChanges[o.name]
+	}
+	if x.forced == liveness {
+		o.percent = percentBesideLiveness(o)
 	}
 	if drawn := o.name == x.forced || x.draw(o.name, 100) < o.percent; !possible || !drawn {
 		return false
@@ -160,13 +171,15 @@ func (x *trial) run(r *testCluster) {
 	x.timeline = history.NewTimeline("ks", x.now)
 	x.Crashed = x.noteCrash
 	tables := append(x.timeline.Tables(), "CREATE TABLE ks.empty (k int PRIMARY KEY)")
-	if x.isAboutCarelessness() {
-		x.behind.Store(int64(gracePeriodsMax * pastGrace))
+	if x.isAboutCarelessness() || x.has(liveness) {
+		x.behind.Store(int64(max(gracePeriodsMax*pastGrace, livenessSpan)))
 		for i := range tables { // time passes, so all tables can purge by the default rule
 			tables[i] = strings.TrimSuffix(tables[i], " WITH gc_grace_seconds = 0")
 		}
 	}
-	x.setClocks()
+	for _, n := range x.nodes {
+		x.setUp(n)
+	}
 	x.define(tables...)
 	x.insist(x.timeline.Fill)
 	for _, f := range x.features {
@@ -179,6 +192,9 @@ func (x *trial) run(r *testCluster) {
 	}
 	x.startLoad()
 	x.suffer()
+	if x.has(liveness) {
+		x.endure()
+	}
 	x.ddl.stop()
 	x.calmDown()
 	x.RunFor(archiveSeconds * time.Second)
@@ -245,14 +261,7 @@ func (x *trial) client(name string, pause time.Duration, send func(a *Actor, c *
 		conns := map[*Node]*client.Conn{}
 		defer a.closeAll(conns)
 		for a.Pause = pause; !x.over.Load(); a.Turn() {
-			switch {
-			case x.awaitsRepair.Load():
-				a.Pause = 6 * pause
-			case x.writeOnly.Load(): // the recovery mostly waits
-				a.Pause = 3 * pause
-			default:
-				a.Pause = pause
-			}
+			a.Pause = x.slowed(pause)
 			if n := r.nodes[a.Rand.IntN(len(r.nodes))]; n.Up() {
 				if c := r.load.connection(a, conns, n); c != nil {
 					send(a, c, n)
@@ -260,6 +269,17 @@ func (x *trial) client(name string, pause time.Duration, send func(a *Actor, c *
 			}
 		}
 	})
+}
+
+// slowed returns the pause between a client's requests, which is longer while the trial mostly waits.
+func (x *trial) slowed(pause time.Duration) time.Duration {
+	switch {
+	case x.mostlyWaits.Load():
+		return 6 * pause
+	case x.writeOnly.Load():
+		return 3 * pause
+	}
+	return pause
 }
 
 // write sends one write. A failure says nothing about its effect; the checks fail if too few succeed.
@@ -399,6 +419,14 @@ func (x *trial) checkDerived(found map[history.Place]history.Value) (err error) 
 // now returns the time that a correct clock would show.
 func (x *trial) now() time.Time { return time.Now().Add(-time.Duration(x.behind.Load())) }
 
+// setUp gives a new machine its clock, and the size of its disk.
+func (x *trial) setUp(n *Node) {
+	x.setClock(n)
+	if x.has(liveness) {
+		n.disk.SetCapacity(diskBytes)
+	}
+}
+
 func (x *trial) setClocks() {
 	for _, n := range x.nodes {
 		x.setClock(n)
@@ -468,7 +496,7 @@ func (x *trial) addReplacement(lost *Node) *Node {
 }
 
 func (x *trial) enroll(n *Node, replaces string) *Node {
-	x.setClock(n)
+	x.setUp(n)
 	if x.has(managedCertificates) {
 		x.retry("the join of "+n.name, func() error {
 			token := tryAdmin[report.JoinToken](x.testCluster, x.anyNode(), "/join-tokens",
