@@ -24,7 +24,7 @@ type racks struct {
 	stays      string // the node that comes back with its old build
 	upgraded   string // the node that already has the new build
 	down       string
-	blocked    string // a node that accepts no connections
+	blocked    string     // a node that accepts no connections
 	broken     string     // the node whose configuration is invalid
 	installed  string     // the build that is installed on all nodes; if set, systemd runs them
 	level      meta.Level // that of the cluster; 0 means the current one
