@@ -112,12 +112,12 @@ func CheckProposal(s *State, c Change) error {
 			if err := checkExpandedSizes(s.Schema, next); err != nil { // first, because checkStorable expands types
 				return err
 			}
-			if alter, ok := c.(ddl.AlterKeyspace); ok {
-				if err := s.checkKeepsReplicas(next.Keyspaces[alter.Name]); err != nil {
-					return err
-				}
+			if err := cmp.Or(checkStorable(s.Schema, next), ddl.CheckProposal(c, s.Schema, next)); err != nil {
+				return err
 			}
-			return cmp.Or(checkStorable(s.Schema, next), ddl.CheckProposal(c, s.Schema, next))
+			if alter, ok := c.(ddl.AlterKeyspace); ok {
+				return s.checkKeepsReplicas(next.Keyspaces[alter.Name])
+			}
 		}
 	}
 	return nil

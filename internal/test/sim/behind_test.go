@@ -302,7 +302,7 @@ func TestRestoreIsNotDoneWhileQuorumMissesIt(t *testing.T) {
 		}
 		r.waitsFor(behind[0].options.Address)
 		// An abort would report the restore as done.
-		r.adminContains(r.nodes[0], "/restore/abort", "{}", "earlier table ks.t", behind[0].options.Address)
+		r.adminContains(r.nodes[0], "/restore/abort", "{}", "the name ks.t", behind[0].options.Address)
 		r.separate(behind, false)
 		r.ends("/restore", report.Done, "")
 	})

@@ -207,7 +207,10 @@ func TestAlterKeyspaceWithoutReplicas(t *testing.T) {
 func TestRepairNamesItsWait(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 2}, func(r *testCluster) {
 		r.fillLarge(1, 10)
-		r.throttle("8KiB/s")
+		for _, n := range r.nodes {
+			n.Hold("Data.db")
+			r.At(2*time.Second, "streaming on "+n.name, func() { n.Hold() })
+		}
 		r.must(r.nodes[0], helenus.One, onlyBeside("large", r.nodes[0], 2))
 		r.ctlPrints(r.nodes[0], "repair large", "waiting for the new replicas of keyspace large", "completed")
 		r.awaitStable(time.Minute)
