@@ -344,8 +344,11 @@ func (o *operator) checkSpace() error {
 			return fmt.Errorf("%s keeps %+v of the queue, and %+v of the events", n.name, queue, events)
 		}
 		logged, err := n.life.metrics.Number("commit_log")
-		if limit := n.cfg.CommitLogTotalBytes + 2*n.cfg.CommitLogSegmentBytes; err != nil || int64(logged) > limit {
-			return fmt.Errorf("%s has %v bytes of commit log (error: %v), want at most %d", n.name, logged, err, limit)
+		if err != nil {
+			return err
+		}
+		if limit := n.cfg.CommitLogTotalBytes + 2*n.cfg.CommitLogSegmentBytes; int64(logged) > limit {
+			return fmt.Errorf("%s has %v bytes of commit log, want at most %d", n.name, logged, limit)
 		}
 	}
 	return nil
