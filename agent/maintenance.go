@@ -107,7 +107,7 @@ func newMaintenance(r *platform.Resources, c *cluster.Cluster, d *dataPath, serv
 		Wire:           c.Wire,
 		Metadata:       d.catalog,
 		Partitioner:    r.Partitioner,
-		Members:        c.Members,
+		Members:        c.Members.Following(),
 		LongestRequest: r.Settings.LongestRequest,
 		Throttle:       c.ThrottleStream,
 		CheckLoad:      m.health.CheckLoad,

@@ -162,7 +162,7 @@ func New(r *platform.Resources, c *cluster.Cluster, s Subsystems) (*Admin, error
 	scheduler := schedule.New(schedule.Options{
 		Self:     c.ID(),
 		Metadata: s.Catalog,
-		Members:  c.Members,
+		Members:  c.Members.Following(),
 		Node:     r.Operations,
 		Host:     &repairHost{s, r.Settings, tables, repairs},
 		Now:      c.Clock.Now,

@@ -244,3 +244,21 @@ func (d *Directory) Blocked(ctx context.Context) ([]helenus.HostID, error) {
 	}
 	return d.opts.Cluster.Unresponsive(ctx, peers[:min(len(peers), probesMax)])
 }
+
+// Following is a Directory in which a member also counts as down while it is stuck behind the metadata, for example on
+// a full disk. It is for work that begins with a change of the metadata, and would wait for such a member in vain.
+type Following struct{ *Directory }
+
+// Following returns that view of d.
+func (d *Directory) Following() Following { return Following{d} }
+
+// Alive implements meta.Liveness.
+func (f Following) Alive(id helenus.HostID) bool {
+	e := f.opts.Gossip.View().Endpoint(id)
+	if e == nil || e.AppliedEpoch() >= f.State().Epoch {
+		return f.Directory.Alive(id)
+	}
+	// Any member can lag for a moment. One that stays behind stops serving clients, and announces why.
+	isStuck := !e.RPCReady() && e.Trouble() != ""
+	return !isStuck && f.Directory.Alive(id)
+}

@@ -377,6 +377,7 @@ func (b *Rebalancer) measure(ctx context.Context, q report.RingLoadRequest) (out
 	return out, err
 }
 
+// collect asks the nodes that are not down for their loads. It adds those that it cannot reach to down.
 func (b *Rebalancer) collect(
 	ctx context.Context, s *meta.State, down map[helenus.HostID]bool, traffic bool,
 ) ([]report.RingLoad, error) {
@@ -385,6 +386,7 @@ func (b *Rebalancer) collect(
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(measureConcurrency)
 	parts := make([]report.RingLoad, len(s.Nodes))
+	unreachable := make([]bool, len(s.Nodes))
 	for i, n := range s.Nodes {
 		if down[n.HostID] {
 			continue
@@ -395,13 +397,18 @@ func (b *Rebalancer) collect(
 				parts[i], err = operation.BalanceNodeLoad.Ask(ctx, node,
 					report.NodeLoadRequest{Epoch: int64(s.Epoch), Traffic: traffic})
 			}
-			if err != nil {
+			unreachable[i] = report.KindOf(err) == report.Unreachable
+			if err != nil && !unreachable[i] {
 				return fmt.Errorf("%s has sent no report: %w", n.Broadcast.Addr(), err)
 			}
 			return nil
 		})
 	}
-	return parts, g.Wait()
+	err := g.Wait()
+	for i, n := range s.Nodes {
+		down[n.HostID] = down[n.HostID] || unreachable[i]
+	}
+	return parts, err
 }
 
 // viewRow is a measurement for system_views.ring_load.
