@@ -221,9 +221,9 @@ const loweredSecondsMax = 3600
 // progressOf returns the outcome of a session for the planner. One that old hints have lowered leaves its ranges due.
 // It counts as failed, or it would be repeated without a pause, and ahead of all others, until the hints are delivered.
 func (s *Scheduler) progressOf(e ended) plan.Outcome {
-	if r := s.opts.Metadata.State().
-		Repair(e.repair); e.how == plan.Done && r != nil &&
-		r.LoweredBy > loweredSecondsMax {
+	r := s.opts.Metadata.State().Repair(e.repair)
+	staysDue := r != nil && r.LoweredBy > loweredSecondsMax
+	if e.how == plan.Done && staysDue {
 		return plan.Failed
 	}
 	return e.how
