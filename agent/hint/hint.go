@@ -196,7 +196,7 @@ func (h *Hints) store(
 		h.missedLocked(q, state, mutation, now)
 		return false
 	case graces.least == graces.most:
-		h.appendLocked(q, r, now)
+		h.appendLocked(q, r, state.WritersEpoch, now)
 	default:
 		kept = h.appendPartsLocked(q, state, r, now)
 	}
@@ -251,12 +251,14 @@ func (h *Hints) appendPartsLocked(q *queue, state *meta.State, r record, now tim
 			h.missedLocked(q, state, part, now)
 			all = false
 		default:
-			h.appendLocked(q, record{r.created, r.epoch, g.least, part}, now)
+			h.appendLocked(q, record{r.created, r.epoch, g.least, part}, state.WritersEpoch, now)
 		}
 	}
 }
 
-func (h *Hints) appendLocked(q *queue, r record, now time.Time) {
+// appendLocked adds a hint whose target is one of its replicas in the WritersEpoch writers.
+func (h *Hints) appendLocked(q *queue, r record, writers meta.Epoch, now time.Time) {
+	q.noteAddressLocked(writers)
 	q.buffer = appendRecord(q.buffer, r)
 	size := r.size()
 	if q.bytes == 0 {

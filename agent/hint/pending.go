@@ -188,6 +188,24 @@ func (q *queue) settleLocked(at position, to int64, kept []span, created int64, 
 	return removed > 0
 }
 
+// removeLocked takes hints out of a segment without trying those before them.
+func (q *queue) removeLocked(s *segment, hints []*attempt) {
+	if !slices.Contains(q.segments, s) {
+		return // the segment has been discarded meanwhile
+	}
+	for _, a := range hints {
+		removed := s.replace(a.place.from, a.place.to, nil)
+		if a.place.from < s.tried {
+			q.keptBytes -= removed
+		}
+		q.shrinkLocked(removed)
+	}
+	if q.keptBytes == 0 {
+		q.keptTables = nil
+	}
+	q.pruneLocked()
+}
+
 // pruneLocked removes the segments without pending hints, except for the last one, which may still grow. It then
 // updates q.offset.
 func (q *queue) pruneLocked() {
@@ -234,24 +252,16 @@ func (q *queue) keepLocked(id schema.TableID, began meta.WriteStart, rejection s
 	return true
 }
 
-// earliestLocked returns starts that no hint for some tables precedes, or zero if there are none. The tables of a hint
+// earliestLocked returns a start that no hint for some tables precedes, or zero if there are none. The tables of a hint
 // are known only once it has been tried.
-func (q *queue) earliestLocked(tables []schema.TableID) (at hintStarts) {
+func (q *queue) earliestLocked(tables []schema.TableID) (at meta.WriteStart) {
 	if q.bytes > q.keptBytes {
-		at = hintStarts{all: q.earliestUntried, deliverable: q.earliestUntried}
+		at = q.earliestUntried
 	}
 	for _, id := range tables {
-		t := q.keptTables[id]
-		if t == nil {
-			continue
+		if t := q.keptTables[id]; t != nil {
+			at = at.Earliest(t.earliest)
 		}
-		at.all = at.all.Earliest(t.earliest)
-		if t.rejectedSince == 0 {
-			at.deliverable = at.deliverable.Earliest(t.earliest)
-		}
-	}
-	if q.unreachable {
-		at.deliverable = meta.WriteStart{}
 	}
 	return at
 }

@@ -32,6 +32,12 @@ type queue struct {
 	// earliestUntried is the lowest time and epoch of the hints that were added since all others had been tried.
 	earliestUntried meta.WriteStart
 
+	// addressedIn is the lowest WritersEpoch in which the node was known to be a replica of a hint, or 0 after a
+	// restart. If the replicas have changed since, the queue may have stray hints; see stray.go.
+	addressedIn meta.Epoch
+	// searchingIn is the WritersEpoch for which a search for stray hints is due or running, or 0.
+	searchingIn meta.Epoch
+
 	segments  []*segment
 	offset    int64 // offset of the first undelivered hint in the first segment
 	buffer    []byte
@@ -43,14 +49,13 @@ type queue struct {
 	// incremented by skipLocked, so that a concurrent flush can tell that its hints were discarded
 	skips int
 
-	delivering  bool
-	unreachable bool // the last delivery has failed to connect
-	retryAt     time.Time
-	yieldedAt   time.Time // when the last delivery gave up its slot to other queues; zero if it did not
-	window      replica.Window
-	missed      map[schema.TableID]int64
-	lastMissed  int64 // time of the latest missed write to any table
-	lastLost    int64 // the same, but only of writes whose tables are unknown
+	delivering bool
+	retryAt    time.Time
+	yieldedAt  time.Time // when the last delivery gave up its slot to other queues; zero if it did not
+	window     replica.Window
+	missed     map[schema.TableID]int64
+	lastMissed int64 // time of the latest missed write to any table
+	lastLost   int64 // the same, but only of writes whose tables are unknown
 
 	number uint64 // number of the last segment
 	file   vfs.File

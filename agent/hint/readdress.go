@@ -185,7 +185,7 @@ func (h *Hints) storeCopies(copies []hintCopy, writers meta.Epoch) (synced chan 
 	for _, c := range copies {
 		q := h.queueLocked(c.host)
 		from := int64(len(q.buffer))
-		h.appendLocked(q, c.record, now)
+		h.appendLocked(q, c.record, writers, now)
 		q.copies = appendSpan(q.copies, span{from, int64(len(q.buffer)), writers})
 		q.unwritten++
 		if !slices.Contains(queues, q) {

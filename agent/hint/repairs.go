@@ -88,16 +88,15 @@ func (h *Hints) commitAll(ctx context.Context, changes []meta.LowerRepair) (all 
 }
 
 // lowered returns a change for each running repair that is later than a stored hint for one of the repair's
-// replicas. Hints that are about to be delivered affect every repair, because they may be readdressed to any replica.
+// replicas. A queue that may have stray hints affects every repair, because they may be readdressed to any replica. The
+// others must not: their hints can stay for days, and would keep all ranges from being repaired.
 func (h *Hints) lowered(s *meta.State) (out []meta.LowerRepair) {
 	for i := range s.Repairs {
 		r := &s.Repairs[i]
 		c := r.Unlowered()
-		for host, earliest := range h.earliestHints(r.Tables) {
-			if lower := admitting(c, r, earliest.deliverable); lower != c && h.alive(host) {
-				c = lower
-			}
-			if lower := admitting(c, r, earliest.all); lower != c && isReplica(s, r, host) {
+		for _, held := range h.earliestHints(s, r.Tables) {
+			held.earliest.Millis -= oldestMargin * 1000
+			if lower := c.Admitting(r, held.earliest); lower != c && held.mayBeIn(s, r) {
 				c = lower
 			}
 		}
@@ -108,33 +107,26 @@ func (h *Hints) lowered(s *meta.State) (out []meta.LowerRepair) {
 	return out
 }
 
-// admitting lowers c further, so that it admits the hints from the given start on. A zero start stands for no hints.
-func admitting(c meta.LowerRepair, r *meta.Repair, earliest meta.WriteStart) meta.LowerRepair {
-	if earliest.Millis == 0 {
-		return c
-	}
-	earliest.Millis -= oldestMargin * 1000
-	return c.Admitting(r, earliest)
+// heldHints describes the hints of one queue.
+type heldHints struct {
+	host       helenus.HostID
+	earliest   meta.WriteStart // none of them precedes it
+	mayBeStray bool
 }
 
-// hintStarts has starts that none of a node's hints precede.
-type hintStarts struct {
-	all meta.WriteStart
-	// deliverable leaves out the hints that the node has rejected, and all if it cannot be reached. Like those for a
-	// node that is down, they can stay for days, and would keep all other ranges from being repaired.
-	deliverable meta.WriteStart
+// mayBeIn reports whether some of the hints may be for the ranges of a repair.
+func (x heldHints) mayBeIn(s *meta.State, r *meta.Repair) bool {
+	return x.mayBeStray || s.Node(x.host) == nil || s.IsReplicaIn(r, x.host)
 }
 
-// earliestHints returns the starts of each node's hints for some tables. A hint that stays rejected therefore holds
-// back only the tombstones of its own table. All queues are read at once, because readdressing moves hints between
-// them.
-func (h *Hints) earliestHints(tables []schema.TableID) map[helenus.HostID]hintStarts {
+// earliestHints describes each node's hints for some tables. A hint that stays rejected therefore holds back only the
+// tombstones of its own table. All queues are read at once, because readdressing moves hints between them.
+func (h *Hints) earliestHints(s *meta.State, tables []schema.TableID) (out []heldHints) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	out := map[helenus.HostID]hintStarts{}
 	for _, q := range h.queues {
-		if at := q.earliestLocked(tables); at.all.Millis != 0 {
-			out[q.host] = at
+		if at := q.earliestLocked(tables); at.Millis != 0 {
+			out = append(out, heldHints{q.host, at, q.mayHaveStraysLocked(s)})
 		}
 	}
 	return out
@@ -144,9 +136,3 @@ func (h *Hints) earliestHints(tables []schema.TableID) map[helenus.HostID]hintSt
 // in which they were stored, so a later hint may belong to a write that began up to this much earlier than the first
 // hint's.
 const oldestMargin = 60
-
-// isReplica reports whether a host is a replica in a repair. A former member counts as one, because its hints are
-// readdressed.
-func isReplica(s *meta.State, r *meta.Repair, host helenus.HostID) bool {
-	return s.Node(host) == nil || s.IsReplicaIn(r, host)
-}

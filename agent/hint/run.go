@@ -2,6 +2,7 @@ package hint
 
 import (
 	"context"
+	"errors"
 	"math"
 	"slices"
 	"sync"
@@ -23,6 +24,7 @@ func (h *Hints) Run(ctx context.Context, w wire.Caller) error {
 	for ctx.Err() == nil {
 		h.clampTimes()
 		h.updateQueues()
+		h.planSearches() // before the flush, because a search reads only the segments
 		h.each(h.flush)
 		h.each(h.collect)
 		h.measureSpace()
@@ -171,7 +173,7 @@ func (h *Hints) unmarkRetiredLocked(q *queue, state *meta.State) {
 	}
 }
 
-// deliverAll starts deliveries to live nodes, at most DeliveriesMax at a time.
+// deliverAll starts the deliveries that are due, at most DeliveriesMax at a time.
 func (h *Hints) deliverAll(ctx context.Context, wg *sync.WaitGroup) {
 	now := h.opts.Now()
 	h.mu.Lock()
@@ -180,28 +182,30 @@ func (h *Hints) deliverAll(ctx context.Context, wg *sync.WaitGroup) {
 	slices.SortStableFunc(queues, func(a, b *queue) int { return a.yieldedAt.Compare(b.yieldedAt) })
 	h.mu.Unlock()
 	for _, q := range queues {
-		if h.mayDeliver(q.host) {
-			h.deliverIfDue(ctx, wg, q, now)
-		}
+		h.deliverIfDue(ctx, wg, q, now)
 	}
 }
 
-// deliverIfDue starts a delivery if the queue has hints that are due, and a slot is free.
+// deliverIfDue starts a delivery if a slot is free, and the queue has hints that are due or must be searched for stray
+// ones. The search comes last, because a node that takes its hints leaves nothing to search.
 func (h *Hints) deliverIfDue(ctx context.Context, wg *sync.WaitGroup, q *queue, now time.Time) {
+	mayDeliver := h.mayDeliver(q.host)
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if q.delivering || h.delivering >= h.opts.DeliveriesMax || now.Before(q.retryAt) || q.nextLocked(now).s == nil {
+	if q.delivering || h.delivering >= h.opts.DeliveriesMax || now.Before(q.retryAt) {
+		return
+	}
+	if hasDueHints := mayDeliver && q.nextLocked(now).s != nil; !hasDueHints && q.searchingIn == 0 {
 		return
 	}
 	q.delivering = true
 	h.delivering++
 	wg.Go(func() {
-		err := h.deliver(ctx, q)
+		err := errors.Join(h.deliver(ctx, q), h.readdressStrays(ctx, q))
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		q.delivering = false
 		h.delivering--
-		q.unreachable = wire.KindOf(err) == wire.Unreachable
 		if err != nil {
 			q.retryAt = h.opts.Now().Add(retryAfter)
 			h.opts.Log.Info("hint delivery stopped", "node", q.host.String(), "error", err)

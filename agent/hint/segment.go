@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"iter"
 	"strconv"
 	"strings"
 
@@ -189,4 +190,24 @@ func (s *segmentReader) fill(need int) error {
 		return fmt.Errorf("read %d bytes at %d: %w", size, s.offset, err)
 	}
 	return nil
+}
+
+// readable yields the records in some spans, each with its place. It skips a corrupt record, and ends at one whose size
+// is unknown. A record is valid until the next one is yielded.
+func (s *segmentReader) readable(spans []span) iter.Seq2[record, span] {
+	return func(yield func(record, span) bool) {
+		for _, x := range spans {
+			for s.seek(x.from); s.offset < x.to; {
+				r, size, err := s.next()
+				if err != nil && size == 0 {
+					return
+				}
+				place := span{s.offset, s.offset + int64(size), x.addressedIn}
+				if err == nil && !yield(r, place) {
+					return
+				}
+				s.offset = place.to
+			}
+		}
+	}
 }

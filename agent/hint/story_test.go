@@ -74,6 +74,7 @@ type story struct {
 
 	spares atomic.Bool // changes that hints ask for are decided
 	all    []*member
+	adjust func(*Options) // if set, it changes the options of each node that starts
 
 	mu       sync.Mutex // guards what follows
 	state    *meta.State
@@ -206,16 +207,19 @@ func (s *story) cluster(n int, grace string) {
 
 func (m *member) start() {
 	s := m.s
-	var err error
-	m.hints, err = Open(Options{FS: m.fs, Dir: "/hints", Self: m.target.ID, States: s, Liveness: s, Replica: m,
+	opts := Options{FS: m.fs, Dir: "/hints", Self: m.target.ID, States: s, Liveness: s, Replica: m,
 		Commit: s.commit, Now: s.now, LongestRequest: func() time.Duration { return 10 * time.Second },
 		Log: slog.New(slog.DiscardHandler), SegmentBytes: 2000, BatchBytes: 500, ReceiveBytes: 1000,
 		Settings: func() Settings {
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			return s.settings
-		}})
-	if err != nil {
+		}}
+	if s.adjust != nil {
+		s.adjust(&opts)
+	}
+	var err error
+	if m.hints, err = Open(opts); err != nil {
 		s.t.Fatal(err)
 	}
 	m.hints.Connect(s)
@@ -663,7 +667,7 @@ func TestDeletedHintIsNotKept(t *testing.T) {
 		s.mu.Unlock()
 		m.hints.Store(hostID(1), s.State(), s.mutation(1, "t"), startAt(s.now()))
 		time.Sleep(4 * time.Hour)
-		if held := m.hints.earliestHints([]schema.TableID{id}); len(held) > 0 {
+		if held := m.hints.earliestHints(s.State(), []schema.TableID{id}); len(held) > 0 {
 			t.Errorf("an empty queue holds back repairs: %v", held)
 		}
 		if !m.hints.Store(hostID(1), s.State(), s.mutation(2, "t"), startAt(s.now())) {
