@@ -145,7 +145,7 @@ func New(r *platform.Resources, c *cluster.Cluster, s Subsystems) (*Admin, error
 		Clock:    c.Clock,
 	})
 	repairs := manual.New(manual.Options{
-		Members:  c.Members,
+		Members:  c.Members.Following(),
 		Mover:    s.Mover,
 		Repairs:  s.Repairs,
 		Store:    s.Store,

@@ -37,7 +37,7 @@ import (
 
 // Options configure an Admin.
 type Options struct {
-	Members  *members.Directory
+	Members  members.Following // as for Repairs, or a session would include nodes that it counts as down
 	Mover    *movement.Mover
 	Repairs  *repair.Repairs
 	Store    *store.Store

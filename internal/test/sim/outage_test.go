@@ -108,6 +108,19 @@ func TestLocalRepairFailsWhileReplicationIsPending(t *testing.T) {
 	})
 }
 
+// A node that stays behind the metadata counts as down for repairs, so the remedy for a dead replica must work for it.
+func TestForcedRepairBesideStuckNode(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 4}, func(r *testCluster) {
+		stuck, voters := r.electorate()
+		stuck.Hold("/log-")
+		defer stuck.Hold()
+		r.must(voters[0], helenus.One, WorkloadTable("ks.later"))
+		r.RunFor(time.Minute)
+		r.wantsAdvice(r.failingCtl(voters[0], "repair ks r"), stuck.options.Address+" is down", "--force")
+		r.wantsAdvice(r.mustCtl(voters[0], "repair --force ks r"), "not all replicas took part")
+	})
+}
+
 // inClusterWithView runs a test on four nodes that are repaired every minute. The view ks.by_v has eight rows.
 func inClusterWithView(t *testing.T, test func(r *testCluster, dead *Node)) {
 	settings := withSettings(noHints, "num_tokens", "1")
