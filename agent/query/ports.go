@@ -25,7 +25,8 @@ type Metadata interface {
 	meta.Source
 	// Commit applies a change to the cluster's metadata. It blocks, so it is called on a separate goroutine.
 	Commit(ctx context.Context, change meta.Change) (*meta.State, error)
-	// CheckMajority returns a *meta.NoMajorityError if most voters are unreachable. It blocks for up to half a second.
+	// CheckMajority returns a *meta.NoMajorityError if most voters are unreachable, or keep failing to elect a leader.
+	// It blocks for up to half a second.
 	CheckMajority(ctx context.Context) error
 	// Warnings returns the client warnings that depend on which nodes are up, for a change that has led from before to
 	// after.

@@ -50,10 +50,11 @@ type readState struct {
 }
 
 const (
-	electionTicks    = 5
-	heartbeatTicks   = 1
-	submissionsMax   = 4096
-	raftMessageBytes = 1 << 20
+	electionTicks      = 5
+	heartbeatTicks     = 1
+	leaderlessTicksMin = 4 * electionTicks // enough for an election and its repetition after a split vote
+	submissionsMax     = 4096
+	raftMessageBytes   = 1 << 20
 )
 
 // followGroup starts or stops this node's raft group to match the voters in the latest State.

@@ -34,11 +34,12 @@ type loop struct {
 	diverged error // why this node must stop; see checkHistory
 	halted   error // why this node has stopped voting; see halt
 	// the raft group whose votes this node has lost and in which it must not vote; zero if none
-	lostVotesIn meta.GroupID
-	abstains    bool // this node must not vote in any existing group; see abstainName
-	leadsNext   bool // this node proposed the next group, and starts an election in it at once
-	ticks       uint64
-	group       *group // nil unless this node is one of several voters
+	lostVotesIn        meta.GroupID
+	abstains           bool // this node must not vote in any existing group; see abstainName
+	leadsNext          bool // this node proposed the next group, and starts an election in it at once
+	ticks              uint64
+	ticksWithoutLeader int    // see lacksLeader
+	group              *group // nil unless this node is one of several voters
 	// raft messages for a group that this node has not learned of yet
 	early    []*raftMessage
 	dead     map[helenus.HostID]time.Time // since when each dead voter has been down
@@ -208,12 +209,26 @@ func (p *loop) tick() {
 	if p.group != nil {
 		p.group.tick()
 	}
+	if p.lacksLeader() {
+		p.ticksWithoutLeader++
+	} else {
+		p.ticksWithoutLeader = 0
+	}
 	if p.ticks%slowTicks != 0 {
 		return
 	}
 	p.retryWrites()
 	p.chooseVoters()
 	p.pull.tick(p)
+}
+
+// lacksLeader reports whether this node is one of several voters and knows no leader. It may be unable to vote.
+func (p *loop) lacksLeader() bool {
+	if p.group != nil {
+		return p.group.leader() == (helenus.HostID{})
+	}
+	s := p.l.State()
+	return len(s.Voters) > 1 && s.IsVoter(p.l.self)
 }
 
 // target returns the address of a member.
@@ -339,6 +354,7 @@ func (p *loop) submit(prop *proposal, answer func(*outcome)) {
 // redirect returns the outcome that tells a proposer to try the leader.
 func (p *loop) redirect() *outcome {
 	out := &outcome{Verdict: elsewhere, Epoch: p.l.State().Epoch}
+	out.Leaderless = p.lacksLeader() && p.ticksWithoutLeader >= leaderlessTicksMin
 	if p.group != nil {
 		out.Leader = p.group.leader()
 	}

@@ -19,6 +19,8 @@ const majorityTimeout = 500*time.Millisecond - offTick
 type poll struct {
 	leader    helenus.HostID // the node that has decided the change; zero if none has
 	responded []helenus.HostID
+	// leaderless are those of responded that have had no leader for longer than an election takes.
+	leaderless []helenus.HostID
 }
 
 // pollVoters sends a change without an effect to all voters of s at once. It returns when the leader has decided that
@@ -48,6 +50,9 @@ func (l *Log) pollVoters(ctx context.Context, s *meta.State) (out poll) {
 				continue
 			}
 			out.responded = append(out.responded, r.voter)
+			if r.value.Leaderless {
+				out.leaderless = append(out.leaderless, r.voter)
+			}
 			if r.value.Verdict != elsewhere {
 				out.leader = cmp.Or(r.value.Leader, r.voter) // a sole voter names no leader
 				return out
@@ -60,31 +65,45 @@ func (l *Log) pollVoters(ctx context.Context, s *meta.State) (out poll) {
 }
 
 // CheckMajority contacts the voters directly, and returns a *meta.NoMajorityError if neither the leader nor a majority
-// responds within half a second. Voters that are only electing a leader pass the check.
+// responds within half a second. Voters that are only electing a leader pass the check. Those that keep failing to do
+// so do not count, whether the cause is a full disk, an abstention or a broken link between them.
 func (l *Log) CheckMajority(ctx context.Context) error {
-	return l.checkMajority(ctx, l.State(), new(attempt))
+	return l.checkMajority(ctx, l.State(), new(attempt), poll.expectsLeader)
 }
 
-// checkMajority is CheckMajority for the voters of s, during an attempt to commit a change.
-func (l *Log) checkMajority(ctx context.Context, s *meta.State, t *attempt) error {
+func (p poll) hasResponded(id helenus.HostID) bool { return slices.Contains(p.responded, id) }
+
+// expectsLeader reports whether a voter has a leader, or may be about to elect one.
+func (p poll) expectsLeader(id helenus.HostID) bool {
+	return p.hasResponded(id) && !slices.Contains(p.leaderless, id)
+}
+
+// checkMajority polls the voters of s during an attempt to commit a change. It fails unless it finds the leader, or a
+// majority of voters for which counts is true.
+func (l *Log) checkMajority(
+	ctx context.Context, s *meta.State, t *attempt, counts func(poll, helenus.HostID) bool,
+) error {
 	if l.isSoleVoter() {
 		return nil
 	}
 	limited, cancel := context.WithTimeout(ctx, majorityTimeout)
 	defer cancel()
 	p := l.pollVoters(limited, s)
-	responds := func(id helenus.HostID) bool { return slices.Contains(p.responded, id) }
+	hasMajority := s.HasLiveMajority(func(id helenus.HostID) bool { return counts(p, id) })
 	pollCutShort := ctx.Err() != nil
-	if p.leader != (helenus.HostID{}) || s.HasLiveMajority(responds) || pollCutShort {
+	if p.leader != (helenus.HostID{}) || hasMajority || pollCutShort {
 		return nil
 	}
 	var silent []string
 	for _, id := range s.Voters {
-		if !responds(id) {
+		if !p.hasResponded(id) {
 			silent = append(silent, targetIn(s, id).Addr.Addr().String())
 		}
 	}
 	cause := fmt.Sprintf("this node cannot reach %s", strings.Join(silent, ", "))
+	if s.HasLiveMajority(p.hasResponded) {
+		cause = "they respond, but cannot elect a leader; see ctl status"
+	}
 	return &meta.NoMajorityError{Refusal: t.refusal(s, cause)}
 }
 

@@ -59,6 +59,8 @@ type outcome struct {
 	Verdict verdict
 	Epoch   meta.Epoch     // the responder's latest epoch
 	Leader  helenus.HostID // zero if unknown
+	// Leaderless is set by a voter that has had no leader for longer than an election takes.
+	Leaderless bool `cbor:",omitzero"`
 
 	// These fields describe the error if the proposal was refused. Coded is set if the error is a *helenus.Error.
 	Coded    bool

@@ -82,7 +82,8 @@ func (l *Log) propose(ctx context.Context, p *proposal, view func() *meta.State)
 		// Gossip alone is not enough, because to a node that has just started all others look down. It says nothing to
 		// a node that has not adopted the metadata yet, even if s already lists that node.
 		if l.State().Node(l.self) != nil && !s.HasLiveMajority(l.loop.alive) {
-			if err := l.checkMajority(limited, s, &t); err != nil {
+			// Voters without a leader count, because the node that has just started may complete their majority.
+			if err := l.checkMajority(limited, s, &t, poll.hasResponded); err != nil {
 				return outcome{}, err
 			}
 		}

@@ -2,6 +2,7 @@ package metalog
 
 import (
 	"errors"
+	"slices"
 	"syscall"
 	"testing"
 	"time"
@@ -105,5 +106,45 @@ func TestUndecodableSnapshotNeverReplacesLog(t *testing.T) {
 	defer again.Close()
 	if again.State().Epoch != l.State().Epoch {
 		t.Errorf("restarted at epoch %d, want %d", again.State().Epoch, l.State().Epoch)
+	}
+}
+
+// Voters that respond, but cannot elect a leader, are no majority. A statement that the local schema satisfies would
+// otherwise wait for their election in vain.
+func TestLeaderlessVotersAreNoMajority(t *testing.T) {
+	for name, disable := range map[string]func(b *bubble, voter int){
+		"full disk": func(b *bubble, voter int) { b.nodes[voter].fs.SetCapacity(1) },
+		"abstains":  func(b *bubble, voter int) { b.restartAbstaining(b.t, voter) },
+		"no link": func(b *bubble, _ int) {
+			voters := b.voters()
+			isVoter := func(at helenus.Endpoint) bool {
+				return slices.ContainsFunc(voters, func(i int) bool { return b.nodes[i].at == at })
+			}
+			b.net.set(func(from, to helenus.Endpoint) bool { return from != to && isVoter(from) && isVoter(to) })
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, 4, 1, func(b *bubble) {
+				b.start(all(4)...)
+				pass(40 * time.Second)
+				voters := b.voters()
+				other := b.nodes[slices.IndexFunc(all(4), func(i int) bool { return !slices.Contains(voters, i) })]
+				leader := b.leader()
+				if err := b.nodes[leader].stop(); err != nil {
+					t.Fatal(err)
+				}
+				disable(b, voters[(slices.Index(voters, leader)+1)%3])
+				pass(30 * time.Second)
+				if err := other.log.CheckMajority(b.t.Context()); !meta.NoMajority(err) {
+					t.Errorf("without a leader: %v", err)
+				}
+				b.start(leader)
+				b.net.set(nil)
+				pass(30 * time.Second)
+				if err := other.log.CheckMajority(b.t.Context()); err != nil {
+					t.Errorf("with a leader: %v", err)
+				}
+			})
+		})
 	}
 }
