@@ -147,8 +147,10 @@ func (x *execution) finishWithoutEffect(change meta.Change, failure error) {
 			catchUp = x.catchUpIfReachable
 		}
 		latest, err := catchUp()
+		// Even without a majority, a peer may have delivered a DROP meanwhile.
+		answersLocally := satisfied && meta.NoMajority(err) && x.engine.opts.Metadata.State().Satisfies(change)
 		switch {
-		case satisfied && meta.NoMajority(err):
+		case answersLocally:
 			x.finishFromLocalSchema(failure)
 			return
 		case err != nil:
@@ -176,7 +178,7 @@ func (x *execution) finishUnchanged(failure error) {
 // serves reads and writes from that schema anyway, and an application that ensures its schema could otherwise not start
 // in a datacenter that has lost the voters.
 func (x *execution) finishFromLocalSchema(failure error) {
-	x.warn("A majority of the metadata voters is unreachable, so this statement was answered from this node's copy " +
+	x.warn("A majority of the metadata voters is unavailable, so this statement was answered from this node's copy " +
 		"of the schema, which already satisfies it. That copy may lack recent changes; see ctl metadata status.")
 	x.finishUnchanged(failure)
 }

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"helenus"
 	"helenus/agent/security/auth"
 	"helenus/internal/meta"
 )
@@ -107,6 +108,30 @@ func TestDropOnLaggingNode(t *testing.T) {
 		s := to.meta.State().Schema
 		if u := s.Find("q", "u"); len(u.Indexes)+len(s.ViewsOf(u)) > 0 {
 			t.Errorf("%s has succeeded without an effect", drop)
+		}
+	}
+}
+
+// minorityMetadata cannot reach the voters, but learns of the latest State from a peer while it tries.
+type minorityMetadata struct{ laggingMetadata }
+
+func (m *minorityMetadata) Commit(context.Context, meta.Change) (*meta.State, error) {
+	m.earlier.Store(nil)
+	return nil, &meta.NoMajorityError{Refusal: helenus.Errorf(helenus.CodeServer, "no majority")}
+}
+
+// A node that has learned of a DROP while it tried to catch up must not report that the table exists.
+func TestLocalSchemaIsLatestWithoutMajority(t *testing.T) {
+	const ensure = "CREATE TABLE IF NOT EXISTS u (k int PRIMARY KEY)"
+	for missed, succeeds := range map[string]bool{"DROP TABLE u": false, "DROP TABLE t": true} {
+		to := session(t)
+		mustRun(t, to, ensure)
+		m := &minorityMetadata{laggingMetadata{fakeMetadata: to.meta}}
+		m.earlier.Store(to.meta.State())
+		mustRun(t, to, missed)
+		to.engine.opts.Metadata = m
+		if err := to.do(ask{text: ensure}).err; (err == nil) != succeeds {
+			t.Errorf("after %s: %v", missed, err)
 		}
 	}
 }
