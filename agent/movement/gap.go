@@ -20,7 +20,8 @@ type Gap struct {
 	Missing  []*ring.Node
 	// Donors reports that the missing nodes give up the range. Only writes below a quorum depend on them.
 	Donors bool
-	// AllData reports that the range has not been copied yet, and that all its replicas are down and give it up.
+	// AllData reports that the range has not been copied yet, and that all its replicas are down. It does not help if
+	// they keep the range: the new replicas would start empty, and the next movement would take them for full copies.
 	AllData bool
 }
 
@@ -73,8 +74,7 @@ func gaps(s *meta.State, confirmed, alive nodeSet) (out []Gap) {
 func gapsBetween(s *meta.State, from, to *ring.Placement, confirmed, alive nodeSet) (out []Gap) {
 	for _, h := range ring.Handovers(from, to) {
 		if !h.CoveredBy(confirmed.has) {
-			keepsData := func(n *ring.Node) bool { return alive.has(n) || !slices.Contains(h.Leaving(), n) }
-			allData := s.Movement.Phase == meta.Copying && !slices.ContainsFunc(h.From, keepsData)
+			allData := s.Movement.Phase == meta.Copying && !slices.ContainsFunc(h.From, alive.has)
 			out = append(out, Gap{Range: h.Range, Missing: confirmed.missing(h.From), AllData: allData})
 		}
 		if dropsLastCopy(&h, alive) {

@@ -9,6 +9,7 @@ import (
 
 	"helenus"
 	"helenus/internal/cql/schema"
+	"helenus/internal/escape"
 	"helenus/internal/meta"
 	"helenus/internal/ring"
 )
@@ -101,6 +102,11 @@ type ForcedReplication struct {
 // forcing returns the command that forces the replication that a keyspace has in the schema. It reports false if ctl
 // cannot express that replication.
 func forcing(ks *schema.Keyspace) (_ ForcedReplication, ok bool) {
+	for datacenter := range ks.Replication.Options {
+		if strings.Contains(datacenter, ",") || strings.HasPrefix(datacenter, "-") { // a separator, or a flag
+			return ForcedReplication{}, false
+		}
+	}
 	return ForcedReplication{Keyspace: ks.Name, To: ks.Replication}, len(ks.Replication.Options) > 0
 }
 
@@ -152,7 +158,7 @@ func (f ForcedReplication) remedy(atRisk []Gap) string {
 		}
 		if g.AllData {
 			f.Force = true
-			loss = "discard ALL data of the ranges that have no live replica, even if those nodes return"
+			loss = "risk ALL data of the ranges that have no live replica, even if those nodes return"
 		}
 	}
 	return fmt.Sprintf("go on without them and %s (%s). %s", loss, f.command(), CutOffWarning)
@@ -165,7 +171,7 @@ func (f ForcedReplication) command() string {
 		if f.To.Class == ring.NetworkName {
 			factor = option + ":" + factor
 		}
-		factors = append(factors, factor)
+		factors = append(factors, escape.Shell(factor))
 	}
 	command := fmt.Sprintf("ctl replication %s %s --lose-writes", f.Keyspace, strings.Join(factors, ","))
 	if len(f.AlsoIn) > 0 {

@@ -198,12 +198,50 @@ func TestDiscardingAllReplicasNeedsForce(t *testing.T) {
 	w = l.commit(w, ddl.AlterKeyspace{Name: "ks", Properties: byDatacenter(2, 0)})
 	blocked := w.mover().BlockedByNodes(w.state, "ks")
 	f, _ := advisedIn(blocked)
-	if !f.Force || !strings.Contains(blocked.Error(), "discard ALL data") {
+	if !f.Force || !strings.Contains(blocked.Error(), "risk ALL data") {
 		t.Fatalf("the advice does not warn that all data is lost: %v", blocked)
 	}
 	l.replicate(w, f)
 	f.Force = false
 	if _, err := w.mover().planRemoval(w.state, f.Removal(), allNodes); err == nil {
 		t.Error("all data is discarded without --force")
+	}
+}
+
+// The old datacenter dies while a keyspace is copied to a new one. The first step keeps the dead replicas, and the
+// second drops them after the new ones have copied nothing.
+func TestDiscardingAllReplicasInTwoStepsNeedsForce(t *testing.T) {
+	sc := &scene{nodes: 2, factor: 0, remote: 2}
+	l, h := liveness{t, sc}, history{t: t, scene: sc}
+	w := world{state: h.apply(meta.New(nil), sc.founding()...)}
+	w = l.commit(w, ddl.AlterKeyspace{Name: "ks", Properties: byDatacenter(2, 2)})
+	w = l.commit(w, meta.BeginReplication{})
+	w.lost = 0b1100
+	local := schema.Replication{Class: ring.NetworkName, Options: map[string]string{"datacenter1": "2"}}
+	f := w.asAdvised(ForcedReplication{Keyspace: "ks", To: local})
+	if !f.Force {
+		t.Fatal("all data is discarded without --force")
+	}
+	l.replicate(w, f)
+}
+
+// A node chooses the name of its datacenter, and an operator pastes the remedy into a shell.
+func TestRemedyWithOddDatacenter(t *testing.T) {
+	for datacenter, want := range map[string]string{
+		"east":         "ctl replication ks east:3,west:3 --lose-writes",
+		"US East":      "ctl replication ks 'US East:3',west:3 --lose-writes",
+		"a';$(reboot)": `ctl replication ks 'a'\'';$(reboot):3',west:3 --lose-writes`,
+		"east:1,north": "", // ctl would read two datacenters
+		"--also-in=ks": "",
+	} {
+		options := map[string]string{datacenter: "3", "west": "3"}
+		ks := &schema.Keyspace{Name: "ks", Replication: schema.Replication{Class: ring.NetworkName, Options: options}}
+		got := ""
+		if f, ok := forcing(ks); ok {
+			got = f.command()
+		}
+		if got != want {
+			t.Errorf("datacenter %q: the remedy is %q, want %q", datacenter, got, want)
+		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
+	"helenus/internal/escape"
 )
 
 func listCmd(c *cli.Context) *cobra.Command {
@@ -105,13 +106,13 @@ func printDrops(w io.Writer, program string, drops []report.BackupDrop, asked re
 			command += " --as " + d.Table + "_restored"
 		}
 		if asked.From != "" {
-			command += " --from " + cli.ShellQuote(asked.From)
+			command += " --from " + escape.Shell(asked.From)
 		}
 		if asked.History != 0 {
 			command += " --history " + strconv.Itoa(asked.History)
 		}
 		if len(asked.Datacenters) > 0 {
-			command += " --datacenters " + cli.ShellQuote(strings.Join(asked.Datacenters, ","))
+			command += " --datacenters " + escape.Shell(strings.Join(asked.Datacenters, ","))
 		}
 		rows = append(rows, []string{name, formatTime(&d.Time), command})
 	}

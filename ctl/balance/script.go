@@ -103,7 +103,7 @@ func (w *scriptWriter) step(i int) (string, error) {
 	var line string
 	switch s.Op {
 	case balance.OpMove, "":
-		line = fmt.Sprintf("move %s %s %s%s", cli.ShellQuote(s.Node), cli.ShellQuote(s.From), cli.ShellQuote(s.To),
+		line = fmt.Sprintf("move %s %s %s%s", escape.Shell(s.Node), escape.Shell(s.From), escape.Shell(s.To),
 			w.laterTokens(i, s.Node))
 	case balance.OpLeave:
 		line = "leave " + w.hereArgs(s.Node)
@@ -112,8 +112,8 @@ func (w *scriptWriter) step(i int) (string, error) {
 		if len(tokens) == 0 {
 			tokens = []string{s.To}
 		}
-		line = fmt.Sprintf("join %s %d %s%s", cli.ShellQuote(s.Node), len(tokens),
-			cli.ShellQuote(strings.Join(tokens, ", ")),
+		line = fmt.Sprintf("join %s %d %s%s", escape.Shell(s.Node), len(tokens),
+			escape.Shell(strings.Join(tokens, ", ")),
 			w.laterTokens(i, s.Node))
 	default:
 		return "", cli.Exit(exitImpossible,
@@ -125,10 +125,10 @@ func (w *scriptWriter) step(i int) (string, error) {
 	var nodes []string
 	for _, id := range s.Cleanup {
 		if w.leaves[id] > i {
-			fmt.Fprintln(&out, w.ifPresent(i, id, "cleanup "+cli.ShellQuote(id)))
+			fmt.Fprintln(&out, w.ifPresent(i, id, "cleanup "+escape.Shell(id)))
 			continue
 		}
-		nodes = append(nodes, cli.ShellQuote(id))
+		nodes = append(nodes, escape.Shell(id))
 	}
 	if len(nodes) > 0 {
 		fmt.Fprintf(&out, "cleanup %s\n", strings.Join(nodes, " "))
@@ -141,7 +141,7 @@ func (w *scriptWriter) step(i int) (string, error) {
 func (w *scriptWriter) laterTokens(i int, node string) (out string) {
 	for _, s := range w.plan.Steps[i+1:] {
 		if s.Node == node && (s.Op == balance.OpMove || s.Op == "") {
-			out += " " + cli.ShellQuote(s.To)
+			out += " " + escape.Shell(s.To)
 		}
 	}
 	return out
@@ -161,8 +161,8 @@ func (w *scriptWriter) ifPresent(i int, node, line string) string {
 // ring.
 func (w *scriptWriter) hereArgs(node string) string {
 	stays := w.stayingNode(node)
-	return strings.Join([]string{cli.ShellQuote(node), cli.ShellQuote(w.inStatus(node)), cli.ShellQuote(stays),
-		cli.ShellQuote(w.inStatus(stays))}, " ")
+	return strings.Join([]string{escape.Shell(node), escape.Shell(w.inStatus(node)), escape.Shell(stays),
+		escape.Shell(w.inStatus(stays))}, " ")
 }
 
 // stayingNode returns a node that remains in the ring, or fallback if there is none.

@@ -91,16 +91,3 @@ func (t *Columns) Write(w io.Writer, delimiter string, alignWith ...*Columns) {
 		fmt.Fprintln(w, strings.Join(cells, delimiter))
 	}
 }
-
-// ShellQuote quotes s if the shell requires it.
-func ShellQuote(s string) string {
-	plain := s != ""
-	for _, c := range s {
-		plain = plain && ((c >= '0' && c <= '9') || (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') ||
-			strings.ContainsRune("-._:", c))
-	}
-	if plain {
-		return s
-	}
-	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
-}

@@ -58,7 +58,7 @@ func (c *Context) tunnelCmd() *cobra.Command {
 func sshSocket(host, socket string) adminclient.Dialer {
 	return func(ctx context.Context, address string) (net.Conn, error) {
 		nc, err := startSSH(ctx, "-T", "--", host, "ctl", tunnelCommand,
-			ShellQuote("--socket="+socket), ShellQuote(address))
+			escape.Shell("--socket="+socket), escape.Shell(address))
 		if err != nil {
 			return nil, err
 		}

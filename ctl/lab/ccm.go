@@ -13,6 +13,7 @@ import (
 
 	"helenus"
 	"helenus/ctl/cli"
+	"helenus/internal/escape"
 )
 
 // This file writes what ccm, the Cassandra Cluster Manager, takes for an installation of Cassandra.
@@ -103,7 +104,7 @@ const scriptHeader = "#!/bin/sh\nunset CTL_CLUSTER\nexport CTL_CONFIG=/dev/null\
 func script(words ...string) string {
 	text := scriptHeader + "exec"
 	for _, word := range words {
-		text += " " + cli.ShellQuote(word)
+		text += " " + escape.Shell(word)
 	}
 	return text + " \"$@\"\n"
 }

@@ -22,6 +22,7 @@ import (
 	"helenus/ctl/cli"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
+	"helenus/internal/escape"
 	"helenus/internal/meta"
 	"helenus/internal/test/testagent"
 )
@@ -581,7 +582,7 @@ func TestUpOnLabOfOldBuild(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(b.dir, "node1", "old"), nil, 0o644); err != nil {
 		t.Fatal(err)
 	}
-	b.wants(b.ctl("up", 2), "start afresh", "rm -r "+cli.ShellQuote(b.dir))
+	b.wants(b.ctl("up", 2), "start afresh", "rm -r "+escape.Shell(b.dir))
 	b.ctl("down", 0)
 	if err := os.RemoveAll(b.dir); err != nil {
 		t.Fatal(err)

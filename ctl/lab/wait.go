@@ -20,6 +20,7 @@ import (
 	"helenus/ctl/cli"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
+	"helenus/internal/escape"
 	"helenus/internal/meta"
 	"helenus/internal/pause"
 )
@@ -318,7 +319,7 @@ func (n *upNode) checkAlive() error {
 		}
 	}
 	if strings.Contains(n.logTail(1), meta.ErrTooOld.Error()) {
-		dir := cli.ShellQuote(filepath.Dir(n.dir))
+		dir := escape.Shell(filepath.Dir(n.dir))
 		remedy := fmt.Errorf("to delete this lab's data and start afresh, run `ctl down --dir %[1]s; rm -r %[1]s`, "+
 			"and then this command again", dir)
 		return errors.Join(n.exitError(how), remedy, n.removePID())

@@ -14,7 +14,7 @@ import (
 	"strconv"
 	"strings"
 
-	"helenus/ctl/cli"
+	"helenus/internal/escape"
 	"helenus/internal/vfs"
 )
 
@@ -82,7 +82,7 @@ type Shell func(ctx context.Context, host, command string) (io.ReadCloser, error
 
 // List implements Files.
 func (run Shell) List(ctx context.Context, host, dir string) (map[string]int64, error) {
-	dir = cli.ShellQuote(dir)
+	dir = escape.Shell(dir)
 	// "cd" fails for a directory that the user may not search, whereas "test -e" takes it for missing.
 	output, err := run(ctx, host, "if test -e "+dir+" || LC_ALL=C ls "+dir+" 2>&1 | grep -qv 'No such file'; then cd "+
 		dir+" && find . -maxdepth 1 -type f -exec stat -c '%s %n' {} +; fi")
@@ -108,9 +108,9 @@ func (run Shell) Read(
 	ctx context.Context, host, dir string, names []string, visit func(string, io.Reader) error,
 ) error {
 	for batch := range slices.Chunk(names, namesPerCommand) {
-		command := "tar -cf - -C " + cli.ShellQuote(dir) + " --"
+		command := "tar -cf - -C " + escape.Shell(dir) + " --"
 		for _, name := range batch {
-			command += " " + cli.ShellQuote(name)
+			command += " " + escape.Shell(name)
 		}
 		// GNU tar exits with 1 if a file's ctime changes while it is read. That happens to a snapshot's hard link
 		// whenever a compaction removes the original.

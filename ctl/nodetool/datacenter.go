@@ -25,7 +25,7 @@ write throughout, and "ctl movement abort" rolls the change back. A datacenter t
 listed loses its replicas.`
 	cmd.Flags().BoolVarP(&r.Force, "force", "f", false,
 		"Proceed even if the keyspace stops using NetworkTopologyStrategy, loses a datacenter "+
-			"that has clients, or with --lose-writes loses all replicas of a range")
+			"that has clients, or with --lose-writes has a range without a live replica")
 	cmd.Flags().BoolVar(&r.LoseWrites, "lose-writes", false,
 		"Proceed without the replicas that are down, and lose the writes to this keyspace that only they have, "+
 			"including those that a datacenter that is only cut off keeps acknowledging")

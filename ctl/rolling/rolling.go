@@ -21,6 +21,7 @@ import (
 	"helenus/ctl/cli"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
+	"helenus/internal/escape"
 	"helenus/internal/pause"
 )
 
@@ -192,7 +193,7 @@ func (r *rolling) member(m report.Member) operation.Node {
 func shell(ctx context.Context, command string, m report.Member) error {
 	// The address comes from a node. An IPv6 zone could be any text.
 	host, err := netip.ParseAddr(m.Address)
-	if zone := host.Zone(); err != nil || (zone != "" && cli.ShellQuote(zone) != zone) {
+	if zone := host.Zone(); err != nil || (zone != "" && escape.Shell(zone) != zone) {
 		return fmt.Errorf("the node reports %q as the address of a member, which is not an IP address", m.Address)
 	}
 	line := strings.ReplaceAll(command, "{host}", host.String())

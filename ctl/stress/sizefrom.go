@@ -252,7 +252,7 @@ func nextSteps(file string) (string, error) {
 		}
 	}
 	var warning string
-	size := "ctl size " + cli.ShellQuote(file)
+	size := "ctl size " + escape.Shell(file)
 	if need.Survive != sizing.ZoneFailure {
 		warning = "\nA table's replicas cannot survive the failure of a zone. Change them, or keep --survive below.\n"
 		size += " --survive " + string(need.Survive)

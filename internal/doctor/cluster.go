@@ -12,6 +12,7 @@ import (
 
 	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
+	"helenus/internal/escape"
 )
 
 // This file has the rules that compare nodes, and those on cluster-wide state.
@@ -269,7 +270,7 @@ func waitingJobs(c *Cluster) (out []report.Finding) {
 				Nodes:    []string{n.Address},
 				Problem:  fmt.Sprintf("The %s job %s waits for %s.", j.Kind, j.ID, j.Waiting.For),
 				Why:      "It cannot finish until then.",
-				Fix:      fix + ". To end the job instead, on the node: ctl jobs cancel " + j.ID,
+				Fix:      fix + ". To end the job instead, on the node: ctl jobs cancel " + escape.Shell(j.ID),
 			})
 		}
 	}

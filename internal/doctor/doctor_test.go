@@ -246,7 +246,8 @@ func TestRules(t *testing.T) {
 		{func(_ *Cluster, n *Node) {
 			n.Host.Volumes[0].FileSystem = "ext4"
 			n.Host.Volumes[0].RootReservedBytes = 50 * gib
-		}, "warning root-reserve [10.0.0.2]", "tune2fs -m 0"},
+			n.Host.Volumes[0].Directory = "/data/a b);reboot"
+		}, "warning root-reserve [10.0.0.2]", "tune2fs -m 0 $(findmnt -no SOURCE -T '/data/a b);reboot')"},
 		{func(_ *Cluster, n *Node) {
 			n.Host.Volumes[0].FileSystem = "ext4"
 			n.Host.Volumes[0].RootReservedBytes = 16 << 20 // as after tune2fs -m 0
@@ -277,6 +278,8 @@ func TestRules(t *testing.T) {
 			"warning few-replicas []", "ctl replication shop dc1:3"},
 		{func(c *Cluster, n *Node) { simple(c); n.Datacenter = "dc2" },
 			"critical simple-strategy []", "ctl replication shop dc1:3,dc2:1"},
+		{func(c *Cluster, n *Node) { simple(c); n.Datacenter = "x;$(reboot)" },
+			"critical simple-strategy []", "ctl replication shop dc1:3,'x;$(reboot):1'"},
 		{func(c *Cluster, _ *Node) { simple(c) }, "warning simple-strategy []", "across 3 racks"},
 		{func(c *Cluster, _ *Node) { simple(c); c.Nodes = c.Nodes[:3] }, "", ""},
 		{func(c *Cluster, _ *Node) { c.Nodes[2].Rack, c.Nodes[5].Rack = "rack0", "rack1" },

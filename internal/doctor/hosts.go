@@ -9,6 +9,7 @@ import (
 
 	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
+	"helenus/internal/escape"
 )
 
 // This file has the rules that look at one node at a time.
@@ -183,7 +184,7 @@ func diskSpace(n *Node) (out []report.Finding) {
 				Severity: report.Critical,
 				Problem:  fmt.Sprintf("The free space of %s cannot be read: %s", v.Directory, v.Error),
 				Why:      "The disk may have failed or been unmounted.",
-				Fix:      fmt.Sprintf("On the node: df %s; dmesg", v.Directory),
+				Fix:      fmt.Sprintf("On the node: df %s; dmesg", escape.Shell(v.Directory)),
 			})
 		}
 		if v.TotalBytes == 0 {
@@ -258,7 +259,7 @@ func rootReserve(n *Node) (out []report.Finding) {
 			Problem:  fmt.Sprintf("The volume of %s reserves space for root.", v.Directory),
 			Why: "If a root process fills the volume, the node cannot use its own disk reserve. It then cannot " +
 				"start or change the schema until space is freed.",
-			Fix: fmt.Sprintf("On the node: tune2fs -m 0 $(findmnt -no SOURCE -T %s)", v.Directory),
+			Fix: fmt.Sprintf("On the node: tune2fs -m 0 $(findmnt -no SOURCE -T %s)", escape.Shell(v.Directory)),
 		})
 	}
 	return out

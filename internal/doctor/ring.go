@@ -11,6 +11,8 @@ import (
 
 	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
+	"helenus/internal/cql/schema"
+	"helenus/internal/escape"
 	"helenus/internal/ring"
 )
 
@@ -122,8 +124,8 @@ func (c *Cluster) remedy(s replicaSet) string {
 		}
 		if factor > 0 {
 			factor = c.advisedFactor(factor, len(datacenters[dc]))
-			factors, options = append(factors, fmt.Sprint(dc, ":", factor)),
-				fmt.Sprintf("%s, '%s': %d", options, dc, factor)
+			factors = append(factors, escape.Shell(fmt.Sprint(dc, ":", factor)))
+			options += fmt.Sprintf(", %s: %d", schema.Literal(dc), factor)
 		}
 	}
 	return c.either(fmt.Sprintf("ctl replication %s %s", s.Name,

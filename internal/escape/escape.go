@@ -1,4 +1,4 @@
-// Package escape makes text from clients, nodes and files safe to show on a terminal.
+// Package escape makes text from clients, nodes and files safe to show on a terminal, or to use in a command.
 //
 // It replaces the characters that can control a terminal or reorder what it shows with \uXXXX, and bytes that are not
 // UTF-8 with \xXX. In JSON, such characters occur only inside of strings, where \uXXXX means the same, so JSON keeps
@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"regexp"
+	"strings"
 	"unicode"
 	"unicode/utf8"
 
@@ -69,6 +70,19 @@ func (w *Writer) Write(p []byte) (int, error) {
 
 // Line escapes s, including its tabs and line breaks, so that it cannot forge a row or column of a table.
 func Line(s string) string { return string(escaped([]byte(s), false, false)) }
+
+// Shell quotes s if a shell requires that, so that s is one word of a command.
+func Shell(s string) string {
+	plain := s != ""
+	for _, c := range s {
+		plain = plain && ((c >= '0' && c <= '9') || (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') ||
+			strings.ContainsRune("-._:", c))
+	}
+	if plain {
+		return s
+	}
+	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
+}
 
 // Needed reports whether a Writer would change text.
 func Needed(text []byte) bool { return len(escaped(text, true, false)) != len(text) }
