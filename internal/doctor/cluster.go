@@ -44,7 +44,7 @@ func metadataQuorum(c *Cluster) []report.Finding {
 		Fix: "Start these nodes. If they are lost for good, follow docs/operations/recovery.md.",
 	}
 	if awaitsRecovery {
-		f.Problem = fmt.Sprintf("The metadata has no leader: %s.", c.Metadata.Waiting)
+		f.Problem = fmt.Sprintf("The metadata has not recovered yet: %s.", c.Metadata.Waiting)
 		f.Fix = "Follow that advice, or docs/operations/recovery.md."
 	}
 	for _, v := range c.Metadata.Voters {

@@ -37,7 +37,8 @@ func (a *Admin) reportMetadata(ctx context.Context) report.Metadata {
 	}
 	if st.Leader != (helenus.HostID{}) {
 		out.Leader = st.Leader.String()
-	} else {
+	}
+	if out.Leader == "" || a.Log.isWaitingSoleVoter() {
 		out.Waiting = cmp.Or(a.Log.recoveryProblem(ctx), out.Waiting)
 	}
 	live := 0

@@ -458,14 +458,15 @@ func (l *Log) Close() error {
 // node only, the one with the highest epoch. The others follow that node when they learn of it, or stop with
 // ErrDiverged if they would lose changes. now is the cluster's time.
 func (l *Log) Recover(ctx context.Context, now time.Time) (*meta.State, error) {
-	if leader := l.Status().Leader; leader != (helenus.HostID{}) {
+	isWaiting := l.isWaitingSoleVoter()
+	if leader := l.Status().Leader; leader != (helenus.HostID{}) && !isWaiting {
 		return nil, helenus.Invalid("the metadata has a leader, node %s: there is nothing to recover", leader)
 	}
 	// An old copy may name voters that have been replaced since, so a healthy majority would seem to be down.
 	if _, err := l.takeCensus(ctx); err != nil {
 		return nil, err
 	}
-	if l.majorityDecides(ctx) {
+	if !isWaiting && l.majorityDecides(ctx) {
 		return nil, helenus.Invalid("a majority of the voters is up: there is nothing to recover")
 	}
 	return l.becomeSoleVoter(ctx, now)

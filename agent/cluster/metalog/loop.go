@@ -279,35 +279,33 @@ func (p *loop) chooseVoters() {
 	// Gossip takes some seconds to notice that a node is dead. If a majority of the new group were dead, it could
 	// commit nothing, not even its own replacement. So probe the candidates first.
 	p.choosing = true
-	p.probe(want, nil, func(answered []helenus.HostID) {
+	answers := probeAnswers{}
+	p.probe(want, answers, func() {
 		p.choosing = false
-		if !p.ended && canTakeOver(l.State(), want, answered) && slices.Equal(want, plan()) {
+		if !p.ended && canTakeOver(l.State(), want, answers) && slices.Equal(want, plan()) {
 			p.proposeVoters(want)
 		}
 	})
 }
 
-// probe contacts the nodes one after the other. It then runs the callback end on the loop's goroutine, and passes it
-// the nodes that responded and can vote. A node that abstains would do so in the new group too, and needs a leader to
-// stop.
-func (p *loop) probe(nodes, answered []helenus.HostID, end func(answered []helenus.HostID)) {
+// probe contacts the nodes one after the other, and adds their responses to answers. It then runs the callback end on
+// the loop's goroutine.
+func (p *loop) probe(nodes []helenus.HostID, answers probeAnswers, end func()) {
 	switch {
 	case len(nodes) == 0 || p.ended:
-		end(answered)
+		end()
 	case nodes[0] == p.l.self:
-		if !p.abstains {
-			answered = append(answered, nodes[0])
-		}
-		p.probe(nodes[1:], answered, end)
+		answers[nodes[0]] = p.standing(p.l.State())
+		p.probe(nodes[1:], answers, end)
 	case !p.alive(nodes[0]):
-		p.probe(nodes[1:], answered, end)
+		p.probe(nodes[1:], answers, end)
 	default:
 		ask(p.l, p.l.target(nodes[0]), verbPull, &pullRequest{Have: p.l.published.Load().history.end()},
 			func(a response[pullResponse]) {
-				if a.err == nil && !a.value.Abstains {
-					answered = append(answered, nodes[0])
+				if a.err == nil {
+					answers[nodes[0]] = &a.value
 				}
-				p.post(func() { p.probe(nodes[1:], answered, end) })
+				p.post(func() { p.probe(nodes[1:], answers, end) })
 			})
 	}
 }

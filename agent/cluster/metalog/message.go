@@ -83,6 +83,8 @@ type pullResponse struct {
 	Last    [hashSize]byte
 	// Abstains is set if the responder may have forgotten votes; see abstainName.
 	Abstains bool `cbor:",omitzero"`
+	// Halted is set if the responder cannot store votes or changes; see Log.StorageError.
+	Halted bool `cbor:",omitzero"`
 
 	// If Total is not zero, the response carries a piece of a snapshot instead of entries.
 	Snapshot point

@@ -234,11 +234,16 @@ type server struct {
 	b  []byte
 }
 
+// standing returns a pull response without entries, which shows whether this node can vote. It runs on the loop.
+func (p *loop) standing(s *meta.State) *pullResponse {
+	return &pullResponse{Epoch: s.Epoch, Abstains: p.forgotVotes(), Halted: p.l.StorageError() != nil}
+}
+
 // answerPull responds with entries, or with a snapshot if the history does not reach back far enough. It runs on the
 // loop.
 func (p *loop) answerPull(req *pullRequest) (*pullResponse, error) {
 	pub := p.l.published.Load()
-	out := &pullResponse{Epoch: pub.state.Epoch, Abstains: p.forgotVotes()}
+	out := p.standing(pub.state)
 	entries, hash, known := pub.history.after(req.Have.Epoch)
 	isPrefix := known && hash == req.Have.Hash
 	if !isPrefix && pub.history.base.Epoch <= req.Have.Epoch && req.Have.Epoch < pub.state.Epoch {

@@ -192,6 +192,15 @@ func (l *Log) abstains() (bool, error) {
 	return err == nil, nil
 }
 
+// removeMarker removes a marker file durably, if it exists. Otherwise a power failure would undo a recovery's effect:
+// the node would wait for lost members again, and purge no tombstones.
+func (l *Log) removeMarker(name string) error {
+	if err := l.fs.Remove(l.path(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return l.fs.SyncDir(l.cfg.Dir)
+}
+
 // forgotVotes reports whether this node must not vote in the current raft group.
 func (p *loop) forgotVotes() bool {
 	return p.abstains || (p.lostVotesIn != (meta.GroupID{}) && p.lostVotesIn == p.l.State().Group)
@@ -264,6 +273,13 @@ func (l *Log) recoveryProblem(ctx context.Context) string {
 		abridge(c.silent))
 }
 
+// isWaitingSoleVoter reports whether this node is the only voter, and abstains. It counts as the leader, but regroup
+// waits for every member, so only a recovery ends its abstention if one of them is lost.
+func (l *Log) isWaitingSoleVoter() bool {
+	abstains, err := l.abstains()
+	return err == nil && abstains && l.isSoleVoter()
+}
+
 // regroup makes the voters form a new raft group if this node is a voter, and then allows this node to vote again.
 func (l *Log) regroup(ctx context.Context) error {
 	// A sole voter that was rolled back must not commit an epoch that another member already has.
@@ -299,7 +315,7 @@ func (l *Log) resumeVoting(ctx context.Context) error {
 		if !l.loop.abstains || ctx.Err() != nil {
 			return
 		}
-		if failure = l.fs.Remove(l.path(abstainName)); failure == nil {
+		if failure = l.removeMarker(abstainName); failure == nil {
 			l.loop.abstains, l.loop.lostVotesIn = false, meta.GroupID{}
 			failure = l.dropRaft(l.State().Group) // the files of earlier groups
 		}

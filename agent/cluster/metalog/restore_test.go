@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/network/wire"
 	"helenus/internal/meta"
 	"helenus/internal/test/testenv"
 	"helenus/internal/vfs"
@@ -241,9 +242,7 @@ func TestRecoverLeavesLeader(t *testing.T) {
 			if !strings.Contains(problem, lost.at.Addr().String()) || !strings.Contains(problem, "metadata recover") {
 				t.Errorf("seed %d: the status shows the problem %q", seed, problem)
 			}
-			if _, err := b.nodes[voters[0]].log.Recover(context.Background(), time.Now()); err != nil {
-				t.Fatal(err)
-			}
+			b.recover(voters[0])
 			for i := range 30 {
 				b.commit(voters[0], createKeyspace(i))
 				pass(time.Second)
@@ -254,6 +253,120 @@ func TestRecoverLeavesLeader(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestRecoverBesideFullDisks: two of three voters cannot vote because their disks are full. The node that recovers the
+// metadata must keep the vote until one of them has space.
+func TestRecoverBesideFullDisks(t *testing.T) {
+	inBubble(t, 3, 1, func(b *bubble) {
+		b.start(all(3)...)
+		pass(40 * time.Second)
+		full := b.nodes[1:]
+		for _, n := range full {
+			n.fs.SetCapacity(1)
+		}
+		if _, err := b.nodes[0].log.Commit(context.Background(), createKeyspace(100)); err == nil {
+			t.Fatal("a change was committed with one voter")
+		}
+		b.recover(0)
+		pass(10 * time.Second)
+		b.commit(0, createKeyspace(1))
+		for _, n := range full {
+			n.fs.SetCapacity(1 << 30)
+		}
+		pass(20 * time.Second)
+		if s := b.equal(); len(s.Voters) != 3 {
+			t.Errorf("the voters are %v", s.Voters)
+		}
+	})
+}
+
+// TestRecoverBesideHaltedVoters: two of three voters follow the log, but do not vote until they are restarted.
+func TestRecoverBesideHaltedVoters(t *testing.T) {
+	inBubble(t, 3, 1, func(b *bubble) {
+		b.start(all(3)...)
+		pass(40 * time.Second)
+		for _, n := range b.nodes[1:] {
+			n.log.loop.post(func() { n.log.loop.halt(errors.New("input/output error")) })
+		}
+		pass(10 * time.Second)
+		b.recover(0)
+		pass(20 * time.Second)
+		b.commit(0, createKeyspace(1))
+	})
+}
+
+// recover runs ctl metadata recover on a node.
+func (b *bubble) recover(i int) {
+	b.t.Helper()
+	if _, err := b.nodes[i].log.Recover(context.Background(), time.Now()); err != nil {
+		b.t.Fatalf("node %d: %v", i+1, err)
+	}
+}
+
+// TestRecoverBesideDivergedNodes: the voters that were taken for lost return with a change that the recovered metadata
+// lacks. They exit as soon as they pull it, so they must not get the vote.
+func TestRecoverBesideDivergedNodes(t *testing.T) {
+	inBubble(t, 3, 1, func(b *bubble) {
+		b.start(all(3)...)
+		pass(40 * time.Second)
+		left := b.nodes[0]
+		b.net.set(func(from, to helenus.Endpoint) bool { return from == left.at || to == left.at })
+		b.commit(1, createKeyspace(1))
+		pass(10 * time.Second)
+		b.recover(0)
+		// Their pulls fail for a while, so that the leader contacts them first.
+		b.net.mu.Lock()
+		b.net.lie = func(at helenus.Endpoint, _ wire.VerbID, m wire.Message) {
+			if a, isPull := m.(*pullResponse); isPull && at == left.at {
+				*a = pullResponse{Epoch: a.Epoch}
+			}
+		}
+		b.net.mu.Unlock()
+		b.net.set(nil)
+		pass(2 * time.Second)
+		b.net.mu.Lock()
+		b.net.lie = nil
+		b.net.mu.Unlock()
+		pass(30 * time.Second)
+		for _, n := range b.nodes[1:] {
+			if err := n.stop(); !errors.Is(err, ErrDiverged) {
+				t.Errorf("a node that knows more ends with %v", err)
+			}
+		}
+		b.commit(0, createKeyspace(2))
+	})
+}
+
+// TestRestoredSoleVoterWithLostMember follows the advice of a sole voter that waits for the other node of its cluster.
+func TestRestoredSoleVoterWithLostMember(t *testing.T) {
+	inBubble(t, 2, 1, func(b *bubble) {
+		b.start(all(2)...)
+		pass(40 * time.Second)
+		voter := b.leader()
+		n, lost := b.nodes[voter], b.nodes[1-voter]
+		if err := errors.Join(lost.stop(), n.log.NoteRollback()); err != nil {
+			t.Fatal(err)
+		}
+		b.restartAbstaining(t, voter)
+		pass(20 * time.Second)
+		problem := (&Admin{Log: n.log}).reportMetadata(context.Background()).Waiting
+		if !strings.Contains(problem, lost.at.Addr().String()) || !strings.Contains(problem, "metadata recover") {
+			t.Errorf("the status shows the problem %q", problem)
+		}
+		b.recover(voter)
+		pass(20 * time.Second)
+		if n.log.PrecedesRollback(n.log.State()) {
+			t.Error("the restore is not recorded, so no tombstone can be purged")
+		}
+		image := n.fs.CrashNone()
+		b.stopAll()
+		n.fs = image
+		b.start(voter)
+		if n.log.isWaitingSoleVoter() || n.log.PrecedesRollback(n.log.State()) {
+			t.Error("a power failure has brought back a marker")
+		}
+	})
 }
 
 // TestAllVotersAbstain restores all nodes from different times. Whichever has the latest metadata, and however late it

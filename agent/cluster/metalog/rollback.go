@@ -63,7 +63,7 @@ func (l *Log) recordRollback(ctx context.Context) {
 			pause.For(ctx, l.cfg.PollInterval)
 		}
 	}
-	if err := l.fs.Remove(l.path(rollbackName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := l.removeMarker(rollbackName); err != nil {
 		l.cfg.Log.Warn("cannot remove the marker of the restore; the next start will record it again", "error", err)
 	}
 }

@@ -83,12 +83,25 @@ func preferLiving(candidates []*meta.Node, count int, alive func(helenus.HostID)
 	return append(living, dead[:max(0, count-len(living))]...), count
 }
 
-// canTakeOver reports whether enough of the new voters have responded: a majority, including all newcomers.
-func canTakeOver(s *meta.State, voters, answered []helenus.HostID) bool {
-	return len(answered) > len(voters)/2 &&
-		!slices.ContainsFunc(voters, func(id helenus.HostID) bool {
-			return !s.IsVoter(id) && !slices.Contains(answered, id)
-		})
+// probeAnswers has the responses of the proposed voters that have responded.
+type probeAnswers map[helenus.HostID]*pullResponse
+
+// canTakeOver reports whether the new voters can elect a leader: all newcomers have responded, and a majority can vote.
+func canTakeOver(s *meta.State, voters []helenus.HostID, answers probeAnswers) bool {
+	able := 0
+	for _, id := range voters {
+		switch a := answers[id]; {
+		case a == nil || a.Abstains: // it would abstain in the new group too, and needs a leader to stop
+			if !s.IsVoter(id) {
+				return false
+			}
+		case a.Epoch.Incarnation() != s.Epoch.Incarnation():
+			// It has not followed a recovery yet, and never will if it has diverged.
+		case !a.Halted:
+			able++
+		}
+	}
+	return able > len(voters)/2
 }
 
 // votersOf returns the number of voters for a cluster of the given size.
