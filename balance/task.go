@@ -121,7 +121,7 @@ func checkNodesReady(r *Ring, g *Goal) error {
 		if n.State[0] == 'D' || word == "" {
 			word = "down"
 		}
-		return &Impossible{Reason: fmt.Sprintf("%s is %s (%s): plan when every node is up and normal", n.ID, word,
+		return &Impossible{Reason: fmt.Sprintf("%s is %s (%s): plan again when it is up and normal", n.ID, word,
 			n.State)}
 	}
 	return nil

@@ -68,7 +68,7 @@ func (m *Mover) Move(ctx context.Context, to []meta.Relocation) error {
 
 // Ready checks a topology change without committing it. It returns the State that committing the change would produce,
 // or the reason why the change would be rejected. If the previous movement is about to end, or its cleanup is still
-// running, Ready first waits for it to finish.
+// running, Ready first waits for it to finish, unless no majority of the voters is reachable.
 func (m *Mover) Ready(ctx context.Context, c meta.BeginMovement) (*meta.State, error) {
 	return m.ready(ctx, func(s *meta.State) (*meta.State, error) { return m.possible(s, c) })
 }
@@ -79,6 +79,12 @@ func (m *Mover) ready(ctx context.Context, try func(*meta.State) (*meta.State, e
 		next, err := try(s)
 		if err == nil || !m.isTransient(s, err) {
 			return next, err
+		}
+		if !s.HasLiveMajority(m.opts.Members.Alive) {
+			// Neither a movement nor a cleanup can end without a commit. The read barrier confirms what gossip shows.
+			if _, err := meta.CatchUp(ctx, m.opts.Metadata); err != nil {
+				return nil, err
+			}
 		}
 		if !logged {
 			m.opts.Log.Info("topology change is waiting for the previous movement", "reason", err)

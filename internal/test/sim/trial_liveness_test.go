@@ -244,7 +244,9 @@ func moves(p *placement.Placement, r placement.RangeReplicas) bool {
 	if p.OtherRing() == nil {
 		return false
 	}
-	isReplica := func(n *placement.Node) bool { return p.Replicates(n.HostID, r.Range.Right) }
+	isReplica := func(n *placement.Node) bool {
+		return slices.ContainsFunc(r.Replicas, func(old *placement.Node) bool { return old.HostID == n.HostID })
+	}
 	return slices.ContainsFunc(p.OtherRing().Ranges(), func(other placement.RangeReplicas) bool {
 		same := len(other.Replicas) == len(r.Replicas) &&
 			!slices.ContainsFunc(other.Replicas, func(n *placement.Node) bool { return !isReplica(n) })

@@ -87,6 +87,11 @@ func needsStableRing(o *operator, n *Node) bool {
 	return !isChanging(o.newest) && !isChanging(n.State())
 }
 
+// needsFreeSpace is for commands that plan a movement, which may send data to any node.
+func needsFreeSpace(o *operator, n *Node) bool {
+	return needsStableRing(o, n) && len(o.outage.Load().full) == 0
+}
+
 func needsOwnDatacenter(o *operator, n *Node) bool {
 	return needsStableRing(o, n) && o.outage.Load().spares(o.nodesIn(n.options.Datacenter))
 }
@@ -98,7 +103,7 @@ func commands() []command {
 		command{line: "ctl repair status", isPossible: needsNothing},
 		command{line: "ctl flush", isPossible: func(o *operator, n *Node) bool { return o.outage.Load().canUse(n, n) }},
 		command{line: "ctl cleanup"},
-		command{line: "ctl balance plan", isPossible: needsStableRing},
+		command{line: "ctl balance plan", isPossible: needsFreeSpace},
 		command{line: "ctl repair app queue -local", isPossible: needsOwnDatacenter, worksInPart: true},
 		command{line: "ctl repair app locks -pr", worksInPart: true},
 		command{line: "ctl verifyview app users_by_value"},
