@@ -305,8 +305,10 @@ func (x *trial) awaitPurging() {
 	written := x.now().Unix()
 	held := func(s *meta.State, t *schema.Table, r placement.RangeReplicas) int64 {
 		policy := s.PurgePolicy(t)
+		// The cap of a load that has ended is lifted by a repair of the whole table, which an outage prevents.
+		isCapped := policy.Wait(written, x.now().Unix()).LoadUntil > 0 && !x.outage.Load().spares(x.nodes)
 		// A view takes up to six rounds even in a healthy cluster; see docs/design/views.md.
-		if t.View != nil || len(policy.RunningLoads()) > 0 {
+		if t.View != nil || len(policy.RunningLoads()) > 0 || isCapped {
 			return 0
 		}
 		return written - policy.Horizon(x.now().Unix()).Least(r.Range)
