@@ -99,6 +99,16 @@ func (d *diagnosed) UnflushableTables() []error { return d.s.Store.UnflushableTa
 // FlushErrors implements diagnose.Subsystems.
 func (d *diagnosed) FlushErrors() []error { return d.s.Store.FlushErrors() }
 
+// LargestSSTable implements diagnose.Subsystems.
+func (d *diagnosed) LargestSSTable() (table string, bytes int64) {
+	for _, t := range d.s.Store.TableStats() {
+		if t.LargestFile > bytes {
+			table, bytes = t.Table.QualifiedName(), t.LargestFile
+		}
+	}
+	return table, bytes
+}
+
 // Certificates implements diagnose.Subsystems.
 func (d *diagnosed) Certificates() []report.HostCertificate { return d.c.Credentials.TLS.InUse() }
 

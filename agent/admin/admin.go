@@ -103,6 +103,7 @@ func New(r *platform.Resources, c *cluster.Cluster, s Subsystems) (*Admin, error
 	a.Ring = ringops.New(ringops.Options{
 		Members:  c.Members,
 		Mover:    s.Mover,
+		Stream:   s.Stream,
 		States:   c.Applied,
 		Store:    s.Store,
 		Jobs:     s.Jobs,

@@ -106,7 +106,7 @@ type Config struct {
 	HintsDirectory           string // defaults to a hints directory beside the commit log
 	Hints                    hint.Settings
 	HintFileBytesMax         int64
-	StreamBytesPerSec        int64 // total outbound; 0: no limit; may be AutoRate
+	StreamBytesPerSec        int64 // total outbound; 0: no limit
 	InterDCStreamBytesPerSec int64 // limit on streams to other datacenters
 	AutoCleanup              bool
 
@@ -392,7 +392,7 @@ func peers(c *Config) []*setting {
 		size("hinted_handoff_throttle", &c.Hints.BytesPerSec, "1024KiB"),
 		size("max_hints_file_size", &c.HintFileBytesMax, "128MiB"),
 		size("max_hints_size_per_host", &c.Hints.BytesPerHostMax, "0B"),
-		auto(rate("stream_throughput_outbound", &c.StreamBytesPerSec, "auto")).
+		rate("stream_throughput_outbound", &c.StreamBytesPerSec, "0MiB/s").
 			converts("stream_throughput_outbound_megabits_per_sec", megabits()),
 		rate("inter_dc_stream_throughput_outbound", &c.InterDCStreamBytesPerSec, "24MiB/s").
 			converts("inter_dc_stream_throughput_outbound_megabits_per_sec", megabits()),

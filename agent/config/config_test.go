@@ -58,7 +58,7 @@ func TestDefaults(t *testing.T) {
 		SnitchScoring: snitch.Scoring{UpdateInterval: 100 * time.Millisecond, ResetInterval: 10 * time.Minute,
 			BadnessThreshold: 1},
 		Hints:            hint.Settings{Enabled: true, Window: 3 * time.Hour, BytesPerSec: 1 << 20},
-		HintFileBytesMax: 128 << 20, StreamBytesPerSec: AutoRate, InterDCStreamBytesPerSec: 24 << 20,
+		HintFileBytesMax: 128 << 20, InterDCStreamBytesPerSec: 24 << 20,
 		AutoCleanup: true, CompactOnStartup: true, InternodeCompression: CompressAll,
 		InternodeConnectTimeout: 1500 * time.Millisecond, NativeTimeout: 12 * time.Second,
 		ReadSizeWarnBytes: -1, ReadSizeFailBytes: -1,

@@ -3,9 +3,11 @@ package nodetool
 import (
 	"bufio"
 	"cmp"
+	"context"
 	"fmt"
 	"io"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -179,7 +181,19 @@ existing node to estimate how much data, and therefore disk space, new nodes wou
 }
 
 func movementCmd(c *cli.Context) *cobra.Command {
-	cmd := call(c, operation.Movement, noArgs, printMovement)
+	cmd := &cobra.Command{RunE: func(cmd *cobra.Command, args []string) error {
+		if _, err := noArgs(args); err != nil {
+			return err
+		}
+		ctx := cmd.Context()
+		ask := func(ctx context.Context) (report.DataMovement, error) {
+			return operation.Movement.Ask(ctx, c.Node(), report.Empty{})
+		}
+		return cli.PrintResult(ctx, c, ask, func(w io.Writer, m report.DataMovement) {
+			printMovement(w, m)
+			printReceivers(ctx, w, c.Node(), m)
+		})
+	}}
 	abort := call(c, operation.AbortMovement, noArgs, printMovement)
 	cmd.AddCommand(cli.Define("abort", "Abort the current topology change and restore the previous ring",
 		"ctl movement abort", abort))
@@ -203,17 +217,46 @@ func printMovement(w io.Writer, m report.DataMovement) {
 	line("Replication", m.Keyspaces)
 	line("Still copying", m.Waits)
 	line("Waiting for", m.WaitingFor)
-	if m.TotalBytes > 0 {
-		fmt.Fprintf(w, "%-13s: %s of %s\n", "Copied here", formatBytes(m.DoneBytes, true),
-			formatBytes(max(m.TotalBytes, m.ExpectedBytes), true))
-	}
-	if m.ETASeconds != nil {
-		fmt.Fprintf(w, "%-13s: about %s\n", "Time left", overview.Long(time.Duration(*m.ETASeconds)*time.Second))
-	}
 	line("To clean up", m.Leftovers)
 	line("Queued", m.Altered)
 	if m.Blocked != "" {
 		fmt.Fprintf(w, "%-13s: %s\n", "Blocked by", m.Blocked)
+	}
+}
+
+const (
+	// receiversShown is how many of the nodes that are copying ctl movement asks for their progress.
+	receiversShown  = 20
+	receiverTimeout = 3 * time.Second
+)
+
+// printReceivers prints the progress of the nodes that are copying. It leaves out those that do not respond, which the
+// report m names already.
+func printReceivers(ctx context.Context, w io.Writer, gateway operation.Node, m report.DataMovement) {
+	ctx, cancel := context.WithTimeout(ctx, receiverTimeout)
+	defer cancel()
+	names := m.Waits[:min(len(m.Waits), receiversShown)]
+	reports := make([]report.DataMovement, len(names))
+	var queries sync.WaitGroup
+	for i, name := range names {
+		queries.Go(func() {
+			reports[i], _ = operation.Movement.Ask(ctx, cli.Member(gateway, report.MemberName(name)), report.Empty{})
+		})
+	}
+	queries.Wait()
+	for i, r := range reports {
+		if r.TotalBytes == 0 {
+			continue
+		}
+		fmt.Fprintf(w, "\n%-13s: %s\n", "Receiver", names[i])
+		fmt.Fprintf(w, "%-13s: %s of %s\n", "Copied", formatBytes(r.DoneBytes, true),
+			formatBytes(max(r.TotalBytes, r.ExpectedBytes), true))
+		if r.Limit != "" {
+			fmt.Fprintf(w, "%-13s: %s/s, limited by %s\n", "Rate", formatBytes(r.BytesPerSec, true), r.Limit)
+		}
+		if r.ETASeconds != nil {
+			fmt.Fprintf(w, "%-13s: about %s\n", "Time left", overview.Long(time.Duration(*r.ETASeconds)*time.Second))
+		}
 	}
 }
 

@@ -107,6 +107,8 @@ func rules() []rule {
 		{name: "ephemeral-port", check: eachNode(ephemeralPort), production: true},
 		{name: "disk-space", check: eachNode(diskSpace)},
 		{name: "disk-growth", check: eachNode(diskGrowth)},
+		{name: "replacement-space", check: eachNode(replacementSpace)},
+		{name: "large-sstable", check: eachNode(largeSSTable)},
 		{name: "filesystem", check: eachNode(fileSystem), production: true},
 		{name: "root-reserve", check: eachNode(rootReserve), production: true},
 		{name: "limits", check: eachNode(limits)},

@@ -56,6 +56,27 @@ func healthy() *Cluster {
 	return c
 }
 
+// dataSpace describes a disk of 1,000 GiB, of which 400 are free.
+func dataSpace(replaceableGiB, largestSSTableGiB int64) report.DataSpace {
+	return report.DataSpace{TotalBytes: 1000 * gib, FreeBytes: 400 * gib, ReplaceableBytes: replaceableGiB * gib,
+		LargestSSTableBytes: largestSSTableGiB * gib, LargestSSTableOf: "shop.orders"}
+}
+
+func TestDiskLimitIsDocumented(t *testing.T) {
+	const limit = report.DiskPercentMax
+	for file, want := range map[string]string{
+		"monitoring/alerts.yml": fmt.Sprintf("helenus_host_disk_total_bytes < %v\n", (100-limit)/100.0),
+		"operations/doctor.md":  fmt.Sprintf("the commit log or hints is %d%% full", limit),
+		"operations/runbook.md": fmt.Sprintf("before a disk is %d%% full", limit),
+		"operations/sizing.md":  fmt.Sprintf("Disks are planned to be at most %d%% full", limit),
+	} {
+		text, err := os.ReadFile("../../docs/" + file)
+		if err != nil || !strings.Contains(string(text), want) {
+			t.Errorf("docs/%s does not say %q: %v", file, want, err)
+		}
+	}
+}
+
 func simple(c *Cluster) {
 	c.Keyspaces[0].Class, c.Keyspaces[0].Options = "SimpleStrategy", map[string]string{"replication_factor": "3"}
 }
@@ -239,6 +260,16 @@ func TestRules(t *testing.T) {
 			"critical disk-growth [10.0.0.2]", "full in 24 hours"},
 		{func(_ *Cluster, n *Node) { *n.Host.Volumes[0].GrowthBytesPerDay = 1 }, "", ""},
 		{func(_ *Cluster, n *Node) { *n.Host.Volumes[0].GrowthBytesPerDay = -gib }, "", ""},
+		{func(_ *Cluster, n *Node) { n.Host.Data = dataSpace(116, 1) }, "", ""},
+		{func(_ *Cluster, n *Node) { n.Host.Data = dataSpace(111, 1) },
+			"warning replacement-space [10.0.0.2]", "cannot replace the node in 10 days"},
+		{func(_ *Cluster, n *Node) { n.Host.Data = dataSpace(100, 1) },
+			"critical replacement-space [10.0.0.2]", "cannot replace the node now"},
+		{func(_ *Cluster, n *Node) { n.Host.Data = dataSpace(900, 99) }, "", ""},
+		{func(_ *Cluster, n *Node) { n.Host.Data = dataSpace(900, 101) },
+			"warning large-sstable [10.0.0.2]", "ctl compact shop orders"},
+		{func(_ *Cluster, n *Node) { n.Host.Data = dataSpace(900, 401) },
+			"critical large-sstable [10.0.0.2]", "enlarge the disk"},
 		{func(_ *Cluster, n *Node) { n.Host.Volumes[0].FileSystem = "tmpfs" },
 			"critical filesystem [10.0.0.2]", "reboot"},
 		{func(_ *Cluster, n *Node) { n.Host.Volumes[0].FileSystem = "fuse.s3fs" },

@@ -16,7 +16,7 @@ import (
 
 // The thresholds of the rules. docs/operations/doctor.md repeats them.
 const (
-	diskWarnPercent, diskCriticalPercent = 80, 90
+	diskWarnPercent, diskCriticalPercent = report.DiskPercentMax, 90
 	fullWarn, fullCritical               = 14 * day, 3 * day
 	limitCriticalPercent                 = 80
 	openFilesMin                         = 65536
@@ -222,6 +222,56 @@ func diskGrowth(n *Node) (out []report.Finding) {
 		}
 	}
 	return out
+}
+
+// replacementSpace warns if a node's data does not fit on an empty disk like its own, or soon will not. That happens
+// below report.DiskPercentMax only if the disk is small beside the memtables and the commit log.
+func replacementSpace(n *Node) []report.Finding {
+	space := n.Host.Data
+	if space.TotalBytes == 0 || n.LoadBytes == nil {
+		return nil
+	}
+	var growth int64
+	for _, v := range n.Host.Volumes {
+		if v.GrowthBytesPerDay != nil {
+			growth += max(*v.GrowthBytesPerDay, 0)
+		}
+	}
+	spare := space.ReplaceableBytes - *n.LoadBytes
+	if spare >= growth*int64(fullWarn/day) {
+		return nil
+	}
+	when := "now"
+	if spare >= 0 {
+		when = "in " + span(time.Duration(float64(spare)/float64(growth)*float64(day)))
+	}
+	return []report.Finding{{
+		Severity: criticalIf(spare < 0),
+		Problem: fmt.Sprintf("A machine with the same disks cannot replace the node %s: it has %s of data, and %s "+
+			"would fit.", when, bytesize.Format(*n.LoadBytes), bytesize.Format(space.ReplaceableBytes)),
+		Why: "A replacement also needs space for its commit log, flushes and compactions. It waits until it has that.",
+		Fix: "Enlarge the disks, also those of future machines, or add nodes.",
+	}}
+}
+
+// largeSSTable warns of an SSTable that would take more than half of the space that is free at report.DiskPercentMax.
+func largeSSTable(n *Node) []report.Finding {
+	space := n.Host.Data
+	if space.TotalBytes == 0 || space.LargestSSTableBytes <= space.TotalBytes/100*(100-report.DiskPercentMax)/2 {
+		return nil
+	}
+	isStuck := space.LargestSSTableBytes > space.FreeBytes
+	fix := "On the node, split it: ctl compact " + strings.Replace(space.LargestSSTableOf, ".", " ", 1)
+	if isStuck {
+		fix = "Delete old snapshots (ctl listsnapshots) or enlarge the disk until it fits twice. " + fix
+	}
+	return []report.Finding{{
+		Severity: criticalIf(isStuck),
+		Problem: fmt.Sprintf("%s has an SSTable of %s, and %s are free.", space.LargestSSTableOf,
+			bytesize.Format(space.LargestSSTableBytes), bytesize.Format(space.FreeBytes)),
+		Why: "An SSTable can be compacted or cleaned up only while as much space is free as it takes.",
+		Fix: fix,
+	}}
 }
 
 func fileSystem(n *Node) (out []report.Finding) {

@@ -16,9 +16,16 @@ const (
 	// fastestDoubling is how quickly the fastest sync is forgotten.
 	fastestDoubling = 5 * time.Minute
 
-	// Slow syncs may take slowShare of the time, and slowBurst at once. Beyond that, the limit is halved.
-	slowShare = 0.01
-	slowBurst = 10 * time.Millisecond
+	// Slow syncs may take slowShare of the time, plus baselineFactor times their baseline, over slowWindow. Beyond
+	// that, the limit is halved. The baseline is their share while bulk work is too slow to be the cause. Without it, a
+	// disk that is slow for other reasons would keep bulk work at its minimum for no gain.
+	slowShare      = 0.01
+	slowWindow     = 5 * time.Second
+	baselineFactor = 2
+	// baselineWindow is the time constant of the baseline.
+	baselineWindow = 20 * time.Second
+	// quietBytesPerSec is the rate up to which bulk work does not count as a cause of slow syncs.
+	quietBytesPerSec = DiskBytesPerSecMin * 5 / 4
 	// cutInterval is how long the disk gets to recover before the limit is halved again.
 	cutInterval = 200 * time.Millisecond
 	// limitDoubling is how quickly the limit grows back.
@@ -40,7 +47,8 @@ type diskPacer struct {
 	mu       checked.Mutex
 	lastSync time.Time
 	fastest  float64 // seconds
-	slow     float64 // the seconds of slow syncs that slowShare does not cover yet
+	baseline float64 // the share of the time that slow syncs take without bulk work
+	excess   float64 // the seconds of slow syncs beyond their allowed share
 	cutAt    time.Time
 	cutTo    float64 // bytes per second; 0 before the first cut
 	flows    [kinds]flow
@@ -85,26 +93,51 @@ func (s *Scheduler) NoteSync(took time.Duration) {
 	if p.fastest == 0 || took.Seconds() < p.fastest {
 		p.fastest = took.Seconds()
 	}
-	p.slow = max(p.slow-slowShare*elapsed.Seconds(), 0)
+	slow := 0.0
 	if took >= slowMin && took.Seconds() >= slowFactor*p.fastest {
-		p.slow += took.Seconds()
+		slow = took.Seconds()
 	}
-	if p.slow > slowBurst.Seconds() {
-		p.slow = 0
-		p.cutLocked(now)
+	busiest := p.busiestLocked(now)
+	if busiest <= quietBytesPerSec {
+		// Time without syncs says nothing about the disk.
+		p.baseline *= math.Exp(-min(elapsed, idleAfter).Seconds() / baselineWindow.Seconds())
+		p.baseline += slow / baselineWindow.Seconds()
+	}
+	allowed := slowShare + baselineFactor*p.baseline
+	p.excess = max(p.excess-allowed*elapsed.Seconds(), 0) + slow
+	if p.excess > allowed*slowWindow.Seconds() {
+		p.excess = 0
+		p.cutLocked(now, busiest)
 	}
 }
 
-// cutLocked halves the rate of the busiest kind of work, unless that is too low to be the cause.
-func (p *diskPacer) cutLocked(now time.Time) {
-	busiest := 0.0
+// busiestLocked returns the highest rate of any kind of work.
+func (p *diskPacer) busiestLocked(now time.Time) (bytesPerSec float64) {
 	for i := range p.flows {
-		busiest = max(busiest, p.flows[i].rateAt(now))
+		bytesPerSec = max(bytesPerSec, p.flows[i].rateAt(now))
 	}
+	return bytesPerSec
+}
+
+// cutLocked halves the rate of the busiest kind of work, unless that is too low to be the cause.
+func (p *diskPacer) cutLocked(now time.Time, busiest float64) {
 	if busiest >= DiskBytesPerSecMin/2 && now.Sub(p.cutAt) >= cutInterval {
 		p.cutTo = max(min(busiest, p.limitLocked(now))/2, DiskBytesPerSecMin)
 		p.cutAt = now
 	}
+}
+
+// DiskBytesPerSec returns the limit that PaceDisk applies now to work without a backlog, or 0 if there is none.
+func (s *Scheduler) DiskBytesPerSec() float64 {
+	if s == nil {
+		return 0
+	}
+	s.disk.mu.Lock()
+	defer s.disk.mu.Unlock()
+	if limit := s.disk.limitLocked(time.Now()); !math.IsInf(limit, 1) {
+		return limit
+	}
+	return 0
 }
 
 // PaceDisk must be called for each piece that bulk work reads from or writes to the disk. It blocks while that work has

@@ -77,9 +77,12 @@ func (l *Log) write(g *group) error {
 		}
 	}
 	g.frame(l.opts.BlockSize)
+	writeStarted := time.Now()
 	if err := vfs.WriteDurablyAt(l.active.file, g.buf, int64(g.start)); err != nil {
 		return fmt.Errorf("commitlog: write segment %d: %w", g.seg.id, err)
 	}
+	// Only this write is reported. A switch of segments has several syncs, which together would look like a slow one.
+	writeTook := time.Since(writeStarted)
 	if err := l.noteMarkers(g.markers); err != nil {
 		return fmt.Errorf("commitlog: write the catalog: %w", err)
 	}
@@ -89,7 +92,7 @@ func (l *Log) write(g *group) error {
 	awaited := len(g.waiters) > 0
 	l.mu.Unlock()
 	if l.opts.NoteSync != nil && awaited && len(g.buf) <= smallGroupBytes {
-		l.opts.NoteSync(took)
+		l.opts.NoteSync(writeTook)
 	}
 	return nil
 }

@@ -190,7 +190,7 @@ func (n *node) arithmetic() (all []Figure) {
 		all = append(all, n.parts[i].arithmetic()...)
 	}
 	add("Disk space", "%v ÷ %v to leave space for compaction + %v for logs ≤ %v GiB", size(n.bytes()),
-		percent(n.fillMax()), size(reservedBytes), report.Grouped(n.disk.GiB, 0))
+		percent(fillMax), size(reservedBytes), report.Grouped(n.disk.GiB, 0))
 	add("Cores", "(%v vCPUs - %v) × speed %v, less an idle node's, = %v; the latency goals allow %v of %v utilization",
 		n.machine.VCPUs, n.catalog.Overhead.VCPUs, n.coreSpeed(), n.cores(), percent(n.utilizationMax), percent(knee))
 	add("CPU", "%v for requests + %v for cache misses + %v for compaction = %v",
@@ -225,9 +225,6 @@ func (n *node) arithmetic() (all []Figure) {
 		size(n.backupBytes()), c.Total, n.catalog.Currency)
 	return all
 }
-
-// fillMax returns how full the disk may get with the node's mix of tables.
-func (n *node) fillMax() float64 { return n.bytes() / (n.requiredGiB()*gib - reservedBytes) }
 
 func (p *part) arithmetic() (all []Figure) {
 	add := func(name, format string, args ...any) {

@@ -17,8 +17,8 @@ import (
 	"helenus/internal/adminapi/report"
 )
 
-// liveFillMax is how full the disks of a running cluster may get.
-const liveFillMax = 0.7
+// fillMax is how full a disk may get. It is the same for all compaction strategies, because each compacts in shards.
+const fillMax = report.DiskPercentMax / 100.0
 
 // Observation is what a running cluster reports about itself.
 type Observation struct {
@@ -161,7 +161,7 @@ func (a *Assessment) measure(nodes []ObservedNode, need *Need) {
 			a.add(h)
 		}
 		full := float64(overview.Last(n.Short.Series.DiskUsed))
-		a.add(Headroom{Name: DiskSpace, Node: n.Address, Used: full, ZoneDown: full, Limit: liveFillMax,
+		a.add(Headroom{Name: DiskSpace, Node: n.Address, Used: full, ZoneDown: full, Limit: fillMax,
 			growth: n.diskGrowth()})
 	}
 	never := new(math.Inf(1))

@@ -166,8 +166,7 @@ func (m *model) predict(machine *Machine, perZone int) *node {
 	network := Resource{Name: Network, Unit: "MiB/s", Capacity: machine.NetworkGbps * 1e9 / 8 / mib,
 		Demand: sum(n.parts, func(p *part) float64 { return p.networkBytes() * p.share / mib })}
 	n.resources = []Resource{cpu, iops, throughput, network}
-	sender := min(max(6*machine.VCPUs, 24), 400) // the default stream_throughput_outbound
-	n.streamBytesPerSec = min(sender*n.peers(), network.Capacity/2, throughput.Capacity/2) * mib
+	n.streamBytesPerSec = min(network.Capacity/2, throughput.Capacity/2) * mib
 	return n
 }
 
@@ -208,7 +207,7 @@ func (n *node) required(r Resource) float64 {
 }
 
 func (n *node) requiredGiB() float64 {
-	return (sum(n.parts, func(p *part) float64 { return p.bytes / p.fillMax() }) + reservedBytes) / gib
+	return (n.bytes()/fillMax + reservedBytes) / gib
 }
 
 // coreSpeed returns the speed of a vCPU, in measured cores.
@@ -220,8 +219,6 @@ func (n *node) cores() float64 {
 	return all - min(n.parts[0].IdleCores, all/2)
 }
 
-// peers returns the number of nodes in the other zones, with which the node shares its ranges.
-func (n *node) peers() float64 { return n.nodes - n.nodes/zones }
 
 // predictWrites extrapolates the measured rewrites. With every strategy, their number grows with the logarithm of the
 // ratio of the data to a flush.

@@ -198,12 +198,4 @@ func (l *load) bytesAt(after time.Duration) float64 {
 // dataBytes returns the size of one replica at its largest.
 func (l *load) dataBytes() float64 { return max(l.bytesAt(0), l.bytesAt(l.need.Horizon)) }
 
-// fillMax returns how full a disk may get, so that the largest compaction still fits.
-func (l *load) fillMax() float64 {
-	if l.Compaction == "SizeTieredCompactionStrategy" {
-		return 0.5
-	}
-	return 0.7
-}
-
 func days(d time.Duration) float64 { return d.Hours() / 24 }

@@ -188,7 +188,7 @@ func (a *Answer) utilizationChart() *chart {
 
 func (a *Answer) diskChart() *chart {
 	disk := &chart{Title: "Data on a disk of " + size(a.Disk.GiB*gib) + inDatacenter(a.Datacenter),
-		Full: a.Disk.GiB * gib, Limit: a.Disk.GiB * gib * a.node.fillMax()}
+		Full: a.Disk.GiB * gib, Limit: a.Disk.GiB * gib * fillMax}
 	for quarter := range 5 {
 		after := a.node.need.Horizon / 4 * time.Duration(quarter)
 		bytes := sum(a.node.parts, func(p *part) float64 { return p.bytesAt(after) * p.replicas * p.share })

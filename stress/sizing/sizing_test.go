@@ -111,7 +111,7 @@ func TestAssess(t *testing.T) {
 		observed(3, func(ago float32) (cpu, disk float32) { return 0.4 - ago/500, 0.3 }): {"first: CPU on a, in 2"},
 		observed(3, func(ago float32) (cpu, disk float32) { // the disks were made larger 20 days ago
 			return 0.2, 0.4 - ago/200 + 0.3*float32(min(int(ago/20), 1))
-		}): {"first: disk space on a, in 60 days", "grow the disks by 29%"},
+		}): {"first: disk space on a, in 80 days", "grow the disks by 12%"},
 	} {
 		all, err := Assess(o, &Need{Utilization: 0.7, Horizon: 100 * day})
 		if err != nil {

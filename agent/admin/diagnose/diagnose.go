@@ -34,6 +34,7 @@ type Subsystems interface {
 	Mode() report.Mode
 	FlushErrors() []error       // see store.Store.FlushErrors
 	UnflushableTables() []error // see store.Store.UnflushableTables
+	LargestSSTable() (table string, bytes int64)
 	Certificates() []report.HostCertificate
 	AWS() *report.AWS                                  // nil unless the node runs the automation for EC2
 	Blocked(context.Context) ([]helenus.HostID, error) // see members.Directory.Blocked
@@ -116,6 +117,7 @@ func (a *Admin) host(ctx context.Context, _ report.Empty) (report.Host, error) {
 		AWS:           a.opts.Subsystems.AWS(),
 		UptimeSeconds: int64(a.opts.Now().Sub(a.started) / time.Second),
 	}
+	out.Data = a.dataSpace(out.Volumes)
 	for _, err := range a.opts.Subsystems.UnflushableTables() {
 		out.UnflushableTables = append(out.UnflushableTables, err.Error())
 	}
@@ -141,6 +143,33 @@ func (a *Admin) host(ctx context.Context, _ report.Empty) (report.Host, error) {
 		out.Volumes[i].GrowthBytesPerDay = a.trends[out.Volumes[i].Directory].growthBytesPerDay()
 	}
 	return out, nil
+}
+
+// streamedPercent is the space that a receiver needs at its peak, relative to its final data.
+const streamedPercent = 110
+
+// dataSpace sums up the volumes that hold data directories.
+func (a *Admin) dataSpace(volumes []report.Volume) (out report.DataSpace) {
+	c := a.opts.Config
+	// An empty disk must also hold the commit log, and keep the space for flushes that store.Store.Space reserves.
+	overhead := 2 * c.MemtableHeapBytes
+	if !slices.ContainsFunc(volumes, func(v report.Volume) bool { return v.Directory == c.CommitLogDirectory }) {
+		overhead += c.CommitLogTotalBytes
+	}
+	for _, v := range volumes {
+		if !slices.Contains(c.DataDirectories, v.Directory) {
+			continue
+		}
+		if v.Error != "" {
+			return report.DataSpace{}
+		}
+		out.TotalBytes += v.TotalBytes
+		out.FreeBytes += v.FreeBytes
+		overhead += v.RootReservedBytes + c.DiskReserveBytes
+	}
+	out.ReplaceableBytes = max(out.TotalBytes-overhead, 0) / streamedPercent * 100
+	out.LargestSSTableOf, out.LargestSSTableBytes = a.opts.Subsystems.LargestSSTable()
+	return out
 }
 
 // volumes returns the size and free space of each volume that the node writes to.

@@ -155,3 +155,22 @@ func (failingFlushes) FlushErrors() []error                              { retur
 func (failingFlushes) Certificates() []report.HostCertificate            { return nil }
 func (failingFlushes) AWS() *report.AWS                                  { return nil }
 func (failingFlushes) Blocked(context.Context) ([]helenus.HostID, error) { return nil, nil }
+
+func (failingFlushes) LargestSSTable() (table string, bytes int64) { return "ks.t", 7 }
+
+func TestReplaceableBytes(t *testing.T) {
+	a := New(Options{Subsystems: failingFlushes{}, Now: time.Now, Config: &config.Config{
+		DataDirectories: []string{"/a", "/b"}, CommitLogDirectory: "/log",
+		MemtableHeapBytes: 1000, CommitLogTotalBytes: 1100, DiskReserveBytes: 50}})
+	data := []report.Volume{{Directory: "/a", TotalBytes: 7000, FreeBytes: 1, RootReservedBytes: 900},
+		{Directory: "/b", TotalBytes: 7000, FreeBytes: 2}}
+	want := report.DataSpace{TotalBytes: 14000, FreeBytes: 3, ReplaceableBytes: 9000, LargestSSTableBytes: 7,
+		LargestSSTableOf: "ks.t"}
+	if got := a.dataSpace(data); got != want {
+		t.Errorf("with the commit log on a data volume: got %+v, want %+v", got, want)
+	}
+	want.ReplaceableBytes = 10000
+	if got := a.dataSpace(append(data, report.Volume{Directory: "/log", TotalBytes: 5000})); got != want {
+		t.Errorf("with a volume for the commit log: got %+v, want %+v", got, want)
+	}
+}

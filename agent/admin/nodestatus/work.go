@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"helenus"
 	"helenus/agent/admin/history"
 	"helenus/agent/job"
 	"helenus/agent/network/wire"
@@ -137,9 +138,32 @@ func (a *Admin) network(context.Context, report.Empty) (report.Network, error) {
 			Peer:       a.opts.Members.Address(f.Peer),
 		}
 		t.ETASeconds = job.ETA(f.Bytes, f.Total, time.Since(f.Began))
+		if f.Sending {
+			t.Limit = a.sendingLimit(f.Peer)
+		}
 		out.Transfers = append(out.Transfers, t)
 	}
 	return out, nil
+}
+
+// sendingLimit returns the lowest limit on streams to a node if this node's streams have nearly reached it, or "".
+func (a *Admin) sendingLimit(to helenus.HostID) (name string) {
+	const nearly = 0.8
+	sending, _ := a.opts.Stream.Speeds()
+	lowest := sending.BytesPerSec / nearly
+	consider := func(limit string, bytesPerSec float64) {
+		if bytesPerSec > 0 && bytesPerSec <= lowest {
+			name, lowest = limit, bytesPerSec
+		}
+	}
+	consider(report.CommitLogLimit, a.opts.Elastic.DiskBytesPerSec())
+	consider("stream_throughput_outbound", float64(a.opts.Settings.Streaming.BytesPerSec()))
+	s := a.opts.Members.State()
+	me, peer := s.Node(a.opts.Members.Self()), s.Node(to)
+	if me != nil && peer != nil && me.Datacenter != peer.Datacenter {
+		consider("inter_dc_stream_throughput_outbound", float64(a.opts.Settings.InterDC.BytesPerSec()))
+	}
+	return name
 }
 
 // collected holds the garbage collector's totals at the last call of collections.

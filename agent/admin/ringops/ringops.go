@@ -20,6 +20,7 @@ import (
 	"helenus/agent/lifecycle"
 	"helenus/agent/lifecycle/health"
 	"helenus/agent/movement"
+	"helenus/agent/movement/stream"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/meta"
 	"helenus/internal/ring"
@@ -31,6 +32,7 @@ import (
 type Options struct {
 	Members  *members.Directory
 	Mover    *movement.Mover
+	Stream   *stream.Stream
 	States   meta.Source // the metadata that the store has applied
 	Store    *store.Store
 	Jobs     *job.Runner

@@ -71,9 +71,6 @@ func auto(cfg config.Config, m Machine) config.Config {
 	if cfg.ConcurrentReads == 0 { // the disk's queue depth; a reader mostly waits
 		cfg.ConcurrentReads = max(32, min(4*m.Cores, int(limit/(16<<20)), 256))
 	}
-	if cfg.StreamBytesPerSec == config.AutoRate { // at most a third of a 10 Gbit/s link
-		cfg.StreamBytesPerSec = int64(max(24, min(6*m.Cores, 400))) << 20
-	}
 	return cfg
 }
 
@@ -180,7 +177,6 @@ func resolvedValues(cfg *config.Config) map[string]string {
 		"commitlog_total_space":                              bytesize.Exact(cfg.CommitLogTotalBytes),
 		"memtable_flush_writers":                             fmt.Sprint(cfg.FlushWriters),
 		"concurrent_reads":                                   fmt.Sprint(cfg.ConcurrentReads),
-		"stream_throughput_outbound":                         bytesize.Exact(cfg.StreamBytesPerSec) + "/s",
 		"concurrent_compactors":                              fmt.Sprint(cfg.ConcurrentCompactors),
 		"native_transport_max_concurrent_connections":        fmt.Sprint(cfg.ConnectionsMax),
 		"native_transport_max_request_data_in_flight":        bytesize.Exact(cfg.InFlightBytesMax),

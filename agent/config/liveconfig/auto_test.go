@@ -51,12 +51,12 @@ func TestDefaultsGrowWithTheMachine(t *testing.T) {
 		settings map[string]string
 		want     string // commit log, compactors, readers, streams, and compaction with 0 and 7 waiting
 	}{
-		{Machine{}, nil, "512MiB 2 32 24MiB 64MiB 512MiB"},
-		{Machine{Cores: 2, MemoryBytes: 4 * gib, LogDiskBytes: 100 * gib}, nil, "512MiB 2 32 24MiB 64MiB 512MiB"},
-		{Machine{Cores: 32, MemoryBytes: 128 * gib, LogDiskBytes: 2 * tib}, nil, "8GiB 8 128 192MiB 128MiB 1GiB"},
-		{Machine{Cores: 32, MemoryBytes: 128 * gib, LogDiskBytes: 16 * gib}, nil, "2GiB 8 128 192MiB 128MiB 1GiB"},
-		{large, nil, "8GiB 16 256 400MiB 384MiB 3GiB"},
-		{large, map[string]string{"memory_limit": "1GiB"}, "512MiB 2 64 400MiB 384MiB 3GiB"},
+		{Machine{}, nil, "512MiB 2 32 0B 64MiB 512MiB"},
+		{Machine{Cores: 2, MemoryBytes: 4 * gib, LogDiskBytes: 100 * gib}, nil, "512MiB 2 32 0B 64MiB 512MiB"},
+		{Machine{Cores: 32, MemoryBytes: 128 * gib, LogDiskBytes: 2 * tib}, nil, "8GiB 8 128 0B 128MiB 1GiB"},
+		{Machine{Cores: 32, MemoryBytes: 128 * gib, LogDiskBytes: 16 * gib}, nil, "2GiB 8 128 0B 128MiB 1GiB"},
+		{large, nil, "8GiB 16 256 0B 384MiB 3GiB"},
+		{large, map[string]string{"memory_limit": "1GiB"}, "512MiB 2 64 0B 384MiB 3GiB"},
 		{large, map[string]string{"commitlog_total_space": "64MiB", "concurrent_compactors": "1",
 			"concurrent_reads": "3", "stream_throughput_outbound": "5MiB/s", "compaction_throughput": "7MiB/s"},
 			"64MiB 1 3 5MiB 7MiB 7MiB"},

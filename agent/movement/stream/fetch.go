@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -303,16 +304,11 @@ func (f *fetch) file(ctx context.Context, in *store.Incoming, session, number ui
 				got <- part{block, err}
 			}()
 		}
+		began := time.Now()
 		p := <-parts[0]
 		parts = slices.Delete(parts, 0, 1)
 		if p.err == nil {
-			_, p.err = to.Write(p.block.Bytes)
-		}
-		if p.err == nil {
-			p.err = f.received(int64(len(p.block.Bytes)))
-		}
-		if p.err == nil {
-			p.err = f.s.opts.Scheduler.PaceDisk(ctx, elastic.Streaming, int64(len(p.block.Bytes)))
+			p.err = f.store(ctx, to, p.block.Bytes, time.Since(began))
 		}
 		p.block.Release()
 		if p.err != nil {
@@ -320,6 +316,23 @@ func (f *fetch) file(ctx context.Context, in *store.Incoming, session, number ui
 		}
 	}
 	return to.Finish()
+}
+
+// store writes a block for which the receiver has waited that long, and then gives way to the commit log.
+func (f *fetch) store(ctx context.Context, to io.Writer, block []byte, waited time.Duration) error {
+	done := work{bytes: int64(len(block)), waiting: waited}
+	began := time.Now()
+	if _, err := to.Write(block); err != nil {
+		return err
+	}
+	if err := f.received(done.bytes); err != nil {
+		return err
+	}
+	done.storing = time.Since(began)
+	err := f.s.opts.Scheduler.PaceDisk(ctx, elastic.Streaming, done.bytes)
+	done.paced = time.Since(began) - done.storing
+	f.s.receiving.add(done)
+	return err
 }
 
 // readBlock fetches one piece of a file.

@@ -69,6 +69,7 @@ type Stream struct {
 	expected  atomic.Int64 // bytes that running copies will still write
 
 	sentBytes, receivedBytes atomic.Int64 // since the node started
+	sending, receiving       meter
 
 	mu       checked.Mutex // guards the fields below
 	last     uint64        // the last session or fetch number assigned
@@ -367,6 +368,7 @@ func (s *Stream) read(ctx context.Context, q *wire.Request) (wire.Message, error
 	one.sent += n
 	one.mu.Unlock()
 	s.sentBytes.Add(n)
+	s.sending.add(work{bytes: n})
 	return response, nil
 }
 

@@ -37,6 +37,7 @@ type Host struct {
 	MemoryBytes  int64             `json:"memory_bytes"` // of the machine or container; 0 if unknown
 	MemoryLimit  int64             `json:"memory_limit_bytes"`
 	Volumes      []Volume          `json:"volumes"`
+	Data         DataSpace         `json:"data"`
 	Listeners    []Listener        `json:"listeners"`
 	Certificates []HostCertificate `json:"certificates"`
 	// Blocked has the host IDs of members that count as up, but did not respond to a probe from this node.
@@ -49,6 +50,21 @@ type Host struct {
 	// UnflushableTables has an error for each table that refuses writes because its rows cannot be flushed.
 	UnflushableTables []string `json:"unflushable_tables,omitempty"`
 	AWS               *AWS     `json:"aws,omitempty"` // only if ec2_bucket is set
+}
+
+// DiskPercentMax is how full a volume should get. Tests move data and replace nodes at 85%, which leaves a margin.
+// ctl size plans with it and ctl doctor warns at it. TestDiskLimitIsDocumented compares the alerts and docs with it.
+const DiskPercentMax = 80
+
+// DataSpace describes the volumes of a node's data directories together. Its sizes are 0 if they are unknown.
+type DataSpace struct {
+	TotalBytes int64 `json:"total_bytes"`
+	FreeBytes  int64 `json:"free_bytes"`
+	// ReplaceableBytes is the largest load that a replacement with the same disks and settings could receive.
+	ReplaceableBytes int64 `json:"replaceable_bytes"`
+	// LargestSSTableBytes is the size of the node's largest SSTable, and LargestSSTableOf its keyspace and table.
+	LargestSSTableBytes int64  `json:"largest_sstable_bytes"`
+	LargestSSTableOf    string `json:"largest_sstable_of,omitempty"`
 }
 
 // AWS is what a node has learned from its requests to AWS.

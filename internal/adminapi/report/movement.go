@@ -143,6 +143,10 @@ type DataMovement struct {
 	// ExpectedBytes is an estimate of the final value of TotalBytes, which grows as streaming starts for each table.
 	ExpectedBytes int64  `json:"expected_bytes,omitempty"`
 	ETASeconds    *int64 `json:"eta_seconds,omitempty"`
+	// BytesPerSec is how fast the responding node has received data in the last seconds, and Limit what keeps that
+	// from being faster. Both are omitted while it is receiving no SSTables.
+	BytesPerSec int64  `json:"bytes_per_sec,omitempty"`
+	Limit       string `json:"limit,omitempty"`
 	// Received is what the responding node has streamed for the last movement that it has copied in one attempt.
 	Received *ReceivedData `json:"received,omitempty"`
 }
@@ -164,6 +168,14 @@ type ReceivedData struct {
 // WithHostID names a node whose address alone is ambiguous.
 func WithHostID(address, hostID string) string { return address + " (host ID " + hostID + ")" }
 
+// MemberName returns the host ID in a result of WithHostID, and any other name as it is.
+func MemberName(name string) string {
+	if _, id, ok := strings.Cut(name, " (host ID "); ok {
+		return strings.TrimSuffix(id, ")")
+	}
+	return name
+}
+
 // Transfer is one stream of a table's data.
 type Transfer struct {
 	Peer       string `json:"peer"` // the address of the other node
@@ -173,4 +185,9 @@ type Transfer struct {
 	DoneBytes  int64  `json:"done_bytes"`
 	TotalBytes int64  `json:"total_bytes"`
 	ETASeconds *int64 `json:"eta_seconds,omitempty"`
+	// Limit is set if the sender holds the stream back. It is the name of a setting, or CommitLogLimit.
+	Limit string `json:"limit,omitempty"`
 }
+
+// CommitLogLimit is the limit of a stream that slows down because it delays the writes of clients.
+const CommitLogLimit = "slow syncs of the commit log"
