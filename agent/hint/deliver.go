@@ -85,17 +85,17 @@ func (h *Hints) deliver(ctx context.Context, q *queue) error {
 	defer d.logExpired()
 	defer d.close()
 	for ctx.Err() == nil && h.mayDeliver(q.host) {
-		if err := d.open(); err != nil || d.reader == nil {
-			return err
+		isSent, err := d.sendNext(ctx)
+		if isSent {
+			err = d.throttle(ctx)
 		}
-		if !d.next() {
+		switch {
+		case errors.Is(err, errStopped):
+			return nil
+		case err != nil:
+			return err
+		case !isSent:
 			continue // unreadable hints were skipped
-		}
-		if err := d.send(ctx); err != nil {
-			if errors.Is(err, errStopped) {
-				return nil
-			}
-			return err
 		}
 		// Free the slot for other queues after a retry that has achieved nothing. The next delivery continues there.
 		isDone := func(a attempt) bool { return a.done }
@@ -107,6 +107,25 @@ func (h *Hints) deliver(ctx context.Context, q *queue) error {
 		}
 	}
 	return nil
+}
+
+// sendNext reads and sends one batch, and reports whether it did. It returns errStopped if no hint is due.
+func (d *delivery) sendNext(ctx context.Context) (isSent bool, err error) {
+	if d.q.reading.LockContext(ctx) != nil {
+		return false, errStopped
+	}
+	defer d.q.reading.Unlock()
+	if err := d.open(); err != nil {
+		return false, err
+	}
+	if d.reader == nil {
+		return false, errStopped
+	}
+	if !d.next() {
+		return false, nil
+	}
+	err = d.send(ctx)
+	return err == nil, err
 }
 
 func (d *delivery) logExpired() {
@@ -320,14 +339,7 @@ func (d *delivery) send(ctx context.Context) error {
 	}
 	d.splitRejected(ctx)
 	d.settle()
-	if err != nil {
-		return err
-	}
-	least := time.Duration(0)
-	if d.grant < d.need {
-		least = grantPause
-	}
-	return d.throttle(ctx, d.bytes, least)
+	return err
 }
 
 // batchTimeTarget is less than the time for which the hints of a batch may wait at their receiver.
@@ -370,11 +382,15 @@ func (d *delivery) sendToTarget(hints []*attempt) error {
 	return nil
 }
 
-// throttle sleeps for the time that the rate limit requires for the given bytes. least is the minimum sleep time.
-func (d *delivery) throttle(ctx context.Context, bytes int, least time.Duration) error {
+// throttle sleeps for the time that the rate limit requires for the current batch.
+func (d *delivery) throttle(ctx context.Context) error {
 	h := d.h
+	least := time.Duration(0)
+	if d.grant < d.need {
+		least = grantPause
+	}
 	if rate := h.share(h.opts.Settings().BytesPerSec); rate > 0 && !h.handsOff() {
-		least = max(least, time.Duration(bytes)*time.Second/time.Duration(rate))
+		least = max(least, time.Duration(d.bytes)*time.Second/time.Duration(rate))
 	}
 	if !pause.For(ctx, least) {
 		return errStopped

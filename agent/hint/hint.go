@@ -106,6 +106,7 @@ type Hints struct {
 	volumeFull bool  // there is no space for readdressed hints
 	dirty      bool  // the state in memory differs from the state file
 	delivering int
+	searching  bool // a search for stray hints is planned or running
 	running    bool // hints may be in buffers, which a crash would lose; see mayLoseHintsLocked
 	ended      bool // Run has done its last flush
 
@@ -196,7 +197,7 @@ func (h *Hints) store(
 		h.missedLocked(q, state, mutation, now)
 		return false
 	case graces.least == graces.most:
-		h.appendLocked(q, r, state.WritersEpoch, now)
+		h.appendLocked(q, r, state.Epoch, now)
 	default:
 		kept = h.appendPartsLocked(q, state, r, now)
 	}
@@ -251,14 +252,14 @@ func (h *Hints) appendPartsLocked(q *queue, state *meta.State, r record, now tim
 			h.missedLocked(q, state, part, now)
 			all = false
 		default:
-			h.appendLocked(q, record{r.created, r.epoch, g.least, part}, state.WritersEpoch, now)
+			h.appendLocked(q, record{r.created, r.epoch, g.least, part}, state.Epoch, now)
 		}
 	}
 }
 
-// appendLocked adds a hint whose target is one of its replicas in the WritersEpoch writers.
-func (h *Hints) appendLocked(q *queue, r record, writers meta.Epoch, now time.Time) {
-	q.noteAddressLocked(writers)
+// appendLocked adds a hint whose target is one of its replicas in the given epoch.
+func (h *Hints) appendLocked(q *queue, r record, epoch meta.Epoch, now time.Time) {
+	q.noteAddressLocked(epoch)
 	q.buffer = appendRecord(q.buffer, r)
 	size := r.size()
 	if q.bytes == 0 {

@@ -10,6 +10,7 @@ import (
 	"helenus"
 	"helenus/agent/replica"
 	"helenus/internal/cql/schema"
+	"helenus/internal/lock"
 	"helenus/internal/meta"
 	"helenus/internal/vfs"
 )
@@ -32,11 +33,14 @@ type queue struct {
 	// earliestUntried is the lowest time and epoch of the hints that were added since all others had been tried.
 	earliestUntried meta.WriteStart
 
-	// addressedIn is the lowest WritersEpoch in which the node was known to be a replica of a hint, or 0 after a
-	// restart. If the replicas have changed since, the queue may have stray hints; see stray.go.
+	// The node was a replica of each hint in the epoch addressedIn or a later one. It is 0 after a restart. If the
+	// replicas have changed since, the queue may have stray hints; see stray.go.
 	addressedIn meta.Epoch
-	// searchingIn is the WritersEpoch for which a search for stray hints is due or running, or 0.
-	searchingIn meta.Epoch
+	// searchedIn is the value that addressedIn gets if the running search for stray hints succeeds.
+	searchedIn meta.Epoch
+	// reading is held for a search, and for each batch of a delivery. Both would otherwise readdress the same hints.
+	// It is acquired before Hints.mu.
+	reading lock.Mutex
 
 	segments  []*segment
 	offset    int64 // offset of the first undelivered hint in the first segment
@@ -51,7 +55,7 @@ type queue struct {
 
 	delivering bool
 	retryAt    time.Time
-	yieldedAt  time.Time // when the last delivery gave up its slot to other queues; zero if it did not
+	yieldedAt  time.Time // when the last delivery failed or gave up its slot to other queues; otherwise zero
 	window     replica.Window
 	missed     map[schema.TableID]int64
 	lastMissed int64 // time of the latest missed write to any table

@@ -163,13 +163,17 @@ func (c *lateWrites) write() {
 
 // repair repairs the ranges that are not moving and whose replicas have no fault. It reports whether that was lowered.
 func (c *lateWrites) repair() (isLowered bool) {
+	return c.repairWithout(func(n *ring.Node) bool { return c.fault(nodeOf(n.HostID)) != noFault }, func() {})
+}
+
+// repairWithout is repair for the ranges that have no excluded replica. It calls meanwhile in the middle of the repair.
+func (c *lateWrites) repairWithout(isExcluded func(*ring.Node) bool, meanwhile func()) (isLowered bool) {
 	state := c.s.State()
 	table := state.Schema.Find("ks", "t")
-	hasFault := func(n *ring.Node) bool { return c.fault(nodeOf(n.HostID)) != noFault }
 	r := meta.Repair{ID: meta.RepairID{1}, Host: hostID(0), Tables: []schema.TableID{table.ID},
 		Before: c.s.now().Unix() - 10, AllReplicas: true}
 	for _, arc := range state.Placement("ks").Ranges() {
-		if !slices.ContainsFunc(arc.Replicas, hasFault) &&
+		if !slices.ContainsFunc(arc.Replicas, isExcluded) &&
 			state.CheckNotMoving(table, []token.Range{arc.Range}) == nil {
 			r.Ranges = append(r.Ranges, arc.Range)
 		}
@@ -178,29 +182,46 @@ func (c *lateWrites) repair() (isLowered bool) {
 		return false
 	}
 	c.s.apply(meta.BeginRepair{Repair: r})
+	time.Sleep(2 * time.Second)
+	meanwhile()
 	time.Sleep(10 * time.Second)
 	synctest.Wait()
+	if c.s.State().Repair(r.ID) == nil {
+		return false // a movement has canceled it
+	}
 	isLowered = c.s.State().Repair(r.ID).LoweredBy > 0
 	c.s.apply(meta.EndRepair{ID: r.ID, Success: true})
 	c.planned = c.s.State()
 	return isLowered
 }
 
+// move begins a movement unless one is running, and mostly ends it.
+func (c *lateWrites) move() {
+	if c.s.State().Movement == nil {
+		c.beginMovement(c.rng.IntN(lateNodes))
+	}
+	if c.rng.IntN(3) > 0 {
+		c.endMovement()
+	}
+}
+
+// repairWhileMoving repairs few ranges, so that a movement often does not cancel the repair.
+func (c *lateWrites) repairWhileMoving() {
+	c.repairWithout(func(*ring.Node) bool { return c.rng.IntN(2) == 0 }, c.move)
+}
+
 func (c *lateWrites) step() {
-	switch c.rng.IntN(10) {
+	switch c.rng.IntN(12) {
 	case 0, 1:
 		c.write()
 	case 2, 3:
 		c.setFault(1+c.rng.IntN(lateNodes-1), targetFault(c.rng.IntN(int(targetFaults))))
 	case 4, 5, 6:
-		if c.s.State().Movement == nil {
-			c.beginMovement(c.rng.IntN(lateNodes))
-		}
-		if c.rng.IntN(3) > 0 {
-			c.endMovement()
-		}
+		c.move()
 	case 7, 8:
 		c.repair()
+	case 9, 10:
+		c.repairWhileMoving()
 	default:
 		c.s.all[0].end()
 		c.s.all[0].start()
@@ -220,11 +241,7 @@ func TestRandomMovementsAndRepairs(t *testing.T) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newLateWrites(t, seed)
-				defer func() {
-					for _, m := range c.s.all {
-						m.end()
-					}
-				}()
+				defer c.s.end()
 				for range 30 {
 					c.step()
 				}

@@ -149,7 +149,7 @@ func (d *delivery) replace(ctx context.Context, hints []*attempt, copies []hintC
 	if len(hints) == 0 {
 		return nil
 	}
-	synced, err := d.h.storeCopies(copies, d.state.WritersEpoch)
+	synced, err := d.h.storeCopies(copies, d.state)
 	if err != nil {
 		return fmt.Errorf("hint: readdress the hints for %s: %w", d.q.host, err)
 	}
@@ -174,7 +174,7 @@ func (d *delivery) replace(ctx context.Context, hints []*attempt, copies []hintC
 //
 // The hint window, the size limits and disabled handoff do not apply. The original may be the only copy of a write, and
 // cannot leave its queue otherwise.
-func (h *Hints) storeCopies(copies []hintCopy, writers meta.Epoch) (synced chan bool, err error) {
+func (h *Hints) storeCopies(copies []hintCopy, s *meta.State) (synced chan bool, err error) {
 	now := h.opts.Now()
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -185,8 +185,8 @@ func (h *Hints) storeCopies(copies []hintCopy, writers meta.Epoch) (synced chan 
 	for _, c := range copies {
 		q := h.queueLocked(c.host)
 		from := int64(len(q.buffer))
-		h.appendLocked(q, c.record, writers, now)
-		q.copies = appendSpan(q.copies, span{from, int64(len(q.buffer)), writers})
+		h.appendLocked(q, c.record, s.Epoch, now)
+		q.copies = appendSpan(q.copies, span{from, int64(len(q.buffer)), s.WritersEpoch})
 		q.unwritten++
 		if !slices.Contains(queues, q) {
 			queues = append(queues, q)

@@ -88,8 +88,8 @@ func (h *Hints) commitAll(ctx context.Context, changes []meta.LowerRepair) (all 
 }
 
 // lowered returns a change for each running repair that is later than a stored hint for one of the repair's
-// replicas. A queue that may have stray hints affects every repair, because they may be readdressed to any replica. The
-// others must not: their hints can stay for days, and would keep all ranges from being repaired.
+// replicas. Hints that may be stray affect other repairs too, because they may be readdressed to any replica. The
+// others must not: they can stay for days, and would keep all ranges from being repaired.
 func (h *Hints) lowered(s *meta.State) (out []meta.LowerRepair) {
 	for i := range s.Repairs {
 		r := &s.Repairs[i]
@@ -109,14 +109,18 @@ func (h *Hints) lowered(s *meta.State) (out []meta.LowerRepair) {
 
 // heldHints describes the hints of one queue.
 type heldHints struct {
-	host       helenus.HostID
-	earliest   meta.WriteStart // none of them precedes it
-	mayBeStray bool
+	host        helenus.HostID
+	earliest    meta.WriteStart // none of them precedes it
+	mayBeStray  bool
+	addressedIn meta.Epoch // see queue
 }
 
 // mayBeIn reports whether some of the hints may be for the ranges of a repair.
 func (x heldHints) mayBeIn(s *meta.State, r *meta.Repair) bool {
-	return x.mayBeStray || s.Node(x.host) == nil || s.IsReplicaIn(r, x.host)
+	// A change of a repair's replicas cancels it. So a hint for its ranges that was not stray at some time since it
+	// began is not stray now. Without this exception, each movement would lower all running repairs.
+	mayBeStray := x.mayBeStray && x.addressedIn < r.Began
+	return mayBeStray || s.Node(x.host) == nil || s.IsReplicaIn(r, x.host)
 }
 
 // earliestHints describes each node's hints for some tables. A hint that stays rejected therefore holds back only the
@@ -126,7 +130,7 @@ func (h *Hints) earliestHints(s *meta.State, tables []schema.TableID) (out []hel
 	defer h.mu.Unlock()
 	for _, q := range h.queues {
 		if at := q.earliestLocked(tables); at.Millis != 0 {
-			out = append(out, heldHints{q.host, at, q.mayHaveStraysLocked(s)})
+			out = append(out, heldHints{q.host, at, q.mayHaveStraysLocked(s), q.addressedIn})
 		}
 	}
 	return out

@@ -2,7 +2,6 @@ package hint
 
 import (
 	"context"
-	"errors"
 	"math"
 	"slices"
 	"sync"
@@ -17,27 +16,30 @@ import (
 // Run writes and delivers hints until ctx ends, and flushes everything before it returns. It may be called only once.
 func (h *Hints) Run(ctx context.Context, w wire.Caller) error {
 	h.wire = w
-	var deliveries sync.WaitGroup
+	var readers sync.WaitGroup // the deliveries and the search
 	tick := time.NewTicker(h.opts.Interval)
 	defer tick.Stop()
 	h.setRunning(true)
 	for ctx.Err() == nil {
 		h.clampTimes()
 		h.updateQueues()
-		h.planSearches() // before the flush, because a search reads only the segments
+		unsearched := h.planSearch() // before the flush, because a search reads only the segments
 		h.each(h.flush)
 		h.each(h.collect)
 		h.measureSpace()
+		if len(unsearched) > 0 {
+			readers.Go(func() { h.search(ctx, unsearched) })
+		}
 		h.tryWriteNotes()
 		h.lowerRepairs(ctx)
-		h.deliverAll(ctx, &deliveries)
+		h.deliverAll(ctx, &readers)
 		select {
 		case <-ctx.Done():
 		case <-tick.C:
 		case <-h.wake:
 		}
 	}
-	deliveries.Wait()
+	readers.Wait()
 	h.lowerers.Wait()
 	h.mu.Lock()
 	h.ended = true
@@ -178,7 +180,7 @@ func (h *Hints) deliverAll(ctx context.Context, wg *sync.WaitGroup) {
 	now := h.opts.Now()
 	h.mu.Lock()
 	queues := slices.Clone(h.queues)
-	// Queues that have given up their slots come last. Otherwise they would take them again throughout a pass.
+	// Queues that have failed or given up their slots come last. Otherwise they would take them again and again.
 	slices.SortStableFunc(queues, func(a, b *queue) int { return a.yieldedAt.Compare(b.yieldedAt) })
 	h.mu.Unlock()
 	for _, q := range queues {
@@ -186,8 +188,7 @@ func (h *Hints) deliverAll(ctx context.Context, wg *sync.WaitGroup) {
 	}
 }
 
-// deliverIfDue starts a delivery if a slot is free, and the queue has hints that are due or must be searched for stray
-// ones. The search comes last, because a node that takes its hints leaves nothing to search.
+// deliverIfDue starts a delivery if a slot is free, and the queue has hints that are due.
 func (h *Hints) deliverIfDue(ctx context.Context, wg *sync.WaitGroup, q *queue, now time.Time) {
 	mayDeliver := h.mayDeliver(q.host)
 	h.mu.Lock()
@@ -195,19 +196,20 @@ func (h *Hints) deliverIfDue(ctx context.Context, wg *sync.WaitGroup, q *queue, 
 	if q.delivering || h.delivering >= h.opts.DeliveriesMax || now.Before(q.retryAt) {
 		return
 	}
-	if hasDueHints := mayDeliver && q.nextLocked(now).s != nil; !hasDueHints && q.searchingIn == 0 {
+	if !mayDeliver || q.nextLocked(now).s == nil {
 		return
 	}
 	q.delivering = true
 	h.delivering++
 	wg.Go(func() {
-		err := errors.Join(h.deliver(ctx, q), h.readdressStrays(ctx, q))
+		err := h.deliver(ctx, q)
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		q.delivering = false
 		h.delivering--
 		if err != nil {
 			q.retryAt = h.opts.Now().Add(retryAfter)
+			q.yieldedAt = time.Now()
 			h.opts.Log.Info("hint delivery stopped", "node", q.host.String(), "error", err)
 		}
 	})

@@ -57,11 +57,7 @@ func TestScenarios(t *testing.T) {
 	datadriven.Walk(t, "testdata/stories", func(t *testing.T, path string) {
 		synctest.Test(t, func(t *testing.T) {
 			s := &story{t: t}
-			defer func() {
-				for _, n := range s.all {
-					n.end()
-				}
-			}()
+			defer s.end()
 			datadriven.RunTest(t, path, s.step)
 		})
 	})
@@ -202,6 +198,12 @@ func (s *story) cluster(n int, grace string) {
 			fs: vfstest.NewMem()}
 		m.start()
 		s.all = append(s.all, m)
+	}
+}
+
+func (s *story) end() {
+	for _, m := range s.all {
+		m.end()
 	}
 }
 

@@ -8,68 +8,83 @@ import (
 
 	"helenus"
 	"helenus/internal/meta"
+	"helenus/internal/pause"
 	"helenus/store/row"
 )
 
 // A hint is stray if its target is no longer a replica of its partition. It can be the only copy of its write, and a
 // repair of other ranges than its target's could make it obsolete. After a change of the replicas, a queue therefore
-// lowers all repairs until it has been searched, and its stray hints have been readdressed. The search needs nothing
-// from the target, so one that is down or takes no hints holds back only its own ranges.
+// lowers all repairs that begin until it has been searched, and its stray hints have been readdressed. The search waits
+// neither for the target nor for deliveries, so a node that is down, slow or takes no hints holds back only its own
+// ranges.
 
 // mayHaveStraysLocked reports whether the replicas have changed since a hint of the queue was addressed.
 func (q *queue) mayHaveStraysLocked(s *meta.State) bool {
 	return q.bytes > 0 && q.addressedIn < s.WritersEpoch
 }
 
-// noteAddressLocked is called before a hint is added that was addressed in the WritersEpoch writers.
-func (q *queue) noteAddressLocked(writers meta.Epoch) {
-	if q.bytes == 0 || writers < q.addressedIn {
-		q.addressedIn = writers
+// noteAddressLocked is called before a hint is added whose target is one of its replicas in an epoch.
+func (q *queue) noteAddressLocked(epoch meta.Epoch) {
+	if q.bytes == 0 || epoch < q.addressedIn {
+		q.addressedIn = epoch
 	}
-	if writers < q.searchingIn {
-		q.searchingIn = 0 // the search would miss this hint, so another one must follow
-	}
+	q.searchedIn = min(q.searchedIn, epoch) // a running search may miss this hint
 }
 
-// planSearches marks the queues that need a search. The hints for a node that has left need none, and neither do those
-// of a node that is leaving: their deliveries do not depend on the target.
-func (h *Hints) planSearches() {
+// planSearch returns the queues that need a search, unless one is running. The hints for a node that has left need
+// none, and neither do those of a node that is leaving: their deliveries do not depend on the target.
+func (h *Hints) planSearch() (queues []*queue) {
 	s := h.opts.States.State()
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, q := range h.queues {
-		if q.delivering {
-			continue // its search could end before the buffer has been flushed
-		}
-		q.searchingIn = 0
-		if q.mayHaveStraysLocked(s) && s.Node(q.host) != nil && !s.HandsOff(h.opts.Self) {
-			q.searchingIn = s.WritersEpoch
+		if !q.mayHaveStraysLocked(s) {
+			q.addressedIn = max(q.addressedIn, s.Epoch)
+		} else if !h.searching && s.Node(q.host) != nil && !s.HandsOff(h.opts.Self) {
+			q.searchedIn = s.Epoch
+			queues = append(queues, q)
 		}
 	}
+	if len(queues) > 0 {
+		h.searching = true
+	}
+	return queues
 }
 
-// readdressStrays runs the search that planSearches has planned for a queue, if any.
-func (h *Hints) readdressStrays(ctx context.Context, q *queue) error {
-	d := &delivery{h: h, q: q, state: h.opts.States.State()}
+// search readdresses the stray hints of the queues that planSearch has returned.
+func (h *Hints) search(ctx context.Context, queues []*queue) {
+	hasFailed := false
+	for _, q := range queues {
+		if err := h.searchQueue(ctx, q); err != nil && !errors.Is(err, errStopped) {
+			h.opts.Log.Info("cannot readdress hints; retrying", "node", q.host.String(), "error", err)
+			hasFailed = true
+		}
+	}
+	if hasFailed {
+		pause.For(ctx, retryAfter)
+	}
 	h.mu.Lock()
-	isPlanned := q.searchingIn != 0 && q.searchingIn == d.state.WritersEpoch
+	defer h.mu.Unlock()
+	h.searching = false
+}
+
+func (h *Hints) searchQueue(ctx context.Context, q *queue) error {
+	if q.reading.LockContext(ctx) != nil {
+		return errStopped
+	}
+	defer q.reading.Unlock()
+	h.mu.Lock()
 	segments := slices.Clone(q.segments)
 	h.mu.Unlock()
-	if !isPlanned {
-		return nil
-	}
 	for _, s := range segments {
-		if err := d.searchSegment(ctx, s); errors.Is(err, errStopped) {
-			return nil
-		} else if err != nil {
+		d := &delivery{h: h, q: q, state: h.opts.States.State()}
+		if err := d.searchSegment(ctx, s); err != nil {
 			return err
 		}
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if q.searchingIn == d.state.WritersEpoch {
-		q.addressedIn = q.searchingIn
-	}
+	q.addressedIn = max(q.addressedIn, q.searchedIn)
 	return nil
 }
 
