@@ -221,6 +221,26 @@ func TestRestart(t *testing.T) {
 	}
 }
 
+// A confirmation of a restore counts for one start, which may end before the changefeeds have saved their cursors. The
+// next start must still scan the tables, so it must not find the cursors from the snapshot.
+func TestConfirmedRestoreForgetsFeedCursors(t *testing.T) {
+	disk := vfstest.NewMem()
+	r := start(t, disk)
+	r.stop()
+	file := feedCursorFile(r.r)
+	if err := vfs.WriteFile(disk, file, []byte("cursors")); err != nil {
+		t.Fatal(err)
+	}
+	start(t, disk).stop()
+	if _, err := disk.Stat(file); err != nil {
+		t.Fatalf("an ordinary start has removed the cursors: %v", err)
+	}
+	start(t, disk, "accept_stale_data=restored-"+time.Now().UTC().Format(time.RFC3339)).stop()
+	if _, err := disk.CrashNone().Stat(file); err == nil {
+		t.Error("the cursors have survived the confirmation")
+	}
+}
+
 // Two agents cannot share a data directory, and a failed start does not affect the next one.
 func TestOneAgentPerDisk(t *testing.T) {
 	disk := vfstest.NewMem()

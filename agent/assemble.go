@@ -11,6 +11,7 @@ import (
 	"helenus/agent/cluster"
 	"helenus/agent/cluster/metalog"
 	"helenus/agent/config/liveconfig"
+	"helenus/agent/feed"
 	"helenus/agent/hint"
 	"helenus/agent/job"
 	"helenus/agent/network/wire"
@@ -37,6 +38,12 @@ func (a *Agent) assemble() error {
 	s, err := openStorage(r, member, &a.opened)
 	if err != nil {
 		return err
+	}
+	// Connect uses up accept_stale_data. If the process died after that, the next one would trust the old cursors.
+	if member.Lineage.Forced() {
+		if err := feed.ForgetCursors(r.FS, feedCursorFile(r)); err != nil {
+			return err
+		}
 	}
 	if a.cluster, err = member.Connect(s.store); err != nil {
 		return err

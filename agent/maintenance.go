@@ -154,6 +154,8 @@ func newBackup(r *platform.Resources, c *cluster.Cluster, d *dataPath) *backup.B
 	})
 }
 
+func feedCursorFile(r *platform.Resources) string { return r.MetadataDir() + "/feeds" }
+
 func newFeeds(r *platform.Resources, c *cluster.Cluster, d *dataPath, b *backup.Backup) *feed.Feeds {
 	return feed.New(feed.Options{
 		Scheduler: r.Scheduler,
@@ -170,8 +172,8 @@ func newFeeds(r *platform.Resources, c *cluster.Cluster, d *dataPath, b *backup.
 		Sinks: sink.Env{Dial: r.Net.Dial, OpenBucket: r.OpenBucket, ReadFile: r.ReadFile,
 			CheckPrivate: r.CheckPrivate, Allowed: r.Config.AllowedFeedSinks},
 		FS:         r.PlainFS,
-		File:       r.MetadataDir() + "/feeds",
-		LostWrites: c.Lineage.Forced() || d.hasLostData(),
+		File:       feedCursorFile(r),
+		LostWrites: d.hasLostData(),
 		Rand:       r.Rand,
 		Panics:     r.Panics,
 		Log:        r.Log,

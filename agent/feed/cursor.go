@@ -3,8 +3,10 @@ package feed
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"io/fs"
 	"maps"
+	"path/filepath"
 	"slices"
 
 	"helenus/internal/codec"
@@ -32,6 +34,14 @@ type cursorFile struct {
 	mu      lock.Mutex // held while the file is written
 	saved   savedCursors
 	failing bool
+}
+
+// ForgetCursors durably removes the cursor file, so that all feeds scan their tables. It must be called before New.
+func ForgetCursors(fsys vfs.FS, file string) error {
+	if err := fsys.Remove(file); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("feed: remove the cursors: %w", err)
+	}
+	return fsys.SyncDir(filepath.Dir(file))
 }
 
 // firstCursor returns where a feed begins on this node. restarted means that an earlier process may have known it.
