@@ -20,10 +20,11 @@ import (
 
 // The files are described in docs/format/metadata.md.
 const (
-	identityName = "identity"
-	snapshotName = "snapshot"
-	logPrefix    = "log-"
-	logHeader    = "HELM\x00\x00\x00\x01" // magic and format version
+	identityName  = "identity"
+	snapshotName  = "snapshot"
+	positionsName = "positions"
+	logPrefix     = "log-"
+	logHeader     = "HELM\x00\x00\x00\x01" // magic and format version
 
 	hashSize        = sha256.Size
 	logHeaderSize   = len(logHeader)
@@ -42,10 +43,11 @@ const (
 )
 
 var (
-	identityEnvelope = vfs.Envelope{Kind: "identity", Version: 1, MaxBytes: 1 << 10}
-	snapshotEnvelope = vfs.Envelope{Kind: "snapshot", Version: 1, MaxBytes: snapshotSizeMax}
-	promiseEnvelope  = vfs.Envelope{Kind: "promise", Version: 1, MaxBytes: 1 << 10}
-	reachedEnvelope  = vfs.Envelope{Kind: "epoch", Version: 1, MaxBytes: sectorSize}
+	identityEnvelope  = vfs.Envelope{Kind: "identity", Version: 1, MaxBytes: 1 << 10}
+	snapshotEnvelope  = vfs.Envelope{Kind: "snapshot", Version: 1, MaxBytes: snapshotSizeMax}
+	positionsEnvelope = vfs.Envelope{Kind: "positions", Version: 1, MaxBytes: 64 << 10}
+	promiseEnvelope   = vfs.Envelope{Kind: "promise", Version: 1, MaxBytes: 1 << 10}
+	reachedEnvelope   = vfs.Envelope{Kind: "epoch", Version: 1, MaxBytes: sectorSize}
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -207,7 +209,7 @@ func (l *Log) recover() error {
 	l.publish(s, h)
 	if rewrite {
 		// The file ends with a torn write. vfs cannot truncate files, so write a snapshot and start a new log.
-		return l.compact(s, h.end().Hash)
+		return l.compact(s, h)
 	}
 	if l.file, err = l.fs.OpenReadWrite(l.path(name)); err != nil {
 		return fmt.Errorf("cluster: %w", err)
@@ -239,10 +241,35 @@ func (l *Log) readSnapshot() (*meta.State, history, error) {
 	if err != nil {
 		return none, history{}, fmt.Errorf("cluster: %s is %w: %w", name, errCorrupt, err)
 	}
-	h := history{base: point{Epoch: s.Epoch}}
-	copy(h.base.Hash[:], b)
+	base := point{s.Epoch, [hashSize]byte(b)}
 	l.snapshotBytes.Store(int64(len(b)))
-	return s, h, nil
+	return s, historyAt(base, l.readPositions(base)), nil
+}
+
+// readPositions returns the stored positions before that of the snapshot. Only the detection of forks needs them, so it
+// returns none if the file is unreadable, or if a crash has left the file of another branch.
+func (l *Log) readPositions(snapshot point) (out []point) {
+	b, err := positionsEnvelope.Read(l.fs, l.path(positionsName))
+	if err != nil {
+		return nil
+	}
+	for ; len(b) >= pointSize; b = b[pointSize:] {
+		at := readPoint(b)
+		if at == snapshot {
+			return out
+		}
+		out = append(out, at)
+	}
+	return nil
+}
+
+// savePositions stores the last positions of h, including its end.
+func (l *Log) savePositions(h history) error {
+	var b []byte
+	for _, at := range h.withoutEntries().points() {
+		b = at.appendTo(b)
+	}
+	return positionsEnvelope.Write(l.fs, l.path(positionsName), b)
 }
 
 // logNames lists the log files. Normally there is at most one: the old one is removed before the next is created.
@@ -449,13 +476,17 @@ func (l *Log) append(entries []entry) error {
 	return nil
 }
 
-// compact writes a snapshot of s, which covers all entries, and starts a new log file. The old file is removed durably
-// first, so two never exist at once.
-func (l *Log) compact(s *meta.State, chain [hashSize]byte) error {
+// compact writes a snapshot of s, which covers all entries of h, and starts a new log file. The old file is removed
+// durably first, so two never exist at once.
+func (l *Log) compact(s *meta.State, h history) error {
 	if s.Founded() {
+		chain := h.end().Hash
 		file := meta.EncodeState(chain[:], s)
 		if _, err := l.cfg.decode(file[hashSize:], l.cfg.Local); err != nil {
 			return fmt.Errorf("cluster: the snapshot of epoch %d %w: %w", s.Epoch, errUndecodable, err)
+		}
+		if err := l.savePositions(h); err != nil {
+			return fmt.Errorf("cluster: %w", err)
 		}
 		if err := snapshotEnvelope.Write(l.fs, l.path(snapshotName), file); err != nil {
 			return fmt.Errorf("cluster: %w", err)

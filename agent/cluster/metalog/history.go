@@ -55,6 +55,8 @@ func link(previous [hashSize]byte, epoch meta.Epoch, payload []byte) [hashSize]b
 // retried proposal that has already been committed. It has value semantics: extending a history does not affect earlier
 // copies of it.
 type history struct {
+	// earlier has the last positions before base, oldest first. Their entries are gone, but they still reveal a fork.
+	earlier []point
 	base    point
 	entries []entry // the entries after base, without gaps
 	size    int     // total bytes of their payloads
@@ -63,7 +65,19 @@ type history struct {
 const (
 	historyEntriesMax = 1024
 	historyBytesMax   = 4 << 20
+	earlierPointsMax  = 1024
 )
+
+// historyAt returns a history without entries that ends at base. earlier has the positions before base, oldest first.
+func historyAt(base point, earlier []point) history {
+	return history{earlier: slices.Clone(earlier[max(0, len(earlier)-earlierPointsMax):]), base: base}
+}
+
+// withoutEntries returns what a snapshot keeps of the history.
+func (h history) withoutEntries() history {
+	all := h.points()
+	return historyAt(h.end(), all[:len(all)-1])
+}
 
 // end returns the position of the last entry.
 func (h history) end() point {
@@ -82,10 +96,10 @@ func (h history) with(e entry) history {
 		return h
 	}
 	cut := len(h.entries) / 2
-	last := h.entries[cut-1]
-	h.base = point{last.Epoch, last.Hash}
-	h.entries = slices.Clone(h.entries[cut:])
-	h.size = 0
+	kept := slices.Clone(h.entries[cut:])
+	h.entries = h.entries[:cut]
+	h = h.withoutEntries()
+	h.entries = kept
 	for _, e := range h.entries {
 		h.size += len(e.Payload)
 	}
@@ -118,7 +132,7 @@ func (h history) find(id proposalID, base meta.Epoch) (at meta.Epoch, found, com
 
 // points returns all positions of the history, oldest first.
 func (h history) points() []point {
-	out := []point{h.base}
+	out := append(slices.Clone(h.earlier), h.base)
 	for _, e := range h.entries {
 		out = append(out, point{e.Epoch, e.Hash})
 	}
@@ -135,8 +149,12 @@ type fork struct {
 // forkFrom compares h with the points of another history. It returns nil if they do not contradict each other.
 func (h history) forkFrom(other []point) *fork {
 	f := fork{own: h.end()}
+	hashes := map[meta.Epoch][hashSize]byte{}
+	for _, at := range h.points() {
+		hashes[at.Epoch] = at.Hash
+	}
 	for _, at := range other {
-		switch _, hash, known := h.after(at.Epoch); {
+		switch hash, known := hashes[at.Epoch]; {
 		case known && hash == at.Hash:
 			f.shared = at.Epoch
 		case known:

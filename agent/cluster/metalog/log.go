@@ -411,7 +411,7 @@ func (l *Log) appendAndPublish(s *meta.State, h history, entries []entry) error 
 	l.noteReached(s.Epoch)
 	l.publish(s, h)
 	if l.entries >= l.cfg.SnapshotEntries {
-		if err := l.compact(s, h.end().Hash); errors.Is(err, errUndecodable) {
+		if err := l.compact(s, h); errors.Is(err, errUndecodable) {
 			l.cfg.Log.Error("metadata snapshot would be unreadable; keeping the log", "epoch", s.Epoch, "error", err)
 		} else if err != nil {
 			l.fail("a snapshot failed", err)
@@ -426,13 +426,13 @@ func (l *Log) adopt(s *meta.State, h history) error {
 		l.unstored.Store(s)
 		return err
 	}
-	if err := l.compact(s, h.end().Hash); err != nil {
+	if err := l.compact(s, h); err != nil {
 		l.unstored.Store(s)
 		l.fail("a snapshot failed", err)
 		return l.broken
 	}
 	l.noteReached(s.Epoch)
-	l.publish(s, history{base: h.end()})
+	l.publish(s, h.withoutEntries())
 	return nil
 }
 
@@ -500,6 +500,9 @@ func (l *Log) becomeSoleVoter(ctx context.Context, now time.Time) (*meta.State, 
 type census struct {
 	silent []string         // the addresses of the members that have not responded
 	voting []helenus.HostID // the members that have responded, and do not abstain
+	halted []helenus.HostID // the members that have responded that they cannot store changes
+	// recovering is set if another member is about to recover the metadata by itself.
+	recovering bool
 }
 
 // canVote reports whether another member has responded that it remembers its votes.
@@ -518,16 +521,23 @@ func (l *Log) takeCensus(ctx context.Context) (out census, err error) {
 		responses = append(responses, begin[pullResponse](l, l.target(n.HostID), verbPull, &request))
 	}
 	for i, n := range others {
-		switch a := await(ctx, responses[i]); {
-		case a.err != nil:
+		a := await(ctx, responses[i])
+		if a.err != nil {
 			out.silent = append(out.silent, n.Broadcast.Addr().String())
-		case a.value.Epoch > s.Epoch:
+			continue
+		}
+		if a.value.Epoch > s.Epoch {
 			l.NotifyEpoch(l.target(n.HostID), a.value.Epoch)
 			return out, helenus.Invalid("node %s has metadata epoch %d, and this node only %d: run the command there, "+
 				"or here again when this node has caught up", n.Broadcast.Addr(), a.value.Epoch, s.Epoch)
-		case !a.value.Abstains:
+		}
+		if !a.value.Abstains {
 			out.voting = append(out.voting, n.HostID)
 		}
+		if a.value.Halted {
+			out.halted = append(out.halted, n.HostID)
+		}
+		out.recovering = out.recovering || a.value.Recovering
 	}
 	return out, ctx.Err()
 }

@@ -36,6 +36,7 @@ type loop struct {
 	// the raft group whose votes this node has lost and in which it must not vote; zero if none
 	lostVotesIn        meta.GroupID
 	abstains           bool // this node must not vote in any existing group; see abstainName
+	recovering         bool // see recoverIfMajorityAbstains
 	leadsNext          bool // this node proposed the next group, and starts an election in it at once
 	ticks              uint64
 	ticksWithoutLeader int    // see lacksLeader
@@ -266,13 +267,17 @@ func (p *loop) chooseVoters() {
 			p.dead[id] = now
 		}
 	}
-	plan := func() []helenus.HostID {
-		return planVoters(l.State(), p.alive, func(id helenus.HostID) bool {
-			since, dead := p.dead[id]
-			return dead && now.Sub(since) >= l.cfg.VoterTimeout
-		})
+	lost := func(id helenus.HostID) bool {
+		since, dead := p.dead[id]
+		return dead && now.Sub(since) >= l.cfg.VoterTimeout
 	}
-	want := plan()
+	p.handOver(lost, nil)
+}
+
+// handOver plans the voters as if the nodes in unfit were down, and proposes them if they can take over.
+func (p *loop) handOver(lost func(helenus.HostID) bool, unfit []helenus.HostID) {
+	usable := func(id helenus.HostID) bool { return p.alive(id) && !slices.Contains(unfit, id) }
+	want := planVoters(p.l.State(), usable, lost)
 	if want == nil {
 		return
 	}
@@ -282,8 +287,18 @@ func (p *loop) chooseVoters() {
 	answers := probeAnswers{}
 	p.probe(want, answers, func() {
 		p.choosing = false
-		if !p.ended && canTakeOver(l.State(), want, answers) && slices.Equal(want, plan()) {
+		s := p.l.State()
+		if p.ended || !slices.Equal(want, planVoters(s, usable, lost)) {
+			return
+		}
+		if canTakeOver(s, want, answers) {
 			p.proposeVoters(want)
+			return
+		}
+		// The plan is deterministic, so the same nodes would block every later attempt too.
+		failed := slices.DeleteFunc(want, func(id helenus.HostID) bool { return !usable(id) || answers.canVote(s, id) })
+		if len(failed) > 0 {
+			p.handOver(lost, append(unfit, failed...))
 		}
 	})
 }

@@ -85,13 +85,15 @@ type pullResponse struct {
 	Abstains bool `cbor:",omitzero"`
 	// Halted is set if the responder cannot store votes or changes; see Log.StorageError.
 	Halted bool `cbor:",omitzero"`
+	// Recovering is set while the responder is about to recover the metadata; see recoverIfMajorityAbstains.
+	Recovering bool `cbor:",omitzero"`
 
 	// If Total is not zero, the response carries a piece of a snapshot instead of entries.
 	Snapshot point
 	Total    uint64
 	Offset   uint64
 	Piece    []byte
-	// Points comes with a snapshot if the requester may be on another branch. It has the responder's recent positions.
+	// Points comes with the last piece. It has the positions before Snapshot, which reveal a fork.
 	Points []point `cbor:",omitzero"`
 }
 

@@ -186,7 +186,11 @@ func readIfThere(fsys vfs.FS, name string) ([]byte, error) {
 func validBytes(name string, b []byte) int {
 	header := 0
 	envelope, sealed := map[string]vfs.Envelope{
-		identityName: identityEnvelope, snapshotName: snapshotEnvelope, promiseName: promiseEnvelope}[name]
+		identityName:  identityEnvelope,
+		snapshotName:  snapshotEnvelope,
+		positionsName: positionsEnvelope,
+		promiseName:   promiseEnvelope,
+	}[name]
 	switch {
 	case sealed:
 		if _, err := envelope.Unseal(b); errors.Is(err, vfs.ErrCorrupt) {

@@ -158,7 +158,8 @@ func (u *puller) use(p *loop, req *pullRequest, a *pullResponse) error {
 	if err := l.checkSnapshot(pub.state, whole); err != nil {
 		return err
 	}
-	f := pub.history.forkFrom(a.Points)
+	h := historyAt(a.Snapshot, a.Points)
+	f := pub.history.forkFrom(h.points())
 	if p.diverged = l.checkHistory(pub.state, whole, f); p.diverged != nil {
 		return p.diverged
 	}
@@ -171,7 +172,7 @@ func (u *puller) use(p *loop, req *pullRequest, a *pullResponse) error {
 		l.cfg.Log.Warn("following metadata that was recovered on another node",
 			"epoch", pub.state.Epoch, "recovered", whole.Epoch)
 	}
-	return l.adopt(whole, history{base: a.Snapshot})
+	return l.adopt(whole, h)
 }
 
 // checkSnapshot returns an error if a pulled State cannot be a successor of this node's.
@@ -230,13 +231,19 @@ func (l *Log) read(req *pullRequest, a *pullResponse, coming **download) ([]entr
 
 // server caches the encoded snapshot that other nodes are downloading.
 type server struct {
-	at point // the snapshot's position
-	b  []byte
+	at      point   // the snapshot's position
+	earlier []point // the positions before at
+	b       []byte
 }
 
 // standing returns a pull response without entries, which shows whether this node can vote. It runs on the loop.
 func (p *loop) standing(s *meta.State) *pullResponse {
-	return &pullResponse{Epoch: s.Epoch, Abstains: p.forgotVotes(), Halted: p.l.StorageError() != nil}
+	return &pullResponse{
+		Epoch:      s.Epoch,
+		Abstains:   p.forgotVotes(),
+		Halted:     p.l.StorageError() != nil,
+		Recovering: p.recovering,
+	}
 }
 
 // answerPull responds with entries, or with a snapshot if the history does not reach back far enough. It runs on the
@@ -246,9 +253,6 @@ func (p *loop) answerPull(req *pullRequest) (*pullResponse, error) {
 	out := p.standing(pub.state)
 	entries, hash, known := pub.history.after(req.Have.Epoch)
 	isPrefix := known && hash == req.Have.Hash
-	if !isPrefix && pub.history.base.Epoch <= req.Have.Epoch && req.Have.Epoch < pub.state.Epoch {
-		out.Points = pub.history.points()
-	}
 	if req.Snapshot != 0 && req.Snapshot == p.serve.at.Epoch && req.Offset < uint64(len(p.serve.b)) {
 		p.serve.piece(out, req.Offset)
 		return out, nil
@@ -275,7 +279,8 @@ func (p *loop) answerPull(req *pullRequest) (*pullResponse, error) {
 	// The requester is too far behind for the history, or on another branch, and needs a snapshot. Reuse the cached one
 	// if it is newer than what the requester has, and if the history still has the entries that follow it.
 	if _, _, known := pub.history.after(p.serve.at.Epoch); !known || p.serve.at.Epoch <= req.Have.Epoch {
-		p.serve = server{pub.history.end(), meta.EncodeState(nil, pub.state)}
+		h := pub.history.withoutEntries()
+		p.serve = server{h.base, h.earlier, meta.EncodeState(nil, pub.state)}
 	}
 	p.serve.piece(out, 0)
 	return out, nil
@@ -286,6 +291,9 @@ func (s *server) piece(out *pullResponse, offset uint64) {
 	out.Total = uint64(len(s.b))
 	out.Offset = offset
 	out.Piece = s.b[offset:min(offset+pieceBytes, uint64(len(s.b)))]
+	if isLast := offset+pieceBytes >= out.Total; isLast {
+		out.Points = s.earlier
+	}
 }
 
 // fetch downloads another node's metadata into memory without storing it. The argument least is the lowest acceptable
@@ -309,7 +317,7 @@ func (l *Log) fetch(
 			return s, h, err
 		}
 		if whole != nil {
-			s, h = whole, history{base: a.value.Snapshot}
+			s, h = whole, historyAt(a.value.Snapshot, a.value.Points)
 		}
 		for _, e := range entries {
 			if s, err = l.follow(s, h.end(), e); err != nil {

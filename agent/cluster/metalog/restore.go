@@ -238,24 +238,41 @@ func (l *Log) recoverIfMajorityAbstains(ctx context.Context) (bool, error) {
 	s := l.State()
 	// A census is not atomic. A voter that it counts may be about to resume voting, and one that it does not count may
 	// be restarting, and then take itself for the first. Either shows in a second census.
-	if !l.mustRecover(ctx, s) || !pause.For(ctx, l.cfg.PollInterval) || !l.mustRecover(ctx, s) {
+	if !l.mustRecover(ctx, s) || !pause.For(ctx, l.cfg.PollInterval) {
 		return false, nil
 	}
-	_, err := l.becomeSoleVoter(ctx, l.cfg.Now())
-	return err == nil, err
+	if err := l.checkWritable(ctx); err != nil {
+		return false, err // the next voter takes over
+	}
+	// The turn passes to another voter whenever a disk fills up or gets space. Each node announces its recovery before
+	// its last census, so of two that overlap, at least one sees the other. Otherwise there could be two leaders.
+	defer l.loop.post(func() { l.loop.recovering = false })
+	if l.loop.do(ctx, func() { l.loop.recovering = true }) != nil || !l.mustRecover(ctx, s) {
+		return false, nil
+	}
+	if _, err := l.becomeSoleVoter(ctx, l.cfg.Now()); err != nil {
+		// A restart may find the entry despite the error, so keep the turn until the files have been rewritten.
+		for l.unwritable.Load() != nil && ctx.Err() == nil {
+			pause.For(ctx, l.cfg.PollInterval)
+		}
+		return false, err
+	}
+	return true, nil
 }
 
 // mustRecover reports whether the voters of s that can still vote are no majority, and this node is the one to act.
-// That is the first voter that abstains. It needs the latest epoch of all members, so that none diverges.
+// That is the first voter that abstains and can write. It needs the latest epoch of all members, so that none diverges.
 func (l *Log) mustRecover(ctx context.Context, s *meta.State) bool {
-	if len(s.Voters) < 2 || !s.IsVoter(l.self) {
+	if len(s.Voters) < 2 || !s.IsVoter(l.self) || l.StorageError() != nil {
 		return false
 	}
 	c, err := l.takeCensus(ctx)
-	if isBehind := err != nil || l.State() != s; isBehind || len(c.silent) > 0 {
+	if isBehind := err != nil || l.State() != s; isBehind || len(c.silent) > 0 || c.recovering {
 		return false
 	}
-	first := slices.IndexFunc(s.Voters, func(id helenus.HostID) bool { return !c.canVote(id) })
+	first := slices.IndexFunc(s.Voters, func(id helenus.HostID) bool {
+		return !c.canVote(id) && !slices.Contains(c.halted, id)
+	})
 	return s.Voters[first] == l.self && !s.HasLiveMajority(c.canVote)
 }
 

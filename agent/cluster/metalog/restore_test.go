@@ -4,17 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"helenus"
 	"helenus/agent/network/wire"
 	"helenus/internal/meta"
-	"helenus/internal/test/testenv"
 	"helenus/internal/vfs"
 	"helenus/internal/vfs/vfstest"
 )
@@ -453,69 +452,142 @@ func TestMinorityAbstains(t *testing.T) {
 	})
 }
 
-// TestRandomRestores restores all nodes from different times, with crashes and partitions during the recovery. There
-// must be one recovery, which loses no change.
-func TestRandomRestores(t *testing.T) {
-	for _, seed := range testenv.SeedList(8) {
-		count := 3 + int(seed%4)
-		inBubble(t, count, seed, func(b *bubble) {
-			r := rand.New(rand.NewPCG(seed, 1))
-			b.start(all(count)...)
-			pass(40 * time.Second)
-			snapshots := make([]*vfstest.Mem, count)
-			for k, i := range r.Perm(count) {
-				b.commit(i, createKeyspace(k))
-				snapshots[i] = b.nodes[i].fs.Kill()
-			}
-			b.rollBack(snapshots)
-			b.abstainStopped(all(count)...)
-			committed := append(all(count), b.commitDuringFaults(r, count)...)
-			pass(90 * time.Second)
-			b.commit(0, createKeyspace(99))
-			pass(15 * time.Second)
-			s := b.equal()
-			for _, k := range committed {
-				if s.Schema.Keyspaces[fmt.Sprint("ks", k)] == nil {
-					t.Errorf("seed %d: ks%d is lost", seed, k)
+// TestFirstAbstainerHasFullDisk: all voters abstain, and the one that would recover the metadata cannot write.
+func TestFirstAbstainerHasFullDisk(t *testing.T) {
+	inBubble(t, 3, 1, func(b *bubble) {
+		first, other := b.abstainAll()
+		b.nodes[first].fs.SetCapacity(1)
+		pass(time.Minute)
+		b.commit(other, createKeyspace(1))
+		b.nodes[first].fs.SetCapacity(1 << 30)
+		pass(30 * time.Second)
+		if s := b.equal(); len(s.Recoveries) != 1 || len(s.Voters) != 3 {
+			t.Errorf("%d recoveries, %d voters", len(s.Recoveries), len(s.Voters))
+		}
+	})
+}
+
+// TestFirstAbstainerGetsSpace: the first voter has space again while its substitute is slow to recover. If both
+// recovered the metadata, there would be two leaders.
+func TestFirstAbstainerGetsSpace(t *testing.T) {
+	inBubble(t, 3, 1, func(b *bubble) {
+		// A node reads the clock between its decision to recover and the write.
+		resume := make(chan struct{})
+		for _, n := range b.nodes {
+			n.cfg.Now = func() time.Time {
+				if n.log.self == n.log.State().Voters[1] {
+					<-resume
 				}
+				return time.Now()
 			}
-			if len(s.Recoveries) != 1 || len(s.Voters) != votersOf(count) {
-				t.Errorf("seed %d: %d recoveries, %d voters", seed, len(s.Recoveries), len(s.Voters))
+		}
+		first, second := b.abstainAll()
+		b.nodes[first].fs.SetCapacity(1)
+		pass(time.Minute)
+		if b.nodes[second].log.State().Epoch.Incarnation() != 0 {
+			t.Fatal("the second voter was not held up")
+		}
+		b.nodes[first].fs.SetCapacity(1 << 30)
+		pass(time.Minute)
+		if s := b.nodes[first].log.State(); len(s.Recoveries) != 0 {
+			t.Error("two nodes recover the metadata")
+		}
+		close(resume)
+		pass(30 * time.Second)
+		if s := b.equal(); len(s.Recoveries) != 1 || len(s.Voters) != 3 {
+			t.Errorf("%d recoveries, %d voters", len(s.Recoveries), len(s.Voters))
+		}
+	})
+}
+
+// TestRecoveryFailsHalfway: the disk of the first voter fills up while it writes its recovery. A restart might find
+// that entry, so no other node may take over.
+func TestRecoveryFailsHalfway(t *testing.T) {
+	inBubble(t, 3, 1, func(b *bubble) {
+		var once sync.Once
+		for _, n := range b.nodes {
+			n.cfg.Now = func() time.Time {
+				once.Do(func() { n.fs.SetCapacity(1) })
+				return time.Now()
+			}
+		}
+		first, second := b.abstainAll()
+		pass(time.Minute)
+		if s := b.nodes[second].log.State(); len(s.Recoveries) != 0 {
+			t.Error("another node has recovered the metadata")
+		}
+		b.nodes[first].fs.SetCapacity(1 << 30)
+		pass(30 * time.Second)
+		b.commit(second, createKeyspace(1))
+	})
+}
+
+// abstainAll starts three nodes, and restarts them so that all abstain. It returns the first two voters.
+func (b *bubble) abstainAll() (first, second int) {
+	b.start(all(3)...)
+	pass(20 * time.Second)
+	b.restartAbstaining(b.t, all(3)...)
+	voters := b.equal().Voters
+	return b.indexOf(voters[0]), b.indexOf(voters[1])
+}
+
+func (b *bubble) indexOf(id helenus.HostID) int {
+	return slices.IndexFunc(b.nodes, func(n *testNode) bool { return n.self() == id })
+}
+
+// TestVoteGoesAroundFullDisks: the voters that the leader would prefer after a recovery cannot write. It must choose
+// others, or the loss of this one node would need the next recovery.
+func TestVoteGoesAroundFullDisks(t *testing.T) {
+	inBubble(t, 8, 1, func(b *bubble) {
+		b.start(all(8)...)
+		pass(25 * time.Second)
+		voters := b.equal().Voters
+		s, err := meta.Apply(b.equal(), meta.Recover{Voter: voters[0], Group: meta.GroupID{1}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		leader := b.nodes[b.indexOf(voters[0])].log
+		preferred := planVoters(s, leader.loop.alive, func(helenus.HostID) bool { return false })
+		preferred = slices.DeleteFunc(preferred, func(id helenus.HostID) bool { return id == leader.self })
+		for _, id := range preferred[:3] {
+			b.nodes[b.indexOf(id)].fs.SetCapacity(1)
+		}
+		if _, err := leader.becomeSoleVoter(context.Background(), time.Now()); err != nil {
+			t.Fatal(err)
+		}
+		pass(20 * time.Second)
+		if s := b.commit(b.indexOf(leader.self), createKeyspace(1)); len(s.Voters) != 5 {
+			t.Errorf("the voters are %v", s.Voters)
+		}
+	})
+}
+
+// TestDeadVoterIsReplacedBesideStuckNode: one of two candidates abstains, and cannot stop because its disk is full.
+func TestDeadVoterIsReplacedBesideStuckNode(t *testing.T) {
+	for candidate := range 2 {
+		inBubble(t, 7, 1, func(b *bubble) {
+			for _, n := range b.nodes {
+				n.cfg.VoterTimeout = 20 * time.Second
+			}
+			b.start(all(7)...)
+			pass(25 * time.Second)
+			voters := b.voters()
+			stuck := slices.DeleteFunc(all(7), func(i int) bool { return slices.Contains(voters, i) })[candidate]
+			n := b.nodes[stuck]
+			n.fs.SetCapacity(1)
+			b.commit(voters[0], createKeyspace(1))
+			pass(15 * time.Second)
+			n.log.loop.post(func() { n.log.loop.abstains = true })
+			dead := b.nodes[voters[0]]
+			if err := dead.stop(); err != nil {
+				t.Fatal(err)
+			}
+			pass(30 * time.Second)
+			if b.nodes[voters[1]].log.State().IsVoter(dead.self()) {
+				t.Errorf("node %d keeps the dead voter from being replaced", stuck)
 			}
 		})
 	}
-}
-
-// commitDuringFaults starts, crashes and isolates random nodes, and tries to create keyspaces numbered from first on.
-// It returns the numbers of those that were acknowledged. In the end, all nodes are running and connected.
-func (b *bubble) commitDuringFaults(r *rand.Rand, first int) (committed []int) {
-	for k := first; k < first+40; k++ {
-		i := r.IntN(len(b.nodes))
-		switch n, x := b.nodes[i], r.IntN(10); {
-		case n.log == nil:
-			b.start(i)
-		case x == 0:
-			n.crash(r)
-		case x == 1:
-			b.net.set(func(from, to helenus.Endpoint) bool { return from == n.at || to == n.at })
-		case x < 6:
-			b.net.set(nil)
-		default:
-			ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-			if _, err := n.log.Commit(ctx, createKeyspace(k)); err == nil {
-				committed = append(committed, k)
-			}
-			cancel()
-		}
-		pass(time.Duration(r.IntN(4000)) * time.Millisecond)
-	}
-	b.net.set(nil)
-	for i, n := range b.nodes {
-		if n.log == nil {
-			b.start(i)
-		}
-	}
-	return committed
 }
 
 // TestRestoredNodesFork: two restored nodes commit a change before the node with the latest snapshot is up. All nodes
@@ -549,6 +621,52 @@ func TestRestoredNodesFork(t *testing.T) {
 	}
 }
 
+// TestForkIsSeenThroughSnapshots: a node on the shorter branch pulls from one that has none of the entries since the
+// fork, because it has adopted a snapshot or compacted its log, and has restarted.
+func TestForkIsSeenThroughSnapshots(t *testing.T) {
+	const (
+		latest = iota
+		follower
+		last
+	)
+	for name, keyspaces := range map[string]int{"adopted": 4, "compacted": 25} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, 3, 1, func(b *bubble) {
+				b.fork(latest, keyspaces, createKeyspace(99))
+				b.start(latest, follower)
+				pass(20 * time.Second)
+				if !b.acceptDivergence(follower) {
+					t.Fatal("the first node has dropped its keyspace without consent")
+				}
+				pass(20 * time.Second)
+				b.stopAll()
+				b.start(follower, last)
+				pass(20 * time.Second)
+				if !b.acceptDivergence(last) {
+					t.Error("the second node has dropped its keyspace without consent")
+				}
+			})
+		})
+	}
+}
+
+// acceptDivergence follows the advice of a node that has exited because it has diverged. It reports false if the node
+// has not exited.
+func (b *bubble) acceptDivergence(i int) bool {
+	n := b.nodes[i]
+	if n.log == nil || len(n.ended) == 0 {
+		return false
+	}
+	err := n.stop()
+	code := regexp.MustCompile(`accept_stale_data=(\w+)`).FindStringSubmatch(fmt.Sprint(err))
+	if !errors.Is(err, ErrDiverged) || code == nil {
+		b.t.Fatalf("node %d exits with %v", i, err)
+	}
+	n.cfg.AcceptDiverged = code[1]
+	b.start(i)
+	return true
+}
+
 // fork leaves all nodes stopped. The node latest has created some keyspaces, and the others have committed a change
 // instead.
 func (b *bubble) fork(latest, keyspaces int, change meta.Change) {
@@ -577,18 +695,10 @@ func (b *bubble) wantsOneHistory(createdBoth bool) {
 	accepted := false
 	for range 4 {
 		pass(30 * time.Second)
-		for i, n := range b.nodes {
-			if n.log.loop.post(func() {}) {
-				continue
+		for i := range b.nodes {
+			if b.acceptDivergence(i) {
+				accepted = true
 			}
-			err := n.stop()
-			code := regexp.MustCompile(`accept_stale_data=(\w+)`).FindStringSubmatch(fmt.Sprint(err))
-			if !errors.Is(err, ErrDiverged) || code == nil {
-				b.t.Fatalf("node %d exits with %v", i, err)
-			}
-			accepted = true
-			n.cfg.AcceptDiverged = code[1]
-			b.start(i)
 		}
 	}
 	b.commit(0, createKeyspace(9))

@@ -86,18 +86,22 @@ func preferLiving(candidates []*meta.Node, count int, alive func(helenus.HostID)
 // probeAnswers has the responses of the proposed voters that have responded.
 type probeAnswers map[helenus.HostID]*pullResponse
 
+// canVote reports whether a node could vote in a group that follows s. One that has not followed the last recovery yet
+// never will if it has diverged.
+func (answers probeAnswers) canVote(s *meta.State, id helenus.HostID) bool {
+	a := answers[id]
+	return a != nil && !a.Abstains && !a.Halted && a.Epoch.Incarnation() == s.Epoch.Incarnation()
+}
+
 // canTakeOver reports whether the new voters can elect a leader: all newcomers have responded, and a majority can vote.
 func canTakeOver(s *meta.State, voters []helenus.HostID, answers probeAnswers) bool {
 	able := 0
 	for _, id := range voters {
-		switch a := answers[id]; {
-		case a == nil || a.Abstains: // it would abstain in the new group too, and needs a leader to stop
-			if !s.IsVoter(id) {
-				return false
-			}
-		case a.Epoch.Incarnation() != s.Epoch.Incarnation():
-			// It has not followed a recovery yet, and never will if it has diverged.
-		case !a.Halted:
+		// A node that abstains would do so in the new group too, and needs a leader to stop.
+		if a := answers[id]; !s.IsVoter(id) && (a == nil || a.Abstains) {
+			return false
+		}
+		if answers.canVote(s, id) {
 			able++
 		}
 	}
