@@ -147,7 +147,8 @@ func (x *trial) inject(nodes []*Node, faults ...Fault) {
 }
 
 // fillBriefly lets a few writes of a flush find no space, as if another program had filled the disk and then removed
-// its file. Unlike after a BadDisk, nobody restarts the node.
+// its file. Unlike after a BadDisk, nobody restarts the node. The flush is an operator's or a periodic one. Only the
+// failure of the latter makes the node refuse writes.
 func (x *trial) fillBriefly(lasts time.Duration) {
 	n := x.anyNode()
 	if !n.Up() || n.diskFails > 0 {
@@ -157,11 +158,13 @@ func (x *trial) fillBriefly(lasts time.Duration) {
 	x.faultsEnd = max(x.faultsEnd, x.Elapsed()+lasts)
 	n.FailDisk(1+x.Rand().IntN(3), fmt.Errorf("%w: %w", errDisk, syscall.ENOSPC))
 	n.failsOnly = "Data.db"
-	x.Go(fmt.Sprint("flush at ", x.Elapsed()), func(*Actor) {
-		ctx, cancel := context.WithTimeout(context.Background(), lasts)
-		defer cancel()
-		_, _ = n.Operate(ctx, "/flush", "{}") // it should fail
-	})
+	if x.Rand().IntN(4) == 0 {
+		x.Go(fmt.Sprint("flush at ", x.Elapsed()), func(*Actor) {
+			ctx, cancel := context.WithTimeout(context.Background(), lasts)
+			defer cancel()
+			_, _ = n.Operate(ctx, "/flush", "{}") // it should fail
+		})
+	}
 	x.At(lasts, "space on "+n.name, func() {
 		n.failsOnly = ""
 		n.FailDisk(0, nil)

@@ -180,6 +180,9 @@ func (x *trial) run(r *testCluster) {
 	for _, n := range x.nodes {
 		x.setUp(n)
 	}
+	if x.has(brieflyFullDisks) { // see fillBriefly
+		tables = append(tables, "ALTER TABLE ks.plain WITH memtable_flush_period_in_ms = 4000")
+	}
 	x.define(tables...)
 	x.insist(x.timeline.Fill)
 	for _, f := range x.features {
