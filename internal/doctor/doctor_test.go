@@ -59,7 +59,7 @@ func healthy() *Cluster {
 // dataSpace describes a disk of 1,000 GiB, of which 400 are free.
 func dataSpace(replaceableGiB, largestSSTableGiB int64) report.DataSpace {
 	return report.DataSpace{TotalBytes: 1000 * gib, FreeBytes: 400 * gib, ReplaceableBytes: replaceableGiB * gib,
-		LargestSSTableBytes: largestSSTableGiB * gib, LargestSSTableOf: "shop.orders"}
+		LargestSSTableBytes: largestSSTableGiB * gib, LargestSSTableOf: "shop.orders", GrowthBytesPerDay: gib}
 }
 
 func TestDiskLimitIsDocumented(t *testing.T) {

@@ -231,12 +231,7 @@ func replacementSpace(n *Node) []report.Finding {
 	if space.TotalBytes == 0 || n.LoadBytes == nil {
 		return nil
 	}
-	var growth int64
-	for _, v := range n.Host.Volumes {
-		if v.GrowthBytesPerDay != nil {
-			growth += max(*v.GrowthBytesPerDay, 0)
-		}
-	}
+	growth := max(space.GrowthBytesPerDay, 0)
 	spare := space.ReplaceableBytes - *n.LoadBytes
 	if spare >= growth*int64(fullWarn/day) {
 		return nil

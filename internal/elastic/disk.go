@@ -22,9 +22,13 @@ const (
 	slowShare      = 0.01
 	slowWindow     = 5 * time.Second
 	baselineFactor = 2
-	// baselineWindow is the time constant of the baseline.
+	// baselineWindow is the time constant of the baseline while it is measured. Otherwise it fades with baselineMemory,
+	// or a bad minute of the disk would switch the pacer off for as long as bulk work stays fast.
 	baselineWindow = 20 * time.Second
-	// quietBytesPerSec is the rate up to which bulk work does not count as a cause of slow syncs.
+	baselineMemory = 15 * time.Minute
+	// baselineSyncMax is the most that one sync adds to the baseline.
+	baselineSyncMax = time.Second
+	// quietBytesPerSec is the rate up to which bulk work without a backlog does not count as a cause of slow syncs.
 	quietBytesPerSec = DiskBytesPerSecMin * 5 / 4
 	// cutInterval is how long the disk gets to recover before the limit is halved again.
 	cutInterval = 200 * time.Millisecond
@@ -60,6 +64,7 @@ type flow struct {
 	rate    float64   // bytes per second, as of last
 	paidAt  time.Time // when the bytes so far are within the limit
 	delayed time.Duration
+	backlog int // as of last
 }
 
 func (f *flow) rateAt(now time.Time) float64 {
@@ -97,30 +102,37 @@ func (s *Scheduler) NoteSync(took time.Duration) {
 	if took >= slowMin && took.Seconds() >= slowFactor*p.fastest {
 		slow = took.Seconds()
 	}
-	busiest := p.busiestLocked(now)
-	if busiest <= quietBytesPerSec {
-		// Time without syncs says nothing about the disk.
-		p.baseline *= math.Exp(-min(elapsed, idleAfter).Seconds() / baselineWindow.Seconds())
-		p.baseline += slow / baselineWindow.Seconds()
+	observed := min(elapsed, idleAfter).Seconds() // time without syncs says nothing about the disk
+	if p.isQuietLocked(now) {
+		p.baseline *= math.Exp(-observed / baselineWindow.Seconds())
+		p.baseline += min(slow, baselineSyncMax.Seconds()) / baselineWindow.Seconds()
+	} else {
+		p.baseline *= math.Exp(-observed / baselineMemory.Seconds())
 	}
 	allowed := slowShare + baselineFactor*p.baseline
 	p.excess = max(p.excess-allowed*elapsed.Seconds(), 0) + slow
 	if p.excess > allowed*slowWindow.Seconds() {
 		p.excess = 0
-		p.cutLocked(now, busiest)
+		p.cutLocked(now)
 	}
 }
 
-// busiestLocked returns the highest rate of any kind of work.
-func (p *diskPacer) busiestLocked(now time.Time) (bytesPerSec float64) {
+// isQuietLocked reports whether all kinds of work are about as slow as the pacer can make them.
+func (p *diskPacer) isQuietLocked(now time.Time) bool {
 	for i := range p.flows {
-		bytesPerSec = max(bytesPerSec, p.flows[i].rateAt(now))
+		if f := &p.flows[i]; f.rateAt(now) > math.Ldexp(quietBytesPerSec, f.backlog) {
+			return false
+		}
 	}
-	return bytesPerSec
+	return true
 }
 
 // cutLocked halves the rate of the busiest kind of work, unless that is too low to be the cause.
-func (p *diskPacer) cutLocked(now time.Time, busiest float64) {
+func (p *diskPacer) cutLocked(now time.Time) {
+	busiest := 0.0
+	for i := range p.flows {
+		busiest = max(busiest, p.flows[i].rateAt(now))
+	}
 	if busiest >= DiskBytesPerSecMin/2 && now.Sub(p.cutAt) >= cutInterval {
 		p.cutTo = max(min(busiest, p.limitLocked(now))/2, DiskBytesPerSecMin)
 		p.cutAt = now
@@ -159,6 +171,7 @@ func (p *diskPacer) reserve(kind Kind, bytes float64, backlog int) time.Duration
 	f, now := &p.flows[kind], time.Now()
 	f.rate = f.rateAt(now) + bytes/rateWindow.Seconds()
 	f.last = now
+	f.backlog = backlog
 	if earliest := now.Add(-creditMax); f.paidAt.Before(earliest) {
 		f.paidAt = earliest
 	}

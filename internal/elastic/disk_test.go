@@ -17,6 +17,7 @@ type diskModel struct {
 	backlog  int
 	// One sync takes outlier, on average once in every.
 	outlier, every time.Duration
+	stall          time.Duration // of one sync before the work begins
 }
 
 // run returns the MiB per second that a compaction writes in virtual time, and the share of the time in slow syncs.
@@ -25,6 +26,10 @@ func (d diskModel) run(t *testing.T) (mibPerSec int64, slowShare float64) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New(nil, 2, 2)
 		s.SetBacklog(Compaction, d.backlog)
+		if d.stall > 0 {
+			s.NoteSync(time.Millisecond)
+			s.NoteSync(d.stall)
+		}
 		ctx, cancel := context.WithTimeout(t.Context(), seconds*time.Second)
 		defer cancel()
 		var written atomic.Int64
@@ -70,13 +75,15 @@ func TestDiskWorkGivesWayToSyncs(t *testing.T) {
 		"a fast disk":    {diskModel{harmless: 2000, syncs: true}, 950, 1000, 0},
 		"no writes wait": {diskModel{harmless: 100}, 950, 1000, 1},
 		"a slow disk":    {diskModel{harmless: 100, syncs: true}, 50, 100, 0.01},
-		// The pacer needs a minute to find that slowing down does not help, and to return to full speed.
-		"always slow":               {diskModel{harmless: -1, syncs: true}, 600, 1000, 1},
-		"a backlog":                 {diskModel{harmless: 30, syncs: true, backlog: 6}, 900, 1000, 1},
-		"one in 5,000":              {outliers(2000, 11*time.Millisecond, 5*time.Second), 950, 1000, 0},
-		"one in 300":                {outliers(2000, 11*time.Millisecond, 300*time.Millisecond), 600, 1000, 0},
-		"rare stalls":               {outliers(2000, 200*time.Millisecond, time.Minute), 700, 1000, 0},
-		"a slow disk with outliers": {outliers(100, 11*time.Millisecond, time.Second), 40, 100, 0.03},
+		// The pacer needs two minutes to find that slowing down does not help, and to return to full speed.
+		"always slow":                 {diskModel{harmless: -1, syncs: true}, 400, 1000, 1},
+		"always slow, with a backlog": {diskModel{harmless: -1, syncs: true, backlog: 1}, 600, 1000, 1},
+		"a slow disk after a stall":   {diskModel{harmless: 100, syncs: true, stall: time.Minute}, 50, 150, 0.15},
+		"a backlog":                   {diskModel{harmless: 30, syncs: true, backlog: 6}, 900, 1000, 1},
+		"one in 5,000":                {outliers(2000, 11*time.Millisecond, 5*time.Second), 950, 1000, 0},
+		"one in 300":                  {outliers(2000, 11*time.Millisecond, 300*time.Millisecond), 600, 1000, 0},
+		"rare stalls":                 {outliers(2000, 200*time.Millisecond, time.Minute), 700, 1000, 0},
+		"a slow disk with outliers":   {outliers(100, 11*time.Millisecond, time.Second), 40, 100, 0.03},
 	} {
 		rate, slow := c.disk.run(t)
 		t.Logf("%s: %d MiB/s, and slow syncs for %.3f of the time", name, rate, slow)

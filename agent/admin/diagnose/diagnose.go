@@ -117,7 +117,6 @@ func (a *Admin) host(ctx context.Context, _ report.Empty) (report.Host, error) {
 		AWS:           a.opts.Subsystems.AWS(),
 		UptimeSeconds: int64(a.opts.Now().Sub(a.started) / time.Second),
 	}
-	out.Data = a.dataSpace(out.Volumes)
 	for _, err := range a.opts.Subsystems.UnflushableTables() {
 		out.UnflushableTables = append(out.UnflushableTables, err.Error())
 	}
@@ -138,10 +137,11 @@ func (a *Admin) host(ctx context.Context, _ report.Empty) (report.Host, error) {
 		}
 	}
 	a.mu.Lock()
-	defer a.mu.Unlock()
 	for i := range out.Volumes {
 		out.Volumes[i].GrowthBytesPerDay = a.trends[out.Volumes[i].Directory].growthBytesPerDay()
 	}
+	a.mu.Unlock()
+	out.Data = a.dataSpace(out.Volumes)
 	return out, nil
 }
 
@@ -165,6 +165,9 @@ func (a *Admin) dataSpace(volumes []report.Volume) (out report.DataSpace) {
 		}
 		out.TotalBytes += v.TotalBytes
 		out.FreeBytes += v.FreeBytes
+		if v.GrowthBytesPerDay != nil {
+			out.GrowthBytesPerDay += *v.GrowthBytesPerDay
+		}
 		overhead += v.RootReservedBytes + c.DiskReserveBytes
 	}
 	out.ReplaceableBytes = max(out.TotalBytes-overhead, 0) / streamedPercent * 100

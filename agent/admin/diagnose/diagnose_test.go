@@ -170,7 +170,8 @@ func TestReplaceableBytes(t *testing.T) {
 		t.Errorf("with the commit log on a data volume: got %+v, want %+v", got, want)
 	}
 	want.ReplaceableBytes = 10000
-	if got := a.dataSpace(append(data, report.Volume{Directory: "/log", TotalBytes: 5000})); got != want {
+	log := report.Volume{Directory: "/log", TotalBytes: 5000, GrowthBytesPerDay: new(int64(9))}
+	if got := a.dataSpace(append(data, log)); got != want {
 		t.Errorf("with a volume for the commit log: got %+v, want %+v", got, want)
 	}
 }

@@ -60,6 +60,8 @@ const DiskPercentMax = 80
 type DataSpace struct {
 	TotalBytes int64 `json:"total_bytes"`
 	FreeBytes  int64 `json:"free_bytes"`
+	// GrowthBytesPerDay is the sum of the known Volume.GrowthBytesPerDay.
+	GrowthBytesPerDay int64 `json:"growth_bytes_per_day"`
 	// ReplaceableBytes is the largest load that a replacement with the same disks and settings could receive.
 	ReplaceableBytes int64 `json:"replaceable_bytes"`
 	// LargestSSTableBytes is the size of the node's largest SSTable, and LargestSSTableOf its keyspace and table.
