@@ -107,11 +107,13 @@ func (l *Log) checkMajority(
 	return &meta.NoMajorityError{Refusal: t.refusal(s, cause)}
 }
 
-// leader returns the leader, or zero if there is none. A node that is not a voter has to ask the voters.
+// leader returns the leader, or zero if there is none. A node has to ask the voters if it is not one of them, or has no
+// link to the leader.
 func (l *Log) leader(ctx context.Context) helenus.HostID {
-	s := l.State()
-	if s.IsVoter(l.self) || s.Node(l.self) == nil || !s.HasLiveMajority(l.loop.alive) {
-		return l.Status().Leader
+	s, known := l.State(), l.Status().Leader
+	followsLeader := s.IsVoter(l.self) && known != (helenus.HostID{})
+	if followsLeader || s.Node(l.self) == nil || !s.HasLiveMajority(l.loop.alive) {
+		return known
 	}
 	ctx, cancel := context.WithTimeout(ctx, 4*majorityTimeout)
 	defer cancel()
