@@ -48,6 +48,14 @@ type rules struct {
 	deleteEarly    bool // data is deleted as soon as it is no longer read
 	deleteUnder    bool // data is deleted while reads are in flight
 
+	// These rules omit conditions of a copy from several sources; see compare.go.
+	comparesAtOnce bool // sources are compared before they have confirmed the epoch
+	streamsFirst   bool // the primary source flushes and streams before the comparison
+	otherStreams   bool // a comparison stays valid when another source becomes the primary one
+	noSync         bool // a source shows a write that it can still lose in a power failure
+	staleCompared  bool // a source that has lost recent writes is compared
+	noDifferences  bool // the new replica does not store what the primary source lacks
+
 	// The remaining rules omit steps of a refetch; see docs/design/recovery.md.
 	servesMeanwhile bool // the node serves reads during the refetch
 	notApart        bool // writes that arrive during the refetch are removed with the old data
@@ -66,6 +74,8 @@ type scene struct {
 	refetch        bool // A loses an SSTable, and fetches the key again
 	round          bool // the write is a decided Paxos round, which is sent again until a quorum reports it as applied
 	hint           bool // the write exists only as a hint for one replica, on a node that is not modelled otherwise
+	readRepair     bool // a read repair may copy the write to an old replica, which can lose it until it has synced
+	lostLog        bool // a source may lose the write with its commit log, and is then stale
 	moves          [][]meta.Change
 	aborts, losses int
 	// restartWithout lists dead nodes that a forced command may remove once reads have switched, which restarts the
@@ -90,9 +100,11 @@ type moment struct {
 	asked  uint8 // the entry by which the read was routed
 	open   set   // nodes that have admitted the read
 	empty  set   // nodes that have responded with no data
-	sent   [nodesMax]set
-	files  set // nodes whose streamed SSTables contain the write
-	relays set // nodes whose batchlog has the write
+	relays set   // nodes whose batchlog has the write
+
+	copying  copying
+	unsynced set // nodes that have the write from a read repair, in memory only
+	stale    set // nodes that have lost commit log records
 
 	refetching set // nodes that have set their old data apart, and have not finished
 	applied    set // nodes that have recorded the round as applied
@@ -100,6 +112,21 @@ type moment struct {
 	hints  set   // targets of hints that have not been readdressed since the ring last changed
 	copies set   // targets of hints that have been
 	holder uint8 // the newest entry that the holder of the hints has applied
+}
+
+// copying is how far the new replicas have come with their copies.
+type copying struct {
+	others   [nodesMax]set // by new replica, the sources other than the primary one that have been read
+	primary  [nodesMax]set // by new replica, its primary source once it has one
+	compared set           // nodes that have compared their primary source with the others
+	streamed set           // nodes that have the SSTables of their primary source
+	rows     set           // nodes that have read the write from another source, and not from the primary one
+	files    set           // nodes whose streamed SSTables contain the write
+}
+
+// isDone reports whether a node has all that it copies.
+func (c *copying) isDone(f *fetching) bool {
+	return f.enough[0] || (c.compared & c.streamed).has(f.to)
 }
 
 type fate uint8
@@ -302,8 +329,7 @@ func (s *search) move(m moment, emit emit) {
 		t.head = uint8(id)
 		// streamed data belongs to its movement, and is streamed again after a restart
 		if id == e.restart || (s.entries[id].state.Movement == nil) != (e.state.Movement == nil) {
-			t.sent = [nodesMax]set{}
-			t.files = 0
+			t.copying = copying{}
 			t.gone = 0
 		}
 		if change != nil {
@@ -337,8 +363,8 @@ func (s *search) move(m moment, emit emit) {
 			continue
 		}
 		s.export(m, f, emit)
-		if f.enough[m.sent[f.to]] {
-			follow(f.done, func(t *moment) { t.data |= m.files & (1 << f.to) })
+		if m.copying.isDone(f) {
+			follow(f.done, func(t *moment) { s.keepCopy(t, f.to) })
 		}
 	}
 }
@@ -359,13 +385,13 @@ func (s *search) refetch(m moment, emit emit) {
 		emit(t, s.entries[t.head].what, s.number(t.head), 0)
 	case m.refetching != 0:
 		s.export(m, e.refetch, emit)
-		if !e.refetch.enough[m.sent[0]] {
+		if !m.copying.isDone(e.refetch) {
 			return
 		}
 		if s.rules.notApart {
 			t.data &^= node
 		}
-		t.data |= m.files
+		s.keepCopy(&t, 0)
 		if !s.rules.noReapply {
 			t.data |= m.applied & node
 		}
@@ -374,19 +400,118 @@ func (s *search) refetch(m moment, emit emit) {
 	}
 }
 
-// export emits a step for each source that can stream to a node.
+// keepCopy ends the copy of node n, which then has what it has received.
+func (s *search) keepCopy(m *moment, n int) {
+	c, bit := &m.copying, set(1)<<n
+	m.data |= c.files & bit
+	if !s.rules.noDifferences {
+		m.data |= c.rows & bit
+	}
+	c.others[n] = 0
+	c.primary[n] = 0
+	c.compared &^= bit
+	c.streamed &^= bit
+	c.rows &^= bit
+	c.files &^= bit
+}
+
+// export emits the steps in which the sources of a copy are compared, and one of them streams.
 func (s *search) export(m moment, f *fetching, emit emit) {
 	for n := range nodesMax {
-		if !(f.sources &^ m.sent[f.to] &^ m.lost).has(n) ||
-			(!s.rules.exportAtOnce && !s.confirms(&m, n, f.epoch)) {
+		if !(f.sources &^ m.lost).has(n) || f.enough[0] {
 			continue
 		}
-		t := m
-		t.sent[f.to] |= 1 << n
-		if m.data.has(n) && !s.rules.noFlush {
-			t.files |= 1 << f.to
+		confirmed := s.rules.exportAtOnce || s.confirms(&m, n, f.epoch)
+		if (confirmed || s.rules.comparesAtOnce) && (!m.stale.has(n) || s.rules.staleCompared) {
+			s.compare(m, f, n, emit)
 		}
-		emit(t, "$a streams its SSTables to $b", n, f.to)
+		if confirmed && !m.stale.has(n) {
+			s.stream(m, f, n, emit)
+		}
+	}
+}
+
+// compare emits the ways in which source n takes part in a comparison. The primary source is read last, because it
+// then hides the most: the new replica stores only what that source lacks.
+func (s *search) compare(m moment, f *fetching, n int, emit emit) {
+	c := m.copying
+	bit, to := set(1)<<n, set(1)<<f.to
+	others := c.others[f.to]
+	if c.compared.has(f.to) || others.has(n) {
+		return
+	}
+	if !s.rules.noSync {
+		m.unsynced &^= bit
+	}
+	// A node that could do with this source alone compares nothing.
+	if c.primary[f.to] != bit && !f.enough[others|bit] {
+		t := m
+		t.copying.others[f.to] |= bit
+		if m.data.has(n) {
+			t.copying.rows |= to
+		}
+		emit(t, "$b reads the rows of $a", n, f.to)
+	}
+	mayBePrimary := c.primary[f.to]&^bit == 0
+	if mayBePrimary && others != 0 && f.enough[others|bit] {
+		t := m
+		t.copying.primary[f.to] = bit
+		t.copying.compared |= to
+		if m.data.has(n) {
+			t.copying.rows &^= to
+		}
+		emit(t, "$b compares them with those of $a, and keeps what $a lacks", n, f.to)
+	}
+}
+
+// stream emits the step in which source n flushes and streams, if it may.
+func (s *search) stream(m moment, f *fetching, n int, emit emit) {
+	c := &m.copying
+	bit, to := set(1)<<n, set(1)<<f.to
+	others := c.others[f.to]
+	switch {
+	case c.streamed.has(f.to):
+		return
+	case c.compared.has(f.to):
+		if c.primary[f.to] != bit && !s.rules.otherStreams {
+			return
+		}
+	case others == 0 && f.enough[bit]:
+		c.compared |= to // there is nothing to compare
+	case s.rules.streamsFirst && !others.has(n):
+		c.primary[f.to] = bit
+	default:
+		return
+	}
+	c.streamed |= to
+	if m.data.has(n) && !s.rules.noFlush {
+		c.files |= to
+	}
+	if c.compared.has(f.to) { // who the sources were no longer matters, and forgetting it leaves fewer states
+		c.others[f.to] = 0
+		c.primary[f.to] = 0
+	}
+	emit(m, "$a streams its SSTables to $b", n, f.to)
+}
+
+// sourceSteps emits the ways in which an old replica gets or loses the write after it was acknowledged.
+func (s *search) sourceSteps(m moment, n int, emit emit) {
+	bit, e := set(1)<<n, s.entries[m.knows[n]]
+	if s.scene.readRepair && (e.readers &^ m.data).has(n) && e.readers&m.data != 0 {
+		t := m
+		t.data |= bit
+		t.unsynced |= bit
+		emit(t, "a read repair copies the write to $a", n, 0)
+	}
+	t := m
+	t.data &^= bit
+	t.unsynced &^= bit
+	if m.unsynced.has(n) {
+		emit(t, "$a loses the write in a power failure", n, 0)
+	}
+	if s.scene.lostLog && m.stale == 0 {
+		t.stale = bit
+		emit(t, "$a loses its commit log", n, 0)
 	}
 }
 
@@ -417,7 +542,11 @@ func (s *search) nodeSteps(m moment, n int, emit emit) {
 	if m.relays.has(n) {
 		s.relay(m, n, emit)
 	}
-	if m.write == acknowledged && (!m.refetching.has(n) || s.rules.servesMeanwhile) {
+	if m.write == acknowledged && s.sources.has(n) {
+		s.sourceSteps(m, n, emit)
+	}
+	refuses := m.stale.has(n) || (m.refetching.has(n) && !s.rules.servesMeanwhile)
+	if m.write == acknowledged && !refuses {
 		s.servesRead(m, n, emit)
 	}
 	if s.deletes(&m, n) {
@@ -554,6 +683,11 @@ var (
 	refetched = &scene{name: "A fetches its data again", nodes: 3, factor: 3, refetch: true}
 	decided   = &scene{name: "A fetches its data again, and the write is a decided round", nodes: 3, factor: 3,
 		refetch: true, round: true}
+
+	merged = &scene{name: "three replicas become one, at ONE, with read repairs", nodes: 3, factor: 3, writeOne: true,
+		readRepair: true, moves: [][]meta.Change{factor(1)}}
+	staleSource = &scene{name: "A fetches its data again, and a source may lose its commit log", nodes: 3, factor: 3,
+		refetch: true, lostLog: true}
 )
 
 // factor changes the number of replicas.
@@ -584,7 +718,7 @@ func TestProtocol(t *testing.T) {
 		{name: "D takes the place of C, and one may be lost", nodes: 4, factor: 3, moves: one, losses: 1, long: true},
 		{name: "B leaves, and one may be lost", nodes: 4, factor: 3, moves: leave, losses: 1, long: true},
 		{name: "D takes the place of C and gives it back", nodes: 4, factor: 3, moves: again, long: true},
-		fewer, single, viewed, restarted, refetched, decided, onlyHint,
+		fewer, single, viewed, restarted, refetched, decided, onlyHint, merged, staleSource,
 		{name: "A fetches its data again from three of four others", nodes: 5, factor: 5, refetch: true},
 		{name: "A fetches its data again; two replicas are in another datacenter", nodes: 2, factor: 2, remote: 2,
 			refetch: true},
@@ -670,6 +804,13 @@ func TestRules(t *testing.T) {
 		{"13: a replica gives up a range without streaming it", rules{noDonors: true}, fewer},
 		{"13: a copy does not wait for a donor that is down", rules{noDonors: true}, single},
 		{"15: a write that has updated a view is not relayed", rules{noRelay: true}, viewed},
+		{"sources 1: they are compared immediately", rules{comparesAtOnce: true}, refetched},
+		{"sources 2: the primary one streams before the comparison", rules{streamsFirst: true}, merged},
+		{"sources 3: the differences are not stored", rules{noDifferences: true}, refetched},
+		{"sources 3: another one streams than was compared", rules{otherStreams: true}, refetched},
+		{"sources 3: they do not sync what they show", rules{noSync: true}, merged},
+		{"sources 4: a stale one is compared", rules{staleCompared: true}, staleSource},
+		{"sources 6: donors are not among them", rules{noDonors: true}, merged},
 		{"phases: reads change when the first node has its data", rules{firstCopied: true}, pair},
 		{"phases: old replicas get no writes when they are not read", rules{oldGetNothing: true}, calm},
 		{"phases: a movement ends when all have their data", rules{noSwitched: true}, calm},

@@ -456,20 +456,27 @@ func (r *rule) move(s moment, emit emitter) {
 		t.unsure[i] = false
 		emit(t, "$a begins to hand over to a new $a", i, 0)
 		t.both = false
-		t.cargo = max(r.shows(s.has[j]), r.shows(s.has[k]))
 		t.has[i] = empty
-		if r.resumed && (s.has[j] >= oldDW || s.has[k] >= oldDW) {
-			t.cargo = rowW // the older file came, then the connection broke
-		}
-		if !r.oneSource {
-			emit(t, "$a is lost; the others begin to send what they have to a new $a", i, 0)
-			continue
-		}
 		for _, from := range []int{j, k} {
-			t.cargo = view(s.has[from])
-			emit(t, "$a is lost; $b begins to send what it has to a new $a", i, from)
+			if r.oneSource {
+				t.cargo = view(s.has[from])
+				emit(t, "$a is lost; $b begins to send what it has to a new $a", i, from)
+				continue
+			}
+			t.cargo = r.merges(&s, i, from)
+			if r.resumed && (s.has[j] >= oldDW || s.has[k] >= oldDW) {
+				t.cargo = rowW // the older file came, then the connection broke
+			}
+			emit(t, "$a is lost; the others begin to send what they have to a new $a", i, 0)
 		}
 	}
+}
+
+// merges is what replica i gets from the two others. It streams the SSTables of the primary one, and reads from the
+// other as a repair does, which leaves out a delete that may be purged.
+func (r *rule) merges(s *moment, i, primary int) uint8 {
+	other := 3 - i - primary
+	return max(r.shows(s.has[primary]), r.sees(s, other)-sawEmpty)
 }
 
 // refetch has a replica lose an SSTable and replace its data; see docs/design/recovery.md. Unlike a movement, a refetch
@@ -494,12 +501,14 @@ func (r *rule) refetch(s moment, emit emitter) {
 	for i := range 3 {
 		t := s
 		t.moving = uint8(i + 1)
-		t.cargo = max(r.shows(s.has[(i+1)%3]), r.shows(s.has[(i+2)%3]))
 		t.has[i] = empty
 		if r.keepsOld && s.has[i] == oldDW {
 			t.has[i] = rowW // the lost SSTable had the delete
 		}
-		emit(t, "$a loses an SSTable; the others begin to send what they have", i, 0)
+		for _, primary := range []int{(i + 1) % 3, (i + 2) % 3} {
+			t.cargo = r.merges(&s, i, primary)
+			emit(t, "$a loses an SSTable; the others begin to send what they have", i, 0)
+		}
 	}
 }
 
