@@ -25,16 +25,17 @@ func (s *Store) Export(ctx context.Context, id schema.TableID, ranges []token.Ra
 	if err := s.Flush(ctx, id); err != nil {
 		return nil, err
 	}
-	return s.ExportUnit(ctx, id, ranges, 0)
+	return s.ExportUnit(ctx, id, ranges, nil, 0)
 }
 
 // ExportUnit is like Export, but does not flush. If unitBytes is not 0, it exports only about that many bytes from the
-// start of the ranges; Export.Through says how far it got.
+// start of the ranges; Export.Through says how far it got. later are further ranges that only count
+// towards Export.RestBytes.
 //
 // A receiver must take all data of a token from one Export. If it mixed two, it could keep a row from the first and
 // miss its tombstone, which a compaction has purged in between.
 func (s *Store) ExportUnit(
-	ctx context.Context, id schema.TableID, ranges []token.Range, unitBytes int64,
+	ctx context.Context, id schema.TableID, ranges, later []token.Range, unitBytes int64,
 ) (*transfer.Export, error) {
 	t := s.table(id)
 	if t == nil {
@@ -45,7 +46,7 @@ func (s *Store) ExportUnit(
 		return nil, errDropped(id)
 	}
 	// The receiver would take the data for all that this replica has acknowledged.
-	if intersects(v.loss.Missing, ranges) || intersects(v.loss.Stale, ranges) {
+	if v.loss.intersects(ranges) {
 		v.release()
 		return nil, &LossError{t.def.Load()}
 	}
@@ -57,7 +58,7 @@ func (s *Store) ExportUnit(
 		through = sstable.Cut(files, s.opts.Partitioner, token.Normalize(ranges), unitBytes)
 	}
 	rest := token.Subtract(ranges, []token.Range{{Right: through}})
-	for _, r := range rest {
+	for _, r := range slices.Concat(rest, later) {
 		restBytes += sstable.EstimateBytes(files, r)
 	}
 	e, err := transfer.NewExport(ctx, t.forTransfer(), files, token.Subtract(ranges, rest))

@@ -78,6 +78,18 @@ func (s *Store) CheckKeyComplete(id schema.TableID, key []byte) error {
 	return nil
 }
 
+// CheckRangesComplete is like CheckComplete, for some token ranges.
+func (s *Store) CheckRangesComplete(id schema.TableID, ranges []token.Range) error {
+	if l, def := s.lossOf(id); l.intersects(ranges) {
+		return &LossError{def}
+	}
+	return nil
+}
+
+func (l Loss) intersects(ranges []token.Range) bool {
+	return intersects(l.Missing, ranges) || intersects(l.Stale, ranges)
+}
+
 func (s *Store) lossOf(id schema.TableID) (Loss, *schema.Table) {
 	t := s.table(id)
 	if t == nil {

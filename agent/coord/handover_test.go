@@ -120,7 +120,7 @@ func TestPageOfRoundsExceedsMutation(t *testing.T) {
 			}
 			c.state = c.apply(c.state, meta.BeginMovement{Leaving: []helenus.HostID{hostID(1)}})
 			c.publish(0, 1, 2, 3)
-			err := c.all[0].acceptor.Load().Fetch(c.Context(), c.all[1].target, c.state.Epoch, c.wholeTable(), nil)
+			err := c.all[0].acceptor.Load().Fetch(c.Context(), c.all[1].target, c.state.Epoch, c.wholeTable())
 			if err != nil {
 				c.Errorf("%+v, limit %d: %v", x, c.all[0].store.MutationBytesMax(), err)
 			}
@@ -221,8 +221,7 @@ func TestRandomHandovers(t *testing.T) {
 							continue
 						}
 						counts["handovers"]++
-						to, arrived := index(f.To), map[int]bool{}
-						var started []int
+						to := index(f.To)
 						for done := false; !done; {
 							var sources []int
 							if f.Predecessor != nil && (r.IntN(2) == 0 || len(f.From[0].Nodes) < 3) {
@@ -234,23 +233,16 @@ func TestRandomHandovers(t *testing.T) {
 									}
 								}
 							}
-							isAbandoned := func(i int) bool { return !arrived[i] && !slices.Contains(sources, i) }
-							if slices.ContainsFunc(started, isAbandoned) { // as in movement.cursor.restartAbandoned
-								clear(arrived)
-							}
-							started = slices.Clone(sources)
-							missing := slices.DeleteFunc(sources, func(i int) bool { return arrived[i] })
-							note("attempt of %d from %v", to, missing)
-							for _, from := range missing {
+							note("attempt of %d from %v", to, sources)
+							for _, from := range sources {
 								c.fetchRounds(to, from)
 								traffic(10)
 							}
 							done = r.IntN(3) == 0
-							for _, from := range missing {
+							for _, from := range sources {
 								if done || r.IntN(3) == 0 {
 									note("rows from %d", from)
 									c.copyRows(to, from, k)
-									arrived[from] = true
 								}
 							}
 							traffic(10)

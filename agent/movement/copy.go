@@ -39,9 +39,10 @@ func (m *Mover) copyStep(ctx context.Context, s *meta.State) error {
 	defer m.copying.Unlock()
 	// The release of a donor changes the sources. The next call resumes with them.
 	began, released := s.Movement.CopyEpoch(), len(s.Movement.Released)
-	ctx, cancel := m.contextWhile(ctx, func(s *meta.State) bool {
-		runs := s.Movement != nil && s.Movement.Phase != meta.Returning
-		return runs && s.Movement.CopyEpoch() == began && len(s.Movement.Released) == released
+	ctx, cancel := m.contextWhile(ctx, func(now *meta.State) bool {
+		runs := now.Movement != nil && now.Movement.Phase != meta.Returning && now.Movement.CopyEpoch() == began
+		// After a recovery of the metadata, the barrier would reject the rows that are written with the epoch of s.
+		return runs && len(now.Movement.Released) == released && now.WritersEpoch == s.WritersEpoch
 	})
 	defer cancel()
 	m.progress.begin()
@@ -55,12 +56,13 @@ func (m *Mover) copyStep(ctx context.Context, s *meta.State) error {
 	resumed := !m.cursor.empty()
 	o := copyParams{
 		epoch:     began,
+		planned:   s.Epoch,
 		operation: m.operation(s),
 		cursor:    &m.cursor,
 		corrupt:   map[origin]bool{},
 		report:    m.setWaiting,
 	}
-	for len(left) > 0 && ctx.Err() == nil {
+	for ; len(left) > 0 && ctx.Err() == nil; o.attempt++ {
 		var err error
 		known := len(o.corrupt)
 		// an operator may declare more nodes lost at any time
@@ -131,11 +133,15 @@ func (m *Mover) remaining(c *cursor, began meta.Epoch, pieces []piece) []piece {
 // copyParams holds the parameters shared by all transfers of one movement or rebuild.
 type copyParams struct {
 	epoch     meta.Epoch // sources must have applied this epoch before they send (rule 9)
+	planned   meta.Epoch // the epoch of the metadata from which the pieces were computed
+	attempt   int        // how many attempts have failed
 	operation stream.Operation
 	lost      nodeSet // the dead replicas that an operator has declared lost; may be nil
 	cursor    *cursor // records progress
 	// ingest, if not nil, adds SSTables instead of Replica.Ingest.
 	ingest func(*store.Incoming) error
+	// skipViews keeps the rows that a comparison of sources stores from updating views.
+	skipViews bool
 	// corrupt holds the sources that have a corrupt SSTable or have lost data. They are used only if no others suffice.
 	corrupt map[origin]bool
 	// report publishes why the copy is stuck. One attempt to copy all ranges may take hours, so report is called as
@@ -150,7 +156,7 @@ type origin struct {
 	from  helenus.HostID
 }
 
-// piece is one token range of one table. It is complete once it has been fetched from all its sources.
+// piece is one token range of one table. It is complete once this node has the data of all its sources.
 type piece struct {
 	table *schema.Table
 	copy  *ring.RangeFetch
@@ -171,29 +177,31 @@ func (m *Mover) pieces(s *meta.State) (out []piece) {
 	return out
 }
 
-// batch is one transfer. It has all the ranges of one table that come from one source.
+// batch is one transfer. It has all the parts of one table that have the same primary source.
 type batch struct {
-	table  *schema.Table
-	from   *ring.Node
-	ranges []token.Range
-	pieces []int
+	table *schema.Table
+	from  *ring.Node
+	parts []*part
 }
 
-func (b *batch) source() wire.Target { return wire.Target{ID: b.from.HostID, Addr: b.from.Endpoint} }
-
-func (b *batch) origin() origin { return origin{b.table.ID, b.from.HostID} }
-
-// rangesBySource returns the ranges of batches, by table and source.
-func rangesBySource(batches []*batch) map[schema.TableID]bySource {
-	plan := map[schema.TableID]bySource{}
-	for _, b := range batches {
-		if plan[b.table.ID] == nil {
-			plan[b.table.ID] = bySource{}
-		}
-		plan[b.table.ID][b.from.HostID] = b.ranges
+func rangesOf(parts []*part) (out []token.Range) {
+	for _, p := range parts {
+		out = append(out, p.ranges...)
 	}
-	return plan
+	return out
 }
+
+func targetOf(n *ring.Node) wire.Target { return wire.Target{ID: n.HostID, Addr: n.Endpoint} }
+
+// attempt is the state of one attempt to copy some pieces.
+type attempt struct {
+	pieces []piece
+	parts  []*part      // what is missing of the pieces that have not failed
+	failed map[int]bool // by index in pieces
+	err    error        // why pieces have failed
+}
+
+func (a *attempt) tableOf(p *part) *schema.Table { return a.pieces[p.piece].table }
 
 // round makes one attempt to copy all pieces from the sources that are up, and returns the pieces that failed.
 func (m *Mover) round(ctx context.Context, o copyParams, pieces []piece) (left []piece, err error) {
@@ -202,104 +210,161 @@ func (m *Mover) round(ctx context.Context, o copyParams, pieces []piece) (left [
 	m.opts.Members.AwaitPeers(ctx)
 	s := m.opts.Metadata.State()
 	pieces = slices.DeleteFunc(pieces, func(p piece) bool { return s.Retired(p.table.ID) }) // they need no source
-	batches, failed, err := m.plan(o, pieces)
+	a := m.plan(o, pieces)
 	status := &roundStatus{report: o.report}
-	status.failed(err)
-	o.cursor.restartAbandoned(rangesBySource(batches))
-	sources := map[int]int{} // number of unfinished transfers per piece
-	for _, b := range batches {
-		b.ranges = o.cursor.missing(b.origin(), b.ranges)
-		for _, i := range b.pieces {
-			sources[i]++
-		}
-	}
-	// A source's rounds come before its rows, so that every round that it reports as applied is in those rows.
-	withoutRounds := m.fetchRounds(ctx, o, batches)
+	status.failed(a.err)
+	// The rounds of all sources come before any rows, so that every round that a source reports as applied is in the
+	// rows that are compared or streamed.
+	m.prepareSources(ctx, o, a)
 	type result struct {
 		*batch
 		err error
 	}
 	results, running := make(chan result, fetchesMax), 0
+	report := func() {
+		if ctx.Err() == nil {
+			status.failed(a.err)
+		}
+	}
 	end := func() {
 		r := <-results
 		running--
-		if stream.IsCorrupt(r.err) || paxos.IsCorrupt(r.err) {
-			o.corrupt[r.origin()] = true
-		}
-		var done []token.Range // ranges that are now complete
-		for _, i := range r.pieces {
-			failed[i] = failed[i] || r.err != nil
-			// A range is complete only when all its sources have delivered it, because each may have writes that the
-			// others lack. If it were recorded earlier, a restart would skip the remaining sources.
-			if sources[i]--; sources[i] == 0 && !failed[i] {
-				done = append(done, pieces[i].copy.Range)
-			}
-		}
-		err = errors.Join(err, r.err)
 		if r.err == nil {
-			err = errors.Join(err, o.cursor.add(r.origin(), r.ranges, done))
+			a.err = errors.Join(a.err, o.cursor.add(r.table.ID, rangesOf(r.parts)))
+		} else {
+			a.err = errors.Join(a.err, r.err)
+			a.fail(o, r.parts, r.err)
 		}
-		if ctx.Err() == nil {
-			status.failed(err)
-		}
+		report()
 	}
-	for _, b := range batches {
+	report()
+	for _, b := range a.batches(o) {
 		if running == fetchesMax {
 			end()
 		}
 		running++
-		if err := withoutRounds[b.from.HostID]; err != nil {
-			results <- result{b, err}
-			continue
-		}
 		go func() { results <- result{b, m.fetch(ctx, o, b, status.received)} }()
 	}
 	for running > 0 {
 		end()
 	}
 	for i, p := range pieces {
-		if failed[i] {
+		if a.failed[i] {
 			left = append(left, p)
 		}
 	}
-	return left, err
+	return left, a.err
+}
+
+// fail leaves some parts to the next attempt. If the cause is a corrupt source, that attempt avoids it.
+func (a *attempt) fail(o copyParams, parts []*part, cause error) {
+	call, isRemote := errors.AsType[*wire.Error](cause)
+	isCorrupt := isRemote && (stream.IsCorrupt(cause) || paxos.IsCorrupt(cause))
+	for _, p := range parts {
+		a.failed[p.piece] = true
+		if isCorrupt {
+			o.corrupt[origin{a.tableOf(p).ID, call.To.ID}] = true
+		}
+	}
+}
+
+// batches chooses the primary source of each part that has not failed, and groups the parts by it.
+func (a *attempt) batches(o copyParams) (out []*batch) {
+	by := map[origin]*batch{}
+	load := map[origin]int64{}
+	for _, p := range a.parts {
+		if a.failed[p.piece] {
+			continue
+		}
+		table := a.tableOf(p)
+		p.choosePrimary(a.pieces[p.piece], load, o.attempt)
+		k := origin{table.ID, p.sources[0].HostID}
+		if by[k] == nil {
+			by[k] = &batch{table: table, from: p.sources[0]}
+			out = append(out, by[k])
+		}
+		by[k].parts = append(by[k].parts, p)
+	}
+	return out
 }
 
 // tableRanges holds token ranges for each of some tables.
 type tableRanges = map[schema.TableID][]token.Range
 
-// fetchRounds copies the Paxos state for batches, once from each source. It returns the errors by source.
-func (m *Mover) fetchRounds(ctx context.Context, o copyParams, batches []*batch) map[helenus.HostID]error {
-	var sources []wire.Target
-	wanted := map[helenus.HostID]tableRanges{}
-	for _, b := range batches {
-		if wanted[b.from.HostID] == nil {
-			wanted[b.from.HostID] = tableRanges{}
-			sources = append(sources, b.source())
-		}
-		if len(b.ranges) > 0 {
-			wanted[b.from.HostID][b.table.ID] = b.ranges
+// supplier is a source and the parts that need it.
+type supplier struct {
+	node  *ring.Node
+	parts []*part
+
+	sizes map[*part][]int64 // for the parts that have several sources
+	err   error
+}
+
+// prepareSources copies the Paxos state for an attempt, once from each source, and gets the sizes by which the primary
+// sources are chosen. If a source fails, so do all parts that need it.
+func (m *Mover) prepareSources(ctx context.Context, o copyParams, a *attempt) {
+	var suppliers []*supplier
+	byHost := map[helenus.HostID]*supplier{}
+	for _, p := range a.parts {
+		for _, n := range p.sources {
+			if byHost[n.HostID] == nil {
+				byHost[n.HostID] = &supplier{node: n, sizes: map[*part][]int64{}}
+				suppliers = append(suppliers, byHost[n.HostID])
+			}
+			byHost[n.HostID].parts = append(byHost[n.HostID].parts, p)
 		}
 	}
-	errs := make([]error, len(sources))
 	var g errgroup.Group
 	g.SetLimit(fetchesMax)
-	for i, from := range sources {
-		if len(wanted[from.ID]) > 0 {
-			g.Go(func() error {
-				errs[i] = m.opts.Paxos.Fetch(ctx, from, o.epoch, wanted[from.ID], func(id schema.TableID) error {
-					return o.cursor.addRounds(origin{id, from.ID}, wanted[from.ID][id])
-				})
-				return nil
-			})
+	for _, s := range suppliers {
+		g.Go(func() error {
+			s.err = m.prepareSource(ctx, o, a, s)
+			return nil
+		})
+	}
+	_ = g.Wait() // the failures are in suppliers
+	for _, s := range suppliers {
+		if s.err != nil {
+			a.err = errors.Join(a.err, s.err)
+			a.fail(o, s.parts, s.err)
+		}
+		for p, sizes := range s.sizes {
+			p.sizes[s.node.HostID] = sizes
 		}
 	}
-	_ = g.Wait() // the failures are in errs
-	failures := map[helenus.HostID]error{}
-	for i, from := range sources {
-		failures[from.ID] = errs[i]
+}
+
+func (m *Mover) prepareSource(ctx context.Context, o copyParams, a *attempt, s *supplier) error {
+	wanted := tableRanges{}
+	var tables []schema.TableID
+	compared := map[schema.TableID][]*part{}
+	for _, p := range s.parts {
+		id := a.tableOf(p).ID
+		if wanted[id] == nil {
+			tables = append(tables, id)
+		}
+		wanted[id] = append(wanted[id], p.ranges...)
+		if len(p.sources) > 1 {
+			compared[id] = append(compared[id], p)
+		}
 	}
-	return failures
+	if err := m.opts.Paxos.Fetch(ctx, targetOf(s.node), o.epoch, wanted); err != nil {
+		return err
+	}
+	for _, id := range tables {
+		if len(compared[id]) == 0 {
+			continue
+		}
+		sizes, err := m.copier.SourceSizes(ctx, targetOf(s.node), o.epoch, id, rangesOf(compared[id]))
+		if err != nil {
+			return err
+		}
+		for _, p := range compared[id] {
+			s.sizes[p] = sizes[:len(p.ranges)]
+			sizes = sizes[len(p.ranges):]
+		}
+	}
+	return nil
 }
 
 // roundStatus reports the first failure during one attempt to copy all ranges. It keeps that failure on display even
@@ -328,23 +393,36 @@ func (n *roundStatus) received() {
 	}
 }
 
+// fetch copies a batch.
 func (m *Mover) fetch(ctx context.Context, o copyParams, b *batch, onProgress func()) error {
-	if len(b.ranges) == 0 { // an earlier attempt has fetched them
-		return nil
+	// A comparison may store a tombstone for a row that is streamed later, or read a row that is deleted before it is
+	// stored. Neither tombstone may be purged in between.
+	if hold := m.opts.Store.HoldPurging(b.table.ID); hold != nil {
+		defer hold.Release()
 	}
+	comparing, cancel := context.WithCancel(ctx)
+	ahead := &lookahead{
+		steps:   stepsOf(b.parts, stepUnits*m.opts.Streams.UnitBytes()),
+		compare: func(s *step) error { return m.compare(comparing, o, b, s) },
+	}
+	defer func() {
+		cancel()
+		_ = ahead.wait() // a comparison is left running only if the transfer has ended early
+	}()
 	var total, done, kept int64
 	c := stream.Copy{
-		From:      b.source(),
+		From:      targetOf(b.from),
 		Epoch:     o.epoch,
 		Table:     b.table,
-		Ranges:    b.ranges,
+		Ranges:    rangesOf(b.parts),
 		Operation: o.operation,
 		Ingest:    o.ingest,
+		// No range is streamed before it has been compared in this attempt, with this primary source. So each unit
+		// completes its ranges.
+		NextReady: ahead.next,
 		Checkpoint: func(ranges []token.Range) error {
 			kept = done
-			// A unit is recorded for this source only, and not as complete, because its ranges may need other sources
-			// too.
-			return o.cursor.add(b.origin(), ranges, nil)
+			return o.cursor.add(b.table.ID, ranges)
 		},
 	}
 	err := m.transfer(ctx, c, func(n int64) {
@@ -386,7 +464,7 @@ func (m *Mover) Fetch(
 	ctx, cancel := m.contextWhile(ctx, keep)
 	defer cancel()
 	source := wire.Target{ID: from, Addr: n.Broadcast}
-	if err := m.opts.Paxos.Fetch(ctx, source, s.Epoch, tableRanges{table: ranges}, nil); err != nil {
+	if err := m.opts.Paxos.Fetch(ctx, source, s.Epoch, tableRanges{table: ranges}); err != nil {
 		return err
 	}
 	return m.transfer(ctx, stream.Copy{
@@ -400,12 +478,15 @@ func (m *Mover) Fetch(
 	}, total, done)
 }
 
-// plan chooses the sources of each piece and groups the work into batches. failed holds the pieces with too few live
-// sources, and err describes one of them.
-func (m *Mover) plan(o copyParams, pieces []piece) (batches []*batch, failed map[int]bool, err error) {
-	by := map[origin]*batch{}
-	failed = map[int]bool{}
+// plan chooses the sources for what is missing of each piece. The pieces with too few live sources have failed, and the
+// attempt's error describes one of them.
+func (m *Mover) plan(o copyParams, pieces []piece) *attempt {
+	a := &attempt{pieces: pieces, failed: map[int]bool{}}
 	for i, p := range pieces {
+		missing := o.cursor.missing(p.table.ID, p.copy.Range)
+		if len(missing) == 0 {
+			continue
+		}
 		sources, lack := m.soundSources(p, o.corrupt)
 		if lack != nil {
 			lost := o.lost
@@ -415,23 +496,14 @@ func (m *Mover) plan(o copyParams, pieces []piece) (batches []*batch, failed map
 			sources, lack = m.sources(p.copy, lost)
 		}
 		if lack != nil {
-			failed[i] = true
-			err = fmt.Errorf("%s: %w", p.table.QualifiedName(), lack)
-			continue
-		}
-		for _, from := range sources {
-			k := origin{p.table.ID, from.HostID}
-			b := by[k]
-			if b == nil {
-				b = &batch{table: p.table, from: from}
-				by[k] = b
-				batches = append(batches, b)
-			}
-			b.ranges = append(b.ranges, p.copy.Range)
-			b.pieces = append(b.pieces, i)
+			a.failed[i] = true
+			a.err = fmt.Errorf("%s: %w", p.table.QualifiedName(), lack)
+		} else if len(sources) > 0 {
+			a.parts = append(a.parts, &part{piece: i, ranges: missing, sources: sources, donors: p.copy.Donors,
+				sizes: map[helenus.HostID][]int64{}})
 		}
 	}
-	return batches, failed, err
+	return a
 }
 
 // soundSources is like sources, but does not rely on the nodes that have a corrupt SSTable, because a scrub may drop

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
+	"sync"
 	"testing"
 
 	"helenus"
@@ -14,87 +16,160 @@ import (
 	"helenus/internal/meta"
 	"helenus/internal/ring"
 	"helenus/internal/token"
+	"helenus/store"
 )
 
-// oneUp is a Members in which a single node is up.
-type oneUp struct {
+// someUp is a Members in which some nodes are up.
+type someUp struct {
 	Members
-	host helenus.HostID
+	up set
 }
 
-func (o *oneUp) Alive(id helenus.HostID) bool { return id == o.host }
-func (o *oneUp) AwaitPeers(context.Context)   {}
+func (s *someUp) Alive(id helenus.HostID) bool { return s.up.hasHost(id) }
+func (s *someUp) AwaitPeers(context.Context)   {}
 
-// copyLog records what a Mover copies. It implements PaxosState.
+// copyLog records what a Mover copies. It implements PaxosState and Copier.
 type copyLog struct {
 	PaxosState
+	Copier
+	sizes map[helenus.HostID]int64 // of each range
+
+	mu    sync.Mutex // guards the fields below
 	steps []string
-	// rounds is the result of Fetch, and rows runs in place of a stream.
-	rounds error
-	rows   func(stream.Copy) error
+	// failing is the beginning of the step that fails. A stream fails after it has sent the tokens up to 10.
+	failing string
 }
 
-func (l *copyLog) note(what string, ranges []token.Range) {
+func (l *copyLog) note(what string, ranges []token.Range) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	for _, r := range ranges {
 		by := token.Murmur3Partitioner{}
 		l.steps = append(l.steps, fmt.Sprintf("%s (%s,%s]", what, by.Format(r.Left), by.Format(r.Right)))
 	}
+	if l.failing != "" && strings.HasPrefix(what, l.failing) {
+		return errors.New("down")
+	}
+	return nil
 }
 
-func (l *copyLog) Fetch(
-	_ context.Context, from wire.Target, _ meta.Epoch, wanted tableRanges, beforeApplied func(schema.TableID) error,
+func nameOf(n wire.Target) string { return name(int(n.ID[0]) - 1) }
+
+func (l *copyLog) Fetch(_ context.Context, from wire.Target, _ meta.Epoch, wanted tableRanges) error {
+	return l.note("rounds of "+nameOf(from), wanted[schema.TableID{1}])
+}
+
+func (l *copyLog) SourceSizes(
+	_ context.Context, from wire.Target, _ meta.Epoch, _ schema.TableID, ranges []token.Range,
+) ([]int64, error) {
+	return slices.Repeat([]int64{l.sizes[from.ID]}, len(ranges)), nil
+}
+
+func (l *copyLog) CompareSources(
+	_ context.Context, sources []wire.Target, _ meta.Epoch, _ schema.TableID, ranges []token.Range,
+	_ bool, _ func([]byte) error,
 ) error {
-	l.note(fmt.Sprint("rounds of ", from.ID[0]), wanted[schema.TableID{1}])
-	if l.rounds != nil {
-		return l.rounds
-	}
-	return beforeApplied(schema.TableID{1})
+	return l.note(fmt.Sprintf("what %s lacks of %s", nameOf(sources[0]), nameOf(sources[1])), ranges)
 }
 
 // loggedStreams implements Streams.
 type loggedStreams struct{ *copyLog }
 
+func (loggedStreams) UnitBytes() int64 { return 1000 }
+
 func (l loggedStreams) Fetch(_ context.Context, c stream.Copy, _, _ func(int64)) error {
-	l.note(fmt.Sprint("rows of ", c.From.ID[0]), c.Ranges)
-	return l.rows(c)
+	for left := c.Ranges; len(left) > 0; {
+		ready, err := c.NextReady()
+		if err != nil {
+			return err
+		}
+		if err := l.note("rows of "+nameOf(c.From), ready); err != nil {
+			return errors.Join(err, c.Checkpoint([]token.Range{arc(0, 10)}))
+		}
+		left = token.Subtract(left, ready)
+	}
+	return nil
 }
 
-// Node 1 sends half of a range and fails. Node 2 takes over, and fails after it has sent its rounds. The rows that
-// node 1 has sent may lack some of those rounds, so it starts again. After its own failure, it resumes.
-func TestRoundsPrecedeRowsWhenSourcesChange(t *testing.T) {
+// noTables is a Store without tables.
+type noTables struct{ Store }
+
+func (noTables) HoldPurging(schema.TableID) *store.PurgeHold { return nil }
+
+// copyFromTwoOfThree returns a Mover and its pieces, one for each range. Each needs two of the nodes A, B and C.
+func copyFromTwoOfThree(t *testing.T, up *someUp, log *copyLog, ranges ...token.Range) (*Mover, []piece) {
 	l := threeNodesWithTable(t)
-	up, log := &oneUp{}, &copyLog{}
-	m := New(Options{Metadata: l, Members: up, Paxos: log, Streams: loggedStreams{log}})
-	nodes := []*ring.Node{{HostID: helenus.HostID{1}}, {HostID: helenus.HostID{2}}}
-	fetch := &ring.RangeFetch{Range: arc(0, 20), To: &ring.Node{HostID: helenus.HostID{3}},
-		From: []ring.QuorumGroup{{Nodes: nodes, Count: 1}}}
-	left := m.remaining(&m.cursor, 1, []piece{{l.State().Schema.Find("ks", "t"), fetch}})
-	errDown := errors.New("down")
+	m := New(Options{Metadata: l, Members: up, Store: noTables{}, Paxos: log, Streams: loggedStreams{log}})
+	m.Connect(log, nil)
+	nodes := []*ring.Node{{HostID: host(0)}, {HostID: host(1)}, {HostID: host(2)}}
+	var pieces []piece
+	for _, r := range ranges {
+		pieces = append(pieces, piece{l.State().Schema.Find("ks", "t"), &ring.RangeFetch{Range: r,
+			To: &ring.Node{HostID: host(3)}, From: []ring.QuorumGroup{{Nodes: nodes, Count: 2}}}})
+	}
+	return m, m.remaining(&m.cursor, 1, pieces)
+}
+
+// Each attempt copies the rounds of all its sources, compares them, and only then streams. It repeats all that for the
+// ranges that are missing, whatever earlier attempts have done there.
+func TestEachAttemptComparesBeforeItStreams(t *testing.T) {
+	const (
+		a set = 1 << iota
+		b
+		c
+	)
+	up, log := &someUp{}, &copyLog{}
+	m, left := copyFromTwoOfThree(t, up, log, arc(0, 20))
 	for i, attempt := range []struct {
-		source byte
-		rounds error
-		rows   func(stream.Copy) error
-		want   []string
+		up      set
+		failing string
+		want    []string
 	}{
-		{1, errDown, nil, []string{"rounds of 1 (0,20]"}},
-		{1, nil, func(c stream.Copy) error { return errors.Join(c.Checkpoint([]token.Range{arc(0, 10)}), errDown) },
-			[]string{"rounds of 1 (0,20]", "rows of 1 (0,20]"}},
-		{2, nil, func(stream.Copy) error { return errDown }, []string{"rounds of 2 (0,20]", "rows of 2 (0,20]"}},
-		{1, nil, func(c stream.Copy) error { return errors.Join(c.Checkpoint([]token.Range{arc(0, 10)}), errDown) },
-			[]string{"rounds of 1 (0,20]", "rows of 1 (0,20]"}},
-		{0, nil, nil, nil},
-		{2, errDown, nil, []string{"rounds of 2 (0,20]"}}, // it has sent no round
-		{1, nil, func(stream.Copy) error { return nil },
-			[]string{"rounds of 1 (10,20]", "rows of 1 (10,20]"}},
+		{a | b, "rounds of B", []string{"rounds of A (0,20]", "rounds of B (0,20]"}},
+		{a | b, "what", []string{"rounds of A (0,20]", "rounds of B (0,20]", "what B lacks of A (0,20]"}},
+		{a | b, "rows", []string{"rounds of A (0,20]", "rounds of B (0,20]", "what A lacks of B (0,20]",
+			"rows of A (0,20]"}},
+		{a, "", nil},
+		{b | c, "", []string{"rounds of B (10,20]", "rounds of C (10,20]", "what B lacks of C (10,20]",
+			"rows of B (10,20]"}},
 	} {
-		up.host = helenus.HostID{attempt.source}
-		*log = copyLog{rounds: attempt.rounds, rows: attempt.rows}
-		left, _ = m.round(t.Context(), copyParams{cursor: &m.cursor, report: func(error) {}}, left)
+		if len(left) == 0 {
+			t.Fatalf("the range is complete before attempt %d", i)
+		}
+		up.up = attempt.up
+		log.steps = nil
+		log.failing = attempt.failing
+		left, _ = m.round(t.Context(), copyParams{attempt: i, cursor: &m.cursor, report: func(error) {}}, left)
+		slices.Sort(log.steps[:min(2, len(log.steps))]) // the rounds are copied concurrently
 		if !slices.Equal(log.steps, attempt.want) {
 			t.Errorf("attempt %d: got %q, want %q", i, log.steps, attempt.want)
 		}
 	}
 	if len(left) > 0 {
 		t.Error("the range is not complete")
+	}
+}
+
+func TestPrimarySources(t *testing.T) {
+	for _, c := range []struct {
+		name     string
+		onA, onB int64
+		want     []string
+	}{
+		{"take turns", 100, 90, []string{"rows of A (0,20]", "rows of B (30,50]"}},
+		{"do not lack much", 40, 100, []string{"rows of B (0,20]", "rows of B (30,50]"}},
+		{"send a large range in steps", 10_000, 0, []string{"rows of A (0,11]", "rows of A (11,20]",
+			"rows of A (30,41]", "rows of A (41,50]"}},
+	} {
+		log := &copyLog{sizes: map[helenus.HostID]int64{host(0): c.onA, host(1): c.onB}}
+		m, pieces := copyFromTwoOfThree(t, &someUp{up: 0b11}, log, arc(0, 20), arc(30, 50))
+		if _, err := m.round(t.Context(), copyParams{cursor: &m.cursor, report: func(error) {}}, pieces); err != nil {
+			t.Fatal(err)
+		}
+		got := slices.DeleteFunc(log.steps, func(step string) bool { return !strings.HasPrefix(step, "rows") })
+		slices.Sort(got)
+		if !slices.Equal(got, c.want) {
+			t.Errorf("they %s: got %q, want %q", c.name, got, c.want)
+		}
 	}
 }

@@ -1,11 +1,8 @@
 package movement
 
 import (
-	"errors"
 	"slices"
 	"testing"
-
-	"helenus"
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
@@ -38,7 +35,7 @@ func TestCursor(t *testing.T) {
 		t.Error("a new cursor is not empty")
 	}
 	for _, r := range []token.Range{arc(10, 20), arc(90, -90), arc(20, 30)} {
-		if err := c.add(origin{table: one}, nil, []token.Range{r}); err != nil {
+		if err := c.add(one, []token.Range{r}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -71,37 +68,5 @@ func TestCursor(t *testing.T) {
 		if err := c.open(7); err == nil && i < len(text)-1 {
 			t.Fatalf("corruption of byte %d was not detected", i)
 		}
-	}
-}
-
-// A range that needs two sources resumes for each of them, and is complete only when it has arrived from both.
-func TestCursorKeepsSourcesApart(t *testing.T) {
-	disk := vfstest.NewMem()
-	reopen := func() *cursor {
-		c := &cursor{fs: disk, name: "/copied"}
-		if err := c.open(7); err != nil {
-			t.Fatal(err)
-		}
-		return c
-	}
-	ranges := func(left, right int64) []token.Range {
-		return []token.Range{{Left: token.FromInt64(left), Right: token.FromInt64(right)}}
-	}
-	a := origin{from: helenus.HostID{1}}
-	b := origin{from: helenus.HostID{2}}
-	all := ranges(0, 30)
-	if err := errors.Join(reopen().add(a, ranges(0, 10), nil), reopen().add(b, all, nil),
-		reopen().add(a, ranges(10, 20), nil)); err != nil {
-		t.Fatal(err)
-	}
-	if c := reopen(); c.has(a.table, all[0]) || !slices.Equal(c.missing(a, all), ranges(20, 30)) ||
-		len(c.missing(b, all)) > 0 {
-		t.Errorf("complete: %v, partial: %v", c.copied, c.partial)
-	}
-	if err := reopen().add(a, ranges(20, 30), all); err != nil {
-		t.Fatal(err)
-	}
-	if c := reopen(); !c.has(a.table, all[0]) || len(c.partial) > 0 {
-		t.Errorf("complete: %v, partial: %v", c.copied, c.partial)
 	}
 }

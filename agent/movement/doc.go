@@ -9,8 +9,9 @@
 // # The life of a movement
 //
 // A change of the metadata begins the phase copying, in which writes go to the old and the new replicas. Each new
-// replica streams the ranges that it lacks (copy.go), and records its progress for a restart (cursor.go). When all have
-// their data, the metadata leader switches reads to them (lead.go). A leaving node hands off its hints and batches
+// replica streams the ranges that it lacks (copy.go), and records its progress for a restart (cursor.go). If a range
+// needs several sources, it streams from one, and reads only the differences from the others (compare.go). When all
+// have their data, the metadata leader switches reads to them (lead.go). A leaving node hands off its hints and batches
 // (handoff.go). Once enough old replicas have confirmed the switch, the leader ends the movement, and the nodes delete
 // what they no longer own.
 //

@@ -29,6 +29,8 @@ import (
 type Store interface {
 	RenewCounterID() error
 	RenewCounterIDIn(ranges []token.Range) error
+	HoldPurging(id schema.TableID) *store.PurgeHold
+	Flush(ctx context.Context, id schema.TableID) error
 	Cleanup(ctx context.Context, id schema.TableID, ranges []token.Range,
 		freed func(store.CleanupResult)) (store.CleanupResult, error)
 }
@@ -45,11 +47,19 @@ type Members interface {
 	Dead(ctx context.Context, nodes ...*meta.Node) ([]helenus.HostID, error)
 }
 
-// Copier makes one member copy ranges of a table from another, and waits for it. It fails if the replicas have changed
-// since s.
+// Copier is the part of a copy that uses the protocol of repairs. *repair.Repairs implements it, and has the details.
 type Copier interface {
+	// CopyBetween makes one member copy ranges of a table from another, and waits for it. It fails if the replicas have
+	// changed since s.
 	CopyBetween(ctx context.Context, s *meta.State, from, to helenus.HostID, table schema.TableID,
 		ranges []token.Range) error
+	// SourceSizes returns about how many bytes of a table a node has in each range.
+	SourceSizes(ctx context.Context, from wire.Target, epoch meta.Epoch, table schema.TableID,
+		ranges []token.Range) ([]int64, error)
+	// CompareSources calls keep with all that sources[0] lacks of the other sources' data, or with their unmerged
+	// versions of what differs.
+	CompareSources(ctx context.Context, sources []wire.Target, epoch meta.Epoch, table schema.TableID,
+		ranges []token.Range, unmerged bool, keep func(mutation []byte) error) error
 }
 
 // SpaceChecker returns an error if the movement that has begun in the given state would fill a disk.
@@ -60,12 +70,12 @@ type SpaceChecker interface {
 // Streams copies SSTables from other nodes.
 type Streams interface {
 	Fetch(ctx context.Context, c stream.Copy, begin, progress func(bytes int64)) error
+	UnitBytes() int64
 }
 
 // PaxosState is the state of lightweight transactions. *paxos.Acceptor implements it.
 type PaxosState interface {
-	Fetch(ctx context.Context, from wire.Target, epoch meta.Epoch, wanted map[schema.TableID][]token.Range,
-		beforeApplied func(schema.TableID) error) error
+	Fetch(ctx context.Context, from wire.Target, epoch meta.Epoch, wanted map[schema.TableID][]token.Range) error
 	Cleanup(ctx context.Context, s *meta.State) (store.CleanupResult, error)
 }
 

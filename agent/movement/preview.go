@@ -46,7 +46,7 @@ func (m *Mover) PreviewRebuild(r Rebuild) (out []meta.KeyspaceCopies, err error)
 	s := m.opts.Metadata.State()
 	pieces, err := m.rebuildPieces(s, r, nil)
 	if err == nil {
-		_, _, err = m.plan(copyParams{}, pieces)
+		err = m.plan(copyParams{cursor: &cursor{}}, pieces).err
 	}
 	if err != nil {
 		return nil, helenus.Invalid("%s", err.Error())
@@ -61,8 +61,8 @@ func (m *Mover) PreviewRebuild(r Rebuild) (out []meta.KeyspaceCopies, err error)
 	return out, nil
 }
 
-// Senders returns the nodes that a range would be copied from now.
+// Senders returns the nodes that could stream a range now. Only one of them does.
 func (m *Mover) Senders(c *ring.RangeFetch) []*ring.Node {
 	nodes, _ := m.sources(c, allNodes) // cannot fail when any node may be lost
-	return nodes
+	return nearest(nodes, c.To)
 }

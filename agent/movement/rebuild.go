@@ -58,7 +58,8 @@ func (m *Mover) Rebuild(ctx context.Context, r Rebuild) error {
 }
 
 // Refetch is like Rebuild for the ranges of one table whose old data this node is about to discard. It ignores the
-// ranges that the node does not replicate. ingest adds the fetched SSTables to the table.
+// ranges that the node does not replicate. ingest adds the fetched SSTables to the table. Views are not updated,
+// because that would need the table's old rows, which must not be read.
 func (m *Mover) Refetch(
 	ctx context.Context, t *schema.Table, ranges []token.Range, ingest func(*store.Incoming) error,
 ) error {
@@ -93,14 +94,14 @@ func (m *Mover) rebuild(ctx context.Context, r Rebuild, streamed map[string]bool
 	m.progress.begin()
 	defer m.progress.end()
 	// No report function is needed, because the rebuild's job reports its errors.
-	o := copyParams{epoch: s.Epoch, operation: stream.Rebuild, corrupt: map[origin]bool{}, report: func(error) {},
-		ingest: r.ingest}
+	o := copyParams{epoch: s.Epoch, planned: s.Epoch, operation: stream.Rebuild, corrupt: map[origin]bool{},
+		report: func(error) {}, ingest: r.ingest, skipViews: r.table != nil}
 	o.cursor = (&cursor{fs: m.opts.FS, job: r.Job})
 	if r.Job != "" {
 		o.cursor.name = m.opts.Cursor + "-again"
 	}
 	pieces = m.remaining(o.cursor, s.WritersEpoch, pieces)
-	for fruitless := 0; len(pieces) > 0; {
+	for fruitless := 0; len(pieces) > 0; o.attempt++ {
 		before := m.progress.done.Load()
 		left, err := m.round(ctx, o, pieces)
 		fruitless++

@@ -317,26 +317,16 @@ func requestsFor(wanted map[schema.TableID][]token.Range) (requests []*Range) {
 // Fetch copies another node's Paxos state to this node: its rounds in the wanted ranges of each table, and then its
 // promises. The other node scans each token once, and only after it has applied the metadata of the given epoch.
 //
-// The caller must go on to copy that node's rows of all these ranges, because the rounds count as applied here if they
-// are applied there. If it cannot, it must start these ranges again with other nodes: rounds first, and then rows.
-// beforeApplied, if not nil, is called with a table before the first of its rounds is stored as applied.
+// The caller must go on to copy or compare that node's rows of all these ranges, because the rounds count as applied
+// here if they are applied there. If it cannot, it must start these ranges again: rounds first, and then rows.
 func (a *Acceptor) Fetch(
 	ctx context.Context, from wire.Target, epoch meta.Epoch, wanted map[schema.TableID][]token.Range,
-	beforeApplied func(schema.TableID) error,
 ) error {
-	noted := map[schema.TableID]bool{}
-	noteApplied := func(id schema.TableID) error {
-		if noted[id] || beforeApplied == nil {
-			return nil
-		}
-		noted[id] = true
-		return beforeApplied(id)
-	}
 	for _, m := range requestsFor(wanted) {
 		// A movement can last longer than its starting epoch stays usable: after a recovery of the metadata, replicas
 		// reject older epochs. Use an epoch that is still accepted.
 		m.Epoch = max(epoch, a.opts.States.State().Epoch.IncarnationStart())
-		if err := a.fetchRange(ctx, from, m, noteApplied); err != nil {
+		if err := a.fetchRange(ctx, from, m); err != nil {
 			return fmt.Errorf("paxos: fetch rounds from %s: %w", from, err)
 		}
 	}
@@ -348,9 +338,7 @@ func (a *Acceptor) Fetch(
 	return nil
 }
 
-func (a *Acceptor) fetchRange(
-	ctx context.Context, from wire.Target, m *Range, noteApplied func(schema.TableID) error,
-) error {
+func (a *Acceptor) fetchRange(ctx context.Context, from wire.Target, m *Range) error {
 	for more := true; more; more = len(m.After.Key) > 0 {
 		page, err := ask[Records](ctx, a, from, VerbRecords, m)
 		if err != nil {
@@ -360,7 +348,7 @@ func (a *Acceptor) fetchRange(
 		if err != nil {
 			return err
 		}
-		if err := a.storeFetched(ctx, m.Epoch, fetched, noteApplied); err != nil {
+		if err := a.storeFetched(ctx, m.Epoch, fetched); err != nil {
 			return err
 		}
 		if err := a.reapply(ctx, m, page.Last.Key, fetched); err != nil {
@@ -419,9 +407,7 @@ func (a *Acceptor) decodeRecords(page *Records) (out []fetchedRecord, err error)
 //
 // It also counts towards majorities while it waits for the source's rows, which may never arrive. If it reported a round
 // as applied, the next round would omit that update too early.
-func (a *Acceptor) storeFetched(
-	ctx context.Context, epoch meta.Epoch, fetched []fetchedRecord, noteApplied func(schema.TableID) error,
-) (err error) {
+func (a *Acceptor) storeFetched(ctx context.Context, epoch meta.Epoch, fetched []fetchedRecord) (err error) {
 	l, s := a.opts.Ledger, a.opts.States.State()
 	dropApplied := func(r *row.Row) {
 		r.Cells = slices.DeleteFunc(r.Cells, func(c row.Cell) bool { return int(c.Column) == l.commit.Position })
@@ -437,8 +423,6 @@ func (a *Acceptor) storeFetched(
 			continue
 		case isReplica:
 			update, err = replica.EditRows(update, l.Table, a.opts.Partitioner, dropApplied)
-		case f.applied != Ballot{}:
-			err = noteApplied(f.table)
 		}
 		if err != nil {
 			return err

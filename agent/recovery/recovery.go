@@ -274,7 +274,6 @@ func (r *Recovery) fetch(ctx context.Context, x *store.Refetch) error {
 		return nil
 	}
 	err := r.opts.Mover.Refetch(ctx, t, x.Ranges, func(in *store.Incoming) error {
-		// The views are not updated. That would need the table's old rows, which must not be read.
 		return r.opts.Store.Ingest(ctx, in)
 	})
 	if err == nil {

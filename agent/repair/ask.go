@@ -6,6 +6,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"helenus/agent/movement/stream"
 	"helenus/agent/network/wire"
 	"helenus/agent/replica"
 	"helenus/internal/pause"
@@ -14,6 +15,8 @@ import (
 const (
 	triesMax   = 4 // attempts per request
 	retryAfter = 250 * time.Millisecond
+	// busySourceTriesMax is higher, because many receivers can share a source, as when a datacenter is added.
+	busySourceTriesMax = 60
 )
 
 // ask is like Repairs.call, and stores the response in *response.
@@ -27,14 +30,19 @@ func ask[T any](
 	return err
 }
 
-// call sends a request and returns the response. It retries with backoff, unless the replica reports stale metadata or
-// a missing table.
+// call sends a request and returns the response. It retries with backoff, unless the replica reports stale metadata, a
+// missing table, or that it cannot be a source.
 func (r *Repairs) call(ctx context.Context, to wire.Target, v wire.VerbID, request wire.Message) (wire.Message, error) {
 	backoff := pause.Backoff{Min: retryAfter, Max: time.Second}
 	for try := 1; ; try++ {
 		response, err := wire.Do(ctx, r.opts.Wire, to, wire.Call{Verb: v, Request: request})
 		reason := replica.ReasonOf(err)
-		final := try == triesMax || reason == replica.ReasonStale || reason == replica.ReasonSchema
+		limit := triesMax
+		if wire.KindOf(err) == wire.Overloaded && request.(anyRequest).of().comparesSources() {
+			limit = busySourceTriesMax
+		}
+		isPermanent := reason == replica.ReasonStale || reason == replica.ReasonSchema || stream.IsCorrupt(err)
+		final := isPermanent || try >= limit
 		if err == nil || final || !pause.For(ctx, backoff.Delay(try-1)) {
 			return response, err
 		}

@@ -16,6 +16,8 @@
 // merges the rows that differ (reconcile.go). After a pause of the longest request timeout, the replicas flush the
 // tombstones that the repair releases, and the coordinator records the success.
 //
+// A node that copies a range from several sources runs a session that only reads them (sources.go).
+//
 // # Invariants
 //
 //   - Repaired rows keep their timestamps, and are durable on all replicas before the session succeeds.

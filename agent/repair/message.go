@@ -21,7 +21,7 @@ import (
 type about struct {
 	Epoch meta.Epoch    // the receiver waits until it has applied this epoch
 	Now   int64         // Unix time for TTLs and purging; the same for all replicas
-	ID    meta.RepairID // zero for a preview or CopyBetween; see also meta.UnregisteredRepair
+	ID    meta.RepairID // zero for a preview or CopyBetween; see also meta.UnregisteredRepair and sourcesID
 	Table schema.TableID
 }
 

@@ -24,7 +24,12 @@ const (
 // reconcile merges the rows of sources, which has one source for each replica, and sends each replica the data that it
 // lacks.
 func (x *session) reconcile(ctx context.Context, t *schema.Table, sources []row.Partitions) error {
-	return x.r.opts.Scheduler.Do(elastic.Repair, func() error { return x.sendDifferences(ctx, t, sources) })
+	return x.r.opts.Scheduler.Do(elastic.Repair, func() error {
+		if x.unmerged {
+			return x.keepEachVersion(ctx, t, sources)
+		}
+		return x.sendDifferences(ctx, t, sources)
+	})
 }
 
 func (x *session) sendDifferences(ctx context.Context, t *schema.Table, sources []row.Partitions) (err error) {
@@ -125,30 +130,41 @@ func (s *sending) send(to int, mutation []byte, rows int) error {
 	if x.s.Preview {
 		return nil
 	}
-	if r.opts.Throttle != nil && x.to[to].ID != r.opts.Self {
-		if err := r.opts.Throttle(s.ctx, x.to[to].ID, int64(len(mutation))); err != nil {
-			return err
+	if !x.about.comparesSources() {
+		if r.opts.Throttle != nil && x.to[to].ID != r.opts.Self {
+			if err := r.opts.Throttle(s.ctx, x.to[to].ID, int64(len(mutation))); err != nil {
+				return err
+			}
 		}
+		r.stats.SentRows.Add(int64(rows))
+		r.stats.SentBytes.Add(int64(len(mutation)))
 	}
-	r.stats.SentRows.Add(int64(rows))
-	r.stats.SentBytes.Add(int64(len(mutation)))
 	slots := int64(min(max(len(mutation)/sendBytes, 1), sendingMax))
 	if err := s.slots.Acquire(s.ctx, slots); err != nil {
 		return err
 	}
 	s.writes.Go(func() error {
 		defer s.slots.Release(slots)
-		request := &writeRequest{about: x.of(s.table.ID), Mutation: mutation}
-		if _, err := r.call(s.ctx, x.to[to], verbWrite, request); err != nil {
+		err := s.write(to, mutation)
+		if err != nil {
 			s.failed.Store(true)
-			return x.failed(to, err)
 		}
-		return nil
+		return err
 	})
 	if s.failed.Load() {
 		return s.writes.Wait()
 	}
 	return s.ctx.Err()
+}
+
+// write waits until a mutation that a replica lacks has been stored.
+func (s *sending) write(to int, mutation []byte) error {
+	x := s.x
+	if x.about.comparesSources() {
+		return x.keep(mutation)
+	}
+	_, err := x.r.call(s.ctx, x.to[to], verbWrite, &writeRequest{about: x.of(s.table.ID), Mutation: mutation})
+	return x.failed(to, err)
 }
 
 // receives reports whether a replica may receive data in this session.

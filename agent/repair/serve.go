@@ -120,9 +120,12 @@ type anyRequest interface{ of() *about }
 
 func (m *about) of() *about { return m }
 
+// responder computes the response to a request.
+type responder func(ctx context.Context, q *wire.Request) (wire.Message, error)
+
 // work returns a wire handler that may block. Each request gets a goroutine, up to servedMax, once this node has
 // applied the sender's epoch.
-func (r *Repairs) work(response func(ctx context.Context, q *wire.Request) (wire.Message, error)) func(*wire.Request) {
+func (r *Repairs) work(respond responder) func(*wire.Request) {
 	run := func(q *wire.Request) {
 		if !r.enter() {
 			q.Fail(helenus.Errorf(helenus.CodeOverloaded, "too many repair requests, or the node is shutting down"))
@@ -133,11 +136,7 @@ func (r *Repairs) work(response func(ctx context.Context, q *wire.Request) (wire
 			defer r.opts.Panics.Contain("repair")
 			ctx, cancel := context.WithDeadline(r.ctx, q.Deadline())
 			defer cancel()
-			err := r.admit(ctx, q.Message.(anyRequest).of())
-			var m wire.Message
-			if err == nil {
-				m, err = response(ctx, q)
-			}
+			m, err := r.serve(ctx, q, respond)
 			if err != nil {
 				var coded *helenus.Error
 				if !errors.As(err, &coded) {
@@ -150,6 +149,17 @@ func (r *Repairs) work(response func(ctx context.Context, q *wire.Request) (wire
 		}()
 	}
 	return func(q *wire.Request) { r.opts.Replica.AtEpoch(q.Message.(anyRequest).of().Epoch, q, run) }
+}
+
+func (r *Repairs) serve(ctx context.Context, q *wire.Request, respond responder) (wire.Message, error) {
+	m := q.Message.(anyRequest).of()
+	if m.comparesSources() {
+		return r.serveAsSource(ctx, q, respond)
+	}
+	if err := r.admit(ctx, m); err != nil {
+		return nil, err
+	}
+	return respond(ctx, q)
 }
 
 func (r *Repairs) enter() bool {
@@ -188,15 +198,23 @@ func (r *Repairs) admit(ctx context.Context, m *about) error {
 		return errEnded(m.ID)
 	}
 	running := s.Repair(m.ID) // nil if it is unregistered; it then records no time, so old writes may still arrive
-	if running == nil || meta.Epoch(r.confirmed.Load()) >= running.Began {
+	if running == nil {
 		return nil
 	}
-	if err := r.opts.Replica.Confirm(ctx, running.Began); err != nil {
+	return r.confirm(ctx, running.Began)
+}
+
+// confirm waits for the writes that started before an epoch.
+func (r *Repairs) confirm(ctx context.Context, e meta.Epoch) error {
+	if meta.Epoch(r.confirmed.Load()) >= e {
+		return nil
+	}
+	if err := r.opts.Replica.Confirm(ctx, e); err != nil {
 		return err
 	}
 	// The epoch is recorded only after the wait. Otherwise a concurrent request would skip the wait, and could hash a
 	// partition before an old write has reached it.
-	r.confirmed.Store(uint64(running.Began))
+	r.confirmed.Store(uint64(e))
 	return nil
 }
 
@@ -313,8 +331,11 @@ func (r *Repairs) hash(ctx context.Context, m *hashRequest) (*repairhash.Hashes,
 		return nil, err
 	}
 	defer r.hashing.Release(1)
-	if err := r.yield(ctx); err != nil {
-		return nil, err
+	// A copy does not yield, because it restores a lost replica or adds the capacity that an overloaded node needs.
+	if !m.comparesSources() {
+		if err := r.yield(ctx); err != nil {
+			return nil, err
+		}
 	}
 	h, err := r.opts.Store.Hash(ctx, request)
 	if err != nil {
@@ -367,10 +388,10 @@ var errNoTable = replica.Failed(replica.ReasonSchema, "the table no longer exist
 func (r *Repairs) pieceBytes() int { return 2 * r.opts.PageBytes }
 
 // rows serves a rowsRequest, up to Options.PageBytes.
-func (r *Repairs) rows(_ context.Context, q *wire.Request) (wire.Message, error) {
+func (r *Repairs) rows(ctx context.Context, q *wire.Request) (wire.Message, error) {
 	m := q.Message.(*rowsRequest)
 	if len(m.ResponseID) > 0 {
-		return r.nextPiece(m)
+		return r.nextPiece(ctx, q)
 	}
 	t := r.opts.Metadata.State().Schema.Table(m.Table)
 	if t == nil {
@@ -397,7 +418,7 @@ func (r *Repairs) rows(_ context.Context, q *wire.Request) (wire.Message, error)
 			return nil, err
 		}
 		err = write(ps, store.RangesCommand(t, ranges, m.Now))
-		return r.firstPiece(&m.about, uint64(ps.Done()), a.Data, err)
+		return r.firstPiece(ctx, q, uint64(ps.Done()), a.Data, err)
 	}
 	c := &row.Command{Table: t, Now: m.Now,
 		Filter: row.Filter{Slices: row.AllRows(), PieceBytes: r.opts.Store.PieceBytes()}}
@@ -426,15 +447,18 @@ func (r *Repairs) rows(_ context.Context, q *wire.Request) (wire.Message, error)
 		return nil, err
 	}
 	err = write(ps, c)
-	return r.firstPiece(&m.about, 0, a.Data, err)
+	return r.firstPiece(ctx, q, 0, a.Data, err)
 }
 
 // firstPiece returns the response with the rows that were read, and holds them if they exceed pieceBytes. Such rows
 // have outgrown the pooled block, so they need no copy.
-func (r *Repairs) firstPiece(m *about, done uint64, rows []byte, err error) (wire.Message, error) {
+func (r *Repairs) firstPiece(
+	ctx context.Context, q *wire.Request, done uint64, rows []byte, err error,
+) (wire.Message, error) {
 	if err != nil {
 		return nil, err
 	}
+	m := q.Message.(*rowsRequest)
 	// A load may have begun since admit. A replica that has not heard of it would purge its old tombstones on arrival.
 	if m.ID == meta.UnregisteredRepair && !r.opts.Metadata.State().ServesRepair(m.ID, m.Epoch) {
 		return nil, errEnded(m.ID)
@@ -445,11 +469,12 @@ func (r *Repairs) firstPiece(m *about, done uint64, rows []byte, err error) (wir
 		r.opts.Rand(out.ResponseID)
 		r.oversized.put(string(out.ResponseID), rows)
 	}
-	return wire.BlockOf(out), nil
+	return r.sendRows(ctx, q, out)
 }
 
 // nextPiece serves a request for more of a held response.
-func (r *Repairs) nextPiece(m *rowsRequest) (wire.Message, error) {
+func (r *Repairs) nextPiece(ctx context.Context, q *wire.Request) (wire.Message, error) {
+	m := q.Message.(*rowsRequest)
 	name := string(m.ResponseID)
 	rows := r.oversized.take(name)
 	if m.Offset >= uint64(len(rows)) {
@@ -462,7 +487,7 @@ func (r *Repairs) nextPiece(m *rowsRequest) (wire.Message, error) {
 	} else {
 		r.oversized.drop(name)
 	}
-	return wire.BlockOf(out), nil
+	return r.sendRows(ctx, q, out)
 }
 
 // ascending returns the longest prefix of ranges that is in token order.

@@ -30,6 +30,10 @@ type session struct {
 	waves [][]int  // groups of replicas that hash at the same time
 	held  holdings // of the current table; nil disables streaming
 
+	// These are set only in a comparison of sources; see CompareSources.
+	keep     func(mutation []byte) error
+	unmerged bool
+
 	mu      checked.Mutex // guards the fields below
 	result  Result
 	done    Progress
@@ -536,9 +540,9 @@ func (x *session) tables(ctx context.Context) error {
 		one := plan[t.ID]
 		x.traceTable(t.ID, one.held.totals(), len(one.parts))
 		x.held = one.held
-		// Streaming would change the replicas, which a preview must not do. An unregistered session may not stream
-		// either, because a stream does not end with the session's epoch.
-		if x.s.Preview || x.s.Unregistered {
+		// Streaming would change the replicas, which a preview or a comparison of sources must not do. An unregistered
+		// session may not stream either, because a stream does not end with the session's epoch.
+		if x.s.Preview || x.about.comparesSources() || x.s.Unregistered {
 			x.held = nil
 		}
 		for parts := range slices.Chunk(one.parts, x.r.opts.window()) {
@@ -642,6 +646,8 @@ func (x *session) failed(i int, err error) error {
 	switch {
 	case err == nil || errors.Is(err, context.Canceled):
 		return err
+	case x.about.comparesSources():
+		return fmt.Errorf("compare with source %s: %w", x.to[i].Addr.Addr(), err)
 	case replica.ReasonOf(err) == replica.ReasonStale && x.s.Unregistered:
 		return fmt.Errorf("%w, on replica %s: repair again", ErrEpochChanged, x.to[i].Addr.Addr())
 	case replica.ReasonOf(err) == replica.ReasonStale:
@@ -667,6 +673,9 @@ func (x *session) segment(ctx context.Context, table schema.TableID, s *segment,
 	hashes, err := x.leafHashes(ctx, table, s, responses)
 	if err != nil {
 		return err
+	}
+	if x.about.comparesSources() {
+		ignoreEmptyLeaves(hashes)
 	}
 	found := differingLeaves(s.grids, hashes)
 	if len(found.ranges) == 0 {

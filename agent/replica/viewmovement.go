@@ -71,8 +71,9 @@ type ingestion struct {
 // conflictWritesMax is how many mutations Ingest has in flight.
 const conflictWritesMax = 16
 
-// conflictWaitMax is the deadline of each. It is long, because a timeout makes the source send its SSTables again.
-const conflictWaitMax = time.Minute
+// copyWaitMax is the deadline of a write that is part of a copy. It is long, because a timeout makes the source send
+// its data again.
+const copyWaitMax = time.Minute
 
 // Ingest adds streamed SSTables to table t, as Store.Ingest does, and updates its materialized views.
 //
@@ -143,7 +144,7 @@ func (r *Replica) writeConflicts(ctx context.Context, files *store.Received) err
 		writes.Go(func() error {
 			done := make(WriteResult, 1)
 			r.Write(&LocalWrite{Epoch: epoch, Mutation: mutation, Owner: done, streamed: true,
-				Deadline: time.Now().Add(conflictWaitMax)})
+				Deadline: time.Now().Add(copyWaitMax)})
 			return <-done
 		})
 		return writing.Err()

@@ -69,7 +69,7 @@ type viewedWrite struct {
 
 // isBackground reports whether the write is a hint or a replayed batch, or comes from a repair or a stream.
 func (w *LocalWrite) isBackground() bool {
-	return w.Began.Millis != 0 || w.Repair != (meta.RepairID{}) || w.streamed
+	return w.Began.Millis != 0 || w.Repair != (meta.RepairID{}) || w.streamed || w.fetched
 }
 
 // viewedUpdate is one update of a table with views.
@@ -84,7 +84,7 @@ type viewedUpdate struct {
 // newViewedWrite prepares a write whose tables have views. It returns nil if none of them
 // has.
 func (r *Replica) newViewedWrite(w *LocalWrite, deadline time.Time) (*viewedWrite, error) {
-	if r.views == nil || r.opts.States == nil {
+	if r.views == nil || r.opts.States == nil || w.noViews {
 		return nil, nil
 	}
 	s := r.opts.States.State()

@@ -44,6 +44,8 @@ type LocalWrite struct {
 
 	replica  *Replica
 	streamed bool  // the mutation comes from SSTables that are being ingested
+	fetched  bool  // the mutation comes from the sources of a copy; see WriteFetched
+	noViews  bool  // the mutation updates no views
 	counter  uint8 // the barrier counter that this write entered
 	stored   store.PendingWrite
 
@@ -107,6 +109,16 @@ func (r *Replica) ApplyHint(w *LocalWrite) {
 		return
 	}
 	r.applyWrite(w)
+}
+
+// WriteFetched applies rows that this node has read from the sources of a copy, and waits for it. The rows may be old,
+// so the caller must hold the table's purge horizon from before it has read them. planned is an epoch in which this
+// node replicates the rows.
+func (r *Replica) WriteFetched(planned meta.Epoch, mutation []byte, updateViews bool) error {
+	done := make(WriteResult, 1)
+	r.Write(&LocalWrite{Epoch: planned, Mutation: mutation, Owner: done, fetched: true, noViews: !updateViews,
+		Deadline: time.Now().Add(copyWaitMax)})
+	return <-done
 }
 
 // admitWrite is like admit, but for a write. It sets w.counter and w.Err, and reports whether w may begin.

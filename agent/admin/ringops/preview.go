@@ -73,8 +73,8 @@ func (a *Admin) receivers(ctx context.Context, copies []meta.KeyspaceCopies) rep
 // make bench-peer WHAT=Join measures.
 const assumedBytesPerSec = 100 << 20
 
-// estimate returns how many bytes each node receives for the given copies, and how long that takes. A range that is
-// merged from several replicas counts once per source.
+// estimate returns how many bytes each node receives for the given copies, and how long that takes. A range that has
+// several possible senders counts once, and in equal shares for the senders.
 func (a *Admin) estimate(ctx context.Context, copies []meta.KeyspaceCopies) report.Preview {
 	out := report.Preview{Receivers: []report.Receiver{}}
 	at := map[helenus.HostID]int{}
@@ -99,8 +99,9 @@ func (a *Admin) estimate(ctx context.Context, copies []meta.KeyspaceCopies) repo
 					report.Receiver{Address: c.To.Endpoint.Addr().String(), HostID: c.To.HostID.String()})
 			}
 			out.Receivers[i].Ranges++
-			for _, from := range a.opts.Mover.Senders(&c) {
-				bytes := sizes.bytes(ks.Keyspace.Name, even, from.Datacenter, c.Range)
+			senders := a.opts.Mover.Senders(&c)
+			for _, from := range senders {
+				bytes := sizes.bytes(ks.Keyspace.Name, even, from.Datacenter, c.Range) / int64(len(senders))
 				out.Receivers[i].Bytes += bytes
 				out.Bytes += bytes
 				sent[from.HostID] += bytes

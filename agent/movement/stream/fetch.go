@@ -1,7 +1,6 @@
 package stream
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,6 +34,9 @@ type Copy struct {
 	Ingest func(in *store.Incoming) error
 	// FailIfFull makes the copy fail if the disk is too full, instead of waiting for free space.
 	FailIfFull bool
+	// NextReady, if not nil, waits until more of Ranges may be streamed, and returns those. It is called at the start,
+	// and whenever its last result has been ingested. The source flushes after each call.
+	NextReady func() ([]token.Range, error)
 	// Checkpoint, if not nil, is called with the ranges of each unit but the last, once they are durable. An error ends
 	// the copy.
 	Checkpoint func([]token.Range) error
@@ -62,8 +64,9 @@ type fetch struct {
 	total, bytes, files atomic.Int64
 	begin, progress     func(bytes int64)
 	left                []token.Range         // the ranges that have not been ingested
+	ready               []token.Range         // those of them that may be streamed
 	kept                int64                 // the bytes of the units that have been ingested
-	flushed             bool                  // the source has flushed the table for this copy
+	flushed             bool                  // the source has flushed the table for the ready ranges
 	expected            int64                 // the bytes that this copy has reserved in Stream.expected
 	waits               atomic.Pointer[error] // set while it waits for disk space
 }
@@ -110,7 +113,10 @@ func (s *Stream) Fetch(ctx context.Context, c Copy, begin, progress func(bytes i
 		s.mu.Unlock()
 	}()
 	for len(f.left) > 0 {
-		err := f.unit(ctx, c)
+		err := f.awaitReady(ctx, c)
+		if err == nil {
+			err = f.unit(ctx, c)
+		}
 		if err == nil {
 			continue
 		}
@@ -120,7 +126,7 @@ func (s *Stream) Fetch(ctx context.Context, c Copy, begin, progress func(bytes i
 		var e *wire.Error
 		switch {
 		case IsCorrupt(err) && errors.As(err, &e):
-			return &corruptError{c, e}
+			return &corruptError{c.Table, e}
 		case isFull(err) && !c.FailIfFull:
 			s.opts.Log.Warn("stream aborted because the disk is nearly full; it restarts when there is free space",
 				"table", f.name, "from", c.From, "error", err)
@@ -144,12 +150,12 @@ func (s *Stream) Fetch(ctx context.Context, c Copy, begin, progress func(bytes i
 // corruptError reports a corrupt SSTable or a loss on the source. Its text is published through gossip, and is kept
 // short so that it is not truncated there.
 type corruptError struct {
-	copy  Copy
+	table *schema.Table
 	cause *wire.Error
 }
 
 func (e *corruptError) Error() string {
-	name, source := e.copy.Table.QualifiedName(), e.copy.From.Addr.Addr()
+	name, source := e.table.QualifiedName(), e.cause.To.Addr.Addr()
 	const remedy = "abort the movement, if any, and run ctl recover there"
 	if e.cause.Code == codeLost {
 		return fmt.Sprintf("%s has lost data of %s: %s", source, name, remedy)
@@ -170,11 +176,36 @@ func isGone(err error) bool {
 	return errors.As(err, &e) && e.Code == codeGone
 }
 
-// unit fetches and ingests the first unit of f.left.
+// awaitReady waits until some ranges may be streamed.
+func (f *fetch) awaitReady(ctx context.Context, c Copy) error {
+	if c.NextReady == nil {
+		f.ready = f.left
+	}
+	for len(f.ready) == 0 {
+		ready, err := c.NextReady()
+		if err == nil {
+			assert.That(len(ready) > 0, "stream: no more ranges of %s become ready", f.name)
+			f.ready = token.Normalize(ready)
+			// The caller may rely on rows that the source has received since its last flush.
+			f.flushed = false
+			break
+		}
+		// NextReady may write to this node's disk. If that is full, the copy waits as it would during a unit.
+		if IsCorrupt(err) || !isFull(f.s.opts.Store.CheckSpaceFor(0)) {
+			return err
+		}
+		if err := f.awaitSpace(ctx, 0, c.FailIfFull); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// unit fetches and ingests the first unit of f.ready.
 func (f *fetch) unit(ctx context.Context, c Copy) (err error) {
 	// Register the incoming data with the store before the source selects its SSTables. From then on, compaction keeps
 	// the tombstones that may be needed to shadow the data that is still to come.
-	in, err := f.s.opts.Store.NewIncoming(c.Table.ID, f.left)
+	in, err := f.s.opts.Store.NewIncoming(c.Table.ID, f.ready)
 	if err != nil {
 		return err
 	}
@@ -185,7 +216,7 @@ func (f *fetch) unit(ctx context.Context, c Copy) (err error) {
 		}
 	}()
 	rest, err := f.fill(ctx, in, c)
-	got := token.Subtract(f.left, rest)
+	got := token.Subtract(f.ready, rest)
 	in.Narrow(got)
 	if err == nil && c.Ingest != nil {
 		err = c.Ingest(in)
@@ -198,18 +229,20 @@ func (f *fetch) unit(ctx context.Context, c Copy) (err error) {
 	ingested = true
 	// The unit counts as copied only now that it is durable. After an earlier checkpoint, a restart would skip ranges
 	// that were never stored.
-	f.left, f.kept = rest, f.bytes.Load()
-	if len(rest) == 0 || c.Checkpoint == nil {
+	f.left = token.Subtract(f.left, got)
+	f.ready = rest
+	f.kept = f.bytes.Load()
+	if len(f.left) == 0 || c.Checkpoint == nil {
 		return nil
 	}
 	return c.Checkpoint(got)
 }
 
-// fill fetches the files of one unit into in, and returns the ranges that the source has left for later units.
+// fill fetches the files of one unit into in, and returns the ready ranges that the source has left for later units.
 func (f *fetch) fill(ctx context.Context, in *store.Incoming, c Copy) (rest []token.Range, err error) {
-	response, err := f.ask(ctx, verbOpen, &openRequest{Epoch: c.Epoch, Table: c.Table.ID, Ranges: f.left,
-		Operation: c.Operation, UnitBytes: cmp.Or(f.s.opts.UnitBytes, unitBytes), Flushed: f.flushed,
-		DoneBytes: f.kept, Elapsed: time.Since(f.began), Session: c.Session})
+	response, err := f.ask(ctx, verbOpen, &openRequest{Epoch: c.Epoch, Table: c.Table.ID, Ranges: f.ready,
+		Later: token.Subtract(f.left, f.ready), Operation: c.Operation, UnitBytes: f.s.opts.UnitBytes,
+		Flushed: f.flushed, DoneBytes: f.kept, Elapsed: time.Since(f.began), Session: c.Session})
 	if err != nil {
 		return nil, err
 	}
@@ -223,7 +256,7 @@ func (f *fetch) fill(ctx context.Context, in *store.Incoming, c Copy) (rest []to
 		defer cancel()
 		_, _ = wire.Do(ctx, f.s.opts.Wire, f.from, wire.Call{Verb: verbClose, Request: &closeRequest{opened.Session}})
 	}()
-	if rest = token.Subtract(f.left, []token.Range{{Right: opened.Through}}); slices.Equal(rest, f.left) {
+	if rest = token.Subtract(f.ready, []token.Range{{Right: opened.Through}}); slices.Equal(rest, f.ready) {
 		return nil, errors.New("the source offered a unit outside the requested ranges")
 	}
 	return rest, f.receive(ctx, in, opened, c.FailIfFull)

@@ -33,7 +33,9 @@ type openRequest struct {
 	Session   uint64 `cbor:",omitzero"` // see Copy.Session
 	// UnitBytes, if not 0, asks for only about that many bytes from the start of the ranges.
 	UnitBytes int64 `cbor:",omitzero"`
-	// Flushed is set if the source has flushed the table for an earlier unit of this copy.
+	// Later are the ranges of this copy that are not ready to be streamed. They only count towards RestBytes.
+	Later []token.Range `cbor:",omitzero"`
+	// Flushed is set if the source has flushed the table for an earlier unit of these Ranges.
 	Flushed bool `cbor:",omitzero"`
 	// DoneBytes and Elapsed are the size and duration of the earlier units, so that the source can show the progress
 	// of the whole copy.
@@ -49,7 +51,7 @@ func (m *openRequest) Decode(b []byte) error {
 	if err := codec.Decode(b, m); err != nil {
 		return err
 	}
-	if slices.ContainsFunc(m.Ranges, token.Range.TrulyWraps) {
+	if slices.ContainsFunc(slices.Concat(m.Ranges, m.Later), token.Range.TrulyWraps) {
 		return errors.New("stream: open request has a range that wraps around the ring")
 	}
 	return nil

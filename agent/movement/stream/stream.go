@@ -6,6 +6,7 @@
 package stream
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -79,6 +80,7 @@ type Stream struct {
 
 // New returns a Stream. The caller must Close it.
 func New(opts Options) *Stream {
+	opts.UnitBytes = cmp.Or(opts.UnitBytes, unitBytes)
 	s := &Stream{opts: opts, sessions: map[uint64]*session{}, fetches: map[*fetch]bool{}}
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	// Start the session numbers from the clock, so that they do not repeat after a restart. A receiver keeps retrying
@@ -86,6 +88,9 @@ func New(opts Options) *Stream {
 	s.last = uint64(time.Now().UnixNano())
 	return s
 }
+
+// UnitBytes returns about how much Fetch transfers before it ingests it.
+func (s *Stream) UnitBytes() int64 { return s.opts.UnitBytes }
 
 // Close ends all sessions. Fetch must not be called afterwards.
 func (s *Stream) Close() {
@@ -186,18 +191,26 @@ func (s *Stream) work(response func(ctx context.Context, q *wire.Request) (wire.
 			if corrupt := new(transfer.CorruptionError); errors.As(err, &corrupt) {
 				s.opts.Log.Warn("cannot stream corrupt SSTable", "file", corrupt.File, "to", q.From,
 					"error", corrupt.Err)
-				err = helenus.Errorf(codeCorrupt, "%s", path.Base(corrupt.File))
-			}
-			if _, lost := errors.AsType[*store.LossError](err); lost {
-				err = helenus.Errorf(codeLost, "%s", err.Error())
 			}
 			if err != nil {
-				q.Fail(err)
+				q.Fail(ForReceiver(err))
 				return
 			}
 			q.Reply(m)
 		}()
 	}
+}
+
+// ForReceiver returns the error with which a source fails a request. If the source has a corrupt SSTable or has lost
+// data, that error satisfies IsCorrupt on the receiver.
+func ForReceiver(err error) error {
+	if corrupt, ok := errors.AsType[*transfer.CorruptionError](err); ok {
+		return helenus.Errorf(codeCorrupt, "%s", path.Base(corrupt.File))
+	}
+	if _, lost := errors.AsType[*store.LossError](err); lost {
+		return helenus.Errorf(codeLost, "%s", err.Error())
+	}
+	return err
 }
 
 // session pins a set of files until its receiver has fetched them.
@@ -242,7 +255,7 @@ func (s *Stream) open(ctx context.Context, q *wire.Request) (wire.Message, error
 			return nil, err
 		}
 	}
-	x, err := s.opts.Store.ExportUnit(ctx, m.Table, m.Ranges, m.UnitBytes)
+	x, err := s.opts.Store.ExportUnit(ctx, m.Table, m.Ranges, m.Later, m.UnitBytes)
 	if err != nil {
 		return nil, err
 	}

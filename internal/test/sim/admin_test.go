@@ -141,15 +141,15 @@ func TestRebuildResumes(t *testing.T) {
 	})
 }
 
-// TestDryRuns checks that estimates include rows in memtables, and count every replica that sends them.
+// TestDryRuns checks that estimates include rows in memtables, and count them once however many sources there are.
 func TestDryRuns(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 3, Racks: 1}, func(r *testCluster) {
 		r.fillLarge(3, 5)
 		r.throttle("1KiB/s")
 		dead := "/movement/preview?dead=" + address(2)
 		check := func(path string) {
-			if p := admin[report.Preview](r, r.nodes[0], path, ""); p.Bytes < 2*5*8000 || p.Seconds == 0 ||
-				p.Receivers[0].ReserveBytes == 0 {
+			p := admin[report.Preview](r, r.nodes[0], path, "")
+			if first := p.Receivers[0]; first.Bytes/(5*8000) != 1 || first.ReserveBytes == 0 || p.Seconds == 0 {
 				r.Errorf("%s: %+v", path, p)
 			}
 		}

@@ -282,8 +282,8 @@ func TestDryRunOfJoin(t *testing.T) {
 			three.Receivers[0].Address != "new node 1 in rack1" {
 			r.t.Fatalf("a replacement: %+v\nthree more: %+v", whole, three)
 		}
-		// A replacement merges two replicas of all data, while each of six nodes holds half a replica.
-		if share := float64(three.Bytes) / float64(whole.Bytes); share < 0.6 || share > 0.9 {
+		// A replacement streams one replica of all data, while each of six nodes holds half a replica.
+		if share := float64(three.Bytes) / float64(whole.Bytes); share < 1.2 || share > 1.8 {
 			r.Errorf("three new nodes get %d bytes, a replacement %d", three.Bytes, whole.Bytes)
 		}
 		r.adminContains(first, "/bootstrap/preview?replaces=10.9.9.9", "", "no member has the address")

@@ -96,7 +96,9 @@ func TestNoMovementFillsADisk(t *testing.T) {
 	})
 }
 
-func (n *Node) setFreeSpace(free int64) {
+func (n *Node) setFreeSpace(free int64) { n.disk.SetCapacity(n.usedBytes() + free) }
+
+func (n *Node) usedBytes() int64 {
 	u, _ := n.disk.DiskUsage("/") // the root always exists
-	n.disk.SetCapacity(int64(u.Total-u.Free) + free)
+	return int64(u.Total - u.Free)
 }

@@ -182,19 +182,19 @@ func TestRebuildCopiesTheRest(t *testing.T) {
 		n.Hold("/large/t-")
 		job := admin[report.Job](r, n, "/rebuild", "{}")
 		r.RunFor(3 * time.Second)
-		if files() != 3 {
-			r.Errorf("large.early has %d SSTables, want its own and two copies", files())
+		if files() != 2 {
+			r.Errorf("large.early has %d SSTables, want its own and one copy", files())
 		}
 		r.kill(n)
 		n.Hold()
 		r.restart(n)
 		r.awaitJob(n, job, "")
-		if files() != 3 {
+		if files() != 2 {
 			r.Errorf("large.early was copied again: %d SSTables", files())
 		}
 		r.adminContains(n, "/jobs/"+job.ID, "", "Not rebuilt", "one")
 		r.awaitJob(n, admin[report.Job](r, n, "/rebuild", "{}"), "")
-		if files() != 5 {
+		if files() != 3 {
 			r.Errorf("the next rebuild skipped large.early: %d SSTables", files())
 		}
 	})

@@ -86,9 +86,17 @@ type Host struct {
 	down      bool // the power is off
 	paused    bool
 	noDials   bool // see RejectDials
+	sentBytes int64
 }
 
 func (h *Host) String() string { return h.name }
+
+// SentBytes returns how much the host has sent so far.
+func (h *Host) SentBytes() int64 {
+	h.net.mu.Lock()
+	defer h.net.mu.Unlock()
+	return h.sentBytes
+}
 
 // RejectDials controls whether the host's outgoing connections are rejected. Incoming and established connections are
 // not affected.
@@ -203,6 +211,7 @@ func (n *Network) blocked(from, to *Host) bool {
 func (n *Network) delay(r *rand.Rand, from, to *Host, bytes int) time.Duration {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	from.sentBytes += int64(bytes)
 	l := n.linkLocked(from, to)
 	d := 1 + l.Delay
 	if l.Jitter > 0 {

@@ -108,6 +108,13 @@ var plants = []plant{
 			"out = append(out, c.Predecessor)", "out = append(out, c.From[0].Nodes[0])"}}},
 	{"too few replicas are merged", "8", "quorums are merged for a dead node",
 		lostWrite, []edit{{"agent/movement/copy.go", "need := g.Count", "need := min(1, g.Count)"}}},
+	{"the differences of sources are dropped", "8", "internal/test/sim:^TestReplacementHasWritesOfAllSources$/three",
+		`FROM ks.plain on n4`, []edit{{"agent/repair/reconcile.go", "return x.keep(mutation)", "return nil"}}},
+	{"the old versions of a donor are left out", "13", "internal/test/sim:^TestViewsAfterDonorsMerge$",
+		`FROM ks.byv:`, []edit{{"agent/repair/reconcile.go", "if x.unmerged {", "if false {"}}},
+	{"a stale source is compared", "8", "internal/test/sim:^TestStaleReplicaBesideDeadOne$",
+		`does not wait for the stale replica`, []edit{{"agent/repair/sources.go",
+			"r.checkNothingLost(q.Message); err != nil", "ctx.Err(); err != nil"}}},
 	{"two nodes take the same place", "8", "all new replicas have their data",
 		lostWrite,
 		[]edit{noDonors, {"internal/ring/fetches.go", "			leaving = slices.Delete(leaving, i, i+1)\n", ""}}},
@@ -198,7 +205,7 @@ var plants = []plant{
 		`one of three new replicas was enough`, []edit{{"agent/coord/lwt/participants.go", " && v[1] >= need[1]", ""}}},
 	{"a new replica has no rounds", "5", "rounds are handed over",
 		`FROM ks\.r .* at SERIAL .*<nil>; want`,
-		[]edit{{"agent/paxos/handover.go", "m.Epoch, fetched, noteApplied)", "m.Epoch, nil, noteApplied)"}}},
+		[]edit{{"agent/paxos/handover.go", "m.Epoch, fetched)", "m.Epoch, nil)"}}},
 
 	{
 		"generated keys are evaluated twice",

@@ -128,6 +128,24 @@ func TestViewsAfterReplicasMerge(t *testing.T) {
 	})
 }
 
+// TestViewsAfterDonorsMerge: each of two donors has the older version of some rows, and the newer one of the others.
+// Only one of them streams to the replica that stays, which must get both versions all the same.
+func TestViewsAfterDonorsMerge(t *testing.T) {
+	inCluster(t, 1, withoutHints(Layout{Nodes: 3}), func(r *testCluster) {
+		r.define(createBase, createView)
+		for i, n := range r.nodes[:2] {
+			const update = " UPDATE ks.b USING TIMESTAMP %d SET v = %[1]d WHERE k = %d AND c = %d;"
+			text := "BEGIN UNLOGGED BATCH"
+			for k := range 9 {
+				text += fmt.Sprintf(update, 1, k, i) + fmt.Sprintf(update, 2, k, 1-i)
+			}
+			r.writeOnlyTo(n, text+" APPLY BATCH")
+		}
+		r.runJob(r.nodes[0], "/replication", `{"keyspace": "ks", "factors": "dc1:1"}`, "")
+		r.awaitSameView()
+	})
+}
+
 // setValues returns a batch that sets v in nine partitions of ks.b.
 func setValues(v int, timestamp int64) string {
 	text := fmt.Sprint("BEGIN UNLOGGED BATCH USING TIMESTAMP ", timestamp)
