@@ -544,7 +544,7 @@ var plants = []plant{
 	{
 		"a DROP does not warn",
 		"liveness",
-		enduring(deadNode),
+		enduring(cutOffDatacenter),
 		`gave no warning`,
 		[]edit{
 			{
