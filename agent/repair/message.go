@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"helenus"
 	"helenus/agent/replica"
 	"helenus/internal/codec"
 	"helenus/internal/cql/schema"
@@ -133,9 +134,10 @@ func (m *hashRequest) read(r *field.Reader) {
 	}
 }
 
-// name identifies the segment of a request, ignoring its mode.
-func (m *hashRequest) name() string {
-	return string((&hashRequest{about: m.about, Grids: m.Grids}).AppendTo(nil))
+// nameFrom identifies the segment of a node's request, ignoring its mode. The node is part of the name because all
+// comparisons of sources have the same ID. Another receiver's hashes may lack a Paxos round that this one has fetched.
+func (m *hashRequest) nameFrom(sender helenus.HostID) string {
+	return string((&hashRequest{about: m.about, Grids: m.Grids}).AppendTo(sender[:]))
 }
 
 // hashResponse is the response to a hashRequest.

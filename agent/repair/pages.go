@@ -154,8 +154,7 @@ func (g *pager) page(key row.Key, r *row.Row) (*row.Row, error) {
 
 // remoteCells is the coordinator's side. It implements row.Pieces for a row that a replica sends in pages.
 type remoteCells struct {
-	s     *source
-	key   row.Key
+	of    *part
 	first *row.Row      // the first page
 	rest  *cellPosition // where the second page starts
 
@@ -165,16 +164,16 @@ type remoteCells struct {
 }
 
 // withAllPages returns r, which may be nil, with Pieces that fetch its further pages if it is partial.
-func (s *source) withAllPages(key row.Key, r *row.Row, partial partialRows) *row.Row {
+func (p *part) withAllPages(r *row.Row) *row.Row {
 	if r == nil {
 		return nil
 	}
-	last := partial.lastCell(key.Bytes, r)
+	last := p.partial.lastCell(p.Key().Bytes, r)
 	if last == nil {
 		return r
 	}
 	out := *r
-	out.Cells, out.Pieces = nil, &remoteCells{s: s, key: key, first: r, rest: last}
+	out.Cells, out.Pieces = nil, &remoteCells{of: p, first: r, rest: last}
 	return &out
 }
 
@@ -195,10 +194,11 @@ func (c *remoteCells) Next() (cells []row.Cell, _ error) {
 	return cells, nil
 }
 
-// fetch returns the next page. A write since the first page may have deleted cells, which then need no repair.
+// fetch returns the next page.
 func (c *remoteCells) fetch() ([]row.Cell, error) {
-	s, at := c.s, c.first.Clustering
-	q := rowsRequest{about: s.request.about, Key: c.key.Bytes, Until: at.Order, UntilValues: at.Values,
+	s := c.of.s
+	key, at := c.of.Key(), c.first.Clustering
+	q := rowsRequest{about: s.request.about, Key: key.Bytes, Until: at.Order, UntilValues: at.Values,
 		AfterCell: c.after}
 	data, partial, err := s.ask(&q)
 	if err != nil {
@@ -206,18 +206,29 @@ func (c *remoteCells) fetch() ([]row.Cell, error) {
 	}
 	c.after = nil
 	var reader row.ResponseReader
-	reader.Reset(data.Data, &row.Command{Table: s.command.Table, Keys: []row.Key{c.key}}, s.x.r.opts.Partitioner)
+	reader.Reset(data.Data, &row.Command{Table: s.command.Table, Keys: []row.Key{key}}, s.x.r.opts.Partitioner)
 	p, err := reader.Next()
 	if p == nil || err != nil {
 		return nil, err
 	}
-	r := p.StaticRow()
+	if err := c.of.forwardDeletion(p.Deletion()); err != nil {
+		return nil, err
+	}
+	r, inRange := p.StaticRow(), row.Live()
 	for r == nil && !c.first.Static {
 		u, err := p.Next()
-		if u == nil || err != nil {
+		if err != nil {
 			return nil, err
 		}
-		r = u.Row
+		if u == nil {
+			break
+		}
+		if r = u.Row; r == nil && u.Marker.After.Supersedes(inRange) {
+			inRange = u.Marker.After
+		}
+	}
+	if err := c.forwardDeletions(r, inRange); err != nil {
+		return nil, err
 	}
 	// If the marker of such a row has changed, a newer version has replaced it, whose cells must not get the old
 	// marker.

@@ -145,7 +145,7 @@ func (s *sending) send(to int, mutation []byte, rows int) error {
 	}
 	s.writes.Go(func() error {
 		defer s.slots.Release(slots)
-		err := s.write(to, mutation)
+		err := x.write(s.ctx, s.table, to, mutation)
 		if err != nil {
 			s.failed.Store(true)
 		}
@@ -158,12 +158,11 @@ func (s *sending) send(to int, mutation []byte, rows int) error {
 }
 
 // write waits until a mutation that a replica lacks has been stored.
-func (s *sending) write(to int, mutation []byte) error {
-	x := s.x
+func (x *session) write(ctx context.Context, t *schema.Table, to int, mutation []byte) error {
 	if x.about.comparesSources() {
 		return x.keep(mutation)
 	}
-	_, err := x.r.call(s.ctx, x.to[to], verbWrite, &writeRequest{about: x.of(s.table.ID), Mutation: mutation})
+	_, err := x.r.call(ctx, x.to[to], verbWrite, &writeRequest{about: x.of(t.ID), Mutation: mutation})
 	return x.failed(to, err)
 }
 
@@ -224,7 +223,8 @@ func (s *source) Next() (row.Partition, error) {
 				continue
 			}
 			s.part = part{Partition: p, s: s, from: &s.responses, at: p, partial: s.partial,
-				static: s.withAllPages(k, p.StaticRow(), s.partial)}
+				deletion: p.Deletion(), open: row.Live()}
+			s.part.static = s.part.withAllPages(p.StaticRow())
 			return &s.part, nil
 		}
 		if len(s.left) == 0 {
@@ -301,6 +301,9 @@ type part struct {
 	partial       partialRows // of the current response
 	static        *row.Row
 	u             row.Unfiltered
+
+	deletion row.Deletion // the newest deletion of the partition that any response has had
+	open     row.Deletion // the range deletion at the current position
 }
 
 // StaticRow implements row.Partition.
@@ -314,8 +317,11 @@ func (p *part) Next() (*row.Unfiltered, error) {
 	for p.at != nil {
 		u, err := p.at.Next()
 		if u != nil && u.Row != nil {
-			p.u.Row = p.s.withAllPages(p.Key(), u.Row, p.partial)
+			p.u.Row = p.withAllPages(u.Row)
 			return &p.u, nil
+		}
+		if u != nil {
+			p.open = u.Marker.After
 		}
 		if u != nil || err != nil {
 			return u, err
@@ -351,6 +357,8 @@ func (p *part) fetchAfter(after, values []byte) error {
 	p.command.AfterValues = q.AfterValues
 	p.rest.Reset(a.Data, &p.command, s.x.r.opts.Partitioner)
 	p.from = &p.rest
-	p.at, err = p.rest.Next()
-	return err
+	if p.at, err = p.rest.Next(); p.at == nil || err != nil {
+		return err
+	}
+	return p.forwardDeletion(p.at.Deletion())
 }

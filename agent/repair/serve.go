@@ -248,13 +248,14 @@ func (r *Repairs) hashes(ctx context.Context, q *wire.Request) (_ wire.Message, 
 		}
 		return &hashResponse{}, r.flushReleased(ctx, m.ID)
 	}
-	h := r.recent.take(m.name())
+	name := m.nameFrom(q.From)
+	h := r.recent.take(name)
 	if h == nil || m.Mode != withLeaves { // only a follow-up may get the earlier result
 		if h, err = r.hash(ctx, m); err != nil {
 			return nil, err
 		}
 	}
-	r.recent.put(m.name(), h)
+	r.recent.put(name, h)
 	response := &hashResponse{Sum: h.Sum, Partitions: h.Partitions, Bytes: h.Bytes}
 	if !m.Mode.hasLeaves() {
 		return response, nil
@@ -351,7 +352,7 @@ func (r *Repairs) hash(ctx context.Context, m *hashRequest) (*repairhash.Hashes,
 // blocks serves a blocksRequest. The block hashes were computed by the preceding hash request, and are taken from
 // Repairs.recent.
 func (r *Repairs) blocks(_ context.Context, q *wire.Request) (wire.Message, error) {
-	name := q.Message.(*blocksRequest).name()
+	name := q.Message.(*blocksRequest).nameFrom(q.From)
 	out := &blocksResponse{}
 	if hashes := r.recent.take(name); hashes != nil {
 		out.Large = hashes.LargePartitions
