@@ -83,8 +83,8 @@ func gcGraceIn(fsys vfs.FS, dir string) int64 {
 }
 
 func (r *blockersReport) fill(x *tool, found []transfer.Location) error {
-	state := compact.State{MemtableMinTimestamp: compact.NoMemtable}
-	gcBefore := token.Times{Plus: time.Now().Unix() - r.GCGraceSeconds}
+	state := compact.State{Now: time.Now().Unix(), MemtableMinTimestamp: compact.NoMemtable}
+	gcBefore := token.Times{Plus: state.Now - r.GCGraceSeconds}
 	var infos []compact.Info
 	byID := map[sstable.Descriptor]*blocker{}
 	for i, at := range found {

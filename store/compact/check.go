@@ -164,7 +164,8 @@ func CheckExpired(expired, all []*sstable.Table, gcBefore token.Times, s State, 
 			continue
 		}
 		for _, other := range all {
-			if other.Meta().MinTimestamp > m.MaxTimestamp || slices.Contains(expired, other) {
+			hasNoLiveData := other.Meta().MaxLocalTime < s.Now-deadSeconds
+			if other.Meta().MinTimestamp > m.MaxTimestamp || hasNoLiveData || slices.Contains(expired, other) {
 				continue
 			}
 			if other.Covers(t.FirstKey()) || t.Covers(other.FirstKey()) {

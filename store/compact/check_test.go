@@ -93,6 +93,8 @@ func TestCheckExpired(t *testing.T) {
 		{"no TTL", "partition 1\nrow 1 v=1@5", "", everywhere, 6, "purge horizon"},
 		{"shadows a memtable", expired, "", everywhere, 5, "in a memtable"},
 		{"shadows an SSTable", expired, "partition 1\nrow 1 v=1@5", everywhere, 6, "in /data"},
+		{"shadows a cell that has just expired", expired, "partition 1\nrow 1 v=1@4!50/6400", everywhere, 6, "in /data"},
+		{"shadows a cell that is long dead", expired, "partition 1\nrow 1 v=1@4!50/6399", everywhere, 6, "<nil>"},
 		{"an old SSTable is disjoint", expired, "partition 2\nrow 1 v=1@5", everywhere, 6, "<nil>"},
 		{"one of its ranges is unrepaired", expired + "\npartition 2 del=5/900", "", onlySecond, 6, "purge horizon"},
 		{"only other ranges are unrepaired", "partition 2 del=5/900", "", onlySecond, 6, "<nil>"},
@@ -102,7 +104,8 @@ func TestCheckExpired(t *testing.T) {
 		if c.stays != "" {
 			n.flush(n.parse(c.stays))
 		}
-		err := CheckExpired(n.live[:1], n.live, c.horizon, State{MemtableMinTimestamp: c.memtableMin}, Options{})
+		s := State{Now: 10_000, MemtableMinTimestamp: c.memtableMin}
+		err := CheckExpired(n.live[:1], n.live, c.horizon, s, Options{})
 		if !strings.Contains(fmt.Sprint(err), c.want) {
 			t.Errorf("%s: got %v, want %q", c.name, err, c.want)
 		}

@@ -315,7 +315,7 @@ func overlap(a, b *Info, s State) bool {
 
 // fullyExpired returns those candidates that can be dropped without being read. All data in such an SSTable is deleted
 // or expired, and older than GCBefore. In addition, its tombstones shadow nothing: all data in the memtables and in
-// the overlapping SSTables that remain is newer.
+// the overlapping SSTables that remain is newer, or dead by itself.
 func fullyExpired(candidates, all []Info, s State, o Options) []Info {
 	out := slices.DeleteFunc(slices.Clone(candidates), func(t Info) bool {
 		return !t.purgeable(o) || t.MaxTimestamp >= s.MemtableMinTimestamp
@@ -323,8 +323,12 @@ func fullyExpired(candidates, all []Info, s State, o Options) []Info {
 	if o.IgnoreOverlaps || len(out) == 0 {
 		return out
 	}
-	// An SSTable that has to stay keeps those that may shadow its data, which then have to stay as well.
-	dropped, stay := newestFirst(out), without(all, out)
+	// An SSTable that has to stay keeps those that may shadow its data, which then have to stay as well. The dead ones
+	// end that chain. Consecutive flushes overlap by a moment, so it would otherwise reach from the newest time window
+	// back to the oldest.
+	dropped := newestFirst(out)
+	stay := slices.DeleteFunc(without(all, out), func(t Info) bool { return t.isDead(s) })
+	var blocked []Info
 	for i := 0; i < len(stay) && len(dropped) > 0; i++ {
 		other := &stay[i]
 		n := countNotOlder(dropped, other.MinTimestamp)
@@ -332,15 +336,25 @@ func fullyExpired(candidates, all []Info, s State, o Options) []Info {
 			if !overlap(t, other, s) {
 				return false
 			}
-			stay = append(stay, *t)
+			blocked = append(blocked, *t)
+			if !t.isDead(s) {
+				stay = append(stay, *t)
+			}
 			return true
 		})
 		if len(kept) < n {
 			dropped = append(kept, dropped[n:]...)
 		}
 	}
-	return without(out, stay)
+	return without(out, blocked)
 }
+
+// deadSeconds is how long after its expiry a cell is dead for every reader. The clocks of two serving nodes differ by
+// at most an hour.
+const deadSeconds = 3600
+
+// isDead reports whether no read can return anything of an SSTable, even without the tombstones that shadow it.
+func (t *Info) isDead(s State) bool { return t.MaxLocalTime < min(t.GCBefore, s.Now-deadSeconds) }
 
 // newestFirst sorts SSTables by descending MaxTimestamp.
 func newestFirst(tables []Info) []*Info {

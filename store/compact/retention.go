@@ -11,21 +11,23 @@ import (
 // elsewhere.
 type Blocked struct {
 	Info
-	// By lists the SSTables that overlap it and have data that is not newer. Some may be blocked themselves.
+	// By lists the SSTables that overlap it and have data that is not newer. Some may have just expired, and be blocked
+	// themselves.
 	By []sstable.Descriptor
 	// Memtable is set if a memtable has data that is not newer.
 	Memtable bool
 }
 
 // ExpiryBlockers returns the SSTables that Pick would drop as expired if it were not for other data, in the order of
-// tables. Of the State, it uses Compare and MemtableMinTimestamp.
+// tables. Of the State, it uses Now, Compare and MemtableMinTimestamp.
 func ExpiryBlockers(tables []Info, s State, o Options) (out []Blocked) {
 	blocked, stay := blockedAmong(tables, s, o)
 	for _, t := range blocked {
 		b := Blocked{Info: t, Memtable: t.MaxTimestamp >= s.MemtableMinTimestamp}
 		for i := range stay {
 			other := &stay[i]
-			if other.ID != t.ID && !o.IgnoreOverlaps && t.MaxTimestamp >= other.MinTimestamp && overlap(&t, other, s) {
+			canBlock := other.ID != t.ID && !o.IgnoreOverlaps && !other.isDead(s)
+			if canBlock && t.MaxTimestamp >= other.MinTimestamp && overlap(&t, other, s) {
 				b.By = append(b.By, other.ID)
 			}
 		}

@@ -21,6 +21,7 @@ func expiring(t *testing.T, id int, keys, times [2]int, live bool) Info {
 func TestExpiryMatchesItsDefinition(t *testing.T) {
 	s := State{MemtableMinTimestamp: 95, Compare: bytes.Compare}
 	for seed := range uint64(300) {
+		s.Now = int64(seed%2) * 2 * deadSeconds // with 0, the SSTables have only just expired
 		r := rand.New(rand.NewPCG(seed, 1))
 		span := func() [2]int { from := r.IntN(80); return [2]int{from, from + r.IntN(20)} }
 		var all, want []Info
@@ -32,7 +33,7 @@ func TestExpiryMatchesItsDefinition(t *testing.T) {
 		}
 		for i := 0; i < len(want); i++ {
 			if slices.ContainsFunc(all, func(o Info) bool {
-				return !has(want, o) && want[i].MaxTimestamp >= o.MinTimestamp && overlap(&want[i], &o, s)
+				return !has(want, o) && !o.isDead(s) && want[i].MaxTimestamp >= o.MinTimestamp && overlap(&want[i], &o, s)
 			}) {
 				want, i = slices.Delete(want, i, i+1), -1
 			}
