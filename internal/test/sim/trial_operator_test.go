@@ -136,8 +136,13 @@ func (o *operator) createSideKeyspaces() {
 		"CREATE KEYSPACE near WITH replication = {'class': 'NetworkTopologyStrategy', 'dc1': 2}", createScratch,
 		"CREATE TABLE near.t (k int PRIMARY KEY)"+hourOfGrace)
 	for k := range 5 {
-		o.must(o.nodes[0], helenus.All, fmt.Sprintf("INSERT INTO wide.t (k) VALUES (%d)", k),
-			fmt.Sprintf("INSERT INTO near.t (k) VALUES (%d)", k))
+		for _, table := range []string{"wide.t", "near.t"} {
+			// A connection can still be waiting for a retransmission, although its link is good again.
+			o.retry("a write to "+table, func() error {
+				_, err := o.query(o.nodes[0], helenus.All, fmt.Sprintf("INSERT INTO %s (k) VALUES (%d)", table, k))
+				return err
+			})
+		}
 	}
 }
 
@@ -376,10 +381,10 @@ type wait struct {
 	subject string // a regular expression, which a text about it matches
 }
 
-// waits returns the work that is in progress, by a key that stays the same for as long as it is.
-func (o *operator) waits() map[string]wait {
+// waits returns the work that some nodes know to be in progress, by a key that stays the same for as long as it is.
+func (o *operator) waits(nodes ...*Node) map[string]wait {
 	out := map[string]wait{}
-	for _, n := range o.serving() {
+	for _, n := range nodes {
 		s := n.State()
 		if m := s.Movement; m != nil {
 			out[movementKey(m)] = wait{fmt.Sprintf("the movement %+v", m), n, `data movement`}
@@ -415,10 +420,10 @@ func movementKey(m *meta.Movement) string {
 // checkWaits checks that ctl status and ctl doctor explain all work that has not ended for a while, and sometimes
 // follows the doctor's remedy. Otherwise the remedy is the end of the outage.
 func (o *operator) checkWaits() {
-	lasting := o.waits()
+	lasting := o.waits(o.serving()...)
 	for deadline := o.Elapsed() + silenceMax; len(lasting) > 0 && o.Elapsed() < deadline && !o.t.Failed(); {
 		o.RunFor(5 * time.Second)
-		now := o.waits()
+		now := o.waits(o.serving()...)
 		maps.DeleteFunc(now, func(key string, _ wait) bool { return lasting[key].at == nil })
 		lasting = now
 	}
@@ -463,7 +468,9 @@ func (o *operator) checkWait(key string, w wait) bool {
 		key = blocking
 	}
 	o.eventually("after "+remedy, func() error {
-		if _, ok := o.waits()[key]; ok {
+		// The other side of a cut cannot learn of the remedy.
+		isCutOff := func(n *Node) bool { return !o.outage.Load().connects(w.at, n) }
+		if _, ok := o.waits(slices.DeleteFunc(o.serving(), isCutOff)...)[key]; ok {
 			return fmt.Errorf("%s still waits", w.what)
 		}
 		return nil
