@@ -94,10 +94,11 @@ type write struct {
 	// From lost on, the write may be missing although it was acknowledged. From undone on, it must be.
 	lost, undone time.Time
 
-	// These are set only for a lightweight transaction.
-	coordinator string    // its address
-	ended       bool      // the coordinator has responded or died
-	refuted     time.Time // from then on it must be missing, because a serial read or a condition has said so
+	coordinator string // its address
+
+	// These are used only for a lightweight transaction.
+	ended   bool      // the coordinator has responded or died
+	refuted time.Time // from then on it must be missing, because a serial read or a condition has said so
 }
 
 // before reports whether an event has happened, and did so before t.
@@ -199,6 +200,9 @@ func (l *Timeline) query(
 
 // send sends a write, and records its acknowledgment. In text, $ precedes the name of a table.
 func (l *Timeline) send(ctx context.Context, c *client.Conn, level helenus.Consistency, w *write, text string) error {
+	l.mu.Lock()
+	w.coordinator = c.Addr()
+	l.mu.Unlock()
 	_, err := l.query(ctx, c, level, text)
 	if err == nil {
 		l.acknowledge(w)
@@ -273,6 +277,15 @@ func (l *Timeline) LoseFailedBatches(at time.Time) {
 func (l *Timeline) Lose(at time.Time, match func(p Place, k Kind) bool) {
 	l.eachWrite(func(p Place, w *write) {
 		if match(p, w.kind) {
+			w.mayBeLostFrom(at)
+		}
+	})
+}
+
+// LoseHints records that, from the given time on, the writes at ANY that a node has coordinated so far may be missing.
+func (l *Timeline) LoseHints(at time.Time, address string) {
+	l.eachWrite(func(_ Place, w *write) {
+		if w.kind == AtAny && w.coordinator == address {
 			w.mayBeLostFrom(at)
 		}
 	})

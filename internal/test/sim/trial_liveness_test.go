@@ -154,9 +154,15 @@ func (o *operator) workThroughOutage() {
 // endOutage ends the outage. What was possible during it must stay so while the nodes return.
 func (o *operator) endOutage() {
 	o.t.Logf("at %v: the outage ends", o.Elapsed().Round(time.Millisecond))
+	// Repairs have gone on without the nodes that could not lower them, so their hints will be dropped. That is the
+	// exception for writes at ANY in docs/operations/guarantees.md.
+	absent := slices.DeleteFunc(slices.Clone(o.nodes), func(n *Node) bool { return o.hasMajority(n, o.newest) })
 	o.Heal(o.nodes)
 	o.setClocks()
 	o.RunFor(noticeMax)
+	for _, n := range absent {
+		o.timeline.LoseHints(o.now(), n.Address())
+	}
 	o.outage.Store(&lastingOutage{})
 	o.awaitCommands()
 	o.awaitStable(5 * time.Minute)

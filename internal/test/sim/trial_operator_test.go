@@ -354,7 +354,7 @@ func (o *operator) diagnose(n *Node) []report.Finding {
 func (o *operator) affected(n *Node) (addresses []string) {
 	lasting := o.outage.Load()
 	for _, other := range o.nodes {
-		isMember := other.Agent() != nil && n.State().Node(other.Agent().HostID()) != nil
+		isMember := meta.FindNode(n.State(), other.options.Address) != nil // a node that is down may have no agent
 		if isMember && (o.endsBrokenLink(other) || !lasting.canUse(n, other)) {
 			addresses = append(addresses, other.options.Address)
 		}
