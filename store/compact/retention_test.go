@@ -33,7 +33,8 @@ func TestExpiryMatchesItsDefinition(t *testing.T) {
 		}
 		for i := 0; i < len(want); i++ {
 			if slices.ContainsFunc(all, func(o Info) bool {
-				return !has(want, o) && !o.isDead(s) && want[i].MaxTimestamp >= o.MinTimestamp && overlap(&want[i], &o, s)
+				return !has(want, o) && !o.isDead(s) && want[i].MaxTimestamp >= o.MinTimestamp &&
+					overlap(&want[i], &o, s)
 			}) {
 				want, i = slices.Delete(want, i, i+1), -1
 			}

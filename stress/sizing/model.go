@@ -219,7 +219,6 @@ func (n *node) cores() float64 {
 	return all - min(n.parts[0].IdleCores, all/2)
 }
 
-
 // predictWrites extrapolates the measured rewrites. With every strategy, their number grows with the logarithm of the
 // ratio of the data to a flush.
 func (n *node) predictWrites() {

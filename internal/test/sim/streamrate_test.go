@@ -26,8 +26,10 @@ func TestMovementShowsWhatLimitsIt(t *testing.T) {
 			ended.Store(true)
 		})
 		r.RunFor(20 * time.Second)
-		want := regexp.MustCompile(fmt.Sprintf(`Receiver +: 10\.0\.0\.\d\nCopied +: .* of .*\nRate +: [\d.]+ (KiB|bytes)/s, `+
-			`limited by stream_throughput_outbound on %s\nTime left +: about`, leaver.options.Address))
+		want := regexp.MustCompile(
+			fmt.Sprintf(`Receiver +: 10\.0\.0\.\d\nCopied +: .* of .*\nRate +: [\d.]+ (KiB|bytes)/s, `+
+				`limited by stream_throughput_outbound on %s\nTime left +: about`, leaver.options.Address),
+		)
 		if out := r.mustCtl(r.nodes[0], "movement"); !want.MatchString(out) {
 			t.Errorf("ctl movement does not match %q:\n%s", want, out)
 		}
