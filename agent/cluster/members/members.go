@@ -5,6 +5,7 @@ package members
 import (
 	"context"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -258,7 +259,8 @@ func (f Following) Alive(id helenus.HostID) bool {
 	if e == nil || e.AppliedEpoch() >= f.State().Epoch {
 		return f.Directory.Alive(id)
 	}
-	// Any member can lag for a moment. One that stays behind stops serving clients, and announces why.
-	isStuck := !e.RPCReady() && e.Trouble() != ""
+	// Any member can lag for a moment. One that stays behind stops serving clients, and announces why. A joining
+	// member serves none either, but a stalled stream does not keep it from following.
+	isStuck := !e.RPCReady() && e.Trouble() != "" && !strings.HasPrefix(e.Trouble(), report.StreamingStalled)
 	return !isStuck && f.Directory.Alive(id)
 }

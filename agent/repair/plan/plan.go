@@ -145,6 +145,8 @@ const (
 	retryMax     = time.Hour
 	// A session that failed for an external reason (Interrupted) is retried sooner.
 	interruptedRetryMax = 5 * time.Minute
+	// interruptionsMax is after how many consecutive interruptions the tables of a session are repaired one by one.
+	interruptionsMax = 3
 	// hintsWait delays the repair of a replica that has come back, so that its hints are delivered first.
 	hintsWait = 5 * time.Minute
 	wakeMax   = time.Hour

@@ -357,6 +357,10 @@ func (p *Planner) Ended(now time.Time, intensity float64, s *Session, how Outcom
 			p.failures[at].alone = true
 		case Interrupted:
 			p.retry(at, s.Runner, now, interruptedRetryMax)
+			// An interruption that keeps coming back may be due to one of the tables, such as a view.
+			if failed := p.failures[at]; failed.tries >= interruptionsMax {
+				failed.alone = true
+			}
 		}
 	}
 }

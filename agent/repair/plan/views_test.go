@@ -129,3 +129,22 @@ func TestComparedViewsStayInOneCohort(t *testing.T) {
 		c.Now = c.Now.Add(restMin)
 	}
 }
+
+// The leader counts all members as up, but the runners do not, and refuse every session that has a view.
+func TestInterruptedViewsDoNotStarveTables(t *testing.T) {
+	c := outageCluster(t, 1<<20)
+	c.DownMember = ""
+	c.Now = epoch.Add(3 * day)
+	p := NewPlanner()
+	isView := func(id [16]byte) bool { return id != c.Tables[0].ID }
+	for end := c.Now.Add(day); c.Now.Before(end); c.Now = c.Now.Add(time.Minute) {
+		sessions, _ := p.Next(c)
+		for _, s := range sessions {
+			if !slices.ContainsFunc(s.Tables, isView) {
+				return
+			}
+			p.Ended(c.Now, 1, &s, Interrupted, 0)
+		}
+	}
+	t.Error("the table has had no session without a view")
+}
