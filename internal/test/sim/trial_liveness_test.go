@@ -194,6 +194,8 @@ func (o *operator) checkHealed() {
 		return nil
 	})
 	o.application.strict.Store(false)
+	// The low threshold is meant for the queue. The final checks read large rows with more tombstones within grace.
+	o.mustCtl(o.anyNode(), "config set --persist tombstone_failure_threshold 100000")
 }
 
 // await repeats a check until it passes or some time is over, and returns its last result.
