@@ -18,7 +18,7 @@ import (
 type restoreKind int
 
 const (
-	plainRestore restoreKind = iota
+	_ restoreKind = iota // nothing does
 	// One member never starts, so the operator has to run ctl metadata recover.
 	memberIsLost
 	// Nodes start before the operator has confirmed the restore on them, so the history may fork.
