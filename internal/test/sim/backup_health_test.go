@@ -36,9 +36,9 @@ func TestBackupHealthReachesOperators(t *testing.T) {
 		r.Objects.Unreachable = nil
 		expect(3*time.Minute, "restorable to")
 
-		// Drills wait for all nodes, and the leader's checks end with the quorum.
+		// Drills go on without one node. They and the leader's checks end with the quorum.
 		r.die(r.nodes[2])
-		expect(3*time.Minute, "drills are not running", "backup-drill")
+		expect(3*time.Minute, "restorable to")
 		r.die(r.nodes[1])
 		expect(4*time.Minute, "has not checked the backup for", "backup", "backup-drill")
 		r.restart(r.nodes[1])
