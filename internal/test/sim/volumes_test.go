@@ -139,10 +139,11 @@ func (r *testCluster) restoreVolumes(from volumeSnapshots) (confirmation string)
 // result.
 func (r *testCluster) confirmRestore(from volumeSnapshots, confirmation, newTable string) {
 	r.startConfirmed(confirmation, r.nodes...)
+	restored := r.nodes[0].State().Epoch.Incarnation() // the snapshots may be from after an earlier recovery
 	r.wantsRestoredKeys(from, helenus.Quorum)
 	hasVoters := func() bool {
 		s := r.nodes[0].State()
-		return s.Epoch.Incarnation() > 0 && len(s.Voters) >= 3 && r.agreed()
+		return s.Epoch.Incarnation() > restored && len(s.Voters) >= 3 && r.agreed()
 	}
 	if !r.RunUntil(time.Minute, hasVoters) {
 		r.t.Fatalf("the metadata has not recovered: %s", tail(r.nodes[0].Log()))
