@@ -34,6 +34,7 @@ type Cluster struct {
 
 	store      *store.Store
 	memberlist bool // gossip probes with memberlist, over UDP
+	streams    streamPriority
 }
 
 // Connect makes this process the node's current generation, and creates gossip, the wire and the member directory. They
@@ -224,11 +225,16 @@ func (c *Cluster) Depart(ctx context.Context) error {
 	return errors.Join(erase, c.Log.Depart(ctx, erase == nil))
 }
 
-// ThrottleStream blocks until bytes may be streamed to a node.
+// ThrottleStream blocks until bytes may be streamed to a node. Streams to the replacement of a dead node have priority.
 func (c *Cluster) ThrottleStream(ctx context.Context, to helenus.HostID, bytes int64) error {
-	n := c.Log.State().Node(to)
-	if err := c.r.Settings.ThrottleStream(ctx, n != nil && n.Datacenter != c.Node.Datacenter, bytes); err != nil {
-		return err
-	}
-	return c.r.Scheduler.PaceDisk(ctx, elastic.Streaming, bytes)
+	s := c.Log.State()
+	n := s.Node(to)
+	isRemote := n != nil && n.Datacenter != c.Node.Datacenter
+	isUrgent := n != nil && s.Replaced(n) != nil
+	return c.streams.pass(ctx, isUrgent, func() error {
+		if err := c.r.Settings.ThrottleStream(ctx, isRemote, bytes); err != nil {
+			return err
+		}
+		return c.r.Scheduler.PaceDisk(ctx, elastic.Streaming, bytes)
+	})
 }

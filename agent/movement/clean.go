@@ -18,9 +18,15 @@ import (
 	"helenus/store"
 )
 
-// cleanupStep deletes the ranges that this node gave up in earlier movements, if automatic cleanup is enabled.
+// cleanupStep deletes the ranges that this node gave up in earlier movements, if automatic cleanup is enabled, and
+// what it has received for a join that was aborted.
 func (m *Mover) cleanupStep(ctx context.Context, s *meta.State) error {
-	if !hasLeftovers(s, m.opts.Self) || !m.opts.Cleanup() || m.opts.Deferral.Defers(s) {
+	if !s.NeedsCleanup(m.opts.Self) {
+		return nil
+	}
+	// A node whose join was aborted serves nothing, so it has no reason to put the cleanup off.
+	isDue := s.WaitsToJoin(m.opts.Self) || (m.opts.Cleanup() && !m.opts.Deferral.Defers(s))
+	if !isDue {
 		return nil
 	}
 	if err := m.Clean(ctx, nil, 1, nil); err != nil && ctx.Err() == nil {
@@ -32,10 +38,6 @@ func (m *Mover) cleanupStep(ctx context.Context, s *meta.State) error {
 		pause.For(ctx, wait)
 	}
 	return nil
-}
-
-func hasLeftovers(s *meta.State, id helenus.HostID) bool {
-	return slices.ContainsFunc(s.Leftovers, func(l meta.Leftover) bool { return l.Host == id })
 }
 
 // Clean deletes the data that this node stores but no longer replicates. The predicate named "which" selects the tables
@@ -53,7 +55,7 @@ func (m *Mover) Clean(
 	}
 	defer m.copying.Unlock()
 	s := m.opts.Metadata.State()
-	needed := hasLeftovers(s, m.opts.Self)
+	needed := s.NeedsCleanup(m.opts.Self)
 	// The node must be listed before it deletes anything. Otherwise a movement could give it a new range meanwhile, and
 	// the cleanup, which keeps only the ranges of s, would delete the writes to that range.
 	if !needed {
@@ -69,7 +71,7 @@ func (m *Mover) Clean(
 		return err
 	}
 	// The Cleaned of an earlier attempt may still take effect, and movements then no longer wait for this one.
-	listed, cancel := m.contextWhile(ctx, func(s *meta.State) bool { return hasLeftovers(s, m.opts.Self) })
+	listed, cancel := m.contextWhile(ctx, func(s *meta.State) bool { return s.NeedsCleanup(m.opts.Self) })
 	defer cancel()
 	var tables []*schema.Table
 	owned, violations := map[string][]token.Range{}, map[string]error{} // by keyspace

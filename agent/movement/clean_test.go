@@ -172,7 +172,7 @@ func TestCleanupBesideEndOfMovement(t *testing.T) {
 				}
 				pass()
 				stale := token.Subtract(stored, Owned(l.State().Placement("ks"), self))
-				if listed := hasLeftovers(l.State(), self); listed != (len(stale) > 0) {
+				if listed := l.State().NeedsCleanup(self); listed != (len(stale) > 0) {
 					t.Errorf("table selected: %t, end at point %d: listed: %t, with the stale ranges %v", selected, end,
 						listed, stale)
 				}

@@ -41,7 +41,8 @@ func (m *Mover) copyStep(ctx context.Context, s *meta.State) error {
 	began, released := s.Movement.CopyEpoch(), len(s.Movement.Released)
 	ctx, cancel := m.contextWhile(ctx, func(now *meta.State) bool {
 		runs := now.Movement != nil && now.Movement.Phase != meta.Returning && now.Movement.CopyEpoch() == began
-		// After a recovery of the metadata, the barrier would reject the rows that are written with the epoch of s.
+		// After a replacement was admitted or the metadata recovered, the barrier would reject the rows that are written
+		// with the epoch of s.
 		return runs && len(now.Movement.Released) == released && now.WritersEpoch == s.WritersEpoch
 	})
 	defer cancel()
@@ -55,7 +56,7 @@ func (m *Mover) copyStep(ctx context.Context, s *meta.State) error {
 	left := m.remaining(&m.cursor, began, m.pieces(s))
 	resumed := !m.cursor.empty()
 	o := copyParams{
-		epoch:     began,
+		epoch:     s.Epoch, // not began: a replacement that was admitted later has missed the writes in between
 		planned:   s.Epoch,
 		operation: m.operation(s),
 		cursor:    &m.cursor,

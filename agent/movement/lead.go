@@ -1,9 +1,7 @@
 package movement
 
 import (
-	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"time"
 
@@ -16,17 +14,11 @@ import (
 )
 
 const (
-	// settleTime is how long the set of joining nodes must be unchanged before their movement begins. One movement for
-	// all of them is cheaper than one for each.
-	settleTime = 3 * time.Second
 	// stragglerTime is how long a phase keeps waiting for the remaining live nodes after enough nodes have confirmed
 	// it. Quorum requests do not need this extra wait, but clients that write at ALL and read at ONE are safe only if
 	// every replica has confirmed.
 	stragglerTime  = 10 * time.Second
 	confirmTimeout = 5 * time.Second
-	// deadJoinTime is how long a joining node may be down while it copies. Until its movement is aborted, it counts
-	// against the consistency level of writes, and blocks all other topology changes.
-	deadJoinTime = 10 * time.Minute
 )
 
 // leaderState is the volatile state of the metadata leader. A new leader starts with an empty one.
@@ -40,7 +32,7 @@ type leaderState struct {
 	settled time.Time // when waiting last changed
 	held    string    // the last logged reason why they cannot join
 	blocked string    // the last logged reason why altered keyspaces cannot move
-	// downSince holds the joining nodes that are down and have not finished copying.
+	// downSince holds the joining nodes that are down, and have not finished copying or are paused.
 	downSince map[helenus.HostID]time.Time
 }
 
@@ -50,40 +42,14 @@ func (m *Mover) leaderStep(ctx context.Context, s *meta.State) error {
 	case s.Movement == nil:
 		m.admit(ctx, s)
 		m.beginReplication(ctx, s)
+	case m.advanceReplacement(ctx, s):
+		return nil // s is outdated
 	case s.Movement.Phase != meta.Copying:
 		m.finish(ctx, s)
 	default:
 		m.skipDeadSystemReceivers(ctx, s)
-		return m.abortDeadJoin(ctx, s)
 	}
-	return nil
-}
-
-// abortDeadJoin aborts the movement in s, which is copying, once it has waited deadJoinTime for a dead joining node.
-func (m *Mover) abortDeadJoin(ctx context.Context, s *meta.State) error {
-	downSince := map[helenus.HostID]time.Time{}
-	var overdue []*meta.Node
-	for _, id := range s.Movement.Waits {
-		n := s.Node(id)
-		if n.State != ring.Joining || m.opts.Members.Alive(id) {
-			continue
-		}
-		downSince[id] = cmp.Or(m.leader.downSince[id], time.Now())
-		if time.Since(downSince[id]) >= deadJoinTime {
-			overdue = append(overdue, n)
-		}
-	}
-	m.leader.downSince = downSince
-	dead, err := m.opts.Members.Dead(ctx, overdue...)
-	if err != nil || len(dead) == 0 {
-		return err
-	}
-	if err := m.abort(ctx, s); err != nil {
-		return fmt.Errorf("abort the join of %s, which is dead: %w", addressList(s, dead), err)
-	}
-	m.opts.Log.Warn("aborted a movement whose joining nodes are dead", "movement", s.Movement.Began,
-		"nodes", addressList(s, dead), "down_for", deadJoinTime)
-	return nil
+	return m.dropDeadJoiners(ctx, s)
 }
 
 // skipDeadSystemReceivers reports the copy as finished on behalf of dead nodes that would receive only system
@@ -104,34 +70,6 @@ func (m *Mover) skipDeadSystemReceivers(ctx context.Context, s *meta.State) {
 	}
 }
 
-// admit begins one movement for the nodes that are waiting to join.
-func (m *Mover) admit(ctx context.Context, s *meta.State) {
-	c := &m.leader
-	var joining []helenus.HostID
-	for _, n := range s.Nodes {
-		if n.State == ring.Joining && m.opts.Members.Alive(n.HostID) {
-			joining = append(joining, n.HostID)
-		}
-	}
-	if !slices.Equal(joining, c.waiting) {
-		c.waiting, c.settled = joining, time.Now()
-	}
-	if len(joining) == 0 || time.Since(c.settled) < settleTime {
-		return
-	}
-	begin, err := admissible(joining, func(ids ...helenus.HostID) error { return m.mayJoin(ctx, s, ids...) })
-	if len(begin) > 0 {
-		_, err = m.opts.Metadata.Commit(ctx, meta.BeginMovement{Joining: begin})
-	}
-	if err != nil && ctx.Err() == nil {
-		if c.held != err.Error() {
-			m.opts.Log.Warn("joining nodes are blocked", "nodes", joining, "reason", err)
-		}
-		c.held = err.Error()
-		pause.For(ctx, retryAfter)
-	}
-}
-
 // admissible returns the candidates whose movement can begin now, according to check: all of them, or else the first
 // that can move alone. The error says why they cannot all move.
 func admissible[T any](candidates []T, check func(...T) error) (begin []T, err error) {
@@ -144,74 +82,6 @@ func admissible[T any](candidates []T, check func(...T) error) (begin []T, err e
 		}
 	}
 	return nil, err
-}
-
-// mayJoin returns nil if a movement for the joining nodes can begin, and otherwise the reason.
-func (m *Mover) mayJoin(ctx context.Context, s *meta.State, joining ...helenus.HostID) error {
-	var replaced []*meta.Node
-	for _, id := range joining {
-		if n := s.Node(id); n != nil && s.Node(n.Replaces) != nil {
-			replaced = append(replaced, s.Node(n.Replaces))
-		}
-	}
-	// Gossip alone can report a running node as down. A replaced node is not a donor, so replacing one that runs would
-	// drop the writes that only it has.
-	dead, err := m.opts.Members.Dead(ctx, replaced...)
-	if err != nil {
-		return err
-	}
-	for _, id := range joining {
-		if n := s.Node(id); n != nil && s.Node(n.Replaces) != nil && !slices.Contains(dead, n.Replaces) {
-			return helenus.Invalid("node %s cannot replace %s, which is up: stop that node permanently, "+
-				"or wait until it is detected as down", id, n.Replaces)
-		}
-	}
-	next, err := m.possible(s, meta.BeginMovement{Joining: joining})
-	if err != nil {
-		return err
-	}
-	return m.space.CheckSpace(ctx, next)
-}
-
-// SelfJoinBlocked returns why this node's join cannot begin in s, or nil if it can or already has.
-func (m *Mover) SelfJoinBlocked(ctx context.Context, s *meta.State) error {
-	n := s.Node(m.opts.Self)
-	if n == nil || n.State != ring.Joining {
-		return nil
-	}
-	if s.Movement != nil && s.Movement.Changes(m.opts.Self) {
-		return nil
-	}
-	return m.mayJoin(ctx, s, m.opts.Self)
-}
-
-// JoinsBlocked returns why the nodes that are waiting to join cannot begin, or nil if they can or there are none.
-func (m *Mover) JoinsBlocked(ctx context.Context, s *meta.State) error {
-	joining := joiningIn(s)
-	if len(joining) == 0 {
-		return nil
-	}
-	return m.mayJoin(ctx, s, joining...)
-}
-
-// JoinsBlockedByNodes is like JoinsBlocked, but sends no requests. It therefore checks neither the free space, nor that
-// a replaced node has stopped.
-func (m *Mover) JoinsBlockedByNodes(s *meta.State) error {
-	joining := joiningIn(s)
-	if len(joining) == 0 {
-		return nil
-	}
-	_, err := m.possible(s, meta.BeginMovement{Joining: joining})
-	return err
-}
-
-func joiningIn(s *meta.State) (joining []helenus.HostID) {
-	for _, n := range s.Nodes {
-		if n.State == ring.Joining {
-			joining = append(joining, n.HostID)
-		}
-	}
-	return joining
 }
 
 // beginReplication begins the movement for the altered keyspaces that can move.
@@ -253,7 +123,9 @@ func (m *Mover) finish(ctx context.Context, s *meta.State) {
 	// Confirmations count for one phase only. After an abort, a node that has confirmed the switch may still serve
 	// reads that were planned for the new replicas.
 	if c.epoch != s.ReadersEpoch {
-		*c = leaderState{epoch: s.ReadersEpoch, nodes: map[helenus.HostID]bool{}}
+		c.epoch = s.ReadersEpoch
+		c.nodes = map[helenus.HostID]bool{}
+		c.enough = time.Time{}
 	}
 	// After the end, writes go only to the final replicas. If a quorum of the others had not confirmed, it could still
 	// serve a read that was planned before the switch, and miss those writes.
@@ -290,9 +162,10 @@ func (m *Mover) Returned(s *meta.State) (hosts []helenus.HostID) {
 		return nil
 	}
 	for _, n := range s.Nodes {
-		replaces := s.Node(n.Replaces) != nil && s.Movement.Changes(n.HostID)
-		if replaces && m.opts.Members.Alive(n.Replaces) {
-			hosts = append(hosts, n.Replaces)
+		dead := s.Replaced(n)
+		isDropped := dead != nil && dead.State == ring.Leaving && (s.Movement.Changes(n.HostID) || !n.Paused)
+		if isDropped && m.opts.Members.Alive(dead.HostID) {
+			hosts = append(hosts, dead.HostID)
 		}
 	}
 	return hosts

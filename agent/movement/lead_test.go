@@ -15,8 +15,8 @@ func (allUp) Alive(helenus.HostID) bool { return true }
 
 func (allUp) Dead(context.Context, ...*meta.Node) ([]helenus.HostID, error) { return nil, nil }
 
-// TestSelfJoinBlockedOnlyWhileWaiting checks the states that a caller can meet just after it has seen the node wait.
-func TestSelfJoinBlockedOnlyWhileWaiting(t *testing.T) {
+// TestJoinBlockedOnlyWhileWaiting checks the states that a caller can meet just after it has seen the node wait.
+func TestJoinBlockedOnlyWhileWaiting(t *testing.T) {
 	h := &history{t: t, scene: &scene{nodes: 2, factor: 1}}
 	founded := h.apply(meta.New(nil), h.scene.founding()...)
 	begun := h.apply(founded, meta.Join{Node: member(2, 300)},
@@ -31,7 +31,7 @@ func TestSelfJoinBlockedOnlyWhileWaiting(t *testing.T) {
 		{"is streaming", host(2), begun},
 	} {
 		m := &Mover{opts: Options{Self: tt.self, Members: allUp{}}}
-		if err := m.SelfJoinBlocked(t.Context(), tt.state); err != nil {
+		if err := m.JoinBlocked(t.Context(), tt.state, tt.self); err != nil {
 			t.Errorf("a node that %s is blocked: %v", tt.name, err)
 		}
 	}

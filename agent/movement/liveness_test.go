@@ -21,6 +21,7 @@ type world struct {
 	state   *meta.State
 	started bool // the scene's movement has started
 	lost    set
+	spares  int // how many have been used
 	trace   []string
 	effect  effect
 }
@@ -49,15 +50,15 @@ func (d data) after(e effect) data {
 
 func (w world) key() string {
 	var b strings.Builder
-	fmt.Fprint(&b, w.started, w.lost)
+	fmt.Fprint(&b, w.started, w.lost, w.spares)
 	for _, ks := range w.state.Schema.Sorted() {
 		fmt.Fprint(&b, ks.Replication.Key(), w.state.ReplicationPending(ks.Name))
 	}
 	for _, n := range w.state.Nodes {
-		fmt.Fprint(&b, n.HostID[0], n.State, n.Tokens)
+		fmt.Fprint(&b, n.HostID[0], n.State, n.Tokens, n.Replaces[0], n.Paused)
 	}
 	if m := w.state.Movement; m != nil {
-		fmt.Fprint(&b, m.Phase, m.Nodes, m.Waits, m.Lost, m.Donors, m.Released)
+		fmt.Fprint(&b, m.Phase, m.Nodes, m.Waits, m.Lost, m.Donors, m.Released, m.Late)
 		fmt.Fprint(&b, m.Restarted != 0 && w.state.ReadersEpoch >= m.Began) // decides how an abort begins
 	}
 	return b.String()
@@ -113,8 +114,11 @@ func (l liveness) commit(w world, c meta.Change) world {
 // automatic returns the steps that the cluster takes without an operator.
 func (l liveness) automatic(w world) (out []world) {
 	s, alive := w.state, nodeSet((^w.lost).hasHost)
+	if w.spares > 0 {
+		out = l.advanceReplacements(w)
+	}
 	if s.Movement == nil {
-		return nil
+		return out
 	}
 	for _, id := range s.Movement.Waits {
 		if next, ok := l.copyData(w, id); ok {
@@ -132,6 +136,91 @@ func (l liveness) automatic(w world) (out []world) {
 		w = l.commit(w, meta.SetVoters{Voters: []helenus.HostID{stays.Nodes[0].HostID}, Group: group})
 	}
 	return append(out, l.commit(w, meta.EndMovement{Movement: s.ReadersEpoch}))
+}
+
+// advanceReplacements returns the steps that the leader takes for waiting replacements.
+func (l liveness) advanceReplacements(w world) (out []world) {
+	s, m := w.state, w.mover()
+	for _, id := range m.liveAmong(replacementsAmong(s, queuedIn(s))) {
+		var step meta.Change = meta.BeginMovement{Joining: []helenus.HostID{id}}
+		var err error
+		if s.Movement == nil {
+			_, err = m.possible(s, step)
+		} else {
+			step, err = m.replacementStep(s, id)
+		}
+		if step != nil && err == nil {
+			out = append(out, l.commit(w, step))
+		}
+	}
+	return out
+}
+
+// supply returns the steps in which an empty machine registers as the replacement of a lost node.
+func (l liveness) supply(w world) (out []world) {
+	if w.spares == l.scene.spares {
+		return nil
+	}
+	spare := nodesMax - 1 - w.spares
+	w.spares++
+	for _, n := range w.state.Nodes {
+		if w.lost.hasHost(n.HostID) && w.state.ReplacementOf(n.HostID) == nil {
+			node := member(spare)
+			node.Datacenter = n.Datacenter
+			out = append(out, l.commit(w, meta.Join{Node: node, Replaces: n.HostID}))
+		}
+	}
+	return out
+}
+
+// forceReplacements takes the next step of ctl bootstrap resume --lose-writes. It reports false if the command waits,
+// is done or is refused.
+func (l liveness) forceReplacements(w world) (_ world, ok bool) {
+	var joining []helenus.HostID
+	for _, n := range w.state.Nodes {
+		if w.state.Replaced(n) != nil && w.lost.hasHost(n.Replaces) && !w.lost.hasHost(n.HostID) {
+			joining = append(joining, n.HostID)
+		}
+	}
+	if len(joining) == 0 {
+		return w, false
+	}
+	next, ok, _ := l.force(w, forcedReplacement(w.state, joining))
+	return next, ok
+}
+
+// checkHealing checks that replacements need no operator if every lost node has one, and at most one of those nodes had
+// data. With more of them, ctl bootstrap resume --lose-writes must be enough.
+func (l liveness) checkHealing(w world) {
+	var withData int
+	for _, n := range w.state.Nodes {
+		if !w.lost.hasHost(n.HostID) {
+			continue
+		}
+		if successor := w.state.ReplacementOf(n.HostID); successor == nil || successor.Paused {
+			return
+		}
+		if n.State != ring.Joining || w.state.Movement.Phase != meta.Copying || w.state.Movement.Restarted != 0 {
+			withData++
+		}
+	}
+	isForced := withData > 1 || l.scene.factor < 3
+	for steps := 0; ; steps++ {
+		if steps > 100 {
+			l.fail(w, "the replacements do not terminate")
+		}
+		if next := l.automatic(w); len(next) > 0 {
+			w = next[0]
+		} else if next, ok := l.forceReplacements(w); ok && isForced {
+			w = next
+		} else {
+			break
+		}
+	}
+	isLost := func(n *meta.Node) bool { return w.lost.hasHost(n.HostID) }
+	if w.state.Movement != nil || slices.ContainsFunc(w.state.Nodes, isLost) {
+		l.fail(w, "the replacements do not finish")
+	}
 }
 
 func (l liveness) copyData(w world, to helenus.HostID) (_ world, ok bool) {
@@ -222,6 +311,10 @@ func (l liveness) disturbances(w world) (out []world) {
 		if next, ok, _ := l.force(w, f.Removal()); ok { // checkWithdrawal says when it may be refused
 			out = append(out, next)
 		}
+	}
+	out = append(out, l.supply(w)...)
+	if next, ok := l.forceReplacements(w); ok && w.spares > 0 {
+		out = append(out, next)
 	}
 	if s.Movement != nil && mayAbort(s, w.mover().opts.Members.Alive) == nil {
 		salvaged := w.salvaged(salvages(s, true, (^w.lost).hasHost))
@@ -344,7 +437,9 @@ func (l liveness) checkRecovery(v *vertex) {
 			l.fail(v.world, "the recovery does not terminate")
 		}
 	}
-	unstable := func(n *meta.Node) bool { return n.State != ring.Normal || v.lost.hasHost(n.HostID) }
+	unstable := func(n *meta.Node) bool {
+		return (n.State != ring.Normal && !v.state.WaitsToJoin(n.HostID)) || v.lost.hasHost(n.HostID)
+	}
 	if v.state.Movement != nil || slices.ContainsFunc(v.state.Nodes, unstable) {
 		l.fail(v.world, "no command leads to a stable ring")
 	}
@@ -429,6 +524,12 @@ func TestLiveness(t *testing.T) {
 		{name: "replace", nodes: 3, factor: 3, moves: joins(3, host(2))},
 		{name: "replace, two datacenters", nodes: 2, factor: 2, remote: 2, moves: joins(4, host(1))},
 		{name: "decommission", nodes: 4, factor: 3, moves: [][]meta.Change{{meta.Decommission(host(1), false)}}},
+		{name: "join, and a spare", nodes: 3, factor: 3, moves: joins(3, helenus.HostID{}), spares: 1},
+		{name: "move, and a spare", nodes: 4, factor: 3, moves: one, spares: 1, long: true},
+		{name: "decommission, and a spare", nodes: 4, factor: 3,
+			moves: [][]meta.Change{{meta.Decommission(host(1), false)}}, spares: 1, long: true},
+		{name: "fewer replicas, and two spares", nodes: 3, factor: 3, moves: [][]meta.Change{factor(2)}, spares: 2,
+			long: true},
 		{name: "removenode", nodes: 4, factor: 3, moves: leave},
 		{name: "two moves", nodes: 5, factor: 3, moves: two, long: true},
 		{name: "more replicas", nodes: 3, factor: 1, moves: [][]meta.Change{factor(3)}},
@@ -444,6 +545,9 @@ func TestLiveness(t *testing.T) {
 			for _, v := range worlds {
 				l.checkRecovery(v)
 				l.checkWithdrawal(v.world)
+				if v.spares > 0 {
+					l.checkHealing(v.world)
+				}
 			}
 			t.Logf("%d worlds, %d states", len(worlds), l.checkWrites(worlds[0]))
 		})

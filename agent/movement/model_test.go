@@ -56,6 +56,12 @@ type rules struct {
 	staleCompared  bool // a source that has lost recent writes is compared
 	noDifferences  bool // the new replica does not store what the primary source lacks
 
+	// These rules omit conditions of a replacement that joins a running movement.
+	lateNoBarrier   bool // writes that were planned before its admission are still accepted
+	lateOldEpoch    bool // its sources confirm only the epoch in which the movement began
+	latePredecessor bool // it copies from a predecessor alone, like any new replica
+	lateNoDonors    bool // it copies from no donor that quorums do not need
+
 	// The remaining rules omit steps of a refetch; see docs/design/recovery.md.
 	servesMeanwhile bool // the node serves reads during the refetch
 	notApart        bool // writes that arrive during the refetch are removed with the old data
@@ -81,8 +87,13 @@ type scene struct {
 	// restartWithout lists dead nodes that a forced command may remove once reads have switched, which restarts the
 	// movement. They must not be replicas of the key.
 	restartWithout []helenus.HostID
-	other          []ddl.Property // the replication of a second keyspace, "other", if there is one
-	long           bool           // runs only with HELENUS_SOAK
+	// replaced lists the nodes that are replaced while the movement copies, in that order, by the next unused nodes.
+	// They keep running, as a node does that is only cut off, or has come back.
+	replaced []int
+	// spares is how many empty machines the liveness model has to replace lost nodes with.
+	spares int
+	other  []ddl.Property // the replication of a second keyspace, "other", if there is one
+	long   bool           // runs only with HELENUS_SOAK
 }
 
 // moment is one state of the model.
@@ -270,6 +281,9 @@ func (s *search) passes(m *moment, n int, plan uint8, write bool) bool {
 	case planned > knows.Epoch:
 		return s.rules.behind
 	case write:
+		if s.rules.lateNoBarrier && knows.Movement != nil {
+			return planned >= knows.Movement.Began
+		}
 		return planned >= knows.WritersEpoch || s.rules.noWriteBarrier || (s.rules.ownSkipBarrier && n == 0)
 	}
 	return planned >= knows.ReadersEpoch || s.rules.noReadBarrier
@@ -345,6 +359,9 @@ func (s *search) move(m moment, emit emit) {
 	}
 	if e.restart != 0 {
 		follow(e.restart, nil)
+	}
+	if e.admit != 0 {
+		follow(e.admit, nil)
 	}
 	if e.end != 0 {
 		confirmed := set(0)
@@ -603,6 +620,8 @@ func (s *search) checkLevel(m moment, emit emit, what string, a int) {
 	case !s.rules.oneLevel:
 		enough = enough && (m.stored&e.writers[1]).size() >= e.levels[1]
 	}
+	// A replacement gives up the writes that only replaced nodes have.
+	enough = enough && m.stored&^s.scene.replacedSet() != 0
 	if enough && !s.scene.view {
 		m.write = acknowledged
 		m.let = 0
@@ -684,6 +703,15 @@ var (
 	decided   = &scene{name: "A fetches its data again, and the write is a decided round", nodes: 3, factor: 3,
 		refetch: true, round: true}
 
+	deadReceiver = &scene{name: "C takes the place of B, one of two, and is replaced by D", nodes: 3, factor: 2,
+		moves: of2, replaced: []int{2}}
+	deadReplica = &scene{name: "D takes the place of C, and A is replaced by E", nodes: 4, factor: 3, moves: one,
+		replaced: []int{0}, long: true}
+	deadReceiverAtOne = &scene{name: deadReceiver.name + ", at ONE", nodes: 3, factor: 2, writeOne: true, moves: of2,
+		replaced: []int{2}}
+	deadOnlyReceiver = &scene{name: "B takes the place of A, and is replaced by C", nodes: 2, factor: 1, moves: of1,
+		replaced: []int{1}}
+
 	merged = &scene{name: "three replicas become one, at ONE, with read repairs", nodes: 3, factor: 3, writeOne: true,
 		readRepair: true, moves: [][]meta.Change{factor(1)}}
 	staleSource = &scene{name: "A fetches its data again, and a source may lose its commit log", nodes: 3, factor: 3,
@@ -719,6 +747,19 @@ func TestProtocol(t *testing.T) {
 		{name: "B leaves, and one may be lost", nodes: 4, factor: 3, moves: leave, losses: 1, long: true},
 		{name: "D takes the place of C and gives it back", nodes: 4, factor: 3, moves: again, long: true},
 		fewer, single, viewed, restarted, refetched, decided, onlyHint, merged, staleSource,
+		deadReceiver, deadReplica, deadReceiverAtOne, deadOnlyReceiver,
+		{name: "C takes the place of B, one of two, and A is replaced by D, at ONE", nodes: 3, factor: 2, writeOne: true,
+			moves: of2, replaced: []int{0}, long: true},
+		{name: "D takes the place of C, which is replaced by E", nodes: 4, factor: 3, moves: one, replaced: []int{2},
+			long: true},
+		{name: "D takes the place of C, and is replaced by E", nodes: 4, factor: 3, moves: one, replaced: []int{3},
+			long: true},
+		{name: deadOnlyReceiver.name + ", and C by D, maybe with an abort", nodes: 2, factor: 1, moves: of1,
+			replaced: []int{1, 2}, aborts: 1, long: true},
+		{name: "C takes the place of B, one of two; C is replaced by D, and A by E", nodes: 3, factor: 2, moves: of2,
+			replaced: []int{2, 0}, long: true},
+		{name: deadOnlyReceiver.name + ", with a hint", nodes: 2, factor: 1, writeOne: true, hint: true, moves: of1,
+			replaced: []int{1}},
 		{name: "A fetches its data again from three of four others", nodes: 5, factor: 5, refetch: true},
 		{name: "A fetches its data again; two replicas are in another datacenter", nodes: 2, factor: 2, remote: 2,
 			refetch: true},
@@ -755,12 +796,14 @@ func TestProtocol(t *testing.T) {
 		if sc.skip() {
 			continue
 		}
-		s := search{newHistory(t, rules{}, sc)}
-		steps, n := s.run()
-		t.Logf("%s: %d states", sc.name, n)
-		if steps != nil {
-			t.Errorf("%s: a write is lost:\n%s", sc.name, strings.Join(steps, "\n"))
-		}
+		t.Run(sc.name, func(t *testing.T) {
+			s := search{newHistory(t, rules{}, sc)}
+			steps, n := s.run()
+			t.Logf("%d states", n)
+			if steps != nil {
+				t.Errorf("a write is lost:\n%s", strings.Join(steps, "\n"))
+			}
+		})
 	}
 }
 
@@ -816,6 +859,10 @@ func TestRules(t *testing.T) {
 		{"phases: a movement ends when all have their data", rules{noSwitched: true}, calm},
 		{"phases: an abort goes back to the old replicas at once", rules{abortAtOnce: true}, abort},
 		{"phases: a restart forgets that reads had switched", rules{restartForgets: true}, restarted},
+		{"replacement: earlier writes are not rejected", rules{lateNoBarrier: true}, deadOnlyReceiver},
+		{"replacement: its sources confirm only the start of the movement", rules{lateOldEpoch: true}, deadOnlyReceiver},
+		{"replacement: it copies from a predecessor alone", rules{latePredecessor: true}, deadReplica},
+		{"replacement: it does not copy from the donors", rules{lateNoDonors: true}, deadReceiverAtOne},
 		{"refetch 1: the node keeps serving", rules{servesMeanwhile: true}, refetched},
 		{"refetch 1: later writes are not kept apart from the old data", rules{notApart: true}, refetched},
 		{"refetch 2: earlier writes are not rejected", rules{notAnnounced: true}, refetched},

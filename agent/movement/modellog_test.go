@@ -44,6 +44,9 @@ type entry struct {
 	path   []uint8 // indexes of the entries from the first to this one
 	moves  int     // movements begun and not aborted
 	aborts int
+	// admitted counts the replacements that have joined a movement, and since has the epoch in which each did.
+	admitted int
+	since    [nodesMax]meta.Epoch
 
 	readers    set
 	writers    [2]set // a write must reach its level in each
@@ -56,8 +59,8 @@ type entry struct {
 	covered    [1 << nodesMax]bool // whether the phase may end when these nodes have confirmed it
 
 	// Indexes of the possible next entries, or 0. The nodes in clean must clean up before begin.
-	begin, end, abort, restart, announce int
-	clean                                set
+	begin, end, abort, restart, admit, announce int
+	clean                                       set
 }
 
 // fetching describes how one node copies the key.
@@ -106,6 +109,9 @@ func (s *scene) founding() []meta.Change {
 			node.Datacenter = "datacenter2"
 		}
 		changes = append(changes, meta.Register{Node: node})
+	}
+	if s.replacedSet().has(0) { // a cluster whose only voter is dead needs ctl metadata recover first
+		changes = append(changes, meta.SetVoters{Voters: []helenus.HostID{host(1)}, Group: meta.GroupID{1}})
 	}
 	properties := replication(s.factor)
 	if s.remote > 0 {
@@ -170,7 +176,8 @@ func (h *history) add(after *entry, what string, s *meta.State) *entry {
 		h.t.Fatalf("%s: too many entries", h.scene.name)
 	}
 	e := &entry{state: s, what: what, path: append(slices.Clone(after.path), uint8(id)), moves: after.moves,
-		aborts: after.aborts}
+		aborts: after.aborts, admitted: after.admitted, since: after.since}
+	h.noteAdmission(e)
 	h.entries = append(h.entries, e)
 	p := s.Placement("ks")
 	consistency, counted := helenus.Quorum, ^set(0)
@@ -191,7 +198,7 @@ func (h *history) add(after *entry, what string, s *meta.State) *entry {
 		if slices.ContainsFunc(Owned(p, host(n)), func(r token.Range) bool { return r.Contains(theKey) }) {
 			e.holds |= 1 << n
 		}
-		if hasLeftovers(s, host(n)) {
+		if s.NeedsCleanup(host(n)) {
 			e.mustDelete |= 1 << n
 		}
 	}
@@ -217,14 +224,66 @@ func (s set) hasHost(id helenus.HostID) bool { return s.has(int(id[0]) - 1) }
 
 func (g Gap) hasKey() bool { return g.Keyspace == "ks" && g.Range.Contains(theKey) }
 
+// noteAdmission records the epoch of a replacement that has joined the movement in this entry.
+func (h *history) noteAdmission(e *entry) {
+	for n := range nodesMax {
+		if m := e.state.Movement; m != nil && m.JoinedLate(host(n)) && e.since[n] == 0 {
+			e.since[n] = e.state.Epoch
+			e.admitted++
+		}
+	}
+}
+
 func (h *history) addCopies(e *entry) {
+	m := e.state.Movement
 	for _, ks := range e.state.Copies() {
-		for i := range ks.Copies {
-			if c := &ks.Copies[i]; c.Range.Contains(theKey) && slices.Contains(e.state.Movement.Waits, c.To.HostID) {
-				e.copies = append(e.copies, h.fetching(c, e.state.Movement.CopyEpoch()))
+		for _, c := range ks.Copies {
+			if !c.Range.Contains(theKey) || !slices.Contains(m.Waits, c.To.HostID) {
+				continue
+			}
+			if m.JoinedLate(c.To.HostID) {
+				e.copies = append(e.copies, h.fetchingLate(e, c))
+			} else {
+				// Mover.copyStep uses a later epoch after an admission, but keeps what it has copied before.
+				e.copies = append(e.copies, h.fetching(&c, m.CopyEpoch()))
 			}
 		}
 	}
+}
+
+// fetchingLate is fetching for a replacement that has joined a running movement.
+func (h *history) fetchingLate(e *entry, c ring.RangeFetch) fetching {
+	if h.rules.latePredecessor {
+		leaving := c.Handover.Leaving()
+		c.Predecessor = leaving[slices.IndexFunc(leaving, func(n *ring.Node) bool {
+			return setOf(n)&h.scene.replacedSet() == 0
+		})]
+	}
+	if h.rules.lateNoDonors {
+		c.Donors = nil
+	}
+	since := e.since[c.To.HostID[0]-1]
+	if !h.rules.lateOldEpoch {
+		return h.fetching(&c, since)
+	}
+	return h.fetching(&c, e.state.Movement.CopyEpoch())
+}
+
+func (s *scene) replacedSet() (out set) {
+	for _, n := range s.replaced {
+		out |= 1 << n
+	}
+	return out
+}
+
+// expandAdmission lets the next replacement join the movement.
+func (h *history) expandAdmission(e *entry) {
+	dead, successor := h.scene.replaced[e.admitted], h.scene.nodes+h.scene.remote+e.admitted
+	s := h.apply(e.state, meta.Join{Node: member(successor), Replaces: host(dead)},
+		meta.AdmitReplacement{Movement: e.state.Movement.CopyEpoch(), Host: host(successor)})
+	what := fmt.Sprintf("epoch #a: %s replaces %s", name(successor), name(dead))
+	next := h.add(e, what, h.skipOtherCopies(s, false))
+	e.admit = int(next.path[len(next.path)-1])
 }
 
 // fetching determines which sets of sources suffice: those from which the node could copy if only they were up.
@@ -264,6 +323,9 @@ func (h *history) expand(e *entry) {
 	if m.Phase == meta.Copying {
 		for i := range e.copies {
 			h.expandCopying(e, &e.copies[i])
+		}
+		if e.admitted < len(h.scene.replaced) && e.aborts == 0 {
+			h.expandAdmission(e)
 		}
 	} else {
 		end := h.add(e, "epoch #a: the movement ends",
@@ -325,7 +387,7 @@ func (h *history) expandRest(e *entry) {
 	}
 	s := e.state
 	for _, id := range begin(clean).Movement.Waits {
-		if hasLeftovers(s, id) {
+		if s.NeedsCleanup(id) {
 			e.clean |= 1 << (id[0] - 1)
 			s = h.apply(s, meta.Cleaned{Host: id, Epoch: s.Epoch})
 		}

@@ -62,9 +62,10 @@ type Copier interface {
 		ranges []token.Range, unmerged bool, keep func(mutation []byte) error) error
 }
 
-// SpaceChecker returns an error if the movement that has begun in the given state would fill a disk.
+// SpaceChecker returns an error if the movement that has begun in the given state would fill a disk. If hosts
+// are given, it checks only their disks.
 type SpaceChecker interface {
-	CheckSpace(ctx context.Context, begun *meta.State) error
+	CheckSpace(ctx context.Context, begun *meta.State, hosts ...helenus.HostID) error
 }
 
 // Streams copies SSTables from other nodes.

@@ -1,7 +1,6 @@
 package movement
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -10,7 +9,6 @@ import (
 
 	"helenus"
 	"helenus/internal/meta"
-	"helenus/internal/ring"
 	"helenus/internal/token"
 )
 
@@ -20,7 +18,7 @@ var ErrAborted = errors.New("movement: aborted; the ring is unchanged")
 // Leave removes a member and waits until the other nodes have its data. force allows fewer nodes than a keyspace has
 // replicas. Leave never loses writes; for dead nodes see Remove.
 func (m *Mover) Leave(ctx context.Context, host helenus.HostID, force bool) error {
-	if s := m.opts.Metadata.State(); s.Movement == nil && s.Node(host) != nil && s.Node(host).State == ring.Joining {
+	if m.opts.Metadata.State().WaitsToJoin(host) {
 		// A node that is still waiting to join has no data, so no movement is needed.
 		_, err := m.opts.Metadata.Commit(ctx, meta.Withdraw{Host: host})
 		return err
@@ -32,24 +30,6 @@ func (m *Mover) Leave(ctx context.Context, host helenus.HostID, force bool) erro
 		leave = meta.Decommission(host, force)
 	}
 	return m.runMovement(ctx, leave, func(s *meta.State) bool { return s.Node(host) == nil })
-}
-
-// Joined waits until this node owns its tokens, and fails if it is not a member. With failFast it also fails if the
-// join is blocked before its movement has begun.
-func (m *Mover) Joined(ctx context.Context, failFast bool) error {
-	var reason error
-	_, err := meta.Await(ctx, m.opts.Metadata, func(s *meta.State) bool {
-		switch n := s.Node(m.opts.Self); {
-		case n == nil:
-			reason = helenus.Invalid("this node is not a member: it has not found a cluster yet, or was removed")
-		case n.State != ring.Joining:
-			return true
-		case failFast && s.Movement == nil:
-			reason = m.SelfJoinBlocked(ctx, s)
-		}
-		return reason != nil
-	})
-	return cmp.Or(reason, err)
 }
 
 // Move gives members new tokens and waits until their data has moved.
@@ -251,6 +231,9 @@ func acceptingLoss(begun *meta.State, c meta.Change, open []Gap) string {
 	if c, ok := c.(meta.ChangeReplicas); ok && len(c.Leaving) > 0 {
 		return removeWith("ctl datacenter remove")
 	}
+	if c, ok := c.(meta.BeginMovement); ok && len(replacementsAmong(begun, c.Joining)) > 0 {
+		return replaceWithLoss
+	}
 	forced, ok := forcing(begun.Schema.Keyspaces[open[0].Keyspace])
 	if !ok || len(begun.Movement.Nodes) > 0 {
 		return removeWith("ctl removenode")
@@ -267,7 +250,7 @@ func (m *Mover) Abort(ctx context.Context) error {
 	s := m.opts.Metadata.State()
 	switch {
 	case s.Movement != nil:
-		return m.abort(ctx, s)
+		return m.abort(ctx, s, onlyReplaces(s))
 	case len(s.Altered) == 0:
 		return helenus.Invalid("no data is being moved")
 	}
@@ -279,15 +262,17 @@ func (m *Mover) Abort(ctx context.Context) error {
 		"movement). To take it back: %s", strings.Join(statements, "; "))
 }
 
-// abort aborts the movement in s. It starts over if the movement advances meanwhile.
-func (m *Mover) abort(ctx context.Context, s *meta.State) error {
+// abort aborts the movement in s. It starts over if the movement advances meanwhile. pauseAll keeps all its
+// replacements from starting again by themselves.
+func (m *Mover) abort(ctx context.Context, s *meta.State, pauseAll bool) error {
 	for {
 		// The copies must precede the abort, because the new replicas delete what they have received once it has taken
 		// effect.
 		err := m.salvageAll(ctx, s, true, func(present nodeSet) error { return mayAbort(s, present) })
 		if err == nil {
 			// The check and the copies hold only for the phase and the lost nodes of s.
-			_, err = m.opts.Metadata.Commit(ctx, s.Planned(meta.AbortMovement{Movement: s.Movement.Began}))
+			abort := meta.AbortMovement{Movement: s.Movement.Began, Pause: m.replacementsToPause(s, pauseAll)}
+			_, err = m.opts.Metadata.Commit(ctx, s.Planned(abort))
 		}
 		if err == nil {
 			return nil

@@ -21,6 +21,8 @@ type Removal struct {
 	Change func(s *meta.State, lost []helenus.HostID) (meta.Change, error)
 	// Hosts are the dead nodes that the command names. A movement in progress stops waiting for them as donors.
 	Hosts []helenus.HostID
+	// Replacements are the nodes that take the places of Hosts. They join a movement in progress if they can.
+	Replacements []helenus.HostID
 	// LoseWrites allows movements to continue without the nodes that are down when the command starts.
 	LoseWrites bool
 	// Replication is set if the command is ctl replication. It limits the loss that LoseWrites allows.
@@ -100,6 +102,13 @@ func (m *Mover) planRemoval(s *meta.State, r Removal, wasDown nodeSet) (*Removal
 
 // planSteps is planRemoval without the limits of r.Replication.
 func (m *Mover) planSteps(s *meta.State, r Removal, wasDown nodeSet) (*RemovalPlan, error) {
+	if admit, next := admitAny(s, r.Replacements); next != nil {
+		later, err := m.planSteps(next, r, wasDown)
+		if err != nil {
+			return nil, err
+		}
+		return &RemovalPlan{AtRisk: later.AtRisk, step: admit}, nil
+	}
 	p, rest := &RemovalPlan{}, s
 	usable := func(id helenus.HostID) bool { return m.opts.Members.Alive(id) || !wasDown(id) }
 	if s.Movement != nil {

@@ -156,15 +156,20 @@ and no other flag, it does so for all of its tables. It needs the access level a
 }
 
 func bootstrapCmd(c *cli.Context) *cobra.Command {
-	resume := runJob(c, operation.Resume, func(args []string) (report.ResumeRequest, error) {
-		return report.ResumeRequest{}, cli.CheckMaxArgs(args, 0)
-	})
-	resume.Long = `Streaming resumes automatically after either side is interrupted, and skips data that was
-already copied. This command starts nothing: it returns when the node serves clients, or
-reports why the bootstrap cannot begin.`
+	var request report.ResumeRequest
+	resume := runJobWithDryRun(c, operation.Resume, operation.ResumePlan,
+		func(args []string) (report.ResumeRequest, error) { return request, cli.CheckMaxArgs(args, 0) })
+	resume.Long = `Nodes whose joins were aborted start again. On a joining node, the command applies to that
+node, and on any other member to all joining nodes. It returns when they serve clients, or
+reports why they cannot begin. Streaming that was only interrupted resumes without a command.
+
+A replacement waits if the live replicas may lack acknowledged writes. --lose-writes lets it
+proceed, and lists the token ranges in which writes may be lost; --dry-run lists them beforehand.`
+	resume.Flags().BoolVar(&request.LoseWrites, "lose-writes", false,
+		"Replace dead nodes even if so many replicas are down that acknowledged writes may be lost")
 	acceptAlways(resume, "force", "f", "an interrupted bootstrap is resumed, never started over")
-	cmd := cli.Parent(cli.Define("resume", "Wait until this new node has finished bootstrapping",
-		"ctl -h 10.0.0.7 bootstrap resume", resume))
+	cmd := cli.Parent(cli.Define("resume", "Start aborted joins again, and wait until new nodes have bootstrapped",
+		"ctl bootstrap resume", resume))
 	var r report.JoinRequest
 	cmd.Long = `A new node bootstraps automatically when it starts. Run this command with --dry-run on an
 existing node to estimate how much data, and therefore disk space, new nodes would get.`
@@ -212,6 +217,7 @@ func printMovement(w io.Writer, m report.DataMovement) {
 		fmt.Fprintf(w, "%-13s: %s, since epoch %d\n", "Phase", m.Phase, m.Began)
 	}
 	line("Joining", m.Joining)
+	line("Join aborted", m.Paused)
 	line("Leaving", m.Leaving)
 	line("Moving", m.Moving)
 	line("Replication", m.Keyspaces)
@@ -245,10 +251,14 @@ func printReceivers(ctx context.Context, w io.Writer, gateway operation.Node, m 
 	}
 	queries.Wait()
 	for i, r := range reports {
-		if r.TotalBytes == 0 {
+		if r.Phase == "" {
 			continue
 		}
 		fmt.Fprintf(w, "\n%-13s: %s\n", "Receiver", names[i])
+		if r.TotalBytes == 0 {
+			fmt.Fprintf(w, "%-13s: nothing yet; it is comparing its sources, or waiting for them\n", "Copied")
+			continue
+		}
 		fmt.Fprintf(w, "%-13s: %s of %s\n", "Copied", formatBytes(r.DoneBytes, true),
 			formatBytes(max(r.TotalBytes, r.ExpectedBytes), true))
 		if r.Limit != "" {
@@ -257,6 +267,9 @@ func printReceivers(ctx context.Context, w io.Writer, gateway operation.Node, m 
 		if r.ETASeconds != nil {
 			fmt.Fprintf(w, "%-13s: about %s\n", "Time left", overview.Long(time.Duration(*r.ETASeconds)*time.Second))
 		}
+	}
+	if more := len(m.Waits) - len(names); more > 0 {
+		fmt.Fprintf(w, "\n%d more nodes are copying; ctl netstats on one of them shows its progress.\n", more)
 	}
 }
 

@@ -29,7 +29,7 @@ var changeTypes = func() map[string]reflect.Type {
 		Found{}, Install{}, Register{}, Renew{}, Withdraw{}, SetVoters{}, Recover{}, SetJob{}, Truncate{}, ViewBuilt{},
 		SetSecurity{}, SetSetting{}, Depart{}, Stage{}, Publish{},
 		Join{}, BeginMovement{}, Copied{}, EndMovement{}, AbortMovement{}, AcceptLoss{}, Cleaning{}, Cleaned{},
-		BeginReplication{}, ChangeReplicas{}, ReleaseDonors{}, Refetch{},
+		BeginReplication{}, ChangeReplicas{}, ReleaseDonors{}, AdmitReplacement{}, ResumeJoins{}, Refetch{},
 		BeginRepair{}, LowerRepair{}, EndRepair{}, RepairSteps{}, DiscardRepairTimes{}, RecordRollback{},
 		BeginLoad{}, EndLoad{}, ResumePurging{},
 		CreateRole{}, AlterRole{}, DropRole{}, GrantRole{}, GrantPermissions{}, SetCIDRGroup{},

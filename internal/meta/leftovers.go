@@ -16,6 +16,11 @@ type Leftover struct {
 	Since Epoch // the epoch in which the node stopped being a replica of those ranges
 }
 
+// NeedsCleanup reports whether a node is among the Leftovers.
+func (s *State) NeedsCleanup(id helenus.HostID) bool {
+	return slices.ContainsFunc(s.Leftovers, func(l Leftover) bool { return l.Host == id })
+}
+
 // addLeftovers adds the given members to s.Leftovers, the list of nodes that need a cleanup. It also removes the
 // entries of nodes that are no longer members. It modifies s, which must be unpublished.
 func (s *State) addLeftovers(hosts []helenus.HostID) {
@@ -56,7 +61,7 @@ func (c Cleaning) apply(s *State) (*State, error) {
 	if s.Node(c.Host) == nil {
 		return nil, fmt.Errorf("meta: node %s is not a member", c.Host)
 	}
-	if slices.ContainsFunc(s.Leftovers, func(l Leftover) bool { return l.Host == c.Host }) {
+	if s.NeedsCleanup(c.Host) {
 		return s, nil
 	}
 	n := s.clone()

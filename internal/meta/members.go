@@ -160,12 +160,12 @@ func checkNode(s *State, n *Node) error {
 	}
 	mayMove := s.Node(n.HostID) != nil
 	for _, other := range s.Nodes {
-		if other.HostID == n.HostID || other.HostID == n.Replaces || other.Replaces == n.HostID {
+		if other.HostID == n.HostID || s.Succeeds(n, other.HostID) || s.Succeeds(other, n.HostID) {
 			continue
 		}
 		if other.Broadcast == n.Broadcast && !mayMove {
 			return fmt.Errorf("meta: address %s belongs to node %s%s", n.Broadcast, other.HostID,
-				cmp.Or(s.joiningAdvice(other), "; to replace that node, set replace_address_first_boot"))
+				cmp.Or(joiningAdvice(other), "; to replace that node, set replace_address_first_boot"))
 		}
 		for _, t := range n.Tokens {
 			if slices.Contains(other.Tokens, t) {

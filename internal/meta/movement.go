@@ -58,10 +58,13 @@ type Movement struct {
 	Donors []helenus.HostID `cbor:",omitzero"`
 	// Released lists the donors from which the movement needs nothing more; see ReleaseDonors.
 	Released []helenus.HostID `cbor:",omitzero"`
+	// Late lists the replacements that were admitted since CopyEpoch; see AdmitReplacement.
+	Late []ring.Substitute `cbor:",omitzero"`
 }
 
-// CopyEpoch returns the epoch in which the movement's new ring was last changed. The new replicas are guaranteed to
-// receive writes only from this epoch on, so a copy that began earlier may be incomplete and must be repeated.
+// CopyEpoch returns the epoch in which the movement's copies were planned. The new replicas are guaranteed to receive
+// writes only from this epoch on, so a copy that began earlier may be incomplete and must be repeated. A replacement in
+// Late receives them only since its admission.
 func (m *Movement) CopyEpoch() Epoch { return max(m.Began, m.Restarted) }
 
 // Relocation gives the tokens that a member owns after the movement.
@@ -74,13 +77,6 @@ type Relocation struct {
 type KeyspaceReplication struct {
 	Keyspace    string
 	Replication schema.Replication
-}
-
-// Join adds a node in the Joining state. It owns no tokens until a movement has streamed its data.
-type Join struct {
-	Node Node
-	// Replaces is the dead member whose tokens and data the new node takes over. It is zero for an ordinary join.
-	Replaces helenus.HostID
 }
 
 // CleanupPendingError is returned when a movement would stream data to a node that still needs a cleanup. Such a node
@@ -128,8 +124,13 @@ type Copied struct {
 // later phase, such as Returning after an abort.
 type EndMovement struct{ Movement Epoch }
 
-// AbortMovement cancels a movement and goes back to the old ring.
-type AbortMovement struct{ Movement Epoch }
+// AbortMovement cancels a movement and goes back to the old ring. Its joining nodes remain members, and wait to join
+// again. Those that replace no member are paused.
+type AbortMovement struct {
+	Movement Epoch
+	// Pause lists the replacements to pause too. The others start again by themselves.
+	Pause []helenus.HostID `cbor:",omitzero"`
+}
 
 // AcceptLoss lets a movement continue without some dead nodes, by adding them to Movement.Lost.
 type AcceptLoss struct {
@@ -152,9 +153,6 @@ type Cleaned struct {
 }
 
 // Kind implements Change.
-func (Join) Kind() string { return "join" }
-
-// Kind implements Change.
 func (BeginMovement) Kind() string { return "begin_movement" }
 
 // Kind implements Change.
@@ -175,62 +173,6 @@ func (Cleaned) Kind() string { return "cleaned" }
 // Kind implements Change.
 func (Cleaning) Kind() string { return "cleaning" }
 
-func (c Join) apply(s *State) (*State, error) {
-	node := c.Node
-	node.State, node.Replaces = ring.Joining, c.Replaces
-	if s.Node(node.HostID) != nil {
-		return nil, fmt.Errorf("meta: node %s is already a member", node.HostID)
-	}
-	if c.Replaces != (helenus.HostID{}) {
-		dead, err := s.replaceable(&node)
-		if err != nil {
-			return nil, err
-		}
-		node.Tokens = dead.Tokens
-	}
-	return s.withNode(&node)
-}
-
-// replaceable returns the dead member that a new node replaces, or an error if it cannot be replaced.
-func (s *State) replaceable(node *Node) (*Node, error) {
-	dead := s.Node(node.Replaces)
-	switch {
-	case dead == nil:
-		return nil, fmt.Errorf("meta: node %s cannot replace %s, which is not a member", node.HostID, node.Replaces)
-	case dead.State == ring.Joining:
-		return nil, fmt.Errorf("meta: node %s cannot replace %s%s", node.HostID, node.Replaces, s.joiningAdvice(dead))
-	case dead.State != ring.Normal:
-		return nil, fmt.Errorf("meta: node %s cannot replace %s, which is %s: abort that first (ctl movement abort)",
-			node.HostID, node.Replaces, strings.ToLower(dead.State.String()))
-	case !sameRack(dead, node):
-		return nil, fmt.Errorf("meta: node %s is in datacenter %s, rack %s, and %s, which it replaces, is in %s, %s: "+
-			"they must be the same",
-			node.HostID, node.Datacenter, node.Rack, node.Replaces, dead.Datacenter, dead.Rack)
-	}
-	for _, n := range s.Nodes {
-		if n.Replaces == node.Replaces {
-			return nil, fmt.Errorf("meta: node %s (%s) is already replacing %s: if it is dead, abort that first (ctl "+
-				"removenode %s)",
-				n.HostID, n.Broadcast.Addr(), node.Replaces, n.HostID)
-		}
-	}
-	return dead, nil
-}
-
-// joiningAdvice returns text to append to an error message about n. If n is joining, the text tells the operator how to
-// remove n in case it is lost. Otherwise the text is empty.
-func (s *State) joiningAdvice(n *Node) string {
-	switch {
-	case n.State != ring.Joining:
-		return ""
-	case s.Movement != nil && s.Movement.Changes(n.HostID):
-		return ", which is joining: if it is lost, abort its join first (ctl movement abort)"
-	}
-	return fmt.Sprintf(", which is joining: if it is lost, remove it first (ctl removenode %s)", n.HostID)
-}
-
-func sameRack(a, b *Node) bool { return a.Datacenter == b.Datacenter && a.Rack == b.Rack }
-
 func (c BeginMovement) apply(s *State) (*State, error) {
 	if err := s.checkNoMovement(); err != nil {
 		return nil, err
@@ -243,18 +185,21 @@ func (c BeginMovement) apply(s *State) (*State, error) {
 // nodes that are not being removed as dead.
 func (c BeginMovement) start(s, n *State, before []KeyspaceReplication, running []helenus.HostID) (*State, error) {
 	m := &Movement{Phase: Copying, Before: before, Lost: c.Lost, Voluntary: c.Voluntary}
-	waits := func(node *Node) bool {
-		return node != nil && node.State == ring.Joining && slices.Contains(c.Leaving, node.HostID)
-	}
-	leaving := slices.DeleteFunc(slices.Clone(c.Leaving), func(id helenus.HostID) bool { return waits(s.Node(id)) })
-	for _, id := range c.Joining {
-		n := s.Node(id)
-		if n == nil || n.State != ring.Joining {
-			return nil, fmt.Errorf("meta: node %s is not waiting to join", id)
+	var leaving []helenus.HostID
+	for _, id := range c.Leaving {
+		if n.WaitsToJoin(id) {
+			n.dropJoiner(id)
+		} else {
+			leaving = append(leaving, id)
 		}
-		m.Nodes = append(m.Nodes, Relocation{id, n.Tokens})
-		if s.Node(n.Replaces) != nil { // the replaced node may have been removed in the meantime
-			leaving = append(leaving, n.Replaces)
+	}
+	for _, id := range c.Joining {
+		if err := n.checkMayJoin(id); err != nil {
+			return nil, err
+		}
+		m.Nodes = append(m.Nodes, Relocation{id, n.Node(id).Tokens})
+		if dead := n.Replaced(n.Node(id)); dead != nil {
+			leaving = append(leaving, dead.HostID)
 		}
 	}
 	for _, id := range leaving {
@@ -269,7 +214,7 @@ func (c BeginMovement) start(s, n *State, before []KeyspaceReplication, running 
 		m.Nodes = append(m.Nodes, r)
 	}
 	slices.SortFunc(m.Nodes, func(a, b Relocation) int { return bytes.Compare(a.Host[:], b.Host[:]) })
-	n.Nodes = slices.DeleteFunc(slices.Clone(s.Nodes), waits)
+	n.Nodes = slices.Clone(n.Nodes)
 	if len(n.Nodes) < len(s.Nodes) && len(m.Nodes)+len(before) == 0 {
 		return n, nil
 	}
@@ -350,22 +295,28 @@ func (s *State) startMovement(old *State, m *Movement, running []helenus.HostID,
 	if m.Waits = s.receivers(); len(m.Waits) == 0 {
 		m.Phase, s.readersChange = Switched, true
 	}
-	// A node must not receive data while it still needs a cleanup. It may hold stale rows of a range that it once
-	// replicated, and regaining that range would resurrect rows that have since been deleted.
-	leftover := func(id helenus.HostID) int {
-		return slices.IndexFunc(s.Leftovers, func(l Leftover) bool { return l.Host == id })
-	}
-	unclean := slices.DeleteFunc(slices.Clone(m.Waits), func(id helenus.HostID) bool { return leftover(id) < 0 })
+	unclean := slices.DeleteFunc(slices.Clone(m.Waits), func(id helenus.HostID) bool { return !s.NeedsCleanup(id) })
 	// The data of system keyspaces can be recreated, so it is no reason to rewrite a node's SSTables.
-	unclean = s.userDataReceivers(unclean)
-	if len(unclean) > 0 {
-		id := unclean[0]
-		return nil, &CleanupPendingError{unclean,
-			helenus.Invalid("node %s still holds data that it stopped owning in epoch %d: wait for its "+
-				"cleanup, or run it (ctl cleanup)",
-				s.Node(id).Broadcast.Addr(), s.Leftovers[leftover(id)].Since)}
+	if err := s.checkCleanedUp(s.userDataReceivers(unclean)); err != nil {
+		return nil, err
 	}
 	return s, nil
+}
+
+// checkCleanedUp returns a CleanupPendingError if any of the receivers still needs a cleanup. It may hold stale rows of
+// a range that it once replicated, and regaining that range would resurrect rows that have since been deleted.
+func (s *State) checkCleanedUp(receivers []helenus.HostID) error {
+	unclean := slices.DeleteFunc(slices.Clone(s.Leftovers),
+		func(l Leftover) bool { return !slices.Contains(receivers, l.Host) })
+	if len(unclean) == 0 {
+		return nil
+	}
+	err := &CleanupPendingError{refusal: helenus.Invalid("node %s still holds data that it stopped owning in epoch "+
+		"%d: wait for its cleanup, or run it (ctl cleanup)", s.Node(unclean[0].Host).Broadcast.Addr(), unclean[0].Since)}
+	for _, l := range unclean {
+		err.Hosts = append(err.Hosts, l.Host)
+	}
+	return err
 }
 
 // checkEnoughNodes returns Cassandra's error if the movement reduces the number of nodes below the replication factor
@@ -489,14 +440,16 @@ func (s *State) Copies() []KeyspaceCopies {
 		if ddl.IsLocal(ks) {
 			continue
 		}
-		key, donors := s.placementKey(ks), s.Movement.Donors
+		key := s.placementKey(ks)
+		roles := ring.Roles{Donors: s.Movement.Donors, Substitutes: s.Movement.Late}
 		if IsSystemKeyspace(ks.Name) { // its data can be recreated
-			key, donors = key+"\nsystem", nil
+			key += "\nsystem"
+			roles.Donors = nil
 		}
 		copies, ok := shared[key]
 		if !ok {
 			copies = ring.FetchesBetween(placementOf(s.replicationBefore(ks), before),
-				placementOf(s.replicationOf(ks), after), donors...)
+				placementOf(s.replicationOf(ks), after), roles)
 			// Drop the released donors only now, so that the others keep their receivers.
 			for i := range copies {
 				copies[i].Donors = slices.DeleteFunc(copies[i].Donors,
@@ -592,7 +545,14 @@ func (s *State) finishMovement() *State {
 		settled.State = ring.Normal
 		settled.Tokens = r.Tokens
 		settled.Replaces = helenus.HostID{}
+		settled.Paused = false // a restart overrides an abort
 		n.Nodes = append(n.Nodes, &settled)
+	}
+	// A replacement that has waited for this movement takes over the tokens that its member has now.
+	for _, r := range s.Movement.Nodes {
+		if waiting := n.ReplacementOf(r.Host); waiting != nil && len(r.Tokens) > 0 {
+			n.updateNode(waiting.HostID, func(node *Node) { node.Tokens = r.Tokens })
+		}
 	}
 	if len(s.ViewBuilds) > 0 {
 		n.addBuilders(s.receivers())
@@ -613,28 +573,32 @@ func (m *Movement) relocation(id helenus.HostID) *Relocation {
 }
 
 // rollBackMovement returns the State after an aborted movement: the ring and the replication are as they were before
-// it, and nodes that were joining are no longer members. Nodes that received data are marked as needing a cleanup.
+// it, and nodes that were joining wait again. Nodes that received data are marked as needing a cleanup.
 func (s *State) rollBackMovement() *State {
+	m := s.Movement
 	n := s.clone()
-	n.Nodes = nil
 	n.Movement = nil
 	n.writersChange = true
 	// The receivers get no more writes for what they have copied. If they kept it, a later movement would mix it with
 	// current data, and rows that were deleted in between could come back.
-	defer func() { n.addLeftovers(s.receivers()) }()
-	for _, node := range s.Nodes {
-		if s.Movement.relocation(node.HostID) == nil {
-			n.Nodes = append(n.Nodes, node)
-		} else if node.State != ring.Joining {
-			settled := *node
-			settled.State = ring.Normal
-			n.Nodes = append(n.Nodes, &settled)
+	received := s.receivers()
+	ringChanged := m.Restarted != 0 || len(m.Late) > 0
+	for _, r := range m.Nodes {
+		state := s.Node(r.Host).State
+		if state == ring.Leaving && ringChanged { // it may have been a receiver until it was taken for dead
+			received = append(received, r.Host)
+		}
+		if state != ring.Joining {
+			n.updateNode(r.Host, func(node *Node) { node.State = ring.Normal })
+		} else if s.ReplacementOf(r.Host) != nil {
+			n.dropJoiner(r.Host)
+		} else {
+			n.dropBuilder(r.Host) // it has no rows to build from, and gets the build back when it joins
 		}
 	}
-	n.restoreReplications(s.Movement.Before)
-	if len(s.ViewBuilds) > 0 {
-		n.ViewBuilds = n.withBuilds(s.ViewBuilds).ViewBuilds // no build may wait for a node whose join was aborted
-	}
+	slices.SortFunc(received, compareHosts)
+	n.addLeftovers(slices.Compact(received))
+	n.restoreReplications(m.Before)
 	return n
 }
 
@@ -645,12 +609,20 @@ func (c AbortMovement) apply(s *State) (*State, error) {
 	if s.Movement.Phase == Returning {
 		return s, nil // already being aborted
 	}
+	n := s.clone()
+	for _, r := range s.Movement.Nodes {
+		node := s.Node(r.Host)
+		pauses := s.Replaced(node) == nil || slices.Contains(c.Pause, r.Host)
+		if node.State == ring.Joining && pauses {
+			n.updateNode(r.Host, func(node *Node) { node.Paused = true })
+		}
+	}
 	// Once reads have switched, coordinators may be reading from the new replicas, so writes must reach those until
 	// enough have confirmed the abort. After an immediate rollback, such a read could miss an acknowledged write.
 	if !s.readsHaveSwitched() {
-		return s.rollBackMovement(), nil
+		return n.rollBackMovement(), nil
 	}
-	n, m := s.clone(), *s.Movement
+	m := *s.Movement
 	m.Phase, n.readersChange = Returning, true
 	m.Waits = nil
 	n.Movement = &m
@@ -698,20 +670,21 @@ func (s *State) restartMovement(old *State, m *Movement, leaving []helenus.HostI
 	m.Phase, m.Restarted = Copying, old.Epoch+1
 	m.Nodes = slices.DeleteFunc(slices.Clone(m.Nodes),
 		func(r Relocation) bool { return slices.Contains(leaving, r.Host) })
-	s.Nodes = nil
+	m.Late = nil // all copies are planned again
 	for _, node := range old.Nodes {
 		switch {
 		case !slices.Contains(leaving, node.HostID):
-			s.Nodes = append(s.Nodes, node)
-		case node.State != ring.Joining: // a joining node has no data to hand over, and is just dropped
-			leaver := *node
-			leaver.State = ring.Leaving
-			s.Nodes, m.Nodes = append(s.Nodes, &leaver), append(m.Nodes, Relocation{Host: node.HostID})
+		case node.State == ring.Joining: // it has no data to hand over
+			s.dropJoiner(node.HostID)
+		default:
+			s.updateNode(node.HostID, func(n *Node) { n.State = ring.Leaving })
+			m.Nodes = append(m.Nodes, Relocation{Host: node.HostID})
 		}
 	}
 	slices.SortFunc(m.Nodes, func(a, b Relocation) int { return bytes.Compare(a.Host[:], b.Host[:]) })
-	running := slices.DeleteFunc(slices.Clone(m.Donors),
-		func(id helenus.HostID) bool { return slices.Contains(leaving, id) })
+	running := slices.DeleteFunc(slices.Clone(m.Donors), func(id helenus.HostID) bool {
+		return slices.Contains(leaving, id) || old.ReplacementOf(id) != nil
+	})
 	return s.startMovement(old, m, running, true)
 }
 

@@ -134,7 +134,7 @@ func TestLeaveMoveAndAbort(t *testing.T) {
 	if s.Movement.Phase != Switched || replicas(s, 150) != "34 23" {
 		t.Errorf("%s: %s", s.Movement.Phase, replicas(s, 150))
 	}
-	back := must(t, s, AbortMovement{began})
+	back := must(t, s, AbortMovement{Movement: began})
 	if back.Movement.Phase != Returning || replicas(back, 150) != "23 34" || back.ReadersEpoch != back.Epoch {
 		t.Errorf("%s: %s", back.Movement.Phase, replicas(back, 150))
 	}
@@ -255,7 +255,7 @@ func TestViewBuildOfAbortedJoin(t *testing.T) {
 	for _, id := range []byte{1, 2, 3} {
 		s = must(t, s, ViewBuilt{View: view, Host: helenus.HostID{id}})
 	}
-	if s = must(t, s, AbortMovement{s.Movement.Began}); len(s.ViewBuilds) > 0 {
+	if s = must(t, s, AbortMovement{Movement: s.Movement.Began}); len(s.ViewBuilds) > 0 {
 		t.Errorf("builds: %v", s.ViewBuilds)
 	}
 }
@@ -273,7 +273,7 @@ func TestViewCreatedInMovement(t *testing.T) {
 			t.Errorf("the view is not new after a %s", name)
 		}
 	}
-	if s = must(t, s, AbortMovement{s.Movement.Began}); s.CreatedInMovement(view) {
+	if s = must(t, s, AbortMovement{Movement: s.Movement.Began}); s.CreatedInMovement(view) {
 		t.Error("the view is new after the movement")
 	}
 	if s = must(t, s, Decommission(helenus.HostID{3}, false)); s.CreatedInMovement(view) {
@@ -326,7 +326,7 @@ func TestMovementsRefused(t *testing.T) {
 		{moving, Register{member(6, 60)}, "data is being moved since epoch"},
 		{moving, EndMovement{moving.Epoch}, "still copying"},
 		{moving, Copied{1, helenus.HostID{4}}, "has ended"},
-		{rest, AbortMovement{1}, "has ended"},
+		{rest, AbortMovement{Movement: 1}, "has ended"},
 	} {
 		if _, err := Apply(c.s, c.c); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%#v: %v, want %q", c.c, err, c.want)

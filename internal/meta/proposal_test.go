@@ -18,7 +18,7 @@ func joining(t testing.TB, s *State) *State {
 func TestOutdatedPlanIsRefused(t *testing.T) {
 	s := joining(t, threeNodes(t, "2"))
 	began := s.Movement.Began
-	abort := throughCodec(t, s.Planned(AbortMovement{began}))
+	abort := throughCodec(t, s.Planned(AbortMovement{Movement: began}))
 	for what, next := range map[string]*State{
 		"reads have switched":     copiedAll(t, s),
 		"a node is declared lost": must(t, s, AcceptLoss{Movement: began, Hosts: []helenus.HostID{{2}}}),
@@ -28,7 +28,7 @@ func TestOutdatedPlanIsRefused(t *testing.T) {
 		if _, err := Apply(next, abort); !errors.Is(err, errPlanOutdated) {
 			t.Errorf("after %s: %v", what, err)
 		}
-		must(t, next, next.Planned(AbortMovement{began}))
+		must(t, next, next.Planned(AbortMovement{Movement: began}))
 	}
 	must(t, must(t, s, gcMode("timeout")), abort)
 }
@@ -43,10 +43,10 @@ func TestAbortAfterRestart(t *testing.T) {
 	}{
 		{"while copying", copying, false},
 		{"after the switch", copiedAll(t, copying), true},
-		{"while returning", must(t, copiedAll(t, copying), AbortMovement{began}), true},
+		{"while returning", must(t, copiedAll(t, copying), AbortMovement{Movement: began}), true},
 	} {
 		s := must(t, c.s, AcceptLoss{Movement: began, Leaving: []helenus.HostID{{3}}})
-		s = must(t, s, AbortMovement{began})
+		s = must(t, s, AbortMovement{Movement: began})
 		if returns := s.Movement != nil && s.Movement.Phase == Returning; returns != c.returns {
 			t.Errorf("restarted %s: the abort leaves the movement %+v", c.what, s.Movement)
 		}

@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"slices"
 
-	"helenus"
-	"helenus/internal/ring"
 	"helenus/internal/token"
 )
 
@@ -15,16 +13,8 @@ type Renew struct {
 	Node Node
 }
 
-// Withdraw removes a node that has asked to join, but whose movement has not begun yet.
-type Withdraw struct {
-	Host helenus.HostID
-}
-
 // Kind implements Change.
 func (Renew) Kind() string { return "renew" }
-
-// Kind implements Change.
-func (Withdraw) Kind() string { return "withdraw" }
 
 func (c Renew) apply(s *State) (*State, error) {
 	have := s.Node(c.Node.HostID)
@@ -37,7 +27,9 @@ func (c Renew) apply(s *State) (*State, error) {
 
 // renew updates a member's entry. It returns s itself if nothing has changed.
 func (s *State) renew(have *Node, node Node) (*State, error) {
-	node.State, node.Replaces = have.State, have.Replaces
+	node.State = have.State
+	node.Replaces = have.Replaces
+	node.Paused = have.Paused
 	if err := checkNode(s, &node); err != nil {
 		return nil, err
 	}
@@ -59,18 +51,5 @@ func (s *State) renew(have *Node, node Node) (*State, error) {
 	}
 	n.Nodes[slices.Index(s.Nodes, have)] = &node
 	n.exchangeAddress(have, &node)
-	return n, nil
-}
-
-func (c Withdraw) apply(s *State) (*State, error) {
-	i := slices.IndexFunc(s.Nodes, func(n *Node) bool { return n.HostID == c.Host })
-	switch {
-	case i < 0:
-		return nil, fmt.Errorf("meta: node %s is not a member", c.Host)
-	case s.Nodes[i].State != ring.Joining || (s.Movement != nil && s.Movement.relocation(c.Host) != nil):
-		return nil, fmt.Errorf("meta: node %s is not waiting to join", c.Host)
-	}
-	n := s.clone()
-	n.Nodes = slices.Delete(slices.Clone(s.Nodes), i, i+1)
 	return n, nil
 }

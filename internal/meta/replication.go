@@ -190,7 +190,7 @@ func (s *State) dataMustMove(ks *schema.Keyspace, by schema.Replication) bool {
 	}
 	now, _ := s.rings()
 	before, after := placementOf(by, now), placementOf(ks.Replication, now)
-	return !ring.SameReplicas(before, after) || len(ring.FetchesBetween(before, after)) > 0
+	return !ring.SameReplicas(before, after) || len(ring.FetchesBetween(before, after, ring.Roles{})) > 0
 }
 
 // fewerReplicasWarning returns the client warning for an ALTER KEYSPACE that removes replicas. Their data is cleaned up

@@ -79,7 +79,7 @@ func TestReplicationInPhases(t *testing.T) {
 func TestReplicationAbortedAndChangedAgain(t *testing.T) {
 	start := threeNodes(t, "1")
 	moving := must(t, alter(t, start, "3"), BeginReplication{})
-	back := must(t, moving, AbortMovement{moving.Movement.Began})
+	back := must(t, moving, AbortMovement{Movement: moving.Movement.Began})
 	if seen(back) != "1" || replicas(back, 150) != "2" || len(back.Altered) > 0 {
 		t.Errorf("aborted: clients see %s, replicas %s, waiting %v", seen(back), replicas(back, 150), back.Altered)
 	}
@@ -89,7 +89,7 @@ func TestReplicationAbortedAndChangedAgain(t *testing.T) {
 		t.Errorf("altered amid the movement: clients see %s, replicas %s", seen(again), replicas(again, 150))
 	}
 	checkState(t, again)
-	back = must(t, again, AbortMovement{moving.Movement.Began})
+	back = must(t, again, AbortMovement{Movement: moving.Movement.Began})
 	if seen(back) != "2" || replicas(back, 150) != "2" || len(back.Altered) != 1 {
 		t.Errorf("aborted: clients see %s, replicas %s, waiting %v", seen(back), replicas(back, 150), back.Altered)
 	}
@@ -174,7 +174,7 @@ func TestKeyspaceDroppedDuringMovement(t *testing.T) {
 	if got := replicas(s, 150); got != "23" {
 		t.Errorf("recreated keyspace: %s", got)
 	}
-	if s = must(t, s, AbortMovement{s.Movement.Began}); seen(s) != "2" {
+	if s = must(t, s, AbortMovement{Movement: s.Movement.Began}); seen(s) != "2" {
 		t.Errorf("the abort gives it factor %s", seen(s))
 	}
 }

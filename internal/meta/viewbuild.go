@@ -80,6 +80,18 @@ func (s *State) withBuilds(builds []ViewBuild) *State {
 	return n
 }
 
+// dropBuilder takes a node out of all view builds. It modifies s, which must be unpublished.
+func (s *State) dropBuilder(host helenus.HostID) {
+	var builds []ViewBuild
+	for _, b := range s.ViewBuilds {
+		b.Hosts = slices.DeleteFunc(slices.Clone(b.Hosts), func(id helenus.HostID) bool { return id == host })
+		if len(b.Hosts) > 0 {
+			builds = append(builds, b)
+		}
+	}
+	s.ViewBuilds = builds
+}
+
 // addBuilders adds the given nodes to every unfinished view build. It is called for the nodes that received data in a
 // movement, because the previous replicas may not have built the view from that data yet. It modifies s, which must be
 // unpublished.

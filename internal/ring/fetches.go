@@ -35,24 +35,68 @@ type QuorumGroup struct {
 	Count int
 }
 
+// Roles names the nodes that have a special part in a movement.
+type Roles struct {
+	// Donors are the nodes from which each range that they give up is copied to at least one of the new replicas.
+	Donors      []helenus.HostID
+	Substitutes []Substitute
+}
+
+// Substitute is a node that has taken a dead node's place in the new ring, after other nodes had begun to copy.
+type Substitute struct {
+	Host    helenus.HostID
+	Planned helenus.HostID // the node that had this place when the copies were planned
+}
+
 // FetchesBetween lists the data that nodes must copy to go from the placement before to the placement after. Once it is
 // copied, no read on the new ring misses a write that was acknowledged on the old ring. Neither placement may have an
 // OtherRing. docs/design/movement.md explains the rules.
-//
-// Each range that one of the donors gives up is copied from that node to at least one of the new replicas.
-func FetchesBetween(before, after *Placement, donors ...helenus.HostID) []RangeFetch {
+func FetchesBetween(before, after *Placement, roles Roles) []RangeFetch {
 	var out []RangeFetch
 	for _, h := range Handovers(before, after) {
-		first := len(out)
-		out = appendFetches(out, h.Range, before.Strategy, after.Strategy, h.From, h.To)
-		for _, n := range h.Leaving() {
-			if len(h.To) > 0 && slices.Contains(donors, n.HostID) {
-				out = append(out[:first], withDonor(out[first:], &h, n)...)
-			}
+		for _, f := range roles.fetches(&h) {
+			f.Handover = &h
+			out = append(out, f)
 		}
-		for i := first; i < len(out); i++ {
-			out[i].Handover = &h
+	}
+	return out
+}
+
+// fetches lists what the new replicas of one range must copy.
+func (r Roles) fetches(h *Handover) []RangeFetch {
+	isBystander := func(n *Node) bool { return !slices.Contains(r.Donors, n.HostID) }
+	// The other receivers must keep the sources that they had before a substitute came. They may have finished, and if
+	// two of them exchanged predecessors, both would end up with the data of the same one.
+	planned := *h
+	planned.To = slices.Clone(h.To)
+	var substitutes, dead []*Node
+	for i, n := range h.To {
+		at := slices.IndexFunc(r.Substitutes, func(s Substitute) bool { return s.Host == n.HostID })
+		if at < 0 {
+			continue
 		}
+		replaced := *n
+		replaced.HostID = r.Substitutes[at].Planned
+		planned.To[i] = &replaced
+		substitutes = append(substitutes, n)
+		dead = append(dead, &replaced)
+	}
+	out := appendFetches(nil, h.Range, h.fromStrategy, h.toStrategy, h.From, planned.To)
+	for _, n := range slices.DeleteFunc(planned.Leaving(), isBystander) {
+		if len(h.To) > 0 {
+			out = withDonor(out, &planned, n)
+		}
+	}
+	out = slices.DeleteFunc(out, func(f RangeFetch) bool { return hasNode(dead, f.To) })
+	// A substitute has no predecessor. The dead node has acknowledged writes for the new ring that no particular old
+	// replica needs to have, and one at ONE may now be on any of the donors alone.
+	for _, n := range substitutes {
+		out = append(out, RangeFetch{
+			Range:  h.Range,
+			To:     n,
+			From:   quorumGroups(h.fromStrategy, h.From),
+			Donors: slices.DeleteFunc(h.Leaving(), isBystander),
+		})
 	}
 	return out
 }

@@ -62,7 +62,7 @@ func TestCopiesKeepQuorums(t *testing.T) {
 			}
 			q := ringOf(t, nodes, s)
 			if holders != nil {
-				holders = follow(rnd, holders, FetchesBetween(p, q), q, tok)
+				holders = follow(rnd, holders, FetchesBetween(p, q, Roles{}), q, tok)
 				copies += len(holders)
 				at = stillFound(at, p.Strategy, q, tok)
 			}
@@ -102,7 +102,7 @@ func TestCopiesOfNewDatacenter(t *testing.T) {
 	before := ringOf(t, nodes, Simple{3})
 	after := ringOf(t, nodes, mustStrategy(t, NetworkName, map[string]string{"a": "2", "b": "1"}))
 	found := false
-	for _, c := range FetchesBetween(before, after) {
+	for _, c := range FetchesBetween(before, after, Roles{}) {
 		if c.Range.Contains(token.FromInt64(5)) && c.To.HostID == (helenus.HostID{4}) {
 			found = true
 			if c.Predecessor != nil || len(c.From) != 1 || c.From[0].Count != 2 {
@@ -262,7 +262,7 @@ func TestCopiesWithoutDatacenters(t *testing.T) {
 				nodes[i].HostID = helenus.HostID{next}
 			}
 			q := ringOf(t, nodes, mustStrategy(t, NetworkName, factors))
-			after := follow(rnd, holders, FetchesBetween(p, q), q, tok)
+			after := follow(rnd, holders, FetchesBetween(p, q, Roles{}), q, tok)
 			if quorumMisses(q, tok, after, []quorumScope{{all: true, factor: q.Strategy.Factor()}}) {
 				t.Fatalf("round %d step %d: from %+v (%s) to %+v (%s): a quorum misses a write that %v held",
 					round, step, p.Strategy, ids(p.Replicas(tok)), q.Strategy, ids(q.Replicas(tok)), holders)

@@ -31,7 +31,7 @@ func (a *Admin) ready(ctx context.Context, _ report.Empty) (report.Ready, error)
 	}
 	if address == "" {
 		if s := a.opts.Members.State(); err != nil && s.Movement == nil {
-			if reason := a.opts.Mover.SelfJoinBlocked(ctx, s); reason != nil {
+			if reason := a.opts.Mover.JoinBlocked(ctx, s, a.opts.Members.Self()); reason != nil {
 				return report.Ready{}, report.Errorf(report.Overloaded, "the node is waiting to join: %s",
 					reason.Error())
 			}

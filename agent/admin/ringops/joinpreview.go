@@ -52,6 +52,9 @@ func (a *Admin) previewJoin(ctx context.Context, r report.JoinRequest) (report.P
 		begin.Joining = append(begin.Joining, c.Node.HostID)
 		names[c.Node.HostID.String()] = fmt.Sprintf("new node %d in %s", i+1, c.Node.Rack)
 	}
+	if r.Replaces != "" {
+		s = s.AfterMovement() // a replacement gets these ranges whether it joins the movement or waits for it
+	}
 	if s, err = a.opts.Mover.Preview(s, begin); err != nil {
 		return report.Preview{}, report.AsConflict(err)
 	}

@@ -80,30 +80,6 @@ const (
 	handoffRetryAfter = 2 * time.Second
 )
 
-// resumeBootstrap waits until this node has its data. Streaming resumes by itself after any interruption, so there is
-// nothing to restart.
-func (a *Admin) resumeBootstrap(ctx context.Context, _ report.ResumeRequest, p *job.Progress) error {
-	if n := a.opts.Members.State().Node(a.opts.Members.Self()); n != nil && n.State != ring.Joining {
-		return report.Errorf(report.Conflict, "Node is already bootstrapped.")
-	}
-	return withProgress(
-		ctx,
-		p,
-		a.copiedFor(a.opts.Members.Self()),
-		func() error { return a.opts.Mover.Joined(ctx, true) },
-	)
-}
-
-// showBootstrap starts a job that shows the progress of this node's bootstrap.
-func (a *Admin) showBootstrap() {
-	_, err := a.opts.Jobs.Start("bootstrap", "this node", func(ctx context.Context, p *job.Progress) error {
-		return a.changeRing(ctx, p, a.opts.Members.Self(), func() error { return a.opts.Mover.Joined(ctx, false) })
-	})
-	if err != nil {
-		a.opts.Log.Warn("cannot list the bootstrap in ctl jobs", "error", err)
-	}
-}
-
 // memberToRemove returns the member with a host ID, or the only one with an address.
 func (a *Admin) memberToRemove(name string) (found *meta.Node, _ error) {
 	id, _ := uuid.Parse(name) // no member has the result for an address
@@ -220,7 +196,11 @@ func (a *Admin) dataMovement(ctx context.Context, _ report.Empty) (report.DataMo
 	for _, n := range s.Nodes {
 		switch n.State {
 		case ring.Joining:
-			out.Joining = append(out.Joining, nodeName(s, n.HostID))
+			if n.Paused && s.WaitsToJoin(n.HostID) {
+				out.Paused = append(out.Paused, nodeName(s, n.HostID))
+			} else {
+				out.Joining = append(out.Joining, nodeName(s, n.HostID))
+			}
 		case ring.Leaving:
 			out.Leaving = append(out.Leaving, nodeName(s, n.HostID))
 		case ring.Moving:
@@ -246,6 +226,9 @@ func (a *Admin) dataMovement(ctx context.Context, _ report.Empty) (report.DataMo
 	if m := s.Movement; m != nil {
 		out.DoneBytes, out.TotalBytes = a.opts.Mover.Progress()
 		out.WaitingFor, out.Blocked = a.movementWaits(ctx, s)
+		if err := a.opts.Mover.ReplacementsBlocked(ctx, s); err != nil {
+			out.Blocked = err.Error() // more specific than that the replaced node is down
+		}
 		for _, k := range m.Before {
 			out.Keyspaces = append(out.Keyspaces, k.Keyspace)
 		}
@@ -291,10 +274,10 @@ func (a *Admin) obstacle(s *meta.State, awaited []helenus.HostID) (reason string
 			reason = nodeName(s, id) + ": " + trouble
 		}
 	}
-	remedy := "remove the lost nodes (ctl assassinate, or ctl datacenter remove --lose-writes)"
+	remedy := "or remove the lost nodes (ctl assassinate, or ctl datacenter remove --lose-writes)"
 	mayAbort := s.Movement.Phase == meta.Copying && a.opts.Mover.AbortHelps(s)
 	if mayAbort {
-		remedy = "abort the movement (ctl movement abort) or " + remedy
+		remedy = "abort the movement (ctl movement abort) " + remedy
 	}
 	returned := a.opts.Mover.Returned(s)
 	switch {
@@ -303,7 +286,7 @@ func (a *Admin) obstacle(s *meta.State, awaited []helenus.HostID) (reason string
 			"them, or if they are lost, run ctl metadata recover"
 	case len(down) > 0:
 		reason = strings.TrimPrefix(reason+". ", ". ") + strings.Join(down,
-			" is down, ") + " is down: start it, or if it is lost, " + remedy
+			" is down, ") + " is down: start it, or if it is lost, replace it, " + remedy
 	case len(returned) > 0:
 		reason = nodeName(s, returned[0]) + " is being replaced, but is up again: keep it (ctl movement abort), or " +
 			"stop it permanently, which discards the writes that only it has"
@@ -334,9 +317,10 @@ func (a *Admin) Waits(s *meta.State) (lines []string) {
 		}
 	} else if err := a.opts.Mover.JoinsBlockedByNodes(s); err != nil {
 		lines = append(lines, "the data movement for the joining nodes cannot begin: "+err.Error())
-	} else if slices.ContainsFunc(s.Nodes, func(n *meta.Node) bool { return n.State == ring.Joining }) {
+	} else if slices.ContainsFunc(s.Nodes, func(n *meta.Node) bool { return n.State == ring.Joining && !n.Paused }) {
 		lines = append(lines, "the joining nodes have not begun to stream yet; see ctl movement")
 	}
+	lines = append(lines, a.joinWaits(s)...)
 	for _, name := range s.PendingReplications("") {
 		if err := a.opts.Mover.BlockedByNodes(s, name); err != nil {
 			lines = append(lines, fmt.Sprintf("the change of keyspace %s is blocked: %s", name, err.Error()))

@@ -109,7 +109,10 @@ func (a *Admin) remove(
 
 // previewRemoval is the dry run of a forced removal.
 func (a *Admin) previewRemoval(ctx context.Context, r movement.Removal) (report.Preview, error) {
-	s := a.opts.Members.State()
+	return a.previewRemovalIn(ctx, a.opts.Members.State(), r)
+}
+
+func (a *Admin) previewRemovalIn(ctx context.Context, s *meta.State, r movement.Removal) (report.Preview, error) {
 	plan, err := a.opts.Mover.PlanRemoval(ctx, s, r)
 	if err != nil {
 		return report.Preview{}, report.AsConflict(err)

@@ -63,6 +63,7 @@ func (a *Admin) Handlers() operation.Handlers {
 		job.Handle(a.opts.Jobs, operation.RemoveNode, a.removeNode),
 		job.Handle(a.opts.Jobs, operation.Move, a.move),
 		job.Handle(a.opts.Jobs, operation.Resume, a.resumeBootstrap),
+		operation.ResumePlan.By(a.previewResume),
 		job.HandleResumable(a.opts.Jobs, operation.Rebuild, a.rebuild),
 		operation.Movement.By(a.dataMovement),
 		operation.AbortMovement.By(a.abortMovement),
@@ -122,7 +123,7 @@ func (a *Admin) AwaitBootstrap(ctx context.Context) error {
 		case err == nil || ctx.Err() != nil:
 			return nil //nolint:nilerr // the node is shutting down
 		}
-		if err := a.opts.Mover.SelfJoinBlocked(ctx, a.opts.States.State()); err != nil && err.Error() != reason {
+		if err := a.opts.Mover.JoinBlocked(ctx, a.opts.States.State(), self); err != nil && err.Error() != reason {
 			reason = err.Error()
 			a.opts.Log.Info("waiting to join the cluster", "reason", reason)
 		}

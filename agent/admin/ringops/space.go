@@ -3,12 +3,15 @@ package ringops
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
+	"helenus"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
 	"helenus/internal/meta"
 	"helenus/internal/meta/ddl"
+	"helenus/internal/ring"
 )
 
 // fits rejects a movement that would fill a disk, unless the movement is forced. It first waits for pending cleanups,
@@ -31,9 +34,17 @@ func (a *Admin) fits(ctx context.Context, c meta.BeginMovement) error {
 }
 
 // CheckSpace returns an error if a movement would fill the disk of some node. begun is the metadata just after the
-// movement has begun. It need not have been committed, so a movement can be checked in advance.
-func (a *Admin) CheckSpace(ctx context.Context, begun *meta.State) error {
-	return checkReceivers(a.receivers(ctx, begun.Copies()).Receivers)
+// movement has begun. It need not have been committed, so a movement can be checked in advance. If hosts are given, only
+// their disks are checked.
+func (a *Admin) CheckSpace(ctx context.Context, begun *meta.State, hosts ...helenus.HostID) error {
+	copies := begun.Copies()
+	if len(hosts) > 0 {
+		for i, ks := range copies {
+			copies[i].Copies = slices.DeleteFunc(slices.Clone(ks.Copies),
+				func(c ring.RangeFetch) bool { return !slices.Contains(hosts, c.To.HostID) })
+		}
+	}
+	return checkReceivers(a.receivers(ctx, copies).Receivers)
 }
 
 // CheckSpaceForReplicas rejects an ALTER KEYSPACE whose data would not fit on the new replicas. If another movement is

@@ -94,7 +94,7 @@ func Peers(s *meta.State, self helenus.HostID) (out []wire.Target) {
 	for _, n := range s.Nodes {
 		// A node that is being replaced at its own address can no longer be reached there.
 		gone := slices.ContainsFunc(s.Nodes, func(m *meta.Node) bool {
-			return m.Replaces == n.HostID && m.Broadcast == n.Broadcast
+			return m.Broadcast == n.Broadcast && s.Succeeds(m, n.HostID)
 		})
 		if n.HostID != self && !gone {
 			out = append(out, wire.Target{ID: n.HostID, Addr: n.Broadcast})

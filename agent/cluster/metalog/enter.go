@@ -73,8 +73,9 @@ func (l *Log) wasRemoved() bool {
 }
 
 // ErrRemoved means that this node is a former member and cannot take part in the cluster.
-var ErrRemoved = errors.New("this node is no longer a member: it was decommissioned, removed or replaced, or its " +
-	"join was aborted. To let it join again as a new node, remove its data, commit log and hints directories first")
+var ErrRemoved = errors.New("this node is no longer a member: it was decommissioned, removed or replaced, or it was " +
+	"down for too long while it joined. To let it join again as a new node, remove its data, commit log and hints " +
+	"directories first")
 
 func (l *Log) removed() error {
 	return fmt.Errorf("cluster: %s, host id %s: %w", l.State().ClusterName, l.self, ErrRemoved)

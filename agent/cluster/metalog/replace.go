@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"helenus"
@@ -38,7 +39,8 @@ func (r Replacement) is(n *meta.Node) bool {
 	return n.Broadcast.Addr() == r.Address.Addr() && (r.Address.Port() == 0 || n.Broadcast.Port() == r.Address.Port())
 }
 
-// find returns the member to replace. If there is none, the error lists all members.
+// find returns the member to replace. If that member already has a replacement, it returns the replacement, which must
+// then be dead too. If there is no such member, the error lists all members.
 func (r Replacement) find(s *meta.State) (*meta.Node, error) {
 	if r.Problem != nil {
 		return nil, fmt.Errorf("cluster: replace_address_first_boot: %w", r.Problem)
@@ -46,12 +48,9 @@ func (r Replacement) find(s *meta.State) (*meta.Node, error) {
 	var found []*meta.Node
 	var all []string
 	for _, n := range s.Nodes {
-		if n.Replaces != (helenus.HostID{}) {
-			continue // this node is itself a replacement, possibly at the same address
-		}
 		all = append(all, fmt.Sprintf("%s (%s)", n.Broadcast, n.HostID))
-		if r.is(n) {
-			found = append(found, n)
+		if last := lastReplacement(s, n); r.is(n) && !slices.Contains(found, last) {
+			found = append(found, last)
 		}
 	}
 	switch len(found) {
@@ -62,6 +61,16 @@ func (r Replacement) find(s *meta.State) (*meta.Node, error) {
 		return found[0], nil
 	}
 	return nil, fmt.Errorf("cluster: several members are at %s: specify the dead one with its port or by host id", r)
+}
+
+// lastReplacement returns the newest node that is to take a member's place, or the member itself if there is none.
+func lastReplacement(s *meta.State, n *meta.Node) *meta.Node {
+	for _, other := range s.Nodes {
+		if s.Succeeds(other, n.HostID) && s.ReplacementOf(other.HostID) == nil {
+			return other
+		}
+	}
+	return n
 }
 
 // replacing returns the change that makes this node the dead member's replacement, or a permanent error.
@@ -78,9 +87,11 @@ func (l *Log) replacing(ctx context.Context, s *meta.State) (meta.Change, error)
 		return nil, fmt.Errorf("cluster: %s has %d tokens, but this node, its replacement, would have %d: set "+
 			"num_tokens to %[2]d", l.cfg.Replaces, len(dead.Tokens), want)
 	}
-	if l.answersAt(ctx, dead) {
-		return nil, fmt.Errorf("cluster: cannot replace a live node: %s responds at %s; stop it permanently, or "+
-			"decommission it (ctl decommission)", dead.HostID, dead.Broadcast)
+	for _, n := range s.Nodes {
+		if (n == dead || s.Succeeds(dead, n.HostID)) && l.answersAt(ctx, n) {
+			return nil, fmt.Errorf("cluster: cannot replace a live node: %s responds at %s; stop it permanently, or "+
+				"decommission it (ctl decommission)", n.HostID, n.Broadcast)
+		}
 	}
 	node := l.cfg.Node
 	node.Tokens = dead.Tokens

@@ -67,7 +67,9 @@ var (
 	Availability = query[report.AvailabilityRequest, report.AvailabilityResponse](View, "availability", "/availability",
 		"List ranges that would be unavailable at a consistency level without some nodes.")
 	Resume = job[report.ResumeRequest](Operate, "bootstrap_resume", "/bootstrap/resume",
-		"Wait for this node's bootstrap, or report why it is blocked.")
+		"Start aborted joins again and wait for them, or report why they are blocked.")
+	ResumePlan = query[report.ResumeRequest, report.Preview](View, "bootstrap_resume_plan",
+		"/bootstrap/resume/preview", "Estimate the data and the ranges at risk of a resumed bootstrap.")
 	Movement = query[report.Empty, report.DataMovement](View, "movement", "/movement",
 		"Show the progress of the current data movement.")
 	AbortMovement = change[report.Empty, report.DataMovement](Operate, "abort_movement", "/movement/abort",

@@ -141,6 +141,9 @@ func (c *Cluster) moving() (out []Remark) {
 			out = append(out, Remark{Notice, address + " " + group.what + ". Clients are still served.", ""})
 		}
 	}
+	for _, address := range m.Paused {
+		out = append(out, Remark{Warning, "The join of " + address + " was aborted.", "ctl bootstrap resume"})
+	}
 	if m.Blocked != "" {
 		out = append(out, Remark{Warning, "Data cannot be moved: " + m.Blocked, ""})
 	}

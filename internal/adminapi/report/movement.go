@@ -14,11 +14,15 @@ type LeaveRequest struct {
 // Target returns what the operation acts on, as shown in the list of jobs.
 func (LeaveRequest) Target() string { return "this node" }
 
-// ResumeRequest is the request of bootstrap resume, which waits for the node's bootstrap to finish.
-type ResumeRequest struct{}
+// ResumeRequest is the request of bootstrap resume. A joining node applies it to itself, and any other member to all
+// joining nodes.
+type ResumeRequest struct {
+	// LoseWrites lets replacements proceed although so many replicas are down that acknowledged writes may be lost.
+	LoseWrites bool `json:"lose_writes,omitempty"`
+}
 
 // Target returns what the operation acts on, as shown in the list of jobs.
-func (ResumeRequest) Target() string { return "this node" }
+func (ResumeRequest) Target() string { return "joining nodes" }
 
 // RemoveRequest removes a dead node from the cluster.
 type RemoveRequest struct {
@@ -123,6 +127,7 @@ type DataMovement struct {
 	Phase     string   `json:"phase"` // none, copying, switched, returning
 	Began     uint64   `json:"began,omitempty"`
 	Joining   []string `json:"joining,omitempty"` // addresses
+	Paused    []string `json:"paused,omitempty"`  // nodes whose joins were aborted
 	Leaving   []string `json:"leaving,omitempty"`
 	Moving    []string `json:"moving,omitempty"`
 	Waits     []string `json:"waits,omitempty"`     // nodes that are still streaming

@@ -194,7 +194,7 @@ func TestDatacenterLostDuringRemoval(t *testing.T) {
 		r.nodes = r.nodes[:3]
 		r.load.Nodes = r.nodes
 		r.RunFor(time.Minute)
-		r.adminContains(first, "/movement", "", "is down: start it, or if it is lost, abort the movement")
+		r.adminContains(first, "/movement", "", "is down: start it, or if it is lost, replace it, abort the movement")
 		r.throttle("0KiB/s")
 		if summary := r.forcedJob(first, "/datacenter/remove", lossy); !strings.Contains(summary,
 			"may be lost in keyspace large") {

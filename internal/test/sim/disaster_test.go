@@ -241,7 +241,7 @@ func (d *disaster) recover() {
 			d.force("/datacenter/remove", `{"name": "dc2", "lose_writes": true}`)
 		}
 	}
-	d.RunFor(convicted) // nodes whose join was aborted exit
+	d.RunFor(convicted)
 	if _, dead = d.survey(); len(dead) > 0 {
 		var r report.AssassinateRequest
 		for _, n := range dead {
@@ -252,6 +252,8 @@ func (d *disaster) recover() {
 	}
 	d.RunUntil(3*time.Minute, func() bool { return d.nothingMoves() })
 	d.RunFor(5 * time.Second)
+	d.survey()
+	d.withoutAborted()
 	s, _ = d.survey()
 	if knows, lives := d.datacenter2(s); knows && !lives {
 		d.mustForce("/datacenter/remove", `{"name": "dc2"}`)

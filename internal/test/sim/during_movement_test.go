@@ -264,7 +264,7 @@ func TestSeedThatLostItsData(t *testing.T) {
 	})
 }
 
-// TestJoinerThatLostItsData checks that a new node at the address of a lost joining node is advised to abort that join.
+// TestJoinerThatLostItsData checks that a new node at the address of a lost joining node is advised to replace it.
 func TestJoinerThatLostItsData(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 1}, func(r *testCluster) {
 		r.fillLarge(1, 100)
@@ -272,10 +272,12 @@ func TestJoinerThatLostItsData(t *testing.T) {
 		lost := s.Nodes[slices.IndexFunc(s.Nodes, func(n *meta.Node) bool { return n.HostID != r.nodes[0].HostID() })]
 		node := *lost
 		node.HostID[0]++
-		for _, c := range []meta.Join{{Node: node}, {Node: node, Replaces: lost.HostID}} {
-			if _, err := meta.Apply(s, c); err == nil || !strings.Contains(err.Error(), "ctl movement abort") {
-				r.Errorf("replaces %s: %v", c.Replaces, err)
-			}
+		_, err := meta.Apply(s, meta.Join{Node: node})
+		if err == nil || !strings.Contains(err.Error(), "replace_address_first_boot") {
+			r.Errorf("joining: %v", err)
+		}
+		if _, err := meta.Apply(s, meta.Join{Node: node, Replaces: lost.HostID}); err != nil {
+			r.Errorf("replacing: %v", err)
 		}
 	})
 }

@@ -53,13 +53,13 @@ func (r *testCluster) changeWithoutRepair() {
 		if leaves != nil && leaves.HostID() == (helenus.HostID{}) {
 			r.removed(leaves)
 		}
-		r.withoutAborted()
+		r.resumeAborted()
 	}
 	over.Store(true)
 	r.Heal(r.nodes)
 	r.RunUntil(time.Minute, r.nothingMoves)
-	r.RunFor(5 * time.Second) // a node whose join was aborted takes a moment to exit
-	r.withoutAborted()
+	r.RunFor(5 * time.Second) // until a node has learned that its join was aborted
+	r.resumeAborted()
 	r.awaitStable(2 * time.Minute)
 	if !r.t.Failed() {
 		r.allAtQuorums()

@@ -190,7 +190,7 @@ func (f *forced) checkDurable() {
 	}
 	f.Heal(f.nodes)
 	f.RunUntil(time.Minute, f.nothingMoves)
-	f.RunFor(5 * time.Second) // a node whose join was aborted takes a moment to exit
+	f.RunFor(5 * time.Second) // until a node has learned that its join was aborted
 	f.withoutAborted()
 	f.awaitStable(2 * time.Minute)
 	have := map[string][]string{}

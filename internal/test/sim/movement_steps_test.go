@@ -32,7 +32,6 @@ type intent struct {
 	try  func(a *Actor, n *Node) error
 	done func(s *meta.State) bool
 	gone *Node // the node that leaves the cluster, or nil
-	lost helenus.HostID
 }
 
 const (
@@ -79,7 +78,6 @@ func (r *testCluster) changeStepByStep() {
 			r.removed(w.gone)
 		}
 	}
-	r.withoutAborted()
 	r.awaitStable(3 * time.Minute)
 	if s := r.nodes[0].State(); s != nil {
 		r.regs.replicas = map[helenus.Datacenter]int{"dc1": s.Placement("ks").Strategy.Factor()}
@@ -95,10 +93,6 @@ func (r *testCluster) fulfilled(a *Actor, w *intent) bool {
 		return false
 	}
 	if s.Movement != nil {
-		// A movement that started before the loss was detected may have to copy to or from the lost node.
-		if slices.Contains(s.Movement.Waits, w.lost) || s.Movement.NeedsDonor(w.lost) {
-			r.Note("%s: the movement is aborted: %v", w.name, r.within(n, n.Agent().Mover().Abort))
-		}
 		return false
 	}
 	if w.done(s) {
@@ -123,15 +117,9 @@ func (r *testCluster) intents(rnd *rand.Rand) (out []intent) {
 
 func (r *testCluster) wantsJoin(*Node) intent {
 	var joins *Node
-	add := func() { joins = r.add() }
-	r.At(time.Duration(r.Rand().Int64N(int64(10*time.Second))), "a node joins", add)
-	return intent{name: "a node joins", try: func(*Actor, *Node) error {
-		if joins != nil && len(joins.life.ended) > 0 { // the join was aborted
-			r.At(0, "another node joins", add)
-			joins = nil
-		}
-		return nil
-	}, done: func(s *meta.State) bool { return joins != nil && owns(s, joins) }}
+	r.At(time.Duration(r.Rand().Int64N(int64(10*time.Second))), "a node joins", func() { joins = r.add() })
+	return intent{name: "a node joins", try: nothing,
+		done: func(s *meta.State) bool { return joins != nil && owns(s, joins) }}
 }
 
 func nothing(*Actor, *Node) error { return nil } // the new node makes the request itself
@@ -162,7 +150,7 @@ func (r *testCluster) wantsReplace(n *Node) intent {
 	r.lose(n)
 	r.At(time.Duration(r.Rand().Int64N(int64(10*time.Second))), "a node replaces "+n.name,
 		func() { r.replace(n, false) })
-	return intent{name: n.name + " is replaced", lost: id, try: nothing,
+	return intent{name: n.name + " is replaced", try: nothing,
 		done: func(s *meta.State) bool { return s.Node(id) == nil }}
 }
 

@@ -101,7 +101,8 @@ func (r *testCluster) changeUnderFaults(d time.Duration) {
 			r.removed(leaves)
 		}
 	}
-	r.withoutAborted()
+	r.RunUntil(time.Minute, r.agreed)
+	r.resumeAborted()
 	r.awaitStable(3 * time.Minute)
 }
 

@@ -56,9 +56,15 @@ func TestReplacedNodeReturns(t *testing.T) {
 			})
 		})
 	}
-	returned("abort", func(r *testCluster, _, _ *Node, rows int) {
+	returned("abort", func(r *testCluster, old, heir *Node, rows int) {
 		r.mustCtl(r.nodes[0], "movement abort")
 		r.awaitStable(time.Minute)
+		r.die(old) // the replacement must not take a reboot for its death
+		r.RunFor(30 * time.Second)
+		r.restart(old)
+		if !isPaused(heir) || !r.nothingMoves() {
+			r.Errorf("the replacement has started again")
+		}
 		r.wantsRows(rows)
 	})
 	returned("stop", func(r *testCluster, old, heir *Node, _ int) {

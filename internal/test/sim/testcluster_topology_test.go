@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -101,16 +102,36 @@ func (r *testCluster) removed(gone *Node) {
 	r.nodes, r.load.Nodes = left, left
 }
 
-// withoutAborted drops the nodes that have exited because their join was aborted.
-func (r *testCluster) withoutAborted() {
-	var aborted []*Node
+// resumeAborted lets the nodes whose joins were aborted join again.
+func (r *testCluster) resumeAborted() {
 	for _, n := range r.nodes {
-		if n.life != nil && !n.life.dead.Load() && len(n.life.ended) > 0 {
-			aborted = append(aborted, n)
+		if !isPaused(n) {
+			continue
 		}
+		r.do("operator", func(*Actor) error {
+			err := r.within(n, func(ctx context.Context) error {
+				_, err := n.Agent().Commit(ctx, meta.ResumeJoins{Hosts: []helenus.HostID{n.HostID()}})
+				return err
+			})
+			r.Note("%s resumes its join: %v", n.name, err) // under faults, the caller tries again later
+			return nil
+		})
 	}
-	for _, n := range aborted {
-		r.removed(n)
+}
+
+// isPaused reports whether a node knows that its join was aborted.
+func isPaused(n *Node) bool {
+	s := n.State()
+	return s != nil && s.Node(n.HostID()) != nil && s.Node(n.HostID()).Paused
+}
+
+// withoutAborted removes the nodes whose joins were aborted.
+func (r *testCluster) withoutAborted() {
+	for _, n := range r.nodes {
+		if isPaused(n) {
+			r.mustCtl(n, "decommission")
+			r.removed(n)
+		}
 	}
 }
 

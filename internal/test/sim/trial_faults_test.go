@@ -59,6 +59,7 @@ func faultClasses() []faultClass {
 			incident: (*trial).interruptTransactions},
 		{option: option{name: "join", percent: 25}, incident: (*trial).joinNode},
 		{option: option{name: "replacement", percent: 25}, incident: (*trial).replaceNode},
+		{option: option{name: deathInMovement, percent: 20}, incident: (*trial).loseMachinesInMovement},
 		{option: option{name: "decommission", percent: 30}, incident: (*trial).decommissionNodes},
 		{option: option{name: "lower replication", percent: 25}, incident: (*trial).lowerReplication},
 		{option: option{name: "automatic balancing", percent: 15}, incident: (*trial).balanceAutomatically},
@@ -337,13 +338,16 @@ func (x *trial) replaceNode() {
 	x.replace(n)
 }
 
-func (x *trial) replace(n *Node) {
+func (x *trial) replace(n *Node) { x.awaitMovement(x.destroyAndSupply(n)) }
+
+// destroyAndSupply loses a machine, and starts an empty one as its replacement.
+func (x *trial) destroyAndSupply(n *Node) *Node {
 	x.events = append(x.events, x.now().Unix())
 	lost := x.now()
 	x.lose(n)
 	x.lostDisks = true
 	x.timeline.LoseDisk(lost)
-	x.awaitMovement(x.addReplacement(n))
+	return x.addReplacement(n)
 }
 
 // decommissionNodes decommissions a node that has the only copies of some writes. Sometimes a second node follows,

@@ -26,7 +26,7 @@ func TestLiveness(t *testing.T) {
 // percentBesideLiveness returns the percentage of the seeds of TestLiveness that have a feature or fault.
 func percentBesideLiveness(o option) int {
 	switch o.name {
-	case twoDatacenters, "hints":
+	case twoDatacenters, "hints", deathInMovement:
 		return 50
 	case wrongClocks, disasters: // they are beyond the fault model
 		return 0

@@ -390,7 +390,7 @@ func (o *operator) waits(nodes ...*Node) map[string]wait {
 			out[movementKey(m)] = wait{fmt.Sprintf("the movement %+v", m), n, `data movement`}
 		}
 		for _, member := range s.Nodes {
-			if member.State == placement.Joining {
+			if member.State == placement.Joining && !member.Paused {
 				out["join "+member.HostID.String()] = wait{
 					"the join of " + member.Broadcast.String(),
 					n,
@@ -496,8 +496,8 @@ func (o *operator) checkWaitIsNeeded(w wait) {
 	}
 }
 
-// awaitCommands waits for the commands that are still running, and takes the nodes that have left, or whose join was
-// aborted, out of the trial.
+// awaitCommands waits for the commands that are still running, resumes the joins that were aborted, and takes the
+// nodes that have left out of the trial.
 func (o *operator) awaitCommands() {
 	for _, i := range o.started {
 		if !o.RunUntil(3*time.Minute, i.ended.Load) {
@@ -505,6 +505,9 @@ func (o *operator) awaitCommands() {
 		}
 	}
 	o.RunUntil(5*time.Minute, func() bool { return o.newest.Movement == nil })
+	if slices.ContainsFunc(o.newest.Nodes, func(n *meta.Node) bool { return n.Paused }) {
+		o.run(command{line: "ctl bootstrap resume", isPossible: needsNothing}, o.anyOf(o.serving()))
+	}
 	for _, n := range o.nodes {
 		if o.newest.Node(n.Agent().HostID()) == nil {
 			o.RunUntil(time.Minute, func() bool { return len(o.newest.Departing) == 0 })
