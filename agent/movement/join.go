@@ -203,7 +203,7 @@ func (m *Mover) dropDeadJoiners(ctx context.Context, s *meta.State) error {
 		return err
 	}
 	if i := slices.IndexFunc(dead, s.WaitsToJoin); i >= 0 {
-		if _, err := m.opts.Metadata.Commit(ctx, meta.Withdraw{Host: dead[i]}); err != nil {
+		if err := m.Withdraw(ctx, dead[i]); err != nil {
 			return fmt.Errorf("remove the joining node %s, which is dead: %w", addressList(s, dead[i:i+1]), err)
 		}
 		m.opts.Log.Warn("removed a dead node whose join was aborted", "node", addressList(s, dead[i:i+1]))

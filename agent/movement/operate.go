@@ -19,9 +19,7 @@ var ErrAborted = errors.New("movement: aborted; the ring is unchanged")
 // replicas. Leave never loses writes; for dead nodes see Remove.
 func (m *Mover) Leave(ctx context.Context, host helenus.HostID, force bool) error {
 	if m.opts.Metadata.State().WaitsToJoin(host) {
-		// A node that is still waiting to join has no data, so no movement is needed.
-		_, err := m.opts.Metadata.Commit(ctx, meta.Withdraw{Host: host})
-		return err
+		return m.Withdraw(ctx, host)
 	}
 	leave := meta.BeginMovement{Leaving: []helenus.HostID{host}, Force: force}
 	// Only a node that leaves at its own request becomes a donor. Otherwise it would be treated as dead, and the writes
@@ -30,6 +28,12 @@ func (m *Mover) Leave(ctx context.Context, host helenus.HostID, force bool) erro
 		leave = meta.Decommission(host, force)
 	}
 	return m.runMovement(ctx, leave, func(s *meta.State) bool { return s.Node(host) == nil })
+}
+
+// Withdraw removes a node that is waiting to join. It has no data, so it may be running, and no movement is needed.
+func (m *Mover) Withdraw(ctx context.Context, host helenus.HostID) error {
+	_, err := m.opts.Metadata.Commit(ctx, meta.Withdraw{Host: host})
+	return err
 }
 
 // Move gives members new tokens and waits until their data has moved.

@@ -51,7 +51,7 @@ func removeNodeCmd(c *cli.Context) *cobra.Command {
 		return report.RemoveRequest{HostID: args[0], Force: force, LoseWrites: lose}, nil
 	})
 	cmd.Long = `The remaining replicas stream the node's data to its new owners. To remove a live node, use
-decommission.
+decommission. A node that is only waiting to join may be running.
 
 With --force or --lose-writes, the command also works while another topology change is in
 progress: that change is finished first, or aborted if it cannot finish. The command lists

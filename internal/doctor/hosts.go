@@ -256,7 +256,8 @@ func largeSSTable(n *Node) []report.Finding {
 		return nil
 	}
 	isStuck := space.LargestSSTableBytes > space.FreeBytes
-	fix := "On the node, split it: ctl compact " + strings.Replace(space.LargestSSTableOf, ".", " ", 1)
+	keyspace, table, _ := strings.Cut(space.LargestSSTableOf, ".")
+	fix := "On the node, split it: ctl compact " + escape.Shell(keyspace) + " " + escape.Shell(table)
 	if isStuck {
 		fix = "Delete old snapshots (ctl listsnapshots) or enlarge the disk until it fits twice. " + fix
 	}

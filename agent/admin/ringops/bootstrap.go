@@ -120,8 +120,8 @@ func (a *Admin) joinWaits(s *meta.State) (lines []string) {
 		}
 	}
 	if len(paused) > 0 {
-		lines = append(lines, fmt.Sprintf("the join of %s was aborted: start it again (ctl bootstrap resume), or run "+
-			"ctl decommission on each node that you no longer want", strings.Join(paused, ", ")))
+		lines = append(lines, fmt.Sprintf("the join of %s was aborted: start it again (ctl bootstrap resume), or "+
+			"remove the nodes that you no longer want (ctl removenode)", strings.Join(paused, ", ")))
 	}
 	return lines
 }

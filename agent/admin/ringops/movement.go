@@ -98,7 +98,8 @@ func (a *Admin) memberToRemove(name string) (found *meta.Node, _ error) {
 	return found, nil
 }
 
-// removeNode removes a dead node, and restores the replication of its ranges from the other replicas.
+// removeNode removes a dead node, and restores the replication of its ranges from the other replicas. It also
+// removes a node that is waiting to join, which then exits.
 func (a *Admin) removeNode(ctx context.Context, r report.RemoveRequest, p *job.Progress) error {
 	n, err := a.memberToRemove(r.HostID)
 	if err != nil {
@@ -107,6 +108,9 @@ func (a *Admin) removeNode(ctx context.Context, r report.RemoveRequest, p *job.P
 	host := n.HostID
 	if host == a.opts.Members.Self() {
 		return report.Errorf(report.Conflict, "Cannot remove self: use decommission")
+	}
+	if a.opts.Members.State().WaitsToJoin(host) {
+		return a.opts.Mover.Withdraw(ctx, host)
 	}
 	if dead, err := a.opts.Members.Dead(ctx, n); err != nil {
 		return err

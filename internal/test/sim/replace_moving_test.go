@@ -47,7 +47,7 @@ func (r *testCluster) awaitLateCopy(n *Node, began meta.Epoch) {
 	}
 }
 
-func release(nodes []*Node) {
+func releaseHolds(nodes []*Node) {
 	for _, n := range nodes {
 		n.Hold()
 	}
@@ -68,7 +68,7 @@ func TestReplacementJoinsExpansion(t *testing.T) {
 		fresh := r.replace(dead, false)
 		r.awaitLateCopy(fresh, began)
 		r.wantsAdvice(r.mustCtl(first, "status"), "has its data, and serves when the data movement in progress ends")
-		release(joiners)
+		releaseHolds(joiners)
 		r.awaitStable(2 * time.Minute)
 
 		// The replacement and the joiner in its rack are one replica of everything. Each rack may be down.
@@ -152,13 +152,13 @@ func TestAbortedJoinersWaitAndResume(t *testing.T) {
 		r.loseAll(dead)
 		fresh := r.replace(dead, false)
 		r.awaitLateCopy(fresh, began)
-		release(joiners[:1])
+		releaseHolds(joiners[:1])
 		r.RunFor(10 * time.Second)
 		if r.tableAt(joiners[0], "large", "t").SSTables == 0 {
 			t.Fatal("the joiner has received nothing")
 		}
 		r.mustCtl(first, "movement abort")
-		release(joiners)
+		releaseHolds(joiners)
 		if !r.RunUntil(time.Minute, func() bool { return owns(first.State(), fresh) }) {
 			t.Fatalf("the replacement has not started again: %s", r.mustCtl(first, "movement"))
 		}
@@ -168,10 +168,10 @@ func TestAbortedJoinersWaitAndResume(t *testing.T) {
 				r.Errorf("%s does not wait with an empty disk: %s", n.name, r.mustCtl(first, "movement"))
 			}
 		}
-		r.wantsAdvice(r.mustCtl(first, "status"), "was aborted", "ctl bootstrap resume", "ctl decommission")
+		r.wantsAdvice(r.mustCtl(first, "status"), "was aborted", "ctl bootstrap resume", "ctl removenode")
 		r.wantsAdvice(r.mustCtl(first, "bootstrap resume --dry-run"), joiners[0].options.Address)
 
-		r.mustCtl(joiners[1], "decommission")
+		r.mustCtl(first, "removenode "+joiners[1].options.Address)
 		r.removed(joiners[1])
 		r.mustCtl(first, "bootstrap resume")
 		r.wantsKeys("large.t", helenus.All, 20)
@@ -207,7 +207,7 @@ func TestReplacementsLoseWrites(t *testing.T) {
 				r.wantsAdvice(r.mustCtl(first, remedy+" --dry-run"), "may be lost in keyspace ks")
 
 				before := admin[report.DataMovement](r, first, "/movement", "").Received
-				r.At(10*time.Second, "the joiners finish", func() { release(joiners) })
+				r.At(10*time.Second, "the joiners finish", func() { releaseHolds(joiners) })
 				r.wantsAdvice(r.mustCtl(first, remedy), "may be lost in keyspace ks")
 				r.awaitStable(time.Minute)
 				r.wantsKeys("ks.r", helenus.All, 50)
@@ -283,7 +283,7 @@ func (x *trial) loseMachinesInMovement() {
 			break
 		}
 	}
-	release(held)
+	releaseHolds(held)
 	if leaves != nil {
 		id := leaves.Agent().HostID()
 		if !x.RunUntil(5*time.Minute, func() bool { return x.newest.Node(id) == nil }) {

@@ -129,7 +129,7 @@ func isPaused(n *Node) bool {
 func (r *testCluster) withoutAborted() {
 	for _, n := range r.nodes {
 		if isPaused(n) {
-			r.mustCtl(n, "decommission")
+			r.mustCtl(r.others(n)[0], "removenode "+n.HostID().String())
 			r.removed(n)
 		}
 	}
