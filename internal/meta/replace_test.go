@@ -78,7 +78,9 @@ func TestAdmissionKeepsOtherCopies(t *testing.T) {
 
 // TestAbortAfterAdmission checks who waits and who cleans up if a movement is aborted after its receiver was replaced.
 func TestAbortAfterAdmission(t *testing.T) {
-	mover, joiner, successor := helenus.HostID{2}, helenus.HostID{4}, helenus.HostID{5}
+	mover := helenus.HostID{2}
+	joiner := helenus.HostID{4}
+	successor := helenus.HostID{5}
 	target := []token.Token{token.FromInt64(280)}
 	s := must(t, threeNodes(t, "1"), Join{Node: member(4, 50)})
 	s = must(t, s, BeginMovement{Joining: []helenus.HostID{joiner}, Moving: []Relocation{{mover, target}}})
@@ -111,7 +113,8 @@ func TestAbortAfterAdmission(t *testing.T) {
 
 // TestReplacementOfReplacement checks that the last machine replaces the original member, wherever the first one died.
 func TestReplacementOfReplacement(t *testing.T) {
-	dead, first, second := helenus.HostID{3}, helenus.HostID{4}, helenus.HostID{5}
+	dead := helenus.HostID{3}
+	first, second := helenus.HostID{4}, helenus.HostID{5}
 	waiting := must(t, threeNodes(t, "3"), Join{Node: member(4), Replaces: dead})
 	copying := must(t, waiting, BeginMovement{Joining: []helenus.HostID{first}})
 	join := Join{Node: member(5), Replaces: first}

@@ -88,10 +88,16 @@ func (l *Log) replacing(ctx context.Context, s *meta.State) (meta.Change, error)
 			"num_tokens to %[2]d", l.cfg.Replaces, len(dead.Tokens), want)
 	}
 	for _, n := range s.Nodes {
-		if (n == dead || s.Succeeds(dead, n.HostID)) && l.answersAt(ctx, n) {
-			return nil, fmt.Errorf("cluster: cannot replace a live node: %s responds at %s; stop it permanently, or "+
-				"decommission it (ctl decommission)", n.HostID, n.Broadcast)
+		mustBeDead := n == dead || s.Succeeds(dead, n.HostID)
+		if !mustBeDead || !l.answersAt(ctx, n) {
+			continue
 		}
+		if s.Replaced(n) != nil {
+			return nil, fmt.Errorf("cluster: node %s is already replacing %s, and responds at %s; stop one of the two "+
+				"new nodes permanently", n.HostID, n.Replaces, n.Broadcast)
+		}
+		return nil, fmt.Errorf("cluster: cannot replace a live node: %s responds at %s; stop it permanently, or "+
+			"decommission it (ctl decommission)", n.HostID, n.Broadcast)
 	}
 	node := l.cfg.Node
 	node.Tokens = dead.Tokens

@@ -26,13 +26,14 @@ func TestFindReplacedNode(t *testing.T) {
 		err  string
 	}{
 		{Replacement{Host: helenus.HostID{2}}, 2, ""},
-		{Replacement{Address: at("10.0.0.1:0")}, 1, ""}, // and not the one on its way in there
+		{Replacement{Address: at("10.0.0.1:0")}, 4, ""}, // its replacement, which has the same address
+		{Replacement{Host: helenus.HostID{1}}, 4, ""},
 		{Replacement{Address: at("10.0.0.2:7002")}, 3, ""},
 		{Replacement{Address: at("10.0.0.2:0")}, 0,
 			"several members are at 10.0.0.2: specify the dead one with its port or by host id"},
 		{Replacement{Address: at("10.0.0.9:0")}, 0,
 			"cannot replace 10.0.0.9, which is not a member of c; members are 10.0.0.1:7000 ("},
-		{Replacement{Host: helenus.HostID{4}}, 0, "which is not a member"},
+		{Replacement{Host: helenus.HostID{4}}, 4, ""},
 		{Replacement{Problem: errors.New("no such host")}, 0, "replace_address_first_boot: no such host"},
 	} {
 		n, err := test.r.find(s)

@@ -46,6 +46,7 @@ import (
 //	seeds ADDRESS...         changes the seeds in the configuration
 //	wait DURATION            lets virtual time pass
 //	kill, start, add, log    kills or restarts the node, adds one, or prints the node's log
+//	replace                  starts a replacement for the node
 //	sent                     prints the requests of the last ctl step
 //	see FILE TEST            names the test that checks the effect of a request, where a script cannot observe it
 //	> REGEXP, ! REGEXP       the output of the last step must match, or must not
@@ -299,6 +300,8 @@ func (x *scriptRun) step(s step) (err error) {
 		x.restart(n)
 	case "add":
 		x.add()
+	case "replace":
+		x.replace(n, false)
 	case "log":
 		x.out = n.Log()
 	case "sent":
