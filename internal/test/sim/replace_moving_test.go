@@ -226,6 +226,12 @@ func TestReplacementsLoseWrites(t *testing.T) {
 
 const deathInMovement = "death during a movement"
 
+// TestDeathsDuringMovements is TestFeaturesUnderFaults with loseMachinesInMovement as its only incident.
+func TestDeathsDuringMovements(t *testing.T) {
+	testenv.NeedLong(t)
+	runTrials(t, max(3, 100*testenv.Soak()), deathInMovement)
+}
+
 // loseMachinesInMovement destroys a machine while data moves, and sometimes its replacement too. The operator only
 // supplies empty machines.
 func (x *trial) loseMachinesInMovement() {

@@ -33,11 +33,7 @@ func percentBesideLiveness(o option) int {
 	case clocksJumpAhead: // they do so in every seed
 		return 0
 	}
-	isIncident := slices.ContainsFunc(
-		faultClasses(),
-		func(f faultClass) bool { return f.name == o.name && f.incident != nil },
-	)
-	if isIncident {
+	if o.isIncident() {
 		return o.percent / 4 // the outage makes a seed expensive enough
 	}
 	if slices.Contains([]string{largeRows, backedUp, changefeed, "tiny commit log"}, o.name) {

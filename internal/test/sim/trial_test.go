@@ -97,6 +97,10 @@ type option struct {
 	needs, excludes string
 }
 
+func (o option) isIncident() bool {
+	return slices.ContainsFunc(faultClasses(), func(f faultClass) bool { return f.name == o.name && f.incident != nil })
+}
+
 func newTrial(seed uint64, forced string) *trial {
 	x := &trial{seed: seed, forced: forced, layout: Layout{Nodes: 5, Racks: 3, Settings: withSettings(roomyLog,
 		"hinted_handoff_enabled", "false")},
@@ -148,6 +152,9 @@ func (x *trial) choose(o option) bool {
 	}
 	if x.forced == liveness {
 		o.percent = percentBesideLiveness(o)
+	}
+	if x.forced == deathInMovement && (o.isIncident() || o.name == disasters) {
+		o.percent = 0
 	}
 	if drawn := o.name == x.forced || x.draw(o.name, 100) < o.percent; !possible || !drawn {
 		return false
