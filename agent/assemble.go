@@ -121,7 +121,9 @@ func (a *Agent) subsystems() admin.Subsystems {
 		Fleet:        a.fleet,
 		Feeds:        m.feeds,
 		Handlers: slices.Concat(a.keeper.Handlers(), m.views.Handlers(), m.restorer.Handlers(), m.recovery.Handlers(),
-			operation.Handlers{operation.CheckRestart.By(a.checkRestart)}),
+			m.leases.Handlers(), operation.Handlers{
+				operation.CheckRestart.By(a.checkRestart), operation.PreviewRestart.By(a.previewRestart),
+			}),
 	}
 }
 

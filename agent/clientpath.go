@@ -106,6 +106,7 @@ func newClientPath(r *platform.Resources, c *cluster.Cluster, d *dataPath) *clie
 	}
 	p.service = lifecycle.New(lifecycle.Options{
 		Self:         c.ID(),
+		Generation:   c.Generation,
 		States:       c.Applied,
 		Net:          r.Net,
 		CQL:          port(p.server, r.Config.NativePort, r.Config.StartNative),

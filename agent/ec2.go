@@ -3,15 +3,14 @@ package agent
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
+	"helenus"
 	"helenus/agent/cluster"
 	"helenus/agent/cluster/ec2"
 	"helenus/agent/config"
 	"helenus/agent/config/liveconfig"
-	"helenus/agent/hint"
 	"helenus/agent/movement"
 	"helenus/agent/platform"
 	"helenus/agent/security/ca"
@@ -80,23 +79,24 @@ func (n ec2Node) Drain(ctx context.Context) error {
 	return err
 }
 
-// CanStop applies the checks of ctl rolling to this node: every range keeps a local quorum without it, and it has no
-// undelivered hints.
-func (n ec2Node) CanStop(ctx context.Context) error {
-	availability, err := operation.Availability.Ask(ctx, n.Operations,
-		report.AvailabilityRequest{Members: []string{n.c.ID().String()}, Consistency: "LOCAL_QUORUM"})
-	if err != nil {
-		return err
-	}
-	if len(availability.Unavailable) > 0 {
-		return fmt.Errorf("keyspace %s would have no local quorum without this node; raise its replication factor, "+
-			"or run ctl decommission",
-			availability.Unavailable[0].Keyspace)
-	}
-	if slices.ContainsFunc(n.d.hints.Hosts(), func(h hint.HostStats) bool { return h.Bytes > 0 }) {
-		return errors.New("this node has undelivered hints")
-	}
-	return nil
+// leaseOwner owns the maintenance leases of the automation for EC2.
+const leaseOwner = "ec2"
+
+// Lease implements ec2.Node.
+func (n ec2Node) Lease(ctx context.Context, level helenus.Consistency, permanent bool) error {
+	self := n.c.ID().String()
+	_, err := operation.BeginMaintenance.Ask(ctx, n.Operations, report.LeaseRequest{
+		Maintenance: report.MaintenanceRequest{Members: []string{self}, Owner: leaseOwner, Consistency: level.String(),
+			Permanent: permanent},
+		Restarts: map[string]int64{self: n.c.Generation},
+	})
+	return err
+}
+
+// CheckDecommission implements ec2.Node.
+func (n ec2Node) CheckDecommission(ctx context.Context) error {
+	_, err := operation.Preview.Ask(ctx, n.Operations, report.PreviewRequest{})
+	return err
 }
 
 // Decommission does what ctl decommission does without --force, including the wait for the job.

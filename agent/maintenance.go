@@ -15,6 +15,7 @@ import (
 	"helenus/agent/job"
 	"helenus/agent/lifecycle"
 	"helenus/agent/lifecycle/health"
+	"helenus/agent/lifecycle/lease"
 	"helenus/agent/movement"
 	"helenus/agent/movement/rebalance"
 	"helenus/agent/movement/stream"
@@ -30,6 +31,7 @@ type maintenance struct {
 	mover    *movement.Mover
 	recovery *recovery.Recovery
 	health   *health.Monitor
+	leases   *lease.Arbiter
 	repairs  *repair.Repairs
 	views    *views.Builder
 	backup   *backup.Backup
@@ -99,6 +101,16 @@ func newMaintenance(r *platform.Resources, c *cluster.Cluster, d *dataPath, serv
 		Log:      r.Log,
 	})
 	r.Settings.Subscribe(func(*config.Config) { m.health.Advertise() }) // the disk usage thresholds may have changed
+	m.leases = lease.New(lease.Options{
+		Cluster:    c.Log,
+		Members:    c.Members,
+		Gossip:     c.Gossip,
+		Service:    service,
+		Health:     m.health,
+		Hints:      d.hints,
+		Generation: c.Generation,
+		Now:        r.Now,
+	})
 	m.repairs = repair.New(repair.Options{
 		Scheduler:      r.Scheduler,
 		Self:           c.ID(),
@@ -211,6 +223,6 @@ func newRestorer(r *platform.Resources, c *cluster.Cluster, d *dataPath, m *main
 func (m *maintenance) controllers() []job.Controller {
 	return slices.Concat(m.mover.Controllers(),
 		[]job.Controller{m.repairs.Reaper(), m.repairs.Marker(), m.views.Controller(), m.views.Verifier(),
-			m.health.Advertiser(), m.recovery.Controller()},
+			m.health.Advertiser(), m.leases.Controller(), m.recovery.Controller()},
 		m.backup.Controllers(), m.restorer.Controllers(), m.feeds.Controllers())
 }

@@ -12,6 +12,7 @@ import (
 	"helenus/agent/cluster/metalog"
 	"helenus/agent/config"
 	"helenus/agent/platform"
+	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/vfs"
 	"helenus/store"
@@ -32,13 +33,57 @@ func (a *Agent) checkRestart(ctx context.Context, _ report.Empty) (report.Restar
 	return out, nil
 }
 
+// previewRestart tells the doctor whether this node would start again, and what would change.
+func (a *Agent) previewRestart(ctx context.Context, _ report.Empty) (out report.RestartPreview, _ error) {
+	next, err := a.checkRestart(ctx, report.Empty{})
+	switch {
+	case ctx.Err() != nil:
+		return out, ctx.Err()
+	case err != nil && operation.CallerOf(ctx).Level < operation.CheckRestart.Spec.Level:
+		out.Error = "the details need the access level operate" // they can quote the configuration file
+	case err != nil:
+		out.Error = err.Error()
+	case next.Build != a.r.Build:
+		out.Build = next.Build
+	}
+	if a.r.Reload == nil {
+		return out, nil
+	}
+	if loaded, err := a.r.Reload(); err == nil { // otherwise it is invalid, or meant for the installed build
+		out.Settings = pendingSettings(a.r.Origins, loaded.Origins, a.r.Settings.List())
+	}
+	return out, nil
+}
+
+// needNoRestart lists the settings that ctl reloadseeds applies, or that operators remove after the start that has
+// needed them.
+var needNoRestart = []string{"seed_provider", "replace_address_first_boot", "accept_stale_data", "lost_directories"}
+
+// pendingSettings names the settings that differ between the configuration at the node's start and the one now. It
+// leaves out those that an operator has set at run time, as one does to apply a change without a restart.
+func pendingSettings(atStart, now []config.Origin, live []report.Setting) (names []string) {
+	for _, was := range atStart {
+		isChanged := slices.ContainsFunc(now, func(o config.Origin) bool {
+			return o.Name == was.Name && o.Value != was.Value
+		})
+		isOverridden := slices.ContainsFunc(live, func(s report.Setting) bool {
+			return s.Name == was.Name && s.Hot && s.From != was.From
+		})
+		if isChanged && !isOverridden && !slices.Contains(needNoRestart, was.Name) {
+			names = append(names, was.Name)
+		}
+	}
+	return names
+}
+
 // checkUnchanged returns an error if the configuration file is valid by itself, but contradicts this node's data or
 // names a port that another process holds.
 func (a *Agent) checkUnchanged(ctx context.Context) error {
-	cfg, err := a.r.Reload()
+	loaded, err := a.r.Reload()
 	if err != nil {
 		return nil //nolint:nilerr // the installed build has accepted the file, so it has settings that are new
 	}
+	cfg := loaded.Config
 	next, err := cluster.NewSnitch(&platform.Resources{Env: a.r.Env, Config: cfg})
 	if err != nil {
 		return err

@@ -1,11 +1,18 @@
 package agent
 
 import (
+	"context"
+	"errors"
 	"net"
+	"strings"
 	"testing"
 
 	"helenus/agent/config"
 	"helenus/agent/platform"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/meta"
+	"helenus/internal/vfs/vfstest"
 )
 
 // A port that is in use prevents a restart, unless the node itself holds it.
@@ -24,5 +31,20 @@ func TestCheckNewPorts(t *testing.T) {
 	a.r.Config = config.Config{AdminAddress: "localhost", AdminPort: port}
 	if err := a.checkNewPorts(t.Context(), &next); err != nil {
 		t.Errorf("the node's own port: %v", err)
+	}
+}
+
+// The doctor learns that a node could not restart, but only operators see the error, which can quote the configuration.
+func TestPreviewRestart(t *testing.T) {
+	a := start(t, vfstest.NewMem())
+	a.r.CheckRestart = func(context.Context, meta.Level) (report.RestartCheck, error) {
+		return report.RestartCheck{}, errors.New("line 3: password: hunter2")
+	}
+	for level, wantsDetails := range map[operation.Level]bool{operation.View: false, operation.Operate: true} {
+		ctx := operation.WithCaller(t.Context(), operation.Caller{Level: level})
+		got, err := a.previewRestart(ctx, report.Empty{})
+		if err != nil || got.Error == "" || strings.Contains(got.Error, "hunter2") != wantsDetails {
+			t.Errorf("level %s: %+v, %v", level, got, err)
+		}
 	}
 }

@@ -4,7 +4,7 @@
 //
 //   - nodetool: Cassandra's nodetool commands, and others that send one operation to a node
 //   - lab: up and down, which run a cluster on this machine
-//   - rolling: rolling restarts, upgrades and drains
+//   - rolling: rolling restarts, upgrades, drains and commands, and maintenance leases
 //   - top: a live view of the cluster, and its statement statistics
 //   - diagnose: doctor, pprof and bundle
 //   - backup: continuous backups and restores

@@ -139,11 +139,11 @@ func (c *Cluster) ReloadSeeds() error {
 	if c.r.Reload == nil {
 		return errors.New("this node was started without a configuration file")
 	}
-	cfg, err := c.r.Reload()
+	loaded, err := c.r.Reload()
 	if err != nil {
 		return err
 	}
-	return c.Seeds.Set(cfg.Seeds)
+	return c.Seeds.Set(loaded.Config.Seeds)
 }
 
 // Verbs returns the requests that the cluster's subsystems serve for other nodes.

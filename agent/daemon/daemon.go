@@ -124,13 +124,7 @@ func Run(ctx context.Context, version string, args []string, now func() time.Tim
 	host := machine(&loaded.Config)
 	limitHeap(liveconfig.HeapLimitBytes(loaded.Config, host.MemoryBytes))
 	scheduler := newScheduler(host.Cores, liveconfig.BackgroundThreads(loaded.Config, host))
-	reload := func() (config.Config, error) {
-		again, err := load(*file, set)
-		if err != nil {
-			return config.Config{}, err
-		}
-		return again.Config, nil
-	}
+	reload := func() (*config.Loaded, error) { return load(*file, set) }
 	dirs := slices.Concat(loaded.Config.DataDirectories, []string{loaded.Config.CommitLogDirectory})
 	aws, err := cloudOf(&loaded.Config)
 	if err != nil {

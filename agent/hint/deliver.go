@@ -382,14 +382,15 @@ func (d *delivery) sendToTarget(hints []*attempt) error {
 	return nil
 }
 
-// throttle sleeps for the time that the rate limit requires for the current batch.
+// throttle sleeps for the time that the rate limit requires for the current batch. That also paces the hints which are
+// only read or copied. The receiver limits the total of all senders; see pacer.
 func (d *delivery) throttle(ctx context.Context) error {
 	h := d.h
 	least := time.Duration(0)
 	if d.grant < d.need {
 		least = grantPause
 	}
-	if rate := h.share(h.opts.Settings().BytesPerSec); rate > 0 && !h.handsOff() {
+	if rate := h.opts.Settings().BytesPerSec; rate > 0 && !h.handsOff() {
 		least = max(least, time.Duration(d.bytes)*time.Second/time.Duration(rate))
 	}
 	if !pause.For(ctx, least) {

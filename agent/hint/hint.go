@@ -37,7 +37,7 @@ type Settings struct {
 	// BytesPerHostMax limits the hints stored for one node. If it is 0, all nodes share a limit that follows from the
 	// size of the volume; see measureSpace.
 	BytesPerHostMax int64
-	// BytesPerSec limits the rate at which one node receives hints; each sender uses an equal share. 0 means no limit.
+	// BytesPerSec limits the rate at which one node receives hints from all senders together. 0 means no limit.
 	BytesPerSec int64
 	Paused      bool // delivery is paused
 }
@@ -111,8 +111,9 @@ type Hints struct {
 	ended      bool // Run has done its last flush
 
 	receiving struct {
-		mu      checked.Mutex // guards credits
+		mu      checked.Mutex // guards the fields below
 		credits credits
+		pacer   pacer
 	}
 }
 

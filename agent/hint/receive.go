@@ -65,6 +65,30 @@ func (c *credits) take(to helenus.HostID, now time.Time) (bytes int) {
 // creditTime is how long a grant is valid.
 const creditTime = 10 * time.Second
 
+// pacer is the receiver's limit on the rate of hints from all senders together. Bytes count when they arrive and not
+// when they are granted, because the last grant of each delivery goes unused. The type does no locking.
+type pacer struct {
+	owed int64     // bytes that have arrived, and that the rate has not covered yet
+	at   time.Time // when owed was last reduced
+}
+
+// allowance returns how many bytes a sender may be granted, or 0 if it has to wait. The receiver stays at most about a
+// second's worth of bytes ahead of the rate for each sender. bytesPerSec is 0 if there is no limit.
+func (p *pacer) allowance(need, want int, bytesPerSec int64, now time.Time) int {
+	if bytesPerSec == 0 {
+		*p = pacer{}
+		return want
+	}
+	if covered := now.Sub(p.at).Seconds() * float64(bytesPerSec); covered >= 1 {
+		p.owed -= int64(min(covered, float64(p.owed)))
+		p.at = now
+	}
+	if p.owed > bytesPerSec {
+		return 0
+	}
+	return max(need, int(min(int64(want), bytesPerSec)))
+}
+
 // receive handles a batch of hints from another node.
 func (h *Hints) receive(q *wire.Request) {
 	m := q.Message.(*batch)
@@ -82,6 +106,7 @@ func (h *Hints) receive(q *wire.Request) {
 	credit := r.credits.take(q.From, h.opts.Now())
 	if size <= credit {
 		r.credits.used += size // the bytes stay reserved until the batch has been applied
+		r.pacer.owed += int64(size)
 	}
 	r.mu.Unlock()
 	switch {
@@ -156,9 +181,11 @@ func (h *Hints) release(bytes int) {
 func (h *Hints) replyGrant(q *wire.Request, response *grant, done int) {
 	m := q.Message.(*batch)
 	r := &h.receiving
+	bytesPerSec := h.opts.Settings().BytesPerSec
 	r.mu.Lock()
 	r.credits.used -= done
-	bytes := r.credits.give(q.From, int(m.Need), int(min(m.Want, mutationBytesMax)), h.opts.Now())
+	want := r.pacer.allowance(int(m.Need), int(m.Want), bytesPerSec, time.Now())
+	bytes := r.credits.give(q.From, int(m.Need), min(want, mutationBytesMax), h.opts.Now())
 	r.mu.Unlock()
 	response.Bytes = uint32(bytes)
 	q.Reply(response)

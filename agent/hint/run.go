@@ -218,18 +218,6 @@ func (h *Hints) deliverIfDue(ctx context.Context, wg *sync.WaitGroup, q *queue, 
 // retryAfter is the wait after a failed delivery, and between two passes over the hints that were kept.
 const retryAfter = 5 * time.Second
 
-// share divides a node's limit on incoming hints evenly among the nodes that could be sending to it, and returns this
-// node's part.
-func (h *Hints) share(bytesPerSec int64) int64 {
-	others := 0
-	for _, n := range h.opts.States.State().Nodes {
-		if n.HostID != h.opts.Self {
-			others++
-		}
-	}
-	return bytesPerSec / int64(max(1, others))
-}
-
 // mayDeliver reports whether a delivery of a host's hints may start or continue. The hints for a node that has left
 // need no response from it, and neither do those that this node hands over.
 func (h *Hints) mayDeliver(host helenus.HostID) bool {

@@ -18,6 +18,8 @@ type Record[Request, Cursor any] struct {
 	Metadata meta.Committer
 	// Overwrite makes Update start from zero values if the stored job cannot be decoded, instead of failing.
 	Overwrite bool
+	// Planned makes Update fail if the replicas have changed since it called edit; see meta.State.Planned.
+	Planned bool
 }
 
 // ErrUnchanged is returned by an edit function to make Update succeed without writing.
@@ -64,7 +66,11 @@ func (r Record[Request, Cursor]) Update(ctx context.Context, edit func(*Request,
 			return fmt.Errorf("cannot encode the %s job: %w", r.Kind, err)
 		}
 		next := meta.Job{Kind: r.Kind, Request: string(requestJSON), Cursor: string(cursorJSON)}
-		if _, err = r.Metadata.Commit(ctx, meta.SetJob{Job: next, Was: r.version(s)}); err == nil {
+		var change meta.Change = meta.SetJob{Job: next, Was: r.version(s)}
+		if r.Planned {
+			change = s.Planned(change)
+		}
+		if _, err = r.Metadata.Commit(ctx, change); err == nil {
 			return nil
 		}
 		if !pause.For(ctx, conflictDelay) || r.version(r.Metadata.State()) == r.version(s) {

@@ -44,6 +44,7 @@ type Advertiser interface {
 // Options configure a Service.
 type Options struct {
 	Self         helenus.HostID
+	Generation   int64 // identifies this run of the process
 	States       meta.Source
 	Net          Net
 	CQL, Thrift  Port
@@ -64,13 +65,14 @@ type Service struct {
 	begun         atomic.Bool                 // startup is complete
 	draining      atomic.Pointer[report.Mode] // the mode after Serving; nil until then
 	suspendReason atomic.Pointer[error]       // the reason given to Suspend
+	exiting       chan struct{}               // signals that the node is to drain and exit
 
 	switching checked.Mutex // held while a listener is closed or reopened
 }
 
 // New returns a Service in mode Starting.
 func New(opts Options) *Service {
-	return &Service{opts: opts,
+	return &Service{opts: opts, exiting: make(chan struct{}, 1),
 		// The messages are Cassandra's, because tools such as Testcontainers wait for them.
 		cql: &listener{Port: opts.CQL, name: "native transport", setting: "native_transport_port",
 			message: "Starting listening for CQL clients", opened: make(chan opened)},
@@ -125,6 +127,10 @@ func (s *Service) Serve(ctx context.Context, peers Advertiser) error {
 	for _, l := range s.listeners() {
 		g.Go(func() error { return l.run(ctx, peers, s.opts.Log) })
 	}
+	g.Go(func() error {
+		s.exitWhenAsked(ctx)
+		return nil
+	})
 	g.Go(func() error {
 		err := s.start(ctx, peers)
 		if ctx.Err() == nil { // otherwise the node is shutting down
@@ -309,9 +315,39 @@ func errNotServing() error {
 	return report.Errorf(report.Overloaded, "the node does not serve clients yet")
 }
 
-// stopDaemon shuts the node down as SIGTERM would.
-func (s *Service) stopDaemon(context.Context, report.Empty) (report.Empty, error) {
-	s.opts.Log.Info("shutting down at an operator's request")
-	time.AfterFunc(exitDelay, s.opts.Exit)
+// stopDaemon shuts the node down as SIGTERM would, or drains it first.
+func (s *Service) stopDaemon(_ context.Context, r report.StopRequest) (report.Empty, error) {
+	if r.Generation != 0 && r.Generation != s.opts.Generation {
+		return report.Empty{}, nil
+	}
+	s.opts.Log.Info("shutting down at an operator's request", "drain", r.Drain)
+	mode := s.Mode()
+	// The mode changes before the response, so that no maintenance counts on this node afterwards.
+	s.draining.CompareAndSwap(nil, new(report.Draining))
+	if !r.Drain || mode == report.Starting || mode == report.Decommissioned {
+		time.AfterFunc(exitDelay, s.opts.Exit)
+		return report.Empty{}, nil
+	}
+	select {
+	case s.exiting <- struct{}{}:
+	default:
+	}
 	return report.Empty{}, nil
+}
+
+// exitWhenAsked drains the node and exits, once stopDaemon asks for that. It does not depend on that request, because a
+// node that stayed drained would be down, and no supervisor would restart it.
+func (s *Service) exitWhenAsked(ctx context.Context) {
+	select {
+	case <-s.exiting:
+	case <-ctx.Done():
+		return
+	}
+	pause.For(ctx, exitDelay)
+	ctx, cancel := context.WithTimeout(ctx, operation.Drain.Spec.Deadline)
+	defer cancel()
+	if _, err := s.drain(ctx, report.Empty{}); err != nil {
+		s.opts.Log.Warn("exiting without a complete drain; the next start replays the commit log", "error", err)
+	}
+	s.opts.Exit()
 }

@@ -65,7 +65,7 @@ type Env struct {
 	// CheckPrivate returns an error if all local users may access a file of ReadFile. It may be nil.
 	CheckPrivate func(name string) error
 	// Reload reads the configuration file again. It is nil if there is none.
-	Reload func() (config.Config, error)
+	Reload func() (*config.Loaded, error)
 	// CheckRestart tests the installed binary and configuration without starting a node. If it is set, so is Reload.
 	// The binary must support the given feature level.
 	CheckRestart func(context.Context, meta.Level) (report.RestartCheck, error)

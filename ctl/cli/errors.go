@@ -18,6 +18,7 @@ const (
 	ExitOK      = 0
 	ExitUsage   = 1 // the command is invalid or cannot run
 	ExitFailure = 2 // the operation failed on the node
+	ExitNotYet  = 3 // ctl maintenance has waited in vain, and may succeed later; nodetool has no such code
 )
 
 // The exit codes of a HealthCheck besides ExitOK. They are those of Nagios plugins.

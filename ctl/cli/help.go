@@ -12,7 +12,7 @@ import (
 var everyday = []struct{ heading, commands string }{
 	{"Try it", "up down cql stress"},
 	{"Inspect", "status top statements doctor info tablestats jobs"},
-	{"Change the cluster", "join-token decommission removenode replication balance rolling config"},
+	{"Change the cluster", "join-token decommission removenode replication balance rolling maintenance config"},
 	{"Protect data", "backup restore repair recover"},
 	{"Move data", "feed load migrate"},
 }

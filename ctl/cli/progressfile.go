@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"path/filepath"
 
 	"helenus/internal/vfs"
 )
@@ -15,6 +16,17 @@ type ProgressFile struct {
 	FS     vfs.FS
 	Path   string
 	Format int
+}
+
+// StateDir returns the user's directory for the progress of commands, or "" if the environment names none.
+func (c *Context) StateDir() string {
+	if state := c.Getenv("XDG_STATE_HOME"); state != "" {
+		return filepath.Join(state, "helenus")
+	}
+	if home := c.Getenv("HOME"); home != "" {
+		return filepath.Join(home, ".local", "state", "helenus")
+	}
+	return ""
 }
 
 const progressBytesMax = 256 << 20

@@ -23,6 +23,8 @@ type Selection struct {
 	All         bool
 	Datacenters []string
 	Racks       []string
+	// Force and ParallelRacks lift the rules for disruptive and heavy operations; see gate.
+	Force, ParallelRacks bool
 	// Sequential, if set, reports whether the nodes must run a command one at a time.
 	Sequential func(*cobra.Command) bool
 	// Once, if set, reports whether a command covers the selected nodes by itself, and so runs only once.
@@ -43,6 +45,26 @@ func (s *Selection) AddFlags(cmd *cobra.Command) {
 	f.Lookup("all-nodes").Hidden = cmd.Flags().Lookup("all") == nil
 	f.StringSliceVar(&s.Datacenters, "dc", nil, "Run on every node in these datacenters")
 	f.StringSliceVar(&s.Racks, "rack", nil, "Run on every node in these racks")
+}
+
+// AddForceFlag adds --force to a command whose operation is operation.Disruptive.
+func (s *Selection) AddForceFlag(cmd *cobra.Command) {
+	cmd.PersistentFlags().BoolVarP(&s.Force, "force", "f", false,
+		"Run on several nodes even if a token range or the metadata loses its quorum")
+}
+
+// AddParallelFlag adds --parallel-racks to a command whose operation is operation.Heavy.
+func (s *Selection) AddParallelFlag(cmd *cobra.Command) {
+	cmd.PersistentFlags().BoolVar(&s.ParallelRacks, "parallel-racks", false,
+		"Run on the selected nodes of all racks at once, instead of rack by rack")
+}
+
+// AddOwnFlags adds the selection flags to a command that goes through the selected nodes by itself.
+func (s *Selection) AddOwnFlags(cmd *cobra.Command) {
+	f := cmd.Flags()
+	f.BoolVar(&s.All, "all", false, "Select every node in the cluster")
+	f.StringSliceVar(&s.Datacenters, "dc", nil, "Select every node in these datacenters")
+	f.StringSliceVar(&s.Racks, "rack", nil, "Select every node in these racks")
 }
 
 // Members asks n for the ring and returns the selected members, sorted by datacenter, rack and address. It is an error
@@ -110,6 +132,7 @@ func (c *Context) onMembers(cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
+	gate := newGate(c, cmd, gateway, members)
 	var g errgroup.Group
 	g.SetLimit(concurrentMembersMax)
 	if c.Selection.Sequential != nil && c.Selection.Sequential(cmd) {
@@ -127,8 +150,13 @@ func (c *Context) onMembers(cmd *cobra.Command) error {
 			env.Err = &o.err
 			env.Terminal = false
 			env.member = m.HostID
-			env.forceJSON, env.gateway = c.Output != "text", gateway
+			env.forceJSON = c.Output != "text"
+			env.gateway = gatedNode{gate, i, gateway}
 			code := Run(ctx, env, c.modules...)
+			close(gate.finished[i])
+			if gate.refused() != nil {
+				return nil // it is printed once, and not for each member
+			}
 			mu.Lock()
 			defer mu.Unlock()
 			all[i], worst = o, max(worst, code)
@@ -140,6 +168,10 @@ func (c *Context) onMembers(cmd *cobra.Command) error {
 		})
 	}
 	_ = g.Wait() // failures are recorded in the outcomes
+	gate.close(ctx)
+	if err := gate.refused(); err != nil {
+		return err
+	}
 	if c.Output != "text" {
 		if err := c.showOutcomes(all); err != nil {
 			return err

@@ -27,6 +27,13 @@ func Module() cli.Module { return cli.Module{Commands: commands, RewriteArgs: ex
 var singleNode = strings.Fields("metadata decommission removenode assassinate move movement replication datacenter " +
 	"join-token cert dumpfullquerylog")
 
+// The commands that have a flag with which to lift the rule of their operation.Kind.
+var (
+	disruptive = strings.Fields("drain stopdaemon disablebinary disablethrift disablegossip")
+	heavy      = strings.Fields("compact forcecompact garbagecollect cleanup scrub upgradesstables verify repair " +
+		"rebuild rebuild_index verifyview recover")
+)
+
 func commands(c *cli.Context) []*cobra.Command {
 	all := slices.Concat(
 		cli.InTopic(cli.TopicCluster, clusterCommands(c)...),
@@ -48,6 +55,12 @@ func commands(c *cli.Context) []*cobra.Command {
 	for _, cmd := range all {
 		if !slices.Contains(singleNode, cmd.Name()) {
 			c.Selection.AddFlags(cmd)
+		}
+		if slices.Contains(disruptive, cmd.Name()) {
+			c.Selection.AddForceFlag(cmd)
+		}
+		if slices.Contains(heavy, cmd.Name()) {
+			c.Selection.AddParallelFlag(cmd)
 		}
 		if strings.Contains(cmd.Use, "keyspace") {
 			cmd.ValidArgsFunction = tableCompleter(c)

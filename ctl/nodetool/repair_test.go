@@ -63,7 +63,7 @@ func TestRepairOnSeveralMembers(t *testing.T) {
 			ended := make(chan int)
 			go func() {
 				ended <- cli.Run(t.Context(),
-					cli.Env{Args: strings.Fields("repair " + tt.flags), Out: &out, Err: &out,
+					cli.Env{Args: strings.Fields("repair --parallel-racks " + tt.flags), Out: &out, Err: &out,
 						Dial: func(string) operation.Node { return g }}, Module())
 			}()
 			synctest.Wait()

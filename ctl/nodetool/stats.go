@@ -264,12 +264,19 @@ func getSSTablesCmd(c *cli.Context) *cobra.Command {
 
 func disableBinaryCmd(c *cli.Context) *cobra.Command {
 	cmd := call(c, operation.SwitchBinary, fixed(report.Switch{On: false}), printNothing)
-	reject(cmd, "force", "f", "requests in flight are never interrupted, but get no longer than their timeout")
+	// On a single node, --force can only be nodetool's flag of that name.
+	cmd.PreRunE = func(*cobra.Command, []string) error {
+		if c.Selection.Force && !c.Selection.Given() {
+			return report.Errorf(report.Unsupported, "disablebinary --force is not supported: requests in flight are "+
+				"never interrupted, but get no longer than their timeout")
+		}
+		return nil
+	}
 	return cmd
 }
 
 func stopDaemonCmd(c *cli.Context) *cobra.Command {
-	return call(c, operation.StopDaemon, noArgs,
+	return call(c, operation.StopDaemon, fixed(report.StopRequest{}),
 		func(w io.Writer, _ report.Empty) { fmt.Fprintln(w, "Cassandra has shutdown.") })
 }
 

@@ -147,7 +147,7 @@ func TestRequestsAndOutput(t *testing.T) {
 		err   string
 	}{
 		{"drain", 0, "{}", "", ""},
-		{"stopdaemon", 0, "{}", "Cassandra has shutdown.\n", ""},
+		{"stopdaemon", 0, "{false 0}", "Cassandra has shutdown.\n", ""},
 		{"disablegossip", 0, "{}", "", ""},
 		{"enablegossip", 0, "{}", "", ""},
 		{"enablebinary", 0, "{true}", "", ""},

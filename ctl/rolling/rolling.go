@@ -1,8 +1,3 @@
-// Package rolling implements ctl rolling, which restarts, upgrades or drains nodes one at a time while the cluster
-// keeps serving clients.
-//
-// The loop runs in ctl, not in the cluster, because it executes the operator's --exec command and must outlive the
-// restart of every node. It keeps no state: if it is interrupted, run it again.
 package rolling
 
 import (
@@ -10,368 +5,381 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/netip"
-	"os/exec"
 	"slices"
 	"strings"
+	"sync"
 	"time"
-
-	"github.com/spf13/cobra"
 
 	"helenus/ctl/cli"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
-	"helenus/internal/escape"
+	"helenus/internal/meta"
 	"helenus/internal/pause"
 )
 
-// Module returns the rolling command.
-func Module() cli.Module {
-	return cli.Module{Commands: func(c *cli.Context) []*cobra.Command {
-		return cli.InTopic(cli.TopicLifecycle,
-			cli.Define("rolling", "Restart, upgrade or drain nodes one at a time, rack by rack",
-				"ctl rolling restart --all", rollingCmd(c)),
-		)
-	}}
-}
-
-// rolling is the state of one rolling operation.
+// rolling is the state of one run of a rolling command.
 type rolling struct {
-	c     *cli.Context
-	which cli.Selection
-	level string
+	leaser
+	action action
+	which  cli.Selection
+	// command is the argument of ctl rolling run, or the --install command of an upgrade.
+	command string
 	// start is the shell command from --exec, which starts a stopped node. If it is empty, a service manager or the
 	// operator must start the node.
-	start               string
-	install             string // the shell command from --install, which runs while the node is still up
-	upgrades, skipCheck bool
-	build               string // the build to upgrade to; if empty, any new build is accepted
-	timeout             time.Duration
-	delay               time.Duration
-	dryRun              bool
-	drains              bool     // nodes stay out of service afterwards
-	drained             []string // host IDs of the nodes drained so far
+	start string
+	build string // from --to
+	delay time.Duration
+
+	wholeRacks, skipCheck, startOver bool
+
+	journal  *journal
+	total    int             // the selected nodes
+	isLeased map[string]bool // the host IDs of the nodes that an earlier run has left leased
+	prepared map[string]bool // the host IDs for which prepare has succeeded
+	leftOut  []string        // a line for each node that this run does not take
+	hasBegun bool            // this run has taken a node
 }
 
-const safetyHelp = `Before taking a node out of service, the command checks that every token range can
-still meet --consistency without it, and waits until all hints have been delivered.
-It stops if another node is down or a topology change is in progress.`
-
-const checkHelp = `Each node first checks, as the user that runs it, that its installed binary and
-configuration could start. It is then drained and stopped. systemd (Restart=always) or
-the --exec command starts it again, and the next node follows once it serves clients.
-
-`
-
-func rollingCmd(c *cli.Context) *cobra.Command {
-	restart, r := subcommand(c, (*rolling).restart)
-	restart.Long = checkHelp + safetyHelp
-	r.addRestartFlags(restart)
-
-	upgrade, r := subcommand(c, (*rolling).upgrade)
-	upgrade.Long = `The --install command installs the new build on a node while that node is still running.
-Without it, install the build beforehand. Every node must come back with the same build.
-To continue an interrupted upgrade, pass the build to --to: nodes that run it are skipped.
-
-` + checkHelp + safetyHelp
-	r.upgrades = true
-	r.addRestartFlags(upgrade)
-	upgrade.Flags().StringVar(&r.install, "install", "",
-		"Shell command that installs the new build on a running node; {host} is replaced by its address")
-	upgrade.Flags().StringVar(&r.build, "to", "",
-		"Target build, as printed by ctl version -v (default: any different build)")
-
-	drain, r := subcommand(c, (*rolling).drain)
-	drain.Long = "A drained node serves no requests until it is restarted.\n\n" + safetyHelp
-	r.drains = true
-
-	return cli.Parent(
-		cli.Define("restart", "Restart nodes one at a time", `ctl rolling restart --all
-ctl rolling restart --rack rack2 --exec 'ssh {host} systemctl start helenus'
-ctl rolling restart --all --exec 'ctl up'  # in a lab`, restart),
-		cli.Define("upgrade", "Upgrade nodes to a new build one at a time",
-			`ctl rolling upgrade --all --install 'ssh {host} sudo dpkg -i helenus.deb'`, upgrade),
-		cli.Define("drain", "Drain nodes one at a time, for example before rack maintenance",
-			"ctl rolling drain --rack rack2", drain),
-	)
-}
-
-func (r *rolling) addRestartFlags(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&r.start, "exec", "",
-		"Shell command that starts a stopped node, if systemd does not; {host} is replaced by its address")
-	cmd.Flags().BoolVar(&r.skipCheck, "skip-check", false,
-		"Stop each node without checking its installed binary and configuration")
-}
-
-// subcommand returns a command that applies work to each selected node, and the state that its flags are bound to.
-func subcommand(c *cli.Context, work func(*rolling, context.Context, report.Member) error) (*cobra.Command, *rolling) {
-	r := &rolling{c: c}
-	cmd := &cobra.Command{Args: cli.MaxArgs(0), RunE: func(cmd *cobra.Command, _ []string) error {
-		if !r.which.Given() {
-			return cli.Usagef("select nodes with --all, --dc or --rack")
-		}
-		return r.run(cmd.Context(), func(ctx context.Context, m report.Member) error { return work(r, ctx, m) })
-	}}
-	f := cmd.Flags()
-	f.BoolVar(&r.which.All, "all", false, "Select every node in the cluster")
-	f.StringSliceVar(&r.which.Datacenters, "dc", nil, "Select every node in these datacenters")
-	f.StringSliceVar(&r.which.Racks, "rack", nil, "Select every node in these racks")
-	f.StringVar(&r.level, "consistency", "LOCAL_QUORUM",
-		"Consistency level that every token range must still meet (ANY disables the check)")
-	f.DurationVar(&r.timeout, "timeout", 10*time.Minute,
-		"How long to wait for hint delivery, and for each node to come back")
-	f.DurationVar(&r.delay, "delay", 0, "Time to wait between nodes")
-	f.BoolVar(&r.dryRun, "dry-run", false,
-		"Check that each node can be taken out of service, without changing anything")
-	return cmd, r
-}
-
-func (r *rolling) run(ctx context.Context, work func(context.Context, report.Member) error) error {
-	members, err := r.which.Members(ctx, r.c.Node())
-	if err == nil && r.upgrades {
-		err = r.checkSupported(ctx)
-	}
-	if err == nil && r.build != "" {
-		members, err = r.outdated(ctx, members)
-	}
+func (r *rolling) run(ctx context.Context) error {
+	r.node = r.c.Node()
+	r.prepared = map[string]bool{}
+	cluster, err := operation.Metadata.Ask(ctx, r.node, report.Empty{})
 	if err != nil {
 		return err
 	}
-	info, err := operation.Info.Ask(ctx, r.c.Node(), report.Empty{})
-	if err != nil {
+	// This comes before --install, which would leave a node with a build that refuses its data.
+	if err := meta.Level(cluster.Level).CheckSupported("the cluster"); err != nil {
+		return cli.Errorf("no node was stopped, because %v", err)
+	}
+	if r.journal, err = r.openJournal(cluster.ClusterID); err != nil {
 		return err
 	}
-	// The node at --host relays every request, so it goes last.
-	slices.SortStableFunc(members, func(a, b report.Member) int {
-		return cmp.Compare(btoi(a.HostID == info.HostID), btoi(b.HostID == info.HostID))
-	})
-	for i, m := range members {
-		if i > 0 && r.delay > 0 && !r.dryRun {
-			if !pause.For(ctx, r.delay) {
-				return ctx.Err()
-			}
-		}
-		err := r.prepare(ctx, m)
-		if err == nil {
-			err = r.ready(ctx, m)
-		}
-		if err == nil && !r.dryRun {
-			err = work(ctx, m)
-		}
-		if err != nil && r.dryRun {
-			return cli.Errorf("would stop at %s, after %d of %d nodes: %v", m.Address, i, len(members), err)
-		}
-		if err != nil {
-			return cli.Errorf("stopped at %s after %d of %d nodes: %v", m.Address, i, len(members), err)
-		}
-		if r.drains {
-			r.drained = append(r.drained, m.HostID)
-		}
-		r.printf(m, "%s", map[bool]string{true: "safe to stop", false: "done"}[r.dryRun])
-	}
-	return nil
-}
-
-// printf prints a line of progress about a node.
-func (r *rolling) printf(m report.Member, format string, args ...any) {
-	fmt.Fprintf(r.c.Out, "%s (%s, %s): %s\n", m.Address, m.Datacenter, m.Rack, fmt.Sprintf(format, args...))
-}
-
-func btoi(b bool) int {
-	if b {
-		return 1
-	}
-	return 0
-}
-
-// member returns a client for m, relayed through the node at --host.
-func (r *rolling) member(m report.Member) operation.Node {
-	return cli.Member(r.c.Node(), m.HostID)
-}
-
-// shell runs an operator's command for node m.
-func shell(ctx context.Context, command string, m report.Member) error {
-	// The address comes from a node. An IPv6 zone could be any text.
-	host, err := netip.ParseAddr(m.Address)
-	if zone := host.Zone(); err != nil || (zone != "" && escape.Shell(zone) != zone) {
-		return fmt.Errorf("the node reports %q as the address of a member, which is not an IP address", m.Address)
-	}
-	line := strings.ReplaceAll(command, "{host}", host.String())
-	if out, err := exec.CommandContext(ctx, "sh", "-c", line).CombinedOutput(); err != nil {
-		return fmt.Errorf("%s: %w\n%s", line, err, out)
-	}
-	return nil
-}
-
-// prepare runs the --install command, and checks that node m would start again. Both happen while the node is up,
-// because systemd starts it within seconds of its exit, with whatever is installed then.
-func (r *rolling) prepare(ctx context.Context, m report.Member) error {
-	if r.install != "" && !r.dryRun {
-		if err := shell(ctx, r.install, m); err != nil {
-			return err
-		}
-	}
-	if r.drains || r.skipCheck {
-		return nil
-	}
-	next, err := operation.CheckRestart.Ask(ctx, r.member(m), report.Empty{})
-	if err != nil {
-		return fmt.Errorf("the node was not stopped, because it might not start again: %w", err)
-	}
-	// Without a supervisor, the operator may also replace the binary while the node is down.
-	byOperator, byCommand := r.install == "" && next.Supervised, r.install != "" && !r.dryRun
-	if r.upgrades && (byOperator || byCommand) {
-		return r.checkInstalled(ctx, m, next.Build)
-	}
-	return nil
-}
-
-// ready checks that node m can safely be taken out of service, and then waits until all hints in the cluster have been
-// delivered. Until then, other replicas may be missing writes that m has, so reads could return stale data while m is
-// down.
-func (r *rolling) ready(ctx context.Context, m report.Member) error {
-	n := r.c.Node()
-	ring, err := operation.Status.Ask(ctx, n, report.KeyspaceRequest{})
+	defer r.journal.close()
+	r.owner = r.journal.Owner
+	groups, err := r.plan(ctx)
 	if err != nil {
 		return err
-	}
-	for _, other := range ring.Members {
-		switch {
-		case slices.Contains(r.drained, other.HostID):
-		case other.Liveness != report.Up:
-			return fmt.Errorf("%s is %s", other.Address, other.Liveness)
-		case other.Movement != report.Normal:
-			return fmt.Errorf("%s is %s", other.Address, other.Movement)
-		case other.Unreachable && other.HostID != m.HostID:
-			return fmt.Errorf("%s is up, but other nodes cannot connect to it; run ctl doctor", other.Address)
-		case other.Trouble != "":
-			return fmt.Errorf("%s reports a problem: %s", other.Address, other.Trouble)
-		}
-	}
-	availability, err := operation.Availability.Ask(ctx, n,
-		report.AvailabilityRequest{Members: append(slices.Clone(r.drained), m.HostID), Consistency: r.level})
-	if err != nil {
-		return err
-	}
-	if len(availability.Unavailable) > 0 {
-		w := availability.Unavailable[0]
-		return fmt.Errorf("keyspace %s would be unavailable: in range (%s, %s], %s; use a lower "+
-			"--consistency to proceed", w.Keyspace, w.Start, w.End, w.Why)
 	}
 	if r.dryRun {
-		return nil
+		return r.preview(ctx, groups)
 	}
-	pending := r.checkNoHints(ctx, ring.Members)
-	if pending == nil {
-		return nil
+	if err := r.takeAll(ctx, groups); err != nil {
+		return err
 	}
-	r.printf(m, "waiting up to %s for hints to be delivered: %s", r.timeout, pending)
-	return r.until(ctx, "hints", func() error { return r.checkNoHints(ctx, ring.Members) })
+	if r.action == drain && r.hasBegun {
+		r.printf("After the maintenance, restart the nodes and run: ctl maintenance end --all --owner %s", r.owner)
+	}
+	if len(r.leftOut) > 0 {
+		return cli.Errorf("%d of %d nodes were left out; run the same command again when they can be taken:\n%s",
+			len(r.leftOut), r.total, strings.Join(r.leftOut, "\n"))
+	}
+	if r.action == drain {
+		return nil // its leases remain, so a repeated command must have the same owner
+	}
+	return r.journal.remove()
 }
 
-// checkNoHints returns an error for the first undelivered hints that it finds, or nil if there are none. It ignores
-// hints that are stored on, or addressed to, the nodes that this command has drained.
-func (r *rolling) checkNoHints(ctx context.Context, members []report.Member) error {
-	for _, m := range members {
-		if slices.Contains(r.drained, m.HostID) {
-			continue
+// plan checks the nodes that remain to be done, and returns them in groups that stop together, in order.
+func (r *rolling) plan(ctx context.Context) ([][]report.Member, error) {
+	members, err := r.which.Members(ctx, r.node)
+	if err != nil {
+		return nil, err
+	}
+	r.total = len(members)
+	leases, err := operation.Leases.Ask(ctx, r.node, report.Empty{})
+	if err != nil {
+		return nil, err
+	}
+	r.isLeased = map[string]bool{}
+	for _, l := range leases.Leases {
+		if l.Owner == r.owner {
+			r.isLeased[l.HostID] = true
 		}
-		list, err := operation.ListPendingHints.Ask(ctx, r.member(m), report.Empty{})
-		if err != nil {
-			return err
+	}
+	members = r.remaining(ctx, members)
+	if done := r.total - len(members); done > 0 {
+		r.printf("Resuming: %d of %d nodes are done. To take them again, use --start-over.", done, r.total)
+	}
+	if members, err = r.inspect(ctx, members, leases.Leases); err != nil {
+		return nil, err
+	}
+	// Drained nodes do not return, so a drain that cannot end must not begin.
+	if r.action == drain && len(members) > 0 {
+		if err := r.check(ctx, members); outlookOf(err) == report.OutlookNever {
+			return nil, cli.Errorf("no node was drained, because %v", err)
 		}
-		for _, h := range list.Hints {
-			if h.SizeBytes > 0 && h.Address != "" && !slices.Contains(r.drained, h.HostID) {
-				return fmt.Errorf("%s has hints for %s", m.Address, h.Address)
+	}
+	info, err := operation.Info.Ask(ctx, r.node, report.Empty{})
+	if err != nil {
+		return nil, err
+	}
+	return r.group(members, info.HostID), nil
+}
+
+// remaining returns the members that are not done. A node is restarted again if its files have changed in the meantime.
+func (r *rolling) remaining(ctx context.Context, members []report.Member) []report.Member {
+	isDone := func(m report.Member) bool { return slices.Contains(r.journal.Done, m.HostID) }
+	done := slices.DeleteFunc(slices.Clone(members), func(m report.Member) bool { return !isDone(m) })
+	r.journal.Done = cli.HostIDs(done)
+	if r.action == restart {
+		r.journal.Done = nil
+		previews, _ := cli.AskEach(ctx, r.node, done, operation.PreviewRestart) // a node that is down stays done
+		for i, p := range previews {
+			if len(p.Settings) == 0 && p.Build == "" {
+				r.journal.Done = append(r.journal.Done, done[i].HostID)
 			}
+		}
+	}
+	return slices.DeleteFunc(members, isDone)
+}
+
+// isResumed reports whether an earlier run may have stopped a node.
+func (r *rolling) isResumed(m report.Member) bool {
+	_, hasBegun := r.journal.Begun[m.HostID]
+	return hasBegun || r.isLeased[m.HostID]
+}
+
+// inspect returns the members that need work, and fails if any of them could not start again.
+func (r *rolling) inspect(
+	ctx context.Context, members []report.Member, leases []report.Lease,
+) (out []report.Member, _ error) {
+	versions, errs := cli.AskEach(ctx, r.node, members, operation.Version)
+	var responding []report.Member
+	for i, m := range members {
+		// A node that another tool is restarting will be back by its turn.
+		isExpected := r.isResumed(m) ||
+			slices.ContainsFunc(leases, func(l report.Lease) bool { return l.HostID == m.HostID })
+		switch {
+		case errs[i] != nil && !isSilent(errs[i]):
+			return nil, errs[i]
+		case errs[i] != nil && isExpected:
+			out = append(out, m)
+		case errs[i] != nil:
+			r.leaveOut(m, errs[i])
+		case r.action == upgrade && versions[i].Build == r.journal.Build && !r.isResumed(m):
+			r.printf("%s: already runs %s", describe(m), r.journal.Build)
+			r.journal.Done = append(r.journal.Done, m.HostID)
+		default:
+			responding = append(responding, m)
+			out = append(out, m)
+		}
+	}
+	if r.skipCheck {
+		return out, nil
+	}
+	var problems []string
+	_, errs = cli.AskEach(ctx, r.node, responding, operation.CheckRestart)
+	for i, err := range errs {
+		if mightNotStart(err) { // a node that could not be asked is checked again before its turn
+			problems = append(problems, fmt.Sprintf("%s: %v", describe(responding[i]), err))
+		}
+	}
+	if len(problems) > 0 {
+		return nil, cli.Errorf("no node was stopped, because %d might not start again:\n%s", len(problems),
+			strings.Join(problems, "\n"))
+	}
+	return out, nil
+}
+
+func (r *rolling) leaveOut(m report.Member, why error) {
+	r.printf("%s: left out", describe(m))
+	r.leftOut = append(r.leftOut, fmt.Sprintf("%s: %v", describe(m), why))
+}
+
+// group orders members, which are sorted by rack. Those of an earlier run come first, because their leases may block
+// all others. Otherwise the node at --host goes last. It always goes alone, because it relays every request.
+func (r *rolling) group(members []report.Member, gateway string) (groups [][]report.Member) {
+	rank := func(m report.Member) int {
+		switch {
+		case r.isResumed(m):
+			return 0
+		case m.HostID == gateway:
+			return 2
+		}
+		return 1
+	}
+	slices.SortStableFunc(members, func(a, b report.Member) int { return cmp.Compare(rank(a), rank(b)) })
+	for i, m := range members {
+		if i > 0 && r.wholeRacks {
+			previous := members[i-1]
+			hasGateway := m.HostID == gateway || previous.HostID == gateway
+			if cli.SameRack(previous, m) && rank(previous) == rank(m) && !hasGateway {
+				groups[len(groups)-1] = append(groups[len(groups)-1], m)
+				continue
+			}
+		}
+		groups = append(groups, []report.Member{m})
+	}
+	return groups
+}
+
+// preview prints for each group whether it could stop now.
+func (r *rolling) preview(ctx context.Context, groups [][]report.Member) error {
+	blocked := len(r.leftOut)
+	for _, group := range groups {
+		var err error
+		for _, m := range group {
+			err = cmp.Or(err, r.prepare(ctx, m))
+		}
+		if err == nil {
+			err = r.check(ctx, group)
+		}
+		switch {
+		case err == nil:
+			r.printf("%s: safe to stop", describe(group...))
+		case outlookOf(err) == report.OutlookWait:
+			r.printf("%s: would wait, because %v", describe(group...), err)
+		default:
+			blocked += len(group)
+			r.leftOut = append(r.leftOut, fmt.Sprintf("%s: %v", describe(group...), err))
+		}
+	}
+	if blocked > 0 {
+		return cli.Errorf("%d of %d nodes could not be taken:\n%s", blocked, r.total, strings.Join(r.leftOut, "\n"))
+	}
+	return nil
+}
+
+// takeAll takes the groups in turn. The nodes of a group that an outage blocks get a second chance at the end, one by
+// one, because only some of them may share a range with the node that is down.
+func (r *rolling) takeAll(ctx context.Context, groups [][]report.Member) error {
+	var postponed []report.Member
+	for _, group := range groups {
+		err := r.take(ctx, group)
+		if outlookOf(err) == report.OutlookOutage {
+			r.printf("%s: postponed, because %v", describe(group...), err)
+			postponed = append(postponed, group...)
+		} else if err != nil {
+			return r.failure(ctx, group, err)
+		}
+	}
+	for _, m := range postponed {
+		group := []report.Member{m}
+		err := r.take(ctx, group)
+		if outlookOf(err) == report.OutlookOutage {
+			r.leaveOut(m, err)
+		} else if err != nil {
+			return r.failure(ctx, group, err)
 		}
 	}
 	return nil
 }
 
-// until polls check until it succeeds. After r.timeout, it fails with the text of the last error.
-func (r *rolling) until(ctx context.Context, what string, check func() error) error {
-	for end := time.Now().Add(r.timeout); ; {
-		err := check()
-		if err == nil {
-			return nil
-		}
-		if time.Now().After(end) {
-			return fmt.Errorf("waited %s for %s: %s", r.timeout, what, err.Error())
-		}
-		if !pause.For(ctx, cli.PollInterval) {
-			return ctx.Err()
-		}
+// failure returns the error of a run that has stopped at a group.
+func (r *rolling) failure(ctx context.Context, group []report.Member, err error) error {
+	if ctx.Err() != nil {
+		err = errors.New("interrupted")
 	}
+	advice := "Run the same command again to continue."
+	if slices.ContainsFunc(group, r.isResumed) {
+		advice += " Until then, a lease may keep other nodes from stopping. To give up instead: " +
+			"ctl maintenance end --all --owner " + r.owner
+	}
+	return cli.Errorf("stopped at %s after %d of %d nodes: %v\n%s", describe(group...), len(r.journal.Done), r.total,
+		err, advice)
 }
 
-func (r *rolling) drain(ctx context.Context, m report.Member) error {
-	_, err := operation.Drain.Ask(ctx, r.member(m), report.Empty{})
-	return err
-}
-
-func (r *rolling) restart(ctx context.Context, m report.Member) error {
-	return r.cycle(ctx, m, func() error { return nil })
-}
-
-// cycle restarts node m: it drains and stops the node, and runs the --exec command if there is one. It then waits until
-// the node serves clients again and every node sees it as up. check is a further condition to wait for, which returns
-// nil once it is met and otherwise the reason why not.
-func (r *rolling) cycle(ctx context.Context, m report.Member, check func() error) error {
-	node := r.member(m)
-	before, err := operation.Info.Ask(ctx, node, report.Empty{})
-	if err == nil {
-		_, err = operation.Drain.Ask(ctx, node, report.Empty{})
+// take leases a group, applies the action to all its nodes at once, and ends the leases of those that are done.
+func (r *rolling) take(ctx context.Context, group []report.Member) error {
+	if r.hasBegun && !pause.For(ctx, r.delay) {
+		return ctx.Err()
 	}
-	if err == nil {
-		_, err = operation.StopDaemon.Ask(ctx, node, report.Empty{})
-	}
-	if err != nil {
+	if err := r.acquire(ctx, group); err != nil {
 		return err
 	}
-	if r.start != "" {
-		err := r.until(ctx, "the node to stop", func() error {
-			if _, err := operation.Version.Ask(ctx, node, report.Empty{}); err == nil {
-				return errors.New("it is still responding")
-			}
-			return nil
-		})
-		if err != nil {
-			return err
+	r.hasBegun = true
+	r.printf("[%d/%d] %s: %s", len(r.journal.Done), r.total, describe(group...), r.action.inProgress())
+	builds := make([]string, len(group))
+	errs := make([]error, len(group))
+	var wg sync.WaitGroup
+	for i, m := range group {
+		wg.Go(func() { builds[i], errs[i] = r.apply(ctx, m) })
+	}
+	wg.Wait()
+	var done []report.Member
+	for i, m := range group {
+		if errs[i] == nil {
+			errs[i] = r.adoptBuild(builds[i])
 		}
-		if err := shell(ctx, r.start, m); err != nil {
-			return err
+		if errs[i] == nil {
+			done = append(done, m)
+		} else if len(group) > 1 {
+			errs[i] = fmt.Errorf("%s: %w", m.Address, errs[i])
 		}
 	}
-	return r.until(ctx, "the node to come back", func() error {
-		after, err := operation.Info.Ask(ctx, node, report.Empty{})
-		switch {
-		case err != nil:
+	return errors.Join(append(errs, r.finish(ctx, done))...)
+}
+
+// acquire waits for the leases of a group.
+func (r *rolling) acquire(ctx context.Context, group []report.Member) error {
+	retries := func(err error) bool {
+		outlook := outlookOf(err)
+		return isTransient(err) && (outlook == "" || outlook == report.OutlookWait)
+	}
+	return r.until(ctx, "the lease of "+describe(group...), retries, func() error {
+		if err := r.check(ctx, group); err != nil {
 			return err
-		case after.Generation == before.Generation:
-			return errors.New("it has not restarted yet")
-		case !after.NativeActive:
-			return errors.New("it does not serve clients yet")
 		}
-		return cmp.Or(check(), r.checkAllSeenUp(ctx))
+		restarts := map[string]int64{}
+		for _, m := range group {
+			was, err := r.observe(ctx, m)
+			if err != nil {
+				return err
+			}
+			if err := r.prepare(ctx, m); err != nil {
+				return err
+			}
+			r.journal.Begun[m.HostID] = was
+			if r.action == restart {
+				restarts[m.HostID] = was.Generation
+			}
+		}
+		// Without the owner in the journal, no later run could take over the leases.
+		if err := r.journal.save(); err != nil {
+			return err
+		}
+		return r.begin(ctx, group, restarts)
 	})
 }
 
-// checkAllSeenUp returns nil if every member sees all other members as up. Otherwise it describes the first exception.
-func (r *rolling) checkAllSeenUp(ctx context.Context) error {
-	ring, err := operation.Status.Ask(ctx, r.c.Node(), report.KeyspaceRequest{})
-	if err != nil {
-		return err
+// observe returns the state of a node before this run, or an earlier one, has stopped it.
+func (r *rolling) observe(ctx context.Context, m report.Member) (before, error) {
+	if was, ok := r.journal.Begun[m.HostID]; ok {
+		return was, nil
 	}
-	for _, other := range ring.Members {
-		seen, err := operation.Status.Ask(ctx, r.member(other), report.KeyspaceRequest{})
-		if err != nil {
+	c, err := r.condition(ctx, m)
+	switch {
+	case err != nil && r.isLeased[m.HostID]:
+		return before{}, nil // a run with other arguments has stopped it, so any generation is a new one
+	case isSilent(err):
+		return before{}, refusal{report.MaintenanceVerdict{Obstacle: err.Error(), Outlook: report.OutlookOutage}}
+	case err != nil:
+		return before{}, err
+	}
+	v, err := operation.Version.Ask(ctx, r.member(m), report.Empty{})
+	return before{Generation: c.Generation, Build: v.Build, Troubled: c.Mode == report.Serving && c.Problem != ""}, err
+}
+
+// finish ends the leases of nodes that are done, and records them. In the opposite order, a run that is interrupted in
+// between would skip the nodes and leave their leases.
+func (r *rolling) finish(ctx context.Context, done []report.Member) error {
+	if len(done) == 0 {
+		return nil
+	}
+	if r.action != drain {
+		err := r.end(ctx, done)
+		if err != nil && !r.force {
 			return err
 		}
-		if i := slices.IndexFunc(seen.Members,
-			func(one report.Member) bool { return one.Liveness != report.Up }); i >= 0 {
-			return fmt.Errorf("%s does not see %s as up yet", other.Address, seen.Members[i].Address)
+		if err != nil {
+			r.printf("%s: a lease may remain; see ctl maintenance status: %v", describe(done...), err)
 		}
 	}
-	return nil
+	for _, m := range done {
+		delete(r.journal.Begun, m.HostID)
+		delete(r.isLeased, m.HostID)
+		r.journal.Done = append(r.journal.Done, m.HostID)
+		r.printf("[%d/%d] %s: done", len(r.journal.Done), r.total, describe(m))
+	}
+	return r.journal.save()
 }

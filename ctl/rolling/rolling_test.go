@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"fmt"
+	"maps"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 
@@ -15,137 +17,285 @@ import (
 	"helenus/internal/meta"
 )
 
-// racks is a fake cluster of nodes a to c in racks r1 to r3, reached through a.
+// racks is a fake cluster that is reached through node a. Nodes a and b are in racks r1 and r2, and c and d in r3. Only
+// nodes of one rack may be leased together. The real check is tested in agent/lifecycle/lease and internal/test/sim.
 type racks struct {
-	generation map[string]int64
-	did        []string
-	hints      int    // number of polls that still find hints
-	needed     string // the node without which some range would be unavailable
-	stays      string // the node that comes back with its old build
-	upgraded   string // the node that already has the new build
-	down       string
-	blocked    string     // a node that accepts no connections
-	broken     string     // the node whose configuration is invalid
-	installed  string     // the build that is installed on all nodes; if set, systemd runs them
-	level      meta.Level // that of the cluster; 0 means the current one
+	hints     int    // number of checks that still find hints
+	blocked   string // the node that shares a range with one that is down
+	stays     string // the node that comes back with its old build
+	upgraded  string // the node that already has the new build
+	down      string
+	crashes   string     // the node that does not start again
+	broken    string     // the node whose configuration is invalid
+	edited    string     // the node whose configuration awaits a restart
+	installed string     // the build that is installed on all nodes; if set, systemd runs them
+	level     meta.Level // that of the cluster; 0 means the current one
+	noLeader  bool
+
+	mu       sync.Mutex // guards all fields during an operation
+	restarts map[string]int64
+	leases   map[string]string // the owners
+	did      []string
 }
+
+var rackOf = map[string]string{"a": "r1", "b": "r2", "c": "r3", "d": "r3"}
 
 func (r *racks) Do(ctx context.Context, s *operation.Spec, request any) (any, error) {
 	return r.To("a").Do(ctx, s, request)
 }
 
-func (r *racks) To(id string) operation.Node {
-	did := func(what string) (report.Empty, error) {
-		r.did = append(r.did, what+" "+id)
+func (r *racks) To(id string) operation.Node { return fakeNode{r, id} }
+
+type fakeNode struct {
+	*racks
+	id string
+}
+
+func (n fakeNode) Do(_ context.Context, s *operation.Spec, request any) (any, error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	hasRestarted := n.restarts[n.id] > 0
+	if n.id == n.down || (n.id == n.crashes && hasRestarted) {
+		return nil, report.Errorf(report.Unreachable, "%s is not responding", n.id)
+	}
+	switch s {
+	case operation.Info.Spec:
+		return report.Info{HostID: n.id}, nil
+	case operation.Condition.Spec:
+		return report.Condition{Generation: 1 + n.restarts[n.id], Mode: report.Serving}, nil
+	case operation.Version.Spec:
+		if (hasRestarted && n.id != n.stays) || n.id == n.upgraded {
+			return report.Version{Build: "v2"}, nil
+		}
+		return report.Version{Build: "v1"}, nil
+	case operation.CheckRestart.Spec:
+		if n.id == n.broken {
+			return nil, report.Errorf(report.Conflict, "unknown setting")
+		}
+		return report.RestartCheck{Build: cmp.Or(n.installed, "v1"), Supervised: n.installed != ""}, nil
+	case operation.PreviewRestart.Spec:
+		if n.id == n.edited {
+			return report.RestartPreview{Settings: []string{"memory_limit"}}, nil
+		}
+		return report.RestartPreview{}, nil
+	case operation.Drain.Spec:
+		n.did = append(n.did, "drain "+n.id)
+		return report.Empty{}, nil
+	case operation.StopDaemon.Spec:
+		if request == (report.StopRequest{Drain: true, Generation: 1 + n.restarts[n.id]}) {
+			n.restarts[n.id]++
+		}
 		return report.Empty{}, nil
 	}
-	return operation.Handlers{
-		operation.Status.By(func(context.Context, report.KeyspaceRequest) (out report.Ring, _ error) {
-			for i, host := range []string{"a", "b", "c"} {
-				m := report.Member{Address: "fd00::" + host, HostID: host, Rack: fmt.Sprint("r", i+1),
-					Datacenter: "dc", Liveness: report.Up, Movement: report.Normal, Unreachable: host == r.blocked}
-				if host == r.down {
-					m.Liveness = report.Down
-				}
-				out.Members = append(out.Members, m)
-			}
-			return out, nil
-		}),
-		operation.Metadata.By(func(context.Context, report.Empty) (report.Metadata, error) {
-			return report.Metadata{Level: uint64(cmp.Or(r.level, meta.CurrentLevel))}, nil
-		}),
-		operation.Info.By(func(context.Context, report.Empty) (report.Info, error) {
-			return report.Info{HostID: id, Generation: r.generation[id], NativeActive: true}, nil
-		}),
-		operation.Availability.By(func(_ context.Context,
-			q report.AvailabilityRequest) (out report.AvailabilityResponse, _ error) {
-			if q.Members[len(q.Members)-1] == r.needed || len(q.Members) > 1 {
-				out.Unavailable = append(out.Unavailable,
-					report.UnavailableRange{Keyspace: "ks", Start: "1", End: "2", Why: "1 of 3 replicas would be up"})
-			}
-			return out, nil
-		}),
-		operation.ListPendingHints.By(func(context.Context, report.Empty) (out report.HintList, _ error) {
-			if r.hints > 0 {
-				r.hints--
-				out.Hints = append(out.Hints, report.PendingHints{HostID: "b", Address: "fd00::b", SizeBytes: 1})
-			}
-			return out, nil
-		}),
-		operation.Version.By(func(context.Context, report.Empty) (report.Version, error) {
-			if (r.generation[id] > 0 && id != r.stays) || id == r.upgraded {
-				return report.Version{Build: "v2"}, nil
-			}
-			return report.Version{Build: "v1"}, nil
-		}),
-		operation.CheckRestart.By(func(context.Context, report.Empty) (report.RestartCheck, error) {
-			if id == r.broken {
-				return report.RestartCheck{}, report.Errorf(report.Conflict, "unknown setting")
-			}
-			return report.RestartCheck{Build: cmp.Or(r.installed, "v1"), Supervised: r.installed != ""}, nil
-		}),
-		operation.Drain.By(func(context.Context, report.Empty) (report.Empty, error) { return did("drain") }),
-		operation.StopDaemon.By(func(context.Context, report.Empty) (report.Empty, error) {
-			r.generation[id]++
-			return did("stop")
-		}),
+	return n.serveCluster(s, request)
+}
+
+func (r *racks) serveCluster(s *operation.Spec, request any) (any, error) {
+	switch s {
+	case operation.Status.Spec:
+		var out report.Ring
+		for id, rack := range rackOf {
+			out.Members = append(out.Members, report.Member{Address: "fd00::" + id, HostID: id, Rack: rack})
+		}
+		return out, nil
+	case operation.Metadata.Spec:
+		return report.Metadata{Level: uint64(cmp.Or(r.level, meta.CurrentLevel))}, nil
+	case operation.Leases.Spec:
+		var out report.Leases
+		for id, owner := range r.leases {
+			out.Leases = append(out.Leases, report.Lease{HostID: id, Address: "fd00::" + id, Owner: owner})
+		}
+		return out, nil
+	case operation.CheckMaintenance.Spec:
+		return r.verdict(request.(report.MaintenanceRequest)), nil
+	}
+	if r.noLeader {
+		return nil, report.Errorf(report.Conflict, "no majority")
+	}
+	switch request := request.(type) {
+	case report.LeaseRequest:
+		for _, id := range request.Maintenance.Members {
+			r.leases[id] = request.Maintenance.Owner
+		}
+		r.did = append(r.did, "lease "+strings.Join(request.Maintenance.Members, ""))
+	case report.LeaseRelease:
+		maps.DeleteFunc(r.leases, func(id, owner string) bool {
+			return slices.Contains(request.Members, id) && owner == cmp.Or(request.Owner, owner)
+		})
+	}
+	return report.Empty{}, nil
+}
+
+func (r *racks) verdict(q report.MaintenanceRequest) report.MaintenanceVerdict {
+	inOtherRack := func(id string) bool { return rackOf[id] != rackOf[q.Members[0]] }
+	for id, owner := range r.leases {
+		if inOtherRack(id) || owner != q.Owner {
+			return report.MaintenanceVerdict{Obstacle: id + " is leased", Outlook: report.OutlookWait}
+		}
+	}
+	switch {
+	case slices.ContainsFunc(q.Members, inOtherRack):
+		return report.MaintenanceVerdict{Obstacle: "two racks", Outlook: report.OutlookNever}
+	case r.noLeader || slices.Contains(q.Members, r.blocked):
+		return report.MaintenanceVerdict{Obstacle: "x is down", Outlook: report.OutlookOutage}
+	case r.hints > 0:
+		r.hints--
+		return report.MaintenanceVerdict{Obstacle: "a has hints", Outlook: report.OutlookWait}
+	}
+	return report.MaintenanceVerdict{}
+}
+
+// step is a command line with its expected result.
+type step struct {
+	line   string // an underscore is a space within an argument
+	before func(*racks)
+	code   int
+	did    string // the leases taken and the drains, in order
+	// restarted has a letter for each restart so far, and leased one for each node that is leased afterwards.
+	restarted, leased string
+	prints            string
+}
+
+func (r *racks) play(t *testing.T, home string, s step) {
+	if s.before != nil {
+		s.before(r)
+	}
+	r.did = nil
+	args := strings.Fields(s.line)
+	for i := range args {
+		args[i] = strings.ReplaceAll(args[i], "_", " ")
+	}
+	var out bytes.Buffer
+	env := cli.Env{Args: args, Out: &out, Err: &out, Dial: func(string) operation.Node { return r },
+		Getenv: func(name string) string { return map[string]string{"XDG_STATE_HOME": home}[name] }}
+	code := cli.Run(t.Context(), env, Module())
+	var restarted string
+	for _, id := range slices.Sorted(maps.Keys(r.restarts)) {
+		restarted += strings.Repeat(id, int(r.restarts[id]))
+	}
+	did := strings.Join(r.did, ", ")
+	leased := strings.Join(slices.Sorted(maps.Keys(r.leases)), "")
+	if code != s.code || did != s.did || restarted != s.restarted || leased != s.leased ||
+		!strings.Contains(out.String(), s.prints) {
+		t.Errorf("%s: code %d, did %q, restarted %q, leased %q; want %+v\n%s", s.line, code, did, restarted, leased, s,
+			out.String())
 	}
 }
 
 func TestRolling(t *testing.T) {
-	for _, tt := range []struct {
-		line    string
-		cluster racks
-		did     string
-		errs    string
-	}{
-		{"restart --all", racks{}, "drain b, stop b, drain c, stop c, drain a, stop a", ""},
-		{"restart --rack r3,r1", racks{hints: 5}, "drain c, stop c, drain a, stop a", ""},
-		{"restart --all", racks{needed: "c"}, "drain b, stop b",
-			"stopped at fd00::c after 1 of 3 nodes: keyspace ks would be unavailable: in range (1, 2], 1 of 3 " +
-				"replicas would be up"},
-		{"restart --all --timeout 5m", racks{hints: 1e6}, "", "waited 5m0s for hints: fd00::a has hints for fd00::b"},
-		{"drain --rack r2", racks{down: "a"}, "", "fd00::a is down"},
-		{"drain --rack r2", racks{blocked: "a"}, "", "fd00::a is up, but other nodes cannot connect to it"},
-		{"drain --rack r2", racks{blocked: "b"}, "drain b", ""},
-		{"drain --rack r2", racks{}, "drain b", ""},
-		{"drain --all --dry-run", racks{}, "", "would stop at fd00::c, after 1 of 3 nodes"},
-		{"restart --all --dry-run", racks{}, "", ""},
-		{"drain", racks{}, "", "select nodes with"},
-		{"upgrade --all", racks{}, "drain b, stop b, drain c, stop c, drain a, stop a", ""},
-		{"upgrade --all --install false --skip-check", racks{level: meta.MinLevel - 1}, "", meta.ErrTooOld.Error()},
-		{"upgrade --all --to v2", racks{upgraded: "b"}, "drain c, stop c, drain a, stop a", ""},
-		{"upgrade --all", racks{stays: "c"}, "drain b, stop b, drain c, stop c",
-			"stopped at fd00::c after 1 of 3 nodes: waited 10m0s for the node to come back: it runs v1 instead of " +
-				"v2; replace its binary"},
-		{"restart --all", racks{broken: "c"}, "drain b, stop b", "might not start again: unknown setting"},
-		{"restart --all --dry-run", racks{broken: "a"}, "", "would stop at fd00::a"},
-		{"restart --rack r3 --skip-check", racks{broken: "c"}, "drain c, stop c", ""},
-		{"drain --rack r3", racks{broken: "c"}, "drain c", ""},
-		{"upgrade --all", racks{installed: "v1"}, "", "already runs the installed build v1"},
-		{"upgrade --all --to v3", racks{installed: "v2"}, "", "has v2 installed instead of v3"},
-		{"upgrade --all --install true", racks{}, "", "already runs the installed build v1"},
-		{"upgrade --all --install false", racks{installed: "v2"}, "", "false: exit status 1"},
-		{"upgrade --all --install false --dry-run", racks{installed: "v1"}, "", ""},
-		{"upgrade --rack r3 --install true", racks{installed: "v2"}, "drain c, stop c", ""},
-		{"upgrade --rack r3", racks{stays: "c"}, "drain c, stop c",
-			"it still runs v1; replace its binary and restart it"},
+	const all = "lease b, lease c, lease d, lease a"
+	for name, steps := range map[string][]step{
+		"restart": {
+			{line: "rolling restart --all --dry-run", prints: "safe to stop"},
+			{line: "rolling restart --all", did: all, restarted: "abcd", prints: "[4/4] fd00::a (, r1): done"},
+			{line: "rolling restart --all --whole-racks", did: "lease b, lease cd, lease a", restarted: "aabbccdd"},
+			{line: "rolling restart", code: 1, restarted: "aabbccdd", prints: "select nodes with"},
+		},
+		"hints": {
+			{line: "rolling restart --rack r2", before: func(r *racks) { r.hints = 9 }, did: "lease b", restarted: "b",
+				prints: "a has hints"},
+			{line: "rolling restart --rack r1 --timeout 5m", before: func(r *racks) { r.hints = 1e6 }, code: 1,
+				restarted: "b", prints: "waited 5m0s for the lease"},
+		},
+		"invalid configuration": {
+			{line: "rolling restart --all", before: func(r *racks) { r.broken = "d" }, code: 1,
+				prints: "unknown setting"},
+			{line: "rolling run --all true", code: 1, prints: "no node was stopped"},
+			{line: "rolling drain --rack r3", code: 1, prints: "no node was stopped"},
+			{line: "rolling restart --all --skip-check", did: all, restarted: "abcd"},
+		},
+		"outage": {
+			{line: "rolling restart --all --dry-run", code: 1, prints: "2 of 4 nodes could not be taken",
+				before: func(r *racks) {
+					r.down = "b"
+					r.blocked = "c"
+				}},
+			{line: "rolling restart --all --whole-racks", code: 1, did: "lease a, lease d", restarted: "ad",
+				prints: "2 of 4 nodes were left out"},
+			{line: "rolling restart --all", did: "lease b, lease c, lease d", restarted: "abcdd",
+				prints: "1 of 4 nodes",
+				before: func(r *racks) {
+					r.down = ""
+					r.blocked = ""
+					r.edited = "d"
+				}},
+		},
+		"node does not return": {
+			{line: "rolling restart --all", before: func(r *racks) { r.crashes = "c" }, code: 1,
+				did: "lease b, lease c", restarted: "bc", leased: "c",
+				prints: "after 1 of 4 nodes: waited 10m0s for fd00::c to come back"},
+			{line: "rolling restart --all --exec false", code: 1, did: "lease c", restarted: "bc", leased: "c",
+				prints: "false: exit status 1"},
+			{line: "rolling restart --all", before: func(r *racks) { r.crashes = "" }, did: "lease c, lease d, lease a",
+				restarted: "abcd"},
+		},
+		"no majority": {
+			{line: "rolling restart --rack r2", before: func(r *racks) { r.noLeader = true }, code: 1,
+				prints: "--force"},
+			{line: "rolling restart --rack r2 --force", restarted: "b", prints: "without a lease"},
+		},
+		"run": {
+			{line: "rolling run --all test_{host}_!=_fd00::c", code: 1, did: "lease b, lease c", leased: "c",
+				prints: "ctl maintenance end --all --owner rolling-run-"},
+			{line: "rolling run --all test_{host}_!=_fd00::c", code: 1, did: "lease c", leased: "c",
+				prints: "Resuming"},
+			{line: "rolling run --all echo_at_{host}", did: "lease c, lease b, lease d, lease a",
+				prints: "fd00::d | at fd00::d"},
+		},
+		"drain": {
+			{line: "rolling drain --all", code: 1, prints: "no node was drained"},
+			{line: "rolling drain --rack r3", did: "lease c, drain c, lease d, drain d", leased: "cd",
+				prints: "ctl maintenance end"},
+			{line: "rolling drain --rack r3", did: "lease c, drain c, lease d, drain d", leased: "cd"},
+		},
+		"upgrade": {{line: "rolling upgrade --all", did: all, restarted: "abcd"}},
+		"upgrade of the rest": {{line: "rolling upgrade --all --to v2", before: func(r *racks) { r.upgraded = "b" },
+			did: "lease c, lease d, lease a", restarted: "acd"}},
+		"upgrade of an old cluster": {{line: "rolling upgrade --all --install false --skip-check", code: 1,
+			before: func(r *racks) { r.level = meta.MinLevel - 1 }, prints: meta.ErrTooOld.Error()}},
+		"upgrade without effect": {
+			{line: "rolling upgrade --rack r2", before: func(r *racks) { r.stays = "b" }, code: 1, did: "lease b",
+				restarted: "b", leased: "b", prints: "it still runs v1; replace its binary and restart it"},
+		},
+		"resumed upgrade": {
+			{line: "rolling upgrade --all", before: func(r *racks) { r.stays = "c" }, code: 1, did: "lease b, lease c",
+				restarted: "bc", leased: "c", prints: "it runs v1 instead of v2"},
+			{line: "rolling upgrade --all", before: func(r *racks) { r.stays = "" }, did: "lease c, lease d, lease a",
+				restarted: "abcd"},
+		},
+		"installed builds": {
+			{line: "rolling upgrade --all --install true", code: 1, prints: "already runs the installed build v1"},
+			{line: "rolling upgrade --all", before: func(r *racks) { r.installed = "v1" }, code: 1,
+				prints: "already runs the installed build v1"},
+			{line: "rolling upgrade --all --install false --dry-run"},
+			{line: "rolling upgrade --all --to v3", before: func(r *racks) { r.installed = "v2" }, code: 1,
+				prints: "has v2 installed instead of v3"},
+			{line: "rolling upgrade --all --install false", code: 1, prints: "false: exit status 1"},
+			{line: "rolling upgrade --all --install true", did: all, restarted: "abcd"},
+		},
+		"maintenance": {
+			{line: "maintenance begin", code: 1, prints: "--owner"},
+			{line: "maintenance begin --owner x --all", code: 1, prints: "two racks"},
+			{line: "maintenance begin --owner x --dry-run", prints: "safe to stop"},
+			{line: "maintenance begin --owner x fd00::b", did: "lease b", leased: "b"},
+			{line: "maintenance begin --owner y", code: cli.ExitNotYet, leased: "b", prints: "b is leased"},
+			{line: "maintenance status", leased: "b", prints: "fd00::b"},
+			{line: "maintenance end --owner y --all", leased: "b"},
+			{line: "maintenance end --owner x --all", before: func(r *racks) { r.down = "b" }, code: cli.ExitNotYet,
+				leased: "b", prints: "b is not responding"},
+			{line: "maintenance end --force fd00::b"},
+			{line: "maintenance begin --owner y", did: "lease a", leased: "a"},
+			{line: "maintenance end --owner y"},
+		},
 	} {
-		synctest.Test(t, func(t *testing.T) {
-			cluster := tt.cluster
-			cluster.generation = map[string]int64{}
-			var out, errs bytes.Buffer
-			code := cli.Run(t.Context(),
-				cli.Env{Args: strings.Fields("rolling " + tt.line), Out: &out, Err: &errs,
-					Dial: func(string) operation.Node { return &cluster }}, Module())
-			if did := strings.Join(cluster.did, ", "); did != tt.did || !strings.Contains(errs.String(), tt.errs) ||
-				(code == 0) != (tt.errs == "") {
-				t.Errorf("%s: code %d, did %s\n%s%s", tt.line, code, did, out.String(), errs.String())
-			}
-			if n := strings.Count(out.String(),
-				"for hints to be delivered: fd00::a has hints for fd00::b"); n != min(tt.cluster.hints, 1) {
-				t.Errorf("%s: reported waiting for hints %d times\n%s", tt.line, n, out.String())
-			}
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := &racks{restarts: map[string]int64{}, leases: map[string]string{}}
+				home := t.TempDir()
+				for _, s := range steps {
+					cluster.play(t, home, s)
+				}
+			})
 		})
 	}
 }

@@ -53,6 +53,9 @@ func Collect(
 			c.Movement, err = operation.Movement.Ask(ctx, here, report.Empty{})
 			note("the movement status", err)
 		}
+		leases, err := operation.Leases.Ask(ctx, here, report.Empty{})
+		note("the maintenance leases", err)
+		c.Leases = leases.Leases
 		goal, err := operation.BalanceGoal.Ask(ctx, here, report.Empty{})
 		if report.KindOf(err) != report.Unsupported && note("the balance of the ring", err) {
 			c.Balance, c.BalanceRuns = goal.Watch, goal.Running
@@ -177,6 +180,10 @@ func query(ctx context.Context, m report.Member, member func(string) (operation.
 	}
 	if err == nil && ring.Backup != nil {
 		n.Backup, err = operation.BackupNode.Ask(ctx, at, report.Empty{})
+	}
+	if err == nil && !n.Version.IsCassandra() {
+		// This starts a process, so it comes last. A node that is too busy for that is not unavailable.
+		n.Restart, _ = operation.PreviewRestart.Ask(ctx, at, report.Empty{})
 	}
 	return n, err
 }

@@ -28,6 +28,7 @@ type Cluster struct {
 	Keyspaces    []Keyspace
 	Metadata     *report.Metadata
 	Movement     report.DataMovement
+	Leases       []report.Lease
 	Repairs      report.RepairStatus
 	Certificates report.Certificates  // empty unless certificates are managed
 	Backup       *report.BackupHealth // nil unless backup is enabled
@@ -62,6 +63,7 @@ type Node struct {
 	Hints       *report.HintSettings
 	Tracing     report.TraceProbability
 	Backup      report.BackupNode
+	Restart     report.RestartPreview
 	SeesDown    []string // the host IDs of the members that this node considers down
 }
 
@@ -97,6 +99,9 @@ func rules() []rule {
 		{name: "node-trouble", check: eachNode(nodeTrouble)},
 		{name: "stale-ranges", check: staleRanges},
 		{name: "node-drained", check: eachNode(nodeDrained)},
+		{name: "old-lease", check: oldLeases},
+		{name: "restart-fails", check: eachNode(restartFails)},
+		{name: "restart-pending", check: eachNode(restartPending)},
 		{name: "flush-failure", check: eachNode(flushFailure)},
 		{name: "incomplete", check: incomplete, cassandra: true},
 		{name: "metadata-quorum", check: metadataQuorum},

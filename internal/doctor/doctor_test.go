@@ -156,6 +156,15 @@ func TestRules(t *testing.T) {
 			"critical connectivity [10.0.0.5]", "TCP and UDP port 7000"},
 		{func(c *Cluster, n *Node) { isolate(c, n, report.Drained) },
 			"critical node-drained [10.0.0.2]", "Restart the node"},
+		{func(c *Cluster, n *Node) {
+			c.Leases = []report.Lease{{Address: n.Address, Owner: "patch", Since: c.Now.Add(-leaseAgeMax)},
+				{Address: "10.0.0.3", Owner: "patch", Since: c.Now.Add(-leaseAgeMax / 2)}}
+		}, "warning old-lease [10.0.0.2]", "ctl maintenance end --all --owner patch"},
+		{func(_ *Cluster, n *Node) { n.Restart.Error = "unknown setting" },
+			"warning restart-fails [10.0.0.2]", "unknown setting"},
+		{func(_ *Cluster, n *Node) { n.Restart.Settings = []string{"memory_limit"} },
+			"warning restart-pending [10.0.0.2]", "memory_limit"},
+		{func(_ *Cluster, n *Node) { n.Restart.Build = "next" }, "warning restart-pending [10.0.0.2]", "Build next"},
 		{func(c *Cluster, n *Node) { isolate(c, n, report.Draining) }, "critical node-drained [10.0.0.2]", "draining"},
 		{func(c *Cluster, n *Node) { isolate(c, n, report.Stopped) }, "critical node-trouble [10.0.0.2]", "policy"},
 		{func(c *Cluster, n *Node) { isolate(c, n, report.Starting); n.Host.UptimeSeconds-- }, "", ""},
@@ -542,9 +551,9 @@ func TestCollectReportsEveryFailure(t *testing.T) {
 			t.Fatal(err, ctx.Err())
 		}
 		d := Diagnose(c)
-		if d.Nodes != 0 || len(d.Findings) != 7 || len(d.Findings[0].Nodes) != 300 ||
-			!strings.Contains(d.Findings[0].Problem, "did not respond in time") || d.Findings[6].Rule != "incomplete" {
-			t.Errorf(`diagnosis = %+v, want 0 nodes and 7 findings, from "did not respond in time" for 300 nodes to `+
+		if d.Nodes != 0 || len(d.Findings) != 8 || len(d.Findings[0].Nodes) != 300 ||
+			!strings.Contains(d.Findings[0].Problem, "did not respond in time") || d.Findings[7].Rule != "incomplete" {
+			t.Errorf(`diagnosis = %+v, want 0 nodes and 8 findings, from "did not respond in time" for 300 nodes to `+
 				`"incomplete"`, d)
 		}
 	})

@@ -76,7 +76,6 @@ func (a *Admin) Handlers() operation.Handlers {
 		operation.AddDatacenterPlan.By(dryRun(a, planNewDatacenter)),
 		job.Handle(a.opts.Jobs, operation.RemoveDatacenter, a.removeDatacenter),
 		operation.RemoveDatacenterPlan.By(a.previewDatacenterRemoval),
-		operation.Availability.By(a.availability),
 		job.Handle(a.opts.Jobs, operation.Assassinate, a.assassinate),
 	}
 }

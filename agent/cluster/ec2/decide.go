@@ -232,10 +232,8 @@ const (
 )
 
 // retire decides what a node does when its group wants to terminate it. retiring is progress.Retiring. An error means
-// that the node must delay its termination.
-func retire(
-	s *meta.State, self, retiring helenus.HostID, region string, group cloud.Group, alive func(helenus.HostID) bool,
-) (exit, error) {
+// that the node must delay its termination. Whether the other nodes can spare it is not decided here; see Node.Lease.
+func retire(s *meta.State, self, retiring helenus.HostID, region string, group cloud.Group) (exit, error) {
 	switch {
 	case !holdsData(s, self):
 		return atOnce, nil
@@ -244,16 +242,9 @@ func retire(
 	case s.Movement != nil:
 		return 0, errors.New("data is being moved")
 	}
-	if err := othersUp(s, self, alive); err != nil {
-		return 0, err
-	}
 	// place never lets a group have more nodes than its desired size, so a surplus means that the size was lowered.
 	if count(s, s.Security, region, group.Name,
 		func(k meta.NodeKey) bool { return !k.Instance.Terminated }) <= group.Desired {
-		// A decommission hands the vote over, but a drain does not.
-		if err := majorityWithout(s, self, alive); err != nil {
-			return 0, err
-		}
 		return byDrain, nil
 	}
 	// Pending cleanups are no reason to wait here. A balancing run puts them off until the decommission requests them.
@@ -270,47 +261,6 @@ const (
 	// never stop the instance.
 	eventPatience = 15 * time.Minute
 )
-
-// drainSpacing is how long after one node has drained for an event the others may still consider it up.
-const drainSpacing = time.Minute
-
-// mayDrainForEvent returns an error if another node is down or has just begun to drain. An event may start hours after
-// its announced time, so draining for it must never cost a quorum. Acknowledged writes are safe without a drain.
-func mayDrainForEvent(
-	s *meta.State, self helenus.HostID, p *progress, alive func(helenus.HostID) bool, now time.Time,
-) error {
-	if p.Draining != self && now.Sub(p.DrainingSince).Abs() < drainSpacing {
-		return fmt.Errorf("member %s is draining", p.Draining)
-	}
-	return othersUp(s, self, alive)
-}
-
-// voterPatience is how long a notice waits for majorityWithout. It leaves half of a spot notice for the drain.
-const voterPatience = time.Minute
-
-// majorityWithout returns an error if the metadata needs this node's vote. Nothing can be replaced after such a node is
-// gone. In a cluster of three, each survivor is needed until the end of a replacement.
-func majorityWithout(s *meta.State, self helenus.HostID, alive func(helenus.HostID) bool) error {
-	others := slices.DeleteFunc(slices.Clone(s.Voters),
-		func(id helenus.HostID) bool { return id == self || !alive(id) })
-	switch {
-	case !s.IsVoter(self) || 2*len(others) > len(s.Voters):
-		return nil
-	case len(s.Voters) == 1:
-		return errors.New("this node is the only metadata voter")
-	}
-	return errors.New("the metadata voters have no majority without this node")
-}
-
-// othersUp returns an error if a member other than self is down.
-func othersUp(s *meta.State, self helenus.HostID, alive func(helenus.HostID) bool) error {
-	for _, n := range s.Nodes {
-		if n.HostID != self && !alive(n.HostID) {
-			return fmt.Errorf("member %s is down", n.HostID)
-		}
-	}
-	return nil
-}
 
 // drainReason returns why a node should be drained now, or "". started is when its process started.
 func drainReason(n cloud.Notices, started, now time.Time) string {

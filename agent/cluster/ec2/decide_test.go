@@ -151,7 +151,6 @@ func TestRetire(t *testing.T) {
 		want                    any
 	}{
 		{"same size", 1, 0, 2, func(*world) {}, byDrain},
-		{"only voter", 1, 0, 2, func(w *world) { w.Voters = w.Voters[:1] }, "only metadata voter"},
 		{"lowered", 1, 0, 1, func(*world) {}, byDecommission},
 		{"lowered before a cleanup", 1, 0, 1, func(w *world) {
 			w.apply(t, ddl.CreateKeyspace{Name: "ks", Properties: []ddl.Property{{Name: "replication", IsMap: true,
@@ -163,7 +162,6 @@ func TestRetire(t *testing.T) {
 		{"own turn", 1, 1, 1, func(*world) {}, byDecommission},
 		{"turn of another", 1, 3, 1, func(*world) {}, "has not left"},
 		{"previous one is gone", 1, 9, 2, func(*world) {}, byDrain},
-		{"another is down", 1, 0, 2, func(w *world) { w.down = []int{4} }, "00 is down"},
 		{"successor never started", 1, 0, 2, func(w *world) { w.admit(5, "a", 0); w.terminate(5) }, byDrain},
 		{"movement", 1, 0, 1, func(w *world) {
 			w.apply(t, meta.BeginMovement{Leaving: []helenus.HostID{host(4)}})
@@ -172,8 +170,7 @@ func TestRetire(t *testing.T) {
 		w := newWorld(t)
 		w.Voters = []helenus.HostID{host(1), host(3), host(4)}
 		c.setUp(w)
-		got, err := retire(w.State, host(c.self), host(c.retiring), region, cloud.Group{Name: "a", Desired: c.desired},
-			w.alive)
+		got, err := retire(w.State, host(c.self), host(c.retiring), region, cloud.Group{Name: "a", Desired: c.desired})
 		check(t, c.name, got, err, fmt.Sprint(c.want))
 	}
 }
@@ -248,19 +245,6 @@ func TestDrainReason(t *testing.T) {
 	} {
 		check(t, c.name, drainReason(c.notices, start.Add(c.started), start.Add(c.now)), nil, c.want)
 	}
-}
-
-func TestOneNodeDrainsForEvents(t *testing.T) {
-	w, now := newWorld(t), time.Unix(1e9, 0)
-	other := &progress{Draining: host(2), DrainingSince: now}
-	may := func(name string, p *progress, at time.Time, want string) {
-		check(t, name, "yes", mayDrainForEvent(w.State, host(1), p, w.alive, at), want)
-	}
-	may("first", &progress{}, now, "yes")
-	may("at the same time", other, now.Add(time.Second), "is draining")
-	may("after the other is back", other, now.Add(time.Hour), "yes")
-	w.down = []int{2}
-	may("while the other is down", other, now.Add(time.Hour), "02000000-0000-0000-0000-000000000000 is down")
 }
 
 // volumes returns detached volumes of the given nodes in zone a.

@@ -52,8 +52,11 @@ type Node interface {
 	// Drain and Decommission return when they have finished.
 	Drain(context.Context) error
 	Decommission(context.Context) error
-	// CanStop returns an error if requests would fail without this node, or if data would be lost with it.
-	CanStop(context.Context) error
+	// CheckDecommission returns the error with which Decommission would be refused now.
+	CheckDecommission(context.Context) error
+	// Lease takes this node's maintenance lease, or returns why the node must not stop now. The lease ends when the
+	// node has started again, or has been replaced. See report.MaintenanceRequest for the arguments.
+	Lease(ctx context.Context, level helenus.Consistency, permanent bool) error
 	// Exit stops the agent, which its supervisor then restarts.
 	Exit()
 }
@@ -90,9 +93,6 @@ type progress struct {
 	// Retiring is the last node that was allowed to complete its lifecycle hook. No other may while it is a member,
 	// until it clears this field on its next instance.
 	Retiring helenus.HostID `json:"retiring"`
-	// Draining is the last node that has drained for a notice, at DrainingSince.
-	Draining      helenus.HostID `json:"draining,omitzero"`
-	DrainingSince time.Time      `json:"draining_since,omitzero"`
 }
 
 const (

@@ -62,27 +62,24 @@ func (w *watcher) step(ctx context.Context, _ *meta.State) error {
 	return err
 }
 
-// claimDrain returns nil if this node may drain now. The compare-and-set lets only one of several nodes with
-// overlapping events go ahead. It also proves that another voter has the latest metadata, which matters if this node
-// has only just handed over to new voters.
+// spotPatience is how long a spot notice waits for the node's lease. It leaves half of the notice for the drain.
+const spotPatience = time.Minute
+
+// claimDrain returns nil if this node may drain now.
+//
+// An event may start hours after its announced time, so draining for it must never cost a quorum. Acknowledged writes
+// are safe without a drain. A spot instance is terminated in any case, so its node waits only for what a minute can
+// save: its hints, and a vote without which nothing could be replaced.
 func (w *watcher) claimDrain(ctx context.Context, spot bool) error {
-	patient := time.Since(w.due) < voterPatience && len(w.opts.Metadata.State().Nodes) > 1
-	if spot && !patient {
+	ctx, cancel := context.WithTimeout(ctx, 2*pollInterval)
+	defer cancel()
+	if !spot {
+		return w.opts.Node.Lease(ctx, helenus.LocalQuorum, false)
+	}
+	if time.Since(w.due) >= spotPatience || len(w.opts.Metadata.State().Nodes) == 1 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, pollInterval)
-	defer cancel()
-	return w.record.Update(ctx, func(_ *struct{}, p *progress) (err error) {
-		s := w.opts.Metadata.State()
-		if !spot {
-			err = mayDrainForEvent(s, w.opts.Self, p, w.opts.Members.Alive, w.opts.Now())
-		}
-		if err == nil && patient {
-			err = majorityWithout(s, w.opts.Self, w.opts.Members.Alive)
-		}
-		p.Draining, p.DrainingSince = w.opts.Self, w.opts.Now()
-		return err
-	})
+	return w.opts.Node.Lease(ctx, helenus.Any, true)
 }
 
 // heartbeatInterval is how often a node restarts the timeout of its lifecycle hook.
@@ -190,9 +187,10 @@ func (r *retiree) delay(ctx context.Context, self cloud.Identity, group cloud.Gr
 func (r *retiree) prepare(ctx context.Context, region string, group cloud.Group, retained bool) (err error) {
 	var how exit
 	var wait error
-	// The compare-and-set lets only one of several nodes that decide at the same time go ahead.
+	// The compare-and-set lets only one of several nodes that decide at the same time go ahead. Each would otherwise
+	// take itself for the group's surplus.
 	if err := r.record.Update(ctx, func(_ *struct{}, p *progress) error {
-		how, wait = retire(r.opts.Metadata.State(), r.opts.Self, p.Retiring, region, group, r.opts.Members.Alive)
+		how, wait = retire(r.opts.Metadata.State(), r.opts.Self, p.Retiring, region, group)
 		if how == byDrain && retained {
 			how, wait = 0, errors.New("its group has retained it, so the node keeps serving; see ctl doctor")
 			if p.Retiring == r.opts.Self {
@@ -201,9 +199,13 @@ func (r *retiree) prepare(ctx context.Context, region string, group cloud.Group,
 			}
 		}
 		if how == byDrain && !r.draining {
-			if wait = r.opts.Node.CanStop(ctx); wait != nil {
-				how = 0
-			}
+			wait = r.opts.Node.Lease(ctx, helenus.LocalQuorum, true)
+		}
+		if how == byDecommission {
+			wait = r.opts.Node.CheckDecommission(ctx)
+		}
+		if wait != nil {
+			how = 0
 		}
 		if wait != nil || how == atOnce || p.Retiring == r.opts.Self {
 			return job.ErrUnchanged

@@ -44,14 +44,11 @@ type Options struct {
 
 // OpenFor calls Open for the cluster of a command line. The journals are in the user's state directory.
 func OpenFor(ctx context.Context, c *cli.Context) (*Cluster, error) {
-	state := c.Getenv("XDG_STATE_HOME")
-	if home := c.Getenv("HOME"); state == "" && home != "" {
-		state = filepath.Join(home, ".local", "state")
-	}
-	if state == "" {
+	dir := c.StateDir()
+	if dir == "" {
 		return nil, cli.Usagef("cannot keep a journal: set HOME or XDG_STATE_HOME")
 	}
-	o := Options{Node: c.Node(), FS: vfs.NewReal(), Dir: filepath.Join(state, "helenus"), Out: c.Out}
+	o := Options{Node: c.Node(), FS: vfs.NewReal(), Dir: dir, Out: c.Out}
 	if c.Output == "json" || c.Output == "yaml" {
 		o.Out = c.Err
 	}

@@ -42,6 +42,9 @@ type Spec struct {
 	Deadline     time.Duration // how long the node may take to respond
 	Request      reflect.Type
 	Response     reflect.Type
+
+	kind    Kind
+	hasKind func(request any) bool // nil if all requests have the kind
 }
 
 // deadlineDefault is enough for any operation that does not write much to disk.
@@ -57,10 +60,11 @@ func query[Request, Response any](
 
 // change defines an operation that changes state and has finished when it responds.
 func change[Request, Response any](
-	level Level, name, path, summary string, options ...option,
+	level Level, kind Kind, name, path, summary string, options ...option,
 ) Operation[Request, Response] {
+	base := Spec{Changes: true, kind: kind}
 	return Operation[Request, Response]{
-		complete(Spec{Changes: true}, level, name, path, summary, (*Request)(nil), (*Response)(nil), options)}
+		complete(base, level, name, path, summary, (*Request)(nil), (*Response)(nil), options)}
 }
 
 // upload defines a change that receives a stream of bytes; see Spec.Upload.
@@ -83,20 +87,11 @@ func upload[Request, Response any](
 
 // job defines a long operation, which responds with the job that it has started.
 func job[Request any](
-	level Level, name, path, summary string, options ...option,
+	level Level, kind Kind, name, path, summary string, options ...option,
 ) Operation[Request, report.Job] {
+	base := Spec{Changes: true, Job: true, kind: kind}
 	return Operation[Request, report.Job]{
-		complete(
-			Spec{Changes: true, Job: true},
-			level,
-			name,
-			path,
-			summary,
-			(*Request)(nil),
-			(*report.Job)(nil),
-			options,
-		),
-	}
+		complete(base, level, name, path, summary, (*Request)(nil), (*report.Job)(nil), options)}
 }
 
 // step defines a change that is a part of a larger operation.
@@ -125,10 +120,10 @@ func within(deadline time.Duration) option {
 	return func(s *Spec) { s.Deadline = deadline }
 }
 
-// complete returns a Spec with the fields of kind and the given values. request and response are nil pointers to the
+// complete returns a Spec with the fields of base and the given values. request and response are nil pointers to the
 // operation's types.
-func complete(kind Spec, level Level, name, path, summary string, request, response any, options []option) *Spec {
-	s := &kind
+func complete(base Spec, level Level, name, path, summary string, request, response any, options []option) *Spec {
+	s := &base
 	s.Level = level
 	s.Name = name
 	s.Path = path

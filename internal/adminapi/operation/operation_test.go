@@ -24,7 +24,8 @@ func TestRequestsRoundTrip(t *testing.T) {
 		{Job.Spec, report.JobRequest{ID: "a b/c"}},
 		{CancelJob.Spec, report.JobRequest{ID: "x"}},
 		{ChangeHints.Spec, report.HintChange{Enabled: &yes, Datacenter: &report.HintsDatacenter{Name: "dc1"}}},
-		{StopDaemon.Spec, report.Empty{}},
+		{StopDaemon.Spec, report.StopRequest{Drain: true, Generation: 7}},
+		{CheckMaintenance.Spec, report.MaintenanceRequest{Members: []string{"a", "b"}, Owner: "o", Permanent: true}},
 	} {
 		var got any
 		var failure error
@@ -72,7 +73,7 @@ func TestRedact(t *testing.T) {
 		Key   []byte `json:"key"   secret:"true"`
 		Uses  int    `json:"uses"`
 	}
-	op := change[request, report.Empty](Administer, "x", "/x", "")
+	op := change[request, report.Empty](Administer, PerNode, "x", "/x", "")
 	arguments, problem := op.Spec.Redact(request{Name: "a", Token: "hunter2", Key: []byte("k")},
 		report.Errorf(report.NotFound, "no token hunter2"))
 	if arguments != `{"key":"*******","name":"a","token":"*******"}` || problem != "no token *******" {

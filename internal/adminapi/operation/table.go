@@ -8,7 +8,8 @@ import (
 
 // To add an operation, define it here, bind it in the Handlers of its subsystem, and add a ctl command that calls it.
 // Operations are named after nodetool's commands where those exist. The first argument is the Level that a caller
-// needs. Tag a top-level request field with secret:"true" to keep its value out of the audit log.
+// needs, and the second of a change or job is its Kind. Tag a top-level request field with secret:"true" to keep its
+// value out of the audit log.
 
 // Deadlines of the operations that need more than the default.
 const (
@@ -38,57 +39,73 @@ var (
 	GetEndpoints = query[report.KeyRequest, report.Endpoints](View, "getendpoints", "/endpoints",
 		"List the replicas of a partition key.")
 	Version = query[report.Empty, report.Version](View, "version", "/version", "Show this node's version.")
-	Drain   = change[report.Empty, report.Empty](Operate, "drain", "/drain",
+	Drain   = change[report.Empty, report.Empty](Operate, Disruptive, "drain", "/drain",
 		"Stop serving clients and peers, and flush all memtables.", within(flushDeadline))
-	StopDaemon   = change[report.Empty, report.Empty](Operate, "stopdaemon", "/stop", "Shut the node down.")
+	StopDaemon = change[report.StopRequest, report.Empty](Operate, Disruptive, "stopdaemon", "/stop",
+		"Shut the node down, optionally after draining it.")
 	CheckRestart = step[report.Empty, report.RestartCheck](Operate, "check_restart", "/restart/check",
 		"Check that the installed binary and configuration could start this node.", within(time.Minute))
+	PreviewRestart = query[report.Empty, report.RestartPreview](View, "restart_plan", "/restart/preview",
+		"Show whether this node would start again, and which changes await its restart.", within(time.Minute))
+)
+
+// Maintenance leases, which decide whether nodes may stop.
+var (
+	CheckMaintenance = query[report.MaintenanceRequest, report.MaintenanceVerdict](View, "maintenance_check",
+		"/maintenance/check", "Check whether some nodes may stop now, without taking their leases.")
+	BeginMaintenance = change[report.LeaseRequest, report.Empty](Operate, ClusterWide, "maintenance_begin",
+		"/maintenance/begin", "Take the maintenance leases of some nodes, if they may stop now.", within(time.Minute))
+	EndMaintenance = change[report.LeaseRelease, report.Empty](Operate, ClusterWide, "maintenance_end",
+		"/maintenance/end", "End the maintenance leases of some nodes.")
+	Leases = query[report.Empty, report.Leases](View, "maintenance_status", "/maintenance",
+		"List the maintenance leases.")
+	Condition = query[report.Empty, report.Condition](View, "maintenance_node", "/maintenance/node",
+		"Report whether this node serves, which members it cannot use, and for which it has hints.")
 )
 
 // Changes of the ring. They continue if the node that received the request goes down.
 var (
-	Decommission = job[report.LeaveRequest](Operate, "decommission", "/decommission",
+	Decommission = job[report.LeaveRequest](Operate, ClusterWide, "decommission", "/decommission",
 		"Stream this node's data to its new replicas and leave the cluster.")
-	RemoveNode = job[report.RemoveRequest](Operate, "removenode", "/removenode",
+	RemoveNode = job[report.RemoveRequest](Operate, ClusterWide, "removenode", "/removenode",
 		"Remove a dead node and restore the replication of its ranges.")
-	Move    = job[report.MoveRequest](Operate, "move", "/move", "Change a token of this node and move the data.")
-	Rebuild = job[report.RebuildRequest](Operate, "rebuild", "/rebuild",
+	Move = job[report.MoveRequest](Operate, ClusterWide, "move", "/move",
+		"Change a token of this node and move the data.")
+	Rebuild = job[report.RebuildRequest](Operate, Heavy, "rebuild", "/rebuild",
 		"Stream this node's data again from other replicas.")
-	Recover = job[report.RecoverRequest](Operate, "recover", "/recover",
+	Recover = job[report.RecoverRequest](Operate, Heavy, "recover", "/recover",
 		"Bring this node back into service after it has lost SSTables or commit log records.")
-	AcceptLoss = job[report.RecoverRequest](Administer, "accept_loss", "/recover/accept",
+	AcceptLoss = job[report.RecoverRequest](Administer, Heavy, "accept_loss", "/recover/accept",
 		"Recover this node, and serve what is left of tables that have lost data, which can resurrect deleted rows.")
-	Assassinate = job[report.AssassinateRequest](Administer, "assassinate", "/assassinate",
+	Assassinate = job[report.AssassinateRequest](Administer, ClusterWide, "assassinate", "/assassinate",
 		"Remove dead nodes even if data is lost with them.")
 	Preview = query[report.PreviewRequest, report.Preview](View, "preview", "/movement/preview",
 		"Estimate the data that each node would receive in a change of the ring.")
 	RebuildPlan = query[report.RebuildRequest, report.Preview](View, "rebuild_plan", "/rebuild/preview",
 		"Estimate the data that this node would receive in a rebuild.")
-	Availability = query[report.AvailabilityRequest, report.AvailabilityResponse](View, "availability", "/availability",
-		"List ranges that would be unavailable at a consistency level without some nodes.")
-	Resume = job[report.ResumeRequest](Operate, "bootstrap_resume", "/bootstrap/resume",
+	Resume = job[report.ResumeRequest](Operate, ClusterWide, "bootstrap_resume", "/bootstrap/resume",
 		"Start aborted joins again and wait for them, or report why they are blocked.")
 	ResumePlan = query[report.ResumeRequest, report.Preview](View, "bootstrap_resume_plan",
 		"/bootstrap/resume/preview", "Estimate the data and the ranges at risk of a resumed bootstrap.")
 	Movement = query[report.Empty, report.DataMovement](View, "movement", "/movement",
 		"Show the progress of the current data movement.")
-	AbortMovement = change[report.Empty, report.DataMovement](Operate, "abort_movement", "/movement/abort",
-		"Abort the current data movement.", within(abortDeadline))
+	AbortMovement = change[report.Empty, report.DataMovement](Operate, ClusterWide, "abort_movement",
+		"/movement/abort", "Abort the current data movement.", within(abortDeadline))
 )
 
 // Changes of replication, and the dry run for new nodes. Each job starts one movement; a repeated request waits for
 // the same one.
 var (
-	Replicate = job[report.ReplicationRequest](Administer, "replication", "/replication",
+	Replicate = job[report.ReplicationRequest](Administer, ClusterWide, "replication", "/replication",
 		"Change the replication factors of a keyspace and move its data.")
 	ReplicatePlan = query[report.ReplicationRequest, report.Preview](View, "replication_plan", "/replication/preview",
 		"Estimate the data that each node would receive in a change of replication.")
-	AddDatacenter = job[report.DatacenterRequest](Administer, "datacenter_add", "/datacenter/add",
+	AddDatacenter = job[report.DatacenterRequest](Administer, ClusterWide, "datacenter_add", "/datacenter/add",
 		"Replicate keyspaces to a datacenter and stream their data there.")
 	AddDatacenterPlan = query[report.DatacenterRequest, report.Preview](View, "datacenter_add_plan",
 		"/datacenter/add/preview", "Estimate the data that the nodes of a new datacenter would receive.")
-	RemoveDatacenter = job[report.DatacenterRequest](Administer, "datacenter_remove", "/datacenter/remove",
-		"Remove a datacenter from all keyspaces and its nodes from the cluster.")
+	RemoveDatacenter = job[report.DatacenterRequest](Administer, ClusterWide, "datacenter_remove",
+		"/datacenter/remove", "Remove a datacenter from all keyspaces and its nodes from the cluster.")
 	RemoveDatacenterPlan = query[report.DatacenterRequest, report.Preview](View, "datacenter_remove_plan",
 		"/datacenter/remove/preview", "Estimate the data that each node would receive when a datacenter is removed.")
 	JoinPlan = query[report.JoinRequest, report.Preview](View, "bootstrap_plan", "/bootstrap/preview",
@@ -97,16 +114,17 @@ var (
 
 // Ring balancing. It continues if the node that received the request goes down.
 var (
-	BalanceRun = change[report.BalanceRequest, report.Balancing](Operate, "balance_run", "/balance/run",
-		"Start moving tokens until the ring is balanced.", within(balanceDeadline))
+	BalanceRun = change[report.BalanceRequest, report.Balancing](Operate, ClusterWide, "balance_run",
+		"/balance/run", "Start moving tokens until the ring is balanced.", within(balanceDeadline))
 	BalanceStatus = query[report.Empty, report.Balancing](View, "balance_status", "/balance",
 		"Show the progress of ring balancing.")
-	BalanceOrder = change[report.BalanceOrder, report.Balancing](Operate, "balance_order", "/balance/order",
-		"Pause, resume or abort ring balancing.")
+	BalanceOrder = change[report.BalanceOrder, report.Balancing](Operate, ClusterWide, "balance_order",
+		"/balance/order", "Pause, resume or abort ring balancing.")
 	BalanceGoal = query[report.Empty, report.BalanceGoalStatus](View, "balance_goal", "/balance/goal",
 		"Show the goal of ring balancing, and the state of automatic balancing.")
-	SetBalanceGoal = change[report.BalanceGoalChange, report.BalanceGoalStatus](Operate, "balance_set_goal",
-		"/balance/goal", "Change the goal of ring balancing, or turn automatic balancing on or off.")
+	SetBalanceGoal = change[report.BalanceGoalChange, report.BalanceGoalStatus](Operate, ClusterWide,
+		"balance_set_goal", "/balance/goal",
+		"Change the goal of ring balancing, or turn automatic balancing on or off.")
 	BalanceLoad = query[report.RingLoadRequest, report.RingLoad](View, "balance_load", "/balance/load",
 		"Measure where on the ring the cluster's bytes and requests are.")
 	BalanceNodes = query[report.Empty, report.NodeLoads](View, "balance_nodes", "/balance/nodes",
@@ -117,21 +135,21 @@ var (
 
 // Changefeeds. They export unmasked rows, and even their errors can name a key.
 var (
-	FeedCreate = change[report.FeedSettings, report.FeedSettings](Administer, "feed_create", "/feeds/create",
-		"Start publishing the changes of some tables.")
+	FeedCreate = change[report.FeedSettings, report.FeedSettings](Administer, ClusterWide, "feed_create",
+		"/feeds/create", "Start publishing the changes of some tables.")
 	FeedStatus = query[report.FeedName, report.Feeds](Administer, "feed_status", "/feeds",
 		"Show the settings, lag and errors of one changefeed, or of all.")
-	FeedPause = change[report.FeedName, report.Empty](Administer, "feed_pause", "/feeds/pause",
+	FeedPause = change[report.FeedName, report.Empty](Administer, ClusterWide, "feed_pause", "/feeds/pause",
 		"Stop publishing a changefeed, and retain its changes.")
-	FeedResume = change[report.FeedResume, report.Empty](Administer, "feed_resume", "/feeds/resume",
-		"Continue a changefeed, optionally with other limits.")
-	FeedUpdate = change[report.FeedUpdate, report.FeedSettings](Administer, "feed_update", "/feeds/update",
-		"Change the tables, the sink or other settings of a changefeed.")
-	FeedScan = change[report.FeedScan, report.Empty](Administer, "feed_scan", "/feeds/scan",
+	FeedResume = change[report.FeedResume, report.Empty](Administer, ClusterWide, "feed_resume",
+		"/feeds/resume", "Continue a changefeed, optionally with other limits.")
+	FeedUpdate = change[report.FeedUpdate, report.FeedSettings](Administer, ClusterWide, "feed_update",
+		"/feeds/update", "Change the tables, the sink or other settings of a changefeed.")
+	FeedScan = change[report.FeedScan, report.Empty](Administer, ClusterWide, "feed_scan", "/feeds/scan",
 		"Publish all rows of a changefeed again, or those of some tables.")
-	FeedDrop = change[report.FeedName, report.Empty](Administer, "feed_drop", "/feeds/drop",
+	FeedDrop = change[report.FeedName, report.Empty](Administer, ClusterWide, "feed_drop", "/feeds/drop",
 		"Delete a changefeed.")
-	FeedTail = change[report.FeedTail, report.FeedName](Administer, "feed_tail", "/feeds/tail",
+	FeedTail = change[report.FeedTail, report.FeedName](Administer, ClusterWide, "feed_tail", "/feeds/tail",
 		"Create a temporary changefeed, which lasts while feed_events is called on this node.")
 	FeedEvents = query[report.FeedName, report.FeedEvents](Administer, "feed_events", "/feeds/events",
 		"Wait for the next events of a temporary changefeed.")
@@ -139,21 +157,21 @@ var (
 
 // Backup. Any node serves the first group, and calls the second on the members.
 var (
-	BackupEnable = change[report.BackupChange, report.BackupSettings](Administer, "backup_enable", "/backup/enable",
-		"Start backing up the cluster, or change the backup's settings.", within(bucketDeadline))
-	BackupDisable = change[report.Empty, report.BackupSettings](Administer, "backup_disable", "/backup/disable",
-		"Stop backing up the cluster, and keep the existing backup.")
+	BackupEnable = change[report.BackupChange, report.BackupSettings](Administer, ClusterWide, "backup_enable",
+		"/backup/enable", "Start backing up the cluster, or change the backup's settings.", within(bucketDeadline))
+	BackupDisable = change[report.Empty, report.BackupSettings](Administer, ClusterWide, "backup_disable",
+		"/backup/disable", "Stop backing up the cluster, and keep the existing backup.")
 	BackupStatus = query[report.Empty, report.BackupStatus](View, "backup_status", "/backup",
 		"Show the newest restorable time and the uploads of each node.", within(bucketDeadline))
 	BackupList = query[report.BackupListRequest, report.BackupList](View, "backup_list", "/backup/list",
 		"List the restore windows, dropped tables and sizes of a backup.", within(bucketDeadline))
-	BackupSync = change[report.Empty, report.Empty](Administer, "backup_sync", "/backup/sync",
+	BackupSync = change[report.Empty, report.Empty](Administer, ClusterWide, "backup_sync", "/backup/sync",
 		"Archive the commit logs of all live nodes up to now.", within(bucketDeadline))
-	BackupNow = job[report.BackupJobRequest](Operate, "backup_now", "/backup/now",
+	BackupNow = job[report.BackupJobRequest](Operate, ClusterWide, "backup_now", "/backup/now",
 		"Make a base backup on all nodes, and wait until it can be restored.")
-	BackupVerify = job[report.BackupVerifyRequest](Operate, "backup_verify", "/backup/verify",
+	BackupVerify = job[report.BackupVerifyRequest](Operate, ClusterWide, "backup_verify", "/backup/verify",
 		"Check that every object of a backup exists and is intact.")
-	BackupPrune = job[report.BackupPruneRequest](Operate, "backup_prune", "/backup/prune",
+	BackupPrune = job[report.BackupPruneRequest](Operate, ClusterWide, "backup_prune", "/backup/prune",
 		"Delete what is older than the backup's retention.")
 
 	BackupNode = query[report.Empty, report.BackupNode](View, "backup_node", "/backup/node",
@@ -179,15 +197,15 @@ var (
 var (
 	RestorePlan = step[report.RestoreRequest, report.RestorePlan](Administer, "restore_plan", "/restore/plan",
 		"Check a restore and describe what it would do, without starting it.", within(flushDeadline))
-	Restore = change[report.RestoreRequest, report.Restore](Administer, "restore", "/restore/start",
-		"Start restoring tables from a backup.", within(flushDeadline))
+	Restore = change[report.RestoreRequest, report.Restore](Administer, ClusterWide, "restore",
+		"/restore/start", "Start restoring tables from a backup.", within(flushDeadline))
 	RestoreStatus = query[report.RestoreJob, report.Restore](View, "restore_status", "/restore",
 		"Show the progress or result of the latest restore or drill.")
-	RestoreAbort = change[report.RestoreJob, report.Restore](Operate, "restore_abort", "/restore/abort",
-		"Abort the running restore or drill.")
-	RestoreKey = change[report.RestoreKey, report.Empty](Administer, "restore_key", "/restore/key",
+	RestoreAbort = change[report.RestoreJob, report.Restore](Operate, ClusterWide, "restore_abort",
+		"/restore/abort", "Abort the running restore or drill.")
+	RestoreKey = change[report.RestoreKey, report.Empty](Administer, ClusterWide, "restore_key", "/restore/key",
 		"Give the running restore or drill its private key again.")
-	Drill = change[report.DrillRequest, report.Restore](Operate, "backup_drill", "/backup/drill",
+	Drill = change[report.DrillRequest, report.Restore](Operate, ClusterWide, "backup_drill", "/backup/drill",
 		"Start restoring a sample of the backup into scratch space, to check it.", within(flushDeadline))
 )
 
@@ -199,9 +217,8 @@ var (
 		"List the time of the last successful repair of each range.")
 	RepairSchedule = query[report.Empty, report.RepairSchedule](View, "repair_schedule", "/repair/schedule",
 		"Show the automatic repair schedule.")
-	RepairOrder = change[report.RepairScheduleChange, report.RepairSchedule](Operate, "repair_order",
-		"/repair/schedule",
-		"Change, pause or resume the automatic repair schedule.")
+	RepairOrder = change[report.RepairScheduleChange, report.RepairSchedule](Operate, ClusterWide,
+		"repair_order", "/repair/schedule", "Change, pause or resume the automatic repair schedule.")
 	RepairRanges = step[report.RepairTask, report.RepairOutcome](Operate, "repair_ranges", "/repair/ranges",
 		"Repair some ranges and wait for the result (used by the scheduler).", within(repairDeadline))
 	RepairReadiness = query[report.Empty, report.RepairReadiness](View, "repair_readiness", "/repair/readiness",
@@ -214,78 +231,83 @@ var (
 		"Show the gossip state of each node.")
 	FailureDetector = query[report.Empty, report.FailureDetector](View, "failuredetector", "/gossip/failuredetector",
 		"Show the failure detector's phi for each peer.")
-	DisableGossip = change[report.Empty, report.Empty](Operate, "disablegossip", "/gossip/disable",
+	DisableGossip = change[report.Empty, report.Empty](Operate, Disruptive, "disablegossip", "/gossip/disable",
 		"Disable gossip, so that other nodes mark this one down.")
-	EnableGossip = change[report.Empty, report.Empty](Operate, "enablegossip", "/gossip/enable", "Enable gossip.")
+	EnableGossip = change[report.Empty, report.Empty](Operate, PerNode, "enablegossip", "/gossip/enable",
+		"Enable gossip.")
 	StatusGossip = query[report.Empty, report.Service](View, "statusgossip", "/gossip/status",
 		"Check whether gossip is running.")
 	GetSeeds = query[report.Empty, report.Seeds](View, "getseeds", "/gossip/seeds",
 		"List the seeds, except this node.")
-	ReloadSeeds = change[report.Empty, report.Seeds](Operate, "reloadseeds", "/gossip/seeds/reload",
+	ReloadSeeds = change[report.Empty, report.Seeds](Operate, PerNode, "reloadseeds", "/gossip/seeds/reload",
 		"Reload the seed list from the configuration file.")
-	ReloadSSL = change[report.Empty, report.Empty](Operate, "reloadssl", "/certificates/reload",
+	ReloadSSL = change[report.Empty, report.Empty](Operate, PerNode, "reloadssl", "/certificates/reload",
 		"Reload the TLS certificates for new connections.")
 	Metadata = query[report.Empty, report.Metadata](View, "metadata", "/metadata",
 		"Show the epoch, leader and voters of the cluster metadata.")
-	RecoverMetadata = change[report.Empty, report.Metadata](Administer, "recover_metadata", "/metadata/recover",
-		"Make this node the only voter after the quorum is permanently lost.")
+	RecoverMetadata = change[report.Empty, report.Metadata](Administer, ClusterWide, "recover_metadata",
+		"/metadata/recover", "Make this node the only voter after the quorum is permanently lost.")
 	StatusBinary = query[report.Empty, report.Service](View, "statusbinary", "/native/status",
 		"Check whether the native transport is running.")
-	SwitchBinary = change[report.Switch, report.Service](Operate, "switchbinary", "/native/switch",
-		"Enable or disable the native transport.")
+	SwitchBinary = change[report.Switch, report.Service](Operate, Disruptive, "switchbinary", "/native/switch",
+		"Enable or disable the native transport.", onlyIf(switchesOff))
 	StatusThrift = query[report.Empty, report.Service](View, "statusthrift", "/thrift/status",
 		"Check whether the Thrift server is running.")
-	SwitchThrift = change[report.Switch, report.Service](Operate, "switchthrift", "/thrift/switch",
-		"Enable or disable the Thrift server.")
+	SwitchThrift = change[report.Switch, report.Service](Operate, Disruptive, "switchthrift", "/thrift/switch",
+		"Enable or disable the Thrift server.", onlyIf(switchesOff))
 	ClientStats = query[report.Empty, report.Clients](View, "clientstats", "/clients", "List the client connections.")
 )
 
+func switchesOff(r report.Switch) bool { return !r.On }
+
 // Batches.
-var ReplayBatches = change[report.Empty, report.Empty](Operate, "replaybatchlog", "/batches/replay",
+var ReplayBatches = change[report.Empty, report.Empty](Operate, PerNode, "replaybatchlog", "/batches/replay",
 	"Replay this node's batch log now.", within(10*time.Minute))
 
 // Hints.
 var (
 	HintSettings = query[report.Empty, report.HintSettings](View, "hintsettings", "/hints/settings",
 		"Show the hinted handoff settings.")
-	ChangeHints = change[report.HintChange, report.HintSettings](Operate, "changehints", "/hints/settings",
-		"Change hinted handoff settings (not persisted across restarts).")
+	ChangeHints = change[report.HintChange, report.HintSettings](Operate, PerNode, "changehints",
+		"/hints/settings", "Change hinted handoff settings (not persisted across restarts).")
 	ListPendingHints = query[report.Empty, report.HintList](View, "listpendinghints", "/hints",
 		"List the pending hints by target node.")
-	TruncateHints = change[report.HintsRequest, report.Empty](Operate, "truncatehints", "/hints/truncate",
-		"Delete pending hints.")
+	TruncateHints = change[report.HintsRequest, report.Empty](Operate, PerNode, "truncatehints",
+		"/hints/truncate", "Delete pending hints.")
 )
 
 // Materialized views.
 var (
 	ViewBuildStatus = query[report.ViewRequest, report.ViewBuild](View, "viewbuildstatus", "/views",
 		"Show whether a materialized view has been built on each node.")
-	VerifyView = job[report.VerifyViewRequest](Administer, "verifyview", "/views/verify",
+	VerifyView = job[report.VerifyViewRequest](Administer, Heavy, "verifyview", "/views/verify",
 		"Verify a materialized view against its base table, and optionally fix it.")
 )
 
 // Tables, SSTables, snapshots and compactions.
 var (
-	Flush = change[report.TablesRequest, report.Empty](Operate, "flush", "/flush",
+	Flush = change[report.TablesRequest, report.Empty](Operate, PerNode, "flush", "/flush",
 		"Flush the memtables of tables.", within(flushDeadline))
-	Compact   = job[report.CompactRequest](Operate, "compact", "/compact", "Merge all or some SSTables of tables.")
-	PurgeKeys = job[report.CompactRequest](Administer, "purge_keys", "/compact/purge",
+	Compact = job[report.CompactRequest](Operate, Heavy, "compact", "/compact",
+		"Merge all or some SSTables of tables.")
+	PurgeKeys = job[report.CompactRequest](Administer, PerNode, "purge_keys", "/compact/purge",
 		"Compact partitions and purge even their recent tombstones, which can resurrect deleted rows.")
-	GarbageCollect = job[report.GarbageRequest](Operate, "garbagecollect", "/garbagecollect",
+	GarbageCollect = job[report.GarbageRequest](Operate, Heavy, "garbagecollect", "/garbagecollect",
 		"Rewrite each SSTable without the data that other SSTables delete.")
 	CompactionThresholds = query[report.TablesRequest, report.CompactionThresholds](View, "getcompactionthreshold",
 		"/compactions/thresholds", "Show the compaction thresholds of a table.")
-	SetCompactionThresholds = change[report.CompactionThresholds, report.Empty](Operate, "setcompactionthreshold",
-		"/compactions/thresholds/set", "Change the compaction thresholds of a table until the node restarts.")
+	SetCompactionThresholds = change[report.CompactionThresholds, report.Empty](Operate, PerNode,
+		"setcompactionthreshold", "/compactions/thresholds/set",
+		"Change the compaction thresholds of a table until the node restarts.")
 	// A token reveals its key if the key is short, or if the partitioner preserves order.
 	KeySample = query[report.Empty, report.KeySample](Administer, "rangekeysample", "/keysample",
 		"List the tokens of a sample of this node's partitions.")
-	Verify  = job[report.VerifyRequest](Operate, "verify", "/verify", "Verify the SSTables of tables.")
-	Cleanup = job[report.CleanupRequest](Operate, "cleanup", "/cleanup",
+	Verify  = job[report.VerifyRequest](Operate, Heavy, "verify", "/verify", "Verify the SSTables of tables.")
+	Cleanup = job[report.CleanupRequest](Operate, Heavy, "cleanup", "/cleanup",
 		"Remove the partitions that this node no longer replicates.")
-	Import = job[report.ImportRequest](Administer, "import", "/import",
+	Import = job[report.ImportRequest](Administer, PerNode, "import", "/import",
 		"Import SSTables from directories on the node's machine.")
-	Refresh = change[report.RefreshRequest, report.Empty](Administer, "refresh", "/refresh",
+	Refresh = change[report.RefreshRequest, report.Empty](Administer, PerNode, "refresh", "/refresh",
 		"Load the SSTables that were placed in a table's directory.", within(flushDeadline))
 	LoadPlan = query[report.LoadPlanRequest, report.LoadPlan](Administer, "load_plan", "/load/plan",
 		"Check that SSTables can be loaded into a table.")
@@ -293,17 +315,17 @@ var (
 		"Send an excerpt of an SSTable to its replicas, and wait until all have it.", within(loadDeadline))
 	LoadFetch = step[report.LoadFetchRequest, report.Empty](Administer, "load_fetch", "/load/fetch",
 		"Fetch this replica's share of an excerpt (used by the node that received it).", within(time.Hour))
-	LoadEnd = change[report.LoadEndRequest, report.Empty](Administer, "endload", "/load/end",
+	LoadEnd = change[report.LoadEndRequest, report.Empty](Administer, ClusterWide, "endload", "/load/end",
 		"End a load, so that its table can purge tombstones again.")
-	LoadStage = change[report.LoadStageRequest, report.Empty](Administer, "load_stage", "/load/stage",
-		"Create, empty or publish hidden copies of tables (used by ctl migrate).", within(flushDeadline))
+	LoadStage = change[report.LoadStageRequest, report.Empty](Administer, ClusterWide, "load_stage",
+		"/load/stage", "Create, empty or publish hidden copies of tables (used by ctl migrate).", within(flushDeadline))
 	CheckSchema = step[report.SchemaCheckRequest, report.SchemaCheck](Administer, "check_schema", "/schema/check",
 		"Check whether DDL statements would succeed, without running them.", within(flushDeadline))
-	RebuildIndex = job[report.IndexesRequest](Operate, "rebuild_index", "/indexes/rebuild",
+	RebuildIndex = job[report.IndexesRequest](Operate, Heavy, "rebuild_index", "/indexes/rebuild",
 		"Rebuild secondary indexes of a table.")
-	Rewrite = job[report.RewriteRequest](Operate, "rewrite", "/rewrite",
+	Rewrite = job[report.RewriteRequest](Operate, Heavy, "rewrite", "/rewrite",
 		"Rewrite SSTables with their table's current options.")
-	Scrub = job[report.ScrubRequest](Operate, "scrub", "/scrub",
+	Scrub = job[report.ScrubRequest](Operate, Heavy, "scrub", "/scrub",
 		"Rewrite corrupt SSTables, keeping the readable data.")
 	TableStats = query[report.TablesRequest, report.TableList](View, "tablestats", "/tables",
 		"Show the counters, sizes and latencies of tables.")
@@ -313,32 +335,31 @@ var (
 		"/tables/partitions", "List the largest partitions of tables, with their keys.", within(flushDeadline))
 	GetSSTables = query[report.KeyRequest, report.SSTables](Administer, "getsstables", "/sstables",
 		"List the SSTables that may contain a partition.")
-	Snapshot = change[report.SnapshotRequest, report.Empty](Operate, "snapshot", "/snapshots",
+	Snapshot = change[report.SnapshotRequest, report.Empty](Operate, PerNode, "snapshot", "/snapshots",
 		"Take a snapshot of tables.", within(flushDeadline))
 	ListSnapshots = query[report.Empty, report.SnapshotList](View, "listsnapshots", "/snapshots",
 		"List the snapshots with their sizes.")
-	ClearSnapshot = change[report.ClearSnapshotsRequest, report.Empty](Operate, "clearsnapshot", "/snapshots/clear",
-		"Delete snapshots.", within(flushDeadline))
-	AutoCompaction = change[report.AutoCompaction, report.Empty](Operate, "autocompaction", "/compactions/auto",
-		"Enable or disable automatic compaction of tables.")
-	StopCompactions = change[report.StopCompactionsRequest, report.Empty](Operate, "stop", "/compactions/stop",
-		"Cancel running compactions.")
+	ClearSnapshot = change[report.ClearSnapshotsRequest, report.Empty](Operate, PerNode, "clearsnapshot",
+		"/snapshots/clear", "Delete snapshots.", within(flushDeadline))
+	AutoCompaction = change[report.AutoCompaction, report.Empty](Operate, PerNode, "autocompaction",
+		"/compactions/auto", "Enable or disable automatic compaction of tables.")
+	StopCompactions = change[report.StopCompactionsRequest, report.Empty](Operate, PerNode, "stop",
+		"/compactions/stop", "Cancel running compactions.")
 	CompactionStats = query[report.Empty, report.CompactionStats](View, "compactionstats", "/compactions",
 		"Show running, pending and completed compactions.")
-	Repair = job[report.RepairRequest](Operate, "repair", "/repair",
+	Repair = job[report.RepairRequest](Operate, Heavy, "repair", "/repair",
 		"Repair this node's ranges against their other replicas.")
 	ListRepairs = query[report.RepairQuery, report.RepairSessions](View, "listrepairs", "/repairs",
 		"List the repairs running anywhere in the cluster.")
 	PendingRepairs = query[report.RepairQuery, report.RepairsPending](View, "pendingrepairs", "/repairs/pending",
 		"List SSTables that Cassandra marked as pending in an incremental repair.")
-	EndPendingRepairs = change[report.RepairQuery, report.RepairsPending](Operate, "endpendingrepairs",
-		"/repairs/pending/end",
-		"Clear the pending-repair marks of SSTables.")
-	CancelRepair = change[report.RepairCancel, report.Empty](Operate, "cancelrepair", "/repairs/{id}/cancel",
-		"Cancel a repair on all participants.")
+	EndPendingRepairs = change[report.RepairQuery, report.RepairsPending](Operate, PerNode, "endpendingrepairs",
+		"/repairs/pending/end", "Clear the pending-repair marks of SSTables.")
+	CancelRepair = change[report.RepairCancel, report.Empty](Operate, ClusterWide, "cancelrepair",
+		"/repairs/{id}/cancel", "Cancel a repair on all participants.")
 	CompactionHistory = query[report.Empty, report.CompactionHistory](View, "compactionhistory", "/compactions/history",
 		"List finished compactions, newest first.")
-	ProfileLoad = change[report.ProfileRequest, report.Profile](Administer, "profileload", "/profile",
+	ProfileLoad = change[report.ProfileRequest, report.Profile](Administer, PerNode, "profileload", "/profile",
 		"Sample the busiest partitions for a period.", within(profileDeadline))
 )
 
@@ -352,10 +373,10 @@ var (
 		"Show streams, read repairs and internode messages.")
 	GCStats = query[report.Empty, report.Collections](View, "gcstats", "/collections",
 		"Show garbage collection statistics since the last call.")
-	InvalidateCache = change[report.CacheRequest, report.Empty](Operate, "invalidatecache", "/caches/invalidate",
-		"Invalidate a cache.")
-	RefreshSizes = change[report.Empty, report.Empty](Operate, "refreshsizeestimates", "/estimates/refresh",
-		"Do nothing: size estimates are computed on each read.")
+	InvalidateCache = change[report.CacheRequest, report.Empty](Operate, PerNode, "invalidatecache",
+		"/caches/invalidate", "Invalidate a cache.")
+	RefreshSizes = change[report.Empty, report.Empty](Operate, PerNode, "refreshsizeestimates",
+		"/estimates/refresh", "Do nothing: size estimates are computed on each read.")
 	History = query[report.HistoryRequest, report.History](View, "history", "/history",
 		"Show recent request rates and latencies of the node or a table.")
 	Statements = query[report.StatementsRequest, report.Statements](View, "statements", "/statements",
@@ -368,7 +389,8 @@ var (
 	Metrics   = query[report.Empty, report.Metrics](View, "metrics", "/metrics", "Show all metrics of the node.")
 	Jobs      = query[report.Empty, report.Jobs](View, "jobs", "/jobs", "List running and recent jobs, newest first.")
 	Job       = query[report.JobRequest, report.Job](View, "job", "/jobs/{id}", "Show one job.")
-	CancelJob = change[report.JobRequest, report.Job](Operate, "cancel_job", "/jobs/{id}/cancel", "Cancel a job.")
+	CancelJob = change[report.JobRequest, report.Job](Operate, PerNode, "cancel_job", "/jobs/{id}/cancel",
+		"Cancel a job.")
 )
 
 // PprofSecondsMax is the longest time for which Pprof samples.
@@ -385,7 +407,7 @@ var (
 		"Show the limits, volumes, ports and certificates of this node.")
 	Usage = query[report.KeyspaceRequest, report.Usage](View, "usage", "/usage",
 		"Show the CPU time, disk writes and traffic of this node since it started.")
-	Pprof = change[report.PprofRequest, report.Pprof](Operate, "pprof", "/pprof",
+	Pprof = change[report.PprofRequest, report.Pprof](Operate, PerNode, "pprof", "/pprof",
 		"Profile the node's process for go tool pprof.", within(PprofSecondsMax*time.Second+deadlineDefault))
 )
 
@@ -393,61 +415,64 @@ var (
 var (
 	Settings = query[report.Empty, report.Settings](View, "settings", "/settings",
 		"Show the effective configuration.")
-	ChangeSetting = change[report.SettingChange, report.Settings](Administer, "changesetting", "/settings",
-		"Change a setting (not persisted across restarts).")
-	PersistSetting = change[report.SettingChange, report.Settings](Administer, "persistsetting", "/settings/persist",
-		"Change a setting on all nodes, and keep it across restarts.")
-	UnsetSetting = change[report.SettingRemoval, report.Settings](Administer, "unsetsetting", "/settings/unset",
-		"Remove a change of a setting.")
+	ChangeSetting = change[report.SettingChange, report.Settings](Administer, PerNode, "changesetting",
+		"/settings", "Change a setting (not persisted across restarts).")
+	PersistSetting = change[report.SettingChange, report.Settings](Administer, ClusterWide, "persistsetting",
+		"/settings/persist", "Change a setting on all nodes, and keep it across restarts.")
+	UnsetSetting = change[report.SettingRemoval, report.Settings](Administer, ClusterWide, "unsetsetting",
+		"/settings/unset", "Remove a change of a setting.",
+		onlyIf(func(r report.SettingRemoval) bool { return r.Persisted }))
 	GetLoggingLevels = query[report.Empty, report.LogLevels](View, "getlogginglevels", "/logging",
 		"Show the log levels.")
-	SetLoggingLevel = change[report.LogLevel, report.LogLevels](Operate, "setlogginglevel", "/logging",
+	SetLoggingLevel = change[report.LogLevel, report.LogLevels](Operate, PerNode, "setlogginglevel", "/logging",
 		"Set a log level (not persisted across restarts).")
 	GetTraceProbability = query[report.Empty, report.TraceProbability](View, "gettraceprobability",
 		"/traces/probability",
 		"Show the probability of tracing a request.")
-	SetTraceProbability = change[report.TraceProbability, report.TraceProbability](Administer, "settraceprobability",
-		"/traces/probability", "Set the probability of tracing a request (not persisted across restarts).")
+	SetTraceProbability = change[report.TraceProbability, report.TraceProbability](Administer, PerNode,
+		"settraceprobability", "/traces/probability",
+		"Set the probability of tracing a request (not persisted across restarts).")
 )
 
 // Network restrictions of roles.
 var (
 	CIDRGroups = query[report.CIDRRequest, report.CIDRGroups](Administer, "listcidrgroups", "/access/groups",
 		"List the CIDR groups.")
-	SetCIDRGroup = change[report.CIDRGroup, report.Empty](Administer, "updatecidrgroup", "/access/groups",
-		"Create or update a CIDR group, or delete it if no CIDRs are given.")
+	SetCIDRGroup = change[report.CIDRGroup, report.Empty](Administer, ClusterWide, "updatecidrgroup",
+		"/access/groups", "Create or update a CIDR group, or delete it if no CIDRs are given.")
 	AuditLog = query[report.Empty, report.AuditLog](Administer, "getauditlog", "/audit",
 		"Get the settings of the audit log.")
-	EnableAuditLog = change[report.AuditLogRequest, report.AuditLog](Administer, "enableauditlog", "/audit/enable",
-		"Enable the audit log of statements until the node restarts.")
-	DisableAuditLog = change[report.Empty, report.AuditLog](Administer, "disableauditlog", "/audit/disable",
+	EnableAuditLog = change[report.AuditLogRequest, report.AuditLog](Administer, PerNode, "enableauditlog",
+		"/audit/enable", "Enable the audit log of statements until the node restarts.")
+	DisableAuditLog = change[report.Empty, report.AuditLog](Administer, PerNode, "disableauditlog",
+		"/audit/disable",
 		"Disable the audit log of statements until the node restarts. Security events are still logged.")
 	QueryLog = query[report.Empty, report.QueryLog](Administer, "getfullquerylog", "/querylog",
 		"Get the settings of the full query log.")
-	EnableQueryLog = change[report.AuditLogRequest, report.QueryLog](Administer, "enablefullquerylog",
+	EnableQueryLog = change[report.AuditLogRequest, report.QueryLog](Administer, PerNode, "enablefullquerylog",
 		"/querylog/enable", "Enable the full query log until the node restarts.")
-	DisableQueryLog = change[report.Empty, report.QueryLog](Administer, "disablefullquerylog", "/querylog/disable",
-		"Disable the full query log and keep its files.")
-	ResetQueryLog = change[report.Empty, report.QueryLog](Administer, "resetfullquerylog", "/querylog/reset",
-		"Disable the full query log and delete its files.")
+	DisableQueryLog = change[report.Empty, report.QueryLog](Administer, PerNode, "disablefullquerylog",
+		"/querylog/disable", "Disable the full query log and keep its files.")
+	ResetQueryLog = change[report.Empty, report.QueryLog](Administer, PerNode, "resetfullquerylog",
+		"/querylog/reset", "Disable the full query log and delete its files.")
 )
 
 // Managed certificates and join tokens.
 var (
-	CreateJoinToken = change[report.JoinTokenRequest, report.JoinToken](Administer, "join_token_create",
-		"/join-tokens", "Create a token that lets new nodes join the cluster.")
+	CreateJoinToken = change[report.JoinTokenRequest, report.JoinToken](Administer, ClusterWide,
+		"join_token_create", "/join-tokens", "Create a token that lets new nodes join the cluster.")
 	JoinTokens = query[report.Empty, report.JoinTokens](Administer, "join_token_list", "/join-tokens",
 		"List the join tokens that can still be used.")
-	RevokeJoinToken = change[report.RevokeRequest, report.Empty](Administer, "join_token_revoke",
+	RevokeJoinToken = change[report.RevokeRequest, report.Empty](Administer, ClusterWide, "join_token_revoke",
 		"/join-tokens/revoke", "Revoke a join token.")
 	Certificates = query[report.Empty, report.Certificates](View, "cert_list", "/certificates",
 		"List the CA, the nodes' keys and the client certificates.")
-	IssueCertificate = change[report.IssueRequest, report.IssuedCertificate](Administer, "cert_issue",
-		"/certificates", "Issue a client certificate for a role.")
-	RevokeCertificate = change[report.RevokeRequest, report.Empty](Administer, "cert_revoke",
+	IssueCertificate = change[report.IssueRequest, report.IssuedCertificate](Administer, ClusterWide,
+		"cert_issue", "/certificates", "Issue a client certificate for a role.")
+	RevokeCertificate = change[report.RevokeRequest, report.Empty](Administer, ClusterWide, "cert_revoke",
 		"/certificates/revoke", "Revoke a client certificate, or the key of a node that has not started yet.")
-	RotateCA = change[report.RotateCARequest, report.Empty](Administer, "cert_rotate_ca", "/certificates/rotate-ca",
-		"Start or finish replacing the cluster's CA.")
-	RotateGossipKey = change[report.Empty, report.Empty](Administer, "cert_rotate_gossip_key",
+	RotateCA = change[report.RotateCARequest, report.Empty](Administer, ClusterWide, "cert_rotate_ca",
+		"/certificates/rotate-ca", "Start or finish replacing the cluster's CA.")
+	RotateGossipKey = change[report.Empty, report.Empty](Administer, ClusterWide, "cert_rotate_gossip_key",
 		"/certificates/rotate-gossip-key", "Replace the key that encrypts gossip.")
 )

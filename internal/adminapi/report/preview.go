@@ -57,23 +57,3 @@ type AssassinateRequest struct {
 
 // Target returns what the operation acts on, as shown in the list of jobs.
 func (r AssassinateRequest) Target() string { return strings.Join(r.Addresses, ", ") }
-
-// AvailabilityRequest asks whether the given members can be taken down, that is, whether all ranges would remain
-// available at a consistency level without them.
-type AvailabilityRequest struct {
-	Members     []string `json:"members"` // addresses or host ids
-	Consistency string   `json:"consistency"`
-}
-
-// AvailabilityResponse lists ranges that would be unavailable, at most one per keyspace.
-type AvailabilityResponse struct {
-	Unavailable []UnavailableRange `json:"unavailable"`
-}
-
-// UnavailableRange is a range that would have too few live replicas for the requested consistency level.
-type UnavailableRange struct {
-	Keyspace string `json:"keyspace"`
-	Start    string `json:"start"` // exclusive
-	End      string `json:"end"`
-	Why      string `json:"why"`
-}

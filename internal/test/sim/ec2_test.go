@@ -415,7 +415,7 @@ func TestEC2LifecycleHooks(t *testing.T) {
 		r.aws.with(func() { b.notices.Terminating, c.notices.Terminating = true, true })
 		r.until("it has left", func() bool { return extra.released && len(a.node.State().Nodes) == 3 })
 		r.terminate(extra)
-		r.logs(b, "keyspace single would have no local quorum") // draining would destroy its only replica
+		r.logs(b, "keyspace single needs 1 of the replicas") // draining would destroy its only replica
 		r.define("DROP KEYSPACE single")
 		for _, pair := range [][]*instance{{b, c}, {b, c}} {
 			at := -1
@@ -453,7 +453,7 @@ func TestEC2SpotNoticeWaitsForVoters(t *testing.T) {
 		next := r.launch("b")
 		r.until("the successor has entered", func() bool { return next.entered })
 		r.aws.with(func() { spot.notices.Spot = true })
-		r.logs(spot, "no majority without this node")
+		r.logs(spot, "needs a majority of its voters")
 		r.Restart(next.node)
 		r.nodes = append(r.nodes, next.node)
 		r.logs(spot, "drained: the node can be stopped")

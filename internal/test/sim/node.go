@@ -267,7 +267,7 @@ func (n *Node) Start() error {
 	}
 	a, err := agent.New(n.cfg.Config, platform.Env{
 		Origins:      n.cfg.origins,
-		Reload:       func() (config.Config, error) { return n.cfg.Config, nil },
+		Reload:       n.reload,
 		FS:           l.files.watch(l.fs(n.disk)),
 		Net:          port,
 		Now:          n.Now,
@@ -297,6 +297,11 @@ func (n *Node) Start() error {
 	l.mu.Unlock()
 	go func() { l.ended <- a.Run(ctx) }()
 	return nil
+}
+
+// reload returns the configuration with which the node would start now.
+func (n *Node) reload() (*config.Loaded, error) {
+	return &config.Loaded{Config: n.cfg.Config, Origins: n.cfg.origins}, nil
 }
 
 // readFile serves the files of the configuration directory.
