@@ -9,17 +9,14 @@ import (
 
 	"helenus"
 	"helenus/agent/admin/relay"
-	"helenus/agent/admin/ringops"
 	"helenus/agent/cluster/gossip"
 	"helenus/agent/cluster/members"
 	"helenus/agent/config"
 	"helenus/agent/config/liveconfig"
 	"helenus/agent/network"
 	"helenus/agent/network/wire"
-	"helenus/internal/adminapi/report"
 	"helenus/internal/elastic"
 	"helenus/internal/meta"
-	"helenus/internal/token"
 	"helenus/store"
 )
 
@@ -35,6 +32,7 @@ type Cluster struct {
 	store      *store.Store
 	memberlist bool // gossip probes with memberlist, over UDP
 	streams    streamPriority
+	allocator  *allocator
 }
 
 // Connect makes this process the node's current generation, and creates gossip, the wire and the member directory. They
@@ -81,23 +79,9 @@ func (m *Member) Connect(data *store.Store) (_ *Cluster, err error) {
 	}
 	c.Relay = relay.New(c.Wire, r.Panics)
 	c.Members = members.New(members.Options{Cluster: m.Log, Gossip: c.Gossip, Relay: c.Relay, Own: r.Operations})
-	m.Log.UseTokenFitter(c)
+	c.allocator = newAllocator(c)
+	m.Log.UseTokenSource(c)
 	return c, nil
-}
-
-// FitTokens implements metalog.TokenFitter.
-func (c *Cluster) FitTokens(ctx context.Context, member wire.Target, s *meta.State, joins meta.Node) []token.Token {
-	var tokens []token.Token
-	capacity, capacityErr := c.store.LoadMeter.Capacity()
-	load, err := c.Relay.Load(ctx, member)
-	if err = errors.Join(err, capacityErr); err == nil {
-		tokens, err = ringops.FitTokens(s, joins, load, report.MachineLoad{Cores: c.r.Cores, CapacityBytes: capacity})
-	}
-	if err != nil {
-		c.r.Log.Info("choosing tokens by token shares instead of load", "reason", err)
-		return joins.Tokens
-	}
-	return tokens
 }
 
 // beginGeneration makes this process the node's current generation. If an operator has accepted stale data, the node
@@ -148,7 +132,8 @@ func (c *Cluster) ReloadSeeds() error {
 
 // Verbs returns the requests that the cluster's subsystems serve for other nodes.
 func (c *Cluster) Verbs() []wire.Verb {
-	return slices.Concat(c.Log.Verbs(), c.Lineage.Verbs(), c.Clock.Verbs(), c.Gossip.Verbs(), c.Relay.Verbs())
+	return slices.Concat(c.Log.Verbs(), c.Lineage.Verbs(), c.Clock.Verbs(), c.Gossip.Verbs(), c.Relay.Verbs(),
+		[]wire.Verb{c.allocator.verb()})
 }
 
 // Listen binds the node's ports.
@@ -166,6 +151,7 @@ func (c *Cluster) Tasks(ports network.Ports) []func(context.Context) error {
 		func(ctx context.Context) error { return c.Clock.Run(ctx, c.Wire, c.Peers) },
 		func(ctx context.Context) error { return c.Snitch.Watch(ctx, c.r.Log) },
 		c.Seeds.Run,
+		c.allocator.run,
 	}
 }
 

@@ -229,21 +229,26 @@ func (r reader) Read(b []byte) (int, error) {
 
 // TokenAllocator returns the function that chooses the tokens of a joining node, or nil for random tokens.
 func (m *Member) TokenAllocator() func(*meta.State, meta.Node, int) []token.Token {
-	if m.r.Config.AllocateKeyspace == "" {
-		return ringops.TokenAllocator(m.r.Config.AllocateRF, m.r.Rand, m.r.Log)
+	if m.r.Config.AllocateKeyspace == "" && m.r.Config.AllocateRF == 0 {
+		return nil
 	}
 	return func(s *meta.State, joins meta.Node, count int) []token.Token {
-		factor := 0
-		if p := s.Placement(m.r.Config.AllocateKeyspace); p != nil {
-			factor = p.Strategy.FactorIn(joins.Datacenter)
-		}
-		if factor == 0 {
-			factor = max(1, m.r.Config.AllocateRF)
-			m.r.Log.Warn("allocate_tokens_for_keyspace names no keyspace with replicas in this datacenter",
-				"keyspace", m.r.Config.AllocateKeyspace, "assumed_factor", factor)
-		}
-		return ringops.TokenAllocator(factor, m.r.Rand, m.r.Log)(s, joins, count)
+		return ringops.TokenAllocator(m.allocationFactor(s, joins.Datacenter), m.r.Rand, m.r.Log)(s, joins, count)
 	}
+}
+
+// allocationFactor returns the replication factor for which the tokens of a new node should be even.
+func (m *Member) allocationFactor(s *meta.State, dc helenus.Datacenter) int {
+	keyspace, factor := m.r.Config.AllocateKeyspace, max(1, m.r.Config.AllocateRF)
+	if keyspace == "" {
+		return factor
+	}
+	if p := s.Placement(keyspace); p != nil && p.Strategy.FactorIn(dc) > 0 {
+		return p.Strategy.FactorIn(dc)
+	}
+	m.r.Log.Warn("allocate_tokens_for_keyspace names no keyspace with replicas in this datacenter",
+		"keyspace", keyspace, "assumed_factor", factor)
+	return factor
 }
 
 // openLineage loads the record of the processes that have run on this node's directories.

@@ -30,9 +30,6 @@ import (
 // VerbOperate carries an operation. docs/format/operate.md specifies its messages.
 const VerbOperate wire.VerbID = 120
 
-// VerbLoad is like VerbOperate, but always runs operation.BalanceLoad, and is open to nodes that are about to join.
-const VerbLoad wire.VerbID = 121
-
 const (
 	runningMax = 64 // concurrent operations served for other nodes
 	// travelTime is added to an operation's deadline for the round trip.
@@ -84,20 +81,7 @@ func (r *Relay) Verbs() []wire.Verb {
 		NewRequest:  func() wire.Message { return new(request) },
 		NewResponse: func() wire.Message { return new(response) },
 	}
-	load := operate
-	load.ID = VerbLoad
-	load.Name = "LOAD"
-	load.Access = wire.JoinAccess
-	load.Lane = wire.Urgent
-	load.Handle = func(q *wire.Request) {
-		*q.Message.(*request) = request{
-			operation.BalanceLoad.Spec.Name,
-			json.RawMessage("{}"),
-			operation.CallerOf(r.ctx),
-		}
-		r.handle(q)
-	}
-	return []wire.Verb{operate, load}
+	return []wire.Verb{operate}
 }
 
 // request asks for an operation.
@@ -192,17 +176,11 @@ func (r *Relay) run(ctx context.Context, asked *request) (any, error) {
 }
 
 // To returns a client for a node, which may be this one.
-func (r *Relay) To(t wire.Target) operation.Node { return &node{r, t, VerbOperate} }
-
-// Load asks a member for the cluster's load. Unlike To, it works before this node has joined.
-func (r *Relay) Load(ctx context.Context, t wire.Target) (report.RingLoad, error) {
-	return operation.BalanceLoad.Ask(ctx, &node{r, t, VerbLoad}, report.RingLoadRequest{})
-}
+func (r *Relay) To(t wire.Target) operation.Node { return &node{r, t} }
 
 type node struct {
 	relay *Relay
 	to    wire.Target
-	verb  wire.VerbID
 }
 
 // Do implements operation.Node.
@@ -215,7 +193,7 @@ func (n *node) Do(ctx context.Context, s *operation.Spec, what any) (any, error)
 	if end, ok := ctx.Deadline(); ok {
 		timeout = min(timeout, time.Until(end))
 	}
-	m, err := wire.Do(ctx, n.relay.wire, n.to, wire.Call{Verb: n.verb, Timeout: max(timeout, 0) + travelTime,
+	m, err := wire.Do(ctx, n.relay.wire, n.to, wire.Call{Verb: VerbOperate, Timeout: max(timeout, 0) + travelTime,
 		Request: &request{s.Name, text, operation.CallerOf(ctx)}})
 	got, _ := m.(*response)
 	switch {

@@ -31,7 +31,7 @@ func (a *Admin) previewJoin(ctx context.Context, r report.JoinRequest) (report.P
 		return report.Preview{}, err
 	}
 	names := map[string]string{}
-	load := a.measure(ctx)
+	load := Measure(ctx, a.opts.Members)
 	var begin meta.BeginMovement
 	for i, c := range joins {
 		if c.Replaces == (helenus.HostID{}) {

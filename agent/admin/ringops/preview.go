@@ -87,7 +87,7 @@ func (a *Admin) estimate(ctx context.Context, copies []meta.KeyspaceCopies) repo
 			continue // negligible
 		}
 		if sizes == nil {
-			sizes = newRangeSizes(s.Partitioner, a.measure(ctx))
+			sizes = newRangeSizes(s.Partitioner, Measure(ctx, a.opts.Members))
 		}
 		even := a.extrapolate(ctx, ks.Keyspace.Name)
 		for _, c := range ks.Copies {

@@ -12,12 +12,12 @@ import (
 	"helenus/internal/token"
 )
 
-// measure returns the load of the cluster. It has no nodes and no densities if it cannot be measured, for example
+// Measure returns the load of the cluster. It has no nodes and no densities if it cannot be measured, for example
 // because a node is down.
-func (a *Admin) measure(ctx context.Context) report.RingLoad {
+func Measure(ctx context.Context, d *members.Directory) report.RingLoad {
 	ctx, cancel := context.WithTimeout(ctx, members.QueryTimeout)
 	defer cancel()
-	if self, err := a.opts.Members.Direct().Node(a.opts.Members.Self().String()); err == nil {
+	if self, err := d.Direct().Node(d.Self().String()); err == nil {
 		if load, err := operation.BalanceLoad.Ask(ctx, self, report.RingLoadRequest{}); err == nil {
 			return load
 		}

@@ -20,17 +20,16 @@ import (
 // (allocate_tokens_for_local_replication_factor), so a node with twice the tokens stores twice the data. For factor 0
 // it returns nil, which means random tokens.
 //
-// The choice is deterministic, except for the first node of a datacenter. So if two nodes join at once, one is rejected
-// and retries with the newer State.
+// The choice is deterministic, except for the first node of a datacenter.
 //
-// More than allocatedTokensMax tokens are chosen at random: that many are nearly even anyway, and allocating them would
+// More than AllocatedTokensMax tokens are chosen at random: that many are nearly even anyway, and allocating them would
 // delay startup.
 func TokenAllocator(factor int, rand func([]byte), log *slog.Logger) func(*meta.State, meta.Node, int) []token.Token {
 	if factor == 0 {
 		return nil
 	}
 	return func(s *meta.State, joins meta.Node, count int) []token.Token {
-		if count > allocatedTokensMax {
+		if count > AllocatedTokensMax {
 			return randomTokens(s, count, rand)
 		}
 		tokens, err := joinTokens(s, &joins, count, factor, rand)
@@ -42,7 +41,8 @@ func TokenAllocator(factor int, rand func([]byte), log *slog.Logger) func(*meta.
 	}
 }
 
-const allocatedTokensMax = 64
+// AllocatedTokensMax is the largest number of tokens that are not chosen at random.
+const AllocatedTokensMax = 64
 
 func joinTokens(s *meta.State, joins *meta.Node, count, factor int, rand func([]byte)) ([]token.Token, error) {
 	r, err := ringOf(

@@ -442,7 +442,7 @@ func (l *Log) joinBy(ctx context.Context, to wire.Target) (why string, err error
 		if err != nil {
 			return "", err
 		}
-		p := &proposal{Base: s.Epoch, Change: meta.EncodeChange(nil, l.withFittedTokens(ctx, to, s, change))}
+		p := &proposal{Base: s.Epoch, Change: meta.EncodeChange(nil, l.withRequestedTokens(ctx, s, change))}
 		if err := l.random(p.ID[:]); err != nil {
 			return "", err
 		}
@@ -510,23 +510,30 @@ func (l *Log) joining(ctx context.Context, s *meta.State) (meta.Change, error) {
 	return change, nil
 }
 
-// TokenFitter adapts the allocated tokens of a joining node to the cluster's data.
-type TokenFitter interface {
-	// FitTokens may ask a member for the load. It returns the node's own tokens if that fails.
-	FitTokens(ctx context.Context, member wire.Target, s *meta.State, joins meta.Node) []token.Token
+// TokenSource gets the tokens of a new node from the cluster, so that nodes that start together do not choose the same.
+type TokenSource interface {
+	// RequestTokens returns as many tokens as joins has, or those of joins if no member responds.
+	RequestTokens(ctx context.Context, s *meta.State, joins meta.Node) []token.Token
 }
 
-// UseTokenFitter must be called before Run.
-func (l *Log) UseTokenFitter(f TokenFitter) { l.fitter = f }
+// UseTokenSource must be called before Run.
+func (l *Log) UseTokenSource(source TokenSource) { l.tokenSource = source }
 
-func (l *Log) withFittedTokens(ctx context.Context, member wire.Target, s *meta.State, c meta.Change) meta.Change {
-	join, streams := c.(meta.Join)
+// withRequestedTokens replaces the tokens that this node has allocated for itself in the change that adds it.
+func (l *Log) withRequestedTokens(ctx context.Context, s *meta.State, c meta.Change) meta.Change {
 	allocated := l.cfg.Allocate != nil && len(l.cfg.InitialTokens) == 0 && !l.cfg.Replaces.given()
-	if !streams || !allocated || l.fitter == nil {
+	if !allocated || l.tokenSource == nil || s.Node(l.self) != nil {
 		return c
 	}
-	join.Node.Tokens = l.fitter.FitTokens(ctx, member, s, join.Node)
-	return join
+	switch c := c.(type) {
+	case meta.Join:
+		c.Node.Tokens = l.tokenSource.RequestTokens(ctx, s, c.Node)
+		return c
+	case meta.Register:
+		c.Node.Tokens = l.tokenSource.RequestTokens(ctx, s, c.Node)
+		return c
+	}
+	return c
 }
 
 // ErrCloned means that the node was started on a copy of a running node's directories.

@@ -140,7 +140,7 @@ func (s *sharedReader) Read(b []byte) (int, error) {
 // Log is this node's copy of the metadata log. Its methods are safe for concurrent use. Readers never block: each State
 // is published through an atomic pointer.
 type Log struct {
-	fitter TokenFitter // may be nil
+	tokenSource TokenSource // may be nil
 
 	fs         vfs.FS
 	unmirrored vfs.FS // for files that have no second copy

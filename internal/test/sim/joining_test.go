@@ -5,11 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
 
 	"helenus"
+	"helenus/agent/cluster/members"
 	"helenus/internal/test/testenv"
 )
 
@@ -54,5 +56,27 @@ func TestJoiningNodeRefusesClients(t *testing.T) {
 		r.awaitStable(time.Minute)
 		r.RunFor(time.Second)
 		r.must(joins, helenus.One, "SELECT k FROM ks.r")
+	})
+}
+
+// Nodes that start together get their tokens from one member, without collisions, and join in one movement.
+func TestNodesThatStartTogetherJoinTogether(t *testing.T) {
+	testenv.Slow(t)
+	layout := Layout{Nodes: 3, Racks: 3, Settings: map[string]string{"num_tokens": "8"}}
+	inCluster(t, 1, layout, func(r *testCluster) {
+		r.insertKeys("ks.r", 10)
+		joiners, _ := r.expand(9)
+		releaseHolds(joiners)
+		r.awaitStable(2 * time.Minute)
+		s := r.nodes[0].State()
+		shares := members.Shares(s, s.Placement("ks"))
+		for _, n := range r.nodes {
+			if strings.Contains(n.Log(), "registration with the cluster failed") {
+				r.Errorf("%s has collided with another node: %s", n.name, quiet(n.Log()))
+			}
+			if share := shares[n.HostID()]; share < 0.2 || share > 0.3 {
+				r.Errorf("%s has %.2f of the data", n.name, share)
+			}
+		}
 	})
 }
