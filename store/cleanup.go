@@ -59,7 +59,7 @@ func (s *Store) Cleanup(
 		case step.done:
 			if sum.Freed > 0 {
 				// Repair will never hash the removed ranges again, so their saved hashes would stay on disk forever.
-				s.hasher.RemoveSaved(t.dirs[0])
+				s.hasher.RemoveSavedIn(t.dirs[0], token.Subtract([]token.Range{token.Whole()}, ranges))
 			}
 			// A corrupt SSTable that was skipped fails the cleanup. Otherwise the node would be recorded as clean while
 			// it may still have unowned rows.

@@ -21,7 +21,11 @@ func (s *Store) Hash(ctx context.Context, q *repairhash.Request) (h *repairhash.
 	for _, g := range q.Grids {
 		ranges = append(ranges, g.Range)
 	}
-	s.opts.Scheduler.Run(elastic.Repair, func() { h, err = s.hasher.Hash(ctx, t.forHashing(ranges), q) })
+	class := elastic.Repair
+	if q.ForStream {
+		class = elastic.Streaming
+	}
+	s.opts.Scheduler.Run(class, func() { h, err = s.hasher.Hash(ctx, t.forHashing(ranges), q) })
 	return h, err
 }
 

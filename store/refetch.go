@@ -128,7 +128,7 @@ func (r *Refetch) finish(ctx context.Context) error {
 		return err
 	}
 	s.Caches.rows.clear(t)
-	s.hasher.RemoveSaved(t.dirs[0])
+	s.hasher.RemoveSavedIn(t.dirs[0], r.Ranges)
 	return r.step(ctx, func() error {
 		return t.changeLoss(func(l *Loss) { l.Missing = token.Subtract(l.Missing, r.Ranges) })
 	})

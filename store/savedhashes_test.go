@@ -1,10 +1,14 @@
 package store
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"math"
 	"math/rand/v2"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"helenus/internal/cql/schema"
@@ -26,6 +30,8 @@ type hashed struct {
 	def   *schema.Table
 	epoch uint64
 	q     repairhash.Request
+
+	listed atomic.Int64 // the names of hash files that the store has listed
 }
 
 func newHashed(t *testing.T, seed uint64) *hashed {
@@ -43,6 +49,12 @@ func (h *hashed) open() {
 	o.ManualCompaction = true
 	o.MemtableBytes = 16 << 20
 	o.LogBytesMax = 4 << 20
+	o.FS = vfstest.NewFaulty(o.FS, func(op vfstest.Op) vfstest.Fault {
+		if strings.Contains(op.Name, "/"+repairhash.DirName) && op.Kind == vfstest.OpList {
+			h.listed.Add(int64(len(h.hashFilesIn(op.Name))))
+		}
+		return vfstest.Fault{}
+	})
 	s, err := Open(o, schemaOf(h.def), h.epoch)
 	must(h, err)
 	h.s, s.hasher.Limits = s, repairhash.Limits{}
@@ -108,7 +120,11 @@ func (h *hashed) keepHashFiles() {
 }
 
 func (h *hashed) hashFiles() []string {
-	names, _ := h.disk.List(h.s.table(h.def.ID).dirs[0] + "/" + repairhash.DirName)
+	return h.hashFilesIn(h.s.table(h.def.ID).dirs[0] + "/" + repairhash.DirName)
+}
+
+func (h *hashed) hashFilesIn(dir string) []string {
+	names, _ := h.disk.List(dir)
 	return names
 }
 
@@ -256,5 +272,60 @@ func TestSavedHashesDoNotHideCorruption(t *testing.T) {
 	}
 	if h.check("damaged") != 1 {
 		t.Error("the rows were not read")
+	}
+}
+
+// inSegments writes some partitions, and saves their hashes in a file for each of some segments of the ring.
+func (h *hashed) inSegments(segments int) {
+	for k := range 4 * segments {
+		h.write(fmt.Sprintf("partition %d\nrow a,1 live=5 v=1@5", k))
+	}
+	h.flush()
+	ring := repairhash.Grid{Leaves: segments}
+	h.q.Grids = nil
+	for i := range segments {
+		h.q.Grids = append(h.q.Grids, repairhash.Grid{Range: ring.Of(i, i+1), Leaves: 1})
+	}
+	h.check("at first")
+}
+
+// However many segments a table has, the name of each file is listed once after a start.
+func TestHashFilesAreListedOnce(t *testing.T) {
+	for _, segments := range []int{8, 64} {
+		h := newHashed(t, 1)
+		h.inSegments(segments)
+		files := len(h.hashFiles())
+		h.keepHashFiles()
+		h.crash(false)
+		read := h.check("after a start") + h.check("again")
+		if listed := h.listed.Load(); files < segments/2 || read > 0 || listed != int64(files) {
+			t.Errorf("%d segments in %d files: %d names were listed, and %d partitions read", segments, files, listed,
+				read)
+		}
+	}
+}
+
+func TestCleanupKeepsHashesOfOwnedRanges(t *testing.T) {
+	h := newHashed(t, 1)
+	h.inSegments(8)
+	before := h.hashFiles()
+	owned := token.Range{Right: h.q.Grids[5].Range.Right}
+	_, err := h.s.Cleanup(t.Context(), h.def.ID, []token.Range{owned}, nil)
+	must(t, err)
+	if got := h.hashFiles(); len(before) != 8 || !slices.Equal(got, before[:6]) {
+		t.Errorf("of %v, the cleanup has left %v", before, got)
+	}
+	h.check("after the cleanup")
+}
+
+func TestHashingForStreamIgnoresThrottle(t *testing.T) {
+	h := newHashed(t, 1)
+	h.s.hasher.Throttle = func(context.Context, int64) error { return errors.New("throttled") }
+	h.q.ForStream = true
+	h.inSegments(1)
+	h.q.ForStream = false
+	h.q.Full = true
+	if _, err := h.s.Hash(t.Context(), &h.q); err == nil {
+		t.Error("a repair is not throttled")
 	}
 }

@@ -327,7 +327,7 @@ func (r *Repairs) hash(ctx context.Context, m *hashRequest) (*repairhash.Hashes,
 		return nil, errNoTable
 	}
 	request := &repairhash.Request{Table: t, Grids: m.Grids, Now: m.Now, GCBefore: r.gcBefore(t, m.Now),
-		BlockBytes: r.opts.BlockBytes, Full: m.Mode == rereadLeaves}
+		BlockBytes: r.opts.BlockBytes, Full: m.Mode == rereadLeaves, ForStream: m.comparesSources()}
 	if err := r.hashing.Acquire(ctx, 1); err != nil {
 		return nil, err
 	}

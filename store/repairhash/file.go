@@ -3,12 +3,7 @@ package repairhash
 import (
 	"cmp"
 	"encoding/binary"
-	"errors"
-	"fmt"
-	"io/fs"
 	"slices"
-	"strconv"
-	"strings"
 
 	"helenus/internal/cql/types"
 	"helenus/internal/field"
@@ -18,40 +13,19 @@ import (
 // This file stores savedHashes; docs/format/hashes.md describes the format. The files are not synced, because a corrupt
 // one is simply treated as missing.
 
-const DirName = "hashes" // subdirectory of the table's first directory that holds the files
-
 // hashFileEnvelope is the checksummed format of a file of saved hashes. Increase its version if the file format
 // changes, or if row.Hasher starts to compute different hashes for the same rows.
 var hashFileEnvelope = vfs.Envelope{Kind: "partition-hashes", Version: 1, MaxBytes: 64 << 20}
 
-func (h *hashing) hashFile(s span) string {
-	return fmt.Sprintf("%s/%016x-%016x", h.dir, s.first, s.last)
-}
-
-func parseHashFile(name string) (s span, ok bool) {
-	first, last, _ := strings.Cut(name, "-")
-	var errs [2]error
-	s.first, errs[0] = strconv.ParseUint(first, 16, 64)
-	s.last, errs[1] = strconv.ParseUint(last, 16, 64)
-	return s, errs == [2]error{}
-}
-
 // loadHashFiles reads the files that overlap a span, in the order of their first tokens. It removes unreadable files.
 func (h *hashing) loadHashFiles(wanted span) (out []*savedHashes) {
-	fsys := h.FS
-	// If the directory cannot be listed, no saved hashes are used and all rows are read.
-	names, _ := fsys.List(h.dir)
-	for _, name := range names {
-		s, ok := parseHashFile(name)
-		if !ok || !s.overlaps(wanted) {
-			continue
-		}
+	for _, s := range h.dir.overlapping(wanted) {
 		one := &savedHashes{details: &h.buf.details}
 		if len(out) == 0 {
 			one.entries = h.buf.entries
 		}
 		var err error
-		if h.buf.text, err = vfs.ReadFileInto(h.buf.text, fsys, h.hashFile(s), hashFileEnvelope.MaxBytes); err == nil {
+		if h.buf.text, err = vfs.ReadFileInto(h.buf.text, h.FS, h.dir.file(s), hashFileEnvelope.MaxBytes); err == nil {
 			err = one.decode(h.buf.text)
 		}
 		if err == nil && one.span == s {
@@ -59,8 +33,8 @@ func (h *hashing) loadHashFiles(wanted span) (out []*savedHashes) {
 			h.buf.entries = out[0].entries
 			continue
 		}
-		h.Log.Debug("cannot read saved repair hashes, rehashing the rows", "file", h.hashFile(s), "error", err)
-		_ = fsys.Remove(h.hashFile(s)) // If the removal fails, the next call tries again.
+		h.Log.Debug("cannot read saved repair hashes, rehashing the rows", "file", h.dir.file(s), "error", err)
+		h.dir.remove(s)
 	}
 	return out
 }
@@ -68,12 +42,10 @@ func (h *hashing) loadHashFiles(wanted span) (out []*savedHashes) {
 // saveHashFile saves the hashes in next. The argument old lists the existing files that overlap next, which are
 // replaced. The parts of those files that lie outside the span of next are saved as files of their own.
 func (h *hashing) saveHashFile(next *savedHashes, old []*savedHashes) {
-	fsys, wanted := h.FS, []*savedHashes{next}
+	wanted := []*savedHashes{next}
 	for _, o := range old {
 		if o.span != next.span {
-			// A file that cannot be removed is harmless, because saved hashes are always validated before they are
-			// used.
-			_ = fsys.Remove(h.hashFile(o.span))
+			h.dir.remove(o.span)
 		}
 		if o.first < next.first {
 			wanted = append(wanted, o.within(span{o.first, next.first - 1}))
@@ -84,11 +56,12 @@ func (h *hashing) saveHashFile(next *savedHashes, old []*savedHashes) {
 	}
 	for _, one := range wanted {
 		if err := h.writeHashFile(one); err != nil {
-			_ = fsys.Remove(h.hashFile(one.span))
-			h.Log.Warn("cannot save repair hashes; the next repair will rehash the rows", "file", h.hashFile(one.span),
+			h.dir.remove(one.span)
+			h.Log.Warn("cannot save repair hashes; the next repair will rehash the rows", "file", h.dir.file(one.span),
 				"error", err)
 			return
 		}
+		h.dir.add(one.span)
 	}
 }
 
@@ -106,22 +79,14 @@ func (h *hashing) writeHashFile(s *savedHashes) error {
 // old file unless the old file is larger. The old file's pages are already cached, and allocating new pages costs
 // several times more CPU.
 func (h *hashing) openHashFile(s span, bytes int) (vfs.File, error) {
-	fsys, name := h.FS, h.hashFile(s)
+	fsys, name := h.FS, h.dir.file(s)
 	if info, err := fsys.Stat(name); err == nil && info.Size <= int64(bytes) {
 		return fsys.OpenReadWrite(name)
 	}
-	if err := fsys.MkdirAll(h.dir); err != nil {
+	if err := fsys.MkdirAll(h.dir.path); err != nil {
 		return nil, err
 	}
 	return fsys.Create(name)
-}
-
-// RemoveSaved deletes the saved hashes below a table's directory. It only frees space, so errors are logged.
-func (s *Hasher) RemoveSaved(tableDir string) {
-	dir := tableDir + "/" + DirName
-	if err := vfs.RemoveAll(s.FS, dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		s.Log.Warn("cannot remove saved repair hashes", "dir", dir, "error", err)
-	}
 }
 
 // encode returns the file's contents, reusing buf.

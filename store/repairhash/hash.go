@@ -5,7 +5,7 @@
 // is saved to disk, so that the next repair reads only the partitions that may have changed; see savedHashes and
 // docs/design/repair.md.
 //
-// Package store calls it and supplies the data as a View. It never modifies rows and takes no locks.
+// Package store calls it and supplies the data as a View. It never modifies rows.
 package repairhash
 
 import (
@@ -36,6 +36,9 @@ type Hasher struct {
 	Throttle func(ctx context.Context, bytes int64) error
 
 	buffers checked.Pool // *buffers
+
+	mu   checked.Mutex       // guards dirs
+	dirs map[string]*hashDir // by Table.Dir
 }
 
 // Table is a table to hash.
@@ -138,6 +141,8 @@ type Request struct {
 	BlockBytes int
 	// Full ignores saved hashes and reads all rows.
 	Full bool
+	// ForStream marks the hashing that precedes a stream. It has the priority of streaming, and is not throttled.
+	ForStream bool
 }
 
 // Hashes are the hashes of a table's data, one for each leaf of a Grid.
@@ -186,7 +191,7 @@ func ReadLargePartition(r *field.Reader) LargePartition {
 func (s *Hasher) Hash(ctx context.Context, t Table, q *Request) (*Hashes, error) {
 	h := &hashing{
 		Hasher: s,
-		dir:    t.Dir + "/" + DirName,
+		dir:    s.dirOf(t.Dir),
 		q:      q,
 		out:    &Hashes{},
 		hasher: row.Hasher{BlockBytes: q.BlockBytes},
@@ -195,6 +200,7 @@ func (s *Hasher) Hash(ctx context.Context, t Table, q *Request) (*Hashes, error)
 		h.buf = new(buffers)
 	}
 	defer s.buffers.Put(h.buf)
+	isThrottled := s.Throttle != nil && !q.ForStream
 	for i := range q.Grids {
 		throttled := h.out.ReadBytes
 		clear(h.buf.details)
@@ -207,7 +213,7 @@ func (s *Hasher) Hash(ctx context.Context, t Table, q *Request) (*Hashes, error)
 			defer h.v.Release()
 			return h.hashGrid(ctx, &q.Grids[i])
 		}()
-		if err == nil && s.Throttle != nil && h.out.ReadBytes > throttled {
+		if err == nil && isThrottled && h.out.ReadBytes > throttled {
 			// Throttle after Release, so that waiting does not pin memtables and block writers.
 			err = s.Throttle(ctx, h.out.ReadBytes-throttled)
 		}
@@ -221,7 +227,7 @@ func (s *Hasher) Hash(ctx context.Context, t Table, q *Request) (*Hashes, error)
 // hashing is the state of one Request.
 type hashing struct {
 	*Hasher
-	dir    string // directory of the hash files
+	dir    *hashDir
 	q      *Request
 	out    *Hashes
 	hasher row.Hasher
