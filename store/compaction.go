@@ -17,9 +17,22 @@ import (
 	"helenus/store/sstable"
 )
 
-// shardBytes is the largest SSTable that a compaction aims to write. Smaller ones free disk space sooner and spread
-// over more cores, but each takes file descriptors and is searched separately by a vector query.
-const shardBytes = 1 << 30
+// A shard is the largest SSTable that a compaction aims to write. Smaller ones free disk space sooner, spread over more
+// cores, and leave less to rewrite when a range moves. But each takes memory and file descriptors.
+const (
+	shardBytesMin  = 128 << 20
+	shardBytesMax  = 1 << 30
+	shardsPerTable = 256
+)
+
+// shardBytesFor returns the shard size for a table of some size. It is a power of two, so that it changes seldom.
+func shardBytesFor(tableBytes int64) int64 {
+	size := int64(shardBytesMin)
+	for size < shardBytesMax && size*shardsPerTable < tableBytes {
+		size *= 2
+	}
+	return size
+}
 
 // compaction is a compaction in progress.
 type compaction struct {
@@ -466,7 +479,7 @@ func (c *compaction) job(def *schema.Table, inputs []*sstable.Table) *compact.Jo
 		job.LevelOf = func(n int64) int32 { return c.task.LevelOf(written + n) }
 	}
 	if limit := c.options.ShardBytes; limit > 0 && compact.Bytes(inputs) > limit && c.onLost == nil {
-		job.Borders = compact.Borders(inputs, limit)
+		job.Borders = compact.JoinBorders(job.Borders, compact.Borders(inputs, limit))
 	}
 	return job
 }
@@ -508,17 +521,24 @@ func (t *table) isTaken(id sstable.ID) bool {
 func (o *Options) compactionOptions(def *schema.Table) (compact.Options, error) {
 	parsed, err := compact.ParseOptions(def.Options.Compaction)
 	if parsed.Strategy != compact.UnifiedStrategy { // which has its own options for that
-		parsed.ShardBytes = cmp.Or(o.ShardBytes, shardBytes)
+		parsed.ShardBytes = cmp.Or(o.ShardBytes, shardBytesMax)
+		parsed.PartBytes = parsed.ShardBytes / 512
 	}
-	if o.tableBytes > 0 {
-		parsed.TableBytes = o.tableBytes
+	if o.TableBytes > 0 {
+		parsed.TableBytes = o.TableBytes
+		parsed.Unified.TargetBytes = float64(o.TableBytes)
 	}
 	return parsed, err
 }
 
-// compactionOptions returns the table's options, as changed by Compactor.SetThresholds and OverrideDisabled.
+// compactionOptions returns the table's options, as changed by its size, Compactor.SetThresholds and OverrideDisabled.
 func (t *table) compactionOptions(def *schema.Table) (compact.Options, error) {
 	o, err := t.store.opts.compactionOptions(def)
+	// The other strategies have options for the size of an SSTable, and an index query searches each one separately.
+	scales := (o.Strategy == compact.SizeTiered || o.Strategy == compact.TimeWindow) && len(def.Indexes) == 0
+	if v := t.view.Load(); scales && v != nil {
+		o.ShardBytes = cmp.Or(t.store.opts.ShardBytes, shardBytesFor(compact.Bytes(v.files)))
+	}
 	if set := t.thresholds.Load(); set != nil && maps.Equal(set.overrides, def.Options.Compaction) {
 		o.MinThreshold, o.MaxThreshold = set.least, set.most
 	}

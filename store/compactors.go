@@ -112,7 +112,7 @@ func (c *compaction) reserveSpace() error {
 	if len(inputs) == 0 {
 		return nil
 	}
-	if shard := cmp.Or(s.opts.ShardBytes, shardBytes); c.spaceBytes > 2*shard {
+	if shard := cmp.Or(c.options.ShardBytes, s.opts.ShardBytes, shardBytesMax); c.spaceBytes > 2*shard {
 		u, err := s.opts.FS.DiskUsage(c.dir)
 		if err != nil {
 			return err

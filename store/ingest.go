@@ -28,8 +28,9 @@ func (s *Store) Export(ctx context.Context, id schema.TableID, ranges []token.Ra
 	return s.ExportUnit(ctx, id, ranges, nil, 0)
 }
 
-// ExportUnit is like Export, but does not flush. If unitBytes is not 0, it exports only about that many bytes from the
-// start of the ranges; Export.Through says how far it got. later are further ranges that only count
+// ExportUnit is like Export, but does not flush. If unitBytes is not 0, it exports only one unit from the start of the
+// ranges, and Export.Through says how far it got. A unit has about unitBytes, or up to unitStretch times as much if it
+// can then end between SSTables. It is smaller if the disk is nearly full. later are further ranges that only count
 // towards Export.RestBytes.
 //
 // A receiver must take all data of a token from one Export. If it mixed two, it could keep a row from the first and
@@ -55,7 +56,9 @@ func (s *Store) ExportUnit(
 	var through token.Token
 	var restBytes int64
 	if unitBytes > 0 {
-		through = sstable.Cut(files, s.opts.Partitioner, token.Normalize(ranges), unitBytes)
+		mostBytes := s.pinnableBytes(unitBytes)
+		leastBytes := max(1, min(unitBytes, mostBytes/2))
+		through = sstable.Cut(files, s.opts.Partitioner, token.Normalize(ranges), leastBytes, mostBytes)
 	}
 	rest := token.Subtract(ranges, []token.Range{{Right: through}})
 	for _, r := range slices.Concat(rest, later) {
@@ -66,6 +69,17 @@ func (s *Store) ExportUnit(
 		e.Through, e.RestBytes = through, restBytes
 	}
 	return e, err
+}
+
+// unitStretch is the ratio between the largest and the usual size of a unit.
+const unitStretch = 4
+
+// pinnableBytes returns the largest size of a unit. A compaction cannot free the SSTables of a unit while it is being
+// sent, so a unit takes at most half of the free space. Even a full disk allows an eighth of unitBytes, because
+// smaller units would consist of fragments of SSTables.
+func (s *Store) pinnableBytes(unitBytes int64) int64 {
+	free, reserve, _ := s.Space() // a disk that cannot be examined counts as full
+	return min(unitStretch*unitBytes, max((free-reserve)/2, unitBytes/8))
 }
 
 // transferTable implements transfer.Table.

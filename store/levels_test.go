@@ -18,7 +18,7 @@ import (
 func TestLevels(t *testing.T) {
 	ctx := context.Background()
 	mem := vfstest.NewMem()
-	change := func(o *Options) { o.tableBytes = 8 << 10 }
+	change := func(o *Options) { o.TableBytes = 8 << 10 }
 	s, def := openTiny(t, mem, change)
 	def.Options.Compaction["class"], def.Options.Compaction["fanout_size"] = "LeveledCompactionStrategy", "3"
 	def.Options.Compression = map[string]string{"class": "LZ4Compressor", "chunk_length_in_kb": "1"}

@@ -12,6 +12,7 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/test/testenv"
+	"helenus/internal/token"
 	"helenus/internal/vfs"
 	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
@@ -154,5 +155,46 @@ func TestShardsKeepTheirTier(t *testing.T) {
 		slices.ContainsFunc(files.Tables(), func(f *sstable.Table) bool { return f.Bytes() > 2*testShardBytes }) {
 		t.Errorf("%d SSTables in %d runs; %d of the large output's were rewritten", len(files.Tables()), files.Depth(),
 			len(gone))
+	}
+}
+
+// Units end between the shards of all sorted runs, so only a flush is sent in pieces. They shrink on a full disk.
+func TestUnitsEndOnShardBorders(t *testing.T) {
+	const unitBytes = 2 * testShardBytes
+	mem := vfstest.NewMem()
+	s, def := openSharded(t, mem, 1)
+	defer s.Close()
+	writeShards(t, s, def, 0, 600)
+	writeShards(t, s, def, 600, 750)
+	writeShards(t, s, def, 750, 760)
+	export := func() (units, files int) {
+		for left := []token.Range{token.Whole()}; len(left) > 0; units++ {
+			e, err := s.ExportUnit(t.Context(), def.ID, left, nil, unitBytes)
+			must(t, err)
+			files += len(e.Files)
+			left = token.Subtract(left, []token.Range{{Right: e.Through}})
+			e.Close()
+		}
+		return units, files
+	}
+	sstables := len(runsOf(s, def).Tables())
+	units, files := export()
+	if units < 2 || files > sstables+units-1 {
+		t.Errorf("%d SSTables were sent as %d, in %d units", sstables, files, units)
+	}
+	u, err := mem.DiskUsage("data")
+	must(t, err)
+	mem.SetCapacity(int64(u.Total-u.Free) + unitBytes)
+	if smaller, _ := export(); smaller < 4*units {
+		t.Errorf("a nearly full disk has %d units, and an empty one %d", smaller, units)
+	}
+}
+
+func TestShardsGrowWithTable(t *testing.T) {
+	shards := map[int64]int64{0: 128 << 20, 32 << 30: 128 << 20, 100 << 30: 512 << 20, 2 << 40: 1 << 30}
+	for table, want := range shards {
+		if got := shardBytesFor(table); got != want {
+			t.Errorf("a table of %d bytes has shards of %d, want %d", table, got, want)
+		}
 	}
 }

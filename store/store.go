@@ -114,6 +114,7 @@ type Options struct {
 // those paths with little data; no value may change the result of a read.
 type Thresholds struct {
 	ShardBytes     int64 // the largest SSTable that a compaction aims to write
+	TableBytes     int64 // the SSTable size of leveled and unified compaction, instead of the table's option
 	FlushPartBytes int64 // the least amount of a memtable that justifies an SSTable of its own
 	PieceBytes     int   // see Store.PieceBytes
 	IndexSortBytes int64 // index.Options.SortBytes
@@ -126,9 +127,6 @@ type Thresholds struct {
 
 // testHooks are the options that only the tests of this package set.
 type testHooks struct {
-	// tableBytes sets the SSTable size of leveled compaction in bytes rather than whole MiB. Zero means the
-	// table's own setting.
-	tableBytes       int64
 	numbersFromOne   bool // makes the names of SSTables predictable; see startSequence
 	manualIndexing   bool // disables background index builds
 	replayBatchBytes int  // if not 0, overrides the constant of the same name

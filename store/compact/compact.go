@@ -88,6 +88,8 @@ type Options struct {
 	Strategy           Strategy
 	// ShardBytes is the size above which the store cuts a compaction's output; see Borders. It is not a table option.
 	ShardBytes int64
+	// PartBytes is about the least that a part of a parallel flush takes after compression. It is not a table option.
+	PartBytes int64
 
 	// The following options apply to leveled compaction.
 	TableBytes int64 // target size of an SSTable above level 0

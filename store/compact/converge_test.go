@@ -34,6 +34,7 @@ func newModel(t *testing.T, options map[string]string) *model {
 	}
 	if o.Strategy != UnifiedStrategy {
 		o.ShardBytes = modelShardBytes
+		o.PartBytes = modelShardBytes / 512
 	}
 	return &model{o: o, s: State{MemtableMinTimestamp: NoMemtable, Compare: bytes.Compare},
 		data: map[sstable.Descriptor][]int64{}}

@@ -3,6 +3,7 @@ package compact
 import (
 	"bytes"
 	"cmp"
+	"math"
 	"slices"
 	"sort"
 
@@ -23,6 +24,7 @@ func Pick(tables []Info, s State, o Options) *Task {
 	sort.Slice(tables, func(i, j int) bool { return less(&tables[i], &tables[j]) })
 	for _, group := range groups(tables, o) {
 		if t := pickIn(group, tables, s, o); t != nil {
+			t.cutAtGaps(group, s, o)
 			return t
 		}
 	}
@@ -53,9 +55,38 @@ func PickAll(tables []Info, s State, o Options) *Task {
 				t.Borders = o.sharded(t.Reason, rest, ownedRangesOf(s)).Borders
 			}
 		}
+		t.cutAtGaps(group, s, o)
 		return t
 	}
 	return nil
+}
+
+// cutAtGaps adds borders where the ranges that the node owns are interrupted. An output that spanned such a gap would
+// overlap all SSTables that the node later receives for it, and leveled and unified compaction would rewrite them. The
+// shards of the other strategies span only narrow gaps; see Borders. tables must include the inputs.
+func (t *Task) cutAtGaps(tables []Info, s State, o Options) {
+	var targetBytes int64
+	switch {
+	case o.Strategy == UnifiedStrategy:
+		targetBytes = int64(o.Unified.TargetBytes)
+	case t.Level > 0 || t.LevelOf != nil: // the parts of an output in level 0 would be merged again, without end
+		targetBytes = o.TableBytes
+	default:
+		return
+	}
+	var bytes int64
+	all := span{first: math.MaxUint64}
+	for i := range tables {
+		if in := &tables[i]; slices.Contains(t.Inputs, in.ID) {
+			bytes += in.Bytes
+			all = span{min(all.first, in.First.Prefix), max(all.last, in.Last.Prefix)}
+		}
+	}
+	gaps := ownedRangesOf(s).gapsIn(all)
+	// A small output is cheap to rewrite, and would be cut into many tiny SSTables.
+	if len(gaps) > 0 && bytes/int64(len(gaps)+1) >= targetBytes/8 {
+		t.Borders = JoinBorders(t.Borders, gaps)
+	}
 }
 
 // splitParts is the number of outputs of a split compaction that removes nothing.
@@ -178,10 +209,9 @@ func (o *Options) isShard(t Info) bool {
 	return t.Full || (o.ShardBytes > 0 && t.Bytes >= o.ShardBytes/8)
 }
 
-// isPart reports whether an SSTable is large enough to be one of several outputs of a flush or a compaction. The limit
-// is 2 MiB by default, which is about what the smallest part of a parallel flush takes after compression.
+// isPart reports whether an SSTable is large enough to be one of several outputs of a flush or a compaction.
 func (o *Options) isPart(t Info) bool {
-	return t.Full || (o.ShardBytes > 0 && t.Bytes >= o.ShardBytes/512)
+	return t.Full || (o.PartBytes > 0 && t.Bytes >= o.PartBytes)
 }
 
 const (

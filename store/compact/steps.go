@@ -41,6 +41,13 @@ func Borders(tables []*sstable.Table, shardBytes int64) []uint64 {
 	return borders
 }
 
+// JoinBorders returns the borders of both lists, in ascending order.
+func JoinBorders(a, b []uint64) []uint64 {
+	all := slices.Concat(a, b)
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
 // halve returns the borders within s, and the estimated size of the data in s.
 func halve(tables []*sstable.Table, s span, shardBytes int64) (borders []uint64, bytes int64) {
 	tables = slices.DeleteFunc(slices.Clone(tables), func(t *sstable.Table) bool {

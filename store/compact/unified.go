@@ -230,6 +230,16 @@ func (s ownedRanges) borders(shards int) []uint64 {
 	return out
 }
 
+// gapsIn returns the prefixes within a span after which the node's tokens are interrupted.
+func (s ownedRanges) gapsIn(within span) (out []uint64) {
+	for i, x := range s[:len(s)-1] {
+		if x.last < s[i+1].first && within.first <= x.last && x.last < within.last {
+			out = append(out, x.last)
+		}
+	}
+	return out
+}
+
 // density returns the total size of the SSTables divided by the fraction of the node's tokens that they span.
 func (s ownedRanges) density(tables []Info, keys int64) float64 {
 	first := uint64(math.MaxUint64)

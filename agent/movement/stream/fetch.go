@@ -43,8 +43,9 @@ type Copy struct {
 }
 
 const (
-	// unitBytes is the most that a failure loses. A smaller unit would cut the source's SSTables into more pieces.
-	unitBytes = 1 << 30
+	// unitBytes is the usual size of a unit, and so about what a failure loses; see store.ExportUnit. A unit spans all
+	// sorted runs of a table, so it must be much larger than a shard for most SSTables to be sent whole.
+	unitBytes = 8 << 30
 	// readBytes is the size of one read request. It is large because the source may read without read-ahead.
 	readBytes  = 512 << 10
 	depth      = 8 // requests in flight per file

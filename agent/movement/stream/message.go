@@ -31,7 +31,7 @@ type openRequest struct {
 	Ranges    []token.Range
 	Operation Operation
 	Session   uint64 `cbor:",omitzero"` // see Copy.Session
-	// UnitBytes, if not 0, asks for only about that many bytes from the start of the ranges.
+	// UnitBytes, if not 0, asks for only one unit from the start of the ranges; see store.ExportUnit.
 	UnitBytes int64 `cbor:",omitzero"`
 	// Later are the ranges of this copy that are not ready to be streamed. They only count towards RestBytes.
 	Later []token.Range `cbor:",omitzero"`

@@ -1,6 +1,6 @@
 // Package stream copies token ranges of tables between nodes as SSTables.
 //
-// The receiver drives a transfer, one unit of about 1 GiB at a time. For each unit it opens a session, in which the
+// The receiver drives a transfer, one unit of 8 to 32 GiB at a time. For each unit it opens a session, in which the
 // source pins the relevant SSTables, reads the files in pieces, and ingests them all at once. Blocks are sent as they
 // are on disk, without decoding rows. agent/movement decides what to copy from where. See docs/format/stream.md.
 package stream
@@ -51,7 +51,7 @@ type Options struct {
 	Waits func()
 	Log   *slog.Logger
 	Wire  wire.Caller // sends requests to other nodes
-	// UnitBytes is how much Fetch transfers before it ingests it. Zero means 1 GiB; only tests set it.
+	// UnitBytes is about how much Fetch transfers before it ingests it. Zero means 8 GiB; only tests set it.
 	UnitBytes int64
 	// Scheduler runs the receiving of SSTables. It may be nil.
 	Scheduler *elastic.Scheduler
