@@ -3,6 +3,9 @@ package movement
 import (
 	"cmp"
 	"context"
+	"fmt"
+	"math"
+	"math/bits"
 	"slices"
 	"sync/atomic"
 
@@ -11,18 +14,19 @@ import (
 	"helenus/internal/assert"
 	"helenus/internal/ring"
 	"helenus/internal/token"
-	"helenus/store/repairhash"
 )
 
 // A range that needs several sources (rule 8) is streamed from one of them, the primary source. This node first
 // compares the sources as a repair does, and stores the rows that the primary source lacks. It ends up with the same
 // data as if it had merged the SSTables of all sources. See "Several sources" in docs/design/movement.md.
+//
+// A node that keeps a range is normally its own primary source. It then only compares, and streams nothing.
 
 const (
 	// stepUnits is about how many streaming units are compared at a time. A failure repeats the comparison of up to two
 	// steps. Smaller steps would make the primary source flush more often.
-	stepUnits = 8
-	// rangeStepsMax limits the steps into which one range is divided.
+	stepUnits = 4
+	// rangeStepsMax limits the steps into which one range is divided, to within a factor of two.
 	rangeStepsMax = 64
 )
 
@@ -34,6 +38,12 @@ type part struct {
 	donors  []*ring.Node  // those that give up the range
 	// sizes has for each source about how many bytes it has in each range. It is empty if there is only one source.
 	sizes map[helenus.HostID][]int64
+}
+
+// keepsRange reports whether the receiver of a fetch is an old replica too, and so has most of the data already.
+func keepsRange(c *ring.RangeFetch) bool {
+	isReceiver := func(n *ring.Node) bool { return n.HostID == c.To.HostID }
+	return c.Handover != nil && slices.ContainsFunc(c.Handover.From, isReceiver)
 }
 
 func (p *part) bytesOn(n *ring.Node) (bytes int64) {
@@ -59,7 +69,13 @@ func (p *part) choosePrimary(whole piece, load map[origin]int64, attempt int) {
 	}
 	// What the primary source lacks arrives as rows, through the commit log, which costs far more than SSTables.
 	candidates := slices.DeleteFunc(slices.Clone(p.sources), func(n *ring.Node) bool { return p.bytesOn(n) < most/2 })
-	candidates = nearest(candidates, whole.copy.To)
+	if self := whole.copy.To; slices.Contains(candidates, self) {
+		candidates = []*ring.Node{self}
+	} else {
+		// What this node has already would only cause more rows to be read.
+		p.sources = slices.DeleteFunc(p.sources, func(n *ring.Node) bool { return n == self })
+		candidates = nearest(candidates, self)
+	}
 	first := attempt % len(candidates)
 	primary := slices.MinFunc(slices.Concat(candidates[first:], candidates[:first]),
 		func(a, b *ring.Node) int { return cmp.Compare(load[of(a)], load[of(b)]) })
@@ -129,13 +145,35 @@ func stepsOf(parts []*part, stepBytes int64) []*step {
 				continue
 			}
 			bytes := p.sizes[p.sources[0].HostID][i]
-			grid := repairhash.Grid{Range: r, Leaves: int(min(1+bytes/stepBytes, rangeStepsMax))}
-			for k := range grid.Used() {
-				add(p, grid.Of(k, k+1), bytes/int64(grid.Used()))
+			shards := splitAtShardBorders(r, uint64(min(1+bytes/stepBytes, rangeStepsMax)))
+			for _, shard := range shards {
+				add(p, shard, bytes/int64(len(shards)))
 			}
 		}
 	}
 	return steps
+}
+
+// splitAtShardBorders divides a range that does not wrap into between count and about twice as many parts. It cuts
+// where halving the ring does, as compact.Borders does, so that the end of a step divides few SSTables.
+func splitAtShardBorders(r token.Range, count uint64) (out []token.Range) {
+	last := r.Right.Prefix
+	if r.Right.IsMin() {
+		last = math.MaxUint64
+	}
+	width := (last - r.Left.Prefix) / count
+	if count == 1 || width == 0 {
+		return []token.Range{r}
+	}
+	lowBits := uint64(1)<<(bits.Len64(width)-1) - 1
+	for {
+		border := token.Token{Prefix: (r.Left.Prefix + 1) | lowBits}
+		if border.Prefix >= last {
+			return append(out, r)
+		}
+		out = append(out, token.Range{Left: r.Left, Right: border})
+		r.Left = border
+	}
 }
 
 // compare stores what the primary source lacks in the ranges of a step.
@@ -156,12 +194,36 @@ func (m *Mover) compare(ctx context.Context, o copyParams, b *batch, s *step) (e
 			return err
 		}
 	}
-	if !stored.Load() {
+	if !stored.Load() && b.from.HostID != m.opts.Self {
 		return nil
 	}
-	// The ranges will be recorded as copied, so the rows must be as durable as streamed SSTables. The commit log is not
-	// enough, because a keyspace can do without it.
+	// The ranges will be recorded as copied, so the rows must be as durable as streamed SSTables. That includes the
+	// rows that this node has shown as the primary source. The commit log is not enough, because a keyspace can do
+	// without it.
 	return m.opts.Store.Flush(ctx, b.table.ID)
+}
+
+// complete compares the steps of a batch whose primary source is this node. The compared bytes count as progress.
+func (m *Mover) complete(ctx context.Context, o copyParams, b *batch, steps []*step, onProgress func()) error {
+	var left int64
+	for _, s := range steps {
+		left += s.bytes
+	}
+	m.progress.total.Add(left)
+	defer func() { m.progress.total.Add(-left) }()
+	for _, s := range steps {
+		if err := m.compare(ctx, o, b, s); err != nil {
+			return fmt.Errorf("complete this node's copy of %s: %w", b.table.QualifiedName(), err)
+		}
+		if err := o.cursor.add(b.table.ID, s.ranges); err != nil {
+			return err
+		}
+		left -= s.bytes
+		m.progress.done.Add(s.bytes)
+		m.progress.compared.Add(s.bytes)
+		onProgress()
+	}
+	return nil
 }
 
 // lookahead compares the steps of a batch in order, each while the previous one is streamed.

@@ -78,7 +78,7 @@ func (m *Mover) copyStep(ctx context.Context, s *meta.State) error {
 			pause.For(ctx, wait)
 		}
 	}
-	done, _ := m.Progress()
+	done := m.progress.done.Load() - m.progress.compared.Load()
 	if len(left) == 0 && !resumed {
 		m.received.Store(&Received{s.Movement.Began, done})
 	}
@@ -349,8 +349,10 @@ func (m *Mover) prepareSource(ctx context.Context, o copyParams, a *attempt, s *
 			compared[id] = append(compared[id], p)
 		}
 	}
-	if err := m.opts.Paxos.Fetch(ctx, targetOf(s.node), o.epoch, wanted); err != nil {
-		return err
+	if s.node.HostID != m.opts.Self {
+		if err := m.opts.Paxos.Fetch(ctx, targetOf(s.node), o.epoch, wanted); err != nil {
+			return err
+		}
 	}
 	for _, id := range tables {
 		if len(compared[id]) == 0 {
@@ -401,9 +403,15 @@ func (m *Mover) fetch(ctx context.Context, o copyParams, b *batch, onProgress fu
 	if hold := m.opts.Store.HoldPurging(b.table.ID); hold != nil {
 		defer hold.Release()
 	}
+	steps := stepsOf(b.parts, stepUnits*m.opts.Streams.UnitBytes())
+	if b.from.HostID == m.opts.Self {
+		return job.Tables{Metadata: m.opts.Metadata}.One(ctx, b.table.ID, func() error {
+			return m.complete(ctx, o, b, steps, onProgress)
+		})
+	}
 	comparing, cancel := context.WithCancel(ctx)
 	ahead := &lookahead{
-		steps:   stepsOf(b.parts, stepUnits*m.opts.Streams.UnitBytes()),
+		steps:   steps,
 		compare: func(s *step) error { return m.compare(comparing, o, b, s) },
 	}
 	defer func() {
@@ -500,6 +508,9 @@ func (m *Mover) plan(o copyParams, pieces []piece) *attempt {
 			a.failed[i] = true
 			a.err = fmt.Errorf("%s: %w", p.table.QualifiedName(), lack)
 		} else if len(sources) > 0 {
+			if keepsRange(p.copy) && !o.corrupt[origin{p.table.ID, m.opts.Self}] {
+				sources = append(sources, p.copy.To)
+			}
 			a.parts = append(a.parts, &part{piece: i, ranges: missing, sources: sources, donors: p.copy.Donors,
 				sizes: map[helenus.HostID][]int64{}})
 		}

@@ -94,6 +94,7 @@ func (l loggedStreams) Fetch(_ context.Context, c stream.Copy, _, _ func(int64))
 // noTables is a Store without tables.
 type noTables struct{ Store }
 
+func (noTables) Flush(context.Context, schema.TableID) error { return nil }
 func (noTables) HoldPurging(schema.TableID) *store.PurgeHold { return nil }
 
 // copyFromTwoOfThree returns a Mover and its pieces, one for each range. Each needs two of the nodes A, B and C.
@@ -158,8 +159,9 @@ func TestPrimarySources(t *testing.T) {
 	}{
 		{"take turns", 100, 90, []string{"rows of A (0,20]", "rows of B (30,50]"}},
 		{"do not lack much", 40, 100, []string{"rows of B (0,20]", "rows of B (30,50]"}},
-		{"send a large range in steps", 10_000, 0, []string{"rows of A (0,11]", "rows of A (11,20]",
-			"rows of A (30,41]", "rows of A (41,50]"}},
+		{"send a large range in steps", 5000, 0, []string{"rows of A (0,7]", "rows of A (15,20]",
+			"rows of A (30,31]", "rows of A (31,39]", "rows of A (39,47]", "rows of A (47,50]",
+			"rows of A (7,15]"}},
 	} {
 		log := &copyLog{sizes: map[helenus.HostID]int64{host(0): c.onA, host(1): c.onB}}
 		m, pieces := copyFromTwoOfThree(t, &someUp{up: 0b11}, log, arc(0, 20), arc(30, 50))
@@ -170,6 +172,33 @@ func TestPrimarySources(t *testing.T) {
 		slices.Sort(got)
 		if !slices.Equal(got, c.want) {
 			t.Errorf("they %s: got %q, want %q", c.name, got, c.want)
+		}
+	}
+}
+
+// D keeps the range, so it counts as one of the two sources that it needs.
+func TestReplicaThatKeepsRangeOnlyCompares(t *testing.T) {
+	streams := []string{"rounds of A (0,20]", "rows of A (0,20]"}
+	for _, c := range []struct {
+		name    string
+		onD     int64
+		corrupt bool
+		want    []string
+	}{
+		{"has most", 60, false, []string{"rounds of A (0,20]", "what D lacks of A (0,20]"}},
+		{"has little", 40, false, streams},
+		{"is corrupt", 100, true, streams},
+	} {
+		log := &copyLog{sizes: map[helenus.HostID]int64{host(0): 100, host(3): c.onD}}
+		m, pieces := copyFromTwoOfThree(t, &someUp{up: 0b1001}, log, arc(0, 20))
+		m.opts.Self = host(3)
+		fetch := pieces[0].copy
+		fetch.From[0].Nodes[2] = fetch.To
+		fetch.Handover = &ring.Handover{From: fetch.From[0].Nodes}
+		o := copyParams{cursor: &m.cursor, report: func(error) {},
+			corrupt: map[origin]bool{{pieces[0].table.ID, host(3)}: c.corrupt}}
+		if left, err := m.round(t.Context(), o, pieces); len(left) > 0 || !slices.Equal(log.steps, c.want) {
+			t.Errorf("D %s: got %q and %v, want %q", c.name, log.steps, err, c.want)
 		}
 	}
 }

@@ -55,6 +55,7 @@ type rules struct {
 	noSync         bool // a source shows a write that it can still lose in a power failure
 	staleCompared  bool // a source that has lost recent writes is compared
 	noDifferences  bool // the new replica does not store what the primary source lacks
+	noOwnFlush     bool // a replica that is its own primary source does not flush
 
 	// These rules omit conditions of a replacement that joins a running movement.
 	lateNoBarrier   bool // writes that were planned before its admission are still accepted
@@ -420,10 +421,12 @@ func (s *search) refetch(m moment, emit emit) {
 // keepCopy ends the copy of node n, which then has what it has received.
 func (s *search) keepCopy(m *moment, n int) {
 	c, bit := &m.copying, set(1)<<n
-	m.data |= c.files & bit
+	received := c.files & bit
 	if !s.rules.noDifferences {
-		m.data |= c.rows & bit
+		received |= c.rows & bit
 	}
+	m.data |= received
+	m.unsynced &^= received
 	c.others[n] = 0
 	c.primary[n] = 0
 	c.compared &^= bit
@@ -469,6 +472,9 @@ func (s *search) compare(m moment, f *fetching, n int, emit emit) {
 		}
 		emit(t, "$b reads the rows of $a", n, f.to)
 	}
+	if f.keeps && c.primary[f.to] == 0 && f.enough[others|bit] && !m.stale.has(f.to) {
+		s.compareWithOwn(m, f, n, emit)
+	}
 	mayBePrimary := c.primary[f.to]&^bit == 0
 	if mayBePrimary && others != 0 && f.enough[others|bit] {
 		t := m
@@ -479,6 +485,25 @@ func (s *search) compare(m moment, f *fetching, n int, emit emit) {
 		}
 		emit(t, "$b compares them with those of $a, and keeps what $a lacks", n, f.to)
 	}
+}
+
+// compareWithOwn emits the step in which a replica that keeps the key reads its last source, n, and is itself the
+// primary one. Nothing is streamed.
+func (s *search) compareWithOwn(m moment, f *fetching, n int, emit emit) {
+	c, to := &m.copying, set(1)<<f.to
+	if m.data.has(n) {
+		c.rows |= to
+	}
+	if m.data.has(f.to) {
+		c.rows &^= to
+	}
+	if !s.rules.noOwnFlush {
+		m.unsynced &^= to
+	}
+	c.others[f.to] = 0
+	c.compared |= to
+	c.streamed |= to
+	emit(m, "$b reads the rows of $a, and keeps what it lacks itself", n, f.to)
 }
 
 // stream emits the step in which source n flushes and streams, if it may.
@@ -852,6 +877,7 @@ func TestRules(t *testing.T) {
 		{"sources 3: the differences are not stored", rules{noDifferences: true}, refetched},
 		{"sources 3: another one streams than was compared", rules{otherStreams: true}, refetched},
 		{"sources 3: they do not sync what they show", rules{noSync: true}, merged},
+		{"sources 3: a replica that is its own primary one does not flush", rules{noOwnFlush: true}, merged},
 		{"sources 4: a stale one is compared", rules{staleCompared: true}, staleSource},
 		{"sources 6: donors are not among them", rules{noDonors: true}, merged},
 		{"phases: reads change when the first node has its data", rules{firstCopied: true}, pair},

@@ -69,6 +69,7 @@ type fetching struct {
 	epoch   meta.Epoch          // sources confirm it before they stream
 	sources set                 // possible sources
 	enough  [1 << nodesMax]bool // whether data from this set of nodes suffices
+	keeps   bool                // the node is an old replica too, and may be its own primary source
 	done    int                 // the entry that records completion
 }
 
@@ -93,6 +94,9 @@ func newHistory(t testing.TB, r rules, s *scene) *history {
 		always &= e.holds
 		for i := range e.copies {
 			h.sources |= e.copies[i].sources
+			if e.copies[i].keeps {
+				h.sources |= 1 << e.copies[i].to
+			}
 		}
 	}
 	h.losers = ^always
@@ -288,7 +292,7 @@ func (h *history) expandAdmission(e *entry) {
 
 // fetching determines which sets of sources suffice: those from which the node could copy if only they were up.
 func (h *history) fetching(c *ring.RangeFetch, epoch meta.Epoch) fetching {
-	f := fetching{to: int(c.To.HostID[0]) - 1, epoch: epoch}
+	f := fetching{to: int(c.To.HostID[0]) - 1, epoch: epoch, keeps: keepsRange(c)}
 	for _, g := range c.From {
 		f.sources |= setOf(g.Nodes...)
 	}

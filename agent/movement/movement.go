@@ -140,6 +140,7 @@ func (m *Mover) Connect(copier Copier, space SpaceChecker) { m.copier, m.space =
 // progress tracks this node's streaming.
 type progress struct {
 	done, total atomic.Int64
+	compared    atomic.Int64 // the part of done that this node had already, and has only compared
 	began       atomic.Pointer[time.Time]
 }
 
@@ -152,6 +153,7 @@ func (p *progress) end() {
 	p.began.Store(nil)
 	p.done.Store(0)
 	p.total.Store(0)
+	p.compared.Store(0)
 }
 
 // Progress returns the bytes that this node has received and the total known so far. Both are 0 when it is not

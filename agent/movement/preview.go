@@ -61,8 +61,12 @@ func (m *Mover) PreviewRebuild(r Rebuild) (out []meta.KeyspaceCopies, err error)
 	return out, nil
 }
 
-// Senders returns the nodes that could stream a range now. Only one of them does.
+// Senders returns the nodes that could stream a range now. Only one of them does. There are none if the receiver keeps
+// the range, because it then gets only the rows that it lacks.
 func (m *Mover) Senders(c *ring.RangeFetch) []*ring.Node {
+	if keepsRange(c) {
+		return nil
+	}
 	nodes, _ := m.sources(c, allNodes) // cannot fail when any node may be lost
 	return nearest(nodes, c.To)
 }

@@ -158,7 +158,9 @@ func TestDryRuns(t *testing.T) {
 		check("/rebuild/preview")
 		r.adminContains(r.nodes[0], dead, "", "is alive")
 		r.die(r.nodes[2])
-		check(dead)
+		if p := admin[report.Preview](r, r.nodes[0], dead, ""); len(p.Receivers) != 2 || p.Bytes != 0 {
+			r.Errorf("the remaining replicas have the data, but the dry run says %+v", p)
+		}
 		r.adminContains(r.nodes[0], "/rebuild/preview", "", "too few replicas are up to copy")
 	})
 }

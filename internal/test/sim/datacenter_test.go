@@ -33,6 +33,22 @@ func (r *testCluster) withSecondDatacenter(rows int) (second, other *Node) {
 	return second, other
 }
 
+// fillOnlyOn creates a table whose rows only one replica has. The removal of its datacenter then has data to stream,
+// and a throttle can hold it up.
+func (r *testCluster) fillOnlyOn(n *Node) {
+	r.define("CREATE TABLE large.unrepaired (k int PRIMARY KEY, v text)")
+	r.mustCtl(n, "repair pause")
+	r.mustCtl(n, "disablehandoff")
+	r.cutOff(n, true)
+	r.RunFor(convicted)
+	for k := range 20 {
+		r.must(n, helenus.One,
+			fmt.Sprintf("INSERT INTO large.unrepaired (k, v) VALUES (%d, '%x')", k, r.Rand().Perm(2000)))
+	}
+	r.cutOff(n, false)
+	r.RunFor(convicted)
+}
+
 // moving starts a job and waits until all nodes know about its movement.
 func (r *testCluster) moving(n *Node, path, body string) report.Job {
 	j := admin[report.Job](r, n, path, body)
@@ -91,6 +107,7 @@ func TestDatacenterByCommand(t *testing.T) {
 			"keyspace only has 4 replicas, but the node count would drop to 3")
 		r.define("DROP KEYSPACE only")
 		r.runJob(first, "/datacenter/remove", addFar, "clients are connected to node")
+		r.fillOnlyOn(second)
 		aborted("/datacenter/remove", removeFar)
 		r.wantsReplication(first, "bare", "dc1:1,dc2:2")
 		r.wantsReplication(first, "large", "dc1:2,dc2:2")
@@ -140,6 +157,7 @@ func TestDatacenterJobSurvivesRestart(t *testing.T) {
 		if got := r.count(second, helenus.LocalQuorum, "SELECT k FROM large.t"); got != rows {
 			r.Errorf("the new datacenter has %d rows, want %d", got, rows)
 		}
+		r.fillOnlyOn(second)
 		outlives("/datacenter/remove", removeFar)
 		r.wantsReplication(first, "zulu", "dc1:1")
 		r.wantsReplication(first, "system_auth", "dc1:3")
@@ -188,6 +206,7 @@ func TestDatacenterLostDuringRemoval(t *testing.T) {
 		first := r.nodes[0]
 		second, other := r.withSecondDatacenter(20)
 		r.runJob(first, "/datacenter/add", addFar, "")
+		r.fillOnlyOn(second)
 		r.throttle("1KiB/s")
 		r.moving(first, "/datacenter/remove", removeFar)
 		r.die(second, other)

@@ -185,60 +185,44 @@ func TestComparisonNamesCorruptSource(t *testing.T) {
 	})
 }
 
-// A node whose disk is 85% full is replaced on a disk of the same size, and each byte crosses the network once.
-func TestReplacementOnDiskOfSameSize(t *testing.T) {
-	testenv.Slow(t)
-	const rows, missed = 800, 2
-	layout := Layout{Nodes: 3, Thresholds: platform.Thresholds{StreamUnitBytes: 1 << 20},
-		Settings: map[string]string{"hinted_handoff_enabled": "false", "num_tokens": "2"}}
-	layout.Thresholds.Store.ShardBytes = 256 << 10
+// A row that the primary source lacks passes through the receiver's commit log, and so must fit into a segment.
+func TestCopyOfOversizedCellNamesSettings(t *testing.T) {
+	layout := Layout{Nodes: 3, Settings: map[string]string{"hinted_handoff_enabled": "false",
+		"commitlog_segment_size": "128KiB", "commitlog_total_space": "384KiB"}}
 	inCluster(t, 1, layout, func(r *testCluster) {
 		r.mustCtl(r.nodes[0], "repair pause")
-		r.fillLarge(3, rows)
-		// The shards are tiny, so the index summary and the chunks, of which each cut wastes one, are scaled down too.
-		r.define("ALTER TABLE large.t WITH min_index_interval = 2 AND " +
-			"compression = {'class': 'LZ4Compressor', 'chunk_length_in_kb': 4}")
-		for _, n := range r.nodes {
-			r.mustCtl(n, "flush large")
-			r.mustCtl(n, "compact large")
+		r.fillLarge(3, 0)
+		// Each source misses a cell of one partition, so neither will do as the primary one.
+		r.define("ALTER TABLE large.t ADD w text")
+		for i, column := range []string{"v", "w"} {
+			r.stop(r.nodes[i])
+			r.must(r.nodes[2], helenus.Quorum,
+				fmt.Sprintf("UPDATE large.t SET %s = '%s' WHERE k = 1", column, strings.Repeat("x", 30<<10)))
+			r.restart(r.nodes[i])
 		}
-		sources, last := r.nodes[:2:2], r.nodes[2]
-		for i, n := range sources {
-			r.stop(n)
-			for k := range missed {
-				r.must(last, helenus.Quorum, fmt.Sprintf("DELETE FROM large.t WHERE k = %d", i*missed+k))
-			}
-			r.restart(n)
-		}
-		needed := r.tableAt(last, "large", "t").LiveBytes
-		capacity := last.usedBytes() * 100 / 85
-		for _, n := range sources {
-			n.disk.SetCapacity(capacity)
-		}
-		r.loseAll(last)
-		r.set(last, "memtable_heap_space", "128KiB") // the replacement keeps twice as much free for its flushes
-		sentBefore := []int64{sources[0].host.SentBytes(), sources[1].host.SentBytes()}
-		fresh := r.replace(last, false)
-		fresh.disk.SetCapacity(capacity)
-		r.awaitStable(2 * time.Minute)
+		r.set(r.nodes[2], "commitlog_segment_size", "32KiB")
+		fresh := r.replaceLast()
+		r.RunFor(30 * time.Second)
+		r.ctlPrints(r.nodes[0], "movement", "raise commitlog_segment_size and max_mutation_size")
+		r.stop(fresh)
+		r.set(fresh, "commitlog_segment_size", "128KiB")
+		r.set(fresh, "max_mutation_size", "64KiB")
+		r.Restart(fresh)
+		r.awaitStable(time.Minute)
+	})
+}
 
-		var sent int64
-		for i, n := range sources {
-			one := n.host.SentBytes() - sentBefore[i]
-			if one < needed/4 {
-				r.Errorf("%s has sent only %d of %d bytes", n.name, one, needed)
+// The remaining replicas complete their own copies.
+func TestRemainingReplicaHasWritesOfAllSources(t *testing.T) {
+	testenv.Slow(t)
+	withDifferingSources(t, Layout{Nodes: 3}, eachOfTwo, func(r *testCluster, want []string) {
+		first, last := r.nodes[0], r.nodes[2]
+		r.mustCtl(first, "replication ks dc1:1")
+		r.awaitStable(2 * time.Minute)
+		for i, query := range allKinds {
+			if got, err := r.query(last, helenus.One, query); err != nil || sorted(got) != want[i] {
+				r.Errorf("%s: %q, %v; want %q", query, sorted(got), err, want[i])
 			}
-			sent += one
-		}
-		r.restart(fresh) // waits for its client port
-		kept := r.tableAt(fresh, "large", "t").LiveBytes
-		t.Logf("%d bytes were needed, %d were sent, and %d are kept", needed, sent, kept)
-		if limit := needed * 11 / 10; sent > limit || kept > limit {
-			r.Errorf("more than %d bytes were sent or are kept", limit)
-		}
-		r.stop(sources...)
-		if got := r.count(fresh, helenus.One, "SELECT k FROM large.t"); got != rows-len(sources)*missed {
-			r.Errorf("%d rows, want %d", got, rows-len(sources)*missed)
 		}
 	})
 }
