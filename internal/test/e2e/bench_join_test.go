@@ -20,6 +20,29 @@ const joinRowBytes = 1000
 // streamsFree disables the streaming throttles.
 const streamsFree = "stream_throughput_outbound: 0MiB/s\ninter_dc_stream_throughput_outbound: 0MiB/s\n"
 
+// movingServer is a cluster of three nodes that streams without a throttle.
+type movingServer struct {
+	name        string
+	encrypted   bool
+	launch      func(b *bench) *server
+	begins, end string // log messages at the start and end of streaming
+}
+
+func movingServers() []movingServer {
+	return []movingServer{
+		{"Helenus", false, func(b *bench) *server {
+			return newHelenusRing(b, "Helenus", helenusPeriodic+streamsFree, nil)
+		}, "streaming for movement started", "streaming for movement finished"},
+		{"encrypted Helenus", true, func(b *bench) *server {
+			return newHelenusRing(b, "Helenus", helenusPeriodic+streamsFree, encrypted(b.t))
+		}, "streaming for movement started", "streaming for movement finished"},
+		{"Cassandra", false, func(b *bench) *server {
+			return newCassandra(b.t, "Cassandra", b.size.heap,
+				cassandraPeriodic+streamsFree+"entire_sstable_stream_throughput_outbound: 0MiB/s\n", 3)
+		}, "Executing streaming plan for Bootstrap", "All sessions completed"},
+	}
+}
+
 // TestBenchJoin measures the cost of adding a node to three, on Helenus and Cassandra, with unthrottled streaming. -mib
 // is the uncompressed size of the data; each row has three replicas. Bytes are counted on the loopback device, so
 // nothing else should use it.
@@ -27,22 +50,7 @@ func TestBenchJoin(t *testing.T) {
 	benchWanted(t)
 	data := writeFiles(t, movedTable(cmp.Or(*mibFlag, 512)))
 	costs := newFigure(t, "join", "Adding a node: ns of CPU per byte sent (lower is better)")
-	for _, one := range []struct {
-		name        string
-		launch      func(b *bench) *server
-		begins, end string // log messages at the start and end of streaming
-	}{
-		{"Helenus", func(b *bench) *server {
-			return newHelenusRing(b, "Helenus", helenusPeriodic+streamsFree, nil)
-		}, "streaming for movement started", "streaming for movement finished"},
-		{"encrypted Helenus", func(b *bench) *server {
-			return newHelenusRing(b, "Helenus", helenusPeriodic+streamsFree, encrypted(b.t))
-		}, "streaming for movement started", "streaming for movement finished"},
-		{"Cassandra", func(b *bench) *server {
-			return newCassandra(b.t, "Cassandra", b.size.heap,
-				cassandraPeriodic+streamsFree+"entire_sstable_stream_throughput_outbound: 0MiB/s\n", 3)
-		}, "Executing streaming plan for Bootstrap", "All sessions completed"},
-	} {
+	for _, one := range movingServers() {
 		t.Run(one.name, func(t *testing.T) {
 			b := newRingBench(t)
 			s := one.launch(b)

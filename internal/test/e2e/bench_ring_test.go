@@ -161,9 +161,9 @@ func newHelenusNodes(b *bench, name, more string, own func(p *process) string) *
 			b.t.Fatalf("ctl load failed:\n%s", out.String())
 		}
 	}
-	s.join = func() (serverNode, string) {
+	add := func(rack int, more string) (serverNode, string) {
 		p := l.newNode(len(l.nodes))
-		l.configure(p, place{"dc1", fmt.Sprintf("rack%d", len(l.nodes)+1)}, l.more)
+		l.configure(p, place{"dc1", fmt.Sprintf("rack%d", rack)}, l.more+more)
 		l.nodes = append(l.nodes, p)
 		p.launch()
 		// Poll the log first: a readiness request makes the node plan its movement, which would count as its cost.
@@ -172,6 +172,14 @@ func newHelenusNodes(b *bench, name, more string, own func(p *process) string) *
 		})
 		eventually(b.t, "the new node to be ready", p.ready)
 		return p.node(), p.log.String()
+	}
+	s.join = func() (serverNode, string) { return add(len(l.nodes)+1, "") }
+	s.loseLast = func() func() (serverNode, string) {
+		last := len(l.nodes) - 1
+		l.kill(last)
+		return func() (serverNode, string) {
+			return add(last+1, fmt.Sprintf("replace_address_first_boot: %q\n", l.nodes[last].storage()))
+		}
 	}
 	s.note("%.1f s to build and start, empty", time.Since(began).Seconds())
 	b.t.Cleanup(s.resume)

@@ -40,6 +40,8 @@ type server struct {
 	// join adds a node in a new rack and waits until it is ready. It returns the node and its log. Only for clusters of
 	// several nodes.
 	join func() (n serverNode, log string)
+	// loseLast kills the last node. The function that it returns is like join, but replaces that node.
+	loseLast func() (replace func() (n serverNode, log string))
 	// without runs do while the last node is down.
 	without func(do func())
 	// repair repairs the keyspace bench from the first node and returns the summary.
@@ -205,15 +207,20 @@ func newCassandra(t *testing.T, name, heap, more string, nodes int) *server {
 		})
 	}
 	s.bulkLoad = func(dir string) { all[0].Tool(t, "BulkLoader", "-d", all[0].Address(), dir) }
-	s.join = func() (serverNode, string) {
+	add := func(rack int, replaces *peer.Cassandra) (serverNode, string) {
 		c := peer.Start(t, peer.Options{Heap: heap, YAML: more, Measured: true, Seed: all[0],
-			Rack: fmt.Sprintf("rack%d", len(s.nodes)+1)})
+			Rack: fmt.Sprintf("rack%d", rack), Replaces: replaces})
 		log, err := os.ReadFile(filepath.Join(c.Dir(), "log"))
 		if err != nil {
 			t.Fatal(err)
 		}
 		return serverNode{address: net.JoinHostPort(c.Address(), "9042"), peers: net.JoinHostPort(c.Address(), "7000"),
 			dir: c.Dir(), pid: c.PID}, string(log)
+	}
+	s.join = func() (serverNode, string) { return add(len(s.nodes)+1, nil) }
+	s.loseLast = func() func() (serverNode, string) {
+		all[nodes-1].Kill()
+		return func() (serverNode, string) { return add(nodes, all[nodes-1]) }
 	}
 	s.note("%.1f s to start, empty", time.Since(began).Seconds())
 	t.Cleanup(s.resume) // a suspended process cannot shut down gracefully

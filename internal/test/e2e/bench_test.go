@@ -35,7 +35,7 @@ var (
 	diskRowsFlag   = flag.Uint64("disk-rows", 0, "rows of the data set that is larger than the cache")
 	rowsFlag       = flag.Int("rows", 200_000, "rows of TestBenchIndexes")
 	vectorsFlag    = flag.Int("vectors", 100_000, "vectors of TestBenchIndexes")
-	mibFlag        = flag.Int("mib", 0, "MiB of data in TestBenchJoin, TestBenchRepair and the backup tests")
+	mibFlag        = flag.Int("mib", 0, "MiB of data in the benchmarks of joins, replacements, repair and backup")
 	profileFlag    = flag.String("profiles", "", "directory for the profiles of TestBenchProfile")
 	operationsFlag = flag.Uint64("operations", 300_000, "operations of each load of TestBenchProfile")
 	memoryFlag     = flag.String("memory", "4GiB",

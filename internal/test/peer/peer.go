@@ -43,6 +43,8 @@ type Options struct {
 	YAML       string     // overrides keys of cassandra.yaml
 	Seed       *Cassandra // a running node whose cluster to join, or nil
 	Rack       string     // if it and Datacenter are "", the node uses SimpleSnitch
+	// Replaces, if set, is a dead node of the seed's cluster whose place this node takes.
+	Replaces *Cassandra
 	// OwnYAML, if set, returns more settings that depend on the node's address and directory.
 	OwnYAML func(address, dir string) string
 	// Measured enables the JVM's optimizing compiler, for benchmarks. Otherwise the JVM uses only its fast first-tier
@@ -60,21 +62,22 @@ type Options struct {
 
 // Cassandra is a Cassandra node, running or stopped.
 type Cassandra struct {
-	dir     string
-	address string
-	cluster string
-	version string
-	jmx     JMX
-	jmxPort int
-	program string // the path of java
-	heap    string
-	delay   time.Duration // Cassandra's ring delay
-	lib     string
-	cmd     *exec.Cmd
-	start   func(*exec.Cmd) error
-	ended   chan struct{}
-	release func() // frees the address
-	stop    sync.Once
+	dir      string
+	address  string
+	cluster  string
+	version  string
+	jmx      JMX
+	jmxPort  int
+	program  string // the path of java
+	heap     string
+	delay    time.Duration // Cassandra's ring delay
+	replaces *Cassandra    // see Options
+	lib      string
+	cmd      *exec.Cmd
+	start    func(*exec.Cmd) error
+	ended    chan struct{}
+	release  func() // frees the address
+	stop     sync.Once
 
 	measured, unsyncedSchema bool
 }
@@ -125,6 +128,7 @@ func prepare(t testing.TB, opt Options) *Cassandra {
 		jmx:            opt.JMX,
 		heap:           opt.Heap,
 		delay:          time.Second,
+		replaces:       opt.Replaces,
 		release:        func() {},
 		measured:       opt.Measured,
 		unsyncedSchema: opt.UnsyncedSchema,
@@ -345,6 +349,11 @@ func (c *Cassandra) launch(t testing.TB) {
 		"-Dcassandra.batchlog.replay_timeout_in_ms=5000",
 		"-Dchronicle.analytics.disable=true"}
 	options = append(options, c.jmxOptions(t)...)
+	if c.replaces != nil {
+		// A replacement at another address waits for two broadcasts of the load, by default two minutes.
+		options = append(options, "-Dcassandra.replace_address_first_boot="+c.replaces.address,
+			"-Dcassandra.broadcast_interval_ms=5000")
+	}
 	if c.unsyncedSchema {
 		options = append(options, "-Dcassandra.unsafesystem=true", "-Dcassandra.test.flush_local_schema_changes=false",
 			"-Dcassandra.streaminghistogram.spoolsize=100")
