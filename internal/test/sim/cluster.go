@@ -23,6 +23,7 @@ type Layout struct {
 	Racks       int // per datacenter; default 1
 	Replicas    int // replication factor per datacenter; default 3
 	Settings    map[string]string
+	Tokens      []string          // the initial_token of each node; by default the nodes choose their own
 	Files       map[string]string // files in each node's configuration directory, by name
 	// Managed gives the nodes managed certificates. The test must then create the cluster as init and join do.
 	Managed bool
@@ -80,13 +81,17 @@ func (s *Sim) NewCluster(l Layout) ([]*Node, error) {
 	}
 	var nodes []*Node
 	for i := range l.Nodes {
+		settings := l.Settings
+		if l.Tokens != nil {
+			settings = withSettings(settings, "initial_token", l.Tokens[i])
+		}
 		n, err := s.NewNode(Options{
 			Name:         fmt.Sprint("n", i+1),
 			FeatureLevel: l.FeatureLevel,
 			Thresholds:   l.Thresholds,
 			Address:      address(i),
 			Seeds:        seeds,
-			Settings:     l.Settings,
+			Settings:     settings,
 			Files:        l.Files,
 			Datacenter:   helenus.Datacenter(fmt.Sprint("dc", i%dcs+1)),
 			Rack:         helenus.Rack(fmt.Sprint("rack", i/dcs%racks+1)),

@@ -59,6 +59,8 @@ type Node struct {
 	// mayBeStale is set if the disk was cloned or rolled back, so the node may refuse to start.
 	mayBeStale bool
 	tampered   atomic.Bool // see Tamper
+	// onDiskOp, if not nil, is called by the scheduler before each disk operation.
+	onDiskOp func(vfstest.Op)
 
 	rand  *lockedRand
 	log   lockedText
@@ -337,7 +339,12 @@ func (l *incarnation) fs(disk *vfstest.Mem) vfs.FS {
 		n.sim.wait(&event{name: n.name + " " + op.String(), owner: l,
 			delay:   func(r *rand.Rand) time.Duration { return 1 + time.Duration(r.Int64N(int64(n.diskDelay))) },
 			blocked: func() bool { return n.paused() || n.holds(op) },
-			do:      func() { fault.Err = n.diskFault(op) },
+			do: func() {
+				if n.onDiskOp != nil {
+					n.onDiskOp(op)
+				}
+				fault.Err = n.diskFault(op)
+			},
 		})
 		return fault
 	})

@@ -12,7 +12,9 @@ import (
 
 // TestMovementShowsWhatLimitsIt asks a node that takes no part in the copying, and then lifts the limit that it names.
 func TestMovementShowsWhatLimitsIt(t *testing.T) {
-	inCluster(t, 1, Layout{Nodes: 4, Settings: roomyLog}, func(r *testCluster) {
+	layout := Layout{Nodes: 4, Settings: roomyLog}
+	layout.Thresholds.StreamUnitBytes = 16 << 10 // so that several blocks arrive in spite of the throttle
+	inCluster(t, 1, layout, func(r *testCluster) {
 		r.define("CREATE TABLE ks.bulk (k int PRIMARY KEY, v blob)")
 		r.insertBlobs("ks.bulk", 0, 400, 4<<10)
 		r.flush(r.nodes...)
