@@ -314,7 +314,9 @@ func (b *costBench) costOf(after layoutOfRing, begin func()) (cost movementCost)
 // measure is like costOf, and checks the cost.
 func (b *costBench) measure(name string, after layoutOfRing, begin func()) {
 	c := b.costOf(after, begin)
-	network, written, extra := c.network/c.needed, c.written/c.needed, c.grown/c.needed-1
+	network := c.network / c.needed
+	written := c.written / c.needed
+	extra := c.grown/c.needed - 1
 	b.t.Logf("%s: %.0f KiB needed; network %.2f, written %.2f, extra space %.2f", name, c.needed/1024, network, written,
 		extra)
 	if network > networkMax || written > writtenMax+b.rewritten || extra > extraMax+b.rewritten {
