@@ -141,7 +141,8 @@ func (m terminal) restartInterrupted(a *Actor, selection string) {
 		ctx, kill := context.WithTimeout(context.Background(), patience)
 		code, out := m.ctl(ctx, "rolling restart "+selection)
 		kill()
-		if code == 0 || strings.Contains(out, "nodes were left out") {
+		hasTooFewReplicas := strings.Contains(out, "with a lower --consistency") // as some keyspaces of a trial do
+		if code == 0 || strings.Contains(out, "nodes were left out") || hasTooFewReplicas {
 			return
 		}
 		a.Turn()
@@ -152,13 +153,14 @@ func (m terminal) restartInterrupted(a *Actor, selection string) {
 // patch does what an outside tool does to a node. It waits a while before the reboot, as for an installation.
 func (m terminal) patch(a *Actor, n *Node) {
 	arguments := " --owner patch --timeout 1m " + n.options.Address
-	if code, _ := m.ctl(context.Background(), "maintenance begin"+arguments); code == 0 {
+	began, _ := m.ctl(context.Background(), "maintenance begin"+arguments)
+	if began == 0 {
 		a.Pause = 10 * time.Second
 		a.Turn()
 		m.reboot(a, n)
 	}
-	// A begin that has lost its connection may have taken the lease all the same.
-	if code, out := m.ctl(context.Background(), "maintenance end"+arguments); code != 0 {
+	// A begin that has lost its connection may have taken the lease all the same. Without a majority, both fail.
+	if code, out := m.ctl(context.Background(), "maintenance end"+arguments); code != 0 && began == 0 {
 		m.Errorf("the lease of %s does not end: %s", n.name, out)
 	}
 }
