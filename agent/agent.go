@@ -70,7 +70,7 @@ func New(cfg config.Config, env platform.Env) (*Agent, error) {
 }
 
 // Check reports the errors in a configuration that New would report, without opening any data. It uses only
-// MemoryBytes, ReadFile, Resolve, Log, Net, FS and Now of env.
+// MemoryBytes, ReadFile, CheckPrivate, Resolve, Log, Net, FS and Now of env.
 func Check(cfg config.Config, env platform.Env) error {
 	if _, err := configure(&platform.Resources{Env: env, Config: cfg}); err != nil {
 		return fmt.Errorf("agent: %w", err)

@@ -82,8 +82,8 @@ func configure(r *platform.Resources) (cluster.Setup, error) {
 		return cluster.Setup{}, err
 	}
 	setup, err := cluster.Configure(r)
-	return setup, errors.Join(err,
-		helenus.Misconfigured(errors.Join(liveconfig.CheckMemory(r.Config, r.MemoryBytes), checkFleet(&r.Config))))
+	invalid := errors.Join(liveconfig.CheckMemory(r.Config, r.MemoryBytes), checkFleet(&r.Config), admin.CheckConfig(r))
+	return setup, errors.Join(err, helenus.Misconfigured(invalid))
 }
 
 // verbs returns all requests that this node serves for others.

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"helenus"
+	"helenus/agent/admin/alarm"
 	"helenus/agent/admin/console"
 	"helenus/agent/admin/diagnose"
 	"helenus/agent/admin/history"
@@ -88,7 +89,7 @@ type Subsystems struct {
 type Admin struct {
 	API  *httpapi.Server
 	Ring *ringops.Admin
-	// Controllers are the cluster jobs that act as an operator would: balancing and scheduled repair.
+	// Controllers are the cluster jobs that act as an operator would: balancing, scheduled repair and the doctor.
 	Controllers []job.Controller
 
 	recorder *history.Recorder
@@ -189,13 +190,16 @@ func New(r *platform.Resources, c *cluster.Cluster, s Subsystems) (*Admin, error
 		Members:     c.Members.Direct(),
 		Now:         r.Now,
 	})
+	periodicDoctor := alarm.New(alarm.Options{Self: c.ID(), Members: c.Members, Gossip: c.Gossip, Node: r.Operations,
+		Interval: r.Config.DoctorInterval, Webhook: newWebhook(r), Now: r.Now, Log: r.Log})
+	a.Controllers = append(a.Controllers, periodicDoctor.Controller())
 	s.Tables.Register(tables.Views())
 	s.Tables.Register(status.Views())
 	s.Tables.Register(repairs.Views())
 	s.Tables.Register(rebalancer.Views())
 	if err := r.Metrics.Register(slices.Concat(status.Metrics(), tables.Metrics(), s.Health.Metrics(),
 		c.Credentials.TLS.Metrics(), s.Backup.Metrics(), s.Feeds.Metrics(), scheduler.Metrics(),
-		s.Server.Metrics())...); err != nil {
+		s.Server.Metrics(), periodicDoctor.Metrics())...); err != nil {
 		return nil, err
 	}
 
@@ -211,6 +215,23 @@ func New(r *platform.Resources, c *cluster.Cluster, s Subsystems) (*Admin, error
 		*r.Operations = append(*r.Operations, part.Handlers()...)
 	}
 	return a, a.serve(r, c, s.Auth)
+}
+
+// newWebhook returns nil unless doctor_webhook_file is set.
+func newWebhook(r *platform.Resources) *alarm.Webhook {
+	if r.Config.DoctorWebhookFile == "" {
+		return nil
+	}
+	return &alarm.Webhook{File: r.Config.DoctorWebhookFile, ReadFile: r.ReadFile, CheckPrivate: r.CheckPrivate,
+		Dial: r.Net.Dial}
+}
+
+// CheckConfig returns an error if a file that this package needs is unusable.
+func CheckConfig(r *platform.Resources) error {
+	if w := newWebhook(r); w != nil {
+		return w.Check()
+	}
+	return nil
 }
 
 func newStatus(

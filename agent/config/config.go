@@ -149,6 +149,10 @@ type Config struct {
 	CertificateNames    []string // DNS names and addresses for a managed certificate, besides the node's own
 	// AllowedFeedSinks lists the URLs to and below which changefeeds may publish. If it is empty, all are allowed.
 	AllowedFeedSinks []string
+	// DoctorInterval is how often one node runs the doctor; 0 means never. DoctorWebhookFile has the URL to which it
+	// posts the findings.
+	DoctorInterval    time.Duration
+	DoctorWebhookFile string
 	// EC2Bucket is the S3 bucket through which EC2 instances find the cluster. Setting it turns on agent/cluster/ec2.
 	EC2Bucket, EC2BucketRegion string
 	// EC2ContactName is a DNS name that the nodes point at themselves, in the Route 53 zone with the ID EC2HostedZone.
@@ -360,6 +364,8 @@ func network(c *Config) []*setting {
 		boolean("metrics", &c.Metrics, "true"),
 		text("metrics_address", &c.MetricsAddress, ""),
 		number("metrics_port", &c.MetricsPort, "9180", 0, 65535),
+		duration("doctor_interval", &c.DoctorInterval, "5m"),
+		text("doctor_webhook_file", &c.DoctorWebhookFile, ""),
 		enum("log_level", &c.LogLevel, "info", "debug", "warn", "error"),
 		enum("log_format", &c.LogFormat, LogText, LogJSON),
 		authenticator(c),

@@ -78,7 +78,7 @@ func TestDefaults(t *testing.T) {
 		Denylist: query.DenylistSettings{Reads: true, Writes: true, RangeReads: true, KeysPerTableMax: 1000,
 			KeysMax: 10000},
 		AdminAddress: "127.0.0.1", AdminPort: 7199, AdminSocket: "auto",
-		MetricsPort: 9180, Metrics: true, LogLevel: "info",
+		MetricsPort: 9180, Metrics: true, LogLevel: "info", DoctorInterval: 5 * time.Minute,
 		LogFormat: LogText,
 		Audit:     audit.DefaultSettings(),
 		QueryLog:  audit.DefaultQuerySettings(), RepairTraceTTL: 7 * 24 * time.Hour,

@@ -207,7 +207,8 @@ func validate(file string, set overrides, onHost bool, now func() time.Time) err
 	}
 	show(os.Stdout, loaded)
 	err = agent.Check(loaded.Config, platform.Env{FS: vfs.NewReal(), Now: now, Net: platform.RealNet(), Log: log,
-		MemoryBytes: httpapi.MemoryBytes(), ReadFile: beside(file)})
+		MemoryBytes: httpapi.MemoryBytes(), ReadFile: beside(file),
+		CheckPrivate: func(name string) error { return checkPrivateFile(resolve(file, name)) }})
 	if onHost || isServiceConfig(file) {
 		err = errors.Join(err, helenus.Misconfigured(cmp.Or(checkSandbox(file, directories(&loaded.Config)),
 			checkHost(&loaded.Config), agent.CheckDirectories(&loaded.Config, vfs.NewReal(), log))))

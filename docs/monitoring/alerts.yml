@@ -201,3 +201,18 @@ groups:
         annotations:
           summary: The changefeed {{ $labels.feed }} fails or lags behind
           do: ctl feed status shows the error and the remaining retention. See docs/operations/changefeeds.md.
+      # The severity is that of the finding.
+      - alert: HelenusDoctorFinding
+        expr: max by (job, rule, severity) (helenus_doctor_findings) > 0
+        annotations:
+          summary: "The doctor reports {{ $labels.rule }}"
+          do: ctl doctor shows the nodes, the cause and the remedy.
+      - alert: HelenusDoctorSilent
+        expr: >-
+          count by (job) (helenus_peers_down)
+          unless time() - max by (job) (helenus_doctor_last_run_timestamp_seconds) < 900
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: No node runs the doctor
+          do: Scrape all nodes, check doctor_interval, and search the logs for "periodic doctor run failed".

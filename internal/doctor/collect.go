@@ -79,7 +79,7 @@ func Collect(
 	// Members that look down are queried too, because only their gossip may be disabled or blocked.
 	for i, m := range ring.Members {
 		g.Go(func() error {
-			n, err := query(ctx, m, member)
+			n, err := query(ctx, m, member, c.Backup != nil)
 			if errors.Is(err, context.DeadlineExceeded) {
 				err = errors.New("it did not respond in time")
 			}
@@ -142,7 +142,9 @@ func keyspaces(ctx context.Context, here operation.Node) (out []Keyspace, _ erro
 	return out, nil
 }
 
-func query(ctx context.Context, m report.Member, member func(string) (operation.Node, error)) (Node, error) {
+func query(
+	ctx context.Context, m report.Member, member func(string) (operation.Node, error), hasBackup bool,
+) (Node, error) {
 	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
 	n := Node{Member: m}
@@ -169,23 +171,32 @@ func query(ctx context.Context, m report.Member, member func(string) (operation.
 		return n, err
 	}
 	n.Settings = settings.Settings
+	if n.Version.IsCassandra() {
+		err = queryCassandra(ctx, at, &n)
+		return n, err
+	}
+	if hasBackup {
+		if n.Backup, err = operation.BackupNode.Ask(ctx, at, report.Empty{}); err != nil {
+			return n, err
+		}
+	}
+	// This starts a process, so it comes last. A node that is too busy for that is not unavailable.
+	n.Restart, _ = operation.PreviewRestart.Ask(ctx, at, report.Empty{})
+	return n, nil
+}
+
+// queryCassandra adds the node's view of the ring.
+func queryCassandra(ctx context.Context, at operation.Node, n *Node) error {
 	ring, err := operation.Status.Ask(ctx, at, report.KeyspaceRequest{})
 	for _, other := range ring.Members {
 		switch {
-		case other.HostID == m.HostID: // what a node says about itself is newer than gossip
-			n.Trouble, n.LoadBytes = other.Trouble, other.LoadBytes
+		case other.HostID == n.HostID: // what a node says about itself is newer than gossip
+			n.LoadBytes = other.LoadBytes
 		case other.Liveness == report.Down:
 			n.SeesDown = append(n.SeesDown, other.HostID)
 		}
 	}
-	if err == nil && ring.Backup != nil {
-		n.Backup, err = operation.BackupNode.Ask(ctx, at, report.Empty{})
-	}
-	if err == nil && !n.Version.IsCassandra() {
-		// This starts a process, so it comes last. A node that is too busy for that is not unavailable.
-		n.Restart, _ = operation.PreviewRestart.Ask(ctx, at, report.Empty{})
-	}
-	return n, err
+	return err
 }
 
 // queryHelenus adds the reports that Cassandra does not have.
@@ -193,6 +204,14 @@ func queryHelenus(ctx context.Context, at operation.Node, n *Node) (err error) {
 	if n.Host, err = operation.Host.Ask(ctx, at, report.Empty{}); err != nil {
 		return err
 	}
+	// The status of the ring has this too, but asking each node for that would be quadratic in the number of nodes.
+	condition, err := operation.Condition.Ask(ctx, at, report.Empty{})
+	if err != nil {
+		return err
+	}
+	n.Trouble = condition.Trouble
+	n.LoadBytes = &condition.LoadBytes
+	n.SeesDown = condition.SeesDown
 	troubles, err := operation.TableTroubles.Ask(ctx, at, report.Empty{})
 	if err != nil {
 		return err

@@ -115,7 +115,8 @@ func (a *Arbiter) problem() string {
 }
 
 func (a *Arbiter) condition() report.Condition {
-	c := report.Condition{Generation: a.opts.Generation, Mode: a.opts.Service.Mode(), Problem: a.problem()}
+	c := report.Condition{Generation: a.opts.Generation, Mode: a.opts.Service.Mode(), Problem: a.problem(),
+		Trouble: a.opts.Health.TroubleOf(a.opts.Members.Self()), LoadBytes: a.opts.Health.LoadBytes()}
 	c.Votes = a.opts.Gossip.Running() && !isHalted(c.Mode) && a.opts.Cluster.StorageError() == nil
 	for _, n := range a.opts.Members.State().Nodes {
 		switch {

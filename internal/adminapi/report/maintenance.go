@@ -64,13 +64,16 @@ type Leases struct {
 	Leases []Lease `json:"leases"`
 }
 
-// Condition is what a node contributes to the decision whether nodes may stop.
+// Condition is what a node contributes to the decision whether nodes may stop. The doctor reads it too.
 type Condition struct {
 	Generation int64 `json:"generation"` // changes with each start
 	Mode       Mode  `json:"mode"`
 	// Problem says why the node does not serve as a replica, such as "is draining". It is empty if the node serves.
 	Problem string `json:"problem,omitempty"`
 	Votes   bool   `json:"votes"` // the node can store changes of the metadata
+	// Trouble and LoadBytes are as in Member, but newer than gossip.
+	Trouble   string `json:"trouble,omitempty"`
+	LoadBytes int64  `json:"load_bytes"`
 	// The remaining fields have host IDs.
 	SeesDown    []string `json:"sees_down,omitempty"`
 	CannotReach []string `json:"cannot_reach,omitempty"` // members that are up, but accept no connection from the node

@@ -132,6 +132,7 @@ func settings(address string, seeds []string) map[string]string {
 		"prepared_statements_cache_size": "64KiB",
 		"batch_size_fail_threshold":      "64KiB",
 		"min_free_space_per_drive":       "64KiB",
+		"doctor_interval":                "0s",
 	}
 	if len(seeds) > 0 {
 		s["seed_provider"] = strings.Join(seeds, ",")

@@ -8,6 +8,8 @@ tests:
       - {series: 'up{job="helenus", instance="a"}', values: '1x60 0x90'}
       - {series: 'helenus_peer_down{job="helenus", instance="a", peer="b"}', values: '_x61 1x90'}
       - {series: 'helenus_peers_down{job="helenus", instance="a"}', values: '0x60 1x90'}
+      - {series: 'helenus_doctor_findings{job="helenus", rule="swap", severity="warning"}', values: '_x61 1x90'}
+      - {series: 'helenus_doctor_last_run_timestamp_seconds{job="helenus"}', values: '0+60x60 3600x90'}
       - {series: 'helenus_peer_unreachable{job="helenus", instance="a", peer="c"}', values: '_x61 1x90'}
       - {series: 'helenus_topology_change{instance="a"}', values: '7x150'}
       - {series: 'helenus_streamed_bytes_total{instance="a"}', values: '0+100x60 6000x90'}
@@ -52,6 +54,8 @@ tests:
           - {labels: '{alertname="HelenusUnavailable"}', value: 1}
           - {labels: '{alertname="HelenusWritesRefused"}', value: 1}
           - {labels: '{alertname="HelenusDiskFillsUp"}', value: 1}
+          - {labels: '{alertname="HelenusDoctorFinding"}', value: 1}
+          - {labels: '{alertname="HelenusDoctorSilent"}', value: 1}
           - {labels: '{alertname="HelenusCorruptSSTable"}', value: 1}
           - {labels: '{alertname="HelenusLostData"}', value: 1}
           - {labels: '{alertname="HelenusRepairLate"}', value: 1}
