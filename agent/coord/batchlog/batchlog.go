@@ -165,14 +165,22 @@ func (c *Log) Store(b *Entry, s *meta.State, nodes []*ring.Node, id [16]byte, mu
 // ChooseNodes chooses up to two nodes to store a batch: live nodes of this datacenter, preferably in racks other than
 // this node's and each other's. A node chooses itself only if it is alone in its datacenter. The result is empty if all
 // others are down.
+//
+// A joining node is removed without a handoff of its batches and hints. It is therefore chosen only if all others are
+// down, and then alone, so that this node stores the second copy.
 func (c *Log) ChooseNodes(s *meta.State, id [16]byte) (chosen []*ring.Node) {
-	var own *ring.Node
+	var own, joining *ring.Node
 	var others, live []*ring.Node
 	for _, n := range s.Topology.Nodes() {
 		switch {
 		case n.HostID == c.opts.Self:
 			own = n
-		case n.Datacenter == c.opts.Datacenter:
+		case n.Datacenter != c.opts.Datacenter:
+		case n.State == ring.Joining:
+			if c.cluster.Alive(n) {
+				joining = n
+			}
+		default:
 			others = append(others, n)
 			if c.cluster.Alive(n) {
 				live = append(live, n)
@@ -181,6 +189,9 @@ func (c *Log) ChooseNodes(s *meta.State, id [16]byte) (chosen []*ring.Node) {
 	}
 	if len(others) == 0 && own != nil {
 		return []*ring.Node{own}
+	}
+	if len(live) == 0 && joining != nil {
+		return []*ring.Node{joining}
 	}
 	start := int(binary.BigEndian.Uint32(id[:]) % uint32(max(1, len(live)))) // spread the load
 	taken := func(n *ring.Node, racks bool) bool {
