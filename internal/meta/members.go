@@ -159,6 +159,9 @@ func checkNode(s *State, n *Node) error {
 		return fmt.Errorf("meta: node %s: %w", n.HostID, err)
 	}
 	mayMove := s.Node(n.HostID) != nil
+	// A member may have moved to a token of a node that is waiting to join. That blocks only the join, and neither the
+	// restart of the two nodes nor their replacement.
+	claimsTokens := !mayMove && s.Replaced(n) == nil
 	for _, other := range s.Nodes {
 		if other.HostID == n.HostID || s.Succeeds(n, other.HostID) || s.Succeeds(other, n.HostID) {
 			continue
@@ -168,7 +171,7 @@ func checkNode(s *State, n *Node) error {
 				cmp.Or(joiningAdvice(other), "; to replace that node, set replace_address_first_boot"))
 		}
 		for _, t := range n.Tokens {
-			if slices.Contains(other.Tokens, t) {
+			if claimsTokens && slices.Contains(other.Tokens, t) {
 				return fmt.Errorf("meta: %s", s.tokenTaken(t, other))
 			}
 		}

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"helenus"
+	"helenus/internal/ring"
 	"helenus/internal/token"
 )
 
@@ -42,7 +43,8 @@ func (s *State) errSharedToken() error {
 	for _, n := range after.Nodes() {
 		for _, t := range n.Tokens {
 			if seen[t] {
-				if i := slices.IndexFunc(s.Nodes, func(o *Node) bool { return slices.Contains(o.Tokens, t) }); i >= 0 {
+				owns := func(o *Node) bool { return o.State != ring.Joining && slices.Contains(o.Tokens, t) }
+				if i := slices.IndexFunc(s.Nodes, owns); i >= 0 {
 					return helenus.Invalid("%s", s.tokenTaken(t, s.Nodes[i]))
 				}
 			}

@@ -130,3 +130,22 @@ func TestReplacementOfReplacement(t *testing.T) {
 		}
 	}
 }
+
+// A node may move to the token of a node that is waiting to join. Both must still be able to restart.
+func TestRestartBesideJoinerWithSameToken(t *testing.T) {
+	mover, joiner := helenus.HostID{2}, helenus.HostID{4}
+	s := must(t, threeNodes(t, "1"), Join{Node: member(4, 50)})
+	s = must(t, s, BeginMovement{Joining: []helenus.HostID{joiner}})
+	s = must(t, s, AbortMovement{Movement: s.Movement.Began})
+	s = must(t, s, BeginMovement{Moving: []Relocation{{mover, s.Node(joiner).Tokens}}}).AfterMovement()
+	for _, n := range s.Nodes {
+		if _, err := Apply(s, Renew{Node: *n}); err != nil {
+			t.Errorf("node %d cannot restart: %v", n.HostID[0], err)
+		}
+	}
+	s = must(t, s, ResumeJoins{[]helenus.HostID{joiner}})
+	_, err := Apply(s, BeginMovement{Joining: []helenus.HostID{joiner}})
+	if err == nil || !strings.Contains(err.Error(), "belongs to node 127.0.9.2") {
+		t.Errorf("the join with a token that is taken: %v", err)
+	}
+}
