@@ -162,10 +162,8 @@ func (m *Mover) Returned(s *meta.State) (hosts []helenus.HostID) {
 		return nil
 	}
 	for _, n := range s.Nodes {
-		dead := s.Replaced(n)
-		isDropped := dead != nil && dead.State == ring.Leaving && (s.Movement.Changes(n.HostID) || !n.Paused)
-		if isDropped && m.opts.Members.Alive(dead.HostID) {
-			hosts = append(hosts, dead.HostID)
+		if n.State == ring.Leaving && s.IsBeingReplaced(n.HostID) && m.opts.Members.Alive(n.HostID) {
+			hosts = append(hosts, n.HostID)
 		}
 	}
 	return hosts

@@ -275,7 +275,8 @@ func (m *Mover) abort(ctx context.Context, s *meta.State, pauseAll bool) error {
 		err := m.salvageAll(ctx, s, true, func(present nodeSet) error { return mayAbort(s, present) })
 		if err == nil {
 			// The check and the copies hold only for the phase and the lost nodes of s.
-			abort := meta.AbortMovement{Movement: s.Movement.Began, Pause: m.replacementsToPause(s, pauseAll)}
+			paused := replacementsToPause(s, m.opts.Members.Alive, pauseAll)
+			abort := meta.AbortMovement{Movement: s.Movement.Began, Pause: paused}
 			_, err = m.opts.Metadata.Commit(ctx, s.Planned(abort))
 		}
 		if err == nil {

@@ -155,7 +155,7 @@ func (p *RemovalPlan) endMovement(s *meta.State, usable nodeSet, r Removal) (_ *
 	phase := s.Movement.Phase
 	before := s
 	if phase != meta.Returning && (len(deadReceivers(s, usable)) > 0 || abortIsWorse(s, usable) < 0) {
-		p.step = meta.AbortMovement{Movement: began}
+		p.step = meta.AbortMovement{Movement: began, Pause: replacementsToPause(s, usable, false)}
 		if s, err = meta.Apply(s, p.step); err != nil {
 			return nil, err
 		}

@@ -7,6 +7,7 @@ import (
 	"helenus"
 	"helenus/internal/meta"
 	"helenus/internal/ring"
+	"helenus/internal/token"
 )
 
 // A replacement does not wait for the movement in progress, which may itself be waiting for the dead node. See "A
@@ -81,10 +82,35 @@ func (m *Mover) replacementStep(s *meta.State, host helenus.HostID) (meta.Change
 	open := slices.DeleteFunc(openGaps(next, alive, alive), func(g Gap) bool {
 		return g.Donors || !slices.ContainsFunc(g.Missing, func(n *ring.Node) bool { return n.HostID == dead.HostID })
 	})
+	if len(open) == 0 {
+		open = newlyAtRisk(s, next)
+	}
 	if len(open) > 0 {
 		return nil, errGaps(next, open, replaceWithLoss)
 	}
 	return admit, nil
+}
+
+// newlyAtRisk returns the ranges that the movement would copy without enough replicas in next, but not in s. An
+// operator has declared nodes lost only for the ranges and keyspaces that moved at the time, and an admission makes
+// others move. It does not help if those nodes are up, because the movement does not wait for them if they fail again.
+func newlyAtRisk(s, next *meta.State) []Gap {
+	if len(s.Movement.Lost) == 0 {
+		return nil
+	}
+	type place struct {
+		keyspace string
+		arc      token.Range
+	}
+	counts := func(id helenus.HostID) bool { return !slices.Contains(s.Movement.Lost, id) }
+	accepted := map[place]bool{}
+	for _, g := range gaps(s, counts, counts) {
+		if !g.Donors {
+			accepted[place{g.Keyspace, g.Range}] = true
+		}
+	}
+	return slices.DeleteFunc(gaps(next, counts, counts),
+		func(g Gap) bool { return g.Donors || accepted[place{g.Keyspace, g.Range}] })
 }
 
 // checkedReplacementStep is replacementStep with the checks that need requests to other nodes.
@@ -171,15 +197,18 @@ func onlyReplaces(s *meta.State) bool {
 	return len(s.Movement.Before) == 0 && !slices.ContainsFunc(s.Movement.Nodes, hasOtherPurpose)
 }
 
-// replacementsToPause returns the replacements that must not start again after an abort of the movement in s. Unless
-// all is set, those are the dead ones, and those whose member has come back: that member must not be replaced when it
-// next reboots.
-func (m *Mover) replacementsToPause(s *meta.State, all bool) (hosts []helenus.HostID) {
-	alive := m.opts.Members.Alive
-	for _, r := range s.Movement.Nodes {
-		replaced := s.Replaced(s.Node(r.Host))
-		if replaced != nil && (all || !alive(r.Host) || alive(replaced.HostID)) {
-			hosts = append(hosts, r.Host)
+// replacementsToPause returns the replacements that must not start after an abort of the movement in s: the dead ones,
+// and those whose member has come back, because that member must not be replaced when it next reboots. With all, it
+// also returns the others that are part of the movement.
+func replacementsToPause(s *meta.State, alive nodeSet, all bool) (hosts []helenus.HostID) {
+	for _, n := range s.Nodes {
+		replaced := s.Replaced(n)
+		if replaced == nil {
+			continue
+		}
+		isStopped := all && s.Movement.Changes(n.HostID)
+		if isStopped || !alive(n.HostID) || alive(replaced.HostID) {
+			hosts = append(hosts, n.HostID)
 		}
 	}
 	return hosts

@@ -128,7 +128,8 @@ type EndMovement struct{ Movement Epoch }
 // again. Those that replace no member are paused.
 type AbortMovement struct {
 	Movement Epoch
-	// Pause lists the replacements to pause too. The others start again by themselves.
+	// Pause lists the replacements to pause too, which may also be waiting for the movement. The others start again by
+	// themselves.
 	Pause []helenus.HostID `cbor:",omitzero"`
 }
 
@@ -610,11 +611,11 @@ func (c AbortMovement) apply(s *State) (*State, error) {
 		return s, nil // already being aborted
 	}
 	n := s.clone()
-	for _, r := range s.Movement.Nodes {
-		node := s.Node(r.Host)
-		pauses := s.Replaced(node) == nil || slices.Contains(c.Pause, r.Host)
+	for _, node := range s.Nodes {
+		isOrdinaryJoin := s.Movement.Changes(node.HostID) && s.Replaced(node) == nil
+		pauses := isOrdinaryJoin || slices.Contains(c.Pause, node.HostID)
 		if node.State == ring.Joining && pauses {
-			n.updateNode(r.Host, func(node *Node) { node.Paused = true })
+			n.updateNode(node.HostID, func(node *Node) { node.Paused = true })
 		}
 	}
 	// Once reads have switched, coordinators may be reading from the new replicas, so writes must reach those until
@@ -683,7 +684,7 @@ func (s *State) restartMovement(old *State, m *Movement, leaving []helenus.HostI
 	}
 	slices.SortFunc(m.Nodes, func(a, b Relocation) int { return bytes.Compare(a.Host[:], b.Host[:]) })
 	running := slices.DeleteFunc(slices.Clone(m.Donors), func(id helenus.HostID) bool {
-		return slices.Contains(leaving, id) || old.ReplacementOf(id) != nil
+		return slices.Contains(leaving, id) || old.IsBeingReplaced(id)
 	})
 	return s.startMovement(old, m, running, true)
 }

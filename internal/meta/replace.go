@@ -45,6 +45,12 @@ func (s *State) ReplacementOf(id helenus.HostID) *Node {
 	return nil
 }
 
+// IsBeingReplaced reports whether a member has a replacement that has begun, or that will begin without an operator.
+func (s *State) IsBeingReplaced(id helenus.HostID) bool {
+	n := s.ReplacementOf(id)
+	return n != nil && (!n.Paused || !s.WaitsToJoin(n.HostID))
+}
+
 // replaceable returns the dead member that a new node replaces, or an error if it cannot be replaced.
 func (s *State) replaceable(node *Node) (*Node, error) {
 	dead, rival := s.Replaced(node), s.ReplacementOf(node.Replaces)
