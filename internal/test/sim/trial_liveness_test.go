@@ -111,6 +111,7 @@ func (o *operator) beginOutage() {
 	}
 	o.t.Logf("at %v: outage: %s", o.Elapsed().Round(time.Millisecond), lasting.describe(o.nodes))
 	o.outage.Store(&lasting)
+	o.outageBegan = o.now()
 	lasting.impose(o.trial)
 	o.RunFor(o.upTo(3 * time.Second))
 	o.calm = true
@@ -154,6 +155,7 @@ func (o *operator) endOutage() {
 	// Repairs have gone on without the nodes that could not lower them, so their hints will be dropped. That is the
 	// exception for writes at ANY in docs/operations/guarantees.md.
 	absent := slices.DeleteFunc(slices.Clone(o.nodes), func(n *Node) bool { return o.hasMajority(n, o.newest) })
+	o.replaceDeadMachines()
 	o.Heal(o.nodes)
 	o.setClocks()
 	o.RunFor(noticeMax)
@@ -166,6 +168,33 @@ func (o *operator) endOutage() {
 	o.awaitEmptyQueues(drainMax)
 	o.loadHourly()
 	o.abandonLoads()
+}
+
+// replaceDeadMachines decides in half of the seeds that a dead node or rack never returns, and supplies empty machines.
+// The operator gives no other command, whatever has been waiting for those nodes.
+func (o *operator) replaceDeadMachines() {
+	lasting := o.outage.Load()
+	isOneRack := lasting.name == deadNode || lasting.name == deadRack
+	if !isOneRack || o.draw("machines never return", 2) == 0 {
+		return
+	}
+	survivor := lasting.running(o.nodes)[0]
+	isSurvivable := o.hasMajority(survivor, o.newest) && (lasting.down[0].options.Datacenter == "dc1" ||
+		o.factor("dc2") >= 3)
+	if !isSurvivable {
+		return
+	}
+	o.t.Logf("at %v: the dead machines are replaced", o.Elapsed().Round(time.Millisecond))
+	o.lostDisks = true
+	o.timeline.LoseDisk(o.outageBegan)
+	for _, n := range lasting.down {
+		o.lose(n)
+	}
+	for _, n := range lasting.down {
+		if meta.FindNode(o.newest, n.options.Address) != nil { // it may have been decommissioned as it died
+			o.addReplacement(n)
+		}
+	}
 }
 
 // checkHealed checks that the cluster becomes healthy and gives space back, although nobody gives it a command.

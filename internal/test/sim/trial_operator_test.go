@@ -26,13 +26,14 @@ import (
 // operator gives the commands of TestLiveness. Each must succeed, be refused at once, or show what it waits for.
 type operator struct {
 	*trial
-	ctx        context.Context // of the commands
-	cancel     context.CancelFunc
-	noticed    time.Duration // when the nodes must have adapted to the outage
-	started    []*invocation
-	files      *vfstest.Mem // the machine of the job that loads SSTables
-	loads      int
-	incomplete []string // the directories of loads that have failed after their first upload
+	ctx         context.Context // of the commands
+	cancel      context.CancelFunc
+	noticed     time.Duration // when the nodes must have adapted to the outage
+	outageBegan time.Time     // by the clocks
+	started     []*invocation
+	files       *vfstest.Mem // the machine of the job that loads SSTables
+	loads       int
+	incomplete  []string // the directories of loads that have failed after their first upload
 }
 
 func (x *trial) newOperator() *operator {

@@ -33,6 +33,7 @@ type outageKind struct {
 // The outages that other code asks for.
 const (
 	deadNode         = "dead node"
+	deadRack         = "dead rack"
 	deadDatacenter   = "dead datacenter"
 	cutOffDatacenter = "cut-off datacenter"
 	oneWayLink       = "one-way link"
@@ -46,7 +47,7 @@ func outageKinds() []outageKind {
 			weight: 3,
 			choose: func(x *trial) lastingOutage { return lastingOutage{down: []*Node{x.anyNode()}} },
 		},
-		{name: "dead rack", weight: 2, choose: (*trial).deadRack},
+		{name: deadRack, weight: 2, choose: (*trial).deadRack},
 		{name: deadDatacenter, needs: twoDatacenters, weight: 6, choose: func(x *trial) lastingOutage {
 			return lastingOutage{down: x.nodesIn(pick[helenus.Datacenter](x.Rand(), "dc1", "dc2"))}
 		}},
