@@ -11,6 +11,7 @@ import (
 
 	"helenus"
 	"helenus/agent/admin/history"
+	"helenus/agent/config/liveconfig"
 	"helenus/agent/job"
 	"helenus/agent/network/wire"
 	"helenus/internal/adminapi/report"
@@ -157,11 +158,18 @@ func (a *Admin) sendingLimit(to helenus.HostID) (name string) {
 		}
 	}
 	consider(report.CommitLogLimit, a.opts.Elastic.DiskBytesPerSec())
-	consider("stream_throughput_outbound", float64(a.opts.Settings.Streaming.BytesPerSec()))
+	considerThrottle := func(limit string, t *liveconfig.Throttle) {
+		bytesPerSec := float64(t.BytesPerSec())
+		if t.Backlog() > time.Second { // blocks pass so rarely that the measured rate says nothing
+			lowest = max(lowest, bytesPerSec)
+		}
+		consider(limit, bytesPerSec)
+	}
+	considerThrottle("stream_throughput_outbound", &a.opts.Settings.Streaming)
 	s := a.opts.Members.State()
 	me, peer := s.Node(a.opts.Members.Self()), s.Node(to)
 	if me != nil && peer != nil && me.Datacenter != peer.Datacenter {
-		consider("inter_dc_stream_throughput_outbound", float64(a.opts.Settings.InterDC.BytesPerSec()))
+		considerThrottle("inter_dc_stream_throughput_outbound", &a.opts.Settings.InterDC)
 	}
 	return name
 }

@@ -79,6 +79,12 @@ func (t *Throttle) reserve(bytes int) (time.Duration, *rate.Reservation, <-chan 
 	return delay, t.limiter.ReserveN(now, bytes), t.changed
 }
 
+// Backlog returns how long a request would have to wait now.
+func (t *Throttle) Backlog() time.Duration {
+	delay, _, _ := t.reserve(0)
+	return delay
+}
+
 // Seconds returns how long a transfer of bytes takes at the limit, rounded up, or 0 if there is no limit.
 func (t *Throttle) Seconds(bytes int64) int64 {
 	limit := t.BytesPerSec()

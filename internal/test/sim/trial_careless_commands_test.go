@@ -143,7 +143,8 @@ func TestCarelessOperatorKnowsAllOperations(t *testing.T) {
 		known[f.name] = true
 	}
 	uses, unused := carelessUses(), carelessUses()
-	for _, d := range regexp.MustCompile(`= (\w+)\[.*?\]\(\s*\w+,\s+"([^"]+)"`).FindAllStringSubmatch(string(table), -1) {
+	definition := regexp.MustCompile(`= (\w+)\[.*?\]\(\s*(?:\w+,\s+)+"([^"]+)"`)
+	for _, d := range definition.FindAllStringSubmatch(string(table), -1) {
 		kind, name := d[1], d[2]
 		if kind == "query" {
 			continue
