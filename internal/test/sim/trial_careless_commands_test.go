@@ -50,6 +50,10 @@ func carelessUses() map[string]carelessUse {
 		"recover":          typed("recover"),
 		"accept_loss":      {flag: "`ctl recover --accept-loss`"},
 		"bootstrap_resume": typed("bootstrap resume &"),
+
+		"maintenance_begin": typed("maintenance begin; maintenance end"),
+		"maintenance_end":   {partOf: "maintenance_begin"},
+
 		"recover_metadata": {by: disasters, flag: "`ctl metadata recover --yes`"},
 
 		"replication":       {by: "lower replication"},
