@@ -181,6 +181,13 @@ func TestAbortedJoinersWaitAndResume(t *testing.T) {
 	})
 }
 
+// shareRange reports whether two nodes are replicas of the same token.
+func shareRange(p *placement.Placement, a, b *Node) bool {
+	return slices.ContainsFunc(p.Ranges(), func(r placement.RangeReplicas) bool {
+		return p.Replicates(a.HostID(), r.Range.Right) && p.Replicates(b.HostID(), r.Range.Right)
+	})
+}
+
 // Two replicas die. Their replacements wait for consent, and then no other node receives data.
 func TestReplacementsLoseWrites(t *testing.T) {
 	testenv.Slow(t)
@@ -193,9 +200,9 @@ func TestReplacementsLoseWrites(t *testing.T) {
 					joiners, _ = r.expand(joining)
 				}
 				s := r.nodes[0].State()
-				voter := r.nodes[slices.IndexFunc(r.nodes, func(n *Node) bool { return s.IsVoter(n.HostID()) })]
-				other := r.nodes[slices.IndexFunc(r.nodes, func(n *Node) bool {
-					return !s.IsVoter(n.HostID()) && n.options.Rack != voter.options.Rack
+				other := r.nodes[slices.IndexFunc(r.nodes, func(n *Node) bool { return !s.IsVoter(n.HostID()) })]
+				voter := r.nodes[slices.IndexFunc(r.nodes, func(n *Node) bool {
+					return s.IsVoter(n.HostID()) && shareRange(s.Placement("ks"), n, other)
 				})]
 				r.loseAll(voter, other)
 				first := r.nodes[0]
