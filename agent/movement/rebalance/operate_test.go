@@ -79,6 +79,19 @@ func TestAbortedMove(t *testing.T) {
 	}
 }
 
+// No operator has aborted the move of a node that was replaced meanwhile, so the run goes on.
+func TestMoveOfReplacedNode(t *testing.T) {
+	step := &report.BalanceMove{N: 1, Host: helenus.HostID{1}.String(), Node: "10.0.0.1", From: "1", To: "2"}
+	s := stateWithRun(t, report.Balancing{State: report.BalanceRunning, Step: step})
+	s.WritersEpoch = s.Job(Kind).Changed + 2
+	var committed meta.SetJob
+	err := New(Options{Metadata: fixedState{s, &committed}}).step(t.Context(), s)
+	run, _ := read(&meta.State{Jobs: []meta.Job{committed.Job}})
+	if run.State != report.BalanceRunning || run.Reason != "10.0.0.1 was replaced or removed during its move" {
+		t.Errorf("the run is %s with the reason %q after: %v", run.State, run.Reason, err)
+	}
+}
+
 // racingState is a meta.Committer whose State changes after it has been read once.
 type racingState struct {
 	fixedState

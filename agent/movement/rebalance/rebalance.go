@@ -289,6 +289,9 @@ func (b *Rebalancer) moveFailed(run *report.Balancing, err error) bool {
 		run.Step = nil
 		return true
 	}
+	if errors.Is(err, movement.ErrAborted) && nodeOf(b.opts.Metadata.State(), run.Step.Host) == nil {
+		return b.failed(run, fmt.Sprintf("%s was replaced or removed during its move", run.Step.Node))
+	}
 	if errors.Is(err, movement.ErrAborted) {
 		run.Step = nil
 		run.State = report.BalancePaused
