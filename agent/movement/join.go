@@ -146,15 +146,18 @@ func (m *Mover) Resume(ctx context.Context, hosts []helenus.HostID) error {
 	_, _ = meta.Await(cleaning, m.opts.Metadata, func(s *meta.State) bool { // a slow node just joins later
 		return !slices.ContainsFunc(live, func(id helenus.HostID) bool { return isCleaning(s, id) })
 	})
-	isPaused := func(id helenus.HostID) bool {
-		n := m.opts.Metadata.State().Node(id)
-		return n != nil && n.Paused
+	for {
+		s := m.opts.Metadata.State()
+		isPaused := func(id helenus.HostID) bool { return s.Node(id) != nil && s.Node(id).Paused }
+		if !slices.ContainsFunc(hosts, isPaused) {
+			return ctx.Err()
+		}
+		// Every abort outdates the plan. A proposal that is delayed in the network could otherwise undo a later one.
+		_, err := m.opts.Metadata.Commit(ctx, s.Planned(meta.ResumeJoins{Hosts: hosts}))
+		if err == nil || m.awaitOutdated(ctx, s) == nil {
+			return err
+		}
 	}
-	if !slices.ContainsFunc(hosts, isPaused) {
-		return ctx.Err()
-	}
-	_, err := m.opts.Metadata.Commit(ctx, meta.ResumeJoins{Hosts: hosts})
-	return err
 }
 
 // resumePatience is how long Resume waits for nodes to delete what they had received.

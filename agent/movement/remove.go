@@ -277,8 +277,8 @@ func (m *Mover) Remove(ctx context.Context, r Removal) error {
 }
 
 func (m *Mover) takeStep(ctx context.Context, s *meta.State, r Removal, p *RemovalPlan) (*meta.State, error) {
-	if r.CheckSpace && p.step != nil && p.Begun != nil {
-		if err := m.space.CheckSpace(ctx, p.Begun); err != nil {
+	if r.CheckSpace {
+		if err := m.checkSpaceForStep(ctx, s, p); err != nil {
 			return nil, err
 		}
 	}
@@ -303,6 +303,17 @@ func (m *Mover) takeStep(ctx context.Context, s *meta.State, r Removal, p *Remov
 		}
 	}
 	return m.opts.Metadata.Commit(ctx, s.Planned(p.step))
+}
+
+// checkSpaceForStep returns an error if the next step of a plan leads to copies that would not fit.
+func (m *Mover) checkSpaceForStep(ctx context.Context, s *meta.State, p *RemovalPlan) error {
+	if admit, ok := p.step.(meta.AdmitReplacement); ok {
+		return m.checkSpaceToAdmit(ctx, s, admit)
+	}
+	if p.step == nil || p.Begun == nil {
+		return nil
+	}
+	return m.space.CheckSpace(ctx, p.Begun)
 }
 
 // awaitRemoval waits for the end of the movement in s, which completes the removal unless it is aborted.

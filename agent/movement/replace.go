@@ -122,13 +122,22 @@ func (m *Mover) checkedReplacementStep(ctx context.Context, s *meta.State, host 
 	if err := m.checkReplacedAreDead(ctx, s, host); err != nil {
 		return nil, err
 	}
-	// The other receivers have used some of their space already, and the estimate would count it twice.
-	if _, admitted := admitAny(s, []helenus.HostID{host}); admitted != nil {
-		if err := m.space.CheckSpace(ctx, admitted, host); err != nil {
+	if admit, ok := step.(meta.AdmitReplacement); ok {
+		if err := m.checkSpaceToAdmit(ctx, s, admit); err != nil {
 			return nil, err
 		}
 	}
 	return step, nil
+}
+
+// checkSpaceToAdmit returns an error if a replacement's data would not fit. The whole movement would wait for it.
+func (m *Mover) checkSpaceToAdmit(ctx context.Context, s *meta.State, admit meta.AdmitReplacement) error {
+	admitted, err := meta.Apply(s, admit)
+	if err != nil {
+		return err
+	}
+	// The other receivers have used some of their space already, and the estimate would count it twice.
+	return m.space.CheckSpace(ctx, admitted, admit.Host)
 }
 
 // ReplacementsBlocked returns why a live replacement cannot join the movement in s, or nil if none is blocked.
@@ -199,15 +208,21 @@ func onlyReplaces(s *meta.State) bool {
 
 // replacementsToPause returns the replacements that must not start after an abort of the movement in s: the dead ones,
 // and those whose member has come back, because that member must not be replaced when it next reboots. With all, it
-// also returns the others that are part of the movement.
+// also returns the others that are part of the movement. A node that waits to replace a dead replacement counts like
+// that replacement, because the abort gives it the same task.
 func replacementsToPause(s *meta.State, alive nodeSet, all bool) (hosts []helenus.HostID) {
 	for _, n := range s.Nodes {
 		replaced := s.Replaced(n)
 		if replaced == nil {
 			continue
 		}
-		isStopped := all && s.Movement.Changes(n.HostID)
-		if isStopped || !alive(n.HostID) || alive(replaced.HostID) {
+		joiner := n
+		if replaced.State == ring.Joining {
+			joiner = replaced
+		}
+		isStopped := all && s.Movement.Changes(joiner.HostID)
+		hasReturned := func(member *meta.Node) bool { return alive(member.HostID) && s.Succeeds(n, member.HostID) }
+		if isStopped || !alive(n.HostID) || slices.ContainsFunc(s.Nodes, hasReturned) {
 			hosts = append(hosts, n.HostID)
 		}
 	}

@@ -1,6 +1,8 @@
 package movement
 
 import (
+	"context"
+	"errors"
 	"slices"
 	"strings"
 	"testing"
@@ -76,5 +78,95 @@ func TestAbortPausesReplacementOfReturnedNode(t *testing.T) {
 	if aborted, _ = l.assassinate(admitted); aborted.state.Movement != nil || !aborted.state.Node(host(4)).Paused {
 		t.Errorf("a forced command leaves the movement %+v, and the replacement %+v", aborted.state.Movement,
 			aborted.state.Node(host(4)))
+	}
+}
+
+// The replacement of a dead replacement inherits its task in an abort, and must be paused for the same reasons.
+func TestAbortPausesSuccessorOfReplacement(t *testing.T) {
+	sc := &scene{nodes: 4, factor: 3}
+	h := history{t: t, scene: sc}
+	s := h.apply(h.apply(meta.New(nil), sc.founding()...), meta.Join{Node: member(4), Replaces: host(1)},
+		meta.BeginMovement{Joining: []helenus.HostID{host(4)}}, meta.Join{Node: member(5), Replaces: host(4)})
+	for _, c := range []struct {
+		name      string
+		lost      set
+		all, want bool
+	}{
+		{"the member is dead", 1<<1 | 1<<4, false, false},
+		{"the member has returned", 1 << 4, false, true},
+		{"an operator aborts", 1<<1 | 1<<4, true, true},
+	} {
+		pause := replacementsToPause(s, survivors{nodes: ^c.lost}.Alive, c.all)
+		n := h.apply(s, meta.AbortMovement{Movement: s.Movement.Began, Pause: pause}).Node(host(5))
+		if n.Replaces != host(1) || n.Paused != c.want {
+			t.Errorf("%s: the successor replaces %s, and Paused is %v", c.name, n.Replaces, n.Paused)
+		}
+	}
+}
+
+// recordingLog is a localLog whose commits succeed.
+type recordingLog struct {
+	*localLog
+	last meta.Change
+}
+
+func (l *recordingLog) Commit(_ context.Context, c meta.Change) (*meta.State, error) {
+	l.last = c
+	l.apply(c)
+	return l.State(), nil
+}
+
+func newRecordingLog(t *testing.T, s *meta.State) *recordingLog {
+	l := &recordingLog{localLog: &localLog{t: t}}
+	l.state.Store(s)
+	l.changed.Store(new(make(chan struct{})))
+	return l
+}
+
+func TestDelayedResumeDoesNotUndoAbort(t *testing.T) {
+	sc := &scene{nodes: 3, factor: 3}
+	h := history{t: t, scene: sc}
+	l := newRecordingLog(t, h.apply(h.apply(meta.New(nil), sc.founding()...), meta.Join{Node: member(3, 60)}))
+	hosts := []helenus.HostID{host(3)}
+	beginAndAbort := func() {
+		l.apply(meta.BeginMovement{Joining: hosts})
+		l.apply(meta.AbortMovement{Movement: l.State().Movement.Began})
+		l.apply(meta.Cleaned{Host: host(3), Epoch: l.State().Epoch})
+	}
+	beginAndAbort()
+	m := &Mover{opts: Options{Metadata: l, Members: survivors{nodes: ^set(0)}}}
+	if err := m.Resume(t.Context(), hosts); err != nil {
+		t.Fatal(err)
+	}
+	beginAndAbort()
+	if s, err := meta.Apply(l.State(), l.last); err == nil && !s.Node(host(3)).Paused {
+		t.Error("a proposal from before the abort has resumed the join")
+	}
+}
+
+var errDiskFull = errors.New("the data would not fit")
+
+// fullDisks is a SpaceChecker that refuses everything.
+type fullDisks struct{}
+
+func (fullDisks) CheckSpace(context.Context, *meta.State, ...helenus.HostID) error {
+	return errDiskFull
+}
+
+func TestForcedAdmissionChecksSpace(t *testing.T) {
+	sc := &scene{nodes: 4, factor: 3}
+	h := history{t: t, scene: sc}
+	s := h.apply(h.apply(meta.New(nil), sc.founding()...), meta.Decommission(host(3), false),
+		meta.Join{Node: member(4), Replaces: host(1)})
+	m := world{state: s, lost: 1 << 1}.mover()
+	m.opts.Metadata = newRecordingLog(t, s)
+	m.space = fullDisks{}
+	r := forcedReplacement(s, []helenus.HostID{host(4)})
+	p, err := m.planRemoval(s, r, allNodes)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := m.takeStep(t.Context(), s, r, p); !errors.Is(err, errDiskFull) {
+		t.Errorf("the step %+v returned %v", p.step, err)
 	}
 }
