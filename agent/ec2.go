@@ -49,7 +49,8 @@ func newFleet(
 		Metadata: d.catalog,
 		Keeper:   keeper,
 		Members:  c.Members,
-		Node:     ec2Node{r, c, d, mover},
+		Node:     ec2Node{r, c, d},
+		Mover:    mover,
 		Events:   r.Events,
 		Address:  c.Node.Broadcast.Addr(),
 		Now:      r.Now,
@@ -65,13 +66,9 @@ func newFleet(
 // ec2Node implements ec2.Node.
 type ec2Node struct {
 	*platform.Resources
-	c     *cluster.Cluster
-	d     *dataPath
-	mover *movement.Mover
+	c *cluster.Cluster
+	d *dataPath
 }
-
-// AbortMovement implements ec2.Node.
-func (n ec2Node) AbortMovement(ctx context.Context) error { return n.mover.Abort(ctx) }
 
 // Drain implements ec2.Node.
 func (n ec2Node) Drain(ctx context.Context) error {

@@ -212,7 +212,7 @@ func (m *Mover) dropDeadJoiners(ctx context.Context, s *meta.State) error {
 		m.opts.Log.Warn("removed a dead node whose join was aborted", "node", addressList(s, dead[i:i+1]))
 		return nil
 	}
-	if err := m.abort(ctx, s, false); err != nil {
+	if err := m.Interrupt(ctx, s); err != nil {
 		return fmt.Errorf("abort the join of %s, which is dead: %w", addressList(s, dead), err)
 	}
 	m.opts.Log.Warn("aborted a movement whose joining nodes are dead", "movement", s.Movement.Began,

@@ -254,7 +254,7 @@ func (m *Mover) Abort(ctx context.Context) error {
 	s := m.opts.Metadata.State()
 	switch {
 	case s.Movement != nil:
-		return m.abort(ctx, s, onlyReplaces(s))
+		return m.abort(ctx, s, false)
 	case len(s.Altered) == 0:
 		return helenus.Invalid("no data is being moved")
 	}
@@ -266,9 +266,12 @@ func (m *Mover) Abort(ctx context.Context) error {
 		"movement). To take it back: %s", strings.Join(statements, "; "))
 }
 
-// abort aborts the movement in s. It starts over if the movement advances meanwhile. pauseAll keeps all its
-// replacements from starting again by themselves.
-func (m *Mover) abort(ctx context.Context, s *meta.State, pauseAll bool) error {
+// Interrupt aborts the movement in s although no operator has asked for that. It has the checks of Abort.
+func (m *Mover) Interrupt(ctx context.Context, s *meta.State) error { return m.abort(ctx, s, true) }
+
+// abort aborts the movement in s. It starts over if the movement advances meanwhile.
+func (m *Mover) abort(ctx context.Context, s *meta.State, automatic bool) error {
+	pauseAll := !automatic && onlyReplaces(s)
 	for {
 		// The copies must precede the abort, because the new replicas delete what they have received once it has taken
 		// effect.
@@ -276,7 +279,7 @@ func (m *Mover) abort(ctx context.Context, s *meta.State, pauseAll bool) error {
 		if err == nil {
 			// The check and the copies hold only for the phase and the lost nodes of s.
 			paused := replacementsToPause(s, m.opts.Members.Alive, pauseAll)
-			abort := meta.AbortMovement{Movement: s.Movement.Began, Pause: paused}
+			abort := meta.AbortMovement{Movement: s.Movement.Began, Pause: paused, Automatic: automatic}
 			_, err = m.opts.Metadata.Commit(ctx, s.Planned(abort))
 		}
 		if err == nil {

@@ -13,6 +13,7 @@ import (
 	"net/http"
 	"net/netip"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -52,6 +53,7 @@ type Client struct {
 	credentials aws.CredentialsProvider
 	endpoint    *string
 	http        *http.Client
+	discarded   atomic.Int64 // how many volumes EBS has accepted from CreateVolume, and then failed to create
 }
 
 // New returns a Client without contacting AWS.
@@ -147,9 +149,16 @@ func (c *Client) Groups(ctx context.Context, region, cluster string) (out []clou
 				Desired: int(aws.ToInt32(g.DesiredCapacity)),
 			}
 			for _, i := range g.Instances {
-				group.Instances = append(group.Instances, aws.ToString(i.InstanceId))
-				if i.LifecycleState == scaling.LifecycleStateTerminatingRetained {
-					group.Retained = append(group.Retained, aws.ToString(i.InstanceId))
+				id := aws.ToString(i.InstanceId)
+				group.Instances = append(group.Instances, id)
+				switch i.LifecycleState {
+				case scaling.LifecycleStateInService:
+					group.InService = append(group.InService, id)
+				case scaling.LifecycleStateTerminatingWait:
+					group.Waiting = append(group.Waiting, id)
+				case scaling.LifecycleStateTerminatingRetained:
+					group.Retained = append(group.Retained, id)
+				default:
 				}
 			}
 			out = append(out, group)

@@ -93,13 +93,14 @@ func TestGroupsWithRetainedInstance(t *testing.T) {
 			<Instances>
 				<member><InstanceId>i-1</InstanceId><LifecycleState>Terminating:Retained</LifecycleState></member>
 				<member><InstanceId>i-2</InstanceId><LifecycleState>Terminating:Wait</LifecycleState></member>
+				<member><InstanceId>i-3</InstanceId><LifecycleState>InService</LifecycleState></member>
 			</Instances>
 		</member></AutoScalingGroups>`)},
 		exchange{form + "&NextToken=more", success(action, `<AutoScalingGroups><member>
 			<AutoScalingGroupName>shop-b</AutoScalingGroupName><DesiredCapacity>0</DesiredCapacity><Instances/>
 		</member></AutoScalingGroups>`)})
-	want := []cloud.Group{{Name: "shop-a", Desired: 1, Instances: []string{"i-1", "i-2"}, Retained: []string{"i-1"}},
-		{Name: "shop-b"}}
+	want := []cloud.Group{{Name: "shop-a", Desired: 1, Instances: []string{"i-1", "i-2", "i-3"},
+		Retained: []string{"i-1"}, Waiting: []string{"i-2"}, InService: []string{"i-3"}}, {Name: "shop-b"}}
 	if got, err := c.Groups(t.Context(), "eu-west-1", "shop"); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v; want %+v", got, err, want)
 	}

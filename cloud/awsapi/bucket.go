@@ -17,6 +17,7 @@ import (
 	signer "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 	transport "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 	"github.com/aws/aws-sdk-go-v2/config"
+	"github.com/aws/aws-sdk-go-v2/feature/ec2/imds"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
 	"helenus/internal/bucket"
@@ -27,7 +28,7 @@ type Bucket struct {
 	url    bucket.URL
 	limits bucketLimits
 	config aws.Config
-	region atomic.Pointer[string]
+	region atomic.Pointer[string] // nil until it is configured, or S3 has confirmed or corrected a guess
 }
 
 // bucketLimits are the limits of a Bucket that tests lower.
@@ -58,15 +59,33 @@ func openBucket(ctx context.Context, u bucket.URL, limits bucketLimits) (*Bucket
 			return watchedConn{conn, limits.stall}, nil
 		}
 	})
-	cfg, err := config.LoadDefaultConfig(ctx, config.WithHTTPClient(client), config.WithRegion(u.Region),
-		config.WithDefaultRegion("us-east-1"))
+	cfg, err := config.LoadDefaultConfig(ctx, config.WithHTTPClient(client), config.WithRegion(u.Region))
 	if err != nil {
 		return nil, fmt.Errorf("open %s: load the AWS configuration: %w", u, err)
 	}
 	cfg.Logger = nil // the default writes to standard error, in a format of its own
 	b := &Bucket{url: u, limits: limits, config: cfg}
-	b.region.Store(&cfg.Region)
+	if cfg.Region != "" {
+		b.region.Store(&cfg.Region)
+	}
 	return b, nil
+}
+
+// likelyRegion returns the region to send a request to. Unless the region is known, that is the instance's own, which
+// is the only one that VPC endpoints reach, and is in the right AWS partition.
+func (b *Bucket) likelyRegion(ctx context.Context) string {
+	const metadataTimeout = 2 * time.Second
+	if known := b.region.Load(); known != nil {
+		return *known
+	}
+	if b.url.Endpoint == "" {
+		ctx, cancel := context.WithTimeout(ctx, metadataTimeout)
+		defer cancel()
+		if own, err := imds.NewFromConfig(b.config).GetRegion(ctx, nil); err == nil {
+			return own.Region
+		}
+	}
+	return "us-east-1"
 }
 
 // watchedConn is a connection that fails when it has made no progress in either direction for some time.
@@ -110,7 +129,7 @@ func (b *Bucket) call(ctx context.Context, op, name string, request func(*s3.Cli
 		return b.wrap(op, name, cmp.Or(ctx.Err(), fmt.Errorf("%w: found no AWS credentials (%w); %s",
 			bucket.ErrDenied, err, credentialsRemedy)))
 	}
-	region := *b.region.Load()
+	region := b.likelyRegion(ctx)
 	err := request(b.client(region))
 	// S3 names the bucket's region when it rejects a request for another one. The URL thus needs no region, even if
 	// the nodes are in several.
@@ -123,6 +142,7 @@ func (b *Bucket) call(ctx context.Context, op, name string, request func(*s3.Cli
 	if err != nil {
 		return b.wrap(op, name, explain(err))
 	}
+	b.region.CompareAndSwap(nil, &region)
 	return nil
 }
 

@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -180,5 +182,30 @@ func TestPartSizes(t *testing.T) {
 	}
 	if total < 2<<40 {
 		t.Errorf("the largest object has only %d bytes", total)
+	}
+}
+
+func TestBucketIsFirstSoughtInTheInstancesRegion(t *testing.T) {
+	signatures := make(chan string, 1)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case strings.HasSuffix(r.URL.Path, "/api/token"):
+			w.Header().Set("X-Aws-Ec2-Metadata-Token-Ttl-Seconds", "60")
+			fmt.Fprint(w, "token")
+		case strings.HasSuffix(r.URL.Path, "/instance-identity/document"):
+			fmt.Fprint(w, `{"region": "us-gov-west-1"}`)
+		default:
+			signatures <- r.Header.Get("Authorization")
+		}
+	}))
+	defer server.Close()
+	setEnvironment(t, "AWS_ACCESS_KEY_ID=id", "AWS_SECRET_ACCESS_KEY=secret", "AWS_ENDPOINT_URL="+server.URL,
+		"AWS_EC2_METADATA_SERVICE_ENDPOINT="+server.URL)
+	t.Setenv("AWS_EC2_METADATA_DISABLED", "false")
+	if err := openAt(t, "s3://b/prefix", time.Minute, fakePartBytes).Delete(t.Context(), "x"); err != nil {
+		t.Fatal(err)
+	}
+	if signature := <-signatures; !strings.Contains(signature, "/us-gov-west-1/s3/") {
+		t.Errorf("signed as %s", signature)
 	}
 }

@@ -139,6 +139,27 @@ func TestCreateAndAttachVolume(t *testing.T) {
 	}
 }
 
+func TestDiscardedVolumeIsCreatedAgain(t *testing.T) {
+	var tokens []string
+	c := clientOf(t, func(r *http.Request) (*http.Response, error) {
+		tokens = append(tokens, r.PostFormValue("ClientToken"))
+		if r.PostFormValue("ClientToken") == "h" {
+			return respond(http.StatusBadRequest,
+				"<Response><Errors><Error><Code>IdempotentParameterMismatch</Code></Error></Errors></Response>"), nil
+		}
+		return respond(http.StatusOK, "<CreateVolumeResponse/>"), nil
+	})
+	for attempt := range 3 {
+		err := c.CreateVolume(t.Context(), cloud.Identity{Region: "eu-west-1"}, "shop", "h", cloud.VolumeSpec{})
+		if (err != nil) != (attempt == 0) {
+			t.Errorf("attempt %d: %v", attempt, err)
+		}
+	}
+	if got := strings.Join(tokens, " "); got != "h h-1 h-1" {
+		t.Errorf("sent the tokens %s", got)
+	}
+}
+
 const noVolumes = "<DescribeVolumesResponse><volumeSet/></DescribeVolumesResponse>"
 
 func TestEC2Endpoints(t *testing.T) {

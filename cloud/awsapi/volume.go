@@ -2,6 +2,7 @@ package awsapi
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net/url"
@@ -59,8 +60,12 @@ func (c *Client) Volumes(ctx context.Context, region, cluster string) (out []clo
 func (c *Client) CreateVolume(ctx context.Context, at cloud.Identity, cluster, host string, s cloud.VolumeSpec) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
+	token := host
+	if n := c.discarded.Load(); n > 0 {
+		token = fmt.Sprint(host, "-", n)
+	}
 	form := url.Values{
-		"ClientToken":                     {host},
+		"ClientToken":                     {token},
 		"AvailabilityZone":                {at.Zone},
 		"VolumeType":                      {"gp3"},
 		"Size":                            {fmt.Sprint(s.SizeGiB)},
@@ -78,7 +83,14 @@ func (c *Client) CreateVolume(ctx context.Context, at cloud.Identity, cluster, h
 		form.Set(fmt.Sprintf("TagSpecification.1.Tag.%d.Key", i+1), key)
 		form.Set(fmt.Sprintf("TagSpecification.1.Tag.%d.Value", i+1), tags[key])
 	}
-	if err := c.callEC2(ctx, at.Region, "CreateVolume", form, &struct{}{}); err != nil {
+	err := c.callEC2(ctx, at.Region, "CreateVolume", form, &struct{}{})
+	if refusal, ok := errors.AsType[*ec2Error](err); ok && refusal.Code == "IdempotentParameterMismatch" {
+		// EBS refuses a token forever once it has discarded the token's volume.
+		c.discarded.Add(1)
+		return fmt.Errorf("create a volume in %s: EBS has discarded the previous one; check the role's access to "+
+			"the KMS key", at.Zone)
+	}
+	if err != nil {
 		return fmt.Errorf("create a volume in %s: %w", at.Zone, err)
 	}
 	return nil

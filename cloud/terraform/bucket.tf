@@ -1,7 +1,7 @@
 # The bucket holds what must outlive the instances:
 #
 #   helenus/NAME/   which instance founded the cluster, and the secret with which the others join
-#   packages/       the package that new instances install
+#   packages/       the package that new instances install, unless they download it from a URL
 #   ca.pem          the certificate that clients trust
 #   ready/          an empty object for each instance whose node has started, for scripts/roll
 #   backups/        the backups, after `ctl backup enable s3://BUCKET/backups`
@@ -18,8 +18,9 @@ locals {
   node_roles = "arn:${local.partition}:iam::${local.account}:role${local.role_path}*"
 
   package_format = endswith(var.package, ".rpm") ? "rpm" : "deb"
-  package_sha256 = filesha256(var.package)
-  package_url    = "s3://${local.bucket}/${aws_s3_object.package.key}"
+  package_is_url = startswith(var.package, "https://")
+  package_sha256 = local.package_is_url ? var.package_sha256 : filesha256(var.package)
+  package_url    = local.package_is_url ? var.package : "s3://${local.bucket}/${one(aws_s3_object.package[*].key)}"
 
   install_command = "/usr/local/sbin/helenus-install ${local.package_url} ${local.package_sha256}"
 }
@@ -134,6 +135,8 @@ resource "aws_s3_bucket_policy" "cluster" {
 
 # The key contains the checksum, so an instance never gets a package other than the one that its user data names.
 resource "aws_s3_object" "package" {
+  count = local.package_is_url ? 0 : 1
+
   region = local.bucket_region
   bucket = local.bucket
   key    = "packages/${local.region}/${local.package_sha256}.${local.package_format}"
@@ -142,6 +145,10 @@ resource "aws_s3_object" "package" {
   # The launch template must switch to the new package before the old one is deleted.
   lifecycle {
     create_before_destroy = true
+    precondition {
+      condition     = coalesce(var.package_sha256, local.package_sha256) == local.package_sha256
+      error_message = "${var.package} has the checksum ${local.package_sha256}; get the right file, or change package_sha256."
+    }
   }
 }
 

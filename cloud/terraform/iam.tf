@@ -53,6 +53,18 @@ data "aws_iam_policy_document" "node" {
   }
 
   statement {
+    # The leader completes the hooks of dead nodes, which may be in another region. Zone names begin with two letters.
+    sid       = "CompleteHooksInAllRegions"
+    actions   = ["autoscaling:CompleteLifecycleAction"]
+    resources = ["arn:${local.partition}:autoscaling:*:${local.account}:autoScalingGroup:*:autoScalingGroupName/${local.name}-??-*"]
+    condition {
+      test     = "StringEquals"
+      variable = "aws:ResourceTag/${local.cluster_tag}"
+      values   = [var.cluster]
+    }
+  }
+
+  statement {
     # No snapshot is among the resources, so the volume can only be blank.
     sid       = "CreateVolume"
     actions   = ["ec2:CreateVolume"]

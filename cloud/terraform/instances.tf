@@ -4,7 +4,17 @@ data "aws_ec2_instance_type" "node" {
   instance_type = var.instance_type
 }
 
+data "aws_ec2_instance_type_offerings" "node" {
+  location_type = "availability-zone"
+  filter {
+    name   = "instance-type"
+    values = [var.instance_type]
+  }
+}
+
 locals {
+  zones_without_type = setsubtract(keys(var.network.subnets), data.aws_ec2_instance_type_offerings.node.locations)
+
   arm = contains(data.aws_ec2_instance_type.node.supported_architectures, "arm64")
 
   image_parameters = {
@@ -116,6 +126,10 @@ resource "aws_launch_template" "node" {
   }
 
   lifecycle {
+    precondition {
+      condition     = length(local.zones_without_type) == 0
+      error_message = "AWS does not offer ${var.instance_type} in ${join(", ", local.zones_without_type)}; choose another type or zone."
+    }
     precondition {
       condition     = var.instance_store || data.aws_ec2_instance_type.node.hypervisor != "xen"
       error_message = "${var.instance_type} does not attach volumes as NVMe devices; choose a Nitro type such as m7i.xlarge."

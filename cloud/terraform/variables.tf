@@ -9,12 +9,24 @@ variable "cluster" {
 }
 
 variable "package" {
-  description = "Path of the rpm (for Amazon Linux) or deb (for Debian) that new instances install."
+  description = "Path or https URL of the rpm (for Amazon Linux) or deb (for Debian) that new instances install."
   type        = string
 
   validation {
-    condition     = can(regex("\\.(rpm|deb)$", var.package)) && fileexists(var.package)
-    error_message = "The package must be an existing .rpm or .deb file; build them with `make packages`."
+    # A URL becomes part of shell commands.
+    condition     = can(regex("^https://[\\w./%+~:-]+\\.(rpm|deb)$", var.package)) || (can(regex("\\.(rpm|deb)$", var.package)) && try(fileexists(var.package), false))
+    error_message = "The package must be an existing .rpm or .deb file, or its https URL without a query; build them with `make packages`."
+  }
+}
+
+variable "package_sha256" {
+  description = "SHA-256 checksum of the package. A URL needs it. With a file, it keeps another build from being used by mistake."
+  type        = string
+  default     = null
+
+  validation {
+    condition     = var.package_sha256 == null ? !startswith(var.package, "https://") : can(regex("^[0-9a-f]{64}$", var.package_sha256))
+    error_message = "Set package_sha256 to the 64 hexadecimal digits that sha256sum prints for the package."
   }
 }
 

@@ -30,15 +30,19 @@ func awsAPI(n *Node) (out []report.Finding) {
 	return out
 }
 
-// awsResources returns the IDs that any node has in one list of its report.
-func awsResources(c *Cluster, list func(*report.AWS) []string) (ids []string) {
+// awsResources returns the resources that any node has in one list of its report.
+func awsResources[T comparable](c *Cluster, list func(*report.AWS) []T) (all []T) {
 	for _, n := range c.Nodes {
-		if n.Host.AWS != nil {
-			ids = append(ids, list(n.Host.AWS)...)
+		if n.Host.AWS == nil {
+			continue
+		}
+		for _, resource := range list(n.Host.AWS) {
+			if !slices.Contains(all, resource) {
+				all = append(all, resource)
+			}
 		}
 	}
-	slices.Sort(ids)
-	return slices.Compact(ids)
+	return all
 }
 
 func unusedVolumes(c *Cluster) (out []report.Finding) {
@@ -54,13 +58,17 @@ func unusedVolumes(c *Cluster) (out []report.Finding) {
 }
 
 func retainedInstances(c *Cluster) (out []report.Finding) {
-	for _, id := range awsResources(c, func(a *report.AWS) []string { return a.Retained }) {
+	for _, i := range awsResources(c, func(a *report.AWS) []report.RetainedInstance { return a.Retained }) {
+		instance := fmt.Sprintf("--region %s --instance-id %s", i.Region, i.ID)
 		out = append(out, report.Finding{
 			Severity: report.Warning,
-			Problem:  "Instance " + id + " is retained by its Auto Scaling group.",
+			Problem:  "Instance " + i.ID + " is retained by its Auto Scaling group.",
 			Why:      "AWS charges for it, and a successor cannot replace its node before it is terminated.",
-			Fix: "When all other nodes are up, and its node is not leaving: aws autoscaling " +
-				"terminate-instance-in-auto-scaling-group --no-should-decrement-desired-capacity --instance-id " + id,
+			Fix: "Start its lifecycle hook again: aws autoscaling terminate-instance-in-auto-scaling-group " +
+				"--no-should-decrement-desired-capacity " + instance + ". If its node is down, also complete the " +
+				"hook, which erases an instance store: aws autoscaling complete-lifecycle-action " +
+				"--lifecycle-action-result CONTINUE --lifecycle-hook-name helenus-terminate " +
+				"--auto-scaling-group-name " + i.Group + " " + instance,
 		})
 	}
 	return out

@@ -226,9 +226,9 @@ func TestRules(t *testing.T) {
 			}
 		}, "", ""},
 		{func(c *Cluster, n *Node) {
-			n.Host.AWS = &report.AWS{Retained: []string{"i-1"}}
+			n.Host.AWS = &report.AWS{Retained: []report.RetainedInstance{{ID: "i-1", Group: "a", Region: "r"}}}
 			c.Nodes[0].Host.AWS = n.Host.AWS
-		}, "warning retained-instance []", "--instance-id i-1"},
+		}, "warning retained-instance []", "--auto-scaling-group-name a --region r --instance-id i-1"},
 		{func(_ *Cluster, n *Node) { n.Host.AWS = &report.AWS{UnusedVolumes: []string{"vol-1"}} },
 			"warning unused-volume []", "--volume-id vol-1"},
 		{func(_ *Cluster, n *Node) {

@@ -117,7 +117,7 @@ func everyChange(t testing.TB) []Change {
 		SetCIDRGroup{"g", []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8"), netip.MustParsePrefix("fe80::/10")}},
 		ReleaseDonors{78, []helenus.HostID{{2}}},
 		AdmitReplacement{78, helenus.HostID{3}}, ResumeJoins{[]helenus.HostID{{3}}},
-		AbortMovement{78, []helenus.HostID{{3}}},
+		AbortMovement{78, []helenus.HostID{{3}}, true},
 		BeginLoad{schema.TableID{5}, "ctl load 1", 1700000000, 1699990000},
 		EndLoad{schema.TableID{5}, "ctl load 1", 1700000060},
 		ResumePurging{1700050000},

@@ -75,7 +75,10 @@ func (c ResumeJoins) apply(s *State) (*State, error) {
 	n := s.clone()
 	for _, id := range c.Hosts {
 		if node := s.Node(id); node != nil && node.Paused {
-			n.updateNode(id, func(node *Node) { node.Paused = false })
+			n.updateNode(id, func(node *Node) {
+				node.Paused = false
+				node.Interrupted = false
+			})
 		}
 	}
 	if slices.Equal(n.Nodes, s.Nodes) {
@@ -104,11 +107,14 @@ func (s *State) checkMayJoin(id helenus.HostID) error {
 }
 
 // dropJoiner removes a joining node from the members. If another node was to replace it, that node gets its task
-// instead. It modifies s, which must be unpublished.
+// instead, even if it has not started yet. It modifies s, which must be unpublished.
 func (s *State) dropJoiner(id helenus.HostID) {
+	inherited := s.Node(id).Replaces
 	if successor := s.ReplacementOf(id); successor != nil {
-		inherited := s.Node(id).Replaces
 		s.updateNode(successor.HostID, func(n *Node) { n.Replaces = inherited })
+	}
+	if s.Node(inherited) != nil {
+		s.moveReservation(id, inherited)
 	}
 	s.Nodes = slices.DeleteFunc(slices.Clone(s.Nodes), func(n *Node) bool { return n.HostID == id })
 	// Neither a cleanup nor a view's build may wait for a node that is gone.

@@ -131,6 +131,8 @@ type AbortMovement struct {
 	// Pause lists the replacements to pause too, which may also be waiting for the movement. The others start again by
 	// themselves.
 	Pause []helenus.HostID `cbor:",omitzero"`
+	// Automatic reports that no operator has asked for the abort; see Node.Interrupted.
+	Automatic bool `cbor:",omitzero"`
 }
 
 // AcceptLoss lets a movement continue without some dead nodes, by adding them to Movement.Lost.
@@ -547,6 +549,7 @@ func (s *State) finishMovement() *State {
 		settled.Tokens = r.Tokens
 		settled.Replaces = helenus.HostID{}
 		settled.Paused = false // a restart overrides an abort
+		settled.Interrupted = false
 		n.Nodes = append(n.Nodes, &settled)
 	}
 	// A replacement that has waited for this movement takes over the tokens that its member has now.
@@ -615,7 +618,11 @@ func (c AbortMovement) apply(s *State) (*State, error) {
 		isOrdinaryJoin := s.Movement.Changes(node.HostID) && s.Replaced(node) == nil
 		pauses := isOrdinaryJoin || slices.Contains(c.Pause, node.HostID)
 		if node.State == ring.Joining && pauses {
-			n.updateNode(node.HostID, func(node *Node) { node.Paused = true })
+			n.updateNode(node.HostID, func(node *Node) {
+				isStoppedByOperator := node.Paused && !node.Interrupted
+				node.Paused = true
+				node.Interrupted = c.Automatic && !isStoppedByOperator
+			})
 		}
 	}
 	// Once reads have switched, coordinators may be reading from the new replicas, so writes must reach those until

@@ -30,6 +30,7 @@ func (s *State) renew(have *Node, node Node) (*State, error) {
 	node.State = have.State
 	node.Replaces = have.Replaces
 	node.Paused = have.Paused
+	node.Interrupted = have.Interrupted
 	if err := checkNode(s, &node); err != nil {
 		return nil, err
 	}

@@ -200,6 +200,19 @@ func (s *State) revoke(host helenus.HostID, erased bool) {
 	}
 }
 
+// moveReservation makes the key that was admitted to replace one member, if there is such a key, replace another. It
+// modifies s, which must be unpublished.
+func (s *State) moveReservation(from, to helenus.HostID) {
+	if s.Security == nil {
+		return
+	}
+	if i := slices.IndexFunc(s.Security.Nodes, func(k NodeKey) bool { return k.Replaces == from }); i >= 0 {
+		s.Security = s.Security.Clone()
+		s.Security.Nodes[i].Replaces = to
+		s.Security.Version++
+	}
+}
+
 // revokeTokensOfDropped revokes the join tokens that were created by roles that old has and s lacks. It modifies s,
 // which must be unpublished.
 func (s *State) revokeTokensOfDropped(old *State) {

@@ -60,6 +60,8 @@ type Node struct {
 	Replaces   helenus.HostID // the member that a joining node replaces, or zero
 	// Paused reports that the node's join was aborted. It deletes what it has received, and waits for ResumeJoins.
 	Paused bool `cbor:",omitzero"`
+	// Interrupted reports that no operator has asked for the pause, so automation may end it.
+	Interrupted bool `cbor:",omitzero"`
 	// Secured reports that the node's storage port accepts only authenticated, encrypted connections.
 	Secured bool `cbor:",omitzero"`
 }

@@ -48,7 +48,7 @@ func verify(
 }
 
 // place decides how a candidate joins. It returns the member to replace, or zero for an additional node. An error means
-// that the candidate cannot join now.
+// that the candidate cannot join now. When a replacement may copy its data is for package movement to decide.
 func place(state *meta.State, s *meta.Security, c candidate, alive func(helenus.HostID) bool) (helenus.HostID, error) {
 	var none helenus.HostID
 	if slices.ContainsFunc(s.Nodes, func(k meta.NodeKey) bool { return k.Instance.ID == c.ID }) ||
@@ -60,11 +60,11 @@ func place(state *meta.State, s *meta.Security, c candidate, alive func(helenus.
 	var kept cloud.Volume // of a terminated member
 	for _, n := range state.Nodes {
 		k := s.Node(n.HostID)
-		if k == nil || !k.Instance.Terminated || reserved[n.HostID] || n.State == ring.Joining ||
+		if k == nil || !k.Instance.Terminated || reserved[n.HostID] ||
 			k.Instance.Region != c.region || k.Instance.Zone != c.Zone {
 			continue
 		}
-		if v := volumeOf(c.volumes, n.HostID); v.ID != "" {
+		if v := volumeOf(c.volumes, n.HostID); v.ID != "" && holdsData(state, n.HostID) {
 			kept = v
 			continue
 		}
@@ -80,10 +80,6 @@ func place(state *meta.State, s *meta.Security, c candidate, alive func(helenus.
 	case lost == nil:
 	case alive(lost.HostID):
 		return none, fmt.Errorf("member %s is still up, although EC2 reports its instance as terminated", lost.HostID)
-	case len(reserved) > 0:
-		return none, errors.New("another member is being replaced")
-	case state.Movement != nil:
-		return none, errors.New("data is being moved; `ctl movement` shows its progress")
 	default:
 		return lost.HostID, nil
 	}
@@ -187,39 +183,33 @@ func count(state *meta.State, s *meta.Security, region, group string, match func
 	return n
 }
 
-// abandoned returns the change that gives up on a terminated node that was to receive or give up data, or nil if
-// there is none. Waiting for it would block all other changes of the ring, including its own replacement. The result is
-// never an abort that would also remove a healthy joining node. survives reports whether a node is up or will return.
+// abandoned returns the change that gives up on a terminated node, or nil if there is none. It covers only the nodes
+// that would wait forever if their group has shrunk, since no replacement then comes: one that has not begun to join,
+// and one that is leaving. survives reports whether a node is up or will return.
 func abandoned(s *meta.State, survives func(helenus.HostID) bool) meta.Change {
-	gone := func(id helenus.HostID) bool {
-		k := s.Security.Node(id)
-		return k != nil && k.Instance.Terminated && !survives(id)
-	}
-	joiners, lost := 0, 0 // of the movement
 	for _, n := range s.Nodes {
-		switch {
-		case n.State != ring.Joining:
-		case s.Movement == nil && gone(n.HostID):
+		switch k := s.Security.Node(n.HostID); {
+		case k == nil || !k.Instance.Terminated || survives(n.HostID):
+		case s.WaitsToJoin(n.HostID):
 			return meta.Withdraw{Host: n.HostID}
-		case s.Movement != nil && s.Movement.Changes(n.HostID):
-			joiners++
-			if gone(n.HostID) {
-				lost++
-			}
-		}
-	}
-	if m := s.Movement; m != nil && m.Phase == meta.Copying && lost == joiners &&
-		(lost > 0 || slices.ContainsFunc(m.Waits, gone)) {
-		return meta.AbortMovement{Movement: s.Movement.Began}
-	}
-	if m := s.Movement; m != nil {
-		donors := slices.DeleteFunc(slices.Clone(m.Donors),
-			func(id helenus.HostID) bool { return !gone(id) || !m.NeedsDonor(id) })
-		if len(donors) > 0 {
-			return meta.ReleaseDonors{Movement: m.CopyEpoch(), Hosts: donors}
+		case n.State == ring.Leaving && s.Movement != nil && s.Movement.NeedsDonor(n.HostID):
+			return meta.ReleaseDonors{Movement: s.Movement.CopyEpoch(), Hosts: []helenus.HostID{n.HostID}}
 		}
 	}
 	return nil
+}
+
+// mayResume reports whether the leader may let a paused node join again.
+func mayResume(s *meta.State, n *meta.Node) bool {
+	if k := s.Security.Node(n.HostID); !n.Interrupted || k == nil || k.Instance.ID == "" {
+		return false
+	}
+	if s.Replaced(n) == nil {
+		return true
+	}
+	// A replacement is also paused because its member has come back, which must then not be replaced.
+	replaced := s.Security.Node(n.Replaces)
+	return replaced != nil && replaced.Instance.Terminated
 }
 
 // exit is how a node goes when its group terminates its instance.
@@ -227,6 +217,7 @@ type exit int
 
 const (
 	atOnce         exit = iota + 1 // it has no data
+	byAbort                        // it is copying data, and the group has shrunk
 	byDrain                        // the next instance takes its volume, or replaces it
 	byDecommission                 // the group has shrunk
 )
@@ -234,17 +225,25 @@ const (
 // retire decides what a node does when its group wants to terminate it. retiring is progress.Retiring. An error means
 // that the node must delay its termination. Whether the other nodes can spare it is not decided here; see Node.Lease.
 func retire(s *meta.State, self, retiring helenus.HostID, region string, group cloud.Group) (exit, error) {
+	// place never lets a group have more nodes than its desired size, so a surplus means that the size was lowered.
+	hasShrunk := count(s, s.Security, region, group.Name,
+		func(k meta.NodeKey) bool { return !k.Instance.Terminated }) > group.Desired
+	isMoving := s.Movement != nil && s.Movement.Changes(self)
 	switch {
+	case !holdsData(s, self) && isMoving && hasShrunk:
+		// No replacement will come, and writes would wait for this node until the leader gives up on it.
+		return byAbort, nil
 	case !holdsData(s, self):
 		return atOnce, nil
 	case retiring != self && s.Node(retiring) != nil:
 		return 0, fmt.Errorf("member %s has not left or been replaced yet", retiring)
 	case s.Movement != nil:
 		return 0, errors.New("data is being moved")
-	}
-	// place never lets a group have more nodes than its desired size, so a surplus means that the size was lowered.
-	if count(s, s.Security, region, group.Name,
-		func(k meta.NodeKey) bool { return !k.Instance.Terminated }) <= group.Desired {
+	case !hasShrunk && len(group.InService) < group.Desired:
+		// A launch can fail for days, for lack of capacity or quota. The cluster would be one node short meanwhile.
+		return 0, fmt.Errorf("its successor has not been launched; if that lasts, run: aws autoscaling "+
+			"describe-scaling-activities --region %s --auto-scaling-group-name %s", region, group.Name)
+	case !hasShrunk:
 		return byDrain, nil
 	}
 	// Pending cleanups are no reason to wait here. A balancing run puts them off until the decommission requests them.
@@ -252,6 +251,18 @@ func retire(s *meta.State, self, retiring helenus.HostID, region string, group c
 		return 0, fmt.Errorf("the group's desired size was lowered, but this node cannot leave: %w", err)
 	}
 	return byDecommission, nil
+}
+
+// expendable reports whether the leader may complete the lifecycle hook of an instance, because its termination loses
+// no data that the cluster needs. dead lists the members that cannot complete their own hooks.
+func expendable(s *meta.State, instance string, dead []helenus.HostID, volumes []cloud.Volume) bool {
+	// An instance can have both a current key and a revoked one; see tracker.recordSelf.
+	at := slices.IndexFunc(s.Security.Nodes, func(k meta.NodeKey) bool { return k.Instance.ID == instance })
+	if at < 0 {
+		return slices.ContainsFunc(s.Security.Revoked, func(r meta.Revocation) bool { return r.Instance == instance })
+	}
+	host := s.Security.Nodes[at].Host
+	return slices.Contains(dead, host) && (!holdsData(s, host) || volumeOf(volumes, host).ID != "")
 }
 
 const (

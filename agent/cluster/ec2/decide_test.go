@@ -12,7 +12,6 @@ import (
 	"helenus/cloud"
 	"helenus/internal/meta"
 	"helenus/internal/meta/ddl"
-	"helenus/internal/ring"
 	"helenus/internal/token"
 )
 
@@ -65,6 +64,18 @@ func (w *world) terminate(nodes ...int) {
 		w.Security.Node(host(n)).Instance.Terminated = true
 	}
 	w.down = append(w.down, nodes...)
+}
+
+// expand begins a movement for new nodes in zone a.
+func (w *world) expand(t *testing.T, nodes ...int) {
+	var joining []helenus.HostID
+	for _, n := range nodes {
+		w.apply(t, meta.Join{Node: node(n, "a")})
+		w.admit(n, "a", 0)
+		joining = append(joining, host(n))
+	}
+	w.apply(t, meta.BeginMovement{Joining: joining})
+	w.Movement.Phase = meta.Copying // without tables there is nothing to copy
 }
 
 func (w *world) alive(id helenus.HostID) bool { return !slices.Contains(w.down, int(id[0])) }
@@ -122,15 +133,26 @@ func TestPlace(t *testing.T) {
 		{"other region", func(w *world, c *candidate) { w.terminate(2); c.region = "eu-west-1" }, "0"},
 		{"reused address", func(w *world, c *candidate) { w.terminate(1, 2); c.Private = address(2) }, "2"},
 		{"reserved", func(w *world, _ *candidate) { w.terminate(2); w.admit(5, "a", 2) }, full},
-		{"one at a time", func(w *world, _ *candidate) { w.terminate(2, 3); w.admit(5, "b", 3) }, "being replaced"},
-		{"replaced by an operator", func(w *world, _ *candidate) {
-			w.apply(t, meta.Join{Node: node(5, "b"), Replaces: host(3)})
+		{"two at a time", func(w *world, _ *candidate) { w.terminate(2, 3); w.admit(5, "b", 3) }, "2"},
+		{"replaced by an operator", func(w *world, c *candidate) {
+			w.apply(t, meta.Join{Node: node(5, "a"), Replaces: host(2)})
 			w.terminate(2)
-		}, "being replaced"},
+			c.group.Desired = 1
+		}, "already has 1 of 1 nodes"},
+		{"joining", func(w *world, c *candidate) {
+			w.expand(t, 5)
+			w.terminate(5)
+			c.volumes = volumes(5) // which has only a part of the data
+		}, "5"},
+		{"replacement", func(w *world, _ *candidate) {
+			w.apply(t, meta.Join{Node: node(5, "a"), Replaces: host(2)})
+			w.admit(5, "a", 2)
+			w.terminate(2, 5)
+		}, "5"},
 		{"movement", func(w *world, _ *candidate) {
 			w.apply(t, meta.BeginMovement{Leaving: []helenus.HostID{host(4)}})
 			w.terminate(2)
-		}, "being moved"},
+		}, "2"},
 		{"member", func(w *world, c *candidate) { w.terminate(2); c.ID = "i-1" }, "joined before"},
 		{"removed", func(w *world, c *candidate) { w.Security.Revoke(host(1), true); c.ID = "i-1" }, "joined before"},
 	} {
@@ -159,6 +181,9 @@ func TestRetire(t *testing.T) {
 		}, byDecommission},
 		{"not a member", 9, 3, 1, func(*world) {}, atOnce},
 		{"joining", 5, 3, 1, func(w *world) { w.apply(t, meta.Join{Node: node(5, "a")}) }, atOnce},
+		{"copying", 5, 0, 3, func(w *world) { w.expand(t, 5) }, atOnce},
+		{"copying, and lowered", 5, 0, 2, func(w *world) { w.expand(t, 5) }, byAbort},
+		{"no successor", 1, 0, 3, func(*world) {}, "describe-scaling-activities"},
 		{"own turn", 1, 1, 1, func(*world) {}, byDecommission},
 		{"turn of another", 1, 3, 1, func(*world) {}, "has not left"},
 		{"previous one is gone", 1, 9, 2, func(*world) {}, byDrain},
@@ -170,52 +195,82 @@ func TestRetire(t *testing.T) {
 		w := newWorld(t)
 		w.Voters = []helenus.HostID{host(1), host(3), host(4)}
 		c.setUp(w)
-		got, err := retire(w.State, host(c.self), host(c.retiring), region, cloud.Group{Name: "a", Desired: c.desired})
+		group := cloud.Group{Name: "a", Desired: c.desired, InService: []string{"i-2", "i-9"}}
+		got, err := retire(w.State, host(c.self), host(c.retiring), region, group)
 		check(t, c.name, got, err, fmt.Sprint(c.want))
 	}
 }
 
+// A movement is left to the replacements of its terminated nodes.
 func TestAbandoned(t *testing.T) {
+	w := newWorld(t)
+	w.expand(t, 5)
+	w.Movement.Donors = []helenus.HostID{host(1)}
+	w.Movement.Waits = []helenus.HostID{host(5)}
+	w.apply(t, meta.Join{Node: node(6, "a")})
+	w.admit(6, "a", 0)
+	w.terminate(1, 5)
+	check(t, "a donor and a receiver", abandoned(w.State, w.alive), nil, "<nil>")
+	w.terminate(6)
+	check(t, "a waiting node", abandoned(w.State, w.alive), nil, fmt.Sprint(meta.Withdraw{Host: host(6)}))
+}
+
+// The successor of a replacement that is removed replaces the original member instead.
+func TestReservationOutlivesReplacement(t *testing.T) {
+	w := newWorld(t)
+	w.apply(t, meta.Join{Node: node(5, "a"), Replaces: host(2)})
+	w.admit(5, "a", 2)
+	w.admit(6, "a", 5)
+	w.apply(t, meta.Withdraw{Host: host(5)})
+	check(t, "reserved", w.Security.Node(host(6)).Replaces[0], nil, "2")
+}
+
+func TestMayResume(t *testing.T) {
 	for _, c := range []struct {
-		name       string
-		copying    bool
-		terminated []int
-		want       string
+		name                        string
+		automatic, terminated, want bool
 	}{
-		{"waiting and up", false, []int{1}, "<nil>"},
-		{"waiting", false, []int{6}, "meta.Withdraw"},
-		{"copying", true, []int{5, 6}, "meta.AbortMovement"},
-		{"copying beside a healthy node", true, []int{6}, "<nil>"},
+		{"aborted by an operator", false, true, false},
+		{"interrupted", true, true, true},
+		{"its member may return", true, false, false},
 	} {
 		w := newWorld(t)
-		for _, n := range []int{5, 6} {
-			w.apply(t, meta.Join{Node: node(n, "a")})
-			w.admit(n, "a", 0)
+		w.expand(t, 5)
+		w.apply(t, meta.Join{Node: node(6, "a"), Replaces: host(2)})
+		w.admit(6, "a", 2)
+		if c.terminated {
+			w.terminate(2)
 		}
-		if c.copying {
-			w.apply(t, meta.BeginMovement{Joining: []helenus.HostID{host(5), host(6)}})
-			w.Movement.Phase = meta.Copying // without tables there is nothing to copy
-		}
-		w.terminate(c.terminated...)
-		if w.Node(host(6)).State != ring.Joining {
-			t.Fatal("node 6 is not joining")
-		}
-		check(t, c.name, fmt.Sprintf("%T", abandoned(w.State, w.alive)), nil, c.want)
+		w.apply(t, meta.AbortMovement{Movement: w.Movement.Began, Pause: []helenus.HostID{host(6)},
+			Automatic: c.automatic})
+		check(t, c.name+", an additional node", mayResume(w.State, w.Node(host(5))), nil, fmt.Sprint(c.automatic))
+		check(t, c.name+", a replacement", mayResume(w.State, w.Node(host(6))), nil, fmt.Sprint(c.want))
 	}
 }
 
-// A decommission whose receiver is terminated is aborted, so that the receiver can be replaced.
-func TestAbandonedReceiver(t *testing.T) {
+func TestExpendable(t *testing.T) {
 	w := newWorld(t)
-	w.apply(t, meta.BeginMovement{Leaving: []helenus.HostID{host(1)}})
-	w.Movement.Phase, w.Movement.Waits = meta.Copying, []helenus.HostID{host(2)}
-	w.terminate(3)
-	check(t, "a bystander", fmt.Sprintf("%T", abandoned(w.State, w.alive)), nil, "<nil>")
-	w.terminate(2)
-	check(t, "the receiver", fmt.Sprintf("%T", abandoned(w.State, w.alive)), nil, "meta.AbortMovement")
+	w.expand(t, 5)
+	w.admit(6, "a", 0)
+	w.Security.Revoke(host(6), false)
+	w.Security.Revoked = append(w.Security.Revoked, meta.Revocation{Host: host(7), Instance: "i-3"})
+	dead := []helenus.HostID{host(1), host(2), host(5)}
+	for _, c := range []struct {
+		name, instance string
+		want           bool
+	}{
+		{"dead, with a volume", "i-1", true},
+		{"dead, with an instance store", "i-2", false},
+		{"up, with a second key that is revoked", "i-3", false},
+		{"dead and joining", "i-5", true},
+		{"removed", "i-6", true},
+		{"unknown", "i-9", false},
+	} {
+		check(t, c.name, expendable(w.State, c.instance, dead, volumes(1, 3)), nil, fmt.Sprint(c.want))
+	}
 }
 
-// A movement does not wait for the data of a terminated node, which cannot be replaced until the movement has ended.
+// A decommission does not wait for the data of its terminated node, which has no successor if its group has shrunk.
 func TestAbandonedDonor(t *testing.T) {
 	w := newWorld(t)
 	w.apply(t, meta.Decommission(host(1), false))

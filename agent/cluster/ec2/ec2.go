@@ -47,8 +47,6 @@ type Cloud interface {
 
 // Node is the agent on this instance.
 type Node interface {
-	// AbortMovement aborts the cluster's current movement, unless that could lose writes.
-	AbortMovement(context.Context) error
 	// Drain and Decommission return when they have finished.
 	Drain(context.Context) error
 	Decommission(context.Context) error
@@ -61,6 +59,18 @@ type Node interface {
 	Exit()
 }
 
+// Mover is implemented by *movement.Mover, which documents the methods.
+type Mover interface {
+	Interrupt(ctx context.Context, s *meta.State) error
+	Resume(ctx context.Context, hosts []helenus.HostID) error
+}
+
+// Members is implemented by *members.Directory, which documents the methods.
+type Members interface {
+	meta.Liveness
+	Dead(ctx context.Context, nodes ...*meta.Node) ([]helenus.HostID, error)
+}
+
 // Options configure a Fleet.
 type Options struct {
 	Cloud    Cloud
@@ -68,7 +78,8 @@ type Options struct {
 	Self     helenus.HostID
 	Metadata meta.Committer
 	Keeper   *ca.Keeper
-	Members  meta.Liveness
+	Members  Members
+	Mover    Mover
 	Node     Node
 	Events   interface{ Record(report.Event) }
 	Address  netip.Addr // of this node, for events
@@ -118,9 +129,11 @@ func (f *Fleet) Controllers() []job.Controller {
 	all := []job.Controller{
 		{Kind: "ec2 bucket", OnLeader: publisher.step},
 		{Kind: "ec2 instances", OnNode: tracker.recordSelf, OnLeader: tracker.checkOthers},
+		{Kind: "ec2 interrupted joins", OnLeader: f.resumeJoins},
 		{Kind: "ec2 groups", OnNode: f.monitor.step},
 		{Kind: "ec2 notices", OnNode: watcher.step},
 		{Kind: "ec2 lifecycle hook", OnNode: (&retiree{Fleet: f}).step},
+		{Kind: "ec2 unanswered hooks", OnLeader: (&deputy{Fleet: f}).step},
 		{Kind: "ec2 contact name", OnNode: (&registrar{Fleet: f}).step},
 	}
 	for i := range all {

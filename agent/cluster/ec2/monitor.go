@@ -32,7 +32,7 @@ type monitor struct {
 
 	mu       checked.Mutex      // guards the fields below
 	failures map[string]failure // by the name of the API action
-	retained []string
+	retained []report.RetainedInstance
 	unused   []string // volumes
 }
 
@@ -75,7 +75,9 @@ func (m *monitor) step(ctx context.Context, s *meta.State) error {
 	defer m.mu.Unlock()
 	m.retained, m.unused = nil, unused(s, volumes)
 	for _, g := range groups {
-		m.retained = append(m.retained, g.Retained...)
+		for _, id := range g.Retained {
+			m.retained = append(m.retained, report.RetainedInstance{ID: id, Group: g.Name, Region: self.Region})
+		}
 	}
 	return err
 }

@@ -121,6 +121,9 @@ func (n Newcomer) instance() meta.Instance {
 }
 
 func (n Newcomer) try(ctx context.Context, attempt int) (out Entered, err error) {
+	if err := n.yieldToTermination(ctx); err != nil {
+		return out, err
+	}
 	e, stored, err := readEntry(ctx, n.Cloud, n.Cluster)
 	if err != nil {
 		return out, err
@@ -157,6 +160,19 @@ func (n Newcomer) try(ctx context.Context, attempt int) (out Entered, err error)
 		return out, errors.New("the cluster has not been created yet; `helenus-agent init --ec2` does that")
 	}
 	return Entered{Founder: true}, n.claim(ctx, e, stored.Version, others)
+}
+
+// yieldToTermination completes this instance's lifecycle hook and returns an error, if its group is terminating it. The
+// instance has no data yet, and no agent that would complete the hook.
+func (n Newcomer) yieldToTermination(ctx context.Context) error {
+	if notices, _ := n.Cloud.Notices(ctx); !notices.Terminating { // after an error, the next attempt asks again
+		return nil
+	}
+	groups, err := n.Cloud.Groups(ctx, n.Self.Region, n.Cluster)
+	if group := groupOf(groups, n.Self.ID); slices.Contains(group.Waiting, n.Self.ID) {
+		err = n.Cloud.AllowTermination(ctx, n.Self.Region, group.Name, n.Self.ID)
+	}
+	return cmp.Or(err, errors.New("the Auto Scaling group is terminating this instance"))
 }
 
 // join asks one member. Each attempt starts at another address, so that one faulty member cannot keep the node out.

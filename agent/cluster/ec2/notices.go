@@ -93,14 +93,13 @@ type retiree struct {
 	draining  bool      // this process has begun to drain
 	returned  time.Time // when this process first found that it was retiring on an earlier instance
 	gone      exit      // how the node has made way for the termination; 0 until it has
-	done      bool      // AWS knows that
 }
 
 func (r *retiree) step(ctx context.Context, s *meta.State) error {
 	if !r.terminating.Load() {
 		return r.release(ctx, s)
 	}
-	if r.done || s.Security == nil {
+	if s.Security == nil {
 		return nil
 	}
 	self, err := r.opts.Cloud.Identity(ctx)
@@ -115,7 +114,8 @@ func (r *retiree) step(ctx context.Context, s *meta.State) error {
 	if group.Name == "" {
 		return fmt.Errorf("instance %s is being terminated, but is in none of the cluster's groups", self.ID)
 	}
-	// The hook of a retained instance has ended, and the instance runs until an operator terminates it.
+	// The hook of a retained instance has ended. The instance runs until an operator terminates it, which starts the
+	// hook again.
 	switch retained := slices.Contains(group.Retained, self.ID); {
 	case retained && r.gone == byDrain:
 		r.announce("exiting in order to be restarted, because the Auto Scaling group has retained this instance")
@@ -123,8 +123,7 @@ func (r *retiree) step(ctx context.Context, s *meta.State) error {
 		return nil
 	case retained && r.gone == 0:
 		return r.prepare(ctx, self.Region, group, true)
-	case retained:
-		r.done = true
+	case !slices.Contains(group.Waiting, self.ID):
 		return nil
 	case r.gone == 0:
 		beating, stop := context.WithCancel(ctx)
@@ -142,9 +141,7 @@ func (r *retiree) step(ctx context.Context, s *meta.State) error {
 			return err
 		}
 	}
-	err = r.opts.Cloud.AllowTermination(ctx, self.Region, group.Name, self.ID)
-	r.done = err == nil
-	return err
+	return r.opts.Cloud.AllowTermination(ctx, self.Region, group.Name, self.ID)
 }
 
 // settleTime is how long the other nodes and the clients get to notice that a node is back, before the next one goes.
@@ -185,12 +182,14 @@ func (r *retiree) delay(ctx context.Context, self cloud.Identity, group cloud.Gr
 // prepare drains or decommissions the node and sets r.gone, unless the node has to wait. A retained node does not
 // drain, because no termination would follow, and the cluster would stay one node short.
 func (r *retiree) prepare(ctx context.Context, region string, group cloud.Group, retained bool) (err error) {
+	var s *meta.State
 	var how exit
 	var wait error
 	// The compare-and-set lets only one of several nodes that decide at the same time go ahead. Each would otherwise
 	// take itself for the group's surplus.
 	if err := r.record.Update(ctx, func(_ *struct{}, p *progress) error {
-		how, wait = retire(r.opts.Metadata.State(), r.opts.Self, p.Retiring, region, group)
+		s = r.opts.Metadata.State()
+		how, wait = retire(s, r.opts.Self, p.Retiring, region, group)
 		if how == byDrain && retained {
 			how, wait = 0, errors.New("its group has retained it, so the node keeps serving; see ctl doctor")
 			if p.Retiring == r.opts.Self {
@@ -207,7 +206,7 @@ func (r *retiree) prepare(ctx context.Context, region string, group cloud.Group,
 		if wait != nil {
 			how = 0
 		}
-		if wait != nil || how == atOnce || p.Retiring == r.opts.Self {
+		if wait != nil || how == atOnce || how == byAbort || p.Retiring == r.opts.Self {
 			return job.ErrUnchanged
 		}
 		p.Retiring = r.opts.Self
@@ -217,6 +216,9 @@ func (r *retiree) prepare(ctx context.Context, region string, group cloud.Group,
 	}
 	switch how {
 	case atOnce:
+	case byAbort:
+		r.announce("aborting the join because the Auto Scaling group has shrunk", "group", group.Name)
+		err = r.opts.Mover.Interrupt(ctx, s)
 	case byDrain:
 		r.announce("draining because the Auto Scaling group replaces this instance", "group", group.Name)
 		r.draining = true

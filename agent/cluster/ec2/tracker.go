@@ -95,7 +95,7 @@ func (t *tracker) markTerminated(ctx context.Context, id string) error {
 	return err
 }
 
-// returning returns the terminated members that a movement should wait for, because their volumes have their data.
+// returning returns the terminated members that a decommission should wait for, because their volumes have their data.
 func (t *tracker) returning(ctx context.Context, s *meta.State) (map[helenus.HostID]bool, error) {
 	out := map[helenus.HostID]bool{}
 	for _, k := range s.Security.Nodes {
@@ -111,22 +111,17 @@ func (t *tracker) returning(ctx context.Context, s *meta.State) (map[helenus.Hos
 }
 
 // cleanUp removes nodes that were terminated before they had joined, which frees their places for other instances. It
-// also keeps a movement from waiting for the data of a terminated node.
+// also keeps the decommission of a terminated node from waiting for its data.
 func (t *tracker) cleanUp(ctx context.Context, s *meta.State) error {
 	returning, err := t.returning(ctx, s)
 	if err != nil {
 		return err
 	}
 	survives := func(id helenus.HostID) bool { return t.opts.Members.Alive(id) || returning[id] }
-	switch c := abandoned(s, survives).(type) {
-	case meta.AbortMovement:
-		t.opts.Log.Warn("aborting a movement that waits for a terminated instance")
-		err = t.opts.Node.AbortMovement(ctx) // which refuses if that could lose writes
-	case meta.Withdraw, meta.ReleaseDonors:
-		_, err = t.opts.Metadata.Commit(ctx, c)
-	}
-	if err != nil {
-		return fmt.Errorf("give up on a terminated node: %w", err)
+	if c := abandoned(s, survives); c != nil {
+		if _, err := t.opts.Metadata.Commit(ctx, c); err != nil {
+			return fmt.Errorf("give up on a terminated node: %w", err)
+		}
 	}
 	neverStarted := func(s *meta.State, k meta.NodeKey) bool { return k.Instance.Terminated && s.Node(k.Host) == nil }
 	if !slices.ContainsFunc(s.Security.Nodes, func(k meta.NodeKey) bool { return neverStarted(s, k) }) {
@@ -140,4 +135,36 @@ func (t *tracker) cleanUp(ctx context.Context, s *meta.State) error {
 		}
 		return nil
 	})
+}
+
+// resumeJoins starts the joins again that were aborted because of another node, if the groups still want their
+// instances. The joins that an operator has aborted stay paused.
+func (f *Fleet) resumeJoins(ctx context.Context, s *meta.State) error {
+	interrupted := map[string][]*meta.NodeKey{} // by region
+	for _, n := range s.Nodes {
+		if mayResume(s, n) && f.opts.Members.Alive(n.HostID) {
+			k := s.Security.Node(n.HostID)
+			interrupted[k.Instance.Region] = append(interrupted[k.Instance.Region], k)
+		}
+	}
+	var hosts []helenus.HostID
+	for _, region := range slices.Sorted(maps.Keys(interrupted)) {
+		groups, err := f.opts.Cloud.Groups(ctx, region, f.opts.Cluster)
+		if err != nil {
+			return err
+		}
+		for _, k := range interrupted[region] {
+			if slices.Contains(groupOf(groups, k.Instance.ID).InService, k.Instance.ID) {
+				hosts = append(hosts, k.Host)
+			}
+		}
+	}
+	if len(hosts) == 0 {
+		return nil
+	}
+	if err := f.opts.Mover.Resume(ctx, hosts); err != nil {
+		return fmt.Errorf("resume the interrupted joins: %w", err)
+	}
+	f.announce("resumed the joins that were aborted because of another node", "nodes", len(hosts))
+	return nil
 }

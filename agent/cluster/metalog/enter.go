@@ -477,7 +477,7 @@ func (l *Log) joinBy(ctx context.Context, to wire.Target) (why string, err error
 // joining returns the change that makes this node a member, or an error that retrying cannot fix. If the cluster has
 // user tables, the change is a Join, so that the node streams its data before it owns its tokens.
 func (l *Log) joining(ctx context.Context, s *meta.State) (meta.Change, error) {
-	if l.cfg.Replaces.given() && s.Node(l.self) == nil {
+	if l.toReplace(s).given() && s.Node(l.self) == nil {
 		return l.replacing(ctx, s)
 	}
 	node, err := l.node(s)
@@ -521,7 +521,7 @@ func (l *Log) UseTokenSource(source TokenSource) { l.tokenSource = source }
 
 // withRequestedTokens replaces the tokens that this node has allocated for itself in the change that adds it.
 func (l *Log) withRequestedTokens(ctx context.Context, s *meta.State, c meta.Change) meta.Change {
-	allocated := l.cfg.Allocate != nil && len(l.cfg.InitialTokens) == 0 && !l.cfg.Replaces.given()
+	allocated := l.cfg.Allocate != nil && len(l.cfg.InitialTokens) == 0 && !l.toReplace(s).given()
 	if !allocated || l.tokenSource == nil || s.Node(l.self) != nil {
 		return c
 	}

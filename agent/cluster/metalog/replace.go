@@ -73,9 +73,24 @@ func lastReplacement(s *meta.State, n *meta.Node) *meta.Node {
 	return n
 }
 
+// toReplace returns the member that this new node replaces, if any. If the cluster has chosen that member, as on EC2,
+// its current choice counts: the member may have been removed while this node was booting, and there is no
+// operator to correct the setting.
+func (l *Log) toReplace(s *meta.State) Replacement {
+	switch key := s.Security.Node(l.self); {
+	case key == nil || key.Replaces == (helenus.HostID{}):
+		return l.cfg.Replaces
+	case s.Node(key.Replaces) == nil:
+		return Replacement{}
+	default:
+		return Replacement{Host: key.Replaces}
+	}
+}
+
 // replacing returns the change that makes this node the dead member's replacement, or a permanent error.
 func (l *Log) replacing(ctx context.Context, s *meta.State) (meta.Change, error) {
-	dead, err := l.cfg.Replaces.find(s)
+	named := l.toReplace(s)
+	dead, err := named.find(s)
 	if err != nil {
 		return nil, err
 	}
@@ -85,7 +100,7 @@ func (l *Log) replacing(ctx context.Context, s *meta.State) (meta.Change, error)
 	}
 	if len(dead.Tokens) != want {
 		return nil, fmt.Errorf("cluster: %s has %d tokens, but this node, its replacement, would have %d: set "+
-			"num_tokens to %[2]d", l.cfg.Replaces, len(dead.Tokens), want)
+			"num_tokens to %[2]d", named, len(dead.Tokens), want)
 	}
 	for _, n := range s.Nodes {
 		mustBeDead := n == dead || s.Succeeds(dead, n.HostID)

@@ -72,10 +72,17 @@ type DataSpace struct {
 // AWS is what a node has learned from its requests to AWS.
 type AWS struct {
 	// Retained lists the cluster's instances in the node's region that are in the state Terminating:Retained.
-	Retained []string     `json:"retained,omitempty"`
-	Failures []AWSFailure `json:"failures,omitempty"`
+	Retained []RetainedInstance `json:"retained,omitempty"`
+	Failures []AWSFailure       `json:"failures,omitempty"`
 	// UnusedVolumes lists the detached EBS volumes of former nodes in the node's region.
 	UnusedVolumes []string `json:"unused_volumes,omitempty"`
+}
+
+// RetainedInstance is an EC2 instance that its Auto Scaling group has given up terminating.
+type RetainedInstance struct {
+	ID     string `json:"id"`
+	Group  string `json:"group"`
+	Region string `json:"region"`
 }
 
 // AWSFailure is an action of the AWS API whose latest call has failed.

@@ -248,6 +248,8 @@ type Ready struct {
 	PID        int    `json:"pid"`
 	CQLAddress string `json:"cql_address"` // host:port
 	HostID     string `json:"host_id"`
+	// CQLRequiresTLS reports that CQLAddress refuses plaintext connections.
+	CQLRequiresTLS bool `json:"cql_requires_tls,omitempty"`
 }
 
 // Empty is the request or response of an operation that has none.

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -56,15 +57,29 @@ type instance struct {
 	notices cloud.Notices
 	// unlisted instances are in another account, and ungrouped ones in no group of the cluster.
 	unlisted, ungrouped bool
-	released            bool // it has completed its lifecycle hook
-	retained            bool // its lifecycle hook has timed out
-	hookFails           bool // it may not complete its hook
+	released            bool      // its lifecycle hook is completed
+	hookEnds            time.Time // when its lifecycle hook times out; zero if it has had none
+	hookFails           bool      // it may not complete its hook
 	heartbeats          int
 	waiting             string // the last reason of its Newcomer
 	founder, entered    bool
 	result              ec2.Entered
 	cancel              context.CancelFunc // stops its Newcomer
 }
+
+// hookTimeout is the heartbeat timeout of the Terraform module's lifecycle hook.
+const hookTimeout = 30 * time.Minute
+
+// beginHook is what a group does to terminate an instance. As recorded from AWS, an instance whose hook times out is
+// retained, and terminating a retained instance only begins another hook.
+func (i *instance) beginHook() {
+	i.notices.Terminating = true
+	i.hookEnds = time.Now().Add(hookTimeout)
+}
+
+func (i *instance) inHook() bool { return !i.released && time.Now().Before(i.hookEnds) }
+
+func (i *instance) isRetained() bool { return !i.released && !i.hookEnds.IsZero() && !i.inHook() }
 
 // call runs a request unless the API is down.
 func (i *instance) call(request func()) (err error) {
@@ -111,11 +126,19 @@ func (i *instance) Groups(context.Context, string, string) (out []cloud.Group, e
 		for zone, desired := range i.desired {
 			g := cloud.Group{Name: zone, Desired: desired}
 			for _, other := range i.instances {
-				if other.machine.Zone == zone && !other.unlisted && !other.ungrouped {
-					g.Instances = append(g.Instances, other.machine.ID)
-					if other.retained {
-						g.Retained = append(g.Retained, other.machine.ID)
-					}
+				id := other.machine.ID
+				if other.machine.Zone != zone || other.unlisted || other.ungrouped ||
+					other.machine.State == cloud.Terminated {
+					continue
+				}
+				g.Instances = append(g.Instances, id)
+				switch {
+				case other.hookEnds.IsZero():
+					g.InService = append(g.InService, id)
+				case other.inHook():
+					g.Waiting = append(g.Waiting, id)
+				case other.isRetained():
+					g.Retained = append(g.Retained, id)
 				}
 			}
 			out = append(out, g)
@@ -124,19 +147,35 @@ func (i *instance) Groups(context.Context, string, string) (out []cloud.Group, e
 	return out, err
 }
 
-func (i *instance) DelayTermination(context.Context, string, string, string) error {
-	return i.call(func() { i.heartbeats++ })
-}
-
-func (i *instance) AllowTermination(context.Context, string, string, string) error {
-	var refusal error
+// actOnHook runs an action on the instance with an ID, which must be waiting in its hook.
+func (i *instance) actOnHook(id string, action func(*instance) error) error {
+	refusal := errors.New("No active Lifecycle Action found")
 	err := i.call(func() {
-		i.released = !i.hookFails
-		if i.hookFails {
-			refusal = errors.New("AccessDenied")
+		for _, other := range i.instances {
+			if other.machine.ID == id && other.inHook() {
+				refusal = action(other)
+			}
 		}
 	})
-	return errors.Join(err, refusal)
+	return cmp.Or(err, refusal)
+}
+
+func (i *instance) DelayTermination(_ context.Context, _, _, id string) error {
+	return i.actOnHook(id, func(other *instance) error {
+		other.heartbeats++
+		other.hookEnds = time.Now().Add(hookTimeout)
+		return nil
+	})
+}
+
+func (i *instance) AllowTermination(_ context.Context, _, _, id string) error {
+	return i.actOnHook(id, func(other *instance) error {
+		if other.hookFails {
+			return errors.New("AccessDenied")
+		}
+		other.released = true
+		return nil
+	})
 }
 
 func (i *instance) Get(context.Context, string) (o cloud.Object, err error) {
@@ -286,6 +325,20 @@ func (r ec2Cluster) terminate(i *instance) {
 	r.nodes = slices.DeleteFunc(slices.Clone(r.nodes), func(n *Node) bool { return n == i.node })
 }
 
+// roll makes the group of an instance replace it, and returns the successor.
+func (r ec2Cluster) roll(i *instance) *instance {
+	r.aws.with(i.beginHook)
+	return r.launch(strings.TrimPrefix(i.machine.Zone, region))
+}
+
+// shrink lowers the desired size of a group, which chooses the given instance.
+func (r ec2Cluster) shrink(i *instance) {
+	r.aws.with(func() {
+		r.aws.desired[i.machine.Zone]--
+		i.beginHook()
+	})
+}
+
 // waits checks that an instance stays out of the cluster for a reason.
 func (r ec2Cluster) waits(i *instance, reason string) {
 	r.until(i.node.name+" waits because "+reason, func() bool { return strings.Contains(i.waiting, reason) })
@@ -407,12 +460,12 @@ func TestEC2LifecycleHooks(t *testing.T) {
 		r.define("CREATE KEYSPACE single WITH replication = {'class': 'NetworkTopologyStrategy', '"+region+"': 1}",
 			WorkloadTable("single.r"))
 		// The group shrinks again, and two other groups want to replace their instances at the same time.
-		r.aws.with(func() { r.aws.desired[region+"a"], extra.notices.Terminating = 1, true })
+		r.shrink(extra)
 		r.until("the surplus node is leaving", func() bool {
 			n := a.node.State().Node(extra.node.HostID())
 			return n != nil && n.State == placement.Leaving
 		})
-		r.aws.with(func() { b.notices.Terminating, c.notices.Terminating = true, true })
+		successors := map[*instance]*instance{b: r.roll(b), c: r.roll(c)}
 		r.until("it has left", func() bool { return extra.released && len(a.node.State().Nodes) == 3 })
 		r.terminate(extra)
 		r.logs(b, "keyspace single needs 1 of the replicas") // draining would destroy its only replica
@@ -426,7 +479,7 @@ func TestEC2LifecycleHooks(t *testing.T) {
 			if r.t.Failed() {
 				return
 			}
-			next, other := r.launch(strings.TrimPrefix(pair[at].machine.Zone, region)), pair[1-at]
+			next, other := successors[pair[at]], pair[1-at]
 			r.waits(next, "EC2 has not confirmed")
 			r.until("the other one waits", func() bool { return other.node.lost || !other.released })
 			r.terminate(pair[at])
@@ -437,7 +490,7 @@ func TestEC2LifecycleHooks(t *testing.T) {
 		r.awaitStable(3 * time.Minute)
 		r.wantNoFailedRequest()
 
-		r.aws.with(func() { r.aws.desired[region+"a"], a.notices.Terminating = 0, true })
+		r.shrink(a)
 		r.logs(a, "Not enough live nodes to maintain replication factor")
 		r.until("it keeps delaying", func() bool { return a.heartbeats > 1 && !a.released })
 		r.load.Nodes = r.nodes
@@ -475,9 +528,12 @@ func TestEC2SpotNoticeWaitsForVoters(t *testing.T) {
 func TestEC2RetainedInstance(t *testing.T) {
 	onEC2(t, func(r ec2Cluster) {
 		a, b, c := r.form()
-		r.aws.with(func() { b.notices.Terminating, b.hookFails = true, true })
+		r.aws.with(func() { b.hookFails = true })
+		r.aws.with(b.beginHook)
+		r.logs(b, "its successor has not been launched")
+		r.launch("b")
 		r.logs(b, "AccessDenied")
-		r.aws.with(func() { b.retained = true })
+		r.aws.with(func() { b.hookEnds = time.Now() })
 		r.until("it exits", b.node.Exited)
 		r.stop(b.node)
 		r.Restart(b.node)
@@ -487,7 +543,9 @@ func TestEC2RetainedInstance(t *testing.T) {
 			strings.Contains(found, "node-drained") {
 			r.Errorf("findings: %s", found)
 		}
-		r.aws.with(func() { c.notices.Terminating = true })
+		waiting := r.roll(c)
 		r.until("another node has drained", func() bool { return c.released })
+		r.aws.with(waiting.beginHook)
+		r.until("an instance without a node has completed its hook", func() bool { return waiting.released })
 	})
 }

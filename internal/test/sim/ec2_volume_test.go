@@ -79,11 +79,10 @@ func TestEC2SuccessorsTakeVolumes(t *testing.T) {
 		r.aws.spec = &cloud.VolumeSpec{}
 		a, b, c := r.form()
 		r.quorumLoad(time.Minute, a.node)
-		r.aws.with(func() { b.notices.Terminating = true })
+		winner, loser := r.roll(b), r.launch("b")
 		r.until("the first node has drained", func() bool { return b.released })
-		r.aws.with(func() { c.notices.Terminating = true })
+		early := r.roll(c)
 		r.detach(b)
-		winner, loser := r.launch("b"), r.launch("b")
 		r.until("one of two successors has the volume", func() bool { return winner.entered || loser.entered })
 		if loser.entered {
 			winner, loser = loser, winner
@@ -93,7 +92,6 @@ func TestEC2SuccessorsTakeVolumes(t *testing.T) {
 		b = r.resume(b, winner)
 		loser.cancel()
 
-		early := r.launch("c")
 		r.until("the second node has drained", func() bool { return c.released && !early.entered })
 		r.detach(c)
 		c = r.resume(c, early)

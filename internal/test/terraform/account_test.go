@@ -287,7 +287,7 @@ func (p policy) allows(action, resource string) bool {
 	})
 }
 
-// patterns are strings in which * matches any text.
+// patterns are strings in which * matches any text, and ? one character.
 type patterns []string
 
 // UnmarshalJSON accepts a list or a single string.
@@ -300,7 +300,8 @@ func (p *patterns) UnmarshalJSON(text []byte) error {
 
 func (p patterns) match(s string) bool {
 	return slices.ContainsFunc(p, func(pattern string) bool {
-		return regexp.MustCompile("^" + strings.ReplaceAll(regexp.QuoteMeta(pattern), `\*`, ".*") + "$").MatchString(s)
+		wildcards := strings.NewReplacer(`\*`, ".*", `\?`, ".")
+		return regexp.MustCompile("^" + wildcards.Replace(regexp.QuoteMeta(pattern)) + "$").MatchString(s)
 	})
 }
 

@@ -154,6 +154,19 @@ func (f *fleet) operate(command string) (out string) {
 
 var instanceVersion = regexp.MustCompile(`(?s)(<InstanceId>([^<]+)<.*?<Version>)\d+`)
 
+// instanceEntry matches an element of a group's list of instances.
+var instanceEntry = regexp.MustCompile(`(?s)<member>\s*(?:<\w+>[^<]*</\w+>\s*)*<InstanceId>([^<]+)<.*?</member>`)
+
+// withHook returns an instance's entry as AWS would list it. A terminating instance waits in its hook, and its
+// successor is in service already, although moto launches that only later.
+func (f *fleet) withHook(entry string) string {
+	id := instanceEntry.FindStringSubmatch(entry)[1]
+	if i := f.instance(id); i == nil || !i.terminating.Load() {
+		return entry
+	}
+	return strings.Replace(entry, ">InService<", ">Terminating:Wait<", 1) + strings.Replace(entry, id, "i-successor", 1)
+}
+
 // respond handles the requests that moto does not emulate well enough, and reports whether it has responded.
 func (f *fleet) respond(w http.ResponseWriter, r *http.Request, c call) bool {
 	i := f.instance(c.form.Get("InstanceId"))
@@ -178,6 +191,7 @@ func (f *fleet) respond(w http.ResponseWriter, r *http.Request, c call) bool {
 			}
 			return text
 		})
+		body = instanceEntry.ReplaceAllStringFunc(body, f.withHook)
 	case "ec2:DescribeInstances": // moto makes up the addresses
 		body = forward()
 		for _, stored := range f.instances.Range {

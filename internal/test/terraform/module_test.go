@@ -199,6 +199,7 @@ func checkRole(a *account, region, bucket, secret string) {
 		allowed          bool
 	}{
 		{"autoscaling:CompleteLifecycleAction", group, true},
+		{"autoscaling:CompleteLifecycleAction", groupARN("eu-west-1", "helenus-shop-eu-west-1a"), true},
 		{"autoscaling:RecordLifecycleActionHeartbeat", group, true},
 		{"s3:ListBucket", "arn:aws:s3:::" + bucket, true},
 		{"s3:GetObject", objects + "helenus/shop/cluster.json", true},

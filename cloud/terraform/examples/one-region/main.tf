@@ -10,8 +10,14 @@ terraform {
 }
 
 variable "package" {
-  description = "Path of the rpm or deb from `make packages`."
+  description = "Path or https URL of the rpm or deb from `make packages`."
   type        = string
+}
+
+variable "package_sha256" {
+  description = "Checksum of the package. A URL needs it."
+  type        = string
+  default     = null
 }
 
 variable "deletion_protection" {
@@ -37,6 +43,7 @@ module "helenus" {
 
   cluster             = "shop"
   package             = var.package
+  package_sha256      = var.package_sha256
   network             = module.network
   instance_type       = var.instance_type
   nodes_per_zone      = var.nodes_per_zone

@@ -10,8 +10,14 @@ terraform {
 }
 
 variable "package" {
-  description = "Path of the rpm or deb from `make packages`."
+  description = "Path or https URL of the rpm or deb from `make packages`."
   type        = string
+}
+
+variable "package_sha256" {
+  description = "Checksum of the package. A URL needs it."
+  type        = string
+  default     = null
 }
 
 variable "deletion_protection" {
@@ -82,6 +88,7 @@ module "east" {
 
   cluster             = "shop"
   package             = var.package
+  package_sha256      = var.package_sha256
   network             = module.east_network
   client_cidrs        = [module.east_network.cidr]
   peer_cidrs          = [for route in aws_route.to_west : route.destination_cidr_block]
@@ -95,6 +102,7 @@ module "west" {
   cluster             = "shop"
   join                = module.east.join
   package             = var.package
+  package_sha256      = var.package_sha256
   network             = module.west_network
   client_cidrs        = [module.west_network.cidr]
   peer_cidrs          = [for route in aws_route.to_east : route.destination_cidr_block]
