@@ -103,8 +103,9 @@ type entry struct {
 	cursor   json.RawMessage // the last checkpoint; nil: none
 	progress *Progress
 	cancel   context.CancelFunc
-	stopped  bool // Cancel was called
-	retried  bool // a Controller runs the job again after an error; see Continue
+	shown    float64 // the largest share of the work that was reported as done
+	stopped  bool    // Cancel was called
+	retried  bool    // a Controller runs the job again after an error; see Continue
 	// ended is closed when the job has ended with the result err. It is nil for the jobs of earlier processes.
 	ended chan struct{}
 	err   error
@@ -461,7 +462,7 @@ func (r *Runner) forgetLocked() {
 	}
 }
 
-// snapshot returns the job with its current progress.
+// snapshot returns the job with its current progress. The caller holds Runner.mu.
 func (e *entry) snapshot(now time.Time) report.Job {
 	job := e.job
 	if e.progress == nil {
@@ -476,6 +477,14 @@ func (e *entry) snapshot(now time.Time) report.Job {
 	}
 	job.Waiting = e.progress.longestWait()
 	job.ETASeconds = ETA(job.Done, job.Total, now.Sub(job.Started))
+	if job.Total > 0 {
+		// A job may find more work, or repeat some. Its progress then stands still until it has caught up.
+		if share := float64(job.Done) / float64(job.Total); share >= e.shown {
+			e.shown = min(share, 1)
+		} else {
+			job.Done = min(int64(math.Ceil(e.shown*float64(job.Total))), job.Total)
+		}
+	}
 	return job
 }
 

@@ -93,6 +93,27 @@ func TestProgress(t *testing.T) {
 	})
 }
 
+func TestProgressNeverRunsBackwards(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		j := open(t, vfstest.NewMem())
+		defer j.Close()
+		var progress *Progress
+		one := start(t, j, "repair", func(ctx context.Context, p *Progress) error {
+			progress = p
+			return untilCancelled(ctx, p)
+		})
+		synctest.Wait()
+		for _, step := range []struct{ done, total, want int64 }{{50, 100, 50}, {60, 200, 100}, {0, 200, 100},
+			{150, 200, 150}} {
+			progress.Begin(step.total, "bytes")
+			progress.Set(step.done)
+			if got := get(t, j, one.ID); got.Done != step.want {
+				t.Errorf("%d of %d is reported as %d, want %d", step.done, step.total, got.Done, step.want)
+			}
+		}
+	})
+}
+
 func TestFinalStates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		j := open(t, vfstest.NewMem())

@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"os"
@@ -20,7 +21,6 @@ import (
 	"helenus/ctl/adminclient"
 	"helenus/ctl/cassandra/jmxadmin"
 	"helenus/internal/adminapi/operation"
-	"helenus/internal/adminapi/report"
 	"helenus/internal/escape"
 )
 
@@ -104,6 +104,20 @@ func passwordIn(text, name string) string {
 func isTerminal(stream any) bool {
 	f, ok := stream.(*os.File)
 	return ok && term.IsTerminal(int(f.Fd()))
+}
+
+// Keys puts the terminal into raw mode, and returns its input, in which Ctrl-C is the byte 3. The caller must call
+// restore. ok is false if the input is not a terminal.
+func (c *Context) Keys() (keys io.Reader, restore func(), ok bool) {
+	if !isTerminal(c.In) {
+		return nil, nil, false
+	}
+	fd := int(c.In.(*os.File).Fd())
+	before, err := term.MakeRaw(fd)
+	if err != nil {
+		return nil, nil, false
+	}
+	return c.In, func() { _ = term.Restore(fd, before) }, true // which fails only if the terminal is gone
 }
 
 // prompt reads a line from the terminal without echoing it. The terminal is in raw mode meanwhile, so that Ctrl-C ends
@@ -235,23 +249,6 @@ func socketDialer(path string) adminclient.Dialer {
 	return func(ctx context.Context, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "unix", path)
 	}
-}
-
-// CQLAddress returns the address at which the node at --host serves clients. On the node's own machine it asks without
-// credentials first, because those that were given for CQL need not suit the admin port.
-func (c *Context) CQLAddress(ctx context.Context) (string, error) {
-	if _, near := adminclient.OwnAddress(ctx, c.Host); near && c.Dial == nil {
-		var n operation.Node = c.localClient(c.Address())
-		if c.member != "" {
-			n = Member(n, c.member)
-		}
-		ready, err := operation.Ready.Ask(ctx, n, report.Empty{})
-		if report.KindOf(err) != report.Unauthenticated {
-			return ready.CQLAddress, err
-		}
-	}
-	ready, err := operation.Ready.Ask(ctx, c.Node(), report.Empty{})
-	return ready.CQLAddress, err
 }
 
 // CQLDialer returns a function that opens CQL connections as o says, or nil if they are plaintext.

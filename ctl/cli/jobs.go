@@ -55,7 +55,7 @@ func FollowJob(ctx context.Context, n operation.Node, job report.Job, onProgress
 	if kind == "" {
 		kind = report.Internal
 	}
-	return job, report.Errorf(kind, "%s of %s: %s: %s", job.Kind, job.Target, job.State, job.Error)
+	return job, report.Errorf(kind, "%s: %s: %s", job.Title(), job.State, job.Error)
 }
 
 // ShowProgress prints a line of progress. On a terminal it overwrites the previous one.
@@ -70,7 +70,7 @@ func (c *Context) ShowProgress(line string) {
 
 // progressLine describes a job's progress. Percentages are whole numbers, so that the line changes rarely.
 func progressLine(j report.Job) string {
-	parts := []string{fmt.Sprintf("%s of %s: ", j.Kind, j.Target)}
+	parts := []string{j.Title() + ": "}
 	switch {
 	case j.Total == 0 && j.Summary != "" && !strings.Contains(j.Summary, "\n"): // such as what the job waits for
 		parts = append(parts, j.Summary)

@@ -21,6 +21,12 @@ func (n *stalledNode) Do(context.Context, *operation.Spec, any) (any, error) {
 		ETASeconds: new(400 * n.polls)}, nil
 }
 
+func TestProgressOfBackup(t *testing.T) {
+	if got := progressLine(report.Job{Kind: "backup_now", Target: "backup"}); got != "backup now: started" {
+		t.Errorf("got %q", got)
+	}
+}
+
 func TestProgressIntoPipe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer

@@ -55,8 +55,10 @@ func cqlCmd(c *cli.Context) *cobra.Command {
 	var o cqlOptions
 	cmd := &cobra.Command{
 		Long: `The shell has cqlsh's commands, output and error messages. Without a host argument, it
-connects to the node whose admin API is at --host and --port. Piped input is executed like a
-file. Through a link named cqlsh, ctl is this shell, and takes -p as the password.`,
+connects to the node whose admin API is at --host and --port, with TLS if that node requires it.
+On a new cluster's first node, sudo ctl cql logs in as the initial superuser. Piped input is
+executed like a file. Through a link named cqlsh, ctl is this shell, and takes -p as the
+password.`,
 		Args: cli.MaxArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error { return runShell(cmd.Context(), c, args, o) },
 	}
@@ -81,9 +83,9 @@ file. Through a link named cqlsh, ctl is this shell, and takes -p as the passwor
 	return cmd
 }
 
-// cqlAddress returns the address given by the arguments, or else asks the admin API for the node's CQL address. Under
-// the name cqlsh, it has cqlsh's defaults instead.
-func cqlAddress(ctx context.Context, c *cli.Context, args []string) (string, error) {
+// cqlAccess returns the access to the address given by the arguments, or else asks the admin API. Under the name cqlsh,
+// it has cqlsh's defaults instead.
+func cqlAccess(ctx context.Context, c *cli.Context, args []string) (cli.CQLAccess, error) {
 	host, port := "", nativePort
 	if IsCqlsh(c.Name) {
 		host, port = cmp.Or(c.Getenv("CQLSH_HOST"), "127.0.0.1"), cmp.Or(c.Getenv("CQLSH_PORT"), port)
@@ -95,9 +97,11 @@ func cqlAddress(ctx context.Context, c *cli.Context, args []string) (string, err
 		port = args[1]
 	}
 	if host == "" {
-		return c.CQLAddress(ctx)
+		return c.FindCQL(ctx)
 	}
-	return net.JoinHostPort(host, port), nil
+	access, err := c.GivenCQL()
+	access.Address = net.JoinHostPort(host, port)
+	return access, err
 }
 
 // runShell runs the shell. Unless it is interactive, a failed statement makes the command fail.
@@ -108,15 +112,11 @@ func runShell(ctx context.Context, c *cli.Context, args []string, o cqlOptions) 
 	if c.Output != "text" {
 		return cli.Usagef("ctl cql supports only text output; for machine-readable output, use COPY table TO STDOUT")
 	}
-	dial, err := c.CQLDialer(c.TLSOptions())
+	access, err := cqlAccess(ctx, c, args)
 	if err != nil {
 		return err
 	}
-	password, err := c.Password()
-	if err != nil {
-		return err
-	}
-	address, err := cqlAddress(ctx, c, args)
+	dial, err := c.CQLDialer(access.TLS)
 	if err != nil {
 		return err
 	}
@@ -150,7 +150,7 @@ func runShell(ctx context.Context, c *cli.Context, args []string, o cqlOptions) 
 		Release:  c.Version,
 		Keyspace: o.keyspace,
 		Color:    terminal != nil && !o.noColor && c.Getenv("NO_COLOR") == "",
-		Connect:  connector(address, cqlshell.Login{Username: c.Access.Username, Password: password}, dial),
+		Connect:  connector(access.Address, cqlshell.Login{Username: access.Username, Password: access.Password}, dial),
 
 		ConnectTimeout: time.Duration(o.connectTimeout) * time.Second,
 		RequestTimeout: time.Duration(o.requestTimeout) * time.Second,

@@ -174,14 +174,17 @@ func campaignEnv(ctx context.Context, c *cli.Context, s *classic.Settings) (camp
 		}
 	}
 	// The global flags apply where the command line has no options of cassandra-stress's for the same thing.
-	var err error
-	if s.Mode.User == "" {
-		s.Mode.User = c.Access.Username
-		if s.Mode.Password, err = c.Password(); err != nil {
-			return env, err
-		}
+	access, err := cqlAccess(ctx, c, s)
+	if err != nil {
+		return env, err
 	}
-	o := c.TLSOptions()
+	if access.Address != "" {
+		s.Nodes.Addresses = []string{access.Address}
+	}
+	if s.Mode.User == "" {
+		s.Mode.User, s.Mode.Password = access.Username, access.Password
+	}
+	o := access.TLS
 	if s.TLS.On {
 		o = cli.TLSOptions{
 			Enabled:     true,
@@ -199,6 +202,21 @@ func campaignEnv(ctx context.Context, c *cli.Context, s *classic.Settings) (camp
 		return env, cli.Errorf("%v", err)
 	}
 	return env, nil
+}
+
+// cqlAccess returns the access that the global flags give. Without contact points in s, that is to ctl's own node.
+func cqlAccess(ctx context.Context, c *cli.Context, s *classic.Settings) (cli.CQLAccess, error) {
+	if !s.Nodes.IsDefault() {
+		return c.GivenCQL()
+	}
+	access, err := c.FindCQL(ctx)
+	switch {
+	case err == nil:
+		return access, nil
+	case c.NodeIsLocal(ctx):
+		return c.GivenCQL() // the default contact point may be a node without an admin API, such as Cassandra
+	}
+	return access, fmt.Errorf("find a contact point: %w; or name one with --node or -node", err)
 }
 
 // credentials fills in user names and passwords from a Java properties file. The command line takes precedence.

@@ -34,6 +34,7 @@ func explainCmd(c *cli.Context) *cobra.Command {
 			if err != nil {
 				return classicUsageError(err)
 			}
+			s.Nodes.Listed = true // an explanation must not need a running node
 			env, err := campaignEnv(cmd.Context(), c, s)
 			if err != nil {
 				return err

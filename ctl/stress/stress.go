@@ -74,7 +74,7 @@ cassandra-stress command lines also work unchanged; see "ctl stress help".`,
 	cmd.PersistentPreRunE = func(cmd *cobra.Command, args []string) error {
 		for _, name := range []string{"host", "port", "socket"} {
 			if cmd.InheritedFlags().Changed(name) {
-				return cli.Usagef("--%s is for the admin API, which ctl stress does not use; use --node or -node", name)
+				return cli.Usagef("--%s is for the admin API; name the contact points with --node or -node", name)
 			}
 		}
 		return cmd.Root().PersistentPreRunE(cmd, args)
@@ -135,7 +135,8 @@ func workloadCmd(c *cli.Context, kind string, more func(*cobra.Command, *stressF
 
 func (f *stressFlags) register(cmd *cobra.Command) {
 	flags, w := cmd.Flags(), &f.cfg.Workload
-	flags.StringSliceVar(&f.nodes, "node", []string{"127.0.0.1:9042"}, "Contact points, as host or host:port")
+	flags.StringSliceVar(&f.nodes, "node", nil,
+		"Contact points, as host or host:port (default: the node that ctl manages, or 127.0.0.1)")
 	flags.StringSliceVar(&f.clients, "clients", nil, "Generate the load on these hosts, through ssh")
 	flags.StringVar(&f.rate, "rate", "0", "Target operations per second, such as 20k (0 for unthrottled)")
 	flags.StringVarP(&f.operations, "operations", "n", "0", "Stop after this many operations (suffixes: k, m, b)")
@@ -233,7 +234,11 @@ func (f *stressFlags) complete(kind string) error {
 		}
 	}
 	f.cfg.Addresses = nil
-	for _, node := range f.nodes {
+	nodes := f.nodes
+	if len(nodes) == 0 {
+		nodes = []string{"127.0.0.1"} // unless campaignEnv finds ctl's node
+	}
+	for _, node := range nodes {
 		if _, _, err := net.SplitHostPort(node); err != nil {
 			node = net.JoinHostPort(strings.Trim(node, "[]"), "9042")
 		}
@@ -297,6 +302,7 @@ func runStress(ctx context.Context, c *cli.Context, kind string, f *stressFlags)
 	c.Access.Username = cmp.Or(f.cfg.Username, c.Access.Username)
 	s := classic.Preset(&f.cfg)
 	s.Own.Driver, s.Own.Clients = f.driver, f.clients
+	s.Nodes.Listed = len(f.nodes) > 0
 	env, err := campaignEnv(ctx, c, s)
 	if err != nil {
 		return err
@@ -305,6 +311,7 @@ func runStress(ctx context.Context, c *cli.Context, kind string, f *stressFlags)
 	if c.Output != "text" {
 		env.Out, env.Terminal = c.Err, false
 	}
+	f.cfg.Addresses = s.Nodes.Addresses
 	f.cfg.Dial = env.Dial
 	f.cfg.Username = s.Mode.User
 	f.cfg.Password = s.Mode.Password

@@ -3,6 +3,7 @@
 package top
 
 import (
+	"bufio"
 	"bytes"
 	"cmp"
 	"context"
@@ -89,6 +90,17 @@ func collect(ctx context.Context, c *cli.Context) (*overview.Cluster, error) {
 }
 
 func watch(ctx context.Context, c *cli.Context, delay time.Duration) error {
+	ctx, quit := context.WithCancel(ctx)
+	defer quit()
+	hint := "Press Ctrl-C to exit"
+	if keys, restore, ok := c.Keys(); ok {
+		defer restore()
+		hint = "Press q to exit"
+		go func() { // a read of the terminal cannot be canceled, so this may outlive watch
+			awaitQuitKey(keys)
+			quit()
+		}()
+	}
 	terminal := escape.Raw(c.Out)
 	fmt.Fprint(terminal, enterAltScreen)
 	defer fmt.Fprint(terminal, leaveAltScreen)
@@ -115,12 +127,22 @@ func watch(ctx context.Context, c *cli.Context, delay time.Duration) error {
 			fmt.Fprint(styled, line)
 			out.WriteString(clearLine + "\r\n")
 		}
-		out.WriteString(colors.soft("Press Ctrl-C to exit") + clearRest)
+		out.WriteString(colors.soft(hint) + clearRest)
 		if _, err := terminal.Write(out.Bytes()); err != nil {
 			return cli.Errorf("%v", err)
 		}
 		if !pause.For(ctx, delay) {
 			return nil
+		}
+	}
+}
+
+// awaitQuitKey returns when the user presses q or Ctrl-C, or the terminal is closed.
+func awaitQuitKey(keys io.Reader) {
+	const ctrlC = 3
+	for in := bufio.NewReader(keys); ; {
+		if key, err := in.ReadByte(); err != nil || key == 'q' || key == 'Q' || key == ctrlC {
+			return
 		}
 	}
 }
@@ -170,35 +192,71 @@ func screen(c *overview.Cluster, width, height int, s style) []string {
 	}
 	work, tables := c.Work(), c.UserTables()
 	overview.Busiest(tables)
-	// Jobs, statements, events and tables each get a share of the height. The node list gets the rest, but at
-	// least 3 lines.
-	rest := height - len(lines) - 2
-	forWork := min(len(work), max(rest/4, 1))
-	forStatements := min(len(c.Statements.Statements), rest/6)
-	forEvents := max(min(len(c.Events), rest/8, eventsMax), 0)
-	forTables := min(len(tables), max((rest-forWork-forStatements-forEvents)/3, 1))
-	forNodes := max(rest-forWork-forStatements-forEvents-forTables-8, 3)
-	lines = append(append(lines, ""), nodeLines(c, forNodes, width, s)...)
-	if len(tables) > 0 {
-		lines = append(append(lines, ""), tableLines(tables[:forTables], width, s)...)
+	// The nodes come first, but leave one row each to jobs, statements and busy tables. All sections share the rest.
+	forWork := section{rows: len(work), frame: 1}
+	forStatements := section{rows: len(c.Statements.Statements), frame: 2}
+	forTables := section{rows: len(tables), frame: 2}
+	forEvents := section{rows: min(len(c.Events), eventsMax), frame: 2}
+	const nodesFrame, nodesMin = 3, 3 // the frame is a blank line, the header, and the count of the omitted nodes
+	forNodes := height - len(lines) - nodesFrame - forWork.minHeight() - forStatements.minHeight()
+	if len(tables) > 0 && tables[0].Reads+tables[0].Writes > 0 {
+		forNodes -= forTables.minHeight()
 	}
-	if forStatements > 0 {
-		lines = append(append(lines, ""), statementLines(&c.Statements, forStatements, width, s)...)
+	lines = append(append(lines, ""), nodeLines(c, max(forNodes, nodesMin), width, s)...)
+	shareLines(height-len(lines), &forWork, &forStatements, &forTables, &forEvents)
+	if forTables.shown > 0 {
+		lines = append(append(lines, ""), tableLines(tables[:forTables.shown], width, s)...)
 	}
-	if len(work) > 0 {
+	if forStatements.shown > 0 {
+		lines = append(append(lines, ""), statementLines(&c.Statements, forStatements.shown, width, s)...)
+	}
+	if forWork.shown > 0 {
 		lines = append(lines, "")
 	}
-	for _, w := range work[:forWork] {
+	for _, w := range work[:forWork.shown] {
 		done := "     "
 		if w.Done >= 0 {
 			done = fmt.Sprintf("%4.0f%%", w.Done*100)
 		}
 		lines = append(lines, truncate(fmt.Sprintf("%s  %-16s %s  %s", done, w.At, w.What, w.Left), width))
 	}
-	if forEvents > 0 {
-		lines = append(append(lines, ""), eventLines(c.Events[:forEvents], width, s)...)
+	if forEvents.shown > 0 {
+		lines = append(append(lines, ""), eventLines(c.Events[:forEvents.shown], width, s)...)
 	}
 	return lines[:min(len(lines), max(height, 1))]
+}
+
+// section is a list on the screen.
+type section struct {
+	rows  int // how many it has
+	frame int // the lines that it takes besides its rows, unless it is omitted
+	shown int // how many rows fit
+}
+
+// minHeight returns the lines that a section needs to show anything.
+func (s *section) minHeight() int {
+	if s.rows == 0 {
+		return 0
+	}
+	return s.frame + 1
+}
+
+// shareLines gives each section a row in turn, for as long as they fit into the free lines.
+func shareLines(free int, sections ...*section) {
+	for grew := true; grew; {
+		grew = false
+		for _, s := range sections {
+			needed := 1
+			if s.shown == 0 {
+				needed = s.minHeight()
+			}
+			if s.shown < s.rows && needed <= free {
+				s.shown++
+				free -= needed
+				grew = true
+			}
+		}
+	}
 }
 
 func nodeLines(c *overview.Cluster, count, width int, s style) []string {

@@ -3,6 +3,7 @@ package top
 import (
 	"strings"
 	"testing"
+	"testing/iotest"
 	"time"
 
 	"helenus/internal/adminapi/overview"
@@ -56,6 +57,26 @@ func TestScreen(t *testing.T) {
 			if strings.Contains(strings.ReplaceAll(text, "systemctl", ""), "system") {
 				t.Error("tables of the system are among the busiest")
 			}
+		}
+	}
+}
+
+func TestNodesComeBeforeIdleTables(t *testing.T) {
+	c := crowd(9)
+	c.Events = make([]overview.Event, eventsMax)
+	for i := range c.Tables {
+		c.Tables[i].Reads = 0
+	}
+	if text := strings.Join(screen(c, 80, 23, style{}), "\n"); strings.Contains(text, " more") {
+		t.Errorf("nodes are hidden in\n%s", text)
+	}
+}
+
+func TestQuitKey(t *testing.T) {
+	for _, key := range []string{"q", "\x03"} {
+		rest := strings.NewReader("x" + key + "y")
+		if awaitQuitKey(iotest.OneByteReader(rest)); rest.Len() != 1 {
+			t.Errorf("%q: %d keys were not read, want 1", key, rest.Len())
 		}
 	}
 }

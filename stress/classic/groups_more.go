@@ -33,6 +33,7 @@ func nodes() group {
 		{"remote-dc=", "ignored: other datacenters get no load", ignored}},
 		func(s *Settings, v string) error {
 			s.Nodes.Addresses = strings.Split(v, ",")
+			s.Nodes.Listed = true
 			return nil
 		}}
 }

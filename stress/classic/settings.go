@@ -114,6 +114,7 @@ type Schema struct {
 // Nodes holds the -node options.
 type Nodes struct {
 	Addresses  []string // the port is optional
+	Listed     bool     // the user has chosen Addresses
 	File       string
 	Datacenter string
 	Rack       string
@@ -217,7 +218,7 @@ func defaults() *Settings {
 		Keyspace:    "keyspace1",
 		Replication: map[string]string{"class": "SimpleStrategy", "replication_factor": "1"},
 	}
-	s.Nodes = Nodes{Addresses: []string{"127.0.0.1"}, Port: "9042"}
+	s.Nodes = Nodes{Addresses: []string{"127.0.0.1"}, Port: defaultPort}
 	s.Log = Log{Level: "normal", Interval: time.Second}
 	s.Mode = Mode{Compression: "none", Connections: 8}
 	s.Graph.Revision = "unknown"
@@ -225,6 +226,11 @@ func defaults() *Settings {
 	s.Own.Routing, s.Own.Driver = true, "helenus"
 	return s
 }
+
+const defaultPort = "9042"
+
+// IsDefault reports whether the user has left the contact points open.
+func (n *Nodes) IsDefault() bool { return !n.Listed && n.File == "" && n.Port == defaultPort }
 
 // Preset returns the settings for the built-in load, which must have been checked.
 func Preset(cfg *preset.Config) *Settings {

@@ -4,12 +4,16 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
+	"helenus"
 	"helenus/agent/security/audit"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
+	"helenus/internal/meta"
+	"helenus/internal/ring"
 )
 
 func TestEventsAreBoundedByKind(t *testing.T) {
@@ -22,6 +26,20 @@ func TestEventsAreBoundedByKind(t *testing.T) {
 	if len(all) != 1+eventsMax || !slices.ContainsFunc(all, func(e report.Event) bool { return e.Text == "rare" }) ||
 		len(e.list(3)) != 4 {
 		t.Errorf("%d events, %d with a limit", len(all), len(e.list(3)))
+	}
+}
+
+// A replacement usually has the dead node's address, so it must not look as if that address had left.
+func TestReplacementEvents(t *testing.T) {
+	at := netip.MustParseAddrPort("10.0.0.2:7000")
+	dead := meta.Node{HostID: helenus.HostID{1}, Broadcast: at, State: ring.Leaving}
+	joining := meta.Node{HostID: helenus.HostID{2}, Broadcast: at, State: ring.Joining, Replaces: dead.HostID}
+	joined := meta.Node{HostID: joining.HostID, Broadcast: at, State: ring.Normal}
+	before, after := &meta.State{Nodes: []*meta.Node{&dead, &joining}}, &meta.State{Nodes: []*meta.Node{&joined}}
+	e := NewEvents(time.Now)
+	e.MetadataChanged(before, after)
+	if got := fmt.Sprint(e.list(0)); !strings.Contains(got, "replaced the dead") || strings.Contains(got, "left") {
+		t.Errorf("events: %s", got)
 	}
 }
 

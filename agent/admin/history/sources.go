@@ -147,6 +147,9 @@ func (e *Events) MetadataChanged(before, after *meta.State) {
 		for _, n := range before.Nodes {
 			switch {
 			case after.Node(n.HostID) != nil:
+			case wasReplaced(before, after, n):
+				record(report.TopologyEvent, "%s replaced the dead node that was at %s",
+					before.ReplacementOf(n.HostID).Broadcast.Addr(), n.Broadcast.Addr())
 			case n.State == ring.Joining:
 				record(report.TopologyEvent, "%s was removed before it had joined", n.Broadcast.Addr())
 			default:
@@ -162,6 +165,15 @@ func (e *Events) MetadataChanged(before, after *meta.State) {
 			record(report.SchemaEvent, "Table %s was truncated", name)
 		}
 	}
+}
+
+// wasReplaced reports whether a node that a change has removed has made way for its replacement.
+func wasReplaced(before, after *meta.State, n *meta.Node) bool {
+	successor := before.ReplacementOf(n.HostID)
+	if successor == nil || after.Node(successor.HostID) == nil {
+		return false
+	}
+	return n.State == ring.Joining || after.Node(successor.HostID).State == ring.Normal
 }
 
 // truncatedTables returns the names of the tables that have a new generation.

@@ -41,7 +41,14 @@ func (a *Admin) ready(ctx context.Context, _ report.Empty) (report.Ready, error)
 		}
 		return report.Ready{}, err
 	}
-	return report.Ready{PID: a.opts.PID, CQLAddress: address, HostID: a.opts.Members.Self().String()}, nil
+	cfg := a.opts.Settings.Config()
+	return report.Ready{
+		PID:              a.opts.PID,
+		CQLAddress:       address,
+		HostID:           a.opts.Members.Self().String(),
+		CQLRequiresTLS:   cfg.ClientTLS.Enabled && !cfg.ClientTLS.Optional,
+		FirstPasswordDir: cfg.DataDirectories[0],
+	}, nil
 }
 
 func (a *Admin) version(context.Context, report.Empty) (report.Version, error) {

@@ -26,3 +26,15 @@ func TestOmitReusedNames(t *testing.T) {
 		t.Errorf("got %v", got)
 	}
 }
+
+func TestPercentFallsOnlyForAnotherRun(t *testing.T) {
+	var r Restorer
+	for _, c := range []struct {
+		run           string
+		percent, want int
+	}{{"a", 81, 81}, {"a", 60, 81}, {"a", 90, 90}, {"b", 5, 5}} {
+		if got := r.highestPercent(c.run, c.percent); got != c.want {
+			t.Errorf("%d%% of run %s is shown as %d%%, want %d%%", c.percent, c.run, got, c.want)
+		}
+	}
+}

@@ -134,10 +134,26 @@ func (r *Restorer) status(s *meta.State, j *run) report.Restore {
 		}
 	}
 	if total > 0 {
-		out.Percent = int(100 * float64(done) / float64(total))
+		out.Percent = r.highestPercent(out.ID, int(100*float64(done)/float64(total)))
 	}
 	if out.Percent > 0 && done < total && len(out.Waiting) == 0 {
 		out.ETASeconds = new(int64(max(0, r.opts.Now().Sub(j.Began).Seconds()) * float64(total-done) / float64(done)))
 	}
 	return out
+}
+
+// shownProgress is the highest percentage that this node has reported for a run.
+type shownProgress struct {
+	run     string
+	percent int
+}
+
+// highestPercent keeps the progress of a run from falling while a node does not respond, or repeats a step.
+func (r *Restorer) highestPercent(run string, percent int) int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.shown.run != run || r.shown.percent < percent {
+		r.shown = shownProgress{run, percent}
+	}
+	return r.shown.percent
 }

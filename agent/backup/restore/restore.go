@@ -78,6 +78,7 @@ type Restorer struct {
 	progress progress
 	leading  string // why the leader's step has failed, if this node is the leader
 	key      heldKey
+	shown    shownProgress
 }
 
 // New returns a Restorer.

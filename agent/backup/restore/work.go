@@ -165,7 +165,9 @@ func (w *worker) resume() error {
 	if w.progress.Mask != w.saved.Mask || w.progress.Step != w.saved.Step {
 		w.progress = w.saved
 	}
-	w.done.Store(0)
+	if !w.saved.Finished { // a node that waits for the others still counts its bytes
+		w.done.Store(0)
+	}
 	return nil
 }
 

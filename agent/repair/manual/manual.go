@@ -113,6 +113,7 @@ func (a *Admin) repairRanges(ctx context.Context, r report.RepairRequest, p *job
 	if len(sessions) == 0 {
 		return report.AsConflict(skipped)
 	}
+	progress := sessionsProgress{job: p, sessions: len(sessions)}
 	p.Begin(0, "bytes")
 	var mu checked.Mutex
 	sum := repair.Result{Complete: true}
@@ -125,7 +126,6 @@ func (a *Admin) repairRanges(ctx context.Context, r report.RepairRequest, p *job
 	g, ctx := errgroup.WithContext(ctx) // the first failure cancels the other sessions
 	g.SetLimit(sessionsMax)
 	for _, s := range sessions {
-		var done repair.Progress
 		s.Trace, s.Slots = trace.event, turns
 		s.Unregistered = unregistered
 		s.Waiting = func() func() {
@@ -134,11 +134,7 @@ func (a *Admin) repairRanges(ctx context.Context, r report.RepairRequest, p *job
 					"the running repairs, and ctl repair_admin cancel -f -s ID ends one"},
 			)
 		}
-		s.Progress = func(now repair.Progress) {
-			p.Grow(now.TotalBytes - done.TotalBytes)
-			p.Add(now.DoneBytes - done.DoneBytes)
-			done = now
-		}
+		s.Progress = progress.ofSession()
 		g.Go(func() error {
 			result, err := a.runSession(ctx, r, s)
 			mu.Lock()
@@ -154,6 +150,38 @@ func (a *Admin) repairRanges(ctx context.Context, r report.RepairRequest, p *job
 			repaired(r, &sum), skipped)
 	}
 	return report.AsConflict(err)
+}
+
+// sessionsProgress adds up the progress of the sessions of a job.
+type sessionsProgress struct {
+	job      *job.Progress
+	sessions int
+
+	mu    checked.Mutex // guards the fields below
+	begun int           // how many sessions have reported their size
+	sum   repair.Progress
+}
+
+// ofSession returns a value for repair.Session.Progress.
+func (p *sessionsProgress) ofSession() func(repair.Progress) {
+	var last repair.Progress
+	hasBegun := false
+	return func(now repair.Progress) {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		if !hasBegun {
+			hasBegun = true
+			p.begun++
+		}
+		p.sum.DoneBytes += now.DoneBytes - last.DoneBytes
+		p.sum.TotalBytes += now.TotalBytes - last.TotalBytes
+		last = now
+		// A session learns its size only when it begins. Without an estimate for the others, the job would be at 100%
+		// after its first session.
+		waiting := int64(p.sessions - p.begun)
+		p.job.Begin(p.sum.TotalBytes+waiting*(p.sum.TotalBytes/int64(p.begun)), "bytes")
+		p.job.Set(p.sum.DoneBytes)
+	}
 }
 
 // available returns the sessions that can begin now. If it leaves any out, skipped is the reason for the first of them.

@@ -493,3 +493,18 @@ func (*host) CheckLoad() error                                   { return nil }
 func (*host) TombstonePressure() []*schema.Table                 { return nil }
 func (*host) HintWindow() time.Duration                          { return 3 * time.Hour }
 func (*host) Repaired(helenus.HostID, schema.TableID, time.Time) {}
+
+func TestStatusDoesNotDenyAnUnrecordedRepair(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := found(t, 3, 1)
+		defer c.end()
+		for began := time.Now(); len(c.State().Repairs) == 0; time.Sleep(5 * time.Second) {
+			if time.Since(began) > 24*time.Hour {
+				t.Fatal("no repair begins")
+			}
+		}
+		if got := c.status().Summary; !strings.Contains(got, "about to be recorded") {
+			t.Errorf("summary: %s", got)
+		}
+	})
+}

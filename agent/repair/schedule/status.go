@@ -148,6 +148,9 @@ func summary(v *view, c *plan.Cluster, reviews []plan.Review) string {
 		}
 	case repaired.IsZero() && never == 0:
 		return "" // nothing has two replicas
+	case repaired.IsZero() && len(v.state.Repairs) > 0:
+		// A repair is recorded some time after ctl repair has returned; see "Finish" in docs/design/repair.md.
+		text = "the first repair is running, or is about to be recorded"
 	case repaired.IsZero():
 		text = "none has run yet; repairs start automatically"
 	default:

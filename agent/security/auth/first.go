@@ -10,18 +10,19 @@ import (
 	"strings"
 	"time"
 
+	"helenus/internal/adminapi/report"
 	"helenus/internal/meta"
 	"helenus/internal/pause"
 	"helenus/internal/vfs"
 )
 
 // InitialSuperuser is the name of the superuser that is created in a cluster without roles.
-const InitialSuperuser = "cassandra"
+const InitialSuperuser = report.InitialSuperuser
 
 // The files of the initial superuser, in SuperuserOptions.Dir. They need no further protection, since anyone who can
 // write to that directory already controls the node.
 const (
-	PasswordFile = "first-superuser-password"
+	PasswordFile = report.FirstPasswordFile
 	// An operator who has lost the password creates resetFile to request a new one.
 	resetFile = "reset-superuser"
 )

@@ -250,7 +250,15 @@ type Ready struct {
 	HostID     string `json:"host_id"`
 	// CQLRequiresTLS reports that CQLAddress refuses plaintext connections.
 	CQLRequiresTLS bool `json:"cql_requires_tls,omitempty"`
+	// FirstPasswordDir is the directory in which the node keeps FirstPasswordFile, if it has that file.
+	FirstPasswordDir string `json:"first_password_dir,omitempty"`
 }
+
+// The superuser that is created in a cluster without roles, and the file that has its password until that is changed.
+const (
+	InitialSuperuser  = "cassandra"
+	FirstPasswordFile = "first-superuser-password"
+)
 
 // Empty is the request or response of an operation that has none.
 type Empty struct{}
@@ -319,6 +327,17 @@ type Job struct {
 	Error      string     `json:"error,omitempty"`
 	ErrorKind  ErrorKind  `json:"error_kind,omitempty"`
 	Waiting    *JobWait   `json:"waiting,omitempty"` // the longest of its current waits
+}
+
+// Title names the job for an operator, as in "compact of ks.t" or "backup now".
+func (j Job) Title() string {
+	if action, ok := strings.CutPrefix(j.Kind, j.Target+"_"); ok {
+		return j.Target + " " + action
+	}
+	if j.Target == "" {
+		return j.Kind
+	}
+	return j.Kind + " of " + j.Target
 }
 
 // JobWait is something that a running job waits for.

@@ -345,8 +345,12 @@ func TestSecureClusterFromAnotherHost(t *testing.T) {
 	for _, ctl := range []string{"ctl", "ctl --cluster print", "ctl --cluster cert"} {
 		desk.Run(ctl+" status", lastNode)
 		desk.Run(ctl+query, "shop")
-		desk.Run(ctl + " stress read -n 100 --node 10.0.0.3")
+		desk.Run(ctl + " stress read -n 100")
 	}
+	s.servers[0].Run("ctl"+query, "shop")
+	s.servers[0].Run("ctl stress read -n 100")
+	s.servers[0].Run("ctl stress write n=100 no-warmup -rate threads=2")
+	s.servers[1].Fail("ctl"+query, "see -u") // only the first node has the password
 	desk.Run("ctl logout cert; ctl logout print; ctl logout file")
 	s.checkConsole("ops", "on call")
 
