@@ -57,8 +57,9 @@ test-long:
 	@.ci/test $(PKG)
 
 # Install the packages on hosts with a real systemd; needs root, mmdebstrap and bsdtar, and downloads Debian once.
+# It also tests and lints the Ansible role, which needs Python 3.11 or later and ssh.
 test-hosts:
-	HELENUS_WITH=systemd go test -count=1 -timeout 30m -v -run '^Test(Packages|UserDataAndReboot)$$' \
+	HELENUS_WITH=systemd go test -count=1 -timeout 1h -v -run '^Test(Packages|Ansible|AnsibleLint|UserDataAndReboot)$$' \
 		./internal/test/systemd ./internal/test/e2e
 
 # Start the container image with Testcontainers, Spring Boot and Compose; needs root, Debian or Ubuntu, and micromamba.

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -24,23 +25,16 @@ func TestPackages(t *testing.T) {
 	c.old = systemd.BuildPackages(t, "BUILD=old")
 	c.next = systemd.BuildPackages(t, "BUILD=next", "VERSION=99.0.0", "FORMATS=deb")
 	t.Run("rpm and apk", func(t *testing.T) { checkContents(t, c.old) })
-	step := func(name string, do func()) {
-		t.Log(name)
-		do()
-		if t.Failed() {
-			t.FailNow()
-		}
-	}
-	step("boot", c.boot)
-	step("install", c.install)
-	step("administer", c.administer)
+	c.step("boot", c.boot)
+	c.step("install", c.install)
+	c.step("administer", c.administer)
 	finish := c.load()
-	step("upgrade and downgrade", c.upgrade)
-	step("break the configuration", c.misconfigure)
-	step("reboot", c.reboot)
-	step("check the rows", finish)
-	step("lose a disk", c.loseDisk)
-	step("purge", c.purge)
+	c.step("upgrade and downgrade", c.upgrade)
+	c.step("break the configuration", c.misconfigure)
+	c.step("reboot", c.reboot)
+	c.step("check the rows", finish)
+	c.step("lose a disk", c.loseDisk)
+	c.step("purge", c.purge)
 }
 
 // packaged is a cluster that is installed from the OS packages.
@@ -49,6 +43,15 @@ type packaged struct {
 	nodes     []*systemd.Host
 	laptop    *systemd.Host
 	old, next string // directories with the packages of two builds
+}
+
+// step runs a part of the test, and ends the test if that fails.
+func (c *packaged) step(name string, do func()) {
+	c.Log(name)
+	do()
+	if c.Failed() {
+		c.FailNow()
+	}
 }
 
 // onlyFile returns the only file that matches a pattern.
@@ -97,11 +100,11 @@ func (c *packaged) staysDown(h *systemd.Host, reason string) {
 	h.Await("journalctl --no-pager -u helenus -n 10 | grep -F '" + reason + "'")
 }
 
-// awaitAllUp waits until every node sees all three as up.
+// awaitAllUp waits until every node sees all nodes as up.
 func (c *packaged) awaitAllUp() {
 	c.Helper()
 	for _, h := range c.nodes {
-		h.Await(`test "$(ctl status | grep -c ^UN)" = 3`)
+		h.Await(`test "$(ctl status | grep -c ^UN)" = ` + strconv.Itoa(len(c.nodes)))
 	}
 }
 
@@ -126,13 +129,15 @@ func (c *packaged) boot() {
 		h.AwaitStartup()
 		h.Run("useradd --create-home --password '*' ops")
 		h.WriteFile("/home/ops/.ssh/authorized_keys", []byte(key+"\n"), 0o644)
-		deb := onlyFile(c.T, c.old, "*.deb")
-		h.Copy(deb, "/root/dist/"+filepath.Base(deb))
 	}
 }
 
 // install runs the README's commands. The third node keeps its data on two disks.
 func (c *packaged) install() {
+	deb := onlyFile(c.T, c.old, "*.deb")
+	for _, h := range c.nodes {
+		h.Copy(deb, "/root/dist/"+filepath.Base(deb))
+	}
 	readme := c.commands("README.md", "Install on real machines", 5)
 	first := c.nodes[0]
 	second := c.nodes[1]

@@ -26,6 +26,17 @@ func Clients(t testing.TB) Python {
 	return environment(t, requirements)
 }
 
+// Ansible returns the bin directory of an environment with the requirements of the Ansible role, which are in a file.
+func Ansible(t testing.TB, file string) string {
+	t.Helper()
+	testenv.Need(t, testenv.Systemd, "python3", "ssh")
+	pinned, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return environment(t, pinned).program("")
+}
+
 // environment returns the environment for a list of requirements, creating it on first use.
 func environment(t testing.TB, requirements []byte) Python {
 	t.Helper()

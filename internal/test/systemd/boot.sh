@@ -10,6 +10,9 @@ mount --bind -o ro proc/sys proc/sys
 mount -t sysfs -o ro sysfs sys
 mount -t cgroup2 cgroup2 sys/fs/cgroup
 mount -t tmpfs -o mode=755 tmpfs run
+# The kernel's boot ID would stay the same when the host reboots.
+cat /proc/sys/kernel/random/uuid >run/boot_id
+mount --bind -o ro run/boot_id proc/sys/kernel/random/boot_id
 mount -t tmpfs -o mode=755 tmpfs dev
 for device in null zero full random urandom tty; do cp -a "/dev/$device" dev/; done
 mkdir dev/pts dev/shm

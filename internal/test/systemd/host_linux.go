@@ -33,7 +33,7 @@ var (
 
 const (
 	// patience bounds each command and each wait. It only turns a hang into a failure.
-	patience     = 5 * time.Minute
+	patience     = 15 * time.Minute
 	pollInterval = 100 * time.Millisecond
 )
 
@@ -134,8 +134,7 @@ func (h *Host) Boot() {
 	h.check(h.Net.Start(cmd))
 	h.unshare = cmd
 	h.await("systemd to start", func() bool {
-		if state, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", cmd.Process.Pid)); strings.Contains(string(state),
-			") Z") {
+		if h.hasExited() {
 			out, _ := os.ReadFile(console.Name())
 			h.t.Fatalf("%s cannot boot:\n%s", h.Name, out)
 		}
@@ -147,6 +146,12 @@ func (h *Host) Boot() {
 		_, err := os.Stat("/proc/" + h.pid + "/root/run/systemd/private")
 		return err == nil
 	})
+}
+
+// hasExited reports whether the systemd of a host that was booted has exited.
+func (h *Host) hasExited() bool {
+	state, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", h.unshare.Process.Pid))
+	return strings.Contains(string(state), ") Z")
 }
 
 // AwaitStartup waits until all enabled units have started, including cloud-init, and fails if one has failed.
@@ -166,6 +171,29 @@ func (h *Host) Reboot() {
 	}
 	h.PowerOff()
 	h.Boot()
+}
+
+// WhileRebooting runs work in another goroutine. Until that returns, it boots each of the hosts that shuts down, as their
+// firmware would. work must not use these hosts.
+func WhileRebooting(hosts []*Host, work func()) {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		work()
+	}()
+	for {
+		select {
+		case <-done:
+			return
+		case <-time.After(pollInterval):
+		}
+		for _, h := range hosts {
+			if h.hasExited() {
+				h.PowerOff()
+				h.Boot()
+			}
+		}
+	}
 }
 
 // PowerOff kills all processes of the host. Unlike a real power failure, it loses no data that they have written.
