@@ -27,6 +27,9 @@ const (
 	tunnelCommand = "tunnel"
 	// tunnelGreeting is what that command prints once it has connected.
 	tunnelGreeting = "connected\n"
+	// tunnelRefused is the exit code of that command if the node does not listen. It is EX_UNAVAILABLE of sysexits.h,
+	// and differs from the codes of a shell that cannot run ctl.
+	tunnelRefused = 69
 	// sshFailed is the exit code of ssh for its own errors, as opposed to those of the remote command.
 	sshFailed = 255
 )
@@ -40,7 +43,7 @@ func (c *Context) tunnelCmd() *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			nc, err := socketDialer(c.Access.Socket)(cmd.Context(), args[0])
 			if err != nil {
-				return Error(err)
+				return Exit(tunnelRefused, err)
 			}
 			defer nc.Close()
 			fmt.Fprint(c.Out, tunnelGreeting)
@@ -69,7 +72,10 @@ func sshSocket(host, socket string) adminclient.Dialer {
 			return nc, nil
 		}
 		_ = nc.Close()
-		if err != nil && (socket != "" || ctx.Err() != nil || nc.ssh.ProcessState.ExitCode() == sshFailed) {
+		// If the node is restarting, a forwarded connection could find it back, and would be asked for a password.
+		code := nc.ssh.ProcessState.ExitCode()
+		isFinal := code == sshFailed || code == tunnelRefused
+		if err != nil && (isFinal || socket != "" || ctx.Err() != nil) {
 			return nil, err
 		}
 		return sshForward(host)(ctx, address)
