@@ -126,7 +126,11 @@ func (c *fleet) edit(from, to string) {
 func (c *fleet) prepare() {
 	bin := peer.Ansible(c.T, ansibleSource+"/requirements.txt")
 	c.dir = copyAnsible(c.T)
-	c.write("key", c.laptop.Run("cat .ssh/id_ed25519")+"\n")
+	key, err := c.laptop.Try("cat .ssh/id_ed25519") // Run would log it
+	if err != nil {
+		c.Fatal(err)
+	}
+	c.write("key", key+"\n")
 	c.write("ssh_config", c.laptop.Run("cat .ssh/config")+"\nIdentityFile key\nUserKnownHostsFile /dev/null\n")
 	env := []string{"HOME=" + c.TempDir(), "PATH=" + bin + ":" + os.Getenv("PATH"), "LC_ALL=C.UTF-8",
 		"ANSIBLE_SSH_COMMON_ARGS=-F ssh_config"}
@@ -254,8 +258,8 @@ func (c *fleet) rejectSetting() {
 	}
 }
 
-// upgradeFromURL installs a package while another tool has a lease, so that no node may restart. The next run changes no
-// file and must still restart all nodes, beginning with the one that has the lease of an interrupted run.
+// upgradeFromURL installs a package while another tool has a lease, so that no node may restart. The next run changes
+// no file and must still restart all nodes, beginning with the one that has the lease of an interrupted run.
 func (c *fleet) upgradeFromURL() {
 	deb, err := os.ReadFile(onlyFile(c.T, c.next, "*.deb"))
 	if err != nil {

@@ -173,8 +173,8 @@ func (h *Host) Reboot() {
 	h.Boot()
 }
 
-// WhileRebooting runs work in another goroutine. Until that returns, it boots each of the hosts that shuts down, as their
-// firmware would. work must not use these hosts.
+// WhileRebooting runs work in another goroutine. Until that returns, it boots each of the hosts that shuts down, as
+// its firmware would. work must not use these hosts.
 func WhileRebooting(hosts []*Host, work func()) {
 	done := make(chan struct{})
 	go func() {
