@@ -276,7 +276,9 @@ func (c *fleet) upgradeFromURL() {
 
 	third := c.nodes[2]
 	third.Run("ctl maintenance begin --owner other-tool")
-	c.withoutRestarts(func() { c.ansible.Fail(c.playbook()+" -v -e helenus_lease_timeout=1s", "other-tool") })
+	c.withoutRestarts(func() {
+		c.ansible.Fail(c.playbook()+" -v -e helenus_lease_timeout=1s", "waited 1s for the lease")
+	})
 	third.Run("ctl maintenance end --owner other-tool; ctl maintenance begin --owner ansible-10.0.0.3")
 	c.ansible.Run(c.playbook())
 	for _, h := range c.nodes {
