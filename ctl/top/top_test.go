@@ -75,7 +75,8 @@ func TestNodesComeBeforeIdleTables(t *testing.T) {
 func TestQuitKey(t *testing.T) {
 	for _, key := range []string{"q", "\x03"} {
 		rest := strings.NewReader("x" + key + "y")
-		if awaitQuitKey(iotest.OneByteReader(rest)); rest.Len() != 1 {
+		awaitQuitKey(iotest.OneByteReader(rest))
+		if rest.Len() != 1 {
 			t.Errorf("%q: %d keys were not read, want 1", key, rest.Len())
 		}
 	}
