@@ -11,6 +11,7 @@ import (
 	"helenus/agent/admin/ringops"
 	"helenus/agent/network/wire"
 	"helenus/internal/adminapi/report"
+	"helenus/internal/assert"
 	"helenus/internal/checked"
 	"helenus/internal/codec"
 	"helenus/internal/meta"
@@ -179,7 +180,8 @@ func (a *allocator) stop() {
 
 // allocate chooses tokens as if all nodes that have asked recently were members. A reservation is only advice: the
 // metadata log refuses a node whose tokens are taken, and that node asks again.
-func (a *allocator) allocate(ctx context.Context, host helenus.HostID, r *tokenRequest) ([]token.Token, error) {
+func (a *allocator) allocate(ctx context.Context, host helenus.HostID, r *tokenRequest) (_ []token.Token, err error) {
+	defer assert.Recover(&err) // the request of a node that is no member yet must not stop a voter
 	c := a.c
 	a.reserved = slices.DeleteFunc(a.reserved,
 		func(old reservation) bool { return old.node.HostID == host || time.Since(old.at) > reservationTime })
