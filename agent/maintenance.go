@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"slices"
+	"time"
 
 	"helenus/agent/backup"
 	"helenus/agent/backup/chain"
@@ -76,14 +77,18 @@ func newMaintenance(r *platform.Resources, c *cluster.Cluster, d *dataPath, serv
 		Log:       log,
 	})
 	m.recovery = recovery.New(recovery.Options{
-		Self:     c.ID(),
-		Metadata: d.catalog,
-		Members:  c.Members,
-		Store:    d.store,
-		Mover:    m.mover,
-		Jobs:     d.jobs,
-		Log:      log,
+		Self:         c.ID(),
+		Metadata:     d.catalog,
+		Members:      c.Members,
+		Store:        d.store,
+		Mover:        m.mover,
+		Jobs:         d.jobs,
+		Damage:       d.events.damage,
+		Log:          log,
+		AutoHeal:     func() bool { return r.Settings.Config().AutoHeal },
+		ScanInterval: func() time.Duration { return r.Settings.Config().SSTableScanInterval },
 	})
+	r.Settings.Subscribe(func(*config.Config) { d.events.damage.Raise() })
 	m.health = health.New(health.Options{
 		Node:     c.Node,
 		States:   d.catalog,
@@ -223,6 +228,6 @@ func newRestorer(r *platform.Resources, c *cluster.Cluster, d *dataPath, m *main
 func (m *maintenance) controllers() []job.Controller {
 	return slices.Concat(m.mover.Controllers(),
 		[]job.Controller{m.repairs.Reaper(), m.repairs.Marker(), m.views.Controller(), m.views.Verifier(),
-			m.health.Advertiser(), m.leases.Controller(), m.recovery.Controller()},
-		m.backup.Controllers(), m.restorer.Controllers(), m.feeds.Controllers())
+			m.health.Advertiser(), m.leases.Controller()},
+		m.recovery.Controllers(), m.backup.Controllers(), m.restorer.Controllers(), m.feeds.Controllers())
 }

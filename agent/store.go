@@ -17,6 +17,7 @@ import (
 	"helenus/agent/lifecycle/health"
 	"helenus/agent/movement"
 	"helenus/agent/platform"
+	"helenus/agent/recovery"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
@@ -60,7 +61,8 @@ func openStorage(r *platform.Resources, c *cluster.Member, opened *closers) (s s
 	opened.jobs = s.jobs
 	s.compactions = tableops.OpenHistory(r.PlainFS, r.DataDir()+"/compactions.history",
 		r.Loggers.For(liveconfig.LogCompaction))
-	s.events = &storeEvents{r: r, jobs: s.jobs, compactions: s.compactions}
+	s.events = &storeEvents{r: r, self: c.Node.Broadcast, jobs: s.jobs, compactions: s.compactions,
+		damage: recovery.NewSignal()}
 	opts, state := storeOptions(r, c), c.Log.State()
 	opts.Listener, opts.Cluster = s.events, &storeCluster{member: c, events: s.events}
 	if s.store, err = store.Open(opts, state.Schema, uint64(state.Epoch)); err != nil {
@@ -151,6 +153,8 @@ func columnIndexBytes(cfg *config.Config) int { return max(1, int(cfg.ColumnInde
 // storeEvents implements store.Listener.
 type storeEvents struct {
 	r           *platform.Resources
+	self        helenus.Endpoint
+	damage      *recovery.Signal
 	jobs        *job.Runner
 	compactions *tableops.CompactionHistory
 	// Backup provides Ingesting and Ingested. It needs the store, and is set later; nothing is ingested before the node
@@ -172,7 +176,15 @@ func (e *storeEvents) Unlogged(t *schema.Table, ranges []token.Range) {
 }
 
 // HealthChanged implements store.Listener.
-func (e *storeEvents) HealthChanged() { e.r.Trouble.Raise() }
+func (e *storeEvents) HealthChanged() {
+	e.r.Trouble.Raise()
+	e.damage.Raise()
+}
+
+// Healed implements store.Listener.
+func (e *storeEvents) Healed(t *schema.Table, how store.Remedy) {
+	e.r.Events.Healed(e.self, t.QualifiedName(), how == store.Refetched)
+}
 
 // Compacted implements store.Listener.
 func (e *storeEvents) Compacted(c store.Compacted) { e.compactions.Add(c) }

@@ -55,6 +55,8 @@ type compaction struct {
 	// onLost is set if the compaction is a scrub. It is called for each partition that cannot be read; see
 	// compact.Scrub.
 	onLost func(key []byte, err error) error
+	// scrubbedOut are the ranges whose partitions a scrub drops even if they are readable.
+	scrubbedOut []token.Range
 	// beforeCommit, if not nil, is called when the outputs of a step are complete. An error aborts the step.
 	beforeCommit func() error
 	dir          string // where the outputs are written
@@ -335,6 +337,9 @@ func (c *compaction) run(ctx context.Context) error {
 	if c.onLost != nil {
 		s.health.opts.Listener.HealthChanged() // a corrupt SSTable is gone
 	}
+	if c.task.Reason == reasonRebuild {
+		t.noteRebuilt()
+	}
 	if c.keepRanges == nil {
 		c.reportResult(c.written)
 	}
@@ -415,7 +420,7 @@ func (c *compaction) runStep(ctx context.Context, job *compact.Job) (outputs []*
 	case c.keepRanges != nil:
 		job.Scheduler.Run(elastic.Compaction, func() { result, err = compact.Trim(ctx, job, c.keepRanges) })
 	case c.onLost != nil:
-		result, err = compact.Scrub(ctx, job, c.onLost)
+		result, err = compact.Scrub(ctx, job, c.scrubbedOut, c.onLost)
 	default:
 		result, err = compact.Run(ctx, job)
 	}

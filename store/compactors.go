@@ -258,10 +258,10 @@ func (c *compaction) info() CompactionInfo {
 
 // The reasons of the tasks that the store makes itself.
 const (
-	reasonCleanup      = "cleanup"
-	reasonRecovery     = "recovery"
-	reasonScrub        = "scrub"
-	reasonCorruptIndex = "corrupt index"
+	reasonCleanup  = "cleanup"
+	reasonRecovery = "recovery"
+	reasonScrub    = "scrub"
+	reasonRebuild  = "rebuild"
 )
 
 // kind is called by other goroutines, so it reads only fields that are set before the compaction is registered.
@@ -269,7 +269,7 @@ func (c *compaction) kind() CompactionKind {
 	switch {
 	case c.task.Reason == reasonCleanup || c.task.Reason == reasonRecovery:
 		return Cleanup
-	case c.task.Reason == reasonScrub || c.task.Reason == reasonCorruptIndex:
+	case c.task.Reason == reasonScrub || c.task.Reason == reasonRebuild:
 		return Scrub
 	case c.task.Garbage != compact.KeepGarbage:
 		return GarbageCollection
@@ -387,11 +387,8 @@ func (c *Compactor) backlog() (n int) {
 func nextCompaction(tables []*table, from int) (*compaction, int) {
 	for i := range tables {
 		t := tables[(from+i)%len(tables)]
-		if t.backgroundOff.Load() {
-			continue
-		}
 		c, err := t.chooseRebuild()
-		if c == nil && err == nil {
+		if c == nil && err == nil && !t.backgroundOff.Load() {
 			c, err = t.chooseCompaction(compact.Pick, false)
 		}
 		if err != nil {

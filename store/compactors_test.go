@@ -147,7 +147,7 @@ func TestKindIsKnownWhenRegistered(t *testing.T) {
 	s, def, _ := openFilled(t, vfstest.NewMem(), withAutoSnapshot)
 	defer s.Close()
 	table := s.table(def.ID)
-	for reason, want := range map[string]CompactionKind{"scrub": Scrub, "corrupt index": Scrub, "recovery": Cleanup} {
+	for reason, want := range map[string]CompactionKind{"scrub": Scrub, "rebuild": Scrub, "recovery": Cleanup} {
 		c, err := table.chooseCompaction(pickFile(table.view.Load().files[0].Descriptor(), reason), true)
 		must(t, err)
 		if got := s.Compactor.Running()[0].Kind; got != want {

@@ -1,11 +1,12 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
-	"math"
+	"maps"
 	"slices"
 	"syscall"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"helenus/internal/elastic"
 	"helenus/internal/token"
 	"helenus/store/compact"
+	"helenus/store/row"
 	"helenus/store/sstable"
 )
 
@@ -21,9 +23,18 @@ import (
 // that the coordinator uses another replica. Compactions skip the SSTable, and keep every tombstone that may shadow
 // data in it.
 //
-// If only the partition index is corrupt, no data is lost and the SSTable is rewritten automatically. Otherwise an
-// operator has its ranges fetched again (see Refetch), or runs Scrub, which rewrites the SSTable without the unreadable
-// partitions and records their Loss.
+// ExamineCorrupt finds out which partitions are unreadable. If none is, the SSTable is rebuilt from its own rows.
+// Otherwise those partitions become a Loss, and a Refetch replaces them and rewrites the SSTable. Nothing is dropped
+// before a good copy has arrived, except by Scrub.
+
+// Remedy says how a table was healed.
+type Remedy string
+
+// The remedies.
+const (
+	Rebuilt   Remedy = "rebuilt"   // from the intact components of an SSTable, without a loss
+	Refetched Remedy = "refetched" // from other replicas
+)
 
 // CorruptFile is an SSTable that is partly or entirely unreadable.
 type CorruptFile struct {
@@ -65,6 +76,10 @@ func (t *table) openOrReplaceUnreadable(dir string, d sstable.Descriptor, create
 			t.releaseFiles([]*sstable.Table{f})
 			return nil, errStartStopped(err)
 		}
+		if len(f.Rebuilt()) > 0 {
+			t.store.diskFaults.add(dataDirOf(dir), t.store.opts.Now())
+			t.noteRebuilt()
+		}
 		return f, nil
 	}
 	if !isUnreadable(err) {
@@ -81,46 +96,213 @@ func errStartStopped(err error) error {
 		"that need this SSTable", err)
 }
 
-// onCorruption is called once per SSTable, when corruption is first detected in it.
-func (t *table) onCorruption(f *sstable.Table, err error) {
-	t.store.opts.Log.Error("corrupt SSTable: reads of the corrupt part will fail and compactions will skip it; "+
-		"run ctl recover on this node",
-		"table", t.def.Load().QualifiedName(), "file", f.Path(), "error", err)
-	t.store.Compactor.wake() // a compaction may be able to rewrite the SSTable
-	t.store.health.opts.Listener.HealthChanged()
+// onCorruption is called when a read has found a corrupt block that was not known yet.
+func (t *table) onCorruption(f *sstable.Table, isFirst bool) {
+	s := t.store
+	if isFirst {
+		s.opts.Log.Error("corrupt SSTable: reads of the corrupt part fail until it is healed; see ctl recover",
+			"table", t.def.Load().QualifiedName(), "file", f.Path(), "error", f.Corruption())
+	}
+	if isFirst && slices.Contains(t.dirs, f.Dir()) { // one that is being imported says nothing about the disk
+		s.diskFaults.add(dataDirOf(f.Dir()), s.opts.Now())
+	}
+	s.health.opts.Listener.HealthChanged()
+}
+
+func (t *table) noteRebuilt() {
+	t.store.stats.RebuiltSSTables.Add(1)
+	t.store.opts.Listener.Healed(t.def.Load(), Rebuilt)
+}
+
+// examination is what ExamineCorrupt has found out about an SSTable.
+type examination struct {
+	faults   int  // its sstable.Table.Faults at the start
+	isIntact bool // all its partitions are readable
+}
+
+// ExamineCorrupt reads those SSTables of a table in which reads have found new corruption, and records the Loss of
+// their unreadable partitions. It needs no free space.
+func (s *Store) ExamineCorrupt(ctx context.Context, id schema.TableID) error {
+	t := s.table(id)
+	if t == nil {
+		return nil
+	}
+	if err := t.examining.LockContext(ctx); err != nil {
+		return err
+	}
+	defer t.examining.Unlock()
+	var errs []error
+	earlier, results := *t.examined.Load(), map[sstable.Descriptor]examination{}
+	for _, f := range t.acquireCorrupt() {
+		result, err := earlier[f.Descriptor()], error(nil)
+		if result.faults != f.Faults() {
+			result, err = t.examine(ctx, f)
+		}
+		if err != nil {
+			errs = append(errs, fmt.Errorf("store: examine %s: %w", f.Path(), err))
+		}
+		results[f.Descriptor()] = result
+		t.releaseFiles([]*sstable.Table{f})
+	}
+	t.examined.Store(&results)
+	if !maps.Equal(earlier, results) {
+		s.Compactor.wake() // see chooseRebuild
+	}
+	return errors.Join(errs...)
+}
+
+// acquireCorrupt is like acquireFiles, for the SSTables that are known to be corrupt.
+func (t *table) acquireCorrupt() (files []*sstable.Table) {
+	v := t.acquireView()
+	if v == nil {
+		return nil
+	}
+	defer v.release()
+	for _, f := range v.files {
+		if f.Corruption() != nil {
+			f.Ref()
+			files = append(files, f)
+		}
+	}
+	return files
+}
+
+func (t *table) examine(ctx context.Context, f *sstable.Table) (examination, error) {
+	// A block that goes bad behind the scan makes the count grow, and so causes another examination.
+	faults, lost := f.Faults(), t.newLostPartitions(f)
+	def := t.def.Load()
+	ps, err := f.Salvage(def, func(key []byte, cause error) error {
+		if key != nil && lost.count < loggedKeysMax && isUnreadable(cause) {
+			t.store.opts.Log.Warn("a partition is unreadable", "table", def.QualifiedName(), "file", f.Path(),
+				"key", fmt.Sprintf("%x", key))
+		}
+		return lost.addUnreadable(key, cause)
+	})
+	if err != nil {
+		return examination{}, err
+	}
+	t.store.opts.Scheduler.Repeat(elastic.Compaction, func() bool {
+		var p row.Partition
+		if p, err = ps.Next(); p == nil || err != nil {
+			return false
+		}
+		lost.followsLost = false
+		err = cmp.Or(p.Close(), ctx.Err())
+		return err == nil
+	})
+	if err := cmp.Or(err, ps.Close()); err != nil {
+		return examination{}, err
+	}
+	if err := t.recordUnreadable(f, lost.ranges); err != nil {
+		return examination{}, err
+	}
+	t.store.opts.Log.Warn("examined a corrupt SSTable", "table", def.QualifiedName(), "file", f.Path(),
+		"lost_partitions", lost.count, "lost_more", lost.isUnknown)
+	return examination{faults: faults, isIntact: len(lost.ranges) == 0}, nil
+}
+
+// Up to exactRangesMax lost partitions of an SSTable get a range each, because the tokens between two of them may hold
+// much data in other SSTables. After that, neighbors share a range. Beyond lostRangesMax, all further ones do.
+const (
+	exactRangesMax = 1024
+	lostRangesMax  = 2 * exactRangesMax
+)
+
+// lostPartitions collects the unreadable partitions of an SSTable, in token order.
+type lostPartitions struct {
+	partitioner token.Partitioner
+	span        token.Range
+
+	ranges      []token.Range
+	count       int
+	isUnknown   bool // some could not be identified, so ranges is the SSTable's span
+	followsLost bool // the previous partition was lost
+}
+
+func (t *table) newLostPartitions(f *sstable.Table) *lostPartitions {
+	return &lostPartitions{partitioner: t.store.opts.Partitioner, span: t.manifest.spanOf(f)}
+}
+
+// add adds a partition. A nil key stands for an unknown number of them.
+func (l *lostPartitions) add(key []byte) {
+	if key == nil {
+		l.isUnknown = true
+		l.ranges = []token.Range{l.span}
+		return
+	}
+	l.count++
+	at, n := l.partitioner.Prefix(key), len(l.ranges)
+	extendsLast := n >= lostRangesMax || (n >= exactRangesMax && l.followsLost)
+	r := rangeOfPrefixes(at, at)
+	switch {
+	case l.isUnknown:
+	case extendsLast:
+		l.ranges[n-1].Right = r.Right
+	default:
+		l.ranges = append(l.ranges, r)
+	}
+	l.followsLost = true
+}
+
+// addUnreadable is a callback for sstable.Table.Salvage. It fails for an error that says nothing about the SSTable,
+// such as a lack of file descriptors.
+func (l *lostPartitions) addUnreadable(key []byte, cause error) error {
+	if !isUnreadable(cause) {
+		return cause
+	}
+	l.add(key)
+	return nil
+}
+
+// recordUnreadable records that an SSTable has unreadable partitions in some ranges, unless it has been replaced.
+func (t *table) recordUnreadable(f *sstable.Table, ranges []token.Range) error {
+	t.filesMutex.Lock()
+	defer t.filesMutex.Unlock()
+	v := t.view.Load()
+	if v == nil || !slices.Contains(v.files, f) {
+		return nil
+	}
+	// The SSTable may have what the refetch has fetched, so the end of the refetch must not end this loss.
+	if r := t.refetch.Load(); r != nil && !slices.Contains(r.old, f) && intersects(r.Ranges, ranges) {
+		r.isOvertaken = true
+	}
+	unrecorded := token.Subtract(ranges, v.loss.Corrupt)
+	return t.recordLoss(Loss{Missing: unrecorded, Corrupt: unrecorded})
 }
 
 // pickFile returns a picker that chooses one SSTable, even if it is corrupt, unless it has left the table.
 func pickFile(d sstable.Descriptor, reason string) picker {
+	isPicked := false // the picker is called again if its task cannot start
 	return func(tables []compact.Info, _ compact.State, _ compact.Options) *compact.Task {
-		if !slices.ContainsFunc(tables, func(t compact.Info) bool { return t.ID == d }) {
+		if isPicked || !slices.ContainsFunc(tables, func(t compact.Info) bool { return t.ID == d }) {
 			return nil
 		}
+		isPicked = true
 		return &compact.Task{Reason: reason, Inputs: []sstable.Descriptor{d}}
 	}
 }
 
-// chooseRebuild registers a compaction that rewrites an SSTable whose only corruption is in its index. It returns nil
-// if there is none. Each SSTable is tried once. Only Compactor.run calls it.
+// chooseRebuild registers a compaction that rewrites a corrupt SSTable whose partitions are all readable. It returns
+// nil if there is none. Only Compactor.run calls it.
 func (t *table) chooseRebuild() (*compaction, error) {
-	files, err := t.acquireFiles()
-	if err != nil {
-		return nil, nil // the table was dropped
+	examined := *t.examined.Load()
+	if len(examined) == 0 {
+		return nil, nil
 	}
+	files := t.acquireCorrupt()
 	defer t.releaseFiles(files)
 	for _, f := range files {
-		d := f.Descriptor()
-		if !f.IndexCorrupt() || slices.Contains(t.rebuilt, d) {
+		if !examined[f.Descriptor()].isIntact || t.isOld(f) {
 			continue
 		}
-		c, err := t.chooseCompaction(pickFile(d, reasonCorruptIndex), false)
+		c, err := t.chooseCompaction(pickFile(f.Descriptor(), reasonRebuild), false)
 		if c != nil {
-			t.rebuilt = append(t.rebuilt, d)
-			// Fail if a partition turns out to be unreadable. Only a scrub that an operator has requested may drop
-			// data.
+			// A partition that has become unreadable since must be recorded as lost before it is dropped.
 			c.onLost = func(_ []byte, err error) error { return err }
 		}
-		return c, err
+		if c != nil || err != nil {
+			return c, err
+		}
 	}
 	return nil, nil
 }
@@ -142,7 +324,7 @@ func (r ScrubResult) String() string {
 	advice := "; deleted rows may return, and a repair would spread them. If the table has other replicas, stop this " +
 		"node and replace it; repair instead only if the table never had deletions, nulls or TTLs"
 	if r.unserved {
-		advice = "; this node does not serve their ranges until you run ctl recover"
+		advice = "; this node does not serve their ranges until it has fetched them again; see ctl recover"
 	}
 	if !r.noSnapshot {
 		advice = "; the originals are in a snapshot" + advice
@@ -219,47 +401,32 @@ func (t *table) scrub(ctx context.Context, f *sstable.Table, sum *ScrubResult) e
 		c.unregister()
 		return err
 	}
-	lost, unknown := 0, 0
-	first, last := uint64(math.MaxUint64), uint64(0) // the token prefixes of the lost partitions
+	lost := t.newLostPartitions(f)
 	c.onLost = func(key []byte, err error) error {
+		lost.add(key)
 		if key == nil {
-			unknown = 1
 			s.opts.Log.Warn("scrub dropped an unknown number of unreadable partitions", "file", f.Path(), "error", err)
-			return nil
-		}
-		at := s.opts.Partitioner.Prefix(key)
-		first, last = min(first, at), max(last, at)
-		if lost++; lost <= loggedKeysMax {
+		} else if lost.count <= loggedKeysMax {
 			s.opts.Log.Warn("scrub dropped an unreadable partition", "table", c.def.QualifiedName(),
 				"key", fmt.Sprintf("%x", key), "error", err)
 		}
 		return nil
 	}
-	c.beforeCommit = func() error {
-		var loss Loss
-		if unknown > 0 {
-			loss.Missing = []token.Range{t.manifest.spanOf(f)}
-		} else if lost > 0 {
-			loss.Missing = []token.Range{rangeOfPrefixes(first, last)}
-		}
-		t.filesMutex.Lock()
-		defer t.filesMutex.Unlock()
-		return t.recordLoss(loss)
-	}
+	c.beforeCommit = func() error { return t.recordUnreadable(f, lost.ranges) }
 	if err := c.run(ctx); err != nil {
 		return err
 	}
-	if lost+unknown > 0 {
+	if len(lost.ranges) > 0 {
 		s.Caches.rows.clear(t)
 		s.opts.Listener.Unlogged(c.def, nil)
 	}
-	s.health.opts.Listener.HealthChanged()
 	s.opts.Log.Warn("scrub rewrote a corrupt SSTable", "table", c.def.QualifiedName(), "file", f.Path(),
-		"lost_partitions", lost, "lost_more", unknown > 0, "snapshot", !sum.noSnapshot)
-	loss, _ := s.lossOf(t.id)
-	sum.unserved = len(loss.Missing) > 0
+		"lost_partitions", lost.count, "lost_more", lost.isUnknown, "snapshot", !sum.noSnapshot)
+	sum.unserved = len(s.Loss(t.id).Missing) > 0
 	sum.Corrupt++
-	sum.Lost += lost
-	sum.Unknown += unknown
+	sum.Lost += lost.count
+	if lost.isUnknown {
+		sum.Unknown++
+	}
 	return nil
 }

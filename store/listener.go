@@ -26,6 +26,8 @@ type Listener interface {
 	// HealthChanged is called when the store starts or stops refusing writes, when a corrupt SSTable is found or
 	// replaced, and when a Loss begins or ends. It must not block.
 	HealthChanged()
+	// Healed is called when a corrupt SSTable has been rebuilt from its intact parts, and when a Refetch has finished.
+	Healed(t *schema.Table, how Remedy)
 	// Compacted is called after each successful compaction.
 	Compacted(Compacted)
 	// CompactionBacklog is called from time to time with the number of background compactions that are needed but
@@ -54,6 +56,9 @@ func (NopListener) Unlogged(*schema.Table, []token.Range) {}
 
 // HealthChanged implements Listener.
 func (NopListener) HealthChanged() {}
+
+// Healed implements Listener.
+func (NopListener) Healed(*schema.Table, Remedy) {}
 
 // Compacted implements Listener.
 func (NopListener) Compacted(Compacted) {}

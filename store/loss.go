@@ -5,19 +5,24 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"sort"
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/token"
 	"helenus/store/row"
+	"helenus/store/sstable"
 )
 
 // Loss describes where a table lacks data that this node once had. The node has acknowledged those writes, so it must
 // not count towards a quorum there. It still accepts writes. See docs/design/recovery.md.
 type Loss struct {
-	// Missing are the ranges in which SSTables, or partitions of them, are gone. What remains may include rows whose
-	// tombstones were lost here and purged elsewhere. Nothing may read it, and a Refetch replaces it.
+	// Missing are the ranges in which SSTables are gone, or partitions of them are unreadable. What remains may include
+	// rows whose tombstones were lost here and purged elsewhere. Nothing may read it, and a Refetch replaces it.
 	Missing []token.Range `cbor:",omitzero"`
+	// Corrupt is the part of Missing that is due to corrupt SSTables. Unlike a file that is gone, that cannot be the
+	// intention of an operator, so the node may refetch it without a command.
+	Corrupt []token.Range `cbor:",omitzero"`
 	// Stale are the ranges in which recent writes are gone with commit log records. What remains is merely out of
 	// date, because no replica has purged their tombstones. Repair may read it, and ends the loss.
 	Stale []token.Range `cbor:",omitzero"`
@@ -90,6 +95,45 @@ func (l Loss) intersects(ranges []token.Range) bool {
 	return intersects(l.Missing, ranges) || intersects(l.Stale, ranges)
 }
 
+// Loss returns what a table has lost. The caller must not modify it.
+func (s *Store) Loss(id schema.TableID) Loss {
+	l, _ := s.lossOf(id)
+	return l
+}
+
+// Refused returns a Loss outside which a table can be read and exported, as far as is known. Its ranges are a little
+// wider than the table's, because reads compare only the prefixes of tokens. The caller should call ExamineCorrupt
+// first.
+func (s *Store) Refused(id schema.TableID) Loss {
+	l, def := s.lossOf(id)
+	if def == nil {
+		return Loss{}
+	}
+	refused := Loss{Missing: widened(l.Missing), Stale: widened(l.Stale)}
+	t := s.table(id)
+	if t == nil {
+		return refused
+	}
+	corrupt := t.acquireCorrupt()
+	defer t.releaseFiles(corrupt)
+	// An unreadable SSTable fails reads of any range, and an expendable table does not record where it is corrupt.
+	if slices.ContainsFunc(corrupt, (*sstable.Table).Unreadable) || (IsExpendable(def) && len(corrupt) > 0) {
+		refused.Missing = []token.Range{token.Whole()}
+	}
+	return refused
+}
+
+func widened(ranges []token.Range) (out []token.Range) {
+	for _, r := range ranges {
+		last := r.Right.Prefix
+		if r.Right.IsMin() {
+			last = math.MaxUint64
+		}
+		out = append(out, rangeOfPrefixes(r.Left.Prefix, last))
+	}
+	return token.Normalize(out)
+}
+
 func (s *Store) lossOf(id schema.TableID) (Loss, *schema.Table) {
 	t := s.table(id)
 	if t == nil {
@@ -122,13 +166,15 @@ func readsAny(c *row.Command, ranges []token.Range) bool {
 
 // touches reports whether some normalized ranges may contain a token with a prefix from first to last.
 func touches(ranges []token.Range, first, last uint64) bool {
-	return slices.ContainsFunc(ranges, func(r token.Range) bool {
-		return r.Left.Prefix <= last && (r.Right.IsMin() || first <= r.Right.Prefix)
-	})
+	i := sort.Search(
+		len(ranges),
+		func(i int) bool { return ranges[i].Right.IsMin() || first <= ranges[i].Right.Prefix },
+	)
+	return i < len(ranges) && ranges[i].Left.Prefix <= last
 }
 
 func intersects(a, b []token.Range) bool {
-	return slices.ContainsFunc(a, func(r token.Range) bool { return slices.ContainsFunc(b, r.Intersects) })
+	return len(a) > 0 && len(b) > 0 && len(token.Intersection(a, b)) > 0
 }
 
 // checkReadable returns a *LossError if the view may have rows in some ranges whose tombstones were lost.
@@ -156,7 +202,6 @@ func (t *table) recordLoss(lost Loss) error {
 		return nil
 	}
 	s, def := t.store, t.def.Load()
-	t.losses.Add(1)
 	// The node's counter shards may have gone back to older versions; see counterIDName.
 	if slices.Contains(def.Flags(), "counter") {
 		if err := s.RenewCounterID(); err != nil {
@@ -172,6 +217,7 @@ func (t *table) recordLoss(lost Loss) error {
 	}
 	return t.changeLoss(func(l *Loss) {
 		l.Missing = token.Normalize(slices.Concat(l.Missing, lost.Missing))
+		l.Corrupt = token.Normalize(slices.Concat(l.Corrupt, lost.Corrupt))
 		l.Stale = token.Normalize(slices.Concat(l.Stale, lost.Stale))
 		l.StaleAt = max(l.StaleAt, lost.StaleAt)
 	})
@@ -182,6 +228,7 @@ func (t *table) recordLoss(lost Loss) error {
 func (t *table) changeLoss(change func(*Loss)) error {
 	err := t.manifest.update(func(file *manifestFile) {
 		change(&file.Loss)
+		file.Loss.Corrupt = token.Intersection(file.Loss.Corrupt, file.Loss.Missing)
 		if len(file.Loss.Stale) == 0 {
 			file.Loss.StaleAt = 0
 		}
@@ -196,12 +243,8 @@ func (t *table) changeLoss(change func(*Loss)) error {
 // SSTables from before a recovery with the Loss from after it. The caller holds filesMutex, and the table is not closed.
 func (t *table) publishLoss() {
 	file, _ := t.manifest.current()
-	loss := file.Loss
-	if r := t.refetch.Load(); r != nil {
-		loss.Missing = token.Normalize(slices.Concat(loss.Missing, r.Ranges))
-	}
 	t.mu.Lock()
-	t.loss = loss
+	t.loss = file.Loss
 	t.mu.Unlock()
 	t.replaceView(func(v *view) *view { return &view{active: v.active, flushing: v.flushing, files: v.files} })
 	t.store.opts.Listener.HealthChanged()
@@ -285,6 +328,14 @@ func (s *Store) endLoss(ctx context.Context, id schema.TableID, change func(*Los
 	defer t.filesMutex.Unlock()
 	if t.isClosed() {
 		return nil
+	}
+	// A refetch removes the old SSTables one by one, so reads in between could see a row without its tombstone.
+	if r := t.refetch.Load(); r != nil {
+		left, _ := s.lossOf(id)
+		change(&left)
+		if len(token.Subtract(r.Ranges, left.Missing)) > 0 {
+			return errRefetching(r.Table)
+		}
 	}
 	if err := t.changeLoss(change); err != nil {
 		return fmt.Errorf("store: end the loss of %s: %w", t.def.Load().QualifiedName(), err)

@@ -337,26 +337,14 @@ func (x *lossTrial) checkSnapshot(of snapshot.Info) {
 	}
 }
 
-// fetch adds the healthy store's data in some ranges.
-func (x *lossTrial) fetch(ranges []token.Range) {
-	ctx := x.t.Context()
-	in, err := x.store.NewIncoming(x.def.ID, ranges)
-	must(x.t, err)
-	export, err := x.healthy.Export(ctx, x.def.ID, ranges)
-	must(x.t, err)
-	defer export.Close()
-	receive(x.t, export, in)
-	must(x.t, x.store.Ingest(ctx, in))
-}
-
-func (x *lossTrial) beginRefetch() {
-	if len(x.store.RangesToRefetch(x.def.ID)) == 0 {
+func (x *lossTrial) beginRefetch(ranges []token.Range) {
+	if len(missingRanges(x.t, x.store, x.def)) == 0 {
 		return
 	}
 	var err error
-	x.running, err = x.store.BeginRefetch(x.t.Context(), x.def.ID)
+	x.running, err = x.store.BeginRefetch(x.t.Context(), x.def.ID, ranges)
 	must(x.t, err)
-	x.note("begin a refetch")
+	x.note("begin a refetch of %v", x.running.Ranges)
 	x.fetch(x.running.Ranges)
 }
 
@@ -417,8 +405,12 @@ func (x *lossTrial) step() {
 		x.save()
 	case n < 15:
 		x.restart(true)
+	case n == 15 && x.r.IntN(2) == 0:
+		x.note("examine and rebuild: %v", rebuildCorrupt(x.t, x.store, x.def))
+	case x.running == nil && x.r.IntN(2) == 0:
+		x.beginRefetch(wholeRing)
 	case x.running == nil:
-		x.beginRefetch()
+		x.beginRefetch([]token.Range{{Right: x.partitioner.Token(number(x.r.IntN(pairKeys)))}})
 	case n == 15:
 		x.note("give up the refetch")
 		x.closeRefetch()
@@ -432,9 +424,10 @@ func (x *lossTrial) recover() {
 	const attemptsMax = 8
 	x.finishRefetch(0)
 	for range attemptsMax {
-		x.beginRefetch()
+		x.beginRefetch(wholeRing)
 		x.finishRefetch(0)
-		if len(x.store.RangesToRefetch(x.def.ID)) > 0 {
+		x.note("rebuild: %v", rebuildCorrupt(x.t, x.store, x.def))
+		if len(missingRanges(x.t, x.store, x.def)) > 0 {
 			continue
 		}
 		if loss, _ := x.store.lossOf(x.def.ID); len(loss.Stale) > 0 {

@@ -43,6 +43,30 @@ func checkNothingLost(s *Store) error {
 	return nil
 }
 
+var wholeRing = []token.Range{token.Whole()}
+
+// missingRanges examines the SSTables that are known to be corrupt, and returns what a table then misses.
+func missingRanges(t *testing.T, s *Store, def *schema.Table) []token.Range {
+	t.Helper()
+	must(t, s.ExamineCorrupt(t.Context(), def.ID))
+	return s.Loss(def.ID).Missing
+}
+
+// rebuildCorrupt does what background compactions do about corrupt SSTables that have lost nothing.
+func rebuildCorrupt(t *testing.T, s *Store, def *schema.Table) error {
+	t.Helper()
+	for {
+		must(t, s.ExamineCorrupt(t.Context(), def.ID))
+		c, err := s.table(def.ID).chooseRebuild()
+		if c == nil {
+			return err
+		}
+		if err := c.run(t.Context()); err != nil {
+			return err
+		}
+	}
+}
+
 // replicaPair is a store with two data directories that gets damaged, and a healthy one with the same writes. Both
 // purge tombstones at once.
 type replicaPair struct {
@@ -241,21 +265,27 @@ func (p *replicaPair) damage() (what string) {
 	return what
 }
 
+// fetch adds the healthy store's data in some ranges.
+func (p *replicaPair) fetch(ranges []token.Range) {
+	ctx := p.t.Context()
+	in, err := p.store.NewIncoming(p.def.ID, ranges)
+	must(p.t, err)
+	export, err := p.healthy.Export(ctx, p.def.ID, ranges)
+	must(p.t, err)
+	defer export.Close()
+	receive(p.t, export, in)
+	must(p.t, p.store.Ingest(ctx, in))
+}
+
 // refetch replaces the damaged ranges while writes and compactions continue, and checks a power cut at every step of
 // its end.
 func (p *replicaPair) refetch(what string) {
 	ctx := p.t.Context()
-	x, err := p.store.BeginRefetch(ctx, p.def.ID)
+	x, err := p.store.BeginRefetch(ctx, p.def.ID, wholeRing)
 	must(p.t, err)
 	defer x.Close()
 	p.write()
-	in, err := p.store.NewIncoming(p.def.ID, x.Ranges)
-	must(p.t, err)
-	export, err := p.healthy.Export(ctx, p.def.ID, x.Ranges)
-	must(p.t, err)
-	receive(p.t, export, in)
-	export.Close()
-	must(p.t, p.store.Ingest(ctx, in))
+	p.fetch(x.Ranges)
 	p.write()
 	must(p.t, p.store.Flush(ctx, p.def.ID))
 	must(p.t, p.store.Compact(ctx, p.def.ID))
@@ -287,7 +317,7 @@ func TestLostSSTablesAreRefetched(t *testing.T) {
 				what := p.damage()
 				refused := p.check(p.store, what)
 				_ = p.store.Verify(t.Context(), p.def.ID, VerifyOptions{}, func(int64) {}) // finds all corruption
-				if len(p.store.RangesToRefetch(p.def.ID)) > 0 {
+				if len(missingRanges(t, p.store, p.def)) > 0 {
 					refetches++
 					served += pairKeys - refused
 					p.refetch(what)
@@ -578,7 +608,7 @@ func TestNoRowsAreRemovedAfterTransactionInDoubt(t *testing.T) {
 				t.Fatalf("got %v, want ErrInDoubt", err)
 			}
 			failing.Store(false)
-			x, err := s.BeginRefetch(ctx, def.ID)
+			x, err := s.BeginRefetch(ctx, def.ID, wholeRing)
 			must(t, err)
 			refetched := x.Finish(ctx)
 			x.Close()
@@ -610,13 +640,7 @@ func TestScrubSkipsReplacedSSTable(t *testing.T) {
 	}
 	s.table(def.ID).view.Load().files[1].ReportCorruption(sstable.ErrCorrupt)
 	sum, err := s.Scrub(ctx, def.ID, ScrubOptions{}, func(int64) {
-		if len(s.RangesToRefetch(def.ID)) == 0 {
-			return
-		}
-		x, err := s.BeginRefetch(ctx, def.ID)
-		must(t, err)
-		defer x.Close()
-		must(t, x.Finish(ctx))
+		must(t, rebuildCorrupt(t, s, def))
 	})
 	if err != nil || sum.Corrupt > 0 {
 		t.Errorf("got %v and %v, want nothing to be rewritten", sum, err)

@@ -56,19 +56,22 @@ type manifestFile struct {
 type manifestEntry struct {
 	Fingerprint uint64 // see sstable.Table.Fingerprint; 0 if it is unknown
 	First, Last uint64 // the token prefixes of its first and last key
+	// Verified is when it was written, or when VerifyDue last read it, in Unix seconds.
+	Verified int64 `cbor:",omitzero"`
 }
 
 func entryOf(f *sstable.Table) manifestEntry {
 	if f.Unreadable() {
 		return manifestEntry{Last: math.MaxUint64}
 	}
-	return manifestEntry{Fingerprint: f.KnownFingerprint(), First: f.FirstKey().Prefix, Last: f.LastKey().Prefix}
+	return manifestEntry{Fingerprint: f.KnownFingerprint(), First: f.FirstKey().Prefix, Last: f.LastKey().Prefix,
+		Verified: f.Created()}
 }
 
 // describes reports whether f, which has the entry's name, is the listed SSTable. One that has become corrupt still is.
 func (e manifestEntry) describes(f *sstable.Table) bool {
 	now := entryOf(f).Fingerprint
-	return e.Fingerprint == 0 || now == 0 || now == e.Fingerprint
+	return e.Fingerprint == 0 || now == 0 || now == e.Fingerprint || f.HasCorruptChecksums()
 }
 
 // span returns a range that contains all keys of the SSTable.

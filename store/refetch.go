@@ -5,55 +5,47 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
 	"helenus/store/sstable"
+	"helenus/store/transfer"
 )
 
-// Refetch replaces a table's data in the ranges in which SSTables are missing or corrupt. Merging that data with the
-// other replicas' is not enough, because it may have rows whose tombstones no replica has any more.
+// Refetch replaces a table's data in some of its missing ranges. Merging that data with the other replicas' is not
+// enough, because it may have rows whose tombstones no replica has any more.
 //
 // BeginRefetch sets the old SSTables apart from everything that arrives later. The caller then ingests the ranges from
 // other replicas, and calls Finish. Until then nothing is removed, so a Refetch that fails or crashes loses nothing and
 // can be repeated. The caller must Close it in any case.
 type Refetch struct {
-	Table  *schema.Table
-	Ranges []token.Range // normalized; no read succeeds in them until Close
+	Table *schema.Table
+	// Ranges are normalized. They stay in Loss.Missing until the last step of Finish, so not even a crash lets a read
+	// see some of the old SSTables without the others.
+	Ranges []token.Range
 
 	t *table
-	// old are the SSTables that overlapped Ranges at the start. No compaction takes them, so their rows never get into
-	// the same SSTable as newer ones. The Refetch has a reference on each.
-	old    []*sstable.Table
-	losses uint64 // the table's count at the start
+	// old are the SSTables that had partitions in Ranges at the start. No compaction takes them, so their rows never
+	// get into the same SSTable as newer ones.
+	old []*sstable.Table
+	// held are the old SSTables that have not been replaced yet. The Refetch has a reference on each.
+	held []*sstable.Table
+	// isOvertaken is set if a newer SSTable has lost partitions in Ranges. filesMutex guards it.
+	isOvertaken bool
 }
 
-// errRefetchOvertaken means that the old data can no longer be told from the fetched data.
-var errRefetchOvertaken = errors.New("its SSTables were scrubbed or cleaned up meanwhile; repeat the command")
+// errRefetchOvertaken means that the fetched data is incomplete, or can no longer be told from the old data.
+var errRefetchOvertaken = errors.New("its SSTables were corrupted, scrubbed or cleaned up meanwhile")
 
-// RangesToRefetch returns the ranges of a table in which SSTables are missing or known to be corrupt.
-func (s *Store) RangesToRefetch(id schema.TableID) []token.Range {
-	t := s.table(id)
-	if t == nil {
-		return nil
-	}
-	v := t.acquireView()
-	if v == nil {
-		return nil
-	}
-	defer v.release()
-	ranges := slices.Clone(v.loss.Missing)
-	for _, f := range v.files {
-		if f.Corruption() != nil {
-			ranges = append(ranges, t.manifest.spanOf(f))
-		}
-	}
-	return token.Normalize(ranges)
+func errRefetching(def *schema.Table) error {
+	return fmt.Errorf("store: %s is being fetched again", def.QualifiedName())
 }
 
-// BeginRefetch starts a Refetch of the table's RangesToRefetch. Every write that this node has acknowledged so far
-// counts as old data, and must be among what the caller fetches. A table has at most one Refetch at a time.
-func (s *Store) BeginRefetch(ctx context.Context, id schema.TableID) (*Refetch, error) {
+// BeginRefetch starts a Refetch of those of the given ranges that the table is missing. Every write that this node has
+// acknowledged so far counts as old data, and must be among what the caller fetches. A table has at most one Refetch at
+// a time.
+func (s *Store) BeginRefetch(ctx context.Context, id schema.TableID, ranges []token.Range) (*Refetch, error) {
 	t := s.table(id)
 	if t == nil {
 		return nil, errDropped(id)
@@ -72,70 +64,103 @@ func (s *Store) BeginRefetch(ctx context.Context, id schema.TableID) (*Refetch, 
 	case t.isClosed():
 		return nil, errDropped(id)
 	case t.refetch.Load() != nil:
-		return nil, fmt.Errorf("store: %s is already being recovered", t.def.Load().QualifiedName())
+		return nil, errRefetching(t.def.Load())
 	}
 	// The memtables may hold old rows too, such as one that a repair has sent just before its deletion was lost.
 	if err := t.flushLocked(); err != nil {
 		return nil, err
 	}
-	r := &Refetch{Table: t.def.Load(), Ranges: s.RangesToRefetch(id), t: t, losses: t.losses.Load()}
-	for _, f := range t.view.Load().files {
-		if slices.ContainsFunc(r.Ranges, t.manifest.spanOf(f).Intersects) {
+	v := t.view.Load()
+	r := &Refetch{Table: t.def.Load(), Ranges: token.Intersection(ranges, v.loss.Missing), t: t}
+	for _, f := range v.files {
+		if t.mayHavePartitionsIn(f, r.Ranges) {
 			f.Ref()
 			r.old = append(r.old, f)
 		}
 	}
+	r.held = r.old
 	t.refetch.Store(r)
-	t.publishLoss()
 	return r, nil
 }
 
-// isSetApart reports whether an SSTable must not be merged with others: because it is corrupt, or because it is old
-// data of a Refetch.
-func (t *table) isSetApart(f *sstable.Table) bool {
-	r := t.refetch.Load()
-	return f.Corruption() != nil || (r != nil && slices.Contains(r.old, f))
+// mayHavePartitionsIn reports false only if the span or the index of an SSTable proves that it has none in some ranges.
+func (t *table) mayHavePartitionsIn(f *sstable.Table, ranges []token.Range) bool {
+	within := token.Intersection(ranges, []token.Range{t.manifest.spanOf(f)})
+	if len(within) == 0 {
+		return false
+	}
+	bytes, err := f.BytesInRanges(within)
+	return bytes > 0 || err != nil
 }
 
-// Finish moves the old data into a snapshot that never expires, and ends the loss.
+// isOld reports whether an SSTable is old data of a Refetch.
+func (t *table) isOld(f *sstable.Table) bool {
+	r := t.refetch.Load()
+	return r != nil && slices.Contains(r.old, f)
+}
+
+// isSetApart reports whether an SSTable must not be merged with others.
+func (t *table) isSetApart(f *sstable.Table) bool { return f.Corruption() != nil || t.isOld(f) }
+
+// covers reports whether all keys of an SSTable lie in the Refetch's ranges.
+func (r *Refetch) covers(f *sstable.Table) bool {
+	return len(token.Subtract([]token.Range{r.t.manifest.spanOf(f)}, r.Ranges)) == 0
+}
+
+// RewriteBytes returns how much free space Finish needs. It rewrites one SSTable at a time.
+func (r *Refetch) RewriteBytes() (most int64) {
+	for _, f := range r.old {
+		if !r.covers(f) {
+			most = max(most, f.Bytes())
+		}
+	}
+	return most
+}
+
+// Narrow gives up all but some of the ranges. The others stay missing, and the next Refetch takes what has been fetched
+// of them for old data.
+func (r *Refetch) Narrow(ranges []token.Range) {
+	r.t.filesMutex.Lock()
+	defer r.t.filesMutex.Unlock()
+	r.Ranges = token.Intersection(r.Ranges, ranges)
+}
+
+// Finish removes the old data, and ends the loss of the Refetch's ranges.
 func (r *Refetch) Finish(ctx context.Context) error {
 	if err := r.finish(ctx); err != nil {
 		return fmt.Errorf("store: replace the data of %s: %w", r.Table.QualifiedName(), err)
 	}
+	r.t.store.opts.Log.Info("fetched lost data again", "table", r.Table.QualifiedName(), "ranges", len(r.Ranges))
+	r.t.store.stats.Refetches.Add(1)
+	r.t.store.opts.Listener.Healed(r.Table, Refetched)
 	return nil
 }
 
 func (r *Refetch) finish(ctx context.Context) error {
 	t, s := r.t, r.t.store
-	// The loss is recorded before the first SSTable goes. After a crash, the table could otherwise serve a row without
-	// the tombstone that was in a corrupt SSTable.
-	err := r.step(ctx, func() error { return t.recordLoss(Loss{Missing: r.Ranges}) })
-	if err != nil {
-		return err
-	}
-	r.losses++
-	if len(r.old) > 0 {
-		old := t.forSnapshot(r.old, s.opts.Cluster.Describe())
-		// Outside a step, a TRUNCATE could delete the files while they are being linked.
-		err := r.step(ctx, func() error {
-			return s.Snapshots.catalog.TakeTimed(old, "recovered-%d-%s", s.opts.Now(), 0)
-		})
-		if err != nil {
-			return err
-		}
+	// The quarantine is a courtesy. A node must be able to heal without it.
+	if err := r.quarantine(ctx); err != nil {
+		s.opts.Log.Warn("cannot keep a copy of the rows that are replaced", "table", r.Table.QualifiedName(),
+			"error", err)
 	}
 	if err := r.removeOld(ctx); err != nil {
 		return err
 	}
 	s.Caches.rows.clear(t)
 	s.hasher.RemoveSavedIn(t.dirs[0], r.Ranges)
+	// An update that has read its counter just before the loss may have written a shard with the current ID, which has
+	// gone with the old data.
+	if slices.Contains(r.Table.Flags(), "counter") {
+		if err := s.RenewCounterIDIn(r.Ranges); err != nil {
+			return err
+		}
+	}
 	return r.step(ctx, func() error {
 		return t.changeLoss(func(l *Loss) { l.Missing = token.Subtract(l.Missing, r.Ranges) })
 	})
 }
 
-// step runs change with filesMutex held, unless the table has lost more data since the Refetch began. That may have
-// been fetched data.
+// step runs change with filesMutex held, unless the Refetch can no longer succeed.
 func (r *Refetch) step(ctx context.Context, change func() error) error {
 	t := r.t
 	if err := t.filesMutex.LockContext(ctx); err != nil {
@@ -145,13 +170,69 @@ func (r *Refetch) step(ctx context.Context, change func() error) error {
 	switch {
 	case t.isClosed():
 		return errDropped(t.id)
-	case t.losses.Load() != r.losses:
+	case r.isOvertaken:
 		return errRefetchOvertaken
 	}
 	if err := t.checkNotInDoubt(); err != nil {
 		return err
 	}
 	return change()
+}
+
+const (
+	// quarantineTTL is how long the replaced rows are kept.
+	quarantineTTL = 7 * 24 * time.Hour
+	// quarantineShare limits a quarantine to that fraction of the free space. Otherwise the quarantines of a lost disk
+	// would keep all the data that it replaces.
+	quarantineShare = 32
+)
+
+// quarantine copies the old partitions in the Refetch's ranges into a snapshot that expires, if they are few enough. It
+// leaves out the SSTables in which they are unreadable.
+func (r *Refetch) quarantine(ctx context.Context) (err error) {
+	t, s := r.t, r.t.store
+	var exports []*transfer.Export
+	var bytes int64
+	for _, f := range r.old {
+		f.Ref()
+		if e, err := transfer.NewExport(ctx, t.forTransfer(), []*sstable.Table{f}, r.Ranges); err == nil {
+			defer e.Close()
+			exports = append(exports, e)
+			bytes += e.Size()
+		}
+	}
+	free, reserve, err := s.Space()
+	if err != nil || bytes > (free-reserve)/quarantineShare {
+		return err
+	}
+	in, err := s.NewIncoming(t.id, r.Ranges)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, in.Discard()) }()
+	for _, e := range exports {
+		for _, file := range e.Files {
+			if err := in.Copy(file); err != nil && !isUnreadable(err) {
+				return err
+			}
+		}
+	}
+	files, err := in.staging.Open()
+	if err != nil || len(files) == 0 {
+		return err
+	}
+	defer t.releaseFiles(files)
+	return r.keep(ctx, files)
+}
+
+// keep links SSTables into a snapshot that expires.
+func (r *Refetch) keep(ctx context.Context, files []*sstable.Table) error {
+	s := r.t.store
+	kept := r.t.forSnapshot(files, s.opts.Cluster.Describe())
+	// Outside a step, a TRUNCATE could delete the files while they are being linked.
+	return r.step(ctx, func() error {
+		return s.Snapshots.catalog.TakeTimed(kept, "recovered-%d-%s", s.opts.Now(), quarantineTTL)
+	})
 }
 
 // removeOld removes the Refetch's ranges from the old SSTables. It fails if something else has replaced one of them,
@@ -163,53 +244,115 @@ func (r *Refetch) removeOld(ctx context.Context) error {
 		return err
 	}
 	defer resume()
-	kept := token.Complement(r.Ranges)
-	var whole []*sstable.Table
-	for _, f := range r.old {
-		if !intersects(kept, []token.Range{t.manifest.spanOf(f)}) {
-			whole = append(whole, f)
-			continue
-		}
-		c, err := t.chooseCompaction(pickFile(f.Descriptor(), reasonRecovery), true)
-		if err != nil {
-			return err
-		}
-		if c == nil {
-			return errRefetchOvertaken
-		}
-		c.keepRanges = kept
-		if err := c.run(ctx); err != nil {
-			return err
-		}
+	covered := slices.DeleteFunc(slices.Clone(r.old), func(f *sstable.Table) bool { return !r.covers(f) })
+	if err := r.remove(ctx, covered); err != nil {
+		return err
 	}
-	if len(whole) == 0 {
+	r.release(covered...)
+	for _, f := range r.held {
+		if err := r.removeFrom(ctx, f); err != nil {
+			return err
+		}
+		r.release(f)
+	}
+	return nil
+}
+
+// release frees the space of old SSTables that have been replaced.
+func (r *Refetch) release(files ...*sstable.Table) {
+	r.held = withoutFiles(r.held, files)
+	r.t.releaseFiles(files)
+}
+
+// remove removes whole SSTables.
+func (r *Refetch) remove(ctx context.Context, files []*sstable.Table) error {
+	if len(files) == 0 {
 		return nil
 	}
+	t := r.t
 	return r.step(ctx, func() error {
-		if len(withoutFiles(whole, t.view.Load().files)) > 0 {
+		if len(withoutFiles(files, t.view.Load().files)) > 0 {
 			return errRefetchOvertaken
 		}
-		if err := t.removeFiles(whole); err != nil {
+		if err := t.removeFiles(files); err != nil {
 			return err
 		}
 		t.replaceView(func(v *view) *view {
-			return &view{active: v.active, flushing: v.flushing, files: withoutFiles(v.files, whole)}
+			return &view{active: v.active, flushing: v.flushing, files: withoutFiles(v.files, files)}
 		})
 		return nil
 	})
 }
 
-// Close ends the Refetch. The table serves its ranges again, unless a loss is still recorded for them.
+// removeFrom rewrites an SSTable without the Refetch's ranges.
+func (r *Refetch) removeFrom(ctx context.Context, f *sstable.Table) error {
+	if f.Corruption() == nil {
+		err := r.trim(ctx, f)
+		if err == nil || !r.turnsOutCorrupt(ctx, f) {
+			return err
+		}
+	}
+	return r.salvage(ctx, f)
+}
+
+// turnsOutCorrupt reports whether an SSTable that could not be trimmed is corrupt.
+func (r *Refetch) turnsOutCorrupt(ctx context.Context, f *sstable.Table) bool {
+	if f.Corruption() == nil {
+		_ = VerifyOptions{pace: func(int) error { return ctx.Err() }}.check(f) // it marks the SSTable
+	}
+	return f.Corruption() != nil
+}
+
+// trim copies the blocks of an SSTable that lie outside the Refetch's ranges.
+func (r *Refetch) trim(ctx context.Context, f *sstable.Table) error {
+	c, err := r.choose(f, reasonRecovery)
+	if err != nil {
+		return err
+	}
+	c.keepRanges = token.Complement(r.Ranges)
+	return c.run(ctx)
+}
+
+// salvage is trim for a corrupt SSTable. If that has unreadable partitions in other ranges too, they are dropped before
+// a good copy has arrived. So their loss is recorded first, and the SSTable is kept in a snapshot.
+func (r *Refetch) salvage(ctx context.Context, f *sstable.Table) error {
+	c, err := r.choose(f, reasonScrub)
+	if err != nil {
+		return err
+	}
+	lost := r.t.newLostPartitions(f)
+	c.scrubbedOut = r.Ranges
+	c.onLost = lost.addUnreadable
+	c.beforeCommit = func() error {
+		others := token.Subtract(lost.ranges, r.Ranges)
+		if len(others) == 0 {
+			return nil
+		}
+		if err := r.t.recordUnreadable(f, others); err != nil {
+			return err
+		}
+		return r.keep(ctx, []*sstable.Table{f})
+	}
+	return c.run(ctx)
+}
+
+// choose registers a compaction of an old SSTable.
+func (r *Refetch) choose(f *sstable.Table, reason string) (*compaction, error) {
+	c, err := r.t.chooseCompaction(pickFile(f.Descriptor(), reason), true)
+	if c == nil && err == nil {
+		return nil, errRefetchOvertaken
+	}
+	return c, err
+}
+
+// Close ends the Refetch.
 func (r *Refetch) Close() {
 	t := r.t
 	t.filesMutex.Lock()
 	t.refetch.Store(nil)
 	isOpen := !t.isClosed()
-	if isOpen {
-		t.publishLoss()
-	}
 	t.filesMutex.Unlock()
-	t.releaseFiles(r.old)
+	t.releaseFiles(r.held)
 	if isOpen {
 		_ = t.announceReplaced(context.Background(), r.Ranges) // fails only if its context is canceled
 	}

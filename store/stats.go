@@ -15,6 +15,9 @@ type Stats struct {
 	AbortedCompactions                  atomic.Uint64
 	// LogCorruptions counts the parts of the commit log that held acknowledged writes but could not be replayed.
 	LogCorruptions atomic.Uint64
+	// RebuiltSSTables and Refetches count the healings of each Remedy.
+	RebuiltSSTables, Refetches atomic.Uint64
+	ScannedBytes               atomic.Uint64 // see VerifyDue
 }
 
 // Stats returns the live counters.

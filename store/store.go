@@ -172,7 +172,8 @@ type Store struct {
 	drops            pendingDrops
 	columnIndex      atomic.Int64 // see SetColumnIndexBytes
 
-	counterID counterID
+	counterID  counterID
+	diskFaults diskFaults
 
 	memory   memtableMemory
 	appliers appliers

@@ -254,7 +254,7 @@ func (w *sweep) scrub(s *Store, what string, failed int) {
 		}
 		said += result.String()
 		lost := result.Lost+result.Unknown > 0
-		if recorded := len(s.RangesToRefetch(def.ID)) > 0; recorded != lost {
+		if recorded := len(s.Loss(def.ID).Missing) > 0; recorded != lost {
 			w.t.Errorf("%s: the scrub says %q, and a loss is recorded: %t", what, result, recorded)
 		}
 		must(w.t, s.AcceptLoss(w.t.Context(), def.ID))

@@ -43,7 +43,11 @@ type table struct {
 
 	manifest manifest
 	refetch  atomic.Pointer[Refetch] // the one in progress, or nil; changed while holding filesMutex
-	losses   atomic.Uint64           // how often recordLoss was called; changed while holding filesMutex
+
+	// examining is held while corrupt SSTables are examined. It comes before all other locks.
+	examining lock.Mutex
+	// examined has the latest results for the SSTables that are corrupt. The map is never modified.
+	examined atomic.Pointer[map[sstable.Descriptor]examination]
 
 	// compactionMutex is held while compactions are paused; see pauseCompactions.
 	compactionMutex lock.Mutex
@@ -80,8 +84,7 @@ type table struct {
 	rowCacheID uint64       // identifies the table in the keys of the row cache
 	updates    checked.Pool // *timedUpdate
 
-	waitsForSpace bool                 // a background compaction is postponed for lack of disk space
-	rebuilt       []sstable.Descriptor // SSTables for which an index rebuild was attempted; only Compactor.run uses it
+	waitsForSpace bool // a background compaction is postponed for lack of disk space
 
 	inDirectory bool // see enterDirectory; directory.mu guards it
 	truncated   bool // it is being removed, and has a next generation
@@ -155,6 +158,7 @@ func newTable(s *Store, def *schema.Table) *table {
 	t := &table{store: s, id: def.ID, dirs: s.opts.tableDirs(def), directory: s.tableDirectories.of(def),
 		alwaysDurable: def.Keyspace == systemKeyspace || def.View != nil}
 	t.manifest.t = t
+	t.examined.Store(&map[sstable.Descriptor]examination{})
 	t.updates.New = func() any { return new(timedUpdate) }
 	t.transactionIDs.init(t, 0)
 	t.compactionIDs.init(t, 1)

@@ -221,15 +221,21 @@ type VerifyOptions struct {
 	Rows     bool // also decode every row
 	Version  bool // also fail for SSTables in a format version that is no longer written
 	Unrepair bool // mark corrupt SSTables as unrepaired
+
+	pace func(bytes int) error // set by VerifyDue; see sstable.Table.VerifyChecksums
 }
 
 func (o VerifyOptions) check(f *sstable.Table) (err error) {
-	if o.Quick {
+	switch {
+	case o.pace != nil:
+		err = f.VerifyChecksums(o.pace)
+	case o.Quick:
 		err = f.VerifyMetadata()
-	} else {
+	default:
 		err = f.Verify(o.Rows)
 	}
 	switch {
+	case err != nil && !isUnreadable(err):
 	case err != nil:
 		f.ReportCorruption(err)
 		if o.Unrepair && f.RepairedAt() != 0 {

@@ -16,6 +16,7 @@ import (
 	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
+	"helenus/internal/token"
 )
 
 // repairHost implements schedule.Host.
@@ -50,6 +51,17 @@ func (h *repairHost) CheckLoad() error { return h.s.Health.CheckLoad() }
 
 // TombstonePressure implements schedule.Host.
 func (h *repairHost) TombstonePressure() []*schema.Table { return h.tables.UnderTombstonePressure() }
+
+// Missing implements schedule.Host.
+func (h *repairHost) Missing() map[*schema.Table][]token.Range {
+	missing := map[*schema.Table][]token.Range{}
+	for _, l := range h.s.Store.Losses() {
+		if len(l.Missing) > 0 {
+			missing[l.Table] = l.Missing
+		}
+	}
+	return missing
+}
 
 // HintWindow implements schedule.Host.
 func (h *repairHost) HintWindow() time.Duration { return h.settings.Hints().Window }
@@ -92,6 +104,9 @@ func (d *diagnosed) ServesThrift() bool { return d.s.Service.ThriftAddress() != 
 
 // Mode implements diagnose.Subsystems.
 func (d *diagnosed) Mode() report.Mode { return d.s.Service.Mode() }
+
+// DiskFaults implements diagnose.Subsystems.
+func (d *diagnosed) DiskFaults() map[string]int { return d.s.Store.DiskFaults() }
 
 // UnflushableTables implements diagnose.Subsystems.
 func (d *diagnosed) UnflushableTables() []error { return d.s.Store.UnflushableTables() }

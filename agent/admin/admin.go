@@ -150,6 +150,7 @@ func New(r *platform.Resources, c *cluster.Cluster, s Subsystems) (*Admin, error
 		Members:  c.Members.Following(),
 		Mover:    s.Mover,
 		Repairs:  s.Repairs,
+		Streams:  s.Stream,
 		Store:    s.Store,
 		Jobs:     s.Jobs,
 		Tables:   tables,

@@ -173,6 +173,10 @@ type Config struct {
 	// DiskFailurePolicy and CommitFailurePolicy select how the node reacts to a permanent disk failure.
 	DiskFailurePolicy   string
 	CommitFailurePolicy string
+	// AutoHeal lets the node fetch the partitions of corrupt blocks again without a command.
+	AutoHeal bool
+	// SSTableScanInterval is how often the checksums of each SSTable are verified; 0: never.
+	SSTableScanInterval time.Duration
 	listenInterface     networkInterface
 	rpcInterface        networkInterface
 	broadcastRPCGiven   bool
@@ -418,6 +422,8 @@ func storage(c *Config) []*setting {
 		enum("disk_failure_policy", &c.DiskFailurePolicy, "best_effort", "ignore", FailureStop, FailureStopParanoid,
 			FailureDie),
 		enum("commit_failure_policy", &c.CommitFailurePolicy, "stop_commit", "ignore", FailureStop, FailureDie),
+		boolean("auto_heal", &c.AutoHeal, "true"),
+		duration("sstable_scan_interval", &c.SSTableScanInterval, "14d"),
 		boolean("commitlog_sync_decided", &c.commitLogSyncDecided, "false"),
 		size("commitlog_segment_size", &c.CommitLogSegmentBytes, "32MiB"),
 		size("min_free_space_per_drive", &c.DiskReserveBytes, "50MiB"),

@@ -59,6 +59,7 @@ func TestDefaults(t *testing.T) {
 			BadnessThreshold: 1},
 		Hints:            hint.Settings{Enabled: true, Window: 3 * time.Hour, BytesPerSec: 1 << 20},
 		HintFileBytesMax: 128 << 20, InterDCStreamBytesPerSec: 24 << 20,
+		AutoHeal: true, SSTableScanInterval: 14 * 24 * time.Hour,
 		AutoCleanup: true, CompactOnStartup: true, InternodeCompression: CompressAll,
 		InternodeConnectTimeout: 1500 * time.Millisecond, NativeTimeout: 12 * time.Second,
 		ReadSizeWarnBytes: -1, ReadSizeFailBytes: -1,

@@ -82,7 +82,7 @@ func TestCounterIsResentOnlyToNextGeneration(t *testing.T) {
 func TestReplannedCounterIsStoredByLeader(t *testing.T) {
 	run(t, three, func(c *nodes) {
 		k, table := c.key(0), c.counters("ks").ID
-		refetching := c.apply(c.state, meta.Refetch{Host: hostID(0), Tables: []schema.TableID{table}})
+		refetching := c.apply(c.state, meta.Refetch{Host: hostID(0), Table: table})
 		c.learn(refetching, 1, 2)
 		result := make(chan error, 1)
 		go func() { result <- c.add(0, helenus.All, "ks", k, 1) }()

@@ -517,11 +517,14 @@ func (c *nodes) beginRefetch(i, k int) *store.Refetch {
 	c.Helper()
 	c.corruptSSTable(i, k)
 	n, table := c.all[i], c.table("ks").ID
-	refetch, err := n.store.BeginRefetch(c.Context(), table)
+	if err := n.store.ExamineCorrupt(c.Context(), table); err != nil {
+		c.Fatal(err)
+	}
+	refetch, err := n.store.BeginRefetch(c.Context(), table, []token.Range{token.Whole()})
 	if err != nil {
 		c.Fatal(err)
 	}
-	c.state = c.apply(c.state, meta.Refetch{Host: n.id, Tables: []schema.TableID{table}})
+	c.state = c.apply(c.state, meta.Refetch{Host: n.id, Table: table})
 	for _, n := range c.all {
 		n.states.publish(c.state)
 	}

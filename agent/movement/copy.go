@@ -60,19 +60,19 @@ func (m *Mover) copyStep(ctx context.Context, s *meta.State) error {
 		planned:   s.Epoch,
 		operation: m.operation(s),
 		cursor:    &m.cursor,
-		corrupt:   map[origin]bool{},
+		damaged:   map[origin]damage{},
 		report:    m.setWaiting,
 	}
 	for ; len(left) > 0 && ctx.Err() == nil; o.attempt++ {
 		var err error
-		known := len(o.corrupt)
+		known := len(o.damaged)
 		// an operator may declare more nodes lost at any time
 		o.lost = lostIn(m.opts.Metadata.State(), m.opts.Members.Alive)
 		if left, err = m.round(ctx, o, left); err != nil && ctx.Err() == nil {
 			m.opts.Log.Warn("streaming for movement failed, retrying", "movement", began, "copies", len(left),
 				"error", err)
 			wait := retryAfter
-			if stream.IsCorrupt(err) && len(o.corrupt) == known { // no other source is left to try
+			if isDamage(err) && len(o.damaged) == known { // no other source is left to try
 				wait = corruptRetryAfter
 			}
 			pause.For(ctx, wait)
@@ -143,8 +143,10 @@ type copyParams struct {
 	ingest func(*store.Incoming) error
 	// skipViews keeps the rows that a comparison of sources stores from updating views.
 	skipViews bool
-	// corrupt holds the sources that have a corrupt SSTable or have lost data. They are used only if no others suffice.
-	corrupt map[origin]bool
+	// failIfFull is stream.Copy.FailIfFull.
+	failIfFull bool
+	// damaged holds the sources that have had a corrupt SSTable or have lost data. Each attempt asks them where.
+	damaged map[origin]damage
 	// report publishes why the copy is stuck. One attempt to copy all ranges may take hours, so report is called as
 	// soon as the attempt has its first failure. It is called with nil when data arrives and the current attempt has
 	// had no failure.
@@ -199,7 +201,9 @@ type attempt struct {
 	pieces []piece
 	parts  []*part      // what is missing of the pieces that have not failed
 	failed map[int]bool // by index in pieces
-	err    error        // why pieces have failed
+	// partial holds the pieces that have ranges without enough sources. Their other ranges are copied.
+	partial map[int]bool
+	err     error // why pieces have failed
 }
 
 func (a *attempt) tableOf(p *part) *schema.Table { return a.pieces[p.piece].table }
@@ -211,6 +215,11 @@ func (m *Mover) round(ctx context.Context, o copyParams, pieces []piece) (left [
 	m.opts.Members.AwaitPeers(ctx)
 	s := m.opts.Metadata.State()
 	pieces = slices.DeleteFunc(pieces, func(p piece) bool { return s.Retired(p.table.ID) }) // they need no source
+	// Unless the pieces are outdated, this attempt may follow the refetches so far.
+	if s.WritersEpoch <= o.planned {
+		o.planned = max(o.planned, s.Epoch)
+	}
+	m.locateDamage(ctx, s, o.damaged)
 	a := m.plan(o, pieces)
 	status := &roundStatus{report: o.report}
 	status.failed(a.err)
@@ -250,21 +259,21 @@ func (m *Mover) round(ctx context.Context, o copyParams, pieces []piece) (left [
 		end()
 	}
 	for i, p := range pieces {
-		if a.failed[i] {
+		if a.failed[i] || a.partial[i] {
 			left = append(left, p)
 		}
 	}
 	return left, a.err
 }
 
-// fail leaves some parts to the next attempt. If the cause is a corrupt source, that attempt avoids it.
+// fail leaves some parts to the next attempt. If the cause is a corrupt source, that attempt avoids the damage.
 func (a *attempt) fail(o copyParams, parts []*part, cause error) {
 	call, isRemote := errors.AsType[*wire.Error](cause)
 	isCorrupt := isRemote && (stream.IsCorrupt(cause) || paxos.IsCorrupt(cause))
 	for _, p := range parts {
 		a.failed[p.piece] = true
 		if isCorrupt {
-			o.corrupt[origin{a.tableOf(p).ID, call.To.ID}] = true
+			o.damaged[origin{a.tableOf(p).ID, call.To.ID}] = damage{}
 		}
 	}
 }
@@ -398,6 +407,10 @@ func (n *roundStatus) received() {
 
 // fetch copies a batch.
 func (m *Mover) fetch(ctx context.Context, o copyParams, b *batch, onProgress func()) error {
+	// A source that refetches discards the writes that only it has. If one of them arrived here after the next repair,
+	// that repair would vouch for a tombstone that the other replicas lack.
+	ctx, stop := m.contextWhile(ctx, func(s *meta.State) bool { return s.RefetchEpoch(b.table.ID) <= o.planned })
+	defer stop()
 	// A comparison may store a tombstone for a row that is streamed later, or read a row that is deleted before it is
 	// stored. Neither tombstone may be purged in between.
 	if hold := m.opts.Store.HoldPurging(b.table.ID); hold != nil {
@@ -420,12 +433,13 @@ func (m *Mover) fetch(ctx context.Context, o copyParams, b *batch, onProgress fu
 	}()
 	var total, done, kept int64
 	c := stream.Copy{
-		From:      targetOf(b.from),
-		Epoch:     o.epoch,
-		Table:     b.table,
-		Ranges:    rangesOf(b.parts),
-		Operation: o.operation,
-		Ingest:    o.ingest,
+		From:       targetOf(b.from),
+		Epoch:      o.epoch,
+		Table:      b.table,
+		Ranges:     rangesOf(b.parts),
+		Operation:  o.operation,
+		Ingest:     o.ingest,
+		FailIfFull: o.failIfFull,
 		// No range is streamed before it has been compared in this attempt, with this primary source. So each unit
 		// completes its ranges.
 		NextReady: ahead.next,
@@ -487,66 +501,36 @@ func (m *Mover) Fetch(
 	}, total, done)
 }
 
-// plan chooses the sources for what is missing of each piece. The pieces with too few live sources have failed, and the
-// attempt's error describes one of them.
+// plan chooses the sources for what is missing of each piece. The pieces that have a range with too few intact live
+// sources are partial, and the attempt's error describes one of them.
 func (m *Mover) plan(o copyParams, pieces []piece) *attempt {
-	a := &attempt{pieces: pieces, failed: map[int]bool{}}
+	a := &attempt{pieces: pieces, failed: map[int]bool{}, partial: map[int]bool{}}
 	for i, p := range pieces {
-		missing := o.cursor.missing(p.table.ID, p.copy.Range)
-		if len(missing) == 0 {
-			continue
+		lost := o.lost
+		if meta.IsSystemKeyspace(p.table.Keyspace) {
+			lost = allNodes
 		}
-		sources, lack := m.soundSources(p, o.corrupt)
-		if lack != nil {
-			lost := o.lost
-			if meta.IsSystemKeyspace(p.table.Keyspace) {
-				lost = allNodes
+		for _, x := range splitByDamage(p, o.cursor.missing(p.table.ID, p.copy.Range), o.damaged) {
+			sources, donors, lack := m.intactSources(p, x, lost)
+			if lack != nil {
+				a.partial[i] = true
+				a.err = fmt.Errorf("%s: %w", p.table.QualifiedName(), lack)
+			} else if len(sources) > 0 {
+				a.parts = append(a.parts, &part{piece: i, ranges: x.ranges, sources: sources, donors: donors,
+					sizes: map[helenus.HostID][]int64{}})
 			}
-			sources, lack = m.sources(p.copy, lost)
-		}
-		if lack != nil {
-			a.failed[i] = true
-			a.err = fmt.Errorf("%s: %w", p.table.QualifiedName(), lack)
-		} else if len(sources) > 0 {
-			if keepsRange(p.copy) && !o.corrupt[origin{p.table.ID, m.opts.Self}] {
-				sources = append(sources, p.copy.To)
-			}
-			a.parts = append(a.parts, &part{piece: i, ranges: missing, sources: sources, donors: p.copy.Donors,
-				sizes: map[helenus.HostID][]int64{}})
 		}
 	}
 	return a
 }
 
-// soundSources is like sources, but does not rely on the nodes that have a corrupt SSTable, because a scrub may drop
-// some of their rows. A donor among them is an additional source.
-func (m *Mover) soundSources(p piece, corrupt map[origin]bool) ([]*ring.Node, error) {
-	c := *p.copy
-	c.Donors = nil
-	var additional []*ring.Node
-	for _, n := range p.copy.Donors {
-		if m.opts.Members.Alive(n.HostID) && corrupt[origin{p.table.ID, n.HostID}] {
-			additional = append(additional, n)
-		} else {
-			c.Donors = append(c.Donors, n)
-		}
-	}
-	sources, err := sourcesAmong(&c, nil,
-		func(id helenus.HostID) bool { return m.opts.Members.Alive(id) && !corrupt[origin{p.table.ID, id}] })
-	return append(sources, additional...), err
-}
-
-// sources chooses the nodes to copy a range from (rule 8). It prefers the replica that hands the range over to this
-// node. If that replica is down, it chooses so many other replicas that every quorum includes one of them, and so every
-// acknowledged write is copied. If too few replicas are up for that, it fails. The exception is when an operator has
-// declared all the dead replicas lost: it then returns all live replicas. The argument lost holds the nodes that were
-// declared lost, and may be nil.
+// sourcesAmong chooses the nodes to copy a range from (rule 8). It prefers the replica that hands the range over to
+// this node. If that replica is down, it chooses so many other replicas that every quorum includes one of them, and so
+// every acknowledged write is copied. If too few replicas are up for that, it fails. The exception is when an operator
+// has declared all the dead replicas lost: it then returns all live replicas. The argument lost holds the nodes that
+// were declared lost, and may be nil.
 //
 // The donors of the range are sources in any case, unless they were declared lost (rule 13).
-func (m *Mover) sources(c *ring.RangeFetch, lost nodeSet) (out []*ring.Node, err error) {
-	return sourcesAmong(c, lost, m.opts.Members.Alive)
-}
-
 func sourcesAmong(c *ring.RangeFetch, lost, gives nodeSet) (out []*ring.Node, err error) {
 	for _, n := range c.Donors {
 		if gives(n.HostID) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
 	"sync"
@@ -32,7 +33,8 @@ func (s *someUp) AwaitPeers(context.Context)   {}
 type copyLog struct {
 	PaxosState
 	Copier
-	sizes map[helenus.HostID]int64 // of each range
+	sizes   map[helenus.HostID]int64 // of each range
+	missing map[helenus.HostID][]token.Range
 
 	mu    sync.Mutex // guards the fields below
 	steps []string
@@ -74,6 +76,10 @@ func (l *copyLog) CompareSources(
 
 // loggedStreams implements Streams.
 type loggedStreams struct{ *copyLog }
+
+func (l loggedStreams) Losses(_ context.Context, from wire.Target, tables ...schema.TableID) ([]store.Loss, error) {
+	return slices.Repeat([]store.Loss{{Missing: l.missing[from.ID]}}, len(tables)), nil
+}
 
 func (loggedStreams) UnitBytes() int64 { return 1000 }
 
@@ -195,10 +201,56 @@ func TestReplicaThatKeepsRangeOnlyCompares(t *testing.T) {
 		fetch := pieces[0].copy
 		fetch.From[0].Nodes[2] = fetch.To
 		fetch.Handover = &ring.Handover{From: fetch.From[0].Nodes}
-		o := copyParams{cursor: &m.cursor, report: func(error) {},
-			corrupt: map[origin]bool{{pieces[0].table.ID, host(3)}: c.corrupt}}
+		o := copyParams{cursor: &m.cursor, report: func(error) {}}
+		if c.corrupt { // D is no member in the metadata, so it is not asked again
+			o.damaged = map[origin]damage{{pieces[0].table.ID, host(3)}: {missing: []token.Range{token.Whole()}}}
+		}
 		if left, err := m.round(t.Context(), o, pieces); len(left) > 0 || !slices.Equal(log.steps, c.want) {
 			t.Errorf("D %s: got %q and %v, want %q", c.name, log.steps, err, c.want)
+		}
+	}
+}
+
+// A gives up the range, and has lost data in a part of it. Only that part needs the other replicas.
+func TestDamagedSourceIsAvoidedOnlyInItsLoss(t *testing.T) {
+	rest := []string{"rows of A (0,5]", "rows of A (10,20]"}
+	for _, c := range []struct {
+		name   string
+		up     set
+		lost   nodeSet
+		want   []string
+		remedy string
+	}{
+		{"all are up", 0b111, nil, append(rest, "rows of B (5,10]"), ""},
+		{"C is down", 0b011, noNodes, rest, "--lose-writes"},
+		{"C is declared lost", 0b011, among([]helenus.HostID{host(2)}), append(rest, "rows of B (5,10]"), ""},
+		{"no intact copy is left", 0b001, among([]helenus.HostID{host(1), host(2)}), rest, "ctl recover"},
+	} {
+		log := &copyLog{missing: map[helenus.HostID][]token.Range{host(0): {arc(5, 10)}}}
+		m, pieces := copyFromTwoOfThree(t, &someUp{up: c.up}, log, arc(0, 20))
+		m.opts.Log = slog.New(slog.DiscardHandler)
+		s := m.opts.Metadata.State()
+		everywhere, err := ring.NewStrategy("SimpleStrategy", map[string]string{"replication_factor": "3"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		handover := &ring.Handovers(ring.NewPlacement(everywhere, s.Topology), s.Placement("ks"))[0]
+		replicas := slices.Clone(handover.From)
+		slices.SortFunc(replicas, func(a, b *ring.Node) int { return int(a.HostID[0]) - int(b.HostID[0]) })
+		fetch := pieces[0].copy
+		fetch.From[0].Nodes = replicas
+		fetch.Predecessor = replicas[0]
+		fetch.Donors = replicas[:1]
+		fetch.Handover = handover
+		o := copyParams{cursor: &m.cursor, report: func(error) {}, lost: c.lost,
+			damaged: map[origin]damage{{pieces[0].table.ID, host(0)}: {}}}
+		left, err := m.round(t.Context(), o, pieces)
+		got := slices.DeleteFunc(log.steps, func(step string) bool { return !strings.HasPrefix(step, "rows") })
+		slices.Sort(got)
+		slices.Sort(c.want)
+		if !slices.Equal(got, c.want) || (len(left) > 0) != (c.remedy != "") ||
+			!strings.Contains(fmt.Sprint(err), c.remedy) {
+			t.Errorf("%s: got %q and %v, want %q and %q", c.name, got, err, c.want, c.remedy)
 		}
 	}
 }

@@ -191,7 +191,7 @@ func (x *forcedTrial) copyTo(receiver helenus.HostID) {
 			if c.To.HostID != receiver {
 				continue
 			}
-			sources, err := m.sources(&c, lostIn(s, m.opts.Members.Alive))
+			sources, err := sourcesAmong(&c, lostIn(s, m.opts.Members.Alive), m.opts.Members.Alive)
 			if err != nil {
 				x.fail(x.w, "the movement is stuck: %v", err)
 			}

@@ -231,7 +231,7 @@ func (l liveness) copyData(w world, to helenus.HostID) (_ world, ok bool) {
 			if c.To.HostID != to {
 				continue
 			}
-			sources, err := m.sources(c, lostIn(w.state, m.opts.Members.Alive))
+			sources, err := sourcesAmong(c, lostIn(w.state, m.opts.Members.Alive), m.opts.Members.Alive)
 			if err != nil {
 				return w, false
 			}

@@ -67,6 +67,7 @@ type rules struct {
 	servesMeanwhile bool // the node serves reads during the refetch
 	notApart        bool // writes that arrive during the refetch are removed with the old data
 	notAnnounced    bool // the refetch is not committed to the metadata
+	asRebuild       bool // a datacenter without another replica adds no sources
 	noReapply       bool // rounds that the node has recorded as applied are not applied again
 }
 
@@ -285,7 +286,8 @@ func (s *search) passes(m *moment, n int, plan uint8, write bool) bool {
 		if s.rules.lateNoBarrier && knows.Movement != nil {
 			return planned >= knows.Movement.Began
 		}
-		return planned >= knows.WritersEpoch || s.rules.noWriteBarrier || (s.rules.ownSkipBarrier && n == 0)
+		changed := max(knows.WritersEpoch, knows.RefetchEpoch(theTable))
+		return planned >= changed || s.rules.noWriteBarrier || (s.rules.ownSkipBarrier && n == 0)
 	}
 	return planned >= knows.ReadersEpoch || s.rules.noReadBarrier
 }
@@ -387,7 +389,7 @@ func (s *search) move(m moment, emit emit) {
 	}
 }
 
-// refetch emits the steps of Recovery.refetch on node A. Its old data is never read again, so the model drops it in the
+// refetch emits the steps of Mover.Refetch on node A. Its old data is never read again, so the model drops it in the
 // first step. The purge model in agent/replica shows why that data must go, and why running repairs are aborted.
 func (s *search) refetch(m moment, emit emit) {
 	const node = set(1)
@@ -737,6 +739,9 @@ var (
 	deadOnlyReceiver = &scene{name: "B takes the place of A, and is replaced by C", nodes: 2, factor: 1, moves: of1,
 		replaced: []int{1}}
 
+	lonely = &scene{name: "A fetches its data again, and is the only replica in its datacenter", nodes: 1, factor: 1,
+		remote: 2, refetch: true}
+
 	merged = &scene{name: "three replicas become one, at ONE, with read repairs", nodes: 3, factor: 3, writeOne: true,
 		readRepair: true, moves: [][]meta.Change{factor(1)}}
 	staleSource = &scene{name: "A fetches its data again, and a source may lose its commit log", nodes: 3, factor: 3,
@@ -771,7 +776,7 @@ func TestProtocol(t *testing.T) {
 		{name: "D takes the place of C, and one may be lost", nodes: 4, factor: 3, moves: one, losses: 1, long: true},
 		{name: "B leaves, and one may be lost", nodes: 4, factor: 3, moves: leave, losses: 1, long: true},
 		{name: "D takes the place of C and gives it back", nodes: 4, factor: 3, moves: again, long: true},
-		fewer, single, viewed, restarted, refetched, decided, onlyHint, merged, staleSource,
+		fewer, single, viewed, restarted, refetched, decided, lonely, onlyHint, merged, staleSource,
 		deadReceiver, deadReplica, deadReceiverAtOne, deadOnlyReceiver,
 		{name: "C takes the place of B, one of two, and A is replaced by D, at ONE", nodes: 3, factor: 2, writeOne: true,
 			moves: of2, replaced: []int{0}, long: true},
@@ -893,6 +898,7 @@ func TestRules(t *testing.T) {
 		{"refetch 1: later writes are not kept apart from the old data", rules{notApart: true}, refetched},
 		{"refetch 2: earlier writes are not rejected", rules{notAnnounced: true}, refetched},
 		{"refetch 3: data of any one replica is enough", rules{anySource: true}, refetched},
+		{"refetch 3: the sources are those of a rebuild", rules{asRebuild: true}, lonely},
 		{"refetch 3: sources stream immediately", rules{exportAtOnce: true}, refetched},
 		{"refetch 4: rounds are not applied again", rules{noReapply: true}, decided},
 	} {

@@ -121,12 +121,14 @@ func (s *scene) founding() []meta.Change {
 	if s.remote > 0 {
 		properties = byDatacenter(s.factor, s.remote)
 	}
-	changes = append(changes, keyspaceWithTable("ks", schema.TableID{1}, properties)...)
+	changes = append(changes, keyspaceWithTable("ks", theTable, properties)...)
 	if s.other != nil {
 		changes = append(changes, keyspaceWithTable("other", schema.TableID{2}, s.other)...)
 	}
 	return changes
 }
+
+var theTable = schema.TableID{1}
 
 func keyspaceWithTable(name string, table schema.TableID, properties []ddl.Property) []meta.Change {
 	return []meta.Change{
@@ -362,11 +364,15 @@ func (h *history) expand(e *entry) {
 func (h *history) expandRefetch(e *entry) {
 	s, what := e.state, "A begins to fetch"
 	if !h.rules.notAnnounced {
-		s, what = h.apply(s, meta.Refetch{Host: host(0)}), "epoch #a: A commits the refetch"
+		s, what = h.apply(s, meta.Refetch{Host: host(0), Table: theTable}), "epoch #a: A commits the refetch"
 	}
 	next := h.add(e, what, s)
 	e.announce = int(next.path[len(next.path)-1])
-	for _, c := range ring.FetchesToRebuild(s.Placement("ks"), host(0), func(*ring.Node) bool { return true }) {
+	fetches, _ := ring.FetchesToRefetch(s.Placement("ks"), host(0))
+	if h.rules.asRebuild {
+		fetches = ring.FetchesToRebuild(s.Placement("ks"), host(0), func(*ring.Node) bool { return true })
+	}
+	for _, c := range fetches {
 		if c.Range.Contains(theKey) {
 			f := h.fetching(&c, s.Epoch)
 			next.refetch = &f

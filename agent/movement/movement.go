@@ -33,6 +33,11 @@ type Store interface {
 	Flush(ctx context.Context, id schema.TableID) error
 	Cleanup(ctx context.Context, id schema.TableID, ranges []token.Range,
 		freed func(store.CleanupResult)) (store.CleanupResult, error)
+	Loss(id schema.TableID) store.Loss
+	BeginRefetch(ctx context.Context, id schema.TableID, ranges []token.Range) (*store.Refetch, error)
+	Ingest(ctx context.Context, in *store.Incoming) error
+	Space() (free, reserve int64, err error)
+	CheckSpaceFor(bytes int64) error
 }
 
 // Members knows which nodes are up. *members.Directory implements it.
@@ -71,6 +76,7 @@ type SpaceChecker interface {
 // Streams copies SSTables from other nodes.
 type Streams interface {
 	Fetch(ctx context.Context, c stream.Copy, begin, progress func(bytes int64)) error
+	Losses(ctx context.Context, from wire.Target, tables ...schema.TableID) ([]store.Loss, error)
 	UnitBytes() int64
 }
 

@@ -67,6 +67,6 @@ func (m *Mover) Senders(c *ring.RangeFetch) []*ring.Node {
 	if keepsRange(c) {
 		return nil
 	}
-	nodes, _ := m.sources(c, allNodes) // cannot fail when any node may be lost
+	nodes, _ := sourcesAmong(c, allNodes, m.opts.Members.Alive) // cannot fail when any node may be lost
 	return nearest(nodes, c.To)
 }

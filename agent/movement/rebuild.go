@@ -14,7 +14,6 @@ import (
 	"helenus/internal/pause"
 	"helenus/internal/ring"
 	"helenus/internal/token"
-	"helenus/store"
 )
 
 // Rebuild selects the data that a node copies again, and its sources.
@@ -26,10 +25,6 @@ type Rebuild struct {
 	Job string
 	// Notify, if not nil, receives notices for the operator.
 	Notify func(string)
-
-	// The remaining fields are set by Refetch.
-	table  *schema.Table
-	ingest func(*store.Incoming) error
 }
 
 const (
@@ -57,21 +52,6 @@ func (m *Mover) Rebuild(ctx context.Context, r Rebuild) error {
 	return err
 }
 
-// Refetch is like Rebuild for the ranges of one table whose old data this node is about to discard. It ignores the
-// ranges that the node does not replicate. ingest adds the fetched SSTables to the table. Views are not updated,
-// because that would need the table's old rows, which must not be read.
-func (m *Mover) Refetch(
-	ctx context.Context, t *schema.Table, ranges []token.Range, ingest func(*store.Incoming) error,
-) error {
-	r := Rebuild{Keyspace: t.Keyspace, Ranges: ranges, From: func(*ring.Node) bool { return true }, table: t,
-		ingest: ingest}
-	for {
-		if changed, err := m.rebuild(ctx, r, nil); !changed {
-			return err
-		}
-	}
-}
-
 // rebuild makes one attempt. changed reports that the replicas changed before it finished.
 func (m *Mover) rebuild(ctx context.Context, r Rebuild, streamed map[string]bool) (changed bool, err error) {
 	for m.opts.Metadata.State().Movement != nil {
@@ -94,13 +74,21 @@ func (m *Mover) rebuild(ctx context.Context, r Rebuild, streamed map[string]bool
 	m.progress.begin()
 	defer m.progress.end()
 	// No report function is needed, because the rebuild's job reports its errors.
-	o := copyParams{epoch: s.Epoch, planned: s.Epoch, operation: stream.Rebuild, corrupt: map[origin]bool{},
-		report: func(error) {}, ingest: r.ingest, skipViews: r.table != nil}
+	o := copyParams{epoch: s.Epoch, planned: s.Epoch, operation: stream.Rebuild, damaged: map[origin]damage{},
+		report: func(error) {}}
 	o.cursor = (&cursor{fs: m.opts.FS, job: r.Job})
 	if r.Job != "" {
 		o.cursor.name = m.opts.Cursor + "-again"
 	}
-	pieces = m.remaining(o.cursor, s.WritersEpoch, pieces)
+	err = m.copyAll(ctx, o, m.remaining(o.cursor, s.WritersEpoch, pieces))
+	if err != nil && ctx.Err() != nil {
+		return asked.Err() == nil, asked.Err()
+	}
+	return false, err
+}
+
+// copyAll makes attempts to copy some pieces until they are complete, or until stalledRoundsMax have made no progress.
+func (m *Mover) copyAll(ctx context.Context, o copyParams, pieces []piece) error {
 	for fruitless := 0; len(pieces) > 0; o.attempt++ {
 		before := m.progress.done.Load()
 		left, err := m.round(ctx, o, pieces)
@@ -112,13 +100,13 @@ func (m *Mover) rebuild(ctx context.Context, r Rebuild, streamed map[string]bool
 			break
 		}
 		if ctx.Err() == nil && fruitless == stalledRoundsMax {
-			return false, err
+			return err
 		}
 		if !pause.For(ctx, retryAfter) {
-			return asked.Err() == nil, asked.Err()
+			return ctx.Err()
 		}
 	}
-	return false, nil
+	return nil
 }
 
 // missed returns an error if the rebuild would skip a keyspace whose data this node does not have. The rebuild skips
@@ -209,7 +197,7 @@ func (m *Mover) rebuildPieces(s *meta.State, r Rebuild, streamed map[string]bool
 		}
 		copies := ring.FetchesToRebuild(p, m.opts.Self, r.From)
 		if r.Ranges != nil {
-			if copies = within(copies, r.Ranges); len(copies) == 0 && r.Keyspace != "" && r.table == nil {
+			if copies = within(copies, r.Ranges); len(copies) == 0 && r.Keyspace != "" {
 				return nil, helenus.Invalid("this node replicates no part of the given token ranges in keyspace %s; "+
 					"ctl describering shows their replicas", ks.Name)
 			}
@@ -218,9 +206,7 @@ func (m *Mover) rebuildPieces(s *meta.State, r Rebuild, streamed map[string]bool
 			c := &copies[i]
 			if len(c.From) > 0 {
 				for _, t := range ks.SortedTables() {
-					if r.table == nil || r.table.ID == t.ID {
-						out = append(out, piece{t, c})
-					}
+					out = append(out, piece{t, c})
 				}
 				continue
 			}

@@ -183,6 +183,13 @@ func (p *RemovalPlan) endMovement(s *meta.State, usable nodeSet, r Removal) (_ *
 	if len(open) > 0 && p.step == nil {
 		p.step = meta.AcceptLoss{Movement: began, Hosts: missingIn(s, open)}
 	}
+	// A bad block on another replica is no gap, but can stop the copy just the same; see intactSources.
+	undeclared := slices.DeleteFunc(slices.Clone(r.Hosts), func(id helenus.HostID) bool {
+		return usable(id) || s.Node(id) == nil || slices.Contains(s.Movement.Lost, id)
+	})
+	if r.LoseWrites && p.step == nil && phase == meta.Copying && len(undeclared) > 0 {
+		p.step = meta.AcceptLoss{Movement: began, Hosts: undeclared}
+	}
 	// The nodes that were declared lost earlier may be up now, but the movement will not wait for them if they fail
 	// again. Report the ranges that depend on them as at risk too.
 	counts := func(id helenus.HostID) bool { return usable(id) && !slices.Contains(s.Movement.Lost, id) }

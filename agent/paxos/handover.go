@@ -158,10 +158,7 @@ func (a *Acceptor) records(q *wire.Request) {
 		_, lost := errors.AsType[*store.LossError](err)
 		switch {
 		case lost || errors.Is(err, sstable.ErrCorrupt):
-			q.Fail(
-				helenus.Errorf(codeCorrupt, "its system.paxos is corrupt or incomplete: abort the movement, if any, "+
-					"and run ctl recover there"),
-			)
+			q.Fail(helenus.Errorf(codeCorrupt, "its system.paxos is corrupt or incomplete: see ctl recover there"))
 		case err != nil:
 			fail(q, err)
 		default:

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 
 	"helenus/agent/replica"
@@ -38,9 +37,6 @@ func (a *Acceptor) reapply(ctx context.Context, m *Range, until []byte, fetched 
 	for after, more := m.After.Key, true; more; more = after != nil {
 		updates, last, err := a.appliedUpdates(m, after, until, source)
 		after = last
-		if _, lost := errors.AsType[*store.LossError](err); lost {
-			return nil // this node reports no rounds at all
-		}
 		for _, update := range updates {
 			err = cmp.Or(err, ctx.Err())
 			if err == nil {
@@ -59,7 +55,12 @@ func (a *Acceptor) reapply(ctx context.Context, m *Range, until []byte, fetched 
 func (a *Acceptor) appliedUpdates(
 	m *Range, after, until []byte, source map[recordKey]Ballot,
 ) (updates [][]byte, last []byte, err error) {
-	ps, err := a.opts.Store.ReadRanges(a.opts.Ledger.Table, []token.Range{{Left: m.Left, Right: m.Right}}, after, 0)
+	// This node reports no rounds at all where it has lost some.
+	ranges := a.withoutLost(token.Range{Left: m.Left, Right: m.Right})
+	if len(ranges) == 0 {
+		return nil, nil, nil
+	}
+	ps, err := a.opts.Store.ReadRanges(a.opts.Ledger.Table, ranges, after, 0)
 	if err != nil {
 		return nil, nil, err
 	}

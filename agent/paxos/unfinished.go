@@ -16,12 +16,15 @@ import (
 // Unfinished calls visit for each partition in ranges that has an unfinished round: one that this replica has accepted
 // but not applied. The argument before is a cutoff time in Unix microseconds, and later rounds are skipped. Unfinished
 // stops when visit returns false. It also deletes the records it finds that repair has made obsolete.
+//
+// It skips the partitions that system.paxos has lost. This node never proposes their rounds again, and another replica
+// has each round that may be decided.
 func (a *Acceptor) Unfinished(
 	ranges []token.Range, before int64, visit func(table schema.TableID, key []byte) bool,
 ) error {
 	w := &ledgerScan{a: a, before: before, visit: visit}
 	w.deletions.Reset()
-	for _, r := range ranges {
+	for _, r := range a.withoutLost(ranges...) {
 		goOn, err := w.scan(r, nil)
 		for err == nil && w.paused {
 			if err = w.deleteObsolete(); err == nil {
@@ -33,6 +36,11 @@ func (a *Acceptor) Unfinished(
 		}
 	}
 	return w.deleteObsolete()
+}
+
+// withoutLost returns the parts of some ranges in which this node can read its rounds.
+func (a *Acceptor) withoutLost(ranges ...token.Range) []token.Range {
+	return token.Subtract(ranges, a.opts.Store.Loss(a.opts.Ledger.Table.ID).Missing)
 }
 
 // deletionsMax is how many records one mutation deletes, apart from the rest of the last partition.

@@ -3,6 +3,7 @@ package recovery
 import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
+	"helenus/internal/token"
 	"helenus/store"
 )
 
@@ -30,7 +31,8 @@ func Notice(s *store.Store) string {
 // mayBeRestored returns the user tables that lack SSTables, as after an operator has replaced those with a snapshot.
 func mayBeRestored(s *store.Store) (tables []*schema.Table) {
 	for _, l := range s.Losses() {
-		if len(l.Missing) > 0 && l.Table.View == nil && !meta.IsSystemKeyspace(l.Table.Keyspace) {
+		lacksFiles := len(token.Subtract(l.Missing, l.Corrupt)) > 0
+		if lacksFiles && l.Table.View == nil && !meta.IsSystemKeyspace(l.Table.Keyspace) {
 			tables = append(tables, l.Table)
 		}
 	}

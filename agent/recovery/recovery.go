@@ -2,15 +2,17 @@
 //
 // The store records each loss, and refuses reads of the affected ranges; see store.Loss. This package ends a loss: of
 // SSTables by fetching the ranges again, of commit log records once a repair has covered them, and of either when an
-// operator accepts it. See docs/design/recovery.md.
+// operator accepts it. It heals corrupt SSTables without a command (heal.go). See docs/design/recovery.md.
 package recovery
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
+	"time"
 
 	"helenus"
 	"helenus/agent/job"
@@ -18,7 +20,6 @@ import (
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/schema"
-	"helenus/internal/lock"
 	"helenus/internal/meta"
 	"helenus/internal/ring"
 	"helenus/internal/token"
@@ -33,22 +34,26 @@ type Options struct {
 	Store    *store.Store
 	Mover    *movement.Mover
 	Jobs     *job.Runner
+	Damage   *Signal
 	Log      *slog.Logger
+	// AutoHeal and ScanInterval return the current settings auto_heal and sstable_scan_interval.
+	AutoHeal     func() bool
+	ScanInterval func() time.Duration
 }
 
 // Recovery ends this node's losses.
 type Recovery struct {
-	opts    Options
-	running lock.Mutex // held by ctl recover
+	opts   Options
+	healer healer
 }
 
-// New returns a Recovery. The caller must run its Controller.
+// New returns a Recovery. The caller must run its Controllers.
 func New(opts Options) *Recovery { return &Recovery{opts: opts} }
 
 // Handlers returns the operations of this package.
 func (r *Recovery) Handlers() operation.Handlers {
 	return operation.Handlers{
-		job.Handle(
+		job.HandleResumable(
 			r.opts.Jobs,
 			operation.Recover,
 			func(ctx context.Context, q report.RecoverRequest, p *job.Progress) error {
@@ -70,7 +75,9 @@ type damage struct {
 	table *schema.Table
 	// refetch are the ranges in which SSTables are missing or corrupt.
 	refetch []token.Range
-	stale   bool // recent writes are missing
+	// heals is set if the node fetches all those ranges again by itself.
+	heals bool
+	stale bool // recent writes are missing
 	// alone is set if this node is the only replica of some of the affected ranges.
 	alone bool
 	// down is another replica of the affected ranges that is down, or nil.
@@ -81,10 +88,6 @@ type damage struct {
 
 // survey returns the damaged tables of a keyspace, or of all if it is empty.
 func (r *Recovery) survey(s *meta.State, keyspace string) (out []damage) {
-	stale := map[schema.TableID][]token.Range{}
-	for _, l := range r.opts.Store.Losses() {
-		stale[l.Table.ID] = l.Stale
-	}
 	isUp := map[helenus.Datacenter]bool{}
 	for _, n := range s.Topology.Nodes() {
 		if !r.isDown(n) {
@@ -97,9 +100,10 @@ func (r *Recovery) survey(s *meta.State, keyspace string) (out []damage) {
 			continue
 		}
 		for _, t := range ks.SortedTables() {
-			d := damage{table: t, refetch: r.opts.Store.RangesToRefetch(t.ID), stale: len(stale[t.ID]) > 0}
-			if len(d.refetch) > 0 || d.stale {
-				ranges := slices.Concat(d.refetch, stale[t.ID])
+			if l := r.opts.Store.Loss(t.ID); !l.IsZero() {
+				d := damage{table: t, refetch: l.Missing, stale: len(l.Stale) > 0}
+				d.heals = len(l.Missing) > 0 && len(token.Subtract(l.Missing, r.healable(s, t))) == 0
+				ranges := slices.Concat(l.Missing, l.Stale)
 				d.alone = r.isAlone(s, t, ranges)
 				d.down = r.findReplica(s, t, ranges, r.isDown)
 				if n := r.findReplica(s, t, ranges, isInLostDatacenter); n != nil {
@@ -142,33 +146,29 @@ func (r *Recovery) isDown(n *ring.Node) bool { return !r.isSelf(n) && !r.opts.Me
 // recover is ctl recover. It does what the request's flags allow, and fails with the remedy for the rest.
 // acceptLoss applies to the tables that have no other replica, and without q.LoseWrites to all tables of q.Keyspace.
 func (r *Recovery) recover(ctx context.Context, q report.RecoverRequest, acceptLoss bool, p *job.Progress) error {
-	if err := r.running.LockContext(ctx); err != nil {
-		return err
-	}
-	defer r.running.Unlock()
 	r.opts.Members.AwaitPeers(ctx) // just after a start, the advice would name replicas that only look down
 	s := r.opts.Metadata.State()
 	if q.Keyspace != "" && s.Schema.Keyspaces[q.Keyspace] == nil {
 		return report.Errorf(report.NotFound, "Keyspace [%s] does not exist.", q.Keyspace)
 	}
-	var accepted, fetched []*schema.Table
+	if err := r.examine(ctx, s); err != nil {
+		return err
+	}
+	var fetched []*schema.Table
+	accepted := r.corruptExpendables()
 	for _, d := range r.survey(s, q.Keyspace) {
 		// Without a keyspace, the flag does not give up data that another replica may still have.
 		accepts := acceptLoss && (d.alone || (q.Keyspace != "" && !q.LoseWrites))
 		switch {
-		case accepts || store.IsExpendable(d.table):
+		case accepts:
 			accepted = append(accepted, d.table)
-		case q.LoseWrites && len(d.refetch) > 0 && !d.alone:
+		case q.LoseWrites && len(d.refetch) > 0 && !d.alone && !store.IsPaxos(d.table):
 			fetched = append(fetched, d.table)
 		}
 	}
 	loop := job.Tables{Metadata: r.opts.Metadata}
 	if err := loop.Each(ctx, accepted, func(t *schema.Table) error { return r.accept(ctx, t) }); err != nil {
 		return err
-	}
-	// Fetching a table includes its Paxos state, so nothing can be fetched without an intact system.paxos.
-	if slices.ContainsFunc(r.survey(s, ""), func(d damage) bool { return store.IsPaxos(d.table) }) {
-		return r.remedy(r.survey(s, ""))
 	}
 	if err := r.refetchAll(ctx, fetched, p); err != nil {
 		return err
@@ -180,7 +180,8 @@ func (r *Recovery) recover(ctx context.Context, q report.RecoverRequest, acceptL
 // accept drops what is unreadable of a table, and serves the rest.
 func (r *Recovery) accept(ctx context.Context, t *schema.Table) error {
 	isCorrupt := func(f store.CorruptFile) bool { return f.Table.ID == t.ID }
-	if slices.ContainsFunc(r.opts.Store.CorruptFiles(), isCorrupt) {
+	// After a restart, only the Loss shows that an SSTable is corrupt.
+	if slices.ContainsFunc(r.opts.Store.CorruptFiles(), isCorrupt) || len(r.opts.Store.Loss(t.ID).Corrupt) > 0 {
 		if _, err := r.opts.Store.Scrub(ctx, t.ID, store.ScrubOptions{}, func(int64) {}); err != nil {
 			return err
 		}
@@ -192,69 +193,25 @@ func (r *Recovery) accept(ctx context.Context, t *schema.Table) error {
 	return nil
 }
 
-// refetchAll repeats refetch for as long as that finds further corrupt SSTables. It reads those that overlap the known
-// ones, and a disk rarely corrupts only one.
+// refetchAll replaces the missing ranges of some tables with the data of other replicas.
 func (r *Recovery) refetchAll(ctx context.Context, tables []*schema.Table, p *job.Progress) error {
-	for {
-		known := map[schema.TableID][]token.Range{}
-		for _, t := range tables {
-			known[t.ID] = r.opts.Store.RangesToRefetch(t.ID)
-		}
-		hasMore := func(t *schema.Table) bool {
-			return len(token.Subtract(r.opts.Store.RangesToRefetch(t.ID), known[t.ID])) > 0
-		}
-		if err := r.refetch(ctx, tables, p); err == nil || !slices.ContainsFunc(tables, hasMore) {
-			return err
-		}
-	}
-}
-
-// refetch replaces the damaged ranges of some tables with the data of other replicas.
-func (r *Recovery) refetch(ctx context.Context, tables []*schema.Table, p *job.Progress) error {
 	if len(tables) == 0 {
 		return nil
 	}
-	announcement := meta.Refetch{Host: r.opts.Self}
-	if _, err := meta.Apply(r.opts.Metadata.State(), announcement); err != nil {
-		return report.AsConflict(err) // before any range is taken out of service
+	if r.opts.Metadata.State().Movement != nil { // it may be waiting for this node, and never end
+		return report.AsConflict(meta.ErrRefetchWhileMoving)
 	}
-	begun := map[schema.TableID]*store.Refetch{}
-	defer func() {
-		for _, t := range tables {
-			if x := begun[t.ID]; x != nil {
-				x.Close()
-			}
-		}
-	}()
-	err := job.Tables{Metadata: r.opts.Metadata}.Each(ctx, tables, func(t *schema.Table) error {
-		x, err := r.opts.Store.BeginRefetch(ctx, t.ID)
-		if err != nil {
-			return err
-		}
-		begun[t.ID] = x
-		announcement.Tables = append(announcement.Tables, t.ID)
-		return nil
-	})
-	if err != nil {
-		return err
-	}
-	// The announcement follows BeginRefetch. A write that is among the old data could otherwise reach the other replica
-	// of its quorum after that has streamed, and be left on that replica alone.
-	if _, err := r.opts.Metadata.Commit(ctx, announcement); err != nil {
-		return err
-	}
-	p.Begin(int64(len(begun)), "tables")
-	// A table that was not begun is retired, so the loop skips it.
-	err = job.Tables{Metadata: r.opts.Metadata, KeepGoing: true}.Each(ctx, tables, func(t *schema.Table) error {
-		x := begun[t.ID]
-		delete(begun, t.ID)
+	p.Begin(int64(len(tables)), "tables")
+	err := job.Tables{Metadata: r.opts.Metadata, KeepGoing: true}.Each(ctx, tables, func(t *schema.Table) error {
 		defer p.Add(1)
-		defer x.Close()
-		if err := r.fetch(ctx, x); err != nil {
+		if err := r.refetch(ctx, t, p); err != nil {
 			return fmt.Errorf("%s: %w", t.QualifiedName(), err)
 		}
 		return nil
 	})
+	if _, isFull := errors.AsType[*store.NoSpaceError](err); isFull {
+		return report.AsConflict(err)
+	}
 	if err != nil && ctx.Err() == nil {
 		return report.Errorf(
 			report.Conflict,
@@ -267,28 +224,38 @@ func (r *Recovery) refetch(ctx context.Context, tables []*schema.Table, p *job.P
 	return ctx.Err()
 }
 
-// fetch fetches the ranges of x that this node replicates, and finishes x.
-func (r *Recovery) fetch(ctx context.Context, x *store.Refetch) error {
-	t := x.Table
-	if len(x.Ranges) == 0 { // a truncation or the rebuild of a partition index has ended the damage
-		return nil
+// refetch fetches slices of a table until it misses nothing. It pauses while data moves.
+func (r *Recovery) refetch(ctx context.Context, t *schema.Table, p *job.Progress) error {
+	for {
+		ranges := r.withIntactRounds(r.opts.Store.Loss(t.ID).Missing)
+		if len(ranges) == 0 {
+			return nil
+		}
+		_, err := r.opts.Mover.Refetch(ctx, t, ranges)
+		if errors.Is(err, meta.ErrRefetchWhileMoving) {
+			end := p.Waiting(report.JobWait{For: "a movement of data", Remedy: "ctl movement shows its progress"})
+			_, err = meta.Await(ctx, r.opts.Metadata, func(s *meta.State) bool { return s.Movement == nil })
+			end()
+		}
+		if err != nil {
+			return err
+		}
 	}
-	err := r.opts.Mover.Refetch(ctx, t, x.Ranges, func(in *store.Incoming) error {
-		return r.opts.Store.Ingest(ctx, in)
-	})
-	if err == nil {
-		err = x.Finish(ctx)
+}
+
+// withIntactRounds removes from some ranges those in which this node has lost Paxos state. A refetch needs that state,
+// to apply the decided rounds again.
+func (r *Recovery) withIntactRounds(ranges []token.Range) []token.Range {
+	if paxos := r.opts.Metadata.State().Schema.Find("system", "paxos"); paxos != nil {
+		return token.Subtract(ranges, r.opts.Store.Loss(paxos.ID).Missing)
 	}
-	if err == nil {
-		r.opts.Log.Info("replaced lost data with that of other replicas", "table", t.QualifiedName())
-	}
-	return err
+	return ranges
 }
 
 func summary(accepted, fetched []*schema.Table) string {
 	var parts []string
 	if len(fetched) > 0 {
-		parts = append(parts, "Fetched again: "+names(fetched)+". The old SSTables are in snapshots named recovered-*.")
+		parts = append(parts, "Fetched again: "+names(fetched)+".")
 	}
 	if len(accepted) > 0 {
 		parts = append(parts, "Serving what is left: "+names(accepted)+".")
@@ -301,7 +268,7 @@ func summary(accepted, fetched []*schema.Table) string {
 
 // remedy returns an error that names the command for each kind of damage, or nil if there is none.
 func (r *Recovery) remedy(all []damage) error {
-	var alone, refetch, stale []*schema.Table
+	var alone, healing, refetch, stale []*schema.Table
 	for _, d := range all {
 		switch {
 		case d.alone:
@@ -315,6 +282,8 @@ func (r *Recovery) remedy(all []damage) error {
 					"were restored, run ctl recover --accept-loss system instead, which can undo recent transactions",
 				r.opts.Self,
 			)
+		case d.heals:
+			healing = append(healing, d.table)
 		case len(d.refetch) > 0:
 			refetch = append(refetch, d.table)
 		default:
@@ -322,6 +291,15 @@ func (r *Recovery) remedy(all []damage) error {
 		}
 	}
 	var advice []string
+	if len(healing) > 0 {
+		text := "SSTables of " + names(
+			healing,
+		) + " are corrupt: this node fetches the affected partitions again by itself"
+		if why := r.healer.obstacle.Load(); why != nil {
+			text += fmt.Sprintf(" (it waits: %v)", *why)
+		}
+		advice = append(advice, text)
+	}
 	if len(refetch) > 0 {
 		advice = append(
 			advice,
@@ -368,6 +346,12 @@ func outageAdvice(all []damage) string {
 			"full repair", text, keyspace)
 	}
 	// A repair or a refetch waits for the dead replica, and its replacement for this node, which refuses to stream.
+	// What is left of missing ranges may have deleted rows, so the replacement must do without it.
+	if i := slices.IndexFunc(all, func(d damage) bool { return d.down != nil && len(d.refetch) > 0 }); i >= 0 {
+		return fmt.Sprintf("the replica %s is down, so first start it, or replace it if it is permanently lost. If "+
+			"the replacement waits for this node, ctl movement says how it can take the remaining intact copy",
+			all[i].down.Endpoint)
+	}
 	if i := slices.IndexFunc(all, func(d damage) bool { return d.down != nil }); i >= 0 {
 		return fmt.Sprintf("the replica %s is down, so first start it, or replace it if it is "+
 			"permanently lost. If the replacement waits for this node, two replicas have lost data: ctl recover "+
@@ -391,11 +375,18 @@ func names(tables []*schema.Table) string {
 	return strings.Join(out, ", ")
 }
 
-// Controller returns the cluster job that ends the loss of commit log records wherever a repair has made up for it.
-func (r *Recovery) Controller() job.Controller {
-	return job.Controller{Kind: "recovery", OnNode: r.endRepaired}
+// Controllers returns the cluster jobs of this package. They are separate because each step can take long.
+func (r *Recovery) Controllers() []job.Controller {
+	wake := r.opts.Damage
+	return []job.Controller{
+		{Kind: "recovery", OnNode: r.endRepaired},
+		{Kind: "examine", OnNode: r.examine, Wake: wake.examine},
+		{Kind: "heal", OnNode: r.heal, Wake: wake.heal, Interval: healInterval, Idle: r.hasNothingToHeal},
+		{Kind: "sstable_scan", OnNode: r.scan},
+	}
 }
 
+// endRepaired ends the loss of commit log records wherever a repair has made up for it.
 func (r *Recovery) endRepaired(ctx context.Context, s *meta.State) error {
 	for _, l := range r.opts.Store.Losses() {
 		if len(l.Stale) == 0 || s.Schema.Table(l.Table.ID) == nil {

@@ -527,6 +527,12 @@ func (r *Repairs) rounds(ctx context.Context, q *wire.Request) (wire.Message, er
 	if r.opts.Acceptor == nil {
 		return out, nil
 	}
+	// If the previous attempt has found a bad block, this one skips its partitions.
+	if paxos := r.opts.Metadata.State().Schema.Find("system", "paxos"); paxos != nil {
+		if err := r.opts.Store.ExamineCorrupt(ctx, paxos.ID); err != nil {
+			return nil, err
+		}
+	}
 	err := r.opts.Acceptor.Unfinished(m.Ranges, m.Before, func(table schema.TableID, key []byte) bool {
 		if slices.Contains(m.Tables, table) {
 			out.Keys = append(out.Keys, tableKey{table, string(key)})

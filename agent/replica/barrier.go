@@ -133,11 +133,28 @@ func (r *Replica) stale(planned, changed meta.Epoch) error {
 		changed, planned)
 }
 
+// checkRefetches rejects a write that was planned before a replica began to refetch one of its tables. That replica may
+// have acknowledged the write, and is about to discard it.
+//
+// The rows of a repair pass, because a refetch aborts the repairs of its ranges.
+func (r *Replica) checkRefetches(s *meta.State, w *LocalWrite) (err error) {
+	if !s.HasRefetchSince(w.Epoch) || w.Repair != (meta.RepairID{}) {
+		return nil
+	}
+	eachPartition(w.Mutation, func(id schema.TableID, _ []byte) {
+		if e := s.RefetchEpoch(id); err == nil && w.Epoch < e {
+			err = r.stale(w.Epoch, e)
+		}
+	})
+	return err
+}
+
 // AsWrite runs a callback that modifies table t without a mutation, for example by importing SSTables. The barrier
 // treats the call like a write that was planned in the given epoch: it is rejected if the replicas have changed, and
 // Confirm waits for it. It updates no views.
 func (r *Replica) AsWrite(planned meta.Epoch, t *schema.Table, change func() error) error {
-	counter, err := r.admit(planned, writersEpoch, nil)
+	changed := func(s *meta.State) meta.Epoch { return max(s.WritersEpoch, s.RefetchEpoch(t.ID)) }
+	counter, err := r.admit(planned, changed, nil)
 	if err != nil {
 		return err
 	}

@@ -149,7 +149,8 @@ func decide(t *testing.T, h history) *decisions {
 		from, _ := state.PurgePolicy(table).Importable(begins[2] * 2)
 		d.takes[knows] = from <= rowTime
 	}
-	refetching, err := meta.Apply(s, meta.Refetch{Host: helenus.HostID{1}, Tables: []schema.TableID{table.ID}})
+	refetching, err := meta.Apply(s, meta.Refetch{Host: helenus.HostID{1}, Table: table.ID,
+		Ranges: []token.Range{token.Whole()}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -364,6 +365,8 @@ func TestPurgeRules(t *testing.T) {
 		{"differing leaves are read from only one of the replicas with equal hashes", true,
 			rule{oneReader: true, noRebuilds: true}},
 		{"a refetch aborts no repair (step 2)", true, rule{refetches: true, noAbort: true, noRebuilds: true}},
+		{"a refetch does not wait for the node's rebuild", true, rule{refetches: true, besideRebuild: true}},
+		{"a refetch lets other nodes' transfers go on", true, rule{refetches: true, carriedOn: true}},
 		{"a refetch keeps the old data (step 5)", true, rule{refetches: true, keepsOld: true, noRebuilds: true}},
 	} {
 		if !all && !without.quick {

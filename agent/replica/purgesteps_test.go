@@ -207,6 +207,8 @@ type rule struct {
 	noAbort   bool // a repair goes on when a refetch begins
 	keepsOld  bool // a refetch merges the old data with what it fetches
 
+	// besideRebuild lets a refetch begin while a rebuild of the same replica is running.
+	besideRebuild bool
 	// refetches is no omitted rule. Replicas lose SSTables and fetch their data again, instead of being replaced.
 	refetches bool
 
@@ -493,13 +495,17 @@ func (r *rule) refetch(s moment, emit emitter) {
 	if !r.code.outlastsRefetch && !r.noAbort {
 		r.giveUp(&s)
 	}
-	for at, l := range s.late {
-		if l.where == copied { // a rebuild starts over
-			s.late[at] = lateOne{}
-		}
-	}
 	for i := range 3 {
+		isRebuilt := slices.ContainsFunc(s.late[:], func(l lateOne) bool { return l.where == copied && int(l.to) == i })
+		if isRebuilt && !r.besideRebuild {
+			continue
+		}
 		t := s
+		for at, l := range s.late {
+			if l.where == copied && int(l.to) != i && !r.carriedOn { // the transfers of other rebuilds start over
+				t.late[at] = lateOne{}
+			}
+		}
 		t.moving = uint8(i + 1)
 		t.has[i] = empty
 		if r.keepsOld && s.has[i] == oldDW {

@@ -127,6 +127,9 @@ func (r *Replica) admitWrite(w *LocalWrite) bool {
 		if err := checkTables(s, w.Epoch, w.Mutation); err != nil {
 			return err
 		}
+		if err := r.checkRefetches(s, w); err != nil {
+			return err
+		}
 		if err := checkNewBatch(s, w); err != nil {
 			return err
 		}

@@ -147,9 +147,11 @@ func (x *build) isOutdated() bool {
 	return x.epochOf(x.opts.Metadata.State()) != x.written.Writers
 }
 
-// epochOf returns the last epoch in which the replicas changed or the build was restarted.
+// epochOf returns the last epoch in which the replicas changed, one of them began to replace rows of the view or its
+// table, or the build was restarted.
 func (x *build) epochOf(s *meta.State) meta.Epoch {
-	return max(s.WritersEpoch, s.ViewBuild(x.view.ID).Restarted)
+	refetched := max(s.RefetchEpoch(x.view.ID), s.RefetchEpoch(x.view.View.Base))
+	return max(s.WritersEpoch, refetched, s.ViewBuild(x.view.ID).Restarted)
 }
 
 // sendPages reads the rest of the base table, and starts the writes of each page.

@@ -139,11 +139,11 @@ func recoverCmd(c *cli.Context) *cobra.Command {
 		}
 		return runJob(c, o, parse).RunE(cmd, args)
 	}}
-	cmd.Long = `A node does not serve the ranges in which SSTables or commit log records are missing. Without
-a flag, the command names the affected tables and the remedy for each.
+	cmd.Long = `A node does not serve the ranges in which it has lost data. Without a flag, the command names
+the affected tables and the remedy for each. Corrupt blocks normally heal by themselves.
 
---lose-writes fetches the ranges of missing and corrupt SSTables again from other replicas.
-The node's old data there moves to a snapshot that never expires.
+--lose-writes fetches the ranges of missing and corrupt SSTables again from other replicas,
+in slices that fit the free space. It resumes after a restart.
 
 --accept-loss serves what is left of the tables that have no other replica. Given a keyspace
 and no other flag, it does so for all of its tables. It needs the access level administer.`

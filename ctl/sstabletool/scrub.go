@@ -121,7 +121,7 @@ func (s *scrubber) salvage(ctx context.Context, t *sstable.Table, r *scrubbed) e
 	job := &compact.Job{FS: s.fs, Dir: s.dir, Table: &def, Partitioner: t.Partitioner(), Inputs: []*sstable.Table{t},
 		NewID: s.newID, HostID: t.Meta().HostID, TxnID: types.TimeUUIDFromMicros(time.Now().UnixMicro(), [8]byte{}),
 		Appended: func(sstable.WrittenPartition) { r.Partitions++ }}
-	done, err := compact.Scrub(ctx, job, func(key []byte, _ error) error {
+	done, err := compact.Scrub(ctx, job, nil, func(key []byte, _ error) error {
 		if key != nil && len(r.LostKeys) < matchesMax {
 			r.LostKeys = append(r.LostKeys, def.FormatKey(key))
 		}

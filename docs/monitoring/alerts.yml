@@ -78,12 +78,14 @@ groups:
           do: Clear old snapshots (ctl listsnapshots), add nodes, or use larger disks.
       - alert: HelenusCorruptSSTable
         expr: helenus_corrupt_sstable > 0
+        for: 15m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.file }} of {{ $labels.keyspace }}.{{ $labels.table }} at {{ $labels.instance }} is corrupt"
-          do: Run ctl recover on that node.
+          do: It has not healed by itself. Run ctl recover on that node.
       - alert: HelenusLostData
         expr: helenus_lost_data > 0
+        for: 15m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has lost data of {{ $labels.keyspace }}.{{ $labels.table }}"

@@ -97,6 +97,7 @@ func rules() []rule {
 		{name: UnavailableRule, check: nodeUnavailable, cassandra: true},
 		{name: "disk-hung", check: eachNode(diskHung)},
 		{name: "node-trouble", check: eachNode(nodeTrouble)},
+		{name: "failing-disk", check: eachNode(failingDisk)},
 		{name: "stale-ranges", check: staleRanges},
 		{name: "node-drained", check: eachNode(nodeDrained)},
 		{name: "old-lease", check: oldLeases},

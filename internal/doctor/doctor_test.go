@@ -170,6 +170,8 @@ func TestRules(t *testing.T) {
 		{func(c *Cluster, n *Node) { isolate(c, n, report.Starting); n.Host.UptimeSeconds-- }, "", ""},
 		{func(c *Cluster, n *Node) { isolate(c, n, report.Starting) },
 			"critical connectivity [10.0.0.1]; critical connectivity [10.0.0.2]; warning cql-port [10.0.0.2]", ""},
+		{func(_ *Cluster, n *Node) { n.Host.DiskFaults = map[string]int{"/data": 1, "/data2": 5} },
+			"critical failing-disk [10.0.0.2]", "5 SSTables in /data2"},
 		{func(_ *Cluster, n *Node) { n.Host.UnflushableTables = []string{"flush shop.orders: bad row"} },
 			"critical flush-failure [10.0.0.2]", "cannot be flushed: flush shop.orders"},
 		{func(_ *Cluster, n *Node) { n.Host.FlushErrors = []string{"permission denied", "other"} },

@@ -3,6 +3,7 @@ package doctor
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -69,6 +70,25 @@ func nodeTrouble(n *Node) []report.Finding {
 		Why:      "Requests that need this replica may fail, although the node is up.",
 		Fix:      "On the node: journalctl -u helenus. Then follow docs/operations/runbook.md.",
 	}}
+}
+
+// diskFaultsMax is how many corrupt SSTables a day make a disk suspect. A single bad block is normal wear.
+const diskFaultsMax = 5
+
+func failingDisk(n *Node) (out []report.Finding) {
+	for _, dir := range slices.Sorted(maps.Keys(n.Host.DiskFaults)) {
+		if faults := n.Host.DiskFaults[dir]; faults >= diskFaultsMax {
+			out = append(out, report.Finding{
+				Severity: report.Critical,
+				Problem:  fmt.Sprintf("%d SSTables in %s were found corrupt within a day.", faults, dir),
+				Why: "The disk or the machine's memory is probably failing. Each healing drops the writes that only " +
+					"this node had, and the node heals more slowly if this goes on.",
+				Fix: "On the node: dmesg, and smartctl -a. Then replace the disk or the node " +
+					"(docs/operations/recovery.md).",
+			})
+		}
+	}
+	return out
 }
 
 func nodeDrained(n *Node) []report.Finding {

@@ -6,16 +6,44 @@ import (
 
 	"helenus"
 	"helenus/internal/cql/schema"
+	"helenus/internal/token"
 )
 
-// Refetch announces that a member is about to replace its data of some tables with that of the other replicas. It
-// changes no replica, but rejects earlier writes as the start of a movement does. A write that the member has already
-// acknowledged is then either on its other replicas before they stream, or rejected there and sent again. See
-// docs/design/recovery.md.
+// Refetch announces that a member is about to replace its data in some ranges of a table with that of the other
+// replicas. It changes no replica, but rejects earlier writes to the table as the start of a movement does. A write
+// that the member has already acknowledged is then either on its other replicas before they stream, or rejected there
+// and sent again. See docs/design/recovery.md.
 type Refetch struct {
 	Host   helenus.HostID
-	Tables []schema.TableID
+	Table  schema.TableID
+	Ranges []token.Range // they may be wider than what is replaced
 }
+
+// TableRefetch is the epoch of a table's last Refetch.
+type TableRefetch struct {
+	Table schema.TableID
+	Epoch Epoch
+}
+
+// RefetchEpoch returns the epoch of a table's last Refetch, or 0 if that precedes WritersEpoch. A replica refuses the
+// table's writes from before it, unless they belong to a repair.
+func (s *State) RefetchEpoch(table schema.TableID) Epoch {
+	for _, r := range s.Refetches {
+		if r.Table == table && r.Epoch > s.WritersEpoch {
+			return r.Epoch
+		}
+	}
+	return 0
+}
+
+// HasRefetchSince reports whether any table may have a RefetchEpoch after the given epoch.
+func (s *State) HasRefetchSince(e Epoch) bool {
+	return len(s.Refetches) > 0 && s.Refetches[len(s.Refetches)-1].Epoch > e
+}
+
+// ErrRefetchWhileMoving rejects a Refetch during a movement.
+var ErrRefetchWhileMoving = helenus.Invalid("a node cannot recover while data moves: wait for the movement, or " +
+	"abort it with ctl movement abort")
 
 // Kind implements Change.
 func (Refetch) Kind() string { return "refetch" }
@@ -25,15 +53,17 @@ func (c Refetch) apply(s *State) (*State, error) {
 	case s.Node(c.Host) == nil:
 		return nil, fmt.Errorf("meta: node %s is not a member", c.Host)
 	case s.Movement != nil:
-		return nil, helenus.Invalid("a node cannot recover while data moves: wait for the movement, or abort it with " +
-			"ctl movement abort if it waits for this node")
+		return nil, ErrRefetchWhileMoving
 	}
 	n := s.clone()
-	n.writersChange = true
+	n.Refetches = slices.DeleteFunc(slices.Clone(s.Refetches), func(r TableRefetch) bool {
+		return r.Table == c.Table || r.Epoch < s.WritersEpoch || s.Retired(r.Table)
+	})
+	n.Refetches = append(n.Refetches, TableRefetch{c.Table, s.Epoch + 1})
 	// A running repair may have read a write from the data that the member is about to discard. Its success would claim
 	// that the member has that write.
 	n.Repairs = slices.DeleteFunc(slices.Clone(s.Repairs), func(r Repair) bool {
-		return slices.ContainsFunc(r.Tables, func(id schema.TableID) bool { return slices.Contains(c.Tables, id) })
+		return slices.Contains(r.Tables, c.Table) && len(token.Intersection(r.Ranges, c.Ranges)) > 0
 	})
 	return n, nil
 }

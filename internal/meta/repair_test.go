@@ -139,3 +139,18 @@ func TestRepairBehindHintsOfUnknownAge(t *testing.T) {
 		t.Errorf("the repair times are %+v", s.RepairRecords)
 	}
 }
+
+// A refetch rejects earlier writes to its table and aborts the repairs of its ranges, and leaves everything else alone.
+func TestRefetchAffectsOnlyItsTable(t *testing.T) {
+	s := threeNodes(t, "3")
+	table, other := schema.TableID{1}, schema.TableID{2}
+	before := must(t, must(t, s, repairOf(1, 1000, arc(10, 50))), repairOf(2, 1000, arc(200, 250)))
+	s = must(t, before, Refetch{Host: helenus.HostID{1}, Table: table, Ranges: []token.Range{arc(0, 100)}})
+	checkState(t, s)
+	if s.Repair(RepairID{1}) != nil || s.Repair(RepairID{2}) == nil {
+		t.Errorf("the repairs are %v", s.Repairs)
+	}
+	if s.RefetchEpoch(table) != s.Epoch || s.RefetchEpoch(other) != 0 || s.WritersEpoch != before.WritersEpoch {
+		t.Errorf("in epoch %d, the refetches are %v, and WritersEpoch is %d", s.Epoch, s.Refetches, s.WritersEpoch)
+	}
+}

@@ -115,6 +115,8 @@ type State struct {
 	// same for the replicas that receive writes. A replica refuses a request whose coordinator chose the replicas at an
 	// earlier epoch, because the coordinator may have chosen the wrong nodes.
 	ReadersEpoch, WritersEpoch Epoch
+	// Refetches is sorted by epoch; see RefetchEpoch.
+	Refetches []TableRefetch `cbor:",omitzero"`
 	// ContentEpoch is the epoch of the last change of schema, replicas, roles or Security, or of the last TRUNCATE.
 	// DivergenceFrom uses it to decide whether a node would lose anything in a recovery.
 	ContentEpoch Epoch

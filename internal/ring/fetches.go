@@ -160,6 +160,26 @@ func FetchesToRebuild(p *Placement, to helenus.HostID, mayGive func(*Node) bool)
 	return out
 }
 
+// FetchesToRefetch is like FetchesToRebuild, for a node that discards its own data. If the other replicas of a range do
+// not intersect every quorum, as when the node is the only replica in its datacenter, the fetch needs all of them. It
+// then misses only the writes that no other replica has. uncovered lists those ranges.
+func FetchesToRefetch(p *Placement, to helenus.HostID) (fetches []RangeFetch, uncovered []token.Range) {
+	isOther := func(n *Node) bool { return n.HostID != to }
+	fetches = FetchesToRebuild(p, to, isOther)
+	for i := range fetches {
+		f := &fetches[i]
+		replicas := p.Replicas(f.Range.Right)
+		if inEveryQuorum(p.Strategy, replicas, isOther) {
+			continue
+		}
+		uncovered = append(uncovered, f.Range)
+		if others := difference(replicas, []*Node{f.To}); len(others) > 0 {
+			f.From = []QuorumGroup{{others, len(others)}}
+		}
+	}
+	return fetches, uncovered
+}
+
 // SameReplicas reports whether every token has the same replicas in both placements.
 func SameReplicas(before, after *Placement) bool {
 	for _, arc := range rangesBetween(mergeTokens(before.Topology.tokens, after.Topology.tokens)) {

@@ -133,6 +133,9 @@ func Subtract(ranges, others []Range) []Range {
 	return Complement(append(Complement(ranges), others...))
 }
 
+// Intersection returns the tokens that are in both lists, in the form that Normalize returns.
+func Intersection(a, b []Range) []Range { return Subtract(a, Complement(b)) }
+
 func maxToken(a, b Token) Token {
 	if a.Less(b) {
 		return b

@@ -216,13 +216,19 @@ func (e *LostPartitionsError) Error() string {
 func countKeys(t *sstable.Table, ranges []token.Range) (n int64, err error) {
 	err = t.EachKey(func(key []byte) error {
 		at := t.Partitioner().Token(key)
-		for len(ranges) > 0 && !ranges[0].Right.IsMin() && ranges[0].Right.Less(at) {
-			ranges = ranges[1:]
-		}
+		ranges = rangesFrom(ranges, at)
 		if len(ranges) > 0 && ranges[0].Contains(at) {
 			n++
 		}
 		return nil
 	})
 	return n, err
+}
+
+// rangesFrom returns those of some normalized ranges that do not end before a token.
+func rangesFrom(ranges []token.Range, at token.Token) []token.Range {
+	for len(ranges) > 0 && !ranges[0].Right.IsMin() && ranges[0].Right.Less(at) {
+		ranges = ranges[1:]
+	}
+	return ranges
 }

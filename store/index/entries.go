@@ -145,7 +145,11 @@ func (t *Set) openEntrySet(f *sstable.Table, x *Index) error {
 }
 
 // onCorruption is called once per SSTable of entries, when corruption is first detected in it.
-func (t *Set) onCorruption(set *sstable.Table, err error) {
+func (t *Set) onCorruption(set *sstable.Table, isFirst bool) {
+	if !isFirst {
+		return
+	}
+	err := set.Corruption()
 	t.storage.opts.Log.Warn("index entries are corrupt, will rebuild them", "file", set.Path(), "error", err)
 	t.storage.Wake()
 }

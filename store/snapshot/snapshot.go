@@ -413,7 +413,10 @@ func (s *Catalog) linkFiles(t Table, dirs []string) (sets []string, err error) {
 		wanted[f.Descriptor()] = f.Dir()
 	}
 	sets = []string{}
-	for i, from := range t.Dirs {
+	for _, from := range slices.Sorted(slices.Values(sstable.Dirs(t.Files))) {
+		// A link must stay on its volume. The SSTable may be staged in a subdirectory.
+		i := slices.IndexFunc(t.Dirs, func(dir string) bool { return strings.HasPrefix(from+"/", dir+"/") })
+		assert.That(i >= 0, "snapshot: %s is not a directory of the table", from)
 		names, err := fsys.List(from)
 		if err != nil {
 			return nil, err

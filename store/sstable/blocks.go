@@ -451,6 +451,10 @@ func (r *readAhead) load(f *blockFile, i int64, once bool) ([]byte, error) {
 		} else {
 			err = f.readAt(r.raw, offset, false)
 		}
+		if err != nil && n > size { // the bad sector may lie in a later block, which the caller need not read
+			r.raw = r.raw[:size]
+			err = f.readAt(r.raw, offset, false)
+		}
 		if err != nil {
 			r.raw = r.raw[:0]
 			return nil, err

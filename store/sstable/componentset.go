@@ -127,13 +127,16 @@ func (cs *componentSet) verifyChecksums() error {
 	if cs.sums[Data].file == nil {
 		return nil
 	}
-	return cs.withFile(Checksums, func(r io.ReaderAt, size int64) error {
-		err := verifyChecksums(r, size)
-		if errors.Is(err, errChecksum) {
-			return cs.corrupt(Checksums, -1, err)
-		}
-		return err
-	})
+	return cs.withFile(Checksums, cs.checkChecksums)
+}
+
+// checkChecksums verifies the content of Checksums.db.
+func (cs *componentSet) checkChecksums(r io.ReaderAt, size int64) error {
+	err := verifyChecksums(r, size)
+	if errors.Is(err, errChecksum) {
+		return cs.corrupt(Checksums, -1, err)
+	}
+	return err
 }
 
 // openFile opens Data or Index. close closes the file, also after an error.

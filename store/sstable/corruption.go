@@ -2,9 +2,8 @@ package sstable
 
 import (
 	"bytes"
-	"errors"
 	"math"
-	"strings"
+	"slices"
 
 	"helenus/store/row"
 )
@@ -18,25 +17,29 @@ func (t *Table) Corruption() error {
 	return nil
 }
 
-// ReportCorruption records err as the SSTable's corruption and calls OpenOptions.OnCorruption, unless an error has
-// already been recorded. It ignores corruption of components that can be rebuilt, which a read records itself if it
-// depends on the corrupt block, and of those that are used only for verification.
-func (t *Table) ReportCorruption(err error) {
-	var c *corruptError
-	if t.unreadable == nil && errors.As(err, &c) {
-		for _, harmless := range []Component{Filter, Summary, Digest, CRC, TOC} {
-			if strings.HasSuffix(c.file, string(harmless)) {
-				return
-			}
-		}
-	}
-	t.recordCorruption(err)
+// faultsMax bounds the errors that an SSTable remembers.
+const faultsMax = 256
+
+// Faults returns how many different errors have been reported. It grows when a read finds a further corrupt block.
+func (t *Table) Faults() int {
+	t.faultsMutex.Lock()
+	defer t.faultsMutex.Unlock()
+	return len(t.faults)
 }
 
-// recordCorruption is like ReportCorruption, for an error that a read has met, whatever the component.
-func (t *Table) recordCorruption(err error) {
-	if t.corruption.CompareAndSwap(nil, &err) && t.o.OnCorruption != nil {
-		t.o.OnCorruption(t, err)
+// ReportCorruption records an error that shows the SSTable to be corrupt. Unless it is a repetition, it calls
+// OpenOptions.OnCorruption.
+func (t *Table) ReportCorruption(err error) {
+	text := err.Error()
+	t.faultsMutex.Lock()
+	isNew := len(t.faults) < faultsMax && !slices.Contains(t.faults, text)
+	if isNew {
+		t.faults = append(t.faults, text)
+	}
+	t.faultsMutex.Unlock()
+	isFirst := t.corruption.CompareAndSwap(nil, &err)
+	if (isNew || isFirst) && t.o.OnCorruption != nil {
+		t.o.OnCorruption(t, isFirst)
 	}
 }
 

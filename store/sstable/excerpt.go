@@ -180,13 +180,15 @@ func (t *Table) offsetAfter(at token.Token) (int64, error) {
 	return t.offsetOf(row.TokenBound(at, false))
 }
 
-// offsetOf returns the offset in Data.db of the first partition of a range with the given start.
+// offsetOf returns the offset in Data.db of the first partition of a range with the given start. It reads only the
+// partitions that have the start's token prefix, so an excerpt can end just before a corrupt one.
 func (t *Table) offsetOf(start row.Bound) (int64, error) {
 	if !start.AfterStart(t.LastKey(), t.o.Partitioner) {
 		return t.data.size, nil
 	}
 	r, _ := t.Range(start, row.Bound{Open: true}, noRows(), ReadOptions{}).(*tableRange)
 	defer func() { _ = r.Close() }() // read-only, so the error does not matter
+	r.locates = !start.Open
 	p, err := r.Next()
 	if p == nil || err != nil {
 		return t.data.size, err

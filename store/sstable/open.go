@@ -65,7 +65,7 @@ func open(o OpenOptions) (*Table, error) {
 		return nil, errors.Join(err, t.files.close())
 	}
 	for _, f := range t.files.opened {
-		f.onError = t.recordCorruption
+		f.onError = t.ReportCorruption
 	}
 	if t.files.sizeErr != nil {
 		t.ReportCorruption(t.files.sizeErr)

@@ -173,7 +173,7 @@ func TestPagedCorruption(t *testing.T) {
 			if n, err := countFound(tab, some); (err != nil) != tt.readsFail || (n < len(some)) != tt.readsFail {
 				t.Errorf("found %d of %d keys: %v", n, len(some), err)
 			}
-			if !tab.IndexCorrupt() || !strings.Contains(tab.Corruption().Error(), string(tt.c)) {
+			if tab.Faults() == 0 || !strings.Contains(tab.Corruption().Error(), string(tt.c)) {
 				t.Errorf("recorded %v", tab.Corruption())
 			}
 			ps, err := tab.Salvage(w.table, func(_ []byte, err error) error { return err })

@@ -23,6 +23,12 @@ func rebuild(o OpenOptions) (rebuilt []Component, err error) {
 	}
 	copied, err := t.files.readChecksums()
 	if errors.Is(err, ErrCorrupt) {
+		// Open computes new checksums, which would vouch for whatever the files contain. So Data must pass Cassandra's
+		// checksums, and the components that have none are derived from it again.
+		t.foreign = true
+		if err := t.rebuildForeign(); err != nil {
+			return nil, err
+		}
 		return []Component{Checksums}, o.FS.Remove(path(o.Dir, o.Descriptor, Checksums))
 	}
 	if err != nil {

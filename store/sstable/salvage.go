@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"slices"
 	"syscall"
 
 	"helenus/internal/cql/schema"
@@ -174,15 +173,6 @@ func (s *salvage) Close() error {
 		}
 	}
 	return nil
-}
-
-// IndexCorrupt reports whether the recorded corruption is in Index or in a paged component. No data is lost then, and
-// Salvage returns all partitions.
-func (t *Table) IndexCorrupt() bool {
-	var c *corruptError
-	return t.unreadable == nil && errors.As(t.Corruption(), &c) && slices.ContainsFunc(
-		[]Component{Index, Filter, Summary, CompressionInfo, Checksums},
-		func(derived Component) bool { return c.file == t.o.Descriptor.File(derived) })
 }
 
 // Unreadable reports whether t is a placeholder from OpenUnreadable.

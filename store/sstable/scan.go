@@ -26,6 +26,8 @@ type tableRange struct {
 	}
 	done bool
 	err  error
+	// locates is set if only the offset of the first partition is wanted; see offsetOf.
+	locates bool
 
 	at      int // summary entry of the current segment
 	segment indexSegment
@@ -152,6 +154,10 @@ func (r *tableRange) next() (found bool, err error) {
 		if err := readEntry(&r.p.index.w, &e, r.t.data.size); err != nil {
 			return false, err
 		}
+	}
+	if r.locates && prefix > r.start.Key.Prefix {
+		r.p.start = e.dataPos
+		return true, nil
 	}
 	if err := r.p.openAt(r.view, &e, prefix, r.filter); err != nil {
 		return false, err

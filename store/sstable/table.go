@@ -38,8 +38,8 @@ type OpenOptions struct {
 	Unverified bool
 	// Created is when the SSTable was written, in Unix seconds. Compaction strategies use it.
 	Created int64
-	// OnCorruption, if set, is called once, for the first read error. It may be called during Open.
-	OnCorruption func(t *Table, err error)
+	// OnCorruption, if set, is called when Table.Faults has grown. It may be called during Open.
+	OnCorruption func(t *Table, isFirst bool)
 	// Closed, if set, is called after the last Unref has closed the files and before an obsolete SSTable is removed.
 	Closed func(t *Table, obsolete bool)
 }
@@ -69,6 +69,9 @@ type Table struct {
 	// unreadable is the cause of the failure if this is a placeholder from OpenUnreadable. data, index and view are
 	// then nil.
 	unreadable error
+
+	faultsMutex checked.Mutex // guards faults
+	faults      []string      // see Faults
 
 	fingerprint    atomic.Uint64            // 0 until computed
 	sampled        atomic.Pointer[[]uint64] // see SampledPrefixes

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -79,32 +80,78 @@ func (t *Table) CheckValues() error {
 
 // VerifyMetadata checks every component except Data against its checksums. The SSTable must not be Unverified.
 func (t *Table) VerifyMetadata() error {
+	return t.verifyComponents(slices.DeleteFunc(t.components(), func(c Component) bool { return c == Data }), nil)
+}
+
+// VerifyChecksums checks every component against its checksums, and reads each byte once. It reads what is not in the
+// page cache without adding it. pace is called before each read, and its error ends the check.
+func (t *Table) VerifyChecksums(pace func(bytes int) error) error {
+	return t.verifyComponents(t.components(), pace)
+}
+
+// HasCorruptChecksums reports whether Checksums.db is corrupt, although Open has accepted it.
+func (t *Table) HasCorruptChecksums() bool { return errors.Is(t.files.verifyChecksums(), ErrCorrupt) }
+
+// components lists the files that have checksums. Checksums.db comes first, because the others are checked against it.
+func (t *Table) components() []Component {
+	listed := slices.Sorted(maps.Keys(t.files.sums))
+	if t.foreign && t.o.ReadOnly {
+		return listed
+	}
+	return slices.Insert(listed, 0, Checksums)
+}
+
+func (t *Table) verifyComponents(components []Component, pace func(bytes int) error) error {
 	if t.unreadable != nil {
 		return t.unreadable
 	}
-	if err := t.files.verifyChecksums(); err != nil {
-		return err
-	}
-	for c := range t.files.sums {
-		if c == Data {
-			continue
-		}
-		// Relabel may have changed this file, so verify it by its internal checksums instead.
-		if c == Statistics {
-			b, err := t.files.statistics()
-			if err == nil {
-				_, err = decodeMeta(b, t.o.Descriptor.Version, t.layout)
+	for _, c := range components {
+		err := t.files.withFile(c, func(r io.ReaderAt, size int64) error {
+			if pace != nil {
+				r = pacedReader{r, pace}
 			}
-			if err != nil {
-				return t.files.corrupt(c, -1, err)
-			}
-			continue
-		}
-		if err := t.files.verifyFile(c); err != nil {
+			return t.verifyComponent(c, r, size)
+		})
+		if err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+func (t *Table) verifyComponent(c Component, r io.ReaderAt, size int64) error {
+	switch c {
+	case Checksums:
+		return t.files.checkChecksums(r, size)
+	case Statistics: // Relabel may have changed this file, so verify it by its internal checksums instead.
+		b, err := io.ReadAll(io.NewSectionReader(r, 0, min(size, t.o.Limits.component())))
+		if err != nil {
+			return err
+		}
+		if _, err := decodeMeta(b, t.o.Descriptor.Version, t.layout); err != nil {
+			return t.files.corrupt(c, -1, err)
+		}
+		return nil
+	}
+	want := t.files.sums[c]
+	return want.checkAll(t.o.Descriptor.File(c), r, size)
+}
+
+// pacedReader reads a file for VerifyChecksums.
+type pacedReader struct {
+	file io.ReaderAt
+	pace func(bytes int) error
+}
+
+// ReadAt implements io.ReaderAt.
+func (r pacedReader) ReadAt(b []byte, offset int64) (int, error) {
+	if err := r.pace(len(b)); err != nil {
+		return 0, err
+	}
+	if u, ok := r.file.(vfs.UncachedReaderAt); ok && u.ReadUncachedAt(b, offset) == nil {
+		return len(b), nil
+	}
+	return r.file.ReadAt(b, offset)
 }
 
 // checkDigest compares Data with Digest.crc32, if there is one.

@@ -33,6 +33,7 @@ type Subsystems interface {
 	ServesThrift() bool
 	Mode() report.Mode
 	FlushErrors() []error       // see store.Store.FlushErrors
+	DiskFaults() map[string]int // see store.Store.DiskFaults
 	UnflushableTables() []error // see store.Store.UnflushableTables
 	LargestSSTable() (table string, bytes int64)
 	Certificates() []report.HostCertificate
@@ -117,6 +118,7 @@ func (a *Admin) host(ctx context.Context, _ report.Empty) (report.Host, error) {
 		AWS:           a.opts.Subsystems.AWS(),
 		UptimeSeconds: int64(a.opts.Now().Sub(a.started) / time.Second),
 	}
+	out.DiskFaults = a.opts.Subsystems.DiskFaults()
 	for _, err := range a.opts.Subsystems.UnflushableTables() {
 		out.UnflushableTables = append(out.UnflushableTables, err.Error())
 	}

@@ -150,6 +150,7 @@ type failingFlushes struct{}
 func (failingFlushes) ServesThrift() bool                                { return false }
 func (failingFlushes) ServesCQL() bool                                   { return true }
 func (failingFlushes) Mode() report.Mode                                 { return report.Serving }
+func (failingFlushes) DiskFaults() map[string]int                        { return nil }
 func (failingFlushes) UnflushableTables() []error                        { return []error{errors.New("bad row")} }
 func (failingFlushes) FlushErrors() []error                              { return []error{errors.New("denied")} }
 func (failingFlushes) Certificates() []report.HostCertificate            { return nil }

@@ -52,6 +52,15 @@ func (e *Events) LivenessChanged(member helenus.Endpoint, up, announced bool) {
 	e.Record(event)
 }
 
+// Healed records that this node has replaced corrupt or missing data of a table, from other replicas or by itself.
+func (e *Events) Healed(self helenus.Endpoint, table string, isRefetched bool) {
+	text := fmt.Sprintf("%s rebuilt a corrupt SSTable of %s without a loss", self.Addr(), table)
+	if isRefetched {
+		text = fmt.Sprintf("%s fetched lost data of %s again from other replicas", self.Addr(), table)
+	}
+	e.Record(report.Event{Kind: report.NodeEvent, Text: text, Warning: true})
+}
+
 // Audited records the audit record of an admin operation or a role change. The text says only what kind of change it
 // was, because everyone who can open the console sees it. operations are those of this node.
 func (e *Events) Audited(self helenus.Endpoint, r audit.Record, operations operation.Handlers) {

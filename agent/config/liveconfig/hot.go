@@ -78,6 +78,9 @@ func hotSettings() map[string]hot {
 		"truncate_request_timeout": hotDuration(func(c *config.Config) time.Duration { return c.Timeouts.Truncate }),
 		"slow_query_log_timeout":   hotDuration(func(c *config.Config) time.Duration { return c.SlowStatement }),
 		"request_timeout":          hotDuration(func(c *config.Config) time.Duration { return c.RequestTimeout }),
+		// Corrupt SSTables.
+		"auto_heal":             hotLimit(func(c *config.Config) any { return c.AutoHeal }),
+		"sstable_scan_interval": hotDuration(func(c *config.Config) time.Duration { return c.SSTableScanInterval }),
 		// Limits on clients.
 		"native_transport_max_concurrent_connections": hotLimit(func(c *config.Config) any {
 			return c.ConnectionsMax

@@ -239,6 +239,31 @@ func (m *Monitor) Metrics() []metrics.Metric {
 			},
 		},
 		{
+			Name:   "healings",
+			Help:   "Corrupt SSTables that were rebuilt locally, and slices of lost data that were refetched.",
+			Kind:   metrics.CounterKind,
+			Labels: []string{"remedy"},
+			Read: func(emit func(metrics.Value)) {
+				stats := m.opts.Store.Stats()
+				emit(
+					metrics.Value{
+						Labels: []string{string(store.Rebuilt)},
+						Number: float64(stats.RebuiltSSTables.Load()),
+					},
+				)
+				emit(metrics.Value{Labels: []string{string(store.Refetched)}, Number: float64(stats.Refetches.Load())})
+			},
+		},
+		{
+			Name: "sstable_scanned",
+			Help: "SSTable bytes whose checksums the background scan has verified.",
+			Unit: metrics.Bytes,
+			Kind: metrics.CounterKind,
+			Read: func(emit func(metrics.Value)) {
+				emit(metrics.Value{Number: float64(m.opts.Store.Stats().ScannedBytes.Load())})
+			},
+		},
+		{
 			Name: "data_disk_free",
 			Help: "Free space on the volumes of the data directories.",
 			Unit: metrics.Bytes,

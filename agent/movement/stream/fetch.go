@@ -157,11 +157,10 @@ type corruptError struct {
 
 func (e *corruptError) Error() string {
 	name, source := e.table.QualifiedName(), e.cause.To.Addr.Addr()
-	const remedy = "abort the movement, if any, and run ctl recover there"
 	if e.cause.Code == codeLost {
-		return fmt.Sprintf("%s has lost data of %s: %s", source, name, remedy)
+		return fmt.Sprintf("%s has lost data of %s: see ctl recover there", source, name)
 	}
-	return fmt.Sprintf("file %s of %s is corrupt on %s: %s", e.cause.Reason, name, source, remedy)
+	return fmt.Sprintf("file %s of %s is corrupt on %s: see ctl recover there", e.cause.Reason, name, source)
 }
 
 func (e *corruptError) Unwrap() error { return e.cause }

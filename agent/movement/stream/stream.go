@@ -105,10 +105,11 @@ func (s *Stream) Close() {
 
 // The verbs of this package. docs/format/stream.md specifies their encoding.
 const (
-	verbOpen  wire.VerbID = 64
-	verbRead  wire.VerbID = 65
-	verbClose wire.VerbID = 66
-	verbCheck wire.VerbID = 67
+	verbOpen   wire.VerbID = 64
+	verbRead   wire.VerbID = 65
+	verbClose  wire.VerbID = 66
+	verbCheck  wire.VerbID = 67
+	verbLosses wire.VerbID = 68
 )
 
 const (
@@ -148,6 +149,15 @@ func (s *Stream) Verbs() []wire.Verb {
 			Timeout:    openTimeout,
 			NewRequest: func() wire.Message { return new(readRequest) },
 			Handle:     s.work(s.check),
+		},
+		{
+			ID:          verbLosses,
+			Name:        "STREAM_LOSSES",
+			Lane:        wire.Bulk,
+			Timeout:     openTimeout,
+			NewRequest:  func() wire.Message { return new(lossesRequest) },
+			NewResponse: func() wire.Message { return new(lossesResponse) },
+			Handle:      s.work(s.losses),
 		},
 		{
 			ID:         verbClose,

@@ -22,6 +22,7 @@ import (
 	"helenus/agent/config/liveconfig"
 	"helenus/agent/job"
 	"helenus/agent/movement"
+	"helenus/agent/movement/stream"
 	"helenus/agent/repair"
 	"helenus/agent/tracing"
 	"helenus/internal/adminapi/operation"
@@ -40,6 +41,7 @@ type Options struct {
 	Members  members.Following // as for Repairs, or a session would include nodes that it counts as down
 	Mover    *movement.Mover
 	Repairs  *repair.Repairs
+	Streams  *stream.Stream
 	Store    *store.Store
 	Jobs     *job.Runner
 	Tables   *tableops.Admin // resolves table names
@@ -136,10 +138,11 @@ func (a *Admin) repairRanges(ctx context.Context, r report.RepairRequest, p *job
 		}
 		s.Progress = progress.ofSession()
 		g.Go(func() error {
-			result, err := a.runSession(ctx, r, s)
+			result, damage, err := a.runAroundDamage(ctx, r, s)
 			mu.Lock()
 			defer mu.Unlock()
 			sum.Add(result)
+			skipped = cmp.Or(skipped, damage)
 			return err
 		})
 	}

@@ -23,11 +23,15 @@ func (c *Cluster) cohorts() (out []cohort) {
 		interval      time.Duration
 		underPressure bool
 		awaitsMember  bool
+		damaged       [16]byte // the table's ID if it has damaged ranges, which divide its pieces
 	}
 	index := map[key]int{}
 	for i := range c.Tables {
 		t := &c.Tables[i]
-		k := key{t.Ring, t.RepairedAt.ID(), t.Interval, t.TombstonePressure, c.awaitsMember(i)}
+		k := key{t.Ring, t.RepairedAt.ID(), t.Interval, t.TombstonePressure, c.awaitsMember(i), [16]byte{}}
+		if len(t.Damaged) > 0 {
+			k.damaged = t.ID
+		}
 		at, known := index[k]
 		if !known {
 			at, index[k] = len(out), len(out)
@@ -86,7 +90,12 @@ func (c *Cluster) Pieces(table int) iter.Seq[Piece] {
 
 // appendPieces appends the pieces of a table on one replica set, in ring order.
 func (c *Cluster) appendPieces(dst []Piece, table int, set *Set) []Piece {
-	for _, r := range set.Ranges {
+	ranges := set.Ranges
+	if damaged := c.Tables[table].Damaged; len(damaged) > 0 {
+		ranges = append(token.Subtract(ranges, damaged), token.Intersection(ranges, damaged)...)
+		slices.SortFunc(ranges, func(a, b token.Range) int { return a.Left.Compare(b.Left) })
+	}
+	for _, r := range ranges {
 		for part, seconds := range c.Tables[table].RepairedAt.Parts(r) {
 			dst = append(dst, Piece{table, part, set, repairTime(seconds)})
 		}

@@ -44,7 +44,9 @@ type Table struct {
 	// TombstonePressure is set if tombstones or expired SSTables that wait for a repair are causing trouble on some
 	// node.
 	TombstonePressure bool
-	IsView            bool // its repair times need all members; see meta.State.ViewSenders
+	// Damaged are normalized ranges that cannot be repaired, because a replica misses data there.
+	Damaged []token.Range
+	IsView  bool // its repair times need all members; see meta.State.ViewSenders
 }
 
 // pressurePeriod is how often a table under tombstone pressure is repaired. A repair releases the tombstones that are
@@ -220,13 +222,20 @@ func (c *Cluster) urgent(p *Piece) bool {
 	return !c.awaitsMember(p.Table) && !c.Now.Before(c.Deadline(p).Add(-c.Tables[p.Table].Interval/4))
 }
 
-// isRepairable reports whether a piece needs repairs, and its replicas are up and not moving.
+// isRepairable reports whether a piece needs repairs, and its replicas are up, intact and not moving.
 func (c *Cluster) isRepairable(p *Piece) bool {
-	if !p.Replicas.needsRepair() || p.Replicas.Moving {
+	if !p.Replicas.needsRepair() || p.Replicas.Moving || c.isDamaged(p.Table, p.Range) {
 		return false
 	}
 	_, down := c.downReplica(p)
 	return !down
+}
+
+// isDamaged reports whether a replica misses data in some ranges of a table.
+func (c *Cluster) isDamaged(table int, ranges ...token.Range) bool {
+	return slices.ContainsFunc(c.Tables[table].Damaged, func(r token.Range) bool {
+		return slices.ContainsFunc(ranges, r.Intersects)
+	})
 }
 
 // downReplica returns a replica of p that is down, if there is one.
@@ -351,6 +360,9 @@ func (c *Cluster) WhyWaiting(p *Piece) string {
 	}
 	if p.Replicas.Moving {
 		return "its data is moving to other nodes"
+	}
+	if c.isDamaged(p.Table, p.Range) {
+		return "a replica has lost data; see ctl status"
 	}
 	return ""
 }

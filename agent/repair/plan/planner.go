@@ -265,7 +265,7 @@ func (c *Cluster) dueSoon(p *Piece) bool {
 func widen(c *Cluster, s *Session, table int, limit int64) {
 	first := s.Ranges[0]
 	for _, n := range c.appendPieces(nil, table, s.Replicas) {
-		if n.Range.Left == first.Left || !c.dueSoon(&n) {
+		if n.Range.Left == first.Left || !c.dueSoon(&n) || c.isDamaged(table, n.Range) {
 			continue
 		}
 		if more := c.bytes(n.Table, n.Range); s.Bytes+more <= limit {
@@ -292,7 +292,7 @@ func (p *Planner) join(c *Cluster, s *Session, table int, limit int64) {
 		for _, r := range s.Ranges {
 			more += c.bytes(i, r)
 		}
-		if s.Bytes+more <= min(limit, p.budget(t.ID)) && p.shares(t, s.Replicas) {
+		if s.Bytes+more <= min(limit, p.budget(t.ID)) && p.shares(t, s.Replicas) && !c.isDamaged(i, s.Ranges...) {
 			s.Tables, s.Bytes = append(s.Tables, t.ID), s.Bytes+more
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"helenus/internal/adminapi/report"
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
+	"helenus/internal/token"
 )
 
 // Missed records that a node has missed writes to a table for which there are no hints. If Host is the reporting node
@@ -23,8 +24,8 @@ type Missed struct {
 }
 
 // pollNodes asks each live member whether it is too busy for repair, which nodes have missed writes, and which of
-// its tables are under tombstone pressure. It reports whether there are newly missed writes or new tables under
-// pressure.
+// its tables are under tombstone pressure. It reports whether there are newly missed writes, new tables under
+// pressure, or other damaged ranges.
 func (s *Scheduler) pollNodes(ctx context.Context, now time.Time) (news bool) {
 	s.asked = now
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
@@ -54,7 +55,11 @@ func (s *Scheduler) pollNodes(ctx context.Context, now time.Time) (news bool) {
 	all.Wait()
 	close(answers)
 	underPressure := map[string]bool{}
+	damaged := map[string][]int{}
 	for ready := range answers {
+		for name, sectors := range ready.Damaged {
+			damaged[name] = append(damaged[name], sectors...)
+		}
 		for _, name := range ready.TombstonePressure {
 			underPressure[name] = true
 		}
@@ -67,7 +72,49 @@ func (s *Scheduler) pollNodes(ctx context.Context, now time.Time) (news bool) {
 			}
 		}
 	}
+	news = s.noteDamage(damaged) || news
 	return s.notePressure(underPressure) || news
+}
+
+// Nodes report in which sectors of the ring they miss data. The exact ranges can be thousands, and the repairs between
+// them would each need a time in the metadata.
+const (
+	sectorCount = 1 << 8
+	sectorShift = 64 - 8
+)
+
+func sectorRange(sector int) token.Range {
+	at := uint64(sector) << sectorShift
+	return token.Range{Left: token.Token{Prefix: at}, Right: token.Token{Prefix: at + 1<<sectorShift}}
+}
+
+// sectorsOf returns the sectors that intersect some ranges.
+func sectorsOf(ranges []token.Range) (sectors []int) {
+	for sector := range sectorCount {
+		if slices.ContainsFunc(ranges, sectorRange(sector).Intersects) {
+			sectors = append(sectors, sector)
+		}
+	}
+	return sectors
+}
+
+// noteDamage replaces the damaged ranges with some sectors of the named tables, and reports whether they have changed.
+func (s *Scheduler) noteDamage(sectors map[string][]int) (changed bool) {
+	before := s.damaged
+	s.damaged = map[schema.TableID][]token.Range{}
+	for _, t := range s.view().tables {
+		if len(sectors) == 0 {
+			break
+		}
+		var ranges []token.Range
+		for _, sector := range sectors[t.QualifiedName()] {
+			ranges = append(ranges, sectorRange(sector))
+		}
+		if len(ranges) > 0 {
+			s.damaged[t.ID] = token.Normalize(ranges)
+		}
+	}
+	return !maps.EqualFunc(before, s.damaged, slices.Equal)
 }
 
 // notePressure replaces the set of tables under tombstone pressure with the named ones, and reports whether any of them
@@ -96,6 +143,12 @@ func (s *Scheduler) readiness(context.Context, report.Empty) (report.RepairReadi
 	}
 	for _, t := range s.opts.Host.TombstonePressure() {
 		out.TombstonePressure = append(out.TombstonePressure, t.QualifiedName())
+	}
+	for t, ranges := range s.opts.Host.Missing() {
+		if out.Damaged == nil {
+			out.Damaged = map[string][]int{}
+		}
+		out.Damaged[t.QualifiedName()] = sectorsOf(ranges)
 	}
 	for _, m := range s.opts.Host.Missed() {
 		one := report.RepairMissed{HostID: m.Host.String(), Last: m.Last,

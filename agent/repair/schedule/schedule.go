@@ -70,6 +70,8 @@ type Host interface {
 	CheckLoad() error
 	// TombstonePressure returns the tables whose tombstones trouble this node; see plan.Table.TombstonePressure.
 	TombstonePressure() []*schema.Table
+	// Missing returns the ranges in which this node misses data, by table; see store.Loss.
+	Missing() map[*schema.Table][]token.Range
 	// HintWindow returns how long hints are stored for a node that is down.
 	HintWindow() time.Duration
 	// Missed returns the writes that other nodes have missed and for which no hint is stored.
@@ -113,12 +115,13 @@ type Scheduler struct {
 	ends          []meta.EndRepair // results not yet committed to the metadata
 	endsQueuedAt  time.Time        // when the oldest result in ends was queued
 	nodes         map[helenus.HostID]*presence
-	underPressure map[schema.TableID]bool // on any node, as of asked
-	asked         time.Time               // the last pollNodes
-	wake          time.Time               // when to plan again if nothing happens
-	seen          time.Time               // the time of the last step
-	planned       *view                   // the view that was last planned with
-	cleared       *view                   // the view that clearMissed last processed
+	underPressure map[schema.TableID]bool          // on any node, as of asked
+	damaged       map[schema.TableID][]token.Range // likewise; see plan.Table.Damaged
+	asked         time.Time                        // the last pollNodes
+	wake          time.Time                        // when to plan again if nothing happens
+	seen          time.Time                        // the time of the last step
+	planned       *view                            // the view that was last planned with
+	cleared       *view                            // the view that clearMissed last processed
 	work          sync.WaitGroup
 }
 
@@ -175,6 +178,7 @@ func (s *Scheduler) resign() {
 	s.planner = nil
 	s.planned = nil
 	s.underPressure = nil
+	s.damaged = nil
 	clear(s.nodes)
 }
 
@@ -239,7 +243,11 @@ func (s *Scheduler) lead(ctx context.Context, _ *meta.State) error {
 		s.planner = plan.NewPlanner()
 	}
 	changed := s.trackLiveness(v.state, now)
-	if now.Sub(s.asked) >= missedInterval && !v.schedule.Paused {
+	interval := missedInterval
+	if len(s.damaged) > 0 { // the damaged ranges may be due, and most heal within seconds
+		interval = readyInterval
+	}
+	if now.Sub(s.asked) >= interval && !v.schedule.Paused {
 		changed = s.pollNodes(ctx, now) || changed
 	}
 	if !changed && s.planned == v && now.Before(s.wake) {
@@ -360,6 +368,7 @@ func (s *Scheduler) addLeaderState(c *plan.Cluster) {
 	c.Tables = slices.Clone(c.Tables) // they belong to the view
 	for i := range c.Tables {
 		c.Tables[i].TombstonePressure = s.underPressure[c.Tables[i].ID]
+		c.Tables[i].Damaged = s.damaged[c.Tables[i].ID]
 	}
 	s.planner.AddComparisons(c)
 	for host, p := range s.nodes {

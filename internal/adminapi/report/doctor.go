@@ -49,7 +49,9 @@ type Host struct {
 	FlushErrors []string `json:"flush_errors,omitempty"`
 	// UnflushableTables has an error for each table that refuses writes because its rows cannot be flushed.
 	UnflushableTables []string `json:"unflushable_tables,omitempty"`
-	AWS               *AWS     `json:"aws,omitempty"` // only if ec2_bucket is set
+	// DiskFaults has for each data directory the number of its SSTables that were found corrupt in the last day.
+	DiskFaults map[string]int `json:"disk_faults,omitempty"`
+	AWS        *AWS           `json:"aws,omitempty"` // only if ec2_bucket is set
 }
 
 // DiskPercentMax is how full a volume should get. Tests move data and replace nodes at 85%, which leaves a margin.

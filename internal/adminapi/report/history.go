@@ -159,7 +159,7 @@ type EventKind string
 
 // The kinds of event.
 const (
-	NodeEvent     EventKind = "node"     // a node started, stopped, or was marked down or up
+	NodeEvent     EventKind = "node"     // a node started, stopped, healed, or was marked down or up
 	TopologyEvent EventKind = "topology" // a node joined, left or moved
 	SchemaEvent   EventKind = "schema"
 	OperatorEvent EventKind = "operator" // an admin operation, or a change of roles

@@ -96,6 +96,8 @@ type RepairReadiness struct {
 	// TombstonePressure lists the qualified names of the tables that the node wants repaired early, to release their
 	// tombstones.
 	TombstonePressure []string `json:"pressed,omitempty"`
+	// Damaged has, by qualified table name, the 256ths of the ring in which the node misses data.
+	Damaged map[string][]int `json:"damaged,omitempty"`
 }
 
 // RepairMissed is the time of the latest write that a node has missed.

@@ -18,7 +18,8 @@ import (
 	"helenus/internal/test/testenv"
 )
 
-// TestRecoveryUnderLoad follows the runbook for a flipped bit and for a lost data disk, while a client checks every read.
+// TestRecoveryUnderLoad follows the runbook for a flipped bit without auto_heal, and for a lost data disk. A client
+// checks every read.
 func TestRecoveryUnderLoad(t *testing.T) {
 	testenv.NeedLong(t)
 	l := &lab{t: t, more: faultTimeouts}
@@ -62,6 +63,7 @@ func TestRecoveryUnderLoad(t *testing.T) {
 
 	name := sstablesIn("data")[0]
 	victim.kill()
+	victim.editConfig("endpoint_snitch:", "auto_heal: false\nendpoint_snitch:")
 	content := must(os.ReadFile(name))
 	content[len(content)/2] ^= 1
 	if err := os.WriteFile(name, content, 0o600); err != nil {
@@ -100,6 +102,10 @@ type quorumLoad struct {
 	cancel context.CancelFunc
 	done   chan struct{}
 
+	// These may be read once it has stopped.
+	known    map[int]int // the value of each key whose last write was acknowledged; 0 means that it is deleted
+	failures []error
+
 	mu    sync.Mutex // guards reads
 	reads int
 }
@@ -108,7 +114,7 @@ const quorumLoadKeys = 200
 
 func startQuorumLoad(l *lab) *quorumLoad {
 	ctx, cancel := context.WithCancel(l.t.Context())
-	x := &quorumLoad{lab: l, cancel: cancel, done: make(chan struct{})}
+	x := &quorumLoad{lab: l, cancel: cancel, done: make(chan struct{}), known: map[int]int{}}
 	go x.run(ctx)
 	return x
 }
@@ -129,11 +135,13 @@ func (x *quorumLoad) run(ctx context.Context) {
 		if res, err = conns[i].Do(ctx, req); err != nil {
 			conns[i].Close()
 			conns[i] = nil
+			if ctx.Err() == nil {
+				x.failures = append(x.failures, err)
+			}
 		}
 		return res, err
 	}
-	// known has the value of each key whose last write was acknowledged. 0 means that it is deleted.
-	known := map[int]int{}
+	known := x.known
 	for n := 1; ctx.Err() == nil; n++ {
 		key := r.IntN(quorumLoadKeys)
 		if want, ok := known[key]; ok && r.IntN(4) > 0 {

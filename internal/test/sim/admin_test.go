@@ -80,8 +80,8 @@ func TestAdminAPIBeforeJoining(t *testing.T) {
 	})
 }
 
-// TestCorruptSource checks that a node with a corrupt SSTable, which is reported, leaves only after a scrub. Other
-// replicas supply the data that it cannot read.
+// TestCorruptSource checks that a node with a corrupt SSTable can leave. Other replicas supply the partitions that it
+// cannot read. Without any, the movement waits until an operator accepts the loss.
 func TestCorruptSource(t *testing.T) {
 	testenv.Slow(t)
 	for _, factor := range []int{3, 1} {
@@ -99,19 +99,19 @@ func TestCorruptSource(t *testing.T) {
 			}
 			r.restart(leaves)
 			job := admin[report.Job](r, leaves, "/decommission", "{}")
-			r.RunFor(20 * time.Second)
-			r.adminContains(leaves, "/status", "", "corrupt SSTable")
-			for _, n := range r.nodes {
-				r.adminContains(n, "/movement", "", "Data.db", "abort the movement", "ctl recover")
-				if m := admin[report.DataMovement](r, n, "/movement", ""); m.TotalBytes != m.DoneBytes {
-					r.Errorf("failed transfers are counted in the progress: %+v", m)
+			if factor == 1 {
+				r.RunFor(20 * time.Second)
+				r.adminContains(leaves, "/status", "", "corrupt SSTable")
+				for _, n := range r.nodes {
+					r.adminContains(n, "/movement", "", "has lost data", "ctl recover")
+					if m := admin[report.DataMovement](r, n, "/movement", ""); m.TotalBytes != m.DoneBytes {
+						r.Errorf("failed transfers are counted in the progress: %+v", m)
+					}
 				}
+				r.wantsAdvice(r.failingCtl(leaves, "recover"), "ctl recover --accept-loss")
+				r.mustCtl(leaves, "recover --accept-loss")
 			}
-			r.mustCtl(leaves, "movement abort")
-			r.awaitJob(leaves, job, "aborted")
-			r.awaitStable(time.Minute)
-			r.mustCtl(leaves, "recover --lose-writes --accept-loss")
-			r.runJob(leaves, "/decommission", "{}", "")
+			r.awaitJob(leaves, job, "")
 			if !strings.Contains(leaves.Log(), "corrupt SSTable: reads") {
 				r.Errorf("the source did not log the corruption:\n%s", tail(leaves.Log()))
 			}

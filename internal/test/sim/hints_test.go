@@ -213,7 +213,7 @@ func TestOldHints(t *testing.T) {
 // TestRejectedHintsHoldBackNoOthers: a write to a table with views reads the old row, so a replica with a corrupt
 // SSTable rejects it. Its hint must stay, and must not keep the hints of another table from that replica.
 func TestRejectedHintsHoldBackNoOthers(t *testing.T) {
-	inHinting(t, nil, func(h *hinting) {
+	inHinting(t, noHealing, func(h *hinting) {
 		const rows = 20
 		h.define(createBase, createView)
 		h.must(h.coordinator, helenus.All, "INSERT INTO ks.b (k, c, v) VALUES (0, 0, 0)")

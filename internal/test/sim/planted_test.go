@@ -503,7 +503,8 @@ var plants = []plant{
 	{"a refetch merges the old data", "recovery", "internal/test/sim:^TestLostTombstonesDoNotBringRowsBack$",
 		`are missing, corrupt or too old`, []edit{{"store/refetch.go", "r.removeOld(ctx)", "ctx.Err()"}}},
 	{"a refetch does not reject earlier writes", "recovery", "internal/test/sim:^TestRecoveryKeepsWriteInFlight$",
-		`FROM ks\.r .* at QUORUM .*<nil>; want`, []edit{{"internal/meta/refetch.go", "n.writersChange = true", ""}}},
+		`FROM ks\.r .* at QUORUM .*<nil>; want`,
+		[]edit{{"internal/meta/refetch.go", "TableRefetch{c.Table, s.Epoch + 1}", "TableRefetch{}"}}},
 	{"a refetch drops decided rounds", "recovery", "internal/test/sim:^TestRecoveryKeepsDecidedRound$",
 		`FROM ks\.r .* at ONE .*<nil>; want`, []edit{
 			{"agent/paxos/handover.go", "a.reapply(ctx, m, page.Last.Key, fetched)", "ctx.Err()"}}},

@@ -69,7 +69,7 @@ func TestLostTombstonesDoNotBringRowsBack(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inCluster(t, 1, Layout{Nodes: 3}, func(r *testCluster) {
+			inCluster(t, 1, Layout{Nodes: 3, Settings: noHealing}, func(r *testCluster) {
 				r.define(
 					"CREATE TABLE ks.t (k text PRIMARY KEY, v int) WITH gc_grace_seconds = 60 AND" + manualCompaction,
 				)
@@ -164,6 +164,8 @@ func testReadsAvoidReplicaWithLoss(t *testing.T, layout Layout) {
 	})
 }
 
+var noHealing = map[string]string{"auto_heal": "false"}
+
 var noHints = map[string]string{"hinted_handoff_enabled": "false"}
 
 // A write reaches the recovering node before it sets its data apart, and the other replica of its quorum after that
@@ -238,7 +240,8 @@ func TestRecoveryNeedsIntactSources(t *testing.T) {
 		r.insertKeys("ks.r", rows)
 		r.loseSSTables(first, "r")
 		r.loseSSTables(second, "r")
-		r.wantsAdvice(r.failingCtl(first, "recover --lose-writes"), "has lost data of ks.r", "--accept-loss KEYSPACE")
+		r.wantsAdvice(r.failingCtl(first, "recover --lose-writes"),
+			"ks.r: "+second.options.Address+" has lost data", "--accept-loss KEYSPACE")
 		r.failingCtl(second, "recover --accept-loss") // the table has other replicas
 		r.mustCtl(second, "recover --accept-loss ks")
 		r.mustCtl(first, "recover --lose-writes")

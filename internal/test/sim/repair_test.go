@@ -179,7 +179,7 @@ func TestRepairSparesBatches(t *testing.T) {
 }
 
 // TestRepairOfCorruptSSTable corrupts an SSTable of counters after a repair. A full repair must detect that, and no
-// repair may succeed until a scrub. The node then keeps counting without losing an update.
+// repair may succeed until a refetch. The node then keeps counting without losing an update.
 func TestRepairOfCorruptSSTable(t *testing.T) {
 	inRepairing(t, func(h *hinting) {
 		h.define("CREATE TABLE ks.n (k text PRIMARY KEY, v counter)")
@@ -201,6 +201,7 @@ func TestRepairOfCorruptSSTable(t *testing.T) {
 				corrupt(t, h.absent.Disk(), name, "flipped", h.Rand())
 			}
 		}
+		h.set(h.absent, "auto_heal", "false")
 		h.restart(h.absent)
 		repair(true, 1)
 		repair(false, 2)

@@ -166,7 +166,7 @@ func TestReplacementSurvivesPowerFailures(t *testing.T) {
 
 // A source that is only compared reports a corrupt SSTable as one that streams does.
 func TestComparisonNamesCorruptSource(t *testing.T) {
-	inCluster(t, 1, Layout{Nodes: 3}, func(r *testCluster) {
+	inCluster(t, 1, Layout{Nodes: 3, Settings: noHealing}, func(r *testCluster) {
 		r.fillLarge(3, 10)
 		source := r.nodes[1]
 		r.mustCtl(source, "flush large")
@@ -179,7 +179,7 @@ func TestComparisonNamesCorruptSource(t *testing.T) {
 		}
 		r.restart(source)
 		r.wantsAdvice(r.failingCtl(r.nodes[2], "rebuild"),
-			"Data.db of large.t is corrupt on "+source.options.Address, "ctl recover")
+			"large.t", source.options.Address+" has lost data", "ctl recover")
 		r.mustCtl(source, "recover --lose-writes")
 		r.mustCtl(r.nodes[2], "rebuild")
 	})

@@ -68,7 +68,8 @@ func (x *trial) endure() {
 	defer x.mostlyWaits.Store(false)
 	o := x.newOperator()
 	defer o.cancel()
-	phases := []func(){o.prepare, o.beginOutage, o.workThroughOutage, o.maintainFleet, o.endOutage, o.checkHealed}
+	phases := []func(){o.prepare, o.healBadBlocks, o.beginOutage, o.workThroughOutage, o.maintainFleet,
+		o.corruptInOutage, o.endOutage, o.checkHealed}
 	for _, phase := range phases {
 		if !x.t.Failed() {
 			phase()

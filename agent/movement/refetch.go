@@ -1,0 +1,257 @@
+package movement
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"helenus/agent/movement/stream"
+	"helenus/internal/cql/schema"
+	"helenus/internal/meta"
+	"helenus/internal/ring"
+	"helenus/internal/token"
+	"helenus/store"
+	"helenus/store/repairhash"
+)
+
+const (
+	// sliceShare limits a slice to that fraction of the free space. The slice's old data stays until its end, and the
+	// SSTables on its borders are rewritten.
+	sliceShare = 4
+	// sliceBytesMax limits a slice, because a restart repeats it.
+	sliceBytesMax = 32 << 30
+	// sliceLeaves is into how many parts a range is divided that does not fit into a slice.
+	sliceLeaves = 256
+)
+
+// Refetch replaces this node's data in one slice of some missing ranges with that of the other replicas, and returns
+// that slice to service; see docs/design/recovery.md. The slice fits the free space, and has enough intact sources.
+// Refetch returns nil if it has made progress, and the caller calls it again for the rest. began reports whether it has
+// come far enough to cost more than a few requests.
+//
+// It fails with meta.ErrRefetchWhileMoving during a movement, and when one begins. Views are not updated, because that
+// would need the table's old rows, which must not be read.
+func (m *Mover) Refetch(ctx context.Context, t *schema.Table, ranges []token.Range) (began bool, err error) {
+	s := m.opts.Metadata.State()
+	if s.Movement != nil {
+		return false, meta.ErrRefetchWhileMoving
+	}
+	if s.Schema.Table(t.ID) == nil {
+		return false, errors.New("the table no longer exists")
+	}
+	stable, cancel := m.contextWhile(ctx, func(now *meta.State) bool { return now.WritersEpoch == s.WritersEpoch })
+	defer cancel()
+	x := &refetch{m: m, s: s, table: t}
+	err = x.run(ctx, stable, ranges)
+	if err != nil && ctx.Err() == nil && m.opts.Metadata.State().WritersEpoch != s.WritersEpoch {
+		err = meta.ErrRefetchWhileMoving
+	}
+	return x.began, err
+}
+
+// refetch is a call of Refetch.
+type refetch struct {
+	m     *Mover
+	s     *meta.State
+	table *schema.Table
+
+	fetches []ring.RangeFetch // of all ranges that this node replicates
+	params  copyParams
+	began   bool
+}
+
+// run does the work. stable is canceled when the replicas change.
+func (x *refetch) run(ctx, stable context.Context, ranges []token.Range) error {
+	m := x.m
+	// A rebuild of this node must not be running. It could add a row after the old data has been set apart, whose
+	// tombstone is among the old data and has been purged on the sources.
+	if err := m.copying.LockContext(stable); err != nil {
+		return err
+	}
+	defer m.copying.Unlock()
+	m.opts.Members.AwaitPeers(stable)
+	if ranges = token.Intersection(ranges, m.opts.Store.Loss(x.table.ID).Missing); len(ranges) == 0 {
+		return nil // another refetch has had the lock
+	}
+	placement := x.s.Placement(x.table.Keyspace)
+	x.fetches, _ = ring.FetchesToRefetch(placement, m.opts.Self)
+	x.params = copyParams{epoch: x.s.Epoch, operation: stream.Rebuild, damaged: map[origin]damage{},
+		cursor: &cursor{copied: tableRanges{}}, report: func(error) {}, skipViews: true, failIfFull: true,
+		ingest: func(in *store.Incoming) error { return m.opts.Store.Ingest(stable, in) }}
+	unowned := token.Subtract(ranges, Owned(placement, m.opts.Self))
+	slice, bytes, err := x.chooseSlice(stable, ranges, unowned)
+	if err != nil {
+		return err
+	}
+	x.began = true
+	old, err := m.opts.Store.BeginRefetch(stable, x.table.ID, slice)
+	if err != nil {
+		return err
+	}
+	defer old.Close()
+	if err := m.opts.Store.CheckSpaceFor(bytes + old.RewriteBytes()); err != nil {
+		return err
+	}
+	if err := x.announce(stable, old.Ranges); err != nil {
+		return err
+	}
+	m.progress.begin()
+	defer m.progress.end()
+	err = m.copyAll(stable, x.params, x.pieces(old.Ranges))
+	copied := x.params.cursor.copied[x.table.ID]
+	if err != nil && (len(copied) == 0 || stable.Err() != nil) {
+		return err
+	}
+	// A source may have found a bad block meanwhile, which must not waste what has arrived.
+	old.Narrow(slices.Concat(copied, unowned))
+	return old.Finish(ctx)
+}
+
+func (x *refetch) pieces(ranges []token.Range) (pieces []piece) {
+	fetches := within(x.fetches, ranges)
+	for i := range fetches {
+		pieces = append(pieces, piece{x.table, &fetches[i]})
+	}
+	return pieces
+}
+
+// announce commits the refetch. That must follow BeginRefetch. A write that is among the old data could otherwise reach
+// the other replica of its quorum after that has streamed, and be left on that replica alone.
+func (x *refetch) announce(ctx context.Context, slice []token.Range) error {
+	c := meta.Refetch{Host: x.m.opts.Self, Table: x.table.ID}
+	for _, f := range x.fetches { // a slice can have thousands of small ranges
+		if slices.ContainsFunc(slice, f.Range.Intersects) {
+			c.Ranges = append(c.Ranges, f.Range)
+		}
+	}
+	if len(c.Ranges) == 0 {
+		// This node is no replica, so it only removes data. That must not include writes to a range that it has just
+		// gained.
+		if x.m.opts.Metadata.State().WritersEpoch != x.s.WritersEpoch {
+			return meta.ErrRefetchWhileMoving
+		}
+		return nil
+	}
+	c.Ranges = token.Normalize(c.Ranges)
+	announced, err := x.m.opts.Metadata.Commit(ctx, x.s.Planned(c))
+	if err != nil {
+		return err
+	}
+	x.params.epoch = announced.Epoch
+	x.params.planned = announced.Epoch
+	return nil
+}
+
+// sizedRange is a range that can be fetched, and about how many bytes one of its sources has there.
+type sizedRange struct {
+	token.Range
+	source *ring.Node
+	bytes  int64
+}
+
+var errNoOtherReplica = errors.New("some of the ranges have no other replica")
+
+// chooseSlice returns the first of the ranges that have enough intact sources, as many as fit, and about their size.
+// Nothing is fetched in the unowned ranges, but a slice includes those in between, so that it can drop whole SSTables.
+func (x *refetch) chooseSlice(
+	ctx context.Context, ranges, unowned []token.Range,
+) (slice []token.Range, bytes int64, err error) {
+	m := x.m
+	pieces := x.pieces(ranges)
+	for _, p := range pieces {
+		for _, n := range candidatesOf(p.copy) {
+			x.params.damaged[origin{x.table.ID, n.HostID}] = damage{}
+		}
+	}
+	m.locateDamage(ctx, x.s, x.params.damaged)
+	a := m.plan(x.params, pieces)
+	available, err := x.measure(ctx, a.parts)
+	switch {
+	case err != nil:
+		return nil, 0, err
+	case len(available) == 0 && len(unowned) == 0:
+		return nil, 0, cmp.Or(errors.Unwrap(a.err), errNoOtherReplica) // the caller names the table
+	case len(available) == 0:
+		return unowned, 0, nil
+	}
+	if err := m.opts.Store.CheckSpaceFor(0); err != nil {
+		return nil, 0, err
+	}
+	free, reserve, err := m.opts.Store.Space()
+	if err != nil {
+		return nil, 0, err
+	}
+	limit := min((free-reserve)/sliceShare, sliceBytesMax)
+	if available, err = x.divideFirst(ctx, available, limit); err != nil {
+		return nil, 0, err
+	}
+	var end token.Token // of the slice; the minimum token stands for the end of the ring
+	for i, r := range available {
+		if i > 0 && bytes+r.bytes > limit {
+			end = available[i-1].Right
+			break
+		}
+		slice = append(slice, r.Range)
+		bytes += r.bytes
+	}
+	// A single range may exceed the limit only by its estimate. The streams check the real size.
+	return append(slice, token.Intersection(unowned, []token.Range{{Right: end}})...), min(bytes, limit), nil
+}
+
+// measure returns the ranges of some parts with their sizes, in token order.
+func (x *refetch) measure(ctx context.Context, parts []*part) (all []sizedRange, err error) {
+	var sources []*ring.Node
+	bySource := map[*ring.Node][]token.Range{}
+	for _, p := range parts {
+		n := nearest(p.sources, x.fetches[0].To)[0]
+		if bySource[n] == nil {
+			sources = append(sources, n)
+		}
+		bySource[n] = append(bySource[n], p.ranges...)
+	}
+	for _, n := range sources {
+		sized, err := x.sizesOn(ctx, n, bySource[n])
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, sized...)
+	}
+	slices.SortFunc(all, func(a, b sizedRange) int { return a.Left.Compare(b.Left) })
+	return all, nil
+}
+
+func (x *refetch) sizesOn(ctx context.Context, source *ring.Node, ranges []token.Range) ([]sizedRange, error) {
+	sizes, err := x.m.copier.SourceSizes(ctx, targetOf(source), x.s.Epoch, x.table.ID, ranges)
+	if err != nil {
+		return nil, err
+	}
+	sized := make([]sizedRange, len(ranges))
+	for i, r := range ranges {
+		sized[i] = sizedRange{r, source, sizes[i]}
+	}
+	return sized, nil
+}
+
+// divideFirst divides the first of some ranges until it fits a limit, or until that no longer helps.
+func (x *refetch) divideFirst(ctx context.Context, all []sizedRange, limit int64) ([]sizedRange, error) {
+	for all[0].bytes > limit {
+		grid := repairhash.Grid{Range: all[0].Range, Leaves: sliceLeaves}
+		var ranges []token.Range
+		for i := range grid.Used() {
+			ranges = append(ranges, grid.Of(i, i+1))
+		}
+		leaves, err := x.sizesOn(ctx, all[0].source, ranges)
+		if err != nil {
+			return nil, err
+		}
+		all = append(leaves, all[1:]...)
+		// A source spreads its memtable evenly over whatever ranges it is asked about, so even sizes may never get
+		// smaller.
+		least := slices.MinFunc(leaves, func(a, b sizedRange) int { return cmp.Compare(a.bytes, b.bytes) })
+		if leaves[0].bytes <= 2*least.bytes {
+			break
+		}
+	}
+	return all, nil
+}

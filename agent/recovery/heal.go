@@ -1,0 +1,197 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"helenus/agent/job"
+	"helenus/internal/cql/schema"
+	"helenus/internal/meta"
+	"helenus/internal/pause"
+	"helenus/internal/ring"
+	"helenus/internal/token"
+	"helenus/store"
+)
+
+// A corrupt block heals in three steps, each of which has a controller. A read or the scan finds it. An examination
+// turns it into the loss of the partitions that it holds. A refetch then replaces those.
+
+const (
+	// healInterval is how often healing checks whether the replicas and the space that it waits for are there.
+	healInterval = 5 * time.Second
+	// healBackoffMax is the longest pause after refetches that have begun and failed.
+	healBackoffMax = 10 * time.Minute
+	// failingDiskFaults is the count of store.Store.DiskFaults from which the node heals only once per
+	// failingDiskPause. Each refetch aborts repairs and rewrites SSTables, which is wasted on a disk that goes on
+	// corrupting them.
+	failingDiskFaults = 20
+	failingDiskPause  = 10 * time.Minute
+	// scanRounds is how many times per sstable_scan_interval the scan looks for SSTables that are due.
+	scanRounds   = 64
+	scanPauseMin = time.Second
+)
+
+// Signal wakes a Recovery. It is a separate value because the store, which raises it, is opened first.
+type Signal struct{ examine, heal, scan chan struct{} }
+
+// NewSignal returns a Signal that has not been raised.
+func NewSignal() *Signal {
+	return &Signal{make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)}
+}
+
+// Raise reports that an SSTable may have turned out corrupt, or that a loss or a setting has changed. It never blocks.
+func (s *Signal) Raise() {
+	for _, c := range []chan struct{}{s.examine, s.heal, s.scan} {
+		select {
+		case c <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// examine records the losses in the SSTables that are known to be corrupt.
+func (r *Recovery) examine(ctx context.Context, _ *meta.State) error {
+	var errs []error
+	for _, t := range r.corruptTables() {
+		errs = append(errs, r.opts.Store.ExamineCorrupt(ctx, t.ID))
+	}
+	return errors.Join(errs...)
+}
+
+// corruptTables returns the tables that have SSTables which are known to be corrupt.
+func (r *Recovery) corruptTables() (tables []*schema.Table) {
+	for _, f := range r.opts.Store.CorruptFiles() {
+		tables = append(tables, f.Table)
+	}
+	return slices.CompactFunc(tables, func(a, b *schema.Table) bool { return a.ID == b.ID })
+}
+
+// corruptExpendables returns the corrupt tables whose unreadable partitions can simply be dropped.
+func (r *Recovery) corruptExpendables() []*schema.Table {
+	return slices.DeleteFunc(r.corruptTables(), func(t *schema.Table) bool { return !store.IsExpendable(t) })
+}
+
+// healable returns the ranges of a table that this node fetches again without a command: those with corrupt blocks,
+// in which the other replicas intersect every quorum. Elsewhere, it may have the only copy of a write at LOCAL_QUORUM.
+func (r *Recovery) healable(s *meta.State, t *schema.Table) []token.Range {
+	corrupt := r.opts.Store.Loss(t.ID).Corrupt
+	isLive := s.Schema.Table(t.ID) != nil && !t.Staged
+	if len(corrupt) == 0 || !r.opts.AutoHeal() || !isLive || store.IsPaxos(t) {
+		return nil
+	}
+	_, uncovered := ring.FetchesToRefetch(s.Placement(t.Keyspace), r.opts.Self)
+	return r.withIntactRounds(token.Subtract(corrupt, uncovered))
+}
+
+// healer is the state of the controller that heals. Only obstacle is read by other goroutines.
+type healer struct {
+	failures  int       // refetches that have begun and failed since the last one that has succeeded
+	notBefore time.Time // by the monotonic clock
+	// obstacle is why the last attempt has left something to heal, or nil.
+	obstacle atomic.Pointer[error]
+}
+
+func (r *Recovery) hasNothingToHeal(*meta.State) bool { return r.healer.obstacle.Load() == nil }
+
+// heal makes one attempt to heal all tables, unless it is backing off.
+func (r *Recovery) heal(ctx context.Context, _ *meta.State) error {
+	if time.Now().Before(r.healer.notBefore) {
+		return nil
+	}
+	var errs []error
+	for _, l := range r.opts.Store.Losses() {
+		if err := r.healTable(ctx, l.Table); err != nil && !r.opts.Metadata.State().Retired(l.Table.ID) {
+			errs = append(errs, fmt.Errorf("%s: %w", l.Table.QualifiedName(), err))
+		}
+	}
+	if r.opts.AutoHeal() {
+		errs = append(errs, r.scrubExpendables(ctx))
+	}
+	if ctx.Err() == nil {
+		r.setObstacle(errors.Join(errs...))
+	}
+	return nil
+}
+
+func (r *Recovery) scrubExpendables(ctx context.Context) error {
+	loop := job.Tables{Metadata: r.opts.Metadata, KeepGoing: true}
+	err := loop.Each(ctx, r.corruptExpendables(), func(t *schema.Table) error { return r.accept(ctx, t) })
+	if err != nil {
+		r.healer.backOff()
+	}
+	return err
+}
+
+// healTable fetches slices of a table until nothing healable is left.
+func (r *Recovery) healTable(ctx context.Context, t *schema.Table) error {
+	h := &r.healer
+	for {
+		ranges := r.healable(r.opts.Metadata.State(), t)
+		if len(ranges) == 0 {
+			return nil
+		}
+		began, err := r.opts.Mover.Refetch(ctx, t, ranges)
+		if err != nil {
+			if began && !errors.Is(err, meta.ErrRefetchWhileMoving) {
+				h.backOff()
+			}
+			return err
+		}
+		h.failures = 0
+		if dir := r.failingDisk(); dir != "" {
+			h.notBefore = time.Now().Add(failingDiskPause)
+			return fmt.Errorf("the disk of %s keeps failing, so healing pauses; see ctl doctor", dir)
+		}
+	}
+}
+
+func (h *healer) backOff() {
+	h.notBefore = time.Now().Add(pause.Backoff{Min: healInterval, Max: healBackoffMax}.Delay(h.failures))
+	h.failures++
+}
+
+// failingDisk returns a data directory that has had too many corrupt SSTables, or "".
+func (r *Recovery) failingDisk() string {
+	faults := r.opts.Store.DiskFaults()
+	for _, dir := range slices.Sorted(maps.Keys(faults)) {
+		if faults[dir] >= failingDiskFaults {
+			return dir
+		}
+	}
+	return ""
+}
+
+// setObstacle publishes why healing waits, and logs that if it is new.
+func (r *Recovery) setObstacle(err error) {
+	if err == nil {
+		r.healer.obstacle.Store(nil)
+		return
+	}
+	if earlier := r.healer.obstacle.Swap(&err); earlier == nil || (*earlier).Error() != err.Error() {
+		r.opts.Log.Warn("cannot heal corrupt data yet, retrying", "error", err)
+	}
+}
+
+// scan verifies the SSTables that are due, until ctx is done.
+func (r *Recovery) scan(ctx context.Context, _ *meta.State) error {
+	for ctx.Err() == nil {
+		if err := r.opts.Store.VerifyDue(ctx, r.opts.ScanInterval); err != nil && ctx.Err() == nil {
+			r.opts.Log.Warn("cannot verify SSTables, retrying", "error", err)
+		}
+		var next <-chan time.Time
+		if d := r.opts.ScanInterval(); d > 0 {
+			next = time.After(max(scanPauseMin, d/scanRounds))
+		}
+		select {
+		case <-next:
+		case <-r.opts.Damage.scan:
+		case <-ctx.Done():
+		}
+	}
+	return nil
+}

@@ -1,0 +1,79 @@
+package sim
+
+import (
+	"errors"
+	"regexp"
+	"slices"
+	"testing"
+	"time"
+)
+
+// This file has the phases of TestLiveness in which bits flip. Nobody gives a command to heal them.
+
+const badBlocks = "bad blocks"
+
+// healBadBlocks corrupts the application's tables on one node, often as a movement begins. The movement must end, and
+// the node must heal.
+func (o *operator) healBadBlocks() {
+	if o.draw(badBlocks, 4) >= 2 {
+		return
+	}
+	n := o.anyOf(o.nodesIn("dc1"))
+	for range 1 + o.Rand().IntN(3) {
+		o.flipAnyBit(n, "app")
+	}
+	var move *invocation
+	if o.Rand().IntN(3) > 0 {
+		move = o.launch(command{line: "ctl move --to $n000000000000000"}, o.anyOf(o.nodesIn("dc1")))
+		o.RunFor(o.upTo(2 * time.Second))
+	}
+	o.scanOnce(n)
+	o.eventually("after bad blocks on "+n.name, func() error {
+		if (move != nil && !move.ended.Load()) || !o.nothingMoves() || o.hasLoss(n) {
+			return errors.New("data is still moving, or the node has not healed:\n" + tail(n.Log()))
+		}
+		return nil
+	})
+	o.mustCtl(n, "verify app")
+	o.awaitStable(5 * time.Minute)
+}
+
+// corruptInOutage corrupts a table that no request needs. The outage may keep it from healing, but only until its end.
+func (o *operator) corruptInOutage() {
+	if o.draw(badBlocks, 4) != 2 {
+		return
+	}
+	candidates := slices.DeleteFunc(o.serving(), func(n *Node) bool {
+		return n.options.Datacenter != "dc1" || !o.outage.Load().canUse(n, n)
+	})
+	if len(candidates) > 0 {
+		n := o.anyOf(candidates)
+		o.flipAnyBit(n, "wide")
+		o.scanOnce(n)
+	}
+}
+
+// flipAnyBit corrupts an SSTable of a keyspace, if the node has one. It chooses Data.db most often.
+func (o *operator) flipAnyBit(n *Node, keyspace string) {
+	o.mustCtl(n, "flush "+keyspace)
+	component := pick(o.Rand(), `Data`, `Data`, `\w+`)
+	wanted := regexp.MustCompile(`^/\w+/` + keyspace + `/[\w-]+/\w+-\d+-big-` + component + `\.db$`)
+	files := slices.DeleteFunc(everyFile(o.t.(*testing.T), n.Disk(), "/"),
+		func(name string) bool { return !wanted.MatchString(name) })
+	if len(files) == 0 {
+		return
+	}
+	name := pick(o.Rand(), files...)
+	if info, err := n.Disk().Stat(name); err == nil && info.Size > 0 { // a compaction may be writing it
+		o.t.Logf("at %v: a bit flips in %s on %s", o.Elapsed().Round(time.Millisecond), name, n.name)
+		o.weak[n.HostID()] = true
+		o.flipBitAt(n, name, o.Rand().Float64())
+	}
+}
+
+// scanOnce makes the background scan of a node read all its SSTables.
+func (o *operator) scanOnce(n *Node) {
+	o.mustCtl(n, "config set sstable_scan_interval 3s")
+	o.RunFor(8 * time.Second)
+	o.mustCtl(n, "config unset sstable_scan_interval")
+}

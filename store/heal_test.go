@@ -1,0 +1,316 @@
+package store
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"helenus/internal/test/testenv"
+	"helenus/internal/token"
+	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
+	"helenus/store/commitlog"
+	"helenus/store/row"
+	"helenus/store/sstable"
+)
+
+// newLayeredPair returns a replicaPair whose store has three SSTables with small chunks. The newer ones overwrite and
+// delete rows of the older ones, and the healthy store has purged the tombstones.
+func newLayeredPair(t *testing.T, seed uint64, compressed bool) *replicaPair {
+	p := newReplicaPair(t, seed)
+	p.def.Options.Compression = map[string]string{"class": "LZ4Compressor", "chunk_length_in_kb": "1"}
+	if !compressed {
+		p.def.Options.Compression = map[string]string{"enabled": "false"}
+	}
+	for layer := range 3 {
+		for key := range pairKeys {
+			if key%(layer+1) == 0 {
+				p.writeKey(key, layer > 0 && key%4 == 0)
+			}
+		}
+		must(t, p.store.Flush(t.Context(), p.def.ID))
+	}
+	must(t, p.healthy.Flush(t.Context(), p.def.ID))
+	must(t, p.healthy.Compact(t.Context(), p.def.ID))
+	return p
+}
+
+// restartFrom restarts the store with a copy of a disk.
+func (p *replicaPair) restartFrom(disk *vfstest.Mem) {
+	must(p.t, p.store.Close())
+	p.mem = disk.Kill()
+	p.start()
+}
+
+func (p *replicaPair) files() []*sstable.Table { return p.store.table(p.def.ID).view.Load().files }
+
+// flip changes a bit in place, so that an open file sees it.
+func (p *replicaPair) flip(name string, bit int) {
+	content, err := vfs.ReadFile(p.mem, name, 1<<20)
+	must(p.t, err)
+	overwriteAt(p.t, p.mem, name, int64(bit/8), []byte{content[bit/8] ^ 1<<(bit%8)})
+}
+
+func (p *replicaPair) keyOf(key int) row.Key {
+	return row.Key{Prefix: p.partitioner.Prefix(number(key)), Bytes: number(key)}
+}
+
+// unreadableKeys returns the keys that a new reader of some SSTable cannot read.
+func (p *replicaPair) unreadableKeys() (keys []int) {
+	p.store.Caches.Clear(BlockCache)
+	for key := range pairKeys {
+		for _, f := range p.files() {
+			found, err := f.Get(p.keyOf(key), &row.Filter{Slices: row.AllRows()}, sstable.ReadOptions{})
+			if found != nil {
+				_, err = rejectsRow(found, func([]byte, *row.Row) (bool, error) { return true, nil })
+				err = errors.Join(err, found.Close())
+			}
+			if err != nil {
+				keys = append(keys, key)
+			}
+		}
+	}
+	return keys
+}
+
+func (p *replicaPair) refusedKeys() (keys []int) {
+	for key := range pairKeys {
+		if p.store.CheckKeyComplete(p.def.ID, number(key)) != nil {
+			keys = append(keys, key)
+		}
+	}
+	return keys
+}
+
+// scanAll runs the background scan as if all SSTables were due.
+func (p *replicaPair) scanAll() {
+	table := p.store.table(p.def.ID)
+	must(p.t, table.manifest.update(func(file *manifestFile) {
+		for name, e := range file.SSTables {
+			e.Verified = 0
+			file.SSTables[name] = e
+		}
+	}))
+	must(p.t, p.store.VerifyDue(p.t.Context(), func() time.Duration { return time.Microsecond }))
+}
+
+// Whichever byte of whichever component is corrupt, the loss is exactly the partitions that cannot be read, and only
+// Data.db causes one. Everything else can still be exported, and healing leaves the right rows in intact SSTables.
+func TestEveryFlippedBitHeals(t *testing.T) {
+	for _, seed := range testenv.ShortSeedList(2, 6) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			p := newLayeredPair(t, seed, seed%2 == 0)
+			intact, r := p.mem.Kill(), rand.New(rand.NewPCG(seed, 1))
+			victim := p.files()[1]
+			cases, losses := 0, 0
+			for _, name := range everyFile(t, intact, victim.Dir()) {
+				info, err := intact.Stat(name)
+				must(t, err)
+				if !strings.Contains(name, "/"+victim.Descriptor().String()) {
+					continue
+				}
+				stride := 1
+				if testenv.Soak() == 0 {
+					stride += int(info.Size) / 6
+				}
+				for at := r.IntN(stride); at < int(info.Size); at += stride {
+					p.restartFrom(intact)
+					if p.flipAndHeal(name, 8*at+r.IntN(8), r) {
+						losses++
+					}
+					cases++
+				}
+			}
+			t.Logf("%d of %d flipped bits have lost partitions", losses, cases)
+			if losses == 0 {
+				t.Error("no partition was ever lost")
+			}
+		})
+	}
+}
+
+// flipAndHeal reports whether the bit has caused a loss.
+func (p *replicaPair) flipAndHeal(name string, bit int, r *rand.Rand) bool {
+	t, id := p.t, p.def.ID
+	ctx := t.Context()
+	what := fmt.Sprintf("bit %d of %s", bit, name)
+	p.flip(name, bit)
+	if r.IntN(2) == 0 {
+		p.restartFrom(p.mem)
+	}
+	p.scanAll()
+	missing := missingRanges(t, p.store, p.def)
+	var want []int
+	if strings.HasSuffix(name, "Data.db") {
+		want = p.unreadableKeys()
+	}
+	if got := p.refusedKeys(); !slices.Equal(got, want) || !slices.Equal(p.store.Loss(id).Corrupt, missing) {
+		t.Fatalf("%s: keys %v are refused, want %v; the loss is %+v", what, got, want, p.store.Loss(id))
+	}
+	if len(missing) > 0 {
+		if r.IntN(2) == 0 {
+			p.restartFrom(p.mem)
+		}
+		if refused := p.check(p.store, what); refused != len(want) {
+			t.Fatalf("%s: %d reads fail, want %d", what, refused, len(want))
+		}
+		p.exportRest()
+		x, err := p.store.BeginRefetch(ctx, id, wholeRing)
+		must(t, err)
+		p.fetch(x.Ranges)
+		must(t, x.Finish(ctx))
+		x.Close()
+	}
+	must(t, rebuildCorrupt(t, p.store, p.def))
+	must(t, p.store.Verify(ctx, id, VerifyOptions{Rows: true}, func(int64) {}))
+	must(t, checkNothingLost(p.store))
+	if refused := p.check(p.store, what+", healed"); refused > 0 || len(p.store.CorruptFiles()) > 0 {
+		t.Fatalf("%s: %d reads still fail; corrupt: %v", what, refused, p.store.CorruptFiles())
+	}
+	return len(missing) > 0
+}
+
+// exportRest streams all that the store does not refuse, and drops it.
+func (p *replicaPair) exportRest() {
+	rest := token.Complement(p.store.Refused(p.def.ID).Missing)
+	export, err := p.store.Export(p.t.Context(), p.def.ID, rest)
+	must(p.t, err)
+	defer export.Close()
+	in, err := p.healthy.NewIncoming(p.def.ID, rest)
+	must(p.t, err)
+	receive(p.t, export, in)
+	must(p.t, in.Discard())
+}
+
+// loseChunk corrupts the first or the last chunk of an SSTable, and has the loss recorded.
+func (p *replicaPair) loseChunk(f *sstable.Table, isLast bool) {
+	bit := 0
+	if isLast {
+		bit = int(8*f.StoredBytes() - 1)
+	}
+	p.flip(f.Path(), bit)
+	p.unreadableKeys()
+	missingRanges(p.t, p.store, p.def)
+}
+
+// A further bad block in an SSTable that is known to be corrupt is a loss too. Healing one of the two must not make the
+// other's older versions readable, and keeps only the replaced partitions and the corrupt SSTable.
+func TestSecondBadBlockOutlastsHealing(t *testing.T) {
+	p := newLayeredPair(t, 0, true)
+	f := p.files()[1]
+	p.loseChunk(f, false)
+	first, firstKeys := p.store.Loss(p.def.ID).Missing, p.refusedKeys()
+	p.loseChunk(f, true)
+	left := len(p.refusedKeys()) - len(firstKeys)
+	if left == 0 {
+		t.Fatal("the second block is no loss")
+	}
+	x, err := p.store.BeginRefetch(t.Context(), p.def.ID, first)
+	must(t, err)
+	defer x.Close()
+	if p.store.AcceptLoss(t.Context(), p.def.ID) == nil {
+		t.Error("the loss has ended during its refetch")
+	}
+	p.fetch(x.Ranges)
+	must(t, x.Finish(t.Context()))
+	if refused := p.check(p.store, "after the first refetch"); refused != left {
+		t.Errorf("%d reads fail, want %d", refused, left)
+	}
+	kept, err := p.store.Snapshots.List()
+	must(t, err)
+	if len(kept) != 2 || kept[0].Expires.IsZero() || kept[1].Expires.IsZero() {
+		t.Errorf("the snapshots are %+v, want two that expire", kept)
+	}
+}
+
+// The end of a refetch must not end the loss of what it has fetched.
+func TestCorruptFetchedDataFailsRefetch(t *testing.T) {
+	p := newLayeredPair(t, 0, true)
+	p.loseChunk(p.files()[2], false)
+	before := p.files()
+	x, err := p.store.BeginRefetch(t.Context(), p.def.ID, wholeRing)
+	must(t, err)
+	defer x.Close()
+	p.fetch(x.Ranges)
+	p.loseChunk(withoutFiles(p.files(), before)[0], false)
+	if err := x.Finish(t.Context()); !errors.Is(err, errRefetchOvertaken) {
+		t.Errorf("Finish returns %v", err)
+	}
+}
+
+// An error that goes away, or says nothing about the disk, loses nothing.
+func TestPassingReadErrorIsNoLoss(t *testing.T) {
+	var failure atomic.Pointer[error]
+	s, def := openTiny(t, vfstest.NewFaulty(vfstest.NewMem(), func(op vfstest.Op) (fault vfstest.Fault) {
+		if err := failure.Load(); err != nil && op.Kind == vfstest.OpRead && strings.HasSuffix(op.Name, "Data.db") {
+			fault.Err = *err
+		}
+		return fault
+	}), nil)
+	defer s.Close()
+	must(t, put(t, s, def, 1, 1))
+	must(t, s.Flush(t.Context(), def.ID))
+	failure.Store(new(error(syscall.EIO)))
+	if _, err := readShown(s, everything(def)); err == nil {
+		t.Fatal("the read has succeeded")
+	}
+	failure.Store(new(error(syscall.ENOMEM)))
+	if err := s.ExamineCorrupt(t.Context(), def.ID); !errors.Is(err, syscall.ENOMEM) {
+		t.Errorf("the examination returns %v", err)
+	}
+	failure.Store(nil)
+	must(t, rebuildCorrupt(t, s, def))
+	must(t, checkNothingLost(s))
+	if n := s.Stats().RebuiltSSTables.Load(); n != 1 || s.DiskFaults()["data"] != 1 {
+		t.Errorf("%d SSTables were rebuilt, and the faults are %v", n, s.DiskFaults())
+	}
+}
+
+// New checksums would vouch for Data.db, although nothing shows that it is intact.
+func TestChecksumsAreNotRebuiltFromUnverifiedData(t *testing.T) {
+	p := newLayeredPair(t, 0, false)
+	f := p.files()[2]
+	of := func(c sstable.Component) string { return f.Dir() + "/" + f.Descriptor().File(c) }
+	content, err := vfs.ReadFile(p.mem, f.Path(), 1<<20)
+	must(t, err)
+	p.flip(f.Path(), 8*strings.Index(string(content), "www"))
+	p.flip(of(sstable.Checksums), 100)
+	must(t, errors.Join(p.mem.Remove(of(sstable.CRC)), p.mem.Remove(of(sstable.Digest))))
+	p.restartFrom(p.mem)
+	if len(missingRanges(t, p.store, p.def)) == 0 {
+		t.Error("the SSTable passes for intact")
+	}
+}
+
+// The scan reads an SSTable once per interval, whatever restarts there are.
+func TestScanVerifiesWhatIsDue(t *testing.T) {
+	mem, now := vfstest.NewMem(), new(atomic.Int64)
+	def := definition(t, 0, 0)
+	scannedAt := func(hour int64, write bool) uint64 {
+		now.Store(storeSecond + 3600*hour)
+		o := tiny(mem, commitlog.Group, rand.New(rand.NewPCG(1, uint64(hour))))
+		o.Now = func() time.Time { return time.Unix(now.Load(), 0) }
+		o.ManualCompaction = true
+		s, err := Open(o, schemaOf(def), 1)
+		must(t, err)
+		defer s.Close()
+		if write {
+			must(t, put(t, s, def, 1, 1))
+			must(t, s.Flush(t.Context(), def.ID))
+		}
+		must(t, s.VerifyDue(t.Context(), func() time.Duration { return 10 * time.Hour }))
+		return s.Stats().ScannedBytes.Load()
+	}
+	got := []uint64{scannedAt(0, true), scannedAt(5, true), scannedAt(11, false), scannedAt(12, false),
+		scannedAt(16, false), scannedAt(30, false)}
+	one := got[2]
+	if want := []uint64{0, 0, one, 0, one, 2 * one}; one == 0 || !slices.Equal(got, want) {
+		t.Errorf("scanned %v bytes, want %v", got, want)
+	}
+}
