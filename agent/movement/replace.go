@@ -188,7 +188,8 @@ func forcedReplacement(s *meta.State, replacements []helenus.HostID) Removal {
 		r.Hosts = append(r.Hosts, s.Node(id).Replaces)
 	}
 	r.Change = func(s *meta.State, lost []helenus.HostID) (meta.Change, error) {
-		waiting := slices.DeleteFunc(slices.Clone(replacements), func(id helenus.HostID) bool { return !s.WaitsToJoin(id) })
+		waiting := slices.DeleteFunc(slices.Clone(replacements),
+			func(id helenus.HostID) bool { return !s.WaitsToJoin(id) })
 		if len(waiting) == 0 {
 			return nil, nil
 		}

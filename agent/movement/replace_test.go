@@ -28,7 +28,8 @@ func TestReplacementNeedsOwnConsent(t *testing.T) {
 	w = l.commit(w, meta.Join{Node: spare, Replaces: host(1)})
 
 	step, err := w.mover().replacementStep(w.state, spare.HostID)
-	if err == nil || !strings.Contains(err.Error(), "keyspace other") || !strings.Contains(err.Error(), replaceWithLoss) {
+	if err == nil || !strings.Contains(err.Error(), "keyspace other") ||
+		!strings.Contains(err.Error(), replaceWithLoss) {
 		t.Fatalf("the leader's step is %+v, with the error %v", step, err)
 	}
 	p, err := w.mover().planRemoval(w.state, forcedReplacement(w.state, []helenus.HostID{spare.HostID}), allNodes)

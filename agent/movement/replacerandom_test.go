@@ -50,8 +50,21 @@ func TestRandomReplacements(t *testing.T) {
 	for _, seed := range testenv.ShortSeedList(10, uint64(testenv.Scale(30))) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			x := newReplacementTrial(t, seed)
-			steps := []func(){x.write, x.write, x.begin, x.begin, x.kill, x.supply, x.supply, x.abort, x.resume,
-				func() { x.advance() }, func() { x.advance() }, func() { x.advance() }, func() { x.forceReplacements() }}
+			steps := []func(){
+				x.write,
+				x.write,
+				x.begin,
+				x.begin,
+				x.kill,
+				x.supply,
+				x.supply,
+				x.abort,
+				x.resume,
+				func() { x.advance() },
+				func() { x.advance() },
+				func() { x.advance() },
+				func() { x.forceReplacements() },
+			}
 			for range 60 {
 				steps[x.r.IntN(len(steps))]()
 			}
@@ -214,7 +227,10 @@ func (x *replacementTrial) deadMembers() (hosts []helenus.HostID) {
 
 // supply registers a replacement for one of the dead nodes that have none.
 func (x *replacementTrial) supply() {
-	hosts := slices.DeleteFunc(x.deadMembers(), func(id helenus.HostID) bool { return x.state.ReplacementOf(id) != nil })
+	hosts := slices.DeleteFunc(
+		x.deadMembers(),
+		func(id helenus.HostID) bool { return x.state.ReplacementOf(id) != nil },
+	)
 	if len(hosts) > 0 {
 		dead := x.state.Node(hosts[x.r.IntN(len(hosts))])
 		x.commit(meta.Join{Node: x.newNode(dead), Replaces: dead.HostID})
@@ -224,7 +240,9 @@ func (x *replacementTrial) supply() {
 func (x *replacementTrial) abort() {
 	if s := x.state; s.Movement != nil && x.r.IntN(3) == 0 && mayAbort(s, x.Alive) == nil {
 		x.salvage(salvages(s, true, x.Alive))
-		x.commit(meta.AbortMovement{Movement: s.Movement.Began, Pause: replacementsToPause(s, x.Alive, onlyReplaces(s))})
+		x.commit(
+			meta.AbortMovement{Movement: s.Movement.Began, Pause: replacementsToPause(s, x.Alive, onlyReplaces(s))},
+		)
 	}
 }
 

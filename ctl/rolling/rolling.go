@@ -307,7 +307,7 @@ func (r *rolling) take(ctx context.Context, group []report.Member) error {
 			errs[i] = fmt.Errorf("%s: %w", m.Address, errs[i])
 		}
 	}
-	return errors.Join(append(errs, r.finish(ctx, done))...)
+	return errors.Join(errors.Join(errs...), r.finish(ctx, done))
 }
 
 // acquire waits for the leases of a group.

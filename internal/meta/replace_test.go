@@ -56,9 +56,19 @@ func TestAdmissionKeepsOtherCopies(t *testing.T) {
 			next := must(t, s, AdmitReplacement{Movement: s.Movement.CopyEpoch(), Host: successor})
 			checkState(t, next)
 			if next.WritersEpoch != next.Epoch || next.Movement.CopyEpoch() != s.Movement.CopyEpoch() {
-				t.Fatalf("seed %d: epoch %d, writers %d, movement %+v", seed, next.Epoch, next.WritersEpoch, next.Movement)
+				t.Fatalf(
+					"seed %d: epoch %d, writers %d, movement %+v",
+					seed,
+					next.Epoch,
+					next.WritersEpoch,
+					next.Movement,
+				)
 			}
-			released := must(t, s, ReleaseDonors{Movement: s.Movement.CopyEpoch(), Hosts: []helenus.HostID{dead.HostID}})
+			released := must(
+				t,
+				s,
+				ReleaseDonors{Movement: s.Movement.CopyEpoch(), Hosts: []helenus.HostID{dead.HostID}},
+			)
 			want, got := fetchesOf(released), fetchesOf(next)
 			if len(got[successor]) == 0 || strings.Contains(fmt.Sprint(got[successor]), "from") {
 				t.Fatalf("seed %d: the replacement copies %v", seed, got[successor])

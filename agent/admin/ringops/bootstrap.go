@@ -88,7 +88,8 @@ func (a *Admin) previewResume(ctx context.Context, r report.ResumeRequest) (repo
 		}
 		return a.previewRemovalIn(ctx, s, removal)
 	}
-	if waiting := slices.DeleteFunc(hosts, func(id helenus.HostID) bool { return !s.WaitsToJoin(id) }); len(waiting) > 0 {
+	waiting := slices.DeleteFunc(hosts, func(id helenus.HostID) bool { return !s.WaitsToJoin(id) })
+	if len(waiting) > 0 {
 		if s, err = a.opts.Mover.Preview(s.AfterMovement(), meta.BeginMovement{Joining: waiting}); err != nil {
 			return report.Preview{}, report.AsConflict(err)
 		}
