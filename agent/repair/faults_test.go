@@ -134,6 +134,7 @@ func (c *nodes) join() (abort func()) {
 		for _, l := range c.must(meta.AbortMovement{Movement: began}).Leftovers {
 			c.must(meta.Cleaned{Host: l.Host, Epoch: c.State().Epoch})
 		}
+		c.must(meta.Withdraw{Host: newcomer.HostID})
 	}
 }
 
