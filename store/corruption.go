@@ -298,13 +298,28 @@ func (t *table) chooseRebuild() (*compaction, error) {
 		c, err := t.chooseCompaction(pickFile(f.Descriptor(), reasonRebuild), false)
 		if c != nil {
 			// A partition that has become unreadable since must be recorded as lost before it is dropped.
-			c.onLost = func(_ []byte, err error) error { return err }
+			c.onLost = func(_ []byte, err error) error {
+				if isUnreadable(err) {
+					t.examineAgain(f)
+				}
+				return err
+			}
 		}
 		if c != nil || err != nil {
 			return c, err
 		}
 	}
 	return nil, nil
+}
+
+// examineAgain discards the examination of an SSTable that has turned out not to be intact. Its count of faults does
+// not show that if the same error has occurred before. Should a running ExamineCorrupt restore the result, the next
+// rebuild fails too, and discards it again.
+func (t *table) examineAgain(f *sstable.Table) {
+	examined := maps.Clone(*t.examined.Load())
+	delete(examined, f.Descriptor())
+	t.examined.Store(&examined)
+	t.store.health.opts.Listener.HealthChanged()
 }
 
 // ScrubResult is the result of Scrub.

@@ -272,6 +272,33 @@ func TestPassingReadErrorIsNoLoss(t *testing.T) {
 	}
 }
 
+// A weak sector can be readable for the examination, and then fail for good with the same error as before.
+func TestReturningReadErrorIsLoss(t *testing.T) {
+	var isBad atomic.Bool
+	s, def := openTiny(t, vfstest.NewFaulty(vfstest.NewMem(), func(op vfstest.Op) (fault vfstest.Fault) {
+		if isBad.Load() && op.Kind == vfstest.OpRead && strings.HasSuffix(op.Name, "Data.db") {
+			fault.Err = syscall.EIO
+		}
+		return fault
+	}), nil)
+	defer s.Close()
+	must(t, put(t, s, def, 1, 1))
+	must(t, s.Flush(t.Context(), def.ID))
+	isBad.Store(true)
+	if _, err := readShown(s, everything(def)); err == nil {
+		t.Fatal("the read has succeeded")
+	}
+	isBad.Store(false)
+	must(t, s.ExamineCorrupt(t.Context(), def.ID))
+	isBad.Store(true)
+	if err := rebuildCorrupt(t, s, def); !errors.Is(err, syscall.EIO) {
+		t.Fatalf("the rebuild returns %v", err)
+	}
+	if len(missingRanges(t, s, def)) == 0 {
+		t.Error("the partition is unreadable, and no loss")
+	}
+}
+
 // New checksums would vouch for Data.db, although nothing shows that it is intact.
 func TestChecksumsAreNotRebuiltFromUnverifiedData(t *testing.T) {
 	p := newLayeredPair(t, 0, false)
