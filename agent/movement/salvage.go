@@ -154,7 +154,11 @@ func (m *Mover) salvage(ctx context.Context, s *meta.State, list []salvage) erro
 			"to", to)
 		tables := s.Schema.Keyspaces[r.keyspace].SortedTables()
 		err := job.Tables{Metadata: m.opts.Metadata}.Each(ctx, tables, func(t *schema.Table) error {
-			if err := m.copier.CopyBetween(ctx, s, r.from, r.to, t.ID, arcs); err != nil {
+			intact := m.withoutMissing(ctx, s, origin{t.ID, r.from}, arcs)
+			if len(intact) == 0 {
+				return nil
+			}
+			if err := m.copier.CopyBetween(ctx, s, r.from, r.to, t.ID, intact); err != nil {
 				return fmt.Errorf("node %s may have the last copy of writes to %s, which could not be "+
 					"copied to %s: %w. Repeat the command. It discards those writes once %[1]s is stopped and "+
 					"ctl status shows it as down", from,
@@ -167,4 +171,12 @@ func (m *Mover) salvage(ctx context.Context, s *meta.State, list []salvage) erro
 		}
 	}
 	return nil
+}
+
+// withoutMissing leaves out of some normalized ranges those in which a source misses data. The source refuses to send
+// them, would discard what is left there anyway, and cannot heal before the movement has ended.
+func (m *Mover) withoutMissing(ctx context.Context, s *meta.State, from origin, ranges []token.Range) []token.Range {
+	damaged := map[origin]damage{from: {}}
+	m.locateDamage(ctx, s, damaged)
+	return token.Subtract(ranges, damaged[from].missing)
 }

@@ -101,6 +101,10 @@ func (r *Recovery) hasNothingToHeal(*meta.State) bool { return r.healer.obstacle
 // heal makes one attempt to heal all tables, unless it is backing off.
 func (r *Recovery) heal(ctx context.Context, _ *meta.State) error {
 	if time.Now().Before(r.healer.notBefore) {
+		// Without an obstacle the controller would go idle, and miss a loss that was found during the pause.
+		if r.healer.obstacle.Load() == nil && len(r.opts.Store.Losses()) > 0 {
+			r.setObstacle(errors.New("healing pauses after a failure"))
+		}
 		return nil
 	}
 	var errs []error

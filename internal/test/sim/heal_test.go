@@ -164,6 +164,31 @@ func TestJoinBesideBadBlock(t *testing.T) {
 	})
 }
 
+// An abort beside a dead node first copies the joiners' data back. A bad block there must not stop it.
+func TestAbortBesideBadBlock(t *testing.T) {
+	testenv.Slow(t)
+	withPurgedTombstones(t, Layout{Nodes: 3}, func(r *testCluster, _ map[*Node]string) {
+		first, dead := r.nodes[0], r.nodes[2]
+		joiners, _ := r.expand(2)
+		damaged := joiners[0]
+		damaged.Hold()
+		r.RunFor(10 * time.Second)
+		for _, name := range everyFile(t, damaged.Disk(), "/data/ks") {
+			if strings.Contains(name, "/t-") && strings.HasSuffix(name, "-Data.db") {
+				r.flipBitAt(damaged, name, 0.5)
+			}
+		}
+		r.failingCtl(damaged, "verify ks t")
+		r.die(dead)
+		r.mustCtl(first, "movement abort")
+		releaseHolds(joiners)
+		r.restart(dead)
+		r.mustCtl(first, "bootstrap resume")
+		r.awaitHealed(r.nodes...)
+		r.wantsKeys("ks.t", helenus.All, purgedKept)
+	})
+}
+
 // A dead node and a bad block leave one intact copy. Using the damaged one too would bring deleted rows back.
 func TestReplacementBesideBadBlock(t *testing.T) {
 	withPurgedTombstones(t, Layout{Nodes: 3}, func(r *testCluster, tombstones map[*Node]string) {
