@@ -296,7 +296,7 @@ func (x *replacementTrial) copyData(to helenus.HostID) bool {
 	for _, ks := range s.Copies() {
 		for i := range ks.Copies {
 			if c := &ks.Copies[i]; c.To.HostID == to {
-				sources, err := x.mover().sources(c, lostIn(s, x.Alive))
+				sources, err := sourcesAmong(c, lostIn(s, x.Alive), x.Alive)
 				x.stream(ks.Keyspace.Name, c.Range, sources, c.To)
 				isDone = isDone && err == nil
 			}

@@ -394,7 +394,7 @@ func (b *costBench) checkRows() {
 const sizeTiered = "{'class': 'SizeTieredCompactionStrategy', 'min_sstable_size': 4096}"
 
 func TestMovementCost(t *testing.T) {
-	testenv.Slow(t)
+	testenv.NeedLong(t)
 	for _, c := range []struct {
 		name, compaction string
 		rewritten        float64 // by receivers that have other data; see docs/tool-measurements.md
@@ -409,8 +409,10 @@ func TestMovementCost(t *testing.T) {
 				b.makeReplicasDiffer()
 				b.replace(3, 4)
 				b.join(5, tokensAt(0.97))
-				b.rewritten = c.rewritten
+				// A move brings only about 28 shards, so a single compaction of four is more than the limit.
+				b.rewritten = max(c.rewritten, 4.0/28)
 				b.move(0, tokensAt(0.71)[1])
+				b.rewritten = c.rewritten
 				b.decommission(2)
 				b.raiseFactor(4)
 				b.lowerFactor(3)

@@ -13,12 +13,14 @@ import (
 // TestMovementShowsWhatLimitsIt asks a node that takes no part in the copying, and then lifts the limit that it names.
 func TestMovementShowsWhatLimitsIt(t *testing.T) {
 	layout := Layout{Nodes: 4, Settings: roomyLog}
-	layout.Thresholds.StreamUnitBytes = 16 << 10 // so that several blocks arrive in spite of the throttle
+	// SSTables travel whole, so they must be small for several to arrive in spite of the throttle.
+	layout.Thresholds.Store.ShardBytes = 32 << 10
+	layout.Thresholds.Store.FlushPartBytes = 32 << 10
 	inCluster(t, 1, layout, func(r *testCluster) {
 		r.define("CREATE TABLE ks.bulk (k int PRIMARY KEY, v blob)")
 		r.insertBlobs("ks.bulk", 0, 400, 4<<10)
 		r.flush(r.nodes...)
-		r.throttle("4KiB/s")
+		r.throttle("32KiB/s")
 		leaver := r.nodes[3]
 		var ended atomic.Bool
 		r.Go("decommission", func(*Actor) {

@@ -204,7 +204,9 @@ func TestViewsOfFailedWrites(t *testing.T) {
 				for k := range 20 {
 					r.must(r.nodes[0], helenus.All, fmt.Sprintf("INSERT INTO ks.r (k, v) VALUES ('%d', 7)", k))
 				}
-				r.operate(r.nodes[2], "/flush", "{}")
+				if test.to > test.from { // a replica that keeps its ranges gets no SSTables, but has to flush
+					r.operate(r.nodes[2], "/flush", "{}")
+				}
 				r.nodes[2].Hold("/ks/r-") // keeps the movement from ending, after ks.b has been streamed
 				r.define(alterTo(map[helenus.Datacenter]int{"dc1": test.to}))
 				r.RunFor(10 * time.Second)
