@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"helenus/internal/checked"
@@ -104,11 +105,10 @@ func (d *pendingDrops) has(id schema.TableID) bool {
 // awaitAll waits for all tables that have been dropped until now.
 func (d *pendingDrops) awaitAll(ctx context.Context) error {
 	d.mu.Lock()
-	all := make([]*droppedTable, 0, len(d.pending))
-	for _, x := range d.pending {
-		all = append(all, x)
-	}
+	all := slices.Collect(maps.Values(d.pending))
 	d.mu.Unlock()
+	// In the order of the map, concurrent callers would return in a random order, which no simulation could replay.
+	slices.SortFunc(all, func(a, b *droppedTable) int { return compareIDs(a.t.id, b.t.id) })
 	for _, x := range all {
 		select {
 		case <-x.removed:
