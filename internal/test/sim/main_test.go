@@ -27,7 +27,8 @@ func TestMain(m *testing.M) {
 	if shouldShard() {
 		os.Exit(runShards())
 	}
-	debug.SetGCPercent(400) // as in the agent; at the default, collecting is a sixth of the cost of these tests
+	// The scheduler collects at half of this; see avoidPreemption. At the default, collecting is a sixth of the cost.
+	debug.SetGCPercent(800)
 	if !testenv.Race() {
 		runtime.GOMAXPROCS(1) // see testenv.OneProcessor
 	}

@@ -474,6 +474,7 @@ func (s *Sim) step(e *event) bool {
 	s.mu.Unlock()
 	e.do()
 	synctest.Wait()
+	s.avoidPreemption()
 	if s.After != nil {
 		s.After(e.name)
 	}
