@@ -3,6 +3,7 @@ package sim
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"helenus"
 	"helenus/internal/meta"
@@ -199,6 +200,11 @@ func (x *trial) mustServe(n *Node) bool {
 		return false
 	}
 	if me := s.Node(n.Agent().HostID()); me == nil || me.State != placement.Normal {
+		return false
+	}
+	// A new node opens its port a moment after its join has ended.
+	since, _ := x.normalSince.LoadOrStore(n, x.Elapsed())
+	if !n.Agent().Ready() && x.Elapsed()-since.(time.Duration) < time.Second {
 		return false
 	}
 	if slices.Contains(o.full, n) && !hasReserve(n) {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -62,6 +63,7 @@ type trial struct {
 	// application is nil, and outage has no fault, except in TestLiveness.
 	application *application
 	outage      atomic.Pointer[lastingOutage]
+	normalSince sync.Map // from a *Node to the time.Duration at which mustServe has first seen that it has joined
 
 	seed     uint64
 	forced   string
