@@ -74,6 +74,17 @@ func (f findings) without(other findings) findings {
 	return out
 }
 
+// intersection returns the findings whose subjects other has too.
+func (f findings) intersection(other findings) findings {
+	out := findings{}
+	for s, finding := range f {
+		if _, ok := other[s]; ok {
+			out[s] = finding
+		}
+	}
+	return out
+}
+
 // result is the outcome of a run.
 type result struct {
 	at        time.Time
@@ -123,7 +134,7 @@ func (a *Alarm) run(ctx context.Context, s *meta.State) {
 	if !ok {
 		return
 	}
-	confirmed := found.without(found.without(a.previous))
+	confirmed := found.intersection(a.previous)
 	a.previous = found
 	a.latest.Store(&result{a.opts.Now(), confirmed})
 	a.announce(ctx, s, confirmed, found)
