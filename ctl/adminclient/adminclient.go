@@ -1,7 +1,8 @@
 // Package adminclient is the HTTP client for a Helenus node's admin API.
 //
 // The main type is Client, which implements operation.Node and operation.Gateway. ctl creates one per node that it
-// contacts. It never retries: many operations are not idempotent, and the operator should see the first error.
+// contacts. It never repeats an operation that may have run: many are not idempotent, and the operator should see the
+// first error.
 package adminclient
 
 import (
@@ -43,6 +44,8 @@ type Options struct {
 	Dial               Dialer
 	TLS                *tls.Config // nil means plaintext
 	Username, Password string
+	// PrefersSocket is set if Dial tries the Unix socket before the admin port.
+	PrefersSocket bool
 }
 
 // New returns a client for the admin port at host:port, without TLS or credentials. It does not connect yet.
@@ -88,6 +91,17 @@ func (c *Client) To(member string) operation.Node {
 
 // Do implements operation.Node.
 func (c *Client) Do(ctx context.Context, o *operation.Spec, request any) (any, error) {
+	response, err := c.do(ctx, o, request)
+	isRepeatable := o.ContentType() != operation.BinaryContent // an upload can be read only once
+	// A starting node may have opened its port after Dial has tried the socket, or before the socket exists. The node
+	// responds only when it has both, so a second connection finds the socket.
+	if c.opt.PrefersSocket && isRepeatable && report.KindOf(err) == report.Unauthenticated {
+		return c.do(ctx, o, request)
+	}
+	return response, err
+}
+
+func (c *Client) do(ctx context.Context, o *operation.Spec, request any) (any, error) {
 	path, body, err := o.Encode(request)
 	if err != nil {
 		return nil, err

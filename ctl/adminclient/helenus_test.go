@@ -3,6 +3,7 @@ package adminclient
 import (
 	"context"
 	"errors"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -42,6 +43,23 @@ func TestErrors(t *testing.T) {
 		var told *report.Error
 		if err == nil || errors.As(err, &told) || strings.Contains(err.Error(), "\n") {
 			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
+// A command that polls a restarting node can miss its socket by a moment, and reach its port.
+func TestSocketIsTriedAgainAfterPortAsksForLogin(t *testing.T) {
+	port := answering(t, 401, `{"error": {"kind": "`+string(report.Unauthenticated)+`", "message": "log in"}}`)
+	socket := answering(t, 200, "{}")
+	for _, prefersSocket := range []bool{true, false} {
+		next := port
+		dial := func(ctx context.Context, _ string) (net.Conn, error) {
+			defer func() { next = socket }()
+			return DialPort(ctx, next.address)
+		}
+		c := port.With(Options{Dial: dial, PrefersSocket: prefersSocket})
+		if _, err := operation.Info.Ask(t.Context(), c, report.Empty{}); (err == nil) != prefersSocket {
+			t.Errorf("prefers the socket: %t, error: %v", prefersSocket, err)
 		}
 	}
 }

@@ -238,7 +238,7 @@ func (c *Context) localClient(address string) *adminclient.Client {
 	if c.ssh != "" {
 		dial = sshSocket(c.ssh, c.Access.Socket)
 	}
-	return adminclient.New(address).With(adminclient.Options{Dial: dial})
+	return adminclient.New(address).With(adminclient.Options{Dial: dial, PrefersSocket: true})
 }
 
 // socketDialer returns a dialer for the socket at path or, if that is empty, for the node's default socket.
