@@ -2,7 +2,6 @@ package agent
 
 import (
 	"context"
-	"strings"
 	"time"
 
 	"helenus"
@@ -22,7 +21,6 @@ import (
 	"helenus/agent/replica"
 	"helenus/agent/tracing"
 	"helenus/agent/views"
-	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/parse"
 	"helenus/internal/meta"
 	"helenus/store/row"
@@ -246,9 +244,5 @@ type peerHealth struct {
 // heartbeats arrive through others.
 func (p peerHealth) Healthy(id helenus.HostID) bool {
 	e := p.View().Endpoint(id)
-	if e == nil || !e.RPCReady() || p.wire.Unreachable()[id] {
-		return false
-	}
-	trouble := e.Trouble()
-	return trouble == "" || strings.HasPrefix(trouble, report.StreamingStalled)
+	return e != nil && e.RPCReady() && !e.Impaired() && !p.wire.Unreachable()[id]
 }

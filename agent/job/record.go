@@ -18,7 +18,7 @@ type Record[Request, Cursor any] struct {
 	Metadata meta.Committer
 	// Overwrite makes Update start from zero values if the stored job cannot be decoded, instead of failing.
 	Overwrite bool
-	// Planned makes Update fail if the replicas have changed since it called edit; see meta.State.Planned.
+	// Planned makes Update call edit again if the replicas or the voters have changed before its result is committed.
 	Planned bool
 }
 
@@ -68,15 +68,24 @@ func (r Record[Request, Cursor]) Update(ctx context.Context, edit func(*Request,
 		next := meta.Job{Kind: r.Kind, Request: string(requestJSON), Cursor: string(cursorJSON)}
 		var change meta.Change = meta.SetJob{Job: next, Was: r.version(s)}
 		if r.Planned {
-			change = s.Planned(change)
+			change = s.VotersChecked(s.Planned(change))
 		}
 		if _, err = r.Metadata.Commit(ctx, change); err == nil {
 			return nil
 		}
-		if !pause.For(ctx, conflictDelay) || r.version(r.Metadata.State()) == r.version(s) {
+		if !pause.For(ctx, conflictDelay) || !r.isOutdated(s) {
 			return err
 		}
 	}
+}
+
+// isOutdated reports whether an edit that was based on s has to be repeated.
+func (r Record[Request, Cursor]) isOutdated(s *meta.State) bool {
+	latest := r.Metadata.State()
+	if r.version(latest) != r.version(s) {
+		return true
+	}
+	return r.Planned && (latest.PlanOutdated(s.Epoch) || latest.Group != s.Group)
 }
 
 func (r Record[Request, Cursor]) version(s *meta.State) meta.Epoch {

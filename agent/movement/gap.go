@@ -56,10 +56,7 @@ func gaps(s *meta.State, confirmed, alive nodeSet) (out []Gap) {
 		}
 		found, known := shared[p]
 		if !known {
-			from, to := p.OtherRing(), p
-			if s.Movement.Phase == meta.Copying {
-				from, to = to, from
-			}
+			from, to := direction(s, p)
 			found = gapsBetween(s, from, to, confirmed, alive)
 			shared[p] = found
 		}
@@ -69,6 +66,15 @@ func gaps(s *meta.State, confirmed, alive nodeSet) (out []Gap) {
 		}
 	}
 	return out
+}
+
+// direction returns the placement that the movement in s leaves, and the one that it ends with. p is the placement of a
+// keyspace in s.
+func direction(s *meta.State, p *ring.Placement) (from, to *ring.Placement) {
+	if s.Movement.Phase == meta.Copying {
+		return p, p.OtherRing()
+	}
+	return p.OtherRing(), p
 }
 
 func gapsBetween(s *meta.State, from, to *ring.Placement, confirmed, alive nodeSet) (out []Gap) {

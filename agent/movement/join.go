@@ -33,8 +33,8 @@ func queuedIn(s *meta.State) (queued []helenus.HostID) {
 	return queued
 }
 
-// liveAmong returns the hosts that are up.
-func (m *Mover) liveAmong(hosts []helenus.HostID) []helenus.HostID {
+// LiveAmong returns the hosts that are up.
+func (m *Mover) LiveAmong(hosts []helenus.HostID) []helenus.HostID {
 	return slices.DeleteFunc(slices.Clone(hosts), func(id helenus.HostID) bool { return !m.opts.Members.Alive(id) })
 }
 
@@ -42,7 +42,7 @@ func (m *Mover) liveAmong(hosts []helenus.HostID) []helenus.HostID {
 // because ranges lack a replica until their movement ends.
 func (m *Mover) admit(ctx context.Context, s *meta.State) {
 	c := &m.leader
-	joining := m.liveAmong(queuedIn(s))
+	joining := m.LiveAmong(queuedIn(s))
 	if !slices.Equal(joining, c.waiting) {
 		c.waiting = joining
 		c.settled = time.Now()
@@ -59,7 +59,7 @@ func (m *Mover) admit(ctx context.Context, s *meta.State) {
 		}
 		begin, err := admissible(group, func(ids ...helenus.HostID) error { return m.mayJoin(ctx, s, ids...) })
 		if len(begin) > 0 {
-			_, blocked = m.opts.Metadata.Commit(ctx, meta.BeginMovement{Joining: begin})
+			_, blocked = m.opts.Metadata.Commit(ctx, s.LeasesChecked(meta.BeginMovement{Joining: begin}))
 			break
 		}
 		blocked = cmp.Or(blocked, err)
@@ -142,7 +142,7 @@ func (m *Mover) Resume(ctx context.Context, hosts []helenus.HostID) error {
 	}
 	cleaning, cancel := context.WithTimeout(ctx, resumePatience)
 	defer cancel()
-	live := m.liveAmong(hosts)
+	live := m.LiveAmong(hosts)
 	_, _ = meta.Await(cleaning, m.opts.Metadata, func(s *meta.State) bool { // a slow node just joins later
 		return !slices.ContainsFunc(live, func(id helenus.HostID) bool { return isCleaning(s, id) })
 	})

@@ -141,7 +141,7 @@ func (l liveness) automatic(w world) (out []world) {
 // advanceReplacements returns the steps that the leader takes for waiting replacements.
 func (l liveness) advanceReplacements(w world) (out []world) {
 	s, m := w.state, w.mover()
-	for _, id := range m.liveAmong(replacementsAmong(s, queuedIn(s))) {
+	for _, id := range m.LiveAmong(replacementsAmong(s, queuedIn(s))) {
 		var step meta.Change = meta.BeginMovement{Joining: []helenus.HostID{id}}
 		var err error
 		if s.Movement == nil {

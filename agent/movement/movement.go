@@ -43,6 +43,8 @@ type Store interface {
 // Members knows which nodes are up. *members.Directory implements it.
 type Members interface {
 	meta.Liveness
+	// Impaired reports whether a node has announced a problem that keeps it from working as a replica.
+	Impaired(id helenus.HostID) bool
 	// AwaitPeers waits until Alive is meaningful. To a node that has just started, all others look down.
 	AwaitPeers(ctx context.Context)
 	// Unresponsive contacts nodes directly, and returns those that do not respond.

@@ -119,10 +119,11 @@ func (m *Mover) NeededDown(s *meta.State, c meta.BeginMovement) []helenus.HostID
 // runMovement begins a movement and waits for it to end. It then calls done with the resulting State, and returns
 // ErrAborted if done reports that the change did not take effect. Canceling ctx stops only the wait, not the movement.
 func (m *Mover) runMovement(ctx context.Context, c meta.BeginMovement, done func(*meta.State) bool) error {
-	if _, err := m.Ready(ctx, c); err != nil {
+	checked, err := m.Ready(ctx, c)
+	if err != nil {
 		return err
 	}
-	s, err := m.opts.Metadata.Commit(ctx, c)
+	s, err := m.opts.Metadata.Commit(ctx, checked.LeasesChecked(c))
 	if err != nil {
 		return err
 	}
@@ -153,10 +154,11 @@ func (m *Mover) awaitEnd(
 // Replicate changes the replication of keyspaces, removes members, and waits until the data has moved. If that change
 // is already in progress, it only waits. Canceling ctx stops only the wait.
 func (m *Mover) Replicate(ctx context.Context, c meta.ChangeReplicas) error {
-	if _, err := m.ReadyToReplicate(ctx, c); err != nil {
+	checked, err := m.ReadyToReplicate(ctx, c)
+	if err != nil {
 		return err
 	}
-	begun, err := m.opts.Metadata.Commit(ctx, c)
+	begun, err := m.opts.Metadata.Commit(ctx, checked.LeasesChecked(c))
 	if err != nil {
 		return err
 	}
@@ -193,7 +195,7 @@ func (m *Mover) ReadyToReplicate(ctx context.Context, c meta.ChangeReplicas) (*m
 }
 
 // possible applies a change to s without committing it, and returns the resulting State. It rejects a change whose
-// movement could not finish with the nodes that are up now.
+// movement could not finish with the nodes that are up now, or would let a maintenance lease take a quorum away.
 func (m *Mover) possible(s *meta.State, c meta.Change) (*meta.State, error) {
 	next, err := m.begin(s, c)
 	if err != nil || next.Movement == s.Movement {
@@ -202,6 +204,9 @@ func (m *Mover) possible(s *meta.State, c meta.Change) (*meta.State, error) {
 	alive := func(id helenus.HostID) bool { return m.opts.Members.Alive(id) || isPreviewHost(id) }
 	if open := openGaps(next, alive, alive); len(open) > 0 {
 		return nil, errGaps(next, open, acceptingLoss(next, c, open))
+	}
+	if err := m.checkLeases(next); err != nil {
+		return nil, err
 	}
 	return next, nil
 }

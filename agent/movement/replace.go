@@ -47,7 +47,7 @@ func (m *Mover) checkReplacedAreDead(ctx context.Context, s *meta.State, joining
 // advanceReplacement commits the next step for one of the replacements that wait beside the movement in s, and reports
 // whether it did.
 func (m *Mover) advanceReplacement(ctx context.Context, s *meta.State) bool {
-	for _, id := range m.liveAmong(replacementsAmong(s, queuedIn(s))) {
+	for _, id := range m.LiveAmong(replacementsAmong(s, queuedIn(s))) {
 		step, err := m.checkedReplacementStep(ctx, s, id)
 		if step != nil {
 			if _, err = m.opts.Metadata.Commit(ctx, s.Planned(step)); err == nil {
@@ -142,7 +142,7 @@ func (m *Mover) checkSpaceToAdmit(ctx context.Context, s *meta.State, admit meta
 
 // ReplacementsBlocked returns why a live replacement cannot join the movement in s, or nil if none is blocked.
 func (m *Mover) ReplacementsBlocked(ctx context.Context, s *meta.State) error {
-	for _, id := range m.liveAmong(replacementsAmong(s, queuedIn(s))) {
+	for _, id := range m.LiveAmong(replacementsAmong(s, queuedIn(s))) {
 		if _, err := m.checkedReplacementStep(ctx, s, id); err != nil {
 			return err
 		}
@@ -174,7 +174,7 @@ func admitAny(s *meta.State, replacements []helenus.HostID) (meta.AdmitReplaceme
 // ForcedReplacement returns the command that completes the replacements among the joining nodes, even if acknowledged
 // writes may be lost.
 func (m *Mover) ForcedReplacement(ctx context.Context, s *meta.State, joining []helenus.HostID) (Removal, error) {
-	replacements := m.liveAmong(replacementsAmong(s, joining))
+	replacements := m.LiveAmong(replacementsAmong(s, joining))
 	if len(replacements) == 0 {
 		return Removal{}, helenus.Invalid("no running node is waiting to replace a dead one: start the replacement " +
 			"first, or remove the dead node instead (ctl removenode --lose-writes)")

@@ -257,7 +257,7 @@ func (x *replacementTrial) resume() {
 // advance takes a step that needs no operator, and reports whether there was one.
 func (x *replacementTrial) advance() bool {
 	s, m := x.state, x.mover()
-	queued := m.liveAmong(queuedIn(s))
+	queued := m.LiveAmong(queuedIn(s))
 	if s.Movement == nil {
 		for _, group := range [][]helenus.HostID{replacementsAmong(s, queued), queued} {
 			begin, _ := admissible(group, func(ids ...helenus.HostID) error {
@@ -278,7 +278,7 @@ func (x *replacementTrial) advance() bool {
 		}
 	}
 	if s.Movement.Phase == meta.Copying {
-		return slices.ContainsFunc(m.liveAmong(s.Movement.Waits), x.copyData)
+		return slices.ContainsFunc(m.LiveAmong(s.Movement.Waits), x.copyData)
 	}
 	if len(openGaps(s, x.Alive, x.Alive)) > 0 {
 		return false

@@ -100,6 +100,12 @@ func Apply(s *State, c Change) (*State, error) {
 	if proposal.NameChecked != 0 && s.nameFreedSince(c, proposal.NameChecked) {
 		return nil, errNameUnchecked
 	}
+	if proposal.LeasesChecked != 0 && s.leasesEpoch() > proposal.LeasesChecked {
+		return nil, errLeasesUnchecked
+	}
+	if proposal.VotersChecked != nil && *proposal.VotersChecked != s.Group {
+		return nil, errVotersUnchecked
+	}
 	next.Epoch = max(next.Epoch, s.Epoch+1) // Recover has set a higher epoch itself
 	if changesContent(s, next, c) {
 		next.ContentEpoch = next.Epoch

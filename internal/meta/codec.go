@@ -51,10 +51,12 @@ type encodedChange struct {
 	Body    codec.Raw
 	Creator *string `cbor:",omitzero"` // set if the change is wrapped in a Creation; see Creation.By
 	// The fields of a Proposal follow.
-	Planned     Epoch `cbor:",omitzero"`
-	Second      int64 `cbor:",omitzero"`
-	NameChecked Epoch `cbor:",omitzero"`
-	Authorized  Epoch `cbor:",omitzero"`
+	Planned       Epoch    `cbor:",omitzero"`
+	Second        int64    `cbor:",omitzero"`
+	NameChecked   Epoch    `cbor:",omitzero"`
+	Authorized    Epoch    `cbor:",omitzero"`
+	LeasesChecked Epoch    `cbor:",omitzero"`
+	VotersChecked *GroupID `cbor:",omitzero"`
 }
 
 // EncodeChange appends the encoding of c to dst.
@@ -62,7 +64,7 @@ func EncodeChange(dst []byte, c Change) []byte {
 	proposal := proposalOf(c)
 	c = proposal.Change
 	e := encodedChange{Planned: proposal.Planned, Second: proposal.Second, NameChecked: proposal.NameChecked,
-		Authorized: proposal.Authorized}
+		Authorized: proposal.Authorized, LeasesChecked: proposal.LeasesChecked, VotersChecked: proposal.VotersChecked}
 	if creation, ok := c.(Creation); ok {
 		e.Creator, c = &creation.By, creation.Change
 	}
@@ -90,9 +92,11 @@ func DecodeChange(b []byte) (Change, error) {
 	if e.Creator != nil {
 		c = Creation{By: *e.Creator, Change: c}
 	}
-	if e.Planned != 0 || e.Second != 0 || e.NameChecked != 0 || e.Authorized != 0 {
-		c = Proposal{Change: c, Planned: e.Planned, Second: e.Second, NameChecked: e.NameChecked,
-			Authorized: e.Authorized}
+	facts := Proposal{Planned: e.Planned, Second: e.Second, NameChecked: e.NameChecked, Authorized: e.Authorized,
+		LeasesChecked: e.LeasesChecked, VotersChecked: e.VotersChecked}
+	if facts != (Proposal{}) {
+		facts.Change = c
+		c = facts
 	}
 	return c, nil
 }

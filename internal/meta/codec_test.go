@@ -142,6 +142,7 @@ func everyChange(t testing.TB) []Change {
 		ResumePurging{1700050000},
 		Proposal{Change: ChangeReplicas{}, Planned: 80, Second: 1700000000},
 		Proposal{Change: DropRole{"r", true}, Authorized: 80},
+		Proposal{Change: ChangeReplicas{}, LeasesChecked: 80, VotersChecked: &GroupID{3}},
 		Refetch{helenus.HostID{2}, schema.TableID{5}, []token.Range{{}}},
 		EditDenylist{"ks", "t", [][]byte{{1}}, [][]byte{{2}}, true},
 		LowerRepair{RepairID{1}, 1600000000, 7},

@@ -9,7 +9,8 @@ import (
 )
 
 // Job is a long-running cluster-wide operation, such as rebalancing the ring. The metadata stores its request and
-// progress, so that another member can resume it if the leader dies. Request and Cursor are opaque to this package.
+// progress, so that another member can resume it if the leader dies. Request and Cursor are opaque to this package,
+// except for the leases in LeasesJob.
 type Job struct {
 	// Kind identifies the job. There is at most one job of each kind, and a finished job stays in the metadata until
 	// the next job of its kind starts.

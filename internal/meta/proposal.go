@@ -2,8 +2,8 @@ package meta
 
 import "helenus"
 
-// Proposal wraps a Change with facts that only its proposer knows. State.Planned, KeepingPurgeHorizon,
-// State.NameChecked and State.Authorized create it. It is always the outermost wrapper.
+// Proposal wraps a Change with facts that only its proposer knows. KeepingPurgeHorizon and the methods of State that
+// are named like its fields create it. It is always the outermost wrapper.
 type Proposal struct {
 	Change
 	// Planned is the epoch of the State on which the proposer has based its checks and copies, or 0. The change fails
@@ -17,6 +17,11 @@ type Proposal struct {
 	// Authorized is the epoch of the State on which the proposer has checked a statement's permissions, or 0. The change
 	// fails if State.AccessEpoch is later.
 	Authorized Epoch
+	// LeasesChecked is the epoch of the maintenance leases that the proposer has checked, or 0. The change fails if
+	// they have changed later.
+	LeasesChecked Epoch
+	// VotersChecked is the group of the voters that the proposer has checked, or nil. The change fails in any other.
+	VotersChecked *GroupID
 }
 
 func (c Proposal) minLevel() Level { return minLevel(c.Change) }

@@ -36,6 +36,26 @@ func (h *Handover) Reverse() *Handover {
 // Leaving returns the replicas that give up the range.
 func (h *Handover) Leaving() []*Node { return difference(h.From, h.To) }
 
+// Weakened returns the new replicas of each datacenter, and of all together, in which those for which has returns true
+// are fewer than a quorum, and further from one than among the old replicas.
+func (h *Handover) Weakened(has func(*Node) bool) (groups [][]*Node) {
+	scopes := append(quorumScopes(h.toStrategy), quorumScope{all: true, factor: h.toStrategy.Factor()})
+	for _, scope := range scopes {
+		oldFactor := h.fromStrategy.Factor()
+		if !scope.all {
+			oldFactor = h.fromStrategy.FactorIn(scope.dc)
+		}
+		lackedBefore := 0
+		if old := scope.nodesIn(h.From); len(old) > 0 {
+			lackedBefore = max(0, quorum(oldFactor)-count(old, has))
+		}
+		if now := scope.nodesIn(h.To); quorum(scope.factor)-count(now, has) > lackedBefore {
+			groups = append(groups, now)
+		}
+	}
+	return groups
+}
+
 // CoveredBy reports whether a movement can proceed with only some of the old replicas, those for which has returns
 // true. It is used when the others are down. The selected replicas must guarantee two things:
 //   - Merging their data gives a new replica every write that a quorum read on the new ring must see.

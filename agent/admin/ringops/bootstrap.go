@@ -53,8 +53,8 @@ func (a *Admin) resumeBootstrap(ctx context.Context, r report.ResumeRequest, p *
 		return a.remove(ctx, p, removal.Replacements[0], removal, "")
 	}
 	// The operator is not kept waiting for a dead node, and such a node stays paused, so that the leader removes it.
-	down := slices.DeleteFunc(slices.Clone(hosts), a.opts.Members.Alive)
-	live := slices.DeleteFunc(hosts, func(id helenus.HostID) bool { return slices.Contains(down, id) })
+	live := a.opts.Mover.LiveAmong(hosts)
+	down := slices.DeleteFunc(hosts, func(id helenus.HostID) bool { return slices.Contains(live, id) })
 	if err := a.opts.Mover.Resume(ctx, live); err != nil {
 		return err
 	}

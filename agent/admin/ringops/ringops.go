@@ -97,6 +97,11 @@ func (a *Admin) NeededDown(s *meta.State, c meta.BeginMovement) []helenus.HostID
 	return a.opts.Mover.NeededDown(s, c)
 }
 
+// BlockedByLease returns an error if a change has to wait for a maintenance lease.
+func (a *Admin) BlockedByLease(s *meta.State, c meta.BeginMovement) error {
+	return a.opts.Mover.BlockedByLease(s, c)
+}
+
 // AbortMove rolls back the movement in progress.
 func (a *Admin) AbortMove(ctx context.Context) error { return a.opts.Mover.Abort(ctx) }
 

@@ -34,6 +34,7 @@ const (
 	KeyDiskUsage
 	KeyApplied
 	KeyNotice
+	KeyImpaired
 )
 
 // String returns the name that nodetool gossipinfo prints.
@@ -55,6 +56,7 @@ func (k Key) String() string {
 		KeyDiskUsage:  "DISK_USAGE",
 		KeyApplied:    "APPLIED_EPOCH",
 		KeyNotice:     "NOTICE",
+		KeyImpaired:   "IMPAIRED",
 	}
 	if k == 0 || int(k) >= len(names) {
 		return fmt.Sprintf("KEY_%d", uint8(k))
@@ -89,6 +91,7 @@ type LocalState struct {
 	Native     helenus.Endpoint // its CQL address
 	Severity   float64          // how busy its disks are
 	Trouble    string           // a problem with its disks, or NoTrouble
+	Impaired   bool             // Trouble keeps it from working as a replica; announced only with Trouble
 	DiskUsage  DiskUsage
 	Applied    meta.Epoch // the metadata that its store has applied
 	Notice     string     // advice for operators that is no reason to avoid the node, or NoTrouble
@@ -114,6 +117,9 @@ func (o *LocalState) texts() []value {
 		list = append(list, value{key: KeyApplied, text: strconv.FormatUint(uint64(o.Applied), 10)})
 	}
 	list = append(list, value{key: KeyNotice, text: o.Notice})
+	if o.Trouble != "" {
+		list = append(list, value{key: KeyImpaired, text: strconv.FormatBool(o.Impaired)})
+	}
 	return slices.DeleteFunc(list, func(v value) bool { return v.text == "" })
 }
 
@@ -153,6 +159,9 @@ const NoTrouble = "none"
 
 // Trouble returns what is wrong with its disks, or "".
 func (e *Endpoint) Trouble() string { return e.problem(KeyTrouble) }
+
+// Impaired reports whether its Trouble keeps it from working as a replica.
+func (e *Endpoint) Impaired() bool { return e.Text(KeyImpaired) == "true" }
 
 // Notice returns its advice for operators, or "".
 func (e *Endpoint) Notice() string { return e.problem(KeyNotice) }

@@ -5,7 +5,6 @@ package members
 import (
 	"context"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -45,6 +44,12 @@ func (d *Directory) State() *meta.State { return d.opts.Cluster.State() }
 
 // Alive reports whether a node is up. This node always is.
 func (d *Directory) Alive(id helenus.HostID) bool { return id == d.Self() || d.opts.Gossip.Alive(id) }
+
+// Impaired reports whether a node has announced a problem that keeps it from working as a replica.
+func (d *Directory) Impaired(id helenus.HostID) bool {
+	e := d.opts.Gossip.View().Endpoint(id)
+	return e != nil && e.Impaired()
+}
 
 // Address returns the IP address of a member, or its host ID if it has left.
 func (d *Directory) Address(id helenus.HostID) string {
@@ -261,6 +266,6 @@ func (f Following) Alive(id helenus.HostID) bool {
 	}
 	// Any member can lag for a moment. One that stays behind stops serving clients, and announces why. A joining
 	// member serves none either, but a stalled stream does not keep it from following.
-	isStuck := !e.RPCReady() && e.Trouble() != "" && !strings.HasPrefix(e.Trouble(), report.StreamingStalled)
+	isStuck := !e.RPCReady() && e.Impaired()
 	return !isStuck && f.Directory.Alive(id)
 }

@@ -53,9 +53,10 @@ type loop struct {
 		promise promise
 	}
 
-	statusMu  checked.Mutex // guards the fields below
-	status    Status
-	pullError error // see Log.FollowError
+	statusMu      checked.Mutex // guards the fields below
+	status        Status
+	pullError     error // see Log.FollowError
+	withholdsVote bool  // see forgotVotes
 }
 
 // transport is how a running Log reaches other nodes.
@@ -277,7 +278,7 @@ func (p *loop) chooseVoters() {
 // handOver plans the voters as if the nodes in unfit were down, and proposes them if they can take over.
 func (p *loop) handOver(lost func(helenus.HostID) bool, unfit []helenus.HostID) {
 	usable := func(id helenus.HostID) bool { return p.alive(id) && !slices.Contains(unfit, id) }
-	want := planVoters(p.l.State(), usable, lost)
+	want := planVotersAroundLeases(p.l.State(), usable, lost)
 	if want == nil {
 		return
 	}
@@ -288,11 +289,11 @@ func (p *loop) handOver(lost func(helenus.HostID) bool, unfit []helenus.HostID) 
 	p.probe(want, answers, func() {
 		p.choosing = false
 		s := p.l.State()
-		if p.ended || !slices.Equal(want, planVoters(s, usable, lost)) {
+		if p.ended || !slices.Equal(want, planVotersAroundLeases(s, usable, lost)) {
 			return
 		}
 		if canTakeOver(s, want, answers) {
-			p.proposeVoters(want)
+			p.proposeVoters(s, want)
 			return
 		}
 		// The plan is deterministic, so the same nodes would block every later attempt too.
@@ -325,15 +326,17 @@ func (p *loop) probe(nodes []helenus.HostID, answers probeAnswers, end func()) {
 	}
 }
 
-func (p *loop) proposeVoters(want []helenus.HostID) {
-	l, s := p.l, p.l.State()
+// proposeVoters proposes the voters that were planned in s.
+func (p *loop) proposeVoters(s *meta.State, want []helenus.HostID) {
+	l := p.l
 	change := meta.SetVoters{Voters: want}
 	if err := l.random(change.Group[:]); err != nil {
 		l.cfg.Log.Error("cannot change the metadata voters", "error", err)
 		return
 	}
 	l.cfg.Log.Info("changing the metadata voters", "epoch", s.Epoch, "to", want)
-	prop := &proposal{ID: proposalID(change.Group), Base: s.Epoch, Change: meta.EncodeChange(nil, change)}
+	encoded := meta.EncodeChange(nil, s.LeasesChecked(change))
+	prop := &proposal{ID: proposalID(change.Group), Base: s.Epoch, Change: encoded}
 	p.choosing = true
 	p.submit(prop, func(out *outcome) {
 		p.choosing = false

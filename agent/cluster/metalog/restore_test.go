@@ -444,8 +444,14 @@ func TestMinorityAbstains(t *testing.T) {
 		b.net.set(func(from, to helenus.Endpoint) bool { return !abstains(from) && !abstains(to) })
 		b.restartAbstaining(t, 0, 1)
 		pass(time.Minute)
+		if b.nodes[0].log.CanVote() {
+			t.Error("a maintenance lease would count on the vote of a node that abstains")
+		}
 		b.net.set(nil)
 		pass(30 * time.Second)
+		if !b.nodes[0].log.CanVote() {
+			t.Error("the node still cannot vote")
+		}
 		if s := b.commit(0, createKeyspace(1)); len(s.Recoveries) != 0 {
 			t.Error("the metadata was recovered")
 		}

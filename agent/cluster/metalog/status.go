@@ -44,6 +44,13 @@ func (l *Log) Status() Status {
 	return out
 }
 
+// CanVote reports whether this node could take part in electing a leader and committing changes.
+func (l *Log) CanVote() bool {
+	l.loop.statusMu.Lock()
+	defer l.loop.statusMu.Unlock()
+	return !l.loop.withholdsVote && l.StorageError() == nil
+}
+
 // publishStatus is called by the loop when something may have changed.
 func (p *loop) publishStatus() {
 	p.statusMu.Lock()
@@ -54,6 +61,7 @@ func (p *loop) publishStatus() {
 	st.Applied = 0
 	st.Problem = ""
 	p.pullError = p.pull.problem
+	p.withholdsVote = p.forgotVotes()
 	if p.pullError != nil {
 		st.Problem = p.pullError.Error()
 	}

@@ -62,6 +62,32 @@ func planVoters(s *meta.State, alive, lost func(helenus.HostID) bool) []helenus.
 	return picked
 }
 
+// planVotersAroundLeases is planVoters, but counts the nodes that have a maintenance lease as down if the new voters
+// would otherwise depend on them for a majority. Such nodes may stop at any moment.
+func planVotersAroundLeases(s *meta.State, alive, lost func(helenus.HostID) bool) []helenus.HostID {
+	want := planVoters(s, alive, lost)
+	if want == nil {
+		return nil
+	}
+	owners := s.LeaseOwners()
+	remains := func(id helenus.HostID) bool { return alive(id) && owners[id] == "" }
+	remaining := 0
+	for _, id := range want {
+		if remains(id) {
+			remaining++
+		}
+	}
+	if 2*remaining > len(want) {
+		return want
+	}
+	around := planVoters(s, remains, lost)
+	// A forgotten lease must not keep a dead voter in its seat, nor the only voter from leaving.
+	if around == nil && (len(want) == 1 || !s.HasLiveMajority(remains)) {
+		return want
+	}
+	return around
+}
+
 // preferLiving filters the candidates so that a majority of the chosen voters will be alive, and returns them with the
 // number of voters to choose. Dead candidates are used only to fill the seats that are left after live ones have formed
 // a majority. If there are too few live candidates for a majority, it reduces the number of voters.

@@ -2,6 +2,7 @@ package metalog
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"net/netip"
 	"slices"
 	"strings"
@@ -11,6 +12,7 @@ import (
 
 	"helenus"
 	"helenus/internal/meta"
+	"helenus/internal/ring"
 	"helenus/internal/token"
 )
 
@@ -77,6 +79,62 @@ func TestLeavingVoterHandsOver(t *testing.T) {
 			t.Errorf("with %v dead the next voters are %v, want three of the nodes 2 to 5, most of them alive", dead,
 				got)
 		}
+	}
+}
+
+// TestNewVotersDoNotDependOnLeases plans voters for random clusters in which the leased nodes can all stop.
+func TestNewVotersDoNotDependOnLeases(t *testing.T) {
+	changed := 0
+	for seed := range uint64(3000) {
+		r := rand.New(rand.NewPCG(seed, 0))
+		s := &meta.State{}
+		var leases []string
+		dead, remains := map[helenus.HostID]bool{}, map[helenus.HostID]bool{}
+		for i := range 3 + r.IntN(5) {
+			id := helenus.HostID{byte(i + 1)}
+			s.Nodes = append(s.Nodes,
+				&meta.Node{HostID: id, State: ring.Normal, Rack: helenus.Rack(fmt.Sprint(r.IntN(3)))})
+			switch r.IntN(8) {
+			case 0:
+				dead[id] = true
+			case 1, 2, 3:
+				leases = append(leases, fmt.Sprintf(`{"host": "%s", "owner": "tool"}`, id))
+			default:
+				remains[id] = true
+			}
+		}
+		s.Jobs = []meta.Job{{Kind: meta.LeasesJob, Cursor: "[" + strings.Join(leases, ",") + "]"}}
+		for _, n := range s.Nodes[:votersOf(1+r.IntN(len(s.Nodes)))] {
+			s.Voters = append(s.Voters, n.HostID)
+		}
+		if r.IntN(2) == 0 {
+			s.Nodes[0].State = ring.Leaving
+			s.Movement = &meta.Movement{Phase: meta.Switched, Nodes: []meta.Relocation{{Host: s.Nodes[0].HostID}}}
+		}
+		alive := func(id helenus.HostID) bool { return !dead[id] }
+		lost := func(id helenus.HostID) bool { return dead[id] }
+		isSafe := func(voters []helenus.HostID) bool {
+			return (&meta.State{Voters: voters}).HasLiveMajority(func(id helenus.HostID) bool { return remains[id] })
+		}
+		unleased, got := planVoters(s, alive, lost), planVotersAroundLeases(s, alive, lost)
+		if !slices.Equal(got, unleased) {
+			changed++
+		}
+		// The only voter may stop under a lease, and must be able to hand over to a leased node if there is no other.
+		if len(got) > 1 && isSafe(s.Voters) && !isSafe(got) {
+			t.Fatalf("seed %d: the leases take the majority of the new voters %v away", seed, got)
+		}
+		if isSafe(unleased) && !slices.Equal(got, unleased) {
+			t.Fatalf("seed %d: the leases have changed the safe plan %v to %v", seed, unleased, got)
+		}
+		hasSuccessor := len(unleased) == 1 ||
+			slices.ContainsFunc(s.Nodes[1:], func(n *meta.Node) bool { return remains[n.HostID] })
+		if s.Movement != nil && hasSuccessor && unleased != nil && got == nil {
+			t.Fatalf("seed %d: the leases keep a voter from leaving", seed)
+		}
+	}
+	if changed == 0 {
+		t.Error("no plan was affected by a lease")
 	}
 }
 

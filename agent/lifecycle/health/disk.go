@@ -107,11 +107,25 @@ func (d diskTrouble) String() string {
 	if d.changes != nil {
 		all = append(all, d.changes.Error())
 	}
-	if d.moving != nil { // last, because coordinators do not avoid a node whose text begins with this
-		all = append(all, report.StreamingStalled+": "+d.moving.Error())
+	if d.moving != nil {
+		all = append(all, "streaming is stalled: "+d.moving.Error())
 	}
 	text := strings.Join(all, "; ")
 	return text[:min(len(text), troubleBytesMax)]
+}
+
+// impairs reports whether d keeps the node from working as a replica. A node that only cannot stream serves as usual.
+func (d diskTrouble) impairs() bool {
+	d.moving = nil
+	return d.String() != ""
+}
+
+// Impairment returns this node's problems if they keep it from working as a replica, and otherwise "".
+func (m *Monitor) Impairment() string {
+	if trouble := m.diskTrouble(); trouble.impairs() {
+		return trouble.String()
+	}
+	return ""
 }
 
 // TroubleOf returns the problems that a node advertises, or "".
@@ -147,8 +161,8 @@ func (m *Monitor) updateNotice() {
 }
 
 // advertisedTrouble returns the description to put into gossip.
-func (m *Monitor) advertisedTrouble() string {
-	text := m.diskTrouble().String()
+func (m *Monitor) advertisedTrouble(trouble diskTrouble) string {
+	text := trouble.String()
 	if text != "" {
 		m.reported.Store(true)
 	} else if m.reported.Load() {

@@ -35,3 +35,20 @@ func TestFailurePolicies(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyStalledStreamingDoesNotImpair(t *testing.T) {
+	bad := errors.New("bad")
+	for _, tt := range []struct {
+		trouble diskTrouble
+		want    bool
+	}{
+		{diskTrouble{}, false},
+		{diskTrouble{moving: bad}, false},
+		{diskTrouble{changes: bad}, true},
+		{diskTrouble{moving: bad, writes: bad}, true},
+	} {
+		if got := tt.trouble.impairs(); got != tt.want {
+			t.Errorf("%q impairs: %t", tt.trouble, got)
+		}
+	}
+}

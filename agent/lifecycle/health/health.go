@@ -103,6 +103,7 @@ func (m *Monitor) Advertiser() job.Controller {
 func (m *Monitor) Advertise() {
 	notice, _ := m.notice.Load().(string)
 	state := m.opts.States.State()
+	trouble := m.diskTrouble()
 	own := gossip.LocalState{
 		LoadBytes:  m.LoadBytes(),
 		Schema:     state.SchemaVersion(),
@@ -111,7 +112,8 @@ func (m *Monitor) Advertise() {
 		Release:    m.opts.Node.Release,
 		RPCReady:   m.opts.Service.Address() != "",
 		Native:     m.opts.Node.Native,
-		Trouble:    m.advertisedTrouble(),
+		Trouble:    m.advertisedTrouble(trouble),
+		Impaired:   trouble.impairs(),
 		Notice:     notice,
 		DiskUsage:  m.measureDisk(),
 		Applied:    state.Epoch,

@@ -48,6 +48,7 @@ type Arbiter struct {
 }
 
 // lease is the stored form of one owner's lease of one node. Only --force gives a node several.
+// meta.State.LeaseOwners reads it too.
 type lease struct {
 	Host    string         `json:"host"`
 	Owner   string         `json:"owner"`
@@ -60,7 +61,7 @@ type lease struct {
 // New returns an Arbiter.
 func New(opts Options) *Arbiter {
 	return &Arbiter{opts: opts,
-		record: job.Record[struct{}, []lease]{Kind: "maintenance", Metadata: opts.Cluster, Planned: true}}
+		record: job.Record[struct{}, []lease]{Kind: meta.LeasesJob, Metadata: opts.Cluster, Planned: true}}
 }
 
 // Handlers returns the operations of this package.
@@ -85,7 +86,7 @@ func (a *Arbiter) Controller() job.Controller {
 		_, leases, _ := a.record.Load(s) // the operations report the error
 		return !slices.ContainsFunc(leases, isOver)
 	}
-	return job.Controller{Kind: "maintenance", Interval: time.Second, Idle: isIdle,
+	return job.Controller{Kind: meta.LeasesJob, Interval: time.Second, Idle: isIdle,
 		OnNode: func(ctx context.Context, s *meta.State) error {
 			// A problem that outlasts the restart must not keep the lease. Each check finds it by itself.
 			hasStarted := a.opts.Service.Mode() == report.Serving || a.problem() == ""
@@ -102,14 +103,14 @@ func (a *Arbiter) problem() string {
 	mode := a.opts.Service.Mode()
 	// A joining node accepts writes long before it serves clients, and a stalled stream does not change that.
 	isJoining := mode == report.Starting && self != nil && self.State == ring.Joining
-	trouble := a.opts.Health.TroubleOf(a.opts.Members.Self())
+	impairment := a.opts.Health.Impairment()
 	switch {
 	case mode != report.Serving && !isJoining:
 		return "is " + strings.ToLower(string(mode))
 	case !a.opts.Gossip.Running():
 		return "has gossip disabled"
-	case trouble != "" && !strings.HasPrefix(trouble, report.StreamingStalled):
-		return "reports a problem (" + trouble + ")"
+	case impairment != "":
+		return "reports a problem (" + impairment + ")"
 	}
 	return ""
 }
@@ -117,7 +118,7 @@ func (a *Arbiter) problem() string {
 func (a *Arbiter) condition() report.Condition {
 	c := report.Condition{Generation: a.opts.Generation, Mode: a.opts.Service.Mode(), Problem: a.problem(),
 		Trouble: a.opts.Health.TroubleOf(a.opts.Members.Self()), LoadBytes: a.opts.Health.LoadBytes()}
-	c.Votes = a.opts.Gossip.Running() && !isHalted(c.Mode) && a.opts.Cluster.StorageError() == nil
+	c.Votes = a.opts.Gossip.Running() && !isHalted(c.Mode) && a.opts.Cluster.CanVote()
 	for _, n := range a.opts.Members.State().Nodes {
 		switch {
 		case !a.opts.Members.Alive(n.HostID):

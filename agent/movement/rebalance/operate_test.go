@@ -53,6 +53,8 @@ func (abortedMover) AbortMove(context.Context) error                     { retur
 
 func (abortedMover) NeededDown(*meta.State, meta.BeginMovement) []helenus.HostID { return nil }
 
+func (abortedMover) BlockedByLease(*meta.State, meta.BeginMovement) error { return nil }
+
 // stateWithRun returns metadata with one node, which has token 1.
 func stateWithRun(t *testing.T, run report.Balancing) *meta.State {
 	var stored meta.SetJob

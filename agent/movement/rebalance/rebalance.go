@@ -44,6 +44,8 @@ type Mover interface {
 	MoveTokens(ctx context.Context, to []meta.Relocation) error
 	// NeededDown returns the nodes that are down, and that a change needs.
 	NeededDown(s *meta.State, c meta.BeginMovement) []helenus.HostID
+	// BlockedByLease returns an error if a change has to wait for a maintenance lease.
+	BlockedByLease(s *meta.State, c meta.BeginMovement) error
 	// AbortMove rolls back the movement in progress.
 	AbortMove(ctx context.Context) error
 }
@@ -171,16 +173,18 @@ func (b *Rebalancer) showWaiting(ctx context.Context, why error) error {
 	})
 }
 
-// checkNodesUp returns an error if a move needs a node that is down.
+// checkNodesUp returns an error if a move needs a node that is down, or that may stop under a maintenance lease.
 func (b *Rebalancer) checkNodesUp(s *meta.State, step *report.BalanceMove) error {
-	// The move itself reports any other error.
-	if to, err := relocation(s, step); err == nil {
-		if down := b.opts.Mover.NeededDown(s, meta.BeginMovement{Moving: []meta.Relocation{to}}); len(down) > 0 {
-			return fmt.Errorf("%s is down, and the next move needs it: start or replace it, or end the run with "+
-				"ctl balance abort", s.Node(down[0]).Broadcast.Addr())
-		}
+	to, err := relocation(s, step)
+	if err != nil {
+		return nil //nolint:nilerr // the move itself reports any other error
 	}
-	return nil
+	move := meta.BeginMovement{Moving: []meta.Relocation{to}}
+	if down := b.opts.Mover.NeededDown(s, move); len(down) > 0 {
+		return fmt.Errorf("%s is down, and the next move needs it: start or replace it, or end the run with "+
+			"ctl balance abort", s.Node(down[0]).Broadcast.Addr())
+	}
+	return b.opts.Mover.BlockedByLease(s, move)
 }
 
 // isAbortWaiting reports whether a run is being aborted, and waits for a movement to end.

@@ -156,6 +156,8 @@ func (c *modelCluster) AbortMove(context.Context) error { return nil }
 
 func (c *modelCluster) NeededDown(*meta.State, meta.BeginMovement) []helenus.HostID { return nil }
 
+func (c *modelCluster) BlockedByLease(*meta.State, meta.BeginMovement) error { return nil }
+
 func (c *modelCluster) MoveTokens(_ context.Context, to []meta.Relocation) error {
 	before := c.state.Placement("ks")
 	c.apply(meta.BeginMovement{Moving: to})

@@ -474,6 +474,3 @@ func CompareAddresses(a, b string) int {
 
 // DiskHung begins the Trouble of a Member while one of its disks does not complete a write.
 const DiskHung = "a disk is hung"
-
-// StreamingStalled begins the Trouble of a Member whose only problem is that it cannot stream. It serves as usual.
-const StreamingStalled = "streaming is stalled"

@@ -300,6 +300,14 @@ func TestMaintenanceLeases(t *testing.T) {
 		r.adminContains(a, "/doctor", "", "old-lease", remedy)
 		m.wants(remedy, 0, "")
 
+		// No movement makes a quorum depend on a leased node.
+		r.define("CREATE TABLE ks.leased (k text PRIMARY KEY)")
+		m.wants("maintenance begin --owner tool "+b.options.Address, 0, "")
+		giveUp := "maintenance end " + b.options.Address + " --force"
+		m.wants("decommission --force", 1, giveUp)
+		m.wants(giveUp, 0, "")
+		m.wants("decommission --force --dry-run", 0, "")
+
 		// A node completes a plain restart and ends its lease, although the command is gone.
 		ctx, kill := context.WithCancel(context.Background())
 		r.Go("killed restart", func(*Actor) { m.ctl(ctx, "rolling restart --rack rack2") })
