@@ -50,7 +50,8 @@ type section struct {
 	size   int64
 
 	// The remaining fields are set only in a partial excerpt, whose sections are runs of consecutive blocks of Data.
-	// The first and last block may include bytes of partitions outside the requested ranges.
+	// The first and last block may include bytes of partitions outside the requested ranges. A section without
+	// blocks takes its bytes from the block that was sent last.
 	first  int64 // index of the first block
 	blocks int64
 	skip   int64 // uncompressed bytes to skip in the first block
@@ -248,8 +249,17 @@ func (e *Excerpt) initPartial(spans []span) error {
 	body = appendU32(appendBlock32(body, packing), uint32(f.blockSize))
 	body = appendU64(appendU64(body, uint64(e.partitions)), uint64(e.dataBytes))
 	blocks := max(1, sectionBytes/f.blockSize)
+	var sentUntil int64 // the uncompressed offset at which the last block so far ends
 	for _, s := range spans {
-		for from := s.from; from < s.to; {
+		from := s.from
+		// Hundreds of small partitions can share a block, which must not be sent for each of them.
+		if from < sentUntil {
+			x := section{c: Data, header: sectionHead + 4, first: from / f.blockSize, skip: from % f.blockSize}
+			x.wanted = min(s.to, sentUntil) - from
+			e.sections = append(e.sections, x)
+			from += x.wanted
+		}
+		for from < s.to {
 			x := section{c: Data, first: from / f.blockSize, skip: from % f.blockSize}
 			to := min(s.to, (x.first+blocks)*f.blockSize)
 			x.blocks, x.wanted = (to+f.blockSize-1)/f.blockSize-x.first, to-from
@@ -264,6 +274,7 @@ func (e *Excerpt) initPartial(spans []span) error {
 			}
 			x.offset, x.size = first.offset, last.offset+last.size-first.offset
 			e.sections = append(e.sections, x)
+			sentUntil = (x.first + x.blocks) * f.blockSize
 			from = to
 		}
 	}
@@ -275,7 +286,8 @@ func (e *Excerpt) initPartial(spans []span) error {
 // size, since the block carries its own checksum. For an uncompressed block, it is the CRC32C.
 func (e *Excerpt) sectionHeader(x *section) ([]byte, error) {
 	f := e.t.data
-	b := appendU32(appendU32(e.header[:0], uint32(x.blocks)), uint32(f.blockLen(x.first+x.blocks-1)))
+	last := x.first + max(x.blocks-1, 0)
+	b := appendU32(appendU32(e.header[:0], uint32(x.blocks)), uint32(f.blockLen(last)))
 	b = appendU64(appendU32(b, uint32(x.skip)), uint64(x.wanted))
 	for i := x.first; i < x.first+x.blocks; i++ {
 		switch at, err := f.locate(i, false); {

@@ -45,6 +45,36 @@ func TestExcerpts(t *testing.T) {
 	}
 }
 
+// A refetch asks for many small partitions that are not neighbors. Their blocks must be sent only once.
+func TestExcerptSendsBlocksOnce(t *testing.T) {
+	for name, compression := range compressions() {
+		t.Run(name, func(t *testing.T) {
+			w, r := newWorld(t, wideTable), rand.New(rand.NewPCG(7, 8))
+			w.table.Options.Compression = compression
+			ks := w.parse(randomText(r, 200, 3))
+			tab := w.open(w.write(NB, ks))
+			var ranges []token.Range
+			for _, k := range ks {
+				if at := k.PartitionKey.Prefix; r.IntN(2) == 0 {
+					ranges = append(
+						ranges,
+						token.Range{Left: token.Token{Prefix: at - 1}, Right: token.Token{Prefix: at}},
+					)
+				}
+			}
+			checkExcerpt(w, tab, ks, ranges, r)
+			e, err := tab.Excerpt(ranges)
+			if err != nil {
+				t.Fatal(err)
+			}
+			const perRange = 32
+			if most := int64(len(e.head)+perRange*len(ranges)) + tab.StoredBytes(); e.Size() > most {
+				t.Errorf("%d ranges take %d bytes, want at most %d", len(ranges), e.Size(), most)
+			}
+		})
+	}
+}
+
 func randomRanges(r *rand.Rand, n int) []token.Range {
 	if n == 0 {
 		return []token.Range{token.Whole()}

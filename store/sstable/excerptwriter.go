@@ -45,7 +45,7 @@ type ExcerptWriter struct {
 	last         int // uncompressed size of the section's last block
 	skip         int
 	wanted       int64
-	plain        []byte
+	plain        []byte // between sections, the last block so far, uncompressed
 	recut        compress.LZ4Recut
 	// dense is set if the last block was barely compressible. recut then holds the repeated byte sequences that the
 	// source's LZ4 compressor found in that block; see writeBlock.
@@ -285,7 +285,7 @@ func (w *ExcerptWriter) beginBlocks(d *decoder) error {
 		if w.codec, err = info.codec(); err != nil {
 			return err
 		}
-		w.plain = make([]byte, w.block)
+		w.plain = make([]byte, 0, w.block)
 	}
 	w.o.Bases, w.o.DataBytes = meta.Bases(), w.left
 	if w.w, err = NewWriter(w.o); err != nil {
@@ -311,9 +311,10 @@ func (w *ExcerptWriter) sectionStart(b []byte) error {
 	w.last = int(d.u32())
 	w.skip = int(d.u32())
 	w.wanted = d.i64()
-	bytes := int64(n-1)*int64(w.block) + int64(w.last)
-	if n < 1 || n > sectionBlocksMax || w.last < 1 || w.last > w.block || w.skip < 0 || w.skip >= w.block ||
-		w.wanted < 1 || w.wanted > w.left ||
+	bytes := int64(max(n-1, 0))*int64(w.block) + int64(w.last)
+	lacksBlock := n == 0 && w.last != len(w.plain)
+	if n < 0 || lacksBlock || n > sectionBlocksMax || w.last < 1 || w.last > w.block || w.skip < 0 ||
+		w.skip >= w.block || w.wanted < 1 || w.wanted > w.left ||
 		int64(w.skip)+w.wanted > bytes || int64(w.skip)+w.wanted <= bytes-int64(w.last) {
 		return fmt.Errorf("%w: invalid section header: %d blocks, %d bytes at offset %d", ErrCorrupt, n, w.wanted,
 			w.skip)
@@ -324,6 +325,9 @@ func (w *ExcerptWriter) sectionStart(b []byte) error {
 			return fmt.Errorf("%w: section header checksum mismatch", ErrCorrupt)
 		}
 		w.blocks, w.next = w.blocks[:0], 0
+		if n == 0 {
+			return w.appendWanted(nil, w.plain)
+		}
 		for i := range n {
 			w.blocks = append(w.blocks, binary.BigEndian.Uint32(b[4*i:]))
 		}
@@ -366,19 +370,28 @@ func (w *ExcerptWriter) consumeBlock(stored []byte) error {
 		if got, want := crc32.Checksum(stored, castagnoli), w.blocks[w.next]; got != want {
 			return fmt.Errorf("%w: block checksum mismatch: got %08x, expected %08x", ErrCorrupt, got, want)
 		}
+		if w.next == len(w.blocks)-1 {
+			w.plain = append(w.plain[:0], stored...)
+		}
 	} else {
-		data = w.plain[:w.blockLen()]
+		w.plain = w.plain[:w.blockLen()]
+		data = w.plain
 		if err := w.info.unpack(w.codec, stored, data); err != nil {
 			return fmt.Errorf("%w: %w", ErrCorrupt, err)
 		}
 	}
 	w.next++
-	whole := len(data) == w.block
+	return w.appendWanted(stored, data)
+}
+
+// appendWanted appends the part of a block that belongs to the current section. stored is the block as it has arrived,
+// or nil if it has arrived in an earlier section.
+func (w *ExcerptWriter) appendWanted(stored, data []byte) error {
 	data = data[w.skip:]
 	if int64(len(data)) > w.wanted {
 		data = data[:w.wanted]
 	}
-	whole = whole && len(data) == w.block
+	whole := stored != nil && len(data) == w.block
 	w.skip = 0
 	w.wanted -= int64(len(data))
 	w.left -= int64(len(data))

@@ -62,9 +62,8 @@ func TestHealingUnderLoad(t *testing.T) {
 		healings += values["helenus_healings_total"]
 	}
 	t.Logf("%.0f healings have streamed %.0f bytes, of a table of %d", healings, streamed, healedRows<<12)
-	// A chunk has only 16 KiB, but one of k.gone has hundreds of partitions, and each costs about 4 KiB to fetch. See
-	// the limitations in docs/design/recovery.md. Fetching all of k.big twice would exceed the limit.
-	if limit := float64(flips << 20); streamed > limit || healings < flips/2 {
+	// A chunk has 16 KiB. Its partitions can lie in a few chunks of each of the source's SSTables.
+	if limit := float64(flips * 128 << 10); streamed > limit || healings < flips/2 {
 		t.Errorf("want at most %.0f bytes, and a healing for most flipped bits", limit)
 	}
 	delivered(t, l.nodes)
