@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"slices"
 	"syscall"
 	"time"
@@ -96,7 +95,7 @@ func errStartStopped(err error) error {
 		"that need this SSTable", err)
 }
 
-// onCorruption is called when a read has found a corrupt block that was not known yet.
+// onCorruption is called whenever a read has met a corrupt block.
 func (t *table) onCorruption(f *sstable.Table, isFirst bool) {
 	s := t.store
 	if isFirst {
@@ -106,7 +105,9 @@ func (t *table) onCorruption(f *sstable.Table, isFirst bool) {
 	if isFirst && slices.Contains(t.dirs, f.Dir()) { // one that is being imported says nothing about the disk
 		s.diskFaults.add(dataDirOf(f.Dir()), s.opts.Now())
 	}
-	s.health.opts.Listener.HealthChanged()
+	if isFirst || (*t.examined.Load())[f.Descriptor()].isOutdated(f, s.opts.Now()) {
+		s.health.opts.Listener.HealthChanged()
+	}
 }
 
 func (t *table) noteRebuilt() {
@@ -116,12 +117,30 @@ func (t *table) noteRebuilt() {
 
 // examination is what ExamineCorrupt has found out about an SSTable.
 type examination struct {
-	faults   int  // its sstable.Table.Faults at the start
+	// faults is its sstable.Table.Faults at the end, so the examination's own errors do not cause another one. A block
+	// that has gone bad behind the examination is counted again by the next read or rebuild that needs it.
+	faults   int64
 	isIntact bool // all its partitions are readable
+	ended    time.Time
+	took     time.Duration
 }
 
-// ExamineCorrupt reads those SSTables of a table in which reads have found new corruption, and records the Loss of
-// their unreadable partitions. It needs no free space.
+// An SSTable is not examined again for examinationPauses times as long as its examination took, or for
+// examinationPauseMax. Reads of a bad index block keep failing until the rebuild. Without the pause they would have a
+// large SSTable examined all the time, and the peers that ask for its losses would time out.
+const (
+	examinationPauses   = 4
+	examinationPauseMax = time.Hour
+)
+
+// isOutdated reports whether an SSTable needs another examination. The zero value is outdated for any corrupt one.
+func (e examination) isOutdated(f *sstable.Table, now time.Time) bool {
+	isPaused := now.Sub(e.ended).Abs() < min(examinationPauses*e.took, examinationPauseMax) // the clock may go back
+	return f.Faults() != e.faults && !isPaused
+}
+
+// ExamineCorrupt reads those SSTables of a table in which reads have met corruption since their last examination, and
+// records the Loss of their unreadable partitions. It needs no free space.
 func (s *Store) ExamineCorrupt(ctx context.Context, id schema.TableID) error {
 	t := s.table(id)
 	if t == nil {
@@ -132,20 +151,26 @@ func (s *Store) ExamineCorrupt(ctx context.Context, id schema.TableID) error {
 	}
 	defer t.examining.Unlock()
 	var errs []error
+	hasNewRebuild := false
 	earlier, results := *t.examined.Load(), map[sstable.Descriptor]examination{}
 	for _, f := range t.acquireCorrupt() {
-		result, err := earlier[f.Descriptor()], error(nil)
-		if result.faults != f.Faults() {
-			result, err = t.examine(ctx, f)
+		d := f.Descriptor()
+		results[d] = earlier[d]
+		if earlier[d].isOutdated(f, s.opts.Now()) {
+			if result, err := t.examine(ctx, f); err != nil {
+				errs = append(errs, fmt.Errorf("store: examine %s: %w", f.Path(), err))
+			} else {
+				results[d] = result
+			}
 		}
-		if err != nil {
-			errs = append(errs, fmt.Errorf("store: examine %s: %w", f.Path(), err))
+		// A rebuild that has failed is not retried at once, because its errors would cause the next examination.
+		if results[d].isIntact && !earlier[d].isIntact {
+			hasNewRebuild = true
 		}
-		results[f.Descriptor()] = result
 		t.releaseFiles([]*sstable.Table{f})
 	}
 	t.examined.Store(&results)
-	if !maps.Equal(earlier, results) {
+	if hasNewRebuild {
 		s.Compactor.wake() // see chooseRebuild
 	}
 	return errors.Join(errs...)
@@ -168,8 +193,8 @@ func (t *table) acquireCorrupt() (files []*sstable.Table) {
 }
 
 func (t *table) examine(ctx context.Context, f *sstable.Table) (examination, error) {
-	// A block that goes bad behind the scan makes the count grow, and so causes another examination.
-	faults, lost := f.Faults(), t.newLostPartitions(f)
+	began := t.store.opts.Now()
+	lost := t.newLostPartitions(f)
 	def := t.def.Load()
 	ps, err := f.Salvage(def, func(key []byte, cause error) error {
 		if key != nil && lost.count < loggedKeysMax && isUnreadable(cause) {
@@ -198,7 +223,8 @@ func (t *table) examine(ctx context.Context, f *sstable.Table) (examination, err
 	}
 	t.store.opts.Log.Warn("examined a corrupt SSTable", "table", def.QualifiedName(), "file", f.Path(),
 		"lost_partitions", lost.count, "lost_more", lost.isUnknown)
-	return examination{faults: faults, isIntact: len(lost.ranges) == 0}, nil
+	ended := t.store.opts.Now()
+	return examination{faults: f.Faults(), isIntact: len(lost.ranges) == 0, ended: ended, took: ended.Sub(began)}, nil
 }
 
 // Up to exactRangesMax lost partitions of an SSTable get a range each, because the tokens between two of them may hold
@@ -298,28 +324,13 @@ func (t *table) chooseRebuild() (*compaction, error) {
 		c, err := t.chooseCompaction(pickFile(f.Descriptor(), reasonRebuild), false)
 		if c != nil {
 			// A partition that has become unreadable since must be recorded as lost before it is dropped.
-			c.onLost = func(_ []byte, err error) error {
-				if isUnreadable(err) {
-					t.examineAgain(f)
-				}
-				return err
-			}
+			c.onLost = func(_ []byte, err error) error { return err }
 		}
 		if c != nil || err != nil {
 			return c, err
 		}
 	}
 	return nil, nil
-}
-
-// examineAgain discards the examination of an SSTable that has turned out not to be intact. Its count of faults does
-// not show that if the same error has occurred before. Should a running ExamineCorrupt restore the result, the next
-// rebuild fails too, and discards it again.
-func (t *table) examineAgain(f *sstable.Table) {
-	examined := maps.Clone(*t.examined.Load())
-	delete(examined, f.Descriptor())
-	t.examined.Store(&examined)
-	t.store.health.opts.Listener.HealthChanged()
 }
 
 // ScrubResult is the result of Scrub.

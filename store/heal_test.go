@@ -299,6 +299,135 @@ func TestReturningReadErrorIsLoss(t *testing.T) {
 	}
 }
 
+// weakDiskTrial has bits that flip and flip back, as a weak sector fails some reads and not others.
+type weakDiskTrial struct {
+	*replicaPair
+	weak []weakBit
+}
+
+type weakBit struct {
+	name string
+	bit  int
+}
+
+// toggle flips one of the weak bits, or a new one.
+func (x *weakDiskTrial) toggle() {
+	x.weak = slices.DeleteFunc(x.weak, func(b weakBit) bool {
+		_, err := x.mem.Stat(b.name)
+		return err != nil
+	})
+	if len(x.weak) < 4 {
+		files := x.files()
+		f := files[x.r.IntN(min(2, len(files)))]
+		x.weak = append(x.weak, weakBit{f.Path(), x.r.IntN(int(8 * f.StoredBytes()))})
+	}
+	b := x.weak[x.r.IntN(len(x.weak))]
+	x.flip(b.name, b.bit)
+}
+
+// checkRecorded fails unless each partition that a read has found unreadable becomes a loss.
+func (x *weakDiskTrial) checkRecorded() {
+	unreadable := x.unreadableKeys()
+	missingRanges(x.t, x.store, x.def)
+	refused := x.refusedKeys()
+	for _, key := range unreadable {
+		if !slices.Contains(refused, key) {
+			x.t.Fatalf("keys %v are unreadable, but only %v are lost", unreadable, refused)
+		}
+	}
+}
+
+// refetch replaces what is missing in some ranges. A bit may flip before the old data is removed.
+func (x *weakDiskTrial) refetch(ranges []token.Range, toggles bool) {
+	r, err := x.store.BeginRefetch(x.t.Context(), x.def.ID, ranges)
+	must(x.t, err)
+	defer r.Close()
+	if len(r.Ranges) == 0 {
+		return
+	}
+	x.fetch(r.Ranges)
+	if toggles {
+		x.toggle()
+	}
+	must(x.t, r.Finish(x.t.Context()))
+}
+
+func (x *weakDiskTrial) step() {
+	switch n := x.r.IntN(20); {
+	case n < 9:
+		x.toggle()
+	case n < 13:
+		x.unreadableKeys()
+	case n < 16:
+		x.checkRecorded()
+	case n == 16:
+		missingRanges(x.t, x.store, x.def)
+	case n == 17:
+		x.write()
+		must(x.t, x.store.Flush(x.t.Context(), x.def.ID))
+		must(x.t, x.healthy.Flush(x.t.Context(), x.def.ID))
+		must(x.t, x.healthy.Compact(x.t.Context(), x.def.ID))
+	case n == 18:
+		x.refetch([]token.Range{{Right: x.partitioner.Token(number(x.r.IntN(pairKeys)))}}, true)
+	default:
+		if err := rebuildCorrupt(x.t, x.store, x.def); !isUnreadable(err) {
+			must(x.t, err)
+		}
+	}
+}
+
+// Whenever read errors come and go, no row is wrong, each unreadable partition becomes a loss, and the table heals.
+func TestRandomWeakSectors(t *testing.T) {
+	for _, seed := range testenv.ShortSeedList(6, 40) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			x := &weakDiskTrial{replicaPair: newLayeredPair(t, seed, true)}
+			for step := range 60 {
+				x.step()
+				if x.r.IntN(4) == 0 { // reads find corruption, so they must not always come first
+					x.check(x.store, fmt.Sprint("after step ", step))
+				}
+			}
+			x.checkRecorded()
+			x.refetch(wholeRing, false)
+			must(t, rebuildCorrupt(t, x.store, x.def))
+			if refused := x.check(x.store, "healed"); refused > 0 || len(x.store.CorruptFiles()) > 0 {
+				t.Errorf("%d reads still fail; corrupt: %v", refused, x.store.CorruptFiles())
+			}
+		})
+	}
+}
+
+// An examination must not cause the next one, and reads that keep failing must not keep it running all the time.
+func TestExaminationsPause(t *testing.T) {
+	var reads, now atomic.Int64
+	s, def := openTiny(t, vfstest.NewFaulty(vfstest.NewMem(), func(op vfstest.Op) (fault vfstest.Fault) {
+		if now.Load() > 0 && op.Kind == vfstest.OpRead && strings.HasSuffix(op.Name, "Data.db") {
+			reads.Add(1)
+			now.Add(1)
+			fault.Err = syscall.EIO
+		}
+		return fault
+	}), func(o *Options) { o.Now = func() time.Time { return time.Unix(storeSecond+now.Load(), 0) } })
+	defer s.Close()
+	must(t, put(t, s, def, 1, 1))
+	must(t, s.Flush(t.Context(), def.ID))
+	f := s.table(def.ID).view.Load().files[0]
+	examinesAfter := func(seconds int64, hasFailed bool) bool {
+		now.Add(seconds)
+		if hasFailed {
+			f.ReportCorruption(syscall.EIO)
+		}
+		before := reads.Load()
+		must(t, s.ExamineCorrupt(t.Context(), def.ID))
+		return reads.Load() > before
+	}
+	got := []bool{examinesAfter(1, true), examinesAfter(100, false), examinesAfter(0, true), examinesAfter(0, true),
+		examinesAfter(100, false)}
+	if want := []bool{true, false, true, false, true}; !slices.Equal(got, want) {
+		t.Errorf("examined: %v, want %v", got, want)
+	}
+}
+
 // New checksums would vouch for Data.db, although nothing shows that it is intact.
 func TestChecksumsAreNotRebuiltFromUnverifiedData(t *testing.T) {
 	p := newLayeredPair(t, 0, false)

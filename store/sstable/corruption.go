@@ -3,7 +3,6 @@ package sstable
 import (
 	"bytes"
 	"math"
-	"slices"
 
 	"helenus/store/row"
 )
@@ -17,28 +16,15 @@ func (t *Table) Corruption() error {
 	return nil
 }
 
-// faultsMax bounds the errors that an SSTable remembers.
-const faultsMax = 256
+// Faults returns how many errors have been reported. Repetitions count, because a weak sector can be readable between
+// two identical errors.
+func (t *Table) Faults() int64 { return t.faults.Load() }
 
-// Faults returns how many different errors have been reported. It grows when a read finds a further corrupt block.
-func (t *Table) Faults() int {
-	t.faultsMutex.Lock()
-	defer t.faultsMutex.Unlock()
-	return len(t.faults)
-}
-
-// ReportCorruption records an error that shows the SSTable to be corrupt. Unless it is a repetition, it calls
-// OpenOptions.OnCorruption.
+// ReportCorruption records an error that shows the SSTable to be corrupt, and calls OpenOptions.OnCorruption.
 func (t *Table) ReportCorruption(err error) {
-	text := err.Error()
-	t.faultsMutex.Lock()
-	isNew := len(t.faults) < faultsMax && !slices.Contains(t.faults, text)
-	if isNew {
-		t.faults = append(t.faults, text)
-	}
-	t.faultsMutex.Unlock()
+	t.faults.Add(1)
 	isFirst := t.corruption.CompareAndSwap(nil, &err)
-	if (isNew || isFirst) && t.o.OnCorruption != nil {
+	if t.o.OnCorruption != nil {
 		t.o.OnCorruption(t, isFirst)
 	}
 }

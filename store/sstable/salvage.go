@@ -73,10 +73,14 @@ func (t *Table) salvageReopened(of *schema.Table, lost func(key []byte, err erro
 		err = rows.checkDataVerifiable()
 	}
 	if errors.Is(err, ErrCorrupt) || errors.Is(err, syscall.EIO) {
+		t.ReportCorruption(err)
 		return &salvage{}, errors.Join(lost(nil, cause), rows.files.close())
 	}
 	if err != nil { // possibly transient, so do not declare the rows lost
 		return nil, errors.Join(err, rows.files.close())
+	}
+	for _, f := range rows.files.opened {
+		f.onError = t.ReportCorruption
 	}
 	s := &salvage{t: rows.Table, lost: lost, opened: true}
 	if err := s.begin(of); err != nil {

@@ -66,12 +66,10 @@ type Table struct {
 	foreign    bool
 	rebuilt    []Component
 	corruption atomic.Pointer[error]
+	faults     atomic.Int64 // see Faults
 	// unreadable is the cause of the failure if this is a placeholder from OpenUnreadable. data, index and view are
 	// then nil.
 	unreadable error
-
-	faultsMutex checked.Mutex // guards faults
-	faults      []string      // see Faults
 
 	fingerprint    atomic.Uint64            // 0 until computed
 	sampled        atomic.Pointer[[]uint64] // see SampledPrefixes
