@@ -70,6 +70,15 @@ func (s *Store) CheckComplete(c *row.Command) error {
 	return nil
 }
 
+// FirstLost returns the token prefix from which CheckComplete refuses a scan. It may lie before the scan's start. ok is
+// false if the scan is not refused.
+func (s *Store) FirstLost(scan *row.Command) (prefix uint64, ok bool) {
+	l, _ := s.lossOf(scan.Table.ID)
+	first, last := prefixesOf(scan)
+	r, ok := firstTouched(token.Normalize(slices.Concat(l.Missing, l.Stale)), first, last)
+	return r.Left.Prefix, ok
+}
+
 // CheckKeyComplete is like CheckComplete, for one partition.
 func (s *Store) CheckKeyComplete(id schema.TableID, key []byte) error {
 	l, def := s.lossOf(id)
@@ -154,23 +163,38 @@ func readsAny(c *row.Command, ranges []token.Range) bool {
 	if c.Keys != nil {
 		return slices.ContainsFunc(c.Keys, func(k row.Key) bool { return touches(ranges, k.Prefix, k.Prefix) })
 	}
-	first, last := uint64(0), uint64(math.MaxUint64)
-	if !c.Start.Open {
-		first = c.Start.Key.Prefix
-	}
-	if !c.End.Open {
-		last = c.End.Key.Prefix
-	}
+	first, last := prefixesOf(c)
 	return touches(ranges, first, last)
+}
+
+// prefixesOf returns the least and the greatest token prefix that a scan may read.
+func prefixesOf(scan *row.Command) (first, last uint64) {
+	last = math.MaxUint64
+	if !scan.Start.Open {
+		first = scan.Start.Key.Prefix
+	}
+	if !scan.End.Open {
+		last = scan.End.Key.Prefix
+	}
+	return first, last
 }
 
 // touches reports whether some normalized ranges may contain a token with a prefix from first to last.
 func touches(ranges []token.Range, first, last uint64) bool {
+	_, ok := firstTouched(ranges, first, last)
+	return ok
+}
+
+// firstTouched is like touches, and returns the first of those ranges.
+func firstTouched(ranges []token.Range, first, last uint64) (_ token.Range, ok bool) {
 	i := sort.Search(
 		len(ranges),
 		func(i int) bool { return ranges[i].Right.IsMin() || first <= ranges[i].Right.Prefix },
 	)
-	return i < len(ranges) && ranges[i].Left.Prefix <= last
+	if i == len(ranges) || ranges[i].Left.Prefix > last {
+		return token.Range{}, false
+	}
+	return ranges[i], true
 }
 
 func intersects(a, b []token.Range) bool {

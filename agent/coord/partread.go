@@ -14,6 +14,7 @@ import (
 	"helenus/internal/budget"
 	"helenus/internal/checked"
 	"helenus/internal/ring"
+	"helenus/internal/token"
 	"helenus/store/row"
 )
 
@@ -157,6 +158,7 @@ func (g *partRead) prepareCallLocked(i int, data bool) *replicaCall {
 	g.responses[i] = replicaResponse{waiting: true, expectsData: data}
 	g.openCalls++
 	s := g.replicaCalls[i]
+	s.err = nil
 	s.trace = g.x.r.Trace
 	if data {
 		s.trace.Sent("Reading data from", s.node.Endpoint)
@@ -195,6 +197,9 @@ func (g *partRead) send(calls []*replicaCall) {
 // CallDone implements wire.CallOwner.
 func (s *replicaCall) CallDone(call *wire.Call) {
 	g, took := s.g, time.Since(s.sent)
+	if m, ok := call.Response.(*replica.ReadResponse); ok && m.Lost != nil {
+		call.Err = m.Lost
+	}
 	// Count a failure as a slow response. Otherwise a node that fails quickly would be ranked as the fastest.
 	if call.Err != nil {
 		took = max(took, g.c.timeouts().Read)
@@ -523,6 +528,23 @@ func (g *partRead) sizeDetails() string {
 		}
 	}
 	return ""
+}
+
+// beforeLastLoss returns the token up to which a failed part of a scan has at least one more replica than it has as a
+// whole. That is just before the last of the positions from which replicas have refused it. ok is false if there is no
+// such token within the part.
+func (g *partRead) beforeLastLoss() (_ token.Token, ok bool) {
+	var from uint64
+	for i := range g.responses {
+		if lost, ok := errors.AsType[*replica.LostError](g.replicaCalls[i].err); ok {
+			from = max(from, lost.From)
+		}
+	}
+	// Each cut must leave a smaller part, or the read would never end.
+	start, end := &g.command.Start, &g.command.End
+	isAfterStart := from > 1 && (start.Open || from-1 > start.Key.Prefix)
+	isBeforeEnd := end.Open || from <= end.Key.Prefix
+	return token.Token{Prefix: from - 1}, isAfterStart && isBeforeEnd
 }
 
 // appendSlow appends the replicas that were asked at the start, and that the part has ended without after the

@@ -16,12 +16,14 @@ type rangeParts struct {
 	cl     helenus.Consistency
 	tokens []token.Token
 	// The index of the token that ends the current ring range. len(tokens) stands for the range after the last token.
-	at      int
-	last    int // the index of the ring range in which the read ends
-	start   row.Bound
-	end     row.Bound
-	done    bool
-	scratch [2]contacts
+	at    int
+	last  int // the index of the ring range in which the read ends
+	start row.Bound
+	end   row.Bound
+	// finalEnd, if not nil, is the end of the range. end is then only a cut; see cutAt.
+	finalEnd *row.Bound
+	done     bool
+	scratch  [2]contacts
 	// If keepSpares is set, ranges are merged only if they have the same live replicas. A merged part can use only the
 	// replicas that its ranges have in common, so it may have no spare to replace one that has just died. A read that
 	// fails for this reason is retried with keepSpares set, and one that is slow continues with it set.
@@ -36,12 +38,20 @@ func (a *rangeParts) splitRange(c *Coordinator, p *ring.Placement, cl helenus.Co
 	a.cl = cl
 	a.start = start
 	a.end = end
+	a.finalEnd = nil
 	a.done = false
 	a.tokens = p.Topology.Tokens()
 	a.at, a.last = replica.Span(c.opts.Partitioner, a.tokens, start, end)
 }
 
-// partsLeft returns an upper bound on the number of remaining parts.
+// cutAt makes a part end at a token within the range. It must directly follow splitRange.
+func (a *rangeParts) cutAt(t token.Token) {
+	finalEnd := a.end
+	a.splitRange(a.c, a.p, a.cl, a.start, row.TokenBound(t, true))
+	a.finalEnd = &finalEnd
+}
+
+// partsLeft returns an upper bound on the number of remaining parts, up to the cut if there is one.
 func (a *rangeParts) partsLeft() int {
 	if a.done {
 		return 0
@@ -78,8 +88,12 @@ func (a *rangeParts) next(to *contacts) (start, end row.Bound, ok bool, err erro
 	}
 	start = a.start
 	if a.at >= a.last {
+		end = a.end
 		a.done = true
-		return start, a.end, true, nil
+		if a.finalEnd != nil {
+			a.splitRange(a.c, a.p, a.cl, row.Bound{Key: end.Key}, *a.finalEnd)
+		}
+		return start, end, true, nil
 	}
 	// A ring range includes the token at which it ends. The next part excludes that token, so its keys are read exactly
 	// once, and from their own replicas.

@@ -260,7 +260,8 @@ func (x *replicatedRead) hasEnough() bool {
 
 // failure returns the first error of the parts that have completed since the previous call. If there is none, it adds
 // their row and tombstone counts to the read's totals. A part that lacked a spare is no error: it is dropped with the
-// parts after it, and the next batch starts at its range.
+// parts after it, and the next batch starts at its range. So is a part in which replicas have lost different
+// partitions. It is cut between those, because each partition may still have enough replicas.
 func (x *replicatedRead) failure() error {
 	for _, g := range x.partReads[x.partsCounted:] {
 		x.noteSlow(g)
@@ -269,7 +270,13 @@ func (x *replicatedRead) failure() error {
 			return nil
 		}
 		if g.err != nil {
-			return g.err
+			cut, ok := g.beforeLastLoss()
+			if !ok || x.r.from != nil {
+				return g.err
+			}
+			x.rewindTo(x.partsCounted)
+			x.rangeParts.cutAt(cut)
+			return nil
 		}
 		if x.scanLat != nil && x.r.from == nil {
 			x.scanLat.Record(g.took())

@@ -14,6 +14,7 @@ import (
 	"helenus/internal/cql/types"
 	"helenus/internal/field"
 	"helenus/internal/meta"
+	"helenus/store"
 	"helenus/store/row"
 )
 
@@ -26,6 +27,7 @@ const (
 	readAllTombstones // only in requests
 	readFiltered      // only in responses: it has Filtered
 	readPastGrace     // only in responses: it has PastGrace
+	readLost          // only in responses, and alone: it has nothing but Lost
 
 	readAsked = readData | readDigest
 )
@@ -94,6 +96,19 @@ type ReadResponse struct {
 	Sources  string // see row.Sources; only for a traced request
 	Digest   [16]byte
 	Data     []byte
+	// Lost, if not nil, refuses a scan, and no other field is set. A failure frame has no space for the position.
+	Lost *LostError
+}
+
+// LostError refuses a scan of a range in which the replica has lost data.
+type LostError struct {
+	// From is a token prefix. The replica would serve the scan if that ended at a lower one.
+	From uint64
+}
+
+// Error implements error.
+func (*LostError) Error() string {
+	return "the replica has lost data in the range of the scan; run ctl recover on it"
 }
 
 // Borrowed implements wire.Borrowed.
@@ -101,6 +116,9 @@ func (*ReadResponse) Borrowed() {}
 
 // AppendTo implements wire.Message.
 func (m *ReadResponse) AppendTo(dst []byte) []byte {
+	if m.Lost != nil {
+		return types.AppendUnsignedVInt(append(dst, readLost), m.Lost.From)
+	}
 	var flags byte
 	if m.HasData {
 		flags |= readData
@@ -141,7 +159,14 @@ func (m *ReadResponse) AppendTo(dst []byte) []byte {
 // Decode implements wire.Message.
 func (m *ReadResponse) Decode(b []byte) error {
 	r := field.Read(b)
-	flags := r.Flags(readAsked | readMore | readTraced | readFiltered | readPastGrace)
+	flags := r.Flags(readAsked | readMore | readTraced | readFiltered | readPastGrace | readLost)
+	if flags == readLost {
+		*m = ReadResponse{Lost: &LostError{From: r.Uvint()}}
+		return r.Done("replica: decode read response")
+	}
+	if flags&readLost != 0 {
+		r.Failf("a refusal has further flags")
+	}
 	if flags&readAsked == 0 {
 		r.Failf("it has neither data nor a digest")
 	}
@@ -357,7 +382,7 @@ func (s *servedRead) finish(err error) {
 		r.opts.Panics.Report(caught, "where", "replica", "from", q.From.String(), "table", s.table())
 	}
 	if err != nil {
-		failRead(q, err)
+		s.fail(err)
 	} else {
 		m, a := q.Message.(*ReadRequest), &s.answer
 		s.reply = ReadResponse{
@@ -399,10 +424,18 @@ func (s *servedRead) table() string {
 	return s.command.Table.QualifiedName()
 }
 
-func failRead(q *wire.Request, err error) {
+// fail responds with an error. The refusal of a scan says where the loss begins, so that the coordinator can read the
+// range before it here.
+func (s *servedRead) fail(err error) {
 	if errors.Is(err, errAbandoned) {
-		q.Drop()
+		s.request.Drop()
 		return
 	}
-	q.Fail(ForPeer(err))
+	if _, isLoss := errors.AsType[*store.LossError](err); isLoss && s.command.Keys == nil {
+		if from, ok := s.r.opts.Store.FirstLost(s.command); ok {
+			s.request.Reply(&ReadResponse{Lost: &LostError{From: from}})
+			return
+		}
+	}
+	s.request.Fail(ForPeer(err))
 }

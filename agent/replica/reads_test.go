@@ -65,6 +65,7 @@ func readMessages(t testing.TB) map[string]wire.Message {
 			Command: row.AppendCommand(nil, c)},
 		"answer": &ReadResponse{HasData: true, HasDigest: true, More: true, Rows: a.Rows,
 			TombstoneCount: a.TombstoneCount, Digest: a.Digest, Data: bytes.Clone(a.Data)},
+		"lostanswer":   &ReadResponse{Lost: &LostError{From: 1 << 63}},
 		"digestanswer": &ReadResponse{HasDigest: true, Rows: a.Rows, Digest: a.Digest},
 	}
 }
