@@ -55,7 +55,8 @@ func TestExcerptSendsBlocksOnce(t *testing.T) {
 			tab := w.open(w.write(NB, ks))
 			var ranges []token.Range
 			for _, k := range ks {
-				if at := k.PartitionKey.Prefix; r.IntN(2) == 0 {
+				if r.IntN(2) == 0 {
+					at := k.PartitionKey.Prefix
 					ranges = append(
 						ranges,
 						token.Range{Left: token.Token{Prefix: at - 1}, Right: token.Token{Prefix: at}},
