@@ -35,6 +35,8 @@ func isCollectionNear() bool {
 		{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/objects:bytes"}, {Name: "/gc/heap/goal:bytes"},
 	}
 	metrics.Read(samples)
-	live, current, goal := samples[0].Value.Uint64(), samples[1].Value.Uint64(), samples[2].Value.Uint64()
+	live := samples[0].Value.Uint64()
+	current := samples[1].Value.Uint64()
+	goal := samples[2].Value.Uint64()
 	return 2*current > live+goal
 }
