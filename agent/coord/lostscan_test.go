@@ -6,10 +6,14 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"helenus"
+	"helenus/agent/replica"
 	"helenus/internal/test/testenv"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
+	"helenus/store"
 	"helenus/store/row"
 )
 
@@ -69,5 +73,116 @@ func TestScansGoAroundLostPartitions(t *testing.T) {
 				c.Errorf("seed %d: a scan of a partition that has no quorum returns %v", seed, err)
 			}
 		})
+	}
+}
+
+// loseBlock flushes node i, and makes it lose the block at a fraction of its only SSTable.
+func (c *nodes) loseBlock(i int, at float64) {
+	c.Helper()
+	must := func(err error) {
+		c.Helper()
+		if err != nil {
+			c.Fatal(err)
+		}
+	}
+	n, table := c.all[i], c.table("ks").ID
+	must(n.store.Flush(c.Context(), table))
+	dir := n.store.DataDirs(table)[0]
+	names, err := n.fs.List(dir)
+	must(err)
+	isData := func(name string) bool { return strings.HasSuffix(name, "Data.db") }
+	path := vfs.Join(dir, names[slices.IndexFunc(names, isData)])
+	info, err := n.fs.Stat(path)
+	must(err)
+	f, err := n.fs.OpenReadWrite(path)
+	must(err)
+	must(vfs.WriteDurablyAt(f, []byte("corrupt"), int64(at*float64(info.Size))))
+	must(f.Close())
+	if n.store.Verify(c.Context(), table, store.VerifyOptions{}, func(int64) {}) == nil {
+		c.Fatalf("%s is not corrupt", path)
+	}
+	must(n.store.ExamineCorrupt(c.Context(), table))
+}
+
+// Each replica has a bad block in the middle of its SSTable, and lacks some writes. A scan must read each of them right
+// up to its bad block, also with follow-up requests, and return each row once.
+func TestScansGoAroundBadBlocks(t *testing.T) {
+	const partitions = 160
+	for _, seed := range testenv.ShortSeedList(2, 8) {
+		r := rand.New(rand.NewPCG(seed, 97))
+		layout := spec{places: "dc1/r1 dc1/r1 dc1/r1", keyspaces: map[string]string{"ks": "3"}}
+		if seed%2 == 0 {
+			layout.change = func(_ int, o *Options) {
+				o.ResponseBytes = 8 << 10
+				o.RetainBytes = 1
+			}
+		}
+		runServing(t, layout, func(c *nodes) {
+			order := r.Perm(partitions)
+			slices.SortFunc(order, func(a, b int) int { return row.CompareKeys(keyOf(a), keyOf(b), nil) })
+			var keys []row.Key
+			var rows []string
+			for _, k := range order {
+				value := fmt.Sprintf("k%dx%s", k, strings.Repeat("v", 1000))
+				outdated := r.IntN(3)
+				for i := range c.all {
+					if i == outdated {
+						c.applyAt(i, "ks", rowText(k, 1, "old"+value))
+					} else {
+						c.applyAt(i, "ks", rowText(k, 2, value))
+					}
+				}
+				keys = append(keys, keyOf(k))
+				rows = append(rows, "1="+value)
+			}
+			for third, i := range r.Perm(3) {
+				c.loseBlock(i, (float64(third)+0.3+0.3*r.Float64())/3)
+			}
+			for range 8 {
+				first := r.IntN(partitions / 2)
+				last := first + r.IntN(partitions-first)
+				scan := c.command("ks")
+				scan.Start = row.KeyBound(keys[first], true)
+				scan.End = row.TokenBound(token.Token{Prefix: keys[last].Prefix}, true)
+				scan.Limits.Rows = r.IntN(2) * partitions
+				got, err := c.read(r.IntN(3), helenus.Quorum, scan)
+				if err != nil || rowsOf(got) != strings.Join(rows[first:last+1], " ") {
+					c.Fatalf("seed %d: partitions %d to %d: got %d rows, %v", seed, first, last,
+						len(strings.Fields(rowsOf(got))), err)
+				}
+			}
+		})
+	}
+}
+
+// A cut must not give a scan more time. Otherwise a replica that keeps naming lower positions could keep it running.
+func TestScanIsNotCutAfterItsDeadline(t *testing.T) {
+	const timeout = time.Second / 2
+	layout := spec{places: "dc1/r1 dc1/r1 dc1/r1", keyspaces: map[string]string{"ks": "3"}}
+	layout.change = func(_ int, o *Options) {
+		o.Timeouts = func() Timeouts { return Timeouts{Read: timeout, Range: timeout} }
+	}
+	runServing(t, layout, func(c *nodes) {
+		c.applyAt(0, "ks", rowText(1, 1, "lost"))
+		c.loseBlock(0, 0.3)
+		c.isolate(0, true)
+		began := time.Now() // the bubble's clock
+		_, err := c.read(0, helenus.Quorum, c.command("ks"))
+		if took := time.Since(began); err == nil || took > timeout {
+			c.Errorf("the scan returns %v after %v, want an error after %v", err, took, timeout)
+		}
+	})
+}
+
+// Only a faulty replica names a position for a read by key. Planning that read again would skip keys.
+func TestReadByKeyIsNotCut(t *testing.T) {
+	open := row.Bound{Open: true}
+	g := &partRead{
+		command:      row.Command{Keys: []row.Key{keyOf(1)}, Start: open, End: open},
+		responses:    []replicaResponse{{failed: true}},
+		replicaCalls: []*replicaCall{{err: &replica.LostError{From: 100}}},
+	}
+	if cut, ok := g.beforeLastLoss(); ok {
+		t.Errorf("the read is cut at %v", cut)
 	}
 }

@@ -534,6 +534,9 @@ func (g *partRead) sizeDetails() string {
 // whole. That is just before the last of the positions from which replicas have refused it. ok is false if there is no
 // such token within the part.
 func (g *partRead) beforeLastLoss() (_ token.Token, ok bool) {
+	if g.command.Keys != nil { // only a faulty replica names a position here
+		return token.Token{}, false
+	}
 	var from uint64
 	for i := range g.responses {
 		if lost, ok := errors.AsType[*replica.LostError](g.replicaCalls[i].err); ok {

@@ -271,7 +271,8 @@ func (x *replicatedRead) failure() error {
 		}
 		if g.err != nil {
 			cut, ok := g.beforeLastLoss()
-			if !ok || x.r.from != nil {
+			// startBatch does not check the deadline until a part has succeeded.
+			if !ok || x.r.from != nil || x.r.Canceled() != nil {
 				return g.err
 			}
 			x.rewindTo(x.partsCounted)
