@@ -59,7 +59,7 @@ func (m *Mover) admit(ctx context.Context, s *meta.State) {
 		}
 		begin, err := admissible(group, func(ids ...helenus.HostID) error { return m.mayJoin(ctx, s, ids...) })
 		if len(begin) > 0 {
-			_, blocked = m.opts.Metadata.Commit(ctx, s.LeasesChecked(meta.BeginMovement{Joining: begin}))
+			_, blocked = m.commitBegin(ctx, meta.BeginMovement{Joining: begin})
 			break
 		}
 		blocked = cmp.Or(blocked, err)

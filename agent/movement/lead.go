@@ -101,7 +101,7 @@ func (m *Mover) beginReplication(ctx context.Context, s *meta.State) {
 		return m.space.CheckSpace(ctx, begun)
 	})
 	if len(begin) > 0 {
-		_, err = m.opts.Metadata.Commit(ctx, s.LeasesChecked(meta.BeginReplication{Keyspaces: begin}))
+		_, err = m.commitBegin(ctx, meta.BeginReplication{Keyspaces: begin})
 	} else {
 		// Pause before the next attempt, because the check queries other nodes.
 		defer pause.For(ctx, retryAfter)

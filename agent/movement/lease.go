@@ -1,6 +1,7 @@
 package movement
 
 import (
+	"context"
 	"slices"
 
 	"helenus"
@@ -8,10 +9,30 @@ import (
 	"helenus/internal/ring"
 )
 
+// commitBegin commits a change that begins a movement, unless it has to wait for a maintenance lease.
+//
+// Leases change all the time while a large cluster is rebooted, and the caller's other checks can take seconds. So the
+// leases are checked last, and again whenever they have changed before the commit.
+func (m *Mover) commitBegin(ctx context.Context, c meta.Change) (*meta.State, error) {
+	for {
+		s := m.opts.Metadata.State()
+		if err := m.BlockedByLease(s, c); err != nil {
+			return nil, err
+		}
+		begun, err := m.opts.Metadata.Commit(ctx, s.LeasesChecked(c))
+		if !meta.LeasesChanged(err) || m.awaitBriefly(ctx, meta.AtLeast(s.Epoch+1)) == nil {
+			return begun, err
+		}
+	}
+}
+
 // BlockedByLease returns an error if a change has to wait for a maintenance lease. It ignores other reasons for a
 // refusal.
-func (m *Mover) BlockedByLease(s *meta.State, c meta.BeginMovement) error {
-	if next, err := meta.Apply(s, c); err == nil && next.Movement != nil {
+func (m *Mover) BlockedByLease(s *meta.State, c meta.Change) error {
+	if len(s.LeaseOwners()) == 0 {
+		return nil // without computing the new ring
+	}
+	if next, err := meta.Apply(s, c); err == nil && next.Movement != s.Movement {
 		return m.checkLeases(next)
 	}
 	return nil

@@ -119,11 +119,10 @@ func (m *Mover) NeededDown(s *meta.State, c meta.BeginMovement) []helenus.HostID
 // runMovement begins a movement and waits for it to end. It then calls done with the resulting State, and returns
 // ErrAborted if done reports that the change did not take effect. Canceling ctx stops only the wait, not the movement.
 func (m *Mover) runMovement(ctx context.Context, c meta.BeginMovement, done func(*meta.State) bool) error {
-	checked, err := m.Ready(ctx, c)
-	if err != nil {
+	if _, err := m.Ready(ctx, c); err != nil {
 		return err
 	}
-	s, err := m.opts.Metadata.Commit(ctx, checked.LeasesChecked(c))
+	s, err := m.commitBegin(ctx, c)
 	if err != nil {
 		return err
 	}
@@ -154,11 +153,10 @@ func (m *Mover) awaitEnd(
 // Replicate changes the replication of keyspaces, removes members, and waits until the data has moved. If that change
 // is already in progress, it only waits. Canceling ctx stops only the wait.
 func (m *Mover) Replicate(ctx context.Context, c meta.ChangeReplicas) error {
-	checked, err := m.ReadyToReplicate(ctx, c)
-	if err != nil {
+	if _, err := m.ReadyToReplicate(ctx, c); err != nil {
 		return err
 	}
-	begun, err := m.opts.Metadata.Commit(ctx, checked.LeasesChecked(c))
+	begun, err := m.commitBegin(ctx, c)
 	if err != nil {
 		return err
 	}
@@ -300,9 +298,14 @@ func (m *Mover) abort(ctx context.Context, s *meta.State, automatic bool) error 
 
 // awaitOutdated returns the State that has made a plan for s outdated, or nil if none arrives soon.
 func (m *Mover) awaitOutdated(ctx context.Context, s *meta.State) *meta.State {
+	return m.awaitBriefly(ctx, func(now *meta.State) bool { return now.PlanOutdated(s.Epoch) })
+}
+
+// awaitBriefly returns the State that satisfies a condition, or nil if none arrives soon.
+func (m *Mover) awaitBriefly(ctx context.Context, condition func(*meta.State) bool) *meta.State {
 	ctx, cancel := context.WithTimeout(ctx, retryAfter)
 	defer cancel()
-	next, err := meta.Await(ctx, m.opts.Metadata, func(now *meta.State) bool { return now.PlanOutdated(s.Epoch) })
+	next, err := meta.Await(ctx, m.opts.Metadata, condition)
 	if err != nil {
 		return nil
 	}

@@ -295,6 +295,9 @@ func (m *Mover) takeStep(ctx context.Context, s *meta.State, r Removal, p *Remov
 	if p.step == nil {
 		return s, nil
 	}
+	if s.Movement == nil {
+		return m.commitBegin(ctx, s.Planned(p.step))
+	}
 	// The copies must precede the step. Once the movement has ended, the nodes that give up a range delete it, even if
 	// they have the last copy of a write.
 	if p.Aborts || p.Finishes {

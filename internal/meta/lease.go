@@ -46,6 +46,10 @@ func (s *State) LeasesChecked(c Change) Change {
 	return p
 }
 
+// LeasesChanged reports whether a commit has failed only because of LeasesChecked. It compares texts, because the error
+// may have come from another node.
+func LeasesChanged(err error) bool { return err != nil && err.Error() == errLeasesUnchecked.Error() }
+
 // VotersChecked returns c as a change that relies on the voters in s, and fails once those have changed.
 func (s *State) VotersChecked(c Change) Change {
 	p := proposalOf(c)
