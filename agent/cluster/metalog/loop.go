@@ -292,12 +292,17 @@ func (p *loop) handOver(lost func(helenus.HostID) bool, unfit []helenus.HostID) 
 		if p.ended || !slices.Equal(want, planVotersAroundLeases(s, usable, lost)) {
 			return
 		}
-		if canTakeOver(s, want, answers) {
+		canVote := func(id helenus.HostID) bool { return answers.canVote(s, id) }
+		failed := slices.DeleteFunc(slices.Clone(want), func(id helenus.HostID) bool {
+			return !usable(id) || canVote(id)
+		})
+		// The plan has counted on the failed nodes to make up for the leased ones.
+		needsLeased := len(failed) > 0 && !hasMajority(want, withoutLeased(s, canVote))
+		if canTakeOver(s, want, answers) && !needsLeased {
 			p.proposeVoters(s, want)
 			return
 		}
 		// The plan is deterministic, so the same nodes would block every later attempt too.
-		failed := slices.DeleteFunc(want, func(id helenus.HostID) bool { return !usable(id) || answers.canVote(s, id) })
 		if len(failed) > 0 {
 			p.handOver(lost, append(unfit, failed...))
 		}

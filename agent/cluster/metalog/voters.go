@@ -69,15 +69,8 @@ func planVotersAroundLeases(s *meta.State, alive, lost func(helenus.HostID) bool
 	if want == nil {
 		return nil
 	}
-	owners := s.LeaseOwners()
-	remains := func(id helenus.HostID) bool { return alive(id) && owners[id] == "" }
-	remaining := 0
-	for _, id := range want {
-		if remains(id) {
-			remaining++
-		}
-	}
-	if 2*remaining > len(want) {
+	remains := withoutLeased(s, alive)
+	if hasMajority(want, remains) {
 		return want
 	}
 	around := planVoters(s, remains, lost)
@@ -86,6 +79,18 @@ func planVotersAroundLeases(s *meta.State, alive, lost func(helenus.HostID) bool
 		return want
 	}
 	return around
+}
+
+// withoutLeased restricts a set of nodes to those without a maintenance lease.
+func withoutLeased(s *meta.State, has func(helenus.HostID) bool) func(helenus.HostID) bool {
+	owners := s.LeaseOwners()
+	return func(id helenus.HostID) bool { return has(id) && owners[id] == "" }
+}
+
+// hasMajority reports whether has returns true for most of the voters.
+func hasMajority(voters []helenus.HostID, has func(helenus.HostID) bool) bool {
+	missing := slices.DeleteFunc(slices.Clone(voters), has)
+	return 2*len(missing) < len(voters)
 }
 
 // preferLiving filters the candidates so that a majority of the chosen voters will be alive, and returns them with the
