@@ -306,7 +306,7 @@ func (x *trial) loseMachinesInMovement() {
 		x.discard(leaves)
 	}
 	x.awaitMovement(fresh)
-	for _, n := range x.newest.Nodes {
+	for _, n := range x.nodes[0].State().Nodes { // x.newest can be a tenth of a second old
 		if n.State != placement.Normal {
 			x.Errorf("%s is still %s", n.Broadcast, strings.ToLower(n.State.String()))
 		}
