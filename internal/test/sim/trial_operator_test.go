@@ -104,7 +104,7 @@ func commands() []command {
 		command{line: "ctl repair status", isPossible: needsNothing},
 		command{line: "ctl flush", isPossible: func(o *operator, n *Node) bool { return o.outage.Load().canUse(n, n) }},
 		command{line: "ctl cleanup"},
-		command{line: "ctl balance plan", isPossible: needsFreeSpace},
+		command{line: "ctl balance plan", run: (*operator).planBalance, isPossible: needsFreeSpace},
 		command{line: "ctl repair app queue -local", isPossible: needsOwnDatacenter, worksInPart: true},
 		command{line: "ctl repair app locks -pr", worksInPart: true},
 		command{line: "ctl verifyview app users_by_value"},
@@ -177,6 +177,16 @@ func (o *operator) launch(c command, n *Node) *invocation {
 func (o *operator) maySpare(n *Node) bool {
 	isDecommission := func(i *invocation) bool { return i.line == "ctl decommission" }
 	return len(o.nodesIn(n.options.Datacenter)) > 3 && !slices.ContainsFunc(o.started, isDecommission)
+}
+
+// planBalance runs ctl balance plan. An incident may have left a weight that no ring can meet, and saying so is a
+// success.
+func (o *operator) planBalance(_ *Actor, n *Node) (string, error) {
+	out, err := runCtlUntil(o.ctx, n, "balance plan")
+	if strings.Contains(out, "not balanced, but no move helps") {
+		return out, nil
+	}
+	return out, err
 }
 
 // execute runs a statement on a connection of its own, and returns its warnings.
