@@ -24,10 +24,11 @@ import (
 	"helenus/store/transfer"
 )
 
-// pendingBase is a base backup whose SSTables are pinned for their upload.
+// pendingBase is a base backup that is not in a manifest yet. Each of its SSTables is pinned until it is in the bucket.
 type pendingBase struct {
 	chain.Base
-	export   *transfer.Export // its files are parallel to Files
+	export   *transfer.Export
+	pinned   []*transfer.ExportFile // parallel to Files; nil for those that export has released
 	captured time.Time
 	taken    bool  // guarded by uploader.mu: uploadBases has it
 	left     int64 // guarded by uploader.mu: bytes that are not known to be in the bucket
@@ -88,6 +89,7 @@ func (u *uploader) capture(ctx context.Context, id schema.TableID, how captureMo
 			return nil, err
 		}
 		p.Files = append(p.Files, chain.File{ID: content, Size: f.Size(), Key: key})
+		p.pinned = append(p.pinned, f)
 	}
 	// During a movement a table receives many streams. Only the newest base backup is worth its upload.
 	u.release(func(old *pendingBase) bool { return old.Table == id && !old.taken })
@@ -332,58 +334,86 @@ func (u *uploader) due(w *chain.Writer, s *meta.State) (out []schema.TableID) {
 	return out
 }
 
-// uploadFiles uploads the SSTables of a base backup that the bucket lacks.
+// uploadFiles uploads the SSTables of a base backup that the bucket lacks. That can take hours, so it releases each
+// SSTable as soon as the bucket has it, and first those that have not changed since an earlier base backup. Pruning
+// spares their objects while the base backup is pending.
 func (u *uploader) uploadFiles(ctx context.Context, w *chain.Writer, p *pendingBase) error {
-	for i := range p.Files {
-		if err := u.files.LockContext(ctx); err != nil {
+	var lacking []int
+	var left int64
+	for i, f := range p.Files {
+		stored, err := u.hasFile(ctx, w, f)
+		switch {
+		case err != nil:
+			return err
+		case stored:
+			p.unpin(i)
+		case p.pinned[i] == nil: // an earlier attempt has released it
+			return fmt.Errorf("the bucket has lost SSTable %s since its upload", f.ID)
+		default:
+			lacking = append(lacking, i)
+			left += f.Size
+		}
+	}
+	progress := func(done int64) {
+		u.mu.Lock()
+		defer u.mu.Unlock()
+		p.left = left - done
+	}
+	progress(0)
+	for _, i := range lacking {
+		if err := u.uploadFile(ctx, w, p, i, progress); err != nil {
 			return err
 		}
-		err := u.uploadFile(ctx, w, p, i)
-		u.files.Unlock()
-		if err != nil {
-			return err
-		}
+		p.unpin(i)
+		left -= p.Files[i].Size
+		progress(0)
 	}
 	return nil
 }
 
-func (u *uploader) uploadFile(ctx context.Context, w *chain.Writer, p *pendingBase, i int) error {
+// unpin releases SSTable i. Only the goroutine that has taken the base backup may call it.
+func (p *pendingBase) unpin(i int) {
+	p.export.Release(p.pinned[i])
+	p.pinned[i] = nil
+}
+
+// hasFile reports whether an SSTable is in the bucket.
+func (u *uploader) hasFile(ctx context.Context, w *chain.Writer, f chain.File) (bool, error) {
+	if err := u.files.LockContext(ctx); err != nil {
+		return false, err
+	}
+	defer u.files.Unlock()
+	return w.HasFile(ctx, f)
+}
+
+// uploadFile uploads SSTable i of a base backup, and reports the bytes that it has read to progress.
+func (u *uploader) uploadFile(
+	ctx context.Context, w *chain.Writer, p *pendingBase, i int, progress func(done int64),
+) error {
+	if err := u.files.LockContext(ctx); err != nil {
+		return err
+	}
+	defer u.files.Unlock()
 	settings, to, err := u.settings()
 	if err != nil {
 		return err
 	}
-	f, local := p.Files[i], p.export.Files[i]
+	f, local := p.Files[i], p.pinned[i]
 	if f.Key != chain.KeyOf(settings.Recipients) {
 		return errors.New("the encryption keys have changed")
 	}
-	rest := chain.TotalSize(p.Files[i:])
-	progress := func(done int64) {
-		u.mu.Lock()
-		defer u.mu.Unlock()
-		p.left = rest - done
-	}
-	stored, err := w.HasFile(ctx, f)
-	if err != nil {
+	// A corrupt SSTable must not replace a base backup that can be restored.
+	if err := p.export.Check(local); err != nil {
 		return err
 	}
-	if !stored {
-		// A corrupt SSTable must not replace a base backup that can be restored.
-		if err := p.export.Check(local); err != nil {
-			return err
-		}
-		r := &throttledReader{
-			ctx:      ctx,
-			r:        io.NewSectionReader(local, 0, f.Size),
-			progress: progress,
-			u:        u,
-			pinned:   p.captured,
-		}
-		if err := w.PutFile(ctx, f, bufio.NewReaderSize(r, uploadReadBytes), to); err != nil {
-			return err
-		}
+	r := &throttledReader{
+		ctx:      ctx,
+		r:        io.NewSectionReader(local, 0, f.Size),
+		progress: progress,
+		u:        u,
+		pinned:   p.captured,
 	}
-	progress(f.Size)
-	return nil
+	return w.PutFile(ctx, f, bufio.NewReaderSize(r, uploadReadBytes), to)
 }
 
 // throttledReader limits reads to the current rate limit of the settings.

@@ -9,12 +9,20 @@ import (
 
 // ContentID identifies the rows of a whole SSTable by 32 hexadecimal digits, without reading Data.db. Unlike the
 // SSTable's name it is never reused for other rows, and it does not change with the Label or a rebuilt component.
+// The SSTable remembers the result, which takes reading all its checksums.
 func (e *Excerpt) ContentID() (string, error) {
+	if known := e.t.contentID.Load(); known != nil && e.statistics != nil {
+		return *known, nil
+	}
 	data, err := e.t.files.sums[Data].loaded()
 	if err != nil {
 		return "", fmt.Errorf("sstable: content id of %v: %w", e.t.o.Descriptor, err)
 	}
-	return contentID(e.t.o.Descriptor, data, e.statistics)
+	id, err := contentID(e.t.o.Descriptor, data, e.statistics)
+	if err == nil {
+		e.t.contentID.Store(&id)
+	}
+	return id, err
 }
 
 // ContentID returns the Excerpt.ContentID of the SSTable that was received. It may be called after Finish.

@@ -242,3 +242,24 @@ func TestPagedContentID(t *testing.T) {
 		t.Errorf("the sender has %s, %v; the receiver has %s, %v", sent, sendErr, received, err)
 	}
 }
+
+// Every base backup asks for the ids of all SSTables.
+func TestContentIDIsComputedOnce(t *testing.T) {
+	for _, partitions := range []int{3_000, 12_000} {
+		w, d, _ := pagedSSTable(t, true, partitions)
+		tab := w.open(d)
+		e, _ := tab.Excerpt([]token.Range{token.Whole()})
+		first, err := e.ContentID()
+		e.Close()
+		e, _ = tab.Excerpt([]token.Range{token.Whole()})
+		var again string
+		if allocations := testing.AllocsPerRun(1, func() { again, _ = e.ContentID() }); allocations > 0 {
+			t.Errorf("with %d partitions, another excerpt's id takes %v allocations", partitions, allocations)
+		}
+		if err != nil || again != first {
+			t.Errorf("the id is %s, %v, and then %s", first, err, again)
+		}
+		e.Close()
+		tab.Unref()
+	}
+}

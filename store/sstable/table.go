@@ -72,6 +72,7 @@ type Table struct {
 	unreadable error
 
 	fingerprint    atomic.Uint64            // 0 until computed
+	contentID      atomic.Pointer[string]   // nil until computed; see Excerpt.ContentID
 	sampled        atomic.Pointer[[]uint64] // see SampledPrefixes
 	density        atomic.Pointer[density]  // see SampleBytes
 	largest        atomic.Pointer[largestPartitions]

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"slices"
 	"syscall"
 
 	"helenus/internal/token"
@@ -132,13 +133,25 @@ func (e *Export) Size() (n int64) {
 	return n
 }
 
+// Release releases one of the Files early, and removes it from them. It must not be read afterwards.
+func (e *Export) Release(file *ExportFile) {
+	if i := slices.Index(e.Files, file); i >= 0 {
+		e.Files = slices.Delete(e.Files, i, i+1)
+		e.release(file)
+	}
+}
+
 // Close releases the SSTables. They must not be read afterwards.
 func (e *Export) Close() {
 	for _, f := range e.Files {
-		f.Close()
-		e.t.Release([]*sstable.Table{f.Table()})
+		e.release(f)
 	}
 	e.Files = nil
+}
+
+func (e *Export) release(f *ExportFile) {
+	f.Close()
+	e.t.Release([]*sstable.Table{f.Table()})
 }
 
 var _ io.ReaderAt = (*ExportFile)(nil)
