@@ -207,7 +207,7 @@ func (u *uploader) archivePass(ctx context.Context, w *chain.Writer) error {
 	if err != nil {
 		return err
 	}
-	end, _, err := u.opts.Store.Archive.Seal()
+	end, err := u.seal()
 	if err != nil {
 		return fmt.Errorf("seal the commit log: %w", err)
 	}

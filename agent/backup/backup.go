@@ -107,8 +107,12 @@ func (b *Backup) Applied(s *meta.State) {
 	if retains := b.opts.Store.Archive.SetLimit(store.ForBackup, limit); retains && stops {
 		b.note(chain.NoteDisabled())
 	}
-	if limit > 0 && (before == nil || ArchiveBytes(before, b.opts.Self) == 0 || !sameForRestore(before, s)) {
+	switch {
+	case limit == 0:
+	case before == nil, ArchiveBytes(before, b.opts.Self) == 0, !sameContent(before, s):
 		b.note(chain.NoteMetadata(before, s, restoreSettings(s), b.filled))
+	case !before.SameRepairTimes(s): // they decide which Paxos rounds and logged batches a restore may apply
+		b.note(chain.NoteRepairs(before, s, restoreSettings(s)))
 	}
 	filled := b.filled
 	b.filled = nil
@@ -126,10 +130,9 @@ func (b *Backup) Applied(s *meta.State) {
 	}
 }
 
-// sameForRestore reports whether a restore would do the same with either of two States.
-func sameForRestore(before, s *meta.State) bool {
+// sameContent reports whether a restore would do the same with either of two States, given the same repair times.
+func sameContent(before, s *meta.State) bool {
 	return before.ContentEpoch == s.ContentEpoch &&
-		before.SameRepairTimes(s) && // they decide which Paxos rounds and logged batches it may apply
 		before.Job(Kind).Changed == s.Job(Kind).Changed &&
 		slices.Equal(before.Feeds(), s.Feeds())
 }
@@ -149,11 +152,24 @@ func restoreSettings(s *meta.State) chain.Settings {
 }
 
 // note appends to the commit log. A failure must not stop the node. It leaves a gap in the archive, so no restore
-// relies on the missing note.
+// relies on the missing note. The caller holds noting.
 func (b *Backup) note(note []byte) {
-	if _, err := b.opts.Store.Archive.AppendNote(note); err != nil {
-		b.opts.Log.Warn("cannot write to the commit log; the backup will have a gap", "error", err)
+	// Half of the limit also fits into the smallest segments, whose headers take much of their space.
+	for _, record := range chain.Split(note, b.opts.Store.MutationBytesMax()/2) {
+		if _, err := b.opts.Store.Archive.AppendNote(record); err != nil {
+			b.opts.Log.Warn("cannot write to the commit log; the backup will have a gap", "error", err)
+			return
+		}
 	}
+}
+
+// seal returns the end of the commit log, which is never between the pieces of a note. A chunk that ended there would
+// lose the note.
+func (b *Backup) seal() (commitlog.Position, error) {
+	b.noting.Lock()
+	defer b.noting.Unlock()
+	end, _, err := b.opts.Store.Archive.Seal()
+	return end, err
 }
 
 func (b *Backup) state() *meta.State {
@@ -223,7 +239,7 @@ func (b *Backup) reconcile(ctx context.Context, s *meta.State) (err error) {
 		// started continues from wherever its chain ends.
 		var notBefore commitlog.Position
 		if b.reconciled {
-			if notBefore, _, err = b.opts.Store.Archive.Seal(); err != nil {
+			if notBefore, err = b.seal(); err != nil {
 				return err
 			}
 			b.noteAgain()

@@ -37,8 +37,23 @@ func (s *State) Feeds() (jobs []Job) {
 	return jobs
 }
 
-// jobBytesMax limits the combined size of a job's Request and Cursor, because every member keeps them in memory.
-const jobBytesMax = 64 << 10
+// The kinds of the jobs that restore a backup, and a sample of it.
+const RestoreJob, DrillJob = "restore", "restore_drill"
+
+const (
+	// jobBytesMax limits the combined size of a job's Request and Cursor, because every member keeps them in memory.
+	jobBytesMax = 64 << 10
+	// restoreJobBytesMax takes its place for restores and drills, which need up to 200 bytes for each node of the
+	// backup. It is half of what an entry of the metadata log can hold.
+	restoreJobBytesMax = 4 << 20
+)
+
+func (j *Job) bytesMax() int {
+	if j.Kind == RestoreJob || j.Kind == DrillJob {
+		return restoreJobBytesMax
+	}
+	return jobBytesMax
+}
 
 // SetJob starts a job or stores its progress. It is a compare-and-set: it fails unless the stored job of this kind was
 // last changed in epoch Was.
@@ -64,8 +79,8 @@ func (s *State) findJob(kind string) (int, bool) {
 }
 
 func (c SetJob) apply(s *State) (*State, error) {
-	if n := len(c.Job.Request) + len(c.Job.Cursor); c.Job.Kind == "" || n > jobBytesMax {
-		return nil, fmt.Errorf("meta: job %q has %d bytes; the limit is %d", c.Job.Kind, n, jobBytesMax)
+	if n := len(c.Job.Request) + len(c.Job.Cursor); c.Job.Kind == "" || n > c.Job.bytesMax() {
+		return nil, fmt.Errorf("meta: job %q has %d bytes; the limit is %d", c.Job.Kind, n, c.Job.bytesMax())
 	}
 	at, there := s.findJob(c.Job.Kind)
 	var was Epoch

@@ -125,6 +125,21 @@ func (c *Catalog) Refresh(ctx context.Context) error {
 	return g.Wait()
 }
 
+// forChains calls fn with the numbers below count, as many at once as chains are listed. It returns their errors.
+func forChains(count int, fn func(i int) error) []error {
+	errs := make([]error, count)
+	var g errgroup.Group
+	g.SetLimit(listingsMax)
+	for i := range count {
+		g.Go(func() error {
+			errs[i] = fn(i)
+			return nil
+		})
+	}
+	_ = g.Wait() // no function fails
+	return errs
+}
+
 func (c *Catalog) listHosts(ctx context.Context) (out []helenus.HostID, _ error) {
 	names, err := c.bucket.Dirs(ctx, nodesPrefix)
 	for _, name := range names {
@@ -212,31 +227,6 @@ func readLayout(ctx context.Context, b bucket.Bucket, name string) (l *layout, e
 		return err
 	})
 	return l, err
-}
-
-// State returns the cluster metadata at a restore point, without the local keyspaces, the jobs and the cluster's keys.
-func (c *Catalog) State(ctx context.Context, p Point, keys bucket.Keys) (s *meta.State, err error) {
-	err = errors.New("the restore point names no metadata")
-	for _, name := range p.States {
-		err = read(ctx, c.bucket, name, func(r io.Reader) (err error) {
-			var u unpacker
-			var block []byte
-			if _, err = u.next(r, summaryBytesMax); err == nil { // the layout
-				r, err = keys.Decrypt(r)
-			}
-			if err == nil {
-				block, err = u.next(r, blockBytesMax)
-			}
-			if err == nil {
-				s, err = meta.DecodeState(block, nil)
-			}
-			return err
-		})
-		if !IsLost(err) {
-			break
-		}
-	}
-	return s, err
 }
 
 // OpenFile returns an SSTable of a chain as an excerpt. A corrupt object makes the last Read fail.

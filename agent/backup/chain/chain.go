@@ -143,9 +143,12 @@ func newChain(host helenus.HostID) *chain {
 	return &chain{host: host, bases: map[schema.TableID][]Base{}, breaks: map[schema.TableID][]Break{}}
 }
 
+// errStopListing makes list return nil.
+var errStopListing = errors.New("stop listing")
+
 // list calls visit for the entries of the sequence with numbers from first to last, in order.
 func (c *chain) list(ctx context.Context, b bucket.Bucket, first, last uint64, visit func(entry) error) error {
-	prefix, done := sequencePrefix(c.host), errors.New("done")
+	prefix := sequencePrefix(c.host)
 	err := b.List(ctx, prefix, prefix+numberText(first), func(o bucket.Object) error {
 		e, ok := parseEntry(strings.TrimPrefix(o.Name, prefix))
 		e.size = o.Size
@@ -153,11 +156,11 @@ func (c *chain) list(ctx context.Context, b bucket.Bucket, first, last uint64, v
 		case !ok:
 			return nil // not ours; if it replaced an entry, that one counts as missing
 		case e.number > last:
-			return done
+			return errStopListing
 		}
 		return visit(e)
 	})
-	if errors.Is(err, done) {
+	if errors.Is(err, errStopListing) {
 		return nil
 	}
 	return err

@@ -78,9 +78,10 @@ type Batch struct {
 	blocks   []byte
 	states   []noted
 	manifest manifest
+	pieces   [][]byte // of a note that is not complete yet
 }
 
-// noted is metadata together with its entry.
+// noted is metadata, or a change of its repair times, together with its entry.
 type noted struct {
 	entry
 	*Metadata
@@ -93,13 +94,15 @@ var ErrFull = errors.New("chain: the batch is full")
 func (b *Batch) Add(r *commitlog.Archived) error {
 	c := &b.chunk
 	hasRecords := b.open && c.end != c.after
-	full := len(b.blocks) >= chunkBytes || len(b.states) > 16
+	// The next batch could not join the rest of a note's pieces, and the chain would lack the note without a gap.
+	full := len(b.pieces) == 0 && (len(b.blocks) >= chunkBytes || len(b.states) > 16)
 	if hasRecords && (full || r.Kind == commitlog.Gap) {
 		return ErrFull
 	}
 	switch {
 	case r.Kind == commitlog.Gap:
 		b.open = false
+		b.pieces = nil
 		return nil
 	case r.Kind == commitlog.Mark && !b.open:
 		b.open = true
@@ -132,11 +135,19 @@ func (b *Batch) endBlock() {
 
 func (b *Batch) addNote(r *commitlog.Archived) error {
 	note, err := decodeNote(r.Payload)
+	if err == nil && note.Piece != nil {
+		note, err = b.addPiece(note.Piece)
+	}
 	if err != nil {
 		return fmt.Errorf("cannot decode the note at %s in the commit log: %w", r.Pos, err)
 	}
 	second := b.chunk.seal
+	if m := note.Repairs; m != nil {
+		b.states = append(b.states,
+			noted{entry{kind: repairsEntry, end: r.Pos, start: second, epoch: m.Epoch, content: m.Content}, m})
+	}
 	if m := note.Metadata; m != nil {
+		b.pieces = nil // a crash has cut their note short, and this is the first note after it
 		b.states = append(b.states,
 			noted{entry{kind: stateEntry, end: r.Pos, start: second, epoch: m.Epoch, content: m.Content}, m})
 		for _, id := range m.Emptied {
@@ -148,6 +159,23 @@ func (b *Batch) addNote(r *commitlog.Archived) error {
 		b.manifest.Breaks = append(b.manifest.Breaks, *x)
 	}
 	return nil
+}
+
+// addPiece returns the note that a piece completes, or else an empty note.
+func (b *Batch) addPiece(p *Piece) (Note, error) {
+	if p.Index == 0 {
+		b.pieces = nil
+	}
+	if p.Index != len(b.pieces) { // the run has begun within the note, and gets its own metadata
+		return Note{}, nil
+	}
+	b.pieces = append(b.pieces, slices.Clone(p.Bytes))
+	if len(b.pieces) < p.Count {
+		return Note{}, nil
+	}
+	whole := slices.Concat(b.pieces...)
+	b.pieces = nil
+	return decodeNote(whole)
 }
 
 // readChunk calls fn for each mutation of a chunk that has a second before the given one. It reads r to its end, which

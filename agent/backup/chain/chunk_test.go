@@ -11,6 +11,8 @@ import (
 
 	"helenus"
 	"helenus/internal/bucket"
+	"helenus/internal/codec"
+	"helenus/internal/meta"
 	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 )
@@ -82,6 +84,73 @@ func TestChunks(t *testing.T) {
 	}
 	if count, err := replay(keys); count != 9 || err != nil {
 		t.Errorf("replayed %d mutations, %v; want those of the 9 seconds before 109", count, err)
+	}
+}
+
+// A note in pieces survives a batch that fills up, and an earlier note that a crash has cut short.
+func TestNoteInPieces(t *testing.T) {
+	state := make([]byte, 1000)
+	pieces := Split(codec.Append(nil, Note{Metadata: &Metadata{Epoch: 7, State: state}}), 300)
+	large := make([]byte, chunkBytes)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(large)
+	log := []commitlog.Archived{{Kind: commitlog.Mark, Second: 100}}
+	for _, piece := range slices.Concat(pieces[2:], pieces[:2], pieces) {
+		if len(piece) > 300 {
+			t.Errorf("a piece has %d bytes", len(piece))
+		}
+		log = append(log, commitlog.Archived{Kind: commitlog.Note, Payload: piece})
+	}
+	log = slices.Insert(log, len(log)-1, commitlog.Archived{Kind: commitlog.Mutation, Payload: large})
+	var b Batch
+	for i := range log {
+		log[i].Pos = position(i + 1)
+		if err := b.Add(&log[i]); err != nil {
+			t.Fatalf("record %d: %v", i, err)
+		}
+	}
+	if len(b.states) != 1 || b.states[0].end != position(len(log)) || !bytes.Equal(b.states[0].State, state) {
+		t.Errorf("the batch has the metadata %+v", b.states)
+	}
+	if err := b.Add(&commitlog.Archived{Kind: commitlog.Mark}); !errors.Is(err, ErrFull) {
+		t.Errorf("after the note: %v", err)
+	}
+}
+
+// The repairs of a moment skip what was uploaded twice, and are never incomplete.
+func TestRepairsOfMoment(t *testing.T) {
+	repairs := func(at int) entry {
+		return entry{kind: repairsEntry, end: position(at), start: int64(at), epoch: meta.Epoch(at)}
+	}
+	state := entry{number: 1, kind: stateEntry, end: position(2), start: 2, epoch: 2}
+	sequence := []entry{state, repairs(3), repairs(4), repairs(1), state, repairs(3), repairs(4), repairs(5),
+		{kind: chunkEntry, end: position(6), seal: 6}}
+	for _, c := range []struct {
+		time     int64
+		epochMax meta.Epoch
+		lost     uint64
+		want     string
+	}{
+		{6, noEpochMax, 0, "[3 4 5] false"},
+		{5, noEpochMax, 0, "[3 4] false"},
+		{6, 3, 0, "[3] false"},
+		{6, noEpochMax, 8, "[3 4] true"},
+		{7, noEpochMax, 0, "[3 4 5] true"},
+	} {
+		b := bucket.NewDir(vfstest.NewMem(), "/")
+		m := moment{chain: newChain(helenus.HostID{}), time: c.time, state: state}
+		for i, e := range sequence {
+			if e.number = uint64(i + 1); e.number != c.lost {
+				_ = b.Put(t.Context(), sequencePrefix(m.host)+e.name(), bytes.NewReader(nil))
+			}
+		}
+		entries, err := m.repairs(t.Context(), b, c.epochMax)
+		var epochs []meta.Epoch
+		for _, e := range entries {
+			epochs = append(epochs, e.epoch)
+		}
+		if got := fmt.Sprint(epochs, IsLost(err)); got != c.want {
+			t.Errorf("%+v: got %s, %v", c, got, err)
+		}
 	}
 }
 

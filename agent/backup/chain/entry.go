@@ -42,6 +42,7 @@ type entryKind string
 const (
 	chunkEntry    entryKind = "log"      // a stretch of the commit log
 	stateEntry    entryKind = "metadata" // the cluster metadata that the node applied
+	repairsEntry  entryKind = "repairs"  // how the repair times have changed since the last metadata or repairs entry
 	manifestEntry entryKind = "manifest" // base backups and breaks
 )
 
@@ -54,14 +55,14 @@ type entry struct {
 	kind   entryKind
 	size   int64
 
-	// A chunk holds the records after one position, up to and including another. A metadata entry uses only end, for
-	// the position of its note.
+	// A chunk holds the records after one position, up to and including another. A metadata or repairs entry uses
+	// only end, for the position of its note.
 	after, end commitlog.Position
-	// No record of a chunk has a second before start, and no later record has a second before seal. A metadata entry
-	// uses only start, for the second in which the node applied it.
+	// No record of a chunk has a second before start, and no later record has a second before seal. A metadata or
+	// repairs entry uses only start, for the second in which the node applied it.
 	start, seal int64
 
-	epoch, content meta.Epoch // of a metadata entry; see Metadata
+	epoch, content meta.Epoch // of a metadata or repairs entry; see Metadata
 	hash           uint64     // of a manifest's content, so that different manifests never share a name
 }
 
@@ -74,7 +75,7 @@ func (e *entry) name() string {
 	case chunkEntry:
 		return fmt.Sprintf("%s-%d-%d-%d-%d-%d-%d", head, e.after.Segment, e.after.Offset, e.end.Segment, e.end.Offset,
 			e.start, e.seal)
-	case stateEntry:
+	case stateEntry, repairsEntry:
 		return fmt.Sprintf("%s-%d-%d-%d-%d-%d", head, e.end.Segment, e.end.Offset, e.start, e.epoch, e.content)
 	}
 	return fmt.Sprintf("%s-%d", head, e.hash)
@@ -98,7 +99,7 @@ func parseEntry(name string) (e entry, ok bool) {
 		e.end = position(4)
 		e.start = int64(n[6])
 		e.seal = int64(n[7])
-	case stateEntry:
+	case stateEntry, repairsEntry:
 		e.end = position(2)
 		e.start = int64(n[4])
 		e.epoch = meta.Epoch(n[5])

@@ -169,7 +169,9 @@ func decodeLayout(b []byte) (*layout, error) {
 // notes of changefeeds have none.
 type Note struct {
 	Metadata *Metadata `cbor:",omitzero"`
+	Repairs  *Metadata `cbor:",omitzero"` // its State is a delta, and it has no Layout; see NoteRepairs
 	Break    *Break    `cbor:",omitzero"`
+	Piece    *Piece    `cbor:",omitzero"`
 	// Disabled stands for a gap, in a log that is still retained for changefeeds. The notes of the backup end here.
 	Disabled bool `cbor:",omitzero"`
 }
@@ -191,7 +193,7 @@ func NoteMetadata(before, s *meta.State, settings Settings, filled []schema.Tabl
 	stored.Jobs = s.Feeds()
 	stored.Security = nil
 	stored.PagingKey = meta.PagingKey{}
-	m := &Metadata{Epoch: s.Epoch, Content: max(s.ContentEpoch, settings.Changed),
+	m := &Metadata{Epoch: s.Epoch, Content: contentEpoch(s, settings),
 		Layout: pack(nil, codec.Append(nil, layoutOf(s, settings))), State: pack(nil, meta.EncodeState(nil, &stored))}
 	for _, t := range Tables(s) {
 		if before == nil || slices.Contains(filled, t.ID) {
@@ -202,6 +204,39 @@ func NoteMetadata(before, s *meta.State, settings Settings, filled []schema.Tabl
 		}
 	}
 	return codec.Append(nil, Note{Metadata: m})
+}
+
+func contentEpoch(s *meta.State, settings Settings) meta.Epoch {
+	return max(s.ContentEpoch, settings.Changed)
+}
+
+// NoteRepairs takes the place of NoteMetadata if only the repair times have changed. In a large cluster that happens
+// every few seconds, and the whole metadata has megabytes. The log must have the repair times of before already.
+func NoteRepairs(before, s *meta.State, settings Settings) []byte {
+	delta := pack(nil, meta.EncodeRepairDelta(nil, before, s))
+	return codec.Append(nil, Note{Repairs: &Metadata{Epoch: s.Epoch, Content: contentEpoch(s, settings), State: delta}})
+}
+
+// Piece is a part of a note that is too large for one record. The note counts as written at its last piece.
+type Piece struct {
+	Index, Count int
+	Bytes        []byte
+}
+
+// pieceOverhead is at least the size of a note with an empty Piece.
+const pieceOverhead = 64
+
+// Split returns the records of at most bytesMax bytes in which to append a note to the commit log. No other note of
+// the backup may come between them, and no Batch may end between them.
+func Split(note []byte, bytesMax int) (records [][]byte) {
+	if len(note) <= bytesMax {
+		return [][]byte{note}
+	}
+	parts := slices.Collect(slices.Chunk(note, bytesMax-pieceOverhead))
+	for i, part := range parts {
+		records = append(records, codec.Append(nil, Note{Piece: &Piece{Index: i, Count: len(parts), Bytes: part}}))
+	}
+	return records
 }
 
 // NoteBreak returns the note that rows are about to enter some ranges of a table without passing the commit log. Nil

@@ -123,20 +123,30 @@ func (c *Catalog) Plan(ctx context.Context, q Query) (*Plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	plan := &Plan{Point: Point{Time: x.time, Epoch: x.state.epoch, EpochMax: x.epochMax, Query: q}}
+	plan := &Plan{Point: Point{Time: x.time, EpochMax: x.epochMax, Query: q}}
 	if c.History != FirstHistory {
 		plan.Point.History = c.History
 	}
-	for _, one := range c.chains { // name the copies that pruning keeps for this time
-		if m, ok := one.at(x.time, x.epochMax); ok && m.state.epoch == x.state.epoch && len(plan.Point.States) < 3 {
-			plan.Point.States = append(plan.Point.States, sequencePrefix(one.host)+m.state.name())
-		}
+	lost, err := c.nameStates(ctx, &plan.Point)
+	if err != nil {
+		return nil, err
 	}
-	for n, s := range x.sources {
-		part, err := x.part(ctx, c.bucket, q, n)
-		if err == nil && part != nil {
-			err = c.checkFiles(ctx, part)
+	if plan.Point.Epoch < x.state.epoch { // older metadata would not match the layout
+		return nil, fmt.Errorf("cannot restore to %s: the metadata of epoch %d: %w", FormatTime(x.time), x.state.epoch,
+			bucket.ErrNotFound)
+	}
+	parts := make([]*Part, len(x.sources))
+	errs := forChains(len(x.sources), func(n int) (err error) {
+		if s := x.sources[n]; s != nil && lost[s.host] != nil { // it may have purged by repairs that no other chain has
+			return lost[s.host]
 		}
+		if parts[n], err = x.part(ctx, c.bucket, q, n); err != nil || parts[n] == nil {
+			return err
+		}
+		return c.checkFiles(ctx, parts[n])
+	})
+	for n, s := range x.sources {
+		part, err := parts[n], errs[n]
 		switch {
 		case IsLost(err):
 			x.sources[n] = nil

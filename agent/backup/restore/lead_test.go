@@ -1,11 +1,16 @@
 package restore
 
 import (
+	"bytes"
+	"encoding/json"
 	"slices"
 	"testing"
 
+	"helenus"
+	"helenus/agent/backup/chain"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
+	"helenus/internal/token"
 )
 
 func TestOmitReusedNames(t *testing.T) {
@@ -35,6 +40,32 @@ func TestPercentFallsOnlyForAnotherRun(t *testing.T) {
 	}{{"a", 81, 81}, {"a", 60, 81}, {"a", 90, 90}, {"b", 5, 5}} {
 		if got := r.highestPercent(c.run, c.percent); got != c.want {
 			t.Errorf("%d%% of run %s is shown as %d%%, want %d%%", c.percent, c.run, got, c.want)
+		}
+	}
+}
+
+func TestRecordOfLargeClusterFits(t *testing.T) {
+	founded, err := meta.Apply(meta.New(nil),
+		meta.Found{ClusterID: meta.ClusterID{1}, ClusterName: "test", Partitioner: token.Murmur3Partitioner{}.Name()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, nodes := range []int{300, 10_000} {
+		var j run
+		for i := range nodes {
+			host := helenus.HostID(bytes.Repeat([]byte{255}, 16)) // the longest in JSON
+			j.Point.Chains = append(j.Point.Chains, chain.PointChain{Host: host, Last: 1e9, Digest: "0123456789abcdef"})
+			j.Nodes = append(j.Nodes, host)
+			j.Downloaders = append(j.Downloaders, i)
+		}
+		q, _ := json.Marshal(j.request)
+		c, _ := json.Marshal(j.cursor)
+		t.Logf("%d nodes: %d bytes", nodes, len(q)+len(c))
+		for _, kind := range []string{restoreKind, drillKind} {
+			set := meta.SetJob{Job: meta.Job{Kind: kind, Request: string(q), Cursor: string(c)}}
+			if _, err := meta.Apply(founded, set); err != nil {
+				t.Errorf("%d nodes: %v", nodes, err)
+			}
 		}
 	}
 }

@@ -86,8 +86,8 @@ func New(opts Options) *Restorer { return &Restorer{opts: opts} }
 
 // The kinds of the two jobs. Each has its own record, so that neither overwrites the other's result.
 const (
-	restoreKind = "restore"
-	drillKind   = "restore_drill"
+	restoreKind = meta.RestoreJob
+	drillKind   = meta.DrillJob
 )
 
 // pollInterval is how often the leader asks the nodes whether they have finished a step.
