@@ -23,13 +23,14 @@ import (
 const (
 	// checkInterval is how often the leader computes the newest restorable time. Each check lists every chain once.
 	checkInterval = 15 * time.Second
-	checkTimeout  = 2 * time.Minute
 	// checkAgeMax is the age at which a result no longer shows that the backup works.
-	checkAgeMax = checkTimeout + 4*checkInterval
+	checkAgeMax = 3 * time.Minute
 	// relistInterval is how often a check starts from a complete listing, which notices deleted objects.
 	relistInterval = time.Hour
-	// relistMissingInterval takes its place while objects are missing.
+	// relistMissingInterval takes its place while objects are missing. The pause is at least relistPauseFactor times
+	// as long as the listing, because requests cost money.
 	relistMissingInterval = time.Minute
+	relistPauseFactor     = 4
 	pruneInterval         = time.Hour
 	// memberTimeout bounds the operations on members that do not touch the bucket.
 	memberTimeout = 5 * time.Second
@@ -38,29 +39,45 @@ const (
 // monitor computes what can be restored, and remembers the result.
 type monitor struct {
 	health atomic.Pointer[report.BackupHealth] // the newest result that publishHealth has sent
-
-	checking lock.Mutex // guards the fields below
-	of       destination
-	catalog  *chain.Catalog
-	opened   time.Time
-	changed  meta.Epoch // of the settings when catalog was opened
-	found    inspection
+	listed atomic.Pointer[listing]             // the last one that has succeeded
 
 	announced, pruned time.Time // each is used only by its controller
+}
+
+// listing is a complete listing of the bucket, which later checks continue.
+type listing struct {
+	of      destination
+	changed meta.Epoch // of the settings when it began
+	ended   time.Time
+	took    time.Duration
+	found   inspection
+
+	mu      lock.Mutex // guards catalog
+	catalog *chain.Catalog
+}
+
+// listingOf returns the last listing of a destination, or nil. It forgets what it knows of any other.
+func (m *monitor) listingOf(to destination) *listing {
+	l := m.listed.Load()
+	if l == nil || l.of == to {
+		return l
+	}
+	m.listed.Store(nil)
+	m.health.Store(nil)
+	return nil
 }
 
 // checkDepth says what a check lists.
 type checkDepth bool
 
 const (
-	newObjects checkDepth = false // only what was uploaded since the last check, unless a complete listing is due
+	newObjects checkDepth = false // only what was uploaded since the last check, if there has been a complete listing
 	allObjects checkDepth = true
 )
 
-// check computes the newest restorable time from the bucket, with the code that plans restores.
+// check computes the newest restorable time from the bucket, with the code that plans restores. It has no time limit,
+// because a listing grows with the backup. The bucket fails requests that stall.
 func (b *Backup) check(ctx context.Context, settings report.BackupSettings, how checkDepth) *report.BackupHealth {
-	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
-	defer cancel()
 	found, err := b.inspect(ctx, settings, how)
 	newest, held := found.newest, found.held
 	h := &report.BackupHealth{Checked: b.opts.Clock.Now().UTC().Truncate(time.Second), Restorable: timeOf(newest),
@@ -95,53 +112,59 @@ func lagMax(settings report.BackupSettings) int64 { return 2*settings.ArchiveSec
 
 // inspect brings the monitor up to date with the bucket, and returns what it has found.
 func (b *Backup) inspect(ctx context.Context, settings report.BackupSettings, how checkDepth) (inspection, error) {
-	m := &b.monitor
-	if err := m.checking.LockContext(ctx); err != nil {
-		return inspection{}, err
-	}
-	defer m.checking.Unlock()
-	if m.of != destinationOf(settings) {
-		m.of, m.catalog = destinationOf(settings), nil
-		m.health.Store(nil)
-	}
-	changed, interval := b.opts.Metadata.State().Job(Kind).Changed, relistInterval
-	if m.found.missing != "" {
-		interval = relistMissingInterval
-	}
-	announced := m.health.Load() // it may be from another node, which has looked more recently
-	disputed := announced != nil && (announced.Missing == "") != (m.found.missing == "")
-	outdated := m.catalog == nil || m.changed != changed || time.Since(m.opened) > interval
-	relist := how == allObjects || disputed || outdated
-
-	catalog := m.catalog
-	found := m.found
-	began := b.opts.Clock.Now()
 	var err error
-	var uploaded []chain.Uploaded
-	if relist {
-		uploaded = b.uploaded(ctx, settings)
-		catalog, err = b.openOwn(ctx, m.of)
+	l := b.monitor.listingOf(destinationOf(settings))
+	if l == nil || how == allObjects {
+		if l, err = b.listAll(ctx, settings); err != nil {
+			return inspection{}, err
+		}
+		b.monitor.listed.Store(l)
 	}
-	if err == nil {
-		err = catalog.Refresh(ctx)
-	}
-	if err == nil {
-		found.newest, found.held, err = catalog.Newest(ctx, chain.Query{})
-	}
-	if err == nil && relist {
-		found.seen = began.Unix()
-		err = found.findMissing(ctx, catalog, uploaded)
-	}
-	if err != nil {
+	// Even a new listing is continued, because its search for missing objects may have taken minutes.
+	if err := l.mu.LockContext(ctx); err != nil {
 		return inspection{}, err
 	}
-	m.found = found
-	if relist {
-		m.catalog = catalog
-		m.opened = time.Now()
-		m.changed = changed
+	defer l.mu.Unlock()
+	found := l.found
+	if err := found.findNewest(ctx, l.catalog); err != nil {
+		return inspection{}, err
 	}
 	return found, nil
+}
+
+// listAll lists the whole backup, and looks for missing objects.
+func (b *Backup) listAll(ctx context.Context, settings report.BackupSettings) (_ *listing, err error) {
+	began := time.Now()
+	l := &listing{of: destinationOf(settings), changed: b.opts.Metadata.State().Job(Kind).Changed}
+	l.found.seen = b.opts.Clock.Now().Unix()
+	uploaded := b.uploaded(ctx, settings)
+	if l.catalog, err = b.openOwn(ctx, l.of); err != nil {
+		return nil, err
+	}
+	if err := l.found.findNewest(ctx, l.catalog); err != nil {
+		return nil, err
+	}
+	if err := l.found.findMissing(ctx, l.catalog, uploaded); err != nil {
+		return nil, err
+	}
+	l.ended = time.Now()
+	l.took = l.ended.Sub(began)
+	return l, nil
+}
+
+// relistIsDue reports whether the leader's next check needs a complete listing.
+func (b *Backup) relistIsDue(settings report.BackupSettings) bool {
+	l := b.monitor.listingOf(destinationOf(settings))
+	if l == nil || l.changed != b.opts.Metadata.State().Job(Kind).Changed {
+		return true
+	}
+	interval := relistInterval
+	if l.found.missing != "" {
+		interval = min(interval, max(relistMissingInterval, relistPauseFactor*l.took))
+	}
+	announced := b.monitor.health.Load() // it may be from another node, which has looked more recently
+	disputed := announced != nil && (announced.Missing == "") != (l.found.missing == "")
+	return disputed || time.Since(l.ended) > interval
 }
 
 // uploaded asks the live nodes what they have uploaded.
@@ -172,13 +195,21 @@ type inspection struct {
 	unrestorable bool   // it cannot do without the missing objects
 }
 
+// findNewest reads what the nodes have uploaded since the last call, and computes the newest restorable time.
+func (x *inspection) findNewest(ctx context.Context, catalog *chain.Catalog) (err error) {
+	if err := catalog.Refresh(ctx); err != nil {
+		return err
+	}
+	x.newest, x.held, err = catalog.Newest(ctx, chain.Query{})
+	return err
+}
+
 // findMissing compares the chains with what their nodes have uploaded. It then plans a restore to the newest time,
 // which looks for each of its objects.
 func (x *inspection) findMissing(ctx context.Context, catalog *chain.Catalog, uploaded []chain.Uploaded) error {
-	x.missing, x.unrestorable = "", false
 	err := catalog.CheckHistoryMarker(ctx)
-	for i := 0; err == nil && i < len(uploaded); i++ {
-		err = catalog.CheckChain(ctx, uploaded[i])
+	if err == nil {
+		err = catalog.CheckChains(ctx, uploaded)
 	}
 	if chain.IsLost(err) {
 		x.missing = err.Error()
@@ -207,8 +238,40 @@ func (b *Backup) announce(ctx context.Context, s *meta.State) error {
 		return nil
 	}
 	b.monitor.announced = time.Now()
-	b.publishHealth(ctx, b.check(ctx, settings, newObjects))
+	if b.relistIsDue(settings) {
+		b.relistAndAnnounce(ctx, settings)
+	} else {
+		b.publishHealth(ctx, b.check(ctx, settings, newObjects))
+	}
 	return nil
+}
+
+// relistAndAnnounce publishes a check of all objects. That can take many minutes, so meanwhile it publishes checks that
+// continue the previous listing. The restorable time would stand still otherwise.
+func (b *Backup) relistAndAnnounce(ctx context.Context, settings report.BackupSettings) {
+	listing, cancel := context.WithCancel(ctx)
+	var lister sync.WaitGroup
+	defer lister.Wait()
+	defer cancel()
+	result := make(chan *report.BackupHealth, 1)
+	lister.Go(func() { result <- b.check(listing, settings, allObjects) })
+	tick := time.NewTicker(checkInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case h := <-result:
+			b.publishHealth(ctx, h)
+			return
+		case <-tick.C:
+		}
+		now := SettingsOf(b.opts.Metadata.State())
+		if !now.Enabled || destinationOf(now) != destinationOf(settings) {
+			return
+		}
+		if b.monitor.listingOf(destinationOf(now)) != nil {
+			b.publishHealth(ctx, b.check(ctx, now, newObjects))
+		}
+	}
 }
 
 // publishHealth sends the result of a check to all members.

@@ -124,28 +124,35 @@ func (b *Backup) nodes(ctx context.Context, settings report.BackupSettings, down
 	return out
 }
 
-// statusTimeout keeps ctl backup status responsive when the bucket is not.
-const statusTimeout = 20 * time.Second
+// statusTimeout keeps ctl backup status responsive if the backup is large, or the bucket is slow.
+const statusTimeout = 4 * time.Second
 
 func (b *Backup) status(ctx context.Context, _ report.Empty) (report.BackupStatus, error) {
 	out := report.BackupStatus{Settings: SettingsOf(b.opts.Metadata.State())}
 	out.Nodes = b.nodes(ctx, out.Settings, failDown)
-	if out.Settings.URL != "" {
-		ctx, cancel := context.WithTimeout(ctx, statusTimeout)
-		defer cancel()
-		// If the backup is too large to list in time, an earlier listing must do. The result says how old that is.
-		listing, stop := context.WithTimeout(ctx, statusTimeout*3/4)
-		defer stop()
-		h := b.check(listing, out.Settings, allObjects)
-		if listing.Err() != nil {
-			h = b.check(ctx, out.Settings, newObjects)
-		}
-		if h.Missing != "" { // the leader may not look for another hour
-			b.publishHealth(ctx, h)
-		}
-		out.Health = b.withDrill(*h)
-		out.OtherHistories, _ = b.otherHistories(ctx, destinationOf(out.Settings)) // the check reports such an error
+	if out.Settings.URL == "" {
+		return out, nil
 	}
+	// If the backup cannot be listed in time, the leader's last check must do. Without one, the listing has no limit.
+	listing := ctx
+	announced := b.Health()
+	canFallBack := announced != nil && !announced.Checked.IsZero()
+	if canFallBack {
+		var cancel context.CancelFunc
+		listing, cancel = context.WithTimeout(ctx, statusTimeout)
+		defer cancel()
+	}
+	out.OtherHistories, _ = b.otherHistories(listing, destinationOf(out.Settings)) // the check reports such an error
+	h := b.check(listing, out.Settings, allObjects)
+	if canFallBack && listing.Err() != nil {
+		out.Health = cmp.Or(b.Health(), announced)
+		out.CheckAgeSeconds = max(0, b.opts.Clock.Now().Unix()-out.Health.Checked.Unix())
+		return out, nil
+	}
+	if h.Missing != "" { // the leader may not look for another hour
+		b.publishHealth(ctx, h)
+	}
+	out.Health = b.withDrill(*h)
 	return out, nil
 }
 
@@ -300,20 +307,16 @@ func (b *Backup) list(ctx context.Context, r report.BackupListRequest) (out repo
 				Time: *timeOf(d.Time), InUse: b.opts.Metadata.State().Schema.Find(t.Keyspace, t.Name) != nil})
 		}
 	}
-	for _, host := range catalog.Hosts() {
-		s, err := catalog.Summarize(ctx, host)
-		if err != nil {
-			return out, report.AsConflict(err)
-		}
-		if len(s.Objects) == 0 { // a former member's, which has been pruned
+	summaries, err := catalog.Summaries(ctx)
+	if err != nil {
+		return out, report.AsConflict(err)
+	}
+	for _, s := range summaries {
+		if s.Objects == 0 { // a former member's, which has been pruned
 			continue
 		}
-		one := report.BackupChain{HostID: host.String(), Archived: timeOf(s.Archived), NewestBase: timeOf(s.NewestBase),
-			Objects: int64(len(s.Objects)), Problems: s.Problems}
-		for _, o := range s.Objects {
-			one.Bytes += o.Size
-		}
-		out.Nodes = append(out.Nodes, one)
+		out.Nodes = append(out.Nodes, report.BackupChain{HostID: s.Host.String(), Archived: timeOf(s.Archived),
+			NewestBase: timeOf(s.NewestBase), Objects: s.Objects, Bytes: s.Bytes, Problems: s.Problems})
 	}
 	return out, nil
 }
@@ -365,13 +368,21 @@ func (b *Backup) verifyHistory(
 	if hold := "verify-" + p.ID(); catalog.Hold(ctx, hold, 0, b.opts.Clock.Now()) == nil {
 		defer func() { _ = catalog.Release(context.WithoutCancel(ctx), hold) }() // it expires otherwise
 	}
-	var objects []bucket.Object
-	for _, host := range catalog.Hosts() {
-		s, err := catalog.Summarize(ctx, host)
+	for _, host := range catalog.Hosts() { // one at a time, because the names of all chains can take gigabytes
+		var objects []bucket.Object
+		s, err := catalog.Summarize(ctx, host, func(o bucket.Object) { objects = append(objects, o) })
 		if err != nil {
 			return nil, 0, err
 		}
-		problems, objects = append(problems, s.Problems...), append(objects, s.Objects...)
+		problems = append(problems, s.Problems...)
+		count += len(objects)
+		if !quick {
+			corrupt, err := verifyObjects(ctx, catalog, objects, p)
+			if err != nil {
+				return nil, 0, err
+			}
+			problems = append(problems, corrupt...)
+		}
 	}
 	// The loss of a whole chain leaves no hole.
 	if _, err := catalog.Plan(ctx, chain.Query{}); errors.As(err, new(*chain.UnrestorableError)) {
@@ -379,14 +390,7 @@ func (b *Backup) verifyHistory(
 	} else if err != nil && !chain.IsLost(err) {
 		return nil, 0, err
 	}
-	if !quick {
-		corrupt, err := verifyObjects(ctx, catalog, objects, p)
-		if err != nil {
-			return nil, 0, err
-		}
-		problems = append(problems, corrupt...)
-	}
-	return problems, len(objects), nil
+	return problems, count, nil
 }
 
 // verifyObjects reads objects, and describes those that are missing or corrupt.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"slices"
@@ -115,12 +116,23 @@ func (b *Bucket) client(region string) *s3.Client {
 		o.UsePathStyle = o.BaseEndpoint != nil
 		o.Retryer = retry.AddWithErrorCodes(retry.AddWithMaxBackoffDelay(o.Retryer, b.limits.backoff),
 			"ConditionalRequestConflict", "BadDigest")
+		if standard, ok := o.Retryer.(aws.RetryerV2); ok {
+			o.Retryer = cutOffRetryer{standard}
+		}
 		// Uploads carry a CRC in a header. The SDK would add a SHA-256 of the body, which costs more CPU than all else,
 		// or a checksum in a trailer, which many compatible stores do not understand.
 		o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired
 		o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired
 		o.APIOptions = append(slices.Clip(o.APIOptions), signer.SwapComputePayloadSHA256ForUnsignedPayloadMiddleware)
 	})
+}
+
+// cutOffRetryer also repeats a request whose response was cut off, which the SDK takes for an invalid response.
+type cutOffRetryer struct{ aws.RetryerV2 }
+
+// IsErrorRetryable implements aws.Retryer.
+func (r cutOffRetryer) IsErrorRetryable(err error) bool {
+	return errors.Is(err, io.ErrUnexpectedEOF) || r.RetryerV2.IsErrorRetryable(err)
 }
 
 // call sends one request, which the SDK repeats after a transient failure. op and name describe it in an error.
@@ -184,6 +196,9 @@ func explain(err error) error {
 	case errors.As(err, &network):
 		return fmt.Errorf("%w (%w); check the endpoint in the URL, and DNS, firewalls and certificates",
 			bucket.ErrUnreachable, network)
+	case errors.Is(err, io.ErrUnexpectedEOF):
+		return fmt.Errorf("%w: its responses keep breaking off; check the proxies and firewalls in between",
+			bucket.ErrUnreachable)
 	}
 	return err
 }

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -167,6 +168,32 @@ func TestDownloadResumes(t *testing.T) {
 		if (err == nil && (c.want != "" || !bytes.Equal(got, data))) ||
 			(err != nil && (c.want == "" || !strings.Contains(err.Error(), c.want))) {
 			t.Errorf("%s: got %d bytes and error %v, want %q", name, len(got), err, c.want)
+		}
+	}
+}
+
+// A listing has hundreds of pages, and must not fail because one of them is cut off.
+func TestListingRepeatsPageThatWasCutOff(t *testing.T) {
+	for _, pages := range []int{2, 8} {
+		inner := &fakeS3{objects: map[string][]byte{}}
+		for i := range 2 * pages {
+			inner.objects[fmt.Sprint("prefix/", i)] = nil
+		}
+		var requests atomic.Int64
+		f := &fakeS3{intercept: func(w http.ResponseWriter, r *http.Request) bool {
+			if requests.Add(1)%2 == 1 {
+				w = &cutWriter{w, 20}
+			}
+			inner.ServeHTTP(w, r)
+			return true
+		}}
+		listed := 0
+		err := f.open(t, time.Minute).List(t.Context(), "", "", func(bucket.Object) error {
+			listed++
+			return nil
+		})
+		if err != nil || listed != 2*pages || requests.Load() != int64(2*pages) {
+			t.Errorf("%d pages: listed %d objects with %d requests: %v", pages, listed, requests.Load(), err)
 		}
 	}
 }

@@ -169,6 +169,8 @@ Node      Log archived   Base backup  Pending  Uploaded since start
 		{func(s *report.BackupStatus) { s.Health.Diverged = true }, cli.ExitCritical, "--new-history"},
 		{func(s *report.BackupStatus) { s.Health.Problem = "full" }, cli.ExitCritical, "restorable: full"},
 		{func(s *report.BackupStatus) { s.Health.Restorable = nil }, cli.ExitCritical, "nothing can be restored"},
+		{func(s *report.BackupStatus) { s.CheckAgeSeconds = 11 }, cli.ExitOK, "(19 seconds ago)"},
+		{func(s *report.BackupStatus) { s.CheckAgeSeconds = 11 }, cli.ExitOK, " 11 seconds ago"},
 		{func(s *report.BackupStatus) { s.Settings.Enabled = false }, cli.ExitCritical, "disabled"},
 		{func(s *report.BackupStatus) { *s = report.BackupStatus{} }, cli.ExitCritical, "not enabled"},
 	} {

@@ -74,11 +74,14 @@ func printStatus(w io.Writer, s report.BackupStatus, verdict string) {
 		if t == nil {
 			return "-"
 		}
-		return cmp.Or(cli.FormatSeconds(h.Checked.Unix()-t.Unix()), "0 seconds") + " ago"
+		return cmp.Or(cli.FormatSeconds(h.Checked.Unix()+s.CheckAgeSeconds-t.Unix()), "0 seconds") + " ago"
 	}
 	fmt.Fprintln(w)
 	if h.Restorable != nil {
 		printField(w, "Restorable to", formatTime(h.Restorable)+" ("+ago(h.Restorable)+")")
+	}
+	if s.CheckAgeSeconds > 0 {
+		printField(w, "Checked", ago(&h.Checked))
 	}
 	if h.ObjectsSeen != nil && h.Missing == "" {
 		printField(w, "Objects seen", ago(h.ObjectsSeen))

@@ -102,11 +102,23 @@ func OpenOwn(ctx context.Context, b bucket.Bucket, id meta.ClusterID) (*Catalog,
 }
 
 // listingsMax is how many chains are listed at once.
-const listingsMax = 16
+const listingsMax = 32
+
+// listingSpreadMax is how far apart the times may be at which Refresh has seen the ends of the chains.
+const listingSpreadMax = 5 * time.Second
 
 // Refresh reads what the nodes have uploaded since the last call. It does not notice objects that were deleted since;
 // open a new Catalog for that.
 func (c *Catalog) Refresh(ctx context.Context) error {
+	began := time.Now()
+	if err := c.refreshChains(ctx); err != nil || time.Since(began) <= listingSpreadMax {
+		return err
+	}
+	// The chains that were listed first would look as if their nodes had stopped, and the latest time would be refused.
+	return c.refreshChains(ctx)
+}
+
+func (c *Catalog) refreshChains(ctx context.Context) error {
 	hosts, err := c.listHosts(ctx)
 	if err != nil {
 		return err

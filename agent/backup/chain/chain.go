@@ -10,6 +10,7 @@ import (
 	"math"
 	"slices"
 	"strings"
+	"sync"
 
 	"helenus"
 	"helenus/internal/bucket"
@@ -123,13 +124,15 @@ func (r *run) holds(p commitlog.Position, second int64) bool {
 	return r.after.Compare(p) <= 0 && p.Compare(r.end) <= 0 && second >= r.start
 }
 
-// chain summarizes one node's sequence. Its size does not depend on the number of chunks or SSTables.
+// chain summarizes one node's sequence. It remembers no SSTables, and only one in a thousand chunks.
 type chain struct {
 	host   helenus.HostID
 	runs   []run   // in the order of the sequence
 	states []entry // likewise
-	bases  map[schema.TableID][]Base
-	breaks map[schema.TableID][]Break
+	// signposts are a chunk of every signpostEntries entries, so that a listing can begin near a position of the log.
+	signposts []entry
+	bases     map[schema.TableID][]Base
+	breaks    map[schema.TableID][]Break
 	// accept, if set, sees each base backup with its files, and reports whether to add it.
 	accept func(*Base) bool
 
@@ -166,24 +169,89 @@ func (c *chain) list(ctx context.Context, b bucket.Bucket, first, last uint64, v
 	return err
 }
 
-// refresh adds the entries that were uploaded since the last call, up to the number last.
+// refresh adds the entries that were uploaded since the last call, up to the number last. A listing has hundreds of
+// pages, so it goes on after a failure of the network, for as long as each attempt makes progress.
 func (c *chain) refresh(ctx context.Context, b bucket.Bucket, last uint64) error {
-	return c.list(ctx, b, c.last, last, func(e entry) error {
-		if e.truncated() || slices.Contains(c.lastSeen, e.name()) {
+	for {
+		before := c.last
+		err := c.refreshOnce(ctx, b, last)
+		if !errors.Is(err, bucket.ErrUnreachable) || c.last == before {
+			return err
+		}
+	}
+}
+
+// The listing of a chain does not wait for manifests, until it is ahead by this many entries or manifests.
+const (
+	entriesAheadMax   = 2000
+	manifestsAheadMax = 16
+)
+
+// listedEntry is an entry that waits to be added to its chain.
+type listedEntry struct {
+	entry
+	read *manifestRead // only for a manifest
+}
+
+// manifestRead is a manifest that is being read. Its other fields are valid once done is closed.
+type manifestRead struct {
+	done     chan struct{}
+	manifest manifest
+	err      error
+}
+
+func (c *chain) refreshOnce(ctx context.Context, b bucket.Bucket, last uint64) error {
+	ctx, cancel := context.WithCancel(ctx)
+	var readers sync.WaitGroup
+	defer readers.Wait()
+	defer cancel()
+	var queue []listedEntry
+	manifests := 0 // in queue
+	// addOldest leaves an entry in the queue if it fails, so that no later one is added and makes it look lost.
+	addOldest := func() error {
+		if e := queue[0]; e.read == nil {
+			c.add(e.entry, nil)
+		} else {
+			<-e.read.done
+			if err := e.read.err; err == nil {
+				c.add(e.entry, &e.read.manifest)
+			} else if !IsLost(err) { // otherwise the next entry finds this number missing
+				return err
+			}
+			manifests--
+		}
+		queue[0] = listedEntry{}
+		queue = queue[1:]
+		return nil
+	}
+	listErr := c.list(ctx, b, c.last, last, func(e entry) error {
+		if e.truncated() || (e.number == c.last && slices.Contains(c.lastSeen, e.name())) {
 			return nil
 		}
-		var m manifest
+		var r *manifestRead
 		if e.kind == manifestEntry {
-			err := readManifest(ctx, b, sequencePrefix(c.host)+e.name(), &m)
-			if IsLost(err) {
-				return nil // the next entry finds this number missing
-			} else if err != nil {
+			r = &manifestRead{done: make(chan struct{})}
+			name := sequencePrefix(c.host) + e.name()
+			readers.Go(func() {
+				defer close(r.done)
+				r.err = readManifest(ctx, b, name, &r.manifest)
+			})
+			manifests++
+		}
+		queue = append(queue, listedEntry{e, r})
+		for len(queue) > entriesAheadMax || manifests >= manifestsAheadMax {
+			if err := addOldest(); err != nil {
 				return err
 			}
 		}
-		c.add(e, &m)
 		return nil
 	})
+	for len(queue) > 0 {
+		if err := addOldest(); err != nil {
+			return err
+		}
+	}
+	return listErr
 }
 
 // add adds the next entry. Two entries can have the same number, if an upload that a node began before a restart
@@ -250,7 +318,23 @@ func (c *chain) files(ctx context.Context, b bucket.Bucket, bases []*Base) ([][]
 	return out, nil
 }
 
+// signpostEntries is the size of a page of a listing in S3.
+const signpostEntries = 1000
+
+// numberBefore returns a number in a run before which no chunk of that run reaches a position.
+func (c *chain) numberBefore(r *run, p commitlog.Position) uint64 {
+	for _, e := range slices.Backward(c.signposts) {
+		if r.first <= e.number && e.number <= r.last && e.end.Compare(p) < 0 {
+			return e.number
+		}
+	}
+	return r.first
+}
+
 func (c *chain) addChunk(e entry) {
+	if n := len(c.signposts); n == 0 || e.number >= c.signposts[n-1].number+signpostEntries {
+		c.signposts = append(c.signposts, e)
+	}
 	r := c.lastRun()
 	switch {
 	case c.hole:

@@ -2,6 +2,7 @@ package chain
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -84,9 +85,13 @@ type Uploaded struct {
 	Claimed  bool
 }
 
-// CheckChain returns an error that satisfies IsLost if a chain lacks what its node had uploaded before Refresh began.
+// CheckChains returns an error that satisfies IsLost if a chain lacks what its node had uploaded before Refresh began.
 // Plan cannot tell such a chain from that of a node that is down. The SSTables are left to Plan.
-func (c *Catalog) CheckChain(ctx context.Context, want Uploaded) error {
+func (c *Catalog) CheckChains(ctx context.Context, want []Uploaded) error {
+	return cmp.Or(forChains(len(want), func(i int) error { return c.checkChain(ctx, want[i]) })...)
+}
+
+func (c *Catalog) checkChain(ctx context.Context, want Uploaded) error {
 	missing := func(what, prefix string) error { return fmt.Errorf("%s in %s: %w", what, prefix, bucket.ErrNotFound) }
 	one, sequence := c.chain(want.Host), sequencePrefix(want.Host)
 	if one == nil || one.lastRun() == nil || one.lastRun().seal < want.Archived {

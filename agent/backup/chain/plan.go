@@ -247,16 +247,18 @@ func (c *Catalog) chooseNewest(ctx context.Context, q Query) (*cut, error) {
 	}
 	// If the tables were dropped, a restore to the second of the DROP would lack the writes of that second. The next
 	// second has them, and the metadata from before the DROP still says which replicas count.
-	drops, err := c.Drops(ctx)
-	if err != nil {
-		return nil, err
-	}
 	current, err := c.newestLayout(ctx)
 	if err != nil {
 		return nil, err
 	}
+	var drops []Drop
+	if !q.foundIn(current) {
+		if drops, err = c.Drops(ctx); err != nil {
+			return nil, err
+		}
+	}
 	for _, d := range slices.Backward(drops) {
-		if q.foundIn(current) || (n.cut != nil && n.time > d.Time) {
+		if n.cut != nil && n.time > d.Time {
 			break
 		}
 		if !q.selects(layoutTable{Table: d.Table}) {
@@ -352,8 +354,14 @@ func (x *cut) part(ctx context.Context, b bucket.Bucket, q Query, n int) (*Part,
 // chunks returns the chunks with the log after a position and before the moment.
 func (m moment) chunks(ctx context.Context, b bucket.Bucket, from commitlog.Position) (out []Chunk, _ error) {
 	reached, seal := from, int64(0)
-	err := m.list(ctx, b, m.run.first, m.run.last, func(e entry) error {
-		if e.kind == chunkEntry && !e.truncated() && e.start < m.time && e.after.Compare(reached) <= 0 {
+	err := m.list(ctx, b, m.numberBefore(m.run, from), m.run.last, func(e entry) error {
+		if e.kind != chunkEntry || e.truncated() {
+			return nil
+		}
+		if e.start >= m.time && seal >= m.time {
+			return errStopListing
+		}
+		if e.start < m.time && e.after.Compare(reached) <= 0 {
 			seal = max(seal, e.seal)
 			if e.end.Compare(reached) > 0 {
 				out, reached = append(out, Chunk{e.name(), e.size}), e.end
@@ -411,8 +419,12 @@ func (c *Catalog) Without(ctx context.Context, p Point, host helenus.HostID) (Po
 		return p, err
 	}
 	p.Chains = slices.DeleteFunc(slices.Clone(p.Chains), func(one PointChain) bool { return one.Host == host })
-	for _, one := range p.Chains {
-		if _, err := c.addSource(ctx, x, one); err != nil && !IsLost(err) {
+	errs := forChains(len(p.Chains), func(i int) error {
+		_, err := c.addSource(ctx, x, p.Chains[i]) // each chain has its own element of x.sources
+		return err
+	})
+	for _, err := range errs {
+		if err != nil && !IsLost(err) {
 			return p, err
 		}
 	}

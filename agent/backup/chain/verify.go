@@ -6,9 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"math"
 	"slices"
-	"strings"
 
 	"helenus"
 	"helenus/internal/bucket"
@@ -19,14 +19,24 @@ type Summary struct {
 	Host       helenus.HostID
 	Archived   int64 // the second before which its commit log is in the bucket, or 0
 	NewestBase int64 // the second of its newest base backup of any table, or 0
-	// Objects lists everything that the chain has in the bucket.
-	Objects []bucket.Object
+	// Objects and Bytes count everything that the chain has in the bucket.
+	Objects, Bytes int64
 	// Problems describes the objects that are missing or have the wrong size.
 	Problems []string
 }
 
-// Summarize lists the objects of one of the Hosts, and finds the missing ones.
-func (c *Catalog) Summarize(ctx context.Context, host helenus.HostID) (*Summary, error) {
+// Summaries returns the Summary of each of the Hosts.
+func (c *Catalog) Summaries(ctx context.Context) ([]*Summary, error) {
+	out := make([]*Summary, len(c.chains))
+	errs := forChains(len(out), func(i int) (err error) {
+		out[i], err = c.Summarize(ctx, c.chains[i].host, func(bucket.Object) {})
+		return err
+	})
+	return out, cmp.Or(errs...)
+}
+
+// Summarize passes the objects of one of the Hosts to visit, and finds the missing ones.
+func (c *Catalog) Summarize(ctx context.Context, host helenus.HostID, visit func(bucket.Object)) (*Summary, error) {
 	// Manifests that are newer than Refresh are ignored, because this listing could miss their files.
 	stored, err := listFiles(ctx, c.bucket, host)
 	if err != nil {
@@ -54,15 +64,19 @@ func (c *Catalog) Summarize(ctx context.Context, host helenus.HostID) (*Summary,
 	if r := one.lastRun(); r != nil {
 		s.Archived = r.seal
 	}
-	for name, size := range stored.sizes {
-		s.Objects = append(s.Objects, bucket.Object{Name: filesPrefix(host) + name, Size: max(size, 0)})
+	found := func(name string, size int64) {
+		s.Objects++
+		s.Bytes += max(size, 0)
+		visit(bucket.Object{Name: name, Size: max(size, 0)})
+	}
+	for _, name := range slices.Sorted(maps.Keys(stored.sizes)) {
+		found(stored.prefix+name, stored.sizes[name])
 	}
 	s.Problems = append(s.Problems, one.lost...)
 	slices.Sort(s.Problems)
 	s.Problems = slices.Compact(s.Problems)
-	slices.SortFunc(s.Objects, func(a, b bucket.Object) int { return strings.Compare(a.Name, b.Name) })
 	return s, one.list(ctx, c.bucket, 0, math.MaxUint64, func(e entry) error {
-		s.Objects = append(s.Objects, bucket.Object{Name: sequencePrefix(host) + e.name(), Size: max(e.size, 0)})
+		found(sequencePrefix(host)+e.name(), e.size)
 		return nil
 	})
 }

@@ -16,7 +16,8 @@ const (
 	flushDeadline   = 10 * time.Minute
 	profileDeadline = 11 * time.Minute
 	repairDeadline  = 35 * time.Minute // scheduled sessions time out after 30
-	bucketDeadline  = 5 * time.Minute  // listing a large backup is slow
+	bucketDeadline  = 5 * time.Minute  // a request to the bucket is repeated if it stalls
+	listingDeadline = 12 * time.Hour   // a listing grows with the backup; it fails if it stalls
 	loadDeadline    = 12 * time.Hour   // the client may throttle its upload
 	abortDeadline   = 12 * time.Hour   // data may have to be streamed back first
 	balanceDeadline = 5 * time.Minute  // planning a large ring is slow
@@ -158,13 +159,13 @@ var (
 // Backup. Any node serves the first group, and calls the second on the members.
 var (
 	BackupEnable = change[report.BackupChange, report.BackupSettings](Administer, ClusterWide, "backup_enable",
-		"/backup/enable", "Start backing up the cluster, or change the backup's settings.", within(bucketDeadline))
+		"/backup/enable", "Start backing up the cluster, or change the backup's settings.", within(listingDeadline))
 	BackupDisable = change[report.Empty, report.BackupSettings](Administer, ClusterWide, "backup_disable",
 		"/backup/disable", "Stop backing up the cluster, and keep the existing backup.")
 	BackupStatus = query[report.Empty, report.BackupStatus](View, "backup_status", "/backup",
-		"Show the newest restorable time and the uploads of each node.", within(bucketDeadline))
+		"Show the newest restorable time and the uploads of each node.", within(listingDeadline))
 	BackupList = query[report.BackupListRequest, report.BackupList](View, "backup_list", "/backup/list",
-		"List the restore windows, dropped tables and sizes of a backup.", within(bucketDeadline))
+		"List the restore windows, dropped tables and sizes of a backup.", within(listingDeadline))
 	BackupSync = change[report.Empty, report.Empty](Administer, ClusterWide, "backup_sync", "/backup/sync",
 		"Archive the commit logs of all live nodes up to now.", within(bucketDeadline))
 	BackupNow = job[report.BackupJobRequest](Operate, ClusterWide, "backup_now", "/backup/now",
@@ -196,9 +197,9 @@ var (
 // Restores and restore drills.
 var (
 	RestorePlan = step[report.RestoreRequest, report.RestorePlan](Administer, "restore_plan", "/restore/plan",
-		"Check a restore and describe what it would do, without starting it.", within(flushDeadline))
+		"Check a restore and describe what it would do, without starting it.", within(listingDeadline))
 	Restore = change[report.RestoreRequest, report.Restore](Administer, ClusterWide, "restore",
-		"/restore/start", "Start restoring tables from a backup.", within(flushDeadline))
+		"/restore/start", "Start restoring tables from a backup.", within(listingDeadline))
 	RestoreStatus = query[report.RestoreJob, report.Restore](View, "restore_status", "/restore",
 		"Show the progress or result of the latest restore or drill.")
 	RestoreAbort = change[report.RestoreJob, report.Restore](Operate, ClusterWide, "restore_abort",
@@ -206,7 +207,7 @@ var (
 	RestoreKey = change[report.RestoreKey, report.Empty](Administer, ClusterWide, "restore_key", "/restore/key",
 		"Give the running restore or drill its private key again.")
 	Drill = change[report.DrillRequest, report.Restore](Operate, ClusterWide, "backup_drill", "/backup/drill",
-		"Start restoring a sample of the backup into scratch space, to check it.", within(flushDeadline))
+		"Start restoring a sample of the backup into scratch space, to check it.", within(listingDeadline))
 )
 
 // Automatic repair. The leader calls RepairRanges and RepairReadiness on other nodes.

@@ -32,6 +32,8 @@ type ObjectStore struct {
 	Before, After func(r ObjectRequest) error
 	// Stored, if set, is called with the URL and the content of each new object. It must not use the store.
 	Stored func(url string, data []byte)
+	// ListTime, if set, returns how much longer a node's listing takes. It stands for objects that are not stored.
+	ListTime func(prefix, after string) time.Duration
 
 	mu      sync.Mutex
 	objects map[string][]byte // by the URL of the bucket, a slash and the name
@@ -194,6 +196,9 @@ func (b *objectBucket) list(ctx context.Context, op, prefix, after string) (out 
 
 // List implements bucket.Bucket.
 func (b *objectBucket) List(ctx context.Context, prefix, after string, visit func(bucket.Object) error) error {
+	if b.user != nil && b.store.ListTime != nil {
+		pause.For(ctx, b.store.ListTime(prefix, after))
+	}
 	objects, err := b.list(ctx, "list", prefix, after)
 	for i := 0; err == nil && i < len(objects); i++ {
 		err = visit(objects[i])
