@@ -97,7 +97,8 @@ func (b *agedBucket) List(_ context.Context, prefix, after string, visit func(bu
 	first = max(first, 1)
 	for number := first; number <= b.entries; number++ {
 		if listed := int(number - first); listed > 0 && listed%pageNames == 0 {
-			if b.request(); listed/pageNames == b.outageEvery {
+			b.request()
+			if listed/pageNames == b.outageEvery {
 				return bucket.ErrUnreachable
 			}
 		}

@@ -130,7 +130,7 @@ type BackupStatus struct {
 	Settings BackupSettings `json:"settings"`
 	Health   *BackupHealth  `json:"health,omitempty"` // null if backup was never enabled
 	Nodes    []BackupNode   `json:"nodes"`            // the members that upload
-	// CheckAgeSeconds is the age of Health. If the backup is too large to list at once, that is the leader's last check.
+	// CheckAgeSeconds is the age of Health, which is the leader's last check if the backup is slow to list.
 	CheckAgeSeconds int64 `json:"check_age_seconds,omitempty"`
 	// OtherHistories are the numbers of the histories at the same URL, besides that of the settings.
 	OtherHistories []int `json:"other_histories,omitempty"`
