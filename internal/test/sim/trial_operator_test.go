@@ -17,6 +17,7 @@ import (
 	"helenus/ctl/load"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/meta"
+	"helenus/internal/pause"
 	placement "helenus/internal/ring"
 	"helenus/internal/vfs/vfstest"
 	"helenus/store/row/rowtest"
@@ -196,11 +197,28 @@ func (o *operator) execute(a *Actor, n *Node, text string) (string, error) {
 		return "", err
 	}
 	defer c.Close()
-	res, err := c.Query(o.ctx, text)
+	ctx, cancel := whileRunning(o.ctx, n.life)
+	defer cancel()
+	res, err := c.Query(ctx, text)
 	if err != nil {
 		return "", err
 	}
 	return strings.Join(res.Warnings, "\n"), nil
+}
+
+// whileRunning returns a context that is canceled soon after a node has crashed. It stands for a driver's heartbeats:
+// a power cut closes no connection.
+func whileRunning(ctx context.Context, life *incarnation) (context.Context, context.CancelFunc) {
+	const heartbeatPeriod = 5 * time.Second
+	ctx, cancel := context.WithCancel(ctx)
+	go func() {
+		for pause.For(ctx, heartbeatPeriod) {
+			if life.dead.Load() {
+				cancel()
+			}
+		}
+	}()
+	return ctx, cancel
 }
 
 // addMachine starts a new node, which joins as soon as it can.
