@@ -57,7 +57,7 @@ func (r *Repairs) Run(ctx context.Context, s Session) (Result, error) {
 	if err == nil {
 		x.trace("Repair %s started with %d replicas", x.about.ID, len(x.to))
 	}
-	ctx, cancel := x.whileAlive(ctx, x.to)
+	ctx, cancel := WhileAlive(ctx, r.opts.Members, x.to...)
 	defer cancel()
 	if err == nil && !s.SkipRounds && (complete || s.OnlyRounds) {
 		err = x.finishPaxosRounds(ctx)
@@ -123,7 +123,7 @@ func (x *session) askViewSenders(ctx context.Context, senders []*meta.Node, q *h
 			staying = append(staying, to)
 		}
 	}
-	ctx, cancel := x.whileAlive(ctx, slices.Concat(leaving, staying))
+	ctx, cancel := WhileAlive(ctx, x.r.opts.Members, slices.Concat(leaving, staying)...)
 	defer cancel()
 	// Leaving nodes come first, because they could otherwise hand an update over to a node that has already responded.
 	for _, group := range [][]wire.Target{leaving, staying} {
@@ -159,7 +159,7 @@ func (x *session) settleInBackground(ctx context.Context) error {
 	r.wg.Go(func() {
 		defer r.settling.Release(1)
 		defer r.opts.Panics.Contain("repair")
-		ctx, cancel := x.whileAlive(r.member, x.to)
+		ctx, cancel := WhileAlive(r.member, r.opts.Members, x.to...)
 		defer cancel()
 		if err := x.conclude(true, x.settle(ctx)); err != nil {
 			r.opts.Log.Warn("data was repaired, but the repair time was not recorded", "repair", x.about.ID,
@@ -252,16 +252,16 @@ func (x *session) awaitOverlapping(ctx context.Context) error {
 	}
 }
 
-// whileAlive returns a context that is cancelled when one of nodes has been down for goneAfter. Without it, the session
-// would wait for the long request timeouts.
-func (x *session) whileAlive(ctx context.Context, nodes []wire.Target) (context.Context, func()) {
+// WhileAlive returns a context that is cancelled when one of a repair's nodes has been down for a minute. Its cause
+// names that node. Without it, the repair would wait for the long request timeouts.
+func WhileAlive(ctx context.Context, members meta.Liveness, nodes ...wire.Target) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	go func() {
 		since := make([]time.Time, len(nodes))
 		for pause.For(ctx, watchPeriod) {
 			for i, to := range nodes {
 				switch now := time.Now(); { // Use the monotonic clock, because the cluster's time may jump.
-				case x.r.opts.Members.Alive(to.ID):
+				case members.Alive(to.ID):
 					since[i] = time.Time{}
 				case since[i].IsZero():
 					since[i] = now

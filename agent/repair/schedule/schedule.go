@@ -7,6 +7,7 @@
 package schedule
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -20,6 +21,8 @@ import (
 
 	"helenus"
 	"helenus/agent/job"
+	"helenus/agent/network/wire"
+	"helenus/agent/repair"
 	"helenus/agent/repair/plan"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
@@ -399,12 +402,13 @@ func (s *Scheduler) begin(ctx context.Context, v *view, sessions []plan.Session)
 	for _, r := range runs {
 		s.running = append(s.running, r)
 		request := request(v, r, epoch)
+		runner := v.state.Node(r.Runner)
 		s.work.Go(func() {
 			began := time.Now()
-			how, reason := s.ask(ctx, r.Runner, request)
+			how, reason := s.ask(ctx, runner, request)
 			if how != plan.Done && ctx.Err() == nil {
 				s.opts.Log.Warn("scheduled repair failed; will retry", "tables", request.Tables,
-					"ranges", len(request.Ranges), "node", v.state.Node(r.Runner).Broadcast.Addr(), "reason", reason)
+					"ranges", len(request.Ranges), "node", runner.Broadcast.Addr(), "reason", reason)
 			}
 			s.mu.Lock()
 			s.finished = append(s.finished, ended{r, how, time.Since(began)})
@@ -417,14 +421,18 @@ func (s *Scheduler) begin(ctx context.Context, v *view, sessions []plan.Session)
 	}
 }
 
-func (s *Scheduler) ask(ctx context.Context, runner helenus.HostID, request report.RepairTask) (plan.Outcome, string) {
-	node, err := s.opts.Members.Node(runner.String())
+func (s *Scheduler) ask(ctx context.Context, runner *meta.Node, request report.RepairTask) (plan.Outcome, string) {
+	node, err := s.opts.Members.Node(runner.HostID.String())
 	if err != nil {
 		return plan.Interrupted, err.Error()
 	}
+	// A node can be down and keep its connections, as when its disk is too full for the metadata. The session would
+	// then keep all its replicas from other repairs until its time limit.
+	ctx, cancel := repair.WhileAlive(ctx, s.opts.Members, wire.Target{ID: runner.HostID, Addr: runner.Broadcast})
+	defer cancel()
 	out, err := operation.RepairRanges.Ask(ctx, node, request)
 	if err != nil {
-		return plan.Interrupted, err.Error()
+		return plan.Interrupted, cmp.Or(context.Cause(ctx), err).Error()
 	}
 	if i := slices.Index(outcomes[:], out.Outcome); i >= 0 {
 		return plan.Outcome(i), out.Reason

@@ -37,6 +37,8 @@ type cluster struct {
 	all     []*member
 	missed  []Missed // reported by every node
 	fails   atomic.Pointer[func(Work) error]
+	// stuck, if set, gets the first repair that a follower runs. That node goes down, but keeps the request open.
+	stuck chan meta.RepairID
 }
 
 type member struct {
@@ -159,11 +161,15 @@ func (c *cluster) join(m *member) context.Context {
 	return ctx
 }
 
+func (c *cluster) markDown(m *member) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.dead[m.id] = true
+}
+
 // kill stops a node abruptly. Its repairs stay in the metadata for a minute.
 func (c *cluster) kill(m *member) {
-	c.mu.Lock()
-	c.dead[m.id] = true
-	c.mu.Unlock()
+	c.markDown(m)
 	m.stop()
 	m.done.Wait()
 	time.AfterFunc(time.Minute, func() {
@@ -298,6 +304,23 @@ func TestLongOutage(t *testing.T) {
 		time.Sleep(time.Hour)
 		if s = c.status(); !strings.HasPrefix(s.Summary, "all ranges repaired within ") {
 			t.Errorf(`summary after the outage = %q, want "all ranges repaired within ..."`, s.Summary)
+		}
+	})
+}
+
+// A repair ends if the node that runs it is down, even if that node keeps its connections.
+func TestRunnerThatIsDownButConnected(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := foundRing(t, 6, 4, 1, 1)
+		c.stuck = make(chan meta.RepairID)
+		for _, m := range c.all {
+			c.start(m)
+		}
+		defer c.end()
+		id := <-c.stuck
+		time.Sleep(3 * time.Minute)
+		if r := c.State().Repair(id); r != nil {
+			t.Errorf("the repair still keeps its replicas busy: %+v", r)
 		}
 	})
 }
@@ -485,7 +508,19 @@ func (h *host) Bytes() map[schema.TableID]int64 {
 	return out
 }
 
-func (h *host) Repair(ctx context.Context, w Work) error         { return h.c.repair(h.ctx, ctx, w) }
+func (h *host) Repair(ctx context.Context, w Work) error {
+	if h.m.id != h.c.leader() {
+		select {
+		case h.c.stuck <- w.Repair:
+			h.c.markDown(h.m)
+			<-ctx.Done()
+			return ctx.Err()
+		default:
+		}
+	}
+	return h.c.repair(h.ctx, ctx, w)
+}
+
 func (*host) Runs() []report.RepairRun                           { return nil }
 func (*host) Note(meta.RepairID, bool)                           {}
 func (*host) LongestRequest() time.Duration                      { return 10 * time.Second }
