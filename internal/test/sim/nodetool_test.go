@@ -27,6 +27,7 @@ import (
 	ctlbalance "helenus/ctl/balance"
 	"helenus/ctl/cli"
 	"helenus/ctl/nodetool"
+	"helenus/ctl/rolling"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/test/testenv"
 	"helenus/internal/vfs"
@@ -358,7 +359,7 @@ func (x *scriptRun) ctl(n *Node, args []string) error {
 		defer cancel()
 		code = cli.Run(ctx, cli.Env{Args: args, Out: &out, Err: &out, Dial: func(string) operation.Node { return node },
 			NameOf: func(address string) string { return "name-of-" + address }}, nodetool.Module(),
-			ctlbalance.Module())
+			ctlbalance.Module(), rolling.Module())
 	})
 	x.join = func() error {
 		if !x.RunUntil(3*time.Minute, ended.Load) {

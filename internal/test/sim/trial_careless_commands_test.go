@@ -51,7 +51,7 @@ func carelessUses() map[string]carelessUse {
 		"accept_loss":      {flag: "`ctl recover --accept-loss`"},
 		"bootstrap_resume": typed("bootstrap resume &"),
 
-		"maintenance_begin": typed("maintenance begin; maintenance end"),
+		"maintenance_begin": typed("maintenance begin --owner patch --timeout 10s; maintenance end --owner patch"),
 		"maintenance_end":   {partOf: "maintenance_begin"},
 
 		"recover_metadata": {by: disasters, flag: "`ctl metadata recover --yes`"},
