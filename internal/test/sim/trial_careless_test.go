@@ -434,7 +434,7 @@ func (o *carelessOperator) abortMovement() {
 }
 
 // followDoctor runs the commands that the doctor's fixes name, whatever their conditions are. Those that need
-// arguments, or that nodetool does not have, fail.
+// arguments, or that scripts cannot run, fail.
 func (o *carelessOperator) followDoctor() {
 	command := regexp.MustCompile(`ctl ([a-z][\w -]*)`)
 	restart := regexp.MustCompile(`(?i)restart (it|the node)|until (a )?restart`)
