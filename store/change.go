@@ -376,6 +376,11 @@ func (t *table) removeAllRows() error {
 	}
 	t.replaceView(func(v *view) *view { return &view{active: v.active} })
 	t.markFlushable()
+	// A read that began meanwhile has the removed rows and the active memtable. It would merge later writes with those
+	// rows, unless they go to another memtable.
+	if err := t.flushLocked(); err != nil && !vfs.DiskFull(err) {
+		return err
+	}
 	if v.loss.IsZero() {
 		return nil
 	}

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"helenus/internal/cql/schema"
@@ -229,6 +230,32 @@ func TestConcurrentReadsAndWrites(t *testing.T) {
 	stop()
 	wg.Wait()
 	must(t, s.Close())
+}
+
+// A read that begins during a truncation does not merge the removed rows with later writes.
+func TestReadThatOutlastsTruncation(t *testing.T) {
+	var onFlush atomic.Pointer[func()]
+	disk := vfstest.NewFaulty(vfstest.NewMem(), func(op vfstest.Op) (fault vfstest.Fault) {
+		if op.Mutates() && strings.HasSuffix(op.Name, "Data.db") {
+			if f := onFlush.Swap(nil); f != nil {
+				(*f)()
+			}
+		}
+		return fault
+	})
+	s, def, _ := openFilled(t, disk, withAutoSnapshot)
+	defer s.Close()
+	var read row.Partitions
+	var readErr error
+	onFlush.Store(new(func() { read, readErr = s.Read(everything(def), Blocking) }))
+	must(t, s.Truncate(t.Context(), def.ID))
+	must(t, readErr)
+	must(t, put(t, s, def, 2, 9))
+	text, err := rowtest.PrintAll(nil, def, row.Visible(read, everything(def), true, nil))
+	must(t, errors.Join(err, read.Close()))
+	if got := fmt.Sprint(valuesIn(string(text))); got != "map[1:1 2:2]" {
+		t.Errorf("the read returns %s, want only the rows from before the truncation", got)
+	}
 }
 
 func readAll(s *Store, def *schema.Table, mode ReadMode) (string, error) {
