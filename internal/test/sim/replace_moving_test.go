@@ -250,6 +250,7 @@ func (x *trial) loseMachinesInMovement() {
 		n.Hold(copied)
 	}
 	mover := x.anyOf(x.nodesIn("dc1"))
+	moverID := mover.HostID() // it may be down when its ID is needed
 	var leaves *Node
 	switch x.Rand().IntN(3) {
 	case 0:
@@ -298,8 +299,7 @@ func (x *trial) loseMachinesInMovement() {
 	}
 	releaseHolds(held)
 	if leaves != nil {
-		id := leaves.Agent().HostID()
-		if !x.RunUntil(5*time.Minute, func() bool { return x.newest.Node(id) == nil }) {
+		if !x.RunUntil(5*time.Minute, func() bool { return x.newest.Node(moverID) == nil }) {
 			x.Errorf("%s has not left: %+v", leaves.name, x.newest.Movement)
 		}
 		x.RunFor(2 * time.Second)
