@@ -437,7 +437,7 @@ func storage(c *Config) []*setting {
 		auto(size("prepared_statements_cache_size", &c.PreparedStatementsBytes,
 			"auto").was("prepared_statements_cache_size_mb", "MiB")),
 		auto(size("memory_limit", &c.MemoryLimitBytes, "auto")),
-		size("column_index_size", &c.ColumnIndexBytes, "64KiB"),
+		size("column_index_size", &c.ColumnIndexBytes, "4KiB"),
 		auto(number("concurrent_reads", &c.ConcurrentReads, "auto", 1, 1<<16)),
 		auto(number("concurrent_compactors", &c.ConcurrentCompactors, "auto", 1, 1024)),
 		auto(rate("compaction_throughput", &c.CompactionBytesPerSec, "auto").was("compaction_throughput_mb_per_sec",

@@ -325,7 +325,11 @@ func (p *partition) seekSlice() error {
 	if p.index.count == 0 || p.slice >= len(p.filter.Slices) || len(p.filter.Slices[p.slice].Start) == 0 {
 		return nil
 	}
-	n, err := p.index.blockFor(p, p.filter.Slices[p.slice].Start)
+	start := p.filter.Slices[p.slice].Start
+	if p.index.precedesNextBlock(start) {
+		return nil // Slices ascend, so the position is in the right block already.
+	}
+	n, err := p.index.blockFor(p, start)
 	if err != nil {
 		return err
 	}

@@ -63,6 +63,10 @@ type promotedIndex struct {
 	offsets int64 // Index offset of the offset table
 	order   []byte
 	values  [][]byte
+	// found is set once blockFor has returned a block, and until is then the first clustering of the next block, or
+	// empty if there is none.
+	found bool
+	until []byte
 }
 
 // blockInfo describes one block of a partition's rows, as recorded in the promoted index.
@@ -75,6 +79,7 @@ type blockInfo struct {
 func (x *promotedIndex) set(e *indexEntry) {
 	x.entry, x.count = *e, 0
 	x.entry.key = nil
+	x.found = false
 	if e.size > 0 {
 		x.count = -1 // not read yet
 	}
@@ -211,6 +216,7 @@ func (x *promotedIndex) blockFor(p *partition, bound []byte) (int, error) {
 		return 0, err
 	}
 	var failed error
+	x.until = x.until[:0]
 	n := sort.Search(x.count, func(i int) bool {
 		if failed != nil {
 			return true
@@ -225,9 +231,19 @@ func (x *promotedIndex) blockFor(p *partition, bound []byte) (int, error) {
 			failed = x.w.f.corrupt(x.w.pos, err)
 			return true
 		}
-		return bytes.Compare(first, bound) > 0
+		isAfter := bytes.Compare(first, bound) > 0
+		if isAfter {
+			x.until = append(x.until[:0], first...) // each such block precedes the previous one
+		}
+		return isAfter
 	})
+	x.found = failed == nil
 	return max(n-1, 0), failed
+}
+
+// precedesNextBlock reports whether blockFor would return no later block for bound than it has last returned.
+func (x *promotedIndex) precedesNextBlock(bound []byte) bool {
+	return x.found && (len(x.until) == 0 || bytes.Compare(bound, x.until) < 0)
 }
 
 // blockStart returns the offset of block n and the range deletion open at its start.
