@@ -164,6 +164,7 @@ func clientLimits(cfg *config.Config) server.Limits {
 		ConnectionsPerHost: cfg.ConnectionsPerIPMax,
 		IdleTimeout:        cfg.NativeIdleTimeout,
 		InFlightPerHost:    cfg.InFlightPerAddrBytesMax,
+		Deadline:           min(cfg.Timeouts.Read, cfg.Timeouts.Write),
 	}
 	l.RequestsPerSecondPerRole = cfg.RoleRequestsPerSecondMax
 	if cfg.RateLimiting {

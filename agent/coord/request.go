@@ -158,6 +158,9 @@ func (r *Read) Canceled() error {
 	return r.errCanceled()
 }
 
+// TimeLeft returns the time until the read times out. The local replica refuses a read that would wait for longer.
+func (r *Read) TimeLeft() time.Duration { return r.deadline() - r.c.deadlines.now() }
+
 func (r *Read) errCanceled() error {
 	return &helenus.Error{Code: helenus.CodeReadTimeout, Consistency: r.Consistency, Required: 1,
 		Message: "Operation timed out - received only 0 responses."}

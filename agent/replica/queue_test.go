@@ -2,6 +2,8 @@ package replica
 
 import (
 	"errors"
+	"math/rand/v2"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,10 +12,11 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/store"
+	"helenus/store/row"
 )
 
 // TestWaitForTheDisk: of reads that come faster than the disk can respond, some are refused at once, and no other waits
-// for much longer than waitMax.
+// for much longer than its deadline.
 func TestWaitForTheDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const readers, service = 4, 20 * time.Millisecond
@@ -43,7 +46,7 @@ func TestWaitForTheDisk(t *testing.T) {
 			e := <-ends
 			var told *helenus.Error
 			switch {
-			case e.err == nil && e.took > waitMax*5/4:
+			case e.err == nil && e.took > waitLimitDefault*5/4:
 				t.Errorf("a read took %v", e.took)
 			case errors.As(e.err, &told) && told.Code == helenus.CodeOverloaded && e.took == 0:
 				refused++
@@ -55,4 +58,64 @@ func TestWaitForTheDisk(t *testing.T) {
 			t.Errorf("%d of %d were refused", refused, asked)
 		}
 	})
+}
+
+// expiry cancels a read at a fixed time.
+type expiry time.Time
+
+func (e expiry) TimeLeft() time.Duration { return time.Until(time.Time(e)) }
+
+func (e expiry) Canceled() error {
+	if e.TimeLeft() <= 0 {
+		return errAbandoned
+	}
+	return nil
+}
+
+// TestOverloadedDiskKeepsGoodput checks that the reads which an overloaded disk performs end before their deadline.
+func TestOverloadedDiskKeepsGoodput(t *testing.T) {
+	const (
+		readers = 32
+		service = 50 * time.Millisecond
+		timeout = 5 * time.Second
+		lasts   = 30 * time.Second
+	)
+	for _, load := range []time.Duration{2, 5} {
+		synctest.Test(t, func(t *testing.T) {
+			r := New(Options{States: fixed{meta.New(nil)}, Readers: readers, QueueMax: 4096})
+			defer r.Close()
+			random := rand.New(rand.NewPCG(1, 2))
+			var inTime, late atomic.Int64
+			for began := time.Now(); time.Since(began) < lasts; time.Sleep(service / readers / load) {
+				deadline := expiry(time.Now().Add(timeout))
+				enqueueRead(r, deadline, time.Duration(random.ExpFloat64()*float64(service)), func() {
+					if deadline.Canceled() == nil {
+						inTime.Add(1)
+					} else {
+						late.Add(1)
+					}
+				})
+			}
+			if late.Load() > inTime.Load()/100 || inTime.Load() < int64(readers*lasts/service)*9/10 {
+				t.Errorf("at %d times the disk's capacity, %d reads ended in time and %d too late", load,
+					inTime.Load(), late.Load())
+			}
+		})
+	}
+}
+
+// enqueueRead queues a read that occupies the disk for the time takes, and then calls performed. Like a servedRead, it
+// skips the disk if it has expired in the queue.
+func enqueueRead(r *Replica, deadline expiry, takes time.Duration, performed func()) {
+	read := func(store.ReadMode) error {
+		if err := deadline.Canceled(); err != nil {
+			return err
+		}
+		time.Sleep(takes)
+		performed()
+		return nil
+	}
+	counter, _ := r.admit(0, replicasEpoch, func(*meta.State) error { return nil }) // the epoch never changes
+	r.enqueue(queuedRead{command: &row.Command{Cancel: deadline}, counter: counter,
+		several: &severalReads{read: read, done: func(error) {}}})
 }

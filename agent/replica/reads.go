@@ -290,6 +290,9 @@ func (s *servedRead) Canceled() error {
 	return nil
 }
 
+// TimeLeft returns how long the coordinator will still wait.
+func (s *servedRead) TimeLeft() time.Duration { return s.request.TimeLeft() }
+
 // Partitions implements ReadOwner.
 func (s *servedRead) Partitions(ps row.Partitions) error {
 	if err := s.Canceled(); err != nil {

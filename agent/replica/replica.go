@@ -209,19 +209,34 @@ func (r *Replica) readAdmitted(counter uint8, command *row.Command, c ReadOwner)
 	r.enqueue(queuedRead{command: command, owner: c, counter: counter})
 }
 
-// waitMax limits how long a read waits in the queue. A read that would probably wait longer
-// is refused at once, so that its coordinator can still ask another replica.
-const waitMax = 2 * time.Second
+// deadlined is a row.Canceler that knows when it will cancel its read.
+type deadlined interface{ TimeLeft() time.Duration }
 
-// enqueue passes a read on to the readers.
+// waitLimitDefault applies to a read without a known deadline. It is the default timeout of a Paxos message.
+const waitLimitDefault = 2 * time.Second
+
+// waitLimit returns the longest estimated wait with which the read can expect to meet its deadline. That is three
+// quarters of the time that it has left, because the estimate is rough and the read itself takes time. Without a
+// margin, an overload would keep the queue so long that many reads start just before their deadline, and end after it.
+func (p *queuedRead) waitLimit() time.Duration {
+	if p.command != nil {
+		if d, ok := p.command.Cancel.(deadlined); ok {
+			return max(d.TimeLeft()*3/4, 0)
+		}
+	}
+	return waitLimitDefault
+}
+
+// enqueue passes a read on to the readers. One that would probably miss its deadline is refused at once, so that its
+// coordinator can still ask another replica.
 func (r *Replica) enqueue(p queuedRead) {
 	q := &r.keyReads
 	if p.command != nil && p.command.Keys == nil {
 		q = &r.scans
 	}
 	waiting := len(q.reads)
-	if wait := time.Duration(q.meanNanos.Load()) * time.Duration(waiting) / time.Duration(max(1,
-		r.opts.Readers)); wait <= waitMax {
+	wait := time.Duration(q.meanNanos.Load()) * time.Duration(waiting) / time.Duration(max(1, r.opts.Readers))
+	if wait <= p.waitLimit() {
 		select {
 		case q.reads <- p:
 			return
@@ -229,8 +244,8 @@ func (r *Replica) enqueue(p queuedRead) {
 		}
 	}
 	r.barrier.leave(p.counter)
-	p.finish(helenus.Errorf(helenus.CodeOverloaded, "Too many reads are waiting for the disk (%d); try again later",
-		waiting))
+	p.finish(helenus.Errorf(helenus.CodeOverloaded, "Too many reads are waiting for the disk or a CPU (%d) for this "+
+		"one to meet its timeout; send fewer at once", waiting))
 }
 
 // Stats returns the live counters.

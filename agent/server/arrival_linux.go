@@ -12,35 +12,40 @@ import (
 )
 
 // timedConn estimates how long the bytes it reads were queued in the socket. The kernel timestamps only the last bytes
-// of a read. If data was already waiting, the first bytes may have arrived at any time since the previous read.
+// of a read. If data was already waiting, the first bytes arrived at any time after the last ones of the previous read.
 //
 // Kernel timestamps cost several microseconds per read, so they are used only when at least awayMin has passed since
-// the previous read. Otherwise nothing can have waited long.
+// the socket was last empty. Otherwise nothing can have waited long.
 type timedConn struct {
 	*net.TCPConn
 	raw     syscall.RawConn
 	take    func(fd uintptr) bool // t.receive, bound once to avoid an allocation per read
-	last    time.Time             // when the last read ended
 	stamped bool                  // SO_TIMESTAMPNS is enabled
-	short   bool                  // this read began less than awayMin after the previous one
+
+	emptied time.Time // when a read has last left the socket empty
+	// The bytes of the last read have arrived between first and last. counts is the part of their wait before that read
+	// that is not discounted.
+	first, last time.Time
+	counts      float64
+	// The time that is discounted for the oldest unread bytes, before and since the last read.
+	discountedBefore, discountedSince time.Duration
 
 	into    []byte
 	n       int
 	errno   error
-	blocked bool // the read had to wait for data
+	blocked bool // the read had to wait for data, or none can have waited long
 	control [controlBytes]byte
 	stamp   time.Time // arrival of the last bytes; zero if unknown
 }
 
-// awayMin is the gap between reads below which time spent in the socket is ignored. It must be less than waitLate.
+// awayMin is the time since the socket was empty below which waits in it are ignored. It must be less than waitLate.
 const awayMin = 50 * time.Millisecond
 
 // controlBytes is the buffer size for the timestamp control message.
 const controlBytes = 64
 
-// timeArrivals wraps nc and returns a function that estimates socket queueing time. The function is nil if nc is not a
-// TCP connection.
-func timeArrivals(nc net.Conn) (net.Conn, func(busy time.Duration) time.Duration) {
+// timeArrivals wraps nc and returns its timer, which is nil if nc is not a TCP connection.
+func timeArrivals(nc net.Conn) (net.Conn, socketTimer) {
 	tcp, ok := nc.(*net.TCPConn)
 	if !ok {
 		return nc, nil
@@ -49,9 +54,9 @@ func timeArrivals(nc net.Conn) (net.Conn, func(busy time.Duration) time.Duration
 	if err != nil {
 		return nc, nil
 	}
-	t := &timedConn{TCPConn: tcp, raw: raw, last: time.Now()}
+	t := &timedConn{TCPConn: tcp, raw: raw, emptied: time.Now()}
 	t.take = t.receive
-	return t, t.waited
+	return t, t
 }
 
 // askForStamps enables kernel receive timestamps. If that fails, waited relies on the gap between reads alone.
@@ -63,26 +68,56 @@ func (t *timedConn) askForStamps() {
 }
 
 // Read implements net.Conn.
-func (t *timedConn) Read(b []byte) (int, error) {
-	if t.short = time.Since(t.last) < awayMin; t.short {
-		n, err := t.TCPConn.Read(b)
-		t.last = time.Now()
-		return n, err
+func (t *timedConn) Read(b []byte) (n int, err error) {
+	t.stamp = time.Time{}
+	t.blocked = true
+	if time.Since(t.emptied) < awayMin {
+		n, err = t.TCPConn.Read(b)
+	} else {
+		n, err = t.readStamped(b)
 	}
-	if !t.stamped {
-		t.askForStamps()
+	t.noteRead(time.Now(), n < len(b))
+	return n, err
+}
+
+// noteRead estimates when the bytes of a read have arrived. isEmpty is false if the socket may have more.
+func (t *timedConn) noteRead(now time.Time, isEmpty bool) {
+	t.first = t.emptied
+	if t.last.After(t.first) {
+		t.first = t.last
 	}
-	return t.readStamped(b)
+	t.last = now
+	if !t.stamp.IsZero() {
+		// The age is clamped, in case the wall clock was stepped.
+		t.last = now.Add(-max(min(now.Sub(t.stamp), now.Sub(t.emptied)), 0))
+	}
+	if t.blocked || t.first.After(t.last) {
+		t.first = t.last
+	}
+	// It is unknown when the discounted time has passed, so it is spread evenly over the wait of the first byte. Spread
+	// over all the time since emptied, it would shrink to nothing on a connection that has long been idle or busy.
+	discounted := t.discountedBefore + t.discountedSince
+	if t.blocked {
+		discounted = 0
+	}
+	t.counts = max(1-float64(discounted)/float64(max(now.Sub(t.first), 1)), 0)
+	t.discountedBefore = time.Duration((1 - t.counts) * float64(now.Sub(t.last)))
+	t.discountedSince = 0
+	if isEmpty {
+		t.emptied = now
+		t.discountedBefore = 0
+	}
 }
 
 func (t *timedConn) readStamped(b []byte) (int, error) {
 	if len(b) == 0 {
 		return 0, nil
 	}
-	defer func() { t.last = time.Now() }()
+	if !t.stamped {
+		t.askForStamps()
+	}
 	t.into = b
 	t.blocked = false
-	t.stamp = time.Time{}
 	err := t.raw.Read(t.take)
 	t.into = nil
 	switch {
@@ -96,20 +131,13 @@ func (t *timedConn) readStamped(b []byte) (int, error) {
 	return t.n, nil
 }
 
-// waited estimates the median queueing time of the bytes just read. busy is the time since the previous read.
-func (t *timedConn) waited(busy time.Duration) time.Duration {
-	if t.short {
-		return 0
-	}
-	last := time.Duration(0)
-	if !t.stamp.IsZero() {
-		last = min(max(0, time.Since(t.stamp)), busy) // clamp, in case the wall clock was stepped
-	}
-	if t.blocked {
-		return last
-	}
-	return (busy + last) / 2
+func (t *timedConn) waited(now time.Time) (first, last time.Duration) {
+	now = now.Add(-t.discountedSince) // TLS may have held bytes of the last read meanwhile
+	since := func(at time.Time) time.Duration { return time.Duration(t.counts * float64(max(now.Sub(at), 0))) }
+	return since(t.first), since(t.last)
 }
+
+func (t *timedConn) discount(d time.Duration) { t.discountedSince += d }
 
 // receive makes one non-blocking read. It returns false if no data is available.
 func (t *timedConn) receive(fd uintptr) bool {

@@ -11,8 +11,8 @@ import (
 
 func TestTimeArrivals(t *testing.T) {
 	client, accepted := connected(t)
-	nc, waited := timeArrivals(accepted)
-	if waited == nil {
+	nc, timer := timeArrivals(accepted)
+	if timer == nil {
 		t.Skip("the kernel does not report packet arrival times")
 	}
 	buf := make([]byte, 4)
@@ -28,7 +28,8 @@ func TestTimeArrivals(t *testing.T) {
 		if rounds == 1_000_000 {
 			t.Fatal("no timestamp")
 		}
-		socket.last = time.Time{} // the last read was long ago
+		socket.emptied = time.Now().Add(-time.Hour) // the last read was long ago
+		socket.last = socket.emptied
 		if _, err := io.ReadFull(nc, buf); err != nil {
 			t.Fatal(err)
 		}
@@ -36,31 +37,20 @@ func TestTimeArrivals(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if w := waited(time.Hour); w < time.Hour/2 || w > time.Hour {
-		t.Errorf("it waited %v of an hour", w)
+	if first, last := timer.waited(time.Now()); first < time.Hour || last > time.Hour/2 {
+		t.Errorf("it waited between %v and %v of an hour", last, first)
 	}
-	if w := waited(0); w != 0 {
-		t.Errorf("it waited %v in no time", w)
-	}
-	// No timestamps are needed shortly after the last read.
-	socket.last = time.Now().Add(time.Hour) // recent, however slow this machine is
+	// No timestamps are needed shortly after the socket was empty.
+	socket.emptied = time.Now().Add(time.Hour) // recent, however slow this machine is
 	if _, err := io.ReadFull(nc, buf); err != nil {
 		t.Fatal(err)
 	}
-	if w := waited(awayMin); w != 0 || !socket.short {
+	if w, _ := timer.waited(socket.last); w != 0 || !socket.stamp.IsZero() {
 		t.Errorf("it waited %v, and the reader was not away", w)
 	}
-	if _, err := client.Write(buf); err != nil {
-		t.Fatal(err)
-	}
-	socket.short = false
-	// Data that arrives during a read is timed from its arrival.
+	socket.emptied = time.Time{}
 	if err := client.(*net.TCPConn).CloseWrite(); err != nil {
 		t.Fatal(err)
-	}
-	socket.blocked = true
-	if w := waited(time.Hour); w > time.Minute {
-		t.Errorf("what has just come waited %v", w)
 	}
 	if err := nc.SetReadDeadline(time.Unix(1, 0)); err != nil {
 		t.Fatal(err)
@@ -73,6 +63,53 @@ func TestTimeArrivals(t *testing.T) {
 	}
 	if _, err := io.Copy(io.Discard, nc); err != nil {
 		t.Errorf("at the end: %v", err)
+	}
+}
+
+// TestWaitInFullSocket reads from a socket that is never empty, in which every byte waits for three seconds.
+func TestWaitInFullSocket(t *testing.T) {
+	const wait, step = 3 * time.Second, 10 * time.Millisecond
+	for blocked, want := range map[time.Duration]time.Duration{0: wait, step * 9 / 10: wait / 10} {
+		now := time.Unix(1e9, 0)
+		socket := &timedConn{emptied: now}
+		for range 1000 {
+			now = now.Add(step)
+			socket.discount(blocked)
+			socket.stamp = now.Add(-wait)
+			socket.noteRead(now, false)
+		}
+		if _, got := socket.waited(now); (got - want).Abs() > step {
+			t.Errorf("with backpressure for %v of every %v, the wait is %v, want %v", blocked, step, got, want)
+		}
+	}
+}
+
+// TestBackpressureOnOldConnection holds back a reader whose socket was last seen empty long ago, because the connection
+// was idle before a burst, or has been busy ever since.
+func TestBackpressureOnOldConnection(t *testing.T) {
+	const held, step = 5 * time.Second, 10 * time.Millisecond
+	for name, wait := range map[string]time.Duration{"idle": 0, "busy": 500 * time.Millisecond} {
+		now := time.Unix(1e9, 0)
+		socket := &timedConn{emptied: now}
+		read := func(after, age time.Duration) time.Duration {
+			now = now.Add(after)
+			socket.stamp = now.Add(-age)
+			socket.blocked = age == 0
+			socket.noteRead(now, false)
+			first, _ := socket.waited(now)
+			return first
+		}
+		read(time.Hour, wait)
+		for range 1000 {
+			read(step, wait)
+		}
+		now = now.Add(held)
+		socket.discount(held)
+		for range 1 + wait/step { // the requests that had arrived before
+			if got := read(step, wait+held); got > 2*(wait+step) {
+				t.Fatalf("%s: a wait of %v and %v of backpressure count as %v", name, wait, held, got)
+			}
+		}
 	}
 }
 

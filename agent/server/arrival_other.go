@@ -2,10 +2,7 @@
 
 package server
 
-import (
-	"net"
-	"time"
-)
+import "net"
 
 // timeArrivals returns nc unchanged. Socket queueing time is measured only on Linux.
-func timeArrivals(nc net.Conn) (net.Conn, func(time.Duration) time.Duration) { return nc, nil }
+func timeArrivals(nc net.Conn) (net.Conn, socketTimer) { return nc, nil }

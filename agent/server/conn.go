@@ -8,7 +8,6 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -50,17 +49,14 @@ type conn struct {
 	tooBig          bool          // the connection is closing because of an oversized frame
 	wrongVersion    bool          // it is closing because the client's protocol version is not supported
 	requests        uint64
-	arrived         time.Time // estimated arrival time of the requests from the last socket read
-	free            time.Time // when the reader was last able to read
+	arrivals        arrivals  // of the requests of the last socket read
 	begins          time.Time // approximate start time of the current request; see beginTime
 	sinceRead       int       // number of requests started since begins was last updated
 	slice           timeSlice
 	writes, reads   []*query.Request // admitted but not started; see execute
 	starting        []*query.Request // those of the batch
 	batch           workers.Batch
-	// waited estimates how long the last read's bytes were queued in the socket, given the time since the previous
-	// read. It is nil if the platform cannot tell.
-	waited func(busy time.Duration) time.Duration
+	socket          socketTimer // nil if the platform cannot time the socket
 
 	driver    atomic.Pointer[proto.Startup]
 	keyspace  atomic.Pointer[string]         // copy of the session's keyspace, for Clients
@@ -116,16 +112,15 @@ const (
 
 func newConn(s *Server, nc net.Conn) *conn {
 	c := &conn{
-		server:  s,
-		running: context.Background(),
-		cancel:  func() {},
-		host:    new(host),
-		nc:      nc,
-		out:     proto.NewWriter(),
-		wake:    make(chan struct{}, 1),
-		since:   time.Now(),
-		free:    time.Now(),
-		arrived: time.Now(),
+		server:   s,
+		running:  context.Background(),
+		cancel:   func() {},
+		host:     new(host),
+		nc:       nc,
+		out:      proto.NewWriter(),
+		wake:     make(chan struct{}, 1),
+		since:    time.Now(),
+		arrivals: arrivals{first: time.Now()},
 	}
 	c.cond = sync.NewCond(&c.mu)
 	c.batch.Do = c.startPart
@@ -177,7 +172,7 @@ func (c *conn) readLoop(ctx context.Context) {
 			c.decoder.Rest() // the watchdog asked us to shrink the buffers
 			continue
 		}
-		c.arrive(c.server.now())
+		c.arrive(c.server.now(), n)
 		c.decoder.Fill(n)
 		c.activity.Add(1)
 		c.setDraining()
@@ -198,42 +193,73 @@ func (c *conn) readLoop(ctx context.Context) {
 			break
 		}
 		if c.server.queue.isOverloaded(c.begins) {
-			began := c.server.now()
-			runtime.Gosched() // more data is probably waiting; let other connections run first
-			c.slice.yielded = c.server.now().Sub(began)
+			c.yield() // more data is probably waiting
 		}
 	}
 	c.end()
 }
 
-// arrive is called after each read from the socket. It estimates when the requests that were read arrived.
-func (c *conn) arrive(now time.Time) {
-	c.arrived = now
-	if c.waited != nil {
-		c.arrived = now.Add(-c.waited(now.Sub(c.free)))
+// socketTimer estimates how long requests wait in a socket.
+type socketTimer interface {
+	// waited returns for how long the first byte of the last read may have been queued, and for how long its last has.
+	waited(now time.Time) (first, last time.Duration)
+	// discount excludes some time, which has just passed, from the queueing time of the bytes that are still unread.
+	discount(d time.Duration)
+}
+
+// arrivals estimates when the requests of one socket read have arrived. It assumes that they came at a steady pace.
+type arrivals struct {
+	first  time.Time
+	spread time.Duration // from the first to the last
+	// sizeBytes is the size of the read, and takenBytes that of the requests so far.
+	sizeBytes, takenBytes int
+}
+
+// take moves on to the next request, which has the given size.
+func (a *arrivals) take(sizeBytes int) { a.takenBytes = min(a.takenBytes+sizeBytes, a.sizeBytes) }
+
+// current returns the time of arrival of the request that was taken last.
+func (a *arrivals) current() time.Time {
+	if a.spread == 0 {
+		return a.first
 	}
-	c.free = now
+	return a.first.Add(time.Duration(float64(a.spread) * float64(a.takenBytes) / float64(max(a.sizeBytes, 1))))
+}
+
+// arrive is called after each read from the socket.
+func (c *conn) arrive(now time.Time, sizeBytes int) {
+	var first, last time.Duration
+	if c.socket != nil {
+		first, last = c.socket.waited(now)
+	}
+	c.arrivals = arrivals{first: now.Add(-first), spread: first - last, sizeBytes: sizeBytes}
 	c.begins, c.sinceRead = now, 0
 	c.slice.begin()
 }
 
-// clockEvery is how many requests from one socket read share one reading of the clock, unless the node is overloaded.
+// clockEvery is how many requests from one socket read share one reading of the clock.
 const clockEvery = 8
 
-// beginTime returns the approximate start time of the current request.
+// beginTime returns the approximate start time of the current request. It is exact during an overload, for the time
+// slices, and for late requests, because a few slow ones would otherwise look like a pause of the machine.
 func (c *conn) beginTime() time.Time {
-	if c.sinceRead++; c.sinceRead > clockEvery || c.server.queue.isOverloaded(c.begins) {
+	c.sinceRead++
+	if c.sinceRead > clockEvery || c.late || c.server.queue.isOverloaded(c.begins) {
 		c.begins, c.sinceRead = c.server.now(), 0
 	}
 	return c.begins
 }
 
 // discountWait excludes the time that the reader has just spent blocked, beginning at the given time, from the queueing
-// time of requests. It is called after waits that the client or backpressure has caused, because those do not indicate
-// overload.
+// time of requests and from their cost. It is called after waits that the client or backpressure has caused, because
+// those do not indicate overload.
 func (c *conn) discountWait(since time.Time) {
 	d := c.server.now().Sub(since)
-	c.free, c.arrived = c.free.Add(d), c.arrived.Add(d)
+	c.arrivals.first = c.arrivals.first.Add(d)
+	c.slice.discount(d)
+	if c.socket != nil {
+		c.socket.discount(d)
+	}
 }
 
 func (c *conn) logError(err error) {
@@ -312,7 +338,7 @@ func (c *conn) relieve() bool {
 func (c *conn) setDraining() {
 	c.mu.Lock()
 	c.draining = true
-	c.late = c.begins.Sub(c.arrived) >= waitLate
+	c.late = c.begins.Sub(c.arrivals.first) >= waitLate
 	c.mu.Unlock()
 }
 

@@ -198,7 +198,7 @@ func (l *Link) welcome() *helenus.Error {
 // serve admits a request, runs it and writes its response.
 func (l *Link) serve(request []byte) error {
 	c := l.c
-	c.arrive(c.server.now())
+	c.arrive(c.server.now(), len(request))
 	c.setDraining()
 	defer c.flush()
 	c.partial.Store(false)
@@ -246,7 +246,7 @@ func (l *Link) respond(response []byte) error {
 	l.owe(len(response))
 	defer l.owe(0)
 	err := c.write(response)
-	c.free = c.server.now()
+	c.discountWait(c.begins) // the next request cannot be read before this one has ended
 	return err
 }
 

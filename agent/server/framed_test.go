@@ -30,7 +30,6 @@ func TestFramedConnectionsCountInShares(t *testing.T) {
 	s, now := New(Options{Budget: unlimited()}).For(echo{}, 1<<10), time.Now()
 	s.now = func() time.Time { return now }
 	s.queue.until.Store(now.Add(time.Hour).UnixNano())
-	s.queue.refused.Store(now.UnixNano())
 	for range connections {
 		newConn(s, &scripted{sent: strings.NewReader("\x00\x00\x00\x01x")}).serveFramed()
 	}

@@ -11,10 +11,11 @@ import (
 )
 
 // Time slices protect connections from each other, but a flood on one partition usually arrives on the same connections
-// as an application's other requests. During an overload the node therefore looks for hot partitions, and their requests
-// give way: one is started only if it has hardly waited, which shows that the node has time to spare, or from a small
-// credit that each connection earns with its time slices. They do not count against the slice, which stays free for the
-// other requests. Nothing has to be tuned, and the hot partitions still get whatever the others leave.
+// as an application's other requests. During an overload the node therefore looks for hot partitions. On a connection
+// that sheds requests, theirs give way: one is started only if it has hardly waited, which shows that the node has time
+// to spare, or from a small credit that each connection earns with its time slices. They do not count against the
+// slice, which stays free for the other requests. Nothing has to be tuned, and the hot partitions still get whatever
+// the others leave.
 
 const (
 	// A partition is hot if it has got 1/hotShare of all requests in the last period.
@@ -147,6 +148,6 @@ func (q *queue) refusesPartition(
 		return false, rank
 	}
 	t.outcome.Store(refusedHot)
-	q.refused.Store(now.UnixNano())
+	q.noteRefusal(now, t)
 	return true, rank
 }

@@ -68,7 +68,7 @@ func TestHotPartitionGivesWay(t *testing.T) {
 			return partitionHash(hotKeysMax + m.IntN(1000))
 		}
 		end := m.turn()
-		for end < 20*time.Second {
+		for end < 30*time.Second {
 			end = m.turn()
 		}
 		others := m.outcomes[1]
@@ -124,10 +124,11 @@ func TestRejectionsNameTheirCause(t *testing.T) {
 		}
 		s.queue.until.Store(now.Add(time.Hour).UnixNano())
 		s.rejections.begin(now)
+		c.slice.shedding.begin(now)
 		var err error
 		for end := now.Add(reportDelay + time.Second); now.Before(end); now = now.Add(time.Millisecond) {
 			s.stats.Requests.Add(1)
-			c.slice.admit(now, waitLate)
+			c.slice.admit(now, waitLate, true)
 			err = c.AdmitPartition(table, []byte("key"))
 		}
 		wantError(t, err, helenus.CodeOverloaded, "of ks.t gets too many")

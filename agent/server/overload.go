@@ -3,12 +3,14 @@ package server
 import (
 	"cmp"
 	"fmt"
+	"runtime"
 	"sync/atomic"
 	"time"
 
 	"golang.org/x/time/rate"
 
 	"helenus"
+	"helenus/internal/cql/proto"
 	"helenus/internal/pause"
 )
 
@@ -35,15 +37,8 @@ func (c *conn) enter(sizeBytes, cost int) (warning string, refused *helenus.Erro
 	if c.server.refusing.Load() {
 		return "", helenus.Errorf(helenus.CodeOverloaded, "Server is shutting down")
 	}
-	now := c.beginTime()
-	waited := now.Sub(c.arrived)
-	refuse, began := c.server.queue.refuses(now, waited, &c.slice, c.server.stats.Requests.Load())
-	if began {
-		c.server.opts.Log.Warn("node is overloaded, shedding requests", "waited", waited)
-		c.server.rejections.begin(now)
-	}
-	if refuse {
-		return "", c.shed(now, waited)
+	if refused := c.awaitSlice(sizeBytes); refused != nil {
+		return "", refused
 	}
 	// The role's limit comes first, so that the requests beyond it do not use up the limit of all clients.
 	if r := c.role.Load(); r != nil {
@@ -74,6 +69,43 @@ func (c *conn) enter(sizeBytes, cost int) (warning string, refused *helenus.Erro
 	}
 	return fmt.Sprintf("Request breached limit(s) on bytes in flight (Endpoint: %d, Global: %d) and triggered "+
 		"backpressure.", limit, memory.Limit()), nil
+}
+
+// awaitSlice applies load shedding to the next request. It returns once that may start, or an error if it is rejected.
+func (c *conn) awaitSlice(sizeBytes int) *helenus.Error {
+	c.arrivals.take(proto.HeaderSize + sizeBytes)
+	for {
+		now := c.beginTime()
+		waited := now.Sub(c.arrivals.current())
+		a, began := c.server.queue.admit(now, waited, &c.slice)
+		if began {
+			c.server.opts.Log.Warn(
+				"node is overloaded, shedding requests",
+				"waited",
+				waited,
+				"client",
+				c.session.Client,
+			)
+			c.server.rejections.begin(now)
+		}
+		switch a {
+		case startNow:
+			return nil
+		case reject:
+			return c.shed(now, waited)
+		}
+		c.flush()
+		c.yield()
+		c.slice.begin()
+		c.setDraining()
+	}
+}
+
+// yield lets the readers of other connections run.
+func (c *conn) yield() {
+	began := c.server.now()
+	runtime.Gosched()
+	c.slice.yielded = c.server.now().Sub(began)
 }
 
 // awaitRate applies the rate limit of a role or, if role is empty, that of all clients. r may be nil.
@@ -112,7 +144,6 @@ func (c *conn) growBuffers(heldBytes int) bool {
 func (c *conn) hold(enter func() bool) bool {
 	c.flush()
 	defer c.setDraining()
-	defer c.discountWait(c.server.now())
 	return c.wait(enter)
 }
 
@@ -122,6 +153,7 @@ func (c *conn) wait(enter func() bool) bool {
 	if !c.ready || c.unauthenticated {
 		return false
 	}
+	defer c.discountWait(c.server.now())
 	c.server.stats.Delayed.Add(1)
 	c.server.stats.Holding.Add(1)
 	defer c.server.stats.Holding.Add(-1)

@@ -4,173 +4,159 @@ import (
 	"cmp"
 	"sync/atomic"
 	"time"
-
-	"helenus/internal/checked"
 )
 
-// This file implements load shedding. On an overloaded node, requests wait longer and longer in sockets and read
-// buffers until all of them time out. queue detects this from the time that requests wait before they start, and
-// rejects those that cannot start soon. Rejecting is cheap, so the remaining requests keep a low latency.
+// This file implements load shedding. On a saturated node, requests wait in sockets and read buffers. That slows down a
+// client with a fixed number of requests in flight, and harms nothing while they still meet their deadline. A client
+// that sends at a fixed rate does not slow down, so its requests would wait longer and longer, until all time out.
 //
-// During an overload, each connection starts requests for a short time slice and rejects the rest of what it has read,
-// so every client gets either a result or an error quickly. Requests that have waited for up to waitMax are still
-// started: when other processes compete for the CPU nearly all requests wait, and the node should still do as much as
-// it can.
+// A connection therefore starts to shed requests when they miss their deadline, and not before: a client whose
+// requests are rejected sends the next ones at once, so even a few rejections can make most of a batch job fail.
+//
+// While any connection sheds requests, the node is overloaded, and all connections take turns in short time slices. One
+// that sheds rejects the rest of what it has read, so that its client gets either a result or an error quickly.
+// Rejecting is cheap, so the remaining requests keep a low latency. Any other connection only waits for its next slice.
+//
+// The slices may be all that a connection needs to stop shedding, as beside a batch job with many more connections. The
+// overload therefore also continues while requests are late, but no longer than that connection could have shed.
 
 const (
 	// waitLate is the queueing time above which a request counts as late.
 	waitLate = 100 * time.Millisecond
-	// waitSevere is the mean queueing time at which a standing queue is an overload. The slowest responses then take
-	// about four times as long, because a request also waits for the others of its socket read.
-	waitSevere = 250 * time.Millisecond
-	// waitMax is the queueing time above which no request is started during an overload.
+	// waitMax is the queueing time above which a connection that sheds requests starts none. It is long, because nearly
+	// all requests wait when other processes compete for the CPU, and the node should still do as much as it can.
 	waitMax = 500 * time.Millisecond
+	// deadlineDefault is the default of Limits.Deadline.
+	deadlineDefault = 2 * time.Second
 	// waitUseless is the queueing time after which the client has certainly timed out.
 	waitUseless = 12 * time.Second
 
-	// Load is evaluated in periods of at least queuePeriod. A period has a queue if half of its requests were late. The
-	// queue is severe if their mean wait was waitSevere and, on average, crowdMin of them were waiting at once. The last
-	// condition excludes a few clients with slow requests, or a machine that is busy with other work.
-	queuePeriod = 100 * time.Millisecond
-	crowdMin    = 400
-	crowdAgain  = 200 // replaces crowdMin shortly after an overload
-	// An overload begins when there has been a queue for standingTime, and a severe one for the last severeTime. A brief
-	// pause of the whole machine does not last that long. The two times overlap, because the queue keeps growing while
-	// the node waits to be sure. Shortly after an overload, severeTime is enough.
-	standingTime = time.Second
-	severeTime   = 200 * time.Millisecond
-	// A queue that is older than steadyTime is probably that of clients with a fixed number of requests in flight. It
-	// must be severe for standingTime, so that a hiccup does not give them errors.
-	steadyTime = 5 * time.Second
-	// An overload ends when nothing has been rejected for quietTime. It also ends after overloadTime, to probe whether
-	// the clients were merely sending bursts. If it then resumes, its duration doubles, up to overloadTimeMax.
+	// queueGapMax is the longest time between two late requests of one queue. After a longer one the queue was empty,
+	// or the whole machine has paused.
+	queueGapMax = 500 * time.Millisecond
+
+	// A connection stops shedding when it has rejected nothing for quietTime. It also stops after sheddingTime, to
+	// probe whether its client would slow down. If it then resumes, that time doubles, up to sheddingTimeMax.
 	quietTime       = 5 * time.Second
-	overloadTime    = time.Minute
-	overloadTimeMax = 10 * time.Minute
+	sheddingTime    = time.Minute
+	sheddingTimeMax = 10 * time.Minute
 )
 
-// queue detects overload from the queueing time of requests.
+// queue decides from the queueing time of requests which of them are rejected. Times are in Unix nanoseconds.
 type queue struct {
-	until   atomic.Int64 // end of the overload, in Unix nanoseconds
-	next    atomic.Int64 // end of the current period, in Unix nanoseconds
-	refused atomic.Int64 // time of the last rejection, in Unix nanoseconds
+	until    atomic.Int64 // when the overload ends, unless it is prolonged
+	probe    atomic.Int64 // the latest shedding.until of any connection; before it, late requests prolong an overload
+	began    atomic.Int64 // since when the node has been starting late requests
+	lastLate atomic.Int64
 
 	shares     shares
 	partitions hotPartitions
 
+	deadline   atomic.Int64  // Limits.Deadline
 	processors int           // 0: GOMAXPROCS
 	timeout    time.Duration // Options.WaitMax
-
-	mu       checked.Mutex // guards what follows
-	period   time.Time     // start of the current period
-	requests uint64        // total requests at the start of the period
-	late     uint64        // late requests in the period
-	waits    time.Duration // total queueing time of the late requests
-	standing streak        // of periods with a queue
-	severe   streak        // of periods with a severe queue
-	lasts    time.Duration // duration of the last overload
 }
 
-// streak is the length of a run of consecutive periods.
-type streak time.Duration
-
-// extend adds a period to the run, or ends the run if the period does not belong to it.
-func (s *streak) extend(belongs bool, period time.Duration) {
-	if belongs {
-		*s += streak(period)
-	} else {
-		*s = 0
-	}
+// shedding is the state of one connection's load shedding. It belongs to the connection's reader.
+type shedding struct {
+	until time.Time
+	lasts time.Duration // the length of the last period of shedding
+	// lastRefusal is in Unix nanoseconds. It is atomic because the engine may reject a request for its partition.
+	lastRefusal atomic.Int64
 }
 
-// refuses reports whether to reject a request. waited is the time that the request has been queued, and requests is the
-// total number received so far. began is true if this call detected the start of an overload.
-func (q *queue) refuses(now time.Time, waited time.Duration, t *timeSlice, requests uint64) (refuse, began bool) {
+// admission is what becomes of a request.
+type admission uint8
+
+const (
+	startNow admission = iota
+	// startLater means that the connection has used up its time slice. Its reader must let the others run, begin a new
+	// slice, and ask again.
+	startLater
+	reject
+)
+
+// admit decides about the next request of a connection, which has been queued for the time waited. began is true if the
+// node has just become overloaded.
+func (q *queue) admit(now time.Time, waited time.Duration, t *timeSlice) (_ admission, began bool) {
 	overloaded := q.isOverloaded(now)
 	if !overloaded {
 		t.ignorePartitions()
 	}
 	if !overloaded && waited < waitLate {
-		return false, false // the common case
+		return startNow, false // the common case
 	}
-	if waited >= waitLate || now.UnixNano() >= q.next.Load() {
-		q.mu.Lock()
-		began = q.evaluateLocked(now, waited, requests)
-		q.mu.Unlock()
-		overloaded = overloaded || began
+	sheds := t.shedding.isActive(now)
+	if waited >= waitLate && q.noteLate(now, waited) && !sheds {
+		t.shedding.begin(now)
+		q.probe.Store(max(q.probe.Load(), t.shedding.until.UnixNano()))
+		q.noteRefusal(now, t)
+		sheds = true
 	}
-	refuse = waited >= q.waitLimit()
-	if overloaded {
-		t.finish(now)
-		if t.second != now.Unix() {
-			q.shares.renew(now, t, q.round(now))
-		}
-		refuse = !t.admit(now, waited)
+	switch {
+	case !sheds && waited >= q.waitLimit():
+		return reject, false
+	case !sheds && !overloaded:
+		return startNow, false
 	}
-	if refuse {
-		q.refused.Store(now.UnixNano())
+	if waited >= waitLate && now.UnixNano() < q.probe.Load() {
+		q.prolong(now)
 	}
-	return refuse, began
+	t.finish(now)
+	if t.second != now.Unix() {
+		q.shares.renew(now, t, q.round(now))
+	}
+	a := t.admit(now, waited, sheds)
+	if a == reject {
+		q.noteRefusal(now, t)
+	}
+	return a, !overloaded
 }
+
+// noteLate records a late request, and reports whether the queue has made it miss its deadline. A pause of the whole
+// machine does not count, and neither does a single burst: their requests have waited for longer than the queue exists,
+// and those that arrive now may be served in time.
+func (q *queue) noteLate(now time.Time, waited time.Duration) (missed bool) {
+	q.noteProgress(now)
+	deadline := min(cmp.Or(time.Duration(q.deadline.Load()), deadlineDefault), q.waitLimit())
+	return waited >= deadline && waited <= time.Duration(now.UnixNano()-q.began.Load())
+}
+
+// noteProgress records that the node is working on late requests, and so has not paused.
+func (q *queue) noteProgress(now time.Time) {
+	switch gap := time.Duration(now.UnixNano() - q.lastLate.Load()); {
+	case gap > queueGapMax:
+		q.began.Store(now.UnixNano())
+		q.lastLate.Store(now.UnixNano())
+	case gap > time.Millisecond: // more frequent stores would take the cache line from the other readers
+		q.lastLate.Store(now.UnixNano())
+	}
+}
+
+// noteRefusal prolongs the shedding of a connection, and the node's overload.
+func (q *queue) noteRefusal(now time.Time, t *timeSlice) {
+	t.shedding.lastRefusal.Store(now.UnixNano())
+	q.prolong(now)
+}
+
+func (q *queue) prolong(now time.Time) { q.until.Store(now.Add(quietTime).UnixNano()) }
 
 // waitLimit returns how long a request may wait before it is rejected.
 func (q *queue) waitLimit() time.Duration { return cmp.Or(q.timeout, waitUseless) }
 
-// isOverloaded reports whether the node is shedding load.
+// isOverloaded reports whether the connections take turns in time slices.
 func (q *queue) isOverloaded(now time.Time) bool { return now.UnixNano() < q.until.Load() }
 
-func (q *queue) evaluateLocked(now time.Time, waited time.Duration, requests uint64) (began bool) {
-	since := now.Sub(time.Unix(0, q.until.Load())) // since the last overload ended; negative during one
-	again := since < overloadTime
-	crowd := int64(crowdMin)
-	if again {
-		crowd = crowdAgain
-	}
-	if lasted := now.Sub(q.period); lasted >= queuePeriod {
-		crowded := int64(q.waits) >= crowd*int64(min(lasted, time.Minute)) // by Little's law
-		queued := q.late > 0 && q.late >= (requests-q.requests)/2
-		q.standing.extend(queued, lasted)
-		q.severe.extend(queued && crowded && q.waits >= waitSevere*time.Duration(q.late), lasted)
-		switch {
-		case since < 0 && now.UnixNano()-q.refused.Load() >= int64(quietTime):
-			q.until.Store(now.UnixNano())
-			q.lasts = 0
-		case since < 0:
-		case q.hasLastedLocked(again):
-			began = true
-			q.beginLocked(now, again)
-		}
-		q.period = now
-		q.requests = requests
-		q.late = 0
-		q.waits = 0
-		q.next.Store(now.Add(queuePeriod).UnixNano())
-	}
-	if waited >= waitLate {
-		q.late++
-		q.waits += waited
-	}
-	return began
+func (s *shedding) isActive(now time.Time) bool {
+	return now.Before(s.until) && now.UnixNano()-s.lastRefusal.Load() < int64(quietTime)
 }
 
-// hasLastedLocked reports whether the queue has been severe for long enough to be an overload.
-func (q *queue) hasLastedLocked(again bool) bool {
-	standing, severe := time.Duration(q.standing), time.Duration(q.severe)
-	switch {
-	case again:
-		return severe >= severeTime
-	case standing >= steadyTime:
-		return severe >= standingTime
+func (s *shedding) begin(now time.Time) {
+	probeFailed := now.After(s.until) && now.Sub(s.until) < sheddingTime
+	if probeFailed {
+		s.lasts = min(2*s.lasts, sheddingTimeMax)
+	} else {
+		s.lasts = sheddingTime
 	}
-	return standing >= standingTime && severe >= severeTime
-}
-
-func (q *queue) beginLocked(now time.Time, again bool) {
-	q.lasts = min(2*q.lasts, overloadTimeMax)
-	if !again || q.lasts == 0 {
-		q.lasts = overloadTime
-	}
-	q.standing, q.severe = 0, 0
-	q.refused.Store(now.UnixNano())
-	q.until.Store(now.Add(q.lasts).UnixNano())
+	s.until = now.Add(s.lasts)
 }

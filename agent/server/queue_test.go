@@ -2,32 +2,37 @@ package server
 
 import (
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"helenus/agent/query"
 	"helenus/internal/cql/proto"
 )
 
-// load generates requests at a constant rate with a given queue time, and counts the rejected ones.
+// load generates the requests of one connection at a constant rate with a given queue time.
 type load struct {
-	queue    queue
-	now      time.Time
-	requests uint64
-	turn     timeSlice
-	reads    bool // before each request
+	*queue
+	now   time.Time
+	turn  timeSlice
+	reads bool // before each request
 }
 
+// run returns how many requests were rejected, and how often the node became overloaded.
 func (l *load) run(lasts time.Duration, perSecond int, waited time.Duration) (refused, overloads int) {
 	for end := l.now.Add(lasts); l.now.Before(end); l.now = l.now.Add(time.Second / time.Duration(perSecond)) {
-		l.requests++
 		if l.reads {
 			l.turn.begin()
 		}
-		refuse, began := l.queue.refuses(l.now, waited, &l.turn, l.requests)
-		if refuse {
+		a, began := l.admit(l.now, waited, &l.turn)
+		switch a {
+		case reject:
 			refused++
+		case startLater:
+			l.turn.begin()
 		}
 		if began {
 			overloads++
@@ -37,60 +42,44 @@ func (l *load) run(lasts time.Duration, perSecond int, waited time.Duration) (re
 }
 
 func TestQueue(t *testing.T) {
-	l := &load{queue: queue{processors: 2}, now: time.Unix(1e9, 0)}
+	l := &load{queue: &queue{processors: 2}, now: time.Unix(1e9, 0)}
 	calm := func(what string, lasts time.Duration, perSecond int, waited time.Duration) {
 		t.Helper()
 		if refused, overloads := l.run(lasts, perSecond, waited); refused > 0 || overloads > 0 {
 			t.Errorf("%s: %d requests were refused, in %d overloads", what, refused, overloads)
 		}
 	}
-	calm("short waits", time.Minute, 2000, waitSevere-1)
-	calm("a hiccup of a steady queue", standingTime/2, 1000, 2*time.Second)
+	calm("a steady queue within the deadline", time.Minute, 2000, deadlineDefault-1)
+	l.now = l.now.Add(3 * time.Second)
+	calm("after a pause of the machine", 4*time.Second, 2000, 5*time.Second)
 	calm("no queue", time.Second, 10, 0)
-	l.requests += 1000 // that have not waited
-	calm("a pause", standingTime-2*queuePeriod, 1000, 2*time.Second)
-	calm("few requests", time.Minute, 100, 2*time.Second)
-	// Overload is detected after a second. From then on a connection starts requests only during its turn, however long
-	// they have waited.
-	if _, overloads := l.run(2*time.Second, 1000, waitMax); overloads != 1 {
-		t.Errorf("%d overloads, want 1", overloads)
+	l.deadline.Store(int64(10 * time.Second))
+	calm("a longer deadline", time.Minute, 1000, 9*time.Second)
+	l.deadline.Store(0)
+	if refused, overloads := l.run(time.Second, 1000, deadlineDefault); refused != 1000 || overloads != 1 {
+		t.Errorf("%d of 1000 requests that missed their deadline were refused, in %d overloads", refused, overloads)
 	}
+	// From then on the connection starts requests only during its slice, however long they have waited.
 	l.turn.begin()
 	if refused, _ := l.run(time.Second, 1000, waitMax-1); refused < 900 || refused == 1000 {
-		t.Errorf("%d of 1000 were refused in a turn", refused)
+		t.Errorf("%d of 1000 were refused in a slice", refused)
 	}
-	slow := &load{now: l.now}
-	if _, overloads := slow.run(2*time.Second, 200, 5*time.Second); overloads != 1 {
-		t.Errorf("%d overloads of a slow node, want 1", overloads)
+	other := &load{queue: l.queue, now: l.now}
+	if refused, _ := other.run(time.Second, 1000, deadlineDefault-1); refused > 0 {
+		t.Errorf("%d requests of another connection were refused within their deadline", refused)
 	}
-	// The overload state lasts while requests are being rejected, apart from occasional probes.
-	if refused, overloads := l.run(overloadTime+time.Second, 1000, waitMax); overloads != 1 || refused < 59000 {
-		t.Errorf("again: %d overloads, %d refused", overloads, refused)
+	// Shedding lasts while requests are being rejected, until a probe finds that they meet their deadline.
+	if refused, _ := l.run(2*sheddingTime, 1000, waitMax); refused < 55_000 || refused > 60_000 {
+		t.Errorf("%d requests were refused before the probe", refused)
 	}
+	l.run(time.Second, 1000, deadlineDefault)
 	l.reads = true
-	l.turn = timeSlice{}
 	calm("requests that come one by one", quietTime+time.Second, 1000, 0)
-	calm("moderate waits soon after an overload", time.Minute, 1000, waitSevere-1)
-	calm("long after an overload", standingTime-queuePeriod, 1000, waitMax)
+	calm("long waits after an overload", time.Minute, 1000, deadlineDefault-1)
+	l.now = l.now.Add(time.Minute)
 	if refused, _ := l.run(time.Second, 1, waitUseless); refused != 1 {
 		t.Error("a request was begun whose client has given up")
 	}
-}
-
-// TestGrowingQueueIsShedEarly checks that the time in which a queue grows to waitSevere counts as evidence of an overload.
-func TestGrowingQueueIsShedEarly(t *testing.T) {
-	l := &load{queue: queue{processors: 2}, now: time.Unix(1e9, 0)}
-	const step = 30 * time.Millisecond
-	// At 1.5 times the capacity, the wait grows by a third of the time that passes.
-	for waited := time.Duration(0); waited < waitMax; waited += step / 3 {
-		if _, overloads := l.run(step, 2000, waited); overloads > 0 {
-			if waited < waitSevere {
-				t.Errorf("the overload began at a wait of %v", waited)
-			}
-			return
-		}
-	}
-	t.Error("no overload was detected")
 }
 
 // reader is a simulated connection with its unread requests.
@@ -98,9 +87,16 @@ type reader struct {
 	came  []time.Duration
 	ready bool
 	turn  timeSlice
+	// rest has been read, and waits for the reader's next turn.
+	rest     []time.Duration
+	arrivals arrivals
+	lastRead time.Duration
 
 	extra  time.Duration // what a request costs beyond serveTime
 	worked time.Duration // on successful requests after crowdBegin
+
+	closedLoop bool // each response brings the next request
+	failed     int
 }
 
 // crowd simulates a node under open-loop load, whose readers take turns on two CPUs.
@@ -122,9 +118,10 @@ type crowd struct {
 }
 
 const (
-	serveTime  = time.Millisecond
-	refuseTime = 10 * time.Microsecond
-	crowdBegin = 5 * time.Second // warm-up, during which the overload is detected
+	serveTime   = time.Millisecond
+	refuseTime  = 10 * time.Microsecond
+	preemptTime = 10 * time.Millisecond // after which Go lets another goroutine run
+	crowdBegin  = 10 * time.Second      // warm-up, during which the overload is detected
 )
 
 func (m *crowd) arrive(until time.Duration) {
@@ -138,6 +135,18 @@ func (m *crowd) arrive(until time.Duration) {
 			r.ready = true
 			m.fifo = append(m.fifo, r)
 		}
+	}
+}
+
+// startBatchJob makes some readers the connections of a client with a fixed number of requests in flight.
+func (m *crowd) startBatchJob(job []reader, inFlight int) {
+	for i := range job {
+		r := &job[i]
+		r.turn.role = "batch"
+		r.closedLoop = true
+		r.came = make([]time.Duration, inFlight/len(job))
+		r.ready = true
+		m.fifo = append(m.fifo, r)
 	}
 }
 
@@ -155,17 +164,36 @@ func (m *crowd) turn() (now time.Duration) {
 	}
 	r := m.fifo[0]
 	m.fifo = m.fifo[1:]
-	came := r.came
-	r.came, r.ready = nil, false
-	r.turn.begin()
-	arrived := (came[0] + came[len(came)-1]) / 2
-	if m.partition != nil {
-		arrived = m.measuredArrival(now, arrived, r)
+	came := r.rest
+	r.rest = nil
+	if len(came) == 0 {
+		came, r.came = r.came, nil
+		first, last := came[0], came[len(came)-1]
+		if r.closedLoop { // the worst case: the reader has been busy since its previous read
+			first = min(first, r.lastRead)
+		}
+		if m.partition != nil {
+			first = m.measuredArrival(now, first, r)
+			last = max(first, last)
+		}
+		r.arrivals = arrivals{first: time.Unix(1e9, 0).Add(first), spread: last - first, sizeBytes: len(came)}
+		r.lastRead = now
 	}
-	epoch := time.Unix(1e9, 0)
-	for _, at := range came {
+	r.turn.begin()
+	epoch, began := time.Unix(1e9, 0), now
+	for i, at := range came {
+		a, next := startLater, r.arrivals
+		next.take(1)
+		if now-began < preemptTime || m.queue.isOverloaded(epoch.Add(now)) {
+			a, _ = m.queue.admit(epoch.Add(now), epoch.Add(now).Sub(next.current()), &r.turn)
+		}
+		if a == startLater {
+			r.rest = came[i:]
+			break
+		}
+		r.arrivals = next
 		m.requests++
-		refuse, _ := m.queue.refuses(epoch.Add(now), now-arrived, &r.turn, m.requests)
+		refuse := a == reject
 		if m.partition != nil {
 			refuse = m.refusesPartition(now, r, refuse)
 		}
@@ -179,6 +207,16 @@ func (m *crowd) turn() (now time.Duration) {
 				r.worked += took
 			}
 		}
+		if refuse {
+			r.failed++
+		}
+		if r.closedLoop {
+			r.came = append(r.came, now)
+		}
+	}
+	if r.ready = len(r.rest)+len(r.came) > 0; r.ready {
+		m.arrive(now)
+		m.fifo = append(m.fifo, r)
 	}
 	r.turn.finish(epoch.Add(now))
 	m.free[p] = now
@@ -186,14 +224,14 @@ func (m *crowd) turn() (now time.Duration) {
 }
 
 // TestOverloadWithManyConnections checks, for a range of connection counts and loads, that nearly all CPU time goes to
-// successful requests and that both these and rejections have low latency.
+// successful requests, that these meet their deadline, and that rejections are prompt.
 func TestOverloadWithManyConnections(t *testing.T) {
 	for _, readers := range []int{4, 32, 128} {
 		for _, load := range []float64{0.9, 1.5, 4} {
 			m := &crowd{queue: queue{processors: 2}, Rand: rand.New(rand.NewPCG(1, uint64(readers))),
 				readers: make([]reader, readers), interval: time.Duration(float64(serveTime) / 2 / load)}
 			end := m.turn()
-			for end < 70*time.Second { // long enough to include one probe
+			for end < 3*time.Minute { // long enough to include one probe
 				end = m.turn()
 			}
 			used := float64(len(m.served)) * serveTime.Seconds() / 2 / (end - crowdBegin).Seconds()
@@ -202,15 +240,65 @@ func TestOverloadWithManyConnections(t *testing.T) {
 				return append(times, 0)[int(part*float64(len(times)))].Round(time.Millisecond)
 			}
 			text := fmt.Sprintf("%d connections, %.1f times what the node can do: %.0f %% of its time is used; "+
-				"answers p50 %v, p98 %v; %d refusals p50 %v, p98 %v",
-				readers, load, 100*used, at(m.served, 0.5), at(m.served, 0.98), len(m.refused), at(m.refused, 0.5),
-				at(m.refused, 0.98))
+				"responses p50 %v, p90 %v, p98 %v; %d rejections p50 %v, p90 %v",
+				readers, load, 100*used, at(m.served, 0.5), at(m.served, 0.9), at(m.served, 0.98), len(m.refused),
+				at(m.refused, 0.5), at(m.refused, 0.9))
 			t.Log(text)
-			if (load < 1 && len(m.refused) > 0) || used < 0.8 || at(m.served, 0.98) > 100*time.Millisecond ||
-				at(m.refused, 0.98) > 100*time.Millisecond || at(m.refused, 0.5) > 50*time.Millisecond {
-				t.Errorf("%s; want at least 80 %% used, p98 within 100ms, refusals only under overload and their p50 "+
-					"within 50ms", text)
+			isSlow := at(m.served, 0.5) > 100*time.Millisecond || at(m.refused, 0.9) > 100*time.Millisecond ||
+				at(m.served, 0.98) > deadlineDefault
+			if (load < 1 && len(m.refused) > 0) || used < 0.8 || isSlow {
+				t.Errorf("%s; want at least 80 %% used, p50 within 100ms, p98 within the deadline, and prompt "+
+					"rejections only under overload", text)
 			}
+		}
+	}
+}
+
+// TestBatchJobIsSlowedDown runs a client with a fixed number of requests in flight, which are worth up to 1.5 s of the
+// node's time. None may fail. That also holds for a smaller one beside a flood, which leaves it half of the node.
+func TestBatchJobIsSlowedDown(t *testing.T) {
+	for _, c := range []struct {
+		connections, inFlight int
+		flood                 float64 // in units of the node's capacity
+	}{{1, 1500, 0.01}, {8, 3000, 0.01}, {128, 3000, 0.01}, {4, 1000, 3}} {
+		m := &crowd{queue: queue{processors: 2}, Rand: rand.New(rand.NewPCG(1, 2)),
+			readers: make([]reader, 4+c.connections), interval: time.Duration(float64(serveTime) / 2 / c.flood)}
+		m.pick = func() int { return m.IntN(4) }
+		job := m.readers[4:]
+		m.startBatchJob(job, c.inFlight)
+		for m.turn() < time.Minute {
+		}
+		for i := range job {
+			if job[i].failed > 0 || job[i].worked == 0 {
+				t.Fatalf("%+v: a connection had %d failures, and got %v", c, job[i].failed, job[i].worked)
+			}
+		}
+		if isShed := m.readers[0].failed > 0; isShed != (c.flood > 1) {
+			t.Errorf("%+v: %d requests of the other client failed", c, m.readers[0].failed)
+		}
+	}
+}
+
+// TestClientBesideBatchJob runs a client that needs less than its share beside a batch job, which has many connections
+// and never misses its deadline. The client depends on the time slices, although it has no rejections while they apply.
+func TestClientBesideBatchJob(t *testing.T) {
+	const (
+		connections = 128
+		inFlight    = 2000
+		lasts       = 3 * time.Minute
+	)
+	m := &crowd{queue: queue{processors: 2}, Rand: rand.New(rand.NewPCG(1, 2)),
+		readers: make([]reader, 1+connections), interval: 2 * serveTime} // a quarter of the node
+	m.pick = func() int { return 0 }
+	m.startBatchJob(m.readers[1:], inFlight)
+	for m.turn() < lasts {
+	}
+	if failed, sent := m.readers[0].failed, int(lasts/m.interval); failed > sent/20 {
+		t.Errorf("%d of the client's %d requests failed", failed, sent)
+	}
+	for i := 1; i < len(m.readers); i++ {
+		if m.readers[i].failed > 0 {
+			t.Fatal("requests of the batch job failed")
 		}
 	}
 }
@@ -260,14 +348,15 @@ func TestQueueTimeShedding(t *testing.T) {
 	now := time.Now()
 	c.server.now = func() time.Time { return now }
 	c.ready = true
-	c.waited = func(busy time.Duration) time.Duration { return busy }
+	socket := new(fixedWait)
+	c.socket = socket
 	frames := executes(proto.V4, proto.FramingNone, 10)
 	c.decoder.SetFraming(proto.FramingNone)
 	c.out.SetFraming(proto.FramingNone)
 	round := func(busy time.Duration) (executed int) {
 		before := engine.count()
-		c.free = now.Add(-busy)
-		c.arrive(now)
+		socket.wait = busy
+		c.arrive(now, len(frames))
 		c.decoder.Fill(copy(c.decoder.Buffer(), frames))
 		c.setDraining()
 		if !c.drain() {
@@ -282,18 +371,107 @@ func TestQueueTimeShedding(t *testing.T) {
 	if n := round(waitUseless); n != 0 || c.server.stats.Overloaded.Load() != 10 {
 		t.Errorf("%d of 10 executed whose client has given up", n)
 	}
-	c.free = now.Add(-waitUseless)
-	c.discountWait(c.free)
-	if busy := now.Sub(c.free); busy != 0 {
-		t.Errorf("the reader was held back, which counts as %v of waiting", busy)
+	c.discountWait(now.Add(-waitUseless))
+	if waited := now.Sub(c.arrivals.first); waited != 0 || socket.wait != 0 {
+		t.Errorf("the reader was held back, which counts as %v of waiting, and %v in the socket", waited, socket.wait)
+	}
+}
+
+// slowEngine takes some time for each request.
+type slowEngine struct {
+	fakeEngine
+	takes time.Duration
+}
+
+func (e *slowEngine) Execute(r *query.Request) {
+	time.Sleep(e.takes)
+	e.fakeEngine.Execute(r)
+}
+
+// TestLongBatchIsNoPause overloads a connection on which the requests of each socket read take a second together.
+func TestLongBatchIsNoPause(t *testing.T) {
+	t.Run("collected", func(t *testing.T) { testLongBatch(t, 100, fakeStatements{}) })
+	t.Run("one by one", func(t *testing.T) { testLongBatch(t, 10, nil) })
+}
+
+func testLongBatch(t *testing.T, requests int, statements Statements) {
+	synctest.Test(t, func(t *testing.T) {
+		engine := &slowEngine{fakeEngine: fakeEngine{always: "void"}, takes: time.Second / time.Duration(requests)}
+		opts := Options{Engine: engine, Statements: statements, Budget: unlimited(),
+			Log: slog.New(slog.DiscardHandler)}
+		c := newConn(New(opts), &sink{})
+		c.ready = true
+		socket := new(fixedWait)
+		c.socket = socket
+		frames := executes(proto.V4, proto.FramingNone, requests)
+		for ; c.server.stats.Overloaded.Load() == 0; socket.wait += time.Second / 2 {
+			c.arrive(time.Now(), len(frames))
+			c.decoder.Fill(copy(c.decoder.Buffer(), frames))
+			c.setDraining()
+			c.drain()
+			c.flush()
+		}
+		if socket.wait > 2*deadlineDefault {
+			t.Errorf("no request was rejected until they waited for %v", socket.wait)
+		}
+	})
+}
+
+func TestWaitForMemoryIsNoQueueTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newConn(New(Options{Budget: unlimited()}), &sink{})
+		c.ready = true
+		socket := new(fixedWait)
+		c.socket = socket
+		began := time.Now()
+		c.wait(func() bool { return time.Since(began) > deadlineDefault })
+		if waited := socket.wait + time.Since(began); waited != 0 {
+			t.Errorf("backpressure counts as %v of waiting", waited)
+		}
+	})
+}
+
+// The requests of a connection that is held back must not look expensive, or the slices of all other roles would grow
+// until they limit nothing.
+func TestBackpressureIsNoWork(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := New(Options{Engine: &fakeEngine{always: "void"}, Budget: unlimited(),
+			Limits: Limits{RequestsPerSecond: 20}})
+		s.queue.until.Store(time.Now().Add(time.Hour).UnixNano())
+		c := newConn(s, &sink{})
+		c.ready = true
+		c.decoder.Fill(copy(c.decoder.Buffer(), executes(proto.V4, proto.FramingNone, 100)))
+		c.drain()
+		other := timeSlice{role: "other"}
+		s.queue.shares.renew(time.Now(), &other, roundTime)
+		if other.length != roundTime/2 {
+			t.Errorf("the other role gets %v per round, want %v", other.length, roundTime/2)
+		}
+	})
+}
+
+// fixedWait is a socketTimer for tests.
+type fixedWait struct{ wait time.Duration }
+
+func (w *fixedWait) waited(time.Time) (first, last time.Duration) { return w.wait, w.wait }
+func (w *fixedWait) discount(d time.Duration)                     { w.wait -= d }
+
+func TestArrivalsAreSpreadOverTheRead(t *testing.T) {
+	first := time.Unix(1e9, 0)
+	a := arrivals{first: first, spread: 4 * time.Second, sizeBytes: 400}
+	for _, want := range []float64{1, 2, 3, 4, 4} { // compressed requests are larger than the read
+		a.take(100)
+		if got := a.current().Sub(first).Seconds(); got != want {
+			t.Errorf("a request arrived after %v s, want %v", got, want)
+		}
 	}
 }
 
 func TestLateResponsesDoNotWaitForTheReader(t *testing.T) {
 	for _, waited := range []time.Duration{0, waitLate} {
 		c := newConn(New(Options{Engine: &fakeEngine{always: "void"}, Budget: unlimited()}), &sink{})
-		c.waited = func(time.Duration) time.Duration { return waited }
-		c.arrive(time.Now())
+		c.socket = &fixedWait{waited}
+		c.arrive(time.Now(), 1)
 		c.setDraining()
 		c.mu.Lock()
 		c.wakeWriterLocked()

@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/agent/clock"
 	"helenus/agent/query"
 	"helenus/agent/security/audit"
 	"helenus/agent/tracing"
@@ -112,6 +111,8 @@ type Limits struct {
 	RequestsPerSecond int
 	// RequestsPerSecondPerRole limits the clients of each role together. Values below 1 mean no limit.
 	RequestsPerSecondPerRole int
+	// Deadline is the queueing time at which a connection starts to shed requests. 0 means deadlineDefault.
+	Deadline time.Duration
 }
 
 const inFlightBytesDefault = 8 << 20
@@ -167,7 +168,7 @@ func New(opts Options) *Server {
 	if opts.InFlightBytes < 1 {
 		opts.InFlightBytes = inFlightBytesDefault
 	}
-	s := &Server{opts: opts, now: clock.Cheap(),
+	s := &Server{opts: opts, now: steadyClock(),
 		clients: &clients{conns: make(map[*conn]struct{}), hosts: make(map[netip.Addr]*host),
 			roles: make(map[string]*role), seed: maphash.MakeSeed()}}
 	s.queue.timeout = opts.WaitMax
@@ -180,12 +181,20 @@ func New(opts Options) *Server {
 	return s
 }
 
+// steadyClock returns a clock that ignores steps of the wall clock. The queue compares Unix times, so after a step back
+// it would neither detect an overload nor end one until the wall clock had caught up.
+func steadyClock() func() time.Time {
+	began := time.Now()
+	return func() time.Time { return began.Add(time.Since(began)) }
+}
+
 // SetLimits changes the limits. Connections that are already open stay open if a connection limit is lowered.
 func (s *Server) SetLimits(l Limits) {
 	if l.InFlightPerHost < 1 {
 		l.InFlightPerHost = math.MaxInt64
 	}
 	s.limits.Store(&l)
+	s.queue.deadline.Store(int64(l.Deadline))
 	s.rate.set(l.RequestsPerSecond)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -222,9 +231,10 @@ func (s *Server) Run(ctx context.Context, ln net.Listener) error {
 
 func (s *Server) accept(ctx context.Context, nc net.Conn) {
 	s.stats.Accepted.Add(1)
-	nc, waited := timeArrivals(nc)
+	nc, timer := timeArrivals(nc)
 	c := newConn(s, s.secure(nc))
-	c.waited, c.decoder.AtRest = waited, restBytes
+	c.socket = timer
+	c.decoder.AtRest = restBytes
 	c.running, c.cancel = context.WithCancel(ctx)
 	if !s.add(c) {
 		s.stats.Refused.Add(1)

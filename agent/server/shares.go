@@ -21,16 +21,20 @@ const framedCost = 100 * time.Microsecond
 
 // timeSlice tracks a connection's work during an overload. It belongs to the connection's reader.
 type timeSlice struct {
-	role   string // empty without authentication
-	length time.Duration
-	second int64 // the Unix time for which length was computed
+	role     string // empty without authentication
+	length   time.Duration
+	second   int64 // the Unix time for which length was computed
+	shedding shedding
 
 	cost    time.Duration // moving average of the reader's time per request
-	used    time.Duration // estimated work since the last socket read
+	used    time.Duration // estimated work in this slice
 	started time.Time     // when the request in progress was admitted; zero if there is none
 	refused int64         // requests rejected since the last one that was admitted
 	yielded time.Duration // how long other goroutines ran before the last socket read
 	credit  time.Duration // what requests for hot partitions may take although they have waited; see hot.go
+	// countsHot is set if the request in progress uses up the slice even if its partition is hot. Nothing else limits
+	// such requests on a connection that does not shed.
+	countsHot bool
 
 	// The engine learns the partition of the request in progress, nearly always on the reader. Otherwise these fields
 	// may be those of a later request, which only makes one decision less exact.
@@ -46,26 +50,31 @@ const (
 	refusedHot
 )
 
-// begin resets the slice after a socket read.
+// begin resets the slice after a socket read, or after the reader has let the others run.
 func (t *timeSlice) begin() {
 	t.used, t.started = 0, time.Time{}
 	whole := max(t.length, t.cost)
 	t.credit = min(t.credit+whole/hotCreditShare, whole)
 }
 
-// admit starts a request, unless it has waited too long or the slice is used up. The first request of a slice always
-// fits.
-func (t *timeSlice) admit(now time.Time, waited time.Duration) bool {
-	if waited >= waitMax || t.used > t.length {
+// admit starts a request, unless the slice is used up, or the connection sheds requests and this one has waited too
+// long. The first request of a slice always fits.
+func (t *timeSlice) admit(now time.Time, waited time.Duration, sheds bool) admission {
+	isUsedUp := t.used > t.length
+	if isUsedUp && !sheds {
+		return startLater
+	}
+	if sheds && (isUsedUp || waited >= waitMax) {
 		t.refused++
-		return false
+		return reject
 	}
 	t.started = now
 	t.weight.Store(1 + t.refused)
 	t.refused = 0
-	t.admitsHot.Store(t.yielded+waited < waitHot || t.credit > 0)
+	t.admitsHot.Store(!sheds || t.yielded+waited < waitHot || t.credit > 0)
+	t.countsHot = !sheds
 	t.outcome.Store(startedOther)
-	return true
+	return startNow
 }
 
 // watchesPartitions reports whether the last request was admitted during an overload.
@@ -75,6 +84,13 @@ func (t *timeSlice) ignorePartitions() {
 	if t.watchesPartitions() { // a store would take the cache line from the workers
 		t.weight.Store(0)
 		t.refused = 0
+	}
+}
+
+// discount excludes some time, which has just passed, from the cost of the request in progress.
+func (t *timeSlice) discount(d time.Duration) {
+	if !t.started.IsZero() {
+		t.started = t.started.Add(d)
 	}
 }
 
@@ -93,7 +109,7 @@ func (t *timeSlice) finish(now time.Time) {
 	}
 	// Cap the sample: it may include time that the reader spent waiting for a CPU.
 	t.cost += (min(took, 8*t.cost) - t.cost) / 16
-	if outcome == startedOther {
+	if outcome == startedOther || t.countsHot {
 		t.used += t.cost
 	} else if t.credit > 0 {
 		t.credit -= t.cost

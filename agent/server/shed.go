@@ -64,10 +64,10 @@ func (c *conn) AdmitPartition(t *schema.Table, key []byte) error {
 	return c.overloaded("Partition %#x of %s.%s "+rest, key, t.Keyspace, t.Name)
 }
 
-// shed returns the error for a request that queue.refuses has rejected.
+// shed returns the error for a request that queue.admit has rejected.
 func (c *conn) shed(now time.Time, waited time.Duration) *helenus.Error {
 	const text = "Request waited for %d ms. Server is currently in an overloaded state and cannot accept more requests."
-	if !c.server.queue.isOverloaded(now) {
+	if !c.slice.shedding.isActive(now) {
 		return c.overloaded(text, waited.Milliseconds())
 	}
 	c.noteShed(now)

@@ -66,5 +66,10 @@ func (c *conn) startPart(part int) {
 	parts := c.server.workers.Parts(n)
 	for _, r := range c.starting[part*n/parts : (part+1)*n/parts] {
 		c.server.opts.Engine.Execute(r)
+		// All requests of the batch were admitted at once, so a long batch would otherwise look like a pause of the
+		// machine, and the connection would never shed requests. The reader does not change c.late while it waits.
+		if c.late {
+			c.server.queue.noteProgress(c.server.now())
+		}
 	}
 }

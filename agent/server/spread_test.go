@@ -88,7 +88,7 @@ func TestOnlyBatchesOfWritesAreCorked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		engine := &corkedEngine{seen: map[string]int{}}
 		c := newConn(New(Options{Engine: engine, Statements: fakeStatements{}, SyncCork: &engine.cork}), &sink{})
-		c.arrive(time.Now())
+		c.arrive(time.Now(), 1)
 		for text := range strings.FieldsSeq("void read void void other void other read") {
 			r := &query.Request{Verb: query.VerbExecute, ID: []byte(text), Owner: ignoringOwner{}}
 			if text == "other" {

@@ -65,6 +65,9 @@ func (r *Request) Deadline() time.Time { return r.w.began.Add(r.deadline) }
 // Expired reports whether the deadline has passed, so that work on the request would be wasted.
 func (r *Request) Expired() bool { return r.w.now() >= r.deadline }
 
+// TimeLeft returns the time until the deadline, which is negative once that has passed.
+func (r *Request) TimeLeft() time.Duration { return r.deadline - r.w.now() }
+
 // Reply sends the response m. The caller may reuse m once Reply returns. The exception is a Block, which Reply takes
 // over and returns to its pool.
 func (r *Request) Reply(m Message) {
