@@ -26,14 +26,29 @@ func (c *nodes) counters(keyspace string) *schema.Table { return c.state.Schema.
 
 // add adds to counter v of row 1 of a partition, by node i.
 func (c *nodes) add(i int, cl helenus.Consistency, keyspace string, k int, delta int64) error {
-	t := c.counters(keyspace)
+	return c.addToRow(i, cl, keyspace, k, 1, delta)
+}
+
+func (c *nodes) addToRow(i int, cl helenus.Consistency, keyspace string, k, clustering int, delta int64) error {
+	return c.changeRow(i, cl, keyspace, k, clustering, c.increment(keyspace, 5, delta))
+}
+
+func (c *nodes) increment(keyspace string, timestamp, delta int64) func(*row.Builder) {
+	return func(b *row.Builder) {
+		b.Cell(c.counters(keyspace).Column("v"), row.Cell{Timestamp: timestamp, LocalTime: row.NoDeletionTime,
+			Value: row.AppendCounterDelta(nil, delta)})
+	}
+}
+
+func (c *nodes) changeRow(
+	i int, cl helenus.Consistency, keyspace string, k, clustering int, change func(*row.Builder),
+) error {
 	var b row.Builder
 	b.Reset()
 	key := keyOf(k)
-	b.Begin(t, key.Bytes)
-	b.BeginRow(keyBytes(1))
-	b.Cell(t.Column("v"), row.Cell{Timestamp: 5, LocalTime: row.NoDeletionTime,
-		Value: row.AppendCounterDelta(nil, delta)})
+	b.Begin(c.counters(keyspace), key.Bytes)
+	b.BeginRow(keyBytes(clustering))
+	change(&b)
 	b.EndRow()
 	owner := &waiter{done: make(chan struct{}, 1)}
 	w := &Write{State: c.state, Consistency: cl, Type: helenus.WriteCounter, Done: owner,
@@ -43,8 +58,13 @@ func (c *nodes) add(i int, cl helenus.Consistency, keyspace string, k int, delta
 	return w.Err
 }
 
-// counted is the counter as the store of node i alone has it.
-func (c *nodes) counted(i int, keyspace string, k int) (sum int64) {
+// counted is the counter of row 1 as the store of node i alone has it.
+func (c *nodes) counted(i int, keyspace string, k int) int64 {
+	return append(c.countedRows(i, keyspace, k), 0)[0]
+}
+
+// countedRows returns the counters of a partition as the store of node i alone has them.
+func (c *nodes) countedRows(i int, keyspace string, k int) (sums []int64) {
 	c.Helper()
 	ps, err := c.all[i].store.Read(&row.Command{Table: c.counters(keyspace), Keys: []row.Key{keyOf(k)},
 		Filter: row.Filter{Slices: row.AllRows()}}, store.Blocking)
@@ -53,14 +73,79 @@ func (c *nodes) counted(i int, keyspace string, k int) (sum int64) {
 	}
 	defer ps.Close()
 	p, err := ps.Next()
-	if err != nil || p == nil {
-		return 0
+	for p != nil && err == nil {
+		var u *row.Unfiltered
+		if u, err = p.Next(); u == nil {
+			break
+		}
+		sums = append(sums, row.CounterSum(u.Row.Cells[0].Value))
 	}
-	u, err := p.Next()
-	if err != nil || u == nil {
-		return 0
+	return sums
+}
+
+// TestCounterUpdatesShareSync holds up the leader's disk while updates of one partition queue up. No replica may see
+// them meanwhile, and afterwards they need one more sync, however many they are.
+func TestCounterUpdatesShareSync(t *testing.T) {
+	const rows = 5
+	for _, updates := range []int{20, 200} {
+		run(t, spec{places: "dc1/r1 dc1/r2 dc1/r3", keyspaces: map[string]string{"ks": "3"}}, func(c *nodes) {
+			disk := c.all[0].disk
+			if err := c.add(0, helenus.All, "ks", 2, 1); err != nil { // the first update records the node's counter ID
+				t.Fatal(err)
+			}
+			syncs, reads := disk.syncs.Load(), c.all[0].store.Stats().Reads.Load()
+			resume := disk.pause()
+			want := make([]int64, rows)
+			var all sync.WaitGroup
+			for n := range updates {
+				want[n%rows] += int64(n)
+				all.Go(func() {
+					if err := c.addToRow(0, helenus.All, "ks", 1, n%rows, int64(n)); err != nil {
+						t.Error(err)
+					}
+				})
+			}
+			synctest.Wait()
+			for i := range c.all {
+				if seen := c.countedRows(i, "ks", 1); len(seen) > 0 {
+					t.Errorf("node %d has %v before the leader's sync", i, seen)
+				}
+			}
+			resume()
+			all.Wait()
+			syncs, reads = disk.syncs.Load()-syncs, c.all[0].store.Stats().Reads.Load()-reads
+			if syncs > 2 || reads > 3 { // one read is the test's own
+				t.Errorf("%d updates took %d syncs and %d reads", updates, syncs, reads)
+			}
+			for i := range c.all {
+				if got := c.countedRows(i, "ks", 1); !slices.Equal(got, want) {
+					t.Errorf("node %d has %v, want %v", i, got, want)
+				}
+			}
+		})
 	}
-	return row.CounterSum(u.Row.Cells[0].Value)
+}
+
+func TestIncrementDoesNotOvertakeDeletion(t *testing.T) {
+	run(t, three, func(c *nodes) {
+		deletion := func(b *row.Builder) { b.DeleteRow(row.Deletion{Timestamp: 3, LocalTime: time.Now().Unix()}) }
+		resume := c.all[0].disk.pause()
+		var all sync.WaitGroup
+		for _, change := range []func(*row.Builder){c.increment("ks", 1, 100), c.increment("ks", 2, 10), deletion,
+			c.increment("ks", 4, 1)} {
+			all.Go(func() {
+				if err := c.changeRow(0, helenus.All, "ks", 1, 1, change); err != nil {
+					t.Error(err)
+				}
+			})
+			synctest.Wait()
+		}
+		resume()
+		all.Wait()
+		if got := c.counted(0, "ks", 1); got != 1 {
+			t.Errorf("the counter is %d after its deletion and one increment", got)
+		}
+	})
 }
 
 // TestCounters: every node adds at the same time, replicas and others. All replicas

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -21,6 +22,9 @@ import (
 // The new shards may be replicated only once they are durable here. Otherwise this node could lose a shard in a crash
 // while other nodes still have it. It would then continue from an older version of the shard, which the other nodes
 // ignore, and updates would be lost.
+//
+// Updates of one partition that wait for its lock are applied as a group, with one read and one sync. The first of them
+// stores the sum of their deltas, so they all succeed or fail together.
 type Count struct {
 	Planned  meta.Epoch  // epoch of the State that the update was planned with
 	State    *meta.State // the State of epoch Planned, or a newer one
@@ -38,7 +42,17 @@ type Count struct {
 	queue  *LockQueue
 	update row.CounterUpdate
 	write  LocalWrite
+
+	followers []*Count           // the other updates of the group that this one leads
+	group     *row.CounterUpdate // the sum of the group; &update if there are no followers
+	stored    []byte             // the mutation of the whole group
 }
+
+// A group has at most groupCountsMax updates and groupBytesMax of mutations, unless it has only one.
+const (
+	groupCountsMax = 256
+	groupBytesMax  = 32 << 10
+)
 
 // CountOwner is notified when a Count completes.
 type CountOwner interface {
@@ -52,7 +66,9 @@ var ErrTooLate = errors.New("replica: counter update timed out waiting for earli
 
 // Count starts a counter update. Updates of the same partition are serialized.
 func (r *Replica) Count(c *Count) {
-	c.r, c.Err = r, nil
+	c.r = r
+	c.Err = nil
+	c.followers = nil
 	key, err := c.reset()
 	if err != nil {
 		c.Err = err
@@ -60,7 +76,7 @@ func (r *Replica) Count(c *Count) {
 		return
 	}
 	c.queue = r.partitionLocks.of(key)
-	c.queue.Enter(c.Deadline, r.opts.Panics, c.startRead)
+	c.queue.enter(c.Deadline, r.opts.Panics, c.startRead, c)
 }
 
 func (c *Count) reset() (key row.Key, err error) {
@@ -90,17 +106,60 @@ func (c *Count) Key() row.Key { return c.update.Key() }
 
 // startRead starts the update once it holds the partition lock.
 func (c *Count) startRead(locked bool) {
-	switch command := c.update.Command(); {
-	case !locked:
+	if !locked {
 		c.Err = ErrTooLate
 		c.Owner.CountDone(c)
-	case !time.Now().Before(c.Deadline):
-		c.finish(ErrTooLate)
-	case command == nil:
-		c.ReadDone(c.Partitions(nil))
-	default:
-		c.r.Read(c.Planned, command, c)
+		return
 	}
+	if !time.Now().Before(c.Deadline) {
+		c.finish(ErrTooLate)
+		return
+	}
+	if err := c.formGroup(); err != nil {
+		c.finish(err)
+		return
+	}
+	if command := c.group.Command(); command != nil {
+		c.r.Read(c.Planned, command, c)
+		return
+	}
+	c.ReadDone(c.Partitions(nil))
+}
+
+// formGroup takes over the waiting updates that can be added to this one.
+func (c *Count) formGroup() (err error) {
+	defer assert.Recover(&err)
+	c.group = &c.update
+	if !c.update.OnlyIncrements() {
+		return nil
+	}
+	now, sizeBytes := time.Now(), len(c.Mutation)
+	bytesMax := min(groupBytesMax, c.r.opts.Store.MutationBytesMax()/2)
+	behindDeletion := false
+	c.followers = c.queue.takeCounts(groupCountsMax-1, func(o *Count) bool {
+		if o.Table().ID != c.Table().ID || !bytes.Equal(o.Key().Bytes, c.Key().Bytes) {
+			return false
+		}
+		// An increment that overtook a deletion would save the deleted value in a shard with a later timestamp.
+		behindDeletion = behindDeletion || !o.update.OnlyIncrements()
+		// The read and the write are checked against the plan of the first update only, so all must have the same.
+		samePlan := o.Planned == c.Planned && o.Table() == c.Table() && o.Self == c.Self
+		fits := sizeBytes+len(o.Mutation) <= bytesMax && now.Before(o.Deadline)
+		if behindDeletion || !samePlan || !fits {
+			return false
+		}
+		sizeBytes += len(o.Mutation)
+		return true
+	})
+	if len(c.followers) == 0 {
+		return nil
+	}
+	updates := []*row.CounterUpdate{&c.update}
+	for _, o := range c.followers {
+		updates = append(updates, &o.update)
+	}
+	c.group, err = row.SumCounterUpdates(updates, c.State.Partitioner)
+	return err
 }
 
 // Partitions implements ReadOwner.
@@ -111,9 +170,21 @@ func (c *Count) Partitions(ps row.Partitions) error {
 	table, hash := c.Table().ID, fnv.New64a()
 	_, _ = hash.Write(table[:]) // cannot fail
 	binary.BigEndian.PutUint64(id[:], binary.BigEndian.Uint64(id[:])^hash.Sum64())
-	update, err := c.update.Append(nil, ps, id, c.Now.UnixMicro())
-	c.Counted = row.AppendMutation(nil, update)
-	return err
+	update, err := c.group.Append(nil, ps, id, c.Now.UnixMicro())
+	c.stored = row.AppendMutation(nil, update)
+	c.Counted = c.stored
+	if err != nil || len(c.followers) == 0 {
+		return err
+	}
+	// Each update is replicated on its own, at its own consistency level, so it gets only the shards that it has
+	// changed.
+	for _, o := range append(c.followers, c) {
+		if update, err = o.update.AppendShare(update[:0], c.group); err != nil {
+			return err
+		}
+		o.Counted = row.AppendMutation(nil, update)
+	}
+	return nil
 }
 
 // ReadDone implements ReadOwner.
@@ -122,7 +193,13 @@ func (c *Count) ReadDone(err error) {
 		c.finish(err)
 		return
 	}
-	c.write = LocalWrite{Epoch: c.Planned, Mutation: c.Counted, Deadline: c.Deadline, Owner: c}
+	deadline := c.Deadline
+	for _, o := range c.followers {
+		if o.Deadline.Before(deadline) {
+			deadline = o.Deadline
+		}
+	}
+	c.write = LocalWrite{Epoch: c.Planned, Mutation: c.stored, Deadline: deadline, Owner: c}
 	c.r.Write(&c.write)
 }
 
@@ -139,7 +216,11 @@ func (c *Count) finish(err error) {
 	if store.IsDropped(err) { // the error must keep its reason on the way to the coordinator
 		err = ForPeer(err)
 	}
-	c.Err = err
 	c.queue.Leave(c.r.opts.Panics)
+	for _, o := range c.followers {
+		o.Err = err
+		o.Owner.CountDone(o)
+	}
+	c.Err = err
 	c.Owner.CountDone(c)
 }

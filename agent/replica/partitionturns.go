@@ -27,6 +27,7 @@ type LockQueue struct {
 type lockWaiter struct {
 	resume func(locked bool) // nil once the waiter has left the queue
 	timer  *time.Timer
+	count  *Count // set if the operation is a counter update, which the lock's holder may take over
 }
 
 func (t *partitionLocks) of(k row.Key) *LockQueue { return &t.queues[t.index(k)] }
@@ -47,9 +48,13 @@ func (r *Replica) LockWaiters() (count int64) {
 // Enter calls resume once: with true when it holds the lock, in FIFO order, or with false at the deadline. After true,
 // resume must arrange for Leave to be called.
 //
-// A partition takes only one write per commit log sync, and the copy of a large row holds its lock for minutes. A
-// waiter that stayed beyond its deadline would keep its memory and stall the barrier for that long.
+// A partition with views takes only one write per commit log sync, and the copy of a large row holds its lock for
+// minutes. A waiter that stayed beyond its deadline would keep its memory and stall the barrier for that long.
 func (q *LockQueue) Enter(deadline time.Time, panics *assert.Panics, resume func(locked bool)) {
+	q.enter(deadline, panics, resume, nil)
+}
+
+func (q *LockQueue) enter(deadline time.Time, panics *assert.Panics, resume func(locked bool), count *Count) {
 	q.mu.Lock()
 	if !q.busy {
 		q.busy = true
@@ -58,7 +63,7 @@ func (q *LockQueue) Enter(deadline time.Time, panics *assert.Panics, resume func
 		return
 	}
 	defer q.mu.Unlock()
-	w := &lockWaiter{resume: resume}
+	w := &lockWaiter{resume: resume, count: count}
 	place := q.waiting.PushBack(w)
 	w.timer = time.AfterFunc(time.Until(deadline), func() {
 		defer panics.Contain("replica")
@@ -78,6 +83,22 @@ func (q *LockQueue) removeLocked(place *list.Element) (resume func(locked bool))
 	resume = w.resume
 	w.resume = nil
 	return resume
+}
+
+// takeCounts removes from the first waiters the counter updates that accept returns true for. They are never resumed.
+// The caller must hold the lock.
+func (q *LockQueue) takeCounts(waiters int, accept func(*Count) bool) (taken []*Count) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for place := q.waiting.Front(); place != nil && waiters > 0; waiters-- {
+		next := place.Next()
+		if c := place.Value.(*lockWaiter).count; c != nil && accept(c) {
+			q.removeLocked(place)
+			taken = append(taken, c)
+		}
+		place = next
+	}
+	return taken
 }
 
 // Leave passes the lock to the next waiter, on a new goroutine: the caller may be the commit log, which must not block,

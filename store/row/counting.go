@@ -4,6 +4,7 @@ import (
 	"bytes"
 
 	"helenus"
+	"helenus/internal/assert"
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
 )
@@ -37,6 +38,12 @@ type CounterUpdate struct {
 	keys    [1]Key
 	slices  []Slice
 	bytes   []byte
+	mixed   bool // the update has something else than increments
+
+	// shards is nil unless this is a sum of updates. It then has the values that Append has last written.
+	shards map[counterCell][]byte
+	// sum is set during AppendShare.
+	sum *CounterUpdate
 
 	// The following fields are used by Append.
 	next      shard // the id, kind and minimum clock of the shards that Append writes
@@ -47,6 +54,13 @@ type CounterUpdate struct {
 	row       Row
 	static    Row
 	staticOut *Row // the static row to write, or nil
+}
+
+// counterCell identifies a counter in a partition.
+type counterCell struct {
+	static bool
+	order  string // Clustering.Order
+	column int32
 }
 
 // existingRows iterates over the rows as they were before the update, in step with the rows of the update.
@@ -62,6 +76,9 @@ func (u *CounterUpdate) Reset(b []byte, t *schema.Table, p token.Partitioner, no
 		return err
 	}
 	u.slices, u.bytes = u.slices[:0], u.bytes[:0]
+	u.shards = nil
+	static := u.update.StaticRow()
+	u.mixed = !u.update.Deletion().IsLive() || (static != nil && !hasOnlyIncrements(static))
 	for {
 		un, err := u.update.Next()
 		if err != nil {
@@ -70,6 +87,7 @@ func (u *CounterUpdate) Reset(b []byte, t *schema.Table, p token.Partitioner, no
 		if un == nil {
 			break
 		}
+		u.mixed = u.mixed || un.Row == nil || !hasOnlyIncrements(un.Row)
 		if un.Row == nil || !hasIncrement(un.Row) {
 			continue
 		}
@@ -92,6 +110,45 @@ func hasIncrement(r *Row) bool {
 		}
 	}
 	return false
+}
+
+func hasOnlyIncrements(r *Row) bool {
+	for i := range r.Cells {
+		if _, ok := counterDelta(&r.Cells[i]); !ok {
+			return false
+		}
+	}
+	return r.Deletion.IsLive() && len(r.Complex) == 0
+}
+
+// OnlyIncrements reports whether the update deletes nothing, so that it commutes with others.
+func (u *CounterUpdate) OnlyIncrements() bool { return !u.mixed }
+
+// SumCounterUpdates returns an update with the sum of the increments of some updates of one partition, which must have
+// OnlyIncrements. After its Append, each of them can call AppendShare.
+func SumCounterUpdates(updates []*CounterUpdate, p token.Partitioner) (*CounterUpdate, error) {
+	var parts []Partition
+	for _, u := range updates {
+		assert.That(u.OnlyIncrements(), "row: a sum of counter updates includes a deletion")
+		u.update.Rewind()
+		parts = append(parts, &u.update)
+	}
+	first := updates[0]
+	merged, err := AppendUpdate(nil, first.Table(), Merge(false, parts...))
+	if err != nil {
+		return nil, err
+	}
+	sum := new(CounterUpdate)
+	err = sum.Reset(merged, first.Table(), p, first.command.Now)
+	sum.shards = map[counterCell][]byte{}
+	return sum, err
+}
+
+// AppendShare appends the converted update, with the shards that a sum that includes it has written for its counters.
+func (u *CounterUpdate) AppendShare(dst []byte, sum *CounterUpdate) ([]byte, error) {
+	u.sum = sum
+	defer func() { u.sum = nil }()
+	return u.Append(dst, nil, sum.next.id, sum.next.clock)
 }
 
 // addSlice adds a row to the read.
@@ -153,7 +210,7 @@ func (u *CounterUpdate) Append(dst []byte, ps Partitions, id helenus.HostID, clo
 			before = u.now.p.StaticRow() // valid until Next
 		}
 		u.static = *u.staticOut
-		u.static.Cells = counted.applyIncrements(u.staticOut.Cells, before)
+		u.static.Cells = counted.applyIncrements(u.staticOut, before)
 		u.staticOut = &u.static
 	}
 	return AppendUpdate(dst, u.update.Table(), counted)
@@ -185,7 +242,7 @@ func (p *countedPartition) Next() (*Unfiltered, error) {
 		return nil, err
 	}
 	p.row = *un.Row
-	p.row.Cells = p.applyIncrements(un.Row.Cells, before)
+	p.row.Cells = p.applyIncrements(un.Row, before)
 	p.out = Unfiltered{Row: &p.row}
 	return &p.out, nil
 }
@@ -215,14 +272,19 @@ func (s *existingRows) at(order []byte) (*Row, error) {
 	return nil, nil
 }
 
-// applyIncrements replaces each increment in cells with this node's updated shard.
-func (p *countedPartition) applyIncrements(cells []Cell, before *Row) []Cell {
+// applyIncrements returns the cells of r, in which each increment is replaced with this node's updated shard.
+func (p *countedPartition) applyIncrements(r, before *Row) []Cell {
 	from := len(p.cells)
-	p.cells = append(p.cells, cells...)
+	p.cells = append(p.cells, r.Cells...)
 	out := p.cells[from:len(p.cells):len(p.cells)]
 	for i := range out {
 		delta, ok := counterDelta(&out[i])
 		if !ok {
+			continue
+		}
+		if p.sum != nil {
+			out[i].Value = p.sum.shards[counterCell{r.Static, string(r.Clustering.Order), out[i].Column}]
+			assert.That(out[i].Value != nil, "row: a sum of counter updates lacks one of their counters")
 			continue
 		}
 		s := p.next
@@ -236,6 +298,9 @@ func (p *countedPartition) applyIncrements(cells []Cell, before *Row) []Cell {
 		// lose the node's earlier increments.
 		s.part += delta
 		out[i].Value = appendContext(nil, []shard{s})
+		if p.shards != nil {
+			p.shards[counterCell{r.Static, string(r.Clustering.Order), out[i].Column}] = out[i].Value
+		}
 	}
 	return out
 }
