@@ -279,18 +279,32 @@ func (fl *flusher) largestTables() (tables []*table) {
 	return tables
 }
 
-// flushDue reports whether the active memtable is older than the table's memtable_flush_period_in_ms.
+// flushDue reports whether the active memtable is older than the table's memtable_flush_period_in_ms, or has slowed
+// down too many vector searches.
 func (t *table) flushDue() bool {
-	period := time.Duration(t.def.Load().Options.MemtableFlushPeriodMillis) * time.Millisecond
-	if period == 0 {
-		return false
-	}
 	v := t.acquireView()
 	if v == nil {
 		return false
 	}
 	defer v.release()
-	return !v.active.memtable.IsEmpty() && t.store.opts.Now().Sub(v.active.created) >= period
+	period := time.Duration(t.def.Load().Options.MemtableFlushPeriodMillis) * time.Millisecond
+	isOld := period > 0 && t.store.opts.Now().Sub(v.active.created) >= period
+	return !v.active.memtable.IsEmpty() && (isOld || v.active.slowSearches.Load() >= slowSearchesMax)
+}
+
+// A memtable has no vector index, so each search compares all of its vectors. It is flushed once slowSearchesMax
+// searches have found at least slowSearchBytes in it. The flusher looks once a second, which bounds the number of
+// flushes. A table that nobody searches keeps its large flushes.
+const (
+	slowSearchBytes = 2 << 20
+	slowSearchesMax = 16
+)
+
+// noteVectorSearch is called for the active memtable of each vector search.
+func (g *tableMemtable) noteVectorSearch() {
+	if g.memtable.Stats().Used >= slowSearchBytes {
+		g.slowSearches.Add(1)
+	}
 }
 
 // memoryBytes returns what a flush of the active memtable would free.

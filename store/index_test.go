@@ -6,7 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"reflect"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -38,8 +38,11 @@ type indexed struct {
 	epoch uint64
 	words words
 	// manual: entries are made by steps only, so that many files have none for long.
-	manual bool
-	fanout int64
+	manual        bool
+	fanout        int64
+	pointReadRows int // if it is small, reads by key use an index too
+	// narrowed counts the rows that reads by key have found through an index.
+	narrowed int
 	// failing makes the creation of SSTables fail.
 	failing atomic.Bool
 }
@@ -56,6 +59,7 @@ func (h *indexed) options() Options {
 	o.IndexSortBytes = 512 << 10
 	o.manualIndexing = h.manual
 	o.IndexFanout = h.fanout
+	o.PointReadRows = h.pointReadRows
 	return o
 }
 
@@ -150,7 +154,60 @@ func (h *indexed) predicates() []row.Predicate {
 }
 
 // compare reads by an index, a few rows at a time, and by going through all rows.
-func (h *indexed) compare() (found int) { return h.compareBy(h.predicates(), 6) }
+func (h *indexed) compare() (found int) {
+	predicates := h.predicates()
+	for h.r.IntN(3) == 0 {
+		// CQL allows a column only one value, or one bound on each side.
+		more := h.predicates()
+		isRepeated := func(p row.Predicate) bool {
+			return !p.Column.IsComplex() &&
+				slices.ContainsFunc(predicates, func(q row.Predicate) bool { return q.Column == p.Column })
+		}
+		predicates = append(predicates, slices.DeleteFunc(more, isRepeated)...)
+	}
+	h.r.Shuffle(len(predicates), func(i, j int) { predicates[i], predicates[j] = predicates[j], predicates[i] })
+	h.compareByKey(predicates)
+	return h.compareBy(predicates, 6)
+}
+
+// compareByKey reads each partition by its key, from a random row on.
+func (h *indexed) compareByKey(predicates []row.Predicate) {
+	all := everything(h.def)
+	ps, err := h.s.Read(all, Blocking)
+	must(h.t, err)
+	for v := row.Visible(ps, all, false, nil); ; {
+		p, err := v.Next()
+		must(h.t, err)
+		if p == nil {
+			break
+		}
+		c := everything(h.def)
+		c.Keys = []row.Key{{Prefix: p.Key().Prefix, Bytes: slices.Clone(p.Key().Bytes)}}
+		c.Predicates = predicates
+		rowLines(h.t, h.def, p, func(r *row.Row) {
+			bounds := row.RowSlice(h.def, r.Clustering)
+			switch h.r.IntN(12) {
+			case 0:
+				c.After = slices.Clone(r.Clustering.Order)
+			case 1:
+				c.Filter.Slices = []row.Slice{{Start: bounds.Start}}
+			case 2:
+				c.Filter.Slices = []row.Slice{{Start: c.Filter.Slices[0].Start, End: bounds.End}}
+			}
+		})
+		unfiltered := c.WithoutPredicates()
+		want := rowsOf(h.t, h.def, func() (row.Partitions, error) { return h.s.Read(&unfiltered, Blocking) }, c)
+		c.Sources = new(row.Sources)
+		if got := rowsOf(h.t, h.def, func() (row.Partitions, error) { return h.s.Read(c, Blocking) }, c); got != want {
+			h.t.Errorf("%+v in partition %x: by index (-), of all (+)\n%s", predicates, c.Keys[0].Bytes,
+				difference(got, want))
+		}
+		if len(c.Sources.Indexes) > 0 {
+			h.narrowed += strings.Count(want, "\n")
+		}
+	}
+	must(h.t, ps.Close())
+}
 
 func (h *indexed) compareBy(predicates []row.Predicate, pageMax int) (found int) {
 	c := everything(h.def)
@@ -198,10 +255,11 @@ func (h *indexed) compareBy(predicates []row.Predicate, pageMax int) (found int)
 // TestReadsByIndex: wherever rows and their entries lie, and whether there are
 // entries at all, a read by an index finds what a look at all rows finds.
 func TestReadsByIndex(t *testing.T) {
+	narrowed := 0
 	for _, seed := range testenv.SeedList(6) {
 		found := 0
 		h := &indexed{t: t, r: rand.New(rand.NewPCG(seed, 31)), mem: vfstest.NewMem(), def: definition(t, 0, 864000),
-			epoch: 1, manual: seed%2 == 1, fanout: int64(seed % 3)}
+			epoch: 1, manual: seed%2 == 1, fanout: int64(seed % 3), pointReadRows: int(seed+1) % 4}
 		h.words = words{r: h.r, filler: 30}
 		var err error
 		h.s, err = Open(h.options(), schemaOf(h.def), 1)
@@ -218,6 +276,10 @@ func TestReadsByIndex(t *testing.T) {
 		if found == 0 {
 			t.Errorf("seed %d: nothing was found by an index", seed)
 		}
+		narrowed += h.narrowed
+	}
+	if narrowed == 0 {
+		t.Error("no read by key has found a row through an index")
 	}
 }
 
@@ -256,11 +318,11 @@ func TestSeveralIndexes(t *testing.T) {
 	c := everything(h.def)
 	c.Predicates = []row.Predicate{{Column: h.def.Column("v"), Values: [][]byte{number(0)}},
 		{Column: h.def.Column("w"), Values: [][]byte{[]byte("w0")}}}
+	c.Sources = new(row.Sources)
 	ps, err := h.s.Read(c, Blocking)
 	must(t, err)
-	if entries := reflect.ValueOf(ps).Elem().FieldByName("cursor").FieldByName(
-		"entries").Elem().Type(); entries.Elem().Name() != "intersection" {
-		t.Errorf("the entries come from %v", entries)
+	if len(c.Sources.Indexes) != 2 {
+		t.Errorf("the indexes were not intersected: %v", c.Sources)
 	}
 	must(t, errors.Join(ps.Close(), h.s.Close()))
 }

@@ -83,6 +83,26 @@ func (t *table) buildIndexes(ctx context.Context, rebuild []string, progress fun
 	}, progress)
 }
 
+// LeadingPredicate returns the position of the command's predicate for which this node's indexes find the fewest rows;
+// see index.Set.Leading. In NonBlocking mode it can fail with ErrWouldBlock.
+func (s *Store) LeadingPredicate(c *row.Command, mode ReadMode) (int, error) {
+	if mode == NonBlocking && c.IsCostly() {
+		return 0, ErrWouldBlock
+	}
+	t := s.table(c.Table.ID)
+	if t == nil {
+		return 0, errDropped(c.Table.ID)
+	}
+	v := t.acquireView()
+	if v == nil {
+		return 0, errDropped(c.Table.ID)
+	}
+	defer v.release()
+	r := readState{t: t, c: c, v: v, mode: mode, pages: pagesMax}
+	r.startMeter()
+	return t.indexes.Leading(r.source())
+}
+
 // indexRead is a read that uses a secondary index. The cursor supplies the keys of the partitions that may match, and
 // each partition is then merged from the memtables and SSTables.
 type indexRead struct {
@@ -93,7 +113,7 @@ type indexRead struct {
 }
 
 // source returns the command, memtables and SSTables of this read in the form that package index takes.
-func (r *indexRead) source() index.Source {
+func (r *readState) source() index.Source {
 	memtables := make([]*index.Memtable, 0, len(r.v.flushing)+1)
 	for _, g := range r.v.flushing {
 		memtables = append(memtables, &g.entries)
@@ -116,6 +136,7 @@ func (t *table) readNearest(c *row.Command, v *view, mode ReadMode) (row.Partiti
 	}
 	r := &indexRead{readState: readState{t: t, c: c, v: v, mode: mode, pages: pagesMax}}
 	r.startMeter() // so that the search can be canceled
+	v.active.noteVectorSearch()
 	err := r.cursor.OpenNearest(t.indexes, r.source(), func(c *row.Command) (row.Partitions, error) {
 		v := t.acquireView()
 		if v == nil {

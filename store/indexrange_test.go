@@ -116,7 +116,7 @@ func TestIndexPageCost(t *testing.T) {
 				about := fmt.Sprintf("%d partitions, %d SSTables, %d matches", partitions, len(s.Indexes()[0].Files),
 					matches)
 				t.Logf("%s: %d rows and entries per page, %v for all pages", about, work, time.Since(began))
-				if got != matches || work > limit+workCounter(scanned(partitions, rows, matches, page)) {
+				if got != matches || work > limit {
 					t.Errorf("%s: got %d rows, and a page visited %d rows and entries", about, got, work)
 				}
 			}
@@ -124,12 +124,4 @@ func TestIndexPageCost(t *testing.T) {
 		}
 		must(t, s.Close())
 	}
-}
-
-// scanned returns how many rows a page scans because a partition has too many matches to read them one by one.
-func scanned(partitions, rows, matches, page int) int {
-	if partitions > 1 {
-		return 0
-	}
-	return page * rows / max(matches, page)
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"helenus/internal/cql/schema"
@@ -51,21 +52,25 @@ func newVectorLoad(t *testing.T, def *schema.Table, clusters, files, rowsPerFile
 	must(t, err)
 	t.Cleanup(func() { must(t, l.s.Close()) })
 	for range files {
-		writeRows(t, l.s, rowsPerFile, func(b *row.Builder, _ int) {
-			cluster := l.random.IntN(clusters)
-			b.Begin(def, number(len(l.vectors)>>len(def.Clustering)))
-			b.BeginRow([][]byte{number(len(l.vectors) % 2)}[:len(def.Clustering)]...)
-			l.vectors, l.clusters = append(l.vectors, l.near(cluster)), append(l.clusters, cluster)
-			b.Cell(def.Column("v"), liveCell(number(cluster)))
-			b.Cell(def.Column("e"), liveCell(l.vectors[len(l.vectors)-1]))
-		})
+		l.write(def, rowsPerFile)
 		must(t, l.s.Flush(t.Context(), def.ID))
 	}
 	began := time.Now()
 	must(t, l.s.table(def.ID).buildIndexes(t.Context(), nil, nil))
-	t.Logf("indexing took %v per vector", time.Since(began)/time.Duration(len(l.vectors)))
+	t.Logf("indexing took %v per vector", time.Since(began)/time.Duration(max(len(l.vectors), 1)))
 	l.all = everything(def)
 	return l
+}
+
+func (l *vectorLoad) write(def *schema.Table, rows int) {
+	writeRows(l.t, l.s, rows, func(b *row.Builder, _ int) {
+		cluster := l.random.IntN(len(l.centers))
+		b.Begin(def, number(len(l.vectors)>>len(def.Clustering)))
+		b.BeginRow([][]byte{number(len(l.vectors) % 2)}[:len(def.Clustering)]...)
+		l.vectors, l.clusters = append(l.vectors, l.near(cluster)), append(l.clusters, cluster)
+		b.Cell(def.Column("v"), liveCell(number(cluster)))
+		b.Cell(def.Column("e"), liveCell(l.vectors[len(l.vectors)-1]))
+	})
 }
 
 func (l *vectorLoad) near(cluster int) (v []byte) {
@@ -104,6 +109,28 @@ func (l *vectorLoad) search(cluster, from int) (recall float64, took time.Durati
 		}
 	}
 	return recall, took
+}
+
+// TestSearchesFlushLargeMemtable checks that vectors are flushed only if they are many and are being searched.
+func TestSearchesFlushLargeMemtable(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		def := vectorTable(t, 128)
+		l := newVectorLoad(t, def, 10, 0, 0, 8<<20)
+		for i, step := range []struct{ rows, searches, sstables int }{
+			{100, 2 * slowSearchesMax, 0}, {5000, slowSearchesMax - 1, 0}, {0, 1, 1},
+		} {
+			l.write(def, step.rows)
+			for range step.searches {
+				if recall, _ := l.search(0, 0); recall < 0.99 {
+					t.Errorf("step %d: the recall in a memtable is %v", i, recall)
+				}
+			}
+			time.Sleep(time.Minute)
+			if got := len(l.s.table(def.ID).view.Load().files); got != step.sstables {
+				t.Errorf("step %d: %d SSTables, want %d", i, got, step.sstables)
+			}
+		}
+	})
 }
 
 // TestNearestBeyondCache checks that a query reads less than 1% of a vector index that is ten times as large as the

@@ -62,7 +62,7 @@ func (s *Store) Read(c *row.Command, mode ReadMode) (row.Partitions, error) {
 	}
 	s.stats.Reads.Add(1)
 	if c.Sources != nil {
-		*c.Sources = row.Sources{Indexed: c.Nearest != nil || t.indexes.For(c) != nil, Queued: mode != NonBlocking}
+		*c.Sources = row.Sources{Queued: mode != NonBlocking}
 	}
 	if c.Nearest != nil && c.Keys == nil {
 		return t.readNearest(c, v, mode)
@@ -122,17 +122,8 @@ func (r *readState) collect(p row.Partition, err error) (row.Partition, error) {
 // readView begins to read from a view, which is released when the partitions are closed.
 func (t *table) readView(c *row.Command, v *view, mode ReadMode) row.Partitions {
 	s := t.store
-	if x := t.indexes.For(c); x != nil {
-		r := &indexRead{readState: readState{t: t, c: c, v: v, mode: mode, pages: pagesMax}}
-		r.startMeter()
-		r.err = r.cursor.Open(t.indexes, x, r.source())
-		return r
-	}
 	if c.Keys == nil {
-		r := &rangeRead{readState: readState{t: t, c: c, v: v, mode: mode, began: s.now()}}
-		r.startMeter()
-		r.scan()
-		return r
+		return t.readRange(c, v, mode)
 	}
 	r := s.keyReadPool.Get().(*keyRead)
 	r.t = t
@@ -149,6 +140,20 @@ func (t *table) readView(c *row.Command, v *view, mode ReadMode) row.Partitions 
 	if p != nil {
 		return p.watch(r)
 	}
+	return r
+}
+
+// readRange is readView for a token range.
+func (t *table) readRange(c *row.Command, v *view, mode ReadMode) row.Partitions {
+	if choices := t.indexes.For(c); choices != nil {
+		r := &indexRead{readState: readState{t: t, c: c, v: v, mode: mode, pages: pagesMax}}
+		r.startMeter()
+		r.err = r.cursor.Open(t.indexes, choices, r.source())
+		return r
+	}
+	r := &rangeRead{readState: readState{t: t, c: c, v: v, mode: mode, began: t.store.now()}}
+	r.startMeter()
+	r.scan()
 	return r
 }
 
@@ -217,6 +222,11 @@ func (r *readState) getPartition(k row.Key) (row.Partition, error) {
 // gather merges one partition from the memtables and SSTables. It returns nil if there is no data for it.
 func (r *readState) gather(k row.Key) (row.Partition, error) {
 	r.filter = r.c.FilterFor(k, r.slices)
+	if choices := r.t.indexes.For(r.c); choices != nil && r.c.Keys != nil {
+		if err := r.t.indexes.Narrow(choices, r.source(), k, &r.filter); err != nil || len(r.filter.Slices) == 0 {
+			return nil, err
+		}
+	}
 	return r.gatherFiltered(k)
 }
 

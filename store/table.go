@@ -140,6 +140,8 @@ type tableMemtable struct {
 	entries           index.Memtable // the index entries for its rows
 	// flushErr is why the last attempt to flush this memtable failed, if it did.
 	flushErr atomic.Pointer[error]
+	// slowSearches counts the vector searches that have found it large; see noteVectorSearch.
+	slowSearches atomic.Int64
 }
 
 func (g *tableMemtable) ref() {

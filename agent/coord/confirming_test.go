@@ -13,7 +13,9 @@ import (
 
 	"helenus"
 	"helenus/agent/replica"
+	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
+	"helenus/internal/meta"
 	"helenus/internal/meta/ddl"
 	"helenus/internal/ring"
 	"helenus/internal/test/testenv"
@@ -25,7 +27,7 @@ import (
 // leaves, with limits, in reverse, and where they stop after a few rows.
 func TestFilteredHistories(t *testing.T) {
 	for _, seed := range testenv.ShortSeedList(3, 12) {
-		runServing(t, filteredSpec(seed), func(c *nodes) {
+		runServing(t, withIndexes(filteredSpec(seed), seed), func(c *nodes) {
 			h := &filteredHistory{history: newHistory(c, rand.New(rand.NewPCG(seed, 22)))}
 			h.write = h.lineOfMore
 			if seed%3 != 2 { // read repair soon makes the replicas equal
@@ -57,6 +59,30 @@ func filteredSpec(seed uint64) spec {
 	}
 	return s
 }
+
+// withIndexes indexes the columns of a filteredSpec for most seeds. Only node 0 chooses the leading predicate by its
+// data. The other coordinators keep the order that the test gives them.
+func withIndexes(s spec, seed uint64) spec {
+	if seed%4 == 0 {
+		return s
+	}
+	for _, x := range []schema.Index{{Column: "v"}, {Column: "w"}, {Column: "s"}, {Column: "c"},
+		{Column: "m", Part: "keys"}, {Column: "m", Part: "values"}} {
+		s.more = append(s.more, ddl.CreateIndex{Keyspace: "ks", Table: "t", Index: x})
+	}
+	s.pointReadRows = 1 + int(seed%2)
+	s.change = func(i int, o *Options) {
+		if i > 0 {
+			o.Replica = firstLeads{o.Replica}
+		}
+	}
+	return s
+}
+
+type firstLeads struct{ Replica }
+
+// ChooseLead implements Replica.
+func (firstLeads) ChooseLead(_ meta.Epoch, _ *row.Command, done func()) { done() }
 
 // secondReadElsewhere puts node 2 first for every read but the second, for which it comes last.
 type secondReadElsewhere struct{ reads atomic.Int32 }
@@ -235,7 +261,11 @@ func (h *filteredHistory) filter() {
 	for range 1 + h.r.IntN(3) {
 		cmd.Predicates = append(cmd.Predicates, h.focusedPredicate(cmd))
 	}
-	h.check(cmd, cl, keys...)
+	for lead := range cmd.Predicates {
+		led := *cmd
+		led.Predicates = slices.Concat(cmd.Predicates[lead:], cmd.Predicates[:lead])
+		h.check(&led, cl, keys...)
+	}
 }
 
 // focusedPredicate returns a predicate that fits the focus. If there is no focus, or a few draws find no such

@@ -33,6 +33,8 @@ type Replica interface {
 	Write(w *replica.LocalWrite)
 	// Read runs a command on the local data. planned is the epoch of the metadata that was used to choose the replicas.
 	Read(planned meta.Epoch, command *row.Command, c replica.ReadOwner)
+	// ChooseLead puts the most selective predicate first, judging by the local data, and then calls done.
+	ChooseLead(planned meta.Epoch, command *row.Command, done func())
 	// NoteScan records what the owner of such a read has scanned.
 	NoteScan(command *row.Command, s *row.Scan, err error)
 	// Count applies a counter update to this node's shards.
@@ -231,7 +233,23 @@ func (c *Coordinator) Read(r *Read) {
 	if r.Memory != nil {
 		r.Command.RowBytesMax /= unreservedShare
 	}
+	if r.hasChoiceOfLead() {
+		c.opts.Replica.ChooseLead(r.State.Epoch, r.Command, func() { c.startRead(r) })
+		return
+	}
 	c.startRead(r)
+}
+
+// hasChoiceOfLead reports whether the order of the predicates may decide which index the read uses. A single replica
+// chooses among all of them itself, but several must all use the first; see row.Command.LeadColumn.
+func (r *Read) hasChoiceOfLead() bool {
+	c := r.Command
+	if len(c.Predicates) < 2 || len(c.Table.Indexes) == 0 || c.TestedLate() {
+		return false
+	}
+	oneReplica := r.Consistency == helenus.One || r.Consistency == helenus.LocalOne
+	oneRowPerKey := c.Keys != nil && len(c.Table.Clustering) == 0
+	return !oneReplica && !oneRowPerKey
 }
 
 // ReadFrom starts a read of exactly the given replicas, for a changefeed. All of them must respond, and it completes only

@@ -71,6 +71,7 @@ type spec struct {
 	more      []meta.Change   // of the schema
 
 	memtableBytes int64       // 0 means plenty
+	pointReadRows int         // see store.Options
 	segmentBytes  map[int]int // of the commit log, by node; the default is 1 MiB
 }
 
@@ -399,7 +400,7 @@ func (c *nodes) startNode(i int, s spec) *testNode {
 			Partitioner: token.Murmur3Partitioner{}, Log: quiet, Now: time.Now, Rand: random,
 			Budget:        budget.New("store", 1<<30),
 			MemtableBytes: cmp.Or(s.memtableBytes, 64<<20), CacheBytes: 1 << 20, ManualCompaction: true,
-			CommitLog: log},
+			CommitLog: log, Thresholds: store.Thresholds{PointReadRows: s.pointReadRows}},
 		c.state.Schema,
 		uint64(c.state.Epoch),
 	)

@@ -37,7 +37,7 @@ var operators = map[parse.Operator]row.Operator{
 	parse.Like:           row.Like,
 }
 
-// bindFilters evaluates the filters' operands and appends the predicates to out, the most selective predicate first.
+// bindFilters evaluates the filters' operands and appends the predicates to out, with the leading one first.
 func (p *selectPlan) bindFilters(x *execution, out []row.Predicate) ([]row.Predicate, error) {
 	for i := range p.where.filters {
 		f := &p.where.filters[i]
@@ -88,7 +88,8 @@ func (p *selectPlan) checkPattern(f *filter, pattern fold.Pattern) error {
 	return helenus.Invalid("%s %s is only supported on properly indexed columns", f.column.Name, pattern)
 }
 
-// leading returns the position of the most selective filter. Replicas use that filter to look up rows.
+// leading returns the position of the filter that is likely to be the most selective, judging by its operator. If
+// several are indexed, the coordinator and the store choose among those by the data.
 func (w *where) leading() (lead int) {
 	best := -1
 	for i := range w.filters {

@@ -31,7 +31,9 @@ type bucketShape struct{ fanout int64 }
 const (
 	// fanoutDefault is part of the file format.
 	fanoutDefault = 16
-	bucketLevels  = 2
+	// skipsPerSorted is how many entries of a bucket can be skipped for the cost of reading and sorting one.
+	skipsPerSorted = 32
+	bucketLevels   = 2
 	// bucketBlockBytes is the approximate size of a block, which is the unit in which a bucket is read.
 	bucketBlockBytes = 2 << 10
 )

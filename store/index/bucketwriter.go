@@ -26,6 +26,8 @@ type bucketWriter struct {
 	terms row.Partitions
 	term  rankedTerm
 	count int64 // entries so far
+	// hasBuckets is false if no read needs them. The entries then get only their ranks.
+	hasBuckets bool
 
 	buffer        []rankedEntry // the current run
 	arena         row.Arena
@@ -48,7 +50,7 @@ func (w *bucketWriter) Next() (row.Partition, error) {
 	if w.first >= w.count {
 		w.level, w.first = w.level+1, 0
 	}
-	if w.level > w.s.shape.levelFor(w.count) {
+	if w.level > w.levels() {
 		return nil, nil
 	}
 	size := w.s.shape.bucketEntries(w.level)
@@ -69,6 +71,14 @@ func (w *bucketWriter) Next() (row.Partition, error) {
 	return b, nil
 }
 
+// levels returns how many levels of buckets the entries so far need.
+func (w *bucketWriter) levels() int {
+	if !w.hasBuckets {
+		return 0
+	}
+	return w.s.shape.levelFor(w.count)
+}
+
 func (w *bucketWriter) nextTerm() (row.Partition, error) {
 	p, err := w.terms.Next()
 	if err != nil {
@@ -76,7 +86,7 @@ func (w *bucketWriter) nextTerm() (row.Partition, error) {
 	}
 	if p == nil {
 		w.level = 1
-		if w.s.shape.levelFor(w.count) > 0 {
+		if w.levels() > 0 {
 			err = w.writeRun()
 		}
 		p = newOneRow(w.x, endTerm, Entry{}, nil)
@@ -98,9 +108,14 @@ func (w *bucketWriter) Close() error {
 
 // add adds the next entry in term order. A run never spans two buckets.
 func (w *bucketWriter) add(e Entry) error {
-	w.buffer = append(w.buffer, rankedEntry{e.cloneIn(&w.arena), w.count})
+	rank := w.count
+	w.count++
+	if !w.hasBuckets {
+		return nil
+	}
+	w.buffer = append(w.buffer, rankedEntry{e.cloneIn(&w.arena), rank})
 	w.bufferedBytes += int64(len(e.Key.Bytes) + len(e.Order))
-	if w.count++; w.count%w.s.shape.bucketEntries(1) == 0 || w.bufferedBytes > w.s.opts.SortBytes/4 {
+	if w.count%w.s.shape.bucketEntries(1) == 0 || w.bufferedBytes > w.s.opts.SortBytes/4 {
 		return w.writeRun()
 	}
 	return nil

@@ -13,49 +13,14 @@ import (
 	"helenus/store/sstable"
 )
 
-// pointReadRowsMax is how many candidate rows of one partition are read individually, each with a slice of its own. If
-// there are more candidates, the rest of the partition is scanned.
-const pointReadRowsMax = 256
-
-// For returns an index that can serve a range read, or nil.
-func (t *Set) For(c *row.Command) *Index {
-	if all := t.indexesFor(c, 1); len(all) > 0 {
-		return all[0]
-	}
-	return nil
-}
-
-// indexesFor returns up to n indexes that can serve a range read. They are in the order of the command's predicates,
-// the first of which is expected to be the most selective. Only predicates that the replicas evaluate are considered
-// (see row.Command.TestsOnReplica), so that all replicas look for the same rows.
-func (t *Set) indexesFor(c *row.Command, n int) (out []*Index) {
-	if c.Keys != nil || c.Filter.Reversed {
-		return nil
-	}
-	for i := range c.Predicates {
-		p := &c.Predicates[i]
-		if !c.TestsOnReplica(i) {
-			continue
-		}
-		for _, x := range t.All() {
-			// Unless the coordinator reads rows again, each replica must return the static row of every matching
-			// partition in its first response. An index on a clustering column cannot provide that: it has no entry for
-			// a partition in which this replica has only a static row.
-			missesStatics := x.OfClustering() && c.MultiReplica && len(c.Table.Statics) > 0 && !c.RereadsRows()
-			if !x.Serves(p) || missesStatics {
-				continue
-			}
-			if !slices.Contains(out, x) {
-				out = append(out, x)
-			}
-			if len(out) == n {
-				return out
-			}
-			break
-		}
-	}
-	return out
-}
+// The candidate rows of a partition are read individually, each with a slice of its own: as many as fill the page, but
+// at least pointReadRowsMin and at most pointReadRowsMax, or pointReadBytesMax of clusterings. If there are more
+// candidates, the rest of the partition is scanned.
+const (
+	pointReadRowsMin  = 256
+	pointReadRowsMax  = 8192
+	pointReadBytesMax = 1 << 20
+)
 
 // A Source is the data that one read sees. The caller keeps its memtables and SSTables open until the Cursor is closed.
 type Source struct {
@@ -74,6 +39,8 @@ type Cursor struct {
 	from Source
 	x    *Index           // the index whose entries are read
 	sets []*sstable.Table // SSTables of entries; a reference is held on each
+	// firstOrder is a lower bound for the Clustering.Order of the rows in the first partition. It may be empty.
+	firstOrder []byte
 
 	entries   entryIterator
 	nextEntry Entry       // owns its memory
@@ -82,14 +49,19 @@ type Cursor struct {
 	slices    []row.Slice // the rows of the current partition that may match
 }
 
-// Open positions an unused Cursor before the first candidate. x must be the result of t.For. The Cursor must be
-// closed even if Open fails.
-func (r *Cursor) Open(t *Set, x *Index, from Source) (err error) {
+// Open positions an unused Cursor before the first candidate of a range read. choices must be the result of t.For, and
+// not nil. The Cursor must be closed even if Open fails.
+func (r *Cursor) Open(t *Set, choices Choices, from Source) error {
 	assert.That(r.t == nil, "index: Cursor is opened twice")
 	r.t = t
-	r.x = x
 	r.from = from
-	if r.entries, err = r.findEntries(false); err != nil || r.entries == nil {
+	r.firstOrder = from.Command.After
+	return r.start(choices)
+}
+
+// start chooses the indexes, and reads the first entry.
+func (r *Cursor) start(choices Choices) (err error) {
+	if r.entries, err = r.findEntries(choices, false); err != nil || r.entries == nil {
 		return err
 	}
 	return r.readEntry()
@@ -100,20 +72,13 @@ func (r *Cursor) allRows() *row.Filter {
 	return &row.Filter{Slices: row.AllRows(), Meter: r.from.Meter}
 }
 
-// entryFinder finds the entries of one index that match a read's predicates. spans are the ranges of terms to look for.
+// entryFinder finds the entries of one index that match a predicate, or both bounds of a range.
 type entryFinder struct {
+	choice
 	r      *Cursor
-	x      *Index
-	spans  []Span
+	spans  []Span     // the ranges of terms to look for
 	filter row.Filter // see filterFor
-}
-
-func (r *Cursor) newEntryFinder(x *Index) *entryFinder {
-	f := &entryFinder{r: r, x: x, spans: x.Spans(r.from.Command.Predicates)}
-	if f.needsDeletions() {
-		f.spans = append(f.spans, Deleted())
-	}
-	return f
+	cost   cost       // see estimate
 }
 
 // needsDeletions reports whether the read must also return the partitions that have a partition or range tombstone,
@@ -136,14 +101,15 @@ func (f *entryFinder) entrySources() (parts []entryIterator, err error) {
 			return parts, err
 		}
 	}
+	runs := from.Files.Between(from.Command.Start, from.Command.End)
 	if !f.hasExactTerms() {
-		for _, run := range from.Files.Between(from.Command.Start, from.Command.End) {
+		for _, run := range runs {
 			parts = append(parts, &runEntries{f: f, rest: run})
 		}
 		return parts, nil
 	}
 	// Single terms are cheap to open, and an intersection needs the SSTables' own iterators in order to skip entries.
-	for _, file := range from.Files.Tables() {
+	for _, file := range slices.Concat(runs...) {
 		if parts, err = f.appendFile(parts, file); err != nil {
 			return parts, err
 		}
@@ -169,15 +135,24 @@ func (f *entryFinder) appendMemtable(parts []entryIterator, g *Memtable) (_ []en
 	return parts, err
 }
 
-func (f *entryFinder) appendFile(parts []entryIterator, file *sstable.Table) (_ []entryIterator, err error) {
+// openEntries returns the entries of an SSTable, which stay open until the Cursor is closed. ok is false if it has
+// none.
+func (f *entryFinder) openEntries(file *sstable.Table) (_ fileSource, ok bool) {
 	r := f.r
 	set := r.t.Entries(file, f.x)
 	if set == nil {
-		return f.appendScan(parts, fileSource{file, r.from.Options}, r.from.Meter), nil
+		return fileSource{}, false
 	}
 	r.sets = append(r.sets, set)
-	entries := fileSource{set,
-		sstable.ReadOptions{NonBlocking: r.from.Options.NonBlocking, Pages: r.from.Options.Pages}}
+	o := sstable.ReadOptions{NonBlocking: r.from.Options.NonBlocking, Pages: r.from.Options.Pages}
+	return fileSource{set, o}, true
+}
+
+func (f *entryFinder) appendFile(parts []entryIterator, file *sstable.Table) (_ []entryIterator, err error) {
+	entries, ok := f.openEntries(file)
+	if !ok {
+		return f.appendScan(parts, fileSource{file, f.r.from.Options}, f.r.from.Meter), nil
+	}
 	for i := 0; i < len(f.spans) && err == nil; i++ {
 		if s := f.spans[i]; s.Exact() {
 			parts, err = f.appendTerm(parts, entries, s.From)
@@ -228,7 +203,7 @@ func (f *entryFinder) filterFor(s Span) *row.Filter {
 		return &row.Filter{Slices: []row.Slice{f.x.From(c.Start, nil)}, Meter: f.r.from.Meter}
 	}
 	if f.filter.Slices == nil {
-		f.filter = row.Filter{Slices: []row.Slice{f.x.From(c.Start, c.After)}, Meter: f.r.from.Meter}
+		f.filter = row.Filter{Slices: []row.Slice{f.x.From(c.Start, f.r.firstOrder)}, Meter: f.r.from.Meter}
 	}
 	return &f.filter
 }
@@ -252,11 +227,11 @@ func (f *entryFinder) appendScan(parts []entryIterator, rows source, meter *row.
 	c := f.r.from.Command
 	start, col := c.Start, c.Table.ColumnByID(f.x.column)
 	if len(c.After) > 0 && start.HasKey && start.Inclusive && !f.needsDeletions() {
-		rest := columnFilter(c.Table, col, row.SlicesAfter(nil, row.AllRows(), c.After, false), meter)
+		rest := columnFilter(c.Table, col, row.SlicesAfter(nil, c.Filter.Slices, c.After, false), meter)
 		parts = append(parts, &rowScan{f: f, ps: scanWhole(rows, start, start, c.Table, rest)})
 		start.Inclusive = false
 	}
-	all := columnFilter(c.Table, col, row.AllRows(), meter)
+	all := columnFilter(c.Table, col, c.Filter.Slices, meter)
 	return append(parts, &rowScan{f: f, ps: scanWhole(rows, start, c.End, c.Table, all)})
 }
 
@@ -307,40 +282,68 @@ func (r *Cursor) Next(filter *row.Filter) (k row.Key, ok bool, err error) {
 // filterPartition narrows the filter to the rows that the entries of the current partition refer to. It reads no more
 // entries than it needs, because the page may end long before the partition does.
 func (r *Cursor) filterPartition(k row.Key, filter *row.Filter) error {
-	byName := !r.x.OfPartitions() && len(r.from.Command.Table.Clustering) > 0
-	rowsMax := cmp.Or(r.t.storage.opts.PointReadRows, pointReadRowsMax)
+	c := r.from.Command
+	if r.x.OfPartitions() || len(c.Table.Clustering) == 0 {
+		return nil
+	}
 	within := filter.Slices
+	rowsMax, sizeBytes := r.pointReadRows(), 0
 	r.slices = r.slices[:0]
-	for byName && len(r.slices) < rowsMax && r.hasNext && bytes.Equal(r.nextEntry.Key.Bytes, k.Bytes) {
+	for r.hasNext && bytes.Equal(r.nextEntry.Key.Bytes, k.Bytes) {
 		order := r.nextEntry.Order
-		// An entry without a clustering refers to the whole partition, so no rows can be left out.
-		byName = len(order) > 0
-		if byName && slices.ContainsFunc(within, func(s row.Slice) bool { return s.Contains(order) }) {
-			r.slices = append(r.slices, row.RowSlice(r.from.Command.Table, row.Clustering{Order: order}))
+		if len(order) == 0 {
+			return nil // The entry refers to the whole partition, so no rows can be left out.
+		}
+		if isBeyond(within, order) {
+			break
+		}
+		if slices.ContainsFunc(within, func(s row.Slice) bool { return s.Contains(order) }) {
+			one := row.RowSlice(c.Table, row.Clustering{Order: order})
+			if len(r.slices) == rowsMax || sizeBytes > pointReadBytesMax {
+				r.slices = appendSlicesFrom(r.slices, within, one.Start)
+				break
+			}
+			r.slices = append(r.slices, one)
+			sizeBytes += len(order)
 		}
 		if err := r.readEntry(); err != nil {
 			return err
 		}
 	}
-	if byName {
-		filter.Slices = r.slices
-	}
-	if byName && len(r.slices) == rowsMax {
-		last := r.slices[rowsMax-1]
-		filter.Slices = slices.Clip(r.slices[:rowsMax-1])
-		for _, s := range within {
-			if len(s.End) > 0 && bytes.Compare(s.End, last.Start) <= 0 {
-				continue
-			}
-			if bytes.Compare(s.Start, last.Start) < 0 {
-				s.Start = last.Start
-				s.StartValues = nil
-				s.StartSize = 0
-			}
-			filter.Slices = append(filter.Slices, s)
-		}
-	}
+	filter.Slices = r.slices
 	return nil
+}
+
+// pointReadRows returns how many rows of a partition are read individually.
+func (r *Cursor) pointReadRows() int {
+	// The row after a page shows whether there is another page.
+	page := cmp.Or(r.from.Command.Limits.Rows, pointReadRowsMax) + 1
+	return cmp.Or(r.t.storage.opts.PointReadRows, min(max(page, pointReadRowsMin), pointReadRowsMax))
+}
+
+// isBeyond reports whether a row sorts after all slices.
+func isBeyond(within []row.Slice, order []byte) bool {
+	if len(within) == 0 {
+		return true
+	}
+	end := within[len(within)-1].End
+	return len(end) > 0 && bytes.Compare(order, end) >= 0
+}
+
+// appendSlicesFrom appends the parts of some slices that follow the bound start.
+func appendSlicesFrom(dst, within []row.Slice, start []byte) []row.Slice {
+	for _, s := range within {
+		if len(s.End) > 0 && bytes.Compare(s.End, start) <= 0 {
+			continue
+		}
+		if bytes.Compare(s.Start, start) < 0 {
+			s.Start = start
+			s.StartValues = nil
+			s.StartSize = 0
+		}
+		dst = append(dst, s)
+	}
+	return dst
 }
 
 // Close releases the entries.

@@ -70,8 +70,9 @@ func (t *Set) writeEntrySet(x *Index, base *sstable.Table, terms int64, ps row.P
 	if err != nil {
 		return errors.Join(err, ps.Close())
 	}
-	if x.servesRanges() && terms > s.shape.fanout {
-		ps = &bucketWriter{s: s, x: x, terms: ps, name: to + "/" + SortingPrefix + d.String() + ".runs"}
+	if x.Vectors == nil {
+		ps = &bucketWriter{s: s, x: x, terms: ps, name: to + "/" + SortingPrefix + d.String() + ".runs",
+			hasBuckets: x.servesRanges() && terms > s.shape.fanout}
 	}
 	_, err = sstable.Write(sstable.WriterOptions{
 		FS:               s.opts.FS,
@@ -163,6 +164,16 @@ func (t *Set) Entries(f *sstable.Table, x *Index) *sstable.Table {
 		return set
 	}
 	return nil
+}
+
+// hasEntries reports whether all of some SSTables have entries for index x.
+func (t *Set) hasEntries(files []*sstable.Table, x *Index) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return !slices.ContainsFunc(files, func(f *sstable.Table) bool {
+		set := t.entries[f][x.Name]
+		return set == nil || set.Corruption() != nil
+	})
 }
 
 // HasOpenEntries reports whether an SSTable that is still open has entries.

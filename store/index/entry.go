@@ -8,7 +8,7 @@ import (
 	"helenus/store/row"
 )
 
-// entryTimestamp is the timestamp of an entry. An SSTable with buckets adds the rank of the entry's term to it.
+// entryTimestamp is the timestamp of an entry. An SSTable adds the rank of the entry's term to it.
 const entryTimestamp = 1
 
 // Entry identifies a row of the indexed table.
@@ -52,8 +52,8 @@ func (x *Index) Read(r *row.Row) (e Entry, ok bool) {
 }
 
 // From returns the slice that selects the entries of a term, beginning with those of the given partition. The optional
-// argument after is the Clustering.Order of a row in that partition. If the entries refer to rows, the slice then
-// begins at the entry of that row.
+// argument after is the Clustering.Order of a row or bound in that partition. If the entries refer to rows, the slice
+// then begins there.
 func (x *Index) From(start row.Bound, after []byte) row.Slice {
 	if start.Open {
 		return row.Slice{}
@@ -62,7 +62,7 @@ func (x *Index) From(start row.Bound, after []byte) row.Slice {
 	prefix := [][]byte{token}
 	if start.HasKey {
 		prefix = append(prefix, start.Key.Bytes)
-		if after != nil && !x.OfPartitions() {
+		if len(after) > 0 && !x.OfPartitions() {
 			prefix = append(prefix, after)
 		}
 	}

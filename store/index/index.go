@@ -12,6 +12,7 @@
 package index
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
@@ -33,7 +34,7 @@ type Partitioner = token.ByteOrderedPartitioner
 const termMax = 1 << 10
 
 // formatVersion is part of the hash in Index.Name, so that entries in another format are removed and rebuilt.
-const formatVersion = 2
+const formatVersion = 3
 
 // Index is a secondary index of one column.
 type Index struct {
@@ -247,51 +248,46 @@ func (x *Index) eachOfFrozen(collection, scratch []byte, found func(term []byte)
 // Span is an inclusive range of terms. A nil end is unbounded.
 type Span struct{ From, To []byte }
 
-// Spans returns the ranges of terms whose entries include all rows that may satisfy the predicates. If the index serves
-// several of the predicates, Spans uses the first equality or LIKE predicate. If there is none, it returns the
-// intersection of the range predicates.
-func (x *Index) Spans(ps []row.Predicate) (out []Span) {
-	common, some := Span{}, false
-	for i := range ps {
-		p := &ps[i]
-		if !x.Serves(p) {
+// Spans returns the ranges of terms whose entries include all rows that may satisfy the i-th predicate, which the index
+// must serve. If that is a bound of a range, the span also has the other bound, if there is one among the predicates.
+func (x *Index) Spans(ps []row.Predicate, i int) (out []Span) {
+	p := &ps[i]
+	if x.hasTextTerms() {
+		return x.likeSpans(p)
+	}
+	if p.Op == row.Equal || p.Op == row.Contains || p.Op == row.ContainsKey {
+		for _, v := range p.Values {
+			values := [][]byte{v}
+			if p.Element != nil {
+				values = [][]byte{p.Element, v}
+			}
+			t := x.term(nil, values...)
+			out = append(out, Span{t, t})
+		}
+		return out
+	}
+	var common Span
+	for _, bound := range ps {
+		if !x.Serves(&bound) || len(bound.Values) != 1 {
 			continue
 		}
-		if x.hasTextTerms() {
-			return x.likeSpans(p)
-		}
-		if p.Op == row.Equal || p.Op == row.Contains || p.Op == row.ContainsKey {
-			for _, v := range p.Values {
-				values := [][]byte{v}
-				if p.Element != nil {
-					values = [][]byte{p.Element, v}
-				}
-				t := x.term(nil, values...)
-				out = append(out, Span{t, t})
-			}
-			return out
-		}
-		for _, v := range p.Values { // a range predicate has one value
-			t := x.term(nil, v)
-			some = true
-			if p.Op == row.Greater || p.Op == row.GreaterOrEqual {
-				common.From = t
-			} else {
-				common.To = t
-			}
+		switch bound.Op {
+		case row.Greater, row.GreaterOrEqual:
+			common.From = x.term(nil, bound.Values[0])
+		case row.Less, row.LessOrEqual:
+			common.To = x.term(nil, bound.Values[0])
 		}
 	}
-	if some {
-		out = append(out, common)
-	}
-	return out
+	return []Span{common}
 }
 
+func (s Span) equal(o Span) bool { return bytes.Equal(s.From, o.From) && bytes.Equal(s.To, o.To) }
+
 // Exact reports whether the span is one term.
-func (s *Span) Exact() bool { return s.From != nil && string(s.From) == string(s.To) }
+func (s Span) Exact() bool { return s.From != nil && string(s.From) == string(s.To) }
 
 // Contains reports whether a term lies in the span.
-func (s *Span) Contains(term []byte) bool {
+func (s Span) Contains(term []byte) bool {
 	return (s.From == nil || string(term) >= string(s.From)) && (s.To == nil || string(term) <= string(s.To))
 }
 

@@ -5,45 +5,28 @@ import (
 	"math"
 	"slices"
 
+	"helenus/store/row"
 	"helenus/store/sstable"
 )
 
-const (
-	// indexesPerReadMax is how many indexes one read uses.
-	indexesPerReadMax = 3
-	// sampleEntries is how many entries of a memtable or SSTable are read to estimate how many it has. Tokens are
-	// uniformly distributed, so the token distance that the sample covers gives the number of entries per token.
-	sampleEntries = 64
-	// These constants are the cost model for choosing indexes. Reading one row costs as much as reading
-	// entriesPerRowRead entries. Reading one entry costs as much as skipping skipsPerEntry entries in an SSTable.
-	entriesPerRowRead = 16
-	skipsPerEntry     = 16
-)
-
-// findEntries returns the entries of the rows that may match the read, or nil if there are none. If several indexes can
-// serve the read, it returns the intersection of their entries. An index that has far more matching entries than the
-// most selective one is left out, because reading and filtering the rows is cheaper than going through its entries.
+// findEntries returns the entries of the rows that may match the read, or nil if there are none. If it uses several of
+// the choices, it returns the intersection of their entries.
 //
 // If tokensSuffice is set, findEntries may return commonTokens instead of whole entries.
-func (r *Cursor) findEntries(tokensSuffice bool) (entryIterator, error) {
-	var single []*entryFinder
-	for _, x := range r.t.indexesFor(r.from.Command, indexesPerReadMax) {
-		if f := r.newEntryFinder(x); f.hasExactTerms() {
-			single = append(single, f)
-		}
-	}
-	if len(single) == 0 {
-		return r.newEntryFinder(r.x).findEntries()
-	}
-	used, err := chooseIndexes(single)
-	if len(used) == 0 {
+func (r *Cursor) findEntries(choices Choices, tokensSuffice bool) (entryIterator, error) {
+	used, err := chooseIndexes(r.finders(choices))
+	if err != nil {
 		return nil, err
 	}
 	r.x = used[0].x
+	for _, f := range used {
+		r.from.Command.Sources.AddIndex(f.x.Declared.Name)
+	}
+	tokensSuffice = tokensSuffice && used[0].hasExactTerms()
 	if len(used) == 1 && !tokensSuffice {
 		return used[0].findEntries()
 	}
-	out := &intersection{}
+	out := &intersection{r: r, lastToken: r.lastToken()}
 	for _, f := range used {
 		list, err := f.entryList()
 		out.lists = append(out.lists, list)
@@ -57,61 +40,10 @@ func (r *Cursor) findEntries(tokensSuffice bool) (entryIterator, error) {
 	return out, nil
 }
 
-// chooseIndexes returns the most selective index, followed by those that are worth intersecting with it. It returns
-// none if any index has no entries, because then no row matches.
-func chooseIndexes(all []*entryFinder) ([]*entryFinder, error) {
-	if len(all) == 1 {
-		return all, nil
-	}
-	var entries, work [indexesPerReadMax]float64
-	lead := 0
-	for i, f := range all {
-		var err error
-		if entries[i], work[i], err = f.estimate(); entries[i] == 0 || err != nil {
-			return nil, err
-		}
-		if entries[i] < entries[lead] {
-			lead = i
-		}
-	}
-	used := []*entryFinder{all[lead]}
-	for i, f := range all {
-		if i != lead && !all[lead].x.OfPartitions() && !f.x.OfPartitions() && !f.needsDeletions() &&
-			work[i] < entries[lead]*entriesPerRowRead {
-			used = append(used, f)
-		}
-	}
-	return used, nil
-}
-
 // hasExactTerms reports whether the read asks for single terms rather than term ranges. The entries of a single term
 // are already in token order, whereas the entries of a range must be sorted first.
 func (f *entryFinder) hasExactTerms() bool {
 	return !slices.ContainsFunc(f.spans, func(s Span) bool { return !s.Exact() })
-}
-
-// estimate samples the matching entries of the index. It returns the approximate number of entries per token, and the
-// cost per token of iterating over them, where reading one entry costs 1. Both are infinite if some memtable or SSTable
-// has no entries, so that its rows would have to be scanned.
-func (f *entryFinder) estimate() (entries, work float64, err error) {
-	list, err := f.entryList()
-	defer func() { err = errors.Join(err, list.close()) }()
-	for i := 0; i < len(list) && err == nil; i++ {
-		c := &list[i]
-		if _, scans := c.source.(*rowScan); scans {
-			return math.Inf(1), math.Inf(1), nil
-		}
-		var n int
-		var last uint64
-		n, last, err = c.sample()
-		density := float64(n) / (float64(last-min(last, f.r.firstToken())) + 1)
-		entries += density
-		if c.skipper != nil {
-			density /= skipsPerEntry
-		}
-		work += density
-	}
-	return entries, work, err
 }
 
 // firstToken is the prefix of the token at which the read begins.
@@ -120,6 +52,24 @@ func (r *Cursor) firstToken() uint64 {
 		return 0
 	}
 	return r.from.Command.Start.Key.Prefix
+}
+
+// lastToken is the prefix of the token at which the read ends.
+func (r *Cursor) lastToken() uint64 {
+	if r.from.Command.End.Open {
+		return math.MaxUint64
+	}
+	return r.from.Command.End.Key.Prefix
+}
+
+// isPastEnd reports whether the read ends at a key, and an entry follows the last slice of that partition.
+func (r *Cursor) isPastEnd(e Entry) bool {
+	c := r.from.Command
+	if !c.End.HasKey {
+		return false
+	}
+	order := row.CompareKeys(e.Key, c.End.Key, r.t.storage.opts.Partitioner.CompareTie)
+	return order > 0 || (order == 0 && isBeyond(c.Filter.Slices, e.Order))
 }
 
 // entryCursor is a position in the entries of one memtable or SSTable.
@@ -138,20 +88,6 @@ func (c *entryCursor) read() (err error) {
 	}
 	c.ended = c.head == nil && err == nil
 	return err
-}
-
-// sample advances by about sampleEntries entries. It returns their number and the token that it reached.
-func (c *entryCursor) sample() (n int, last uint64, err error) {
-	for ; n < sampleEntries; n++ {
-		if c.skipper != nil {
-			_, passed, _ := c.skipper.SkipBelow(math.MaxUint64, sampleEntries-n)
-			n += passed
-		}
-		if err := c.read(); err != nil || c.ended {
-			return n, math.MaxUint64, err
-		}
-	}
-	return n, c.token, nil
 }
 
 // seekToken advances to the first entry whose token is at or above the given one, and returns that entry's token.
@@ -227,9 +163,11 @@ func (l entryList) close() (err error) {
 // intersection returns the entries that several indexes have in common. It first seeks to a token that occurs in every
 // index, which SSTables can do without decoding entries. Only then does it compare whole entries.
 type intersection struct {
-	lists []entryList
-	token uint64 // lower bound for the next entry's token
-	least Entry  // lower bound for the next entry; owns its memory
+	r         *Cursor
+	lists     []entryList
+	token     uint64 // lower bound for the next entry's token
+	least     Entry  // lower bound for the next entry; owns its memory
+	lastToken uint64 // of the read; without it, the search for a common entry could go on to the end of the ring
 }
 
 func (c *intersection) next() (*Entry, error) {
@@ -239,7 +177,7 @@ func (c *intersection) next() (*Entry, error) {
 		}
 		for i, list := range c.lists {
 			first, err := list.seekOrder(c.least)
-			if first == nil {
+			if first == nil || c.r.isPastEnd(*first.head) {
 				return nil, err
 			}
 			differs := (i > 0 && first.head.compare(c.least) != 0) || first.token != c.token
@@ -264,7 +202,7 @@ func (c *intersection) commonToken() (found bool, err error) {
 			i = 0
 		}
 		token, found, err := c.lists[i].seekToken(c.token)
-		if !found {
+		if !found || token > c.lastToken {
 			return false, err
 		}
 		agreed++

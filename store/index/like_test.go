@@ -56,7 +56,7 @@ func TestLikeMissesNothing(t *testing.T) {
 				continue
 			}
 			found++
-			spans, some := x.Spans([]row.Predicate{p}), false
+			spans, some := x.Spans([]row.Predicate{p}, 0), false
 			cells := []row.Cell{{Column: 0, Value: []byte(value)}}
 			if _, err := x.Each(table, &row.Row{Cells: cells}, nil, func(term []byte) error {
 				some = some || slices.ContainsFunc(spans, func(s Span) bool { return s.Contains(term) })

@@ -60,6 +60,7 @@ func (r *Cursor) OpenNearest(t *Set, from Source, read func(*row.Command) (row.P
 	if n.similarity, err = vector.ParseSimilarity(n.x.Vectors.Similarity); err != nil {
 		return err
 	}
+	c.Sources.AddIndex(n.x.Declared.Name)
 	if err := n.findNearest(); err != nil {
 		return err
 	}
@@ -89,10 +90,10 @@ func (t *Set) vectorIndex(col *schema.Column) *Index {
 func (n *nearestSearch) findNearest() (err error) {
 	all := *n.c
 	all.Nearest, all.Limits = nil, row.Limits{}
-	if x := n.t.For(&all); x != nil {
+	if choices := n.t.For(&all); choices != nil {
 		n.filter = &rowFilter{ofPartitions: n.x.OfPartitions()}
 		defer func() { err = errors.Join(err, n.filter.cursor.Close()) }()
-		if done, err := n.rankFewMatches(x, &all); done || err != nil {
+		if done, err := n.rankFewMatches(choices, &all); done || err != nil {
 			return err
 		}
 	}
@@ -106,15 +107,14 @@ func (n *nearestSearch) findNearest() (err error) {
 	return err
 }
 
-// rankFewMatches opens n.filter on the index x for the predicates of c. If only a few rows match, it ranks them all and
-// returns true.
-func (n *nearestSearch) rankFewMatches(x *Index, c *row.Command) (done bool, err error) {
+// rankFewMatches opens n.filter for the predicates of c. If only a few rows match, it ranks them all and returns true.
+func (n *nearestSearch) rankFewMatches(choices Choices, c *row.Command) (done bool, err error) {
 	from, rows := n.from, int64(0)
 	for _, f := range from.Files.Tables() {
 		rows += f.Meta().Rows
 	}
 	from.Command = c
-	if err := n.filter.open(n.t, x, from); err != nil {
+	if err := n.filter.open(n.t, choices, from); err != nil {
 		return false, err
 	}
 	few := max(cmp.Or(n.t.storage.opts.ExhaustiveRows, exhaustiveRowsMax), int(rows/codesPerRowRead))

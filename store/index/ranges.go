@@ -52,19 +52,33 @@ func (f *entryFinder) appendMemtableRange(
 
 // estimateScan returns how many rows a scan must visit to fill a page, judging by its first row.InlineRows.
 func (f *entryFinder) estimateScan(rows memtableSource) int {
+	matches, complete := f.sampleRows(rows, f.inlineRows())
+	if complete {
+		return 0
+	}
+	c := f.r.from.Command
+	page := min(cmp.Or(c.Limits.Rows, memtableSortMax), memtableSortMax)
+	scanned := page * f.inlineRows() / (matches + 1)
+	if c.Start.HasKey && c.End.HasKey && bytes.Equal(c.Start.Key.Bytes, c.End.Key.Bytes) {
+		stats := rows.m.Stats()
+		return min(scanned, int(stats.Rows)/max(stats.Partitions, 1)) // the scan ends with the partition
+	}
+	return scanned
+}
+
+// sampleRows counts the matches among the first rows of a memtable. complete is true if it has reached the end of the
+// read.
+func (f *entryFinder) sampleRows(rows memtableSource, size int) (matches int, complete bool) {
 	var sample row.Meter
 	sample.Start(f.r.from.Command, true)
-	sample.Lower(f.inlineRows())
-	scan, matches := &mergedEntries{parts: f.appendScan(nil, rows, &sample)}, 1
+	sample.Lower(size)
+	scan := &mergedEntries{parts: f.appendScan(nil, rows, &sample)}
 	// The meter ends the sample with an error. Any other error will occur again in the read itself.
 	for e, _ := scan.next(); e != nil; e, _ = scan.next() {
 		matches++
 	}
 	_ = scan.close()
-	if !sample.Long() {
-		return 0 // the sample reached the end of the read
-	}
-	return min(cmp.Or(f.r.from.Command.Limits.Rows, memtableSortMax), memtableSortMax) * f.inlineRows() / matches
+	return matches, !sample.Long()
 }
 
 func (f *entryFinder) inlineRows() int { return cmp.Or(f.r.t.storage.opts.InlineRows, row.InlineRows) }
@@ -72,23 +86,17 @@ func (f *entryFinder) inlineRows() int { return cmp.Or(f.r.t.storage.opts.Inline
 // appendFileRange appends the entries that an SSTable of entries has in a range of terms; see bucketShape.
 func (f *entryFinder) appendFileRange(parts []entryIterator, set fileSource, s Span) ([]entryIterator, error) {
 	shape := f.r.t.storage.shape
-	if set.file.Keys() <= shape.fanout {
+	if terms := set.file.Keys() - 1; terms <= shape.fanout { // endTerm does not count
 		return f.appendEachTerm(parts, set, s)
 	}
-	start, _ := s.bounds()
-	from, err := f.rankAt(set, start)
-	if err != nil {
-		return parts, err
-	}
-	after := row.KeyBound(Key(endTerm), true)
-	if s.To != nil {
-		after = row.KeyBound(Key(s.To), false)
-	}
-	upTo, err := f.rankAt(set, after)
+	from, upTo, err := f.ranksOf(set, s)
 	if err != nil || upTo <= from {
 		return parts, err
 	}
-	level := shape.levelFor(upTo - from)
+	level, err := f.levelFor(set, upTo-from)
+	if err != nil {
+		return parts, err
+	}
 	if level == 0 {
 		sorted, err := f.sortEntries(set, s, math.MaxInt)
 		if err != nil {
@@ -112,6 +120,21 @@ func (f *entryFinder) appendFileRange(parts []entryIterator, set fileSource, s S
 	return parts, nil
 }
 
+// levelFor returns the level of buckets from which a range with some matches is read, or 0 if they are sorted. A sort
+// costs the same for any page, so a small page prefers a bucket, in which it reads only as far as it needs.
+func (f *entryFinder) levelFor(set fileSource, matches int64) (int, error) {
+	shape := f.r.t.storage.shape
+	page := int64(f.r.from.Command.Limits.Rows)
+	if level := shape.levelFor(matches); level > 0 || page == 0 {
+		return level, nil
+	}
+	if skipped := page * shape.bucketEntries(1) / matches; skipped > matches*skipsPerSorted {
+		return 0, nil
+	}
+	entries, err := f.rankAt(set, row.KeyBound(Key(endTerm), true))
+	return min(shape.levelFor(entries), 1), err // a small SSTable has no buckets
+}
+
 // appendEachTerm appends an iterator for each term in a range.
 func (f *entryFinder) appendEachTerm(parts []entryIterator, from source, s Span) ([]entryIterator, error) {
 	start, end := s.bounds()
@@ -125,6 +148,20 @@ func (f *entryFinder) appendEachTerm(parts []entryIterator, from source, s Span)
 			return parts, errors.Join(err, terms.Close())
 		}
 	}
+}
+
+// ranksOf returns the ranks of a span's entries in an SSTable of entries. upTo is exclusive.
+func (f *entryFinder) ranksOf(set fileSource, s Span) (from, upTo int64, err error) {
+	start, _ := s.bounds()
+	if from, err = f.rankAt(set, start); err != nil {
+		return 0, 0, err
+	}
+	after := row.KeyBound(Key(endTerm), true)
+	if s.To != nil {
+		after = row.KeyBound(Key(s.To), false)
+	}
+	upTo, err = f.rankAt(set, after)
+	return from, upTo, err
 }
 
 // rankAt returns the number of entries that precede a position among the terms.
@@ -144,30 +181,40 @@ func (f *entryFinder) rankAt(set fileSource, at row.Bound) (rank int64, err erro
 
 // sortEntries reads the entries of a range of terms into memory. It stops and returns nil once it has visited more
 // than workMax terms and entries.
-func (f *entryFinder) sortEntries(from source, s Span, workMax int) (sorted *sortedEntries, err error) {
+func (f *entryFinder) sortEntries(from source, s Span, workMax int) (*sortedEntries, error) {
+	var entries []Entry
+	var arena row.Arena
+	complete, err := f.visitEntries(from, s, workMax, func(e Entry) { entries = append(entries, e.cloneIn(&arena)) })
+	if !complete || err != nil {
+		return nil, err
+	}
+	return newSortedEntries(entries), nil
+}
+
+// visitEntries calls visit for the entries of a range of terms, in term order. It stops once it has visited more than
+// workMax terms and entries, and reports whether it has reached the end.
+func (f *entryFinder) visitEntries(from source, s Span, workMax int, visit func(Entry)) (complete bool, err error) {
 	start, end := s.bounds()
 	terms := from.scan(start, end, f.filterFor(s))
 	defer func() { err = errors.Join(err, terms.Close()) }()
-	var entries []Entry
-	var arena row.Arena
 	var term row.Partition
 	for range workMax {
 		if term == nil {
 			if term, err = terms.Next(); term == nil || err != nil {
-				return newSortedEntries(entries), err
+				return err == nil, err
 			}
 		}
 		u, err := term.Next()
 		if err != nil {
-			return nil, err
+			return false, err
 		}
 		if u == nil {
 			term = nil
 		} else if e, ok := f.x.Read(u.Row); ok {
-			entries = append(entries, e.cloneIn(&arena))
+			visit(e)
 		}
 	}
-	return nil, nil
+	return false, nil
 }
 
 // sortedEntries iterates over entries in memory.

@@ -26,14 +26,15 @@ type rowFilter struct {
 
 func (f *rowFilter) complete() bool { return f.starts != nil }
 
-// open starts to read the entries that match a command. x must be the result of t.For. The caller must close f.cursor,
-// even after an error.
-func (f *rowFilter) open(t *Set, x *Index, from Source) (err error) {
+// open starts to read the entries that match a command. choices must be the result of t.For, and not nil. The
+// caller must close f.cursor, even after an error.
+func (f *rowFilter) open(t *Set, choices Choices, from Source) (err error) {
 	r := &f.cursor
 	r.t = t
-	r.x = x
 	r.from = from
-	r.entries, err = r.findEntries(f.ofPartitions || len(from.Command.Table.Clustering) == 0)
+	r.firstOrder = from.Command.After
+	tokensSuffice := f.ofPartitions || len(from.Command.Table.Clustering) == 0
+	r.entries, err = r.findEntries(choices, tokensSuffice)
 	return err
 }
 

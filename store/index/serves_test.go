@@ -81,7 +81,7 @@ func checkEntries(t *testing.T, table *schema.Table, p row.Predicate, line strin
 			continue
 		}
 		served++
-		spans, found := x.Spans(c.Predicates), false
+		spans, found := x.Spans(c.Predicates, 0), false
 		if _, err := x.Each(table, u.Row, nil, func(term []byte) error {
 			found = found || slices.ContainsFunc(spans, func(s Span) bool { return s.Contains(term) })
 			return nil

@@ -2,6 +2,7 @@ package row
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -12,9 +13,16 @@ type Sources struct {
 	// Skipped counts the SSTables whose token range includes the key, but which were ruled out by their Bloom filter,
 	// their partition index, their timestamps or their range of clusterings.
 	Skipped int
-	Cached  int  // partitions that were read through the row cache
-	Indexed bool // the keys came from a secondary index
-	Queued  bool // the read needed the disk or was long, and so waited for a reader goroutine
+	Cached  int      // partitions that were read through the row cache
+	Indexes []string // the secondary index that led, and then those that were intersected with it
+	Queued  bool     // the read needed the disk or was long, and so waited for a reader goroutine
+}
+
+// AddIndex records the use of a secondary index. s may be nil.
+func (s *Sources) AddIndex(name string) {
+	if s != nil && !slices.Contains(s.Indexes, name) {
+		s.Indexes = append(s.Indexes, name)
+	}
 }
 
 // String describes the sources as an event of a trace.
@@ -26,8 +34,11 @@ func (s *Sources) String() string {
 	if s.Cached > 0 {
 		parts = append(parts, fmt.Sprintf("%d partitions through the row cache", s.Cached))
 	}
-	if s.Indexed {
-		parts = append(parts, "used a secondary index")
+	if len(s.Indexes) > 0 {
+		parts = append(parts, "followed the index "+s.Indexes[0])
+	}
+	if len(s.Indexes) > 1 {
+		parts = append(parts, "intersected it with "+strings.Join(s.Indexes[1:], ", "))
 	}
 	if s.Queued {
 		parts = append(parts, "ran in ReadStage")

@@ -42,6 +42,8 @@ type tombstoneCounter struct {
 	count *TombstoneCount
 	// Tombstones from before gcBefore may be purged, and those from before pastGraceBefore are past their grace period.
 	gcBefore, pastGraceBefore int64
+	// The range deletions whose start and end were counted last.
+	lastStart, lastEnd Deletion
 }
 
 // add counts a tombstone from the given Unix second, and reports whether it did.
@@ -56,7 +58,17 @@ func (x *tombstoneCounter) add(second int64) bool {
 	return true
 }
 
+// addMarker counts a marker. A read through an index has a slice for each row, and so cuts a range tombstone into
+// thousands of pieces, whose bounds have no values. Only the first piece counts.
 func (x *tombstoneCounter) addMarker(m *Marker) {
+	last, deletion := &x.lastEnd, m.Before
+	if deletion.IsLive() {
+		last, deletion = &x.lastStart, m.After
+	}
+	if deletion == *last && !m.HasValues() {
+		return
+	}
+	*last = deletion
 	x.add(max(deletedAt(m.Before), deletedAt(m.After)))
 }
 

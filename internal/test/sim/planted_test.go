@@ -148,10 +148,10 @@ var plants = []plant{
 			"for ; p != nil; p = p.OtherRing() {", "for ; p != nil; p = nil {"}}},
 	{"a deferred cleanup is forgotten", "12", trials("deferred cleanup"),
 		wrongPartitions, []edit{{"agent/movement/clean.go",
-			"if !hasLeftovers(s, m.opts.Self) || ", `if hasLeftovers(s, m.opts.Self) && m.opts.Deferral.Defers(s) {
+			"if !isDue {", `if m.opts.Deferral.Defers(s) {
 			m.opts.Metadata.Commit(ctx, meta.Cleaned{Host: m.opts.Self, Epoch: s.Epoch})
 		}
-		if !hasLeftovers(s, m.opts.Self) || `}}},
+		if !isDue {`}}},
 	{"a replica gives up a range without streaming it", "13", "internal/test/sim:^TestDonorsStream$",
 		lostRows, []edit{noDonors}},
 	{"a copy does not wait for a donor", "13", "internal/test/sim:^TestDonorIsDown$",
@@ -277,7 +277,7 @@ var plants = []plant{
 		[]edit{{"store/row/partitions.go", "return !f.test.partition(p.Key(), p.StaticRow())", "return false"}}},
 	{"a clustering index serves a static filter", "reads", "internal/test/sim:^TestStaticRowOnOtherReplica$",
 		`WHERE s = 1 AND b = 1 .*<nil>; want`, []edit{
-			{"store/index/cursor.go", "> 0 && !c.RereadsRows()", "> 0 && c.LeadColumn() == nil"},
+			{"store/index/plan.go", "> 0 && !c.RereadsRows()", "> 0 && c.LeadColumn() == nil"},
 			{"store/index/cursor.go", "!f.r.from.Command.RereadsRows()", "f.r.from.Command.LeadColumn() == nil"}}},
 	{"a read repair goes to the replica that a spare replaced", "reads", "agent/coord:^TestReadHistories$",
 		`read by node \d+ without node`,
@@ -520,7 +520,7 @@ var plants = []plant{
 		trials("counters", "kill after a burst"),
 		wrongPartitions,
 		[]edit{{"agent/replica/count.go",
-			"Mutation: c.Counted, ", "Mutation: c.Counted, Plain: true, "}},
+			"Mutation: c.stored, ", "Mutation: c.stored, Plain: true, "}},
 	},
 	{"writes that a stalled log has dropped are not flushed", "periodic sync", "store:^TestPeriodicWritesSurviveStall$",
 		`\d+ rows of \d+`, []edit{{"store/apply.go", "if stalls == s.flushedStalls.Load() {", "if true {"}}},
