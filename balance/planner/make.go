@@ -58,6 +58,13 @@ func storesEvenly(t *balance.Task) *balance.Task {
 	if err != nil || !even.Settled() {
 		return nil
 	}
+	// A datacenter without replicas looks even with any tokens, but will need good ones when it gets its data.
+	stored := balance.NewReplay(even.Model).Stored
+	for _, c := range even.Circles {
+		if stored[c.Nodes[0]].Float() == 0 {
+			return nil
+		}
+	}
 	even.Goal.Tolerance, even.Goal.Slack = t.Goal.Tolerance, t.Goal.Slack
 	return even
 }

@@ -121,8 +121,6 @@ func (b *balancing) constraintFlags(f *pflag.FlagSet) {
 	f.StringSliceVar(&g.Leave, "leave", nil, "Node to remove")
 	f.IntVar(&t.maxMoves, "max-moves", 0, "Find the best balance within this many moves")
 	f.StringVar(&t.maxBytes, "max-bytes", "", "Find the best balance within this much streaming, such as 500GiB")
-	f.StringVar(&t.maxByteSkew, "max-byte-skew", "",
-		"With --by traffic, how far a node may be taken from its share of bytes (default 50%)")
 	f.StringVar(&g.Cleanup, "cleanup", "",
 		"Nodes to clean up after a move: each (all whose ranges changed), needed or deferred "+
 			"(default: deferred on Helenus, otherwise each)")
@@ -131,13 +129,15 @@ func (b *balancing) constraintFlags(f *pflag.FlagSet) {
 
 // constraintFlagNames lists the flags that show accepts only together with a plan.
 var constraintFlagNames = []string{"racks", "tolerance", "slack", "weight", "join", "leave", "max-moves", "max-bytes",
-	"max-byte-skew", "cleanup", "headroom"}
+	"cleanup", "headroom"}
 
 // goalFlags adds constraintFlags, and the flags that steer the planner.
 func (b *balancing) goalFlags(f *pflag.FlagSet) {
 	b.constraintFlags(f)
 	g, t := &b.goal, &b.text
 	f.StringSliceVar(&t.objective, "objective", nil, "Priority order of what to minimize, from moves,bytes,rack")
+	f.StringVar(&t.maxByteSkew, "max-byte-skew", "",
+		"With --by traffic, how far a node may be taken from its share of bytes (default 50%)")
 	f.StringVar(&b.source.sizes, "sizes", "", "How to estimate data sizes: token (uniform), "+
 		"load (from node loads) or estimates (measured)")
 	f.StringVar(&t.throughput, "throughput", "", "Streaming throughput for time estimates, such as 200MiB/s")

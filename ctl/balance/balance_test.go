@@ -208,6 +208,7 @@ func TestRunRejectsFlagsWithoutEffect(t *testing.T) {
 		"--sizes token":               "measures its own sizes",
 		"--ring-file ring.json":       "reads the ring from the node",
 		"plan.json --objective bytes": "no effect on a saved plan",
+		"plan.json --max-byte-skew 1": "no effect on a saved plan",
 	} {
 		out := runLine(t, &ringNode{}, &datadriven.TestData{Input: "balance run " + flags})
 		if !strings.HasPrefix(out, "exit code 1") || !strings.Contains(out, want) {

@@ -117,7 +117,8 @@ func (b *balancing) checkRunFlags(f *pflag.FlagSet, o *runOptions) error {
 	case f.Changed("frontier") && !o.dryRun:
 		return cli.Usagef("--frontier only compares plans; add --dry-run, or limit the run with --max-moves")
 	}
-	for _, name := range []string{"objective", "exhaustive", "frontier", "throughput", "allow-unready"} {
+	plannerOnly := []string{"objective", "max-byte-skew", "exhaustive", "frontier", "throughput", "allow-unready"}
+	for _, name := range plannerOnly {
 		if b.planName != "" && f.Changed(name) {
 			return cli.Usagef("--%s has no effect on a saved plan; give it to ctl balance plan", name)
 		}

@@ -1,6 +1,7 @@
 package rebalance
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -57,6 +58,43 @@ func TestSkewNamesFullestNode(t *testing.T) {
 	skew, err := c.findSkew(c.state, v, nil)
 	if err != nil || skew == nil || skew.Ratio < 1 {
 		t.Errorf("findSkew = %+v, %v", skew, err)
+	}
+}
+
+// viewOfSizes returns an exact measurement of nodes that store so many GB.
+func viewOfSizes(sizes ...int64) *view {
+	r, _ := balance.NewRing(balance.Murmur3)
+	r.Loads = []balance.Load{{Name: "ks", DC: "dc", Factor: 1}}
+	v := &view{ring: r, goal: balance.Goal{By: balance.MeasureBytes, Tolerance: "0.1"}, load: &report.RingLoad{}}
+	for i, size := range sizes {
+		id, at := fmt.Sprint("n", i), balance.At(uint64(i+1)<<60)
+		r.Nodes = append(r.Nodes, balance.Node{ID: id, HostID: id, DC: "dc", Rack: "r", Tokens: []balance.Position{at}})
+		r.Loads[0].Bytes = append(r.Loads[0].Bytes, balance.Sample{At: at, Amount: uint64(size * 1e9)})
+		v.load.Nodes = append(v.load.Nodes, report.MachineLoad{HostID: id, Bytes: size * 1e9})
+	}
+	return v
+}
+
+// TestPeakDoesNotRestartSkew has a node that always lacks 30% of its share, and another that briefly has 14% too much.
+func TestPeakDoesNotRestartSkew(t *testing.T) {
+	c := newModelCluster(t, 3, 1)
+	began := c.now
+	skew := &report.Skew{Node: "n0", Ratio: 0.7, Since: began, Epoch: int64(c.state.WritersEpoch), Fixable: true}
+	measure := func(sizes ...int64) {
+		var err error
+		c.now = c.now.Add(time.Minute)
+		skew, err = c.findSkew(c.state, viewOfSizes(sizes...), skew)
+		c.must(err)
+	}
+	measure(70, 106, 106, 106, 106, 106)
+	measure(70, 114, 104, 104, 104, 104)
+	measure(70, 106, 106, 106, 106, 106)
+	if skew.Node != "n0" || !skew.Since.Equal(began) {
+		t.Errorf("after the peak, the skew is %s since %v, want n0 since %v", skew, skew.Since, began)
+	}
+	measure(109, 98, 98, 98, 98, 99)
+	if !skew.Since.Equal(c.now) {
+		t.Errorf("a skew on the other side has lasted since %v, want %v", skew.Since, c.now)
 	}
 }
 

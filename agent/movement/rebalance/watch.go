@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"reflect"
 	"slices"
@@ -39,6 +40,9 @@ type watchState struct {
 	measured, planned time.Time
 	noPlan            error    // why the attempt at the time planned has started no run
 	down              []string // the nodes that were down at the last measurement
+	// skewed has the nodes that have been off on the same side at every measurement, with their first deviations. The
+	// stored skew names only one node, and a brief peak of that node must not hide a lasting skew of another.
+	skewed map[string]float64
 }
 
 func isUnwatched(s *meta.State) bool {
@@ -95,7 +99,7 @@ func mostSkewed(r *balance.Ring, deviations map[string]float64, tolerance float6
 }
 
 // findSkew returns the most skewed node, or nil if all are close enough. The skew has lasted if the node of the
-// previous one is still too far on the same side.
+// previous one, or one of watchState.skewed, is still too far on the same side.
 func (b *Rebalancer) findSkew(s *meta.State, v *view, previous *report.Skew) (*report.Skew, error) {
 	if !v.ring.Sampled() {
 		return nil, nil
@@ -113,13 +117,22 @@ func (b *Rebalancer) findSkew(s *meta.State, v *view, previous *report.Skew) (*r
 	}
 	k := report.Skew{Node: node, By: v.goal.By, Ratio: 1 + worst, Since: b.opts.Now().UTC().Truncate(time.Second),
 		Epoch: int64(s.WritersEpoch), Exceeds: math.Abs(worst) > tolerance}
-	lasts := previous != nil && !previous.Since.After(k.Since) &&
-		deviations[previous.Node]*math.Copysign(1, previous.Ratio-1) > triggerPart*tolerance
+	hasRecovered := func(node string, before float64) bool {
+		return deviations[node]*math.Copysign(1, before) <= triggerPart*tolerance
+	}
+	maps.DeleteFunc(b.watched.skewed, hasRecovered)
+	hasPrevious := previous != nil && !previous.Since.After(k.Since)
+	nodeLasts := hasPrevious && !hasRecovered(previous.Node, previous.Ratio-1)
+	otherLasts := hasPrevious && len(b.watched.skewed) > 0
+	if !otherLasts {
+		b.watched.skewed = maps.Clone(deviations)
+		maps.DeleteFunc(b.watched.skewed, hasRecovered)
+	}
 	same := false
-	if lasts {
+	if nodeLasts || otherLasts {
 		// Each new figure is committed to the metadata, so small changes are ignored.
-		same = math.Abs(math.Abs(worst)-math.Abs(previous.Ratio-1)) < 0.02 && k.Epoch == previous.Epoch &&
-			k.Exceeds == previous.Exceeds
+		same = nodeLasts && math.Abs(math.Abs(worst)-math.Abs(previous.Ratio-1)) < 0.02 &&
+			k.Epoch == previous.Epoch && k.Exceeds == previous.Exceeds
 		k.Since, k.Fixable = previous.Since, previous.Fixable
 		if same {
 			k = *previous
