@@ -52,6 +52,7 @@ type OpResult struct {
 	// Next, if set, continues the operation with another request, and the other fields are ignored.
 	Next             *proto.Request
 	Partitions, Rows int
+	NotApplied       bool // the condition of a lightweight transaction did not hold
 	// Err is a *Mismatch if verification failed, or an error from decoding the response.
 	Err error
 }

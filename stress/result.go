@@ -150,6 +150,8 @@ func Sum(parts []*Result) *Result {
 type Tally struct {
 	Kind                                 string
 	Operations, Partitions, Rows, Errors int64
+	// NotApplied counts the Operations that were lightweight transactions whose condition did not hold.
+	NotApplied int64
 	// In an open loop, Response is the latency from an operation's scheduled start, Service is the latency from its
 	// actual start, and Wait is the delay between the two starts. A closed loop has no schedule, so it records only
 	// Response, from the actual start.
@@ -161,6 +163,7 @@ func (t *Tally) merge(o *Tally) {
 	t.Partitions += o.Partitions
 	t.Rows += o.Rows
 	t.Errors += o.Errors
+	t.NotApplied += o.NotApplied
 	t.Response.Merge(&o.Response)
 	t.Service.Merge(&o.Service)
 	t.Wait.Merge(&o.Wait)
@@ -174,6 +177,7 @@ func (t *Tally) since(earlier *Tally) Tally {
 	d.Partitions -= earlier.Partitions
 	d.Rows -= earlier.Rows
 	d.Errors -= earlier.Errors
+	d.NotApplied -= earlier.NotApplied
 	d.Response.Since(&earlier.Response)
 	d.Service.Since(&earlier.Service)
 	d.Wait.Since(&earlier.Wait)
@@ -206,7 +210,7 @@ type recorder struct {
 type kindRecorder struct {
 	response, service, wait Histogram // service and wait only in an open loop
 	partitions, rows        atomic.Int64
-	errors                  atomic.Int64
+	errors, notApplied      atomic.Int64
 }
 
 func (k *kindRecorder) addTo(t *Tally) {
@@ -217,6 +221,7 @@ func (k *kindRecorder) addTo(t *Tally) {
 	t.Partitions += k.partitions.Load()
 	t.Rows += k.rows.Load()
 	t.Errors += k.errors.Load()
+	t.NotApplied += k.notApplied.Load()
 }
 
 // totals is the sum of all recorders.

@@ -80,12 +80,24 @@ func (r *run) follow(ended <-chan struct{}, background *sync.WaitGroup) {
 		}
 		next, added := r.reroute(addresses, ring)
 		// Without a connection first, requests would fail if all of the earlier lanes have been dropped.
+		connectAll(ctx, added)
 		for _, n := range added {
-			n.connect(ctx)
 			background.Go(func() { r.keepConnected(n, ended) })
 		}
 		r.routes.Store(next)
 	}
+}
+
+// connectAll tries once to connect each lane. It gives up after discoverInterval, because a node that does not respond
+// must not keep the run on its old routes.
+func connectAll(ctx context.Context, lanes []*lane) {
+	ctx, cancel := context.WithTimeout(ctx, discoverInterval)
+	defer cancel()
+	var all sync.WaitGroup
+	for _, n := range lanes {
+		all.Go(func() { n.connect(ctx) })
+	}
+	all.Wait()
 }
 
 // reroute returns the routes to the given nodes, and the lanes that it has added for them. It drops the lanes that are

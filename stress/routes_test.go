@@ -57,3 +57,32 @@ func TestRunFollowsRing(t *testing.T) {
 		}
 	})
 }
+
+// TestSilentNodeDoesNotDelayRoutes replaces a by b and by a node that never accepts a connection.
+func TestSilentNodeDoesNotDelayRoutes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		answer := func(int64) action { return action{} }
+		nodes := map[string]*fakeNode{"a": {answer: answer}, "b": {answer: answer}}
+		res := mustRun(t, Config{
+			Load:        &fakeLoad{},
+			Addresses:   []string{"a"},
+			Connections: 8,
+			Depth:       8,
+			Rate:        100,
+			Duration:    10 * discoverInterval,
+			Reconnect:   true,
+			Sleep:       time.Sleep,
+			Dial: func(ctx context.Context, address string) (net.Conn, error) {
+				if address == "silent" {
+					<-ctx.Done()
+					return nil, ctx.Err()
+				}
+				return nodes[address].dial(ctx, address)
+			},
+			Discover: func(context.Context) ([]string, *Ring, error) { return []string{"silent", "b"}, nil, nil },
+		})
+		if got := nodes["b"].requests.Load(); got < res.Operations/2 || res.ErrorCount() > 0 {
+			t.Errorf("b got %d of %d requests; errors: %v", got, res.Operations, res.Samples)
+		}
+	})
+}

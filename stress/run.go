@@ -35,6 +35,7 @@ type run struct {
 	next      atomic.Uint64 // number of operations started
 	stopping  atomic.Bool
 	exhausted atomic.Bool // the load has no more operations
+	finishing atomic.Bool // nor can those in flight leave any; unlike after stopping, they are still retried
 	retried   atomic.Int64
 	free      chan *slot
 	routes    atomic.Pointer[routes]
@@ -258,7 +259,7 @@ func (r *run) parkSlot(s *slot) {
 		return
 	}
 	time.AfterFunc(reconnectPause, func() {
-		if !r.stopping.Load() && r.now() < r.end && !r.routes.Load().anyAlive(s.home) {
+		if !r.over(r.now()) && !r.routes.Load().anyAlive(s.home) {
 			r.parkSlot(s)
 			return
 		}
@@ -314,10 +315,13 @@ func (n *lane) connect(ctx context.Context) bool {
 
 func (r *run) now() int64 { return int64(time.Since(r.began)) }
 
+// over reports whether no further operation may start.
+func (r *run) over(now int64) bool { return r.stopping.Load() || r.finishing.Load() || now >= r.end }
+
 // claim reserves the next operation for the caller, and returns its number and its scheduled start. ok is false if that
 // operation is not due yet or the run is over.
 func (r *run) claim(now int64) (number uint64, intended int64, ok bool) {
-	if r.stopping.Load() || now >= r.end {
+	if r.over(now) {
 		return 0, 0, false
 	}
 	for {
@@ -343,7 +347,7 @@ func (r *run) exhaust() {
 	r.next.Add(^uint64(0))
 	r.exhausted.Store(true)
 	if l, ok := r.cfg.Load.(Continuer); !ok || !l.Continues() {
-		r.stopping.Store(true)
+		r.finishing.Store(true)
 	}
 }
 
@@ -475,7 +479,7 @@ func (r *run) await() (number uint64, intended int64, ok bool) {
 			return number, intended, true
 		}
 		n := r.next.Load()
-		if r.stopping.Load() || now >= r.end || n >= r.cfg.Operations || !r.schedule.open() {
+		if r.over(now) || n >= r.cfg.Operations || !r.schedule.open() {
 			return 0, 0, false
 		}
 		if wait := min(r.schedule.at(n), r.end) - now; wait > 0 {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/internal/cql/proto"
 )
 
 // writes returns the configuration for a write load on a fake node. The tests run in virtual time, which advances only
@@ -343,5 +344,41 @@ func TestSlotDoesNotAllocate(t *testing.T) {
 	s := &slot{run: &run{}, op: &fakeOperation{}, into: &recorder{kinds: make([]kindRecorder, 1)}}
 	if n := testing.AllocsPerRun(100, func() { s.record(1000, OpResult{Rows: 20}) }); n != 0 {
 		t.Errorf("%v allocations", n)
+	}
+}
+
+// finiteLoad is a fakeLoad that is exhausted after finiteOperations.
+type finiteLoad struct{ fakeLoad }
+
+const finiteOperations = 10
+
+func (*finiteLoad) NewOperation() Operation { return &finiteOperation{} }
+
+type finiteOperation struct{ fakeOperation }
+
+func (o *finiteOperation) Begin(n uint64) (int, *proto.Request) {
+	if n >= finiteOperations {
+		return 0, nil
+	}
+	return o.fakeOperation.Begin(n)
+}
+
+func TestLastOperationsOfLoadAreRetried(t *testing.T) {
+	for _, rate := range []uint64{0, 1000} {
+		synctest.Test(t, func(t *testing.T) {
+			cfg := writes(&fakeNode{answer: func(n int64) action {
+				if n == finiteOperations {
+					return action{after: time.Second, err: &helenus.Error{Code: helenus.CodeOverloaded}}
+				}
+				return action{}
+			}})
+			cfg.Load = &finiteLoad{}
+			cfg.Duration = time.Hour
+			cfg.Rate = rate
+			cfg.Retries = 1
+			if res := mustRun(t, cfg); res.Operations != finiteOperations || res.Retries != 1 {
+				t.Errorf("rate %d: %d succeeded, %d retries, errors %v", rate, res.Operations, res.Retries, res.Errors)
+			}
+		})
 	}
 }

@@ -251,6 +251,9 @@ func (s *slot) record(now int64, a OpResult) {
 	into := &s.into.kinds[s.kind]
 	into.partitions.Add(int64(a.Partitions))
 	into.rows.Add(int64(a.Rows))
+	if a.NotApplied {
+		into.notApplied.Add(1)
+	}
 	into.response.Record(now - s.intended)
 	if s.run.schedule.open() {
 		into.service.Record(now - s.started)

@@ -231,11 +231,12 @@ func (f *sizeFlags) prepareExperiment(ctx context.Context, c *cli.Context) (*siz
 	if err != nil {
 		return nil, cli.Error(err)
 	}
-	var login classic.Settings
+	login := classic.Settings{Nodes: classic.Nodes{Addresses: []string{cmp.Or(f.node, address)}, Listed: f.node != ""}}
 	if x.Env, err = campaignEnv(ctx, c, &login); err != nil {
 		return nil, err
 	}
-	x.Contact = cmp.Or(x.Contact, address)
+	// A password that ctl has found by itself may only go to the address that was found with it.
+	x.Contact = login.Nodes.Addresses[0]
 	x.Username = login.Mode.User
 	x.Password = login.Mode.Password
 	return cluster, nil

@@ -1,12 +1,21 @@
 package stress
 
 import (
+	"context"
+	"io"
+	"net"
 	"os"
+	"reflect"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/cockroachdb/datadriven"
+
+	"helenus/ctl/cli"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 )
 
 const (
@@ -82,5 +91,43 @@ func TestSizeTFVars(t *testing.T) {
 			has("examples/one-region/size.tf", `variable "`+m[2]+`"`)
 			has("examples/one-region/main.tf", m[2]+` += var.`+m[2])
 		}
+	}
+}
+
+// cannedNode has responses by the name of the operation, and gives the zero value for all others.
+type cannedNode map[string]any
+
+func (n cannedNode) Do(_ context.Context, s *operation.Spec, _ any) (any, error) {
+	if response, known := n[s.Name]; known {
+		return response, nil
+	}
+	return reflect.Zero(s.Response).Interface(), nil
+}
+
+func TestSizeUsesTLSIfNodeRequiresIt(t *testing.T) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	first := make(chan byte, 1)
+	go func() {
+		var b [1]byte
+		if conn, err := listener.Accept(); err == nil {
+			_, _ = conn.Read(b[:]) // an error leaves 0
+			_ = conn.Close()
+		}
+		first <- b[0]
+	}()
+	node := cannedNode{
+		operation.Ready.Spec.Name:  report.Ready{CQLAddress: listener.Addr().String(), CQLRequiresTLS: true},
+		operation.Status.Spec.Name: report.Ring{Members: slices.Repeat([]report.Member{{Liveness: report.Up}}, 3)},
+	}
+	var errs strings.Builder
+	cli.Run(t.Context(), cli.Env{Args: strings.Fields(sizeSaved + "--rate 1k --data 1m --verify"), Out: io.Discard,
+		Err: &errs, Dial: func(string) operation.Node { return node }}, Module())
+	_ = listener.Close()
+	const tlsHandshake = 0x16
+	if got := <-first; got != tlsHandshake {
+		t.Errorf("the CQL connection began with %#x instead of a TLS handshake: %s", got, &errs)
 	}
 }

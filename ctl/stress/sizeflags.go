@@ -29,7 +29,7 @@ type sizeFlags struct {
 	choice                           sizing.Choice
 	measuring                        *pflag.FlagSet // the flags that only apply to a new measurement
 	running                          *pflag.FlagSet // those that apply to both a measurement and a verification
-	machines, html, save             string
+	machines, html, save, node       string
 	saved                            string // the file that has the need's measurements, or refers to them
 	types                            []string
 	live, verify, printMachines, yes bool
@@ -136,7 +136,7 @@ func (f *sizeFlags) register(flags *pflag.FlagSet) {
 	f.running = pflag.NewFlagSet("", pflag.ContinueOnError)
 	r := f.running
 	r.DurationVar(&x.Trial, "trial", 10*time.Second, "Length of a trial; a measurement takes about 15 times as long")
-	r.StringVar(&x.Contact, "node", "", "CQL address as host:port (default: that of the node at --host)")
+	r.StringVar(&f.node, "node", "", "CQL address as host:port (default: that of the node at --host)")
 	r.StringSliceVar(&x.Clients, "clients", nil, "Generate the load on these hosts, through ssh")
 	r.BoolVar(&x.AllowBusy, "allow-busy", false, "Warn instead of failing if other load disturbs the measurement")
 	flags.AddFlagSet(r)

@@ -18,6 +18,7 @@ import (
 	"helenus/internal/cql/proto"
 	"helenus/stress"
 	"helenus/stress/classic"
+	"helenus/stress/gen"
 	"helenus/stress/ops"
 	"helenus/stress/profile"
 	"helenus/stress/report"
@@ -69,6 +70,7 @@ type Campaign struct {
 	bar       *report.Bar       // nil unless the output is a terminal
 	files     map[string][]byte // the profiles, by name
 	seeds     *ops.Seeds        // see loadSpec.Resume
+	ranges    *ops.Ranges       // likewise
 	workers   []*worker
 	// clientLoad is that of the busiest client in the last run.
 	clientLoad ClientLoad
@@ -357,7 +359,9 @@ func (c *Campaign) statements() []string {
 type loadSpec struct {
 	Partitions int64  // how many partitions to visit; 0 means no limit
 	Only       string // if set, the only operation of the mix to run
-	Resume     bool   // continue in the sequence of partitions where the previous such run stopped
+	// Resume continues in the sequences of partitions and of token ranges where the previous such run stopped. Scans
+	// start over after the last range, because they would otherwise end the whole run.
+	Resume bool
 }
 
 // ClientLoad is the busy fraction of a client's CPUs during a run.
@@ -398,6 +402,10 @@ func (c *Campaign) run(ctx context.Context, spec loadSpec, cfg stress.Config) (r
 	return res, err
 }
 
+// beyondSample draws partition numbers that are above those of any sample, and so many that they hardly repeat. They
+// stay below 2^48, because the generators ignore higher bits.
+const beyondSample = "uniform(1000b..200000b)"
+
 // load builds the weighted mix of operations.
 func (c *Campaign) load(spec loadSpec) (*ops.Load, error) {
 	population := c.Population
@@ -424,6 +432,9 @@ func (c *Campaign) load(spec loadSpec) (*ops.Load, error) {
 	if opt.Random == 0 {
 		opt.Random = uint64(c.env.Now().UnixNano())
 	}
+	if c.Scratch.Grows {
+		opt.Unwritten = gen.MustSpec(beyondSample)
+	}
 	if len(c.Mix) > 1 {
 		opt.Runs = c.Runs
 	}
@@ -431,7 +442,11 @@ func (c *Campaign) load(spec loadSpec) (*ops.Load, error) {
 		return c.Preset.NewLoad(opt)
 	}
 	l := ops.NewLoad(opt, seeds)
-	ranges := &ops.Ranges{Ends: c.tokens, Split: c.Scan.Split, Wrap: c.Scan.Wrap, Share: opt.Share}
+	ranges := &ops.Ranges{Ends: c.tokens, Split: c.Scan.Split, Wrap: c.Scan.Wrap || spec.Resume, Share: opt.Share}
+	if spec.Resume {
+		c.ranges = cmp.Or(c.ranges, ranges)
+		ranges = c.ranges
+	}
 	for _, w := range c.Mix {
 		if w.Share == 0 || cmp.Or(spec.Only, w.Name) != w.Name {
 			continue

@@ -614,7 +614,8 @@ func TestExamples(t *testing.T) {
 	withNode(t, func(b *bench) {
 		for name, mix := range map[string]string{"timeseries": "insert=3,latest=1,day=1",
 			"orders": "insert=3,recent=1,pay=1", "counters": "insert=3,week=1", "keyvalue": "insert=3,get=1",
-			"wide": "insert=3,newest=1,older=1", "queue": "insert=3,head=1,ack=1", "lwt": "insert=3,change=1,get=1"} {
+			"wide": "insert=3,newest=1,older=1", "queue": "insert=3,head=1,ack=1", "lwt": "insert=3,change=1,get=1",
+			"search": "insert=3,assigned=1,referenced=1"} {
 			b.files[name] = bytes.NewBuffer(profile.Example(name))
 			if out, _ := b.run("user profile=" + name + " ops(" + mix +
 				") n=300 -pop seq=1..100 -rate threads=4 --verify"); !strings.Contains(out, "\nEND\n") ||
@@ -623,8 +624,8 @@ func TestExamples(t *testing.T) {
 				t.Errorf("%s: %s", name, out)
 			}
 		}
-		if len(profile.Examples()) != 7 {
-			t.Errorf("example profiles = %v, want 7", profile.Examples())
+		if len(profile.Examples()) != 8 {
+			t.Errorf("example profiles = %v, want 8", profile.Examples())
 		}
 		other := strings.NewReplacer("state text", "status text", "name: at",
 			"name: att").Replace(string(profile.Example("timeseries")))

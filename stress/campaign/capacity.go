@@ -193,6 +193,11 @@ func (c *Campaign) Try(
 	if res == nil {
 		return nil, err
 	}
+	// A run that ends early counts only what was due until then, and so could pass at any rate.
+	if due := uint64(trial.Rate * long.Seconds()); due > res.Schedule.Due && !res.Interrupted {
+		res.Schedule.NotStarted += due - res.Schedule.Due
+		res.Schedule.Due = due
+	}
 	Evaluate(goals, res, &trial)
 	if err != nil || res.Interrupted {
 		trial.Verdict, trial.Reasons = report.Unfinished, nil
@@ -202,11 +207,9 @@ func (c *Campaign) Try(
 }
 
 // Evaluate compares the result of a trial with the goals, and sets the trial's verdict. Regardless of the goals, a
-// trial fails if more than 1% of its operations never started. If no goal limits errors, it also fails if more than 1%
-// of its operations failed.
+// trial fails if more than 1% of its operations never started, if it stalled, or because of errors that no goal limits.
 func Evaluate(goals capacity.Goals, res *stress.Result, trial *report.Trial) {
 	trial.Verdict = report.Passed
-	errorsAllowed := false
 	for _, o := range goals.Outcomes(res) {
 		cause := report.Latency
 		shown := report.Outcome{
@@ -216,7 +219,7 @@ func Evaluate(goals capacity.Goals, res *stress.Result, trial *report.Trial) {
 			Limit: float64(o.Goal.Latency) / 1e6,
 		}
 		if o.Goal.LimitsErrors() {
-			errorsAllowed, cause = true, report.Errors
+			cause = report.Errors
 			shown.Unit = "%"
 			shown.Value = 100 * o.Value
 			shown.Limit = 100 * o.Goal.Errors
@@ -226,12 +229,38 @@ func Evaluate(goals capacity.Goals, res *stress.Result, trial *report.Trial) {
 			trial.Fail(cause, o.String())
 		}
 	}
-	if n := res.ErrorCount(); !errorsAllowed && n > (res.Operations+n)/100 {
-		trial.Fail(report.Errors, fmt.Sprintf("%d of %d operations failed", n, res.Operations+n))
+	if text := excessErrors(goals, res); text != "" {
+		trial.Fail(report.Errors, text)
 	}
 	if res.Schedule.NotStarted > res.Schedule.Due/100 {
 		trial.Fail(report.Backlog, fmt.Sprintf("%d operations never started", res.Schedule.NotStarted))
 	}
+	// The operations of a stall have no latency, so a long stall would meet goals that a short one misses.
+	if res.Abandoned > 0 {
+		trial.Fail(report.Errors, fmt.Sprintf("the nodes stalled with %d requests in flight", res.Abandoned))
+	}
+}
+
+// excessErrors judges the kinds of operation that have no error goal of their own, and returns "" if they pass.
+// Together they may fail 1% of the time, unless a goal for all operations sets another limit. No kind may fail more
+// often than it succeeds, however rare it is: failed operations have no latency, so they meet any latency goal.
+func excessErrors(goals capacity.Goals, res *stress.Result) (text string) {
+	var failed, all int64
+	for i := range res.Tallies {
+		t := &res.Tallies[i]
+		if goals.LimitErrorsOf(t.Kind) {
+			continue
+		}
+		failed += t.Errors
+		all += t.Errors + t.Operations
+		if t.Errors > t.Operations {
+			text = fmt.Sprintf("%d of %d %s operations failed", t.Errors, t.Errors+t.Operations, t.Kind)
+		}
+	}
+	if failed > all/100 && !goals.LimitErrorsOf("") {
+		return fmt.Sprintf("%d of %d operations failed", failed, all)
+	}
+	return text
 }
 
 // record passes the verdict of a trial to the search, which uses it to choose the next rate. A successful steady run is

@@ -116,6 +116,11 @@ func (g *Goal) LimitsErrors() bool { return g.errors }
 // Covers reports whether the goal applies to an operation, after Fit. The name "" stands for all operations together.
 func (g *Goal) Covers(name string) bool { return name == g.Kind || slices.Contains(g.of, name) }
 
+// LimitErrorsOf reports whether a goal limits the errors of an operation, which is named as for Covers.
+func (gs Goals) LimitErrorsOf(name string) bool {
+	return slices.ContainsFunc(gs, func(g Goal) bool { return g.errors && g.Covers(name) })
+}
+
 // Outcomes evaluates every goal against a result.
 func (gs Goals) Outcomes(r *stress.Result) []Outcome {
 	all := make([]Outcome, len(gs))

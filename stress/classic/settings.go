@@ -78,6 +78,8 @@ type Scratch struct {
 	// Partitions, if set, is the size of a sample, to which the distribution of -pop dist= is rescaled.
 	Partitions int64
 	Slice      ops.Slice // the rows of each partition that inserts write
+	// Grows lets conditional inserts add partitions to the sample. They would not apply to its own.
+	Grows bool
 }
 
 // Rate holds the -rate options.
@@ -231,7 +233,9 @@ func defaults() *Settings {
 const defaultPort = "9042"
 
 // IsDefault reports whether the user has left the contact points open.
-func (n *Nodes) IsDefault() bool { return !n.Listed && n.File == "" && n.Port == defaultPort }
+func (n *Nodes) IsDefault() bool {
+	return !n.Listed && n.File == "" && (n.Port == "" || n.Port == defaultPort)
+}
 
 // Preset returns the settings for the built-in load, which must have been checked.
 func Preset(cfg *preset.Config) *Settings {

@@ -206,6 +206,11 @@ func (t *Table) ValuesGenerated() int64 { return t.generated }
 // append generates the next value of column c, stores it in t.buf and returns it. If t.buf has to grow, the values
 // returned earlier stay valid, because they still point to the old array.
 func (t *Table) append(c *Column) []byte {
+	// Those old arrays would add up to five times the size of a large partition, so it gets a series of buffers.
+	const fullBytes, keyBytesMax = 1 << 20, 64 << 10
+	if len(t.buf) >= fullBytes {
+		t.buf = make([]byte, 0, fullBytes+keyBytesMax)
+	}
 	at := len(t.buf)
 	t.buf = c.Append(t.buf)
 	return t.buf[at:len(t.buf):len(t.buf)]

@@ -203,7 +203,7 @@ func (a *insertAction) begin() *proto.Request {
 	i := &a.table.Insert
 	reserved := a.load.take(max(a.partitions.Next(), 1))
 	for n := range reserved {
-		v, ok := a.load.seeds.write(&a.o.draw)
+		v, ok := a.load.seeds.write(a.o.streamsFor(i.Condition != ""))
 		if !ok {
 			a.load.giveBack(reserved - n)
 			break
@@ -247,11 +247,11 @@ func (a *insertAction) next() *proto.Request {
 	return a.batched
 }
 
-func (a *insertAction) handleResponse(*proto.Response) stress.OpResult {
+func (a *insertAction) handleResponse(r *proto.Response) stress.OpResult {
 	if a.sent < a.count {
 		return stress.OpResult{Next: a.next()}
 	}
-	return stress.OpResult{Partitions: len(a.visits), Rows: a.count}
+	return stress.OpResult{Partitions: len(a.visits), Rows: a.count, NotApplied: notApplied(r)}
 }
 
 func (a *insertAction) where() string { return whereIs(a.rows, a.cells, a.count == 1) }

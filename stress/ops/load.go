@@ -27,6 +27,9 @@ type Options struct {
 	Share Share
 	// Runs is the number of consecutive operations of the same kind.
 	Runs gen.Spec
+	// Unwritten, if set, draws the numbers of partitions that do not exist yet. Conditional inserts then use these
+	// instead of the population's, to which they would apply only once.
+	Unwritten gen.Spec
 	// Random seeds all random choices.
 	Random uint64
 	// Routed computes each operation's token, for token-aware routing.
@@ -204,6 +207,7 @@ type operation struct {
 	load           *Load
 	random         *rand.Rand
 	draw           streams
+	drawNew        streams // for conditional inserts; see Options.Unwritten
 	runs           gen.Dist
 	actions        []action
 	now            int // the current kind
@@ -225,6 +229,11 @@ func (l *Load) NewOperation() stress.Operation {
 	}
 	o.runs.Seed(o.random.Int64())
 	o.draw = l.seeds.newStreams(o.random)
+	o.drawNew = o.draw
+	if !l.opt.Unwritten.IsZero() {
+		o.drawNew.dist = l.opt.Unwritten.New()
+		o.drawNew.dist.Seed(o.random.Int64())
+	}
 	for _, k := range l.kinds {
 		o.actions = append(o.actions, k.newAction(o))
 	}
@@ -255,6 +264,23 @@ func (o *operation) Begin(n uint64) (int, *proto.Request) {
 		o.left, o.now = 1, (o.now+1)%len(o.actions)
 	}
 	return o.now, nil
+}
+
+// streamsFor returns the streams that choose the partitions of an action.
+func (o *operation) streamsFor(conditionalInsert bool) *streams {
+	if conditionalInsert {
+		return &o.drawNew
+	}
+	return &o.draw
+}
+
+// notApplied reports whether the response to a write says that its condition did not hold.
+func notApplied(r *proto.Response) bool {
+	if r.Kind != proto.ResultRows || r.Rows.Width == 0 {
+		return false
+	}
+	cells := make([][]byte, r.Rows.Width) // the first is [applied]
+	return r.Rows.NextRow(cells) && string(cells[0]) == "\x00"
 }
 
 // pick chooses a kind by weight.

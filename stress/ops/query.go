@@ -26,6 +26,9 @@ type queryKind struct {
 	reads    *statement // reads the columns in the conditions; nil if there are none
 	indexes  []int
 	keysOnly bool // all bind markers are for columns of the primary key
+	writes   bool
+	// ifNotExists is set for INSERT ... IF NOT EXISTS.
+	ifNotExists bool
 	// conditionColumns says, for each bind marker, which result column of reads supplies its value. It is -1 for a
 	// marker that gets a generated value.
 	conditionColumns []int
@@ -51,11 +54,16 @@ func (l *Load) Query(name string, weight float64, t *Table, q profile.Query, ver
 	return nil
 }
 
-// conditional sets up the preliminary read if the statement has conditions with bind markers.
+// conditional classifies the statement, and sets up the preliminary read if it has conditions with bind markers.
 func (k *queryKind) conditional(text string) error {
 	parsed, err := parse.Parse(text)
 	if err != nil {
 		return nil //nolint:nilerr // let the node report the error
+	}
+	_, selects := parsed.(*parse.Select)
+	k.writes = !selects
+	if insert, ok := parsed.(*parse.Insert); ok {
+		k.ifNotExists = insert.IfNotExists
 	}
 	update, ok := parsed.(*parse.Update)
 	if !ok {
@@ -150,14 +158,14 @@ func isStatic(s *profile.Schema) func(string) bool {
 }
 
 // choose selects a partition to read, and returns its seed and number of written rows. ok is false if there is none.
-func (o *operation) choose(rows *gen.Table) (seed int64, count int, ok bool) {
+func (o *operation) choose(rows *gen.Table, draw *streams) (seed int64, count int, ok bool) {
 	if o.load.opt.Script != nil {
 		return o.step.Seed, rows.Partition(o.step.Seed), true
 	}
 	if o.load.take(1) == 0 {
 		return 0, 0, false
 	}
-	v, ok, notYet := o.load.seeds.read(&o.draw)
+	v, ok, notYet := o.load.seeds.read(draw)
 	o.nothingWritten = notYet
 	if !ok || notYet {
 		o.load.giveBack(1)
@@ -168,7 +176,7 @@ func (o *operation) choose(rows *gen.Table) (seed int64, count int, ok bool) {
 }
 
 func (a *queryAction) begin() *proto.Request {
-	seed, count, ok := a.o.choose(a.rows)
+	seed, count, ok := a.o.choose(a.rows, a.o.streamsFor(a.ifNotExists))
 	if !ok {
 		return nil
 	}
@@ -245,7 +253,7 @@ func (a *queryAction) handleResponse(r *proto.Response) stress.OpResult {
 			return stress.OpResult{Err: err}
 		}
 	}
-	return stress.OpResult{Partitions: min(1, r.Rows.Count), Rows: r.Rows.Count}
+	return stress.OpResult{Partitions: min(1, r.Rows.Count), Rows: r.Rows.Count, NotApplied: a.writes && notApplied(r)}
 }
 
 // bindConditions takes the response to the preliminary read, binds its values to the markers in the conditions, and

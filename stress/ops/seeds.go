@@ -80,8 +80,7 @@ func NewSeeds(p Population) (*Seeds, error) {
 			math.MaxInt32)
 	}
 	s.offset = low
-	// Scale the seeds as cassandra-stress does, so that small populations still have long keys.
-	s.multiplier = 1 + int64(math.Floor(math.Pow(10, 22-math.Log10(float64(1+high-low)))+0.5))
+	s.multiplier = seedMultiplier(1 + high - low)
 	if low, high = gen.Bounds(p.Visits.New()); low < 1 || high > 1<<24 {
 		return nil, fmt.Errorf("visits %s: must be 1 to %d", p.Visits, 1<<24)
 	}
@@ -96,6 +95,16 @@ func NewSeeds(p Population) (*Seeds, error) {
 		}
 	}
 	return s, nil
+}
+
+// seedMultiplier scales the seeds as cassandra-stress does, so that small populations still have long keys.
+func seedMultiplier(revisits int64) int64 {
+	scale := math.Floor(math.Pow(10, 22-math.Log10(float64(revisits))) + 0.5)
+	if scale >= math.MaxInt64 {
+		// The conversion would depend on the processor. On arm64, all seeds would then generate the same partition.
+		return math.MinInt64 + 1
+	}
+	return 1 + int64(scale)
 }
 
 // streams holds one operation's own random streams for the distributions of a Population, since a gen.Dist cannot be

@@ -93,3 +93,11 @@ func TestLookbackMemory(t *testing.T) {
 		}
 	})
 }
+
+// TestSeedsDifferWithFewRevisits checks the low 48 bits, because the generators ignore the others.
+func TestSeedsDifferWithFewRevisits(t *testing.T) {
+	s, _ := newLookback(t, "fixed(1)", 1)
+	if seeds := s.Some(2); seeds[0]<<16 == seeds[1]<<16 {
+		t.Errorf("the seeds %#x generate the same partition", seeds)
+	}
+}

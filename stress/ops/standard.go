@@ -161,7 +161,7 @@ func (a *standardAction) begin() *proto.Request {
 		a.visit = v
 		v.share(1)
 		a.rows.Partition(v.seed)
-	} else if _, _, ok := a.o.choose(a.rows); !ok {
+	} else if _, _, ok := a.o.choose(a.rows, &a.o.draw); !ok {
 		return nil
 	}
 	a.buf.reset()

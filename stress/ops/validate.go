@@ -73,7 +73,7 @@ func (k *validateKind) newAction(o *operation) action {
 }
 
 func (a *validateAction) begin() *proto.Request {
-	_, count, ok := a.o.choose(a.rows)
+	_, count, ok := a.o.choose(a.rows, &a.o.draw)
 	if !ok {
 		return nil
 	}

@@ -13,6 +13,7 @@ import (
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/overview"
 	"helenus/internal/adminapi/report"
+	"helenus/internal/meta/ddl"
 	"helenus/internal/pause"
 )
 
@@ -52,10 +53,18 @@ func Inspect(ctx context.Context, here operation.Node, member func(id string) op
 	if err := tellAll(ctx, c, operation.InvalidateCache.Ask, evict); err != nil {
 		return nil, fmt.Errorf("measuring needs the access level operate: %w", err)
 	}
+	described, err := operation.DescribeCluster.Ask(ctx, here, report.Empty{})
+	if err != nil {
+		return nil, err
+	}
+	// A keyspace without tables can still have types and functions, which a profile must not replace.
+	for _, k := range described.Keyspaces {
+		c.keyspaces = append(c.keyspaces, k.Name)
+	}
 	tables, err := c.tables(ctx, report.TablesRequest{})
 	for _, t := range tables {
 		c.keyspaces = append(c.keyspaces, t.Keyspace)
-		if !overview.IsSystem(t.Keyspace) && t.LiveBytes+t.MemtableCells+t.Reads+t.RangeReads > 0 {
+		if !ddl.IsSystemKeyspace(t.Keyspace) && t.LiveBytes+t.MemtableCells+t.Reads+t.RangeReads > 0 {
 			c.InUse = append(c.InUse, t.Keyspace)
 		}
 	}

@@ -322,7 +322,10 @@ func (n *node) perOperation() *PerOperation {
 	for _, p := range n.parts {
 		// each converts a rate on the busiest node. The other nodes have less than its share.
 		each := 1 / p.share / n.rate()
-		requestCores := p.operations() * p.cpuMicrosAt(p.batching*cpu.Used()) / 1e6
+		// A small node, or one that is busy with cache misses, has few messages to batch even at a high utilization.
+		measuredRate := p.saturated().Rate / float64(p.Nodes)
+		batching := min(p.batching*cpu.Used(), p.operations()/measuredRate)
+		requestCores := p.operations() * p.cpuMicrosAt(batching) / 1e6
 		all.CPUMicros += each * (requestCores + p.missCores + p.compactCores) * 1e6 / n.coreSpeed()
 		all.DiskReads += each * p.misses.DiskReads
 		all.DiskWriteBytes += each * p.flushed * (max(p.WriteAmplification, 1) + p.rewrites)

@@ -20,7 +20,8 @@ type Verdict string
 const (
 	Pass Verdict = "pass"
 	Fail Verdict = "fail"
-	// Inconclusive means that the load generator, other load or the disk limit kept the nodes from being judged.
+	// Inconclusive means that the load generator, other load, the disk limit or missing data kept the nodes from being
+	// judged.
 	Inconclusive Verdict = "inconclusive"
 )
 
@@ -46,7 +47,8 @@ type Verification struct {
 	NodesPerZone int      `json:"corrected_nodes_per_zone"`
 	NotShown     []string `json:"not_shown"`
 
-	runs []*report.Series // of the busiest table
+	runs       []*report.Series // of the busiest table
+	outOfReach bool             // see margin
 }
 
 // Phase is a long run at a fixed rate.
@@ -58,10 +60,18 @@ type Phase struct {
 	Missed    []string `json:"missed,omitempty"` // empty if the objectives were met
 }
 
+// loadedMin is the part of the data that was asked for below which the nodes cannot pass.
+const loadedMin = 0.5
+
 // conclude sets the verdict and the correction, from the last phase that ran and from the search for the margin.
 func (v *verifier) conclude(last *outcome, m margin) {
 	r := &v.result
 	r.Verdict, r.Reason = judge(last, m)
+	if loaded := v.missingData(); r.Verdict == Pass && loaded != "" {
+		r.Verdict = Inconclusive
+		r.Reason = "the objectives were met with " + loaded + "; the disks are too small, the population of the " +
+			"profile's partition key is too small, or the rows have expired"
+	}
 	r.LimitedBy = m.bottleneck
 	if last.passed() {
 		m.Rate = max(m.Rate, m.load)
@@ -69,6 +79,7 @@ func (v *verifier) conclude(last *outcome, m margin) {
 		r.LimitedBy = cmp.Or(last.bottleneck, m.bottleneck)
 	}
 	if m.Rate == 0 {
+		r.outOfReach = m.outOfReach
 		return
 	}
 	r.Margin = new(m.Rate/m.load - 1)
@@ -76,6 +87,22 @@ func (v *verifier) conclude(last *outcome, m margin) {
 	if r.Verdict != Inconclusive {
 		r.NodesPerZone = v.correctedPerZone(m.Rate / m.load)
 	}
+}
+
+// missingData says how much was loaded if that is too little for a pass, and otherwise returns "".
+func (v *verifier) missingData() string {
+	if asked := v.Density * v.result.PlannedBytes; v.result.LoadedBytes < loadedMin*asked {
+		return sentence("only %v of %v per node", size(v.result.LoadedBytes), size(asked))
+	}
+	// A large table must not hide that a busy one is nearly empty. A table that fits into the block cache is served
+	// from memory either way.
+	for _, t := range v.tables {
+		asked := v.Density * t.part.bytes
+		if t.loadedBytes < loadedMin*asked && asked > v.candidate.memory()*blockCacheShare {
+			return sentence("only %v of %v per node for %v", size(t.loadedBytes), size(asked), t.Profile.File)
+		}
+	}
+	return ""
 }
 
 // judge decides by the long runs. The short trials of the search can only cast doubt on them.
@@ -108,9 +135,10 @@ func (v *verifier) correctedPerZone(sustained float64) int {
 	case len(v.result.NotShown) > 0: // a shortened verification overestimates the margin
 		return max(corrected, perZone)
 	}
-	// Fewer nodes must still hold the replicas and the data.
+	// Fewer nodes must still hold the replicas and the data, and be replaced in time.
 	for corrected = max(corrected, n.fewestPerZone()); corrected < perZone; corrected++ {
-		if n.predict(n.machine, corrected).requiredGiB() <= n.disk.GiB {
+		fewer := n.predict(n.machine, corrected)
+		if fewer.requiredGiB() <= n.disk.GiB && fewer.replaceSeconds() <= n.need.ReplaceMax.Seconds() {
 			break
 		}
 	}
@@ -141,8 +169,10 @@ func (v *Verification) summary() (lines [][2]string) {
 		add("Margin", "at least %v", fmt.Sprintf("%+.0f%%", 100**v.Margin))
 	case v.Margin != nil:
 		add("Margin", "%v in short trials", fmt.Sprintf("%+.0f%%", 100**v.Margin))
-	case v.Verdict == Fail:
+	case v.Verdict == Fail && v.outOfReach:
 		add("Margin", "none: no trial met the objectives, so more nodes would not help; relax --slo")
+	case v.Verdict == Fail:
+		add("Margin", "unknown: the search for it ended early, or other load disturbed it")
 	}
 	if v.LimitedBy != "" {
 		add("Limited by", "%v", v.LimitedBy)

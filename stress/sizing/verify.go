@@ -50,7 +50,7 @@ const (
 )
 
 // Candidate returns the answer to verify, which is the best one in the chosen datacenter. If there is only one machine
-// and the number of nodes is given, that cluster is the candidate even if the model expects it to fail.
+// and the number of nodes is given, that cluster is the candidate even if the model expects it to be too slow.
 func Candidate(need *Need, catalog *Catalog, choice Choice) (*Answer, error) {
 	loads, err := need.loads()
 	if err != nil {
@@ -65,7 +65,13 @@ func Candidate(need *Need, catalog *Catalog, choice Choice) (*Answer, error) {
 	}
 	m := models[0]
 	if len(catalog.Machines) == 1 && choice.NodesPerZone >= m.fewestPerZone() {
-		return new(m.predict(&catalog.Machines[0], choice.NodesPerZone).answer()), nil
+		n := m.predict(&catalog.Machines[0], choice.NodesPerZone)
+		if n.requiredGiB() > n.disk.GiB {
+			// A verification loads only what fits, and could pass with that.
+			return nil, errors.New(sentence("each of %v nodes needs %v of disk, but %v has %v; raise --nodes-per-zone",
+				n.nodes, size(n.requiredGiB()*gib), n.machine.Name, size(n.disk.GiB*gib)))
+		}
+		return new(n.answer()), nil
 	}
 	answers, err := m.solve(choice)
 	if err != nil {
@@ -147,6 +153,7 @@ func (v *verifier) prepare(ctx context.Context) error {
 			return err
 		}
 		v.tables = append(v.tables, t)
+		v.noteLimitedSearches(t)
 	}
 	slices.SortStableFunc(v.tables, func(a, b *verifiedTable) int { return cmp.Compare(b.part.rate, a.part.rate) })
 	if err := v.cluster.CheckUnused(ctx, v.keyspaces()); err != nil {
@@ -185,6 +192,7 @@ func (v *verifier) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	v.noteFailedConditions(peak, last)
 	hardest := peak
 	if failure := v.candidate.need.Survive; failure != NoFailure {
 		hardest, err = v.startLoad(ctx, "a "+string(failure)+" down", failure.surge(v.candidate.nodes))
@@ -198,7 +206,9 @@ func (v *verifier) run(ctx context.Context) error {
 			}
 		}
 	}
-	m, err := v.findMargin(ctx, hardest)
+	m, err := v.findMargin(hardest.rate(), func(rate float64) (*outcome, error) {
+		return v.try(ctx, hardest, rate, v.searchTrial())
+	})
 	if err != nil {
 		return err
 	}
@@ -242,7 +252,12 @@ func (v *verifier) startLoad(ctx context.Context, name string, surge float64) (_
 			continue
 		}
 		// The goals decide how many errors are acceptable, so an error must not stop a run.
-		c, err := t.start(ctx, mix, "%s -errors ignore -rate threads=%d", t.population(), v.inFlight())
+		s, err := t.settings(mix, fmt.Sprintf("%s -errors ignore -rate threads=%d", t.population(), v.inFlight()))
+		if err != nil {
+			return nil, err
+		}
+		s.Scratch.Grows = true
+		c, err := campaign.Start(ctx, s, t.Env)
 		if err != nil {
 			return nil, err
 		}
@@ -408,6 +423,18 @@ func (v *verifier) runPeak(ctx context.Context, l *replicaLoad) (*outcome, error
 	return o, err
 }
 
+// noteFailedConditions notes the lightweight transactions that have mostly written nothing.
+func (v *verifier) noteFailedConditions(l *replicaLoad, o *outcome) {
+	for i, t := range l.tables {
+		for _, kind := range stress.Sum(o.results[i]).Tallies {
+			if kind.NotApplied > kind.Operations/2 {
+				v.shorten("The condition of %v in %v did not hold in %v of its calls, which then wrote nothing.",
+					kind.Kind, t.Profile.File, percent(float64(kind.NotApplied)/float64(kind.Operations)))
+			}
+		}
+	}
+}
+
 // compactionState is that of the verification's tables on one node.
 type compactionState struct {
 	flushes int64 // of the table that has had the most
@@ -481,25 +508,28 @@ type margin struct {
 	load       float64 // the rate that is needed
 	lowerBound bool    // the nodes were not saturated, or not by their own limit
 	erratic    bool    // trials failed at rates well below the estimate
+	outOfReach bool    // the nodes failed all trials, down to the lowest rate
 	bottleneck string
 }
 
-// findMargin searches the highest rate at which a load meets the goals in short trials.
-func (v *verifier) findMargin(ctx context.Context, l *replicaLoad) (margin, error) {
-	m := margin{load: l.rate()}
+// findMargin searches the highest rate at which a load meets the goals in the short trials that try runs.
+func (v *verifier) findMargin(needed float64, try func(rate float64) (*outcome, error)) (margin, error) {
+	m := margin{load: needed}
 	search := capacity.NewSearch(m.load / 2)
 	search.Tolerance = searchTolerance
 	search.TrialsMax = searchTrialsMax
 	anyPassed := false
+	complete := true
 	for {
 		rate, more := search.Next()
 		farEnough := search.Growing() && (rate > loadFactorMax*m.load || rate < loadFactorMin*m.load)
 		if farEnough || !more {
 			break
 		}
-		o, err := v.try(ctx, l, rate, v.searchTrial())
+		o, err := try(rate)
 		if full := (*diskLimitError)(nil); errors.As(err, &full) {
 			v.shorten("The search for the margin ended early: %v.", full)
+			complete = false
 			break
 		}
 		if err != nil {
@@ -514,8 +544,10 @@ func (v *verifier) findMargin(ctx context.Context, l *replicaLoad) (margin, erro
 		}
 	}
 	m.Estimate = search.Estimate()
-	if !anyPassed {
-		m.Rate = 0
+	if !anyPassed && m.Trials > 0 {
+		// A search that has only failed has no upper bound yet, and so would not contradict a pass.
+		m.Estimate = capacity.Estimate{Trials: m.Trials}
+		m.outOfReach = complete && !m.lowerBound
 	}
 	m.lowerBound = m.lowerBound || search.Growing()
 	failed, _ := search.Disturbed()

@@ -1,13 +1,18 @@
 package sizing
 
 import (
+	"context"
+	"io"
 	"math"
+	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
+	"helenus/stress"
 	"helenus/stress/capacity"
 )
 
@@ -22,6 +27,7 @@ func verifierOf(t *testing.T, table *Table, perZone int) *verifier {
 	}
 	v := &verifier{Extent: Extent{Density: 1}, cluster: &Cluster{nodes: make([]operation.Node, 3)}, candidate: a.node}
 	v.Env.Now = time.Now
+	v.Env.Err = io.Discard
 	return v
 }
 
@@ -120,5 +126,234 @@ func TestHeadroomEndsAtDiskLimit(t *testing.T) {
 		if free, _ := headroom(hosts); math.Abs(free-want) > 1e-6 {
 			t.Errorf("%v bytes of headroom, want %v", free, want)
 		}
+	}
+}
+
+func verifiedTableOf(t *testing.T, v *verifier) *verifiedTable {
+	verified, err := v.newTable(0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return verified
+}
+
+func TestQueryWithoutPartitionKeyReachesEveryNode(t *testing.T) {
+	const tenth = 0.1 * imbalance
+	for where, c := range map[string]struct {
+		part  float64 // of the candidate's 80,000 reads per second
+		noted bool
+	}{
+		"k = ?":                   {tenth, false},
+		"k IN (?, ?) AND v = ?":   {tenth, false},
+		"token(k) > ? LIMIT 10":   {tenth, false},
+		"v = ?":                   {1, false},
+		"v = ? ALLOW FILTERING ;": {1, false},
+		"v = ? LIMIT 10":          {tenth, true},
+	} {
+		m := savedMeasurement(t)
+		m.ProfileText = strings.Replace(m.ProfileText, "k = ?", where, 1)
+		v := verifierOf(t, tableOf(m, 100_000, 1e9), 10)
+		verified := verifiedTableOf(t, v)
+		_, rate := verified.replicaMix(1)
+		checkNear(t, "the rate with WHERE "+where, rate, tenth*20_000+c.part*80_000, 1e-6)
+		v.noteLimitedSearches(verified)
+		if (len(v.result.NotShown) > 0) != c.noted {
+			t.Errorf("WHERE %s: not shown: %q", where, v.result.NotShown)
+		}
+	}
+}
+
+func TestErrorsFailTheLoad(t *testing.T) {
+	// Of 100 inserts and 100,000 reads, these fail.
+	for _, c := range []struct {
+		slo           string
+		inserts, gets int64
+		passes        bool
+	}{
+		{"p99<10ms", 5, 900, true},
+		{"p99<10ms", 0, 1100, false},
+		{"insert.p99<10ms", 100, 0, false},
+		{"errors<1%", 100, 0, false},
+		{"errors<5%", 0, 4000, true},
+		{"read.errors<5%", 0, 4000, true},
+		{"read.errors<5%", 10, 0, false},
+		{"write.errors<1%", 0, 40_000, false},
+	} {
+		verified := verifiedTableOf(t, verifierOf(t, tableOf(savedMeasurement(t), 1e5, 1e9), 10))
+		goals, err := capacity.ParseGoals(c.slo)
+		if err != nil || goals.Fit(verified.part.Operations) != nil {
+			t.Fatal(c.slo, err)
+		}
+		verified.part.goals = goals
+		failed := c.inserts + c.gets
+		o := outcome{results: [][]*stress.Result{{{
+			Schedule: &stress.ScheduleResult{},
+			Errors:   map[string]int64{"timeout": failed},
+			All:      stress.Tally{Operations: 100_100 - failed, Errors: failed},
+			Tallies: []stress.Tally{
+				{Kind: "insert", Operations: 100 - c.inserts, Errors: c.inserts},
+				{Kind: "get", Operations: 100_000 - c.gets, Errors: c.gets},
+			},
+		}}}}
+		o.evaluate(&replicaLoad{tables: []tableLoad{{verifiedTable: verified}}})
+		if o.passed() != c.passes {
+			t.Errorf("%+v: missed %q", c, o.reasons)
+		}
+	}
+}
+
+func TestSearchContradictsPass(t *testing.T) {
+	for sustained, want := range map[float64]Verdict{0: Inconclusive, 1: Inconclusive, 30: Inconclusive, 200: Pass} {
+		v := verifierOf(t, tableOf(savedMeasurement(t), 1e5, 1e9), 10)
+		m, err := v.findMargin(100, func(rate float64) (*outcome, error) {
+			if rate > sustained {
+				return &outcome{reasons: []string{"too slow"}}, nil
+			}
+			return &outcome{}, nil
+		})
+		if got, _ := judge(&outcome{}, m); err != nil || got != want {
+			t.Errorf("after a pass at 100 op/s, trials sustain %v: %s, %v", sustained, got, err)
+		}
+	}
+}
+
+func TestObjectiveIsOutOfReachOnlyAfterWholeSearch(t *testing.T) {
+	for _, c := range []struct {
+		trials int // until the disks are full
+		doubt  string
+		want   string
+	}{
+		{0, "", "unknown"},
+		{2, "", "unknown"},
+		{searchTrialsMax, "busy machines", "unknown"},
+		{searchTrialsMax, "", "more nodes would not help"},
+	} {
+		v := verifierOf(t, tableOf(savedMeasurement(t), 1e5, 1e9), 10)
+		tried := 0
+		m, err := v.findMargin(100, func(float64) (*outcome, error) {
+			if tried == c.trials {
+				return nil, &diskLimitError{}
+			}
+			tried++
+			return &outcome{reasons: []string{"too slow"}, doubt: c.doubt}, nil
+		})
+		v.conclude(&outcome{reasons: []string{"too slow"}}, m)
+		var text strings.Builder
+		v.result.WriteText(&text)
+		if err != nil || !strings.Contains(text.String(), c.want) {
+			t.Errorf("%+v: %v\n%s", c, err, &text)
+		}
+	}
+}
+
+func TestNoPassWithMostDataMissing(t *testing.T) {
+	for density, want := range map[float64]Verdict{1: Inconclusive, 0.1: Pass} {
+		v := verifierOf(t, tableOf(savedMeasurement(t), 1e5, 1e9), 10)
+		v.Density = density
+		v.result = Verification{PlannedBytes: 1000, LoadedBytes: 100}
+		v.conclude(&outcome{}, margin{load: 100, Estimate: capacity.Estimate{Rate: 200, High: 210}})
+		if v.result.Verdict != want {
+			t.Errorf("a tenth of the data with --density %s: %s", percent(density), v.result.Verdict)
+		}
+	}
+}
+
+func TestNoPassWithOneLargeTableMissing(t *testing.T) {
+	for rows, want := range map[float64]Verdict{1e9: Inconclusive, 1e6: Pass} {
+		v := verifierOf(t, tableOf(savedMeasurement(t), 1e5, rows), 10)
+		v.tables = []*verifiedTable{verifiedTableOf(t, v)}
+		v.result = Verification{PlannedBytes: 1e12, LoadedBytes: 0.9e12}
+		v.conclude(&outcome{}, margin{load: 100, Estimate: capacity.Estimate{Rate: 200, High: 210}})
+		if v.result.Verdict != want {
+			t.Errorf("an empty table that should have %g rows: %s", rows, v.result.Verdict)
+		}
+	}
+}
+
+func TestCandidateMustHoldItsData(t *testing.T) {
+	catalog := &Catalog{Machines: []Machine{
+		{Name: "m", VCPUs: 8, Speed: 1, MemoryGiB: 32, NetworkGbps: 10, Disk: Disk{1000, 1e6, 1e4}}}}
+	_, err := Candidate(needOf(tableOf(savedMeasurement(t), 1e3, 2.5e9)), catalog, Choice{NodesPerZone: 1})
+	if err == nil || !strings.Contains(err.Error(), "raise --nodes-per-zone") {
+		t.Errorf("1.25 TB on a disk of 1000 GiB: %v", err)
+	}
+}
+
+func TestOwnConsistencyLevelsMustSurviveFailure(t *testing.T) {
+	for level, survives := range map[string]bool{"ONE": true, "SERIAL": true, "ALL": false} {
+		for _, replacer := range []*strings.Replacer{
+			strings.NewReplacer("cql:", "consistencyLevel: "+level+", cql:"),
+			strings.NewReplacer("queries:", "insert: {consistencyLevel: "+level+"}\nqueries:"),
+		} {
+			m := savedMeasurement(t)
+			m.ProfileText = replacer.Replace(m.ProfileText)
+			if _, err := verifierOf(t, tableOf(m, 1e5, 1e9), 10).newTable(0); (err == nil) != survives {
+				t.Errorf("%v for\n%s", err, m.ProfileText)
+			}
+		}
+	}
+}
+
+func TestFewerNodesAreReplacedInTime(t *testing.T) {
+	v := verifierOf(t, tableOf(savedMeasurement(t), 1e5, 1e9), 10)
+	v.candidate.need.ReplaceMax = time.Duration(1.3 * v.candidate.replaceSeconds() * float64(time.Second))
+	if perZone := v.correctedPerZone(4); perZone != 8 {
+		t.Errorf("%d nodes per zone, want 8", perZone)
+	}
+}
+
+func TestResumeKeepsSizeOfLaterTables(t *testing.T) {
+	v := verifierOf(t, tableOf(savedMeasurement(t), 1e5, 1e9), 10)
+	for _, fitting := range []float64{0.5, 1} {
+		for _, done := range []int{0, 1, stepsMin / 2, stepsMin} {
+			first, second := verifiedTableOf(t, v), verifiedTableOf(t, v)
+			each := fitting * first.nodeBytes(first.wanted)
+			first.done = done
+			if done > 0 {
+				first.total = int64(fitting * float64(first.wanted))
+			}
+			if err := fitTables([]*verifiedTable{first, second}, 2*each-each*float64(done)/stepsMin); err != nil {
+				t.Fatal(err)
+			}
+			checkNear(t, sentence("the second table after %v steps", done), second.nodeBytes(second.total), each, 1e-6)
+		}
+	}
+}
+
+func TestFailedConditionsAreNoted(t *testing.T) {
+	for notApplied, notes := range map[int64]int{10: 0, 90: 1} {
+		v := verifierOf(t, tableOf(savedMeasurement(t), 1e5, 1e9), 10)
+		run := &stress.Result{Tallies: []stress.Tally{{Kind: "insert", Operations: 100, NotApplied: notApplied}}}
+		v.noteFailedConditions(&replicaLoad{tables: []tableLoad{{verifiedTable: verifiedTableOf(t, v)}}},
+			&outcome{results: [][]*stress.Result{{run}}})
+		if len(v.result.NotShown) != notes {
+			t.Errorf("%d of 100 did not apply: not shown: %q", notApplied, v.result.NotShown)
+		}
+	}
+}
+
+// cannedNode has responses by the name of the operation, and gives the zero value for all others.
+type cannedNode map[string]any
+
+func (n cannedNode) Do(_ context.Context, s *operation.Spec, _ any) (any, error) {
+	if response, known := n[s.Name]; known {
+		return response, nil
+	}
+	return reflect.Zero(s.Response).Interface(), nil
+}
+
+func TestInspectFindsAllUserKeyspaces(t *testing.T) {
+	node := cannedNode{
+		operation.Status.Spec.Name:          report.Ring{Members: []report.Member{{Liveness: report.Up}}},
+		operation.DescribeCluster.Spec.Name: report.Cluster{Keyspaces: []report.Keyspace{{Name: "only_functions"}}},
+		operation.TableStats.Spec.Name: report.TableList{Tables: []report.TableStats{
+			{Keyspace: "system", LiveBytes: 1}, {Keyspace: "system_events", LiveBytes: 1}}},
+	}
+	c, err := Inspect(t.Context(), node, func(string) operation.Node { return node })
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !slices.Equal(c.InUse, []string{"system_events"}) || !slices.Contains(c.keyspaces, "only_functions") {
+		t.Errorf("in use: %q, protected: %q", c.InUse, c.keyspaces)
 	}
 }

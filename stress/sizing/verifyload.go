@@ -44,7 +44,8 @@ type verifiedTable struct {
 
 	wanted int64 // the partitions for Extent.Density
 	// total is the number of partitions to load. It is less than wanted if the disks are too small.
-	total int64
+	total       int64
+	loadedBytes float64 // per node, after the load
 	// The load writes a slice of every partition in each of its passes, as the table's own inserts would over time. A
 	// pass has several steps, and done counts the completed steps of all passes.
 	passes, stepsPerPass, done int
@@ -79,7 +80,22 @@ func (v *verifier) newTable(index int) (*verifiedTable, error) {
 		return nil, err
 	}
 	t.weights = s.Mix
-	return t, nil
+	return t, t.checkAvailability()
+}
+
+// checkAvailability returns an error if an operation has a consistency level of its own that cannot survive the
+// failure. The runs would not show that, because no node is stopped.
+func (t *verifiedTable) checkAvailability() error {
+	for _, w := range t.weights {
+		level := t.Profile.LevelOf(w.Name)
+		if level == nil || w.Share == 0 {
+			continue
+		}
+		if err := t.part.need.CheckAvailability(t.part.Table, level.String()); err != nil {
+			return fmt.Errorf("the consistencyLevel of %s in %s: %w", w.Name, t.Profile.File, err)
+		}
+	}
+	return nil
 }
 
 func (t *verifiedTable) partitionBytes() float64 { return t.part.RowBytes * t.part.PartitionRows }
@@ -106,25 +122,39 @@ func (t *verifiedTable) goals() capacity.Goals {
 
 // replicaMix returns the mix and the rate that give each node of the cluster the replica work of the candidate's busiest
 // node. A replica gets the writes of all datacenters, whichever nodes are down. It gets the reads of its own datacenter,
-// and surge times as many while other replicas are down.
+// and surge times as many while other replicas are down. It takes part in all those that search the whole ring.
 func (t *verifiedTable) replicaMix(surge float64) (mix string, rate float64) {
 	p := t.part
-	perWeight := p.share * float64(
-		len(t.cluster.nodes),
-	) / sum(
-		t.weights,
-		func(w *classic.Weight) float64 { return w.Share },
-	)
+	weights := sum(t.weights, func(w *classic.Weight) float64 { return w.Share })
+	ownPart := p.share * float64(len(t.cluster.nodes))
 	var entries []string
 	for _, w := range t.weights {
-		own := p.total * w.Share * perWeight
-		if p.isRead(w.Name) {
-			own = p.rate * surge * w.Share * perWeight
+		own := w.Share / weights
+		switch {
+		case !p.isRead(w.Name):
+			own *= p.total * ownPart
+		case t.Profile.ReachOf(w.Name) == profile.AllRanges:
+			own *= p.rate * surge
+		default:
+			own *= p.rate * surge * ownPart
 		}
 		entries = append(entries, weightText(w.Name, own))
 		rate += own
 	}
 	return strings.Join(entries, ","), rate
+}
+
+// noteLimitedSearches notes the queries whose work on a node of a larger ring depends on how soon they find their rows.
+func (v *verifier) noteLimitedSearches(t *verifiedTable) {
+	if v.candidate.nodes <= float64(len(v.cluster.nodes)) || t.part.rate == 0 {
+		return
+	}
+	for _, w := range t.weights {
+		if w.Share > 0 && t.Profile.ReachOf(w.Name) == profile.RangesUntilLimit {
+			v.shorten("The query %v of %v has no partition key. If it rarely reaches its LIMIT, each of %v nodes gets "+
+				"more of it than these did.", w.Name, t.Profile.File, v.candidate.nodes)
+		}
+	}
 }
 
 // load brings the nodes to the planned density, and waits for their compactions.
@@ -159,7 +189,8 @@ func (v *verifier) load(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		v.result.LoadedBytes += float64(stored.SSTableBytes) / float64(len(v.cluster.nodes))
+		t.loadedBytes = float64(stored.SSTableBytes) / float64(len(v.cluster.nodes))
+		v.result.LoadedBytes += t.loadedBytes
 		t.partitions = int64(max(float64(t.total)*t.part.Hot, 1))
 	}
 	if density := v.result.LoadedBytes / v.result.PlannedBytes; density < 1-sameWithin {
@@ -178,21 +209,20 @@ func (v *verifier) planLoad(ctx context.Context) error {
 	}
 	v.compareMachines(hosts)
 	wanted := sum(v.tables, func(t **verifiedTable) float64 { return (*t).nodeBytes((*t).wanted) })
-	// The later runs write too. Compaction removes what they overwrite, which bounds the space that they take.
+	// The later runs write too. Compaction removes what they overwrite, which bounds the space that they take, unless
+	// they have conditional inserts. checkDisks keeps those below the limit.
 	written := v.candidate.flushed() * v.runTime().Seconds() * loadFactorMax
 	free, total := headroom(hosts)
-	fits := min((free-min(written, total/10))/wanted, 1)
-	loadSeconds := 0.0
 	for _, t := range v.tables {
 		if err := t.open(ctx); err != nil {
 			return err
 		}
-		if t.total == 0 && fits <= 0 {
-			return &diskLimitError{}
-		}
-		if t.total == 0 {
-			t.total = int64(max(fits*float64(t.wanted), 1))
-		}
+	}
+	if err := fitTables(v.tables, free-min(written, total/10)); err != nil {
+		return err
+	}
+	loadSeconds := 0.0
+	for _, t := range v.tables {
 		if t.done > 0 {
 			v.progress("Resuming the load of %v at %v", t.Profile.File, percent(float64(t.done)/float64(t.steps())))
 		}
@@ -209,6 +239,28 @@ func (v *verifier) planLoad(ctx context.Context) error {
 	}
 	v.progress("Verifying %v on %v nodes: about %v to load %v on each, and then at most %v", v.result.Candidate,
 		len(v.cluster.nodes), duration(loadSeconds), size(planned), duration(v.runTime().Seconds()))
+	return nil
+}
+
+// fitTables sets the total of each table whose load has not begun, so that the rest of all loads fits into the free
+// bytes of a node. What an earlier load has written is no longer free, and so must not be counted again.
+func fitTables(tables []*verifiedTable, free float64) error {
+	var fresh []*verifiedTable
+	wanted := 0.0
+	for _, t := range tables {
+		if t.total > 0 {
+			free -= t.bytesLeft()
+			continue
+		}
+		fresh = append(fresh, t)
+		wanted += t.nodeBytes(t.wanted)
+	}
+	if len(fresh) > 0 && free <= 0 {
+		return &diskLimitError{}
+	}
+	for _, t := range fresh {
+		t.total = int64(max(min(free/wanted, 1)*float64(t.wanted), 1))
+	}
 	return nil
 }
 
