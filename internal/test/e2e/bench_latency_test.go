@@ -45,21 +45,18 @@ type latencyBench struct {
 // eachServer calls measure for Helenus with its defaults, and for Cassandra with its own, in alternating rounds. Neither
 // has a throttle, and each is suspended while the other is measured.
 func eachServer(t *testing.T, rows preset.Table, measure func(b *latencyBench)) {
-	const (
-		unthrottled = streamsFree + "compaction_throughput: 0MiB/s\n"
-		oneNode     = testagent.LongTimeouts + unthrottled
-	)
+	const unthrottled = streamsFree + "compaction_throughput: 0MiB/s\n"
 	data := writeFiles(t, rows)
 	var all []*latencyBench
 	for _, name := range []string{"Helenus", rival()} {
 		b := &latencyBench{bench: newBench(t), data: data.Table}
 		switch {
 		case name == rival():
-			b.s = b.newRival(name, cassandraPeriodic+unthrottled, oneNode)
+			b.s = b.newRival(name, cassandraPeriodic+unthrottled, unthrottled)
 		case b.nodes == 1:
-			b.s = newHelenus(t, name, oneNode, 1)
+			b.s = newHelenus(t, name, unthrottled, 1)
 		default:
-			b.s = newHelenusRing(b.bench, name, unthrottled, nil)
+			b.s = newHelenusNodes(b.bench, name, unthrottled, nil)
 		}
 		b.store(b.s, data)
 		b.s.pause()

@@ -21,6 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	ctl "helenus/ctl/adminclient"
+	"helenus/ctl/cli"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/test/peer"
@@ -172,7 +173,13 @@ func newCassandra(t *testing.T, name, heap, more string, nodes int) *server {
 			do(c)
 		}
 	}
-	s.flush = func() { each(func(c *peer.Cassandra) { c.Nodetool(t, "flush") }) }
+	s.flush = func() { // nodetool would take seconds to start
+		each(func(c *peer.Cassandra) {
+			n := cli.JMX{Address: c.JMXAddress()}.Node()
+			defer n.Close()
+			must(operation.Flush.Ask(t.Context(), n, report.TablesRequest{}))
+		})
+	}
 	s.compact = func() { each(func(c *peer.Cassandra) { c.Nodetool(t, "compact", "bench", "disk") }) }
 	s.compacting = func() bool {
 		output := all[0].Nodetool(t, "compactionstats")

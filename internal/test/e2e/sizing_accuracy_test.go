@@ -151,15 +151,8 @@ func compareVerdicts(t *testing.T, dir string, load sizedLoad, m sizedMachine, n
 	}
 	l := newSizedLab(t, dir, 3)
 	l.restart(m.memoryMiB, smallMemtables)
-	l.throttle(m)
 	for _, factor := range slices.Repeat([]float64{0.6, 1.5}, repeats) {
-		// The exit code repeats the verdict.
-		out := l.run("ctl size $ADMIN p.size.json --machines machines.yaml --nodes-per-zone %d --data %d --rate %.0f "+
-			"--slo 'p99<%dms' --verify --duration %s -o json 2>log || [ $? -gt 1 ] || cat log", nodes/3, rows,
-			factor*capacity, m.p99Milli, 12**sizingTrialFlag)
-		var v sizing.Verification
-		l.decode(&v, out)
-		t.Log(l.run("cat log"))
+		v := l.verify(m, fmt.Sprintf("--nodes-per-zone %d --data %d --rate %.0f", nodes/3, rows, factor*capacity))
 		margin := math.NaN()
 		if v.Margin != nil {
 			margin = *v.Margin
@@ -170,6 +163,31 @@ func compareVerdicts(t *testing.T, dir string, load sizedLoad, m sizedMachine, n
 			t.Errorf("the verification passed at %v times the capacity", factor)
 		}
 	}
+}
+
+// verify runs ctl size --verify. As in prepare, the nodes are limited only once they are loaded, which saves time.
+func (l *sizedLab) verify(m sizedMachine, flags string) (v sizing.Verification) {
+	l.describe(m)
+	l.run(": >log")
+	for _, g := range l.limits {
+		g.set(l.t, "cpu.cfs_quota_us", -1)
+		g.set(l.t, "blkio.throttle.read_iops_device", l.device()+" 0")
+	}
+	output := make(chan string, 1)
+	go func() {
+		// The exit code repeats the verdict.
+		out, _ := l.try("ctl size $ADMIN p.size.json --machines machines.yaml %s --slo 'p99<%dms' --verify "+
+			"--duration %s -o json 2>log", flags, m.p99Milli, 12**sizingTrialFlag)
+		output <- out
+	}()
+	for len(output) == 0 && !strings.Contains(l.run("cat log"), "Warming the caches") {
+		wait(100 * time.Millisecond)
+	}
+	l.throttle(m)
+	out := <-output
+	l.t.Log(l.run("cat log"))
+	l.decode(&v, out)
+	return v
 }
 
 // measure runs ctl size with its defaults, on nodes like those of ctl up. A measurement that is saved beside the
@@ -264,22 +282,32 @@ func (p *process) usage(keyspace string) (u report.Usage) {
 
 // throttle limits the nodes, and describes them in machines.yaml.
 func (l *sizedLab) throttle(m sizedMachine) {
+	for _, g := range l.limits {
+		g.set(l.t, "cpu.cfs_quota_us", int(m.cores*20_000))
+		g.set(l.t, "blkio.throttle.read_iops_device", fmt.Sprint(l.device(), " ", m.iops))
+	}
+	l.describe(m)
+}
+
+// device returns the number of the nodes' disk, as cgroups take it.
+func (l *sizedLab) device() string {
 	var at unix.Stat_t
 	if err := unix.Stat(l.dir, &at); err != nil {
 		l.t.Fatal(err)
 	}
-	for _, g := range l.limits {
-		g.set(l.t, "cpu.cfs_quota_us", int(m.cores*20_000))
-		g.set(l.t, "blkio.throttle.read_iops_device", fmt.Sprint(unix.Major(at.Dev), ":", unix.Minor(at.Dev), m.iops))
-	}
+	return fmt.Sprint(unix.Major(at.Dev), ":", unix.Minor(at.Dev))
+}
+
+func (l *sizedLab) describe(m sizedMachine) {
 	l.run("echo '{source: cgroups, machines: [{name: cgroup, vcpus: %v, memory_gib: %v, iops: %d, mibps: 500, "+
 		"disk_gib: 50, network_gbps: 10}]}' >machines.yaml", m.cores, float64(m.memoryMiB)/1024, m.iops)
 }
 
 func (l *sizedLab) predict(rows int64, rate float64) *sizing.Answer {
 	var plan sizing.Plan
+	// The test overwrites only a few percent of the rows, so the table is like one that grows, at its present size.
 	l.decode(&plan, l.run("ctl size p.size.json --machines machines.yaml --nodes-per-zone %d --data %d --rate %.0f "+
-		"--survive none --utilization 100%% -o json", len(l.nodes)/3, rows, rate))
+		"--growth 1000b --horizon 0s --survive none --utilization 100%% -o json", len(l.nodes)/3, rows, rate))
 	return &plan.Answers[0]
 }
 

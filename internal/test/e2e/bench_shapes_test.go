@@ -1,0 +1,380 @@
+//go:build linux
+
+package e2e
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"helenus"
+	"helenus/internal/cql/client"
+	"helenus/internal/cql/proto"
+	"helenus/stress/campaign"
+	"helenus/stress/classic"
+	"helenus/stress/profile"
+)
+
+// TestBenchShapes compares the CPU time of the workloads in bench_shapelist_test.go with Cassandra's. With -nodes=3 it
+// runs the main ones at QUORUM. -loads selects shapes by a word of their name, or by the name of their data.
+func TestBenchShapes(t *testing.T) {
+	benchWanted(t)
+	b := &shapeBench{bench: newBench(t)}
+	name, title := "shapes", "One node"
+	b.level = helenus.One
+	if b.nodes > 1 {
+		name, title = "shapes-quorum", "Three nodes at QUORUM"
+		b.level = helenus.Quorum
+	}
+	ratios := newFigure(t, name, title+": CPU time per operation (Cassandra = 1)")
+	b.costs = newFigure(t, name+"-costs", title+": cost of each shape")
+	failures := newFigure(t, name+"-jobs", title+": batch jobs")
+	b.start()
+	var results []shapeResult
+	for _, d := range shapeList() {
+		shapes := slices.DeleteFunc(d.shapes, func(sh workloadShape) bool { return !b.wants(d, sh) })
+		if len(shapes) == 0 {
+			continue
+		}
+		b.each(func(c *shapeClient) { c.prepare(d) })
+		for _, sh := range shapes {
+			if sh.jobInFlight > 0 {
+				b.each(func(c *shapeClient) { c.runJob(sh, failures) })
+				continue
+			}
+			results = append(results, b.compare(d, sh))
+		}
+	}
+	slices.SortStableFunc(results, func(a, b shapeResult) int { return cmp.Compare(b.median(), a.median()) })
+	for _, r := range results {
+		for _, ratio := range r.ratios {
+			ratios.add(r.name, "Helenus", ratio)
+		}
+	}
+	if len(results) > 0 {
+		summary := newFigure(t, name+"-summary", title+": CPU time over all shapes (Cassandra = 1)")
+		summary.add("worst", "Helenus", results[0].median())
+		summary.add("median", "Helenus", results[len(results)/2].median())
+	}
+}
+
+// shapeData is a table with its contents, and the shapes that run on it. It is a stress profile, unless the shapes need
+// a layout of SSTables or arguments that a profile cannot describe.
+type shapeData struct {
+	name   string
+	shapes []workloadShape
+
+	// If partitions is not 0, name is that of ctl stress example, and so many partitions are written.
+	partitions int
+	// Otherwise load creates the tables in the keyspace bench, and fills them.
+	load func(c *shapeClient)
+}
+
+// workloadShape is one kind of operation.
+type workloadShape struct {
+	name   string
+	quorum bool // it also runs on three nodes
+
+	mix string // the operations of a profile
+
+	cql    string
+	values func(r *rand.Rand) []proto.Value
+	// differs is set if the servers may return different rows. All other results are compared.
+	differs bool
+	// jobInFlight makes this a batch job with so many requests in flight, whose failures are counted instead.
+	jobInFlight int
+}
+
+type shapeResult struct {
+	name   string
+	ratios []float64 // by round
+}
+
+func (r shapeResult) median() float64 { return slices.Sorted(slices.Values(r.ratios))[len(r.ratios)/2] }
+
+type shapeBench struct {
+	*bench
+	level   helenus.Consistency
+	clients []*shapeClient // Helenus first
+	costs   *figure
+}
+
+const (
+	shapeInFlight = 32
+	shapePageRows = 5000
+	// shapeCache is Helenus's block cache, which is smaller than each of the tables that are read from SSTables.
+	shapeCache = "file_cache_size: 4MiB\n"
+)
+
+// start starts both servers with periodic syncs, and with their default timeouts.
+func (b *shapeBench) start() {
+	settings := "memory_limit: 3GiB\n" + shapeCache + helenusPeriodic
+	var ours *server
+	if b.nodes == 1 {
+		ours = newHelenus(b.t, "Helenus", settings, 1)
+	} else {
+		ours = newHelenusNodes(b.bench, "Helenus", settings, nil)
+	}
+	for _, s := range []*server{ours, b.newRival(rival(), cassandraPeriodic, settings)} {
+		b.alter(s, "CREATE KEYSPACE bench WITH replication = "+b.replication)
+		b.setup(s, awake())
+		conn := must(client.Connect(b.t.Context(), s.addresses()[0], client.Config{Dial: benchDial}))
+		b.t.Cleanup(func() { _ = conn.Close() })
+		b.clients = append(b.clients, &shapeClient{shapeBench: b, s: s, conn: conn})
+		s.pause()
+	}
+}
+
+func (b *shapeBench) wants(d shapeData, sh workloadShape) bool {
+	isNamed := func(word string) bool { return word == d.name || strings.Contains(sh.name, word) }
+	return (b.nodes == 1 || sh.quorum) && (len(b.only) == 0 || slices.ContainsFunc(b.only, isNamed))
+}
+
+// each calls do for one server after the other, while the other one is suspended.
+func (b *shapeBench) each(do func(c *shapeClient)) {
+	for _, c := range b.clients {
+		c.s.resume()
+		if b.nodes > 1 {
+			b.agree(c.s)
+		}
+		do(c)
+		c.s.pause()
+	}
+}
+
+// compare warms a shape up, and measures it in alternating rounds.
+func (b *shapeBench) compare(d shapeData, sh workloadShape) shapeResult {
+	runs := map[*shapeClient]shapeRun{}
+	var results [][][][]byte
+	b.each(func(c *shapeClient) {
+		if sh.mix != "" {
+			runs[c] = c.profileRun(d, sh)
+		} else {
+			runs[c] = c.statementRun(sh)
+			results = append(results, c.sample(sh))
+		}
+		c.warm(sh.name, runs[c])
+	})
+	if len(results) > 0 && !sh.differs && !reflect.DeepEqual(results[0], results[1]) {
+		b.t.Errorf("%s: the servers return different rows: %d and %d", sh.name, len(results[0]), len(results[1]))
+	}
+	result := shapeResult{name: sh.name}
+	for range b.size.rounds {
+		var micros []float64
+		b.each(func(c *shapeClient) {
+			// The time of Cassandra's compiler is left out, because it ends sooner or later.
+			before, began := c.s.cpu()-c.s.compilerCPU(), time.Now()
+			operations := float64(runs[c](b.size.cell, shapeInFlight))
+			rate := operations / time.Since(began).Seconds()
+			c.s.settle()
+			each := float64((c.s.cpu() - c.s.compilerCPU() - before).Microseconds()) / operations
+			b.costs.add(sh.name, c.s.name+", µs of CPU", each)
+			b.costs.add(sh.name, c.s.name+", per second", rate)
+			micros = append(micros, each)
+		})
+		result.ratios = append(result.ratios, micros[0]/micros[1])
+	}
+	b.t.Logf("%s: %s", sh.name, summarize(result.ratios))
+	return result
+}
+
+// shapeRun runs a shape for some time, and returns the number of operations.
+type shapeRun func(lasts time.Duration, inFlight int) int64
+
+// shapeClient is the client of one server.
+type shapeClient struct {
+	*shapeBench
+	s    *server
+	conn *client.Conn
+}
+
+func (c *shapeClient) prepare(d shapeData) {
+	if d.partitions == 0 {
+		d.load(c)
+	} else {
+		load := c.campaign(d, "insert=1", fmt.Sprintf("-pop seq=1..%d no-wrap -insert visits=fixed(1) "+
+			"select-ratio=fixed(1)/1", d.partitions))
+		if _, _, err := load.Probe(c.t.Context(), campaign.Probe{InFlight: 4}); err != nil {
+			c.t.Fatalf("%s: load %s: %v", c.s.name, d.name, err)
+		}
+		c.s.flush()
+	}
+	c.s.awaitQuiet()
+}
+
+// warm runs a shape until the JIT compiler is nearly idle, with few requests in flight so that it gets CPU time.
+func (c *shapeClient) warm(name string, run shapeRun) {
+	for began := time.Now(); ; {
+		cpu, compiling := c.s.cpu(), c.s.compilerCPU()
+		run(c.size.cell, c.nodes+1)
+		isWarm := c.s.compilerCPU()-compiling < (c.s.cpu()-cpu)/10
+		if isWarm && time.Since(began) > 2*c.size.cell {
+			return
+		}
+		if time.Since(began) > c.size.warmFor {
+			c.t.Logf("%s: %s was still compiling at the end of its warm-up", name, c.s.name)
+			return
+		}
+	}
+}
+
+// campaign connects a load of an example profile.
+func (c *shapeClient) campaign(d shapeData, mix, options string) *campaign.Campaign {
+	settings := must(classic.Parse([]string{"user", "profile=" + d.name, "ops(" + mix + ")", "cl=" + c.level.String(),
+		"no-warmup", options, "-node", c.s.addresses()[0]}))
+	load, err := campaign.Start(c.t.Context(), settings, campaign.Env{Out: io.Discard, Err: io.Discard,
+		Read: func(name string) ([]byte, error) { return profile.Example(name), nil }})
+	if err != nil {
+		c.t.Fatalf("%s: %s: %v", c.s.name, d.name, err)
+	}
+	c.t.Cleanup(func() { load.Close() })
+	return load
+}
+
+func (c *shapeClient) profileRun(d shapeData, sh workloadShape) shapeRun {
+	load := c.campaign(d, sh.mix, fmt.Sprintf("clustering=fixed(1) -pop dist=uniform(1..%d)", d.partitions))
+	return func(lasts time.Duration, inFlight int) int64 {
+		res, _, err := load.Probe(c.t.Context(), campaign.Probe{InFlight: inFlight, Duration: lasts})
+		if err != nil {
+			c.t.Errorf("%s: %s: %v", c.s.name, sh.name, err)
+		}
+		return max(res.Operations, 1)
+	}
+}
+
+func (c *shapeClient) statementRun(sh workloadShape) shapeRun {
+	p := c.statement(sh.cql)
+	return func(lasts time.Duration, inFlight int) int64 {
+		done, failed, err := c.repeat(p, sh, lasts, inFlight)
+		if failed > 0 {
+			c.t.Errorf("%s: %s: %d operations failed: %v", c.s.name, sh.name, failed, err)
+		}
+		return max(done, 1)
+	}
+}
+
+// runJob runs a client that keeps a fixed number of requests in flight, and does not retry.
+func (c *shapeClient) runJob(sh workloadShape, failures *figure) {
+	p := c.statement(sh.cql)
+	c.warm(sh.name, c.statementRun(sh))
+	began := time.Now()
+	done, failed, err := c.repeat(p, sh, c.size.paced, sh.jobInFlight)
+	c.t.Logf("%s: %s: %d succeeded, %d failed: %v", sh.name, c.s.name, done, failed, err)
+	failures.add(sh.name, c.s.name+", percent failed", 100*float64(failed)/float64(done+failed))
+	failures.add(sh.name, c.s.name+", per second", float64(done)/time.Since(began).Seconds())
+	c.s.awaitQuiet()
+}
+
+// repeat executes a shape's statement in a closed loop. It returns one of the errors, if there are any.
+func (c *shapeClient) repeat(
+	p *client.Prepared, sh workloadShape, lasts time.Duration, inFlight int,
+) (done, failed int64, err error) {
+	var mu sync.Mutex
+	var workers sync.WaitGroup
+	end := time.Now().Add(lasts)
+	for range inFlight {
+		workers.Go(func() {
+			r := rand.New(rand.NewPCG(rand.Uint64(), 0))
+			for time.Now().Before(end) {
+				_, failure := c.execute(p, sh.values(r)...)
+				mu.Lock()
+				if failure == nil {
+					done++
+				} else {
+					failed++
+					err = failure
+				}
+				mu.Unlock()
+			}
+		})
+	}
+	workers.Wait()
+	return done, failed, err
+}
+
+// sample returns the rows of a few operations, which are the same for each server.
+func (c *shapeClient) sample(sh workloadShape) (rows [][][]byte) {
+	p, r := c.statement(sh.cql), rand.New(rand.NewPCG(1, 2))
+	for range 5 {
+		res, err := c.execute(p, sh.values(r)...)
+		if err != nil {
+			c.t.Fatalf("%s: %s: %v", c.s.name, sh.name, err)
+		}
+		rows = append(rows, must(res.All())...)
+	}
+	if len(rows) == 0 && strings.HasPrefix(sh.cql, "SELECT") {
+		c.t.Errorf("%s: %s finds no rows", c.s.name, sh.name)
+	}
+	return rows
+}
+
+func (c *shapeClient) statement(text string) *client.Prepared {
+	p, err := c.conn.Prepare(c.t.Context(), text, "")
+	if err != nil {
+		c.t.Fatalf("%s: %s: %v", c.s.name, text, err)
+	}
+	return p
+}
+
+// execute fetches the first page of a statement.
+func (c *shapeClient) execute(p *client.Prepared, values ...proto.Value) (*client.Result, error) {
+	req := c.conn.ExecuteRequest(p, values...)
+	req.Params.Consistency = c.level
+	req.Params.PageSize = shapePageRows
+	return c.conn.DoPrepared(c.t.Context(), p, req)
+}
+
+// createTable creates a table that is never compacted, so that it keeps one SSTable per flush, and indexes some
+// columns.
+func (c *shapeClient) createTable(name, columns string, indexed ...string) {
+	statements := []string{fmt.Sprintf("CREATE TABLE bench.%s (%s) WITH compaction = "+
+		"{'class': 'SizeTieredCompactionStrategy', 'enabled': 'false'}", name, columns)}
+	for _, column := range indexed {
+		statements = append(statements,
+			fmt.Sprintf("CREATE CUSTOM INDEX ON bench.%s (%s) USING 'StorageAttachedIndex'", name, column))
+	}
+	c.alter(c.s, statements...)
+}
+
+// write executes a statement for the rows from 0 to count-1, in batches of consecutive rows that divide count. A batch
+// should have one partition. Cassandra's timeouts are retried, because its first writes are slow.
+func (c *shapeClient) write(text string, count, batchRows, inFlight int, values func(i int) []proto.Value) {
+	if batchRows > 1 {
+		kind := map[bool]string{false: "UNLOGGED", true: "COUNTER"}[strings.HasPrefix(text, "UPDATE")]
+		text = "BEGIN " + kind + " BATCH " + strings.Repeat(text+"; ", batchRows) + "APPLY BATCH"
+	}
+	p := c.statement(text)
+	var next atomic.Int64
+	var workers sync.WaitGroup
+	for range inFlight {
+		workers.Go(func() {
+			for {
+				first := int(next.Add(int64(batchRows))) - batchRows
+				if first >= count {
+					return
+				}
+				var all []proto.Value
+				for i := range batchRows {
+					all = append(all, values(first+i)...)
+				}
+				_, err := c.execute(p, all...)
+				for try := 0; err != nil && try < 3 && !c.s.isHelenus(); try++ {
+					_, err = c.execute(p, all...)
+				}
+				if err != nil {
+					c.t.Errorf("%s: %.100s: %v", c.s.name, text, err)
+					return
+				}
+			}
+		})
+	}
+	workers.Wait()
+}
