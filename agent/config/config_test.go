@@ -52,7 +52,7 @@ func TestDefaults(t *testing.T) {
 		CommitLogSyncPeriod: 10 * time.Second,
 		DiskReserveBytes:    50 << 20, CommitLogSegmentBytes: 32 << 20,
 		CommitLogReplayErrors: ReplayStop, DiskFailurePolicy: "best_effort", CommitFailurePolicy: "stop_commit",
-		MutationBytesMax: 16 << 20, ColumnIndexBytes: 64 << 10,
+		MutationBytesMax: 16 << 20, ColumnIndexBytes: 4 << 10,
 		CompactionBytesPerSec: AutoRate, AutoSnapshot: true, DefaultKeyspaceRF: 1,
 		PhiConvictThreshold: 8, DynamicSnitch: true,
 		SnitchScoring: snitch.Scoring{UpdateInterval: 100 * time.Millisecond, ResetInterval: 10 * time.Minute,
