@@ -39,6 +39,15 @@ func ints(numbers ...int) (values []proto.Value) {
 	return values
 }
 
+// intList returns a list or a set of ints.
+func intList(numbers ...int) proto.Value {
+	list := binary.BigEndian.AppendUint32(nil, uint32(len(numbers)))
+	for _, n := range numbers {
+		list = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(list, 4), uint32(n))
+	}
+	return client.Bytes(list)
+}
+
 // randomBytes returns the same bytes for the same seed.
 func randomBytes(seed, size int) []byte {
 	var key [32]byte
@@ -113,10 +122,10 @@ func indexShapes() shapeData {
 			"tags",
 		)
 		for f := range files {
-			c.write("INSERT INTO bench.indexed (id, state, price, time, tags, note) VALUES (?, ?, ?, ?, {?, ?}, ?)",
+			c.write("INSERT INTO bench.indexed (id, state, price, time, tags, note) VALUES (?, ?, ?, ?, ?, ?)",
 				rows/files, 1, shapeInFlight, func(i int) []proto.Value {
 					id := i*files + f
-					return append(ints(id, id/7%4, id*31%1000, id, id%2, 2+id%5001), textValue(id, 60))
+					return append(ints(id, id/7%4, id*31%1000, id), intList(id%2, 2+id%5001), textValue(id, 60))
 				})
 			c.s.flush()
 		}
@@ -131,11 +140,11 @@ func indexShapes() shapeData {
 		{name: "SAI common and rare tag", cql: from + "tags CONTAINS ? AND tags CONTAINS ?",
 			values: func(r *rand.Rand) []proto.Value { return ints(r.IntN(2), 2+r.IntN(5001)) }},
 		{name: "IN with 100 keys", cql: from + "id IN ?", values: func(r *rand.Rand) []proto.Value {
-			list := binary.BigEndian.AppendUint32(nil, 100)
+			var keys []int
 			for range 100 {
-				list = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(list, 4), uint32(r.IntN(rows)))
+				keys = append(keys, r.IntN(rows))
 			}
-			return []proto.Value{client.Bytes(list)}
+			return []proto.Value{intList(keys...)}
 		}},
 		{name: "scan of 500 rows", cql: from + "token(id) > token(?) LIMIT 500",
 			values: func(r *rand.Rand) []proto.Value { return ints(r.IntN(rows)) }},
