@@ -79,13 +79,8 @@ func (c *conn) awaitSlice(sizeBytes int) *helenus.Error {
 		waited := now.Sub(c.arrivals.current())
 		a, began := c.server.queue.admit(now, waited, &c.slice)
 		if began {
-			c.server.opts.Log.Warn(
-				"node is overloaded, shedding requests",
-				"waited",
-				waited,
-				"client",
-				c.session.Client,
-			)
+			c.server.opts.Log.Warn("node is overloaded, shedding requests", "waited", waited,
+				"client", c.session.Client)
 			c.server.rejections.begin(now)
 		}
 		switch a {

@@ -87,7 +87,11 @@ func (q *queue) admit(now time.Time, waited time.Duration, t *timeSlice) (_ admi
 		return startNow, false // the common case
 	}
 	sheds := t.shedding.isActive(now)
-	if waited >= waitLate && q.noteLate(now, waited) && !sheds {
+	isLate := waited >= waitLate
+	if isLate {
+		q.noteProgress(now)
+	}
+	if isLate && !sheds && q.missesDeadline(now, waited) {
 		t.shedding.begin(now)
 		q.probe.Store(max(q.probe.Load(), t.shedding.until.UnixNano()))
 		q.noteRefusal(now, t)
@@ -99,7 +103,7 @@ func (q *queue) admit(now time.Time, waited time.Duration, t *timeSlice) (_ admi
 	case !sheds && !overloaded:
 		return startNow, false
 	}
-	if waited >= waitLate && now.UnixNano() < q.probe.Load() {
+	if isLate && now.UnixNano() < q.probe.Load() {
 		q.prolong(now)
 	}
 	t.finish(now)
@@ -113,11 +117,10 @@ func (q *queue) admit(now time.Time, waited time.Duration, t *timeSlice) (_ admi
 	return a, !overloaded
 }
 
-// noteLate records a late request, and reports whether the queue has made it miss its deadline. A pause of the whole
-// machine does not count, and neither does a single burst: their requests have waited for longer than the queue exists,
-// and those that arrive now may be served in time.
-func (q *queue) noteLate(now time.Time, waited time.Duration) (missed bool) {
-	q.noteProgress(now)
+// missesDeadline reports whether the queue has made a late request miss its deadline. A pause of the whole machine does
+// not count, and neither does a single burst: their requests have waited for longer than the queue exists, and those
+// that arrive now may be served in time.
+func (q *queue) missesDeadline(now time.Time, waited time.Duration) bool {
 	deadline := min(cmp.Or(time.Duration(q.deadline.Load()), deadlineDefault), q.waitLimit())
 	return waited >= deadline && waited <= time.Duration(now.UnixNano()-q.began.Load())
 }
