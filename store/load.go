@@ -13,6 +13,7 @@ import (
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
+	"helenus/store/compact"
 	"helenus/store/snapshot"
 	"helenus/store/sstable"
 )
@@ -56,8 +57,11 @@ func (m *LoadMeter) Bytes(ctx context.Context, id schema.TableID) (out [][]token
 		return nil, 0, nil //nolint:nilerr // the table has just been dropped
 	}
 	defer t.releaseFiles(files)
+	// These SSTables stop counting towards the store's total if the table is dropped, truncated or compacted meanwhile. A
+	// grain from that total alone could be so small that every partition becomes a sample.
+	grain := float64(max(m.s.totalFileBytes.Load(), compact.Bytes(files))) / loadSamples
 	for _, f := range files {
-		samples, err := sstable.SampleBytes(ctx, f, float64(m.s.totalFileBytes.Load())/loadSamples)
+		samples, err := sstable.SampleBytes(ctx, f, grain)
 		if err != nil {
 			return nil, 0, fmt.Errorf("store: measure %s: %w", t.def.Load().QualifiedName(), err)
 		}

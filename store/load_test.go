@@ -1,10 +1,12 @@
 package store
 
 import (
+	"context"
 	"fmt"
 	"math"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -43,6 +45,43 @@ func TestLoadMeterBytes(t *testing.T) {
 		func(x token.Sample) bool { return x.Amount < total/5 })
 	if len(large) != 1 || large[0].Token != s.opts.Partitioner.Token(largest[0].Key) || large[0].Table != def.Name {
 		t.Errorf("the large samples of %.0f bytes are %v", total, large)
+	}
+}
+
+// interrupted is a context that calls a function when it is first checked.
+type interrupted struct {
+	context.Context
+	once func()
+}
+
+func (c interrupted) Err() error {
+	c.once()
+	return nil
+}
+
+func TestLoadMeterBoundsSamplesOfDroppedTable(t *testing.T) {
+	const files, partitions = 3, 4 * loadSamples
+	s, def := openTiny(t, vfstest.NewMem(), func(o *Options) {
+		o.MemtableBytes = 64 << 20
+		o.LogBytesMax = 1 << 30
+	})
+	defer s.Close()
+	for range files {
+		var last *writing
+		for key := range partitions {
+			last = apply(s, mutate(t, []*schema.Table{def}, putText(key, 1)))
+		}
+		must(t, <-last.done)
+		must(t, s.Flush(t.Context(), def.ID))
+	}
+	drop := sync.OnceFunc(func() {
+		must(t, s.SetSchema(schemaOf(), 2))
+		s.drops.await(def.ID)
+	})
+	samples, _, err := s.LoadMeter.Bytes(interrupted{t.Context(), drop}, def.ID)
+	must(t, err)
+	if count := len(slices.Concat(samples...)); len(samples) != files || count > 2*loadSamples {
+		t.Errorf("%d samples of %d SSTables, want at most %d of %d", count, len(samples), 2*loadSamples, files)
 	}
 }
 
