@@ -8,10 +8,12 @@ import (
 	"testing"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/token"
 	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 	"helenus/store/row"
 	"helenus/store/row/rowtest"
+	"helenus/store/sstable"
 )
 
 // timeSeries is a table whose SSTables cover consecutive, partly overlapping, ranges of its first clustering column.
@@ -118,10 +120,28 @@ func (h *timeSeries) respond(c *row.Command) (*row.Response, row.Sources) {
 	return response, sources
 }
 
-// TestSkippingByClusteringChangesNoResponse compares reads by key with scans of that key, which open every SSTable.
+// respondFromAll is like respond for a range read, but skips nothing. It also returns the number of SSTables.
+func (h *timeSeries) respondFromAll(c *row.Command) (*row.Response, int) {
+	v := h.s.table(h.def.ID).acquireView()
+	defer v.release()
+	var from []row.Partitions
+	for _, g := range v.memtables() {
+		from = append(from, g.memtable.Range(h.def, c.Start, c.End, c.Filter))
+	}
+	for _, file := range v.files {
+		from = append(from, file.Range(c.Start, c.End, &c.Filter, sstable.ReadOptions{Table: h.def}))
+	}
+	ps := row.MergePartitions(murmur.CompareTie, c.Filter.Reversed, from...)
+	response := new(row.Response)
+	must(h.t, response.Write(ps, c, row.ResponseOptions{Data: true, Digest: true}))
+	must(h.t, ps.Close())
+	return response, len(v.files)
+}
+
+// TestSkippingByClusteringChangesNoResponse compares reads by key and scans with reads that open every SSTable.
 func TestSkippingByClusteringChangesNoResponse(t *testing.T) {
 	const windows = 8
-	var opened, scanned int
+	opened, present := map[string]int{}, map[string]int{}
 	for seed := range uint64(12) {
 		order := []string{"a int, b int", "a int desc, b int", "a int, b int desc"}[seed%3]
 		h := newTimeSeries(t, "k int | "+order+" | s int static, v int", seed)
@@ -150,24 +170,24 @@ func TestSkippingByClusteringChangesNoResponse(t *testing.T) {
 			}
 			byKey := *scan
 			byKey.Keys = []row.Key{k}
-			want, all := h.respond(scan)
-			got, some := h.respond(&byKey)
-			if got.Digest != want.Digest {
-				t.Fatalf(
-					"seed %d, %+v, limit %d: by key\n%x\nby scan\n%x",
-					seed,
-					scan.Filter,
-					scan.Limits.Rows,
-					got.Data,
-					want.Data,
-				)
+			wholeRing := *scan
+			wholeRing.Start, wholeRing.End = row.RangeBounds(token.Whole())
+			for name, c := range map[string]*row.Command{"read by key": &byKey, "scan": scan, "full scan": &wholeRing} {
+				want, all := h.respondFromAll(c)
+				got, some := h.respond(c)
+				if got.Digest != want.Digest {
+					t.Fatalf("seed %d, %s, %+v, limit %d: got\n%x\nwant\n%x", seed, name, c.Filter, c.Limits.Rows,
+						got.Data, want.Data)
+				}
+				opened[name] += some.SSTables
+				present[name] += all
 			}
-			opened += some.SSTables
-			scanned += all.SSTables
 		}
 	}
-	if opened > scanned*2/3 {
-		t.Errorf("reads by key opened %d SSTables, and scans %d", opened, scanned)
+	for name, count := range opened {
+		if count > present[name]*3/4 {
+			t.Errorf("%s: opened %d of %d SSTables", name, count, present[name])
+		}
 	}
 }
 
@@ -199,5 +219,14 @@ func TestTimeSeriesReadOpensOnlyItsWindows(t *testing.T) {
 				t.Errorf("%s of %d windows: %s, want %d SSTables", name, windows, &sources, c.opened)
 			}
 		}
+		wanted := &row.Filter{Slices: []row.Slice{{Start: from.Order, End: to.Order}}}
+		start, end := row.RangeBounds(token.Whole())
+		v := h.s.table(h.def.ID).acquireView()
+		scanned := v.runs.Range(start, end, wanted, sstable.ReadOptions{Table: h.def})
+		if len(scanned) != 2 {
+			t.Errorf("a scan of a slice of %d windows opens %d SSTables, want 2", windows, len(scanned))
+		}
+		must(t, row.MergePartitions(murmur.CompareTie, false, scanned...).Close())
+		v.release()
 	}
 }

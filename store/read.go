@@ -3,6 +3,7 @@ package store
 import (
 	"cmp"
 	"math"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -372,8 +373,12 @@ func (r *readState) merge(lower row.Bound, files *sstable.Runs) row.Partitions {
 	}
 	if s := r.c.Sources; s != nil {
 		s.Memtables += len(from)
-		for _, run := range files.Between(lower, r.c.End) {
-			s.SSTables += len(run)
+		for _, file := range slices.Concat(files.Between(lower, r.c.End)...) {
+			if file.Extent().Misses(filter.Slices) {
+				s.Skipped++
+			} else {
+				s.SSTables++
+			}
 		}
 	}
 	from = append(from, files.Range(lower, r.c.End, filter, r.options())...)

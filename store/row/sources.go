@@ -7,7 +7,7 @@ import (
 )
 
 // Sources says where a read on one replica found its data, for a trace. A read of several partitions by key counts a
-// memtable or SSTable once for each partition. A range read counts all that overlap its range, even if it ends early.
+// memtable or SSTable once for each partition. A range read counts all that it may need, even if it ends early.
 type Sources struct {
 	Memtables, SSTables int
 	// Skipped counts the SSTables whose token range includes the key, but which were ruled out by their Bloom filter,

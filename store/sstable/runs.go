@@ -145,10 +145,16 @@ func (r *Runs) Between(start, end row.Bound) [][]*Table {
 	return out
 }
 
-// Range returns one iterator for each run that overlaps the bounds.
+// Range returns one iterator for each run that overlaps the bounds. It skips the SSTables whose Extent misses the
+// filter's slices, and so may omit partitions that have nothing for the filter.
 func (r *Runs) Range(start, end row.Bound, filter *row.Filter, o ReadOptions) (out []row.Partitions) {
+	misses := func(e runEntry) bool { return e.t.Extent().Misses(filter.Slices) }
 	for _, run := range r.runs {
-		switch run = between(run, start, end); len(run) {
+		run = between(run, start, end)
+		if slices.ContainsFunc(run, misses) {
+			run = slices.DeleteFunc(slices.Clone(run), misses)
+		}
+		switch len(run) {
 		case 0:
 		case 1:
 			out = append(out, run[0].t.Range(start, end, filter, o))
