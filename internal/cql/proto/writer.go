@@ -2,6 +2,7 @@ package proto
 
 import (
 	"encoding/binary"
+	"hash/crc32"
 
 	"helenus/internal/compress"
 )
@@ -115,7 +116,12 @@ func (w *Writer) compressBody() {
 // overflow is called when the newest envelope has made the open segment too large. It moves that envelope to a new
 // segment, or splits it across several if it is too large for one.
 func (w *Writer) overflow() {
-	large := append([]byte(nil), w.buf[w.at:]...)
+	// The envelope first moves up by the size of all headers and checksums that it may need. The segments are then built
+	// in the same buffer, and never reach the part that has not been copied yet.
+	segments := (len(w.buf)-w.at)/segmentMax + 2
+	gap := segments * (w.framing.headerSize() + crc32.Size)
+	w.buf = openGap(w.buf, w.at, gap)
+	large := w.buf[w.at+gap:]
 	w.buf = w.buf[:w.at]
 	w.seal()
 	header := make([]byte, w.framing.headerSize())
