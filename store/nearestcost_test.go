@@ -133,6 +133,32 @@ func TestSearchesFlushLargeMemtable(t *testing.T) {
 	})
 }
 
+// TestUnflushedSearchCost logs the time of a search of 20,000 vectors, depending on how many are in the memtable. It
+// takes the searches before the flush that they cause. 1,200 of these vectors are about slowSearchBytes.
+func TestUnflushedSearchCost(t *testing.T) {
+	if testing.Short() {
+		t.Skip("indexes 40,000 large vectors")
+	}
+	const rows = 20_000
+	def := vectorTable(t, 384)
+	for _, unflushed := range []int{0, 1200, rows} {
+		l := newVectorLoad(t, def, 50, min(1, rows-unflushed), rows-unflushed, 64<<20)
+		l.write(def, unflushed)
+		recall := 0.0
+		var times []time.Duration
+		for range slowSearchesMax - 1 {
+			found, took := l.search(l.random.IntN(50), 0)
+			recall += found / (slowSearchesMax - 1)
+			times = append(times, took)
+		}
+		slices.Sort(times)
+		t.Logf("%d unflushed vectors: median %v, recall %.3f", unflushed, times[len(times)/2], recall)
+		if recall < 0.9 {
+			t.Errorf("with %d unflushed vectors, the recall is %.3f", unflushed, recall)
+		}
+	}
+}
+
 // TestNearestBeyondCache checks that a query reads less than 1% of a vector index that is ten times as large as the
 // cache. The bytes of the rows count too.
 func TestNearestBeyondCache(t *testing.T) {

@@ -119,3 +119,31 @@ func enqueueRead(r *Replica, deadline expiry, takes time.Duration, performed fun
 	r.enqueue(queuedRead{command: &row.Command{Cancel: deadline}, counter: counter,
 		several: &severalReads{read: read, done: func(error) {}}})
 }
+
+// TestChooseLeadDoesNotWaitForBusyReaders checks that a stalled disk on a coordinator does not stall its indexed reads.
+func TestChooseLeadDoesNotWaitForBusyReaders(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := New(Options{States: fixed{meta.New(nil)}, Readers: 1, QueueMax: 4096})
+		defer r.Close()
+		counter, _ := r.admit(0, replicasEpoch, func(*meta.State) error { return nil }) // the epoch never changes
+		r.enqueue(queuedRead{counter: counter, several: &severalReads{done: func(error) {},
+			read: func(store.ReadMode) error {
+				time.Sleep(time.Minute)
+				return nil
+			}}})
+		synctest.Wait()
+		// So many values keep the estimate from running on the caller's goroutine.
+		command := &row.Command{Table: &schema.Table{}, Predicates: []row.Predicate{{Values: make([][]byte, 100)}, {}}}
+		var calls atomic.Int32
+		r.ChooseLead(0, command, func() { calls.Add(1) })
+		for _, step := range []struct {
+			sleep time.Duration
+			calls int32
+		}{{leadWaitMax / 2, 0}, {leadWaitMax, 1}, {time.Hour, 1}} {
+			time.Sleep(step.sleep)
+			if calls.Load() != step.calls || len(command.Predicates[0].Values) == 0 {
+				t.Fatalf("after %v more: %d calls, want %d and the same order", step.sleep, calls.Load(), step.calls)
+			}
+		}
+	})
+}

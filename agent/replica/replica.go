@@ -244,8 +244,8 @@ func (r *Replica) enqueue(p queuedRead) {
 		}
 	}
 	r.barrier.leave(p.counter)
-	p.finish(helenus.Errorf(helenus.CodeOverloaded, "Too many reads are waiting for the disk or a CPU (%d) for this "+
-		"one to meet its timeout; send fewer at once", waiting))
+	p.finish(helenus.Errorf(helenus.CodeOverloaded, "Too many reads are waiting for the disk or a CPU (%d, for about "+
+		"%v); send fewer at once", waiting, wait.Round(time.Millisecond)))
 }
 
 // Stats returns the live counters.

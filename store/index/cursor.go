@@ -3,7 +3,6 @@ package index
 import (
 	"bytes"
 	"cmp"
-	"math"
 	"slices"
 
 	"helenus/internal/assert"
@@ -216,7 +215,7 @@ func (f *entryFinder) appendTerm(parts []entryIterator, from source, term []byte
 	}
 	if s, ok := p.(sstable.Skipper); ok {
 		// Skip the entries before the start of the read. The filter would drop them too, but more slowly.
-		s.SkipBelow(f.r.firstToken(), math.MaxInt)
+		s.SkipBelow(f.r.firstToken())
 	}
 	return append(parts, &termEntries{x: f.x, rows: p}), nil
 }

@@ -95,7 +95,7 @@ func (c *entryCursor) seekToken(least uint64) (uint64, error) {
 	for !c.ended && (c.head == nil || c.token < least) {
 		c.head = nil
 		if c.skipper != nil {
-			if next, _, ok := c.skipper.SkipBelow(least, math.MaxInt); ok {
+			if next, ok := c.skipper.SkipBelow(least); ok {
 				return next, nil
 			}
 		}

@@ -12,27 +12,27 @@ import (
 // It works only for the tables that hold index entries. These have up to three ascending clustering columns of type
 // blob, the first of which is an 8-byte token. The read must be forward, and must have a single slice with no end.
 type Skipper interface {
-	// SkipBelow skips the rows whose first clustering value, read as a big-endian integer, is below limit. The second
-	// argument is the maximum number of rows to skip. It returns the first clustering value of the row that Next will
-	// return, and the number of rows skipped. If ok is false, next is unknown and the caller must call Next to find
-	// out.
-	SkipBelow(limit uint64, most int) (next uint64, passed int, ok bool)
+	// SkipBelow skips the rows whose first clustering value, read as a big-endian integer, is below limit. It returns
+	// the first clustering value of the row that Next will return. If ok is false, next is unknown and the caller must
+	// call Next to find out.
+	SkipBelow(limit uint64) (next uint64, ok bool)
 }
 
 // SkipBelow implements Skipper.
-func (p *partition) SkipBelow(limit uint64, most int) (next uint64, passed int, ok bool) {
+func (p *partition) SkipBelow(limit uint64) (next uint64, ok bool) {
 	if p.err != nil || p.slice >= len(p.filter.Slices) || !p.open.IsLive() {
-		return 0, 0, false
+		return 0, false
 	}
-	for columns := len(p.d.table.Clustering); ; passed++ {
+	columns := len(p.d.table.Clustering)
+	for {
 		next, size := plainRow(p.w.buf, columns)
 		if size == 0 {
 			if next, size = p.peekFirstValue(); size == 0 {
-				return 0, passed, false
+				return 0, false
 			}
 		}
-		if next >= limit || passed == most {
-			return next, passed, p.inside
+		if next >= limit {
+			return next, p.inside
 		}
 		p.w.seek(p.w.pos + int64(size))
 		p.peeked = false
