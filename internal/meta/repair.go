@@ -18,7 +18,7 @@ import (
 // every write and tombstone from before a time T, which is shortly before the repair began. T is called the repair
 // time. From then on, replicas purge the tombstones older than T minus PurgeMargin whose gc_grace_seconds have passed.
 // They also refuse any late write from before the repair's Cutoff, because it might resurrect deleted data. A repair has
-// five steps, and docs/design/tombstones.md explains why each is needed.
+// five steps, which are listed below. docs/design/tombstones.md explains the rules for purging.
 //
 //  1. The node that runs the repair commits BeginRepair, with T set to the current time minus the longest request
 //     timeout. Every older write has either reached its replicas or is waiting in a hint or a batchlog. A node that
