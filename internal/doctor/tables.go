@@ -153,7 +153,7 @@ func suspendedPurging(name string, t *report.TableTrouble) report.Finding {
 		Problem: fmt.Sprintf("%s has purged no tombstones since %s, because of loads of old SSTables.", name,
 			s.Since.Format(time.RFC3339)),
 		Why: "Its deleted and expired data fills the disks. It is kept until " + s.Hold.Until + ".",
-		Fix: "Load no old SSTables until then; see docs/operations/load.md. To resume purging: " + s.Hold.Release,
+		Fix: "Load no old SSTables until then; see docs/operations/snapshots.md. To resume purging: " + s.Hold.Release,
 	}
 }
 

@@ -1,5 +1,5 @@
 // Package survey describes the load of a running Cassandra or Helenus cluster as stress profiles and a need, for
-// ctl size --from; see docs/operations/sizing-from.md.
+// ctl size --from; see docs/operations/sizing.md.
 //
 // It reads the schema over CQL, and the nodes' statistics over JMX or the admin API. It never reads a user table.
 package survey
