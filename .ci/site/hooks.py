@@ -8,6 +8,7 @@ from mkdocs.utils import get_relative_url
 
 INDEX = "docs/README.md"
 LINK = re.compile(r"\[([^\]]+)\]\(([^)#:]+\.md)\)")
+ANCHORED_LINK = re.compile(r"\[([^\]]+)\]\(([^)#:]+\.md)(?:#[^)]*)?\)")
 
 # The browser refuses to load anything from another host.
 POLICY = """<meta http-equiv="Content-Security-Policy" content="default-src 'self' 'unsafe-inline' data:">"""
@@ -17,6 +18,11 @@ def links(page, text):
     """Returns the title and path of each page that text links to."""
     directory = posixpath.dirname(page)
     return [(title, posixpath.normpath(posixpath.join(directory, to))) for title, to in LINK.findall(text)]
+
+
+def is_off_site(path):
+    """Reports whether the build script leaves a page out. The compatibility policy stays, because operators need it."""
+    return path.startswith("docs/format/") and path != "docs/format/README.md"
 
 
 def on_config(config):
@@ -30,7 +36,7 @@ def on_config(config):
             siblings = {}
             if page.endswith("/README.md"):  # the index of its directory
                 for _, to in links(page, (root / page).read_text()):
-                    if posixpath.dirname(to) == posixpath.dirname(page):
+                    if posixpath.dirname(to) == posixpath.dirname(page) and not is_off_site(to):
                         siblings[to] = None
             if "." not in title:  # a file's name keeps its case
                 title = title[0].upper() + title[1:]
@@ -67,11 +73,21 @@ def convert_tables(markdown):
     return re.sub(r"(?m)^\|.*$", unescape, markdown)
 
 
+def convert_links(page, markdown):
+    """Replaces each link to a page that is off the site with its text and the page's path in the repository."""
+
+    def convert(link):
+        path = posixpath.normpath(posixpath.join(posixpath.dirname(page), link[2]))
+        return f"{link[1]} (`{path}`)" if is_off_site(path) else link[0]
+
+    return ANCHORED_LINK.sub(convert, markdown)
+
+
 def on_page_markdown(markdown, page, **_):
     """Ranks the guides first in a search, and converts GitHub's dialect."""
     if page.file.src_uri.startswith(("docs/design/", "docs/format/", "docs/contributing/", "CHANGELOG")):
         page.meta["search"] = {"boost": 0.2}
-    return convert_tables(convert_lists(markdown))
+    return convert_tables(convert_lists(convert_links(page.file.src_uri, markdown)))
 
 
 def on_post_page(output, page, **_):
