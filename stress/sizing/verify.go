@@ -487,10 +487,11 @@ func (t *compactionTrend) lowestBacklog(windowsAgo int) int {
 	return slices.Min(t.backlogs[end-trendWindows : end])
 }
 
-// steady reports whether the nodes have compacted, and have recently worked off their backlog.
+// steady reports whether the nodes have compacted, and have recently worked off their backlog. A short backlog is not
+// enough: one task merges up to 32 SSTables, so a node that compacts nothing has only two for dozens of flushes.
 func (t *compactionTrend) steady() bool {
 	exercised := !t.writes || t.flushes >= flushesMin
-	return len(t.backlogs) > trendWindows && exercised && t.lowestBacklog(0) <= backlogMax
+	return len(t.backlogs) > trendWindows && exercised && t.lowestBacklog(0) == 0
 }
 
 // fallsBehind reports whether the backlog has stayed high, and is still rising.

@@ -100,6 +100,8 @@ func TestCompactionTrend(t *testing.T) {
 	}{
 		{compactionTrend{true, flushesMin, []int{0, 9, 0, 5}}, true, false},
 		{compactionTrend{true, flushesMin, []int{0, 0, 0}}, false, false},
+		{compactionTrend{true, 30, []int{1, 2, 2, 2}}, false, false},
+		{compactionTrend{true, 30, []int{0, 2, 10, 20}}, false, false},
 		{compactionTrend{true, flushesMin - 1, []int{0, 0, 0, 0, 0, 0}}, false, false},
 		{compactionTrend{false, 0, []int{0, 0, 0, 0}}, true, false},
 		{compactionTrend{true, 50, []int{1, 3, 4, 6, 5, 8, 9}}, false, true},
