@@ -16,6 +16,7 @@ import (
 	"helenus/stress"
 	"helenus/stress/campaign"
 	"helenus/stress/capacity"
+	"helenus/stress/classic"
 	"helenus/stress/report"
 )
 
@@ -251,12 +252,10 @@ func (v *verifier) startLoad(ctx context.Context, name string, surge float64) (_
 		if rate == 0 {
 			continue
 		}
-		// The goals decide how many errors are acceptable, so an error must not stop a run.
-		s, err := t.settings(mix, fmt.Sprintf("%s -errors ignore -rate threads=%d", t.population(), v.inFlight()))
+		s, err := t.runSettings(mix, v.inFlight())
 		if err != nil {
 			return nil, err
 		}
-		s.Scratch.Grows = true
 		c, err := campaign.Start(ctx, s, t.Env)
 		if err != nil {
 			return nil, err
@@ -264,6 +263,21 @@ func (v *verifier) startLoad(ctx context.Context, name string, surge float64) (_
 		l.tables = append(l.tables, tableLoad{t, c, rate})
 	}
 	return l, nil
+}
+
+// runSettings returns the settings for the runs that are judged.
+func (t *verifiedTable) runSettings(mix string, inFlight int) (*classic.Settings, error) {
+	// The goals decide how many errors are acceptable, so an error must not stop a run.
+	s, err := t.settings(mix, fmt.Sprintf("%s -errors ignore -rate threads=%d", t.population(), inFlight))
+	if err != nil {
+		return nil, err
+	}
+	s.Scratch.Grows = true
+	// Retries would hide timeouts and rejections from a goal for errors. Without such a goal, they count as latency.
+	if slices.ContainsFunc(t.goals(), func(g capacity.Goal) bool { return g.LimitsErrors() }) {
+		s.Errors.Retries = 0
+	}
+	return s, nil
 }
 
 // inFlight returns the number of requests that saturates the cluster.

@@ -204,6 +204,23 @@ func TestErrorsFailTheLoad(t *testing.T) {
 	}
 }
 
+func TestRetriesDoNotHideErrorsFromGoal(t *testing.T) {
+	for slo, retries := range map[string]bool{"p99<10ms": true, "p99<10ms,errors<0.01%": false} {
+		verified := verifiedTableOf(t, verifierOf(t, tableOf(savedMeasurement(t), 1e5, 1e9), 10))
+		var err error
+		if verified.part.goals, err = capacity.ParseGoals(slo); err != nil {
+			t.Fatal(err)
+		}
+		s, err := verified.runSettings(verified.Mix, 1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if (s.Errors.Retries > 0) != retries {
+			t.Errorf("%s: %d retries", slo, s.Errors.Retries)
+		}
+	}
+}
+
 func TestSearchContradictsPass(t *testing.T) {
 	for sustained, want := range map[float64]Verdict{0: Inconclusive, 1: Inconclusive, 30: Inconclusive, 200: Pass} {
 		v := verifierOf(t, tableOf(savedMeasurement(t), 1e5, 1e9), 10)
