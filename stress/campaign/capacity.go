@@ -350,8 +350,14 @@ func (c *Campaign) Bottleneck(last *report.Series) string {
 	return nodeLimit(last.Server)
 }
 
-// ClientLoad returns the load of the busiest client in the last run.
-func (c *Campaign) ClientLoad() ClientLoad { return c.clientLoad }
+// ClientLoad returns the load of the busiest client in the last run. It includes other processes and steal time, unless
+// the nodes run on the client's machine too.
+func (c *Campaign) ClientLoad(last *report.Series) ClientLoad {
+	if percent, _ := busiest(last.Server, ownBusy); percent/100 > c.clientLoad.Busy && !c.local() {
+		return ClientLoad{"the client's machine", percent / 100}
+	}
+	return c.clientLoad
+}
 
 // externalLimit describes a busy machine that the nodes are not responsible for, or returns "". local means that the
 // nodes run on the client's machine.

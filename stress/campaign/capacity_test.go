@@ -222,3 +222,13 @@ func TestExternalLimits(t *testing.T) {
 		}
 	}
 }
+
+func TestBusyMachineLimitsClient(t *testing.T) {
+	last := &report.Series{Server: []report.ServerPoint{{Values: map[string]float64{ownBusy: 99}}}}
+	for node, limits := range map[string]bool{"10.0.0.1:9042": true, "127.0.0.1:9042": false} {
+		c := &Campaign{topology: topology{addresses: []string{node}}, clientLoad: ClientLoad{"this client", 0.3}}
+		if load := c.ClientLoad(last); load.Limits() != limits {
+			t.Errorf("with a node at %s: %s", node, load)
+		}
+	}
+}

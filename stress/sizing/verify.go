@@ -352,7 +352,7 @@ func (v *verifier) try(ctx context.Context, l *replicaLoad, rate float64, long t
 	v.result.runs = append(v.result.runs, runs[0])
 	// The figures of any table are those of the client's whole process or machine.
 	o.doubt = v.busyMachines(&used, clientSeconds(runs[0].Result))
-	if client := first.ClientLoad(); client.Limits() {
+	if client := first.ClientLoad(runs[0]); client.Limits() {
 		o.doubt = "the load was limited by " + client.String()
 	}
 	o.evaluate(l)
