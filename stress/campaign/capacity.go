@@ -193,10 +193,12 @@ func (c *Campaign) Try(
 	if res == nil {
 		return nil, err
 	}
-	// A run that ends early counts only what was due until then, and so could pass at any rate.
-	if due := uint64(trial.Rate * long.Seconds()); due > res.Schedule.Due && !res.Interrupted {
-		res.Schedule.NotStarted += due - res.Schedule.Due
-		res.Schedule.Due = due
+	// A run that ends early counts only what was due until then, and so could pass at any rate. The count is rounded
+	// down, because an operation that is due in the last instant cannot start, which would fail a run at a low rate.
+	if !res.Interrupted {
+		started := res.Schedule.Due - res.Schedule.NotStarted
+		res.Schedule.Due = max(uint64(trial.Rate*long.Seconds()), started)
+		res.Schedule.NotStarted = res.Schedule.Due - started
 	}
 	Evaluate(goals, res, &trial)
 	if err != nil || res.Interrupted {
