@@ -139,6 +139,17 @@ func verifiedTableOf(t *testing.T, v *verifier) *verifiedTable {
 	return verified
 }
 
+func TestLargeRowsAreLoadedOnce(t *testing.T) {
+	for rows, want := range map[float64]int{1: 1, 3: 3} {
+		m := savedMeasurement(t)
+		m.RowBytes = mib
+		m.PartitionRows = rows
+		if got := verifiedTableOf(t, verifierOf(t, tableOf(m, 100, 1e5), 10)).passes; got != want {
+			t.Errorf("%v rows of 1 MiB are loaded in %d passes, want %d", rows, got, want)
+		}
+	}
+}
+
 func TestQueryWithoutPartitionKeyReachesEveryNode(t *testing.T) {
 	const tenth = 0.1 * imbalance
 	for where, c := range map[string]struct {

@@ -63,7 +63,9 @@ func (v *verifier) newTable(index int) (*verifiedTable, error) {
 	}
 	t := &verifiedTable{part: p}
 	t.wanted = int64(max(v.Density*p.bytes*float64(len(v.cluster.nodes))/p.replicas/t.partitionBytes(), 1))
-	t.passes = int(max(min(p.Visits, passesMax), math.Ceil(t.partitionBytes()/insertBytesMax), 1))
+	passes := max(min(p.Visits, passesMax), math.Ceil(t.partitionBytes()/insertBytesMax))
+	// A pass writes at least one whole row, so more passes than rows would write the data several times.
+	t.passes = int(max(min(passes, p.PartitionRows), 1))
 	t.stepsPerPass = (stepsMin + t.passes - 1) / t.passes
 	// The name covers all that decides what the steps write, so that no other load is resumed.
 	name := sha256.Sum256(fmt.Appendf(nil, "%d %d %d %d %s", index, t.wanted, t.passes, w.Replicas, w.Text))
