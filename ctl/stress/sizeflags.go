@@ -120,8 +120,8 @@ func (f *sizeFlags) register(flags *pflag.FlagSet) {
 	)
 	define(flags, &f.extent.Density, parsePercent, "density", "100%", "With --verify, the part of a node's planned "+
 		"data to load, in `percent`")
-	flags.DurationVar(&f.extent.Duration, "duration", time.Hour, "With --verify, the longest time for compaction to "+
-		"become steady")
+	flags.DurationVar(&f.extent.Duration, "duration", sizing.DurationFull, "With --verify, the longest time for "+
+		"compaction to become steady")
 
 	f.measuring = pflag.NewFlagSet("", pflag.ContinueOnError)
 	m := f.measuring

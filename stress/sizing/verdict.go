@@ -66,6 +66,9 @@ const loadedMin = 0.5
 // conclude sets the verdict and the correction, from the last phase that ran and from the search for the margin.
 func (v *verifier) conclude(last *outcome, m margin) {
 	r := &v.result
+	if v.Duration < DurationFull {
+		v.shorten("With --duration %v, the runs may have missed stalls and large compactions.", v.Duration)
+	}
 	r.Verdict, r.Reason = judge(last, m)
 	if loaded := v.missingData(); r.Verdict == Pass && loaded != "" {
 		r.Verdict = Inconclusive
@@ -84,7 +87,9 @@ func (v *verifier) conclude(last *outcome, m margin) {
 	}
 	r.Margin = new(m.Rate/m.load - 1)
 	r.MarginIsLowerBound = m.lowerBound
-	if r.Verdict != Inconclusive {
+	// If the client or the disks ended the search, a small margin is no reason for more nodes.
+	marginUnknown := r.Verdict == Pass && m.lowerBound && m.Rate*v.candidate.need.Utilization < m.load
+	if r.Verdict != Inconclusive && !marginUnknown {
 		r.NodesPerZone = v.correctedPerZone(m.Rate / m.load)
 	}
 }

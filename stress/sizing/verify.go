@@ -35,6 +35,8 @@ const (
 
 	// DurationMin is the shortest Extent.Duration.
 	DurationMin = peakWindows * time.Second
+	// DurationFull is the Extent.Duration of a verification that is not shortened.
+	DurationFull = time.Hour
 
 	// flushesMin is how often a table must be flushed for its compaction to count as steady. Size-tiered compaction
 	// then has run twice.

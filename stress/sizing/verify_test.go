@@ -26,6 +26,7 @@ func verifierOf(t *testing.T, table *Table, perZone int) *verifier {
 		t.Fatal(err)
 	}
 	v := &verifier{Extent: Extent{Density: 1}, cluster: &Cluster{nodes: make([]operation.Node, 3)}, candidate: a.node}
+	v.Duration = DurationFull
 	v.Env.Now = time.Now
 	v.Env.Err = io.Discard
 	return v
@@ -60,6 +61,11 @@ func TestVerdicts(t *testing.T) {
 	}
 	erratic := sustains(2)
 	erratic.erratic = true
+	atLeast := func(times float64) margin {
+		m := sustains(times)
+		m.lowerBound = true
+		return m
+	}
 	for name, c := range map[string]struct {
 		last      outcome
 		margin    margin
@@ -71,6 +77,8 @@ func TestVerdicts(t *testing.T) {
 		"exactly the utilization":    {outcome{}, sustains(1 / 0.7), 1e9, false, Pass, 10},
 		"less than the utilization":  {outcome{}, sustains(1.1), 1e9, false, Pass, 13},
 		"too large":                  {outcome{}, sustains(4), 1e9, false, Pass, 4},
+		"small lower bound":          {outcome{}, atLeast(1.1), 1e9, false, Pass, 0},
+		"large lower bound":          {outcome{}, atLeast(4), 1e9, false, Pass, 4},
 		"too large but for the data": {outcome{}, sustains(4), 12e9, false, Pass, 8},
 		"too large when shortened":   {outcome{}, sustains(4), 1e9, true, Pass, 10},
 		"pass that does not repeat":  {outcome{}, sustains(0.8), 1e9, false, Inconclusive, 0},
@@ -90,6 +98,15 @@ func TestVerdicts(t *testing.T) {
 			v.result.WriteText(&text)
 			t.Errorf("%s: want %s and %d per zone, got\n%s", name, c.verdict, c.perZone, &text)
 		}
+	}
+}
+
+func TestShortDurationAdvisesNoFewerNodes(t *testing.T) {
+	v := verifierOf(t, tableOf(savedMeasurement(t), 1e5, 1e9), 10)
+	v.Duration = 10 * time.Minute
+	v.conclude(&outcome{}, margin{load: 100, Estimate: capacity.Estimate{Rate: 400, High: 420}})
+	if v.result.NodesPerZone != 10 || len(v.result.NotShown) != 1 {
+		t.Errorf("%d nodes per zone, want 10; not shown: %q", v.result.NodesPerZone, v.result.NotShown)
 	}
 }
 
