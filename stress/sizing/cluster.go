@@ -19,7 +19,7 @@ import (
 
 // Cluster is the datacenter on which Measure or Verify runs, as the admin API shows it.
 type Cluster struct {
-	// InUse lists the user keyspaces that have data or have had requests.
+	// InUse lists the user keyspaces that have data or have had requests, in any datacenter.
 	InUse []string
 
 	datacenter string
@@ -39,7 +39,11 @@ func Inspect(ctx context.Context, here operation.Node, member func(id string) op
 		return nil, err
 	}
 	c := &Cluster{datacenter: info.Datacenter}
+	var reachable Cluster // of all datacenters, because a keyspace need not have replicas in this one
 	for _, m := range ring.Members {
+		if m.Liveness == report.Up {
+			reachable.nodes = append(reachable.nodes, member(m.HostID))
+		}
 		if m.Datacenter != c.datacenter {
 			continue
 		}
@@ -61,7 +65,7 @@ func Inspect(ctx context.Context, here operation.Node, member func(id string) op
 	for _, k := range described.Keyspaces {
 		c.keyspaces = append(c.keyspaces, k.Name)
 	}
-	tables, err := c.tables(ctx, report.TablesRequest{})
+	tables, err := reachable.tables(ctx, report.TablesRequest{})
 	for _, t := range tables {
 		c.keyspaces = append(c.keyspaces, t.Keyspace)
 		if !ddl.IsSystemKeyspace(t.Keyspace) && t.LiveBytes+t.MemtableCells+t.Reads+t.RangeReads > 0 {

@@ -404,3 +404,20 @@ func TestInspectFindsAllUserKeyspaces(t *testing.T) {
 		t.Errorf("in use: %q, protected: %q", c.InUse, c.keyspaces)
 	}
 }
+
+func TestDataInAnotherDatacenterIsRefused(t *testing.T) {
+	nodes := map[string]cannedNode{
+		"new": {operation.Status.Spec.Name: report.Ring{Members: []report.Member{
+			{HostID: "new", Liveness: report.Up}, {HostID: "old", Datacenter: "east", Liveness: report.Up}}}},
+		"old": {
+			operation.TableStats.Spec.Name: report.TableList{Tables: []report.TableStats{{Keyspace: "shop", Reads: 1}}},
+		},
+	}
+	c, err := Inspect(t.Context(), nodes["new"], func(id string) operation.Node { return nodes[id] })
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := c.CheckUnused(t.Context(), nil); err == nil || len(c.nodes) != 1 {
+		t.Errorf("%d nodes are to be loaded, and the check returns %v", len(c.nodes), err)
+	}
+}
