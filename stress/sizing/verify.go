@@ -122,6 +122,10 @@ func Verify(ctx context.Context, c *Cluster, x Experiment, candidate *Answer, ex
 	}
 	v.result.NotShown = append(v.result.NotShown, sentence("Hints, and a larger ring than these %v nodes, were not "+
 		"tried.", len(c.nodes)))
+	if failure := v.candidate.need.Survive; failure != NoFailure {
+		v.result.NotShown = append(v.result.NotShown, sentence("No node was stopped, so requests could avoid a slow "+
+			"replica. With a %v down, a quorum may have to wait for it, which raises the high percentiles.", failure))
+	}
 	var failures []error
 	for _, t := range v.tables {
 		failures = append(failures, t.drop(ctx))
