@@ -193,10 +193,12 @@ func (c *Campaign) Try(
 	if res == nil {
 		return nil, err
 	}
-	// A run that ends early counts only what was due until then, and so could pass at any rate.
-	if due := uint64(trial.Rate * long.Seconds()); due > res.Schedule.Due && !res.Interrupted {
-		res.Schedule.NotStarted += due - res.Schedule.Due
-		res.Schedule.Due = due
+	// A run that ends early counts only what was due until then, and so could pass at any rate. The count is rounded
+	// down, because an operation that is due in the last instant cannot start, which would fail a run at a low rate.
+	if !res.Interrupted {
+		started := res.Schedule.Due - res.Schedule.NotStarted
+		res.Schedule.Due = max(uint64(trial.Rate*long.Seconds()), started)
+		res.Schedule.NotStarted = res.Schedule.Due - started
 	}
 	Evaluate(goals, res, &trial)
 	if err != nil || res.Interrupted {
@@ -350,8 +352,14 @@ func (c *Campaign) Bottleneck(last *report.Series) string {
 	return nodeLimit(last.Server)
 }
 
-// ClientLoad returns the load of the busiest client in the last run.
-func (c *Campaign) ClientLoad() ClientLoad { return c.clientLoad }
+// ClientLoad returns the load of the busiest client in the last run. It includes other processes and steal time, unless
+// the nodes run on the client's machine too.
+func (c *Campaign) ClientLoad(last *report.Series) ClientLoad {
+	if percent, _ := busiest(last.Server, ownBusy); percent/100 > c.clientLoad.Busy && !c.local() {
+		return ClientLoad{"the client's machine", percent / 100}
+	}
+	return c.clientLoad
+}
 
 // externalLimit describes a busy machine that the nodes are not responsible for, or returns "". local means that the
 // nodes run on the client's machine.

@@ -16,6 +16,7 @@ import (
 	"helenus/stress"
 	"helenus/stress/campaign"
 	"helenus/stress/capacity"
+	"helenus/stress/classic"
 	"helenus/stress/report"
 )
 
@@ -34,6 +35,8 @@ const (
 
 	// DurationMin is the shortest Extent.Duration.
 	DurationMin = peakWindows * time.Second
+	// DurationFull is the Extent.Duration of a verification that is not shortened.
+	DurationFull = time.Hour
 
 	// flushesMin is how often a table must be flushed for its compaction to count as steady. Size-tiered compaction
 	// then has run twice.
@@ -119,6 +122,10 @@ func Verify(ctx context.Context, c *Cluster, x Experiment, candidate *Answer, ex
 	}
 	v.result.NotShown = append(v.result.NotShown, sentence("Hints, and a larger ring than these %v nodes, were not "+
 		"tried.", len(c.nodes)))
+	if failure := v.candidate.need.Survive; failure != NoFailure {
+		v.result.NotShown = append(v.result.NotShown, sentence("No node was stopped, so requests could avoid a slow "+
+			"replica. With a %v down, a quorum may have to wait for it, which raises the high percentiles.", failure))
+	}
 	var failures []error
 	for _, t := range v.tables {
 		failures = append(failures, t.drop(ctx))
@@ -251,12 +258,10 @@ func (v *verifier) startLoad(ctx context.Context, name string, surge float64) (_
 		if rate == 0 {
 			continue
 		}
-		// The goals decide how many errors are acceptable, so an error must not stop a run.
-		s, err := t.settings(mix, fmt.Sprintf("%s -errors ignore -rate threads=%d", t.population(), v.inFlight()))
+		s, err := t.runSettings(mix, v.inFlight())
 		if err != nil {
 			return nil, err
 		}
-		s.Scratch.Grows = true
 		c, err := campaign.Start(ctx, s, t.Env)
 		if err != nil {
 			return nil, err
@@ -264,6 +269,21 @@ func (v *verifier) startLoad(ctx context.Context, name string, surge float64) (_
 		l.tables = append(l.tables, tableLoad{t, c, rate})
 	}
 	return l, nil
+}
+
+// runSettings returns the settings for the runs that are judged.
+func (t *verifiedTable) runSettings(mix string, inFlight int) (*classic.Settings, error) {
+	// The goals decide how many errors are acceptable, so an error must not stop a run.
+	s, err := t.settings(mix, fmt.Sprintf("%s -errors ignore -rate threads=%d", t.population(), inFlight))
+	if err != nil {
+		return nil, err
+	}
+	s.Scratch.Grows = true
+	// Retries would hide timeouts and rejections from a goal for errors. Without such a goal, they count as latency.
+	if slices.ContainsFunc(t.goals(), func(g capacity.Goal) bool { return g.LimitsErrors() }) {
+		s.Errors.Retries = 0
+	}
+	return s, nil
 }
 
 // inFlight returns the number of requests that saturates the cluster.
@@ -338,7 +358,7 @@ func (v *verifier) try(ctx context.Context, l *replicaLoad, rate float64, long t
 	v.result.runs = append(v.result.runs, runs[0])
 	// The figures of any table are those of the client's whole process or machine.
 	o.doubt = v.busyMachines(&used, clientSeconds(runs[0].Result))
-	if client := first.ClientLoad(); client.Limits() {
+	if client := first.ClientLoad(runs[0]); client.Limits() {
 		o.doubt = "the load was limited by " + client.String()
 	}
 	o.evaluate(l)
@@ -487,10 +507,11 @@ func (t *compactionTrend) lowestBacklog(windowsAgo int) int {
 	return slices.Min(t.backlogs[end-trendWindows : end])
 }
 
-// steady reports whether the nodes have compacted, and have recently worked off their backlog.
+// steady reports whether the nodes have compacted, and have recently worked off their backlog. A short backlog is not
+// enough: one task merges up to 32 SSTables, so a node that compacts nothing has only two for dozens of flushes.
 func (t *compactionTrend) steady() bool {
 	exercised := !t.writes || t.flushes >= flushesMin
-	return len(t.backlogs) > trendWindows && exercised && t.lowestBacklog(0) <= backlogMax
+	return len(t.backlogs) > trendWindows && exercised && t.lowestBacklog(0) == 0
 }
 
 // fallsBehind reports whether the backlog has stayed high, and is still rising.

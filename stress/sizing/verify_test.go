@@ -26,6 +26,7 @@ func verifierOf(t *testing.T, table *Table, perZone int) *verifier {
 		t.Fatal(err)
 	}
 	v := &verifier{Extent: Extent{Density: 1}, cluster: &Cluster{nodes: make([]operation.Node, 3)}, candidate: a.node}
+	v.Duration = DurationFull
 	v.Env.Now = time.Now
 	v.Env.Err = io.Discard
 	return v
@@ -60,6 +61,11 @@ func TestVerdicts(t *testing.T) {
 	}
 	erratic := sustains(2)
 	erratic.erratic = true
+	atLeast := func(times float64) margin {
+		m := sustains(times)
+		m.lowerBound = true
+		return m
+	}
 	for name, c := range map[string]struct {
 		last      outcome
 		margin    margin
@@ -71,6 +77,8 @@ func TestVerdicts(t *testing.T) {
 		"exactly the utilization":    {outcome{}, sustains(1 / 0.7), 1e9, false, Pass, 10},
 		"less than the utilization":  {outcome{}, sustains(1.1), 1e9, false, Pass, 13},
 		"too large":                  {outcome{}, sustains(4), 1e9, false, Pass, 4},
+		"small lower bound":          {outcome{}, atLeast(1.1), 1e9, false, Pass, 0},
+		"large lower bound":          {outcome{}, atLeast(4), 1e9, false, Pass, 4},
 		"too large but for the data": {outcome{}, sustains(4), 12e9, false, Pass, 8},
 		"too large when shortened":   {outcome{}, sustains(4), 1e9, true, Pass, 10},
 		"pass that does not repeat":  {outcome{}, sustains(0.8), 1e9, false, Inconclusive, 0},
@@ -93,6 +101,15 @@ func TestVerdicts(t *testing.T) {
 	}
 }
 
+func TestShortDurationAdvisesNoFewerNodes(t *testing.T) {
+	v := verifierOf(t, tableOf(savedMeasurement(t), 1e5, 1e9), 10)
+	v.Duration = 10 * time.Minute
+	v.conclude(&outcome{}, margin{load: 100, Estimate: capacity.Estimate{Rate: 400, High: 420}})
+	if v.result.NodesPerZone != 10 || len(v.result.NotShown) != 1 {
+		t.Errorf("%d nodes per zone, want 10; not shown: %q", v.result.NodesPerZone, v.result.NotShown)
+	}
+}
+
 func TestCompactionTrend(t *testing.T) {
 	for _, c := range []struct {
 		trend          compactionTrend
@@ -100,6 +117,8 @@ func TestCompactionTrend(t *testing.T) {
 	}{
 		{compactionTrend{true, flushesMin, []int{0, 9, 0, 5}}, true, false},
 		{compactionTrend{true, flushesMin, []int{0, 0, 0}}, false, false},
+		{compactionTrend{true, 30, []int{1, 2, 2, 2}}, false, false},
+		{compactionTrend{true, 30, []int{0, 2, 10, 20}}, false, false},
 		{compactionTrend{true, flushesMin - 1, []int{0, 0, 0, 0, 0, 0}}, false, false},
 		{compactionTrend{false, 0, []int{0, 0, 0, 0}}, true, false},
 		{compactionTrend{true, 50, []int{1, 3, 4, 6, 5, 8, 9}}, false, true},
@@ -135,6 +154,17 @@ func verifiedTableOf(t *testing.T, v *verifier) *verifiedTable {
 		t.Fatal(err)
 	}
 	return verified
+}
+
+func TestLargeRowsAreLoadedOnce(t *testing.T) {
+	for rows, want := range map[float64]int{1: 1, 3: 3} {
+		m := savedMeasurement(t)
+		m.RowBytes = mib
+		m.PartitionRows = rows
+		if got := verifiedTableOf(t, verifierOf(t, tableOf(m, 100, 1e5), 10)).passes; got != want {
+			t.Errorf("%v rows of 1 MiB are loaded in %d passes, want %d", rows, got, want)
+		}
+	}
 }
 
 func TestQueryWithoutPartitionKeyReachesEveryNode(t *testing.T) {
@@ -198,6 +228,23 @@ func TestErrorsFailTheLoad(t *testing.T) {
 		o.evaluate(&replicaLoad{tables: []tableLoad{{verifiedTable: verified}}})
 		if o.passed() != c.passes {
 			t.Errorf("%+v: missed %q", c, o.reasons)
+		}
+	}
+}
+
+func TestRetriesDoNotHideErrorsFromGoal(t *testing.T) {
+	for slo, retries := range map[string]bool{"p99<10ms": true, "p99<10ms,errors<0.01%": false} {
+		verified := verifiedTableOf(t, verifierOf(t, tableOf(savedMeasurement(t), 1e5, 1e9), 10))
+		var err error
+		if verified.part.goals, err = capacity.ParseGoals(slo); err != nil {
+			t.Fatal(err)
+		}
+		s, err := verified.runSettings(verified.Mix, 1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if (s.Errors.Retries > 0) != retries {
+			t.Errorf("%s: %d retries", slo, s.Errors.Retries)
 		}
 	}
 }
@@ -355,5 +402,22 @@ func TestInspectFindsAllUserKeyspaces(t *testing.T) {
 	}
 	if !slices.Equal(c.InUse, []string{"system_events"}) || !slices.Contains(c.keyspaces, "only_functions") {
 		t.Errorf("in use: %q, protected: %q", c.InUse, c.keyspaces)
+	}
+}
+
+func TestDataInAnotherDatacenterIsRefused(t *testing.T) {
+	nodes := map[string]cannedNode{
+		"new": {operation.Status.Spec.Name: report.Ring{Members: []report.Member{
+			{HostID: "new", Liveness: report.Up}, {HostID: "old", Datacenter: "east", Liveness: report.Up}}}},
+		"old": {
+			operation.TableStats.Spec.Name: report.TableList{Tables: []report.TableStats{{Keyspace: "shop", Reads: 1}}},
+		},
+	}
+	c, err := Inspect(t.Context(), nodes["new"], func(id string) operation.Node { return nodes[id] })
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := c.CheckUnused(t.Context(), nil); err == nil || len(c.nodes) != 1 {
+		t.Errorf("%d nodes are to be loaded, and the check returns %v", len(c.nodes), err)
 	}
 }
