@@ -20,8 +20,8 @@ type Verdict string
 const (
 	Pass Verdict = "pass"
 	Fail Verdict = "fail"
-	// Inconclusive means that the load generator, other load, the disk limit or missing data kept the nodes from being
-	// judged.
+	// Inconclusive means that the load generator, other load, the disk limit, missing data or a lasting backlog of
+	// compactions kept the nodes from being judged.
 	Inconclusive Verdict = "inconclusive"
 )
 
@@ -74,6 +74,11 @@ func (v *verifier) conclude(last *outcome, m margin) {
 		r.Verdict = Inconclusive
 		r.Reason = "the objectives were met with " + loaded + "; the disks are too small, the population of the " +
 			"profile's partition key is too small, or the rows have expired"
+	}
+	// A shortened verification can end during one compaction, and says that it has not shown a steady state.
+	if r.Verdict == Pass && v.Duration >= DurationFull && v.trend.neverCaughtUp() {
+		r.Verdict = Inconclusive
+		r.Reason = "the objectives were met, but compaction did not catch up; raise --duration or compaction_throughput"
 	}
 	r.LimitedBy = m.bottleneck
 	if last.passed() {

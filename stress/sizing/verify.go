@@ -96,6 +96,7 @@ type verifier struct {
 	cluster   *Cluster
 	candidate *node
 	tables    []*verifiedTable // the busiest first
+	trend     compactionTrend  // of the phase with all nodes up
 	began     time.Time
 	result    Verification
 }
@@ -414,7 +415,8 @@ func (v *verifier) runPhase(
 
 // runPeak runs the load with all nodes up until compaction is steady.
 func (v *verifier) runPeak(ctx context.Context, l *replicaLoad) (*outcome, error) {
-	trend := compactionTrend{writes: v.candidate.flushed() > 0}
+	trend := &v.trend
+	trend.writes = v.candidate.flushed() > 0
 	before, err := v.readCompaction(ctx)
 	if err != nil {
 		return nil, err
@@ -513,6 +515,9 @@ func (t *compactionTrend) steady() bool {
 	exercised := !t.writes || t.flushes >= flushesMin
 	return len(t.backlogs) > trendWindows && exercised && t.lowestBacklog(0) == 0
 }
+
+// neverCaughtUp reports whether the nodes have flushed often enough to become steady, but have not.
+func (t *compactionTrend) neverCaughtUp() bool { return t.flushes >= flushesMin && !t.steady() }
 
 // fallsBehind reports whether the backlog has stayed high, and is still rising.
 func (t *compactionTrend) fallsBehind() bool {

@@ -305,6 +305,18 @@ func TestNoPassWithMostDataMissing(t *testing.T) {
 	}
 }
 
+func TestNoFullPassWithLastingBacklog(t *testing.T) {
+	for backlog, want := range []Verdict{Pass, Inconclusive} {
+		v := verifierOf(t, tableOf(savedMeasurement(t), 1e5, 1e9), 10)
+		v.Duration = DurationFull
+		v.trend = compactionTrend{writes: true, flushes: 40, backlogs: slices.Repeat([]int{backlog}, peakWindows)}
+		v.conclude(&outcome{}, margin{load: 100, Estimate: capacity.Estimate{Rate: 200, High: 210}})
+		if v.result.Verdict != want {
+			t.Errorf("%d pending tasks after every window: %s", backlog, v.result.Verdict)
+		}
+	}
+}
+
 func TestNoPassWithOneLargeTableMissing(t *testing.T) {
 	for rows, want := range map[float64]Verdict{1e9: Inconclusive, 1e6: Pass} {
 		v := verifierOf(t, tableOf(savedMeasurement(t), 1e5, rows), 10)
