@@ -146,9 +146,10 @@ func (r *rolling) inspect(
 	versions, errs := cli.AskEach(ctx, r.node, members, operation.Version)
 	var responding []report.Member
 	for i, m := range members {
-		// A node that another tool is restarting will be back by its turn.
-		isExpected := r.isResumed(m) ||
-			slices.ContainsFunc(leases, func(l report.Lease) bool { return l.HostID == m.HostID })
+		// A leased node is this run's to bring back, or will be back by its turn. Once the operator has ended the
+		// lease, the node is down like any other, or no run would get past it. Only --force stops a node without one.
+		hasLease := slices.ContainsFunc(leases, func(l report.Lease) bool { return l.HostID == m.HostID })
+		isExpected := hasLease || (r.force && r.isResumed(m))
 		switch {
 		case errs[i] != nil && !isSilent(errs[i]):
 			return nil, errs[i]
@@ -271,9 +272,10 @@ func (r *rolling) failure(ctx context.Context, group []report.Member, err error)
 		err = errors.New("interrupted")
 	}
 	advice := "Run the same command again to continue."
-	if slices.ContainsFunc(group, r.isResumed) {
-		advice += " Until then, a lease may keep other nodes from stopping. To give up instead: " +
-			"ctl maintenance end --all --owner " + r.owner
+	if len(r.isLeased) > 0 || slices.ContainsFunc(group, r.isResumed) {
+		advice += " A lease of this run may keep other nodes from stopping. To cancel the run, or to continue " +
+			"without a node that stays down or blocked, end it: ctl maintenance end --all --owner " + r.owner +
+			" --force"
 	}
 	return cli.Errorf("stopped at %s after %d of %d nodes: %v\n%s", describe(group...), len(r.journal.Done), r.total,
 		err, advice)

@@ -229,6 +229,31 @@ func TestRolling(t *testing.T) {
 			{line: "rolling restart --all", before: func(r *racks) { r.crashes = "" }, did: "lease c, lease d, lease a",
 				restarted: "abcd"},
 		},
+		"node stays down": {
+			{line: "rolling restart --all", before: func(r *racks) { r.crashes = "c" }, code: 1,
+				did: "lease b, lease c", restarted: "bc", leased: "c", prints: " --force"},
+			{line: "maintenance end --all --force", restarted: "bc"},
+			{line: "rolling restart --all", code: 1, did: "lease d, lease a", restarted: "abcd",
+				prints: "1 of 4 nodes were left out"},
+			{line: "rolling restart --all", before: func(r *racks) { r.crashes = "" }, did: "lease c",
+				restarted: "abcd"},
+		},
+		"node is down without a lease": {
+			{line: "rolling restart --rack r2 --force", code: 1, restarted: "b", before: func(r *racks) {
+				r.noLeader = true
+				r.crashes = "b"
+			}},
+			{line: "rolling restart --rack r2 --force --exec false", code: 1, restarted: "b",
+				prints: "false: exit status 1"},
+		},
+		"outage beside a failed node": {
+			{line: "rolling run --all false", code: 1, did: "lease b", leased: "b"},
+			{line: "rolling run --all true", before: func(r *racks) { r.blocked = "b" }, code: 1, leased: "b",
+				prints: "ctl maintenance end"},
+			{line: "maintenance end --all --force"},
+			{line: "rolling run --all true", code: 1, did: "lease c, lease d, lease a",
+				prints: "1 of 4 nodes were left out"},
+		},
 		"no majority": {
 			{line: "rolling restart --rack r2", before: func(r *racks) { r.noLeader = true }, code: 1,
 				prints: "--force"},
