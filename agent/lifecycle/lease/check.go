@@ -239,10 +239,13 @@ func (d *decision) checkVoters(checked []helenus.HostID) report.MaintenanceVerdi
 		return report.MaintenanceVerdict{}
 	}
 	outlook, why := d.shortfall(voters, len(voters)/2+1, d.absent(func(c *report.Condition) absence {
-		if c.Votes {
-			return absence{}
+		switch {
+		case !c.Votes:
+			return absence{"cannot vote", report.OutlookOutage}
+		case strings.HasPrefix(c.Trouble, report.DiskHung): // its metadata log waits, and reports no error
+			return absence{"has a hung disk", report.OutlookOutage}
 		}
-		return absence{"cannot vote", report.OutlookOutage}
+		return absence{}
 	}))
 	if outlook == "" {
 		return report.MaintenanceVerdict{}

@@ -147,6 +147,11 @@ func TestVerdict(t *testing.T) {
 			w.state.Voters = hosts(3, 6, 8)
 			w.lease(8, "you")
 		}},
+		{name: "voter with a hung disk", outlook: "outage", obstacle: "10.0.0.8 has a hung", setUp: func(w *world) {
+			w.state.Voters = hosts(3, 6, 8)
+			w.of(8).Trouble = report.DiskHung + ": /data"
+			w.of(8).Problem = "reports a problem"
+		}},
 		{name: "no majority", outlook: "outage", obstacle: "most metadata voters are down", setUp: func(w *world) {
 			w.state.Voters = hosts(1, 8, 9)
 			w.kill(8, 9)
