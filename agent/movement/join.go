@@ -186,6 +186,8 @@ func (m *Mover) Joined(ctx context.Context, host helenus.HostID, failFast bool) 
 
 // dropDeadJoiners gives up on the joining nodes that have been dead for deadJoinTime. It aborts the movement that waits
 // for such a node, which pauses the node, and removes a paused one.
+//
+// It must not run in leaderStep. An abort can stream for hours first, and no replacement would be admitted meanwhile.
 func (m *Mover) dropDeadJoiners(ctx context.Context, s *meta.State) error {
 	downSince := map[helenus.HostID]time.Time{}
 	var overdue []*meta.Node
@@ -195,12 +197,12 @@ func (m *Mover) dropDeadJoiners(ctx context.Context, s *meta.State) error {
 		if (!isAwaited && !n.Paused) || m.opts.Members.Alive(id) {
 			continue
 		}
-		downSince[id] = cmp.Or(m.leader.downSince[id], time.Now())
+		downSince[id] = cmp.Or(m.downSince[id], time.Now())
 		if time.Since(downSince[id]) >= deadJoinTime && (isAwaited || s.WaitsToJoin(id)) {
 			overdue = append(overdue, n)
 		}
 	}
-	m.leader.downSince = downSince
+	m.downSince = downSince
 	dead, err := m.opts.Members.Dead(ctx, overdue...)
 	if err != nil || len(dead) == 0 {
 		return err

@@ -32,8 +32,6 @@ type leaderState struct {
 	settled time.Time // when waiting last changed
 	held    string    // the last logged reason why they cannot join
 	blocked string    // the last logged reason why altered keyspaces cannot move
-	// downSince holds the joining nodes that are down, and have not finished copying or are paused.
-	downSince map[helenus.HostID]time.Time
 }
 
 // leaderStep begins and advances movements. It runs on the metadata leader.
@@ -43,13 +41,13 @@ func (m *Mover) leaderStep(ctx context.Context, s *meta.State) error {
 		m.admit(ctx, s)
 		m.beginReplication(ctx, s)
 	case m.advanceReplacement(ctx, s):
-		return nil // s is outdated
+		// s is outdated now, so the phase must wait for the next step.
 	case s.Movement.Phase != meta.Copying:
 		m.finish(ctx, s)
 	default:
 		m.skipDeadSystemReceivers(ctx, s)
 	}
-	return m.dropDeadJoiners(ctx, s)
+	return nil
 }
 
 // skipDeadSystemReceivers reports the copy as finished on behalf of dead nodes that would receive only system

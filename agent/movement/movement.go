@@ -136,6 +136,10 @@ type Mover struct {
 	waiting  atomic.Pointer[error]
 	leader   leaderState
 	cursor   cursor
+
+	// downSince holds the joining nodes that are down, and have not finished copying or are paused. Only the controller
+	// of dropDeadJoiners uses it.
+	downSince map[helenus.HostID]time.Time
 }
 
 // New returns a Mover. The caller must call Connect, and then run its Controllers.
@@ -231,6 +235,13 @@ func (m *Mover) Controllers() []job.Controller {
 			Kind:       "movement",
 			OnLeader:   m.leaderStep,
 			OnFollower: func() { m.leader = leaderState{} },
+			Interval:   pollInterval,
+			Idle:       isIdle,
+		},
+		{
+			Kind:       "movement_dead_joiners",
+			OnLeader:   m.dropDeadJoiners,
+			OnFollower: func() { m.downSince = nil },
 			Interval:   pollInterval,
 			Idle:       isIdle,
 		},

@@ -269,10 +269,11 @@ func (m *Mover) Abort(ctx context.Context) error {
 		"movement). To take it back: %s", strings.Join(statements, "; "))
 }
 
-// Interrupt aborts the movement in s although no operator has asked for that. It has the checks of Abort.
+// Interrupt aborts the movement in s although no operator has asked for that. It has the checks of Abort. It fails
+// if the movement advances meanwhile, because the caller's reason may no longer hold.
 func (m *Mover) Interrupt(ctx context.Context, s *meta.State) error { return m.abort(ctx, s, true) }
 
-// abort aborts the movement in s. It starts over if the movement advances meanwhile.
+// abort aborts the movement in s. Unless it is automatic, it starts over if the movement advances meanwhile.
 func (m *Mover) abort(ctx context.Context, s *meta.State, automatic bool) error {
 	pauseAll := !automatic && onlyReplaces(s)
 	for {
@@ -285,8 +286,8 @@ func (m *Mover) abort(ctx context.Context, s *meta.State, automatic bool) error 
 			abort := meta.AbortMovement{Movement: s.Movement.Began, Pause: paused, Automatic: automatic}
 			_, err = m.opts.Metadata.Commit(ctx, s.Planned(abort))
 		}
-		if err == nil {
-			return nil
+		if err == nil || automatic {
+			return err
 		}
 		next := m.awaitOutdated(ctx, s)
 		if next == nil || next.Movement == nil || next.Movement.Began != s.Movement.Began {
