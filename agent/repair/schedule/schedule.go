@@ -322,10 +322,10 @@ func (s *Scheduler) cluster(v *view, now time.Time) *plan.Cluster {
 	if v.problem != nil {
 		c.PauseReason = v.problem.Error()
 	}
+	// Only replicas are busy. The leader is the Host of every scheduled repair, so its own ranges would otherwise wait
+	// until no repair runs anywhere, which may never happen in a large cluster.
 	for i := range v.state.Repairs {
-		r := &v.state.Repairs[i]
-		c.Busy[r.Host] = true
-		for _, h := range replicasOf(v.state, r) {
+		for _, h := range replicasOf(v.state, &v.state.Repairs[i]) {
 			c.Busy[h] = true
 		}
 	}

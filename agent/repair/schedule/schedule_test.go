@@ -22,6 +22,7 @@ import (
 	"helenus/internal/cql/types"
 	"helenus/internal/meta"
 	"helenus/internal/meta/ddl"
+	"helenus/internal/ring"
 	"helenus/internal/token"
 	"helenus/internal/vfs/vfstest"
 )
@@ -344,6 +345,23 @@ func TestRunnerThatIsDownButConnected(t *testing.T) {
 			t.Errorf("the repair still keeps its replicas busy: %+v", r)
 		}
 	})
+}
+
+// The leader records the repairs of all nodes. They must not keep it from repairing its own ranges.
+func TestLeaderIsBusyOnlyAsReplica(t *testing.T) {
+	c := foundRing(t, 6, 1, 1, 1)
+	leader := c.all[0]
+	c.join(leader)
+	arcs := c.State().Placement("shop").Ranges()
+	isForeign := func(arc ring.RangeReplicas) bool { return !slices.Contains(hosts(arc.Replicas), leader.id) }
+	arc := arcs[slices.IndexFunc(arcs, isForeign)]
+	if _, err := c.Commit(t.Context(), meta.BeginRepair{Repair: meta.Repair{ID: meta.RepairID{1}, Host: leader.id,
+		Tables: []schema.TableID{{1}}, Ranges: []token.Range{arc.Range}, Before: 1}}); err != nil {
+		t.Fatal(err)
+	}
+	if busy := leader.s.cluster(leader.s.view(), time.Now()).Busy; busy[leader.id] || len(busy) != 3 {
+		t.Errorf("the busy nodes are %v, want %v", busy, hosts(arc.Replicas))
+	}
 }
 
 // A table that cannot be repaired does not block the others, and is retried with backoff.
