@@ -454,13 +454,18 @@ func request(v *view, session *run, epoch meta.Epoch) report.RepairTask {
 // change, a dead replica or a broken link, it reports the outcome Interrupted. The planner then retries soon, and does
 // not treat the range's data as the cause.
 func (s *Scheduler) coordinate(ctx context.Context, r report.RepairTask) (report.RepairOutcome, error) {
-	state := s.opts.Metadata.State()
+	limited, cancel := context.WithTimeout(ctx, limitsPerTimeout*time.Duration(r.LimitSeconds)*time.Second)
+	defer cancel()
+	// In an older State, a name could stand for a table that has been replaced since. The session would succeed with
+	// nothing to compare, and the leader would record a repair time for the new table.
+	state, err := meta.Await(limited, s.opts.Metadata, meta.AtLeast(meta.Epoch(r.Epoch)))
+	if err != nil {
+		return report.RepairOutcome{}, fmt.Errorf("wait for epoch %d of the metadata: %w", r.Epoch, err)
+	}
 	w, err := workOf(state, r)
 	if err != nil {
 		return report.RepairOutcome{}, err
 	}
-	limited, cancel := context.WithTimeout(ctx, limitsPerTimeout*w.Limit)
-	defer cancel()
 	err = s.opts.Host.Repair(limited, w)
 	how := plan.Failed
 	switch {

@@ -16,6 +16,7 @@ import (
 
 	"helenus"
 	"helenus/agent/job"
+	"helenus/agent/repair/plan"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/schema"
@@ -362,6 +363,37 @@ func TestLeaderIsBusyOnlyAsReplica(t *testing.T) {
 	if busy := leader.s.cluster(leader.s.view(), time.Now()).Busy; busy[leader.id] || len(busy) != 3 {
 		t.Errorf("the busy nodes are %v, want %v", busy, hosts(arc.Replicas))
 	}
+}
+
+// The leader's request names its tables, and can reach a runner that still has their earlier generations.
+func TestRunnerResolvesNamesInTheLeadersEpoch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := foundRing(t, 1, 1, 1, 1)
+		defer c.end()
+		runner := c.all[0]
+		c.join(runner)
+		var repaired []schema.TableID
+		note := func(w Work) error { repaired = w.Tables; return nil }
+		c.fails.Store(&note)
+		session := &run{repair: meta.RepairID{1},
+			Session: plan.Session{Tables: [][16]byte{{1}}, Ranges: []token.Range{token.Whole()}, Replicas: &plan.Set{}}}
+		task := request(runner.s.view(), session, c.State().Epoch+2)
+		runner.done.Go(func() { _, _ = runner.s.coordinate(t.Context(), task) })
+		synctest.Wait()
+		state, err := c.Commit(t.Context(), meta.Truncate{Table: schema.TableID{1}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		want := []schema.TableID{state.Schema.Find("shop", "ta").ID}
+		if _, err := c.Commit(t.Context(), meta.BeginRepair{Repair: meta.Repair{ID: session.repair, Host: runner.id,
+			Tables: want, Ranges: session.Ranges, Before: 1}}); err != nil {
+			t.Fatal(err)
+		}
+		runner.done.Wait()
+		if !slices.Equal(repaired, want) {
+			t.Errorf("repaired the tables %v, want %v", repaired, want)
+		}
+	})
 }
 
 // A table that cannot be repaired does not block the others, and is retried with backoff.
