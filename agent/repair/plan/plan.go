@@ -15,6 +15,8 @@
 //     they cannot delay other tables.
 //   - The piece with the earliest deadline goes first. If it keeps failing, the ranges around it are tried too.
 //   - A node takes part in one repair at a time, and then rests. It skips the rest for a piece near its deadline.
+//   - While such an urgent piece waits for one of its replicas, it reserves all of them against pieces that are not
+//     urgent. Its neighbors could otherwise take turns, so that its replicas are never free at once.
 //   - A session takes all that is due on its replicas, whatever the size. Its runner may repair only a part.
 //   - Pieces with a replica that is down are skipped until it is back.
 //   - A materialized view gets no repair time while any member is down. It is still compared, but only on nodes that no

@@ -381,6 +381,38 @@ func dueCluster(tables int) *Cluster {
 	return c
 }
 
+// The first set is urgent and waits for a busy node. The second set is free, but needs the first set's other nodes.
+func TestUrgentRangeReservesItsReplicas(t *testing.T) {
+	for _, test := range []struct {
+		name     string
+		change   func(*Cluster, *Planner)
+		sessions int
+	}{
+		{"it is urgent", func(*Cluster, *Planner) {}, 0},
+		{"it is not urgent yet", func(c *Cluster, _ *Planner) { c.Now = epoch.Add(-7 * time.Hour) }, 1},
+		{"both are urgent", func(c *Cluster, _ *Planner) { c.Now = epoch.Add(day) }, 1},
+		{"its replica is down", func(c *Cluster, _ *Planner) { c.Nodes[host(1)] = Node{} }, 1},
+		{"it has just failed", failAndWait(giveWayFirst / 2), 1},
+		{"it failed a while ago", failAndWait(giveWayMax), 0},
+	} {
+		c, p := dueCluster(1), NewPlanner()
+		test.change(c, p)
+		c.Busy = map[helenus.HostID]bool{host(1): true}
+		if sessions, _ := p.Next(c); len(sessions) != test.sessions {
+			t.Errorf("%s: got %d sessions, want %d", test.name, len(sessions), test.sessions)
+		}
+	}
+}
+
+// failAndWait returns a function that fails the next session, and then lets some time pass.
+func failAndWait(wait time.Duration) func(*Cluster, *Planner) {
+	return func(c *Cluster, p *Planner) {
+		sessions, _ := p.Next(c)
+		p.Ended(c.Now, &sessions[0], Failed, 0)
+		c.Now = c.Now.Add(wait)
+	}
+}
+
 func TestFailingRangesGoLast(t *testing.T) {
 	c, p := dueCluster(10), NewPlanner()
 	failing, healthy := c.Tables[0].Ring.Sets[0], c.Tables[0].Ring.Sets[1]
