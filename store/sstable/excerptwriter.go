@@ -236,7 +236,7 @@ func (w *ExcerptWriter) finishWhole() error {
 	}
 	want, _, err := decodeChecksums(w.saved[Checksums])
 	if err != nil {
-		return fmt.Errorf("%s: %w", Checksums, err)
+		return fmt.Errorf("%w: %s: %w", ErrCorrupt, Checksums, err)
 	}
 	for _, c := range slices.Sorted(maps.Keys(want)) {
 		got, sent := w.sums[c]

@@ -26,6 +26,7 @@ import (
 	"helenus/store"
 	"helenus/store/commitlog"
 	"helenus/store/row"
+	"helenus/store/transfer"
 )
 
 // task is the download of one object.
@@ -323,7 +324,10 @@ func (w *worker) loadFile(ctx context.Context, host helenus.HostID, x portion, f
 			_, rest := io.Copy(io.Discard, object)
 			return cmp.Or(rest, err)
 		}
-		if err := file.Finish(); err != nil {
+		if err := file.Finish(); transfer.IsCorrupt(err) {
+			// Finish checks the bytes as they have arrived, so the node of the chain has uploaded them that way.
+			return fmt.Errorf("%w: %w", bucket.ErrCorrupt, err)
+		} else if err != nil {
 			return err
 		}
 		if id, err := file.ContentID(); err != nil || id != f.ID {
