@@ -311,6 +311,10 @@ func (u *uploader) putBack(p *pendingBase, err error) {
 	})
 }
 
+// LogBytesMax returns how many bytes of a table's writes in the commit log archive make its next base backup due, given
+// the size of the last one. Replaying more would take longer than downloading a new base backup.
+func LogBytesMax(baseBytes int64) int64 { return max(logBytesMin, baseBytes) }
+
 // due returns the tables of s that need a base backup.
 func (u *uploader) due(w *chain.Writer, s *meta.State) (out []schema.TableID) {
 	settings, cursor, _ := u.record.Load(u.state())
@@ -328,7 +332,7 @@ func (u *uploader) due(w *chain.Writer, s *meta.State) (out []schema.TableID) {
 		if base == nil || now-base.Second >= settings.BaseSeconds ||
 			(base.Second < cursor.Requested && cursor.Requested <= now) ||
 			!base.EncryptedWith(key) ||
-			u.logged[t.ID] > max(logBytesMin, base.Bytes()) { // replaying would take longer than downloading
+			u.logged[t.ID] > LogBytesMax(base.Bytes()) {
 			out = append(out, t.ID)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"helenus"
+	"helenus/agent/backup"
 	"helenus/agent/backup/chain"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/schema"
@@ -135,17 +136,27 @@ type estimate struct {
 	downloaded, collected, restored int64
 }
 
-func newEstimate(backup *meta.State, a *attempt, parts []*chain.Part) estimate {
-	e := estimate{partitioner: backup.Partitioner, attempt: a, parts: parts, tables: map[schema.TableID]size{},
+func newEstimate(atPoint *meta.State, a *attempt, parts []*chain.Part) estimate {
+	e := estimate{partitioner: atPoint.Partitioner, attempt: a, parts: parts, tables: map[schema.TableID]size{},
 		kept: map[helenus.HostID]int64{}, peak: map[helenus.HostID]int64{}}
 	// The log has the writes to all tables, and nothing is known of their shares in it. System tables get no
 	// share, so that a restore of everything counts the whole log.
 	isSystem := func(t *schema.Table) bool { return meta.IsSystemKeyspace(t.Keyspace) }
-	tables := max(1, len(slices.DeleteFunc(stagedTables(backup.Schema.Keyspaces), isSystem)))
+	tables := max(1, len(slices.DeleteFunc(stagedTables(atPoint.Schema.Keyspaces), isSystem)))
 	for _, part := range parts {
-		e.logPerTable = append(e.logPerTable, float64(logBytes(part))/float64(tables))
+		e.logPerTable = append(e.logPerTable, min(float64(logBytes(part))/float64(tables), logPerTableMax(part)))
 	}
 	return e
+}
+
+// logPerTableMax returns about how much of a chain's log its tables can use, on average. The log reaches back to the
+// oldest base backup, so most of it may be writes to busy tables that newer base backups have already.
+func logPerTableMax(part *chain.Part) float64 {
+	var sum float64
+	for _, t := range part.Tables {
+		sum += float64(backup.LogBytesMax(chain.TotalSize(t.Files)))
+	}
+	return sum / float64(max(1, len(part.Tables)))
 }
 
 func logBytes(part *chain.Part) (n int64) {

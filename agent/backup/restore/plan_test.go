@@ -67,6 +67,27 @@ func TestChainsGoToTheirNodeOrItsSuccessor(t *testing.T) {
 	}
 }
 
+// A table without writes keeps its base backup for a day, so its part has a day of the other tables' log.
+func TestPlanCountsOnlyLogThatTablesCanUse(t *testing.T) {
+	const gib = 1 << 30
+	s := &meta.State{Partitioner: token.Murmur3Partitioner{}, Schema: schemaOf("quiet", "busy")}
+	for _, c := range []struct{ base, log, want int64 }{
+		{0, 500 * gib, 1 * gib},
+		{5 * gib, 500 * gib, 5 * gib},
+		{900 * gib, 500 * gib, 250 * gib},
+	} {
+		quiet := chain.TablePart{ID: s.Schema.Find("ks", "quiet").ID, Ranges: []token.Range{token.Whole()},
+			Files: []chain.File{{Size: c.base}}}
+		part := &chain.Part{Tables: []chain.TablePart{quiet}, Chunks: []chain.Chunk{{Size: c.log}}}
+		a := attempt{Nodes: []helenus.HostID{{1}}, Readers: []int{0}}
+		e := newEstimate(s, &a, []*chain.Part{part})
+		e.addReader(0, part)
+		if got := e.disk(a.Nodes[0]); got != c.want {
+			t.Errorf("%+v: the reader needs %d bytes for the log", c, got)
+		}
+	}
+}
+
 // A mistake at the end of a range would make a restore skip rows.
 func TestIntersectionOfAllSmallRanges(t *testing.T) {
 	var all []token.Range
