@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"slices"
 	"time"
 
 	"helenus/internal/cql/schema"
@@ -30,8 +31,7 @@ func FilterLateWrite(s *meta.State, mutation []byte, began meta.WriteStart) (wan
 		case meta.LateAccepted:
 			kept = append(kept, update)
 		case meta.LateRefused:
-			// Only this update is dropped. The others belong to partitions with their own repair times, and this may be
-			// their only copy.
+			// The updates of other partitions stay. They have their own repair times, and this may be their only copy.
 			refused++
 		case meta.LateDeferred:
 			// The whole mutation fails. After a success the sender would delete it, including the update that has to
@@ -45,10 +45,24 @@ func FilterLateWrite(s *meta.State, mutation []byte, began meta.WriteStart) (wan
 		return nil, 0, m.Err()
 	case refused == 0:
 		return mutation, 0, nil
-	case len(kept) == 0:
+	}
+	if kept = withoutRounds(s, kept); len(kept) == 0 {
 		return nil, refused, nil
 	}
 	return row.AppendMutation(nil, kept...), refused, nil
+}
+
+// withoutRounds removes the updates of system.paxos from what is left of a late write that has lost some update. It
+// modifies the list.
+//
+// They would mark the round of a lightweight transaction as applied, although its rows were dropped. No statement or
+// repair would complete that round any more, and the decided write could be lost.
+func withoutRounds(s *meta.State, updates [][]byte) [][]byte {
+	rounds := s.Schema.Find("system", "paxos")
+	return slices.DeleteFunc(updates, func(update []byte) bool {
+		id, _, err := row.PeekUpdate(update)
+		return err == nil && rounds != nil && id == rounds.ID
+	})
 }
 
 // checkNewBatch fails if a write stores a batch whose coordinator has not heard of a repair that covers it. This node
