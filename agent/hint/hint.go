@@ -261,6 +261,10 @@ func (h *Hints) appendPartsLocked(q *queue, state *meta.State, r record, now tim
 // appendLocked adds a hint whose target is one of its replicas in the given epoch.
 func (h *Hints) appendLocked(q *queue, r record, epoch meta.Epoch, now time.Time) {
 	q.noteAddressLocked(epoch)
+	if len(q.buffer) == 0 {
+		q.earliestBuffered = r.began()
+	}
+	q.earliestBuffered = q.earliestBuffered.Earliest(r.began())
 	q.buffer = appendRecord(q.buffer, r)
 	size := r.size()
 	if q.bytes == 0 {
@@ -268,9 +272,7 @@ func (h *Hints) appendLocked(q *queue, r record, epoch meta.Epoch, now time.Time
 	}
 	if q.bytes == q.keptBytes {
 		q.waitingSince = now.UnixMilli()
-		q.earliestUntried = r.began()
 	}
-	q.earliestUntried = q.earliestUntried.Earliest(r.began())
 	q.bytes += size
 	q.added += size
 	h.spaceBytes -= size

@@ -20,6 +20,8 @@ type segment struct {
 	pending []span // the undelivered hints, in order
 	tried   int64  // the pending hints before this offset are kept
 	retried int64  // how far the current pass over the kept hints has come
+	// earliestUntried is the lowest time and epoch of the hints that were added since all others had been tried.
+	earliestUntried meta.WriteStart
 }
 
 // span is a run of consecutive hints, given by their offsets.
@@ -51,6 +53,17 @@ func (s *segment) grow(bytes int64, copies []span) {
 	}
 	s.size += bytes
 	s.pending = appendSpan(s.pending, span{from: at, to: s.size})
+}
+
+// hasUntried reports whether some pending hint has not been tried.
+func (s *segment) hasUntried() bool { return s.search(s.tried) < len(s.pending) }
+
+// noteUntried is called before hints are added, none of which precedes earliest.
+func (s *segment) noteUntried(earliest meta.WriteStart) {
+	if s.hasUntried() {
+		earliest = earliest.Earliest(s.earliestUntried)
+	}
+	s.earliestUntried = earliest
 }
 
 // search returns the index of the first pending span that ends after an offset.
@@ -98,12 +111,12 @@ func sizeOf(spans []span) (bytes int64) {
 
 // resetPendingLocked makes all hints from q.offset on pending, as they are when the node starts.
 func (q *queue) resetPendingLocked() {
-	// It is unknown without reading all hints, so assume the oldest possible start.
-	q.earliestUntried = meta.WriteStart{Millis: 1}
 	from := q.offset
 	for _, s := range q.segments {
 		s.pending = appendSpan(nil, span{from: from, to: s.size})
 		s.tried = from
+		// It is unknown without reading all hints, so assume the oldest possible start.
+		s.earliestUntried = meta.WriteStart{Millis: 1}
 		from = segmentHeader
 	}
 	q.pruneLocked()
@@ -255,8 +268,14 @@ func (q *queue) keepLocked(id schema.TableID, began meta.WriteStart, rejection s
 // earliestLocked returns a start that no hint for some tables precedes, or zero if there are none. The tables of a hint
 // are known only once it has been tried.
 func (q *queue) earliestLocked(tables []schema.TableID) (at meta.WriteStart) {
-	if q.bytes > q.keptBytes {
-		at = q.earliestUntried
+	at = q.earliestFlushing
+	if len(q.buffer) > 0 {
+		at = at.Earliest(q.earliestBuffered)
+	}
+	for _, s := range q.segments {
+		if s.hasUntried() {
+			at = at.Earliest(s.earliestUntried)
+		}
 	}
 	for _, id := range tables {
 		if t := q.keptTables[id]; t != nil {

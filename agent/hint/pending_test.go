@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"helenus/agent/replica"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/token"
@@ -105,6 +106,39 @@ func TestKeptHintLowersOnlyRepairsOfItsTable(t *testing.T) {
 			if got := h.lowered(&state); len(got) > 0 {
 				t.Errorf("table %s: a repair of other ranges than the node's is lowered: %+v", table, got)
 			}
+		}
+	})
+}
+
+// overloadedTarget is node 1 if it misses another write during each delivery.
+type overloadedTarget struct{ s *story }
+
+func (o overloadedTarget) missWrite() {
+	o.s.all[0].hints.Store(hostID(1), o.s.State(), o.s.mutation(1, "t"), startAt(o.s.now()))
+}
+
+// ApplyHint implements Replica.
+func (o overloadedTarget) ApplyHint(w *replica.LocalWrite) {
+	o.missWrite()
+	w.Owner.WriteDone(w)
+}
+
+// The queue never becomes empty, but each hint is delivered within a second.
+func TestDeliveredHintsLowerNoRepair(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &story{t: t}
+		target := overloadedTarget{s}
+		s.adjust = func(opts *Options) { opts.Replica = target }
+		s.cluster(2, "")
+		defer s.end()
+		target.missWrite()
+		time.Sleep(10 * time.Minute)
+		state := *s.State()
+		state.Repairs = []meta.Repair{{Tables: []schema.TableID{state.Schema.Find("ks", "t").ID},
+			Ranges: []token.Range{token.Whole()}, Before: s.now().Unix(), AllReplicas: true}}
+		got := s.all[0].hints.lowered(&state)
+		if want := s.now().Unix() - 2*oldestMargin; len(got) != 1 || got[0].Before < want {
+			t.Errorf("the repair is lowered by %+v, want a time of at least %d", got, want)
 		}
 	})
 }

@@ -30,8 +30,10 @@ type queue struct {
 	keptBytes   int64 // a part of bytes
 	keptTables  map[schema.TableID]*keptTable
 	retryKeptAt time.Time // when the next pass over the kept hints may begin
-	// earliestUntried is the lowest time and epoch of the hints that were added since all others had been tried.
-	earliestUntried meta.WriteStart
+
+	// These are the lowest time and epoch of the hints in buffer, unless that is empty, and of those that flush is
+	// writing, or zero. Each segment has its own. One value for the queue would never advance while hints keep coming.
+	earliestBuffered, earliestFlushing meta.WriteStart
 
 	// The node was a replica of each hint in the epoch addressedIn or a later one. It is 0 after a restart. If the
 	// replicas have changed since, the queue may have stray hints; see stray.go.
@@ -258,6 +260,9 @@ func (h *Hints) flush(q *queue) {
 	waiting := q.waiting
 	skips := q.skips
 	count := q.unwritten
+	if len(buffer) > 0 {
+		q.earliestFlushing = q.earliestBuffered
+	}
 	q.buffer = q.spare[:0]
 	q.spare = nil
 	q.copies = nil
@@ -294,6 +299,8 @@ func (h *Hints) flushed(q *queue, buffer []byte, copies []span, skips int, err e
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.buffered -= int64(len(buffer))
+	earliest := q.earliestFlushing
+	q.earliestFlushing = meta.WriteStart{}
 	if cap(buffer) <= 2*wakeBytes {
 		q.spare = buffer[:0]
 	}
@@ -318,6 +325,7 @@ func (h *Hints) flushed(q *queue, buffer []byte, copies []span, skips int, err e
 	if len(q.segments) == 0 || q.segments[len(q.segments)-1] != q.active {
 		q.segments = append(q.segments, q.active)
 	}
+	q.active.noteUntried(earliest)
 	q.active.grow(int64(len(buffer)), copies)
 	q.pruneLocked()
 	return true
