@@ -227,6 +227,7 @@ func (c *Coordinator) Read(r *Read) {
 	r.c = c
 	r.began = c.deadlines.now()
 	r.keepSpares = false
+	r.failed = nil
 	r.Command.Cancel = r
 	r.Command.Memory, r.oneByOne = r.Memory, len(r.Command.Keys) == 1
 	c.limitLargeRows(r.Command)

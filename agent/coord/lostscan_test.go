@@ -76,8 +76,8 @@ func TestScansGoAroundLostPartitions(t *testing.T) {
 	}
 }
 
-// loseBlock flushes node i, and makes it lose the block at a fraction of its only SSTable.
-func (c *nodes) loseBlock(i int, at float64) {
+// corruptBlock flushes node i, and corrupts the block at a fraction of its only SSTable. The node does not notice.
+func (c *nodes) corruptBlock(i int, at float64) {
 	c.Helper()
 	must := func(err error) {
 		c.Helper()
@@ -98,10 +98,53 @@ func (c *nodes) loseBlock(i int, at float64) {
 	must(err)
 	must(vfs.WriteDurablyAt(f, []byte("corrupt"), int64(at*float64(info.Size))))
 	must(f.Close())
-	if n.store.Verify(c.Context(), table, store.VerifyOptions{}, func(int64) {}) == nil {
-		c.Fatalf("%s is not corrupt", path)
+}
+
+// loseBlock is like corruptBlock, and has the loss recorded.
+func (c *nodes) loseBlock(i int, at float64) {
+	c.Helper()
+	c.corruptBlock(i, at)
+	s, table := c.all[i].store, c.table("ks").ID
+	if s.Verify(c.Context(), table, store.VerifyOptions{}, func(int64) {}) == nil {
+		c.Fatalf("the SSTable of node %d is not corrupt", i)
 	}
-	must(n.store.ExamineCorrupt(c.Context(), table))
+	if err := s.ExamineCorrupt(c.Context(), table); err != nil {
+		c.Fatal(err)
+	}
+}
+
+// A follow-up request has no spare, and may be the first to meet a bad block. The read must fail only if it needs that
+// replica.
+func TestFollowUpsGoAroundBadBlock(t *testing.T) {
+	layout := spec{places: "dc1/r1 dc1/r1 dc1/r1", keyspaces: map[string]string{"ks": "3"}}
+	layout.change = func(_ int, o *Options) { o.ResponseBytes = 8 << 10 }
+	for _, x := range []struct {
+		level      helenus.Consistency
+		partitions int
+		keys       []int
+	}{{helenus.Quorum, 80, nil}, {helenus.One, 80, nil}, {helenus.One, 1, []int{0}}, {helenus.All, 80, nil}} {
+		runServing(t, layout, func(c *nodes) {
+			for n := range 80 {
+				text := fmt.Sprintf("partition %d\nrow %d live=1 v=%s@1", n%x.partitions, n, strings.Repeat("v", 1000))
+				for i := range c.all {
+					c.applyAt(i, "ks", text)
+				}
+			}
+			c.corruptBlock(0, 0.6)
+			got, err := c.read(0, x.level, c.command("ks", x.keys...))
+			rows := len(strings.Fields(rowsOf(got)))
+			switch {
+			case len(c.all[0].store.CorruptFiles()) == 0:
+				c.Errorf("%+v: the read has not met the bad block", x)
+			case x.level == helenus.All:
+				if !hasFailure(err, replica.ReasonUnknown) {
+					c.Errorf("%+v: the read returns %v", x, err)
+				}
+			case err != nil || rows != 80:
+				c.Errorf("%+v: got %d rows, %v", x, rows, err)
+			}
+		})
+	}
 }
 
 // Each replica has a bad block in the middle of its SSTable, and lacks some writes. A scan must read each of them right

@@ -8,6 +8,7 @@ import (
 
 	"helenus/agent/replica"
 	"helenus/internal/cql/schema"
+	"helenus/internal/ring"
 	"helenus/store/row"
 )
 
@@ -168,6 +169,17 @@ func (x *replicatedRead) readMore(c row.Command, mayWait bool, only *replicaCall
 	}
 	x.noteSlow(g)
 	return g, nil
+}
+
+// followUpError returns the error of a read whose follow-up request to one replica has failed. If the replica could not
+// read its data, the read starts again, once for each replica.
+func (x *replicatedRead) followUpError(n *ring.Node, err error) error {
+	r := x.r
+	if r.from != nil || !hasFailure(err, replica.ReasonUnknown) || contains(r.failed, n.HostID) {
+		return err
+	}
+	r.failed = append(r.failed, n)
+	return errFollowUpFailed
 }
 
 // mergeResponses returns a part's responses as merged partitions.
@@ -378,10 +390,13 @@ func (s *replicaRows) fetchMore() error {
 // ask sends a follow-up read to the replica that s reads from.
 func (s *replicaRows) ask(c row.Command) (*partRead, error) {
 	g, err := s.o.x.readMore(c, s.o.mayWait, s.call)
-	if err == nil && s == s.o.sources[0] { // the other sources read the same rows
+	if err != nil {
+		return nil, s.o.x.followUpError(s.call.node, err)
+	}
+	if s == s.o.sources[0] { // the other sources read the same rows
 		s.o.x.countScanned(g)
 	}
-	return g, err
+	return g, nil
 }
 
 func (s *replicaRows) free() {

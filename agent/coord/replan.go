@@ -244,6 +244,12 @@ func (c *Coordinator) retryRead(r *Read, err error) bool {
 		c.startRead(r)
 		return true
 	}
+	if errors.Is(err, errFollowUpFailed) {
+		r.keepSpares, r.Tombstones = true, 0
+		r.Trace.Event("Replanning the read: a replica cannot read the rest of its data")
+		c.startRead(r)
+		return true
+	}
 	if errors.Is(err, errBatchTooLarge) {
 		r.oneByOne, r.Tombstones = true, 0
 		r.Trace.Event("Replanning the read: its rows are too large to read several partitions at once")

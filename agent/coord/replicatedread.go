@@ -3,6 +3,7 @@ package coord
 import (
 	"cmp"
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -47,6 +48,10 @@ var errNoSpare = errors.New("coord: merged ranges have no spare replica in commo
 // starts again; see mergedPart.checkDeletion.
 var errPartitionDeleted = errors.New("coord: a partition was deleted while it was read")
 
+// errFollowUpFailed ends a read if a replica cannot continue its response, as at a corrupt block. No spare can take its
+// place in the merge, so the read starts again; see Read.failed.
+var errFollowUpFailed = errors.New("coord: a replica has failed a follow-up request")
+
 // replicatedRead is a read that involves other nodes. It is split into parts, each of which is one key or one subrange,
 // and is read by a partRead.
 //
@@ -63,7 +68,7 @@ type replicatedRead struct {
 	rangeParts rangeParts
 	contacts   contacts // replicas of the last part that was planned
 	// slow are the replicas that a speculative retry has gone around. Later parts ask them last. Otherwise each batch
-	// would wait for the threshold again, and a read of many batches would time out.
+	// would wait for the threshold again, and a read of many batches would time out. They include Read.failed.
 	slow []*ring.Node
 
 	small bool // the responses are expected to be small, and use the small lane
@@ -127,6 +132,7 @@ func (c *Coordinator) readReplicas(r *Read) {
 		c.readLocally(r)
 	default:
 		t := r.Command.Table
+		x.slow = slices.Clone(r.failed)
 		x.lat = c.latencies.of(t, t.Options.SpeculativeRetry, r.State)
 		if r.Command.Keys == nil {
 			x.scanLat = c.scans.of(t, t.Options.SpeculativeRetry, r.State)

@@ -130,6 +130,7 @@ type Read struct {
 	from       []*ring.Node  // see ReadFrom
 	keepSpares bool          // see rangeParts.keepSpares and replicatedRead.wantsSpare
 	oneByOne   bool          // only one part is requested at a time; see errBatchTooLarge
+	failed     []*ring.Node  // the replicas that have failed a follow-up request, and are asked last
 }
 
 // Scanned counts what the replicas of a read have skipped, in all its parts. Each part counts once, however many replicas
