@@ -398,6 +398,29 @@ func TestManifestWithoutIntactCopyIsALoss(t *testing.T) {
 	o.check(o.mem, "map[7:7 8:8]")
 }
 
+// A bad sector in one copy must not keep the node from starting. If both are unreadable, neither is replaced.
+func TestManifestCopyOnBadSectorIsRestored(t *testing.T) {
+	o := newOffline(t, false)
+	openWithBad := func(part string) (*Store, error) {
+		return o.open(vfstest.NewFaulty(o.mem, func(op vfstest.Op) (fault vfstest.Fault) {
+			if op.Kind == vfstest.OpRead && strings.Contains(op.Name, part) {
+				fault.Err = syscall.EIO
+			}
+			return fault
+		}))
+	}
+	if _, err := openWithBad("manifests"); !errors.Is(err, syscall.EIO) {
+		t.Fatalf("the start without a readable copy returns %v", err)
+	}
+	for _, dir := range []string{manifestsName, manifestCopiesName} {
+		s, err := openWithBad(dir)
+		must(t, err)
+		must(t, checkNothingLost(s))
+		must(t, s.Close())
+	}
+	o.check(o.mem, "map[7:7 8:8]")
+}
+
 // A copy that cannot be written must not stay behind, because it would take the place of a lost first copy.
 func TestManifestCopyIsNeverOutOfDate(t *testing.T) {
 	mem := vfstest.NewMem()

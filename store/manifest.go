@@ -2,6 +2,7 @@ package store
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -9,6 +10,7 @@ import (
 	"math"
 	"path/filepath"
 	"slices"
+	"syscall"
 
 	"helenus/internal/codec"
 	"helenus/internal/cql/schema"
@@ -124,11 +126,13 @@ func (o *Options) hasManifests() bool {
 }
 
 // readManifest returns the newer intact copy of a manifest, and the paths of the copies that differ from it. If there is
-// none, the error wraps vfs.ErrCorrupt if a copy is corrupt, and otherwise fs.ErrNotExist.
+// none, the error is that of a copy on a bad sector, which may be readable later. Otherwise it wraps vfs.ErrCorrupt if
+// a copy is corrupt, and fs.ErrNotExist if both are missing.
 func (o *Options) readManifest(id schema.TableID) (newest manifestFile, outdated []string, err error) {
 	paths := o.manifestPaths(id)
 	var bodies [2][]byte
 	var newestBody []byte
+	var badSector error
 	unreadable := fs.ErrNotExist
 	for i, path := range paths {
 		bodies[i], err = manifestEnvelope.Read(o.FS, path)
@@ -137,6 +141,9 @@ func (o *Options) readManifest(id schema.TableID) (newest manifestFile, outdated
 			continue
 		case errors.Is(err, vfs.ErrCorrupt):
 			unreadable = err
+			continue
+		case errors.Is(err, syscall.EIO):
+			badSector = err
 			continue
 		case err != nil:
 			return newest, nil, err
@@ -150,7 +157,7 @@ func (o *Options) readManifest(id schema.TableID) (newest manifestFile, outdated
 		}
 	}
 	if newestBody == nil {
-		return newest, nil, unreadable
+		return newest, nil, cmp.Or(badSector, unreadable)
 	}
 	for i, path := range paths {
 		if !bytes.Equal(bodies[i], newestBody) {
