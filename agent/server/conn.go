@@ -71,7 +71,7 @@ type conn struct {
 
 	mu        checked.Mutex // guards what follows
 	cond      *sync.Cond    // only the reader waits on this
-	out       *proto.Writer
+	out       output
 	inFlight  int                // requests
 	bodies    int                // bytes charged for requests in flight
 	unwritten int                // bytes taken from out but not yet written to the socket
@@ -117,7 +117,7 @@ func newConn(s *Server, nc net.Conn) *conn {
 		cancel:   func() {},
 		host:     new(host),
 		nc:       nc,
-		out:      proto.NewWriter(),
+		out:      output{Writer: proto.NewWriter()},
 		wake:     make(chan struct{}, 1),
 		since:    time.Now(),
 		arrivals: arrivals{first: time.Now()},
@@ -493,7 +493,7 @@ func (c *conn) end() {
 	for c.inFlight > 0 || c.writing {
 		c.cond.Wait()
 	}
-	c.out.Take(nil)
+	c.out.takeAll(nil)
 	c.spare = nil
 	c.settleLocked()
 	c.mu.Unlock()

@@ -5,6 +5,37 @@ import (
 	"helenus/internal/cql/proto"
 )
 
+// output holds a connection's pending responses.
+type output struct {
+	*proto.Writer
+	// filled are the buffers that precede the Writer's. With a single buffer, each large response would be copied again
+	// whenever the next ones make that buffer grow.
+	filled      [][]byte
+	filledBytes int
+}
+
+// Len returns the size of the pending responses, in bytes.
+func (o *output) Len() int { return o.filledBytes + o.Writer.Len() }
+
+func (o *output) add(h proto.Header, body []byte, x *proto.Extras) {
+	if o.Writer.Len() > spareMax {
+		b := o.Take(nil)
+		o.filled = append(o.filled, b)
+		o.filledBytes += len(b)
+	}
+	o.End(append(o.Begin(h), body...), x)
+}
+
+// takeAll removes the pending responses, and continues with next as the buffer. last follows the filled buffers.
+func (o *output) takeAll(next []byte) (filled [][]byte, last []byte, bytes int) {
+	filled = o.filled
+	last = o.Take(next)
+	bytes = o.filledBytes + len(last)
+	o.filled = nil
+	o.filledBytes = 0
+	return filled, last, bytes
+}
+
 // flush writes all pending responses at once, unless another goroutine is already writing. The reader calls it after it
 // has started the requests from one socket read.
 func (c *conn) flush() {
@@ -28,23 +59,32 @@ func (c *conn) flush() {
 func (c *conn) writeLocked() {
 	c.writing = true
 	for !c.closed && c.out.Len() > 0 {
-		b := c.out.Take(c.spare)
-		c.unwritten = len(b)
+		filled, last, bytes := c.out.takeAll(c.spare)
+		c.unwritten = bytes
 		held := c.queued.Take()
 		c.mu.Unlock()
-		err := c.write(b)
+		err := c.writeAll(filled, last)
 		held.Release()
 		if err != nil {
 			c.logError(err)
 			c.close()
 		}
 		c.mu.Lock()
-		c.spare = keep(b)
+		c.spare = keep(last)
 		c.unwritten = 0
 		c.cond.Signal() // the reader may be waiting for capacity, or for writing to end
 	}
 	c.writing = false
 	c.settleLocked()
+}
+
+func (c *conn) writeAll(filled [][]byte, last []byte) error {
+	for _, b := range filled {
+		if err := c.write(b); err != nil {
+			return err
+		}
+	}
+	return c.write(last)
 }
 
 // writeBytesMax limits a single socket write, so that the watchdog can see a slow client make progress.
@@ -134,7 +174,7 @@ func (c *conn) appendLocked(h proto.Header, body []byte, x *proto.Extras) {
 	if c.closed {
 		return
 	}
-	c.out.End(append(c.out.Begin(h), body...), x)
+	c.out.add(h, body, x)
 	if d := c.owedLocked() - c.charged; d > 0 {
 		c.force(d)
 		c.charged += d
