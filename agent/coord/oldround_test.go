@@ -268,3 +268,24 @@ func TestCompactionRespectsPurgeHold(t *testing.T) {
 		}
 	})
 }
+
+// A coordinator is cut off between the votes and its commit. A repair begins just afterwards, so it leaves the round
+// open, but rejects the hints of that commit.
+func TestRejectedHintLeavesRoundOpen(t *testing.T) {
+	run(t, fourNodes, func(c *nodes) {
+		k, began := c.key(0), c.state.WriteStartAt(time.Now().UnixMilli())
+		m := c.acceptAt(0, k, "1")
+		c.sendTo(1, paxos.VerbProposal, m)
+		c.beginRepair(time.Now().Unix() - 5)
+		c.change(meta.EndRepair{ID: meta.RepairID{1}, Success: true})
+		time.Sleep(time.Minute)
+		c.wantRows(3, helenus.Serial, c.command("ks", k), "1=1")
+		for _, n := range c.all[:3] {
+			done := make(written, 1)
+			n.replica.Write(&replica.LocalWrite{Epoch: c.state.Epoch, Began: began, Owner: done,
+				Mutation: n.coord.opts.Ledger.Commit(m.Table, m.Key, m.Ballot, m.Newest, m.Update)})
+			c.ok(<-done)
+		}
+		c.wantRows(3, helenus.Serial, c.command("ks", k), "1=1")
+	})
+}

@@ -1,10 +1,12 @@
 package replica
 
 import (
+	"slices"
 	"time"
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
+	"helenus/store"
 	"helenus/store/row"
 )
 
@@ -45,10 +47,21 @@ func FilterLateWrite(s *meta.State, mutation []byte, began meta.WriteStart) (wan
 		return nil, 0, m.Err()
 	case refused == 0:
 		return mutation, 0, nil
-	case len(kept) == 0:
+	}
+	// A Paxos commit is dropped as a whole. The repair need not have finished its round, and a mark that the round is
+	// applied would keep every later statement from writing the update.
+	kept = slices.DeleteFunc(kept, func(update []byte) bool { return isPaxosUpdate(s, update) })
+	if len(kept) == 0 {
 		return nil, refused, nil
 	}
 	return row.AppendMutation(nil, kept...), refused, nil
+}
+
+// isPaxosUpdate reports whether an update writes to system.paxos.
+func isPaxosUpdate(s *meta.State, update []byte) bool {
+	id, _, err := row.PeekUpdate(update)
+	t := s.Schema.Table(id)
+	return err == nil && t != nil && store.IsPaxos(t)
 }
 
 // checkNewBatch fails if a write stores a batch whose coordinator has not heard of a repair that covers it. This node
