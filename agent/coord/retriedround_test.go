@@ -16,6 +16,7 @@ import (
 	"helenus/agent/replica"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
+	"helenus/internal/meta/ddl"
 	"helenus/internal/token"
 	"helenus/internal/vfs"
 	"helenus/store"
@@ -76,8 +77,35 @@ func TestCompletedProposalReachesItsLevel(t *testing.T) {
 	})
 }
 
-// Node 0 completes the proposal of node 3 with a round whose commit is lost. Node 3 marks that round as applied, so it
-// must first apply that round's own update too.
+// Node 0 completes the proposal of node 3 with a round whose commit node 2 misses. If the commit of node 3 marked that
+// round as applied there, node 2 would report the round's other row as deleted and purged.
+func TestCompletedProposalMarksOnlyItsRound(t *testing.T) {
+	run(t, withOptions(fourNodes, ddl.Property{Name: "gc_grace_seconds", Text: "0"}), func(c *nodes) {
+		k := c.key(0)
+		c.all[0].coord.opts.Wire = missingCommits{c.all[0].wire, hostID(2)}
+		c.all[3].coord.opts.Wire = fartherNode{c.all[3].wire, hostID(2), soon}
+		delay := func(on bool) {
+			c.cut(3, 1, on)
+			c.cut(3, 2, on)
+		}
+		done := c.startAdding(3, k, helenus.All, func() { delay(true) })
+		time.Sleep(2 * soon)
+		_, err := c.writeIf(0, c.state, k, "v", nil)
+		c.ok(err)
+		time.Sleep(soon)
+		delay(false)
+		c.ok(<-done)
+
+		time.Sleep(time.Minute)
+		c.change(meta.BeginMovement{Leaving: []helenus.HostID{hostID(0)}})
+		c.setDead(1, true)
+		c.ok(c.insertRow(3, k, 3, 1, helenus.Quorum))
+		c.wantRows(3, helenus.Serial, c.command("ks", k), "1=1 2=x 3=x")
+	})
+}
+
+// Node 0 completes the proposal of node 3 with a round whose commit is lost. Node 3 marks that round as decided, so it
+// first applies that round's own update too.
 func TestCompletingRoundKeepsItsUpdate(t *testing.T) {
 	run(t, fourNodes, func(c *nodes) {
 		k := c.key(0)
@@ -291,7 +319,7 @@ func TestCompletedProposalIsCommittedUnderDecidedBallot(t *testing.T) {
 	})
 }
 
-// recordedCommits keeps the mutations that a coordinator sends.
+// recordedCommits keeps the first update of each commit that a coordinator sends, which marks a round as decided.
 type recordedCommits struct {
 	wire.Caller
 	mu   sync.Mutex
@@ -299,9 +327,12 @@ type recordedCommits struct {
 }
 
 func (r *recordedCommits) Call(to wire.Target, call *wire.Call) {
-	if call.Verb == replica.VerbMutation {
+	var m replica.Mutation
+	if call.Verb == replica.VerbMutation && m.Decode(call.Request.AppendTo(nil)) == nil {
+		updates := row.ReadMutation(m.Bytes)
+		decided, _ := updates.Next()
 		r.mu.Lock()
-		r.sent = call.Request.AppendTo(r.sent)
+		r.sent = append(r.sent, decided...)
 		r.mu.Unlock()
 	}
 	r.Caller.Call(to, call)

@@ -500,7 +500,7 @@ func (m *model) acceptAlone(r *modelReplica, o *modelOperation, ballot int8) {
 
 func (m *model) commit(s *modelState, i, r int, emit modelEmit) {
 	if s.o[i].decided {
-		m.apply(s, m.roundOf(s, i), s.o[i].mine, modelStep{"is applied by $r", int8(i), int8(r)}, emit)
+		m.apply(s, m.roundOf(s, i), s.o[i].mine, true, modelStep{"is applied by $r", int8(i), int8(r)}, emit)
 	}
 }
 
@@ -512,17 +512,17 @@ func (m *model) commitFirst(s *modelState, i, r int, emit modelEmit) {
 	}
 	step := modelStep{"has its first proposal applied by $r", int8(i), int8(r)}
 	if m.firstBallot {
-		m.apply(s, m.ballotOf(i), o.tried, step, emit)
+		m.apply(s, m.ballotOf(i), o.tried, true, step, emit)
 	} else if m.majority(o.epoch, func(r int) bool { return s.r[r].ballot == o.completedBy && !s.r[r].open }) {
-		m.apply(s, o.completedBy, o.tried, step, emit)
+		m.apply(s, o.completedBy, o.tried, o.completedBy == m.ballotOf(i), step, emit)
 	}
 }
 
-// apply delivers a commit to the replica of a step.
-func (m *model) apply(s *modelState, ballot int8, update effect, step modelStep, emit modelEmit) {
+// apply delivers a commit to the replica of a step. closes is set if the update is that of the ballot's round.
+func (m *model) apply(s *modelState, ballot int8, update effect, closes bool, step modelStep, emit modelEmit) {
 	p := &s.r[step.at]
 	update = m.withoutObsolete(s, update)
-	if p.data.with(update) == p.data && ballot <= p.ballot && !(ballot == p.ballot && p.open) {
+	if p.data.with(update) == p.data && ballot <= p.ballot && !(closes && ballot == p.ballot && p.open) {
 		return
 	}
 	n := *s
@@ -534,8 +534,9 @@ func (m *model) apply(s *modelState, ballot int8, update effect, step modelStep,
 		q.past = 0
 		q.reopened = false
 		q.missed = m.moves
+		q.open = true
 	}
-	if ballot == q.ballot {
+	if closes && ballot == q.ballot {
 		q.open = q.reopened
 	}
 	if m.hasPlainWrites() {

@@ -214,7 +214,7 @@ func (l *Ledger) acceptedCells(m *Proposal, update []byte) []recordCell {
 // acceptAndCommit is Commit for a sole replica. It also stores the round's Past, without which the coordinator of an
 // earlier round would conclude that its proposal was lost, and apply its statement a second time.
 func (l *Ledger) acceptAndCommit(m *Proposal) []byte {
-	return l.commitWith(l.acceptedCells(m, nil), m.Table, m.Key, m.Ballot, m.Newest, m.Update)
+	return l.commitWith(l.acceptedCells(m, nil), m.Table, m.Key, NewDecision(m.Ballot, m.Newest, m.Update))
 }
 
 // promise returns the mutation that stores a promise.
@@ -237,16 +237,35 @@ func (l *Ledger) reopen(id schema.TableID, key []byte, b Ballot, now int64) []by
 // first marks the round as decided, the second writes its rows, and the third marks it as applied. A concurrent reader
 // that sees the rows therefore also sees the round, and a reader that sees the round as applied also sees the rows.
 func (l *Ledger) Commit(id schema.TableID, key []byte, b Ballot, newest int64, update []byte) []byte {
-	return l.commitWith(nil, id, key, b, newest, update)
+	return l.CommitDecision(id, key, NewDecision(b, newest, update))
 }
 
-// commitWith is like Commit, with further cells in the first update.
-func (l *Ledger) commitWith(
-	cells []recordCell, id schema.TableID, key []byte, b Ballot, newest int64, update []byte,
-) []byte {
-	first := l.write(nil, id, key, b, append(cells, recordCell{l.commitBallot, b[:]})...)
-	last := l.write(nil, id, key, b, recordCell{l.commit, types.AppendVInt(append([]byte(nil), b[:]...), newest)})
-	return row.AppendMutation(nil, only(first), update, only(last))
+// Decision is the content of a commit.
+type Decision struct {
+	Decided Ballot // a round that a majority has accepted
+	// Applied is the round whose update this is: Decided, or an earlier one on which that builds. Only this round is
+	// marked as applied, because a replica that misses the cells of an applied round takes them for deleted.
+	Applied Ballot
+	Newest  int64  // see Proposal
+	Update  []byte // a row.Update
+}
+
+// NewDecision returns the Decision that applies a decided round's own update.
+func NewDecision(b Ballot, newest int64, update []byte) Decision {
+	return Decision{Decided: b, Applied: b, Newest: newest, Update: update}
+}
+
+// CommitDecision is like Commit, but the update may be that of an earlier round.
+func (l *Ledger) CommitDecision(id schema.TableID, key []byte, d Decision) []byte {
+	return l.commitWith(nil, id, key, d)
+}
+
+// commitWith is like CommitDecision, with further cells in the first update.
+func (l *Ledger) commitWith(cells []recordCell, id schema.TableID, key []byte, d Decision) []byte {
+	first := l.write(nil, id, key, d.Decided, append(cells, recordCell{l.commitBallot, d.Decided[:]})...)
+	mark := types.AppendVInt(append([]byte(nil), d.Applied[:]...), d.Newest)
+	last := l.write(nil, id, key, d.Applied, recordCell{l.commit, mark})
+	return row.AppendMutation(nil, only(first), d.Update, only(last))
 }
 
 // CommitUpdates is the number of updates in a Commit. All go to the same replicas.

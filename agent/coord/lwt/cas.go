@@ -143,7 +143,7 @@ func (r *paxosRun) attempt(op Write) (again bool, err error) {
 	if again || err != nil || r.participants.onlyOne {
 		return again, err
 	}
-	return false, r.waitForCommit(r.ballot, update, newest, op.Consistency)
+	return false, r.waitForCommit(paxos.NewDecision(r.ballot, newest, update), op.Consistency)
 }
 
 // carriedBytesMax limits how much data from the previous round a proposal may include. A proposal includes the previous
@@ -179,7 +179,7 @@ func (r *paxosRun) applyFound(f *roundSummary) error {
 		f.ballot = r.ballot
 	}
 	r.trace.Event("Committing the previous Paxos round first: this proposal cannot include it")
-	if r.commitAndWait(f.ballot, f.update, f.newest, quorumOf(r.serial)) != nil {
+	if r.commitAndWait(f.decision(), quorumOf(r.serial)) != nil {
 		return r.errTimeout()
 	}
 	r.appliedBallot = f.ballot
@@ -204,16 +204,20 @@ func (r *paxosRun) finishEarlierRound(op Write, own *paxos.Proposal, f *roundSum
 		}
 		f.ballot = r.ballot
 	}
-	// The commit below marks f as applied without having f's update, so a majority must have that first.
+	// The commit below marks f as decided without having f's update, so a majority applies that first.
 	if len(f.update) > 0 && !isOwn {
-		if r.commitAndWait(f.ballot, f.update, f.newest, quorumOf(r.serial)) != nil {
+		if r.commitAndWait(f.decision(), quorumOf(r.serial)) != nil {
 			return false, r.errTimeout()
 		}
 	}
 	// Later rounds omit own's update once a majority has applied it, which may not satisfy the statement's consistency
 	// level. It is committed under f's ballot, because only a minority may have accepted own's. A majority could then
 	// report own as its newest round without anybody knowing its past.
-	return false, r.waitForCommit(f.ballot, own.Update, max(own.Newest, f.newest), op.Consistency)
+	d := paxos.NewDecision(f.ballot, max(own.Newest, f.newest), own.Update)
+	if !isOwn {
+		d.Applied = own.Ballot // a replica may have missed the commit of f
+	}
+	return false, r.waitForCommit(d, op.Consistency)
 }
 
 // buildUpdate returns what the statement writes, or nil for nothing.
@@ -248,7 +252,7 @@ func (r *paxosRun) confirmFound(f *roundSummary) (again bool, err error) {
 		}
 		// A decided round stays open on some replicas if its coordinator has died.
 		if f.partlyCommitted && len(f.update) > 0 {
-			r.commitInBackground(f.ballot, f.update, f.newest)
+			r.commitInBackground(f.decision())
 		}
 		return false, nil
 	}
@@ -263,31 +267,31 @@ func (r *paxosRun) confirmFound(f *roundSummary) (again bool, err error) {
 	if again, err := r.propose(f, update, f.newest); again || err != nil {
 		return again, err
 	}
-	r.commitInBackground(r.ballot, update, f.newest)
+	r.commitInBackground(paxos.NewDecision(r.ballot, f.newest, update))
 	return false, nil
 }
 
 // commitInBackground commits a decided round, and does not wait.
-func (r *paxosRun) commitInBackground(b paxos.Ballot, update []byte, newest int64) {
+func (r *paxosRun) commitInBackground(d paxos.Decision) {
 	if !r.participants.onlyOne { // a sole replica has applied it already
-		r.commit(b, update, newest, helenus.Any, func(error) {})
+		r.commit(d, helenus.Any, func(error) {})
 	}
 }
 
 // waitForCommit waits until as many replicas have applied the round as the statement's consistency level needs.
-func (r *paxosRun) waitForCommit(b paxos.Ballot, update []byte, newest int64, level helenus.Consistency) error {
+func (r *paxosRun) waitForCommit(d paxos.Decision, level helenus.Consistency) error {
 	r.unsureRounds = nil // the round is decided, even if the commit fails
 	if level == helenus.Any {
-		r.commit(b, update, newest, level, func(error) {})
+		r.commit(d, level, func(error) {})
 		return nil
 	}
-	err := r.commitAndWait(b, update, newest, level)
+	err := r.commitAndWait(d, level)
 	coded, ok := errors.AsType[*helenus.Error](err)
 	switch {
 	case ok && coded.Code == helenus.CodeUnavailable:
 		// The round is decided, but Unavailable would tell the client that nothing was written. Commit it to the
 		// replicas that are alive, and report a timeout.
-		r.commit(b, update, newest, helenus.Any, func(error) {})
+		r.commit(d, helenus.Any, func(error) {})
 		return replica.WriteTimeout(level, helenus.WriteSimple, coded.Alive, coded.Required)
 	case ok && coded.WriteType == helenus.WriteCAS:
 		// As in Cassandra, the write type tells the client which phase has failed: CAS is for an undecided round.

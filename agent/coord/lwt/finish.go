@@ -38,6 +38,6 @@ func (c *Proposer) Finish(state *meta.State, t *schema.Table, key []byte) (err e
 			f.ballot = r.ballot
 		}
 		// The repair time allows replicas to forget the round, so all of them must have its update in the table first.
-		return r.commitAndWait(f.ballot, f.update, f.newest, helenus.All)
+		return r.commitAndWait(f.decision(), helenus.All)
 	}
 }

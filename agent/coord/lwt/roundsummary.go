@@ -114,6 +114,11 @@ func (f *roundSummary) isAmbiguous(t *schema.Table) bool {
 	return len(f.update) > 0 && row.HasDataAfterDrop(f.update, t)
 }
 
+// decision returns the commit of the newest round, which must be decided.
+func (f *roundSummary) decision() paxos.Decision {
+	return paxos.NewDecision(f.ballot, f.newest, f.update)
+}
+
 // sizeBytes returns the size of the rows and the update.
 func (f *roundSummary) sizeBytes() int {
 	n := len(f.update)

@@ -374,32 +374,30 @@ func (r *paxosRun) writeTimestamp(f *roundSummary) int64 {
 }
 
 // commit sends a decided round to all replicas. done is called when enough replicas have applied it to satisfy level.
-func (r *paxosRun) commit(
-	b paxos.Ballot, update []byte, newest int64, level helenus.Consistency, done func(err error),
-) {
+func (r *paxosRun) commit(d paxos.Decision, level helenus.Consistency, done func(err error)) {
 	t := r.command.Table
 	key := row.Key{Prefix: r.command.Keys[0].Prefix, Bytes: append([]byte(nil), r.command.Keys[0].Bytes...)}
 	m := Commit{
 		State:       r.state,
 		Keyspace:    t.Keyspace,
 		Key:         key,
-		Mutation:    r.c.opts.Ledger.Commit(t.ID, key.Bytes, b, newest, update),
+		Mutation:    r.c.opts.Ledger.CommitDecision(t.ID, key.Bytes, d),
 		Consistency: level,
-		Hinted:      r.isRecent(update),
-		LocalOnly:   r.serial == helenus.LocalSerial && row.IsEmptyUpdate(update),
+		Hinted:      r.isRecent(d.Update),
+		LocalOnly:   r.serial == helenus.LocalSerial && row.IsEmptyUpdate(d.Update),
 		Stamp:       1, // replicas recognize a commit only if it has one
 		Trace:       r.trace,
 	}
 	// Send the round's timestamp with the commit, so that replicas that did not vote also reject older plain writes.
-	if newest > 0 && paxos.IsFollowed(newest, r.c.opts.Clock.Now()) {
-		m.Stamp = newest
+	if d.Newest > 0 && paxos.IsFollowed(d.Newest, r.c.opts.Clock.Now()) {
+		m.Stamp = d.Newest
 	}
 	r.c.cluster.Commit(m, done)
 }
 
 // commitAndWait is like commit, but blocks until the commit completes.
-func (r *paxosRun) commitAndWait(b paxos.Ballot, update []byte, newest int64, level helenus.Consistency) error {
+func (r *paxosRun) commitAndWait(d paxos.Decision, level helenus.Consistency) error {
 	done := make(chan error, 1)
-	r.commit(b, update, newest, level, func(err error) { done <- err })
+	r.commit(d, level, func(err error) { done <- err })
 	return <-done
 }
