@@ -4,11 +4,13 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"helenus"
+	"helenus/agent/clock"
 	"helenus/agent/network/wire"
 	"helenus/agent/paxos"
 	"helenus/internal/meta"
@@ -306,4 +308,30 @@ func (c *nodes) storeMutationAt(i int, m []byte) {
 	done := make(appliedTo, 1)
 	c.all[i].store.Apply(&store.PendingWrite{Mutation: m, Owner: done})
 	c.ok(<-done)
+}
+
+// A round that deletes row 1 is applied while node 0 looks for the deleted cells of the previous round. A read would
+// show that deletion without the rest of its round.
+func TestDeletedCellsAreOfReportedRound(t *testing.T) {
+	run(t, withOptions(fourNodes, ddl.Property{Name: "gc_grace_seconds", Text: "0"}), func(c *nodes) {
+		k, n := c.key(0), c.all[0]
+		first := c.acceptAt(0, k, "1")
+		c.commitAt(0, first)
+		time.Sleep(time.Minute)
+		w, _ := c.newWrite(helenus.One, "ks",
+			fmt.Sprintf("partition %d\nrow 1 del=%d/%d", k, time.Now().UnixMicro(), time.Now().Unix()))
+		second := c.newRound(k, w.Mutation)
+		hinder := func() {}
+		// The acceptor reads the clock just before it looks for deleted cells.
+		hindering := clock.New(func() time.Time {
+			hinder()
+			return time.Now()
+		})
+		hinder = sync.OnceFunc(func() { c.commitAt(0, second) })
+		n.acceptor.Store(paxos.New(paxos.Options{Self: n.id, Store: n.store, Ledger: n.coord.opts.Ledger,
+			Partitioner: c.state.Partitioner, Clock: hindering, States: n.states, Replica: n.replica}))
+		if got := c.roundAt(0, k); got.Ballot != second.Ballot && string(got.Update) != string(first.Update) {
+			c.Errorf("the replica reports the first round with the update %x; want %x", got.Update, first.Update)
+		}
+	})
 }

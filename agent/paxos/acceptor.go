@@ -240,20 +240,23 @@ func (s *prepareOp) read(mode store.ReadMode) error {
 		if err := s.readRows(mode); err != nil {
 			return err
 		}
+		// This reads the table too. After the second read of the record, it could show the deletions of a later round.
+		if err := s.markDeletedCells(mode); err != nil {
+			return err
+		}
 		if err := o.Ledger.read(o.Store, s.ledger, mode, &s.after); err != nil {
 			return err
 		}
 		same := s.before.accepted == s.after.accepted && s.before.decided == s.after.decided &&
 			s.before.applied == s.after.applied
-		s.before, s.after = s.after, s.before
+		if !same {
+			s.before, s.after = s.after, s.before
+		}
 		if !s.memory.Cover(len(s.answer.Data) + len(s.before.update)) {
 			return budget.ErrNoMemory
 		}
 		if same {
 			s.after = record{}
-			if err := s.markDeletedCells(mode); err != nil {
-				return err
-			}
 			// A check before the read would miss a change that is applied during it.
 			return s.checkDrops()
 		}
