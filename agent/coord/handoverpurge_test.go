@@ -335,3 +335,25 @@ func TestDeletedCellsAreOfReportedRound(t *testing.T) {
 		}
 	})
 }
+
+// A read completes an old round whose row has been deleted. The read's round is recent when the tombstone is purged.
+func TestRepeatedRoundAfterPurgeByAge(t *testing.T) {
+	s := withOptions(fourNodes, ddl.Property{Name: "gc_grace_seconds", Text: "3600"},
+		ddl.Property{Name: "tombstone_gc", IsMap: true, Map: map[string]string{"mode": "timeout"}})
+	run(t, s, func(c *nodes) {
+		k := c.key(0)
+		c.acceptAt(0, k, "1")
+		time.Sleep(time.Second)
+		c.ok(c.deleteRow(1, k, 1))
+		time.Sleep(50 * time.Minute)
+		c.ok(c.deleteRow(1, k, 2)) // the read's round gets this timestamp
+		c.wantRows(0, helenus.Serial, c.command("ks", k), "")
+		time.Sleep(20 * time.Minute)
+		for i := range 3 {
+			c.purgeAll(i, k)
+		}
+		c.change(meta.BeginMovement{Leaving: []helenus.HostID{hostID(2)}})
+		c.ok(c.insertRow(3, k, 3, 1, helenus.Quorum))
+		c.wantRows(3, helenus.Serial, c.command("ks", k), "3=x")
+	})
+}

@@ -184,7 +184,19 @@ func (r *record) hasCurrentUpdate(s *meta.State, table schema.TableID, key []byt
 		r.accepted.Micros() <= s.PaxosFloorAt(table, at)*1e6:
 		return false
 	}
-	return r.open() || min(r.accepted.Micros(), r.newest)/1e6 > s.PurgePolicyOf(table).MissingBefore(at, now)
+	return r.open() || !r.mayPrecedePurge(s, table, at, now)
+}
+
+// mayPrecedePurge reports whether a tombstone for some cell of the accepted round may have been purged.
+func (r *record) mayPrecedePurge(s *meta.State, table schema.TableID, at token.Token, now int64) bool {
+	policy := s.PurgePolicyOf(table)
+	missing := policy.MissingBefore(at, now)
+	if min(r.accepted.Micros(), r.newest)/1e6 <= missing {
+		return true
+	}
+	// The round may repeat much older cells. Those that a repair has made obsolete are left out anyway.
+	purgesBeyondRepairs := missing > max(0, policy.Obsolete(at).Before/1e6)
+	return purgesBeyondRepairs && replica.OldestIn(s, table, r.update)/1e6 <= missing
 }
 
 func (w *ledgerScan) row(table schema.TableID, key []byte, r *record) (goOn bool, err error) {
