@@ -4,11 +4,13 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"helenus"
+	"helenus/agent/clock"
 	"helenus/agent/network/wire"
 	"helenus/agent/paxos"
 	"helenus/internal/meta"
@@ -306,4 +308,52 @@ func (c *nodes) storeMutationAt(i int, m []byte) {
 	done := make(appliedTo, 1)
 	c.all[i].store.Apply(&store.PendingWrite{Mutation: m, Owner: done})
 	c.ok(<-done)
+}
+
+// A round that deletes row 1 is applied while node 0 looks for the deleted cells of the previous round. A read would
+// show that deletion without the rest of its round.
+func TestDeletedCellsAreOfReportedRound(t *testing.T) {
+	run(t, withOptions(fourNodes, ddl.Property{Name: "gc_grace_seconds", Text: "0"}), func(c *nodes) {
+		k, n := c.key(0), c.all[0]
+		first := c.acceptAt(0, k, "1")
+		c.commitAt(0, first)
+		time.Sleep(time.Minute)
+		w, _ := c.newWrite(helenus.One, "ks",
+			fmt.Sprintf("partition %d\nrow 1 del=%d/%d", k, time.Now().UnixMicro(), time.Now().Unix()))
+		second := c.newRound(k, w.Mutation)
+		hinder := func() {}
+		// The acceptor reads the clock just before it looks for deleted cells.
+		hindering := clock.New(func() time.Time {
+			hinder()
+			return time.Now()
+		})
+		hinder = sync.OnceFunc(func() { c.commitAt(0, second) })
+		n.acceptor.Store(paxos.New(paxos.Options{Self: n.id, Store: n.store, Ledger: n.coord.opts.Ledger,
+			Partitioner: c.state.Partitioner, Clock: hindering, States: n.states, Replica: n.replica}))
+		if got := c.roundAt(0, k); got.Ballot != second.Ballot && string(got.Update) != string(first.Update) {
+			c.Errorf("the replica reports the first round with the update %x; want %x", got.Update, first.Update)
+		}
+	})
+}
+
+// A read completes an old round whose row has been deleted. The read's round is recent when the tombstone is purged.
+func TestRepeatedRoundAfterPurgeByAge(t *testing.T) {
+	s := withOptions(fourNodes, ddl.Property{Name: "gc_grace_seconds", Text: "3600"},
+		ddl.Property{Name: "tombstone_gc", IsMap: true, Map: map[string]string{"mode": "timeout"}})
+	run(t, s, func(c *nodes) {
+		k := c.key(0)
+		c.acceptAt(0, k, "1")
+		time.Sleep(time.Second)
+		c.ok(c.deleteRow(1, k, 1))
+		time.Sleep(50 * time.Minute)
+		c.ok(c.deleteRow(1, k, 2)) // the read's round gets this timestamp
+		c.wantRows(0, helenus.Serial, c.command("ks", k), "")
+		time.Sleep(20 * time.Minute)
+		for i := range 3 {
+			c.purgeAll(i, k)
+		}
+		c.change(meta.BeginMovement{Leaving: []helenus.HostID{hostID(2)}})
+		c.ok(c.insertRow(3, k, 3, 1, helenus.Quorum))
+		c.wantRows(3, helenus.Serial, c.command("ks", k), "3=x")
+	})
 }
