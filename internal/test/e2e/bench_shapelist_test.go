@@ -28,7 +28,7 @@ func shapeList() []shapeData {
 		{name: "search", partitions: 100, shapes: []workloadShape{
 			{name: "profile search", mix: "insert=1,assigned=4,referenced=4"}}},
 		seriesShapes(), indexShapes(), partitionIndexShapes(), counterShapes(), largePartitionShapes(), blobShapes(),
-		vectorShapes(), schemaShapes(),
+		vectorShapes(), schemaShapes(), workflowShapes(), journalShapes(), telemetryShapes(),
 	}
 }
 
@@ -91,9 +91,9 @@ func seriesShapes() shapeData {
 		{name: "20 rows before a time", cql: from + "k = ? AND t < ? ORDER BY t DESC LIMIT 20",
 			values: func(r *rand.Rand) []proto.Value { return ints(r.IntN(sensors), 1+r.IntN(times)) }},
 		{name: "first row of each partition", cql: "SELECT k, t FROM bench.series PER PARTITION LIMIT 1",
-			values: func(*rand.Rand) []proto.Value { return nil }},
+			values: noValues},
 		{name: "DISTINCT keys of large partitions", cql: "SELECT DISTINCT k FROM bench.series",
-			values: func(*rand.Rand) []proto.Value { return nil }},
+			values: noValues},
 		{name: "time slice of all partitions", cql: from + "t >= ? AND t < ? ALLOW FILTERING",
 			values: func(r *rand.Rand) []proto.Value {
 				t := r.IntN(times - 5)
