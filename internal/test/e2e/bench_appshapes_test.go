@@ -106,8 +106,9 @@ func telemetryShapes() shapeData {
 			c.s.flush()
 		}
 	}, shapes: []workloadShape{
-		{name: "Jaeger: newest traces of ten buckets", values: noValues, cql: "SELECT trace FROM bench.traces " +
-			"WHERE bucket IN (0, 1, 2, 3, 4, 5, 6, 7, 8, 9) AND t > 0 ORDER BY t DESC LIMIT 20"},
+		{name: "Jaeger: newest traces of ten buckets", values: noValues, unpaged: true,
+			cql: "SELECT trace FROM bench.traces WHERE bucket IN (0, 1, 2, 3, 4, 5, 6, 7, 8, 9) AND t > 90000 " +
+				"ORDER BY t DESC LIMIT 20"},
 		{name: "Zipkin: time of each trace", values: noValues,
 			cql: "SELECT bucket, t FROM bench.traces WHERE bucket IN (1, 4, 7) PER PARTITION LIMIT 1"},
 		{name: "Loki: filtered slice of an index", values: window,

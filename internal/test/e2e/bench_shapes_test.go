@@ -46,6 +46,12 @@ func TestBenchShapes(t *testing.T) {
 		}
 		b.each(func(c *shapeClient) { c.prepare(d) })
 		for _, sh := range shapes {
+			for _, c := range b.clients {
+				c.pageRows = shapePageRows
+				if sh.unpaged {
+					c.pageRows = 0
+				}
+			}
 			if sh.jobInFlight > 0 {
 				b.each(func(c *shapeClient) { c.runJob(sh, failures) })
 				continue
@@ -89,6 +95,7 @@ type workloadShape struct {
 	values func(r *rand.Rand) []proto.Value
 	// differs is set if the servers may return different rows. All other results are compared.
 	differs bool
+	unpaged bool // ORDER BY with IN on the partition key cannot be paged
 	// jobInFlight makes this a batch job with so many requests in flight, whose failures are counted instead.
 	jobInFlight int
 }
@@ -194,6 +201,8 @@ type shapeClient struct {
 	*shapeBench
 	s    *server
 	conn *client.Conn
+	// pageRows is the page size of the current shape, or 0 for no paging.
+	pageRows int32
 }
 
 func (c *shapeClient) prepare(d shapeData) {
@@ -328,7 +337,7 @@ func (c *shapeClient) statement(text string) *client.Prepared {
 func (c *shapeClient) execute(p *client.Prepared, values ...proto.Value) (*client.Result, error) {
 	req := c.conn.ExecuteRequest(p, values...)
 	req.Params.Consistency = c.level
-	req.Params.PageSize = shapePageRows
+	req.Params.PageSize = c.pageRows
 	return c.conn.DoPrepared(c.t.Context(), p, req)
 }
 
