@@ -56,7 +56,9 @@ func TestBenchShapes(t *testing.T) {
 				b.each(func(c *shapeClient) { c.runJob(sh, failures) })
 				continue
 			}
-			results = append(results, b.compare(d, sh))
+			if r := b.compare(d, sh); !b.rivalFailed {
+				results = append(results, r)
+			}
 		}
 	}
 	slices.SortStableFunc(results, func(a, b shapeResult) int { return cmp.Compare(b.median(), a.median()) })
@@ -112,6 +114,8 @@ type shapeBench struct {
 	level   helenus.Consistency
 	clients []*shapeClient // Helenus first
 	costs   *figure
+
+	rivalFailed bool // Cassandra has failed operations of the current shape, so its cost means nothing
 }
 
 const (
@@ -159,6 +163,7 @@ func (b *shapeBench) each(do func(c *shapeClient)) {
 
 // compare warms a shape up, and measures it in alternating rounds.
 func (b *shapeBench) compare(d shapeData, sh workloadShape) shapeResult {
+	b.rivalFailed = false
 	runs := map[*shapeClient]shapeRun{}
 	var results [][][][]byte
 	b.each(func(c *shapeClient) {
@@ -264,7 +269,12 @@ func (c *shapeClient) statementRun(sh workloadShape) shapeRun {
 	return func(lasts time.Duration, inFlight int) int64 {
 		done, failed, err := c.repeat(p, sh, lasts, inFlight)
 		if failed > 0 {
-			c.t.Errorf("%s: %s: %d operations failed: %v", c.s.name, sh.name, failed, err)
+			report := c.t.Errorf
+			if !c.s.isHelenus() {
+				report = c.t.Logf
+				c.rivalFailed = true
+			}
+			report("%s: %s: %d operations failed: %v", c.s.name, sh.name, failed, err)
 		}
 		return max(done, 1)
 	}
