@@ -111,7 +111,7 @@ bench-peer:
 		$(SHAPES:%=-shapes=%) $(ROWS:%=-disk-rows=%) \
 		-out=$(abspath $(BIN)/bench-peer$(WHAT:%=-%)$(NODES:%=-%).md) $(FLAGS)
 
-# Measure all of docs/benchmarks.md and rewrite it. It takes about 35 minutes, on a machine where nothing else runs.
+# Measure all of docs/benchmarks.md and rewrite it. It takes about 70 minutes, on a machine where nothing else runs.
 # Needs Linux, root, Java and Maven.
 bench-all:
 	@.ci/bench

@@ -33,6 +33,7 @@ func TestBenchmarksPage(t *testing.T) {
 		start := m[1]
 		kind := m[2]
 		name := m[3]
+		delete(unused, name)
 		var text string
 		switch f := figures[name]; {
 		case kind == "run":
@@ -48,7 +49,6 @@ func TestBenchmarksPage(t *testing.T) {
 			compare(t, image, Bars(f.title, f.series, f.groups))
 			text = fmt.Sprintf("![%s](%s)", f.title, image)
 		}
-		delete(unused, name)
 		return start + "\n" + text + "\n<!-- end -->"
 	})
 	for name := range unused {

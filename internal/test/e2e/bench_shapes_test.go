@@ -188,8 +188,10 @@ func (b *shapeBench) compare(d shapeData, sh workloadShape) shapeResult {
 			rate := operations / time.Since(began).Seconds()
 			c.s.settle()
 			each := float64((c.s.cpu() - c.s.compilerCPU() - before).Microseconds()) / operations
-			b.costs.add(sh.name, c.s.name+", µs of CPU", each)
-			b.costs.add(sh.name, c.s.name+", per second", rate)
+			if c.s.isHelenus() || !b.rivalFailed {
+				b.costs.add(sh.name, c.s.name+", µs of CPU", each)
+				b.costs.add(sh.name, c.s.name+", per second", rate)
+			}
 			micros = append(micros, each)
 		})
 		result.ratios = append(result.ratios, micros[0]/micros[1])
