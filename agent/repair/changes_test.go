@@ -1,6 +1,7 @@
 package repair
 
 import (
+	"context"
 	"fmt"
 	"math/rand/v2"
 	"net/netip"
@@ -10,7 +11,10 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/replica"
+	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
+	"helenus/internal/meta/ddl"
 	"helenus/internal/token"
 	"helenus/store/sstable"
 )
@@ -267,6 +271,69 @@ func TestReplicasChangeBeforeRepairIsRecorded(t *testing.T) {
 		if at := s.RepairedSince(c.def.ID, token.Whole()); err == nil || at != 0 || len(s.Repairs) > 0 {
 			t.Errorf("error %v, repair time %d and %d running repairs; want an error and neither", err, at,
 				len(s.Repairs))
+		}
+	})
+}
+
+// moveToken moves the token of a node. That changes no replicas, because every node has all data.
+func (c *nodes) moveToken(to int64) {
+	c.must(meta.BeginMovement{Moving: []meta.Relocation{{Host: hostID(0), Tokens: []token.Token{token.FromInt64(to)}}}})
+	c.must(meta.EndMovement{Movement: c.State().ReadersEpoch})
+}
+
+// While a large ring is balanced, some token is always moving. The other ranges must still be repaired.
+func TestRepairOutlastsUnrelatedMovement(t *testing.T) {
+	run(t, 3, func(c *nodes) {
+		c.put(1, "partition 1\nrow 1 live=5 v=x@5")
+		s := c.session()
+		move := sync.OnceFunc(func() { c.moveToken(5e18) })
+		s.Progress = func(Progress) { move() }
+		c.repair(0, s)
+		c.mustBeEqual("after the repair")
+		if c.State().RepairedSince(c.def.ID, token.Whole()) == 0 {
+			t.Error("no repair time was recorded")
+		}
+	})
+}
+
+// noHints implements Hints.
+type noHints struct{}
+
+func (noHints) LowerRepair(context.Context, meta.Repair) error { return nil }
+
+// createView creates a view of the table single, and restarts the nodes so that their stores have it.
+func (c *nodes) createView() *schema.Table {
+	s := c.must(ddl.CreateView{ID: schema.TableID{10}, Keyspace: "ks", Name: "v", Base: "single", AllColumns: true,
+		PartitionKey: []string{"k"},
+		Where:        []schema.Condition{{Column: "k", Operator: schema.IsNotNull, Text: schema.IsNotNull}}})
+	for i, n := range c.all {
+		c.net.Break(n.target.Addr.Addr())
+		n.end(c)
+		c.restart(i, n.fs)
+		c.all[i].repairs.opts.Hints = noHints{}
+	}
+	return s.Schema.Find("ks", "v")
+}
+
+// A repair of a view outlasts an unrelated movement too, unless that happens after it has chosen the view's senders.
+func TestViewSendersAreChosenAfterMovement(t *testing.T) {
+	run(t, 3, func(c *nodes) {
+		c.def = c.createView()
+		s := c.session()
+		s.Progress = func(Progress) {
+			if c.State().Node(hostID(0)).Tokens[0] == token.FromInt64(5e18) {
+				return
+			}
+			running := c.State().Repairs[0]
+			c.moveToken(5e18)
+			q := &hashRequest{about: about{Epoch: running.Began, ID: running.ID, Table: c.def.ID}}
+			err := ask(c.Context(), c.all[0].repairs, c.all[1].target, verbHash, q, new(hashResponse))
+			if replica.ReasonOf(err) != replica.ReasonStale {
+				t.Errorf("a sender that was chosen before the movement responds with %v", err)
+			}
+		}
+		if got := c.repair(0, s); !got.Complete {
+			t.Errorf("repair = %+v, want it complete", got)
 		}
 	})
 }

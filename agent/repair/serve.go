@@ -180,7 +180,7 @@ func (r *Repairs) leave() {
 	r.wg.Done()
 }
 
-// admit rejects a request that was planned before the replicas changed. It also rejects a request of a repair that has
+// admit rejects a request that was planned before its replicas changed. It also rejects a request of a repair that has
 // ended, because the request's rows might be older than a tombstone that has been purged since.
 //
 // The first request of each repair also waits for the writes that started before the repair was recorded in the
@@ -188,21 +188,22 @@ func (r *Repairs) leave() {
 // hashes have been computed.
 func (r *Repairs) admit(ctx context.Context, m *about) error {
 	s := r.opts.Metadata.State()
-	if m.Epoch < max(s.ReadersEpoch, s.WritersEpoch) {
+	// A repair that is still in the metadata has had the same replicas since it began, so its epoch does not matter.
+	// Each movement would otherwise fail all sessions in the cluster, and none might finish while the ring is balanced.
+	if running := s.Repair(m.ID); running != nil {
+		return r.confirm(ctx, running.Began)
+	}
+	if m.isOutdated(s) {
 		return errStale
 	}
-	if m.ID == (meta.RepairID{}) {
-		return nil
-	}
-	if !s.ServesRepair(m.ID, m.Epoch) {
+	if m.ID != (meta.RepairID{}) && !s.ServesRepair(m.ID, m.Epoch) {
 		return errEnded(m.ID)
 	}
-	running := s.Repair(m.ID) // nil if it is unregistered; it then records no time, so old writes may still arrive
-	if running == nil {
-		return nil
-	}
-	return r.confirm(ctx, running.Began)
+	return nil // it records no time, so old writes may still arrive
 }
+
+// isOutdated reports whether the replicas of any token have changed since a request was planned.
+func (m *about) isOutdated(s *meta.State) bool { return m.Epoch < max(s.ReadersEpoch, s.WritersEpoch) }
 
 // confirm waits for the writes that started before an epoch.
 func (r *Repairs) confirm(ctx context.Context, e meta.Epoch) error {
@@ -255,7 +256,7 @@ func (r *Repairs) memtableShare(m *sizeRequest, in token.Range) float64 {
 func (r *Repairs) hashes(ctx context.Context, q *wire.Request) (_ wire.Message, err error) {
 	m := q.Message.(*hashRequest)
 	if len(m.Grids) == 0 {
-		if err := r.reportViewUpdates(ctx, m.ID); err != nil {
+		if err := r.reportViewUpdates(ctx, &m.about); err != nil {
 			return nil, err
 		}
 		return &hashResponse{}, r.flushReleased(ctx, m.ID)
@@ -278,14 +279,18 @@ func (r *Repairs) hashes(ctx context.Context, q *wire.Request) (_ wire.Message, 
 
 // reportViewUpdates keeps a repair of materialized views from making this node's undelivered updates obsolete. Those that
 // began before the repair are all stored by now, because admit has waited for their writes.
-func (r *Repairs) reportViewUpdates(ctx context.Context, id meta.RepairID) error {
+func (r *Repairs) reportViewUpdates(ctx context.Context, m *about) error {
 	s := r.opts.Metadata.State()
-	running := s.Repair(id)
+	running := s.Repair(m.ID)
 	if running == nil {
-		return errEnded(id)
+		return errEnded(m.ID)
 	}
 	if s.ViewSenders(running.Tables) == nil {
 		return nil
+	}
+	// This node may have begun to leave since, and have handed its updates over to one that has already responded.
+	if m.isOutdated(s) {
+		return errStale
 	}
 	return r.opts.Hints.LowerRepair(ctx, *running)
 }
@@ -522,6 +527,9 @@ func (r *Repairs) write(ctx context.Context, q *wire.Request) (wire.Message, err
 	m := q.Message.(*writeRequest)
 	w := &written{done: make(chan struct{})}
 	w.Epoch = m.Epoch
+	if s := r.opts.Metadata.State(); s.Repair(m.ID) != nil {
+		w.Epoch = s.Epoch // its replicas have not changed since; see admit
+	}
 	w.Mutation = m.Mutation
 	// The repair may have ended since admit, so the replica checks it again inside the barrier. Otherwise a delayed
 	// write could arrive after a later repair has released the tombstones that delete its rows.

@@ -103,7 +103,10 @@ func (x *session) settle(ctx context.Context) error {
 	defer x.r.finishing.Release(1)
 	// The request covers all tables of the repair. It names one because every request has that field.
 	q := &hashRequest{about: x.of(x.s.Tables[0])}
-	if senders := x.r.opts.Metadata.State().ViewSenders(x.s.Tables); senders != nil {
+	state := x.r.opts.Metadata.State()
+	if senders := state.ViewSenders(x.s.Tables); senders != nil {
+		// The senders check that the ring has not changed since they were chosen.
+		q.Epoch = state.Epoch
 		return x.askViewSenders(ctx, senders, q) // they include the replicas
 	}
 	return inParallel(len(x.to), func(i int) error {
