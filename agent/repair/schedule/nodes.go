@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/repair/plan"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/checked"
@@ -78,40 +79,42 @@ func (s *Scheduler) pollNodes(ctx context.Context, now time.Time) (news bool) {
 
 // Nodes report in which sectors of the ring they miss data. The exact ranges can be thousands, and the repairs between
 // them would each need a time in the metadata.
-const (
-	sectorCount = 1 << 8
-	sectorShift = 64 - 8
-)
+const sectorCount = 256
 
-func sectorRange(sector int) token.Range {
-	at := uint64(sector) << sectorShift
-	return token.Range{Left: token.Token{Prefix: at}, Right: token.Token{Prefix: at + 1<<sectorShift}}
-}
+// allSectors returns the range of each sector. Their bounds reach sessions as text, so they must be valid tokens.
+func allSectors(p token.Partitioner) []token.Range { return plan.Halve(p, token.Whole(), sectorCount) }
 
 // sectorsOf returns the sectors that intersect some ranges.
-func sectorsOf(ranges []token.Range) (sectors []int) {
-	for sector := range sectorCount {
-		if slices.ContainsFunc(ranges, sectorRange(sector).Intersects) {
+func sectorsOf(p token.Partitioner, ranges []token.Range) (sectors []int) {
+	for sector, r := range allSectors(p) {
+		if slices.ContainsFunc(ranges, r.Intersects) {
 			sectors = append(sectors, sector)
 		}
 	}
 	return sectors
 }
 
+// rangesOf returns the normalized ranges of some sectors.
+func rangesOf(p token.Partitioner, sectors []int) (ranges []token.Range) {
+	for sector, r := range allSectors(p) {
+		if slices.Contains(sectors, sector) {
+			ranges = append(ranges, r)
+		}
+	}
+	return token.Normalize(ranges)
+}
+
 // noteDamage replaces the damaged ranges with some sectors of the named tables, and reports whether they have changed.
 func (s *Scheduler) noteDamage(sectors map[string][]int) (changed bool) {
 	before := s.damaged
 	s.damaged = map[schema.TableID][]token.Range{}
-	for _, t := range s.view().tables {
+	v := s.view()
+	for _, t := range v.tables {
 		if len(sectors) == 0 {
 			break
 		}
-		var ranges []token.Range
-		for _, sector := range sectors[t.QualifiedName()] {
-			ranges = append(ranges, sectorRange(sector))
-		}
-		if len(ranges) > 0 {
-			s.damaged[t.ID] = token.Normalize(ranges)
+		if damaged := sectors[t.QualifiedName()]; len(damaged) > 0 {
+			s.damaged[t.ID] = rangesOf(v.state.Partitioner, damaged)
 		}
 	}
 	return !maps.EqualFunc(before, s.damaged, slices.Equal)
@@ -148,7 +151,7 @@ func (s *Scheduler) readiness(context.Context, report.Empty) (report.RepairReadi
 		if out.Damaged == nil {
 			out.Damaged = map[string][]int{}
 		}
-		out.Damaged[t.QualifiedName()] = sectorsOf(ranges)
+		out.Damaged[t.QualifiedName()] = sectorsOf(s.opts.Metadata.State().Partitioner, ranges)
 	}
 	for _, m := range s.opts.Host.Missed() {
 		one := report.RepairMissed{HostID: m.Host.String(), Last: m.Last,
