@@ -450,9 +450,9 @@ func request(v *view, session *run, epoch meta.Epoch) report.RepairTask {
 	return r
 }
 
-// coordinate runs a session that the leader has assigned to this node. If the session fails because of a topology
-// change, a dead replica or a broken link, it reports the outcome Interrupted. The planner then retries soon, and does
-// not treat the range's data as the cause.
+// coordinate runs a session that the leader has assigned to this node. If the session fails because it was aborted, as
+// by a change of its replicas, or because of a dead replica or a broken link, it reports the outcome Interrupted. The
+// planner then retries soon, and does not treat the range's data as the cause.
 func (s *Scheduler) coordinate(ctx context.Context, r report.RepairTask) (report.RepairOutcome, error) {
 	limited, cancel := context.WithTimeout(ctx, limitsPerTimeout*time.Duration(r.LimitSeconds)*time.Second)
 	defer cancel()
@@ -471,7 +471,7 @@ func (s *Scheduler) coordinate(ctx context.Context, r report.RepairTask) (report
 	switch {
 	case err == nil:
 		return report.RepairOutcome{Outcome: outcomes[plan.Done]}, nil
-	case ctx.Err() != nil, s.opts.Metadata.State().WritersEpoch != state.WritersEpoch,
+	case ctx.Err() != nil, s.opts.Metadata.State().Repair(w.Repair) == nil,
 		s.lacksViewSender(w), errors.Is(err, ErrUnreachable),
 		slices.ContainsFunc(w.Replicas, func(h helenus.HostID) bool { return !s.opts.Members.Alive(h) }):
 		how = plan.Interrupted
@@ -486,7 +486,7 @@ func (s *Scheduler) coordinate(ctx context.Context, r report.RepairTask) (report
 func (s *Scheduler) lacksViewSender(w Work) bool {
 	state := s.opts.Metadata.State()
 	r := state.Repair(w.Repair)
-	return (r == nil || r.AllReplicas) && state.DownViewSender(w.Tables, s.opts.Members.Alive) != nil
+	return r != nil && r.AllReplicas && state.DownViewSender(w.Tables, s.opts.Members.Alive) != nil
 }
 
 // workOf decodes and validates the leader's request.

@@ -396,6 +396,27 @@ func TestRunnerResolvesNamesInTheLeadersEpoch(t *testing.T) {
 	})
 }
 
+// The tables of a session that was aborted are not the cause, so they must not be retried one by one.
+func TestAbortedSessionCountsAsInterrupted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := found(t, 3, 4)
+		defer c.end()
+		var sessions atomic.Int64
+		abortFirst := func(w Work) error {
+			if sessions.Add(1) > 1 {
+				return nil
+			}
+			_, _ = c.Commit(t.Context(), meta.EndRepair{ID: w.Repair})
+			return meta.ErrRepairAborted(w.Repair)
+		}
+		c.fails.Store(&abortFirst)
+		time.Sleep(3 * time.Hour)
+		if n := sessions.Load(); n != 2 {
+			t.Errorf("got %d sessions, want the aborted one and one retry", n)
+		}
+	})
+}
+
 // A table that cannot be repaired does not block the others, and is retried with backoff.
 func TestTableThatCannotBeRepaired(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
