@@ -281,7 +281,10 @@ type hold struct{ Time, Expires int64 }
 
 // Hold keeps pruning from deleting what a restore to the time at needs, until Release or for a week from now.
 func (c *Catalog) Hold(ctx context.Context, name string, at int64, now time.Time) error {
-	content := pack(nil, codec.Append(nil, hold{at, now.Add(holdAgeMax).Unix()}))
+	// The restore of a dropped table has the second after the DROP as its time; see chooseNewest. Pruning up to that
+	// time would delete the table's base backups, and the metadata from before the DROP.
+	oldest := max(at-1, 0)
+	content := pack(nil, codec.Append(nil, hold{oldest, now.Add(holdAgeMax).Unix()}))
 	if err := c.bucket.Put(ctx, holdsPrefix+name, bytes.NewReader(content)); !errors.Is(err, bucket.ErrExists) {
 		return err
 	}
