@@ -161,11 +161,12 @@ func (t *table) enterDirectory() (shared bool, err error) {
 	d.users++
 	t.inDirectory = true
 	d.manifests[t.id] = &t.manifest
+	if t.isStaged() {
+		// The other data directories may have just been added. The manifest shows if one of them has lost SSTables.
+		_, err := fsys.Stat(t.dirs[0])
+		t.createdDir = err != nil
+	}
 	for _, dir := range t.dirs {
-		if t.isStaged() {
-			_, err := fsys.Stat(dir)
-			t.createdDir = t.createdDir || err != nil
-		}
 		if err := fsys.MkdirAll(dir); err != nil {
 			return false, err
 		}

@@ -23,8 +23,8 @@ func (s *Store) liveTables() []*table {
 	return slices.DeleteFunc(slices.Clone(s.sortedTables()), (*table).isStaged)
 }
 
-// StagedDirMissing reports whether Open has found a staged table without one of its directories or SSTables. Call it
-// before SetSchema.
+// StagedDirMissing reports whether Open has found a staged table without its first directory, or without one of its
+// SSTables. Call it before SetSchema.
 func (s *Store) StagedDirMissing() bool {
 	return slices.ContainsFunc(s.sortedTables(), func(t *table) bool {
 		return t.createdDir || (t.isStaged() && !t.view.Load().loss.IsZero())

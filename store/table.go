@@ -88,7 +88,7 @@ type table struct {
 
 	inDirectory bool // see enterDirectory; directory.mu guards it
 	truncated   bool // it is being removed, and has a next generation
-	createdDir  bool // the table is staged, and openFiles has had to create one of its directories
+	createdDir  bool // the table is staged, and openFiles has had to create its first directory
 
 	transactionIDs txnIDs      // for flushes and truncations; filesMutex guards it
 	compactionIDs  txnIDs      // for compactions; mu guards it

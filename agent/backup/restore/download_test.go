@@ -35,21 +35,32 @@ type writeResult chan error
 
 func (r writeResult) WriteDone(w *store.PendingWrite) { r <- w.Err }
 
-// storeWithSSTable opens a store whose only table has one SSTable, and exports it.
-func storeWithSSTable(t *testing.T, fsys vfs.FS) (*store.Store, *schema.Table, *transfer.ExportFile) {
-	all, random := schemaOf("t"), rand.NewChaCha8([32]byte{1})
-	data, err := store.Open(store.Options{FS: fsys, DataDir: "/data", LogDir: "/log",
+func openStore(t *testing.T, fsys vfs.FS, all *schema.Schema, moreDirs ...string) *store.Store {
+	t.Helper()
+	random := rand.NewChaCha8([32]byte{1})
+	data, err := store.Open(store.Options{FS: fsys, DataDir: "/data", MoreDataDirs: moreDirs, LogDir: "/log",
 		Partitioner: token.Murmur3Partitioner{}, Log: slog.New(slog.DiscardHandler), Now: time.Now,
 		Rand: func(b []byte) { _, _ = random.Read(b) }, Budget: budget.New("store", 1<<30), MemtableBytes: 1 << 20,
 		CacheBytes: 1 << 20, ManualCompaction: true}, all, 1)
 	must(t, err)
-	t.Cleanup(func() { must(t, data.Close()) })
-	def := all.Find("ks", "t")
+	return data
+}
+
+func mutationOf(t *testing.T, def *schema.Table) []byte {
 	var b row.Builder
 	b.Reset()
 	must(t, rowtest.ParseInto(&b, def, "partition 1\nrow live=1"))
+	return b.Finish(nil)
+}
+
+// storeWithSSTable opens a store whose only table has one SSTable, and exports it.
+func storeWithSSTable(t *testing.T, fsys vfs.FS) (*store.Store, *schema.Table, *transfer.ExportFile) {
+	all := schemaOf("t")
+	data := openStore(t, fsys, all)
+	t.Cleanup(func() { must(t, data.Close()) })
+	def := all.Find("ks", "t")
 	written := make(writeResult, 1)
-	data.Apply(&store.PendingWrite{Mutation: b.Finish(nil), Owner: written})
+	data.Apply(&store.PendingWrite{Mutation: mutationOf(t, def), Owner: written})
 	must(t, <-written)
 	export, err := data.Export(t.Context(), def.ID, []token.Range{token.Whole()})
 	must(t, err)
