@@ -132,6 +132,7 @@ func newMaintenance(r *platform.Resources, c *cluster.Cluster, d *dataPath, serv
 		Acceptor:       d.paxos,
 		Proposer:       d.coord,
 		Hints:          d.hints,
+		BallotAtStart:  c.Clock.LastBallot(),
 		Copy: func(ctx context.Context, x repair.Copy) error {
 			return m.mover.Fetch(ctx, x.From, x.Table, x.Ranges, x.Keep, x.Total, x.Done)
 		},

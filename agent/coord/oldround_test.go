@@ -289,3 +289,15 @@ func TestRejectedHintLeavesRoundOpen(t *testing.T) {
 		c.wantRows(3, helenus.Serial, c.command("ks", k), "1=1")
 	})
 }
+
+// The clock's bound is all that is left of a vote after a loss of the commit log.
+func TestBallotBoundCoversVoteWithoutPromise(t *testing.T) {
+	run(t, fourNodes, func(c *nodes) {
+		m := c.oldRound(c.key(0))
+		m.Ballot = paxos.NewBallot(time.Now().Add(10*time.Minute).UnixMicro(), hostID(3))
+		c.sendTo(0, paxos.VerbProposal, m)
+		if bound := c.all[0].coord.opts.Clock.LastBallot(); bound < m.Ballot.Micros() {
+			c.Errorf("the bound is %d after a vote for %d", bound, m.Ballot.Micros())
+		}
+	})
+}

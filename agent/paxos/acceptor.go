@@ -484,6 +484,9 @@ func (a *Acceptor) propose(q *wire.Request) {
 			s.refuse(later)
 			return
 		}
+		// The PREPARE may not have reached this node. If it loses its commit log, only the clock's bound shows how late
+		// its rounds were. A failure to store the bound does not stop the vote, which the round itself records.
+		a.opts.Clock.Promise(s.m.Ballot.Micros())
 		a.opts.Replica.ReadSeveral(s.m.Epoch, s.m.Table, s.m.Key, s.read, s.accept)
 	}, q.Drop)
 }

@@ -141,6 +141,8 @@ type Options struct {
 	Acceptor    *paxos.Acceptor // lists the unfinished Paxos rounds; may be nil
 	Proposer    Proposer
 	Hints       Hints // needed only for materialized views
+	// BallotAtStart bounds the Paxos ballots for which this node has voted before its start, in Unix microseconds.
+	BallotAtStart int64
 	// Copy streams SSTables from another replica into this node's store. If nil, all repair is row by row.
 	Copy func(ctx context.Context, c Copy) error
 	// LongestRequest returns the longest request timeout.

@@ -3,9 +3,12 @@ package repair
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
+	"helenus/internal/meta"
 	"helenus/internal/pause"
+	"helenus/internal/token"
 )
 
 // A Paxos proposal that was accepted but not committed is an old write that may still be applied. A successful repair
@@ -83,4 +86,25 @@ func (x *session) finish(ctx context.Context, k tableKey) error {
 			return fmt.Errorf("complete a lightweight transaction on table %s: %w", t.Name, err)
 		}
 	}
+}
+
+// lowerForLostVotes keeps a repair from ending this node's loss of commit log records while its time precedes a ballot
+// for which the node may have voted. That happens if a coordinator's clock is ahead. The repair skips such a round, so
+// this node and another one could form a majority without it, although it was decided.
+func (r *Repairs) lowerForLostVotes(ctx context.Context, running *meta.Repair) error {
+	for _, l := range r.opts.Store.Losses() {
+		// Ballots stay far ahead after a clock jump. The timestamps of their rounds do not, and those count too.
+		votedUntil := min(r.opts.BallotAtStart/1e6, l.StaleAt+meta.PurgeMargin)
+		isCovered := slices.Contains(running.Tables, l.Table.ID) && len(token.Intersection(l.Stale, running.Ranges)) > 0
+		if !isCovered || running.Before <= l.StaleAt || running.Before > votedUntil {
+			continue
+		}
+		r.opts.Log.Warn("repair is too early to end the loss of recent writes, because Paxos ballots were ahead",
+			"table", l.Table.QualifiedName(), "repair_after", time.Unix(votedUntil, 0).Add(r.opts.LongestRequest()))
+		// With a time from before the loss, the ranges also stay due for automatic repair.
+		if _, err := r.opts.Metadata.Commit(ctx, meta.LowerRepair{ID: running.ID, Before: l.StaleAt - 1}); err != nil {
+			return fmt.Errorf("repair: lower the repair time for lost Paxos votes: %w", err)
+		}
+	}
+	return nil
 }

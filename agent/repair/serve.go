@@ -308,6 +308,9 @@ func (r *Repairs) flushReleased(ctx context.Context, id meta.RepairID) error {
 	if err := r.checkNothingLostDuring(running); err != nil {
 		return err
 	}
+	if err := r.lowerForLostVotes(ctx, running); err != nil {
+		return err
+	}
 	// Sessions that end together wait here, and then find that the first one's flush has left nothing to do.
 	if err := r.flushing.LockContext(ctx); err != nil {
 		return err
