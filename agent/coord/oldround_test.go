@@ -301,3 +301,25 @@ func TestBallotBoundCoversVoteWithoutPromise(t *testing.T) {
 		}
 	})
 }
+
+// Node 0 has lost a decided round with its commit log. At node 1, a recent round has overwritten all its cells. If
+// the repair skipped it, nodes 0 and 2 would form a majority without either round.
+func TestRepairFinishesRoundOnUnappliedRound(t *testing.T) {
+	for _, applied := range []bool{false, true} {
+		run(t, fourNodes, func(c *nodes) {
+			k := c.key(0)
+			first := c.acceptAt(1, k, "1")
+			if applied {
+				c.commitAt(1, first)
+			}
+			time.Sleep(time.Minute)
+			w, _ := c.newWrite(helenus.Quorum, "ks", rowText(k, time.Now().UnixMicro(), "2"))
+			second := c.newRound(k, w.Mutation)
+			second.Past = paxos.Past{first.Ballot}
+			c.sendTo(1, paxos.VerbProposal, second)
+			if found := c.hasUnfinished(1, time.Now().Unix()-10); found == applied {
+				c.Errorf("first round applied = %t: the repair finds the second = %t", applied, found)
+			}
+		})
+	}
+}

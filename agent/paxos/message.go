@@ -262,6 +262,14 @@ func (p Past) With(found Ballot) Past {
 	return append(append(make(Past, 0, pastMax), p[max(0, len(p)+1-pastMax):]...), found)
 }
 
+// last returns the ballot of the previous round, or zero if there is none.
+func (p Past) last() Ballot {
+	if len(p) == 0 {
+		return Ballot{}
+	}
+	return p[len(p)-1]
+}
+
 // Full reports whether older rounds may have been dropped from the list.
 func (p Past) Full() bool { return len(p) == pastMax }
 

@@ -230,6 +230,11 @@ func (w *ledgerScan) row(table schema.TableID, key []byte, r *record) (goOn bool
 	// of old rounds while serial reads settle one partition after another.
 	if !row.IsEmptyUpdate(r.update) {
 		oldest = min(oldest, r.newest, replica.OldestIn(s, table, r.update))
+		// The round may have overwritten all cells of a decided round that it includes. If the other replica with that
+		// round has lost its commit log, this record is all that is left of it.
+		if previous := r.past.last(); previous.After(r.applied) && previous.After(floor) {
+			oldest = min(oldest, r.applied.Micros())
+		}
 	}
 	if !open || oldest >= w.before {
 		return true, nil

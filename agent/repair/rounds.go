@@ -49,11 +49,10 @@ func (x *session) finishPaxosRounds(ctx context.Context) error {
 				}
 			}
 		}
-		// A response lists at most roundsMax keys, so the replicas are asked until they report nothing new. Stopping
-		// after the first responses could leave rounds open.
-		if len(found) == 0 {
-			return nil
-		}
+		// A full response may have left out some rounds, so the replicas are then asked again. Otherwise they are not,
+		// because a busy table could have new rounds to report every time.
+		isFull := func(a roundsResponse) bool { return len(a.Keys) >= roundsMax }
+		again := len(found) > 0 && slices.ContainsFunc(responses, isFull)
 		for len(found) > 0 {
 			some := found[:min(finishingMax, len(found))]
 			err := inParallel(len(some), func(i int) error {
@@ -63,6 +62,9 @@ func (x *session) finishPaxosRounds(ctx context.Context) error {
 				return err
 			}
 			found = found[len(some):]
+		}
+		if !again {
+			return nil
 		}
 	}
 }

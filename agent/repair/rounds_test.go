@@ -1,10 +1,14 @@
 package repair
 
 import (
+	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"helenus/agent/network/wire"
+	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/token"
 )
@@ -54,4 +58,45 @@ func TestLossOutlastsLostVotes(t *testing.T) {
 			}
 		})
 	}
+}
+
+// busyReplica responds for node 1 that it has new unfinished rounds. The first response is full.
+type busyReplica struct {
+	wire.Caller
+	table    schema.TableID
+	requests atomic.Int64
+}
+
+func (b *busyReplica) Call(to wire.Target, c *wire.Call) {
+	if c.Verb != verbRounds || to.ID != hostID(1) {
+		b.Caller.Call(to, c)
+		return
+	}
+	request, count := b.requests.Add(1), 1
+	if request == 1 {
+		count = roundsMax
+	} else if request > 5 {
+		count = 0
+	}
+	response := new(roundsResponse)
+	for i := range count {
+		response.Keys = append(response.Keys, tableKey{b.table, fmt.Sprint(request, "/", i)})
+	}
+	c.Response = response
+	c.Owner.CallDone(c)
+}
+
+type idleProposer struct{}
+
+func (idleProposer) Finish(*schema.Table, []byte) error { return nil }
+
+func TestRoundsAreRequestedAgainOnlyAfterFullResponse(t *testing.T) {
+	run(t, 2, func(c *nodes) {
+		opts := &c.all[0].repairs.opts
+		opts.Wire = &busyReplica{Caller: c.all[0].wire, table: c.def.ID}
+		opts.Proposer = idleProposer{}
+		if got := c.repair(0, c.session()).Finished; got != roundsMax+1 {
+			c.Errorf("the repair has finished %d rounds, want %d", got, roundsMax+1)
+		}
+	})
 }
