@@ -511,10 +511,14 @@ func (m *model) commitFirst(s *modelState, i, r int, emit modelEmit) {
 		return
 	}
 	step := modelStep{"has its first proposal applied by $r", int8(i), int8(r)}
-	if m.firstBallot {
+	// The commit may be delayed until the replicas that have applied that round have accepted later ones.
+	mayHaveApplied := func(r int) bool {
+		return s.r[r].ballot > o.completedBy || (s.r[r].ballot == o.completedBy && !s.r[r].open)
+	}
+	if m.firstBallot || o.completedBy == m.ballotOf(i) {
 		m.apply(s, m.ballotOf(i), o.tried, true, step, emit)
-	} else if m.majority(o.epoch, func(r int) bool { return s.r[r].ballot == o.completedBy && !s.r[r].open }) {
-		m.apply(s, o.completedBy, o.tried, o.completedBy == m.ballotOf(i), step, emit)
+	} else if m.majority(o.epoch, mayHaveApplied) {
+		m.apply(s, o.completedBy, o.tried, false, step, emit)
 	}
 }
 
