@@ -289,3 +289,37 @@ func TestRejectedHintLeavesRoundOpen(t *testing.T) {
 		c.wantRows(3, helenus.Serial, c.command("ks", k), "1=1")
 	})
 }
+
+// The clock's bound is all that is left of a vote after a loss of the commit log.
+func TestBallotBoundCoversVoteWithoutPromise(t *testing.T) {
+	run(t, fourNodes, func(c *nodes) {
+		m := c.oldRound(c.key(0))
+		m.Ballot = paxos.NewBallot(time.Now().Add(10*time.Minute).UnixMicro(), hostID(3))
+		c.sendTo(0, paxos.VerbProposal, m)
+		if bound := c.all[0].coord.opts.Clock.LastBallot(); bound < m.Ballot.Micros() {
+			c.Errorf("the bound is %d after a vote for %d", bound, m.Ballot.Micros())
+		}
+	})
+}
+
+// Node 0 has lost a decided round with its commit log. At node 1, a recent round has overwritten all its cells. If
+// the repair skipped it, nodes 0 and 2 would form a majority without either round.
+func TestRepairFinishesRoundOnUnappliedRound(t *testing.T) {
+	for _, applied := range []bool{false, true} {
+		run(t, fourNodes, func(c *nodes) {
+			k := c.key(0)
+			first := c.acceptAt(1, k, "1")
+			if applied {
+				c.commitAt(1, first)
+			}
+			time.Sleep(time.Minute)
+			w, _ := c.newWrite(helenus.Quorum, "ks", rowText(k, time.Now().UnixMicro(), "2"))
+			second := c.newRound(k, w.Mutation)
+			second.Past = paxos.Past{first.Ballot}
+			c.sendTo(1, paxos.VerbProposal, second)
+			if found := c.hasUnfinished(1, time.Now().Unix()-10); found == applied {
+				c.Errorf("first round applied = %t: the repair finds the second = %t", applied, found)
+			}
+		})
+	}
+}
