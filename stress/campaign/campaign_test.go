@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"regexp"
 	"strconv"
@@ -637,6 +638,21 @@ func TestExamples(t *testing.T) {
 			if err != nil || !strings.Contains(out, want) {
 				t.Errorf("%v, no %q in\n%s", err, want, out)
 			}
+		}
+	})
+}
+
+func TestOperationAtEndOfTrialIsNotMissed(t *testing.T) {
+	withNode(t, func(b *bench) {
+		b.env.Sleep = func(d time.Duration) { time.Sleep(d + time.Microsecond) } // like a real timer
+		c := b.start("user profile=../profile/testdata/readings.yaml ops(last=1)", classic.Scratch{})
+		defer c.Close()
+		run, err := c.Try(b.t.Context(), nil, 2*time.Second, report.Trial{Rate: math.Nextafter(5, 6)})
+		if err != nil {
+			b.t.Fatal(err)
+		}
+		if run.Trial.Verdict != report.Passed {
+			t.Errorf("a rate with a rounding error: %s", run.Trial)
 		}
 	})
 }

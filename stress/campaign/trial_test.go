@@ -2,7 +2,6 @@ package campaign
 
 import (
 	"bytes"
-	"math"
 	"strings"
 	"testing"
 	"time"
@@ -50,21 +49,6 @@ func TestTrialPassesOnlyWithAllOperations(t *testing.T) {
 			if run.Trial.Verdict != want || (want == report.Passed && run.Result.Operations != 200) {
 				t.Errorf("%s: %s after %d operations", line, run.Trial, run.Result.Operations)
 			}
-		}
-	})
-}
-
-func TestOperationAtEndOfTrialIsNotMissed(t *testing.T) {
-	withNode(t, func(b *bench) {
-		b.env.Sleep = func(d time.Duration) { time.Sleep(d + time.Microsecond) } // like a real timer
-		c := b.start("user profile=../profile/testdata/readings.yaml ops(last=1)", classic.Scratch{})
-		defer c.Close()
-		run, err := c.Try(b.t.Context(), nil, 2*time.Second, report.Trial{Rate: math.Nextafter(5, 6)})
-		if err != nil {
-			b.t.Fatal(err)
-		}
-		if run.Trial.Verdict != report.Passed {
-			t.Errorf("a rate with a rounding error: %s", run.Trial)
 		}
 	})
 }

@@ -54,7 +54,8 @@ func TestPruneKeepsBaseAfterLateChunk(t *testing.T) {
 
 // uploadsWithDrop returns the chain of a single node, whose table ks.t is dropped in second 30.
 func uploadsWithDrop() []upload {
-	paxos, batches, table := schema.TableID{1}, schema.TableID{2}, Table{schema.TableID{3}, "ks", "t"}
+	paxos, batches := schema.TableID{1}, schema.TableID{2}
+	table := Table{schema.TableID{3}, "ks", "t"}
 	state := func(second int, tables ...layoutTable) upload {
 		l := layout{Nodes: []layoutNode{{}}, Tables: tables, Paxos: paxos, Batches: batches,
 			Placements: []placement{{Ranges: []replicaRange{{token.Whole(), []uint16{0}}}}}}

@@ -70,7 +70,9 @@ func storeWithSSTable(t *testing.T, fsys vfs.FS) (*store.Store, *schema.Table, *
 
 // loadUploaded uploads content in place of an SSTable, and downloads it into its table.
 func loadUploaded(t *testing.T, data *store.Store, def *schema.Table, f *transfer.ExportFile, content []byte) error {
-	ctx, host, b := t.Context(), helenus.HostID{1}, bucket.NewDir(vfstest.NewMem(), "/")
+	ctx := t.Context()
+	host := helenus.HostID{1}
+	b := bucket.NewDir(vfstest.NewMem(), "/")
 	must(t, chain.Create(ctx, b, &meta.State{Partitioner: token.Murmur3Partitioner{}, Level: meta.CurrentLevel}))
 	id, err := f.ContentID()
 	must(t, err)

@@ -56,7 +56,8 @@ func TestBenchShapes(t *testing.T) {
 				b.each(func(c *shapeClient) { c.runJob(sh, failures) })
 				continue
 			}
-			if r := b.compare(d, sh); !b.rivalFailed {
+			r := b.compare(d, sh)
+			if !b.rivalFailed {
 				results = append(results, r)
 			}
 		}
