@@ -20,8 +20,15 @@ type segment struct {
 	pending []span // the undelivered hints, in order
 	tried   int64  // the pending hints before this offset are kept
 	retried int64  // how far the current pass over the kept hints has come
-	// earliestUntried is the lowest time and epoch of the hints that were added since all others had been tried.
-	earliestUntried meta.WriteStart
+	untried untriedStarts
+}
+
+// untriedStarts has the lowest time and epoch of a segment's untried hints before an offset, and of those after it. A
+// single value could advance only when all hints have been tried, which never happens if deliveries overlap flushes.
+type untriedStarts struct {
+	boundary int64
+	before   meta.WriteStart // zero if there are none
+	after    meta.WriteStart
 }
 
 // span is a run of consecutive hints, given by their offsets.
@@ -60,10 +67,14 @@ func (s *segment) hasUntried() bool { return s.search(s.tried) < len(s.pending) 
 
 // noteUntried is called before hints are added, none of which precedes earliest.
 func (s *segment) noteUntried(earliest meta.WriteStart) {
-	if s.hasUntried() {
-		earliest = earliest.Earliest(s.earliestUntried)
+	switch {
+	case !s.hasUntried():
+		s.untried = untriedStarts{boundary: s.size, after: earliest}
+	case s.tried >= s.untried.boundary:
+		s.untried = untriedStarts{boundary: s.size, before: s.untried.after, after: earliest}
+	default:
+		s.untried.after = s.untried.after.Earliest(earliest)
 	}
-	s.earliestUntried = earliest
 }
 
 // search returns the index of the first pending span that ends after an offset.
@@ -116,7 +127,7 @@ func (q *queue) resetPendingLocked() {
 		s.pending = appendSpan(nil, span{from: from, to: s.size})
 		s.tried = from
 		// It is unknown without reading all hints, so assume the oldest possible start.
-		s.earliestUntried = meta.WriteStart{Millis: 1}
+		s.untried = untriedStarts{after: meta.WriteStart{Millis: 1}}
 		from = segmentHeader
 	}
 	q.pruneLocked()
@@ -274,7 +285,7 @@ func (q *queue) earliestLocked(tables []schema.TableID) (at meta.WriteStart) {
 	}
 	for _, s := range q.segments {
 		if s.hasUntried() {
-			at = at.Earliest(s.earliestUntried)
+			at = at.Earliest(s.untried.before.Earliest(s.untried.after))
 		}
 	}
 	for _, id := range tables {

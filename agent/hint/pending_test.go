@@ -111,7 +111,10 @@ func TestKeptHintLowersOnlyRepairsOfItsTable(t *testing.T) {
 }
 
 // overloadedTarget is node 1 if it misses another write during each delivery.
-type overloadedTarget struct{ s *story }
+type overloadedTarget struct {
+	s     *story
+	delay time.Duration // of each hint
+}
 
 func (o overloadedTarget) missWrite() {
 	o.s.all[0].hints.Store(hostID(1), o.s.State(), o.s.mutation(1, "t"), startAt(o.s.now()))
@@ -120,25 +123,55 @@ func (o overloadedTarget) missWrite() {
 // ApplyHint implements Replica.
 func (o overloadedTarget) ApplyHint(w *replica.LocalWrite) {
 	o.missWrite()
-	w.Owner.WriteDone(w)
+	time.AfterFunc(o.delay, func() { w.Owner.WriteDone(w) })
 }
 
-// The queue never becomes empty, but each hint is delivered within a second.
+// The queue never becomes empty, but each hint is delivered within seconds. With a delay, neither does its segment.
 func TestDeliveredHintsLowerNoRepair(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := &story{t: t}
-		target := overloadedTarget{s}
-		s.adjust = func(opts *Options) { opts.Replica = target }
-		s.cluster(2, "")
-		defer s.end()
-		target.missWrite()
-		time.Sleep(10 * time.Minute)
-		state := *s.State()
-		state.Repairs = []meta.Repair{{Tables: []schema.TableID{state.Schema.Find("ks", "t").ID},
-			Ranges: []token.Range{token.Whole()}, Before: s.now().Unix(), AllReplicas: true}}
-		got := s.all[0].hints.lowered(&state)
-		if want := s.now().Unix() - 2*oldestMargin; len(got) != 1 || got[0].Before < want {
-			t.Errorf("the repair is lowered by %+v, want a time of at least %d", got, want)
+	for _, delay := range []time.Duration{0, 2500 * time.Millisecond} {
+		synctest.Test(t, func(t *testing.T) {
+			s := &story{t: t}
+			target := overloadedTarget{s, delay}
+			s.adjust = func(opts *Options) {
+				opts.Replica = target
+				opts.SegmentBytes = 1 << 20
+			}
+			s.cluster(2, "")
+			defer s.end()
+			target.missWrite()
+			time.Sleep(10 * time.Minute)
+			state := *s.State()
+			state.Repairs = []meta.Repair{{Tables: []schema.TableID{state.Schema.Find("ks", "t").ID},
+				Ranges: []token.Range{token.Whole()}, Before: s.now().Unix(), AllReplicas: true}}
+			got := s.all[0].hints.lowered(&state)
+			if want := s.now().Unix() - 2*oldestMargin; len(got) != 1 || got[0].Before < want {
+				t.Errorf("delay %v: the repair is lowered by %+v, want a time of at least %d", delay, got, want)
+			}
+		})
+	}
+}
+
+// Hints are added with random starts, and tried in order. None of the untried ones may precede the queue's earliest.
+func TestEarliestCoversUntriedHints(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	s := &segment{size: segmentHeader, tried: segmentHeader}
+	q := &queue{segments: []*segment{s}}
+	var untried []meta.WriteStart // of one byte each
+	for i := range 10000 {
+		if n := min(random.IntN(3), len(untried)); n > 0 {
+			s.replace(s.tried, s.tried+int64(n), nil)
+			s.tried += int64(n)
+			untried = untried[n:]
 		}
-	})
+		start := meta.WriteStart{Millis: 1 + random.Int64N(1000), Epoch: meta.Epoch(random.IntN(1000))}
+		s.noteUntried(start)
+		s.grow(1, nil)
+		untried = append(untried, start)
+		earliest := q.earliestLocked(nil)
+		for _, x := range untried {
+			if earliest.Millis == 0 || earliest.Earliest(x) != earliest {
+				t.Fatalf("step %d: a hint from %+v precedes %+v", i, x, earliest)
+			}
+		}
+	}
 }
