@@ -91,11 +91,12 @@ type Hints struct {
 	wire    wire.Caller
 	wake    chan struct{} // makes Run flush the buffers now
 
-	lowering atomic.Bool // set while the goroutine that lowerRepairs starts is running
-	// batchesChecked is the epoch at which lowerRepairs last scanned the batchlog. It may be used only by the goroutine
-	// that lowerRepairs starts, of which there is at most one at a time.
+	lowering atomic.Bool // set while the goroutine of lowerForHints is running
+	scanning atomic.Bool // set while the goroutine of lowerForBatches is running
+	// batchesChecked is the epoch at which lowerForBatches last scanned the batchlog. It belongs to that goroutine while
+	// scanning is set, and otherwise to Run.
 	batchesChecked meta.Epoch
-	rescanAt       time.Time // when it scans again, or zero; used by the same goroutine
+	rescanAt       time.Time // when it scans again, or zero; it has the same owner
 	lowerers       sync.WaitGroup
 	notesMu        lock.Mutex // held while the state file or a segment is written; acquired before mu
 

@@ -16,32 +16,55 @@ import (
 // the same data, but a hint may be the only copy of its write. So lowerRepairs moves the time and the cutoff of each
 // affected repair back to before the oldest write that this node holds for the repair's replicas.
 func (h *Hints) lowerRepairs(ctx context.Context) {
-	if h.opts.Commit == nil || !h.lowering.CompareAndSwap(false, true) {
+	if h.opts.Commit == nil {
+		return
+	}
+	// Neither waits for the other. A large batchlog takes longer to scan than a short repair lasts, and that repair
+	// would then reject the hints too.
+	h.lowerForHints(ctx)
+	h.lowerForBatches(ctx)
+}
+
+// lowerForHints starts to lower the running repairs for the stored hints, unless it is still doing so.
+func (h *Hints) lowerForHints(ctx context.Context) {
+	if h.lowering.Load() {
+		return
+	}
+	changes := h.lowered(h.opts.States.State())
+	if len(changes) == 0 {
+		return
+	}
+	h.lowering.Store(true)
+	h.lowerers.Go(func() {
+		defer h.lowering.Store(false)
+		if err := h.commitAll(ctx, changes); err != nil {
+			h.opts.Log.Info("cannot lower a repair's time for local hints; retrying", "error", err)
+		}
+	})
+}
+
+// lowerForBatches starts a scan of the batchlog that lowers the running repairs, if one is due and none is running.
+func (h *Hints) lowerForBatches(ctx context.Context) {
+	if h.batches == nil || h.scanning.Load() {
 		return
 	}
 	s := h.opts.States.State()
-	changes := h.lowered(s)
 	isFirstScan := mayHaveOldBatches(s, h.batchesChecked)
 	isRescan := len(s.Repairs) > 0 && !h.rescanAt.IsZero() && time.Now().After(h.rescanAt)
-	scan := h.batches != nil && (isFirstScan || isRescan)
-	if len(changes) == 0 && !scan {
-		h.lowering.Store(false)
+	if !isFirstScan && !isRescan {
 		return
 	}
+	h.scanning.Store(true)
 	h.lowerers.Go(func() {
-		defer h.lowering.Store(false)
-		err := h.commitAll(ctx, changes)
-		if err == nil && scan {
-			changes, err = h.batches.LowerRepairs(ctx, s.Repairs)
-			err = errors.Join(err, h.commitAll(ctx, changes))
-		}
-		if err != nil {
-			h.opts.Log.Info("cannot lower a repair's time for local hints or batches; retrying", "error", err)
+		defer h.scanning.Store(false)
+		changes, err := h.batches.LowerRepairs(ctx, s.Repairs)
+		if err := errors.Join(err, h.commitAll(ctx, changes)); err != nil {
+			h.opts.Log.Info("cannot lower a repair's time for local batches; retrying", "error", err)
 			return
 		}
 		if isFirstScan {
 			h.rescanAt = time.Now().Add(h.rescanAfter())
-		} else if isRescan {
+		} else {
 			h.rescanAt = time.Time{}
 		}
 		if s.Movement == nil { // otherwise one more scan must follow the movement's end

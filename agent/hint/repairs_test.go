@@ -6,7 +6,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
+	"helenus/internal/token"
 )
 
 // scanCounter is a node whose state the test sets, and that counts the scans of its batchlog.
@@ -69,4 +71,35 @@ func TestBatchlogIsScannedAgain(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The repair of table t begins and ends while the batchlog is still being scanned for that of table u. The hint may be
+// the only copy of a write at ANY.
+func TestSlowBatchlogCostsNoHint(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &story{t: t, scanTime: time.Minute}
+		s.spares.Store(true)
+		s.cluster(2, "")
+		defer s.end()
+		s.mu.Lock()
+		s.settings.Paused = true
+		s.mu.Unlock()
+		h := s.all[0].hints
+		h.Store(hostID(1), s.State(), s.mutation(1, "t"), s.State().WriteStartAt(s.now().UnixMilli()))
+		for i, name := range []string{"u", "t"} {
+			id := meta.RepairID{byte(i + 1)}
+			s.apply(meta.BeginRepair{Repair: meta.Repair{ID: id, Host: hostID(1), AllReplicas: true,
+				Tables: []schema.TableID{s.State().Schema.Find("ks", name).ID},
+				Ranges: []token.Range{token.Whole()}, Before: s.now().Unix() - 10}})
+			time.Sleep(10*time.Second + time.Millisecond)
+			s.apply(meta.EndRepair{ID: id, Success: true})
+		}
+		s.mu.Lock()
+		s.settings.Paused = false
+		s.mu.Unlock()
+		time.Sleep(10 * time.Second)
+		if n := h.Stats().Delivered.Load(); n != 1 {
+			t.Errorf("%d hints were delivered and %d dropped, want one delivered", n, h.Stats().Dropped.Load())
+		}
+	})
 }

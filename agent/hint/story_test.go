@@ -72,6 +72,8 @@ type story struct {
 	all    []*member
 	adjust func(*Options) // if set, it changes the options of each node that starts
 
+	scanTime time.Duration // of the batchlog; set it before the nodes start
+
 	mu       sync.Mutex // guards what follows
 	state    *meta.State
 	settings Settings
@@ -82,7 +84,11 @@ type story struct {
 }
 
 // LowerRepairs implements Batches.
-func (s *story) LowerRepairs(context.Context, []meta.Repair) ([]meta.LowerRepair, error) {
+func (s *story) LowerRepairs(ctx context.Context, _ []meta.Repair) ([]meta.LowerRepair, error) {
+	select {
+	case <-time.After(s.scanTime):
+	case <-ctx.Done():
+	}
 	return nil, nil
 }
 
