@@ -214,10 +214,30 @@ func (m *Mover) dropDeadJoiners(ctx context.Context, s *meta.State) error {
 		m.opts.Log.Warn("removed a dead node whose join was aborted", "node", addressList(s, dead[i:i+1]))
 		return nil
 	}
-	if err := m.Interrupt(ctx, s); err != nil {
+	// The abort may stream for hours first. If a node comes back meanwhile, the reason for the abort is gone, and the
+	// copies would leave out the writes that only that node has.
+	down, cancel := m.contextWhileDown(ctx, dead)
+	defer cancel()
+	if err := m.Interrupt(down, s); err != nil {
+		if down.Err() != nil {
+			return ctx.Err()
+		}
 		return fmt.Errorf("abort the join of %s, which is dead: %w", addressList(s, dead), err)
 	}
 	m.opts.Log.Warn("aborted a movement whose joining nodes are dead", "movement", s.Movement.Began,
 		"nodes", addressList(s, dead), "down_for", deadJoinTime)
 	return nil
+}
+
+// contextWhileDown returns a context that is canceled once one of the hosts is up.
+func (m *Mover) contextWhileDown(ctx context.Context, hosts []helenus.HostID) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	go func() {
+		for pause.For(ctx, pollInterval) {
+			if slices.ContainsFunc(hosts, m.opts.Members.Alive) {
+				cancel()
+			}
+		}
+	}()
+	return ctx, cancel
 }

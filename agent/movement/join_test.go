@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"helenus/agent/job"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
+	"helenus/internal/pause"
 	"helenus/internal/token"
 	"helenus/internal/vfs/vfstest"
 )
@@ -49,10 +51,9 @@ func (c slowCopier) CopyBetween(
 }
 
 // lead runs the controllers of the metadata leader until the test ends.
-func lead(t *testing.T, l meta.Committer, dead set, copier Copier) {
+func lead(t *testing.T, l meta.Committer, members Members, copier Copier) {
 	quiet := slog.New(slog.DiscardHandler)
-	m := New(Options{Self: host(0), Metadata: l, Members: responsive{unimpaired{survivors{nodes: ^dead}}},
-		Streams: loggedStreams{&copyLog{}}, Log: quiet})
+	m := New(Options{Self: host(0), Metadata: l, Members: members, Streams: loggedStreams{&copyLog{}}, Log: quiet})
 	m.Connect(copier, emptyDisks{})
 	r, err := job.Open(job.Options{FS: vfstest.NewMem(), States: l, Leads: func() bool { return true }, Log: quiet})
 	if err != nil {
@@ -61,24 +62,66 @@ func lead(t *testing.T, l meta.Committer, dead set, copier Copier) {
 	go func() { _ = r.Run(t.Context(), m.Controllers()...) }()
 }
 
+// deadJoinerBesideReplacement returns a movement in which node 5 replaces node 1, and the joining node 4 is dead.
+func deadJoinerBesideReplacement(t *testing.T) (*meta.State, Members) {
+	sc := &scene{nodes: 4, factor: 3}
+	h := history{t: t, scene: sc}
+	begun := h.apply(h.apply(meta.New(nil), sc.founding()...), meta.Join{Node: member(4, 250)},
+		meta.BeginMovement{Joining: []helenus.HostID{host(4)}}, meta.Join{Node: member(5), Replaces: host(1)})
+	begun = h.apply(begun, meta.AdmitReplacement{Movement: begun.Movement.Began, Host: host(5)})
+	return begun, responsive{unimpaired{survivors{nodes: ^set(1<<1 | 1<<4)}}}
+}
+
 // A joining node has died beside a replacement, so the leader's abort first streams the replacement's data back. That
 // must not keep the joining node's own replacement waiting, and must not abort the movement afterwards.
 func TestReplacementCancelsAbortForDeadJoiner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		sc := &scene{nodes: 4, factor: 3}
-		h := history{t: t, scene: sc}
-		begun := h.apply(h.apply(meta.New(nil), sc.founding()...), meta.Join{Node: member(4, 250)},
-			meta.BeginMovement{Joining: []helenus.HostID{host(4)}}, meta.Join{Node: member(5), Replaces: host(1)})
-		begun = h.apply(begun, meta.AdmitReplacement{Movement: begun.Movement.Began, Host: host(5)})
+		begun, members := deadJoinerBesideReplacement(t)
 		l := newRecordingLog(t, begun)
 		copier := slowCopier{log: l, epoch: begun.Epoch, began: make(chan struct{})}
-		lead(t, l, 1<<1|1<<4, copier)
+		lead(t, l, members, copier)
 
 		<-copier.began
 		l.apply(meta.Join{Node: member(6), Replaces: host(4)})
 		time.Sleep(time.Minute)
 		if m := l.State().Movement; m == nil || m.Began != begun.Movement.Began || !m.JoinedLate(host(6)) {
 			t.Errorf("the movement has not admitted the replacement: %+v", m)
+		}
+	})
+}
+
+// returningJoiner is a cluster whose node 4 comes back when the first copy begins. Each copy takes a minute.
+type returningJoiner struct {
+	Members
+	Copier
+	isBack atomic.Bool
+}
+
+func (r *returningJoiner) Alive(id helenus.HostID) bool {
+	return r.Members.Alive(id) || (id == host(4) && r.isBack.Load())
+}
+
+func (r *returningJoiner) CopyBetween(
+	ctx context.Context, _ *meta.State, _, _ helenus.HostID, _ schema.TableID, _ []token.Range,
+) error {
+	r.isBack.Store(true)
+	pause.For(ctx, time.Minute)
+	return ctx.Err()
+}
+
+func TestReturnCancelsAbortForDeadJoiner(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		begun, members := deadJoinerBesideReplacement(t)
+		l := newRecordingLog(t, begun)
+		cluster := &returningJoiner{Members: members}
+		lead(t, l, cluster, cluster)
+
+		time.Sleep(2 * deadJoinTime)
+		if !cluster.isBack.Load() {
+			t.Error("the abort has not begun")
+		}
+		if l.State().Movement == nil {
+			t.Error("the movement was aborted after its joining node had come back")
 		}
 	})
 }
