@@ -62,14 +62,18 @@ func (p *part) comparesDonor() bool {
 // choosePrimary moves the primary source to the front, and adds the part to that source's load. Among equally good
 // sources it chooses the one with the least load. Later attempts break ties in another order, so that they do not all
 // depend on the same source.
-func (p *part) choosePrimary(whole piece, load map[origin]int64, attempt int) {
+func (p *part) choosePrimary(whole piece, load map[origin]int64, o copyParams) {
 	of := func(n *ring.Node) origin { return origin{whole.table.ID, n.HostID} }
+	candidates := slices.DeleteFunc(slices.Clone(p.sources), func(n *ring.Node) bool { return o.unflushed[of(n)] })
+	if len(candidates) == 0 {
+		candidates = slices.Clone(p.sources)
+	}
 	var most int64
-	for _, n := range p.sources {
+	for _, n := range candidates {
 		most = max(most, p.bytesOn(n))
 	}
 	// What the primary source lacks arrives as rows, through the commit log, which costs far more than SSTables.
-	candidates := slices.DeleteFunc(slices.Clone(p.sources), func(n *ring.Node) bool { return p.bytesOn(n) < most/2 })
+	candidates = slices.DeleteFunc(candidates, func(n *ring.Node) bool { return p.bytesOn(n) < most/2 })
 	if self := whole.copy.To; slices.Contains(candidates, self) {
 		candidates = []*ring.Node{self}
 	} else {
@@ -77,7 +81,7 @@ func (p *part) choosePrimary(whole piece, load map[origin]int64, attempt int) {
 		p.sources = slices.DeleteFunc(p.sources, func(n *ring.Node) bool { return n == self })
 		candidates = nearest(candidates, self)
 	}
-	first := attempt % len(candidates)
+	first := o.attempt % len(candidates)
 	primary := slices.MinFunc(slices.Concat(candidates[first:], candidates[:first]),
 		func(a, b *ring.Node) int { return cmp.Compare(load[of(a)], load[of(b)]) })
 	load[of(primary)] += 1 + p.bytesOn(primary)

@@ -61,6 +61,7 @@ func (m *Mover) copyStep(ctx context.Context, s *meta.State) error {
 		operation: m.operation(s),
 		cursor:    &m.cursor,
 		damaged:   map[origin]damage{},
+		unflushed: map[origin]bool{},
 		report:    m.setWaiting,
 	}
 	for ; len(left) > 0 && ctx.Err() == nil; o.attempt++ {
@@ -147,6 +148,8 @@ type copyParams struct {
 	failIfFull bool
 	// damaged holds the sources that have had a corrupt SSTable or have lost data. Each attempt asks them where.
 	damaged map[origin]damage
+	// unflushed holds the primary sources that could not flush in the previous attempt.
+	unflushed map[origin]bool
 	// report publishes why the copy is stuck. One attempt to copy all ranges may take hours, so report is called as
 	// soon as the attempt has its first failure. It is called with nil when data arrives and the current attempt has
 	// had no failure.
@@ -266,7 +269,8 @@ func (m *Mover) round(ctx context.Context, o copyParams, pieces []piece) (left [
 	return left, a.err
 }
 
-// fail leaves some parts to the next attempt. If the cause is a corrupt source, that attempt avoids the damage.
+// fail leaves some parts to the next attempt. That attempt avoids the damage of a corrupt source, and avoids streaming
+// from a source that cannot flush.
 func (a *attempt) fail(o copyParams, parts []*part, cause error) {
 	call, isRemote := errors.AsType[*wire.Error](cause)
 	isCorrupt := isRemote && (stream.IsCorrupt(cause) || paxos.IsCorrupt(cause))
@@ -274,6 +278,9 @@ func (a *attempt) fail(o copyParams, parts []*part, cause error) {
 		a.failed[p.piece] = true
 		if isCorrupt {
 			o.damaged[origin{a.tableOf(p).ID, call.To.ID}] = damage{}
+		}
+		if stream.IsUnflushed(cause) {
+			o.unflushed[origin{a.tableOf(p).ID, call.To.ID}] = true
 		}
 	}
 }
@@ -287,7 +294,7 @@ func (a *attempt) batches(o copyParams) (out []*batch) {
 			continue
 		}
 		table := a.tableOf(p)
-		p.choosePrimary(a.pieces[p.piece], load, o.attempt)
+		p.choosePrimary(a.pieces[p.piece], load, o)
 		k := origin{table.ID, p.sources[0].HostID}
 		if by[k] == nil {
 			by[k] = &batch{table: table, from: p.sources[0]}
@@ -295,6 +302,7 @@ func (a *attempt) batches(o copyParams) (out []*batch) {
 		}
 		by[k].parts = append(by[k].parts, p)
 	}
+	clear(o.unflushed) // the other sources may be much slower, so the next attempt tries these again
 	return out
 }
 

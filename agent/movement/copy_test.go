@@ -182,6 +182,31 @@ func TestPrimarySources(t *testing.T) {
 	}
 }
 
+// unflushedStreams is a Streams whose source A cannot flush.
+type unflushedStreams struct{ loggedStreams }
+
+func (l unflushedStreams) Fetch(ctx context.Context, c stream.Copy, total, done func(int64)) error {
+	if c.From.ID != host(0) {
+		return l.loggedStreams.Fetch(ctx, c, total, done)
+	}
+	failure, _ := errors.AsType[*helenus.Error](stream.FlushError(errors.New("the disk is full")))
+	return &wire.Error{Kind: wire.Failed, To: c.From, Code: failure.Code, Reason: failure.Message}
+}
+
+// A has so much more data than B that it is the only good primary source, but it cannot flush.
+func TestPrimarySourceThatCannotFlushIsLeft(t *testing.T) {
+	log := &copyLog{sizes: map[helenus.HostID]int64{host(0): 100, host(1): 40}}
+	m, left := copyFromTwoOfThree(t, &someUp{up: 0b11}, log, arc(0, 20))
+	m.opts.Streams = unflushedStreams{loggedStreams{log}}
+	o := copyParams{cursor: &m.cursor, report: func(error) {}, unflushed: map[origin]bool{}}
+	for ; o.attempt < 2; o.attempt++ {
+		left, _ = m.round(t.Context(), o, left)
+	}
+	if len(left) > 0 || !slices.Contains(log.steps, "what B lacks of A (0,20]") {
+		t.Errorf("%d pieces are left after %q", len(left), log.steps)
+	}
+}
+
 // D keeps the range, so it counts as one of the two sources that it needs.
 func TestReplicaThatKeepsRangeOnlyCompares(t *testing.T) {
 	streams := []string{"rounds of A (0,20]", "rows of A (0,20]"}

@@ -75,7 +75,7 @@ func (m *Mover) rebuild(ctx context.Context, r Rebuild, streamed map[string]bool
 	defer m.progress.end()
 	// No report function is needed, because the rebuild's job reports its errors.
 	o := copyParams{epoch: s.Epoch, planned: s.Epoch, operation: stream.Rebuild, damaged: map[origin]damage{},
-		report: func(error) {}}
+		unflushed: map[origin]bool{}, report: func(error) {}}
 	o.cursor = (&cursor{fs: m.opts.FS, job: r.Job})
 	if r.Job != "" {
 		o.cursor.name = m.opts.Cursor + "-again"

@@ -77,7 +77,8 @@ func (x *refetch) run(ctx, stable context.Context, ranges []token.Range) error {
 	placement := x.s.Placement(x.table.Keyspace)
 	x.fetches, _ = ring.FetchesToRefetch(placement, m.opts.Self)
 	x.params = copyParams{epoch: x.s.Epoch, operation: stream.Rebuild, damaged: map[origin]damage{},
-		cursor: &cursor{copied: tableRanges{}}, report: func(error) {}, skipViews: true, failIfFull: true,
+		unflushed: map[origin]bool{}, cursor: &cursor{copied: tableRanges{}}, report: func(error) {},
+		skipViews: true, failIfFull: true,
 		ingest: func(in *store.Incoming) error { return m.opts.Store.Ingest(stable, in) }}
 	unowned := token.Subtract(ranges, Owned(placement, m.opts.Self))
 	slice, bytes, err := x.chooseSlice(stable, ranges, unowned)

@@ -171,6 +171,12 @@ func IsCorrupt(err error) bool {
 	return errors.As(err, &e) && (e.Code == codeCorrupt || e.Code == codeLost)
 }
 
+// IsUnflushed reports whether a Fetch failed because its source could not flush the table.
+func IsUnflushed(err error) bool {
+	var e *wire.Error
+	return errors.As(err, &e) && e.Code == codeUnflushed
+}
+
 func isGone(err error) bool {
 	var e *wire.Error
 	return errors.As(err, &e) && e.Code == codeGone

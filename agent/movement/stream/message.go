@@ -24,6 +24,9 @@ const codeUnread helenus.ErrorCode = 0x20002
 // codeLost is an internode error code: the source has lost data in the requested ranges.
 const codeLost helenus.ErrorCode = 0x20003
 
+// codeUnflushed is an internode error code: the source could not flush the table.
+const codeUnflushed helenus.ErrorCode = 0x20005
+
 // openRequest asks a source for its data of a table in some ranges.
 type openRequest struct {
 	Epoch     meta.Epoch

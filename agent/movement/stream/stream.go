@@ -223,6 +223,10 @@ func ForReceiver(err error) error {
 	return err
 }
 
+// FlushError returns the error with which a source fails a request because it cannot flush. That error satisfies
+// IsUnflushed on the receiver.
+func FlushError(cause error) error { return helenus.Errorf(codeUnflushed, "%s", cause.Error()) }
+
 // session pins a set of files until its receiver has fetched them.
 type session struct {
 	id        uint64
@@ -262,7 +266,7 @@ func (s *Stream) open(ctx context.Context, q *wire.Request) (wire.Message, error
 	// memtable would never reach the receiver.
 	if !m.Flushed {
 		if err := s.opts.Store.Flush(ctx, m.Table); err != nil {
-			return nil, err
+			return nil, cmp.Or(ctx.Err(), FlushError(err))
 		}
 	}
 	x, err := s.opts.Store.ExportUnit(ctx, m.Table, m.Ranges, m.Later, m.UnitBytes)
