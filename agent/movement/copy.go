@@ -481,21 +481,25 @@ func (m *Mover) transfer(ctx context.Context, c stream.Copy, total, done func(in
 	})
 }
 
-// Fetch copies ranges of a table from another replica, for repair. It is canceled when keep returns false for the
-// newest metadata. total and done are called with increments of the bytes expected and received.
+// Fetch copies ranges of a table from another replica, for a repair or a salvage. It is canceled when keep returns
+// false for the newest metadata. total and done are called with increments of the bytes that it streams.
 func (m *Mover) Fetch(
 	ctx context.Context, from helenus.HostID, table schema.TableID, ranges []token.Range, keep func(*meta.State) bool,
 	total, done func(int64),
 ) error {
 	s := m.opts.Metadata.State()
 	t, n := s.Schema.Table(table), s.Node(from)
-	if t == nil || n == nil {
-		return helenus.Invalid("cannot stream: the table or the source node no longer exists")
+	if t == nil || n == nil || s.Node(m.opts.Self) == nil {
+		return helenus.Invalid("cannot stream: the table or one of the nodes no longer exists")
 	}
 	ctx, cancel := m.contextWhile(ctx, keep)
 	defer cancel()
 	source := wire.Target{ID: from, Addr: n.Broadcast}
 	if err := m.opts.Paxos.Fetch(ctx, source, s.Epoch, tableRanges{table: ranges}); err != nil {
+		return err
+	}
+	ranges, err := m.compareIfShortOfSpace(ctx, s, source, t, ranges)
+	if err != nil || len(ranges) == 0 {
 		return err
 	}
 	return m.transfer(ctx, stream.Copy{

@@ -8,6 +8,7 @@ import (
 
 	"helenus"
 	"helenus/agent/job"
+	"helenus/agent/network/wire"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/ring"
@@ -179,4 +180,67 @@ func (m *Mover) withoutMissing(ctx context.Context, s *meta.State, from origin, 
 	damaged := map[origin]damage{from: {}}
 	m.locateDamage(ctx, s, damaged)
 	return token.Subtract(ranges, damaged[from].missing)
+}
+
+// secondCopyShare is the fraction of its free space that a node spends on streaming data that it mostly has already.
+const secondCopyShare = 4
+
+// compareIfShortOfSpace stores only what this node lacks of a source's data, if streaming all of it would take too much
+// space. It returns the ranges that remain to be streamed.
+//
+// Streaming is preferred because a comparison reads all of this node's data in the ranges, however little the source
+// has received.
+func (m *Mover) compareIfShortOfSpace(
+	ctx context.Context, s *meta.State, source wire.Target, t *schema.Table, ranges []token.Range,
+) (left []token.Range, err error) {
+	self := wire.Target{ID: m.opts.Self, Addr: s.Node(m.opts.Self).Broadcast}
+	if wasteful, err := m.isStreamWasteful(ctx, s, self, source, t.ID, ranges); !wasteful {
+		return ranges, err
+	}
+	// This node refuses the comparison where it has lost data.
+	own := origin{t.ID, self.ID}
+	damaged := map[origin]damage{own: {}}
+	m.locateDamage(ctx, s, damaged)
+	intact := token.Subtract(token.Subtract(ranges, damaged[own].missing), damaged[own].stale)
+	if len(intact) == 0 {
+		return ranges, nil
+	}
+	// A row may be deleted after it was read, and its tombstone must still exist when the row is stored.
+	if hold := m.opts.Store.HoldPurging(t.ID); hold != nil {
+		defer hold.Release()
+	}
+	o := copyParams{epoch: s.Epoch, planned: s.Epoch}
+	all := &step{comparisons: []comparison{{sources: []wire.Target{self, source}, ranges: intact, hasDonor: true}}}
+	err = job.Tables{Metadata: m.opts.Metadata}.One(ctx, t.ID, func() error {
+		return m.compare(ctx, o, &batch{table: t, from: &ring.Node{HostID: self.ID}}, all)
+	})
+	return token.Subtract(ranges, intact), err
+}
+
+// isStreamWasteful reports whether a source's data in some ranges would take much of this node's free space, although
+// this node has at least half as much there already.
+func (m *Mover) isStreamWasteful(
+	ctx context.Context, s *meta.State, self, source wire.Target, table schema.TableID, ranges []token.Range,
+) (bool, error) {
+	free, reserve, err := m.opts.Store.Space()
+	if err != nil {
+		return false, err
+	}
+	theirs, err := m.bytesIn(ctx, s, source, table, ranges)
+	if err != nil || theirs <= max(0, free-reserve)/secondCopyShare {
+		return false, err
+	}
+	ours, err := m.bytesIn(ctx, s, self, table, ranges)
+	return err == nil && ours >= theirs/2, err
+}
+
+// bytesIn returns about how many bytes of a table a node has in some ranges.
+func (m *Mover) bytesIn(
+	ctx context.Context, s *meta.State, node wire.Target, table schema.TableID, ranges []token.Range,
+) (bytes int64, err error) {
+	sizes, err := m.copier.SourceSizes(ctx, node, s.Epoch, table, ranges)
+	for _, size := range sizes {
+		bytes += size
+	}
+	return bytes, err
 }

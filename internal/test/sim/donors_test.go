@@ -154,16 +154,27 @@ func TestDonorIsLost(t *testing.T) {
 // TestAbortStreamsBack aborts a join when the joining node has the only live copy of some writes.
 func TestAbortStreamsBack(t *testing.T) {
 	testenv.Slow(t)
-	t.Run("reported as down", func(t *testing.T) { abortAfterLoss(t, convicted, false) })
-	t.Run("not yet reported as down", func(t *testing.T) { abortAfterLoss(t, 0, false) })
-	t.Run("by a forced removal", func(t *testing.T) { abortAfterLoss(t, 0, true) })
+	t.Run("reported as down", func(t *testing.T) { abortAfterLoss(t, abortCase{delay: convicted}) })
+	t.Run("not yet reported as down", func(t *testing.T) { abortAfterLoss(t, abortCase{}) })
+	t.Run("by a forced removal", func(t *testing.T) { abortAfterLoss(t, abortCase{byRemoval: true}) })
+	t.Run("to full disks", func(t *testing.T) { abortAfterLoss(t, abortCase{delay: convicted, fullDisks: true}) })
 }
 
-func abortAfterLoss(t *testing.T, delay time.Duration, byRemoval bool) {
+type abortCase struct {
+	delay     time.Duration // between the loss and the abort
+	byRemoval bool
+	fullDisks bool // the old replicas have no space for streams
+}
+
+func abortAfterLoss(t *testing.T, c abortCase) {
 	inCluster(t, 1, withoutHints(Layout{Nodes: 4}), func(r *testCluster) {
 		f := &forced{testCluster: r}
 		f.choose()
 		key := f.key
+		const shared = 50 // rows that all replicas have
+		for i := range shared {
+			r.must(f.other, helenus.All, fmt.Sprintf("INSERT INTO ks.r (k, v) VALUES ('shared%d', 1)", i))
+		}
 		r.cutOff(f.given, true)
 		r.RunFor(convicted)
 		r.must(f.given, helenus.One, fmt.Sprintf("INSERT INTO ks.r (k, v) VALUES ('%s', 7)", key))
@@ -171,30 +182,39 @@ func abortAfterLoss(t *testing.T, delay time.Duration, byRemoval bool) {
 		r.RunFor(convicted)
 		f.fresh = f.join(f.given, 1, copied)
 		var receiver *Node // its death makes a forced removal abort the movement
-		if byRemoval {
+		if c.byRemoval {
 			receiver = f.join(f.aside, 1, copied)
 		}
 		f.await(meta.Copying, f.other, f.fresh)
 		r.RunFor(10 * time.Second)
-		if byRemoval {
+		if c.byRemoval {
 			r.lose(receiver)
 			r.RunFor(convicted)
 		}
 		id := f.given.HostID()
 		r.lose(f.given)
-		r.RunFor(delay)
-		if byRemoval {
+		r.RunFor(c.delay)
+		old := []*Node{f.other, f.stays, f.aside}
+		if c.fullDisks {
+			for _, n := range old {
+				n.setFreeSpace(1 << 20)
+			}
+		}
+		if c.byRemoval {
 			r.try(f.other, "/assassinate", fmt.Sprintf(`{"addresses": [%q]}`, receiver.options.Address))
 			r.RunUntil(time.Minute, func() bool { return f.other.State().Movement == nil })
 		} else {
 			f.abort()
+		}
+		for _, n := range old {
+			n.setFreeSpace(1 << 30)
 		}
 		f.fresh.Hold()
 		r.RunFor(convicted)
 		r.removed(f.fresh)
 		r.runJob(f.other, "/removenode", fmt.Sprintf(`{"host_id": %q}`, id), "")
 		r.awaitStable(time.Minute)
-		r.wantsRows(1)
+		r.wantsRows(shared + 1)
 	})
 }
 
