@@ -175,10 +175,15 @@ func (m *Mover) salvage(ctx context.Context, s *meta.State, list []salvage) erro
 }
 
 // withoutMissing leaves out of some normalized ranges those in which a source misses data. The source refuses to send
-// them, would discard what is left there anyway, and cannot heal before the movement has ended.
+// them, and cannot heal before the movement has ended.
 func (m *Mover) withoutMissing(ctx context.Context, s *meta.State, from origin, ranges []token.Range) []token.Range {
 	damaged := map[origin]damage{from: {}}
 	m.locateDamage(ctx, s, damaged)
+	if skipped := token.Intersection(ranges, damaged[from].missing); len(skipped) > 0 {
+		m.opts.Log.Warn("not copying ranges in which the source has lost data",
+			"table", s.Schema.Table(from.table).QualifiedName(), "from", s.Node(from.from).Broadcast.Addr(),
+			"ranges", len(skipped))
+	}
 	return token.Subtract(ranges, damaged[from].missing)
 }
 
