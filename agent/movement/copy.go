@@ -61,6 +61,7 @@ func (m *Mover) copyStep(ctx context.Context, s *meta.State) error {
 		operation: m.operation(s),
 		cursor:    &m.cursor,
 		damaged:   map[origin]damage{},
+		unflushed: map[origin]bool{},
 		report:    m.setWaiting,
 	}
 	for ; len(left) > 0 && ctx.Err() == nil; o.attempt++ {
@@ -147,6 +148,8 @@ type copyParams struct {
 	failIfFull bool
 	// damaged holds the sources that have had a corrupt SSTable or have lost data. Each attempt asks them where.
 	damaged map[origin]damage
+	// unflushed holds the primary sources that could not flush in the previous attempt.
+	unflushed map[origin]bool
 	// report publishes why the copy is stuck. One attempt to copy all ranges may take hours, so report is called as
 	// soon as the attempt has its first failure. It is called with nil when data arrives and the current attempt has
 	// had no failure.
@@ -266,7 +269,8 @@ func (m *Mover) round(ctx context.Context, o copyParams, pieces []piece) (left [
 	return left, a.err
 }
 
-// fail leaves some parts to the next attempt. If the cause is a corrupt source, that attempt avoids the damage.
+// fail leaves some parts to the next attempt. That attempt avoids the damage of a corrupt source, and avoids streaming
+// from a source that cannot flush.
 func (a *attempt) fail(o copyParams, parts []*part, cause error) {
 	call, isRemote := errors.AsType[*wire.Error](cause)
 	isCorrupt := isRemote && (stream.IsCorrupt(cause) || paxos.IsCorrupt(cause))
@@ -274,6 +278,9 @@ func (a *attempt) fail(o copyParams, parts []*part, cause error) {
 		a.failed[p.piece] = true
 		if isCorrupt {
 			o.damaged[origin{a.tableOf(p).ID, call.To.ID}] = damage{}
+		}
+		if stream.IsUnflushed(cause) {
+			o.unflushed[origin{a.tableOf(p).ID, call.To.ID}] = true
 		}
 	}
 }
@@ -287,7 +294,7 @@ func (a *attempt) batches(o copyParams) (out []*batch) {
 			continue
 		}
 		table := a.tableOf(p)
-		p.choosePrimary(a.pieces[p.piece], load, o.attempt)
+		p.choosePrimary(a.pieces[p.piece], load, o)
 		k := origin{table.ID, p.sources[0].HostID}
 		if by[k] == nil {
 			by[k] = &batch{table: table, from: p.sources[0]}
@@ -295,6 +302,7 @@ func (a *attempt) batches(o copyParams) (out []*batch) {
 		}
 		by[k].parts = append(by[k].parts, p)
 	}
+	clear(o.unflushed) // the other sources may be much slower, so the next attempt tries these again
 	return out
 }
 
@@ -473,21 +481,25 @@ func (m *Mover) transfer(ctx context.Context, c stream.Copy, total, done func(in
 	})
 }
 
-// Fetch copies ranges of a table from another replica, for repair. It is canceled when keep returns false for the
-// newest metadata. total and done are called with increments of the bytes expected and received.
+// Fetch copies ranges of a table from another replica, for a repair or a salvage. It is canceled when keep returns
+// false for the newest metadata. total and done are called with increments of the bytes that it streams.
 func (m *Mover) Fetch(
 	ctx context.Context, from helenus.HostID, table schema.TableID, ranges []token.Range, keep func(*meta.State) bool,
 	total, done func(int64),
 ) error {
 	s := m.opts.Metadata.State()
 	t, n := s.Schema.Table(table), s.Node(from)
-	if t == nil || n == nil {
-		return helenus.Invalid("cannot stream: the table or the source node no longer exists")
+	if t == nil || n == nil || s.Node(m.opts.Self) == nil {
+		return helenus.Invalid("cannot stream: the table or one of the nodes no longer exists")
 	}
 	ctx, cancel := m.contextWhile(ctx, keep)
 	defer cancel()
 	source := wire.Target{ID: from, Addr: n.Broadcast}
 	if err := m.opts.Paxos.Fetch(ctx, source, s.Epoch, tableRanges{table: ranges}); err != nil {
+		return err
+	}
+	ranges, err := m.compareIfShortOfSpace(ctx, s, source, t, ranges)
+	if err != nil || len(ranges) == 0 {
 		return err
 	}
 	return m.transfer(ctx, stream.Copy{
