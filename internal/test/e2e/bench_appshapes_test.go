@@ -35,7 +35,8 @@ func (c *shapeClient) writeInFiles(text string, values func(i int) []proto.Value
 func workflowShapes() shapeData {
 	const completed = appRows / 2
 	return shapeData{name: "workflows", load: func(c *shapeClient) {
-		c.createTable("executions", "shard int, type int, id int, data text, version int, PRIMARY KEY (shard, type, id)")
+		c.createTable("executions",
+			"shard int, type int, id int, data text, version int, PRIMARY KEY (shard, type, id)")
 		c.writeInFiles("INSERT INTO bench.executions (shard, type, id, data, version) VALUES (0, 1, ?, ?, 1)",
 			func(i int) []proto.Value { return append(ints(i), textValue(i, 200)) })
 		c.writeInFiles("INSERT INTO bench.executions (shard, type, id, data) VALUES (0, 2, ?, ?)",
