@@ -5,6 +5,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"helenus/agent/network/wire"
@@ -52,6 +53,7 @@ func TestLossOutlastsLostVotes(t *testing.T) {
 			staleAt := c.loseCommitLog(1)
 			c.all[1].repairs.opts.BallotAtStart = time.Now().Add(tt.ahead).UnixMicro()
 			time.Sleep(tt.wait)
+			synctest.Wait()
 			c.repair(0, c.session())
 			if ends := c.State().RepairedSince(c.def.ID, token.Whole()) > staleAt; ends != tt.ends {
 				c.Errorf("with ballots %s ahead, a repair after %s ends the loss: %t", tt.ahead, tt.wait, ends)
