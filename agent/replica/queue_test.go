@@ -141,9 +141,12 @@ func TestChooseLeadDoesNotWaitForBusyReaders(t *testing.T) {
 			calls int32
 		}{{leadWaitMax / 2, 0}, {leadWaitMax, 1}, {time.Hour, 1}} {
 			time.Sleep(step.sleep)
-			if calls.Load() != step.calls || len(command.Predicates[0].Values) == 0 {
-				t.Fatalf("after %v more: %d calls, want %d and the same order", step.sleep, calls.Load(), step.calls)
+			if calls.Load() != step.calls {
+				t.Fatalf("after %v more: %d calls, want %d", step.sleep, calls.Load(), step.calls)
 			}
+		}
+		if len(command.Predicates[0].Values) == 0 {
+			t.Error("the order of the predicates has changed")
 		}
 	})
 }
