@@ -63,8 +63,10 @@ func (e *eventWatchers) open(m *member) {
 func (e *eventWatchers) forgetStart() {
 	t := e.r.t
 	t.Helper()
+	// A node announces a peer once the peer serves clients and is up. Gossip can bring the first before the second.
+	e.r.awaitAllUp()
 	for _, one := range e.at {
-		testagent.Eventually(t, fmt.Sprintf("node %d to see all nodes as up", one.m.number), func() string {
+		testagent.Eventually(t, fmt.Sprintf("node %d to see that all nodes serve", one.m.number), func() string {
 			var seen report.GossipInfo
 			if err := one.m.get(t.Context(), "gossip", &seen); err != nil {
 				return err.Error()
