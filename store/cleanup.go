@@ -140,7 +140,7 @@ func (t *table) nextCleanupStep(
 		if tidy[f.Descriptor()] {
 			continue
 		}
-		// The key range of an unreadable SSTable is unknown, so it can be neither kept as clean nor deleted.
+		// The keys of an unreadable SSTable are unknown, so it can be neither kept as clean nor deleted.
 		if f.Unreadable() {
 			step.corrupt = append(step.corrupt,
 				fmt.Errorf("%s cannot be cleaned up: %w", f.Descriptor().File(sstable.Data), f.Corruption()))

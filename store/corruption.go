@@ -87,7 +87,7 @@ func (t *table) openOrReplaceUnreadable(dir string, d sstable.Descriptor, create
 	if t.store.opts.StopOnCorruption {
 		return nil, errStartStopped(err)
 	}
-	return sstable.OpenUnreadable(t.openOptions(dir, d, created), err), nil
+	return sstable.OpenUnreadable(t.openOptions(dir, d, created), t.manifest.listedSpan(d), err), nil
 }
 
 func errStartStopped(err error) error {

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -176,16 +177,76 @@ func (p *replicaPair) flipAndHeal(name string, bit int, r *rand.Rand) bool {
 	return len(missing) > 0
 }
 
-// exportRest streams all that the store does not refuse, and drops it.
+// exportRest streams and reads all that the store does not refuse, and drops it.
 func (p *replicaPair) exportRest() {
-	rest := token.Complement(p.store.Refused(p.def.ID).Missing)
-	export, err := p.store.Export(p.t.Context(), p.def.ID, rest)
+	refused := p.store.Refused(p.def.ID)
+	p.exportAndRead(token.Complement(token.Normalize(slices.Concat(refused.Missing, refused.Stale))))
+}
+
+// exportAndRead does what a movement asks of a source in some normalized ranges.
+func (p *replicaPair) exportAndRead(ranges []token.Range) {
+	if len(ranges) == 0 {
+		return
+	}
+	all, err := p.store.ReadRanges(p.def, ranges, nil, storeSecond)
+	must(p.t, err)
+	for {
+		partition, err := all.Next()
+		must(p.t, err)
+		if partition == nil {
+			break
+		}
+	}
+	must(p.t, all.Close())
+	export, err := p.store.Export(p.t.Context(), p.def.ID, ranges)
 	must(p.t, err)
 	defer export.Close()
-	in, err := p.healthy.NewIncoming(p.def.ID, rest)
+	in, err := p.healthy.NewIncoming(p.def.ID, ranges)
 	must(p.t, err)
 	receive(p.t, export, in)
 	must(p.t, in.Discard())
+}
+
+// flushNarrow returns a new SSTable that has the keys in the middle of the ring.
+func (p *replicaPair) flushNarrow() *sstable.Table {
+	keys := p.r.Perm(pairKeys)
+	slices.SortFunc(keys, func(a, b int) int { return cmp.Compare(p.keyOf(a).Prefix, p.keyOf(b).Prefix) })
+	before := p.files()
+	for _, key := range keys[pairKeys/4 : 3*pairKeys/4] {
+		p.writeKey(key, false)
+	}
+	must(p.t, p.store.Flush(p.t.Context(), p.def.ID))
+	return withoutFiles(p.files(), before)[0]
+}
+
+// A movement does without a source where that reports missing data. Whichever two components of an SSTable are damaged,
+// those must be only the ranges that the source will discard, and nothing outside the SSTable's span may be refused.
+func TestSourceRefusesOnlyWhatIsDamaged(t *testing.T) {
+	components := []sstable.Component{sstable.Data, sstable.Index, sstable.Statistics, sstable.Checksums}
+	for seed := range uint64(3) { // one for each partitioner
+		p := newLayeredPair(t, seed, true)
+		victim := p.flushNarrow()
+		span := widened([]token.Range{p.store.table(p.def.ID).manifest.spanOf(victim)})
+		pathOf := func(c sstable.Component) string { return victim.Dir() + "/" + victim.Descriptor().File(c) }
+		intact := p.mem.Kill()
+		for _, flipped := range components {
+			for _, removed := range components {
+				what := fmt.Sprintf("seed %d, %s flipped and %s removed", seed, flipped, removed)
+				p.restartFrom(intact)
+				p.flip(pathOf(flipped), 0)
+				must(t, p.mem.Remove(pathOf(removed)))
+				p.restartFrom(p.mem)
+				p.scanAll()
+				lost := widened(missingRanges(t, p.store, p.def))
+				refused := p.store.Refused(p.def.ID)
+				if !slices.Equal(refused.Missing, lost) || len(token.Subtract(refused.Stale, span)) > 0 {
+					t.Fatalf("%s: %+v is refused, but the loss is %v and the span %v", what, refused, lost, span)
+				}
+				p.check(p.store, what)
+				p.exportRest()
+			}
+		}
+	}
 }
 
 // loseChunk corrupts the first or the last chunk of an SSTable, and has the loss recorded.

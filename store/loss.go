@@ -11,7 +11,6 @@ import (
 	"helenus/internal/meta"
 	"helenus/internal/token"
 	"helenus/store/row"
-	"helenus/store/sstable"
 )
 
 // Loss describes where a table lacks data that this node once had. The node has acknowledged those writes, so it must
@@ -113,6 +112,9 @@ func (s *Store) Loss(id schema.TableID) Loss {
 // Refused returns a Loss outside which a table can be read and exported, as far as is known. Its ranges are a little
 // wider than the table's, because reads compare only the prefixes of tokens. The caller should call ExamineCorrupt
 // first.
+//
+// A movement does without this node's data in Missing, so that has only ranges whose data the node will discard. The
+// span of an SSTable that cannot be opened counts as Stale, because its rows may be readable once it is rewritten.
 func (s *Store) Refused(id schema.TableID) Loss {
 	l, def := s.lossOf(id)
 	if def == nil {
@@ -125,8 +127,13 @@ func (s *Store) Refused(id schema.TableID) Loss {
 	}
 	corrupt := t.acquireCorrupt()
 	defer t.releaseFiles(corrupt)
-	// An unreadable SSTable fails reads of any range, and an expendable table does not record where it is corrupt.
-	if slices.ContainsFunc(corrupt, (*sstable.Table).Unreadable) || (IsExpendable(def) && len(corrupt) > 0) {
+	for _, f := range corrupt {
+		if f.Unreadable() {
+			refused.Stale = token.Normalize(append(refused.Stale, widened([]token.Range{t.manifest.spanOf(f)})...))
+		}
+	}
+	// An expendable table does not record where it is corrupt.
+	if IsExpendable(def) && len(corrupt) > 0 {
 		refused.Missing = []token.Range{token.Whole()}
 	}
 	return refused

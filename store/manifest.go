@@ -230,6 +230,15 @@ func (m *manifest) lists(d sstable.Descriptor) bool {
 	return ok
 }
 
+// listedSpan returns a range that contains all keys of an SSTable. It is the whole ring if the SSTable is not listed.
+func (m *manifest) listedSpan(d sstable.Descriptor) token.Range {
+	file, _ := m.current()
+	if e, ok := file.SSTables[d.String()]; ok {
+		return e.span()
+	}
+	return token.Whole()
+}
+
 // spanOf returns a range that contains all keys of one of the table's SSTables, even if it is unreadable.
 func (m *manifest) spanOf(f *sstable.Table) token.Range {
 	file, _ := m.current()

@@ -26,7 +26,7 @@ import (
 type damage struct {
 	// missing are the ranges in which it has lost rows or Paxos state. It will discard what is left there.
 	missing []token.Range
-	// stale are those in which it lacks recent writes. What is left there is still needed.
+	// stale are those in which it lacks recent writes, or cannot open an SSTable. What it has there is still needed.
 	stale []token.Range
 }
 
@@ -50,9 +50,10 @@ func (m *Mover) locateDamage(ctx context.Context, s *meta.State, damaged map[ori
 			m.opts.Log.Warn("cannot find out where a source has lost data", "error", err)
 			continue
 		}
-		d := damage{stale: losses[0].Stale}
+		var d damage
 		for _, l := range losses {
 			d.missing = token.Normalize(slices.Concat(d.missing, l.Missing))
+			d.stale = token.Normalize(slices.Concat(d.stale, l.Stale))
 		}
 		damaged[k] = d
 	}

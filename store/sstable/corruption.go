@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"math"
 
+	"helenus/internal/token"
 	"helenus/store/row"
 )
 
@@ -30,11 +31,16 @@ func (t *Table) ReportCorruption(err error) {
 }
 
 // OpenUnreadable returns a placeholder for an SSTable that Open rejected. Every read that may need it fails with cause.
-// It claims to cover all keys and timestamps, so that compaction never purges a tombstone that may shadow its data. It
-// can be removed like any other Table.
-func OpenUnreadable(o OpenOptions, cause error) *Table {
+// It claims to cover all timestamps and all keys in span, so that compaction never purges a tombstone that may shadow
+// its data. It can be removed like any other Table.
+//
+// span must not wrap around the ring. The token prefixes of all keys must lie strictly between those of its ends, unless
+// that is an end of the ring.
+func OpenUnreadable(o OpenOptions, span token.Range, cause error) *Table {
 	t := newLoader(o)
-	t.unreadable, t.summary = cause, &summary{}
+	t.unreadable = cause
+	t.unreadableSpan = span
+	t.summary = &summary{}
 	t.meta = &Meta{
 		MinTimestamp:   math.MinInt64,
 		MaxTimestamp:   math.MaxInt64,

@@ -146,11 +146,16 @@ func (t *Table) Split(dataBytes int64) (out []token.Range, err error) {
 // spans returns the parts of the uncompressed Data file that hold the partitions in the given token ranges. The spans
 // are in ascending order, and adjacent ones are joined.
 func (t *Table) spans(ranges []token.Range) (out []span, err error) {
+	// A range outside the SSTable's span must not fail because the SSTable is corrupt.
+	ranges = slices.DeleteFunc(token.Normalize(ranges), func(r token.Range) bool { return !t.Overlaps(r) })
+	if len(ranges) == 0 {
+		return nil, nil
+	}
 	if t.unreadable != nil {
 		return nil, t.unreadable
 	}
 	first, last := t.o.Partitioner.Token(t.FirstKey().Bytes), t.o.Partitioner.Token(t.LastKey().Bytes)
-	for _, r := range token.Normalize(ranges) {
+	for _, r := range ranges {
 		s := span{0, t.data.size}
 		if r.Contains(first) && r.Contains(last) {
 			return []span{s}, nil

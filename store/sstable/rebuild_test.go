@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"helenus/internal/token"
 	"helenus/internal/vfs"
 	"helenus/store/row"
 )
@@ -65,7 +66,7 @@ func TestForeignSSTableIsSalvaged(t *testing.T) {
 		if _, again := Open(o); err == nil || again == nil {
 			t.Fatalf("%v: opened: %v, then %v", tt, err, again)
 		}
-		tab, loses := OpenUnreadable(o, err), false
+		tab, loses := OpenUnreadable(o, token.Whole(), err), false
 		if tab.Keys() == 0 {
 			t.Errorf("%v: a scrub would make a filter for no keys", tt)
 		}

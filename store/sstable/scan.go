@@ -46,6 +46,10 @@ func (t *Table) Scan(filter *row.Filter, o ReadOptions) row.Partitions {
 // Range returns the partitions between two bounds, in token order. Any error, including ErrWouldBlock, is returned by
 // Next. The caller must hold a reference on t until it has closed the result.
 func (t *Table) Range(start, end row.Bound, filter *row.Filter, o ReadOptions) row.Partitions {
+	// Ranges on both sides of the SSTable's span must not fail because the SSTable is corrupt.
+	if o.Only != nil && !t.reachesAny(o.Only) {
+		return &tableRange{t: t, done: true}
+	}
 	if t.unreadable != nil {
 		return &tableRange{t: t, err: t.unreadable}
 	}
@@ -74,6 +78,12 @@ func (t *Table) Range(start, end row.Bound, filter *row.Filter, o ReadOptions) r
 		r.i = r.segment.find(start.Key.Prefix)
 	}
 	return r
+}
+
+// reachesAny reports whether the token prefixes of the SSTable's span reach one of some ascending ranges.
+func (t *Table) reachesAny(ranges []token.Range) bool {
+	ranges = rangesFrom(ranges, t.FirstKey().Prefix)
+	return len(ranges) > 0 && ranges[0].Left.Prefix <= t.LastKey().Prefix
 }
 
 // nextSegment advances to the next index segment. It returns false at the end.

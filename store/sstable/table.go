@@ -70,6 +70,8 @@ type Table struct {
 	// unreadable is the cause of the failure if this is a placeholder from OpenUnreadable. data, index and view are
 	// then nil.
 	unreadable error
+	// unreadableSpan contains all keys of a placeholder.
+	unreadableSpan token.Range
 
 	fingerprint    atomic.Uint64            // 0 until computed
 	contentID      atomic.Pointer[string]   // nil until computed; see Excerpt.ContentID
@@ -247,17 +249,20 @@ func (t *Table) DataBytes() int64 {
 	return t.data.size
 }
 
-// FirstKey returns the least key in token order.
+// FirstKey returns the least key in token order. For a placeholder, it is a lower bound.
 func (t *Table) FirstKey() row.Key {
 	if t.unreadable != nil {
-		return row.Key{}
+		return row.Key{Prefix: t.unreadableSpan.Left.Prefix}
 	}
 	return row.Key{Prefix: t.o.Partitioner.Prefix(t.summary.first), Bytes: t.summary.first}
 }
 
-// LastKey returns the greatest key in token order.
+// LastKey returns the greatest key in token order. For a placeholder, it is an upper bound.
 func (t *Table) LastKey() row.Key {
 	if t.unreadable != nil {
+		if right := t.unreadableSpan.Right; !right.IsMin() {
+			return row.Key{Prefix: right.Prefix}
+		}
 		return greatestKey()
 	}
 	return row.Key{Prefix: t.o.Partitioner.Prefix(t.summary.last), Bytes: t.summary.last}
@@ -386,7 +391,7 @@ func (t *Table) Path() string { return t.Dir() + "/" + t.Descriptor().File(Data)
 // Overlaps reports whether the SSTable may have keys in r, which must not wrap around the ring.
 func (t *Table) Overlaps(r token.Range) bool {
 	if t.unreadable != nil {
-		return true
+		return t.unreadableSpan.Intersects(r)
 	}
 	// Compare whole tokens. With partitioners other than Murmur3, a range may end between two keys of the same prefix.
 	first, last := t.o.Partitioner.Token(t.summary.first), t.o.Partitioner.Token(t.summary.last)
