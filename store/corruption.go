@@ -24,7 +24,7 @@ import (
 //
 // ExamineCorrupt finds out which partitions are unreadable. If none is, the SSTable is rebuilt from its own rows.
 // Otherwise those partitions become a Loss, and a Refetch replaces them and rewrites the SSTable. Nothing is dropped
-// before a good copy has arrived, except by Scrub.
+// before a good copy has arrived, except by Scrub and ScrubObstructing, which keep a snapshot.
 
 // Remedy says how a table was healed.
 type Remedy string
@@ -121,8 +121,10 @@ type examination struct {
 	// that has gone bad behind the examination is counted again by the next read or rebuild that needs it.
 	faults   int64
 	isIntact bool // all its partitions are readable
-	ended    time.Time
-	took     time.Duration
+	// isObstructing is set if it has lost some partitions, and others can be read only once it has been rewritten.
+	isObstructing bool
+	ended         time.Time
+	took          time.Duration
 }
 
 // An SSTable is not examined again for examinationPauses times as long as its examination took, or for
@@ -223,8 +225,16 @@ func (t *table) examine(ctx context.Context, f *sstable.Table) (examination, err
 	}
 	t.store.opts.Log.Warn("examined a corrupt SSTable", "table", def.QualifiedName(), "file", f.Path(),
 		"lost_partitions", lost.count, "lost_more", lost.isUnknown)
-	ended := t.store.opts.Now()
-	return examination{faults: f.Faults(), isIntact: len(lost.ranges) == 0, ended: ended, took: ended.Sub(began)}, nil
+	result := examination{isIntact: len(lost.ranges) == 0}
+	if !result.isIntact && !lost.isUnknown {
+		// Salvage needs little more than Data.db, whereas reads and streams need the other components too.
+		t.store.opts.Scheduler.Run(elastic.Compaction, func() { err = f.VerifyMetadata() })
+		result.isObstructing = isUnreadable(err)
+	}
+	result.faults = f.Faults()
+	result.ended = t.store.opts.Now()
+	result.took = result.ended.Sub(began)
+	return result, nil
 }
 
 // Up to exactRangesMax lost partitions of an SSTable get a range each, because the tokens between two of them may hold
@@ -405,6 +415,27 @@ func (s *Store) Scrub(
 		done(f.Bytes())
 	}
 	return sum, nil
+}
+
+// ScrubObstructing scrubs the SSTables that have lost some partitions and keep others from being read, as with bad
+// blocks in both Data.db and Index.db. It relies on ExamineCorrupt. A Refetch would rewrite them too, but cannot begin
+// while a movement waits for those other partitions.
+func (s *Store) ScrubObstructing(ctx context.Context, id schema.TableID) error {
+	t := s.table(id)
+	if t == nil {
+		return nil
+	}
+	examined, files := *t.examined.Load(), t.acquireCorrupt()
+	defer t.releaseFiles(files)
+	for _, f := range files {
+		if !examined[f.Descriptor()].isObstructing {
+			continue
+		}
+		if err := t.scrub(ctx, f, new(ScrubResult)); err != nil {
+			return fmt.Errorf("store: scrub %s: %w", f.Path(), err)
+		}
+	}
+	return nil
 }
 
 // scrub rewrites one corrupt SSTable, and counts it in sum.

@@ -244,8 +244,57 @@ func TestSourceRefusesOnlyWhatIsDamaged(t *testing.T) {
 				}
 				p.check(p.store, what)
 				p.exportRest()
+				// These steps need no refetch, so a movement does not hold them up.
+				must(t, rebuildCorrupt(t, p.store, p.def))
+				must(t, p.store.ScrubObstructing(t.Context(), p.def.ID))
+				if stale := p.store.Refused(p.def.ID).Stale; len(token.Subtract(stale, lost)) > 0 {
+					t.Fatalf("%s: a movement would wait for %v, but the loss is %v", what, stale, lost)
+				}
+				p.check(p.store, what+", rewritten")
+				p.exportRest()
 			}
 		}
+	}
+}
+
+// An SSTable that has lost partitions is not rebuilt, and its refetch waits for a movement. That movement must not
+// wait in turn for the partitions of a bad index block.
+func TestBadDataAndIndexBlocksDoNotStopStreams(t *testing.T) {
+	p := newLayeredPair(t, 0, true)
+	ctx, id := t.Context(), p.def.ID
+	for key := range 1000 { // enough for several blocks of Index.db
+		must(t, put(t, p.store, p.def, pairKeys+key, 1))
+	}
+	must(t, p.store.Flush(ctx, id))
+	must(t, p.store.Compact(ctx, id))
+	f := p.files()[0]
+	p.flip(f.Path(), 0)
+	p.scanAll()
+	lost := missingRanges(t, p.store, p.def)
+	must(t, p.store.ScrubObstructing(ctx, id))
+	if !slices.Contains(p.files(), f) {
+		t.Fatal("a bad block in Data.db alone was dropped before its good copy has arrived")
+	}
+
+	index := f.Dir() + "/" + f.Descriptor().File(sstable.Index)
+	info, err := p.mem.Stat(index)
+	must(t, err)
+	p.flip(index, int(8*info.Size-1))
+	p.store.Caches.Clear(BlockCache)
+	p.store.Caches.Clear(KeyCache)
+	behind := []token.Range{{Left: token.Token{Prefix: f.LastKey().Prefix - 1}}}
+	if _, err := p.store.Export(ctx, id, behind); !errors.Is(err, sstable.ErrCorrupt) {
+		t.Fatalf("an export that needs the bad index block returns %v", err)
+	}
+	must(t, rebuildCorrupt(t, p.store, p.def))
+	must(t, p.store.ScrubObstructing(ctx, id))
+	if now := p.store.Loss(id).Missing; !slices.Equal(now, lost) {
+		t.Errorf("the loss has changed from %v to %v", lost, now)
+	}
+	p.exportAndRead(behind)
+	p.exportRest()
+	if kept, err := p.store.Snapshots.List(); err != nil || len(kept) != 1 {
+		t.Errorf("the snapshots are %+v, want the original SSTable: %v", kept, err)
 	}
 }
 

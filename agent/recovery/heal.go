@@ -140,8 +140,17 @@ func (r *Recovery) healTable(ctx context.Context, t *schema.Table) error {
 			return nil
 		}
 		began, err := r.opts.Mover.Refetch(ctx, t, ranges)
+		if errors.Is(err, meta.ErrRefetchWhileMoving) {
+			// The movement may need partitions of an SSTable that only the refetch would rewrite. Each would then wait
+			// for the other.
+			if err := r.opts.Store.ScrubObstructing(ctx, t.ID); err != nil {
+				h.backOff()
+				return err
+			}
+			return err
+		}
 		if err != nil {
-			if began && !errors.Is(err, meta.ErrRefetchWhileMoving) {
+			if began {
 				h.backOff()
 			}
 			return err

@@ -164,6 +164,29 @@ func TestJoinBesideBadBlock(t *testing.T) {
 	})
 }
 
+// An SSTable that has lost partitions and cannot be opened keeps its other rows from a movement, which in turn delays
+// the refetch. The node must make those rows readable by itself.
+func TestObstructingSSTableIsScrubbedDuringMovement(t *testing.T) {
+	testenv.Slow(t)
+	withPurgedTombstones(t, Layout{Nodes: 3}, func(r *testCluster, tombstones map[*Node]string) {
+		donor := r.nodes[0]
+		joiners, _ := r.expand(1)
+		r.stop(donor)
+		r.flipBitAt(donor, tombstones[donor], 0)
+		if err := donor.Disk().Remove(strings.TrimSuffix(tombstones[donor], "Data.db") + "Checksums.db"); err != nil {
+			t.Fatal(err)
+		}
+		r.restart(donor)
+		r.RunFor(30 * time.Second)
+		r.wantsAdvice(r.mustCtl(donor, "listsnapshots"), "scrub-")
+		releaseHolds(joiners)
+		r.awaitStable(5 * time.Minute)
+		r.restart(joiners[0]) // waits for its client port
+		r.awaitHealed(r.nodes...)
+		r.wantsKeys("ks.t", helenus.All, purgedKept)
+	})
+}
+
 // An abort beside a dead node first copies the joiners' data back. A bad block there must not stop it.
 func TestAbortBesideBadBlock(t *testing.T) {
 	testenv.Slow(t)
