@@ -7,12 +7,12 @@ import (
 	"fmt"
 	"io/fs"
 	"slices"
-	"syscall"
 	"time"
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/elastic"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store/compact"
 	"helenus/store/row"
 	"helenus/store/sstable"
@@ -62,7 +62,7 @@ func (s *Store) CorruptFiles() (out []CorruptFile) {
 
 // isUnreadable reports whether err means that an SSTable is corrupt, lacks a file, or is on a failing disk.
 func isUnreadable(err error) bool {
-	return errors.Is(err, sstable.ErrCorrupt) || errors.Is(err, syscall.EIO) || errors.Is(err, fs.ErrNotExist)
+	return errors.Is(err, sstable.ErrCorrupt) || vfs.BadStorage(err) || errors.Is(err, fs.ErrNotExist)
 }
 
 // openOrReplaceUnreadable opens an SSTable at startup. If it is unreadable, a placeholder takes its place, and reads
@@ -460,6 +460,9 @@ func (t *table) scrub(ctx context.Context, f *sstable.Table, sum *ScrubResult) e
 	}
 	lost := t.newLostPartitions(f)
 	c.onLost = func(key []byte, err error) error {
+		if vfs.ResourceExhausted(err) { // the partition may be intact
+			return err
+		}
 		lost.add(key)
 		if key == nil {
 			s.opts.Log.Warn("scrub dropped an unknown number of unreadable partitions", "file", f.Path(), "error", err)

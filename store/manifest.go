@@ -10,7 +10,6 @@ import (
 	"math"
 	"path/filepath"
 	"slices"
-	"syscall"
 
 	"helenus/internal/codec"
 	"helenus/internal/cql/schema"
@@ -142,7 +141,7 @@ func (o *Options) readManifest(id schema.TableID) (newest manifestFile, outdated
 		case errors.Is(err, vfs.ErrCorrupt):
 			unreadable = err
 			continue
-		case errors.Is(err, syscall.EIO):
+		case vfs.BadStorage(err):
 			badSector = err
 			continue
 		case err != nil:

@@ -9,6 +9,8 @@ import (
 	"helenus/internal/checked"
 )
 
+func isCorruptStructure(err error) bool { return errors.Is(err, unix.EUCLEAN) }
+
 func fdatasync(f *os.File) error {
 	for {
 		err := unix.Fdatasync(int(f.Fd()))

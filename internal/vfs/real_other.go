@@ -4,6 +4,9 @@ package vfs
 
 import "os"
 
+// isCorruptStructure reports false, because only Linux has EUCLEAN.
+func isCorruptStructure(error) bool { return false }
+
 // fdatasync uses os.File.Sync, which on macOS also flushes the drive's cache.
 func fdatasync(f *os.File) error { return f.Sync() }
 

@@ -145,6 +145,12 @@ func DiskFull(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
 
+// BadStorage reports whether err means that the disk or the file system has lost or corrupted what was read. Besides
+// EIO, file systems such as ext4 and XFS return EBADMSG for a bad checksum and EUCLEAN for a corrupt structure.
+func BadStorage(err error) bool {
+	return errors.Is(err, syscall.EIO) || errors.Is(err, syscall.EBADMSG) || isCorruptStructure(err)
+}
+
 // ResourceExhausted reports whether err is caused by a shortage of disk space, file descriptors or memory, which may be
 // temporary.
 func ResourceExhausted(err error) bool {

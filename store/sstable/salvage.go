@@ -4,9 +4,9 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"syscall"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/vfs"
 	"helenus/store/row"
 )
 
@@ -72,7 +72,7 @@ func (t *Table) salvageReopened(of *schema.Table, lost func(key []byte, err erro
 	if err == nil {
 		err = rows.checkDataVerifiable()
 	}
-	if errors.Is(err, ErrCorrupt) || errors.Is(err, syscall.EIO) {
+	if errors.Is(err, ErrCorrupt) || vfs.BadStorage(err) {
 		t.ReportCorruption(err)
 		return &salvage{}, errors.Join(lost(nil, cause), rows.files.close())
 	}

@@ -7,9 +7,9 @@ import (
 	"io"
 	"io/fs"
 	"slices"
-	"syscall"
 
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store/sstable"
 )
 
@@ -114,7 +114,7 @@ func (e *Export) Check(file *ExportFile) error {
 	err := f.Corruption()
 	if err == nil {
 		e.t.Background(func() { err = f.Verify(false) })
-		if !IsCorrupt(err) && !errors.Is(err, syscall.EIO) && !errors.Is(err, fs.ErrNotExist) {
+		if !IsCorrupt(err) && !vfs.BadStorage(err) && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 		f.ReportCorruption(err)
