@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"helenus"
 	"helenus/agent/backup"
 	"helenus/agent/backup/chain"
 	"helenus/internal/adminapi/operation"
@@ -186,12 +187,31 @@ func (r *Restorer) describe(d *draft) error {
 			d.warn("%v; the restore will wait for it", x.err)
 		} else {
 			n.FreeBytes = &x.FreeBytes
-			if n.NeededBytes > x.FreeBytes {
-				return fmt.Errorf("node %s needs about %s of disk space for this restore, and has %s; %s", n.Address,
-					bytesize.Format(n.NeededBytes), bytesize.Format(x.FreeBytes), spaceRemedy(p.Tables))
-			}
 		}
 		p.Nodes = append(p.Nodes, n)
+	}
+	return d.checkSpace(a.Nodes, e)
+}
+
+// checkSpace returns an error if the SSTables of a restore do not fit on a node. hosts is parallel to d.shown.Nodes.
+//
+// It only warns if the rows of the commit log may not fit, because they can overwrite each other or belong to other
+// tables. A drill is refused then too, because it may run without an operator who would free space.
+func (d *draft) checkSpace(hosts []helenus.HostID, e estimate) error {
+	var short []string
+	for i, n := range d.shown.Nodes {
+		if n.FreeBytes == nil || n.NeededBytes <= *n.FreeBytes {
+			continue
+		}
+		if d.Sample != nil || e.peak[hosts[i]] > *n.FreeBytes {
+			return fmt.Errorf("node %s needs about %s of disk space for this restore, and has %s; %s", n.Address,
+				bytesize.Format(n.NeededBytes), bytesize.Format(*n.FreeBytes), spaceRemedy(d.shown.Tables))
+		}
+		short = append(short, n.Address)
+	}
+	if len(short) > 0 {
+		d.warn("the writes since the last base backup may not fit on %d of %d nodes, such as %s; if they do not, the "+
+			"restore waits until you free some space", len(short), len(hosts), short[0])
 	}
 	return nil
 }
@@ -259,8 +279,10 @@ func checkFields(after *schema.Schema, keyspaces []*schema.Keyspace) (warnings [
 
 // describeSchema lists the tables of a restore, and warns of the effects on the schema that may be unexpected.
 func (d *draft) describeSchema(before, after *schema.Schema, keyspaces []*schema.Keyspace, m mask, e estimate) {
+	hasBuilds := false
 	for _, ks := range keyspaces {
 		for _, t := range ks.SortedTables() {
+			hasBuilds = hasBuilds || t.View != nil || len(t.Indexes) > 0
 			from, now := d.src.state.Schema.Table(m.apply(t.ID)), after.Table(t.ID)
 			old := before.Find(ks.Name, now.Name)
 			d.shown.Tables = append(d.shown.Tables, report.RestoreTable{
@@ -284,6 +306,10 @@ func (d *draft) describeSchema(before, after *schema.Schema, keyspaces []*schema
 				d.warnOfDropped(before, after, old)
 			}
 		}
+	}
+	if hasBuilds {
+		d.warn("the estimated disk space leaves out indexes and materialized views, which are built after the " +
+			"tables are live")
 	}
 }
 

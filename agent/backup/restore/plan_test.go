@@ -88,6 +88,31 @@ func TestPlanCountsOnlyLogThatTablesCanUse(t *testing.T) {
 	}
 }
 
+// The estimate for the commit log can be far too high, so it must not keep an operator from restoring.
+func TestPlanRefusesOnlyIfSSTablesDoNotFit(t *testing.T) {
+	host := helenus.HostID{1}
+	e := estimate{peak: map[helenus.HostID]int64{host: 100}, kept: map[helenus.HostID]int64{host: 300}}
+	for _, c := range []struct {
+		free                    int64
+		isDrill, refuses, warns bool
+	}{
+		{free: 99, refuses: true},
+		{free: 100, warns: true},
+		{free: 100, isDrill: true, refuses: true},
+		{free: 300},
+	} {
+		d := &draft{}
+		d.shown.Nodes = []report.RestoreNode{{NeededBytes: e.disk(host), FreeBytes: &c.free}}
+		if c.isDrill {
+			d.Sample = new(sample)
+		}
+		err := d.checkSpace([]helenus.HostID{host}, e)
+		if (err != nil) != c.refuses || (len(d.shown.Warnings) > 0) != c.warns {
+			t.Errorf("%+v: got the error %v and the warnings %q", c, err, d.shown.Warnings)
+		}
+	}
+}
+
 // A mistake at the end of a range would make a restore skip rows.
 func TestIntersectionOfAllSmallRanges(t *testing.T) {
 	var all []token.Range
