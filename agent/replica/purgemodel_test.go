@@ -39,6 +39,7 @@ type decisions struct {
 	whileMoving, goesOn bool                // a repair begins while data moves, or goes on when it begins to
 	outlastsRefetch     bool                // a repair goes on when a refetch begins
 	claimsUnfinished    bool                // a repair that has stopped before the key records its time there
+	servesEnded         bool                // a replica that knows of a later repair takes the writes of an ended one
 }
 
 // history says what happens in the metadata besides the repairs.
@@ -49,6 +50,7 @@ const (
 	loweredRepairs history = "lowered repairs" // each is lowered for a hint from just before it began
 	discardedTime  history = "a discard"       // the second has a clock that is far ahead, and its time is discarded
 	freshLoad      history = "a fresh load"    // a load of the row has begun before the second
+	otherMovements history = "other movements" // a movement that changes no replica of the key passes during each
 )
 
 // decide asks the code about three repairs in a row, of which the last one runs, of a table
@@ -105,6 +107,14 @@ func decide(t *testing.T, h history) *decisions {
 			r := &s.Repairs[0]
 			apply(r.Unlowered().Admitting(r, held))
 		}
+		if h == otherMovements {
+			moved := meta.Relocation{Host: helenus.HostID{2}, Tokens: []token.Token{token.FromInt64(int64(10 + i))}}
+			apply(meta.BeginMovement{Moving: []meta.Relocation{moved}})
+			apply(meta.EndMovement{Movement: s.ReadersEpoch})
+		}
+		if r := s.Repair(meta.RepairID{byte(i + 1)}); r == nil || !s.ServesRepair(r.ID, r.Began) {
+			t.Fatalf("with %s, the replicas do not serve repair %d", h, i)
+		}
 		return s
 	}
 	made := [3]int64{begins[2], begins[2] - hour - 1, begins[1] - hour - 1} // by the stamp of a tombstone
@@ -150,6 +160,8 @@ func decide(t *testing.T, h history) *decisions {
 		from, _ := state.PurgePolicy(table).Importable(begins[2] * 2)
 		d.takes[knows] = from <= rowTime
 	}
+	ended := states[endUnheard].Repairs[0]
+	d.servesEnded = states[repairRuns].ServesRepair(ended.ID, ended.Began)
 	running := s
 	apply(
 		meta.ShortenRepair{ID: s.Repairs[0].ID, Unfinished: []token.Range{{Left: token.Token{Prefix: 1}}}},
@@ -331,6 +343,18 @@ func TestPurgeProtocolWithOtherHistories(t *testing.T) {
 	}
 }
 
+// A repair outlasts the movements that change no replica of the key. The code then decides the same as without them, so
+// TestPurgeProtocol covers these histories too.
+//
+// The model has no epoch check for the requests of a repair, and lets the writes of an aborted one arrive after any
+// movement. It relies only on the abort, which TestRandomRepairsAndMovements in internal/meta checks for all kinds of
+// movements.
+func TestPurgeProtocolWithOtherMovements(t *testing.T) {
+	if got, want := *decide(t, otherMovements), *decide(t, plainRepairs); got != want {
+		t.Errorf("the decisions are %+v, want %+v", got, want)
+	}
+}
+
 // TestPurgeRules leaves out one rule at a time. testdata/purge.txt has the shortest run that resurrects the row without
 // that rule. To regenerate it, run:
 //
@@ -364,6 +388,8 @@ func TestPurgeRules(t *testing.T) {
 		{"a node's clock is behind by more than the margin", false, rule{behind: true}},
 		{"a client's clock is behind by more than the margin", false, rule{noMargin: true}},
 		{"repairs run while a replica moves", false, rule{moves: true}},
+		{"a repair goes on when its own replica begins to move", false, rule{outlastsMove: true, noRebuilds: true}},
+		{"a replica takes the writes of a repair that has ended", true, rule{anyRepair: true, noRebuilds: true}},
 		{"a new replica takes writes before it knows what was repaired", false, rule{green: true}},
 		{"a broken stream to a new replica goes on with newer files", false, rule{resumed: true}},
 		{"a node purges while a rebuild brings it files", true, rule{unheld: true}},

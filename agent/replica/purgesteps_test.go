@@ -209,6 +209,10 @@ type rule struct {
 
 	// unshortened lets a repair that stops at its time limit record its time for the ranges that it has not finished.
 	unshortened bool
+	// outlastsMove lets a repair go on when one of its replicas begins to move.
+	outlastsMove bool
+	// anyRepair lets a replica take the writes of a repair that was given up, even during or after a later one.
+	anyRepair bool
 	// besideRebuild lets a refetch begin while a rebuild of the same replica is running.
 	besideRebuild bool
 	// refetches is no omitted rule. Replicas lose SSTables and fetch their data again, instead of being replaced.
@@ -323,6 +327,9 @@ func (r *rule) arrivals(s moment, emit emitter) {
 		t.late[k] = lateOne{}
 		emit(t, r.say("the late ", names[p], " for $a is lost"), to, 0)
 		isCutOff := l.where != copied && r.isCutOff(&s, to, l.age)
+		if l.where == stray && (r.anyRepair || r.code.servesEnded) {
+			isCutOff = false
+		}
 		if l.travels() || !isCutOff || (r.green && int(s.moving) == to+1 && !s.both) {
 			text := r.say(carriers[l.where], " brings the ", names[p])
 			if s.both && int(s.moving) == to+1 {
@@ -442,7 +449,7 @@ func (r *rule) move(s moment, emit emitter) {
 		emit(t, "the new $a has all that was sent, and serves", i, 0)
 		return
 	}
-	if !r.code.goesOn {
+	if !r.code.goesOn && !r.outlastsMove {
 		r.giveUp(&s)
 	}
 	for at, l := range s.late {
