@@ -337,3 +337,39 @@ func TestViewSendersAreChosenAfterMovement(t *testing.T) {
 		}
 	})
 }
+
+// slowHints implements Hints. It calls a function while it scans.
+type slowHints struct{ during func() }
+
+func (h slowHints) LowerRepair(context.Context, meta.Repair) error {
+	h.during()
+	return nil
+}
+
+// A node that begins to leave while it scans its batchlog can hand an update over before the scan has reached it.
+func TestMovementDuringReportOfViewUpdates(t *testing.T) {
+	run(t, 3, func(c *nodes) {
+		c.def = c.createView()
+		c.all[1].repairs.opts.Hints = slowHints{sync.OnceFunc(func() { c.moveToken(5e18) })}
+		for _, i := range []int{0, 2} {
+			c.all[i].repairs.opts.Metadata = unmoved{metadataOf{c, c.all[i]}, c.State().WritersEpoch}
+		}
+		_, err := c.all[0].repairAndRecord(c.Context(), c.session())
+		if at := c.State().RepairedSince(c.def.ID, token.Whole()); err == nil || at != 0 {
+			t.Errorf("error %v and repair time %d, want an error and no time", err, at)
+		}
+	})
+}
+
+// unmoved is the metadata of a node that responds before it hears of a movement.
+type unmoved struct {
+	metadataOf
+	lastMoved meta.Epoch
+}
+
+// State implements meta.Source.
+func (m unmoved) State() *meta.State {
+	s := *m.metadataOf.State()
+	s.ReadersEpoch, s.WritersEpoch = m.lastMoved, m.lastMoved
+	return &s
+}

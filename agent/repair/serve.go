@@ -288,11 +288,15 @@ func (r *Repairs) reportViewUpdates(ctx context.Context, m *about) error {
 	if s.ViewSenders(running.Tables) == nil {
 		return nil
 	}
-	// This node may have begun to leave since, and have handed its updates over to one that has already responded.
-	if m.isOutdated(s) {
+	if err := r.opts.Hints.LowerRepair(ctx, *running); err != nil {
+		return err
+	}
+	// This node may have begun to leave since the senders were chosen, even during the scan, and have handed its
+	// updates over to one that has already responded.
+	if m.isOutdated(r.opts.Metadata.State()) {
 		return errStale
 	}
-	return r.opts.Hints.LowerRepair(ctx, *running)
+	return nil
 }
 
 // flushReleased writes to SSTables the tombstones that a repair is about to release. The other replicas may then purge
