@@ -63,6 +63,16 @@ func (h *repairHost) Missing() map[*schema.Table][]token.Range {
 	return missing
 }
 
+// StaleUntil implements schedule.Host.
+func (h *repairHost) StaleUntil() (until time.Time) {
+	for _, l := range h.s.Store.Losses() {
+		if at := time.Unix(l.StaleAt+1, 0); len(l.Stale) > 0 && at.After(until) {
+			until = at
+		}
+	}
+	return until
+}
+
 // HintWindow implements schedule.Host.
 func (h *repairHost) HintWindow() time.Duration { return h.settings.Hints().Window }
 

@@ -25,13 +25,17 @@ type Missed struct {
 }
 
 // pollNodes asks each live member whether it is too busy for repair, which nodes have missed writes, and which of
-// its tables are under tombstone pressure. It reports whether there are newly missed writes, new tables under
-// pressure, or other damaged ranges.
+// its tables are under tombstone pressure. It reports whether there are newly missed or lost writes, new tables
+// under pressure, or other damaged ranges.
 func (s *Scheduler) pollNodes(ctx context.Context, now time.Time) (news bool) {
 	s.asked = now
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
-	answers := make(chan report.RepairReadiness, len(s.nodes))
+	type answer struct {
+		from helenus.HostID
+		report.RepairReadiness
+	}
+	answers := make(chan answer, len(s.nodes))
 	var all sync.WaitGroup
 	for host, p := range s.nodes {
 		p.overloaded = false
@@ -45,11 +49,7 @@ func (s *Scheduler) pollNodes(ctx context.Context, now time.Time) (news bool) {
 			}
 			if ready, err := operation.RepairReadiness.Ask(ctx, node, report.Empty{}); err == nil {
 				p.overloaded = ready.Overload != ""
-				if i := slices.IndexFunc(ready.Missed,
-					func(m report.RepairMissed) bool { return m.HostID == host.String() && !m.Dropped }); i >= 0 {
-					p.lostWritesAt = ready.Missed[i].Last
-				}
-				answers <- ready
+				answers <- answer{host, ready}
 			}
 		})
 	}
@@ -58,6 +58,10 @@ func (s *Scheduler) pollNodes(ctx context.Context, now time.Time) (news bool) {
 	underPressure := map[string]bool{}
 	damaged := map[string][]int{}
 	for ready := range answers {
+		if at, p := lastLoss(ready.from, ready.Missed), s.nodes[ready.from]; !at.Equal(p.lostWritesAt) {
+			p.lostWritesAt = at
+			news = true
+		}
 		for name, sectors := range ready.Damaged {
 			damaged[name] = append(damaged[name], sectors...)
 		}
@@ -75,6 +79,16 @@ func (s *Scheduler) pollNodes(ctx context.Context, now time.Time) (news bool) {
 	}
 	news = s.noteDamage(damaged) || news
 	return s.notePressure(underPressure) || news
+}
+
+// lastLoss returns the latest time at which a node reports to have lost writes, or zero.
+func lastLoss(host helenus.HostID, reported []report.RepairMissed) (last time.Time) {
+	for _, m := range reported {
+		if m.HostID == host.String() && !m.Dropped && m.Last.After(last) {
+			last = m.Last
+		}
+	}
+	return last
 }
 
 // Nodes report in which sectors of the ring they miss data. The exact ranges can be thousands, and the repairs between
@@ -159,6 +173,11 @@ func (s *Scheduler) readiness(context.Context, report.Empty) (report.RepairReadi
 		if !slices.Contains(out.Missed, one) { // a node's tables share their time
 			out.Missed = append(out.Missed, one)
 		}
+	}
+	// If this node has started with a wrong clock, the times above can be earlier. It would then refuse reads until the
+	// next regular repair. A time in the future is left out, because no repair can reach it yet.
+	if until := s.opts.Host.StaleUntil(); !until.IsZero() && until.Before(s.opts.Now()) {
+		out.Missed = append(out.Missed, report.RepairMissed{HostID: s.opts.Self.String(), Last: until})
 	}
 	return out, nil
 }

@@ -79,6 +79,9 @@ type Host interface {
 	TombstonePressure() []*schema.Table
 	// Missing returns the ranges in which this node misses data, by table; see store.Loss.
 	Missing() map[*schema.Table][]token.Range
+	// StaleUntil returns the earliest repair time that ends this node's loss of commit log records, or zero if it has
+	// lost none; see store.Loss.
+	StaleUntil() time.Time
 	// HintWindow returns how long hints are stored for a node that is down.
 	HintWindow() time.Duration
 	// Missed returns the writes that other nodes have missed and for which no hint is stored.

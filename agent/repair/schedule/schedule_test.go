@@ -40,7 +40,9 @@ type cluster struct {
 	// length is how long one table takes to repair in the whole ring, besides the eleven seconds of each session.
 	length time.Duration
 	missed []Missed // reported by every node
-	fails  atomic.Pointer[func(Work) error]
+	// stale has the results of Host.StaleUntil.
+	stale map[helenus.HostID]time.Time
+	fails atomic.Pointer[func(Work) error]
 	// stuck, if set, gets the first repair that a follower runs. That node goes down, but keeps the request open.
 	stuck chan meta.RepairID
 }
@@ -556,6 +558,43 @@ func TestOnlyLostWritesAreRepairedAtOnce(t *testing.T) {
 	})
 }
 
+// A node that has lost commit log records serves no reads until a repair has passed the time of the loss. It dates the
+// loss when it starts, before it has compared its clock with the others.
+func TestStaleReplicaIsRepairedSoon(t *testing.T) {
+	for _, tt := range []struct {
+		name        string
+		down, ahead time.Duration // how long the node was down, and by how much its clock is ahead when it starts
+	}{
+		{"short outage", time.Minute, 0},
+		{"outage beyond the hint window", 4*time.Hour + 3*time.Minute, 0},
+		{"clock behind", time.Minute, -25 * time.Minute},
+		{"clock ahead", time.Minute, 25 * time.Minute},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := found(t, 3, 1)
+				defer c.end()
+				time.Sleep(5 * time.Minute) // for the first repair
+				table, m := schema.TableID{1}, c.all[1]
+				c.kill(m)
+				time.Sleep(tt.down)
+				started := time.Now().Add(tt.ahead)
+				staleAt := max(started.Unix(), c.State().LatestRepair(table))
+				c.mu.Lock()
+				c.stale = map[helenus.HostID]time.Time{m.id: time.Unix(staleAt+1, 0)}
+				// Hints correct a time in the future.
+				c.missed = []Missed{{Host: m.id, Last: time.Now().Add(min(tt.ahead, 0))}}
+				c.mu.Unlock()
+				c.start(m)
+				time.Sleep(max(tt.ahead, 0) + missedInterval + 2*time.Minute)
+				if at := c.State().RepairedSince(table, token.Whole()); at <= staleAt {
+					t.Errorf("the last repair is from %d s before the loss", staleAt-at)
+				}
+			})
+		})
+	}
+}
+
 // run runs a member's controller until ctx is done.
 func (c *cluster) run(ctx context.Context, m *member) {
 	jobs, err := job.Open(job.Options{FS: vfstest.NewMem(), States: c, Leads: func() bool { return c.leader() == m.id },
@@ -588,6 +627,12 @@ func (h *host) Missed() []Missed {
 	h.c.mu.Lock()
 	defer h.c.mu.Unlock()
 	return h.c.missed
+}
+
+func (h *host) StaleUntil() time.Time {
+	h.c.mu.Lock()
+	defer h.c.mu.Unlock()
+	return h.c.stale[h.m.id]
 }
 
 func (h *host) Repair(ctx context.Context, w Work) error {
