@@ -93,21 +93,20 @@ func openDataPath(r *platform.Resources, c *cluster.Cluster, s storage, opened *
 		Ledger: d.ledger, States: c.Applied, Panics: r.Panics, Self: self})
 
 	d.hints, err = hint.Open(hint.Options{
-		FS:             r.PlainFS,
-		Dir:            r.Config.HintsDir(),
-		Self:           self,
-		Settings:       r.Settings.Hints,
-		States:         c.Applied,
-		Liveness:       c.Gossip,
-		Replica:        d.replica,
-		Fetcher:        c.Members,
-		Commit:         d.catalog.Commit,
-		LongestRequest: r.Settings.LongestRequest,
-		Now:            c.Clock.Now,
-		Refusals:       r.Refusals,
-		Log:            r.Loggers.For(liveconfig.LogHints),
-		SegmentBytes:   min(r.Config.HintFileBytesMax, hintSegmentBytesMax),
-		BufferBytes:    r.Config.InFlightBytesMax,
+		FS:           r.PlainFS,
+		Dir:          r.Config.HintsDir(),
+		Self:         self,
+		Settings:     r.Settings.Hints,
+		States:       c.Applied,
+		Liveness:     c.Gossip,
+		Replica:      d.replica,
+		Fetcher:      c.Members,
+		Commit:       d.catalog.Commit,
+		Now:          c.Clock.Now,
+		Refusals:     r.Refusals,
+		Log:          r.Loggers.For(liveconfig.LogHints),
+		SegmentBytes: min(r.Config.HintFileBytesMax, hintSegmentBytesMax),
+		BufferBytes:  r.Config.InFlightBytesMax,
 	})
 	if err != nil {
 		return nil, err

@@ -41,6 +41,8 @@ type Replica interface {
 	Count(c *replica.Count)
 	// IsStaging reports whether a write that has staged a batch of view updates is still running.
 	IsStaging(batch [16]byte) bool
+	// StoredBatches returns what is known of the batches in system.batches.
+	StoredBatches() *replica.StoredBatches
 	// AtEpoch calls run(q) as soon as this node has applied the metadata of epoch e. The store then has all tables that
 	// exist in that epoch.
 	AtEpoch(e meta.Epoch, q *wire.Request, run func(*wire.Request))

@@ -152,9 +152,9 @@ func TestBatchLowersCutoff(t *testing.T) {
 			c.Fatal(err)
 		}
 		c.beginRepair(time.Now().Unix() - monthSeconds)
-		changes, err := c.all[0].coord.batchlog.LowerRepairs(c.Context(), c.state.Repairs)
-		if err != nil || len(changes) != 1 || changes[0].Epoch != planned.Epoch {
-			c.Errorf("got the changes %v, %v; want one with epoch %d", changes, err, planned.Epoch)
+		changes := c.all[0].coord.batchlog.LowerRepairs(c.state.Repairs)
+		if len(changes) != 1 || changes[0].Epoch != planned.Epoch {
+			c.Errorf("got the changes %v; want one with epoch %d", changes, planned.Epoch)
 		}
 	})
 }

@@ -67,6 +67,7 @@ type spec struct {
 	periodic  bool                    // the commit log is synced seldom: what is measured is not vfstest.Mem
 	change    func(i int, o *Options) // nil, or what is different about a coordinator
 	replica   func(i int, o *replica.Options)
+	hints     func(o *hint.Options)
 	columns   []ddl.ColumnDef // that table t has beside k, c and v
 	more      []meta.Change   // of the schema
 
@@ -431,9 +432,13 @@ func (c *nodes) startNode(i int, s spec) *testNode {
 		Partitioner: o.Partitioner, Ledger: o.Ledger, States: n.states, Self: n.id}
 	verbs := append(n.replica.Verbs(), n.roundVerbs(rounds)...)
 	if s.hinted {
-		n.kept, err = hint.Open(hint.Options{FS: n.fs, Dir: "/hints", Self: n.id, States: n.states, Liveness: n,
+		hintOptions := hint.Options{FS: n.fs, Dir: "/hints", Self: n.id, States: n.states, Liveness: n,
 			Replica: n.replica, Now: time.Now, Log: quiet,
-			Settings: func() hint.Settings { return hint.Settings{Enabled: true, Window: 3 * time.Hour} }})
+			Settings: func() hint.Settings { return hint.Settings{Enabled: true, Window: 3 * time.Hour} }}
+		if s.hints != nil {
+			s.hints(&hintOptions)
+		}
+		n.kept, err = hint.Open(hintOptions)
 		if err != nil {
 			c.Fatal(err)
 		}

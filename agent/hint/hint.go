@@ -56,8 +56,6 @@ type Options struct {
 	// Commit commits a change to the cluster metadata. lowerRepairs uses it to keep running repairs from invalidating
 	// stored hints, and does nothing if it is nil.
 	Commit func(ctx context.Context, c meta.Change) (*meta.State, error)
-	// LongestRequest returns the longest request timeout. It is needed only with Commit.
-	LongestRequest func() time.Duration
 
 	Now func() time.Time
 	Log *slog.Logger
@@ -91,14 +89,9 @@ type Hints struct {
 	wire    wire.Caller
 	wake    chan struct{} // makes Run flush the buffers now
 
-	lowering atomic.Bool // set while the goroutine of lowerForHints is running
-	scanning atomic.Bool // set while the goroutine of lowerForBatches is running
-	// batchesChecked is the epoch at which lowerForBatches last scanned the batchlog. It belongs to that goroutine while
-	// scanning is set, and otherwise to Run.
-	batchesChecked meta.Epoch
-	rescanAt       time.Time // when it scans again, or zero; it has the same owner
-	lowerers       sync.WaitGroup
-	notesMu        lock.Mutex // held while the state file or a segment is written; acquired before mu
+	lowering atomic.Bool // set while the goroutine of lowerRepairs is running
+	lowerers sync.WaitGroup
+	notesMu  lock.Mutex // held while the state file or a segment is written; acquired before mu
 
 	mu         checked.Mutex // guards what follows; never held during I/O
 	queues     []*queue      // sorted by host id
@@ -460,9 +453,8 @@ func milli(ms int64) time.Time {
 
 // Batches is this node's batchlog.
 type Batches interface {
-	// LowerRepairs returns the metadata changes that keep running repairs from invalidating the stored batches. Each
-	// moves a repair's time back to before the oldest batch; see Hints.lowerRepairs.
-	LowerRepairs(ctx context.Context, repairs []meta.Repair) ([]meta.LowerRepair, error)
+	// LowerRepairs returns a change for each repair, after which that repair admits the stored batches. It does no I/O.
+	LowerRepairs(repairs []meta.Repair) []meta.LowerRepair
 	// HandOver stores a hint of this node, which is leaving, in the batchlog of nodes that stay, and calls done once.
 	HandOver(mutation []byte, began meta.WriteStart, done func(error))
 }

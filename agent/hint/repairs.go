@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"time"
 
 	"helenus"
 	"helenus/internal/cql/schema"
@@ -16,90 +15,27 @@ import (
 // the same data, but a hint may be the only copy of its write. So lowerRepairs moves the time and the cutoff of each
 // affected repair back to before the oldest write that this node holds for the repair's replicas.
 func (h *Hints) lowerRepairs(ctx context.Context) {
-	if h.opts.Commit == nil {
-		return
-	}
-	// Neither waits for the other. A large batchlog takes longer to scan than a short repair lasts, and that repair
-	// would then reject the hints too.
-	h.lowerForHints(ctx)
-	h.lowerForBatches(ctx)
-}
-
-// lowerForHints starts to lower the running repairs for the stored hints, unless it is still doing so.
-func (h *Hints) lowerForHints(ctx context.Context) {
-	if h.lowering.Load() {
-		return
-	}
-	changes := h.lowered(h.opts.States.State())
-	if len(changes) == 0 {
+	if h.opts.Commit == nil || h.lowering.Load() {
 		return
 	}
 	h.lowering.Store(true)
 	h.lowerers.Go(func() {
 		defer h.lowering.Store(false)
-		if err := h.commitAll(ctx, changes); err != nil {
-			h.opts.Log.Info("cannot lower a repair's time for local hints; retrying", "error", err)
+		if err := h.commitAll(ctx, h.lowered(h.opts.States.State())); err != nil {
+			h.opts.Log.Info("cannot lower a repair's time for local hints or batches; retrying", "error", err)
 		}
 	})
 }
-
-// lowerForBatches starts a scan of the batchlog that lowers the running repairs, if one is due and none is running.
-func (h *Hints) lowerForBatches(ctx context.Context) {
-	if h.batches == nil || h.scanning.Load() {
-		return
-	}
-	s := h.opts.States.State()
-	isFirstScan := mayHaveOldBatches(s, h.batchesChecked)
-	isRescan := len(s.Repairs) > 0 && !h.rescanAt.IsZero() && time.Now().After(h.rescanAt)
-	if !isFirstScan && !isRescan {
-		return
-	}
-	h.scanning.Store(true)
-	h.lowerers.Go(func() {
-		defer h.scanning.Store(false)
-		changes, err := h.batches.LowerRepairs(ctx, s.Repairs)
-		if err := errors.Join(err, h.commitAll(ctx, changes)); err != nil {
-			h.opts.Log.Info("cannot lower a repair's time for local batches; retrying", "error", err)
-			return
-		}
-		if isFirstScan {
-			h.rescanAt = time.Now().Add(h.rescanAfter())
-		} else {
-			h.rescanAt = time.Time{}
-		}
-		if s.Movement == nil { // otherwise one more scan must follow the movement's end
-			h.batchesChecked = s.Epoch
-		} else {
-			h.batchesChecked = 0
-		}
-	})
-}
-
-// rescanAfter returns the time after which the batchlog is scanned again for a new repair. A batch that this node
-// admitted before it heard of the repair may have been stored since. The scan must precede the end of the repair, which
-// takes at least the longest request timeout.
-func (h *Hints) rescanAfter() time.Duration { return h.opts.LongestRequest() / 2 }
 
 // LowerRepair is lowerRepairs for one repair. If it succeeds, the repair admits all hints and batches on this node that
 // it covers.
 func (h *Hints) LowerRepair(ctx context.Context, r meta.Repair) error {
-	// The batches come first. A replay removes a batch once it has stored hints, so the other order could miss both.
-	changes, err := h.batches.LowerRepairs(ctx, []meta.Repair{r})
-	if err != nil {
-		return err
-	}
 	s := h.opts.States.State()
 	if s.Repair(r.ID) == nil {
 		return meta.ErrRepairAborted(r.ID)
 	}
 	ofOthers := func(c meta.LowerRepair) bool { return c.ID != r.ID }
-	return h.commitAll(ctx, append(changes, slices.DeleteFunc(h.lowered(s), ofOthers)...))
-}
-
-// mayHaveOldBatches reports whether the batchlog may have batches that precede a running repair, and that the scan at
-// the epoch checked has not seen. A leaving node can hand such a batch over at any time.
-func mayHaveOldBatches(s *meta.State, checked meta.Epoch) bool {
-	return slices.ContainsFunc(s.Repairs, func(r meta.Repair) bool { return r.Began > checked || s.Movement != nil })
+	return h.commitAll(ctx, slices.DeleteFunc(h.lowered(s), ofOthers))
 }
 
 func (h *Hints) commitAll(ctx context.Context, changes []meta.LowerRepair) (all error) {
@@ -110,13 +46,21 @@ func (h *Hints) commitAll(ctx context.Context, changes []meta.LowerRepair) (all 
 	return all
 }
 
-// lowered returns a change for each running repair that is later than a stored hint for one of the repair's
-// replicas. Hints that may be stray affect other repairs too, because they may be readdressed to any replica. The
-// others must not: they can stay for days, and would keep all ranges from being repaired.
+// lowered returns a change for each running repair that is later than a stored batch for its ranges, or than a stored
+// hint for one of its replicas. Hints that may be stray affect other repairs too, because they may be readdressed to
+// any replica. The others must not: they can stay for days, and would keep all ranges from being repaired.
 func (h *Hints) lowered(s *meta.State) (out []meta.LowerRepair) {
+	// The batches come first. A replay removes a batch once it has stored hints, so the other order could miss both.
+	var forBatches []meta.LowerRepair
+	if h.batches != nil && len(s.Repairs) > 0 {
+		forBatches = h.batches.LowerRepairs(s.Repairs)
+	}
 	for i := range s.Repairs {
 		r := &s.Repairs[i]
 		c := r.Unlowered()
+		if forBatches != nil {
+			c = forBatches[i]
+		}
 		for _, held := range h.earliestHints(s, r.Tables) {
 			held.earliest.Millis -= oldestMargin * 1000
 			if lower := c.Admitting(r, held.earliest); lower != c && held.mayBeIn(s, r) {

@@ -72,8 +72,6 @@ type story struct {
 	all    []*member
 	adjust func(*Options) // if set, it changes the options of each node that starts
 
-	scanTime time.Duration // of the batchlog; set it before the nodes start
-
 	mu       sync.Mutex // guards what follows
 	state    *meta.State
 	settings Settings
@@ -84,13 +82,7 @@ type story struct {
 }
 
 // LowerRepairs implements Batches.
-func (s *story) LowerRepairs(ctx context.Context, _ []meta.Repair) ([]meta.LowerRepair, error) {
-	select {
-	case <-time.After(s.scanTime):
-	case <-ctx.Done():
-	}
-	return nil, nil
-}
+func (s *story) LowerRepairs([]meta.Repair) []meta.LowerRepair { return nil }
 
 // HandOver implements Batches. It fails while node 2 is dead.
 func (s *story) HandOver(mutation []byte, began meta.WriteStart, done func(error)) {
@@ -216,7 +208,7 @@ func (s *story) end() {
 func (m *member) start() {
 	s := m.s
 	opts := Options{FS: m.fs, Dir: "/hints", Self: m.target.ID, States: s, Liveness: s, Replica: m,
-		Commit: s.commit, Now: s.now, LongestRequest: func() time.Duration { return 10 * time.Second },
+		Commit: s.commit, Now: s.now,
 		Log: slog.New(slog.DiscardHandler), SegmentBytes: 2000, BatchBytes: 500, ReceiveBytes: 1000,
 		Settings: func() Settings {
 			s.mu.Lock()

@@ -83,6 +83,7 @@ type Replica struct {
 	partitionLocks partitionLocks // serializes read-modify-write operations per partition
 	copyMutex      lock.Mutex     // held while a page of a matview.Copy is in memory
 	staging        sync.Map       // has the IDs of the batches that running writes have staged
+	batches        *StoredBatches
 
 	// storing counts the writes that the store is applying. Unlike those in the barrier, none of them waits for a
 	// partition lock, a read or an ingestion. No write that chose its views before storedEpoch is still among them.
@@ -136,7 +137,7 @@ type queuedRead struct {
 func New(opts Options) *Replica {
 	opts.Log = cmp.Or(opts.Log, slog.New(slog.DiscardHandler))
 	ctx, stop := context.WithCancel(context.Background())
-	r := &Replica{opts: opts, ctx: ctx, stop: stop}
+	r := &Replica{opts: opts, ctx: ctx, stop: stop, batches: newStoredBatches(batchScopesMax)}
 	r.conditional.newest.Store(opts.StartedMicros)
 	for _, q := range []*readQueue{&r.keyReads, &r.scans} {
 		q.reads = make(chan queuedRead, opts.QueueMax)

@@ -5,7 +5,6 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
-	"helenus/store/row"
 )
 
 // A request that names a dropped or truncated table is stale: its sender has older metadata. With the newer metadata
@@ -41,28 +40,4 @@ func Undecodable(s *meta.State, planned meta.Epoch, cause error) error {
 		reason = ReasonStale
 	}
 	return Failed(reason, "%s (at epoch %d)", cause.Error(), s.Epoch)
-}
-
-// eachBatchedPartition visits the partitions of the batches that a mutation adds to system.batches. It skips malformed
-// updates, which the store reports.
-func eachBatchedPartition(s *meta.State, mutation []byte, visit func(id schema.TableID, key []byte)) {
-	t := s.Schema.Find("system", "batches")
-	m := row.ReadMutation(mutation)
-	for update, ok := m.Next(); ok && t != nil; update, ok = m.Next() {
-		var u row.Update
-		if id, _, err := row.PeekUpdate(update); err != nil || id != t.ID || u.Reset(update, t, s.Partitioner) != nil {
-			continue
-		}
-		for un, err := u.Next(); un != nil && err == nil; un, err = u.Next() {
-			if un.Row == nil {
-				continue
-			}
-			for _, cell := range un.Row.Cells {
-				if int(cell.Column) == t.Column("mutations").Position {
-					batched, _ := SplitBatchElement(cell.Value)
-					eachPartition(batched, visit)
-				}
-			}
-		}
-	}
 }

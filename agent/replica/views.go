@@ -244,8 +244,11 @@ func (v *viewedWrite) stageBatch(id [16]byte, mutation []byte) error {
 	v.r.staging.Store(id, nil)
 	t, done := v.state.Schema.Find("system", "batches"), make(stagedWrite, 1)
 	staged := appendBatchRow(nil, t, id, BatchStart(v.state, id).Epoch, mutation, false)
-	v.r.opts.Store.Apply(&store.PendingWrite{Mutation: staged, Owner: done, Deadline: time.Now().Add(writeWaitMax)})
-	return <-done
+	w := &store.PendingWrite{Mutation: staged, Owner: done, Deadline: time.Now().Add(writeWaitMax)}
+	v.r.opts.Store.Apply(w)
+	err := <-done
+	v.r.noteBatches(w)
+	return err
 }
 
 // IsStaging reports whether a write that has staged a batch is still running. If it is not, the batch either has its
@@ -321,6 +324,7 @@ func (v *viewedWrite) startOver(s *meta.State) {
 
 // WriteDone implements store.WriteOwner.
 func (v *viewedWrite) WriteDone(stored *store.PendingWrite) {
+	v.r.noteBatches(stored)
 	v.r.storing.leave(v.w.storingCounter)
 	if stored.Err != nil || len(v.update.Batches) == 0 {
 		v.finish(stored.Err)

@@ -199,6 +199,7 @@ func (r *Replica) storeWithViews(w *LocalWrite, deadline time.Time) {
 
 // WriteDone implements store.WriteOwner, for Write.
 func (w *LocalWrite) WriteDone(stored *store.PendingWrite) {
+	w.replica.noteBatches(stored)
 	w.Err = stored.Err
 	stored.Mutation = nil
 	stored.Err = nil

@@ -137,6 +137,17 @@ func (t *Topology) Size(dc helenus.Datacenter) int {
 	return 0
 }
 
+// RangeOf returns the range between two consecutive tokens of the ring that contains tok. It is the whole ring if that
+// is empty.
+func (t *Topology) RangeOf(tok token.Token) token.Range {
+	n := len(t.tokens)
+	if n == 0 {
+		return token.Whole()
+	}
+	i := t.search(tok)
+	return token.Range{Left: t.tokens[(i+n-1)%n], Right: t.tokens[i]}
+}
+
 // search returns the index of the first token of the ring that is at or after tok. It wraps around to 0 if tok is after
 // the last token. The ring must not be empty.
 func (t *Topology) search(tok token.Token) int {

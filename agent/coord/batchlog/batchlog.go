@@ -52,6 +52,7 @@ type Replica interface {
 	Write(*replica.LocalWrite)
 	Read(planned meta.Epoch, command *row.Command, owner replica.ReadOwner)
 	IsStaging(batch [16]byte) bool
+	StoredBatches() *replica.StoredBatches
 }
 
 // Options configure a Log.

@@ -49,6 +49,12 @@ func (b *storedBatch) start() meta.WriteStart {
 // Run periodically replays the batches of failed coordinators, which are those older than twice the write timeout,
 // until ctx is done.
 func (c *Log) Run(ctx context.Context) error {
+	// This node lowers all repairs until it has read its batchlog once, and a replay could take hours to do that.
+	_, err := c.eachPage(ctx, func(*meta.State, []storedBatch) time.Duration { return 0 })
+	if err != nil && ctx.Err() == nil {
+		c.opts.Log.Warn("cannot read the batchlog; repairs release no tombstones until a replay has read it",
+			"error", err)
+	}
 	for wait := replayEvery; pause.For(ctx, wait); {
 		scanTime, err := c.replayAll(ctx, 2*c.cluster.WriteTimeout())
 		if err != nil && ctx.Err() == nil {
@@ -120,44 +126,10 @@ func (c *Log) removeIfAbandoned(s *meta.State, id [16]byte) error {
 	return c.removeBatch(id)
 }
 
-// LowerRepairs protects the batches in this node's batchlog from running repairs. When a repair completes, replicas
-// reject replayed writes that started before it. A batch that is still waiting here would then stay partly applied
-// forever. LowerRepairs returns the metadata changes that move each affected repair back to before its oldest batch.
-func (c *Log) LowerRepairs(ctx context.Context, repairs []meta.Repair) (out []meta.LowerRepair, err error) {
-	lowered := make([]meta.LowerRepair, len(repairs))
-	for i := range repairs {
-		lowered[i] = repairs[i].Unlowered()
-	}
-	lower := func(s *meta.State, page []storedBatch) {
-		for _, b := range page {
-			for i := range repairs {
-				r := &repairs[i]
-				next := lowered[i].Admitting(r, b.start())
-				if r.AllReplicas && next != lowered[i] && b.isCoveredBy(s, r) {
-					lowered[i] = next
-				}
-			}
-		}
-	}
-	// Read the pages without replayMutex, and so without eachPage. A replay can hold the mutex for long while it waits
-	// for an unresponsive replica.
-	err = c.scan(ctx, lower)
-	for i, change := range lowered {
-		if change != repairs[i].Unlowered() {
-			out = append(out, change)
-		}
-	}
-	return out, err
-}
-
-// isCoveredBy reports whether a repair includes a partition of the batch.
-func (b *storedBatch) isCoveredBy(s *meta.State, r *meta.Repair) bool {
-	return b.version == replica.BatchVersion && slices.ContainsFunc(b.parts, func(p []byte) bool {
-		m := row.ReadMutation(p)
-		update, _ := m.Next()
-		id, key, err := row.PeekUpdate(update)
-		return err == nil && r.Covers(id, s.Partitioner.Token(key))
-	})
+// LowerRepairs is replica.StoredBatches.LowerRepairs. When a repair completes, replicas reject replayed writes that
+// started before it. A batch that is still waiting here would then stay partly applied forever.
+func (c *Log) LowerRepairs(repairs []meta.Repair) []meta.LowerRepair {
+	return c.opts.Replica.StoredBatches().LowerRepairs(repairs)
 }
 
 func (b *storedBatch) size() (n int) {
@@ -167,23 +139,16 @@ func (b *storedBatch) size() (n int) {
 	return n
 }
 
-// scan calls f for each page of this node's batchlog.
-func (c *Log) scan(ctx context.Context, f func(*meta.State, []storedBatch)) error {
-	from, err := c.page(row.Bound{Open: true}, replayBatchesMax, f)
-	for err == nil && !from.Open && ctx.Err() == nil {
-		from, err = c.page(from, replayBatchesMax, f)
-	}
-	return errors.Join(err, ctx.Err())
-}
-
-// eachPage is like scan, but holds replayMutex for each page. It then waits without the mutex for the delay from f.
-// scanTime is the time spent reading the pages, which excludes f and all waits.
+// eachPage calls f for each page of this node's batchlog, and holds replayMutex meanwhile. It then waits without the
+// mutex for the delay from f. scanTime is the time spent reading the pages, which excludes f and all waits.
 //
 // f sends the batches of a page at once. The pages therefore grow only while f takes less than half the write timeout.
 func (c *Log) eachPage(
 	ctx context.Context, f func(*meta.State, []storedBatch) (delay time.Duration),
 ) (scanTime time.Duration, err error) {
 	var window replica.Window
+	stored := c.opts.Replica.StoredBatches()
+	completeScan := stored.BeginScan()
 	for from := (row.Bound{Open: true}); ctx.Err() == nil; {
 		if err := c.replayMutex.LockContext(ctx); err != nil {
 			return scanTime, err
@@ -191,6 +156,9 @@ func (c *Log) eachPage(
 		var delay, inCallback time.Duration
 		began := time.Now()
 		next, err := c.page(from, window.Size(), func(s *meta.State, page []storedBatch) {
+			for _, b := range page {
+				stored.Found(s, b.id, b.start(), b.parts)
+			}
 			called := time.Now()
 			delay = f(s, page)
 			inCallback = time.Since(called)
@@ -198,6 +166,9 @@ func (c *Log) eachPage(
 		})
 		scanTime += time.Since(began) - inCallback
 		c.replayMutex.Unlock()
+		if err == nil && next.Open {
+			completeScan()
+		}
 		pause.For(ctx, delay)
 		if err != nil || next.Open {
 			return scanTime, err
