@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"math"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -89,9 +88,7 @@ type Hints struct {
 	wire    wire.Caller
 	wake    chan struct{} // makes Run flush the buffers now
 
-	lowering atomic.Bool // set while the goroutine of lowerRepairs is running
-	lowerers sync.WaitGroup
-	notesMu  lock.Mutex // held while the state file or a segment is written; acquired before mu
+	notesMu lock.Mutex // held while the state file or a segment is written; acquired before mu
 
 	mu         checked.Mutex // guards what follows; never held during I/O
 	queues     []*queue      // sorted by host id

@@ -8,23 +8,21 @@ import (
 	"helenus"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
+	"helenus/internal/pause"
 )
 
 // lowerRepairs keeps running repairs from invalidating the hints and logged batches on this node. When a repair
 // completes, replicas reject hints and replayed batches from before it. That is harmless if the repair has delivered
 // the same data, but a hint may be the only copy of its write. So lowerRepairs moves the time and the cutoff of each
 // affected repair back to before the oldest write that this node holds for the repair's replicas.
+//
+// It runs until ctx is done. Most repairs do not wait for it, so it must wait for nothing but its own commits.
 func (h *Hints) lowerRepairs(ctx context.Context) {
-	if h.opts.Commit == nil || h.lowering.Load() {
-		return
-	}
-	h.lowering.Store(true)
-	h.lowerers.Go(func() {
-		defer h.lowering.Store(false)
-		if err := h.commitAll(ctx, h.lowered(h.opts.States.State())); err != nil {
+	for pause.For(ctx, h.opts.Interval) {
+		if err := h.commitAll(ctx, h.lowered(h.opts.States.State())); err != nil && ctx.Err() == nil {
 			h.opts.Log.Info("cannot lower a repair's time for local hints or batches; retrying", "error", err)
 		}
-	})
+	}
 }
 
 // LowerRepair is lowerRepairs for one repair. If it succeeds, the repair admits all hints and batches on this node that

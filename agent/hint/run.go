@@ -17,6 +17,10 @@ import (
 func (h *Hints) Run(ctx context.Context, w wire.Caller) error {
 	h.wire = w
 	var readers sync.WaitGroup // the deliveries and the search
+	var lowerer sync.WaitGroup
+	if h.opts.Commit != nil { // The loop below can wait for the disk for longer than a repair lasts.
+		lowerer.Go(func() { h.lowerRepairs(ctx) })
+	}
 	tick := time.NewTicker(h.opts.Interval)
 	defer tick.Stop()
 	h.setRunning(true)
@@ -31,7 +35,6 @@ func (h *Hints) Run(ctx context.Context, w wire.Caller) error {
 			readers.Go(func() { h.search(ctx, unsearched) })
 		}
 		h.tryWriteNotes()
-		h.lowerRepairs(ctx)
 		h.deliverAll(ctx, &readers)
 		select {
 		case <-ctx.Done():
@@ -40,7 +43,7 @@ func (h *Hints) Run(ctx context.Context, w wire.Caller) error {
 		}
 	}
 	readers.Wait()
-	h.lowerers.Wait()
+	lowerer.Wait()
 	h.mu.Lock()
 	h.ended = true
 	h.mu.Unlock()
