@@ -2,7 +2,6 @@ package hint
 
 import (
 	"context"
-	"errors"
 	"slices"
 
 	"helenus"
@@ -36,12 +35,13 @@ func (h *Hints) LowerRepair(ctx context.Context, r meta.Repair) error {
 	return h.commitAll(ctx, slices.DeleteFunc(h.lowered(s), ofOthers))
 }
 
-func (h *Hints) commitAll(ctx context.Context, changes []meta.LowerRepair) (all error) {
-	for _, c := range changes {
-		_, err := h.opts.Commit(ctx, c)
-		all = errors.Join(all, err)
+// commitAll lowers repairs in one change. With one change each, the last of many repairs could end before its turn.
+func (h *Hints) commitAll(ctx context.Context, changes []meta.LowerRepair) error {
+	if len(changes) == 0 {
+		return nil
 	}
-	return all
+	_, err := h.opts.Commit(ctx, meta.RepairSteps{Lowered: changes})
+	return err
 }
 
 // lowered returns a change for each running repair that is later than a stored batch for its ranges, or than a stored

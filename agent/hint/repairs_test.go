@@ -1,6 +1,7 @@
 package hint
 
 import (
+	"context"
 	"math"
 	"sync/atomic"
 	"testing"
@@ -74,6 +75,28 @@ func TestSlowSyncCostsNoHint(t *testing.T) {
 		s.storeNow(2, "u")
 		time.Sleep(2 * time.Second)
 		s.repairBriefly(1)
+		s.wantAllDelivered()
+	})
+}
+
+// The scheduler of a large cluster begins many repairs at once, and the voters may be in another region.
+func TestManyRepairsCostNoHint(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &story{t: t}
+		s.adjust = func(opts *Options) {
+			opts.Commit = func(ctx context.Context, c meta.Change) (*meta.State, error) {
+				time.Sleep(200 * time.Millisecond)
+				return s.commit(ctx, c)
+			}
+		}
+		s.spares.Store(true)
+		s.cluster(2, "")
+		defer s.end()
+		s.setPaused(true)
+		for key := range 20 {
+			s.storeNow(key, "t")
+		}
+		s.repairBriefly(100)
 		s.wantAllDelivered()
 	})
 }

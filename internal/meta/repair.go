@@ -355,21 +355,28 @@ func ErrRepairAborted(id RepairID) error {
 		"cancelled. Run it again", id)
 }
 
-// RepairSteps batches many EndRepair and BeginRepair changes into one log entry. A step that fails, such as beginning a
-// repair that overlaps a running one, is skipped without an error. The proposer can find out which steps took effect
-// from State.Repair and State.RepairedSince.
+// RepairSteps batches many LowerRepair, EndRepair and BeginRepair changes into one log entry. An end or a beginning that
+// fails, such as that of a repair which overlaps a running one, is skipped without an error. The proposer can find out
+// which steps took effect from State.Repair and State.RepairedSince.
 type RepairSteps struct {
-	Ended []EndRepair
-	Begun []Repair // Began and Cutoff are ignored
+	Lowered []LowerRepair `cbor:",omitzero"`
+	Ended   []EndRepair
+	Begun   []Repair // Began and Cutoff are ignored
 }
 
 // Kind implements Change.
 func (RepairSteps) Kind() string { return "repair_steps" }
 
 func (c RepairSteps) apply(s *State) (*State, error) {
-	if len(c.Ended)+len(c.Begun) > RepairsMax {
-		return nil, fmt.Errorf("meta: %d repair steps in one change; the limit is %d", len(c.Ended)+len(c.Begun),
-			RepairsMax)
+	if count := len(c.Lowered) + len(c.Ended) + len(c.Begun); count > RepairsMax {
+		return nil, fmt.Errorf("meta: %d repair steps in one change; the limit is %d", count, RepairsMax)
+	}
+	for _, lower := range c.Lowered {
+		next, err := lower.apply(s)
+		if err != nil {
+			return nil, err
+		}
+		s = next
 	}
 	s = s.endRepairs(c.Ended)
 	for _, r := range c.Begun {
