@@ -145,19 +145,21 @@ type position struct {
 // delivered hints to reach it. The hints that have not been tried then wait for the kept ones.
 const spansMax = 1 << 20
 
+// keptWaitMax is how long kept hints that are due wait for the untried ones. Those never run out if deliveries overlap
+// flushes, and a kept hint lowers the repairs of its table.
+const keptWaitMax = time.Minute
+
 // nextLocked returns the position of the next batch. Hints that have not been tried come first, so that kept ones
-// cannot hold them back. The kept hints are sent in passes, with a pause after each.
+// cannot hold them back. The kept hints are sent in passes, with a pause after each. After keptWaitMax they come first,
+// until one of their batches achieves nothing.
 func (q *queue) nextLocked(now time.Time) position {
-	spans := 0
-	for _, s := range q.segments {
-		if s.tried >= s.size {
-			spans += len(s.pending)
-		} else if spans < spansMax {
-			return position{s: s, from: s.tried, end: s.size}
-		}
+	untried := q.firstUntriedLocked()
+	due := q.retryKeptAt
+	if untried.s != nil {
+		due = due.Add(keptWaitMax)
 	}
-	if q.keptBytes == 0 || now.Before(q.retryKeptAt) {
-		return position{}
+	if q.keptBytes == 0 || now.Before(due) {
+		return untried
 	}
 	for _, s := range q.segments {
 		if from := s.pendingFrom(s.retried).from; from < s.tried {
@@ -170,6 +172,19 @@ func (q *queue) nextLocked(now time.Time) position {
 			delete(q.keptTables, id)
 		}
 		t.recent = false
+	}
+	return untried
+}
+
+// firstUntriedLocked returns the position of the first hint that has not been tried, if it may be sent.
+func (q *queue) firstUntriedLocked() position {
+	spans := 0
+	for _, s := range q.segments {
+		if s.tried >= s.size {
+			spans += len(s.pending)
+		} else if spans < spansMax {
+			return position{s: s, from: s.tried, end: s.size}
+		}
 	}
 	return position{}
 }
@@ -192,6 +207,9 @@ func (q *queue) settleLocked(at position, to int64, kept []span, created int64, 
 	if at.retry {
 		at.s.retried = to
 		q.keptBytes -= removed
+		if removed == 0 {
+			q.retryKeptAt = now // the rest of the pass waits for the untried hints again
+		}
 	} else {
 		if q.keptBytes == 0 && len(kept) > 0 {
 			q.schedulePassLocked(now)

@@ -2,8 +2,10 @@ package hint
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -174,4 +176,40 @@ func TestEarliestCoversUntriedHints(t *testing.T) {
 			}
 		}
 	}
+}
+
+// onceRejectingTarget is an overloadedTarget that rejects its first hint.
+type onceRejectingTarget struct {
+	overloadedTarget
+	hasRejected *atomic.Bool
+}
+
+// ApplyHint implements Replica.
+func (o onceRejectingTarget) ApplyHint(w *replica.LocalWrite) {
+	if !o.hasRejected.Swap(true) {
+		w.Err = errors.New("the disk is full")
+	}
+	o.overloadedTarget.ApplyHint(w)
+}
+
+// The queue always has hints that have not been tried. A kept hint would lower all repairs if it waited for those.
+func TestKeptHintIsRetriedInBusyQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &story{t: t}
+		target := onceRejectingTarget{overloadedTarget{s, 2500 * time.Millisecond}, new(atomic.Bool)}
+		s.adjust = func(opts *Options) { opts.Replica = target }
+		s.cluster(2, "")
+		defer s.end()
+		target.missWrite()
+		time.Sleep(10 * time.Minute)
+		h := s.all[0].hints
+		if n := h.Stats().Rejected.Load(); n != 1 {
+			t.Fatalf("%d hints were rejected, want 1", n)
+		}
+		for _, host := range h.Hosts() {
+			if len(host.Rejected) > 0 {
+				t.Errorf("the rejected hint is still kept: %+v", host.Rejected)
+			}
+		}
+	})
 }

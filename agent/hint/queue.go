@@ -29,7 +29,7 @@ type queue struct {
 	// A hint is kept if it has been tried without success; see pending.go.
 	keptBytes   int64 // a part of bytes
 	keptTables  map[schema.TableID]*keptTable
-	retryKeptAt time.Time // when the next pass over the kept hints may begin
+	retryKeptAt time.Time // when the next batch of kept hints is due
 
 	// These are the lowest time and epoch of the hints in buffer, unless that is empty, and of those that flush is
 	// writing, or zero. Each segment has its own. One value for the queue would never advance while hints keep coming.
