@@ -170,7 +170,7 @@ func TestOldCommitHoldsPurging(t *testing.T) {
 			resume := n.disk.pause()
 			done := make(written, 1)
 			n.replica.Write(&replica.LocalWrite{Epoch: c.state.Epoch, Owner: done,
-				Mutation: n.coord.opts.Ledger.Commit(m.Table, m.Key, m.Ballot, m.Newest, m.Update),
+				Mutation: n.coord.opts.Ledger.Commit(m.Table, m.Key, decisionOf(m)),
 				Stamp:    replica.Stamp{Micros: m.Newest, PaxosCommit: true}})
 			synctest.Wait()
 			if held := n.store.Retention(m.Table).Receiving; held != (age > time.Hour) {

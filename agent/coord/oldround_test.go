@@ -283,7 +283,7 @@ func TestRejectedHintLeavesRoundOpen(t *testing.T) {
 		for _, n := range c.all[:3] {
 			done := make(written, 1)
 			n.replica.Write(&replica.LocalWrite{Epoch: c.state.Epoch, Began: began, Owner: done,
-				Mutation: n.coord.opts.Ledger.Commit(m.Table, m.Key, m.Ballot, m.Newest, m.Update)})
+				Mutation: n.coord.opts.Ledger.Commit(m.Table, m.Key, decisionOf(m))})
 			c.ok(<-done)
 		}
 		c.wantRows(3, helenus.Serial, c.command("ks", k), "1=1")

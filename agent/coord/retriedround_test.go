@@ -251,11 +251,16 @@ func (c *nodes) sendTo(i int, verb wire.VerbID, m wire.Message) {
 	}
 }
 
+// decisionOf returns the content of a round's commit.
+func decisionOf(m *paxos.Proposal) paxos.Decision {
+	return paxos.NewDecision(m.Ballot, m.Newest, m.Update)
+}
+
 // commitAt applies a round at one node.
 func (c *nodes) commitAt(i int, m *paxos.Proposal) {
 	c.Helper()
 	done := make(appliedTo, 1)
-	commit := c.all[i].coord.opts.Ledger.Commit(m.Table, m.Key, m.Ballot, m.Newest, m.Update)
+	commit := c.all[i].coord.opts.Ledger.Commit(m.Table, m.Key, decisionOf(m))
 	c.all[i].store.Apply(&store.PendingWrite{Mutation: commit, Owner: done})
 	if err := <-done; err != nil {
 		c.Fatal(err)

@@ -103,7 +103,7 @@ func TestReapplyDoesNotUndoTruncation(t *testing.T) {
 	round := &Proposal{Epoch: s.Epoch, Ballot: NewBallot(now, helenus.HostID{}), Table: def.ID, Key: []byte("a"),
 		Newest: now, Update: only(b.Finish(nil))}
 	for _, mutation := range [][]byte{
-		o.Ledger.accept(round), o.Ledger.Commit(def.ID, round.Key, round.Ballot, now, round.Update),
+		o.Ledger.accept(round), o.Ledger.Commit(def.ID, round.Key, NewDecision(round.Ballot, now, round.Update)),
 	} {
 		mustApply(t, a, mutation)
 	}

@@ -233,13 +233,6 @@ func (l *Ledger) reopen(id schema.TableID, key []byte, b Ballot, now int64) []by
 	return only(w.Finish(nil))
 }
 
-// Commit returns the mutation that applies a decided round. It has three updates, which become visible in order. The
-// first marks the round as decided, the second writes its rows, and the third marks it as applied. A concurrent reader
-// that sees the rows therefore also sees the round, and a reader that sees the round as applied also sees the rows.
-func (l *Ledger) Commit(id schema.TableID, key []byte, b Ballot, newest int64, update []byte) []byte {
-	return l.CommitDecision(id, key, NewDecision(b, newest, update))
-}
-
 // Decision is the content of a commit.
 type Decision struct {
 	Decided Ballot // a round that a majority has accepted
@@ -255,12 +248,14 @@ func NewDecision(b Ballot, newest int64, update []byte) Decision {
 	return Decision{Decided: b, Applied: b, Newest: newest, Update: update}
 }
 
-// CommitDecision is like Commit, but the update may be that of an earlier round.
-func (l *Ledger) CommitDecision(id schema.TableID, key []byte, d Decision) []byte {
+// Commit returns the mutation that applies a decided round. It has three updates, which become visible in order. The
+// first marks the round as decided, the second writes its rows, and the third marks it as applied. A concurrent reader
+// that sees the rows therefore also sees the round, and a reader that sees the round as applied also sees the rows.
+func (l *Ledger) Commit(id schema.TableID, key []byte, d Decision) []byte {
 	return l.commitWith(nil, id, key, d)
 }
 
-// commitWith is like CommitDecision, with further cells in the first update.
+// commitWith is like Commit, with further cells in the first update.
 func (l *Ledger) commitWith(cells []recordCell, id schema.TableID, key []byte, d Decision) []byte {
 	first := l.write(nil, id, key, d.Decided, append(cells, recordCell{l.commitBallot, d.Decided[:]})...)
 	mark := types.AppendVInt(append([]byte(nil), d.Applied[:]...), d.Newest)

@@ -381,7 +381,7 @@ func (r *paxosRun) commit(d paxos.Decision, level helenus.Consistency, done func
 		State:       r.state,
 		Keyspace:    t.Keyspace,
 		Key:         key,
-		Mutation:    r.c.opts.Ledger.CommitDecision(t.ID, key.Bytes, d),
+		Mutation:    r.c.opts.Ledger.Commit(t.ID, key.Bytes, d),
 		Consistency: level,
 		Hinted:      r.isRecent(d.Update),
 		LocalOnly:   r.serial == helenus.LocalSerial && row.IsEmptyUpdate(d.Update),
