@@ -1,11 +1,14 @@
 package lwt
 
 import (
+	"cmp"
 	"errors"
+	"math"
 	"slices"
 	"time"
 
 	"helenus"
+	"helenus/agent/network/wire"
 	"helenus/agent/paxos"
 	"helenus/agent/replica"
 	"helenus/internal/assert"
@@ -122,6 +125,10 @@ func (r *paxosRun) attempt(op Write) (again bool, err error) {
 	if update == nil {
 		return r.confirmFound(f)
 	}
+	if limit := r.updateBytesMax(); len(update) > limit {
+		return false, helenus.Invalid("Cannot apply the conditional update: it writes %d bytes, and the limit is %d; "+
+			"split it", len(update), limit)
+	}
 	if o := r.c.opts.Observer; o != nil {
 		o.ClientWrite(r.state, row.AppendMutation(nil, update))
 	}
@@ -134,6 +141,9 @@ func (r *paxosRun) attempt(op Write) (again bool, err error) {
 		if update, err = mergeUpdates(f.update, update, r.command.Table, r.c.opts.Partitioner); err != nil {
 			return false, err
 		}
+		if len(update) > r.updateBytesMax() {
+			return true, r.applyFound(f)
+		}
 	}
 	// Only this proposal has the statement's update, so only it may be added to unsureRounds. If one that just
 	// repeats the previous round were added, its success would be mistaken for that of the statement.
@@ -144,6 +154,15 @@ func (r *paxosRun) attempt(op Write) (again bool, err error) {
 		return again, err
 	}
 	return false, r.waitForCommit(paxos.NewDecision(r.ballot, newest, update), op.Consistency)
+}
+
+// updateBytesMax returns the size limit of a round's update. A commit, and a later proposal of the same update, are
+// larger than the first proposal. If replicas could accept a round but not apply it, no statement or repair of its
+// partition would succeed any more.
+func (r *paxosRun) updateBytesMax() int {
+	const fieldBytes = 1 << 10 // for ballots, paxos.Past and headers
+	limit := min(cmp.Or(r.c.opts.MutationBytesMax, math.MaxInt), wire.FrameBytesDefault)
+	return limit - (paxos.CommitUpdates-1)*len(r.command.Keys[0].Bytes) - fieldBytes
 }
 
 // carriedBytesMax limits how much data from the previous round a proposal may include. A proposal includes the previous

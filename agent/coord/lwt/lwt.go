@@ -112,6 +112,8 @@ type Options struct {
 	// replicas.
 	Contentions, Unavailable *atomic.Uint64
 	Observer                 Observer // may be nil
+	// MutationBytesMax is the size of the largest mutation that replicas accept. Zero means no limit.
+	MutationBytesMax int
 }
 
 // Observer sees the mutation of each statement before it is proposed; see platform.Observer.
