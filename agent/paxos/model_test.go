@@ -64,6 +64,8 @@ type rules struct {
 	oldCells         bool // a repair runs beside the rounds, and makes the first write's cells obsolete
 	oldAccepted      bool // ... and replicas accept those cells meanwhile
 	ballotsOnly      bool // ... and it finishes only the rounds with old ballots
+	logLost          bool // a replica loses its commit log, and does not vote until a repair has ended
+	votesEarly       bool // ... whose time may precede the replica's promises
 	retries          bool // a write begins another round when the first one got no majority
 	firstBallot      bool // ... and commits its first proposal under that one's ballot
 	clocksGoBack     bool // rounds with later ballots get earlier times from their clocks
@@ -410,6 +412,8 @@ func TestAgreement(t *testing.T) {
 			[]string{"W01! >R >R", "W01! >W12 >R"}},
 		{"a repair makes old cells obsolete", 1, rules{oldCells: true},
 			[]string{"W01! >R >R", "W01 >W12 >R", "W01! >R! >R >R", planOfEscape}},
+		{"a replica loses its commit log", 2, rules{logLost: true},
+			[]string{"W01 >R", "W01 >W12! >R", "W01! >R >R", "W01 W02 R", "W01 W12 R"}},
 		{"a false condition after a retry", 1, rules{retries: true}, []string{"O5@1 W01 >R"}},
 		{"a restart", 1, rules{crashes: 1}, plansOfThree},
 		{"clocks are set back, and a replica restarts", 1, rules{clocksGoBack: true, crashes: 1},
@@ -518,6 +522,8 @@ func TestAgreementRules(t *testing.T) {
 			rules{moves: true, voterCopies: true, unrepaired: true, marksCopied: true}, []string{"W01/b W12/d R/d"}},
 		{"the copy of an open round counts as a vote", 1, rules{moves: true, voterCopies: true, copiesVote: true},
 			[]string{planOfCopy}},
+		{"a repair from before a replica's promises ends the loss of its commit log", 1,
+			rules{logLost: true, votesEarly: true}, []string{"W01 >R"}},
 	} {
 		if c.quick == 0 && !all {
 			continue

@@ -1,5 +1,7 @@
 package paxos
 
+import "slices"
+
 // The steps of the model for a repair that scans one replica after another, while rounds go on. The first write of the
 // plan is over an hour older than the repair, so its cells become obsolete when the repair ends.
 
@@ -43,13 +45,18 @@ func (m *model) runRepair(s *modelState, emit modelEmit) {
 	case s.repairing && s.scanned == allScanned:
 		n := *s
 		n.repairing = false
-		data := s.r[0].data.with(s.r[1].data).with(s.r[2].data)
-		for r := range 3 {
-			n.r[r].data = data
-		}
+		mergeTables(&n)
 		emit(&n, modelStep{"the repair ends", -1, 0}, -1)
 	case s.repairing:
 		m.scan(s, emit)
+	}
+}
+
+// mergeTables gives all replicas the same rows.
+func mergeTables(s *modelState) {
+	data := s.r[0].data.with(s.r[1].data).with(s.r[2].data)
+	for r := range 3 {
+		s.r[r].data = data
 	}
 }
 
@@ -89,5 +96,46 @@ func finishRound(s *modelState) {
 		r.newest = newest.newest
 		r.open = false
 		r.data = r.data.with(newest.newest)
+	}
+}
+
+// loseLog restarts one replica without its rounds and rows. Only the clock's bound on its promises is left.
+func (m *model) loseLog(s *modelState, emit modelEmit) {
+	if s.floor > 0 || s.r[0].out || s.r[1].out || s.r[2].out {
+		return
+	}
+	for r, p := range s.r[:3] {
+		if p.ballot == 0 {
+			continue
+		}
+		n := *s
+		n.r[r].known = known{promised: p.promised, writer: p.promised}
+		n.r[r].out = true
+		emit(&n, modelStep{"$r loses its commit log", -1, int8(r)}, -1)
+	}
+}
+
+// repairLoss is the repair after which that replica votes again. Clocks may differ, so its time is anywhere among the
+// ballots.
+func (m *model) repairLoss(s *modelState, emit modelEmit) {
+	for r, p := range s.r[:3] {
+		for earlier := 0; p.out && earlier <= len(m.plan); earlier++ {
+			n := *s
+			n.floor = m.ballotOf(earlier-1) + 1
+			if n.floor <= p.promised && !m.votesEarly {
+				continue
+			}
+			earlierWrites := uint8(1)<<earlier - 1
+			isUnfinished := func(q modelReplica) bool {
+				isOld := q.ballot < n.floor || q.newest.writes&earlierWrites != 0
+				return q.open && isOld
+			}
+			if slices.ContainsFunc(n.r[:3], isUnfinished) {
+				finishRound(&n)
+			}
+			mergeTables(&n)
+			n.r[r].out = false
+			emit(&n, modelStep{"a repair ends the loss at $r", -1, int8(r)}, -1)
+		}
 	}
 }

@@ -56,7 +56,7 @@ type modelReplica struct {
 	known
 	disk     known // what of it is synced
 	epoch    int8
-	out      bool           // it is lost
+	out      bool           // it is lost, or does not vote because its commit log is
 	answered [modelOps]bool // it has responded to that operation's current request
 	accepted [modelOps]bool
 	applied  [modelOps]bool
@@ -232,6 +232,10 @@ func (m *model) next(s *modelState, emit modelEmit) {
 	}
 	if m.oldCells {
 		m.runRepair(s, emit)
+	}
+	if m.logLost {
+		m.loseLog(s, emit)
+		m.repairLoss(s, emit)
 	}
 	if m.repairTime {
 		m.setRepairTime(s, emit)
