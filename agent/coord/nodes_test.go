@@ -70,6 +70,7 @@ type spec struct {
 	hints     func(o *hint.Options)
 	columns   []ddl.ColumnDef // that table t has beside k, c and v
 	more      []meta.Change   // of the schema
+	byPolicy  bool            // stores purge as the metadata allows; else after gc_grace_seconds
 
 	memtableBytes int64       // 0 means plenty
 	pointReadRows int         // see store.Options
@@ -266,21 +267,36 @@ func start(tb testing.TB, s spec) *nodes {
 	c := &nodes{TB: tb, net: fakenet.New(s.latency)}
 	c.state = c.metadata(s)
 	for i := range strings.Fields(s.places) {
-		c.all = append(c.all, c.startNode(i, s))
+		c.all = append(c.all, c.startNode(i, s, vfstest.NewMem(), clock.New(time.Now)))
 	}
 	return c
 }
 
 func (c *nodes) close() {
 	for _, n := range c.all {
-		n.stop()
-		n.done.Wait()
-		n.coord.Close()
-		n.replica.Close()
-		if err := n.store.Close(); err != nil && n.disk.err == nil {
-			c.Errorf("close the store of %s: %v", n.target, err)
-		}
+		c.closeNode(n)
 	}
+}
+
+func (c *nodes) closeNode(n *testNode) {
+	n.stop()
+	n.done.Wait()
+	n.coord.Close()
+	n.replica.Close()
+	if err := n.store.Close(); err != nil && n.disk.err == nil {
+		c.Errorf("close the store of %s: %v", n.target, err)
+	}
+}
+
+// policyCluster makes a store purge as a node's metadata allows.
+type policyCluster struct {
+	store.Standalone
+	states *testStates
+}
+
+// GCBefore implements store.Cluster.
+func (p policyCluster) GCBefore(t *schema.Table, now int64) token.Times {
+	return p.states.State().PurgePolicy(t).Horizon(now)
 }
 
 // tokenOf is the token of node i of n.
@@ -374,10 +390,10 @@ func (c *nodes) apply(s *meta.State, change meta.Change) *meta.State {
 	return next
 }
 
-func (c *nodes) startNode(i int, s spec) *testNode {
+func (c *nodes) startNode(i int, s spec, fs *vfstest.Mem, times *clock.Clock) *testNode {
 	c.Helper()
 	self := c.state.Node(hostID(i))
-	n := &testNode{id: self.HostID, target: wire.Target{ID: self.HostID, Addr: self.Broadcast}, fs: vfstest.NewMem(),
+	n := &testNode{id: self.HostID, target: wire.Target{ID: self.HostID, Addr: self.Broadcast}, fs: fs,
 		disk:   new(faultyDisk),
 		dead:   map[helenus.HostID]bool{},
 		hints:  &listedHints{count: map[helenus.HostID]int{}, kept: map[helenus.HostID][][]byte{}},
@@ -394,10 +410,15 @@ func (c *nodes) startNode(i int, s spec) *testNode {
 	if s.periodic {
 		log = commitlog.Options{Mode: commitlog.Periodic, Period: time.Hour}
 	}
+	var cluster store.Cluster
+	if s.byPolicy {
+		cluster = policyCluster{states: n.states}
+	}
 	var err error
 	n.store, err = store.Open(
 		store.Options{FS: vfstest.NewFaulty(n.fs, n.disk.decide), DataDir: "/data", LogDir: "/log",
 			HostID:      n.id,
+			Cluster:     cluster,
 			Partitioner: token.Murmur3Partitioner{}, Log: quiet, Now: time.Now, Rand: random,
 			Budget:        budget.New("store", 1<<30),
 			MemtableBytes: cmp.Or(s.memtableBytes, 64<<20), CacheBytes: 1 << 20, ManualCompaction: true,
@@ -424,7 +445,7 @@ func (c *nodes) startNode(i int, s spec) *testNode {
 	n.replica.Connect(n)
 	o := Options{Wire: n.wire, Self: n.id, Datacenter: self.Datacenter, Partitioner: token.Murmur3Partitioner{},
 		Replica: n.replica, Tables: noTables{}, MutationBytesMax: n.store.MutationBytesMax(),
-		Clock: clock.New(time.Now), Liveness: n, Hints: n.hints, States: n.states, Fetcher: n}
+		Clock: times, Liveness: n, Hints: n.hints, States: n.states, Fetcher: n}
 	if o.Ledger, err = paxos.NewLedger(c.state); err != nil {
 		c.Fatal(err)
 	}
