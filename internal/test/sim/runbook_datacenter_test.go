@@ -116,6 +116,7 @@ func TestRunbookDatacenterNeverReturns(t *testing.T) {
 		t.Run(fmt.Sprint("majority lost: ", losesMajority), func(t *testing.T) {
 			inOutageRunbook(t, losesMajority, "3h", func(b outageRunbook) {
 				b.open("The datacenter never returns")
+				b.matches(b.run("ctl metadata status"), "Changes possible : no", losesMajority)
 				b.try("ctl metadata recover", !losesMajority) // it is refused if it is not needed
 				b.run("ctl datacenter remove")
 				b.run("ctl repair")
