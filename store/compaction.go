@@ -351,6 +351,11 @@ func (c *compaction) runSteps(ctx context.Context) error {
 	def, rest := c.outputDefinition(), filesNamed(c.files, c.task.Inputs)
 	c.progress.total.Store(dataBytesOf(rest))
 	for first := true; first || len(rest) > 0; first = false {
+		if !first {
+			if err := c.shrinkSteps(rest); err != nil {
+				return err
+			}
+		}
 		inputs, splitAt := compact.NextStep(rest, c.spaceBytes)
 		job := c.job(def, inputs)
 		if first {

@@ -16,6 +16,7 @@ import (
 	"helenus/internal/elastic"
 	"helenus/internal/pause"
 	"helenus/store/compact"
+	"helenus/store/sstable"
 )
 
 // compactionInterval is how often Compactor.run looks for work even if nothing has been flushed. New work can appear
@@ -104,25 +105,49 @@ func (c *Compactor) pendingBytesIn(data string, except *compaction) (n int64) {
 func dataDirOf(dir string) string { return path.Dir(path.Dir(dir)) }
 
 // reserveSpace decides how much disk space each step of the compaction may take, and returns an error if that is not
-// free. Steps should be large enough to keep all workers busy and to merge overlapping inputs at once. If that takes
-// more than half of the free space, they are smaller, at the cost of first splitting the inputs that span many others.
-func (c *compaction) reserveSpace() error {
-	s, inputs := c.t.store, filesNamed(c.files, c.task.Inputs)
-	c.spaceBytes = compact.Bytes(inputs)
+// free.
+func (c *compaction) reserveSpace() (err error) {
+	inputs := filesNamed(c.files, c.task.Inputs)
 	if len(inputs) == 0 {
 		return nil
 	}
-	if shard := cmp.Or(c.options.ShardBytes, s.opts.ShardBytes, shardBytesMax); c.spaceBytes > 2*shard {
-		u, err := s.opts.FS.DiskUsage(c.dir)
-		if err != nil {
-			return err
-		}
-		free := int64(min(u.Free, freeBytesMax)) - s.Compactor.pendingBytesIn(dataDirOf(c.dir), c)
-		least, unsplit := compact.StepBytes(inputs)
-		wanted := max(unsplit, shard*int64(s.Compactor.workers()))
-		c.spaceBytes = min(c.spaceBytes, max(min(wanted, free/2), least, 2*shard))
+	if c.spaceBytes, err = c.stepBytes(inputs); err != nil {
+		return err
 	}
 	return c.checkSpace(c.spaceBytes)
+}
+
+// shrinkSteps adapts the remaining steps to the space that is free now. A compaction that failed instead would leave the
+// inputs that it has split, and the next attempt would split them again.
+func (c *compaction) shrinkSteps(rest []*sstable.Table) error {
+	bytes, err := c.stepBytes(rest)
+	if err != nil {
+		return err
+	}
+	compactor := c.t.store.Compactor
+	compactor.mu.Lock()
+	defer compactor.mu.Unlock()
+	c.spaceBytes = min(c.spaceBytes, bytes)
+	return nil
+}
+
+// stepBytes returns the size of a step. Steps should be large enough to keep all workers busy and to merge overlapping
+// inputs at once. If that takes more than half of the free space, they are smaller, at the cost of first splitting the
+// inputs that span many others.
+func (c *compaction) stepBytes(inputs []*sstable.Table) (int64, error) {
+	s, all := c.t.store, compact.Bytes(inputs)
+	shard := cmp.Or(c.options.ShardBytes, s.opts.ShardBytes, shardBytesMax)
+	if all <= 2*shard {
+		return all, nil
+	}
+	u, err := s.opts.FS.DiskUsage(c.dir)
+	if err != nil {
+		return 0, err
+	}
+	free := int64(min(u.Free, freeBytesMax)) - s.Compactor.pendingBytesIn(dataDirOf(c.dir), c)
+	least, unsplit := compact.StepBytes(inputs)
+	wanted := max(unsplit, shard*int64(s.Compactor.workers()))
+	return min(all, max(min(wanted, free/2), least, 2*shard)), nil
 }
 
 const spaceRemedy = "delete snapshots (ctl listsnapshots, ctl clearsnapshot) or add disk space"

@@ -112,6 +112,35 @@ func TestCompactionOnFullDisk(t *testing.T) {
 	}
 }
 
+// TestStepsShrinkWithFreeSpace takes half of the free space away after a compaction has chosen the size of its steps.
+func TestStepsShrinkWithFreeSpace(t *testing.T) {
+	const keys, freeBytes = 1500, 12 * testShardBytes
+	mem := vfstest.NewMem()
+	var laterCapacity atomic.Int64
+	s, def := openSharded(t, vfstest.NewFaulty(mem, func(op vfstest.Op) vfstest.Fault {
+		if capacity := laterCapacity.Load(); capacity > 0 && strings.Contains(op.Name, "_txn_") {
+			mem.SetCapacity(capacity)
+		}
+		return vfstest.Fault{}
+	}), 1)
+	defer s.Close()
+	writeShards(t, s, def, 0, keys)
+	for key := 0; key < keys; key += 20 { // this SSTable spans all shards
+		must(t, <-apply(s, mutate(t, []*schema.Table{def}, fmt.Sprintf("partition %d\nrow a,1 v=2@2", key))).done)
+	}
+	must(t, s.Flush(t.Context(), def.ID))
+	want := values(t, s, def)
+	u, err := mem.DiskUsage("data")
+	must(t, err)
+	used := int64(u.Total - u.Free)
+	mem.SetCapacity(used + freeBytes)
+	laterCapacity.Store(used + freeBytes/2)
+	must(t, s.Compact(t.Context(), def.ID))
+	if got, depth := values(t, s, def), runsOf(s, def).Depth(); !maps.Equal(got, want) || depth != 1 {
+		t.Errorf("%d of %d rows, in %d runs", len(got), len(want), depth)
+	}
+}
+
 // TestCompactionBorrowsIdleWorkers holds the first outputs until three are being written. It hangs if they are not.
 func TestCompactionBorrowsIdleWorkers(t *testing.T) {
 	var outputs atomic.Int32
