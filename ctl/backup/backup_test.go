@@ -217,8 +217,8 @@ Restorable from       To                    Length
 Later writes, and tables that were dropped later, appear when the nodes have archived them.
 
 Dropped or replaced  At                    To bring it back
-k.twice              2030-01-02T11:59:30Z  ctl restore k.twice --to 2030-01-02T11:59:30Z
-k.live               2030-01-02T11:59:40Z  ctl restore k.live --to 2030-01-02T11:59:40Z --as live_restored
+k.twice              2030-01-02T11:59:30Z  ctl restore k.twice --to 2030-01-02T11:59:31Z
+k.live               2030-01-02T11:59:40Z  ctl restore k.live --to 2030-01-02T11:59:41Z --as live_restored
 k.twice              2030-01-02T11:59:50Z  ctl restore k.twice --to latest
 
 Host ID  Log archived to       Newest base backup    Objects  Size
@@ -231,7 +231,7 @@ Problem in the backup of two: object x is missing (ctl backup verify --quick che
 		t.Errorf("got\n%s%s", out, errs)
 	}
 	if _, out, _ := n.ctl("list --from s3://b?region=x --datacenters a,b"); !strings.Contains(out,
-		"k.twice --to 2030-01-02T11:59:50Z --from 's3://b?region=x' --datacenters 'a,b'\n") {
+		"k.twice --to 2030-01-02T11:59:51Z --from 's3://b?region=x' --datacenters 'a,b'\n") {
 		t.Errorf("--from:\n%s", out)
 	}
 }

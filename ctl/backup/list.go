@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -94,8 +95,10 @@ func printDrops(w io.Writer, program string, drops []report.BackupDrop, asked re
 	}
 	var rows [][]string
 	for i, d := range drops {
-		name, to := d.Keyspace+"."+d.Table, formatTime(&d.Time)
-		// "latest" includes the writes in the second of the DROP, but it means the last table that had the name.
+		name := d.Keyspace + "." + d.Table
+		// A restore to the second of the DROP would lack the writes of that second.
+		to := formatTime(new(d.Time.Add(time.Second)))
+		// "latest" is easier to type, but it means the last table that had the name.
 		if asked.From == "" && !d.InUse && !slices.ContainsFunc(drops[i+1:], func(later report.BackupDrop) bool {
 			return later.Keyspace == d.Keyspace && later.Table == d.Table
 		}) {

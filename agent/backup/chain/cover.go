@@ -21,7 +21,8 @@ import (
 // Query selects what to restore.
 type Query struct {
 	// Time is in Unix seconds; the restore has the writes from before it. Zero selects the newest time that can be
-	// restored. For a table or keyspace that was dropped, that is the time of the DROP.
+	// restored. For a table or keyspace that was dropped, that is the time of the DROP. The second after the DROP of a
+	// table also selects that table, even if another one has taken its name.
 	Time            int64
 	Keyspace, Table string // empty selects all
 	// Datacenters limits the datacenters that must have a majority of backed-up replicas. Empty means those that were

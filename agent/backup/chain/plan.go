@@ -217,7 +217,11 @@ func (c *Catalog) choose(ctx context.Context, q Query) (*cut, error) {
 	if q.Time == 0 {
 		return c.chooseNewest(ctx, q)
 	}
-	x, err := c.cut(ctx, q.Time, noEpochMax)
+	epochMax, err := c.epochBeforeDrop(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	x, err := c.cut(ctx, q.Time, epochMax)
 	if err != nil {
 		return nil, err
 	}
@@ -238,6 +242,25 @@ func (c *Catalog) choose(ctx context.Context, q Query) (*cut, error) {
 		}
 	}
 	return nil, refusal
+}
+
+// epochBeforeDrop returns the last epoch with the table that q names, if that was dropped in the second before q.Time.
+// No earlier time has the last writes to that table. Otherwise it returns noEpochMax.
+func (c *Catalog) epochBeforeDrop(ctx context.Context, q Query) (meta.Epoch, error) {
+	hasChange := false
+	for _, one := range c.chains {
+		hasChange = hasChange || slices.ContainsFunc(one.states, func(s entry) bool { return s.start == q.Time-1 })
+	}
+	if q.Table == "" || !hasChange { // Drops reads all versions of the metadata
+		return noEpochMax, nil
+	}
+	drops, err := c.Drops(ctx)
+	for _, d := range drops {
+		if d.Time == q.Time-1 && q.selects(layoutTable{Table: d.Table}) {
+			return d.epoch - 1, nil
+		}
+	}
+	return noEpochMax, err
 }
 
 func (c *Catalog) chooseNewest(ctx context.Context, q Query) (*cut, error) {

@@ -571,6 +571,32 @@ func TestRestoreOfChangedFunction(t *testing.T) {
 	})
 }
 
+// The command that ctl backup list prints for a dropped table whose name is in use again must restore its last writes.
+func TestListedCommandRestoresLastWritesBeforeDrop(t *testing.T) {
+	inRestoring(t, Layout{Nodes: 3}, "", func(r restoring) {
+		n := r.nodes[0]
+		r.point()
+		r.RunFor(time.Second - time.Duration(n.Now().Nanosecond())) // the next statements share a second
+		r.must(n, helenus.All, "INSERT INTO ks.t (k, v) VALUES (60, 60)", "DROP TABLE ks.t",
+			"CREATE TABLE ks.t (k int PRIMARY KEY, v int)")
+		r.RunFor(2 * time.Second)
+		r.runJob(n, "/backup/now", "{}", "")
+		ctl := func(line string) (out string) {
+			r.do("operator", func(*Actor) (err error) {
+				if out, err = runCtlUntil(context.Background(), n, line); err != nil {
+					return fmt.Errorf("ctl %s: %w: %s", line, err, out)
+				}
+				return nil
+			})
+			return out
+		}
+		_, command, _ := strings.Cut(ctl("backup list"), "ctl restore ")
+		command, _, _ = strings.Cut(command, "\n")
+		ctl("restore --yes " + command)
+		r.wants(n, helenus.All, "SELECT count(*) FROM ks.t_restored", "61")
+	})
+}
+
 func TestLatestOfTableDroppedInGap(t *testing.T) {
 	inRestoring(t, Layout{Nodes: 3}, "", func(r restoring) {
 		r.point()
