@@ -22,8 +22,9 @@ const joinUsage = `Add this host to a cluster.
 
 ADDRESS is any member, and TOKEN is from "ctl join-token create"; use - to read it from standard input. The node creates
 its own key, and writes the cluster's settings to FILE (default ` + defaultConfigPath + `). Its address defaults to
-the one from which it reaches ADDRESS, and its datacenter and rack to those of that member. Running the command again
-changes nothing. With a new token, it also lets a member that has lost its key back in.
+the one from which it reaches ADDRESS, and its datacenter and rack to those of that member, or of the node that it
+replaces. Running the command again changes nothing. With a new token, it also lets a member that has lost its key
+back in.
 
 Usage:
   helenus-agent join ADDRESS TOKEN [flags] [FILE]
@@ -76,6 +77,7 @@ func (s *setup) join(ctx context.Context, args []string) error {
 		belonged = n.store.Belongs(n.host)
 		joined, err := ca.Join(ctx, ca.Applicant{Store: n.store, Host: n.host, Used: n.used,
 			Address: netip.AddrPortFrom(address, uint16(c.StoragePort)), Replace: *replace, Now: s.now,
+			Datacenter: s.datacenter, Rack: s.rack,
 			Dial: platform.RealNet().Dial, Chosen: s.chosen(c)}, member, token)
 		if belonged && s.existing != nil && errors.Is(err, ca.ErrUnreachable) {
 			return nil // a repeated run must not fail because one member is down

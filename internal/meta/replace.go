@@ -59,7 +59,7 @@ func (s *State) replaceable(node *Node) (*Node, error) {
 		return nil, fmt.Errorf("meta: node %s cannot replace %s, which is not a member", node.HostID, node.Replaces)
 	case !sameRack(dead, node):
 		return nil, fmt.Errorf("meta: node %s is in datacenter %s, rack %s, and %s, which it replaces, is in %s, %s: "+
-			"they must be the same",
+			"they must be the same; correct cassandra-rackdc.properties, or start the node in that zone",
 			node.HostID, node.Datacenter, node.Rack, node.Replaces, dead.Datacenter, dead.Rack)
 	case rival != nil:
 		return nil, fmt.Errorf("meta: node %s (%s) is already replacing %s", rival.HostID, rival.Broadcast.Addr(),

@@ -119,8 +119,8 @@ func (m *Keeper) enroll(ctx context.Context, nc net.Conn, from wire.Peer, r *joi
 	out.Security = state.Security
 	out.Epoch = state.Epoch
 	out.Seeds = m.seeds(state, r.Host)
-	if self := state.Node(m.opts.Self); self != nil {
-		out.Datacenter, out.Rack = string(self.Datacenter), string(self.Rack)
+	if neighbor := cmp.Or(replacedBy(state, r), state.Node(m.opts.Self)); neighbor != nil {
+		out.Datacenter, out.Rack = string(neighbor.Datacenter), string(neighbor.Rack)
 	}
 	return nil
 }
@@ -179,6 +179,14 @@ func (m *Keeper) redeem(state *meta.State, s *meta.Security, r joinRequest, admi
 	return m.checkApplicant(state, s, &r)
 }
 
+// replacedBy returns the member that an applicant wants to replace, or nil.
+func replacedBy(state *meta.State, r *joinRequest) *meta.Node {
+	if r.Replace == "" {
+		return nil
+	}
+	return meta.FindNode(state, r.Replace)
+}
+
 // checkApplicant returns an error if the node cannot join, whatever its token is.
 func (m *Keeper) checkApplicant(state *meta.State, s *meta.Security, r *joinRequest) error {
 	now := m.opts.Now()
@@ -203,8 +211,15 @@ func (m *Keeper) checkApplicant(state *meta.State, s *meta.Security, r *joinRequ
 	case !member && occupant >= 0 && r.Replace == "":
 		return fmt.Errorf("its address belongs to member %[1]s; add --replace %[1]s if that node has lost its data, "+
 			"or use another --address", state.Nodes[occupant].HostID)
-	case !member && r.Replace != "" && meta.FindNode(state, r.Replace) == nil:
+	case !member && r.Replace != "" && replacedBy(state, r) == nil:
 		return fmt.Errorf("it replaces %q, which is not a member; `ctl status` lists them", r.Replace)
+	}
+	if dead := replacedBy(state, r); dead != nil && !member {
+		datacenter, rack := string(dead.Datacenter), string(dead.Rack)
+		if cmp.Or(r.Datacenter, datacenter) != datacenter || cmp.Or(r.Rack, rack) != rack {
+			return fmt.Errorf("the node that it replaces is in datacenter %s, rack %s; omit --dc and --rack",
+				datacenter, rack)
+		}
 	}
 	if self := state.Node(m.opts.Self); self != nil &&
 		self.Broadcast.Addr().IsLoopback() != r.Address.Addr().IsLoopback() {

@@ -45,6 +45,8 @@ type joinRequest struct {
 	Instance  meta.Instance     `cbor:",omitzero"`
 	Chosen    map[string]string `cbor:",omitempty"`
 	Level     meta.Level        // of the node's build
+	// Datacenter and Rack are set if flags have given them.
+	Datacenter, Rack string `cbor:",omitempty"`
 }
 
 type joinResponse struct {
@@ -94,6 +96,9 @@ type Applicant struct {
 	Used    bool           // an agent has run in its data directory, so the cluster must already know Host
 	Address netip.AddrPort // its storage address
 	Replace string         // see Enrollment
+	// Datacenter and Rack are the location that the operator has asked for, if any. A replacement is refused unless it
+	// is that of the dead node.
+	Datacenter, Rack string
 	// Instance has the region and ID of the node's EC2 instance. The standing token needs it.
 	Instance meta.Instance
 	// Chosen has the settings of config.Binding that the operator has given, by name.
@@ -106,7 +111,7 @@ type Applicant struct {
 type Joined struct {
 	Settings map[string]string // the settings that all nodes of the cluster share, as YAML by name
 	Seeds    []string
-	// Datacenter and Rack are those of the member that has responded.
+	// Datacenter and Rack are those of the node to replace, or else of the member that has responded.
 	Datacenter, Rack string
 }
 
@@ -195,17 +200,19 @@ func (a *Applicant) ask(
 		return response, err
 	}
 	request := joinRequest{
-		Token:     hashToken(token.publicKey()),
-		Signature: ed25519.Sign(token.signingKey(), signed),
-		Host:      a.Host,
-		Recipient: key.public(a.Host).Recipient,
-		Address:   a.Address,
-		Replace:   a.Replace,
-		Used:      a.Used,
-		Now:       a.Now().Unix(),
-		Instance:  a.Instance,
-		Chosen:    a.Chosen,
-		Level:     meta.CurrentLevel,
+		Token:      hashToken(token.publicKey()),
+		Signature:  ed25519.Sign(token.signingKey(), signed),
+		Host:       a.Host,
+		Recipient:  key.public(a.Host).Recipient,
+		Address:    a.Address,
+		Replace:    a.Replace,
+		Datacenter: a.Datacenter,
+		Rack:       a.Rack,
+		Used:       a.Used,
+		Now:        a.Now().Unix(),
+		Instance:   a.Instance,
+		Chosen:     a.Chosen,
+		Level:      meta.CurrentLevel,
 	}
 	if err = writeMessage(conn, []byte{wire.FirstJoin}, request); err == nil {
 		response, err = readMessage[joinResponse](conn, securityBytesMax)

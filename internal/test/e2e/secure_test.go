@@ -256,7 +256,8 @@ func TestSecureClusterGrowsAndShrinks(t *testing.T) {
 	token = s.token("")
 	s.refused(first, "helenus-agent join 10.0.0.2 "+token, "its address belongs to member", "--replace")
 	s.await(second, "ctl status", `DN +10\.0\.0\.1 `)
-	first.Run("helenus-agent join 10.0.0.2 --replace 10.0.0.1 " + token)
+	s.refused(first, "helenus-agent join 10.0.0.2 --replace 10.0.0.1 --dc east "+token, "omit --dc and --rack")
+	first.Run("helenus-agent join 10.0.0.4 --replace 10.0.0.1 "+token, "datacenter datacenter1") // 10.0.0.4 is in east
 	first.StartAgent()
 	s.awaitRing(s.servers[:4]...)
 	finish()
