@@ -71,17 +71,25 @@ func (o overrides) Set(s string) error {
 	return nil
 }
 
-// Run executes a command line of helenus-agent. A node runs until ctx ends, with now as its clock. version
-// identifies the build. The error is flag.ErrHelp if only the usage was printed.
-func Run(ctx context.Context, version string, args []string, now func() time.Time) error {
+// Program is what a build of helenus-agent consists of, apart from its command line.
+type Program struct {
+	Version string           // identifies the build
+	Now     func() time.Time // the node's clock
+	// Thresholds are zero, except in tests that scale them down with the data.
+	Thresholds platform.Thresholds
+}
+
+// Run executes a command line of helenus-agent. A node runs until ctx ends. The error is flag.ErrHelp if only the usage
+// was printed.
+func (p Program) Run(ctx context.Context, args []string) error {
 	if len(args) > 0 && (args[0] == "init" || args[0] == "join") && hasEC2Flag(args) {
-		return newSetup(os.Stdout, now).onEC2(ctx, args[0], args[1:])
+		return newSetup(os.Stdout, p.Now).onEC2(ctx, args[0], args[1:])
 	}
 	if len(args) > 0 && args[0] == "init" {
-		return newSetup(os.Stdout, now).initialize(ctx, args[1:])
+		return newSetup(os.Stdout, p.Now).initialize(ctx, args[1:])
 	}
 	if len(args) > 0 && args[0] == "join" {
-		return newSetup(os.Stdout, now).join(ctx, args[1:])
+		return newSetup(os.Stdout, p.Now).join(ctx, args[1:])
 	}
 	flags := flag.NewFlagSet("helenus-agent", flag.ContinueOnError)
 	file := flags.String("config", "",
@@ -104,12 +112,12 @@ func Run(ctx context.Context, version string, args []string, now func() time.Tim
 		return fmt.Errorf("unexpected argument %q; see --help", flags.Arg(0))
 	}
 	if *showVersion {
-		fmt.Print(formatVersion(version))
+		fmt.Print(formatVersion(p.Version))
 		return nil
 	}
 	*file = findConfig(*file)
 	if *check || *onHost {
-		return asServiceUser(*file, nil, func() error { return validate(*file, set, *onHost, now) })
+		return asServiceUser(*file, nil, func() error { return validate(*file, set, *onHost, p.Now) })
 	}
 	loaded, log, err := start(*file, set)
 	if err == nil {
@@ -133,12 +141,12 @@ func Run(ctx context.Context, version string, args []string, now func() time.Tim
 	env := platform.Env{
 		FS:           vfs.NewPaced(),
 		Net:          platform.RealNet(),
-		Now:          now,
+		Now:          p.Now,
 		Zone:         time.Local,
 		Rand:         random,
 		Log:          log,
 		Metrics:      metrics.New(),
-		Build:        version,
+		Build:        p.Version,
 		PID:          os.Getpid(),
 		MemoryBytes:  host.MemoryBytes,
 		Host:         func(address netip.Addr) history.Host { return httpapi.MeasureHost(dirs, address) },
@@ -154,6 +162,7 @@ func Run(ctx context.Context, version string, args []string, now func() time.Tim
 		Cloud:        aws,
 		OpenBucket:   bucketOpener(*file),
 		Origins:      loaded.Origins,
+		Thresholds:   p.Thresholds,
 	}
 	if err := env.Metrics.Register(httpapi.HostMetrics(dirs)...); err != nil {
 		return err

@@ -24,6 +24,8 @@ import (
 	"helenus/internal/vfs"
 )
 
+var testProgram = Program{Version: "test", Now: time.Now}
+
 // A mistake on the command line or in the file ends the program at once, with
 // its place and a way out.
 func TestMistakesEndTheStart(t *testing.T) {
@@ -45,7 +47,7 @@ func TestMistakesEndTheStart(t *testing.T) {
 		{[]string{"--set", "admin_port"}, []string{"expected name=value"}},
 		{[]string{"--set", "admin_prt=1"}, []string{"unknown setting admin_prt; did you mean admin_port?"}},
 	} {
-		err := Run(t.Context(), "test", tt.args, time.Now)
+		err := testProgram.Run(t.Context(), tt.args)
 		if err == nil {
 			t.Fatalf("%v: the agent ran", tt.args)
 		}
@@ -95,7 +97,7 @@ func TestCheck(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(dir, "gossip.key"), []byte(key), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		err := Run(t.Context(), "test", []string{"--config", file, "--check"}, time.Now)
+		err := testProgram.Run(t.Context(), []string{"--config", file, "--check"})
 		if (want == "" && err != nil) || (want != "" &&
 			(err == nil || !strings.HasPrefix(err.Error(), want) || strings.Contains(err.Error(), "secret"))) {
 			t.Errorf("%q: %v, want %q", key, err, want)
@@ -104,14 +106,14 @@ func TestCheck(t *testing.T) {
 	if err := os.Chmod(filepath.Join(dir, "gossip.key"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	if err := Run(t.Context(), "test", []string{"--config", file, "--check"}, time.Now); err == nil ||
+	if err := testProgram.Run(t.Context(), []string{"--config", file, "--check"}); err == nil ||
 		!strings.Contains(err.Error(), "accessible to all users") {
 		t.Errorf("with a world-readable key: %v", err)
 	}
 	if err := os.Remove(filepath.Join(dir, "gossip.key")); err != nil {
 		t.Fatal(err)
 	}
-	if err := Run(t.Context(), "test", []string{"--config", file, "--check"}, time.Now); err == nil ||
+	if err := testProgram.Run(t.Context(), []string{"--config", file, "--check"}); err == nil ||
 		!strings.Contains(err.Error(), "no such file") {
 		t.Errorf("without the file: %v", err)
 	}
@@ -167,7 +169,7 @@ func TestInit(t *testing.T) {
 		t.Errorf("config after init = %+v, want the given cluster name, 4 tokens, a secured cluster, "+
 			"mandatory client TLS, authentication and authorization", c)
 	}
-	if err := Run(t.Context(), "test", []string{"--config", file, "--check"}, time.Now); err != nil {
+	if err := testProgram.Run(t.Context(), []string{"--config", file, "--check"}); err != nil {
 		t.Errorf("--check: %v", err)
 	}
 	before := snapshot(t, dir)
@@ -202,11 +204,11 @@ func TestInit(t *testing.T) {
 	if err := os.RemoveAll(filepath.Join(dir, "data")); err != nil {
 		t.Fatal(err)
 	}
-	if err := Run(t.Context(), "test", []string{"--config", file}, time.Now); !errors.Is(err, ca.ErrNotJoined) ||
+	if err := testProgram.Run(t.Context(), []string{"--config", file}); !errors.Is(err, ca.ErrNotJoined) ||
 		!helenus.IsMisconfigured(err) {
 		t.Errorf("start without data: %v", err)
 	}
-	if err := Run(t.Context(), "test", []string{"--config", file, "--check-host"}, time.Now); !errors.Is(err,
+	if err := testProgram.Run(t.Context(), []string{"--config", file, "--check-host"}); !errors.Is(err,
 		ca.ErrNotJoined) {
 		t.Errorf("--check-host without data: %v", err)
 	}
@@ -241,7 +243,7 @@ func TestInitFlags(t *testing.T) {
 	for setting, want := range map[string]string{"rpc_address=192.0.2.1": "not an address of this host",
 		"hints_directory=" + file + "/hints": "cannot use directory",
 		"native_transport_port=7199":         "native_transport_port and admin_port are both 7199"} {
-		err := Run(t.Context(), "test", []string{"--config", file, "--check-host", "--set", setting}, time.Now)
+		err := testProgram.Run(t.Context(), []string{"--config", file, "--check-host", "--set", setting})
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", setting, err, want)
 		}
@@ -253,8 +255,8 @@ func TestPermanentErrors(t *testing.T) {
 	for setting, permanent := range map[string]bool{"num_tokens=many": true, "listen_interface=missing0": false,
 		"endpoint_snitch=PropertyFileSnitch": true, "gossip_key_file=missing": true, "storage_port=9042": true} {
 		dir := t.TempDir()
-		err := Run(t.Context(), "test", []string{"--set", "data_file_directories=" + dir, "--set",
-			"commitlog_directory=" + dir, "--set", setting}, time.Now)
+		err := testProgram.Run(t.Context(), []string{"--set", "data_file_directories=" + dir, "--set",
+			"commitlog_directory=" + dir, "--set", setting})
 		if err == nil || helenus.IsMisconfigured(err) != permanent {
 			t.Errorf("%s: %v; want permanent: %t", setting, err, permanent)
 		}
@@ -280,7 +282,7 @@ func TestUsedDirectories(t *testing.T) {
 	}
 	for want, data := range map[string][]string{"": {"a", "b", "new"}, "/b is missing": {"a"},
 		"listed first": {"b", "a"}} {
-		err := Run(t.Context(), "test", append(args(data...), "--check-host"), time.Now)
+		err := testProgram.Run(t.Context(), append(args(data...), "--check-host"))
 		if (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("%v: %v, want %q", data, err, want)
 		}
@@ -288,7 +290,7 @@ func TestUsedDirectories(t *testing.T) {
 	if err := node.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if err := Run(t.Context(), "test", args("a"), time.Now); !helenus.IsMisconfigured(err) ||
+	if err := testProgram.Run(t.Context(), args("a")); !helenus.IsMisconfigured(err) ||
 		!strings.Contains(err.Error(), "/b is missing") {
 		t.Errorf("start: %v", err)
 	}
@@ -374,7 +376,7 @@ func TestNoConfiguration(t *testing.T) {
 	if _, err := os.Stat(defaultConfigPath); err == nil {
 		t.Skip("this machine has a " + defaultConfigPath)
 	}
-	if err := Run(t.Context(), "test", nil, time.Now); err == nil ||
+	if err := testProgram.Run(t.Context(), nil); err == nil ||
 		!strings.Contains(err.Error(), "helenus-agent init") {
 		t.Errorf("without a configuration: %v", err)
 	}

@@ -3,7 +3,6 @@ package daemon
 import (
 	"strings"
 	"testing"
-	"time"
 )
 
 // Flags that contradict --ec2 are refused before anything is asked of AWS or changed on the host.
@@ -20,7 +19,7 @@ func TestEC2RefusesContradictoryFlags(t *testing.T) {
 		"init --ec2 --cluster shop --bucket b -":                                "needs a FILE",
 		"init --ec2 --cluster shop --bucket b":                                  "invalid metadata service URL",
 	} {
-		if err := Run(t.Context(), "test", strings.Fields(line), time.Now); err == nil ||
+		if err := testProgram.Run(t.Context(), strings.Fields(line)); err == nil ||
 			!strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", line, err, want)
 		}

@@ -22,7 +22,7 @@ var version = "unknown"
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	err := daemon.Run(ctx, version, os.Args[1:], clock.Cheap())
+	err := daemon.Program{Version: version, Now: clock.Cheap()}.Run(ctx, os.Args[1:])
 	stop()
 	if err == nil || errors.Is(err, flag.ErrHelp) {
 		return

@@ -138,7 +138,8 @@ func TestBenchAgent(t *testing.T) {
 			fmt.Println(endProfile(t, name, &before))
 		}
 	}()
-	if err := daemon.Run(ctx, "test", []string{"--config", config}, clock.Cheap()); err != nil {
+	program := daemon.Program{Version: "test", Now: clock.Cheap()}
+	if err := program.Run(ctx, []string{"--config", config}); err != nil {
 		t.Error(err)
 	}
 }

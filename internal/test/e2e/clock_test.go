@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"helenus/agent/clock"
 	"helenus/agent/daemon"
 )
 
@@ -19,12 +20,18 @@ import (
 // offset.
 const clockVariable = "AGENT_CLOCK"
 
+// TestMain also runs as an agent if it is called by that name; see realSize.scaleShards.
 func TestMain(m *testing.M) {
-	file := os.Getenv(clockVariable)
-	if file == "" {
+	program := daemon.Program{Version: "test", Now: clock.Cheap()}
+	switch file := os.Getenv(clockVariable); {
+	case file != "":
+		program.Now = wrongClock(file)
+	case filepath.Base(os.Args[0]) == "helenus-agent":
+		program.Thresholds = scaledThresholds()
+	default:
 		os.Exit(m.Run())
 	}
-	if err := daemon.Run(context.Background(), "test", os.Args[1:], wrongClock(file)); err != nil {
+	if err := program.Run(context.Background(), os.Args[1:]); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}

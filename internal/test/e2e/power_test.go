@@ -26,7 +26,7 @@ func TestPowerCutLosesNothing(t *testing.T) {
 	}
 	p := newProcess(t, testagent.LongTimeouts+"memtable_heap_space: 1MiB\ncommitlog_segment_size: "+
 		"1MiB\ncommitlog_total_space: 8MiB\n")
-	d := newDisk(t)
+	d := newDisk(t, 1<<30)
 	text, err := os.ReadFile(p.config())
 	if err != nil {
 		t.Fatal(err)
@@ -58,20 +58,18 @@ type disk struct {
 	device     string // the loop device; empty while the disk is not mounted
 }
 
-const diskBytes = 1 << 30
-
-func newDisk(t *testing.T) *disk {
+func newDisk(t *testing.T, bytes int64) *disk {
 	t.Helper()
 	d := &disk{t: t, image: filepath.Join(t.TempDir(), "disk"), dir: t.TempDir()}
 	f, err := os.Create(d.image)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := f.Truncate(diskBytes); err != nil {
+	if err := f.Truncate(bytes); err != nil {
 		t.Fatal(err)
 	}
 	f.Close()
-	for _, c := range [][]string{{"mkfs.ext4", "-q", "-F", d.image}, {"losetup", "--find"}} {
+	for _, c := range [][]string{{"mkfs.ext4", "-q", "-F", "-m", "0", d.image}, {"losetup", "--find"}} {
 		if out, err := exec.Command(c[0], c[1:]...).CombinedOutput(); err != nil {
 			t.Skipf("cannot create a file system: %s: %v %s", c[0], err, out)
 		}

@@ -94,8 +94,10 @@ func (e event) presence(began, ended int64) (must, may bool) {
 // events is the oracle: all rows, ordered by device and seq.
 type events []event
 
-func newEvents(devices int) (all events) {
-	for i := range int32(devices * eventsPerDevice) {
+// withDevices returns the rows with those of further devices, which are not written yet.
+func (all events) withDevices(count int) events {
+	for range count * eventsPerDevice {
+		i := int32(len(all))
 		all = append(all, event{device: i / eventsPerDevice, seq: i % eventsPerDevice})
 	}
 	return all
@@ -199,14 +201,22 @@ func (l *eventLoad) run(work func(*eventWorker)) {
 	workers.Wait()
 }
 
-// fill writes every row once, in batches. Each worker adds to many devices in turn, so that partitions span SSTables.
-func (l *eventLoad) fill(ctx context.Context) {
+// fill adds devices, and writes their rows in batches. Each worker adds to many devices in turn, so that partitions span
+// SSTables.
+// It writes at ALL and with few requests in flight. Otherwise replicas would fall behind, and the hints and the repeated
+// writes would take the disks' free space.
+func (l *eventLoad) fill(ctx context.Context, devices int) {
 	const window, batch = 20 * eventWorkers, 4
+	inFlight := make(chan struct{}, 8)
+	old := l.events.devices()
+	l.events = l.events.withDevices(devices)
 	l.run(func(w *eventWorker) {
-		for first := 0; first < l.events.devices(); first += window {
+		for first := old; first < l.events.devices(); first += window {
 			for seq := 0; seq < eventsPerDevice; seq += batch {
 				for device := first + w.number; device < min(first+window, l.events.devices()); device += eventWorkers {
-					w.write(ctx, l.events.of(device)[seq:seq+batch])
+					inFlight <- struct{}{}
+					w.write(ctx, helenus.All, l.events.of(device)[seq:seq+batch])
+					<-inFlight
 				}
 			}
 		}
@@ -236,7 +246,7 @@ func (l *eventLoad) serve(ctx context.Context, rate uint64, stop <-chan struct{}
 			case n < 11:
 				w.queryIndex(ctx, device, 4*device[0].device+r.Int32N(4))
 			default:
-				w.write(ctx, device[seq:seq+1])
+				w.write(ctx, helenus.Quorum, device[seq:seq+1])
 			}
 		}
 	})
@@ -261,7 +271,7 @@ func (e event) statement() (string, []proto.Value) {
 }
 
 // write writes the next revisions of some rows of one device.
-func (w *eventWorker) write(ctx context.Context, rows events) {
+func (w *eventWorker) write(ctx context.Context, level helenus.Consistency, rows events) {
 	w.paused.RLock()
 	defer w.paused.RUnlock()
 	now := time.Now()
@@ -280,7 +290,7 @@ func (w *eventWorker) write(ctx context.Context, rows events) {
 	}
 	w.insist(ctx, &w.writes, text, func(ctx context.Context, p *client.Prepared) error {
 		req := w.conn.ExecuteRequest(p, values...)
-		req.Params.Consistency = helenus.Quorum
+		req.Params.Consistency = level
 		req.Params.Flags |= proto.ParamTimestamp
 		req.Params.Timestamp = helenus.Timestamp(now.UnixMicro())
 		_, err := w.conn.DoPrepared(ctx, p, req)
@@ -307,12 +317,15 @@ func (w *eventWorker) queryIndex(ctx context.Context, device events, tag int32) 
 	})
 }
 
+// eventPatience is how long a request may keep failing. It ends a run in which the cluster is stuck, as on full disks.
+const eventPatience = 3 * time.Minute
+
 // insist sends a request until it succeeds or ctx ends. A wrong result fails the test.
 func (w *eventWorker) insist(
 	ctx context.Context, took *metrics.Histogram, text string, send func(context.Context, *client.Prepared) error,
 ) {
 	began := time.Now()
-	for ctx.Err() == nil {
+	for ctx.Err() == nil && !w.site.t.Failed() {
 		err := w.attempt(ctx, text, send)
 		var wrong wrongRowsError
 		switch {
@@ -321,6 +334,9 @@ func (w *eventWorker) insist(
 			return
 		case errors.As(err, &wrong):
 			w.site.t.Errorf("%s: %s through %s: %v", time.Now().UTC().Format(time.StampMilli), text, w.conn.Addr(), err)
+			return
+		case time.Since(began) > eventPatience:
+			w.site.t.Errorf("%s keeps failing: %v", text, err)
 			return
 		case !nodeIsGone(err):
 			w.failed.Add(1)

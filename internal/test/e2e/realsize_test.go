@@ -12,31 +12,41 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"syscall"
 	"testing"
 	"time"
 
+	"helenus/agent/platform"
 	"helenus/internal/test/chart"
 	"helenus/internal/test/machine"
 	"helenus/internal/test/testagent"
+	"helenus/store"
 )
 
-var realSizeFlag = flag.Int("real-size", 16, "MiB of data per node in TestRealSize")
+var (
+	realSizeFlag = flag.Int("real-size", 192, "MiB of disk per node in TestRealSize")
+	// The default is low, because on the default disks a few seconds of writes and compactions take a fifth of the space.
+	realSizeFillFlag = flag.Int64("real-size-fill", 30, "percentage to which TestRealSize fills the disks")
+)
 
 const (
 	realSizeMemory = 512 << 20
 	realSizeNodes  = 4 // at the start; one more joins
 	metricsPort    = 9180
-	secondDisk     = "/var/lib/helenus/data2"
+	firstDisk      = "/var/lib/helenus"
+	secondDisk     = "/var/lib/helenus2"
+	// fullSizeMiB is the size of a disk at which the load has the rate of -soak-rate. It is lower on smaller disks.
+	fullSizeMiB = 2048
 	// realSizeSample is the time between two samples, and realSizeWindow the number of samples that a p99 covers.
 	realSizeSample, realSizeWindow = 2 * time.Second, 5
 )
 
 // TestRealSize takes a secured cluster with an index, a view, TTLs, deletions and a backup through the operations of
-// its life, under a load that checks every result. It reports the time and the disk space that each step needs, and
-// draws a chart into -out. make test-real-size runs it with gigabytes per node.
+// its life, on volumes of limited size, under a load that checks every result. It reports the time and the disk space
+// that each step needs, and draws a chart into -out. make test-real-size runs it with gigabytes per node.
 func TestRealSize(t *testing.T) {
 	s := newRealSize(t)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -44,40 +54,38 @@ func TestRealSize(t *testing.T) {
 	defer background.Wait()
 	defer cancel()
 	background.Go(func() { s.watch(ctx) })
-	s.step("load the data", func() { s.load.fill(ctx) })
+	s.step("load the data", func() { s.fillDisks(ctx) })
 
 	stop, stopped := make(chan struct{}), make(chan struct{})
 	background.Go(func() {
 		defer close(stopped)
-		s.load.serve(ctx, *soakRateFlag, stop)
+		s.load.serve(ctx, realSizeRate(), stop)
 	})
 	stopLoad := sync.OnceFunc(func() { close(stop) })
 	defer stopLoad()
-	s.step("finish compactions", s.awaitCompactions)
 	s.step("first backup", s.startBackup)
 	s.step("kill a node, deliver its hints", s.killNode)
-	s.step("join a node, clean up", s.joinNode)
-	s.step("balance", s.balance)
+	s.step("heal a bad block", s.corruptBlock)
+	s.step("replace a node", s.replaceNode)
 	s.step("lose a disk, recover", s.loseDisk)
 	s.step("full repair", func() { s.servers[0].Run("ctl repair --full k") })
 	s.step("build a view", s.buildView)
+	s.step("join a node, clean up", s.joinNode)
+	s.step("balance", s.balance)
 	s.step("base backup, prune", s.pruneBackup)
 	at, rows := s.load.snapshot()
-	s.step("restore the table", func() { s.restoreTable(at) })
 	stopLoad()
 	<-stopped
-
 	s.step("read and check all rows", func() {
-		s.checkAll(rows, "restored", "tag", "owner", "payload")
-		s.checkAll(rows, "by_owner_1", "owner") // of the restored table
-		s.checkAll(s.load.events, "events", "tag", "owner", "payload")
 		s.awaitViewUpdates()
-		s.checkAll(s.load.events, "by_owner", "owner")
-		s.checkAll(s.load.events, "by_tag", "tag")
+		s.checkTables(s.load.events)
 	})
-	for _, m := range s.servers {
-		s.checkPeakMemory(m, realSizeMemory)
-		checkLog(&process{t: t, host: m.Address.String(), log: &m.Log})
+	s.awaitRestorable(at)
+	s.deleteCluster()
+	s.step("restore into an empty cluster", func() { s.restoreCluster(at) })
+	s.step("read and check the restored rows", func() { s.checkTables(rows) })
+	for _, m := range s.members {
+		s.checkAgent(m)
 	}
 	t.Logf("failed attempts: %v\n%s", s.load.why, s.report())
 }
@@ -87,8 +95,10 @@ type realSize struct {
 	*backupSite
 	load   *eventLoad
 	bucket string // the directory that the servers have at /mnt
-	began  time.Time
-	steps  []stepResult
+	// volumes has the directories at which the test sees the disks of each server.
+	volumes [][]string
+	began   time.Time
+	steps   []stepResult
 
 	mu     sync.Mutex // guards the fields below
 	peaks  []int64    // the most disk space that each server has used during the current step
@@ -102,32 +112,103 @@ type stepResult struct {
 	took time.Duration
 	// used is the disk space of the fullest node before the step. headroom is the most by which a node has grown.
 	used, headroom int64
+	peakFill       float64    // the highest share of its disks that a node has used
 	p99            [3]float64 // see eventLatencies
 	failed         int64
 }
 
+func realSizeBytes() int64 { return int64(*realSizeFlag) << 20 }
+
+func realSizeRate() uint64 { return max(1, *soakRateFlag*uint64(*realSizeFlag)/fullSizeMiB) }
+
 func newRealSize(t *testing.T) *realSize {
 	s := &realSize{backupSite: &backupSite{site: newSite(t, realSizeNodes+1)}, bucket: t.TempDir()}
-	devices := *realSizeFlag << 20 * realSizeNodes / 3 / (eventBytes * eventsPerDevice)
-	s.load = &eventLoad{site: s, events: newEvents(max(devices, eventWorkers)), why: map[string]int{}}
 	s.peaks = make([]int64, len(s.servers))
 	if err := os.Chmod(s.bucket, 0o755); err != nil {
 		t.Fatal(err)
 	}
 	for _, m := range s.servers {
 		m.Bind(s.bucket, "/mnt")
-		m.Settings = []string{fmt.Sprintf("memory_limit=%dMiB", realSizeMemory>>20), "metrics_address=0.0.0.0",
-			"materialized_views_enabled=true"}
+		s.addVolumes(m)
+		s.scaleShards(m)
+		s.configure(m)
 	}
-	s.withTwoDisks().Settings = append(s.withTwoDisks().Settings,
-		"data_file_directories=/var/lib/helenus/data,"+secondDisk)
 	s.servers[0].Run("install -d -o helenus /mnt/backup")
-	s.install()
-	s.join(s.withTwoDisks(), "")
+	s.formCluster()
 	s.createOrders("'datacenter1': 3", s.members)
-	s.define(eventsTable, eventsIndex, eventsView("by_owner", "owner"))
+	s.define(eventsTable+scaledCompaction(), eventsIndex, eventsView("by_owner", "owner"))
+	s.load = &eventLoad{site: s, why: map[string]int{}}
 	s.began = time.Now()
 	return s
+}
+
+// addVolumes gives a server its disk, or two of half the size.
+func (s *realSize) addVolumes(m *machine.Machine) {
+	mounts := []string{firstDisk}
+	if m == s.withTwoDisks() {
+		mounts = append(mounts, secondDisk)
+	}
+	var dirs []string
+	for _, at := range mounts {
+		d := newDisk(s.t, realSizeBytes()/int64(len(mounts)))
+		m.Mount(d.dir, at)
+		dirs = append(dirs, d.dir)
+	}
+	s.t.Cleanup(m.Kill) // before its disks are unmounted
+	s.volumes = append(s.volumes, dirs)
+}
+
+// The fixed sizes of a node are scaled down with its disk. They are these fractions of it, which are still much larger
+// than on a disk of a terabyte.
+const (
+	commitLogShare  = 32 // and the memtables
+	streamUnitShare = 16
+	shardShare      = 128
+	segmentShare    = 192
+)
+
+// scaledCompaction returns the options of size-tiered compaction, whose lowest tier would otherwise reach 50 MiB.
+func scaledCompaction() string {
+	return fmt.Sprintf(" WITH compaction = {'class': 'SizeTieredCompactionStrategy', 'min_sstable_size': %d}",
+		realSizeBytes()/shardShare/4)
+}
+
+// diskVariable has the size of an agent's disk in bytes.
+const diskVariable = "AGENT_DISK_BYTES"
+
+// scaleShards makes the test's own binary the agent of a server, because no setting changes the size of a shard.
+func (s *realSize) scaleShards(m *machine.Machine) {
+	self, err := os.Executable()
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	s.desk.Run(fmt.Sprintf("cp --remove-destination %s %s/helenus-agent", self, m.Programs))
+	m.Env = append(m.Env, fmt.Sprint(diskVariable, "=", realSizeBytes()))
+}
+
+// scaledThresholds returns the thresholds of an agent that scaleShards has installed.
+func scaledThresholds() platform.Thresholds {
+	bytes, _ := strconv.ParseInt(os.Getenv(diskVariable), 10, 64) // init and join lack it, and need none
+	return platform.Thresholds{StreamUnitBytes: bytes / streamUnitShare,
+		Store: store.Thresholds{ShardBytes: bytes / shardShare, FlushPartBytes: bytes / shardShare}}
+}
+
+// configure gives a server the settings of a new node.
+func (s *realSize) configure(m *machine.Machine) {
+	m.Settings = []string{fmt.Sprintf("memory_limit=%dMiB", realSizeMemory>>20), "metrics_address=0.0.0.0",
+		"materialized_views_enabled=true",
+		fmt.Sprintf("memtable_heap_space=%dMiB", *realSizeFlag/commitLogShare),
+		fmt.Sprintf("commitlog_total_space=%dMiB", *realSizeFlag/commitLogShare),
+		fmt.Sprintf("commitlog_segment_size=%dMiB", max(1, *realSizeFlag/segmentShare)),
+		fmt.Sprintf("min_free_space_per_drive=%dMiB", *realSizeFlag/shardShare)}
+	if m == s.withTwoDisks() {
+		m.Settings = append(m.Settings, "data_file_directories="+firstDisk+"/data,"+secondDisk+"/data")
+	}
+}
+
+func (s *realSize) formCluster() {
+	s.install()
+	s.join(s.withTwoDisks(), "")
 }
 
 func (s *realSize) withTwoDisks() *machine.Machine { return s.servers[realSizeNodes-1] }
@@ -154,6 +235,8 @@ func (s *realSize) step(name string, do func()) {
 		p99: latenciesAfter.p99Since(&latenciesBefore), failed: s.load.failed.Load() - failedBefore}
 	for i, peak := range s.notePeaks(s.diskBytes()) {
 		result.headroom = max(result.headroom, peak-before[i])
+		_, total := usageOf(s.volumes[i])
+		result.peakFill = max(result.peakFill, float64(peak)/float64(total))
 	}
 	s.steps = append(s.steps, result)
 	s.t.Logf("%s; the backup has %d MiB", result.row(len(s.steps)), dirBytes(s.t, s.bucket)>>20)
@@ -179,6 +262,20 @@ func (s *realSize) scrape(m *machine.Machine) (map[string]float64, error) {
 	return (&process{operator: m.Address.String(), admin: metricsPort, dialAdmin: s.desk.Dial}).scrape()
 }
 
+// fillDisks loads devices until the disks are as full as wanted, on average. Each round fills half of what is left, so
+// that the last ones can allow for the commit log and the other files.
+func (s *realSize) fillDisks(ctx context.Context) {
+	for !s.t.Failed() {
+		used, total := usageOf(slices.Concat(s.volumes[:realSizeNodes]...))
+		left := total**realSizeFillFlag/100 - used
+		if left < total/100 {
+			return
+		}
+		s.load.fill(ctx, int(max(left/2, total/100)/(3*eventBytes*eventsPerDevice)))
+		s.awaitCompactions()
+	}
+}
+
 func (s *realSize) awaitCompactions() {
 	s.awaitMetrics("compactions", func(v map[string]float64) bool { return v["helenus_compactions_pending"] == 0 })
 }
@@ -193,12 +290,64 @@ func (s *realSize) killNode() {
 	m := s.servers[2]
 	s.checkPeakMemory(m, realSizeMemory)
 	m.Kill()
-	wait(min(time.Minute, time.Duration(*realSizeFlag)*time.Second/4))
+	wait(min(time.Minute, time.Duration(*realSizeFlag)*time.Second/32))
 	m.StartAgent()
 	s.awaitRing(s.members...)
 	s.awaitMetrics("hints", func(v map[string]float64) bool {
 		return v["helenus_hints_delivered_total"] >= v["helenus_hints_stored_total"]
 	})
+}
+
+// corruptBlock flips a bit in the largest SSTable of the events on one node, and waits until the node has healed.
+func (s *realSize) corruptBlock() {
+	m := s.servers[0]
+	s.awaitCompactions() // or the file might be incomplete
+	name := strings.TrimSpace(m.Run("ls -S " + firstDisk + "/data/k/events-*/*-Data.db | head -n 1"))
+	name = filepath.Join(s.volumes[0][0], strings.TrimPrefix(name, firstDisk))
+	flipBit(s.t, name)
+	m.Run("ctl config set sstable_scan_interval 5s") // instead of two weeks
+	testagent.Eventually(s.t, "the bad block to heal", func() string {
+		if strings.Contains(m.Log.String(), "fetched lost data again") {
+			return ""
+		}
+		wait(time.Second)
+		return "it is not in the log"
+	})
+	m.Run("ctl config unset sstable_scan_interval")
+	s.await(m, "ctl recover", "") // it only reports, and fails while data is missing
+}
+
+// flipBit corrupts the middle of a file in place.
+func flipBit(t *testing.T, name string) {
+	content, err := os.ReadFile(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	f, err := os.OpenFile(name, os.O_WRONLY, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	middle := len(content) / 2
+	if _, err := f.WriteAt([]byte{content[middle] ^ 1}, int64(middle)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// replaceNode destroys a node, and starts its replacement on the same disk.
+func (s *realSize) replaceNode() {
+	m := s.servers[2]
+	s.checkAgent(m)
+	m.Wipe()
+	s.members = slices.DeleteFunc(s.members, func(member *machine.Machine) bool { return member == m })
+	s.await(s.servers[1], "ctl status", `DN +`+regexp.QuoteMeta(m.Address.String())+` `)
+	s.join(m, "--replace "+m.Address.String()+" ")
+}
+
+// checkAgent checks the memory and the log of a running agent.
+func (s *realSize) checkAgent(m *machine.Machine) {
+	s.checkPeakMemory(m, realSizeMemory)
+	checkLog(&process{t: s.t, host: m.Address.String(), log: &m.Log})
 }
 
 // joinNode adds a node whose tokens are all in one half of the ring, so that the ring needs balancing.
@@ -250,10 +399,42 @@ func (s *realSize) pruneBackup() {
 	s.desk.Run(superuserCtl + "backup prune")
 }
 
-func (s *realSize) restoreTable(at time.Time) {
-	restore := superuserCtl + "restore k.events --as restored --key backup.key --to " + at.Format(time.RFC3339)
-	s.await(s.desk, restore+" --dry-run", "")
-	s.desk.Run(restore + " --yes")
+// awaitRestorable waits until the backup has all writes before a time.
+func (s *realSize) awaitRestorable(at time.Time) {
+	s.await(s.desk, superuserCtl+"restore k.registers --as copy --key backup.key --dry-run --to "+
+		at.Format(time.RFC3339), "")
+}
+
+// deleteCluster wipes all servers, and forms an empty cluster of the original size. Its ring differs from the backup's.
+func (s *realSize) deleteCluster() {
+	for _, m := range s.members {
+		s.checkAgent(m)
+	}
+	for _, m := range s.servers {
+		m.Kill()
+	}
+	for _, m := range s.servers {
+		m.Wipe()
+		m.Log.Reset()
+		s.configure(m)
+	}
+	s.formCluster()
+}
+
+func (s *realSize) restoreCluster(at time.Time) {
+	s.t.Log(s.desk.Run(superuserCtl + "restore --from file:///mnt/backup --key backup.key --roles --yes --to " +
+		at.Format(time.RFC3339)))
+	s.awaitOrders(s.members)
+	for _, view := range []string{"by_owner", "by_tag"} {
+		s.await(s.servers[0], "sleep 1; ctl viewbuildstatus k "+view, "has finished building")
+	}
+}
+
+// checkTables compares the table and its views with the oracle.
+func (s *realSize) checkTables(want events) {
+	s.checkAll(want, "events", "tag", "owner", "payload")
+	s.checkAll(want, "by_owner", "owner")
+	s.checkAll(want, "by_tag", "tag")
 }
 
 // awaitViewUpdates waits until no batchlog has an update of a view, which a write does not wait for.
@@ -277,31 +458,25 @@ func (s *realSize) checkAll(want events, table string, columns ...string) {
 	}
 }
 
-// diskBytes returns the disk space that each server uses. That includes the deleted files that its agent has open, and
-// counts hard links once.
+// diskBytes returns the disk space that each server uses.
 func (s *realSize) diskBytes() (all []int64) {
-	for _, m := range s.servers {
-		sizes := map[uint64]int64{} // by inode
-		add := func(file string, _ int64) {
-			var stat syscall.Stat_t
-			if syscall.Stat(file, &stat) == nil { // it may have been deleted or closed since
-				sizes[stat.Ino] = stat.Blocks * 512
-			}
-		}
-		eachFile(s.t, m.Path("/var/lib/helenus"), add)
-		descriptors, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", m.PID()))
-		for _, descriptor := range descriptors {
-			if target, _ := os.Readlink(descriptor); strings.HasPrefix(target, "/var/lib/helenus/") {
-				add(descriptor, 0)
-			}
-		}
-		var sum int64
-		for _, size := range sizes {
-			sum += size
-		}
-		all = append(all, sum)
+	for _, dirs := range s.volumes {
+		used, _ := usageOf(dirs)
+		all = append(all, used)
 	}
 	return all
+}
+
+// usageOf returns the bytes of some volumes that are not available, and their size.
+func usageOf(dirs []string) (used, total int64) {
+	for _, dir := range dirs {
+		var stat syscall.Statfs_t
+		if syscall.Statfs(dir, &stat) == nil {
+			used += int64(stat.Blocks-stat.Bavail) * stat.Bsize
+			total += int64(stat.Blocks) * stat.Bsize
+		}
+	}
+	return used, total
 }
 
 // notePeaks raises the peaks to a result of diskBytes, and returns them.
@@ -379,8 +554,8 @@ func (s *realSize) draw(minutes float64) {
 		s.panels[i].Marks = slices.Clone(s.marks)
 	}
 	s.mu.Unlock()
-	title := fmt.Sprintf("%d MiB per node, at %d requests per second; the numbers are the steps", *realSizeFlag,
-		*soakRateFlag)
+	title := fmt.Sprintf("Disks of %d MiB, at %d requests per second; the numbers are the steps", *realSizeFlag,
+		realSizeRate())
 	svg := chart.Lines(title, append(names, "clients"), "min", cmp.Or(math.Ceil(minutes), 1), s.panels[:])
 	if err := os.WriteFile(*outFlag, []byte(svg), 0o644); err != nil {
 		s.t.Error(err)
@@ -389,8 +564,8 @@ func (s *realSize) draw(minutes float64) {
 
 // report returns the results of the steps as a Markdown table.
 func (s *realSize) report() string {
-	rows := []string{"| step | time | fullest node before, GiB | headroom, GiB | " +
-		"p99 of reads, writes and index queries, ms | failed requests |", "|---|---|---|---|---|---|"}
+	rows := []string{"| step | time | fullest node before, GiB | headroom, GiB | peak use of a disk | " +
+		"p99 of reads, writes and index queries, ms | failed requests |", "|---|---|---|---|---|---|---|"}
 	for i, step := range s.steps {
 		rows = append(rows, step.row(i+1))
 	}
@@ -399,6 +574,6 @@ func (s *realSize) report() string {
 
 func (r stepResult) row(number int) string {
 	p99 := strings.ReplaceAll(fmt.Sprintf("%.0f, %.0f, %.0f", r.p99[0], r.p99[1], r.p99[2]), "NaN", "none")
-	return fmt.Sprintf("| %d. %s | %s | %.1f | %.1f | %s | %d |", number, r.name, r.took.Round(time.Second),
-		float64(r.used)/(1<<30), float64(r.headroom)/(1<<30), p99, r.failed)
+	return fmt.Sprintf("| %d. %s | %s | %.2f | %.2f | %.0f%% | %s | %d |", number, r.name, r.took.Round(time.Second),
+		float64(r.used)/(1<<30), float64(r.headroom)/(1<<30), 100*r.peakFill, p99, r.failed)
 }

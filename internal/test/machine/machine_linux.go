@@ -39,6 +39,7 @@ type Machine struct {
 	t       *testing.T
 	root    string // holds the private directories
 	bin     string
+	volumes []string           // see Mount
 	pid     atomic.Int64       // of the agent
 	stop    context.CancelFunc // kills the agent; nil unless it was started
 	stopped chan struct{}      // closed when the agent has exited for good
@@ -113,6 +114,21 @@ func (m *Machine) Wipe() {
 	data := m.Path("/var/lib/helenus")
 	check(m.t, errors.Join(os.RemoveAll(m.Path("/etc/helenus")), os.RemoveAll(data), os.Mkdir(data, 0o750),
 		os.Chown(data, serviceUser, serviceUser)))
+	for _, volume := range m.volumes {
+		entries, err := os.ReadDir(volume)
+		check(m.t, err)
+		for _, e := range entries {
+			check(m.t, os.RemoveAll(filepath.Join(volume, e.Name())))
+		}
+	}
+}
+
+// Mount makes a directory of the test appear at a path of the server, and gives it to the user helenus. Wipe empties it.
+// Path does not lead into it.
+func (m *Machine) Mount(volume, at string) {
+	check(m.t, errors.Join(os.MkdirAll(m.Path(at), 0o750), os.Chown(volume, serviceUser, serviceUser)))
+	m.Bind(volume, at)
+	m.volumes = append(m.volumes, volume)
 }
 
 // Path returns where the test finds a file that a server sees under /etc or /var/lib, or a relative name in Home.
@@ -242,7 +258,7 @@ func (m *Machine) Password() string {
 		}
 		return "it is not in the log"
 	})
-	return strings.TrimSpace(m.Read("/var/lib/helenus/data/first-superuser-password"))
+	return strings.TrimSpace(m.Run("cat /var/lib/helenus/data/first-superuser-password"))
 }
 
 // Section returns the text under a second-level heading of a Markdown file.
