@@ -17,7 +17,7 @@ GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.10.0
 PKG         ?= ./internal/test/sim ./...
 FUZZTIME    ?= 30s
 
-.PHONY: help up down demo site build test test-long test-hosts test-image test-memory test-real-size test-concurrency soak fmt vet check lint vuln bench bench-all bench-store bench-peer bench-backup charts clients sim fuzz freeze pgo dist packages image
+.PHONY: help up down demo site build test test-long test-hosts test-image test-memory test-real-size test-year test-concurrency soak fmt vet check lint vuln bench bench-all bench-store bench-peer bench-backup charts clients sim fuzz freeze pgo dist packages image
 
 # With its default GOGC, the compiler spends a fifth of its time collecting garbage.
 build fmt vet lint: export GOGC ?= 400
@@ -148,13 +148,19 @@ soak:
 	go test ./internal/test/e2e -count=1 -timeout 0 -v -run '^TestSoak$$' -soak=$(or $(LENGTH),45m) \
 		$(RATE:%=-soak-rate=%) -out=$(abspath $(BIN)/soak.svg)
 
-# Test with gigabytes of data. It takes four nodes with MIB= of data each (default 4096) through a kill, a join,
-# balancing, a lost disk, a repair, a view build and a restore, under a checked load, and plots their resources in
-# bin/real-size.svg. Needs Linux and root.
+# Test with gigabytes of data. It fills four disks of MIB= (default 2048) to 80%, and takes their nodes through a kill,
+# a bad block, a replacement, a lost disk, a repair, a view build, a join and balancing, under a checked load. It then
+# restores their backup into an empty cluster. Their resources are plotted in bin/real-size.svg. Needs Linux and root.
 test-real-size:
 	@mkdir -p $(BIN)
-	go test ./internal/test/e2e -count=1 -timeout 3h -v -run '^TestRealSize$$' -real-size=$(or $(MIB),4096) \
-		$(RATE:%=-soak-rate=%) -out=$(abspath $(BIN)/real-size.svg)
+	go test ./internal/test/e2e -count=1 -timeout 3h -v -run '^TestRealSize$$' -real-size=$(or $(MIB),2048) \
+		-real-size-fill=80 $(RATE:%=-soak-rate=%) -out=$(abspath $(BIN)/real-size.svg)
+
+# Simulate the failures of a year on twelve nodes whose disks are 80% full, and print a report for each of SEEDS= seeds
+# (default 5), starting with SEED=. A seed takes up to 11 GiB of memory, so PARALLEL= of them run at once (default 1).
+test-year:
+	HELENUS_SOAK=1 HELENUS_SEED=$(SEED) HELENUS_SEEDS=$(SEEDS) \
+		go -C internal/test/sim test -vet=off -timeout 24h -parallel $(or $(PARALLEL),1) -run '^TestYear$$'
 
 # Look for races between real threads: run a checked load for LENGTH= without the race detector, and again with it.
 # COVER=1 prints how much of the request path it has reached. Linux only.

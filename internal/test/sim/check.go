@@ -121,16 +121,16 @@ func Convergence(copies []Copy, owners func(key string) []string) error {
 	return errors.Join(errs...)
 }
 
-// checkRefusals fails the test if any node ever refused a step because it could have destroyed data.
-func (s *Sim) checkRefusals() {
-	for _, n := range s.nodes {
-		for _, l := range n.lives {
-			// A node that failed to start has no metrics.
-			if count, err := l.metrics.Number("unsafe_steps_refused"); err == nil && count > 0 {
-				s.t.Errorf("seed %d: %s refused %v steps that could destroy data:\n%s", s.seed, n.name, count,
-					linesWith(n.Log(), "refused a step"))
-			}
-		}
+// checkCounters fails the test if an incarnation has refused a step because that could have destroyed data, or has
+// received a request for a token that it did not replicate. One that failed to start has no metrics.
+func (l *incarnation) checkCounters() {
+	n, s := l.node, l.node.sim
+	if count, err := l.metrics.Number("unsafe_steps_refused"); err == nil && count > 0 {
+		s.t.Errorf("seed %d: %s refused %v steps that could destroy data:\n%s", s.seed, n.name, count,
+			linesWith(n.Log(), "refused a step"))
+	}
+	if count, err := l.metrics.Number("misrouted_requests"); err == nil && count > 0 {
+		s.t.Errorf("seed %d: %s rejected %v requests for tokens that it does not replicate", s.seed, n.name, count)
 	}
 }
 
@@ -143,17 +143,4 @@ func linesWith(log, text string) string {
 		}
 	}
 	return found.String()
-}
-
-// checkRouting fails the test if any node ever received a request for a token that it did not replicate.
-func (s *Sim) checkRouting() {
-	for _, n := range s.nodes {
-		for _, l := range n.lives {
-			// A node that failed to start has no metrics.
-			if count, err := l.metrics.Number("misrouted_requests"); err == nil && count > 0 {
-				s.t.Errorf("seed %d: %s rejected %v requests for tokens that it does not replicate", s.seed, n.name,
-					count)
-			}
-		}
-	}
 }

@@ -27,6 +27,8 @@ type Layout struct {
 	Files       map[string]string // files in each node's configuration directory, by name
 	// Managed gives the nodes managed certificates. The test must then create the cluster as init and join do.
 	Managed bool
+	// Secured adds passwords, permissions and TLS for clients to a Managed cluster, as init does by default.
+	Secured bool
 	// FeatureLevel is the level that the nodes claim to support; 0 means the current one.
 	FeatureLevel meta.Level
 	Thresholds   platform.Thresholds // of all nodes; see RandomThresholds
@@ -78,6 +80,10 @@ func (s *Sim) NewCluster(l Layout) ([]*Node, error) {
 	if l.Managed {
 		l.Settings = withSettings(l.Settings, "certificates", "managed",
 			"server_encryption_options", "{internode_encryption: all}")
+	}
+	if l.Secured {
+		l.Settings = withSettings(l.Settings, "authenticator", "PasswordAuthenticator",
+			"authorizer", "CassandraAuthorizer", "client_encryption_options", "{enabled: true}")
 	}
 	var nodes []*Node
 	for i := range l.Nodes {

@@ -4,6 +4,7 @@ import (
 	"context"
 	crand "crypto/rand"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -37,13 +38,20 @@ func (n *Node) storedHostID() (helenus.HostID, error) {
 }
 
 // initAndJoin does what init does on the first node, starts that node, and does what join does on the others.
-func (r *testCluster) initAndJoin() {
+func (r *testCluster) initAndJoin(isSecured bool) {
 	first := r.nodes[0]
 	r.authority, _ = pki.New("sim", time.Now().AddDate(-1, 0, 0), time.Now().AddDate(9, 0, 0))
 	text, _ := r.authority.PEM() // Found reports an error of either
 	host, err := first.storedHostID()
 	if err == nil {
 		err = ca.Found(first.trustStore(), host, text, first.Now())
+	}
+	if err == nil && isSecured {
+		r.Restart(first)
+		r.RunUntil(time.Minute, func() bool { return first.Up() && first.Agent().Ready() })
+		r.readSuperuserPassword()
+		r.ClientTrust = x509.NewCertPool()
+		r.ClientTrust.AppendCertsFromPEM(text)
 	}
 	if err == nil {
 		err = r.Form(r.nodes[:1], time.Minute)

@@ -3,6 +3,7 @@ package sim
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -256,6 +257,7 @@ var ErrCrashed = errors.New("sim: the power was cut")
 // scheduler runs them, so Start must be called from an actor and not from the test's goroutine. This does not apply to
 // an unscheduled node.
 func (n *Node) Start() error {
+	n.forgetStoppedAgents()
 	l := &incarnation{node: n, ended: make(chan error, 1), gone: make(chan struct{}), metrics: metrics.New()}
 	n.life = l
 	n.lives = append(n.lives, l)
@@ -300,6 +302,20 @@ func (n *Node) Start() error {
 	l.mu.Unlock()
 	go func() { l.ended <- a.Run(ctx) }()
 	return nil
+}
+
+// forgetStoppedAgents lets the memory of earlier incarnations be collected, which matters after a hundred restarts.
+func (n *Node) forgetStoppedAgents() {
+	for _, l := range n.lives {
+		if n.unscheduled || l == n.life || !l.stopped() {
+			continue
+		}
+		l.checkCounters()
+		l.metrics = metrics.New() // its gauges refer to the agent
+		l.mu.Lock()
+		l.agent = nil
+		l.mu.Unlock()
+	}
 }
 
 // reload returns the configuration with which the node would start now.
@@ -544,7 +560,26 @@ func (a *Actor) Connect(ctx context.Context, n *Node) (*client.Conn, error) {
 }
 
 func (n *Node) connect(ctx context.Context, from *Host) (*client.Conn, error) {
-	return client.Connect(ctx, n.Address(), client.Config{Dial: from.Dial, InFlightMax: 8, Version: proto.V5})
+	cfg := client.Config{Dial: from.Dial, InFlightMax: 8, Version: proto.V5}
+	cfg.Username, cfg.Password = n.sim.credentials()
+	if trusted := n.sim.ClientTrust; trusted != nil {
+		cfg.Dial = func(ctx context.Context, address string) (net.Conn, error) {
+			socket, err := from.Dial(ctx, address)
+			if err != nil {
+				return nil, err
+			}
+			return tls.Client(socket, &tls.Config{RootCAs: trusted, ServerName: n.options.Address, Time: n.Now}), nil
+		}
+	}
+	return client.Connect(ctx, n.Address(), cfg)
+}
+
+// credentials returns the role and the password with which to log in. Both are empty unless SuperuserPassword is set.
+func (s *Sim) credentials() (role, password string) {
+	if s.SuperuserPassword == "" {
+		return "", ""
+	}
+	return cmp.Or(s.SuperuserName, "cassandra"), s.SuperuserPassword
 }
 
 // Dial connects to an address from the host that all simple clients share. Pass it as the dial function of a load
@@ -587,8 +622,8 @@ func (n *Node) Operate(ctx context.Context, path, body string) (string, error) {
 	if body != "" {
 		req.Header.Set("Content-Type", "application/json")
 	}
-	if password := n.sim.SuperuserPassword; password != "" {
-		req.SetBasicAuth(cmp.Or(n.sim.SuperuserName, "cassandra"), password)
+	if role, password := n.sim.credentials(); role != "" {
+		req.SetBasicAuth(role, password)
 	}
 	resp, err := (&http.Client{Transport: transport}).Do(req)
 	if err != nil {

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"os"
 	"path"
 	"path/filepath"
@@ -23,7 +22,6 @@ import (
 	"github.com/spf13/pflag"
 
 	"helenus"
-	adminclient "helenus/ctl/adminclient"
 	ctlbalance "helenus/ctl/balance"
 	"helenus/ctl/cli"
 	"helenus/ctl/nodetool"
@@ -349,9 +347,7 @@ func (x *scriptRun) ctl(n *Node, args []string) error {
 	x.noteOperation("/" + args[0])
 	var out strings.Builder
 	x.sent = &strings.Builder{}
-	node := recordingNode{adminclient.New("127.0.0.1:7199").With(adminclient.Options{
-		Dial: func(ctx context.Context, address string) (net.Conn, error) { return n.host.Dial(ctx, address) },
-	}), x.sent}
+	node := recordingNode{n.adminClient("127.0.0.1:7199"), x.sent}
 	code, ended := 0, atomic.Bool{}
 	x.Go(fmt.Sprintf("ctl %s at %v", args[0], x.Elapsed()), func(*Actor) {
 		defer ended.Store(true)

@@ -40,12 +40,17 @@ func inSecuredCluster(t *testing.T, test func(r *secured)) {
 
 // readFirstPassword lets the helpers log in as the superuser, and as ann and bob once createRole has created them.
 func (r *secured) readFirstPassword() {
+	r.readSuperuserPassword()
+	r.passwords = map[string]string{"ann": "abc", "bob": "abc", "cassandra": r.SuperuserPassword}
+}
+
+// readSuperuserPassword reads the password that the first node has generated.
+func (r *testCluster) readSuperuserPassword() {
 	password, err := vfs.ReadFile(r.nodes[0].Disk(), "/data/first-superuser-password", 100)
 	if err != nil {
 		r.t.Fatal(err)
 	}
 	r.SuperuserPassword = strings.TrimSpace(string(password))
-	r.passwords = map[string]string{"ann": "abc", "bob": "abc", "cassandra": r.SuperuserPassword}
 }
 
 func createRole(name string) string {

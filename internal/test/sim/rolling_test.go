@@ -12,7 +12,6 @@ import (
 
 	"helenus"
 	"helenus/ctl"
-	"helenus/ctl/adminclient"
 	adminop "helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
 	placement "helenus/internal/ring"
@@ -109,9 +108,7 @@ func (m terminal) ctl(ctx context.Context, line string) (int, string) {
 	var out bytes.Buffer
 	code := ctl.Run(ctx, ctl.Env{Args: strings.Fields(line), Out: &out, Err: &out,
 		Getenv: func(name string) string { return map[string]string{"XDG_STATE_HOME": m.home}[name] },
-		Dial: func(address string) adminop.Node {
-			return adminclient.New(address).With(adminclient.Options{Dial: m.host.host.Dial})
-		}})
+		Dial:   func(address string) adminop.Node { return m.host.adminClient(address) }})
 	m.t.Logf("at %v: %s: ctl %s: exit code %d\n%s", m.Elapsed().Round(time.Millisecond), m.host.name, line, code, &out)
 	return code, out.String()
 }

@@ -133,9 +133,7 @@ func runCtl(n *Node, args string) (string, error) { return runCtlUntil(context.B
 func runCtlUntil(ctx context.Context, n *Node, args string) (string, error) {
 	var out bytes.Buffer
 	code := ctl.Run(ctx, ctl.Env{Args: strings.Fields(args), Out: &out, Err: &out,
-		Dial: func(address string) operation.Node {
-			return adminclient.New(address).With(adminclient.Options{Dial: n.host.Dial})
-		}})
+		Dial: func(address string) operation.Node { return n.adminClient(address) }})
 	if code != 0 {
 		return out.String(), fmt.Errorf("exit code %d", code)
 	}

@@ -11,6 +11,7 @@ package sim
 
 import (
 	"container/heap"
+	"crypto/x509"
 	"fmt"
 	"math/rand/v2"
 	"net"
@@ -48,9 +49,11 @@ type Sim struct {
 	Crashed func(n *Node)
 	// Events is the number of events that have run.
 	Events int
-	// SuperuserPassword, if set, makes Node.Operate log in as the initial superuser.
+	// SuperuserPassword, if set, makes clients and operators log in as the initial superuser.
 	SuperuserPassword string
 	SuperuserName     string // to whom that password belongs; cassandra if empty
+	// ClientTrust, if set, makes CQL clients use TLS, and has the CAs that they trust.
+	ClientTrust *x509.CertPool
 	// Objects holds the buckets of all nodes. To restore a backup in another simulation, assign it to that one's
 	// Objects before its nodes start.
 	Objects *ObjectStore
@@ -147,8 +150,11 @@ func New(t testing.TB, seed uint64) *Sim {
 // end crashes all nodes and unblocks all goroutines that wait for the scheduler. A synctest bubble cannot exit while
 // goroutines are blocked in it, so this must happen even if the test has failed.
 func (s *Sim) end() {
-	s.checkRouting()
-	s.checkRefusals()
+	for _, n := range s.nodes {
+		for _, l := range n.lives {
+			l.checkCounters()
+		}
+	}
 	s.mu.Lock()
 	s.over, s.overAt = true, s.Elapsed()
 	s.mu.Unlock()

@@ -8,10 +8,18 @@ import (
 	"strings"
 	"time"
 
+	"helenus/ctl/adminclient"
 	"helenus/internal/adminapi/report"
 )
 
 // This file has the helpers that call the admin API and run ctl.
+
+// adminClient returns a client of the admin API that runs on the node's machine.
+func (n *Node) adminClient(address string) *adminclient.Client {
+	options := adminclient.Options{Dial: n.host.Dial}
+	options.Username, options.Password = n.sim.credentials()
+	return adminclient.New(address).With(options)
+}
 
 // operate calls a node's admin API. The request must succeed.
 func (r *testCluster) operate(n *Node, path, body string) (out string) {

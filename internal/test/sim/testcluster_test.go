@@ -50,7 +50,7 @@ func clusterIn(t testing.TB, seed uint64, l Layout, test func(r *testCluster)) {
 	r := &testCluster{Sim: s, t: t, nodes: nodes, conns: map[*Node]*client.Conn{}}
 	r.watchEpochs()
 	if l.Managed {
-		r.initAndJoin()
+		r.initAndJoin(l.Secured)
 	}
 	if err := s.Form(nodes, 2*time.Minute); err != nil {
 		for _, n := range nodes {

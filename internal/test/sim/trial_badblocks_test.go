@@ -56,19 +56,26 @@ func (o *operator) corruptInOutage() {
 // flipAnyBit corrupts an SSTable of a keyspace, if the node has one. It chooses Data.db most often.
 func (o *operator) flipAnyBit(n *Node, keyspace string) {
 	o.mustCtl(n, "flush "+keyspace)
-	component := pick(o.Rand(), `Data`, `Data`, `\w+`)
+	o.flipBitIn(n, keyspace, pick(o.Rand(), `Data`, `Data`, `\w+`))
+}
+
+// flipBitIn corrupts a file whose keyspace and component match two regular expressions. It returns the file's name, or
+// "" if it has found none.
+func (x *trial) flipBitIn(n *Node, keyspace, component string) string {
 	wanted := regexp.MustCompile(`^/\w+/` + keyspace + `/[\w-]+/\w+-\d+-big-` + component + `\.db$`)
-	files := slices.DeleteFunc(everyFile(o.t.(*testing.T), n.Disk(), "/"),
+	files := slices.DeleteFunc(everyFile(x.t.(*testing.T), n.Disk(), "/"),
 		func(name string) bool { return !wanted.MatchString(name) })
 	if len(files) == 0 {
-		return
+		return ""
 	}
-	name := pick(o.Rand(), files...)
-	if info, err := n.Disk().Stat(name); err == nil && info.Size > 0 { // a compaction may be writing it
-		o.t.Logf("at %v: a bit flips in %s on %s", o.Elapsed().Round(time.Millisecond), name, n.name)
-		o.weak[n.HostID()] = true
-		o.flipBitAt(n, name, o.Rand().Float64())
+	name := pick(x.Rand(), files...)
+	if info, err := n.Disk().Stat(name); err != nil || info.Size == 0 { // a compaction may be writing it
+		return ""
 	}
+	x.t.Logf("at %v: a bit flips in %s on %s", x.Elapsed().Round(time.Millisecond), name, n.name)
+	x.weak[n.HostID()] = true
+	x.flipBitAt(n, name, x.Rand().Float64())
+	return name
 }
 
 // scanOnce makes the background scan of a node read all its SSTables.

@@ -75,8 +75,11 @@ func features() []trialFeature {
 	}
 }
 
-// addDatacenter adds dc2, and gives it replicas unless that is left to the disaster.
+// addDatacenter adds dc2 if the layout lacks it, and gives it replicas unless that is left to the disaster.
 func (x *trial) addDatacenter() {
+	if x.layout.Datacenters > 1 {
+		return
+	}
 	for range 3 {
 		x.addNode("dc2")
 	}

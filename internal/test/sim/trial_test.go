@@ -155,6 +155,9 @@ func (x *trial) choose(o option) bool {
 	if x.forced == liveness {
 		o.percent = percentBesideLiveness(o)
 	}
+	if x.forced == yearOfFailures {
+		o.percent = percentInYear(o)
+	}
 	if x.forced == deathInMovement && (o.isIncident() || o.name == disasters) {
 		o.percent = 0
 	}
@@ -172,16 +175,33 @@ func (x *trial) draw(name string, n int) int { return (&Sim{seed: x.seed}).newRa
 func (x *trial) has(name string) bool { return slices.Contains(x.chosen, name) }
 
 func (x *trial) run(r *testCluster) {
-	x.testCluster, x.calm = r, true
-	x.instantReads.Store(true)
 	if x.has(clocksJumpAhead) {
 		x.behind.Store(int64(2 * time.Hour))
 	}
+	if x.letsDaysPass() {
+		x.behind.Store(int64(max(gracePeriodsMax*pastGrace, livenessSpan)))
+	}
+	x.begin(r)
+	x.suffer()
+	if x.has(liveness) {
+		x.endure()
+	}
+	x.finish()
+	if x.has(backedUp) && x.forced == "" && !x.t.Failed() {
+		x.checkBackup()
+	}
+}
+
+func (x *trial) letsDaysPass() bool { return x.isAboutCarelessness() || x.has(liveness) }
+
+// begin creates the tables, and starts the features and the load.
+func (x *trial) begin(r *testCluster) {
+	x.testCluster, x.calm = r, true
+	x.instantReads.Store(true)
 	x.timeline = history.NewTimeline("ks", x.now)
 	x.Crashed = x.noteCrash
 	tables := append(x.timeline.Tables(), "CREATE TABLE ks.empty (k int PRIMARY KEY)")
-	if x.isAboutCarelessness() || x.has(liveness) {
-		x.behind.Store(int64(max(gracePeriodsMax*pastGrace, livenessSpan)))
+	if x.letsDaysPass() {
 		for i := range tables { // time passes, so all tables can purge by the default rule
 			tables[i] = strings.TrimSuffix(tables[i], " WITH gc_grace_seconds = 0")
 		}
@@ -203,10 +223,10 @@ func (x *trial) run(r *testCluster) {
 		x.purgeByRepairAlone()
 	}
 	x.startLoad()
-	x.suffer()
-	if x.has(liveness) {
-		x.endure()
-	}
+}
+
+// finish ends the faults and the load, and checks the live cluster.
+func (x *trial) finish() {
 	x.ddl.stop()
 	x.calmDown()
 	x.RunFor(archiveSeconds * time.Second)
@@ -227,12 +247,6 @@ func (x *trial) run(r *testCluster) {
 	x.checkCluster()
 	x.t.Logf("%.0f seconds, %d events, %d crashes; %s; registers %+v", x.Elapsed().Seconds(), x.Events, x.crashes,
 		x.timeline, x.regs.Counts())
-	if x.t.Failed() {
-		return
-	}
-	if x.has(backedUp) && x.forced == "" {
-		x.checkBackup()
-	}
 }
 
 // startLoad starts the workload. Registers are read all the time, so a wrong answer is found when it is given. The

@@ -1,0 +1,437 @@
+package sim
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"path"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"helenus"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/cql/schema"
+	"helenus/internal/meta"
+	placement "helenus/internal/ring"
+	"helenus/internal/test/testenv"
+	"helenus/internal/vfs"
+)
+
+// TestYear takes twelve nodes in two datacenters through the failures of a year, with the workload and the checks of
+// TestLiveness. The operator only supplies machines and starts planned work, so the test fails if the cluster needs a
+// rescue. docs/design/simulation.md describes the year.
+func TestYear(t *testing.T) {
+	testenv.NeedSoak(t)
+	defer debug.SetGCPercent(debug.SetGCPercent(200)) // the disks and the backup take a gigabyte
+	eachSeed(t, testenv.SeedList(5), func(t *testing.T, seed uint64) {
+		y := newYear(seed)
+		inCluster(t, seed, y.layout, y.run)
+	})
+}
+
+const yearOfFailures = "year of failures"
+
+// percentInYear returns whether TestYear has a feature. Its faults follow a calendar, and its backup the defaults.
+func percentInYear(o option) int {
+	if slices.Contains([]string{twoDatacenters, managedCertificates, "hints", "counters", "batches", transactions,
+		changefeed, liveness, skewedClocks}, o.name) {
+		return 100
+	}
+	return 0
+}
+
+const (
+	months = 12
+	// jumpsPerMonth keeps a jump of the clocks below half of a certificate's lifetime, after which it is renewed.
+	jumpsPerMonth     = 3
+	badBlocksPerMonth = 2
+	// yearFillPercent is how full the disks begin. The metadata log, the small tables and the overwritten rows add 3%
+	// within a month, and bring them to 80% by the middle of the year.
+	yearFillPercent = 72
+	// healingMax is how long the cluster may take to heal, before it counts as needing a rescue.
+	healingMax = 15 * time.Minute
+)
+
+// year is one seed of TestYear.
+type year struct {
+	*trial
+	stock *stock
+	// extra has the nodes of the expansion, until they leave again.
+	extra []*Node
+
+	record yearRecord
+}
+
+func newYear(seed uint64) *year {
+	x := newTrial(seed, yearOfFailures)
+	x.layout.Nodes = 12
+	x.layout.Datacenters = 2
+	x.layout.Secured = true
+	x.layout.Tokens = interleavedTokens(x.layout.Nodes, 4)
+	x.layout.Thresholds.Store.ShardBytes = diskBytes / 48
+	x.layout.Thresholds.Store.FlushPartBytes = diskBytes / 48
+	x.layout.Thresholds.StreamUnitBytes = diskBytes / 48
+	x.layout.Settings = withSettings(x.layout.Settings, "num_tokens", "4", "commitlog_total_space", "1MiB",
+		"max_hint_window", "1m", "sstable_scan_interval", "3m")
+	return &year{trial: x}
+}
+
+// interleavedTokens returns the initial_token of each node in an even ring. With so few tokens, the nodes' own choice
+// can differ from their share by more than the disks have free.
+func interleavedTokens(nodes, perNode int) (settings []string) {
+	step := math.MaxUint64 / uint64(nodes*perNode)
+	for i := range nodes {
+		var tokens []string
+		for j := range perNode {
+			tokens = append(tokens, fmt.Sprint(int64(uint64(1+i+j*nodes)*step)))
+		}
+		settings = append(settings, strings.Join(tokens, ","))
+	}
+	return settings
+}
+
+func (y *year) run(r *testCluster) {
+	for _, n := range r.nodes {
+		delete(n.options.Settings, "initial_token") // new machines copy these settings
+	}
+	y.mostlyWaits.Store(true)
+	y.begin(r)
+	y.stock = y.newStock()
+	y.stock.fillDisks(yearFillPercent)
+	y.operate(y.nodes[0], "/backup/enable",
+		jsonOf(report.BackupChange{URL: new(backupURL), ArchiveSeconds: new(int64(yearArchiveSeconds))}))
+	y.mustCtl(y.nodes[0], "repair schedule --intensity 1") // a month's repairs have to fit into minutes
+	y.stock.startCustomers()
+	y.record.begin(y)
+
+	for month, event := range y.calendar() {
+		for _, step := range []func(){y.rebootAll, y.flipBits, event, y.letMonthPass, y.checkHealth} {
+			if !y.t.Failed() {
+				step()
+			}
+		}
+		y.record.endMonth(y)
+		y.t.Logf("at %v: month %d ends: %+v", y.Elapsed().Round(time.Second), month+1, y.record.usage[month])
+		if y.t.Failed() {
+			y.logFullestDisk()
+			return
+		}
+	}
+	y.record.checkLevels(y)
+	y.application.strict.Store(false)
+	y.finish()
+	y.stock.checkAll()
+	y.checkConserved()
+	summary := y.record.format(y)
+	y.restoreElsewhere()
+	if !y.t.Failed() {
+		fmt.Printf("Seed %d%s\n\n", y.seed, summary) // unlike the log, it is shown without -v
+	}
+}
+
+// logFullestDisk shows what takes the space, because that is the likeliest cause of a failure.
+func (y *year) logFullestDisk() {
+	n := slices.MaxFunc(y.nodes, func(a, b *Node) int { return fillPercent(a) - fillPercent(b) })
+	kibibytes := map[string]int64{}
+	for _, name := range everyFile(y.t.(*testing.T), n.Disk(), "/") {
+		if info, err := n.Disk().Stat(name); err == nil {
+			kibibytes[path.Dir(name)] += info.Size >> 10
+		}
+	}
+	maps.DeleteFunc(kibibytes, func(_ string, size int64) bool { return size < diskBytes>>10/200 })
+	y.t.Logf("%s is %d%% full, with these KiB: %v\n%s", n.name, fillPercent(n), kibibytes, quiet(n.Log()))
+}
+
+// calendar returns each month's main event, in an order that the seed chooses.
+func (y *year) calendar() (events []func()) {
+	runs := [][]func(){
+		{y.loseMachine}, {y.loseMachine}, {y.expand, y.shrink}, {y.cutPower}, {y.loseZone}, {y.loseDatacenter},
+	}
+	for len(slices.Concat(runs...)) < months {
+		runs = append(runs, []func(){func() {}})
+	}
+	y.Rand().Shuffle(len(runs), func(i, j int) { runs[i], runs[j] = runs[j], runs[i] })
+	return slices.Concat(runs...)
+}
+
+// disturbance runs a fault until it has healed, and records how long a replica was missing. Meanwhile the application's
+// requests may fail, because some need all replicas. Those of the customers must go on.
+func (y *year) disturbance(name string, count int, faultAndHealing func()) {
+	y.t.Logf("at %v: %s", y.Elapsed().Round(time.Second), name)
+	y.application.strict.Store(false)
+	began := y.Elapsed()
+	faultAndHealing()
+	y.record.noteFault(name, count, y.Elapsed()-began)
+	y.RunFor(noticeMax)
+	y.application.strict.Store(true)
+}
+
+// awaitHealing waits until a check passes, and gives no command that could help.
+func (y *year) awaitHealing(what string, check func() error) {
+	err := check()
+	for deadline := y.Elapsed() + healingMax; err != nil && y.Elapsed() < deadline && !y.t.Failed(); err = check() {
+		y.RunFor(time.Second)
+	}
+	if err != nil && !y.t.Failed() {
+		y.Errorf("the cluster needs a rescue after %s: %v\nthe doctor reports %+v", what, err,
+			admin[report.Diagnosis](y.testCluster, y.anyOf(y.serving()), "/doctor", "").Findings)
+	}
+}
+
+// checkWhole returns an error unless the machines are exactly the members, and each serves all its ranges.
+func (y *year) checkWhole() error {
+	for _, n := range y.nodes {
+		if !isServing(n) || y.hasLoss(n) {
+			return fmt.Errorf("%s does not serve all its ranges:\n%s", n.name, quiet(n.Log()))
+		}
+		s := n.State()
+		isChanging := func(member *meta.Node) bool { return member.State != placement.Normal }
+		if s.Movement != nil || len(s.Nodes) != len(y.nodes) || slices.ContainsFunc(s.Nodes, isChanging) {
+			return fmt.Errorf("%s knows %d members, and the movement %+v", n.name, len(s.Nodes), s.Movement)
+		}
+	}
+	return nil
+}
+
+// checkRepairedSince returns a check that the automatic repair has covered some tables since a time.
+func (y *year) checkRepairedSince(since time.Time, includes func(*schema.Table) bool) func() error {
+	lag := func(s *meta.State, t *schema.Table, r placement.RangeReplicas) int64 {
+		if !includes(t) {
+			return 0
+		}
+		return since.Unix() - s.RepairedSince(t.ID, r.Range)
+	}
+	return func() error {
+		if left := y.lagging([]string{"app", "ks"}, lag); left != "" {
+			return errors.New("repair lags in " + left)
+		}
+		return nil
+	}
+}
+
+// startPlannedWork runs a command that must succeed.
+func (y *year) startPlannedWork(m terminal, line string) {
+	y.record.plannedCommands++
+	result := make(chan error, 1)
+	y.Go(fmt.Sprint("operator at ", y.Elapsed()), func(*Actor) {
+		if code, out := m.ctl(context.Background(), line); code != 0 {
+			result <- fmt.Errorf("exit code %d: %s", code, out)
+		}
+		close(result)
+	})
+	y.awaitHealing("ctl "+line, func() error {
+		select {
+		case err := <-result:
+			if err != nil {
+				y.Errorf("ctl %s: %v", line, err)
+			}
+			return nil
+		default:
+			return errors.New("it does not end")
+		}
+	})
+}
+
+func (y *year) rebootAll() {
+	y.disturbance("rolling reboot", 1, func() {
+		f := y.newFleet()
+		y.startPlannedWork(f.newTerminal(y.anyNode()), "rolling restart --all")
+		f.ended = true
+		y.awaitHealing("a rolling restart", y.checkWhole)
+	})
+}
+
+// flipBits corrupts SSTables of one node, so that the other replicas are intact. Reads, compactions or the background
+// scan have to find the bad blocks.
+func (y *year) flipBits() {
+	y.disturbance("bad block", badBlocksPerMonth, func() {
+		n := y.anyNode()
+		corrupt := map[string][]byte{}
+		for len(corrupt) < badBlocksPerMonth {
+			name := y.flipBitIn(n, pick(y.Rand(), "ks", "(ks|app)"), pick(y.Rand(), "Data", "Data", "Data", "Index"))
+			if name != "" {
+				corrupt[name], _ = vfs.ReadFile(n.Disk(), name, diskBytes) // it has just been written
+			}
+		}
+		y.awaitHealing("bad blocks on "+n.name, func() error {
+			for name, content := range corrupt {
+				if now, err := vfs.ReadFile(n.Disk(), name, diskBytes); err == nil && bytes.Equal(now, content) {
+					return fmt.Errorf("%s is still corrupt:\n%s", name, quiet(n.Log()))
+				}
+			}
+			return y.checkWhole()
+		})
+	})
+}
+
+// supplyMachine destroys a machine, and starts its replacement. It takes the operator a while to notice.
+func (y *year) supplyMachine(dead *Node) *Node {
+	y.t.Logf("at %v: %s dies", y.Elapsed().Round(time.Second), dead.name)
+	y.timeline.LoseDisk(y.now())
+	y.lostDisks = true
+	y.lose(dead)
+	y.RunFor(y.upTo(time.Minute))
+	y.record.suppliedMachines++
+	return y.addReplacement(dead)
+}
+
+func (y *year) loseMachine() {
+	y.disturbance("dead machine", 1, func() {
+		y.supplyMachine(y.anyNode())
+		y.awaitHealing("a dead machine", y.checkWhole)
+	})
+}
+
+// expand adds a node to each zone of dc1. A machine of that datacenter dies while they copy their data.
+func (y *year) expand() {
+	y.disturbance("dead machine during an expansion", 1, func() {
+		for _, n := range y.nodes {
+			n.Hold(copied)
+		}
+		for range 3 {
+			y.record.suppliedMachines++
+			n := y.addNode("dc1")
+			n.Hold(copied)
+			y.extra = append(y.extra, n)
+		}
+		y.awaitHealing("the start of new machines", func() error {
+			if len(y.newest.Nodes) < len(y.nodes) || y.newest.Movement == nil {
+				return errors.New("they do not join")
+			}
+			return nil
+		})
+		y.RunFor(y.upTo(3 * time.Second))
+		dead := y.anyOf(y.nodesIn("dc1"))
+		held := y.others(dead)
+		fresh := y.supplyMachine(dead)
+		if i := slices.Index(y.extra, dead); i >= 0 {
+			y.extra[i] = fresh
+		}
+		releaseHolds(held)
+		y.awaitHealing("a death during an expansion", y.checkWhole)
+	})
+}
+
+// shrink returns the machines of the expansion, so that the disks are as full as before.
+func (y *year) shrink() {
+	y.application.strict.Store(false)
+	for _, n := range y.extra {
+		if y.t.Failed() {
+			return
+		}
+		y.t.Logf("at %v: %s leaves", y.Elapsed().Round(time.Second), n.name)
+		y.startPlannedWork(terminal{fleet: &fleet{testCluster: y.testCluster}, host: n}, "decommission")
+		y.discard(n)
+		y.awaitHealing("a decommission", y.checkWhole)
+	}
+	y.RunFor(noticeMax)
+	y.application.strict.Store(true)
+}
+
+func (y *year) cutPower() {
+	y.disturbance("power cut of all nodes", 1, func() {
+		y.outage.Store(&lastingOutage{down: slices.Clone(y.nodes)})
+		for _, n := range y.nodes {
+			y.crashes++
+			y.power(n)
+		}
+		y.RunFor(y.upTo(20 * time.Second))
+		y.bootAll()
+		y.awaitHealing("a power cut", y.checkWhole)
+	})
+}
+
+// bootAll ends the outage.
+func (y *year) bootAll() {
+	y.outage.Store(&lastingOutage{})
+	y.heal()
+}
+
+func (y *year) loseZone() { y.endureDay("day without a zone", y.deadRack()) }
+
+func (y *year) loseDatacenter() {
+	kind := pick(y.Rand(), deadDatacenter, cutOffDatacenter)
+	kinds := outageKinds()
+	i := slices.IndexFunc(kinds, func(k outageKind) bool { return k.name == kind })
+	y.endureDay("day without a datacenter", kinds[i].choose(y.trial))
+}
+
+// endureDay keeps an outage in place for longer than the hint window, and for a day by the clocks. The replicas count
+// as missing until the automatic repair has brought them the writes that have no hints.
+func (y *year) endureDay(name string, lasting lastingOutage) {
+	y.disturbance(name, 1, func() {
+		y.t.Log("outage:", lasting.describe(y.nodes))
+		y.outage.Store(&lasting)
+		lasting.impose(y.trial)
+		y.RunFor(noticeMax)
+		y.application.strict.Store(true)
+		y.RunFor(time.Minute - noticeMax) // see beginOutage
+		for range 4 {
+			y.advanceClocks(day / 4)
+			y.application.workForAnHour()
+			y.RunFor(30 * time.Second)
+		}
+		y.application.strict.Store(false)
+		ended := y.now()
+		y.bootAll()
+		y.awaitHealing("a "+name, y.checkWhole)
+		y.awaitHealing("a "+name, y.checkRepairedSince(ended.Add(-time.Hour), isStock))
+	})
+}
+
+// letMonthPass advances the clocks. All tables become due for repair, certificates are renewed, and backups expire.
+func (y *year) letMonthPass() {
+	for range jumpsPerMonth {
+		y.advanceClocks(365 * day / (months * jumpsPerMonth))
+		y.application.workForAnHour()
+		y.RunFor(20 * time.Second)
+	}
+	anyTable := func(*schema.Table) bool { return true }
+	y.awaitHealing("a month", y.checkRepairedSince(y.now().Add(-time.Hour), anyTable))
+}
+
+// checkHealth waits until the doctor finds nothing but the way in which the cluster was set up.
+func (y *year) checkHealth() {
+	y.advanceClocks(20 * time.Minute) // see checkHealed
+	y.awaitHealing("a month", func() error {
+		for _, f := range admin[report.Diagnosis](y.testCluster, y.anyNode(), "/doctor", "").Findings {
+			isAboutFill := f.Rule == "disk-space" && f.Severity != report.Critical
+			if !isAboutSetup(f) && !isAboutFill {
+				y.RunFor(10 * time.Second) // a diagnosis of twelve nodes is expensive
+				return fmt.Errorf("the doctor reports %+v", f)
+			}
+		}
+		return nil
+	})
+}
+
+const yearArchiveSeconds = 20
+
+// restoreElsewhere destroys the cluster, and restores its backup onto three nodes.
+func (y *year) restoreElsewhere() {
+	y.RunFor(2 * yearArchiveSeconds * time.Second)
+	y.copyBackup()
+	y.discard(y.nodes...)
+	if y.t.Failed() {
+		return
+	}
+	clusterIn(y.t, y.seed, Layout{Nodes: 3, Racks: 3, Settings: roomyLog}, func(target *testCluster) {
+		target.Objects = y.Objects
+		target.instantReads.Store(true)
+		y.testCluster = target
+		y.setClocks()
+		if required := y.restoreTo(y.copies[len(y.copies)-1], 0); required < requiredMin {
+			y.Errorf("the restore had to have only %d partitions", required)
+		}
+		y.stock.checkAll()
+		y.discard(y.nodes...) // skips the final repair, which would have nothing to find
+	})
+}
+
+var datacentersOfYear = []helenus.Datacenter{"dc1", "dc2"}
