@@ -156,8 +156,9 @@ test-real-size:
 	go test ./internal/test/e2e -count=1 -timeout 3h -v -run '^TestRealSize$$' -real-size=$(or $(MIB),2048) \
 		-real-size-fill=80 $(RATE:%=-soak-rate=%) -out=$(abspath $(BIN)/real-size.svg)
 
-# Simulate the failures of a year on twelve nodes whose disks are 80% full, and print a report for each of SEEDS= seeds
-# (default 5), starting with SEED=. A seed takes up to 11 GiB of memory, so PARALLEL= of them run at once (default 1).
+# Simulate the failures of a year on twelve nodes whose disks fill from 72% to about 80%, and print a report for each
+# of SEEDS= seeds (default 5), starting with SEED=. A seed takes up to 11 GiB of memory, so PARALLEL= of them run at
+# once (default 1).
 test-year:
 	HELENUS_SOAK=1 HELENUS_SEED=$(SEED) HELENUS_SEEDS=$(SEEDS) \
 		go -C internal/test/sim test -vet=off -timeout 24h -parallel $(or $(PARALLEL),1) -run '^TestYear$$'

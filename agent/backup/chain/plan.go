@@ -247,11 +247,14 @@ func (c *Catalog) choose(ctx context.Context, q Query) (*cut, error) {
 // epochBeforeDrop returns the last epoch with the table that q names, if that was dropped in the second before q.Time.
 // No earlier time has the last writes to that table. Otherwise it returns noEpochMax.
 func (c *Catalog) epochBeforeDrop(ctx context.Context, q Query) (meta.Epoch, error) {
+	if q.Table == "" {
+		return noEpochMax, nil
+	}
 	hasChange := false
 	for _, one := range c.chains {
 		hasChange = hasChange || slices.ContainsFunc(one.states, func(s entry) bool { return s.start == q.Time-1 })
 	}
-	if q.Table == "" || !hasChange { // Drops reads all versions of the metadata
+	if !hasChange { // Drops reads all versions of the metadata
 		return noEpochMax, nil
 	}
 	drops, err := c.Drops(ctx)

@@ -267,7 +267,8 @@ func (s *realSize) scrape(m *machine.Machine) (map[string]float64, error) {
 func (s *realSize) fillDisks(ctx context.Context) {
 	for !s.t.Failed() {
 		used, total := usageOf(slices.Concat(s.volumes[:realSizeNodes]...))
-		left := total**realSizeFillFlag/100 - used
+		percent := *realSizeFillFlag
+		left := total*percent/100 - used
 		if left < total/100 {
 			return
 		}

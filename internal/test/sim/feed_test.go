@@ -13,7 +13,6 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"helenus"
-	"helenus/ctl/adminclient"
 	"helenus/ctl/cli"
 	ctlfeed "helenus/ctl/feed"
 	"helenus/internal/adminapi/operation"
@@ -32,7 +31,7 @@ func (r *testCluster) feedCtl(line string, code int, words ...string) {
 
 func runFeedCtl(n *Node, line string, code int, words ...string) error {
 	var out strings.Builder
-	node := adminclient.New("127.0.0.1:7199").With(adminclient.Options{Dial: n.host.Dial})
+	node := n.adminClient("127.0.0.1:7199")
 	got := cli.Run(context.Background(), cli.Env{Args: strings.Fields("feed " + line), Out: &out, Err: &out,
 		Dial: func(string) operation.Node { return node }}, ctlfeed.Module())
 	if got != code || slices.ContainsFunc(words, func(w string) bool { return !strings.Contains(out.String(), w) }) {

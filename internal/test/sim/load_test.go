@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"helenus"
-	adminclient "helenus/ctl/adminclient"
 	"helenus/ctl/load"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
@@ -72,7 +71,7 @@ func (l *loading) start() (wait func(words string) load.Progress) {
 	l.uploads = 0
 	l.Go(fmt.Sprint("loader at ", l.Elapsed()), func(a *Actor) {
 		defer done.Store(true)
-		node := adminclient.New("127.0.0.1:7199").With(adminclient.Options{Dial: l.nodes[0].host.Dial})
+		node := l.nodes[0].adminClient("127.0.0.1:7199")
 		loader.Node = operation.Handlers{
 			operation.LoadPlan.By(func(ctx context.Context, r report.LoadPlanRequest) (report.LoadPlan, error) {
 				return operation.LoadPlan.Ask(ctx, node, r)

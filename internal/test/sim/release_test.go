@@ -212,7 +212,7 @@ func (r *testCluster) checkCredentials(want *release) {
 	r.mustJoin(r.blankNode(), want.JoinToken)
 }
 
-// withPasswords calls f while the first node authenticates clients. The other helpers cannot log in.
+// withPasswords calls f while the first node authenticates clients.
 func (r *testCluster) withPasswords(f func(s *secured)) {
 	n := r.nodes[0]
 	open := n.options.Settings

@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"helenus"
-	adminclient "helenus/ctl/adminclient"
 	"helenus/ctl/load"
 )
 
@@ -344,9 +343,8 @@ func (o *carelessOperator) loadSnapshot(n *Node, table string) (err error) {
 				Table:      table,
 				Parallel:   1,
 				PieceBytes: 4 << 10,
-				Node: adminclient.New("127.0.0.1:7199").
-					With(adminclient.Options{Dial: n.host.Dial}),
-				Warnings: io.Discard,
+				Node:       n.adminClient("127.0.0.1:7199"),
+				Warnings:   io.Discard,
 			}
 			if err = loader.Prepare(context.Background(), dirs); err == nil {
 				err = loader.Run(context.Background())

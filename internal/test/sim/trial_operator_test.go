@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"helenus"
-	adminclient "helenus/ctl/adminclient"
 	"helenus/ctl/load"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/meta"
@@ -363,7 +362,7 @@ func (o *operator) writeSSTable(dir string) error {
 
 func (o *operator) runLoader(n *Node, dir string) error {
 	loader := &load.Loader{FS: o.files, Parallel: 1, PieceBytes: load.DefaultPieceBytes, JournalDir: "/cache",
-		Warnings: io.Discard, Node: adminclient.New("127.0.0.1:7199").With(adminclient.Options{Dial: n.host.Dial})}
+		Warnings: io.Discard, Node: n.adminClient("127.0.0.1:7199")}
 	if err := loader.Prepare(o.ctx, []string{dir}); err != nil {
 		return err
 	}
