@@ -282,7 +282,7 @@ func (s *Shell) statement(ctx context.Context, text string) error {
 	case proto.ResultSetKeyspace:
 		s.keyspace = result.Keyspace
 	case proto.ResultSchemaChange:
-		s.names.forget()
+		s.afterSchemaChange(ctx)
 	case proto.ResultRows:
 		if err := s.showRows(ctx, r, result, reads(text)); err != nil {
 			return err
@@ -299,6 +299,16 @@ func (s *Shell) statement(ctx context.Context, text string) error {
 		return s.showTrace(ctx, result.Tracing)
 	}
 	return nil
+}
+
+// afterSchemaChange waits for the other nodes. It only warns if they lag, because the change itself has succeeded.
+func (s *Shell) afterSchemaChange(ctx context.Context) {
+	s.names.forget()
+	ctx, cancel := context.WithTimeout(ctx, 2*agreementMax) // in case the node stops responding
+	defer cancel()
+	if err := awaitSchemaAgreement(ctx, s.conn); err != nil {
+		fmt.Fprintln(s.opts.Err, "Warning: cannot confirm schema agreement:", escape.Line(err.Error()))
+	}
 }
 
 // reads reports whether a statement is a SELECT or LIST, after whose result the shell prints the number of rows. Other
