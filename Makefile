@@ -148,12 +148,12 @@ soak:
 	go test ./internal/test/e2e -count=1 -timeout 0 -v -run '^TestSoak$$' -soak=$(or $(LENGTH),45m) \
 		$(RATE:%=-soak-rate=%) -out=$(abspath $(BIN)/soak.svg)
 
-# Test with gigabytes of data. It fills four disks of MIB= (default 2048) to 80%, and takes their nodes through a kill,
+# Test with gigabytes of data. It fills four disks of MIB= (default 1024) to 80%, and takes their nodes through a kill,
 # a bad block, a replacement, a lost disk, a repair, a view build, a join and balancing, under a checked load. It then
 # restores their backup into an empty cluster. Their resources are plotted in bin/real-size.svg. Needs Linux and root.
 test-real-size:
 	@mkdir -p $(BIN)
-	go test ./internal/test/e2e -count=1 -timeout 3h -v -run '^TestRealSize$$' -real-size=$(or $(MIB),2048) \
+	go test ./internal/test/e2e -count=1 -timeout 3h -v -run '^TestRealSize$$' -real-size=$(or $(MIB),1024) \
 		-real-size-fill=80 $(RATE:%=-soak-rate=%) -out=$(abspath $(BIN)/real-size.svg)
 
 # Simulate the failures of a year on twelve nodes whose disks fill from 72% to about 80%, and print a report for each

@@ -223,9 +223,9 @@ func (l *eventLoad) fill(ctx context.Context, devices int) {
 	})
 }
 
-// serve sends up to rate requests per second until stop is closed: half are reads of a row, a twentieth are queries of
-// the index, and the others are writes.
-func (l *eventLoad) serve(ctx context.Context, rate uint64, stop <-chan struct{}) {
+// serve sends up to rate requests per second until stop is closed. writePercent of them overwrite or delete a row, a
+// twentieth query the index, and the others read a row.
+func (l *eventLoad) serve(ctx context.Context, rate uint64, writePercent int, stop <-chan struct{}) {
 	period := eventWorkers * time.Second / time.Duration(rate)
 	l.run(func(w *eventWorker) {
 		r := rand.New(rand.NewPCG(uint64(w.number), 2))
@@ -240,13 +240,13 @@ func (l *eventLoad) serve(ctx context.Context, rate uint64, stop <-chan struct{}
 			}
 			device := l.events.of(r.IntN(l.events.devices()/eventWorkers)*eventWorkers + w.number)
 			seq := r.IntN(eventsPerDevice)
-			switch n := r.IntN(20); {
-			case n < 10:
-				w.read(ctx, device[seq:seq+1])
-			case n < 11:
+			switch n := r.IntN(100); {
+			case n < writePercent:
+				w.write(ctx, helenus.Quorum, device[seq:seq+1])
+			case n < writePercent+5:
 				w.queryIndex(ctx, device, 4*device[0].device+r.Int32N(4))
 			default:
-				w.write(ctx, helenus.Quorum, device[seq:seq+1])
+				w.read(ctx, device[seq:seq+1])
 			}
 		}
 	})

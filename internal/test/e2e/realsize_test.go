@@ -59,7 +59,7 @@ func TestRealSize(t *testing.T) {
 	stop, stopped := make(chan struct{}), make(chan struct{})
 	background.Go(func() {
 		defer close(stopped)
-		s.load.serve(ctx, realSizeRate(), stop)
+		s.load.serve(ctx, realSizeRate(), realSizeWritePercent(), stop)
 	})
 	stopLoad := sync.OnceFunc(func() { close(stop) })
 	defer stopLoad()
@@ -120,6 +120,11 @@ type stepResult struct {
 func realSizeBytes() int64 { return int64(*realSizeFlag) << 20 }
 
 func realSizeRate() uint64 { return max(1, *soakRateFlag*uint64(*realSizeFlag)/fullSizeMiB) }
+
+// realSizeWritePercent returns the share of writes in the load, which depends on the free space. Size-tiered compaction
+// keeps an overwritten row until the tiers above have grown to the size of its own, so during a run, almost every write
+// takes additional space.
+func realSizeWritePercent() int { return int(100-*realSizeFillFlag) / 2 }
 
 func newRealSize(t *testing.T) *realSize {
 	s := &realSize{backupSite: &backupSite{site: newSite(t, realSizeNodes+1)}, bucket: t.TempDir()}
@@ -316,23 +321,6 @@ func (s *realSize) corruptBlock() {
 	})
 	m.Run("ctl config unset sstable_scan_interval")
 	s.await(m, "ctl recover", "") // it only reports, and fails while data is missing
-}
-
-// flipBit corrupts the middle of a file in place.
-func flipBit(t *testing.T, name string) {
-	content, err := os.ReadFile(name)
-	if err != nil {
-		t.Fatal(err)
-	}
-	f, err := os.OpenFile(name, os.O_WRONLY, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer f.Close()
-	middle := len(content) / 2
-	if _, err := f.WriteAt([]byte{content[middle] ^ 1}, int64(middle)); err != nil {
-		t.Fatal(err)
-	}
 }
 
 // replaceNode destroys a node, and starts its replacement on the same disk.

@@ -64,11 +64,7 @@ func TestRecoveryUnderLoad(t *testing.T) {
 	name := sstablesIn("data")[0]
 	victim.kill()
 	victim.editConfig("endpoint_snitch:", "auto_heal: false\nendpoint_snitch:")
-	content := must(os.ReadFile(name))
-	content[len(content)/2] ^= 1
-	if err := os.WriteFile(name, content, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	flipBit(t, name)
 	victim.start()
 	heal()
 
@@ -195,4 +191,21 @@ func (x *quorumLoad) stop() {
 	x.cancel()
 	<-x.done
 	x.lab.t.Logf("%d reads were checked", x.readCount())
+}
+
+// flipBit corrupts the middle of a file in place.
+func flipBit(t *testing.T, name string) {
+	content, err := os.ReadFile(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	f, err := os.OpenFile(name, os.O_WRONLY, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	middle := len(content) / 2
+	if _, err := f.WriteAt([]byte{content[middle] ^ 1}, int64(middle)); err != nil {
+		t.Fatal(err)
+	}
 }
