@@ -32,7 +32,7 @@ func diskImages(nodes []*Node) (images []*vfstest.Mem) {
 // rollBackAll kills all nodes, and starts them on images of their disks.
 func (r *testCluster) rollBackAll(images []*vfstest.Mem) {
 	r.die(r.nodes...)
-	r.epochs = Epochs{}
+	r.forgetEpochs()
 	for i, n := range r.nodes {
 		n.Tamper()
 		n.disk = images[i].Kill()

@@ -17,12 +17,13 @@ import (
 // called with each node's metadata, ten times a second.
 func (r *testCluster) noteMembers(s *meta.State) {
 	before := r.newest
-	if before != nil && s.Epoch <= before.Epoch {
+	if before != nil && s.Epoch <= r.newestEpoch {
 		return
 	}
-	r.newest = s
+	r.newest, r.newestEpoch = s, s.Epoch
 	for _, w := range s.RepairRecords {
 		r.repairedUntil = max(r.repairedUntil, w.Times.Most())
+		r.discardedUntil = max(r.discardedUntil, w.Discarded.Most())
 	}
 	if s.Movement != nil && len(s.Movement.Lost) > 0 {
 		r.Ledger.Forget()
@@ -98,8 +99,9 @@ func (r *testCluster) checkStored(s *meta.State, began plain.Moment, nodes []*No
 	now := time.Now().Unix() + int64(time.Duration(r.skews.most.Load()).Seconds()) + 1
 	for _, t := range tables {
 		policy := s.PurgePolicy(t)
-		var purgedBefore int64
-		if r.repairedUntil > nodes[0].Now().Unix() { // the clocks have gone back, which discards repair times
+		// A repair time has allowed purging until it was discarded, even if the clocks have only briefly been behind it.
+		purgedBefore := r.discardedUntil - meta.PurgeMargin
+		if r.repairedUntil > nodes[0].Now().Unix() { // the clocks have gone back, which will discard repair times
 			purgedBefore = max(purgedBefore, r.repairedUntil-meta.PurgeMargin)
 		}
 		if err := r.Ledger.Check(t, stored[t.ID], plain.Expectation{

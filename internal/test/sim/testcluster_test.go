@@ -24,15 +24,17 @@ import (
 // testCluster is a simulated cluster with a workload and its checkers.
 type testCluster struct {
 	*Sim
-	t             testing.TB
-	nodes         []*Node
-	epochs        Epochs
-	newest        *meta.State // see noteMembers
-	repairedUntil int64       // the latest repair time of any table so far, in Unix seconds
-	regs          *Registers
-	load          *Workload
-	conns         map[*Node]*client.Conn // cached by conn
-	authority     *pki.Authority         // the CA of a Managed cluster
+	t              testing.TB
+	nodes          []*Node
+	epochs         Epochs
+	newest         *meta.State // see noteMembers
+	newestEpoch    meta.Epoch  // that of newest, or 0 after forgetEpochs
+	repairedUntil  int64       // the latest repair time of any table so far, in Unix seconds
+	discardedUntil int64       // the latest of these times that has been discarded
+	regs           *Registers
+	load           *Workload
+	conns          map[*Node]*client.Conn // cached by conn
+	authority      *pki.Authority         // the CA of a Managed cluster
 }
 
 // inCluster runs test on a newly formed cluster that has the workload table ks.r.
@@ -120,6 +122,12 @@ func (r *testCluster) do(name string, script func(a *Actor) error) {
 	if !r.RunUntil(10*time.Minute, done.Load) && !r.t.Failed() {
 		r.Errorf("%s did not finish", name)
 	}
+}
+
+// forgetEpochs must follow a rollback of all nodes, because the epochs after their snapshots will be used again.
+func (r *testCluster) forgetEpochs() {
+	r.epochs = Epochs{}
+	r.newestEpoch = 0
 }
 
 // watchEpochs compares the metadata of all nodes ten times a second.

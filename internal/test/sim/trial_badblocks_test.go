@@ -49,7 +49,23 @@ func (o *operator) corruptInOutage() {
 	if len(candidates) > 0 {
 		n := o.anyOf(candidates)
 		o.flipAnyBit(n, "wide")
+		o.hasBadBlock = true
 		o.scanOnce(n)
+	}
+}
+
+// acceptDoubleLoss follows the remedy of a replacement that lacks sources, because a second replica has the bad block
+// of corruptInOutage. That is beyond the fault model, so only an operator may decide to go on.
+func (o *operator) acceptDoubleLoss(replacements []*Node) {
+	if !o.hasBadBlock || len(replacements) == 0 {
+		return
+	}
+	const remedy = "bootstrap resume --lose-writes"
+	asksForIt := regexp.MustCompile(`wide\.t: [\d.]+ has lost data .* ctl ` + remedy)
+	isBlocked := func(n *Node) bool { return asksForIt.MatchString(tail(n.Log())) }
+	o.RunFor(noticeMax)
+	if i := slices.IndexFunc(replacements, isBlocked); i >= 0 {
+		o.mustCtl(replacements[i], remedy)
 	}
 }
 

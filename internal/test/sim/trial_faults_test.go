@@ -611,7 +611,7 @@ func (x *trial) rollBackCluster() {
 		n.CutPower(images[i])
 	}
 	x.Ledger.Forget()
-	x.epochs = Epochs{}
+	x.forgetEpochs()
 	x.consumer.excuse(taken.Add(-unsynced))
 	x.regs.RollBack(taken, taken.Add(-unsynced))
 	x.timeline.RollBack(takenByClock, takenByClock.Add(-unsynced))

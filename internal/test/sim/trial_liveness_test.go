@@ -156,7 +156,7 @@ func (o *operator) endOutage() {
 	// Repairs have gone on without the nodes that could not lower them, so their hints will be dropped. That is the
 	// exception for writes at ANY in docs/operations/guarantees.md.
 	absent := slices.DeleteFunc(slices.Clone(o.nodes), func(n *Node) bool { return o.hasMajority(n, o.newest) })
-	o.replaceDeadMachines()
+	replacements := o.replaceDeadMachines()
 	o.Heal(o.nodes)
 	o.setClocks()
 	o.RunFor(noticeMax)
@@ -164,6 +164,7 @@ func (o *operator) endOutage() {
 		o.timeline.LoseHints(o.now(), n.Address())
 	}
 	o.outage.Store(&lastingOutage{})
+	o.acceptDoubleLoss(replacements)
 	o.awaitCommands()
 	o.awaitStable(5 * time.Minute)
 	o.awaitEmptyQueues(drainMax)
@@ -173,17 +174,17 @@ func (o *operator) endOutage() {
 
 // replaceDeadMachines decides in half of the seeds that a dead node or rack never returns, and supplies empty machines.
 // The operator gives no other command, whatever has been waiting for those nodes.
-func (o *operator) replaceDeadMachines() {
+func (o *operator) replaceDeadMachines() (replacements []*Node) {
 	lasting := o.outage.Load()
 	isOneRack := lasting.name == deadNode || lasting.name == deadRack
 	if !isOneRack || o.draw("machines never return", 2) == 0 {
-		return
+		return nil
 	}
 	survivor := lasting.running(o.nodes)[0]
 	isSurvivable := o.hasMajority(survivor, o.newest) && (lasting.down[0].options.Datacenter == "dc1" ||
 		o.factor("dc2") >= 3)
 	if !isSurvivable {
-		return
+		return nil
 	}
 	o.t.Logf("at %v: the dead machines are replaced", o.Elapsed().Round(time.Millisecond))
 	o.lostDisks = true
@@ -193,9 +194,10 @@ func (o *operator) replaceDeadMachines() {
 	}
 	for _, n := range lasting.down {
 		if meta.FindNode(o.newest, n.options.Address) != nil { // it may have been decommissioned as it died
-			o.addReplacement(n)
+			replacements = append(replacements, o.addReplacement(n))
 		}
 	}
+	return replacements
 }
 
 // checkHealed checks that the cluster becomes healthy and gives space back, although nobody gives it a command.

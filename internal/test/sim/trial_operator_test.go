@@ -8,6 +8,7 @@ import (
 	"maps"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -34,6 +35,7 @@ type operator struct {
 	files       *vfstest.Mem // the machine of the job that loads SSTables
 	loads       int
 	incomplete  []string // the directories of loads that have failed after their first upload
+	hasBadBlock bool     // corruptInOutage has flipped a bit
 }
 
 func (x *trial) newOperator() *operator {
@@ -68,6 +70,7 @@ type invocation struct {
 	command
 	at    *Node
 	began time.Duration
+	epoch meta.Epoch // the newest one when it began
 	// mayBeAborted is set if the operator has followed a remedy while the command was waiting.
 	mayBeAborted bool
 	ended        atomic.Bool // guards the fields below
@@ -153,7 +156,7 @@ func (o *operator) launch(c command, n *Node) *invocation {
 	if c.line == "ctl decommission" && !o.maySpare(n) {
 		c.line = "ctl decommission --dry-run"
 	}
-	i := &invocation{command: c, at: n, began: o.Elapsed()}
+	i := &invocation{command: c, at: n, began: o.Elapsed(), epoch: o.newest.Epoch}
 	o.started = append(o.started, i)
 	o.Go(fmt.Sprint("command ", len(o.started)), func(a *Actor) {
 		defer i.ended.Store(true)
@@ -263,10 +266,26 @@ func (o *operator) run(c command, n *Node) *invocation {
 func (o *operator) checkRefusals() {
 	for _, i := range o.started {
 		isLate := i.ended.Load() && i.err != nil && i.took > refusalMax
-		if isLate && i.began >= o.noticed && !i.worksInPart && !i.mayBeAborted && !o.isHidden() {
+		if !isLate || i.began < o.noticed {
+			continue
+		}
+		isExcused := i.worksInPart || i.mayBeAborted || i.wasOvertaken() || o.isHidden()
+		if !isExcused {
 			o.Errorf("%s on %s is refused only after %v: %v\n%s", i.line, i.at.name, i.took, i.err, i.out)
 		}
 	}
+}
+
+var busySinceEpoch = regexp.MustCompile(`data is being moved since epoch (\d+)`)
+
+// wasOvertaken reports whether a command was refused because of a movement that began only while it was waiting.
+func (i *invocation) wasOvertaken() bool {
+	match := busySinceEpoch.FindStringSubmatch(i.out)
+	if match == nil {
+		return false
+	}
+	began, err := strconv.ParseUint(match[1], 10, 64)
+	return err == nil && meta.Epoch(began) > i.epoch
 }
 
 // isHidden reports whether gossip cannot show the outage, so that a command learns of it only by a timeout.
@@ -528,6 +547,9 @@ func (o *operator) checkWaitIsNeeded(w wait) {
 // nodes that have left out of the trial.
 func (o *operator) awaitCommands() {
 	for _, i := range o.started {
+		if i.at.lost { // the command has died with its machine
+			continue
+		}
 		if !o.RunUntil(3*time.Minute, i.ended.Load) {
 			o.Errorf("%s on %s has not ended after the outage", i.line, i.at.name)
 		}

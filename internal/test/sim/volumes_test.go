@@ -82,7 +82,7 @@ func (r *testCluster) restoreDisks(disks map[*Node]*vfstest.Mem) {
 	for _, n := range r.nodes {
 		r.restore(n, disks[n].Kill())
 	}
-	r.epochs = Epochs{} // the epochs after the snapshots will be used again
+	r.forgetEpochs()
 }
 
 // confirmationAt returns the value of accept_stale_data that the documentation prescribes.
