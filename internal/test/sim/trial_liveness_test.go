@@ -125,6 +125,9 @@ func (o *operator) beginOutage() {
 }
 
 func (o *operator) workThroughOutage() {
+	if o.outage.Load().name == cutOffDatacenter {
+		o.runOnBothSides()
+	}
 	for range hoursInOutage {
 		if o.t.Failed() {
 			return

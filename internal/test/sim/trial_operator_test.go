@@ -101,14 +101,13 @@ func needsOwnDatacenter(o *operator, n *Node) bool {
 }
 
 func commands() []command {
-	return append(movingCommands(),
+	return append(slices.Concat(movingCommands(), oneSidedCommands()),
 		command{line: "ctl status", isPossible: needsNothing},
 		command{line: "ctl metadata status", isPossible: needsNothing, check: (*operator).checkMetadataStatus},
 		command{line: "ctl repair status", isPossible: needsNothing},
 		command{line: "ctl flush", isPossible: func(o *operator, n *Node) bool { return o.outage.Load().canUse(n, n) }},
 		command{line: "ctl cleanup"},
 		command{line: "ctl balance plan", run: (*operator).planBalance, isPossible: needsFreeSpace},
-		command{line: "ctl repair app queue -local", isPossible: needsOwnDatacenter, worksInPart: true},
 		command{line: "ctl repair app locks -pr", worksInPart: true},
 		command{line: "ctl verifyview app users_by_value"},
 		command{line: "ctl backup drill ks.plain", needs: backedUp},
@@ -116,8 +115,15 @@ func commands() []command {
 		command{line: "CREATE TABLE near.t$n (k int PRIMARY KEY)", isPossible: needsMajority},
 		command{line: "ALTER TABLE app.hits WITH comment = '$n'", isPossible: needsMajority},
 		command{line: "TRUNCATE near.scratch"},
-		command{line: "DROP and CREATE near.scratch", run: (*operator).recreateTable},
 	)
+}
+
+// oneSidedCommands returns the commands that take a path of their own on one side of a cut between the datacenters.
+func oneSidedCommands() []command {
+	return []command{
+		{line: "ctl repair app queue -local", isPossible: needsOwnDatacenter, worksInPart: true},
+		{line: "DROP and CREATE near.scratch", run: (*operator).recreateTable},
+	}
 }
 
 // movingCommands returns the commands that move data. The application's keyspaces keep their replication factors.
@@ -236,6 +242,19 @@ func (o *operator) addMachine() {
 func (o *operator) runAny() {
 	available := slices.DeleteFunc(commands(), func(c command) bool { return c.needs != "" && !o.has(c.needs) })
 	o.run(pick(o.Rand(), available...), o.anyOf(o.serving()))
+}
+
+// runOnBothSides runs oneSidedCommands in each datacenter, because runAny rarely picks them on the side that matters.
+func (o *operator) runOnBothSides() {
+	for _, dc := range []helenus.Datacenter{"dc1", "dc2"} {
+		side := slices.DeleteFunc(o.serving(), func(n *Node) bool { return n.options.Datacenter != dc })
+		if len(side) == 0 {
+			continue
+		}
+		for _, c := range oneSidedCommands() {
+			o.run(c, o.anyOf(side))
+		}
+	}
 }
 
 // run runs a command, and checks its outcome. A command that waits stays in the background; see checkWaits.
