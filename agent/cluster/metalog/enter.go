@@ -265,8 +265,7 @@ func (l *Log) enterRound(ctx context.Context) error {
 	}
 	switch todo.step {
 	case joins:
-		to := wire.Target{Addr: statuses[todo.at].addr}
-		todo.why, err = l.joinBy(ctx, to)
+		todo.why, err = l.joinBy(ctx, statuses[todo.at])
 	case founds:
 		var may bool
 		if may, err = l.requestPromises(ctx, me); err == nil && may {
@@ -423,9 +422,10 @@ func (l *Log) dropPromise() error {
 	return nil
 }
 
-// joinBy joins this node to a cluster through the member at the given address. Nothing is stored until this node is a
-// member. If the caller must try again later, the result named why holds the reason.
-func (l *Log) joinBy(ctx context.Context, to wire.Target) (why string, err error) {
+// joinBy joins this node to a cluster through a seed. Nothing is stored until this node is a member. If the caller
+// must try again later, the result named why holds the reason.
+func (l *Log) joinBy(ctx context.Context, seed seedStatus) (why string, err error) {
+	to := wire.Target{Addr: seed.addr}
 	var s *meta.State
 	var h history
 	// least is the lowest epoch that the next fetch may return. After the leader has refused to register this node, it
@@ -437,6 +437,13 @@ func (l *Log) joinBy(ctx context.Context, to wire.Target) (why string, err error
 		cancel()
 		if err != nil {
 			return "cannot read the metadata of " + to.String() + ": " + err.Error(), nil
+		}
+		// A seed that has left the cluster gets no more metadata. This node would register, and never learn of it.
+		if to.Addr == seed.addr && s.Node(seed.info.Host) == nil {
+			if to, err = l.randomVoter(s); err != nil {
+				return "", err
+			}
+			continue
 		}
 		change, err := l.joining(ctx, s)
 		if err != nil {
@@ -472,6 +479,16 @@ func (l *Log) joinBy(ctx context.Context, to wire.Target) (why string, err error
 		return "", l.adopt(s, h)
 	}
 	return why, nil
+}
+
+// randomVoter returns one of the voters of s. The choice is random, so that a later call avoids a voter that is down.
+func (l *Log) randomVoter(s *meta.State) (wire.Target, error) {
+	var choice [1]byte
+	if err := l.random(choice[:]); err != nil {
+		return wire.Target{}, err
+	}
+	voter := s.Node(s.Voters[int(choice[0])%len(s.Voters)])
+	return wire.Target{Addr: voter.Broadcast}, nil
 }
 
 // joining returns the change that makes this node a member, or an error that retrying cannot fix. If the cluster has

@@ -176,3 +176,24 @@ func drainEvents(c *client.Conn) (out []string) {
 		}
 	}
 }
+
+// TestJoinThroughSeedThatHasLeft: the only seed of a new node still runs after its decommission, but its metadata no
+// longer advances.
+func TestJoinThroughSeedThatHasLeft(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 4}, func(r *testCluster) {
+		left := r.nodes[3]
+		r.runJob(left, "/decommission", "{}", "")
+		r.nodes = r.nodes[:3]
+		r.awaitStable(time.Minute)
+		r.RunFor(convicted)
+		o := r.nodes[0].options
+		fresh, err := r.NewNode(Options{Name: "n5", Address: address(4), Seeds: []string{left.options.Address},
+			Settings: o.Settings, Datacenter: o.Datacenter, Rack: o.Rack})
+		if err != nil {
+			t.Fatal(err)
+		}
+		r.Restart(fresh)
+		r.nodes = append(r.nodes, fresh)
+		r.awaitStable(2 * time.Minute)
+	})
+}
