@@ -279,7 +279,11 @@ func bothQuorums(f *forced) {
 	f.given.Hold(learning)
 	f.fresh.Hold()
 	f.await(meta.Switched, f.other, f.stays, f.fresh, f.aside)
+	// given would store the write as soon as it has caught up, so the write must not reach it.
+	f.net.Cut(f.aside.host, f.given.host, true)
 	acked := f.writePast(f.other, f.aside)
+	f.net.lose(f.aside.host, f.given.host)
+	f.net.Cut(f.aside.host, f.given.host, false)
 	f.abort()
 	if acked {
 		f.checkDurable()

@@ -104,28 +104,36 @@ const (
 )
 
 // TestViewsAfterReplicasMerge: each row is inserted on one replica and deleted or changed on the other. Lowering the
-// replication factor merges them by streaming, after which no replica has the old version for a repair to find.
+// replication factor merges them, after which no replica has the old version for a repair to find. A receiver streams
+// SSTables only from a donor that has much more data than itself. Otherwise it compares their rows.
 func TestViewsAfterReplicasMerge(t *testing.T) {
-	layout := Layout{Nodes: 2, Replicas: 2, Settings: map[string]string{"hinted_handoff_enabled": "false"}}
-	inCluster(t, 1, layout, func(r *testCluster) {
-		r.define(createBase, createView)
-		for i, n := range r.nodes {
-			r.stop(r.nodes[1-i])
-			for k := range 24 {
-				text := []string{"DELETE FROM ks.b WHERE k = %d", "DELETE FROM ks.b WHERE k = %d AND c > 0",
-					"UPDATE ks.b SET v = 2 WHERE k = %d AND c = 1"}[k%3]
-				if i == 0 {
-					text = "UPDATE ks.b SET v = 1 WHERE k = %d AND c IN (0, 1)"
+	for name, extraRows := range map[string]int{"compared": 0, "streamed": 600} {
+		t.Run(name, func(t *testing.T) {
+			inCluster(t, 1, withoutHints(Layout{Nodes: 2, Replicas: 2}), func(r *testCluster) {
+				r.define(createBase, createView)
+				older, newer := r.nodes[0], r.nodes[1]
+				r.stop(newer)
+				for k := range 24 {
+					r.must(older, helenus.One, fmt.Sprintf("UPDATE ks.b SET v = 1 WHERE k = %d AND c IN (0, 1)", k))
 				}
-				r.must(n, helenus.One, fmt.Sprintf(text, k))
-			}
-			r.restart(r.nodes[1-i])
-			clear(r.conns)
-		}
-		r.runJob(r.nodes[0], "/replication", `{"keyspace": "ks", "factors": "dc1:1"}`, "")
-		r.RunFor(30 * time.Second)
-		r.sameRows("SELECT v, k, c FROM ks.b", "SELECT v, k, c FROM ks.byv")
-	})
+				for k := range extraRows {
+					r.must(older, helenus.One, fmt.Sprintf("INSERT INTO ks.b (k, c) VALUES (%d, 0)", 24+k))
+				}
+				r.restart(newer)
+				r.stop(older)
+				clear(r.conns)
+				for k := range 24 {
+					text := []string{"DELETE FROM ks.b WHERE k = %d", "DELETE FROM ks.b WHERE k = %d AND c > 0",
+						"UPDATE ks.b SET v = 2 WHERE k = %d AND c = 1"}[k%3]
+					r.must(newer, helenus.One, fmt.Sprintf(text, k))
+				}
+				r.restart(older)
+				clear(r.conns)
+				r.runJob(older, "/replication", `{"keyspace": "ks", "factors": "dc1:1"}`, "")
+				r.awaitSameView()
+			})
+		})
+	}
 }
 
 // TestViewsAfterDonorsMerge: each of two donors has the older version of some rows, and the newer one of the others.
