@@ -229,8 +229,8 @@ func TestRejectedHintsHoldBackNoOthers(t *testing.T) {
 		h.write("h", 0, rows)
 		h.restart(h.absent)
 		h.RunFor(deliveredAfter)
-		h.wants(h.absent, helenus.One, "SELECT count(*) FROM ks.h", fmt.Sprint(rows))
 		h.wantsAdvice(h.mustCtl(h.coordinator, "listpendinghints"), "has rejected hints for ks.b")
+		h.wantHas("h", rows)
 		h.mustCtl(h.absent, "recover --lose-writes")
 		h.awaitEmptyQueues(time.Minute)
 		if pending := h.operate(h.coordinator, "/hints", ""); strings.Contains(pending, "ks.") {

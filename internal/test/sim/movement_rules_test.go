@@ -284,6 +284,7 @@ func bothQuorums(f *forced) {
 	acked := f.writePast(f.other, f.aside)
 	f.net.lose(f.aside.host, f.given.host)
 	f.net.Cut(f.aside.host, f.given.host, false)
+	f.RunFor(5 * time.Second) // while an old replica seems down, an abort first streams the new replica's data back
 	f.abort()
 	if acked {
 		f.checkDurable()

@@ -471,7 +471,7 @@ var plants = []plant{
 		},
 	},
 	{"a rejected hint holds back the others", "hints", "internal/test/sim:^TestRejectedHintsHoldBackNoOthers$",
-		`count\(\*\) FROM ks\.h .*<nil>; want`,
+		`the node that was down has \d+ rows of h`,
 		[]edit{{"agent/hint/pending.go", "} else if spans < spansMax {", "} else if q.keptBytes == 0 {"}}},
 	{"a rejected hint is dropped", "hints", "internal/test/sim:^TestRejectedHintsHoldBackNoOthers$",
 		`want "has rejected hints`,
