@@ -272,22 +272,16 @@ func sourcesWait(f *forced) {
 	f.checkDurable()
 }
 
-// Rule 2: a write that only the new replicas have would be lost by an abort.
+// Rule 2: an abort could lose a write that only a quorum of the new replicas has. The test checks the response, because
+// an abort streams such a write back if an old replica does not respond, which would hide the fault.
 func bothQuorums(f *forced) {
 	f.fresh = f.join(f.given, 1, copied)
 	f.await(meta.Copying, f.nodes...)
 	f.given.Hold(learning)
 	f.fresh.Hold()
 	f.await(meta.Switched, f.other, f.stays, f.fresh, f.aside)
-	// given would store the write as soon as it has caught up, so the write must not reach it.
-	f.net.Cut(f.aside.host, f.given.host, true)
-	acked := f.writePast(f.other, f.aside)
-	f.net.lose(f.aside.host, f.given.host)
-	f.net.Cut(f.aside.host, f.given.host, false)
-	f.RunFor(5 * time.Second) // while an old replica seems down, an abort first streams the new replica's data back
-	f.abort()
-	if acked {
-		f.checkDurable()
+	if f.writePast(f.other, f.aside) {
+		f.Errorf("%s was acknowledged at QUORUM, but stays is the only old replica that can have it", f.key)
 	}
 }
 
