@@ -229,8 +229,9 @@ func TestRejectedHintsHoldBackNoOthers(t *testing.T) {
 		h.write("h", 0, rows)
 		h.restart(h.absent)
 		h.RunFor(deliveredAfter)
-		h.wantsAdvice(h.mustCtl(h.coordinator, "listpendinghints"), "has rejected hints for ks.b")
 		h.wantHas("h", rows)
+		h.RunFor(deliveredAfter) // wantHas restarted the coordinator, which learns of the rejection again
+		h.wantsAdvice(h.mustCtl(h.coordinator, "listpendinghints"), "has rejected hints for ks.b")
 		h.mustCtl(h.absent, "recover --lose-writes")
 		h.awaitEmptyQueues(time.Minute)
 		if pending := h.operate(h.coordinator, "/hints", ""); strings.Contains(pending, "ks.") {

@@ -130,7 +130,8 @@ func TestViewsAfterReplicasMerge(t *testing.T) {
 				r.restart(older)
 				clear(r.conns)
 				r.runJob(older, "/replication", `{"keyspace": "ks", "factors": "dc1:1"}`, "")
-				r.awaitSameView()
+				r.RunFor(30 * time.Second)
+				r.sameRows("SELECT v, k, c FROM ks.b", "SELECT v, k, c FROM ks.byv")
 			})
 		})
 	}
