@@ -202,6 +202,9 @@ func maintain(ctx context.Context, t *testing.T, nodes []*process) {
 			err = p.call("/jobs/"+job.ID, nil, &job)
 		}
 		outcomes[fmt.Sprint(next.path, " ", job.State)]++
+		if job.Error != "" {
+			t.Logf("%s on %s: %s", next.path, p.host, job.Error)
+		}
 	}
 }
 
