@@ -42,6 +42,19 @@ finish() {
   printf '\n== passed in %d s\n' $SECONDS
 }
 
+# run_parts [PART...] calls the script's function part_PART for each argument, or without arguments for each element of
+# its array parts, and then finishes.
+run_parts() {
+  local part
+  [ $# -gt 0 ] || set -- "${parts[@]}"
+  for part; do
+    declare -F "part_$part" >/dev/null || { echo "unknown part $part; the parts are: ${parts[*]}" >&2; exit 2; }
+  done
+  install_missing
+  for part; do "part_$part"; done
+  finish
+}
+
 # race PACKAGE... runs tests with the race detector; flags go to go test. With the tag invariants, it shares its compiled
 # packages with make test-concurrency.
 race() {

@@ -10,6 +10,11 @@ permissions:
 
 jobs:
   nightly:
+    strategy:
+      fail-fast: false
+      matrix:
+        # The parts of .ci/nightly. Together they can take longer than the six hours that GitHub allows a job.
+        part: [long, race, models, simulation, planted, threads, fuzz, vuln]
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     steps:
@@ -23,4 +28,4 @@ jobs:
           distribution: temurin
           java-version: "17"
       # Root may create network namespaces and mount the file system of the power-cut test.
-      - run: sudo --preserve-env env "PATH=$PATH" GOFLAGS=-buildvcs=false .ci/nightly
+      - run: sudo --preserve-env env "PATH=$PATH" GOFLAGS=-buildvcs=false .ci/nightly ${{ matrix.part }}
