@@ -18,6 +18,9 @@ const (
 	// shrinkPauseMin.
 	shrinkIdle     = 4
 	shrinkPauseMin = 2 * time.Millisecond
+	// shrinkPauseMax limits that pause, because a step takes minutes if the process is suspended in it. During a pause,
+	// nothing notices that space has become short, although DiskUsage counts the queue as free.
+	shrinkPauseMax = time.Second
 	// pacedFilesMax limits the file descriptors of the queue.
 	pacedFilesMax = 1024
 	// Space is short if less than 1/freeShareMin of a volume is free.
@@ -32,6 +35,7 @@ const (
 // durable, and nobody else has it open. Any other file is just closed.
 type Paced struct {
 	Real
+	now   func() time.Time
 	sleep func(time.Duration)
 
 	mu    checked.Mutex
@@ -46,7 +50,7 @@ type unlinked struct {
 }
 
 // NewPaced returns a Paced file system.
-func NewPaced() *Paced { return &Paced{sleep: time.Sleep} }
+func NewPaced() *Paced { return &Paced{now: time.Now, sleep: time.Sleep} }
 
 // Remove implements FS.
 func (p *Paced) Remove(name string) error {
@@ -136,7 +140,7 @@ func (p *Paced) shrink(u *unlinked) bool {
 	if p.isShort() || !isOnlyUser(u.file) {
 		return false
 	}
-	began, size := time.Now(), max(u.size-shrinkBytes, 0)
+	began, size := p.now(), max(u.size-shrinkBytes, 0)
 	// A journal would collect the steps, and free all their blocks with its next commit.
 	if u.file.Truncate(size) != nil || u.file.Sync() != nil {
 		return false
@@ -144,7 +148,8 @@ func (p *Paced) shrink(u *unlinked) bool {
 	p.mu.Lock()
 	u.size = size
 	p.mu.Unlock()
-	p.sleep(max(shrinkIdle*time.Since(began), shrinkPauseMin))
+	idle := shrinkIdle * p.now().Sub(began)
+	p.sleep(min(max(idle, shrinkPauseMin), shrinkPauseMax))
 	return true
 }
 

@@ -21,7 +21,7 @@ type pacedFixture struct {
 func newPacedFixture(t *testing.T) *pacedFixture {
 	f := &pacedFixture{name: t.TempDir() + "/data", content: bytes.Repeat([]byte("row "), pacedBytesMin/4),
 		pauses: make(chan struct{})}
-	f.Paced = &Paced{sleep: func(time.Duration) { f.pauses <- struct{}{} }}
+	f.Paced = &Paced{now: time.Now, sleep: func(time.Duration) { f.pauses <- struct{}{} }}
 	if err := os.WriteFile(f.name, f.content, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -121,6 +121,28 @@ func TestPacedKeepsMappedFiles(t *testing.T) {
 	defer func() { _ = unix.Munmap(mapped) }()
 	if steps := f.remove(t, f.name); steps != 0 || !bytes.Equal(mapped, f.content) {
 		t.Errorf("the mapping has changed in %d steps", steps)
+	}
+}
+
+// A suspended process must resume freeing its files, however long the interrupted step seems to have taken.
+func TestPacedPauseIsBounded(t *testing.T) {
+	for step, want := range map[time.Duration]time.Duration{
+		0:                     shrinkPauseMin,
+		10 * time.Millisecond: 40 * time.Millisecond,
+		2 * time.Minute:       shrinkPauseMax,
+	} {
+		f := newPacedFixture(t)
+		var clock time.Time
+		f.now = func() time.Time {
+			clock = clock.Add(step)
+			return clock
+		}
+		var got time.Duration
+		f.sleep = func(d time.Duration) { got = d }
+		f.remove(t, f.name)
+		if got != want {
+			t.Errorf("the pause after a step of %v is %v, want %v", step, got, want)
+		}
 	}
 }
 
