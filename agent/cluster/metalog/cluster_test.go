@@ -90,7 +90,7 @@ func TestClusterGrows(t *testing.T) {
 }
 
 // TestJoinThroughStaleMember checks a new node that reads outdated metadata from a member, and so chooses tokens that
-// are taken. It must wait for newer metadata, without flooding the member with requests and without failing.
+// are taken. After one refusal, it must choose again with newer metadata, although that member stays behind.
 func TestJoinThroughStaleMember(t *testing.T) {
 	inBubble(t, 5, 1, func(b *bubble) {
 		for _, n := range b.nodes {
@@ -113,13 +113,19 @@ func TestJoinThroughStaleMember(t *testing.T) {
 		b.start(3)
 		pass(10 * time.Second)
 		b.nodes[4].cfg.Seeds = []helenus.Endpoint{behind}
+		var chosenWith []int // the number of members in the metadata of each choice
+		allocate := b.nodes[4].cfg.Allocate
+		b.nodes[4].cfg.Allocate = func(s *meta.State, n meta.Node, tokens int) []token.Token {
+			chosenWith = append(chosenWith, len(s.Nodes))
+			return allocate(s, n, tokens)
+		}
 		b.start(4)
 		pass(20 * time.Second)
-		if s := b.nodes[b.leader()].log.State(); len(s.Nodes) != 4 {
-			t.Fatalf("%d members, want the four that know of each other", len(s.Nodes))
+		if s := b.nodes[4].log.State(); len(s.Nodes) != 5 {
+			t.Fatalf("the new node knows %d members, and waits for %q", len(s.Nodes), b.nodes[4].log.Status().Waiting)
 		}
-		if why := b.nodes[4].log.Status().Waiting; !strings.Contains(why, "cannot read the metadata") {
-			t.Errorf("it waits for %q", why)
+		if !slices.Equal(chosenWith, []int{3, 4}) {
+			t.Errorf("chose tokens with %v members, want once with 3 and once with 4", chosenWith)
 		}
 		b.net.set(func(_, _ helenus.Endpoint) bool { return false })
 		pass(30 * time.Second)

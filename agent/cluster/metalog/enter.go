@@ -1,7 +1,9 @@
 package metalog
 
 import (
+	"cmp"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -438,9 +440,10 @@ func (l *Log) joinBy(ctx context.Context, seed seedStatus) (why string, err erro
 		if err != nil {
 			return "cannot read the metadata of " + to.String() + ": " + err.Error(), nil
 		}
-		// A seed that has left the cluster gets no more metadata. This node would register, and never learn of it.
-		if to.Addr == seed.addr && s.Node(seed.info.Host) == nil {
-			if to, err = l.randomVoter(s); err != nil {
+		// A node that has left the cluster gets no more metadata, and all the voters that it knows may be gone.
+		if s.Node(cmp.Or(to.ID, seed.info.Host)) == nil {
+			why = to.String() + " has left the cluster: list members as seeds"
+			if to, err = l.randomNode(s); err != nil {
 				return "", err
 			}
 			continue
@@ -457,15 +460,17 @@ func (l *Log) joinBy(ctx context.Context, seed seedStatus) (why string, err erro
 		if err != nil {
 			return err.Error(), nil
 		}
+		// Continue with the voter that has responded. A seed that is cut off would never learn of the outcome.
+		to = targetIn(s, out.Leader)
 		if out.Verdict == refused {
-			// Probably another node took one of the tokens or the address first. Try again once the seed's metadata
-			// includes that change.
+			// Probably another node took one of the tokens or the address first. Try again with metadata that includes
+			// that change.
 			l.cfg.Log.Info("registration with the cluster failed; retrying", "reason", out.Message)
 			least, why = out.Epoch, "the cluster did not register this node: "+out.Message
 			continue
 		}
-		// Fetch the State that includes the registration. Limit the wait, because the seed may just have left the
-		// cluster and would then never receive it.
+		// Fetch the State that includes the registration. Limit the wait, because a voter that has only forwarded
+		// the proposal may just have left the cluster, and would then never receive it.
 		limited, cancel = context.WithTimeout(ctx, l.cfg.CommitTimeout)
 		s, h, err = l.fetch(limited, to, s, h, out.Epoch)
 		cancel()
@@ -481,14 +486,15 @@ func (l *Log) joinBy(ctx context.Context, seed seedStatus) (why string, err erro
 	return why, nil
 }
 
-// randomVoter returns one of the voters of s. The choice is random, so that a later call avoids a voter that is down.
-func (l *Log) randomVoter(s *meta.State) (wire.Target, error) {
-	var choice [1]byte
+// randomNode returns one of the members of s. The choice is random, so that a later call avoids a member that is down.
+// The target has the host id, because s may be old, and another node may have the address by now.
+func (l *Log) randomNode(s *meta.State) (wire.Target, error) {
+	var choice [8]byte
 	if err := l.random(choice[:]); err != nil {
 		return wire.Target{}, err
 	}
-	voter := s.Node(s.Voters[int(choice[0])%len(s.Voters)])
-	return wire.Target{Addr: voter.Broadcast}, nil
+	n := s.Nodes[binary.BigEndian.Uint64(choice[:])%uint64(len(s.Nodes))]
+	return targetIn(s, n.HostID), nil
 }
 
 // joining returns the change that makes this node a member, or an error that retrying cannot fix. If the cluster has

@@ -99,6 +99,39 @@ func TestLostMetadata(t *testing.T) {
 	}
 }
 
+// TestLostMetadataIgnoresOtherCluster: a voter is down, and a cluster with a longer history has taken over its address.
+// The node must not conclude from that cluster's metadata that it was removed, because the remedy deletes its data.
+func TestLostMetadataIgnoresOtherCluster(t *testing.T) {
+	for name, test := range map[string]struct {
+		cluster string
+		down    int
+	}{
+		"at the first seed":           {"other", 0},
+		"same name, at another voter": {testConfig(1).ClusterName, 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, 5, 7, func(b *bubble) {
+				b.start(all(3)...)
+				pass(40 * time.Second)
+				b.start(3)
+				pass(20 * time.Second)
+				before := b.equal()
+				n, down := b.nodes[3], b.nodes[test.down]
+				if err := errors.Join(n.stop(), down.stop()); err != nil {
+					t.Fatal(err)
+				}
+				n.spoil(t, snapshotName, spoilers["zeroed"])
+				c := &changingCluster{bubble: b, unused: b.nodes[4:]}
+				c.foundOther(test.cluster, down.at, before.Epoch+10)
+				b.start(3)
+				if got := n.log.State().ClusterID; got != before.ClusterID {
+					t.Errorf("restored the metadata of cluster %x, want %x", got, before.ClusterID)
+				}
+			})
+		})
+	}
+}
+
 // TestLostMetadataDoesNotVote: with one other voter there is no majority that remembers
 // all that was decided, so nothing is decided until the third is back.
 func TestLostMetadataDoesNotVote(t *testing.T) {

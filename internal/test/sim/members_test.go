@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"helenus"
@@ -178,22 +179,45 @@ func drainEvents(c *client.Conn) (out []string) {
 }
 
 // TestJoinThroughSeedThatHasLeft: the only seed of a new node still runs after its decommission, but its metadata no
-// longer advances.
+// longer advances. With managed certificates, the node gets its key either before or after the seed's key is revoked,
+// and also has the seeds that the join has recorded.
 func TestJoinThroughSeedThatHasLeft(t *testing.T) {
-	inCluster(t, 1, Layout{Nodes: 4}, func(r *testCluster) {
-		left := r.nodes[3]
-		r.runJob(left, "/decommission", "{}", "")
-		r.nodes = r.nodes[:3]
-		r.awaitStable(time.Minute)
-		r.RunFor(convicted)
-		o := r.nodes[0].options
-		fresh, err := r.NewNode(Options{Name: "n5", Address: address(4), Seeds: []string{left.options.Address},
-			Settings: o.Settings, Datacenter: o.Datacenter, Rack: o.Rack})
-		if err != nil {
-			t.Fatal(err)
-		}
-		r.Restart(fresh)
-		r.nodes = append(r.nodes, fresh)
-		r.awaitStable(2 * time.Minute)
-	})
+	encrypted := Layout{Nodes: 4, Settings: map[string]string{
+		"server_encryption_options": "{internode_encryption: all, keystore: n1.pem, truststore: trusted.pem}"}}
+	synctest.Test(t, func(t *testing.T) { encrypted.Files = keystores(t, 1) }) // valid at the simulation's time
+	secured := Layout{Nodes: 4, Managed: true, Secured: true}
+	for name, c := range map[string]struct {
+		layout              Layout
+		keyBefore, keyAfter bool
+	}{
+		"open":       {layout: Layout{Nodes: 4}},
+		"keystores":  {layout: encrypted},
+		"key before": {layout: secured, keyBefore: true},
+		"key after":  {layout: secured, keyAfter: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inCluster(t, 1, c.layout, func(r *testCluster) {
+				left := r.nodes[3]
+				o := r.nodes[0].options
+				fresh, err := r.NewNode(Options{Name: "n5", Address: address(4), Seeds: []string{left.options.Address},
+					Settings: o.Settings, Files: o.Files, Datacenter: o.Datacenter, Rack: o.Rack})
+				if err != nil {
+					t.Fatal(err)
+				}
+				if c.keyBefore {
+					r.mustJoin(fresh, r.joinToken(left, 1))
+				}
+				r.runJob(left, "/decommission", "{}", "")
+				r.nodes = r.nodes[:3]
+				r.awaitStable(time.Minute)
+				r.RunFor(convicted)
+				if c.keyAfter {
+					r.mustJoin(fresh, r.joinToken(r.nodes[0], 1))
+				}
+				r.Restart(fresh)
+				r.nodes = append(r.nodes, fresh)
+				r.awaitStable(2 * time.Minute)
+			})
+		})
+	}
 }
