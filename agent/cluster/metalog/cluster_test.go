@@ -106,12 +106,12 @@ func TestJoinThroughStaleMember(t *testing.T) {
 		pass(20 * time.Second)
 		stale := (b.leader() + 1) % 3
 		behind := b.nodes[stale].at
-		b.net.set(func(from, to helenus.Endpoint) bool {
-			newest := b.nodes[4].at // reaches everybody
-			return (from == behind || to == behind) && from != newest && to != newest
-		})
+		b.isolate(behind, b.nodes[4].at)
 		b.start(3)
 		pass(10 * time.Second)
+		b.net.set(func(from, to helenus.Endpoint) bool { // two sides
+			return (from == behind || from == b.nodes[4].at) != (to == behind || to == b.nodes[4].at)
+		})
 		b.nodes[4].cfg.Seeds = []helenus.Endpoint{behind}
 		var chosenWith []int // the number of members in the metadata of each choice
 		allocate := b.nodes[4].cfg.Allocate
@@ -120,6 +120,8 @@ func TestJoinThroughStaleMember(t *testing.T) {
 			return allocate(s, n, tokens)
 		}
 		b.start(4)
+		pass(time.Second) // its search reaches only the stale member
+		b.isolate(behind, b.nodes[4].at)
 		pass(20 * time.Second)
 		if s := b.nodes[4].log.State(); len(s.Nodes) != 5 {
 			t.Fatalf("the new node knows %d members, and waits for %q", len(s.Nodes), b.nodes[4].log.Status().Waiting)
@@ -287,6 +289,13 @@ func (n *bubbleNet) set(cut func(from, to helenus.Endpoint) bool) {
 		cut = func(_, _ helenus.Endpoint) bool { return false }
 	}
 	n.cut = cut
+}
+
+// isolate cuts a node off from all others but one.
+func (b *bubble) isolate(node, except helenus.Endpoint) {
+	b.net.set(func(from, to helenus.Endpoint) bool {
+		return (from == node && to != except) || (to == node && from != except)
+	})
 }
 
 // TestRetriedProposal checks that each change is applied once, even if responses to proposals are lost.

@@ -1,9 +1,7 @@
 package metalog
 
 import (
-	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -249,7 +247,7 @@ func (l *Log) enterRound(ctx context.Context) error {
 	if err != nil || ctx.Err() != nil {
 		return err
 	}
-	statuses := l.askSeeds(ctx, me)
+	statuses := l.meet(ctx, me, me.Seeds)
 	todo, err := planEntry(me, statuses)
 	if err != nil {
 		return helenus.Misconfigured(err)
@@ -267,7 +265,7 @@ func (l *Log) enterRound(ctx context.Context) error {
 	}
 	switch todo.step {
 	case joins:
-		todo.why, err = l.joinBy(ctx, statuses[todo.at])
+		todo.why, err = l.joinBy(ctx, statuses[todo.at].addr)
 	case founds:
 		var may bool
 		if may, err = l.requestPromises(ctx, me); err == nil && may {
@@ -319,11 +317,11 @@ func (l *Log) info() *nodeInfo {
 	return f
 }
 
-// askSeeds asks all seeds concurrently and waits for all of them.
-func (l *Log) askSeeds(ctx context.Context, me *nodeInfo) []seedStatus {
+// meet sends a discovery message to all addresses except this node's own, concurrently, and waits for all of them.
+func (l *Log) meet(ctx context.Context, me *nodeInfo, addresses []helenus.Endpoint) []seedStatus {
 	var out []seedStatus
 	var answers []<-chan response[nodeInfo]
-	for _, addr := range me.Seeds {
+	for _, addr := range addresses {
 		if addr == l.cfg.Node.Broadcast || addr == l.cfg.Node.Listen {
 			continue
 		}
@@ -360,7 +358,7 @@ func (l *Log) requestPromises(ctx context.Context, me *nodeInfo) (bool, error) {
 	if l.loop.do(ctx, func() { kept, err = l.answerMeet(&own) }) != nil || err != nil || kept.Host != l.self {
 		return false, err
 	}
-	return mayFound(me, l.askSeeds(ctx, &own)), nil
+	return mayFound(me, l.meet(ctx, &own, own.Seeds)), nil
 }
 
 // answerMeet handles a discovery message, which may come from another node or from this one. It updates this node's
@@ -426,28 +424,14 @@ func (l *Log) dropPromise() error {
 
 // joinBy joins this node to a cluster through a seed. Nothing is stored until this node is a member. If the caller
 // must try again later, the result named why holds the reason.
-func (l *Log) joinBy(ctx context.Context, seed seedStatus) (why string, err error) {
-	to := wire.Target{Addr: seed.addr}
-	var s *meta.State
-	var h history
-	// least is the lowest epoch that the next fetch may return. After the leader has refused to register this node, it
-	// is the leader's epoch at that time.
-	var least meta.Epoch
+func (l *Log) joinBy(ctx context.Context, seed helenus.Endpoint) (why string, err error) {
+	// With outdated metadata, this node would look for former voters, and fail on conflicts that no longer exist.
+	found := l.search(ctx, []helenus.Endpoint{seed})
+	if !found.hasMemberResponded() {
+		return "found no member through seed " + seed.String() + ": list members as seeds" + found.explain(), nil
+	}
+	s, h := found.state, found.history
 	for range joinTriesMax {
-		limited, cancel := context.WithTimeout(ctx, l.cfg.CommitTimeout)
-		s, h, err = l.fetch(limited, to, s, h, least)
-		cancel()
-		if err != nil {
-			return "cannot read the metadata of " + to.String() + ": " + err.Error(), nil
-		}
-		// A node that has left the cluster gets no more metadata, and all the voters that it knows may be gone.
-		if s.Node(cmp.Or(to.ID, seed.info.Host)) == nil {
-			why = to.String() + " has left the cluster: list members as seeds"
-			if to, err = l.randomNode(s); err != nil {
-				return "", err
-			}
-			continue
-		}
 		change, err := l.joining(ctx, s)
 		if err != nil {
 			return "", err
@@ -460,22 +444,24 @@ func (l *Log) joinBy(ctx context.Context, seed seedStatus) (why string, err erro
 		if err != nil {
 			return err.Error(), nil
 		}
-		// Continue with the voter that has responded. A seed that is cut off would never learn of the outcome.
-		to = targetIn(s, out.Leader)
-		if out.Verdict == refused {
-			// Probably another node took one of the tokens or the address first. Try again with metadata that includes
-			// that change.
-			l.cfg.Log.Info("registration with the cluster failed; retrying", "reason", out.Message)
-			least, why = out.Epoch, "the cluster did not register this node: "+out.Message
-			continue
-		}
-		// Fetch the State that includes the registration. Limit the wait, because a voter that has only forwarded
-		// the proposal may just have left the cluster, and would then never receive it.
-		limited, cancel = context.WithTimeout(ctx, l.cfg.CommitTimeout)
-		s, h, err = l.fetch(limited, to, s, h, out.Epoch)
+		// Read the result from the voter that has responded, because the seed may never learn of it. Limit the wait:
+		// a voter that has only forwarded the proposal may just have left the cluster.
+		voter := targetIn(s, out.Leader)
+		limited, cancel := context.WithTimeout(ctx, l.cfg.CommitTimeout)
+		s, h, err = l.fetch(limited, voter, s, h, out.Epoch)
 		cancel()
 		if err != nil {
-			return "cannot read the metadata of " + to.String() + ": " + err.Error(), nil
+			return "cannot read the metadata of " + voter.String() + ": " + err.Error(), nil
+		}
+		if out.Verdict == refused {
+			// Probably another node took one of the tokens or the address first. The metadata now has that change.
+			l.cfg.Log.Info("registration with the cluster failed; retrying", "reason", out.Message)
+			why = "the cluster did not register this node: " + out.Message
+			continue
+		}
+		// Stored metadata without this node would mark it as a former member, which cannot start again.
+		if s.Node(l.self) == nil {
+			return "this node was removed just after its registration", nil
 		}
 		if err := l.lockWrites(ctx); err != nil {
 			return "", nil //nolint:nilerr // the node is being stopped
@@ -484,17 +470,6 @@ func (l *Log) joinBy(ctx context.Context, seed seedStatus) (why string, err erro
 		return "", l.adopt(s, h)
 	}
 	return why, nil
-}
-
-// randomNode returns one of the members of s. The choice is random, so that a later call avoids a member that is down.
-// The target has the host id, because s may be old, and another node may have the address by now.
-func (l *Log) randomNode(s *meta.State) (wire.Target, error) {
-	var choice [8]byte
-	if err := l.random(choice[:]); err != nil {
-		return wire.Target{}, err
-	}
-	n := s.Nodes[binary.BigEndian.Uint64(choice[:])%uint64(len(s.Nodes))]
-	return targetIn(s, n.HostID), nil
 }
 
 // joining returns the change that makes this node a member, or an error that retrying cannot fix. If the cluster has

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/network/wire"
 	"helenus/internal/meta"
 	"helenus/internal/test/testenv"
 )
@@ -50,7 +51,8 @@ func TestJoinThroughFormerMember(t *testing.T) {
 				for range 2 + c.rnd.IntN(4) {
 					c.add()
 				}
-				former := c.decommission()
+				former := c.randomMember()
+				c.decommission(former)
 				for range c.rnd.IntN(8) {
 					c.change()
 				}
@@ -76,25 +78,156 @@ func TestJoinThroughFormerMember(t *testing.T) {
 // TestJoinThroughIsolatedSeed: the only seed of a new node reaches no member, so it learns neither of later changes nor
 // of the new node's registration. The new node itself reaches everybody.
 func TestJoinThroughIsolatedSeed(t *testing.T) {
-	for _, changes := range []int{0, 1, 50} { // after 50, the log no longer reaches back to the seed's epoch
-		t.Run(fmt.Sprint(changes), func(t *testing.T) {
+	for name, change := range map[string]func(c *changingCluster, fresh *testNode){
+		"no change": func(*changingCluster, *testNode) {},
+		"the log is compacted": func(c *changingCluster, _ *testNode) {
+			for i := range 50 {
+				c.commit(0, createKeyspace(i))
+			}
+		},
+		"the leader is unknown to the seed": func(c *changingCluster, _ *testNode) {
+			c.add()
+			c.add()
+			c.stop(c.members[0])
+			pass(20 * time.Second)
+			c.run(c.members[0])
+		},
+		"the node has a former member's address": func(c *changingCluster, fresh *testNode) {
+			c.net.set(nil) // the seed learns of that member, but not of its decommission
+			c.add()
+			c.isolate(c.members[1].at, helenus.Endpoint{})
+			c.add()
+			former := c.members[2]
+			c.decommission(former)
+			c.stop(former)
+			fresh.moveTo(former.at)
+		},
+		"the node replaces one that is unknown to the seed": func(c *changingCluster, fresh *testNode) {
+			c.add()
+			c.add()
+			c.stop(c.members[3])
+			fresh.replace(c.members[3])
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
 			inBubble(t, 5, 1, func(b *bubble) {
-				c := &changingCluster{bubble: b, unused: b.nodes}
-				for range 4 {
-					c.add()
-				}
-				seed, outside := c.members[3].at, c.unused[0].at
-				b.net.set(func(from, to helenus.Endpoint) bool {
-					return (from == seed && to != outside) || (to == seed && from != outside)
-				})
-				pass(20 * time.Second)
-				for i := range changes {
-					b.commit(0, createKeyspace(i))
-				}
-				fresh := c.startNew(seed)
+				c := &changingCluster{bubble: b, unused: b.nodes[:4]}
+				c.add()
+				c.add()
+				seed, fresh := c.members[1].at, b.nodes[4]
+				b.isolate(seed, helenus.Endpoint{})
+				change(c, fresh)
+				b.isolate(seed, fresh.at)
+				fresh.cfg.Seeds = []helenus.Endpoint{seed}
+				c.run(fresh)
 				if !fresh.log.State().Founded() || !c.isMember(fresh) {
 					t.Errorf("the node has not joined: %s", fresh.log.Status().Waiting)
 				}
+			})
+		})
+	}
+}
+
+// TestNodesWithoutMetadataDoNotVote: two nodes register with a sole voter, and lose their messages before they have
+// stored the metadata. As voters they would wait for a leader that cannot be elected without them.
+func TestNodesWithoutMetadataDoNotVote(t *testing.T) {
+	inBubble(t, 3, 1, func(b *bubble) {
+		for _, n := range b.nodes {
+			n.cfg.Seeds = []helenus.Endpoint{b.nodes[0].at}
+		}
+		proposed := map[helenus.Endpoint]bool{}
+		cutUntil := map[helenus.Endpoint]time.Time{}
+		b.net.sent = func(from *port, m wire.Message) {
+			if _, isProposal := m.(*proposal); isProposal {
+				proposed[from.at] = true
+			} else if proposed[from.at] && cutUntil[from.at].IsZero() {
+				cutUntil[from.at] = time.Now().Add(100 * time.Millisecond)
+			}
+		}
+		b.net.set(func(from, _ helenus.Endpoint) bool { return time.Now().Before(cutUntil[from]) })
+		b.start(0)
+		pass(20 * time.Second)
+		b.start(1, 2)
+		pass(time.Minute)
+		b.commit(2, createKeyspace(1))
+		pass(10 * time.Second)
+		if s := b.equal(); len(s.Voters) != 3 {
+			t.Errorf("%d voters, want 3", len(s.Voters))
+		}
+	})
+}
+
+// TestWithdrawnBeforeFirstRead: a new node is withdrawn between its registration and its read of the result. If it
+// stored that metadata, a restart would take it for a former member.
+func TestWithdrawnBeforeFirstRead(t *testing.T) {
+	inBubble(t, 3, 1, func(b *bubble) {
+		c := &changingCluster{bubble: b, unused: b.nodes}
+		c.add()
+		c.add()
+		c.stop(c.members[1])
+		fresh := b.nodes[2]
+		fresh.cfg.Seeds = []helenus.Endpoint{c.members[0].at}
+		fresh.replace(c.members[1])
+		b.net.delay = 100 * time.Millisecond
+		b.start(2)
+		for !c.isMember(fresh) {
+			pass(time.Millisecond)
+		}
+		b.commit(0, meta.Withdraw{Host: fresh.log.self})
+		pass(500 * time.Millisecond)
+		if fresh.log.wasRemoved() {
+			t.Error("the node has stored metadata that does not list it")
+		}
+	})
+}
+
+// TestRandomJoins starts new nodes and replacements together, while messages are lost and nodes lose power. Once the
+// network has healed, each node must be a member exactly once, and the metadata must accept changes.
+func TestRandomJoins(t *testing.T) {
+	for _, seed := range testenv.SeedList(100) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			inBubble(t, 8, seed, func(b *bubble) {
+				r := rand.New(rand.NewPCG(seed, 9))
+				c := &changingCluster{bubble: b, rnd: r, unused: b.nodes}
+				for range max(1, r.IntN(6)) {
+					c.add()
+				}
+				fresh := c.unused[:1+r.IntN(3)]
+				total := len(c.members) + len(fresh)
+				if len(c.members) >= 3 && r.IntN(2) == 0 {
+					dead := c.members[len(c.members)-1]
+					c.members = c.members[:len(c.members)-1]
+					c.stop(dead)
+					fresh[0].replace(dead)
+					if r.IntN(2) == 0 {
+						fresh[0].moveTo(dead.at)
+					}
+				}
+				lostPercent, losses := r.IntN(40), rand.New(rand.NewPCG(seed, 10))
+				b.net.delay = time.Duration(r.IntN(100)) * time.Millisecond
+				b.net.set(func(_, _ helenus.Endpoint) bool { return losses.IntN(100) < lostPercent })
+				for _, n := range fresh {
+					n.cfg.Seeds = []helenus.Endpoint{c.randomMember().at}
+					b.start(slices.Index(b.nodes, n))
+				}
+				live := slices.Concat(c.members, fresh)
+				for range 10 {
+					pass(time.Duration(r.IntN(1500)) * time.Millisecond)
+					n := live[r.IntN(len(live))]
+					n.crash(r)
+					b.start(slices.Index(b.nodes, n))
+				}
+				b.net.set(nil)
+				pass(2 * time.Minute)
+				for _, n := range live {
+					if n.log.State().Node(n.log.self) == nil {
+						t.Fatalf("%s has not joined: %s", n.at, n.log.Status().Waiting)
+					}
+				}
+				if s := b.equal(); len(s.Nodes) != total {
+					t.Errorf("%d members, want %d", len(s.Nodes), total)
+				}
+				b.commit(0, createKeyspace(1))
 			})
 		})
 	}
@@ -114,15 +247,31 @@ func (c *changingCluster) change() {
 	case action == 0 || len(c.members) == 1:
 		c.add()
 	case action == 1 && len(c.members) >= 3: // without gossip, nobody would find a sole voter again
-		n := c.members[c.rnd.IntN(len(c.members))]
+		n := c.randomMember()
 		c.vacate(n)
 		n.moveTo(c.take().at)
 		c.run(n)
 	case action == 2:
-		c.vacate(c.decommission())
+		n := c.randomMember()
+		c.decommission(n)
+		c.vacate(n)
 	default:
-		c.decommission()
+		c.decommission(c.randomMember())
 	}
+}
+
+func (c *changingCluster) randomMember() *testNode { return c.members[c.rnd.IntN(len(c.members))] }
+
+func (c *changingCluster) stop(n *testNode) {
+	if err := n.stop(); err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+// replace configures a new node as the replacement of a member.
+func (n *testNode) replace(dead *testNode) {
+	n.cfg.Replaces = Replacement{Address: dead.at}
+	n.cfg.Node.Rack = dead.cfg.Node.Rack
 }
 
 func (c *changingCluster) take() *testNode {
@@ -160,11 +309,9 @@ func (c *changingCluster) state() *meta.State { return c.members[0].log.State() 
 
 func (c *changingCluster) isMember(n *testNode) bool { return c.state().Node(n.log.self) != nil }
 
-// decommission takes a random member out of the cluster, and leaves it running.
-func (c *changingCluster) decommission() *testNode {
-	i := c.rnd.IntN(len(c.members))
-	n := c.members[i]
-	c.members = slices.Delete(c.members, i, i+1)
+// decommission takes a member out of the cluster, and leaves it running.
+func (c *changingCluster) decommission(n *testNode) {
+	c.members = slices.DeleteFunc(c.members, func(member *testNode) bool { return member == n })
 	via := slices.Index(c.nodes, c.members[0])
 	leaving := []helenus.HostID{n.log.self}
 	s := c.commit(via, meta.BeginMovement{Leaving: leaving, Voluntary: leaving, Force: true})
@@ -177,15 +324,12 @@ func (c *changingCluster) decommission() *testNode {
 		c.commit(via, meta.Cleaned{Host: l.Host, Epoch: s.Epoch})
 	}
 	pass(20 * time.Second)
-	return n
 }
 
 // vacate stops a node. Half of the time, another cluster with a longer history takes over its address.
 func (c *changingCluster) vacate(n *testNode) {
 	epoch := n.log.State().Epoch
-	if err := n.stop(); err != nil {
-		c.t.Fatal(err)
-	}
+	c.stop(n)
 	if c.rnd.IntN(2) == 0 {
 		return
 	}

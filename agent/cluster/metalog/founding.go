@@ -21,7 +21,7 @@ import (
 // once more than half of the seeds have promised. Any two majorities of the same list overlap, so there can be only one
 // founder.
 
-// seedStatus is the result of asking one seed.
+// seedStatus is the result of sending a discovery message to a seed or another node.
 type seedStatus struct {
 	addr   helenus.Endpoint
 	info   *nodeInfo // nil if it did not respond
@@ -54,8 +54,8 @@ func planEntry(me *nodeInfo, statuses []seedStatus) (plan, error) {
 		if err := sameCluster(me, s.info, s.addr); err != nil {
 			return plan{}, err
 		}
-		// Prefer the seed with the newest metadata. A seed that is behind may have left the cluster, and then gets no
-		// more updates.
+		// Prefer the seed with the newest metadata. A seed that is behind may have left the cluster, and know none of
+		// its members.
 		if join < 0 || s.info.Epoch > statuses[join].info.Epoch {
 			join = i
 		}

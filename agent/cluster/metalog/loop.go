@@ -323,7 +323,9 @@ func (p *loop) probe(nodes []helenus.HostID, answers probeAnswers, end func()) {
 	default:
 		ask(p.l, p.l.target(nodes[0]), verbPull, &pullRequest{Have: p.l.published.Load().history.end()},
 			func(a response[pullResponse]) {
-				if a.err == nil {
+				// A new node that has not stored the metadata yet counts as down. It needs a leader to finish its
+				// registration, so a group that depended on its vote would never have one.
+				if a.err == nil && a.value.Epoch > 0 {
 					answers[nodes[0]] = &a.value
 				}
 				p.post(func() { p.probe(nodes[1:], answers, end) })

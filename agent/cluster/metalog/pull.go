@@ -298,16 +298,9 @@ func (s *server) piece(out *pullResponse, offset uint64) {
 
 // fetch downloads another node's metadata into memory without storing it. The argument least is the lowest acceptable
 // epoch. Nodes use fetch when they join or restore their metadata.
-//
-// It fails if the metadata has another cluster name than the configured one, or another cluster id than s. The
-// handshake cannot ensure that, because a node without metadata has no cluster id to present.
 func (l *Log) fetch(
 	ctx context.Context, to wire.Target, s *meta.State, h history, least meta.Epoch,
 ) (*meta.State, history, error) {
-	if s == nil {
-		s = meta.New(l.cfg.Local)
-	}
-	known := s
 	var coming *download
 	for ctx.Err() == nil {
 		req := pullRequest{Have: h.end()}
@@ -331,11 +324,6 @@ func (l *Log) fetch(
 		}
 		switch {
 		case coming != nil || s.Epoch < a.value.Epoch:
-		case s.Founded() && s.ClusterName != l.cfg.ClusterName:
-			return nil, history{}, fmt.Errorf("it is in cluster %q, and this node is configured for %q",
-				s.ClusterName, l.cfg.ClusterName)
-		case known.Founded() && s.ClusterID != known.ClusterID:
-			return nil, history{}, errors.New("it is in another cluster of the same name")
 		case s.Epoch >= least && s.Founded():
 			l.cfg.OnState(s)
 			return s, h, nil

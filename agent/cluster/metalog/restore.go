@@ -6,9 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"helenus"
@@ -67,10 +65,6 @@ func (l *Log) Restore(ctx context.Context, w wire.Caller) error {
 	if s.Node(l.self) == nil {
 		return fmt.Errorf("cluster: %s, host id %s: %w", s.ClusterName, l.self, ErrRemoved)
 	}
-	if have := l.State(); have.Founded() && have.ClusterID != s.ClusterID {
-		return fmt.Errorf("%w, and so is its second copy; the seeds belong to another cluster, %s", l.corruption,
-			s.ClusterName)
-	}
 	if err := l.checkHistory(l.State(), s, nil); err != nil {
 		return err
 	}
@@ -92,86 +86,50 @@ func (l *Log) Restore(ctx context.Context, w wire.Caller) error {
 	return l.begin()
 }
 
-// newest fetches the latest metadata. It asks seeds and members until one responds. Then it asks all voters, because at
-// least one of them has every committed change.
-//
-// It waits for metadata that is as new as this node's was. With older metadata, the node would discard the commit log
-// records and hints of newer tables, and serve truncated ones. Only the changes of a sole voter can be lost for good.
+// newest searches for the latest metadata until the result is safe to adopt, or ctx ends.
 func (l *Log) newest(ctx context.Context) (*meta.State, history, error) {
-	var s *meta.State
-	var h history
-	reached := l.reached()
-	had := max(reached, l.State().Epoch)
-	began, results := time.Now(), map[helenus.Endpoint]string{}
+	had := max(l.reached(), l.State().Epoch)
+	began := time.Now()
+	var problem error
 	for {
-		clear(results)
-		for at := l.nextSource(s, results); at.IsValid(); at = l.nextSource(s, results) {
-			limited, cancel := context.WithTimeout(ctx, l.cfg.CommitTimeout)
-			next, chain, err := l.fetch(limited, wire.Target{Addr: at}, s, h, 0)
-			cancel()
-			results[at] = ""
-			if err != nil {
-				results[at] = reason(err)
-			} else if s == nil || next.Epoch > s.Epoch {
-				s, h = next, chain
-			}
+		found := l.search(ctx, l.seeds.Load().addresses)
+		if ctx.Err() != nil { // the search is incomplete, so the previous one has the better reason
+			return nil, history{}, cmp.Or(problem, ctx.Err())
 		}
-		missing := slices.SortedFunc(maps.Keys(results), helenus.Endpoint.Compare)
-		missing = slices.DeleteFunc(missing, func(at helenus.Endpoint) bool { return results[at] == "" })
-		decides := s != nil && slices.Equal(s.Voters, []helenus.HostID{l.self})
-		isOlder := s != nil && !decides && s.Epoch < had
-		hasWaited := len(missing) == 0 || (!decides && time.Since(began) >= restoreWait)
-		if s != nil && hasWaited && !isOlder {
-			return s, h, nil
+		problem = l.checkFound(found, had, time.Since(began))
+		if problem == nil {
+			return found.state, found.history, nil
 		}
-		if pause.For(ctx, entryPause) {
-			continue
-		}
-		if isOlder {
-			return nil, h, fmt.Errorf("this node had epoch %d, and the voters that respond have only %d: restart it "+
-				"when the others are up, or first run `ctl metadata recover` on a member if they are permanently "+
-				"lost", had, s.Epoch)
-		}
-		return nil, h, errNoSource(missing, results, decides)
+		pause.For(ctx, entryPause)
 	}
 }
 
-// errNoSource returns the error for a restore that could not reach the nodes in missing. results holds the reason for
-// each node.
-func errNoSource(missing []helenus.Endpoint, results map[helenus.Endpoint]string, wasSoleVoter bool) error {
-	var each []string
-	for _, at := range missing {
-		each = append(each, fmt.Sprintf("%s: %s", at, cmp.Or(results[at], "no response")))
+// checkFound returns why this node must not adopt the result of a search yet. The argument had is the latest epoch that
+// this node is known to have stored, and waited is the time since the first search.
+//
+// With older metadata than it had, the node would discard the commit log records and hints of newer tables, and serve
+// truncated ones. Only the changes of a sole voter can be lost for good.
+func (l *Log) checkFound(found *searchResult, had meta.Epoch, waited time.Duration) error {
+	s := found.state
+	isSilent := func(id helenus.HostID) bool { return id != l.self && !found.responded[id] }
+	isSoleVoter := slices.Equal(s.Voters, []helenus.HostID{l.self})
+	// The missing changes may have added members and voters, so even a seed that s does not list could have them.
+	isLostForGood := isSoleVoter && len(found.failures) == 0
+	switch {
+	case !found.hasMemberResponded():
+		return errors.New("no other member responds: restart this node when they are up, and list them as seeds" +
+			found.explain())
+	case isSoleVoter && slices.ContainsFunc(s.Nodes, func(n *meta.Node) bool { return isSilent(n.HostID) }):
+		return errors.New("this node was the only voter, so any member may have the newest copy: restart it when " +
+			"all are up, or first run `ctl metadata recover` on one if others are permanently lost" + found.explain())
+	case s.Epoch < had && !isLostForGood:
+		return fmt.Errorf("this node had epoch %d, and the members that respond have only %d: restart it when the "+
+			"others are up, or first run `ctl metadata recover` on a member if they are permanently lost%s",
+			had, s.Epoch, found.explain())
+	case waited < restoreWait && slices.ContainsFunc(s.Voters, isSilent):
+		return errors.New("a voter that does not respond may have a newer copy: restart this node" + found.explain())
 	}
-	text := "other members have a copy: restart this node when they are up"
-	if wasSoleVoter {
-		text = "this node was the only voter, so any member may have the newest copy: restart it when all are up, " +
-			"or first run `ctl metadata recover` on one if others are permanently lost"
-	}
-	return fmt.Errorf("%s (%s)", text, strings.Join(each, "; "))
-}
-
-// nextSource returns the next address to ask, or the zero address if none is left. s is the latest metadata fetched so
-// far, or nil.
-func (l *Log) nextSource(s *meta.State, results map[helenus.Endpoint]string) helenus.Endpoint {
-	var all []helenus.Endpoint
-	everybody := s == nil
-	if everybody {
-		s = l.State()
-		all = slices.Clone(l.seeds.Load().addresses)
-	}
-	decides := slices.Equal(s.Voters, []helenus.HostID{l.self})
-	for _, n := range s.Nodes {
-		if n.HostID != l.self && (everybody || decides || s.IsVoter(n.HostID)) {
-			all = append(all, n.Broadcast)
-		}
-	}
-	for _, at := range all {
-		if _, asked := results[at]; !asked && at != l.cfg.Node.Broadcast && at != l.cfg.Node.Listen {
-			return at
-		}
-	}
-	return helenus.Endpoint{}
+	return nil
 }
 
 // Abstain keeps this node from voting until the voters have formed a new raft group, because it may

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"regexp"
 	"slices"
 	"strings"
@@ -14,6 +15,7 @@ import (
 	"helenus"
 	"helenus/agent/network/wire"
 	"helenus/internal/meta"
+	"helenus/internal/test/testenv"
 	"helenus/internal/vfs"
 	"helenus/internal/vfs/vfstest"
 )
@@ -130,6 +132,101 @@ func TestLostMetadataIgnoresOtherCluster(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestLostMetadataAfterRandomChanges corrupts a member's metadata after random joins, decommissions and changes of
+// address. Its seeds include the former members and other clusters. It must not start while the other members are down,
+// and must get back all it had once they are up.
+func TestLostMetadataAfterRandomChanges(t *testing.T) {
+	for _, seed := range testenv.SeedList(40) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			inBubble(t, 20, seed, func(b *bubble) {
+				r := rand.New(rand.NewPCG(seed, 9))
+				c := &changingCluster{bubble: b, rnd: r, unused: b.nodes}
+				c.add()
+				for changes := r.IntN(10); changes > 0 || len(c.members) < 2; changes-- {
+					c.change()
+				}
+				n := c.randomMember()
+				had := n.log.State()
+				c.stop(n)
+				n.cfg.Seeds = nil
+				for _, other := range b.nodes {
+					if other.log != nil {
+						n.cfg.Seeds = append(n.cfg.Seeds, other.at)
+					}
+				}
+				file := snapshotName
+				if _, err := n.fs.Stat(n.cfg.Dir + "/" + file); err != nil {
+					file = n.logFile(t)
+				}
+				n.spoil(t, file, spoilers["zeroed"])
+				b.net.set(func(from, to helenus.Endpoint) bool {
+					isMember := slices.ContainsFunc(c.members, func(m *testNode) bool { return m.at == to })
+					return from == n.at && isMember
+				})
+				if err := n.start(); err == nil || errors.Is(err, ErrRemoved) {
+					t.Fatalf("without the other members, the start ends with: %v", err)
+				}
+				b.net.set(nil)
+				c.run(n)
+				if s := n.log.State(); s.Epoch < had.Epoch || s.ClusterID != had.ClusterID {
+					t.Errorf("restored epoch %d of cluster %x, had %d of %x", s.Epoch, s.ClusterID, had.Epoch, had.ClusterID)
+				}
+			})
+		})
+	}
+}
+
+// TestSoleVoterKeepsReadableChanges: the other member has missed many changes, of which the voter can still read some.
+func TestSoleVoterKeepsReadableChanges(t *testing.T) {
+	inBubble(t, 2, 1, func(b *bubble) {
+		c := &changingCluster{bubble: b, unused: b.nodes}
+		c.add()
+		c.add()
+		voter, other := c.members[0], c.members[1]
+		behind := other.log.State().Epoch
+		c.stop(other)
+		for i := range 25 { // more than a snapshot's worth
+			b.commit(0, createKeyspace(i))
+		}
+		c.stop(voter)
+		voter.spoil(t, voter.logFile(t), spoilers["flipped"])
+		c.run(other)
+		c.run(voter)
+		if s := b.equal(); s.Epoch <= behind {
+			t.Errorf("restored epoch %d, although the voter's snapshot is newer", s.Epoch)
+		}
+	})
+}
+
+// TestFormerSoleVoterIsNotRolledBack: the only member that responds has missed that the cluster has grown, and takes
+// this node for the sole voter, whose lost changes nobody else could have.
+func TestFormerSoleVoterIsNotRolledBack(t *testing.T) {
+	inBubble(t, 4, 1, func(b *bubble) {
+		c := &changingCluster{bubble: b, unused: b.nodes}
+		c.add()
+		c.add()
+		n, stale := c.members[0], c.members[1]
+		b.isolate(stale.at, helenus.Endpoint{})
+		c.add()
+		c.add()
+		had := n.log.State().Epoch
+		c.stop(n)
+		n.cfg.Seeds = []helenus.Endpoint{stale.at, c.members[2].at}
+		n.spoil(t, n.logFile(t), spoilers["zeroed"])
+		b.net.set(func(from, to helenus.Endpoint) bool { // two sides
+			return (from == n.at || from == stale.at) != (to == n.at || to == stale.at)
+		})
+		if err := n.start(); err == nil {
+			t.Fatalf("the node had epoch %d, and has started with %d", had, n.log.State().Epoch)
+		}
+		b.isolate(stale.at, n.at)
+		c.run(n)
+		if got := n.log.State().Epoch; got < had {
+			t.Errorf("the node had epoch %d, and has started with %d", had, got)
+		}
+	})
 }
 
 // TestLostMetadataDoesNotVote: with one other voter there is no majority that remembers
