@@ -58,14 +58,22 @@ func (l *Log) Restore(ctx context.Context, w wire.Caller) error {
 	log.Error("both copies of the metadata are corrupt; fetching it from other members", "error", l.corruption)
 	l.loop.transport.Store(&transport{w, nil})
 	defer l.loop.transport.Store(nil)
-	s, h, err := l.newest(ctx)
+	own := l.published.Load()
+	had := max(l.reached(), own.state.Epoch)
+	s, h, err := l.newest(ctx, had)
 	if err != nil {
 		return fmt.Errorf("%w, and so is its second copy; %w", l.corruption, err)
 	}
-	if s.Node(l.self) == nil {
-		return fmt.Errorf("cluster: %s, host id %s: %w", s.ClusterName, l.self, ErrRemoved)
+	// Check for divergence first. A node whose join was undone is not listed either, but must not discard its data.
+	if err := l.checkHistory(own.state, s, own.history.forkFrom(h.points())); err != nil {
+		return err
 	}
-	if err := l.checkHistory(l.State(), s, nil); err != nil {
+	if s.Node(l.self) == nil {
+		err := fmt.Errorf("cluster: %s, host id %s: %w", s.ClusterName, l.self, ErrRemoved)
+		if s.Epoch.Incarnation() > had.Incarnation() { // the unreadable changes may have diverged
+			err = fmt.Errorf("%w. A recovery of the metadata may have undone its join, so it may hold the only copies "+
+				"of some rows: copy its SSTables elsewhere before that, and restore the copy with ctl load", err)
+		}
 		return err
 	}
 	if err := l.Abstain(); err != nil {
@@ -86,9 +94,9 @@ func (l *Log) Restore(ctx context.Context, w wire.Caller) error {
 	return l.begin()
 }
 
-// newest searches for the latest metadata until the result is safe to adopt, or ctx ends.
-func (l *Log) newest(ctx context.Context) (*meta.State, history, error) {
-	had := max(l.reached(), l.State().Epoch)
+// newest searches for the latest metadata until the result is safe to adopt, or ctx ends. The argument had is the latest
+// epoch that this node is known to have stored.
+func (l *Log) newest(ctx context.Context, had meta.Epoch) (*meta.State, history, error) {
 	began := time.Now()
 	var problem error
 	for {
@@ -104,28 +112,29 @@ func (l *Log) newest(ctx context.Context) (*meta.State, history, error) {
 	}
 }
 
-// checkFound returns why this node must not adopt the result of a search yet. The argument had is the latest epoch that
-// this node is known to have stored, and waited is the time since the first search.
-//
-// With older metadata than it had, the node would discard the commit log records and hints of newer tables, and serve
-// truncated ones. Only the changes of a sole voter can be lost for good.
+// checkFound returns why this node must not adopt the result of a search yet. The argument waited is the time since the
+// first search.
 func (l *Log) checkFound(found *searchResult, had meta.Epoch, waited time.Duration) error {
 	s := found.state
 	isSilent := func(id helenus.HostID) bool { return id != l.self && !found.responded[id] }
 	isSoleVoter := slices.Equal(s.Voters, []helenus.HostID{l.self})
-	// The missing changes may have added members and voters, so even a seed that s does not list could have them.
-	isLostForGood := isSoleVoter && len(found.failures) == 0
 	switch {
 	case !found.hasMemberResponded():
-		return errors.New("no other member responds: restart this node when they are up, and list them as seeds" +
-			found.explain())
+		return errors.New("no other member responds: restart this node when they are up and among its seeds, or " +
+			"without other seeds if it is the only member" + found.explain())
+	case s.Epoch < had:
+		// With older metadata, the node would discard the commit log records and hints of newer tables, and serve
+		// truncated ones. That s names it as the sole voter is no excuse: the missing changes may have added voters.
+		lastResort := "first run `ctl metadata recover` on a member with that epoch"
+		if s == l.State() {
+			lastResort = "remove " + l.reachedPath() + " to continue from the readable part of this node's own copy"
+		}
+		return fmt.Errorf("this node had epoch %d, and the newest copy found has only %d%s: restart it when the "+
+			"others are up. If no member has the later changes, %s; that loses those changes and the unflushed rows "+
+			"of their tables", had, s.Epoch, found.explain(), lastResort)
 	case isSoleVoter && slices.ContainsFunc(s.Nodes, func(n *meta.Node) bool { return isSilent(n.HostID) }):
 		return errors.New("this node was the only voter, so any member may have the newest copy: restart it when " +
 			"all are up, or first run `ctl metadata recover` on one if others are permanently lost" + found.explain())
-	case s.Epoch < had && !isLostForGood:
-		return fmt.Errorf("this node had epoch %d, and the members that respond have only %d: restart it when the "+
-			"others are up, or first run `ctl metadata recover` on a member if they are permanently lost%s",
-			had, s.Epoch, found.explain())
 	case waited < restoreWait && slices.ContainsFunc(s.Voters, isSilent):
 		return errors.New("a voter that does not respond may have a newer copy: restart this node" + found.explain())
 	}

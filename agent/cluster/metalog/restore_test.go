@@ -178,7 +178,8 @@ func TestLostMetadataAfterRandomChanges(t *testing.T) {
 	}
 }
 
-// TestSoleVoterKeepsReadableChanges: the other member has missed many changes, of which the voter can still read some.
+// TestSoleVoterKeepsReadableChanges: the other member has missed many changes, of which the voter can still read some. The
+// voter gives up the rest only when the operator follows its advice.
 func TestSoleVoterKeepsReadableChanges(t *testing.T) {
 	inBubble(t, 2, 1, func(b *bubble) {
 		c := &changingCluster{bubble: b, unused: b.nodes}
@@ -193,6 +194,13 @@ func TestSoleVoterKeepsReadableChanges(t *testing.T) {
 		c.stop(voter)
 		voter.spoil(t, voter.logFile(t), spoilers["flipped"])
 		c.run(other)
+		marker := voter.cfg.Dir + ".epoch"
+		if err := voter.start(); err == nil || !strings.Contains(err.Error(), "remove "+marker) {
+			t.Fatalf("the start ends with: %v", err)
+		}
+		if err := voter.fs.Remove(marker); err != nil {
+			t.Fatal(err)
+		}
 		c.run(voter)
 		if s := b.equal(); s.Epoch <= behind {
 			t.Errorf("restored epoch %d, although the voter's snapshot is newer", s.Epoch)
@@ -213,7 +221,7 @@ func TestFormerSoleVoterIsNotRolledBack(t *testing.T) {
 		c.add()
 		had := n.log.State().Epoch
 		c.stop(n)
-		n.cfg.Seeds = []helenus.Endpoint{stale.at, c.members[2].at}
+		n.cfg.Seeds = []helenus.Endpoint{stale.at}
 		n.spoil(t, n.logFile(t), spoilers["zeroed"])
 		b.net.set(func(from, to helenus.Endpoint) bool { // two sides
 			return (from == n.at || from == stale.at) != (to == n.at || to == stale.at)
@@ -221,10 +229,155 @@ func TestFormerSoleVoterIsNotRolledBack(t *testing.T) {
 		if err := n.start(); err == nil {
 			t.Fatalf("the node had epoch %d, and has started with %d", had, n.log.State().Epoch)
 		}
-		b.isolate(stale.at, n.at)
+		b.net.set(nil)
+		n.cfg.Seeds = append(n.cfg.Seeds, c.members[2].at)
 		c.run(n)
 		if got := n.log.State().Epoch; got < had {
 			t.Errorf("the node had epoch %d, and has started with %d", had, got)
+		}
+	})
+}
+
+// TestLostMetadataWithStaleMembers corrupts a member's metadata while random others are down or have old copies, and
+// none of those reach each other. In some runs the operator recovers the metadata meanwhile. The node must never go back
+// to an older epoch or be told to discard its data, and must start if one of its seeds is current.
+func TestLostMetadataWithStaleMembers(t *testing.T) {
+	for _, seed := range testenv.SeedList(60) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			inBubble(t, 10, seed, func(b *bubble) {
+				r := rand.New(rand.NewPCG(seed, 78))
+				c := &changingCluster{bubble: b, rnd: r, unused: b.nodes}
+				oldDisks := c.growKeepingDisks()
+				n := c.randomMember()
+				had := n.log.State().Epoch
+				b.stopAll()
+				b.net.set(func(from, to helenus.Endpoint) bool { return from != n.at && to != n.at })
+				n.cfg.Seeds = nil
+				var running []*testNode
+				hasCurrentSeed := false
+				for _, other := range c.members {
+					if other == n {
+						continue
+					}
+					if disks := oldDisks[other]; len(disks) > 0 && r.IntN(2) == 0 {
+						other.fs = disks[r.IntN(len(disks))]
+					}
+					isSeed := len(n.cfg.Seeds) == 0 || r.IntN(2) == 0
+					if isSeed {
+						n.cfg.Seeds = append(n.cfg.Seeds, other.at)
+					}
+					if r.IntN(3) > 0 {
+						b.start(slices.Index(b.nodes, other))
+						running = append(running, other)
+						hasCurrentSeed = hasCurrentSeed || (isSeed && other.log.State().Epoch >= had)
+					}
+				}
+				file := snapshotName
+				if _, err := n.fs.Stat(n.cfg.Dir + "/" + file); err != nil || r.IntN(2) == 0 {
+					file = n.logFile(t)
+				}
+				n.spoil(t, file, spoilers[[]string{"zeroed", "flipped"}[r.IntN(2)]])
+
+				var operator sync.WaitGroup
+				recovered := false
+				if len(running) > 0 && r.IntN(3) == 0 {
+					operator.Go(func() {
+						pass(time.Duration(r.IntN(20000)) * time.Millisecond)
+						_, err := running[r.IntN(len(running))].log.Recover(context.Background(), time.Now())
+						recovered = err == nil
+					})
+				}
+				err := n.start()
+				if err == nil && n.log.State().Epoch < had {
+					t.Errorf("the node had epoch %d, and has started with %d", had, n.log.State().Epoch)
+				}
+				operator.Wait()
+				if err != nil {
+					hasDiverged := recovered && (errors.Is(err, ErrDiverged) || strings.Contains(err.Error(), "copy its SSTables"))
+					if !hasDiverged && (hasCurrentSeed || errors.Is(err, ErrRemoved)) {
+						t.Errorf("the start ends with: %v", err)
+					}
+				}
+				for _, other := range c.members {
+					if other.log != nil {
+						_ = other.stop() // it may have diverged from the recovered metadata
+					}
+				}
+			})
+		})
+	}
+}
+
+// growKeepingDisks adds random members and keyspaces, and returns copies of each member's disk from before each step.
+func (c *changingCluster) growKeepingDisks() map[*testNode][]*vfstest.Mem {
+	for _, n := range c.nodes {
+		n.cfg.SnapshotEntries = 3 + c.rnd.IntN(20)
+	}
+	c.add()
+	c.add()
+	disks := map[*testNode][]*vfstest.Mem{}
+	for i := range 2 + c.rnd.IntN(7) {
+		for _, n := range c.members {
+			disks[n] = append(disks[n], n.fs.Kill())
+		}
+		if c.rnd.IntN(2) == 0 {
+			c.add()
+		} else {
+			c.commit(0, createKeyspace(i))
+			pass(12 * time.Second)
+		}
+	}
+	return disks
+}
+
+// TestLostMetadataAfterUndoneJoin: the metadata is recovered on a member that has missed a node's join. That node may
+// hold the only copies of some rows, whichever part of its metadata it can still read.
+func TestLostMetadataAfterUndoneJoin(t *testing.T) {
+	for file, advice := range map[string]string{logPrefix: "copy this node's SSTables", snapshotName: "copy its SSTables"} {
+		t.Run(file, func(t *testing.T) {
+			inBubble(t, 4, 1, func(b *bubble) {
+				c := &changingCluster{bubble: b, unused: b.nodes}
+				for range 3 {
+					c.add()
+				}
+				stale := c.members[2]
+				c.stop(stale)
+				c.add()
+				b.commit(0, createKeyspace(1))
+				pass(10 * time.Second)
+				b.stopAll()
+				n := c.members[3]
+				n.cfg.Seeds = []helenus.Endpoint{stale.at}
+				if file == logPrefix {
+					file = n.logFile(t)
+				}
+				n.spoil(t, file, spoilers["zeroed"])
+				c.run(stale)
+				b.recover(2)
+				if err := n.start(); err == nil || !strings.Contains(err.Error(), advice) {
+					t.Errorf("the start ends with: %v", err)
+				}
+			})
+		})
+	}
+}
+
+// TestLostMetadataOnAnotherBranch: the readable part of a node's metadata has a keyspace that the others' branch lacks.
+func TestLostMetadataOnAnotherBranch(t *testing.T) {
+	inBubble(t, 3, 1, func(b *bubble) {
+		b.fork(0, 3, createKeyspace(99))
+		b.start(1, 2)
+		pass(20 * time.Second)
+		for i := range 6 {
+			b.commit(1, createKeyspace(50+i))
+		}
+		n := b.nodes[0]
+		n.spoil(t, n.logFile(t), func(log []byte) []byte {
+			log[len(log)-8] ^= 1 // in the last entry
+			return log
+		})
+		if err := n.start(); !errors.Is(err, ErrDiverged) {
+			t.Errorf("the start ends with: %v", err)
 		}
 	})
 }
