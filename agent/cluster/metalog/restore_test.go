@@ -171,15 +171,16 @@ func TestLostMetadataAfterRandomChanges(t *testing.T) {
 				b.net.set(nil)
 				c.run(n)
 				if s := n.log.State(); s.Epoch < had.Epoch || s.ClusterID != had.ClusterID {
-					t.Errorf("restored epoch %d of cluster %x, had %d of %x", s.Epoch, s.ClusterID, had.Epoch, had.ClusterID)
+					t.Errorf("restored epoch %d of cluster %x, had %d of %x",
+						s.Epoch, s.ClusterID, had.Epoch, had.ClusterID)
 				}
 			})
 		})
 	}
 }
 
-// TestSoleVoterKeepsReadableChanges: the other member has missed many changes, of which the voter can still read some. The
-// voter gives up the rest only when the operator follows its advice.
+// TestSoleVoterKeepsReadableChanges: the other member has missed many changes, of which the voter can still read some.
+// The voter gives up the rest only when the operator follows its advice.
 func TestSoleVoterKeepsReadableChanges(t *testing.T) {
 	inBubble(t, 2, 1, func(b *bubble) {
 		c := &changingCluster{bubble: b, unused: b.nodes}
@@ -293,7 +294,8 @@ func TestLostMetadataWithStaleMembers(t *testing.T) {
 				}
 				operator.Wait()
 				if err != nil {
-					hasDiverged := recovered && (errors.Is(err, ErrDiverged) || strings.Contains(err.Error(), "copy its SSTables"))
+					keepsData := errors.Is(err, ErrDiverged) || strings.Contains(err.Error(), "copy its SSTables")
+					hasDiverged := recovered && keepsData
 					if !hasDiverged && (hasCurrentSeed || errors.Is(err, ErrRemoved)) {
 						t.Errorf("the start ends with: %v", err)
 					}
@@ -333,7 +335,10 @@ func (c *changingCluster) growKeepingDisks() map[*testNode][]*vfstest.Mem {
 // TestLostMetadataAfterUndoneJoin: the metadata is recovered on a member that has missed a node's join. That node may
 // hold the only copies of some rows, whichever part of its metadata it can still read.
 func TestLostMetadataAfterUndoneJoin(t *testing.T) {
-	for file, advice := range map[string]string{logPrefix: "copy this node's SSTables", snapshotName: "copy its SSTables"} {
+	for file, advice := range map[string]string{
+		logPrefix:    "copy this node's SSTables",
+		snapshotName: "copy its SSTables",
+	} {
 		t.Run(file, func(t *testing.T) {
 			inBubble(t, 4, 1, func(b *bubble) {
 				c := &changingCluster{bubble: b, unused: b.nodes}
