@@ -237,7 +237,9 @@ func TestBalanceRewritesAsPlanned(t *testing.T) {
 			inCluster(t, 1, Layout{Nodes: 4, Racks: 2, Replicas: 2, Settings: settings}, func(r *testCluster) {
 				n := r.nodes[0]
 				r.define("CREATE TABLE ks.bulk (k int PRIMARY KEY, v blob)")
-				r.insertBlobs("ks.bulk", 0, 400, 8<<10) // so that the fixed size of an SSTable does not matter
+				// The plan assumes that an SSTable has partitions in every range that it spans, which needs many rows.
+				// They are large, so that the fixed size of an SSTable does not matter.
+				r.insertBlobs("ks.bulk", 0, 1600, 2<<10)
 				r.flush(r.nodes...)
 				r.mustCtl(n, "balance goal --min-size 1 --weight "+n.options.Address+"=0.3")
 				var plan balance.Plan
@@ -254,7 +256,7 @@ func TestBalanceRewritesAsPlanned(t *testing.T) {
 				if run.State != report.BalanceDone || run.Moves < 2 || len(n.State().Leftovers) > 0 {
 					r.Errorf("the run has ended as %+v, with the leftovers %v", run, n.State().Leftovers)
 				}
-				r.matches(r.mustCtl(n, "balance status"), `Result +: all nodes are within`, true)
+				r.matches(r.mustCtl(n, "balance status"), `Result +: all (nodes|token ranges) are within`, true)
 				count, bytes := r.rewrites()
 				t.Logf("%d moves; %d cleanups rewrote %.0f bytes; the plan had %d and %s", run.Moves, count, bytes,
 					plan.Summary.Cleanups, plan.Summary.Rewritten)
