@@ -26,6 +26,7 @@ func TestJoinRacesWithFirstTable(t *testing.T) {
 		r.Network().Cut(joins.Host(), leader.Host(), false)
 		r.nodes = append(r.nodes, joins)
 		r.awaitStable(time.Minute)
+		r.RunFor(5 * time.Second) // until gossip shows the new node as up, even if it has joined at once
 		r.wantsRows(rows)
 		r.wantsAdvice(joins.Log(), "without its existing rows") // or the race has not happened
 	})
