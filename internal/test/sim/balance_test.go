@@ -256,7 +256,7 @@ func TestBalanceRewritesAsPlanned(t *testing.T) {
 				if run.State != report.BalanceDone || run.Moves < 2 || len(n.State().Leftovers) > 0 {
 					r.Errorf("the run has ended as %+v, with the leftovers %v", run, n.State().Leftovers)
 				}
-				r.matches(r.mustCtl(n, "balance status"), `Result +: all (nodes|token ranges) are within`, true)
+				r.matches(r.mustCtl(n, "balance status"), `Result +: all nodes are within`, true)
 				count, bytes := r.rewrites()
 				t.Logf("%d moves; %d cleanups rewrote %.0f bytes; the plan had %d and %s", run.Moves, count, bytes,
 					plan.Summary.Cleanups, plan.Summary.Rewritten)
