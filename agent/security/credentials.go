@@ -109,7 +109,7 @@ func (c *Credentials) ApplyTo(log *metalog.Config) error {
 	log.NeverFound, log.OnState = true, c.Identity.Follow
 	switch {
 	case c.Identity.Prepared():
-		host, err := metalog.HostID(c.r.FS, log.Dir, log.Rand)
+		host, err := log.HostID(c.r.FS)
 		if log.Founding = c.Identity.Founding(
 			host,
 		); err != nil || log.Founding == nil ||

@@ -114,11 +114,18 @@ func (l *Log) path(name string) string { return vfs.Join(l.cfg.Dir, name) }
 // HostID returns the host id of the node whose metadata is in dir, and generates it if the node is new. It lets the
 // node get a certificate before its first start. The node may be running.
 func HostID(fsys vfs.FS, dir string, random io.Reader) (helenus.HostID, error) {
-	if id := StoredHostID(fsys, dir); id != (helenus.HostID{}) {
+	cfg := Config{Dir: dir, Rand: random}
+	return cfg.HostID(fsys)
+}
+
+// HostID returns the host id that Open will use with this configuration. Unlike the function HostID, it can restore a
+// corrupt one from Owner.
+func (c *Config) HostID(fsys vfs.FS) (helenus.HostID, error) {
+	if id := StoredHostID(fsys, c.Dir); id != (helenus.HostID{}) {
 		return id, nil
 	}
-	l := &Log{fs: mirror{fsys, dir}, cfg: Config{Dir: dir, Rand: random}}
-	if err := l.fs.MkdirAll(dir); err != nil {
+	l := &Log{fs: mirror{fsys, c.Dir}, cfg: *c}
+	if err := l.fs.MkdirAll(c.Dir); err != nil {
 		return l.self, fmt.Errorf("cluster: %w", err)
 	}
 	return l.identity()

@@ -234,8 +234,13 @@ func TestCorruptionOnOneReplica(t *testing.T) {
 // TestLostMetadata corrupts both copies of one node's metadata files. The node must fetch the metadata from its peers
 // before it opens its tables, so that it loses no write in its commit log.
 func TestLostMetadata(t *testing.T) {
+	t.Run("open", func(t *testing.T) { loseMetadata(t, Layout{Nodes: 3, Racks: 3}) })
+	t.Run("secured", func(t *testing.T) { loseMetadata(t, Layout{Nodes: 3, Racks: 3, Managed: true, Secured: true}) })
+}
+
+func loseMetadata(t *testing.T, layout Layout) {
 	for _, seed := range testenv.SeedList(1) {
-		inCluster(t, seed, Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
+		inCluster(t, seed, layout, func(r *testCluster) {
 			victim := r.nodes[1]
 			victim.Tamper()
 			keys := r.keysOf(4, r.nodes...)
