@@ -13,6 +13,9 @@ type Stats struct {
 	CompactedBytes, CompactedData       atomic.Uint64 // bytes of output SSTables; uncompressed bytes of the inputs
 	FlushedBytes                        atomic.Uint64 // bytes of the SSTables that flushes wrote
 	AbortedCompactions                  atomic.Uint64
+	// Reclaims counts the Compactions that ran because of garbage, and ReclaimedBytes the space that they have freed.
+	Reclaims, ReclaimedBytes atomic.Uint64
+	SampledBytes             atomic.Uint64 // uncompressed bytes that were read to measure garbage
 	// LogCorruptions counts the parts of the commit log that held acknowledged writes but could not be replayed.
 	LogCorruptions atomic.Uint64
 	// RebuiltSSTables and Refetches count the healings of each Remedy.
