@@ -100,8 +100,16 @@ func storeOptions(r *platform.Resources, c *cluster.Member) store.Options {
 	throttle := func(ctx context.Context, bytes int64) error {
 		return cmp.Or(r.Settings.Compaction.Wait(ctx, bytes), r.Scheduler.PaceDisk(ctx, elastic.Compaction, bytes))
 	}
+	// Only an operator's limit applies to reclaiming. The default one could let the disk fill up.
+	reclaimThrottle := func(ctx context.Context, bytes int64) error {
+		if r.Settings.Config().CompactionBytesPerSec != config.AutoRate {
+			return throttle(ctx, bytes)
+		}
+		return r.Scheduler.PaceDisk(ctx, elastic.Compaction, bytes)
+	}
 	return store.Options{
 		CompactionThrottle: throttle,
+		ReclaimThrottle:    reclaimThrottle,
 		ResponseCork:       &r.ResponseCork,
 		FS:                 r.FS,
 		DataDir:            cfg.DataDirectories[0],

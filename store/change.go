@@ -13,7 +13,6 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/vfs"
-	"helenus/store/commitlog"
 	"helenus/store/snapshot"
 )
 
@@ -358,7 +357,7 @@ func (t *table) removeAllRows() error {
 			return err
 		}
 	}
-	if len(v.flushing) > 0 || t.undiscardedLog != (commitlog.Position{}) {
+	if len(v.flushing) > 0 || t.undiscardedLog.Load() != nil {
 		for _, g := range v.flushing {
 			g.writers.Wait()
 		}

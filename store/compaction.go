@@ -167,13 +167,17 @@ func (t *table) chooseCompaction(pick picker, requested bool) (*compaction, erro
 	}
 	// Release the view before the compaction runs. It pins memtables, and writers may be waiting for their memory.
 	defer v.release()
+	// This is checked after the view is acquired, because a flush sets it before it publishes its SSTables.
+	if !requested && t.undiscardedLog.Load() != nil {
+		return nil, nil
+	}
 	// It is read again afterwards. A load suspends purging before it adds SSTables, so the view may have loaded
 	// tombstones that the earlier horizon would purge before their rows have arrived.
 	gcBefore = gcBefore.Min(t.gcBefore(def))
 	c := &compaction{
 		t:         t,
 		def:       def,
-		state:     t.compactionState(v, gcBefore),
+		state:     t.compactionState(v),
 		gcBefore:  gcBefore,
 		requested: requested,
 		ended:     make(chan struct{}),
@@ -195,7 +199,7 @@ func (t *table) chooseCompaction(pick picker, requested bool) (*compaction, erro
 			return nil, err
 		}
 		if !requested && first {
-			t.warnOfSpace(err)
+			t.warnOfSpace(c.task, err)
 		}
 		if requested || (err == nil && t.store.Compactor.hasWorkerFor(c.bytes)) {
 			break
@@ -289,13 +293,13 @@ func (c *compaction) unregister() {
 	close(c.ended)
 }
 
-// outputDefinition returns the definition with which the outputs are written. It includes dropped columns if an input
-// has cells for them.
-func (c *compaction) outputDefinition() *schema.Table {
-	if slices.ContainsFunc(c.files, func(f *sstable.Table) bool { return f.HoldsDropped(c.def) }) {
-		return c.def.WithDropped()
+// outputDefinition returns the definition with which the outputs of a compaction are written. It includes dropped
+// columns if an input has cells for them.
+func outputDefinition(def *schema.Table, inputs []*sstable.Table) *schema.Table {
+	if slices.ContainsFunc(inputs, func(f *sstable.Table) bool { return f.HoldsDropped(def) }) {
+		return def.WithDropped()
 	}
-	return c.def
+	return def
 }
 
 // run executes a registered compaction and unregisters it.
@@ -340,6 +344,9 @@ func (c *compaction) run(ctx context.Context) error {
 	if c.task.Reason == reasonRebuild {
 		t.noteRebuilt()
 	}
+	if c.task.Reclaims {
+		c.reportReclaim()
+	}
 	if c.keepRanges == nil {
 		c.reportResult(c.written)
 	}
@@ -348,7 +355,7 @@ func (c *compaction) run(ctx context.Context) error {
 
 // runSteps replaces the inputs range by range; see compact.NextStep. After an error, the completed steps remain.
 func (c *compaction) runSteps(ctx context.Context) error {
-	def, rest := c.outputDefinition(), filesNamed(c.files, c.task.Inputs)
+	def, rest := outputDefinition(c.def, c.files), filesNamed(c.files, c.task.Inputs)
 	c.progress.total.Store(dataBytesOf(rest))
 	for first := true; first || len(rest) > 0; first = false {
 		if !first {
@@ -365,12 +372,15 @@ func (c *compaction) runSteps(ctx context.Context) error {
 			if err := c.checkSpace(compact.Bytes(inputs)); err != nil {
 				return err
 			}
+			if err := c.checkPins(inputs); err != nil {
+				return err
+			}
 			job.TxnID = c.t.newTxnID()
 		}
 		if splitAt != nil {
 			job.Borders = splitAt
 			job.MaxBytes = 0
-			job.Level = inputs[0].Level()
+			job.Level = slices.MinFunc(inputs, byLevel).Level()
 			job.LevelOf = nil
 		}
 		outputs, err := c.runStep(ctx, job)
@@ -387,6 +397,8 @@ func (c *compaction) runSteps(ctx context.Context) error {
 	}
 	return nil
 }
+
+func byLevel(a, b *sstable.Table) int { return cmp.Compare(a.Level(), b.Level()) }
 
 // runStep runs one job, puts its outputs in the place of its inputs, and releases the inputs.
 func (c *compaction) runStep(ctx context.Context, job *compact.Job) (outputs []*sstable.Table, err error) {
@@ -413,12 +425,12 @@ func (c *compaction) runStep(ctx context.Context, job *compact.Job) (outputs []*
 	job.Workers = func() int { return 1 + s.Compactor.borrow(c, len(job.Borders)) }
 	defer s.Compactor.borrow(c, 0)
 	if job.Garbage != compact.KeepGarbage {
-		files, err := t.acquireFiles()
+		others, err := t.acquireShadowing(job.Inputs)
 		if err != nil {
 			return nil, err
 		}
-		defer t.releaseFiles(files)
-		job.Others = sstable.NewRuns(slices.DeleteFunc(withoutFiles(files, job.Inputs), t.isSetApart))
+		defer t.releaseFiles(others)
+		job.Others = sstable.NewRuns(others)
 	}
 	var result *compact.Result
 	switch {
@@ -450,6 +462,24 @@ func (c *compaction) runStep(ctx context.Context, job *compact.Job) (outputs []*
 	t.mu.Unlock()
 	t.releaseFiles(old)
 	return outputs, nil
+}
+
+// acquireShadowing returns the other SSTables that may shadow data in the inputs, with a reference on each. It leaves
+// out those that are set apart, because their data may be discarded.
+func (t *table) acquireShadowing(inputs []*sstable.Table) (others []*sstable.Table, _ error) {
+	v := t.acquireView()
+	if v == nil {
+		return nil, errDropped(t.id)
+	}
+	defer v.release()
+
+	for _, f := range v.files {
+		if !slices.Contains(inputs, f) && !t.isSetApart(f) && compact.MayShadow(f, inputs) {
+			f.Ref()
+			others = append(others, f)
+		}
+	}
+	return others, nil
 }
 
 // job returns the job of a step that merges the given inputs.
@@ -484,6 +514,9 @@ func (c *compaction) job(def *schema.Table, inputs []*sstable.Table) *compact.Jo
 
 		MemtableMinTimestamp: c.state.MemtableMinTimestamp,
 		Refusals:             s.opts.Refusals,
+	}
+	if c.task.Reason == compact.ReasonGarbage {
+		job.Throttle = s.opts.ReclaimThrottle
 	}
 	if c.task.LevelOf != nil {
 		job.LevelOf = func(n int64) int32 { return c.task.LevelOf(written + n) }
@@ -583,7 +616,7 @@ func (o *Options) gcBefore(def *schema.Table) token.Times {
 }
 
 // compactionState collects what the compaction strategy needs to know besides the SSTables.
-func (t *table) compactionState(v *view, gcBefore token.Times) compact.State {
+func (t *table) compactionState(v *view) compact.State {
 	now := t.store.opts.Now().Unix()
 	// An SSTable that holds only purgeable tombstones may still shadow older rows in a memtable. Dropping it without
 	// this bound would resurrect them.
@@ -596,8 +629,6 @@ func (t *table) compactionState(v *view, gcBefore token.Times) compact.State {
 	t.mu.Unlock()
 	out := compact.State{Rounds: rounds, Now: now, MemtableMinTimestamp: least,
 		Compare: t.store.opts.Partitioner.CompareTie, FlushBytes: math.Float64frombits(t.flushBytes.Load())}
-	out.GCBefore = gcBefore
-	out.GraceSeconds = int64(t.def.Load().Options.GCGraceSeconds)
 	out.Owned = func() []token.Range { return t.store.opts.Cluster.Owned(t.def.Load()) }
 	return out
 }
@@ -619,12 +650,13 @@ func (c *compaction) publish(old []*sstable.Table, result *compact.Result, fresh
 	if announced = c.liftsDeletions(old, fresh); announced {
 		t.store.opts.Listener.Ingesting(c.def, []token.Range{token.Whole()})
 	}
+	t.garbage.inherit(old, fresh, c.task.Reclaims)
 	// The outputs replace all inputs in one view. A view with only some of the inputs could show a row without the
 	// tombstone that this step has purged.
 	t.replaceView(func(v *view) *view {
 		return &view{active: v.active, flushing: v.flushing, files: append(withoutFiles(v.files, old), fresh...)}
 	})
-	t.obsoleteBytes.Add(compact.Bytes(old))
+	t.countObsolete(1, old...)
 	t.addRemoval(result.Retire())
 	return announced
 }

@@ -29,8 +29,10 @@ const largeCompaction = 1 << 30
 
 // Compactor tracks the running compactions of all tables, and limits how many background compactions run at once.
 type Compactor struct {
-	store *Store
-	woken chan struct{} // wakes Compactor.run: the SSTables of some table have changed
+	store     *Store
+	woken     chan struct{} // wakes Compactor.run: the SSTables of some table have changed
+	sampler   *sampler
+	reclaimer *reclaimer
 
 	mu         checked.Mutex // guards the fields below
 	workersMax int           // at least 1
@@ -114,7 +116,10 @@ func (c *compaction) reserveSpace() (err error) {
 	if c.spaceBytes, err = c.stepBytes(inputs); err != nil {
 		return err
 	}
-	return c.checkSpace(c.spaceBytes)
+	if err := c.checkSpace(c.spaceBytes); err != nil {
+		return err
+	}
+	return c.checkPins(inputs)
 }
 
 // shrinkSteps adapts the remaining steps to the space that is free now. A compaction that failed instead would leave the
@@ -175,6 +180,57 @@ func (c *compaction) checkSpace(bytes int64) error {
 		bytesize.Format(c.bytes), bytesize.Format(int64(needed)), bytesize.Format(int64(u.Free)), c.dir, spaceRemedy)
 }
 
+// checkPins returns an error if the output of pinned inputs could make the volume refuse writes. Those inputs stay on
+// the disk, so unlike other output it is not temporary. Healing is exempt, because reads may depend on it.
+func (c *compaction) checkPins(inputs []*sstable.Table) error {
+	if c.kind() == Scrub || c.task.Reason == reasonRecovery {
+		return nil
+	}
+
+	s := c.t.store
+	u, err := s.opts.FS.DiskUsage(c.dir)
+	if err != nil {
+		return err
+	}
+	headroom := s.headroom(u.Volume)
+	spare := int64(min(u.Free, freeBytesMax)) - s.Compactor.pendingBytesIn(dataDirOf(c.dir), c) - headroom
+	if compact.Bytes(inputs) <= spare {
+		return nil
+	}
+
+	var output int64
+	for _, f := range inputs {
+		if f.IsPinned() {
+			output += f.Bytes()
+		}
+	}
+	if output <= max(spare, 0) {
+		return nil
+	}
+	return fmt.Errorf("store: compact %s: not enough disk space: a snapshot, backup or stream keeps the inputs on the "+
+		"disk, so their output would add up to %s; %s are free in %s, of which writes need %s; %s",
+		c.def.QualifiedName(), bytesize.Format(output), bytesize.Format(int64(u.Free)), c.dir,
+		bytesize.Format(headroom), spaceRemedy)
+}
+
+// headroomShards is the number of shards for whose compaction a volume should have space.
+const headroomShards = 4
+
+// headroom returns the free space that a volume needs to go on accepting writes: for flushing the memtables, the growth
+// of the commit log, a few steps of compaction, and a twentieth of the data. It is at most the size of the data, so
+// that a small node can work on a nearly full volume.
+func (s *Store) headroom(volume uint64) int64 {
+	load := s.LoadBytes()
+	bytes := 2*s.opts.MemtableBytes + headroomShards*s.shardBytes() + load/20
+	if log, err := s.opts.FS.DiskUsage(s.opts.LogDir); err == nil && log.Volume == volume {
+		bytes += max(0, s.opts.LogBytesMax-s.LogBytes())
+	}
+	return min(bytes, load)
+}
+
+// shardBytes returns about the size of a shard of the largest table.
+func (s *Store) shardBytes() int64 { return cmp.Or(s.opts.ShardBytes, shardBytesFor(s.LoadBytes())) }
+
 // CheckSpaceFor returns a NoSpaceError if that many bytes of streamed or imported SSTables would not fit into the data
 // directories, allowing for running compactions and flushes.
 func (s *Store) CheckSpaceFor(bytes int64) error {
@@ -214,11 +270,15 @@ func (e *NoSpaceError) Error() string {
 
 // warnOfSpace logs a warning the first time that a table's compaction is postponed for lack of disk space. Only
 // run calls it.
-func (t *table) warnOfSpace(err error) {
+func (t *table) warnOfSpace(task *compact.Task, err error) {
 	if err != nil && !t.waitsForSpace {
 		t.store.opts.Log.Warn("compaction postponed: not enough disk space", "error", err)
 	}
-	t.waitsForSpace = err != nil
+
+	// A step of reclaiming may fit while the strategy's task still waits.
+	if err != nil || !task.Reclaims {
+		t.waitsForSpace = err != nil
+	}
 }
 
 func (c *Compactor) register(one *compaction) {
@@ -296,7 +356,7 @@ func (c *compaction) kind() CompactionKind {
 		return Cleanup
 	case c.task.Reason == reasonScrub || c.task.Reason == reasonRebuild:
 		return Scrub
-	case c.task.Garbage != compact.KeepGarbage:
+	case c.requested && c.task.Garbage != compact.KeepGarbage:
 		return GarbageCollection
 	case c.task.Reason == reasonRewrite:
 		return Upgrade
@@ -348,7 +408,7 @@ func (c *Compactor) run(ctx context.Context) {
 	defer tick.Stop()
 	var running sync.WaitGroup
 	defer running.Wait()
-	next := 0
+	var order turns
 	for {
 		select {
 		case <-ctx.Done():
@@ -357,9 +417,12 @@ func (c *Compactor) run(ctx context.Context) {
 		case <-tick.C:
 		}
 		pause.For(ctx, compactionPause)
-		for ctx.Err() == nil && s.Failure() == nil && c.hasWorkerFor(0) {
-			var one *compaction
-			if one, next = nextCompaction(s.sortedTables(), next); one == nil {
+		c.sampler.wake()
+
+		c.reclaimer.survey()
+		for ctx.Err() == nil && s.health.allowsCompaction() && c.hasWorkerFor(0) {
+			one := c.next(&order)
+			if one == nil {
 				break
 			}
 			running.Go(func() {
@@ -373,10 +436,36 @@ func (c *Compactor) run(ctx context.Context) {
 				}
 			})
 		}
-		backlog := c.backlog()
+
+		c.reclaimer.noteRunning()
+		backlog := max(c.backlog(), c.reclaimer.urgency())
 		s.opts.Listener.CompactionBacklog(backlog)
 		s.opts.Scheduler.SetBacklog(elastic.Compaction, backlog)
 	}
+}
+
+// turns is whose turn it is to get a worker.
+type turns struct {
+	table   int  // the index of the table whose strategy is asked first
+	reclaim bool // reclaiming comes before the strategies
+}
+
+// next registers a background compaction, or returns nil if none is needed. The strategies and reclaiming take turns,
+// because under load either could keep all workers busy.
+func (c *Compactor) next(order *turns) (one *compaction) {
+	if order.reclaim {
+		if one = c.reclaimer.next(); one != nil {
+			order.reclaim = false
+			return one
+		}
+	}
+
+	one, order.table = nextCompaction(c.store.sortedTables(), order.table)
+	if one == nil && !order.reclaim {
+		return c.reclaimer.next()
+	}
+	order.reclaim = true
+	return one
 }
 
 // backlogMax is the number of waiting compactions at which backlog stops counting.

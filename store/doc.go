@@ -35,7 +35,7 @@
 //  5. Store.memtableSwitch: shared by writers, exclusive while a memtable or a table definition is replaced.
 //  6. table.mu: the current view and the running compactions.
 //  7. Leaf locks, which guard the fields of one struct: Compactor.mu, pendingDrops.mu, memtableMemory.mu,
-//     writeStripe.mu, profile.mu, and the internal locks of index.Set and transfer.Staging.
+//     writeStripe.mu, profile.mu, garbageEstimates.mu, and the internal locks of index.Set and transfer.Staging.
 //
 // Locks 1 to 5 may be held across disk I/O. They are therefore not a sync.Mutex, which would stop the virtual clock of
 // the simulation. Only Close holds the locks of several tables at once; it takes them in the order of table ids.

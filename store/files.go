@@ -17,7 +17,6 @@ import (
 	"helenus/internal/token"
 	"helenus/internal/vfs"
 	"helenus/store/commitlog"
-	"helenus/store/compact"
 	"helenus/store/snapshot"
 	"helenus/store/sstable"
 	"helenus/store/transfer"
@@ -286,7 +285,7 @@ func (o *Options) created(name string) time.Time {
 
 func (t *table) fileClosed(f *sstable.Table, obsolete bool) {
 	if obsolete {
-		t.obsoleteBytes.Add(-f.Bytes())
+		t.countObsolete(-1, f)
 	}
 	t.indexes.Closed(f, obsolete)
 }
@@ -513,7 +512,7 @@ func (t *table) removeFiles(files []*sstable.Table) error {
 		}
 		return err
 	}
-	t.obsoleteBytes.Add(compact.Bytes(files))
+	t.countObsolete(1, files...)
 	t.addRemoval(txn.Retire(slices.Clone(files)))
 	return nil
 }

@@ -127,6 +127,7 @@ func (fl *flusher) run(ctx context.Context) {
 			s.measureUnflushable()
 			s.Archive.trim()
 			s.discardRetiredLog()
+			s.Compactor.reclaimer.refuseIfShort()
 			fl.resumeWrites(ctx)
 			if s.Failure() == nil && s.log.Stalled() == nil {
 				if err := s.flushUnlogged(ctx); err != nil && !errors.Is(err, context.Canceled) {
@@ -486,8 +487,8 @@ func (t *table) flushMemtable(g *tableMemtable) error {
 		t.adjustFlushParts(g.memtable.Bytes() + g.entries.Bytes())
 	}
 	if err = t.discardFlushedLog(g.upper, g); err != nil {
-		err = s.health.logError(err) // this also stops background compactions
-		t.undiscardedLog = g.upper
+		err = s.health.logError(err)
+		t.undiscardedLog.Store(new(g.upper))
 	}
 	t.replaceView(func(v *view) *view {
 		next := &view{active: v.active, files: slices.Concat(v.files, files)}

@@ -1,9 +1,16 @@
 package store
 
 import (
+	"fmt"
+	"math"
+	"path"
+	"slices"
 	"time"
 
+	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
+	"helenus/store/compact"
+	"helenus/store/sstable"
 )
 
 // Footprint divides the disk space of some SSTables, including their index entries, into garbage and needed data. The
@@ -20,17 +27,26 @@ type Footprint struct {
 // NeededBytes returns the space that no compaction could free now.
 func (f Footprint) NeededBytes() int64 { return f.Bytes - f.GarbageBytes }
 
-// Obstacle is the reason why garbage that exceeds its budget is not being reclaimed.
-type Obstacle uint8
+func (f *Footprint) add(other Footprint) {
+	f.Bytes += other.Bytes
+	f.GarbageBytes += other.GarbageBytes
+	f.TombstoneBytes += other.TombstoneBytes
+}
+
+// isOverBudget reports whether the garbage of a table exceeds its needed data.
+func (f Footprint) isOverBudget() bool { return f.GarbageBytes > f.NeededBytes() }
+
+// Obstacle is compact.Obstacle.
+type Obstacle = compact.Obstacle
 
 // The obstacles.
 const (
-	NoObstacle         Obstacle = iota
-	GarbageScattered            // no step is expected to free 5% of what it reads
-	GarbageBlocked              // purging would merge time windows, or needs SSTables that are corrupt
-	GarbagePinned               // a snapshot or a backup keeps the SSTables on the disk
-	CompactionDisabled          // by ctl disableautocompaction or by the table's options
-	NoSpaceToReclaim            // the output of a step does not fit
+	NoObstacle         = compact.NoObstacle
+	GarbageScattered   = compact.GarbageScattered
+	GarbageBlocked     = compact.GarbageBlocked
+	GarbagePinned      = compact.GarbagePinned
+	CompactionDisabled = compact.CompactionDisabled
+	NoSpaceToReclaim   = compact.NoSpaceToReclaim
 )
 
 // TableGarbage describes the garbage of one table on this node.
@@ -45,7 +61,66 @@ type TableGarbage struct {
 }
 
 // Garbage returns the TableGarbage of a table, or the zero value if there is no such table. It reads no SSTable.
-func (s *Store) Garbage(id schema.TableID) TableGarbage { return TableGarbage{} }
+func (s *Store) Garbage(id schema.TableID) (out TableGarbage) {
+	t := s.table(id)
+	if t == nil {
+		return out
+	}
+
+	isOnFullVolume := false
+	for dir, f := range t.footprints() {
+		out.add(f)
+		isOnFullVolume = isOnFullVolume || (f.GarbageBytes > 0 && s.Compactor.reclaimer.isOverBudget(dir))
+	}
+	out.OverBudget = out.isOverBudget() || isOnFullVolume
+
+	t.garbage.mu.Lock()
+	out.MeasuredAt = t.garbage.sampledAt
+	obstacle := t.garbage.obstacle
+	t.garbage.mu.Unlock()
+
+	// A volume may get back within its budget by the steps of other tables.
+	othersReclaim := !out.isOverBudget() && s.Compactor.reclaimer.isRunning.Load()
+	switch {
+	case !out.OverBudget:
+	case !s.Compactor.Enabled(id):
+		out.Obstacle = compact.CompactionDisabled
+	case !othersReclaim && !t.isCompacting():
+		out.Obstacle = obstacle
+	}
+	return out
+}
+
+func (t *table) isCompacting() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.running) > 0
+}
+
+// footprints returns the Footprint of the table in each data directory that has some of its SSTables.
+func (t *table) footprints() map[string]Footprint {
+	v := t.acquireView()
+	if v == nil {
+		return nil
+	}
+	defer v.release()
+
+	out := map[string]Footprint{}
+	for _, f := range v.files {
+		bytes := f.Bytes() + t.indexes.EntryBytes(f)
+		e := t.garbage.of(f.Descriptor())
+
+		dir := dataDirOf(f.Dir())
+		sum := out[dir]
+		sum.add(Footprint{
+			Bytes:          bytes,
+			GarbageBytes:   int64(e.Garbage * float64(bytes)),
+			TombstoneBytes: int64(e.Tombstones * float64(bytes)),
+		})
+		out[dir] = sum
+	}
+	return out
+}
 
 // Volume describes a volume that holds data directories. Sizes are in bytes.
 type Volume struct {
@@ -66,4 +141,151 @@ func (v *Volume) OverBudget() bool { return v.GarbageBytes > v.FreeBytes }
 
 // Volumes describes the volumes of the data directories. It reads no SSTable, and fails if a volume's size cannot be
 // read.
-func (s *Store) Volumes() ([]Volume, error) { return nil, nil }
+func (s *Store) Volumes() ([]Volume, error) {
+	var volumes []Volume
+	indexOf := map[string]int{}
+	for _, dir := range s.opts.dataDirs() {
+		u, err := s.opts.FS.DiskUsage(dir)
+		if err != nil {
+			return nil, fmt.Errorf("store: read the size of %s: %w", dir, err)
+		}
+
+		i := slices.IndexFunc(volumes, func(v Volume) bool { return v.ID == u.Volume })
+		if i < 0 {
+			i = len(volumes)
+			volumes = append(volumes, Volume{ID: u.Volume, TotalBytes: int64(min(u.Total, freeBytesMax)),
+				FreeBytes: int64(min(u.Free, freeBytesMax)), Measured: s.Compactor.sampler.hasSampledAll.Load()})
+		}
+		volumes[i].Dirs = append(volumes[i].Dirs, dir)
+		volumes[i].ObsoleteBytes += s.obsolete.bytesIn(dir)
+		indexOf[path.Clean(dir)] = i
+	}
+
+	for _, t := range s.sortedTables() {
+		for dir, f := range t.footprints() {
+			volumes[indexOf[dir]].add(f)
+		}
+	}
+	return volumes, nil
+}
+
+// obsoleteBytes counts the replaced SSTables that are still open, including those of dropped tables.
+type obsoleteBytes struct {
+	mu    checked.Mutex
+	byDir map[string]int64 // by data directory
+}
+
+func (o *obsoleteBytes) add(dir string, bytes int64) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.byDir == nil {
+		o.byDir = map[string]int64{}
+	}
+	o.byDir[dir] += bytes
+}
+
+func (o *obsoleteBytes) bytesIn(dir string) int64 {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.byDir[path.Clean(dir)]
+}
+
+// countObsolete adds SSTables to the sizes of the obsolete ones if sign is 1, and subtracts them if it is -1.
+func (t *table) countObsolete(sign int64, files ...*sstable.Table) {
+	for _, f := range files {
+		t.obsoleteBytes.Add(sign * f.Bytes())
+		t.store.obsolete.add(dataDirOf(f.Dir()), sign*f.Bytes())
+	}
+}
+
+// garbageEstimates is what a table knows about its garbage. It is not persisted.
+type garbageEstimates struct {
+	mu     checked.Mutex // guards the fields below
+	byFile map[sstable.Descriptor]fileEstimate
+	// sampledAt is the time of the last sample of all SSTables, and sampledIn the conditions at that time.
+	sampledAt time.Time
+	sampledIn conditions
+	// compacted is set if a compaction has succeeded since. It may have released the tombstones of other SSTables.
+	compacted bool
+	shortfall float64          // see compact.State.MergeShortfall
+	obstacle  compact.Obstacle // of the last attempt to choose a step
+}
+
+// fileEstimate is the estimate of one SSTable, from its own sample or from those of the SSTables that it replaces.
+type fileEstimate struct {
+	compact.Estimate
+	// unsampledBytes is how much flushed or streamed data has gone into the SSTable since the table's last sample.
+	unsampledBytes int64
+}
+
+func (g *garbageEstimates) of(d sstable.Descriptor) compact.Estimate {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.byFile[d].Estimate
+}
+
+func (g *garbageEstimates) ofLocked(f *sstable.Table) fileEstimate {
+	if e, ok := g.byFile[f.Descriptor()]; ok {
+		return e
+	}
+	return fileEstimate{unsampledBytes: f.Bytes()}
+}
+
+func (g *garbageEstimates) setLocked(f *sstable.Table, e fileEstimate) {
+	if g.byFile == nil {
+		g.byFile = map[sstable.Descriptor]fileEstimate{}
+	}
+	g.byFile[f.Descriptor()] = e
+}
+
+// hasAny reports whether any SSTable is known to have garbage.
+func (g *garbageEstimates) hasAny() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, e := range g.byFile {
+		if e.Garbage > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// unsampledBytes returns how much has been added to the SSTables since the last sample.
+func (g *garbageEstimates) unsampledBytes(files []*sstable.Table) (n int64) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, f := range files {
+		n += g.ofLocked(f).unsampledBytes
+	}
+	return n
+}
+
+// inherit gives the outputs of a compaction's step the garbage of the inputs, less what the step has freed. The outputs
+// of reclaiming get none, so that a step is never repeated on the strength of the same sample.
+func (g *garbageEstimates) inherit(old, fresh []*sstable.Table, reclaims bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	written := float64(compact.Bytes(fresh))
+	freed := max(0, float64(compact.Bytes(old))-written)
+	var garbage, alone, tombstones, unsampled float64
+	for _, f := range old {
+		e := g.ofLocked(f)
+		garbage += e.Garbage * float64(f.Bytes())
+		alone += e.Alone * float64(f.Bytes())
+		tombstones += e.Tombstones * float64(f.Bytes())
+		unsampled += float64(e.unsampledBytes)
+		delete(g.byFile, f.Descriptor())
+	}
+
+	for _, f := range fresh {
+		e := fileEstimate{unsampledBytes: int64(math.Ceil(unsampled * float64(f.Bytes()) / written))}
+		if !reclaims {
+			e.Garbage = min(max(garbage-freed, 0)/written, 1)
+			e.Alone = min(max(alone-freed, 0)/written, e.Garbage)
+		}
+		e.Tombstones = min(tombstones/written, 1-e.Garbage)
+		g.setLocked(f, e)
+	}
+	g.compacted = g.compacted || !reclaims
+}

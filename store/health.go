@@ -166,6 +166,13 @@ func (s *Store) Failure() error {
 	return nil
 }
 
+// allowsCompaction reports whether background compactions may start. They go on while the disk is full, because they
+// may be what frees it.
+func (h *health) allowsCompaction() bool {
+	f := h.failure.Load()
+	return f == nil || f.full
+}
+
 // refusal returns the error with which the write w is refused, or nil if it may proceed. A write that is marked
 // Essential is not refused for a temporary failure.
 func (h *health) refusal(w *PendingWrite) error {
@@ -184,6 +191,10 @@ func (fl *flusher) resumeWrites(ctx context.Context) {
 	}
 	f := s.health.failure.Load()
 	if f == nil || !f.full || s.log.Stalled() != nil {
+		return
+	}
+	// A flush would take the space that reclaiming needs to free more.
+	if s.Compactor.reclaimer.shortage(resumeShards) != nil {
 		return
 	}
 	for _, t := range s.sortedTables() {
@@ -219,14 +230,16 @@ func (t *table) retryDiscardLog(ctx context.Context) error {
 		return err
 	}
 	defer t.filesMutex.Unlock()
-	if t.undiscardedLog == (commitlog.Position{}) || t.isClosed() {
+
+	upTo := t.undiscardedLog.Load()
+	if upTo == nil || t.isClosed() {
 		return nil
 	}
-	err := t.discardFlushedLog(t.undiscardedLog)
-	if err == nil {
-		t.undiscardedLog = commitlog.Position{}
+	if err := t.discardFlushedLog(*upTo); err != nil {
+		return err
 	}
-	return err
+	t.undiscardedLog.Store(nil)
+	return nil
 }
 
 // handleResumeError handles an error that occurred while resumeWrites was trying to clear the failure f.

@@ -55,8 +55,8 @@ func (s *Store) replay() error {
 			return fmt.Errorf("store: replay: %w", err)
 		}
 		if err := t.discardFlushedLog(t.flushedInReplay); isStalled(err) {
-			t.undiscardedLog = t.flushedInReplay
-			s.health.failLog(err) // this also stops background compactions
+			t.undiscardedLog.Store(new(t.flushedInReplay))
+			s.health.failLog(err)
 		} else if err != nil {
 			return fmt.Errorf("store: replay: %w", err)
 		}

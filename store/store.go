@@ -89,6 +89,8 @@ type Options struct {
 	// CompactionThrottle is called with a number of bytes before a compaction writes them. It may block to limit the
 	// compaction's throughput. It may be nil.
 	CompactionThrottle func(ctx context.Context, bytes int64) error
+	// ReclaimThrottle takes its place for the compactions that run because garbage exceeds its budget.
+	ReclaimThrottle func(ctx context.Context, bytes int64) error
 	// TombstonesWarn returns the number of tombstones above which a read is a HeavyRead. It may be nil.
 	TombstonesWarn func() int
 	Compactors     int // maximum number of concurrent background compactions; 0 means 1
@@ -184,6 +186,7 @@ type Store struct {
 	stop           context.CancelFunc
 	stats          Stats
 	totalFileBytes atomic.Int64 // total SSTable size of all tables
+	obsolete       obsoleteBytes
 	// flushedStalls is the number of commit log stalls that flushUnlogged has made up for.
 	flushedStalls atomic.Uint64
 	health        health
@@ -232,6 +235,8 @@ func Open(opts Options, sch *schema.Schema, epoch uint64) (*Store, error) {
 	s.LoadMeter = &LoadMeter{s: s}
 	s.Archive, s.Snapshots = newArchive(s), newSnapshots(s)
 	s.Compactor = &Compactor{store: s, woken: make(chan struct{}, 1), workersMax: max(1, opts.Compactors)}
+	s.Compactor.reclaimer = &reclaimer{store: s}
+	s.Compactor.sampler = &sampler{store: s, woken: make(chan struct{}, 1)}
 	for _, dir := range append(opts.dataDirs(), opts.LogDir) {
 		if err := opts.FS.MkdirAll(dir); err != nil {
 			return nil, fmt.Errorf("store: create directory %s: %w", dir, err)
@@ -346,6 +351,7 @@ func (s *Store) startBackground(ctx context.Context) {
 	}
 	if !s.opts.ManualCompaction {
 		s.run.Go(func() { s.Compactor.run(ctx) })
+		s.run.Go(func() { s.Compactor.sampler.run(ctx) })
 	}
 }
 

@@ -68,6 +68,8 @@ type table struct {
 
 	rounds compact.Rounds // state of leveled compaction; guarded by mu
 
+	garbage garbageEstimates
+
 	counters   Counters
 	heavyReads heavyReads
 	flushes    atomic.Uint64
@@ -97,8 +99,9 @@ type table struct {
 	// that had been replayed at that time; the log may discard the table's records up to there.
 	flushedInReplay commitlog.Position
 	// undiscardedLog is set if a flush wrote its SSTable but failed to discard the log records. It is the position up
-	// to which they must still be discarded. filesMutex guards it.
-	undiscardedLog commitlog.Position
+	// to which they must still be discarded, and no background compaction starts meanwhile; see flushMemtable. It is
+	// changed while holding filesMutex.
+	undiscardedLog atomic.Pointer[commitlog.Position]
 
 	// unflushable is the error with which writes are refused while the table cannot be flushed, or nil; see
 	// unflushableError.

@@ -95,30 +95,41 @@ const pendingMax = 1000
 // inputs is the number of SSTables that the latter would merge.
 func (t *table) pendingCompactions(limit int) (running, waiting, inputs int) {
 	t.mu.Lock()
-	running, busy := len(t.running), t.busyLocked()
+	running = len(t.running)
 	t.mu.Unlock()
+
+	t.preview(func(infos []compact.Info, now compact.State, options compact.Options) {
+		for ; waiting < limit; waiting++ {
+			task := compact.Pick(infos, now, options)
+			if task == nil {
+				break
+			}
+			markBusy(infos, task)
+			inputs += len(task.Inputs)
+		}
+	})
+	return running, waiting, inputs
+}
+
+// preview calls look with the arguments that a picker would get now, unless the table is closed or its options are
+// invalid. Tasks that look picks must not be run; see chooseCompaction.
+func (t *table) preview(look func([]compact.Info, compact.State, compact.Options)) {
+	t.mu.Lock()
+	busy := t.busyLocked()
+	t.mu.Unlock()
+
 	v := t.acquireView()
 	if v == nil {
-		return running, 0, 0
+		return
 	}
 	defer v.release()
+
 	def := t.def.Load()
-	gcBefore := t.gcBefore(def)
-	now := t.compactionState(v, gcBefore)
 	options, err := t.compactionOptions(def)
 	if err != nil {
-		return running, 0, 0 // Compactor.run logs this error
+		return // Compactor.run logs this error
 	}
-	infos := v.compactionInfos(gcBefore, busy)
-	for ; waiting < limit; waiting++ {
-		task := compact.Pick(infos, now, options)
-		if task == nil {
-			break
-		}
-		markBusy(infos, task)
-		inputs += len(task.Inputs)
-	}
-	return running, waiting, inputs
+	look(v.compactionInfos(t.gcBefore(def), busy), t.compactionState(v), options)
 }
 
 // SetEnabled enables or disables background compactions of a table. The setting is not persisted.

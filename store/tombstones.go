@@ -153,7 +153,7 @@ func (t *table) retention(gcBefore token.Times) (r Retention) {
 	}
 	defer v.release()
 	options, _ := t.store.opts.compactionOptions(t.def.Load()) // Compactor.run logs this error
-	state := t.compactionState(v, gcBefore)
+	state := t.compactionState(v)
 	r.Retention = compact.RetentionOf(v.compactionInfos(gcBefore, nil), state, options)
 	r.FileBytes, r.Windowed = compact.Bytes(v.files), options.Strategy == compact.TimeWindow
 	for _, g := range v.memtables() {

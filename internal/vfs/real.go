@@ -130,7 +130,10 @@ func (Real) Stat(name string) (Info, error) {
 	if err != nil {
 		return Info{}, err
 	}
-	return Info{Size: info.Size(), IsDir: info.IsDir()}, nil
+
+	stat, ok := info.Sys().(*syscall.Stat_t)
+	linked := ok && !info.IsDir() && stat.Nlink > 1
+	return Info{Size: info.Size(), IsDir: info.IsDir(), Linked: linked}, nil
 }
 
 // Resolve implements FS.

@@ -109,6 +109,8 @@ var ErrNotCached = errors.New("vfs: data is not in the page cache")
 type Info struct {
 	Size  int64
 	IsDir bool
+	// Linked is set if a file has further hard links, so that removing this name would free no space.
+	Linked bool
 }
 
 // Place is where a file or directory really is.

@@ -2,7 +2,8 @@
 //
 // Pick is a pure function that applies a table's strategy (size-tiered, leveled, time-window or unified) to the Info of
 // its SSTables and returns a Task. The store calls it when its SSTables change, turns the Task into a Job, and calls
-// Run.
+// Run. The strategies limit how many SSTables a read needs. PickReclaim limits the disk space instead, for all
+// strategies alike. It chooses by the Estimate that Measure has taken of each SSTable.
 //
 // A compaction never changes what a read returns. It purges a tombstone only if the tombstone cannot shadow any data
 // outside the compaction's inputs (see Outside).
@@ -23,6 +24,7 @@ import (
 // Info describes an SSTable to Pick.
 type Info struct {
 	ID           sstable.Descriptor
+	Dir          string
 	Bytes        int64 // on disk
 	Keys         int64
 	First, Last  row.Key
@@ -42,9 +44,11 @@ type Info struct {
 	Pending    [16]byte // the pending repair session, if any
 	Full       bool     // see sstable.Table.Full
 	Busy       bool     // part of another task, or corrupt
-	// Samples returns the token prefixes of a sample of the SSTable's keys, taken at regular intervals. It may read
-	// from disk, and may be nil.
-	Samples func() []uint64
+
+	// The following fields are used only by PickReclaim.
+	Estimate   Estimate
+	OverBudget bool        // the SSTable's table or volume has more garbage than its budget
+	IsPinned   func() bool // see sstable.Table.IsPinned; it may be nil
 }
 
 // InfoOf describes an open SSTable. gcBefore gives, by token, the time before which tombstones are purgeable.
@@ -52,6 +56,7 @@ func InfoOf(t *sstable.Table, gcBefore token.Times) Info {
 	m, before := t.Meta(), gcBefore.LeastBetween(t.FirstKey().Prefix, t.LastKey().Prefix)
 	return Info{
 		ID:           t.Descriptor(),
+		Dir:          t.Dir(),
 		Bytes:        t.Bytes(),
 		Keys:         t.Keys(),
 		First:        t.FirstKey(),
@@ -68,8 +73,8 @@ func InfoOf(t *sstable.Table, gcBefore token.Times) Info {
 		Created:      t.Created(),
 		RepairedAt:   t.RepairedAt(),
 		Pending:      t.PendingRepair(),
-		Samples:      t.SampledPrefixes,
 		Full:         t.Full(),
+		IsPinned:     t.IsPinned,
 	}
 }
 
@@ -99,7 +104,7 @@ type Options struct {
 	// The following options apply to time-window compaction.
 	WindowSeconds    int64
 	Resolution       float64 // timestamp units per second
-	WindowTombstones bool    // enable single-SSTable tombstone compactions
+	WindowTombstones bool    // TombstoneThreshold applies
 	IgnoreOverlaps   bool    // drop expired SSTables even if they shadow data in others
 
 	Unified Unified
@@ -266,10 +271,9 @@ type State struct {
 	// SSTable. Unified compaction uses both.
 	Owned      func() []token.Range
 	FlushBytes float64
-	// GCBefore is the table's purge horizon, and GraceSeconds is its gc_grace_seconds. Time-window compaction uses them
-	// with Owned to choose what to rewrite. What is dropped unread depends on Info.GCBefore alone.
-	GCBefore     token.Times
-	GraceSeconds int64
+	// MergeShortfall is the share of their expected gain, from 0 to 1, that recent merges of PickReclaim have failed to
+	// free. A rewrite needs no such correction, because Measure has run the same compaction on its sample.
+	MergeShortfall float64
 	// Compare orders keys: token.Partitioner.CompareTie.
 	Compare func(a, b []byte) int
 }
@@ -291,5 +295,7 @@ type Task struct {
 	Borders  []uint64 // ascending token prefixes at which outputs are split
 	Move     bool     // only the level of the input changes
 	Garbage  Garbage
-	from     int // the source level of a leveled compaction; otherwise 0
+	Reclaims bool // the task is one of PickReclaim
+	Gain     Gain // what PickReclaim expects of the task
+	from     int  // the source level of a leveled compaction; otherwise 0
 }

@@ -1,7 +1,9 @@
 package compact
 
 import (
+	"bytes"
 	"errors"
+	"slices"
 
 	"helenus/store/row"
 	"helenus/store/sstable"
@@ -32,8 +34,35 @@ type unshadowed struct {
 }
 
 func (j *Job) withoutGarbage(ps row.Partitions) row.Partitions {
-	return &unshadowed{Partitions: ps, job: j, filter: *j.allRows(),
-		shadow: row.Shadow{Cells: j.Garbage == GarbageCells}}
+	filter := *j.allRows()
+	filter.Slices = []row.Slice{extentOf(j.Inputs)}
+	return &unshadowed{Partitions: ps, job: j, filter: filter, shadow: row.Shadow{Cells: j.Garbage == GarbageCells}}
+}
+
+// MayShadow reports whether an SSTable may delete or overwrite anything in the inputs. The others need not be read,
+// which spares an SSTable the larger and older ones below it, and a time window the rows of the other windows.
+func MayShadow(t *sstable.Table, inputs []*sstable.Table) bool {
+	return slices.ContainsFunc(inputs, func(in *sstable.Table) bool {
+		return t.Meta().MaxTimestamp >= in.Meta().MinTimestamp && spanOf(t).overlaps(spanOf(in)) &&
+			!t.Extent().Misses([]row.Slice{extentOf([]*sstable.Table{in})})
+	})
+}
+
+// extentOf returns a slice that has all rows of the SSTables.
+func extentOf(tables []*sstable.Table) (all row.Slice) {
+	for i, t := range tables {
+		e := t.Extent()
+		if !e.Known() {
+			return row.Slice{}
+		}
+		if i == 0 || bytes.Compare(e.Start, all.Start) < 0 {
+			all.Start = e.Start
+		}
+		if i == 0 || bytes.Compare(e.End, all.End) > 0 {
+			all.End = e.End
+		}
+	}
+	return all
 }
 
 // Next implements row.Partitions. It may return empty partitions.
@@ -45,24 +74,39 @@ func (u *unshadowed) Next() (row.Partition, error) {
 	if p == nil || err != nil {
 		return nil, err
 	}
-	u.tables, u.sources = u.job.Others.At(u.tables[:0], p.Key()), u.sources[:0]
-	for _, t := range u.tables {
-		source, err := t.Get(p.Key(), &u.filter, sstable.ReadOptions{Table: u.job.Table})
-		if err != nil {
-			for _, opened := range u.sources {
-				err = errors.Join(err, opened.Close())
-			}
-			return nil, err
-		}
-		if source != nil {
-			u.sources = append(u.sources, source)
-		}
+
+	u.tables = u.job.Others.At(u.tables[:0], p.Key())
+	if u.sources, err = u.job.appendVersions(u.sources[:0], u.tables, p.Key(), &u.filter); err != nil {
+		return nil, err
 	}
 	if len(u.sources) == 0 {
 		return p, nil
 	}
 	u.other = u.merger.Reset(false, u.sources)
 	return u.shadow.Reset(p, u.other)
+}
+
+// appendVersions opens a partition in each SSTable that has it. After an error, all of dst is closed.
+func (j *Job) appendVersions(
+	dst []row.Partition, tables []*sstable.Table, key row.Key, filter *row.Filter,
+) ([]row.Partition, error) {
+	for _, t := range tables {
+		p, err := t.Get(key, filter, sstable.ReadOptions{Table: j.Table})
+		if err != nil {
+			return nil, errors.Join(err, closeAll(dst))
+		}
+		if p != nil {
+			dst = append(dst, p)
+		}
+	}
+	return dst, nil
+}
+
+func closeAll(versions []row.Partition) (err error) {
+	for _, p := range versions {
+		err = errors.Join(err, p.Close())
+	}
+	return err
 }
 
 func (u *unshadowed) closeOther() (err error) {

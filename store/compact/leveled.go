@@ -68,10 +68,9 @@ func (o *Options) levelBytes(level int) float64 {
 	return math.Pow(float64(o.Fanout), float64(level)) * float64(o.TableBytes)
 }
 
-// pickLeveled returns the next leveled compaction among the SSTables in group, or nil. The argument all lists every
-// SSTable of the table. pickLeveled looks for a level that is over capacity from the highest level down, which
-// minimizes the total work in the long run.
-func pickLeveled(group, all []Info, s State, o Options) *Task {
+// pickLeveled returns the next leveled compaction among the SSTables in group, or nil. It looks for a level that is
+// over capacity from the highest level down, which minimizes the total work in the long run.
+func pickLeveled(group []Info, s State, o Options) *Task {
 	l := levelsOf(group, s)
 	for level := levelCount - 2; level > 0; level-- {
 		if float64(idleBytes(l[level])) <= levelScore*o.levelBytes(level) {
@@ -96,10 +95,7 @@ func pickLeveled(group, all []Info, s State, o Options) *Task {
 	if chosen, level := l.pickLevelZero(s, o); len(chosen) > 0 {
 		return &Task{Reason: "level 0", Inputs: ids(chosen), Level: int32(level), MaxBytes: o.TableBytes}
 	}
-	if t := l.sizeTieredZero(s, o); t != nil {
-		return t
-	}
-	return l.pickDroppable(all, s, o)
+	return l.sizeTieredZero(s, o)
 }
 
 func bytesOf(tables []Info) (n int64) {
@@ -243,25 +239,4 @@ func (l *levels) pickLevelZero(s State, o Options) (chosen []Info, level int) {
 		return nil, 0
 	}
 	return chosen, level
-}
-
-// pickDroppable picks the SSTable with the most droppable tombstones, to be rewritten within its level.
-func (l *levels) pickDroppable(all []Info, s State, o Options) *Task {
-	for level := levelCount - 1; level >= 0; level-- {
-		tables := idleOf(l[level])
-		slices.SortFunc(tables, func(a, b Info) int {
-			return cmp.Or(cmp.Compare(b.Droppable, a.Droppable), cmp.Compare(a.ID.String(), b.ID.String()))
-		})
-		for i := range tables {
-			if worthRewriting(&tables[i], all, s, o) {
-				return &Task{
-					Reason:   "tombstones",
-					Inputs:   ids(tables[i : i+1]),
-					Level:    int32(level),
-					MaxBytes: o.TableBytes,
-				}
-			}
-		}
-	}
-	return nil
 }

@@ -158,11 +158,11 @@ func pickIn(group, all []Info, s State, o Options) *Task {
 	}
 	switch o.Strategy {
 	case Leveled:
-		return pickLeveled(group, all, s, o)
+		return pickLeveled(group, s, o)
 	case TimeWindow:
-		return pickWindows(group, all, s, o)
+		return pickWindows(group, s, o)
 	case UnifiedStrategy:
-		return pickUnified(group, all, s, o)
+		return pickUnified(group, s, o)
 	}
 	bucket := bestBucket(rest, s, o)
 	if len(bucket) > 0 || len(expired) > 0 {
@@ -171,20 +171,6 @@ func pickIn(group, all []Info, s State, o Options) *Task {
 			t.Reason = "expired"
 		}
 		return t
-	}
-	if one := largestWorthRewriting(rest, all, s, o); one != nil {
-		return &Task{Reason: "tombstones", Inputs: ids(one)}
-	}
-	return nil
-}
-
-// largestWorthRewriting returns the largest SSTable that qualifies for a tombstone compaction, or nil. tables must be
-// sorted by size.
-func largestWorthRewriting(tables, all []Info, s State, o Options) []Info {
-	for i := len(tables) - 1; i >= 0; i-- {
-		if worthRewriting(&tables[i], all, s, o) {
-			return tables[i : i+1]
-		}
 	}
 	return nil
 }
@@ -409,42 +395,4 @@ func (t *Info) purgeable(o Options) bool { return t.mayPurge(o) && t.MaxLocalTim
 // and, with only_purge_repaired_tombstones, until the SSTable is repaired.
 func (t *Info) mayPurge(o Options) bool {
 	return t.Pending == [16]byte{} && (!o.OnlyRepaired || t.RepairedAt > 0)
-}
-
-// worthRewriting reports whether an SSTable qualifies for a single-SSTable tombstone compaction.
-func worthRewriting(t *Info, all []Info, s State, o Options) bool {
-	if s.Now-t.Created <= o.TombstoneInterval || t.Droppable <= o.TombstoneThreshold {
-		return false
-	}
-	if !t.mayPurge(o) {
-		return false
-	}
-	if o.Unchecked {
-		return true
-	}
-	var others []Info
-	for i := range all {
-		if all[i].ID != t.ID && overlap(t, &all[i], s) {
-			others = append(others, all[i])
-		}
-	}
-	if len(others) == 0 {
-		return true
-	}
-	return t.Samples != nil && fractionOutside(t.Samples(), others)*t.Droppable > o.TombstoneThreshold
-}
-
-// fractionOutside estimates the fraction of an SSTable's keys that lie outside the key ranges of all others. It
-// returns 0 if there are too few samples to tell.
-func fractionOutside(samples []uint64, others []Info) float64 {
-	if len(samples) < 2 {
-		return 0
-	}
-	outside := 0
-	for _, p := range samples {
-		if !slices.ContainsFunc(others, func(o Info) bool { return o.First.Prefix <= p && p <= o.Last.Prefix }) {
-			outside++
-		}
-	}
-	return float64(outside) / float64(len(samples))
 }

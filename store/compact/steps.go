@@ -18,6 +18,8 @@ type span struct{ first, last uint64 }
 
 func spanOf(t *sstable.Table) span { return span{t.FirstKey().Prefix, t.LastKey().Prefix} }
 
+func (s span) overlaps(o span) bool { return s.first <= o.last && o.first <= s.last }
+
 func (s span) tokens() token.Range {
 	return token.Range{Left: token.Token{Prefix: max(s.first, 1) - 1}, Right: token.Token{Prefix: s.last}}
 }
@@ -104,11 +106,12 @@ func StepBytes(inputs []*sstable.Table) (least, unsplit int64) {
 }
 
 // NextStep chooses the inputs of the next step, up to a total of spaceBytes if possible. If too many inputs overlap, it
-// returns the widest of them and the borders at which to split it. The outputs of that step are inputs of later ones.
+// returns the widest of them and the borders at which to split them. The outputs of that step are inputs of later ones.
 func NextStep(inputs []*sstable.Table, spaceBytes int64) (step []*sstable.Table, splitAt []uint64) {
 	if Bytes(inputs) <= spaceBytes {
 		return inputs, nil
 	}
+
 	sets, left := connected(inputs, spanOf), spaceBytes
 	for _, set := range sets {
 		if left -= Bytes(set); left < 0 {
@@ -119,14 +122,33 @@ func NextStep(inputs []*sstable.Table, spaceBytes int64) (step []*sstable.Table,
 	if len(step) > 0 {
 		return step, nil
 	}
-	borders, widest := Borders(sets[0], spaceBytes/2), 1
-	step = sets[0] // if no input crosses a border, as with huge partitions
-	for _, t := range sets[0] {
-		if n := len(spanOf(t).cut(borders)); n > widest {
-			step = []*sstable.Table{t}
-			splitAt = borders
-			widest = n
+	return splitStep(sets[0], spaceBytes)
+}
+
+// splitWays is about the largest number of parts into which one step splits its inputs. A part that is still too wide
+// is split again when its turn comes. Splitting at once for all steps would leave hundreds of small SSTables, whose
+// overhead takes the space that the steps need.
+const splitWays = 8
+
+// splitStep returns the step that splits the widest SSTables of a connected set. They are merged at the same time, so
+// that each part is one SSTable.
+func splitStep(set []*sstable.Table, spaceBytes int64) (step []*sstable.Table, splitAt []uint64) {
+	borders := Borders(set, max(spaceBytes/2, Bytes(set)/splitWays))
+	parts := func(t *sstable.Table) int { return len(spanOf(t).cut(borders)) }
+
+	widestFirst := slices.SortedStableFunc(slices.Values(set), func(a, b *sstable.Table) int {
+		return cmp.Compare(parts(b), parts(a))
+	})
+	for _, t := range widestFirst {
+		spaceBytes -= t.Bytes()
+		if parts(t) == 1 || (len(step) > 0 && spaceBytes < 0) {
+			break
 		}
+		step = append(step, t)
 	}
-	return step, splitAt
+
+	if len(step) == 0 { // no input crosses a border, as with huge partitions
+		return set, nil
+	}
+	return step, borders
 }

@@ -400,7 +400,7 @@ func (u *Unified) choose(x *overlapSet) []Info {
 }
 
 // pickUnified picks the set with the highest overlap, preferring lower levels on ties.
-func pickUnified(group, all []Info, s State, o Options) *Task {
+func pickUnified(group []Info, s State, o Options) *Task {
 	owned, idle := ownedRangesOf(s), idleOf(group)
 	var best *overlapSet
 	for level, tables := range o.unifiedLevels(idle, owned, s) {
@@ -410,13 +410,10 @@ func pickUnified(group, all []Info, s State, o Options) *Task {
 			}
 		}
 	}
-	if best != nil {
-		return o.sharded("overlapping SSTables", o.Unified.choose(best), owned)
+	if best == nil {
+		return nil
 	}
-	if one := largestWorthRewriting(idle, all, s, o); one != nil {
-		return o.sharded("tombstones", one, owned)
-	}
-	return nil
+	return o.sharded("overlapping SSTables", o.Unified.choose(best), owned)
 }
 
 // sharded returns a task that merges the SSTables and splits the output into shards.

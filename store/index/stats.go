@@ -25,6 +25,18 @@ type FileStats struct {
 	First, Last row.Key
 }
 
+// EntryBytes returns the size on disk of the entries that all indexes have for an SSTable of rows.
+func (t *Set) EntryBytes(f *sstable.Table) (n int64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, set := range t.entries[f] {
+		if set != nil {
+			n += set.Bytes()
+		}
+	}
+	return n
+}
+
 // Stats describes each index of the table, given its current SSTables.
 func (t *Set) Stats(files []*sstable.Table) (out []Stats) {
 	for _, x := range t.All() {

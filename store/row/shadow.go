@@ -4,7 +4,8 @@ import "bytes"
 
 // Shadow removes from one version of a partition the data that another version makes unreachable. Unlike Merge, it
 // takes nothing from the other version, so the result is a subset of the first. Merging the result with the other
-// version gives the same as merging the two originals.
+// version gives the same as merging the two originals. Only data that loses outright is removed, so that also holds if
+// the other version is filtered by the first at the same time.
 //
 // Range tombstones and the partition deletion are always kept. A reused Shadow does not allocate.
 type Shadow struct {
@@ -81,7 +82,9 @@ func (s *Shadow) under(m *RowMerger, r, same *Row) *Row {
 	if s.open.Supersedes(active) {
 		active = s.open
 	}
-	if same != nil && same.Deletion.Supersedes(active) {
+	// A row deletion that both versions have must not count. It would remove itself from each of them, if each is
+	// filtered by the other at the same time.
+	if same != nil && same.Deletion != r.Deletion && same.Deletion.Supersedes(active) {
 		active = same.Deletion
 	}
 	out := m.Under(r, active)

@@ -40,3 +40,32 @@ func TestShadowKeepsTheMerge(t *testing.T) {
 		t.Errorf("sizes %v do not decrease", sizes)
 	}
 }
+
+// TestShadowBothAtOnce filters two versions by each other's originals, as two concurrent compactions do. The versions
+// share some writes, as after a repair or a replayed hint.
+func TestShadowBothAtOnce(t *testing.T) {
+	table := modelTable(t)
+	for seed := range uint64(2000) {
+		r := rand.New(rand.NewPCG(seed, 4))
+		writes := make([]write, 3+r.IntN(30))
+		for i := range writes {
+			writes[i] = randomWrite(r, table)
+		}
+		third := len(writes) / 3
+		both := [2]*Buffered{model(table, writes[:2*third]), model(table, writes[third:])}
+
+		var filtered []Partition
+		for i := range both {
+			p, err := (&Shadow{Cells: true}).Reset(both[i].Partition(false), both[1-i].Partition(false))
+			if err != nil {
+				t.Fatal(err)
+			}
+			filtered = append(filtered, keepOne(t, p, false).Partition(false))
+		}
+
+		want := text(t, table, model(table, writes).Partition(false))
+		if got := text(t, table, Merge(false, filtered...)); got != want {
+			t.Fatalf("seed %d:\n%s\nwant\n%s", seed, got, want)
+		}
+	}
+}

@@ -3,6 +3,7 @@ package sstable
 import (
 	"context"
 	"math/rand/v2"
+	"slices"
 
 	"helenus/internal/token"
 )
@@ -24,33 +25,61 @@ func SampleBytes(ctx context.Context, t *Table, grain float64) ([]token.Sample, 
 	if t.unreadable != nil {
 		return nil, t.unreadable
 	}
-	total := float64(t.data.stored + t.index.size)
+	total := t.sampledBytes()
 	grain = min(grain, total/densitySamplesMin)
 	if known := t.density.Load(); known != nil && known.grain <= 2*grain && grain <= 4*known.grain {
 		return known.samples, nil
 	}
-	s := &byteSampler{t: t, density: density{grain: grain}, summary: t.summary.reader(ReadOptions{}),
-		rand: rand.New(rand.NewPCG(uint64(total), t.FirstKey().Prefix)), table: t.o.Table.Name}
-	defer s.summary.close()
-	s.index.open(t.index, ReadOptions{})
-	defer s.index.close()
-	if err := s.bisect(ctx, summaryMark{}, summaryMark{t.summary.count, t.index.size, total}); err != nil {
+
+	sampler := &byteSampler{t: t, grain: grain, rand: rand.New(rand.NewPCG(uint64(total), t.FirstKey().Prefix))}
+	strata, err := sampler.stratify(ctx)
+	if err != nil {
 		return nil, err
 	}
-	t.density.Store(&density{grain, s.samples})
-	return s.samples, nil
+
+	var samples []token.Sample
+	for _, s := range strata {
+		samples = append(samples, token.NewSample(t.o.Partitioner, s.key, s.bytes, t.o.Table.Name))
+	}
+	t.density.Store(&density{grain, samples})
+	return samples, nil
 }
 
-// byteSampler is a call of SampleBytes. A sample gets the token of a random one of its partitions. With the first or
-// the middle one, many small SSTables would all have their samples in the same places.
+// sampledBytes returns the size of Data.db and Index.db, which is the sum of all strata.
+func (t *Table) sampledBytes() float64 { return float64(t.data.stored + t.index.size) }
+
+// stratum is a series of neighboring partitions, and a random one of them. With the first or the middle one, many small
+// SSTables would all have their samples in the same places.
+type stratum struct {
+	bytes       float64 // on disk
+	key         []byte
+	indexOffset int64 // of the key's entry
+}
+
+// byteSampler divides an SSTable into strata of about grain bytes.
 type byteSampler struct {
-	density
-	t       *Table
-	table   string
+	t     *Table
+	grain float64
+	rand  *rand.Rand
+	// bySize gives each partition of a stratum a chance that is proportional to its size. It takes more reads.
+	bySize bool
+
+	strata  []stratum
 	summary *sampleReader
 	index   window
 	entry   indexEntry
-	rand    *rand.Rand
+}
+
+// stratify returns the strata in token order.
+func (s *byteSampler) stratify(ctx context.Context) ([]stratum, error) {
+	t := s.t
+	s.summary = t.summary.reader(ReadOptions{})
+	defer s.summary.close()
+	s.index.open(t.index, ReadOptions{})
+	defer s.index.close()
+
+	err := s.bisect(ctx, summaryMark{}, summaryMark{t.summary.count, t.index.size, t.sampledBytes()})
+	return s.strata, err
 }
 
 // summaryMark is the start of the partition of a summary entry, or the end of the SSTable.
@@ -60,22 +89,22 @@ type summaryMark struct {
 	bytesBefore float64
 }
 
-func (s *byteSampler) bisect(ctx context.Context, from, to summaryMark) (err error) {
+func (s *byteSampler) bisect(ctx context.Context, from, to summaryMark) error {
 	switch bytes, entries := to.bytesBefore-from.bytesBefore, to.number-from.number; {
 	case ctx.Err() != nil || entries == 0:
 		return ctx.Err()
-	case bytes <= s.grain:
-		key, _, err := s.summary.read(from.number + s.rand.IntN(entries))
-		s.add(key, bytes)
-		return err
-	case entries == 1:
+	case entries == 1 && (bytes > s.grain || s.bySize):
 		return s.scan(from, to)
-	}
-	middle := summaryMark{number: (from.number + to.number) / 2}
-	if _, middle.indexOffset, err = s.summary.read(middle.number); err != nil {
+	case bytes <= s.grain && s.bySize:
+		return s.descend(from, to)
+	case bytes <= s.grain:
+		key, offset, err := s.summary.read(from.number + s.rand.IntN(entries))
+		s.add(stratum{bytes: bytes, key: key, indexOffset: offset})
 		return err
 	}
-	if middle.bytesBefore, err = s.readEntry(middle.indexOffset); err != nil {
+
+	middle, err := s.between(from, to)
+	if err != nil {
 		return err
 	}
 	if err := s.bisect(ctx, from, middle); err != nil {
@@ -84,27 +113,69 @@ func (s *byteSampler) bisect(ctx context.Context, from, to summaryMark) (err err
 	return s.bisect(ctx, middle, to)
 }
 
+// between returns the summary entry in the middle of two others.
+func (s *byteSampler) between(from, to summaryMark) (middle summaryMark, err error) {
+	middle.number = (from.number + to.number) / 2
+	if _, middle.indexOffset, err = s.summary.read(middle.number); err != nil {
+		return middle, err
+	}
+	middle.bytesBefore, err = s.readEntry(middle.indexOffset)
+	return middle, err
+}
+
+// descend adds one stratum, whose partition is near a random one of its bytes.
+func (s *byteSampler) descend(from, to summaryMark) error {
+	bytes := to.bytesBefore - from.bytesBefore
+	target := from.bytesBefore + s.rand.Float64()*bytes
+	for to.number-from.number > 1 {
+		middle, err := s.between(from, to)
+		if err != nil {
+			return err
+		}
+		if target < middle.bytesBefore {
+			to = middle
+		} else {
+			from = middle
+		}
+	}
+
+	before := len(s.strata)
+	if err := s.scan(from, to); err != nil || len(s.strata) == before {
+		return err
+	}
+	s.strata = s.strata[:before+1]
+	s.strata[before].bytes = bytes
+	return nil
+}
+
 // scan samples the partitions between two neighboring summary entries.
 func (s *byteSampler) scan(from, to summaryMark) error {
-	var key, chosen []byte
-	var sum float64
-	start, err := s.readEntry(from.indexOffset)
+	var key []byte
+	var current stratum
+	offset := from.indexOffset
+	start, err := s.readEntry(offset)
 	for more := true; more && err == nil; {
 		key = append(key[:0], s.entry.key...)
 		next, end := s.entry.promoted+s.entry.size, to.bytesBefore
 		if more = next < to.indexOffset; more {
 			end, err = s.readEntry(next)
 		}
-		if sum+end-start > s.grain {
-			s.add(chosen, sum)
-			sum = 0
+
+		if current.bytes+end-start > s.grain {
+			s.add(current)
+			current.bytes = 0
 		}
-		if sum += end - start; s.rand.Float64()*sum <= end-start {
-			chosen = append(chosen[:0], key...)
+
+		// Each partition is chosen with a probability that is proportional to its size.
+		current.bytes += end - start
+		if s.rand.Float64()*current.bytes <= end-start {
+			current.key = append(current.key[:0], key...)
+			current.indexOffset = offset
 		}
 		start = end
+		offset = next
 	}
-	s.add(chosen, sum)
+	s.add(current)
 	return err
 }
 
@@ -121,8 +192,9 @@ func (s *byteSampler) readEntry(offset int64) (bytesBefore float64, err error) {
 	return float64(offset+block.offset) + within*float64(block.size), err
 }
 
-func (s *byteSampler) add(key []byte, bytes float64) {
-	if bytes > 0 {
-		s.samples = append(s.samples, token.NewSample(s.t.o.Partitioner, key, bytes, s.table))
+func (s *byteSampler) add(x stratum) {
+	if x.bytes > 0 {
+		x.key = slices.Clone(x.key)
+		s.strata = append(s.strata, x)
 	}
 }

@@ -85,6 +85,7 @@ type Table struct {
 	pending        atomic.Bool // see PendingRepair
 
 	refs            atomic.Int32
+	pins            atomic.Int32 // see Pin
 	obsolete        atomic.Pointer[func() error]
 	partitions      checked.Pool // *partition
 	segmentCacheID  uint64       // the cache file ID of the index segments
@@ -186,6 +187,22 @@ func (t *Table) Unref() error {
 		err = errors.Join(err, (*remove)())
 	}
 	return err
+}
+
+// Pin records that one of the references is held for long, by a backup or a stream. Unpin must follow.
+func (t *Table) Pin() { t.pins.Add(1) }
+
+// Unpin undoes Pin.
+func (t *Table) Unpin() { t.pins.Add(-1) }
+
+// IsPinned reports whether the SSTable would stay on the disk if a compaction replaced it, because of Pin, or because a
+// snapshot or an incremental backup has a hard link to it.
+func (t *Table) IsPinned() bool {
+	if t.pins.Load() > 0 {
+		return true
+	}
+	info, err := t.o.FS.Stat(t.Path())
+	return err == nil && info.Linked // a compaction reports the error
 }
 
 // MarkObsolete arranges for the SSTable to be deleted: the last call of Unref closes the files and then calls remove.

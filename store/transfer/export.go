@@ -49,6 +49,10 @@ func NewExport(ctx context.Context, t Table, files []*sstable.Table, ranges []to
 		kept = append(kept, f)
 		e.Files = append(e.Files, &ExportFile{x})
 	}
+
+	for _, f := range kept {
+		f.Pin()
+	}
 	return e, nil
 }
 
@@ -151,6 +155,7 @@ func (e *Export) Close() {
 
 func (e *Export) release(f *ExportFile) {
 	f.Close()
+	f.Table().Unpin()
 	e.t.Release([]*sstable.Table{f.Table()})
 }
 

@@ -311,7 +311,7 @@ func (m *Mem) Stat(name string) (vfs.Info, error) {
 	if !ok {
 		return vfs.Info{}, memError("stat", name, syscall.ENOENT)
 	}
-	return vfs.Info{Size: n.size, IsDir: n.dir}, nil
+	return vfs.Info{Size: n.size, IsDir: n.dir, Linked: !n.dir && n.links > 1}, nil
 }
 
 // Resolve implements vfs.FS. A Mem has no symbolic links.

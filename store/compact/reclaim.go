@@ -1,0 +1,339 @@
+package compact
+
+import (
+	"cmp"
+	"slices"
+)
+
+// This file chooses the compactions that free disk space. There are two kinds of step, and neither needs to split a
+// wide SSTable for the sake of a narrow one. See docs/design/garbage.md.
+//
+//   - A rewrite compacts one SSTable, and removes the data that the others shadow.
+//   - A merge compacts an SSTable with all that overlap it. It frees what a rewrite cannot: tombstones whose partitions
+//     are in older SSTables too, duplicates, and the old versions of counters.
+
+// GainMin is the share of its inputs that a step must be expected to free.
+const GainMin = 0.05
+
+// The reasons of the tasks of PickReclaim.
+const (
+	ReasonGarbage    = "garbage over budget"
+	reasonTombstones = "tombstones"
+	reasonExpired    = "expired time window"
+)
+
+// Gain is what a step is expected to do, in bytes.
+type Gain struct{ Freed, Written int64 }
+
+// Compare orders gains by the bytes freed per byte written, the best first.
+func (g Gain) Compare(other Gain) int {
+	return cmp.Compare(float64(other.Freed)/float64(other.Written+1), float64(g.Freed)/float64(g.Written+1))
+}
+
+// Obstacle is the reason why garbage that exceeds its budget is not being reclaimed.
+type Obstacle uint8
+
+// The obstacles. If several apply, the last one counts.
+const (
+	NoObstacle         Obstacle = iota
+	GarbageScattered            // no step is expected to free GainMin of what it reads
+	GarbageBlocked              // purging would merge time windows
+	GarbagePinned               // a snapshot or a backup keeps the SSTables on the disk
+	NoSpaceToReclaim            // the output of a step does not fit
+	CompactionDisabled          // by ctl disableautocompaction or by the table's options
+)
+
+// step is a candidate of PickReclaim.
+type step struct {
+	reason string
+	inputs []*Info
+	gain   Gain
+}
+
+func (x *step) add(t *Info, share float64) {
+	freed := int64(share * float64(t.Bytes))
+	x.inputs = append(x.inputs, t)
+	x.gain.Freed += freed
+	x.gain.Written += t.Bytes - freed
+}
+
+// frees reports whether the step is expected to free a share of its inputs.
+func (x *step) frees(share float64, s State) bool {
+	expected := float64(x.gain.Freed)
+	if len(x.inputs) > 1 {
+		expected *= 1 - s.MergeShortfall
+	}
+	return expected > 0 && expected >= share*float64(x.gain.Freed+x.gain.Written)
+}
+
+// chargePins corrects the gain for the inputs that stay on the disk, beside their share of the output. It reports
+// whether there are any.
+func (x *step) chargePins() (found bool) {
+	for _, t := range x.inputs {
+		if t.IsPinned != nil && t.IsPinned() {
+			x.gain.Freed -= t.Bytes
+			found = true
+		}
+	}
+	return found
+}
+
+// PickReclaim returns the step that frees most per byte written, or nil and the Obstacle. It considers the SSTables
+// that are OverBudget, and whatever the budget, those that the options for tombstones select, and expired time windows.
+func PickReclaim(tables []Info, s State, o Options) (*Task, Obstacle) {
+	if !o.Enabled {
+		return nil, CompactionDisabled
+	}
+
+	r := &reclaimer{s: s, o: o}
+	for _, group := range groups(tables, o) {
+		r.addRewrites(group)
+		r.addMerges(group)
+	}
+	slices.SortStableFunc(r.steps, func(a, b *step) int { return a.gain.Compare(b.gain) })
+
+	// Finding out about pins takes I/O, so only the best steps are examined. A step for tombstones speeds up reads even
+	// if it frees nothing.
+	for _, x := range r.steps {
+		if x.reason == reasonTombstones || !x.chargePins() || x.frees(GainMin, s) {
+			return r.task(x), NoObstacle
+		}
+		if x.reason == ReasonGarbage {
+			r.obstacle = GarbagePinned
+		}
+	}
+	return nil, r.obstacle
+}
+
+// reclaimer is a call of PickReclaim.
+type reclaimer struct {
+	s        State
+	o        Options
+	steps    []*step
+	obstacle Obstacle
+}
+
+func (r *reclaimer) addRewrites(group []Info) {
+	for i := range group {
+		t := &group[i]
+		if t.Busy {
+			continue
+		}
+		if t.OverBudget {
+			r.obstacle = max(r.obstacle, GarbageScattered)
+		}
+
+		x := &step{}
+		x.add(t, t.Estimate.Alone)
+		if x.reason = r.reasonFor(x, t); x.reason == "" && r.purgesAlone(t) {
+			x.reason = reasonTombstones
+		}
+		if x.reason != "" {
+			r.steps = append(r.steps, x)
+		}
+	}
+}
+
+// reasonFor returns why a step is due for the garbage of one of its inputs, or "" if it is not.
+func (r *reclaimer) reasonFor(x *step, t *Info) string {
+	switch {
+	case !x.frees(GainMin, r.s):
+		return ""
+	case t.OverBudget:
+		return ReasonGarbage
+	case r.isExpiredWindow(t):
+		return reasonExpired
+	case r.hasManyTombstones(t) && x.frees(r.o.TombstoneThreshold, r.s):
+		return reasonTombstones
+	}
+	return ""
+}
+
+// hasManyTombstones applies the options tombstone_threshold and tombstone_compaction_interval.
+func (r *reclaimer) hasManyTombstones(t *Info) bool {
+	if r.o.Strategy == TimeWindow && !r.o.WindowTombstones {
+		return false
+	}
+	return r.s.Now-t.Created > r.o.TombstoneInterval && t.Droppable > r.o.TombstoneThreshold && t.mayPurge(r.o)
+}
+
+// purgesAlone reports whether a rewrite would purge many tombstones, however little space they take.
+func (r *reclaimer) purgesAlone(t *Info) bool {
+	if !r.hasManyTombstones(t) {
+		return false
+	}
+	e := t.Estimate
+	return r.o.Unchecked || (e.Garbage > 0 && t.Droppable*e.Alone/e.Garbage > r.o.TombstoneThreshold)
+}
+
+const (
+	// expiredLiveMax is the share of live data up to which a time window counts as expired.
+	expiredLiveMax = 0.1
+	// negligible is the share of an SSTable that counts as nothing.
+	negligible = 0.01
+)
+
+// isExpiredWindow reports whether an SSTable belongs to a time window that is due for one of its two rewrites. The first
+// removes its values once all have expired, and the second its tombstones once all are purgeable. Without the
+// conditions, each further twentieth that expires or becomes purgeable would cause another rewrite.
+func (r *reclaimer) isExpiredWindow(t *Info) bool {
+	if r.o.Strategy != TimeWindow || len(t.DropTimes) == 0 || t.Estimate.live() > expiredLiveMax {
+		return false
+	}
+
+	lastExpiry := min(t.DropTimes[len(t.DropTimes)-1].LocalTime, t.MaxLocalTime)
+	if lastExpiry > r.s.Now {
+		return false
+	}
+	return t.Created < lastExpiry || t.Estimate.Tombstones < negligible
+}
+
+// seedsMax is the number of SSTables for whose garbage merges are considered. Each takes several passes over all.
+const seedsMax = 16
+
+// addMerges considers merges for the SSTables with most garbage that a rewrite cannot free. A merge around a narrow
+// SSTable also rewrites the wider ones that overlap it, so the merges around those may free more per byte written.
+func (r *reclaimer) addMerges(group []Info) {
+	tried := map[*Info]bool{}
+	for _, seed := range r.seeds(group) {
+		for i := range group {
+			center := &group[i]
+			isWider := center.span().overlaps(seed.span()) && center.span().width() > seed.span().width()
+			if tried[center] || (center != seed && !isWider) {
+				continue
+			}
+
+			x := r.mergeAround(center, seed, group)
+			if x == nil {
+				continue
+			}
+			if x.reason = r.reasonFor(x, seed); x.reason != "" {
+				tried[center] = true
+				r.steps = append(r.steps, x)
+			}
+		}
+	}
+}
+
+func (r *reclaimer) seeds(group []Info) (seeds []*Info) {
+	mergeOnly := func(t *Info) float64 { return (t.Estimate.Garbage - t.Estimate.Alone) * float64(t.Bytes) }
+	for i := range group {
+		t := &group[i]
+		isWanted := t.OverBudget || r.isExpiredWindow(t) || r.hasManyTombstones(t)
+		if !t.Busy && isWanted && mergeOnly(t) > negligible*float64(t.Bytes) {
+			seeds = append(seeds, t)
+		}
+	}
+
+	slices.SortStableFunc(seeds, func(a, b *Info) int { return cmp.Compare(mergeOnly(b), mergeOnly(a)) })
+	return seeds[:min(len(seeds), seedsMax)]
+}
+
+// mergeAround returns the merge of the SSTables that overlap center, or nil if it is not possible now. Only their
+// garbage within the span of center counts, because the merge has all versions of only those keys.
+func (r *reclaimer) mergeAround(center, seed *Info, group []Info) *step {
+	members := r.membersAround(center, seed, group)
+	if r.o.Strategy == TimeWindow && r.mixesWindows(members) {
+		r.obstacle = max(r.obstacle, GarbageBlocked)
+		return nil
+	}
+
+	x := &step{}
+	for _, t := range members {
+		// A newer SSTable can be left out, because it holds back no tombstone of the seed. Leveled outputs must not
+		// overlap what is left in their level.
+		isOptional := t.MinTimestamp > seed.MaxTimestamp && (r.o.Strategy != Leveled || t.Level == 0)
+		switch {
+		case !t.Busy:
+			x.add(t, t.Estimate.Garbage*t.span().shareIn(center.span()))
+		case !isOptional:
+			return nil
+		}
+	}
+	if len(x.inputs) < 2 {
+		return nil
+	}
+	return x
+}
+
+// membersAround returns the SSTables that a merge around center needs for the garbage of seed.
+func (r *reclaimer) membersAround(center, seed *Info, group []Info) (members []*Info) {
+	for i := range group {
+		t := &group[i]
+		isLaterWindow := r.o.Strategy == TimeWindow && r.o.window(t) > r.o.window(seed)
+		if t.span().overlaps(center.span()) && !isLaterWindow {
+			members = append(members, t)
+		}
+	}
+	if r.o.Strategy != Leveled {
+		return members
+	}
+
+	// The output goes to the highest level of the inputs, and covers the span of all of them.
+	level, all := highestLevel(members), center.span()
+	for _, t := range members {
+		all = span{min(all.first, t.First.Prefix), max(all.last, t.Last.Prefix)}
+	}
+	for i := range group {
+		t := &group[i]
+		if t.Level == level && t.span().overlaps(all) && !t.span().overlaps(center.span()) {
+			members = append(members, t)
+		}
+	}
+	return members
+}
+
+func highestLevel(tables []*Info) int {
+	return slices.MaxFunc(tables, func(a, b *Info) int { return cmp.Compare(a.Level, b.Level) }).Level
+}
+
+// mixesWindows reports whether a merge would put the needed data of several time windows into one SSTable. Those of
+// which nothing would be left do not count, so purgeable windows can be merged with an old row that holds them back.
+func (r *reclaimer) mixesWindows(tables []*Info) bool {
+	windows := map[int64]bool{}
+	for _, t := range tables {
+		if t.Estimate.Garbage < 1-negligible {
+			windows[r.o.window(t)] = true
+		}
+	}
+	return len(windows) > 1
+}
+
+func (r *reclaimer) task(x *step) *Task {
+	inputs := make([]Info, len(x.inputs))
+	for i, t := range x.inputs {
+		inputs[i] = *t
+	}
+
+	t := &Task{Reason: x.reason, Inputs: ids(inputs)}
+	switch r.o.Strategy {
+	case UnifiedStrategy:
+		t = r.o.sharded(x.reason, inputs, ownedRangesOf(r.s))
+	case Leveled:
+		t.Level = int32(highestLevel(x.inputs))
+		if t.Level > 0 {
+			t.MaxBytes = r.o.TableBytes
+		}
+	}
+	t.cutAtGaps(inputs, r.s, r.o)
+
+	t.Reclaims = true
+	t.Gain = x.gain
+	if len(inputs) == 1 {
+		t.Garbage = GarbageCells
+	}
+	return t
+}
+
+func (t *Info) span() span { return span{t.First.Prefix, t.Last.Prefix} }
+
+func (s span) width() uint64 { return s.last - s.first }
+
+// shareIn returns how much of s lies within another span, from 0 to 1.
+func (s span) shareIn(other span) float64 {
+	if !s.overlaps(other) {
+		return 0
+	}
+	common := span{max(s.first, other.first), min(s.last, other.last)}
+	return (float64(common.width()) + 1) / (float64(s.width()) + 1)
+}

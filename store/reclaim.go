@@ -1,0 +1,203 @@
+package store
+
+import (
+	"fmt"
+	"path"
+	"slices"
+	"sync/atomic"
+	"syscall"
+
+	"helenus/internal/bytesize"
+	"helenus/store/compact"
+)
+
+// reclaimer keeps the garbage of each table and each volume within its budget. Compactor.run asks it for compactions,
+// as it does the strategies. See docs/design/garbage.md.
+type reclaimer struct {
+	store *Store
+	// overBudget has the volumes that were over their budget at the last survey.
+	overBudget atomic.Pointer[[]Volume]
+	// isRunning is set while steps run for garbage that is over a budget, including the moment between two of them.
+	isRunning atomic.Bool
+}
+
+// survey finds the volumes that are over their budget.
+func (r *reclaimer) survey() {
+	var volumes []Volume
+	if slices.ContainsFunc(r.store.sortedTables(), func(t *table) bool { return t.garbage.hasAny() }) {
+		volumes, _ = r.store.Volumes() // writes and compactions report the error
+	}
+	volumes = slices.DeleteFunc(volumes, func(v Volume) bool { return !v.OverBudget() })
+	r.overBudget.Store(&volumes)
+}
+
+func (r *reclaimer) volumesOverBudget() []Volume {
+	if volumes := r.overBudget.Load(); volumes != nil {
+		return *volumes
+	}
+	return nil
+}
+
+// isOverBudget reports whether the volume of a data directory is over its budget.
+func (r *reclaimer) isOverBudget(dataDir string) bool {
+	isDir := func(dir string) bool { return path.Clean(dir) == dataDir }
+	return slices.ContainsFunc(r.volumesOverBudget(), func(v Volume) bool { return slices.ContainsFunc(v.Dirs, isDir) })
+}
+
+// next registers the step that frees most per byte written among all tables, or returns nil if there is none.
+func (r *reclaimer) next() *compaction {
+	type candidate struct {
+		table *table
+		gain  compact.Gain
+	}
+	var candidates []candidate
+	for _, t := range r.store.sortedTables() {
+		if t.backgroundOff.Load() || !t.garbage.hasAny() {
+			continue
+		}
+		pick := r.picker(t)
+		t.preview(func(infos []compact.Info, s compact.State, o compact.Options) {
+			if task := pick(infos, s, o); task != nil {
+				candidates = append(candidates, candidate{t, task.Gain})
+			}
+		})
+	}
+
+	slices.SortStableFunc(candidates, func(a, b candidate) int { return a.gain.Compare(b.gain) })
+	for _, x := range candidates {
+		c, err := x.table.chooseCompaction(r.picker(x.table), false)
+		if err != nil {
+			r.store.opts.Log.Error("compaction failed", "table", x.table.def.Load().QualifiedName(), "error", err)
+		}
+		if c != nil {
+			return c
+		}
+		if x.table.waitsForSpace {
+			x.table.garbage.setObstacle(compact.NoSpaceToReclaim)
+		}
+	}
+	return nil
+}
+
+// attemptsMax limits how many steps of a table are tried in turn if they do not fit. Each takes a pass over all its
+// SSTables.
+const attemptsMax = 64
+
+// picker returns a picker for the steps of a table. It records the table's obstacle.
+func (r *reclaimer) picker(t *table) picker {
+	var all Footprint
+	for _, f := range t.footprints() {
+		all.add(f)
+	}
+
+	attempts := 0
+	return func(infos []compact.Info, s compact.State, o compact.Options) *compact.Task {
+		attempts++
+		if attempts > attemptsMax {
+			return nil
+		}
+
+		g := &t.garbage
+		g.mu.Lock()
+		s.MergeShortfall = g.shortfall
+		for i := range infos {
+			info := &infos[i]
+			info.Estimate = g.byFile[info.ID].Estimate
+			info.OverBudget = all.isOverBudget() || r.isOverBudget(dataDirOf(info.Dir))
+		}
+		g.mu.Unlock()
+
+		task, obstacle := compact.PickReclaim(infos, s, o)
+		g.setObstacle(obstacle)
+		return task
+	}
+}
+
+func (g *garbageEstimates) setObstacle(obstacle compact.Obstacle) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.obstacle = obstacle
+}
+
+// reportReclaim compares what a task of reclaiming has freed with what it was expected to.
+func (c *compaction) reportReclaim() {
+	t, s := c.t, c.t.store
+	freed := max(0, c.bytes-c.written)
+	s.stats.Reclaims.Add(1)
+	s.stats.ReclaimedBytes.Add(uint64(freed))
+
+	tableBytes := c.bytes
+	if v := t.view.Load(); v != nil {
+		tableBytes = v.fileBytes()
+	}
+	shortfall := max(0, 1-float64(freed)/float64(c.task.Gain.Freed+1))
+
+	g := &t.garbage
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	// A step that has fallen far short is no reason to sample again, which would only propose the same step.
+	g.compacted = g.compacted || shortfall < 0.5
+	if len(c.files) > 1 {
+		// A small merge says little about the others, and one of half the table says all.
+		weight := min(max(2*float64(c.bytes)/float64(tableBytes+1), 1./8), 1)
+		g.shortfall += weight * (shortfall - g.shortfall)
+	}
+}
+
+// noteRunning updates isRunning. It is called when all compactions that can start have started.
+func (r *reclaimer) noteRunning() {
+	c := r.store.Compactor
+	c.mu.Lock()
+	isForBudget := func(one *compaction) bool { return one.task.Reason == compact.ReasonGarbage }
+	r.isRunning.Store(slices.ContainsFunc(c.running, isForBudget))
+	c.mu.Unlock()
+
+	r.refuseIfShort()
+}
+
+// urgency returns the backlog that reclaiming counts as, from 0 to backlogMax. At its budget, half of the space that a
+// volume does not need is free. Each sixteenth less makes compactions give way less to clients.
+func (r *reclaimer) urgency() (backlog int) {
+	if !r.isRunning.Load() {
+		return 0
+	}
+	for _, v := range r.volumesOverBudget() {
+		free := float64(v.FreeBytes) / float64(v.FreeBytes+v.GarbageBytes)
+		backlog = max(backlog, int((0.5-free)*16))
+	}
+	return min(backlog, backlogMax)
+}
+
+// resumeShards is the free space, in shards, at which writes resume after refuseIfShort.
+const resumeShards = headroomShards + 2
+
+// refuseIfShort refuses writes if they outrun reclaiming and are about to take the last space in which its steps fit.
+// The volume would otherwise stay full of garbage for good.
+func (r *reclaimer) refuseIfShort() {
+	if err := r.shortage(headroomShards); err != nil {
+		r.store.health.refuseWrites(&failure{err: err, full: true},
+			"the disk is nearly full; writes are refused until compaction has freed some garbage")
+	}
+}
+
+// shortage returns an error if reclaiming is running, and flushing the memtables would leave no data directory the
+// space for some shards.
+func (r *reclaimer) shortage(shards int64) error {
+	volumes := r.volumesOverBudget()
+	if len(volumes) == 0 || !r.isRunning.Load() {
+		return nil
+	}
+
+	s := r.store
+	needed := s.MemoryBytes() + min(shards*s.shardBytes(), s.LoadBytes()/4)
+	for _, dir := range s.opts.dataDirs() {
+		// The space of running compactions counts as free, because they release their inputs.
+		u, err := s.opts.FS.DiskUsage(dir)
+		if err != nil || int64(min(u.Free, freeBytesMax))+s.Compactor.pendingBytesIn(dir, nil) >= needed {
+			return nil //nolint:nilerr // flushes report the error
+		}
+	}
+	return fmt.Errorf("store: %s of garbage in %s is still being reclaimed: %w",
+		bytesize.Format(volumes[0].GarbageBytes), volumes[0].Dirs[0], syscall.ENOSPC)
+}

@@ -1,0 +1,160 @@
+package sstable
+
+import (
+	"bytes"
+	"context"
+	"math"
+	"math/rand/v2"
+
+	"helenus/internal/cql/types"
+	"helenus/store/row"
+)
+
+// Probe is a small part of an SSTable that stands for a share of its bytes.
+type Probe struct {
+	Share float64 // the shares of all probes add up to 1
+	Parts []ProbePart
+}
+
+// ProbePart is a partition, or a slice of a large one.
+type ProbePart struct {
+	Key  row.Key
+	Rows row.Slice
+}
+
+const (
+	// probeBytes is the uncompressed size of the largest partition that a probe takes whole, and at which it takes no
+	// further partition.
+	probeBytes = 64 << 10
+	// slicesPerProbe is how many blocks of a large partition stand for an average probe's share of the SSTable.
+	slicesPerProbe = 2
+)
+
+// Probes returns a stratified random sample of the SSTable, with about count probes. A probe has up to keysMax
+// neighboring partitions, so that reading it takes few seeks, or else some blocks of one large partition. Strata have
+// equal bytes and not equal numbers of keys, so a partition that takes much of the SSTable is never missed.
+//
+// It reads a few index entries per probe, and never reads Data.db.
+func (t *Table) Probes(ctx context.Context, count, keysMax int, r *rand.Rand) ([]Probe, error) {
+	if t.unreadable != nil {
+		return nil, t.unreadable
+	}
+
+	total := t.sampledBytes()
+	sampler := &byteSampler{t: t, grain: total / float64(count), rand: r, bySize: true}
+	strata, err := sampler.stratify(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	p := &prober{partition: t.partition(ReadOptions{}), rand: r, keysMax: keysMax}
+	defer p.Close()
+	p.d.table = t.Schema()
+
+	probes := make([]Probe, len(strata))
+	for i, s := range strata {
+		probes[i].Share = s.bytes / total
+		blocks := int(math.Ceil(probes[i].Share * float64(count*slicesPerProbe)))
+		if probes[i].Parts, err = p.partsAt(s.indexOffset, blocks); err != nil {
+			return nil, err
+		}
+	}
+	return probes, nil
+}
+
+// prober is a call of Probes. It uses only the index of its partition.
+type prober struct {
+	*partition
+	rand    *rand.Rand
+	keysMax int
+}
+
+// partsAt returns the parts of a probe that begins with the index entry at an offset. If that entry's partition is
+// large, the parts are that many of its blocks.
+func (p *prober) partsAt(offset int64, blocks int) (parts []ProbePart, err error) {
+	var taken int64
+	for len(parts) < p.keysMax && taken < probeBytes && offset < p.t.index.size {
+		e, size, err := p.entryAt(offset)
+		if err != nil {
+			return nil, err
+		}
+
+		key := row.Key{Prefix: p.t.o.Partitioner.Prefix(e.key), Bytes: e.key}
+		if size > probeBytes && len(parts) > 0 {
+			break
+		}
+		if size > probeBytes && e.size > 0 {
+			return p.blocksOf(key, &e, blocks)
+		}
+
+		parts = append(parts, ProbePart{Key: key})
+		taken += size
+		offset = e.promoted + e.size
+	}
+	return parts, nil
+}
+
+// entryAt returns the index entry at an offset, which owns its key, and the uncompressed size of its partition.
+func (p *prober) entryAt(offset int64) (e indexEntry, size int64, err error) {
+	w, dataBytes := &p.index.w, p.t.data.size
+	w.seek(offset)
+	if err := readEntry(w, &e, dataBytes); err != nil {
+		return e, 0, err
+	}
+	e.key = bytes.Clone(e.key)
+
+	if e.promoted+e.size >= p.t.index.size {
+		return e, dataBytes - e.dataPos, nil
+	}
+
+	var next indexEntry
+	w.seek(e.promoted + e.size)
+	err = readEntry(w, &next, dataBytes)
+	return e, next.dataPos - e.dataPos, err
+}
+
+// blocksOf returns up to count evenly spaced blocks of a partition that has a promoted index.
+func (p *prober) blocksOf(key row.Key, e *indexEntry, count int) ([]ProbePart, error) {
+	p.index.set(e)
+	if err := p.index.parse(p.t.layout); err != nil {
+		return nil, err
+	}
+
+	parts := make([]ProbePart, min(count, p.index.count))
+	stride := p.index.count / len(parts)
+	for i := range parts {
+		block := i*p.index.count/len(parts) + p.rand.IntN(stride)
+		start, err := p.boundBefore(block)
+		if err != nil {
+			return nil, err
+		}
+		end, err := p.boundBefore(block + 1)
+		if err != nil {
+			return nil, err
+		}
+		parts[i] = ProbePart{Key: key, Rows: row.Slice{Start: start, End: end}}
+	}
+	return parts, nil
+}
+
+// boundBefore returns the Order of the bound at which a block begins, or nil at the edges of the partition.
+func (p *prober) boundBefore(block int) ([]byte, error) {
+	x := &p.index
+	if block == 0 || block == x.count {
+		return nil, nil
+	}
+
+	info, err := x.at(block)
+	if err != nil {
+		return nil, err
+	}
+	order, err := x.prefix(&byteCursor{b: info}, p.partition)
+	if err != nil {
+		return nil, x.w.f.corrupt(x.w.pos, err)
+	}
+
+	if _, isBound := boundAfter(info[0]); isBound {
+		return bytes.Clone(order), nil
+	}
+	return types.AppendBound(nil, p.d.table.ClusteringTypes(), p.d.table.ClusteringReversed(), x.values, false), nil
+}
