@@ -25,6 +25,9 @@ const (
 	shardsPerTable = 256
 )
 
+// shardStretchMax limits by how much a shard may exceed its size if an estimate of garbage is too high.
+const shardStretchMax = 4
+
 // shardBytesFor returns the shard size for a table of some size. It is a power of two, so that it changes seldom.
 func shardBytesFor(tableBytes int64) int64 {
 	size := int64(shardBytesMin)
@@ -233,7 +236,7 @@ func (t *table) busyLocked() map[*sstable.Table]*compaction {
 // compactionInfos describes the view's SSTables to the compaction strategy. Those that are set apart are reported as
 // busy, so that the strategy does not choose them.
 func (v *view) compactionInfos(gcBefore token.Times, busy map[*sstable.Table]*compaction) []compact.Info {
-	var out []compact.Info
+	out := make([]compact.Info, 0, len(v.files))
 	for _, f := range v.files {
 		info := compact.InfoOf(f, gcBefore)
 		info.Busy = busy[f] != nil || v.t.isSetApart(f)
@@ -522,6 +525,10 @@ func (c *compaction) job(def *schema.Table, inputs []*sstable.Table) *compact.Jo
 		job.LevelOf = func(n int64) int32 { return c.task.LevelOf(written + n) }
 	}
 	if limit := c.options.ShardBytes; limit > 0 && compact.Bytes(inputs) > limit && c.onLost == nil {
+		// Shards are cut by the size of the inputs. Those of garbage would come out small.
+		if gain := c.task.Gain; gain.Freed > 0 {
+			limit = int64(float64(limit) * min(1+float64(gain.Freed)/float64(gain.Written+1), shardStretchMax))
+		}
 		job.Borders = compact.JoinBorders(job.Borders, compact.Borders(inputs, limit))
 	}
 	return job

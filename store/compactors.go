@@ -137,8 +137,8 @@ func (c *compaction) shrinkSteps(rest []*sstable.Table) error {
 }
 
 // stepBytes returns the size of a step. Steps should be large enough to keep all workers busy and to merge overlapping
-// inputs at once. If that takes more than half of the free space, they are smaller, at the cost of first splitting the
-// inputs that span many others.
+// inputs at once. If that takes more than a quarter of the free space, they are smaller, at the cost of first
+// splitting the inputs that span many others. The rest is for flushes and other compactions meanwhile.
 func (c *compaction) stepBytes(inputs []*sstable.Table) (int64, error) {
 	s, all := c.t.store, compact.Bytes(inputs)
 	shard := cmp.Or(c.options.ShardBytes, s.opts.ShardBytes, shardBytesMax)
@@ -152,7 +152,7 @@ func (c *compaction) stepBytes(inputs []*sstable.Table) (int64, error) {
 	free := int64(min(u.Free, freeBytesMax)) - s.Compactor.pendingBytesIn(dataDirOf(c.dir), c)
 	least, unsplit := compact.StepBytes(inputs)
 	wanted := max(unsplit, shard*int64(s.Compactor.workers()))
-	return min(all, max(min(wanted, free/2), least, 2*shard)), nil
+	return min(all, max(min(wanted, free/4), least, 2*shard)), nil
 }
 
 const spaceRemedy = "delete snapshots (ctl listsnapshots, ctl clearsnapshot) or add disk space"

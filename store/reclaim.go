@@ -46,37 +46,43 @@ func (r *reclaimer) isOverBudget(dataDir string) bool {
 
 // next registers the step that frees most per byte written among all tables, or returns nil if there is none.
 func (r *reclaimer) next() *compaction {
-	type candidate struct {
-		table *table
-		gain  compact.Gain
-	}
-	var candidates []candidate
-	for _, t := range r.store.sortedTables() {
-		if t.backgroundOff.Load() || !t.garbage.hasAny() {
-			continue
-		}
-		pick := r.picker(t)
-		t.preview(func(infos []compact.Info, s compact.State, o compact.Options) {
-			if task := pick(infos, s, o); task != nil {
-				candidates = append(candidates, candidate{t, task.Gain})
-			}
-		})
-	}
-
-	slices.SortStableFunc(candidates, func(a, b candidate) int { return a.gain.Compare(b.gain) })
-	for _, x := range candidates {
-		c, err := x.table.chooseCompaction(r.picker(x.table), false)
+	for _, t := range r.rankTables() {
+		c, err := t.chooseCompaction(r.picker(t), false)
 		if err != nil {
-			r.store.opts.Log.Error("compaction failed", "table", x.table.def.Load().QualifiedName(), "error", err)
+			r.store.opts.Log.Error("compaction failed", "table", t.def.Load().QualifiedName(), "error", err)
 		}
 		if c != nil {
 			return c
 		}
-		if x.table.waitsForSpace {
-			x.table.garbage.setObstacle(compact.NoSpaceToReclaim)
+		if t.waitsForSpace {
+			t.garbage.setObstacle(compact.NoSpaceToReclaim)
 		}
 	}
 	return nil
+}
+
+// rankTables returns the tables that may have a step, the one with the best step first.
+func (r *reclaimer) rankTables() []*table {
+	tables := slices.DeleteFunc(slices.Clone(r.store.sortedTables()), func(t *table) bool {
+		return t.backgroundOff.Load() || !t.garbage.hasAny()
+	})
+	if len(tables) < 2 {
+		return tables
+	}
+
+	gains := map[*table]*compact.Gain{}
+	for _, t := range tables {
+		pick := r.picker(t)
+		t.preview(func(infos []compact.Info, s compact.State, o compact.Options) {
+			if task := pick(infos, s, o); task != nil {
+				gains[t] = &task.Gain
+			}
+		})
+	}
+
+	tables = slices.DeleteFunc(tables, func(t *table) bool { return gains[t] == nil })
+	slices.SortStableFunc(tables, func(a, b *table) int { return gains[a].Compare(*gains[b]) })
+	return tables
 }
 
 // attemptsMax limits how many steps of a table are tried in turn if they do not fit. Each takes a pass over all its
@@ -138,7 +144,7 @@ func (c *compaction) reportReclaim() {
 
 	// A step that has fallen far short is no reason to sample again, which would only propose the same step.
 	g.compacted = g.compacted || shortfall < 0.5
-	if len(c.files) > 1 {
+	if c.task.Garbage == compact.KeepGarbage { // a merge
 		// A small merge says little about the others, and one of half the table says all.
 		weight := min(max(2*float64(c.bytes)/float64(tableBytes+1), 1./8), 1)
 		g.shortfall += weight * (shortfall - g.shortfall)

@@ -103,7 +103,7 @@ func (p *sampler) sampleDue(ctx context.Context, byTime bool) {
 
 // hasGrownMuch reports whether so much has been added to a table since its last sample that the garbage which that
 // may have made matters to a budget. That is a sixteenth of the table, or less if the same share of all tables would
-// take more than an eighth of the free space.
+// take more than a sixth of the free space.
 func (t *table) hasGrownMuch(freeBytes int64) bool {
 	v := t.acquireView()
 	if v == nil {
@@ -112,7 +112,7 @@ func (t *table) hasGrownMuch(freeBytes int64) bool {
 	defer v.release()
 
 	s := t.store
-	share := min(max(float64(freeBytes)/8/float64(s.LoadBytes()+1), 1./256), 1./16)
+	share := min(max(float64(freeBytes)/6/float64(s.LoadBytes()+1), 1./256), 1./16)
 	leastBytes := min(s.shardBytes()/8, freeBytes/1000) // small tables can wait for their interval
 	return t.garbage.unsampledBytes(v.files) > max(int64(share*float64(v.fileBytes())), leastBytes)
 }
@@ -127,7 +127,8 @@ func (t *table) isSampleOutdated() bool {
 
 	g := &t.garbage
 	g.mu.Lock()
-	sampledAt, sampledIn, compacted := g.sampledAt, g.sampledIn, g.compacted
+	sampledAt, sampledIn := g.sampledAt, g.sampledIn
+	compacted := g.compacted
 	g.mu.Unlock()
 
 	age := t.store.opts.Now().Sub(sampledAt).Abs()

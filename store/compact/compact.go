@@ -53,14 +53,22 @@ type Info struct {
 
 // InfoOf describes an open SSTable. gcBefore gives, by token, the time before which tombstones are purgeable.
 func InfoOf(t *sstable.Table, gcBefore token.Times) Info {
-	m, before := t.Meta(), gcBefore.LeastBetween(t.FirstKey().Prefix, t.LastKey().Prefix)
+	first, last := t.FirstKey(), t.LastKey()
+	before := gcBefore.LeastBetween(first.Prefix, last.Prefix)
+
+	m := t.Meta()
+	droppable := 0.0
+	if len(m.DropTimes) > 0 {
+		droppable = m.DroppableRatio(before)
+	}
+
 	return Info{
 		ID:           t.Descriptor(),
 		Dir:          t.Dir(),
 		Bytes:        t.Bytes(),
 		Keys:         t.Keys(),
-		First:        t.FirstKey(),
-		Last:         t.LastKey(),
+		First:        first,
+		Last:         last,
 		MinTimestamp: m.MinTimestamp,
 		MaxTimestamp: m.MaxTimestamp,
 		MaxLocalTime: m.MaxLocalTime,
@@ -68,8 +76,8 @@ func InfoOf(t *sstable.Table, gcBefore token.Times) Info {
 		DropTimes:    m.DropTimes,
 		GCBefore:     before,
 		Level:        int(t.Level()),
-		Cells:        m.PartitionCells.Mean() * m.PartitionCells.Total(),
-		Droppable:    m.DroppableRatio(before),
+		Cells:        t.Cells(),
+		Droppable:    droppable,
 		Created:      t.Created(),
 		RepairedAt:   t.RepairedAt(),
 		Pending:      t.PendingRepair(),

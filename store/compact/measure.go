@@ -27,16 +27,34 @@ type Estimate struct {
 func (e Estimate) live() float64 { return 1 - e.Garbage - e.Tombstones }
 
 const (
-	// An SSTable's sample has an eighth of its partitions, but from sampleKeysMin to sampleKeysMax. With 256, the
-	// standard error of an Estimate is at most 3%.
-	sampleKeysMin, sampleKeysMax = 32, 256
-	// Each probe takes a few seeks in every sorted run, so a table has about probesPerTable, and an SSTable from
-	// probesMin to probesMax.
-	probesPerTable, probesMin, probesMax = 1024, 8, 32
+	// A sample is a sixteenth of an SSTable, within the limits below. With sampleKeysMax partitions, the standard error
+	// of an Estimate is at most 3%.
+	sampleFraction = 16
+	sampleKeysMin  = 16
+	sampleKeysMax  = 256
+	probeBytesMin  = 4 << 10
+	probeBytesMax  = 64 << 10
+
+	// Each probe takes a few seeks in every sorted run, so a large table has fewer probes per SSTable.
+	probesPerTable = 1024
+	probesMin      = 8
+	probesMax      = 32
+
 	// A part of a probe is skipped if another SSTable has more than othersFactor times as much in it, plus
 	// othersBytes. A few rows of a huge partition would otherwise take reading all of it.
-	othersFactor, othersBytes = 64, 1 << 20
+	othersFactor = 64
+	othersBytes  = 1 << 20
 )
+
+func probeLimits(t *sstable.Table, tableFiles int) sstable.ProbeLimits {
+	keys := min(max(int(t.Keys()/sampleFraction), sampleKeysMin), sampleKeysMax)
+	probes := min(max(probesPerTable/tableFiles, probesMin), probesMax)
+	return sstable.ProbeLimits{
+		Probes: probes,
+		Keys:   max(1, keys/probes),
+		Bytes:  min(max(t.DataBytes()/sampleFraction/int64(probes), probeBytesMin), probeBytesMax),
+	}
+}
 
 // Measure estimates the garbage of the job's only input by compacting a random sample of it, without writing. It also
 // returns how many uncompressed bytes it has read. tableFiles is the table's number of SSTables.
@@ -45,9 +63,7 @@ const (
 // be the SSTables for which MayShadow holds.
 func Measure(ctx context.Context, j *Job, tableFiles int, r *rand.Rand) (_ Estimate, readBytes int64, _ error) {
 	t := j.Inputs[0]
-	keys := min(max(int(t.Keys()/8), sampleKeysMin), sampleKeysMax)
-	count := min(max(probesPerTable/tableFiles, probesMin), probesMax, keys/2)
-	probes, err := t.Probes(ctx, count, keys/count, r)
+	probes, err := t.Probes(ctx, probeLimits(t, tableFiles), r)
 	if err != nil {
 		return Estimate{}, 0, err
 	}
@@ -129,6 +145,9 @@ func newMeter(ctx context.Context, j *Job) *meter {
 func (m *meter) measure(part sstable.ProbePart) (outcome, error) {
 	m.key = part.Key
 	m.filter.Slices[0] = part.Rows
+	if part.Rows.Start == nil && part.Rows.End == nil {
+		m.filter.Slices[0] = extentOf(m.job.Inputs) // the other SSTables may have far more of the partition
+	}
 	m.bytesMax = math.MaxInt64
 
 	stored, err := m.weighStored()

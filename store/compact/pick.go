@@ -130,6 +130,7 @@ func groups(tables []Info, o Options) [][]Info {
 		s := state{o.OnlyRepaired && t.RepairedAt > 0, t.Pending}
 		if by[s] == nil {
 			states = append(states, s)
+			by[s] = make([]Info, 0, len(tables)/len(states))
 		}
 		by[s] = append(by[s], t)
 	}

@@ -2,13 +2,15 @@ package compact
 
 import (
 	"cmp"
+	"math"
+	"math/bits"
 	"slices"
 )
 
 // This file chooses the compactions that free disk space. There are two kinds of step, and neither needs to split a
 // wide SSTable for the sake of a narrow one. See docs/design/garbage.md.
 //
-//   - A rewrite compacts one SSTable, and removes the data that the others shadow.
+//   - A rewrite compacts one SSTable, or a few small neighbors, and removes the data that the others shadow.
 //   - A merge compacts an SSTable with all that overlap it. It frees what a rewrite cannot: tombstones whose partitions
 //     are in older SSTables too, duplicates, and the old versions of counters.
 
@@ -46,6 +48,8 @@ const (
 // step is a candidate of PickReclaim.
 type step struct {
 	reason string
+	merges bool   // it is a merge, and not a rewrite
+	group  []Info // the SSTables that have the repair state of the inputs
 	inputs []*Info
 	gain   Gain
 }
@@ -60,7 +64,7 @@ func (x *step) add(t *Info, share float64) {
 // frees reports whether the step is expected to free a share of its inputs.
 func (x *step) frees(share float64, s State) bool {
 	expected := float64(x.gain.Freed)
-	if len(x.inputs) > 1 {
+	if x.merges {
 		expected *= 1 - s.MergeShortfall
 	}
 	return expected > 0 && expected >= share*float64(x.gain.Freed+x.gain.Written)
@@ -96,7 +100,7 @@ func PickReclaim(tables []Info, s State, o Options) (*Task, Obstacle) {
 	// if it frees nothing.
 	for _, x := range r.steps {
 		if x.reason == reasonTombstones || !x.chargePins() || x.frees(GainMin, s) {
-			return r.task(x), NoObstacle
+			return r.task(r.withNeighbors(x)), NoObstacle
 		}
 		if x.reason == ReasonGarbage {
 			r.obstacle = GarbagePinned
@@ -123,7 +127,7 @@ func (r *reclaimer) addRewrites(group []Info) {
 			r.obstacle = max(r.obstacle, GarbageScattered)
 		}
 
-		x := &step{}
+		x := &step{group: group}
 		x.add(t, t.Estimate.Alone)
 		if x.reason = r.reasonFor(x, t); x.reason == "" && r.purgesAlone(t) {
 			x.reason = reasonTombstones
@@ -132,6 +136,58 @@ func (r *reclaimer) addRewrites(group []Info) {
 			r.steps = append(r.steps, x)
 		}
 	}
+}
+
+// withNeighbors extends a rewrite to the SSTables around its input, as long as the output fits in one shard. Every
+// rewrite makes an SSTable smaller, so their number would otherwise grow for ever. The inputs are all that lie within
+// a part of the ring that comes from halving it, so the output is aligned with other shards; see Borders.
+func (r *reclaimer) withNeighbors(x *step) *step {
+	if x.merges || x.reason != ReasonGarbage {
+		return x
+	}
+
+	center := x.inputs[0]
+	for freeBits := bits.Len64(center.First.Prefix ^ center.Last.Prefix); freeBits <= 64; freeBits++ {
+		mask := uint64(math.MaxUint64) >> (64 - freeBits)
+		wider := r.rewriteWithin(span{center.First.Prefix &^ mask, center.First.Prefix | mask}, center, x.group)
+		if wider == nil || wider.gain.Written > r.o.outputBytes() {
+			break
+		}
+		if len(wider.inputs) > len(x.inputs) && !wider.chargePins() && wider.frees(GainMin, r.s) {
+			x = wider
+		}
+	}
+	return x
+}
+
+// rewriteWithin returns the rewrite of the SSTables within a span that have the level and time window of center, or
+// nil if one of them is busy.
+func (r *reclaimer) rewriteWithin(within span, center *Info, group []Info) *step {
+	x := &step{reason: ReasonGarbage, group: group}
+	for i := range group {
+		t := &group[i]
+		switch {
+		case t.First.Prefix < within.first || t.Last.Prefix > within.last:
+		case r.o.Strategy == Leveled && t.Level != center.Level:
+		case r.o.Strategy == TimeWindow && r.o.window(t) != r.o.window(center):
+		case t.Busy:
+			return nil
+		default:
+			x.add(t, t.Estimate.Alone)
+		}
+	}
+	return x
+}
+
+// outputBytes returns the size at which the strategy's outputs are cut.
+func (o *Options) outputBytes() int64 {
+	switch o.Strategy {
+	case Leveled:
+		return o.TableBytes
+	case UnifiedStrategy:
+		return int64(o.Unified.TargetBytes)
+	}
+	return o.ShardBytes
 }
 
 // reasonFor returns why a step is due for the garbage of one of its inputs, or "" if it is not.
@@ -238,7 +294,7 @@ func (r *reclaimer) mergeAround(center, seed *Info, group []Info) *step {
 		return nil
 	}
 
-	x := &step{}
+	x := &step{merges: true}
 	for _, t := range members {
 		// A newer SSTable can be left out, because it holds back no tombstone of the seed. Leveled outputs must not
 		// overlap what is left in their level.
@@ -319,7 +375,7 @@ func (r *reclaimer) task(x *step) *Task {
 
 	t.Reclaims = true
 	t.Gain = x.gain
-	if len(inputs) == 1 {
+	if !x.merges {
 		t.Garbage = GarbageCells
 	}
 	return t

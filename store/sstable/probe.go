@@ -3,7 +3,6 @@ package sstable
 import (
 	"bytes"
 	"context"
-	"math"
 	"math/rand/v2"
 
 	"helenus/internal/cql/types"
@@ -22,39 +21,43 @@ type ProbePart struct {
 	Rows row.Slice
 }
 
-const (
-	// probeBytes is the uncompressed size of the largest partition that a probe takes whole, and at which it takes no
-	// further partition.
-	probeBytes = 64 << 10
-	// slicesPerProbe is how many blocks of a large partition stand for an average probe's share of the SSTable.
-	slicesPerProbe = 2
-)
+// ProbeLimits are the size of a sample.
+type ProbeLimits struct {
+	Probes int // about how many probes there are
+	Keys   int // the most partitions in one probe
+	// Bytes is the uncompressed size at which a probe takes no further partition. Of a larger partition, it takes only
+	// some blocks.
+	Bytes int64
+}
 
-// Probes returns a stratified random sample of the SSTable, with about count probes. A probe has up to keysMax
-// neighboring partitions, so that reading it takes few seeks, or else some blocks of one large partition. Strata have
-// equal bytes and not equal numbers of keys, so a partition that takes much of the SSTable is never missed.
+// probedBlockBytes is the size that a block of a large partition is assumed to have.
+const probedBlockBytes = 16 << 10
+
+// Probes returns a stratified random sample of the SSTable. A probe has neighboring partitions, so that reading it
+// takes few seeks, or else some blocks of one large partition. Strata have equal bytes and not equal numbers of keys,
+// so a partition that takes much of the SSTable is never missed.
 //
 // It reads a few index entries per probe, and never reads Data.db.
-func (t *Table) Probes(ctx context.Context, count, keysMax int, r *rand.Rand) ([]Probe, error) {
+func (t *Table) Probes(ctx context.Context, limits ProbeLimits, r *rand.Rand) ([]Probe, error) {
 	if t.unreadable != nil {
 		return nil, t.unreadable
 	}
 
 	total := t.sampledBytes()
-	sampler := &byteSampler{t: t, grain: total / float64(count), rand: r, bySize: true}
+	sampler := &byteSampler{t: t, grain: total / float64(limits.Probes), rand: r, bySize: true}
 	strata, err := sampler.stratify(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	p := &prober{partition: t.partition(ReadOptions{}), rand: r, keysMax: keysMax}
+	p := &prober{partition: t.partition(ReadOptions{}), rand: r, limits: limits}
 	defer p.Close()
 	p.d.table = t.Schema()
 
 	probes := make([]Probe, len(strata))
 	for i, s := range strata {
 		probes[i].Share = s.bytes / total
-		blocks := int(math.Ceil(probes[i].Share * float64(count*slicesPerProbe)))
+		blocks := max(1, int(probes[i].Share*float64(limits.Probes))) * int(max(1, limits.Bytes/probedBlockBytes))
 		if probes[i].Parts, err = p.partsAt(s.indexOffset, blocks); err != nil {
 			return nil, err
 		}
@@ -65,25 +68,25 @@ func (t *Table) Probes(ctx context.Context, count, keysMax int, r *rand.Rand) ([
 // prober is a call of Probes. It uses only the index of its partition.
 type prober struct {
 	*partition
-	rand    *rand.Rand
-	keysMax int
+	rand   *rand.Rand
+	limits ProbeLimits
 }
 
 // partsAt returns the parts of a probe that begins with the index entry at an offset. If that entry's partition is
 // large, the parts are that many of its blocks.
 func (p *prober) partsAt(offset int64, blocks int) (parts []ProbePart, err error) {
 	var taken int64
-	for len(parts) < p.keysMax && taken < probeBytes && offset < p.t.index.size {
+	for len(parts) < p.limits.Keys && taken < p.limits.Bytes && offset < p.t.index.size {
 		e, size, err := p.entryAt(offset)
 		if err != nil {
 			return nil, err
 		}
 
 		key := row.Key{Prefix: p.t.o.Partitioner.Prefix(e.key), Bytes: e.key}
-		if size > probeBytes && len(parts) > 0 {
+		if size > p.limits.Bytes && len(parts) > 0 {
 			break
 		}
-		if size > probeBytes && e.size > 0 {
+		if size > p.limits.Bytes && e.size > 0 {
 			return p.blocksOf(key, &e, blocks)
 		}
 

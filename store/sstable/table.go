@@ -78,6 +78,7 @@ type Table struct {
 	sampled        atomic.Pointer[[]uint64] // see SampledPrefixes
 	density        atomic.Pointer[density]  // see SampleBytes
 	largest        atomic.Pointer[largestPartitions]
+	summed         atomic.Pointer[totals] // nil until computed
 	falsePositives atomic.Uint64
 	labelMutex     lock.Mutex // serializes changes to level, repaired and pending; held during I/O
 	level          atomic.Int32
@@ -310,7 +311,24 @@ func (t *Table) MayContain(k row.Key) bool {
 }
 
 // Keys returns the number of partitions.
-func (t *Table) Keys() int64 { return t.meta.Partitions() }
+func (t *Table) Keys() int64 { return t.totals().keys }
+
+// Cells estimates the number of cells, from the mean number per partition.
+func (t *Table) Cells() int64 { return t.totals().cells }
+
+// totals are sums over the histograms of Meta. Each choice of a compaction needs them for all SSTables.
+type totals struct{ keys, cells int64 }
+
+func (t *Table) totals() *totals {
+	if known := t.summed.Load(); known != nil {
+		return known
+	}
+
+	cells := &t.meta.PartitionCells
+	out := &totals{keys: t.meta.Partitions(), cells: cells.Mean() * cells.Total()}
+	t.summed.Store(out)
+	return out
+}
 
 // Get returns the partition with the given key, or nil if there is none. The caller must close the partition and hold a
 // reference to t until then.
