@@ -85,6 +85,9 @@ func (sn *Snapshots) Take(ctx context.Context, tag string, ids []schema.TableID,
 	return sn.catalog.Take(ctx, tag, tables, o.TTL)
 }
 
+// ExclusiveBytes returns the space that only snapshots take; see snapshot.Catalog.ExclusiveBytes.
+func (sn *Snapshots) ExclusiveBytes() (map[string]int64, error) { return sn.catalog.ExclusiveBytes() }
+
 // List lists all snapshots, including those of dropped tables.
 func (sn *Snapshots) List() ([]snapshot.Info, error) {
 	if err := sn.store.AwaitDrops(context.Background()); err != nil { // they may still be taking their snapshots

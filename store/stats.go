@@ -35,6 +35,9 @@ func (s *Store) WitnessLog() error { return s.log.Witness() }
 // LogBytes returns the size of the commit log.
 func (s *Store) LogBytes() int64 { return s.log.TotalSize() }
 
+// LogDiskBytes returns the size of all files of the commit log; see commitlog.Log.DiskBytes.
+func (s *Store) LogDiskBytes() int64 { return s.log.DiskBytes() }
+
 // TableInfo is a table's size.
 type TableInfo struct {
 	Table         *schema.Table

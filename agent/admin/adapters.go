@@ -9,6 +9,7 @@ import (
 	"helenus/agent/admin/tableops"
 	"helenus/agent/cluster"
 	"helenus/agent/config/liveconfig"
+	"helenus/agent/hint"
 	"helenus/agent/network/wire"
 	"helenus/agent/repair"
 	"helenus/agent/repair/manual"
@@ -17,6 +18,7 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/token"
+	"helenus/store"
 )
 
 // repairHost implements schedule.Host.
@@ -139,4 +141,44 @@ func (d *diagnosed) AWS() *report.AWS {
 		return nil
 	}
 	return d.s.Fleet.Status()
+}
+
+// storage implements diagnose.Storage.
+type storage struct {
+	store *store.Store
+	hints *hint.Hints
+}
+
+// DataVolumes implements diagnose.Storage.
+func (s *storage) DataVolumes() ([]store.Volume, error) { return s.store.Volumes() }
+
+// StuckShare implements diagnose.Storage.
+func (s *storage) StuckShare() float64 {
+	var stuck, all int64
+	for _, info := range s.store.Tables() {
+		g := s.store.Garbage(info.Table.ID)
+		all += g.GarbageBytes
+		if g.Obstacle != store.NoObstacle {
+			stuck += g.GarbageBytes
+		}
+	}
+	return float64(stuck) / float64(max(all, 1))
+}
+
+// SnapshotBytes implements diagnose.Storage.
+func (s *storage) SnapshotBytes() (map[string]int64, error) {
+	return s.store.Snapshots.ExclusiveBytes()
+}
+
+// HintBytes implements diagnose.Storage.
+func (s *storage) HintBytes() (total int64) {
+	for _, h := range s.hints.Hosts() {
+		total += h.Bytes
+	}
+	return total
+}
+
+// CommitLogBytes implements diagnose.Storage.
+func (s *storage) CommitLogBytes() (total, retained int64) {
+	return s.store.LogDiskBytes(), s.store.Archive.RetainedBytes()
 }

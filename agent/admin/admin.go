@@ -187,9 +187,11 @@ func New(r *platform.Resources, c *cluster.Cluster, s Subsystems) (*Admin, error
 		MemoryBytes: r.MemoryBytes,
 		Resolve:     r.Resolve.Resolve,
 		Subsystems:  &diagnosed{s, c},
+		Storage:     &storage{s.Store, s.Hints},
 		Node:        r.Operations,
 		Members:     c.Members.Direct(),
 		Now:         r.Now,
+		Log:         r.Log,
 	})
 	periodicDoctor := alarm.New(alarm.Options{Self: c.ID(), Members: c.Members, Gossip: c.Gossip, Node: r.Operations,
 		Interval: r.Config.DoctorInterval, Webhook: newWebhook(r), Now: r.Now, Log: r.Log})
@@ -200,7 +202,7 @@ func New(r *platform.Resources, c *cluster.Cluster, s Subsystems) (*Admin, error
 	s.Tables.Register(rebalancer.Views())
 	if err := r.Metrics.Register(slices.Concat(status.Metrics(), tables.Metrics(), s.Health.Metrics(),
 		c.Credentials.TLS.Metrics(), s.Backup.Metrics(), s.Feeds.Metrics(), scheduler.Metrics(),
-		s.Server.Metrics(), periodicDoctor.Metrics())...); err != nil {
+		s.Server.Metrics(), periodicDoctor.Metrics(), a.diagnose.Metrics())...); err != nil {
 		return nil, err
 	}
 

@@ -94,6 +94,8 @@ func statisticsCommands(c *cli.Context) []*cobra.Command {
 	return []*cobra.Command{
 		cli.Define("tablestats [keyspace[.table]...]", "Print table statistics",
 			"ctl tablestats shop.orders -H\nctl tablestats --sort space_used_live --top 5", tableStatsCmd(c)),
+		cli.Define("diskusage", "Print how much of each volume is needed data, garbage, snapshots and free space",
+			"ctl diskusage\nctl diskusage --all -o json", call(c, operation.DiskUsage, noArgs, printDiskUsage)),
 		cli.Define("tablehistograms [keyspace table | keyspace.table]",
 			"Print latency, SSTables-per-read and partition size histograms of tables",
 			"ctl tablehistograms shop orders", tableHistogramsCmd(c)),

@@ -130,6 +130,10 @@ func addressLess(a, b string) bool {
 func printStatus(c *cli.Context, w io.Writer, ring report.Ring) {
 	names, groups := datacenters(ring.Members)
 	tables := make([]*cli.Columns, len(names))
+
+	// The columns that nodetool lacks come last, so that the others keep their positions.
+	showsFill := !c.AsNodetool() &&
+		slices.ContainsFunc(ring.Members, func(m report.Member) bool { return m.Disk != nil })
 	for i, name := range names {
 		t := &cli.Columns{}
 		heading := "Owns"
@@ -137,9 +141,15 @@ func printStatus(c *cli.Context, w io.Writer, ring report.Ring) {
 			heading = "Owns (effective)"
 		}
 		t.Add("--", "Address", "Load", "Tokens", heading, "Host ID", "Rack")
+		if showsFill {
+			t.Extend("Needed", "Used")
+		}
 		for _, m := range groups[name] {
 			t.Add(m.Letters(), c.Endpoint(m.Address, m.Port), optionalSize(m.LoadBytes), strconv.Itoa(m.TokenCount),
 				owns(ring, m, 1), m.HostID, m.Rack)
+			if showsFill {
+				t.Extend(fillCells(m.Disk)...)
+			}
 		}
 		tables[i] = t
 	}

@@ -13,7 +13,7 @@ import (
 	"helenus/internal/adminapi/report"
 )
 
-// This file has the parts of tablestats that appear only for a table with deleted data or large partitions.
+// This file has the parts of tablestats that nodetool lacks: garbage, deleted data and large partitions.
 
 // addLargePartitions asks for the largest partitions of the tables that have any. Their keys are row data, so a caller
 // who may not see them gets the statistics without them.
@@ -36,6 +36,21 @@ func addLargePartitions(ctx context.Context, c *cli.Context, tables []report.Tab
 		t.LargePartitions = list.Partitions
 	}
 	return nil
+}
+
+func printGarbage(w io.Writer, g *report.Garbage, indent string, human bool) {
+	if g == nil {
+		return
+	}
+
+	text := func(bytes *int64) string {
+		if bytes == nil {
+			return notMeasured
+		}
+		return formatBytes(*bytes, human)
+	}
+	fmt.Fprintf(w, "%sGarbage (estimate): %s\n", indent, text(g.Bytes))
+	fmt.Fprintf(w, "%sTombstones that must be kept (estimate): %s\n", indent, text(g.TombstoneBytes))
 }
 
 func printRetention(w io.Writer, t *report.TableStats, indent string) {
@@ -68,6 +83,16 @@ func printLargePartitions(w io.Writer, t *report.TableStats, indent string, huma
 
 // addDataShape adds the same to the statistics of one table in the output of -F.
 func addDataShape(to map[string]any, t *report.TableStats, human bool) {
+	if g := t.Garbage; g != nil {
+		size := func(bytes *int64) any {
+			if bytes == nil {
+				return nil
+			}
+			return formatBytes(*bytes, human)
+		}
+		to["garbage"] = size(g.Bytes)
+		to["kept_tombstones"] = size(g.TombstoneBytes)
+	}
 	if len(t.Retention.Holds) > 0 {
 		var holds []any
 		for _, h := range t.Retention.Holds {

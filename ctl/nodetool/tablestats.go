@@ -215,6 +215,11 @@ func tableStatsCmd(c *cli.Context) *cobra.Command {
 		if err := addLargePartitions(cmd.Context(), c, list.Tables); err != nil {
 			return err
 		}
+		if c.AsNodetool() {
+			for i := range list.Tables {
+				list.Tables[i].Garbage = nil // scripts expect the same lines for each table as from nodetool
+			}
+		}
 		switch {
 		case format != "":
 			return cli.Encode(c.Out, format, tablesShape(list.Tables, o.human))
@@ -333,6 +338,7 @@ func printTable(w io.Writer, t *report.TableStats, indent, name string, human bo
 	for _, path := range t.UnlistedSSTables {
 		fmt.Fprintf(w, "%sUnlisted SSTable: %s\n", indent, escape.Line(path))
 	}
+	printGarbage(w, t.Garbage, indent, human)
 	printRetention(w, t, indent)
 	printLargePartitions(w, t, indent, human)
 	fmt.Fprintln(w)

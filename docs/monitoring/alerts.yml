@@ -70,12 +70,20 @@ groups:
           summary: Writes are failing on the disks of {{ $labels.instance }}
           do: ctl status shows the cause. Free some space, or replace the disk.
       - alert: HelenusDiskFillsUp
-        expr: helenus_host_disk_free_bytes / helenus_host_disk_total_bytes < 0.2
+        # Garbage that the node reclaims by itself does not count: it may take half of the remaining space.
+        expr: helenus_disk_unreclaimable_ratio > 0.8
         for: 10m
         labels: {severity: warning}
         annotations:
+          summary: "{{ $labels.directory }} at {{ $labels.instance }} is {{ $value | humanizePercentage }} full, not counting garbage that the node reclaims"
+          do: ctl diskusage shows what takes the space. Clear old snapshots (ctl listsnapshots), add nodes, or use larger disks.
+      - alert: HelenusDiskAlmostFull
+        expr: helenus_host_disk_free_bytes / helenus_host_disk_total_bytes < 0.05
+        for: 2m
+        labels: {severity: critical}
+        annotations:
           summary: "{{ $labels.directory }} at {{ $labels.instance }} has {{ $value | humanizePercentage }} free"
-          do: Clear old snapshots (ctl listsnapshots), add nodes, or use larger disks.
+          do: ctl diskusage shows what takes the space, and ctl doctor says why garbage is not reclaimed.
       - alert: HelenusCorruptSSTable
         expr: helenus_corrupt_sstable > 0
         for: 15m

@@ -141,6 +141,9 @@ func rules() []rule {
 		{name: "feed", check: feedsCurrent},
 		{name: "compaction-backlog", check: eachNode(compactionBacklog), cassandra: true},
 		{name: "compaction-disabled", check: eachNode(compactionDisabled)},
+		{name: "compaction-throttled", check: eachNode(compactionThrottled)},
+		{name: "garbage", check: stuckGarbage},
+		{name: "kept-tombstones", check: eachTable(keptTombstoneBytes, keptTombstones)},
 		{name: "tombstones", check: eachTable(tombstonesScanned, tombstoneReads)},
 		{name: "expired-sstables", check: eachTable(wastedBytes, expiredSSTables)},
 		{name: "unpurged-data", check: eachTable(unpurgedUrgency, unpurgedData)},
@@ -260,7 +263,7 @@ func (c *Cluster) unknown(lab bool) (out []string) {
 		{"time-sync: the kernel does not report the state of the clock",
 			func(h *report.Host) bool { return !lab && h.System != nil && h.System.ClockSynchronized == nil }},
 		{fmt.Sprintf("connectivity: less than %d seconds of uptime", settleSeconds), settling},
-		{"disk-growth: less than 6 hours of uptime", func(h *report.Host) bool {
+		{"disk-growth: less than 6 hours of samples", func(h *report.Host) bool {
 			return slices.ContainsFunc(h.Volumes, func(v report.Volume) bool { return v.GrowthBytesPerDay == nil })
 		}},
 	} {

@@ -62,13 +62,34 @@ func dataSpace(replaceableGiB, largestSSTableGiB int64) report.DataSpace {
 		LargestSSTableBytes: largestSSTableGiB * gib, LargestSSTableOf: "shop.orders", GrowthBytesPerDay: gib}
 }
 
+// fill puts needed data and garbage, in GiB, on the node's disk of 1,000 GiB, and returns its volume.
+func fill(n *Node, needed, garbage int64) *report.Volume {
+	v := &n.Host.Volumes[0]
+	v.NeededBytes = needed * gib
+	v.GarbageBytes = garbage * gib
+	v.FreeBytes = v.TotalBytes - v.NeededBytes - v.GarbageBytes
+	return v
+}
+
+// withStuckGarbage gives the node a table whose compaction is disabled, on a disk that has 400 GiB free.
+func withStuckGarbage(n *Node) *report.Volume {
+	hold := report.Hold{Why: "automatic compaction is disabled", Release: "ctl enableautocompaction"}
+	n.Tables = []report.TableTrouble{{Keyspace: "shop", Table: "orders",
+		StuckGarbage: &report.StuckGarbage{Bytes: 400 * gib, Hold: hold}}}
+
+	v := fill(n, 200, 400)
+	v.StuckBytes = v.GarbageBytes
+	return v
+}
+
 func TestDiskLimitIsDocumented(t *testing.T) {
 	const limit = report.DiskPercentMax
 	for file, want := range map[string]string{
-		"monitoring/alerts.yml": fmt.Sprintf("helenus_host_disk_total_bytes < %v\n", (100-limit)/100.0),
+		"monitoring/alerts.yml": fmt.Sprintf("helenus_disk_unreclaimable_ratio > %v\n", limit/100.0),
 		"operations/doctor.md":  fmt.Sprintf("the commit log or hints is %d%% full", limit),
-		"operations/runbook.md": fmt.Sprintf("before a disk is %d%% full", limit),
-		"operations/sizing.md":  fmt.Sprintf("Disks are planned to be at most %d%% full", limit),
+		"operations/limits.md": fmt.Sprintf("overwritten, deleted or expire | %d%% |\n| only grow, or expire by time "+
+			"window | %d%% |", report.ChangingDiskPercentMax, limit),
+		"operations/sizing.md": fmt.Sprintf("Disks are planned to be at most %d%% full", limit),
 	} {
 		text, err := os.ReadFile("../../docs/" + file)
 		if err != nil || !strings.Contains(string(text), want) {
@@ -271,6 +292,41 @@ func TestRules(t *testing.T) {
 			"critical disk-growth [10.0.0.2]", "full in 24 hours"},
 		{func(_ *Cluster, n *Node) { *n.Host.Volumes[0].GrowthBytesPerDay = 1 }, "", ""},
 		{func(_ *Cluster, n *Node) { *n.Host.Volumes[0].GrowthBytesPerDay = -gib }, "", ""},
+
+		// A disk that is full by design.
+		{func(_ *Cluster, n *Node) { fill(n, 700, 180) }, "", ""},
+		{func(_ *Cluster, n *Node) { fill(n, 880, 0).GarbageUnmeasured = true }, "", ""},
+		{func(_ *Cluster, n *Node) { *fill(n, 700, 180).GrowthBytesPerDay = 20 * gib }, "", ""},
+		{func(_ *Cluster, n *Node) { fill(n, 700, 150).UsedGrowthBytesPerDay = new(int64(800 * gib)) }, "", ""},
+		{func(_ *Cluster, n *Node) { fill(n, 780, 10) }, "", ""},
+		{func(_ *Cluster, n *Node) { fill(n, 760, 110) },
+			"warning disk-space [10.0.0.2]", "the limit for tables that change is 70%"},
+		{func(_ *Cluster, n *Node) { fill(n, 700, 180).StuckBytes = 120 * gib },
+			"warning disk-space [10.0.0.2]", "Without the garbage that the node can reclaim, it is 82% full"},
+		{func(_ *Cluster, n *Node) { fill(n, 910, 0).GarbageUnmeasured = true },
+			"warning disk-space [10.0.0.2]", "91% full"},
+		{func(_ *Cluster, n *Node) { fill(n, 600, 350) }, "critical disk-space [10.0.0.2]", "95% full"},
+		{func(_ *Cluster, n *Node) { *fill(n, 700, 180).GrowthBytesPerDay = 30 * gib },
+			"warning disk-growth [10.0.0.2]", "full in 10 days"},
+		{func(_ *Cluster, n *Node) { withStuckGarbage(n) },
+			"warning garbage [10.0.0.2]", "but automatic compaction is disabled"},
+		{func(_ *Cluster, n *Node) { withStuckGarbage(n).UsedGrowthBytesPerDay = new(int64(200 * gib)) },
+			"critical garbage [10.0.0.2]", "the disk will be full in 2 days"},
+		{func(_ *Cluster, n *Node) { fill(n, 600, 300) }, "", ""},
+		{func(_ *Cluster, n *Node) {
+			fill(n, 700, 180)
+			n.Compactions = report.CompactionStats{ThroughputBytes: 1 << 20, ThroughputIsFixed: true}
+		}, "", ""},
+		{func(_ *Cluster, n *Node) {
+			fill(n, 600, 300).UsedGrowthBytesPerDay = new(int64(20 * gib))
+			n.Compactions = report.CompactionStats{ThroughputBytes: 1 << 20, ThroughputIsFixed: true}
+		}, "warning compaction-throttled [10.0.0.2]", "limited to 1 MiB/s. At the recent rate, the disk will be full in 5"},
+		{func(_ *Cluster, n *Node) {
+			n.Tables = []report.TableTrouble{{Keyspace: "shop", Table: "queue",
+				Retention:      report.Retention{WastesSpace: true, ExpiredBytes: 8 * gib},
+				KeptTombstones: &report.KeptTombstones{Bytes: 9 * gib, TableBytes: 10 * gib, Release: "ALTER"}}}
+		}, "warning kept-tombstones [10.0.0.2]", "above 0, is safe here"},
+
 		{func(_ *Cluster, n *Node) { n.Host.Data = dataSpace(116, 1) }, "", ""},
 		{func(_ *Cluster, n *Node) { n.Host.Data = dataSpace(111, 1) },
 			"warning replacement-space [10.0.0.2]", "cannot replace the node in 10 days"},

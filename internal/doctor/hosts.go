@@ -17,12 +17,10 @@ import (
 
 // The thresholds of the rules. docs/operations/doctor.md repeats them.
 const (
-	diskWarnPercent, diskCriticalPercent = report.DiskPercentMax, 90
-	fullWarn, fullCritical               = 14 * day, 3 * day
-	limitCriticalPercent                 = 80
-	openFilesMin                         = 65536
-	swappedBytesMax                      = 64 << 20
-	skewCritical                         = 10 * time.Second
+	limitCriticalPercent = 80
+	openFilesMin         = 65536
+	swappedBytesMax      = 64 << 20
+	skewCritical         = 10 * time.Second
 	// rootReservedBytesMax is half of a node's usual disk reserve. ext4 always keeps up to 16 MiB for itself.
 	rootReservedBytesMax = 32 << 20
 	// compactionsMax is also the backlog at which a node postpones automatic repairs.
@@ -190,56 +188,6 @@ func ephemeralPort(n *Node) (out []report.Finding) {
 			Why:      "While the node restarts, an outgoing connection can take the port and keep it from starting.",
 			Fix:      fmt.Sprintf("Add %d to the sysctl net.ipv4.ip_local_reserved_ports.", l.Port),
 		})
-	}
-	return out
-}
-
-const freeSpaceFix = "Delete old snapshots (ctl listsnapshots, ctl clearsnapshot -t NAME), enlarge the disk, " +
-	"or add nodes."
-
-func diskSpace(n *Node) (out []report.Finding) {
-	for _, v := range n.Host.Volumes {
-		if v.Error != "" {
-			out = append(out, report.Finding{
-				Severity: report.Critical,
-				Problem:  fmt.Sprintf("The free space of %s cannot be read: %s", v.Directory, v.Error),
-				Why:      "The disk may have failed or been unmounted.",
-				Fix:      fmt.Sprintf("On the node: df %s; dmesg", escape.Shell(v.Directory)),
-			})
-		}
-		if v.TotalBytes == 0 {
-			continue
-		}
-		// A lab shares its disk with everything else on the machine.
-		used := (v.TotalBytes - v.FreeBytes) * 100 / v.TotalBytes
-		if used >= diskCriticalPercent || (used >= diskWarnPercent && !isLoopback(n.Address)) {
-			out = append(out, report.Finding{
-				Severity: criticalIf(used >= diskCriticalPercent),
-				Problem: fmt.Sprintf("The volume of %s is %d%% full, with %s free.", v.Directory, used,
-					bytesize.Format(v.FreeBytes)),
-				Why: "Compaction and streaming need free space, and a node with a full disk rejects writes.",
-				Fix: freeSpaceFix,
-			})
-		}
-	}
-	return out
-}
-
-func diskGrowth(n *Node) (out []report.Finding) {
-	for _, v := range n.Host.Volumes {
-		if v.GrowthBytesPerDay == nil || *v.GrowthBytesPerDay <= 0 {
-			continue
-		}
-		// The time is a float, because that of a slowly growing disk would overflow a Duration.
-		if left := float64(v.FreeBytes) / float64(*v.GrowthBytesPerDay) * float64(day); left < float64(fullWarn) {
-			out = append(out, report.Finding{
-				Severity: criticalIf(left < float64(fullCritical)),
-				Problem: fmt.Sprintf("The volume of %s will be full in %s: it grows by %s per day.", v.Directory,
-					span(time.Duration(left)), bytesize.Format(*v.GrowthBytesPerDay)),
-				Why: "A node with a full disk rejects writes, and moving data to a new node takes time.",
-				Fix: freeSpaceFix,
-			})
-		}
 	}
 	return out
 }
@@ -453,7 +401,7 @@ func compactionDisabled(n *Node) []report.Finding {
 	return []report.Finding{{
 		Severity: report.Warning,
 		Problem:  "Automatic compaction is disabled for " + list(n.Compactions.Disabled) + ".",
-		Why:      "SSTables pile up, so reads slow down and deleted data is not purged.",
+		Why:      "SSTables pile up, so reads slow down. Garbage is not reclaimed, so it can fill the disk.",
 		Fix:      "On the node: ctl enableautocompaction",
 	}}
 }

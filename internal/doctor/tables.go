@@ -81,7 +81,7 @@ func tombstoneReads(name string, t *report.TableTrouble) report.Finding {
 }
 
 func wastedBytes(t *report.TableTrouble) int64 {
-	if !t.Retention.WastesSpace {
+	if !t.Retention.WastesSpace || t.KeptTombstones != nil { // kept-tombstones reports the same SSTables
 		return 0
 	}
 	return t.Retention.ExpiredBytes

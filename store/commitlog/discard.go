@@ -1,6 +1,9 @@
 package commitlog
 
-import "fmt"
+import (
+	"fmt"
+	"slices"
+)
 
 // Discard records that the table's records at or before upTo no longer need to be replayed, because they were flushed
 // or the table was truncated or dropped. It does so by appending a marker record, which normally becomes durable with
@@ -99,6 +102,23 @@ func (l *Log) TotalSize() int64 {
 		} else {
 			total += int64(l.opts.SegmentSize)
 		}
+	}
+	return total
+}
+
+// DiskBytes returns the size of all segment files, including those that are retained or wait for recycling.
+func (l *Log) DiskBytes() int64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	total := l.archive.retainedBytes()
+	for _, seg := range slices.Concat(l.clean, l.live) {
+		if seg.slot != nil {
+			total += seg.slot.size
+		}
+	}
+	for _, file := range l.files {
+		total += file.size
 	}
 	return total
 }

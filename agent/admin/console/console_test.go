@@ -44,6 +44,7 @@ func cluster() operation.Handlers {
 		Drill: &report.Restore{State: report.Done, Ended: &now}}
 	table := report.TableStats{Keyspace: "shop", Table: "orders", LiveBytes: 3 << 20, SSTables: 4}
 	table.HasLargePartitions, table.PartitionBytes.Max = true, 7<<30
+	table.Garbage = &report.Garbage{Bytes: new(int64(777 << 10)), TombstoneBytes: new(int64(555 << 10))}
 	table.Retention = report.Retention{Retained: 9,
 		Holds: []report.Hold{{What: "about 9 tombstones", Why: nasty, Release: "ctl repair --all shop orders"}}}
 	return operation.Handlers{
@@ -100,7 +101,8 @@ func cluster() operation.Handlers {
 			Severity: report.Critical, Nodes: []string{"10.0.0.1"}, Problem: nasty, Why: "Writes will fail.",
 			Fix: "ctl clearsnapshot --all"}}}),
 		answers(operation.Host, report.Host{
-			Volumes: []report.Volume{{Directory: "/data", TotalBytes: 100 << 30, FreeBytes: 9 << 30}},
+			Volumes: []report.Volume{{Directory: "/data", TotalBytes: 100 << 30, FreeBytes: 9 << 30,
+				NeededBytes: 70 << 30, GarbageBytes: 21 << 30}},
 			Certificates: []report.HostCertificate{{Use: "client", Expires: now.Add(-3 * time.Hour)},
 				{Use: "internode", Managed: true, Expires: now.Add(20 * 24 * time.Hour)}}}),
 		answers(operation.CompactionStats, report.CompactionStats{}),
@@ -173,7 +175,8 @@ func TestPages(t *testing.T) {
 			"10.0.0.3 was marked down", "1 finding</a>, 1 critical", "has no data from 10.0.0.3, not",
 			`class="partial"`, ">06:59:55</text>"}},
 		{"/", 200, []string{"Restorable to 2001-09-09 01:46:40 UTC", "the bucket is full", "The last drill passed"}},
-		{"/node?id=one", 200, []string{"22%</b> this node", "–</b> busy", "of 16 GiB", "91% full", "9 GiB free",
+		{"/node?id=one", 200, []string{"22%</b> this node", "–</b> busy", "of 16 GiB", "91% of 100 GiB used",
+			`high="90" optimum="0" value="91"`, `Garbage</td><td class="n">21 GiB</td><td class="n soft">21%`,
 			"expired 3 h ago", "in 20 days", `href="/log?node=one"`}},
 		{"/events", 200, []string{"Dec 19 07:00", "06:00:00", "by alice", "seen by 10.0.0.1 and 10.0.0.2"}},
 		{"/log", 200, []string{"accept failed", "at least 2 times on 2 nodes", "error="}},
@@ -189,7 +192,7 @@ func TestPages(t *testing.T) {
 		{"/tables", 200, []string{"orders", "6 MiB"}},
 		{"/tables?system=1", 200, []string{"LocalStrategy"}},
 		{"/table?name=shop.orders", 200, []string{"shop.orders", "3 MiB", "10.0.0.1 keeps about 9 tombstones",
-			"ctl repair --all shop orders", "Largest partitions"}},
+			"ctl repair --all shop orders", "Largest partitions", "777 KiB", "555 KiB"}},
 		{"/table?name=x.y", 404, []string{"Table x.y does not exist."}},
 		{"/hot", 200, []string{"Most read", "4,000", "alert(&#34;1&#34;)"}},
 		// Two nodes have coordinated it three times each.

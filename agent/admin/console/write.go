@@ -44,6 +44,8 @@ func functions() template.FuncMap {
 			return err.Error()
 		},
 		"meter":      meter,
+		"diskMeter":  diskMeter,
+		"fillMeter":  fillMeter,
 		"fraction":   overview.Percent,
 		"memory":     overview.Size[float32],
 		"throughput": overview.Throughput,
@@ -105,12 +107,34 @@ func functions() template.FuncMap {
 }
 
 // meter draws a fraction as a bar that changes its color above 80%, or nothing if the fraction is unknown.
-func meter(share float32) template.HTML {
+func meter(share float32) template.HTML { return meterUpTo(share, 80) }
+
+// diskMeter draws the used fraction of a volume. Garbage that the node reclaims by itself does not change the color.
+func diskMeter(v report.Volume) template.HTML {
+	total := float32(max(v.TotalBytes, 1))
+	reclaimable := float32(v.UsedBytes()-v.UnreclaimableBytes()) / total
+	return meterUpTo(float32(v.UsedBytes())/total, min(report.DiskPercentMax+int(100*reclaimable), usedPercentMax))
+}
+
+// fillMeter is like diskMeter for a node of which only the gossip is known. fill may be nil.
+func fillMeter(used float32, fill *report.DiskFill) template.HTML {
+	if fill != nil && fill.NeededPercent != nil && *fill.NeededPercent < report.DiskPercentMax {
+		return meterUpTo(used, usedPercentMax)
+	}
+	return meter(used)
+}
+
+// usedPercentMax is how full a volume at report.DiskPercentMax gets when its garbage is at the budget.
+const usedPercentMax = (report.DiskPercentMax + 100) / 2
+
+func meterUpTo(share float32, highPercent int) template.HTML {
 	if share < 0 {
 		return ""
 	}
-	//nolint:gosec // contains only a number
-	return template.HTML(fmt.Sprintf(`<meter max="100" high="80" optimum="0" value="%.0f"></meter>`, share*100))
+	//nolint:gosec // contains only numbers
+	return template.HTML(
+		fmt.Sprintf(`<meter max="100" high="%d" optimum="0" value="%.0f"></meter>`, highPercent, share*100),
+	)
 }
 
 // multiple formats a node's deviation from its share.

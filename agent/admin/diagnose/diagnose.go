@@ -1,4 +1,4 @@
-// Package diagnose serves the operations behind ctl doctor and ctl pprof.
+// Package diagnose serves the operations behind ctl doctor, ctl diskusage and ctl pprof.
 //
 // The Admin describes the node's host, profiles its process, and runs the rules of internal/doctor on the reports of
 // all members. Linux reads the state of the operating system; a node gets it through its environment.
@@ -6,8 +6,10 @@ package diagnose
 
 import (
 	"context"
+	"log/slog"
 	"net/netip"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"helenus"
@@ -49,9 +51,11 @@ type Options struct {
 	MemoryBytes int64
 	Resolve     func(ctx context.Context, host string) (netip.Addr, error)
 	Subsystems  Subsystems
+	Storage     Storage
 	Node        operation.Node // this node
 	Members     operation.Members
 	Now         func() time.Time
+	Log         *slog.Logger
 }
 
 // Admin diagnoses one node and its cluster. It is safe for concurrent use.
@@ -60,42 +64,50 @@ type Admin struct {
 	started  time.Time
 	profiler profiler
 
-	mu      checked.Mutex // guards the fields below
-	sampled time.Time
-	trends  map[string]trend // by Volume.Directory
+	// snapshotBytes is the result of the last measureSnapshots, by data directory. It is nil before the first.
+	snapshotBytes atomic.Pointer[map[string]int64]
+
+	// These fields are used only by Tick.
+	ticks     int
+	sampled   time.Time
+	saveFails bool // the last write of the trends failed
+
+	mu     checked.Mutex    // guards the field below
+	trends map[string]trend // by Volume.Directory
 }
 
-// New returns an Admin.
+// New returns an Admin that continues the saved trends of the volumes.
 func New(opts Options) *Admin {
-	return &Admin{opts: opts, started: opts.Now(), sampled: opts.Now(), trends: map[string]trend{}}
+	a := &Admin{opts: opts, started: opts.Now(), sampled: opts.Now()}
+	a.trends = a.loadTrends()
+	return a
 }
 
 // Handlers returns the operations of this package.
 func (a *Admin) Handlers() operation.Handlers {
 	return operation.Handlers{
-		operation.Doctor.By(a.doctor), operation.Host.By(a.host), operation.Pprof.By(a.profiler.profile),
+		operation.Doctor.By(a.doctor),
+		operation.Host.By(a.host),
+		operation.DiskUsage.By(a.diskUsage),
+		operation.Pprof.By(a.profiler.profile),
 	}
 }
 
-// Tick samples the free space of each volume if that is due. Call it about once a minute.
+// snapshotTicks is how many calls of Tick share one measurement of the snapshots.
+const snapshotTicks = 5
+
+// Tick measures the snapshots and samples the usage of each volume, if that is due. Call it about once a minute, from
+// one goroutine.
 func (a *Admin) Tick() {
-	now := a.opts.Now()
-	a.mu.Lock()
-	due := now.Sub(a.sampled).Abs() >= samplePeriod
-	if due {
+	if a.ticks%snapshotTicks == 0 {
+		// After an error, snapshots keep their previous size. ctl diskusage reports the error.
+		_ = a.measureSnapshots()
+	}
+	a.ticks++
+
+	if now := a.opts.Now(); now.Sub(a.sampled).Abs() >= samplePeriod {
 		a.sampled = now
-	}
-	a.mu.Unlock()
-	if !due {
-		return
-	}
-	volumes := a.volumes()
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	for _, v := range volumes {
-		if v.Error == "" {
-			a.trends[v.Directory] = a.trends[v.Directory].add(sample{now, v.TotalBytes - v.FreeBytes})
-		}
+		a.sampleVolumes(now)
 	}
 }
 
@@ -111,7 +123,7 @@ func (a *Admin) host(ctx context.Context, _ report.Empty) (report.Host, error) {
 	out := report.Host{
 		MemoryBytes:   a.opts.MemoryBytes,
 		MemoryLimit:   a.opts.Config.MemoryLimitBytes,
-		Volumes:       a.volumes(),
+		Volumes:       a.describeVolumes(),
 		Listeners:     a.listeners(ctx),
 		Certificates:  a.opts.Subsystems.Certificates(),
 		Mode:          a.opts.Subsystems.Mode(),
@@ -134,15 +146,7 @@ func (a *Admin) host(ctx context.Context, _ report.Empty) (report.Host, error) {
 	}
 	if s := a.opts.System; s != nil {
 		out.System = s.Describe()
-		for i := range out.Volumes {
-			out.Volumes[i].FileSystem = s.FileSystem(out.Volumes[i].Directory)
-		}
 	}
-	a.mu.Lock()
-	for i := range out.Volumes {
-		out.Volumes[i].GrowthBytesPerDay = a.trends[out.Volumes[i].Directory].growthBytesPerDay()
-	}
-	a.mu.Unlock()
 	out.Data = a.dataSpace(out.Volumes)
 	return out, nil
 }
@@ -174,27 +178,6 @@ func (a *Admin) dataSpace(volumes []report.Volume) (out report.DataSpace) {
 	}
 	out.ReplaceableBytes = max(out.TotalBytes-overhead, 0) / streamedPercent * 100
 	out.LargestSSTableOf, out.LargestSSTableBytes = a.opts.Subsystems.LargestSSTable()
-	return out
-}
-
-// volumes returns the size and free space of each volume that the node writes to.
-func (a *Admin) volumes() (out []report.Volume) {
-	c := a.opts.Config
-	var seen []uint64
-	for _, dir := range slices.Concat(c.DataDirectories, []string{c.CommitLogDirectory, c.HintsDirectory}) {
-		if dir == "" {
-			continue
-		}
-		switch u, err := a.opts.FS.DiskUsage(dir); {
-		case err != nil:
-			out = append(out, report.Volume{Directory: dir, Error: err.Error()})
-		case !slices.Contains(seen, u.Volume):
-			seen = append(seen, u.Volume)
-			// Some file systems report unlimited space, which would overflow.
-			out = append(out, report.Volume{Directory: dir, TotalBytes: int64(min(u.Total, 1<<56)),
-				FreeBytes: int64(min(u.Free, 1<<56)), RootReservedBytes: int64(min(u.Reserved, 1<<56))})
-		}
-	}
 	return out
 }
 

@@ -7,7 +7,6 @@ import (
 	"encoding/base64"
 	"errors"
 	"io"
-	"net/netip"
 	"reflect"
 	"runtime"
 	"testing"
@@ -18,49 +17,8 @@ import (
 	"helenus"
 	"helenus/agent/config"
 	"helenus/internal/adminapi/report"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
-
-// filling is a disk whose free space a test sets.
-type filling struct {
-	vfs.FS
-	free uint64
-}
-
-func (f *filling) DiskUsage(string) (vfs.Usage, error) {
-	return vfs.Usage{Total: 1 << 40, Free: f.free}, nil
-}
-
-// TestGrowth fills a disk by 1 MiB per minute, while compactions take another 50 GiB in every second hour.
-func TestGrowth(t *testing.T) {
-	now, disk := time.Unix(1e9, 0), &filling{}
-	a := New(Options{Config: &config.Config{DataDirectories: []string{"/data"}, CommitLogDirectory: "/log"}, FS: disk,
-		Resolve:    func(_ context.Context, host string) (netip.Addr, error) { return netip.ParseAddr(host) },
-		Subsystems: failingFlushes{},
-		Now:        func() time.Time { return now }})
-	growth := func() *int64 {
-		h, err := a.host(t.Context(), report.Empty{})
-		if err != nil || len(h.Volumes) != 1 || len(h.FlushErrors) != 1 || len(h.UnflushableTables) != 1 {
-			t.Fatalf("host report = %v, %v, want 1 volume and 1 flush error", h, err)
-		}
-		return h.Volumes[0].GrowthBytesPerDay
-	}
-	for minute := range uint64(5 * 24 * 60) {
-		now, disk.free = now.Add(time.Minute), 1<<39-minute<<20-minute/60%2*50<<30
-		a.Tick()
-		if g := growth(); (g == nil) != (minute < 6*60-1) || (g != nil && (*g+1<<19)>>20 != 24*60) {
-			t.Fatalf("minute %d: growth %v", minute, reflect.Indirect(reflect.ValueOf(g)))
-		}
-	}
-	if n := len(a.trends["/data"]); n != samplesMax {
-		t.Errorf("%d samples are kept", n)
-	}
-	now = now.Add(-time.Hour)
-	a.Tick()
-	if growth() != nil {
-		t.Error("the trend survived a clock that was set back")
-	}
-}
 
 func TestLinux(t *testing.T) {
 	root := fstest.MapFS{}
@@ -160,7 +118,7 @@ func (failingFlushes) Blocked(context.Context) ([]helenus.HostID, error) { retur
 func (failingFlushes) LargestSSTable() (table string, bytes int64) { return "ks.t", 7 }
 
 func TestReplaceableBytes(t *testing.T) {
-	a := New(Options{Subsystems: failingFlushes{}, Now: time.Now, Config: &config.Config{
+	a := New(Options{Subsystems: failingFlushes{}, Now: time.Now, FS: vfstest.NewMem(), Config: &config.Config{
 		DataDirectories: []string{"/a", "/b"}, CommitLogDirectory: "/log",
 		MemtableHeapBytes: 1000, CommitLogTotalBytes: 1100, DiskReserveBytes: 50}})
 	data := []report.Volume{{Directory: "/a", TotalBytes: 7000, FreeBytes: 1, RootReservedBytes: 900},

@@ -123,6 +123,7 @@ func (a *Admin) ring(_ context.Context, r report.KeyspaceRequest) (report.Ring, 
 			m.LoadBytes = &load
 		}
 		m.Unreachable = m.Liveness == report.Up && a.opts.Health.Unreachable(n.HostID)
+		m.Disk = a.opts.Health.DiskFillOf(n.HostID)
 		m.Trouble = a.opts.Health.TroubleOf(n.HostID)
 		m.Notice = a.opts.Health.NoticeOf(n.HostID)
 		// Do not report a skew below a second, which may just be network delay.

@@ -23,11 +23,12 @@ func isCoarseBucket(endNanos int64) bool {
 type tableSample struct {
 	store.TableStats
 	retention store.Retention
+	garbage   store.TableGarbage
 }
 
 func (a *Admin) sampleTables() (out []tableSample) {
 	for _, f := range a.opts.Store.TableStats() {
-		out = append(out, tableSample{f, a.opts.Store.Retention(f.Table.ID)})
+		out = append(out, tableSample{f, a.opts.Store.Retention(f.Table.ID), a.opts.Store.Garbage(f.Table.ID)})
 	}
 	return out
 }
@@ -92,6 +93,11 @@ func (a *Admin) replicaMetrics() []metrics.Metric {
 			return metrics.Value{Number: float64(of(f))}, f.Files > 0 || f.MemtableCells > 0
 		}
 	}
+	sampled := func(of func(*store.TableGarbage) int64) func(*tableSample) (metrics.Value, bool) {
+		return func(f *tableSample) (metrics.Value, bool) {
+			return metrics.Value{Number: float64(of(&f.garbage))}, f.Files > 0 && !f.garbage.MeasuredAt.IsZero()
+		}
+	}
 	reads := func(of func(*store.Counters) uint64) func(*tableSample) (metrics.Value, bool) {
 		return func(f *tableSample) (metrics.Value, bool) {
 			return metrics.Value{Number: float64(of(f.Counters))}, f.Counters.Reads.Used() || f.Counters.Ranges.Used()
@@ -110,6 +116,11 @@ func (a *Admin) replicaMetrics() []metrics.Metric {
 		metric("table_tombstones_held", "Estimated tombstones in a table's SSTables that may not be purged yet.",
 			metrics.None, metrics.GaugeKind,
 			number(func(f *tableSample) int64 { return f.retention.Retained + f.retention.Unrepaired })),
+		metric("table_garbage", "Estimated space that a compaction of a table could free. Omitted until measured.",
+			metrics.Bytes, metrics.GaugeKind, sampled(func(g *store.TableGarbage) int64 { return g.GarbageBytes })),
+		metric("table_kept_tombstones", "Estimated space of a table's tombstones that must be kept. Omitted until "+
+			"measured.", metrics.Bytes, metrics.GaugeKind,
+			sampled(func(g *store.TableGarbage) int64 { return g.TombstoneBytes })),
 		metric("table_expired", "Size of a table's SSTables that have no live data, but are kept.", metrics.Bytes,
 			metrics.GaugeKind,
 			number(func(f *tableSample) int64 { return f.retention.Expired.Bytes + f.retention.Blocked.Bytes })),

@@ -129,6 +129,13 @@ func (a *Admin) tableReport(f *store.TableStats) report.TableStats {
 	out.TombstoneWarnings, out.TombstoneFailures = f.Counters.TombstoneWarnings.Load(),
 		f.Counters.TombstoneFailures.Load()
 	out.Retention, out.HasLargePartitions = a.retention(f.Table), a.hasLargePartitions(f)
+
+	garbage := a.opts.Store.Garbage(f.Table.ID)
+	out.Garbage = garbageReport(&garbage)
+	if isStuck(&garbage) {
+		out.Retention.Holds = append(out.Retention.Holds, a.obstacleHold(f.Table, &garbage))
+	}
+
 	out.UnlistedSSTables = a.opts.Store.UnlistedSSTables(f.Table.ID)
 	if f.Fanout > 0 {
 		out.LevelBytes, out.Fanout = f.LevelBytes, f.Fanout
@@ -232,6 +239,8 @@ func (a *Admin) compactionStats(context.Context, report.Empty) (report.Compactio
 		UptimeSeconds:   now.Sub(a.opts.Started).Seconds(),
 		Last15Minutes:   float64(a.opts.History.since(now.Add(-15 * time.Minute))),
 		ThroughputBytes: a.opts.Settings.Compaction.BytesPerSec(),
+
+		ThroughputIsFixed: a.opts.Settings.Config().CompactionBytesPerSec > 0,
 	}
 	for t, n := range a.opts.Store.Compactor.Pending() {
 		out.Pending = append(out.Pending, report.PendingCompactions{Keyspace: t.Keyspace, Table: t.Name, Tasks: n})

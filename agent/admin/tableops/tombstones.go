@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -31,8 +32,8 @@ const (
 	// suspensionMax is how long loads may suspend purging before ctl doctor warns. It leaves time for a restore, its grace
 	// period, and the next automatic repair.
 	suspensionMax = 4 * 24 * time.Hour
-	// Unpurged data threatens to fill a disk once it takes 1/unpurgedShare of the free space. ctl doctor then names the
-	// unpurgedShown tables that have most of it.
+	// Unpurged data or stuck garbage threatens to fill a disk once it takes 1/unpurgedShare of the free space. ctl doctor
+	// then names the unpurgedShown tables that have most of it.
 	unpurgedShare, unpurgedShown = 4, 3
 	// keptLinesMax limits the summary of a compaction, which may cover thousands of tables.
 	keptLinesMax = 20
@@ -123,11 +124,11 @@ func (a *Admin) horizonHold(state *meta.State, t *schema.Table, r *store.Retenti
 		return a.repairHold(state, t, wait)
 	case mode == schema.GCImmediate:
 		h = report.Hold{Why: "they are less than a minute old", After: time.Unix(r.Horizon, 0),
-			Release: purgeCommand(t, r)}
+			Release: noneNeeded(t, r)}
 	default:
 		grace := int64(t.Options.GCGraceSeconds)
 		h = report.Hold{Why: fmt.Sprintf("gc_grace_seconds is %d", grace), After: time.Unix(wait.GraceUntil, 0),
-			Release: lowerGrace(t, mode) + ", then " + purgeCommand(t, r)}
+			Release: lowerGrace(t, mode)}
 		if p := state.Placement(t.Keyspace); mode == schema.GCTimeout && p != nil && p.Strategy.Factor() > 1 {
 			h.Release = command("repair", t) + ", so that deleted rows cannot return, then " + h.Release
 		}
@@ -245,7 +246,7 @@ func (a *Admin) downReplicas(state *meta.State, t *schema.Table) (out []string) 
 func otherHolds(t *schema.Table, r *store.Retention) (out []report.Hold) {
 	if r.Blocked.SSTables > 0 {
 		h := report.Hold{What: expiredText(r.Blocked), Why: "the memtable has data that is no newer",
-			Until: "that data is compacted with them or expires", Release: purgeCommand(t, r)}
+			Until: "the node has checked their partitions one by one", Release: noneNeeded(t, r)}
 		if len(r.Blockers) > 0 {
 			var names []string
 			for _, d := range r.Blockers[:min(len(r.Blockers), blockersShown)] {
@@ -264,11 +265,19 @@ func otherHolds(t *schema.Table, r *store.Retention) (out []report.Hold) {
 			Until: "their SSTables are marked as repaired", Release: command("repair", t)})
 	}
 	if r.Purgeable > 0 {
-		out = append(out, report.Hold{What: tombstonesText(r.Purgeable) + " that reads no longer count",
-			Why: "no compaction has merged them with all older data yet", Until: "such a compaction",
-			Release: purgeCommand(t, r)})
+		out = append(out, report.Hold{
+			What:    tombstonesText(r.Purgeable) + " that reads no longer count",
+			Why:     "no compaction has merged them with all older data yet",
+			Until:   "such a compaction, which starts once garbage is over its budget",
+			Release: noneNeeded(t, r),
+		})
 	}
 	return out
+}
+
+// noneNeeded is the Release of data that the node reclaims by itself.
+func noneNeeded(t *schema.Table, r *store.Retention) string {
+	return "none is needed; to remove them sooner, " + purgeCommand(t, r)
 }
 
 // purgeCommand returns the command that removes purgeable data. A major compaction would merge all time windows.
@@ -323,7 +332,13 @@ func (a *Admin) explainKept(tables []*schema.Table) string {
 func (a *Admin) troubles(context.Context, report.Empty) (report.TableTroubles, error) {
 	out := report.TableTroubles{Tables: []report.TableTrouble{}}
 	large := a.opts.Settings.Config().Partitions.WarnBytes
-	unpurged := a.unpurged()
+	free, _, err := a.opts.Store.Space()
+	if err != nil {
+		free = math.MaxInt64 // the rule disk-space reports the error
+	}
+
+	unpurged := a.unpurged(free)
+	stuck := a.stuckGarbage(free)
 	stale := a.staleAwaits()
 	for _, f := range a.opts.Store.TableStats() {
 		if meta.IsSystemKeyspace(f.Table.Keyspace) {
@@ -337,7 +352,11 @@ func (a *Admin) troubles(context.Context, report.Empty) (report.TableTroubles, e
 		one.Suspension = a.longSuspension(f.Table)
 		one.Unpurged = unpurged[f.Table.ID]
 		one.StaleAwaits = stale[f.Table.ID]
-		hasGarbage := one.Retention.HeavyRead != nil || one.Retention.WastesSpace || one.Unpurged != nil
+		one.StuckGarbage = stuck[f.Table.ID]
+		one.KeptTombstones = a.keptTombstones(f.Table, free)
+
+		hasTombstones := one.Retention.HeavyRead != nil || one.Unpurged != nil || one.KeptTombstones != nil
+		hasGarbage := hasTombstones || one.Retention.WastesSpace || one.StuckGarbage != nil
 		isHeldByLoads := len(one.AbandonedLoads) > 0 || one.Suspension != nil
 		if hasGarbage || isHeldByLoads || one.LargePartitionBytes > 0 || len(one.StaleAwaits) > 0 {
 			out.Tables = append(out.Tables, one)
@@ -373,7 +392,7 @@ func (a *Admin) staleAwaits() map[schema.TableID][]string {
 
 // unpurged describes the tables with most data that is kept beyond its gc_grace_seconds, if all such data together
 // threatens to fill the disk.
-func (a *Admin) unpurged() map[schema.TableID]*report.Unpurged {
+func (a *Admin) unpurged(free int64) map[schema.TableID]*report.Unpurged {
 	type overdue struct {
 		store.Retention
 		table *schema.Table
@@ -387,19 +406,23 @@ func (a *Admin) unpurged() map[schema.TableID]*report.Unpurged {
 		if meta.IsSystemKeyspace(t.Keyspace) || state.Schema.Table(t.ID) == nil || t.Staged {
 			continue
 		}
-		pastGrace := state.PurgePolicy(t).PastGraceBefore(now)
-		r := a.opts.Store.Retention(t.ID)
-		r.Horizon = min(r.Horizon, pastGrace) // so that the hold does not blame gc_grace_seconds
-		withinGrace := a.opts.Store.RetentionAt(t.ID, token.Times{Plus: pastGrace}).RetainedBytes
-		if bytes := r.RetainedBytes - withinGrace; bytes > 0 {
-			all = append(all, overdue{r, t, bytes})
-			total += bytes
+
+		garbage := a.opts.Store.Garbage(t.ID)
+		bytes := a.overdueBytes(state, t, &garbage)
+		if bytes == 0 {
+			continue
 		}
+
+		r := a.opts.Store.Retention(t.ID)
+		// Without this, the hold would blame gc_grace_seconds.
+		r.Horizon = min(r.Horizon, state.PurgePolicy(t).PastGraceBefore(now))
+		all = append(all, overdue{r, t, bytes})
+		total += bytes
 	}
-	free, _, err := a.opts.Store.Space()
-	if err != nil || total*unpurgedShare < free { // the rule disk-space reports the error
+	if !threatensDisk(total, free) {
 		return nil
 	}
+
 	slices.SortStableFunc(all, func(x, y overdue) int { return cmp.Compare(y.bytes, x.bytes) })
 	out := map[schema.TableID]*report.Unpurged{}
 	for _, o := range all[:min(len(all), unpurgedShown)] {
@@ -416,10 +439,9 @@ func (a *Admin) unpurgedHold(state *meta.State, t *schema.Table, r *store.Retent
 	if !state.PurgePolicy(t).WaitsForRepair() {
 		return h
 	}
-	h.Release += ", then " + purgeCommand(t, r)
 	if len(a.downReplicas(state, t)) > 0 && state.HasLiveMajority(a.opts.Members.Alive) {
 		h.Release += ". If the disk would fill first: " + alterWith(t, "tombstone_gc = {'mode': 'timeout'}") +
-			", then " + purgeCommand(t, r) + "; deleted rows then return from a replica that has missed their delete"
+			"; deleted rows then return from a replica that has missed their delete"
 	}
 	return h
 }

@@ -35,6 +35,7 @@ const (
 	KeyApplied
 	KeyNotice
 	KeyImpaired
+	KeyDiskFill
 )
 
 // String returns the name that nodetool gossipinfo prints.
@@ -57,6 +58,7 @@ func (k Key) String() string {
 		KeyApplied:    "APPLIED_EPOCH",
 		KeyNotice:     "NOTICE",
 		KeyImpaired:   "IMPAIRED",
+		KeyDiskFill:   "DISK_FILL",
 	}
 	if k == 0 || int(k) >= len(names) {
 		return fmt.Sprintf("KEY_%d", uint8(k))
@@ -78,6 +80,20 @@ const (
 	DiskFull       DiskUsage = "FULL"    // writes are refused
 )
 
+// DiskFill says how full the volumes of a node's data directories are.
+type DiskFill struct {
+	UsedPercent   int
+	NeededPercent int // valid only if Measured is set
+	Measured      bool
+}
+
+func (f *DiskFill) text() string {
+	if !f.Measured {
+		return strconv.Itoa(f.UsedPercent)
+	}
+	return fmt.Sprintf("%d,%d", f.UsedPercent, f.NeededPercent)
+}
+
 // LocalState is the state that a node announces about itself. Except for RPCReady, LoadBytes and Severity, a zero field
 // leaves the previous value unchanged.
 type LocalState struct {
@@ -95,6 +111,7 @@ type LocalState struct {
 	DiskUsage  DiskUsage
 	Applied    meta.Epoch // the metadata that its store has applied
 	Notice     string     // advice for operators that is no reason to avoid the node, or NoTrouble
+	DiskFill   *DiskFill
 }
 
 // texts returns the non-empty fields as gossip values, sorted by key.
@@ -119,6 +136,9 @@ func (o *LocalState) texts() []value {
 	list = append(list, value{key: KeyNotice, text: o.Notice})
 	if o.Trouble != "" {
 		list = append(list, value{key: KeyImpaired, text: strconv.FormatBool(o.Impaired)})
+	}
+	if o.DiskFill != nil {
+		list = append(list, value{key: KeyDiskFill, text: o.DiskFill.text()})
 	}
 	return slices.DeleteFunc(list, func(v value) bool { return v.text == "" })
 }
@@ -195,6 +215,18 @@ func (e *Endpoint) LoadBytes() (int64, bool) {
 		return 0, false
 	}
 	return int64(f), true
+}
+
+// DiskFill returns how full the node's disks are, and false if it has not announced that.
+func (e *Endpoint) DiskFill() (DiskFill, bool) {
+	usedText, neededText, _ := strings.Cut(e.Text(KeyDiskFill), ",")
+	used, err := strconv.Atoi(usedText)
+	if err != nil {
+		return DiskFill{}, false
+	}
+
+	needed, err := strconv.Atoi(neededText)
+	return DiskFill{UsedPercent: used, NeededPercent: needed, Measured: err == nil}, true
 }
 
 // Schema returns the node's schema version, or zero.

@@ -76,6 +76,7 @@ type Monitor struct {
 	reported  atomic.Bool  // a problem has been advertised since startup, so its end must be advertised too
 	diskUsage atomic.Value // the last gossip.DiskUsage measured
 	notice    atomic.Value // the string to advertise; unset until there has been a notice
+	fill      atomic.Pointer[measuredFill]
 	backlog   backlog
 	blocked   blockedMembers
 }
@@ -94,6 +95,11 @@ func (m *Monitor) Advertiser() job.Controller {
 		OnNode: func(context.Context, *meta.State) error {
 			m.updateNotice()
 			m.Advertise()
+
+			// This comes last, because it waits for the disks, and other nodes must hear of a disk that hangs.
+			if m.measureFill() {
+				m.Advertise()
+			}
 			return nil
 		},
 	}
@@ -116,6 +122,7 @@ func (m *Monitor) Advertise() {
 		Impaired:   trouble.impairs(),
 		Notice:     notice,
 		DiskUsage:  m.measureDisk(),
+		DiskFill:   m.advertisedFill(),
 		Applied:    state.Epoch,
 	}
 	if n := state.Node(m.opts.Cluster.Self()); n != nil {

@@ -3,6 +3,7 @@ package paste
 import (
 	"fmt"
 	"math/big"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -177,9 +178,17 @@ func (r *reader) status(dc, heading string) error {
 		return r.fail("the header of nodetool status is cut off: it has no Token or Tokens column")
 	}
 	r.effective = r.effective || strings.Contains(heading, "(effective)")
+
+	// ctl status has more columns after the rack, whose name may contain spaces.
+	extra := 0
+	if i := slices.Index(columns, "Rack"); i >= 0 {
+		extra = len(columns) - i - 1
+	}
+
 	rows := 0
 	for r.at++; r.at < len(r.lines) && !tableEnd(r.lines[r.at]); r.at++ {
-		if err := r.statusRow(dc, strings.Fields(r.lines[r.at]), one); err != nil {
+		fields := strings.Fields(r.lines[r.at])
+		if err := r.statusRow(dc, fields[:max(len(fields)-extra, 0)], one); err != nil {
 			return err
 		}
 		rows++

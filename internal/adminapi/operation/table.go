@@ -406,6 +406,8 @@ var (
 		"Check the cluster and all its hosts, and list the problems found.")
 	Host = query[report.Empty, report.Host](View, "host", "/host",
 		"Show the limits, volumes, ports and certificates of this node.")
+	DiskUsage = query[report.Empty, report.Volumes](View, "diskusage", "/volumes",
+		"Divide each volume of this node into needed data, garbage, snapshots and other parts.", within(flushDeadline))
 	Usage = query[report.KeyspaceRequest, report.Usage](View, "usage", "/usage",
 		"Show the CPU time, disk writes and traffic of this node since it started.")
 	Pprof = change[report.PprofRequest, report.Pprof](Operate, PerNode, "pprof", "/pprof",

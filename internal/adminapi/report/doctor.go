@@ -54,10 +54,6 @@ type Host struct {
 	AWS        *AWS           `json:"aws,omitempty"` // only if ec2_bucket is set
 }
 
-// DiskPercentMax is how full a volume should get. Tests move data and replace nodes at 85%, which leaves a margin.
-// ctl size plans with it and ctl doctor warns at it. TestDiskLimitIsDocumented compares the alerts and docs with it.
-const DiskPercentMax = 80
-
 // DataSpace describes the volumes of a node's data directories together. Its sizes are 0 if they are unknown.
 type DataSpace struct {
 	TotalBytes int64 `json:"total_bytes"`
@@ -116,19 +112,6 @@ type System struct {
 type PortRange struct {
 	First int `json:"first"`
 	Last  int `json:"last"`
-}
-
-// Volume is a file system that holds data or the commit log.
-type Volume struct {
-	Directory  string `json:"directory"`             // the first of the node's directories on it
-	FileSystem string `json:"file_system,omitempty"` // such as xfs; empty if unknown
-	TotalBytes int64  `json:"total_bytes"`
-	FreeBytes  int64  `json:"free_bytes"`
-	// RootReservedBytes is the free space that only root may use.
-	RootReservedBytes int64 `json:"root_reserved_bytes,omitempty"`
-	// GrowthBytesPerDay is how fast the volume fills. It is null until the node has run for some hours.
-	GrowthBytesPerDay *int64 `json:"growth_bytes_per_day"`
-	Error             string `json:"error,omitempty"` // why the sizes are unknown
 }
 
 // ListenerKind says whom a Listener serves.

@@ -52,6 +52,8 @@ type Member struct {
 	Owns       *float64 `json:"owns"`              // the fraction of the data that the node owns; null if unknown
 	Trouble    string   `json:"trouble,omitempty"` // the problems that the node reports about itself
 	Notice     string   `json:"notice,omitempty"`  // its advice about missing or unlisted SSTables
+	// Disk is as old as the node's last gossip about it, usually less than a minute. It is omitted if unknown.
+	Disk *DiskFill `json:"disk,omitempty"`
 	// Unreachable is set if the member is up, but the reporting node cannot connect to it. For the reporting node
 	// itself, it means that no member connects to it.
 	Unreachable bool `json:"unreachable,omitempty"`

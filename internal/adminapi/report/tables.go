@@ -78,6 +78,7 @@ type TableStats struct {
 	TombstoneWarnings uint64    `json:"tombstone_warnings"`
 	TombstoneFailures uint64    `json:"tombstone_failures"`
 	Retention         Retention `json:"retention"`
+	Garbage           *Garbage  `json:"garbage,omitempty"` // Cassandra does not measure it
 	// UnlistedSSTables are the Data.db files in the table's directories that the node has ignored since its start.
 	UnlistedSSTables []string `json:"unlisted_sstables,omitempty"`
 	// HasLargePartitions is set if the operation "large partitions" may list some. Keys need a higher access level, so
@@ -308,6 +309,8 @@ type CompactionStats struct {
 	UptimeSeconds   float64              `json:"uptime_seconds"`
 	Last15Minutes   float64              `json:"last_15_minutes"` // compactions finished in that time
 	ThroughputBytes int64                `json:"throughput_bytes_per_second"`
+	// ThroughputIsFixed is set if an operator has chosen that limit, so that it also holds for reclaiming garbage.
+	ThroughputIsFixed bool `json:"throughput_is_fixed,omitempty"`
 	// Reduced counts the compactions that left out SSTables for lack of disk space, and DroppedSSTables counts those
 	// SSTables. Only Cassandra has these figures.
 	Reduced         *int64 `json:"reduced,omitempty"`

@@ -40,8 +40,8 @@ func (h *Hold) String() string {
 	return "The node keeps " + h.What + " until " + h.Until + ", because " + h.Why + "."
 }
 
-// TableTrouble is a table that suffers from tombstones, expired SSTables, large partitions or an abandoned load on one
-// node.
+// TableTrouble is a table that suffers from tombstones, garbage, expired SSTables, large partitions or an abandoned load
+// on one node.
 type TableTrouble struct {
 	Keyspace  string    `json:"keyspace"`
 	Table     string    `json:"table"`
@@ -55,6 +55,9 @@ type TableTrouble struct {
 	Suspension *Suspension `json:"suspension,omitempty"`
 	// Unpurged is set if the table is among the main causes for which unpurged data threatens to fill the node's disk.
 	Unpurged *Unpurged `json:"unpurged,omitempty"`
+	// StuckGarbage is set if the table is among those with most garbage that the node is not reclaiming.
+	StuckGarbage   *StuckGarbage   `json:"stuck_garbage,omitempty"`
+	KeptTombstones *KeptTombstones `json:"kept_tombstones,omitempty"`
 	// StaleAwaits lists the host IDs of the replicas that are down, and that share a range in which the node has lost
 	// recent writes. The node serves that range again only after a repair with all of them.
 	StaleAwaits []string `json:"stale_awaits,omitempty"`

@@ -17,7 +17,8 @@ tests:
       - {series: 'helenus_compactions_pending{instance="a"}', values: '5x60 50x90'}
       - {series: 'helenus_unavailable_total{instance="a"}', values: '0x60 0+5x90'}
       - {series: 'helenus_writes_refused{instance="a"}', values: '0x60 1x90'}
-      - {series: 'helenus_host_disk_free_bytes{instance="a", directory="/d"}', values: '60x60 10x90'}
+      - {series: 'helenus_host_disk_free_bytes{instance="a", directory="/d"}', values: '12x60 4x90'}
+      - {series: 'helenus_disk_unreclaimable_ratio{instance="a", directory="/d"}', values: '0.7x60 0.85x90'}
       - {series: 'helenus_host_disk_total_bytes{instance="a", directory="/d"}', values: '100x150'}
       - {series: 'helenus_corrupt_sstable{instance="a", keyspace="k", table="t", file="f"}', values: '_x61 1x90'}
       - {series: 'helenus_lost_data{instance="a", keyspace="k", table="t"}', values: '_x61 1x90'}
@@ -54,6 +55,7 @@ tests:
           - {labels: '{alertname="HelenusUnavailable"}', value: 1}
           - {labels: '{alertname="HelenusWritesRefused"}', value: 1}
           - {labels: '{alertname="HelenusDiskFillsUp"}', value: 1}
+          - {labels: '{alertname="HelenusDiskAlmostFull"}', value: 1}
           - {labels: '{alertname="HelenusDoctorFinding"}', value: 1}
           - {labels: '{alertname="HelenusDoctorSilent"}', value: 1}
           - {labels: '{alertname="HelenusCorruptSSTable"}', value: 1}

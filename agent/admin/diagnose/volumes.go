@@ -1,0 +1,205 @@
+package diagnose
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"helenus/internal/adminapi/report"
+	"helenus/internal/metrics"
+	"helenus/store"
+)
+
+// Storage reports what the node keeps on its volumes. Only SnapshotBytes may read directories.
+type Storage interface {
+	DataVolumes() ([]store.Volume, error)
+	// StuckShare returns the fraction of the node's garbage that has a store.Obstacle.
+	StuckShare() float64
+	SnapshotBytes() (map[string]int64, error) // see snapshot.Catalog.ExclusiveBytes
+	HintBytes() int64
+	// CommitLogBytes returns the size of the commit log's files, and the part of it that only the archive needs.
+	CommitLogBytes() (total, retained int64)
+}
+
+// volumeBytesMax avoids overflows, because some file systems report unlimited space.
+const volumeBytesMax = 1 << 56
+
+// Metrics returns the parts of each volume. A scrape reads no directory.
+func (a *Admin) Metrics() []metrics.Metric {
+	source := &metrics.Source[[]report.Volume]{Get: func() []report.Volume {
+		return slices.DeleteFunc(a.volumes(), func(v report.Volume) bool { return v.Error != "" })
+	}}
+
+	parts := metrics.Metric{
+		Name: "disk_usage",
+		Help: "Space of a volume by part: needed, garbage, snapshots, pinned, hints, commit_log, other and free. " +
+			"Garbage is omitted until it has been measured.",
+		Unit:   metrics.Bytes,
+		Kind:   metrics.GaugeKind,
+		Labels: []string{"directory", "part"},
+	}
+	readParts := func(volumes []report.Volume, emit func(metrics.Value)) {
+		for _, v := range volumes {
+			for _, p := range v.Parts() {
+				if !p.Unmeasured {
+					emit(metrics.Value{Labels: []string{v.Directory, p.Name}, Number: float64(p.Bytes)})
+				}
+			}
+		}
+	}
+
+	ratio := metrics.Metric{
+		Name:   "disk_unreclaimable_ratio",
+		Help:   "Fraction of a volume that is used by anything but the garbage which the node reclaims by itself.",
+		Kind:   metrics.GaugeKind,
+		Labels: []string{"directory"},
+	}
+	readRatio := func(volumes []report.Volume, emit func(metrics.Value)) {
+		for _, v := range volumes {
+			share := float64(v.UnreclaimableBytes()) / float64(max(v.TotalBytes, 1))
+			emit(metrics.Value{Labels: []string{v.Directory}, Number: share})
+		}
+	}
+
+	return []metrics.Metric{source.Metric(parts, readParts), source.Metric(ratio, readRatio)}
+}
+
+// diskUsage measures the snapshots again, so that an operator sees the effect of ctl clearsnapshot at once.
+func (a *Admin) diskUsage(context.Context, report.Empty) (report.Volumes, error) {
+	if err := a.measureSnapshots(); err != nil {
+		return report.Volumes{}, err
+	}
+	return report.Volumes{Volumes: a.describeVolumes()}, nil
+}
+
+func (a *Admin) measureSnapshots() error {
+	byTableDir, err := a.opts.Storage.SnapshotBytes()
+	if err != nil {
+		return err
+	}
+
+	byDataDir := map[string]int64{}
+	for dir, bytes := range byTableDir {
+		i := slices.IndexFunc(
+			a.opts.Config.DataDirectories,
+			func(d string) bool { return strings.HasPrefix(dir, d+"/") },
+		)
+		if i >= 0 {
+			byDataDir[a.opts.Config.DataDirectories[i]] += bytes
+		}
+	}
+	a.snapshotBytes.Store(&byDataDir)
+	return nil
+}
+
+// describeVolumes is like volumes, but adds the file systems and the growth.
+func (a *Admin) describeVolumes() []report.Volume {
+	volumes := a.volumes()
+	if s := a.opts.System; s != nil {
+		for i := range volumes {
+			volumes[i].FileSystem = s.FileSystem(volumes[i].Directory)
+		}
+	}
+
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for i := range volumes {
+		t := a.trends[volumes[i].Directory]
+		volumes[i].GrowthBytesPerDay = t.growthBytesPerDay()
+		volumes[i].UsedGrowthBytesPerDay = t.usedGrowthBytesPerDay()
+	}
+	return volumes
+}
+
+// volumes divides each volume that the node writes to into its parts. The size of snapshots is that of the last
+// measureSnapshots.
+func (a *Admin) volumes() (out []report.Volume) {
+	c := a.opts.Config
+	data, dataErr := a.opts.Storage.DataVolumes()
+
+	index := map[uint64]int{} // into out, by vfs.Usage.Volume
+	seen := map[string]bool{} // the commit log or the hints may be in a data directory
+	for _, dir := range slices.Concat(c.DataDirectories, []string{c.CommitLogDirectory, c.HintsDirectory}) {
+		if dir == "" || seen[dir] {
+			continue
+		}
+		seen[dir] = true
+
+		u, err := a.opts.FS.DiskUsage(dir)
+		if err != nil {
+			out = append(out, report.Volume{Directory: dir, Error: err.Error()})
+			continue
+		}
+
+		i, isKnown := index[u.Volume]
+		if !isKnown {
+			v := report.Volume{
+				Directory:         dir,
+				TotalBytes:        int64(min(u.Total, volumeBytesMax)),
+				FreeBytes:         int64(min(u.Free, volumeBytesMax)),
+				RootReservedBytes: int64(min(u.Reserved, volumeBytesMax)),
+				GarbageUnmeasured: dataErr != nil && slices.Contains(c.DataDirectories, dir),
+			}
+			if j := slices.IndexFunc(data, func(d store.Volume) bool { return d.ID == u.Volume }); j >= 0 {
+				a.addSSTables(&v, &data[j])
+			}
+			i = len(out)
+			index[u.Volume] = i
+			out = append(out, v)
+		}
+		a.addDirectory(&out[i], dir)
+	}
+
+	for i := range out {
+		fitParts(&out[i])
+	}
+	return out
+}
+
+func (a *Admin) addSSTables(v *report.Volume, data *store.Volume) {
+	v.NeededBytes = data.NeededBytes()
+	v.GarbageBytes = data.GarbageBytes
+	v.TombstoneBytes = data.TombstoneBytes
+	v.PinnedBytes = data.ObsoleteBytes
+	v.GarbageUnmeasured = !data.Measured
+
+	// Every table is spread over all data directories, so each volume has about the same share of stuck garbage.
+	v.StuckBytes = int64(float64(data.GarbageBytes) * a.opts.Storage.StuckShare())
+}
+
+// addDirectory adds what a directory holds besides SSTables to its volume.
+func (a *Admin) addDirectory(v *report.Volume, dir string) {
+	if snapshots := a.snapshotBytes.Load(); snapshots != nil {
+		v.SnapshotBytes += (*snapshots)[dir]
+	}
+	if dir == a.opts.Config.HintsDirectory {
+		v.HintBytes = a.opts.Storage.HintBytes()
+	}
+	if dir == a.opts.Config.CommitLogDirectory {
+		total, retained := a.opts.Storage.CommitLogBytes()
+		v.CommitLogBytes = max(total-retained, 0)
+		v.PinnedBytes += retained
+	}
+}
+
+// fitParts makes the parts of a volume add up to its size. Their sum can exceed the used space, because they are not
+// measured at the same moment, and because a file system may compress files. The oldest figure is reduced first.
+func fitParts(v *report.Volume) {
+	left := max(v.UsedBytes(), 0)
+	parts := []*int64{
+		&v.NeededBytes,
+		&v.GarbageBytes,
+		&v.CommitLogBytes,
+		&v.HintBytes,
+		&v.PinnedBytes,
+		&v.SnapshotBytes,
+	}
+	for _, part := range parts {
+		*part = min(*part, left)
+		left -= *part
+	}
+	v.OtherBytes = left
+
+	v.TombstoneBytes = min(v.TombstoneBytes, v.NeededBytes)
+	v.StuckBytes = min(v.StuckBytes, v.GarbageBytes)
+}
