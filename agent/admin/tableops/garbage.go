@@ -48,15 +48,9 @@ func (a *Admin) obstacleHold(t *schema.Table, g *store.TableGarbage) report.Hold
 		h.Until = "there is more of it"
 		h.Release = purgeCommand(t, &r) + ", which rewrites the whole table"
 	case store.GarbageBlocked:
-		h.Why = "purging it needs SSTables that are corrupt"
-		h.Until = "those SSTables have healed"
-		h.Release = "on the node, ctl recover"
-		if r.Windowed {
-			h.Why = "purging it would merge time windows, or needs SSTables that are corrupt"
-			h.Until = "the older windows expire, or those SSTables have healed"
-			h.Release = "if ctl status reports corrupt SSTables, ctl recover on the node; otherwise " +
-				command("compact", t) + ", which merges all windows into one"
-		}
+		h.Why = "purging it would merge time windows"
+		h.Until = "the older windows expire"
+		h.Release = command("compact", t) + ", which merges all windows into one"
 	case store.GarbagePinned:
 		h.Why = "a snapshot or a backup pins its SSTables, so that a compaction would free nothing"
 		h.Until = "the snapshot is deleted or the backup ends"

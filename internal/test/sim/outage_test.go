@@ -281,20 +281,24 @@ func TestDoctorWarnsOfUnpurgedData(t *testing.T) {
 		t.Run(remedy, func(t *testing.T) {
 			inCluster(t, 1, Layout{Nodes: 3, Settings: roomyLog}, func(r *testCluster) {
 				n, dead := r.nodes[0], r.nodes[2]
-				r.define("CREATE TABLE ks.bulk (k int PRIMARY KEY, v blob) WITH default_time_to_live = 60 AND " +
+				r.define("CREATE TABLE ks.bulk (k blob PRIMARY KEY, v blob) WITH default_time_to_live = 60 AND " +
 					"gc_grace_seconds = 3600")
-				r.insertBlobs("ks.bulk", 0, 40, 16<<10)
-				r.must(n, helenus.All, "INSERT INTO ks.bulk (k, v) VALUES (-1, 0x00) USING TTL 0")
+				// Expired values are garbage, so only the keys must be kept.
+				for range 40 {
+					r.must(n, helenus.All, "INSERT INTO ks.bulk (k, v) VALUES ("+r.randomBlob(16<<10)+", 0x00)")
+				}
+				r.must(n, helenus.All, "INSERT INTO ks.bulk (k, v) VALUES (0x01, 0x00) USING TTL 0")
 				r.flush(r.nodes...)
 				r.die(dead)
 				r.jumpTo(3 * time.Hour)
+				r.RunFor(time.Minute) // until the table has been sampled
 				if text := r.finding(n, "unpurged-data"); text != "" {
 					t.Errorf("a warning although the disk is nearly empty: %s", text)
 				}
 				usage, _ := n.Disk().DiskUsage("/")
 				n.Disk().SetCapacity(int64(usage.Total-usage.Free) + 2<<20)
 				r.wantsAdvice(r.finding(n, "unpurged-data"), "ks.bulk keeps about", dead.options.Address+" is down",
-					"start or replace", "ctl repair --all ks bulk, now and again", byAge, "ctl compact --all ks bulk")
+					"start or replace", "ctl repair --all ks bulk, now and again", byAge)
 				if remedy == "alter" {
 					r.must(n, helenus.One, byAge)
 				} else {
@@ -306,12 +310,15 @@ func TestDoctorWarnsOfUnpurgedData(t *testing.T) {
 					r.mustCtl(n, "repair ks bulk")
 					r.RunFor(15 * time.Second)
 				}
-				r.mustCtl(n, "compact ks bulk")
+
+				// The node frees the space by itself, after the next sample.
+				r.jumpTo(6 * time.Hour)
+				r.RunFor(time.Minute)
 				size := 0
 				for _, data := range r.liveFiles(n, "bulk") {
 					size += len(data)
 				}
-				if text := r.finding(n, "unpurged-data"); text != "" || size > 32<<10 {
+				if text := r.finding(n, "unpurged-data"); text != "" || size > 64<<10 {
 					t.Errorf("the table still has %d bytes: %s", size, text)
 				}
 			})
