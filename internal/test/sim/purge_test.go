@@ -94,7 +94,7 @@ func TestGraceProtectsAgainstOldWrites(t *testing.T) {
 		r.eachKey(r.nodes, rows, insert)
 		r.wants(r.nodes[0], helenus.All, "SELECT k FROM ks.r", "")
 		r.matches(fmt.Sprint(r.tableAt(r.nodes[0], "ks", "r").Retention.Holds),
-			`gc_grace_seconds is 864000 .*ALTER TABLE ks.r WITH gc_grace_seconds = SECONDS .*, then ctl compact`, true)
+			`gc_grace_seconds is 864000 .*ALTER TABLE ks.r WITH gc_grace_seconds = SECONDS \(above 0`, true)
 
 		r.define("ALTER TABLE ks.r WITH gc_grace_seconds = 86400")
 		if got := compact(); got != 0 {
