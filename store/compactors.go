@@ -116,7 +116,14 @@ func (c *compaction) reserveSpace() (err error) {
 	if c.spaceBytes, err = c.stepBytes(inputs); err != nil {
 		return err
 	}
-	if err := c.checkSpace(c.spaceBytes); err != nil {
+
+	// A large SSTable that is mostly garbage can be rewritten in less than its size. A tenth allows for the error of
+	// its sample.
+	output := c.spaceBytes
+	if c.task.Reclaims {
+		output = min(output, c.task.Gain.Written+c.bytes/10)
+	}
+	if err := c.checkSpace(output); err != nil {
 		return err
 	}
 	return c.checkPins(inputs)

@@ -36,19 +36,6 @@ func (f *Footprint) add(other Footprint) {
 // isOverBudget reports whether the garbage of a table exceeds its needed data.
 func (f Footprint) isOverBudget() bool { return f.GarbageBytes > f.NeededBytes() }
 
-// Obstacle is compact.Obstacle.
-type Obstacle = compact.Obstacle
-
-// The obstacles.
-const (
-	NoObstacle         = compact.NoObstacle
-	GarbageScattered   = compact.GarbageScattered
-	GarbageBlocked     = compact.GarbageBlocked
-	GarbagePinned      = compact.GarbagePinned
-	CompactionDisabled = compact.CompactionDisabled
-	NoSpaceToReclaim   = compact.NoSpaceToReclaim
-)
-
 // TableGarbage describes the garbage of one table on this node.
 type TableGarbage struct {
 	Footprint
@@ -57,7 +44,7 @@ type TableGarbage struct {
 	// OverBudget is set if the garbage exceeds the needed data, or if the table has garbage on a volume that is over its
 	// budget.
 	OverBudget bool
-	Obstacle   Obstacle // NoObstacle unless OverBudget is set
+	Obstacle   compact.Obstacle // NoObstacle unless OverBudget is set
 }
 
 // Garbage returns the TableGarbage of a table, or the zero value if there is no such table. It reads no SSTable.

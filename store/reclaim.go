@@ -95,6 +95,7 @@ func (r *reclaimer) picker(t *table) picker {
 	for _, f := range t.footprints() {
 		all.add(f)
 	}
+	isOverBudget := all.isOverBudget() || t.store.opts.eagerReclaiming
 
 	attempts := 0
 	return func(infos []compact.Info, s compact.State, o compact.Options) *compact.Task {
@@ -109,7 +110,7 @@ func (r *reclaimer) picker(t *table) picker {
 		for i := range infos {
 			info := &infos[i]
 			info.Estimate = g.byFile[info.ID].Estimate
-			info.OverBudget = all.isOverBudget() || r.isOverBudget(dataDirOf(info.Dir))
+			info.OverBudget = isOverBudget || r.isOverBudget(dataDirOf(info.Dir))
 		}
 		g.mu.Unlock()
 

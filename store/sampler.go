@@ -111,10 +111,14 @@ func (t *table) hasGrownMuch(freeBytes int64) bool {
 	}
 	defer v.release()
 
-	s := t.store
+	s, added := t.store, t.garbage.unsampledBytes(v.files)
+	if s.opts.eagerReclaiming {
+		return added > 0
+	}
+
 	share := min(max(float64(freeBytes)/6/float64(s.LoadBytes()+1), 1./256), 1./16)
 	leastBytes := min(s.shardBytes()/8, freeBytes/1000) // small tables can wait for their interval
-	return t.garbage.unsampledBytes(v.files) > max(int64(share*float64(v.fileBytes())), leastBytes)
+	return added > max(int64(share*float64(v.fileBytes())), leastBytes)
 }
 
 // isSampleOutdated reports whether a table is due for a sample by the time since its last one.
@@ -140,6 +144,8 @@ func (t *table) isSampleOutdated() bool {
 }
 
 func (v *view) conditions() conditions {
+	const roundingSeconds = 61
+
 	t := v.t
 	out := conditions{def: t.def.Load()}
 	now := t.store.opts.Now()
@@ -154,7 +160,8 @@ func (v *view) conditions() conditions {
 	for _, f := range v.files {
 		m := f.Meta()
 		count := func(second int64) {
-			cells, _ := m.DropTimes.Through(min(second, now.Unix()))
+			// The histogram is rounded to minutes. A sample that came a moment early would not be repeated.
+			cells, _ := m.DropTimes.Through(min(second, now.Unix()) - roundingSeconds)
 			out.deadCells += cells
 		}
 
@@ -203,8 +210,10 @@ func (g *garbageEstimates) beginSample(v *view) {
 	defer g.mu.Unlock()
 
 	// A merge that has fallen short is worth another attempt as the table is written over, or after a day.
-	forgiven := 2*float64(added)/float64(v.fileBytes()+1) + float64(now.Sub(g.sampledAt).Abs())/float64(sampleIntervalMax)
-	g.shortfall = max(0, g.shortfall-forgiven)
+	rewritten := float64(added) / float64(v.fileBytes()+1)
+	days := now.Sub(g.sampledAt).Abs().Hours() / 24
+	g.shortfall = max(0, g.shortfall-2*rewritten-days)
+
 	g.sampledIn = in
 	g.compacted = false
 

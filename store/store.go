@@ -131,6 +131,7 @@ type Thresholds struct {
 type testHooks struct {
 	numbersFromOne   bool // makes the names of SSTables predictable; see startSequence
 	manualIndexing   bool // disables background index builds
+	eagerReclaiming  bool // samples after each flush, and allows no garbage
 	replayBatchBytes int  // if not 0, overrides the constant of the same name
 }
 

@@ -19,6 +19,7 @@ import (
 	"helenus/internal/meta"
 	"helenus/internal/token"
 	"helenus/store"
+	"helenus/store/compact"
 )
 
 // repairHost implements schedule.Host.
@@ -158,7 +159,7 @@ func (s *storage) StuckShare() float64 {
 	for _, info := range s.store.Tables() {
 		g := s.store.Garbage(info.Table.ID)
 		all += g.GarbageBytes
-		if g.Obstacle != store.NoObstacle {
+		if g.Obstacle != compact.NoObstacle {
 			stuck += g.GarbageBytes
 		}
 	}

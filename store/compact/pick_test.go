@@ -20,19 +20,20 @@ import (
 //
 // Each input line describes an SSTable by its number and any non-default properties: size= (bytes, with K or M),
 // keys=a-b (token prefixes), ts=a-b, ldt= (maximum local deletion time; if absent, some data never expires), drop=
-// (droppable fraction), created=, repaired, pending, busy, level=, ring=a-b (keys in percent of the ring) and
-// samples=a,b,...
+// (droppable fraction), created=, repaired, pending, busy, level= and ring=a-b (keys in percent of the ring).
 //
 // The command's arguments are compaction options and now=, gcbefore=, memtable=, rounds= (of all levels), flush=
-// (typical flush size), owned=a-b (percent of the ring), grace= and repaired=a-b:time (a later purge horizon in that
-// part of the ring). "all" requests a major compaction, and
-// "retention" prints what is kept, for which an SSTable also has dead=time:count,... and ttl= (the minimum).
+// (typical flush size), shard= and owned=a-b (percent of the ring). "all" requests a major compaction, and "retention"
+// prints what is kept, for which an SSTable also has dead=time:count,... and ttl= (the minimum). "reclaim" calls
+// PickReclaim, with shortfall= in percent. An SSTable then also has over (the budget), pinned, and its Estimate in
+// percent: garbage=, alone= and kept=.
 func TestPick(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, file string) {
 		datadriven.RunTest(t, file, func(t *testing.T, d *datadriven.TestData) string {
 			s, gcBefore := State{Now: 1_000_000, MemtableMinTimestamp: NoMemtable, Compare: bytes.Compare},
 				int64(500_000)
 			options := map[string]string{"class": "SizeTieredCompactionStrategy"}
+			var shardBytes int64
 			for _, a := range d.CmdArgs {
 				switch a.Key {
 				case "now":
@@ -51,13 +52,10 @@ func TestPick(t *testing.T) {
 						return []token.Range{{Left: token.Token{Prefix: percent(t, from)},
 							Right: token.Token{Prefix: percent(t, to)}}}
 					}
-				case "grace":
-					s.GraceSeconds = number(t, a.Vals[0])
-				case "repaired":
-					part, at, _ := strings.Cut(a.Vals[0], ":")
-					from, to, _ := strings.Cut(part, "-")
-					s.GCBefore = s.GCBefore.With([]token.Range{{Left: token.Token{Prefix: percent(t, from)},
-						Right: token.Token{Prefix: percent(t, to)}}}, number(t, at))
+				case "shortfall":
+					s.MergeShortfall = share(t, a.Vals[0])
+				case "shard":
+					shardBytes = number(t, a.Vals[0])
 				case "memtable":
 					s.MemtableMinTimestamp = number(t, a.Vals[0])
 				default:
@@ -68,6 +66,7 @@ func TestPick(t *testing.T) {
 			if err != nil {
 				return err.Error() + "\n"
 			}
+			o.ShardBytes = shardBytes
 			var tables []Info
 			for _, line := range strings.Split(d.Input, "\n") {
 				i := parseInfo(t, line)
@@ -81,8 +80,13 @@ func TestPick(t *testing.T) {
 			if d.Cmd == "all" {
 				task = PickAll(tables, s, o)
 			}
+			obstacle := NoObstacle
+			if d.Cmd == "reclaim" {
+				task, obstacle = PickReclaim(tables, s, o)
+			}
 			if task == nil {
-				return "nothing\n"
+				return [...]string{NoObstacle: "nothing\n", GarbageScattered: "scattered\n", GarbageBlocked: "blocked\n",
+					GarbagePinned: "pinned\n", CompactionDisabled: "disabled\n"}[obstacle]
 			}
 			out := fmt.Sprintf("%s: merge %s drop %s", task.Reason, names(task.Inputs), names(task.Expired))
 			if task.MaxBytes > 0 && task.LevelOf == nil {
@@ -90,6 +94,9 @@ func TestPick(t *testing.T) {
 			}
 			if len(task.Borders) > 0 {
 				out += fmt.Sprintf(", cut into %d", len(task.Borders)+1)
+			}
+			if task.Garbage == GarbageCells {
+				out += ", without what others shadow"
 			}
 			if task.Move {
 				out += ", only moved"
@@ -136,6 +143,9 @@ func number(t *testing.T, s string) int64 {
 	return v * unit
 }
 
+// share parses a percentage.
+func share(t *testing.T, s string) float64 { return float64(number(t, s)) / 100 }
+
 // percent returns the token prefix at a percentage of the ring.
 func percent(t *testing.T, s string) uint64 { return uint64(number(t, s)) * (math.MaxUint64 / 100) }
 
@@ -180,12 +190,17 @@ func parseInfo(t *testing.T, line string) Info {
 			i.Pending[0] = 1
 		case "busy":
 			i.Busy = true
-		case "samples":
-			var samples []uint64
-			for _, p := range strings.Split(value, ",") {
-				samples = append(samples, uint64(number(t, p)))
-			}
-			i.Samples = func() []uint64 { return samples }
+		case "garbage":
+			i.Estimate.Garbage = share(t, value)
+		case "alone":
+			i.Estimate.Alone = share(t, value)
+			i.Estimate.Garbage = max(i.Estimate.Garbage, i.Estimate.Alone)
+		case "kept":
+			i.Estimate.Tombstones = share(t, value)
+		case "over":
+			i.OverBudget = true
+		case "pinned":
+			i.IsPinned = func() bool { return true }
 		default:
 			t.Fatalf("unknown word %q", w)
 		}

@@ -108,7 +108,7 @@ func (c *collector) rowCells(r *row.Row, cells []row.Cell) {
 	for i := range cells {
 		cell := &cells[i]
 		if !plain || cell.LocalTime != row.NoDeletionTime || cell.Timestamp != r.Liveness.Timestamp {
-			c.observe(cell.Timestamp, cell.TTL, cell.LocalTime)
+			c.observe(cell.Timestamp, cell.WrittenTTL(), cell.LocalTime)
 		} // otherwise the row's liveness already recorded the same values
 		if cell.Column != c.column {
 			c.column = cell.Column

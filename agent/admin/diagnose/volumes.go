@@ -8,12 +8,13 @@ import (
 	"helenus/internal/adminapi/report"
 	"helenus/internal/metrics"
 	"helenus/store"
+	"helenus/store/compact"
 )
 
 // Storage reports what the node keeps on its volumes. Only SnapshotBytes may read directories.
 type Storage interface {
 	DataVolumes() ([]store.Volume, error)
-	// StuckShare returns the fraction of the node's garbage that has a store.Obstacle.
+	// StuckShare returns the fraction of the node's garbage that has a compact.Obstacle.
 	StuckShare() float64
 	SnapshotBytes() (map[string]int64, error) // see snapshot.Catalog.ExclusiveBytes
 	HintBytes() int64

@@ -12,6 +12,7 @@ import (
 	"helenus/internal/meta"
 	"helenus/internal/token"
 	"helenus/store"
+	"helenus/store/compact"
 )
 
 const (
@@ -35,7 +36,7 @@ func garbageReport(g *store.TableGarbage) *report.Garbage {
 	}
 }
 
-func isStuck(g *store.TableGarbage) bool { return g.Obstacle != store.NoObstacle && g.GarbageBytes > 0 }
+func isStuck(g *store.TableGarbage) bool { return g.Obstacle != compact.NoObstacle && g.GarbageBytes > 0 }
 
 // obstacleHold explains why the node does not reclaim the garbage of a table for which isStuck is true.
 func (a *Admin) obstacleHold(t *schema.Table, g *store.TableGarbage) report.Hold {
@@ -43,19 +44,19 @@ func (a *Admin) obstacleHold(t *schema.Table, g *store.TableGarbage) report.Hold
 	h := report.Hold{What: "about " + bytesize.Format(g.GarbageBytes) + " of garbage"}
 
 	switch g.Obstacle {
-	case store.GarbageScattered:
+	case compact.GarbageScattered:
 		h.Why = "the garbage is scattered, so that no compaction would free 5% of what it reads"
 		h.Until = "there is more of it"
 		h.Release = purgeCommand(t, &r) + ", which rewrites the whole table"
-	case store.GarbageBlocked:
+	case compact.GarbageBlocked:
 		h.Why = "purging it would merge time windows"
 		h.Until = "the older windows expire"
 		h.Release = command("compact", t) + ", which merges all windows into one"
-	case store.GarbagePinned:
+	case compact.GarbagePinned:
 		h.Why = "a snapshot or a backup pins its SSTables, so that a compaction would free nothing"
 		h.Until = "the snapshot is deleted or the backup ends"
 		h.Release = "on the node, ctl listsnapshots and ctl clearsnapshot -t NAME; ctl backup status shows the uploads"
-	case store.CompactionDisabled:
+	case compact.CompactionDisabled:
 		h.Why = "automatic compaction is disabled"
 		h.Until = "compaction is enabled"
 		h.Release = enableCompaction(t)

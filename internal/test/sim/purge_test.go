@@ -152,7 +152,9 @@ func TestTimeWindowsExpireWhileNodeIsDown(t *testing.T) {
 		r.die(down)
 		fill("late", helenus.One) // is repaired only in the ranges that the node does not have
 		r.setClocks(45 * day)
-		r.RunFor(10 * time.Minute)
+		r.RunFor(8 * time.Minute)
+		r.setClocks(45*day + time.Hour) // a node notices within an hour what the repairs have released
+		r.RunFor(2 * time.Minute)
 		for _, n := range live {
 			if got := r.tableAt(n, "ks", "early").SSTables; got > 0 {
 				r.Errorf("%s keeps %d SSTables of expired rows that were repaired", n.name, got)

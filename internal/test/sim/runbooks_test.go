@@ -344,7 +344,7 @@ func TestRunbookTimeWindows(t *testing.T) {
 		b.jumpTo(3 * time.Hour)
 		b.RunFor(time.Minute)
 		before := b.tableAt(b.at, "metrics", "samples")
-		b.matches(b.run("ctl tablestats"), "SSTable count: 3\n(?s:.*)tombstones and 2 expired SSTables", true)
+		b.matches(b.run("ctl tablestats"), "SSTable count: 3\n(?s:.*)about 150 tombstones and 2 expired SSTables", true)
 		b.run("ALTER TABLE")
 		b.RunFor(time.Minute)
 		b.matches(b.run("ctl tablestats"), `SSTable count: 2\n(?s:.*)no newer \(nb-\d+-big\)`, true)
