@@ -99,7 +99,7 @@ func (h *history) definition(n int) *schema.Table {
 func (h *history) options(fs vfs.FS, seed uint64) Options {
 	o := tiny(fs, h.mode, rand.New(rand.NewPCG(seed, 7)))
 	o.TableBytes = 2 << 10
-	o.eagerReclaiming = true
+	o.EagerReclaiming = true
 	o.CommitLog.GroupWindow, o.CommitLog.Period = time.Millisecond, 10*time.Millisecond
 	if seed%2 == 1 { // every other start replays by several workers
 		o.replayBatchBytes, o.MemtableBytes = 1<<10, 100<<10

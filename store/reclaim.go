@@ -95,7 +95,7 @@ func (r *reclaimer) picker(t *table) picker {
 	for _, f := range t.footprints() {
 		all.add(f)
 	}
-	isOverBudget := all.isOverBudget() || t.store.opts.eagerReclaiming
+	isOverBudget := all.isOverBudget() || t.store.opts.EagerReclaiming
 
 	attempts := 0
 	return func(infos []compact.Info, s compact.State, o compact.Options) *compact.Task {

@@ -112,7 +112,7 @@ func (t *table) hasGrownMuch(freeBytes int64) bool {
 	defer v.release()
 
 	s, added := t.store, t.garbage.unsampledBytes(v.files)
-	if s.opts.eagerReclaiming {
+	if s.opts.EagerReclaiming {
 		return added > 0
 	}
 

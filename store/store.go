@@ -125,13 +125,14 @@ type Thresholds struct {
 	ExhaustiveRows int   // index.Options.ExhaustiveRows
 	InlineRows     int   // see row.InlineRows
 	SavedHashBytes int64 // both of repairhash.Limits
+	// EagerReclaiming lowers the budget for garbage to nothing, and samples a table after each flush.
+	EagerReclaiming bool
 }
 
 // testHooks are the options that only the tests of this package set.
 type testHooks struct {
 	numbersFromOne   bool // makes the names of SSTables predictable; see startSequence
 	manualIndexing   bool // disables background index builds
-	eagerReclaiming  bool // samples after each flush, and allows no garbage
 	replayBatchBytes int  // if not 0, overrides the constant of the same name
 }
 

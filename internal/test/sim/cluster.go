@@ -63,6 +63,8 @@ func RandomThresholds(r *rand.Rand) platform.Thresholds {
 			ExhaustiveRows: upTo(4),
 			InlineRows:     upTo(8),
 			SavedHashBytes: int64(upTo(8)),
+
+			EagerReclaiming: r.IntN(2) == 0,
 		},
 	}
 }
