@@ -112,6 +112,41 @@ func TestCompactionOnFullDisk(t *testing.T) {
 	}
 }
 
+// TestSplittingMakesFewFiles merges four SSTables that span the ring with 64 shards, in space for a few shards.
+func TestSplittingMakesFewFiles(t *testing.T) {
+	const keys, wide = 2400, 4
+	mem := vfstest.NewMem()
+	var watched atomic.Pointer[table]
+	var peak atomic.Int64
+	s, def := openSharded(t, vfstest.NewFaulty(mem, func(vfstest.Op) vfstest.Fault {
+		if x := watched.Load(); x != nil {
+			peak.Store(max(peak.Load(), int64(len(x.view.Load().files))))
+		}
+		return vfstest.Fault{}
+	}), 1)
+	defer s.Close()
+
+	writeShards(t, s, def, 0, keys)
+	for first := range wide {
+		for key := first; key < keys; key += 10 {
+			must(t, <-apply(s, mutate(t, []*schema.Table{def}, fmt.Sprintf("partition %d\nrow a,1 v=2@2", key))).done)
+		}
+		must(t, s.Flush(t.Context(), def.ID))
+	}
+	u, err := mem.DiskUsage("data")
+	must(t, err)
+	mem.SetCapacity(int64(u.Total-u.Free) + 8*testShardBytes)
+
+	before := int64(s.Tables()[0].Files)
+	watched.Store(s.table(def.ID))
+	err = s.Compact(t.Context(), def.ID)
+	watched.Store(nil)
+	must(t, err)
+	if peak.Load() > before+24 || runsOf(s, def).Depth() != 1 {
+		t.Errorf("%d SSTables became %d, and ended in %d runs", before, peak.Load(), runsOf(s, def).Depth())
+	}
+}
+
 // TestStepsShrinkWithFreeSpace takes half of the free space away after a compaction has chosen the size of its steps.
 func TestStepsShrinkWithFreeSpace(t *testing.T) {
 	const keys, freeBytes = 1500, 12 * testShardBytes
