@@ -244,7 +244,11 @@ func TestEmptiedTableShrinks(t *testing.T) {
 
 // TestTimeWindowsBesideAPermanentRow writes a window a day to the partition of an old row that never expires.
 func TestTimeWindowsBesideAPermanentRow(t *testing.T) {
-	const days, perDay, partitions = 6, 500, 2
+	const (
+		days       = 6
+		perDay     = 500
+		partitions = 2
+	)
 	inGarbageLab(t, func(x *garbageLab) {
 		x.put(0, 1, partitions, 0)
 		for day := 1; day <= days; day++ {
