@@ -8,7 +8,6 @@ import (
 	"helenus/internal/adminapi/report"
 	"helenus/internal/metrics"
 	"helenus/store"
-	"helenus/store/compact"
 )
 
 // Storage reports what the node keeps on its volumes. Only SnapshotBytes may read directories.
