@@ -17,7 +17,7 @@ GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.10.0
 PKG         ?= ./internal/test/sim ./...
 FUZZTIME    ?= 30s
 
-.PHONY: help up down demo site build test test-long test-hosts test-image test-memory test-real-size test-year test-concurrency soak fmt vet check lint vuln bench bench-all bench-store bench-peer bench-backup charts clients sim fuzz freeze pgo dist packages image
+.PHONY: help up down demo site build test test-long test-hosts test-image test-memory test-real-size test-year test-steady test-concurrency soak fmt vet check lint vuln bench bench-all bench-store bench-peer bench-backup charts clients sim fuzz freeze pgo dist packages image
 
 # With its default GOGC, the compiler spends a fifth of its time collecting garbage.
 build fmt vet lint: export GOGC ?= 400
@@ -162,6 +162,13 @@ test-real-size:
 test-year:
 	HELENUS_SOAK=1 HELENUS_SEED=$(SEED) HELENUS_SEEDS=$(SEEDS) \
 		go -C internal/test/sim test -vet=off -timeout 24h -parallel $(or $(PARALLEL),1) -run '^TestYear$$'
+
+# Simulate 40 days of overwrites, deletions and expiry on disks that are 70% needed data, and print a report for each of
+# SEEDS= seeds (default 1), starting with SEED=. A seed takes several GiB of memory, so PARALLEL= of them run at once
+# (default 1).
+test-steady:
+	HELENUS_SEED=$(SEED) HELENUS_SEEDS=$(SEEDS) \
+		go -C internal/test/sim test -vet=off -timeout 24h -parallel $(or $(PARALLEL),1) -v -run '^TestSteadyState$$'
 
 # Look for races between real threads: run a checked load for LENGTH= without the race detector, and again with it.
 # COVER=1 prints how much of the request path it has reached. Linux only.

@@ -1,0 +1,365 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"helenus"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/cql/client"
+	"helenus/internal/cql/proto"
+	"helenus/internal/pause"
+	"helenus/internal/test/testenv"
+)
+
+// TestSteadyState overwrites, deletes and expires data for 40 days on disks that are 70% needed data, and checks that
+// the costs stay within fixed multiples of that data. docs/design/simulation.md describes the workload, and
+// steadyQuantities has the bounds.
+func TestSteadyState(t *testing.T) {
+	testenv.NeedLong(t)
+	defer debug.SetGCPercent(debug.SetGCPercent(100)) // the backup grows to several gigabytes
+
+	eachSeed(t, testenv.SeedList(1), func(t *testing.T, seed uint64) {
+		runSteadyState(t, seed, steadyScale{
+			steps:           40 * stepsPerDay,
+			stepTime:        65 * time.Second,
+			shardBytes:      256 << 10,
+			overwrittenRows: 30_000,
+			jobsPerStep:     1000,
+		})
+	})
+}
+
+// TestSteadyStateShort has the same tables and fill. It ends before any tombstone can be purged, but the disks would be
+// full by then if the nodes reclaimed no garbage.
+func TestSteadyStateShort(t *testing.T) {
+	testenv.Slow(t)
+	defer debug.SetGCPercent(debug.SetGCPercent(400))
+
+	runSteadyState(t, testenv.Seed(0), steadyScale{
+		steps:           10,
+		stepTime:        25 * time.Second,
+		shardBytes:      128 << 10,
+		overwrittenRows: 12_500,
+		jobsPerStep:     100,
+	})
+}
+
+// steadyScale is the size of a run.
+type steadyScale struct {
+	steps           int
+	stepTime        time.Duration // the part of a step that is simulated; the clocks jump over the rest
+	shardBytes      int64
+	overwrittenRows int
+	jobsPerStep     int
+}
+
+const (
+	stepsPerDay   = 4
+	stepClockTime = day / stepsPerDay
+	// stepLoadTime is the virtual time over which the writes of a step are spread.
+	stepLoadTime = 10 * time.Second
+
+	neededPercent = 70
+	diskShardsMin = 200
+)
+
+// layout scales the sizes of a node down with its disk.
+func (s steadyScale) layout() Layout {
+	kibibytes := func(bytes int64) string { return fmt.Sprint(bytes>>10, "KiB") }
+
+	l := Layout{Nodes: 3}
+	l.Thresholds.Store.ShardBytes = s.shardBytes
+	l.Settings = withSettings(nil,
+		"commitlog_segment_size", kibibytes(s.shardBytes),
+		"commitlog_total_space", kibibytes(6*s.shardBytes),
+		"memtable_heap_space", kibibytes(64*s.shardBytes),
+		"file_cache_size", kibibytes(32*s.shardBytes),
+		"memory_limit", "256MiB",
+		"batch_size_warn_threshold", "64KiB")
+	return l
+}
+
+// steadyRun is one seed of TestSteadyState.
+type steadyRun struct {
+	*testCluster
+	model  *steadyModel
+	record steadyRecord
+	// diskBytes is the size of each disk; see growDisks.
+	diskBytes int64
+}
+
+func runSteadyState(t *testing.T, seed uint64, scale steadyScale) {
+	sizes := measureRowSizes(t, seed, scale)
+	if t.Failed() {
+		return
+	}
+
+	inCluster(t, seed, scale.layout(), func(r *testCluster) {
+		s := &steadyRun{testCluster: r, model: newSteadyModel(seed, scale, sizes)}
+		s.begin()
+		for step := 0; step < scale.steps && !r.t.Failed(); step++ {
+			s.runStep(step)
+		}
+		s.checkReplicas()
+		s.record.conclude(s)
+		r.loseWithoutChecks()
+	})
+}
+
+// loseWithoutChecks destroys all nodes, which skips the checks and the repair at the end of inCluster.
+func (r *testCluster) loseWithoutChecks() {
+	for _, n := range r.nodes {
+		r.lose(n)
+	}
+}
+
+// begin creates the tables, writes their first rows, and enables the backup.
+func (s *steadyRun) begin() {
+	s.instantReads.Store(true)
+	s.define(steadySchema(s.model.scale)...)
+	s.writeAll(s.model.firstWrites(s.now()))
+	s.flushAll()
+
+	// A few flushes hold the whole table, unlike on a real node. A major compaction divides it into shards.
+	for _, n := range s.nodes {
+		s.mustCtl(n, "compact ks overwritten")
+	}
+	s.checkCalibration()
+
+	s.operate(s.nodes[0], "/backup/enable", jsonOf(report.BackupChange{URL: new(backupURL)}))
+	s.record.begin(s)
+}
+
+// checkCalibration compares the model with the largest table while that has no garbage. If the model were far off, the
+// disks would not be as full as the test claims.
+func (s *steadyRun) checkCalibration() {
+	modeled := s.model.bytesOf("overwritten", s.model.scale.overwrittenRows, 0)
+	actual := filesOf(s.nodes[0], "overwritten").bytes
+	if max(modeled-actual, actual-modeled) > actual/25 {
+		s.Errorf("overwritten has %d bytes without garbage, but %d in the model", actual, modeled)
+	}
+}
+
+func (s *steadyRun) now() time.Time { return s.nodes[0].Now() }
+
+// runStep runs the load of six hours, flushes, and leaves the rest of the step to the nodes. It never waits for a
+// compaction or a repair.
+func (s *steadyRun) runStep(step int) {
+	stepTime := s.model.scale.stepTime
+	ends := s.Elapsed() + stepTime
+	s.setClocks(time.Duration(step) * (stepClockTime - stepTime))
+	s.RunFor(2 * time.Second) // a node that sees its clock jump first briefly takes its timestamps from the others
+
+	writes := s.model.stepWrites(step, s.now())
+	needed := s.model.needed(s.nodes[0].State(), s.now())
+	s.growDisks(needed.total() + snapshotBytes(s.nodes[0]))
+
+	s.writeAtRate(writes)
+	s.checkQueries()
+	s.flushAll()
+	s.RunFor(ends - s.Elapsed())
+
+	if !s.t.Failed() {
+		s.record.endStep(s, step, needed)
+	}
+}
+
+// growDisks sizes the disks so that the most data that was ever needed fills neededPercent of them. The finished jobs
+// and the snapshots of TRUNCATE accumulate, so disks of a fixed size would be that full only on the last day.
+func (s *steadyRun) growDisks(neededBytes int64) {
+	s.diskBytes = max(s.diskBytes, neededBytes*100/neededPercent)
+	if shards := s.diskBytes / s.model.scale.shardBytes; shards < diskShardsMin {
+		s.Errorf("a disk holds only %d shards", shards)
+	}
+
+	for _, n := range s.nodes {
+		n.Disk().SetCapacity(s.diskBytes)
+	}
+}
+
+func (r *testCluster) flushAll() {
+	for _, n := range r.nodes {
+		r.operate(n, "/flush", "{}")
+	}
+}
+
+// steadyWrite is a statement with the values of some rows.
+type steadyWrite struct {
+	statement string
+	rows      [][]proto.Value
+	// separate sends a request for each row, all at once, instead of one unlogged batch.
+	separate bool
+}
+
+// writeAll runs writes one after the other. All must succeed.
+func (r *testCluster) writeAll(writes []steadyWrite) {
+	r.do("writer", func(a *Actor) error { return r.writeAs(a, writes, 0) })
+}
+
+// writeAtRate spreads writes over stepLoadTime. The test fails if the cluster does not keep up.
+func (r *testCluster) writeAtRate(writes []steadyWrite) {
+	var done atomic.Bool
+	r.Go(fmt.Sprint("writer at ", r.Elapsed()), func(a *Actor) {
+		if err := r.writeAs(a, writes, stepLoadTime/time.Duration(len(writes))); err != nil {
+			r.Errorf("a write has failed: %v", err)
+		}
+		done.Store(true)
+	})
+
+	if !r.RunUntil(stepLoadTime+time.Second, done.Load) && !r.t.Failed() {
+		r.Errorf("the writes of a step were not acknowledged within %v", stepLoadTime+time.Second)
+	}
+}
+
+// writeAs sends a write every interval, or as soon as the previous one has ended, through one of the nodes.
+func (r *testCluster) writeAs(a *Actor, writes []steadyWrite, interval time.Duration) error {
+	ctx := context.Background()
+	n := pick(a.Rand, r.nodes...)
+	conn, err := client.Connect(ctx, n.Address(), client.Config{Dial: n.Dial, Version: proto.V5})
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+
+	began := r.Elapsed()
+	prepared := map[string]*client.Prepared{}
+	for i, w := range writes {
+		pause.For(ctx, began+time.Duration(i)*interval-r.Elapsed())
+		a.Turn()
+
+		if prepared[w.statement] == nil {
+			if prepared[w.statement], err = conn.Prepare(ctx, w.statement, ""); err != nil {
+				return fmt.Errorf("prepare %s: %w", w.statement, err)
+			}
+		}
+		if err := doAll(conn, w.requests(conn, prepared[w.statement])); err != nil {
+			return fmt.Errorf("%s: %w", w.statement, err)
+		}
+	}
+	return nil
+}
+
+func (w steadyWrite) requests(conn *client.Conn, p *client.Prepared) (requests []*proto.Request) {
+	for _, values := range w.rows {
+		req := conn.ExecuteRequest(p, values...)
+		req.Params.Consistency = helenus.Quorum
+		requests = append(requests, req)
+	}
+	if w.separate {
+		return requests
+	}
+
+	batch := &proto.Request{Header: requests[0].Header, BatchType: proto.BatchUnlogged}
+	batch.Op = proto.OpBatch
+	batch.Params.Consistency = helenus.Quorum
+	for _, values := range w.rows {
+		batch.Batch = append(batch.Batch, proto.BatchItem{ID: p.ID, Values: values})
+	}
+	return []*proto.Request{batch}
+}
+
+// doAll sends requests at once, and returns the first error. They share their syncs and packets, which makes them much
+// cheaper to simulate.
+func doAll(conn *client.Conn, requests []*proto.Request) error {
+	results := make(chan error, len(requests))
+	for _, req := range requests {
+		call := &client.Call{Request: req, Done: func(c *client.Call) { results <- c.Err }}
+		if err := conn.Go(call); err != nil {
+			return err
+		}
+	}
+
+	for range requests {
+		if err := <-results; err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkQueries runs the reads of a step.
+func (s *steadyRun) checkQueries() {
+	n := pick(s.Rand(), s.nodes...)
+	s.wants(n, helenus.Quorum, "SELECT k FROM ks.queue WHERE q = 0 LIMIT 1", fmt.Sprint(s.model.queueHead))
+
+	open := sorted(s.model.openJobLines())
+	got, err := s.query(n, helenus.Quorum, "SELECT k FROM ks.jobs WHERE state = 'open'")
+	if !s.t.Failed() && (err != nil || sorted(got) != open) {
+		s.Errorf("the index finds the open jobs %q, %v; want %q", got, err, open)
+	}
+
+	// A view is updated asynchronously, so its rows are compared only at the end.
+	_, err = s.query(n, helenus.Quorum, "SELECT k FROM ks.jobs_by_state WHERE state = 'open'")
+	if isTombstoneFailure(err) {
+		s.record.failedViewQueries++
+	} else if err != nil {
+		s.Errorf("query the view: %v", err)
+	}
+}
+
+func isTombstoneFailure(err error) bool {
+	return err != nil && strings.Contains(strings.ToLower(err.Error()), "tombstones")
+}
+
+// checkReplicas compares what each replica has with the model. The nodes are cut off from each other, so that no other
+// replica can answer for them.
+func (s *steadyRun) checkReplicas() {
+	if s.t.Failed() {
+		return
+	}
+	for _, n := range s.nodes {
+		s.cutOff(n, true)
+	}
+	s.RunFor(convicted)
+
+	for _, n := range s.nodes {
+		for _, t := range s.model.tables() {
+			s.checkRows(n, "SELECT k, v FROM ks."+t.name, t.liveRows(s.now()))
+		}
+		s.checkRows(n, "SELECT k, state FROM ks.jobs", s.model.jobRows())
+		s.checkRows(n, "SELECT k, state FROM ks.jobs_by_state", s.model.jobRows())
+	}
+}
+
+// checkRows fails the test unless a query for keys and values returns exactly the wanted rows. It empties want.
+func (s *steadyRun) checkRows(n *Node, query string, want map[int][]byte) {
+	s.do("reader", func(a *Actor) error {
+		ctx := context.Background()
+		conn, err := s.conn(ctx, a, n)
+		if err != nil {
+			return err
+		}
+
+		req := conn.QueryRequest(query)
+		req.Params.Consistency = helenus.One
+		req.Params.PageSize = 1000
+		req.Params.Flags |= proto.ParamPageSize
+		for cells, err := range conn.Rows(ctx, req) {
+			if err != nil {
+				return fmt.Errorf("%s on %s: %w", query, n.name, err)
+			}
+
+			k := int(bigint(cells[0]))
+			value, ok := want[k]
+			if !ok {
+				return fmt.Errorf("%s on %s returns row %d, which is deleted or has expired", query, n.name, k)
+			}
+			if !slices.Equal(cells[1], value) {
+				return fmt.Errorf("%s on %s returns a wrong value for row %d", query, n.name, k)
+			}
+			delete(want, k)
+		}
+
+		if len(want) > 0 {
+			return fmt.Errorf("%s on %s misses %d rows", query, n.name, len(want))
+		}
+		return nil
+	})
+}
