@@ -74,7 +74,7 @@ func (x *step) frees(share float64, s State) bool {
 // whether there are any.
 func (x *step) chargePins() (found bool) {
 	for _, t := range x.inputs {
-		if t.IsPinned != nil && t.IsPinned() {
+		if t.isPinned() {
 			x.gain.Freed -= t.Bytes
 			found = true
 		}
@@ -138,56 +138,51 @@ func (r *reclaimer) addRewrites(group []Info) {
 	}
 }
 
-// withNeighbors extends a rewrite to the SSTables around its input, as long as the output fits in one shard. Every
-// rewrite makes an SSTable smaller, so their number would otherwise grow for ever. The inputs are all that lie within
-// a part of the ring that comes from halving it, so the output is aligned with other shards; see Borders.
+// withNeighbors extends a rewrite to small SSTables beside its input, as long as the output fits in one shard. Every
+// rewrite makes an SSTable smaller, so their number would otherwise grow for ever. Leveled compaction joins them by
+// itself, when it merges the level above into theirs.
 func (r *reclaimer) withNeighbors(x *step) *step {
-	if x.merges || x.reason != ReasonGarbage {
+	if x.merges || x.reason != ReasonGarbage || r.o.Strategy == Leveled {
 		return x
 	}
 
-	center := x.inputs[0]
-	for freeBits := bits.Len64(center.First.Prefix ^ center.Last.Prefix); freeBits <= 64; freeBits++ {
-		mask := uint64(math.MaxUint64) >> (64 - freeBits)
-		wider := r.rewriteWithin(span{center.First.Prefix &^ mask, center.First.Prefix | mask}, center, x.group)
-		if wider == nil || wider.gain.Written > r.o.outputBytes() {
+	shardBytes := cmp.Or(r.o.ShardBytes, int64(r.o.Unified.TargetBytes))
+	for _, t := range r.neighborsOf(x.inputs[0], x.group) {
+		wider := &step{reason: x.reason, inputs: slices.Clone(x.inputs), gain: x.gain}
+		wider.add(t, t.Estimate.Alone)
+		if wider.gain.Written > shardBytes {
 			break
 		}
-		if len(wider.inputs) > len(x.inputs) && !wider.chargePins() && wider.frees(GainMin, r.s) {
+		if wider.frees(GainMin, r.s) && !t.isPinned() {
 			x = wider
 		}
 	}
 	return x
 }
 
-// rewriteWithin returns the rewrite of the SSTables within a span that have the level and time window of center, or
-// nil if one of them is busy.
-func (r *reclaimer) rewriteWithin(within span, center *Info, group []Info) *step {
-	x := &step{reason: ReasonGarbage, group: group}
+// neighborsOf returns the SSTables that may be joined with center, the one with the smallest output first. They lie in
+// the part of the ring whose halving gave the shard of center, so the output is aligned with other shards; see Borders.
+// Much narrower SSTables belong to denser sorted runs, and are left out.
+func (r *reclaimer) neighborsOf(center *Info, group []Info) (neighbors []*Info) {
+	shardBits := bits.Len64(center.First.Prefix ^ center.Last.Prefix)
+	mask := uint64(math.MaxUint64) >> max(0, 63-shardBits)
+	parent := span{center.First.Prefix &^ mask, center.First.Prefix | mask}
+
 	for i := range group {
 		t := &group[i]
-		switch {
-		case t.First.Prefix < within.first || t.Last.Prefix > within.last:
-		case r.o.Strategy == Leveled && t.Level != center.Level:
-		case r.o.Strategy == TimeWindow && r.o.window(t) != r.o.window(center):
-		case t.Busy:
-			return nil
-		default:
-			x.add(t, t.Estimate.Alone)
+		isBeside := parent.first <= t.First.Prefix && t.Last.Prefix <= parent.last
+		isOtherWindow := r.o.Strategy == TimeWindow && r.o.window(t) != r.o.window(center)
+		if t == center || t.Busy || isOtherWindow {
+			continue
+		}
+		if isBeside && t.span().width() >= center.span().width()/3 {
+			neighbors = append(neighbors, t)
 		}
 	}
-	return x
-}
 
-// outputBytes returns the size at which the strategy's outputs are cut.
-func (o *Options) outputBytes() int64 {
-	switch o.Strategy {
-	case Leveled:
-		return o.TableBytes
-	case UnifiedStrategy:
-		return int64(o.Unified.TargetBytes)
-	}
-	return o.ShardBytes
+	output := func(t *Info) float64 { return (1 - t.Estimate.Alone) * float64(t.Bytes) }
+	slices.SortStableFunc(neighbors, func(a, b *Info) int { return cmp.Compare(output(a), output(b)) })
+	return neighbors
 }
 
 // reasonFor returns why a step is due for the garbage of one of its inputs, or "" if it is not.
@@ -380,6 +375,8 @@ func (r *reclaimer) task(x *step) *Task {
 	}
 	return t
 }
+
+func (t *Info) isPinned() bool { return t.IsPinned != nil && t.IsPinned() }
 
 func (t *Info) span() span { return span{t.First.Prefix, t.Last.Prefix} }
 
