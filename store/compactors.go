@@ -178,6 +178,9 @@ func (c *compaction) checkSpace(bytes int64) error {
 	// Leave space for the flushes that may happen meanwhile, but no more than the size of the output itself. A small
 	// compaction finishes before flushes need much space, and may even free some.
 	flushes := min(2*s.opts.MemtableBytes, bytes)
+	if s.Failure() != nil {
+		flushes = 0 // writes are refused, and resume only once this compaction has freed space
+	}
 	needed := uint64(bytes + s.Compactor.pendingBytesIn(dataDirOf(c.dir), c) + flushes)
 	if u.Free >= needed {
 		return nil

@@ -54,9 +54,6 @@ func (r *reclaimer) next() *compaction {
 		if c != nil {
 			return c
 		}
-		if t.waitsForSpace {
-			t.garbage.setObstacle(compact.NoSpaceToReclaim)
-		}
 	}
 	return nil
 }
@@ -100,6 +97,9 @@ func (r *reclaimer) picker(t *table) picker {
 	attempts := 0
 	return func(infos []compact.Info, s compact.State, o compact.Options) *compact.Task {
 		attempts++
+		if attempts > 1 && t.waitsForSpace { // the earlier steps could not start
+			defer t.garbage.setObstacle(compact.NoSpaceToReclaim)
+		}
 		if attempts > attemptsMax {
 			return nil
 		}
@@ -179,20 +179,20 @@ func (r *reclaimer) urgency() (backlog int) {
 // resumeShards is the free space, in shards, at which writes resume after refuseIfShort.
 const resumeShards = headroomShards + 2
 
-// refuseIfShort refuses writes if they outrun reclaiming and are about to take the last space in which its steps fit.
-// The volume would otherwise stay full of garbage for good.
+// refuseIfShort refuses writes before they take the last space in which a step fits. The volume would otherwise stay
+// full of garbage for good. That also holds while a snapshot or disabled compaction keeps the steps from running.
 func (r *reclaimer) refuseIfShort() {
 	if err := r.shortage(headroomShards); err != nil {
 		r.store.health.refuseWrites(&failure{err: err, full: true},
-			"the disk is nearly full; writes are refused until compaction has freed some garbage")
+			"the disk is nearly full; writes are refused until garbage is reclaimed: if that lasts, see ctl doctor")
 	}
 }
 
-// shortage returns an error if reclaiming is running, and flushing the memtables would leave no data directory the
-// space for some shards.
+// shortage returns an error if a volume is over its budget, and flushing the memtables would leave no data directory
+// the space for some shards.
 func (r *reclaimer) shortage(shards int64) error {
 	volumes := r.volumesOverBudget()
-	if len(volumes) == 0 || !r.isRunning.Load() {
+	if len(volumes) == 0 {
 		return nil
 	}
 
@@ -205,6 +205,6 @@ func (r *reclaimer) shortage(shards int64) error {
 			return nil //nolint:nilerr // flushes report the error
 		}
 	}
-	return fmt.Errorf("store: %s of garbage in %s is still being reclaimed: %w",
+	return fmt.Errorf("store: %s of garbage in %s must be reclaimed first: %w",
 		bytesize.Format(volumes[0].GarbageBytes), volumes[0].Dirs[0], syscall.ENOSPC)
 }

@@ -188,6 +188,13 @@ func TestGarbageIsMeasured(t *testing.T) {
 			x.remove(labRows, labRows*3/2, 1)
 			x.flush()
 		}},
+		{"needed data that compresses well", 0.48, func(x *garbageLab) {
+			x.change(labRows, 2*labRows, math.MaxInt32, func(b *row.Builder, _ int, now time.Time) {
+				zeros := make([]byte, 8*valueBytes)
+				b.Cell(x.def.Column("v"), row.Cell{Timestamp: now.UnixMicro(), LocalTime: row.NoDeletionTime, Value: zeros})
+			})
+			x.put(0, labRows, math.MaxInt32, 0)
+		}},
 		{"duplicates", 0.5, func(x *garbageLab) {
 			e, err := x.Export(x.t.Context(), x.def.ID, []token.Range{token.Whole()})
 			must(x.t, err)
@@ -336,4 +343,40 @@ func TestRefusedWritesResume(t *testing.T) {
 			t.Error("no write was refused")
 		}
 	})
+}
+
+// TestDiskFillsBesideAnObstacle writes until the garbage that cannot be reclaimed has filled the disk. Removing the
+// obstacle must be enough for writes to resume.
+func TestDiskFillsBesideAnObstacle(t *testing.T) {
+	for name, obstruct := range map[string]func(x *turnoverRun) (remove func()){
+		"snapshot": func(x *turnoverRun) func() {
+			must(x.t, x.store.Snapshots.Take(x.t.Context(), "pin", []schema.TableID{x.def.ID}, SnapshotOptions{}))
+			return func() { must(x.t, x.store.Snapshots.Clear(func(*snapshot.Info) bool { return true })) }
+		},
+		"disabled": func(x *turnoverRun) func() {
+			x.store.Compactor.SetEnabled(x.def.ID, false)
+			return func() { x.store.Compactor.SetEnabled(x.def.ID, true) }
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				x := newTurnoverRun(t, turnoverCase{workload: overwrites, strategy: sizeTiered, percent: 70,
+					shardBytes: 512 << 10}, 1)
+				x.liveRows = 8000 // the last space matters most on a disk with few shards
+				x.load(x.liveRows)
+				must(t, x.store.Compact(t.Context(), x.def.ID))
+				x.disk.SetCapacity(2 * x.store.LoadBytes())
+
+				remove := obstruct(x)
+				for x.write() {
+					time.Sleep(5 * time.Second)
+				}
+				time.Sleep(5 * time.Minute)
+				remove()
+
+				x.load(x.liveRows / 4)
+				x.checkRows()
+			})
+		})
+	}
 }

@@ -15,7 +15,7 @@ type Stats struct {
 	AbortedCompactions                  atomic.Uint64
 	// Reclaims counts the Compactions that ran because of garbage, and ReclaimedBytes the space that they have freed.
 	Reclaims, ReclaimedBytes atomic.Uint64
-	SampledBytes             atomic.Uint64 // uncompressed bytes that were read to measure garbage
+	SampledBytes             atomic.Uint64 // about the bytes that were read to measure garbage
 	// LogCorruptions counts the parts of the commit log that held acknowledged writes but could not be replayed.
 	LogCorruptions atomic.Uint64
 	// RebuiltSSTables and Refetches count the healings of each Remedy.

@@ -57,7 +57,7 @@ func probeLimits(t *sstable.Table, tableFiles int) sstable.ProbeLimits {
 }
 
 // Measure estimates the garbage of the job's only input by compacting a random sample of it, without writing. It also
-// returns how many uncompressed bytes it has read. tableFiles is the table's number of SSTables.
+// returns about how many bytes it has read. tableFiles is the table's number of SSTables.
 //
 // Of the job, it uses Inputs, Others, Outside, Table, Now, GCBefore, OnlyRepaired and PieceBytes. Others must
 // be the SSTables for which MayShadow holds.
@@ -126,6 +126,7 @@ type meter struct {
 	mergers [2]row.Merger
 	shadow  row.Shadow
 	purger  row.Purger
+	sizer   sstable.ValueSizer
 }
 
 func newMeter(ctx context.Context, j *Job) *meter {
@@ -297,7 +298,7 @@ func (p *limitedPartition) Next() (*row.Unfiltered, error) {
 }
 
 // weight is the approximate encoded size of some data, and of the part of it that is not live. Only ratios of weights
-// are used, so compression and the exact encoding matter little.
+// are used, so the exact encoding matters little. Compression does, if some columns compress far better than others.
 type weight struct{ all, dead int64 }
 
 // The typical sizes of the parts of Data.db, without keys and values.
@@ -362,7 +363,7 @@ func (m *meter) addRow(w *weight, r *row.Row) error {
 	err := r.EachPiece(func(cells []row.Cell) error {
 		for i := range cells {
 			c := &cells[i]
-			w.add(cellBytes+len(c.Path)+len(c.Value), c.IsLive(now))
+			w.add(cellBytes+len(c.Path)+m.sizer.Size(m.job.Inputs[0], c.Value), c.IsLive(now))
 			isLive = isLive || c.IsLive(now)
 		}
 		return m.ctx.Err()

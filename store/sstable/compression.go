@@ -173,3 +173,28 @@ func (c *compressionInfo) stored(i, storedBytes int64, nonBlocking bool) (offset
 	offset = int64(binary.BigEndian.Uint64(b[:]))
 	return offset, int64(binary.BigEndian.Uint64(b[8:])) - offset, err
 }
+
+// ValueSizer estimates the space that single values take in an SSTable. The zero value is ready to use.
+type ValueSizer struct{ buf []byte }
+
+// A smaller value than sizedBytesMin compresses mostly by resembling others. Of a larger one than sizedBytesMax, only
+// the beginning is compressed.
+const sizedBytesMin, sizedBytesMax = 128, 64 << 10
+
+// Size returns about the size of a value in Data.db of t. It uses LZ4 for any compression.
+func (s *ValueSizer) Size(t *Table, value []byte) int {
+	if t.info == nil || len(value) < sizedBytesMin {
+		return len(value)
+	}
+
+	head := value[:min(len(value), sizedBytesMax)]
+	codec := compress.LZ4Block()
+	if bound := codec.CompressBound(len(head)); len(s.buf) < bound {
+		s.buf = make([]byte, bound)
+	}
+	n, err := codec.Compress(s.buf, head)
+	if err != nil {
+		return len(value)
+	}
+	return n * len(value) / len(head)
+}

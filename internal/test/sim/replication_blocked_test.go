@@ -177,7 +177,8 @@ func TestDatacenterReturnsAfterLoseWrites(t *testing.T) {
 		r.RunFor(convicted)
 		r.must(n, helenus.All, "DELETE FROM ks.t WHERE k = 1", "UPDATE ks.t SET v = 4 WHERE k = 3 IF v = 3")
 		r.must(far[0], helenus.LocalQuorum, "INSERT INTO ks.t (k, v) VALUES (5, 5)")
-		r.Ledger.Forget() // that write is the loss that the flag names
+		r.RunFor(time.Second) // until the third replica has applied it too
+		r.Ledger.Forget()     // that write is the loss that the flag names
 		r.mustCtl(n, "repair ks")
 
 		r.cutApart(near, far, false)
