@@ -93,6 +93,7 @@ func (r *reclaimer) picker(t *table) picker {
 		all.add(f)
 	}
 	isOverBudget := all.isOverBudget() || t.store.opts.EagerReclaiming
+	free, _, _ := t.store.Space() // chooseCompaction reports the error
 
 	attempts := 0
 	return func(infos []compact.Info, s compact.State, o compact.Options) *compact.Task {
@@ -104,6 +105,7 @@ func (r *reclaimer) picker(t *table) picker {
 			return nil
 		}
 
+		s.FreeBytes = free
 		g := &t.garbage
 		g.mu.Lock()
 		s.MergeShortfall = g.shortfall

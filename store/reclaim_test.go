@@ -193,6 +193,7 @@ func TestGarbageIsMeasured(t *testing.T) {
 				zeros := make([]byte, 8*valueBytes)
 				b.Cell(x.def.Column("v"), row.Cell{Timestamp: now.UnixMicro(), LocalTime: row.NoDeletionTime, Value: zeros})
 			})
+			must(x.t, x.Compact(x.t.Context(), x.def.ID))
 			x.put(0, labRows, math.MaxInt32, 0)
 		}},
 		{"duplicates", 0.5, func(x *garbageLab) {

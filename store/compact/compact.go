@@ -282,6 +282,8 @@ type State struct {
 	// MergeShortfall is the share of their expected gain, from 0 to 1, that recent merges of PickReclaim have failed to
 	// free. A rewrite needs no such correction, because Measure has run the same compaction on its sample.
 	MergeShortfall float64
+	// FreeBytes is the free disk space. It limits the SSTables that PickReclaim joins.
+	FreeBytes int64
 	// Compare orders keys: token.Partitioner.CompareTie.
 	Compare func(a, b []byte) int
 }

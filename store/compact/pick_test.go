@@ -25,8 +25,8 @@ import (
 // The command's arguments are compaction options and now=, gcbefore=, memtable=, rounds= (of all levels), flush=
 // (typical flush size), shard= and owned=a-b (percent of the ring). "all" requests a major compaction, and "retention"
 // prints what is kept, for which an SSTable also has dead=time:count,... and ttl= (the minimum). "reclaim" calls
-// PickReclaim, with shortfall= in percent. An SSTable then also has over (the budget), pinned, and its Estimate in
-// percent: garbage=, alone= and kept=.
+// PickReclaim, with free= and with shortfall= in percent. An SSTable then also has over (the budget), pinned, and its
+// Estimate in percent: garbage=, alone= and kept=.
 func TestPick(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, file string) {
 		datadriven.RunTest(t, file, func(t *testing.T, d *datadriven.TestData) string {
@@ -34,6 +34,7 @@ func TestPick(t *testing.T) {
 				int64(500_000)
 			options := map[string]string{"class": "SizeTieredCompactionStrategy"}
 			var shardBytes int64
+			s.FreeBytes = 1 << 40
 			for _, a := range d.CmdArgs {
 				switch a.Key {
 				case "now":
@@ -54,6 +55,8 @@ func TestPick(t *testing.T) {
 					}
 				case "shortfall":
 					s.MergeShortfall = share(t, a.Vals[0])
+				case "free":
+					s.FreeBytes = number(t, a.Vals[0])
 				case "shard":
 					shardBytes = number(t, a.Vals[0])
 				case "memtable":

@@ -146,11 +146,12 @@ func (r *reclaimer) withNeighbors(x *step) *step {
 		return x
 	}
 
-	shardBytes := cmp.Or(r.o.ShardBytes, int64(r.o.Unified.TargetBytes))
+	// Joining must not keep the step from fitting on the disk.
+	outputBytes := min(cmp.Or(r.o.ShardBytes, int64(r.o.Unified.TargetBytes)), r.s.FreeBytes/4)
 	for _, t := range r.neighborsOf(x.inputs[0], x.group) {
 		wider := &step{reason: x.reason, inputs: slices.Clone(x.inputs), gain: x.gain}
 		wider.add(t, t.Estimate.Alone)
-		if wider.gain.Written > shardBytes {
+		if wider.gain.Written > outputBytes {
 			break
 		}
 		if wider.frees(GainMin, r.s) && !t.isPinned() {
