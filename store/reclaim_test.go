@@ -188,8 +188,8 @@ func TestGarbageIsMeasured(t *testing.T) {
 			x.remove(labRows, labRows*3/2, 1)
 			x.flush()
 		}},
-		{"needed data that compresses well", 0.48, func(x *garbageLab) {
-			x.change(labRows, 2*labRows, math.MaxInt32, func(b *row.Builder, _ int, now time.Time) {
+		{"needed rows that compress well, in the same partitions", 0.48, func(x *garbageLab) {
+			x.change(labRows, 2*labRows, labRows, func(b *row.Builder, _ int, now time.Time) {
 				zeros := make([]byte, 8*valueBytes)
 				b.Cell(x.def.Column("v"), row.Cell{Timestamp: now.UnixMicro(), LocalTime: row.NoDeletionTime, Value: zeros})
 			})
