@@ -167,7 +167,14 @@ func (x *garbageLab) wantRows(live, spaceOfRows int) {
 	const sstableBytes = 24 << 10
 	limit := int64(spaceOfRows*(valueBytes+2*tombstoneBytes) + min(spaceOfRows, 2)*sstableBytes)
 	if got := strings.Count(string(text), "row "); got != live || x.LoadBytes() > limit {
-		x.t.Errorf("%d rows in %d bytes, want %d in at most %d; %+v", got, x.LoadBytes(), live, limit, x.Garbage(x.def.ID))
+		x.t.Errorf(
+			"%d rows in %d bytes, want %d in at most %d; %+v",
+			got,
+			x.LoadBytes(),
+			live,
+			limit,
+			x.Garbage(x.def.ID),
+		)
 	}
 }
 
@@ -318,7 +325,11 @@ func TestPinnedGarbage(t *testing.T) {
 				u, err := x.disk.DiskUsage("/")
 				must(t, err)
 				x.disk.SetCapacity(int64(u.Total-u.Free) + x.LoadBytes()*7/4)
-				if err := x.Compact(t.Context(), x.def.ID); err == nil || !strings.Contains(err.Error(), "keeps the inputs") {
+				if err := x.Compact(
+					t.Context(),
+					x.def.ID,
+				); err == nil ||
+					!strings.Contains(err.Error(), "keeps the inputs") {
 					t.Errorf("compact: %v", err)
 				}
 

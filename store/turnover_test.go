@@ -347,7 +347,10 @@ func TestTurnovers(t *testing.T) {
 			for _, percent := range []int{roomyPercent, 70, 80} {
 				t.Run(fmt.Sprintf("%s/%s/%d", strategy, w, percent), func(t *testing.T) {
 					t.Parallel()
-					checkTurnovers(t, turnoverCase{workload: w, strategy: strategy, percent: percent, shardBytes: 256 << 10})
+					checkTurnovers(
+						t,
+						turnoverCase{workload: w, strategy: strategy, percent: percent, shardBytes: 256 << 10},
+					)
 				})
 			}
 		}
@@ -362,7 +365,11 @@ func TestInsertsMakeNoGarbage(t *testing.T) {
 			t.Run(fmt.Sprintf("%s/%s", strategy, w), func(t *testing.T) {
 				t.Parallel()
 				synctest.Test(t, func(t *testing.T) {
-					x := newTurnoverRun(t, turnoverCase{workload: w, strategy: strategy, percent: 85, shardBytes: 256 << 10}, 1)
+					x := newTurnoverRun(
+						t,
+						turnoverCase{workload: w, strategy: strategy, percent: 85, shardBytes: 256 << 10},
+						1,
+					)
 					x.disk.SetCapacity(int64(x.liveRows) * (valueBytes + tombstoneBytes) * 100 / 85)
 					x.load(x.liveRows)
 					x.checkRows()

@@ -252,7 +252,10 @@ func (m *meter) weighStored() (_ weight, err error) {
 
 // weighCompacted returns the size of the current part after a compaction of some inputs that removes what some other
 // SSTables shadow.
-func (m *meter) weighCompacted(inputs, others []*sstable.Table, maxPurgeable func(row.Key) int64) (_ weight, err error) {
+func (m *meter) weighCompacted(
+	inputs, others []*sstable.Table,
+	maxPurgeable func(row.Key) int64,
+) (_ weight, err error) {
 	versions, err := m.job.appendVersions(nil, inputs, m.key, &m.filter)
 	if len(versions) == 0 {
 		return weight{}, err

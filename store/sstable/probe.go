@@ -51,7 +51,7 @@ func (t *Table) Probes(ctx context.Context, limits ProbeLimits, r *rand.Rand) ([
 	}
 
 	p := &prober{partition: t.partition(ReadOptions{}), rand: r, limits: limits}
-	defer p.Close()
+	defer func() { _ = p.Close() }() // read-only
 	p.d.table = t.Schema()
 
 	probes := make([]Probe, len(strata))

@@ -36,7 +36,9 @@ func garbageReport(g *store.TableGarbage) *report.Garbage {
 	}
 }
 
-func isStuck(g *store.TableGarbage) bool { return g.Obstacle != compact.NoObstacle && g.GarbageBytes > 0 }
+func isStuck(g *store.TableGarbage) bool {
+	return g.Obstacle != compact.NoObstacle && g.GarbageBytes > 0
+}
 
 // obstacleHold explains why the node does not reclaim the garbage of a table for which isStuck is true.
 func (a *Admin) obstacleHold(t *schema.Table, g *store.TableGarbage) report.Hold {
