@@ -448,6 +448,7 @@ func (c *Compactor) run(ctx context.Context) {
 		}
 
 		c.reclaimer.noteRunning()
+		c.reclaimer.refuseIfShort()
 		backlog := max(c.backlog(), c.reclaimer.urgency())
 		s.opts.Listener.CompactionBacklog(backlog)
 		s.opts.Scheduler.SetBacklog(elastic.Compaction, backlog)

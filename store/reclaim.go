@@ -158,11 +158,9 @@ func (c *compaction) reportReclaim() {
 func (r *reclaimer) noteRunning() {
 	c := r.store.Compactor
 	c.mu.Lock()
+	defer c.mu.Unlock()
 	isForBudget := func(one *compaction) bool { return one.task.Reason == compact.ReasonGarbage }
 	r.isRunning.Store(slices.ContainsFunc(c.running, isForBudget))
-	c.mu.Unlock()
-
-	r.refuseIfShort()
 }
 
 // urgency returns the backlog that reclaiming counts as, from 0 to backlogMax. At its budget, half of the space that a

@@ -99,7 +99,12 @@ func PickReclaim(tables []Info, s State, o Options) (*Task, Obstacle) {
 	// Finding out about pins takes I/O, so only the best steps are examined. A step for tombstones speeds up reads even
 	// if it frees nothing.
 	for _, x := range r.steps {
-		if x.reason == reasonTombstones || !x.chargePins() || x.frees(GainMin, s) {
+		if x.reason == reasonTombstones {
+			return r.task(x), NoObstacle
+		}
+
+		hasPins := x.chargePins()
+		if !hasPins || x.frees(GainMin, s) {
 			return r.task(r.withNeighbors(x)), NoObstacle
 		}
 		if x.reason == ReasonGarbage {
@@ -129,7 +134,8 @@ func (r *reclaimer) addRewrites(group []Info) {
 
 		x := &step{group: group}
 		x.add(t, t.Estimate.Alone)
-		if x.reason = r.reasonFor(x, t); x.reason == "" && r.purgesAlone(t) {
+		x.reason = r.reasonFor(x, t)
+		if x.reason == "" && r.purgesAlone(t) {
 			x.reason = reasonTombstones
 		}
 		if x.reason != "" {
@@ -259,7 +265,9 @@ func (r *reclaimer) addMerges(group []Info) {
 			if x == nil {
 				continue
 			}
-			if x.reason = r.reasonFor(x, seed); x.reason != "" {
+
+			x.reason = r.reasonFor(x, seed)
+			if x.reason != "" {
 				tried[center] = true
 				r.steps = append(r.steps, x)
 			}
