@@ -100,6 +100,7 @@ func openDataPath(r *platform.Resources, c *cluster.Cluster, s storage, opened *
 		States:       c.Applied,
 		Liveness:     c.Gossip,
 		Replica:      d.replica,
+		Space:        d.store,
 		Fetcher:      c.Members,
 		Commit:       d.catalog.Commit,
 		Now:          c.Clock.Now,

@@ -28,9 +28,7 @@ type WriteOwner interface {
 // PendingWrite can be reused, which avoids allocations.
 type PendingWrite struct {
 	Mutation []byte // a row.Mutation
-	// Essential marks a small write that removes a stored batch, on which the start of a node can depend. The store
-	// attempts such a write even while it refuses others because the disk is full.
-	Essential bool
+	Priority WritePriority
 	// Plain marks a client's write on which no other node relies. In periodic mode, only such a write completes without
 	// a sync of the commit log.
 	Plain bool
@@ -217,6 +215,10 @@ func (w *PendingWrite) findTargets() (err error) {
 	if err := s.health.refusal(w); err != nil {
 		return err
 	}
+	if err := s.admission.admit(w.Priority, len(w.Mutation)); err != nil {
+		return err
+	}
+
 	for m := row.ReadMutation(w.Mutation); ; {
 		update, ok := m.Next()
 		if !ok {
@@ -237,7 +239,7 @@ func (w *PendingWrite) findTargets() (err error) {
 		if t == nil {
 			return errDropped(id)
 		}
-		if err := t.unflushable.Load(); err != nil && !w.Essential {
+		if err := t.unflushable.Load(); err != nil && w.Priority != Essential {
 			return *err
 		}
 		w.targets = append(w.targets, writeTarget{t: t, update: update, key: key})

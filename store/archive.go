@@ -3,7 +3,6 @@ package store
 import (
 	"context"
 	"fmt"
-	"math"
 	"slices"
 
 	"helenus/internal/cql/schema"
@@ -191,22 +190,24 @@ func (a *Archive) Read(after, upTo commitlog.Position, fn func(*commitlog.Archiv
 // from there, because an earlier second causes a gap.
 func (a *Archive) LastSecond() int64 { return a.store.log.LastSecond() }
 
-// trim drops retained commit log segments if they take disk space that writes need. If SSTables share the log's
-// volume, that includes the space for flushing all memtables.
+// trim drops retained commit log segments if they take disk space that the log, flushes or compactions need. They may
+// use the share of deletes, or a backup that keeps up would have gaps for as long as the disk is full.
 func (a *Archive) trim() {
 	s := a.store
 	if s.log.RetainedBytes() == 0 {
 		return
 	}
-	need := int64(0)
-	log, err := s.opts.FS.DiskUsage(s.opts.LogDir)
-	if err == nil && slices.ContainsFunc(s.opts.dataDirs(), func(dir string) bool {
-		data, err := s.opts.FS.DiskUsage(dir)
-		return err == nil && data.Volume == log.Volume
-	}) {
-		need = 2 * s.opts.MemtableBytes
-		if s.WriteFailure().Temporary {
-			need = math.MaxInt64 / 2 // the disk is full already
+
+	var need int64
+	volumes, _ := s.measureSpace(s.spaceNeeds()) // flushes report the error
+	if i := slices.IndexFunc(volumes, func(v VolumeSpace) bool { return v.hasLog }); i >= 0 {
+		v := &volumes[i]
+		need = v.FreeBytes - v.spareBytesFor(Deletes) - v.Headroom.LogBytes // the log adds its next segments
+
+		// Writes count the retained segments as free, and go on until the next call.
+		need += min(max(v.SpareBytes()+s.log.RetainedBytes(), 0), s.opts.MemtableBytes)
+		if f := s.health.failure.Load(); f != nil && f.full {
+			need = freeBytesMax // a write has already found no space
 		}
 	}
 	s.log.TrimArchive(need)

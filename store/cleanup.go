@@ -95,8 +95,8 @@ func (s *Store) Cleanup(
 }
 
 // cleanupStep says what Cleanup does next. If the field c is set, Cleanup runs that compaction. If busy is set, Cleanup
-// waits for that compaction, which is using an SSTable that needs cleaning. If done is set, Cleanup has finished. If
-// none of the three is set, Cleanup calls nextCleanupStep again.
+// waits for that compaction, which is using an SSTable that needs cleaning, or the disk space. If done is set, Cleanup
+// has finished. If none of the three is set, Cleanup calls nextCleanupStep again.
 type cleanupStep struct {
 	c, busy *compaction
 	done    bool
@@ -179,9 +179,16 @@ func (t *table) nextCleanupStep(
 		return step, nil
 	}
 	c.bytes = compact.Bytes(c.files)
-	if err := c.reserveSpace(); err != nil {
+	other := t.store.Compactor.smallest()
+	err = c.reserveSpace()
+	if err != nil && other != nil && c.bytes <= t.store.Compactor.pendingBytesIn(dataDirOf(c.dir), c) {
+		step.busy = other // other compactions have taken the space that the headroom keeps for this step
+		return step, nil
+	}
+	if err != nil {
 		return step, err
 	}
+
 	step.busy = nil
 	if t.registerCompaction(c, claimed) {
 		step.c = c

@@ -65,6 +65,8 @@ type compaction struct {
 	dir          string // where the outputs are written
 	ended        chan struct{}
 	progress     struct{ done, total atomic.Int64 }
+	// temporaryBytes estimates the output of the current step by the share of its inputs that it has read.
+	temporaryBytes atomic.Int64
 
 	// held are the inputs that have not been replaced yet, and the outputs so far. The compaction has a reference on
 	// each, and no other compaction may take them. It is guarded by t.mu.
@@ -372,10 +374,7 @@ func (c *compaction) runSteps(ctx context.Context) error {
 			job.TxnID, job.Expired = c.id, filesNamed(c.files, c.task.Expired)
 		} else {
 			// Snapshots or streams may have kept the earlier inputs on the disk.
-			if err := c.checkSpace(compact.Bytes(inputs)); err != nil {
-				return err
-			}
-			if err := c.checkPins(inputs); err != nil {
+			if err := c.checkSpace(inputs, compact.Bytes(inputs)); err != nil {
 				return err
 			}
 			job.TxnID = c.t.newTxnID()
@@ -406,6 +405,8 @@ func byLevel(a, b *sstable.Table) int { return cmp.Compare(a.Level(), b.Level())
 // runStep runs one job, puts its outputs in the place of its inputs, and releases the inputs.
 func (c *compaction) runStep(ctx context.Context, job *compact.Job) (outputs []*sstable.Table, err error) {
 	t, s := c.t, c.t.store
+	defer c.temporaryBytes.Store(0)
+
 	job.Open = func(written []sstable.Descriptor) (err error) {
 		outputs, err = t.openOutputs(c.dir, written, s.opts.Now())
 		if err == nil && c.kind() == Cleanup {
@@ -489,6 +490,7 @@ func (t *table) acquireShadowing(inputs []*sstable.Table) (others []*sstable.Tab
 func (c *compaction) job(def *schema.Table, inputs []*sstable.Table) *compact.Job {
 	t, s := c.t, c.t.store
 	done, written := c.progress.done.Load(), c.written
+	inputBytes := float64(compact.Bytes(inputs))
 	job := &compact.Job{
 		PieceBytes:       t.store.PieceBytes(),
 		FS:               s.opts.FS,
@@ -513,7 +515,10 @@ func (c *compaction) job(def *schema.Table, inputs []*sstable.Table) *compact.Jo
 		Appended:         s.opts.Listener.PartitionWritten,
 		Limits:           s.opts.limits,
 		Scheduler:        s.opts.Scheduler,
-		Progress:         func(n, _ int64) { c.progress.done.Store(done + n) },
+		Progress: func(n, total int64) {
+			c.progress.done.Store(done + n)
+			c.temporaryBytes.Store(int64(inputBytes * float64(n) / float64(max(total, 1))))
+		},
 
 		MemtableMinTimestamp: c.state.MemtableMinTimestamp,
 		Refusals:             s.opts.Refusals,

@@ -103,6 +103,28 @@ func (c *Compactor) pendingBytesIn(data string, except *compaction) (n int64) {
 	return n
 }
 
+// temporaryBytesIn returns about how much the running steps have written to a data directory.
+func (c *Compactor) temporaryBytesIn(data string) (n int64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, r := range c.running {
+		if dataDirOf(r.dir) == path.Clean(data) {
+			n += r.temporaryBytes.Load()
+		}
+	}
+	return n
+}
+
+// smallest returns the running compaction with the smallest inputs, or nil if there is none.
+func (c *Compactor) smallest() *compaction {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.running) == 0 {
+		return nil
+	}
+	return slices.MinFunc(c.running, func(a, b *compaction) int { return cmp.Compare(a.bytes, b.bytes) })
+}
+
 // dataDirOf returns the data directory that contains a table's directory.
 func dataDirOf(dir string) string { return path.Dir(path.Dir(dir)) }
 
@@ -123,10 +145,7 @@ func (c *compaction) reserveSpace() (err error) {
 	if c.task.Reclaims {
 		output = min(output, c.task.Gain.Written+c.bytes/10)
 	}
-	if err := c.checkSpace(output); err != nil {
-		return err
-	}
-	return c.checkPins(inputs)
+	return c.checkSpace(inputs, output)
 }
 
 // shrinkSteps adapts the remaining steps to the space that is free now. A compaction that failed instead would leave the
@@ -162,49 +181,54 @@ func (c *compaction) stepBytes(inputs []*sstable.Table) (int64, error) {
 	return min(all, max(min(wanted, free/4), least, 2*shard)), nil
 }
 
-const spaceRemedy = "delete snapshots (ctl listsnapshots, ctl clearsnapshot) or add disk space"
-
-// freeBytesMax avoids overflows, because some file systems report unlimited space.
-const freeBytesMax = 1 << 56
-
-// checkSpace returns an error if an output of this size may not fit on the disk along with the output of other
-// compactions and flushes. A full disk would stop all writes.
-func (c *compaction) checkSpace(bytes int64) error {
+// volume returns the budget of the volume to which the compaction writes, and the space that the steps of other
+// compactions have set aside there.
+func (c *compaction) volume() (v *VolumeSpace, othersBytes int64, _ error) {
 	s := c.t.store
-	u, err := s.opts.FS.DiskUsage(c.dir)
+	volumes, err := s.measureSpace(s.spaceNeeds())
 	if err != nil {
-		return err
+		return nil, 0, err
 	}
-	// Leave space for the flushes that may happen meanwhile, but no more than the size of the output itself. A small
-	// compaction finishes before flushes need much space, and may even free some.
-	flushes := min(2*s.opts.MemtableBytes, bytes)
-	if s.Failure() != nil {
-		flushes = 0 // writes are refused, and resume only once this compaction has freed space
+
+	v = &volumes[slices.IndexFunc(volumes, func(v VolumeSpace) bool { return v.has(dataDirOf(c.dir)) })]
+	for _, dir := range v.Dirs {
+		othersBytes += s.Compactor.pendingBytesIn(path.Clean(dir), c)
 	}
-	needed := uint64(bytes + s.Compactor.pendingBytesIn(dataDirOf(c.dir), c) + flushes)
-	if u.Free >= needed {
-		return nil
-	}
-	return fmt.Errorf("store: compact %s: not enough disk space: %d SSTables of %s need up to %s, including other "+
-		"compactions and flushes, and %s are free in %s; %s", c.def.QualifiedName(), len(c.files),
-		bytesize.Format(c.bytes), bytesize.Format(int64(needed)), bytesize.Format(int64(u.Free)), c.dir, spaceRemedy)
+	return v, othersBytes, nil
 }
 
-// checkPins returns an error if the output of pinned inputs could make the volume refuse writes. Those inputs stay on
-// the disk, so unlike other output it is not temporary. Healing is exempt, because reads may depend on it.
-func (c *compaction) checkPins(inputs []*sstable.Table) error {
-	if c.kind() == Scrub || c.task.Reason == reasonRecovery {
-		return nil
-	}
-
-	s := c.t.store
-	u, err := s.opts.FS.DiskUsage(c.dir)
+// checkSpace returns an error if a step with these inputs, and an output of up to that size, may not fit on the disk.
+func (c *compaction) checkSpace(inputs []*sstable.Table, outputBytes int64) error {
+	v, othersBytes, err := c.volume()
 	if err != nil {
 		return err
 	}
-	headroom := s.headroom(u.Volume)
-	spare := int64(min(u.Free, freeBytesMax)) - s.Compactor.pendingBytesIn(dataDirOf(c.dir), c) - headroom
-	if compact.Bytes(inputs) <= spare {
+
+	if err := c.checkPins(inputs, v, othersBytes); err != nil {
+		return err
+	}
+
+	// Leave the rest of the headroom to the writes that arrive meanwhile, but no more than the size of the output. A
+	// small step ends before they need much. If writes are refused, they may be waiting for this very step.
+	writesBytes := min(v.Headroom.Bytes()-v.Headroom.CompactionBytes, outputBytes)
+	if c.t.store.WriteFailure().Err != nil {
+		writesBytes = 0
+	}
+
+	needed := outputBytes + max(0, othersBytes-v.temporaryBytes) + writesBytes
+	if needed > v.FreeBytes {
+		return fmt.Errorf("store: compact %s: not enough disk space: %d SSTables of %s need up to %s, including other "+
+			"compactions and flushes, and %s are free in %s; %s", c.def.QualifiedName(), len(c.files),
+			bytesize.Format(c.bytes), bytesize.Format(needed), bytesize.Format(v.FreeBytes), c.dir, spaceRemedy)
+	}
+	return nil
+}
+
+// checkPins returns an error if the output of pinned inputs does not fit outside the headroom. Those inputs stay on the
+// disk, so unlike other output it is not temporary. Healing is exempt, because reads may depend on it.
+func (c *compaction) checkPins(inputs []*sstable.Table, v *VolumeSpace, othersBytes int64) error {
+	spare := max(0, v.SpareBytes()-othersBytes)
+	if c.kind() == Scrub || c.task.Reason == reasonRecovery || compact.Bytes(inputs) <= spare {
 		return nil
 	}
 
@@ -214,68 +238,13 @@ func (c *compaction) checkPins(inputs []*sstable.Table) error {
 			output += f.Bytes()
 		}
 	}
-	if output <= max(spare, 0) {
+	if output <= spare {
 		return nil
 	}
 	return fmt.Errorf("store: compact %s: not enough disk space: a snapshot, backup or stream keeps the inputs on the "+
-		"disk, so their output would add up to %s; %s are free in %s, of which writes need %s; %s",
-		c.def.QualifiedName(), bytesize.Format(output), bytesize.Format(int64(u.Free)), c.dir,
-		bytesize.Format(headroom), spaceRemedy)
-}
-
-// headroomShards is the number of shards for whose compaction a volume should have space.
-const headroomShards = 4
-
-// headroom returns the free space that a volume needs to go on accepting writes: for flushing the memtables, the growth
-// of the commit log, a few steps of compaction, and a twentieth of the data. It is at most the size of the data, so
-// that a small node can work on a nearly full volume.
-func (s *Store) headroom(volume uint64) int64 {
-	load := s.LoadBytes()
-	bytes := 2*s.opts.MemtableBytes + headroomShards*s.shardBytes() + load/20
-	if log, err := s.opts.FS.DiskUsage(s.opts.LogDir); err == nil && log.Volume == volume {
-		bytes += max(0, s.opts.LogBytesMax-s.LogBytes())
-	}
-	return min(bytes, load)
-}
-
-// shardBytes returns about the size of a shard of the largest table.
-func (s *Store) shardBytes() int64 { return cmp.Or(s.opts.ShardBytes, shardBytesFor(s.LoadBytes())) }
-
-// CheckSpaceFor returns a NoSpaceError if that many bytes of streamed or imported SSTables would not fit into the data
-// directories, allowing for running compactions and flushes.
-func (s *Store) CheckSpaceFor(bytes int64) error {
-	free, reserve, err := s.Space()
-	if err != nil || free >= bytes+reserve {
-		return err
-	}
-	return &NoSpaceError{Needed: bytes + reserve, Free: free}
-}
-
-// Space returns how many bytes are free for the data directories, and how many must stay free for compactions and
-// flushes.
-func (s *Store) Space() (free, reserve int64, err error) {
-	reserve = 2 * s.opts.MemtableBytes
-	var volumes []uint64
-	for _, dir := range s.opts.dataDirs() {
-		u, err := s.opts.FS.DiskUsage(dir)
-		if err != nil {
-			return 0, 0, err
-		}
-		reserve += s.Compactor.pendingBytesIn(dir, nil)
-		if !slices.Contains(volumes, u.Volume) {
-			volumes = append(volumes, u.Volume)
-			free += int64(min(u.Free, freeBytesMax))
-		}
-	}
-	return free, reserve, nil
-}
-
-// NoSpaceError reports that the disk is too full for more SSTables.
-type NoSpaceError struct{ Needed, Free int64 } // bytes
-
-func (e *NoSpaceError) Error() string {
-	return fmt.Sprintf("store: not enough disk space: need %s, including compactions and flushes, "+
-		"and %s are free; %s", bytesize.Format(e.Needed), bytesize.Format(e.Free), spaceRemedy)
+		"disk, so their output would add up to %s; %s are free in %s, and the headroom is %s; %s",
+		c.def.QualifiedName(), bytesize.Format(output), bytesize.Format(v.FreeBytes), c.dir,
+		bytesize.Format(v.Headroom.Bytes()), spaceRemedy)
 }
 
 // warnOfSpace logs a warning the first time that a table's compaction is postponed for lack of disk space. Only
@@ -448,7 +417,6 @@ func (c *Compactor) run(ctx context.Context) {
 		}
 
 		c.reclaimer.noteRunning()
-		c.reclaimer.refuseIfShort()
 		backlog := max(c.backlog(), c.reclaimer.urgency())
 		s.opts.Listener.CompactionBacklog(backlog)
 		s.opts.Scheduler.SetBacklog(elastic.Compaction, backlog)

@@ -127,7 +127,7 @@ func (fl *flusher) run(ctx context.Context) {
 			s.measureUnflushable()
 			s.Archive.trim()
 			s.discardRetiredLog()
-			s.Compactor.reclaimer.refuseIfShort()
+			fl.checkSpace(ctx)
 			fl.resumeWrites(ctx)
 			if s.Failure() == nil && s.log.Stalled() == nil {
 				if err := s.flushUnlogged(ctx); err != nil && !errors.Is(err, context.Canceled) {
@@ -139,10 +139,34 @@ func (fl *flusher) run(ctx context.Context) {
 		}
 		for ctx.Err() == nil && s.Failure() == nil && len(fl.candidates()) > 0 {
 			fl.flushCandidates(ctx)
+			fl.checkSpace(ctx)
 		}
 		if s.memory.isOverLimit() {
 			pause.For(ctx, flushPause) // every write wakes the flusher now
 		}
+	}
+}
+
+// checkSpace applies the space budget to writes, and flushes all memtables if it requires that.
+func (fl *flusher) checkSpace(ctx context.Context) {
+	s := fl.store
+	mustFlush := s.admission.update()
+	if !mustFlush || s.Failure() != nil {
+		return
+	}
+
+	for _, t := range s.sortedTables() {
+		if partitions, _ := s.MemtableSize(t.id); partitions > 0 && !t.isUnflushable() && s.Failure() == nil {
+			fl.flush(ctx, t)
+		}
+	}
+	s.Compactor.wake()
+}
+
+// flush flushes a table, and refuses writes if that fails.
+func (fl *flusher) flush(ctx context.Context, t *table) {
+	if err := t.flush(ctx); err != nil && !errors.Is(err, context.Canceled) {
+		fl.store.health.failFlush(fmt.Errorf("store: flush: %w", err))
 	}
 }
 
@@ -199,11 +223,7 @@ func (fl *flusher) flushCandidates(ctx context.Context) {
 	pause.For(ctx, flushPause)
 	var flushes sync.WaitGroup
 	for _, t := range fl.candidates() {
-		flushes.Go(func() {
-			if err := t.flush(ctx); err != nil && !errors.Is(err, context.Canceled) {
-				s.health.failFlush(fmt.Errorf("store: flush: %w", err))
-			}
-		})
+		flushes.Go(func() { fl.flush(ctx, t) })
 	}
 	flushes.Wait()
 	fl.adjustBacklog()

@@ -1,10 +1,8 @@
 package store
 
 import (
-	"fmt"
 	"math"
 	"path"
-	"slices"
 	"time"
 
 	"helenus/internal/checked"
@@ -111,9 +109,7 @@ func (t *table) footprints() map[string]Footprint {
 
 // Volume describes a volume that holds data directories. Sizes are in bytes.
 type Volume struct {
-	ID                    uint64   // vfs.Usage.Volume
-	Dirs                  []string // the data directories on it
-	TotalBytes, FreeBytes int64
+	VolumeSpace
 	// Footprint is that of the SSTables of all tables.
 	Footprint
 	// ObsoleteBytes is the size of the replaced SSTables that backups, streams or reads still use.
@@ -123,29 +119,28 @@ type Volume struct {
 	Measured bool
 }
 
-// OverBudget reports whether the garbage takes more than half of the space that everything else leaves free.
-func (v *Volume) OverBudget() bool { return v.GarbageBytes > v.FreeBytes }
+// OverBudget reports whether the garbage takes more than half of the space that everything else leaves free. Below
+// twice the headroom, any garbage is too much.
+func (v *Volume) OverBudget() bool {
+	return v.GarbageBytes > v.FreeBytes || (v.GarbageBytes > 0 && v.isTight())
+}
 
 // Volumes describes the volumes of the data directories. It reads no SSTable, and fails if a volume's size cannot be
 // read.
 func (s *Store) Volumes() ([]Volume, error) {
-	var volumes []Volume
-	indexOf := map[string]int{}
-	for _, dir := range s.opts.dataDirs() {
-		u, err := s.opts.FS.DiskUsage(dir)
-		if err != nil {
-			return nil, fmt.Errorf("store: read the size of %s: %w", dir, err)
-		}
+	spaces, err := s.measureSpace(s.spaceNeeds())
+	if err != nil {
+		return nil, err
+	}
 
-		i := slices.IndexFunc(volumes, func(v Volume) bool { return v.ID == u.Volume })
-		if i < 0 {
-			i = len(volumes)
-			volumes = append(volumes, Volume{ID: u.Volume, TotalBytes: int64(min(u.Total, freeBytesMax)),
-				FreeBytes: int64(min(u.Free, freeBytesMax)), Measured: s.Compactor.sampler.hasSampledAll.Load()})
+	volumes := make([]Volume, len(spaces))
+	indexOf := map[string]int{}
+	for i, space := range spaces {
+		volumes[i] = Volume{VolumeSpace: space, Measured: s.Compactor.sampler.hasSampledAll.Load()}
+		for _, dir := range space.Dirs {
+			volumes[i].ObsoleteBytes += s.obsolete.bytesIn(dir)
+			indexOf[path.Clean(dir)] = i
 		}
-		volumes[i].Dirs = append(volumes[i].Dirs, dir)
-		volumes[i].ObsoleteBytes += s.obsolete.bytesIn(dir)
-		indexOf[path.Clean(dir)] = i
 	}
 
 	for _, t := range s.sortedTables() {

@@ -16,7 +16,8 @@ import (
 )
 
 // health tracks whether the store accepts writes. After a disk error it refuses them: until space is freed if the disk
-// is merely full, and otherwise until a restart. Reads continue in either case.
+// is merely full, and otherwise until a restart. Reads continue in either case. The node's own writes stop earlier (see
+// admission), so a disk gets that full only if something else takes its headroom.
 type health struct {
 	opts    *Options
 	memory  *memtableMemory         // its waiting writers are released when writes are refused
@@ -45,10 +46,13 @@ type WriteFailure struct {
 	Log       bool  // the commit log failed
 }
 
-// WriteFailure reports whether writes are refused because of a disk problem. Options.OnHealthChange is called when that
-// changes.
+// WriteFailure reports whether writes that add data are refused because a disk is full or has failed.
+// Listener.HealthChanged is called when that changes.
 func (s *Store) WriteFailure() WriteFailure {
 	f := s.health.failure.Load()
+	if now := s.admission.current.Load(); f == nil && now.isFull {
+		return WriteFailure{Err: &fullError{&now.best}, Temporary: true}
+	}
 	if f == nil || errors.Is(f.err, errDrained) {
 		return WriteFailure{}
 	}
@@ -158,7 +162,7 @@ func (h *health) refuseWrites(f *failure, what string) {
 	}
 }
 
-// Failure returns the error with which writes are refused, or nil.
+// Failure returns the error with which all writes are refused after a disk error or a drain, or nil.
 func (s *Store) Failure() error {
 	if f := s.health.failure.Load(); f != nil {
 		return f.err
@@ -176,7 +180,7 @@ func (h *health) allowsCompaction() bool {
 // refusal returns the error with which the write w is refused, or nil if it may proceed. A write that is marked
 // Essential is not refused for a temporary failure.
 func (h *health) refusal(w *PendingWrite) error {
-	if f := h.failure.Load(); f != nil && (!f.full || !w.Essential) {
+	if f := h.failure.Load(); f != nil && (!f.full || w.Priority != Essential) {
 		return f.err
 	}
 	return nil
@@ -191,10 +195,6 @@ func (fl *flusher) resumeWrites(ctx context.Context) {
 	}
 	f := s.health.failure.Load()
 	if f == nil || !f.full || s.log.Stalled() != nil {
-		return
-	}
-	// A flush would take the space that reclaiming needs to free more.
-	if s.Compactor.reclaimer.shortage(resumeShards) != nil {
 		return
 	}
 	for _, t := range s.sortedTables() {
@@ -218,7 +218,9 @@ func (fl *flusher) resumeWrites(ctx context.Context) {
 		s.memory.setStallDisabled(true)
 		return
 	}
-	s.opts.Log.Info("disk space is available, accepting writes again")
+	if !s.admission.isFull() {
+		s.opts.Log.Info("disk space is available, accepting writes again")
+	}
 	s.health.opts.Listener.HealthChanged()
 	s.Compactor.wake()
 }

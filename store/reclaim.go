@@ -1,13 +1,9 @@
 package store
 
 import (
-	"fmt"
-	"path"
 	"slices"
 	"sync/atomic"
-	"syscall"
 
-	"helenus/internal/bytesize"
 	"helenus/store/compact"
 )
 
@@ -40,8 +36,7 @@ func (r *reclaimer) volumesOverBudget() []Volume {
 
 // isOverBudget reports whether the volume of a data directory is over its budget.
 func (r *reclaimer) isOverBudget(dataDir string) bool {
-	isDir := func(dir string) bool { return path.Clean(dir) == dataDir }
-	return slices.ContainsFunc(r.volumesOverBudget(), func(v Volume) bool { return slices.ContainsFunc(v.Dirs, isDir) })
+	return slices.ContainsFunc(r.volumesOverBudget(), func(v Volume) bool { return v.has(dataDir) })
 }
 
 // next registers the step that frees most per byte written among all tables, or returns nil if there is none.
@@ -93,7 +88,7 @@ func (r *reclaimer) picker(t *table) picker {
 		all.add(f)
 	}
 	isOverBudget := all.isOverBudget() || t.store.opts.EagerReclaiming
-	free, _, _ := t.store.Space() // chooseCompaction reports the error
+	space := t.store.admission.current.Load()
 
 	attempts := 0
 	return func(infos []compact.Info, s compact.State, o compact.Options) *compact.Task {
@@ -105,7 +100,8 @@ func (r *reclaimer) picker(t *table) picker {
 			return nil
 		}
 
-		s.FreeBytes = free
+		s.FreeBytes = space.best.FreeBytes
+		s.DiskFull = space.isFull
 		g := &t.garbage
 		g.mu.Lock()
 		s.MergeShortfall = g.shortfall
@@ -164,47 +160,16 @@ func (r *reclaimer) noteRunning() {
 }
 
 // urgency returns the backlog that reclaiming counts as, from 0 to backlogMax. At its budget, half of the space that a
-// volume does not need is free. Each sixteenth less makes compactions give way less to clients.
+// volume does not need is free. Each sixteenth less makes compactions give way less to clients, and so does each step
+// from twice the headroom towards it.
 func (r *reclaimer) urgency() (backlog int) {
 	if !r.isRunning.Load() {
 		return 0
 	}
 	for _, v := range r.volumesOverBudget() {
 		free := float64(v.FreeBytes) / float64(v.FreeBytes+v.GarbageBytes)
-		backlog = max(backlog, int((0.5-free)*16))
+		spare := min(float64(v.SpareBytes())/float64(v.Headroom.Bytes()+1), 1)
+		backlog = max(backlog, int((0.5-free)*16), int((1-spare)*backlogMax))
 	}
 	return min(backlog, backlogMax)
-}
-
-// resumeShards is the free space, in shards, at which writes resume after refuseIfShort.
-const resumeShards = headroomShards + 2
-
-// refuseIfShort refuses writes before they take the last space in which a step fits. The volume would otherwise stay
-// full of garbage for good. That also holds while a snapshot or disabled compaction keeps the steps from running.
-func (r *reclaimer) refuseIfShort() {
-	if err := r.shortage(headroomShards); err != nil {
-		r.store.health.refuseWrites(&failure{err: err, full: true},
-			"the disk is nearly full; writes are refused until garbage is reclaimed: if that lasts, see ctl doctor")
-	}
-}
-
-// shortage returns an error if a volume is over its budget, and flushing the memtables would leave no data directory
-// the space for some shards.
-func (r *reclaimer) shortage(shards int64) error {
-	volumes := r.volumesOverBudget()
-	if len(volumes) == 0 {
-		return nil
-	}
-
-	s := r.store
-	needed := s.MemoryBytes() + min(shards*s.shardBytes(), s.LoadBytes()/4)
-	for _, dir := range s.opts.dataDirs() {
-		// The space of running compactions counts as free, because they release their inputs.
-		u, err := s.opts.FS.DiskUsage(dir)
-		if err != nil || int64(min(u.Free, freeBytesMax))+s.Compactor.pendingBytesIn(dir, nil) >= needed {
-			return nil //nolint:nilerr // flushes report the error
-		}
-	}
-	return fmt.Errorf("store: %s of garbage in %s must be reclaimed first: %w",
-		bytesize.Format(volumes[0].GarbageBytes), volumes[0].Dirs[0], syscall.ENOSPC)
 }

@@ -103,11 +103,11 @@ func inGarbageLab(t *testing.T, test func(x *garbageLab), options ...string) {
 	})
 }
 
-// reopen restarts the store with another limit for its memtables.
-func (x *garbageLab) reopen(memtableBytes int64) {
+// reopen restarts the store with other options.
+func (x *garbageLab) reopen(change func(*Options)) {
 	must(x.t, x.Close())
 	o := x.opts
-	o.MemtableBytes = memtableBytes
+	change(&o)
 
 	var err error
 	x.Store, err = Open(o, schemaOf(x.def), 1)
@@ -312,7 +312,7 @@ func TestPinnedGarbage(t *testing.T) {
 			inGarbageLab(t, func(x *garbageLab) {
 				t := x.t
 				x.put(0, labRows, math.MaxInt32, 0)
-				x.reopen(300 << 10)
+				x.reopen(func(o *Options) { o.MemtableBytes = 300 << 10 })
 				release := pin(x)
 				x.remove(0, labRows*3/4, math.MaxInt32)
 				x.flush()

@@ -112,7 +112,7 @@ func (t *table) hasGrownMuch(freeBytes int64) bool {
 	defer v.release()
 
 	s, added := t.store, t.garbage.unsampledBytes(v.files)
-	if s.opts.EagerReclaiming {
+	if s.opts.EagerReclaiming || s.admission.isFull() { // a few tombstones may delete much
 		return added > 0
 	}
 
@@ -137,7 +137,8 @@ func (t *table) isSampleOutdated() bool {
 
 	age := t.store.opts.Now().Sub(sampledAt).Abs()
 	options, _ := t.store.opts.compactionOptions(t.def.Load()) // Compactor.run logs this error
-	if age < sampleInterval && age.Seconds() < float64(options.TombstoneInterval) {
+	isRecent := age < sampleInterval && age.Seconds() < float64(options.TombstoneInterval)
+	if isRecent && !t.store.admission.isFull() {
 		return false
 	}
 	return age >= sampleIntervalMax || compacted || g.unsampledBytes(v.files) > 0 || v.conditions() != sampledIn

@@ -55,6 +55,9 @@ func (s *Store) Load(update []byte) (err error) {
 	if err := s.health.refusal(&PendingWrite{}); err != nil {
 		return err
 	}
+	if err := s.admission.admit(AddsData, len(update)); err != nil {
+		return err
+	}
 	defer s.memory.wakeFlusher()
 	s.memtableSwitch.RLock()
 	defer s.memtableSwitch.RUnlock()

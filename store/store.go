@@ -118,6 +118,7 @@ type Thresholds struct {
 	ShardBytes     int64 // the largest SSTable that a compaction aims to write
 	TableBytes     int64 // the SSTable size of leveled and unified compaction, instead of the table's option
 	FlushPartBytes int64 // the least amount of a memtable that justifies an SSTable of its own
+	DeleteBytes    int64 // Headroom.DeleteBytes, for nodes whose data is little more than the overhead of its SSTables
 	PieceBytes     int   // see Store.PieceBytes
 	IndexSortBytes int64 // index.Options.SortBytes
 	IndexFanout    int64 // index.Options.Fanout
@@ -151,6 +152,8 @@ type Store struct {
 	opts Options
 	dirs directories
 	log  *commitlog.Log
+	// logVolume is the vfs.Usage.Volume of the commit log.
+	logVolume uint64
 
 	openers *semaphore.Weighted // see openEach
 
@@ -192,6 +195,7 @@ type Store struct {
 	// flushedStalls is the number of commit log stalls that flushUnlogged has made up for.
 	flushedStalls atomic.Uint64
 	health        health
+	admission     admission
 
 	releaseCaches sync.Once // Close may be called twice
 }
@@ -233,6 +237,8 @@ func Open(opts Options, sch *schema.Schema, epoch uint64) (*Store, error) {
 	s.memtableSwitch = newSharedMutex()
 	s.memtablePools = memtable.NewPools()
 	s.health.opts, s.health.memory = &s.opts, &s.memory
+	s.admission.store = s
+	s.admission.current.Store(unlimitedAllowance())
 	s.dirs.opts, s.drops.store = &s.opts, s
 	s.LoadMeter = &LoadMeter{s: s}
 	s.Archive, s.Snapshots = newArchive(s), newSnapshots(s)
@@ -288,6 +294,7 @@ func Open(opts Options, sch *schema.Schema, epoch uint64) (*Store, error) {
 		opts.Reserve.OnDraw(s.health.failReserve)
 	}
 	s.health.refillReserve()
+	s.admission.update()
 	ctx, stop := context.WithCancel(context.Background())
 	s.stop = stop
 	s.startBackground(ctx)
@@ -325,6 +332,9 @@ func (s *Store) openAll() error {
 	lo.ArchiveBytes, lo.Second = max(s.opts.ArchiveBytes, s.opts.FeedBytes), s.opts.Second
 	if s.log, err = commitlog.Open(s.opts.FS, s.opts.LogDir, lo); err != nil {
 		return fmt.Errorf("store: open commit log: %w", err)
+	}
+	if u, err := s.opts.FS.DiskUsage(s.opts.LogDir); err == nil { // the log reports a volume that fails
+		s.logVolume = u.Volume
 	}
 	s.Archive.trim()
 	if err := s.replay(); err != nil {

@@ -171,6 +171,23 @@ func (s *storage) SnapshotBytes() (map[string]int64, error) {
 	return s.store.Snapshots.ExclusiveBytes()
 }
 
+// Shortage implements diagnose.Storage.
+func (s *storage) Shortage() *report.Shortage {
+	x := s.store.Shortage()
+	if x == nil {
+		return nil
+	}
+
+	out := &report.Shortage{MissingBytes: x.MissingBytes, SnapshotBytes: x.PinnedGarbageBytes,
+		PinnedBytes: x.PinnedBytes, UnownedBytes: x.UnownedBytes, DisabledGarbageBytes: x.DisabledGarbageBytes}
+	for _, t := range s.store.Tables() {
+		if t.FileBytes > out.LargestTableBytes && !meta.IsSystemKeyspace(t.Table.Keyspace) {
+			out.LargestTable, out.LargestTableBytes = t.Table.QualifiedName(), t.FileBytes
+		}
+	}
+	return out
+}
+
 // HintBytes implements diagnose.Storage.
 func (s *storage) HintBytes() (total int64) {
 	for _, h := range s.hints.Hosts() {

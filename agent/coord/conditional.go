@@ -11,6 +11,7 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/ring"
+	"helenus/store"
 	"helenus/store/row"
 )
 
@@ -105,6 +106,7 @@ func (l lwtCluster) Commit(c lwt.Commit, done func(error)) {
 		Type:        helenus.WriteCAS,
 		Trace:       c.Trace,
 		Done:        m,
+		priority:    store.ServesRead,
 		Stamp:       replica.Stamp{Micros: c.Stamp, PaxosCommit: true},
 		began:       l.c.deadlines.now(),
 		localOnly:   c.LocalOnly,
@@ -130,6 +132,7 @@ func (l lwtCluster) Repair(q lwt.Request, mutation []byte, level helenus.Consist
 		Type:        helenus.WriteCAS,
 		Trace:       q.Trace,
 		Done:        m,
+		priority:    store.ServesRead,
 		origin:      fromPaxosRepair,
 		began:       l.c.deadlines.now(),
 	}

@@ -226,7 +226,7 @@ func (c *Coordinator) leadCounterWrite(q *wire.Request) {
 			if errors.Is(err, replica.ErrTooLate) {
 				q.Drop()
 			} else if err != nil {
-				q.Fail(err)
+				q.Fail(replica.ForPeer(err))
 			} else {
 				q.Reply(&CountResponse{Err: coded})
 			}

@@ -65,6 +65,9 @@ func (b *loggedBatch) EntryDone(err error) {
 		return
 	}
 	w.Err = replica.WriteTimeout(helenus.One, helenus.WriteBatchLog, 0, 1)
+	if full := b.entry.FullDisks(); len(full) > 0 {
+		w.Err = writeFailure(helenus.One, helenus.WriteBatchLog, 0, 1, full)
+	}
 	// That type makes drivers retry, because it says that nothing was written. An earlier attempt has its own entry,
 	// though, and will be applied.
 	if w.sent {

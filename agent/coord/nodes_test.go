@@ -454,7 +454,7 @@ func (c *nodes) startNode(i int, s spec, fs *vfstest.Mem, times *clock.Clock) *t
 	verbs := append(n.replica.Verbs(), n.roundVerbs(rounds)...)
 	if s.hinted {
 		hintOptions := hint.Options{FS: n.fs, Dir: "/hints", Self: n.id, States: n.states, Liveness: n,
-			Replica: n.replica, Now: time.Now, Log: quiet,
+			Replica: n.replica, Space: n.store, Now: time.Now, Log: quiet,
 			Settings: func() hint.Settings { return hint.Settings{Enabled: true, Window: 3 * time.Hour} }}
 		if s.hints != nil {
 			s.hints(&hintOptions)

@@ -32,6 +32,7 @@ type partRead struct {
 	verb     wire.VerbID
 	bytesMax int
 	contacts contacts
+	quorum   int // how many replicas the consistency level needs; contacts.blockFor is higher if Read.asksAll is set
 	// lostSpares is set if the part is a merger of ranges, some of which have live replicas that are not in contacts.
 	lostSpares bool
 

@@ -11,7 +11,10 @@ import (
 	"helenus/agent/replica"
 	"helenus/agent/tracing"
 	"helenus/internal/checked"
+	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
+	"helenus/store"
+	"helenus/store/row"
 )
 
 // readRepair sends replicas the data that they were missing in one part of a read. If a later read at the same
@@ -26,14 +29,15 @@ type readRepair struct {
 	lat      *latencies // how long repairs of this table take
 	trace    *tracing.Trace
 
-	mu     checked.Mutex   // guards the fields below
-	x      *replicatedRead // the read that waits for this repair; nil if none is waiting
-	stale  bool            // a replica refused because the replicas have changed
-	need   int             // the number of acknowledgements that the read still needs
-	left   int             // the number of calls that are outstanding
-	calls  []*repairCall   // to the replicas that are out of date
-	others []wire.Target   // spare replicas, which are repaired if the others are slow or fail
-	timer  *time.Timer     // sends to the additional replicas; may be nil
+	mu     checked.Mutex     // guards the fields below
+	x      *replicatedRead   // the read that waits for this repair; nil if none is waiting
+	stale  bool              // a replica refused because the replicas have changed
+	full   []helenus.Failure // the replicas that refused because their disks are full
+	need   int               // the number of acknowledgements that the read still needs
+	left   int               // the number of calls that are outstanding
+	calls  []*repairCall     // to the replicas that are out of date
+	others []wire.Target     // spare replicas, which are repaired if the others are slow or fail
+	timer  *time.Timer       // sends to the additional replicas; may be nil
 }
 
 // repairCall sends one replica its mutations, one after another. There are several only if a row is too large for one.
@@ -62,7 +66,7 @@ func (x *replicatedRead) sendRepairs(o *mergedPart) {
 		o.diff.ReleaseMemory()
 		return
 	}
-	r := &readRepair{c: x.c, x: x, epoch: x.r.State.Epoch, level: x.r.Consistency, blockFor: o.g.contacts.blockFor,
+	r := &readRepair{c: x.c, x: x, epoch: x.r.State.Epoch, level: x.r.Consistency, blockFor: o.g.quorum,
 		trace: x.r.Trace}
 	for i := range o.sources {
 		if mutations := o.diff.TakeAll(i); len(mutations) > 0 {
@@ -75,9 +79,8 @@ func (x *replicatedRead) sendRepairs(o *mergedPart) {
 	}
 	o.diff.ReleaseMemory()
 	r.left = len(calls)
-	// Replicas that lack nothing count towards the consistency level. The read must wait for as many of the others as
-	// are still missing, or a later read could reach only replicas with the older data.
-	if r.need = r.blockFor - (len(o.sources) - len(calls)); r.need > 0 {
+	r.need = r.acksNeeded(len(o.sources), o.g.command.Table)
+	if r.need > 0 {
 		x.c.stats.BlockingRepairs.Add(1)
 		// The repair is counted before it is sent, because its acknowledgements may arrive before send returns.
 		x.mu.Lock()
@@ -89,6 +92,73 @@ func (x *replicatedRead) sendRepairs(o *mergedPart) {
 		r.x = nil
 	}
 	r.send(calls)
+}
+
+// acksNeeded returns how many replicas must apply their repair before the read may succeed, given the number of
+// replicas whose responses were merged. Otherwise a later read could reach only replicas with the older data.
+func (r *readRepair) acksNeeded(merged int, t *schema.Table) int {
+	// Replicas that lack nothing count towards the consistency level.
+	surplus := merged - r.blockFor
+	need := len(r.calls) - surplus
+
+	// Each row needs a quorum, but not all rows need the same one.
+	if need > 0 && surplus > 0 && r.lackingMax(t) <= surplus {
+		return 0
+	}
+	return need
+}
+
+// lackingMax returns the highest number of replicas that lack a part of the same row. The static row, the deletion
+// and the range tombstones of a partition together count as one more row.
+func (r *readRepair) lackingMax(t *schema.Table) (most int) {
+	lacking := map[repairedRow]int{}
+	for _, c := range r.calls {
+		rows, err := c.rows(t)
+		if err != nil {
+			return len(r.calls)
+		}
+
+		for id := range rows {
+			lacking[id]++
+			most = max(most, lacking[id])
+		}
+	}
+	return most
+}
+
+// repairedRow identifies a row by its partition key and its row.Clustering.Order.
+type repairedRow struct{ key, clustering string }
+
+// rows returns the rows that a repair changes; see lackingMax.
+func (c *repairCall) rows(t *schema.Table) (map[repairedRow]bool, error) {
+	updates, err := row.Updates(c.mutations...)
+	if err != nil {
+		return nil, err
+	}
+
+	rows := map[repairedRow]bool{}
+	var u row.Update
+	for _, update := range updates {
+		if err := u.Reset(update, t, c.repair.c.opts.Partitioner); err != nil {
+			return nil, err
+		}
+
+		key := string(u.Key().Bytes)
+		if !u.Deletion().IsLive() || u.StaticRow() != nil {
+			rows[repairedRow{key: key}] = true
+		}
+		for un, err := u.Next(); un != nil || err != nil; un, err = u.Next() {
+			switch {
+			case err != nil:
+				return nil, err
+			case un.Row == nil:
+				rows[repairedRow{key: key}] = true
+			default:
+				rows[repairedRow{key, string(un.Row.Clustering.Order)}] = true
+			}
+		}
+	}
+	return rows, nil
 }
 
 func (r *readRepair) newCall(to wire.Target, mutations [][]byte) *repairCall {
@@ -114,7 +184,7 @@ func (c *repairCall) sendNext() (sent bool) {
 	}
 	// The mutation carries the epoch of the read, so a replica rejects it if the replicas have changed since. A former
 	// replica's acknowledgement would not make the data visible to later reads.
-	c.mutation = replica.Mutation{Epoch: r.epoch, Bytes: c.mutations[c.next]}
+	c.mutation = replica.Mutation{Epoch: r.epoch, Priority: store.ServesRead, Bytes: c.mutations[c.next]}
 	c.call = wire.Call{Verb: replica.VerbMutation, Request: &c.mutation, Timeout: timeout, Owner: c}
 	c.next++
 	r.c.stats.Repairs.Add(1)
@@ -231,8 +301,11 @@ func (c *repairCall) proceed(failure error) {
 			r.lat.Record(time.Since(c.sent))
 		}
 	}
-	if replica.ReasonOf(failure) == replica.ReasonStale {
+	switch reason := replica.ReasonOf(failure); reason {
+	case replica.ReasonStale:
 		r.stale = true
+	case replica.ReasonDiskFull:
+		r.full = append(r.full, helenus.Failure{From: c.node.Addr, Reason: reason})
 	}
 	var calls []*repairCall
 	if r.left < r.need {
@@ -249,10 +322,7 @@ func (c *repairCall) proceed(failure error) {
 	if r.need > 0 && r.stale {
 		err = errStale
 	} else if r.need > 0 {
-		err = &helenus.Error{Code: helenus.CodeReadTimeout, Consistency: r.level, Required: r.blockFor,
-			Alive: r.blockFor - 1, DataPresent: true,
-			Message: fmt.Sprintf("Operation timed out - received only %d responses: a replica did not acknowledge "+
-				"the read repair", r.blockFor-1)}
+		err = r.errUnacknowledgedLocked()
 	}
 	r.x = nil
 	if r.timer != nil {
@@ -260,4 +330,16 @@ func (c *repairCall) proceed(failure error) {
 	}
 	r.mu.Unlock()
 	x.repaired(err)
+}
+
+func (r *readRepair) errUnacknowledgedLocked() error {
+	// Clients do not get the failures of a timeout, but retryRead looks at them.
+	err := &helenus.Error{Code: helenus.CodeReadTimeout, Consistency: r.level, Required: r.blockFor,
+		Alive: r.blockFor - 1, DataPresent: true, Failures: slices.Clone(r.full),
+		Message: fmt.Sprintf("Operation timed out - received only %d responses: a replica did not acknowledge "+
+			"the read repair", r.blockFor-1)}
+	if len(r.full) > 0 {
+		err.Message += ": " + replica.FailureText(r.full)
+	}
+	return err
 }

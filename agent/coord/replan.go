@@ -262,6 +262,14 @@ func (c *Coordinator) retryRead(r *Read, err error) bool {
 		c.startRead(r)
 		return true
 	}
+	// The other replicas may show that a quorum has the rows already; see readRepair.acksNeeded.
+	if !r.asksAll && hasFailure(err, replica.ReasonDiskFull) && r.Canceled() == nil {
+		r.asksAll = true
+		r.Tombstones = 0
+		r.Trace.Event("Repeating the read on all replicas: a full disk has refused a read repair")
+		c.startRead(r)
+		return true
+	}
 	if !c.isStale(err) {
 		return false
 	}

@@ -393,7 +393,13 @@ func (x *replicatedRead) startPartRead(g *partRead) {
 			g.fail(caught)
 		}
 	}()
+
 	g.contacts.preferOthersTo(x.slow)
+	g.quorum = g.contacts.blockFor
+	if x.r.asksAll {
+		g.contacts.blockFor = len(g.contacts.nodes)
+	}
+
 	timeouts := x.c.timeouts()
 	if g.command.Keys != nil {
 		g.start(timeouts.Read, x.lat.Wait(time.Now(), timeouts.Read))

@@ -11,6 +11,7 @@ import (
 	"helenus/internal/checked"
 	"helenus/internal/meta"
 	"helenus/internal/ring"
+	"helenus/store"
 	"helenus/store/row"
 )
 
@@ -47,6 +48,7 @@ type replicatedWrite struct {
 	stamp       replica.Stamp
 	plain       bool // see Write.isPlain
 	storedHere  bool // see Write.isStoredHere
+	priority    store.WritePriority
 	origin      writeOrigin
 	ofStatement bool           // see Write.isClientWrite
 	trace       *tracing.Trace // outlives w, so that the replicas that respond late are recorded too
@@ -116,6 +118,7 @@ func (c *Coordinator) writeToAll(w *Write) {
 		ofStatement:     w.isClientWrite(),
 		trace:           w.Trace,
 		plain:           w.isPlain(),
+		priority:        w.priority,
 		storedHere:      w.isStoredHere(),
 	}
 	if w.Err = op.planCopies(); w.Err != nil {
@@ -394,7 +397,7 @@ func (op *replicatedWrite) sendCopies(timeout time.Duration) {
 	op.mu.Unlock()
 	op.ownCopyWrite = ownCopyWrite{op: op, index: own, local: replica.LocalWrite{Owner: &op.ownCopyWrite,
 		Epoch: op.state.Epoch, Mutation: op.copies[own].payload, Began: op.late, Stamp: op.stamp,
-		Plain: op.plain, SkipDropped: true, Deadline: op.c.deadlines.began.Add(op.end)}}
+		Plain: op.plain, Priority: op.priority, SkipDropped: true, Deadline: op.c.deadlines.began.Add(op.end)}}
 	op.c.opts.Replica.Write(&op.ownCopyWrite.local)
 }
 
@@ -404,6 +407,7 @@ func (op *replicatedWrite) sendCopy(x *replicaCopy, timeout time.Duration) {
 	x.message.Began = op.late
 	x.message.Stamp = op.stamp
 	x.message.Plain = op.plain
+	x.message.Priority = op.priority
 	x.call = wire.Call{Verb: replica.VerbMutation, Request: &x.message, Timeout: timeout + replica.CallSlack, Owner: x}
 	op.c.opts.Wire.Call(target(x.node), &x.call)
 }

@@ -11,6 +11,7 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/ring"
+	"helenus/store"
 	"helenus/store/row"
 )
 
@@ -34,12 +35,13 @@ type Write struct {
 	// the coordinator raises Stamp, rewrites Mutation, and tries again.
 	Stamp replica.Stamp
 
-	origin  writeOrigin
-	laterBy time.Duration   // how far replicas have asked for Stamp to be raised
-	began   time.Duration   // start time, measured with deadlines.now
-	late    meta.WriteStart // set only for a replayed batch
-	logged  bool            // the batch is in the batchlog
-	sent    bool            // some replicas may have the write, or will get it
+	origin   writeOrigin
+	priority store.WritePriority // see replica.LocalWrite
+	laterBy  time.Duration       // how far replicas have asked for Stamp to be raised
+	began    time.Duration       // start time, measured with deadlines.now
+	late     meta.WriteStart     // set only for a replayed batch
+	logged   bool                // the batch is in the batchlog
+	sent     bool                // some replicas may have the write, or will get it
 	// localOnly leaves out the replicas in other datacenters. The consistency level must not need them.
 	localOnly bool
 	// settled, if not nil, is called when every replica has acknowledged, been hinted, or failed permanently. Its
@@ -129,6 +131,7 @@ type Read struct {
 	began      time.Duration // start time, measured with deadlines.now
 	from       []*ring.Node  // see ReadFrom
 	keepSpares bool          // see rangeParts.keepSpares and replicatedRead.wantsSpare
+	asksAll    bool          // all live replicas must respond, because a full disk has refused a read repair
 	oneByOne   bool          // only one part is requested at a time; see errBatchTooLarge
 	failed     []*ring.Node  // the replicas that have failed a follow-up request, and are asked last
 }

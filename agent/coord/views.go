@@ -9,6 +9,7 @@ import (
 	"helenus/agent/replica"
 	"helenus/internal/cql/types"
 	"helenus/internal/meta"
+	"helenus/store"
 	"helenus/store/row"
 )
 
@@ -23,20 +24,21 @@ func (c *Coordinator) NewID() [16]byte {
 
 // viewUpdate is a materialized view update in progress.
 type viewUpdate struct {
-	c      *Coordinator
-	left   []replica.ViewBatch // not sent yet
-	began  time.Duration       // measured with deadlines.now
-	once   sync.Once
-	done   func()
-	timer  *time.Timer
-	loaded bool // the current batch holds Coordinator.loadedViewBatch
+	c        *Coordinator
+	left     []replica.ViewBatch // not sent yet
+	began    time.Duration       // measured with deadlines.now
+	priority store.WritePriority
+	once     sync.Once
+	done     func()
+	timer    *time.Timer
+	loaded   bool // the current batch holds Coordinator.loadedViewBatch
 }
 
 // UpdateViews implements replica.Views. It sends the changes to the views' replicas, one
 // batch after the other. Replicas that are down get hints. If a quorum is not reached, the
 // batch is sent again from system.batches.
 func (c *Coordinator) UpdateViews(u *replica.ViewUpdate) {
-	t := &viewUpdate{c: c, left: u.Batches, done: u.Done, began: c.deadlines.now()}
+	t := &viewUpdate{c: c, left: u.Batches, priority: u.Priority, done: u.Done, began: c.deadlines.now()}
 	t.timer = time.AfterFunc(viewWaitMax, func() {
 		defer c.opts.Panics.Contain("coord")
 		t.finish()
@@ -70,7 +72,7 @@ func (t *viewUpdate) sendNext() {
 	}
 	c.startWrite(&Write{Mutation: row.AppendMutation(nil, updates...), State: s, Targets: targets,
 		Consistency: helenus.LocalQuorum, Type: helenus.WriteUnloggedBatch, Done: t, settled: settled,
-		origin: fromBaseTable, began: c.deadlines.now()})
+		origin: fromBaseTable, priority: t.priority, began: c.deadlines.now()})
 }
 
 // updatesOf returns the updates of a batch. Only one of those that are not in memory is loaded at a time.

@@ -96,6 +96,7 @@ func (c *Coordinator) writeLocally(w *Write) {
 	l.local.Owner = l
 	l.local.Stamp = w.Stamp
 	l.local.Plain = w.isPlain()
+	l.local.Priority = w.priority
 	c.opts.Replica.Write(&l.local)
 }
 

@@ -27,6 +27,12 @@ type Replica interface {
 	ApplyHint(w *replica.LocalWrite)
 }
 
+// Space is the space budget of the node's volumes; *store.Store implements it.
+type Space interface {
+	// HeadroomOn returns how many bytes of a vfs.Usage.Volume must stay free.
+	HeadroomOn(volume uint64) int64
+}
+
 // Settings are the options that an operator may change at run time.
 type Settings struct {
 	Enabled     bool
@@ -50,6 +56,7 @@ type Options struct {
 	States   meta.Reader
 	Liveness meta.Liveness
 	Replica  Replica
+	Space    Space
 	// Fetcher is notified when a sender has a newer epoch than this node. It may be nil.
 	Fetcher meta.Fetcher
 	// Commit commits a change to the cluster metadata. lowerRepairs uses it to keep running repairs from invalidating
@@ -94,6 +101,7 @@ type Hints struct {
 	queues     []*queue      // sorted by host id
 	buffered   int64
 	spaceBytes int64 // how much the hints may still grow under the default limit; see measureSpace
+	spareBytes int64 // how much they may grow before they reach the headroom, whatever their limit
 	volumeFull bool  // there is no space for readdressed hints
 	dirty      bool  // the state in memory differs from the state file
 	delivering int
@@ -131,6 +139,7 @@ func Open(opts Options) (*Hints, error) {
 		return nil, err
 	}
 	h.spaceBytes = opts.BufferBytes // in case the volume cannot be measured
+	h.spareBytes = opts.BufferBytes
 	h.measureSpace()
 	return h, nil
 }
@@ -223,7 +232,7 @@ func (h *Hints) alive(host helenus.HostID) bool {
 // spaceForLocked returns how many more bytes of hints a queue may take.
 func (h *Hints) spaceForLocked(q *queue, s *Settings) int64 {
 	if s.BytesPerHostMax > 0 {
-		return s.BytesPerHostMax - q.bytes
+		return min(s.BytesPerHostMax-q.bytes, h.spareBytes)
 	}
 	return h.spaceBytes
 }
@@ -267,6 +276,7 @@ func (h *Hints) appendLocked(q *queue, r record, epoch meta.Epoch, now time.Time
 	q.bytes += size
 	q.added += size
 	h.spaceBytes -= size
+	h.spareBytes -= size
 	h.buffered += size
 	if q.oldest == 0 {
 		q.oldest = r.created

@@ -68,7 +68,8 @@ func (h *Hints) setRunning(running bool) {
 const volumeDivisor = 10
 
 // measureSpace updates the default size limit. All hints together may take a tenth of their volume, and no more than
-// they leave free. The volume usually holds the commit log too, without which this node would refuse all writes.
+// they leave free outside the headroom. The volume usually holds the commit log too, without which this node would
+// refuse all writes.
 func (h *Hints) measureSpace() {
 	usage, err := h.opts.FS.DiskUsage(h.opts.Dir)
 	h.mu.Lock()
@@ -81,7 +82,8 @@ func (h *Hints) measureSpace() {
 		stored += q.bytes
 	}
 	free := int64(min(usage.Free, math.MaxInt64)) - h.buffered
-	h.spaceBytes = min(int64(usage.Total/volumeDivisor)-stored, (free-stored)/2)
+	h.spareBytes = free - h.opts.Space.HeadroomOn(usage.Volume)
+	h.spaceBytes = min(int64(usage.Total/volumeDivisor)-stored, (h.spareBytes-stored)/2)
 	h.volumeFull = free < int64(usage.Total/volumeDivisor/2)
 }
 

@@ -115,6 +115,9 @@ type member struct {
 	refused  string // the table whose hints it rejects; empty: all
 }
 
+// HeadroomOn implements Space.
+func (m *member) HeadroomOn(uint64) int64 { return 0 }
+
 // ApplyHint implements Replica.
 func (m *member) ApplyHint(w *replica.LocalWrite) {
 	m.mu.Lock()
@@ -207,7 +210,7 @@ func (s *story) end() {
 
 func (m *member) start() {
 	s := m.s
-	opts := Options{FS: m.fs, Dir: "/hints", Self: m.target.ID, States: s, Liveness: s, Replica: m,
+	opts := Options{FS: m.fs, Dir: "/hints", Self: m.target.ID, States: s, Liveness: s, Replica: m, Space: m,
 		Commit: s.commit, Now: s.now,
 		Log: slog.New(slog.DiscardHandler), SegmentBytes: 2000, BatchBytes: 500, ReceiveBytes: 1000,
 		Settings: func() Settings {

@@ -181,7 +181,8 @@ func (s *prepareOp) promise() {
 	}
 	// A promise normally stays in memory. This one is written to system.paxos, either because the clock could not
 	// persist its bound on ballots, or because the partition may soon have a single replica.
-	s.a.persist(s.m.Epoch, s.a.opts.Ledger.promise(s.command.Table.ID, s.command.Keys[0].Bytes, s.m.Ballot), nil,
+	promise := s.a.opts.Ledger.promise(s.command.Table.ID, s.command.Keys[0].Bytes, s.m.Ballot)
+	s.a.persist(replica.LocalWrite{Epoch: s.m.Epoch, Mutation: promise, Priority: store.ServesRead},
 		func(err error) {
 			if err != nil {
 				s.end(err)
@@ -451,10 +452,10 @@ type persistOp struct {
 // WriteDone implements replica.WriteOwner.
 func (k *persistOp) WriteDone(w *replica.LocalWrite) { k.done(w.Err) }
 
-// persist writes a mutation durably on this node. check may be nil; see replica.LocalWrite.Check.
-func (a *Acceptor) persist(planned meta.Epoch, mutation []byte, check func() error, done func(err error)) {
-	k := &persistOp{done: done}
-	k.write = replica.LocalWrite{Epoch: planned, Mutation: mutation, Check: check, Owner: k}
+// persist applies a write durably on this node.
+func (a *Acceptor) persist(write replica.LocalWrite, done func(err error)) {
+	k := &persistOp{write: write, done: done}
+	k.write.Owner = k
 	a.opts.Replica.Write(&k.write)
 }
 
@@ -507,7 +508,8 @@ func (s *proposeOp) accept(err error) {
 	}
 	// The round is synced before the vote is sent. Otherwise a restart could erase it from its majority, and a later
 	// read would miss an acknowledged write.
-	s.a.persist(s.m.Epoch, s.mutation(), s.checkBallot, s.end)
+	write := replica.LocalWrite{Epoch: s.m.Epoch, Mutation: s.mutation(), Priority: s.m.Priority, Check: s.checkBallot}
+	s.a.persist(write, s.end)
 }
 
 // supersededError refuses a proposal whose ballot is not after later.

@@ -7,6 +7,7 @@ import (
 	"helenus/internal/cql/types"
 	"helenus/internal/field"
 	"helenus/internal/meta"
+	"helenus/store"
 )
 
 // The flags of a PrepareRequest on the wire.
@@ -172,6 +173,8 @@ func (m *PrepareResponse) Decode(b []byte) error {
 const (
 	proposalAlone = 1 << iota
 	proposalUnanimous
+	proposalServesRead
+	proposalDeletes
 )
 
 // Proposal asks a replica to accept what a round does to a partition.
@@ -182,11 +185,13 @@ type Proposal struct {
 	// applies the update at once.
 	Alone     bool
 	Unanimous bool // see PrepareRequest
-	Table     schema.TableID
-	Key       []byte
-	Past      Past
-	Newest    int64  // the greatest timestamp in Update that is not in the future
-	Update    []byte // a row.Update
+	// Priority is that of what the round adds to the previous one, and at most store.Deletes.
+	Priority store.WritePriority
+	Table    schema.TableID
+	Key      []byte
+	Past     Past
+	Newest   int64  // the greatest timestamp in Update that is not in the future
+	Update   []byte // a row.Update
 }
 
 // AppendTo implements wire.Message.
@@ -198,6 +203,13 @@ func (m *Proposal) AppendTo(dst []byte) []byte {
 	if m.Unanimous {
 		flags |= proposalUnanimous
 	}
+	switch m.Priority {
+	case store.ServesRead:
+		flags |= proposalServesRead
+	case store.Deletes:
+		flags |= proposalDeletes
+	}
+
 	dst = types.AppendUnsignedVInt(append(dst, flags), uint64(m.Epoch))
 	dst = append(append(dst, m.Ballot[:]...), m.Table[:]...)
 	dst = types.AppendVInt(m.Past.appendTo(field.AppendBlock(dst, m.Key)), m.Newest)
@@ -207,8 +219,17 @@ func (m *Proposal) AppendTo(dst []byte) []byte {
 // Decode implements wire.Message.
 func (m *Proposal) Decode(b []byte) error {
 	c := field.Read(b)
-	flags := c.Flags(proposalAlone | proposalUnanimous)
+	flags := c.Flags(proposalAlone | proposalUnanimous | proposalServesRead | proposalDeletes)
 	*m = Proposal{Alone: flags&proposalAlone != 0, Unanimous: flags&proposalUnanimous != 0}
+	switch flags & (proposalServesRead | proposalDeletes) {
+	case proposalServesRead:
+		m.Priority = store.ServesRead
+	case proposalDeletes:
+		m.Priority = store.Deletes
+	case proposalServesRead | proposalDeletes:
+		c.Failf("invalid combination of flags %#x", flags)
+	}
+
 	m.Epoch = meta.Epoch(c.Uvint())
 	m.Ballot = c.ID()
 	m.Table = c.ID()

@@ -35,10 +35,18 @@ func FailureText(failures []helenus.Failure) string {
 		}
 		fmt.Fprintf(&b, "%s from /%s", ReasonName(f.Reason), f.From)
 	}
+	if AnyDiskFull(failures) {
+		b.WriteString(": the disk is full; ctl doctor lists the ways to free space")
+	}
 	return b.String()
 }
 
-// ReasonName returns Cassandra's name for a replica's reason.
+// AnyDiskFull reports whether some replica has refused a write for lack of space.
+func AnyDiskFull(failures []helenus.Failure) bool {
+	return slices.ContainsFunc(failures, func(f helenus.Failure) bool { return f.Reason == ReasonDiskFull })
+}
+
+// ReasonName returns Cassandra's name for a replica's reason, or one in its style.
 func ReasonName(reason uint16) string {
 	switch reason {
 	case ReasonTombstones:
@@ -51,6 +59,8 @@ func ReasonName(reason uint16) string {
 		return "READ_SIZE"
 	case ReasonNodeDown:
 		return "NODE_DOWN"
+	case ReasonDiskFull:
+		return "DISK_FULL"
 	}
 	return "UNKNOWN"
 }

@@ -11,6 +11,7 @@ import (
 	"helenus/internal/cql/types"
 	"helenus/internal/field"
 	"helenus/internal/meta"
+	"helenus/store"
 	"helenus/store/row"
 )
 
@@ -23,6 +24,7 @@ const (
 	mutationStampRaised             // Stamp.Raised is true; valid only with mutationStamped
 	mutationPaxosCommit             // Stamp.PaxosCommit is true; valid only with mutationStamped
 	mutationDurable                 // Plain is false
+	mutationPrioritized             // Priority follows
 )
 
 // Mutation is the message by which a coordinator asks a replica to apply Bytes.
@@ -30,13 +32,14 @@ type Mutation struct {
 	Epoch meta.Epoch
 	// Forward lists replicas in the receiver's datacenter to which the receiver forwards the mutation. Each sends an
 	// Ack with this ID directly to the coordinator, AckTo.
-	Forward []helenus.HostID
-	AckTo   helenus.HostID
-	ID      uint64
-	Began   meta.WriteStart // see LocalWrite for this field and the next two
-	Stamp   Stamp
-	Plain   bool
-	Bytes   []byte // a row.Mutation
+	Forward  []helenus.HostID
+	AckTo    helenus.HostID
+	ID       uint64
+	Began    meta.WriteStart // see LocalWrite for this field and the next two
+	Stamp    Stamp
+	Plain    bool
+	Priority store.WritePriority // at most store.Deletes; see LocalWrite
+	Bytes    []byte              // a row.Mutation
 }
 
 // Borrowed implements wire.Borrowed.
@@ -58,6 +61,9 @@ func (m *Mutation) AppendTo(dst []byte) []byte {
 	if !m.Plain {
 		flags |= mutationDurable
 	}
+	if m.Priority != store.AddsData {
+		flags |= mutationPrioritized
+	}
 	if m.Stamp.Micros > 0 {
 		flags |= mutationStamped
 		if m.Stamp.Raised {
@@ -68,6 +74,9 @@ func (m *Mutation) AppendTo(dst []byte) []byte {
 		}
 	}
 	dst = append(dst, flags)
+	if flags&mutationPrioritized != 0 {
+		dst = append(dst, byte(m.Priority))
+	}
 	if flags&mutationAcked != 0 {
 		dst = binary.BigEndian.AppendUint64(append(dst, m.AckTo[:]...), m.ID)
 	}
@@ -93,12 +102,18 @@ func (m *Mutation) Decode(b []byte) error {
 	r := field.Read(b)
 	epoch := meta.Epoch(r.Uvint())
 	flags := r.Flags(mutationAcked | mutationForwarded | mutationLate | mutationStamped | mutationStampRaised |
-		mutationPaxosCommit | mutationDurable)
+		mutationPaxosCommit | mutationDurable | mutationPrioritized)
 	*m = Mutation{
 		Epoch:   epoch,
 		Forward: m.Forward[:0],
 		Stamp:   Stamp{Raised: flags&mutationStampRaised != 0, PaxosCommit: flags&mutationPaxosCommit != 0},
 		Plain:   flags&mutationDurable == 0,
+	}
+	if flags&mutationPrioritized != 0 {
+		m.Priority = store.WritePriority(r.Byte())
+		if m.Priority != store.ServesRead && m.Priority != store.Deletes {
+			r.Failf("invalid priority %d", m.Priority)
+		}
 	}
 	lacksAck := flags&(mutationAcked|mutationForwarded) == mutationForwarded
 	lacksStamp := flags&(mutationStampRaised|mutationPaxosCommit) != 0 && flags&mutationStamped == 0
@@ -209,6 +224,7 @@ func (r *Replica) mutate(q *wire.Request) {
 	s.write.Owner = s
 	s.write.Stamp = m.Stamp
 	s.write.Plain = m.Plain
+	s.write.Priority = m.Priority
 	s.write.Deadline = q.Deadline()
 	s.write.SkipDropped = true
 	r.Write(&s.write)
@@ -270,13 +286,14 @@ func (r *Replica) forward(q *wire.Request, m *Mutation, id helenus.HostID) {
 	}
 	p := r.newForwarded(VerbMutation, left)
 	p.mutation = Mutation{
-		Epoch: m.Epoch,
-		AckTo: m.AckTo,
-		ID:    m.ID,
-		Began: m.Began,
-		Stamp: m.Stamp,
-		Plain: m.Plain,
-		Bytes: m.Bytes,
+		Epoch:    m.Epoch,
+		AckTo:    m.AckTo,
+		ID:       m.ID,
+		Began:    m.Began,
+		Stamp:    m.Stamp,
+		Plain:    m.Plain,
+		Priority: m.Priority,
+		Bytes:    m.Bytes,
 	}
 	p.call.Request = &p.mutation
 	r.opts.Wire.Call(to, &p.call)

@@ -5,6 +5,7 @@ import (
 
 	"helenus"
 	"helenus/agent/network/wire"
+	"helenus/internal/vfs"
 	"helenus/store"
 	"helenus/store/row"
 )
@@ -22,6 +23,8 @@ const (
 	ReasonStale uint16 = 0x100
 	// ReasonRepair means that a late write must wait for a running repair. It is internal and never reaches clients.
 	ReasonRepair uint16 = 0x101
+	// ReasonDiskFull means that the replica has no space for a write. Clients find it only in the message of an error.
+	ReasonDiskFull uint16 = 0x102
 )
 
 // reasonBase turns a failure reason into an error code, so that it can cross the network: the code is reasonBase plus
@@ -60,6 +63,8 @@ func ReasonOf(err error) uint16 {
 		return ReasonReadSize
 	case errors.Is(err, store.ErrDeadline):
 		return ReasonTimeout
+	case vfs.DiskFull(err):
+		return ReasonDiskFull
 	case errors.As(err, &call):
 		switch call.Kind {
 		case wire.Timeout:

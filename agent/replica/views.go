@@ -28,6 +28,8 @@ import (
 // ViewUpdate holds the changes that the views of a table need after an update.
 type ViewUpdate struct {
 	Batches []ViewBatch
+	// Priority is store.Deletes if the update of the table only deletes. Deleting a cell can rewrite a row of a view.
+	Priority store.WritePriority
 	// Done is called once, when the views have the changes or the write should no longer wait for them.
 	Done func()
 }
@@ -120,6 +122,9 @@ func (r *Replica) newViewedWrite(w *LocalWrite, deadline time.Time) (*viewedWrit
 	if v != nil {
 		slices.Sort(v.queues)
 		v.queues, v.deadline = slices.Compact(v.queues), deadline
+		if onlyDeletes(s, w.Mutation) {
+			v.update.Priority = store.Deletes
+		}
 	}
 	return v, m.Err()
 }
@@ -244,7 +249,8 @@ func (v *viewedWrite) stageBatch(id [16]byte, mutation []byte) error {
 	v.r.staging.Store(id, nil)
 	t, done := v.state.Schema.Find("system", "batches"), make(stagedWrite, 1)
 	staged := appendBatchRow(nil, t, id, BatchStart(v.state, id).Epoch, mutation, false)
-	w := &store.PendingWrite{Mutation: staged, Owner: done, Deadline: time.Now().Add(writeWaitMax)}
+	w := &store.PendingWrite{Mutation: staged, Owner: done, Deadline: time.Now().Add(writeWaitMax),
+		Priority: v.r.priorityOf(v.w)}
 	v.r.opts.Store.Apply(w)
 	err := <-done
 	v.r.noteBatches(w)
@@ -268,6 +274,7 @@ func (c stagedWrite) WriteDone(w *store.PendingWrite) { c <- w.Err }
 func (v *viewedWrite) commit(staged bool) {
 	v.stored.Mutation = v.w.Mutation
 	v.stored.Plain = v.w.isPlain() && len(v.update.Batches) == 0
+	v.stored.Priority = v.r.priorityOf(v.w)
 	v.stored.Deadline = v.deadline
 	v.stored.Owner = v
 	// If the store skips an update, the write fails, and batchlog replay sends the view updates of the others.

@@ -25,10 +25,10 @@ type LocalWrite struct {
 	Began    meta.WriteStart // set only for a hint or a replayed batch
 	// Repair is set if the write is sent by a repair. The write is rejected unless meta.State.ServesRepair allows it,
 	// because its rows may be older than tombstones that have become purgeable.
-	Repair    meta.RepairID
-	Stamp     Stamp
-	Essential bool // see store.PendingWrite
-	Plain     bool // see store.PendingWrite; ignored if Began is set
+	Repair   meta.RepairID
+	Stamp    Stamp
+	Priority store.WritePriority // the least that the write has; see priorityOf
+	Plain    bool                // see store.PendingWrite; ignored if Began is set
 	// SkipDropped is as in store.PendingWrite. Set it if other replicas get the same mutation, or if it is a hint.
 	// A DROP would otherwise cost this replica the updates for the other tables, which nobody sends again. The write
 	// still fails, with ReasonStale, because its client may have meant a new table of the same name.
@@ -191,7 +191,8 @@ func (r *Replica) storeWithViews(w *LocalWrite, deadline time.Time) {
 	w.replica = r
 	w.stored.Mutation = w.Mutation
 	w.stored.Owner = w
-	w.stored.Essential, w.stored.Plain = w.Essential, w.isPlain()
+	w.stored.Priority = r.priorityOf(w)
+	w.stored.Plain = w.isPlain()
 	w.stored.SkipDropped = w.SkipDropped
 	w.stored.Deadline = deadline
 	r.opts.Store.Apply(&w.stored) // the store also reports a malformed mutation

@@ -3,6 +3,7 @@ package nodetool
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"time"
 
@@ -76,6 +77,8 @@ func printPreview(w io.Writer, p report.Preview) {
 	took := "as fast as the disks and network allow"
 	long := overview.Long(time.Duration(p.Seconds) * time.Second)
 	switch {
+	case slices.ContainsFunc(p.Receivers, func(r report.Receiver) bool { return !r.Fits() }):
+		took = "but not before every receiver has enough free space"
 	case p.AssumedBytesPerSec > 0:
 		took = fmt.Sprintf("in about %s at an assumed %s/s per node", long, bytesize.Format(p.AssumedBytesPerSec))
 	case p.Seconds > 0:

@@ -96,6 +96,7 @@ func rules() []rule {
 	return []rule{
 		{name: UnavailableRule, check: nodeUnavailable, cassandra: true},
 		{name: "disk-hung", check: eachNode(diskHung)},
+		{name: "disk-full", check: diskFull},
 		{name: "node-trouble", check: eachNode(nodeTrouble)},
 		{name: "failing-disk", check: eachNode(failingDisk)},
 		{name: "stale-ranges", check: staleRanges},

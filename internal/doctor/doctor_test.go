@@ -139,6 +139,13 @@ func TestRules(t *testing.T) {
 		{func(*Cluster, *Node) {}, "", ""},
 		{func(_ *Cluster, n *Node) { *n = Node{Member: n.Member, Error: "refused"} },
 			"critical node-unavailable [10.0.0.2]", "could not be checked: refused"},
+		{func(_ *Cluster, n *Node) {
+			n.LoadBytes = nil
+			n.Host.Shortage = &report.Shortage{MissingBytes: 100, UnownedBytes: 200, SnapshotBytes: 300, ForeignBytes: 50,
+				DisabledGarbageBytes: 1, LargestTable: "shop.orders", LargestTableBytes: 900}
+		}, "critical disk-full [10.0.0.2]", "-t NAME (frees about 300 bytes). (2) Run ctl cleanup on the node (frees " +
+			"about 200 bytes). (3) Enlarge the volume by more than 100 bytes. (4) Remove the files of other programs " +
+			"from the volume (frees about 50 bytes). (5) DELETE"},
 		{func(_ *Cluster, n *Node) { n.Trouble = "rejects writes" },
 			"critical node-trouble [10.0.0.2]", "rejects writes"},
 		{func(c *Cluster, n *Node) {

@@ -217,13 +217,16 @@ func replacementSpace(n *Node) []report.Finding {
 	}}
 }
 
-// largeSSTable warns of an SSTable that would take more than half of the space that is free at report.DiskPercentMax.
+// largeSSTable reports an SSTable that is too large to rewrite now, or would take more than half of the space that is
+// free at report.DiskPercentMax.
 func largeSSTable(n *Node) []report.Finding {
 	space := n.Host.Data
-	if space.TotalBytes == 0 || space.LargestSSTableBytes <= space.TotalBytes/100*(100-report.DiskPercentMax)/2 {
+	isLarge := space.LargestSSTableBytes > space.TotalBytes/100*(100-report.DiskPercentMax)/2
+	isStuck := space.LargestSSTableBytes > space.FreeBytes
+	if space.TotalBytes == 0 || (!isLarge && !isStuck) {
 		return nil
 	}
-	isStuck := space.LargestSSTableBytes > space.FreeBytes
+
 	keyspace, table, _ := strings.Cut(space.LargestSSTableOf, ".")
 	fix := "On the node, split it: ctl compact " + escape.Shell(keyspace) + " " + escape.Shell(table)
 	if isStuck {

@@ -22,8 +22,9 @@ type Reserve struct {
 	sizeBytes int64
 	bulk      func(name string) bool
 
-	mu     lock.Mutex  // held while a reserve file is resized
-	full   atomic.Bool // all reserve files have their full size
+	mu     lock.Mutex   // held while a reserve file is resized
+	full   atomic.Bool  // all reserve files have their full size
+	extra  atomic.Int64 // see SetExtra
 	onDraw atomic.Pointer[func(error)]
 }
 
@@ -39,6 +40,45 @@ func NewReserve(fsys FS, dirs []string, sizeBytes int64, bulk func(name string) 
 // OnDraw sets a function that is called whenever a write uses the reserve. It must not block.
 func (r *Reserve) OnDraw(f func(error)) { r.onDraw.Store(&f) }
 
+// BaseBytes returns the size of each reserve file without ExtraBytes.
+func (r *Reserve) BaseBytes() int64 { return r.sizeBytes }
+
+// ExtraBytes returns the space that SetExtra holds. r may be nil.
+func (r *Reserve) ExtraBytes() int64 {
+	if r == nil {
+		return 0
+	}
+	return r.extra.Load()
+}
+
+// SetExtra makes the reserve file in the first directory hold that many bytes beyond its base size, and reports whether
+// it has succeeded. The extra space is optional: the first Refill after a draw or a restart releases it.
+func (r *Reserve) SetExtra(bytes int64) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.full.Load() {
+		return false
+	}
+
+	f, err := r.fs.OpenReadWrite(Join(r.dirs[0], ReserveName))
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+
+	held := r.extra.Load()
+	if bytes > held && f.Preallocate(r.sizeBytes+bytes) != nil {
+		_ = f.Truncate(r.sizeBytes + held) // a failed allocation may keep a part of the space
+		return false
+	}
+	if bytes < held && f.Truncate(r.sizeBytes+bytes) != nil {
+		return false
+	}
+
+	r.extra.Store(bytes)
+	return true
+}
+
 // Refill restores the reserve files to their full size, or returns an error that says why it cannot. It does no I/O if
 // nothing has been drawn since the last successful call. The directories must exist.
 func (r *Reserve) Refill() error {
@@ -47,6 +87,8 @@ func (r *Reserve) Refill() error {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.extra.Store(0)
+
 	seen := map[uint64]bool{}
 	var errs []error
 	for _, dir := range r.dirs {

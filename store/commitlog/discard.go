@@ -123,6 +123,13 @@ func (l *Log) DiskBytes() int64 {
 	return total
 }
 
+// GrowthBytes returns by how much the log's files grow until its live segments hold liveBytes, not counting those that
+// are retained for the archive.
+func (l *Log) GrowthBytes(liveBytes int64) int64 {
+	wanted := liveBytes + (1+preparedMin)*int64(l.opts.SegmentSize)
+	return max(0, wanted-l.DiskBytes()+l.RetainedBytes())
+}
+
 // OldestDirty returns, in no particular order, the tables that must be flushed to free the oldest segment, and the
 // position of their last record in it.
 func (l *Log) OldestDirty() (tables []TableID, last Position) {

@@ -284,6 +284,8 @@ type State struct {
 	MergeShortfall float64
 	// FreeBytes is the free disk space. It limits the SSTables that PickReclaim joins.
 	FreeBytes int64
+	// DiskFull is set while writes are refused for lack of space. PickReclaim then accepts a smaller gain.
+	DiskFull bool
 	// Compare orders keys: token.Partitioner.CompareTie.
 	Compare func(a, b []byte) int
 }

@@ -14,8 +14,13 @@ import (
 //   - A merge compacts an SSTable with all that overlap it. It frees what a rewrite cannot: tombstones whose partitions
 //     are in older SSTables too, duplicates, and the old versions of counters.
 
-// GainMin is the share of its inputs that a step must be expected to free.
-const GainMin = 0.05
+// gainMin returns the share of its inputs that a step must be expected to free.
+func (s *State) gainMin() float64 {
+	if s.DiskFull {
+		return 0.01
+	}
+	return 0.05
+}
 
 // The reasons of the tasks of PickReclaim.
 const (
@@ -38,7 +43,7 @@ type Obstacle uint8
 // The obstacles. If several apply, the last one counts.
 const (
 	NoObstacle         Obstacle = iota
-	GarbageScattered            // no step is expected to free GainMin of what it reads
+	GarbageScattered            // no step is expected to free enough of what it reads
 	GarbageBlocked              // purging would merge time windows
 	GarbagePinned               // a snapshot or a backup keeps the SSTables on the disk
 	NoSpaceToReclaim            // the output of a step does not fit
@@ -104,7 +109,7 @@ func PickReclaim(tables []Info, s State, o Options) (*Task, Obstacle) {
 		}
 
 		hasPins := x.chargePins()
-		if !hasPins || x.frees(GainMin, s) {
+		if !hasPins || x.frees(s.gainMin(), s) {
 			return r.task(r.withNeighbors(x)), NoObstacle
 		}
 		if x.reason == ReasonGarbage {
@@ -160,7 +165,7 @@ func (r *reclaimer) withNeighbors(x *step) *step {
 		if wider.gain.Written > outputBytes {
 			break
 		}
-		if wider.frees(GainMin, r.s) && !t.isPinned() {
+		if wider.frees(r.s.gainMin(), r.s) && !t.isPinned() {
 			x = wider
 		}
 	}
@@ -195,7 +200,7 @@ func (r *reclaimer) neighborsOf(center *Info, group []Info) (neighbors []*Info) 
 // reasonFor returns why a step is due for the garbage of one of its inputs, or "" if it is not.
 func (r *reclaimer) reasonFor(x *step, t *Info) string {
 	switch {
-	case !x.frees(GainMin, r.s):
+	case !x.frees(r.s.gainMin(), r.s):
 		return ""
 	case t.OverBudget:
 		return ReasonGarbage

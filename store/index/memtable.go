@@ -58,6 +58,14 @@ func (g *Memtable) Bytes() (n int64) {
 	return n
 }
 
+// UsedBytes returns the part of Bytes that holds entries.
+func (g *Memtable) UsedBytes() (n int64) {
+	for _, m := range g.entries {
+		n += m.Stats().Used
+	}
+	return n
+}
+
 // Covers reports whether g has entries for all current indexes that keep entries in memory.
 func (t *Set) Covers(g *Memtable) bool {
 	return !slices.ContainsFunc(t.All(), func(x *Index) bool { return x.Vectors == nil && g.entries[x.Name] == nil })

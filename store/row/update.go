@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"slices"
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
@@ -243,6 +244,30 @@ func (u *Update) Check() error {
 
 // IsEmpty reports whether the update changes nothing.
 func (u *Update) IsEmpty() bool { return len(u.body) == 0 && !u.hasStatic && u.deletion.IsLive() }
+
+// OnlyDeletes reports whether the update is well-formed, not empty, and consists of tombstones. It rewinds the update.
+func (u *Update) OnlyDeletes() bool {
+	if u.IsEmpty() || (u.hasStatic && !u.StaticRow().onlyDeletes()) {
+		return false
+	}
+
+	u.Rewind()
+	defer u.Rewind()
+	for {
+		un, err := u.Next()
+		if un == nil || err != nil {
+			return err == nil
+		}
+		if un.Row != nil && !un.Row.onlyDeletes() {
+			return false
+		}
+	}
+}
+
+func (r *Row) onlyDeletes() bool {
+	hasMarker := !r.Liveness.IsEmpty() && r.Liveness.TTL != DeadTTL
+	return !hasMarker && !slices.ContainsFunc(r.Cells, func(c Cell) bool { return c.Flags&Tombstone == 0 })
+}
 
 // Size returns the encoded size of the rows and markers.
 func (u *Update) Size() int { return len(u.body) }

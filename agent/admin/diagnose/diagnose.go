@@ -123,6 +123,7 @@ func (a *Admin) host(ctx context.Context, _ report.Empty) (report.Host, error) {
 	out := report.Host{
 		MemoryBytes:   a.opts.MemoryBytes,
 		MemoryLimit:   a.opts.Config.MemoryLimitBytes,
+		Shortage:      a.shortage(),
 		Volumes:       a.describeVolumes(),
 		Listeners:     a.listeners(ctx),
 		Certificates:  a.opts.Subsystems.Certificates(),
@@ -157,8 +158,8 @@ const streamedPercent = 110
 // dataSpace sums up the volumes that hold data directories.
 func (a *Admin) dataSpace(volumes []report.Volume) (out report.DataSpace) {
 	c := a.opts.Config
-	// An empty disk must also hold the commit log, and keep the space for flushes that store.Store.Space reserves.
-	overhead := 2 * c.MemtableHeapBytes
+	// An empty disk must also hold the commit log, and keep the headroom.
+	var overhead int64
 	if !slices.ContainsFunc(volumes, func(v report.Volume) bool { return v.Directory == c.CommitLogDirectory }) {
 		overhead += c.CommitLogTotalBytes
 	}
@@ -174,7 +175,7 @@ func (a *Admin) dataSpace(volumes []report.Volume) (out report.DataSpace) {
 		if v.GrowthBytesPerDay != nil {
 			out.GrowthBytesPerDay += *v.GrowthBytesPerDay
 		}
-		overhead += v.RootReservedBytes + c.DiskReserveBytes
+		overhead += v.RootReservedBytes + c.DiskReserveBytes + v.HeadroomBytes
 	}
 	out.ReplaceableBytes = max(out.TotalBytes-overhead, 0) / streamedPercent * 100
 	out.LargestSSTableOf, out.LargestSSTableBytes = a.opts.Subsystems.LargestSSTable()

@@ -10,12 +10,14 @@ import (
 	"helenus/store"
 )
 
-// Storage reports what the node keeps on its volumes. Only SnapshotBytes may read directories.
+// Storage reports what the node keeps on its volumes. Only SnapshotBytes and Shortage may read directories.
 type Storage interface {
 	DataVolumes() ([]store.Volume, error)
 	// StuckShare returns the fraction of the node's garbage that has a compact.Obstacle.
 	StuckShare() float64
 	SnapshotBytes() (map[string]int64, error) // see snapshot.Catalog.ExclusiveBytes
+	// Shortage returns nil unless the data volumes are full. It fills in only what the live SSTables show.
+	Shortage() *report.Shortage
 	HintBytes() int64
 	// CommitLogBytes returns the size of the commit log's files, and the part of it that only the archive needs.
 	CommitLogBytes() (total, retained int64)
@@ -70,6 +72,30 @@ func (a *Admin) diskUsage(context.Context, report.Empty) (report.Volumes, error)
 		return report.Volumes{}, err
 	}
 	return report.Volumes{Volumes: a.describeVolumes()}, nil
+}
+
+// shortage returns nil unless the data volumes are full.
+func (a *Admin) shortage() *report.Shortage {
+	out := a.opts.Storage.Shortage()
+	if out == nil {
+		return nil
+	}
+
+	_ = a.measureSnapshots() // the last measurement will do
+	c := a.opts.Config
+	for _, v := range a.volumes() {
+		if !slices.Contains(c.DataDirectories, v.Directory) {
+			continue
+		}
+		out.SnapshotBytes += v.SnapshotBytes
+
+		// The node's own unfinished SSTables and small files are among the other files too, but fit into the headroom.
+		ownBytes := v.RootReservedBytes + max(c.DiskReserveBytes, 2*c.CommitLogSegmentBytes)
+		if foreign := v.OtherBytes - ownBytes; foreign > v.HeadroomBytes {
+			out.ForeignBytes += foreign
+		}
+	}
+	return out
 }
 
 func (a *Admin) measureSnapshots() error {
@@ -157,6 +183,7 @@ func (a *Admin) volumes() (out []report.Volume) {
 }
 
 func (a *Admin) addSSTables(v *report.Volume, data *store.Volume) {
+	v.HeadroomBytes = data.Headroom.Bytes()
 	v.NeededBytes = data.NeededBytes()
 	v.GarbageBytes = data.GarbageBytes
 	v.TombstoneBytes = data.TombstoneBytes

@@ -34,7 +34,8 @@ type machine struct {
 }
 
 func newMachine(t *testing.T) *machine {
-	m := &machine{FS: vfstest.NewMem(), now: time.Unix(1e9, 0), data: store.Volume{ID: 1, Measured: true}}
+	m := &machine{FS: vfstest.NewMem(), now: time.Unix(1e9, 0), data: store.Volume{Measured: true}}
+	m.data.ID = 1
 	if err := m.MkdirAll("/data"); err != nil {
 		t.Fatal(err)
 	}
@@ -49,6 +50,7 @@ func (m *machine) DiskUsage(dir string) (vfs.Usage, error) {
 	return u, nil
 }
 
+func (m *machine) Shortage() *report.Shortage              { return nil }
 func (m *machine) DataVolumes() ([]store.Volume, error)    { return []store.Volume{m.data}, nil }
 func (m *machine) StuckShare() float64                     { return 0.25 }
 func (m *machine) HintBytes() int64                        { return 30 }

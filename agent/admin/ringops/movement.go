@@ -243,7 +243,9 @@ func (a *Admin) dataMovement(ctx context.Context, _ report.Empty) (report.DataMo
 		if m.Phase == meta.Copying && slices.Contains(m.Waits, a.opts.Members.Self()) {
 			// The estimate can be too low, since the sources flush their memtables before they stream.
 			out.ExpectedBytes = max(a.expects(ctx, s), out.TotalBytes)
-			out.ETASeconds = job.ETA(out.DoneBytes, out.ExpectedBytes, a.opts.Mover.Took())
+			if out.Blocked == "" {
+				out.ETASeconds = job.ETA(out.DoneBytes, out.ExpectedBytes, a.opts.Mover.Took())
+			}
 			out.BytesPerSec, out.Limit = a.streamingSpeed(ctx)
 		}
 	}

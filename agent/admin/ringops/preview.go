@@ -12,6 +12,7 @@ import (
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/meta"
+	"helenus/store"
 )
 
 // preview is the dry run of decommission, removenode, assassinate and move.
@@ -64,6 +65,10 @@ func (a *Admin) receivers(ctx context.Context, copies []meta.KeyspaceCopies) rep
 		r := &out.Receivers[i]
 		if stats, err := members.Query(ctx, a.opts.Members, r.HostID, operation.Metrics); err == nil {
 			r.FreeBytes, r.ReserveBytes = stats.FreeDisk()
+			r.ReserveBytes += store.HeadroomGrowth(r.Bytes)
+		}
+		if !r.Fits() {
+			out.Seconds, out.AssumedBytesPerSec = 0, 0
 		}
 	}
 	return out

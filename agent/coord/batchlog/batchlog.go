@@ -108,14 +108,15 @@ type Entry struct {
 	required int // how many nodes must store it
 	epoch    meta.Epoch
 
-	mu       checked.Mutex // guards the fields below
-	mutation []byte        // of system.batches; nil once the owner has been notified
-	open     int           // nodes that have not responded
-	stored   int           // nodes that have stored the batch
-	askedOwn bool          // this node stands in for a second one; final once the owner has been notified
-	late     bool          // half the write timeout has passed
-	expired  bool          // all of it has passed
-	stale    error         // from a node that refused because the replicas have changed
+	mu       checked.Mutex     // guards the fields below
+	mutation []byte            // of system.batches; nil once the owner has been notified
+	open     int               // nodes that have not responded
+	stored   int               // nodes that have stored the batch
+	askedOwn bool              // this node stands in for a second one; final once the owner has been notified
+	late     bool              // half the write timeout has passed
+	expired  bool              // all of it has passed
+	stale    error             // from a node that refused because the replicas have changed
+	full     []helenus.Failure // the nodes that refused because their disks are full
 	timer    *time.Timer
 }
 
@@ -145,7 +146,7 @@ func (c *Log) Store(b *Entry, s *meta.State, nodes []*ring.Node, id [16]byte, mu
 	b.mutation = entry
 	b.nodes, b.open = make([]batchlogNode, len(nodes)), len(nodes)
 	for i, n := range nodes {
-		b.nodes[i] = batchlogNode{c: c, node: n, done: b.responded}
+		b.nodes[i] = batchlogNode{c: c, node: n, done: func(err error) { b.responded(n, err) }}
 	}
 	b.required = batchlogNodesMax
 	if len(nodes) == 1 && nodes[0].HostID == c.opts.Self {
@@ -263,7 +264,7 @@ func (k *batchlogNode) WriteDone(w *replica.LocalWrite) {
 	}
 }
 
-func (b *Entry) responded(err error) {
+func (b *Entry) responded(from *ring.Node, err error) {
 	b.mu.Lock()
 	b.open--
 	if err == nil {
@@ -272,7 +273,17 @@ func (b *Entry) responded(err error) {
 	if replica.ReasonOf(err) == replica.ReasonStale {
 		b.stale = err
 	}
+	if replica.ReasonOf(err) == replica.ReasonDiskFull && from.Endpoint.IsValid() {
+		b.full = append(b.full, helenus.Failure{From: from.Endpoint, Reason: replica.ReasonDiskFull})
+	}
 	b.advanceLocked()
+}
+
+// FullDisks returns those of the nodes given to Store that have refused the entry for lack of space.
+func (b *Entry) FullDisks() []helenus.Failure {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return slices.Clone(b.full)
 }
 
 // halfTimeoutPassed runs after each half of the write timeout. The second half ends the wait for this node's own
@@ -300,7 +311,8 @@ func (b *Entry) advanceLocked() {
 		b.askedOwn = true
 		b.open++
 		b.mu.Unlock()
-		own := &batchlogNode{c: b.c, node: &ring.Node{HostID: b.c.opts.Self}, done: b.responded}
+		own := &batchlogNode{c: b.c, node: &ring.Node{HostID: b.c.opts.Self}}
+		own.done = func(err error) { b.responded(own.node, err) }
 		own.sendMutation(b.epoch, mutation, 0)
 	case b.stored >= b.required:
 		b.finishLocked(nil)

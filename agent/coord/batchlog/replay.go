@@ -13,6 +13,7 @@ import (
 	"helenus/internal/cql/types"
 	"helenus/internal/meta"
 	"helenus/internal/pause"
+	"helenus/store"
 	"helenus/store/row"
 )
 
@@ -350,6 +351,7 @@ func (c *Log) removeBatch(id [16]byte) error {
 	now, micros := c.opts.Clock.Now(), c.opts.Clock.Micros()
 	mutation := appendBatchRemoval(nil, t, now, micros, id)
 	done := make(replica.WriteResult, 1)
-	c.opts.Replica.Write(&replica.LocalWrite{Epoch: s.Epoch, Mutation: mutation, Essential: true, Owner: done})
+	c.opts.Replica.Write(&replica.LocalWrite{Epoch: s.Epoch, Mutation: mutation, Priority: store.Essential,
+		Owner: done})
 	return <-done
 }

@@ -13,6 +13,7 @@ import (
 	"helenus/agent/replica"
 	"helenus/internal/assert"
 	"helenus/internal/budget"
+	"helenus/store"
 	"helenus/store/row"
 )
 
@@ -132,6 +133,12 @@ func (r *paxosRun) attempt(op Write) (again bool, err error) {
 	if o := r.c.opts.Observer; o != nil {
 		o.ClientWrite(r.state, row.AppendMutation(nil, update))
 	}
+
+	r.ownPriority = store.AddsData
+	if replica.IsDelete(r.state, update) {
+		r.ownPriority = store.Deletes
+	}
+
 	if r.mustApplyFirst(f, update) {
 		return true, r.applyFound(f)
 	}

@@ -32,7 +32,7 @@ func (r *paxosRun) errTimeout() error {
 	}
 }
 
-// errNoMajority returns the error for a prepare that did not reach a majority.
+// errNoMajority returns the error for a poll that did not reach a majority.
 func (r *paxosRun) errNoMajority() error {
 	if len(r.failures) == 0 {
 		return r.errTimeout()
@@ -64,15 +64,19 @@ func (r *paxosRun) errUnknownOutcome() error {
 	if r.reads {
 		return r.errTimeout()
 	}
+
 	accepted, required := r.shortfall()
+	message := fmt.Sprintf("CAS operation result is unknown - proposal accepted by %d but not a quorum.", accepted)
+	if replica.AnyDiskFull(r.failures) {
+		message += " " + replica.FailureText(r.failures)
+	}
 	return &helenus.Error{
 		Code:        helenus.CodeCASUnknown,
 		Consistency: r.serial,
 		Required:    required,
 		Alive:       accepted,
 		WriteType:   helenus.WriteCAS,
-		Message: fmt.Sprintf("CAS operation result is unknown - proposal accepted by %d but not a quorum.",
-			accepted),
+		Message:     message,
 	}
 }
 

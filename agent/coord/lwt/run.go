@@ -9,6 +9,7 @@ import (
 	"helenus/agent/replica"
 	"helenus/agent/tracing"
 	"helenus/internal/meta"
+	"helenus/store"
 	"helenus/store/row"
 )
 
@@ -33,8 +34,9 @@ type paxosRun struct {
 	// unsureRounds are the rounds in which this statement proposed its own update without reaching a majority. Some
 	// replicas may have accepted the update, so it can still take effect until a later round is decided.
 	unsureRounds      []*paxos.Proposal
-	proposesOwnUpdate bool // the current proposal contains the statement's own update
-	conditionHolds    bool // result of the last evaluation of the condition
+	proposesOwnUpdate bool                // the current proposal contains the statement's own update
+	ownPriority       store.WritePriority // that of the statement's own update
+	conditionHolds    bool                // result of the last evaluation of the condition
 	contentions       int
 	enlarged          int // how many times the response limits were raised
 
@@ -303,6 +305,7 @@ func (r *paxosRun) propose(f *roundSummary, update []byte, newest int64) (again 
 		Ballot:    r.ballot,
 		Alone:     r.participants.onlyOne,
 		Unanimous: r.needsAll,
+		Priority:  r.proposalPriority(),
 		Table:     r.command.Table.ID,
 		Key:       r.command.Keys[0].Bytes,
 		Past:      f.past.With(f.ballot),
@@ -355,8 +358,19 @@ func (r *paxosRun) propose(f *roundSummary, update []byte, newest int64) (again 
 		if err := r.replan(); err != nil {
 			return false, err
 		}
+	case p.rejections == 0 && replica.AnyDiskFull(r.failures):
+		return false, r.errNoMajority() // another ballot would not help
 	}
 	return true, r.backOff()
+}
+
+// proposalPriority returns how much of a full disk's headroom the next proposal may use. Reads depend on finishing the
+// rounds of others. A statement that repeats its own round must not get past a full disk that way.
+func (r *paxosRun) proposalPriority() store.WritePriority {
+	if r.proposesOwnUpdate || len(r.unsureRounds) > 0 {
+		return r.ownPriority
+	}
+	return store.ServesRead
 }
 
 // writeTimestamp returns the timestamp for the cells that are written. It is later than all timestamps that were read,

@@ -290,7 +290,7 @@ func (m *Monitor) Metrics() []metrics.Metric {
 		},
 		{
 			Name: "data_disk_reserve",
-			Help: "Free space that streaming must leave for flushes and compactions.",
+			Help: "Headroom: the free space below which writes that add data and incoming streams stop.",
 			Unit: metrics.Bytes,
 			Kind: metrics.GaugeKind,
 			Read: func(emit func(metrics.Value)) {

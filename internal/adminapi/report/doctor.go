@@ -38,6 +38,7 @@ type Host struct {
 	MemoryLimit  int64             `json:"memory_limit_bytes"`
 	Volumes      []Volume          `json:"volumes"`
 	Data         DataSpace         `json:"data"`
+	Shortage     *Shortage         `json:"shortage,omitempty"` // set while the data volumes are full
 	Listeners    []Listener        `json:"listeners"`
 	Certificates []HostCertificate `json:"certificates"`
 	// Blocked has the host IDs of members that count as up, but did not respond to a probe from this node.

@@ -18,6 +18,7 @@ type Preview struct {
 	Receivers []Receiver `json:"receivers"`
 	// Seconds is the estimated duration. If the responding node has a streaming throttle, it is the time that the
 	// busiest sender needs at that rate. Otherwise it is the time that the busiest node needs at AssumedBytesPerSec.
+	// It is 0 if the data does not fit on a receiver.
 	Seconds int64 `json:"seconds,omitempty"`
 	// AssumedBytesPerSec is set if Seconds is not based on a throttle.
 	AssumedBytesPerSec int64 `json:"assumed_bytes_per_second,omitempty"`
@@ -41,7 +42,7 @@ type Receiver struct {
 	Ranges    int    `json:"ranges"`
 	Bytes     int64  `json:"bytes"`
 	FreeBytes *int64 `json:"free_bytes"` // free disk space; null if unknown
-	// ReserveBytes must stay free for flushes and compactions during streaming.
+	// ReserveBytes is the headroom, which must stay free.
 	ReserveBytes int64 `json:"reserve_bytes,omitempty"`
 }
 

@@ -23,6 +23,8 @@ type Volume struct {
 	FileSystem string `json:"file_system,omitempty"` // such as xfs; empty if unknown
 	TotalBytes int64  `json:"total_bytes"`
 	FreeBytes  int64  `json:"free_bytes"`
+	// HeadroomBytes is the free space below which only deletes are accepted. It is 0 for a volume without data.
+	HeadroomBytes int64 `json:"headroom_bytes"`
 
 	// NeededBytes and GarbageBytes divide the live SSTables. Garbage is what a compaction could free now.
 	NeededBytes  int64 `json:"needed_bytes"`
@@ -97,6 +99,22 @@ func (v Volume) Parts() []VolumePart {
 		{Name: "other", Title: "Other", Bytes: v.OtherBytes},
 		{Name: "free", Title: "Free", Bytes: v.FreeBytes},
 	}
+}
+
+// Shortage describes a node that refuses writes for lack of space, and what could be freed on its data volumes. The
+// sizes are estimates.
+type Shortage struct {
+	MissingBytes int64 `json:"missing_bytes"` // how much more free space it takes for writes to resume
+	// SnapshotBytes is what only snapshots keep, and the garbage that they keep from being reclaimed.
+	SnapshotBytes int64 `json:"snapshot_bytes"`
+	// PinnedBytes is the size of the live SSTables whose rewriting would free nothing, as with a snapshot of them.
+	PinnedBytes          int64 `json:"pinned_bytes"`
+	UnownedBytes         int64 `json:"unowned_bytes"`          // what ctl cleanup would remove
+	DisabledGarbageBytes int64 `json:"disabled_garbage_bytes"` // the garbage of tables whose compaction is disabled
+	ForeignBytes         int64 `json:"foreign_bytes"`          // the files of other programs
+
+	LargestTable      string `json:"largest_table,omitempty"` // of the user tables, with its keyspace
+	LargestTableBytes int64  `json:"largest_table_bytes"`
 }
 
 // DiskFill says how full the volumes of a node's data directories are together.

@@ -1,6 +1,7 @@
 package proto
 
 import (
+	"math"
 	"net/netip"
 	"strings"
 
@@ -171,6 +172,9 @@ func appendFailures(dst []byte, v Version, list []helenus.Failure) []byte {
 		return dst
 	}
 	for _, f := range list {
+		if f.Reason > math.MaxUint8 { // one of our own, and some drivers cannot decode a code that they do not know
+			f.Reason = 0
+		}
 		dst = appendU16(appendAddress(dst, f.From.Addr()), int(f.Reason))
 	}
 	return dst

@@ -22,13 +22,11 @@ const clockVariable = "AGENT_CLOCK"
 
 // TestMain also runs as an agent if it is called by that name; see realSize.scaleShards.
 func TestMain(m *testing.M) {
-	program := daemon.Program{Version: "test", Now: clock.Cheap()}
+	program := daemon.Program{Version: "test", Now: clock.Cheap(), Thresholds: scaledThresholds()}
 	switch file := os.Getenv(clockVariable); {
 	case file != "":
 		program.Now = wrongClock(file)
-	case filepath.Base(os.Args[0]) == "helenus-agent":
-		program.Thresholds = scaledThresholds()
-	default:
+	case filepath.Base(os.Args[0]) != "helenus-agent":
 		os.Exit(m.Run())
 	}
 	if err := program.Run(context.Background(), os.Args[1:]); err != nil {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -104,7 +105,7 @@ func (p *application) anyRequest(r *rand.Rand) applicationRequest {
 	if k%2 == 0 {
 		serial, commit = helenus.LocalSerial, helenus.LocalQuorum
 	}
-	switch r.IntN(12) {
+	switch r.IntN(13) {
 	case 0:
 		q.keys = []int{0}
 		q.text = "SELECT c FROM app.queue WHERE k = 0 LIMIT 1"
@@ -131,6 +132,8 @@ func (p *application) anyRequest(r *rand.Rand) applicationRequest {
 			"DELETE FROM app.loaded WHERE k = %d; APPLY BATCH", k, -v, other)
 	case 10:
 		q.text = fmt.Sprintf("SELECT v FROM app.loaded WHERE k = %d", k)
+	case 11:
+		q.text = fmt.Sprintf("DELETE FROM app.users WHERE k = %d", k)
 	default:
 		q.keys = nil
 		q.text = pick(r, "SELECT v FROM app.hits", "SELECT k FROM app.users WHERE o = {host: 'a'}")
@@ -143,6 +146,11 @@ func (p *application) isPossible(n *Node, q applicationRequest) bool {
 	if !p.mustServe(n) {
 		return false
 	}
+	addsData := !strings.HasPrefix(q.text, "SELECT") && !strings.HasPrefix(q.text, "DELETE")
+	if p.outage.Load().name == fullDisk && !addsData {
+		return true
+	}
+
 	s := n.State()
 	var tokens []token.Token
 	for _, k := range q.keys {

@@ -44,7 +44,7 @@ func (o *operator) corruptInOutage() {
 		return
 	}
 	candidates := slices.DeleteFunc(o.serving(), func(n *Node) bool {
-		return n.options.Datacenter != "dc1" || !o.outage.Load().canUse(n, n)
+		return n.options.Datacenter != "dc1" || !o.outage.Load().canAsk(n, n)
 	})
 	if len(candidates) > 0 {
 		n := o.anyOf(candidates)

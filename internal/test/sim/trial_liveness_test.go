@@ -69,7 +69,7 @@ func (x *trial) endure() {
 	o := x.newOperator()
 	defer o.cancel()
 	phases := []func(){o.prepare, o.healBadBlocks, o.beginOutage, o.workThroughOutage, o.maintainFleet,
-		o.corruptInOutage, o.endOutage, o.checkHealed}
+		o.corruptInOutage, o.endOutage, o.checkHealed, o.fillAndGetOut}
 	for _, phase := range phases {
 		if !x.t.Failed() {
 			phase()
@@ -114,6 +114,9 @@ func (o *operator) beginOutage() {
 	o.outage.Store(&lasting)
 	o.outageBegan = o.now()
 	lasting.impose(o.trial)
+	if kind.name == fullDisk {
+		o.keepFull(lasting.full[0])
+	}
 	o.RunFor(o.upTo(3 * time.Second))
 	o.calm = true
 	o.RunFor(max(o.faultsEnd-o.Elapsed(), 0) + time.Millisecond)
@@ -160,6 +163,7 @@ func (o *operator) endOutage() {
 	// exception for writes at ANY in docs/operations/guarantees.md.
 	absent := slices.DeleteFunc(slices.Clone(o.nodes), func(n *Node) bool { return o.hasMajority(n, o.newest) })
 	replacements := o.replaceDeadMachines()
+	o.outageEnded.Store(true)
 	o.Heal(o.nodes)
 	o.setClocks()
 	o.RunFor(noticeMax)

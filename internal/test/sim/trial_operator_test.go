@@ -105,7 +105,7 @@ func commands() []command {
 		command{line: "ctl status", isPossible: needsNothing},
 		command{line: "ctl metadata status", isPossible: needsNothing, check: (*operator).checkMetadataStatus},
 		command{line: "ctl repair status", isPossible: needsNothing},
-		command{line: "ctl flush", isPossible: func(o *operator, n *Node) bool { return o.outage.Load().canUse(n, n) }},
+		command{line: "ctl flush", isPossible: func(o *operator, n *Node) bool { return o.outage.Load().canAsk(n, n) }},
 		command{line: "ctl cleanup"},
 		command{line: "ctl balance plan", run: (*operator).planBalance, isPossible: needsFreeSpace},
 		command{line: "ctl repair app locks -pr", worksInPart: true},

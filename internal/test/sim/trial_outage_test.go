@@ -18,7 +18,7 @@ import (
 type lastingOutage struct {
 	name string
 	down []*Node // their processes are not running
-	full []*Node // their disks have no free space
+	full []*Node // their disks are inside the headroom, or in an exhaustedDisk have no free space at all
 	// blocks, if set, reports whether traffic from one node to another is lost.
 	blocks func(from, to *Node) bool
 }
@@ -39,6 +39,7 @@ const (
 	cutOffDatacenter = "cut-off datacenter"
 	oneWayLink       = "one-way link"
 	fullDisk         = "full disk"
+	exhaustedDisk    = "disk that another program has filled"
 )
 
 func outageKinds() []outageKind {
@@ -66,13 +67,12 @@ func outageKinds() []outageKind {
 			deaf := x.anyNode()
 			return lastingOutage{blocks: func(_, to *Node) bool { return to == deaf }}
 		}},
-		{
-			name:   fullDisk,
-			weight: 2,
-			choose: func(x *trial) lastingOutage { return lastingOutage{full: []*Node{x.anyNode()}} },
-		},
+		{name: fullDisk, weight: 2, choose: (*trial).anyFullDisk},
+		{name: exhaustedDisk, weight: 2, choose: (*trial).anyFullDisk},
 	}
 }
+
+func (x *trial) anyFullDisk() lastingOutage { return lastingOutage{full: []*Node{x.anyNode()}} }
 
 // outageKind returns the one that the seed has drawn.
 func (x *trial) outageKind() outageKind {
@@ -100,8 +100,8 @@ func (o *lastingOutage) impose(x *trial) {
 		x.crashes++
 		pick(x.Rand(), x.kill, x.power)(n)
 	}
-	for _, n := range o.full {
-		n.SetDiskFull(true)
+	if o.name == exhaustedDisk {
+		o.full[0].SetDiskFull(true)
 	}
 	for _, from := range x.nodes {
 		for _, to := range x.nodes {
@@ -146,6 +146,12 @@ func (o *lastingOutage) canUse(n, replica *Node) bool {
 	return o.connects(n, replica) && !slices.Contains(o.full, replica)
 }
 
+// canAsk is like canUse, but for work that adds no data: reads, deletes, flushes and votes. Only a node that has lost its
+// headroom to another program may fail at those.
+func (o *lastingOutage) canAsk(n, replica *Node) bool {
+	return o.canUse(n, replica) || (o.name == fullDisk && o.connects(n, replica))
+}
+
 // spares reports whether all the given nodes can count on each other.
 func (o *lastingOutage) spares(nodes []*Node) bool {
 	for _, a := range nodes {
@@ -185,7 +191,7 @@ func (x *trial) endsBrokenLink(n *Node) bool {
 func (x *trial) hasMajority(n *Node, s *meta.State) bool {
 	usable := 0
 	for _, id := range s.Voters {
-		if x.outage.Load().canUse(n, x.nodeOf(id)) {
+		if x.outage.Load().canAsk(n, x.nodeOf(id)) {
 			usable++
 		}
 	}
@@ -207,7 +213,7 @@ func (x *trial) mustServe(n *Node) bool {
 	if !n.Agent().Ready() && x.Elapsed()-since.(time.Duration) < time.Second {
 		return false
 	}
-	if slices.Contains(o.full, n) && !hasReserve(n) {
+	if !o.canAsk(n, n) && !hasReserve(n) {
 		return false
 	}
 	hasLeft := func(other *Node) bool { return other.Agent() == nil || s.Node(other.Agent().HostID()) == nil }
@@ -216,7 +222,7 @@ func (x *trial) mustServe(n *Node) bool {
 	return len(reached) > len(neighbors)/2
 }
 
-// hasReserve reports whether a node with a full disk can still store changes of the metadata. It stops serving clients
+// hasReserve reports whether a node with an exhausted disk can still store changes of the metadata. It stops serving clients
 // once it cannot.
 func hasReserve(n *Node) bool {
 	const snapshotBytesMax = 128 << 10

@@ -63,7 +63,8 @@ type trial struct {
 	// application is nil, and outage has no fault, except in TestLiveness.
 	application *application
 	outage      atomic.Pointer[lastingOutage]
-	normalSince sync.Map // from a *Node to the time.Duration at which mustServe has first seen that it has joined
+	outageEnded atomic.Bool // set as soon as the fault is removed, before the nodes have noticed
+	normalSince sync.Map    // from a *Node to the time.Duration at which mustServe has first seen that it has joined
 
 	seed     uint64
 	forced   string
@@ -134,6 +135,9 @@ func newTrial(seed uint64, forced string) *trial {
 	if x.has(liveness) { // smaller ones would fill the disks with the fixed parts of SSTables
 		x.layout.Thresholds.Store.ShardBytes = shardBytes
 		x.layout.Thresholds.Store.FlushPartBytes = shardBytes
+	}
+	if x.has(liveness) && x.outageKind().name == fullDisk {
+		x.layout.Thresholds.Store.DeleteBytes = deleteShareBytes
 	}
 	if x.has(wrongClocks) { // they would keep such a row for up to a month
 		x.writes = slices.DeleteFunc(x.writes, func(k history.Kind) bool { return k == history.ShortLived })

@@ -1,0 +1,118 @@
+package doctor
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"helenus/internal/adminapi/report"
+	"helenus/internal/bytesize"
+)
+
+// diskFull reports the nodes that refuse writes for lack of space, and ranks their ways out.
+func diskFull(c *Cluster) (out []report.Finding) {
+	for _, n := range c.responding() {
+		s := n.Host.Shortage
+		if s == nil {
+			continue
+		}
+
+		out = append(out, report.Finding{
+			Severity: report.Critical,
+			Nodes:    []string{n.Address},
+			Problem: fmt.Sprintf("The disk is full: the node refuses writes that add data until another %s are free.",
+				bytesize.Format(s.MissingBytes)),
+			Why: "It keeps the rest of the disk for reads, deletes, compaction and moving data out, and resumes by itself.",
+			Fix: rankRemedies(c.spaceRemedies(n), s),
+		})
+	}
+	return out
+}
+
+// spaceRemedy is a way to free space without losing rows.
+type spaceRemedy struct {
+	action string
+	bytes  int64
+}
+
+func (r spaceRemedy) String() string {
+	return fmt.Sprintf("%s (frees about %s)", r.action, bytesize.Format(r.bytes))
+}
+
+// rankRemedies lists the remedies by the bytes that they free. A larger volume comes before those that are not enough,
+// so the first one always ends the shortage. Deleting data comes last, however much it frees.
+func rankRemedies(remedies []spaceRemedy, s *report.Shortage) string {
+	slices.SortStableFunc(remedies, func(a, b spaceRemedy) int { return cmp.Compare(b.bytes, a.bytes) })
+
+	var enough, partial []string
+	for _, r := range remedies {
+		switch {
+		case r.bytes >= s.MissingBytes:
+			enough = append(enough, r.String())
+		case r.bytes >= s.MissingBytes/4:
+			partial = append(partial, r.String())
+		}
+	}
+
+	steps := slices.Concat(enough, []string{"Enlarge the volume by more than " + bytesize.Format(s.MissingBytes)}, partial)
+	if s.LargestTable != "" {
+		steps = append(steps, fmt.Sprintf("DELETE rows that you do not need, or TRUNCATE or DROP a table and clear its "+
+			"snapshot (the largest, %s, takes %s)", s.LargestTable, bytesize.Format(s.LargestTableBytes)))
+	}
+
+	for i, step := range steps {
+		steps[i] = fmt.Sprintf("(%d) %s.", i+1, step)
+	}
+	return "Choose one: " + strings.Join(steps, " ")
+}
+
+func (c *Cluster) spaceRemedies(n *Node) []spaceRemedy {
+	s := n.Host.Shortage
+
+	// These remedies end with rewriting SSTables, which frees nothing while a snapshot has them.
+	remedies := []spaceRemedy{
+		{"Run ctl cleanup on the node", s.UnownedBytes},
+		{"Run ctl enableautocompaction on the node", s.DisabledGarbageBytes},
+		c.byBalancing(n),
+		c.byAddingNodes(n),
+	}
+	if s.PinnedBytes >= s.MissingBytes {
+		for i := range remedies {
+			remedies[i].action += ", and clear the node's snapshots, which would keep the old SSTables"
+		}
+	}
+
+	return append(remedies,
+		spaceRemedy{"Clear the node's snapshots: ctl listsnapshots, ctl clearsnapshot -t NAME", s.SnapshotBytes},
+		spaceRemedy{"Remove the files of other programs from the volume", s.ForeignBytes})
+}
+
+func (c *Cluster) byBalancing(n *Node) spaceRemedy {
+	r := spaceRemedy{action: "Move data to other nodes: ctl balance run"}
+	k := c.Balance.Skew
+	if k == nil || k.Node != n.Address || !k.Fixable || k.By == "traffic" || n.LoadBytes == nil {
+		return r
+	}
+
+	r.bytes = int64(float64(*n.LoadBytes) * (1 - 1/k.Ratio))
+	return r
+}
+
+// byAddingNodes grows each rack by a quarter, which takes a full disk to about report.DiskPercentMax.
+func (c *Cluster) byAddingNodes(n *Node) spaceRemedy {
+	inRack := 0
+	for i := range c.Nodes {
+		if other := &c.Nodes[i]; other.Datacenter == n.Datacenter && other.Rack == n.Rack {
+			inRack++
+		}
+	}
+	added := (inRack + 3) / 4
+	r := spaceRemedy{action: fmt.Sprintf("Add %s to each rack, and run ctl balance run", count(added, "node"))}
+
+	// With fewer nodes than replicas, a new node only gets another copy.
+	if n.LoadBytes != nil && len(replicationFactor(c)) == 0 {
+		r.bytes = *n.LoadBytes * int64(added) / int64(inRack+added)
+	}
+	return r
+}

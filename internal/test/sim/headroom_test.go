@@ -1,0 +1,224 @@
+package sim
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"helenus"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/cql/client"
+	"helenus/internal/cql/proto"
+	"helenus/internal/test/testenv"
+)
+
+// deleteShareBytes is the share of deletes in the headroom of a node that has next to no data.
+const deleteShareBytes = 2 << 20
+
+func headroomLayout() Layout {
+	l := Layout{Nodes: 3, Settings: withSettings(roomyLog, "hinted_handoff_enabled", "false")}
+	l.Thresholds.Store.DeleteBytes = deleteShareBytes
+	return l
+}
+
+// enterHeadroom shrinks the disks of some nodes until they have used that many bytes of their headroom.
+func (r *testCluster) enterHeadroom(bytes int64, nodes ...*Node) {
+	for range 2 { // the first attempt makes the nodes flush, and shrink their reserve files
+		for _, n := range nodes {
+			volume := admin[report.Volumes](r, n, "/volumes", "").Volumes[0]
+			n.setFreeSpace(max(0, volume.HeadroomBytes-bytes))
+		}
+		r.RunFor(3 * time.Second)
+	}
+}
+
+func (r *testCluster) leaveHeadroom(nodes ...*Node) {
+	for _, n := range nodes {
+		n.setFreeSpace(1 << 30)
+	}
+	r.RunFor(3 * time.Second)
+}
+
+// TestFullDisksAcceptOnlyDeletes sends every kind of write to nodes that have used up the share of reads.
+func TestFullDisksAcceptOnlyDeletes(t *testing.T) {
+	layout := headroomLayout()
+	layout.Nodes = 4
+	inCluster(t, 1, layout, func(r *testCluster) {
+		n := r.nodes[0]
+		r.define("CREATE TABLE ks.t (k int, c int, v int, w int, m map<int, int>, PRIMARY KEY (k, c))",
+			"CREATE INDEX ON ks.t (w)",
+			"CREATE MATERIALIZED VIEW ks.by_v AS SELECT * FROM ks.t WHERE v IS NOT NULL AND k IS NOT NULL AND "+
+				"c IS NOT NULL PRIMARY KEY (v, k, c)",
+			"CREATE TABLE ks.hits (k int PRIMARY KEY, v counter)")
+		for k := range 10 {
+			r.must(n, helenus.All, fmt.Sprintf("INSERT INTO ks.t (k, c, v, w, m) VALUES (%d, 0, 1, 1, {1: 1})", k))
+		}
+		r.must(n, helenus.All, "UPDATE ks.hits SET v = v + 1 WHERE k = 0")
+		r.enterHeadroom(deleteShareBytes*5/8, r.nodes...)
+
+		for _, text := range []string{
+			"INSERT INTO ks.t (k, c) VALUES (20, 0)",
+			"UPDATE ks.t SET v = null, w = 2 WHERE k = 9 AND c = 0",
+			"INSERT INTO ks.t (k, c) VALUES (21, 0) IF NOT EXISTS",
+			"UPDATE ks.hits SET v = v + 1 WHERE k = 1",
+			"BEGIN BATCH DELETE FROM ks.t WHERE k = 9; INSERT INTO ks.t (k, c) VALUES (22, 0); APPLY BATCH",
+		} {
+			for _, coordinator := range r.nodes {
+				_, err := r.query(coordinator, helenus.Quorum, text)
+				r.wantError(text, err, "DISK_FULL from /10.")
+			}
+		}
+
+		r.must(n, helenus.All,
+			"DELETE FROM ks.t WHERE k = 0",
+			"DELETE FROM ks.t WHERE k = 1 AND c = 0",
+			"DELETE FROM ks.t WHERE k = 2 AND c < 5",
+			"DELETE FROM ks.t WHERE k = 3 AND c = 0 IF v = 1",
+			"BEGIN BATCH DELETE FROM ks.t WHERE k = 4; DELETE FROM ks.t WHERE k = 5; APPLY BATCH",
+			"DELETE v FROM ks.t WHERE k = 6 AND c = 0",
+			"DELETE w FROM ks.t WHERE k = 7 AND c = 0",
+			"DELETE m[1] FROM ks.t WHERE k = 8 AND c = 0",
+			"DELETE FROM ks.hits WHERE k = 0")
+		r.RunFor(time.Second)
+		r.wants(n, helenus.All, "SELECT count(*) FROM ks.t", "4")
+		r.wants(n, helenus.All, "SELECT count(*) FROM ks.t WHERE w = 1", "3")
+		r.wants(n, helenus.All, "SELECT count(k), count(w), count(m) FROM ks.by_v WHERE v = 1", "3 2 2")
+		r.wants(n, helenus.All, "SELECT v FROM ks.hits", "")
+		r.leaveHeadroom(r.nodes...)
+	})
+}
+
+// TestReadsOnFullDisks reads rows of which each replica lacks another.
+func TestReadsOnFullDisks(t *testing.T) {
+	inCluster(t, 1, headroomLayout(), func(r *testCluster) {
+		r.define("CREATE TABLE ks.t (k int, c int, PRIMARY KEY (k, c))")
+		for i, n := range r.nodes {
+			r.enterHeadroom(deleteShareBytes/8, n)
+			r.must(n, helenus.Quorum, fmt.Sprintf("INSERT INTO ks.t (k, c) VALUES (0, %d)", i),
+				fmt.Sprintf("INSERT INTO ks.r (k, v) VALUES ('%d', 1)", i))
+			r.leaveHeadroom(n)
+		}
+
+		// Only the first node gets these.
+		first := r.nodes[0]
+		r.enterHeadroom(deleteShareBytes/8, r.nodes[1:]...)
+		for _, text := range []string{"VALUES (1, 0)", "VALUES (2, 0) IF NOT EXISTS"} {
+			_, err := r.query(first, helenus.Quorum, "INSERT INTO ks.t (k, c) "+text)
+			r.wantError(text, err, "DISK_FULL")
+		}
+
+		// Without space for read repairs, acknowledged rows are readable. The other row could vanish again.
+		r.enterHeadroom(deleteShareBytes*5/8, r.nodes...)
+		for _, n := range r.nodes {
+			r.wants(n, helenus.Quorum, "SELECT c FROM ks.t WHERE k = 0", "0\n1\n2")
+			r.wants(n, helenus.Quorum, "SELECT count(*) FROM ks.r", "3")
+			r.wants(n, helenus.Quorum, "SELECT count(*) FROM ks.r WHERE v = 1 ALLOW FILTERING", "3")
+		}
+		_, err := r.query(first, helenus.Quorum, "SELECT c FROM ks.t WHERE k = 1")
+		r.wantError("a row on one replica", err, "read repair: DISK_FULL")
+
+		r.enterHeadroom(deleteShareBytes/8, r.nodes...)
+		r.wants(first, helenus.All, "SELECT c FROM ks.t WHERE k = 1", "0")
+		r.wants(first, helenus.Serial, "SELECT c FROM ks.t WHERE k = 0", "0\n1\n2")
+		r.must(first, helenus.Serial, "SELECT c FROM ks.t WHERE k = 2")
+		r.leaveHeadroom(r.nodes...)
+	})
+}
+
+// TestRefusedWritesArriveLater fills the disk of the coordinator too, so that it cannot store hints.
+func TestRefusedWritesArriveLater(t *testing.T) {
+	layout := headroomLayout()
+	layout.Settings = roomyLog
+	inCluster(t, 1, layout, func(r *testCluster) {
+		full := r.nodes[0]
+		r.enterHeadroom(deleteShareBytes/8, full)
+		r.must(full, helenus.Quorum, "INSERT INTO ks.r (k, v) VALUES ('repaired', 1)")
+		r.must(r.nodes[1], helenus.Quorum, "INSERT INTO ks.r (k, v) VALUES ('hinted', 1)")
+		r.RunFor(5 * time.Second)
+		if volume := admin[report.Volumes](r, full, "/volumes", "").Volumes[0]; volume.HintBytes > 0 {
+			r.Errorf("%d bytes of hints are inside the headroom", volume.HintBytes)
+		}
+
+		r.leaveHeadroom(full)
+		r.RunFor(30 * time.Second)
+		r.jumpTo(time.Hour)
+		r.RunFor(2 * time.Minute)
+		r.cutOff(full, true)
+		r.RunFor(convicted)
+		r.wants(full, helenus.One, "SELECT count(*) FROM ks.r", "2")
+		r.cutOff(full, false)
+	})
+}
+
+// TestOneFullNodeIsRelieved has six nodes, the last of which replicates much more than the others.
+func TestOneFullNodeIsRelieved(t *testing.T) {
+	testenv.NeedLong(t)
+	layout := Layout{Nodes: 6, Settings: withSettings(roomyLog, "commitlog_total_space", "512KiB")}
+	layout.Thresholds.Store.ShardBytes = 2 * shardBytes
+	for _, exa := range []int{-9, -7, -5, -1, 3, 7} {
+		layout.Tokens = append(layout.Tokens, fmt.Sprint(exa, "000000000000000000"))
+	}
+
+	for _, command := range []string{"move --to 4500000000000000000", "balance run"} {
+		t.Run(strings.Fields(command)[0], func(t *testing.T) {
+			inCluster(t, 1, layout, func(r *testCluster) {
+				r.instantReads.Store(true)
+				r.define(ballastTable("ks"))
+				r.writeBallast("ks", 0, 2500)
+
+				full := r.nodes[5]
+				r.enterHeadroom(64<<10, full)
+				for _, n := range r.nodes {
+					u, _ := full.disk.DiskUsage("/") // the root exists
+					n.disk.SetCapacity(int64(u.Total))
+				}
+				r.RunFor(5 * time.Second)
+				if findings := r.fullDiskFindings(); len(findings) != 1 {
+					r.Errorf("want one full node: %+v", findings)
+				}
+
+				r.mustCtl(full, command)
+				r.awaitStable(10 * time.Minute)
+				r.RunFor(5 * time.Second)
+				if findings := r.fullDiskFindings(); len(findings) > 0 {
+					r.Errorf("after ctl %s: %+v", command, findings)
+				}
+				r.writeBallast("ks", 2500, 20)
+				r.wants(full, helenus.All, "SELECT count(*) FROM ks.ballast", "2520")
+			})
+		})
+	}
+}
+
+const ballastRowBytes = 8 << 10
+
+func ballastTable(keyspace string) string {
+	return "CREATE TABLE " + keyspace + ".ballast (k bigint PRIMARY KEY, v blob)"
+}
+
+// writeBallast writes rows that cannot be compressed, and flushes them.
+func (r *testCluster) writeBallast(keyspace string, first, count int) {
+	random := rand.NewChaCha8([32]byte{byte(r.Rand().Uint32())})
+	var writes []steadyWrite
+	for keys := range slices.Chunk(keyRange(first, count), 10) {
+		w := steadyWrite{statement: "INSERT INTO " + keyspace + ".ballast (k, v) VALUES (?, ?)", separate: true}
+		for _, k := range keys {
+			value := make([]byte, ballastRowBytes)
+			_, _ = random.Read(value) // it cannot fail
+			w.rows = append(w.rows, []proto.Value{keyValues(k)[0], client.Bytes(value)})
+		}
+		writes = append(writes, w)
+	}
+
+	r.writeAll(writes)
+	r.flushAll()
+	r.RunFor(5 * time.Second)
+}
+
+func (r *testCluster) fullDiskFindings() []report.Finding {
+	findings := admin[report.Diagnosis](r, r.nodes[0], "/doctor", "").Findings
+	return slices.DeleteFunc(findings, func(f report.Finding) bool { return f.Rule != "disk-full" })
+}

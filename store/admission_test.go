@@ -1,0 +1,151 @@
+package store
+
+import (
+	"math"
+	"testing"
+	"time"
+
+	"helenus/internal/token"
+	"helenus/internal/vfs"
+	"helenus/store/row"
+)
+
+// setFreeSpace resizes the disk, and waits until the store has noticed.
+func (x *garbageLab) setFreeSpace(bytes int64) {
+	u, err := x.disk.DiskUsage("/")
+	must(x.t, err)
+	x.disk.SetCapacity(int64(u.Total-u.Free) + bytes)
+	time.Sleep(2 * time.Second)
+}
+
+// offer writes row n, or with the priority Deletes deletes it. It reports whether the store had space for that.
+func (x *garbageLab) offer(n int, p WritePriority) bool {
+	time.Sleep(5 * time.Millisecond)
+	now := time.Now()
+
+	var b row.Builder
+	b.Reset()
+	b.Begin(x.def, number(n))
+	b.BeginRow(number(n))
+	if p == Deletes {
+		b.DeleteRow(row.Deletion{Timestamp: now.UnixMicro(), LocalTime: now.Unix()})
+	} else {
+		b.Cell(x.def.Column("v"), row.Cell{Timestamp: now.UnixMicro(), LocalTime: row.NoDeletionTime, Value: valueOf(n, 1)})
+	}
+	b.EndRow()
+
+	done := make(writeResult, 1)
+	x.Apply(&PendingWrite{Mutation: b.Finish(nil), Priority: p, Owner: done})
+	err := <-done
+	if err != nil && (!vfs.DiskFull(err) || x.Failure() != nil) {
+		x.t.Fatalf("a write has failed instead of being refused: %v", err)
+	}
+	return err == nil
+}
+
+type writeResult chan error
+
+func (c writeResult) WriteDone(w *PendingWrite) { c <- w.Err }
+
+// fillWith offers rows from first on, until the store has refused them for a while. It returns the next row, and how
+// often writes have resumed.
+func (x *garbageLab) fillWith(first int, p WritePriority) (next, resumptions int) {
+	next = first
+	for refusals := 0; refusals < 30; {
+		if !x.offer(next, p) {
+			refusals++
+			time.Sleep(time.Second)
+			continue
+		}
+
+		resumptions += min(refusals, 1)
+		refusals = 0
+		next++
+	}
+	return next, resumptions
+}
+
+// fillDisk inserts rows into a small disk until it is full, and returns their number.
+func (x *garbageLab) fillDisk(first int) int {
+	x.reopen(func(o *Options) { o.LogBytesMax = 1 << 20 })
+	x.setFreeSpace(16 << 20)
+
+	next, resumptions := x.fillWith(first, AddsData)
+	if resumptions > 1 || !x.WriteFailure().Temporary {
+		x.t.Fatalf("writes have resumed %d times: %+v", resumptions, x.WriteFailure())
+	}
+	return next
+}
+
+func (x *garbageLab) wantWritable(within time.Duration) {
+	x.t.Helper()
+	time.Sleep(within)
+	if !x.offer(math.MaxInt32, AddsData) {
+		x.t.Errorf("writes do not resume: %v; %+v", x.WriteFailure().Err, x.Garbage(x.def.ID))
+	}
+}
+
+// TestHeadroomIsShared uses up each share of the headroom in turn. Compaction and cleanup must still fit.
+func TestHeadroomIsShared(t *testing.T) {
+	inGarbageLab(t, func(x *garbageLab) {
+		rows := x.fillDisk(0)
+		repaired, _ := x.fillWith(rows, ServesRead)
+		deleted, _ := x.fillWith(repaired, Deletes) // these rows do not exist, so nothing is freed
+		if n := repaired - rows; n < rows/60 || n > rows/25 || deleted-repaired < rows/4 {
+			x.t.Errorf("%d inserts, %d read repairs and %d deletes were accepted", rows, n, deleted-repaired)
+		}
+
+		must(x.t, x.Compact(x.t.Context(), x.def.ID))
+		_, err := x.Cleanup(x.t.Context(), x.def.ID, []token.Range{{Right: token.Token{Prefix: math.MaxUint64 / 3}}}, nil)
+		must(x.t, err)
+		x.wantWritable(2 * time.Second)
+	})
+}
+
+// TestDeletesFreeAFullDisk deletes less than the usual least gain of a step.
+func TestDeletesFreeAFullDisk(t *testing.T) {
+	inGarbageLab(t, func(x *garbageLab) {
+		for n := range x.fillDisk(0) / 25 {
+			if !x.offer(n, Deletes) {
+				x.t.Fatalf("delete %d was refused", n)
+			}
+		}
+		x.wantWritable(5 * time.Minute)
+	})
+}
+
+func TestExpiryFreesAFullDisk(t *testing.T) {
+	inGarbageLab(t, func(x *garbageLab) {
+		x.put(0, labRows, math.MaxInt32, 5*time.Minute)
+		x.fillDisk(labRows)
+		x.wantWritable(8 * time.Minute)
+	})
+}
+
+// TestReserveHoldsAFlush lets another program take all free space.
+func TestReserveHoldsAFlush(t *testing.T) {
+	inGarbageLab(t, func(x *garbageLab) {
+		x.reopen(func(o *Options) {
+			o.Reserve = vfs.NewReserve(x.disk, []string{o.DataDir}, 512<<10, IsBulk)
+			o.FS = o.Reserve.FS()
+		})
+		for n := range labRows {
+			x.offer(n, AddsData)
+		}
+		time.Sleep(2 * time.Second)
+
+		x.setFreeSpace(0)
+		if x.Failure() != nil || x.LoadBytes() < labRows*valueBytes {
+			x.t.Errorf("%d bytes were flushed: %v", x.LoadBytes(), x.WriteFailure().Err)
+		}
+	})
+}
+
+// TestSmallStoreOnNearlyFullVolume has far less free space than its memtables and its commit log may take.
+func TestSmallStoreOnNearlyFullVolume(t *testing.T) {
+	inGarbageLab(t, func(x *garbageLab) {
+		x.setFreeSpace(2 << 20)
+		x.put(0, 100, math.MaxInt32, 0)
+		x.wantWritable(time.Minute)
+	})
+}
