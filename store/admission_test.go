@@ -3,6 +3,7 @@ package store
 import (
 	"math"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"helenus/internal/token"
@@ -16,6 +17,7 @@ func (x *garbageLab) setFreeSpace(bytes int64) {
 	must(x.t, err)
 	x.disk.SetCapacity(int64(u.Total-u.Free) + bytes)
 	time.Sleep(2 * time.Second)
+	synctest.Wait()
 }
 
 // offer writes row n, or with the priority Deletes deletes it. It reports whether the store had space for that.

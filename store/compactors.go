@@ -208,20 +208,27 @@ func (c *compaction) checkSpace(inputs []*sstable.Table, outputBytes int64) erro
 		return err
 	}
 
-	// Leave the rest of the headroom to the writes that arrive meanwhile, but no more than the size of the output. A
-	// small step ends before they need much. If writes are refused, they may be waiting for this very step.
-	writesBytes := min(v.Headroom.Bytes()-v.Headroom.CompactionBytes, outputBytes)
-	if c.t.store.WriteFailure().Err != nil {
-		writesBytes = 0
-	}
-
-	needed := outputBytes + max(0, othersBytes-v.temporaryBytes) + writesBytes
+	// A small step ends before the writes need much, so it leaves no more than its own size.
+	needed := outputBytes + max(0, othersBytes-v.temporaryBytes) + min(c.bytesToLeave(v.Headroom), outputBytes)
 	if needed > v.FreeBytes {
 		return fmt.Errorf("store: compact %s: not enough disk space: %d SSTables of %s need up to %s, including other "+
 			"compactions and flushes, and %s are free in %s; %s", c.def.QualifiedName(), len(c.files),
 			bytesize.Format(c.bytes), bytesize.Format(needed), bytesize.Format(v.FreeBytes), c.dir, spaceRemedy)
 	}
 	return nil
+}
+
+// bytesToLeave returns the part of the headroom that a step leaves to the writes that arrive meanwhile.
+func (c *compaction) bytesToLeave(h Headroom) int64 {
+	s := c.t.store
+	freesSpace := c.task.Reclaims || c.kind() != Background
+	switch {
+	case s.Failure() != nil:
+		return 0 // even the flushes may be waiting for this step
+	case freesSpace && s.admission.isFull():
+		return h.FlushBytes
+	}
+	return h.Bytes() - h.CompactionBytes
 }
 
 // checkPins returns an error if the output of pinned inputs does not fit outside the headroom. Those inputs stay on the

@@ -112,7 +112,8 @@ func TestDoctorEnablesCompactionOption(t *testing.T) {
 
 func TestDoctorNamesSnapshotThatPinsGarbage(t *testing.T) {
 	inSingleNode(t, func(r *testCluster, n *Node) {
-		r.define("CREATE TABLE ks.bulk (k int PRIMARY KEY, v blob)")
+		r.define("CREATE TABLE ks.bulk (k int PRIMARY KEY, v blob) WITH compaction = " +
+			"{'class': 'SizeTieredCompactionStrategy', 'min_threshold': 32}") // only reclaiming compacts it
 		r.mustCtl(n, "disableautocompaction ks bulk")
 		r.writeCopies("ks.bulk")
 		r.mustCtl(n, "snapshot -t old ks")

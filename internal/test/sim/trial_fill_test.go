@@ -84,7 +84,8 @@ func (o *operator) fillAndGetOut() {
 		still := o.fullDiskFindings()
 		advised = slices.DeleteFunc(advised, func(n *Node) bool { return findingOf(still, n) == nil })
 		if len(advised) > 0 {
-			return fmt.Errorf("%+v", findingOf(still, advised[0]))
+			n := advised[0]
+			return fmt.Errorf("%+v\n%s\n%s", findingOf(still, n), o.mustCtl(n, "diskusage"), tail(n.Log()))
 		}
 		return nil
 	})
