@@ -129,6 +129,9 @@ func TestGoldenTablesRewritten(t *testing.T) {
 				}
 			}
 			compareMeta(t, ours.meta, tab.meta)
+			if got, want := storedSketch(w, ours), storedSketch(w, tab); !bytes.Equal(got, want) {
+				t.Errorf("the key sketch is %x, want %x", got, want)
+			}
 			if tab.filter != nil && !bytes.Equal(content(t, ours.filter.file), content(t, tab.filter.file)) {
 				t.Error("another filter")
 			}
@@ -137,6 +140,19 @@ func TestGoldenTablesRewritten(t *testing.T) {
 			}
 		})
 	}
+}
+
+func storedSketch(w *world, t *Table) []byte {
+	b, err := vfs.ReadFile(w.fs, filepath.Join(t.Dir(), t.Descriptor().File(Statistics)), 1<<20)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+
+	parts, err := metaParts(b, t.layout)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	return parts[metaCompaction]
 }
 
 func contents(t *testing.T, f *blockFile) []byte {

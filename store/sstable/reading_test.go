@@ -226,6 +226,29 @@ func TestSketchHash(t *testing.T) {
 	}
 }
 
+// TestSparseSketch compares with what stream-lib 2.5.2 writes for the cases that the golden SSTables lack: hashes that
+// share an index, and runs that end at or beyond its last bit.
+func TestSparseSketch(t *testing.T) {
+	s := sketch{hashes: []uint64{0xfedcba9876543210, 0x8000000100000000, 0x8000000000100000, 0x0123456789abcdef,
+		0x0123456789abcdee, 0x4000008000000000, 0x2000004000000000}}
+
+	const want = "fffffffe0d190105949a12d1e6edff019dffff870ebf8080f807a9e5ed9f08"
+	if got := fmt.Sprintf("%x", s.bytes()); got != want {
+		t.Errorf("the sketch is %s, want %s", got, want)
+	}
+}
+
+func TestSketchOfManyKeysIsDense(t *testing.T) {
+	var s sketch
+	for i := range sparseKeysMax + 1 {
+		s.add(fmt.Append(nil, i))
+	}
+
+	if got := fmt.Sprintf("%.7x", s.bytes()); got != "fffffffe0d1900" {
+		t.Errorf("the sketch begins with %s", got)
+	}
+}
+
 func TestFilterShape(t *testing.T) {
 	for chance, want := range map[float64][2]int{0.01: {10, 5}, 0.1: {5, 3}, 0.5: {2, 1}, 0.001: {15, 7},
 		1e-9: {20, 14}} {
