@@ -73,9 +73,13 @@ func (h *hashed) check(when string) int64 {
 	h.q.Table = h.def
 	got, err := h.s.Hash(h.Context(), &h.q)
 	must(h, err)
+
+	// In the table's own directory, these limits would remove the saved hashes.
+	table := h.s.table(h.def.ID).forHashing(nil)
+	table.Dir = "elsewhere"
 	limits := h.s.hasher.Limits
 	h.s.hasher.Limits.RangeBytesMin = math.MaxInt64
-	want, err := h.s.Hash(h.Context(), &h.q)
+	want, err := h.s.hasher.Hash(h.Context(), table, &h.q)
 	must(h, err)
 	h.s.hasher.Limits = limits
 	read := got.ReadPartitions
@@ -316,6 +320,23 @@ func TestCleanupKeepsHashesOfOwnedRanges(t *testing.T) {
 		t.Errorf("of %v, the cleanup has left %v", before, got)
 	}
 	h.check("after the cleanup")
+}
+
+func TestHashesOfSmallRangesAreRemoved(t *testing.T) {
+	h := newHashed(t, 1)
+	h.inSegments(8)
+	before := h.hashFiles()
+
+	// The range covers the first two files, and half of the third.
+	ring := repairhash.Grid{Leaves: 16}
+	h.q.Grids = []repairhash.Grid{{Range: ring.Of(0, 5), Leaves: 1}}
+	h.s.hasher.Limits = repairhash.DefaultLimits
+	_, err := h.s.Hash(t.Context(), &h.q)
+	must(t, err)
+
+	if got := h.hashFiles(); len(before) != 8 || !slices.Equal(got, before[2:]) {
+		t.Errorf("of %v, the repair has left %v", before, got)
+	}
 }
 
 func TestHashingForStreamIgnoresThrottle(t *testing.T) {

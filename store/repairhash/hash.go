@@ -257,6 +257,7 @@ func (h *hashing) hashGrid(ctx context.Context, g *Grid) error {
 	h.out.Leaves = append(h.out.Leaves, make([]byte, 8*max(1, g.Leaves))...)
 	leaves, width := h.out.Leaves[first:], g.width()
 	if !h.isWorthSaving(g.Range) {
+		h.removeIfShrunk(g.Range)
 		return h.read(ctx, []token.Range{g.Range}, h.v.Files, func(k row.Key, p *partitionHash) {
 			addToLeaf(leaves, g.leaf(k, width, h.Partitioner), p.sum)
 			h.out.add(p)

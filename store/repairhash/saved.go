@@ -122,17 +122,42 @@ func (h *hashing) isWorthSaving(r token.Range) bool {
 	if _, prefixIsToken := h.Partitioner.(token.Murmur3Partitioner); !prefixIsToken || r.Left.Prefix >= spanOf(r).last {
 		return false
 	}
-	var partitions, bytes int64
+	if slices.ContainsFunc(h.v.Files.Tables(), func(f *sstable.Table) bool { return f.Corruption() != nil }) {
+		return false
+	}
+
+	partitions, bytes := h.sizeOf(r)
+	return partitions <= savedEntriesMax && !h.Limits.isTooSmall(partitions, bytes)
+}
+
+func (l Limits) isTooSmall(partitions, bytes int64) bool {
+	return bytes < max(l.RangeBytesMin, partitions*l.PartitionBytesMin)
+}
+
+// removeIfShrunk removes the files within a range that has become too small for saved hashes, as after its rows were
+// deleted. No later request would replace them.
+func (h *hashing) removeIfShrunk(r token.Range) {
+	s := spanOf(r)
+	isOutside := func(file span) bool { return file.first < s.first || file.last > s.last }
+	files := slices.DeleteFunc(h.dir.overlapping(s), isOutside)
+	if len(files) == 0 || !h.Limits.isTooSmall(h.sizeOf(r)) {
+		return
+	}
+
+	for _, file := range files {
+		h.dir.remove(file)
+	}
+}
+
+// sizeOf estimates the partitions and the uncompressed bytes that the SSTables have in a range.
+func (h *hashing) sizeOf(r token.Range) (partitions, bytes int64) {
 	for _, f := range h.v.Files.Tables() {
-		if f.Corruption() != nil {
-			return false
-		}
 		if f.Overlaps(r) {
 			n := f.EstimateKeys(r)
 			partitions, bytes = partitions+n, bytes+n*(f.DataBytes()/max(1, f.Keys()))
 		}
 	}
-	return partitions <= savedEntriesMax && bytes >= max(h.Limits.RangeBytesMin, partitions*h.Limits.PartitionBytesMin)
+	return partitions, bytes
 }
 
 // updateSaved brings the hashes of a span up to date, saves them and returns them.
