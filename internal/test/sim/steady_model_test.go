@@ -39,6 +39,7 @@ type steadyModel struct {
 const (
 	jobsTable  = "jobs"
 	jobsView   = "jobs_by_state"
+	jobsIndex  = "jobs_state_idx"
 	paxosTable = "paxos"
 )
 
@@ -257,7 +258,7 @@ func (m *steadyModel) written() tableBytes {
 	for _, t := range m.tables() {
 		written[t.name] = int64(float64(t.writes) * m.sizes.live[t.name])
 	}
-	for _, table := range []string{jobsTable, jobsView} {
+	for _, table := range []string{jobsTable, jobsIndex, jobsView} {
 		written[table] = int64(float64(m.finishedJobs) * m.sizes.live[table])
 	}
 	return written
@@ -283,6 +284,7 @@ func (m *steadyModel) needed(s *meta.State, now time.Time) tableBytes {
 	jobs := m.finishedJobs + openJobCount
 	viewHorizon := s.PurgePolicy(s.Schema.Find("ks", jobsView)).Horizon(now.Unix()).LeastBetween(0, math.MaxUint64)
 	needed[jobsTable] = m.bytesOf(jobsTable, jobs, 0)
+	needed[jobsIndex] = m.bytesOf(jobsIndex, jobs, 0)
 	needed[jobsView] = m.bytesOf(jobsView, jobs, m.viewMarkers.rowsSince(time.Unix(viewHorizon, 0)))
 
 	// A round is deleted by the second repair that follows it.
@@ -462,7 +464,7 @@ func measureRowSizes(t *testing.T, seed uint64, scale steadyScale) rowSizes {
 			r.mustCtl(n, "compact system paxos")
 
 			sizes.sstableBytes = filesOf(n, "r").bytes
-			for _, table := range append(steadyTables(), paxosTable) {
+			for _, table := range append(steadyTables(), jobsIndex, paxosTable) {
 				into[table] = float64(filesOf(n, table).bytes-sizes.sstableBytes) / rows
 			}
 		}

@@ -29,10 +29,12 @@ const (
 	spaceAmplificationMax = 2.3
 	// smallSSTablesMax is how many SSTables a table may have regardless of its size, for its tiers or time windows.
 	smallSSTablesMax = 16
-	// fillPercentMax follows from the budget: garbage takes half of what the needed data (70%) and the commit log, the
-	// reserve and the system tables (6%) leave free. That is 88%, and the samples may be off by the rest.
+	// fillPercentMax follows from the budget: garbage takes half of what the needed data (70%) and the commit log and
+	// the other files (8%) leave free. That is 89%, and the samples may be off by the rest.
 	fillPercentMax        = 90
 	writeAmplificationMax = 12
+	// otherFilesPercentMax allows for the saved repair hashes (2%), the reserve (1%), and the metadata and histories.
+	otherFilesPercentMax = 5
 )
 
 func steadyTables() []string {
@@ -45,13 +47,15 @@ func steadyQuantities() []steadyQuantity {
 		{"needed data, % of the disk", onlyReported, (*steadySample).neededPercent},
 		{"disk in use after a step, %", fillPercentMax, func(s *steadySample) float64 { return s.fillPercent }},
 		{"disk in use at any time, %", onlyReported, func(s *steadySample) float64 { return s.peakFillPercent }},
+		{"commit log, % of the disk", onlyReported, (*steadySample).commitLogPercent},
+		{"other files, % of the disk", otherFilesPercentMax, (*steadySample).otherFilesPercent},
 		{"writes refused", 0, metricOf("writes_refused")},
 		{"days since the oldest repair", 5, func(s *steadySample) float64 { return inDays(s.repairAge) }},
 		{"overwritten: write amplification", writeAmplificationMax, (*steadySample).writeAmplification},
 		{"idle: bytes once nothing is needed", 0, (*steadySample).bytesOfEmptyTable},
 	}
 
-	for _, table := range steadyTables() {
+	for _, table := range append(steadyTables(), jobsIndex) {
 		quantities = append(quantities,
 			steadyQuantity{table + ": bytes per needed byte", spaceAmplificationMax, spaceAmplificationOf(table)},
 			steadyQuantity{table + ": SSTables per needed shard", 4, sstablesPerShardOf(table)})
@@ -109,6 +113,19 @@ func inDays(d time.Duration) float64 { return float64(d) / float64(day) }
 
 func (s *steadySample) neededPercent() float64 {
 	return 100 * float64(s.needed.total()+snapshotBytes(s.node)) / float64(s.run.diskBytes)
+}
+
+func (s *steadySample) commitLogPercent() float64 {
+	return 100 * float64(treeBytes(s.node, "/log")) / float64(s.run.diskBytes)
+}
+
+// otherFilesPercent returns the share of the disk that no other quantity accounts for.
+func (s *steadySample) otherFilesPercent() float64 {
+	known := snapshotBytes(s.node)
+	for _, files := range s.files {
+		known += files.bytes
+	}
+	return s.fillPercent - s.commitLogPercent() - 100*float64(known)/float64(s.run.diskBytes)
 }
 
 // writeAmplification returns the bytes that flushes and compactions have written per byte of overwrites. It is 0 in the
@@ -270,7 +287,7 @@ func (r *steadyRecord) sampleOf(n *Node, sample steadySample) *steadySample {
 // String returns the KiB on disk, the needed KiB and the number of SSTables of each table.
 func (s *steadySample) String() string {
 	text := fmt.Sprintf("day %.2f: %s is %.1f%% full;", dayOfStep(s.step), s.node.name, s.fillPercent)
-	for _, table := range append(steadyTables(), paxosTable) {
+	for _, table := range append(steadyTables(), jobsIndex, paxosTable) {
 		files := s.files[table]
 		text += fmt.Sprintf(" %s %d/%d (%d)", table, files.bytes>>10, s.needed[table]>>10, files.sstables)
 	}
@@ -376,15 +393,23 @@ type tableFiles struct {
 }
 
 func steadyTableDir(n *Node, table string) string {
+	if table == jobsIndex {
+		return subdirectory(n, path.Join(steadyTableDir(n, jobsTable), "indexes"), table)
+	}
+
 	keyspace := "ks"
 	if table == paxosTable {
 		keyspace = "system"
 	}
+	return subdirectory(n, "/data/"+keyspace, table+"-")
+}
 
-	dirs, _ := n.Disk().List("/data/" + keyspace) // a missing directory has no tables
+// subdirectory returns the path of the first entry of parent whose name has a prefix, or "".
+func subdirectory(n *Node, parent, prefix string) string {
+	dirs, _ := n.Disk().List(parent) // a missing directory has no tables
 	for _, dir := range dirs {
-		if strings.HasPrefix(dir, table+"-") {
-			return path.Join("/data", keyspace, dir)
+		if strings.HasPrefix(dir, prefix) {
+			return path.Join(parent, dir)
 		}
 	}
 	return ""

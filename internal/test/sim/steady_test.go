@@ -30,7 +30,7 @@ func TestSteadyState(t *testing.T) {
 			steps:           40 * stepsPerDay,
 			stepTime:        65 * time.Second,
 			shardBytes:      256 << 10,
-			overwrittenRows: 30_000,
+			overwrittenRows: 31_000,
 			jobsPerStep:     1000,
 		})
 	})
@@ -46,7 +46,7 @@ func TestSteadyStateShort(t *testing.T) {
 		steps:           10,
 		stepTime:        25 * time.Second,
 		shardBytes:      128 << 10,
-		overwrittenRows: 12_500,
+		overwrittenRows: 13_500,
 		jobsPerStep:     100,
 	})
 }
