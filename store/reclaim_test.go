@@ -195,14 +195,8 @@ func TestGarbageIsMeasured(t *testing.T) {
 			x.remove(labRows, labRows*3/2, 1)
 			x.flush()
 		}},
-		{"needed rows that compress well, in the same partitions", 0.48, func(x *garbageLab) {
-			x.change(labRows, 2*labRows, labRows, func(b *row.Builder, _ int, now time.Time) {
-				zeros := make([]byte, 8*valueBytes)
-				b.Cell(x.def.Column("v"), row.Cell{Timestamp: now.UnixMicro(), LocalTime: row.NoDeletionTime, Value: zeros})
-			})
-			must(x.t, x.Compact(x.t.Context(), x.def.ID))
-			x.put(0, labRows, math.MaxInt32, 0)
-		}},
+		{"needed rows that compress well, in the same partitions", 0.48, overwriteBesideZeros(labRows)},
+		{"needed rows that compress well, in their own partitions", 0.48, overwriteBesideZeros(math.MaxInt32)},
 		{"duplicates", 0.5, func(x *garbageLab) {
 			e, err := x.Export(x.t.Context(), x.def.ID, []token.Range{token.Whole()})
 			must(x.t, err)
@@ -222,11 +216,24 @@ func TestGarbageIsMeasured(t *testing.T) {
 
 				g := x.Garbage(x.def.ID)
 				got := float64(g.GarbageBytes) / float64(g.Bytes)
+				x.t.Logf("%.2f is garbage", got)
 				if g.MeasuredAt.IsZero() || math.Abs(got-tt.want) > 0.08 || (tt.want == 0 && got > 0) {
 					x.t.Errorf("%.2f is garbage, want %.2f: %+v", got, tt.want, g)
 				}
 			}, "enabled", "false")
 		})
+	}
+}
+
+// overwriteBesideZeros adds large rows that compress well to the SSTables of the first rows, and overwrites the latter.
+func overwriteBesideZeros(partitions int) func(x *garbageLab) {
+	return func(x *garbageLab) {
+		x.change(labRows, 2*labRows, partitions, func(b *row.Builder, _ int, now time.Time) {
+			zeros := make([]byte, 8*valueBytes)
+			b.Cell(x.def.Column("v"), row.Cell{Timestamp: now.UnixMicro(), LocalTime: row.NoDeletionTime, Value: zeros})
+		})
+		must(x.t, x.Compact(x.t.Context(), x.def.ID))
+		x.put(0, labRows, math.MaxInt32, 0)
 	}
 }
 

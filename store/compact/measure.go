@@ -69,27 +69,54 @@ func Measure(ctx context.Context, j *Job, tableFiles int, r *rand.Rand) (_ Estim
 	}
 
 	m := newMeter(ctx, j)
-	var e Estimate
+	var findings []finding
 	for _, probe := range probes {
-		var sum outcome
-		for _, part := range probe.Parts {
-			one, err := m.measure(part)
-			if err != nil && !errors.Is(err, errTooLarge) {
-				return Estimate{}, m.readBytes, err
-			}
-			sum.add(one)
+		f, err := m.measureProbe(probe)
+		if err != nil {
+			return Estimate{}, m.readBytes, err
 		}
-		if sum.stored == 0 {
-			continue
+		if f.stored > 0 {
+			findings = append(findings, f)
 		}
+	}
+	correctShares(findings)
 
-		perByte := probe.Share / float64(sum.stored)
-		e.Garbage += perByte * float64(sum.stored-sum.needed)
-		e.Alone += perByte * float64(sum.stored-sum.alone)
-		e.Tombstones += perByte * float64(sum.tombstones)
-		e.Unflushed += perByte * float64(sum.unflushed)
+	var e Estimate
+	for _, f := range findings {
+		perByte := f.share / float64(f.stored)
+		e.Garbage += perByte * float64(f.stored-f.needed)
+		e.Alone += perByte * float64(f.stored-f.alone)
+		e.Tombstones += perByte * float64(f.tombstones)
+		e.Unflushed += perByte * float64(f.unflushed)
 	}
 	return e, m.readBytes, nil
+}
+
+// finding is the result of a probe.
+type finding struct {
+	outcome
+	share        float64 // of the SSTable, for which the probe stands
+	assumedBytes float64 // see sstable.ProbePart
+}
+
+// correctShares divides the total share of the probes of whole partitions again, by how their measured sizes compare
+// with those by which they were chosen. If 8 KiB of zeros lie beside each 1 KiB of random bytes, for example, the zeros
+// get eight of nine probes, although they take next to no space.
+func correctShares(findings []finding) {
+	var whole []*finding
+	var before, after float64
+	for i := range findings {
+		if f := &findings[i]; f.assumedBytes > 0 {
+			before += f.share
+			f.share *= float64(f.stored) / f.assumedBytes
+			after += f.share
+			whole = append(whole, f)
+		}
+	}
+
+	for _, f := range whole {
+		f.share *= before / after
+	}
 }
 
 // outcome has the sizes of a part of an SSTable, by the approximate encoding of weigh.
@@ -140,6 +167,23 @@ func newMeter(ctx context.Context, j *Job) *meter {
 	m.shadow.Cells = true
 	m.purger = row.Purger{Table: j.Table, Now: j.Now, GCBefore: j.GCBefore}
 	return m
+}
+
+func (m *meter) measureProbe(probe sstable.Probe) (finding, error) {
+	f := finding{share: probe.Share}
+	for _, part := range probe.Parts {
+		one, err := m.measure(part)
+		if errors.Is(err, errTooLarge) {
+			continue
+		}
+		if err != nil {
+			return finding{}, err
+		}
+
+		f.add(one)
+		f.assumedBytes += part.AssumedBytes
+	}
+	return f, nil
 }
 
 // measure compacts one part of a probe in several ways.

@@ -181,15 +181,25 @@ func (s *byteSampler) scan(from, to summaryMark) error {
 
 // readEntry reads an index entry, and returns the bytes on disk that precede its partition.
 func (s *byteSampler) readEntry(offset int64) (bytesBefore float64, err error) {
-	data := s.t.data
 	s.index.seek(offset)
-	if err := readEntry(&s.index, &s.entry, data.size); err != nil {
+	if err := readEntry(&s.index, &s.entry, s.t.data.size); err != nil {
 		return 0, err
 	}
-	number := s.entry.dataPos / data.blockSize
+	return s.t.bytesBefore(offset, s.entry.dataPos)
+}
+
+// bytesBefore returns the bytes on disk that precede an offset in Index.db and a position in the uncompressed data. It
+// assumes that all of a chunk compresses equally well.
+func (t *Table) bytesBefore(indexOffset, dataPos int64) (float64, error) {
+	data := t.data
+	if dataPos >= data.size {
+		return float64(indexOffset + data.stored), nil
+	}
+
+	number := dataPos / data.blockSize
 	block, err := data.locate(number, false)
-	within := float64(s.entry.dataPos%data.blockSize) / float64(data.blockLen(number))
-	return float64(offset+block.offset) + within*float64(block.size), err
+	within := float64(dataPos%data.blockSize) / float64(data.blockLen(number))
+	return float64(indexOffset+block.offset) + within*float64(block.size), err
 }
 
 func (s *byteSampler) add(x stratum) {

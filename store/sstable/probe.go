@@ -19,6 +19,9 @@ type Probe struct {
 type ProbePart struct {
 	Key  row.Key
 	Rows row.Slice
+	// AssumedBytes is the size on disk by which a whole partition was chosen. It is too high if the partition compresses
+	// better than the rest of its chunk, and too low if worse. It is 0 for a slice, whose partition has its own chunks.
+	AssumedBytes float64
 }
 
 // ProbeLimits are the size of a sample.
@@ -90,11 +93,26 @@ func (p *prober) partsAt(offset int64, blocks int) (parts []ProbePart, err error
 			return p.blocksOf(key, &e, blocks)
 		}
 
-		parts = append(parts, ProbePart{Key: key})
+		assumed, err := p.assumedBytes(offset, &e, size)
+		if err != nil {
+			return nil, err
+		}
+
+		parts = append(parts, ProbePart{Key: key, AssumedBytes: assumed})
 		taken += size
 		offset = e.promoted + e.size
 	}
 	return parts, nil
+}
+
+// assumedBytes returns the ProbePart.AssumedBytes of a result of entryAt.
+func (p *prober) assumedBytes(offset int64, e *indexEntry, size int64) (float64, error) {
+	start, err := p.t.bytesBefore(offset, e.dataPos)
+	if err != nil {
+		return 0, err
+	}
+	end, err := p.t.bytesBefore(e.promoted+e.size, e.dataPos+size)
+	return end - start, err
 }
 
 // entryAt returns the index entry at an offset, which owns its key, and the uncompressed size of its partition.
