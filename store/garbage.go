@@ -184,7 +184,7 @@ func (t *table) countObsolete(sign int64, files ...*sstable.Table) {
 type garbageEstimates struct {
 	mu     checked.Mutex // guards the fields below
 	byFile map[sstable.Descriptor]fileEstimate
-	// sampledAt is the time of the last sample of all SSTables, and sampledIn the conditions at that time.
+	// sampledAt is the time of the table's last sample, and sampledIn the conditions at that time.
 	sampledAt time.Time
 	sampledIn conditions
 	// compacted is set if a compaction has succeeded since. It may have released the tombstones of other SSTables.
@@ -198,6 +198,7 @@ type fileEstimate struct {
 	compact.Estimate
 	// unsampledBytes is how much flushed or streamed data has gone into the SSTable since the table's last sample.
 	unsampledBytes int64
+	sample         fileSample // zero unless the estimate is from the SSTable's own sample
 }
 
 func (g *garbageEstimates) of(d sstable.Descriptor) compact.Estimate {

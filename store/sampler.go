@@ -4,8 +4,8 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"math"
 	"math/rand/v2"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -30,6 +30,8 @@ const (
 	// unflushedBytesMin the least data for which that is done.
 	unflushedAgeMin   = 20 * time.Minute
 	unflushedBytesMin = 1 << 20
+	// spotChecks is how many SSTables are measured to find out whether the estimates of the others still hold.
+	spotChecks = 32
 )
 
 // sampler keeps the estimates of garbage up to date. It has its own goroutine, because sampling a large table takes
@@ -38,7 +40,27 @@ type sampler struct {
 	store         *Store
 	woken         chan struct{}
 	hasSampledAll atomic.Bool // every table has had a sample since the store was opened
-	rounds        uint64      // makes each sample another one
+	seeds         uint64      // how many have been used
+}
+
+// fileSample describes the last sample of an SSTable.
+type fileSample struct {
+	at   time.Time
+	seed uint64 // chooses the partitions
+	// deadSteps is a result of deadCounter.steps.
+	deadSteps int64
+}
+
+// candidate is an SSTable that may be measured.
+type candidate struct {
+	file      *sstable.Table
+	last      fileEstimate
+	deadSteps int64
+}
+
+// isDue reports whether the SSTable must be measured, whatever has happened to the others.
+func (c candidate) isDue(now time.Time) bool {
+	return now.Sub(c.last.sample.at).Abs() >= sampleIntervalMax || c.deadSteps != c.last.sample.deadSteps
 }
 
 // conditions are what the garbage of a table depends on, besides its SSTables.
@@ -85,12 +107,17 @@ func (p *sampler) sampleDue(ctx context.Context, byTime bool) {
 	}
 
 	for _, t := range s.sortedTables() {
-		isDue := t.hasGrownMuch(free) || (byTime && t.isSampleOutdated())
-		if !isDue || ctx.Err() != nil {
+		switch {
+		case ctx.Err() != nil:
+			return
+		case t.hasGrownMuch(free):
+			p.sample(ctx, t, 0)
+		case byTime && t.isSampleOutdated():
+			p.sample(ctx, t, s.significantShare(free)/2)
+		default:
 			continue
 		}
 
-		p.sample(ctx, t)
 		if t.mayHideGarbage(free) && s.Failure() == nil {
 			p.flushAndSample(ctx, t)
 		}
@@ -101,9 +128,14 @@ func (p *sampler) sampleDue(ctx context.Context, byTime bool) {
 	}
 }
 
+// significantShare returns the share of a table that matters to a budget if it becomes garbage. That is a sixteenth, or
+// less if the same share of all tables would take more than a sixth of the free space.
+func (s *Store) significantShare(freeBytes int64) float64 {
+	return min(max(float64(freeBytes)/6/float64(s.LoadBytes()+1), 1./256), 1./16)
+}
+
 // hasGrownMuch reports whether so much has been added to a table since its last sample that the garbage which that
-// may have made matters to a budget. That is a sixteenth of the table, or less if the same share of all tables would
-// take more than a sixth of the free space.
+// may have made matters to a budget.
 func (t *table) hasGrownMuch(freeBytes int64) bool {
 	v := t.acquireView()
 	if v == nil {
@@ -116,7 +148,7 @@ func (t *table) hasGrownMuch(freeBytes int64) bool {
 		return added > 0
 	}
 
-	share := min(max(float64(freeBytes)/6/float64(s.LoadBytes()+1), 1./256), 1./16)
+	share := s.significantShare(freeBytes)
 	leastBytes := min(s.shardBytes()/8, freeBytes/1000) // small tables can wait for their interval
 	return added > max(int64(share*float64(v.fileBytes())), leastBytes)
 }
@@ -145,8 +177,6 @@ func (t *table) isSampleOutdated() bool {
 }
 
 func (v *view) conditions() conditions {
-	const roundingSeconds = 61
-
 	t := v.t
 	out := conditions{def: t.def.Load()}
 	now := t.store.opts.Now()
@@ -154,46 +184,78 @@ func (v *view) conditions() conditions {
 		out.unflushedTombstones = v.active.memtable.Stats().Tombstones
 	}
 
-	// Ranges whose horizon lies between these two are noticed only after sampleIntervalMax. An expired cell becomes
-	// purgeable by the time of its write.
-	gcBefore := t.gcBefore(out.def)
-	horizons := []int64{gcBefore.Least(token.Whole()), gcBefore.Most()}
+	dead := t.deadCounter()
 	for _, f := range v.files {
-		m := f.Meta()
-		count := func(second int64) {
-			// The histogram is rounded to minutes. A sample that came a moment early would not be repeated.
-			cells, _ := m.DropTimes.Through(min(second, now.Unix()) - roundingSeconds)
+		for _, cells := range dead.cells(f) {
 			out.deadCells += cells
-		}
-
-		count(now.Unix())
-		for _, horizon := range horizons {
-			count(min(horizon, now.Unix()) + int64(m.MinTTL))
-			count(min(horizon, now.Unix()) + int64(m.MaxTTL))
 		}
 	}
 	return out
 }
 
-// sample measures all SSTables of a table. It holds only a few of them at a time, so compactions go on freeing theirs.
-func (p *sampler) sample(ctx context.Context, t *table) {
+// deadCounter counts the cells of SSTables that have expired or become purgeable, from their statistics.
+type deadCounter struct {
+	now int64
+	// Ranges whose horizon lies between these two are noticed only after sampleIntervalMax.
+	leastHorizon, mostHorizon int64
+}
+
+func (t *table) deadCounter() deadCounter {
+	now := t.store.opts.Now().Unix()
+	gcBefore := t.gcBefore(t.def.Load())
+	return deadCounter{
+		now:          now,
+		leastHorizon: min(gcBefore.Least(token.Whole()), now),
+		mostHorizon:  min(gcBefore.Most(), now),
+	}
+}
+
+// cells returns how many cells have expired, and how many are purgeable by each horizon and each end of the range of
+// TTLs. An expired cell becomes purgeable by the time of its write.
+func (d deadCounter) cells(f *sstable.Table) (counts [5]int64) {
+	// The histogram is rounded to minutes. A sample that came a moment early would not be repeated.
+	const roundingSeconds = 61
+
+	m := f.Meta()
+	minTTL, maxTTL := int64(m.MinTTL), int64(m.MaxTTL)
+	seconds := [...]int64{
+		d.now, d.leastHorizon + minTTL, d.leastHorizon + maxTTL, d.mostHorizon + minTTL, d.mostHorizon + maxTTL,
+	}
+	for i, second := range seconds {
+		counts[i], _ = m.DropTimes.Through(min(second, d.now) - roundingSeconds)
+	}
+	return counts
+}
+
+// steps returns a number that grows whenever another sixteenth of an SSTable's tombstones and expiring cells has
+// expired or become purgeable, and so also with the last of them.
+func (d deadCounter) steps(f *sstable.Table) (steps int64) {
+	all, _ := f.Meta().DropTimes.Through(math.MaxInt64)
+	for _, cells := range d.cells(f) {
+		steps += 16 * cells / max(1, all)
+	}
+	return steps
+}
+
+// sample updates the estimates of a table. If spot checks show that those of the SSTables which are not due have
+// changed by less than tolerance, a share of their bytes, it keeps them. It holds only a few SSTables at a time, so
+// compactions go on freeing theirs.
+func (p *sampler) sample(ctx context.Context, t *table, tolerance float64) {
 	v := t.acquireView()
 	if v == nil {
 		return
 	}
-	files := slices.Clone(v.files)
-	t.garbage.beginSample(v)
+	due, others := t.garbage.beginSample(v)
 	v.release()
 
 	s := p.store
-	p.rounds++
-	r := rand.New(rand.NewPCG(binary.BigEndian.Uint64(s.seed[:]), p.rounds))
 	s.opts.Scheduler.Run(elastic.Compaction, func() {
-		for _, f := range files {
-			// An SSTable that cannot be read keeps its estimate, and is tried again with the next sample.
-			if err := t.measure(ctx, f, len(files), r); err != nil && ctx.Err() == nil && !t.isClosed() {
-				s.opts.Log.Warn("cannot measure the garbage of an SSTable", "file", f.Path(), "error", err)
-			}
+		maySkipOthers := tolerance > 0 && len(others) > spotChecks
+		if !maySkipOthers || p.spotCheck(ctx, t, others) >= tolerance {
+			due = append(due, others...)
+		}
+		for _, c := range due {
+			p.update(ctx, t, c, p.nextSeed())
 		}
 	})
 
@@ -202,10 +264,75 @@ func (p *sampler) sample(ctx context.Context, t *table) {
 	t.garbage.sampledAt = s.opts.Now()
 }
 
-// beginSample records that a sample covers the SSTables of a view, and forgets those that have left the table.
-func (g *garbageEstimates) beginSample(v *view) {
+// spotCheck measures the SSTables at spotChecks evenly spaced bytes, and returns by what share of all bytes the
+// estimates are off. The size of a write does not tell, because one tombstone may delete any amount of data.
+func (p *sampler) spotCheck(ctx context.Context, t *table, candidates []candidate) float64 {
+	var total float64
+	for _, c := range candidates {
+		total += float64(c.file.Bytes())
+	}
+
+	var garbage, alone, unflushed float64
+	position := p.random(p.nextSeed()).Float64() // a check falls on each whole number
+	for _, c := range candidates {
+		start := position
+		position += spotChecks * float64(c.file.Bytes()) / total
+		share := (math.Floor(position) - math.Floor(start)) / spotChecks
+		if share == 0 {
+			continue
+		}
+
+		// With the same partitions as last time, a difference is a change and not an error of the sample.
+		e := p.update(ctx, t, c, c.last.sample.seed)
+		garbage += share * (e.Garbage - c.last.Garbage)
+		alone += share * (e.Alone - c.last.Alone)
+		unflushed += share * (e.Unflushed - c.last.Unflushed)
+	}
+	return max(math.Abs(garbage), math.Abs(alone), unflushed)
+}
+
+func (p *sampler) nextSeed() uint64 {
+	p.seeds++
+	return p.seeds
+}
+
+func (p *sampler) random(seed uint64) *rand.Rand {
+	return rand.New(rand.NewPCG(binary.BigEndian.Uint64(p.store.seed[:]), seed))
+}
+
+// update measures an SSTable, and returns its estimate. An SSTable that has been replaced, is set apart or cannot be
+// read keeps its last one.
+func (p *sampler) update(ctx context.Context, t *table, c candidate, seed uint64) compact.Estimate {
+	s, f := p.store, c.file
+	if ctx.Err() != nil || t.isSetApart(f) || !f.Ref() {
+		return c.last.Estimate
+	}
+	defer t.releaseFiles([]*sstable.Table{f})
+
+	e, err := t.measure(ctx, f, p.random(seed))
+	if err != nil {
+		if ctx.Err() == nil && !t.isClosed() {
+			s.opts.Log.Warn("cannot measure the garbage of an SSTable", "file", f.Path(), "error", err)
+		}
+		return c.last.Estimate
+	}
+	sample := fileSample{at: s.opts.Now(), seed: seed, deadSteps: c.deadSteps}
+
+	g := &t.garbage
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if _, isLive := g.byFile[f.Descriptor()]; isLive {
+		g.setLocked(f, fileEstimate{Estimate: e, sample: sample})
+	}
+	return e
+}
+
+// beginSample records that a sample covers the SSTables of a view, and forgets those that have left the table. It
+// returns the SSTables that are due, and the others.
+func (g *garbageEstimates) beginSample(v *view) (due, others []candidate) {
 	now, in := v.t.store.opts.Now(), v.conditions()
 	added := g.unsampledBytes(v.files)
+	dead := v.t.deadCounter()
 
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -221,21 +348,25 @@ func (g *garbageEstimates) beginSample(v *view) {
 	old := g.byFile
 	g.byFile = map[sstable.Descriptor]fileEstimate{}
 	for _, f := range v.files {
-		g.setLocked(f, fileEstimate{Estimate: old[f.Descriptor()].Estimate})
+		c := candidate{file: f, last: old[f.Descriptor()], deadSteps: dead.steps(f)}
+		c.last.unsampledBytes = 0
+		g.setLocked(f, c.last)
+
+		if c.isDue(now) {
+			due = append(due, c)
+		} else {
+			others = append(others, c)
+		}
 	}
+	return due, others
 }
 
-// measure updates the estimate of an SSTable, unless it has been replaced or is set apart.
-func (t *table) measure(ctx context.Context, f *sstable.Table, tableFiles int, r *rand.Rand) error {
-	if ctx.Err() != nil || t.isSetApart(f) || !f.Ref() {
-		return nil
-	}
+// measure samples an SSTable, to which the caller holds a reference.
+func (t *table) measure(ctx context.Context, f *sstable.Table, r *rand.Rand) (compact.Estimate, error) {
 	inputs := []*sstable.Table{f}
-	defer t.releaseFiles(inputs)
-
 	others, err := t.acquireShadowing(inputs)
 	if err != nil {
-		return err
+		return compact.Estimate{}, err
 	}
 	defer t.releaseFiles(others)
 
@@ -250,19 +381,9 @@ func (t *table) measure(ctx context.Context, f *sstable.Table, tableFiles int, r
 		GCBefore:     t.gcBefore(def),
 		OnlyRepaired: options.OnlyRepaired,
 		PieceBytes:   s.PieceBytes(),
-	}, tableFiles, r)
+	}, s.LoadBytes(), r)
 	s.stats.SampledBytes.Add(uint64(readBytes))
-	if err != nil {
-		return err
-	}
-
-	g := &t.garbage
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if _, isLive := g.byFile[f.Descriptor()]; isLive {
-		g.setLocked(f, fileEstimate{Estimate: e})
-	}
-	return nil
+	return e, err
 }
 
 // mayHideGarbage reports whether the tombstones of an old memtable may delete enough to exceed a budget. Nothing else
@@ -290,7 +411,7 @@ func (p *sampler) flushAndSample(ctx context.Context, t *table) {
 	err := t.flush(ctx)
 	switch {
 	case err == nil:
-		p.sample(ctx, t)
+		p.sample(ctx, t, 0)
 	case !errors.Is(err, context.Canceled):
 		p.store.health.failFlush(err)
 	}

@@ -35,10 +35,10 @@ const (
 	probeBytesMin  = 4 << 10
 	probeBytesMax  = 64 << 10
 
-	// Each probe takes a few seeks in every sorted run, so a large table has fewer probes per SSTable.
-	probesPerTable = 1024
-	probesMin      = 8
-	probesMax      = 32
+	// Each probe takes a few seeks in every sorted run, so the SSTables of a node share probesPerNode by their sizes.
+	probesPerNode = 1024
+	probesMin     = 8
+	probesMax     = 32
 
 	// A part of a probe is skipped if another SSTable has more than othersFactor times as much in it, plus
 	// othersBytes. A few rows of a huge partition would otherwise take reading all of it.
@@ -46,9 +46,14 @@ const (
 	othersBytes  = 1 << 20
 )
 
-func probeLimits(t *sstable.Table, tableFiles int) sstable.ProbeLimits {
+func probeLimits(t *sstable.Table, nodeBytes int64) sstable.ProbeLimits {
 	keys := min(max(int(t.Keys()/sampleFraction), sampleKeysMin), sampleKeysMax)
-	probes := min(max(probesPerTable/tableFiles, probesMin), probesMax)
+
+	// Doubling keeps the number, and so the partitions that a seed chooses, the same while the node's size varies.
+	probes := probesMin
+	for probes < probesMax && int64(probes)*nodeBytes < probesPerNode*t.Bytes() {
+		probes *= 2
+	}
 	return sstable.ProbeLimits{
 		Probes: probes,
 		Keys:   max(1, keys/probes),
@@ -57,13 +62,13 @@ func probeLimits(t *sstable.Table, tableFiles int) sstable.ProbeLimits {
 }
 
 // Measure estimates the garbage of the job's only input by compacting a random sample of it, without writing. It also
-// returns about how many bytes it has read. tableFiles is the table's number of SSTables.
+// returns about how many bytes it has read. nodeBytes is the size of all SSTables of the node.
 //
 // Of the job, it uses Inputs, Others, Outside, Table, Now, GCBefore, OnlyRepaired and PieceBytes. Others must
 // be the SSTables for which MayShadow holds.
-func Measure(ctx context.Context, j *Job, tableFiles int, r *rand.Rand) (_ Estimate, readBytes int64, _ error) {
+func Measure(ctx context.Context, j *Job, nodeBytes int64, r *rand.Rand) (_ Estimate, readBytes int64, _ error) {
 	t := j.Inputs[0]
-	probes, err := t.Probes(ctx, probeLimits(t, tableFiles), r)
+	probes, err := t.Probes(ctx, probeLimits(t, nodeBytes), r)
 	if err != nil {
 		return Estimate{}, 0, err
 	}

@@ -1,0 +1,169 @@
+package store
+
+import (
+	"fmt"
+	"math"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"helenus/internal/cql/schema"
+	"helenus/internal/test/testenv"
+	"helenus/internal/vfs/vfstest"
+	"helenus/store/row/rowtest"
+)
+
+// readCost is what a store has read from its SSTables.
+type readCost struct {
+	reads, bytes int64
+	dataFiles    map[string]bool
+}
+
+func (c readCost) String() string {
+	return fmt.Sprintf("%d reads of %d KiB from %d SSTables", c.reads, c.bytes>>10, len(c.dataFiles))
+}
+
+// countReads restarts the store with some tables. It returns a function that empties the block cache, waits, and
+// returns what was read meanwhile.
+func (x *garbageLab) countReads(defs ...*schema.Table) (costOf func(time.Duration) readCost) {
+	var mu sync.Mutex
+	cost := readCost{dataFiles: map[string]bool{}}
+	take := func() readCost {
+		mu.Lock()
+		defer mu.Unlock()
+		taken := cost
+		cost = readCost{dataFiles: map[string]bool{}}
+		return taken
+	}
+
+	must(x.t, x.Close())
+	o := x.opts
+	o.CacheBytes = 32 << 20
+	o.FS = vfstest.NewFaulty(x.disk, func(op vfstest.Op) (none vfstest.Fault) {
+		if op.Kind != vfstest.OpRead || !strings.HasSuffix(op.Name, ".db") {
+			return none
+		}
+
+		mu.Lock()
+		defer mu.Unlock()
+		cost.reads++
+		cost.bytes += op.Size
+		if strings.HasSuffix(op.Name, "-Data.db") {
+			cost.dataFiles[op.Name] = true
+		}
+		return none
+	})
+
+	var err error
+	x.Store, err = Open(o, schemaOf(defs...), 2)
+	must(x.t, err)
+
+	return func(d time.Duration) readCost {
+		x.Caches.Clear(BlockCache)
+		take()
+		time.Sleep(d)
+		return take()
+	}
+}
+
+// shard restarts the store with another size of shards, and compacts the table.
+func (x *garbageLab) shard(bytes int64) {
+	must(x.t, x.Close())
+	o := x.opts
+	o.ShardBytes = bytes
+
+	var err error
+	x.Store, err = Open(o, schemaOf(x.def), 1)
+	must(x.t, err)
+	must(x.t, x.Compact(x.t.Context(), x.def.ID))
+}
+
+// TestCostOfSamplingAnSSTable has an SSTable of 32 MiB, or of 1 GiB with HELENUS_SOAK=32. It is alone on its node, and
+// so gets the most probes.
+func TestCostOfSamplingAnSSTable(t *testing.T) {
+	inGarbageLab(t, func(x *garbageLab) {
+		x.put(0, testenv.Scale(32_000), math.MaxInt32, 0)
+		x.shard(4 << 30)
+
+		cost := x.countReads(x.def)(time.Hour)
+		x.t.Logf("%d MiB: %v", x.LoadBytes()>>20, cost)
+		if len(cost.dataFiles) != 1 || cost.reads > 600 || cost.bytes > 6<<20 {
+			x.t.Errorf("a sample takes %v", cost)
+		}
+	}, "enabled", "false")
+}
+
+// TestSmallWritesCauseSpotChecks checks that the cost of a small write does not depend on the size of its table, unless
+// it deletes much.
+func TestSmallWritesCauseSpotChecks(t *testing.T) {
+	const rows, partitions = 16_000, 1000
+	inGarbageLab(t, func(x *garbageLab) {
+		x.put(0, rows, partitions, 0)
+		x.shard(128 << 10)
+		costOf := x.countReads(x.def)
+		all := costOf(time.Hour)
+
+		x.put(0, 1, partitions, 0)
+		some := costOf(12 * time.Hour)
+		x.t.Logf("at first %v, and after a write %v", all, some)
+		if len(all.dataFiles) < 4*spotChecks || len(some.dataFiles) > spotChecks+1 {
+			x.t.Errorf("want at least %d SSTables, and then at most %d", 4*spotChecks, spotChecks+1)
+		}
+
+		for k := range partitions / 3 {
+			text := fmt.Sprintf("partition %d del=%d/%d", k, time.Now().UnixMicro(), time.Now().Unix())
+			must(x.t, <-apply(x.Store, mutate(x.t, []*schema.Table{x.def}, text)).done)
+		}
+		x.flush()
+		time.Sleep(time.Hour)
+		if g := x.Garbage(x.def.ID); g.GarbageBytes < g.Bytes/4 {
+			x.t.Errorf("a third of the table is deleted, but the estimate is %+v", g)
+		}
+	}, "enabled", "false")
+}
+
+// TestExpiryOfOneSSTableIsNoticed expires too little of a table for spot checks to find.
+func TestExpiryOfOneSSTableIsNoticed(t *testing.T) {
+	const rows, expiring = 16_000, 10
+	inGarbageLab(t, func(x *garbageLab) {
+		x.put(0, rows, math.MaxInt32, 0)
+		x.shard(128 << 10)
+		x.put(rows, rows+expiring, math.MaxInt32, 2*time.Hour)
+
+		time.Sleep(3 * time.Hour)
+		if g := x.Garbage(x.def.ID); g.GarbageBytes < expiring*valueBytes {
+			x.t.Errorf("%d rows have expired, but the estimate is %+v", expiring, g)
+		}
+	}, "enabled", "false")
+}
+
+// TestCostOfSamplingIdleTables has 50 tables, or 1,000 with HELENUS_SOAK=20.
+func TestCostOfSamplingIdleTables(t *testing.T) {
+	inGarbageLab(t, func(x *garbageLab) {
+		defs := []*schema.Table{x.def}
+		for i := 1; i < testenv.Scale(50); i++ {
+			def, err := rowtest.ParseTable("k int | c int | v blob")
+			must(x.t, err)
+			def.Name = fmt.Sprint("idle", i)
+			copy(def.ID[:], def.Name)
+			defs = append(defs, def)
+		}
+
+		costOf := x.countReads(defs...)
+		for _, def := range defs {
+			x.def = def
+			x.put(0, 10, math.MaxInt32, 0)
+		}
+		time.Sleep(time.Hour)
+
+		if cost := costOf(22 * time.Hour); cost.reads > 0 {
+			x.t.Errorf("%v within a day of the last sample", cost)
+		}
+		daily := costOf(2 * time.Hour)
+		x.t.Log(daily)
+		if len(daily.dataFiles) != len(defs) || daily.reads > 3*int64(len(defs)) {
+			x.t.Errorf("the daily sample of %d tables takes %v", len(defs), daily)
+		}
+	})
+}
