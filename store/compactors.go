@@ -432,6 +432,7 @@ type turns struct {
 // next registers a background compaction, or returns nil if none is needed. The strategies and reclaiming take turns,
 // because under load either could keep all workers busy.
 func (c *Compactor) next(order *turns) (one *compaction) {
+	order.reclaim = order.reclaim || c.reclaimer.lacksWorker()
 	if order.reclaim {
 		if one = c.reclaimer.next(); one != nil {
 			order.reclaim = false

@@ -53,6 +53,20 @@ func (r *reclaimer) next() *compaction {
 	return nil
 }
 
+// lacksWorker reports whether a volume is over its budget while only other compactions run. A step is much shorter than
+// a strategy's merge, so taking turns alone would leave reclaiming a small part of the workers' time.
+func (r *reclaimer) lacksWorker() bool {
+	if len(r.volumesOverBudget()) == 0 {
+		return false
+	}
+
+	c := r.store.Compactor
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	reclaims := func(one *compaction) bool { return one.task.Reclaims }
+	return len(c.running) > 0 && !slices.ContainsFunc(c.running, reclaims)
+}
+
 // rankTables returns the tables that may have a step, the one with the best step first.
 func (r *reclaimer) rankTables() []*table {
 	tables := slices.DeleteFunc(slices.Clone(r.store.sortedTables()), func(t *table) bool {

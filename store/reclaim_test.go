@@ -105,13 +105,26 @@ func inGarbageLab(t *testing.T, test func(x *garbageLab), options ...string) {
 
 // reopen restarts the store with other options.
 func (x *garbageLab) reopen(change func(*Options)) {
-	must(x.t, x.Close())
 	o := x.opts
 	change(&o)
+	x.restart(o, x.def)
+}
+
+func (x *garbageLab) restart(o Options, defs ...*schema.Table) {
+	must(x.t, x.Close())
 
 	var err error
-	x.Store, err = Open(o, schemaOf(x.def), 1)
+	x.Store, err = Open(o, schemaOf(defs...), 2)
 	must(x.t, err)
+}
+
+// otherTable returns the definition of a further table, for restart.
+func (x *garbageLab) otherTable(name string) *schema.Table {
+	def, err := rowtest.ParseTable("k int | c int | v blob")
+	must(x.t, err)
+	def.Name = name
+	copy(def.ID[:], name)
+	return def
 }
 
 // change writes the rows from first up to end. Row n is in the partition n modulo partitions.
@@ -284,6 +297,48 @@ func TestTimeWindowsBesideAPermanentRow(t *testing.T) {
 			t.Errorf("%d SSTables after %d steps, want 3 after at most two steps per expired window", files, steps)
 		}
 	}, "class", "TimeWindowCompactionStrategy")
+}
+
+// TestSlowMergesLeaveAWorkerForReclaiming has as many endless merges waiting as there are workers.
+func TestSlowMergesLeaveAWorkerForReclaiming(t *testing.T) {
+	inGarbageLab(t, func(x *garbageLab) {
+		x.put(0, 4*labRows, math.MaxInt32, 0)
+		must(x.t, x.Compact(x.t.Context(), x.def.ID))
+
+		o := x.opts
+		o.Compactors = 2
+		o.CompactionThrottle = func(ctx context.Context, _ int64) error {
+			<-ctx.Done()
+			return ctx.Err()
+		}
+		defs := []*schema.Table{x.def, x.otherTable("a"), x.otherTable("b")}
+		x.restart(o, defs...)
+		enable := func(on bool) {
+			for _, def := range defs {
+				x.Compactor.SetEnabled(def.ID, on)
+			}
+		}
+
+		enable(false)
+		x.put(0, 3*labRows, math.MaxInt32, 0)
+		for _, x.def = range defs[1:] {
+			for i := range 4 {
+				x.put(300*i, 300*(i+1), math.MaxInt32, 0)
+			}
+		}
+		u, err := x.disk.DiskUsage("/")
+		must(x.t, err)
+		x.disk.SetCapacity(int64(u.Total-u.Free) + 4<<20)
+		time.Sleep(time.Hour)
+
+		enable(true)
+		time.Sleep(time.Hour)
+		volumes, err := x.Volumes()
+		must(x.t, err)
+		if v := volumes[0]; v.GarbageBytes > v.FreeBytes || len(x.Compactor.Running()) == 0 {
+			x.t.Errorf("%+v beside %d merges", v, len(x.Compactor.Running()))
+		}
+	}, "min_threshold", "32")
 }
 
 // TestIdleTableIsNotSampledAgain also checks that a table within its budget is left alone.

@@ -11,7 +11,6 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/test/testenv"
 	"helenus/internal/vfs/vfstest"
-	"helenus/store/row/rowtest"
 )
 
 // readCost is what a store has read from its SSTables.
@@ -37,7 +36,6 @@ func (x *garbageLab) countReads(defs ...*schema.Table) (costOf func(time.Duratio
 		return taken
 	}
 
-	must(x.t, x.Close())
 	o := x.opts
 	o.CacheBytes = 32 << 20
 	o.FS = vfstest.NewFaulty(x.disk, func(op vfstest.Op) (none vfstest.Fault) {
@@ -54,10 +52,7 @@ func (x *garbageLab) countReads(defs ...*schema.Table) (costOf func(time.Duratio
 		}
 		return none
 	})
-
-	var err error
-	x.Store, err = Open(o, schemaOf(defs...), 2)
-	must(x.t, err)
+	x.restart(o, defs...)
 
 	return func(d time.Duration) readCost {
 		x.Caches.Clear(BlockCache)
@@ -69,13 +64,7 @@ func (x *garbageLab) countReads(defs ...*schema.Table) (costOf func(time.Duratio
 
 // shard restarts the store with another size of shards, and compacts the table.
 func (x *garbageLab) shard(bytes int64) {
-	must(x.t, x.Close())
-	o := x.opts
-	o.ShardBytes = bytes
-
-	var err error
-	x.Store, err = Open(o, schemaOf(x.def), 1)
-	must(x.t, err)
+	x.reopen(func(o *Options) { o.ShardBytes = bytes })
 	must(x.t, x.Compact(x.t.Context(), x.def.ID))
 }
 
@@ -143,11 +132,7 @@ func TestCostOfSamplingIdleTables(t *testing.T) {
 	inGarbageLab(t, func(x *garbageLab) {
 		defs := []*schema.Table{x.def}
 		for i := 1; i < testenv.Scale(50); i++ {
-			def, err := rowtest.ParseTable("k int | c int | v blob")
-			must(x.t, err)
-			def.Name = fmt.Sprint("idle", i)
-			copy(def.ID[:], def.Name)
-			defs = append(defs, def)
+			defs = append(defs, x.otherTable(fmt.Sprint("idle", i)))
 		}
 
 		costOf := x.countReads(defs...)
