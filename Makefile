@@ -17,7 +17,7 @@ GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.10.0
 PKG         ?= ./internal/test/sim ./...
 FUZZTIME    ?= 30s
 
-.PHONY: help up down demo site build test test-long test-hosts test-image test-memory test-real-size test-year test-steady test-concurrency soak fmt vet check lint vuln bench bench-all bench-store bench-peer bench-backup charts clients sim fuzz freeze pgo dist packages image
+.PHONY: help up down demo site build test test-long test-hosts test-image test-memory test-real-size test-overwrites test-year test-steady test-concurrency soak fmt vet check lint vuln bench bench-all bench-store bench-peer bench-backup charts clients sim fuzz freeze pgo dist packages image
 
 # With its default GOGC, the compiler spends a fifth of its time collecting garbage.
 build fmt vet lint: export GOGC ?= 400
@@ -155,6 +155,13 @@ test-real-size:
 	@mkdir -p $(BIN)
 	go test ./internal/test/e2e -count=1 -timeout 3h -v -run '^TestRealSize$$' -real-size=$(or $(MIB),1024) \
 		-real-size-fill=80 $(RATE:%=-soak-rate=%) -out=$(abspath $(BIN)/real-size.svg)
+
+# Overwrite the rows of three nodes whose ext4 volumes of MIB= (default 512) are 70% needed data, for LENGTH= (default
+# 2m) at RATE= requests per second (default 200), and print the p99 latencies with and without reclaiming. Needs Linux
+# and root.
+test-overwrites:
+	go test ./internal/test/e2e -count=1 -timeout 3h -v -run '^TestRealOverwrites$$' -real-size=$(or $(MIB),512) \
+		-overwrites=$(or $(LENGTH),2m) $(RATE:%=-soak-rate=%)
 
 # Simulate the failures of a year on twelve nodes whose disks fill from 72% to about 80%, and print a report for each
 # of SEEDS= seeds (default 5), starting with SEED=. A seed takes up to 11 GiB of memory, so PARALLEL= of them run at

@@ -48,6 +48,7 @@ type event struct {
 	revision    int32 // 0 until the row is written
 	// sent and acked are the Unix seconds of the write's first attempt and of its acknowledgement.
 	sent, acked int64
+	isPermanent bool // it is only overwritten, and never deleted or given a TTL
 }
 
 func (e event) random() uint64 {
@@ -55,11 +56,13 @@ func (e event) random() uint64 {
 }
 
 // isDeletion is true for a quarter of the writes after the first.
-func (e event) isDeletion() bool { return e.revision > 1 && e.random()%4 == 0 }
+func (e event) isDeletion() bool { return !e.isPermanent && e.revision > 1 && e.random()%4 == 0 }
 
 // ttl is short for a twentieth of the writes, long for another fifth, and otherwise 0.
 func (e event) ttl() time.Duration {
 	switch n := e.random() >> 8 % 20; {
+	case e.isPermanent:
+		return 0
 	case n == 0:
 		return eventShortTTL
 	case n <= 4:
@@ -95,10 +98,10 @@ func (e event) presence(began, ended int64) (must, may bool) {
 type events []event
 
 // withDevices returns the rows with those of further devices, which are not written yet.
-func (all events) withDevices(count int) events {
+func (all events) withDevices(count int, arePermanent bool) events {
 	for range count * eventsPerDevice {
 		i := int32(len(all))
-		all = append(all, event{device: i / eventsPerDevice, seq: i % eventsPerDevice})
+		all = append(all, event{device: i / eventsPerDevice, seq: i % eventsPerDevice, isPermanent: arePermanent})
 	}
 	return all
 }
@@ -169,6 +172,8 @@ func anyEvent(event) bool { return true }
 type eventLoad struct {
 	site   *realSize
 	events events
+	// onlyOverwrites makes all rows permanent, so that the needed data stays the same.
+	onlyOverwrites bool
 	// paused is held for reading during each request, including its retries.
 	paused sync.RWMutex
 	// The latencies include the retries.
@@ -209,7 +214,7 @@ func (l *eventLoad) fill(ctx context.Context, devices int) {
 	const window, batch = 20 * eventWorkers, 4
 	inFlight := make(chan struct{}, 8)
 	old := l.events.devices()
-	l.events = l.events.withDevices(devices)
+	l.events = l.events.withDevices(devices, l.onlyOverwrites)
 	l.run(func(w *eventWorker) {
 		for first := old; first < l.events.devices(); first += window {
 			for seq := 0; seq < eventsPerDevice; seq += batch {

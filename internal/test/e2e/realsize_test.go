@@ -27,7 +27,7 @@ import (
 )
 
 var (
-	realSizeFlag = flag.Int("real-size", 192, "MiB of disk per node in TestRealSize")
+	realSizeFlag = flag.Int("real-size", 192, "MiB of disk per node in TestRealSize and TestRealOverwrites")
 	// The default is low, because on the default disks a few seconds of writes and compactions take a fifth of the space.
 	realSizeFillFlag = flag.Int64("real-size-fill", 30, "percentage to which TestRealSize fills the disks")
 )
@@ -48,7 +48,10 @@ const (
 // its life, on volumes of limited size, under a load that checks every result. It reports the time and the disk space
 // that each step needs, and draws a chart into -out. make test-real-size runs it with gigabytes per node.
 func TestRealSize(t *testing.T) {
-	s := newRealSize(t)
+	s := newRealSize(t, realSizeNodes+1, realSizeBytes())
+	s.formCluster()
+	s.createEvents(eventsView("by_owner", "owner"))
+
 	ctx, cancel := context.WithCancel(t.Context())
 	var background sync.WaitGroup
 	defer background.Wait()
@@ -90,11 +93,13 @@ func TestRealSize(t *testing.T) {
 	t.Logf("failed attempts: %v\n%s", s.load.why, s.report())
 }
 
-// realSize is one run of TestRealSize.
+// realSize is one run of TestRealSize or TestRealOverwrites.
 type realSize struct {
 	*backupSite
 	load   *eventLoad
 	bucket string // the directory that the servers have at /mnt
+	// scaleBytes is the size of which a shard and the other fixed sizes are fractions; see shardShare.
+	scaleBytes int64
 	// volumes has the directories at which the test sees the disks of each server.
 	volumes [][]string
 	began   time.Time
@@ -126,8 +131,9 @@ func realSizeRate() uint64 { return max(1, *soakRateFlag*uint64(*realSizeFlag)/f
 // takes additional space.
 func realSizeWritePercent() int { return int(100-*realSizeFillFlag) / 2 }
 
-func newRealSize(t *testing.T) *realSize {
-	s := &realSize{backupSite: &backupSite{site: newSite(t, realSizeNodes+1)}, bucket: t.TempDir()}
+// newRealSize prepares servers with their volumes, and starts no node.
+func newRealSize(t *testing.T, servers int, scaleBytes int64) *realSize {
+	s := &realSize{backupSite: &backupSite{site: newSite(t, servers)}, bucket: t.TempDir(), scaleBytes: scaleBytes}
 	s.peaks = make([]int64, len(s.servers))
 	if err := os.Chmod(s.bucket, 0o755); err != nil {
 		t.Fatal(err)
@@ -139,12 +145,15 @@ func newRealSize(t *testing.T) *realSize {
 		s.configure(m)
 	}
 	s.servers[0].Run("install -d -o helenus /mnt/backup")
-	s.formCluster()
+	return s
+}
+
+// createEvents creates the table of the load, its index and some views.
+func (s *realSize) createEvents(views ...string) {
 	s.createOrders("'datacenter1': 3", s.members)
-	s.define(eventsTable+scaledCompaction(), eventsIndex, eventsView("by_owner", "owner"))
+	s.define(append([]string{eventsTable + s.scaledCompaction(), eventsIndex}, views...)...)
 	s.load = &eventLoad{site: s, why: map[string]int{}}
 	s.began = time.Now()
-	return s
 }
 
 // addVolumes gives a server its disk, or two of half the size.
@@ -173,12 +182,12 @@ const (
 )
 
 // scaledCompaction returns the options of size-tiered compaction, whose lowest tier would otherwise reach 50 MiB.
-func scaledCompaction() string {
+func (s *realSize) scaledCompaction() string {
 	return fmt.Sprintf(" WITH compaction = {'class': 'SizeTieredCompactionStrategy', 'min_sstable_size': %d}",
-		realSizeBytes()/shardShare/4)
+		s.scaleBytes/shardShare/4)
 }
 
-// diskVariable has the size of an agent's disk in bytes.
+// diskVariable passes realSize.scaleBytes to an agent.
 const diskVariable = "AGENT_DISK_BYTES"
 
 // scaleShards makes the test's own binary the agent of a server, because no setting changes the size of a shard.
@@ -188,7 +197,7 @@ func (s *realSize) scaleShards(m *machine.Machine) {
 		s.t.Fatal(err)
 	}
 	s.desk.Run(fmt.Sprintf("cp --remove-destination %s %s/helenus-agent", self, m.Programs))
-	m.Env = append(m.Env, fmt.Sprint(diskVariable, "=", realSizeBytes()))
+	m.Env = append(m.Env, fmt.Sprint(diskVariable, "=", s.scaleBytes))
 }
 
 // scaledThresholds returns the thresholds of an agent that scaleShards has installed.
@@ -200,12 +209,13 @@ func scaledThresholds() platform.Thresholds {
 
 // configure gives a server the settings of a new node.
 func (s *realSize) configure(m *machine.Machine) {
+	scaleMiB := s.scaleBytes >> 20
 	m.Settings = []string{fmt.Sprintf("memory_limit=%dMiB", realSizeMemory>>20), "metrics_address=0.0.0.0",
 		"materialized_views_enabled=true",
-		fmt.Sprintf("memtable_heap_space=%dMiB", *realSizeFlag/commitLogShare),
-		fmt.Sprintf("commitlog_total_space=%dMiB", *realSizeFlag/commitLogShare),
-		fmt.Sprintf("commitlog_segment_size=%dMiB", max(1, *realSizeFlag/segmentShare)),
-		fmt.Sprintf("min_free_space_per_drive=%dMiB", *realSizeFlag/shardShare)}
+		fmt.Sprintf("memtable_heap_space=%dMiB", scaleMiB/commitLogShare),
+		fmt.Sprintf("commitlog_total_space=%dMiB", scaleMiB/commitLogShare),
+		fmt.Sprintf("commitlog_segment_size=%dMiB", max(1, scaleMiB/segmentShare)),
+		fmt.Sprintf("min_free_space_per_drive=%dMiB", scaleMiB/shardShare)}
 	if m == s.withTwoDisks() {
 		m.Settings = append(m.Settings, "data_file_directories="+firstDisk+"/data,"+secondDisk+"/data")
 	}
@@ -216,7 +226,13 @@ func (s *realSize) formCluster() {
 	s.join(s.withTwoDisks(), "")
 }
 
-func (s *realSize) withTwoDisks() *machine.Machine { return s.servers[realSizeNodes-1] }
+// withTwoDisks returns the server that has two disks, or nil if there are too few.
+func (s *realSize) withTwoDisks() *machine.Machine {
+	if len(s.servers) < realSizeNodes {
+		return nil
+	}
+	return s.servers[realSizeNodes-1]
+}
 
 func (s *realSize) define(statements ...string) {
 	s.desk.Run(superuserCQL + `"` + strings.Join(statements, "; ") + `"`)
