@@ -105,13 +105,26 @@ func inGarbageLab(t *testing.T, test func(x *garbageLab), options ...string) {
 
 // reopen restarts the store with other options.
 func (x *garbageLab) reopen(change func(*Options)) {
-	must(x.t, x.Close())
 	o := x.opts
 	change(&o)
+	x.restart(o, x.def)
+}
+
+func (x *garbageLab) restart(o Options, defs ...*schema.Table) {
+	must(x.t, x.Close())
 
 	var err error
-	x.Store, err = Open(o, schemaOf(x.def), 1)
+	x.Store, err = Open(o, schemaOf(defs...), 2)
 	must(x.t, err)
+}
+
+// otherTable returns the definition of a further table, for restart.
+func (x *garbageLab) otherTable(name string) *schema.Table {
+	def, err := rowtest.ParseTable("k int | c int | v blob")
+	must(x.t, err)
+	def.Name = name
+	copy(def.ID[:], name)
+	return def
 }
 
 // change writes the rows from first up to end. Row n is in the partition n modulo partitions.
@@ -195,14 +208,8 @@ func TestGarbageIsMeasured(t *testing.T) {
 			x.remove(labRows, labRows*3/2, 1)
 			x.flush()
 		}},
-		{"needed rows that compress well, in the same partitions", 0.48, func(x *garbageLab) {
-			x.change(labRows, 2*labRows, labRows, func(b *row.Builder, _ int, now time.Time) {
-				zeros := make([]byte, 8*valueBytes)
-				b.Cell(x.def.Column("v"), row.Cell{Timestamp: now.UnixMicro(), LocalTime: row.NoDeletionTime, Value: zeros})
-			})
-			must(x.t, x.Compact(x.t.Context(), x.def.ID))
-			x.put(0, labRows, math.MaxInt32, 0)
-		}},
+		{"needed rows that compress well, in the same partitions", 0.48, overwriteBesideZeros(labRows)},
+		{"needed rows that compress well, in their own partitions", 0.48, overwriteBesideZeros(math.MaxInt32)},
 		{"duplicates", 0.5, func(x *garbageLab) {
 			e, err := x.Export(x.t.Context(), x.def.ID, []token.Range{token.Whole()})
 			must(x.t, err)
@@ -222,11 +229,24 @@ func TestGarbageIsMeasured(t *testing.T) {
 
 				g := x.Garbage(x.def.ID)
 				got := float64(g.GarbageBytes) / float64(g.Bytes)
+				x.t.Logf("%.2f is garbage", got)
 				if g.MeasuredAt.IsZero() || math.Abs(got-tt.want) > 0.08 || (tt.want == 0 && got > 0) {
 					x.t.Errorf("%.2f is garbage, want %.2f: %+v", got, tt.want, g)
 				}
 			}, "enabled", "false")
 		})
+	}
+}
+
+// overwriteBesideZeros adds large rows that compress well to the SSTables of the first rows, and overwrites the latter.
+func overwriteBesideZeros(partitions int) func(x *garbageLab) {
+	return func(x *garbageLab) {
+		x.change(labRows, 2*labRows, partitions, func(b *row.Builder, _ int, now time.Time) {
+			zeros := make([]byte, 8*valueBytes)
+			b.Cell(x.def.Column("v"), row.Cell{Timestamp: now.UnixMicro(), LocalTime: row.NoDeletionTime, Value: zeros})
+		})
+		must(x.t, x.Compact(x.t.Context(), x.def.ID))
+		x.put(0, labRows, math.MaxInt32, 0)
 	}
 }
 
@@ -277,6 +297,48 @@ func TestTimeWindowsBesideAPermanentRow(t *testing.T) {
 			t.Errorf("%d SSTables after %d steps, want 3 after at most two steps per expired window", files, steps)
 		}
 	}, "class", "TimeWindowCompactionStrategy")
+}
+
+// TestSlowMergesLeaveAWorkerForReclaiming has as many endless merges waiting as there are workers.
+func TestSlowMergesLeaveAWorkerForReclaiming(t *testing.T) {
+	inGarbageLab(t, func(x *garbageLab) {
+		x.put(0, 4*labRows, math.MaxInt32, 0)
+		must(x.t, x.Compact(x.t.Context(), x.def.ID))
+
+		o := x.opts
+		o.Compactors = 2
+		o.CompactionThrottle = func(ctx context.Context, _ int64) error {
+			<-ctx.Done()
+			return ctx.Err()
+		}
+		defs := []*schema.Table{x.def, x.otherTable("a"), x.otherTable("b")}
+		x.restart(o, defs...)
+		enable := func(on bool) {
+			for _, def := range defs {
+				x.Compactor.SetEnabled(def.ID, on)
+			}
+		}
+
+		enable(false)
+		x.put(0, 3*labRows, math.MaxInt32, 0)
+		for _, x.def = range defs[1:] {
+			for i := range 4 {
+				x.put(300*i, 300*(i+1), math.MaxInt32, 0)
+			}
+		}
+		u, err := x.disk.DiskUsage("/")
+		must(x.t, err)
+		x.disk.SetCapacity(int64(u.Total-u.Free) + 4<<20)
+		time.Sleep(time.Hour)
+
+		enable(true)
+		time.Sleep(time.Hour)
+		volumes, err := x.Volumes()
+		must(x.t, err)
+		if v := volumes[0]; v.GarbageBytes > v.FreeBytes || len(x.Compactor.Running()) == 0 {
+			x.t.Errorf("%+v beside %d merges", v, len(x.Compactor.Running()))
+		}
+	}, "min_threshold", "32")
 }
 
 // TestIdleTableIsNotSampledAgain also checks that a table within its budget is left alone.
