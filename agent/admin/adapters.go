@@ -188,6 +188,12 @@ func (s *storage) Shortage() *report.Shortage {
 	return out
 }
 
+// TableDirBytes implements diagnose.Storage.
+func (s *storage) TableDirBytes() int64 {
+	total, _ := s.store.LoadMeter.DiskBytes(func(string) bool { return true })
+	return total
+}
+
 // HintBytes implements diagnose.Storage.
 func (s *storage) HintBytes() (total int64) {
 	for _, h := range s.hints.Hosts() {

@@ -10,7 +10,7 @@ import (
 	"helenus/store"
 )
 
-// Storage reports what the node keeps on its volumes. Only SnapshotBytes and Shortage may read directories.
+// Storage reports what the node keeps on its volumes. Only SnapshotBytes, TableDirBytes and Shortage may read directories.
 type Storage interface {
 	DataVolumes() ([]store.Volume, error)
 	// StuckShare returns the fraction of the node's garbage that has a compact.Obstacle.
@@ -18,6 +18,7 @@ type Storage interface {
 	SnapshotBytes() (map[string]int64, error) // see snapshot.Catalog.ExclusiveBytes
 	// Shortage returns nil unless the data volumes are full. It fills in only what the live SSTables show.
 	Shortage() *report.Shortage
+	TableDirBytes() int64 // the size of all files in the directories of tables
 	HintBytes() int64
 	// CommitLogBytes returns the size of the commit log's files, and the part of it that only the archive needs.
 	CommitLogBytes() (total, retained int64)
@@ -82,18 +83,22 @@ func (a *Admin) shortage() *report.Shortage {
 	}
 
 	_ = a.measureSnapshots() // the last measurement will do
+
 	c := a.opts.Config
+	var headroomBytes int64
+	otherBytes := -a.opts.Storage.TableDirBytes()
 	for _, v := range a.volumes() {
 		if !slices.Contains(c.DataDirectories, v.Directory) {
 			continue
 		}
 		out.SnapshotBytes += v.SnapshotBytes
+		headroomBytes += v.HeadroomBytes
+		otherBytes += v.UsedBytes() - v.CommitLogBytes - v.HintBytes - v.RootReservedBytes - c.DiskReserveBytes
+	}
 
-		// The node's own unfinished SSTables and small files are among the other files too, but fit into the headroom.
-		ownBytes := v.RootReservedBytes + max(c.DiskReserveBytes, 2*c.CommitLogSegmentBytes)
-		if foreign := v.OtherBytes - ownBytes; foreign > v.HeadroomBytes {
-			out.ForeignBytes += foreign
-		}
+	// Less than the headroom may be the node's own small files, and the overhead of the file system.
+	if otherBytes > headroomBytes {
+		out.ForeignBytes = otherBytes
 	}
 	return out
 }

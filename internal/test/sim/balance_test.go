@@ -672,6 +672,7 @@ func TestRunByTrafficIsJudgedByActualRequests(t *testing.T) {
 		read(4400)
 		r.mustCtl(favorite, "balance run --by traffic --background")
 		r.RunUntil(5*time.Minute, func() bool { return strings.HasPrefix(runOf(favorite).Reason, "counting") })
+		r.RunUntil(5*time.Second, r.agreed) // a node starts to count when it learns of the last move
 		read(4400)
 		r.RunUntil(5*time.Minute, func() bool { return runOf(favorite).State.Over() })
 		r.matches(r.mustCtl(favorite, "balance status"), `Result +: .* traffic, mostly because of the choice of`, true)

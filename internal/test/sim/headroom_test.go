@@ -196,7 +196,8 @@ func TestOneFullNodeIsRelieved(t *testing.T) {
 const ballastRowBytes = 8 << 10
 
 func ballastTable(keyspace string) string {
-	return "CREATE TABLE " + keyspace + ".ballast (k bigint PRIMARY KEY, v blob)"
+	return fmt.Sprintf("CREATE TABLE %s.ballast (k bigint PRIMARY KEY, v blob) WITH compaction = "+
+		"{'class': 'SizeTieredCompactionStrategy', 'min_sstable_size': %d}", keyspace, shardBytes/4)
 }
 
 // writeBallast writes rows that cannot be compressed, and flushes them.
