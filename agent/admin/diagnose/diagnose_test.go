@@ -120,9 +120,9 @@ func (failingFlushes) LargestSSTable() (table string, bytes int64) { return "ks.
 func TestReplaceableBytes(t *testing.T) {
 	a := New(Options{Subsystems: failingFlushes{}, Now: time.Now, FS: vfstest.NewMem(), Config: &config.Config{
 		DataDirectories: []string{"/a", "/b"}, CommitLogDirectory: "/log",
-		MemtableHeapBytes: 1000, CommitLogTotalBytes: 1100, DiskReserveBytes: 50}})
+		CommitLogTotalBytes: 1100, DiskReserveBytes: 50}})
 	data := []report.Volume{{Directory: "/a", TotalBytes: 7000, FreeBytes: 1, RootReservedBytes: 900},
-		{Directory: "/b", TotalBytes: 7000, FreeBytes: 2}}
+		{Directory: "/b", TotalBytes: 7000, FreeBytes: 2, HeadroomBytes: 2000}}
 	want := report.DataSpace{TotalBytes: 14000, FreeBytes: 3, ReplaceableBytes: 9000, LargestSSTableBytes: 7,
 		LargestSSTableOf: "ks.t"}
 	if got := a.dataSpace(data); got != want {
