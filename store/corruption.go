@@ -15,6 +15,7 @@ import (
 	"helenus/internal/vfs"
 	"helenus/store/compact"
 	"helenus/store/row"
+	"helenus/store/snapshot"
 	"helenus/store/sstable"
 )
 
@@ -452,7 +453,7 @@ func (t *table) scrub(ctx context.Context, f *sstable.Table, sum *ScrubResult) e
 	}
 	if !sum.noSnapshot {
 		err = s.Snapshots.catalog.TakeTimed(t.forSnapshot([]*sstable.Table{f}, s.opts.Cluster.Describe()),
-			"scrub-%d-%s", s.opts.Now(), s.opts.AutoSnapshotTTL)
+			snapshot.ScrubTag, s.opts.Now(), s.opts.AutoSnapshotTTL)
 	}
 	if err != nil {
 		c.unregister()

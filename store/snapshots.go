@@ -31,6 +31,7 @@ func newSnapshots(s *Store) *Snapshots {
 		ExpiryNow:  s.opts.ExpiryNow,
 		ListTables: s.opts.listTableDirs,
 		HoldSchema: sn.holdSchema,
+		IsHealing:  sn.isHealing,
 	})
 	return sn
 }
@@ -109,6 +110,18 @@ func (sn *Snapshots) holdSchema(id schema.TableID) (exists bool, release func())
 	sn.store.schemaMutex.Lock()
 	hasID := func(t *table) bool { return t.def.Load().PublicID() == id }
 	return slices.ContainsFunc(sn.store.sortedTables(), hasID), sn.store.schemaMutex.Unlock
+}
+
+// isHealing implements snapshot.Options.IsHealing.
+func (sn *Snapshots) isHealing(id schema.TableID) bool {
+	// A scrub records its loss before it ends, so in this order one of the two checks sees it.
+	scrubs := func(c CompactionInfo) bool { return c.Kind == Scrub && c.Table.PublicID() == id }
+	if slices.ContainsFunc(sn.store.Compactor.Running(), scrubs) {
+		return true
+	}
+
+	lacks := func(l TableLoss) bool { return l.Table.PublicID() == id && len(l.Missing) > 0 }
+	return slices.ContainsFunc(sn.store.Losses(), lacks)
 }
 
 func (t *table) forSnapshot(files []*sstable.Table, cluster *snapshot.Cluster) snapshot.Table {

@@ -169,6 +169,9 @@ func TestInit(t *testing.T) {
 		t.Errorf("config after init = %+v, want the given cluster name, 4 tokens, a secured cluster, "+
 			"mandatory client TLS, authentication and authorization", c)
 	}
+	if ttl := loaded.Config.AutoSnapshotTTL; ttl != 7*24*time.Hour {
+		t.Errorf("automatic snapshots expire after %v, want a week", ttl)
+	}
 	if err := testProgram.Run(t.Context(), []string{"--config", file, "--check"}); err != nil {
 		t.Errorf("--check: %v", err)
 	}

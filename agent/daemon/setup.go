@@ -154,6 +154,7 @@ func (s *setup) render() (string, *config.Config, error) {
 		"rpc_address": address, "endpoint_snitch": gossipingSnitch,
 		"data_file_directories": "[" + strings.Join(data, ", ") + "]",
 		"commitlog_directory":   strconv.Quote(filepath.Join(s.data[0], "commitlog")),
+		"auto_snapshot_ttl":     "7d",
 	}
 	if s.file == "-" && s.datacenter+s.rack == "" {
 		values["endpoint_snitch"] = "SimpleSnitch" // needs no second file

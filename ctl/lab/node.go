@@ -113,6 +113,7 @@ endpoint_snitch: GossipingPropertyFileSnitch
 data_file_directories: [%s]
 commitlog_directory: %s
 hints_directory: %s
+auto_snapshot_ttl: 7d
 listen_address: %s
 storage_port: %d
 rpc_address: %s

@@ -42,6 +42,8 @@ type Options struct {
 	ListTables func() []TableDirs
 	// HoldSchema reports whether a table with a PublicID exists, and blocks schema changes until release is called.
 	HoldSchema func(schema.TableID) (exists bool, release func())
+	// IsHealing reports whether the table with a PublicID is being scrubbed, or still lacks partitions. It may be nil.
+	IsHealing func(schema.TableID) bool
 }
 
 // A Catalog manages the snapshots of one store. It is safe for concurrent use.
@@ -120,6 +122,8 @@ type Info struct {
 	TrueSSTableBytes int64
 	SSTables         int
 	Dirs             []string // the directories that hold its files, the one with the manifest first
+
+	held bool // it outlasts Expires; see Catalog.holds
 }
 
 const (
@@ -201,10 +205,21 @@ func (s *Catalog) scan() (out []snapshotDir, err error) {
 			if err := x.readManifest(s.opts.FS); err != nil {
 				s.opts.Log.Warn("cannot read snapshot manifest", "dirs", x.dirs, "error", err)
 			}
+			x.held = s.holds(&x)
 			out = append(out, x)
 		}
 	}
 	return out, nil
+}
+
+// holds reports whether a snapshot must not expire yet. Until the table has healed, the snapshot of a scrub may have
+// the only copy of the partitions that the scrub has dropped.
+func (s *Catalog) holds(x *snapshotDir) bool {
+	isComplete := x.Expires.Unix() > 0 // see link
+	if !isComplete || !strings.HasPrefix(x.Tag, scrubPrefix) {
+		return false
+	}
+	return s.opts.IsHealing != nil && s.opts.IsHealing(x.of.ID)
 }
 
 func snapshotDirs(tables []string, tag string) (out []string) {
@@ -248,7 +263,9 @@ func (x *snapshotDir) readManifest(fsys vfs.FS) error {
 	return nil
 }
 
-func (x *Info) expired(now time.Time) bool { return !x.Expires.IsZero() && !x.Expires.After(now) }
+func (x *Info) expired(now time.Time) bool {
+	return !x.held && !x.Expires.IsZero() && !x.Expires.After(now)
+}
 
 // measure sums up the sizes of the files.
 func (x *snapshotDir) measure(fsys vfs.FS) error {
@@ -460,7 +477,10 @@ func (s *Catalog) TakeTimed(t Table, format string, at time.Time, ttl time.Durat
 const (
 	DroppedTag   = "dropped-%d-%s"
 	TruncatedTag = "truncated-%d-%s"
+	ScrubTag     = scrubPrefix + "%d-%s"
 )
+
+const scrubPrefix = "scrub-"
 
 // TakeDropped is like TakeTimed, for a table that was dropped or truncated at the given time. Calls for different
 // tables run concurrently.

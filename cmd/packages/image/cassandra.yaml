@@ -4,3 +4,6 @@
 cluster_name: Test Cluster
 authenticator: AllowAllAuthenticator
 authorizer: AllowAllAuthorizer
+
+# How long to keep the snapshots that DROP, TRUNCATE and scrub take. 0s keeps them until `ctl clearsnapshot`.
+auto_snapshot_ttl: 7d
