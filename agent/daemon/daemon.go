@@ -1,5 +1,6 @@
 // Package daemon runs an agent as an operating system process: it parses the command line, loads the
-// configuration, tunes the Go runtime and notifies systemd. It also implements "helenus-agent init" and "join".
+// configuration, tunes the Go runtime and notifies systemd. It also implements "helenus-agent init", "join" and
+// "ring".
 //
 // cmd/helenus-agent calls Run, and so do the end-to-end tests that need an agent with another clock.
 package daemon
@@ -49,6 +50,7 @@ Usage:
   helenus-agent init [flags] [FILE]                  Create a cluster whose first node is this host
   helenus-agent join ADDRESS TOKEN [flags] [FILE]    Add this host to a cluster
   helenus-agent init --ec2 [flags] [FILE]            Create or join a cluster on EC2; see init --ec2 --help
+  helenus-agent ring URL [flags]                     Print the tokens and racks of a backup, for init and join
 
 Examples:
   helenus-agent --config /etc/helenus/helenus.yaml
@@ -90,6 +92,9 @@ func (p Program) Run(ctx context.Context, args []string) error {
 	}
 	if len(args) > 0 && args[0] == "join" {
 		return newSetup(os.Stdout, p.Now).join(ctx, args[1:])
+	}
+	if len(args) > 0 && args[0] == "ring" {
+		return PrintRing(ctx, os.Stdout, bucketOpener(""), args[1:])
 	}
 	flags := flag.NewFlagSet("helenus-agent", flag.ContinueOnError)
 	file := flags.String("config", "",

@@ -99,15 +99,11 @@ func (s *setup) flags(command, usage string) *flag.FlagSet {
 // parse parses flags, which may come between the arguments. It expects the required arguments and an optional FILE,
 // and returns the required ones.
 func (s *setup) parse(f *flag.FlagSet, args []string, required ...string) (values []string, err error) {
-	for {
-		if err := f.Parse(args); err != nil {
-			return nil, err
-		}
-		if f.NArg() == 0 {
-			break
-		}
-		values, args = append(values, f.Arg(0)), f.Args()[1:]
+	values, err = parseInterspersed(f, args)
+	if err != nil {
+		return nil, err
 	}
+
 	s.given, s.file = map[string]bool{}, defaultConfigPath
 	if config.InImage(os.Environ()) {
 		s.file = imageConfigPath
@@ -124,6 +120,19 @@ func (s *setup) parse(f *flag.FlagSet, args []string, required ...string) (value
 		s.file = values[n]
 	}
 	return values, nil
+}
+
+// parseInterspersed parses flags that may come between the arguments, and returns the arguments.
+func parseInterspersed(f *flag.FlagSet, args []string) (values []string, _ error) {
+	for {
+		if err := f.Parse(args); err != nil {
+			return nil, err
+		}
+		if f.NArg() == 0 {
+			return values, nil
+		}
+		values, args = append(values, f.Arg(0)), f.Args()[1:]
+	}
 }
 
 // resolveAddress replaces an --address that is auto or a network interface by an IP address. The configuration gets the

@@ -12,6 +12,8 @@ helenus_settings: {}
 helenus_address: "{{ ansible_host | default(inventory_hostname) }}"
 helenus_datacenter: datacenter1
 helenus_rack: rack1
+helenus_partitioner: ""
+helenus_tokens: ""
 helenus_data_directories: [/var/lib/helenus]
 
 helenus_consistency: LOCAL_QUORUM

@@ -24,4 +24,7 @@ helenus_reserved_settings:
 # The service starts only after helenus_settings is written, because some settings apply only to a node's first start.
 helenus_setup_flags: >-
   {{ ['--no-start', '--address', helenus_address, '--dc', helenus_datacenter, '--rack', helenus_rack]
+     + (['--set', 'partitioner=' ~ helenus_partitioner] if helenus_partitioner else [])
+     + (['--set', 'num_tokens=' ~ helenus_tokens.split(',') | length, '--set', 'initial_token=' ~ helenus_tokens]
+        if helenus_tokens else [])
      + ['--data'] | product(helenus_data_directories) | flatten }}

@@ -1,0 +1,69 @@
+package daemon
+
+import (
+	"net/netip"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"helenus"
+	"helenus/internal/meta"
+	"helenus/internal/ring"
+	"helenus/internal/token"
+)
+
+// ringWithRack returns a ring of one node, and a second one that owns no tokens yet.
+func ringWithRack(rack helenus.Rack) *meta.State {
+	return &meta.State{Partitioner: token.Murmur3Partitioner{}, Topology: ring.NewTopology([]ring.Node{
+		{Endpoint: netip.MustParseAddrPort("10.0.0.1:7000"), Datacenter: "east", Rack: rack,
+			Tokens: []token.Token{token.FromInt64(-5), token.FromInt64(700)}},
+		{HostID: helenus.HostID{1}},
+	})}
+}
+
+func TestInitAcceptsRing(t *testing.T) {
+	text, err := formatRing(ringWithRack("b"), false)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	dir := t.TempDir()
+	file := filepath.Join(dir, "helenus.yaml")
+	flags := strings.Fields(strings.TrimPrefix(text, "\n# 10.0.0.1\n"))
+	out, err := setUp(t, append([]string{"init", "--data", dir, file}, flags...)...)
+	if err != nil || !strings.Contains(out, "datacenter east, rack b") {
+		t.Fatalf("init %s: %v\n%s", flags, err, out)
+	}
+
+	loaded, err := load(file, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if c := loaded.Config; !slices.Equal(c.InitialToken, []string{"-5", "700"}) || c.Partitioner != "Murmur3Partitioner" {
+		t.Errorf("the node has the tokens %q of %s", c.InitialToken, c.Partitioner)
+	}
+}
+
+func TestRingAsInventory(t *testing.T) {
+	const want = `helenus:
+  hosts:
+    "10.0.0.1":
+      helenus_datacenter: "east"
+      helenus_rack: "rack 1"
+      helenus_partitioner: org.apache.cassandra.dht.Murmur3Partitioner
+      helenus_tokens: "-5,700"
+`
+	if got, err := formatRing(ringWithRack("rack 1"), true); err != nil || got != want {
+		t.Errorf("got %v and\n%s", err, got)
+	}
+}
+
+func TestRingRefusesHostileNames(t *testing.T) {
+	for _, rack := range []helenus.Rack{"{{ lookup('pipe', 'id') }}", "$(id)", "a\n", "\x1b[2J"} {
+		got, err := formatRing(ringWithRack(rack), true)
+		if err == nil || strings.ContainsAny(err.Error(), "\n\x1b") {
+			t.Errorf("rack %q: got %q and %q", rack, got, err)
+		}
+	}
+}
