@@ -154,6 +154,14 @@ func (w *worker) fileTasks(host helenus.HostID, x portion) (tasks []task) {
 // is a replica of their rows. Its tasks are numbered from first on, and it returns the next number.
 func (w *worker) readChain(ctx context.Context, part *chain.Part, first int) (next int, _ error) {
 	tasks := w.readerTasks(part)
+
+	// Compactions are cheaper while the disk has space, so do not wait until it is full.
+	var remaining int64
+	for _, t := range tasks[min(w.saved.Tasks-first, len(tasks)):] {
+		remaining += t.space.kept
+	}
+	w.compactUnlessFits(remaining)
+
 	if err := w.downloadAll(ctx, tasks, first); err != nil {
 		return 0, err
 	}
@@ -229,10 +237,6 @@ func (w *worker) saveGroup(ctx context.Context) error {
 
 // downloadGroup runs the first few of the remaining tasks. They are fewer as the disk fills up.
 func (w *worker) downloadGroup(ctx context.Context, tasks []task) error {
-	free, reserve, err := w.opts.Store.Space()
-	if err != nil {
-		return err
-	}
 	var pending []int
 	var needed int64
 	for i, t := range tasks[:min(len(tasks), groupTasksMax)] {
@@ -240,14 +244,14 @@ func (w *worker) downloadGroup(ctx context.Context, tasks []task) error {
 			continue
 		}
 		isLarge := needed >= groupBytes && len(pending) >= transfersMax
-		fills := len(pending) > 0 && needed+t.space.peak() > free-reserve
+		fills := len(pending) > 0 && w.opts.Store.CheckSpaceFor(needed+t.space.peak()) != nil
 		if isLarge || fills {
 			break
 		}
 		pending = append(pending, i)
 		needed += t.space.peak()
 	}
-	if err := w.opts.Store.CheckSpaceFor(needed); err != nil {
+	if err := w.awaitSpace(ctx, needed); err != nil {
 		return err
 	}
 	// A failure does not interrupt the running tasks, because the rows of half a chunk would be loaded again.
@@ -377,7 +381,7 @@ func (w *worker) replay(
 			}
 			if t := tables[id]; t != nil && at.Compare(t.From) > 0 &&
 				contains(t.Ranges, w.state.Partitioner.Token(key)) {
-				buf, err = w.load(buf, id, update)
+				buf, err = w.load(ctx, buf, id, update)
 			}
 			return err
 		})
@@ -404,28 +408,13 @@ func eachUpdate(mutation []byte, visit func(update []byte) error) error {
 }
 
 // load applies an update of a table in the backup to its staged table. It returns buf for reuse.
-func (w *worker) load(buf []byte, id schema.TableID, update []byte) ([]byte, error) {
+func (w *worker) load(ctx context.Context, buf []byte, id schema.TableID, update []byte) ([]byte, error) {
 	buf = row.AppendUpdateAs(buf[:0], w.job.Mask.apply(id), update)
-	err := w.put(buf)
+	err := w.put(ctx, buf)
 	if errors.Is(err, store.ErrInvalidUpdate) {
 		err = fatalError{err}
 	}
 	return buf, err
-}
-
-// spaceCheckBytes is how many bytes of updates are loaded between two checks of the free space.
-const spaceCheckBytes = 32 << 10
-
-// put applies an update to a staged table, unless the disk is nearly full. The plan knows neither how much the log
-// takes in SSTables nor how much the chains differ, and a full disk would stop the writes to the live tables.
-func (w *worker) put(update []byte) error {
-	if size := int64(len(update)); w.allowance.Add(-size) < 0 {
-		if err := w.opts.Store.CheckSpaceFor(size); err != nil {
-			return err
-		}
-		w.allowance.Store(spaceCheckBytes)
-	}
-	return w.opts.Store.Load(update)
 }
 
 // applyBatches completes the logged batches that a chain's node had stored at the restore point, as it would have done
@@ -446,7 +435,7 @@ func (w *worker) applyBatches(ctx context.Context) error {
 				s.PurgePolicy(t).Expired(began, at.UnixMilli()) {
 				return ctx.Err()
 			}
-			buf, err = w.load(buf, id, update)
+			buf, err = w.load(ctx, buf, id, update)
 			return err
 		})
 	})
@@ -474,7 +463,7 @@ func (w *worker) selectRounds(ctx context.Context, part *chain.Part) error {
 			return contains(contributed[id], w.state.Partitioner.Token(key))
 		}, func(update []byte) error {
 			buf = row.AppendUpdateAs(buf[:0], selected.ID, update)
-			return cmp.Or(w.put(buf), ctx.Err())
+			return cmp.Or(w.put(ctx, buf), ctx.Err())
 		})
 	})
 	if err == nil {
@@ -514,7 +503,7 @@ func (w *worker) applyRounds(ctx context.Context) error {
 		return w.opts.Ledger.NewestRounds(ps, w.src.state, w.job.Point.Time,
 			func(id schema.TableID, at token.Token, update []byte) (err error) {
 				if contains(byTable[id], at) {
-					buf, err = w.load(buf, id, update)
+					buf, err = w.load(ctx, buf, id, update)
 				}
 				return cmp.Or(err, ctx.Err())
 			})

@@ -115,6 +115,8 @@ func (r *Restorer) status(s *meta.State, j *run) report.Restore {
 		}
 		switch {
 		case !slices.Contains(workers, hosts[i]):
+		case errors.Is(x.err, errDown):
+			out.Waiting = append(out.Waiting, x.err.Error()+"; start it, or replace it if it is lost")
 		case x.err != nil:
 			out.Waiting = append(out.Waiting, x.err.Error())
 		case j.isAt(x.Mask, x.Step):

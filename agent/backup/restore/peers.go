@@ -1,6 +1,7 @@
 package restore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -90,6 +91,8 @@ func (p *polled) CallDone(c *wire.Call) {
 	p.done()
 }
 
+var errDown = errors.New("is down")
+
 // poll asks some nodes at once. It takes at most pollTimeout.
 func (r *Restorer) poll(s *meta.State, hosts []helenus.HostID, q pollRequest) []polled {
 	out := make([]polled, len(hosts))
@@ -102,7 +105,7 @@ func (r *Restorer) poll(s *meta.State, hosts []helenus.HostID, q pollRequest) []
 		}
 		p.address = n.Broadcast.Addr().String()
 		if !r.opts.Members.Alive(host) {
-			p.err = fmt.Errorf("node %s is down", p.address)
+			p.err = fmt.Errorf("node %s %w", p.address, errDown)
 			continue
 		}
 		wg.Add(1)
@@ -166,13 +169,21 @@ func (r *Restorer) keys(j *run) (bucket.Keys, error) {
 		return r.parseKeys("")
 	}
 	s := r.opts.Metadata.State()
+	var unasked error
 	for _, hosts := range [][]helenus.HostID{{r.opts.Self}, members(s)} {
 		for _, x := range r.poll(s, hosts, pollRequest{KeyOf: j.ID}) {
 			if x.Key != "" {
 				r.holdKey(j.ID, x.Key)
 				return r.parseKeys(x.Key)
 			}
+			unasked = cmp.Or(unasked, x.err)
 		}
+	}
+
+	// A node that has just started sees its peers as down, although they have the key.
+	if unasked != nil {
+		return bucket.Keys{}, fmt.Errorf("waiting for the private key from another node: %w; if that lasts, run "+
+			"ctl restore watch --key FILE", unasked)
 	}
 	return bucket.Keys{}, errKeyLost
 }

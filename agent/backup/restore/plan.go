@@ -21,6 +21,8 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/meta/ddl"
+	"helenus/internal/ring"
+	"helenus/internal/token"
 )
 
 // draft is a run that has been planned, but not started.
@@ -177,6 +179,7 @@ func (r *Restorer) describe(d *draft) error {
 		}
 		p.Warnings = append(p.Warnings, renamed...)
 		d.describeSchema(s.Schema, after, keyspaces, m, e)
+		d.warnOfOtherRing(s, e)
 	}
 	if s.Movement != nil {
 		d.warn("data is moving between nodes; the restore starts when that has finished")
@@ -191,6 +194,50 @@ func (r *Restorer) describe(d *draft) error {
 		p.Nodes = append(p.Nodes, n)
 	}
 	return d.checkSpace(a.Nodes, e)
+}
+
+// warnOfOtherRing says what it costs if the ring of s is not that of the restore point.
+func (d *draft) warnOfOtherRing(s *meta.State, e estimate) {
+	if slices.Equal(shapeOf(s.Topology), shapeOf(d.src.state.Topology)) {
+		return
+	}
+
+	var once int64
+	for _, part := range d.plan.Parts {
+		once += logBytes(part) + chain.TotalSize(part.Paxos.Files) + chain.TotalSize(part.Batches.Files)
+		for _, t := range part.Tables {
+			once += chain.TotalSize(filesIn(&t, t.Ranges))
+		}
+	}
+
+	remedy := ""
+	if s.ClusterID != d.src.Cluster.ID {
+		remedy = "; to avoid that, create the cluster with the flags that helenus-agent ring prints"
+	}
+	d.warn("the ring differs from that of the restore point, so the nodes download %s for a backup of %s, rewrite "+
+		"the SSTables that span their ranges, and send each other about %s%s", bytesize.Format(e.downloaded),
+		bytesize.Format(once), bytesize.Format(e.collected), remedy)
+}
+
+// placedToken is a token with its node, rack and datacenter. Each is named by its lowest token, because their real
+// names do not affect which nodes share a range.
+type placedToken struct{ token, node, rack, datacenter token.Token }
+
+// shapeOf returns the tokens of a ring in an order that depends only on them.
+func shapeOf(topology *ring.Topology) (shape []placedToken) {
+	nodes := slices.DeleteFunc(slices.Clone(topology.Nodes()), func(n *ring.Node) bool { return len(n.Tokens) == 0 })
+	slices.SortFunc(nodes, func(a, b *ring.Node) int { return a.Tokens[0].Compare(b.Tokens[0]) })
+
+	for _, n := range nodes {
+		inDatacenter := func(other *ring.Node) bool { return other.Datacenter == n.Datacenter }
+		inRack := func(other *ring.Node) bool { return inDatacenter(other) && other.Rack == n.Rack }
+		rack := nodes[slices.IndexFunc(nodes, inRack)].Tokens[0]
+		datacenter := nodes[slices.IndexFunc(nodes, inDatacenter)].Tokens[0]
+		for _, t := range n.Tokens {
+			shape = append(shape, placedToken{t, n.Tokens[0], rack, datacenter})
+		}
+	}
+	return shape
 }
 
 // checkSpace returns an error if the SSTables of a restore do not fit on a node. hosts is parallel to d.shown.Nodes.
@@ -210,8 +257,9 @@ func (d *draft) checkSpace(hosts []helenus.HostID, e estimate) error {
 		short = append(short, n.Address)
 	}
 	if len(short) > 0 {
-		d.warn("the writes since the last base backup may not fit on %d of %d nodes, such as %s; if they do not, the "+
-			"restore waits until you free some space", len(short), len(hosts), short[0])
+		d.warn("the writes since the last base backup may not fit on %d of %d nodes, such as %s; those nodes compact "+
+			"the rows as they load them, and wait for more space only if the result does not fit either",
+			len(short), len(hosts), short[0])
 	}
 	return nil
 }

@@ -80,6 +80,8 @@ type Restorer struct {
 	done atomic.Int64 // bytes processed in the current step
 	// parts are those that this node downloads from. Only work uses them.
 	parts partCache
+	// compacting is the attempt whose staged tables are compacted for lack of space, or nil.
+	compacting atomic.Pointer[mask]
 
 	mu       checked.Mutex // guards the fields below
 	progress progress

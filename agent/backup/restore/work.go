@@ -110,6 +110,9 @@ func (r *Restorer) work(ctx context.Context, s *meta.State) error {
 		)
 	})
 	w := &worker{Restorer: r, job: j, state: s, step: j.Steps[j.Step], tables: stagedTables(s.Schema.Staged)}
+	if w.step.Phase == report.RestoreCollect {
+		watcher.Go(func() { w.compactIfStreamWaits(ctx) })
+	}
 	err := w.run(ctx)
 	if err == nil || ctx.Err() != nil {
 		return nil
@@ -155,20 +158,15 @@ func (w *worker) run(ctx context.Context) (err error) {
 
 // prepare finds this node's share of the work on the staged tables.
 func (w *worker) prepare(ctx context.Context) (err error) {
-	// Compactions would mix other nodes' rows into this node's SSTables, and invalidate the saved hashes.
-	w.enableCompactions(false)
+	// Compactions would mix other nodes' rows into this node's SSTables, and invalidate the saved hashes. So they run
+	// only if the disk is too small without them.
+	w.enableCompactions(w.isCompacting())
 	if w.src, err = w.openSource(ctx, w.job); err != nil {
 		return err
 	}
 	w.divisions = w.job.divide(w.state, w.state.Schema.Staged, w.src.ownerships, w.job.Mask)
 	w.divisions.chooseTakers(&w.job.attempt)
 	return nil
-}
-
-func (w *worker) enableCompactions(on bool) {
-	for _, t := range w.tables {
-		w.opts.Store.Compactor.SetEnabled(t.ID, on)
-	}
 }
 
 // Recover discards this node's progress if staged data has disappeared while it was down. It may have had the only copy
@@ -336,7 +334,8 @@ func (w *worker) compare(ctx context.Context, t *schema.Table, c comparison) err
 	for _, host := range c.replicas {
 		sources = append(sources, wire.Target{ID: host, Addr: w.state.Node(host).Broadcast})
 	}
-	keep := func(mutation []byte) error { return eachUpdate(mutation, w.put) }
+	put := func(update []byte) error { return w.put(ctx, update) }
+	keep := func(mutation []byte) error { return eachUpdate(mutation, put) }
 	err := w.opts.Repairs.CompareSources(ctx, sources, w.state.Staging.Epoch, t.ID, c.ranges, false, keep)
 	if errors.Is(err, store.ErrInvalidUpdate) {
 		return fatalError{err}
