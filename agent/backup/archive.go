@@ -55,6 +55,8 @@ type uploader struct {
 	logged       map[schema.TableID]int64 // bytes archived since each table's last base backup
 	pending      []*pendingBase           // pinned and not yet in a manifest, oldest first
 	failures     map[schema.TableID]failure
+	// unfinished has the last pass of each base backup that takes several; see errPartial. It pins nothing.
+	unfinished map[schema.TableID]chain.Base
 }
 
 func startUploader(ctx context.Context, b *Backup, to destination, notBefore commitlog.Position) *uploader {
@@ -67,6 +69,7 @@ func startUploader(ctx context.Context, b *Backup, to destination, notBefore com
 		scan:        make(chan struct{}, 1),
 		logged:      map[schema.TableID]int64{},
 		failures:    map[schema.TableID]failure{},
+		unfinished:  map[schema.TableID]chain.Base{},
 		limiter:     rate.NewLimiter(1, uploadReadBytes),
 	}
 	ctx, u.cancel = context.WithCancel(ctx)

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"maps"
 	"math"
 	"slices"
@@ -21,6 +22,8 @@ import (
 	"helenus/internal/elastic"
 	"helenus/internal/meta"
 	"helenus/internal/pause"
+	"helenus/internal/token"
+	"helenus/store"
 	"helenus/store/transfer"
 )
 
@@ -30,6 +33,8 @@ type pendingBase struct {
 	export   *transfer.Export
 	pinned   []*transfer.ExportFile // parallel to Files; nil for those that export has released
 	captured time.Time
+	logged   int64 // the table's entry of uploader.logged at that time
+	partial  bool  // limitPins has released SSTables that the bucket lacks
 	taken    bool  // guarded by uploader.mu: uploadBases has it
 	left     int64 // guarded by uploader.mu: bytes that are not known to be in the bucket
 }
@@ -50,27 +55,25 @@ const (
 	// pinnedMax is how long base backups wait for an unreachable bucket. Their SSTables take disk space that
 	// compactions cannot free.
 	pinnedMax = 10 * time.Minute
-	// pinnedMin is how long an upload may keep its SSTables pinned while the disk is nearly full.
-	pinnedMin = time.Minute
 	// logBytesMin is the least amount of log that makes a base backup due before its time.
 	logBytesMin = 1 << 30
 	// uploadReadBytes is the size of one read from an SSTable. It is large because such reads bypass the page cache.
 	uploadReadBytes = 512 << 10
 )
 
-// captureMode says what capture does besides pinning the SSTables.
+// captureMode says what capture does besides pinning the SSTables. It is a set of flags.
 type captureMode uint8
 
 const (
-	asIs         captureMode = iota
-	flush                    // flush the table first
-	flushAndTake             // also, the caller uploads the result, so take must not return it
+	asIs  captureMode = 0
+	flush captureMode = 1 // flush the table first
+	taken captureMode = 2 // the caller uploads the result, so take must not return it
 )
 
 // capture pins the current SSTables of a table, and adds them to pending. It returns nil if the table is gone.
 func (u *uploader) capture(ctx context.Context, id schema.TableID, how captureMode) (*pendingBase, error) {
 	s := u.state()
-	base, err := u.opts.Store.Archive.Base(ctx, id, how != asIs)
+	base, err := u.opts.Store.Archive.Base(ctx, id, how&flush != 0)
 	if now := u.opts.Committed.State(); now.Schema.Table(id) == nil {
 		if err == nil {
 			base.Export.Close()
@@ -79,7 +82,7 @@ func (u *uploader) capture(ctx context.Context, id schema.TableID, how captureMo
 	} else if err != nil {
 		return nil, captureError{err}
 	}
-	p := &pendingBase{export: base.Export, captured: time.Now(), taken: how == flushAndTake, left: base.Export.Size(),
+	p := &pendingBase{export: base.Export, captured: time.Now(), taken: how&taken != 0, left: base.Export.Size(),
 		Base: chain.Base{Table: id, From: base.From, At: base.At, Second: base.Second}}
 	key := chain.KeyOf(SettingsOf(s).Recipients)
 	for _, f := range base.Export.Files {
@@ -97,7 +100,7 @@ func (u *uploader) capture(ctx context.Context, id schema.TableID, how captureMo
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.pending = append(u.pending, p)
-	delete(u.logged, id)
+	p.logged = u.logged[id]
 	// The cause is gone, as after ctl recover. The rest of the backoff would keep these SSTables pinned, and the error
 	// on display, for up to a quarter of an hour.
 	if errors.As(u.failures[id].err, new(captureError)) {
@@ -135,7 +138,7 @@ func (u *uploader) captureChanged(ctx context.Context) {
 		clear(u.changed)
 		u.Backup.mu.Unlock()
 		if u.mustUnpin() {
-			ids = nil // these tables are due as soon as the bucket is back
+			ids = nil // these tables are due, and are captured when their turn comes
 			u.release(func(p *pendingBase) bool { return !p.taken })
 		}
 		for _, id := range ids {
@@ -157,22 +160,18 @@ func (u *uploader) captureChanged(ctx context.Context) {
 	}
 }
 
-// checkSpace returns an error if the disk is nearly full. Compactions then need the space of the SSTables that they
-// replace, so none may stay pinned for long.
-func (u *uploader) checkSpace() error {
-	if free, reserve, err := u.opts.Store.Space(); err == nil && free < reserve {
-		return errors.New("the disk is nearly full; free some space")
-	}
-	return nil
-}
-
 // mustUnpin reports whether waiting base backups could harm the node.
 func (u *uploader) mustUnpin() bool {
-	if u.checkSpace() != nil {
-		return true
-	}
+	pinnable := u.pinnableBytes()
 	u.mu.Lock()
 	defer u.mu.Unlock()
+
+	for _, p := range u.pending {
+		pinnable -= p.left
+	}
+	if pinnable <= 0 {
+		return true
+	}
 	return u.archiveErr != nil && time.Since(u.failingSince) > pinnedMax
 }
 
@@ -181,10 +180,17 @@ func (u *uploader) failed(ctx context.Context, err error, ids ...schema.TableID)
 	if ctx.Err() != nil {
 		return
 	}
+
+	level, message := slog.LevelError, "cannot make a base backup; retrying"
+	if errors.As(err, new(*store.LossError)) && u.isHealing(ids[0]) {
+		level, message = slog.LevelInfo, "base backup postponed until the table has healed"
+		err = captureError{errHealing}
+	}
 	if t := u.state().Schema.Table(ids[0]); t != nil {
 		err = fmt.Errorf("base backup of %s: %w", t.QualifiedName(), err)
 	}
-	u.opts.Log.Error("cannot make a base backup; retrying", "url", u.url, "tables", len(ids), "error", err)
+	u.opts.Log.Log(ctx, level, message, "url", u.url, "tables", len(ids), "error", err)
+
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	for _, id := range ids {
@@ -192,6 +198,14 @@ func (u *uploader) failed(ctx context.Context, err error, ids ...schema.TableID)
 		delay := pause.Backoff{Min: 5 * time.Second, Max: 15 * time.Minute}.Delay(count)
 		u.failures[id] = failure{err, count + 1, time.Now().Add(delay)}
 	}
+}
+
+var errHealing = errors.New("corrupt blocks must first heal from the other replicas; if that lasts, see ctl doctor")
+
+// isHealing reports whether a table has lost only what the node fetches again without a command.
+func (u *uploader) isHealing(id schema.TableID) bool {
+	loss := u.opts.Store.Loss(id)
+	return len(loss.Stale) == 0 && len(token.Subtract(loss.Missing, loss.Corrupt)) == 0
 }
 
 // uploadBases uploads the captured base backups and those that are due, whenever archiving works.
@@ -248,7 +262,7 @@ func (u *uploader) uploadRound(ctx context.Context, w *chain.Writer, due []schem
 			id = p.Table
 		} else {
 			id, due = due[0], due[1:]
-			p, err = u.capture(ctx, id, flushAndTake)
+			p, err = u.captureDue(ctx, w, id)
 		}
 		if p != nil {
 			// Do not let small tables wait for the upload of a large one.
@@ -262,7 +276,9 @@ func (u *uploader) uploadRound(ctx context.Context, w *chain.Writer, due []schem
 				u.putBack(p, err)
 			}
 		}
-		if err != nil {
+		if errors.Is(err, errPartial) {
+			signal(u.scan) // the table is due again, after the others have had their turn
+		} else if err != nil {
 			u.failed(ctx, err, id)
 			if isBucketFailure(err) {
 				break
@@ -270,6 +286,19 @@ func (u *uploader) uploadRound(ctx context.Context, w *chain.Writer, due []schem
 		}
 	}
 	u.publish(ctx, w, finished)
+}
+
+// captureDue captures a base backup that the caller uploads.
+func (u *uploader) captureDue(ctx context.Context, w *chain.Writer, id schema.TableID) (*pendingBase, error) {
+	u.mu.Lock()
+	last, continues := u.unfinished[id]
+	u.mu.Unlock()
+
+	// If every pass flushed, each could add as many SSTables as it uploads. Only a gap makes another flush necessary.
+	if continues && last.From.Compare(w.Progress().Run) >= 0 {
+		return u.capture(ctx, id, taken)
+	}
+	return u.capture(ctx, id, flush|taken)
 }
 
 const (
@@ -300,9 +329,16 @@ func (u *uploader) backsOff(id schema.TableID) bool {
 	return time.Now().Before(u.failures[id].retry)
 }
 
-// putBack keeps a base backup whose upload has failed for a few more attempts, if the bucket was the cause.
+// putBack keeps a base backup whose upload has failed for a few more attempts, if the bucket was the cause. Of a
+// partial one it keeps the list of SSTables, so that pruning spares those that are uploaded.
 func (u *uploader) putBack(p *pendingBase, err error) {
-	keep := isBucketFailure(err) && time.Since(p.captured) < pinnedMax
+	keep := isBucketFailure(err) && time.Since(p.captured) < pinnedMax && !p.partial
+	if p.partial {
+		u.mu.Lock()
+		u.unfinished[p.Table] = p.Base
+		u.mu.Unlock()
+	}
+
 	u.release(func(other *pendingBase) bool {
 		if other == p {
 			p.taken = false
@@ -324,12 +360,14 @@ func (u *uploader) due(w *chain.Writer, s *meta.State) (out []schema.TableID) {
 	defer u.mu.Unlock()
 	maps.DeleteFunc(u.failures, func(id schema.TableID, _ failure) bool { return s.Schema.Table(id) == nil })
 	maps.DeleteFunc(u.logged, func(id schema.TableID, _ int64) bool { return s.Schema.Table(id) == nil })
+	maps.DeleteFunc(u.unfinished, func(id schema.TableID, _ chain.Base) bool { return s.Schema.Table(id) == nil })
 	for _, t := range chain.Tables(s) {
 		if u.backsOff(t.ID) || slices.ContainsFunc(u.pending, func(p *pendingBase) bool { return p.Table == t.ID }) {
 			continue
 		}
 		base := w.Base(t.ID)
-		if base == nil || now-base.Second >= settings.BaseSeconds ||
+		_, isUnfinished := u.unfinished[t.ID]
+		if base == nil || isUnfinished || now-base.Second >= settings.BaseSeconds ||
 			(base.Second < cursor.Requested && cursor.Requested <= now) ||
 			!base.EncryptedWith(key) ||
 			u.logged[t.ID] > LogBytesMax(base.Bytes()) {
@@ -339,9 +377,14 @@ func (u *uploader) due(w *chain.Writer, s *meta.State) (out []schema.TableID) {
 	return out
 }
 
+// errPartial reports that a base backup needs another pass, because the disk was too full to keep its SSTables pinned.
+var errPartial = errors.New("the base backup has released SSTables before their upload")
+
 // uploadFiles uploads the SSTables of a base backup that the bucket lacks. That can take hours, so it releases each
 // SSTable as soon as the bucket has it, and first those that have not changed since an earlier base backup. Pruning
 // spares their objects while the base backup is pending.
+//
+// On a tight disk it uploads at least one SSTable, and may then return errPartial.
 func (u *uploader) uploadFiles(ctx context.Context, w *chain.Writer, p *pendingBase) error {
 	var lacking []int
 	var left int64
@@ -365,18 +408,30 @@ func (u *uploader) uploadFiles(ctx context.Context, w *chain.Writer, p *pendingB
 		p.left = left - done
 	}
 	progress(0)
-	for _, i := range lacking {
-		if err := u.uploadFile(ctx, w, p, i, progress); err != nil {
+
+	// Small SSTables come last, because they are the first to be compacted, and the last pass must pin all that remain.
+	slices.SortStableFunc(lacking, func(a, b int) int { return cmp.Compare(p.Files[b].Size, p.Files[a].Size) })
+	for len(lacking) > 0 {
+		i := lacking[0]
+		stop := u.watchPins(ctx, p, lacking[1:])
+		err := u.uploadFile(ctx, w, p, i, progress)
+		lacking = stop()
+		if err != nil {
 			return err
 		}
+
 		p.unpin(i)
 		left -= p.Files[i].Size
 		progress(0)
 	}
+
+	if p.partial {
+		return errPartial
+	}
 	return nil
 }
 
-// unpin releases SSTable i. Only the goroutine that has taken the base backup may call it.
+// unpin releases SSTable i. Only the upload that has taken the base backup may call it.
 func (p *pendingBase) unpin(i int) {
 	p.export.Release(p.pinned[i])
 	p.pinned[i] = nil
@@ -416,7 +471,6 @@ func (u *uploader) uploadFile(
 		r:        io.NewSectionReader(local, 0, f.Size),
 		progress: progress,
 		u:        u,
-		pinned:   p.captured,
 	}
 	return w.PutFile(ctx, f, bufio.NewReaderSize(r, uploadReadBytes), to)
 }
@@ -426,7 +480,6 @@ type throttledReader struct {
 	ctx      context.Context
 	r        io.Reader
 	u        *uploader
-	pinned   time.Time // since when its base backup holds SSTables
 	done     int64
 	progress func(done int64)
 }
@@ -435,10 +488,6 @@ func (t *throttledReader) Read(b []byte) (int, error) {
 	n, err := t.r.Read(b[:min(len(b), uploadReadBytes)])
 	t.done += int64(n)
 	t.progress(t.done)
-	// A short upload goes on even then, because a node in trouble needs its backup most.
-	if time.Since(t.pinned) > pinnedMin {
-		err = cmp.Or(t.u.checkSpace(), err)
-	}
 	if limit := SettingsOf(t.u.state()).BytesPerSecond; limit > 0 {
 		t.u.limiter.SetLimit(rate.Limit(limit))
 		err = cmp.Or(t.u.limiter.WaitN(t.ctx, n), err)
@@ -474,6 +523,8 @@ func (u *uploader) publish(ctx context.Context, w *chain.Writer, finished []*pen
 			return false
 		}
 		delete(u.failures, p.Table)
+		delete(u.unfinished, p.Table)
+		u.logged[p.Table] = max(0, u.logged[p.Table]-p.logged)
 		return true
 	})
 }
@@ -491,8 +542,8 @@ func (u *uploader) prune(ctx context.Context, horizon int64) (chain.Pruned, erro
 		return chain.Pruned{}, err
 	}
 	defer u.files.Unlock()
-	var pending []chain.Base
 	u.mu.Lock()
+	pending := slices.Collect(maps.Values(u.unfinished))
 	for _, p := range u.pending {
 		pending = append(pending, p.Base)
 	}

@@ -43,7 +43,11 @@ func (b *Backup) Handlers() operation.Handlers {
 		}},
 
 		operation.BackupNode.By(func(context.Context, report.Empty) (report.BackupNode, error) {
-			return b.node(), nil
+			out := b.node()
+			if u := b.current(); u != nil {
+				u.estimateRestore(&out)
+			}
+			return out, nil
 		}),
 		operation.BackupProbe.By(b.probe),
 		operation.BackupConfirm.By(b.confirmOwn),

@@ -164,6 +164,8 @@ Node      Log archived   Base backup  Pending  Uploaded since start
 			cli.ExitWarning, "Problem on a: denied"},
 		{func(s *report.BackupStatus) { s.Health.Drill.State, s.Health.Drill.Error = report.Failed, "no key" },
 			cli.ExitWarning, "failed 2 hours ago: no key"},
+		{func(s *report.BackupStatus) { s.Nodes[0].RestoreBytes, s.Nodes[0].RestoreBytesMax = 3<<30, 2<<30 },
+			cli.ExitWarning, "needs up to 3 GiB, and an equal machine has 2 GiB"},
 		{func(s *report.BackupStatus) { s.Health.DrillOverdue = true }, cli.ExitWarning, "drills are not running"},
 		{func(s *report.BackupStatus) { s.Health.Missing = "x" }, cli.ExitWarning, "has lost objects"},
 		{func(s *report.BackupStatus) { s.Health.Diverged = true }, cli.ExitCritical, "--new-history"},

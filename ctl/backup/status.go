@@ -20,8 +20,8 @@ func statusCmd(c *cli.Context) *cobra.Command {
 		Long: `The node reads the bucket and computes the time with the code that plans restores.
 
 The exit code is 0 if the backup is current, 1 if it is current but a node or a drill has a
-problem, 2 if recent writes cannot be restored or backup is not enabled, and 3 if the check
-could not run.`,
+problem or a restore may not fit onto equal machines, 2 if recent writes cannot be restored or
+backup is not enabled, and 3 if the check could not run.`,
 		Args: cli.MaxArgs(0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			s, err := operation.BackupStatus.Ask(cmd.Context(), c.Node(), report.Empty{})
@@ -59,6 +59,9 @@ func verdict(s report.BackupStatus) (code int, text string) {
 		return cli.ExitWarning, "WARNING: " + h.DrillProblem()
 	case slices.ContainsFunc(s.Nodes, func(n report.BackupNode) bool { return n.Problem != "" }):
 		return cli.ExitWarning, "WARNING: the backup is current, but not all nodes are uploading"
+	case slices.ContainsFunc(s.Nodes, report.BackupNode.RestoreMayNotFit):
+		return cli.ExitWarning, "WARNING: a restore onto machines of the same size may not fit; run ctl backup now, " +
+			"and if the warning returns, shorten --base-interval or add disk space"
 	}
 	return cli.ExitOK, "OK: the backup is current"
 }
@@ -111,6 +114,10 @@ func printStatus(w io.Writer, s report.BackupStatus, verdict string) {
 	for _, n := range s.Nodes {
 		if n.Problem != "" {
 			fmt.Fprintf(w, "Problem on %s: %s\n", n.Address, n.Problem)
+		}
+		if n.RestoreMayNotFit() {
+			fmt.Fprintf(w, "A restore of %s needs up to %s, and an equal machine has %s for it.\n", n.Address,
+				bytesize.Format(n.RestoreBytes), bytesize.Format(n.RestoreBytesMax))
 		}
 	}
 }

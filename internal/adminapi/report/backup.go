@@ -123,7 +123,14 @@ type BackupNode struct {
 	Uploaded     int64      `json:"uploaded_bytes"`
 	Requests     int64      `json:"requests"`
 	Problem      string     `json:"problem,omitempty"` // the current error, or why the node did not respond
+	// RestoreBytes estimates the disk space that a restore of the node's data to the latest time needs, and
+	// RestoreBytesMax is what an empty machine with the same volumes has for it. Both are 0 if they are not known.
+	RestoreBytes    int64 `json:"restore_bytes,omitempty"`
+	RestoreBytesMax int64 `json:"restore_bytes_max,omitempty"`
 }
+
+// RestoreMayNotFit reports whether a restore may need a larger machine than this node's.
+func (n BackupNode) RestoreMayNotFit() bool { return n.RestoreBytes > n.RestoreBytesMax }
 
 // BackupStatus is the response to backup status.
 type BackupStatus struct {
