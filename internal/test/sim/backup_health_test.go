@@ -45,3 +45,22 @@ func TestBackupHealthReachesOperators(t *testing.T) {
 		r.restart(r.nodes[2])
 	})
 }
+
+// A bad block heals without a command, so the base backup that waits for it must not ask for one.
+func TestBaseBackupWaitsForHealing(t *testing.T) {
+	testenv.Slow(t)
+	inRestoring(t, Layout{Nodes: 3}, "", func(r restoring) {
+		n := r.nodes[0]
+		file := dataFile(r.flushedFiles(n, "t"))
+		joiners, _ := r.expand(1) // a movement delays the healing
+		r.flipBitAt(n, file, 0.5)
+		r.try(n, "/backup/now", "{}")
+		r.RunFor(30 * time.Second)
+
+		status := admin[report.BackupStatus](r.testCluster, n, "/backup", "")
+		r.wantsAdvice(status.Nodes[0].Problem, "must first heal")
+		releaseHolds(joiners)
+		r.awaitStable(5 * time.Minute)
+		r.awaitHealed(n)
+	})
+}

@@ -119,8 +119,8 @@ type costBench struct {
 
 // costLayout returns a cluster with scaled sizes, and its ring. position is that of the first node's tokens, as a
 // fraction of the distance to the second node's.
-func costLayout(position float64) (Layout, layoutOfRing) {
-	layout := Layout{Nodes: costNodes, Settings: map[string]string{
+func costLayout(nodes int, position float64) (Layout, layoutOfRing) {
+	layout := Layout{Nodes: nodes, Settings: map[string]string{
 		"hinted_handoff_enabled": "false",
 		"num_tokens":             fmt.Sprint(costTokens),
 		"memtable_heap_space":    "32MiB",
@@ -132,8 +132,8 @@ func costLayout(position float64) (Layout, layoutOfRing) {
 	layout.Thresholds.Store.ShardBytes = costShardBytes
 	layout.Thresholds.Store.TableBytes = costShardBytes * 3 / 4
 	owners := layoutOfRing{map[int][]int64{}, 3}
-	for i := range costNodes {
-		owners.tokens[i] = tokensAt((float64(i) + position) / costNodes)
+	for i := range nodes {
+		owners.tokens[i] = tokensAt((float64(i) + position) / float64(nodes))
 		layout.Tokens = append(layout.Tokens, tokenList(owners.tokens[i]))
 	}
 	return layout, owners
@@ -141,10 +141,15 @@ func costLayout(position float64) (Layout, layoutOfRing) {
 
 // withFullDisks runs test on a cluster with three replicas of large.t, in which each node has about that many shards.
 func withFullDisks(t *testing.T, compaction string, shards int, test func(b *costBench)) {
-	layout, owners := costLayout(costPosition)
+	withFullNodes(t, costNodes, compaction, shards, test)
+}
+
+// withFullNodes is like withFullDisks, for any number of nodes.
+func withFullNodes(t *testing.T, nodes int, compaction string, shards int, test func(b *costBench)) {
+	layout, owners := costLayout(nodes, costPosition)
 	b := &costBench{layout: owners, byNumber: map[int]*Node{}}
 	// Halving the ring gives shards between half of the limit and all of it.
-	b.rows = shards * (costShardBytes * 3 / 4) / costRowBytes * costNodes / b.layout.factor
+	b.rows = shards * (costShardBytes * 3 / 4) / costRowBytes * nodes / b.layout.factor
 	inCluster(t, 1, layout, func(r *testCluster) {
 		b.testCluster = r
 		for i, n := range r.nodes {
@@ -194,7 +199,7 @@ func (b *costBench) fill(compaction string) {
 func (b *costBench) smallBuffers() map[string]string {
 	return map[string]string{
 		// A node keeps twice this much free for its flushes, which is 3% of its data.
-		"memtable_heap_space":    fmt.Sprint(b.rows*costRowBytes/100>>10, "KiB"),
+		"memtable_heap_space":    fmt.Sprint(b.rows*costRowBytes*costNodes/len(b.layout.tokens)/100>>10, "KiB"),
 		"commitlog_segment_size": "64KiB",
 		"commitlog_total_space":  "320KiB",
 	}

@@ -308,7 +308,7 @@ func TestRestoreIntoAnotherCluster(t *testing.T) {
 		r.await("/restore", "downloading", func(x report.Restore) bool { return x.Phase == report.RestoreDownload })
 		r.die(r.nodes...)
 		r.restart(r.nodes...)
-		r.waitsFor("private key")
+		r.waitsFor("no running node has the private key")
 		r.adminContains(r.nodes[1], "/restore/key", jsonOf(report.RestoreKey{Key: wrong}), "another key")
 		r.operate(r.nodes[1], "/restore/key", jsonOf(report.RestoreKey{Key: private}))
 		r.ends("/restore", report.Done, "")

@@ -23,8 +23,8 @@ type lostCluster struct {
 }
 
 // loseFullCluster backs up a cluster whose replicas differ, and whose last writes are only in the commit log archive.
-func loseFullCluster(t *testing.T, shards int) (lost lostCluster) {
-	withFullDisks(t, sizeTiered, shards, func(b *costBench) {
+func loseFullCluster(t *testing.T, nodes, shards int) (lost lostCluster) {
+	withFullNodes(t, nodes, sizeTiered, shards, func(b *costBench) {
 		b.makeReplicasDiffer()
 		b.operate(b.nodes[0], "/backup/enable", fmt.Sprintf(`{"url": %q}`, restoreURL))
 		b.runJob(b.nodes[0], "/backup/now", "{}", "")
@@ -52,7 +52,7 @@ func (c restoreCost) String() string {
 
 // restoreScene says how a lost cluster is restored.
 type restoreScene struct {
-	position float64 // of the new tokens; see costLayout
+	position float64 // of the new tokens; see costLayout. With 0, the nodes choose their own.
 	// during and after, if set, are called after the start of the restore and after its measurement.
 	during, after func(r restoring)
 }
@@ -62,7 +62,10 @@ var restoreOfLarge = report.RestoreRequest{From: restoreURL, Keyspace: "large"}
 // restore restores the cluster onto as many nodes with disks of the same size.
 func (lost lostCluster) restore(t *testing.T, scene restoreScene) (cost restoreCost) {
 	b := lost.bench
-	layout, _ := costLayout(scene.position)
+	layout, _ := costLayout(len(b.layout.tokens), scene.position)
+	if scene.position == 0 {
+		layout.Tokens = nil
+	}
 	maps.Copy(layout.Settings, b.smallBuffers())
 	inCluster(t, 2, layout, func(c *testCluster) {
 		b.testCluster = c
@@ -142,11 +145,12 @@ func (c restoreCost) check(t *testing.T) {
 func TestRestoreOntoDisksOfSameSize(t *testing.T) {
 	t.Run("25 shards", func(t *testing.T) {
 		testenv.Slow(t)
-		loseFullCluster(t, 25).restore(t, restoreScene{position: costPosition, after: restoreOverLiveTable}).check(t)
+		lost := loseFullCluster(t, costNodes, 25)
+		lost.restore(t, restoreScene{position: costPosition, after: restoreOverLiveTable}).check(t)
 	})
 	t.Run("100 shards", func(t *testing.T) {
 		testenv.NeedLong(t)
-		lost := loseFullCluster(t, 100)
+		lost := loseFullCluster(t, costNodes, 100)
 		lost.restore(t, restoreScene{position: costPosition}).check(t)
 		lost.restore(t, restoreScene{position: costPosition, during: interruptDownload}).check(t)
 		// An SSTable that spans a token is downloaded by two nodes, which both write it and then their part of it.
@@ -154,6 +158,23 @@ func TestRestoreOntoDisksOfSameSize(t *testing.T) {
 			t.Errorf("with other tokens, the restore costs too much: %v", c)
 		}
 	})
+}
+
+// With four nodes and three replicas, each node needs most of every SSTable whatever its tokens. With twelve it does
+// not.
+func TestRestoreOfTwelveNodes(t *testing.T) {
+	testenv.NeedLong(t)
+	for _, shards := range []int{3, 25, 100} {
+		t.Run(fmt.Sprint(shards, " shards"), func(t *testing.T) {
+			lost := loseFullCluster(t, 12, shards)
+			lost.bench.capacity = 0 // other tokens spread the data less evenly
+			same := lost.restore(t, restoreScene{position: costPosition})
+			other := lost.restore(t, restoreScene{})
+			if same.downloaded > networkMax || other.downloaded <= same.downloaded {
+				t.Errorf("with the same tokens: %v; with others: %v", same, other)
+			}
+		})
+	}
 }
 
 // Each chain has writes that no other has, in SSTables and in its log. Every replica must get them all.
