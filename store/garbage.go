@@ -112,6 +112,8 @@ type Volume struct {
 	VolumeSpace
 	// Footprint is that of the SSTables of all tables.
 	Footprint
+	// CommitLogBytes is the size of the commit log if that is on the volume, without what is retained for backups.
+	CommitLogBytes int64
 	// ObsoleteBytes is the size of the replaced SSTables that backups, streams or reads still use.
 	ObsoleteBytes int64
 	// Measured is set once all tables have been sampled since the store was opened. Until then, garbage is
@@ -137,6 +139,9 @@ func (s *Store) Volumes() ([]Volume, error) {
 	indexOf := map[string]int{}
 	for i, space := range spaces {
 		volumes[i] = Volume{VolumeSpace: space, Measured: s.Compactor.sampler.hasSampledAll.Load()}
+		if space.hasLog {
+			volumes[i].CommitLogBytes = s.log.DiskBytes() - s.log.RetainedBytes()
+		}
 		for _, dir := range space.Dirs {
 			volumes[i].ObsoleteBytes += s.obsolete.bytesIn(dir)
 			indexOf[path.Clean(dir)] = i

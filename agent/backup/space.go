@@ -70,16 +70,11 @@ func (u *uploader) estimateRestore(out *report.BackupNode) {
 	if w == nil || err != nil {
 		return
 	}
-	_, headroom, err := u.opts.Store.Space()
-	if err != nil {
-		return
-	}
 
-	var capacity int64
+	// A quarter of the headroom allows for the metadata, the disk reserve and the rows that are being loaded.
 	for _, v := range volumes {
-		capacity += v.TotalBytes
+		out.RestoreBytesMax += max(0, v.TotalBytes-v.CommitLogBytes-v.Headroom.Bytes()*5/4)
 	}
-	out.RestoreBytesMax = max(0, capacity-headroom)
 
 	s := u.state()
 	for _, t := range chain.Tables(s) {

@@ -185,7 +185,7 @@ func (r *Restorer) describe(d *draft) error {
 		d.warn("data is moving between nodes; the restore starts when that has finished")
 	}
 	for i, x := range r.poll(s, a.Nodes, pollRequest{Space: true}) {
-		n := report.RestoreNode{Address: x.address, NeededBytes: e.disk(a.Nodes[i])}
+		n := report.RestoreNode{Address: x.address, NeededBytes: r.neededBytes(e, a.Nodes[i])}
 		if x.err != nil {
 			d.warn("%v; the restore will wait for it", x.err)
 		} else {
@@ -257,9 +257,9 @@ func (d *draft) checkSpace(hosts []helenus.HostID, e estimate) error {
 		short = append(short, n.Address)
 	}
 	if len(short) > 0 {
-		d.warn("the writes since the last base backup may not fit on %d of %d nodes, such as %s; those nodes compact "+
-			"the rows as they load them, and wait for more space only if the result does not fit either",
-			len(short), len(hosts), short[0])
+		d.warn("the writes since the last base backup and the headroom may not fit on %d of %d nodes, such as %s; "+
+			"those nodes compact the rows as they load them, and wait for more space only if the result does not "+
+			"fit either", len(short), len(hosts), short[0])
 	}
 	return nil
 }

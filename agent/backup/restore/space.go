@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"helenus"
+	"helenus/agent/backup/chain"
 	"helenus/internal/pause"
 	"helenus/internal/vfs"
 	"helenus/store"
@@ -19,10 +21,22 @@ const (
 	// These bound how many bytes of updates are loaded between two checks of the free space.
 	spaceCheckBytesMin = 32 << 10
 	spaceCheckBytesMax = 4 << 20
+	// spacePerLoadedByte is the most space that a loaded byte takes, including what it adds to a small node's headroom.
+	spacePerLoadedByte = 4
+	// headroomPerClientShare is the headroom per byte that a restore leaves to clients outside of it.
+	headroomPerClientShare = 4
 	// spaceWaitMax is how long a task waits for space before it fails. It holds a connection or SSTables meanwhile.
 	spaceWaitMax      = time.Minute
 	spacePollInterval = time.Second / 4
 )
+
+// neededBytes returns how much of a node's space outside its present headroom a run needs. It assumes that the node has
+// the settings of this one, and as much data.
+func (r *Restorer) neededBytes(e estimate, host helenus.HostID) int64 {
+	headroom := r.opts.Store.HeadroomWith(e.kept[host])
+	growth := headroom - r.opts.Store.HeadroomWith(0)
+	return e.disk(host) + growth + headroom/headroomPerClientShare
+}
 
 // compactUnlessFits starts to compact the staged tables unless so many more bytes fit on the disk.
 func (w *worker) compactUnlessFits(bytes int64) {
@@ -68,6 +82,12 @@ func (w *worker) compactIfStreamWaits(ctx context.Context) {
 func (w *worker) put(ctx context.Context, update []byte) error {
 	size := int64(len(update))
 	if w.allowance.Add(-size) < 0 {
+		// The lock is held until the update is loaded. Concurrent updates would otherwise count on the same space.
+		if err := w.renewing.LockContext(ctx); err != nil {
+			return err
+		}
+		defer w.renewing.Unlock()
+
 		if err := w.renewAllowance(ctx, size); err != nil {
 			return err
 		}
@@ -83,14 +103,22 @@ func (w *worker) renewAllowance(ctx context.Context, size int64) error {
 	}
 
 	// Rows are loaded faster than they are compacted. If the restore stopped only at the headroom, the writes of
-	// clients would be refused for as long as it runs.
-	forClients := headroom / 4
-	allowance := min(max(forClients/8, spaceCheckBytesMin), spaceCheckBytesMax)
-	if err := w.awaitSpace(ctx, size+allowance+forClients); err != nil {
+	// clients would be refused for as long as it runs. An empty cluster needs that space for the restore instead.
+	forClients := min(headroom/headroomPerClientShare, w.liveBytes)
+	allowance := min(max(headroom/64, spaceCheckBytesMin), spaceCheckBytesMax)
+	if err := w.awaitSpace(ctx, spacePerLoadedByte*(size+allowance)+forClients); err != nil {
 		return err
 	}
 	w.allowance.Store(allowance)
 	return nil
+}
+
+// measureLiveTables returns the size of the clients' SSTables on this node.
+func (w *worker) measureLiveTables() (bytes int64) {
+	for _, t := range chain.Tables(w.state) {
+		bytes += w.opts.Store.Garbage(t.ID).Bytes
+	}
+	return bytes
 }
 
 // awaitSpace waits until some bytes fit on the disk.

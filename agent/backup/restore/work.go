@@ -71,10 +71,12 @@ type worker struct {
 
 	unflushed []int        // the numbers of the tasks that have succeeded, and are durable after the next flush
 	allowance atomic.Int64 // how many bytes put may load before it checks the free space again
+	renewing  lock.Mutex   // held during that check
 
 	// These are not set in the step build.
 	src       *source
 	divisions divisions
+	liveBytes int64 // see measureLiveTables
 }
 
 // work runs the current step of the running job on this node.
@@ -161,6 +163,8 @@ func (w *worker) prepare(ctx context.Context) (err error) {
 	// Compactions would mix other nodes' rows into this node's SSTables, and invalidate the saved hashes. So they run
 	// only if the disk is too small without them.
 	w.enableCompactions(w.isCompacting())
+	w.liveBytes = w.measureLiveTables()
+
 	if w.src, err = w.openSource(ctx, w.job); err != nil {
 		return err
 	}

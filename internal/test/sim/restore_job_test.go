@@ -368,6 +368,8 @@ func TestFailedRestoreChangesNothing(t *testing.T) {
 		want, live := r.lines("SELECT * FROM ks.t"), r.nodes[0].State().Schema.Find("ks", "t")
 
 		r.nodes[2].SetDiskFull(true)
+		r.RunFor(2 * time.Second)
+		r.nodes[2].SetDiskFull(true) // the node has released some of its reserve and commit log
 		r.adminContains(r.nodes[0], "/restore/start", jsonOf(q), "of disk space")
 		r.nodes[2].SetDiskFull(false)
 

@@ -116,7 +116,9 @@ func TestRestoreOfMuchMissingData(t *testing.T) {
 	})
 	// The only replica takes all chains. The plan accepts the restore, so it must end.
 	t.Run("no space to merge the chains", func(t *testing.T) {
-		inNewCluster(t, 2, Layout{Nodes: 1}, objects, func(r restoring) {
+		layout := Layout{Nodes: 1}
+		layout.Thresholds.Store.ShardBytes = 128 << 10 // the headroom would otherwise hold the whole merge
+		inNewCluster(t, 2, layout, objects, func(r restoring) {
 			r.fillLarge(1, 0)
 			r.fitDisksToPlan(restoreOfLarge)
 			r.restore(restoreOfLarge)

@@ -20,6 +20,8 @@ import (
 type lostCluster struct {
 	bench   costBench // for its sizes
 	objects *ObjectStore
+	// unwarnedBytes is the smallest disk for which ctl backup status would not have warned.
+	unwarnedBytes int64
 }
 
 // loseFullCluster backs up a cluster whose replicas differ, and whose last writes are only in the commit log archive.
@@ -33,8 +35,13 @@ func loseFullCluster(t *testing.T, nodes, shards int) (lost lostCluster) {
 		b.rows += logged
 		restoring{b.testCluster}.point()
 		b.operate(b.nodes[0], "/backup/sync", "{}")
+		status := admin[report.BackupStatus](b.testCluster, b.nodes[0], "/backup", "")
 		b.operate(b.nodes[0], "/backup/disable", "{}")
-		lost = lostCluster{*b, b.Objects}
+		lost = lostCluster{bench: *b, objects: b.Objects}
+		for i, n := range status.Nodes {
+			disk, _ := b.nodes[i].disk.DiskUsage("/") // the root always exists
+			lost.unwarnedBytes = max(lost.unwarnedBytes, int64(disk.Total)-n.RestoreBytesMax+n.RestoreBytes)
+		}
 		for _, n := range b.nodes {
 			lost.bench.capacity = max(lost.bench.capacity, n.usedBytes()*100/fullestPercent)
 		}
@@ -146,6 +153,8 @@ func TestRestoreOntoDisksOfSameSize(t *testing.T) {
 	t.Run("25 shards", func(t *testing.T) {
 		testenv.Slow(t)
 		lost := loseFullCluster(t, costNodes, 25)
+		// With so few shards, the headroom takes more than 15%.
+		lost.bench.capacity = lost.unwarnedBytes
 		lost.restore(t, restoreScene{position: costPosition, after: restoreOverLiveTable}).check(t)
 	})
 	t.Run("100 shards", func(t *testing.T) {
