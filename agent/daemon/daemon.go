@@ -94,7 +94,7 @@ func (p Program) Run(ctx context.Context, args []string) error {
 		return newSetup(os.Stdout, p.Now).join(ctx, args[1:])
 	}
 	if len(args) > 0 && args[0] == "ring" {
-		return PrintRing(ctx, os.Stdout, bucketOpener(""), args[1:])
+		return printRing(ctx, os.Stdout, args[1:])
 	}
 	flags := flag.NewFlagSet("helenus-agent", flag.ContinueOnError)
 	file := flags.String("config", "",

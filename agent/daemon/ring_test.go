@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"helenus"
+	"helenus/agent/backup/inventory"
 	"helenus/internal/meta"
 	"helenus/internal/ring"
 	"helenus/internal/token"
@@ -23,7 +24,7 @@ func ringWithRack(rack helenus.Rack) *meta.State {
 }
 
 func TestInitAcceptsRing(t *testing.T) {
-	text, err := formatRing(ringWithRack("b"), false)
+	text, err := inventory.Format(ringWithRack("b"), false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -40,7 +41,8 @@ func TestInitAcceptsRing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if c := loaded.Config; !slices.Equal(c.InitialToken, []string{"-5", "700"}) || c.Partitioner != "Murmur3Partitioner" {
+	c := loaded.Config
+	if !slices.Equal(c.InitialToken, []string{"-5", "700"}) || c.Partitioner != "Murmur3Partitioner" {
 		t.Errorf("the node has the tokens %q of %s", c.InitialToken, c.Partitioner)
 	}
 }
@@ -54,16 +56,29 @@ func TestRingAsInventory(t *testing.T) {
       helenus_partitioner: org.apache.cassandra.dht.Murmur3Partitioner
       helenus_tokens: "-5,700"
 `
-	if got, err := formatRing(ringWithRack("rack 1"), true); err != nil || got != want {
+	if got, err := inventory.Format(ringWithRack("rack 1"), true); err != nil || got != want {
 		t.Errorf("got %v and\n%s", err, got)
 	}
 }
 
 func TestRingRefusesHostileNames(t *testing.T) {
 	for _, rack := range []helenus.Rack{"{{ lookup('pipe', 'id') }}", "$(id)", "a\n", "\x1b[2J"} {
-		got, err := formatRing(ringWithRack(rack), true)
+		got, err := inventory.Format(ringWithRack(rack), true)
 		if err == nil || strings.ContainsAny(err.Error(), "\n\x1b") {
 			t.Errorf("rack %q: got %q and %q", rack, got, err)
 		}
+	}
+}
+
+func TestRingFlags(t *testing.T) {
+	var q ringRequest
+	err := q.parse(strings.Fields("--ansible s3://backups/shop --to 1970-01-01T00:01:00Z --history 2"))
+	if err != nil || !q.Ansible || q.Query.Time != 60 || q.History != 2 {
+		t.Errorf("got %+v and %v", q, err)
+	}
+
+	err = q.parse(strings.Fields("s3://backups/shop --key AGE-SECRET-KEY-1"))
+	if err == nil || strings.Contains(err.Error(), "SECRET") {
+		t.Errorf("a key in place of its file: %v", err)
 	}
 }

@@ -3,8 +3,6 @@ package sim
 import (
 	"context"
 	"fmt"
-	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
@@ -13,7 +11,8 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/agent/daemon"
+	"helenus/agent/backup/chain"
+	"helenus/agent/backup/inventory"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/bucket"
 	"helenus/internal/test/testenv"
@@ -64,17 +63,15 @@ func (r restoring) rowsOfLarge(n *Node) (rows []string) {
 	return rows
 }
 
-// printRing runs helenus-agent ring.
-func printRing(objects *ObjectStore, flags ...string) (string, error) {
-	var out strings.Builder
-	open := func(_ context.Context, u bucket.URL) (bucket.Bucket, error) { return objects.Bucket(u), nil }
-	err := daemon.PrintRing(context.Background(), &out, open, append([]string{restoreURL}, flags...))
-	return out.String(), err
+// ringOfBackup returns what helenus-agent ring prints.
+func ringOfBackup(objects *ObjectStore, q inventory.Request) (string, error) {
+	u, _ := bucket.ParseURL(restoreURL)
+	return q.Describe(context.Background(), objects.Bucket(u))
 }
 
 // tokensOfBackup returns each node's initial_token, as helenus-agent ring prints it.
-func tokensOfBackup(t *testing.T, objects *ObjectStore, flags ...string) (tokens []string) {
-	text, err := printRing(objects, flags...)
+func tokensOfBackup(t *testing.T, objects *ObjectStore, q inventory.Request) (tokens []string) {
+	text, err := ringOfBackup(objects, q)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -141,7 +138,7 @@ func TestRestoreOfOverwrittenTableFits(t *testing.T) {
 		r.define("DROP KEYSPACE large")
 	})
 
-	layout.Tokens = tokensOfBackup(t, objects)
+	layout.Tokens = tokensOfBackup(t, objects, inventory.Request{})
 	inNewCluster(t, 2, layout, objects, func(r restoring) {
 		r.jumpTo(time.Hour) // each simulation begins at the same time, before the TTLs have ended
 		b := &costBench{testCluster: r.testCluster, capacity: capacity}
@@ -179,10 +176,6 @@ func TestRingOfBackup(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	keyFile := filepath.Join(t.TempDir(), "key")
-	if err := os.WriteFile(keyFile, []byte(private), 0o600); err != nil {
-		t.Fatal(err)
-	}
 
 	var objects *ObjectStore
 	q := report.RestoreRequest{From: restoreURL, Keyspace: "ks", Key: private}
@@ -195,14 +188,14 @@ func TestRingOfBackup(t *testing.T) {
 		objects = r.Objects
 	})
 
-	if _, err := printRing(objects); err == nil || !strings.Contains(err.Error(), "--key FILE") {
+	if _, err := ringOfBackup(objects, inventory.Request{}); err == nil || !strings.Contains(err.Error(), "--key FILE") {
 		t.Errorf("without the key: %v", err)
 	}
-	if latest := tokensOfBackup(t, objects, "--key", keyFile); len(latest) != 4 {
+	if latest := tokensOfBackup(t, objects, inventory.Request{Keys: private}); len(latest) != 4 {
 		t.Errorf("the latest ring has %d nodes, want 4", len(latest))
 	}
 
-	tokens := tokensOfBackup(t, objects, "--key", keyFile, "--to", time.Unix(q.Time, 0).Format(time.RFC3339))
+	tokens := tokensOfBackup(t, objects, inventory.Request{Keys: private, Query: chain.Query{Time: q.Time}})
 	slices.Reverse(tokens) // the addresses and the names of the racks do not matter
 	for _, racks := range []int{3, 1} {
 		inNewCluster(t, 2, Layout{Nodes: len(tokens), Racks: racks, Tokens: tokens}, objects, func(r restoring) {
