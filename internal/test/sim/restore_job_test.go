@@ -308,7 +308,7 @@ func TestRestoreIntoAnotherCluster(t *testing.T) {
 		r.await("/restore", "downloading", func(x report.Restore) bool { return x.Phase == report.RestoreDownload })
 		r.die(r.nodes...)
 		r.restart(r.nodes...)
-		r.waitsFor("private key")
+		r.waitsFor("no running node has the private key")
 		r.adminContains(r.nodes[1], "/restore/key", jsonOf(report.RestoreKey{Key: wrong}), "another key")
 		r.operate(r.nodes[1], "/restore/key", jsonOf(report.RestoreKey{Key: private}))
 		r.ends("/restore", report.Done, "")
@@ -368,6 +368,8 @@ func TestFailedRestoreChangesNothing(t *testing.T) {
 		want, live := r.lines("SELECT * FROM ks.t"), r.nodes[0].State().Schema.Find("ks", "t")
 
 		r.nodes[2].SetDiskFull(true)
+		r.RunFor(2 * time.Second)
+		r.nodes[2].SetDiskFull(true) // the node has released some of its reserve and commit log
 		r.adminContains(r.nodes[0], "/restore/start", jsonOf(q), "of disk space")
 		r.nodes[2].SetDiskFull(false)
 
