@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"helenus/internal/cql/schema"
@@ -58,6 +59,7 @@ func (x *garbageLab) countReads(defs ...*schema.Table) (costOf func(time.Duratio
 		x.Caches.Clear(BlockCache)
 		take()
 		time.Sleep(d)
+		synctest.Wait()
 		return take()
 	}
 }
