@@ -46,7 +46,7 @@ func TestSteadyStateShort(t *testing.T) {
 		steps:           10,
 		stepTime:        25 * time.Second,
 		shardBytes:      128 << 10,
-		overwrittenRows: 13_500,
+		overwrittenRows: 14_000,
 		jobsPerStep:     100,
 	})
 }
