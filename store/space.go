@@ -150,7 +150,7 @@ func (s *Store) measureSpace(needs spaceNeeds) ([]VolumeSpace, error) {
 		h := &volumes[i].Headroom
 		h.FlushBytes = max(0, needs.flushBytes-s.opts.Reserve.ExtraBytes())
 		h.CompactionBytes = needs.compactionBytes
-		h.DeleteBytes = cmp.Or(s.opts.DeleteBytes, dataBytes/dataPerDeleteShare/int64(len(volumes)))
+		h.DeleteBytes = cmp.Or(s.opts.DeleteBytes, DeleteShareOf(dataBytes)/int64(len(volumes)))
 		if volumes[i].hasLog {
 			h.LogBytes = s.log.GrowthBytes(min(s.opts.LogBytesMax, dataBytes))
 		}
@@ -189,14 +189,26 @@ func (s *Store) CheckSpaceFor(bytes int64) error {
 		return err
 	}
 
-	if needed := bytes + headroom + HeadroomGrowth(bytes); needed > free {
+	if needed := bytes + headroom + DeleteShareOf(bytes); needed > free {
 		return &NoSpaceError{Needed: needed, Free: free}
 	}
 	return nil
 }
 
-// HeadroomGrowth returns by how much the headroom of a node grows if it receives that many bytes of SSTables.
-func HeadroomGrowth(bytes int64) int64 { return bytes / dataPerDeleteShare }
+// DeleteShareOf returns the part of the headroom that a node keeps for deletes from that many bytes of SSTables.
+func DeleteShareOf(bytes int64) int64 { return bytes / dataPerDeleteShare }
+
+// HeadroomFor estimates the headroom of an idle node with this one's settings and dataBytes of SSTables in one table.
+// Plans use it for nodes that are still empty, and so have next to no headroom yet.
+func (s *Store) HeadroomFor(dataBytes int64) int64 {
+	shard := cmp.Or(s.opts.ShardBytes, shardBytesFor(dataBytes))
+	h := Headroom{CompactionBytes: min(headroomShards*shard, dataBytes), DeleteBytes: DeleteShareOf(dataBytes)}
+
+	if slices.ContainsFunc(s.admission.current.Load().volumes, func(v VolumeSpace) bool { return v.hasLog }) {
+		h.LogBytes = s.log.GrowthBytes(min(s.opts.LogBytesMax, dataBytes))
+	}
+	return h.Bytes()
+}
 
 const spaceRemedy = "delete snapshots (ctl listsnapshots, ctl clearsnapshot) or add disk space"
 

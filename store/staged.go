@@ -1,7 +1,6 @@
 package store
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -34,19 +33,6 @@ func (s *Store) StagedDirMissing() bool {
 
 // DataDirCount returns the number of data directories.
 func (s *Store) DataDirCount() int { return len(s.opts.dataDirs()) }
-
-// HeadroomWith estimates the headroom of an idle node that has so many more bytes of SSTables, all in its largest
-// table. Unlike HeadroomGrowth it includes the parts that only a nearly empty node lacks.
-func (s *Store) HeadroomWith(bytes int64) int64 {
-	data := s.LoadBytes() + bytes
-	shard := cmp.Or(s.opts.ShardBytes, shardBytesFor(data))
-	h := Headroom{CompactionBytes: min(headroomShards*shard, data), DeleteBytes: HeadroomGrowth(data)}
-
-	if slices.ContainsFunc(s.admission.current.Load().volumes, func(v VolumeSpace) bool { return v.hasLog }) {
-		h.LogBytes = s.log.GrowthBytes(min(s.opts.LogBytesMax, data))
-	}
-	return h.Bytes()
-}
 
 // ErrInvalidUpdate is returned by Load for an update that cannot be applied, as opposed to a store that cannot take it.
 var ErrInvalidUpdate = errors.New("store: invalid update")

@@ -33,8 +33,9 @@ const (
 // neededBytes returns how much of a node's space outside its present headroom a run needs. It assumes that the node has
 // the settings of this one, and as much data.
 func (r *Restorer) neededBytes(e estimate, host helenus.HostID) int64 {
-	headroom := r.opts.Store.HeadroomWith(e.kept[host])
-	growth := headroom - r.opts.Store.HeadroomWith(0)
+	dataBytes := r.opts.Store.LoadBytes()
+	headroom := r.opts.Store.HeadroomFor(dataBytes + e.kept[host])
+	growth := headroom - r.opts.Store.HeadroomFor(dataBytes)
 	return e.disk(host) + growth + headroom/headroomPerClientShare
 }
 

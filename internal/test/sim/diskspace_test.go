@@ -20,11 +20,12 @@ func TestJoinWaitsForDiskSpace(t *testing.T) {
 			r.must(r.nodes[0], helenus.All,
 				fmt.Sprintf("INSERT INTO ks.r (k, v) VALUES ('%d', 1) USING TIMESTAMP 1", i))
 		}
+		r.fillLarge(3, 40)
 		n := r.add()
 		r.RunUntil(time.Minute, func() bool { // the disk fills up after the join has started
 			return slices.ContainsFunc(r.nodes[:3], func(n *Node) bool { return n.State().Movement != nil })
 		})
-		n.disk.SetCapacity(512 << 10)
+		n.setFreeSpace(128 << 10)
 		r.RunFor(40 * time.Second)
 		const why = "is waiting for disk space"
 		if got := r.operate(r.nodes[0], "/status", ""); !strings.Contains(got, why) && !t.Failed() {
@@ -61,7 +62,7 @@ func TestNoMovementFillsADisk(t *testing.T) {
 			}
 			return nil
 		})
-		const little, plenty = 2 << 20, 1 << 30 // little fits the data, but not the reserve for flushes
+		const little, plenty = 2 << 20, 1 << 30 // little fits the data, but not the headroom
 		for _, n := range r.nodes {
 			n.setFreeSpace(little)
 		}
