@@ -32,7 +32,10 @@ func (x *garbageLab) offer(n int, p WritePriority) bool {
 	if p == Deletes {
 		b.DeleteRow(row.Deletion{Timestamp: now.UnixMicro(), LocalTime: now.Unix()})
 	} else {
-		b.Cell(x.def.Column("v"), row.Cell{Timestamp: now.UnixMicro(), LocalTime: row.NoDeletionTime, Value: valueOf(n, 1)})
+		b.Cell(
+			x.def.Column("v"),
+			row.Cell{Timestamp: now.UnixMicro(), LocalTime: row.NoDeletionTime, Value: valueOf(n, 1)},
+		)
 	}
 	b.EndRow()
 
@@ -98,7 +101,12 @@ func TestHeadroomIsShared(t *testing.T) {
 		}
 
 		must(x.t, x.Compact(x.t.Context(), x.def.ID))
-		_, err := x.Cleanup(x.t.Context(), x.def.ID, []token.Range{{Right: token.Token{Prefix: math.MaxUint64 / 3}}}, nil)
+		_, err := x.Cleanup(
+			x.t.Context(),
+			x.def.ID,
+			[]token.Range{{Right: token.Token{Prefix: math.MaxUint64 / 3}}},
+			nil,
+		)
 		must(x.t, err)
 		x.wantWritable(2 * time.Second)
 	})

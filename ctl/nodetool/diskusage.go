@@ -42,7 +42,11 @@ func printVolume(w io.Writer, v *report.Volume) {
 	t.Write(w, "  ")
 
 	if v.HeadroomBytes > 0 {
-		fmt.Fprintf(w, "Writes that add data stop when only the headroom of %s is free.\n", bytesize.Format(v.HeadroomBytes))
+		fmt.Fprintf(
+			w,
+			"Writes that add data stop when only the headroom of %s is free.\n",
+			bytesize.Format(v.HeadroomBytes),
+		)
 	}
 	if v.TombstoneBytes > 0 {
 		fmt.Fprintf(

@@ -55,10 +55,17 @@ func rankRemedies(remedies []spaceRemedy, s *report.Shortage) string {
 		}
 	}
 
-	steps := slices.Concat(enough, []string{"Enlarge the volume by more than " + bytesize.Format(s.MissingBytes)}, partial)
+	steps := slices.Concat(
+		enough,
+		[]string{"Enlarge the volume by more than " + bytesize.Format(s.MissingBytes)},
+		partial,
+	)
 	if s.LargestTable != "" {
-		steps = append(steps, fmt.Sprintf("DELETE rows that you do not need, or TRUNCATE or DROP a table and clear its "+
-			"snapshot (the largest, %s, takes %s)", s.LargestTable, bytesize.Format(s.LargestTableBytes)))
+		steps = append(
+			steps,
+			fmt.Sprintf("DELETE rows that you do not need, or TRUNCATE or DROP a table and clear its "+
+				"snapshot (the largest, %s, takes %s)", s.LargestTable, bytesize.Format(s.LargestTableBytes)),
+		)
 	}
 
 	for i, step := range steps {

@@ -188,7 +188,11 @@ func TestRingOfBackup(t *testing.T) {
 		objects = r.Objects
 	})
 
-	if _, err := ringOfBackup(objects, inventory.Request{}); err == nil || !strings.Contains(err.Error(), "--key FILE") {
+	if _, err := ringOfBackup(
+		objects,
+		inventory.Request{},
+	); err == nil ||
+		!strings.Contains(err.Error(), "--key FILE") {
 		t.Errorf("without the key: %v", err)
 	}
 	if latest := tokensOfBackup(t, objects, inventory.Request{Keys: private}); len(latest) != 4 {

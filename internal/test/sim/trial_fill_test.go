@@ -167,7 +167,8 @@ func (x *trial) keepFull(n *Node) {
 		for a.Pause = 500 * time.Millisecond; !x.outageEnded.Load() && !x.t.Failed(); a.Turn() {
 			var usage report.Volumes
 			text, err := n.Operate(context.Background(), "/volumes", "")
-			if err == nil && json.Unmarshal([]byte(text), &usage) == nil { // a transient fault may have stopped the node
+			if err == nil &&
+				json.Unmarshal([]byte(text), &usage) == nil { // a transient fault may have stopped the node
 				n.setFreeSpace(usage.Volumes[0].HeadroomBytes - deleteShareBytes/8)
 			}
 		}
