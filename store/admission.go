@@ -1,6 +1,7 @@
 package store
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"sync/atomic"
@@ -27,19 +28,29 @@ const (
 	// Writes resume once Headroom.DeleteBytes/resumeDivisor is spare, and at least resumeBytesMin.
 	resumeDivisor  = 4
 	resumeBytesMin = 4 * sstableOverheadBytes
+	// measureInterval is the longest time between two measurements. It differs from the store's other periods, to fix the
+	// order of goroutines in simulations.
+	measureInterval = 997 * time.Millisecond
+	// A write is charged for the commit log and for its flush. That ignores its index entries and the growth of the
+	// headroom, so the volumes are measured again once writes have taken 1/remeasureDivisor of the spare space.
+	bytesPerWrittenByte = 2
+	remeasureDivisor    = 4
 	// fullFlushInterval is how often the memtables are flushed while the disk is full. Deletes free nothing before that.
 	fullFlushInterval = 10 * time.Second
 )
 
-// admission refuses the writes that do not fit into the space budget.
+// admission refuses the writes that do not fit into the space budget. It has its own goroutine, because writes
+// could overrun the headroom during one long flush.
 type admission struct {
-	store   *Store
-	current atomic.Pointer[allowance] // never nil
+	store     *Store
+	current   atomic.Pointer[allowance] // never nil
+	woken     chan struct{}
+	mustFlush atomic.Bool // asks the flusher to flush all memtables
 
 	flushedAt time.Time // when update last asked for a flush
 }
 
-// allowance is what writes may add until the next measurement, a second or a flush later.
+// allowance is what writes may add until the next measurement.
 type allowance struct {
 	volumes []VolumeSpace // empty if they could not be measured
 	// best is the volume with most spare space. The commit log that is retained for backups counts as free in it,
@@ -60,11 +71,17 @@ func (a *admission) admit(p WritePriority, bytes int) error {
 	if now.isFull && p == AddsData {
 		return &fullError{&now.best}
 	}
-	if now.takenBytes.Add(int64(bytes)) <= now.best.spareBytesFor(p) || p == Essential {
+
+	charge, spare := bytesPerWrittenByte*int64(bytes), now.best.spareBytesFor(p)
+	taken := now.takenBytes.Add(charge)
+	if taken <= spare || p == Essential {
+		if taken > spare/remeasureDivisor {
+			a.wake()
+		}
 		return nil
 	}
 
-	now.takenBytes.Add(-int64(bytes))
+	now.takenBytes.Add(-charge)
 	now.hasRefused.Store(true)
 	return &fullError{&now.best}
 }
@@ -97,8 +114,30 @@ func (s *Store) HeadroomOn(volume uint64) int64 {
 	return 0
 }
 
-// update measures the volumes, and reports whether all memtables should be flushed. Only Open and the flusher call it.
-func (a *admission) update() (mustFlush bool) {
+// wake makes run measure the volumes. It does not block.
+func (a *admission) wake() {
+	select {
+	case a.woken <- struct{}{}:
+	default:
+	}
+}
+
+func (a *admission) run(ctx context.Context) {
+	tick := time.NewTicker(measureInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-a.woken:
+		case <-tick.C:
+		}
+		a.update()
+	}
+}
+
+// update measures the volumes, and releases what the node holds without need if they are short of space.
+func (a *admission) update() {
 	s := a.store
 	needs := s.spaceNeeds()
 	volumes, err := s.measureSpace(needs)
@@ -107,7 +146,7 @@ func (a *admission) update() (mustFlush bool) {
 	}
 	if err != nil {
 		a.publish(unlimitedAllowance())
-		return false
+		return
 	}
 
 	next := a.nextAllowance(volumes)
@@ -117,11 +156,17 @@ func (a *admission) update() (mustFlush bool) {
 	// that writes are neither refused too soon, nor resumed by the next flush.
 	isLarge := needs.activeBytes > max(next.best.SpareBytes(), next.best.resumeBytes())/2
 	isOld := next.isFull && needs.activeBytes > 0 && time.Since(a.flushedAt) >= fullFlushInterval
-	if !isLarge && !isOld {
-		return false
+	if isLarge || isOld {
+		a.flushedAt = time.Now()
+		a.mustFlush.Store(true)
+		s.memory.signalFlusher()
 	}
-	a.flushedAt = time.Now()
-	return true
+
+	// The log exceeds its limit while writes outrun flushes. It frees files only as it starts a segment, which a full
+	// node would never do.
+	if slices.ContainsFunc(volumes, func(v VolumeSpace) bool { return v.hasLog && v.isTight() }) {
+		s.log.Shrink(min(s.opts.LogBytesMax, s.LoadBytes()+needs.flushBytes))
+	}
 }
 
 func (a *admission) nextAllowance(volumes []VolumeSpace) *allowance {

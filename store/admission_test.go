@@ -2,12 +2,15 @@ package store
 
 import (
 	"math"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"helenus/internal/token"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/row"
 )
 
@@ -157,5 +160,54 @@ func TestSmallStoreOnNearlyFullVolume(t *testing.T) {
 		x.setFreeSpace(2 << 20)
 		x.put(0, 100, math.MaxInt32, 0)
 		x.wantWritable(time.Minute)
+	})
+}
+
+// TestWritesOutrunFlushes fills a disk during one slow flush, while the commit log grows far beyond its limit.
+func TestWritesOutrunFlushes(t *testing.T) {
+	inGarbageLab(t, func(x *garbageLab) {
+		var isSlow atomic.Bool
+		isSlow.Store(true)
+		x.reopen(func(o *Options) {
+			o.LogBytesMax = 1 << 20
+			o.FS = vfstest.NewFaulty(x.disk, func(op vfstest.Op) vfstest.Fault {
+				for strings.HasSuffix(op.Name, "Data.db") && isSlow.Load() {
+					time.Sleep(time.Second)
+				}
+				return vfstest.Fault{}
+			})
+		})
+		defer isSlow.Store(false)
+		x.setFreeSpace(12 << 20)
+
+		rows, _ := x.fillWith(0, AddsData)
+		isSlow.Store(false)
+		time.Sleep(time.Minute)
+		if x.LogDiskBytes() > 2<<20 {
+			x.t.Errorf("the commit log keeps %d bytes", x.LogDiskBytes())
+		}
+
+		x.wantWritable(0)
+		x.reopen(func(*Options) {})
+		x.wantRows(rows+1, 2*rows)
+	})
+}
+
+// TestWaitingStreamStartsReclaiming has garbage that is within its budget.
+func TestWaitingStreamStartsReclaiming(t *testing.T) {
+	inGarbageLab(t, func(x *garbageLab) {
+		x.put(0, labRows, math.MaxInt32, 0)
+		x.put(0, labRows/2, math.MaxInt32, 0)
+		x.setFreeSpace(32 << 20)
+		time.Sleep(time.Hour)
+
+		free, headroom, err := x.Space()
+		must(x.t, err)
+		bytes := (free - headroom) * 97 / 100
+		if x.CheckSpaceFor(bytes) == nil {
+			x.t.Fatal("the stream fits at once")
+		}
+		time.Sleep(time.Minute)
+		must(x.t, x.CheckSpaceFor(bytes))
 	})
 }

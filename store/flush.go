@@ -127,7 +127,6 @@ func (fl *flusher) run(ctx context.Context) {
 			s.measureUnflushable()
 			s.Archive.trim()
 			s.discardRetiredLog()
-			fl.checkSpace(ctx)
 			fl.resumeWrites(ctx)
 			if s.Failure() == nil && s.log.Stalled() == nil {
 				if err := s.flushUnlogged(ctx); err != nil && !errors.Is(err, context.Canceled) {
@@ -137,9 +136,11 @@ func (fl *flusher) run(ctx context.Context) {
 				fl.flushRedefined(ctx)
 			}
 		}
+
+		fl.flushForSpace(ctx)
 		for ctx.Err() == nil && s.Failure() == nil && len(fl.candidates()) > 0 {
 			fl.flushCandidates(ctx)
-			fl.checkSpace(ctx)
+			fl.flushForSpace(ctx)
 		}
 		if s.memory.isOverLimit() {
 			pause.For(ctx, flushPause) // every write wakes the flusher now
@@ -147,10 +148,10 @@ func (fl *flusher) run(ctx context.Context) {
 	}
 }
 
-// checkSpace applies the space budget to writes, and flushes all memtables if it requires that.
-func (fl *flusher) checkSpace(ctx context.Context) {
+// flushForSpace flushes all memtables if the space budget has asked for that.
+func (fl *flusher) flushForSpace(ctx context.Context) {
 	s := fl.store
-	mustFlush := s.admission.update()
+	mustFlush := s.admission.mustFlush.Swap(false)
 	if !mustFlush || s.Failure() != nil {
 		return
 	}

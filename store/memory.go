@@ -15,7 +15,7 @@ type memtableMemory struct {
 	budget *budget.Budget // charged by the memtables
 	limit  int64
 	pinned atomic.Int64  // the memory of unflushable tables; see usage
-	full   chan struct{} // wakes flusher.run: more than the limit is in use
+	full   chan struct{} // wakes flusher.run: more than the limit is in use, or the disk is short of space
 
 	mu            checked.Mutex   // guards the fields below
 	waiting       []chan struct{} // one per blocked writer, in arrival order
@@ -52,9 +52,12 @@ func (m *memtableMemory) isOverLimit() bool {
 
 // wakeFlusher wakes flusher.run if more than the limit is in use.
 func (m *memtableMemory) wakeFlusher() {
-	if !m.isOverLimit() {
-		return
+	if m.isOverLimit() {
+		m.signalFlusher()
 	}
+}
+
+func (m *memtableMemory) signalFlusher() {
 	select {
 	case m.full <- struct{}{}:
 	default:

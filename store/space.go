@@ -182,7 +182,7 @@ func roomiest(volumes []VolumeSpace) *VolumeSpace {
 }
 
 // CheckSpaceFor returns a NoSpaceError if that many bytes of streamed or imported SSTables would not fit outside the
-// headroom, which grows with them.
+// headroom, which grows with them. The store then reclaims garbage whatever its budget, so a later call may succeed.
 func (s *Store) CheckSpaceFor(bytes int64) error {
 	free, headroom, err := s.Space()
 	if err != nil {
@@ -190,6 +190,7 @@ func (s *Store) CheckSpaceFor(bytes int64) error {
 	}
 
 	if needed := bytes + headroom + DeleteShareOf(bytes); needed > free {
+		s.Compactor.reclaimer.noteDemand()
 		return &NoSpaceError{Needed: needed, Free: free}
 	}
 	return nil

@@ -238,6 +238,7 @@ func Open(opts Options, sch *schema.Schema, epoch uint64) (*Store, error) {
 	s.memtablePools = memtable.NewPools()
 	s.health.opts, s.health.memory = &s.opts, &s.memory
 	s.admission.store = s
+	s.admission.woken = make(chan struct{}, 1)
 	s.admission.current.Store(unlimitedAllowance())
 	s.dirs.opts, s.drops.store = &s.opts, s
 	s.LoadMeter = &LoadMeter{s: s}
@@ -355,6 +356,7 @@ func (s *Store) startBackground(ctx context.Context) {
 		s.run.Go(func() { s.indexLoop(ctx) })
 	}
 	s.run.Go(func() { s.flusher.run(ctx) })
+	s.run.Go(func() { s.admission.run(ctx) })
 	s.run.Go(func() { s.Snapshots.catalog.Run(ctx) })
 	if s.opts.AutoCompactionOff {
 		for _, t := range s.liveTables() {

@@ -16,6 +16,10 @@ func writeError(err error, w *Write) error {
 	if replica.ReasonOf(err) == replica.ReasonTimeout {
 		return replica.WriteTimeout(w.Consistency, w.Type, 0, 1)
 	}
+	if replica.ReasonOf(err) == replica.ReasonDiskFull && len(w.Targets) > 0 {
+		full := helenus.Failure{From: w.Targets[0].replicas[0].Endpoint, Reason: replica.ReasonDiskFull}
+		return writeFailure(w.Consistency, w.Type, 0, 1, []helenus.Failure{full})
+	}
 	if isForClient(err) {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
 
+	"helenus/agent/replica"
 	"helenus/internal/cql/schema"
 	"helenus/internal/elastic"
 	"helenus/internal/field"
@@ -192,13 +193,49 @@ func (s *sending) send(to int, mutation []byte, rows int) error {
 	return s.ctx.Err()
 }
 
-// write waits until a mutation that a replica lacks has been stored.
+// write waits until a mutation that a replica lacks has been stored. If the replica's disk is full, it stores only
+// the deletes, which may be what frees that disk. The session then goes on, but fails at its end.
 func (x *session) write(ctx context.Context, t *schema.Table, to int, mutation []byte) error {
 	if x.about.comparesSources() {
 		return x.keep(mutation)
 	}
+
 	_, err := x.r.call(ctx, x.to[to], verbWrite, &writeRequest{about: x.of(t.ID), Mutation: mutation})
+	if replica.ReasonOf(err) != replica.ReasonDiskFull {
+		return x.failed(to, err)
+	}
+	x.refused.Store(new(x.failed(to, err)))
+
+	deletes, err := deletesOf(mutation, t, x.r.opts.Partitioner)
+	if deletes == nil || err != nil {
+		return err
+	}
+	_, err = x.r.call(ctx, x.to[to], verbWrite, &writeRequest{about: x.of(t.ID), Mutation: deletes})
 	return x.failed(to, err)
+}
+
+// deletesOf returns the row.Deletes of a mutation of one table, or nil if it has none.
+func deletesOf(mutation []byte, t *schema.Table, p token.Partitioner) ([]byte, error) {
+	updates, err := row.Updates(mutation)
+	if err != nil {
+		return nil, err
+	}
+
+	var u row.Update
+	for i := range updates {
+		if err := u.Reset(updates[i], t, p); err != nil {
+			return nil, err
+		}
+		if updates[i], err = row.AppendUpdate(nil, t, row.Deletes(&u)); err != nil {
+			return nil, err
+		}
+	}
+
+	updates = slices.DeleteFunc(updates, row.IsEmptyUpdate)
+	if len(updates) == 0 {
+		return nil, nil
+	}
+	return row.AppendMutation(nil, updates...), nil
 }
 
 // receives reports whether a replica may receive data in this session.

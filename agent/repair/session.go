@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -32,6 +33,8 @@ type session struct {
 	// These are set only in a comparison of sources; see CompareSources.
 	keep     func(mutation []byte) error
 	unmerged bool
+
+	refused atomic.Pointer[error] // set once a full disk has refused rows; see write
 
 	mu      checked.Mutex // guards the fields below
 	result  Result
@@ -65,6 +68,11 @@ func (r *Repairs) Run(ctx context.Context, s Session) (Result, error) {
 		err = x.tables(ctx)
 	}
 	leave()
+
+	// A replica that has refused rows is not repaired, so no repair time may be recorded.
+	if refused := x.refused.Load(); err == nil && refused != nil {
+		err = *refused
+	}
 	if err == nil {
 		err = x.checkCoverage()
 	}

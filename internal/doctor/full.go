@@ -81,8 +81,9 @@ func (c *Cluster) spaceRemedies(n *Node) []spaceRemedy {
 	remedies := []spaceRemedy{
 		{"Run ctl cleanup on the node", s.UnownedBytes},
 		{"Run ctl enableautocompaction on the node", s.DisabledGarbageBytes},
-		c.byBalancing(n),
-		c.byAddingNodes(n),
+	}
+	if len(c.responding()) == len(c.Nodes) { // data may not move while a node is down
+		remedies = append(remedies, c.byBalancing(n), c.byAddingNodes(n))
 	}
 	if s.PinnedBytes >= s.MissingBytes {
 		for i := range remedies {

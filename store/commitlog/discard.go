@@ -125,9 +125,56 @@ func (l *Log) DiskBytes() int64 {
 
 // GrowthBytes returns by how much the log's files grow until its live segments hold liveBytes, not counting those that
 // are retained for the archive.
-func (l *Log) GrowthBytes(liveBytes int64) int64 {
-	wanted := liveBytes + (1+preparedMin)*int64(l.opts.SegmentSize)
-	return max(0, wanted-l.DiskBytes()+l.RetainedBytes())
+func (l *Log) GrowthBytes(liveBytes int64) int64 { return max(0, -l.surplusBytes(liveBytes)) }
+
+func (l *Log) surplusBytes(liveBytes int64) int64 {
+	return l.DiskBytes() - l.RetainedBytes() - liveBytes - (1+preparedMin)*int64(l.opts.SegmentSize)
+}
+
+// Shrink deletes the free files that the log does not need for liveBytes of records. If flushed segments are still
+// waiting to be recycled, it starts the next segment, so that a later call can delete their files. Like Append, it may
+// block while all buffers are in use.
+func (l *Log) Shrink(liveBytes int64) {
+	surplus := int(l.surplusBytes(liveBytes) / int64(l.opts.SegmentSize))
+	if surplus <= 0 {
+		return
+	}
+
+	l.mu.Lock()
+	// The first files stay, because takeSlot may be opening one.
+	kept := max(len(l.files)-surplus, min(len(l.files), preparedMin))
+	deleted := slices.Clone(l.files[kept:])
+	l.files = l.files[:kept]
+	if len(deleted) < surplus && len(l.clean) > 0 {
+		l.startSegmentLocked()
+	}
+	l.mu.Unlock()
+
+	for _, s := range deleted {
+		_ = l.fs.Remove(l.slotPath(s.number)) // if this fails, the next Open finds the file again
+	}
+}
+
+// startSegmentLocked makes the syncer open a new segment, unless the log accepts no appends.
+func (l *Log) startSegmentLocked() {
+	if l.usableLocked() != nil {
+		return // appends report the error
+	}
+
+	// A segment that is empty or has no file yet is new enough.
+	if last := l.live[len(l.live)-1]; last.groups > 0 && last.slot != nil {
+		l.sealLocked()
+		l.rollLocked()
+	}
+
+	// A segment is opened for its first record. This marker belongs to no table.
+	body := appendMarker(make([]byte, 0, markerSize), TableID{}, Position{})
+	g, err := l.reserveLocked(frameSize+len(body), nil)
+	if err != nil {
+		return
+	}
+	l.putBodyLocked(g, body)
+	l.awaitLocked(make(chanWaiter, 1))
 }
 
 // OldestDirty returns, in no particular order, the tables that must be flushed to free the oldest segment, and the

@@ -264,6 +264,30 @@ func (u *Update) OnlyDeletes() bool {
 	}
 }
 
+// Deletes returns the part of p for which Update.OnlyDeletes would hold: its deletion, its range tombstones, and the
+// rows that have only tombstones. The rows of p must not be in pieces.
+func Deletes(p Partition) Partition { return deletes{p} }
+
+type deletes struct{ Partition }
+
+// StaticRow implements Partition.
+func (d deletes) StaticRow() *Row {
+	if r := d.Partition.StaticRow(); r != nil && r.onlyDeletes() {
+		return r
+	}
+	return nil
+}
+
+// Next implements Partition.
+func (d deletes) Next() (*Unfiltered, error) {
+	for {
+		u, err := d.Partition.Next()
+		if err != nil || u == nil || u.Row == nil || u.Row.onlyDeletes() {
+			return u, err
+		}
+	}
+}
+
 func (r *Row) onlyDeletes() bool {
 	hasMarker := !r.Liveness.IsEmpty() && r.Liveness.TTL != DeadTTL
 	return !hasMarker && !slices.ContainsFunc(r.Cells, func(c Cell) bool { return c.Flags&Tombstone == 0 })

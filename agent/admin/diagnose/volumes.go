@@ -150,7 +150,7 @@ func (a *Admin) volumes() (out []report.Volume) {
 
 	index := map[uint64]int{} // into out, by vfs.Usage.Volume
 	seen := map[string]bool{} // the commit log or the hints may be in a data directory
-	for _, dir := range slices.Concat(c.DataDirectories, []string{c.CommitLogDirectory, c.HintsDirectory}) {
+	for _, dir := range slices.Concat(c.DataDirectories, []string{c.CommitLogDirectory, c.HintsDir()}) {
 		if dir == "" || seen[dir] {
 			continue
 		}
@@ -204,7 +204,7 @@ func (a *Admin) addDirectory(v *report.Volume, dir string) {
 	if snapshots := a.snapshotBytes.Load(); snapshots != nil {
 		v.SnapshotBytes += (*snapshots)[dir]
 	}
-	if dir == a.opts.Config.HintsDirectory {
+	if dir == a.opts.Config.HintsDir() {
 		v.HintBytes = a.opts.Storage.HintBytes()
 	}
 	if dir == a.opts.Config.CommitLogDirectory {

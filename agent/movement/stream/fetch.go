@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -113,6 +114,8 @@ func (s *Stream) Fetch(ctx context.Context, c Copy, begin, progress func(bytes i
 		delete(s.fetches, f)
 		s.mu.Unlock()
 	}()
+	defer f.setWaiting(nil)
+
 	for len(f.left) > 0 {
 		err := f.awaitReady(ctx, c)
 		if err == nil {
@@ -129,8 +132,7 @@ func (s *Stream) Fetch(ctx context.Context, c Copy, begin, progress func(bytes i
 		case IsCorrupt(err) && errors.As(err, &e):
 			return &corruptError{c.Table, e}
 		case isFull(err) && !c.FailIfFull:
-			s.opts.Log.Warn("stream aborted because the disk is nearly full; it restarts when there is free space",
-				"table", f.name, "from", c.From, "error", err)
+			f.setWaiting(err)
 			pause.For(ctx, spaceCheckInterval)
 		case isGone(err) && c.Session == 0:
 			// The whole unit starts again, because a new session may have other SSTables. Mixing the two could keep a
@@ -187,23 +189,28 @@ func (f *fetch) awaitReady(ctx context.Context, c Copy) error {
 	if c.NextReady == nil {
 		f.ready = f.left
 	}
-	for len(f.ready) == 0 {
-		ready, err := c.NextReady()
-		if err == nil {
-			assert.That(len(ready) > 0, "stream: no more ranges of %s become ready", f.name)
-			f.ready = token.Normalize(ready)
-			// The caller may rely on rows that the source has received since its last flush.
-			f.flushed = false
-			break
-		}
-		// NextReady may write to this node's disk. If that is full, the copy waits as it would during a unit.
-		if IsCorrupt(err) || !isFull(f.s.opts.Store.CheckSpaceFor(0)) {
-			return err
-		}
-		if err := f.awaitSpace(ctx, 0, c.FailIfFull); err != nil {
+	if len(f.ready) > 0 {
+		return nil
+	}
+
+	// NextReady may write to this node's disk. If that is full, the copy waits as it would during a unit.
+	if f.waits.Load() != nil {
+		if err := f.admit(ctx, 0); err != nil {
 			return err
 		}
 	}
+	ready, err := c.NextReady()
+	if IsCorrupt(err) {
+		return err
+	}
+	if err != nil {
+		return cmp.Or(f.s.opts.Store.CheckSpaceFor(0), err)
+	}
+
+	assert.That(len(ready) > 0, "stream: no more ranges of %s become ready", f.name)
+	f.ready = token.Normalize(ready)
+	// The caller may rely on rows that the source has received since its last flush.
+	f.flushed = false
 	return nil
 }
 
@@ -265,11 +272,11 @@ func (f *fetch) fill(ctx context.Context, in *store.Incoming, c Copy) (rest []to
 	if rest = token.Subtract(f.ready, []token.Range{{Right: opened.Through}}); slices.Equal(rest, f.ready) {
 		return nil, errors.New("the source offered a unit outside the requested ranges")
 	}
-	return rest, f.receive(ctx, in, opened, c.FailIfFull)
+	return rest, f.receive(ctx, in, opened)
 }
 
 // receive fetches all files of a session into in.
-func (f *fetch) receive(ctx context.Context, in *store.Incoming, opened *openResponse, failIfFull bool) error {
+func (f *fetch) receive(ctx context.Context, in *store.Incoming, opened *openResponse) error {
 	total := int64(0)
 	for _, one := range opened.Files {
 		total += one.Size
@@ -283,7 +290,7 @@ func (f *fetch) receive(ctx context.Context, in *store.Incoming, opened *openRes
 	if len(opened.Files) == 0 {
 		return nil
 	}
-	if err := f.awaitSpace(ctx, total+opened.RestBytes, failIfFull); err != nil {
+	if err := f.admit(ctx, total+opened.RestBytes); err != nil {
 		return err
 	}
 	defer f.expect(0)

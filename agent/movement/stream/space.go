@@ -7,12 +7,12 @@ import (
 	"syscall"
 	"time"
 
-	"helenus/internal/pause"
 	"helenus/store"
 )
 
 // A copy starts only when all of it fits on the disk. If the disk fills up meanwhile, the current unit is aborted,
-// which frees its space, and restarts when the rest of the copy fits: client writes take priority.
+// which frees its space, and restarts when the rest of the copy fits: client writes take priority. A copy that
+// waits keeps no session open. That would pin the source's SSTables, and hide that they have shrunk.
 
 const (
 	spaceCheckInterval = 10 * time.Second // between checks of a full disk
@@ -24,24 +24,7 @@ func isFull(err error) bool {
 	return errors.As(err, &noSpace) || errors.Is(err, syscall.ENOSPC)
 }
 
-// awaitSpace waits until bytes fit on the disk in addition to what other copies will still write, and reserves them.
-func (f *fetch) awaitSpace(ctx context.Context, bytes int64, failIfFull bool) error {
-	for {
-		err := f.admit(ctx, bytes)
-		if failIfFull {
-			return err
-		}
-		f.setWaiting(err)
-		if err == nil || !isFull(err) {
-			return err
-		}
-		if !pause.For(ctx, spaceCheckInterval) {
-			f.setWaiting(nil)
-			return ctx.Err()
-		}
-	}
-}
-
+// admit reserves bytes, if they fit on the disk in addition to what other copies will still write.
 func (f *fetch) admit(ctx context.Context, bytes int64) error {
 	if err := f.s.admitting.LockContext(ctx); err != nil {
 		return err
@@ -50,6 +33,7 @@ func (f *fetch) admit(ctx context.Context, bytes int64) error {
 	err := f.s.opts.Store.CheckSpaceFor(f.s.expected.Load() + bytes)
 	if err == nil {
 		f.expect(bytes)
+		f.setWaiting(nil)
 	}
 	return err
 }
@@ -78,14 +62,17 @@ func (f *fetch) received(bytes int64) error {
 // setWaiting records whether the copy is waiting for disk space, and logs each change.
 func (f *fetch) setWaiting(err error) {
 	waits := isFull(err)
-	if waits == (f.waits.Load() != nil) {
+	var why *error
+	if waits {
+		why = &err
+	}
+	if last := f.waits.Swap(why); waits == (last != nil) {
 		return
 	}
+
 	if waits {
-		f.waits.Store(&err)
 		f.s.opts.Log.Warn("incoming stream is waiting for disk space", "table", f.name, "error", err)
 	} else {
-		f.waits.Store(nil)
 		f.s.opts.Log.Info("incoming stream resumed", "table", f.name)
 	}
 	if f.s.opts.Waits != nil {

@@ -153,6 +153,37 @@ func TestRefusedWritesArriveLater(t *testing.T) {
 	})
 }
 
+// TestRepairFreesAFullReplica lets a replica miss the deletes that would free its disk, and rows in the same partitions.
+func TestRepairFreesAFullReplica(t *testing.T) {
+	testenv.Slow(t)
+	layout := headroomLayout()
+	layout.Thresholds.Store.ShardBytes = 4 * shardBytes
+	inCluster(t, 1, layout, func(r *testCluster) {
+		const rows = 300
+		first, full := r.nodes[0], r.nodes[2]
+		r.instantReads.Store(true)
+		r.mustCtl(first, "repair pause")
+		r.define(ballastTable("ks"))
+		r.writeBallast("ks", 0, rows)
+
+		r.die(full)
+		where := " WHERE k IN (" + numbers(0, rows, ", ") + ")"
+		r.must(first, helenus.Quorum, "DELETE FROM ks.ballast"+where, "UPDATE ks.ballast SET v = 0x01"+where)
+		r.restart(full)
+		r.enterHeadroom(deleteShareBytes/8, full)
+
+		before := repairTime(first.State(), "ballast")
+		r.wantsAdvice(r.failingCtl(first, "repair ks ballast"), "is full")
+		r.RunFor(time.Minute)
+		if findings := r.fullDiskFindings(); len(findings) > 0 || !repairTime(first.State(), "ballast").Equal(before) {
+			r.Errorf("repaired at %v: %+v", repairTime(first.State(), "ballast"), findings)
+		}
+
+		r.mustCtl(first, "repair ks ballast")
+		r.wantsOwnRows(full, "ks.ballast", rows)
+	})
+}
+
 // TestOneFullNodeIsRelieved has six nodes, the last of which replicates much more than the others.
 func TestOneFullNodeIsRelieved(t *testing.T) {
 	testenv.NeedLong(t)
