@@ -189,11 +189,23 @@ func (s *Store) CheckSpaceFor(bytes int64) error {
 		return err
 	}
 
-	if needed := bytes + headroom + DeleteShareOf(bytes); needed > free {
+	if needed := bytes + headroom + DeleteShareOf(max(bytes, 0)); needed > free {
 		s.Compactor.reclaimer.noteDemand()
 		return &NoSpaceError{Needed: needed, Free: free}
 	}
 	return nil
+}
+
+// RefetchCredit returns how much of the headroom the next slice of a refetch may use. A slice replaces old data, as a
+// step of compaction does. One that has added data instead uses up the share of reads, which ends the credit.
+func (s *Store) RefetchCredit() int64 {
+	volumes, err := s.measureSpace(s.spaceNeeds())
+	if err != nil || roomiest(volumes).spareBytesFor(ServesRead) < 0 { // CheckSpaceFor reports the error
+		return 0
+	}
+
+	h := roomiest(volumes).Headroom
+	return h.CompactionBytes + h.DeleteBytes/2
 }
 
 // DeleteShareOf returns the part of the headroom that a node keeps for deletes from that many bytes of SSTables.

@@ -144,8 +144,9 @@ type copyParams struct {
 	ingest func(*store.Incoming) error
 	// skipViews keeps the rows that a comparison of sources stores from updating views.
 	skipViews bool
-	// failIfFull is stream.Copy.FailIfFull.
-	failIfFull bool
+	// failIfFull and creditBytes are as in stream.Copy.
+	failIfFull  bool
+	creditBytes int64
 	// damaged holds the sources that have had a corrupt SSTable or have lost data. Each attempt asks them where.
 	damaged map[origin]damage
 	// unflushed holds the primary sources that could not flush in the previous attempt.
@@ -441,13 +442,14 @@ func (m *Mover) fetch(ctx context.Context, o copyParams, b *batch, onProgress fu
 	}()
 	var total, done, kept int64
 	c := stream.Copy{
-		From:       targetOf(b.from),
-		Epoch:      o.epoch,
-		Table:      b.table,
-		Ranges:     rangesOf(b.parts),
-		Operation:  o.operation,
-		Ingest:     o.ingest,
-		FailIfFull: o.failIfFull,
+		From:        targetOf(b.from),
+		Epoch:       o.epoch,
+		Table:       b.table,
+		Ranges:      rangesOf(b.parts),
+		Operation:   o.operation,
+		Ingest:      o.ingest,
+		FailIfFull:  o.failIfFull,
+		CreditBytes: o.creditBytes,
 		// No range is streamed before it has been compared in this attempt, with this primary source. So each unit
 		// completes its ranges.
 		NextReady: ahead.next,

@@ -38,6 +38,7 @@ type Store interface {
 	Ingest(ctx context.Context, in *store.Incoming) error
 	Space() (free, reserve int64, err error)
 	CheckSpaceFor(bytes int64) error
+	RefetchCredit() int64
 	MutationBytesMax() int
 }
 

@@ -78,7 +78,7 @@ func (x *refetch) run(ctx, stable context.Context, ranges []token.Range) error {
 	x.fetches, _ = ring.FetchesToRefetch(placement, m.opts.Self)
 	x.params = copyParams{epoch: x.s.Epoch, operation: stream.Rebuild, damaged: map[origin]damage{},
 		unflushed: map[origin]bool{}, cursor: &cursor{copied: tableRanges{}}, report: func(error) {},
-		skipViews: true, failIfFull: true,
+		skipViews: true, failIfFull: true, creditBytes: m.opts.Store.RefetchCredit(),
 		ingest: func(in *store.Incoming) error { return m.opts.Store.Ingest(stable, in) }}
 	unowned := token.Subtract(ranges, Owned(placement, m.opts.Self))
 	slice, bytes, err := x.chooseSlice(stable, ranges, unowned)
@@ -91,7 +91,7 @@ func (x *refetch) run(ctx, stable context.Context, ranges []token.Range) error {
 		return err
 	}
 	defer old.Close()
-	if err := m.opts.Store.CheckSpaceFor(bytes + old.RewriteBytes()); err != nil {
+	if err := m.opts.Store.CheckSpaceFor(bytes + old.RewriteBytes() - x.params.creditBytes); err != nil {
 		return err
 	}
 	if err := x.announce(stable, old.Ranges); err != nil {
@@ -176,14 +176,14 @@ func (x *refetch) chooseSlice(
 	case len(available) == 0:
 		return unowned, 0, nil
 	}
-	if err := m.opts.Store.CheckSpaceFor(0); err != nil {
+	if err := m.opts.Store.CheckSpaceFor(-x.params.creditBytes); err != nil {
 		return nil, 0, err
 	}
 	free, reserve, err := m.opts.Store.Space()
 	if err != nil {
 		return nil, 0, err
 	}
-	limit := min((free-reserve)/sliceShare, sliceBytesMax)
+	limit := min((free-reserve+x.params.creditBytes)/sliceShare, sliceBytesMax)
 	if available, err = x.divideFirst(ctx, available, limit); err != nil {
 		return nil, 0, err
 	}

@@ -100,7 +100,9 @@ func crashStep(t *testing.T, l *commitlog.Log, m *model, rnd *rand.Rand) {
 		m.mu.Lock()
 		m.sure[tab] = max(m.sure[tab], upTo)
 		m.mu.Unlock()
+		l.Shrink(0)
 	case 1:
+		l.Shrink(0)
 		w := newWaiter()
 		must(t, l.Sync(w))
 		must(t, w.wait())

@@ -35,6 +35,8 @@ type Copy struct {
 	Ingest func(in *store.Incoming) error
 	// FailIfFull makes the copy fail if the disk is too full, instead of waiting for free space.
 	FailIfFull bool
+	// CreditBytes is how much of the headroom the copy may use; see store.Store.RefetchCredit.
+	CreditBytes int64
 	// NextReady, if not nil, waits until more of Ranges may be streamed, and returns those. It is called at the start,
 	// and whenever its last result has been ingested. The source flushes after each call.
 	NextReady func() ([]token.Range, error)
@@ -63,6 +65,7 @@ type fetch struct {
 	from                wire.Target
 	name                string // the table's qualified name
 	operation           Operation
+	creditBytes         int64 // see Copy
 	total, bytes, files atomic.Int64
 	begin, progress     func(bytes int64)
 	left                []token.Range         // the ranges that have not been ingested
@@ -88,14 +91,15 @@ func (s *Stream) Fetch(ctx context.Context, c Copy, begin, progress func(bytes i
 	defer assert.Recover(&err)
 	assert.That(len(c.Ranges) > 0, "stream: copy of %s has no ranges", c.Table.QualifiedName())
 	f := &fetch{
-		s:         s,
-		began:     time.Now(),
-		from:      c.From,
-		name:      c.Table.QualifiedName(),
-		operation: c.Operation,
-		begin:     begin,
-		progress:  progress,
-		left:      token.Normalize(c.Ranges),
+		s:           s,
+		began:       time.Now(),
+		from:        c.From,
+		name:        c.Table.QualifiedName(),
+		operation:   c.Operation,
+		creditBytes: c.CreditBytes,
+		begin:       begin,
+		progress:    progress,
+		left:        token.Normalize(c.Ranges),
 	}
 	// The source flushes only for the first unit, so a later unit may have a row whose tombstone is still in the
 	// source's memtable. This Incoming stays empty; it keeps this node from purging such tombstones between units.
@@ -204,7 +208,7 @@ func (f *fetch) awaitReady(ctx context.Context, c Copy) error {
 		return err
 	}
 	if err != nil {
-		return cmp.Or(f.s.opts.Store.CheckSpaceFor(0), err)
+		return cmp.Or(f.checkSpace(0), err)
 	}
 
 	assert.That(len(ready) > 0, "stream: no more ranges of %s become ready", f.name)

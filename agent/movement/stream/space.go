@@ -24,13 +24,17 @@ func isFull(err error) bool {
 	return errors.As(err, &noSpace) || errors.Is(err, syscall.ENOSPC)
 }
 
+func (f *fetch) checkSpace(bytes int64) error {
+	return f.s.opts.Store.CheckSpaceFor(bytes - f.creditBytes)
+}
+
 // admit reserves bytes, if they fit on the disk in addition to what other copies will still write.
 func (f *fetch) admit(ctx context.Context, bytes int64) error {
 	if err := f.s.admitting.LockContext(ctx); err != nil {
 		return err
 	}
 	defer f.s.admitting.Unlock()
-	err := f.s.opts.Store.CheckSpaceFor(f.s.expected.Load() + bytes)
+	err := f.checkSpace(f.s.expected.Load() + bytes)
 	if err == nil {
 		f.expect(bytes)
 		f.setWaiting(nil)
@@ -56,7 +60,7 @@ func (f *fetch) received(bytes int64) error {
 	if all/spaceCheckBytes == (all-bytes)/spaceCheckBytes {
 		return nil
 	}
-	return f.s.opts.Store.CheckSpaceFor(0)
+	return f.checkSpace(0)
 }
 
 // setWaiting records whether the copy is waiting for disk space, and logs each change.

@@ -28,8 +28,11 @@ func TestFullDisks(t *testing.T) {
 					n.SetDiskFull(true)
 				}
 				r.restart(r.nodes...)
-				for _, n := range r.nodes {
-					n.SetDiskFull(true)
+				for range 3 { // also take what the nodes release
+					for _, n := range r.nodes {
+						n.SetDiskFull(true)
+					}
+					r.RunFor(2 * time.Second)
 				}
 				if got := r.count(r.nodes[0], helenus.All, "SELECT k FROM large.t"); got != rows {
 					r.Errorf("%d rows, want %d", got, rows)

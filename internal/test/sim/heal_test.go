@@ -306,7 +306,7 @@ func TestLostDiskOnFullNode(t *testing.T) {
 		// The lost disk has a wide SSTable, so all ranges are affected. Most of the data survives, and is in the way.
 		r.stop(victim)
 		r.emptySecondDisk(victim)
-		r.set(victim, "memtable_heap_space", "128KiB") // twice as much stays free for flushes
+		r.set(victim, "memtable_heap_space", "128KiB")
 		r.restart(victim)
 		for k := 0; len(everyFile(t, victim.Disk(), "/data2/large")) == 0; k++ {
 			for i := range 40 {
