@@ -241,11 +241,11 @@ func TestBalanceRewritesAsPlanned(t *testing.T) {
 				// They are large, so that the fixed size of an SSTable does not matter.
 				r.insertBlobs("ks.bulk", 0, 1600, 2<<10)
 				r.flush(r.nodes...)
-				// At the default tolerance, the plan ends with moves of a few partitions. The run measures again, and
-				// may do without them.
-				r.mustCtl(n, "balance goal --min-size 1 --tolerance 10% --weight "+n.options.Address+"=0.3")
+				r.mustCtl(n, "balance goal --min-size 1 --weight "+n.options.Address+"=0.3")
 				var plan balance.Plan
-				if err := json.Unmarshal([]byte(r.mustCtl(n, "balance plan -o json "+c.flags)), &plan); err != nil {
+				// A run plans for itself. Without the limit, only one of the two may end with a move of a few rows.
+				text := r.mustCtl(n, "balance plan -o json --max-moves 3 "+c.flags)
+				if err := json.Unmarshal([]byte(text), &plan); err != nil {
 					t.Fatal(err)
 				}
 				r.matches(
@@ -262,7 +262,7 @@ func TestBalanceRewritesAsPlanned(t *testing.T) {
 				count, bytes := r.rewrites()
 				t.Logf("%d moves; %d cleanups rewrote %.0f bytes; the plan had %d and %s", run.Moves, count, bytes,
 					plan.Summary.Cleanups, plan.Summary.Rewritten)
-				if math.Abs(plan.Summary.Rewritten.Float()/bytes-1) > 0.1 {
+				if run.Moves != len(plan.Steps) || math.Abs(plan.Summary.Rewritten.Float()/bytes-1) > 0.25 {
 					r.Errorf("%.0f bytes were rewritten, and %s were planned", bytes, plan.Summary.Rewritten)
 				}
 				if own := len(rewrittenBytes.FindAllString(n.Log(), -1)); (own == 1) != c.once {

@@ -49,6 +49,9 @@ func steadyQuantities() []steadyQuantity {
 		{"disk in use at any time, %", onlyReported, func(s *steadySample) float64 { return s.peakFillPercent }},
 		{"commit log, % of the disk", onlyReported, (*steadySample).commitLogPercent},
 		{"other files, % of the disk", otherFilesPercentMax, (*steadySample).otherFilesPercent},
+		{"disk in use, % of the disk that ctl size proposes", onlyReported, func(s *steadySample) float64 {
+			return 100 * s.fillPercent / s.neededPercent() / s.run.sizedDiskRatio
+		}},
 		{"writes refused", 0, metricOf("writes_refused")},
 		{"days since the oldest repair", 5, func(s *steadySample) float64 { return inDays(s.repairAge) }},
 		{"overwritten: write amplification", writeAmplificationMax, (*steadySample).writeAmplification},

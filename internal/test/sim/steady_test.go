@@ -1,7 +1,9 @@
 package sim
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"fmt"
 	"runtime/debug"
 	"slices"
@@ -11,6 +13,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/ctl"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/client"
 	"helenus/internal/cql/proto"
@@ -92,7 +95,8 @@ type steadyRun struct {
 	model  *steadyModel
 	record steadyRecord
 	// diskBytes is the size of each disk; see growDisks.
-	diskBytes int64
+	diskBytes      int64
+	sizedDiskRatio float64 // see sizedDiskRatio
 }
 
 func runSteadyState(t *testing.T, seed uint64, scale steadyScale) {
@@ -101,8 +105,9 @@ func runSteadyState(t *testing.T, seed uint64, scale steadyScale) {
 		return
 	}
 
+	sized := sizedDiskRatio(t)
 	inCluster(t, seed, scale.layout(), func(r *testCluster) {
-		s := &steadyRun{testCluster: r, model: newSteadyModel(seed, scale, sizes)}
+		s := &steadyRun{testCluster: r, model: newSteadyModel(seed, scale, sizes), sizedDiskRatio: sized}
 		s.begin()
 		for step := 0; step < scale.steps && !r.t.Failed(); step++ {
 			s.runStep(step)
@@ -111,6 +116,26 @@ func runSteadyState(t *testing.T, seed uint64, scale steadyScale) {
 		s.record.conclude(s)
 		r.loseWithoutChecks()
 	})
+}
+
+// sizedDiskRatio returns the disk space that ctl size proposes per byte of a table that is overwritten.
+func sizedDiskRatio(t *testing.T) float64 {
+	const line = "size ../../../stress/sizing/testdata/v3.json --data 1TiB --rate 15k --type r8g.2xlarge -o json"
+	var out, progress bytes.Buffer
+	ctl.Run(t.Context(), ctl.Env{Args: strings.Fields(line), Out: &out, Err: &progress})
+
+	var result struct {
+		Answers []struct {
+			DataBytes float64 `json:"data_bytes_per_node"`
+			Disk      struct {
+				GiB float64 `json:"size_gib"`
+			}
+		}
+	}
+	if err := json.Unmarshal(out.Bytes(), &result); err != nil || len(result.Answers) == 0 {
+		t.Fatalf("ctl %s: %v\n%s", line, err, &progress)
+	}
+	return result.Answers[0].Disk.GiB * (1 << 30) / result.Answers[0].DataBytes
 }
 
 // loseWithoutChecks destroys all nodes, which skips the checks and the repair at the end of inCluster.
