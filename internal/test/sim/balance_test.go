@@ -362,7 +362,7 @@ func TestDeferredCleanupStartsEarly(t *testing.T) {
 		"full disk": func(r *testCluster, donor *Node) {
 			donor.setFreeSpace(1 << 30)
 			reserve := 1<<30 - admin[report.RingLoad](r, donor, "/balance/load/node", "").Nodes[0].FreeBytes
-			donor.setFreeSpace(reserve + 10<<10)
+			donor.limitFreeSpace(reserve + 10<<10)
 		},
 		"pause": func(r *testCluster, donor *Node) { r.mustCtl(donor, "balance pause") },
 		"dead node": func(r *testCluster, donor *Node) {
@@ -638,13 +638,13 @@ func TestBalanceAbortAfterStreaming(t *testing.T) {
 func TestBalanceAbortWithFullDisk(t *testing.T) {
 	whileCleanupIsDeferred(t, func(r *testCluster, donor *Node) {
 		n := r.nodes[(slices.Index(r.nodes, donor)+1)%len(r.nodes)]
-		donor.setFreeSpace(40 << 10)
+		release := donor.limitFreeSpace(40 << 10)
 		r.mustCtl(n, "balance abort")
 		r.RunFor(time.Minute)
 		r.matches(r.mustCtl(n, "balance status"), `(?s)State +: aborting.*repeat ctl balance abort`, true)
 		r.matches(r.mustCtl(n, "balance abort"), `State +: aborted`, true)
 		r.matches(r.mustCtl(n, "movement"), `To clean up.*`+donor.options.Address, true)
-		donor.setFreeSpace(1 << 30)
+		release()
 		r.mustCtl(donor, "cleanup")
 		r.awaitStable(time.Minute)
 		r.wantsKeys("ks.bulk", helenus.One, 200)

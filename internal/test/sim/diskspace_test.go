@@ -10,6 +10,7 @@ import (
 
 	"helenus"
 	"helenus/internal/test/testenv"
+	"helenus/internal/vfs/vfstest"
 )
 
 // TestJoinWaitsForDiskSpace checks that streaming pauses rather than fill a disk. Other nodes report why, clients are
@@ -98,6 +99,19 @@ func TestNoMovementFillsADisk(t *testing.T) {
 }
 
 func (n *Node) setFreeSpace(free int64) { n.disk.SetCapacity(n.usedBytes() + free) }
+
+// limitFreeSpace is like setFreeSpace, but also takes what the node frees later, such as its spare commit log files.
+func (n *Node) limitFreeSpace(free int64) (release func()) {
+	n.onDiskOp = func(vfstest.Op) {
+		if u, err := n.disk.DiskUsage("/"); err == nil && int64(u.Free) > free {
+			n.setFreeSpace(free)
+		}
+	}
+	return func() {
+		n.onDiskOp = nil
+		n.setFreeSpace(1 << 30)
+	}
+}
 
 func (n *Node) usedBytes() int64 {
 	u, _ := n.disk.DiskUsage("/") // the root always exists
