@@ -105,15 +105,15 @@ func TestFullDisk(t *testing.T) {
 	}
 	acked--
 	var refused *helenus.Error
-	if !errors.As(failure, &refused) || acked < 500 {
+	if !errors.As(failure, &refused) || !strings.Contains(refused.Message, "DISK_FULL") || acked < 500 {
 		t.Fatalf("after %d writes: %v", acked, failure)
 	}
 	t.Logf("%d writes, then: %v", acked, failure)
 	if rows := p.query(c, "SELECT key FROM k.t WHERE key = 7"); len(rows) != 1 {
 		t.Errorf("%d rows with a full disk", len(rows))
 	}
-	testagent.Eventually(t, "ENOSPC in the log", func() string {
-		if output := p.log.String(); !strings.Contains(output, syscall.ENOSPC.Error()) {
+	testagent.Eventually(t, "the refusal in the log", func() string {
+		if output := p.log.String(); !strings.Contains(output, "the disk is full") {
 			return output
 		}
 		return ""

@@ -71,10 +71,11 @@ func TestHealingUnderLoad(t *testing.T) {
 }
 
 func newHealingLab(t *testing.T) *healingLab {
-	l := &healingLab{&lab{t: t}, rand.New(rand.NewPCG(1, 96))}
+	l := &healingLab{&lab{t: t, clocks: true}, rand.New(rand.NewPCG(1, 96))}
 	l.more = faultTimeouts + "memtable_heap_space: 512KiB\ncommitlog_segment_size: 256KiB\n" +
 		"min_free_space_per_drive: 512KiB\nsstable_scan_interval: 2s\n"
 	l.own = func(p *process) string {
+		p.env = append(p.env, fmt.Sprint(diskVariable, "=", healedRows<<12)) // scales the shards of the headroom
 		dir := p.dir + "/data"
 		if err := os.Mkdir(dir, 0o700); err != nil {
 			t.Fatal(err)

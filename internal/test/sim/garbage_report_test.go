@@ -139,7 +139,7 @@ func TestDoctorNamesCompactionThroughput(t *testing.T) {
 			r.insertBlobs("ks.bulk", 32+i, 33+i, 16<<10)
 		}
 		r.mustCtl(n, "flush")
-		n.setFreeSpace(3 * copyBytes)
+		n.limitFreeSpace(3 * copyBytes)
 		r.mustCtl(n, "config set compaction_throughput 1KiB/s")
 		r.mustCtl(n, "enableautocompaction ks bulk")
 
