@@ -102,6 +102,7 @@ func (n *Node) setFreeSpace(free int64) { n.disk.SetCapacity(n.usedBytes() + fre
 
 // limitFreeSpace is like setFreeSpace, but also takes what the node frees later, such as its spare commit log files.
 func (n *Node) limitFreeSpace(free int64) (release func()) {
+	n.setFreeSpace(free)
 	n.onDiskOp = func(vfstest.Op) {
 		if u, err := n.disk.DiskUsage("/"); err == nil && int64(u.Free) > free {
 			n.setFreeSpace(free)

@@ -289,7 +289,7 @@ func (x *scriptRun) step(s step) (err error) {
 		x.RunFor(d)
 	case "free":
 		free, _ := strconv.ParseInt(args[0], 10, 64)
-		n.setFreeSpace(free)
+		n.limitFreeSpace(free)
 	case "seeds":
 		n.options.Seeds = args
 		n.cfg, err = n.options.config()
