@@ -115,7 +115,7 @@ func TestHeadroomIsShared(t *testing.T) {
 	})
 }
 
-// TestDeletesFreeAFullDisk deletes less than the usual least gain of a step.
+// TestDeletesFreeAFullDisk deletes only 4% of the rows.
 func TestDeletesFreeAFullDisk(t *testing.T) {
 	inGarbageLab(t, func(x *garbageLab) {
 		for n := range x.fillDisk(0) / 25 {

@@ -239,3 +239,17 @@ func TestExtremeOptions(t *testing.T) {
 		}
 	}
 }
+
+func TestFullDiskAcceptsASmallGain(t *testing.T) {
+	o, err := ParseOptions(map[string]string{"class": "SizeTieredCompactionStrategy"})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	tables := []Info{{Bytes: 1 << 30, OverBudget: true, Estimate: Estimate{Garbage: 0.02, Alone: 0.02}}}
+	for _, isFull := range []bool{false, true} {
+		if task, _ := PickReclaim(tables, State{DiskFull: isFull}, o); (task != nil) != isFull {
+			t.Errorf("with DiskFull %v: %+v", isFull, task)
+		}
+	}
+}

@@ -28,8 +28,9 @@ func headroomLayout() Layout {
 func (r *testCluster) enterHeadroom(bytes int64, nodes ...*Node) {
 	for range 2 { // the first attempt makes the nodes flush, and shrink their reserve files
 		for _, n := range nodes {
-			volume := admin[report.Volumes](r, n, "/volumes", "").Volumes[0]
-			n.setFreeSpace(max(0, volume.HeadroomBytes-bytes))
+			for _, volume := range admin[report.Volumes](r, n, "/volumes", "").Volumes { // one, or none after a failure
+				n.setFreeSpace(max(0, volume.HeadroomBytes-bytes))
+			}
 		}
 		r.RunFor(3 * time.Second)
 	}
