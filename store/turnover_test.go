@@ -229,7 +229,9 @@ func (x *turnoverRun) load(rows int) {
 		}
 		x.longestRefusal = max(x.longestRefusal, refused)
 		if time.Duration(refused)*period > turnover/4 {
-			x.t.Fatalf("writes do not resume: %v; %+v", x.store.Failure(), x.store.Garbage(x.def.ID))
+			volumes, _ := x.store.Volumes() // only for the message
+			x.t.Fatalf("writes do not resume after %d rows: %v; %+v; %+v", x.writes, x.store.WriteFailure().Err,
+				x.store.Garbage(x.def.ID), volumes)
 		}
 
 		u, err := x.disk.DiskUsage("/")
@@ -370,8 +372,11 @@ func TestInsertsMakeNoGarbage(t *testing.T) {
 						turnoverCase{workload: w, strategy: strategy, percent: 85, shardBytes: 256 << 10},
 						1,
 					)
-					x.disk.SetCapacity(int64(x.liveRows) * (valueBytes + tombstoneBytes) * 100 / 85)
-					x.load(x.liveRows)
+					goal := int64(x.liveRows) * (valueBytes + tombstoneBytes)
+					x.disk.SetCapacity(goal * 100 / 85)
+					for x.store.LoadBytes() < goal {
+						x.load(rowsPerWrite)
+					}
 					x.checkRows()
 
 					g, stats := x.store.Garbage(x.def.ID), x.store.Stats()
