@@ -269,7 +269,7 @@ func TestCleanup(t *testing.T) {
 		must(t, s.Flush(ctx, def.ID))
 		want = partitionsIn(t, s, def, ranges)
 		known.Store(true)
-		before := s.LoadBytes()
+		before, promised := s.LoadBytes(), unownedBytesOf(t, s.table(def.ID), ranges)
 		kept, err := s.Cleanup(ctx, def.ID, ranges, nil)
 		must(t, err)
 		if got := partitionsIn(t, s, def, []token.Range{token.Whole()}); got != want {
@@ -278,6 +278,9 @@ func TestCleanup(t *testing.T) {
 		sum.Dropped, sum.Rewritten = sum.Dropped+kept.Dropped, sum.Rewritten+kept.Rewritten
 		if after := s.LoadBytes(); s.opts.ManualCompaction && before-after != kept.Freed {
 			t.Errorf("seed %d: %d bytes before, %d after, said to be freed: %d", seed, before, after, kept.Freed)
+		}
+		if left := unownedBytesOf(t, s.table(def.ID), ranges); left > 0 || (promised == 0 && kept.Freed > 0) {
+			t.Errorf("seed %d: %d unowned bytes before, %d after, %d freed", seed, promised, left, kept.Freed)
 		}
 		again, err := s.Cleanup(ctx, def.ID, ranges, nil)
 		must(t, err)
@@ -289,6 +292,18 @@ func TestCleanup(t *testing.T) {
 	if !testing.Short() && (sum.Dropped == 0 || sum.Rewritten == 0) {
 		t.Errorf("%d files dropped, %d rewritten", sum.Dropped, sum.Rewritten)
 	}
+}
+
+// unownedBytesOf returns what the doctor expects a cleanup of the table to free.
+func unownedBytesOf(t *testing.T, table *table, owned []token.Range) (total int64) {
+	files, err := table.acquireFiles()
+	must(t, err)
+	defer table.releaseFiles(files)
+
+	for _, f := range files {
+		total += unownedBytes(f, owned)
+	}
+	return total
 }
 
 // TestIngestRemovesStagingDirectories: a start removes what was never taken in, and so does the end of it.

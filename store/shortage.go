@@ -1,7 +1,6 @@
 package store
 
 import (
-	"helenus/internal/cql/schema"
 	"helenus/internal/token"
 	"helenus/store/sstable"
 )
@@ -17,7 +16,7 @@ type Shortage struct {
 	DisabledGarbageBytes int64
 }
 
-// Shortage returns nil unless all data volumes are full. It examines the links of each SSTable.
+// Shortage returns nil unless all data volumes are full. It examines the links and the index of each SSTable.
 func (s *Store) Shortage() *Shortage {
 	now := s.admission.current.Load()
 	if !now.isFull {
@@ -41,12 +40,11 @@ func (x *Shortage) add(t *table) {
 	}
 	defer t.releaseFiles(files)
 
-	for _, r := range t.store.unownedRanges(t.def.Load()) {
-		x.UnownedBytes += sstable.EstimateBytes(files, r)
-	}
-
+	owned := t.store.opts.Cluster.Owned(t.def.Load())
 	isDisabled := !t.store.Compactor.Enabled(t.id)
 	for _, f := range files {
+		x.UnownedBytes += unownedBytes(f, owned)
+
 		garbage := int64(t.garbage.of(f.Descriptor()).Garbage * float64(f.Bytes()))
 		isPinned := f.IsPinned()
 		if isPinned {
@@ -62,10 +60,16 @@ func (x *Shortage) add(t *table) {
 	}
 }
 
-func (s *Store) unownedRanges(def *schema.Table) []token.Range {
-	owned := s.opts.Cluster.Owned(def)
-	if owned == nil { // the whole ring
-		return nil
+// unownedBytes returns what a cleanup would remove from an SSTable; nil owns the whole ring. Like a cleanup, it asks the
+// index. An estimate from the summary would spread partitions over the gaps between the node's ranges.
+func unownedBytes(f *sstable.Table, owned []token.Range) int64 {
+	if owned == nil || f.Corruption() != nil {
+		return 0
 	}
-	return token.Subtract([]token.Range{token.Whole()}, owned)
+
+	inside, err := f.BytesInRanges(owned)
+	if err != nil || inside == f.DataBytes() { // a cleanup would fail with the same error
+		return 0
+	}
+	return int64(float64(f.Bytes()) * (1 - float64(inside)/float64(f.DataBytes())))
 }
