@@ -157,11 +157,11 @@ test-real-size:
 		-real-size-fill=80 $(RATE:%=-soak-rate=%) -out=$(abspath $(BIN)/real-size.svg)
 
 # Overwrite the rows of three nodes whose ext4 volumes of MIB= (default 512) are 70% needed data, for LENGTH= (default
-# 2m) at RATE= requests per second (default 200), and print the p99 latencies with and without reclaiming. Needs Linux
+# 2m) at RATE= requests per second (default 500), and print the p99 latencies with and without reclaiming. Needs Linux
 # and root.
 test-overwrites:
 	go test ./internal/test/e2e -count=1 -timeout 3h -v -run '^TestRealOverwrites$$' -real-size=$(or $(MIB),512) \
-		-overwrites=$(or $(LENGTH),2m) $(RATE:%=-soak-rate=%)
+		-overwrites=$(or $(LENGTH),2m) -soak-rate=$(or $(RATE),500)
 
 # Simulate the failures of a year on twelve nodes whose disks fill from 72% to about 80%, and print a report for each
 # of SEEDS= seeds (default 5), starting with SEED=. A seed takes up to 11 GiB of memory, so PARALLEL= of them run at
