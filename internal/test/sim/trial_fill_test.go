@@ -136,7 +136,8 @@ func (o *operator) followFirstAdvice(findings []report.Finding) (advised []*Node
 	}
 	o.awaitStable(5 * time.Minute)
 	if mustBalance {
-		o.RunUntil(10*time.Minute, o.launch(command{line: "ctl balance run"}, o.nodes[0]).ended.Load)
+		// The command asks before it runs a plan that leaves some node beyond the tolerance.
+		o.RunUntil(10*time.Minute, o.launch(command{line: "ctl balance run --yes"}, o.nodes[0]).ended.Load)
 	}
 	return advised
 }
