@@ -131,6 +131,30 @@ func (m *LoadMeter) DiskBytes(includes func(keyspace string) bool) (total, snaps
 	return total, snapshots
 }
 
+// DataDirBytes returns the size of all files in the data directories, except for those in the excluded subdirectories.
+// Besides the tables, these are the reserve files, the metadata and the node's other small files.
+func (m *LoadMeter) DataDirBytes(excluded ...string) int64 {
+	total, _ := m.DiskBytes(func(string) bool { return true })
+
+	isCounted := map[string]bool{}
+	for _, t := range m.s.opts.listTableDirs() {
+		for _, dir := range t.Dirs {
+			isCounted[dir] = true
+		}
+	}
+
+	for dirs := slices.Clone(m.s.opts.dataDirs()); len(dirs) > 0; dirs = dirs[1:] {
+		bytes, subdirectories := m.sumFiles(dirs[0], map[linkedFile]bool{})
+		total += bytes
+		for _, dir := range subdirectories {
+			if !isCounted[dir] && !slices.Contains(excluded, dir) {
+				dirs = append(dirs, dir)
+			}
+		}
+	}
+	return total
+}
+
 // linkedFile identifies a file within a table's directory, where hard links keep their names.
 type linkedFile struct {
 	name string

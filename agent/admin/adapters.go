@@ -188,10 +188,9 @@ func (s *storage) Shortage() *report.Shortage {
 	return out
 }
 
-// TableDirBytes implements diagnose.Storage.
-func (s *storage) TableDirBytes() int64 {
-	total, _ := s.store.LoadMeter.DiskBytes(func(string) bool { return true })
-	return total
+// DataDirBytes implements diagnose.Storage.
+func (s *storage) DataDirBytes(excluded ...string) int64 {
+	return s.store.LoadMeter.DataDirBytes(excluded...)
 }
 
 // HintBytes implements diagnose.Storage.

@@ -10,7 +10,7 @@ import (
 	"helenus/store"
 )
 
-// Storage reports what the node keeps on its volumes. Only SnapshotBytes, TableDirBytes and Shortage may read directories.
+// Storage reports what the node keeps on its volumes. Only SnapshotBytes, DataDirBytes and Shortage may read directories.
 type Storage interface {
 	DataVolumes() ([]store.Volume, error)
 	// StuckShare returns the fraction of the node's garbage that has a compact.Obstacle.
@@ -18,7 +18,7 @@ type Storage interface {
 	SnapshotBytes() (map[string]int64, error) // see snapshot.Catalog.ExclusiveBytes
 	// Shortage returns nil unless the data volumes are full. It fills in only what the live SSTables show.
 	Shortage() *report.Shortage
-	TableDirBytes() int64 // the size of all files in the directories of tables
+	DataDirBytes(excluded ...string) int64 // see store.LoadMeter.DataDirBytes
 	HintBytes() int64
 	// CommitLogBytes returns the size of the commit log's files, and the part of it that only the archive needs.
 	CommitLogBytes() (total, retained int64)
@@ -86,17 +86,17 @@ func (a *Admin) shortage() *report.Shortage {
 
 	c := a.opts.Config
 	var headroomBytes int64
-	otherBytes := -a.opts.Storage.TableDirBytes()
+	otherBytes := -a.opts.Storage.DataDirBytes(c.CommitLogDirectory, c.HintsDir())
 	for _, v := range a.volumes() {
 		if !slices.Contains(c.DataDirectories, v.Directory) {
 			continue
 		}
 		out.SnapshotBytes += v.SnapshotBytes
 		headroomBytes += v.HeadroomBytes
-		otherBytes += v.UsedBytes() - v.CommitLogBytes - v.HintBytes - v.RootReservedBytes - c.DiskReserveBytes
+		otherBytes += v.UsedBytes() - v.CommitLogBytes - v.HintBytes - v.RootReservedBytes
 	}
 
-	// Less than the headroom may be the node's own small files, and the overhead of the file system.
+	// Less than the headroom may be the overhead of the file system.
 	if otherBytes > headroomBytes {
 		out.ForeignBytes = otherBytes
 	}

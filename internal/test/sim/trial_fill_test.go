@@ -124,6 +124,10 @@ func (o *operator) followFirstAdvice(findings []report.Finding) (advised []*Node
 
 		advice := firstAdvice.FindStringSubmatch(f.Fix)[1]
 		o.t.Logf("doctor about %s: %s %s", n.name, f.Problem, advice)
+		if _, err := n.disk.Stat(foreignFile); err != nil && strings.Contains(f.Fix, "other programs") {
+			o.Errorf("the doctor takes the files of %s for another program's: %s", n.name, f.Fix)
+		}
+
 		o.followOnNode(n, advice)
 		if m := adviceToAdd.FindStringSubmatch(advice); m != nil {
 			addedPerRack, _ = strconv.Atoi(m[1])
