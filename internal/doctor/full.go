@@ -41,7 +41,7 @@ func (r spaceRemedy) String() string {
 }
 
 // rankRemedies lists the remedies by the bytes that they free. A larger volume comes before those that are not enough,
-// so the first one always ends the shortage. Deleting data comes last, however much it frees.
+// so the first one should end the shortage. Deleting data comes last, however much it frees.
 func rankRemedies(remedies []spaceRemedy, s *report.Shortage) string {
 	slices.SortStableFunc(remedies, func(a, b spaceRemedy) int { return cmp.Compare(b.bytes, a.bytes) })
 
