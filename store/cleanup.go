@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/elastic"
@@ -135,7 +136,7 @@ func (t *table) nextCleanupStep(
 		dir:        t.pickDir(),
 		ended:      make(chan struct{}),
 	}
-	var rewrite *sstable.Table
+	var partlyOwned []*sstable.Table
 	for _, f := range files {
 		if tidy[f.Descriptor()] {
 			continue
@@ -165,11 +166,12 @@ func (t *table) nextCleanupStep(
 		case inside == 0:
 			c.files = append(c.files, f)
 			c.task.Expired = append(c.task.Expired, f.Descriptor())
-		case rewrite == nil || f.Bytes() < rewrite.Bytes(): // smallest first, to free space for the larger ones
-			rewrite = f
+		default:
+			partlyOwned = append(partlyOwned, f)
 		}
 	}
-	if len(c.files) == 0 && rewrite != nil {
+	if len(c.files) == 0 && len(partlyOwned) > 0 {
+		rewrite := firstToClean(partlyOwned)
 		c.files, c.task.Inputs = []*sstable.Table{rewrite}, []sstable.Descriptor{rewrite.Descriptor()}
 	}
 	if len(c.files) == 0 {
@@ -194,6 +196,15 @@ func (t *table) nextCleanupStep(
 		step.c = c
 	}
 	return step, nil
+}
+
+// firstToClean returns the smallest SSTable that is not pinned, whose rewrite frees space for the larger ones. Pinned
+// SSTables come last, because their rewrites take space, and are refused on a full disk. It reorders files.
+func firstToClean(files []*sstable.Table) *sstable.Table {
+	slices.SortStableFunc(files, func(a, b *sstable.Table) int { return cmp.Compare(a.Bytes(), b.Bytes()) })
+
+	i := slices.IndexFunc(files, func(f *sstable.Table) bool { return !f.IsPinned() })
+	return files[max(i, 0)]
 }
 
 // RemoveRows is like Cleanup for a table whose rows have different owners, even within a partition. It flushes the

@@ -88,8 +88,11 @@ func (m *Mover) Clean(
 			}
 		}
 	}
+
+	// A table that fails does not hold up the others. On a full disk, they free the space that it needs.
+	loop := job.Tables{Metadata: m.opts.Metadata, AtOnce: jobs, KeepGoing: true}
 	var written, freed atomic.Int64
-	err := job.Tables{Metadata: m.opts.Metadata, AtOnce: jobs}.Each(listed, tables, func(t *schema.Table) error {
+	err := loop.Each(listed, tables, func(t *schema.Table) error {
 		err := m.opts.Refusals.Check(assert.Cleanup, violations[t.Keyspace], "table", t.QualifiedName())
 		if err != nil {
 			return err

@@ -108,6 +108,12 @@ func Collect(
 		})
 	}
 	_ = g.Wait() // errors are recorded per node
+
+	// Data may not move while a node is down.
+	isFull := func(n Node) bool { return n.Host.Shortage != nil }
+	if slices.ContainsFunc(c.Nodes, isFull) && len(c.responding()) == len(c.Nodes) {
+		c.Relief, _ = operation.BalanceRelief.Ask(ctx, here, report.Empty{}) // it fails while data is moving anyway
+	}
 	return c, nil
 }
 

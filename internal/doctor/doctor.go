@@ -35,6 +35,7 @@ type Cluster struct {
 	Feeds        []report.FeedHealth
 	Balance      report.BalanceWatch
 	BalanceRuns  bool
+	Relief       report.Relief // collected only if a disk is full
 	Loads        report.NodeLoads  // without nodes unless all that are up have measured their load
 	Statements   report.Statements // of the last minutes
 	Failures     []string          // the requests for the fields above that failed

@@ -82,12 +82,12 @@ func (c *Cluster) spaceRemedies(n *Node) []spaceRemedy {
 		{"Run ctl cleanup on the node", s.UnownedBytes},
 		{"Run ctl enableautocompaction on the node", s.DisabledGarbageBytes},
 	}
-	if len(c.responding()) == len(c.Nodes) { // data may not move while a node is down
-		remedies = append(remedies, c.byBalancing(n), c.byAddingNodes(n))
-	}
-	if s.PinnedBytes >= s.MissingBytes {
-		for i := range remedies {
-			remedies[i].action += ", and clear the node's snapshots, which would keep the old SSTables"
+	remedies = append(remedies, c.byMovingData(n)...)
+
+	// The rewrite of a pinned SSTable takes space instead, up to the size of the SSTable.
+	for i := range remedies {
+		if r := &remedies[i]; s.PinnedBytes > 0 && r.bytes-s.PinnedBytes < s.MissingBytes {
+			r.action += ", and clear the node's snapshots, which would keep the old SSTables"
 		}
 	}
 
@@ -96,31 +96,20 @@ func (c *Cluster) spaceRemedies(n *Node) []spaceRemedy {
 		spaceRemedy{"Remove the files of other programs from the volume", s.ForeignBytes})
 }
 
-func (c *Cluster) byBalancing(n *Node) spaceRemedy {
-	r := spaceRemedy{action: "Move data to other nodes: ctl balance run"}
-	k := c.Balance.Skew
-	if k == nil || k.Node != n.Address || !k.Fixable || k.By == "traffic" || n.LoadBytes == nil {
-		return r
+func (c *Cluster) byMovingData(n *Node) []spaceRemedy {
+	i := slices.IndexFunc(c.Relief.Nodes, func(r report.NodeRelief) bool { return r.HostID == n.HostID })
+	if i < 0 {
+		return nil
 	}
 
-	r.bytes = int64(float64(*n.LoadBytes) * (1 - 1/k.Ratio))
-	return r
-}
-
-// byAddingNodes grows each rack by a quarter, which takes a full disk to about report.DiskPercentMax.
-func (c *Cluster) byAddingNodes(n *Node) spaceRemedy {
-	inRack := 0
-	for i := range c.Nodes {
-		if other := &c.Nodes[i]; other.Datacenter == n.Datacenter && other.Rack == n.Rack {
-			inRack++
-		}
-	}
-	added := (inRack + 3) / 4
-	r := spaceRemedy{action: fmt.Sprintf("Add %s to each rack, and run ctl balance run", count(added, "node"))}
+	const run = "ctl balance run --by bytes"
+	relief := c.Relief.Nodes[i]
+	remedies := []spaceRemedy{{"Move data to other nodes: " + run, relief.BalancedBytes}}
 
 	// With fewer nodes than replicas, a new node only gets another copy.
-	if n.LoadBytes != nil && len(replicationFactor(c)) == 0 {
-		r.bytes = *n.LoadBytes * int64(added) / int64(inRack+added)
+	if len(replicationFactor(c)) > 0 {
+		return remedies
 	}
-	return r
+	action := fmt.Sprintf("Add %s to each rack, and run %s", count(relief.AddedPerRack, "node"), run)
+	return append(remedies, spaceRemedy{action, relief.GrownBytes})
 }

@@ -22,6 +22,7 @@ import (
 	"helenus/internal/meta"
 	"helenus/internal/ring"
 	"helenus/internal/token"
+	"helenus/store"
 )
 
 const (
@@ -116,10 +117,14 @@ func (b *Rebalancer) measureNode(ctx context.Context, q report.NodeLoadRequest) 
 	machine := report.MachineLoad{HostID: me.HostID.String(), Cores: b.opts.Cores}
 	free, reserve, spaceErr := b.opts.Store.Space()
 	machine.CapacityBytes, err = meter.Capacity()
-	machine.FreeBytes, err = free-reserve, cmp.Or(checkCaller(ctx, s), spaceErr, err)
-	if err != nil {
+	if err = cmp.Or(checkCaller(ctx, s), spaceErr, err); err != nil {
 		return out, err
 	}
+
+	// The headroom grows with what the node receives. A move that took all of the spare space would wait for ever.
+	spare := free - reserve
+	machine.FreeBytes = spare - store.DeleteShareOf(max(spare, 0))
+
 	var actual report.ActualLoad
 	groups := slices.DeleteFunc(groupsOf(s), func(g *group) bool { return !g.includes(me.Datacenter) })
 	for _, g := range groups {
@@ -185,11 +190,9 @@ func (b *Rebalancer) restartRate(_ context.Context, s *meta.State) error {
 
 // explain returns the actual and the expected load of all nodes.
 func (b *Rebalancer) explain(ctx context.Context, _ report.Empty) (report.NodeLoads, error) {
-	reader := operation.CallerOf(ctx)
-	reader.Level = operation.Administer // the result has no tokens; see checkCaller
-	v, err := b.view(operation.WithCaller(ctx, reader), balance.Goal{})
+	v, err := b.viewWithoutTokens(ctx, balance.Goal{})
 	if err != nil {
-		return report.NodeLoads{}, report.Errorf(report.Conflict, "%v", err)
+		return report.NodeLoads{}, err
 	}
 	return live.Explain(v.ring, v.load, v.goal)
 }

@@ -16,7 +16,8 @@ func (b *Rebalancer) Handlers() operation.Handlers {
 	return operation.Handlers{operation.BalanceRun.By(b.begin), operation.BalanceStatus.By(b.status),
 		operation.BalanceOrder.By(b.order), operation.BalanceGoal.By(b.showGoal),
 		operation.SetBalanceGoal.By(b.changeGoal), operation.BalanceLoad.By(b.measure),
-		operation.BalanceNodeLoad.By(b.measureNode), operation.BalanceNodes.By(b.explain)}
+		operation.BalanceNodeLoad.By(b.measureNode), operation.BalanceNodes.By(b.explain),
+		operation.BalanceRelief.By(b.relief)}
 }
 
 // begin validates a request and stores it as a new run in the metadata, where the leader picks it up.

@@ -130,6 +130,8 @@ var (
 		"Measure where on the ring the cluster's bytes and requests are.")
 	BalanceNodes = query[report.Empty, report.NodeLoads](View, "balance_nodes", "/balance/nodes",
 		"Compare each node's actual load with the expected one, by the measure of the stored goal.")
+	BalanceRelief = query[report.Empty, report.Relief](View, "balance_relief", "/balance/relief",
+		"Estimate how many bytes balancing would take from each node, with and without new nodes.")
 	BalanceNodeLoad = query[report.NodeLoadRequest, report.RingLoad](View, "balance_node_load", "/balance/load/node",
 		"Measure where on the ring this node's bytes and requests are.")
 )

@@ -140,3 +140,18 @@ func (l NodeLoads) Why(n NodeLoad) string {
 	}
 	return strings.Join(parts, ", ")
 }
+
+// Relief says how many bytes a balancing run by bytes would take from each node.
+type Relief struct {
+	Nodes []NodeRelief `json:"nodes"` // empty if there is too little data to measure
+}
+
+// NodeRelief has low estimates for one node. A figure is 0 if the node is near its share already, or if no run can bring
+// it there.
+type NodeRelief struct {
+	HostID        string `json:"host_id"`
+	BalancedBytes int64  `json:"balanced_bytes"`
+	// GrownBytes is the figure after AddedPerRack nodes of the median size have joined each rack of the datacenter.
+	GrownBytes   int64 `json:"grown_bytes"`
+	AddedPerRack int   `json:"added_per_rack"`
+}

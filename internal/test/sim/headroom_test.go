@@ -198,10 +198,19 @@ func TestOneFullNodeIsRelieved(t *testing.T) {
 		t.Run(strings.Fields(command)[0], func(t *testing.T) {
 			inCluster(t, 1, layout, func(r *testCluster) {
 				r.instantReads.Store(true)
-				r.define(ballastTable("ks"))
+				full := r.nodes[5]
+
+				// A snapshot keeps a table that is cleaned up earlier, and the smallest SSTable of the large table. Their
+				// rewrites do not fit until the other SSTables have been cleaned up.
+				r.define(ballastTable("ks"), "CREATE TABLE ks.archive (k int PRIMARY KEY)")
+				for k := range 50 {
+					r.must(full, helenus.All, fmt.Sprintf("INSERT INTO ks.archive (k) VALUES (%d)", k),
+						fmt.Sprintf("INSERT INTO ks.ballast (k) VALUES (%d)", k))
+				}
+				r.mustCtl(full, "snapshot -t old ks")
+				r.mustCtl(full, "disableautocompaction ks")
 				r.writeBallast("ks", 0, 2500)
 
-				full := r.nodes[5]
 				r.enterHeadroom(64<<10, full)
 				for _, n := range r.nodes {
 					u, _ := full.disk.DiskUsage("/") // the root exists

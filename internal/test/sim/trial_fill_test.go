@@ -141,7 +141,7 @@ func (o *operator) followFirstAdvice(findings []report.Finding) (advised []*Node
 	o.awaitStable(5 * time.Minute)
 	if mustBalance {
 		// The command asks before it runs a plan that leaves some node beyond the tolerance.
-		o.RunUntil(10*time.Minute, o.launch(command{line: "ctl balance run --yes"}, o.nodes[0]).ended.Load)
+		o.RunUntil(10*time.Minute, o.launch(command{line: "ctl balance run --by bytes --yes"}, o.nodes[0]).ended.Load)
 	}
 	return advised
 }
