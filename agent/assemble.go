@@ -114,6 +114,7 @@ func (a *Agent) subsystems() admin.Subsystems {
 		Server:       p.server,
 		Service:      p.service,
 		Stream:       m.stream,
+		Paxos:        d.paxos,
 		Mover:        m.mover,
 		Health:       m.health,
 		Repairs:      m.repairs,

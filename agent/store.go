@@ -16,6 +16,7 @@ import (
 	"helenus/agent/job"
 	"helenus/agent/lifecycle/health"
 	"helenus/agent/movement"
+	"helenus/agent/paxos"
 	"helenus/agent/platform"
 	"helenus/agent/recovery"
 	"helenus/internal/adminapi/report"
@@ -27,6 +28,7 @@ import (
 	"helenus/internal/token"
 	"helenus/store"
 	"helenus/store/commitlog"
+	"helenus/store/compact"
 	"helenus/store/row"
 	"helenus/store/snapshot"
 	"helenus/store/sstable"
@@ -241,6 +243,15 @@ func (c *storeCluster) GCBefore(t *schema.Table, now int64) token.Times {
 func (c *storeCluster) CheckGCBefore(t *schema.Table, now int64) error {
 	policy := c.member.Applied.State().PurgePolicy(t)
 	return policy.CheckHorizon(now, policy.Horizon(now))
+}
+
+// RowHorizon implements store.Cluster. Like GCBefore, it allows nothing while the metadata is not known to be as new as
+// the data.
+func (c *storeCluster) RowHorizon(t *schema.Table) compact.RowHorizon {
+	if !store.IsPaxos(t) || !c.events.wired.Load() || c.member.Log.PrecedesRollback(c.member.Applied.State()) {
+		return nil
+	}
+	return paxos.RowHorizon(t, c.member.Applied)
 }
 
 // Level implements store.Cluster.

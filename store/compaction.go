@@ -504,6 +504,7 @@ func (c *compaction) job(def *schema.Table, inputs []*sstable.Table) *compact.Jo
 		PurgeKeys:        c.purgeKeys,
 		Garbage:          c.task.Garbage,
 		Keep:             c.keepRow,
+		RowHorizon:       s.opts.Cluster.RowHorizon(def),
 		OnlyRepaired:     c.options.OnlyRepaired,
 		NewID:            t.newID,
 		Level:            c.task.Level,

@@ -4,6 +4,7 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/token"
+	"helenus/store/compact"
 	"helenus/store/row"
 	"helenus/store/snapshot"
 	"helenus/store/sstable"
@@ -90,6 +91,8 @@ type Cluster interface {
 	GCBefore(t *schema.Table, now int64) token.Times
 	// CheckGCBefore returns an error if GCBefore would now allow more than the table's options and repairs do.
 	CheckGCBefore(t *schema.Table, now int64) error
+	// RowHorizon says which rows of a table are obsolete without a tombstone. It is nil for all but system.paxos.
+	RowHorizon(t *schema.Table) compact.RowHorizon
 	// Owned returns the ranges of a table that this node owns, for unified compaction and for the shards of memtables.
 	// Nil means the whole ring.
 	Owned(t *schema.Table) []token.Range
@@ -116,6 +119,9 @@ func (Standalone) GCBefore(t *schema.Table, now int64) token.Times {
 
 // CheckGCBefore implements Cluster.
 func (Standalone) CheckGCBefore(*schema.Table, int64) error { return nil }
+
+// RowHorizon implements Cluster.
+func (Standalone) RowHorizon(*schema.Table) compact.RowHorizon { return nil }
 
 // Owned implements Cluster.
 func (Standalone) Owned(*schema.Table) []token.Range { return nil }

@@ -149,7 +149,7 @@ func (t *table) hasGrownMuch(freeBytes int64) bool {
 	}
 
 	share := s.significantShare(freeBytes)
-	leastBytes := min(s.shardBytes()/8, freeBytes/1000) // small tables can wait for their interval
+	leastBytes := min(s.ShardBytes()/8, freeBytes/1000) // small tables can wait for their interval
 	return added > max(int64(share*float64(v.fileBytes())), leastBytes)
 }
 
@@ -172,6 +172,11 @@ func (t *table) isSampleOutdated() bool {
 	isRecent := age < sampleInterval && age.Seconds() < float64(options.TombstoneInterval)
 	if isRecent && !t.store.admission.isFull() {
 		return false
+	}
+
+	// Nothing in the store shows that rows have become obsolete.
+	if len(v.files) > 0 && t.store.opts.Cluster.RowHorizon(t.def.Load()) != nil {
+		return true
 	}
 	return age >= sampleIntervalMax || compacted || g.unsampledBytes(v.files) > 0 || v.conditions() != sampledIn
 }
@@ -379,6 +384,7 @@ func (t *table) measure(ctx context.Context, f *sstable.Table, r *rand.Rand) (co
 		Outside:      t.outside,
 		Now:          s.opts.Now().Unix(),
 		GCBefore:     t.gcBefore(def),
+		RowHorizon:   s.opts.Cluster.RowHorizon(def),
 		OnlyRepaired: options.OnlyRepaired,
 		PieceBytes:   s.PieceBytes(),
 	}, s.LoadBytes(), r)

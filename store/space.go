@@ -123,8 +123,8 @@ func (t *table) shardBytes() int64 {
 	return cmp.Or(o.ShardBytes, int64(min(o.Unified.TargetBytes, shardBytesMax)))
 }
 
-// shardBytes returns about the size of a shard of the largest table.
-func (s *Store) shardBytes() int64 { return cmp.Or(s.opts.ShardBytes, shardBytesFor(s.LoadBytes())) }
+// ShardBytes returns about the size of a shard of the largest table.
+func (s *Store) ShardBytes() int64 { return cmp.Or(s.opts.ShardBytes, shardBytesFor(s.LoadBytes())) }
 
 // measureSpace returns the budgets of the data volumes, that of Options.DataDir first.
 func (s *Store) measureSpace(needs spaceNeeds) ([]VolumeSpace, error) {

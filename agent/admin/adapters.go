@@ -53,7 +53,9 @@ func (h *repairHost) LongestRequest() time.Duration { return h.settings.LongestR
 func (h *repairHost) CheckLoad() error { return h.s.Health.CheckLoad() }
 
 // TombstonePressure implements schedule.Host.
-func (h *repairHost) TombstonePressure() []*schema.Table { return h.tables.UnderTombstonePressure() }
+func (h *repairHost) TombstonePressure(ctx context.Context) []*schema.Table {
+	return h.tables.UnderTombstonePressure(ctx)
+}
 
 // Missing implements schedule.Host.
 func (h *repairHost) Missing() map[*schema.Table][]token.Range {

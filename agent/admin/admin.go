@@ -34,6 +34,7 @@ import (
 	"helenus/agent/movement/rebalance"
 	"helenus/agent/movement/stream"
 	"helenus/agent/network"
+	"helenus/agent/paxos"
 	"helenus/agent/platform"
 	"helenus/agent/query"
 	"helenus/agent/query/stats"
@@ -62,6 +63,7 @@ type Subsystems struct {
 	Tables      *system.Tables
 	Catalog     *catalog.Catalog
 	Replica     *replica.Replica
+	Paxos       *paxos.Acceptor
 	Hints       *hint.Hints
 	Coord       *coord.Coordinator
 	Tracer      *tracing.Tracer
@@ -121,6 +123,7 @@ func New(r *platform.Resources, c *cluster.Cluster, s Subsystems) (*Admin, error
 		Metadata: s.Catalog,
 		Store:    s.Store,
 		Mover:    s.Mover,
+		Paxos:    s.Paxos,
 		Jobs:     s.Jobs,
 		Settings: r.Settings,
 		History:  s.Compactions,

@@ -47,7 +47,7 @@ func TestFinish(t *testing.T) {
 			a := paxos.New(paxos.Options{Store: c.all[2].store, Ledger: c.all[2].coord.opts.Ledger,
 				Partitioner: token.Murmur3Partitioner{}, Clock: clock.New(time.Now),
 				States: c.all[2].states, Replica: c.all[2].replica})
-			err := a.Unfinished([]token.Range{token.Whole()}, ballot.Micros()+1,
+			err := scanAll(a, ballot.Micros()+1,
 				func(id schema.TableID, key []byte) bool {
 					if id != c.table("ks").ID || !bytes.Equal(key, keyBytes(k)) {
 						t.Errorf("unfinished: table %s, key %x", id, key)
@@ -122,7 +122,7 @@ func TestConfirmWaitsForCheckedProposal(t *testing.T) {
 			t.Fatal(err)
 		}
 		found := false
-		err := acceptor.Unfinished([]token.Range{token.Whole()}, ballot.Micros()+1, func(schema.TableID, []byte) bool {
+		err := scanAll(acceptor, ballot.Micros()+1, func(schema.TableID, []byte) bool {
 			found = true
 			return true
 		})

@@ -2,7 +2,6 @@ package coord
 
 import (
 	"fmt"
-	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -19,7 +18,6 @@ import (
 	"helenus/internal/meta"
 	"helenus/internal/meta/ddl"
 	"helenus/internal/ring"
-	"helenus/internal/token"
 	"helenus/store/row"
 )
 
@@ -148,10 +146,11 @@ func (c *nodes) writeIf(i int, s *meta.State, k int, column string, hinder func(
 	return w.rows, err
 }
 
-// A repair's scan deletes the Paxos state of retired tables. It must not take a generation that began during the scan
-// for one, or a round that was superseded takes effect after all.
-func TestScanKeepsRoundsOfNewGeneration(t *testing.T) {
+// A compaction purges the Paxos state of retired tables. It must not take a new generation for one, or a round that was
+// superseded takes effect after all.
+func TestPurgingKeepsRoundsOfNewGeneration(t *testing.T) {
 	s := three
+	s.byPolicy = true
 	s.latency = time.Millisecond
 	run(t, s, func(c *nodes) {
 		k := c.key(0)
@@ -170,23 +169,17 @@ func TestScanKeepsRoundsOfNewGeneration(t *testing.T) {
 				c.Errorf("the read returned %q, %v; want only row 1", rowsOf(text), err)
 			}
 		}
-		acceptAlone(0) // gives the scan something to visit
+		acceptAlone(0) // a round of the old generation
 		rejoin(0)
-		during := sync.OnceFunc(func() {
-			c.truncateAt(0)()
-			acceptAlone(2)
-			(&counters{nodes: c, k: k, failures: map[string]int{}}).add(0)
-			wantRow1()
-			time.Sleep(time.Minute)
-		})
-		twice := []token.Range{token.Whole(), token.Whole()}
-		err := c.all[0].acceptor.Load().Unfinished(twice, math.MaxInt64, func(schema.TableID, []byte) bool {
-			during()
-			return true
-		})
-		if err != nil {
-			c.Fatal(err)
-		}
+		c.purgeRounds(0)
+
+		c.truncateAt(0)()
+		acceptAlone(2)
+		(&counters{nodes: c, k: k, failures: map[string]int{}}).add(0)
+		wantRow1()
+		time.Sleep(time.Minute)
+		c.purgeRounds(0)
+
 		rejoin(2)
 		c.isolate(1, true)
 		wantRow1()

@@ -32,6 +32,7 @@ import (
 	"helenus/internal/vfs/vfstest"
 	"helenus/store"
 	"helenus/store/commitlog"
+	"helenus/store/compact"
 	"helenus/store/row"
 	"helenus/store/row/rowtest"
 )
@@ -297,6 +298,14 @@ type policyCluster struct {
 // GCBefore implements store.Cluster.
 func (p policyCluster) GCBefore(t *schema.Table, now int64) token.Times {
 	return p.states.State().PurgePolicy(t).Horizon(now)
+}
+
+// RowHorizon implements store.Cluster.
+func (p policyCluster) RowHorizon(t *schema.Table) compact.RowHorizon {
+	if !store.IsPaxos(t) {
+		return nil
+	}
+	return paxos.RowHorizon(t, p.states)
 }
 
 // tokenOf is the token of node i of n.

@@ -13,7 +13,6 @@ import (
 	"helenus/agent/replica"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
-	"helenus/internal/token"
 	"helenus/store/row"
 )
 
@@ -41,7 +40,7 @@ func (c *nodes) oldRound(k int) *paxos.Proposal {
 // hasUnfinished reports whether a repair with a time in Unix seconds would find a round at node i.
 func (c *nodes) hasUnfinished(i int, before int64) (found bool) {
 	c.Helper()
-	err := c.all[i].acceptor.Load().Unfinished([]token.Range{token.Whole()}, before*1e6+1,
+	err := scanAll(c.all[i].acceptor.Load(), before*1e6+1,
 		func(schema.TableID, []byte) bool {
 			found = true
 			return true

@@ -330,6 +330,7 @@ func (h *roundHistory) repair() {
 	found := false
 	for _, i := range h.replicas {
 		h.pending = append(h.pending, func() {
+			h.purgeRounds(i)
 			found = h.hasUnfinished(i, before) || found
 			h.note("the repair has scanned node %d, found = %t", i, found)
 		})

@@ -163,7 +163,8 @@ func TestProposalCompletedBySoleReplica(t *testing.T) {
 // A node that gets a range back without a cleanup of system.paxos still has the rounds that were open when it gave the
 // range up. Since then, the other replicas have applied, deleted, repaired and purged the row.
 func TestOpenRoundEndsWithRepairElsewhere(t *testing.T) {
-	run(t, spec{places: "dc1/r1 dc1/r2 dc1/r3 dc1/r4", keyspaces: map[string]string{"ks": "3"}}, func(c *nodes) {
+	s := spec{places: "dc1/r1 dc1/r2 dc1/r3 dc1/r4", keyspaces: map[string]string{"ks": "3"}, byPolicy: true}
+	run(t, s, func(c *nodes) {
 		k := c.key(0)
 		commits := &withoutCommits{Caller: c.all[3].wire}
 		commits.Store(true)
@@ -182,9 +183,7 @@ func TestOpenRoundEndsWithRepairElsewhere(t *testing.T) {
 		if text, err := c.read(0, helenus.Serial, c.command("ks", k)); rowsOf(text) != "" || err != nil {
 			c.Errorf("the read returned %q, %v; want no row", rowsOf(text), err)
 		}
-		if err := c.all[0].acceptor.Load().Unfinished(whole, 0, nil); err != nil {
-			c.Fatal(err)
-		}
+		c.purgeRounds(0)
 		if left := c.livePartitions(0, c.state.Schema.Find("system", "paxos")); left > 0 {
 			c.Error("the round stays in system.paxos")
 		}
@@ -440,7 +439,7 @@ func TestRoundIncludesPurgedRow(t *testing.T) {
 			c.sendTo(0, paxos.VerbProposal, m)
 			c.sendTo(1, paxos.VerbProposal, m)
 			found := false
-			err = c.all[0].acceptor.Load().Unfinished(whole, repairTime*1e6, func(schema.TableID, []byte) bool {
+			err = scanAll(c.all[0].acceptor.Load(), repairTime*1e6, func(schema.TableID, []byte) bool {
 				found = true
 				return true
 			})

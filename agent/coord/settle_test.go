@@ -18,7 +18,6 @@ import (
 	"helenus/agent/replica"
 	"helenus/internal/cql/schema"
 	"helenus/internal/test/testenv"
-	"helenus/internal/token"
 	"helenus/store/row"
 	"helenus/store/row/rowtest"
 )
@@ -180,7 +179,7 @@ func TestRepairOutrunsEmptyRounds(t *testing.T) {
 			for ; passes < 100; passes++ {
 				var found []string
 				for _, n := range c.all {
-					err := n.acceptor.Load().Unfinished([]token.Range{token.Whole()}, before,
+					err := scanAll(n.acceptor.Load(), before,
 						func(_ schema.TableID, key []byte) bool {
 							if !seen[string(key)] {
 								seen[string(key)] = true

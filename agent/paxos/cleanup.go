@@ -18,7 +18,7 @@ import (
 func (a *Acceptor) Cleanup(ctx context.Context, s *meta.State) (store.CleanupResult, error) {
 	l := a.opts.Ledger
 	result, err := a.opts.Store.RemoveRows(ctx, l.Table.ID, func(key []byte, stored *row.Row) (bool, error) {
-		table, ok := l.tableOf(stored)
+		table, ok := tableOf(l.Table, stored.Clustering)
 		if !ok || a.needsRecord(s, table, key) {
 			return true, nil
 		}

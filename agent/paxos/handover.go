@@ -252,7 +252,7 @@ func (r *recordsPage) add(p row.Partition) error {
 		if u.Row == nil {
 			continue
 		}
-		id, ok := r.ledger.tableOf(u.Row)
+		id, ok := tableOf(r.ledger.Table, u.Row.Clustering)
 		switch {
 		case !ok, !r.wanted[id], resumes && !slices.Contains(after.Pending, id):
 		case r.size >= recordsBytes:
@@ -389,7 +389,7 @@ func (a *Acceptor) decodeRecords(page *Records) (out []fetchedRecord, err error)
 		if err := l.decodeRow(first.Row, &r); err != nil {
 			return nil, err
 		}
-		if table, ok := l.tableOf(first.Row); ok {
+		if table, ok := tableOf(l.Table, first.Row.Clustering); ok {
 			out = append(out, fetchedRecord{table, u.Key().Bytes, r.applied, update})
 		}
 	}

@@ -1,9 +1,7 @@
 package paxos
 
 import (
-	"bytes"
 	"cmp"
-	"context"
 
 	"helenus/agent/replica"
 	"helenus/internal/cql/schema"
@@ -13,29 +11,42 @@ import (
 	"helenus/store/row"
 )
 
-// Unfinished calls visit for each partition in ranges that has an unfinished round: one that this replica has accepted
-// but not applied. The argument before is a cutoff time in Unix microseconds, and later rounds are skipped. Unfinished
-// stops when visit returns false. It also deletes the records it finds that repair has made obsolete.
+// Scan asks for a page of the unfinished rounds: those that a replica has accepted, but not applied.
+type Scan struct {
+	Ranges []token.Range
+	Before int64 // in Unix microseconds; later rounds are skipped
+	// PartitionsMax ends the page after about so many partitions of system.paxos. Zero means no limit.
+	PartitionsMax int
+}
+
+// ScanResult says how far a Scan has got.
+type ScanResult struct {
+	Rest       []token.Range // the ranges of the next page; empty after the last one
+	Partitions int           // of system.paxos, that were read
+}
+
+// Unfinished calls visit for each partition in a page that has an unfinished round. If visit returns false, the page
+// ends after that token. It writes nothing.
 //
 // It skips the partitions that system.paxos has lost. This node never proposes their rounds again, and another replica
 // has each round that may be decided.
-func (a *Acceptor) Unfinished(
-	ranges []token.Range, before int64, visit func(table schema.TableID, key []byte) bool,
-) error {
-	w := &ledgerScan{a: a, before: before, visit: visit}
-	w.deletions.Reset()
-	for _, r := range a.withoutLost(ranges...) {
-		goOn, err := w.scan(r, nil)
-		for err == nil && w.paused {
-			if err = w.deleteObsolete(); err == nil {
-				goOn, err = w.scan(r, w.lastKey)
-			}
+func (a *Acceptor) Unfinished(s Scan, visit func(table schema.TableID, key []byte) bool) (ScanResult, error) {
+	w := &ledgerScan{a: a, Scan: s, visit: visit}
+	ranges := a.withoutLost(s.Ranges...)
+	for i, r := range ranges {
+		if w.isFull {
+			return ScanResult{Rest: ranges[i:], Partitions: w.partitions}, nil
 		}
-		if !goOn || err != nil {
-			return err
+
+		rest, err := w.scan(r)
+		if err != nil {
+			return ScanResult{}, err
+		}
+		if rest != nil {
+			return ScanResult{Rest: append(rest, ranges[i+1:]...), Partitions: w.partitions}, nil
 		}
 	}
-	return w.deleteObsolete()
+	return ScanResult{Partitions: w.partitions}, nil
 }
 
 // withoutLost returns the parts of some ranges in which this node can read its rounds.
@@ -43,70 +54,92 @@ func (a *Acceptor) withoutLost(ranges ...token.Range) []token.Range {
 	return token.Subtract(ranges, a.opts.Store.Loss(a.opts.Ledger.Table.ID).Missing)
 }
 
-// deletionsMax is how many records one mutation deletes, apart from the rest of the last partition.
-const deletionsMax = 256
-
-// ledgerScan is a scan of this node's system.paxos.
+// ledgerScan is a call of Unfinished.
 type ledgerScan struct {
-	a         *Acceptor
-	before    int64
-	visit     func(schema.TableID, []byte) bool
-	deletions row.Builder
-	count     int    // number of records in deletions
-	lastKey   []byte // of the last record that was visited in the current range; empty if there is none
-	paused    bool   // scan has stopped after lastKey, because deletions is full
+	Scan
+	a          *Acceptor
+	visit      func(schema.TableID, []byte) bool
+	partitions int
+	isFull     bool // the page ends at the next token
 }
 
-// scan visits the records of a range after a partition key, which may be nil. It must not write: it pins memtables, and
-// a write may have to wait for their memory.
-func (w *ledgerScan) scan(r token.Range, after []byte) (goOn bool, err error) {
-	w.lastKey, w.paused = bytes.Clone(after), false
+// scan visits the records of a range, and returns what the end of the page has left of it.
+func (w *ledgerScan) scan(r token.Range) (rest []token.Range, err error) {
 	l := w.a.opts.Ledger
-	ps, err := w.a.opts.Store.ReadRanges(l.Table, []token.Range{r}, after, 0)
+	reader, err := w.a.opts.Store.ReadRanges(l.Table, []token.Range{r}, nil, 0)
 	if err != nil {
-		return false, err
+		return nil, err
 	}
-	goOn, err = l.each(ps.Whole(), w.row)
-	return goOn, cmp.Or(err, ps.Close())
+	defer func() { err = cmp.Or(err, reader.Close()) }()
+
+	ps, scratch := reader.Whole(), new(record)
+	var last token.Token
+	for {
+		p, err := ps.Next()
+		if p == nil || err != nil {
+			return nil, err
+		}
+
+		// The next page begins after a token, so it would skip the other keys that have the same one.
+		at := w.a.opts.Partitioner.Token(p.Key().Bytes)
+		if w.isFull && at != last {
+			return []token.Range{{Left: last, Right: r.Right}}, nil
+		}
+		last = at
+
+		if _, err := l.eachIn(p, scratch, w.record); err != nil {
+			return nil, err
+		}
+		w.partitions++
+		w.isFull = w.isFull || w.partitions == w.PartitionsMax
+	}
 }
+
+// recordVisitor is called for a record, which is valid only during the call. It reports whether to go on.
+type recordVisitor func(table schema.TableID, key []byte, r *record) (bool, error)
 
 // each calls visit for the records in ps until it returns false or an error. It reports whether it reached the end.
-func (l *Ledger) each(
-	ps row.Partitions, visit func(table schema.TableID, key []byte, r *record) (bool, error),
-) (goOn bool, err error) {
+func (l *Ledger) each(ps row.Partitions, visit recordVisitor) (goOn bool, err error) {
 	var r record
 	for {
 		p, err := ps.Next()
 		if p == nil || err != nil {
 			return err == nil, err
 		}
-		for {
-			u, err := p.Next()
-			if err != nil {
-				return false, err
-			}
-			if u == nil {
-				break
-			}
-			if u.Row == nil {
-				continue
-			}
-			r = record{update: r.update[:0]}
-			if err := l.decodeRow(u.Row, &r); err != nil {
-				return false, err
-			}
-			if id, ok := l.tableOf(u.Row); ok {
-				if goOn, err := visit(id, p.Key().Bytes, &r); !goOn || err != nil {
-					return false, err
-				}
-			}
+		if goOn, err := l.eachIn(p, &r, visit); !goOn || err != nil {
+			return false, err
 		}
 	}
 }
 
-// tableOf returns the table that a row of system.paxos belongs to.
-func (l *Ledger) tableOf(r *row.Row) (schema.TableID, bool) {
-	names := row.ReadValues(l.Table.ClusteringTypes(), 1, r.Clustering.Values)
+// eachIn is like each, for one partition. It decodes the records into r.
+func (l *Ledger) eachIn(p row.Partition, r *record, visit recordVisitor) (goOn bool, err error) {
+	for {
+		u, err := p.Next()
+		if u == nil || err != nil {
+			return err == nil, err
+		}
+		if u.Row == nil {
+			continue
+		}
+		id, ok := tableOf(l.Table, u.Row.Clustering)
+		if !ok {
+			continue
+		}
+
+		*r = record{update: r.update[:0]}
+		if err := l.decodeRow(u.Row, r); err != nil {
+			return false, err
+		}
+		if goOn, err := visit(id, p.Key().Bytes, r); !goOn || err != nil {
+			return false, err
+		}
+	}
+}
+
+// tableOf returns the table that a row of system.paxos, which is t, belongs to.
+func tableOf(t *schema.Table, c row.Clustering) (schema.TableID, bool) {
+	names := row.ReadValues(t.ClusteringTypes(), 1, c.Values)
 	if id, ok := names.Next(); ok && len(id) == len(schema.TableID{}) {
 		return schema.TableID(id), true
 	}
@@ -152,7 +185,7 @@ func (s *selectedRounds) Next() (*row.Unfiltered, error) {
 		if u.Row == nil {
 			continue
 		}
-		if id, ok := s.ledger.tableOf(u.Row); ok && s.keep(id, s.Key().Bytes) {
+		if id, ok := tableOf(s.ledger.Table, u.Row.Clustering); ok && s.keep(id, s.Key().Bytes) {
 			s.any = true
 			return u, nil
 		}
@@ -199,32 +232,19 @@ func (r *record) mayPrecedePurge(s *meta.State, table schema.TableID, at token.T
 	return purgesBeyondRepairs && replica.OldestIn(s, table, r.update)/1e6 <= missing
 }
 
-func (w *ledgerScan) row(table schema.TableID, key []byte, r *record) (goOn bool, err error) {
-	if w.paused = w.count >= deletionsMax && !bytes.Equal(key, w.lastKey); w.paused {
-		return false, nil
+// record visits a partition if its round is unfinished and old.
+func (w *ledgerScan) record(table schema.TableID, key []byte, r *record) (goOn bool, _ error) {
+	if !r.open() || w.a.isVoid(table, r) {
+		return true, nil
 	}
-	w.lastKey = append(w.lastKey[:0], key...)
-	l := w.a.opts.Ledger
-	// The metadata is read after the record. Metadata from the start of the scan would lack a table that has been
-	// created or truncated since, and its live rounds would be deleted like those of a dropped table.
 	s := w.a.opts.States.State()
 	floor := w.a.floor(s, table, key)
-	open := r.open() && !w.a.isVoid(table, r) && r.ballot().After(floor) // see applyRepairs
-	// It is not enough that this replica has applied the round: the floor must show that all have. Otherwise a majority
-	// could take an older round for the newest, although another replica has yet to apply this one.
-	if newest := max(r.ballot().Micros(), r.promised.Micros()); !open &&
-		(newest <= floor.Micros() || s.Schema.Table(table) == nil) {
-		w.deletions.Begin(l.Table, bytes.Clone(key))
-		w.deletions.BeginRow(table[:])
-		// The tombstone has the time of the record's newest ballot, not the clock's. Otherwise it could delete a later
-		// round or promise that was stored after the scan read the record.
-		w.deletions.DeleteRow(row.Deletion{Timestamp: newest, LocalTime: w.a.opts.Clock.Now().Unix()})
-		w.deletions.EndRow()
-		w.count++
+	if !r.ballot().After(floor) { // see applyRepairs
+		return true, nil
 	}
-	// Visit the partition if its round is unfinished and old. The round's age is taken from its ballot or its write
-	// timestamps, whichever is earliest. After a clock jump the ballot can be far ahead, and the update can include that
-	// of a much older round.
+
+	// The round's age is taken from its ballot or its write timestamps, whichever is earliest. After a clock jump the
+	// ballot can be far ahead, and the update can include that of a much older round.
 	oldest := r.ballot().Micros()
 	// The timestamp of an empty round is that of the rows that it has read. If it counted, a repair would never run out
 	// of old rounds while serial reads settle one partition after another.
@@ -236,21 +256,11 @@ func (w *ledgerScan) row(table schema.TableID, key []byte, r *record) (goOn bool
 			oldest = min(oldest, r.applied.Micros())
 		}
 	}
-	if !open || oldest >= w.before {
-		return true, nil
-	}
-	return w.visit(table, key), nil
-}
 
-// deleteObsolete deletes the obsolete records found so far.
-func (w *ledgerScan) deleteObsolete() error {
-	if w.count == 0 {
-		return nil
+	if oldest < w.Before && !w.visit(table, key) {
+		w.isFull = true
 	}
-	mutation := w.deletions.Finish(nil)
-	w.deletions.Reset()
-	w.count = 0
-	return w.a.store(context.Background(), w.a.opts.States.State().Epoch, mutation)
+	return true, nil
 }
 
 // floor returns the ballot up to which a partition's rows in system.paxos may be deleted, because a repair has

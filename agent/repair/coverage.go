@@ -13,6 +13,7 @@ import (
 // coverage records what a session has really done, as opposed to what it was asked to do. The zero value covers
 // nothing.
 type coverage struct {
+	finished []token.Range                    // the ranges whose Paxos rounds have been finished
 	hashed   map[replicaOfTable][]token.Range // the ranges for which a replica has returned hashes
 	repaired map[schema.TableID][]token.Range // the ranges whose differences have been written
 }
@@ -20,6 +21,12 @@ type coverage struct {
 type replicaOfTable struct {
 	host  helenus.HostID
 	table schema.TableID
+}
+
+func (x *session) noteFinished(ranges []token.Range) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.covered.finished = append(x.covered.finished, ranges...)
 }
 
 func (x *session) noteHashed(host helenus.HostID, table schema.TableID, s *segment) {
@@ -73,6 +80,10 @@ func (x *session) checkCoverage() error {
 }
 
 func (x *session) checkTableLocked(state *meta.State, t *schema.Table, ranges []token.Range) error {
+	if missing := token.Subtract(ranges, x.covered.finished); len(missing) > 0 {
+		return fmt.Errorf("the Paxos rounds of %d ranges have not been finished", len(missing))
+	}
+
 	replicas := map[helenus.HostID]bool{}
 	placement := state.Placement(t.Keyspace)
 	for at := range placement.Topology.Samples(ranges) {

@@ -327,8 +327,11 @@ func (m *roundsRequest) Decode(b []byte) error {
 	return nil
 }
 
-// roundsResponse lists at most roundsMax such partitions.
-type roundsResponse struct{ Keys []tableKey }
+// roundsResponse is a page with at most about roundsMax such partitions.
+type roundsResponse struct {
+	Keys []tableKey
+	Rest []token.Range `cbor:",omitzero"` // the Ranges of the request for the next page; empty after the last one
+}
 
 // tableKey is a partition.
 type tableKey struct {

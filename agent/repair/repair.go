@@ -188,6 +188,7 @@ type Stats struct {
 	KnownBytes                    metrics.Counter // not read, because a saved hash was valid
 	SentRows, SentBytes           metrics.Counter // sent by sessions that this node coordinated
 	ReceivedBytes                 metrics.Counter
+	ScannedRounds                 metrics.Counter // partitions of system.paxos
 	Succeeded, Failed             metrics.Counter // sessions that this node coordinated
 	Running                       metrics.Gauge
 }

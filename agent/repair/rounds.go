@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/pause"
 	"helenus/internal/token"
@@ -13,7 +14,7 @@ import (
 
 // A Paxos proposal that was accepted but not committed is an old write that may still be applied. A successful repair
 // allows older tombstones to be purged, and a proposal that was applied after that could resurrect a deleted row. A
-// session therefore completes such rounds before it compares any data.
+// session therefore completes the rounds of a range before it compares any data there.
 
 const (
 	finishingMax = 8 // concurrent partitions
@@ -21,52 +22,81 @@ const (
 	finishAfter  = 100 * time.Millisecond // multiplied by the number of attempts
 )
 
-// finishPaxosRounds completes the Paxos rounds in the session's ranges that are too old to have a live coordinator.
-func (x *session) finishPaxosRounds(ctx context.Context) error {
-	r, seen := x.r, map[tableKey]bool{}
+func paxosTable(s *meta.State) *schema.Table { return s.Schema.Find("system", "paxos") }
+
+// finishPaxosRounds completes the Paxos rounds in some ranges that are too old to have a live coordinator, in all of the
+// session's tables. Each replica scans those ranges once, page by page.
+//
+// A replica serves the session's requests only after its start barrier, so every old round has been stored by then. The
+// result of an earlier scan, or of another session's, would lack that guarantee.
+func (x *session) finishPaxosRounds(ctx context.Context, ranges []token.Range) error {
+	if !x.finishesRounds {
+		return nil
+	}
+
 	// The cutoff must follow the repair time, even if the clock has been set back since. Otherwise a round between
 	// the two would stay open, although the repair time declares it finished.
+	r := x.r
 	before := r.opts.Now().Add(-r.opts.LongestRequest()).UnixMicro()
 	if running := r.opts.Metadata.State().Repair(x.about.ID); running != nil {
 		before = max(before, running.Before*1e6+1)
 	}
-	for {
-		// Every replica is asked, because a round that only one of them has accepted can still be completed.
-		responses := make([]roundsResponse, len(x.to))
-		err := inParallel(len(x.to), func(i int) error {
-			return x.failed(i, ask(ctx, r, x.to[i], verbRounds,
-				&roundsRequest{about: x.about, Before: before, Tables: x.s.Tables, Ranges: x.s.Ranges}, &responses[i]))
+
+	// Every replica is asked, because a round that only one of them has accepted can still be completed.
+	unscanned := slices.Repeat([][]token.Range{ranges}, len(x.to))
+	for slices.ContainsFunc(unscanned, func(rest []token.Range) bool { return len(rest) > 0 }) {
+		found, err := x.scanPages(ctx, before, unscanned)
+		if err != nil {
+			return err
+		}
+		if err := x.finishAll(ctx, found); err != nil {
+			return err
+		}
+	}
+
+	x.noteFinished(ranges)
+	return nil
+}
+
+// scanPages returns the unfinished rounds in the next page of each replica. unscanned has the ranges that are left for
+// each replica, and is updated.
+func (x *session) scanPages(ctx context.Context, before int64, unscanned [][]token.Range) ([]tableKey, error) {
+	pages := make([]roundsResponse, len(x.to))
+	err := inParallel(len(x.to), func(i int) error {
+		if len(unscanned[i]) == 0 {
+			return nil
+		}
+		q := &roundsRequest{about: x.about, Before: before, Tables: x.s.Tables, Ranges: unscanned[i]}
+		return x.failed(i, ask(ctx, x.r, x.to[i], verbRounds, q, &pages[i]))
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	var found []tableKey
+	seen := map[tableKey]bool{}
+	for i, page := range pages {
+		unscanned[i] = page.Rest
+		for _, k := range page.Keys {
+			if !seen[k] {
+				seen[k] = true
+				found = append(found, k)
+			}
+		}
+	}
+	return found, nil
+}
+
+func (x *session) finishAll(ctx context.Context, keys []tableKey) error {
+	for some := range slices.Chunk(keys, finishingMax) {
+		err := inParallel(len(some), func(i int) error {
+			return x.loop().One(ctx, some[i].Table, func() error { return x.finish(ctx, some[i]) })
 		})
 		if err != nil {
 			return err
 		}
-		var found []tableKey
-		for _, a := range responses {
-			for _, k := range a.Keys {
-				if !seen[k] {
-					seen[k] = true
-					found = append(found, k)
-				}
-			}
-		}
-		// A full response may have left out some rounds, so the replicas are then asked again. Otherwise they are not,
-		// because a busy table could have new rounds to report every time.
-		isFull := func(a roundsResponse) bool { return len(a.Keys) >= roundsMax }
-		again := len(found) > 0 && slices.ContainsFunc(responses, isFull)
-		for len(found) > 0 {
-			some := found[:min(finishingMax, len(found))]
-			err := inParallel(len(some), func(i int) error {
-				return x.loop().One(ctx, some[i].Table, func() error { return x.finish(ctx, some[i]) })
-			})
-			if err != nil {
-				return err
-			}
-			found = found[len(some):]
-		}
-		if !again {
-			return nil
-		}
 	}
+	return nil
 }
 
 func (x *session) finish(ctx context.Context, k tableKey) error {

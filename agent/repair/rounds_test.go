@@ -2,15 +2,18 @@ package repair
 
 import (
 	"fmt"
+	"slices"
 	"strings"
-	"sync/atomic"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"helenus/agent/network/wire"
+	"helenus/agent/repair/plan"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
+	"helenus/internal/pause"
 	"helenus/internal/token"
 )
 
@@ -62,43 +65,78 @@ func TestLossOutlastsLostVotes(t *testing.T) {
 	}
 }
 
-// busyReplica responds for node 1 that it has new unfinished rounds. The first response is full.
-type busyReplica struct {
+// pagingReplica responds for node 1 with one unfinished round per range, and a page per range. It records the ranges
+// that it was asked for, and in which it has been asked to hash.
+type pagingReplica struct {
 	wire.Caller
-	table    schema.TableID
-	requests atomic.Int64
+	table schema.TableID
+
+	mu              sync.Mutex
+	scanned, hashed []token.Range
+	hashedEarly     bool // before the scan of some range
 }
 
-func (b *busyReplica) Call(to wire.Target, c *wire.Call) {
-	if c.Verb != verbRounds || to.ID != hostID(1) {
-		b.Caller.Call(to, c)
+func (p *pagingReplica) Call(to wire.Target, c *wire.Call) {
+	if response := p.respond(to, c); response != nil {
+		c.Response = response
+		c.Owner.CallDone(c)
 		return
 	}
-	request, count := b.requests.Add(1), 1
-	if request == 1 {
-		count = roundsMax
-	} else if request > 5 {
-		count = 0
+	p.Caller.Call(to, c)
+}
+
+func (p *pagingReplica) respond(to wire.Target, c *wire.Call) *roundsResponse {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if to.ID != hostID(1) {
+		return nil
 	}
-	response := new(roundsResponse)
-	for i := range count {
-		response.Keys = append(response.Keys, tableKey{b.table, fmt.Sprint(request, "/", i)})
+
+	switch q := c.Request.(type) {
+	case *roundsRequest:
+		p.scanned = append(p.scanned, q.Ranges[0])
+		return &roundsResponse{Keys: []tableKey{{p.table, fmt.Sprint(q.Ranges[0])}}, Rest: q.Ranges[1:]}
+	case *hashRequest:
+		for _, g := range q.Grids {
+			p.hashed = append(p.hashed, g.Range)
+		}
+		p.hashedEarly = p.hashedEarly || len(token.Subtract(p.hashed, p.scanned)) > 0
 	}
-	c.Response = response
-	c.Owner.CallDone(c)
+	return nil
 }
 
 type idleProposer struct{}
 
 func (idleProposer) Finish(*schema.Table, []byte) error { return nil }
 
-func TestRoundsAreRequestedAgainOnlyAfterFullResponse(t *testing.T) {
-	run(t, 2, func(c *nodes) {
-		opts := &c.all[0].repairs.opts
-		opts.Wire = &busyReplica{Caller: c.all[0].wire, table: c.def.ID}
-		opts.Proposer = idleProposer{}
-		if got := c.repair(0, c.session()).Finished; got != roundsMax+1 {
-			c.Errorf("the repair has finished %d rounds, want %d", got, roundsMax+1)
-		}
-	})
+// A session scans the ranges that it repairs, and no others: once for all its tables, and before it compares them.
+func TestRoundsAreScannedStepByStep(t *testing.T) {
+	for _, limit := range []time.Duration{0, time.Nanosecond} {
+		runWith(t, 2, thresholds{repair: Thresholds{SegmentPartitions: 1}}, func(c *nodes) {
+			for k := range 200 {
+				c.put(0, fmt.Sprintf("partition %d\nrow 1 v=x@1", k))
+			}
+			replica := &pagingReplica{Caller: c.all[0].wire, table: c.def.ID}
+			opts := &c.all[0].repairs.opts
+			opts.Wire = replica
+			opts.Proposer = idleProposer{}
+
+			s := c.session()
+			s.Tables = append(s.Tables, c.State().Schema.Find("ks", "single").ID)
+			s.Ranges = plan.Halve(opts.Partitioner, token.Whole(), 16)
+			s.Limit = limit
+			s.Progress = func(Progress) { pause.For(c.Context(), time.Second) }
+			finished := c.repair(0, s).Finished
+
+			unrepaired := c.checkRecordedRanges([]*schema.Table{c.def}, s.Ranges)
+			repaired := s.Ranges[:len(s.Ranges)-len(unrepaired)]
+			if !slices.Equal(replica.scanned, repaired) || finished != int64(len(repaired)) || replica.hashedEarly {
+				c.Errorf("limit %v: %d ranges scanned, %d repaired and %d rounds finished; hashed early: %t",
+					limit, len(replica.scanned), len(repaired), finished, replica.hashedEarly)
+			}
+			if (limit > 0) != (len(unrepaired) > 0) {
+				c.Errorf("limit %v: %d ranges are left", limit, len(unrepaired))
+			}
+		})
+	}
 }

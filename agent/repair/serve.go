@@ -10,6 +10,7 @@ import (
 
 	"helenus"
 	"helenus/agent/network/wire"
+	"helenus/agent/paxos"
 	"helenus/agent/replica"
 	"helenus/internal/cql/schema"
 	"helenus/internal/elastic"
@@ -559,20 +560,22 @@ func (r *Repairs) rounds(ctx context.Context, q *wire.Request) (wire.Message, er
 		return out, nil
 	}
 	// If the previous attempt has found a bad block, this one skips its partitions.
-	if paxos := r.opts.Metadata.State().Schema.Find("system", "paxos"); paxos != nil {
-		if err := r.opts.Store.ExamineCorrupt(ctx, paxos.ID); err != nil {
+	if ledger := paxosTable(r.opts.Metadata.State()); ledger != nil {
+		if err := r.opts.Store.ExamineCorrupt(ctx, ledger.ID); err != nil {
 			return nil, err
 		}
 	}
-	err := r.opts.Acceptor.Unfinished(m.Ranges, m.Before, func(table schema.TableID, key []byte) bool {
+
+	scan := paxos.Scan{Ranges: m.Ranges, Before: m.Before, PartitionsMax: r.opts.SegmentPartitions}
+	page, err := r.opts.Acceptor.Unfinished(scan, func(table schema.TableID, key []byte) bool {
 		if slices.Contains(m.Tables, table) {
 			out.Keys = append(out.Keys, tableKey{table, string(key)})
 		}
-		return len(out.Keys) < roundsMax && ctx.Err() == nil
+		return len(out.Keys) < roundsMax
 	})
-	// A scan that the deadline has cut short must fail. The coordinator could otherwise take its result to mean that no
-	// more rounds are open.
-	return out, errors.Join(err, ctx.Err())
+	r.stats.ScannedRounds.Add(int64(page.Partitions))
+	out.Rest = page.Rest
+	return out, err
 }
 
 // written lets a goroutine wait for a local write.

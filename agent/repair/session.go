@@ -30,6 +30,8 @@ type session struct {
 	to    []wire.Target
 	waves [][]int // groups of replicas that hash at the same time
 
+	finishesRounds bool // see finishPaxosRounds
+
 	// These are set only in a comparison of sources; see CompareSources.
 	keep     func(mutation []byte) error
 	unmerged bool
@@ -61,10 +63,12 @@ func (r *Repairs) Run(ctx context.Context, s Session) (Result, error) {
 	}
 	ctx, cancel := WhileAlive(ctx, r.opts.Members, x.to...)
 	defer cancel()
-	if err == nil && !s.SkipRounds && (complete || s.OnlyRounds) {
-		err = x.finishPaxosRounds(ctx)
-	}
-	if err == nil && !s.OnlyRounds && len(x.to) > 1 {
+	x.finishesRounds = !s.SkipRounds && (complete || s.OnlyRounds)
+	switch {
+	case err != nil:
+	case s.OnlyRounds, len(x.to) == 1:
+		err = x.finishPaxosRounds(ctx, x.s.Ranges)
+	default:
 		err = x.tables(ctx)
 	}
 	leave()
@@ -607,7 +611,7 @@ func (x *session) failed(i int, err error) error {
 }
 
 // segment compares one segment, given the responses of hashSegments, and repairs its differences. It compares the
-// leaves only if the sums differ. Leaves that hold too many partitions are subdivided.
+// leaves only if the sums differ. Differing leaves are hashed again, as finer segments, if that saves reading rows.
 func (x *session) segment(ctx context.Context, table schema.TableID, s *segment, responses []hashResponse) error {
 	t := x.r.opts.Metadata.State().Schema.Table(table)
 	if t == nil {
@@ -628,7 +632,9 @@ func (x *session) segment(ctx context.Context, table schema.TableID, s *segment,
 	if len(found.ranges) == 0 {
 		return nil
 	}
-	if partitions <= leafPartitionsMax*int64(s.leaves) || s.depth == depthMax {
+
+	isCrowded := partitions > leafPartitionsMax*int64(s.leaves)
+	if isWorthHashing := isCrowded || x.mayBeInFlight(s, found, responses); !isWorthHashing || s.depth == depthMax {
 		return x.repairDifference(ctx, t, s, found, leavesPerPage(s, responses, x.r.opts.PageBytes))
 	}
 	for _, part := range subdivide(s, found, partitions) {
@@ -641,6 +647,24 @@ func (x *session) segment(ctx context.Context, table schema.TableID, s *segment,
 		}
 	}
 	return nil
+}
+
+// mayBeInFlight reports whether hashing the differing leaves again is likely to cost less than reading their rows.
+//
+// Replicas reach a partition at different moments, so a write in between makes it differ. The fewer partitions a request
+// has, the closer those moments are, and so each repetition leaves fewer. Equal hashes prove as much as they do the
+// first time, because they too follow the session's start barrier. Real differences stay, which ends the repetitions.
+func (x *session) mayBeInFlight(s *segment, d *difference, responses []hashResponse) bool {
+	if s.depth > 0 && 4*d.leafCount() > 3*s.parentLeaves {
+		return false
+	}
+
+	// Small partitions are cheap to read, and so are the last blocks of large ones.
+	blockBytes := int64(x.r.opts.BlockBytes)
+	return slices.ContainsFunc(responses, func(a hashResponse) bool {
+		meanBytes := a.Bytes / max(1, a.Partitions)
+		return blockBytes/8 < meanBytes && meanBytes < 8*blockBytes
+	})
 }
 
 // askHashes sends a hash request to some replicas concurrently.

@@ -29,6 +29,17 @@ const (
 type remainder struct {
 	ranges []token.Range // in the order of the session's ranges
 	tables []*tableWork
+	// rounds is system.paxos, of which only the sizes are used. Scanning it can take longer than comparing the tables.
+	// It is nil in a session that has a single step.
+	rounds *tableWork
+}
+
+// sized returns the tables whose sizes decide the length of a step.
+func (r *remainder) sized() []*tableWork {
+	if r.rounds == nil {
+		return r.tables
+	}
+	return append(slices.Clip(r.tables), r.rounds)
 }
 
 // tableWork is what a session has left to do in one table.
@@ -55,6 +66,9 @@ func (r *remainder) addSize(sum size, i int) size {
 		sum.Partitions += w.sizes[i].Partitions
 		sum.Bytes += w.sizes[i].Bytes
 	}
+	if r.rounds != nil { // its bytes are no part of the session's progress
+		sum.Partitions += r.rounds.sizes[i].Partitions
+	}
 	return sum
 }
 
@@ -72,6 +86,15 @@ func (x *session) tables(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
+	if ledger := paxosTable(x.r.opts.Metadata.State()); ledger != nil && x.finishesRounds && x.s.Limit > 0 {
+		sizes, _, err := x.sizes(ctx, ledger.ID, rest.ranges)
+		if err != nil {
+			return err
+		}
+		rest.rounds = &tableWork{table: ledger, sizes: sizes}
+	}
+
 	// The first step is taken whatever the time. A session that stopped without it would be repeated for ever.
 	for {
 		count, err := x.nextStep(ctx, rest)
@@ -119,7 +142,7 @@ func (x *session) nextStep(ctx context.Context, rest *remainder) (count int, err
 // splitFirst replaces the first remaining range by its parts. It asks for their sizes, because the keys of
 // ByteOrderedPartitioner may all be in one part.
 func (x *session) splitFirst(ctx context.Context, rest *remainder, parts []token.Range) error {
-	for _, w := range rest.tables {
+	for _, w := range rest.sized() {
 		sizes := make([]size, len(parts)) // for a table that has been retired
 		err := x.loop().One(ctx, w.table.ID, func() error {
 			reported, _, err := x.sizes(ctx, w.table.ID, parts)
@@ -137,15 +160,22 @@ func (x *session) splitFirst(ctx context.Context, rest *remainder, parts []token
 
 // step repairs the first count ranges in all tables, and removes them from rest.
 func (x *session) step(ctx context.Context, rest *remainder, count int) error {
+	// The rounds come first, so that the comparison covers the rows that they write.
+	if err := x.finishPaxosRounds(ctx, rest.ranges[:count]); err != nil {
+		return err
+	}
+
 	var bytesLeft int64
 	for _, w := range rest.tables {
 		w.left = segments(rest.ranges[:count], w.sizes[:count], int64(x.r.opts.SegmentPartitions))
-		w.sizes = w.sizes[count:]
 		w.streamed = false
 		for i := range w.left {
 			bytesLeft += w.left[i].bytes
 		}
 		x.traceTable(w.table.ID, w.held, len(w.left))
+	}
+	for _, w := range rest.sized() {
+		w.sizes = w.sizes[count:]
 	}
 	rest.ranges = rest.ranges[count:]
 	bytesLeft += rest.size(len(rest.ranges)).Bytes

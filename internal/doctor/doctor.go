@@ -35,7 +35,7 @@ type Cluster struct {
 	Feeds        []report.FeedHealth
 	Balance      report.BalanceWatch
 	BalanceRuns  bool
-	Relief       report.Relief // collected only if a disk is full
+	Relief       report.Relief     // collected only if a disk is full
 	Loads        report.NodeLoads  // without nodes unless all that are up have measured their load
 	Statements   report.Statements // of the last minutes
 	Failures     []string          // the requests for the fields above that failed
@@ -148,6 +148,7 @@ func rules() []rule {
 		{name: "kept-tombstones", check: eachTable(keptTombstoneBytes, keptTombstones)},
 		{name: "tombstones", check: eachTable(tombstonesScanned, tombstoneReads)},
 		{name: "expired-sstables", check: eachTable(wastedBytes, expiredSSTables)},
+		{name: "paxos-rounds", check: eachTable(paxosBytes, paxosRounds)},
 		{name: "unpurged-data", check: eachTable(unpurgedUrgency, unpurgedData)},
 		{name: "large-partition", check: eachTable(largePartitionBytes, largePartition)},
 		{name: "abandoned-load", check: eachTable(abandonedLoads, abandonedLoad)},

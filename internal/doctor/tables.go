@@ -115,6 +115,20 @@ func unpurgedData(name string, t *report.TableTrouble) report.Finding {
 	}
 }
 
+func paxosBytes(t *report.TableTrouble) int64 { return t.PaxosBytes }
+
+func paxosRounds(name string, t *report.TableTrouble) report.Finding {
+	return report.Finding{
+		Severity: report.Warning,
+		Problem: fmt.Sprintf("The lightweight transactions of %s take about %s in system.paxos, more than the table.",
+			name, bytesize.Format(t.PaxosBytes)),
+		Why: "Only a repair of the table lets them be deleted, and most have waited for over a day. Every repair " +
+			"of any table scans them.",
+		Fix: fmt.Sprintf("Run ctl repair --all %s %s. If ctl repair status shows that the table is excluded from "+
+			"automatic repair: ctl repair schedule %s --default", t.Keyspace, t.Table, name),
+	}
+}
+
 func largePartitionBytes(t *report.TableTrouble) int64 { return t.LargePartitionBytes }
 
 func largePartition(name string, t *report.TableTrouble) report.Finding {

@@ -64,8 +64,8 @@ func probeLimits(t *sstable.Table, nodeBytes int64) sstable.ProbeLimits {
 // Measure estimates the garbage of the job's only input by compacting a random sample of it, without writing. It also
 // returns about how many bytes it has read. nodeBytes is the size of all SSTables of the node.
 //
-// Of the job, it uses Inputs, Others, Outside, Table, Now, GCBefore, OnlyRepaired and PieceBytes. Others must
-// be the SSTables for which MayShadow holds.
+// Of the job, it uses Inputs, Others, Outside, Table, Now, GCBefore, RowHorizon, OnlyRepaired and PieceBytes.
+// Others must be the SSTables for which MayShadow holds.
 func Measure(ctx context.Context, j *Job, nodeBytes int64, r *rand.Rand) (_ Estimate, readBytes int64, _ error) {
 	t := j.Inputs[0]
 	probes, err := t.Probes(ctx, probeLimits(t, nodeBytes), r)
@@ -325,6 +325,9 @@ func (m *meter) weighCompacted(
 		}
 	}
 
+	if keep := m.job.rowFilter(maxPurgeable); keep != nil {
+		p = &keptPartition{Partition: p, keep: keep}
+	}
 	if m.job.mayPurge() {
 		m.purger.MaxPurgeable = maxPurgeable
 		p = m.purger.Reset(p)

@@ -61,6 +61,8 @@ type Job struct {
 	Others  *sstable.Runs
 	// Keep, if set, selects the rows that are written. The others vanish without tombstones.
 	Keep KeepRow
+	// RowHorizon, if set, says which rows are obsolete.
+	RowHorizon RowHorizon
 	// OnlyRepaired disables purging unless all inputs are repaired.
 	OnlyRepaired bool
 	NewID        func() sstable.ID
@@ -328,15 +330,16 @@ func (j *Job) merged(ctx context.Context, start, end row.Bound, dataBytes int64)
 		// A whole SSTable may be garbage, so check for cancellation before the empty partitions are skipped.
 		ps = j.withoutGarbage(&cancellable{Partitions: ps, ctx: ctx, progress: p})
 	}
-	if j.Keep != nil {
-		ps = &keptRows{&cancellable{Partitions: ps, ctx: ctx, progress: p}, keptPartition{keep: j.Keep}}
+	keep := j.rowFilter(j.maxPurgeable())
+	if keep != nil {
+		ps = &keptRows{&cancellable{Partitions: ps, ctx: ctx, progress: p}, keptPartition{keep: keep}}
 	}
 	// Purging comes after the merge, in which each tombstone removes what it shadows in the other inputs. Purging an
 	// input on its own would let that data into the outputs.
 	if j.mayPurge() {
 		ps = j.purgeChecked(ps, &row.Purger{Table: j.Table, Now: j.Now, GCBefore: j.GCBefore,
 			MaxPurgeable: j.maxPurgeable(), Forced: j.PurgeKeys})
-	} else if j.Garbage != KeepGarbage || j.Keep != nil {
+	} else if j.Garbage != KeepGarbage || keep != nil {
 		ps = row.PurgePartitions(ps, &row.Purger{Table: j.Table}) // only skips the empty partitions
 	}
 	return &cancellable{Partitions: ps, ctx: ctx, progress: p}

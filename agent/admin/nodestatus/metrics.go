@@ -221,6 +221,8 @@ func (a *Admin) repairMetrics() []metrics.Metric {
 			metrics.None, &s.SentRows),
 		metrics.CounterMetric("repair_sent", "Data sent to replicas by repairs that this node coordinated.",
 			metrics.Bytes, &s.SentBytes),
+		metrics.CounterMetric("repair_paxos_partitions", "Partitions of system.paxos that repairs have scanned.",
+			metrics.None, &s.ScannedRounds),
 		metrics.CounterMetric("repair_received", "Data received from repairs.", metrics.Bytes, &s.ReceivedBytes),
 		{
 			Name: "late_updates_refused",

@@ -17,6 +17,7 @@ import (
 	"helenus/agent/coord"
 	"helenus/agent/job"
 	"helenus/agent/movement"
+	"helenus/agent/paxos"
 	"helenus/agent/query/stats"
 	"helenus/agent/query/system"
 	"helenus/internal/adminapi/operation"
@@ -34,6 +35,7 @@ type Options struct {
 	Metadata meta.Committer
 	Store    *store.Store
 	Mover    *movement.Mover
+	Paxos    *paxos.Acceptor
 	Jobs     *job.Runner
 	Settings *liveconfig.Settings
 	History  *CompactionHistory

@@ -40,16 +40,20 @@ const (
 )
 
 // UnderTombstonePressure returns the tables that an early repair would relieve, because it would release tombstones
-// that slow down reads, or expired SSTables that waste space.
-func (a *Admin) UnderTombstonePressure() (out []*schema.Table) {
-	state := a.opts.Members.State()
+// that slow down reads, or expired SSTables or Paxos rounds that waste space.
+func (a *Admin) UnderTombstonePressure(ctx context.Context) (out []*schema.Table) {
+	state, excess := a.opts.Members.State(), a.excessRounds(ctx)
 	for _, info := range a.opts.Store.Tables() {
-		t := info.Table
-		if policy := state.PurgePolicy(t); policy.WaitsForRepair() && a.repairWouldRelieve(t, policy) {
-			out = append(out, t)
-			if t.View != nil && state.Schema.Table(t.View.Base) != nil { // see meta.BaseRepair
-				out = append(out, state.Schema.Table(t.View.Base))
-			}
+		t, rounds := info.Table, excess[info.Table.ID]
+		policy := state.PurgePolicy(t)
+		releasesTombstones := policy.WaitsForRepair() && a.repairWouldRelieve(t, policy)
+		if !releasesTombstones && rounds.ReleasableBytes <= rounds.Bytes/2 {
+			continue
+		}
+
+		out = append(out, t)
+		if t.View != nil && state.Schema.Table(t.View.Base) != nil { // see meta.BaseRepair
+			out = append(out, state.Schema.Table(t.View.Base))
 		}
 	}
 	return out
@@ -329,7 +333,7 @@ func (a *Admin) explainKept(tables []*schema.Table) string {
 }
 
 // troubles lists the user tables about which ctl doctor warns.
-func (a *Admin) troubles(context.Context, report.Empty) (report.TableTroubles, error) {
+func (a *Admin) troubles(ctx context.Context, _ report.Empty) (report.TableTroubles, error) {
 	out := report.TableTroubles{Tables: []report.TableTrouble{}}
 	large := a.opts.Settings.Config().Partitions.WarnBytes
 	free, _, err := a.opts.Store.Space()
@@ -340,6 +344,7 @@ func (a *Admin) troubles(context.Context, report.Empty) (report.TableTroubles, e
 	unpurged := a.unpurged(free)
 	stuck := a.stuckGarbage(free)
 	stale := a.staleAwaits()
+	excess := a.excessRounds(ctx)
 	for _, f := range a.opts.Store.TableStats() {
 		if meta.IsSystemKeyspace(f.Table.Keyspace) {
 			continue
@@ -354,9 +359,12 @@ func (a *Admin) troubles(context.Context, report.Empty) (report.TableTroubles, e
 		one.StaleAwaits = stale[f.Table.ID]
 		one.StuckGarbage = stuck[f.Table.ID]
 		one.KeptTombstones = a.keptTombstones(f.Table, free)
+		if rounds := excess[f.Table.ID]; rounds.OverdueBytes > rounds.Bytes/2 {
+			one.PaxosBytes = rounds.Bytes
+		}
 
 		hasTombstones := one.Retention.HeavyRead != nil || one.Unpurged != nil || one.KeptTombstones != nil
-		hasGarbage := hasTombstones || one.Retention.WastesSpace || one.StuckGarbage != nil
+		hasGarbage := hasTombstones || one.Retention.WastesSpace || one.StuckGarbage != nil || one.PaxosBytes > 0
 		isHeldByLoads := len(one.AbandonedLoads) > 0 || one.Suspension != nil
 		if hasGarbage || isHeldByLoads || one.LargePartitionBytes > 0 || len(one.StaleAwaits) > 0 {
 			out.Tables = append(out.Tables, one)

@@ -43,8 +43,8 @@ type Table struct {
 	Created    time.Time     // zero if unknown
 	// FirstSeen is set if Created is not. It is when this process first saw the table.
 	FirstSeen time.Time
-	// TombstonePressure is set if tombstones or expired SSTables that wait for a repair are causing trouble on some
-	// node.
+	// TombstonePressure is set if tombstones, expired SSTables or Paxos rounds that wait for a repair are causing
+	// trouble on some node.
 	TombstonePressure bool
 	// Damaged are normalized ranges that cannot be repaired, because a replica misses data there.
 	Damaged []token.Range

@@ -145,7 +145,8 @@ func (s *Scheduler) notePressure(names map[string]bool) (news bool) {
 		}
 		s.underPressure[t.ID] = true
 		if !before[t.ID] {
-			s.opts.Log.Info("repairing a table early to release its tombstones", "table", t.QualifiedName())
+			s.opts.Log.Info("repairing a table early to release its tombstones or Paxos rounds",
+				"table", t.QualifiedName())
 			news = true
 		}
 	}
@@ -153,12 +154,12 @@ func (s *Scheduler) notePressure(names map[string]bool) (news bool) {
 }
 
 // readiness is this node's response to pollNodes.
-func (s *Scheduler) readiness(context.Context, report.Empty) (report.RepairReadiness, error) {
+func (s *Scheduler) readiness(ctx context.Context, _ report.Empty) (report.RepairReadiness, error) {
 	out := report.RepairReadiness{Runs: s.opts.Host.Runs()}
 	if err := s.opts.Host.CheckLoad(); err != nil {
 		out.Overload = err.Error()
 	}
-	for _, t := range s.opts.Host.TombstonePressure() {
+	for _, t := range s.opts.Host.TombstonePressure(ctx) {
 		out.TombstonePressure = append(out.TombstonePressure, t.QualifiedName())
 	}
 	for t, ranges := range s.opts.Host.Missing() {

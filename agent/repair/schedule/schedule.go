@@ -75,8 +75,9 @@ type Host interface {
 	LongestRequest() time.Duration
 	// CheckLoad returns the reason why this node is too busy for a repair right now, or nil if it is not.
 	CheckLoad() error
-	// TombstonePressure returns the tables whose tombstones trouble this node; see plan.Table.TombstonePressure.
-	TombstonePressure() []*schema.Table
+	// TombstonePressure returns the tables whose tombstones or Paxos rounds trouble this node; see
+	// plan.Table.TombstonePressure.
+	TombstonePressure(ctx context.Context) []*schema.Table
 	// Missing returns the ranges in which this node misses data, by table; see store.Loss.
 	Missing() map[*schema.Table][]token.Range
 	// StaleUntil returns the earliest repair time that ends this node's loss of commit log records, or zero if it has

@@ -652,7 +652,7 @@ func (*host) Runs() []report.RepairRun                           { return nil }
 func (*host) Note(meta.RepairID, bool)                           {}
 func (*host) LongestRequest() time.Duration                      { return 10 * time.Second }
 func (*host) CheckLoad() error                                   { return nil }
-func (*host) TombstonePressure() []*schema.Table                 { return nil }
+func (*host) TombstonePressure(context.Context) []*schema.Table  { return nil }
 func (*host) Missing() map[*schema.Table][]token.Range           { return nil }
 func (*host) HintWindow() time.Duration                          { return 3 * time.Hour }
 func (*host) Repaired(helenus.HostID, schema.TableID, time.Time) {}

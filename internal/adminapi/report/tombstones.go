@@ -58,6 +58,9 @@ type TableTrouble struct {
 	// StuckGarbage is set if the table is among those with most garbage that the node is not reclaiming.
 	StuckGarbage   *StuckGarbage   `json:"stuck_garbage,omitempty"`
 	KeptTombstones *KeptTombstones `json:"kept_tombstones,omitempty"`
+	// PaxosBytes estimates the space of the table's rounds in system.paxos. It is 0 unless they exceed the table, and
+	// most of them have waited for a repair for over a day.
+	PaxosBytes int64 `json:"paxos_bytes,omitempty"`
 	// StaleAwaits lists the host IDs of the replicas that are down, and that share a range in which the node has lost
 	// recent writes. The node serves that range again only after a repair with all of them.
 	StaleAwaits []string `json:"stale_awaits,omitempty"`

@@ -31,8 +31,6 @@ type steadyModel struct {
 	finishedJobs int
 	// viewMarkers are the dead rows that finished jobs leave in the view, and rounds those of system.paxos.
 	viewMarkers, rounds cohorts
-	// sessionRepairs has the distinct repair times of the table sessions so far, in order.
-	sessionRepairs []time.Time
 }
 
 // The names of the tables that are no modelTable.
@@ -287,10 +285,8 @@ func (m *steadyModel) needed(s *meta.State, now time.Time) tableBytes {
 	needed[jobsIndex] = m.bytesOf(jobsIndex, jobs, 0)
 	needed[jobsView] = m.bytesOf(jobsView, jobs, m.viewMarkers.rowsSince(time.Unix(viewHorizon, 0)))
 
-	// A round is deleted by the second repair that follows it.
-	m.sessionRepairs = slices.Compact(append(m.sessionRepairs, repairTime(s, m.sessions.name)))
-	previousRepair := m.sessionRepairs[max(0, len(m.sessionRepairs)-2)]
-	needed[paxosTable] = m.bytesOf(paxosTable, m.rounds.rowsSince(previousRepair), 0)
+	// A round is obsolete after the first repair that follows it.
+	needed[paxosTable] = m.bytesOf(paxosTable, m.rounds.rowsSince(repairTime(s, m.sessions.name)), 0)
 	return needed
 }
 

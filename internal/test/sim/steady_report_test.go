@@ -35,6 +35,10 @@ const (
 	writeAmplificationMax = 12
 	// otherFilesPercentMax allows for the saved repair hashes (2%), the reserve (1%), and the metadata and histories.
 	otherFilesPercentMax = 5
+	// paxosShardsMax follows from the early repair of a table whose rounds exceed both the table and a shard.
+	paxosShardsMax = 2
+	// paxosScansMax allows for the repairs of the tables that have their own schedules, such as the staging table.
+	paxosScansMax = 5
 )
 
 func steadyTables() []string {
@@ -65,8 +69,9 @@ func steadyQuantities() []steadyQuantity {
 	}
 
 	return append(quantities, []steadyQuantity{
-		{"system.paxos: bytes per needed byte", onlyReported, spaceAmplificationOf(paxosTable)},
-		{"system.paxos: bytes per byte of live sessions", onlyReported, (*steadySample).paxosPerLiveByte},
+		{"system.paxos: bytes per needed byte", spaceAmplificationMax, spaceAmplificationOf(paxosTable)},
+		{"system.paxos: needed shards", paxosShardsMax, (*steadySample).neededPaxosShards},
+		{"system.paxos: scans per round", paxosScansMax, (*steadySample).scansPerRound},
 		{"age of the oldest dead value, days", onlyReported, func(s *steadySample) float64 {
 			return inDays(s.deadValueAge)
 		}},
@@ -151,8 +156,13 @@ func (s *steadySample) bytesOfEmptyTable() float64 {
 	return float64(s.files["idle"].bytes)
 }
 
-func (s *steadySample) paxosPerLiveByte() float64 {
-	return float64(s.files[paxosTable].bytes) / float64(s.written["sessions"])
+func (s *steadySample) neededPaxosShards() float64 {
+	return float64(s.needed[paxosTable]) / float64(s.run.model.scale.shardBytes)
+}
+
+// scansPerRound returns how often repairs have scanned each Paxos round so far, on average.
+func (s *steadySample) scansPerRound() float64 {
+	return metricOf("repair_paxos_partitions")(s) / float64((s.step+1)*rowsPerStep)
 }
 
 // spaceAmplificationOf returns a table's bytes per needed byte. It allows for the writes of one step, and for the fixed
