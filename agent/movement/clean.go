@@ -29,14 +29,21 @@ func (m *Mover) cleanupStep(ctx context.Context, s *meta.State) error {
 	if !isDue {
 		return nil
 	}
-	if err := m.Clean(ctx, nil, 1, nil); err != nil && ctx.Err() == nil {
-		m.opts.Log.Warn("cleanup of unowned ranges failed, retrying", "error", err)
-		wait := retryAfter
-		if _, refused := errors.AsType[*assert.RefusedError](err); refused {
-			wait = refusedRetryAfter
-		}
-		pause.For(ctx, wait)
+
+	err := m.Clean(ctx, nil, 1, nil)
+	if err == nil || ctx.Err() != nil {
+		m.cleanupFailures = 0
+		return nil //nolint:nilerr // the node is stopping
 	}
+
+	// Each attempt flushes and examines all tables, and an obstacle such as a snapshot can last for days.
+	m.opts.Log.Warn("cleanup of unowned ranges failed, retrying", "error", err)
+	wait := pause.Backoff{Min: retryAfter, Max: cleanupRetryMax}.Delay(m.cleanupFailures)
+	m.cleanupFailures++
+	if _, refused := errors.AsType[*assert.RefusedError](err); refused {
+		wait = refusedRetryAfter
+	}
+	pause.For(ctx, wait)
 	return nil
 }
 

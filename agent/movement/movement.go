@@ -141,6 +141,8 @@ type Mover struct {
 	// downSince holds the joining nodes that are down, and have not finished copying or are paused. Only the controller
 	// of dropDeadJoiners uses it.
 	downSince map[helenus.HostID]time.Time
+	// cleanupFailures counts the automatic cleanups that have failed in a row. Only cleanupStep uses it.
+	cleanupFailures int
 }
 
 // New returns a Mover. The caller must call Connect, and then run its Controllers.
@@ -221,6 +223,8 @@ const (
 	retryAfter   = 2 * time.Second
 	// corruptRetryAfter is the retry interval for a corrupt source, which needs an operator.
 	corruptRetryAfter = 30 * time.Second
+	// cleanupRetryMax is the longest retry interval for a cleanup that keeps failing.
+	cleanupRetryMax = time.Minute
 	// refusedRetryAfter is the retry interval for a refused cleanup, which may rewrite an SSTable each time.
 	refusedRetryAfter = 10 * time.Minute
 )

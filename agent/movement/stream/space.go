@@ -77,7 +77,7 @@ func (f *fetch) setWaiting(err error) {
 	if waits {
 		f.s.opts.Log.Warn("incoming stream is waiting for disk space", "table", f.name, "error", err)
 	} else {
-		f.s.opts.Log.Info("incoming stream resumed", "table", f.name)
+		f.s.opts.Log.Info("incoming stream no longer waits for disk space", "table", f.name)
 	}
 	if f.s.opts.Waits != nil {
 		f.s.opts.Waits()
