@@ -136,6 +136,8 @@ func (x *session) fetchPage(ctx context.Context, at int, q *rowsRequest) (*page,
 		return nil, err
 	}
 	p := &page{done: a.Done, rows: rows, partial: partial, digest: digestOf(a.Done, a.Data)}
+	x.r.stats.FetchedBytes.Add(int64(len(rows)))
+
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.result.ReadBytes += int64(len(rows))

@@ -4,6 +4,8 @@ import (
 	"context"
 	"slices"
 
+	"golang.org/x/sync/errgroup"
+
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
 	"helenus/store/repairhash"
@@ -11,59 +13,168 @@ import (
 )
 
 // Large partitions are compared block by block, so that one changed row does not cause a gigabyte to be transferred.
+//
+// Partitions of medium size have no blocks at first, because saving those would take too much space. But replicas hash
+// a partition at different moments, so most of those that are being appended to differ, and only in their newest rows.
+// The replicas therefore hash such partitions again, in small blocks.
 
-// repairLargePartitions repairs the large partitions within d. It compares their block hashes and transfers only the
-// blocks that differ. It then marks those partitions, so that the row-by-row repair skips them.
-func (x *session) repairLargePartitions(ctx context.Context, t *schema.Table, s *segment, d *difference) error {
-	if len(t.Clustering) == 0 {
-		return nil
-	}
-	responses := make([]blocksResponse, len(x.to))
-	err := inParallel(len(x.to), func(i int) error {
-		q := &blocksRequest{hashRequest{about: x.of(t.ID), Grids: s.grids}}
-		return x.failed(i, ask(ctx, x.r, x.to[i], verbBlocks, q, &responses[i]))
-	})
-	if err != nil {
-		return err
-	}
-	d.repairedByBlock = map[string]bool{}
-	for _, one := range responses[0].Large {
-		at := x.r.opts.Partitioner.Token(one.Key)
-		if !slices.ContainsFunc(d.ranges, func(r token.Range) bool { return r.Contains(at) }) {
-			continue
-		}
-		copies := make([][]row.Block, len(responses))
-		for i := range responses {
-			copies[i] = blocksOf(responses[i].Large, one.Key)
-		}
-		// A replica reports no blocks if its copy is small or missing, or if it no longer has the hashes. The partition
-		// must then stay unmarked, or the row-by-row repair would skip it and nothing would repair it.
-		if slices.ContainsFunc(copies, func(b []row.Block) bool { return b == nil }) {
-			continue
-		}
-		var batches []rowsRequest
-		for _, span := range row.DifferingSpans(copies) {
-			batches = append(batches, rowsRequest{
-				about:       x.of(t.ID),
-				Key:         one.Key,
-				After:       span.After.Order,
-				AfterValues: span.After.Values,
-				Until:       span.Until.Order,
-				UntilValues: span.Until.Values,
-			})
-		}
-		if err := x.repairBatches(ctx, t, batches, nil); err != nil {
-			return err
-		}
-		d.repairedByBlock[string(one.Key)] = true
-	}
-	return nil
+const (
+	// smallBlocksPerBlock gives the size of the blocks of a partition of medium size, from Thresholds.BlockBytes.
+	smallBlocksPerBlock = 64
+	// smallBlocksBytesMax limits the hashes and bounds of those blocks in a response. It is enough for a whole segment,
+	// unless the clustering keys are long.
+	smallBlocksBytesMax = 2 * rowsBytesMax
+	// mediumPartitionsMax is how many such partitions are repaired at once. Each takes a round trip.
+	mediumPartitionsMax = 4
+)
+
+// blockDifference is a partition with the spans in which its replicas may differ.
+type blockDifference struct {
+	key   []byte
+	spans []row.Span
 }
 
-func blocksOf(all []repairhash.LargePartition, key []byte) []row.Block {
-	i := slices.IndexFunc(all, func(l repairhash.LargePartition) bool { return string(l.Key) == string(key) })
-	if i < 0 {
-		return nil
+// repairByBlocks repairs the partitions within d that have blocks, and transfers only the blocks that differ. It returns
+// their keys, which the row-by-row repair may then skip. responses are the segment's hashes.
+func (x *session) repairByBlocks(
+	ctx context.Context, t *schema.Table, s *segment, d *difference, responses []hashResponse,
+) (repaired [][]byte, _ error) {
+	if len(t.Clustering) == 0 {
+		return nil, nil
 	}
-	return all[i].Blocks
+
+	large, err := x.compareBlocks(ctx, hashRequest{about: x.of(t.ID), Grids: s.grids}, d.ranges)
+	if err != nil {
+		return nil, err
+	}
+	for _, p := range large {
+		if err := x.repairSpans(ctx, t, p.key, p.spans); err != nil {
+			return nil, err
+		}
+		repaired = append(repaired, p.key)
+	}
+
+	// Smaller partitions are cheaper to read together than to compare one by one. A new replica needs all rows anyway.
+	isMedium := func(a hashResponse) bool { return a.Bytes > a.Partitions*int64(x.r.opts.BlockBytes) }
+	if !slices.ContainsFunc(responses, isMedium) || x.about.comparesSources() {
+		return repaired, nil
+	}
+
+	withoutLarge := slices.DeleteFunc(slices.Clone(d.ranges), func(r token.Range) bool {
+		return len(x.keysIn([]token.Range{r}, repaired)) > 0
+	})
+	medium, err := x.repairMediumPartitions(ctx, t, withoutLarge)
+	return append(repaired, medium...), err
+}
+
+// repairMediumPartitions has the replicas hash some ranges in small blocks. It repairs the partitions that then have
+// blocks, and returns their keys.
+func (x *session) repairMediumPartitions(
+	ctx context.Context, t *schema.Table, ranges []token.Range,
+) (repaired [][]byte, _ error) {
+	if len(ranges) == 0 {
+		return nil, nil
+	}
+
+	q := hashRequest{about: x.of(t.ID), Mode: smallBlocks}
+	for _, r := range ranges {
+		q.Grids = append(q.Grids, repairhash.Grid{Range: r, Leaves: 1})
+	}
+	medium, err := x.compareBlocks(ctx, q, ranges)
+	if err != nil {
+		return nil, err
+	}
+
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(mediumPartitionsMax)
+	for _, p := range medium {
+		repaired = append(repaired, p.key)
+		if len(p.spans) == 0 {
+			continue // the write that made it differ has arrived everywhere
+		}
+
+		// Reading the equal rows between the spans costs less than a round trip for each.
+		all := row.Span{After: p.spans[0].After, Until: p.spans[len(p.spans)-1].Until}
+		g.Go(func() error { return x.repairSpans(ctx, t, p.key, []row.Span{all}) })
+	}
+	return repaired, g.Wait()
+}
+
+// compareBlocks returns the partitions within some ranges of which all replicas report blocks for a request.
+func (x *session) compareBlocks(ctx context.Context, q hashRequest, ranges []token.Range) ([]blockDifference, error) {
+	responses := make([]blocksResponse, len(x.to))
+	err := inParallel(len(x.to), func(i int) error {
+		return x.failed(i, ask(ctx, x.r, x.to[i], verbBlocks, &blocksRequest{q}, &responses[i]))
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	copies := map[string][][]row.Block{}
+	for i, response := range responses {
+		for _, p := range response.Large {
+			if copies[string(p.Key)] == nil {
+				copies[string(p.Key)] = make([][]row.Block, len(responses))
+			}
+			copies[string(p.Key)][i] = p.Blocks
+		}
+	}
+
+	var out []blockDifference
+	for _, p := range responses[0].Large {
+		// A replica reports no blocks if its copy is small or missing, or if it no longer has the hashes. The partition
+		// must then be left out, or the row-by-row repair would skip it and nothing would repair it.
+		all := copies[string(p.Key)]
+		isMissing := func(blocks []row.Block) bool { return blocks == nil }
+		if !slices.ContainsFunc(all, isMissing) && x.contains(ranges, p.Key) {
+			out = append(out, blockDifference{p.Key, row.DifferingSpans(all)})
+		}
+	}
+	return out, nil
+}
+
+func (x *session) repairSpans(ctx context.Context, t *schema.Table, key []byte, spans []row.Span) error {
+	var batches []rowsRequest
+	for _, span := range spans {
+		batches = append(batches, rowsRequest{
+			about:       x.of(t.ID),
+			Key:         key,
+			After:       span.After.Order,
+			AfterValues: span.After.Values,
+			Until:       span.Until.Order,
+			UntilValues: span.Until.Values,
+		})
+	}
+	return x.repairBatches(ctx, t, batches)
+}
+
+func (x *session) contains(ranges []token.Range, key []byte) bool {
+	at := x.r.opts.Partitioner.Token(key)
+	return slices.ContainsFunc(ranges, func(r token.Range) bool { return r.Contains(at) })
+}
+
+// keysIn returns those of some partition keys that lie in some ranges.
+func (x *session) keysIn(ranges []token.Range, keys [][]byte) [][]byte {
+	return slices.DeleteFunc(slices.Clone(keys), func(key []byte) bool { return !x.contains(ranges, key) })
+}
+
+// withoutKeys leaves out the partitions of rowsRequest.Skip. SSTables seek past them.
+type withoutKeys struct {
+	row.Partitions
+	keys [][]byte
+}
+
+// Next implements row.Partitions.
+func (w withoutKeys) Next() (row.Partition, error) {
+	for {
+		p, err := w.Partitions.Next()
+		if p == nil || err != nil {
+			return nil, err
+		}
+
+		isKey := func(key []byte) bool { return slices.Equal(key, p.Key().Bytes) }
+		if !slices.ContainsFunc(w.keys, isKey) {
+			return p, nil
+		}
+	}
 }

@@ -92,6 +92,7 @@ const (
 	sumOnly      hashMode = 0
 	rereadLeaves hashMode = 1 // the hash of each leaf, computed from all rows instead of saved hashes
 	withLeaves   hashMode = 2 // the hash of each leaf
+	smallBlocks  hashMode = 3 // see blocksRequest
 )
 
 func (m hashMode) hasLeaves() bool { return m == rereadLeaves || m == withLeaves }
@@ -116,7 +117,7 @@ func (m *hashRequest) read(r *field.Reader) {
 	*m = hashRequest{}
 	m.about.read(r)
 	if mode := r.Take(1); mode != nil {
-		if m.Mode = hashMode(mode[0]); m.Mode > withLeaves {
+		if m.Mode = hashMode(mode[0]); m.Mode > smallBlocks {
 			r.Fail(fmt.Errorf("unknown hash mode %d", m.Mode))
 		}
 	}
@@ -166,7 +167,8 @@ func (m *hashResponse) Decode(b []byte) error {
 	return r.Done("repair: hashes")
 }
 
-// blocksRequest asks for the block hashes of large partitions. It follows a hashRequest for the same grids.
+// blocksRequest asks for the block hashes of large partitions. It follows a hashRequest for the same grids. In the
+// mode smallBlocks it stands alone, and the replica hashes the grids so that partitions of medium size have blocks too.
 type blocksRequest struct{ hashRequest }
 
 // blocksResponse is empty if the replica no longer has the hashes cached.
@@ -198,6 +200,8 @@ type rowsRequest struct {
 	// Behind is a partition key. If it is set, the first range starts after that partition, which is how a response
 	// that was cut short is continued.
 	Behind []byte
+	// Skip lists the keys of partitions in Ranges that are left out, because they have been repaired by blocks.
+	Skip [][]byte
 	// Key is set instead of Ranges to read one partition. After and AfterValues are the clustering of the row after
 	// which to start, as in row.Command.
 	Key, After, AfterValues []byte
@@ -216,6 +220,7 @@ type rowsRequest struct {
 const (
 	flagAfterCell  = 1
 	flagDigestOnly = 2
+	flagSkip       = 4
 )
 
 // AppendTo implements wire.Message.
@@ -225,14 +230,31 @@ func (m *rowsRequest) AppendTo(dst []byte) []byte {
 		dst = field.AppendBlock(dst, b)
 	}
 	dst = types.AppendUnsignedVInt(dst, m.Offset)
-	var flags byte
-	if m.DigestOnly {
-		flags = flagDigestOnly
-	}
+
+	dst = append(dst, m.flags())
 	if m.AfterCell != nil {
-		return m.AfterCell.appendTo(append(dst, flags|flagAfterCell))
+		dst = m.AfterCell.appendTo(dst)
 	}
-	return append(dst, flags)
+	if len(m.Skip) > 0 {
+		dst = types.AppendUnsignedVInt(dst, uint64(len(m.Skip)))
+		for _, key := range m.Skip {
+			dst = field.AppendBlock(dst, key)
+		}
+	}
+	return dst
+}
+
+func (m *rowsRequest) flags() (flags byte) {
+	if m.AfterCell != nil {
+		flags |= flagAfterCell
+	}
+	if m.DigestOnly {
+		flags |= flagDigestOnly
+	}
+	if len(m.Skip) > 0 {
+		flags |= flagSkip
+	}
+	return flags
 }
 
 // Decode implements wire.Message.
@@ -246,13 +268,18 @@ func (m *rowsRequest) Decode(b []byte) error {
 		*to = r.Block()
 	}
 	m.Offset = r.Uvint()
-	flags := r.Flags(flagAfterCell | flagDigestOnly)
+	flags := r.Flags(flagAfterCell | flagDigestOnly | flagSkip)
 	m.DigestOnly = flags&flagDigestOnly != 0
 	if flags&flagAfterCell != 0 {
 		after := readCellPosition(&r)
 		m.AfterCell = &after
 		if len(m.Key) == 0 {
 			r.Failf("a page of a row needs a key")
+		}
+	}
+	if flags&flagSkip != 0 {
+		for range r.Count(1) {
+			m.Skip = append(m.Skip, r.Block())
 		}
 	}
 	if r.OK() && (len(m.Ranges) == 0) != (len(m.Key) > 0) {

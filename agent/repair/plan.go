@@ -88,8 +88,6 @@ type segment struct {
 	leaves int
 	bytes  int64
 	depth  int // how many times it has been subdivided
-	// parentLeaves is the number of differing leaves into whose place it was subdivided.
-	parentLeaves int
 }
 
 func (s *segment) add(r token.Range, partitions, bytes int64) {
@@ -141,16 +139,8 @@ func segments(ranges []token.Range, sizes []size, partitionsMax int64) (out []se
 
 // difference is the set of ranges of a segment in which the replicas disagree.
 type difference struct {
-	ranges          []token.Range   // in token order
-	leaves          []int           // the number of leaves in each range
-	repairedByBlock map[string]bool // keys of partitions that were repaired block by block
-}
-
-func (d *difference) leafCount() (count int) {
-	for _, leaves := range d.leaves {
-		count += leaves
-	}
-	return count
+	ranges []token.Range // in token order
+	leaves []int         // the number of leaves in each range
 }
 
 // leavesPerPage estimates how many differing leaves of a segment fit into one response. Such a leaf has the partition
@@ -221,7 +211,8 @@ func equalLeaves(hashes [][]byte, from, to int) int {
 	return len(first) / 8
 }
 
-// subdivide turns the differing ranges of s into segments with finer leaves.
+// subdivide splits the differing ranges of s into segments with finer leaves. It is used when each leaf of s holds so
+// many partitions that repairing whole leaves would transfer far more rows than differ.
 func subdivide(s *segment, d *difference, partitions int64) (out []segment) {
 	each := partitions/int64(s.leaves) + 1
 	var open segment
@@ -232,7 +223,6 @@ func subdivide(s *segment, d *difference, partitions int64) (out []segment) {
 			open = segment{}
 		}
 		open.depth = s.depth + 1
-		open.parentLeaves += d.leaves[i]
 		open.add(r, n, 0)
 	}
 	return append(out, open)

@@ -22,10 +22,8 @@ const (
 )
 
 // repairBatches repairs one batch of rows after another. Each is given by the request for its first page, which is read
-// while the batch before it is merged. The partitions whose keys are in skip are left out.
-func (x *session) repairBatches(
-	ctx context.Context, t *schema.Table, batches []rowsRequest, skip map[string]bool,
-) error {
+// while the batch before it is merged.
+func (x *session) repairBatches(ctx context.Context, t *schema.Table, batches []rowsRequest) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var reader errgroup.Group
 	defer func() {
@@ -36,7 +34,7 @@ func (x *session) repairBatches(
 	reader.Go(func() error {
 		defer close(opened)
 		for i := range batches {
-			sources, err := x.openSources(ctx, t, &batches[i], skip)
+			sources, err := x.openSources(ctx, t, &batches[i])
 			if err != nil {
 				return err
 			}
@@ -249,7 +247,6 @@ type source struct {
 	at        int         // index of the replica
 	request   rowsRequest // what all its requests have in common
 	left      []token.Range
-	skip      map[string]bool // keys of partitions to skip
 	command   row.Command
 	responses row.ResponseReader
 	partial   partialRows // of responses
@@ -264,9 +261,7 @@ type source struct {
 }
 
 // openSources returns a source for each replica, with its first page.
-func (x *session) openSources(
-	ctx context.Context, t *schema.Table, first *rowsRequest, skip map[string]bool,
-) ([]row.Partitions, error) {
+func (x *session) openSources(ctx context.Context, t *schema.Table, first *rowsRequest) ([]row.Partitions, error) {
 	out := make([]row.Partitions, len(x.to))
 	var all []*source
 	for i := range out {
@@ -274,7 +269,7 @@ func (x *session) openSources(
 			out[i] = row.NoPartitions()
 			continue
 		}
-		s := &source{x: x, ctx: ctx, at: i, request: *first, left: first.Ranges, skip: skip}
+		s := &source{x: x, ctx: ctx, at: i, request: *first, left: first.Ranges}
 		s.request.Ranges = nil
 		out[i] = s
 		all = append(all, s)
@@ -317,9 +312,6 @@ func (s *source) Next() (row.Partition, error) {
 		if p != nil {
 			k := p.Key()
 			s.last = row.Key{Prefix: k.Prefix, Bytes: append(s.last.Bytes[:0], k.Bytes...)}
-			if s.skip[string(k.Bytes)] {
-				continue
-			}
 			s.part = part{Partition: p, s: s, from: &s.responses, at: p, partial: s.partial,
 				deletion: p.Deletion(), open: row.Live()}
 			s.part.static = s.part.withAllPages(p.StaticRow())

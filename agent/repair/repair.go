@@ -187,6 +187,7 @@ type Stats struct {
 	HashedPartitions, HashedBytes metrics.Counter // data that was read in order to hash it
 	KnownBytes                    metrics.Counter // not read, because a saved hash was valid
 	SentRows, SentBytes           metrics.Counter // sent by sessions that this node coordinated
+	FetchedBytes                  metrics.Counter // read from all replicas by those sessions
 	ReceivedBytes                 metrics.Counter
 	ScannedRounds                 metrics.Counter // partitions of system.paxos
 	Succeeded, Failed             metrics.Counter // sessions that this node coordinated

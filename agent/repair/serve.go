@@ -99,7 +99,7 @@ func (r *Repairs) Verbs() []wire.Verb {
 			ID:          verbBlocks,
 			Name:        "REPAIR_BLOCKS",
 			Lane:        wire.Bulk,
-			Timeout:     rowsTimeout,
+			Timeout:     hashTimeout,
 			NewRequest:  func() wire.Message { return new(blocksRequest) },
 			NewResponse: func() wire.Message { return new(blocksResponse) },
 			Handle:      r.work(r.blocks),
@@ -353,6 +353,11 @@ func (r *Repairs) hash(ctx context.Context, m *hashRequest) (*repairhash.Hashes,
 	}
 	request := &repairhash.Request{Table: t, Grids: m.Grids, Now: m.Now, GCBefore: r.gcBefore(t, m.Now),
 		BlockBytes: r.opts.BlockBytes, Full: m.Mode == rereadLeaves, ForStream: m.comparesSources()}
+	if m.Mode == smallBlocks {
+		request.BlockBytes = max(1, r.opts.BlockBytes/smallBlocksPerBlock)
+		request.BlocksBytesMax = smallBlocksBytesMax
+	}
+
 	if err := r.hashing.Acquire(ctx, 1); err != nil {
 		return nil, err
 	}
@@ -374,12 +379,20 @@ func (r *Repairs) hash(ctx context.Context, m *hashRequest) (*repairhash.Hashes,
 	return h, r.opts.Store.SyncWrites(ctx)
 }
 
-// blocks serves a blocksRequest. The block hashes were computed by the preceding hash request, and are taken from
-// Repairs.recent.
-func (r *Repairs) blocks(_ context.Context, q *wire.Request) (wire.Message, error) {
-	name := q.Message.(*blocksRequest).nameFrom(q.From)
+// blocks serves a blocksRequest. Except in the mode smallBlocks, the block hashes were computed by the preceding hash
+// request, and are taken from Repairs.recent.
+func (r *Repairs) blocks(ctx context.Context, q *wire.Request) (wire.Message, error) {
+	m := q.Message.(*blocksRequest)
+	if m.Mode == smallBlocks {
+		hashes, err := r.hash(ctx, &m.hashRequest)
+		if err != nil {
+			return nil, err
+		}
+		return &blocksResponse{Large: hashes.LargePartitions}, nil
+	}
+
 	out := &blocksResponse{}
-	if hashes := r.recent.take(name); hashes != nil {
+	if hashes := r.recent.take(m.nameFrom(q.From)); hashes != nil {
 		out.Large = hashes.LargePartitions
 	}
 	return out, nil
@@ -443,7 +456,7 @@ func (r *Repairs) rows(ctx context.Context, q *wire.Request) (wire.Message, erro
 		if err != nil {
 			return nil, err
 		}
-		err = write(ps, store.RangesCommand(t, ranges, m.Now))
+		err = write(withoutKeys{ps, m.Skip}, store.RangesCommand(t, ranges, m.Now))
 		return r.firstPiece(ctx, q, uint64(ps.Done()), a.Data, err)
 	}
 	c := &row.Command{Table: t, Now: m.Now,

@@ -611,7 +611,7 @@ func (x *session) failed(i int, err error) error {
 }
 
 // segment compares one segment, given the responses of hashSegments, and repairs its differences. It compares the
-// leaves only if the sums differ. Differing leaves are hashed again, as finer segments, if that saves reading rows.
+// leaves only if the sums differ. Leaves that hold too many partitions are subdivided.
 func (x *session) segment(ctx context.Context, table schema.TableID, s *segment, responses []hashResponse) error {
 	t := x.r.opts.Metadata.State().Schema.Table(table)
 	if t == nil {
@@ -632,10 +632,8 @@ func (x *session) segment(ctx context.Context, table schema.TableID, s *segment,
 	if len(found.ranges) == 0 {
 		return nil
 	}
-
-	isCrowded := partitions > leafPartitionsMax*int64(s.leaves)
-	if isWorthHashing := isCrowded || x.mayBeInFlight(s, found, responses); !isWorthHashing || s.depth == depthMax {
-		return x.repairDifference(ctx, t, s, found, leavesPerPage(s, responses, x.r.opts.PageBytes))
+	if partitions <= leafPartitionsMax*int64(s.leaves) || s.depth == depthMax {
+		return x.repairDifference(ctx, t, s, found, responses)
 	}
 	for _, part := range subdivide(s, found, partitions) {
 		responses, err := x.hashSegments(ctx, table, []segment{part})
@@ -647,24 +645,6 @@ func (x *session) segment(ctx context.Context, table schema.TableID, s *segment,
 		}
 	}
 	return nil
-}
-
-// mayBeInFlight reports whether hashing the differing leaves again is likely to cost less than reading their rows.
-//
-// Replicas reach a partition at different moments, so a write in between makes it differ. The fewer partitions a request
-// has, the closer those moments are, and so each repetition leaves fewer. Equal hashes prove as much as they do the
-// first time, because they too follow the session's start barrier. Real differences stay, which ends the repetitions.
-func (x *session) mayBeInFlight(s *segment, d *difference, responses []hashResponse) bool {
-	if s.depth > 0 && 4*d.leafCount() > 3*s.parentLeaves {
-		return false
-	}
-
-	// Small partitions are cheap to read, and so are the last blocks of large ones.
-	blockBytes := int64(x.r.opts.BlockBytes)
-	return slices.ContainsFunc(responses, func(a hashResponse) bool {
-		meanBytes := a.Bytes / max(1, a.Partitions)
-		return blockBytes/8 < meanBytes && meanBytes < 8*blockBytes
-	})
 }
 
 // askHashes sends a hash request to some replicas concurrently.
@@ -720,18 +700,20 @@ func (x *session) leafHashes(
 	}
 }
 
-// repairDifference repairs the ranges of a segment in which the replicas differ, so many leaves at a time.
+// repairDifference repairs the ranges of a segment in which the replicas differ, given the responses of hashSegments.
 func (x *session) repairDifference(
-	ctx context.Context, t *schema.Table, s *segment, d *difference, leavesPerBatch int,
+	ctx context.Context, t *schema.Table, s *segment, d *difference, responses []hashResponse,
 ) error {
-	if err := x.repairLargePartitions(ctx, t, s, d); err != nil {
+	repaired, err := x.repairByBlocks(ctx, t, s, d, responses)
+	if err != nil {
 		return err
 	}
+
 	var batches []rowsRequest
-	for _, ranges := range d.batches(leavesPerBatch) {
-		batches = append(batches, rowsRequest{about: x.of(t.ID), Ranges: ranges})
+	for _, ranges := range d.batches(leavesPerPage(s, responses, x.r.opts.PageBytes)) {
+		batches = append(batches, rowsRequest{about: x.of(t.ID), Ranges: ranges, Skip: x.keysIn(ranges, repaired)})
 	}
-	return x.repairBatches(ctx, t, batches, d.repairedByBlock)
+	return x.repairBatches(ctx, t, batches)
 }
 
 // depthMax bounds how many times a segment is subdivided.

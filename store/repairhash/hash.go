@@ -141,6 +141,9 @@ type Request struct {
 	BlockBytes int
 	// Full ignores saved hashes and reads all rows.
 	Full bool
+	// BlocksBytesMax, if not 0, limits the encoded size of Hashes.LargePartitions; further partitions are left out of
+	// that list. Such a request neither uses nor saves hashes, because the saved ones must have all blocks.
+	BlocksBytesMax int
 	// ForStream marks the hashing that precedes a stream. It has the priority of streaming, and is not throttled.
 	ForStream bool
 }
@@ -233,6 +236,19 @@ type hashing struct {
 	hasher row.Hasher
 	buf    *buffers
 	v      View // view for the current grid
+
+	blocksBytes int // see Request.BlocksBytesMax
+}
+
+// withinLimit returns a list with p, or nil if p would exceed Request.BlocksBytesMax.
+func (h *hashing) withinLimit(p LargePartition) []LargePartition {
+	if h.q.BlocksBytesMax > 0 {
+		h.blocksBytes += len(p.AppendTo(nil))
+		if h.blocksBytes > h.q.BlocksBytesMax {
+			return nil
+		}
+	}
+	return []LargePartition{p}
 }
 
 // partitionHash is the hash of a partition, or the sum of several with the same token.
@@ -256,7 +272,7 @@ func (h *hashing) hashGrid(ctx context.Context, g *Grid) error {
 	first := len(h.out.Leaves)
 	h.out.Leaves = append(h.out.Leaves, make([]byte, 8*max(1, g.Leaves))...)
 	leaves, width := h.out.Leaves[first:], g.width()
-	if !h.isWorthSaving(g.Range) {
+	if h.q.BlocksBytesMax > 0 || !h.isWorthSaving(g.Range) {
 		h.removeIfShrunk(g.Range)
 		return h.read(ctx, []token.Range{g.Range}, h.v.Files, func(k row.Key, p *partitionHash) {
 			addToLeaf(leaves, g.leaf(k, width, h.Partitioner), p.sum)
@@ -318,7 +334,7 @@ func (h *hashing) read(
 			deleted:    h.hasher.Deleted,
 		}
 		if len(h.hasher.Blocks) > 0 {
-			one.large = []LargePartition{{bytes.Clone(p.Key().Bytes), h.hasher.Blocks}}
+			one.large = h.withinLimit(LargePartition{bytes.Clone(p.Key().Bytes), h.hasher.Blocks})
 		}
 		h.out.ReadPartitions++
 		h.out.ReadBytes += one.bytes

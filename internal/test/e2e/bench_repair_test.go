@@ -4,15 +4,21 @@ package e2e
 
 import (
 	"cmp"
+	cryptorand "crypto/rand"
+	"encoding/binary"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"helenus"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/cql/client"
 	"helenus/stress/preset"
 )
 
@@ -123,5 +129,68 @@ func TestBenchRepairUnderLoad(t *testing.T) {
 		}
 		load.Wait()
 		t.Logf("%v of CPU per operation; %s", (s.cpu()-before)/time.Duration(cfg.Operations), output)
+	}
+}
+
+// TestBenchRepairBesideAppends counts the rows that repairs fetch from three equal replicas, while a client appends 700
+// rows a second to 200 partitions of about 200 KiB.
+func TestBenchRepairBesideAppends(t *testing.T) {
+	benchWanted(t)
+	const partitions, rowsEach, rate, repairs = 200, 200, 700, 3
+
+	l := &lab{t: t, more: "num_tokens: 16\n"}
+	l.begin(racks("dc1", 3)...)
+	p := l.nodes[0]
+	conn := p.session()
+	defer conn.Close()
+
+	p.query(conn, "CREATE KEYSPACE bench WITH replication = {'class': 'NetworkTopologyStrategy', 'dc1': 3}")
+	p.query(conn, "CREATE TABLE bench.series (k int, t timeuuid, v blob, PRIMARY KEY (k, t))")
+	l.awaitSchema()
+
+	insert := p.prepare(conn, "INSERT INTO bench.series (k, t, v) VALUES (?, now(), ?)")
+	appendRow := func(bytes int) {
+		value := make([]byte, bytes)
+		_, _ = cryptorand.Read(value) // it cannot fail
+		key := binary.BigEndian.AppendUint32(nil, rand.Uint32N(partitions))
+
+		req := conn.ExecuteRequest(insert, client.Bytes(key), client.Bytes(value))
+		req.Params.Consistency = helenus.Quorum
+		if _, err := conn.DoPrepared(t.Context(), insert, req); err != nil {
+			t.Error(err)
+		}
+	}
+
+	var writers sync.WaitGroup
+	for range rowsEach {
+		for range partitions {
+			writers.Go(func() { appendRow(1 << 10) })
+		}
+		writers.Wait()
+	}
+	for _, each := range l.nodes {
+		each.flush()
+	}
+
+	var stopped atomic.Bool
+	defer writers.Wait()
+	defer stopped.Store(true)
+	writers.Go(func() {
+		for tick := time.Tick(time.Second / rate); !stopped.Load(); <-tick {
+			writers.Go(func() { appendRow(16) })
+		}
+	})
+
+	var before float64
+	for range repairs {
+		summary := p.repair(report.RepairRequest{Keyspace: "bench"})
+		metrics, err := p.scrape()
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		fetched := metrics["helenus_repair_fetched_bytes_total"]
+		t.Logf("%.1f MiB fetched from all replicas; %s", (fetched-before)/(1<<20), summary)
+		before = fetched
 	}
 }

@@ -39,6 +39,8 @@ const (
 	paxosShardsMax = 2
 	// paxosScansMax allows for the repairs of the tables that have their own schedules, such as the staging table.
 	paxosScansMax = 5
+	// repairFetchesMax is small because no replica misses a write. Only those in flight make a difference.
+	repairFetchesMax = 0.1
 )
 
 func steadyTables() []string {
@@ -82,7 +84,7 @@ func steadyQuantities() []steadyQuantity {
 		{"repairs that succeeded", onlyReported, metricOf("repairs_succeeded")},
 		{"repairs that failed", onlyReported, metricOf("repairs_failed")},
 		{"bytes hashed by repair per byte written", onlyReported, perByteWritten(metricOf("repair_hashed"))},
-		{"bytes fetched by repair per byte written", onlyReported, perByteWritten(metricOf("repair_received"))},
+		{"bytes fetched by repair per byte written", repairFetchesMax, perByteWritten(metricOf("repair_fetched"))},
 		{"bytes uploaded per byte written", onlyReported, perByteWritten(metricOf("backup_uploaded"))},
 		{"bytes in the bucket per needed byte", onlyReported, func(s *steadySample) float64 {
 			return float64(s.bucketBytes) / float64(s.needed.total())
