@@ -490,7 +490,7 @@ func nextCompaction(tables []*table, from int) (*compaction, int) {
 		t := tables[(from+i)%len(tables)]
 		c, err := t.chooseRebuild()
 		if c == nil && err == nil && !t.backgroundOff.Load() {
-			c, err = t.chooseCompaction(compact.Pick, false)
+			c, err = t.chooseCompaction(t.backgroundPicker(), false)
 		}
 		if err != nil {
 			t.store.opts.Log.Error("compaction failed", "table", t.def.Load().QualifiedName(), "error", err)

@@ -21,6 +21,12 @@ type Counters struct {
 	// TombstoneWarnings and TombstoneFailures count the reads above the two tombstone thresholds; see NoteScan.
 	TombstoneWarnings, TombstoneFailures atomic.Uint64
 	rows, tombstones                     metrics.Recent // see PerRead
+
+	// DecodedRows is the work of all reads, including the rows that were deleted or filtered out; see row.Work.
+	DecodedRows atomic.Uint64
+	// IndexEntries counts the entries for which reads have looked up a row, and StaleIndexEntries those whose row no
+	// longer had the value.
+	IndexEntries, StaleIndexEntries atomic.Uint64
 }
 
 // now returns the monotonic time since the store was opened, which is cheaper to read than the wall clock.
@@ -94,13 +100,25 @@ func countRead(ps row.Partitions) {
 	case *keyRead:
 		r.t.counters.Reads.Record(r.took())
 		r.t.counters.Files.Record(int64(r.filesRead))
+		r.countWork()
 		for _, k := range r.c.Keys {
 			r.t.store.LoadMeter.noteRequest(r.t, k.Bytes)
 		}
 	case *rangeRead:
 		r.t.counters.Ranges.Record(int64(r.t.store.now() - r.began))
+		r.countWork()
+	case *indexRead:
+		r.countWork()
 	case *profiledRead:
 		r.profile.read(r)
 		countRead(r.Partitions)
+	}
+}
+
+// countWork records the rows that a read has decoded, and the index entries that it has followed.
+func (r *readState) countWork() {
+	r.t.counters.DecodedRows.Add(uint64(r.meter.Spent()))
+	if r.followed != nil {
+		r.t.noteFollowedEntries(r.followed, r.v.active)
 	}
 }

@@ -12,9 +12,10 @@ import (
 // latest row is in the newest SSTable, so a read with a limit never touches the others.
 type deferredFile struct {
 	r     *readState
-	file  *sstable.Table // nil after the lookup
+	file  *sstable.Table
 	key   row.Key
 	bound []byte
+	done  bool          // the lookup has been made, or is not needed
 	p     row.Partition // nil if the SSTable does not have the partition
 }
 
@@ -57,13 +58,31 @@ func (d *deferredFile) StaticRow() *row.Row { return nil }
 // Bound implements row.Deferred.
 func (d *deferredFile) Bound() []byte { return d.bound }
 
+// MaxTimestamp implements row.Seeker.
+func (d *deferredFile) MaxTimestamp() int64 { return d.file.Meta().MaxTimestamp }
+
+// SeekTo implements row.Seeker. An SSTable whose whole extent is skipped is never looked up.
+func (d *deferredFile) SeekTo(order []byte) (row.Deletion, error) {
+	if d.p != nil {
+		return d.p.(row.Seeker).SeekTo(order)
+	}
+
+	extent := d.file.Extent()
+	isSkipped := bytes.Compare(extent.End, order) < 0
+	if d.r.filter.Reversed {
+		isSkipped = bytes.Compare(extent.Start, order) > 0
+	}
+	d.done = d.done || (isSkipped && extent.Known())
+	return row.Live(), nil
+}
+
 // Next implements row.Partition.
 func (d *deferredFile) Next() (_ *row.Unfiltered, err error) {
-	if d.file != nil {
+	if !d.done {
 		if d.p, err = d.r.getFromFile(d.file, d.key); err != nil {
 			return nil, err
 		}
-		d.file = nil
+		d.done = true
 	}
 	if d.p == nil {
 		return nil, nil

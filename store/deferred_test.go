@@ -22,6 +22,8 @@ type timeSeries struct {
 	s   *Store
 	def *schema.Table
 	r   *rand.Rand
+	// mode is that of respond.
+	mode ReadMode
 }
 
 const windowLength = 10 // of the first clustering column
@@ -30,7 +32,7 @@ func newTimeSeries(t *testing.T, columns string, seed uint64) *timeSeries {
 	def, err := rowtest.ParseTable(columns)
 	must(t, err)
 	def.Keyspace, def.Name = "ks", "t"
-	h := &timeSeries{t: t, def: def, r: rand.New(rand.NewPCG(seed, 1))}
+	h := &timeSeries{t: t, def: def, r: rand.New(rand.NewPCG(seed, 1)), mode: Blocking}
 	o := tiny(vfstest.NewMem(), commitlog.Group, h.r)
 	o.ManualCompaction = true
 	o.MemtableBytes = 64 << 20
@@ -112,11 +114,11 @@ func (h *timeSeries) randomSlices(windows int) (wanted []row.Slice) {
 func (h *timeSeries) respond(c *row.Command) (*row.Response, row.Sources) {
 	var sources row.Sources
 	c.Sources = &sources
-	ps, err := h.s.Read(c, Blocking)
+	ps, err := h.s.Read(c, h.mode)
 	must(h.t, err)
 	response := new(row.Response)
 	must(h.t, response.Write(ps, c, row.ResponseOptions{Data: true, Digest: true}))
-	must(h.t, ps.Close())
+	must(h.t, h.s.Finish(ps, nil))
 	return response, sources
 }
 
@@ -124,18 +126,46 @@ func (h *timeSeries) respond(c *row.Command) (*row.Response, row.Sources) {
 func (h *timeSeries) respondFromAll(c *row.Command) (*row.Response, int) {
 	v := h.s.table(h.def.ID).acquireView()
 	defer v.release()
+	filter := c.FilterFor(c.Start.Key, nil) // a read that resumes has only that partition
 	var from []row.Partitions
 	for _, g := range v.memtables() {
-		from = append(from, g.memtable.Range(h.def, c.Start, c.End, c.Filter))
+		from = append(from, g.memtable.Range(h.def, c.Start, c.End, filter))
 	}
 	for _, file := range v.files {
-		from = append(from, file.Range(c.Start, c.End, &c.Filter, sstable.ReadOptions{Table: h.def}))
+		from = append(from, file.Range(c.Start, c.End, &filter, sstable.ReadOptions{Table: h.def}))
 	}
 	ps := row.MergePartitions(murmur.CompareTie, c.Filter.Reversed, from...)
 	response := new(row.Response)
 	must(h.t, response.Write(ps, c, row.ResponseOptions{Data: true, Digest: true}))
 	must(h.t, ps.Close())
 	return response, len(v.files)
+}
+
+// randomReads returns a read by key, a scan of that key and a full scan, all with the same filter and limit.
+func (h *timeSeries) randomReads(windows int) map[string]*row.Command {
+	key := intValue(h.r.IntN(2))
+	k := row.Key{Prefix: murmur.Prefix(key), Bytes: key}
+	scan := &row.Command{
+		Table:  h.def,
+		Now:    storeSecond,
+		Start:  row.KeyBound(k, true),
+		End:    row.KeyBound(k, true),
+		Filter: row.Filter{Slices: h.randomSlices(windows), Reversed: h.r.IntN(2) == 0},
+	}
+	scan.Limits.Rows = []int{0, 1, 3}[h.r.IntN(3)]
+	if laterPage := h.r.IntN(3) == 0; laterPage {
+		_, last := row.AppendClustering(
+			nil,
+			h.def,
+			[][]byte{intValue(h.r.IntN(windows * windowLength)), intValue(1)},
+		)
+		scan.Filter.Slices = row.SlicesAfter(nil, scan.Filter.Slices, last.Order, scan.Filter.Reversed)
+	}
+	byKey := *scan
+	byKey.Keys = []row.Key{k}
+	wholeRing := *scan
+	wholeRing.Start, wholeRing.End = row.RangeBounds(token.Whole())
+	return map[string]*row.Command{"read by key": &byKey, "scan": scan, "full scan": &wholeRing}
 }
 
 // TestSkippingByClusteringChangesNoResponse compares reads by key and scans with reads that open every SSTable.
@@ -150,29 +180,7 @@ func TestSkippingByClusteringChangesNoResponse(t *testing.T) {
 			h.writeWindow(window)
 		}
 		for range 300 {
-			key := intValue(h.r.IntN(2))
-			k := row.Key{Prefix: murmur.Prefix(key), Bytes: key}
-			scan := &row.Command{
-				Table:  h.def,
-				Now:    storeSecond,
-				Start:  row.KeyBound(k, true),
-				End:    row.KeyBound(k, true),
-				Filter: row.Filter{Slices: h.randomSlices(windows), Reversed: h.r.IntN(2) == 0},
-			}
-			scan.Limits.Rows = []int{0, 1, 3}[h.r.IntN(3)]
-			if laterPage := h.r.IntN(3) == 0; laterPage {
-				_, last := row.AppendClustering(
-					nil,
-					h.def,
-					[][]byte{intValue(h.r.IntN(windows * windowLength)), intValue(1)},
-				)
-				scan.Filter.Slices = row.SlicesAfter(nil, scan.Filter.Slices, last.Order, scan.Filter.Reversed)
-			}
-			byKey := *scan
-			byKey.Keys = []row.Key{k}
-			wholeRing := *scan
-			wholeRing.Start, wholeRing.End = row.RangeBounds(token.Whole())
-			for name, c := range map[string]*row.Command{"read by key": &byKey, "scan": scan, "full scan": &wholeRing} {
+			for name, c := range h.randomReads(windows) {
 				want, all := h.respondFromAll(c)
 				got, some := h.respond(c)
 				if got.Digest != want.Digest {

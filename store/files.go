@@ -396,9 +396,9 @@ func (t *table) writeMemtableAs(
 	if len(written) == 0 {
 		return nil, nil
 	}
+	t.indexes.BuildForFlush(&g.entries, written)
 	var fileBytes int64
 	for _, file := range written {
-		t.indexes.Flush(&g.entries, file)
 		t.indexes.Open(file)
 		fileBytes += file.Bytes()
 	}

@@ -302,7 +302,7 @@ func (fl *flusher) largestTables() (tables []*table) {
 }
 
 // flushDue reports whether the active memtable is older than the table's memtable_flush_period_in_ms, or has slowed
-// down too many vector searches.
+// down too many vector searches or index reads.
 func (t *table) flushDue() bool {
 	v := t.acquireView()
 	if v == nil {
@@ -311,7 +311,8 @@ func (t *table) flushDue() bool {
 	defer v.release()
 	period := time.Duration(t.def.Load().Options.MemtableFlushPeriodMillis) * time.Millisecond
 	isOld := period > 0 && t.store.opts.Now().Sub(v.active.created) >= period
-	return !v.active.memtable.IsEmpty() && (isOld || v.active.slowSearches.Load() >= slowSearchesMax)
+	slowsReads := v.active.slowSearches.Load() >= slowSearchesMax || t.wastesIndexReads(v.active)
+	return !v.active.memtable.IsEmpty() && (isOld || slowsReads)
 }
 
 // A memtable has no vector index, so each search compares all of its vectors. It is flushed once slowSearchesMax
@@ -472,12 +473,8 @@ func (t *table) adjustFlushParts(flushedBytes int64) {
 	t.flushParts = int(min(needed, int64(t.store.opts.FlushThreads)))
 }
 
-// partsFor returns the number of SSTables to which a memtable is written, each by its own goroutine. No index
-// can appear before the flush has ended, because setDefinition needs filesMutex.
+// partsFor returns the number of SSTables to which a memtable is written, each by its own goroutine.
 func (t *table) partsFor(g *tableMemtable) int {
-	if len(t.indexes.All()) > 0 {
-		return 1 // the memtable's index entries are ordered by value, and belong to one SSTable
-	}
 	return max(1, min(t.flushParts, t.fullParts(g)))
 }
 

@@ -124,6 +124,7 @@ func (r *readState) source() index.Source {
 		Files:     r.v.runs,
 		Meter:     &r.meter,
 		Options:   r.options(),
+		Followed:  r.followed,
 	}
 }
 

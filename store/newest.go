@@ -28,6 +28,14 @@ func (f *peekedPartition) Next() (*row.Unfiltered, error) {
 	return f.Partition.Next()
 }
 
+// MaxTimestamp implements row.Seeker.
+func (f *peekedPartition) MaxTimestamp() int64 { return row.MaxTimestampOf(f.Partition) }
+
+// SeekTo implements row.Seeker. A merge has taken the first row before it seeks.
+func (f *peekedPartition) SeekTo(order []byte) (row.Deletion, error) {
+	return f.Partition.(row.Seeker).SeekTo(order)
+}
+
 // peekFirstRow reads the first row of p, which is a partition from one memtable or SSTable. It returns a partition that
 // the caller must use instead of p, and that still yields this row. It also returns a timestamp: a source whose data is
 // all older than that cannot change the result of the read. The timestamp is math.MinInt64 if no source can be ruled

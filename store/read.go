@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"helenus/internal/token"
+	"helenus/store/index"
 	"helenus/store/memtable"
 	"helenus/store/row"
 	"helenus/store/sstable"
@@ -148,6 +149,7 @@ func (t *table) readView(c *row.Command, v *view, mode ReadMode) row.Partitions 
 func (t *table) readRange(c *row.Command, v *view, mode ReadMode) row.Partitions {
 	if choices := t.indexes.For(c); choices != nil {
 		r := &indexRead{readState: readState{t: t, c: c, v: v, mode: mode, pages: pagesMax}}
+		r.followed = new(index.Followed)
 		r.startMeter()
 		r.err = r.cursor.Open(t.indexes, choices, r.source())
 		return r
@@ -177,6 +179,9 @@ type readState struct {
 	began     time.Duration // start time, from Store.now
 	filesRead int           // how many SSTables had data
 
+	followed *index.Followed // nil unless the read has used an index
+	inActive bool            // the active memtable has the current key
+
 	// gathering is set while the partitions in parts are open and the merger has not taken ownership of them yet. If
 	// Close finds it set, a panic has interrupted the read, and Close must close the parts itself.
 	gathering bool
@@ -202,6 +207,8 @@ func (r *readState) options() sstable.ReadOptions {
 		Table:       r.c.Table,
 		Hash:        &r.hash,
 		Pages:       &r.pages,
+
+		SeekPastDeletions: true,
 	}
 }
 
@@ -224,6 +231,9 @@ func (r *readState) getPartition(k row.Key) (row.Partition, error) {
 func (r *readState) gather(k row.Key) (row.Partition, error) {
 	r.filter = r.c.FilterFor(k, r.slices)
 	if choices := r.t.indexes.For(r.c); choices != nil && r.c.Keys != nil {
+		if r.followed == nil {
+			r.followed = new(index.Followed)
+		}
 		if err := r.t.indexes.Narrow(choices, r.source(), k, &r.filter); err != nil || len(r.filter.Slices) == 0 {
 			return nil, err
 		}
@@ -241,6 +251,9 @@ func (r *readState) gatherFiltered(k row.Key) (row.Partition, error) {
 	r.gathering = true
 	p, err := r.gatherParts(k)
 	r.gathering = false
+	if r.followed != nil && err == nil {
+		p = r.followed.Watch(p, r.inActive)
+	}
 	return p, err
 }
 
@@ -253,9 +266,11 @@ func (r *readState) gatherParts(k row.Key) (row.Partition, error) {
 			return nil, err
 		}
 	}
+	inactiveParts := len(r.parts)
 	if err := r.getFrom(r.v.active, k); err != nil {
 		return nil, err
 	}
+	r.inActive = len(r.parts) > inactiveParts
 	r.files = r.v.runs.At(r.files[:0], k)
 	if s := r.c.Sources; s != nil {
 		s.Memtables += len(r.parts)
@@ -455,6 +470,7 @@ func (r *keyRead) Close() error {
 	r.v = nil
 	r.filter = row.Filter{}
 	r.meter = row.Meter{}
+	r.followed = nil
 	r.next = 0
 	s.keyReadPool.Put(r)
 	return err

@@ -124,6 +124,7 @@ type Thresholds struct {
 	IndexFanout    int64 // index.Options.Fanout
 	PointReadRows  int   // index.Options.PointReadRows
 	ExhaustiveRows int   // index.Options.ExhaustiveRows
+	StaleEntries   int64 // see rewriteOverheadRows
 	InlineRows     int   // see row.InlineRows
 	SavedHashBytes int64 // both of repairhash.Limits
 	// EagerReclaiming lowers the budget for garbage to nothing, and samples a table after each flush.

@@ -145,6 +145,8 @@ type tableMemtable struct {
 	flushErr atomic.Pointer[error]
 	// slowSearches counts the vector searches that have found it large; see noteVectorSearch.
 	slowSearches atomic.Int64
+	// staleEntries counts the stale index entries that reads have followed to its partitions; see noteFollowedEntries.
+	staleEntries atomic.Int64
 }
 
 func (g *tableMemtable) ref() {

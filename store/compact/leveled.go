@@ -199,7 +199,8 @@ func (l *levels) withStarved(into int, chosen []Info, s State) []Info {
 }
 
 // pickLevelZero picks the oldest overlapping SSTables of level 0. If together they exceed the target SSTable size, they
-// are compacted into level 1 along with the SSTables they overlap there. Otherwise the output stays in level 0.
+// are compacted into level 1 along with the SSTables they overlap there. Otherwise those of similar size are
+// merged, and the output stays in level 0.
 func (l *levels) pickLevelZero(s State, o Options) (chosen []Info, level int) {
 	var busy []Info
 	for _, t := range l[0] {
@@ -234,9 +235,22 @@ func (l *levels) pickLevelZero(s State, o Options) (chosen []Info, level int) {
 			return nil, 0
 		}
 		chosen, level = append(chosen, above...), 1
+	} else {
+		chosen = lowestTier(chosen, s, o)
 	}
 	if len(chosen) < 2 {
 		return nil, 0
 	}
 	return chosen, level
+}
+
+// lowestTier returns the smallest SSTables of which there are several of similar size, or nil. Merging all of level 0
+// would rewrite up to a whole SSTable of the target size after each small flush.
+func lowestTier(tables []Info, s State, o Options) []Info {
+	for _, bucket := range buckets(tables, s, o) {
+		if len(bucket) > 1 {
+			return without(tables, without(tables, bucket)) // in their order
+		}
+	}
+	return nil
 }

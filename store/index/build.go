@@ -75,7 +75,7 @@ func (t *Set) indexFiles(ctx context.Context, files []*sstable.Table, all []*Ind
 	}
 	var reporting checked.Mutex
 	err := errors.Join(append(errs, inParallel(todo, t.storage.opts.Builders(), func(m missingEntries) error {
-		err := t.indexFile(ctx, m.file, m.index)
+		err := t.indexFile(ctx, m, elastic.IndexBuild)
 		if err == nil {
 			err = t.openEntrySet(m.file, m.index)
 		}
@@ -95,15 +95,30 @@ func (t *Set) indexFiles(ctx context.Context, files []*sstable.Table, all []*Ind
 func (t *Set) BuildFor(ctx context.Context, files []*sstable.Table, workers int) {
 	all, release := t.useIndexes()
 	defer release()
+	t.indexOutputs(ctx, files, all, workers, elastic.IndexBuild)
+}
+
+// BuildForFlush is BuildFor for the SSTables to which the rows of g were flushed. The entries of g are of no use for
+// that, because they include all values that have been overwritten. Writers may be waiting for the flush, so it leaves
+// the indexes that g does not cover to Build, and with them all vector indexes.
+func (t *Set) BuildForFlush(g *Memtable, files []*sstable.Table) {
+	all, release := t.useIndexes()
+	defer release()
+	covered := slices.DeleteFunc(slices.Clone(all), func(x *Index) bool { return g.entries[x.Name] == nil })
+	t.indexOutputs(context.Background(), files, covered, len(files), elastic.Flush)
+}
+
+func (t *Set) indexOutputs(ctx context.Context, files []*sstable.Table, all []*Index, workers int, kind elastic.Kind) {
 	var todo []missingEntries
 	for _, f := range files {
 		for _, x := range all {
 			todo = append(todo, missingEntries{f, x})
 		}
 	}
-	err := inParallel(todo, workers, func(m missingEntries) error { return t.indexFile(ctx, m.file, m.index) })
+
+	err := inParallel(todo, workers, func(m missingEntries) error { return t.indexFile(ctx, m, kind) })
 	if err != nil && ctx.Err() == nil {
-		t.storage.opts.Log.Warn("cannot index compaction output, will retry in the background", "error", err)
+		t.storage.opts.Log.Warn("cannot index new SSTable, will retry in the background", "error", err)
 	}
 }
 
@@ -119,12 +134,13 @@ func inParallel(todo []missingEntries, workers int, build func(missingEntries) e
 }
 
 // indexFile builds the entries of one index from the rows of an SSTable.
-func (t *Set) indexFile(ctx context.Context, f *sstable.Table, x *Index) (err error) {
+func (t *Set) indexFile(ctx context.Context, m missingEntries, kind elastic.Kind) (err error) {
+	f, x := m.file, m.index
 	dir := entriesDir(f.Dir(), x)
 	if err := t.removeEntrySets(dir, func(d sstable.Descriptor) bool { return d == f.Descriptor() }); err != nil {
 		return err
 	}
-	t.storage.opts.Scheduler.Run(elastic.IndexBuild, func() {
+	t.storage.opts.Scheduler.Run(kind, func() {
 		if x.Vectors != nil {
 			err = t.writeSegments(ctx, x, f)
 			return

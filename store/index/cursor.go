@@ -28,6 +28,7 @@ type Source struct {
 	Files     *sstable.Runs
 	Meter     *row.Meter          // charged for the entries and rows that are read
 	Options   sstable.ReadOptions // for reading the rows of Files
+	Followed  *Followed           // is told which rows the entries refer to; may be nil
 }
 
 // A Cursor iterates in token order over the partitions that may match a command. It finds them through index entries.
@@ -37,6 +38,7 @@ type Cursor struct {
 	t    *Set
 	from Source
 	x    *Index           // the index whose entries are read
+	used []*entryFinder   // of that index, and of those that are intersected with it
 	sets []*sstable.Table // SSTables of entries; a reference is held on each
 	// firstOrder is a lower bound for the Clustering.Order of the rows in the first partition. It may be empty.
 	firstOrder []byte
@@ -147,10 +149,19 @@ func (f *entryFinder) openEntries(file *sstable.Table) (_ fileSource, ok bool) {
 	return fileSource{set, o}, true
 }
 
-func (f *entryFinder) appendFile(parts []entryIterator, file *sstable.Table) (_ []entryIterator, err error) {
+func (f *entryFinder) appendFile(parts []entryIterator, file *sstable.Table) ([]entryIterator, error) {
+	more, err := f.sourcesOfFile(file)
+	for _, entries := range more {
+		parts = append(parts, &fileEntries{entries, file})
+	}
+	return parts, err
+}
+
+// sourcesOfFile is entrySources for one SSTable.
+func (f *entryFinder) sourcesOfFile(file *sstable.Table) (parts []entryIterator, err error) {
 	entries, ok := f.openEntries(file)
 	if !ok {
-		return f.appendScan(parts, fileSource{file, f.r.from.Options}, f.r.from.Meter), nil
+		return f.appendScan(nil, fileSource{file, f.r.from.Options}, f.r.from.Meter), nil
 	}
 	for i := 0; i < len(f.spans) && err == nil; i++ {
 		if s := f.spans[i]; s.Exact() {
@@ -281,8 +292,10 @@ func (r *Cursor) Next(filter *row.Filter) (k row.Key, ok bool, err error) {
 // filterPartition narrows the filter to the rows that the entries of the current partition refer to. It reads no more
 // entries than it needs, because the page may end long before the partition does.
 func (r *Cursor) filterPartition(k row.Key, filter *row.Filter) error {
-	c := r.from.Command
+	c, followed := r.from.Command, r.from.Followed
+	followed.begin(r.used)
 	if r.x.OfPartitions() || len(c.Table.Clustering) == 0 {
+		followed.expect(row.Slice{}, &r.nextEntry)
 		return nil
 	}
 	within := filter.Slices
@@ -303,6 +316,7 @@ func (r *Cursor) filterPartition(k row.Key, filter *row.Filter) error {
 				break
 			}
 			r.slices = append(r.slices, one)
+			followed.expect(one, &r.nextEntry)
 			sizeBytes += len(order)
 		}
 		if err := r.readEntry(); err != nil {

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"helenus/internal/elastic"
 	"helenus/internal/vfs"
 	"helenus/store/memtable"
 	"helenus/store/row"
@@ -22,22 +21,6 @@ const DirName = "indexes"
 const seekBytes = 16 << 10
 
 func entriesDir(dir string, x *Index) string { return dir + "/" + DirName + "/" + x.Name }
-
-// Flush writes a memtable's index entries to disk. base is the SSTable to which the memtable's rows were flushed.
-// Entries can be rebuilt from the rows, so an error is only logged.
-func (t *Set) Flush(g *Memtable, base *sstable.Table) {
-	for _, x := range t.All() {
-		m := g.entries[x.Name]
-		if m == nil {
-			continue
-		}
-		var err error
-		t.storage.opts.Scheduler.Run(elastic.Flush, func() { err = t.writeEntries(x, base, m) })
-		if err != nil {
-			t.storage.opts.Log.Warn("cannot write index entries, will rebuild them", "index", x.Name, "error", err)
-		}
-	}
-}
 
 // writeEntries writes a memtable of entries to an SSTable.
 func (t *Set) writeEntries(x *Index, base *sstable.Table, m *memtable.Memtable) error {
@@ -194,6 +177,7 @@ func (t *Set) Closed(f *sstable.Table, obsolete bool) {
 	t.mu.Lock()
 	sets := t.entries[f]
 	delete(t.entries, f)
+	delete(t.wasted, f)
 	t.mu.Unlock()
 	for _, name := range slices.Sorted(maps.Keys(sets)) {
 		err := sets[name].Unref()

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 
 	"helenus/store/row"
+	"helenus/store/sstable"
 )
 
 // entryTimestamp is the timestamp of an entry. An SSTable adds the rank of the entry's term to it.
@@ -15,10 +16,12 @@ const entryTimestamp = 1
 type Entry struct {
 	Key   row.Key
 	Order []byte // the row's clustering order; empty if the entry refers to the whole partition
+	// file is the SSTable of rows for which a read has found the entry. It is nil for the entries of a memtable.
+	file *sstable.Table
 }
 
 // entryBytes is the size of an Entry without the bytes that it refers to.
-const entryBytes = 56
+const entryBytes = 64
 
 // compare orders entries like the rows of one term.
 func (e Entry) compare(o Entry) int {
@@ -36,6 +39,7 @@ func (e Entry) cloneIn(a *row.Arena) Entry {
 func (e *Entry) copyFrom(o Entry) {
 	e.Key = row.Key{Prefix: o.Key.Prefix, Bytes: append(e.Key.Bytes[:0], o.Key.Bytes...)}
 	e.Order = append(e.Order[:0], o.Order...)
+	e.file = o.file
 }
 
 // Read decodes a row of the index's table. The result aliases r.

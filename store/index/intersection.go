@@ -19,6 +19,7 @@ func (r *Cursor) findEntries(choices Choices, tokensSuffice bool) (entryIterator
 		return nil, err
 	}
 	r.x = used[0].x
+	r.used = used
 	for _, f := range used {
 		r.from.Command.Sources.AddIndex(f.x.Declared.Name)
 	}
@@ -114,8 +115,8 @@ func (f *entryFinder) entryList() (entryList, error) {
 	list := make(entryList, len(parts))
 	for i, p := range parts {
 		list[i].source = p
-		if term, ok := p.(*termEntries); ok {
-			list[i].skipper, _ = term.rows.(sstable.Skipper)
+		if entries, ok := p.(*fileEntries); ok {
+			list[i].skipper = entries.skipper()
 		}
 	}
 	return list, err

@@ -5,6 +5,7 @@ import (
 
 	"helenus/internal/pqueue"
 	"helenus/store/row"
+	"helenus/store/sstable"
 )
 
 // entryIterator iterates over entries in token order (see Entry.compare). It may return an entry more than once.
@@ -35,6 +36,28 @@ func (t *termEntries) next() (*Entry, error) {
 }
 
 func (t *termEntries) close() error { return t.rows.Close() }
+
+// fileEntries sets Entry.file in the entries of one SSTable.
+type fileEntries struct {
+	entryIterator
+	file *sstable.Table
+}
+
+func (f *fileEntries) next() (*Entry, error) {
+	e, err := f.entryIterator.next()
+	if e != nil {
+		e.file = f.file
+	}
+	return e, err
+}
+
+// skipper returns the rows of the entries as a Skipper, or nil if they cannot be skipped.
+func (f *fileEntries) skipper() (s sstable.Skipper) {
+	if term, ok := f.entryIterator.(*termEntries); ok {
+		s, _ = term.rows.(sstable.Skipper)
+	}
+	return s
+}
 
 // mergedEntries merges iterators.
 type mergedEntries struct {

@@ -16,6 +16,8 @@ const scannedRowsMax = 128
 // predicates. No slices are left if no row can match. choices must be the result of t.For, and not nil. To the index,
 // the partition is a token range with one key.
 func (t *Set) Narrow(choices Choices, from Source, k row.Key, filter *row.Filter) (err error) {
+	from.Followed.begin(nil)
+
 	// Entries are read in one pass, which would include all those between two slices.
 	if len(filter.Slices) != 1 {
 		return nil

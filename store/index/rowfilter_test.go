@@ -15,7 +15,7 @@ func TestRowFilter(t *testing.T) {
 		want := map[*Entry]bool{}
 		for i := range n + 10 {
 			k := row.Key{Prefix: r.Uint64()}
-			a, b := &Entry{k, []byte("a")}, &Entry{k, []byte("b")}
+			a, b := &Entry{Key: k, Order: []byte("a")}, &Entry{Key: k, Order: []byte("b")}
 			want[a], want[b] = i < n, i < n && i%2 == 1
 			if want[b] {
 				f.tags = append(f.tags, tagOf(Entry{Key: k}))

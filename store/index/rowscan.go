@@ -68,7 +68,7 @@ func (l *rowScan) nextMatch() ([]byte, error) {
 		switch {
 		case u.Row == nil:
 			l.whole = counts
-		case !l.matches(u.Row):
+		case !l.f.matches(u.Row, &l.term):
 		case counts:
 			l.whole = true
 		default:
@@ -80,25 +80,26 @@ func (l *rowScan) nextMatch() ([]byte, error) {
 
 func (l *rowScan) matchesPartition(p row.Partition) (yes bool) {
 	if !l.f.x.OfKeys() {
-		return l.matches(p.StaticRow())
+		return l.f.matches(p.StaticRow(), &l.term)
 	}
 	l.term, _ = l.f.x.EachOfKey(l.f.r.from.Command.Table, p.Key().Bytes, l.term, func(term []byte) error {
-		yes = yes || l.isWanted(term)
+		yes = yes || l.f.isWanted(term)
 		return nil
 	})
 	return yes
 }
 
-func (l *rowScan) matches(r *row.Row) (yes bool) {
-	l.term, _ = l.f.x.Each(l.f.r.from.Command.Table, r, l.term, func(term []byte) error {
-		yes = yes || l.isWanted(term)
+// matches reports whether a row, which may be nil, has one of the terms. scratch is a buffer for them.
+func (f *entryFinder) matches(r *row.Row, scratch *[]byte) (yes bool) {
+	*scratch, _ = f.x.Each(f.r.from.Command.Table, r, *scratch, func(term []byte) error {
+		yes = yes || f.isWanted(term)
 		return nil
 	})
 	return yes
 }
 
-func (l *rowScan) isWanted(term []byte) bool {
-	return slices.ContainsFunc(l.f.spans, func(s Span) bool { return s.Contains(term) })
+func (f *entryFinder) isWanted(term []byte) bool {
+	return slices.ContainsFunc(f.spans, func(s Span) bool { return s.Contains(term) })
 }
 
 func (l *rowScan) entry(k row.Key, order []byte) *Entry {

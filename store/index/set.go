@@ -87,11 +87,13 @@ type Set struct {
 	// entries holds the open SSTables of index entries. The outer key is the table's SSTable whose rows were indexed,
 	// and the inner key is Index.Name.
 	entries map[*sstable.Table]map[string]*sstable.Table
+	wasted  map[*sstable.Table]int64 // see AddWaste
 }
 
 // NewSet returns the indexes of a table that is stored in dirs. newTxnID returns unique ids for SSTable transactions.
 func (s *Storage) NewSet(def *schema.Table, dirs []string, newTxnID func() [16]byte) *Set {
 	t := &Set{storage: s, dirs: dirs, newTxnID: newTxnID, names: map[string]bool{}, users: map[string]int{}}
+	t.wasted = map[*sstable.Table]int64{}
 	t.SetDefinition(def)
 	return t
 }

@@ -1,6 +1,9 @@
 package row
 
-import "bytes"
+import (
+	"bytes"
+	"math"
+)
 
 // Merge merges several versions of one partition. The result has the newest version of each cell and the winning
 // deletions, but no data that a deletion in any source covers.
@@ -21,6 +24,26 @@ type Deferred interface {
 	Partition
 	// Bound returns a Clustering.Order that none of the rows and markers precedes, in the direction of the read.
 	Bound() []byte
+}
+
+// Seeker is a source of a Merge that can skip rows and markers without decoding them. The merge uses that where a
+// deletion from another source covers all of its data.
+type Seeker interface {
+	Partition
+	// MaxTimestamp returns an upper bound for the timestamps of all its data, including deletions. If that is
+	// math.MaxInt64, SeekTo is never called.
+	MaxTimestamp() int64
+	// SeekTo skips some or all of the items that precede a Clustering.Order in the direction of the read. It returns the
+	// range deletion that is open before the item that Next will return.
+	SeekTo(order []byte) (open Deletion, err error)
+}
+
+// MaxTimestampOf returns the MaxTimestamp of a Seeker, and math.MaxInt64 for any other partition.
+func MaxTimestampOf(p Partition) int64 {
+	if s, ok := p.(Seeker); ok {
+		return s.MaxTimestamp()
+	}
+	return math.MaxInt64
 }
 
 // Merger holds the state of a Merge. A reused Merger does not allocate.
@@ -143,7 +166,27 @@ func (m *Merger) Next() (*Unfiltered, error) {
 		if len(m.heap) == 0 {
 			return nil, nil
 		}
-		if top := &m.inputs[m.heap[0]]; top.deferred {
+
+		active := m.deletion
+		if m.open.Supersedes(active) {
+			active = m.open
+		}
+		top := &m.inputs[m.heap[0]]
+		if top.isDeletedBy(active) {
+			next := m.firstNotDeletedBy(active)
+			if next == nil {
+				return nil, nil
+			}
+			// An item at the position of next is still merged with it, so that seeking cannot change the result.
+			if !bytes.Equal(top.order, next.order) {
+				if err := m.seekTop(next.order); err != nil {
+					return nil, err
+				}
+				continue
+			}
+		}
+
+		if top.deferred {
 			m.pop()
 			top.deferred = false
 			continue
@@ -156,10 +199,6 @@ func (m *Merger) Next() (*Unfiltered, error) {
 				return &m.u, nil
 			}
 			continue
-		}
-		active := m.deletion
-		if m.open.Supersedes(active) {
-			active = m.open
 		}
 		// Even a row that only one source has must be filtered if a deletion is active, because that deletion may come
 		// from another source.
@@ -189,6 +228,40 @@ func (m *Merger) Next() (*Unfiltered, error) {
 			return &m.u, nil
 		}
 	}
+}
+
+// isDeletedBy reports whether the input is a Seeker whose data is all older than a deletion. The comparison is strict,
+// because a deletion of its own with the same timestamp could supersede that one.
+func (in *input) isDeletedBy(d Deletion) bool {
+	return !d.IsLive() && MaxTimestampOf(in.p) < d.Timestamp
+}
+
+// firstNotDeletedBy returns the input that sorts first among those that the active deletion does not cover entirely, or
+// nil if all of those are exhausted. Only they can end that deletion or have a row that survives it, so the merge has
+// nothing to return before that input's item.
+func (m *Merger) firstNotDeletedBy(active Deletion) *input {
+	first := int32(-1)
+	for _, i := range m.heap {
+		if (first < 0 || m.less(i, first)) && !m.inputs[i].isDeletedBy(active) {
+			first = i
+		}
+	}
+	if first < 0 {
+		return nil
+	}
+	return &m.inputs[first]
+}
+
+// seekTop discards the current item of the top input, which must be a Seeker, and skips its items before order.
+func (m *Merger) seekTop(order []byte) (err error) {
+	top := &m.inputs[m.heap[0]]
+	m.pop()
+	top.deferred = false
+
+	// A range tombstone that starts among the skipped items may outlast the active deletion. Without it, the rows that
+	// it covers in other sources would come back.
+	top.open, err = top.p.(Seeker).SeekTo(order)
+	return err
 }
 
 // advance moves each input in m.consumed to its next item.

@@ -55,6 +55,7 @@ type Canceler interface {
 // decode, so rows that are deleted or filtered out later count too. A nil Meter allows any work.
 type Meter struct {
 	left     int // work that remains until the next call of check
+	spent    int
 	inline   bool
 	long     bool
 	c        *Command // nil if Start was not called
@@ -77,6 +78,7 @@ func (m *Meter) Spend(rows int) error {
 	if m == nil {
 		return nil
 	}
+	m.spent += rows
 	if m.left -= rows; m.left >= 0 {
 		return nil
 	}
@@ -143,6 +145,9 @@ func (m *Meter) canceled() error {
 	}
 	return m.c.Cancel.Canceled()
 }
+
+// Spent returns the work of the read so far.
+func (m *Meter) Spent() int { return m.spent }
 
 // Long reports whether the read has done more work than InlineRows.
 func (m *Meter) Long() bool { return m.long }

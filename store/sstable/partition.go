@@ -27,6 +27,9 @@ type ReadOptions struct {
 	// ascending and must not wrap. Range compares only token prefixes, so it may also return a partition whose prefix
 	// equals that of a range bound.
 	Only []token.Range
+	// SeekPastDeletions lets a row.Merge skip the rows that a newer deletion covers; see row.Seeker. That trusts the
+	// SSTable's statistics and row index, which a compaction must not do before it destroys the rows.
+	SeekPastDeletions bool
 	// Hash is the key's hash, precomputed for a Get on many SSTables. If it is nil, Get computes it.
 	Hash *KeyHash
 	// Table is the schema with which rows are decoded, so that a request which began before a schema change keeps its
@@ -322,12 +325,16 @@ func (p *partition) dropLarge(keepBytes int) {
 // seekSlice uses the partition's promoted index, if it has one, to skip forward to the block in which the current slice
 // starts.
 func (p *partition) seekSlice() error {
-	if p.index.count == 0 || p.slice >= len(p.filter.Slices) || len(p.filter.Slices[p.slice].Start) == 0 {
+	if p.slice >= len(p.filter.Slices) || len(p.filter.Slices[p.slice].Start) == 0 {
 		return nil
 	}
-	start := p.filter.Slices[p.slice].Start
-	if p.index.precedesNextBlock(start) {
-		return nil // Slices ascend, so the position is in the right block already.
+	return p.seekBlock(p.filter.Slices[p.slice].Start)
+}
+
+// seekBlock skips forward to the block that has a position, if the partition has a promoted index.
+func (p *partition) seekBlock(start []byte) error {
+	if p.index.count == 0 || p.index.precedesNextBlock(start) {
+		return nil // A read only moves forward, so the position is in the right block already.
 	}
 	n, err := p.index.blockFor(p, start)
 	if err != nil {

@@ -24,14 +24,8 @@ func (p *partition) previous() (*row.Unfiltered, error) {
 		h := &p.head
 		if !p.inside {
 			if !atStart && len(s.End) > 0 && bytes.Compare(h.clustering.Order, s.End) >= 0 {
-				// Rows beyond the slice are skipped, but markers must be decoded. They determine which range deletion
-				// is open where the read enters the slice.
-				if h.flags&flagMarker != 0 {
-					if _, err := p.takeReverse(); err != nil {
-						return nil, err
-					}
-				} else {
-					p.items = p.items[:len(p.items)-1]
+				if err := p.skipItemReverse(); err != nil {
+					return nil, err
 				}
 				continue
 			}
@@ -64,6 +58,16 @@ func (p *partition) previous() (*row.Unfiltered, error) {
 		}
 	}
 	return nil, nil
+}
+
+// skipItemReverse is skipItem for a reversed read.
+func (p *partition) skipItemReverse() error {
+	if p.head.flags&flagMarker != 0 {
+		_, err := p.takeReverse()
+		return err
+	}
+	p.items = p.items[:len(p.items)-1]
+	return nil
 }
 
 // enterReverse loads the last block that can contain rows before end.
