@@ -64,6 +64,12 @@ func (f *filter) part() string {
 // isIndexed reports whether the filtered part of the column has an index.
 func (f *filter) isIndexed(t *schema.Table) bool { return hasIndexOf(t, f.column, f.part()) }
 
+// isIndexed reports whether there are filters, and each has an index.
+func (w *where) isIndexed() bool {
+	lacksIndex := func(f filter) bool { return !f.isIndexed(w.table) }
+	return len(w.filters) > 0 && !slices.ContainsFunc(w.filters, lacksIndex)
+}
+
 // hasIndexOf reports whether a part of a column has an index.
 func hasIndexOf(t *schema.Table, col *schema.Column, part string) bool {
 	return slices.ContainsFunc(t.Indexes, func(x schema.Index) bool { return x.Column == col.Name && x.Part == part })

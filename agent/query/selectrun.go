@@ -210,6 +210,7 @@ func (r *selectRun) ReadDone(read *Read) {
 	r.x.took = read.Took
 	if r.x.viewer == "" { // otherwise the counts would include other roles' rows; see readTrace
 		r.x.countRead(read, &r.scan)
+		r.x.usage.Counts.Indexed = count(r.plan.where.isIndexed())
 	}
 	r.finish(r.x, read.Err)
 }

@@ -472,6 +472,8 @@ func TestRules(t *testing.T) {
 		{runs(growing(20<<20, 86400)), "", ""},
 		{runs(growing(10<<20, 300), deletes), "", ""},
 		{runs(read(counts{Calls: 20, Scanned: 100_000, Filtered: 100_000})), "warning filtering []", "less than one row"},
+		{runs(read(counts{Calls: 20, Scanned: 100_000, Filtered: 100_000, Indexed: 20})), "warning filtering []",
+			"Its columns have indexes"},
 		{runs(read(counts{Calls: 19, Scanned: 1e8, Filtered: 1e8})), "", ""},
 		{runs(read(counts{Calls: 20, Rows: 20, Scanned: 200_000})), "warning large-aggregate []", "into 1 row"},
 		{runs(read(counts{Calls: 20, Rows: 200_000, Scanned: 200_000})), "", ""},

@@ -152,11 +152,23 @@ func filtering(_ *workload, s *report.Statement) *advice {
 	if !isCostly || s.Filtered < perCallMin*s.Calls || s.Filtered < perMatchMin*(s.Scanned-s.Filtered) {
 		return nil
 	}
-	return &advice{
+
+	a := &advice{
 		evidence: fmt.Sprintf("scanned %d rows per call, to return %s", s.Scanned/s.Calls, rowsPerCall(s)),
 		why:      "The cost of a filter grows with the table, and not with the result.",
-		fix:      "Put the filtered columns into the primary key of a table for this query, or index them",
+		fix:      "Put the filtered columns into the primary key of a table for this query",
 	}
+	if s.Indexed == 0 {
+		a.fix += ", or index those that have no index"
+		return a
+	}
+
+	a.why = "Its columns have indexes. Either they find many rows that fail another condition, or many rows that no " +
+		"longer have the value. Queries cause the removal of such stale entries, unless compaction is disabled."
+	a.fix = fmt.Sprintf("To remove stale entries now: ctl flush --all %s %s, then ctl garbagecollect --all -g CELL "+
+		"%[1]s %[2]s. Otherwise put the filtered columns into the primary key of a table for this query",
+		s.Keyspace, s.Table)
+	return a
 }
 
 func largeAggregate(_ *workload, s *report.Statement) *advice {

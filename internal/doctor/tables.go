@@ -73,11 +73,30 @@ func tombstoneReads(name string, t *report.TableTrouble) report.Finding {
 			"tombstone_failure_threshold. Replicas still read and compare them, so such reads get slower until they "+
 			"time out.", read.PastGrace)
 	}
-	return withHolds(report.Finding{
+
+	f := withHolds(report.Finding{
 		Severity: criticalIf(read.Failed),
 		Problem:  fmt.Sprintf("A recent read of %s scanned %d tombstones%s.", name, read.Tombstones, outcome),
 		Why:      why,
 	}, t)
+	if t.ViewKey != nil {
+		f = withViewAlternatives(f, t.ViewKey)
+	}
+	return f
+}
+
+// withViewAlternatives adds to a finding why a view has tombstones without any DELETE, and what to use instead.
+func withViewAlternatives(f report.Finding, k *report.ViewKey) report.Finding {
+	f.Why = fmt.Sprintf("It is a materialized view with %s in its key, so each update of that column in %s leaves a "+
+		"tombstone under the old value. %s", k.Column, k.Base, f.Why)
+
+	query := fmt.Sprintf("Query %s through its index on %s", k.Base, k.Column)
+	if !k.Indexed {
+		query = fmt.Sprintf("Run CREATE INDEX ON %s (%s), query that table instead", k.Base, k.Column)
+	}
+	f.Fix = fmt.Sprintf("%s, and then run DROP MATERIALIZED VIEW %s. Or keep those rows in a table with a time bucket "+
+		"in its partition key; see %s. To keep the view: %s", query, k.View, guide, f.Fix)
+	return f
 }
 
 func wastedBytes(t *report.TableTrouble) int64 {

@@ -103,7 +103,20 @@ func (a *Admin) replicaMetrics() []metrics.Metric {
 			return metrics.Value{Number: float64(of(f.Counters))}, f.Counters.Reads.Used() || f.Counters.Ranges.Used()
 		}
 	}
+	work := func(of func(*store.Counters) uint64) func(*tableSample) (metrics.Value, bool) {
+		return func(f *tableSample) (metrics.Value, bool) {
+			return metrics.Value{Number: float64(of(f.Counters))}, of(f.Counters) > 0
+		}
+	}
 	return []metrics.Metric{
+		metric("table_rows_decoded", "Rows that local reads have decoded, including deleted rows and index entries. "+
+			"Each KiB counts as another row.", metrics.None, metrics.CounterKind,
+			work(func(c *store.Counters) uint64 { return c.DecodedRows.Load() })),
+		metric("table_index_entries", "Index entries for which local reads have looked up a row.", metrics.None,
+			metrics.CounterKind, work(func(c *store.Counters) uint64 { return c.IndexEntries.Load() })),
+		metric("table_stale_index_entries", "Index entries whose row no longer had the value when a read looked it up.",
+			metrics.None, metrics.CounterKind,
+			work(func(c *store.Counters) uint64 { return c.StaleIndexEntries.Load() })),
 		metric("table_tombstones_scanned", "Tombstones that local reads have scanned.", metrics.None,
 			metrics.CounterKind, reads(func(c *store.Counters) uint64 {
 				_, tombstones := c.PerRead((*metrics.Recent).Snapshot)

@@ -14,6 +14,7 @@ import (
 	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
 	"helenus/internal/cql/schema"
+	"helenus/internal/cql/types"
 	"helenus/internal/meta"
 	"helenus/internal/ring"
 	"helenus/internal/token"
@@ -348,6 +349,7 @@ func (a *Admin) troubles(context.Context, report.Empty) (report.TableTroubles, e
 		if n := len(f.Sizes); large > 0 && n > 0 && f.Sizes[n-1].Begin > large {
 			one.LargePartitionBytes = f.Sizes[n-1].Begin
 		}
+		one.ViewKey = viewKey(a.opts.Members.State(), f.Table)
 		one.AbandonedLoads = load.Abandoned(a.opts.Members.State(), f.Table, a.opts.Clock.Now())
 		one.Suspension = a.longSuspension(f.Table)
 		one.Unpurged = unpurged[f.Table.ID]
@@ -363,6 +365,25 @@ func (a *Admin) troubles(context.Context, report.Empty) (report.TableTroubles, e
 		}
 	}
 	return out, nil
+}
+
+// viewKey returns the report.TableTrouble.ViewKey of a table.
+func viewKey(state *meta.State, t *schema.Table) *report.ViewKey {
+	if t.View == nil || t.View.Added == "" {
+		return nil
+	}
+	base := state.Schema.Table(t.View.Base)
+	if base == nil {
+		return nil // it was dropped, and the store has yet to follow
+	}
+
+	keyspace := types.QuoteName(t.Keyspace) + "."
+	return &report.ViewKey{
+		View:    keyspace + types.QuoteName(t.Name),
+		Base:    keyspace + types.QuoteName(base.Name),
+		Column:  types.QuoteName(t.View.Added),
+		Indexed: slices.ContainsFunc(base.Indexes, func(x schema.Index) bool { return x.Column == t.View.Added }),
+	}
 }
 
 // staleAwaits returns the report.TableTrouble.StaleAwaits of each table.

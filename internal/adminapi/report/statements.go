@@ -139,15 +139,18 @@ type StatementCounts struct {
 	// Contended counts the lightweight transactions that had to wait for another one on the same partition.
 	Contended int64 `json:"contended"`
 	AtOne     int64 `json:"at_one"` // calls at ANY, ONE or LOCAL_ONE, other than lightweight transactions
+	// Indexed counts the calls of a SELECT with filters, if each filtered column has an index.
+	Indexed int64 `json:"indexed"`
 }
 
 // StatementFields is the number of fields of StatementCounts.
-const StatementFields = 17
+const StatementFields = 18
 
 // Fields returns pointers to all fields, in a fixed order.
 func (c *StatementCounts) Fields() [StatementFields]*int64 {
 	return [...]*int64{&c.Calls, &c.Errors, &c.Nanos, &c.Rows, &c.Scanned, &c.Filtered, &c.Tombstones, &c.Bytes,
-		&c.Partitions, &c.Slow, &c.SlowNanos, &c.Parsed, &c.Nulls, &c.Deletes, &c.Remote, &c.Contended, &c.AtOne}
+		&c.Partitions, &c.Slow, &c.SlowNanos, &c.Parsed, &c.Nulls, &c.Deletes, &c.Remote, &c.Contended, &c.AtOne,
+		&c.Indexed}
 }
 
 // Add adds other to c.

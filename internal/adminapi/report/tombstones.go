@@ -46,6 +46,8 @@ type TableTrouble struct {
 	Keyspace  string    `json:"keyspace"`
 	Table     string    `json:"table"`
 	Retention Retention `json:"retention"`
+	// ViewKey is set if the table is a materialized view whose key has a regular column of its base table.
+	ViewKey *ViewKey `json:"view_key,omitempty"`
 	// LargePartitionBytes is the approximate size of the largest partition in one SSTable if that is above
 	// compaction_large_partition_warning_threshold, and otherwise 0.
 	LargePartitionBytes int64 `json:"large_partition_bytes,omitempty"`
@@ -61,6 +63,15 @@ type TableTrouble struct {
 	// StaleAwaits lists the host IDs of the replicas that are down, and that share a range in which the node has lost
 	// recent writes. The node serves that range again only after a repair with all of them.
 	StaleAwaits []string `json:"stale_awaits,omitempty"`
+}
+
+// ViewKey describes the column of a view's primary key that is not in that of its base table. Each update of the column
+// leaves a tombstone in the view. The names are quoted for CQL.
+type ViewKey struct {
+	View    string `json:"view"` // with its keyspace, as is Base
+	Base    string `json:"base"`
+	Column  string `json:"column"`
+	Indexed bool   `json:"indexed"` // the base table has an index on the column
 }
 
 // Unpurged describes the expired and deleted data that a node keeps although its gc_grace_seconds have passed. The

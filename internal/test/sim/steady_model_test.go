@@ -82,6 +82,7 @@ func steadySchema(scale steadyScale) []string {
 		"CREATE INDEX ON ks.jobs (state) USING 'sai'",
 		"CREATE MATERIALIZED VIEW ks.jobs_by_state AS SELECT k, state FROM ks.jobs " +
 			"WHERE state IS NOT NULL AND k IS NOT NULL PRIMARY KEY (state, k) WITH " + sizeTiered,
+		"CREATE TABLE ks.journal (j int, k bigint, PRIMARY KEY (j, k)) WITH " + sizeTiered,
 	}
 }
 
@@ -150,6 +151,7 @@ func (m *steadyModel) stepWrites(step int, now time.Time) []steadyWrite {
 		m.window.insert(newKeys, now),
 		m.staging.insert(newKeys, now),
 		m.finishJobs(now),
+		advanceJournal(step),
 		m.createSessions(newKeys, now))
 }
 

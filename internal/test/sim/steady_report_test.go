@@ -58,6 +58,8 @@ func steadyQuantities() []steadyQuantity {
 		{"idle: bytes once nothing is needed", 0, (*steadySample).bytesOfEmptyTable},
 	}
 
+	quantities = append(quantities, readQuantities()...)
+
 	for _, table := range append(steadyTables(), jobsIndex) {
 		quantities = append(quantities,
 			steadyQuantity{table + ": bytes per needed byte", spaceAmplificationMax, spaceAmplificationOf(table)},
@@ -71,7 +73,7 @@ func steadyQuantities() []steadyQuantity {
 			return inDays(s.deadValueAge)
 		}},
 		{"tombstones scanned per step", onlyReported, perStep(metricOf("table_tombstones_scanned"))},
-		{"failed queries of the view", onlyReported, func(s *steadySample) float64 {
+		{"failed queries of the view", 0, func(s *steadySample) float64 {
 			return float64(s.failedViewQueries)
 		}},
 		{"repairs that succeeded", onlyReported, metricOf("repairs_succeeded")},
@@ -205,6 +207,7 @@ type steadyRecord struct {
 	writtenBefore        tableBytes // the result of steadyModel.written before the first step
 	writtenTotal, needed tableBytes // as of the last step
 	failedViewQueries    int
+	reads                readCosts // of the current step
 	deadValueAge         time.Duration
 }
 
@@ -280,7 +283,7 @@ func (r *steadyRecord) sampleOf(n *Node, sample steadySample) *steadySample {
 	sample.nodeCounters = *r.counters[n]
 	sample.fillPercent = exactFillPercent(n)
 
-	sample.files = map[string]tableFiles{}
+	sample.files = map[string]tableFiles{journalTable: filesOf(n, journalTable)}
 	for table := range sample.needed {
 		sample.files[table] = filesOf(n, table)
 	}

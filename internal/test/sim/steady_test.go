@@ -85,6 +85,7 @@ func (s steadyScale) layout() Layout {
 		"memtable_heap_space", kibibytes(64*s.shardBytes),
 		"file_cache_size", kibibytes(32*s.shardBytes),
 		"memory_limit", "256MiB",
+		"tombstone_warn_threshold", fmt.Sprint(s.jobsPerStep),
 		"batch_size_warn_threshold", "64KiB")
 	return l
 }
@@ -188,6 +189,7 @@ func (s *steadyRun) runStep(step int) {
 
 	s.writeAtRate(writes)
 	s.checkQueries()
+	s.measureReads(step)
 	s.flushAll()
 	s.RunFor(ends - s.Elapsed())
 
