@@ -120,3 +120,30 @@ func telemetryShapes() shapeData {
 			values: func(r *rand.Rand) []proto.Value { return ints(r.IntN(devices)) }},
 	}}
 }
+
+// queueShapes read the few rows that are left after most have been finished or deleted.
+func queueShapes() shapeData {
+	const openJobs, finishedJobs, deletedRows = 10, 2 * appRows, appRows * 3 / 4
+	return shapeData{name: "queues", load: func(c *shapeClient) {
+		// Unlike the other tables, this one is compacted, because that is what removes stale index entries.
+		c.alter(c.s, "CREATE TABLE bench.jobs (id int PRIMARY KEY, state text)",
+			"CREATE CUSTOM INDEX ON bench.jobs (state) USING 'StorageAttachedIndex'")
+		id := func(i int) []proto.Value { return ints(i) }
+		c.write("INSERT INTO bench.jobs (id, state) VALUES (?, 'open')", finishedJobs+openJobs, 1, shapeInFlight, id)
+		c.s.flush()
+		c.write("UPDATE bench.jobs SET state = 'done' WHERE id = ?", finishedJobs, 1, shapeInFlight, id)
+		c.s.flush()
+
+		c.createTable("trimmed", "k int, t int, v text, PRIMARY KEY (k, t)")
+		c.writeInFiles("INSERT INTO bench.trimmed (k, t, v) VALUES (0, ?, ?)",
+			func(i int) []proto.Value { return append(ints(i), textValue(i, 60)) })
+		c.write("DELETE FROM bench.trimmed WHERE k = 0 AND t < ?", 1, 1, 1,
+			func(int) []proto.Value { return ints(deletedRows) })
+		c.s.flush()
+	}, shapes: []workloadShape{
+		{name: "SAI open jobs among finished ones", quorum: true, values: noValues,
+			cql: "SELECT id FROM bench.jobs WHERE state = 'open' LIMIT 100"},
+		{name: "20 rows after a deleted prefix", quorum: true, values: noValues,
+			cql: "SELECT t, v FROM bench.trimmed WHERE k = 0 LIMIT 20"},
+	}}
+}

@@ -28,7 +28,7 @@ func shapeList() []shapeData {
 		{name: "search", partitions: 100, shapes: []workloadShape{
 			{name: "profile search", mix: "insert=1,assigned=4,referenced=4"}}},
 		seriesShapes(), indexShapes(), partitionIndexShapes(), counterShapes(), largePartitionShapes(), blobShapes(),
-		vectorShapes(), schemaShapes(), workflowShapes(), journalShapes(), telemetryShapes(),
+		vectorShapes(), schemaShapes(), workflowShapes(), journalShapes(), telemetryShapes(), queueShapes(),
 	}
 }
 
