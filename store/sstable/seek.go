@@ -15,8 +15,8 @@ func (p *partition) MaxTimestamp() int64 {
 	return p.t.meta.MaxTimestamp
 }
 
-// SeekTo implements row.Seeker. It stays within the current slice, because Next must trim a range tombstone at the end
-// of that slice.
+// SeekTo implements row.Seeker. It stays within the current slice, because the read may need none of the blocks beyond
+// it.
 func (p *partition) SeekTo(order []byte) (row.Deletion, error) {
 	// Between two slices, p.open is a deletion that Next has closed or has yet to open.
 	if p.err != nil || !p.inside {
