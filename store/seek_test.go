@@ -97,7 +97,11 @@ func (h *timeSeries) compareWithFullRead(name string, c *row.Command) {
 
 // TestDeletedRowsAreNotDecoded reads 20 rows beside a deleted range of two sizes, at either end of a partition.
 func TestDeletedRowsAreNotDecoded(t *testing.T) {
-	const liveRows, pageRows, files = 100, 20, 3
+	const (
+		liveRows = 100
+		pageRows = 20
+		files    = 3
+	)
 	// Each source has a header, a first row, and perhaps markers.
 	const decodedMax = pageRows + 4*(files+1)
 

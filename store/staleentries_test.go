@@ -157,7 +157,11 @@ func TestIndexQueryCostDoesNotGrowWithFinishedJobs(t *testing.T) {
 // TestSmallFlushesAreMergedInTiers checks the cost that follows from the flushes that reads cause. If each merge took
 // all earlier rows along, compactions would write them 14 times or more.
 func TestSmallFlushesAreMergedInTiers(t *testing.T) {
-	const flushes, flushRows, amplificationMax = 80, 200, 8
+	const (
+		flushes          = 80
+		flushRows        = 200
+		amplificationMax = 8
+	)
 
 	for _, strategy := range []string{"SizeTiered", "Leveled", "TimeWindow"} {
 		synctest.Test(t, func(t *testing.T) {
@@ -202,7 +206,12 @@ func TestFlushLeavesNoOverwrittenEntries(t *testing.T) {
 // TestWastedReadsPayForRewrite finishes jobs whose entries are in an old SSTable. The reads must first have wasted as
 // many lookups as that SSTable has rows.
 func TestWastedReadsPayForRewrite(t *testing.T) {
-	const jobs, staleJobs, openJobs, overheadRows = 2000, 200, 10, 100
+	const (
+		jobs         = 2000
+		staleJobs    = 200
+		openJobs     = 10
+		overheadRows = 100
+	)
 	// Leveled compaction would merge the two SSTables by itself.
 	strategies := []string{"SizeTiered", "TimeWindow", "Unified"}
 

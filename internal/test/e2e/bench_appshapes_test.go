@@ -123,7 +123,11 @@ func telemetryShapes() shapeData {
 
 // queueShapes read the few rows that are left after most have been finished or deleted.
 func queueShapes() shapeData {
-	const openJobs, finishedJobs, deletedRows = 10, 2 * appRows, appRows * 3 / 4
+	const (
+		openJobs     = 10
+		finishedJobs = 2 * appRows
+		deletedRows  = appRows * 3 / 4
+	)
 	return shapeData{name: "queues", load: func(c *shapeClient) {
 		// Unlike the other tables, this one is compacted, because that is what removes stale index entries.
 		c.alter(c.s, "CREATE TABLE bench.jobs (id int PRIMARY KEY, state text)",
