@@ -29,6 +29,7 @@ func shapeList() []shapeData {
 			{name: "profile search", mix: "insert=1,assigned=4,referenced=4"}}},
 		seriesShapes(), indexShapes(), partitionIndexShapes(), counterShapes(), largePartitionShapes(), blobShapes(),
 		vectorShapes(), schemaShapes(), workflowShapes(), journalShapes(), telemetryShapes(), queueShapes(),
+		viewShapes(),
 	}
 }
 
@@ -192,6 +193,19 @@ func counterShapes() shapeData {
 			values: func(r *rand.Rand) []proto.Value { return ints(r.IntN(partitions), r.IntN(rows)) }},
 		{name: "counters in one partition", quorum: true, cql: increment,
 			values: func(r *rand.Rand) []proto.Value { return ints(partitions, r.IntN(1000)) }},
+	}}
+}
+
+// viewShapes change the view key of rows in one partition, whose updates a replica must apply one at a time.
+func viewShapes() shapeData {
+	const rows, values = 1000, 100
+	return shapeData{name: "viewed", load: func(c *shapeClient) {
+		c.alter(c.s, "CREATE TABLE bench.viewed (k int, c int, v int, PRIMARY KEY (k, c))",
+			"CREATE MATERIALIZED VIEW bench.by_value AS SELECT * FROM bench.viewed "+
+				"WHERE v IS NOT NULL AND k IS NOT NULL AND c IS NOT NULL PRIMARY KEY (v, k, c)")
+	}, shapes: []workloadShape{
+		{name: "view of one partition", cql: "UPDATE bench.viewed SET v = ? WHERE k = 0 AND c = ?",
+			values: func(r *rand.Rand) []proto.Value { return ints(r.IntN(values), r.IntN(rows)) }},
 	}}
 }
 
