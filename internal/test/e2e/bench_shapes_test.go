@@ -135,7 +135,8 @@ func (b *shapeBench) start() {
 	} else {
 		ours = newHelenusNodes(b.bench, "Helenus", settings, nil)
 	}
-	for _, s := range []*server{ours, b.newRival(rival(), cassandraPeriodic, settings)} {
+	theirs := b.newRival(rival(), cassandraPeriodic+"materialized_views_enabled: true\n", settings)
+	for _, s := range []*server{ours, theirs} {
 		b.alter(s, "CREATE KEYSPACE bench WITH replication = "+b.replication)
 		b.setup(s, awake())
 		conn := must(client.Connect(b.t.Context(), s.addresses()[0], client.Config{Dial: benchDial}))
