@@ -594,8 +594,8 @@ func (t *table) compactionOptions(def *schema.Table) (compact.Options, error) {
 	if v := t.view.Load(); scales && v != nil {
 		o.ShardBytes = cmp.Or(t.store.opts.ShardBytes, shardBytesFor(compact.Bytes(v.files)))
 	}
-	// Index reads can cause many small flushes. If all SSTables below min_sstable_size were one tier, every few of those
-	// flushes would rewrite that many bytes.
+	// Index reads can cause many small flushes. If all SSTables below min_sstable_size were one tier, every few of
+	// those flushes would rewrite that many bytes.
 	if flushBytes := math.Float64frombits(t.flushBytes.Load()); len(def.Indexes) > 0 && flushBytes > 0 {
 		o.MinTableBytes = min(o.MinTableBytes, int64(usualInputs*flushBytes))
 	}

@@ -236,8 +236,8 @@ func TestWastedReadsPayForRewrite(t *testing.T) {
 				slowQueries := slices.Index(entries, openJobs)
 				wasted := slowQueries * staleJobs
 				if wasted < jobs || wasted > jobs*3/2 || h.s.Stats().Compactions.Load() != 1 {
-					t.Errorf("%s, flushed %t: %d compactions, and the queries follow %v entries", layout.name, isFlushed,
-						h.s.Stats().Compactions.Load(), entries)
+					t.Errorf("%s, flushed %t: %d compactions, and the queries follow %v entries", layout.name,
+						isFlushed, h.s.Stats().Compactions.Load(), entries)
 				}
 			})
 		}

@@ -14,8 +14,8 @@ type Followed struct {
 	Current, Stale int64
 	// StaleByFile divides the stale entries of SSTables by the SSTable of rows that they belong to.
 	StaleByFile map[*sstable.Table]int64
-	// StaleInMemtable counts the stale entries whose partition is in the active memtable. Only after a flush can they be
-	// removed, also from an SSTable.
+	// StaleInMemtable counts the stale entries whose partition is in the active memtable. Only after a flush can they
+	// be removed, also from an SSTable.
 	StaleInMemtable int64
 
 	row.Partition // the current one; see Watch

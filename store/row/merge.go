@@ -33,8 +33,8 @@ type Seeker interface {
 	// MaxTimestamp returns an upper bound for the timestamps of all its data, including deletions. If that is
 	// math.MaxInt64, SeekTo is never called.
 	MaxTimestamp() int64
-	// SeekTo skips some or all of the items that precede a Clustering.Order in the direction of the read. It returns the
-	// range deletion that is open before the item that Next will return.
+	// SeekTo skips some or all of the items that precede a Clustering.Order in the direction of the read. It returns
+	// the range deletion that is open before the item that Next will return.
 	SeekTo(order []byte) (open Deletion, err error)
 }
 
