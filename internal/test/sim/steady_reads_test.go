@@ -80,6 +80,11 @@ func (s *steadyRun) measureReads(step int) {
 	}
 	costs.indexEntriesTotal = s.record.reads.indexEntriesTotal + costs.indexEntries
 
+	// Stale entries are removed as queries pay for it, so the bounds assume one query per 100 writes. A job takes two.
+	for range 2 * s.model.scale.jobsPerStep / 100 {
+		s.must(n, helenus.All, "SELECT k FROM ks.jobs"+open)
+	}
+
 	isLastOfDay := step%stepsPerDay == stepsPerDay-1
 	if isLastOfDay && costs.viewTombstones > float64(s.model.scale.jobsPerStep) { // the warning threshold
 		costs.viewIsUnreported = !strings.Contains(s.finding(n, "tombstones"), "DROP MATERIALIZED VIEW ks."+jobsView)
