@@ -18,6 +18,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -180,7 +181,7 @@ func TestEveryOperationHasALevel(t *testing.T) {
 		if op.Level < operation.Known || op.Level > operation.Administer {
 			t.Fatalf("%s declares no level", op.Name)
 		}
-		if op.Level == operation.Known && op.Name != "ready" && op.Name != "whoami" {
+		if op.Level == operation.Known && !slices.Contains([]string{"ready", "whoami", "identity"}, op.Name) {
 			t.Errorf("%s is open to every role", op.Name)
 		}
 		target := operation.Prefix + strings.NewReplacer("{", "", "}", "").Replace(op.Path)
@@ -288,7 +289,8 @@ func TestCtlLogin(t *testing.T) {
 	s.ctl(login+"--fingerprint "+fingerprint, 0, "as operate, with access level operate")
 	s.ctl("whoami", 0, "Name: operate")
 	s.ctl("flush --all", 0, "")
-	s.ctl("-u view whoami", 0, "Name: view")
+	s.ctl("-u view whoami", 1, "the stored password of prod was not used")
+	s.ctl("-u view --password-file DIR/password whoami", 0, "Name: view")
 	s.ctl("login second -p PORT -u view -pw secret --certfile DIR/ca.pem --no-save-password", 0, "--cluster second")
 	s.ctl("--cluster second whoami", 1, "no password for view")
 	for name, want := range map[string]os.FileMode{"ctl.yaml": 0o600, "logins/prod": 0o700,

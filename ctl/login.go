@@ -33,6 +33,10 @@ func loginCmd(c *cli.Context) *cobra.Command {
 in ~/.config/helenus/ctl.yaml. The first cluster becomes the default; select others with
 --cluster. The password and the CA certificate are kept in files that only you can read.
 
+A login names a cluster, not a node. ctl keeps a list of the members, and uses any that is
+up. A command that changes one node goes to the node of -h, or to this machine's node. The
+stored password is sent only to members, and not if a flag changes the user or the CA.
+
 Trust the cluster's CA with --certfile or --fingerprint. To get either, run ctl cert ca on
 a node.`,
 		Args: oneName,
@@ -66,7 +70,7 @@ func logoutCmd(c *cli.Context) *cobra.Command {
 func whoamiCmd(c *cli.Context) *cobra.Command {
 	return cli.Define("whoami", "Print who the node takes you for, and your access level", "ctl whoami",
 		cli.Query(c, func(ctx context.Context) (report.Caller, error) {
-			return operation.WhoAmI.Ask(ctx, c.Node(), report.Empty{})
+			return operation.WhoAmI.Ask(ctx, c.AnyNode(), report.Empty{})
 		}, func(w io.Writer, who report.Caller) {
 			fmt.Fprintf(w, "Name: %s\nIdentified by: %s\nAccess level: %s\n", who.Name, who.Via, who.Level)
 		}))
@@ -91,18 +95,36 @@ func login(ctx context.Context, c *cli.Context, name, fingerprint string, forget
 		return cli.Error(err)
 	case a.Username == "" && a.TLS.CertFile == "":
 		return cli.Usagef("name a role with --username, or a client certificate with --usercert")
+	case a.JMX:
+		return cli.Usagef("only Helenus has logins; for Cassandra, define the cluster by hand in ctl.yaml")
 	case fingerprint != "" && a.TLS.CAFile != "":
 		return cli.Usagef("--fingerprint and --certfile cannot be used together")
 	}
+	given, err := c.GivenCredentials()
+	if err != nil {
+		return err
+	}
+
 	l := ctlconfig.Login{Address: c.Address(), Username: a.Username, ServerName: a.TLS.ServerName,
 		CertFile: absolute(a.TLS.CertFile), KeyFile: absolute(a.TLS.KeyFile)}
 	_, near := adminclient.OwnAddress(ctx, c.Host)
-	if l.TLS = c.TLSOptions().Enabled || fingerprint != "" || !near; l.TLS {
+	switch {
+	case near && fingerprint == "" && c.Access.RefusesTLS():
+	case near && fingerprint == "" && !given.TLS.Enabled:
+		l.CA = localCA(ctx, c)
+		l.TLS = l.CA != nil
+	default:
 		if l.CA, err = findCA(ctx, c, fingerprint); err != nil {
 			return err
 		}
-		a.TLS.Enabled, a.TLS.CA = true, l.CA
+		l.TLS = true
 	}
+	a.TLS.Enabled = l.TLS
+	a.TLS.CA = l.CA
+	if !forget {
+		l.Password = given.Password
+	}
+
 	who, err := operation.WhoAmI.Ask(ctx, c.Node(), report.Empty{})
 	if err != nil {
 		return err
@@ -110,9 +132,15 @@ func login(ctx context.Context, c *cli.Context, name, fingerprint string, forget
 	if who.Via == string(operation.ViaOpenPort) {
 		return cli.Errorf("%s has no authenticator, so there is nothing to log in to", l.Address)
 	}
-	if !forget {
-		l.Password, _ = c.Password() // an error would have failed the request
+	id, err := operation.Identity.Ask(ctx, c.Node(), report.Empty{})
+	if err != nil && report.KindOf(err) != report.Unsupported {
+		return err
 	}
+	if id.HasLeft {
+		return cli.Errorf("%s has left its cluster; name a member with -h", l.Address)
+	}
+	l.Roster = cli.RosterOf(id, l.Address, ctlconfig.Roster{})
+
 	isDefault, err := ctlconfig.Save(path, name, l)
 	if err != nil {
 		return cli.Errorf("store the login: %v", err)
@@ -120,6 +148,9 @@ func login(ctx context.Context, c *cli.Context, name, fingerprint string, forget
 	return c.Print(who, func(w io.Writer) {
 		fmt.Fprintf(w, "Logged in to %s as %s, with access level %s. Stored as %s in %s.\n", l.Address, who.Name,
 			who.Level, name, path)
+		if !l.TLS {
+			fmt.Fprintln(w, "The login has no CA, so it works only for this node, and only on this machine.")
+		}
 		if !isDefault {
 			fmt.Fprintf(w, "It is not the default cluster; use %s --cluster %s.\n", c.Name, name)
 		}
@@ -147,29 +178,14 @@ func findCA(ctx context.Context, c *cli.Context, fingerprint string) ([]byte, er
 		}
 		return text, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
-	defer cancel()
-	nc, err := adminclient.DialPort(ctx, c.Address())
-	if err != nil {
-		return nil, &operation.Unreachable{Address: c.Address(), Cause: err}
-	}
-	defer nc.Close()
-	conn := tls.Client(nc, &tls.Config{ServerName: cmp.Or(c.Access.TLS.ServerName, c.Host)})
-	err = conn.HandshakeContext(ctx)
-	chain := conn.ConnectionState().PeerCertificates
-	var untrusted *tls.CertificateVerificationError
-	switch {
-	case errors.As(err, &untrusted):
-		chain = untrusted.UnverifiedCertificates
-	case err != nil:
-		return nil, &operation.Unreachable{Address: c.Address(), Cause: err}
-	case fingerprint == "":
-		return nil, nil
+	chain, isTrusted, err := presented(ctx, c)
+	if err != nil || (isTrusted && fingerprint == "") {
+		return nil, err
 	}
 	want := strings.ReplaceAll(strings.TrimPrefix(strings.ToLower(fingerprint), "sha256:"), ":", "")
 	for _, cert := range chain {
 		if fingerprintOf(cert) == want {
-			return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw}), nil
+			return asPEM(cert), nil
 		}
 	}
 	top := fingerprintOf(chain[len(chain)-1])
@@ -183,6 +199,45 @@ func findCA(ctx context.Context, c *cli.Context, fingerprint string) ([]byte, er
 		c.Address(),
 		top,
 	)
+}
+
+// localCA returns the CA that the node on this machine presents, or nil if it has none for this address. The user trusts
+// that port anyway: the password would otherwise go to it in plaintext.
+func localCA(ctx context.Context, c *cli.Context) []byte {
+	chain, _, err := presented(ctx, c)
+	if err != nil {
+		return nil
+	}
+	top := chain[len(chain)-1]
+	if !top.IsCA || chain[0].VerifyHostname(cmp.Or(c.Access.TLS.ServerName, c.Host)) != nil {
+		return nil
+	}
+	return asPEM(top)
+}
+
+// presented returns the certificates of the node at --host, and whether the system's CAs vouch for it.
+func presented(ctx context.Context, c *cli.Context) (chain []*x509.Certificate, isTrusted bool, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
+	defer cancel()
+	nc, err := adminclient.DialPort(ctx, c.Address())
+	if err != nil {
+		return nil, false, &operation.Unreachable{Address: c.Address(), Cause: err}
+	}
+	defer nc.Close()
+
+	conn := tls.Client(nc, &tls.Config{ServerName: cmp.Or(c.Access.TLS.ServerName, c.Host)})
+	err = conn.HandshakeContext(ctx)
+	if untrusted, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
+		return untrusted.UnverifiedCertificates, false, nil
+	}
+	if err != nil {
+		return nil, false, &operation.Unreachable{Address: c.Address(), Cause: err}
+	}
+	return conn.ConnectionState().PeerCertificates, true, nil
+}
+
+func asPEM(cert *x509.Certificate) []byte {
+	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw})
 }
 
 func fingerprintOf(cert *x509.Certificate) string {

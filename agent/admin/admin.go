@@ -210,6 +210,7 @@ func New(r *platform.Resources, c *cluster.Cluster, s Subsystems) (*Admin, error
 	for _, part := range []interface{ Handlers() operation.Handlers }{
 		status, s.Jobs, s.Service, r.Loggers, c.Credentials.TLS, a.Ring, tables, loader, repairs, rebalancer,
 		scheduler, a.diagnose, s.Backup, s.Feeds, a.recorder, statements, r.Logs, r.Events, c.Audit, &usage{r, c, s},
+		&identity{c, s.Service, r.Operations},
 		&metalog.Admin{Log: c.Log, Now: c.Clock.Now},
 		&gossip.Admin{Gossip: c.Gossip, Self: c.ID(), Service: s.Service, Seeds: c, Log: r.Log},
 		&hint.Admin{Hints: s.Hints, States: c.Log, Members: c.Members},
@@ -328,6 +329,8 @@ func (a *Admin) serve(r *platform.Resources, c *cluster.Cluster, guard *auth.Gua
 		Log:       log,
 		Release:   helenus.ReleaseVersion,
 		Member:    c.Members.Node,
+		HostID:    c.ID().String(),
+		HasLeft:   c.Members.HasLeft,
 		Self:      c.Node.Broadcast.Addr().String(),
 		Addresses: slices.Collect(maps.Values(r.OwnAddresses())),
 		Auth:      guard,

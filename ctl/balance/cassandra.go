@@ -27,7 +27,7 @@ type cassandraRun struct {
 func (b *balancing) openCassandra(
 	ctx context.Context, r *report.BalanceRequest, background bool,
 ) (*cassandraRun, error) {
-	if is, err := orchestrate.IsCassandra(ctx, b.c.Node()); !is {
+	if is, err := orchestrate.IsCassandra(ctx, b.c.AnyNode()); !is {
 		return nil, err
 	}
 	if background || r.LoadMax != 0 || b.goal.Cleanup == balance.CleanupDeferred {

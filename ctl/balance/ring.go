@@ -85,7 +85,7 @@ func (s *source) ring(cmd *cobra.Command, c *cli.Context, g *balance.Goal) (*bal
 			return nil, err
 		}
 	} else if !s.given() {
-		if err := measureCassandra(cmd.Context(), c.Node(), r, g, cmd.Name() != "run"); err != nil {
+		if err := measureCassandra(cmd.Context(), c.AnyNode(), r, g, cmd.Name() != "run"); err != nil {
 			return nil, err
 		}
 	}
@@ -125,27 +125,28 @@ func (s *source) read(ctx context.Context, c *cli.Context, by string) (_ *balanc
 		}
 		return paste.Parse(string(data), paste.Options{RF: s.rf})
 	case s.contact != "":
-		password, err := c.Password()
-		if err != nil {
-			return nil, err
-		}
-		login := cqlring.Login{User: c.Access.Username, Password: password}
-		if login.Dial, err = c.CQLDialer(c.TLSOptions()); err != nil {
-			return nil, err
-		}
 		address := s.contact
 		if _, _, err := net.SplitHostPort(address); err != nil {
 			address = net.JoinHostPort(strings.Trim(address, "[]"), "9042")
+		}
+		credentials, err := c.GivenCQL(ctx, address)
+		if err != nil {
+			return nil, err
+		}
+		login := cqlring.Login{User: credentials.Username, Password: credentials.Password}
+		if login.Dial, err = c.CQLDialer(credentials.TLS); err != nil {
+			return nil, err
 		}
 		if s.load, err = cqlring.ReadLoad(ctx, cqlring.Dial(login), address); err != nil {
 			return nil, err
 		}
 		return cqlring.ReadRing(ctx, cqlring.Dial(login), address, s.load == nil && by != balance.MeasureTokens)
 	}
-	if s.load, err = live.Measure(ctx, c.Node(), by); err != nil {
+	c.Announce(ctx)
+	if s.load, err = live.Measure(ctx, c.AnyNode(), by); err != nil {
 		return nil, err
 	}
-	return live.Ring(ctx, c.Node())
+	return live.Ring(ctx, c.AnyNode())
 }
 
 // setSizes applies --sizes to the ring. By default it uses the most accurate sizes available.

@@ -148,6 +148,8 @@ func (b *balancing) runWith(cmd *cobra.Command, o *runOptions) error {
 	case b.source.sizes != "":
 		return cli.Usagef("--sizes: a Helenus cluster measures its own sizes; choose what to balance with --by")
 	}
+	b.c.Announce(ctx)
+
 	// A new run replaces one that cannot be read, and reports any other error.
 	if run, err := operation.BalanceStatus.Ask(ctx, b.c.Node(), report.Empty{}); err == nil && !run.State.Over() {
 		if !b.asksFor(&run, o) {

@@ -48,20 +48,20 @@ func protectNegativeNumbers(root *cobra.Command, args []string) []string {
 	return slices.Concat(kept, []string{"--"}, moved)
 }
 
-// splitHost moves the port of --host, if it has one, to --port.
-func (c *Context) splitHost(flags *pflag.FlagSet) error {
+// splitHost moves the port of --host to --port, and reports whether it had one.
+func (c *Context) splitHost(flags *pflag.FlagSet) (hasPort bool, _ error) {
 	host, text, err := net.SplitHostPort(c.Host)
 	if err != nil && !strings.Contains(c.Host, "/") {
 		c.Host = strings.Trim(c.Host, "[]")
-		return nil
+		return false, nil
 	}
 	port, err := strconv.ParseUint(text, 10, 16)
 	switch {
 	case err != nil:
-		return Usagef("--host must be HOST or HOST:PORT, not %q", c.Host)
+		return false, Usagef("--host must be HOST or HOST:PORT, not %q", c.Host)
 	case flags.Changed("port") && int(port) != c.Port:
-		return Usagef("--host %s and --port %d name different ports", c.Host, c.Port)
+		return false, Usagef("--host %s and --port %d name different ports", c.Host, c.Port)
 	}
 	c.Host, c.Port = host, int(port)
-	return nil
+	return true, nil
 }

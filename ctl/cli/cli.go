@@ -16,6 +16,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -59,7 +60,7 @@ type Env struct {
 	// NameOf returns the host name of an address, or the address if it has none. It defaults to reverse DNS.
 	NameOf func(address string) string
 
-	member    string // if set, the node at --host relays every operation to this member (host ID or address)
+	member    string // if set, gateway relays every operation to the member with this host ID
 	forceJSON bool   // the output is collected into a JSON or YAML list by onMembers
 	// gateway, if set, is the node at --host. onMembers passes it on, so that a password is read only once.
 	gateway     operation.Node
@@ -91,6 +92,9 @@ type Context struct {
 	names   map[string]string // cache of NameOf
 	cluster string            // --cluster
 	ssh     string            // if set, the admin API is reached through this ssh destination
+	route   *route            // nil unless the command uses a cluster of ctl.yaml
+
+	isAnnounced atomic.Bool // the cluster and the node have been named
 }
 
 // Run executes the command line in env.Args, prints any error to env.Err, and returns the exit code.
@@ -102,7 +106,11 @@ func Run(ctx context.Context, env Env, modules ...Module) int {
 	defer env.connections.close()
 	root, args := Build(env, modules...)
 	root.SetArgs(args)
-	return reportResult(env.Err, root.ExecuteContext(ctx), out)
+	code := reportResult(env.Err, root.ExecuteContext(ctx), out)
+	if note := env.connections.lastNote(); code != ExitOK && note != "" {
+		fmt.Fprintf(env.Err, "ctl: %s\n", SingleLine(note))
+	}
+	return code
 }
 
 // Build returns the command tree, and env.Args as rewritten by the modules. It executes nothing.

@@ -2,17 +2,12 @@ package cli
 
 import (
 	"cmp"
-	"context"
-	"net"
-	"net/netip"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"helenus/ctl/adminclient"
 	"helenus/ctl/cli/ctlconfig"
 )
 
@@ -35,7 +30,8 @@ func (c *Context) ConfigFile() (*ctlconfig.File, error) {
 func (c *Context) ApplyConfig(cmd *cobra.Command) error {
 	words := strings.Fields(cmd.CommandPath())[1:]
 	if len(words) == 0 || slices.Contains(localCommands, words[0]) {
-		return nil
+		_, err := c.splitHost(cmd.Flags())
+		return err
 	}
 	f, err := c.ConfigFile()
 	if err != nil {
@@ -46,38 +42,63 @@ func (c *Context) ApplyConfig(cmd *cobra.Command) error {
 	}); key != "" {
 		return Usagef("%s: %s is not a ctl flag", f.Path, key)
 	}
-	name := cmp.Or(c.cluster, c.Getenv("CTL_CLUSTER"))
-	chosen, err := f.Cluster(name)
+
+	// Only the command line and the variables name a node, and they decide whether the cluster's entry applies.
+	given := map[string]bool{}
+	cmd.Flags().Visit(func(flag *pflag.Flag) { given[flag.Name] = true })
+	fromVariable := func(flag *pflag.Flag) (from, value string, ok bool) {
+		from, value = c.variable(words, cmd, flag)
+		return from, value, value != ""
+	}
+	if err := setFlags(cmd.Flags(), given, fromVariable); err != nil {
+		return err
+	}
+	hasPort, err := c.splitHost(cmd.Flags())
 	if err != nil {
-		return Usagef("%v", err)
+		return err
 	}
-	if name == "" && chosen != nil && c.bypasses(chosen, cmd) {
-		chosen = nil
+	given["port"] = given["port"] || hasPort
+
+	r, err := c.selectCluster(cmd.Context(), f, cmp.Or(c.cluster, c.Getenv("CTL_CLUSTER")), given)
+	if err != nil {
+		return err
 	}
-	var failed error
-	cmd.Flags().VisitAll(func(flag *pflag.Flag) {
-		if flag.Changed || failed != nil || overridden(cmd.Flags(), flag.Name) {
+	var chosen *ctlconfig.Cluster
+	if r != nil {
+		chosen = r.cluster
+	}
+	fromFile := func(flag *pflag.Flag) (from, value string, ok bool) {
+		value, ok = f.Flag(chosen, words, flag.Name)
+		return f.Path, value, ok
+	}
+	if err := setFlags(cmd.Flags(), given, fromFile); err != nil {
+		return err
+	}
+	if _, err := c.splitHost(cmd.Flags()); err != nil {
+		return err
+	}
+	return c.useCluster(cmd.Context(), r)
+}
+
+// setFlags sets the flags that are not given yet to the values that lookup finds, and adds them to given.
+func setFlags(
+	flags *pflag.FlagSet, given map[string]bool, lookup func(*pflag.Flag) (from, value string, ok bool),
+) (failed error) {
+	flags.VisitAll(func(flag *pflag.Flag) {
+		if given[flag.Name] || failed != nil || overridden(flags, flag.Name) {
 			return
 		}
-		from, value := c.variable(words, cmd, flag)
-		if value == "" {
-			from = f.Path
-			var ok bool
-			if value, ok = f.Flag(chosen, words, flag.Name); !ok {
-				return
-			}
+		from, value, ok := lookup(flag)
+		if !ok {
+			return
 		}
+
+		given[flag.Name] = true
 		// FlagSet.Set would mark the flag as given on the command line.
 		if err := flag.Value.Set(value); err != nil {
 			failed = Usagef("%s: --%s %s: %v", from, flag.Name, value, err)
 		}
 	})
-	if failed == nil {
-		failed = c.splitHost(cmd.Flags())
-	}
-	if failed == nil && chosen != nil {
-		failed = c.useCluster(chosen, cmd)
-	}
 	return failed
 }
 
@@ -118,64 +139,4 @@ func hasFlag(root *cobra.Command, command []string, flag string) bool {
 	}
 	return cmd.Flags().Lookup(flag) != nil || cmd.PersistentFlags().Lookup(flag) != nil ||
 		cmd.InheritedFlags().Lookup(flag) != nil
-}
-
-// useCluster directs requests to the cluster's configured address. If --host was given, it then names a member to which
-// that node relays them.
-func (c *Context) useCluster(chosen *ctlconfig.Cluster, cmd *cobra.Command) error {
-	host, port := entryPoint(chosen)
-	if cmd.Flags().Changed("host") && c.member == "" {
-		c.member = c.Host
-		if chosen.SSH == "" { // otherwise names may mean something else at the other end
-			c.member = memberName(cmd.Context(), c.Host, host)
-		}
-	}
-	var err error
-	if c.Port, err = strconv.Atoi(port); err != nil {
-		return Usagef("invalid address for cluster %s: %v", chosen.Name, err)
-	}
-	c.Host, c.ssh = host, chosen.SSH
-	return nil
-}
-
-// entryPoint returns the address of the admin API through which a cluster is reached.
-func entryPoint(cluster *ctlconfig.Cluster) (host, port string) {
-	if host, port, err := net.SplitHostPort(cluster.Address); err == nil {
-		return host, port
-	}
-	return cmp.Or(cluster.Address, defaultHost), strconv.Itoa(defaultPort)
-}
-
-// memberName translates --host for the node at entry, which knows its peers only by IP address and host ID. It returns
-// "" if --host means that node itself.
-func memberName(ctx context.Context, host, entry string) string {
-	if address, near := adminclient.OwnAddress(ctx, host); near {
-		// The node of a machine also listens on 127.0.0.1, unless several nodes share the loopback interface.
-		own, _ := adminclient.OwnAddress(ctx, entry)
-		if address == own || (address.String() == defaultHost && own.IsValid() && !own.IsLoopback()) {
-			return ""
-		}
-		return address.String()
-	}
-	found, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
-	if err != nil {
-		return host // a host ID, or a mistake that the node will report
-	}
-	return slices.MinFunc(found, func(a, b netip.Addr) int { return a.Unmap().Compare(b.Unmap()) }).Unmap().String()
-}
-
-// bypasses reports whether the command is for a loopback address, while the cluster is reached through another machine.
-// Scripts on a node say -h localhost, or nothing at all to nodetool, and must not end up at a different node because
-// someone has run ctl login there.
-func (c *Context) bypasses(cluster *ctlconfig.Cluster, cmd *cobra.Command) bool {
-	if cluster.SSH != "" || (!cmd.Flags().Changed("host") && !c.AsNodetool()) {
-		return false
-	}
-	host, _, _ := net.SplitHostPort(c.Host) // empty if there is no port
-	if address, _ := adminclient.OwnAddress(cmd.Context(), cmp.Or(host, c.Host)); !address.IsLoopback() {
-		return false
-	}
-	entry, _ := entryPoint(cluster)
-	_, near := adminclient.OwnAddress(cmd.Context(), entry)
-	return !near
 }

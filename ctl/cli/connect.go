@@ -36,6 +36,7 @@ type Access struct {
 	password string
 	ssl      *pflag.Flag
 	once     sync.Once // reads the password
+	read     string    // the password from the file or the prompt
 	err      error     // of reading it
 }
 
@@ -56,34 +57,45 @@ func (a *Access) addFlags(flags *pflag.FlagSet) {
 	a.ssl = flags.Lookup("ssl")
 }
 
-// TLSOptions returns the TLS flags. Naming a file turns TLS on, unless the command line has --ssl=false.
-func (c *Context) TLSOptions() TLSOptions {
-	o := c.Access.TLS
-	if !o.Enabled && c.Access.ssl != nil && c.Access.ssl.Changed {
+// RefusesTLS reports whether the command line has --ssl=false.
+func (a *Access) RefusesTLS() bool { return !a.TLS.Enabled && a.ssl != nil && a.ssl.Changed }
+
+// hasPassword reports whether a flag, a variable or ctl.yaml gives a password.
+func (a *Access) hasPassword() bool { return a.password+a.PasswordFile != "" }
+
+// tlsOptions returns the TLS flags. Naming a file turns TLS on, unless the command line has --ssl=false.
+func (c *Context) tlsOptions() TLSOptions {
+	if c.Access.RefusesTLS() {
 		return TLSOptions{}
 	}
+	o := c.Access.TLS
 	o.Enabled = o.Enabled || o.CAFile+o.CertFile+o.KeyFile != ""
 	return o
 }
 
-// Password returns the password of --username: from --password, from --password-file, or from a prompt if ctl runs in a
-// terminal. It is empty if there is none of these.
-func (c *Context) Password() (string, error) {
+// password returns the password of a user: from --password, from --password-file, or from a prompt if ctl runs in a
+// terminal. It is empty if there is none of these. It is never that of a stored login.
+func (c *Context) password(username string) (string, error) {
 	a := &c.Access
+	if a.password != "" || (username == "" && a.PasswordFile == "") {
+		return a.password, nil
+	}
 	a.once.Do(func() {
 		switch {
-		case a.password != "":
 		case a.PasswordFile != "":
 			var err error
-			if a.password, err = c.ReadPassword(a.PasswordFile, a.Username); err != nil {
+			if a.read, err = c.ReadPassword(a.PasswordFile, username); err != nil {
 				a.err = Usagef("--password-file: %v", err)
 			}
-		case a.Username != "" && isTerminal(c.In) && isTerminal(escape.Raw(c.Err)):
-			a.password, a.err = c.prompt("Password of " + a.Username + ": ")
+		case isTerminal(c.In) && isTerminal(escape.Raw(c.Err)):
+			a.read, a.err = c.prompt("Password of " + username + ": ")
 		}
 	})
-	return a.password, a.err
+	return a.read, a.err
 }
+
+// GivenCredentials returns the credentials of the global flags, without those of a stored login.
+func (c *Context) GivenCredentials() (Credentials, error) { return c.credentials(false) }
 
 // ReadPassword returns a user's password from a file in the format of --password-file.
 func (c *Context) ReadPassword(file, username string) (string, error) {
@@ -135,37 +147,61 @@ func (c *Context) prompt(text string) (string, error) {
 	return line, nil
 }
 
-// Node returns a client for the node that the global flags and ctl.yaml select. It does not connect yet.
-func (c *Context) Node() operation.Node {
-	n := c.gateway
-	if n == nil {
+// Node returns a client for what the global flags and ctl.yaml select. It does not connect yet. With a cluster of
+// ctl.yaml and without --host, each request goes where its operation belongs; see route.
+func (c *Context) Node() operation.Node { return c.node(byOperation) }
+
+// AnyNode is Node for a command about the whole cluster: without --host, any member may answer its reading requests.
+func (c *Context) AnyNode() operation.Node { return c.node(onlyChanges) }
+
+// Target is Node for a command that prepares to change one node. All its requests go where that change would go, or
+// fail as it would.
+func (c *Context) Target() operation.Node { return c.node(everything) }
+
+func (c *Context) node(s scope) operation.Node {
+	var n operation.Node
+	switch {
+	case c.gateway != nil:
+		n = Member(c.gateway, c.member)
+	case c.route != nil:
+		n = c.forOutput(routedNode{route: c.route, scope: s})
+	default:
 		n = c.NodeAt(c.Address())
 	}
-	if c.member != "" {
-		return Member(n, c.member)
-	}
-	return n
+	return announcingNode{c, n, s}
 }
 
-// UsesSSH reports whether the nodes are reached through an ssh host.
-func (c *Context) UsesSSH() bool { return c.ssh != "" }
+// UsesCluster reports whether the command is for a cluster of ctl.yaml.
+func (c *Context) UsesCluster() bool { return c.route != nil }
+
+// ReachesDirectly reports whether Client can connect to the member at host:port without an ssh host, and log in there.
+func (c *Context) ReachesDirectly(address string) bool {
+	return c.ssh == "" && (!c.hasLogin() || c.isCovered(address))
+}
 
 // Address returns --host and --port as one address.
 func (c *Context) Address() string { return net.JoinHostPort(c.Host, strconv.Itoa(c.Port)) }
 
 // NodeAt returns a client for the admin API of Helenus, or the JMX server of Cassandra, at host:port. It has the
 // credentials of the global flags, and is valid until the command ends.
-func (c *Context) NodeAt(address string) operation.Node {
+func (c *Context) NodeAt(address string) operation.Node { return c.forOutput(c.exactNodeAt(address)) }
+
+func (c *Context) forOutput(n operation.Node) operation.Node {
 	if c.Output == "json" || c.Output == "yaml" {
-		return c.exactNodeAt(address)
+		return n
 	}
-	return textNode{c.exactNodeAt(address)}
+	return textNode{n}
 }
 
-func (c *Context) exactNodeAt(address string) operation.Node {
+// socketNode returns a client that acts as the operating system user on the node of this machine at host:port.
+func (c *Context) socketNode(address string) operation.Node {
 	if c.Dial != nil {
 		return c.Dial(address)
 	}
+	return adminclient.New(address).With(adminclient.Options{Dial: adminclient.DialSocketOrPort})
+}
+
+func (c *Context) exactNodeAt(address string) operation.Node {
 	s := c.connections
 	s.mu.Lock()
 	n := s.nodes[address]
@@ -184,10 +220,16 @@ func (c *Context) exactNodeAt(address string) operation.Node {
 }
 
 func (c *Context) newNode(address string) (operation.Node, error) {
+	if c.Dial != nil {
+		return c.Dial(address), nil
+	}
 	if c.Access.JMX {
 		return c.cassandraAt(address)
 	}
 	client, err := c.Client(address)
+	if c.isCovered(address) {
+		return client, err // only Helenus has logins
+	}
 	return &detector{helenus: client,
 		cassandra: sync.OnceValues(func() (*jmxadmin.Node, error) { return c.cassandraAt(address) })}, err
 }
@@ -197,42 +239,63 @@ func (c *Context) newNode(address string) (operation.Node, error) {
 // A user who has named a role or a client certificate acts as that role, over TCP. Anyone else acts as their operating
 // system user, over the Unix socket if the node has one on this machine or on the ssh host.
 func (c *Context) Client(address string) (*adminclient.Client, error) {
-	a, o := &c.Access, c.TLSOptions()
-	host, _, _ := net.SplitHostPort(address)
-	_, near := adminclient.OwnAddress(context.Background(), host)
-	named := a.Username != "" || o.CertFile+o.KeyFile != ""
-	local := near || a.Socket != "" || (c.ssh != "" && !o.Enabled)
+	cr, err := c.credentials(c.isCovered(address))
+	if err != nil {
+		return nil, err
+	}
+
+	a := &c.Access
+	named := cr.Username != "" || cr.TLS.CertFile+cr.TLS.KeyFile != ""
+	local := isOwn(address) || a.Socket != "" || (c.ssh != "" && !cr.TLS.Enabled)
 	switch {
 	case named && a.Socket != "":
 		return nil, Usagef("--socket logs in as your operating system user; omit --username and --usercert")
-	case a.Username == "" && a.password+a.PasswordFile != "":
+	case cr.Username == "" && a.hasPassword():
 		return nil, Usagef("a password needs a role; add --username")
 	case !named && local:
 		return c.localClient(address), nil
 	}
-	options := adminclient.Options{Username: a.Username, Dial: adminclient.DialPort}
+	return c.clientWith(address, cr)
+}
+
+// isCovered reports whether a stored login applies to the admin API at host:port.
+func (c *Context) isCovered(address string) bool {
+	return c.hasLogin() && c.route.login.covers(context.Background(), address, adminAddresses)
+}
+
+// isOwn reports whether a host:port is on this machine.
+func isOwn(address string) bool {
+	host, _, _ := net.SplitHostPort(address)
+	_, own := adminclient.OwnAddress(context.Background(), host)
+	return own
+}
+
+// clientWith returns a client for an admin port.
+func (c *Context) clientWith(address string, cr Credentials) (*adminclient.Client, error) {
+	options := adminclient.Options{Username: cr.Username, Password: cr.Password, Dial: adminclient.DialPort}
 	if c.ssh != "" {
 		options.Dial = sshForward(c.ssh)
 	}
+
 	// A password never crosses the network in plaintext.
-	o.Enabled, o.VerifyName = o.Enabled || (a.Username != "" && !near), true
+	cr.TLS.Enabled = cr.TLS.Enabled || (cr.Username != "" && !isOwn(address))
+	cr.TLS.VerifyName = true
 	var err error
-	if options.TLS, err = o.Config(c.Getenv); err != nil {
+	if options.TLS, err = cr.TLS.Config(c.Getenv); err != nil {
 		return nil, err
 	}
-	if options.Password, err = c.requiredPassword(); err != nil {
+	if err := cr.checkPassword(); err != nil {
 		return nil, err
 	}
 	return adminclient.New(address).With(options), nil
 }
 
-// requiredPassword is Password, but fails if --username has none.
-func (c *Context) requiredPassword() (string, error) {
-	password, err := c.Password()
-	if err == nil && c.Access.Username != "" && password == "" {
-		err = Usagef("no password for %s; use --password-file or --password", c.Access.Username)
+// checkPassword fails if there is a user without a password.
+func (cr Credentials) checkPassword() error {
+	if cr.Username != "" && cr.Password == "" {
+		return Usagef("no password for %s; use --password-file or --password", cr.Username)
 	}
-	return password, err
+	return nil
 }
 
 // localClient returns a client that acts as the operating system user.
@@ -254,13 +317,20 @@ func socketDialer(path string) adminclient.Dialer {
 	}
 }
 
-// CQLDialer returns a function that opens CQL connections as o says, or nil if they are plaintext.
+// CQLDialer returns a function that opens CQL connections as o says, or nil if they are plain TCP to any address.
 func (c *Context) CQLDialer(o TLSOptions) (func(ctx context.Context, address string) (net.Conn, error), error) {
 	config, err := o.Config(c.Getenv)
-	if config == nil {
+	if err != nil || (config == nil && o.OnlyTo == "") {
 		return nil, err
 	}
 	return func(ctx context.Context, address string) (net.Conn, error) {
+		if o.OnlyTo != "" && address != o.OnlyTo {
+			return nil, fmt.Errorf("the stored login has no TLS, so it works only for %s; pass --username and "+
+				"--password-file", o.OnlyTo)
+		}
+		if config == nil {
+			return new(net.Dialer).DialContext(ctx, "tcp", address)
+		}
 		return (&tls.Dialer{Config: config}).DialContext(ctx, "tcp", address)
 	}, nil
 }

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"io"
+	"net"
 	"os"
 	"strings"
 
@@ -13,39 +14,67 @@ import (
 
 // CQLAccess says how to open a CQL connection.
 type CQLAccess struct {
-	Address            string // empty unless FindCQL has set it
-	TLS                TLSOptions
-	Username, Password string
+	Address string
+	Credentials
 }
 
-// GivenCQL returns the access that the global flags and ctl.yaml specify.
-func (c *Context) GivenCQL() (CQLAccess, error) {
-	password, err := c.Password()
-	return CQLAccess{TLS: c.TLSOptions(), Username: c.Access.Username, Password: password}, err
-}
-
-// FindCQL is GivenCQL, completed by the node at --host with its address, its need for TLS and its CA. On the machine of
-// a new cluster's first node, a user who can read the initial superuser's password also logs in with that.
-func (c *Context) FindCQL(ctx context.Context) (CQLAccess, error) {
-	access, err := c.GivenCQL()
-	if err != nil {
-		return access, err
+// GivenCQL returns the credentials for connections to some contact points, each given as host:port. They are those of
+// the global flags, and of the stored login only if all contact points are members of its cluster.
+func (c *Context) GivenCQL(ctx context.Context, contacts ...string) (Credentials, error) {
+	if !c.hasLogin() || !c.route.login.stored.HasCredentials() || len(contacts) == 0 {
+		return c.credentials(false)
 	}
-	n, ready, err := c.askReady(ctx)
-	if err != nil {
-		return access, err
-	}
-	access.Address = ready.CQLAddress
-	if ready.CQLRequiresTLS && (c.Access.ssl == nil || !c.Access.ssl.Changed) {
-		access.TLS.Enabled = true
-	}
-	if access.TLS.Enabled && access.TLS.CAFile+c.Getenv("SSL_CERTFILE") == "" {
-		// Without the cluster's CA, the system's CAs apply, and a failed handshake names the remedy.
-		certificates, err := operation.Verified(operation.Certificates).Ask(ctx, n, report.Empty{})
-		if err == nil && certificates.Trusted != "" {
-			access.TLS.CA = []byte(certificates.Trusted)
+	for _, address := range contacts {
+		// If the cluster cannot be asked, the stored members decide.
+		_, isMember, _ := c.route.findMember(ctx, address, "", cqlAddresses)
+		if !isMember || !c.route.login.covers(ctx, address, cqlAddresses) {
+			c.noteNonMember(address)
+			return c.credentials(false)
 		}
 	}
+	return c.memberCQL(contacts[0])
+}
+
+// memberCQL returns the credentials for a member's CQL address that the stored login covers.
+func (c *Context) memberCQL(address string) (Credentials, error) {
+	cr, err := c.credentials(true)
+	if cr.isStored && c.route.login.isLocalOnly() {
+		cr.TLS.OnlyTo = address // a client goes on to the other members, which nothing would verify
+	}
+	return cr, err
+}
+
+// NodeCQL returns the CQL address of the node at --host, or of any member without that flag, and the credentials for it.
+func (c *Context) NodeCQL(ctx context.Context) (CQLAccess, error) {
+	_, ready, err := c.askReady(ctx)
+	if err != nil {
+		return CQLAccess{}, err
+	}
+	cr, err := c.reportedCQL(ctx, ready.CQLAddress)
+	return CQLAccess{ready.CQLAddress, cr}, err
+}
+
+// FindCQL is NodeCQL, completed by the node with its need for TLS and its CA. On the machine of a new cluster's first
+// node, a user who can read the initial superuser's password also logs in with that.
+func (c *Context) FindCQL(ctx context.Context) (CQLAccess, error) {
+	n, ready, err := c.askReady(ctx)
+	if err != nil {
+		return CQLAccess{}, err
+	}
+	access := CQLAccess{Address: ready.CQLAddress}
+	if access.Credentials, err = c.reportedCQL(ctx, ready.CQLAddress); err != nil {
+		return CQLAccess{}, err
+	}
+
+	if ready.CQLRequiresTLS && !c.Access.RefusesTLS() {
+		access.TLS.Enabled = true
+	}
+	hasTrust := access.TLS.IgnoreVariables || access.TLS.CAFile != ""
+	if access.TLS.Enabled && !hasTrust && (access.isStored || c.Getenv("SSL_CERTFILE") == "") {
+		access.TLS.CA = c.reportedCA(ctx, n)
+		access.TLS.IgnoreVariables = access.isStored
+	}
+
 	hasLogin := access.Username+access.TLS.CertFile+access.TLS.KeyFile != ""
 	if hasLogin || !c.NodeIsLocal(ctx) {
 		return access, nil
@@ -58,6 +87,38 @@ func (c *Context) FindCQL(ctx context.Context) (CQLAccess, error) {
 		}
 	}
 	return access, nil
+}
+
+// reportedCQL returns the credentials for the CQL address that the selected node has reported as its own.
+func (c *Context) reportedCQL(ctx context.Context, address string) (Credentials, error) {
+	if !c.hasLogin() {
+		return c.credentials(false)
+	}
+	if !c.route.login.isLocalOnly() {
+		return c.memberCQL(address)
+	}
+
+	host, _, _ := net.SplitHostPort(address)
+	_, isOwn := adminclient.OwnAddress(ctx, host)
+	isLoginNode := c.route.named == nil || c.route.named.address == c.route.entry
+	if !isOwn || !isLoginNode {
+		c.noteNonMember(address)
+		return c.credentials(false)
+	}
+	return c.memberCQL(address)
+}
+
+// reportedCA returns the CA of a cluster that manages its certificates. Without it, the system's CAs apply, and a
+// failed handshake names the remedy.
+func (c *Context) reportedCA(ctx context.Context, n operation.Node) []byte {
+	if c.hasLogin() && c.route.login.isLocalOnly() {
+		n = c.socketNode(c.route.entry)
+	}
+	id, err := operation.Verified(operation.Identity).Ask(ctx, n, report.Empty{})
+	if err != nil || id.CA == "" {
+		return nil
+	}
+	return []byte(id.CA)
 }
 
 // firstPassword returns the initial superuser's password from a node's directory, or "" if it cannot be read.
@@ -73,28 +134,31 @@ func firstPassword(dir string) string {
 	return strings.TrimSpace(string(text))
 }
 
-// CQLAddress returns the address at which the node at --host serves clients.
-func (c *Context) CQLAddress(ctx context.Context) (string, error) {
-	_, ready, err := c.askReady(ctx)
-	return ready.CQLAddress, err
-}
-
 // askReady asks the node at --host whether it serves, and returns the client that was used. On the node's own machine
-// it asks without credentials first, because those that were given for CQL need not suit the admin port.
+// it asks without credentials first, because those that were given for CQL need not suit the admin port. A stored login
+// does, and what an unverified port says must not direct its password.
 func (c *Context) askReady(ctx context.Context) (operation.Node, report.Ready, error) {
-	if c.isOwnHost(ctx) {
+	if c.isOwnHost(ctx) && !c.hasLogin() {
 		var n operation.Node = c.localClient(c.Address())
-		if c.member != "" {
-			n = Member(n, c.member)
+		if member := c.relayedTo(); member != "" {
+			n = Member(n, member)
 		}
 		ready, err := operation.Ready.Ask(ctx, n, report.Empty{})
 		if report.KindOf(err) != report.Unauthenticated {
 			return n, ready, err
 		}
 	}
-	n := c.Node()
+	n := c.AnyNode()
 	ready, err := operation.Ready.Ask(ctx, n, report.Empty{})
 	return n, ready, err
+}
+
+// relayedTo returns the name under which --host is a member of the selected cluster, or "".
+func (c *Context) relayedTo() string {
+	if c.route == nil || c.route.named == nil {
+		return ""
+	}
+	return c.route.named.name
 }
 
 // isOwnHost reports whether --host is an address of this machine.
@@ -105,5 +169,5 @@ func (c *Context) isOwnHost(ctx context.Context) bool {
 
 // NodeIsLocal reports whether the selected node is on this machine.
 func (c *Context) NodeIsLocal(ctx context.Context) bool {
-	return c.isOwnHost(ctx) && c.ssh == "" && c.member == ""
+	return c.isOwnHost(ctx) && c.ssh == "" && c.relayedTo() == ""
 }

@@ -84,6 +84,20 @@ type connections struct {
 	mu        sync.Mutex
 	nodes     map[string]operation.Node
 	cassandra []*jmxadmin.Node
+	whyNot    string // why the stored login was not used
+}
+
+// note records why the stored login is not used. That is printed only if the command fails.
+func (s *connections) note(whyNot string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.whyNot = whyNot
+}
+
+func (s *connections) lastNote() string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.whyNot
 }
 
 func newConnections() *connections { return &connections{nodes: map[string]operation.Node{}} }
@@ -99,13 +113,17 @@ func (s *connections) close() {
 // With --jmx it trusts the node as nodetool does: it does not check the name in the certificate, and it sends the
 // password even without TLS. Otherwise the rules for a Helenus node apply.
 func (c *Context) cassandraAt(address string) (*jmxadmin.Node, error) {
-	j, o := JMX{Address: address, SSH: c.ssh, Username: c.Access.Username, guarded: !c.Access.JMX}, c.TLSOptions()
-	o.VerifyName = j.guarded
-	var err error
-	if j.TLS, err = o.Config(c.Getenv); err != nil {
+	cr, err := c.credentials(false) // a stored login is never that of a JMX server
+	if err != nil {
 		return nil, err
 	}
-	if j.Password, err = c.requiredPassword(); err != nil {
+	if err := cr.checkPassword(); err != nil {
+		return nil, err
+	}
+
+	j := JMX{Address: address, SSH: c.ssh, Username: cr.Username, Password: cr.Password, guarded: !c.Access.JMX}
+	cr.TLS.VerifyName = j.guarded
+	if j.TLS, err = cr.TLS.Config(c.Getenv); err != nil {
 		return nil, err
 	}
 	n := j.Node()

@@ -22,6 +22,10 @@ type TLSOptions struct {
 	VerifyName  bool   // check the host name even with CAFile, which cqlsh does not do
 	ServerName  string // the name to check instead of the host's
 	FlagName    string // the flag to name in errors; defaults to cqlsh's flags
+	// IgnoreVariables keeps $SSL_CERTFILE and $SSL_VALIDATE from changing the trust of a stored login.
+	IgnoreVariables bool
+	// OnlyTo, if set, is the only host:port that CQLDialer connects to, with or without TLS.
+	OnlyTo string
 	// Files has the contents of the files above, after Embed.
 	Files map[string][]byte
 }
@@ -31,7 +35,8 @@ func (o *TLSOptions) Embed(getenv func(string) string) (err error) {
 	if !o.Enabled {
 		return nil
 	}
-	o.CAFile, o.Files = cmp.Or(o.CAFile, getenv("SSL_CERTFILE")), map[string][]byte{}
+	o.CAFile = o.caFile(getenv)
+	o.Files = map[string][]byte{}
 	for _, name := range []string{o.CAFile, o.CertFile, o.KeyFile} {
 		if name != "" && err == nil {
 			o.Files[name], err = os.ReadFile(name)
@@ -40,8 +45,15 @@ func (o *TLSOptions) Embed(getenv func(string) string) (err error) {
 	return err
 }
 
+func (o *TLSOptions) caFile(getenv func(string) string) string {
+	if o.IgnoreVariables {
+		return o.CAFile
+	}
+	return cmp.Or(o.CAFile, getenv("SSL_CERTFILE"))
+}
+
 // Config returns the TLS configuration, or nil if TLS is disabled. Like cqlsh, it skips verification if $SSL_VALIDATE
-// is "false".
+// is "false", except with VerifyName or IgnoreVariables.
 func (o *TLSOptions) Config(getenv func(string) string) (*tls.Config, error) {
 	if !o.Enabled {
 		if o.CAFile+o.CertFile+o.KeyFile != "" {
@@ -59,9 +71,10 @@ func (o *TLSOptions) Config(getenv func(string) string) (*tls.Config, error) {
 		}
 		c.Certificates = []tls.Certificate{pair}
 	}
-	CAFile := cmp.Or(o.CAFile, getenv("SSL_CERTFILE"))
+	CAFile := o.caFile(getenv)
+	mustVerify := o.VerifyName || o.IgnoreVariables
 	switch {
-	case strings.EqualFold(getenv("SSL_VALIDATE"), "false"):
+	case !mustVerify && strings.EqualFold(getenv("SSL_VALIDATE"), "false"):
 		c.InsecureSkipVerify = true
 	case CAFile != "" || o.CA != nil:
 		text, err := o.CA, error(nil)

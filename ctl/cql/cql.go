@@ -99,9 +99,9 @@ func cqlAccess(ctx context.Context, c *cli.Context, args []string) (cli.CQLAcces
 	if host == "" {
 		return c.FindCQL(ctx)
 	}
-	access, err := c.GivenCQL()
-	access.Address = net.JoinHostPort(host, port)
-	return access, err
+	address := net.JoinHostPort(host, port)
+	credentials, err := c.GivenCQL(ctx, address)
+	return cli.CQLAccess{Address: address, Credentials: credentials}, err
 }
 
 // runShell runs the shell. Unless it is interactive, a failed statement makes the command fail.

@@ -160,7 +160,7 @@ the exit code is 2.`,
 
 // findSources returns the directory of the cluster-wide reports, and one for each selected node.
 func findSources(ctx context.Context, c *cli.Context, selection *cli.Selection, items []item) ([]source, error) {
-	gateway := c.Node()
+	gateway := c.AnyNode()
 	sources := []source{{"cluster", gateway, clusterItems()}}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()

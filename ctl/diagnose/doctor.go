@@ -84,7 +84,7 @@ the check could not run. A node that does not respond is a critical finding.`,
 
 // diagnose asks the node at --host for a diagnosis. If that node cannot make one, that is the only finding.
 func diagnose(ctx context.Context, c *cli.Context) (report.Diagnosis, error) {
-	d, err := ask(ctx, c.Node(), operation.Doctor, report.Empty{})
+	d, err := ask(ctx, c.AnyNode(), operation.Doctor, report.Empty{})
 	if !unavailable(err) {
 		return d, err
 	}

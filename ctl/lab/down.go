@@ -74,6 +74,9 @@ func runDown(ctx context.Context, c *cli.Context, f *upFlags) error {
 			return err
 		}
 	}
+	if !f.single() && len(nodes) > 0 {
+		retire(c, nodes[0].at)
+	}
 	return showDown(c, l, nodes, downMessage(c, f, l, len(ending)))
 }
 

@@ -1,9 +1,9 @@
 // Package lab implements ctl up and ctl down, which run a cluster of helenus-agent processes on this machine.
 //
 // A lab is a directory with one subdirectory per node, holding its configuration, data, log and PID file. That
-// directory is the only state: each command reconstructs the lab from it, while holding a file lock. ctl up first plans
-// and validates everything (plan.go), then writes configurations and starts processes (up.go), then waits for the
-// cluster to form (wait.go).
+// directory is the only state, apart from an entry in ctl.yaml (register.go): each command reconstructs the lab from
+// it, while holding a file lock. ctl up first plans and validates everything (plan.go), then writes configurations and
+// starts processes (up.go), then waits for the cluster to form (wait.go).
 package lab
 
 import (

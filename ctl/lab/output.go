@@ -49,7 +49,7 @@ func (n *upNode) report(state string) labNodeReport {
 }
 
 // showUp prints the state of the lab, or with dry set, the state that it would reach.
-func showUp(c *cli.Context, l lab, nodes []*upNode, dry bool) error {
+func showUp(c *cli.Context, l lab, nodes []*upNode, dry bool, r registration) error {
 	out := labReport{State: "up", Already: true, Dir: l.dir}
 	if dry {
 		out.State = "planned"
@@ -73,10 +73,10 @@ func showUp(c *cli.Context, l lab, nodes []*upNode, dry bool) error {
 		out.Already = out.Already && one.Already
 		out.Nodes = append(out.Nodes, one)
 	}
-	return c.Print(out, func(w io.Writer) { printUp(c, w, l, out, nodes[0].at) })
+	return c.Print(out, func(w io.Writer) { printUp(c, w, l, out, nodes[0].at, r) })
 }
 
-func printUp(c *cli.Context, w io.Writer, l lab, out labReport, first addresses) {
+func printUp(c *cli.Context, w io.Writer, l lab, out labReport, first addresses, r registration) {
 	word := "is up"
 	switch {
 	case out.State == "planned":
@@ -107,13 +107,8 @@ func printUp(c *cli.Context, w io.Writer, l lab, out labReport, first addresses)
 	if out.State == "planned" {
 		return
 	}
-	pointer := ""
-	if first.AdminHost != "127.0.0.1" {
-		pointer += " -h " + first.AdminHost
-	}
-	if first.AdminPort != 7199 {
-		pointer += fmt.Sprintf(" -p %d", first.AdminPort)
-	}
+	pointer := r.flags(first)
+	r.warn(c, w, pointer)
 	fmt.Fprintf(w, "\nTry:\n  cqlsh %s %d\n  %[3]s%[4]s status\n  %[3]s%[4]s info\n  http://%[5]s in a browser\n",
 		first.CQLHost, first.CQLPort, c.Name, pointer, first.admin())
 	last := 0 // the highest-numbered running node

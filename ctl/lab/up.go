@@ -56,6 +56,9 @@ In an existing lab, up starts the nodes that are not running, and adds nodes if 
 larger. The lab remembers its --datacenters and --racks. The command returns when all running
 nodes serve clients and see each other as up.
 
+The lab is registered in ctl.yaml as the cluster "lab". It is the default cluster until
+"ctl down", unless there is another default; then select it with --cluster lab.
+
 To simulate replacing a dead node, kill it with "ctl down --node N" and run "ctl up
 --replace N".`,
 		Args: cli.MaxArgs(0),
@@ -122,7 +125,7 @@ func startLab(ctx context.Context, c *cli.Context, l lab, f *upFlags) error {
 		return err
 	}
 	if f.dryRun {
-		return showUp(c, l, nodes, true)
+		return showUp(c, l, nodes, true, registration{})
 	}
 	if f.replace != 0 {
 		if err := nodes[f.replace-1].prepareReplacement(nodes); err != nil {
@@ -153,7 +156,7 @@ func startLab(ctx context.Context, c *cli.Context, l lab, f *upFlags) error {
 	} else if err != nil {
 		return partialStartError(c, l, nodes, removeRejected(ctx, c, nodes, err))
 	}
-	return showUp(c, l, nodes, false)
+	return showUp(c, l, nodes, false, register(ctx, c, nodes))
 }
 
 // prepare writes the files that a node needs before it starts.

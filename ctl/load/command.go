@@ -55,7 +55,7 @@ data on, and all replicas must be up. To resume an interrupted load, run the sam
 				l.JournalDir = filepath.Join(cmp.Or(c.Getenv("XDG_CACHE_HOME"), filepath.Join(home, ".cache")),
 					"helenus")
 			}
-			l.Node = c.Node()
+			l.Node = c.AnyNode()
 			l.BytesPerSec = int64(throttleMiB) << 20
 			l.Warnings = c.Err
 			return run(cmd.Context(), c, l, dirs)

@@ -143,40 +143,46 @@ func (m *command) connect(ctx context.Context) (disconnect func(), err error) {
 		return &cli.TLSOptions{Enabled: true, CAFile: m.tls.CAFile, CertFile: m.tls.CertFile,
 			FlagName: "--source-certfile, --source-usercert"}
 	}
-	var password, targetPassword string
-	var errs [6]error
+	var password string
+	var errs [4]error
 	j.TLS, errs[0] = tlsIf(m.jmxTLS).Config(c.Getenv)
 	j.Password, errs[1] = m.password("--source-jmx", m.jmxUsername, m.jmxPasswordFile)
 	password, errs[2] = m.password("--source", m.username, m.passwordFile)
-	targetPassword, errs[3] = c.Password()
-	m.Source.Connect, errs[4] = m.connector(*tlsIf(m.tls.Enabled), m.username, password)
-	m.Target.Connect, errs[5] = m.connector(c.TLSOptions(), c.Access.Username, targetPassword)
+	m.Source.Connect, errs[3] = m.connector(*tlsIf(m.tls.Enabled), m.username, password)
 	if err := cmp.Or(errs[:]...); err != nil {
 		return nil, err
 	}
+
 	// An abort must be able to clean up the source even if the target is gone.
-	if m.Target.CQL, err = c.CQLAddress(ctx); err != nil && !m.abort {
+	target, err := c.NodeCQL(ctx)
+	if err != nil && !m.abort {
 		return nil, fmt.Errorf("target: %w", err)
 	}
+	m.Target.CQL = target.Address
+	if m.Target.Connect, err = m.connector(target.TLS, target.Username, target.Password); err != nil {
+		return nil, err
+	}
+
 	host, _, _ := net.SplitHostPort(j.Address)
 	source := j.Node()
 	m.Source.Node, m.Source.CQL = sourceNode{source}, withPort(cmp.Or(m.cqlAddress, host), "9042")
 	m.Source.Member = func(id string) operation.Node { return sourceNode{source.To(id)} }
-	m.Target.Node = c.Node()
+	m.Target.Node = c.AnyNode()
 	m.FS = vfs.NewReal()
 	m.files = Shell(m.runSSH)
 	m.Target.Member = func(id string) operation.Node { return cli.Member(m.Target.Node, id) }
 	m.Target.Direct = m.targetAt
-	m.Target.Role = c.Access.Username
+	m.Target.Role = target.Username
 	return source.Close, nil
 }
 
 // targetAt implements Cluster.Direct. It assumes that all nodes have the same admin port.
 func (m *command) targetAt(address string) operation.Node {
-	if m.c.UsesSSH() { // all data would pass through that host anyway
+	address = net.JoinHostPort(address, strconv.Itoa(m.c.Port))
+	if !m.c.ReachesDirectly(address) { // with ssh, all data would pass through that host anyway
 		return nil
 	}
-	node, err := m.c.Client(net.JoinHostPort(address, strconv.Itoa(m.c.Port)))
+	node, err := m.c.Client(address)
 	if err != nil {
 		return nil
 	}

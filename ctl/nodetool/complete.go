@@ -21,7 +21,12 @@ func tableCompleter(c *cli.Context) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(cmd.Context()), completionWait)
 		defer cancel()
-		list, err := operation.TableStats.Ask(ctx, c.Node(), report.TablesRequest{})
+		// Completion runs none of the hooks of the command that it completes.
+		cmd.SetContext(ctx)
+		if err := c.ApplyConfig(cmd); err != nil {
+			return nil, cobra.ShellCompDirectiveNoFileComp
+		}
+		list, err := operation.TableStats.Ask(ctx, c.AnyNode(), report.TablesRequest{})
 		if err != nil {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}

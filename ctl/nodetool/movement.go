@@ -1,11 +1,10 @@
 package nodetool
 
 import (
-	"bufio"
-	"cmp"
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -21,24 +20,29 @@ import (
 
 func decommissionCmd(c *cli.Context) *cobra.Command {
 	var force bool
-	cmd := runJob(c, operation.Decommission, func(args []string) (report.LeaveRequest, error) {
-		return report.LeaveRequest{Force: force}, cli.CheckMaxArgs(args, 0)
-	})
+	cmd := topologyChange[report.LeaveRequest]{
+		operation: operation.Decommission,
+		parse: func(args []string) (report.LeaveRequest, error) {
+			if len(args) > 0 {
+				return report.LeaveRequest{}, cli.Usagef("Found unexpected parameters: %v; name the node with -h", args)
+			}
+			return report.LeaveRequest{Force: force}, nil
+		},
+		preview:  func(r report.LeaveRequest) report.PreviewRequest { return report.PreviewRequest{Force: r.Force} },
+		question: func(_ report.LeaveRequest, node string) string { return "Decommission node " + node },
+	}.command(c)
 	cmd.Long = `Clients can read and write throughout. The command waits until the node has left;
 interrupting it does not stop the decommission, but "ctl movement abort" rolls it back.
 Afterwards the node serves only the admin API: stop it and delete its data.`
 	cmd.Flags().BoolVarP(&force, "force", "f", false,
 		"Proceed even if fewer nodes than a keyspace's replication factor remain, or a disk may fill up")
-	addDryRun(c, cmd, func([]string) (report.Preview, error) {
-		return operation.Preview.Ask(cmd.Context(), c.Node(), report.PreviewRequest{Force: force})
-	})
 	return cmd
 }
 
 func removeNodeCmd(c *cli.Context) *cobra.Command {
 	var force, lose bool
-	cmd := runJob(c, operation.RemoveNode, func(args []string) (report.RemoveRequest, error) {
-		if len(args) != 1 {
+	parse := func(args []string) (report.RemoveRequest, error) {
+		if len(args) != 1 || args[0] == "" {
 			return report.RemoveRequest{},
 				cli.Usagef("removenode requires the host ID or address of a dead node; ctl status lists them")
 		}
@@ -49,7 +53,15 @@ func removeNodeCmd(c *cli.Context) *cobra.Command {
 					"remove them together with ctl assassinate")
 		}
 		return report.RemoveRequest{HostID: args[0], Force: force, LoseWrites: lose}, nil
-	})
+	}
+	cmd := topologyChange[report.RemoveRequest]{
+		operation: operation.RemoveNode,
+		parse:     parse,
+		preview: func(r report.RemoveRequest) report.PreviewRequest {
+			return report.PreviewRequest{Leaves: r.HostID, Force: r.Force, LoseWrites: r.LoseWrites}
+		},
+		question: func(r report.RemoveRequest, _ string) string { return "Remove node " + r.HostID },
+	}.command(c)
 	cmd.Long = `The remaining replicas stream the node's data to its new owners. To remove a live node, use
 decommission. A node that is only waiting to join may be running.
 
@@ -67,10 +79,6 @@ the token ranges in which writes may be lost; --dry-run lists them beforehand.`
 		}
 		return remove(cmd, args)
 	}
-	addDryRun(c, cmd, func(args []string) (report.Preview, error) {
-		r := report.PreviewRequest{Leaves: cmp.Or(first(args), "none"), Force: force, LoseWrites: lose}
-		return operation.Preview.Ask(cmd.Context(), c.Node(), r)
-	})
 	return cmd
 }
 
@@ -78,24 +86,28 @@ func moveCmd(c *cli.Context) *cobra.Command {
 	var from string
 	var to []string
 	var force bool
-	cmd := runJob(c, operation.Move, func(args []string) (report.MoveRequest, error) {
-		if len(args) > 0 {
-			to = args
-		}
-		if len(to) != 1 {
+	parse := func(args []string) (report.MoveRequest, error) {
+		tokens := slices.Concat(to, args)
+		if len(tokens) != 1 || tokens[0] == "" {
 			return report.MoveRequest{},
 				cli.Usagef("move requires one new token, for example: ctl move -9223372036854775808")
 		}
-		return report.MoveRequest{From: from, To: to, Force: force}, nil
-	})
+		return report.MoveRequest{From: from, To: tokens, Force: force}, nil
+	}
+	cmd := topologyChange[report.MoveRequest]{
+		operation: operation.Move,
+		parse:     parse,
+		preview: func(r report.MoveRequest) report.PreviewRequest {
+			return report.PreviewRequest{From: r.From, To: r.To[0], Force: r.Force}
+		},
+		question: func(r report.MoveRequest, node string) string {
+			return "Move node " + node + " to token " + r.To[0]
+		},
+	}.command(c)
 	cmd.Long = `A node with several tokens moves one of them at a time, with --from and --to.`
 	cmd.Flags().StringVar(&from, "from", "", "Token to replace, if the node has several")
 	cmd.Flags().StringSliceVar(&to, "to", nil, "New token (alternative to the argument)")
 	cmd.Flags().BoolVarP(&force, "force", "f", false, "Proceed even if a disk may fill up")
-	addDryRun(c, cmd, func(args []string) (report.Preview, error) {
-		r := report.PreviewRequest{From: from, To: cmp.Or(first(args), strings.Join(to, ","), "none"), Force: force}
-		return operation.Preview.Ask(cmd.Context(), c.Node(), r)
-	})
 	return cmd
 }
 
@@ -304,30 +316,22 @@ func printTransfers(w io.Writer, n report.Network, human bool) {
 
 func assassinateCmd(c *cli.Context) *cobra.Command {
 	var confirmed string
-	cmd := runJob(c, operation.Assassinate, func(args []string) (report.AssassinateRequest, error) {
-		if len(args) == 0 {
-			return report.AssassinateRequest{},
-				cli.Usagef("assassinate requires the addresses of dead nodes; ctl status lists them")
-		}
-		want := strings.Join(args, " ")
-		if confirmed == "" {
-			fmt.Fprintf(c.Err, "Data that only these nodes have will be lost permanently, including "+
-				"acknowledged writes.\n"+
-				"If possible, replace the nodes or use ctl removenode instead.\nType %q to continue: ", want)
-			if c.In != nil {
-				line, err := bufio.NewReader(c.In).ReadString('\n')
-				if err != nil && err != io.EOF {
-					return report.AssassinateRequest{}, err
-				}
-				confirmed = strings.TrimSpace(line)
+	cmd := topologyChange[report.AssassinateRequest]{
+		operation: operation.Assassinate,
+		parse: func(args []string) (report.AssassinateRequest, error) {
+			if len(args) == 0 {
+				return report.AssassinateRequest{},
+					cli.Usagef("assassinate requires the addresses of dead nodes; ctl status lists them")
 			}
-		}
-		if confirmed != want {
-			return report.AssassinateRequest{}, cli.Errorf("not confirmed, nothing was changed: got %q, expected %q",
-				confirmed, want)
-		}
-		return report.AssassinateRequest{Addresses: args}, nil
-	})
+			return report.AssassinateRequest{Addresses: args}, nil
+		},
+		preview: func(r report.AssassinateRequest) report.PreviewRequest {
+			return report.PreviewRequest{Dead: r.Addresses}
+		},
+		confirm: func(ctx context.Context, r report.AssassinateRequest) error {
+			return confirmLoss(ctx, c, strings.Join(r.Addresses, " "), confirmed)
+		},
+	}.command(c)
 	cmd.Long = `Use it only if the nodes can be neither replaced nor removed with removenode. Nodes that
 failed together must be listed together. Data that other replicas still have is streamed to
 its new owners.
@@ -335,11 +339,26 @@ its new owners.
 A topology change in progress is finished first, or aborted if it cannot finish. The command
 lists the token ranges in which writes may be lost; --dry-run lists them beforehand.`
 	cmd.Flags().StringVar(&confirmed, "confirm", "", "Repeat the addresses to skip the confirmation prompt")
-	addDryRun(c, cmd, func(args []string) (report.Preview, error) {
-		if len(args) == 0 {
-			args = []string{"none"}
-		}
-		return operation.Preview.Ask(cmd.Context(), c.Node(), report.PreviewRequest{Dead: args})
-	})
 	return cmd
+}
+
+// confirmLoss makes the user repeat the addresses of the nodes to assassinate, unless --confirm has. Because data can
+// be lost, it does so even without a terminal.
+func confirmLoss(ctx context.Context, c *cli.Context, addresses, confirmed string) error {
+	if confirmed == "" {
+		place, err := c.PlaceOf(ctx, c.AnyNode())
+		if err != nil {
+			return err
+		}
+		fmt.Fprintf(c.Err, "Data of cluster %s that only these nodes have will be lost permanently, including "+
+			"acknowledged writes.\nIf possible, replace the nodes or use ctl removenode instead.\nType %q to continue: ",
+			place.Cluster, addresses)
+		if confirmed, err = c.ReadAnswer(ctx); err != nil {
+			return err
+		}
+	}
+	if confirmed != addresses {
+		return cli.Errorf("not confirmed, nothing was changed: got %q, expected %q", confirmed, addresses)
+	}
+	return nil
 }

@@ -52,7 +52,7 @@ func (f *fakeNode) Do(ctx context.Context, s *operation.Spec, request any) (any,
 		operation.Metadata.By(f.metadataStatus), operation.SwitchBinary.By(f.switchBinary),
 		operation.Settings.By(f.settings), operation.PersistSetting.By(f.persist), operation.ProfileLoad.By(f.profile),
 		operation.ClientStats.By(f.clients), operation.RepairProve.By(f.proofs), operation.PendingRepairs.By(f.pending),
-		operation.EndPendingRepairs.By(f.pending)}) {
+		operation.EndPendingRepairs.By(f.pending), operation.Identity.By(f.identity)}) {
 		if h.Name == s.Name {
 			return h.Run(ctx, request)
 		}
@@ -147,6 +147,11 @@ func (f *fakeNode) job(context.Context, report.JobRequest) (report.Job, error) {
 	one := f.jobs[0]
 	f.jobs = f.jobs[1:]
 	return one, nil
+}
+
+// identity is not recorded, because ctl asks for it before every job.
+func (f *fakeNode) identity(context.Context, report.Empty) (report.Identity, error) {
+	return report.Identity{}, nil
 }
 
 func (f *fakeNode) listJobs(context.Context, report.Empty) (report.Jobs, error) {

@@ -1,6 +1,7 @@
 package nodetool
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"slices"
@@ -28,9 +29,67 @@ func runJobWithDryRun[Request any](
 		if err != nil {
 			return report.Preview{}, err
 		}
-		return plan.Ask(cmd.Context(), c.Node(), request)
+		return plan.Ask(cmd.Context(), nodeFor(c, o.Spec, request), request)
 	})
 	return cmd
+}
+
+// nodeFor returns a client whose requests all go where a change would go, for its preview and its question.
+func nodeFor(c *cli.Context, change *operation.Spec, request any) operation.Node {
+	if change.IsAboutCluster(request) {
+		return c.AnyNode()
+	}
+	return c.Target()
+}
+
+// topologyChange is a command that takes a node out of the ring, or moves it.
+type topologyChange[Request any] struct {
+	operation operation.Operation[Request, report.Job]
+	parse     parser[Request]
+	preview   func(Request) report.PreviewRequest
+	// question says what would be done, given the address of the node that gets the request.
+	question func(r Request, node string) string
+	// confirm, if set, takes the place of the question.
+	confirm func(context.Context, Request) error
+}
+
+// command returns the command, with --dry-run and --yes.
+func (t topologyChange[Request]) command(c *cli.Context) *cobra.Command {
+	var yes bool
+	var cmd *cobra.Command
+	cmd = runJob(c, t.operation, func(args []string) (Request, error) {
+		request, err := t.parse(args)
+		if err != nil || yes || c.AsNodetool() {
+			return request, err
+		}
+		return request, t.ask(cmd.Context(), c, request)
+	})
+	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "Do not ask for confirmation")
+
+	addDryRun(c, cmd, func(args []string) (report.Preview, error) {
+		request, err := t.parse(args)
+		if err != nil {
+			return report.Preview{}, err
+		}
+		return operation.Preview.Ask(cmd.Context(), nodeFor(c, t.operation.Spec, request), t.preview(request))
+	})
+	return cmd
+}
+
+func (t topologyChange[Request]) ask(ctx context.Context, c *cli.Context, request Request) error {
+	if t.confirm != nil {
+		return t.confirm(ctx, request)
+	}
+	if !c.IsAttended() {
+		return nil
+	}
+
+	place, err := c.PlaceOf(ctx, nodeFor(c, t.operation.Spec, request))
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(c.Err, "%s in cluster %s? [y/N] ", t.question(request, place.Node), place.Cluster)
+	return c.Confirm(ctx, "nothing was changed")
 }
 
 // addDryRun adds a --dry-run flag that prints the result of preview instead of running cmd. It wraps cmd.RunE, which

@@ -46,7 +46,7 @@ func repairCmd(c *cli.Context) *cobra.Command {
 	s := &c.Selection
 	s.Once = func(run *cobra.Command) (_ bool, err error) {
 		if run == cmd {
-			cassandra, err = orchestrate.IsCassandra(cmd.Context(), c.Node())
+			cassandra, err = orchestrate.IsCassandra(cmd.Context(), c.AnyNode())
 			orchestrated = cassandra && len(s.Datacenters)+len(s.Racks) == 0 && orchestrate.Repairable(r)
 		}
 		return orchestrated, err

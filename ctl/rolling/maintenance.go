@@ -37,7 +37,7 @@ func (m *maintenance) command(run func(context.Context, []report.Member) error) 
 		if len(args) > 0 && m.which.Given() {
 			return cli.Usagef("select nodes either by address, or with --all, --dc and --rack")
 		}
-		m.node = m.c.Node()
+		m.node = m.c.AnyNode()
 		var members []report.Member
 		// The node at --host may be the one that is being restarted.
 		err := m.until(cmd.Context(), "the node at --host", isRestarting, func() (err error) {
@@ -65,7 +65,7 @@ func (m *maintenance) selected(ctx context.Context, names []string) (out []repor
 		return members, err
 	}
 	if len(names) == 0 {
-		info, err := operation.Info.Ask(ctx, m.node, report.Empty{})
+		info, err := operation.Info.Ask(ctx, m.c.Target(), report.Empty{})
 		if err != nil {
 			return nil, err
 		}
@@ -104,6 +104,7 @@ func (m *maintenance) take(ctx context.Context, members []report.Member) error {
 	if m.dryRun {
 		m.timeout = 0
 	}
+	m.c.Announce(ctx)
 	retries := func(err error) bool { return outlookOf(err) != report.OutlookNever && isTransient(err) }
 	err := m.until(ctx, "the lease of "+describe(members...), retries, func() error {
 		if err := m.check(ctx, members); err != nil || m.dryRun {

@@ -41,8 +41,9 @@ type rolling struct {
 }
 
 func (r *rolling) run(ctx context.Context) error {
-	r.node = r.c.Node()
+	r.node = r.c.AnyNode()
 	r.prepared = map[string]bool{}
+	r.c.Announce(ctx)
 	cluster, err := operation.Metadata.Ask(ctx, r.node, report.Empty{})
 	if err != nil {
 		return err

@@ -142,9 +142,9 @@ func printDistribution(w io.Writer, spec gen.Spec) {
 	}
 }
 
-// campaignEnv returns the files, network, clock and shell that a workload uses.
-func campaignEnv(ctx context.Context, c *cli.Context, s *classic.Settings) (campaign.Env, error) {
-	env := campaign.Env{
+// localEnv returns the files, clock and shell that a workload uses.
+func localEnv(ctx context.Context, c *cli.Context) campaign.Env {
+	return campaign.Env{
 		Out: escape.Styled(c.Out), // for the progress bar
 		Err: c.Err,
 		Now: time.Now,
@@ -165,6 +165,12 @@ func campaignEnv(ctx context.Context, c *cli.Context, s *classic.Settings) (camp
 			return nil
 		},
 	}
+}
+
+// campaignEnv adds the network to localEnv. It completes the contact points and the credentials in s, which must not be
+// changed afterwards, because a stored password is only for the nodes of its own cluster.
+func campaignEnv(ctx context.Context, c *cli.Context, s *classic.Settings) (campaign.Env, error) {
+	env := localEnv(ctx, c)
 	if s.Own.Driver == "gocql" {
 		env.Driver = gocql.Open
 	}
@@ -173,50 +179,61 @@ func campaignEnv(ctx context.Context, c *cli.Context, s *classic.Settings) (camp
 			return env, err
 		}
 	}
+
 	// The global flags apply where the command line has no options of cassandra-stress's for the same thing.
-	access, err := cqlAccess(ctx, c, s)
+	access, err := findContacts(ctx, c, &s.Nodes, env.Read)
 	if err != nil {
 		return env, err
 	}
-	if access.Address != "" {
-		s.Nodes.Addresses = []string{access.Address}
-	}
-	if s.Mode.User == "" {
-		s.Mode.User, s.Mode.Password = access.Username, access.Password
-	}
-	o := access.TLS
 	if s.TLS.On {
-		o = cli.TLSOptions{
+		access = access.WithTLS(cli.TLSOptions{
 			Enabled:     true,
 			CAFile:      s.TLS.Truststore,
 			CAPassword:  s.TLS.TruststorePassword,
 			CertFile:    s.TLS.Keystore,
 			KeyPassword: s.TLS.KeystorePassword,
 			FlagName:    "-transport",
-		}
+		})
 	}
+	if s.Mode.User != "" {
+		access = access.WithUser(s.Mode.User, s.Mode.Password)
+	}
+	s.Mode.User, s.Mode.Password = access.Username, access.Password
+
 	env.Worker = func(ctx context.Context, host string) (io.ReadWriteCloser, error) {
-		return startWorker(ctx, c, host, o)
+		return startWorker(ctx, c, host, access.TLS)
 	}
-	if env.Dial, err = c.CQLDialer(o); err != nil {
+	if env.Dial, err = c.CQLDialer(access.TLS); err != nil {
 		return env, cli.Errorf("%v", err)
 	}
 	return env, nil
 }
 
-// cqlAccess returns the access that the global flags give. Without contact points in s, that is to ctl's own node.
-func cqlAccess(ctx context.Context, c *cli.Context, s *classic.Settings) (cli.CQLAccess, error) {
-	if !s.Nodes.IsDefault() {
-		return c.GivenCQL()
+// findContacts sets the addresses of nodes to the contact points, and returns the credentials that the global flags give
+// for them. If nodes has none, the contact point is ctl's own node.
+func findContacts(
+	ctx context.Context, c *cli.Context, nodes *classic.Nodes, read func(string) ([]byte, error),
+) (cli.Credentials, error) {
+	if nodes.IsDefault() {
+		access, err := c.FindCQL(ctx)
+		if err == nil {
+			nodes.Addresses = []string{access.Address}
+			return access.Credentials, nil
+		}
+		// The default contact point may be a node without an admin API, such as Cassandra. But it must not stand in
+		// for a cluster of ctl.yaml.
+		if !c.NodeIsLocal(ctx) || c.UsesCluster() {
+			return cli.Credentials{}, fmt.Errorf("find a contact point: %w; or name one with --node or -node", err)
+		}
 	}
-	access, err := c.FindCQL(ctx)
-	switch {
-	case err == nil:
-		return access, nil
-	case c.NodeIsLocal(ctx):
-		return c.GivenCQL() // the default contact point may be a node without an admin API, such as Cassandra
+
+	contacts, err := nodes.Contacts(read)
+	if err != nil {
+		return cli.Credentials{}, cli.Error(err)
 	}
-	return access, fmt.Errorf("find a contact point: %w; or name one with --node or -node", err)
+	nodes.Addresses = contacts
+	nodes.File = "" // a second reading could name other nodes
+	return c.GivenCQL(ctx, contacts...)
 }
 
 // credentials fills in user names and passwords from a Java properties file. The command line takes precedence.

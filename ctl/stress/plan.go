@@ -34,12 +34,7 @@ func explainCmd(c *cli.Context) *cobra.Command {
 			if err != nil {
 				return classicUsageError(err)
 			}
-			s.Nodes.Listed = true // an explanation must not need a running node
-			env, err := campaignEnv(cmd.Context(), c, s)
-			if err != nil {
-				return err
-			}
-			return withExitCode(campaign.Explain(cmd.Context(), s, env))
+			return withExitCode(campaign.Explain(cmd.Context(), s, localEnv(cmd.Context(), c)))
 		},
 	}
 }
@@ -252,12 +247,12 @@ func interleaved(ctx context.Context, c *cli.Context, args []string) (runs [2]*r
 			"of at least 1")
 	}
 	var lines [2]*classic.Settings
-	var env campaign.Env
+	var envs [2]campaign.Env // a stored password must stay with the TLS settings of its own cluster
 	for i, n := range nodes {
-		if lines[i], env, err = classicLine(ctx, c, append(append([]string{}, args...), "-node", n)); err != nil {
+		if lines[i], envs[i], err = classicLine(ctx, c, append(slices.Clone(args), "-node", n)); err != nil {
 			return runs, err
 		}
 	}
-	runs, err = campaign.Interleaved(ctx, lines, env, rounds, slice)
+	runs, err = campaign.Interleaved(ctx, lines, envs, rounds, slice)
 	return runs, withExitCode(err)
 }

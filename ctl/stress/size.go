@@ -222,16 +222,18 @@ func (f *sizeFlags) confirm(ctx context.Context, c *cli.Context, cluster *sizing
 
 // prepareExperiment inspects the cluster, and sets up the connection to it.
 func (f *sizeFlags) prepareExperiment(ctx context.Context, c *cli.Context) (*sizing.Cluster, error) {
-	x, node := &f.experiment, c.Node()
-	address, err := c.CQLAddress(ctx)
+	x, node := &f.experiment, c.AnyNode()
+	access, err := c.NodeCQL(ctx)
 	if err != nil {
 		return nil, err
 	}
+	c.Announce(ctx)
 	cluster, err := sizing.Inspect(ctx, node, membersOf(node))
 	if err != nil {
 		return nil, cli.Error(err)
 	}
-	login := classic.Settings{Nodes: classic.Nodes{Addresses: []string{cmp.Or(f.node, address)}, Listed: f.node != ""}}
+	contact := cmp.Or(f.node, access.Address)
+	login := classic.Settings{Nodes: classic.Nodes{Addresses: []string{contact}, Port: "9042", Listed: f.node != ""}}
 	if x.Env, err = campaignEnv(ctx, c, &login); err != nil {
 		return nil, err
 	}
@@ -243,7 +245,7 @@ func (f *sizeFlags) prepareExperiment(ctx context.Context, c *cli.Context) (*siz
 }
 
 func (f *sizeFlags) assess(ctx context.Context, c *cli.Context) error {
-	node := c.Node()
+	node := c.AnyNode()
 	seen, err := sizing.Observe(ctx, node, membersOf(node))
 	if err != nil {
 		return err

@@ -125,51 +125,61 @@ func (f *fromFlags) run(cmd *cobra.Command, c *cli.Context, args []string) error
 
 // source returns the cluster to read.
 func (f *fromFlags) source(ctx context.Context, c *cli.Context) (s survey.Source, err error) {
-	// The node may be a member behind the entry point in ctl.yaml, and only the entry point relays to the others.
-	node := c.Node()
-	entry := c.NodeAt(c.Address())
-	s = survey.Source{Node: node, Member: func(id string) operation.Node { return cli.Member(entry, id) }}
+	node := c.AnyNode()
+	s = survey.Source{Node: node, Member: membersOf(node)}
 	s.Wait = func(ctx context.Context) {
 		fmt.Fprintf(c.Err, "Counting requests for %s\n", f.interval)
 		pause.For(ctx, f.interval)
-	}
-	if s.Connect, err = f.connector(c); err != nil {
-		return s, err
 	}
 	version, err := operation.Version.Ask(ctx, node, report.Empty{})
 	if err != nil {
 		return s, err
 	}
-	if f.cql == "" && !version.IsCassandra() {
-		s.CQL, err = c.CQLAddress(ctx)
+
+	access, err := f.cqlAccess(ctx, c, version)
+	if err != nil {
 		return s, err
 	}
-	host, _, _ := net.SplitHostPort(f.host) // empty without a port
-	s.CQL = cmp.Or(f.cql, host, f.host)
-	if _, _, err := net.SplitHostPort(s.CQL); err != nil {
-		s.CQL = net.JoinHostPort(strings.Trim(s.CQL, "[]"), "9042")
-	}
-	return s, nil
+	s.CQL = access.Address
+	s.Connect, err = f.connector(c, access.Credentials)
+	return s, err
 }
 
-// connector returns a function that opens CQL connections with the global flags, unless the --cql flags override them.
-func (f *fromFlags) connector(c *cli.Context) (_ func(context.Context, string) (*client.Conn, error), err error) {
-	cfg := stress.Config{Username: cmp.Or(f.username, c.Access.Username)}
-	if f.username == "" {
-		cfg.Password, err = c.Password()
-	} else if cfg.Password, err = c.ReadPassword(f.passwordFile, f.username); err != nil {
-		err = cli.Usagef("--cql-password-file: %v", err)
+// cqlAccess returns the CQL address to read from, and the credentials that the global flags give for it.
+func (f *fromFlags) cqlAccess(ctx context.Context, c *cli.Context, version report.Version) (cli.CQLAccess, error) {
+	if f.cql == "" && !version.IsCassandra() {
+		return c.NodeCQL(ctx)
 	}
-	if err != nil {
-		return nil, err
+
+	host, _, _ := net.SplitHostPort(f.host) // empty without a port
+	address := cmp.Or(f.cql, host, f.host)
+	if _, _, err := net.SplitHostPort(address); err != nil {
+		address = net.JoinHostPort(strings.Trim(address, "[]"), "9042")
 	}
-	options := c.TLSOptions()
+	credentials, err := c.GivenCQL(ctx, address)
+	return cli.CQLAccess{Address: address, Credentials: credentials}, err
+}
+
+// connector returns a function that opens CQL connections with the given credentials, unless the --cql flags override
+// them.
+func (f *fromFlags) connector(
+	c *cli.Context, credentials cli.Credentials,
+) (_ func(context.Context, string) (*client.Conn, error), err error) {
 	if f.certFile != "" {
-		options.Enabled = true
-		options.CAFile = f.certFile
-		options.FlagName = "--cql-certfile"
+		given := c.Access.TLS
+		credentials = credentials.WithTLS(cli.TLSOptions{Enabled: true, CAFile: f.certFile, FlagName: "--cql-certfile",
+			CertFile: given.CertFile, KeyFile: given.KeyFile, ServerName: given.ServerName})
 	}
-	cfg.Dial, err = c.CQLDialer(options)
+	if f.username != "" {
+		password, err := c.ReadPassword(f.passwordFile, f.username)
+		if err != nil {
+			return nil, cli.Usagef("--cql-password-file: %v", err)
+		}
+		credentials = credentials.WithUser(f.username, password)
+	}
+
+	cfg := stress.Config{Username: credentials.Username, Password: credentials.Password}
+	cfg.Dial, err = c.CQLDialer(credentials.TLS)
 	return func(ctx context.Context, address string) (*client.Conn, error) {
 		return stress.Connect(ctx, cfg, address)
 	}, err

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -43,6 +44,10 @@ func workerCmd(c *cli.Context) *cobra.Command {
 
 // startWorker runs workerCmd on [USER@]HOST.
 func startWorker(ctx context.Context, c *cli.Context, host string, tls cli.TLSOptions) (io.ReadWriteCloser, error) {
+	if tls.OnlyTo != "" {
+		return nil, errors.New("the stored login has no TLS, so it works only on this machine; pass --username and " +
+			"--password-file")
+	}
 	if err := tls.Embed(c.Getenv); err != nil {
 		return nil, err
 	}

@@ -84,7 +84,7 @@ func topCmd(c *cli.Context) *cobra.Command {
 
 // collect queries the node at --host, and every other node through it.
 func collect(ctx context.Context, c *cli.Context) (*overview.Cluster, error) {
-	here := c.Node()
+	here := c.AnyNode()
 	to := func(m *report.Member) operation.Node { return cli.Member(here, m.HostID) }
 	return overview.Collect(ctx, here, to, overview.Request{Tables: true, Events: eventsMax, Statements: statementsMax})
 }

@@ -497,12 +497,12 @@ func TestCompareRuns(t *testing.T) {
 			}
 			unequal[i] = s
 		}
-		if _, err := Interleaved(b.t.Context(), unequal, b.env, 2, time.Second); err == nil ||
+		if _, err := Interleaved(b.t.Context(), unequal, [2]Env{b.env, b.env}, 2, time.Second); err == nil ||
 			!strings.Contains(err.Error(), "cannot connect to any node") ||
 			strings.Contains(b.out.String(), "Warming up") {
 			t.Errorf("the second cluster is down: %v\n%s", err, b.out.String())
 		}
-		runs, err := Interleaved(b.t.Context(), lines, b.env, 2, time.Second)
+		runs, err := Interleaved(b.t.Context(), lines, [2]Env{b.env, b.env}, 2, time.Second)
 		if err != nil {
 			t.Fatal(err)
 		}

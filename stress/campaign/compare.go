@@ -161,8 +161,9 @@ var notInComparisons = []classic.Refusal{
 // round uses the order A, B, B, A, so that a gradual change on the client's machine affects both clusters equally. It
 // returns one combined run per cluster, and writes both to the reports even if it is interrupted.
 func Interleaved(
-	ctx context.Context, lines [2]*classic.Settings, env Env, rounds int, slice time.Duration,
+	ctx context.Context, lines [2]*classic.Settings, envs [2]Env, rounds int, slice time.Duration,
 ) (runs [2]*report.Series, err error) {
+	env := envs[0]
 	both := &logs{settings: lines[0], env: env}
 	own := lines[0].Own
 	var cs [2]*Campaign
@@ -179,7 +180,7 @@ func Interleaved(
 		if s.Rate.Threads == 0 {
 			return runs, errors.New("a comparison needs -rate threads=")
 		}
-		if cs[i], err = Start(ctx, s, env); err != nil {
+		if cs[i], err = Start(ctx, s, envs[i]); err != nil {
 			return runs, err
 		}
 		defer cs[i].Close()

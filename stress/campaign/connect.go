@@ -1,14 +1,11 @@
 package campaign
 
 import (
-	"bufio"
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
-	"net"
 	"slices"
 	"strings"
 
@@ -28,37 +25,9 @@ func mapLiteral(m map[string]string) string {
 	return "{" + strings.Join(parts, ", ") + "}"
 }
 
-// contacts returns the contact points as host:port.
-func (c *Campaign) contacts() ([]string, error) {
-	given := c.Nodes.Addresses
-	if c.Nodes.File != "" {
-		data, err := c.env.Read(c.Nodes.File)
-		if err != nil {
-			return nil, fmt.Errorf("-node file=: %w", err)
-		}
-		given = nil
-		for lines := bufio.NewScanner(bytes.NewReader(data)); lines.Scan(); {
-			if line := strings.TrimSpace(lines.Text()); line != "" && !strings.HasPrefix(line, "#") {
-				given = append(given, line)
-			}
-		}
-	}
-	var all []string
-	for _, a := range given {
-		if _, _, err := net.SplitHostPort(a); err != nil {
-			a = net.JoinHostPort(strings.Trim(a, "[]"), c.Nodes.Port)
-		}
-		all = append(all, a)
-	}
-	if len(all) == 0 {
-		return nil, errors.New("no node to connect to")
-	}
-	return all, nil
-}
-
 // connect connects to the first reachable contact point, discovers the other nodes and selects those that get load.
 func (c *Campaign) connect(ctx context.Context) error {
-	contacts, err := c.contacts()
+	contacts, err := c.Nodes.Contacts(c.env.Read)
 	if err != nil {
 		return err
 	}

@@ -1,7 +1,12 @@
 package classic
 
 import (
+	"bufio"
+	"bytes"
+	"errors"
+	"fmt"
 	"math"
+	"net"
 	"strings"
 	"time"
 
@@ -235,6 +240,34 @@ const defaultPort = "9042"
 // IsDefault reports whether the user has left the contact points open.
 func (n *Nodes) IsDefault() bool {
 	return !n.Listed && n.File == "" && (n.Port == "" || n.Port == defaultPort)
+}
+
+// Contacts returns the contact points as host:port. It calls read for the file that lists them, if there is one.
+func (n *Nodes) Contacts(read func(name string) ([]byte, error)) ([]string, error) {
+	given := n.Addresses
+	if n.File != "" {
+		data, err := read(n.File)
+		if err != nil {
+			return nil, fmt.Errorf("-node file=: %w", err)
+		}
+		given = nil
+		for lines := bufio.NewScanner(bytes.NewReader(data)); lines.Scan(); {
+			if line := strings.TrimSpace(lines.Text()); line != "" && !strings.HasPrefix(line, "#") {
+				given = append(given, line)
+			}
+		}
+	}
+	var all []string
+	for _, a := range given {
+		if _, _, err := net.SplitHostPort(a); err != nil {
+			a = net.JoinHostPort(strings.Trim(a, "[]"), n.Port)
+		}
+		all = append(all, a)
+	}
+	if len(all) == 0 {
+		return nil, errors.New("no node to connect to")
+	}
+	return all, nil
 }
 
 // Preset returns the settings for the built-in load, which must have been checked.

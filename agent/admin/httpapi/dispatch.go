@@ -45,6 +45,12 @@ func (s *Server) dispatch(
 		err = errors.New("panic") // what the record says if Do does not return
 		defer record(audit.AdminOperation)
 	}
+	// The metadata of a node that has left stays as it was, and would pass for the current state of the cluster.
+	needsCluster := member != "" || op.IsAboutCluster(request)
+	if needsCluster && s.hasLeft() {
+		return nil, report.Errorf(report.Conflict, "this node has left the cluster, and answers only about itself; "+
+			"name a member with -h")
+	}
 	if member != "" {
 		relayed := caller
 		relayed.Through = s.opt.Self

@@ -53,6 +53,8 @@ type Options struct {
 	IdleMax  int    // idle connections per port; 0: no limit
 	// Member returns a client for the member with the given address or host ID. If nil, nothing is forwarded.
 	Member    func(name string) (operation.Node, error)
+	HostID    string       // of this node
+	HasLeft   func() bool  // reports whether the node has left its cluster; may be nil
 	Self      string       // this node's address, for the audit records of the operations that it forwards
 	Addresses []netip.Addr // the addresses by which a request may name this node, besides loopback
 
@@ -251,7 +253,9 @@ func (b uploadBody) Read(p []byte) (int, error) {
 
 // runOn runs an operation on the named member, or on this node if the name is empty.
 func (s *Server) runOn(ctx context.Context, member string, op *operation.Spec, request any) (any, error) {
-	if member == "" {
+	// A node that has left is no member that the relay could find, but it still answers about itself.
+	isSelf := member == s.opt.Self || member == s.opt.HostID
+	if member == "" || (isSelf && s.hasLeft()) {
 		return s.table.Do(ctx, op, request)
 	}
 	n, err := s.Member(member)
@@ -260,6 +264,8 @@ func (s *Server) runOn(ctx context.Context, member string, op *operation.Spec, r
 	}
 	return n.Do(ctx, op, request)
 }
+
+func (s *Server) hasLeft() bool { return s.opt.HasLeft != nil && s.opt.HasLeft() }
 
 func (s *Server) respond(w http.ResponseWriter, r *http.Request, code int, response any, err error) {
 	if err != nil {

@@ -61,7 +61,7 @@ func (d *Directory) Address(id helenus.HostID) string {
 
 // ErrNotMember returns the error for an operation that requires this node to be a member.
 func (d *Directory) ErrNotMember() error {
-	if d.hasLeft() {
+	if d.HasLeft() {
 		return report.Errorf(report.Conflict,
 			"this node has left the cluster: stop it. To add it again as a new node, "+
 				"empty its data, commit log and hints directories")
@@ -69,7 +69,8 @@ func (d *Directory) ErrNotMember() error {
 	return report.Errorf(report.Overloaded, "the node is not a member of a cluster yet")
 }
 
-func (d *Directory) hasLeft() bool {
+// HasLeft reports whether this node was a member, and is none any more.
+func (d *Directory) HasLeft() bool {
 	select {
 	case <-d.opts.Cluster.Joined():
 		return d.State().Node(d.Self()) == nil

@@ -48,7 +48,8 @@ func OpenFor(ctx context.Context, c *cli.Context) (*Cluster, error) {
 	if dir == "" {
 		return nil, cli.Usagef("cannot keep a journal: set HOME or XDG_STATE_HOME")
 	}
-	o := Options{Node: c.Node(), FS: vfs.NewReal(), Dir: dir, Out: c.Out}
+	c.Announce(ctx)
+	o := Options{Node: c.AnyNode(), FS: vfs.NewReal(), Dir: dir, Out: c.Out}
 	if c.Output == "json" || c.Output == "yaml" {
 		o.Out = c.Err
 	}

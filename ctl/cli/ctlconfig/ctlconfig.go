@@ -40,7 +40,12 @@ type Cluster struct {
 	Address string `json:"address"`       // a node's admin API; empty means 127.0.0.1:7199
 	SSH     string `json:"ssh,omitempty"` // ssh destination to tunnel through; empty means connect directly
 	Default bool   `json:"usual"`         // used when no cluster is named
+
+	isStored bool
 }
+
+// IsStored reports whether ctl login or ctl up has written the cluster's entry; see File.Login.
+func (c *Cluster) IsStored() bool { return c.isStored }
 
 // Find returns the path of ctl.yaml: $CTL_CONFIG if it is set, or else the first that exists in the user's
 // configuration directory and /etc/helenus. It returns "" if there is none.
@@ -90,12 +95,14 @@ func Read(path, home string) (*File, error) {
 func (f *File) Clusters() []Cluster {
 	out := []Cluster{}
 	for _, name := range slices.Sorted(maps.Keys(f.v.GetStringMap("clusters"))) {
-		out = append(out, Cluster{
+		c := Cluster{
 			Name:    name,
 			Address: f.text("clusters", name, keyAddress),
 			SSH:     f.text("clusters", name, keySSH),
 			Default: strings.EqualFold(name, f.v.GetString("cluster")),
-		})
+		}
+		c.isStored = f.wasStored(&c)
+		out = append(out, c)
 	}
 	return out
 }
@@ -136,7 +143,8 @@ func (f *File) expand(text string) string {
 }
 
 // Flag returns the configured value of a flag. command is the command path without "ctl", and c may be nil. The
-// cluster's section takes precedence over the defaults; within each, the most specific command path wins.
+// cluster's section takes precedence over the defaults; within each, the most specific command path wins. The parts
+// of a stored login are no flags, but they hide the defaults.
 func (f *File) Flag(c *Cluster, command []string, flag string) (string, bool) {
 	places := [][]string{{"defaults"}}
 	if c != nil {
@@ -144,6 +152,10 @@ func (f *File) Flag(c *Cluster, command []string, flag string) (string, bool) {
 	}
 	for _, place := range places {
 		for words := len(command); words >= 0; words-- {
+			isEntry := words == 0 && place[0] == "clusters"
+			if isEntry && c.isStored && f.loginValue(c, flag) != "" {
+				return "", false
+			}
 			key := strings.Join(slices.Concat(place, command[:words], []string{flag}), delimiter)
 			switch value := f.v.Get(key).(type) {
 			case nil, map[string]any: // unset, or the section of a subcommand with the flag's name

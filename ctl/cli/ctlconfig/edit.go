@@ -24,15 +24,6 @@ func Own(getenv func(string) string) (string, error) {
 	return "", errors.New("cannot locate ctl.yaml: set HOME or CTL_CONFIG")
 }
 
-// Login is what ctl login stores about a cluster.
-type Login struct {
-	Address, Username, ServerName string
-	Password                      string // empty if it is not stored
-	TLS                           bool
-	CA                            []byte // PEM; empty if the system's CAs are trusted
-	CertFile, KeyFile             string // absolute paths
-}
-
 // Save stores a login under a cluster's name in the ctl.yaml at path, and makes the cluster the default if there is
 // none. The cluster's other keys and the file's comments stay.
 //
@@ -43,18 +34,20 @@ func Save(path, name string, l Login) (isDefault bool, err error) {
 	if err != nil {
 		return false, err
 	}
+	l.dir = loginDir(path, name)
 	files := map[string]string{}
-	for file, content := range map[string][]byte{"password": []byte(l.Password), "ca.pem": l.CA} {
-		at := filepath.Join(loginDir(path, name), file)
-		if len(content) > 0 {
-			files[file], err = at, writePrivate(at, content)
-		} else if err = os.Remove(at); errors.Is(err, fs.ErrNotExist) {
-			err = nil
-		}
-		if err != nil {
+	for file, content := range map[string][]byte{passwordFile: []byte(l.Password), caFile: l.CA} {
+		if err := l.writeFile(file, content); err != nil {
 			return false, err
 		}
+		if len(content) > 0 {
+			files[file] = filepath.Join(l.dir, file)
+		}
 	}
+	if err := l.writeRoster(); err != nil {
+		return false, err
+	}
+
 	var edits []yaml.Edit
 	current := f.v.GetString("cluster")
 	if current == "" {
@@ -65,7 +58,7 @@ func Save(path, name string, l Login) (isDefault bool, err error) {
 		value any
 	}{
 		{keyAddress, l.Address}, {keySSH, ""}, {"username", l.Username}, {"password", ""},
-		{"password-file", files["password"]}, {"ssl", l.TLS}, {"certfile", files["ca.pem"]},
+		{"password-file", files[passwordFile]}, {"ssl", l.TLS}, {"certfile", files[caFile]},
 		{"server-name", l.ServerName}, {"usercert", l.CertFile}, {"userkey", l.KeyFile},
 	} {
 		if key.value == "" || key.value == false {
@@ -93,6 +86,15 @@ func Remove(path, name string) error {
 	return errors.Join(os.RemoveAll(loginDir(path, name)), rewrite(path, text, edits))
 }
 
+// ClearDefault leaves the ctl.yaml at path without a default cluster, if that is the named one.
+func ClearDefault(path, name string) error {
+	f, text, err := readOwn(path, name)
+	if err != nil || !strings.EqualFold(f.v.GetString("cluster"), name) {
+		return err
+	}
+	return rewrite(path, text, []yaml.Edit{{Path: []string{"cluster"}}})
+}
+
 // CheckName returns an error unless name can be both a key of ctl.yaml and the name of a directory.
 func CheckName(name string) error {
 	const allowed = "abcdefghijklmnopqrstuvwxyz0123456789._-"
@@ -102,14 +104,14 @@ func CheckName(name string) error {
 	return nil
 }
 
-func loginDir(path, name string) string {
-	return filepath.Join(filepath.Dir(path), "logins", strings.ToLower(name))
-}
-
 // readOwn reads a file that is about to be edited, and may not exist yet.
 func readOwn(path, name string) (*File, []byte, error) {
 	if err := CheckName(name); err != nil {
 		return nil, nil, err
+	}
+	// Scripts set CTL_CONFIG=/dev/null, which root could replace with a file.
+	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
+		return nil, nil, fmt.Errorf("%s is not a regular file", path)
 	}
 	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {

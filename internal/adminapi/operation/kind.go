@@ -29,3 +29,27 @@ func onlyIf[Request any](matches func(Request) bool) option {
 		s.hasKind = func(request any) bool { return matches(request.(Request)) }
 	}
 }
+
+// subject is what an operation is about, where its Kind does not tell.
+type subject uint8
+
+const (
+	subjectByKind subject = iota
+	subjectNode
+	subjectCluster
+)
+
+// aboutCluster marks a query, step or upload that means the same on every member.
+func aboutCluster(s *Spec) { s.subject = subjectCluster }
+
+// aboutNode marks a ClusterWide operation whose effect depends on the node that runs it.
+func aboutNode(s *Spec) { s.subject = subjectNode }
+
+// IsAboutCluster reports whether any member can serve a request alike. Otherwise the request is about the node that
+// serves it, and ctl must not send it to another. A node that has left the cluster serves only the latter.
+func (s *Spec) IsAboutCluster(request any) bool {
+	if s.subject == subjectByKind {
+		return s.KindOf(request) == ClusterWide
+	}
+	return s.subject == subjectCluster
+}

@@ -43,6 +43,7 @@ type Spec struct {
 	Request      reflect.Type
 	Response     reflect.Type
 
+	subject subject
 	kind    Kind
 	hasKind func(request any) bool // nil if all requests have the kind
 }

@@ -9,7 +9,7 @@ import (
 // To add an operation, define it here, bind it in the Handlers of its subsystem, and add a ctl command that calls it.
 // Operations are named after nodetool's commands where those exist. The first argument is the Level that a caller
 // needs, and the second of a change or job is its Kind. Tag a top-level request field with secret:"true" to keep its
-// value out of the audit log.
+// value out of the audit log. A query that any member answers alike needs the option aboutCluster.
 
 // Deadlines of the operations that need more than the default.
 const (
@@ -28,17 +28,20 @@ var (
 	Ready  = query[report.Empty, report.Ready](Known, "ready", "/ready", "Check whether the node serves clients.")
 	WhoAmI = query[report.Empty, report.Caller](Known, "whoami", "/whoami",
 		"Show who the caller is, and the caller's access level.")
+	Identity = query[report.Empty, report.Identity](Known, "identity", "/identity",
+		"Show which node this is, and the ID, members and CA of its cluster.")
 	Status = query[report.KeyspaceRequest, report.Ring](View, "status", "/status",
-		"List all nodes with their state, load and ownership.")
-	Ring = query[report.KeyspaceRequest, report.Ring](View, "ring", "/ring", "List all nodes with their tokens.")
+		"List all nodes with their state, load and ownership.", aboutCluster)
+	Ring = query[report.KeyspaceRequest, report.Ring](View, "ring", "/ring", "List all nodes with their tokens.",
+		aboutCluster)
 	Info = query[report.Empty, report.Info](View, "info", "/info",
 		"Show this node's load, uptime, memory and caches.")
 	DescribeCluster = query[report.Empty, report.Cluster](View, "describecluster", "/cluster",
-		"Show the cluster's name, snitch, partitioner, schema versions and keyspaces.")
+		"Show the cluster's name, snitch, partitioner, schema versions and keyspaces.", aboutCluster)
 	DescribeRing = query[report.KeyspaceRequest, report.TokenRanges](View, "describering", "/ranges",
-		"List the token ranges of a keyspace with their replicas.")
+		"List the token ranges of a keyspace with their replicas.", aboutCluster)
 	GetEndpoints = query[report.KeyRequest, report.Endpoints](View, "getendpoints", "/endpoints",
-		"List the replicas of a partition key.")
+		"List the replicas of a partition key.", aboutCluster)
 	Version = query[report.Empty, report.Version](View, "version", "/version", "Show this node's version.")
 	Drain   = change[report.Empty, report.Empty](Operate, Disruptive, "drain", "/drain",
 		"Stop serving clients and peers, and flush all memtables.", within(flushDeadline))
@@ -53,13 +56,13 @@ var (
 // Maintenance leases, which decide whether nodes may stop.
 var (
 	CheckMaintenance = query[report.MaintenanceRequest, report.MaintenanceVerdict](View, "maintenance_check",
-		"/maintenance/check", "Check whether some nodes may stop now, without taking their leases.")
+		"/maintenance/check", "Check whether some nodes may stop now, without taking their leases.", aboutCluster)
 	BeginMaintenance = change[report.LeaseRequest, report.Empty](Operate, ClusterWide, "maintenance_begin",
 		"/maintenance/begin", "Take the maintenance leases of some nodes, if they may stop now.", within(time.Minute))
 	EndMaintenance = change[report.LeaseRelease, report.Empty](Operate, ClusterWide, "maintenance_end",
 		"/maintenance/end", "End the maintenance leases of some nodes.")
 	Leases = query[report.Empty, report.Leases](View, "maintenance_status", "/maintenance",
-		"List the maintenance leases.")
+		"List the maintenance leases.", aboutCluster)
 	Condition = query[report.Empty, report.Condition](View, "maintenance_node", "/maintenance/node",
 		"Report whether this node serves, which members it cannot use, and for which it has hints.")
 )
@@ -67,11 +70,11 @@ var (
 // Changes of the ring. They continue if the node that received the request goes down.
 var (
 	Decommission = job[report.LeaveRequest](Operate, ClusterWide, "decommission", "/decommission",
-		"Stream this node's data to its new replicas and leave the cluster.")
+		"Stream this node's data to its new replicas and leave the cluster.", aboutNode)
 	RemoveNode = job[report.RemoveRequest](Operate, ClusterWide, "removenode", "/removenode",
 		"Remove a dead node and restore the replication of its ranges.")
 	Move = job[report.MoveRequest](Operate, ClusterWide, "move", "/move",
-		"Change a token of this node and move the data.")
+		"Change a token of this node and move the data.", aboutNode)
 	Rebuild = job[report.RebuildRequest](Operate, Heavy, "rebuild", "/rebuild",
 		"Stream this node's data again from other replicas.")
 	Recover = job[report.RecoverRequest](Operate, Heavy, "recover", "/recover",
@@ -81,15 +84,15 @@ var (
 	Assassinate = job[report.AssassinateRequest](Administer, ClusterWide, "assassinate", "/assassinate",
 		"Remove dead nodes even if data is lost with them.")
 	Preview = query[report.PreviewRequest, report.Preview](View, "preview", "/movement/preview",
-		"Estimate the data that each node would receive in a change of the ring.")
+		"Estimate the data that each node would receive in a change of the ring.", aboutCluster)
 	RebuildPlan = query[report.RebuildRequest, report.Preview](View, "rebuild_plan", "/rebuild/preview",
 		"Estimate the data that this node would receive in a rebuild.")
 	Resume = job[report.ResumeRequest](Operate, ClusterWide, "bootstrap_resume", "/bootstrap/resume",
-		"Start aborted joins again and wait for them, or report why they are blocked.")
+		"Start aborted joins again and wait for them, or report why they are blocked.", aboutNode)
 	ResumePlan = query[report.ResumeRequest, report.Preview](View, "bootstrap_resume_plan",
 		"/bootstrap/resume/preview", "Estimate the data and the ranges at risk of a resumed bootstrap.")
 	Movement = query[report.Empty, report.DataMovement](View, "movement", "/movement",
-		"Show the progress of the current data movement.")
+		"Show the progress of the current data movement.", aboutCluster)
 	AbortMovement = change[report.Empty, report.DataMovement](Operate, ClusterWide, "abort_movement",
 		"/movement/abort", "Abort the current data movement.", within(abortDeadline))
 )
@@ -100,17 +103,19 @@ var (
 	Replicate = job[report.ReplicationRequest](Administer, ClusterWide, "replication", "/replication",
 		"Change the replication factors of a keyspace and move its data.")
 	ReplicatePlan = query[report.ReplicationRequest, report.Preview](View, "replication_plan", "/replication/preview",
-		"Estimate the data that each node would receive in a change of replication.")
+		"Estimate the data that each node would receive in a change of replication.", aboutCluster)
 	AddDatacenter = job[report.DatacenterRequest](Administer, ClusterWide, "datacenter_add", "/datacenter/add",
 		"Replicate keyspaces to a datacenter and stream their data there.")
 	AddDatacenterPlan = query[report.DatacenterRequest, report.Preview](View, "datacenter_add_plan",
-		"/datacenter/add/preview", "Estimate the data that the nodes of a new datacenter would receive.")
+		"/datacenter/add/preview", "Estimate the data that the nodes of a new datacenter would receive.",
+		aboutCluster)
 	RemoveDatacenter = job[report.DatacenterRequest](Administer, ClusterWide, "datacenter_remove",
 		"/datacenter/remove", "Remove a datacenter from all keyspaces and its nodes from the cluster.")
 	RemoveDatacenterPlan = query[report.DatacenterRequest, report.Preview](View, "datacenter_remove_plan",
-		"/datacenter/remove/preview", "Estimate the data that each node would receive when a datacenter is removed.")
+		"/datacenter/remove/preview", "Estimate the data that each node would receive when a datacenter is removed.",
+		aboutCluster)
 	JoinPlan = query[report.JoinRequest, report.Preview](View, "bootstrap_plan", "/bootstrap/preview",
-		"Estimate the data that new nodes would receive.")
+		"Estimate the data that new nodes would receive.", aboutCluster)
 )
 
 // Ring balancing. It continues if the node that received the request goes down.
@@ -118,18 +123,18 @@ var (
 	BalanceRun = change[report.BalanceRequest, report.Balancing](Operate, ClusterWide, "balance_run",
 		"/balance/run", "Start moving tokens until the ring is balanced.", within(balanceDeadline))
 	BalanceStatus = query[report.Empty, report.Balancing](View, "balance_status", "/balance",
-		"Show the progress of ring balancing.")
+		"Show the progress of ring balancing.", aboutCluster)
 	BalanceOrder = change[report.BalanceOrder, report.Balancing](Operate, ClusterWide, "balance_order",
 		"/balance/order", "Pause, resume or abort ring balancing.")
 	BalanceGoal = query[report.Empty, report.BalanceGoalStatus](View, "balance_goal", "/balance/goal",
-		"Show the goal of ring balancing, and the state of automatic balancing.")
+		"Show the goal of ring balancing, and the state of automatic balancing.", aboutCluster)
 	SetBalanceGoal = change[report.BalanceGoalChange, report.BalanceGoalStatus](Operate, ClusterWide,
 		"balance_set_goal", "/balance/goal",
 		"Change the goal of ring balancing, or turn automatic balancing on or off.")
 	BalanceLoad = query[report.RingLoadRequest, report.RingLoad](View, "balance_load", "/balance/load",
-		"Measure where on the ring the cluster's bytes and requests are.")
+		"Measure where on the ring the cluster's bytes and requests are.", aboutCluster)
 	BalanceNodes = query[report.Empty, report.NodeLoads](View, "balance_nodes", "/balance/nodes",
-		"Compare each node's actual load with the expected one, by the measure of the stored goal.")
+		"Compare each node's actual load with the expected one, by the measure of the stored goal.", aboutCluster)
 	BalanceNodeLoad = query[report.NodeLoadRequest, report.RingLoad](View, "balance_node_load", "/balance/load/node",
 		"Measure where on the ring this node's bytes and requests are.")
 )
@@ -139,7 +144,7 @@ var (
 	FeedCreate = change[report.FeedSettings, report.FeedSettings](Administer, ClusterWide, "feed_create",
 		"/feeds/create", "Start publishing the changes of some tables.")
 	FeedStatus = query[report.FeedName, report.Feeds](Administer, "feed_status", "/feeds",
-		"Show the settings, lag and errors of one changefeed, or of all.")
+		"Show the settings, lag and errors of one changefeed, or of all.", aboutCluster)
 	FeedPause = change[report.FeedName, report.Empty](Administer, ClusterWide, "feed_pause", "/feeds/pause",
 		"Stop publishing a changefeed, and retain its changes.")
 	FeedResume = change[report.FeedResume, report.Empty](Administer, ClusterWide, "feed_resume",
@@ -153,7 +158,7 @@ var (
 	FeedTail = change[report.FeedTail, report.FeedName](Administer, ClusterWide, "feed_tail", "/feeds/tail",
 		"Create a temporary changefeed, which lasts while feed_events is called on this node.")
 	FeedEvents = query[report.FeedName, report.FeedEvents](Administer, "feed_events", "/feeds/events",
-		"Wait for the next events of a temporary changefeed.")
+		"Wait for the next events of a temporary changefeed.", aboutCluster)
 )
 
 // Backup. Any node serves the first group, and calls the second on the members.
@@ -163,9 +168,9 @@ var (
 	BackupDisable = change[report.Empty, report.BackupSettings](Administer, ClusterWide, "backup_disable",
 		"/backup/disable", "Stop backing up the cluster, and keep the existing backup.")
 	BackupStatus = query[report.Empty, report.BackupStatus](View, "backup_status", "/backup",
-		"Show the newest restorable time and the uploads of each node.", within(listingDeadline))
+		"Show the newest restorable time and the uploads of each node.", within(listingDeadline), aboutCluster)
 	BackupList = query[report.BackupListRequest, report.BackupList](View, "backup_list", "/backup/list",
-		"List the restore windows, dropped tables and sizes of a backup.", within(listingDeadline))
+		"List the restore windows, dropped tables and sizes of a backup.", within(listingDeadline), aboutCluster)
 	BackupSync = change[report.Empty, report.Empty](Administer, ClusterWide, "backup_sync", "/backup/sync",
 		"Archive the commit logs of all live nodes up to now.", within(bucketDeadline))
 	BackupNow = job[report.BackupJobRequest](Operate, ClusterWide, "backup_now", "/backup/now",
@@ -197,11 +202,11 @@ var (
 // Restores and restore drills.
 var (
 	RestorePlan = step[report.RestoreRequest, report.RestorePlan](Administer, "restore_plan", "/restore/plan",
-		"Check a restore and describe what it would do, without starting it.", within(listingDeadline))
+		"Check a restore and describe what it would do, without starting it.", within(listingDeadline), aboutCluster)
 	Restore = change[report.RestoreRequest, report.Restore](Administer, ClusterWide, "restore",
 		"/restore/start", "Start restoring tables from a backup.", within(listingDeadline))
 	RestoreStatus = query[report.RestoreJob, report.Restore](View, "restore_status", "/restore",
-		"Show the progress or result of the latest restore or drill.")
+		"Show the progress or result of the latest restore or drill.", aboutCluster)
 	RestoreAbort = change[report.RestoreJob, report.Restore](Operate, ClusterWide, "restore_abort",
 		"/restore/abort", "Abort the running restore or drill.")
 	RestoreKey = change[report.RestoreKey, report.Empty](Administer, ClusterWide, "restore_key", "/restore/key",
@@ -213,11 +218,11 @@ var (
 // Automatic repair. The leader calls RepairRanges and RepairReadiness on other nodes.
 var (
 	RepairStatus = query[report.TablesRequest, report.RepairStatus](View, "repair_status", "/repair/status",
-		"Show the running repairs and the age of each table's last repair.")
+		"Show the running repairs and the age of each table's last repair.", aboutCluster)
 	RepairProve = query[report.RepairQuery, report.RepairProofs](View, "repair_prove", "/repair/proofs",
-		"List the time of the last successful repair of each range.")
+		"List the time of the last successful repair of each range.", aboutCluster)
 	RepairSchedule = query[report.Empty, report.RepairSchedule](View, "repair_schedule", "/repair/schedule",
-		"Show the automatic repair schedule.")
+		"Show the automatic repair schedule.", aboutCluster)
 	RepairOrder = change[report.RepairScheduleChange, report.RepairSchedule](Operate, ClusterWide,
 		"repair_order", "/repair/schedule", "Change, pause or resume the automatic repair schedule.")
 	RepairRanges = step[report.RepairTask, report.RepairOutcome](Operate, "repair_ranges", "/repair/ranges",
@@ -247,7 +252,7 @@ var (
 	Metadata = query[report.Empty, report.Metadata](View, "metadata", "/metadata",
 		"Show the epoch, leader and voters of the cluster metadata.")
 	RecoverMetadata = change[report.Empty, report.Metadata](Administer, ClusterWide, "recover_metadata",
-		"/metadata/recover", "Make this node the only voter after the quorum is permanently lost.")
+		"/metadata/recover", "Make this node the only voter after the quorum is permanently lost.", aboutNode)
 	StatusBinary = query[report.Empty, report.Service](View, "statusbinary", "/native/status",
 		"Check whether the native transport is running.")
 	SwitchBinary = change[report.Switch, report.Service](Operate, Disruptive, "switchbinary", "/native/switch",
@@ -280,7 +285,7 @@ var (
 // Materialized views.
 var (
 	ViewBuildStatus = query[report.ViewRequest, report.ViewBuild](View, "viewbuildstatus", "/views",
-		"Show whether a materialized view has been built on each node.")
+		"Show whether a materialized view has been built on each node.", aboutCluster)
 	VerifyView = job[report.VerifyViewRequest](Administer, Heavy, "verifyview", "/views/verify",
 		"Verify a materialized view against its base table, and optionally fix it.")
 )
@@ -311,9 +316,10 @@ var (
 	Refresh = change[report.RefreshRequest, report.Empty](Administer, PerNode, "refresh", "/refresh",
 		"Load the SSTables that were placed in a table's directory.", within(flushDeadline))
 	LoadPlan = query[report.LoadPlanRequest, report.LoadPlan](Administer, "load_plan", "/load/plan",
-		"Check that SSTables can be loaded into a table.")
+		"Check that SSTables can be loaded into a table.", aboutCluster)
 	Load = upload[report.LoadRequest, report.Empty](Administer, "load", "/load",
-		"Send an excerpt of an SSTable to its replicas, and wait until all have it.", within(loadDeadline))
+		"Send an excerpt of an SSTable to its replicas, and wait until all have it.", within(loadDeadline),
+		aboutCluster)
 	LoadFetch = step[report.LoadFetchRequest, report.Empty](Administer, "load_fetch", "/load/fetch",
 		"Fetch this replica's share of an excerpt (used by the node that received it).", within(time.Hour))
 	LoadEnd = change[report.LoadEndRequest, report.Empty](Administer, ClusterWide, "endload", "/load/end",
@@ -321,7 +327,7 @@ var (
 	LoadStage = change[report.LoadStageRequest, report.Empty](Administer, ClusterWide, "load_stage",
 		"/load/stage", "Create, empty or publish hidden copies of tables (used by ctl migrate).", within(flushDeadline))
 	CheckSchema = step[report.SchemaCheckRequest, report.SchemaCheck](Administer, "check_schema", "/schema/check",
-		"Check whether DDL statements would succeed, without running them.", within(flushDeadline))
+		"Check whether DDL statements would succeed, without running them.", within(flushDeadline), aboutCluster)
 	RebuildIndex = job[report.IndexesRequest](Operate, Heavy, "rebuild_index", "/indexes/rebuild",
 		"Rebuild secondary indexes of a table.")
 	Rewrite = job[report.RewriteRequest](Operate, Heavy, "rewrite", "/rewrite",
@@ -351,7 +357,7 @@ var (
 	Repair = job[report.RepairRequest](Operate, Heavy, "repair", "/repair",
 		"Repair this node's ranges against their other replicas.")
 	ListRepairs = query[report.RepairQuery, report.RepairSessions](View, "listrepairs", "/repairs",
-		"List the repairs running anywhere in the cluster.")
+		"List the repairs running anywhere in the cluster.", aboutCluster)
 	PendingRepairs = query[report.RepairQuery, report.RepairsPending](View, "pendingrepairs", "/repairs/pending",
 		"List SSTables that Cassandra marked as pending in an incremental repair.")
 	EndPendingRepairs = change[report.RepairQuery, report.RepairsPending](Operate, PerNode, "endpendingrepairs",
@@ -381,7 +387,7 @@ var (
 	History = query[report.HistoryRequest, report.History](View, "history", "/history",
 		"Show recent request rates and latencies of the node or a table.")
 	Statements = query[report.StatementsRequest, report.Statements](View, "statements", "/statements",
-		"List what each statement has cost in the whole cluster.")
+		"List what each statement has cost in the whole cluster.", aboutCluster)
 	NodeStatements = query[report.StatementsRequest, report.Statements](View, "node_statements", "/statements/node",
 		"List what each statement has cost on this node as a coordinator.")
 	Logs   = query[report.LogsRequest, report.Logs](View, "logs", "/logs", "List the node's recent log records.")
@@ -403,7 +409,7 @@ func PprofKinds() []string { return []string{"cpu", "heap", "mutex", "block", "g
 // Diagnosis.
 var (
 	Doctor = query[report.Empty, report.Diagnosis](View, "doctor", "/doctor",
-		"Check the cluster and all its hosts, and list the problems found.")
+		"Check the cluster and all its hosts, and list the problems found.", aboutCluster)
 	Host = query[report.Empty, report.Host](View, "host", "/host",
 		"Show the limits, volumes, ports and certificates of this node.")
 	DiskUsage = query[report.Empty, report.Volumes](View, "diskusage", "/volumes",
@@ -440,7 +446,7 @@ var (
 // Network restrictions of roles.
 var (
 	CIDRGroups = query[report.CIDRRequest, report.CIDRGroups](Administer, "listcidrgroups", "/access/groups",
-		"List the CIDR groups.")
+		"List the CIDR groups.", aboutCluster)
 	SetCIDRGroup = change[report.CIDRGroup, report.Empty](Administer, ClusterWide, "updatecidrgroup",
 		"/access/groups", "Create or update a CIDR group, or delete it if no CIDRs are given.")
 	AuditLog = query[report.Empty, report.AuditLog](Administer, "getauditlog", "/audit",
@@ -465,11 +471,11 @@ var (
 	CreateJoinToken = change[report.JoinTokenRequest, report.JoinToken](Administer, ClusterWide,
 		"join_token_create", "/join-tokens", "Create a token that lets new nodes join the cluster.")
 	JoinTokens = query[report.Empty, report.JoinTokens](Administer, "join_token_list", "/join-tokens",
-		"List the join tokens that can still be used.")
+		"List the join tokens that can still be used.", aboutCluster)
 	RevokeJoinToken = change[report.RevokeRequest, report.Empty](Administer, ClusterWide, "join_token_revoke",
 		"/join-tokens/revoke", "Revoke a join token.")
 	Certificates = query[report.Empty, report.Certificates](View, "cert_list", "/certificates",
-		"List the CA, the nodes' keys and the client certificates.")
+		"List the CA, the nodes' keys and the client certificates.", aboutCluster)
 	IssueCertificate = change[report.IssueRequest, report.IssuedCertificate](Administer, ClusterWide,
 		"cert_issue", "/certificates", "Issue a client certificate for a role.")
 	RevokeCertificate = change[report.RevokeRequest, report.Empty](Administer, ClusterWide, "cert_revoke",

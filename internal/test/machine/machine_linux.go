@@ -23,6 +23,7 @@ import (
 // Machine is a server or a workstation. Its methods must be called from one goroutine at a time, except Try.
 type Machine struct {
 	*netns.Host
+	Network *netns.Network // which connects the machines
 	Shell
 	// Home is the working directory of commands, and their $HOME.
 	Home string
@@ -70,7 +71,7 @@ func New(t *testing.T, count int) (servers []*Machine, workstation *Machine) {
 	}
 	var all []*Machine
 	for i, host := range network.Hosts {
-		m := &Machine{Host: host, Home: t.TempDir(), Programs: t.TempDir(), t: t, root: t.TempDir()}
+		m := &Machine{Host: host, Network: network, Home: t.TempDir(), Programs: t.TempDir(), t: t, root: t.TempDir()}
 		m.bin = m.Programs
 		check(t, os.Chmod(m.Programs, 0o755))
 		for _, name := range programs {
