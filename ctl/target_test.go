@@ -27,10 +27,10 @@ import (
 // The nodes of a world. Each has its address as its host ID.
 const (
 	thisMachine = "127.0.0.1"
-	loginNode   = "192.0.2.1"
-	secondNode  = "192.0.2.2"
-	thirdNode   = "192.0.2.3"
-	stranger    = "192.0.2.9" // in a cluster of its own
+	loginNode   = "203.0.113.1"
+	secondNode  = "203.0.113.2"
+	thirdNode   = "203.0.113.3"
+	stranger    = "203.0.113.9" // in a cluster of its own
 )
 
 // world is a fake network with the cluster prod, and with a node of prod, of the lab or of neither on this machine.
@@ -105,7 +105,9 @@ func (w *world) run(line, input string) (code int, output string) {
 	defer cancel()
 	w.changes = nil
 	var out strings.Builder
-	args := words(line)
+	file := filepath.Join(w.home, "output")
+	defer os.Remove(file)
+	args := words(strings.ReplaceAll(line, "FILE", file))
 	env := Env{Name: args[0], Args: args[1:], Out: &out, Err: &out, In: strings.NewReader(input), Terminal: input != "",
 		Getenv: func(name string) string { return map[string]string{"HOME": w.home}[name] },
 		Dial: func(address string) operation.Node {
@@ -167,6 +169,8 @@ func (w *world) query(node string, s *operation.Spec) any {
 		return w.identity(node)
 	case operation.Info.Spec.Name:
 		return report.Info{HostID: node}
+	case operation.Settings.Spec.Name:
+		return report.Settings{Settings: []report.Setting{{Name: "allow_filtering_enabled", Guardrail: true}}}
 	case operation.Version.Spec.Name:
 		return report.Version{Release: "of " + node, Helenus: "1"}
 	case operation.Status.Spec.Name:
@@ -181,7 +185,7 @@ func (w *world) query(node string, s *operation.Spec) any {
 
 // Every command is in one of the next four lists. The first two have a command line for each, separated by commas.
 const (
-	nodeChanges = `jobs cancel 1, metadata recover --yes, pprof heap /dev/null, disablefullquerylog, enablefullquerylog,
+	nodeChanges = `jobs cancel 1, metadata recover --yes, pprof heap FILE, disablefullquerylog, enablefullquerylog,
 	profileload, resetfullquerylog, disablebinary, disablethrift, drain, enablebinary, enablethrift,
 	maintenance begin --owner me --timeout 0, maintenance end --force --timeout 0, stopdaemon, bootstrap resume,
 	decommission, move 5, rebuild, recover, rebuild_index k t i, repair, repair_admin cleanup, verifyview k v, cleanup,
@@ -196,13 +200,13 @@ const (
 	setinterdcstreamthroughput 1, setlogginglevel, setstreamthroughput 1, settimeout read 1, settraceprobability 1,
 	disableauditlog, enableauditlog, reloadssl`
 
-	clusterChanges = `assassinate 192.0.2.7 --yes, balance abort, balance auto off, balance auto on,
+	clusterChanges = `assassinate 203.0.113.7 --yes, balance abort, balance auto off, balance auto on,
 	balance goal --by bytes, balance pause, balance resume, datacenter add d, datacenter remove d, movement abort,
-	removenode 192.0.2.7, replication k 3, repair pause, repair resume, repair schedule --parallel 1,
+	removenode 203.0.113.7, replication k 3, repair pause, repair resume, repair schedule --off,
 	repair_admin cancel -s 1, endload k t, backup disable, backup drill, backup drill abort, backup enable file:///b,
-	backup now, backup prune, backup verify, feed create f --table k.t --to https://example.com, feed drop f, feed pause f,
+	backup now, backup prune, backup verify, feed create f --tables k.t --to https://example.com, feed drop f, feed pause f,
 	feed resume f, feed scan f, feed tail k.t, feed update f --to https://example.com, restore k.t --to latest,
-	restore abort, config set --persist a b, config unset --persist a, cert issue r /nonexistent/r.pem, cert revoke 1,
+	restore abort, config set --persist a b, config unset --persist a, cert issue r FILE, cert revoke 1,
 	cert rotate-ca, cert rotate-gossip-key, dropcidrgroup g, join-token create, join-token revoke 1,
 	updatecidrgroup g 10.0.0.0/8`
 
@@ -366,20 +370,20 @@ func TestCommandsNameTheirPlace(t *testing.T) {
 		line, typed, want string
 		changes           int
 	}{
-		{"ctl version", "", "Cluster prod, node 192.0.2.1; name another with -h.\nReleaseVersion: of 192.0.2.1", 0},
+		{"ctl version", "", "Cluster prod, node 203.0.113.1; name another with -h.\nReleaseVersion: of 203.0.113.1", 0},
 		{"ctl decommission", "", "name the node with -h", 0},
 		{"ctl decommission --dry-run", "", "name the node with -h", 0},
-		{second + " decommission --dry-run", "", "Cluster prod, node 192.0.2.2.\n", 0},
-		{second + " cleanup", "", "Cluster prod, node 192.0.2.2.\n", 1},
-		{"ctl replication k 3", "", "Cluster prod, through node 192.0.2.1.\n", 1},
-		{second + " decommission", "n\n", "Decommission node 192.0.2.2 in cluster prod? [y/N]", 0},
+		{second + " decommission --dry-run", "", "Cluster prod, node 203.0.113.2.\n", 0},
+		{second + " cleanup", "", "Cluster prod, node 203.0.113.2.\n", 1},
+		{"ctl replication k 3", "", "Cluster prod, through node 203.0.113.1.\n", 1},
+		{second + " decommission", "n\n", "Decommission node 203.0.113.2 in cluster prod? [y/N]", 0},
 		{second + " decommission", "y\n", "[y/N]", 1},
-		{second + " decommission --yes", "n\n", "node 192.0.2.2", 1},
-		{"nodetool -h 192.0.2.2 decommission", "n\n", "", 1},
-		{second + " move 5", "\n", "Move node 192.0.2.2 to token 5 in cluster prod? [y/N]", 0},
-		{"ctl removenode 192.0.2.7", "n\n", "Remove node 192.0.2.7 in cluster prod? [y/N]", 0},
-		{"ctl assassinate 192.0.2.7", "y\n", "Data of cluster prod", 0},
-		{"nodetool -h 192.0.2.2 assassinate 192.0.2.7", "n\n", "", 1},
+		{second + " decommission --yes", "n\n", "node 203.0.113.2", 1},
+		{"nodetool -h 203.0.113.2 decommission", "n\n", "", 1},
+		{second + " move 5", "\n", "Move node 203.0.113.2 to token 5 in cluster prod? [y/N]", 0},
+		{"ctl removenode 203.0.113.7", "n\n", "Remove node 203.0.113.7 in cluster prod? [y/N]", 0},
+		{"ctl assassinate 203.0.113.7", "y\n", "Data of cluster prod", 0},
+		{"nodetool -h 203.0.113.2 assassinate 203.0.113.7", "n\n", "", 1},
 	} {
 		_, out := w.run(tt.line, tt.typed)
 		isNoisy := strings.HasPrefix(tt.line, "nodetool") && strings.Contains(out, "prod")

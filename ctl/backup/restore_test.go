@@ -49,6 +49,9 @@ type restoreNode struct {
 
 func (n *restoreNode) Do(_ context.Context, s *operation.Spec, _ any) (any, error) {
 	n.asked = append(n.asked, s.Name)
+	if s.Name == operation.Identity.Spec.Name {
+		return report.Identity{}, nil
+	}
 	if s.Name == operation.RestorePlan.Spec.Name {
 		return report.RestorePlan{Tables: []report.RestoreTable{{From: "ks.t", To: "ks.t", Replaces: true}}}, nil
 	}

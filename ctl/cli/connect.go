@@ -203,6 +203,9 @@ func (c *Context) socketNode(address string) operation.Node {
 
 func (c *Context) exactNodeAt(address string) operation.Node {
 	s := c.connections
+	if s == nil { // in a Context that Build has not made
+		return c.Dial(address)
+	}
 	s.mu.Lock()
 	n := s.nodes[address]
 	s.mu.Unlock()

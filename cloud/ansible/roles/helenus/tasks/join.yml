@@ -12,6 +12,7 @@
     - name: Create a join token for this host
       ansible.builtin.command:
         cmd: ctl join-token create --quiet --uses 1 --ttl 10m
+      environment: "{{ helenus_ctl_environment }}"
       delegate_to: "{{ helenus_contact }}"
       register: helenus_token
       changed_when: true

@@ -6,6 +6,7 @@
     cmd: >-
       ctl maintenance begin --owner {{ helenus_lease_owner | quote }}
       --consistency {{ helenus_consistency | quote }} --timeout {{ helenus_lease_timeout | quote }}
+  environment: "{{ helenus_ctl_environment }}"
   changed_when: true
 
 - name: Restart the node
@@ -16,4 +17,5 @@
 - name: Wait until the node serves, and end its lease
   ansible.builtin.command:
     cmd: ctl maintenance end --owner {{ helenus_lease_owner | quote }} --timeout {{ helenus_lease_timeout | quote }}
+  environment: "{{ helenus_ctl_environment }}"
   changed_when: true

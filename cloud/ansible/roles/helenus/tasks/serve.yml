@@ -41,6 +41,7 @@
     - name: List the maintenance leases
       ansible.builtin.command:
         cmd: ctl maintenance status -o json
+      environment: "{{ helenus_ctl_environment }}"
       register: helenus_status
       changed_when: false
 

@@ -1,6 +1,11 @@
 ---
 helenus_config_file: /etc/helenus/helenus.yaml
 helenus_admin_socket: /run/helenus/admin-127.0.0.1-7199.sock
+# ctl must act on the host's own node, whatever clusters root has logged in to or selected.
+helenus_ctl_environment:
+  CTL_CONFIG: /dev/null
+  CTL_CLUSTER: ""
+  CTL_HOST: 127.0.0.1:7199
 # Each host has its own owner, by which it recognizes the lease that an interrupted run has left.
 # An owner has at most 64 characters.
 helenus_lease_owner: ansible-{{ inventory_hostname[:56] }}
