@@ -265,8 +265,8 @@ func TestCtlCredentials(t *testing.T) {
 	const encrypted = "SELECT/**/ssl_enabled/**/FROM/**/system_views.clients" // one word
 	s.cql("GRANT SELECT ON system_views.clients TO 'none'")
 	s.ctl(tls+"-u none -pw secret cql -e "+encrypted, 0, "True")
-	s.ctl("-u none -pw secret --certfile DIR/ca.pem stress write -n 10 --node "+s.Address(), 0, "Results")
-	s.ctl("-u none -pw secret --ssl stress write -n 10 --node "+s.Address(), 1, "unknown authority")
+	s.ctl("-u none -pw secret --certfile DIR/ca.pem stress builtin write -n 10 --node "+s.Address(), 0, "Results")
+	s.ctl("-u none -pw secret --ssl stress builtin write -n 10 --node "+s.Address(), 1, "unknown authority")
 	s.ctl("-u none -pw secret --certfile DIR/ca.pem stress write n=10 no-warmup -rate threads=1 -node "+s.Address(), 0,
 		"Results")
 

@@ -14,7 +14,7 @@ import (
 // losingCtl stands in for ctl, and deletes three rows just before the demo reads them.
 const losingCtl = `#!/bin/sh
 cql() { bin/ctl cql 127.0.0.1 19042 -e "CONSISTENCY ALL; $1"; }
-if [ "$1 $2" = "stress read" ]; then
+if [ "$1 $2 $3" = "stress builtin read" ]; then
   for key in $(cql "SELECT key FROM stress.standard LIMIT 3" | grep -E '^ *-?[0-9]+$'); do
     cql "DELETE FROM stress.standard WHERE key = $key" >&2
   done

@@ -28,9 +28,11 @@ import (
 // classicCommand is the hidden subcommand that receives cassandra-stress command lines.
 const classicCommand = "classic"
 
-// ownCommands lists the subcommands that have ctl's own syntax. The first three are also commands of cassandra-stress,
-// so routeClassic looks at their arguments to tell which syntax is meant.
-var ownCommands = []string{"write", "read", "mixed", "explain", "init", "capacity", "compare"}
+// builtinCommand has the built-in load.
+const builtinCommand = "builtin"
+
+// ownCommands lists the subcommands that have ctl's own syntax.
+var ownCommands = []string{builtinCommand, "explain", "init", "capacity", "compare"}
 
 // routeClassic recognizes a cassandra-stress command line, and rewrites it to "stress classic -- ...". The double dash
 // keeps pflag from parsing options such as -rate. Other command lines are returned unchanged.
@@ -42,12 +44,9 @@ func routeClassic(args []string) []string {
 		return args
 	}
 	rest := args[at+1:]
-	own := slices.Index(ownCommands, rest[0])
-	isClassic := classic.Is(rest[1:])
-	if own < 0 {
-		isClassic = rest[0] != "--help" && (isClassic || isClassicCommand(rest[0]))
-	}
-	if own > 2 || !isClassic {
+	isOwn := slices.Contains(ownCommands, rest[0]) || rest[0] == "--help"
+	isClassic := isClassicCommand(rest[0]) || classic.Is(rest[1:])
+	if isOwn || !isClassic {
 		return args
 	}
 	return append(append(slices.Clone(args[:at+1]), classicCommand, "--"), rest...)
@@ -77,9 +76,12 @@ func classicCmd(c *cli.Context) *cobra.Command {
 			if c.Output != "text" {
 				return cli.Usagef("-o %s is not supported with cassandra-stress syntax; use --json FILE", c.Output)
 			}
+			if len(args) == 2 && args[1] == "--help" {
+				args = []string{"help", args[0]}
+			}
 			s, err := classic.Parse(args)
 			if err != nil {
-				return classicUsageError(err)
+				return classicUsageError(withBuiltinHint(c, args, err))
 			}
 			switch s.Command {
 			case "help":
@@ -104,6 +106,21 @@ func classicCmd(c *cli.Context) *cobra.Command {
 			return withExitCode(campaign.Run(cmd.Context(), s, env))
 		},
 	}
+}
+
+// withBuiltinHint adds the remedy to the usage error of a command line that has a flag of the built-in load.
+func withBuiltinHint(c *cli.Context, args []string, err error) error {
+	for _, cmd := range builtinCmd(c).Commands() {
+		isOwnFlag := func(arg string) bool {
+			name, _, _ := strings.Cut(strings.TrimPrefix(arg, "--"), "=")
+			return arg == "-n" || arg == "-d" || (strings.HasPrefix(arg, "--") && cmd.Flags().Lookup(name) != nil)
+		}
+		if cmd.Name() == args[0] && !classic.Is(args[1:]) && slices.ContainsFunc(args, isOwnFlag) {
+			return fmt.Errorf("%w\n%s takes the options of cassandra-stress; for the built-in load, run: ctl stress %s %s",
+				err, args[0], builtinCommand, classic.Shown(args))
+		}
+	}
+	return err
 }
 
 // withExitCode gives an error from stress/campaign the right exit code.

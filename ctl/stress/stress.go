@@ -1,7 +1,7 @@
 // Package stress implements ctl stress, the load generator's command line, and ctl size, which measures with it.
 //
-// There are two syntaxes, and stress/campaign runs both. The write, read and mixed commands with ordinary flags
-// (stress.go) run the profile of stress/preset. A cassandra-stress command line (classic.go, plan.go) bypasses
+// There are two syntaxes, and stress/campaign runs both. The commands below builtin have ordinary flags
+// (stress.go), and run the profile of stress/preset. A cassandra-stress command line (classic.go, plan.go) bypasses
 // flag parsing, and is parsed by stress/classic.
 package stress
 
@@ -31,7 +31,7 @@ func Module() cli.Module {
 	return cli.Module{RewriteArgs: routeClassic, Commands: func(c *cli.Context) []*cobra.Command {
 		return cli.InTopic(cli.TopicStart,
 			cli.Define("stress", "Generate load and measure client-side throughput and latency",
-				"ctl stress write -n 100k\nctl stress read --rate 5k --duration 1m\n"+
+				"ctl stress builtin write -n 100k\nctl stress builtin read --rate 5k --duration 1m\n"+
 					"ctl stress write n=100k -rate threads=50\nctl stress user profile=table.yaml 'ops(insert=1)'",
 				stressCmd(c)),
 			sizeCmd(c),
@@ -39,7 +39,7 @@ func Module() cli.Module {
 	}}
 }
 
-// stressFlags holds the flags of ctl stress write, read and mixed.
+// stressFlags holds the flags of ctl stress builtin.
 type stressFlags struct {
 	cfg         preset.Config
 	clients     []string
@@ -54,20 +54,18 @@ type stressFlags struct {
 	missing     bool
 	reads       int
 	driver      string
+	reports     classic.Own    // only its report options
+	log         classic.Log    // only its files
 	given       *pflag.FlagSet // to check which flags were given
 }
 
 func stressCmd(c *cli.Context) *cobra.Command {
 	cmd := &cobra.Command{
-		Long: `With --rate, the load is an open loop: each operation has a scheduled start time, and its
-latency is measured from then, which avoids coordinated omission. Operations that start late
-are reported. Without --rate, it is a closed loop that keeps --connections times --depth
-requests in flight. The load goes to all nodes in the datacenter of the contact point.
+		Long: `write, read, mixed, counter_write, counter_read and user are the commands of cassandra-stress,
+with its syntax and its defaults: one replica, and the consistency level LOCAL_ONE. See
+"ctl stress help".
 
-Run write before read: reads know which rows were written and verify their contents. If the
-write used --rows or --table, pass the same to the read.
-
-cassandra-stress command lines also work unchanged; see "ctl stress help".`,
+builtin is a load with ordinary flags, three replicas and LOCAL_QUORUM.`,
 		Args: cli.MaxArgs(0),
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
@@ -94,25 +92,41 @@ cassandra-stress command lines also work unchanged; see "ctl stress help".`,
 		cli.Define("compare FIRST.json SECOND.json | compare --nodes FIRST --nodes SECOND COMMAND LINE",
 			"Compare the performance of two runs or two clusters", "ctl stress compare old.json new.json\n"+
 				"ctl stress compare --nodes 10.0.0.1 --nodes 10.1.0.1 read -rate threads=50", compareCmd(c)),
+		cli.Define(builtinCommand, "Run the built-in load, which verifies what it reads",
+			"ctl stress builtin write -n 100k", builtinCmd(c)))
+	return cmd
+}
+
+func builtinCmd(c *cli.Context) *cobra.Command {
+	cmd := cli.Parent(
 		cli.Define("write", "Write rows (each row once, unless --operations or --duration is given)",
-			"ctl stress write --partitions 100k --rate 5k",
+			"ctl stress builtin write --partitions 100k --rate 5k",
 			workloadCmd(c, "write", func(cmd *cobra.Command, f *stressFlags) {
 				cmd.Flags().BoolVar(&f.update, "update", false, "Use UPDATE instead of INSERT")
 				f.registerCreate(cmd)
 			})),
 		cli.Define("read", "Read rows and verify them against what was written",
-			"ctl stress read --duration 1m --cl ONE", workloadCmd(c, "read", func(cmd *cobra.Command, f *stressFlags) {
+			"ctl stress builtin read --duration 1m --cl ONE",
+			workloadCmd(c, "read", func(cmd *cobra.Command, f *stressFlags) {
 				cmd.Flags().Uint64Var(&f.cfg.Workload.SliceRows, "slice", 0,
 					"Read this many rows of a partition per request")
 				cmd.Flags().BoolVar(&f.missing, "missing", false, "Read keys that were never written")
 				f.registerVerify(cmd)
 			})),
-		cli.Define("mixed", "Run reads and writes concurrently", "ctl stress mixed --reads 80 --rate 10k",
+		cli.Define("mixed", "Run reads and writes concurrently",
+			"ctl stress builtin mixed --reads 80 --rate 10k",
 			workloadCmd(c, "mixed", func(cmd *cobra.Command, f *stressFlags) {
 				cmd.Flags().IntVar(&f.reads, "reads", 50, "Percentage of operations that are reads")
 				f.registerCreate(cmd)
 				f.registerVerify(cmd)
 			})))
+	cmd.Long = `With --rate, the load is an open loop: each operation has a scheduled start time, and its
+latency is measured from then, which avoids coordinated omission. Operations that start late
+are reported. Without --rate, it is a closed loop that keeps --connections times --depth
+requests in flight. The load goes to all nodes in the datacenter of the contact point.
+
+Run write before read: reads know which rows were written and verify their contents. If the
+write used --rows or --table, pass the same to the read.`
 	return cmd
 }
 
@@ -166,6 +180,15 @@ func (f *stressFlags) register(cmd *cobra.Command) {
 	flags.StringVar(&f.order, "order", "", "Key order: sequential (the default for write) or uniform")
 	flags.StringVar(&f.driver, "driver", "helenus", "CQL client: helenus (built in), or gocql for comparison")
 	flags.DurationVar(&f.cfg.Interval, "interval", time.Second, "Time between progress lines (0 for none)")
+
+	flags.StringVar(&f.reports.HTML, "html", "", "Write a self-contained HTML report to this file")
+	flags.StringVar(&f.reports.JSON, "json", "", "Write the results to this JSON file")
+	flags.StringVar(&f.reports.CSV, "csv", "", "Write the intervals to this CSV file")
+	flags.StringVar(&f.reports.Prometheus, "prometheus", "", "Serve Prometheus metrics at an address, such as :9500")
+	flags.StringVar(&f.reports.During, "during", "",
+		"Run a shell command under load, and report results for before, during and after it")
+	flags.StringVar(&f.log.File, "log-file", "", "Also write the output to this file")
+	flags.StringVar(&f.log.HDR, "hdr-file", "", "Write HdrHistogram intervals to this file")
 }
 
 // registerCreate adds the flags of commands that create the keyspace.
@@ -301,13 +324,19 @@ func runStress(ctx context.Context, c *cli.Context, kind string, f *stressFlags)
 	}
 	c.Access.Username = cmp.Or(f.cfg.Username, c.Access.Username)
 	s := classic.Preset(&f.cfg)
+	f.reports.Routing = s.Own.Routing
+	s.Own = f.reports
 	s.Own.Driver, s.Own.Clients = f.driver, f.clients
+	s.Log.File, s.Log.HDR = f.log.File, f.log.HDR
+	s.Line = builtinCommand + " " + kind
 	s.Nodes.Listed = len(f.nodes) > 0
 	env, err := campaignEnv(ctx, c, s)
 	if err != nil {
 		return err
 	}
-	env.Metrics = nil // only report files show them
+	if s.Own.HTML+s.Own.JSON == "" {
+		env.Metrics = nil // only those files show them
+	}
 	if c.Output != "text" {
 		env.Out, env.Terminal = c.Err, false
 	}
@@ -320,12 +349,7 @@ func runStress(ctx context.Context, c *cli.Context, kind string, f *stressFlags)
 			return err
 		}
 	}
-	run, err := campaign.Start(ctx, s, env)
-	if err != nil {
-		return withExitCode(err)
-	}
-	defer run.Close()
-	res, err := run.Once(ctx, s.Rate.Threads)
+	res, err := campaign.RunPreset(ctx, s, env)
 	if res == nil {
 		return withExitCode(err)
 	}

@@ -25,7 +25,7 @@ func (f *stressFlags) loadWritten(ctx context.Context) error {
 	case written == nil && f.cfg.NoVerify:
 		return nil
 	case written == nil:
-		return cli.Errorf("no writes to %s.%s are recorded; run `ctl stress write -n 100k` first or, "+
+		return cli.Errorf("no writes to %s.%s are recorded; run `ctl stress builtin write -n 100k` first or, "+
 			"if the rows exist, specify --partitions",
 			w.Table.Keyspace, w.Table.Name)
 	}
@@ -51,7 +51,7 @@ func (f *stressFlags) loadWritten(ctx context.Context) error {
 	}
 	if w.SliceRows > 0 {
 		return cli.Errorf("--slice requires complete partitions, but %s.%s was only partly written; "+
-			"run `ctl stress write` without -n, or specify --partitions", w.Table.Keyspace, w.Table.Name)
+			"run `ctl stress builtin write` without -n, or specify --partitions", w.Table.Keyspace, w.Table.Name)
 	}
 	w.Written = written.Span
 	return nil

@@ -78,17 +78,24 @@ type Campaign struct {
 
 // Run executes a command line.
 func Run(ctx context.Context, s *classic.Settings, env Env) error {
-	c, err := Start(ctx, s, env)
+	c, err := open(s, env)
 	if err != nil {
 		return err
 	}
+	if !s.Log.NoSettings {
+		s.Print(c.out)
+	}
+	if err := c.start(ctx); err != nil {
+		return c.logs.end(err)
+	}
 	defer c.Close()
+
 	if s.Partitions == 0 && strings.Contains(" "+s.Line+" ", " n=0 ") {
 		fmt.Fprintln(c.out, "N=0: SCHEMA CREATED, NOTHING ELSE DONE.")
-		return nil
+		return c.logs.end(nil)
 	}
 	if err := c.ready(ctx); err != nil {
-		return c.logs.end(err)
+		return c.finish(err)
 	}
 	if s.Rate.Threads > 0 {
 		_, err = c.Once(ctx, s.Rate.Threads)
@@ -99,16 +106,48 @@ func Run(ctx context.Context, s *classic.Settings, env Env) error {
 	if errors.As(err, &serverErr) && serverErr.Code == helenus.CodeInvalid && c.Command != "user" {
 		err = fmt.Errorf("%w: run write first, with the same -schema and -col", err)
 	}
-	if err = c.logs.end(err); err != nil {
-		fmt.Fprintln(c.out, "FAILURE")
-		return err
+	return c.finish(err)
+}
+
+// finish prints the last line of cassandra-stress, by which report tools judge a log, and closes the files.
+func (c *Campaign) finish(load error) error {
+	last := "END"
+	if load != nil || c.logs.failure() != nil {
+		last = "FAILURE"
 	}
-	fmt.Fprintln(c.out, "END")
-	return nil
+	fmt.Fprintln(c.out, last)
+	return c.logs.end(load)
+}
+
+// RunPreset runs the built-in load once, and writes its reports. The result is nil if the load did not start.
+func RunPreset(ctx context.Context, s *classic.Settings, env Env) (*stress.Result, error) {
+	c, err := Start(ctx, s, env)
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+
+	if err := c.ready(ctx); err != nil {
+		return nil, c.logs.end(err)
+	}
+	res, err := c.Once(ctx, s.Rate.Threads)
+	return res, c.logs.end(err)
 }
 
 // Start connects to the cluster and creates the tables. The caller must close the Campaign.
 func Start(ctx context.Context, s *classic.Settings, env Env) (*Campaign, error) {
+	c, err := open(s, env)
+	if err != nil {
+		return nil, err
+	}
+	if err := c.start(ctx); err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+// open returns a Campaign that has its logs, and nothing else yet.
+func open(s *classic.Settings, env Env) (*Campaign, error) {
 	if env.Now == nil {
 		env.Now = time.Now
 	}
@@ -123,6 +162,11 @@ func Start(ctx context.Context, s *classic.Settings, env Env) (*Campaign, error)
 		return nil, err
 	}
 	c.out = &lockedWriter{w: c.logs.text}
+	return c, nil
+}
+
+// start does the rest of Start. If it fails, the Campaign is closed.
+func (c *Campaign) start(ctx context.Context) (err error) {
 	c.warnIgnored()
 	if err = errors.Join(c.readTrace(), c.readProfiles()); err == nil {
 		if err = c.connect(ctx); err == nil {
@@ -134,9 +178,8 @@ func Start(ctx context.Context, s *classic.Settings, env Env) (*Campaign, error)
 	}
 	if err != nil {
 		c.Close()
-		return nil, err
 	}
-	return c, nil
+	return err
 }
 
 // Close clears the progress bar, stops the workers and closes the control connection.

@@ -85,6 +85,21 @@ func (b *bench) run(line string) (string, error) {
 	return b.out.String() + b.err.String(), err
 }
 
+func TestLogFileHasSettingsAndVerdict(t *testing.T) {
+	withNode(t, func(b *bench) {
+		for line, last := range map[string]string{
+			"write n=5 -rate threads=3 -log file=run.log":                                    "\nEND\n",
+			"read n=5 -rate threads=3 -pop seq=900..909 -errors retries=0 -log file=run.log": "\nFAILURE\n",
+		} {
+			b.run(line)
+			log := b.files["run.log"].String()
+			if !strings.Contains(log, "  Thread Count: 3\n") || !strings.HasSuffix(log, last) {
+				t.Errorf("%s has logged:\n%s", line, log)
+			}
+		}
+	})
+}
+
 func (b *bench) good(line string, want ...string) {
 	b.t.Helper()
 	out, err := b.run(line)

@@ -30,8 +30,8 @@ type worker struct {
 
 // startWorkers starts a worker on each of --clients.
 func (c *Campaign) startWorkers(ctx context.Context) (err error) {
-	a := assignment{Args: c.Args, Files: c.files, Scratch: c.Scratch, Nodes: c.Nodes, Mode: c.Mode, Errors: c.Errors,
-		Driver: c.Own.Driver}
+	a := assignment{Args: c.Args, Workload: c.Workload, Files: c.files, Scratch: c.Scratch, Nodes: c.Nodes,
+		Mode: c.Mode, Errors: c.Errors, Driver: c.Own.Driver}
 	a.Nodes.Addresses, a.Nodes.File = c.addresses, ""
 	if c.Preset != nil {
 		if a.Preset, err = json.Marshal(c.Preset); err != nil {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"sync"
 	"time"
 
@@ -164,16 +165,22 @@ func (l *logs) end(load error) error {
 	return errors.Join(load, files)
 }
 
-func (l *logs) close() error {
+// failure returns the errors of the files so far.
+func (l *logs) failure() error {
+	errs := slices.Concat(l.errs, l.unwritten)
 	if b, ok := l.text.(*teeWriter); ok && b.err != nil {
-		l.errs = append(l.errs, fmt.Errorf("-log file=%s: %w", b.name, b.err))
+		errs = append(errs, fmt.Errorf("-log file=%s: %w", b.name, b.err))
 	}
 	if l.hdr != nil && l.hdr.Err() != nil {
-		l.errs = append(l.errs, fmt.Errorf("-log hdrfile=%s: %w", l.settings.Log.HDR, l.hdr.Err()))
+		errs = append(errs, fmt.Errorf("-log hdrfile=%s: %w", l.settings.Log.HDR, l.hdr.Err()))
 	}
+	return errors.Join(errs...)
+}
+
+func (l *logs) close() error {
 	for _, f := range l.files {
 		l.errs = append(l.errs, f.Close())
 	}
 	l.files = nil
-	return errors.Join(append(l.errs, l.unwritten...)...)
+	return l.failure()
 }

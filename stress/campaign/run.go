@@ -161,7 +161,11 @@ func (c *Campaign) measure(ctx context.Context, cfg stress.Config) (*stress.Resu
 	}
 	c.logs.result(watch.series)
 	if !c.Log.NoSummary {
-		report.Results(c.out, res, c.Rate.Throttle > 0, report.Collections{})
+		var gc *report.Collections
+		if c.Preset == nil {
+			gc = new(report.Collections)
+		}
+		report.Results(c.out, res, c.Rate.Throttle > 0, gc)
 	}
 	c.printSchedule(res)
 	c.printErrors(res)

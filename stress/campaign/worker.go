@@ -25,15 +25,16 @@ import (
 
 // assignment is what a worker needs to build its share of the coordinator's loads.
 type assignment struct {
-	Args    []string          // the cassandra-stress command line
-	Preset  []byte            // or else a preset.Config, as JSON
-	Files   map[string][]byte // the profiles
-	Scratch classic.Scratch
-	Nodes   classic.Nodes
-	Mode    classic.Mode
-	Errors  classic.Errors
-	Driver  string
-	Share   ops.Share
+	Args     []string          // the cassandra-stress command line
+	Preset   []byte            // or else a preset.Config, as JSON
+	Workload *classic.Workload // or else this
+	Files    map[string][]byte // the profiles
+	Scratch  classic.Scratch
+	Nodes    classic.Nodes
+	Mode     classic.Mode
+	Errors   classic.Errors
+	Driver   string
+	Share    ops.Share
 }
 
 type order struct {
@@ -105,11 +106,14 @@ func Work(ctx context.Context, env Env, in io.Reader, out io.Writer) error {
 
 // accept takes over the coordinator's settings and connects. The coordinator has created the tables.
 func (c *Campaign) accept(ctx context.Context, a *assignment) (err error) {
-	if a.Preset != nil {
+	switch {
+	case a.Preset != nil:
 		cfg := new(preset.Config)
 		err = json.Unmarshal(a.Preset, cfg)
 		c.Settings = classic.Preset(cfg)
-	} else {
+	case a.Workload != nil:
+		c.Settings, err = a.Workload.Settings()
+	default:
 		c.Settings, err = classic.Parse(a.Args)
 	}
 	if err != nil {

@@ -46,6 +46,7 @@ type Settings struct {
 	Mix         []Weight
 	Profiles    []string
 	Preset      *preset.Config // the built-in profile, instead of Profiles and Mix
+	Workload    *Workload      // what the settings were made from, instead of Args
 
 	Rate       Rate
 	Population ops.Population
@@ -275,6 +276,7 @@ func Preset(cfg *preset.Config) *Settings {
 	s := defaults()
 	s.Command = "user"
 	s.Preset = cfg
+	s.NoWarmup = true
 	s.Nodes.Addresses = cfg.Addresses
 	s.Rate.Threads, s.Rate.Fixed = cfg.InFlight, cfg.Rate
 	s.Partitions, s.Duration = int64(min(cfg.Operations, math.MaxInt64)), cfg.Duration

@@ -1,4 +1,4 @@
-// Package preset defines the built-in load of ctl stress write, read and mixed as a profile, which stress/ops runs and
+// Package preset defines the built-in load of ctl stress builtin as a profile, which stress/ops runs and
 // verifies like any other.
 //
 // The preset adds a formula for its rows (Table) and a fixed order of operations (Workload). Both are a stored format:

@@ -94,8 +94,9 @@ func Grouped(f float64, decimals int) string {
 	return sign + whole
 }
 
-// Results writes the final summary in the format of cassandra-stress.
-func Results(w io.Writer, r *stress.Result, service bool, gc Collections) {
+// Results writes the final summary in the format of cassandra-stress. If gc is nil, it omits the lines about the
+// garbage collector, which only that tool's parsers need.
+func Results(w io.Writer, r *stress.Result, service bool, gc *Collections) {
 	span := time.Duration(r.Seconds * float64(time.Second))
 	all := Line{Tally: &r.All, Span: span, Service: service}
 	each := func(unit string, f func(l *Line) string) string {
@@ -137,15 +138,21 @@ func Results(w io.Writer, r *stress.Result, service bool, gc Collections) {
 	line("Latency max", "%6s ms", "ms", 1, func(l *Line) float64 { return float64(l.latency().Max) / 1e6 })
 	line("Total partitions", "%10s", "", 0, func(l *Line) float64 { return float64(l.Tally.Partitions) })
 	line("Total errors", "%10s", "", 0, func(l *Line) float64 { return float64(l.Tally.Errors) })
-	g := gc.values()
+	if gc != nil {
+		gc.summarize(w)
+	}
+	s := int(r.Seconds)
+	fmt.Fprintf(w, "%-26s: %02d:%02d:%02d\n\n", "Total operation time", s/3600, s/60%60, s%60)
+}
+
+func (c Collections) summarize(w io.Writer) {
+	g := c.values()
 	for _, l := range [][2]string{{"Total GC count", Grouped(g[0], 0)}, {"Total GC memory", Grouped(g[4], 3) + " MiB"},
 		{"Total GC time", fmt.Sprintf("%6s seconds", Grouped(g[2]/1000, 1))},
 		{"Avg GC time", fmt.Sprintf("%6s ms", Grouped(g[2]/g[0], 1))},
 		{"StdDev GC time", fmt.Sprintf("%6s ms", Grouped(g[3], 1))}} {
 		fmt.Fprintf(w, "%-26s: %s\n", l[0], l[1])
 	}
-	s := int(r.Seconds)
-	fmt.Fprintf(w, "%-26s: %02d:%02d:%02d\n\n", "Total operation time", s/3600, s/60%60, s%60)
 }
 
 // Uncertainty tracks the standard error of a rate across intervals.

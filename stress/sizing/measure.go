@@ -176,7 +176,7 @@ func (e *experiment) createKeyspace(ctx context.Context) error {
 // check creates the table, and runs each operation once. That includes insert, which loads the data for any mix.
 func (e *experiment) check(ctx context.Context) (operations []capacity.Operation, _ error) {
 	for _, mix := range []string{"insert=1", e.Mix} {
-		s, err := e.settings(mix, "no-warmup")
+		s, err := e.settings(classic.Workload{Mix: mix})
 		if err != nil {
 			return nil, err
 		}
@@ -320,13 +320,16 @@ func (e *experiment) drop(ctx context.Context) error {
 	return nil
 }
 
-// settings returns those of a campaign for a mix, with further options of cassandra-stress.
-func (e *experiment) settings(mix, options string) (*classic.Settings, error) {
-	s, err := classic.Parse([]string{"user", "profile=" + e.Profile.File, "ops(" + mix + ")", "cl=" + e.Consistency,
-		options, "-node", e.Contact})
+// settings returns those of a campaign for a workload, which it completes with the profile and the consistency level.
+func (e *experiment) settings(w classic.Workload) (*classic.Settings, error) {
+	w.Profile = e.Profile.File
+	w.Consistency = e.Consistency
+	s, err := w.Settings()
 	if err != nil {
 		return nil, err
 	}
+
+	s.Nodes.Addresses = []string{e.Contact}
 	s.Mode.User = e.Username
 	s.Mode.Password = e.Password
 	s.Own.Clients = e.Clients
@@ -334,28 +337,28 @@ func (e *experiment) settings(mix, options string) (*classic.Settings, error) {
 	return s, nil
 }
 
-// start starts a campaign for a mix, with further options of cassandra-stress.
-func (e *experiment) start(ctx context.Context, mix, format string, args ...any) (*campaign.Campaign, error) {
-	s, err := e.settings(mix, fmt.Sprintf(format, args...))
+// start starts a campaign for a workload.
+func (e *experiment) start(ctx context.Context, w classic.Workload) (*campaign.Campaign, error) {
+	s, err := e.settings(w)
 	if err != nil {
 		return nil, err
 	}
 	return campaign.Start(ctx, s, e.Env)
 }
 
-// population returns the options that choose among the loaded partitions with the workload's distribution.
-func (e *experiment) population() string {
-	return "clustering=fixed(1) -pop dist=" + strings.ReplaceAll(e.Distribution.String(), " ", "")
+// measured returns the workload of a mix that chooses among the loaded partitions with the table's distribution.
+func (e *experiment) measured(mix string) classic.Workload {
+	return classic.Workload{Mix: mix, Alternates: true, Dist: e.Distribution.String()}
 }
 
 func (e *experiment) startMix(ctx context.Context, mix string) (*campaign.Campaign, error) {
-	return e.start(ctx, mix, "%s", e.population())
+	return e.start(ctx, e.measured(mix))
 }
 
 // define creates the table, and chooses the size of the sample.
 func (e *experiment) define(ctx context.Context) error {
 	m := &e.result
-	c, err := e.start(ctx, e.Mix, "no-warmup")
+	c, err := e.start(ctx, classic.Workload{Mix: e.Mix})
 	if err != nil {
 		return err
 	}
@@ -451,8 +454,8 @@ func shrinkCompaction(class string, options map[string]string) string {
 // does, because that decides over how many SSTables a partition is spread, and how well its timestamps compress.
 func (e *experiment) fill(ctx context.Context) (rows int64, err error) {
 	e.progress("Writing %s partitions to the temporary keyspace %s", number(float64(e.partitions)), e.keyspace)
-	c, err := e.start(ctx, "insert=1", "-pop seq=1..%d no-wrap -insert visits=fixed(%.0f) select-ratio=fixed(1)/1",
-		e.partitions, e.result.Visits)
+	visits := max(int64(math.RoundToEven(e.result.Visits)), 1)
+	c, err := e.start(ctx, classic.Workload{Mix: "insert=1", First: 1, Last: e.partitions, Visits: visits})
 	if err != nil {
 		return 0, err
 	}

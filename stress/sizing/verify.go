@@ -275,7 +275,10 @@ func (v *verifier) startLoad(ctx context.Context, name string, surge float64) (_
 // runSettings returns the settings for the runs that are judged.
 func (t *verifiedTable) runSettings(mix string, inFlight int) (*classic.Settings, error) {
 	// The goals decide how many errors are acceptable, so an error must not stop a run.
-	s, err := t.settings(mix, fmt.Sprintf("%s -errors ignore -rate threads=%d", t.population(), inFlight))
+	w := t.measured(mix)
+	w.IgnoreErrors = true
+	w.Threads = inFlight
+	s, err := t.settings(w)
 	if err != nil {
 		return nil, err
 	}

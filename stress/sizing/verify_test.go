@@ -14,6 +14,7 @@ import (
 	"helenus/internal/adminapi/report"
 	"helenus/stress"
 	"helenus/stress/capacity"
+	"helenus/stress/classic"
 )
 
 // verifierOf returns a verifier on three nodes for a candidate with large disks.
@@ -44,7 +45,7 @@ func TestNodesGetReplicaWorkOfCandidate(t *testing.T) {
 	checkNear(t, "partitions", float64(verified.wanted), tenth*1e9, 1e-6)
 	for _, surge := range []float64{1, 1.5} {
 		mix, rate := verified.replicaMix(surge)
-		s, err := verified.settings(mix, "no-warmup")
+		s, err := verified.settings(classic.Workload{Mix: mix})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -77,7 +77,7 @@ func (v *verifier) newTable(index int) (*verifiedTable, error) {
 	); err != nil {
 		return nil, err
 	}
-	s, err := t.settings(t.Mix, "no-warmup")
+	s, err := t.settings(classic.Workload{Mix: t.Mix})
 	if err != nil {
 		return nil, err
 	}
@@ -331,8 +331,7 @@ func (t *verifiedTable) loadStep(ctx context.Context, inFlight int) error {
 
 // write writes a slice of the partitions with the numbers from first to last.
 func (t *verifiedTable) write(ctx context.Context, first, last int64, slice ops.Slice, inFlight int) error {
-	s, err := t.settings("insert=1", fmt.Sprintf("-pop seq=%d..%d no-wrap -insert visits=fixed(1) partitions=fixed(1) "+
-		"select-ratio=fixed(1)/1", first, last))
+	s, err := t.settings(classic.Workload{Mix: "insert=1", First: first, Last: last, Visits: 1, OnePartition: true})
 	if err != nil {
 		return err
 	}

@@ -5,6 +5,7 @@ import (
 	"math"
 
 	"helenus/stress/campaign"
+	"helenus/stress/classic"
 )
 
 // Warmup is how empty caches fill under a profile's reads, by ascending Operations.
@@ -159,7 +160,7 @@ func (e *experiment) timeMisses(ctx context.Context) error {
 	}
 	e.progress("Measuring the CPU time of cache misses")
 	count := min(e.partitions, 2000)
-	c, err := e.start(ctx, e.reads, "clustering=fixed(1) -pop seq=1..%d", count)
+	c, err := e.start(ctx, classic.Workload{Mix: e.reads, Alternates: true, First: 1, Last: count})
 	if err != nil {
 		return err
 	}

@@ -54,7 +54,8 @@ func TestLoginSurvivesItsNode(t *testing.T) {
 	first.StartAgent()
 	s.await(desk, states, "^UN 10.0.0.1 "+others)
 	desk.Run("ctl cert rotate-ca") // as the doctor demands after a replacement
-	s.await(desk, "ctl status >/dev/null; grep -c BEGIN .config/helenus/logins/prod/ca.pem", "^2")
+	s.await(desk, "ctl cert ca | cmp - .config/helenus/logins/prod/ca.pem && ! cmp ca.pem "+
+		".config/helenus/logins/prod/ca.pem", "")
 	s.await(desk, "ctl cert rotate-ca --finish", "")
 	s.await(desk, critical, `^Checked 4 nodes: (no problems|0 critical)`)
 

@@ -332,8 +332,8 @@ func TestSecureClusterFromAnotherHost(t *testing.T) {
 		desk.Fail(ctl+" join-token create", "administer")
 		desk.Run(ctl+query, "shop")
 		stress := strings.Replace(ctl, "-h 10.0.0.1 ", "", 1) + " stress "
-		desk.Run(stress + "write -n 200 --node 10.0.0.1")
-		desk.Run(stress + "read -n 200 --node 10.0.0.2")
+		desk.Run(stress + "builtin write -n 200 --node 10.0.0.1")
+		desk.Run(stress + "builtin read -n 200 --node 10.0.0.2")
 	}
 
 	id := func(kind string) string {
@@ -346,10 +346,10 @@ func TestSecureClusterFromAnotherHost(t *testing.T) {
 	for _, ctl := range []string{"ctl", "ctl --cluster print", "ctl --cluster cert"} {
 		desk.Run(ctl+" status", lastNode)
 		desk.Run(ctl+query, "shop")
-		desk.Run(ctl + " stress read -n 100")
+		desk.Run(ctl + " stress builtin read -n 100")
 	}
 	s.servers[0].Run("ctl"+query, "shop")
-	s.servers[0].Run("ctl stress read -n 100")
+	s.servers[0].Run("ctl stress builtin read -n 100")
 	s.servers[0].Run("ctl stress write n=100 no-warmup -rate threads=2")
 	s.servers[1].Fail("ctl"+query, "see -u") // only the first node has the password
 	desk.Run("ctl logout cert; ctl logout print; ctl logout file")

@@ -89,7 +89,7 @@ func (l *sizedLab) decode(into any, text string) {
 func TestSize(t *testing.T) {
 	testenv.NeedLong(t)
 	l := newSizedLab(t, buildPrograms(t), 3)
-	l.run("ctl stress write -n 200 --node $CQL; ctl stress init stress.standard -node $CQL >p.yaml")
+	l.run("ctl stress builtin write -n 200 --node $CQL; ctl stress init stress.standard -node $CQL >p.yaml")
 	other := newProcess(t, "")
 	other.start()
 	const size = "ctl size $ADMIN p.yaml --rate 10k --data 1b --slo 'p99<1m' --sample 5k --trial 1s --allow-busy"

@@ -48,10 +48,10 @@ func TestStressWorkers(t *testing.T) {
 		0o644,
 	)
 	main.Run("systemd-run helenus-agent --config /root/node.yaml")
-	main.Await("ctl stress write -n 3001 --table one --node " + node)
+	main.Await("ctl stress builtin write -n 3001 --table one --node " + node)
 
 	var merged stress.Result
-	text := main.Run("ctl -o json stress write -n 3001 --table three --node " + node + all + " 2>out || cat out")
+	text := main.Run("ctl -o json stress builtin write -n 3001 --table three --node " + node + all + " 2>out || cat out")
 	if err := json.Unmarshal([]byte(text), &merged); err != nil {
 		t.Fatalf("decoding the merged result: %v\n%s", err, text)
 	}
@@ -80,7 +80,7 @@ func TestStressWorkers(t *testing.T) {
 		t.Error("three workers wrote other rows than one")
 	}
 	rotated := " --clients " + strings.Join([]string{clients[1], clients[2], clients[0]}, ",")
-	main.Run("ctl stress read -n 3001 --order sequential --table three --node "+node+rotated, "[select: 3,001]")
+	main.Run("ctl stress builtin read -n 3001 --order sequential --table three --node "+node+rotated, "[select: 3,001]")
 
 	profile := "ctl stress user profile=p.yaml n=600 %s -pop seq=1..600 -rate threads=9 -node " + node
 	main.Run("ctl stress example orders >p.yaml; " + fmt.Sprintf(profile, "'ops(insert=1)'") + all)
@@ -89,5 +89,5 @@ func TestStressWorkers(t *testing.T) {
 	workers[1].WriteFile("/usr/bin/ctl", []byte("#!/bin/sh\nexec timeout -s KILL 8 /opt/ctl \"$@\"\n"), 0o755)
 	main.Fail("ctl stress capacity --slo 'p99<9s' --trial 60s write no-warmup -node "+node+all,
 		"lost the worker on "+clients[1])
-	main.Fail("ctl stress write -n 9 --node "+node+" --clients nobody@"+node, "start a worker on nobody@")
+	main.Fail("ctl stress builtin write -n 9 --node "+node+" --clients nobody@"+node, "start a worker on nobody@")
 }
