@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"helenus"
 	"helenus/agent/cluster"
 	"helenus/agent/cluster/ec2"
 	"helenus/agent/config"
@@ -80,13 +79,12 @@ func (n ec2Node) Drain(ctx context.Context) error {
 const leaseOwner = "ec2"
 
 // Lease implements ec2.Node.
-func (n ec2Node) Lease(ctx context.Context, level helenus.Consistency, permanent bool) error {
+func (n ec2Node) Lease(ctx context.Context, r report.MaintenanceRequest) error {
 	self := n.c.ID().String()
-	_, err := operation.BeginMaintenance.Ask(ctx, n.Operations, report.LeaseRequest{
-		Maintenance: report.MaintenanceRequest{Members: []string{self}, Owner: leaseOwner, Consistency: level.String(),
-			Permanent: permanent},
-		Restarts: map[string]int64{self: n.c.Generation},
-	})
+	r.Members = []string{self}
+	r.Owner = leaseOwner
+	_, err := operation.BeginMaintenance.Ask(ctx, n.Operations,
+		report.LeaseRequest{Maintenance: r, Restarts: map[string]int64{self: n.c.Generation}})
 	return err
 }
 

@@ -107,6 +107,7 @@ func newMaintenance(r *platform.Resources, c *cluster.Cluster, d *dataPath, serv
 	})
 	r.Settings.Subscribe(func(*config.Config) { m.health.Advertise() }) // the disk usage thresholds may have changed
 	m.leases = lease.New(lease.Options{
+		Log:        r.Log,
 		Cluster:    c.Log,
 		Members:    c.Members,
 		Gossip:     c.Gossip,

@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 
+	"helenus/ctl/cli/ctlconfig"
 	"helenus/internal/test/netns"
 	"helenus/internal/test/testagent"
 	"helenus/internal/test/testenv"
@@ -125,12 +126,34 @@ func (r *reader) types(line, input string) string {
 // and of its restored table exists.
 func TestReadme(t *testing.T) {
 	testenv.NeedLong(t)
+	followTour(t, newReader(t))
+}
+
+// TestReadmeWithOneAddress follows the tour on a machine that has only 127.0.0.1, as a Mac does. The reader's default
+// cluster is another one, which cannot be reached, so any command that goes there fails.
+func TestReadmeWithOneAddress(t *testing.T) {
+	testenv.NeedLong(t)
+	r := newReader(t)
+	if err := r.host.NarrowLoopback(); err != nil {
+		t.Fatal(err)
+	}
+	production := ctlconfig.Login{Address: "203.0.113.1:7199", Username: "ops", Password: "secret", TLS: true}
+	if _, err := ctlconfig.Save(filepath.Join(r.dir, "helenus", "ctl.yaml"), "prod", production); err != nil {
+		t.Fatal(err)
+	}
+
+	if status := followTour(t, r); !strings.Contains(status, "UN  127.0.0.1:7002 ") {
+		t.Errorf("ctl status does not tell the nodes apart:\n%s", status)
+	}
+}
+
+// followTour returns the last output of ctl status.
+func followTour(t *testing.T, r *reader) (status string) {
 	_, text, begins := strings.Cut(pages(t)["../README.md"], "\n## Try it\n")
 	text, _, ends := strings.Cut(text, "\n## Install on real machines\n")
 	if !begins || !ends || !strings.Contains(text, "`make down` stops them") {
 		t.Fatal("README.md has no tour")
 	}
-	r := newReader(t)
 	var commands int
 	for _, block := range regexp.MustCompile(`(?m)(?:^(?: {4}.*)?\n)+`).FindAllString(text, -1) {
 		var statements strings.Builder
@@ -138,7 +161,7 @@ func TestReadme(t *testing.T) {
 			statements.WriteString(strings.TrimPrefix(line[1], "EXIT") + "\n")
 		}
 		if strings.Contains(block, "$ cqlsh\n") {
-			r.types("bin/ctl cql", statements.String())
+			r.types("bin/ctl --cluster lab cql", statements.String())
 		}
 		for _, line := range typed.FindAllStringSubmatch(block, -1) {
 			if dir, ok := strings.CutPrefix(line[1], "mkdir -p "); ok {
@@ -163,15 +186,17 @@ func TestReadme(t *testing.T) {
 	if commands < 10 {
 		t.Errorf("README.md has only %d commands", commands)
 	}
-	if out := r.types("bin/ctl cql",
+	if out := r.types("bin/ctl --cluster lab cql",
 		"CONSISTENCY QUORUM\nSELECT count(*) FROM stress.standard;\n"); !strings.Contains(out, " 200000\n") {
 		t.Errorf("of 200,000 rows are left:\n%s", out)
 	}
-	if out := r.types("bin/ctl cql", "SELECT flight FROM tour.flights;\n"); !strings.Contains(out, "(2 rows)") {
+	if out := r.types("bin/ctl --cluster lab cql", "SELECT flight FROM tour.flights;\n"); !strings.Contains(out, "(2 rows)") {
 		t.Errorf("the dropped table has come back as:\n%s", out)
 	}
-	if out := r.types("bin/ctl status", ""); !strings.Contains(out, "\nBackup: ") {
-		t.Errorf("ctl status does not mention the backup:\n%s", out)
+	status = r.types("bin/ctl --cluster lab status", "")
+	if !strings.Contains(status, "\nBackup: ") {
+		t.Errorf("ctl status does not mention the backup:\n%s", status)
 	}
 	r.types("make down", "")
+	return status
 }

@@ -37,6 +37,27 @@ jobs:
       # The cache is saved without root.
       - run: sudo chown -R "$USER" ~/.cache/go-build ~/go/pkg/mod
 
+  # A Mac has only 127.0.0.1, so the nodes of a lab share that address.
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
+      - uses: actions/setup-go@924ae3a1cded613372ab5595356fb5720e22ba16 # v6.5.0
+        with:
+          go-version: "1.26"
+          check-latest: true
+      - run: |
+          make up
+          bin/ctl --cluster lab stress builtin write -n 20k
+          bin/ctl up --nodes 4
+          bin/ctl --cluster lab -h node4 decommission
+          bin/ctl down --node 2
+          bin/ctl up --replace 2
+          bin/ctl --cluster lab stress builtin read -n 20k
+          bin/ctl --cluster lab status | grep 'UN  127.0.0.1:7002 '
+          make down
+
   site:
     runs-on: ubuntu-24.04
     timeout-minutes: 10

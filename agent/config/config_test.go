@@ -449,3 +449,10 @@ func TestYAMLAsInCassandra(t *testing.T) {
 		})
 	}
 }
+
+func TestNumbersMayGroupTheirDigits(t *testing.T) {
+	if got := load(t, "admin_port: 17_199\n").AdminPort; got != 17199 {
+		t.Errorf("admin_port is %d", got)
+	}
+	load(t, "tombstone_failure_threshold: 200_000\nread_request_timeout_in_ms: 5_000\n")
+}

@@ -123,7 +123,7 @@ func (r renamed) value(v value) (value, error) {
 // fromInteger returns a converter for an old name that takes an integer.
 func fromInteger(format func(n int64) string) converter {
 	return func(text string) (string, error) {
-		n, err := strconv.ParseInt(text, 10, 46) // small enough for every conversion
+		n, err := strconv.ParseInt(ungrouped(text), 10, 46) // small enough for every conversion
 		if err != nil {
 			return "", fmt.Errorf("%q is not an integer", text)
 		}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -64,6 +65,17 @@ func (v value) scalar() (string, error) {
 	return s, nil
 }
 
+// groupedDigits matches a decimal number of YAML 1.1, which Cassandra reads, with underscores as in 200_000.
+var groupedDigits = regexp.MustCompile(`^[-+]?[0-9][0-9_]*(\.[0-9_]*)?$`)
+
+// ungrouped removes the underscores from a number, and leaves any other text as it is.
+func ungrouped(text string) string {
+	if groupedDigits.MatchString(text) {
+		return strings.ReplaceAll(text, "_", "")
+	}
+	return text
+}
+
 func text(name string, field *string, fallback string) *setting {
 	return &setting{name: name, fallback: fallback, set: func(v value) (err error) {
 		*field, err = v.scalar()
@@ -95,7 +107,7 @@ func number(name string, field *int, fallback string, least, most int) *setting 
 		if err != nil {
 			return err
 		}
-		n, err := strconv.Atoi(s)
+		n, err := strconv.Atoi(ungrouped(s))
 		if err != nil || n < least || n > most {
 			return fmt.Errorf("%q is not an integer from %d to %d", s, least, most)
 		}
@@ -111,7 +123,7 @@ func decimal(name string, field *float64, fallback string, least, most float64) 
 		if err != nil {
 			return err
 		}
-		n, err := strconv.ParseFloat(s, 64)
+		n, err := strconv.ParseFloat(ungrouped(s), 64)
 		if err != nil || !(n >= least && n <= most) {
 			return fmt.Errorf("%q is not a number from %v to %v", s, least, most)
 		}
@@ -165,6 +177,18 @@ func class(name string, field *string, values ...string) *setting {
 		}
 		return fmt.Errorf("not supported yet: %s; supported: %s", s, strings.Join(values, ", "))
 	}}
+}
+
+// withRemedy adds advice to the errors of a setting.
+func withRemedy(s *setting, remedy string) *setting {
+	set := s.set
+	s.set = func(v value) error {
+		if err := set(v); err != nil {
+			return fmt.Errorf("%w; %s", err, remedy)
+		}
+		return nil
+	}
+	return s
 }
 
 func className(v value) (string, error) {
@@ -486,7 +510,7 @@ func (v value) measure(units []unit) (int64, error) {
 	}
 	digits := strings.TrimRight(s, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZµ/ ")
 	name := strings.TrimSpace(s[len(digits):])
-	n, err := strconv.ParseInt(digits, 10, 64)
+	n, err := strconv.ParseInt(ungrouped(digits), 10, 64)
 	var names []string
 	for _, u := range units {
 		names = append(names, u.name)

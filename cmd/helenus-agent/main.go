@@ -15,6 +15,7 @@ import (
 	"helenus/agent"
 	"helenus/agent/clock"
 	"helenus/agent/daemon"
+	"helenus/internal/escape"
 )
 
 // version is set by the linker.
@@ -27,7 +28,8 @@ func main() {
 	if err == nil || errors.Is(err, flag.ErrHelp) {
 		return
 	}
-	fmt.Fprintln(os.Stderr, "helenus-agent:", err)
+	// The error can quote the refusal of another node.
+	fmt.Fprintln(escape.NewWriter(os.Stderr), "helenus-agent:", err)
 	switch {
 	case agent.IsRemoved(err):
 		os.Exit(helenus.ExitRemoved)

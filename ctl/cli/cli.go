@@ -14,6 +14,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -22,6 +23,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
 	"helenus/internal/escape"
 )
@@ -206,6 +208,16 @@ func Member(n operation.Node, member string) operation.Node {
 // script, which expects the local node by default and may reject lines that nodetool does not print.
 func (c *Context) AsNodetool() bool { return filepath.Base(c.Name) == "nodetool" }
 
+// Additions returns the writer for the lines that ctl adds to the output of a nodetool command, given the command's own
+// writer. Under the name nodetool it discards them: monitoring plugins reject unknown lines, and a script that greps
+// for a name would take them for more results.
+func (c *Context) Additions(w io.Writer) io.Writer {
+	if c.AsNodetool() {
+		return io.Discard
+	}
+	return w
+}
+
 // Interactive reports whether the output is a terminal that supports cursor movement.
 func (c *Context) Interactive() bool { return c.Terminal && c.Getenv("TERM") != "dumb" }
 
@@ -247,6 +259,12 @@ func (c *Context) Endpoint(address string, port int) string {
 		return net.JoinHostPort(c.HostName(address), strconv.Itoa(port))
 	}
 	return c.HostName(address)
+}
+
+// ShowPortsIfShared turns on --print-port if some members have the same address. nodetool never does.
+func (c *Context) ShowPortsIfShared(members []report.Member) {
+	isShared := slices.ContainsFunc(members, func(m report.Member) bool { return m.SharesAddress })
+	c.PrintPort = c.PrintPort || (isShared && !c.AsNodetool())
 }
 
 // HostName returns the host name of an address if --resolve-ip is set and it has one, and otherwise the address.

@@ -132,6 +132,7 @@ func (c *Context) onMembers(cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
+	c.ShowPortsIfShared(members)
 	gate := newGate(c, cmd, gateway, members)
 	var g errgroup.Group
 	g.SetLimit(concurrentMembersMax)
@@ -187,7 +188,7 @@ func (c *Context) showOutcome(o *outcome) {
 			o.member.Rack, o.out.String())
 	}
 	for line := range strings.Lines(o.err.String()) {
-		fmt.Fprintf(c.Err, "%s: %s", o.member.Address, line)
+		fmt.Fprintf(c.Err, "%s: %s", o.member.Name(), line)
 	}
 }
 

@@ -155,8 +155,8 @@ func versionCmd(c *cli.Context) *cobra.Command {
 	cmd := call(c, operation.Version, noArgs, func(w io.Writer, v report.Version) {
 		// ReleaseVersion is the compatible Cassandra version, because that is what scripts expect on this line.
 		fmt.Fprintf(w, "ReleaseVersion: %s\n", v.Release)
-		if v.Helenus != "" && !c.AsNodetool() {
-			fmt.Fprintf(w, "Helenus: %s\n", v.Helenus)
+		if v.Helenus != "" {
+			fmt.Fprintf(c.Additions(w), "Helenus: %s\n", v.Helenus)
 		}
 		if verbose {
 			fmt.Fprintf(w, "GitSHA: %s\n", v.Build)

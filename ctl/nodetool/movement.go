@@ -72,7 +72,7 @@ the token ranges in which writes may be lost; --dry-run lists them beforehand.`
 		"Proceed even if fewer nodes than a keyspace's replication factor remain, or a disk may fill up")
 	cmd.Flags().BoolVar(&lose, "lose-writes", false,
 		"Proceed even if so many replicas are down that acknowledged writes may be lost")
-	remove, status := cmd.RunE, movementCmd(c).RunE
+	remove, status := cmd.RunE, call(c, operation.Movement, noArgs, withContext(c, printRemoval)).RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if first(args) == "status" {
 			return status(cmd, args[1:])
@@ -80,6 +80,17 @@ the token ranges in which writes may be lost; --dry-run lists them beforehand.`
 		return remove(cmd, args)
 	}
 	return cmd
+}
+
+// printRemoval prints the line for which removal scripts poll, and then the details.
+func printRemoval(c *cli.Context, w io.Writer, m report.DataMovement) {
+	if len(m.Leaving) == 0 {
+		fmt.Fprintln(w, "RemovalStatus: No token removals in process.")
+	} else {
+		fmt.Fprintf(w, "RemovalStatus: Removing token (%s). Waiting for replication confirmation from [%s].\n",
+			strings.Join(m.Leaving, ","), strings.Join(m.Waits, ","))
+	}
+	printMovement(c.Additions(w), m)
 }
 
 func moveCmd(c *cli.Context) *cobra.Command {

@@ -54,6 +54,7 @@ func statusCmd(c *cli.Context) *cobra.Command {
 			if len(ring.Waits) > 0 {
 				ring.Waits = withCause(cmd.Context(), c, ring.Waits)
 			}
+			c.ShowPortsIfShared(ring.Members)
 			return c.Print(ring, func(w io.Writer) { printStatus(c, w, ring) })
 		},
 	}
@@ -69,6 +70,7 @@ func ringCmd(c *cli.Context) *cobra.Command {
 			if err != nil {
 				return noKeyspace(c, first(args), err)
 			}
+			c.ShowPortsIfShared(ring.Members)
 			return c.Print(ring, func(w io.Writer) { printRing(c, w, ring) })
 		},
 	}
@@ -106,6 +108,9 @@ func datacenters(members []report.Member) ([]string, map[string][]report.Member)
 		sort.Slice(group, func(i, j int) bool {
 			if group[i].Rack != group[j].Rack {
 				return group[i].Rack < group[j].Rack
+			}
+			if group[i].Address == group[j].Address {
+				return group[i].Port < group[j].Port
 			}
 			return addressLess(group[i].Address, group[j].Address)
 		})
@@ -166,9 +171,8 @@ func printStatus(c *cli.Context, w io.Writer, ring report.Ring) {
 	if ring.Note != "" {
 		fmt.Fprintf(w, "Note: %s\n", ring.Note)
 	}
-	if c.AsNodetool() {
-		return // Monitoring plugins reject unknown lines, and scripts expect one line per address.
-	}
+
+	w = c.Additions(w)
 	if ring.Repair != "" {
 		fmt.Fprintf(w, "Repair: %s\n", ring.Repair)
 	}

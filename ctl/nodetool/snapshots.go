@@ -128,13 +128,13 @@ func listSnapshotsCmd(c *cli.Context) *cobra.Command {
 			}
 		}
 		return list, err
-	}, func(w io.Writer, list report.SnapshotList) { printSnapshots(w, list, ephemeral) })
+	}, func(w io.Writer, list report.SnapshotList) { printSnapshots(w, c.Additions(w), list, ephemeral) })
 	cmd.Flags().BoolVar(&withoutTTL, "no-ttl", false, "Omit snapshots that have a TTL (-nt)")
 	cmd.Flags().BoolVarP(&ephemeral, "ephemeral", "e", false, "Include ephemeral snapshots created by repair")
 	return cmd
 }
 
-func printSnapshots(w io.Writer, list report.SnapshotList, ephemeral bool) {
+func printSnapshots(w, additions io.Writer, list report.SnapshotList, ephemeral bool) {
 	fmt.Fprintln(w, "Snapshot Details: ")
 	if len(list.Snapshots) == 0 {
 		fmt.Fprintln(w, "There are no snapshots")
@@ -164,7 +164,7 @@ func printSnapshots(w io.Writer, list report.SnapshotList, ephemeral bool) {
 	heading := "Snapshot directories:\n"
 	for _, x := range list.Snapshots {
 		for _, dir := range x.Directories {
-			fmt.Fprintf(w, "%s  %s\n", heading, dir)
+			fmt.Fprintf(additions, "%s  %s\n", heading, dir)
 			heading = ""
 		}
 	}

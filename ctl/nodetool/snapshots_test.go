@@ -76,7 +76,7 @@ func TestSnapshotCommands(t *testing.T) {
 
 func TestListSnapshotsShowsDirectories(t *testing.T) {
 	var out strings.Builder
-	printSnapshots(&out, report.SnapshotList{Snapshots: []report.Snapshot{
+	printSnapshots(&out, &out, report.SnapshotList{Snapshots: []report.Snapshot{
 		{Name: "x", Directories: []string{"/a/x", "/b/x"}}, {Name: "y", Directories: []string{"/a/y"}}}}, false)
 	if !strings.HasSuffix(out.String(), "0 bytes\n\nSnapshot directories:\n  /a/x\n  /b/x\n  /a/y\n") {
 		t.Errorf("output does not end with the directories /a/x, /b/x and /a/y:\n%s", out.String())

@@ -17,7 +17,11 @@ func getEndpointsCmd(c *cli.Context) *cobra.Command {
 	cmd := call(c, operation.GetEndpoints,
 		parseKey("getendpoints requires keyspace, table and partition key arguments"),
 		func(w io.Writer, e report.Endpoints) {
-			for _, a := range e.Addresses {
+			nodes := e.Addresses
+			if c.PrintPort && len(e.Endpoints) > 0 {
+				nodes = e.Endpoints
+			}
+			for _, a := range nodes {
 				fmt.Fprintln(w, a)
 			}
 		})

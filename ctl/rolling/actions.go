@@ -95,7 +95,7 @@ func (r *rolling) apply(ctx context.Context, m report.Member) (build string, err
 		if err := r.shell(ctx, r.command, m); err != nil {
 			return "", err
 		}
-		return "", r.until(ctx, m.Address+" to serve", isTransient, func() error {
+		return "", r.until(ctx, m.Name()+" to serve", isTransient, func() error {
 			c, err := r.condition(ctx, m)
 			if err != nil {
 				return err
@@ -106,7 +106,7 @@ func (r *rolling) apply(ctx context.Context, m report.Member) (build string, err
 	if err := r.restart(ctx, m, was); err != nil || r.action == restart {
 		return "", err
 	}
-	err = r.until(ctx, "the new build on "+m.Address, isTransient, func() (err error) {
+	err = r.until(ctx, "the new build on "+m.Name(), isTransient, func() (err error) {
 		build, err = r.newBuild(ctx, m, was)
 		return err
 	})
@@ -125,7 +125,7 @@ func (b before) checkBack(c report.Condition) error {
 // step follows from the node's present condition, so it continues wherever an earlier run was interrupted.
 func (r *rolling) restart(ctx context.Context, m report.Member, was before) error {
 	var hasAsked, hasStarted bool
-	return r.until(ctx, m.Address+" to come back", isTransient, func() error {
+	return r.until(ctx, m.Name()+" to come back", isTransient, func() error {
 		c, err := r.condition(ctx, m)
 		if err != nil && r.start != "" && !hasStarted && ctx.Err() == nil {
 			hasStarted = true
@@ -189,7 +189,7 @@ func (r *rolling) shell(ctx context.Context, command string, m report.Member) er
 		return cli.Errorf("the node reports %q as the address of a member, which is not an IP address", m.Address)
 	}
 	line := strings.ReplaceAll(command, "{host}", host.String())
-	out := &lineWriter{print: func(text string) { r.printf("  %s | %s", m.Address, text) }}
+	out := &lineWriter{print: func(text string) { r.printf("  %s | %s", m.Name(), text) }}
 	defer out.flush()
 	cmd := exec.CommandContext(ctx, "sh", "-c", line)
 	cmd.Stdout = out

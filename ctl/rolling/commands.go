@@ -141,8 +141,8 @@ const timeoutDefault = 10 * time.Minute
 // addCheckFlags adds the flags of all commands that take leases.
 func (l *leaser) addCheckFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringVar(&l.level, "consistency", "LOCAL_QUORUM",
-		"Consistency level that the token ranges of a node must meet without it (ANY: none)")
+	f.StringVar(&l.level, "consistency", "",
+		"Level that a node's token ranges must meet without it (default: LOCAL_QUORUM where possible; ANY: none)")
 	f.BoolVar(&l.force, "force", false, "Proceed even if requests will fail, or the metadata has no majority")
 	f.BoolVar(&l.dryRun, "dry-run", false, "Check that the nodes can be taken out of service, and change nothing")
 }

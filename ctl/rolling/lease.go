@@ -24,6 +24,7 @@ type leaser struct {
 	timeout time.Duration
 
 	printing sync.Mutex
+	warning  sync.Once
 }
 
 // pollInterval is longer than cli.PollInterval, because each check asks all members.
@@ -38,7 +39,7 @@ func (l *leaser) printf(format string, args ...any) {
 
 // describe names a node, or several.
 func describe(members ...report.Member) string {
-	first := fmt.Sprintf("%s (%s, %s)", members[0].Address, members[0].Datacenter, members[0].Rack)
+	first := fmt.Sprintf("%s (%s, %s)", members[0].Name(), members[0].Datacenter, members[0].Rack)
 	if len(members) == 1 {
 		return first
 	}
@@ -132,6 +133,9 @@ func (l *leaser) check(ctx context.Context, members []report.Member) error {
 	verdict, err := operation.CheckMaintenance.Ask(ctx, l.node, l.request(members))
 	if err == nil && verdict.Obstacle != "" {
 		return refusal{verdict}
+	}
+	if verdict.Warning != "" {
+		l.warning.Do(func() { fmt.Fprintf(l.c.Err, "Warning: %s\n", verdict.Warning) })
 	}
 	return err
 }

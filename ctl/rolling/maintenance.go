@@ -72,7 +72,7 @@ func (m *maintenance) selected(ctx context.Context, names []string) (out []repor
 		names = []string{info.HostID}
 	}
 	for _, name := range names {
-		i := slices.IndexFunc(members, func(m report.Member) bool { return m.Address == name || m.HostID == name })
+		i := slices.IndexFunc(members, func(m report.Member) bool { return m.Name() == name || m.HostID == name })
 		if i < 0 {
 			return nil, cli.Usagef("no member has the address or host ID %q; ctl status lists them", name)
 		}
@@ -167,7 +167,7 @@ func (m *maintenance) checkLeased(ctx context.Context, members []report.Member) 
 			return err
 		}
 		if c.Problem != "" {
-			return errors.New(member.Address + " " + c.Problem)
+			return errors.New(member.Name() + " " + c.Problem)
 		}
 	}
 	return nil

@@ -307,7 +307,7 @@ func (r *rolling) take(ctx context.Context, group []report.Member) error {
 		if errs[i] == nil {
 			done = append(done, m)
 		} else if len(group) > 1 {
-			errs[i] = fmt.Errorf("%s: %w", m.Address, errs[i])
+			errs[i] = fmt.Errorf("%s: %w", m.Name(), errs[i])
 		}
 	}
 	return errors.Join(errors.Join(errs...), r.finish(ctx, done))

@@ -291,7 +291,7 @@ func nodeColumns() []nodeColumn {
 		return overview.Rate(overview.Last(reads)) + "/" + overview.Rate(overview.Last(writes))
 	}
 	return []nodeColumn{
-		{"NODE", 0, func(n *overview.Node) string { return n.Address }},
+		{"NODE", 0, func(n *overview.Node) string { return n.Name() }},
 		{"STATE", 0, func(n *overview.Node) string { return overview.State(&n.Member) }},
 		{"DC", 6, func(n *overview.Node) string { return n.Datacenter }},
 		{"RACK", 6, func(n *overview.Node) string { return n.Rack }},

@@ -29,6 +29,7 @@ const (
 type catalog struct {
 	exists      bool
 	bad         int // number of unreadable entries
+	torn        int // those of them that an interrupted append has left at the end
 	segments    map[uint64]catalogSegment
 	covered     map[TableID]Position
 	corruptions []Corruption // already reported by an earlier replay
@@ -75,6 +76,7 @@ func decodeCatalog(b []byte) catalog {
 	if len(b) == 0 || len(b)%catalogEntry != 0 {
 		c.bad++
 	}
+	c.torn = tornEntries(b)
 	for ; len(b) >= catalogEntry; b = b[catalogEntry:] {
 		e := b[:catalogEntry]
 		if binary.LittleEndian.Uint32(e) != crc32.Checksum(e[4:], castagnoli) || !c.applyEntry(e[4], e[5:]) {
@@ -82,6 +84,20 @@ func decodeCatalog(b []byte) catalog {
 		}
 	}
 	return c
+}
+
+// tornEntries counts the entries at the end of a catalog that are incomplete, or whose space was allocated but never
+// written. A power cut leaves those. The first entry never counts, because nothing is appended before it exists.
+func tornEntries(b []byte) (count int) {
+	if rest := len(b) % catalogEntry; rest != 0 && len(b) > catalogEntry {
+		b = b[:len(b)-rest]
+		count++
+	}
+	for len(b) > catalogEntry && bytes.HasSuffix(b, make([]byte, catalogEntry)) {
+		b = b[:len(b)-catalogEntry]
+		count++
+	}
+	return count
 }
 
 // applyEntry applies one entry. It returns false if the entry is invalid.

@@ -162,7 +162,7 @@ func (l *Log) recordCorruptions(stats *ReplayStats) error {
 	if l.witness.exists.Load() && !l.catalog.exists {
 		stats.Catalog = l.catalogPath() + " is missing"
 	}
-	if l.catalog.bad > 0 {
+	if l.catalog.bad > l.catalog.torn {
 		stats.Catalog = fmt.Sprintf("%s: %d entries cannot be read", l.catalogPath(), l.catalog.bad)
 	}
 	stats.Corruptions = slices.DeleteFunc(stats.Corruptions, l.catalog.reported)

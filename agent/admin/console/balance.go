@@ -199,7 +199,7 @@ func (c *Console) balance(ctx context.Context, r *http.Request, out *content) er
 		return err
 	}
 	p := &balancePage{By: balance.MeasureBytes, MovesMax: movesMax}
-	if r.FormValue("by") == balance.MeasureTraffic {
+	if r.URL.Query().Get("by") == balance.MeasureTraffic {
 		p.By = balance.MeasureTraffic
 	}
 	if p.Run, err = operation.BalanceStatus.Ask(ctx, c.opt.Node, report.Empty{}); err != nil {

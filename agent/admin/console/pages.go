@@ -74,7 +74,7 @@ type nodePage struct {
 }
 
 func (c *Console) node(ctx context.Context, r *http.Request, out *content) error {
-	name := cmp.Or(r.FormValue("id"), c.opt.Address)
+	name := cmp.Or(r.URL.Query().Get("id"), c.opt.Address)
 	cluster, err := c.look(ctx,
 		overview.Request{History: out.span(), Only: name, Tables: true, Hosts: true})
 	if err != nil {
@@ -113,7 +113,7 @@ func (c *Console) tables(ctx context.Context, r *http.Request, out *content) err
 	if err != nil {
 		return err
 	}
-	p := &tablesPage{Missing: cluster.Missing, System: r.FormValue("system") != ""}
+	p := &tablesPage{Missing: cluster.Missing, System: r.URL.Query().Get("system") != ""}
 	for _, ks := range cluster.About.Keyspaces {
 		if overview.IsSystem(ks.Name) != p.System {
 			continue
@@ -156,7 +156,7 @@ type tableAtNode struct {
 }
 
 func (c *Console) table(ctx context.Context, r *http.Request, out *content) error {
-	name := r.FormValue("name")
+	name := r.URL.Query().Get("name")
 	cluster, err := c.look(ctx,
 		overview.Request{Tables: true, History: report.HistoryRequest{Long: out.Long, Table: name}})
 	if err != nil {
@@ -228,7 +228,7 @@ func (c *Console) events(ctx context.Context, r *http.Request, out *content) err
 	if err != nil {
 		return err
 	}
-	p := &eventsPage{eventList: eventList{Now: out.At}, Kind: report.EventKind(r.FormValue("kind")),
+	p := &eventsPage{eventList: eventList{Now: out.At}, Kind: report.EventKind(r.URL.Query().Get("kind")),
 		Missing: cluster.Missing, Hidden: operation.CallerOf(ctx).Level < operation.Administer}
 	for _, e := range cluster.Events {
 		if !slices.Contains(p.Kinds, e.Kind) {
@@ -259,7 +259,7 @@ type logPage struct {
 
 // log shows the warnings and errors of the cluster grouped by message, or those of one node one by one.
 func (c *Console) log(ctx context.Context, r *http.Request, out *content) error {
-	name := r.FormValue("node")
+	name := r.URL.Query().Get("node")
 	cluster, err := c.look(ctx, overview.Request{Log: recordsMax, Only: name})
 	if err != nil {
 		return err
@@ -287,7 +287,7 @@ type settingsPage struct {
 }
 
 func (c *Console) settings(ctx context.Context, r *http.Request, out *content) error {
-	p := &settingsPage{Node: cmp.Or(r.FormValue("node"), c.opt.Address)}
+	p := &settingsPage{Node: cmp.Or(r.URL.Query().Get("node"), c.opt.Address)}
 	ring, err := operation.Status.Ask(ctx, c.opt.Node, report.KeyspaceRequest{})
 	if err != nil {
 		return err

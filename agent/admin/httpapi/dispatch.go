@@ -32,7 +32,11 @@ func (s *Server) dispatch(
 		r.Scope = member
 		s.opt.Audit.Record(r)
 	}
-	if err = s.permit(caller, op.Level, op.Name); err != nil {
+	need, what := op.LevelOf(request), op.Name
+	if need > op.Level {
+		what += " with --lose-writes"
+	}
+	if err = s.permit(caller, need, what); err != nil {
 		record(audit.AdminRefused)
 		return nil, err
 	}

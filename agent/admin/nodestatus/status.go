@@ -139,6 +139,7 @@ func (a *Admin) ring(_ context.Context, r report.KeyspaceRequest) (report.Ring, 
 		}
 		out.Members = append(out.Members, m)
 	}
+	report.MarkSharedAddresses(out.Members)
 	out.Backup, out.Feeds = a.opts.Backup.Health(), a.opts.Feeds.Health()
 	return out, nil
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"helenus"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/schema"
 	"helenus/internal/ring"
@@ -35,8 +36,17 @@ func (a *Admin) endpoints(_ context.Context, r report.KeyRequest) (report.Endpoi
 		return report.Endpoints{}, report.Errorf(report.Invalid, "%s", err.Error())
 	}
 	out := report.Endpoints{Addresses: []string{}}
+	add := func(at helenus.Endpoint) {
+		out.Addresses = append(out.Addresses, at.Addr().String())
+		out.Endpoints = append(out.Endpoints, at.String())
+	}
+	self := state.Node(a.opts.Members.Self())
+	if self != nil && state.Schema.Keyspaces[r.Keyspace].Replication.Class == ring.LocalName {
+		add(self.Broadcast)
+		return out, nil
+	}
 	for _, n := range state.Placement(r.Keyspace).Replicas(state.Partitioner.Token(key)) {
-		out.Addresses = append(out.Addresses, n.Endpoint.Addr().String())
+		add(n.Endpoint)
 	}
 	return out, nil
 }

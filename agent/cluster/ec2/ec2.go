@@ -53,8 +53,8 @@ type Node interface {
 	// CheckDecommission returns the error with which Decommission would be refused now.
 	CheckDecommission(context.Context) error
 	// Lease takes this node's maintenance lease, or returns why the node must not stop now. The lease ends when the
-	// node has started again, or has been replaced. See report.MaintenanceRequest for the arguments.
-	Lease(ctx context.Context, level helenus.Consistency, permanent bool) error
+	// node has started again, or has been replaced. It fills in the request's members and owner.
+	Lease(context.Context, report.MaintenanceRequest) error
 	// Exit stops the agent, which its supervisor then restarts.
 	Exit()
 }

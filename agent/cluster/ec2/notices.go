@@ -11,6 +11,7 @@ import (
 	"helenus"
 	"helenus/agent/job"
 	"helenus/cloud"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/meta"
 	"helenus/internal/pause"
 )
@@ -74,12 +75,12 @@ func (w *watcher) claimDrain(ctx context.Context, spot bool) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*pollInterval)
 	defer cancel()
 	if !spot {
-		return w.opts.Node.Lease(ctx, helenus.LocalQuorum, false)
+		return w.opts.Node.Lease(ctx, report.MaintenanceRequest{})
 	}
 	if time.Since(w.due) >= spotPatience || len(w.opts.Metadata.State().Nodes) == 1 {
 		return nil
 	}
-	return w.opts.Node.Lease(ctx, helenus.Any, true)
+	return w.opts.Node.Lease(ctx, report.MaintenanceRequest{Consistency: helenus.Any.String(), Permanent: true})
 }
 
 // heartbeatInterval is how often a node restarts the timeout of its lifecycle hook.
@@ -179,6 +180,12 @@ func (r *retiree) delay(ctx context.Context, self cloud.Identity, group cloud.Gr
 	}
 }
 
+// hasVolume reports whether the node's data outlives its instance. If AWS cannot tell, it does not.
+func (r *retiree) hasVolume(ctx context.Context, region string) bool {
+	volumes, err := r.opts.Cloud.Volumes(ctx, region, r.opts.Cluster)
+	return err == nil && volumeOf(volumes, r.opts.Self).ID != ""
+}
+
 // prepare drains or decommissions the node and sets r.gone, unless the node has to wait. A retained node does not
 // drain, because no termination would follow, and the cluster would stay one node short.
 func (r *retiree) prepare(ctx context.Context, region string, group cloud.Group, retained bool) (err error) {
@@ -198,7 +205,7 @@ func (r *retiree) prepare(ctx context.Context, region string, group cloud.Group,
 			}
 		}
 		if how == byDrain && !r.draining {
-			wait = r.opts.Node.Lease(ctx, helenus.LocalQuorum, true)
+			wait = r.opts.Node.Lease(ctx, report.MaintenanceRequest{Permanent: true, KeepsData: r.hasVolume(ctx, region)})
 		}
 		if how == byDecommission {
 			wait = r.opts.Node.CheckDecommission(ctx)

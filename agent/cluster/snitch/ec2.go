@@ -1,6 +1,7 @@
 package snitch
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,7 +26,7 @@ const (
 )
 
 func (s *Snitch) ec2(ctx context.Context, o *Options) error {
-	p, err := s.rackDC(o, keySuffix, keyScheme, keyType, keyTTL, keyURL)
+	p, err := s.rackDC(o, keySuffix, keyScheme, keyType, keyTTL, keyURL, keyAnyURL)
 	if err != nil {
 		return err
 	}
@@ -90,7 +91,7 @@ func (s *Snitch) ec2Keys(p *properties, ask *cloud.InstanceOptions) error {
 				tokenSecondsMax)
 		}
 	}
-	if e := p.get(keyURL); e != nil {
+	if e := cmp.Or(p.get(keyAnyURL), p.get(keyURL)); e != nil {
 		ask.URL = e.value
 	}
 	return nil

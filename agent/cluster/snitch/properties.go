@@ -1,6 +1,7 @@
 package snitch
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -22,6 +23,7 @@ type properties struct {
 	name    string
 	missing error // non-nil if the file does not exist
 	entries []property
+	notes   []string // about repeated keys
 }
 
 // readProperties reads and parses a file. A missing file is not an error; it is recorded in properties.missing.
@@ -55,9 +57,10 @@ func (p *properties) get(key string) *property {
 	return nil
 }
 
-// parse parses the java.util.Properties format. It rejects two likely mistakes that Java accepts: non-ASCII bytes
-// (which Java reads as Latin-1) and a key repeated with a different value (where the last would win).
+// parse parses the java.util.Properties format. It rejects non-ASCII bytes, which Java would read as Latin-1. Of a
+// repeated key, the last value wins, as in Java.
 func (p *properties) parse(data []byte) error {
+	data = bytes.TrimPrefix(data, []byte("\ufeff")) // the byte order mark of some editors
 	lines := strings.Split(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(data)), "\n")
 	seen := make(map[string]int)
 	for i := 0; i < len(lines); i++ {
@@ -86,8 +89,9 @@ func (p *properties) parse(data []byte) error {
 		entry.value = strings.TrimSpace(entry.value)
 		if before, ok := seen[entry.key]; ok {
 			if p.entries[before].value != entry.value {
-				return p.errorAt(at, "%s is already set to a different value on line %d", entry.key,
-					p.entries[before].line)
+				p.notes = append(p.notes, fmt.Sprintf("%s:%d: %s replaces the value on line %d", p.name, at, entry.key,
+					p.entries[before].line))
+				p.entries[before] = entry
 			}
 			continue
 		}

@@ -172,6 +172,9 @@ const (
 	keyType        = "ec2_metadata_type"
 	keyTTL         = "ec2_metadata_token_ttl_seconds"
 	keyURL         = "ec2_metadata_url"
+	// Cassandra 5.0 has these for all clouds.
+	keyAnyURL  = "metadata_url"
+	keyTimeout = "metadata_request_timeout"
 )
 
 // rackDC reads rackDCFile. heeded lists the keys that the configured snitch uses. Any other valid key in the file
@@ -181,7 +184,11 @@ func (s *Snitch) rackDC(o *Options, heeded ...string) (*properties, error) {
 	if err != nil {
 		return nil, err
 	}
-	known := []string{keyDC, keyRack, keyPreferLocal, keySuffix, keyScheme, keyType, keyTTL, keyURL}
+	known := []string{keyDC, keyRack, keyPreferLocal, keySuffix, keyScheme, keyType, keyTTL, keyURL, keyAnyURL,
+		keyTimeout}
+	s.notes = append(s.notes, p.notes...)
+	// Cassandra reads an empty value as false.
+	p.entries = slices.DeleteFunc(p.entries, func(e property) bool { return e.key == keyPreferLocal && e.value == "" })
 	for _, e := range p.entries {
 		switch {
 		case !slices.Contains(known, e.key):
@@ -241,6 +248,7 @@ func (s *Snitch) propertyFile(_ context.Context, o *Options) error {
 	if err != nil {
 		return err
 	}
+	s.notes = append(s.notes, p.notes...)
 	if p.missing != nil {
 		return fmt.Errorf("snitch: %s needs %s with ADDRESS=DATACENTER:RACK beside the configuration file: %w", s.name,
 			topologyFile, p.missing)

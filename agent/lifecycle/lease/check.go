@@ -7,6 +7,7 @@ import (
 
 	"helenus"
 	"helenus/internal/adminapi/report"
+	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/ring"
 )
@@ -19,7 +20,10 @@ type decision struct {
 	owner      string
 	stopping   []helenus.HostID
 	level      helenus.Consistency
-	permanent  bool // see report.MaintenanceRequest
+	// isLenient means that nobody has named the level, which a range with few replicas then need not meet.
+	isLenient bool
+	permanent bool // see report.MaintenanceRequest
+	keepsData bool // likewise
 }
 
 // absence is why a member cannot be counted on. The zero value means that it can.
@@ -50,7 +54,46 @@ func (d *decision) verdict() report.MaintenanceVerdict {
 		found = append(found, d.checkRange(r, checked, replicas)...)
 	}
 	found = append(found, d.checkVoters(checked), d.checkMajority(), d.checkHints(ranges, checked, replicas))
-	return worst(found)
+	if v := worst(found); v.Obstacle != "" {
+		return v
+	}
+	return report.MaintenanceVerdict{Warning: d.warning(ranges, checked)}
+}
+
+// warnedKeyspacesMax limits the names in a warning.
+const warnedKeyspacesMax = 10
+
+// warning names the keyspaces of which a lenient check has asked less than its level.
+func (d *decision) warning(ranges []keyspaceRange, checked []helenus.HostID) string {
+	isShort := map[*ring.Placement]bool{}
+	for _, r := range ranges {
+		for _, n := range r.Replicas {
+			if d.isLenient && slices.Contains(checked, n.HostID) {
+				counted, need := d.demand(r, n)
+				isShort[r.placement] = isShort[r.placement] || need >= len(counted)
+			}
+		}
+	}
+
+	var names []string
+	for _, ks := range d.state.Schema.Sorted() {
+		if isChecked(ks) && isShort[d.state.Placement(ks.Name)] {
+			names = append(names, ks.Name)
+		}
+	}
+	if len(names) == 0 {
+		return ""
+	}
+	if more := len(names) - warnedKeyspacesMax; more > 0 {
+		names = append(names[:warnedKeyspacesMax], fmt.Sprintf("%d more", more))
+	}
+	return fmt.Sprintf("requests at %s can fail while a replica is stopped, in these keyspaces with fewer than three "+
+		"replicas: %s", d.level, strings.Join(names, ", "))
+}
+
+// isChecked reports whether the ranges of a keyspace must stay available.
+func isChecked(ks *schema.Keyspace) bool {
+	return !meta.IsSystemKeyspace(ks.Name) && !ks.Virtual && len(ks.Tables) > 0
 }
 
 // worst returns the first of the verdicts with the worst outlook.
@@ -174,8 +217,8 @@ func (d *decision) shortfall(hosts []helenus.HostID, need int, absent absences) 
 // keyspaceRange is a range of one ring, and the first keyspace that has this placement.
 type keyspaceRange struct {
 	ring.RangeReplicas
-	keyspace string
-	strategy ring.Strategy
+	keyspace  string
+	placement *ring.Placement
 }
 
 // rangesOf returns the ranges that some members replicate. During a movement, a write must reach its level in both the
@@ -184,14 +227,14 @@ func (d *decision) rangesOf(hosts []helenus.HostID) (out []keyspaceRange) {
 	isNamed := func(n *ring.Node) bool { return slices.Contains(hosts, n.HostID) }
 	seen := map[*ring.Placement]bool{}
 	for _, ks := range d.state.Schema.Sorted() {
-		if meta.IsSystemKeyspace(ks.Name) || ks.Virtual || len(ks.Tables) == 0 {
+		if !isChecked(ks) {
 			continue
 		}
 		for p := d.state.Placement(ks.Name); p != nil && !seen[p]; p = p.OtherRing() {
 			seen[p] = true
 			for _, r := range p.Ranges() {
 				if slices.ContainsFunc(r.Replicas, isNamed) {
-					out = append(out, keyspaceRange{r, ks.Name, p.Strategy})
+					out = append(out, keyspaceRange{r, ks.Name, p})
 				}
 			}
 		}
@@ -207,28 +250,45 @@ func (d *decision) checkRange(
 	if d.level == helenus.Any {
 		return nil // a hint is enough
 	}
+	require := func(hosts []helenus.HostID, need int, purpose string) {
+		if outlook, why := d.shortfall(hosts, need, absent); outlook != "" {
+			start, end := d.state.Partitioner.Format(r.Range.Left), d.state.Partitioner.Format(r.Range.Right)
+			obstacles = append(obstacles, obstacle(outlook, "keyspace %s needs %d of the replicas of range (%s, %s] "+
+				"%s, but %s", r.keyspace, need, start, end, purpose, why))
+		}
+	}
+
+	var all []helenus.HostID
+	for _, n := range r.Replicas {
+		all = append(all, n.HostID)
+		if !slices.Contains(checked, n.HostID) {
+			continue
+		}
+		counted, need := d.demand(r, n)
+		// Otherwise one keyspace with one or two replicas would block all maintenance for good.
+		if d.isLenient {
+			need = min(need, len(counted)-1)
+		}
+		require(counted, need, "for "+d.level.String())
+	}
+	if d.permanent && !d.keepsData {
+		require(all, 1, "to keep its data")
+	}
+	return obstacles
+}
+
+// demand returns the replicas of a range that the level counts when one of them stops, and how many of them it needs.
+func (d *decision) demand(r keyspaceRange, stopping *ring.Node) (counted []helenus.HostID, need int) {
 	level := d.level
 	if level == helenus.EachQuorum {
 		level = helenus.LocalQuorum
 	}
-	for _, stopping := range r.Replicas {
-		if !slices.Contains(checked, stopping.HostID) {
-			continue
-		}
-		var counted []helenus.HostID
-		for _, n := range r.Replicas {
-			if !level.IsLocal() || n.Datacenter == stopping.Datacenter {
-				counted = append(counted, n.HostID)
-			}
-		}
-		need := ring.BlockFor(level, r.strategy, stopping.Datacenter)
-		if outlook, why := d.shortfall(counted, need, absent); outlook != "" {
-			start, end := d.state.Partitioner.Format(r.Range.Left), d.state.Partitioner.Format(r.Range.Right)
-			obstacles = append(obstacles, obstacle(outlook, "keyspace %s needs %d of the replicas of range (%s, %s] "+
-				"for %s, but %s", r.keyspace, need, start, end, d.level, why))
+	for _, n := range r.Replicas {
+		if !level.IsLocal() || n.Datacenter == stopping.Datacenter {
+			counted = append(counted, n.HostID)
 		}
 	}
-	return obstacles
+	return counted, ring.BlockFor(level, r.placement.Strategy, stopping.Datacenter)
 }
 
 // checkVoters keeps a majority of the metadata voters. A single voter may restart, or it could never be patched, but

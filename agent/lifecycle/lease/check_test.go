@@ -73,6 +73,48 @@ func (w *world) of(n int) *report.Condition { return w.conditions[host(n)] }
 
 func named(n int) []string { return []string{host(n).String()} }
 
+func TestVerdictWithoutNamedLevel(t *testing.T) {
+	for _, tt := range []struct {
+		name              string
+		stopping          []helenus.HostID
+		setUp             func(w *world)
+		obstacle, warning string
+	}{
+		{name: "one replica", stopping: hosts(3), warning: "replicas: single, twin"},
+		{name: "two replicas", stopping: hosts(8), warning: "replicas: ks"},
+		{name: "both of two replicas", stopping: hosts(8, 9), obstacle: "ks needs 1 of"},
+		{name: "dead fellow of two", stopping: hosts(8), setUp: func(w *world) { w.kill(9) }, obstacle: "9 is down"},
+		{name: "two of three replicas", stopping: hosts(3, 5), obstacle: "ks needs 2 of"},
+		{name: "instance store", stopping: hosts(3), setUp: func(w *world) { w.permanent = true },
+			obstacle: "to keep its data"},
+		{name: "volume", stopping: hosts(3), warning: "single", setUp: func(w *world) {
+			w.permanent = true
+			w.keepsData = true
+		}},
+		{name: "named level", stopping: hosts(3), setUp: func(w *world) { w.isLenient = false },
+			obstacle: "single needs 1 of"},
+	} {
+		w := newWorld(t)
+		for i, name := range []string{"single", "twin"} {
+			w.apply(ddl.CreateKeyspace{Name: name, Properties: []ddl.Property{{Name: "replication", IsMap: true,
+				Map: map[string]string{"class": "NetworkTopologyStrategy", "dc1": "1"}}}})
+			w.apply(ddl.CreateTable{Keyspace: name, Name: "t", ID: schema.TableID{2, byte(i)}, KeyClauses: 1,
+				PartitionKey: []string{"k"}, Columns: []ddl.ColumnDef{{Name: "k", Type: types.Native(types.Int)}}})
+		}
+		w.isLenient = true
+		w.stopping = tt.stopping
+		if tt.setUp != nil {
+			tt.setUp(w)
+		}
+
+		got := w.verdict()
+		isRight := strings.Contains(got.Obstacle, tt.obstacle) && strings.Contains(got.Warning, tt.warning)
+		if !isRight || (got.Obstacle == "") != (tt.obstacle == "") {
+			t.Errorf("%s: got %+v, want %q and %q", tt.name, got, tt.obstacle, tt.warning)
+		}
+	}
+}
+
 func TestVerdict(t *testing.T) {
 	for _, tt := range []struct {
 		name     string

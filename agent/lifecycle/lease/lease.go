@@ -9,6 +9,7 @@ package lease
 import (
 	"cmp"
 	"context"
+	"log/slog"
 	"regexp"
 	"slices"
 	"strings"
@@ -39,6 +40,7 @@ type Options struct {
 	Hints      *hint.Hints
 	Generation int64
 	Now        func() time.Time
+	Log        *slog.Logger
 }
 
 // Arbiter serves the maintenance operations on one node.
@@ -186,7 +188,7 @@ func (a *Arbiter) newDecision(r report.MaintenanceRequest, leases []lease) (*dec
 		return nil, err
 	}
 	return &decision{state: s, leases: leases, owner: r.Owner, stopping: stopping, level: level,
-		permanent: r.Permanent}, nil
+		isLenient: r.Consistency == "", permanent: r.Permanent, keepsData: r.KeepsData}, nil
 }
 
 func findMembers(s *meta.State, names []string) (hosts []helenus.HostID, _ error) {
@@ -220,6 +222,7 @@ func (a *Arbiter) check(ctx context.Context, r report.MaintenanceRequest) (repor
 }
 
 func (a *Arbiter) begin(ctx context.Context, r report.LeaseRequest) (report.Empty, error) {
+	warning := ""
 	// The check runs again whenever another lease has been taken or ended before this one is committed.
 	err := a.record.Update(ctx, func(_ *struct{}, leases *[]lease) error {
 		d, err := a.newDecision(r.Maintenance, *leases)
@@ -228,9 +231,11 @@ func (a *Arbiter) begin(ctx context.Context, r report.LeaseRequest) (report.Empt
 		}
 		if !r.Force {
 			d.conditions = a.survey(ctx, d.state)
-			if v := d.verdict(); v.Obstacle != "" {
+			v := d.verdict()
+			if v.Obstacle != "" {
 				return report.Errorf(report.Conflict, "%s", v.Obstacle)
 			}
+			warning = v.Warning
 		}
 		*leases = slices.DeleteFunc(*leases, func(l lease) bool {
 			n := meta.FindNode(d.state, l.Host)
@@ -242,6 +247,9 @@ func (a *Arbiter) begin(ctx context.Context, r report.LeaseRequest) (report.Empt
 		}
 		return nil
 	})
+	if err == nil && warning != "" {
+		a.opts.Log.Warn("granted a maintenance lease that costs some keyspaces their quorums", "detail", warning)
+	}
 	return report.Empty{}, report.AsConflict(err)
 }
 

@@ -361,11 +361,7 @@ func planSessions(
 			continue // it was dropped, and the store has yet to follow
 		}
 		if _, local := placement.Strategy.(ring.Local); local {
-			if r.Keyspace != "" {
-				return nil, report.Errorf(report.Invalid, "keyspace %s cannot be repaired: it is local to each node",
-					keyspace)
-			}
-			continue
+			continue // even if it was named, as in Cassandra, because scripts loop over all keyspaces
 		}
 		mine := func(arc ring.RangeReplicas) bool { return repairs(me, arc.Replicas, r) }
 		if r.Keyspace != "" && r.StartToken+r.EndToken != "" && !r.Primary {

@@ -3,6 +3,7 @@ package operation
 import (
 	"context"
 	"fmt"
+	"reflect"
 	"slices"
 
 	"helenus/internal/adminapi/report"
@@ -90,4 +91,18 @@ func CallerOf(ctx context.Context) Caller {
 		return c
 	}
 	return Caller{Name: "system", Via: ViaSystem, Level: Administer}
+}
+
+// LevelOf returns the level that a request of the operation needs. Any change that accepts the loss of acknowledged
+// writes needs Administer, as assassinate does.
+func (s *Spec) LevelOf(request any) Level {
+	if !s.Changes {
+		return s.Level
+	}
+	for _, f := range Fields(s.Request) {
+		if f.Name == "lose_writes" && reflect.ValueOf(request).Field(f.Index).Bool() {
+			return Administer
+		}
+	}
+	return s.Level
 }

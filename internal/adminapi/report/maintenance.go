@@ -7,10 +7,13 @@ type MaintenanceRequest struct {
 	Members []string `json:"members"` // addresses or host IDs
 	// Owner names the tool or the run that holds the leases. A request takes over the leases of its own owner.
 	Owner string `json:"owner"`
-	// Consistency is the level that all ranges of the nodes must still meet. The default is LOCAL_QUORUM.
+	// Consistency is the level that all ranges of the nodes must still meet. If it is empty, a range must meet
+	// LOCAL_QUORUM, or else keep as many replicas as it has in a healthy cluster with one of them stopped.
 	Consistency string `json:"consistency,omitempty"`
 	// Permanent means that the nodes may never return, as when their instances are terminated.
 	Permanent bool `json:"permanent,omitempty"`
+	// KeepsData means that the data survives a Permanent stop, on a volume that another instance takes over.
+	KeepsData bool `json:"keeps_data,omitempty"`
 }
 
 // LeaseRequest asks for the maintenance leases of some nodes. It gets all of them or none.
@@ -42,10 +45,12 @@ const (
 	OutlookNever Outlook = "never"
 )
 
-// MaintenanceVerdict is the response to a MaintenanceRequest. It is empty if the nodes may stop.
+// MaintenanceVerdict is the response to a MaintenanceRequest. It has no obstacle if the nodes may stop.
 type MaintenanceVerdict struct {
 	Obstacle string  `json:"obstacle,omitempty"`
 	Outlook  Outlook `json:"outlook,omitempty"`
+	// Warning names the keyspaces that have too few replicas to keep their quorums, if the nodes may stop.
+	Warning string `json:"warning,omitempty"`
 }
 
 // Lease is the maintenance lease of one node.

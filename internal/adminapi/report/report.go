@@ -8,8 +8,10 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"net"
 	"net/netip"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -52,6 +54,8 @@ type Member struct {
 	Owns       *float64 `json:"owns"`              // the fraction of the data that the node owns; null if unknown
 	Trouble    string   `json:"trouble,omitempty"` // the problems that the node reports about itself
 	Notice     string   `json:"notice,omitempty"`  // its advice about missing or unlisted SSTables
+	// SharesAddress is set if another member has the same address and another port.
+	SharesAddress bool `json:"shares_address,omitempty"`
 	// Disk is as old as the node's last gossip about it, usually less than a minute. It is omitted if unknown.
 	Disk *DiskFill `json:"disk,omitempty"`
 	// Unreachable is set if the member is up, but the reporting node cannot connect to it. For the reporting node
@@ -60,6 +64,29 @@ type Member struct {
 	// ClockSkewMillis is how far the node's clock is ahead of the clocks of most members; it is negative if the clock
 	// is behind. A difference of less than a second is reported as 0.
 	ClockSkewMillis int64 `json:"clock_skew_millis,omitempty"`
+}
+
+// Name returns the member's address, with its port if the address does not identify it.
+func (m *Member) Name() string {
+	if m.SharesAddress {
+		return net.JoinHostPort(m.Address, strconv.Itoa(m.Port))
+	}
+	return m.Address
+}
+
+// MarkSharedAddresses sets SharesAddress in members.
+func MarkSharedAddresses(members []Member) {
+	ports := map[string]int{}
+	isShared := map[string]bool{}
+	for _, m := range members {
+		if port, seen := ports[m.Address]; seen && port != m.Port {
+			isShared[m.Address] = true
+		}
+		ports[m.Address] = m.Port
+	}
+	for i := range members {
+		members[i].SharesAddress = isShared[members[i].Address]
+	}
 }
 
 // ClockSkew describes ClockSkewMillis, such as "1m30s ahead of the other nodes". It is empty if
@@ -227,6 +254,7 @@ type TokenRanges struct {
 // Endpoints are the replicas of a key.
 type Endpoints struct {
 	Addresses []string `json:"addresses"`
+	Endpoints []string `json:"endpoints,omitempty"` // the same nodes, with ports
 }
 
 // Version identifies the software of a node.

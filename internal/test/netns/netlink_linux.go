@@ -132,8 +132,13 @@ func addVeth(name string, bridge int, h *Host) error {
 }
 
 func (n *netlink) addAddress(index int, a netip.Addr) error {
-	head := unix.IfAddrmsg{Family: unix.AF_INET, Prefixlen: 24, Index: uint32(index)}
-	return n.do("add address", unix.RTM_NEWADDR, create, head,
+	return n.changeAddress("add address", unix.RTM_NEWADDR, create, index, netip.PrefixFrom(a, 24))
+}
+
+func (n *netlink) changeAddress(what string, kind, flags uint16, index int, p netip.Prefix) error {
+	a := p.Addr()
+	head := unix.IfAddrmsg{Family: unix.AF_INET, Prefixlen: uint8(p.Bits()), Index: uint32(index)}
+	return n.do(what, kind, flags, head,
 		append(attribute(unix.IFA_LOCAL, a.AsSlice()), attribute(unix.IFA_ADDRESS, a.AsSlice())...))
 }
 

@@ -157,6 +157,23 @@ func (h *Host) configure() error {
 	return nl.addAddress(h.port, h.Address)
 }
 
+// NarrowLoopback leaves the host with 127.0.0.1 as its only loopback address, as on macOS.
+func (h *Host) NarrowLoopback() error {
+	return enter(h.ns, func() error {
+		nl, err := openNetlink()
+		if err != nil {
+			return err
+		}
+		defer nl.close()
+
+		wide, narrow := netip.MustParsePrefix("127.0.0.1/8"), netip.MustParsePrefix("127.0.0.1/32")
+		if err := nl.changeAddress("delete address", unix.RTM_DELADDR, 0, loopback, wide); err != nil {
+			return err
+		}
+		return nl.changeAddress("add address", unix.RTM_NEWADDR, create, loopback, narrow)
+	})
+}
+
 // Pass lets packets from one host reach another, which is the initial state. It undoes Drop.
 func (n *Network) Pass(from, to *Host) error { return from.send(to, to.mac) }
 

@@ -16,5 +16,5 @@ helenus_partitioner: ""
 helenus_tokens: ""
 helenus_data_directories: [/var/lib/helenus]
 
-helenus_consistency: LOCAL_QUORUM
+helenus_consistency: ""
 helenus_lease_timeout: 10m

@@ -32,6 +32,23 @@
           Cannot download helenus_package: {{ helenus_download.msg | replace(helenus_package, 'the URL') }}
           Check the URL and helenus_package_checksum.
 
+- name: Check the copy on the host, whatever its source
+  when: helenus_package_checksum | length > 0
+  block:
+    - name: Compute the checksum of the package
+      ansible.builtin.stat:
+        path: "{{ helenus_package_copy }}"
+        checksum_algorithm: sha256
+      register: helenus_copied
+
+    - name: Require the expected checksum
+      ansible.builtin.assert:
+        that: helenus_package_checksum == 'sha256:' ~ helenus_copied.stat.checksum
+        fail_msg: >-
+          helenus_package has the checksum sha256:{{ helenus_copied.stat.checksum }}.
+          Check the file and helenus_package_checksum.
+        quiet: true
+
 - name: Install the package
   ansible.builtin.script:
     cmd: install-package {{ helenus_package_copy }}
