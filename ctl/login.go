@@ -201,8 +201,8 @@ func findCA(ctx context.Context, c *cli.Context, fingerprint string) ([]byte, er
 	)
 }
 
-// localCA returns the CA that the node on this machine presents, or nil if it has none for this address. The user trusts
-// that port anyway: the password would otherwise go to it in plaintext.
+// localCA returns the CA that the node on this machine presents, or nil if it has none for this address. The user
+// trusts that port anyway: the password would otherwise go to it in plaintext.
 func localCA(ctx context.Context, c *cli.Context) []byte {
 	chain, _, err := presented(ctx, c)
 	if err != nil {

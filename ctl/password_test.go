@@ -79,13 +79,14 @@ func newCollector(t *testing.T, authority *pki.Authority) *collector {
 // pose makes the collector answer as the only node of a cluster, whose CQL port is that of another collector.
 func (c *collector) pose(clusterID string, cql *collector) {
 	self := report.Contact{HostID: clusterID, Address: "127.0.0.1", Port: 7000, CQLAddress: cql.address}
+	identity := report.Identity{ClusterID: clusterID, Self: self, InTouch: true, Members: []report.Contact{self}}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.responses = map[string]any{
 		"/v1/whoami":   report.Caller{Name: "ops", Via: "password"},
 		"/v1/ready":    report.Ready{CQLAddress: cql.address},
 		"/v1/version":  report.Version{Helenus: "1"},
-		"/v1/identity": report.Identity{ClusterID: clusterID, Self: self, InTouch: true, Members: []report.Contact{self}},
+		"/v1/identity": identity,
 	}
 }
 
@@ -117,8 +118,9 @@ func (c *collector) serveHTTP(conn net.Conn, transport string) {
 	}
 
 	c.mu.Lock()
-	response, status := c.responses[request.URL.Path], "200 OK"
+	response := c.responses[request.URL.Path]
 	c.mu.Unlock()
+	status := "200 OK"
 	if response == nil {
 		response, status = map[string]any{"error": report.Errorf(report.Forbidden, "refused")}, "403 Forbidden"
 	}
@@ -128,8 +130,12 @@ func (c *collector) serveHTTP(conn net.Conn, transport string) {
 
 // serveCQL answers OPTIONS and STARTUP, and records whatever follows. In version 5, that has further framing.
 func (c *collector) serveCQL(conn net.Conn, transport string) {
-	const options, supported, authenticate = 5, 6, 3
-	const authenticator = "org.apache.cassandra.auth.PasswordAuthenticator"
+	const (
+		authenticate  = 3
+		options       = 5
+		supported     = 6
+		authenticator = "org.apache.cassandra.auth.PasswordAuthenticator"
+	)
 	for isStarted := false; !isStarted; {
 		header := make([]byte, 9)
 		if _, err := io.ReadFull(conn, header); err != nil {
@@ -305,7 +311,8 @@ func TestStoredPasswordStaysInItsCluster(t *testing.T) {
 			check := func(line string) (members string) {
 				_, out := p.run(strings.ReplaceAll(line, "MEMBER", p.admin.address))
 				members = p.admin.take() + p.cql.take()
-				if seen := p.outside.take() + allowed.ReplaceAllString(members, ""); strings.Contains(seen, storedPassword) {
+				seen := p.outside.take() + allowed.ReplaceAllString(members, "")
+				if strings.Contains(seen, storedPassword) {
 					t.Errorf("%s has sent: %s\n%s", line, seen, out)
 				}
 				return members
@@ -341,7 +348,8 @@ func TestGivenPasswordGoesWhereItIsSent(t *testing.T) {
 			continue
 		}
 		line := p.placeholders.Replace(withOverride(command, "--username dev --password-file {dir}/password"))
-		if _, out := p.run(line); !strings.Contains(p.outside.take(), "dev:given-secret") {
+		_, out := p.run(line)
+		if !strings.Contains(p.outside.take(), "dev:given-secret") {
 			t.Errorf("%s has not logged in:\n%s", line, out)
 		}
 	}
@@ -365,7 +373,8 @@ func TestImpostorGetsNoStoredPassword(t *testing.T) {
 		for _, command := range []string{"ctl FLAGS status", "ctl FLAGS cql 127.0.0.1 {cqlport} -e x",
 			"ctl FLAGS stress write n=1 -node {cql} -transport truststore={dir}/other.pem"} {
 			line := p.placeholders.Replace(withOverride(command, override))
-			if _, out := p.run(line); strings.Contains(p.outside.take(), storedPassword) {
+			_, out := p.run(line)
+			if strings.Contains(p.outside.take(), storedPassword) {
 				t.Errorf("%s has sent the stored password:\n%s", line, out)
 			}
 		}

@@ -190,7 +190,8 @@ func followTour(t *testing.T, r *reader) (status string) {
 		"CONSISTENCY QUORUM\nSELECT count(*) FROM stress.standard;\n"); !strings.Contains(out, " 200000\n") {
 		t.Errorf("of 200,000 rows are left:\n%s", out)
 	}
-	if out := r.types("bin/ctl --cluster lab cql", "SELECT flight FROM tour.flights;\n"); !strings.Contains(out, "(2 rows)") {
+	out := r.types("bin/ctl --cluster lab cql", "SELECT flight FROM tour.flights;\n")
+	if !strings.Contains(out, "(2 rows)") {
 		t.Errorf("the dropped table has come back as:\n%s", out)
 	}
 	status = r.types("bin/ctl --cluster lab status", "")

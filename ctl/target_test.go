@@ -60,7 +60,7 @@ func (w *world) configFile() string { return filepath.Join(w.home, ".config", "h
 
 // store saves what ctl login or, without a user, ctl up would for the cluster of a node.
 func (w *world) store(node, user string) {
-	l := ctlconfig.Login{Address: node + ":7199", Username: user, TLS: user != ""}
+	l := ctlconfig.Login{Address: net.JoinHostPort(node, "7199"), Username: user, TLS: user != ""}
 	l.Roster = cli.RosterOf(w.identity(node), l.Address, ctlconfig.Roster{})
 	if user != "" {
 		l.Password = "secret"
@@ -71,7 +71,8 @@ func (w *world) store(node, user string) {
 }
 
 func (w *world) write(text string) {
-	err := errors.Join(os.MkdirAll(filepath.Dir(w.configFile()), 0o700), os.WriteFile(w.configFile(), []byte(text), 0o600))
+	err := errors.Join(os.MkdirAll(filepath.Dir(w.configFile()), 0o700),
+		os.WriteFile(w.configFile(), []byte(text), 0o600))
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -86,7 +87,7 @@ func (w *world) forgetMembers() {
 
 func (w *world) identity(node string) report.Identity {
 	contact := func(address string) report.Contact {
-		return report.Contact{HostID: address, Address: address, Port: 7000, CQLAddress: address + ":9042"}
+		return report.Contact{HostID: address, Address: address, CQLAddress: net.JoinHostPort(address, "9042")}
 	}
 	name := w.clusters[node]
 	id := report.Identity{ClusterID: name, ClusterName: name, Self: contact(node), InTouch: true}
@@ -188,27 +189,27 @@ const (
 	nodeChanges = `jobs cancel 1, metadata recover --yes, pprof heap FILE, disablefullquerylog, enablefullquerylog,
 	profileload, resetfullquerylog, disablebinary, disablethrift, drain, enablebinary, enablethrift,
 	maintenance begin --owner me --timeout 0, maintenance end --force --timeout 0, stopdaemon, bootstrap resume,
-	decommission, move 5, rebuild, recover, rebuild_index k t i, repair, repair_admin cleanup, verifyview k v, cleanup,
-	flush, import k t /d, refresh k t, refreshsizeestimates, scrub, upgradesstables, verify, compact, forcecompact k t 1,
-	disableautocompaction, enableautocompaction, garbagecollect, setcompactionthreshold k t 2 4,
+	decommission, move 5, rebuild, recover, rebuild_index k t i, repair, repair_admin cleanup, verifyview k v,
+	cleanup, flush, import k t /d, refresh k t, refreshsizeestimates, scrub, upgradesstables, verify, compact,
+	forcecompact k t 1, disableautocompaction, enableautocompaction, garbagecollect, setcompactionthreshold k t 2 4,
 	setcompactionthroughput 1, setconcurrentcompactors 1, stop COMPACTION, clearsnapshot -t x, disablebackup,
 	enablebackup, snapshot, disablehandoff, disablehintsfordc d, enablehandoff, enablehintsfordc d, pausehandoff,
 	replaybatchlog, resumehandoff, setbatchlogreplaythrottle 1, sethintedhandoffthrottlekb 1, setmaxhintwindow 1,
-	truncatehints, disablegossip, enablegossip, reloadseeds, invalidatecache, invalidatecountercache, invalidatekeycache,
-	invalidaterowcache, config set a b, config unset a, disableoldprotocolversions, enableoldprotocolversions,
-	setcolumnindexsize 1, setdefaultrf 1, setguardrailsconfig allow_filtering_enabled false,
-	setinterdcstreamthroughput 1, setlogginglevel, setstreamthroughput 1, settimeout read 1, settraceprobability 1,
-	disableauditlog, enableauditlog, reloadssl`
+	truncatehints, disablegossip, enablegossip, reloadseeds, invalidatecache, invalidatecountercache,
+	invalidatekeycache, invalidaterowcache, config set a b, config unset a, disableoldprotocolversions,
+	enableoldprotocolversions, setcolumnindexsize 1, setdefaultrf 1,
+	setguardrailsconfig allow_filtering_enabled false, setinterdcstreamthroughput 1, setlogginglevel,
+	setstreamthroughput 1, settimeout read 1, settraceprobability 1, disableauditlog, enableauditlog, reloadssl`
 
 	clusterChanges = `assassinate 203.0.113.7 --yes, balance abort, balance auto off, balance auto on,
 	balance goal --by bytes, balance pause, balance resume, datacenter add d, datacenter remove d, movement abort,
 	removenode 203.0.113.7, replication k 3, repair pause, repair resume, repair schedule --off,
-	repair_admin cancel -s 1, endload k t, backup disable, backup drill, backup drill abort, backup enable file:///b,
-	backup now, backup prune, backup verify, feed create f --tables k.t --to https://example.com, feed drop f, feed pause f,
-	feed resume f, feed scan f, feed tail k.t, feed update f --to https://example.com, restore k.t --to latest,
-	restore abort, config set --persist a b, config unset --persist a, cert issue r FILE, cert revoke 1,
-	cert rotate-ca, cert rotate-gossip-key, dropcidrgroup g, join-token create, join-token revoke 1,
-	updatecidrgroup g 10.0.0.0/8`
+	repair_admin cancel -s 1, endload k t, backup disable, backup drill, backup drill abort,
+	backup enable file:///b, backup now, backup prune, backup verify,
+	feed create f --tables k.t --to https://example.com, feed drop f, feed pause f, feed resume f, feed scan f,
+	feed tail k.t, feed update f --to https://example.com, restore k.t --to latest, restore abort,
+	config set --persist a b, config unset --persist a, cert issue r FILE, cert revoke 1, cert rotate-ca,
+	cert rotate-gossip-key, dropcidrgroup g, join-token create, join-token revoke 1, updatecidrgroup g 10.0.0.0/8`
 
 	// selfDirected commands change nodes that they select by themselves, or through CQL, or only this machine's files.
 	// They need more than a fake node. The client that they get refuses a change of one node like any other.
@@ -216,19 +217,20 @@ const (
 	backup keygen, login, logout, completion, help, man`
 
 	// readers are checked to send no change.
-	readers = `describecluster, describering, doctor, getendpoints, info, jobs, jobs watch, metadata, metadata status, ring,
-	statements, status, top, version, clientstats, diskusage, dumpfullquerylog, gcstats, getfullquerylog, netstats,
-	proxyhistograms, tablehistograms, tablestats, tpstats, maintenance, maintenance status, statusbinary, statusthrift,
-	balance, balance auto, balance auto status, balance plan, balance show, balance simulate, balance status,
-	balance verify, bootstrap, datacenter, movement, repair prove, repair status, repair_admin, repair_admin list,
-	repair_admin summarize-pending, repair_admin summarize-repaired, viewbuildstatus, datapaths, getsstables,
-	rangekeysample, compactionhistory, compactionstats, getcompactionthreshold, getcompactionthroughput,
-	getconcurrentcompactors, statusautocompaction, backup, backup drill status, backup drill watch, backup list,
-	backup status, feed, feed list, feed status, listsnapshots, restore status, restore watch, statusbackup,
-	getbatchlogreplaythrottle, getmaxhintwindow, listpendinghints, statushandoff, failuredetector, getseeds, gossipinfo,
-	statusgossip, config, config get, getcolumnindexsize, getdefaultrf, getguardrailsconfig, getinterdcstreamthroughput,
-	getlogginglevels, getstreamthroughput, gettimeout, gettraceprobability, cert, cert ca, cert list, getauditlog,
-	getcidrgroupsofip, join-token, join-token list, listcidrgroups, whoami, clusters`
+	readers = `describecluster, describering, doctor, getendpoints, info, jobs, jobs watch, metadata,
+	metadata status, ring, statements, status, top, version, clientstats, diskusage, dumpfullquerylog, gcstats,
+	getfullquerylog, netstats, proxyhistograms, tablehistograms, tablestats, tpstats, maintenance,
+	maintenance status, statusbinary, statusthrift, balance, balance auto, balance auto status, balance plan,
+	balance show, balance simulate, balance status, balance verify, bootstrap, datacenter, movement, repair prove,
+	repair status, repair_admin, repair_admin list, repair_admin summarize-pending, repair_admin summarize-repaired,
+	viewbuildstatus, datapaths, getsstables, rangekeysample, compactionhistory, compactionstats,
+	getcompactionthreshold, getcompactionthroughput, getconcurrentcompactors, statusautocompaction, backup,
+	backup drill status, backup drill watch, backup list, backup status, feed, feed list, feed status,
+	listsnapshots, restore status, restore watch, statusbackup, getbatchlogreplaythrottle, getmaxhintwindow,
+	listpendinghints, statushandoff, failuredetector, getseeds, gossipinfo, statusgossip, config, config get,
+	getcolumnindexsize, getdefaultrf, getguardrailsconfig, getinterdcstreamthroughput, getlogginglevels,
+	getstreamthroughput, gettimeout, gettraceprobability, cert, cert ca, cert list, getauditlog, getcidrgroupsofip,
+	join-token, join-token list, listcidrgroups, whoami, clusters`
 )
 
 func listed(list string) []string {
@@ -261,7 +263,8 @@ func TestEveryCommandIsListedByItsTarget(t *testing.T) {
 		if found != cmd || !isCheap {
 			continue
 		}
-		if _, out := w.run(example, ""); len(w.changes) > 0 {
+		_, out := w.run(example, "")
+		if len(w.changes) > 0 {
 			t.Errorf("%s is listed as a reader, but has changed something:\n%s", example, out)
 		}
 	}

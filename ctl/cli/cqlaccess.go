@@ -44,7 +44,7 @@ func (c *Context) memberCQL(address string) (Credentials, error) {
 	return cr, err
 }
 
-// NodeCQL returns the CQL address of the node at --host, or of any member without that flag, and the credentials for it.
+// NodeCQL returns the CQL address of the node at --host, or of any member without that flag, with its credentials.
 func (c *Context) NodeCQL(ctx context.Context) (CQLAccess, error) {
 	_, ready, err := c.askReady(ctx)
 	if err != nil {

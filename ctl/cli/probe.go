@@ -17,7 +17,7 @@ import (
 const (
 	// probeStagger is how long a member may take to respond before the next one is tried as well.
 	probeStagger = time.Second
-	// secondBestWait is how long the search goes on after a response from a member that is not in touch with the others.
+	// secondBestWait is how long the search goes on after a response from a member that is out of touch.
 	secondBestWait = 3 * time.Second
 	// refusalsMax is how many members may refuse the credentials. One could be a removed node with outdated roles, but
 	// a wrong password must not be tried on the whole cluster.

@@ -28,8 +28,8 @@ func TestRegistration(t *testing.T) {
 	}{
 		{name: "no file", whileUp: "lab", lab: at.admin()},
 		{"another default", prod, " --cluster lab", "WARNING: the default cluster is prod", "prod", "prod", at.admin()},
-		{"the user's own lab", prod + "  lab: {address: 203.0.113.2}\n", " -h 127.0.0.1", "another cluster with that name",
-			"prod", "prod", "203.0.113.2"},
+		{"the user's own lab", prod + "  lab: {address: 203.0.113.2}\n", " -h 127.0.0.1",
+			"another cluster with that name", "prod", "prod", "203.0.113.2"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			c := contextWithConfig(t, tt.before, node)
@@ -49,7 +49,8 @@ func TestRegistration(t *testing.T) {
 			r := register(t.Context(), c, nodes) // which finds its own entry
 			var out strings.Builder
 			r.warn(c, &out, r.flags(at))
-			if r.flags(at) != tt.flags || !strings.Contains(out.String(), tt.warning) || (tt.warning == "" && out.Len() > 0) {
+			isWarned := strings.Contains(out.String(), tt.warning) && (out.Len() > 0) == (tt.warning != "")
+			if r.flags(at) != tt.flags || !isWarned {
 				t.Errorf("flags %q, output %q", r.flags(at), &out)
 			}
 

@@ -362,8 +362,8 @@ func confirmLoss(ctx context.Context, c *cli.Context, addresses, confirmed strin
 			return err
 		}
 		fmt.Fprintf(c.Err, "Data of cluster %s that only these nodes have will be lost permanently, including "+
-			"acknowledged writes.\nIf possible, replace the nodes or use ctl removenode instead.\nType %q to continue: ",
-			place.Cluster, addresses)
+			"acknowledged writes.\nIf possible, replace the nodes or use ctl removenode instead.\n"+
+			"Type %q to continue: ", place.Cluster, addresses)
 		if confirmed, err = c.ReadAnswer(ctx); err != nil {
 			return err
 		}

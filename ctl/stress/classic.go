@@ -116,8 +116,8 @@ func withBuiltinHint(c *cli.Context, args []string, err error) error {
 			return arg == "-n" || arg == "-d" || (strings.HasPrefix(arg, "--") && cmd.Flags().Lookup(name) != nil)
 		}
 		if cmd.Name() == args[0] && !classic.Is(args[1:]) && slices.ContainsFunc(args, isOwnFlag) {
-			return fmt.Errorf("%w\n%s takes the options of cassandra-stress; for the built-in load, run: ctl stress %s %s",
-				err, args[0], builtinCommand, classic.Shown(args))
+			return fmt.Errorf("%w\n%s takes the options of cassandra-stress; for the built-in load, run: "+
+				"ctl stress %s %s", err, args[0], builtinCommand, classic.Shown(args))
 		}
 	}
 	return err
@@ -226,8 +226,8 @@ func campaignEnv(ctx context.Context, c *cli.Context, s *classic.Settings) (camp
 	return env, nil
 }
 
-// findContacts sets the addresses of nodes to the contact points, and returns the credentials that the global flags give
-// for them. If nodes has none, the contact point is ctl's own node.
+// findContacts sets the addresses of nodes to the contact points, and returns the credentials that the global flags
+// give for them. If nodes has none, the contact point is ctl's own node.
 func findContacts(
 	ctx context.Context, c *cli.Context, nodes *classic.Nodes, read func(string) ([]byte, error),
 ) (cli.Credentials, error) {

@@ -205,7 +205,8 @@ func (r *retiree) prepare(ctx context.Context, region string, group cloud.Group,
 			}
 		}
 		if how == byDrain && !r.draining {
-			wait = r.opts.Node.Lease(ctx, report.MaintenanceRequest{Permanent: true, KeepsData: r.hasVolume(ctx, region)})
+			request := report.MaintenanceRequest{Permanent: true, KeepsData: r.hasVolume(ctx, region)}
+			wait = r.opts.Node.Lease(ctx, request)
 		}
 		if how == byDecommission {
 			wait = r.opts.Node.CheckDecommission(ctx)

@@ -14,7 +14,10 @@ import (
 func TestLoginSurvivesItsNode(t *testing.T) {
 	s := newSite(t, 4)
 	machine.Install(t, readmeFile, s.servers[:3], "")
-	first, second, fourth, desk := s.servers[0], s.servers[1], s.servers[3], s.desk
+	first := s.servers[0]
+	second := s.servers[1]
+	fourth := s.servers[3]
+	desk := s.desk
 	fourth.Run("helenus-agent join 10.0.0.2 " + s.token(""))
 	s.logIn()
 	const login = "ctl login prod -u cassandra -pwf first.password --certfile ca.pem -h "
@@ -75,6 +78,7 @@ func TestLoginSurvivesItsNode(t *testing.T) {
 	first.Run("ctl netstats", "DECOMMISSIONED")
 	first.Fail("ctl status", "has left the cluster")
 	for _, m := range []*machine.Machine{desk, second, fourth} {
+		m.Run("ctl status; ctl doctor || true")
 		s.await(m, states, "^"+others)
 		s.await(m, critical, `^Checked 3 nodes: (no problems|0 critical)`)
 	}

@@ -266,7 +266,8 @@ func TestSizeFromLogin(t *testing.T) {
 	testagent.BuildAs(t, s.dir+"/ctl")
 	password := p.dir + "/data/first-superuser-password"
 	testagent.Eventually(t, "the superuser", func() string {
-		out, err := s.command(t.Context(), "-u cassandra --password-file %s stress builtin write -n 100 --node %s:%d", password,
+		out, err := s.command(t.Context(), "-u cassandra --password-file %s stress builtin write -n 100 --node %s:%d",
+			password,
 			p.host, p.cql).CombinedOutput()
 		if err != nil {
 			return fmt.Sprintf("%v: %s", err, out)

@@ -51,7 +51,8 @@ func TestStressWorkers(t *testing.T) {
 	main.Await("ctl stress builtin write -n 3001 --table one --node " + node)
 
 	var merged stress.Result
-	text := main.Run("ctl -o json stress builtin write -n 3001 --table three --node " + node + all + " 2>out || cat out")
+	text := main.Run("ctl -o json stress builtin write -n 3001 --table three --node " + node + all +
+		" 2>out || cat out")
 	if err := json.Unmarshal([]byte(text), &merged); err != nil {
 		t.Fatalf("decoding the merged result: %v\n%s", err, text)
 	}

@@ -57,7 +57,8 @@ func TestBoot(t *testing.T) {
 	h.Copy(filepath.Join(a.dir, "ca.pem"), "/root/ca.pem")
 	h.WriteFile("/root/password", []byte(password), 0o600)
 	h.Run("ctl cert ca | cmp - ca.pem")
-	h.Run(documented(t, "node=") + "\n" + documented(t, "ctl stress builtin write") + "\n" + documented(t, "ctl stress builtin read"))
+	h.Run(documented(t, "node=") + "\n" + documented(t, "ctl stress builtin write") + "\n" +
+		documented(t, "ctl stress builtin read"))
 	h.Run("BUCKET=" + a.run("tofu", "output", "-raw", "bucket") + "; " + documented(t, "sudo ctl backup enable"))
 	h.Run(documented(t, "sudo ctl backup now"))
 	for _, h := range hosts {
