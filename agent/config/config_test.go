@@ -451,7 +451,7 @@ func TestYAMLAsInCassandra(t *testing.T) {
 }
 
 func TestNumbersMayGroupTheirDigits(t *testing.T) {
-	if got := load(t, "admin_port: 17_199\n").AdminPort; got != 17199 {
+	if got := load(t, "admin_port: 17_199\n").Config.AdminPort; got != 17199 {
 		t.Errorf("admin_port is %d", got)
 	}
 	load(t, "tombstone_failure_threshold: 200_000\nread_request_timeout_in_ms: 5_000\n")

@@ -22,11 +22,6 @@ func TestOutputThatScriptsParse(t *testing.T) {
 		operation.GetEndpoints.By(func(context.Context, report.KeyRequest) (report.Endpoints, error) {
 			return report.Endpoints{Addresses: []string{"10.0.0.1"}, Endpoints: []string{"10.0.0.1:7000"}}, nil
 		}),
-		operation.GossipInfo.By(func(context.Context, report.Empty) (report.GossipInfo, error) {
-			states := []report.GossipState{{Name: "STATUS_WITH_PORT", Value: "NORMAL,1"},
-				{Name: "NATIVE_ADDRESS_AND_PORT", Value: "10.0.0.1:9042"}}
-			return report.GossipInfo{Nodes: []report.GossipNode{{States: states}}}, nil
-		}),
 	}
 	for _, tt := range []struct {
 		line, text string
@@ -36,8 +31,6 @@ func TestOutputThatScriptsParse(t *testing.T) {
 		{"removenode status", "RemovalStatus: No token removals in process.\n", 1},
 		{"removenode status", "\n", 1},
 		{"-pp getendpoints k t 1", "10.0.0.1:7000\n", 1},
-		{"gossipinfo", "  STATUS:0:NORMAL,1\n", 1},
-		{"gossipinfo", "  RPC_ADDRESS:0:10.0.0.1\n", 1},
 	} {
 		var out strings.Builder
 		cli.Run(t.Context(), cli.Env{Name: "nodetool", Args: strings.Fields(tt.line), Out: &out, Err: &out,

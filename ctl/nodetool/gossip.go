@@ -3,8 +3,6 @@ package nodetool
 import (
 	"fmt"
 	"io"
-	"net"
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -32,9 +30,6 @@ func printGossip(c *cli.Context, w io.Writer, g report.GossipInfo) {
 			name = noHostName + name
 		}
 		fmt.Fprintf(w, "%s\n  generation:%d\n  heartbeat:%d\n", name, n.Generation, n.Heartbeat)
-		hasState := func(name string) bool {
-			return slices.ContainsFunc(n.States, func(s report.GossipState) bool { return s.Name == name })
-		}
 		tokens := "  TOKENS: not present"
 		for _, s := range n.States {
 			if s.Name == "TOKENS" {
@@ -42,26 +37,10 @@ func printGossip(c *cli.Context, w io.Writer, g report.GossipInfo) {
 				continue
 			}
 			fmt.Fprintf(w, "  %s:%d:%s\n", s.Name, s.Version, s.Value)
-			if name, value := olderState(s.Name, s.Value); name != "" && !hasState(name) {
-				fmt.Fprintf(w, "  %s:%d:%s\n", name, s.Version, value)
-			}
 		}
 		fmt.Fprintln(w, tokens)
 	}
 	fmt.Fprintln(w)
-}
-
-// olderState returns the state that Cassandra 5.0 still gossips beside a newer one, and that scripts look for. The name
-// is empty if there is none.
-func olderState(name, value string) (olderName, olderValue string) {
-	switch name {
-	case "STATUS_WITH_PORT":
-		return "STATUS", value
-	case "NATIVE_ADDRESS_AND_PORT":
-		host, _, _ := net.SplitHostPort(value)
-		return "RPC_ADDRESS", host
-	}
-	return "", ""
 }
 
 func failureDetectorCmd(c *cli.Context) *cobra.Command {

@@ -10,7 +10,7 @@ func TestWorkloadEqualsCommandLine(t *testing.T) {
 	summary := func(s *Settings) string {
 		p := s.Population
 		return fmt.Sprint(s.Profiles, s.Mix, s.Level, s.Runs.String(), p.Low, p.High, p.Dist.String(), p.Once,
-			p.Visits.String(), s.Insert.Partitions.String(), s.Insert.Select.IsZero(), s.Rate, s.Errors)
+			p.Visits.String(), s.Insert.Partitions.String(), s.Insert.Select.Divisor, s.Rate, s.Errors)
 	}
 	for options, w := range map[string]Workload{
 		"": {},

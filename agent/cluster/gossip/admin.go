@@ -3,6 +3,7 @@ package gossip
 import (
 	"context"
 	"log/slog"
+	"net"
 	"slices"
 
 	"helenus"
@@ -47,9 +48,27 @@ func (a *Admin) gossipInfo(context.Context, report.Empty) (report.GossipInfo, er
 		for _, v := range n.Values {
 			one.States = append(one.States, report.GossipState{Name: v.Name, Version: v.Version, Value: v.Text})
 		}
+		if n.Target.ID == a.Self {
+			one.States = append(one.States, olderStates(one.States)...)
+		}
 		out.Nodes = append(out.Nodes, one)
 	}
 	return out, nil
+}
+
+// olderStates returns the states that Cassandra 5.0 still shows beside the newer ones, and that scripts look for. It
+// shows them only for the node that was asked.
+func olderStates(states []report.GossipState) (older []report.GossipState) {
+	for _, s := range states {
+		switch s.Name {
+		case "STATUS_WITH_PORT":
+			older = append(older, report.GossipState{Name: "STATUS", Version: s.Version, Value: s.Value})
+		case "NATIVE_ADDRESS_AND_PORT":
+			host, _, _ := net.SplitHostPort(s.Value)
+			older = append(older, report.GossipState{Name: "RPC_ADDRESS", Version: s.Version, Value: host})
+		}
+	}
+	return older
 }
 
 func gossipNodes(nodes []NodeStats) []NodeStats {
