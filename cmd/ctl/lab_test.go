@@ -131,6 +131,7 @@ exec sh -c "$*"
 		}
 	}
 	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
+	t.Setenv("CTL_CONFIG", os.DevNull) // the ctl up of --exec must not register its lab in the user's ctl.yaml
 	t.Setenv("HELENUS_AUTHENTICATOR", "PasswordAuthenticator")
 	l.up("Helenus is up: 2 nodes", "up --nodes 2")
 	l.allUp(2)
