@@ -25,7 +25,7 @@ func TestLoginSurvivesItsNode(t *testing.T) {
 	fourth.StartAgent() // after the login, which must learn of it
 	s.awaitRing(s.servers...)
 
-	const states = "ctl status | grep '^[UD?][NLJM] ' | awk '{print $1, $2}' | sort -k2 | tr '\\n' ' '"
+	const states = "ctl status | grep '^[UD?][NLJM] ' | tr -s ' ' | cut -d' ' -f1,2 | sort -k2 | tr '\\n' ' '"
 	const others = "UN 10.0.0.2 UN 10.0.0.3 UN 10.0.0.4 $"
 	const critical = "(ctl doctor || true) | grep -A1 '^CRITICAL\\|^Checked'"
 	s.await(desk, states, "^UN 10.0.0.1 "+others)
@@ -78,7 +78,6 @@ func TestLoginSurvivesItsNode(t *testing.T) {
 	first.Run("ctl netstats", "DECOMMISSIONED")
 	first.Fail("ctl status", "has left the cluster")
 	for _, m := range []*machine.Machine{desk, second, fourth} {
-		m.Run("ctl status; ctl doctor || true")
 		s.await(m, states, "^"+others)
 		s.await(m, critical, `^Checked 3 nodes: (no problems|0 critical)`)
 	}
