@@ -386,6 +386,9 @@ func TestCommandsNameTheirPlace(t *testing.T) {
 		{second + " move 5", "\n", "Move node 203.0.113.2 to token 5 in cluster prod? [y/N]", 0},
 		{"ctl removenode 203.0.113.7", "n\n", "Remove node 203.0.113.7 in cluster prod? [y/N]", 0},
 		{"ctl assassinate 203.0.113.7", "y\n", "Data of cluster prod", 0},
+		{second + " move 5 --yes", "n\n", "", 1},
+		{"ctl removenode 203.0.113.7 --yes", "n\n", "", 1},
+		{"ctl assassinate 203.0.113.7 --yes", "n\n", "", 1},
 		{"nodetool -h 203.0.113.2 assassinate 203.0.113.7", "n\n", "", 1},
 	} {
 		_, out := w.run(tt.line, tt.typed)

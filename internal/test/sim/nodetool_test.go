@@ -111,7 +111,12 @@ func nodetoolFeatures() (out []feature) {
 	var visit func(cmd *cobra.Command)
 	visit = func(cmd *cobra.Command) {
 		out = append(out, feature{cmd: cmd})
-		cmd.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) { out = append(out, feature{cmd, f}) })
+		cmd.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) {
+			// Scripts have no terminal on which a command would ask. TestCommandsNameTheirPlace in ctl has one.
+			if f.Name != "yes" {
+				out = append(out, feature{cmd, f})
+			}
+		})
 		for _, sub := range cmd.Commands() {
 			visit(sub)
 		}
