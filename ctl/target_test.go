@@ -203,7 +203,7 @@ const (
 
 	clusterChanges = `assassinate 203.0.113.7 --yes, balance abort, balance auto off, balance auto on,
 	balance goal --by bytes, balance pause, balance resume, datacenter add d, datacenter remove d, movement abort,
-	removenode 203.0.113.7, replication k 3, repair pause, repair resume, repair schedule --off,
+	removenode 203.0.113.7, replication k 3, repair pause, repair resume, repair schedule k --off,
 	repair_admin cancel -s 1, endload k t, backup disable, backup drill, backup drill abort,
 	backup enable file:///b, backup now, backup prune, backup verify,
 	feed create f --tables k.t --to https://example.com, feed drop f, feed pause f, feed resume f, feed scan f,
