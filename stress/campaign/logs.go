@@ -167,14 +167,14 @@ func (l *logs) end(load error) error {
 
 // failure returns the errors of the files so far.
 func (l *logs) failure() error {
-	errs := slices.Concat(l.errs, l.unwritten)
+	errs := slices.Clone(l.errs)
 	if b, ok := l.text.(*teeWriter); ok && b.err != nil {
 		errs = append(errs, fmt.Errorf("-log file=%s: %w", b.name, b.err))
 	}
 	if l.hdr != nil && l.hdr.Err() != nil {
 		errs = append(errs, fmt.Errorf("-log hdrfile=%s: %w", l.settings.Log.HDR, l.hdr.Err()))
 	}
-	return errors.Join(errs...)
+	return errors.Join(append(errs, l.unwritten...)...)
 }
 
 func (l *logs) close() error {
