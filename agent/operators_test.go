@@ -18,6 +18,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -180,7 +181,7 @@ func TestEveryOperationHasALevel(t *testing.T) {
 		if op.Level < operation.Known || op.Level > operation.Administer {
 			t.Fatalf("%s declares no level", op.Name)
 		}
-		if op.Level == operation.Known && op.Name != "ready" && op.Name != "whoami" {
+		if op.Level == operation.Known && !slices.Contains([]string{"ready", "whoami", "identity"}, op.Name) {
 			t.Errorf("%s is open to every role", op.Name)
 		}
 		target := operation.Prefix + strings.NewReplacer("{", "", "}", "").Replace(op.Path)
@@ -213,7 +214,10 @@ func TestAccessLevels(t *testing.T) {
 		"GRANT EXECUTE ON ALL MBEANS TO 'view'")
 	s.ctl(as+"operate status", 0, "UN")
 	s.ctl(as+"operate flush --all", 0, "")
-	s.ctl(as+"operate recover --lose-writes", 0, "Nothing was recovered")
+	s.ctl(as+"operate recover", 0, "")
+	s.ctl(as+"operate recover --lose-writes", 1, "GRANT MODIFY")
+	s.ctl(as+"operate removenode 10.9.9.9 --lose-writes", 1, "--lose-writes needs the access level administer")
+	s.ctl(as+"administer recover --lose-writes", 0, "Nothing was recovered")
 	s.ctl(as+"operate recover --accept-loss", 1, "GRANT MODIFY")
 	s.ctl(as+"administer recover --accept-loss", 0, "Nothing was recovered")
 	s.ctl(as+"operate config set read_request_timeout 7s", 1, "GRANT MODIFY")
@@ -264,8 +268,8 @@ func TestCtlCredentials(t *testing.T) {
 	const encrypted = "SELECT/**/ssl_enabled/**/FROM/**/system_views.clients" // one word
 	s.cql("GRANT SELECT ON system_views.clients TO 'none'")
 	s.ctl(tls+"-u none -pw secret cql -e "+encrypted, 0, "True")
-	s.ctl("-u none -pw secret --certfile DIR/ca.pem stress write -n 10 --node "+s.Address(), 0, "Results")
-	s.ctl("-u none -pw secret --ssl stress write -n 10 --node "+s.Address(), 1, "unknown authority")
+	s.ctl("-u none -pw secret --certfile DIR/ca.pem stress builtin write -n 10 --node "+s.Address(), 0, "Results")
+	s.ctl("-u none -pw secret --ssl stress builtin write -n 10 --node "+s.Address(), 1, "unknown authority")
 	s.ctl("-u none -pw secret --certfile DIR/ca.pem stress write n=10 no-warmup -rate threads=1 -node "+s.Address(), 0,
 		"Results")
 
@@ -288,7 +292,8 @@ func TestCtlLogin(t *testing.T) {
 	s.ctl(login+"--fingerprint "+fingerprint, 0, "as operate, with access level operate")
 	s.ctl("whoami", 0, "Name: operate")
 	s.ctl("flush --all", 0, "")
-	s.ctl("-u view whoami", 0, "Name: view")
+	s.ctl("-u view whoami", 1, "the stored password of prod was not used")
+	s.ctl("-u view --password-file DIR/password whoami", 0, "Name: view")
 	s.ctl("login second -p PORT -u view -pw secret --certfile DIR/ca.pem --no-save-password", 0, "--cluster second")
 	s.ctl("--cluster second whoami", 1, "no password for view")
 	for name, want := range map[string]os.FileMode{"ctl.yaml": 0o600, "logins/prod": 0o700,

@@ -14,13 +14,16 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
 	"helenus/internal/escape"
 )
@@ -59,7 +62,7 @@ type Env struct {
 	// NameOf returns the host name of an address, or the address if it has none. It defaults to reverse DNS.
 	NameOf func(address string) string
 
-	member    string // if set, the node at --host relays every operation to this member (host ID or address)
+	member    string // if set, gateway relays every operation to the member with this host ID
 	forceJSON bool   // the output is collected into a JSON or YAML list by onMembers
 	// gateway, if set, is the node at --host. onMembers passes it on, so that a password is read only once.
 	gateway     operation.Node
@@ -91,6 +94,9 @@ type Context struct {
 	names   map[string]string // cache of NameOf
 	cluster string            // --cluster
 	ssh     string            // if set, the admin API is reached through this ssh destination
+	route   *route            // nil unless the command uses a cluster of ctl.yaml
+
+	isAnnounced atomic.Bool // the cluster and the node have been named
 }
 
 // Run executes the command line in env.Args, prints any error to env.Err, and returns the exit code.
@@ -102,7 +108,11 @@ func Run(ctx context.Context, env Env, modules ...Module) int {
 	defer env.connections.close()
 	root, args := Build(env, modules...)
 	root.SetArgs(args)
-	return reportResult(env.Err, root.ExecuteContext(ctx), out)
+	code := reportResult(env.Err, root.ExecuteContext(ctx), out)
+	if note := env.connections.lastNote(); code != ExitOK && note != "" {
+		fmt.Fprintf(env.Err, "ctl: %s\n", SingleLine(note))
+	}
+	return code
 }
 
 // Build returns the command tree, and env.Args as rewritten by the modules. It executes nothing.
@@ -198,6 +208,16 @@ func Member(n operation.Node, member string) operation.Node {
 // script, which expects the local node by default and may reject lines that nodetool does not print.
 func (c *Context) AsNodetool() bool { return filepath.Base(c.Name) == "nodetool" }
 
+// Additions returns the writer for the lines that ctl adds to the output of a nodetool command, given the command's own
+// writer. Under the name nodetool it discards them: monitoring plugins reject unknown lines, and a script that greps
+// for a name would take them for more results.
+func (c *Context) Additions(w io.Writer) io.Writer {
+	if c.AsNodetool() {
+		return io.Discard
+	}
+	return w
+}
+
 // Interactive reports whether the output is a terminal that supports cursor movement.
 func (c *Context) Interactive() bool { return c.Terminal && c.Getenv("TERM") != "dumb" }
 
@@ -239,6 +259,12 @@ func (c *Context) Endpoint(address string, port int) string {
 		return net.JoinHostPort(c.HostName(address), strconv.Itoa(port))
 	}
 	return c.HostName(address)
+}
+
+// ShowPortsIfShared turns on --print-port if some members have the same address. nodetool never does.
+func (c *Context) ShowPortsIfShared(members []report.Member) {
+	isShared := slices.ContainsFunc(members, func(m report.Member) bool { return m.SharesAddress })
+	c.PrintPort = c.PrintPort || (isShared && !c.AsNodetool())
 }
 
 // HostName returns the host name of an address if --resolve-ip is set and it has one, and otherwise the address.

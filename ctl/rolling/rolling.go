@@ -41,8 +41,9 @@ type rolling struct {
 }
 
 func (r *rolling) run(ctx context.Context) error {
-	r.node = r.c.Node()
+	r.node = r.c.AnyNode()
 	r.prepared = map[string]bool{}
+	r.c.Announce(ctx)
 	cluster, err := operation.Metadata.Ask(ctx, r.node, report.Empty{})
 	if err != nil {
 		return err
@@ -306,7 +307,7 @@ func (r *rolling) take(ctx context.Context, group []report.Member) error {
 		if errs[i] == nil {
 			done = append(done, m)
 		} else if len(group) > 1 {
-			errs[i] = fmt.Errorf("%s: %w", m.Address, errs[i])
+			errs[i] = fmt.Errorf("%s: %w", m.Name(), errs[i])
 		}
 	}
 	return errors.Join(errors.Join(errs...), r.finish(ctx, done))

@@ -28,9 +28,11 @@ import (
 // classicCommand is the hidden subcommand that receives cassandra-stress command lines.
 const classicCommand = "classic"
 
-// ownCommands lists the subcommands that have ctl's own syntax. The first three are also commands of cassandra-stress,
-// so routeClassic looks at their arguments to tell which syntax is meant.
-var ownCommands = []string{"write", "read", "mixed", "explain", "init", "capacity", "compare"}
+// builtinCommand has the built-in load.
+const builtinCommand = "builtin"
+
+// ownCommands lists the subcommands that have ctl's own syntax.
+var ownCommands = []string{builtinCommand, "explain", "init", "capacity", "compare"}
 
 // routeClassic recognizes a cassandra-stress command line, and rewrites it to "stress classic -- ...". The double dash
 // keeps pflag from parsing options such as -rate. Other command lines are returned unchanged.
@@ -42,12 +44,9 @@ func routeClassic(args []string) []string {
 		return args
 	}
 	rest := args[at+1:]
-	own := slices.Index(ownCommands, rest[0])
-	isClassic := classic.Is(rest[1:])
-	if own < 0 {
-		isClassic = rest[0] != "--help" && (isClassic || isClassicCommand(rest[0]))
-	}
-	if own > 2 || !isClassic {
+	isOwn := slices.Contains(ownCommands, rest[0]) || rest[0] == "--help"
+	isClassic := isClassicCommand(rest[0]) || classic.Is(rest[1:])
+	if isOwn || !isClassic {
 		return args
 	}
 	return append(append(slices.Clone(args[:at+1]), classicCommand, "--"), rest...)
@@ -77,9 +76,12 @@ func classicCmd(c *cli.Context) *cobra.Command {
 			if c.Output != "text" {
 				return cli.Usagef("-o %s is not supported with cassandra-stress syntax; use --json FILE", c.Output)
 			}
+			if len(args) == 2 && args[1] == "--help" {
+				args = []string{"help", args[0]}
+			}
 			s, err := classic.Parse(args)
 			if err != nil {
-				return classicUsageError(err)
+				return classicUsageError(withBuiltinHint(c, args, err))
 			}
 			switch s.Command {
 			case "help":
@@ -104,6 +106,21 @@ func classicCmd(c *cli.Context) *cobra.Command {
 			return withExitCode(campaign.Run(cmd.Context(), s, env))
 		},
 	}
+}
+
+// withBuiltinHint adds the remedy to the usage error of a command line that has a flag of the built-in load.
+func withBuiltinHint(c *cli.Context, args []string, err error) error {
+	for _, cmd := range builtinCmd(c).Commands() {
+		isOwnFlag := func(arg string) bool {
+			name, _, _ := strings.Cut(strings.TrimPrefix(arg, "--"), "=")
+			return arg == "-n" || arg == "-d" || (strings.HasPrefix(arg, "--") && cmd.Flags().Lookup(name) != nil)
+		}
+		if cmd.Name() == args[0] && !classic.Is(args[1:]) && slices.ContainsFunc(args, isOwnFlag) {
+			return fmt.Errorf("%w\n%s takes the options of cassandra-stress; for the built-in load, run: "+
+				"ctl stress %s %s", err, args[0], builtinCommand, classic.Shown(args))
+		}
+	}
+	return err
 }
 
 // withExitCode gives an error from stress/campaign the right exit code.
@@ -142,9 +159,9 @@ func printDistribution(w io.Writer, spec gen.Spec) {
 	}
 }
 
-// campaignEnv returns the files, network, clock and shell that a workload uses.
-func campaignEnv(ctx context.Context, c *cli.Context, s *classic.Settings) (campaign.Env, error) {
-	env := campaign.Env{
+// localEnv returns the files, clock and shell that a workload uses.
+func localEnv(ctx context.Context, c *cli.Context) campaign.Env {
+	return campaign.Env{
 		Out: escape.Styled(c.Out), // for the progress bar
 		Err: c.Err,
 		Now: time.Now,
@@ -165,6 +182,12 @@ func campaignEnv(ctx context.Context, c *cli.Context, s *classic.Settings) (camp
 			return nil
 		},
 	}
+}
+
+// campaignEnv adds the network to localEnv. It completes the contact points and the credentials in s, which must not be
+// changed afterwards, because a stored password is only for the nodes of its own cluster.
+func campaignEnv(ctx context.Context, c *cli.Context, s *classic.Settings) (campaign.Env, error) {
+	env := localEnv(ctx, c)
 	if s.Own.Driver == "gocql" {
 		env.Driver = gocql.Open
 	}
@@ -173,50 +196,61 @@ func campaignEnv(ctx context.Context, c *cli.Context, s *classic.Settings) (camp
 			return env, err
 		}
 	}
+
 	// The global flags apply where the command line has no options of cassandra-stress's for the same thing.
-	access, err := cqlAccess(ctx, c, s)
+	access, err := findContacts(ctx, c, &s.Nodes, env.Read)
 	if err != nil {
 		return env, err
 	}
-	if access.Address != "" {
-		s.Nodes.Addresses = []string{access.Address}
-	}
-	if s.Mode.User == "" {
-		s.Mode.User, s.Mode.Password = access.Username, access.Password
-	}
-	o := access.TLS
 	if s.TLS.On {
-		o = cli.TLSOptions{
+		access = access.WithTLS(cli.TLSOptions{
 			Enabled:     true,
 			CAFile:      s.TLS.Truststore,
 			CAPassword:  s.TLS.TruststorePassword,
 			CertFile:    s.TLS.Keystore,
 			KeyPassword: s.TLS.KeystorePassword,
 			FlagName:    "-transport",
-		}
+		})
 	}
+	if s.Mode.User != "" {
+		access = access.WithUser(s.Mode.User, s.Mode.Password)
+	}
+	s.Mode.User, s.Mode.Password = access.Username, access.Password
+
 	env.Worker = func(ctx context.Context, host string) (io.ReadWriteCloser, error) {
-		return startWorker(ctx, c, host, o)
+		return startWorker(ctx, c, host, access.TLS)
 	}
-	if env.Dial, err = c.CQLDialer(o); err != nil {
+	if env.Dial, err = c.CQLDialer(access.TLS); err != nil {
 		return env, cli.Errorf("%v", err)
 	}
 	return env, nil
 }
 
-// cqlAccess returns the access that the global flags give. Without contact points in s, that is to ctl's own node.
-func cqlAccess(ctx context.Context, c *cli.Context, s *classic.Settings) (cli.CQLAccess, error) {
-	if !s.Nodes.IsDefault() {
-		return c.GivenCQL()
+// findContacts sets the addresses of nodes to the contact points, and returns the credentials that the global flags
+// give for them. If nodes has none, the contact point is ctl's own node.
+func findContacts(
+	ctx context.Context, c *cli.Context, nodes *classic.Nodes, read func(string) ([]byte, error),
+) (cli.Credentials, error) {
+	if nodes.IsDefault() {
+		access, err := c.FindCQL(ctx)
+		if err == nil {
+			nodes.Addresses = []string{access.Address}
+			return access.Credentials, nil
+		}
+		// The default contact point may be a node without an admin API, such as Cassandra. But it must not stand in
+		// for a cluster of ctl.yaml.
+		if !c.NodeIsLocal(ctx) || c.UsesCluster() {
+			return cli.Credentials{}, fmt.Errorf("find a contact point: %w; or name one with --node or -node", err)
+		}
 	}
-	access, err := c.FindCQL(ctx)
-	switch {
-	case err == nil:
-		return access, nil
-	case c.NodeIsLocal(ctx):
-		return c.GivenCQL() // the default contact point may be a node without an admin API, such as Cassandra
+
+	contacts, err := nodes.Contacts(read)
+	if err != nil {
+		return cli.Credentials{}, cli.Error(err)
 	}
-	return access, fmt.Errorf("find a contact point: %w; or name one with --node or -node", err)
+	nodes.Addresses = contacts
+	nodes.File = "" // a second reading could name other nodes
+	return c.GivenCQL(ctx, contacts...)
 }
 
 // credentials fills in user names and passwords from a Java properties file. The command line takes precedence.

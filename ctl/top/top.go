@@ -84,7 +84,7 @@ func topCmd(c *cli.Context) *cobra.Command {
 
 // collect queries the node at --host, and every other node through it.
 func collect(ctx context.Context, c *cli.Context) (*overview.Cluster, error) {
-	here := c.Node()
+	here := c.AnyNode()
 	to := func(m *report.Member) operation.Node { return cli.Member(here, m.HostID) }
 	return overview.Collect(ctx, here, to, overview.Request{Tables: true, Events: eventsMax, Statements: statementsMax})
 }
@@ -291,7 +291,7 @@ func nodeColumns() []nodeColumn {
 		return overview.Rate(overview.Last(reads)) + "/" + overview.Rate(overview.Last(writes))
 	}
 	return []nodeColumn{
-		{"NODE", 0, func(n *overview.Node) string { return n.Address }},
+		{"NODE", 0, func(n *overview.Node) string { return n.Name() }},
 		{"STATE", 0, func(n *overview.Node) string { return overview.State(&n.Member) }},
 		{"DC", 6, func(n *overview.Node) string { return n.Datacenter }},
 		{"RACK", 6, func(n *overview.Node) string { return n.Rack }},

@@ -85,6 +85,21 @@ func (b *bench) run(line string) (string, error) {
 	return b.out.String() + b.err.String(), err
 }
 
+func TestLogFileHasSettingsAndVerdict(t *testing.T) {
+	withNode(t, func(b *bench) {
+		for line, last := range map[string]string{
+			"write n=5 -rate threads=3 -log file=run.log":                                    "\nEND\n",
+			"read n=5 -rate threads=3 -pop seq=900..909 -errors retries=0 -log file=run.log": "\nFAILURE\n",
+		} {
+			b.run(line)
+			log := b.files["run.log"].String()
+			if !strings.Contains(log, "  Thread Count: 3\n") || !strings.HasSuffix(log, last) {
+				t.Errorf("%s has logged:\n%s", line, log)
+			}
+		}
+	})
+}
+
 func (b *bench) good(line string, want ...string) {
 	b.t.Helper()
 	out, err := b.run(line)
@@ -497,12 +512,12 @@ func TestCompareRuns(t *testing.T) {
 			}
 			unequal[i] = s
 		}
-		if _, err := Interleaved(b.t.Context(), unequal, b.env, 2, time.Second); err == nil ||
+		if _, err := Interleaved(b.t.Context(), unequal, [2]Env{b.env, b.env}, 2, time.Second); err == nil ||
 			!strings.Contains(err.Error(), "cannot connect to any node") ||
 			strings.Contains(b.out.String(), "Warming up") {
 			t.Errorf("the second cluster is down: %v\n%s", err, b.out.String())
 		}
-		runs, err := Interleaved(b.t.Context(), lines, b.env, 2, time.Second)
+		runs, err := Interleaved(b.t.Context(), lines, [2]Env{b.env, b.env}, 2, time.Second)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -1,7 +1,12 @@
 package classic
 
 import (
+	"bufio"
+	"bytes"
+	"errors"
+	"fmt"
 	"math"
+	"net"
 	"strings"
 	"time"
 
@@ -41,6 +46,7 @@ type Settings struct {
 	Mix         []Weight
 	Profiles    []string
 	Preset      *preset.Config // the built-in profile, instead of Profiles and Mix
+	Workload    *Workload      // what the settings were made from, instead of Args
 
 	Rate       Rate
 	Population ops.Population
@@ -237,11 +243,40 @@ func (n *Nodes) IsDefault() bool {
 	return !n.Listed && n.File == "" && (n.Port == "" || n.Port == defaultPort)
 }
 
+// Contacts returns the contact points as host:port. It calls read for the file that lists them, if there is one.
+func (n *Nodes) Contacts(read func(name string) ([]byte, error)) ([]string, error) {
+	given := n.Addresses
+	if n.File != "" {
+		data, err := read(n.File)
+		if err != nil {
+			return nil, fmt.Errorf("-node file=: %w", err)
+		}
+		given = nil
+		for lines := bufio.NewScanner(bytes.NewReader(data)); lines.Scan(); {
+			if line := strings.TrimSpace(lines.Text()); line != "" && !strings.HasPrefix(line, "#") {
+				given = append(given, line)
+			}
+		}
+	}
+	var all []string
+	for _, a := range given {
+		if _, _, err := net.SplitHostPort(a); err != nil {
+			a = net.JoinHostPort(strings.Trim(a, "[]"), n.Port)
+		}
+		all = append(all, a)
+	}
+	if len(all) == 0 {
+		return nil, errors.New("no node to connect to")
+	}
+	return all, nil
+}
+
 // Preset returns the settings for the built-in load, which must have been checked.
 func Preset(cfg *preset.Config) *Settings {
 	s := defaults()
 	s.Command = "user"
 	s.Preset = cfg
+	s.NoWarmup = true
 	s.Nodes.Addresses = cfg.Addresses
 	s.Rate.Threads, s.Rate.Fixed = cfg.InFlight, cfg.Rate
 	s.Partitions, s.Duration = int64(min(cfg.Operations, math.MaxInt64)), cfg.Duration

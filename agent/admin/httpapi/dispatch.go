@@ -32,7 +32,11 @@ func (s *Server) dispatch(
 		r.Scope = member
 		s.opt.Audit.Record(r)
 	}
-	if err = s.permit(caller, op.Level, op.Name); err != nil {
+	need, what := op.LevelOf(request), op.Name
+	if need > op.Level {
+		what += " with --lose-writes"
+	}
+	if err = s.permit(caller, need, what); err != nil {
 		record(audit.AdminRefused)
 		return nil, err
 	}
@@ -44,6 +48,12 @@ func (s *Server) dispatch(
 		}
 		err = errors.New("panic") // what the record says if Do does not return
 		defer record(audit.AdminOperation)
+	}
+	// The metadata of a node that has left stays as it was, and would pass for the current state of the cluster.
+	needsCluster := member != "" || op.IsAboutCluster(request)
+	if needsCluster && s.hasLeft() {
+		return nil, report.Errorf(report.Conflict, "this node has left the cluster, and answers only about itself; "+
+			"name a member with -h")
 	}
 	if member != "" {
 		relayed := caller
