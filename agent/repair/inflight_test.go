@@ -64,9 +64,18 @@ func TestAppendsInFlightFetchLittle(t *testing.T) {
 func TestMediumPartitionsWithLongClusteringKeys(t *testing.T) {
 	testenv.Slow(t)
 	run(t, 2, func(c *nodes) {
-		c.must(ddl.CreateTable{ID: schema.TableID{10}, Keyspace: "ks", Name: "long", PartitionKey: []string{"k"},
-			Clustering: []string{"c"}, KeyClauses: 1, Columns: []ddl.ColumnDef{{Name: "k", Type: types.Native(types.Int)},
-				{Name: "c", Type: types.Native(types.Text)}, {Name: "v", Type: types.Native(types.Text)}}})
+		c.must(ddl.CreateTable{
+			ID:           schema.TableID{10},
+			Keyspace:     "ks",
+			Name:         "long",
+			PartitionKey: []string{"k"},
+			Clustering: []string{
+				"c",
+			},
+			KeyClauses: 1,
+			Columns: []ddl.ColumnDef{{Name: "k", Type: types.Native(types.Int)},
+				{Name: "c", Type: types.Native(types.Text)}, {Name: "v", Type: types.Native(types.Text)}},
+		})
 		c.def = c.State().Schema.Find("ks", "long")
 		for _, n := range c.all {
 			if err := n.store.SetSchema(c.State().Schema, uint64(c.State().Epoch)); err != nil {
