@@ -62,7 +62,9 @@ type probed struct {
 // search returns the first of the addresses whose node can speak for the cluster, or is the one that --host names. It
 // does not wait for a member that is unreachable or hung before it tries the next.
 func (r *route) search(ctx context.Context, addresses []string) (*link, error) {
-	next := r.linkTo(addresses[0]) // which may prompt for a password, so it comes before the timeout
+	// The first link may prompt for a password, which must not count against the timeout.
+	_ = r.linkTo(addresses[0])
+
 	probing, cancel := context.WithTimeout(ctx, operation.Identity.Spec.Deadline)
 	defer cancel()
 	results := make(chan probed, len(addresses))
@@ -78,11 +80,10 @@ func (r *route) search(ctx context.Context, addresses []string) (*link, error) {
 		select {
 		case <-stagger.C:
 			if started < len(addresses) {
-				next = r.linkTo(addresses[started])
 				go func(l link) {
 					found, err := r.probe(probing, l)
 					results <- probed{l.address, found, err}
-				}(next)
+				}(r.linkTo(addresses[started]))
 				started++
 				stagger.Reset(probeStagger)
 			}

@@ -134,18 +134,29 @@ func unpurgedData(name string, t *report.TableTrouble) report.Finding {
 	}
 }
 
-func paxosBytes(t *report.TableTrouble) int64 { return t.PaxosBytes }
+func paxosBytes(t *report.TableTrouble) int64 {
+	if t.PaxosRounds == nil {
+		return 0
+	}
+	return t.PaxosRounds.Bytes
+}
 
 func paxosRounds(name string, t *report.TableTrouble) report.Finding {
-	return report.Finding{
+	repair := fmt.Sprintf("ctl repair --all %s %s", t.Keyspace, t.Table)
+	f := report.Finding{
 		Severity: report.Warning,
 		Problem: fmt.Sprintf("The lightweight transactions of %s take about %s in system.paxos, more than the table.",
-			name, bytesize.Format(t.PaxosBytes)),
+			name, bytesize.Format(t.PaxosRounds.Bytes)),
 		Why: "Only a repair of the table lets them be deleted, and most have waited for over a day. Every repair " +
 			"of any table scans them.",
-		Fix: fmt.Sprintf("Run ctl repair --all %s %s. If ctl repair status shows that the table is excluded from "+
-			"automatic repair: ctl repair schedule %s --default", t.Keyspace, t.Table, name),
+		Fix: fmt.Sprintf("Run %s. If ctl repair status shows that the table is excluded from automatic repair: "+
+			"ctl repair schedule %s --default", repair, name),
 	}
+	if t.PaxosRounds.SingleReplica {
+		f.Fix = "A keyspace with one replica cannot be repaired. If you need the space, raise its replication " +
+			"factor, run " + repair + ", and lower the factor again."
+	}
+	return f
 }
 
 func largePartitionBytes(t *report.TableTrouble) int64 { return t.LargePartitionBytes }

@@ -362,11 +362,12 @@ func (a *Admin) troubles(ctx context.Context, _ report.Empty) (report.TableTroub
 		one.StuckGarbage = stuck[f.Table.ID]
 		one.KeptTombstones = a.keptTombstones(f.Table, free)
 		if rounds := excess[f.Table.ID]; rounds.OverdueBytes > rounds.Bytes/2 {
-			one.PaxosBytes = rounds.Bytes
+			isRepaired := a.opts.Members.State().NeedsRepair(f.Table.Keyspace)
+			one.PaxosRounds = &report.PaxosRounds{Bytes: rounds.Bytes, SingleReplica: !isRepaired}
 		}
 
 		hasTombstones := one.Retention.HeavyRead != nil || one.Unpurged != nil || one.KeptTombstones != nil
-		hasGarbage := hasTombstones || one.Retention.WastesSpace || one.StuckGarbage != nil || one.PaxosBytes > 0
+		hasGarbage := hasTombstones || one.Retention.WastesSpace || one.StuckGarbage != nil || one.PaxosRounds != nil
 		isHeldByLoads := len(one.AbandonedLoads) > 0 || one.Suspension != nil
 		if hasGarbage || isHeldByLoads || one.LargePartitionBytes > 0 || len(one.StaleAwaits) > 0 {
 			out.Tables = append(out.Tables, one)

@@ -60,9 +60,8 @@ type TableTrouble struct {
 	// StuckGarbage is set if the table is among those with most garbage that the node is not reclaiming.
 	StuckGarbage   *StuckGarbage   `json:"stuck_garbage,omitempty"`
 	KeptTombstones *KeptTombstones `json:"kept_tombstones,omitempty"`
-	// PaxosBytes estimates the space of the table's rounds in system.paxos. It is 0 unless they exceed the table, and
-	// most of them have waited for a repair for over a day.
-	PaxosBytes int64 `json:"paxos_bytes,omitempty"`
+	// PaxosRounds is set if the table's rounds exceed the table, and most have waited for a repair for over a day.
+	PaxosRounds *PaxosRounds `json:"paxos_rounds,omitempty"`
 	// StaleAwaits lists the host IDs of the replicas that are down, and that share a range in which the node has lost
 	// recent writes. The node serves that range again only after a repair with all of them.
 	StaleAwaits []string `json:"stale_awaits,omitempty"`
@@ -75,6 +74,14 @@ type ViewKey struct {
 	Base    string `json:"base"`
 	Column  string `json:"column"`
 	Indexed bool   `json:"indexed"` // the base table has an index on the column
+}
+
+// PaxosRounds describes the rounds of a table that a node keeps in system.paxos.
+type PaxosRounds struct {
+	Bytes int64 `json:"bytes"` // an estimate
+	// SingleReplica is set if the keyspace cannot be repaired, because its replication factor is 1. The rounds are from
+	// a movement, or from a higher factor.
+	SingleReplica bool `json:"single_replica"`
 }
 
 // Unpurged describes the expired and deleted data that a node keeps although its gc_grace_seconds have passed. The

@@ -137,25 +137,55 @@ func TestManyRoundsAdvanceRepair(t *testing.T) {
 	})
 }
 
+func (r *testCluster) roundsFindings() []report.Finding {
+	all := admin[report.Diagnosis](r, r.nodes[0], "/doctor", "").Findings
+	return slices.DeleteFunc(all, func(f report.Finding) bool { return f.Rule != "paxos-rounds" })
+}
+
+func TestDoctorReportsRoundsOfSingleReplica(t *testing.T) {
+	testenv.Slow(t)
+	inClaimsCluster(t, func(r *testCluster) {
+		setFactor := func(factor int) {
+			r.define(fmt.Sprintf("ALTER KEYSPACE ks WITH replication = {'class': 'NetworkTopologyStrategy', 'dc1': %d}",
+				factor))
+			r.awaitStable(5 * time.Minute)
+		}
+
+		r.mustCtl(r.nodes[0], "repair pause")
+		r.claim(0)
+		r.claim(claimCount)
+		setFactor(1)
+		r.passHours(25)
+		if got := r.roundsFindings(); len(got) == 0 || !strings.Contains(got[0].Fix, "raise its replication factor") {
+			r.Errorf("after a day: %+v", got)
+		}
+
+		setFactor(2)
+		for _, n := range r.nodes {
+			r.mustCtl(n, "repair -pr ks claims")
+		}
+		r.RunFor(15 * time.Second)
+		setFactor(1)
+		r.flushAll()
+		r.passHours(26)
+		r.wantRoundsOnDisk("after following the advice", false)
+	})
+}
+
 func TestDoctorReportsRoundsWithoutRepair(t *testing.T) {
 	testenv.Slow(t)
 	inClaimsCluster(t, func(r *testCluster) {
 		n := r.nodes[0]
-		findings := func() []report.Finding {
-			all := admin[report.Diagnosis](r, n, "/doctor", "").Findings
-			return slices.DeleteFunc(all, func(f report.Finding) bool { return f.Rule != "paxos-rounds" })
-		}
-
 		r.mustCtl(n, "repair schedule ks.claims --off")
 		r.claim(0)
 		r.passHours(3)
-		if got := findings(); len(got) > 0 {
+		if got := r.roundsFindings(); len(got) > 0 {
 			r.Errorf("after three hours: %+v", got)
 		}
 
 		r.passHours(25)
 		const schedule = "repair schedule ks.claims --default"
-		got := findings()
+		got := r.roundsFindings()
 		if len(got) != 1 || !strings.Contains(got[0].Fix, "ctl repair --all ks claims") ||
 			!strings.Contains(got[0].Fix, schedule) {
 			r.Errorf("after a day: %+v", got)
@@ -166,7 +196,7 @@ func TestDoctorReportsRoundsWithoutRepair(t *testing.T) {
 		}
 		r.mustCtl(n, schedule)
 		r.RunFor(15 * time.Second)
-		if got := findings(); len(got) > 0 {
+		if got := r.roundsFindings(); len(got) > 0 {
 			r.Errorf("after following the advice: %+v", got)
 		}
 		r.passHours(26)
