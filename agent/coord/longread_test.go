@@ -125,6 +125,8 @@ func TestHiddenRowsCountAsWork(t *testing.T) {
 				return err
 			}
 			if flushed {
+				// A row that is newer than the tombstone keeps the read from seeking past the SSTable.
+				c.applyAt(0, "ks", "partition 1\nrow 100000 v=x@10")
 				if err := s.FlushAll(context.Background()); err != nil {
 					c.Fatal(err)
 				}

@@ -40,15 +40,22 @@ func messages() []wire.Message {
 		&rowsRequest{about: a, Key: []byte("key"), ResponseID: []byte("name"), Offset: 1 << 21},
 		&rowsRequest{about: a, Key: []byte("key"), AfterCell: &cellPosition{true, 300, []byte("path")}},
 		&rowsRequest{about: a, Ranges: []token.Range{some}, DigestOnly: true},
-		&rowsRequest{about: a, Ranges: []token.Range{some}, Skip: [][]byte{[]byte("key"), []byte("other")}},
 		&rowsResponse{Done: 300, Data: []byte("rows")},
 		&rowsResponse{ResponseID: []byte("name"), Data: []byte("ro")},
 		&roundsRequest{about: a, Before: 1e15, Tables: []schema.TableID{{7}}, Ranges: []token.Range{some}},
 		&roundsResponse{Keys: []tableKey{{schema.TableID{7}, "key"}}},
-		&roundsResponse{Rest: []token.Range{some}},
 		&writeRequest{about: a, Mutation: []byte{0}},
 		&copyRequest{about: a, From: helenus.HostID{8, 15: 9}, Ranges: []token.Range{some}},
 		&copyState{Ended: true, Done: 300, Total: 1 << 33},
+	}
+}
+
+// skipAndRest returns the messages with optional fields that the golden file has at its end, where it may grow.
+func skipAndRest() []wire.Message {
+	ranges := []token.Range{{Left: token.FromInt64(-5)}}
+	return []wire.Message{
+		&rowsRequest{Ranges: ranges, Skip: [][]byte{[]byte("key"), []byte("other")}},
+		&roundsResponse{Rest: ranges},
 	}
 }
 
@@ -59,7 +66,13 @@ func TestGolden(t *testing.T) {
 			list := partialRows{{[]byte("key"), []byte("order"), cellPosition{false, 300, []byte("path")}}}
 			return hex.Dump(list.appendTo([]byte("rows")))
 		}
+
 		var out strings.Builder
+		if d.Cmd == "skip-and-rest" {
+			for _, m := range skipAndRest() {
+				out.WriteString(hex.Dump(m.AppendTo(nil)))
+			}
+		}
 		for _, m := range messages() {
 			name := strings.TrimPrefix(fmt.Sprintf("%T", m), "*repair.")
 			if strings.EqualFold(name, d.Cmd) {
@@ -72,7 +85,7 @@ func TestGolden(t *testing.T) {
 
 // FuzzMessages checks that messages round-trip and that decoding never panics.
 func FuzzMessages(f *testing.F) {
-	for _, m := range messages() {
+	for _, m := range append(messages(), skipAndRest()...) {
 		f.Add(m.AppendTo(nil))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {

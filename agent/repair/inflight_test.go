@@ -15,8 +15,12 @@ import (
 // lacks two rows that are far apart, and a tiny one is missing.
 func TestAppendsInFlightFetchLittle(t *testing.T) {
 	testenv.Slow(t)
-	const partitions, rows, rowBytes = 20, 200, 1000
-	const tableBytes = partitions * rows * rowBytes
+	const (
+		partitions = 20
+		rows       = 200
+		rowBytes   = 1000
+		tableBytes = partitions * rows * rowBytes
+	)
 
 	for _, tt := range []struct {
 		name                string

@@ -136,7 +136,12 @@ func TestBenchRepairUnderLoad(t *testing.T) {
 // rows a second to 200 partitions of about 200 KiB.
 func TestBenchRepairBesideAppends(t *testing.T) {
 	benchWanted(t)
-	const partitions, rowsEach, rate, repairs = 200, 200, 700, 3
+	const (
+		partitions = 200
+		rowsEach   = 200
+		rate       = 700
+		repairs    = 3
+	)
 
 	l := &lab{t: t, more: "num_tokens: 16\n"}
 	l.begin(racks("dc1", 3)...)

@@ -361,8 +361,8 @@ func TestDeferredCleanupStartsEarly(t *testing.T) {
 	for name, cause := range map[string]func(r *testCluster, donor *Node){
 		"full disk": func(r *testCluster, donor *Node) {
 			donor.setFreeSpace(1 << 30)
-			reserve := 1<<30 - admin[report.RingLoad](r, donor, "/balance/load/node", "").Nodes[0].FreeBytes
-			donor.limitFreeSpace(reserve + 10<<10)
+			headroom := admin[report.Volumes](r, donor, "/volumes", "").Volumes[0].HeadroomBytes
+			donor.limitFreeSpace(headroom + 10<<10)
 		},
 		"pause": func(r *testCluster, donor *Node) { r.mustCtl(donor, "balance pause") },
 		"dead node": func(r *testCluster, donor *Node) {
