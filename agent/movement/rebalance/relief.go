@@ -35,11 +35,24 @@ func (b *Rebalancer) relief(ctx context.Context, _ report.Empty) (report.Relief,
 	}
 
 	byBalancing, byGrowing := now.Relief(), grown.Relief()
+	if !v.staysMeasurable(len(v.goal.Join)) {
+		byGrowing = nil
+	}
+
 	for _, n := range v.ring.Nodes {
 		out.Nodes = append(out.Nodes, report.NodeRelief{HostID: n.HostID, BalancedBytes: int64(byBalancing[n.ID]),
 			AddedPerRack: addedPerRack[n.DC], GrownBytes: int64(byGrowing[n.ID])})
 	}
 	return out, nil
+}
+
+// staysMeasurable reports whether a run still has enough data per node to balance bytes after some nodes have joined.
+func (v *view) staysMeasurable(joins int) bool {
+	var bytes int64
+	for _, n := range v.load.Nodes {
+		bytes += n.Bytes
+	}
+	return bytes/int64(len(v.load.Nodes)+joins) >= v.load.Goal.WithDefaults().BytesMin
 }
 
 // viewWithoutTokens measures the ring for a report that has no tokens, and that any caller may therefore read. See
