@@ -28,7 +28,7 @@ type Source struct {
 	Files     *sstable.Runs
 	Meter     *row.Meter          // charged for the entries and rows that are read
 	Options   sstable.ReadOptions // for reading the rows of Files
-	Followed  *Followed           // is told which rows the entries refer to; may be nil
+	Followed  *Followed           // records the rows that the entries refer to; may be nil
 }
 
 // A Cursor iterates in token order over the partitions that may match a command. It finds them through index entries.

@@ -43,7 +43,9 @@ const (
 // UnderTombstonePressure returns the tables that an early repair would relieve, because it would release tombstones
 // that slow down reads, or expired SSTables or Paxos rounds that waste space.
 func (a *Admin) UnderTombstonePressure(ctx context.Context) (out []*schema.Table) {
-	state, excess := a.opts.Members.State(), a.excessRounds(ctx)
+	state := a.opts.Members.State()
+	excess := a.excessRounds(ctx)
+
 	for _, info := range a.opts.Store.Tables() {
 		t, rounds := info.Table, excess[info.Table.ID]
 		policy := state.PurgePolicy(t)
