@@ -112,7 +112,10 @@ func Collect(
 	// Data may not move while a node is down.
 	isFull := func(n Node) bool { return n.Host.Shortage != nil }
 	if slices.ContainsFunc(c.Nodes, isFull) && len(c.responding()) == len(c.Nodes) {
-		c.Relief, _ = operation.BalanceRelief.Ask(ctx, here, report.Empty{}) // it fails while data is moving anyway
+		c.Relief, err = operation.BalanceRelief.Ask(ctx, here, report.Empty{})
+		if report.KindOf(err) != report.Conflict { // otherwise no plan is possible, as while data is moving
+			note("the space that moving data would free", err)
+		}
 	}
 	return c, nil
 }

@@ -190,7 +190,10 @@ func (o *carelessOperator) runAnyCommand() {
 			o.restartNode()
 			continue
 		}
-		out, _ := o.ctl(os.Expand(command, o.argument))
+		out, err := o.ctl(os.Expand(command, o.argument))
+		if err != nil && strings.HasPrefix(command, "maintenance end") {
+			o.holdsLease = true
+		}
 		if strings.Contains(out, "unexpected parameters") || strings.Contains(out, "unknown flag") {
 			o.Errorf("ctl %s: %s", command, out)
 		}

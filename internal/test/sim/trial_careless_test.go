@@ -43,6 +43,8 @@ type carelessOperator struct {
 	image   *vfstest.Mem // the node's disk at that time
 	drained bool
 	path    string // the last result of anyPath
+
+	holdsLease bool // ctl maintenance end has failed
 	// undoSetting, if set, takes back the setting that he has changed.
 	undoSetting func()
 }
@@ -151,7 +153,21 @@ func (o *carelessOperator) make(m mistake) {
 	}
 	o.awaitRing()
 	o.calmDown()
+	o.endMaintenance()
 	o.continueBackup()
+}
+
+// endMaintenance runs the doctor's remedy for an old lease. A lease is not ended while its node does not serve, so the
+// operator's own attempt fails if it comes before the recovery.
+func (o *carelessOperator) endMaintenance() {
+	if !o.holdsLease || o.t.Failed() {
+		return
+	}
+
+	o.retry("the end of the maintenance", func() error {
+		_, err := o.ctlOn(o.other(), "maintenance end --all --owner patch")
+		return err
+	})
 }
 
 // continueBackup starts a new history if the node has lost its record of claims. It then cannot know that the last
