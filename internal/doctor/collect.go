@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"time"
 
@@ -117,7 +118,32 @@ func Collect(
 			note("the space that moving data would free", err)
 		}
 	}
+
+	c.removeInvalidNames()
 	return c, nil
+}
+
+// identifier matches the names that CQL allows for keyspaces and tables.
+var identifier = regexp.MustCompile(`^\w+$`)
+
+// removeInvalidNames removes the keyspaces and tables that have names which no real server allows, and reports them as
+// failures. The rules put names into commands, which an operator pastes into a shell.
+func (c *Cluster) removeInvalidNames() {
+	isInvalid := func(name string) bool {
+		if identifier.MatchString(name) {
+			return false
+		}
+		c.Failures = append(c.Failures, fmt.Sprintf("a keyspace or table: the server gave the invalid name %q", name))
+		return true
+	}
+
+	c.Keyspaces = slices.DeleteFunc(c.Keyspaces, func(k Keyspace) bool { return isInvalid(k.Name) })
+	for i := range c.Nodes {
+		n := &c.Nodes[i]
+		n.Tables = slices.DeleteFunc(n.Tables, func(t report.TableTrouble) bool {
+			return isInvalid(t.Keyspace) || isInvalid(t.Table)
+		})
+	}
 }
 
 func keyspaces(ctx context.Context, here operation.Node) (out []Keyspace, _ error) {

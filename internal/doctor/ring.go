@@ -21,6 +21,9 @@ import (
 const (
 	// ownershipRatioMax bounds a node's ownership relative to the mean.
 	ownershipRatioMax = 1.25
+	// emptyRatioMax takes its place while the nodes have less than emptyBytesMax each, because moves are free then.
+	emptyRatioMax = 1.05
+	emptyBytesMax = 16 << 20
 	// loadRatioMax bounds a node's data relative to what its ownership explains. It is generous, and an excess below
 	// loadBytesMin is ignored, because nodes compact at different times.
 	loadRatioMax = 1.5
@@ -324,18 +327,34 @@ func tokenImbalance(c *Cluster) (out []report.Finding) {
 		fair := func(n *Node) float64 { return owned * float64(n.TokenCount) / float64(tokens) }
 		ratio := func(n *Node) float64 { return s.Owns[n.HostID] / fair(n) }
 		worst := slices.MaxFunc(s.nodes, func(a, b *Node) int { return cmp.Compare(ratio(a), ratio(b)) })
-		if len(s.nodes) > s.factor && ratio(worst) > ownershipRatioMax {
-			out = append(out, report.Finding{
-				Severity: report.Warning,
-				Nodes:    []string{worst.Address},
-				Problem: fmt.Sprintf("The node owns %.0f%% of keyspace %s, but its fair share is %.0f%%.",
-					100*s.Owns[worst.HostID], s.Name, 100*fair(worst)),
-				Why: "The busiest node limits the throughput of the cluster, and its disk fills first.",
-				Fix: "ctl balance plan, then: ctl balance run",
-			})
+
+		ratioMax := ownershipRatioMax
+		why := "The busiest node limits the throughput of the cluster, and its disk fills first."
+		if c.movesAreFree(s.nodes) {
+			ratioMax = emptyRatioMax
+			why += " Moving tokens costs nothing before the data is loaded."
 		}
+		if len(s.nodes) <= s.factor || ratio(worst) <= ratioMax {
+			continue
+		}
+
+		out = append(out, report.Finding{
+			Severity: report.Warning,
+			Nodes:    []string{worst.Address},
+			Problem: fmt.Sprintf("The node owns %.0f%% of keyspace %s, but its fair share is %.0f%%.",
+				100*s.Owns[worst.HostID], s.Name, 100*fair(worst)),
+			Why: why,
+			Fix: "ctl balance plan, then: ctl balance run",
+		})
 	}
 	return out
+}
+
+// movesAreFree reports whether some nodes of a production cluster have next to no data, and one token each. Only then
+// can the planner give them exactly equal shares.
+func (c *Cluster) movesAreFree(nodes []*Node) bool {
+	isCostly := func(n *Node) bool { return n.TokenCount != 1 || n.LoadBytes == nil || *n.LoadBytes >= emptyBytesMax }
+	return !c.Cassandra && !c.lab() && !slices.ContainsFunc(nodes, isCostly)
 }
 
 func loadImbalance(c *Cluster) (out []report.Finding) {
