@@ -121,7 +121,7 @@ func (s *Store) flushUnlogged(ctx context.Context) error {
 		return err
 	}
 	for _, t := range s.sortedTables() {
-		if !t.isUnflushable() {
+		if !t.health.isUnflushable() {
 			continue
 		}
 		if err := t.rewriteToLog(ctx); err != nil {
@@ -239,8 +239,8 @@ func (w *PendingWrite) findTargets() (err error) {
 		if t == nil {
 			return errDropped(id)
 		}
-		if err := t.unflushable.Load(); err != nil && w.Priority != Essential {
-			return *err
+		if err := t.health.checkWritable(); err != nil && w.Priority != Essential {
+			return err
 		}
 		w.targets = append(w.targets, writeTarget{t: t, update: update, key: key})
 		w.durable = w.durable || t.alwaysDurable

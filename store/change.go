@@ -340,7 +340,7 @@ func (t *table) removeAllRows() error {
 			t.warnOfPartialSnapshot(err)
 		}
 	}
-	if err := t.checkNotInDoubt(); err != nil {
+	if err := t.health.checkNotInDoubt(); err != nil {
 		return err
 	}
 	v = t.acquireView()
@@ -383,5 +383,5 @@ func (t *table) removeAllRows() error {
 	if v.loss.IsZero() {
 		return nil
 	}
-	return t.changeLoss(func(l *Loss) { *l = Loss{} }) // whatever was lost has been truncated too
+	return t.changeLoss((*manifestFile).endAllLoss) // whatever was lost has been truncated too
 }

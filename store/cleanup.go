@@ -51,6 +51,10 @@ func (s *Store) Cleanup(
 	if ranges == nil {
 		ranges = []token.Range{}
 	}
+	if err := t.keepAbsentWithin(ctx, ranges); err != nil {
+		return sum, fmt.Errorf("store: clean up %s: %w", t.def.Load().QualifiedName(), err)
+	}
+
 	tidy := map[sstable.Descriptor]bool{}
 	for {
 		step, err := t.nextCleanupStep(ctx, ranges, tidy)
@@ -64,7 +68,10 @@ func (s *Store) Cleanup(
 			}
 			// A corrupt SSTable that was skipped fails the cleanup. Otherwise the node would be recorded as clean while
 			// it may still have unowned rows.
-			return sum, errors.Join(step.corrupt...)
+			if len(step.corrupt) > 0 {
+				return sum, errors.Join(step.corrupt...)
+			}
+			return sum, t.endLossOutside(ctx, ranges)
 		case step.busy != nil:
 			select {
 			case <-step.busy.ended: // the next step examines that compaction's output
@@ -93,6 +100,41 @@ func (s *Store) Cleanup(
 			freed(sum)
 		}
 	}
+}
+
+// keepAbsentWithin is the cleanup of the absent SSTables: they can return only to the given ranges from now on. It
+// precedes the other steps, which see an SSTable that has returned before.
+func (t *table) keepAbsentWithin(ctx context.Context, ranges []token.Range) error {
+	if err := t.filesMutex.LockContext(ctx); err != nil {
+		return err
+	}
+	defer t.filesMutex.Unlock()
+
+	unowned := token.Subtract(t.health.currentLoss().Absent, ranges)
+	if t.isClosed() || len(unowned) == 0 {
+		return nil
+	}
+
+	// The SSTables may have had tombstones there, so the ranges stay lost until their other rows have been removed.
+	return t.changeLoss(func(file *manifestFile) {
+		file.Loss.add(Loss{Missing: unowned})
+		file.endLostIn(unowned)
+	})
+}
+
+// endLossOutside ends the table's own loss in the ranges of which a cleanup has left nothing.
+func (t *table) endLossOutside(ctx context.Context, ranges []token.Range) error {
+	if file, _ := t.manifest.current(); len(token.Subtract(file.Loss.Missing, ranges)) == 0 {
+		return nil
+	}
+
+	err := t.store.endLoss(ctx, t.id, func(file *manifestFile) {
+		file.Loss.Missing = token.Intersection(file.Loss.Missing, ranges)
+	})
+	if errors.Is(err, errRefetching) { // the refetch ends it
+		return nil
+	}
+	return err
 }
 
 // cleanupStep says what Cleanup does next. If the field c is set, Cleanup runs that compaction. If busy is set, Cleanup

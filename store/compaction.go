@@ -213,7 +213,7 @@ func (t *table) chooseCompaction(pick picker, requested bool) (*compaction, erro
 		markBusy(infos, c.task)
 	}
 	if err := c.checkChoice(v.files); err != nil {
-		t.stopPurging()
+		t.health.stopPurging()
 		return nil, err
 	}
 	if !t.registerCompaction(c, claimed) {
@@ -241,7 +241,7 @@ func (v *view) compactionInfos(gcBefore token.Times, busy map[*sstable.Table]*co
 	out := make([]compact.Info, 0, len(v.files))
 	for _, f := range v.files {
 		info := compact.InfoOf(f, gcBefore)
-		info.Busy = busy[f] != nil || v.t.isSetApart(f)
+		info.Busy = busy[f] != nil || v.t.health.isSetApart(f)
 		if v.t.def.Load().View != nil { // its cells are purged by their expiry; see row.Purger
 			info.MinTTL = 0
 		}
@@ -335,7 +335,7 @@ func (c *compaction) run(ctx context.Context) error {
 		case errors.Is(err, sstable.ErrInDoubt):
 			t.refuseInDoubt(err)
 		case isRefused(err) && c.kind() != Cleanup:
-			t.stopPurging()
+			t.health.stopPurging()
 		case stopped && errors.Is(err, context.Canceled):
 			return ErrStopped
 		}
@@ -416,7 +416,7 @@ func (c *compaction) runStep(ctx context.Context, job *compact.Job) (outputs []*
 	}
 	old := slices.Concat(job.Inputs, job.Expired)
 	job.Decide = func() error {
-		if err := t.checkNotInDoubt(); err != nil {
+		if err := t.health.checkNotInDoubt(); err != nil {
 			return err
 		}
 		if c.beforeCommit != nil {
@@ -478,7 +478,7 @@ func (t *table) acquireShadowing(inputs []*sstable.Table) (others []*sstable.Tab
 	defer v.release()
 
 	for _, f := range v.files {
-		if !slices.Contains(inputs, f) && !t.isSetApart(f) && compact.MayShadow(f, inputs) {
+		if !slices.Contains(inputs, f) && !t.health.isSetApart(f) && compact.MayShadow(f, inputs) {
 			f.Ref()
 			others = append(others, f)
 		}
@@ -612,9 +612,6 @@ func (t *table) compactionOptions(def *schema.Table) (compact.Options, error) {
 // gcBefore returns the table's purge horizon: for each token, the time in Unix seconds before which tombstones may be
 // purged. It does not advance beyond that of the oldest PurgeHold.
 func (t *table) gcBefore(def *schema.Table) token.Times {
-	if t.purgeRefused.Load() {
-		return token.Times{}
-	}
 	// Compute the current horizon before looking at t.purgeHolds. A hold that is taken after the look then records a
 	// horizon that is at least as recent as the one returned here.
 	now := t.store.opts.gcBefore(def)
@@ -626,7 +623,7 @@ func (t *table) gcBefore(def *schema.Table) token.Times {
 	t.mu.Unlock()
 	// The horizon can also go back, for example when gc_grace_seconds is raised. The held one alone would then purge
 	// tombstones that the table must keep.
-	return held.Min(now)
+	return t.health.limitPurging(held.Min(now))
 }
 
 func (o *Options) gcBefore(def *schema.Table) token.Times {
@@ -674,6 +671,9 @@ func (c *compaction) publish(old []*sstable.Table, result *compact.Result, fresh
 	t.replaceView(func(v *view) *view {
 		return &view{active: v.active, flushing: v.flushing, files: append(withoutFiles(v.files, old), fresh...)}
 	})
+	if !t.health.currentLoss().IsZero() {
+		t.publishLoss() // the loss of an input has ended with it, unless the step has recorded it for the table
+	}
 	t.countObsolete(1, old...)
 	t.addRemoval(result.Retire())
 	return announced

@@ -70,37 +70,64 @@ func (r *Received) Read(ctx context.Context, c *row.Command, visit func(row.Part
 
 // EachConflict finds the partitions that both the table and the received SSTables have, with different contents. It
 // calls visit with mutations of about bytesMax that together hold the received versions. visit may write to the store.
-func (r *Received) EachConflict(ctx context.Context, bytesMax int, visit func(mutation []byte) error) (err error) {
-	in := r.in
+//
+// It skips the ranges that the table is missing, where such a write would be refused, and a refetch will replace the
+// rows. It returns a *LossError as long as I/O errors in the received ranges may pass.
+func (r *Received) EachConflict(ctx context.Context, bytesMax int, visit func(mutation []byte) error) error {
 	t := r.in.t
-	received := r.files
+
 	// Read no memtable: its memory would stay in use while visit waits for some.
 	if err := t.flush(ctx); err != nil {
 		return err
 	}
-	own, err := t.acquireFiles()
-	if err != nil {
-		return err
+	v := t.acquireView()
+	if v == nil {
+		return errDropped(t.id)
 	}
+	own, loss := v.refFiles(), v.loss
+	v.release()
 	defer t.releaseFiles(own)
 
+	if intersects(loss.Unreadable, r.in.ranges) {
+		return &LossError{t.def.Load()}
+	}
+
+	// Each range is read by itself. The gaps between them can be most of the ring, and may have a bad block.
+	for _, within := range token.Subtract(r.in.ranges, widened(loss.Missing)) {
+		if err := r.eachConflictIn(ctx, own, within, bytesMax, visit); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *Received) eachConflictIn(
+	ctx context.Context, own []*sstable.Table, within token.Range, bytesMax int, visit func([]byte) error,
+) (err error) {
+	t := r.in.t
 	def, now := t.def.Load(), t.store.opts.Now().Unix()
-	all := RangesCommand(def, in.ranges, now)
-	ours, theirs := t.mergeFiles(def, own, all.Start, all.End), t.mergeFiles(def, received, all.Start, all.End)
+	start, end := row.RangeBounds(within)
+	ours, theirs := t.mergeFiles(def, own, start, end), t.mergeFiles(def, r.files, start, end)
 	defer func() { err = errors.Join(err, ours.Close(), theirs.Close()) }()
+
 	var hasher row.Hasher
 	for {
-		a, b, err := nextShared(ctx, ours, theirs, t.store.opts.Partitioner.CompareTie)
+		a, b, err := nextShared(ctx, theirs, ours, t.store.opts.Partitioner.CompareTie)
 		if a == nil || err != nil {
 			return err
 		}
-		key := row.KeyBound(row.Key{Prefix: b.Key().Prefix, Bytes: append([]byte(nil), b.Key().Bytes...)}, true)
+
+		key := row.KeyBound(row.Key{Prefix: a.Key().Prefix, Bytes: slices.Clone(a.Key().Bytes)}, true)
 		hashA, errA := hasher.Partition(def, a, now)
 		hashB, errB := hasher.Partition(def, b, now)
-		if err = cmp.Or(errA, errB); err == nil && hashA != hashB {
-			err = t.eachPiece(def, t.mergeFiles(def, received, key, key), bytesMax, visit)
+		if err := cmp.Or(errA, errB); err != nil {
+			return err
 		}
-		if err != nil {
+		if hashA == hashB {
+			continue
+		}
+
+		if err := t.eachPiece(def, t.mergeFiles(def, r.files, key, key), bytesMax, visit); err != nil {
 			return err
 		}
 	}

@@ -1,11 +1,10 @@
 package store
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
+	"maps"
 	"slices"
 	"time"
 
@@ -14,7 +13,6 @@ import (
 	"helenus/internal/token"
 	"helenus/internal/vfs"
 	"helenus/store/compact"
-	"helenus/store/row"
 	"helenus/store/snapshot"
 	"helenus/store/sstable"
 )
@@ -23,9 +21,10 @@ import (
 // that the coordinator uses another replica. Compactions skip the SSTable, and keep every tombstone that may shadow
 // data in it.
 //
-// ExamineCorrupt finds out which partitions are unreadable. If none is, the SSTable is rebuilt from its own rows.
-// Otherwise those partitions become a Loss, and a Refetch replaces them and rewrites the SSTable. Nothing is dropped
-// before a good copy has arrived, except by Scrub and ScrubObstructing, which keep a snapshot.
+// Examine finds out which partitions are unreadable. If none is, the SSTable is rebuilt from its own rows.
+// Otherwise those partitions are a Loss until they can be read again, or until a Refetch has replaced them and
+// rewritten the SSTable. Nothing is dropped before a good copy has arrived, except by Scrub and ScrubLost, which keep
+// a snapshot.
 
 // Remedy says how a table was healed.
 type Remedy string
@@ -42,7 +41,12 @@ type CorruptFile struct {
 	Name  string // path of its Data.db
 	Bytes int64
 	Err   error // the first error
+	// IsSettled is set once it has been examined, and has partitions that are not expected to become readable.
+	IsSettled bool
 }
+
+// ErrFailedEarlier is the CorruptFile.Err of an SSTable that had unreadable partitions before the store was opened.
+var ErrFailedEarlier = errors.New("it had unreadable partitions before the restart")
 
 // CorruptFiles lists the SSTables that are known to be corrupt, sorted by table id.
 func (s *Store) CorruptFiles() (out []CorruptFile) {
@@ -53,7 +57,8 @@ func (s *Store) CorruptFiles() (out []CorruptFile) {
 		}
 		for _, f := range v.files {
 			if err := f.Corruption(); err != nil {
-				out = append(out, CorruptFile{t.def.Load(), f.Path(), f.Bytes(), err})
+				out = append(out, CorruptFile{t.def.Load(), f.Path(), f.Bytes(), err,
+					t.health.examinationOf(f).isSettled()})
 			}
 		}
 		v.release()
@@ -61,9 +66,9 @@ func (s *Store) CorruptFiles() (out []CorruptFile) {
 	return out
 }
 
-// isUnreadable reports whether err means that an SSTable is corrupt, lacks a file, or is on a failing disk.
-func isUnreadable(err error) bool {
-	return errors.Is(err, sstable.ErrCorrupt) || vfs.BadStorage(err) || errors.Is(err, fs.ErrNotExist)
+// IsUnreadable reports whether err means that an SSTable is corrupt, lacks a file, or is on a failing disk.
+func IsUnreadable(err error) bool {
+	return errors.Is(err, sstable.ErrCorrupt) || isReadError(err)
 }
 
 // openOrReplaceUnreadable opens an SSTable at startup. If it is unreadable, a placeholder takes its place, and reads
@@ -82,7 +87,7 @@ func (t *table) openOrReplaceUnreadable(dir string, d sstable.Descriptor, create
 		}
 		return f, nil
 	}
-	if !isUnreadable(err) {
+	if !IsUnreadable(err) {
 		return nil, err
 	}
 	if t.store.opts.StopOnCorruption {
@@ -103,10 +108,14 @@ func (t *table) onCorruption(f *sstable.Table, isFirst bool) {
 		s.opts.Log.Error("corrupt SSTable: reads of the corrupt part fail until it is healed; see ctl recover",
 			"table", t.def.Load().QualifiedName(), "file", f.Path(), "error", f.Corruption())
 	}
-	if isFirst && slices.Contains(t.dirs, f.Dir()) { // one that is being imported says nothing about the disk
+
+	// Neither an SSTable that is being imported nor an earlier fault says anything new about the disk.
+	if isFirst && slices.Contains(t.dirs, f.Dir()) && !errors.Is(f.Corruption(), ErrFailedEarlier) {
 		s.diskFaults.add(dataDirOf(f.Dir()), s.opts.Now())
 	}
-	if isFirst || (*t.examined.Load())[f.Descriptor()].isOutdated(f, s.opts.Now()) {
+
+	// The errors of an examination must not cause the next one. A caller of Examine that is Periodic sees the others.
+	if isFirst {
 		s.health.opts.Listener.HealthChanged()
 	}
 }
@@ -114,69 +123,6 @@ func (t *table) onCorruption(f *sstable.Table, isFirst bool) {
 func (t *table) noteRebuilt() {
 	t.store.stats.RebuiltSSTables.Add(1)
 	t.store.opts.Listener.Healed(t.def.Load(), Rebuilt)
-}
-
-// examination is what ExamineCorrupt has found out about an SSTable.
-type examination struct {
-	// faults is its sstable.Table.Faults at the end, so the examination's own errors do not cause another one. A block
-	// that has gone bad behind the examination is counted again by the next read or rebuild that needs it.
-	faults   int64
-	isIntact bool // all its partitions are readable
-	// isObstructing is set if it has lost some partitions, and others can be read only once it has been rewritten.
-	isObstructing bool
-	ended         time.Time
-	took          time.Duration
-}
-
-// An SSTable is not examined again for examinationPauses times as long as its examination took, or for
-// examinationPauseMax. Reads of a bad index block keep failing until the rebuild. Without the pause they would have a
-// large SSTable examined all the time, and the peers that ask for its losses would time out.
-const (
-	examinationPauses   = 4
-	examinationPauseMax = time.Hour
-)
-
-// isOutdated reports whether an SSTable needs another examination. The zero value is outdated for any corrupt one.
-func (e examination) isOutdated(f *sstable.Table, now time.Time) bool {
-	isPaused := now.Sub(e.ended).Abs() < min(examinationPauses*e.took, examinationPauseMax) // the clock may go back
-	return f.Faults() != e.faults && !isPaused
-}
-
-// ExamineCorrupt reads those SSTables of a table in which reads have met corruption since their last examination, and
-// records the Loss of their unreadable partitions. It needs no free space.
-func (s *Store) ExamineCorrupt(ctx context.Context, id schema.TableID) error {
-	t := s.table(id)
-	if t == nil {
-		return nil
-	}
-	if err := t.examining.LockContext(ctx); err != nil {
-		return err
-	}
-	defer t.examining.Unlock()
-	var errs []error
-	hasNewRebuild := false
-	earlier, results := *t.examined.Load(), map[sstable.Descriptor]examination{}
-	for _, f := range t.acquireCorrupt() {
-		d := f.Descriptor()
-		results[d] = earlier[d]
-		if earlier[d].isOutdated(f, s.opts.Now()) {
-			if result, err := t.examine(ctx, f); err != nil {
-				errs = append(errs, fmt.Errorf("store: examine %s: %w", f.Path(), err))
-			} else {
-				results[d] = result
-			}
-		}
-		// A rebuild that has failed is not retried at once, because its errors would cause the next examination.
-		if results[d].isIntact && !earlier[d].isIntact {
-			hasNewRebuild = true
-		}
-		t.releaseFiles([]*sstable.Table{f})
-	}
-	t.examined.Store(&results)
-	if hasNewRebuild {
-		s.Compactor.wake() // see chooseRebuild
-	}
-	return errors.Join(errs...)
 }
 
 // acquireCorrupt is like acquireFiles, for the SSTables that are known to be corrupt.
@@ -195,49 +141,6 @@ func (t *table) acquireCorrupt() (files []*sstable.Table) {
 	return files
 }
 
-func (t *table) examine(ctx context.Context, f *sstable.Table) (examination, error) {
-	began := t.store.opts.Now()
-	lost := t.newLostPartitions(f)
-	def := t.def.Load()
-	ps, err := f.Salvage(def, func(key []byte, cause error) error {
-		if key != nil && lost.count < loggedKeysMax && isUnreadable(cause) {
-			t.store.opts.Log.Warn("a partition is unreadable", "table", def.QualifiedName(), "file", f.Path(),
-				"key", fmt.Sprintf("%x", key))
-		}
-		return lost.addUnreadable(key, cause)
-	})
-	if err != nil {
-		return examination{}, err
-	}
-	t.store.opts.Scheduler.Repeat(elastic.Compaction, func() bool {
-		var p row.Partition
-		if p, err = ps.Next(); p == nil || err != nil {
-			return false
-		}
-		lost.followsLost = false
-		err = cmp.Or(p.Close(), ctx.Err())
-		return err == nil
-	})
-	if err := cmp.Or(err, ps.Close()); err != nil {
-		return examination{}, err
-	}
-	if err := t.recordUnreadable(f, lost.ranges); err != nil {
-		return examination{}, err
-	}
-	t.store.opts.Log.Warn("examined a corrupt SSTable", "table", def.QualifiedName(), "file", f.Path(),
-		"lost_partitions", lost.count, "lost_more", lost.isUnknown)
-	result := examination{isIntact: len(lost.ranges) == 0}
-	if !result.isIntact && !lost.isUnknown {
-		// Salvage needs little more than Data.db, whereas reads and streams need the other components too.
-		t.store.opts.Scheduler.Run(elastic.Compaction, func() { err = f.VerifyMetadata() })
-		result.isObstructing = isUnreadable(err)
-	}
-	result.faults = f.Faults()
-	result.ended = t.store.opts.Now()
-	result.took = result.ended.Sub(began)
-	return result, nil
-}
-
 // Up to exactRangesMax lost partitions of an SSTable get a range each, because the tokens between two of them may hold
 // much data in other SSTables. After that, neighbors share a range. Beyond lostRangesMax, all further ones do.
 const (
@@ -254,6 +157,8 @@ type lostPartitions struct {
 	count       int
 	isUnknown   bool // some could not be identified, so ranges is the SSTable's span
 	followsLost bool // the previous partition was lost
+	// hasReadError is set if addUnreadable has seen an error that says nothing about the contents of the files.
+	hasReadError bool
 }
 
 func (t *table) newLostPartitions(f *sstable.Table) *lostPartitions {
@@ -284,27 +189,12 @@ func (l *lostPartitions) add(key []byte) {
 // addUnreadable is a callback for sstable.Table.Salvage. It fails for an error that says nothing about the SSTable,
 // such as a lack of file descriptors.
 func (l *lostPartitions) addUnreadable(key []byte, cause error) error {
-	if !isUnreadable(cause) {
+	if !IsUnreadable(cause) {
 		return cause
 	}
+	l.hasReadError = l.hasReadError || isReadError(cause)
 	l.add(key)
 	return nil
-}
-
-// recordUnreadable records that an SSTable has unreadable partitions in some ranges, unless it has been replaced.
-func (t *table) recordUnreadable(f *sstable.Table, ranges []token.Range) error {
-	t.filesMutex.Lock()
-	defer t.filesMutex.Unlock()
-	v := t.view.Load()
-	if v == nil || !slices.Contains(v.files, f) {
-		return nil
-	}
-	// The SSTable may have what the refetch has fetched, so the end of the refetch must not end this loss.
-	if r := t.refetch.Load(); r != nil && !slices.Contains(r.old, f) && intersects(r.Ranges, ranges) {
-		r.isOvertaken = true
-	}
-	unrecorded := token.Subtract(ranges, v.loss.Corrupt)
-	return t.recordLoss(Loss{Missing: unrecorded, Corrupt: unrecorded})
 }
 
 // pickFile returns a picker that chooses one SSTable, even if it is corrupt, unless it has left the table.
@@ -322,14 +212,13 @@ func pickFile(d sstable.Descriptor, reason string) picker {
 // chooseRebuild registers a compaction that rewrites a corrupt SSTable whose partitions are all readable. It returns
 // nil if there is none. Only Compactor.run calls it.
 func (t *table) chooseRebuild() (*compaction, error) {
-	examined := *t.examined.Load()
-	if len(examined) == 0 {
+	if t.health.examined.Load() == nil {
 		return nil, nil
 	}
 	files := t.acquireCorrupt()
 	defer t.releaseFiles(files)
 	for _, f := range files {
-		if !examined[f.Descriptor()].isIntact || t.isOld(f) {
+		if !t.health.examinationOf(f).isIntact || t.health.isOld(f) {
 			continue
 		}
 		c, err := t.chooseCompaction(pickFile(f.Descriptor(), reasonRebuild), false)
@@ -409,7 +298,7 @@ func (s *Store) Scrub(
 		s.opts.Scheduler.Run(elastic.Compaction, func() { bad = f.Verify(!o.NoValidate) })
 		sum.Files++
 		if bad != nil || f.Corruption() != nil {
-			if err := t.scrub(ctx, f, &sum); err != nil {
+			if err := t.scrub(ctx, f, &sum, true); err != nil {
 				return sum, fmt.Errorf("store: scrub %s: %w", f.Path(), err)
 			}
 		}
@@ -418,29 +307,47 @@ func (s *Store) Scrub(
 	return sum, nil
 }
 
-// ScrubObstructing scrubs the SSTables that have lost some partitions and keep others from being read, as with bad
-// blocks in both Data.db and Index.db. It relies on ExamineCorrupt. A Refetch would rewrite them too, but cannot begin
-// while a movement waits for those other partitions.
-func (s *Store) ScrubObstructing(ctx context.Context, id schema.TableID) error {
+// ScrubLost scrubs the SSTables whose unreadable partitions are not expected to return, so that a movement can use the
+// rest of them. A Refetch would rewrite them too, but cannot begin while data moves.
+//
+// Those are the SSTables with wrong checksums, and those with lasting I/O errors within replaceable. Elsewhere, a
+// device that recovers may have the only copy of a write.
+func (s *Store) ScrubLost(ctx context.Context, id schema.TableID, replaceable []token.Range) error {
 	t := s.table(id)
 	if t == nil {
 		return nil
 	}
-	examined, files := *t.examined.Load(), t.acquireCorrupt()
+
+	isScrubbed := func(e manifestEntry) bool {
+		isReplaceable := len(token.Subtract(e.Lost, replaceable)) == 0
+		return e.Cause == causeCorrupt || (e.Cause == causeLastingIOError && isReplaceable)
+	}
+	file, _ := t.manifest.current()
+	if !slices.ContainsFunc(slices.Collect(maps.Values(file.SSTables)), isScrubbed) {
+		return nil
+	}
+
+	if err := t.examineAll(ctx, BeforeDiscard); err != nil {
+		return err
+	}
+	file, _ = t.manifest.current()
+	files := t.acquireCorrupt()
 	defer t.releaseFiles(files)
+
 	for _, f := range files {
-		if !examined[f.Descriptor()].isObstructing {
+		entry := file.SSTables[f.Descriptor().String()]
+		if !isScrubbed(entry) {
 			continue
 		}
-		if err := t.scrub(ctx, f, new(ScrubResult)); err != nil {
+		if err := t.scrub(ctx, f, new(ScrubResult), entry.Cause == causeLastingIOError); err != nil {
 			return fmt.Errorf("store: scrub %s: %w", f.Path(), err)
 		}
 	}
 	return nil
 }
 
-// scrub rewrites one corrupt SSTable, and counts it in sum.
-func (t *table) scrub(ctx context.Context, f *sstable.Table, sum *ScrubResult) error {
+// scrub rewrites one corrupt SSTable, and counts it in sum. It fails at an I/O error, unless dropsAtIOErrors is set.
+func (t *table) scrub(ctx context.Context, f *sstable.Table, sum *ScrubResult, dropsAtIOErrors bool) error {
 	s := t.store
 	release, err := t.pauseCompactions(ctx, false)
 	if err != nil {
@@ -461,7 +368,7 @@ func (t *table) scrub(ctx context.Context, f *sstable.Table, sum *ScrubResult) e
 	}
 	lost := t.newLostPartitions(f)
 	c.onLost = func(key []byte, err error) error {
-		if vfs.ResourceExhausted(err) { // the partition may be intact
+		if vfs.ResourceExhausted(err) || (isReadError(err) && !dropsAtIOErrors) { // the partition may be intact
 			return err
 		}
 		lost.add(key)
@@ -473,7 +380,7 @@ func (t *table) scrub(ctx context.Context, f *sstable.Table, sum *ScrubResult) e
 		}
 		return nil
 	}
-	c.beforeCommit = func() error { return t.recordUnreadable(f, lost.ranges) }
+	c.beforeCommit = func() error { return t.recordDropped(f, lost.ranges) }
 	if err := c.run(ctx); err != nil {
 		return err
 	}

@@ -28,7 +28,7 @@
 //
 // A goroutine that holds one of these locks may acquire only those further down:
 //
-//  1. Store.schemaMutex: tables are being created, altered or dropped.
+//  1. Store.schemaMutex (tables are being created, altered or dropped), or tableHealth.examining; never both.
 //  2. table.compactionMutex (compactions are paused), or the build lock of the table's index.Set; never both.
 //  3. table.filesMutex: the table's set of SSTables is changing.
 //  4. The lock of the snapshot.Catalog, counterID.mutex or manifest.mu; only one of them.

@@ -62,27 +62,18 @@ func (t *table) openFiles(epoch uint64, unknown unknownGeneration) error {
 	isOthers := listedIn(others)
 	var files []*sstable.Table
 	var unlisted []transfer.Location
+	var emptyDirs []string
 	defer func() { t.releaseFiles(files) }()
 	for _, dir := range t.dirs {
 		if err := t.skipSequencesOfBackups(dir); err != nil {
 			return err
 		}
-		if err := t.removeRemains(dir); err != nil {
-			return err
-		}
-		sets, incomplete, err := sstable.List(s.opts.FS, dir)
+		sets, err := t.listAtStart(dir)
 		if err != nil {
 			return err
 		}
-		for _, d := range incomplete {
-			// The SSTable was once complete and has lost its Data.db. Open it anyway, so that it is reported as
-			// corrupt.
-			if transfer.WasComplete(s.opts.FS, dir, d) {
-				sets = append(sets, d)
-				continue
-			}
-			s.opts.Log.Warn("ignoring incomplete SSTable", "dir", dir, "files", d.String())
-			t.skipNearSequence(d)
+		if len(sets) == 0 {
+			emptyDirs = append(emptyDirs, dir)
 		}
 		var candidates []sstable.Descriptor
 		for _, d := range sets {
@@ -114,13 +105,18 @@ func (t *table) openFiles(epoch uint64, unknown unknownGeneration) error {
 	if err != nil {
 		return err
 	}
-	for _, f := range withoutFiles(files, own) { // it has overwritten a listed SSTable
-		unlisted = append(unlisted, transfer.Location{Dir: f.Dir(), Descriptor: f.Descriptor()})
+	for _, f := range withoutFiles(files, own) {
+		if e := file.SSTables[f.Descriptor().String()]; !e.describes(f) { // it has overwritten a listed SSTable
+			unlisted = append(unlisted, transfer.Location{Dir: f.Dir(), Descriptor: f.Descriptor()})
+		}
 	}
 	t.noteUnlisted(unlisted)
 	t.replaceView(func(v *view) *view { return &view{active: v.active, files: own} })
-	if !file.Loss.IsZero() {
+	if now, _ := t.manifest.current(); !now.totalLoss().IsZero() {
 		t.publishLoss()
+	}
+	if len(t.health.currentLoss().Absent) > 0 {
+		t.awaitDirs(emptyDirs)
 	}
 	if err := t.renewCounterIDIfNewer(unlisted, file.Sequence); err != nil {
 		return err
@@ -135,24 +131,29 @@ func (t *table) openFiles(epoch uint64, unknown unknownGeneration) error {
 	return nil
 }
 
-// removeRemains removes the files in dir that remain of listed SSTables after "rm *.db", such as TOC.txt. Those
-// SSTables are missing, and would otherwise count as corrupt.
-func (t *table) removeRemains(dir string) error {
+// listAtStart returns the SSTables in dir. One that was complete and has lost its Data.db counts, so that it is reported
+// as corrupt. What "rm *.db" or "mv *.db" has left of an SSTable does not count, and stays for when the files return.
+func (t *table) listAtStart(dir string) ([]sstable.Descriptor, error) {
 	fsys := t.store.opts.FS
-	names, err := sstable.Leftovers(fsys, dir)
-	names = slices.DeleteFunc(names, func(name string) bool {
-		d, _, _ := sstable.ParseFile(name)
-		return !t.manifest.lists(d)
-	})
-	if err != nil || len(names) == 0 {
-		return err
+	sets, incomplete, err := sstable.List(fsys, dir)
+	if err != nil || len(incomplete) == 0 {
+		return sets, err
 	}
-	for _, name := range names {
-		if err := fsys.Remove(dir + "/" + name); err != nil {
-			return err
+	leftovers, err := sstable.Leftovers(fsys, dir)
+	if err != nil {
+		return nil, err
+	}
+
+	for _, d := range incomplete {
+		isLeftover := !t.manifest.adopts && slices.Contains(leftovers, d.File(sstable.TOC))
+		if transfer.WasComplete(fsys, dir, d) && !isLeftover {
+			sets = append(sets, d)
+			continue
 		}
+		t.store.opts.Log.Warn("ignoring incomplete SSTable", "dir", dir, "files", d.String())
+		t.skipNearSequence(d)
 	}
-	return fsys.SyncDir(dir)
+	return sets, nil
 }
 
 // renewCounterIDIfNewer takes a new counter ID if an unlisted SSTable of a counter table has a number that the manifest
@@ -314,6 +315,10 @@ func (t *table) descriptor(maxLocalTime int64) sstable.Descriptor {
 //
 // An error is either an I/O error or an *unflushableError.
 func (t *table) writeMemtable(g *tableMemtable, upTo commitlog.Position) ([]*sstable.Table, error) {
+	if err := t.health.checkDirs(t.dirs); err != nil {
+		return nil, err
+	}
+
 	def := t.def.Load()
 	if g.hasDroppedColumns {
 		def = def.WithDropped()
@@ -328,7 +333,8 @@ func (t *table) writeMemtable(g *tableMemtable, upTo commitlog.Position) ([]*sst
 	if err == nil || isIOError(err) {
 		return files, err
 	}
-	return nil, &unflushableError{err}
+	return nil, &unflushableError{err, "its rows cannot be stored in an SSTable: run ctl flush to try again, or copy " +
+		"the rows elsewhere and TRUNCATE or DROP the table"}
 }
 
 // writeMemtableAs is one attempt of writeMemtable, with the columns and options of def.
@@ -419,18 +425,8 @@ func (t *table) flushedWith(g *tableMemtable) commitlog.Position {
 // refuseInDoubt reacts to a failed transaction whose new SSTables may be part of the table after a restart. The store
 // refuses writes until then, and so does checkNotInDoubt.
 func (t *table) refuseInDoubt(err error) {
-	t.inDoubt.Store(true)
+	t.health.inDoubt.Store(true)
 	t.store.health.refuseUntilRestart(err)
-}
-
-// checkNotInDoubt guards the operations that remove rows or tombstones. They would miss the SSTables that are not in the
-// view, whose rows would come back at the next start.
-func (t *table) checkNotInDoubt() error {
-	if t.inDoubt.Load() {
-		return errors.New("a disk error has left it unknown which SSTables the table has; fix the disk and " +
-			"restart the node")
-	}
-	return nil
 }
 
 // writeParts writes the parts of a memtable side by side, and returns the SSTables that are not empty. o holds the
@@ -472,7 +468,7 @@ func (t *table) writeParts(g *tableMemtable, o sstable.WriterOptions, txn *sstab
 }
 
 // pickDir returns the directory for a new SSTable: the one with the most free space. Directories on the same volume
-// are used in rotation.
+// are used in rotation. It avoids the awaited directories, unless there is no other; see tableHealth.checkDirs.
 func (t *table) pickDir() string {
 	best := t.dirs[0]
 	most := uint64(0)
@@ -482,6 +478,12 @@ func (t *table) pickDir() string {
 	}
 	for i := range t.dirs {
 		dir := t.dirs[(int(first)+i)%len(t.dirs)]
+		if t.health.isAwaited(dir) {
+			continue
+		}
+		if t.health.isAwaited(best) {
+			best = dir
+		}
 		if u, err := t.store.opts.FS.DiskUsage(dir); err == nil && u.Free > most {
 			best, most = dir, u.Free
 		}

@@ -157,7 +157,7 @@ func (fl *flusher) flushForSpace(ctx context.Context) {
 	}
 
 	for _, t := range s.sortedTables() {
-		if partitions, _ := s.MemtableSize(t.id); partitions > 0 && !t.isUnflushable() && s.Failure() == nil {
+		if partitions, _ := s.MemtableSize(t.id); partitions > 0 && !t.health.isUnflushable() && s.Failure() == nil {
 			fl.flush(ctx, t)
 		}
 	}
@@ -208,7 +208,7 @@ func (s *Store) oldestInLog() []commitlog.TableID {
 func (fl *flusher) flushRedefined(ctx context.Context) {
 	s := fl.store
 	for _, t := range s.sortedTables() {
-		if !t.redefined.Load() || t.isUnflushable() {
+		if !t.redefined.Load() || t.health.isUnflushable() {
 			continue
 		}
 		if err := t.flushInactive(ctx); err != nil && !errors.Is(err, context.Canceled) {
@@ -251,7 +251,7 @@ func FlushThreads(workers int) int { return max(1, workers/4) }
 func (fl *flusher) candidates() (tables []*table) {
 	s := fl.store
 	add := func(more []*table) {
-		more = slices.DeleteFunc(more, func(t *table) bool { return t.isUnflushable() || slices.Contains(tables, t) })
+		more = slices.DeleteFunc(more, func(t *table) bool { return t.health.isUnflushable() || slices.Contains(tables, t) })
 		tables = append(tables, more[:min(len(more), s.opts.FlushThreads)]...)
 	}
 	if s.memory.isOverLimit() {
@@ -268,7 +268,7 @@ func (fl *flusher) candidates() (tables []*table) {
 func (fl *flusher) oldestTables() (tables []*table) {
 	for _, id := range fl.store.oldestInLog() {
 		// If the discard is refused again, flushing frees nothing, and the flusher would never rest.
-		if t := fl.store.table(schema.TableID(id)); t != nil && !t.discardRefused.Load() {
+		if t := fl.store.table(schema.TableID(id)); t != nil && !t.health.discardRefused.Load() {
 			tables = append(tables, t)
 		}
 	}
@@ -281,7 +281,7 @@ func (fl *flusher) oldestTables() (tables []*table) {
 // It returns none while most of the memory belongs to flushed memtables that readers still use, unless writers are
 // blocked. A stream of tiny SSTables would slow those readers down, and so feed itself.
 func (fl *flusher) largestTables() (tables []*table) {
-	all := slices.DeleteFunc(slices.Clone(fl.store.sortedTables()), (*table).isUnflushable)
+	all := slices.DeleteFunc(slices.Clone(fl.store.sortedTables()), func(t *table) bool { return t.health.isUnflushable() })
 	sizes := map[*table]int64{}
 	most := int64(1)
 	var active int64
@@ -377,7 +377,7 @@ func (t *table) flush(ctx context.Context) error {
 // flushLocked flushes the active memtable. It first flushes any memtables whose flush failed earlier, because the log
 // discards a table's records in order. The caller holds filesMutex.
 func (t *table) flushLocked() error {
-	if t.isUnflushable() {
+	if t.health.isUnflushable() {
 		// Switching first would leave one more empty memtable behind at each attempt.
 		if err := t.flushInactiveLocked(); err != nil {
 			return err
@@ -427,7 +427,7 @@ func (t *table) flushInactiveLocked() error {
 // SSTable.
 func (s *Store) UnflushableTables() (errs []error) {
 	for _, t := range s.sortedTables() {
-		if err := t.unflushable.Load(); err != nil {
+		if err := t.health.unflushable.Load(); err != nil {
 			errs = append(errs, *err)
 		}
 	}

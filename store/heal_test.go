@@ -246,7 +246,7 @@ func TestSourceRefusesOnlyWhatIsDamaged(t *testing.T) {
 				p.exportRest()
 				// These steps need no refetch, so a movement does not hold them up.
 				must(t, rebuildCorrupt(t, p.store, p.def))
-				must(t, p.store.ScrubObstructing(t.Context(), p.def.ID))
+				must(t, p.store.ScrubLost(t.Context(), p.def.ID, nil))
 				if stale := p.store.Refused(p.def.ID).Stale; len(token.Subtract(stale, lost)) > 0 {
 					t.Fatalf("%s: a movement would wait for %v, but the loss is %v", what, stale, lost)
 				}
@@ -271,10 +271,6 @@ func TestBadDataAndIndexBlocksDoNotStopStreams(t *testing.T) {
 	p.flip(f.Path(), 0)
 	p.scanAll()
 	lost := missingRanges(t, p.store, p.def)
-	must(t, p.store.ScrubObstructing(ctx, id))
-	if !slices.Contains(p.files(), f) {
-		t.Fatal("a bad block in Data.db alone was dropped before its good copy has arrived")
-	}
 
 	index := f.Dir() + "/" + f.Descriptor().File(sstable.Index)
 	info, err := p.mem.Stat(index)
@@ -287,7 +283,7 @@ func TestBadDataAndIndexBlocksDoNotStopStreams(t *testing.T) {
 		t.Fatalf("an export that needs the bad index block returns %v", err)
 	}
 	must(t, rebuildCorrupt(t, p.store, p.def))
-	must(t, p.store.ScrubObstructing(ctx, id))
+	must(t, p.store.ScrubLost(ctx, id, nil))
 	if now := p.store.Loss(id).Missing; !slices.Equal(now, lost) {
 		t.Errorf("the loss has changed from %v to %v", lost, now)
 	}
@@ -371,14 +367,14 @@ func TestPassingReadErrorIsNoLoss(t *testing.T) {
 		t.Fatal("the read has succeeded")
 	}
 	failure.Store(new(error(syscall.ENOMEM)))
-	if err := s.ExamineCorrupt(t.Context(), def.ID); !errors.Is(err, syscall.ENOMEM) {
+	if err := s.Examine(t.Context(), def.ID, OnDemand); !errors.Is(err, syscall.ENOMEM) {
 		t.Errorf("the examination returns %v", err)
 	}
 	failure.Store(nil)
 	must(t, rebuildCorrupt(t, s, def))
 	must(t, checkNothingLost(s))
-	if n := s.Stats().RebuiltSSTables.Load(); n != 1 || s.DiskFaults()["data"] != 1 {
-		t.Errorf("%d SSTables were rebuilt, and the faults are %v", n, s.DiskFaults())
+	if n := s.Stats().RebuiltSSTables.Load(); n != 0 || s.DiskFaults()["data"] != 1 || len(s.CorruptFiles()) > 0 {
+		t.Errorf("%d SSTables were rebuilt, %v are corrupt, and the faults are %v", n, s.CorruptFiles(), s.DiskFaults())
 	}
 }
 
@@ -399,10 +395,10 @@ func TestReturningReadErrorIsLoss(t *testing.T) {
 		t.Fatal("the read has succeeded")
 	}
 	isBad.Store(false)
-	must(t, s.ExamineCorrupt(t.Context(), def.ID))
+	must(t, s.Examine(t.Context(), def.ID, OnDemand))
 	isBad.Store(true)
-	if err := rebuildCorrupt(t, s, def); !errors.Is(err, syscall.EIO) {
-		t.Fatalf("the rebuild returns %v", err)
+	if _, err := readShown(s, everything(def)); !errors.Is(err, syscall.EIO) {
+		t.Fatalf("the second read returns %v", err)
 	}
 	if len(missingRanges(t, s, def)) == 0 {
 		t.Error("the partition is unreadable, and no loss")
@@ -480,7 +476,7 @@ func (x *weakDiskTrial) step() {
 	case n == 18:
 		x.refetch([]token.Range{{Right: x.partitioner.Token(number(x.r.IntN(pairKeys)))}}, true)
 	default:
-		if err := rebuildCorrupt(x.t, x.store, x.def); !isUnreadable(err) {
+		if err := rebuildCorrupt(x.t, x.store, x.def); !IsUnreadable(err) {
 			must(x.t, err)
 		}
 	}
@@ -507,7 +503,7 @@ func TestRandomWeakSectors(t *testing.T) {
 	}
 }
 
-// An examination must not cause the next one, and reads that keep failing must not keep it running all the time.
+// Reads that keep failing must not keep an examination running all the time, and the periodic ones back off.
 func TestExaminationsPause(t *testing.T) {
 	var reads, now atomic.Int64
 	s, def := openTiny(t, vfstest.NewFaulty(vfstest.NewMem(), func(op vfstest.Op) (fault vfstest.Fault) {
@@ -522,19 +518,24 @@ func TestExaminationsPause(t *testing.T) {
 	must(t, put(t, s, def, 1, 1))
 	must(t, s.Flush(t.Context(), def.ID))
 	f := s.table(def.ID).view.Load().files[0]
-	examinesAfter := func(seconds int64, hasFailed bool) bool {
-		now.Add(seconds)
-		if hasFailed {
-			f.ReportCorruption(syscall.EIO)
+
+	// Each read takes a second, so the result is the share of the time that the examinations take.
+	share := func(u Urgency, readsFail bool) float64 {
+		const seconds = 20_000
+		before, end := reads.Load(), now.Load()+seconds
+		for now.Add(1) < end {
+			if readsFail {
+				f.ReportCorruption(syscall.EIO)
+			}
+			must(t, s.Examine(t.Context(), def.ID, u))
 		}
-		before := reads.Load()
-		must(t, s.ExamineCorrupt(t.Context(), def.ID))
-		return reads.Load() > before
+		return float64(reads.Load()-before) / seconds
 	}
-	got := []bool{examinesAfter(1, true), examinesAfter(100, false), examinesAfter(0, true), examinesAfter(0, true),
-		examinesAfter(100, false)}
-	if want := []bool{true, false, true, false, true}; !slices.Equal(got, want) {
-		t.Errorf("examined: %v, want %v", got, want)
+	if got := share(OnDemand, true); got < 0.15 || got > 0.21 {
+		t.Errorf("examinations on demand take %.3f of the time, want a fifth", got)
+	}
+	if got := share(Periodic, false); got < 0.005 || got > 0.01 {
+		t.Errorf("periodic examinations take %.3f of the time, want a 129th", got)
 	}
 }
 

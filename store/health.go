@@ -202,7 +202,7 @@ func (fl *flusher) resumeWrites(ctx context.Context) {
 			s.health.handleResumeError(f, err)
 			return
 		}
-		if !t.isFlushing() || t.isUnflushable() {
+		if !t.isFlushing() || t.health.isUnflushable() {
 			continue
 		}
 		if time.Now().Before(f.retryAt) {

@@ -184,6 +184,10 @@ func (s *Store) NewIncoming(id schema.TableID, ranges []token.Range) (*Incoming,
 	if t == nil {
 		return nil, errDropped(id)
 	}
+	if err := t.health.checkDirs(t.dirs); err != nil {
+		return nil, fmt.Errorf("store: add SSTables to %s: %w", t.def.Load().QualifiedName(), err)
+	}
+
 	return &Incoming{
 		t:       t,
 		ranges:  ranges,
@@ -491,6 +495,9 @@ func (t *table) copiedSSTables(ctx context.Context) ([]transfer.Location, error)
 		return nil, errors.New("SSTables from before a TRUNCATE or DROP have stayed in the directory, and cannot be " +
 			"told from copies with the same names: use ctl import on the backup's own directory")
 	}
+	if err := t.examineAll(ctx, BeforeDiscard); err != nil { // some of the files may be the table's absent SSTables
+		return nil, err
+	}
 	if err := t.checkNotOverwritten(); err != nil {
 		return nil, err
 	}
@@ -500,6 +507,11 @@ func (t *table) copiedSSTables(ctx context.Context) ([]transfer.Location, error)
 	}
 	for _, x := range sets {
 		name := x.Dir + "/" + x.Descriptor.File(sstable.Data)
+
+		// The import would remove its files, while an examination may take them back.
+		if t.manifest.lists(x.Descriptor) {
+			return nil, fmt.Errorf("%s has the name of an SSTable that the table is missing: see ctl recover", name)
+		}
 		if _, err := t.store.opts.FS.Stat(name); errors.Is(err, fs.ErrNotExist) {
 			return nil, fmt.Errorf("%s is missing: complete the copy, and run the command again", name)
 		}
@@ -518,12 +530,7 @@ func (t *table) checkNotOverwritten() error {
 		if f.Unreadable() { // it cannot be identified
 			continue
 		}
-		o := t.openOptions(f.Dir(), f.Descriptor(), t.store.opts.Now())
-		o.ReadOnly = true
-		// The table and its indexes must not take this second instance for the live one.
-		o.OnCorruption = nil
-		o.Closed = nil
-		found, err := sstable.Open(o)
+		found, err := t.openAside(f.Dir(), f.Descriptor())
 		if err == nil {
 			if !entryOf(f).describes(found) {
 				err = errors.New("it has other contents")

@@ -14,7 +14,8 @@ import (
 )
 
 // Loss describes where a table lacks data that this node once had. The node has acknowledged those writes, so it must
-// not count towards a quorum there. It still accepts writes. See docs/design/recovery.md.
+// not count towards a quorum there. It still accepts writes. A manifest stores the part that no listed SSTable
+// accounts for; see manifestFile.totalLoss. See docs/design/recovery.md.
 type Loss struct {
 	// Missing are the ranges in which SSTables are gone, or partitions of them are unreadable. What remains may include
 	// rows whose tombstones were lost here and purged elsewhere. Nothing may read it, and a Refetch replaces it.
@@ -27,6 +28,26 @@ type Loss struct {
 	Stale []token.Range `cbor:",omitzero"`
 	// StaleAt is the time that a repair time must exceed to end the loss in Stale, in Unix seconds.
 	StaleAt int64 `cbor:",omitzero"`
+
+	// Absent is the part of Missing whose SSTables are not in their directory, and may return.
+	Absent []token.Range `cbor:"-"`
+	// Unreadable is the part of Missing that is due to I/O errors which may still pass. It is not part of Corrupt, and
+	// neither is Absent.
+	Unreadable []token.Range `cbor:"-"`
+}
+
+// NeedsCommand returns the part of Missing that the node does not fetch again by itself, however long it lasts.
+func (l Loss) NeedsCommand() []token.Range {
+	byItself := token.Subtract(slices.Concat(l.Corrupt, l.Unreadable), l.Absent)
+	return token.Subtract(l.Missing, byItself)
+}
+
+// add adds to the fields that a manifest stores.
+func (l *Loss) add(lost Loss) {
+	l.Missing = token.Normalize(slices.Concat(l.Missing, lost.Missing))
+	l.Corrupt = token.Normalize(slices.Concat(l.Corrupt, lost.Corrupt))
+	l.Stale = token.Normalize(slices.Concat(l.Stale, lost.Stale))
+	l.StaleAt = max(l.StaleAt, lost.StaleAt)
 }
 
 // IsZero reports whether nothing is lost.
@@ -110,17 +131,19 @@ func (s *Store) Loss(id schema.TableID) Loss {
 }
 
 // Refused returns a Loss outside which a table can be read and exported, as far as is known. Its ranges are a little
-// wider than the table's, because reads compare only the prefixes of tokens. The caller should call ExamineCorrupt
-// first.
+// wider than the table's, because reads compare only the prefixes of tokens. The caller should call Examine first.
 //
-// A movement does without this node's data in Missing, so that has only ranges whose data the node will discard. The
-// span of an SSTable that cannot be opened counts as Stale, because its rows may be readable once it is rewritten.
+// A movement does without this node's data in Missing, and waits for it in Stale. So I/O errors that may pass count as
+// Stale. So does the span of an SSTable that cannot be opened, because its rows may be readable once it is rewritten.
 func (s *Store) Refused(id schema.TableID) Loss {
 	l, def := s.lossOf(id)
 	if def == nil {
 		return Loss{}
 	}
-	refused := Loss{Missing: widened(l.Missing), Stale: widened(l.Stale)}
+	refused := Loss{
+		Missing: widened(token.Subtract(l.Missing, l.Unreadable)),
+		Stale:   widened(slices.Concat(l.Stale, l.Unreadable)),
+	}
 	t := s.table(id)
 	if t == nil {
 		return refused
@@ -225,40 +248,47 @@ func IsExpendable(def *schema.Table) bool {
 	return meta.IsSystemKeyspace(def.Keyspace) && !IsPaxos(def)
 }
 
-// recordLoss durably records that the table has lost data, and triggers every reaction to that. It must be called
-// before a read can succeed without the data. A node that has no metadata yet records nothing.
-// The caller holds filesMutex, or the table is being opened.
+// recordLoss durably records a loss that belongs to no SSTable. It must be called before a read can succeed without the
+// data. The caller holds filesMutex, or the table is being opened.
 func (t *table) recordLoss(lost Loss) error {
 	if lost.IsZero() {
 		return nil
 	}
+
+	isKept, err := t.announceLoss(token.Normalize(slices.Concat(lost.Missing, lost.Stale)))
+	if err != nil || !isKept {
+		return err
+	}
+	return t.changeLoss(func(file *manifestFile) { file.Loss.add(lost) })
+}
+
+// announceLoss triggers every reaction to a new loss in some ranges, and must precede its record. It reports whether
+// the table keeps such records. An expendable table does not, and neither does a node that has no metadata yet.
+func (t *table) announceLoss(ranges []token.Range) (isKept bool, err error) {
 	s, def := t.store, t.def.Load()
+
+	// A manifest that is about to be stored must have the loss from the start, or no later start would find it.
+	_, stored := t.manifest.current()
+	isKept = (stored || s.opts.Cluster.Level() > 0) && !IsExpendable(def)
+	if len(ranges) == 0 {
+		return isKept, nil
+	}
+
 	// The node's counter shards may have gone back to older versions; see counterIDName.
 	if slices.Contains(def.Flags(), "counter") {
 		if err := s.RenewCounterID(); err != nil {
-			return err
+			return false, err
 		}
 	}
-	s.opts.Listener.Unlogged(def, token.Normalize(slices.Concat(lost.Missing, lost.Stale)))
-	// A manifest that is about to be stored must have the loss from the start, or no later start would find it.
-	_, stored := t.manifest.current()
-	isKept := stored || s.opts.Cluster.Level() > 0
-	if !isKept || IsExpendable(def) {
-		return nil
-	}
-	return t.changeLoss(func(l *Loss) {
-		l.Missing = token.Normalize(slices.Concat(l.Missing, lost.Missing))
-		l.Corrupt = token.Normalize(slices.Concat(l.Corrupt, lost.Corrupt))
-		l.Stale = token.Normalize(slices.Concat(l.Stale, lost.Stale))
-		l.StaleAt = max(l.StaleAt, lost.StaleAt)
-	})
+	s.opts.Listener.Unlogged(def, ranges)
+	return isKept, nil
 }
 
-// changeLoss durably changes the table's Loss, and applies it to reads. The caller holds filesMutex, and the table is
-// not closed.
-func (t *table) changeLoss(change func(*Loss)) error {
+// changeLoss durably changes the loss of the table or of its SSTables, and applies it to reads. The caller holds
+// filesMutex, and the table is not closed.
+func (t *table) changeLoss(change func(*manifestFile)) error {
 	err := t.manifest.update(func(file *manifestFile) {
-		change(&file.Loss)
+		change(file)
 		file.Loss.Corrupt = token.Intersection(file.Loss.Corrupt, file.Loss.Missing)
 		if len(file.Loss.Stale) == 0 {
 			file.Loss.StaleAt = 0
@@ -270,14 +300,16 @@ func (t *table) changeLoss(change func(*Loss)) error {
 	return err
 }
 
-// publishLoss puts the current Loss into a new view. A read checks the view that it reads, so it cannot combine the
-// SSTables from before a recovery with the Loss from after it. The caller holds filesMutex, and the table is not closed.
+// publishLoss puts the manifest's Loss into a new view. The caller holds filesMutex, and the table is not closed.
 func (t *table) publishLoss() {
 	file, _ := t.manifest.current()
-	t.mu.Lock()
-	t.loss = file.Loss
-	t.mu.Unlock()
+	loss := file.totalLoss()
+	t.health.loss.Store(&loss)
 	t.replaceView(func(v *view) *view { return &view{active: v.active, flushing: v.flushing, files: v.files} })
+
+	if len(loss.Absent) == 0 {
+		t.stopAwaiting(t.dirs...)
+	}
 	t.store.opts.Listener.HealthChanged()
 }
 
@@ -314,7 +346,7 @@ func (s *Store) renewStale() error {
 			continue
 		}
 		at := t.staleEverywhere().StaleAt
-		if err := t.changeLoss(func(l *Loss) { l.StaleAt = max(l.StaleAt, at) }); err != nil {
+		if err := t.changeLoss(func(file *manifestFile) { file.Loss.add(Loss{StaleAt: at}) }); err != nil {
 			return fmt.Errorf("store: renew the loss of writes to %s: %w", t.def.Load().QualifiedName(), err)
 		}
 	}
@@ -331,7 +363,7 @@ func (t *table) staleEverywhere() Loss {
 
 // EndStale removes ranges from a table's Loss.Stale.
 func (s *Store) EndStale(ctx context.Context, id schema.TableID, ranges []token.Range) error {
-	err := s.endLoss(ctx, id, func(l *Loss) { l.Stale = token.Subtract(l.Stale, ranges) })
+	err := s.endLoss(ctx, id, func(file *manifestFile) { file.Loss.Stale = token.Subtract(file.Loss.Stale, ranges) })
 	if left, def := s.lossOf(id); err == nil && def != nil && left.IsZero() {
 		s.opts.Listener.Ingested(def) // the table has been waiting for a base backup
 	}
@@ -339,16 +371,16 @@ func (s *Store) EndStale(ctx context.Context, id schema.TableID, ranges []token.
 }
 
 // AcceptLoss forgets a table's Loss, so that what is left of it is served again. Reads can then miss acknowledged writes
-// and return deleted rows.
+// and return deleted rows. Its absent SSTables can no longer return, so the caller should call Examine first.
 func (s *Store) AcceptLoss(ctx context.Context, id schema.TableID) error {
-	err := s.endLoss(ctx, id, func(l *Loss) { *l = Loss{} })
+	err := s.endLoss(ctx, id, (*manifestFile).endAllLoss)
 	if t := s.table(id); t != nil && err == nil {
 		err = t.announceReplaced(ctx, []token.Range{token.Whole()})
 	}
 	return err
 }
 
-func (s *Store) endLoss(ctx context.Context, id schema.TableID, change func(*Loss)) error {
+func (s *Store) endLoss(ctx context.Context, id schema.TableID, change func(*manifestFile)) error {
 	t := s.table(id)
 	if t == nil {
 		return nil
@@ -361,11 +393,11 @@ func (s *Store) endLoss(ctx context.Context, id schema.TableID, change func(*Los
 		return nil
 	}
 	// A refetch removes the old SSTables one by one, so reads in between could see a row without its tombstone.
-	if r := t.refetch.Load(); r != nil {
-		left, _ := s.lossOf(id)
+	if r := t.health.refetch.Load(); r != nil {
+		left, _ := t.manifest.current()
 		change(&left)
-		if len(token.Subtract(r.Ranges, left.Missing)) > 0 {
-			return errRefetching(r.Table)
+		if len(token.Subtract(r.Ranges, left.totalLoss().Missing)) > 0 {
+			return errRefetchingOf(r.Table)
 		}
 	}
 	if err := t.changeLoss(change); err != nil {

@@ -35,10 +35,13 @@ type lossTrial struct {
 	running *Refetch
 	failIn  atomic.Int64 // the file system operation that fails, counted from now; 0 for none
 	failLog atomic.Bool  // nothing can be written to the commit log
-	steps   []string
-	earlier *vfstest.Mem // the disk at the last save
-	epoch   uint64
-	starts  int
+	// failReads makes all reads of SSTables fail.
+	failReads atomic.Bool
+	away      []transfer.Location // where the SSTables in the directory "away" belong
+	steps     []string
+	earlier   *vfstest.Mem // the disk at the last save
+	epoch     uint64
+	starts    int
 }
 
 func (x *lossTrial) note(format string, args ...any) {
@@ -51,6 +54,9 @@ func (x *lossTrial) start() {
 	o := tiny(vfstest.NewFaulty(x.mem, func(op vfstest.Op) vfstest.Fault {
 		if !strings.HasPrefix(op.Name, "log") && x.failIn.Add(-1) == 0 {
 			return vfstest.Fault{Err: syscall.EMFILE}
+		}
+		if x.failReads.Load() && op.Kind == vfstest.OpRead && strings.HasSuffix(op.Name, ".db") {
+			return vfstest.Fault{Err: syscall.EIO}
 		}
 		if x.failLog.Load() && op.Kind == vfstest.OpWrite && strings.HasPrefix(op.Name, "log/") {
 			return vfstest.Fault{Err: syscall.EIO}
@@ -82,8 +88,87 @@ func (x *lossTrial) start() {
 		must(x.t, err)
 		x.store = s
 		must(x.t, s.AwaitDrops(x.t.Context()))
+		x.endWaitForMount()
 		return
 	}
+}
+
+// endWaitForMount makes a table that has found none of its SSTables accept writes again, in one of the advised ways.
+func (x *lossTrial) endWaitForMount() {
+	for len(x.store.UnflushableTables()) > 0 && len(x.away) > 0 {
+		x.putBack()
+		missingRanges(x.t, x.store, x.def)
+	}
+	if len(x.store.UnflushableTables()) > 0 {
+		x.beginRefetch(wholeRing)
+	}
+}
+
+// moveAway restarts the store without some of its SSTables.
+func (x *lossTrial) moveAway() {
+	dirs := x.store.DataDirs(x.def.ID)
+	x.stop()
+	for _, at := range x.sstables(dirs...) {
+		if x.r.IntN(2) == 0 {
+			continue
+		}
+		x.note("move %v away", at)
+		x.moveFiles(at, "away")
+		x.away = append(x.away, at)
+	}
+	x.start()
+}
+
+// putBack returns one of the SSTables that were moved away.
+func (x *lossTrial) putBack() {
+	if len(x.away) == 0 {
+		return
+	}
+	i := x.r.IntN(len(x.away))
+	at := x.away[i]
+	x.away = slices.Delete(x.away, i, i+1)
+
+	x.note("put %v back", at)
+	x.moveFiles(transfer.Location{Dir: "away", Descriptor: at.Descriptor}, at.Dir)
+}
+
+func (x *lossTrial) moveFiles(from transfer.Location, dir string) {
+	must(x.t, x.mem.MkdirAll(dir))
+	for _, name := range x.filesOf(from) {
+		content, err := vfs.ReadFile(x.mem, name, 1<<20)
+		must(x.t, err)
+		must(x.t, vfs.WriteFile(x.mem, dir+"/"+path.Base(name), content))
+		x.remove(name)
+	}
+}
+
+// failReadsBriefly has reads fail, and perhaps the end of a refetch too.
+func (x *lossTrial) failReadsBriefly() {
+	x.note("reads fail")
+	x.store.Caches.Clear(BlockCache)
+	x.failReads.Store(true)
+	x.unreadableKeys()
+	missingRanges(x.t, x.store, x.def)
+	if x.r.IntN(2) == 0 {
+		x.finishRefetch(0)
+	}
+	x.failReads.Store(false)
+}
+
+// giveAwayAndRegain cleans up a part of the ring, and then receives it again from the other replica.
+func (x *lossTrial) giveAwayAndRegain() {
+	ctx := x.t.Context()
+	isIntact := x.store.Verify(ctx, x.def.ID, VerifyOptions{}, func(int64) {}) == nil && len(x.store.CorruptFiles()) == 0
+	if !isIntact || x.running != nil {
+		return
+	}
+
+	given := []token.Range{{Right: x.partitioner.Token(number(x.r.IntN(pairKeys)))}}
+	x.note("give %v away, and regain it", given)
+	_, err := x.store.Cleanup(ctx, x.def.ID, token.Complement(given), nil)
+	must(x.t, err)
+	must(x.t, x.healthy.Compact(ctx, x.def.ID))
+	x.fetch(given)
 }
 
 func (x *lossTrial) filesOf(at transfer.Location) (out []string) {
@@ -374,7 +459,17 @@ func (x *lossTrial) checkRows() (refused int) {
 
 func (x *lossTrial) step() {
 	ctx, id := x.t.Context(), x.def.ID
-	switch n := x.r.IntN(25); {
+	switch n := x.r.IntN(34); {
+	case n == 33:
+		x.giveAwayAndRegain()
+	case n == 32:
+		x.failReadsBriefly()
+	case n > 29:
+		x.moveAway()
+	case n > 26:
+		x.putBack()
+	case n > 24:
+		x.note("examine: %v", missingRanges(x.t, x.store, x.def))
 	case n > 22:
 		x.snapshot(n == 24)
 	case n == 22:
@@ -445,7 +540,7 @@ func (x *lossTrial) recover() {
 // After any sequence of damage and interrupted remedies, no read returns a wrong row, and the remedy still works.
 func TestRandomLosses(t *testing.T) {
 	testenv.Slow(t)
-	for _, seed := range testenv.ShortSeedList(4, 40) {
+	for _, seed := range testenv.ShortSeedList(8, 200) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			x := &lossTrial{replicaPair: newReplicaPair(t, seed), epoch: 1}
 			defer func() {

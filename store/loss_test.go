@@ -48,7 +48,7 @@ var wholeRing = []token.Range{token.Whole()}
 // missingRanges examines the SSTables that are known to be corrupt, and returns what a table then misses.
 func missingRanges(t *testing.T, s *Store, def *schema.Table) []token.Range {
 	t.Helper()
-	must(t, s.ExamineCorrupt(t.Context(), def.ID))
+	must(t, s.Examine(t.Context(), def.ID, OnDemand))
 	return s.Loss(def.ID).Missing
 }
 
@@ -56,7 +56,7 @@ func missingRanges(t *testing.T, s *Store, def *schema.Table) []token.Range {
 func rebuildCorrupt(t *testing.T, s *Store, def *schema.Table) error {
 	t.Helper()
 	for {
-		must(t, s.ExamineCorrupt(t.Context(), def.ID))
+		must(t, s.Examine(t.Context(), def.ID, OnDemand))
 		c, err := s.table(def.ID).chooseRebuild()
 		if c == nil {
 			return err

@@ -67,6 +67,10 @@ func (s *Store) CompactSelected(ctx context.Context, id schema.TableID, sel Sele
 		}
 	}
 	if sel.PurgeKeys {
+		if t.lacksSSTableFor(sel.Keys) {
+			return &LossError{t.def.Load()}
+		}
+
 		// Unlike other purges, this one changes what reads see.
 		defer s.Caches.rows.clear(t)
 	}
@@ -86,6 +90,16 @@ func (s *Store) CompactSelected(ctx context.Context, id schema.TableID, sel Sele
 		}
 	}
 	return nil
+}
+
+// lacksSSTableFor reports whether an absent SSTable may have rows of one of the keys. They would return with it if their
+// tombstones were purged.
+func (t *table) lacksSSTableFor(keys [][]byte) bool {
+	absent := t.health.currentLoss().Absent
+	return slices.ContainsFunc(keys, func(key []byte) bool {
+		at := t.store.opts.Partitioner.Prefix(key)
+		return touches(absent, at, at)
+	})
 }
 
 func (sel *Selection) picker(wanted map[sstable.Descriptor]bool) picker {

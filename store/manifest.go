@@ -9,6 +9,7 @@ import (
 	"maps"
 	"math"
 	"path/filepath"
+	"reflect"
 	"slices"
 
 	"helenus/internal/codec"
@@ -45,7 +46,8 @@ type manifestFile struct {
 	// Flushed is the commit log position up to which replay skips the table's records. The log's own markers say the
 	// same, but may be rolled back with it, or fail to be written. A row would then return if its tombstone is purged.
 	Flushed commitlog.Position `cbor:",omitzero"`
-	Loss    Loss               `cbor:",omitzero"`
+	// Loss is what the table has lost for good. The SSTables' entries have the losses that can still end by themselves.
+	Loss Loss `cbor:",omitzero"`
 
 	// The remaining fields describe a table that the schema no longer has; see findRetiredManifests.
 	Directory string         // see tableDirectory.name
@@ -59,6 +61,69 @@ type manifestEntry struct {
 	First, Last uint64 // the token prefixes of its first and last key
 	// Verified is when it was written, or when VerifyDue last read it, in Unix seconds.
 	Verified int64 `cbor:",omitzero"`
+
+	// Lost are the normalized ranges in which its partitions cannot be read, for the given Cause. An absent SSTable may
+	// return to these ranges only.
+	Lost  []token.Range `cbor:",omitzero"`
+	Cause lossCause     `cbor:",omitzero"`
+}
+
+// totalLoss returns the loss of the table together with those of its SSTables.
+func (file *manifestFile) totalLoss() Loss {
+	l := file.Loss
+	missing, corrupt := slices.Clone(l.Missing), slices.Clone(l.Corrupt)
+	for _, e := range file.SSTables {
+		missing = append(missing, e.Lost...)
+		switch e.Cause {
+		case causeAbsent:
+			l.Absent = append(l.Absent, e.Lost...)
+		case causeIOError:
+			l.Unreadable = append(l.Unreadable, e.Lost...)
+		default:
+			corrupt = append(corrupt, e.Lost...)
+		}
+	}
+
+	// A refetch discards all SSTables' rows in its ranges, so the weakest evidence decides.
+	l.Missing = token.Normalize(missing)
+	l.Absent = token.Normalize(l.Absent)
+	l.Unreadable = token.Normalize(l.Unreadable)
+	l.Corrupt = token.Subtract(corrupt, slices.Concat(l.Absent, l.Unreadable))
+	return l
+}
+
+// setLost replaces the loss of an SSTable, if it is listed.
+func (file *manifestFile) setLost(name string, lost []token.Range, cause lossCause) {
+	e, isListed := file.SSTables[name]
+	if !isListed {
+		return
+	}
+
+	e.Lost, e.Cause = lost, cause
+	file.SSTables = maps.Clone(file.SSTables)
+	file.SSTables[name] = e
+}
+
+// endLostIn removes some ranges from the losses of all SSTables. An absent SSTable that can return nowhere is no longer
+// listed.
+func (file *manifestFile) endLostIn(ranges []token.Range) {
+	entries := make(map[string]manifestEntry, len(file.SSTables))
+	for name, e := range file.SSTables {
+		e.Lost = token.Subtract(e.Lost, ranges)
+		if len(e.Lost) == 0 && e.Cause == causeAbsent {
+			continue
+		}
+		if len(e.Lost) == 0 {
+			e.Lost, e.Cause = nil, causeNone
+		}
+		entries[name] = e
+	}
+	file.SSTables = entries
+}
+
+func (file *manifestFile) endAllLoss() {
+	file.Loss = Loss{}
+	file.endLostIn([]token.Range{token.Whole()})
 }
 
 func entryOf(f *sstable.Table) manifestEntry {
@@ -402,37 +467,64 @@ func (o *Options) syncManifests() error {
 }
 
 // reconcile compares the manifest with the SSTables that were found when the table was opened. It returns those that
-// belong to the table, and records the loss of the listed ones that are missing or overwritten.
+// belong in the view, and records the loss of the listed ones that are missing or overwritten.
 func (m *manifest) reconcile(found []*sstable.Table) (own []*sstable.Table, err error) {
-	t := m.t
 	file, _ := m.current()
 	entries := make(map[string]manifestEntry, len(found))
 	for _, f := range found {
 		name := f.Descriptor().String()
-		switch e, listed := file.SSTables[name]; {
+		e, listed := file.SSTables[name]
+		switch {
 		case m.adopts:
-			entries[name] = entryOf(f)
-		case listed && e.describes(f):
-			entries[name] = e
-		default:
+			e = entryOf(f)
+		case !listed || !e.describes(f):
 			continue
+		case e.Cause == causeAbsent && !returnsWhole(f, e):
+			continue // an examination trims it
+		case e.Cause == causeAbsent:
+			// It is trusted as far as any SSTable at a start: reads verify its checksums, and so does the next scan.
+			e.Lost, e.Cause = nil, causeNone
+			e.Verified = 0
+		case len(e.Lost) > 0:
+			f.ReportCorruption(ErrFailedEarlier) // no compaction may take it before it has been examined
 		}
+		entries[name] = e
 		own = append(own, f)
 	}
-	var lost Loss
-	for _, name := range slices.Sorted(maps.Keys(file.SSTables)) {
-		if _, ok := entries[name]; !ok {
-			t.store.opts.Log.Error("an SSTable is missing or was overwritten", "table", t.def.Load().QualifiedName(),
-				"sstable", name)
-			lost.Missing = append(lost.Missing, file.SSTables[name].span())
-		}
-	}
-	// The loss is recorded first. Without the entries, the next start would not find it again.
-	if err := t.recordLoss(lost); err != nil {
+
+	if err := m.addAbsent(entries); err != nil {
 		return nil, err
 	}
-	if maps.Equal(entries, file.SSTables) {
+	if reflect.DeepEqual(entries, file.SSTables) || len(entries)+len(file.SSTables) == 0 {
 		return own, nil
 	}
 	return own, m.update(func(file *manifestFile) { file.SSTables = entries })
+}
+
+// addAbsent adds the listed SSTables that entries lacks, as absent ones.
+func (m *manifest) addAbsent(entries map[string]manifestEntry) error {
+	t := m.t
+	file, _ := m.current()
+	absent := map[string]manifestEntry{}
+	var newlyLost []token.Range
+	for _, name := range slices.Sorted(maps.Keys(file.SSTables)) {
+		if _, isPresent := entries[name]; isPresent {
+			continue
+		}
+		t.store.opts.Log.Error("an SSTable is missing or was overwritten", "table", t.def.Load().QualifiedName(),
+			"sstable", name)
+
+		e := file.SSTables[name]
+		if e.Cause != causeAbsent {
+			e.Lost, e.Cause = token.Normalize([]token.Range{e.span()}), causeAbsent
+			newlyLost = append(newlyLost, e.span())
+		}
+		absent[name] = e
+	}
+
+	isKept, err := t.announceLoss(token.Normalize(newlyLost))
+	if isKept {
+		maps.Copy(entries, absent)
+	}
+	return err
 }

@@ -38,18 +38,24 @@ type Refetch struct {
 // errRefetchOvertaken means that the fetched data is incomplete, or can no longer be told from the old data.
 var errRefetchOvertaken = errors.New("its SSTables were corrupted, scrubbed or cleaned up meanwhile")
 
-func errRefetching(def *schema.Table) error {
-	return fmt.Errorf("store: %s is being fetched again", def.QualifiedName())
+var errRefetching = errors.New("is being fetched again")
+
+func errRefetchingOf(def *schema.Table) error {
+	return fmt.Errorf("store: %s %w", def.QualifiedName(), errRefetching)
 }
 
 // BeginRefetch starts a Refetch of those of the given ranges that the table is missing. Every write that this node has
 // acknowledged so far counts as old data, and must be among what the caller fetches. A table has at most one Refetch at
-// a time.
+// a time. Its Ranges are empty if their SSTables have just returned.
 func (s *Store) BeginRefetch(ctx context.Context, id schema.TableID, ranges []token.Range) (*Refetch, error) {
 	t := s.table(id)
 	if t == nil {
 		return nil, errDropped(id)
 	}
+	if err := t.examineAll(ctx, BeforeDiscard); err != nil {
+		return nil, err
+	}
+
 	// A running compaction would put old rows into an SSTable that is not known to be old.
 	resume, err := t.pauseCompactions(ctx, true)
 	if err != nil {
@@ -63,9 +69,15 @@ func (s *Store) BeginRefetch(ctx context.Context, id schema.TableID, ranges []to
 	switch {
 	case t.isClosed():
 		return nil, errDropped(id)
-	case t.refetch.Load() != nil:
-		return nil, errRefetching(t.def.Load())
+	case t.health.refetch.Load() != nil:
+		return nil, errRefetchingOf(t.def.Load())
 	}
+
+	// Only an operator asks for the ranges of absent SSTables, and so gives up the wait for their directory.
+	if intersects(ranges, t.health.currentLoss().Absent) {
+		t.stopAwaiting(t.dirs...)
+	}
+
 	// The memtables may hold old rows too, such as one that a repair has sent just before its deletion was lost.
 	if err := t.flushLocked(); err != nil {
 		return nil, err
@@ -79,7 +91,7 @@ func (s *Store) BeginRefetch(ctx context.Context, id schema.TableID, ranges []to
 		}
 	}
 	r.held = r.old
-	t.refetch.Store(r)
+	t.health.refetch.Store(r)
 	return r, nil
 }
 
@@ -92,15 +104,6 @@ func (t *table) mayHavePartitionsIn(f *sstable.Table, ranges []token.Range) bool
 	bytes, err := f.BytesInRanges(within)
 	return bytes > 0 || err != nil
 }
-
-// isOld reports whether an SSTable is old data of a Refetch.
-func (t *table) isOld(f *sstable.Table) bool {
-	r := t.refetch.Load()
-	return r != nil && slices.Contains(r.old, f)
-}
-
-// isSetApart reports whether an SSTable must not be merged with others.
-func (t *table) isSetApart(f *sstable.Table) bool { return f.Corruption() != nil || t.isOld(f) }
 
 // covers reports whether all keys of an SSTable lie in the Refetch's ranges.
 func (r *Refetch) covers(f *sstable.Table) bool {
@@ -143,6 +146,12 @@ func (r *Refetch) finish(ctx context.Context) error {
 		s.opts.Log.Warn("cannot keep a copy of the rows that are replaced", "table", r.Table.QualifiedName(),
 			"error", err)
 	}
+
+	// Once an old SSTable is gone, another must not end the loss by becoming readable. It may have rows whose
+	// tombstones were in the first.
+	if err := r.step(ctx, r.detachLoss); err != nil {
+		return err
+	}
 	if err := r.removeOld(ctx); err != nil {
 		return err
 	}
@@ -156,7 +165,19 @@ func (r *Refetch) finish(ctx context.Context) error {
 		}
 	}
 	return r.step(ctx, func() error {
-		return t.changeLoss(func(l *Loss) { l.Missing = token.Subtract(l.Missing, r.Ranges) })
+		return t.changeLoss(func(file *manifestFile) {
+			file.Loss.Missing = token.Subtract(file.Loss.Missing, r.Ranges)
+		})
+	})
+}
+
+// detachLoss moves the loss of the Refetch's ranges from the SSTables to the table. The caller holds filesMutex.
+func (r *Refetch) detachLoss() error {
+	loss := r.t.health.currentLoss()
+	heals := token.Subtract(r.Ranges, loss.NeedsCommand())
+	return r.t.changeLoss(func(file *manifestFile) {
+		file.Loss.add(Loss{Missing: r.Ranges, Corrupt: heals})
+		file.endLostIn(r.Ranges)
 	})
 }
 
@@ -173,7 +194,7 @@ func (r *Refetch) step(ctx context.Context, change func() error) error {
 	case r.isOvertaken:
 		return errRefetchOvertaken
 	}
-	if err := t.checkNotInDoubt(); err != nil {
+	if err := t.health.checkNotInDoubt(); err != nil {
 		return err
 	}
 	return change()
@@ -212,7 +233,7 @@ func (r *Refetch) quarantine(ctx context.Context) (err error) {
 	defer func() { err = errors.Join(err, in.Discard()) }()
 	for _, e := range exports {
 		for _, file := range e.Files {
-			if err := in.Copy(file); err != nil && !isUnreadable(err) {
+			if err := in.Copy(file); err != nil && !IsUnreadable(err) {
 				return err
 			}
 		}
@@ -328,7 +349,12 @@ func (r *Refetch) salvage(ctx context.Context, f *sstable.Table) error {
 		if len(others) == 0 {
 			return nil
 		}
-		if err := r.t.recordUnreadable(f, others); err != nil {
+
+		// The refetch may have met an outage that has nothing to do with the loss that it heals.
+		if lost.hasReadError && r.t.health.examinationOf(f).cause != causeLastingIOError {
+			return fmt.Errorf("%s has I/O errors, which may pass: %w", f.Path(), f.Corruption())
+		}
+		if err := r.t.recordDropped(f, others); err != nil {
 			return err
 		}
 		return r.keep(ctx, []*sstable.Table{f})
@@ -349,7 +375,7 @@ func (r *Refetch) choose(f *sstable.Table, reason string) (*compaction, error) {
 func (r *Refetch) Close() {
 	t := r.t
 	t.filesMutex.Lock()
-	t.refetch.Store(nil)
+	t.health.refetch.Store(nil)
 	isOpen := !t.isClosed()
 	t.filesMutex.Unlock()
 	t.releaseFiles(r.held)

@@ -19,10 +19,6 @@ func isRefused(err error) bool {
 	return refused
 }
 
-// stopPurging makes the table's compactions keep all tombstones and expired SSTables until the node restarts. Otherwise
-// a compaction that was refused would be chosen again and again, and the table would never be compacted.
-func (t *table) stopPurging() { t.purgeRefused.Store(true) }
-
 // checkChoice verifies the purge horizon of a compaction that has just been chosen from the given SSTables, and the
 // SSTables that it would drop.
 func (c *compaction) checkChoice(all []*sstable.Table) error {
@@ -53,10 +49,10 @@ func (c *compaction) checkCleanup(job *compact.Job, outputs []*sstable.Table) er
 func (t *table) discardLog(upTo commitlog.Position, gone ...*tableMemtable) error {
 	violation := t.checkDiscard(upTo, gone...)
 	err := t.store.opts.Refusals.Check(assert.DiscardCommitLog, violation, "table", t.def.Load().QualifiedName())
-	t.discardRefused.Store(err != nil)
+	t.health.discardRefused.Store(err != nil)
 	if err != nil {
 		// The records will be replayed, and must not bring back a row whose tombstone has been purged meanwhile.
-		t.stopPurging()
+		t.health.stopPurging()
 		return err
 	}
 	return t.store.log.DiscardSync(commitlog.TableID(t.id), upTo)
@@ -81,7 +77,7 @@ func (t *table) markFlushed(upTo commitlog.Position, gone ...*tableMemtable) err
 	err := t.manifest.addFlushed(nil, upTo)
 	if vfs.DiskFull(err) {
 		// The node must be able to start and to truncate. It keeps the tombstones of rows that a replay could bring back.
-		t.stopPurging()
+		t.health.stopPurging()
 		return nil
 	}
 	return err

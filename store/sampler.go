@@ -309,7 +309,7 @@ func (p *sampler) random(seed uint64) *rand.Rand {
 // read keeps its last one.
 func (p *sampler) update(ctx context.Context, t *table, c candidate, seed uint64) compact.Estimate {
 	s, f := p.store, c.file
-	if ctx.Err() != nil || t.isSetApart(f) || !f.Ref() {
+	if ctx.Err() != nil || t.health.isSetApart(f) || !f.Ref() {
 		return c.last.Estimate
 	}
 	defer t.releaseFiles([]*sstable.Table{f})

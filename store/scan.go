@@ -91,7 +91,7 @@ func (x *checksumScan) verify(ctx context.Context, t *table, name string) (int64
 	}
 	o := VerifyOptions{pace: func(bytes int) error { return x.pace(ctx, t, f, bytes) }}
 	err := s.opts.Scheduler.Do(elastic.Compaction, func() error { return o.check(f) })
-	if isUnreadable(err) {
+	if IsUnreadable(err) {
 		err = nil
 	}
 	return f.Bytes(), err

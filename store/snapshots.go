@@ -132,7 +132,7 @@ func (t *table) forSnapshot(files []*sstable.Table, cluster *snapshot.Cluster) s
 		Dirs:    t.dirs,
 		Files:   files,
 		Cluster: cluster,
-		HasLoss: !file.Loss.IsZero(),
+		HasLoss: !file.totalLoss().IsZero(),
 	}
 }
 

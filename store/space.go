@@ -102,7 +102,7 @@ func (n *spaceNeeds) add(v *view) {
 		bytes := g.memtable.Stats().Used + g.entries.UsedBytes()
 		n.flushBytes += bytes + sstableOverheadBytes
 		tableBytes += bytes
-		if g == v.active && !v.t.isUnflushable() {
+		if g == v.active && !v.t.health.isUnflushable() {
 			n.activeBytes += bytes
 		}
 	}

@@ -42,12 +42,7 @@ type table struct {
 	removals []*sstable.Removal
 
 	manifest manifest
-	refetch  atomic.Pointer[Refetch] // the one in progress, or nil; changed while holding filesMutex
-
-	// examining is held while corrupt SSTables are examined. It comes before all other locks.
-	examining lock.Mutex
-	// examined has the latest results for the SSTables that are corrupt. The map is never modified.
-	examined atomic.Pointer[map[sstable.Descriptor]examination]
+	health   tableHealth
 
 	// compactionMutex is held while compactions are paused; see pauseCompactions.
 	compactionMutex lock.Mutex
@@ -56,7 +51,6 @@ type table struct {
 	view atomic.Pointer[view]
 
 	mu         checked.Mutex // guards the fields below
-	loss       Loss          // what new views get; see publishLoss
 	running    []*compaction
 	purgeHolds []*PurgeHold // oldest first
 	// pausers counts the callers that hold or wait for compactionMutex. Background compactions do not start while it is
@@ -103,19 +97,8 @@ type table struct {
 	// changed while holding filesMutex.
 	undiscardedLog atomic.Pointer[commitlog.Position]
 
-	// unflushable is the error with which writes are refused while the table cannot be flushed, or nil; see
-	// unflushableError.
-	unflushable   atomic.Pointer[error]
-	rewriteFailed bool // see rewriteToLog; filesMutex guards it
-
 	// redefined is set from the memtable switch of a new definition until the next flush begins.
 	redefined atomic.Bool
-	// inDoubt is set if the next start may find SSTables in the table that are not in its view; see refuseInDoubt.
-	inDoubt atomic.Bool
-	// purgeRefused is set once a step has been refused after which purging is not safe; see stopPurging.
-	purgeRefused atomic.Bool
-	// discardRefused is set while the latest attempt to discard the table's commit log records was refused.
-	discardRefused atomic.Bool
 }
 
 // view is an immutable, reference-counted snapshot of a table's memtables and SSTables. (Cassandra calls it View, too.
@@ -165,7 +148,6 @@ func newTable(s *Store, def *schema.Table) *table {
 	t := &table{store: s, id: def.ID, dirs: s.opts.tableDirs(def), directory: s.tableDirectories.of(def),
 		alwaysDurable: def.Keyspace == systemKeyspace || def.View != nil}
 	t.manifest.t = t
-	t.examined.Store(&map[sstable.Descriptor]examination{})
 	t.updates.New = func() any { return new(timedUpdate) }
 	t.transactionIDs.init(t, 0)
 	t.compactionIDs.init(t, 1)
@@ -264,7 +246,7 @@ func (t *table) replaceView(make func(old *view) *view) {
 	old := t.view.Load()
 	v := make(old)
 	v.t = t
-	v.loss = t.loss
+	v.loss = t.health.currentLoss()
 	v.runs = old.runs
 	if !slices.Equal(v.files, old.files) {
 		v.runs = sstable.NewRuns(v.files)

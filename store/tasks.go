@@ -246,7 +246,7 @@ func (o VerifyOptions) check(f *sstable.Table) (err error) {
 		err = f.Verify(o.Rows)
 	}
 	switch {
-	case err != nil && !isUnreadable(err):
+	case err != nil && !IsUnreadable(err):
 	case err != nil:
 		f.ReportCorruption(err)
 		if o.Unrepair && f.RepairedAt() != 0 {

@@ -19,14 +19,18 @@ import (
 // must not stop the other tables. The table therefore refuses writes, its memtables stop counting towards the memory
 // limit, and its rows move forward in the commit log so that old segments can be recycled. It still serves reads. A
 // successful flush, TRUNCATE or DROP ends that state. See docs/design/writes.md.
+//
+// A table that awaits all its directories is unflushable too; see tableHealth.awaitedDirs.
 
 // unflushableError is the error of a flush that has failed for a reason other than I/O, even with default options. It
 // is also the error of writes to that table.
-type unflushableError struct{ cause error }
+type unflushableError struct {
+	cause  error
+	remedy string // the reason for refusing writes, and what to do
+}
 
 func (e *unflushableError) Error() string {
-	return fmt.Sprintf("%v; the table refuses writes, because its rows cannot be stored in an SSTable: run ctl flush "+
-		"to try again, or copy the rows elsewhere and TRUNCATE or DROP the table", e.cause)
+	return fmt.Sprintf("%v; the table refuses writes, because %s", e.cause, e.remedy)
 }
 
 func (e *unflushableError) Unwrap() error { return e.cause }
@@ -55,23 +59,21 @@ func withDefaultFormat(def *schema.Table) *schema.Table {
 	return &plain
 }
 
-func (t *table) isUnflushable() bool { return t.unflushable.Load() != nil }
-
 // markUnflushable makes the table refuse writes with err.
 func (t *table) markUnflushable(err error) {
-	if t.unflushable.Swap(&err) == nil {
+	if t.health.unflushable.Swap(&err) == nil {
 		t.store.opts.Log.Error("cannot flush a table, refusing writes to it", "table", t.def.Load().QualifiedName(),
 			"error", err)
 	}
 	t.store.measureUnflushable()
 }
 
-// markFlushable makes the table accept writes again. The caller holds filesMutex.
+// markFlushable makes the table accept writes again, if it has a directory for them. The caller holds filesMutex.
 func (t *table) markFlushable() {
-	if t.unflushable.Swap(nil) == nil {
+	if t.health.checkDirs(t.dirs) != nil || t.health.unflushable.Swap(nil) == nil {
 		return
 	}
-	t.rewriteFailed = false
+	t.health.rewriteFailed = false
 	t.store.opts.Log.Info("accepting writes to a table again", "table", t.def.Load().QualifiedName())
 	t.store.measureUnflushable()
 }
@@ -80,7 +82,7 @@ func (t *table) markFlushable() {
 func (s *Store) measureUnflushable() {
 	var total int64
 	for _, t := range s.sortedTables() {
-		if !t.isUnflushable() {
+		if !t.health.isUnflushable() {
 			continue
 		}
 		if v := t.acquireView(); v != nil {
@@ -107,7 +109,7 @@ func (fl *flusher) unpinLog(ctx context.Context) {
 		return // a rewrite would free next to nothing
 	}
 	for _, t := range s.sortedTables() {
-		if t.isUnflushable() && slices.Contains(ids, commitlog.TableID(t.id)) {
+		if t.health.isUnflushable() && slices.Contains(ids, commitlog.TableID(t.id)) {
 			_ = t.rewriteToLog(ctx) // it reports its errors itself
 		}
 	}
@@ -120,11 +122,11 @@ func (t *table) rewriteToLog(ctx context.Context) error {
 		return err
 	}
 	defer t.filesMutex.Unlock()
-	fault := t.unflushable.Load()
+	fault := t.health.unflushable.Load()
 	switch {
 	case t.isClosed() || fault == nil:
 		return nil
-	case t.rewriteFailed:
+	case t.health.rewriteFailed:
 		return *fault
 	}
 	defer t.store.measureUnflushable()
@@ -133,7 +135,7 @@ func (t *table) rewriteToLog(ctx context.Context) error {
 		return err
 	}
 	// Each attempt leaves a partial copy of the rows in memory, so do not repeat one that would fail again.
-	t.rewriteFailed = true
+	t.health.rewriteFailed = true
 	t.store.opts.Log.Error("cannot move the rows of a table forward in the commit log, which will keep growing; "+
 		"TRUNCATE or DROP the table", "table", t.def.Load().QualifiedName(), "error", err)
 	return *fault

@@ -183,7 +183,7 @@ func TestUnflushableTableRecovers(t *testing.T) {
 	s, def := openTiny(t, vfstest.NewMem(), nil)
 	defer s.Close()
 	must(t, put(t, s, def, 1, 1))
-	s.table(def.ID).markUnflushable(&unflushableError{fmt.Errorf("some fault")})
+	s.table(def.ID).markUnflushable(&unflushableError{cause: fmt.Errorf("some fault")})
 	if err := put(t, s, def, 2, 2); !isUnflushable(err) {
 		t.Fatalf("a write returned %v", err)
 	}

@@ -28,10 +28,12 @@ func (t *table) unlistedSSTables() (paths []string) {
 		return nil
 	}
 	found, err := t.allSSTables()
+	file, _ := t.manifest.current()
 	for _, x := range *atStart {
 		// An operator may delete whatever is returned, so it must not be a name that the table has come to use.
 		isLeft := err != nil || slices.Contains(found, x)
-		if isLeft && !t.manifest.lists(x.Descriptor) {
+		e, isListed := file.SSTables[x.Descriptor.String()]
+		if isLeft && (!isListed || e.Cause == causeAbsent) {
 			paths = append(paths, x.Dir+"/"+x.Descriptor.File(sstable.Data))
 		}
 	}

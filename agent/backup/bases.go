@@ -22,7 +22,6 @@ import (
 	"helenus/internal/elastic"
 	"helenus/internal/meta"
 	"helenus/internal/pause"
-	"helenus/internal/token"
 	"helenus/store"
 	"helenus/store/transfer"
 )
@@ -205,7 +204,7 @@ var errHealing = errors.New("corrupt blocks must first heal from the other repli
 // isHealing reports whether a table has lost only what the node fetches again without a command.
 func (u *uploader) isHealing(id schema.TableID) bool {
 	loss := u.opts.Store.Loss(id)
-	return len(loss.Stale) == 0 && len(token.Subtract(loss.Missing, loss.Corrupt)) == 0
+	return len(loss.Stale) == 0 && len(loss.NeedsCommand()) == 0
 }
 
 // uploadBases uploads the captured base backups and those that are due, whenever archiving works.

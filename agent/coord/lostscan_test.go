@@ -34,7 +34,7 @@ func TestScansGoAroundLostPartitions(t *testing.T) {
 			}
 			lose := func(i, k int) {
 				c.corruptSSTable(i, k)
-				if err := c.all[i].store.ExamineCorrupt(c.Context(), c.table("ks").ID); err != nil {
+				if err := c.all[i].store.Examine(c.Context(), c.table("ks").ID, store.OnDemand); err != nil {
 					c.Fatal(err)
 				}
 			}
@@ -108,7 +108,7 @@ func (c *nodes) loseBlock(i int, at float64) {
 	if s.Verify(c.Context(), table, store.VerifyOptions{}, func(int64) {}) == nil {
 		c.Fatalf("the SSTable of node %d is not corrupt", i)
 	}
-	if err := s.ExamineCorrupt(c.Context(), table); err != nil {
+	if err := s.Examine(c.Context(), table, store.OnDemand); err != nil {
 		c.Fatal(err)
 	}
 }

@@ -552,7 +552,7 @@ func (c *nodes) beginRefetch(i, k int) *store.Refetch {
 	c.Helper()
 	c.corruptSSTable(i, k)
 	n, table := c.all[i], c.table("ks").ID
-	if err := n.store.ExamineCorrupt(c.Context(), table); err != nil {
+	if err := n.store.Examine(c.Context(), table, store.OnDemand); err != nil {
 		c.Fatal(err)
 	}
 	refetch, err := n.store.BeginRefetch(c.Context(), table, []token.Range{token.Whole()})

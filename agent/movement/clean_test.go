@@ -103,7 +103,7 @@ func TestLateCleanedEndsRepeatedCleanup(t *testing.T) {
 				t.Error(err)
 			}
 		}}
-		m := New(Options{Self: self, Metadata: l, Store: data, Replica: replica.New(replica.Options{}),
+		m := New(Options{Self: self, Metadata: l, Store: data, Replica: replica.New(replica.Options{States: l}),
 			Log: slog.New(slog.DiscardHandler)})
 		ended := make(chan error)
 		go func() { ended <- m.Clean(t.Context(), nil, 1, nil) }()
@@ -161,7 +161,7 @@ func TestCleanupBesideEndOfMovement(t *testing.T) {
 				data := slowStore{resume: make(chan struct{}), keeps: func(kept []token.Range) { stored = kept }}
 				close(data.resume)
 				m := New(Options{Self: self, Metadata: racingLog{l, pass, pass}, Store: data, Paxos: noRounds{},
-					Replica: replica.New(replica.Options{}), Log: slog.New(slog.DiscardHandler)})
+					Replica: replica.New(replica.Options{States: l}), Log: slog.New(slog.DiscardHandler)})
 				var which func(*schema.Table) bool
 				if !selected {
 					which = func(*schema.Table) bool { return false }

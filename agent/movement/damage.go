@@ -26,7 +26,8 @@ import (
 type damage struct {
 	// missing are the ranges in which it has lost rows or Paxos state. It will discard what is left there.
 	missing []token.Range
-	// stale are those in which it lacks recent writes, or cannot open an SSTable. What it has there is still needed.
+	// stale are those in which it lacks recent writes, cannot open an SSTable, or has I/O errors that may pass.
+	// What it has there is still needed.
 	stale []token.Range
 }
 
@@ -182,7 +183,8 @@ func (e *damagedSourcesError) Error() string {
 	if e.loseWrites == "" {
 		return text + "; see ctl recover on " + damaged
 	}
-	return text + ". To take the intact copy, which may lack writes: " + e.loseWrites
+	return text + ". First see ctl recover there. If the data cannot return, take the intact copy, which may lack " +
+		"writes: " + e.loseWrites
 }
 
 // isDamage reports whether a copy has failed because a source is corrupt or has lost data.

@@ -91,6 +91,10 @@ func (x *refetch) run(ctx, stable context.Context, ranges []token.Range) error {
 		return err
 	}
 	defer old.Close()
+	if len(old.Ranges) == 0 {
+		return nil // the SSTables are readable again
+	}
+
 	if err := m.opts.Store.CheckSpaceFor(bytes + old.RewriteBytes() - x.params.creditBytes); err != nil {
 		return err
 	}

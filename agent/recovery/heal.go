@@ -19,9 +19,12 @@ import (
 )
 
 // A corrupt block heals in three steps, each of which has a controller. A read or the scan finds it. An examination
-// turns it into the loss of the partitions that it holds. A refetch then replaces those.
+// turns it into the loss of the partitions that it holds. A refetch then replaces those. The examinations go on meanwhile,
+// and end the loss if the SSTable becomes readable or returns.
 
 const (
+	// examineInterval is how often the node looks for SSTables whose next examination is due, while it has any.
+	examineInterval = 2 * time.Second
 	// healInterval is how often healing checks whether the replicas and the space that it waits for are there.
 	healInterval = 5 * time.Second
 	// healBackoffMax is the longest pause after refetches that have begun and failed.
@@ -54,26 +57,31 @@ func (s *Signal) Raise() {
 	}
 }
 
-// examine records the losses in the SSTables that are known to be corrupt.
-func (r *Recovery) examine(ctx context.Context, _ *meta.State) error {
+// examine brings the losses up to date with the SSTables that are corrupt or absent.
+func (r *Recovery) examine(ctx context.Context, u store.Urgency) error {
 	var errs []error
-	for _, t := range r.corruptTables() {
-		errs = append(errs, r.opts.Store.ExamineCorrupt(ctx, t.ID))
+	for _, t := range r.opts.Store.NeedExamination() {
+		errs = append(errs, r.opts.Store.Examine(ctx, t.ID, u))
 	}
 	return errors.Join(errs...)
 }
 
-// corruptTables returns the tables that have SSTables which are known to be corrupt.
-func (r *Recovery) corruptTables() (tables []*schema.Table) {
-	for _, f := range r.opts.Store.CorruptFiles() {
-		tables = append(tables, f.Table)
-	}
-	return slices.CompactFunc(tables, func(a, b *schema.Table) bool { return a.ID == b.ID })
+func (r *Recovery) examinePeriodically(ctx context.Context, _ *meta.State) error {
+	return r.examine(ctx, store.Periodic)
 }
 
-// corruptExpendables returns the corrupt tables whose unreadable partitions can simply be dropped.
-func (r *Recovery) corruptExpendables() []*schema.Table {
-	return slices.DeleteFunc(r.corruptTables(), func(t *schema.Table) bool { return !store.IsExpendable(t) })
+func (r *Recovery) hasNothingToExamine(*meta.State) bool {
+	return len(r.opts.Store.NeedExamination()) == 0
+}
+
+// corruptExpendables returns the tables whose unreadable partitions can simply be dropped, and will not return.
+func (r *Recovery) corruptExpendables() (tables []*schema.Table) {
+	for _, f := range r.opts.Store.CorruptFiles() {
+		if f.IsSettled && store.IsExpendable(f.Table) {
+			tables = append(tables, f.Table)
+		}
+	}
+	return slices.CompactFunc(tables, func(a, b *schema.Table) bool { return a.ID == b.ID })
 }
 
 // healable returns the ranges of a table that this node fetches again without a command: those with corrupt blocks,
@@ -96,7 +104,10 @@ type healer struct {
 	obstacle atomic.Pointer[error]
 }
 
-func (r *Recovery) hasNothingToHeal(*meta.State) bool { return r.healer.obstacle.Load() == nil }
+// hasNothingToHeal is false during a movement even for a loss that does not heal by itself; see scrubForMovement.
+func (r *Recovery) hasNothingToHeal(s *meta.State) bool {
+	return r.healer.obstacle.Load() == nil && (s.Movement == nil || len(r.opts.Store.Losses()) == 0)
+}
 
 // heal makes one attempt to heal all tables, unless it is backing off.
 func (r *Recovery) heal(ctx context.Context, _ *meta.State) error {
@@ -136,19 +147,15 @@ func (r *Recovery) healTable(ctx context.Context, t *schema.Table) error {
 	h := &r.healer
 	for {
 		ranges := r.healable(r.opts.Metadata.State(), t)
+		if err := r.scrubForMovement(ctx, t, ranges); err != nil {
+			h.backOff()
+			return err
+		}
 		if len(ranges) == 0 {
 			return nil
 		}
+
 		began, err := r.opts.Mover.Refetch(ctx, t, ranges)
-		if errors.Is(err, meta.ErrRefetchWhileMoving) {
-			// The movement may need partitions of an SSTable that only the refetch would rewrite. Each would then wait
-			// for the other.
-			if err := r.opts.Store.ScrubObstructing(ctx, t.ID); err != nil {
-				h.backOff()
-				return err
-			}
-			return err
-		}
 		if err != nil {
 			if began {
 				h.backOff()
@@ -161,6 +168,15 @@ func (r *Recovery) healTable(ctx context.Context, t *schema.Table) error {
 			return fmt.Errorf("the disk of %s keeps failing, so healing pauses; see ctl doctor", dir)
 		}
 	}
+}
+
+// scrubForMovement rewrites a table's damaged SSTables while data moves. The movement may need partitions that cannot be
+// read or streamed before that, and a refetch would wait for the movement.
+func (r *Recovery) scrubForMovement(ctx context.Context, t *schema.Table, healable []token.Range) error {
+	if r.opts.Metadata.State().Movement == nil || !r.opts.AutoHeal() {
+		return nil
+	}
+	return r.opts.Store.ScrubLost(ctx, t.ID, healable)
 }
 
 func (h *healer) backOff() {

@@ -3,7 +3,6 @@ package recovery
 import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
-	"helenus/internal/token"
 	"helenus/store"
 )
 
@@ -13,7 +12,7 @@ import (
 // The tables are named last, because gossip cuts the text after 256 bytes.
 func Notice(s *store.Store) string {
 	if tables := mayBeRestored(s); len(tables) > 0 {
-		return "SSTables are missing: run ctl recover on that node; " + restoreAdvice + ". Tables: " + names(tables)
+		return "SSTables are missing: put them back, or see ctl recover there; " + restoreAdvice + ". Tables: " + names(tables)
 	}
 	var tables []*schema.Table
 	for _, info := range s.Tables() {
@@ -24,14 +23,14 @@ func Notice(s *store.Store) string {
 	if len(tables) == 0 {
 		return ""
 	}
-	return "it ignores unlisted SSTables, which ctl tablestats on that node names: remove them, unless they are a " +
-		"deliberate restore, which ctl refresh loads. Tables: " + names(tables)
+	return "it ignores unlisted SSTables, which ctl tablestats on that node names. If they are a restore or the only " +
+		"copy of lost data, ctl refresh loads them; otherwise remove them. Tables: " + names(tables)
 }
 
 // mayBeRestored returns the user tables that lack SSTables, as after an operator has replaced those with a snapshot.
 func mayBeRestored(s *store.Store) (tables []*schema.Table) {
 	for _, l := range s.Losses() {
-		lacksFiles := len(token.Subtract(l.Missing, l.Corrupt)) > 0
+		lacksFiles := len(l.NeedsCommand()) > 0
 		if lacksFiles && l.Table.View == nil && !meta.IsSystemKeyspace(l.Table.Keyspace) {
 			tables = append(tables, l.Table)
 		}

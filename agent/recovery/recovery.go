@@ -6,6 +6,7 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -77,7 +78,9 @@ type damage struct {
 	refetch []token.Range
 	// heals is set if the node fetches all those ranges again by itself.
 	heals bool
-	stale bool // recent writes are missing
+	// mayPass is set if some are due to I/O errors that have not lasted long, and none to absent SSTables.
+	mayPass bool
+	stale   bool // recent writes are missing
 	// alone is set if this node is the only replica of some of the affected ranges.
 	alone bool
 	// down is another replica of the affected ranges that is down, or nil.
@@ -103,6 +106,7 @@ func (r *Recovery) survey(s *meta.State, keyspace string) (out []damage) {
 			if l := r.opts.Store.Loss(t.ID); !l.IsZero() {
 				d := damage{table: t, refetch: l.Missing, stale: len(l.Stale) > 0}
 				d.heals = len(l.Missing) > 0 && len(token.Subtract(l.Missing, r.healable(s, t))) == 0
+				d.mayPass = len(l.Unreadable) > 0 && len(l.NeedsCommand()) == 0
 				ranges := slices.Concat(l.Missing, l.Stale)
 				d.alone = r.isAlone(s, t, ranges)
 				d.down = r.findReplica(s, t, ranges, r.isDown)
@@ -151,7 +155,7 @@ func (r *Recovery) recover(ctx context.Context, q report.RecoverRequest, acceptL
 	if q.Keyspace != "" && s.Schema.Keyspaces[q.Keyspace] == nil {
 		return report.Errorf(report.NotFound, "Keyspace [%s] does not exist.", q.Keyspace)
 	}
-	if err := r.examine(ctx, s); err != nil {
+	if err := r.examine(ctx, store.BeforeDiscard); err != nil {
 		return err
 	}
 	var fetched []*schema.Table
@@ -180,7 +184,7 @@ func (r *Recovery) recover(ctx context.Context, q report.RecoverRequest, acceptL
 // accept drops what is unreadable of a table, and serves the rest.
 func (r *Recovery) accept(ctx context.Context, t *schema.Table) error {
 	isCorrupt := func(f store.CorruptFile) bool { return f.Table.ID == t.ID }
-	// After a restart, only the Loss shows that an SSTable is corrupt.
+	// After a refetch that was interrupted, only the Loss may show that an SSTable is corrupt.
 	if slices.ContainsFunc(r.opts.Store.CorruptFiles(), isCorrupt) || len(r.opts.Store.Loss(t.ID).Corrupt) > 0 {
 		if _, err := r.opts.Store.Scrub(ctx, t.ID, store.ScrubOptions{}, func(int64) {}); err != nil {
 			return err
@@ -268,20 +272,22 @@ func summary(accepted, fetched []*schema.Table) string {
 
 // remedy returns an error that names the command for each kind of damage, or nil if there is none.
 func (r *Recovery) remedy(all []damage) error {
+	// Whatever may bring the data back comes first, because the other remedies can destroy its last copy.
+	advice := r.returnAdvice(all)
+	all = slices.DeleteFunc(slices.Clone(all), func(d damage) bool { return d.mayPass })
+
 	var alone, healing, refetch, stale []*schema.Table
 	for _, d := range all {
 		switch {
 		case d.alone:
 			alone = append(alone, d.table)
 		case store.IsPaxos(d.table):
-			return report.Errorf(
-				report.Conflict,
-				"this node has lost state of lightweight transactions, so it must be "+
-					"replaced: stop it, empty its data, commit log and hints directories, and start it with "+
-					"replace_address_first_boot=%s. If the other replicas have lost that state too, as when all nodes "+
-					"were restored, run ctl recover --accept-loss system instead, which can undo recent transactions",
-				r.opts.Self,
-			)
+			replace := fmt.Sprintf("this node has lost state of lightweight transactions, so it must be "+
+				"replaced: stop it, empty its data, commit log and hints directories, and start it with "+
+				"replace_address_first_boot=%s. If the other replicas have lost that state too, as when all nodes "+
+				"were restored, run ctl recover --accept-loss system instead, which can undo recent transactions",
+				r.opts.Self)
+			return report.Errorf(report.Conflict, "%s", strings.Join(append(advice, replace), "; "))
 		case d.heals:
 			healing = append(healing, d.table)
 		case len(d.refetch) > 0:
@@ -290,7 +296,7 @@ func (r *Recovery) remedy(all []damage) error {
 			stale = append(stale, d.table)
 		}
 	}
-	var advice []string
+
 	if len(healing) > 0 {
 		text := "SSTables of " + names(
 			healing,
@@ -328,6 +334,44 @@ func (r *Recovery) remedy(all []damage) error {
 		return nil
 	}
 	return report.Errorf(report.Conflict, "%s", strings.Join(advice, "; "))
+}
+
+// returnAdvice says how the lost data may come back without a command.
+func (r *Recovery) returnAdvice(all []damage) (advice []string) {
+	var unreadable, absent []*schema.Table
+	var evidence string
+	for _, d := range all {
+		if len(r.opts.Store.Loss(d.table.ID).Unreadable) > 0 {
+			unreadable = append(unreadable, d.table)
+		}
+		if files, emptyDirs := r.opts.Store.AbsentFiles(d.table.ID); len(files) > 0 {
+			absent = append(absent, d.table)
+			evidence = cmp.Or(evidence, describeAbsence(files, emptyDirs))
+		}
+	}
+
+	if len(unreadable) > 0 {
+		advice = append(advice, fmt.Sprintf("SSTables of %s have I/O errors: check the disk (dmesg). This node "+
+			"serves them again as soon as they can be read, and discards nothing before the errors have lasted %.0f "+
+			"minutes", names(unreadable), store.IOErrorWait.Minutes()))
+	}
+	if len(absent) > 0 {
+		advice = append(advice, fmt.Sprintf("SSTables of %s are not in their directory (%s): if a volume is not "+
+			"mounted or the files were moved, put them back, and this node serves them again without a command. Go "+
+			"on only if they are permanently lost", names(absent), evidence))
+	}
+	return advice
+}
+
+// describeAbsence returns the best hint at what has happened to a table's absent SSTables.
+func describeAbsence(files []store.AbsentFile, emptyDirs []string) string {
+	if i := slices.IndexFunc(files, func(f store.AbsentFile) bool { return f.Obstacle != nil }); i >= 0 {
+		return fmt.Sprintf("there is a %s, but %v", files[i].Name, files[i].Obstacle)
+	}
+	if len(emptyDirs) > 0 {
+		return emptyDirs[0] + " has no SSTable at all"
+	}
+	return "such as " + files[0].Name
 }
 
 // outageAdvice returns what to do about the replicas that are down, or "" if all are up. For a lost datacenter it gives
@@ -380,7 +424,8 @@ func (r *Recovery) Controllers() []job.Controller {
 	wake := r.opts.Damage
 	return []job.Controller{
 		{Kind: "recovery", OnNode: r.endRepaired},
-		{Kind: "examine", OnNode: r.examine, Wake: wake.examine},
+		{Kind: "examine", OnNode: r.examinePeriodically, Wake: wake.examine, Interval: examineInterval,
+			Idle: r.hasNothingToExamine},
 		{Kind: "heal", OnNode: r.heal, Wake: wake.heal, Interval: healInterval, Idle: r.hasNothingToHeal},
 		{Kind: "sstable_scan", OnNode: r.scan},
 	}

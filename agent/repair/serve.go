@@ -574,7 +574,7 @@ func (r *Repairs) rounds(ctx context.Context, q *wire.Request) (wire.Message, er
 	}
 	// If the previous attempt has found a bad block, this one skips its partitions.
 	if ledger := paxosTable(r.opts.Metadata.State()); ledger != nil {
-		if err := r.opts.Store.ExamineCorrupt(ctx, ledger.ID); err != nil {
+		if err := r.opts.Store.Examine(ctx, ledger.ID, store.OnDemand); err != nil {
 			return nil, err
 		}
 	}

@@ -102,9 +102,6 @@ func (b *epochBarrier) drain(ctx context.Context) error {
 func (r *Replica) admit(planned meta.Epoch, changed func(*meta.State) meta.Epoch,
 	check func(*meta.State) error) (counter uint8, err error) {
 	counter = r.barrier.enter()
-	if r.opts.States == nil {
-		return counter, nil
-	}
 	s := r.opts.States.State()
 	if e := changed(s); planned < e {
 		err = r.stale(planned, e)
@@ -171,9 +168,6 @@ func (r *Replica) AsWrite(planned meta.Epoch, t *schema.Table, change func() err
 // because this node looks up the current tables and replicas when it replays the batch. Such a write is therefore
 // treated as current, unless this node may leave too.
 func (r *Replica) plannedIn(m *Mutation, from helenus.HostID) meta.Epoch {
-	if r.opts.States == nil {
-		return m.Epoch
-	}
 	s := r.opts.States.State()
 	if m.Epoch >= s.Epoch || s.Node(from) != nil || !s.Stays(r.opts.Self) {
 		return m.Epoch
@@ -193,11 +187,10 @@ func writersEpoch(s *meta.State) meta.Epoch { return s.WritersEpoch }
 // Confirm blocks until this node has applied epoch e, and all requests that were admitted under older metadata have
 // completed.
 func (r *Replica) Confirm(ctx context.Context, e meta.Epoch) error {
-	if r.opts.States != nil {
-		if _, err := meta.Await(ctx, r.opts.States, meta.AtLeast(e)); err != nil {
-			return err
-		}
+	if _, err := meta.Await(ctx, r.opts.States, meta.AtLeast(e)); err != nil {
+		return err
 	}
+
 	// The drain comes after the epoch has been applied. In the other order, a request could be admitted under the older
 	// metadata after the drain, and still be running when Confirm returns.
 	return r.barrier.drain(ctx)

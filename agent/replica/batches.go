@@ -150,7 +150,7 @@ func (b *StoredBatches) Found(s *meta.State, id [16]byte, began meta.WriteStart,
 // the batches can be read, because a scan could then miss and drop them.
 func (r *Replica) noteBatches(w *store.PendingWrite) {
 	isApplied := w.Err == nil || (w.SkipDropped && store.IsDropped(w.Err))
-	if isApplied && !w.Plain && r.opts.States != nil { // no batch is stored by a plain write
+	if isApplied && !w.Plain { // no batch is stored by a plain write
 		r.batches.noteWrite(r.opts.States.State(), w.Mutation)
 	}
 }

@@ -53,9 +53,6 @@ const timestampLeadMax = 3 * clockSkewMax
 
 // horizon returns the latest plausible timestamp, in microseconds. Remembered timestamps beyond it are ignored.
 func (r *Replica) horizon() int64 {
-	if r.opts.Now == nil {
-		return math.MaxInt64
-	}
 	return r.opts.Now().Add(timestampLeadMax).UnixMicro()
 }
 

@@ -315,7 +315,7 @@ const ackTimeout = 5 * time.Second
 
 // findNode returns the address of a node, and false if it is not a member.
 func (r *Replica) findNode(id helenus.HostID) (wire.Target, bool) {
-	if r.opts.States == nil || r.opts.Wire == nil {
+	if r.opts.Wire == nil {
 		return wire.Target{}, false
 	}
 	n := r.opts.States.State().Node(id)

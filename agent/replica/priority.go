@@ -9,7 +9,7 @@ import (
 // priorityOf returns how much of a full disk's headroom a write may use; see docs/design/space.md. Deletes are
 // recognized by their contents, so they count as such on every path: as hints, batches, repairs and Paxos commits.
 func (r *Replica) priorityOf(w *LocalWrite) store.WritePriority {
-	if w.Priority >= store.Deletes || r.opts.States == nil || !r.opts.Store.IsShortOfSpace() {
+	if w.Priority >= store.Deletes || !r.opts.Store.IsShortOfSpace() {
 		return w.Priority
 	}
 	if onlyDeletes(r.opts.States.State(), w.Mutation) {

@@ -330,6 +330,16 @@ func TestPurgeProtocolWithRefetches(t *testing.T) {
 	t.Logf("%d moments", len(x.moments))
 }
 
+// TestPurgeProtocolWithAbsentSSTables tries every order of events while SSTables go away, and return or are refetched.
+func TestPurgeProtocolWithAbsentSSTables(t *testing.T) {
+	testenv.NeedLong(t)
+	x := &purgeSearch{r: &rule{width: 1, code: decide(t, plainRepairs), refetches: true, absences: true}}
+	if story := x.run(); story != nil {
+		t.Errorf("a deleted row returns:\n%s", strings.Join(story, "\n"))
+	}
+	t.Logf("%d moments", len(x.moments))
+}
+
 // TestPurgeProtocolWithOtherHistories tries every order of events with lowered repairs, a discard or a load.
 // TestPurgeModel in internal/meta also tries every order of those.
 func TestPurgeProtocolWithOtherHistories(t *testing.T) {
@@ -403,6 +413,10 @@ func TestPurgeRules(t *testing.T) {
 		{"a refetch does not wait for the node's rebuild", true, rule{refetches: true, besideRebuild: true}},
 		{"a refetch lets other nodes' transfers go on", true, rule{refetches: true, carriedOn: true}},
 		{"a refetch keeps the old data (step 5)", true, rule{refetches: true, keepsOld: true, noRebuilds: true}},
+		{"a replica purges while an SSTable is absent", false,
+			rule{refetches: true, absences: true, purgesAbsent: true, noRebuilds: true}},
+		{"an SSTable returns to a range that was refetched", false,
+			rule{refetches: true, absences: true, returnsLate: true, noRebuilds: true}},
 	} {
 		if !all && !without.quick {
 			continue

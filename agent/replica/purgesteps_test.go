@@ -74,7 +74,21 @@ type moment struct {
 	wrote  bool       // W was written
 	del    bool       // D was written
 	acked  bool       // D counts: it must never be undone
+	away   absentFile
 }
+
+// absentFile is an SSTable that is missing or unreadable, and may return.
+type absentFile struct {
+	of        uint8 // replica+1, or 0 if no SSTable is absent
+	has       uint8 // rowW or oldD
+	refetched bool  // the replica has fetched the key again since
+}
+
+// lacks reports whether a replica waits for an SSTable. It then accepts writes, and shows nothing to anybody.
+func (s *moment) lacks(i int) bool { return int(s.away.of) == i+1 && !s.away.refetched }
+
+// serves reports whether a replica responds to reads, repairs and streams.
+func (s *moment) serves(i int) bool { return s.reads(i) && !s.lacks(i) }
 
 func bit(b bool) uint32 {
 	if b {
@@ -92,7 +106,7 @@ type momentKey struct {
 func (s *moment) key() (k momentKey) {
 	for i := range 3 {
 		k.replicas[i] = uint32(s.has[i])<<5 | uint32(s.saw[i])<<2 | bit(s.unsure[i])<<1 | bit(int(s.moving) == i+1)
-		k.replicas[i] |= bit(s.asked[i]) << 7
+		k.replicas[i] |= bit(s.asked[i])<<7 | bit(int(s.away.of) == i+1)<<31
 	}
 	for p := 0; p < 4; p += 2 {
 		a, b := s.late[p], s.late[p+1]
@@ -106,6 +120,7 @@ func (s *moment) key() (k momentKey) {
 	slices.Sort(k.replicas[:])
 	k.rest = uint32(s.cargo)<<9 | uint32(s.repair)<<6 | uint32(s.stamp)<<4 | bit(s.wrote)<<3 | bit(s.del)<<2 | bit(
 		s.acked)<<1 | bit(s.both)
+	k.rest |= uint32(s.away.has)<<12 | bit(s.away.refetched)<<14
 	return k
 }
 
@@ -172,7 +187,7 @@ func (s *moment) quorum() bool {
 func (s *moment) wrong() (i, j int, yes bool) {
 	for i := range 3 {
 		for j := i + 1; j < 3; j++ {
-			if s.acked && s.reads(i) && s.reads(j) && max(view(s.has[i]), view(s.has[j])) == rowW {
+			if s.acked && s.serves(i) && s.serves(j) && max(view(s.has[i]), view(s.has[j])) == rowW {
 				return i, j, true
 			}
 		}
@@ -218,6 +233,13 @@ type rule struct {
 	// refetches is no omitted rule. Replicas lose SSTables and fetch their data again, instead of being replaced.
 	refetches bool
 
+	// absences is no omitted rule, and needs refetches. An SSTable goes away, and may return instead of being refetched.
+	absences bool
+	// purgesAbsent lets a replica purge tombstones while one of its SSTables is absent.
+	purgesAbsent bool
+	// returnsLate lets an SSTable return to a range that has been refetched.
+	returnsLate bool
+
 	// noRebuilds is no omitted rule. It shows that a fault needs nothing but a client's read.
 	noRebuilds bool
 
@@ -257,7 +279,7 @@ func (r *rule) steps(s moment, emit emitter) {
 		r.bring(s, i, emit)
 		for j := range 3 {
 			p := int(view(s.has[j])) - 1
-			if !s.reads(i) || !s.reads(j) || int(view(s.has[i])) > p {
+			if !s.serves(i) || !s.serves(j) || int(view(s.has[i])) > p {
 				continue
 			}
 			if k := s.free(p, r.width); k >= 0 {
@@ -266,6 +288,9 @@ func (r *rule) steps(s moment, emit emitter) {
 				emit(t, r.say("a read of $a and $b sends read repair (", names[p], ") to $a, still under way"), i, j)
 			}
 		}
+	}
+	if r.absences {
+		r.absence(s, emit)
 	}
 	if r.refetches {
 		r.refetch(s, emit)
@@ -397,7 +422,8 @@ func (r *rule) local(s moment, i int, emit emitter) {
 		emit(t, "$a compacts row and delete together", i, 0)
 	}
 	t = s
-	if r.may(&s, i) && !r.holds(&s, i) && (h < oldDW || r.noOverlap) {
+	mayShadowAbsent := s.lacks(i) && !r.purgesAbsent
+	if r.may(&s, i) && !r.holds(&s, i) && !mayShadowAbsent && (h < oldDW || r.noOverlap) {
 		t.has[i] = uint8(bit(h >= oldDW)) // the row that was underneath
 		emit(t, "$a purges the delete", i, 0)
 	}
@@ -419,7 +445,7 @@ func (r *rule) bring(s moment, i int, emit emitter) {
 	}
 	for j := range 3 {
 		p := int(r.shows(s.has[j])) - 1
-		if i == j || s.moving > 0 || p < 0 || r.noRebuilds {
+		if i == j || s.moving > 0 || s.lacks(j) || p < 0 || r.noRebuilds {
 			continue
 		}
 		if k := s.free(p, r.width); k >= 0 {
@@ -509,7 +535,15 @@ func (r *rule) refetch(s moment, emit emitter) {
 		if isRebuilt && !r.besideRebuild {
 			continue
 		}
+		if r.absences && !s.lacks(i) { // the model without absences has the other refetches
+			continue
+		}
+
 		t := s
+		t.away = absentFile{}
+		if r.returnsLate {
+			t.away = absentFile{s.away.of, s.away.has, true}
+		}
 		for at, l := range s.late {
 			if l.where == copied && int(l.to) != i && !r.carriedOn { // the transfers of other rebuilds start over
 				t.late[at] = lateOne{}
@@ -523,6 +557,34 @@ func (r *rule) refetch(s moment, emit emitter) {
 		for _, primary := range []int{(i + 1) % 3, (i + 2) % 3} {
 			t.cargo = r.merges(&s, i, primary)
 			emit(t, "$a loses an SSTable; the others begin to send what they have", i, 0)
+		}
+	}
+}
+
+// absence has an SSTable go away or return; see docs/design/recovery.md. A refetch stands for every step that ends the
+// loss in another way: each removes the range from those to which the SSTable may return.
+func (r *rule) absence(s moment, emit emitter) {
+	if s.moving > 0 {
+		return
+	}
+
+	if s.away.of > 0 {
+		i := int(s.away.of - 1)
+		s.put(i, s.away.has)
+		s.away = absentFile{}
+		emit(s, "the SSTable of $a returns", i, 0)
+		return
+	}
+
+	for i, h := range s.has {
+		for p, what := range []uint8{rowW, oldD} {
+			if h != what && h != oldDW {
+				continue
+			}
+			t := s
+			t.away = absentFile{of: uint8(i + 1), has: what}
+			t.has[i] = h - what
+			emit(t, r.say("the SSTable of $a with the ", names[p], " goes away"), i, 0)
 		}
 	}
 }
@@ -561,7 +623,7 @@ func (r *rule) repair(s moment, emit emitter) {
 		}
 		for i := range 3 {
 			t = s
-			if s.saw[i] == nothing && (s.reads(i) || !r.refetches) {
+			if s.saw[i] == nothing && (s.serves(i) || !r.refetches) {
 				t.saw[i] = r.sees(&s, i)
 				t.compareSums()
 				emit(t, "$a makes its hashes", i, 0)
@@ -669,7 +731,7 @@ func (s *moment) compareSums() {
 // may ask any replica that has not returned them, which includes every choice and order of the code.
 func (r *rule) listLeaves(s moment, emit emitter) {
 	for i, sum := range s.saw {
-		if sum == absent || s.asked[i] {
+		if sum == absent || s.asked[i] || s.lacks(i) {
 			continue
 		}
 		t := s
@@ -728,7 +790,7 @@ func (r *rule) compareLeaves(s *moment) {
 // digest. The model lets the replicas respond at any times and in any order, which includes reading ahead.
 func (r *rule) readRows(s moment, emit emitter) {
 	for i, hash := range s.saw {
-		if s.asked[i] {
+		if s.asked[i] || s.lacks(i) {
 			continue
 		}
 		t := s

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
@@ -250,10 +251,6 @@ func (r *Replica) newServedRead() *servedRead {
 
 // serveRead runs the command of a ReadRequest and responds to it.
 func (r *Replica) serveRead(q *wire.Request) {
-	if r.opts.States == nil {
-		q.Fail(Failed(ReasonSchema, "this node has no cluster metadata"))
-		return
-	}
 	state := r.opts.States.State()
 	s := r.newServedRead()
 	s.request, s.state = q, state
@@ -351,7 +348,28 @@ func (s *servedRead) ReadDone(err error) {
 		return
 	}
 	s.r.opts.Store.NoteScan(s.command, s.answer.Rows, s.answer.TombstoneCount, err)
+
+	if s.command.Keys == nil && store.IsUnreadable(err) && s.r.ctx.Err() == nil {
+		s.r.wg.Go(func() {
+			defer s.r.opts.Panics.Contain("replica")
+			s.finish(s.locateDamage(err))
+		})
+		return
+	}
 	s.finish(err)
+}
+
+// locateDamage turns the error of a scan that has met a bad block into a *store.LossError, which says where the loss
+// begins. Without that, the coordinator would give up this replica for the whole range, and bad blocks on two replicas
+// would leave no quorum. It returns the same error if the examination takes too long.
+func (s *servedRead) locateDamage(readErr error) error {
+	// The coordinator needs the other half of the time to ask another replica.
+	ctx, cancel := context.WithTimeout(s.r.ctx, s.request.TimeLeft()/2)
+	defer cancel()
+
+	data := s.r.opts.Store
+	_ = data.Examine(ctx, s.command.Table.ID, store.OnDemand) // the node's recovery repeats it, and reports its errors
+	return cmp.Or(data.CheckComplete(s.command), readErr)
 }
 
 // Responses returns the pool that pays for responses to coordinators. It may be nil.

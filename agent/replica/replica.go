@@ -58,11 +58,11 @@ type Options struct {
 	ScannedRowsMax int
 	// StartedMicros is when this node was started, by its clock.
 	StartedMicros int64
-	// Now returns the cluster's time. If it is nil, no timestamp counts as being in the future.
+	// Now returns the cluster's time. If it is nil, the machine's clock is used.
 	Now func() time.Time
 
 	// States provides the metadata that has been applied to the store. Fetcher is notified when another node has a
-	// newer epoch, and must not block. Both are nil if the Replica is not part of a cluster.
+	// newer epoch, and must not block. States is required, because every check of a request depends on it.
 	States  meta.Source
 	Fetcher meta.Fetcher
 	Panics  *assert.Panics // recovers from panics in requests; if nil, a panic crashes the node
@@ -135,6 +135,11 @@ type queuedRead struct {
 
 // New returns a Replica and starts its reader goroutines. Close stops them.
 func New(opts Options) *Replica {
+	assert.That(opts.States != nil, "replica: Options.States is nil")
+
+	if opts.Now == nil {
+		opts.Now = time.Now
+	}
 	opts.Log = cmp.Or(opts.Log, slog.New(slog.DiscardHandler))
 	ctx, stop := context.WithCancel(context.Background())
 	r := &Replica{opts: opts, ctx: ctx, stop: stop, batches: newStoredBatches(batchScopesMax)}

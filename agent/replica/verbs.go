@@ -24,10 +24,6 @@ func (r *Replica) Verbs() []wire.Verb { return append(r.writeVerbs(), r.readVerb
 
 // Run resumes parked requests when the metadata that they wait for arrives, until ctx is done.
 func (r *Replica) Run(ctx context.Context) error {
-	if r.opts.States == nil {
-		<-ctx.Done()
-		return nil
-	}
 	for {
 		changed := r.opts.States.Changed()
 		r.parked.release(r)
@@ -49,7 +45,7 @@ func (r *Replica) AtEpoch(e meta.Epoch, q *wire.Request, run func(*wire.Request)
 // node's metadata is older, the request is parked until epoch e arrives or the request's deadline passes. run must end
 // the request.
 func (r *Replica) atEpoch(e meta.Epoch, q *wire.Request, run func(*Replica, *wire.Request)) {
-	if r.opts.States == nil || e <= r.opts.States.State().Epoch {
+	if e <= r.opts.States.State().Epoch {
 		run(r, q)
 		return
 	}

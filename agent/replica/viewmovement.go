@@ -56,7 +56,7 @@ func (v *viewedWrite) relayIfMoving(base *schema.Table, key, update []byte) {
 // isOldCommit reports whether an update is that of a Paxos round with old data. Like a hint, a relay could deliver it
 // after its tombstones have been purged.
 func (v *viewedWrite) isOldCommit(base *schema.Table, key, update []byte) bool {
-	if !v.w.Stamp.PaxosCommit || v.r.opts.Now == nil {
+	if !v.w.Stamp.PaxosCommit {
 		return false
 	}
 	return !ObsoleteCells(v.state, base.ID, key).IsRecent(OldestIn(v.state, base.ID, update), v.r.opts.Now().Unix())

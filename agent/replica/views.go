@@ -86,7 +86,7 @@ type viewedUpdate struct {
 // newViewedWrite prepares a write whose tables have views. It returns nil if none of them
 // has.
 func (r *Replica) newViewedWrite(w *LocalWrite, deadline time.Time) (*viewedWrite, error) {
-	if r.views == nil || r.opts.States == nil || w.noViews {
+	if r.views == nil || w.noViews {
 		return nil, nil
 	}
 	s := r.opts.States.State()

@@ -153,12 +153,12 @@ func (r *Replica) applyWrite(w *LocalWrite) {
 		return
 	}
 	// A commit can carry the rows of a much older round. If their tombstones have been purged, they would return.
-	if w.Stamp.PaxosCommit && r.opts.States != nil {
+	if w.Stamp.PaxosCommit {
 		r.holdPurging(w)
 		// The State is read after the hold was taken, so it has every repair that the held horizon depends on.
 		w.Mutation = FilterCommit(r.opts.States.State(), w.Mutation)
 	}
-	if w.Began.Millis != 0 && r.opts.States != nil {
+	if w.Began.Millis != 0 {
 		var refused int
 		// The State is read inside the barrier, so a repair that it does not show yet waits for this write. Otherwise
 		// the write could be applied after that repair has hashed the partition.

@@ -89,6 +89,13 @@ func (t *Table) VerifyChecksums(pace func(bytes int) error) error {
 	return t.verifyComponents(t.components(), pace)
 }
 
+// Evict asks the kernel to drop the SSTable's files from the page cache, so that a check reads them from the device.
+func (t *Table) Evict() {
+	for _, c := range t.components() {
+		vfs.Evict(t.o.FS, t.files.path(c))
+	}
+}
+
 // HasCorruptChecksums reports whether Checksums.db is corrupt, although Open has accepted it.
 func (t *Table) HasCorruptChecksums() bool { return errors.Is(t.files.verifyChecksums(), ErrCorrupt) }
 

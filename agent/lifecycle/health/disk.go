@@ -3,7 +3,9 @@ package health
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -216,7 +218,10 @@ func policyFor(cfg *config.Config, d diskTrouble) string {
 		}
 		return policy
 	}
-	if len(d.corrupt) > 0 {
+
+	// The policy has been applied to the others before the restart. They could never heal if it were applied again.
+	isNew := func(f store.CorruptFile) bool { return !errors.Is(f.Err, store.ErrFailedEarlier) }
+	if slices.ContainsFunc(d.corrupt, isNew) {
 		switch policy {
 		case config.FailureStopParanoid:
 			return config.FailureStop

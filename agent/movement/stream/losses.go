@@ -60,7 +60,7 @@ func (s *Stream) Losses(ctx context.Context, from wire.Target, tables ...schema.
 func (s *Stream) losses(ctx context.Context, q *wire.Request) (wire.Message, error) {
 	response := &lossesResponse{}
 	for _, id := range q.Message.(*lossesRequest).Tables {
-		if err := s.opts.Store.ExamineCorrupt(ctx, id); err != nil {
+		if err := s.opts.Store.Examine(ctx, id, store.OnDemand); err != nil {
 			return nil, err
 		}
 		response.Losses = append(response.Losses, s.opts.Store.Refused(id))
