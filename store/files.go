@@ -115,7 +115,9 @@ func (t *table) openFiles(epoch uint64, unknown unknownGeneration) error {
 	if now, _ := t.manifest.current(); !now.totalLoss().IsZero() {
 		t.publishLoss()
 	}
-	if len(t.health.currentLoss().Absent) > 0 {
+
+	// A restore writes the rows of a staged table again; see StagedDirMissing.
+	if len(t.health.currentLoss().Absent) > 0 && !t.isStaged() {
 		t.awaitDirs(emptyDirs)
 	}
 	if err := t.renewCounterIDIfNewer(unlisted, file.Sequence); err != nil {

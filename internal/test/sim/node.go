@@ -17,6 +17,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing/synctest"
 	"time"
 
@@ -52,8 +53,10 @@ type Node struct {
 	diskError  error    // returned by the next diskFails mutating operations
 	diskFails  int
 	failsOnly  string // if not empty, only operations that mention it fail
-	capacity   int64  // capacity before SetDiskFull; 0 if the disk is not full
-	filled     bool   // the disk has been full at some point, so a start may fail for lack of space
+	// failsReads makes the reads of SSTables fail, as during a failover of network storage.
+	failsReads atomic.Bool
+	capacity   int64 // capacity before SetDiskFull; 0 if the disk is not full
+	filled     bool  // the disk has been full at some point, so a start may fail for lack of space
 	lost       bool
 	// requestedLife is the number of the last incarnation that Sim.Restart was asked for.
 	requestedLife int
@@ -350,6 +353,10 @@ func (l *incarnation) fs(disk *vfstest.Mem) vfs.FS {
 		return disk
 	}
 	return vfstest.NewFaulty(disk, func(op vfstest.Op) (fault vfstest.Fault) {
+		if n.failsReads.Load() && op.Kind == vfstest.OpRead && strings.Contains(op.Name, "-big-") {
+			fault.Err = syscall.EIO
+			return fault
+		}
 		if l.dead.Load() || (!op.Mutates() && n.sim.instantReads.Load()) {
 			return fault
 		}

@@ -125,6 +125,9 @@ func newTrial(seed uint64, forced string) *trial {
 	if x.isAboutCarelessness() {
 		x.layout.Nodes = 4
 	}
+	if x.forced == combinations && x.combination().operation.name != "move" {
+		x.layout.Settings = withSettings(x.layout.Settings, "num_tokens", "4") // so that streams have gaps
+	}
 	x.layout.Managed = x.has(managedCertificates)
 	if x.forced == schemaChanges && !x.has("decommission") {
 		x.layout.Nodes = 4
@@ -159,6 +162,9 @@ func (x *trial) choose(o option) bool {
 	if x.forced == liveness {
 		o.percent = percentBesideLiveness(o)
 	}
+	if x.forced == combinations {
+		o.percent = x.combination().percentOf(o)
+	}
 	if x.forced == yearOfFailures {
 		o.percent = percentInYear(o)
 	}
@@ -190,8 +196,11 @@ func (x *trial) run(r *testCluster) {
 	if x.has(liveness) {
 		x.endure()
 	}
+	if x.forced == combinations {
+		x.combine()
+	}
 	x.finish()
-	if x.has(backedUp) && x.forced == "" && !x.t.Failed() {
+	if x.has(backedUp) && (x.forced == "" || x.forced == combinations) && !x.t.Failed() {
 		x.checkBackup()
 	}
 }

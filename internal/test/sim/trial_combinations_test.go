@@ -1,0 +1,394 @@
+package sim
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"helenus"
+	"helenus/internal/adminapi/report"
+	placement "helenus/internal/ring"
+	"helenus/internal/test/testenv"
+	"helenus/internal/vfs"
+)
+
+// TestCombinations lets one fault hit the nodes that take part in one operation. Every run has all kinds of table:
+// plain, indexed, with a view, with counters, with lightweight transactions and with time windows. The operation must
+// end and the nodes must heal without a command, except where the docs name one, and the trial's checks must then pass.
+//
+// Consecutive seeds go through all pairs of an operation and a fault, and each prints its own. The rest is random.
+func TestCombinations(t *testing.T) {
+	testenv.Slow(t)
+	all := uint64(len(combinedOperations()) * len(combinedFaults()))
+	eachSeed(t, testenv.ShortSeedList(3, all), func(t *testing.T, seed uint64) {
+		x := newTrial(seed, combinations)
+		inCluster(t, seed, x.layout, x.run)
+	})
+}
+
+const combinations = "combinations"
+
+// combination is what one seed of TestCombinations covers.
+type combination struct {
+	*trial
+	operation combinedOperation
+	fault     combinedFault
+
+	hitsReceivers bool
+	victims       []*Node
+	job           report.Job // of the operation, if it has one
+	actor         *Node      // the node that runs the operation
+}
+
+type combinedOperation struct {
+	name          string
+	needsBackup   bool
+	start, finish func(c *combination) // either may be nil
+}
+
+type combinedFault struct {
+	name       string
+	victimsMax int
+	// inject returns when the fault is over, unless only healing can end it.
+	inject func(c *combination)
+}
+
+func combinedOperations() []combinedOperation {
+	return []combinedOperation{
+		{name: "decommission", start: (*combination).startDecommission, finish: (*combination).finishDecommission},
+		{name: "none"},
+		{name: "replacement", start: (*combination).startReplacement, finish: (*combination).finishReplacement},
+		{name: "join", start: func(c *combination) { c.actor = c.addNode("dc1") }},
+		{name: "move", start: (*combination).startMove},
+		{name: "higher factor", start: (*combination).raiseFactor},
+		{name: "repair", start: (*combination).startRepair, finish: (*combination).finishRepair},
+		{name: "backup", needsBackup: true, start: (*combination).startBackup, finish: (*combination).finishBackup},
+		{name: "restore", needsBackup: true, start: (*combination).startRestore, finish: (*combination).finishRestore},
+	}
+}
+
+func combinedFaults() []combinedFault {
+	return []combinedFault{
+		{name: "bad blocks", victimsMax: 2, inject: (*combination).flipBits},
+		{name: "absent files", victimsMax: 1, inject: (*combination).moveFilesAway},
+		{name: "passing I/O errors", victimsMax: 2, inject: (*combination).failReads},
+		{name: "kill", victimsMax: 1, inject: func(c *combination) { c.crash(c.victims[0], 3*time.Second) }},
+		{name: "dead node", victimsMax: 1, inject: (*combination).stayDown},
+		{name: "full disk", victimsMax: 1, inject: (*combination).fillDisk},
+	}
+}
+
+// combination returns the seed's pair. The first seeds have different operations and different faults.
+func (x *trial) combination() *combination {
+	operations, faults := combinedOperations(), combinedFaults()
+	n, m := uint64(len(operations)), uint64(len(faults))
+	i := x.seed % (n * m)
+	return &combination{trial: x, operation: operations[i%n], fault: faults[(i%n+i/n)%m]}
+}
+
+// percentOf returns the percentage of the seeds that have a feature or a fault of TestFeaturesUnderFaults.
+func (c *combination) percentOf(o option) int {
+	if o.name == backedUp && c.operation.needsBackup {
+		return 100
+	}
+	return map[string]int{"indexes": 100, "views": 100, "counters": 100, transactions: 100, "batches": 100, "TTLs": 100,
+		"hints": 50, managedCertificates: 15}[o.name]
+}
+
+// scannedRows is the size of ks.scanned, whose SSTables have enough chunks for two nodes to lose different partitions.
+const scannedRows = 300
+
+func (x *trial) combine() {
+	c := x.combination()
+	c.prepare()
+
+	// The streams are slow, so that the fault comes before most of them.
+	c.throttle("1KiB/s")
+	c.actor = c.anyNode()
+	if c.operation.start != nil {
+		c.operation.start(c)
+	}
+	c.chooseVictims()
+	c.throttle("64MiB/s")
+	fmt.Printf("=== NOTE seed %d covers %s with %s on %s\n", c.seed, c.operation.name, c.fault.name, c.describeVictims())
+
+	c.fault.inject(c)
+	c.calmDown()
+	if c.operation.finish != nil && !c.t.Failed() {
+		c.operation.finish(c)
+	}
+	c.awaitStable(5 * time.Minute)
+	c.checkHealed()
+}
+
+func (c *combination) prepare() {
+	c.define("ALTER TABLE ks.r WITH compaction = {'class': 'TimeWindowCompactionStrategy'}",
+		"CREATE TABLE ks.scanned (k text PRIMARY KEY, v int) WITH "+
+			"compression = {'class': 'LZ4Compressor', 'chunk_length_in_kb': 1}",
+		"CREATE MATERIALIZED VIEW ks.scanned_by_value AS SELECT * FROM ks.scanned "+
+			"WHERE v IS NOT NULL AND k IS NOT NULL PRIMARY KEY (k, v)")
+	c.insertKeys("ks.scanned", scannedRows)
+	c.RunFor(5 * time.Second)
+
+	for _, n := range c.nodes {
+		c.mustCtl(n, "flush")
+		c.mustCtl(n, "compact ks scanned")
+	}
+}
+
+// chooseVictims chooses among the sources or the receivers of the movement, or else among all nodes.
+func (c *combination) chooseVictims() {
+	candidates := slices.Clone(c.nodes)
+	c.hitsReceivers = c.draw("role", 2) == 0
+	isMoving := func() bool { return c.nodes[0].State().Schema != nil && c.otherRing() != nil }
+	if c.RunUntil(10*time.Second, isMoving) {
+		c.RunFor(2 * time.Second) // the receivers get some writes
+		candidates = c.participants()
+	}
+
+	c.Rand().Shuffle(len(candidates), func(i, j int) { candidates[i], candidates[j] = candidates[j], candidates[i] })
+	c.victims = candidates[:min(len(candidates), 1+c.draw("victims", c.fault.victimsMax))]
+	for _, n := range c.victims {
+		c.weak[n.HostID()] = true
+		c.try(n, "/flush", "{}")
+	}
+	c.RunFor(500 * time.Millisecond)
+}
+
+func (c *combination) otherRing() *placement.Placement {
+	return c.nodes[0].State().Placement("ks").OtherRing()
+}
+
+// participants returns the nodes that gain a range of ks, or those that have one which another gains.
+func (c *combination) participants() (nodes []*Node) {
+	next := c.otherRing()
+	if next == nil {
+		return slices.Clone(c.nodes)
+	}
+
+	for _, before := range c.nodes[0].State().Placement("ks").Ranges() {
+		for _, after := range next.Ranges() {
+			sources := c.nodesOf(before.Replicas)
+			receivers := slices.DeleteFunc(c.nodesOf(after.Replicas), func(n *Node) bool {
+				return slices.Contains(sources, n)
+			})
+			switch {
+			case !before.Range.Intersects(after.Range) || len(receivers) == 0:
+			case c.hitsReceivers:
+				nodes = append(nodes, receivers...)
+			default:
+				nodes = append(nodes, sources...)
+			}
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(c.nodes), func(n *Node) bool { return !slices.Contains(nodes, n) })
+}
+
+func (c *combination) describeVictims() string {
+	role := "node"
+	switch {
+	case c.otherRing() != nil && c.hitsReceivers:
+		role = "receiver"
+	case c.otherRing() != nil:
+		role = "source"
+	}
+	return fmt.Sprintf("%d %s(s)", len(c.victims), role)
+}
+
+// checkHealed has every node read all its SSTables, and waits until none has a loss.
+func (c *combination) checkHealed() {
+	for _, n := range c.nodes {
+		c.try(n, "/settings", `{"name": "sstable_scan_interval", "value": "3s"}`)
+	}
+	c.RunFor(8 * time.Second)
+
+	c.eventually("the nodes have not healed", func() error {
+		if i := slices.IndexFunc(c.nodes, c.hasLoss); i >= 0 {
+			return errors.New(c.nodes[i].name + ": " + tail(c.nodes[i].Log()))
+		}
+		return nil
+	})
+	for _, n := range c.nodes {
+		c.try(n, "/settings", `{"name": "sstable_scan_interval", "value": "0s"}`)
+	}
+
+	c.awaitRecovery()
+	c.wantsKeys("ks.scanned", helenus.All, scannedRows)
+	c.wantsKeys("ks.scanned_by_value", helenus.All, scannedRows)
+}
+
+func (c *combination) startDecommission() { c.try(c.actor, "/decommission", "{}") }
+
+func (c *combination) finishDecommission() { c.decommission(c.actor) }
+
+func (c *combination) startMove() {
+	c.try(c.actor, "/move", fmt.Sprintf(`{"to": ["%d"]}`, c.Rand().Int64()-c.Rand().Int64()))
+}
+
+func (c *combination) raiseFactor() { c.try(c.actor, "/replication", c.replicationRequest(4)) }
+
+func (c *combination) startReplacement() {
+	c.actor = c.destroyAndSupply(c.actor)
+	c.RunUntil(2*time.Minute, func() bool { return c.otherRing() != nil })
+}
+
+// finishReplacement follows the advice for a range that has lost two of its replicas. No other fault may need it.
+func (c *combination) finishReplacement() {
+	if c.fault.name != "bad blocks" || c.RunUntil(time.Minute, c.nothingMoves) {
+		return
+	}
+
+	status := c.mustCtl(c.nodes[0], "movement")
+	c.wantsAdvice(status, "First see ctl recover", "ctl bootstrap resume --lose-writes")
+	c.mustCtl(c.nodes[0], "bootstrap resume --lose-writes")
+}
+
+func (c *combination) startRepair() { c.job = c.try(c.actor, "/repair", `{"keyspace": "ks"}`) }
+
+// finishRepair repeats the repair, which may have failed, once the nodes have healed.
+func (c *combination) finishRepair() {
+	c.checkHealed()
+	c.runJob(c.actor, "/repair", `{"keyspace": "ks"}`, "")
+}
+
+func (c *combination) startBackup() { c.try(c.actor, "/backup/now", "{}") }
+
+func (c *combination) finishBackup() {
+	c.checkHealed()
+	c.runJob(c.actor, "/backup/now", "{}", "")
+	c.noteEvent()
+}
+
+// startRestore restores ks.scanned in place, after its rows have been deleted.
+func (c *combination) startRestore() {
+	c.runJob(c.actor, "/backup/now", "{}", "")
+	r := restoring{c.testCluster}
+	at := r.point()
+	for i := range 10 {
+		c.must(c.actor, helenus.All, fmt.Sprintf("DELETE FROM ks.scanned WHERE k = 'k%d'", i))
+	}
+	c.RunFor(archiveSeconds * time.Second)
+
+	r.start(report.RestoreRequest{Keyspace: "ks", Table: "scanned", Time: at, Key: c.key})
+}
+
+func (c *combination) finishRestore() { restoring{c.testCluster}.ends("/restore", report.Done, "") }
+
+var userSSTableFile = regexp.MustCompile(`^/data/ks/(\w+)-\w+/\w+-\d+-big-[\w.]+$`)
+
+// userFiles returns the files of a node's SSTables in ks.
+func (c *combination) userFiles(n *Node) []string {
+	return slices.DeleteFunc(everyFile(c.t.(*testing.T), n.Disk(), "/data/ks"),
+		func(name string) bool { return !userSSTableFile.MatchString(name) })
+}
+
+// flipBits corrupts all tables. Two victims must not lose the same partitions, so they share the small tables, and
+// lose opposite ends of ks.scanned.
+func (c *combination) flipBits() {
+	for i, n := range c.victims {
+		for _, name := range c.userFiles(n) {
+			table := userSSTableFile.FindStringSubmatch(name)[1]
+			info, err := n.Disk().Stat(name)
+			if !strings.HasSuffix(name, "-Data.db") || err != nil || info.Size == 0 {
+				continue
+			}
+
+			switch {
+			case table == "scanned" && len(c.victims) == 1:
+				c.flipBitAt(n, name, 0.5)
+			case table == "scanned" && info.Size > 1<<10:
+				c.flipBitAt(n, name, 0.99*float64(i))
+			case table != "scanned" && c.draw(table, len(c.victims)) == i:
+				c.flipBitAt(n, name, c.Rand().Float64())
+			}
+		}
+		c.mustCtl(n, "invalidatecache chunk")
+	}
+
+	// Each partition still has a quorum, unless one replica is missing anyway, or the table is being replaced.
+	if name := c.operation.name; name == "none" || name == "repair" || name == "backup" {
+		c.wantsKeys("ks.scanned", helenus.Quorum, scannedRows)
+	}
+}
+
+// moveFilesAway starts a node once without all or some of its SSTables. They return while it runs, or before its next
+// start.
+func (c *combination) moveFilesAway() {
+	n := c.victims[0]
+	c.stop(n)
+	away := map[string][]byte{}
+	takesAll := c.draw("all files", 2) == 0
+	for _, name := range c.userFiles(n) {
+		sstable, _, _ := strings.Cut(name, "-big-")
+		if takesAll || c.draw(sstable, 2) == 0 {
+			away[name], _ = vfs.ReadFile(n.Disk(), name, 1<<30)
+			c.removeFiles(n, name)
+		}
+	}
+
+	c.Restart(n)
+	c.RunFor(20 * time.Second)
+	if c.hasLoss(n) {
+		c.wantsAdvice(c.failingCtl(n, "recover"), "put them back")
+	}
+
+	isStopped := c.draw("returns at a start", 2) == 0
+	if isStopped {
+		c.kill(n)
+	}
+	for _, name := range slices.Sorted(maps.Keys(away)) {
+		_ = vfs.WriteFile(n.Disk(), name, away[name]) // its table may have been dropped by a restore
+	}
+	if isStopped {
+		c.Restart(n)
+	}
+	c.wantsNothingRefetched()
+}
+
+func (c *combination) failReads() {
+	for _, n := range c.victims {
+		n.failsReads.Store(true)
+		c.mustCtl(n, "invalidatecache chunk")
+		c.try(n, "/verify", `{"keyspace": "ks"}`)
+	}
+	c.RunFor(3*time.Second + c.upTo(30*time.Second))
+
+	for _, n := range c.victims {
+		if c.hasLoss(n) {
+			advice := c.failingCtl(n, "recover")
+			if !strings.Contains(advice, "have I/O errors") || strings.Contains(advice, "--") {
+				c.Errorf("the advice must name the errors, and no flag: %s", advice)
+			}
+		}
+		n.failsReads.Store(false)
+	}
+	c.wantsNothingRefetched()
+}
+
+// wantsNothingRefetched waits until the victims serve again, which they must do with their own SSTables.
+func (c *combination) wantsNothingRefetched() {
+	c.RunFor(5 * time.Second)
+	c.awaitHealed(c.victims...)
+
+	for _, n := range c.victims {
+		if log := n.Log(); strings.Contains(log, "fetched lost data") || strings.Contains(log, "scrub rewrote") {
+			c.Errorf("%s has discarded intact data:\n%s", n.name, tail(log))
+		}
+	}
+}
+
+func (c *combination) stayDown() {
+	c.crashes++
+	c.die(c.victims[0])
+	c.RunFor(30 * time.Second)
+	c.Restart(c.victims[0])
+}
+
+func (c *combination) fillDisk() {
+	c.inject(c.victims, Fault{Kind: FullDisk, At: c.Elapsed(), For: 20 * time.Second})
+}
