@@ -7,8 +7,8 @@ import (
 	"helenus/internal/cql/types"
 )
 
-// FormatKey formats a partition key as Cassandra's tools do. ParseKey is its inverse, except for tuples and user
-// types.
+// FormatKey formats a partition key as Cassandra's tools do. ParseKey is its inverse, except for some keys that
+// nest a tuple or user type in another type, or combine it with other columns.
 func (t *Table) FormatKey(key []byte) string {
 	var texts [][]byte
 	for i, part := range types.SplitKey(nil, key, len(t.PartitionKey)) {
@@ -37,6 +37,9 @@ func (t *Table) ParseKey(text string) ([]byte, error) {
 		of := t.PartitionKey[i].Type
 		if of.IsCollection() || of.Kind == types.Vector {
 			of = types.Native(types.Blob)
+		}
+		if of.Kind == types.UDT {
+			of = types.TupleOf(of.Elems...) // it has the same encoding
 		}
 		v, err := of.ParseBare(p)
 		if err != nil {
