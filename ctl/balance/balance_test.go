@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -196,6 +197,38 @@ func TestRunRejectsLeave(t *testing.T) {
 		&datadriven.TestData{Input: "balance run --leave 10.0.0.7 --dry-run"}); !strings.Contains(out,
 		"use ctl decommission to remove them") {
 		t.Errorf("output of run --leave = %q, want a pointer to ctl decommission", out)
+	}
+}
+
+// interruptingWriter cancels a command when it prints something, as an operator does with Ctrl-C.
+type interruptingWriter struct {
+	text   strings.Builder
+	cancel context.CancelFunc
+}
+
+func (w *interruptingWriter) Write(p []byte) (int, error) {
+	w.cancel()
+	return w.text.Write(p)
+}
+
+func TestRunInterruptedWhilePlanning(t *testing.T) {
+	member := func(address, token string) report.Member {
+		return report.Member{Address: address, Liveness: report.Up, Movement: report.Normal, Tokens: []string{token}}
+	}
+	node := &ringNode{
+		ring:    report.Ring{Members: []report.Member{member("10.0.0.1", "1"), member("10.0.0.2", "2")}},
+		cluster: report.Cluster{Partitioner: "Murmur3Partitioner"},
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	stderr := &interruptingWriter{cancel: cancel}
+
+	code := cli.Run(ctx, cli.Env{Args: []string{"balance", "run"}, Out: io.Discard, Err: stderr,
+		Dial: func(string) operation.Node { return node }}, Module())
+	const want = "Planning the moves for 2 nodes; nothing is moved until the plan is printed.\n" +
+		"ctl: interrupted while planning; nothing was moved\n"
+	if got := stderr.text.String(); code != cli.ExitUsage || got != want {
+		t.Errorf("exit code %d and %q, want 1 and %q", code, got, want)
 	}
 }
 

@@ -203,7 +203,8 @@ func (b *balancing) asksFor(run *report.Balancing, o *runOptions) bool {
 func (b *balancing) planAndStart(
 	cmd *cobra.Command, o *runOptions, start func(context.Context, *balance.Ring, *balance.Plan) error,
 ) error {
-	return b.withRing(cmd, func(ctx context.Context, ring *balance.Ring) error {
+	isStarted := false
+	err := b.withRing(cmd, func(ctx context.Context, ring *balance.Ring) error {
 		if b.file != nil {
 			b.goal = b.planFor(ring).Goal
 		}
@@ -213,6 +214,10 @@ func (b *balancing) planAndStart(
 			return err
 		}
 		o.request.Goal = string(goal)
+		if b.c.Output == "table" && b.file == nil && !o.dryRun {
+			fmt.Fprintf(b.c.Err, "Planning the moves for %s; nothing is moved until the plan is printed.\n",
+				plural(len(ring.Nodes), "node"))
+		}
 		p, err := cli.Interruptible(ctx, func() (*balance.Plan, error) { return b.planToRun(ring) })
 		if err != nil {
 			return err
@@ -230,8 +235,13 @@ func (b *balancing) planAndStart(
 				return err
 			}
 		}
+		isStarted = true
 		return start(ctx, ring, p)
 	})
+	if err != nil && !isStarted && cmd.Context().Err() != nil {
+		return cli.Errorf("interrupted while planning; nothing was moved")
+	}
+	return err
 }
 
 // confirmMiss asks whether to run a plan that misses its goal.
