@@ -281,9 +281,12 @@ func compareWithNodetool(t *testing.T, c *peer.Cassandra, login string, live fun
 		}
 		return outputs
 	}
-	input := strings.ReplaceAll(login+strings.Join(tourReports(), "\n"+login), "~", "")
+	nodetool := c.NodetoolSession(t)
 	before := all()
-	theirs := strings.Split(c.Java(t, "testdata/cassandra/Nodetool.java", input), "\f")
+	var theirs []string
+	for _, line := range tourReports() {
+		theirs = append(theirs, nodetool.Run(strings.Fields(login+strings.TrimPrefix(line, "~"))...).Stdout)
+	}
 	after := all()
 	numbers := regexp.MustCompile(` *(\d[\d.]*( bytes| KiB)?|NaN) *`) // the padding depends on the number
 	shape := func(line string) string { return numbers.ReplaceAllString(line, "#") }
