@@ -15,6 +15,7 @@
 package job
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -106,6 +107,8 @@ type entry struct {
 	shown    float64 // the largest share of the work that was reported as done
 	stopped  bool    // Cancel was called
 	retried  bool    // a Controller runs the job again after an error; see Continue
+	// duplicates are the IDs of the jobs of the same kind and request that were running when this one started.
+	duplicates []string
 	// ended is closed when the job has ended with the result err. It is nil for the jobs of earlier processes.
 	ended chan struct{}
 	err   error
@@ -144,6 +147,21 @@ func (p *Progress) Waiting(w report.JobWait) (end func()) {
 		defer p.waitsMu.Unlock()
 		p.waits = slices.DeleteFunc(p.waits, func(other *wait) bool { return other == one })
 	}
+}
+
+// AwaitDuplicates waits for the jobs that were already running with the same request, as after an operator has
+// interrupted ctl and typed the command again. The job must still do its own work afterwards: an earlier job may have
+// passed some data before the change that led to the new request. Only a resumable job has duplicates.
+func (p *Progress) AwaitDuplicates(ctx context.Context) error {
+	for _, id := range p.entry.duplicates {
+		w := report.JobWait{For: "an earlier job with the same request", Remedy: "ctl jobs cancel " + id + " ends it"}
+		p.SetSummary("waiting for " + w.For + "; " + w.Remedy)
+		endWait := p.Waiting(w)
+		p.runner.Wait(ctx, id)
+		endWait()
+		p.SetSummary("")
+	}
+	return ctx.Err()
 }
 
 // longestWait returns nil if the job does not wait.
@@ -391,8 +409,12 @@ func (r *Runner) admit(e *entry) error {
 	defer r.mu.Unlock()
 	running := 0
 	for _, other := range r.jobs {
-		if other.job.State == report.Running {
-			running++
+		if other.job.State != report.Running {
+			continue
+		}
+		running++
+		if e.request != nil && other.job.Kind == e.job.Kind && isSameJSON(other.request, e.request) {
+			e.duplicates = append(e.duplicates, other.job.ID)
 		}
 	}
 	switch {
@@ -401,9 +423,19 @@ func (r *Runner) admit(e *entry) error {
 	case running >= runningMax:
 		return report.Errorf(report.Overloaded, "%d jobs are already running", running)
 	}
+	slices.Sort(e.duplicates) // for a deterministic simulation
 	r.jobs[e.job.ID] = e
 	r.wg.Add(1)
 	return nil
+}
+
+// isSameJSON compares two requests. One that was read from the journal is indented.
+func isSameJSON(a, b json.RawMessage) bool {
+	var compactA, compactB bytes.Buffer
+	if json.Compact(&compactA, a) != nil || json.Compact(&compactB, b) != nil {
+		return false
+	}
+	return bytes.Equal(compactA.Bytes(), compactB.Bytes())
 }
 
 func (r *Runner) end(e *entry, err error) {

@@ -55,6 +55,19 @@ func HandleResumable[R Request](
 	})
 }
 
+// Checked returns a handler that starts the job of h only if check accepts the request. A mistyped request is then
+// rejected at once, and leaves no failed job. The job must not rely on the check, because the metadata can change.
+func Checked[R Request](check func(context.Context, R) error, h operation.Handler) operation.Handler {
+	start := h.Run
+	h.Run = func(ctx context.Context, request any) (any, error) {
+		if err := check(ctx, request.(R)); err != nil {
+			return report.Job{}, err
+		}
+		return start(ctx, request)
+	}
+	return h
+}
+
 // Handlers returns the operations that list and cancel local jobs.
 func (r *Runner) Handlers() operation.Handlers {
 	return operation.Handlers{

@@ -225,7 +225,20 @@ func errEnded(id meta.RepairID) error {
 }
 
 func (r *Repairs) sizes(_ context.Context, q *wire.Request) (wire.Message, error) {
-	m := q.Message.(*sizeRequest)
+	return r.localSizes(q.Message.(*sizeRequest)), nil
+}
+
+// LocalBytes estimates the Progress.TotalBytes of a session before it runs, from the data of this node alone.
+func (r *Repairs) LocalBytes(s Session) (total int64) {
+	for _, table := range s.Tables {
+		for _, one := range r.localSizes(&sizeRequest{about: about{Table: table}, Ranges: s.Ranges}).Sizes {
+			total += one.Bytes
+		}
+	}
+	return total
+}
+
+func (r *Repairs) localSizes(m *sizeRequest) *sizeResponse {
 	out := &sizeResponse{}
 	for _, e := range r.opts.Store.Estimates(m.Table, m.Ranges) {
 		out.Sizes = append(out.Sizes, size{e.Partitions, e.Partitions * e.MeanBytes})
@@ -236,7 +249,7 @@ func (r *Repairs) sizes(_ context.Context, q *wire.Request) (wire.Message, error
 		out.Sizes[i].Partitions += int64(share * float64(partitions))
 		out.Sizes[i].Bytes += int64(share * float64(bytes))
 	}
-	return out, nil
+	return out
 }
 
 // memtableShare estimates how much of a memtable is in one range of a request. The distribution of its data is unknown,

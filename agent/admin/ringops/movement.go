@@ -142,6 +142,11 @@ func (a *Admin) move(ctx context.Context, r report.MoveRequest, p *job.Progress)
 	return a.changeSelf(ctx, p, func() error { return a.opts.Mover.Move(ctx, []meta.Relocation{to}) })
 }
 
+func (a *Admin) checkMove(_ context.Context, r report.MoveRequest) error {
+	_, err := a.relocation(r)
+	return err
+}
+
 // relocation returns this node's tokens after the requested move.
 func (a *Admin) relocation(r report.MoveRequest) (meta.Relocation, error) {
 	state := a.opts.Members.State()

@@ -61,7 +61,7 @@ func (a *Admin) Handlers() operation.Handlers {
 	return operation.Handlers{
 		job.Handle(a.opts.Jobs, operation.Decommission, a.decommission),
 		job.Handle(a.opts.Jobs, operation.RemoveNode, a.removeNode),
-		job.Handle(a.opts.Jobs, operation.Move, a.move),
+		job.Checked(a.checkMove, job.Handle(a.opts.Jobs, operation.Move, a.move)),
 		job.Handle(a.opts.Jobs, operation.Resume, a.resumeBootstrap),
 		operation.ResumePlan.By(a.previewResume),
 		job.HandleResumable(a.opts.Jobs, operation.Rebuild, a.rebuild),

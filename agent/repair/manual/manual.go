@@ -61,7 +61,7 @@ func New(opts Options) *Admin { return &Admin{opts} }
 // Handlers returns the operations of this package.
 func (a *Admin) Handlers() operation.Handlers {
 	return operation.Handlers{
-		job.HandleResumable(a.opts.Jobs, operation.Repair, a.repair),
+		job.Checked(a.checkRequest, job.HandleResumable(a.opts.Jobs, operation.Repair, a.repair)),
 		operation.ListRepairs.By(a.repairSessions),
 		operation.CancelRepair.By(a.cancelRepair),
 		operation.PendingRepairs.By(a.pendingRepairs),
@@ -76,10 +76,26 @@ const sessionsMax = 32
 // jobThreadsDefault is the default of --job-threads: how many sessions compare data at once.
 const jobThreadsDefault = 2
 
+// checkRequest rejects a request with unknown names or conflicting options.
+func (a *Admin) checkRequest(ctx context.Context, r report.RepairRequest) error {
+	if _, err := a.tablesOf(a.opts.Members.State(), r); err == nil {
+		return nil
+	}
+
+	// The keyspace may just have been created through another node. Without a majority, this node's metadata decides.
+	_, _ = meta.CatchUp(ctx, a.opts.Metadata)
+	_, err := a.tablesOf(a.opts.Members.State(), r)
+	return err
+}
+
 // repair is ctl repair. A blocked change of replication does not keep the old replicas or other keyspaces from being
 // repaired. The job fails in the end, because its success would tell the operator that the new replicas have their
 // data.
 func (a *Admin) repair(ctx context.Context, r report.RepairRequest, p *job.Progress) error {
+	if err := p.AwaitDuplicates(ctx); err != nil {
+		return err
+	}
+
 	a.opts.Members.AwaitPeers(ctx) // just after a start, all replicas would look down
 	unregistered, err := a.mustRunUnregistered(ctx, r)
 	if err != nil {
@@ -115,8 +131,7 @@ func (a *Admin) repairRanges(ctx context.Context, r report.RepairRequest, p *job
 	if len(sessions) == 0 {
 		return report.AsConflict(skipped)
 	}
-	progress := sessionsProgress{job: p, sessions: len(sessions)}
-	p.Begin(0, "bytes")
+	a.reportProgress(sessions, p)
 	var mu checked.Mutex
 	sum := repair.Result{Complete: true}
 	if skipped != nil {
@@ -136,7 +151,6 @@ func (a *Admin) repairRanges(ctx context.Context, r report.RepairRequest, p *job
 					"the running repairs, and ctl repair_admin cancel -f -s ID ends one"},
 			)
 		}
-		s.Progress = progress.ofSession()
 		g.Go(func() error {
 			result, damage, err := a.runAroundDamage(ctx, r, s)
 			mu.Lock()
@@ -155,36 +169,23 @@ func (a *Admin) repairRanges(ctx context.Context, r report.RepairRequest, p *job
 	return report.AsConflict(err)
 }
 
-// sessionsProgress adds up the progress of the sessions of a job.
-type sessionsProgress struct {
-	job      *job.Progress
-	sessions int
-
-	mu    checked.Mutex // guards the fields below
-	begun int           // how many sessions have reported their size
-	sum   repair.Progress
-}
-
-// ofSession returns a value for repair.Session.Progress.
-func (p *sessionsProgress) ofSession() func(repair.Progress) {
-	var last repair.Progress
-	hasBegun := false
-	return func(now repair.Progress) {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		if !hasBegun {
-			hasBegun = true
-			p.begun++
+// reportProgress makes the sessions add their progress to that of the job. A session learns its size only when it
+// begins, and sessions differ widely in size, so until then each counts with the data that this node has for it.
+func (a *Admin) reportProgress(sessions []repair.Session, p *job.Progress) {
+	var total int64
+	for i, s := range sessions {
+		var mu checked.Mutex // guards last
+		last := repair.Progress{TotalBytes: a.opts.Repairs.LocalBytes(s)}
+		total += last.TotalBytes
+		sessions[i].Progress = func(now repair.Progress) {
+			mu.Lock()
+			defer mu.Unlock()
+			p.Grow(now.TotalBytes - last.TotalBytes)
+			p.Add(now.DoneBytes - last.DoneBytes)
+			last = now
 		}
-		p.sum.DoneBytes += now.DoneBytes - last.DoneBytes
-		p.sum.TotalBytes += now.TotalBytes - last.TotalBytes
-		last = now
-		// A session learns its size only when it begins. Without an estimate for the others, the job would be at 100%
-		// after its first session.
-		waiting := int64(p.sessions - p.begun)
-		p.job.Begin(p.sum.TotalBytes+waiting*(p.sum.TotalBytes/int64(p.begun)), "bytes")
-		p.job.Set(p.sum.DoneBytes)
 	}
+	p.Begin(total, "bytes")
 }
 
 // available returns the sessions that can begin now. If it leaves any out, skipped is the reason for the first of them.
@@ -326,9 +327,18 @@ func repaired(r report.RepairRequest, sum *repair.Result) string {
 	return did
 }
 
-// sessionsOf validates a request, with nodetool's error messages where it has them, and returns its sessions.
+// sessionsOf returns the sessions of a request.
 func (a *Admin) sessionsOf(r report.RepairRequest) ([]repair.Session, error) {
 	state := a.opts.Members.State()
+	tables, err := a.tablesOf(state, r)
+	if err != nil {
+		return nil, err
+	}
+	return planSessions(state, state.Node(a.opts.Members.Self()), a.opts.Members.Alive, tables, r)
+}
+
+// tablesOf validates a request, with nodetool's error messages where it has them, and returns its tables.
+func (a *Admin) tablesOf(state *meta.State, r report.RepairRequest) ([]*schema.Table, error) {
 	me := state.Node(a.opts.Members.Self())
 	if me == nil {
 		return nil, a.opts.Members.ErrNotMember()
@@ -336,11 +346,10 @@ func (a *Admin) sessionsOf(r report.RepairRequest) ([]repair.Session, error) {
 	if err := checkRepair(state, me, r); err != nil {
 		return nil, err
 	}
-	tables, err := a.opts.Tables.Tables(report.TablesRequest{Keyspace: r.Keyspace, Tables: r.Tables})
-	if err != nil {
-		return nil, err
+	if _, err := token.ParseRange(state.Partitioner, r.StartToken, r.EndToken); err != nil {
+		return nil, report.Errorf(report.Invalid, "%v", err)
 	}
-	return planSessions(state, me, a.opts.Members.Alive, tables, r)
+	return a.opts.Tables.Tables(report.TablesRequest{Keyspace: r.Keyspace, Tables: r.Tables})
 }
 
 // planSessions returns a session for each set of replicas of each keyspace.

@@ -27,6 +27,7 @@ import (
 	"helenus/ctl/nodetool"
 	"helenus/ctl/rolling"
 	"helenus/internal/adminapi/operation"
+	"helenus/internal/test/peer"
 	"helenus/internal/test/testenv"
 	"helenus/internal/vfs"
 )
@@ -36,6 +37,7 @@ import (
 //
 //	== NAME [KEY=VALUE...]   begins a script on a new cluster; the keys are nodes, datacenters, replicas and settings
 //	ctl ARG... [&]           runs ctl, with & in the background
+//	nodetool ARG...          runs ctl under the name nodetool; it may fail
 //	join                     waits for the last ctl step
 //	cql [LEVEL] STATEMENT    runs a statement, by default at ONE
 //	fill TABLE FROM TO       inserts rows of 8 KiB with the keys k from FROM up to TO, and a column v
@@ -51,16 +53,19 @@ import (
 //	> REGEXP, ! REGEXP       the output of the last step must match, or must not
 //
 // A step runs on the first node unless it begins with @N, and must succeed unless it begins with "fails". A group
-// (?P<name>...) of a regular expression sets ${name}. ${idN} is the host ID of node N.
+// (?P<name>...) of a regular expression sets ${name}. ${idN} is the host ID of node N, and ${tmp} is a directory
+// for new files.
+
+const effectScripts = "testdata/nodetool/*.txt"
 
 // TestNodetoolEffects runs the scripts.
 func TestNodetoolEffects(t *testing.T) {
-	for _, s := range readScripts(t) {
+	for _, s := range readScripts(t, effectScripts) {
 		t.Run(s.name, func(t *testing.T) {
 			if s.layout.Nodes > 1 {
 				testenv.NeedLong(t)
 			}
-			if err := s.run(t, false); err != nil {
+			if _, err := s.run(t, false); err != nil {
 				t.Error(err)
 			}
 		})
@@ -69,7 +74,7 @@ func TestNodetoolEffects(t *testing.T) {
 
 // TestNodetoolCoverage fails for a nodetool command or flag that no script uses.
 func TestNodetoolCoverage(t *testing.T) {
-	scripts := readScripts(t)
+	scripts := readScripts(t, effectScripts)
 	for _, f := range nodetoolFeatures() {
 		if len(f.without(scripts)) == 0 {
 			t.Errorf("no script in testdata/nodetool tests the effect of ctl %s", f)
@@ -81,7 +86,7 @@ func TestNodetoolCoverage(t *testing.T) {
 // more than its exit code.
 func TestNodetoolEffectsAreObserved(t *testing.T) {
 	testenv.NeedLong(t)
-	scripts := readScripts(t)
+	scripts := readScripts(t, effectScripts)
 	for _, f := range nodetoolFeatures() {
 		// These ask for what is the case anyway, so the scripts check that outcome, but pass without them.
 		if (f.flag != nil && strings.HasPrefix(f.flag.Usage, "Always on: ")) ||
@@ -89,7 +94,11 @@ func TestNodetoolEffectsAreObserved(t *testing.T) {
 			continue
 		}
 		t.Run(f.String(), func(t *testing.T) {
-			if !slices.ContainsFunc(f.without(scripts), func(s script) bool { return s.run(t, true) != nil }) {
+			fails := func(s script) bool {
+				_, err := s.run(t, true)
+				return err != nil
+			}
+			if !slices.ContainsFunc(f.without(scripts), fails) {
 				t.Error("all scripts pass without it")
 			}
 		})
@@ -190,8 +199,8 @@ type step struct {
 	text  string // everything after the verb
 }
 
-func readScripts(t *testing.T) (out []script) {
-	names, _ := filepath.Glob("testdata/nodetool/*.txt") // the pattern is valid
+func readScripts(t *testing.T, pattern string) (out []script) {
+	names, _ := filepath.Glob(pattern) // the pattern is valid
 	for _, name := range names {
 		text, err := os.ReadFile(name)
 		if err != nil {
@@ -230,12 +239,12 @@ func layoutOf(pairs []string) Layout {
 	return l
 }
 
-// run returns the failures of the script's steps, or only the first one.
-func (s script) run(t *testing.T, onlyFirst bool) (err error) {
+// run returns the results of the script's nodetool steps, and the failures of all its steps, or only the first one.
+func (s script) run(t *testing.T, onlyFirst bool) (results []peer.Result, err error) {
 	inCluster(t, 1, s.layout, func(r *testCluster) {
 		ctx, cancel := context.WithCancel(context.Background())
 		defer cancel()
-		x := &scriptRun{testCluster: r, ctx: ctx, vars: map[string]string{}, sent: &strings.Builder{},
+		x := &scriptRun{testCluster: r, ctx: ctx, vars: map[string]string{"tmp": "/tmp"}, sent: &strings.Builder{},
 			join: func() error { return nil }}
 		for i, n := range r.nodes {
 			x.vars[fmt.Sprint("id", i+1)] = n.HostID().String()
@@ -247,9 +256,10 @@ func (s script) run(t *testing.T, onlyFirst bool) (err error) {
 					cmp.Or(failure, errors.New("succeeded")), tail(x.out)))
 			}
 		}
+		results = x.results
 		r.nodes = nil // Scripts leave nodes in states in which checkPlacement cannot run.
 	})
-	return err
+	return results, err
 }
 
 // scriptRun is the state of a running script.
@@ -260,6 +270,8 @@ type scriptRun struct {
 	out  string           // of the last step
 	sent *strings.Builder // by the last ctl step
 	join func() error     // waits for the last ctl step, and returns its result
+
+	results []peer.Result // of the nodetool steps
 }
 
 var scriptVariable = regexp.MustCompile(`\$\{\w+\}`)
@@ -280,6 +292,8 @@ func (x *scriptRun) step(s step) (err error) {
 	switch s.verb {
 	case "ctl":
 		return x.ctl(n, args)
+	case "nodetool":
+		return x.nodetool(n, args)
 	case "join":
 		return x.join()
 	case "cql":
@@ -346,25 +360,12 @@ func (r recordingNode) Do(ctx context.Context, s *operation.Spec, request any) (
 func (x *scriptRun) ctl(n *Node, args []string) error {
 	args, background := slices.DeleteFunc(slices.Clone(args), func(a string) bool { return a == "&" }),
 		slices.Contains(args, "&")
-	if slices.Contains(args, "--bring-back-deleted") {
-		x.Ledger.Forget()
-	}
-	x.noteOperation("/" + args[0])
 	var out strings.Builder
-	x.sent = &strings.Builder{}
-	node := recordingNode{n.adminClient("127.0.0.1:7199"), x.sent}
-	code, ended := 0, atomic.Bool{}
-	x.Go(fmt.Sprintf("ctl %s at %v", args[0], x.Elapsed()), func(*Actor) {
-		defer ended.Store(true)
-		ctx, cancel := context.WithTimeout(x.ctx, 2*time.Minute)
-		defer cancel()
-		code = cli.Run(ctx, cli.Env{Args: args, Out: &out, Err: &out, Dial: func(string) operation.Node { return node },
-			NameOf: func(address string) string { return "name-of-" + address }}, nodetool.Module(),
-			ctlbalance.Module(), rolling.Module())
-	})
+	wait := x.start(n, cli.Env{Args: args, Out: &out, Err: &out})
 	x.join = func() error {
-		if !x.RunUntil(3*time.Minute, ended.Load) {
-			return errors.New("it does not end")
+		code, err := wait()
+		if err != nil {
+			return err
 		}
 		x.out = out.String()
 		if code != 0 {
@@ -377,6 +378,47 @@ func (x *scriptRun) ctl(n *Node, args []string) error {
 	}
 	x.RunFor(500 * time.Millisecond)
 	return nil
+}
+
+func (x *scriptRun) nodetool(n *Node, args []string) error {
+	var stdout, stderr strings.Builder
+	wait := x.start(n, cli.Env{Name: "nodetool", Args: args, Out: &stdout, Err: &stderr})
+	code, err := wait()
+	if err != nil {
+		return err
+	}
+
+	x.out = stdout.String()
+	x.results = append(x.results, peer.Result{ExitCode: code, Stdout: x.out, Stderr: stderr.String()})
+	return nil
+}
+
+// start runs ctl on a node's machine, and returns a function that waits for its exit code.
+func (x *scriptRun) start(n *Node, env cli.Env) (wait func() (int, error)) {
+	args := env.Args
+	if slices.Contains(args, "--bring-back-deleted") {
+		x.Ledger.Forget()
+	}
+	x.noteOperation("/" + args[0])
+
+	x.sent = &strings.Builder{}
+	node := recordingNode{n.adminClient("127.0.0.1:7199"), x.sent}
+	env.Dial = func(string) operation.Node { return node }
+	env.NameOf = func(address string) string { return "name-of-" + address }
+
+	code, ended := 0, atomic.Bool{}
+	x.Go(fmt.Sprintf("ctl %s at %v", args[0], x.Elapsed()), func(*Actor) {
+		defer ended.Store(true)
+		ctx, cancel := context.WithTimeout(x.ctx, 2*time.Minute)
+		defer cancel()
+		code = cli.Run(ctx, env, nodetool.Module(), ctlbalance.Module(), rolling.Module())
+	})
+	return func() (int, error) {
+		if !x.RunUntil(3*time.Minute, ended.Load) {
+			return 0, errors.New("it does not end")
+		}
+		return code, nil
+	}
 }
 
 func (x *scriptRun) cql(n *Node, words []string) (err error) {
@@ -395,15 +437,25 @@ func (x *scriptRun) cql(n *Node, words []string) (err error) {
 	return err
 }
 
-func (x *scriptRun) fill(n *Node, args []string) (err error) {
+func (x *scriptRun) fill(n *Node, args []string) error {
+	for _, text := range fillStatements(args) {
+		if _, err := x.query(n, helenus.One, text); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// fillStatements returns the statements of a fill step.
+func fillStatements(args []string) (texts []string) {
 	from, _ := strconv.Atoi(args[1])
 	to, _ := strconv.Atoi(args[2])
 	value := make([]byte, 8<<10)
-	for k := from; k < to && err == nil; k++ {
+	for k := from; k < to; k++ {
 		_, _ = rand.NewChaCha8([32]byte{byte(k)}).Read(value) // it never fails
-		_, err = x.query(n, helenus.One, fmt.Sprintf("INSERT INTO %s (k, v) VALUES (%d, 0x%x)", args[0], k, value))
+		texts = append(texts, fmt.Sprintf("INSERT INTO %s (k, v) VALUES (%d, 0x%x)", args[0], k, value))
 	}
-	return err
+	return texts
 }
 
 // onFiles runs a step on the matching files of a node's disk.

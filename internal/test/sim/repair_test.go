@@ -292,3 +292,53 @@ func TestRepairWaitsForNewReplication(t *testing.T) {
 		}
 	})
 }
+
+// TestRepeatedRepairWaitsForTheFirst starts a repair again while it is running, as an operator does after Ctrl-C.
+func TestRepeatedRepairWaitsForTheFirst(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 2}, func(r *testCluster) {
+		n := r.nodes[0]
+		r.mustCtl(n, "repair pause")
+		r.nodes[1].Pause(true) // so that the first repair is still running
+		first := admin[report.Job](r, n, "/repair", `{"keyspace": "ks"}`)
+		second := admin[report.Job](r, n, "/repair", `{"keyspace": "ks"}`)
+		other := admin[report.Job](r, n, "/repair", `{"keyspace": "ks", "full": true}`)
+		r.RunFor(200 * time.Millisecond)
+
+		r.wantsAdvice(admin[report.Job](r, n, "/jobs/"+second.ID, "").Summary, "ctl jobs cancel "+first.ID)
+		if summary := admin[report.Job](r, n, "/jobs/"+other.ID, "").Summary; summary != "" {
+			r.Errorf("a repair with another request is %s", summary)
+		}
+
+		r.nodes[1].Pause(false)
+		for _, j := range []report.Job{first, second, other} {
+			r.awaitJob(n, j, "")
+		}
+		r.wantsAdvice(admin[report.Job](r, n, "/jobs/"+second.ID, "").Summary, "partitions compared")
+	})
+}
+
+// TestRepairTotalIsSteady repairs one large keyspace and several empty ones, one session after another.
+func TestRepairTotalIsSteady(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 2}, func(r *testCluster) {
+		n := r.nodes[0]
+		r.mustCtl(n, "repair pause")
+		r.define("CREATE TABLE ks.t (k int PRIMARY KEY, v blob)")
+		r.must(n, helenus.All, fillStatements([]string{"ks.t", "0", "40"})...)
+		for _, n := range r.nodes {
+			r.mustCtl(n, "flush")
+		}
+
+		var totals []int64
+		j := admin[report.Job](r, n, "/repair", `{"jobs": 1}`)
+		for ; j.State == report.Running; j = admin[report.Job](r, n, "/jobs/"+j.ID, "") {
+			if j.Total > 0 {
+				totals = append(totals, j.Total)
+			}
+		}
+
+		totals = slices.Compact(append(totals, j.Total))
+		if j.Total == 0 || slices.Max(totals) > slices.Min(totals)*5/4 {
+			r.Errorf("the job's totals were %v", totals)
+		}
+	})
+}
