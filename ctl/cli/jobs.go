@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -13,8 +14,13 @@ import (
 	"helenus/internal/pause"
 )
 
-// WatchJob follows a job until it finishes, and prints its progress if the output format is text.
+// WatchJob follows a job until it finishes. It prints the job's progress if the output format is text, except under the
+// name nodetool.
 func (c *Context) WatchJob(ctx context.Context, n operation.Node, job report.Job) (report.Job, error) {
+	if c.AsNodetool() {
+		return FollowJob(ctx, n, job, func(report.Job) {})
+	}
+
 	printed := ""
 	job, err := FollowJob(ctx, n, job, func(j report.Job) {
 		// Unless it is overwritten, a line is printed only when more than the time estimate has changed.
@@ -101,7 +107,7 @@ func Interruptible[T any](ctx context.Context, compute func() (T, error)) (T, er
 	}()
 	select {
 	case r := <-done:
-		return r.value, r.err
+		return r.value, cmp.Or(ctx.Err(), r.err)
 	case <-ctx.Done():
 		var none T
 		return none, ctx.Err()

@@ -21,7 +21,7 @@ func auditCommands(c *cli.Context) []*cobra.Command {
 		cli.Define("disableauditlog", "Disable the audit log of statements; security events are still logged",
 			"ctl disableauditlog", call(c, operation.DisableAuditLog, noArgs, printNothing)),
 		cli.Define("getauditlog", "Print the settings of the audit log", "ctl getauditlog",
-			call(c, operation.AuditLog, noArgs, printAuditLog)),
+			call(c, operation.AuditLog, noArgs, withContext(c, printAuditLog))),
 	}
 }
 
@@ -75,9 +75,10 @@ func enableLogCmd[Response any](
 }
 
 // printAuditLog prints nodetool's rows, followed by the setting that Cassandra does not have.
-func printAuditLog(w io.Writer, l report.AuditLog) {
+func printAuditLog(c *cli.Context, w io.Writer, l report.AuditLog) {
 	size := func(n int64) string { return strconv.FormatInt(n, 10) }
-	printSettingRows(w, len("max_security_log_size"), [][2]string{
+	const addition = "max_security_log_size"
+	printSettingRows(w, len(addition), [][2]string{
 		{"enabled", strconv.FormatBool(l.Enabled)},
 		{"logger", l.Logger},
 		{"audit_logs_dir", l.Directory},
@@ -93,8 +94,8 @@ func printAuditLog(w io.Writer, l report.AuditLog) {
 		{"excluded_categories", strings.Join(l.ExcludedCategories, ",")},
 		{"included_users", strings.Join(l.IncludedUsers, ",")},
 		{"excluded_users", strings.Join(l.ExcludedUsers, ",")},
-		{"max_security_log_size", size(l.SecurityBytesMax)},
 	})
+	printSettingRows(c.Additions(w), len(addition), [][2]string{{addition, size(l.SecurityBytesMax)}})
 }
 
 func printSettingRows(w io.Writer, nameWidth int, rows [][2]string) {

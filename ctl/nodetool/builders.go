@@ -90,8 +90,7 @@ func runJob[Request any](
 			return err
 		}
 		job, err := o.Ask(cmd.Context(), c.Node(), request)
-		reports := reportsBytes(o.Spec)
-		if err == nil && reports && !c.AsNodetool() {
+		if err == nil && reportsBytes(o.Spec) {
 			job, err = c.WatchJob(cmd.Context(), c.Node(), job)
 		} else if err == nil {
 			job, err = cli.FollowJob(cmd.Context(), c.Node(), job, func(report.Job) {})
@@ -100,11 +99,29 @@ func runJob[Request any](
 			return err
 		}
 		return c.Print(job, func(w io.Writer) {
-			if silent := reports && c.AsNodetool(); job.Summary != "" && !silent {
-				fmt.Fprintln(w, job.Summary)
+			if job.Summary != "" {
+				fmt.Fprintln(summaryWriter(c, o.Spec, w), job.Summary)
 			}
 		})
 	}}
+}
+
+// summaryWriter returns where the summary of a job goes. nodetool prints none, so under that name a summary is
+// discarded, unless it warns of missing data or the command is not one of nodetool's.
+func summaryWriter(c *cli.Context, s *operation.Spec, w io.Writer) io.Writer {
+	if !c.AsNodetool() {
+		return w
+	}
+
+	switch s {
+	case operation.Scrub.Spec, operation.RemoveNode.Spec, operation.Assassinate.Spec, operation.Resume.Spec,
+		operation.Rebuild.Spec:
+		return c.Err
+	case operation.Recover.Spec, operation.AcceptLoss.Spec, operation.Replicate.Spec, operation.AddDatacenter.Spec,
+		operation.RemoveDatacenter.Spec:
+		return w
+	}
+	return c.Additions(w)
 }
 
 // printNothing is the text output of commands that are silent on success, as most of nodetool's are.
@@ -116,7 +133,7 @@ func withContext[Response any](c *cli.Context, text func(*cli.Context, io.Writer
 	return func(w io.Writer, r Response) { text(c, w, r) }
 }
 
-// reportsBytes reports whether ctl prints a job's progress and result where nodetool prints nothing.
+// reportsBytes reports whether ctl prints a job's progress.
 func reportsBytes(s *operation.Spec) bool {
 	return s == operation.Cleanup.Spec || s == operation.Move.Spec || s == operation.Decommission.Spec
 }

@@ -3,6 +3,7 @@ package nodetool
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -21,6 +22,11 @@ func gossipInfoCmd(c *cli.Context) *cobra.Command {
 // noHostName is the prefix with which Java prints an InetAddress that has no host name.
 const noHostName = "/"
 
+// cassandraStates are the names in the enum ApplicationState of Cassandra 5.0.
+var cassandraStates = strings.Fields(`STATUS LOAD SCHEMA DC RACK RELEASE_VERSION REMOVAL_COORDINATOR INTERNAL_IP
+	RPC_ADDRESS SEVERITY NET_VERSION HOST_ID TOKENS RPC_READY INTERNAL_ADDRESS_AND_PORT NATIVE_ADDRESS_AND_PORT
+	STATUS_WITH_PORT SSTABLE_VERSIONS DISK_USAGE INDEX_STATUS`)
+
 // printGossip prints the gossip state of each node in the format of nodetool gossipinfo, which puts TOKENS last and
 // hides its value.
 func printGossip(c *cli.Context, w io.Writer, g report.GossipInfo) {
@@ -36,7 +42,11 @@ func printGossip(c *cli.Context, w io.Writer, g report.GossipInfo) {
 				tokens = fmt.Sprintf("  TOKENS:%d:<hidden>", s.Version)
 				continue
 			}
-			fmt.Fprintf(w, "  %s:%d:%s\n", s.Name, s.Version, s.Value)
+			to := w
+			if !slices.Contains(cassandraStates, s.Name) {
+				to = c.Additions(w)
+			}
+			fmt.Fprintf(to, "  %s:%d:%s\n", s.Name, s.Version, s.Value)
 		}
 		fmt.Fprintln(w, tokens)
 	}

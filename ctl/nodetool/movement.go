@@ -297,7 +297,7 @@ func printReceivers(ctx context.Context, w io.Writer, gateway operation.Node, m 
 }
 
 // printTransfers lists the active streams, as nodetool netstats does.
-func printTransfers(w io.Writer, n report.Network, human bool) {
+func printTransfers(c *cli.Context, w io.Writer, n report.Network, human bool) {
 	size := func(n int64) string {
 		if human {
 			return bytesize.Format(n)
@@ -313,14 +313,20 @@ func printTransfers(w io.Writer, n report.Network, human bool) {
 		if t.Sending {
 			verb, past = "Sending", "sent"
 		}
-		percent := int64(100)
+		share := 1.0
 		if t.TotalBytes > 0 {
-			percent = t.DoneBytes * 100 / t.TotalBytes
+			share = float64(t.DoneBytes) / float64(t.TotalBytes)
 		}
-		fmt.Fprintf(w, "%s\n    /%s\n        %s %d files, %s total. Already %s %s total (%d%%)\n", t.Table,
-			t.Peer, verb, t.Files, size(t.TotalBytes), past, size(t.DoneBytes), percent)
+
+		// A stream counts only bytes. The files are estimated, because scripts find the bytes by their position.
+		files := int(share * float64(t.Files))
+		fmt.Fprintf(w, "%s\n    /%s\n", t.Table, t.Peer)
+		fmt.Fprintf(w, "        %s %d files, %s total. Already %s %d files (%.2f%%), %s total (%.2f%%)\n", verb,
+			t.Files, size(t.TotalBytes), past, files, 100*float64(files)/float64(max(t.Files, 1)), size(t.DoneBytes),
+			100*share)
 		if t.ETASeconds != nil {
-			fmt.Fprintf(w, "        About %s left\n", overview.Long(time.Duration(*t.ETASeconds)*time.Second))
+			fmt.Fprintf(c.Additions(w), "        About %s left\n",
+				overview.Long(time.Duration(*t.ETASeconds)*time.Second))
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package nodetool
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -8,6 +9,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -38,9 +40,7 @@ func repairCmd(c *cli.Context) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return c.Print(job, func(w io.Writer) {
-				fmt.Fprintf(w, "Repair of %s completed: %s\n", job.Target, job.Summary)
-			})
+			return c.Print(job, func(w io.Writer) { printRepairEnd(c, w, r, job) })
 		},
 	}
 	s := &c.Selection
@@ -97,7 +97,36 @@ func repairOnNode(ctx context.Context, c *cli.Context, r report.RepairRequest) (
 	if err != nil {
 		return job, err
 	}
+
+	if c.AsNodetool() && c.Output == "text" {
+		printRepairEvent(c.Out, job.Started,
+			fmt.Sprintf("Starting repair command #1 (%s), repairing keyspace %s", job.ID, cmp.Or(r.Keyspace, "*")))
+	}
 	return c.WatchJob(ctx, n, job)
+}
+
+// printRepairEnd prints the result of a repair that has succeeded. Under the name nodetool, it prints the sentences for
+// which scripts look.
+func printRepairEnd(c *cli.Context, w io.Writer, r report.RepairRequest, job report.Job) {
+	if !c.AsNodetool() {
+		fmt.Fprintf(w, "Repair of %s completed: %s\n", job.Target, job.Summary)
+		return
+	}
+
+	ended := job.Started
+	if job.Ended != nil {
+		ended = *job.Ended
+	}
+	if r.Preview || r.Validate || r.Trace { // the summary has what these flags ask for
+		printRepairEvent(w, ended, job.Summary)
+	}
+	printRepairEvent(w, ended, "Repair completed successfully")
+	printRepairEvent(w, ended,
+		fmt.Sprintf("Repair command #1 finished in %d seconds", ended.Sub(job.Started)/time.Second))
+}
+
+func printRepairEvent(w io.Writer, at time.Time, message string) {
+	fmt.Fprintf(w, "[%s] %s\n", at.Local().Format("2006-01-02 15:04:05,000"), message)
 }
 
 // repairCassandra repairs a whole Cassandra cluster.

@@ -143,14 +143,14 @@ func printProtocols(w io.Writer, clients []report.Client) {
 
 func netStatsCmd(c *cli.Context) *cobra.Command {
 	var human bool
-	cmd := call(c, operation.NetStats, noArgs, func(w io.Writer, n report.Network) { printNetwork(w, n, human) })
+	cmd := call(c, operation.NetStats, noArgs, func(w io.Writer, n report.Network) { printNetwork(c, w, n, human) })
 	cmd.Flags().BoolVarP(&human, "human-readable", "H", false, "Print sizes in KiB, MiB, GiB or TiB")
 	return cmd
 }
 
-func printNetwork(w io.Writer, n report.Network, human bool) {
+func printNetwork(c *cli.Context, w io.Writer, n report.Network, human bool) {
 	fmt.Fprintf(w, "Mode: %s\n", n.Mode)
-	printTransfers(w, n, human)
+	printTransfers(c, w, n, human)
 	fmt.Fprintf(w, "Read Repair Statistics:\nAttempted: %d\nMismatch (Blocking): %d\nMismatch (Background): %d\n",
 		n.RepairsTried, n.RepairsBlocked, n.RepairsBackground)
 	const form = "%-25s%10s%10s%15s%10s\n"

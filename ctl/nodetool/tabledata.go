@@ -38,6 +38,14 @@ func addLargePartitions(ctx context.Context, c *cli.Context, tables []report.Tab
 	return nil
 }
 
+// removeAdditions removes what nodetool does not report, for the text and for -F alike.
+func removeAdditions(t *report.TableStats) {
+	t.Garbage = nil
+	t.UnlistedSSTables = nil
+	t.Retention.Holds = nil
+	t.TombstoneWarnings, t.TombstoneFailures = 0, 0
+}
+
 func printGarbage(w io.Writer, g *report.Garbage, indent string, human bool) {
 	if g == nil {
 		return

@@ -217,7 +217,7 @@ func tableStatsCmd(c *cli.Context) *cobra.Command {
 		}
 		if c.AsNodetool() {
 			for i := range list.Tables {
-				list.Tables[i].Garbage = nil // scripts expect the same lines for each table as from nodetool
+				removeAdditions(&list.Tables[i])
 			}
 		}
 		switch {

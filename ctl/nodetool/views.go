@@ -24,28 +24,45 @@ func viewArguments(args []string) (report.ViewRequest, error) {
 	return report.ViewRequest{Keyspace: args[0], View: args[1]}, nil
 }
 
+// viewBuildStatusCmd returns a command that fails until the view is built, as nodetool's does.
 func viewBuildStatusCmd(c *cli.Context) *cobra.Command {
-	name := ""
-	return call(c, operation.ViewBuildStatus, func(args []string) (report.ViewRequest, error) {
+	return &cobra.Command{RunE: func(cmd *cobra.Command, args []string) error {
 		r, err := viewArguments(args)
-		name = r.Keyspace + "." + r.View
-		return r, err
-	}, func(w io.Writer, b report.ViewBuild) {
-		if b.Built {
-			fmt.Fprintf(w, "%s has finished building\n", name)
-			return
+		if err != nil {
+			return err
 		}
-		fmt.Fprintf(w, "%s has not finished building; node status is below.\n\n", name)
-		var rows [][]string
-		for _, n := range b.Nodes {
-			info := "STARTED"
-			if n.Built {
-				info = "SUCCESS"
-			}
-			rows = append(rows, []string{n.Address.String(), info})
+		build, err := operation.ViewBuildStatus.Ask(cmd.Context(), c.Node(), r)
+		if err != nil {
+			return err
 		}
-		cli.WriteTable(w, []string{"Host", "Info"}, rows)
-	})
+
+		if err := c.Print(build, func(w io.Writer) { printViewBuild(w, r, build) }); err != nil {
+			return err
+		}
+		if !build.Built {
+			return cli.ErrReported
+		}
+		return nil
+	}}
+}
+
+func printViewBuild(w io.Writer, r report.ViewRequest, build report.ViewBuild) {
+	if build.Built {
+		fmt.Fprintf(w, "%s.%s has finished building\n", r.Keyspace, r.View)
+		return
+	}
+
+	fmt.Fprintf(w, "%s.%s has not finished building; node status is below.\n\n", r.Keyspace, r.View)
+	t := &cli.Columns{}
+	t.Add("Host", "Info")
+	for _, n := range build.Nodes {
+		info := "STARTED"
+		if n.Built {
+			info = "SUCCESS"
+		}
+		t.Add(noHostName+n.Address.String(), info)
+	}
+	t.Write(w, " ")
 }
 
 func verifyViewCmd(c *cli.Context) *cobra.Command {
