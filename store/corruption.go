@@ -43,6 +43,8 @@ type CorruptFile struct {
 	Err   error // the first error
 	// IsSettled is set once it has been examined, and has partitions that are not expected to become readable.
 	IsSettled bool
+	// HasIOErrors is set if those partitions were unreadable because of I/O errors when it was last examined.
+	HasIOErrors bool
 }
 
 // ErrFailedEarlier is the CorruptFile.Err of an SSTable that had unreadable partitions before the store was opened.
@@ -57,8 +59,9 @@ func (s *Store) CorruptFiles() (out []CorruptFile) {
 		}
 		for _, f := range v.files {
 			if err := f.Corruption(); err != nil {
-				out = append(out, CorruptFile{t.def.Load(), f.Path(), f.Bytes(), err,
-					t.health.examinationOf(f).isSettled()})
+				e := t.health.examinationOf(f)
+				out = append(out, CorruptFile{Table: t.def.Load(), Name: f.Path(), Bytes: f.Bytes(), Err: err,
+					IsSettled: e.isSettled(), HasIOErrors: e.cause == causeIOError || e.cause == causeLastingIOError})
 			}
 		}
 		v.release()

@@ -72,7 +72,7 @@ func (t *table) openFiles(epoch uint64, unknown unknownGeneration) error {
 		if err != nil {
 			return err
 		}
-		if len(sets) == 0 {
+		if len(sets) == 0 && t.mayBeMountPoint(dir) {
 			emptyDirs = append(emptyDirs, dir)
 		}
 		var candidates []sstable.Descriptor
@@ -156,6 +156,16 @@ func (t *table) listAtStart(dir string) ([]sstable.Descriptor, error) {
 		t.skipNearSequence(d)
 	}
 	return sets, nil
+}
+
+// mayBeMountPoint reports whether dir shows no trace of the table's SSTables. Its other contents prove nothing, because
+// an earlier start without the volume may have created them.
+func (t *table) mayBeMountPoint(dir string) bool {
+	names, _ := t.store.opts.FS.List(dir) // a directory that cannot be listed shows nothing
+	return !slices.ContainsFunc(names, func(name string) bool {
+		_, _, isComponent := sstable.ParseFile(name)
+		return isComponent || name == snapshot.DirName || name == snapshot.BackupsName
+	})
 }
 
 // renewCounterIDIfNewer takes a new counter ID if an unlisted SSTable of a counter table has a number that the manifest

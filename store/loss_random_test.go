@@ -99,9 +99,7 @@ func (x *lossTrial) endWaitForMount() {
 		x.putBack()
 		missingRanges(x.t, x.store, x.def)
 	}
-	if len(x.store.UnflushableTables()) > 0 {
-		x.beginRefetch(wholeRing)
-	}
+	must(x.t, x.store.StopAwaitingDirs(x.t.Context(), x.def.ID))
 }
 
 // moveAway restarts the store without some of its SSTables.

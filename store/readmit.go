@@ -309,6 +309,24 @@ func (t *table) awaitDirs(dirs []string) {
 	}
 }
 
+// StopAwaitingDirs lets a table write to its empty directories again, because an operator has decided that no volume
+// will be mounted there. A Refetch of the absent SSTables needs that. It lasts until the next start.
+func (s *Store) StopAwaitingDirs(ctx context.Context, id schema.TableID) error {
+	t := s.table(id)
+	if t == nil {
+		return nil
+	}
+	if err := t.filesMutex.LockContext(ctx); err != nil {
+		return err
+	}
+	defer t.filesMutex.Unlock()
+
+	if !t.isClosed() {
+		t.stopAwaiting(t.dirs...)
+	}
+	return nil
+}
+
 // stopAwaiting lets SSTables be written to some directories again. The caller holds filesMutex.
 func (t *table) stopAwaiting(dirs ...string) {
 	awaited := orZero(t.health.awaitedDirs.Load())

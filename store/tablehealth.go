@@ -20,7 +20,7 @@ import (
 //	state            extent       read, stream  flush    compact       purge          ends with
 //	absent SSTable   its ranges   no            yes      yes           no             its return, or a refetch
 //	awaited dir      a directory  -             not there, and the table refuses      a file's return there, or
-//	                                            writes if it has no other directory   the start of a refetch
+//	                                            writes if it has no other directory   StopAwaitingDirs
 //	corrupt SSTable  lost ranges  no            yes      the others    not over it    a clean reading, or a refetch
 //	stale            its ranges   only repair   yes      yes           yes            a repair
 //	refetching       its ranges   no            yes      not old ones  not over them  Refetch.Close

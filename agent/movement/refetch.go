@@ -50,6 +50,20 @@ func (m *Mover) Refetch(ctx context.Context, t *schema.Table, ranges []token.Ran
 	return x.began, err
 }
 
+// Replaceable returns those of some ranges of a table in which the other replicas that are up and intact intersect every
+// quorum. Unlike Refetch, it works during a movement.
+func (m *Mover) Replaceable(ctx context.Context, t *schema.Table, ranges []token.Range) (replaceable []token.Range) {
+	x := &refetch{m: m, s: m.opts.Metadata.State(), table: t}
+	x.prepare(ctx)
+	for _, p := range x.plan(ctx, ranges).parts {
+		replaceable = append(replaceable, p.ranges...)
+	}
+
+	// A node can give up what it does not replicate.
+	unowned := token.Subtract(ranges, Owned(x.s.Placement(t.Keyspace), m.opts.Self))
+	return token.Normalize(append(replaceable, unowned...))
+}
+
 // refetch is a call of Refetch.
 type refetch struct {
 	m     *Mover
@@ -74,13 +88,8 @@ func (x *refetch) run(ctx, stable context.Context, ranges []token.Range) error {
 	if ranges = token.Intersection(ranges, m.opts.Store.Loss(x.table.ID).Missing); len(ranges) == 0 {
 		return nil // another refetch has had the lock
 	}
-	placement := x.s.Placement(x.table.Keyspace)
-	x.fetches, _ = ring.FetchesToRefetch(placement, m.opts.Self)
-	x.params = copyParams{epoch: x.s.Epoch, operation: stream.Rebuild, damaged: map[origin]damage{},
-		unflushed: map[origin]bool{}, cursor: &cursor{copied: tableRanges{}}, report: func(error) {},
-		skipViews: true, failIfFull: true, creditBytes: m.opts.Store.RefetchCredit(),
-		ingest: func(in *store.Incoming) error { return m.opts.Store.Ingest(stable, in) }}
-	unowned := token.Subtract(ranges, Owned(placement, m.opts.Self))
+	x.prepare(stable)
+	unowned := token.Subtract(ranges, Owned(x.s.Placement(x.table.Keyspace), m.opts.Self))
 	slice, bytes, err := x.chooseSlice(stable, ranges, unowned)
 	if err != nil {
 		return err
@@ -111,6 +120,28 @@ func (x *refetch) run(ctx, stable context.Context, ranges []token.Range) error {
 	// A source may have found a bad block meanwhile, which must not waste what has arrived.
 	old.Narrow(slices.Concat(copied, unowned))
 	return old.Finish(ctx)
+}
+
+// prepare sets fetches and params. ctx ends the ingestions.
+func (x *refetch) prepare(ctx context.Context) {
+	m := x.m
+	x.fetches, _ = ring.FetchesToRefetch(x.s.Placement(x.table.Keyspace), m.opts.Self)
+	x.params = copyParams{epoch: x.s.Epoch, operation: stream.Rebuild, damaged: map[origin]damage{},
+		unflushed: map[origin]bool{}, cursor: &cursor{copied: tableRanges{}}, report: func(error) {},
+		skipViews: true, failIfFull: true, creditBytes: m.opts.Store.RefetchCredit(),
+		ingest: func(in *store.Incoming) error { return m.opts.Store.Ingest(ctx, in) }}
+}
+
+// plan asks the other replicas of some ranges for their losses, and chooses sources wherever enough are intact.
+func (x *refetch) plan(ctx context.Context, ranges []token.Range) *attempt {
+	pieces := x.pieces(ranges)
+	for _, p := range pieces {
+		for _, n := range candidatesOf(p.copy) {
+			x.params.damaged[origin{x.table.ID, n.HostID}] = damage{}
+		}
+	}
+	x.m.locateDamage(ctx, x.s, x.params.damaged)
+	return x.m.plan(x.params, pieces)
 }
 
 func (x *refetch) pieces(ranges []token.Range) (pieces []piece) {
@@ -163,14 +194,7 @@ func (x *refetch) chooseSlice(
 	ctx context.Context, ranges, unowned []token.Range,
 ) (slice []token.Range, bytes int64, err error) {
 	m := x.m
-	pieces := x.pieces(ranges)
-	for _, p := range pieces {
-		for _, n := range candidatesOf(p.copy) {
-			x.params.damaged[origin{x.table.ID, n.HostID}] = damage{}
-		}
-	}
-	m.locateDamage(ctx, x.s, x.params.damaged)
-	a := m.plan(x.params, pieces)
+	a := x.plan(ctx, ranges)
 	available, err := x.measure(ctx, a.parts)
 	switch {
 	case err != nil:

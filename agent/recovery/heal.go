@@ -176,7 +176,9 @@ func (r *Recovery) scrubForMovement(ctx context.Context, t *schema.Table, healab
 	if r.opts.Metadata.State().Movement == nil || !r.opts.AutoHeal() {
 		return nil
 	}
-	return r.opts.Store.ScrubLost(ctx, t.ID, healable)
+
+	// Beside a dead or damaged replica, a device that recovers may have the only copy of a write.
+	return r.opts.Store.ScrubLost(ctx, t.ID, r.opts.Mover.Replaceable(ctx, t, healable))
 }
 
 func (h *healer) backOff() {

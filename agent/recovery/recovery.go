@@ -161,6 +161,13 @@ func (r *Recovery) recover(ctx context.Context, q report.RecoverRequest, acceptL
 	var fetched []*schema.Table
 	accepted := r.corruptExpendables()
 	for _, d := range r.survey(s, q.Keyspace) {
+		// This comes first, because a movement may wait to store something here, and the refetch for the movement.
+		if q.LoseWrites && !d.alone {
+			if err := r.opts.Store.StopAwaitingDirs(ctx, d.table.ID); err != nil {
+				return err
+			}
+		}
+
 		// Without a keyspace, the flag does not give up data that another replica may still have.
 		accepts := acceptLoss && (d.alone || (q.Keyspace != "" && !q.LoseWrites))
 		switch {
@@ -340,8 +347,10 @@ func (r *Recovery) remedy(all []damage) error {
 func (r *Recovery) returnAdvice(all []damage) (advice []string) {
 	var unreadable, absent []*schema.Table
 	var evidence string
+	corrupt := r.opts.Store.CorruptFiles()
 	for _, d := range all {
-		if len(r.opts.Store.Loss(d.table.ID).Unreadable) > 0 {
+		hasIOErrors := func(f store.CorruptFile) bool { return f.Table.ID == d.table.ID && f.HasIOErrors }
+		if d.mayPass || slices.ContainsFunc(corrupt, hasIOErrors) {
 			unreadable = append(unreadable, d.table)
 		}
 		if files, emptyDirs := r.opts.Store.AbsentFiles(d.table.ID); len(files) > 0 {
@@ -369,7 +378,8 @@ func describeAbsence(files []store.AbsentFile, emptyDirs []string) string {
 		return fmt.Sprintf("there is a %s, but %v", files[i].Name, files[i].Obstacle)
 	}
 	if len(emptyDirs) > 0 {
-		return emptyDirs[0] + " has no SSTable at all"
+		return emptyDirs[0] + " has no SSTable at all, so nothing is stored there before ctl recover --lose-writes " +
+			"or --accept-loss"
 	}
 	return "such as " + files[0].Name
 }

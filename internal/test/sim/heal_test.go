@@ -2,6 +2,7 @@ package sim
 
 import (
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -13,6 +14,7 @@ import (
 	"helenus/internal/adminapi/report"
 	"helenus/internal/test/testenv"
 	"helenus/internal/vfs"
+	"helenus/store"
 )
 
 // The tests in this file corrupt single blocks; see "Healing" in docs/design/recovery.md.
@@ -356,4 +358,96 @@ func (r *testCluster) emptySecondDisk(n *Node) {
 			r.t.Fatal(err)
 		}
 	}
+}
+
+// Half of the acknowledged rows are only on a dead node and on one whose reads fail. However long the errors last, the
+// replacement must wait for them to pass, and nobody may discard that copy.
+func TestIOErrorsBesideDeadNode(t *testing.T) {
+	for _, lasts := range []time.Duration{5 * time.Second, 2 * store.IOErrorWait} {
+		t.Run(lasts.String(), func(t *testing.T) {
+			if lasts > time.Minute {
+				testenv.Slow(t)
+			}
+			layout := Layout{Nodes: 3, Settings: withSettings(roomyLog, "hinted_handoff_enabled", "false")}
+			inCluster(t, 1, layout, func(r *testCluster) {
+				behind, failing, dead := r.nodes[0], r.nodes[1], r.nodes[2]
+				r.mustCtl(behind, "repair pause")
+				r.define("CREATE TABLE ks.t (k text PRIMARY KEY, v int)")
+				r.insertKeys("ks.t", 20)
+				r.stop(behind)
+				for i := range 20 {
+					r.must(dead, helenus.Quorum, fmt.Sprintf("INSERT INTO ks.t (k, v) VALUES ('late%d', 1)", i))
+				}
+				r.restart(behind)
+				r.mustCtl(failing, "flush ks t")
+				r.loseAll(dead)
+
+				failing.FailReads(AllSSTables)
+				r.failingCtl(failing, "verify ks t")
+				fresh := r.replace(dead, false)
+				r.RunFor(convicted + lasts)
+				r.wantsAdvice(r.failingCtl(failing, "recover"), "have I/O errors")
+				if status := r.mustCtl(behind, "movement"); lasts < time.Minute && strings.Contains(status, "--lose") {
+					r.Errorf("the advice would lose writes: %s", status)
+				}
+
+				failing.RestoreReads()
+				r.awaitStable(5 * time.Minute)
+				r.restart(fresh) // waits for its client port
+				r.awaitHealed(failing)
+				r.stop(failing)
+				r.wants(fresh, helenus.Quorum, "SELECT count(*) FROM ks.t", "40")
+			})
+		})
+	}
+}
+
+// I/O errors that last are healed like a bad block, but not before.
+func TestLastingIOErrorsHeal(t *testing.T) {
+	testenv.Slow(t)
+	withPurgedTombstones(t, Layout{Nodes: 3}, func(r *testCluster, tombstones map[*Node]string) {
+		victim := r.nodes[0]
+		victim.FailReads(tombstones[victim])
+		r.failingCtl(victim, "verify ks t")
+		r.RunFor(store.IOErrorWait - 10*time.Second)
+		if !r.hasLoss(victim) {
+			t.Fatal("the node has healed before the errors could pass")
+		}
+
+		r.awaitHealed(victim)
+		r.wantsOwnRows(victim, "ks.t", purgedKept)
+	})
+}
+
+// A row that is deleted while its SSTable is absent stays deleted, although all nodes would like to purge it.
+func TestRowDeletedWhileItsSSTableIsAbsent(t *testing.T) {
+	testenv.Slow(t)
+	inCluster(t, 1, Layout{Nodes: 3, Settings: roomyLog}, func(r *testCluster) {
+		first, victim := r.nodes[0], r.nodes[2]
+		r.define("CREATE TABLE ks.t (k text PRIMARY KEY, v int) WITH gc_grace_seconds = 60 AND " +
+			"tombstone_gc = {'mode': 'timeout'} AND" + manualCompaction)
+		r.insertKeys("ks.t", 20)
+		r.flushedFiles(victim, "t")
+		files := r.liveFiles(victim, "t")
+		r.must(first, helenus.All, "INSERT INTO ks.t (k, v) VALUES ('other', 1)")
+		r.flushedFiles(victim, "t")
+
+		r.stop(victim)
+		r.removeFiles(victim, slices.Sorted(maps.Keys(files))...)
+		r.restart(victim)
+		for i := range 10 {
+			r.must(first, helenus.All, fmt.Sprintf("DELETE FROM ks.t WHERE k = 'k%d'", i))
+		}
+		r.jumpTo(3 * time.Hour)
+		r.failingCtl(first, "repair ks t")
+		for _, n := range r.nodes {
+			r.mustCtl(n, "compact ks t")
+		}
+
+		r.putFiles(victim, files)
+		r.awaitHealed(victim)
+		r.wantsOwnRows(victim, "ks.t", 11)
+		r.mustCtl(first, "repair ks t -full")
+		r.wantsKeys("ks.t", helenus.All, 11)
+	})
 }

@@ -53,8 +53,8 @@ type Node struct {
 	diskError  error    // returned by the next diskFails mutating operations
 	diskFails  int
 	failsOnly  string // if not empty, only operations that mention it fail
-	// failsReads makes the reads of SSTables fail, as during a failover of network storage.
-	failsReads atomic.Bool
+	// unreadable, if set, is a part of the names of the files whose reads fail; see FailReads.
+	unreadable atomic.Pointer[string]
 	capacity   int64 // capacity before SetDiskFull; 0 if the disk is not full
 	filled     bool  // the disk has been full at some point, so a start may fail for lack of space
 	lost       bool
@@ -353,7 +353,7 @@ func (l *incarnation) fs(disk *vfstest.Mem) vfs.FS {
 		return disk
 	}
 	return vfstest.NewFaulty(disk, func(op vfstest.Op) (fault vfstest.Fault) {
-		if n.failsReads.Load() && op.Kind == vfstest.OpRead && strings.Contains(op.Name, "-big-") {
+		if part := n.unreadable.Load(); part != nil && op.Kind == vfstest.OpRead && strings.Contains(op.Name, *part) {
 			fault.Err = syscall.EIO
 			return fault
 		}
@@ -531,6 +531,15 @@ func (n *Node) Lose() {
 	n.Tamper()
 	n.CutPower(vfstest.NewMem())
 }
+
+// AllSSTables is a part of the names of all SSTable files.
+const AllSSTables = "-big-"
+
+// FailReads makes reads return EIO, until RestoreReads, if the name of their file contains part.
+func (n *Node) FailReads(part string) { n.unreadable.Store(&part) }
+
+// RestoreReads undoes FailReads.
+func (n *Node) RestoreReads() { n.unreadable.Store(nil) }
 
 // FailDisk makes the next count operations that change the disk fail.
 func (n *Node) FailDisk(count int, err error) { n.diskFails, n.diskError = count, err }

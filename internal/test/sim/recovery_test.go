@@ -504,7 +504,12 @@ func TestMovementAvoidsSourceWithLostPaxosState(t *testing.T) {
 			func(name string) bool { return !strings.Contains(name, "/paxos-") })...)
 		r.restart(victim)
 		r.replicate(map[helenus.Datacenter]int{"dc1": 4})
-		r.RunFor(time.Second)
+
+		// The victim receives rounds too, and stores none in its empty directory until the operator says so.
+		r.RunFor(20 * time.Second)
+		r.wantsAdvice(r.mustCtl(r.nodes[0], "movement"), "see ctl recover")
+		r.wantsAdvice(r.failingCtl(victim, "recover"), "has no SSTable at all", "ctl recover --lose-writes")
+		r.failingCtl(victim, "recover --lose-writes") // it must still be replaced
 		r.awaitStable(time.Minute)
 		r.wipeAndReplace(victim, victim.Agent().HostID().String())
 		for k := range keys {

@@ -60,7 +60,7 @@ type combinedFault struct {
 
 func combinedOperations() []combinedOperation {
 	return []combinedOperation{
-		{name: "decommission", start: (*combination).startDecommission, finish: (*combination).finishDecommission},
+		{name: "decommission", start: (*combination).startDecommission},
 		{name: "none"},
 		{name: "replacement", start: (*combination).startReplacement, finish: (*combination).finishReplacement},
 		{name: "join", start: func(c *combination) { c.actor = c.addNode("dc1") }},
@@ -118,7 +118,13 @@ func (x *trial) combine() {
 	fmt.Printf("=== NOTE seed %d covers %s with %s on %s\n", c.seed, c.operation.name, c.fault.name, c.describeVictims())
 
 	c.fault.inject(c)
-	c.calmDown()
+	c.RunFor(max(c.faultsEnd-c.Elapsed(), 0) + time.Millisecond)
+	c.heal()
+	if c.operation.name == "decommission" { // the node may have left, and then never agrees with the others
+		c.decommission(c.actor)
+	}
+	c.awaitRecovery()
+
 	if c.operation.finish != nil && !c.t.Failed() {
 		c.operation.finish(c)
 	}
@@ -152,7 +158,11 @@ func (c *combination) chooseVictims() {
 	}
 
 	c.Rand().Shuffle(len(candidates), func(i, j int) { candidates[i], candidates[j] = candidates[j], candidates[i] })
-	c.victims = candidates[:min(len(candidates), 1+c.draw("victims", c.fault.victimsMax))]
+	count := c.fault.victimsMax
+	if c.draw("one victim", 3) == 0 {
+		count = 1
+	}
+	c.victims = candidates[:min(len(candidates), count)]
 	for _, n := range c.victims {
 		c.weak[n.HostID()] = true
 		c.try(n, "/flush", "{}")
@@ -224,9 +234,9 @@ func (c *combination) checkHealed() {
 
 func (c *combination) startDecommission() { c.try(c.actor, "/decommission", "{}") }
 
-func (c *combination) finishDecommission() { c.decommission(c.actor) }
-
+// startMove moves a node that shares its rack, because any other keeps all ranges.
 func (c *combination) startMove() {
+	c.actor = c.nodes[0]
 	c.try(c.actor, "/move", fmt.Sprintf(`{"to": ["%d"]}`, c.Rand().Int64()-c.Rand().Int64()))
 }
 
@@ -352,7 +362,7 @@ func (c *combination) moveFilesAway() {
 
 func (c *combination) failReads() {
 	for _, n := range c.victims {
-		n.failsReads.Store(true)
+		n.FailReads(AllSSTables)
 		c.mustCtl(n, "invalidatecache chunk")
 		c.try(n, "/verify", `{"keyspace": "ks"}`)
 	}
@@ -365,7 +375,7 @@ func (c *combination) failReads() {
 				c.Errorf("the advice must name the errors, and no flag: %s", advice)
 			}
 		}
-		n.failsReads.Store(false)
+		n.RestoreReads()
 	}
 	c.wantsNothingRefetched()
 }

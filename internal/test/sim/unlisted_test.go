@@ -105,7 +105,7 @@ func TestMoveToNewVolumes(t *testing.T) {
 					r.wantsKeysFrom(helenus.All, deleted, rows, n)
 					r.RunFor(5 * time.Second)
 					if !deletes {
-						r.wantsAdvice(r.noticeFor(n, other), "remove them, unless", "deliberate restore", "ks.t")
+						r.wantsAdvice(r.noticeFor(n, other), "otherwise remove them", "a restore", "ks.t")
 					}
 					r.mustCtl(n, "recover")
 				}
@@ -207,7 +207,7 @@ func TestNoticeRecoversOneRestoredNode(t *testing.T) {
 		}
 		r.restoreStopped(victim)
 		r.wantsKeysFrom(helenus.Quorum, 8, restoredRows, r.nodes...)
-		r.wantsAdvice(r.noticeFor(victim, first), "run ctl recover")
+		r.wantsAdvice(r.noticeFor(victim, first), "see ctl recover")
 		r.wantsAdvice(r.failingCtl(victim, "recover"), "ctl recover --lose-writes")
 		r.mustCtl(victim, "recover --lose-writes")
 		r.wantsAdvice(r.noticeFor(victim, victim), "remove them")
@@ -225,7 +225,7 @@ func TestNoticeLoadsDeliberateRestore(t *testing.T) {
 		r.restoreStopped(r.nodes...)
 		r.wantsKeys("ks.t", helenus.All, 0)
 		for _, n := range r.nodes {
-			r.wantsAdvice(r.noticeFor(n, n), "deliberate restore, which ctl refresh loads", "ks.t")
+			r.wantsAdvice(r.noticeFor(n, n), "ctl refresh loads them", "ks.t")
 			r.mustCtl(n, "refresh ks t")
 			r.compactRestored()
 		}
