@@ -101,7 +101,8 @@ func TestCorruptSource(t *testing.T) {
 			job := admin[report.Job](r, leaves, "/decommission", "{}")
 			if factor == 1 {
 				r.RunFor(20 * time.Second)
-				r.adminContains(leaves, "/status", "", "corrupt SSTable")
+				r.adminContains(leaves, "/status", "", "has lost data")
+				r.wantsAdvice(r.mustCtl(leaves, "listsnapshots"), "scrub-")
 				for _, n := range r.nodes {
 					r.adminContains(n, "/movement", "", "has lost data", "ctl recover")
 					if m := admin[report.DataMovement](r, n, "/movement", ""); m.TotalBytes != m.DoneBytes {

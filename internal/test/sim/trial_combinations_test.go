@@ -48,6 +48,7 @@ type combination struct {
 type combinedOperation struct {
 	name          string
 	needsBackup   bool
+	isStatic      bool                 // it changes neither the ring nor ks.scanned
 	start, finish func(c *combination) // either may be nil
 }
 
@@ -61,13 +62,14 @@ type combinedFault struct {
 func combinedOperations() []combinedOperation {
 	return []combinedOperation{
 		{name: "decommission", start: (*combination).startDecommission},
-		{name: "none"},
+		{name: "none", isStatic: true},
 		{name: "replacement", start: (*combination).startReplacement, finish: (*combination).finishReplacement},
 		{name: "join", start: func(c *combination) { c.actor = c.addNode("dc1") }},
 		{name: "move", start: (*combination).startMove},
 		{name: "higher factor", start: (*combination).raiseFactor},
-		{name: "repair", start: (*combination).startRepair, finish: (*combination).finishRepair},
-		{name: "backup", needsBackup: true, start: (*combination).startBackup, finish: (*combination).finishBackup},
+		{name: "repair", isStatic: true, start: (*combination).startRepair, finish: (*combination).finishRepair},
+		{name: "backup", needsBackup: true, isStatic: true, start: (*combination).startBackup,
+			finish: (*combination).finishBackup},
 		{name: "restore", needsBackup: true, start: (*combination).startRestore, finish: (*combination).finishRestore},
 	}
 }
@@ -98,6 +100,16 @@ func (c *combination) percentOf(o option) int {
 	}
 	return map[string]int{"indexes": 100, "views": 100, "counters": 100, transactions: 100, "batches": 100, "TTLs": 100,
 		"hints": 50, managedCertificates: 15}[o.name]
+}
+
+// adapt changes the layout of a trial.
+func (c *combination) adapt(l *Layout) {
+	switch {
+	case c.operation.isStatic:
+		l.Nodes = 3 // so that any two victims share all ranges
+	case c.operation.name != "move":
+		l.Settings = withSettings(l.Settings, "num_tokens", "4") // so that streams have gaps
+	}
 }
 
 // scannedRows is the size of ks.scanned, whose SSTables have enough chunks for two nodes to lose different partitions.
@@ -298,8 +310,13 @@ func (c *combination) userFiles(n *Node) []string {
 }
 
 // flipBits corrupts all tables. Two victims must not lose the same partitions, so they share the small tables, and
-// lose opposite ends of ks.scanned.
+// lose different parts of ks.scanned.
 func (c *combination) flipBits() {
+	positions := []float64{0, 0.99}
+	if c.operation.isStatic { // all nodes have the same SSTable, so the blocks can be in the same range
+		positions = []float64{0.4, 0.6}
+	}
+
 	for i, n := range c.victims {
 		for _, name := range c.userFiles(n) {
 			table := userSSTableFile.FindStringSubmatch(name)[1]
@@ -312,7 +329,7 @@ func (c *combination) flipBits() {
 			case table == "scanned" && len(c.victims) == 1:
 				c.flipBitAt(n, name, 0.5)
 			case table == "scanned" && info.Size > 1<<10:
-				c.flipBitAt(n, name, 0.99*float64(i))
+				c.flipBitAt(n, name, positions[i])
 			case table != "scanned" && c.draw(table, len(c.victims)) == i:
 				c.flipBitAt(n, name, c.Rand().Float64())
 			}
@@ -321,7 +338,7 @@ func (c *combination) flipBits() {
 	}
 
 	// Each partition still has a quorum, unless one replica is missing anyway, or the table is being replaced.
-	if name := c.operation.name; name == "none" || name == "repair" || name == "backup" {
+	if c.operation.isStatic {
 		c.wantsKeys("ks.scanned", helenus.Quorum, scannedRows)
 	}
 }

@@ -125,8 +125,8 @@ func newTrial(seed uint64, forced string) *trial {
 	if x.isAboutCarelessness() {
 		x.layout.Nodes = 4
 	}
-	if x.forced == combinations && x.combination().operation.name != "move" {
-		x.layout.Settings = withSettings(x.layout.Settings, "num_tokens", "4") // so that streams have gaps
+	if x.forced == combinations {
+		x.combination().adapt(&x.layout)
 	}
 	x.layout.Managed = x.has(managedCertificates)
 	if x.forced == schemaChanges && !x.has("decommission") {
