@@ -180,7 +180,9 @@ func (t *table) examineAll(ctx context.Context, u Urgency) error {
 
 	var errs []error
 	for _, name := range slices.Sorted(maps.Keys(file.SSTables)) {
-		entry, earlier, f := file.SSTables[name], results[name], suspects[name]
+		entry := file.SSTables[name]
+		earlier := results[name]
+		f := suspects[name]
 		now := t.store.opts.Now()
 		var examine func(*examination) error
 		switch {

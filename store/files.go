@@ -133,8 +133,8 @@ func (t *table) openFiles(epoch uint64, unknown unknownGeneration) error {
 	return nil
 }
 
-// listAtStart returns the SSTables in dir. One that was complete and has lost its Data.db counts, so that it is reported
-// as corrupt. What "rm *.db" or "mv *.db" has left of an SSTable does not count, and stays for when the files return.
+// listAtStart returns the SSTables in dir. One that was complete and has lost its Data.db counts, so that it is
+// reported as corrupt. What "mv *.db" has left of an SSTable does not count, and stays for when the files return.
 func (t *table) listAtStart(dir string) ([]sstable.Descriptor, error) {
 	fsys := t.store.opts.FS
 	sets, incomplete, err := sstable.List(fsys, dir)

@@ -251,7 +251,9 @@ func FlushThreads(workers int) int { return max(1, workers/4) }
 func (fl *flusher) candidates() (tables []*table) {
 	s := fl.store
 	add := func(more []*table) {
-		more = slices.DeleteFunc(more, func(t *table) bool { return t.health.isUnflushable() || slices.Contains(tables, t) })
+		more = slices.DeleteFunc(more, func(t *table) bool {
+			return t.health.isUnflushable() || slices.Contains(tables, t)
+		})
 		tables = append(tables, more[:min(len(more), s.opts.FlushThreads)]...)
 	}
 	if s.memory.isOverLimit() {
@@ -281,7 +283,9 @@ func (fl *flusher) oldestTables() (tables []*table) {
 // It returns none while most of the memory belongs to flushed memtables that readers still use, unless writers are
 // blocked. A stream of tiny SSTables would slow those readers down, and so feed itself.
 func (fl *flusher) largestTables() (tables []*table) {
-	all := slices.DeleteFunc(slices.Clone(fl.store.sortedTables()), func(t *table) bool { return t.health.isUnflushable() })
+	all := slices.DeleteFunc(slices.Clone(fl.store.sortedTables()), func(t *table) bool {
+		return t.health.isUnflushable()
+	})
 	sizes := map[*table]int64{}
 	most := int64(1)
 	var active int64

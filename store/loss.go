@@ -363,7 +363,9 @@ func (t *table) staleEverywhere() Loss {
 
 // EndStale removes ranges from a table's Loss.Stale.
 func (s *Store) EndStale(ctx context.Context, id schema.TableID, ranges []token.Range) error {
-	err := s.endLoss(ctx, id, func(file *manifestFile) { file.Loss.Stale = token.Subtract(file.Loss.Stale, ranges) })
+	err := s.endLoss(ctx, id, func(file *manifestFile) {
+		file.Loss.Stale = token.Subtract(file.Loss.Stale, ranges)
+	})
 	if left, def := s.lossOf(id); err == nil && def != nil && left.IsZero() {
 		s.opts.Listener.Ingested(def) // the table has been waiting for a base backup
 	}

@@ -156,8 +156,8 @@ func (x *lossTrial) failReadsBriefly() {
 // giveAwayAndRegain cleans up a part of the ring, and then receives it again from the other replica.
 func (x *lossTrial) giveAwayAndRegain() {
 	ctx := x.t.Context()
-	isIntact := x.store.Verify(ctx, x.def.ID, VerifyOptions{}, func(int64) {}) == nil && len(x.store.CorruptFiles()) == 0
-	if !isIntact || x.running != nil {
+	_ = x.store.Verify(ctx, x.def.ID, VerifyOptions{}, func(int64) {}) // finds all corruption
+	if len(x.store.CorruptFiles()) > 0 || x.running != nil {
 		return
 	}
 

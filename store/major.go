@@ -92,8 +92,8 @@ func (s *Store) CompactSelected(ctx context.Context, id schema.TableID, sel Sele
 	return nil
 }
 
-// lacksSSTableFor reports whether an absent SSTable may have rows of one of the keys. They would return with it if their
-// tombstones were purged.
+// lacksSSTableFor reports whether an absent SSTable may have rows of one of the keys. They would return with it if
+// their tombstones were purged.
 func (t *table) lacksSSTableFor(keys [][]byte) bool {
 	absent := t.health.currentLoss().Absent
 	return slices.ContainsFunc(keys, func(key []byte) bool {

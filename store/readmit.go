@@ -142,7 +142,7 @@ func (t *table) openAside(dir string, d sstable.Descriptor) (*sstable.Table, err
 	return sstable.Open(o)
 }
 
-// returnsWhole reports whether all partitions of an absent SSTable are known to be in the ranges where it is still lost.
+// returnsWhole reports whether all partitions of an absent SSTable are known to be where it is still lost.
 func returnsWhole(f *sstable.Table, entry manifestEntry) bool {
 	if f.Unreadable() {
 		return false

@@ -187,7 +187,8 @@ func TestSSTableReturnsFileByFile(t *testing.T) {
 			t.Fatalf("with %s, the loss is %+v", name, x.store.Loss(x.def.ID))
 		}
 	}
-	if absent, _ := x.store.AbsentFiles(x.def.ID); len(absent) != 1 || !errors.Is(absent[0].Obstacle, sstable.ErrCorrupt) {
+	absent, _ := x.store.AbsentFiles(x.def.ID)
+	if len(absent) != 1 || !errors.Is(absent[0].Obstacle, sstable.ErrCorrupt) {
 		t.Errorf("the absent files are %+v", absent)
 	}
 	if err := x.store.Refresh(t.Context(), x.def.ID, transfer.ImportOptions{}); err == nil {
@@ -285,7 +286,10 @@ func TestSSTableThatKeepsFailingIsReplaced(t *testing.T) {
 	for i, c := range []struct {
 		after time.Duration
 		heals bool
-	}{{0, false}, {time.Second, false}, {time.Hour, false}, {24 * time.Hour, false}, {time.Hour, false}, {time.Hour, true}} {
+	}{
+		{0, false}, {time.Second, false}, {time.Hour, false}, // the first two count as one
+		{24 * time.Hour, false}, {time.Hour, false}, {time.Hour, true},
+	} {
 		if loss := d.after(c.after, true); (len(loss.Corrupt) > 0) != c.heals {
 			t.Fatalf("at failure %d, the loss is %+v", i, loss)
 		}

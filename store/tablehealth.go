@@ -17,19 +17,19 @@ import (
 //
 // The states are independent, and an operation needs the consent of all that apply:
 //
-//	state            extent       read, stream  flush    compact       purge          ends with
-//	absent SSTable   its ranges   no            yes      yes           no             its return, or a refetch
-//	awaited dir      a directory  -             not there, and the table refuses      a file's return there, or
-//	                                            writes if it has no other directory   StopAwaitingDirs
-//	corrupt SSTable  lost ranges  no            yes      the others    not over it    a clean reading, or a refetch
-//	stale            its ranges   only repair   yes      yes           yes            a repair
-//	refetching       its ranges   no            yes      not old ones  not over them  Refetch.Close
-//	unflushable      the table    yes           retried  yes           yes            a flush that succeeds
-//	in doubt         the table    yes           no       no            no             a restart
-//	purge refused    the table    yes           yes      yes           no             a restart
-//	discard refused  the table    yes           yes      yes           no             a flush; purging needs a restart
+//	state            extent       read, stream  flush      compact       purge          ends with
+//	absent SSTable   its ranges   no            yes        yes           no             its return, or a refetch
+//	awaited dir      a directory  yes           elsewhere  elsewhere     yes            a return, or StopAwaitingDirs
+//	corrupt SSTable  lost ranges  no            yes        the others    not over it    a clean reading, or a refetch
+//	stale            its ranges   only repair   yes        yes           yes            a repair
+//	refetching       its ranges   no            yes        not old ones  not over them  Refetch.Close
+//	unflushable      the table    only read     retried    yes           yes            a flush that succeeds
+//	in doubt         the table    yes           yes        no            no             a restart
+//	purge refused    the table    yes           yes        yes           no             a restart
+//	discard refused  the table    yes           yes        yes           no             a flush; purging: a restart
 //
-// TRUNCATE, DROP and AcceptLoss also end the first four. Only awaited directories and unflushable tables refuse writes.
+// TRUNCATE, DROP and AcceptLoss also end the first four. A table that awaits all its directories is unflushable,
+// and only an unflushable table refuses writes. While one is in doubt, the whole store does.
 //
 // Reads and streams ask the Loss of their view instead of this type, so that they cannot combine the SSTables from
 // before a recovery with the Loss from after it. Any goroutine may read the atomic fields. Unless a comment says
@@ -105,8 +105,8 @@ func (h *tableHealth) isOld(f *sstable.Table) bool {
 // isSetApart reports whether an SSTable must not be merged with others.
 func (h *tableHealth) isSetApart(f *sstable.Table) bool { return f.Corruption() != nil || h.isOld(f) }
 
-// checkNotInDoubt guards the operations that remove rows or tombstones. They would miss the SSTables that are not in the
-// view, whose rows would come back at the next start.
+// checkNotInDoubt guards the operations that remove rows or tombstones. They would miss the SSTables that are not in
+// the view, whose rows would come back at the next start.
 func (h *tableHealth) checkNotInDoubt() error {
 	if h.inDoubt.Load() {
 		return errors.New("a disk error has left it unknown which SSTables the table has; fix the disk and " +

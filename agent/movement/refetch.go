@@ -50,10 +50,14 @@ func (m *Mover) Refetch(ctx context.Context, t *schema.Table, ranges []token.Ran
 	return x.began, err
 }
 
-// Replaceable returns those of some ranges of a table in which the other replicas that are up and intact intersect every
-// quorum. Unlike Refetch, it works during a movement.
+// Replaceable returns those of some ranges of a table in which the other replicas that are up and intact intersect
+// every quorum. Unlike Refetch, it works during a movement.
 func (m *Mover) Replaceable(ctx context.Context, t *schema.Table, ranges []token.Range) (replaceable []token.Range) {
 	x := &refetch{m: m, s: m.opts.Metadata.State(), table: t}
+	if len(ranges) == 0 || x.s.Schema.Table(t.ID) == nil {
+		return nil
+	}
+
 	x.prepare(ctx)
 	for _, p := range x.plan(ctx, ranges).parts {
 		replaceable = append(replaceable, p.ranges...)

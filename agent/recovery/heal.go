@@ -19,8 +19,8 @@ import (
 )
 
 // A corrupt block heals in three steps, each of which has a controller. A read or the scan finds it. An examination
-// turns it into the loss of the partitions that it holds. A refetch then replaces those. The examinations go on meanwhile,
-// and end the loss if the SSTable becomes readable or returns.
+// turns it into the loss of the partitions that it holds. A refetch then replaces those. The examinations go on
+// meanwhile, and end the loss if the SSTable becomes readable or returns.
 
 const (
 	// examineInterval is how often the node looks for SSTables whose next examination is due, while it has any.
@@ -170,8 +170,8 @@ func (r *Recovery) healTable(ctx context.Context, t *schema.Table) error {
 	}
 }
 
-// scrubForMovement rewrites a table's damaged SSTables while data moves. The movement may need partitions that cannot be
-// read or streamed before that, and a refetch would wait for the movement.
+// scrubForMovement rewrites a table's damaged SSTables while data moves. The movement may need partitions that cannot
+// be read or streamed before that, and a refetch would wait for the movement.
 func (r *Recovery) scrubForMovement(ctx context.Context, t *schema.Table, healable []token.Range) error {
 	if r.opts.Metadata.State().Movement == nil || !r.opts.AutoHeal() {
 		return nil

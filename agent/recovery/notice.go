@@ -12,7 +12,8 @@ import (
 // The tables are named last, because gossip cuts the text after 256 bytes.
 func Notice(s *store.Store) string {
 	if tables := mayBeRestored(s); len(tables) > 0 {
-		return "SSTables are missing: put them back, or see ctl recover there; " + restoreAdvice + ". Tables: " + names(tables)
+		return "SSTables are missing: put them back, or see ctl recover there; " + restoreAdvice +
+			". Tables: " + names(tables)
 	}
 	var tables []*schema.Table
 	for _, info := range s.Tables() {

@@ -233,7 +233,7 @@ type rule struct {
 	// refetches is no omitted rule. Replicas lose SSTables and fetch their data again, instead of being replaced.
 	refetches bool
 
-	// absences is no omitted rule, and needs refetches. An SSTable goes away, and may return instead of being refetched.
+	// absences is no omitted rule, and needs refetches. An SSTable goes away, and returns or is refetched.
 	absences bool
 	// purgesAbsent lets a replica purge tombstones while one of its SSTables is absent.
 	purgesAbsent bool

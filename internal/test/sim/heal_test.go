@@ -370,7 +370,8 @@ func TestIOErrorsBesideDeadNode(t *testing.T) {
 			}
 			layout := Layout{Nodes: 3, Settings: withSettings(roomyLog, "hinted_handoff_enabled", "false")}
 			inCluster(t, 1, layout, func(r *testCluster) {
-				behind, failing, dead := r.nodes[0], r.nodes[1], r.nodes[2]
+				behind, failing := r.nodes[0], r.nodes[1]
+				dead := r.nodes[2]
 				r.mustCtl(behind, "repair pause")
 				r.define("CREATE TABLE ks.t (k text PRIMARY KEY, v int)")
 				r.insertKeys("ks.t", 20)

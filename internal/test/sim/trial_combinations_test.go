@@ -127,7 +127,8 @@ func (x *trial) combine() {
 	}
 	c.chooseVictims()
 	c.throttle("64MiB/s")
-	fmt.Printf("=== NOTE seed %d covers %s with %s on %s\n", c.seed, c.operation.name, c.fault.name, c.describeVictims())
+	fmt.Printf("=== NOTE seed %d covers %s with %s on %s\n",
+		c.seed, c.operation.name, c.fault.name, c.describeVictims())
 
 	c.fault.inject(c)
 	c.RunFor(max(c.faultsEnd-c.Elapsed(), 0) + time.Millisecond)
