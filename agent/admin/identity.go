@@ -45,7 +45,9 @@ func (i *identity) read(ctx context.Context, _ report.Empty) (report.Identity, e
 			alive++
 		}
 	}
-	out.InTouch = i.service.Mode() == report.Serving && 2*alive >= len(out.Members)
+	// Without gossip, the node keeps its last opinion of who is up.
+	isCurrent := i.service.Mode() == report.Serving && i.cluster.Gossip.Running()
+	out.InTouch = isCurrent && 2*alive >= len(out.Members)
 	for _, id := range state.Departing {
 		out.Departing = append(out.Departing, id.String())
 	}

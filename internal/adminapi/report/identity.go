@@ -13,8 +13,8 @@ type Identity struct {
 	Self        Contact `json:"self"`
 	// HasLeft reports that the node was a member, and is none any more. Members is then empty.
 	HasLeft bool `json:"has_left"`
-	// InTouch reports that the node is a member in service, and considers at least half of the members up. Any other
-	// node may have an outdated view of the cluster.
+	// InTouch reports that the node is a member in service, gossips, and considers at least half of the members up.
+	// Any other node may have an outdated view of the cluster.
 	InTouch bool      `json:"in_touch"`
 	Members []Contact `json:"members"`
 	// Departing has the host IDs of the decommissioned nodes that are still handing off their hints and batches.

@@ -51,6 +51,19 @@ func TestSoleVoterMustBeAlive(t *testing.T) {
 	}
 }
 
+// TestNodeWithoutGossipIsOutOfTouch checks that ctl is told to prefer another member.
+func TestNodeWithoutGossipIsOutOfTouch(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 1}, func(r *testCluster) {
+		n := r.nodes[0]
+		for _, command := range []string{"disablegossip", "enablegossip"} {
+			r.mustCtl(n, command)
+			if id := admin[report.Identity](r, n, "/identity", ""); id.InTouch != (command == "enablegossip") {
+				r.Errorf("after %s, InTouch is %t", command, id.InTouch)
+			}
+		}
+	})
+}
+
 // TestAdminAPIBeforeJoining checks that no admin request panics on a node that has not found a cluster.
 func TestAdminAPIBeforeJoining(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 1}, func(r *testCluster) {
