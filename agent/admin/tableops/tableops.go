@@ -6,6 +6,7 @@
 package tableops
 
 import (
+	"context"
 	"log/slog"
 	"maps"
 	"slices"
@@ -58,14 +59,14 @@ func New(opts Options) *Admin { return &Admin{opts: opts} }
 func (a *Admin) Handlers() operation.Handlers {
 	jobs := a.opts.Jobs
 	return operation.Handlers{
-		job.HandleResumable(jobs, operation.Compact, a.compact),
-		job.Handle(jobs, operation.PurgeKeys, a.purgeKeys),
-		job.HandleResumable(jobs, operation.GarbageCollect, a.collectGarbage),
-		job.HandleResumable(jobs, operation.Verify, a.verify),
-		job.HandleResumable(jobs, operation.Cleanup, a.cleanup),
-		job.HandleResumable(jobs, operation.Rewrite, a.rewrite),
-		job.HandleResumable(jobs, operation.RebuildIndex, a.rebuildIndex),
-		job.Handle(jobs, operation.Scrub, a.scrub),
+		job.Checked(a.checkTables, job.HandleResumable(jobs, operation.Compact, a.compact)),
+		job.Checked(a.checkTables, job.Handle(jobs, operation.PurgeKeys, a.purgeKeys)),
+		job.Checked(a.checkTables, job.HandleResumable(jobs, operation.GarbageCollect, a.collectGarbage)),
+		job.Checked(a.checkTables, job.HandleResumable(jobs, operation.Verify, a.verify)),
+		job.Checked(a.checkTables, job.HandleResumable(jobs, operation.Cleanup, a.cleanup)),
+		job.Checked(a.checkTables, job.HandleResumable(jobs, operation.Rewrite, a.rewrite)),
+		job.Checked(a.checkTables, job.HandleResumable(jobs, operation.RebuildIndex, a.rebuildIndex)),
+		job.Checked(a.checkTables, job.Handle(jobs, operation.Scrub, a.scrub)),
 		operation.Flush.By(a.flush),
 		operation.TableStats.By(a.tableStats),
 		operation.TableTroubles.By(a.troubles),
@@ -86,6 +87,18 @@ func (a *Admin) Handlers() operation.Handlers {
 		operation.InvalidateCache.By(a.clearCache),
 		operation.RefreshSizes.By(a.refreshSizes),
 	}
+}
+
+// tablesJob is the request of a job that works on tables.
+type tablesJob interface {
+	job.Request
+	Of() report.TablesRequest
+}
+
+// checkTables fails if the request of a job names an unknown keyspace or table.
+func (a *Admin) checkTables(_ context.Context, r tablesJob) error {
+	_, err := a.Tables(r.Of())
+	return err
 }
 
 // Views returns the rows of this package's system tables, by qualified table name.

@@ -258,6 +258,11 @@ type IndexesRequest struct {
 	Indexes  []string `json:"indexes"`
 }
 
+// Of returns the table of the indexes.
+func (r IndexesRequest) Of() TablesRequest {
+	return TablesRequest{Keyspace: r.Keyspace, Tables: []string{r.Table}}
+}
+
 // Target returns what the operation acts on, as shown in the list of jobs.
 func (r IndexesRequest) Target() string {
 	return r.Keyspace + "." + r.Table + " (" + strings.Join(r.Indexes, ", ") + ")"
