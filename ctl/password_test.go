@@ -241,7 +241,7 @@ func (p *passwordTest) run(line string) (int, string) {
 // connectingCommands has each way in which a command gets an address. FLAGS stands for global flags.
 var connectingCommands = []string{
 	"ctl FLAGS -h {admin} status",
-	"ctl FLAGS --cluster prod -h {admin} status",
+	"ctl FLAGS --cluster NAME -h {admin} status",
 	"ctl FLAGS -p {adminport} flush",
 	"CTL_HOST={admin} ctl FLAGS status",
 	"CTL_PORT={adminport} ctl FLAGS status",
@@ -293,23 +293,29 @@ func withOverride(command, override string) string {
 func TestStoredPasswordStaysInItsCluster(t *testing.T) {
 	testenv.Slow(t)
 	for _, tt := range []struct {
-		name                    string
-		hasTLS, sharesCA, isOld bool
+		name                               string
+		hasTLS, sharesCA, isOld, isRenamed bool
 	}{
 		{name: "TLS", hasTLS: true},
 		{name: "outsider with the same CA", hasTLS: true, sharesCA: true},
 		{name: "no TLS"},
 		{name: "earlier build", isOld: true},
+		{name: "renamed entry", hasTLS: true, isRenamed: true},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			p := newPasswordTest(t, tt.hasTLS, tt.sharesCA)
 			if tt.isOld {
 				os.Remove(filepath.Join(p.home, ".config", "helenus", "logins", "prod", "members.json"))
 			}
+			name := "prod"
+			if tt.isRenamed {
+				name = "production"
+				rename(t, filepath.Join(p.home, ".config", "helenus", "ctl.yaml"), "prod", name)
+			}
 			transport := map[bool]string{true: "tls", false: "plaintext"}[tt.hasTLS]
 			allowed := regexp.MustCompile(`(admin|cql) ` + transport + ` ops:` + storedPassword)
 			check := func(line string) (members string) {
-				_, out := p.run(strings.ReplaceAll(line, "MEMBER", p.admin.address))
+				_, out := p.run(strings.NewReplacer("MEMBER", p.admin.address, "NAME", name).Replace(line))
 				members = p.admin.take() + p.cql.take()
 				seen := p.outside.take() + allowed.ReplaceAllString(members, "")
 				if strings.Contains(seen, storedPassword) {

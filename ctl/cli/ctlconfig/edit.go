@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"helenus/internal/yaml"
@@ -34,6 +35,15 @@ func Save(path, name string, l Login) (isDefault bool, err error) {
 	if err != nil {
 		return false, err
 	}
+
+	// An entry that was renamed or copied keeps its files, and would send the new password to its own address.
+	for _, other := range f.othersUsing(name, name) {
+		if other.Address != l.Address || f.loginValue(&other, "username") != l.Username {
+			return false, fmt.Errorf("cluster %s uses the files in %s; choose another name, or first repeat ctl login "+
+				"%[1]s, which moves them", other.Name, loginDir(path, name))
+		}
+	}
+
 	l.dir = loginDir(path, name)
 	files := map[string]string{}
 	for file, content := range map[string][]byte{passwordFile: []byte(l.Password), caFile: l.CA} {
@@ -66,7 +76,15 @@ func Save(path, name string, l Login) (isDefault bool, err error) {
 		}
 		edits = append(edits, yaml.Edit{Path: []string{"clusters", name, key.name}, Value: key.value})
 	}
-	return current == "" || strings.EqualFold(current, name), rewrite(path, text, edits)
+	if err := rewrite(path, text, edits); err != nil {
+		return false, err
+	}
+
+	isDefault = current == "" || strings.EqualFold(current, name)
+	if former, _ := f.Cluster(name); former != nil && f.loginName(former) != strings.ToLower(name) {
+		return isDefault, f.removeFiles(former)
+	}
+	return isDefault, nil
 }
 
 // Remove deletes a cluster from the ctl.yaml at path, with the files that Save wrote.
@@ -83,7 +101,23 @@ func Remove(path, name string) error {
 	if c.Default {
 		edits = append(edits, yaml.Edit{Path: []string{"cluster"}})
 	}
-	return errors.Join(os.RemoveAll(loginDir(path, name)), rewrite(path, text, edits))
+	return errors.Join(f.removeFiles(c), rewrite(path, text, edits))
+}
+
+// removeFiles deletes the files of a cluster's login, unless another entry uses them too.
+func (f *File) removeFiles(c *Cluster) error {
+	login := f.loginName(c)
+	if len(f.othersUsing(login, c.Name)) > 0 {
+		return nil
+	}
+	return os.RemoveAll(loginDir(f.Path, login))
+}
+
+// othersUsing returns the clusters whose files are stored under the name login, apart from the cluster named except.
+func (f *File) othersUsing(login, except string) []Cluster {
+	return slices.DeleteFunc(f.Clusters(), func(c Cluster) bool {
+		return !c.isStored || strings.EqualFold(c.Name, except) || !strings.EqualFold(f.loginName(&c), login)
+	})
 }
 
 // ClearDefault leaves the ctl.yaml at path without a default cluster, if that is the named one.

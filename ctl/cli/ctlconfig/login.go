@@ -1,6 +1,7 @@
 package ctlconfig
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -64,6 +65,26 @@ func loginDir(path, name string) string {
 	return filepath.Join(filepath.Dir(path), "logins", strings.ToLower(name))
 }
 
+// loginOf returns NAME if path ends in logins/NAME/file, and otherwise "". The start of the path is not compared,
+// because the same ctl.yaml can be reached through links.
+func loginOf(path, file string) string {
+	name := filepath.Base(filepath.Dir(path))
+	suffix := string(filepath.Separator) + filepath.Join("logins", name, file)
+	if CheckName(name) != nil || !strings.HasSuffix(filepath.Clean(path), suffix) {
+		return ""
+	}
+	return name
+}
+
+// loginName returns the name under which the files of a cluster were stored. It differs from the cluster's name once
+// the user has renamed or copied the entry.
+func (f *File) loginName(c *Cluster) string {
+	return strings.ToLower(cmp.Or(
+		loginOf(f.text("clusters", c.Name, "password-file"), passwordFile),
+		loginOf(f.text("clusters", c.Name, "certfile"), caFile),
+		c.Name))
+}
+
 // Login returns the stored login of a cluster, or nil if its entry was written by hand.
 func (f *File) Login(c *Cluster) (*Login, error) {
 	if !c.isStored {
@@ -76,7 +97,7 @@ func (f *File) Login(c *Cluster) (*Login, error) {
 		TLS:        cast.ToBool(f.loginValue(c, "ssl")),
 		CertFile:   f.loginValue(c, "usercert"),
 		KeyFile:    f.loginValue(c, "userkey"),
-		dir:        loginDir(f.Path, c.Name),
+		dir:        loginDir(f.Path, f.loginName(c)),
 	}
 	l.Roster, _ = f.roster(c)
 
@@ -100,19 +121,15 @@ func readIfNamed(path string) ([]byte, error) {
 // loginValue returns the value of a cluster's key if ctl login could have written it, and otherwise "".
 func (f *File) loginValue(c *Cluster, key string) string {
 	value := f.text("clusters", c.Name, key)
-	// The start of a path is not compared, because the same ctl.yaml can be reached through links.
-	isOwn := func(file string) bool {
-		return strings.HasSuffix(value, string(filepath.Separator)+filepath.Join(loginDir("", c.Name), file))
-	}
 	switch key {
 	case "username", "server-name", "ssl", "usercert", "userkey":
 		return value
 	case "password-file":
-		if isOwn(passwordFile) {
+		if loginOf(value, passwordFile) != "" {
 			return value
 		}
 	case "certfile":
-		if isOwn(caFile) {
+		if loginOf(value, caFile) != "" {
 			return value
 		}
 	}
@@ -127,7 +144,7 @@ func (f *File) wasStored(c *Cluster) bool {
 
 // roster reads the roster of a cluster. One that cannot be read counts as missing, and the next refresh replaces it.
 func (f *File) roster(c *Cluster) (_ Roster, ok bool) {
-	text, err := os.ReadFile(filepath.Join(loginDir(f.Path, c.Name), rosterFile))
+	text, err := os.ReadFile(filepath.Join(loginDir(f.Path, f.loginName(c)), rosterFile))
 	var stored storedRoster
 	if err != nil || json.Unmarshal(text, &stored) != nil || stored.For != c.Address {
 		return Roster{}, false
