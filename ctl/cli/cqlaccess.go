@@ -2,10 +2,12 @@ package cli
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"net"
 	"os"
 	"strings"
+	"time"
 
 	"helenus/ctl/adminclient"
 	"helenus/internal/adminapi/operation"
@@ -46,7 +48,7 @@ func (c *Context) memberCQL(address string) (Credentials, error) {
 
 // NodeCQL returns the CQL address of the node at --host, or of any member without that flag, with its credentials.
 func (c *Context) NodeCQL(ctx context.Context) (CQLAccess, error) {
-	_, ready, err := c.askReady(ctx)
+	_, ready, err := c.findReady(ctx)
 	if err != nil {
 		return CQLAccess{}, err
 	}
@@ -57,7 +59,7 @@ func (c *Context) NodeCQL(ctx context.Context) (CQLAccess, error) {
 // FindCQL is NodeCQL, completed by the node with its need for TLS and its CA. On the machine of a new cluster's first
 // node, a user who can read the initial superuser's password also logs in with that.
 func (c *Context) FindCQL(ctx context.Context) (CQLAccess, error) {
-	n, ready, err := c.askReady(ctx)
+	n, ready, err := c.findReady(ctx)
 	if err != nil {
 		return CQLAccess{}, err
 	}
@@ -132,6 +134,44 @@ func firstPassword(dir string) string {
 	defer file.Close()
 	text, _ := io.ReadAll(io.LimitReader(file, passwordBytesMax)) // a partial password fails the login
 	return strings.TrimSpace(string(text))
+}
+
+// standInWait is how long findReady waits for each of the other members, which may be down.
+const standInWait = 3 * time.Second
+
+// findReady returns the response of a node that serves CQL clients, and a client for the node that was asked first. If
+// that one does not serve, another member stands in, unless the operator has named the node.
+func (c *Context) findReady(ctx context.Context) (operation.Node, report.Ready, error) {
+	n, ready, err := c.askReady(ctx)
+	if kind := report.KindOf(err); kind != report.Conflict && kind != report.Overloaded {
+		return n, ready, err
+	}
+	id, idErr := operation.Identity.Ask(ctx, n, report.Empty{})
+	if idErr != nil {
+		return nil, report.Ready{}, fmt.Errorf("node %s: %w", c.Address(), err)
+	}
+
+	for _, m := range id.Members {
+		if m.HostID == id.Self.HostID || !c.mayUseAnyMember() {
+			continue
+		}
+		asking, cancel := context.WithTimeout(ctx, standInWait)
+		other, otherErr := operation.Ready.Ask(asking, Member(n, m.HostID), report.Empty{})
+		cancel()
+		if otherErr == nil {
+			return n, other, nil
+		}
+	}
+	return nil, report.Ready{}, fmt.Errorf("node %s: %w", id.NodeName(), err)
+}
+
+// mayUseAnyMember reports whether the command names a cluster and no node. A login without TLS names its own node,
+// because its password must reach no other.
+func (c *Context) mayUseAnyMember() bool {
+	if c.route == nil || c.route.named != nil {
+		return false
+	}
+	return !c.hasLogin() || !c.route.login.isLocalOnly()
 }
 
 // askReady asks the node at --host whether it serves, and returns the client that was used. On the node's own machine
