@@ -1,6 +1,7 @@
 package rolling
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -128,8 +129,8 @@ func endCmd(c *cli.Context) *cobra.Command {
 leased are ignored, so repeating the command is safe. Run it only after the last restart or
 reboot has begun, because a node that has yet to stop also serves.
 
-Exit codes: 0 if the leases have ended, 3 if a node does not serve after --timeout and the
-leases remain, and 1 or 2 for other errors.`
+Exit codes: 0 if the leases have ended or none was found, 3 if a node does not serve after
+--timeout and the leases remain, and 1 or 2 for other errors.`
 	cmd.PreRunE = func(*cobra.Command, []string) error {
 		if m.owner == "" && !m.force {
 			return cli.Usagef("name the owner of the leases with --owner; ctl maintenance status lists them")
@@ -142,26 +143,52 @@ leases remain, and 1 or 2 for other errors.`
 }
 
 func (m *maintenance) release(ctx context.Context, members []report.Member) error {
-	if !m.force {
-		check := func() error { return m.checkLeased(ctx, members) }
-		if err := m.until(ctx, "the leased nodes to serve", isTransient, check); err != nil {
+	m.c.Announce(ctx)
+	var leased []report.Member
+	err := m.until(ctx, "the leased nodes to serve", isTransient, func() (err error) {
+		leased, err = m.leased(ctx, members)
+		if err != nil || m.force {
 			return err
 		}
-	}
-	return m.end(ctx, members)
-}
-
-// checkLeased returns an error unless those of the members that the owner has leased serve.
-func (m *maintenance) checkLeased(ctx context.Context, members []report.Member) error {
-	all, err := operation.Leases.Ask(ctx, m.node, report.Empty{})
+		return m.checkServing(ctx, leased)
+	})
 	if err != nil {
 		return err
 	}
+
+	// The request names all members, because the node that has listed the leases may have missed the latest one.
+	if err := m.end(ctx, members); err != nil {
+		return err
+	}
+	if len(leased) == 0 {
+		m.printf("%s: no lease of %s was found", describe(members...), cmp.Or(m.owner, "any owner"))
+		return nil
+	}
+	m.printf("%s: lease ended", describe(leased...))
+	return nil
+}
+
+// leased returns those of the members that the owner has leased, or that anyone has if there is no owner.
+func (m *maintenance) leased(ctx context.Context, members []report.Member) (out []report.Member, _ error) {
+	all, err := operation.Leases.Ask(ctx, m.node, report.Empty{})
+	if err != nil {
+		return nil, err
+	}
+
 	for _, member := range members {
-		isOwn := func(l report.Lease) bool { return l.HostID == member.HostID && l.Owner == m.owner }
-		if !slices.ContainsFunc(all.Leases, isOwn) {
-			continue
+		matches := func(l report.Lease) bool {
+			return l.HostID == member.HostID && (m.owner == "" || l.Owner == m.owner)
 		}
+		if slices.ContainsFunc(all.Leases, matches) {
+			out = append(out, member)
+		}
+	}
+	return out, nil
+}
+
+// checkServing returns an error unless all members serve.
+func (m *maintenance) checkServing(ctx context.Context, members []report.Member) error {
+	for _, member := range members {
 		c, err := m.condition(ctx, member)
 		if err != nil {
 			return err
