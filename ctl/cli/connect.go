@@ -158,6 +158,16 @@ func (c *Context) AnyNode() operation.Node { return c.node(onlyChanges) }
 // fail as it would.
 func (c *Context) Target() operation.Node { return c.node(everything) }
 
+// CheckTarget returns the error with which ctl would refuse a change of one node. A command calls it before it prints
+// that it has requested that change.
+func (c *Context) CheckTarget(ctx context.Context) error {
+	if c.route == nil || c.route.named != nil {
+		return nil
+	}
+	_, err := c.route.impliedTarget(ctx, true)
+	return err
+}
+
 func (c *Context) node(s scope) operation.Node {
 	var n operation.Node
 	switch {

@@ -26,8 +26,8 @@ type guardrail struct {
 var guardrailCategories = []string{"flags", "values", "thresholds", "others"}
 
 // fetchGuardrails returns the node's guardrails by category and name. If expand is set, each has a single setting.
-func fetchGuardrails(ctx context.Context, c *cli.Context, expand bool) (out []guardrail, err error) {
-	all, err := operation.Settings.Ask(ctx, c.Node(), report.Empty{})
+func fetchGuardrails(ctx context.Context, n operation.Node, expand bool) (out []guardrail, err error) {
+	all, err := operation.Settings.Ask(ctx, n, report.Empty{})
 	paired := strings.NewReplacer("_warn_threshold", "_threshold", "_fail_threshold", "_threshold")
 	for _, s := range all.Settings { // sorted by name, so fail comes before warn
 		g := guardrail{Name: s.Name, Category: categoryOf(s), Settings: []report.Setting{s}}
@@ -75,9 +75,9 @@ func (g guardrail) text() string {
 }
 
 // findGuardrail accepts the name of a threshold as well as that of one of its settings.
-func findGuardrail(ctx context.Context, c *cli.Context, name string) (guardrail, error) {
+func findGuardrail(ctx context.Context, n operation.Node, name string) (guardrail, error) {
 	half := strings.HasSuffix(name, "_warn_threshold") || strings.HasSuffix(name, "_fail_threshold")
-	all, err := fetchGuardrails(ctx, c, half)
+	all, err := fetchGuardrails(ctx, n, half)
 	if i := slices.IndexFunc(all, func(g guardrail) bool { return g.Name == name }); i >= 0 {
 		return all[i], nil
 	}
@@ -96,10 +96,10 @@ func getGuardrailsCmd(c *cli.Context) *cobra.Command {
 		}
 		return cli.PrintResult(cmd.Context(), c, func(ctx context.Context) ([]guardrail, error) {
 			if len(args) > 0 {
-				g, err := findGuardrail(ctx, c, args[0])
+				g, err := findGuardrail(ctx, c.Node(), args[0])
 				return []guardrail{g}, err
 			}
-			all, err := fetchGuardrails(ctx, c, expand)
+			all, err := fetchGuardrails(ctx, c.Node(), expand)
 			return slices.DeleteFunc(all, func(g guardrail) bool {
 				return g.Category != cmp.Or(category, g.Category)
 			}), err
@@ -128,7 +128,7 @@ func setGuardrailsCmd(c *cli.Context) *cobra.Command {
 			return cli.Usagef("setguardrailsconfig requires a guardrail and its values")
 		}
 		ctx, values := cmd.Context(), args[1:]
-		g, err := findGuardrail(ctx, c, args[0])
+		g, err := findGuardrail(ctx, c.Target(), args[0])
 		if err != nil {
 			return err
 		}

@@ -96,6 +96,10 @@ func takeSnapshot(ctx context.Context, c *cli.Context, w *snapshotFlags) error {
 		list := strings.ReplaceAll(w.list, " ", "")
 		w.Tables, what = strings.Split(list, ","), "["+list+"]"
 	}
+
+	if err := c.CheckTarget(ctx); err != nil {
+		return err
+	}
 	printText(c, "Requested creating snapshot(s) for %s with snapshot name [%s] and options {%s}\n", what, w.Name,
 		options)
 	if w.table != "" {
@@ -195,6 +199,10 @@ func clearSnapshotCmd(c *cli.Context) *cobra.Command {
 			r.Keyspaces = args
 			what, err := r.parse(time.Now())
 			if err != nil {
+				return err
+			}
+
+			if err := c.CheckTarget(cmd.Context()); err != nil {
 				return err
 			}
 			printText(c, "Requested clearing snapshot(s) for %s with %s\n", inBrackets(args), what)
