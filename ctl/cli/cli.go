@@ -67,6 +67,7 @@ type Env struct {
 	// gateway, if set, is the node at --host. onMembers passes it on, so that a password is read only once.
 	gateway     operation.Node
 	connections *connections // set by Build unless Run has set it
+	reminder    *reminder    // set by Build unless Run has set it
 }
 
 // Module is a family of commands.
@@ -90,11 +91,12 @@ type Context struct {
 	Selection Selection
 	Access    Access
 
-	modules []Module
-	names   map[string]string // cache of NameOf
-	cluster string            // --cluster
-	ssh     string            // if set, the admin API is reached through this ssh destination
-	route   *route            // nil unless the command uses a cluster of ctl.yaml
+	modules  []Module
+	names    map[string]string // cache of NameOf
+	cluster  string            // --cluster
+	selected string            // the cluster of --cluster or its variable; empty for the default cluster
+	ssh      string            // if set, the admin API is reached through this ssh destination
+	route    *route            // nil unless the command uses a cluster of ctl.yaml
 
 	isAnnounced atomic.Bool // the cluster and the node have been named
 }
@@ -102,8 +104,9 @@ type Context struct {
 // Run executes the command line in env.Args, prints any error to env.Err, and returns the exit code.
 func Run(ctx context.Context, env Env, modules ...Module) int {
 	out := &checkedWriter{Writer: env.Out}
-	env.Out = escape.NewWriter(out)
-	env.Err = escape.NewWriter(env.Err)
+	env.reminder = new(reminder)
+	env.Out = escape.NewWriter(out).Tee(env.reminder)
+	env.Err = escape.NewWriter(env.Err).Tee(env.reminder)
 	env.connections = newConnections()
 	defer env.connections.close()
 	root, args := Build(env, modules...)
@@ -112,6 +115,7 @@ func Run(ctx context.Context, env Env, modules ...Module) int {
 	if note := env.connections.lastNote(); code != ExitOK && note != "" {
 		fmt.Fprintf(env.Err, "ctl: %s\n", SingleLine(note))
 	}
+	env.reminder.print(env.Err)
 	return code
 }
 
@@ -124,6 +128,7 @@ func Build(env Env, modules ...Module) (root *cobra.Command, args []string) {
 		env.Getenv = func(string) string { return "" }
 	}
 	env.connections = cmp.Or(env.connections, newConnections())
+	env.reminder = cmp.Or(env.reminder, new(reminder))
 	env.Name = cmp.Or(env.Name, "ctl")
 	c := &Context{Env: env, modules: modules, names: map[string]string{}}
 	root, args = c.root(), env.Args

@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"net"
 	"net/netip"
 	"slices"
@@ -10,6 +11,8 @@ import (
 
 	"helenus/ctl/adminclient"
 	"helenus/ctl/cli/ctlconfig"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 )
 
 // selectCluster returns the route to the cluster with the given name, or to the default one. It returns nil if there is
@@ -112,10 +115,42 @@ func (r *route) aimAtThisMachine(ctx context.Context, address string, hasHost bo
 	return isMember && r.c.Access.Socket == "" && r.login.covers(ctx, m.Admin, adminAddresses)
 }
 
-// useCluster directs requests through r, unless that is nil, or --host is not a member of a stored default cluster. The
-// command then goes to that host as if there were no such cluster.
+// checkLocalNode is for a command that goes to this machine's node without an entry of ctl.yaml. If the operator has
+// selected a cluster, it fails if that node belongs to another, and warns if it cannot tell. A nodetool script always
+// means this machine's node.
+func (c *Context) checkLocalNode(ctx context.Context, f *ctlconfig.File) error {
+	if c.selected == "" || c.AsNodetool() || c.gateway != nil {
+		return nil
+	}
+	cluster, err := f.Cluster(c.selected)
+	if err != nil {
+		return UsageError(err)
+	}
+	stored, err := f.Login(cluster)
+	if err != nil {
+		return Error(err)
+	}
+
+	var local report.Identity
+	if stored != nil && stored.Roster.ClusterID != "" {
+		local, _ = operation.Identity.Ask(ctx, c.Node(), report.Empty{}) // the command reports what is wrong
+	}
+	if local.ClusterID == "" {
+		fmt.Fprintf(c.Err, "Warning: this command goes to this machine's node at %s, which may not belong to "+
+			"cluster %s.\n", c.Address(), cluster.Name)
+		return nil
+	}
+	if local.ClusterID != stored.Roster.ClusterID {
+		return Errorf("this machine's node at %s is not a member of cluster %s; name a member with -h, or omit "+
+			"--cluster and %s", c.Address(), cluster.Name, clusterVariable)
+	}
+	return nil
+}
+
+// useCluster directs requests through r, unless --host is not a member of a stored default cluster. The command then
+// goes to that host as if there were no such cluster.
 func (c *Context) useCluster(ctx context.Context, r *route) error {
-	if r == nil || c.gateway != nil {
+	if c.gateway != nil {
 		return nil
 	}
 	c.route = r

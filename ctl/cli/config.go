@@ -59,7 +59,8 @@ func (c *Context) ApplyConfig(cmd *cobra.Command) error {
 	}
 	given["port"] = given["port"] || hasPort
 
-	r, err := c.selectCluster(cmd.Context(), f, cmp.Or(c.cluster, c.Getenv("CTL_CLUSTER")), given)
+	c.selected = cmp.Or(c.cluster, c.Getenv(clusterVariable))
+	r, err := c.selectCluster(cmd.Context(), f, c.selected, given)
 	if err != nil {
 		return err
 	}
@@ -76,6 +77,11 @@ func (c *Context) ApplyConfig(cmd *cobra.Command) error {
 	}
 	if _, err := c.splitHost(cmd.Flags()); err != nil {
 		return err
+	}
+
+	c.remindOfCluster(f)
+	if r == nil {
+		return c.checkLocalNode(cmd.Context(), f)
 	}
 	return c.useCluster(cmd.Context(), r)
 }

@@ -4,11 +4,12 @@ import (
 	"os"
 	"testing"
 
+	"helenus/ctl/cli"
 	"helenus/internal/adminapi/report"
 )
 
 func TestAddressIsNotACommand(t *testing.T) {
-	r := &rolling{}
+	r := &rolling{leaser: leaser{c: new(cli.Context)}}
 	file := t.TempDir() + "/ran"
 	for _, address := range []string{"10.0.0.1$(>" + file + ")", "fe80::1%$(>" + file + ")", "-oProxyCommand=x"} {
 		err := r.shell(t.Context(), "echo {host}", report.Member{Address: address})

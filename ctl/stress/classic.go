@@ -173,7 +173,7 @@ func localEnv(ctx context.Context, c *cli.Context) campaign.Env {
 		Serve:    serve,
 		Terminal: c.Interactive(),
 		Command: func(ctx context.Context, text string, out, err io.Writer) error {
-			shell := exec.CommandContext(ctx, "sh", "-c", text)
+			shell := c.Shell(ctx, text)
 			shell.Stdout, shell.Stderr = out, err
 			shell.WaitDelay = time.Second // do not wait for background processes that inherit the pipes
 			if err := shell.Run(); !errors.Is(err, exec.ErrWaitDelay) {

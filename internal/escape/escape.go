@@ -19,6 +19,7 @@ import (
 // Writer escapes what is written to it, except for tabs and line breaks. It is safe for concurrent use.
 type Writer struct {
 	raw     io.Writer
+	tee     io.Writer // may be nil
 	styled  bool
 	mu      *checked.Mutex // shared with the results of Styled
 	partial []byte         // the start of a character that the next Write may complete
@@ -26,6 +27,13 @@ type Writer struct {
 
 // NewWriter returns a Writer that writes to w.
 func NewWriter(w io.Writer) *Writer { return &Writer{raw: w, mu: new(checked.Mutex)} }
+
+// Tee makes w also write its text to another stream, whose errors are ignored. That excludes what is written to Raw.
+// Tee must be called before w is used, and returns w.
+func (w *Writer) Tee(to io.Writer) *Writer {
+	w.tee = to
+	return w
+}
 
 // Raw returns the stream below w if w is a Writer, and otherwise w. It is for data that must stay exact, and for a
 // program's own control sequences.
@@ -39,7 +47,7 @@ func Raw(w io.Writer) io.Writer {
 // Styled returns a stream that is like w, but passes the sequences in styles. Each must be within one Write.
 func Styled(w io.Writer) io.Writer {
 	if e, ok := w.(*Writer); ok {
-		return &Writer{raw: e.raw, styled: true, mu: e.mu}
+		return &Writer{raw: e.raw, tee: e.tee, styled: true, mu: e.mu}
 	}
 	return w
 }
@@ -62,6 +70,9 @@ func (w *Writer) Write(p []byte) (int, error) {
 	}
 	w.partial = append([]byte(nil), text[end:]...)
 	w.mu.Unlock()
+	if w.tee != nil {
+		_, _ = w.tee.Write(text[:end])
+	}
 	if _, err := w.raw.Write(escaped(text[:end], true, w.styled)); err != nil {
 		return 0, err
 	}
