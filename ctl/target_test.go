@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net"
 	"os"
 	"path/filepath"
@@ -85,6 +86,18 @@ func (w *world) forgetMembers() {
 	}
 }
 
+// rename changes the name of a cluster in ctl.yaml, as a user would with an editor.
+func rename(t *testing.T, file, from, to string) {
+	text, err := os.ReadFile(file)
+	if err == nil {
+		edit := strings.NewReplacer(" "+from+":", " "+to+":", "cluster: "+from, "cluster: "+to)
+		err = os.WriteFile(file, []byte(edit.Replace(string(text))), 0o600)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
 func (w *world) identity(node string) report.Identity {
 	contact := func(address string) report.Contact {
 		return report.Contact{HostID: address, Address: address, CQLAddress: net.JoinHostPort(address, "9042")}
@@ -100,8 +113,8 @@ func (w *world) identity(node string) report.Identity {
 }
 
 // run runs a command line whose first word is the name of the program. It interrupts the command at its first change,
-// unless serve answers that.
-func (w *world) run(line, input string) (code int, output string) {
+// unless serve answers that. extra has commands that only a test needs.
+func (w *world) run(line, input string, extra ...cli.Module) (code int, output string) {
 	ctx, cancel := context.WithCancel(w.t.Context())
 	defer cancel()
 	w.changes = nil
@@ -115,7 +128,7 @@ func (w *world) run(line, input string) (code int, output string) {
 			host, _, _ := net.SplitHostPort(strings.Replace(address, "localhost", thisMachine, 1))
 			return worldNode{world: w, entry: host, interrupt: cancel}
 		}}
-	return Run(ctx, env), out.String()
+	return cli.Run(ctx, env, append(modules(), extra...)...), out.String()
 }
 
 type worldNode struct {
@@ -291,6 +304,7 @@ func situations() []situation {
 	loginThenLab := func(w *world) { login(w); lab(w) }
 	formerLab := func(w *world) { lab(w); w.clusters[thisMachine] = "prod" }
 	byHand := func(w *world) { w.write("{cluster: prod, clusters: {prod: {address: " + loginNode + "}}}") }
+	renamed := func(w *world) { loginNodeDown(w); rename(w.t, w.configFile(), "prod", "production") }
 	ssh := func(w *world) { w.write("{cluster: prod, clusters: {prod: {ssh: db1, address: " + loginNode + "}}}") }
 	return []situation{
 		{"member, no login", "prod", func(*world) {}, "ctl", thisMachine, "prod"},
@@ -301,12 +315,17 @@ func situations() []situation {
 		{"member, another host", "prod", login, "ctl -h " + secondNode, secondNode, "prod"},
 		{"member, former lab", "prod", formerLab, "ctl --cluster lab", "", ""},
 		{"member, former lab, nodetool", "prod", formerLab, "nodetool", thisMachine, "prod"},
+		{"member, selected, port", "prod", oldLogin, "ctl --cluster prod -p 7199", thisMachine, "prod"},
+		{"member, selected, socket", "prod", login, "ctl --cluster prod --socket s", thisMachine, "prod"},
+		{"member of another cluster, selected, port", "staging", login, "ctl --cluster prod -p 7199", "", ""},
+		{"member of another cluster, selected, loopback", "staging", login, "ctl --cluster prod -h localhost", "", ""},
 		{"desk", "", login, "ctl", "", "prod"},
 		{"desk, login of an earlier build", "", oldLogin, "ctl -h " + secondNode, secondNode, "prod"},
 		{"desk, entry by hand", "", byHand, "ctl", "", "prod"},
 		{"desk, entry by hand, host", "", byHand, "ctl -h " + secondNode, secondNode, "prod"},
 		{"desk, login node down", "", loginNodeDown, "ctl", "", "prod"},
 		{"desk, login node down, host", "", loginNodeDown, "ctl -h " + secondNode, secondNode, "prod"},
+		{"desk, login node down, renamed login", "", renamed, "ctl", "", "prod"},
 		{"desk, host behind a firewall", "", secondClosed, "ctl -h " + secondNode, secondNode, "prod"},
 		{"desk, host down", "", secondDown, "ctl -h " + secondNode, "", ""},
 		{"desk, no member", "", login, "ctl -h " + stranger, stranger, "other"},
@@ -333,6 +352,9 @@ func TestTargetOfEveryChange(t *testing.T) {
 				code, out := w.run(s.prefix+" "+line, "")
 				if got := strings.Join(w.changes, " "); got != s.node || (got == "" && code == 0) {
 					t.Errorf("%s: changed %q, want %q:\n%s", line, got, s.node, out)
+				}
+				if strings.Contains(out, "nothing was changed") && !strings.HasPrefix(out, "ctl: ") {
+					t.Errorf("%s has printed something before it was refused:\n%s", line, out)
 				}
 			}
 			for _, line := range listed(clusterChanges) {
@@ -379,6 +401,7 @@ func TestCommandsNameTheirPlace(t *testing.T) {
 		{second + " decommission --dry-run", "", "Cluster prod, node 203.0.113.2.\n", 0},
 		{second + " cleanup", "", "Cluster prod, node 203.0.113.2.\n", 1},
 		{"ctl replication k 3", "", "Cluster prod, through node 203.0.113.1.\n", 1},
+		{second + " maintenance end --owner me", "", "Cluster prod, through node 203.0.113.2.\n", 1},
 		{second + " decommission", "n\n", "Decommission node 203.0.113.2 in cluster prod? [y/N]", 0},
 		{second + " decommission", "y\n", "[y/N]", 1},
 		{second + " decommission --yes", "n\n", "node 203.0.113.2", 1},
@@ -482,4 +505,156 @@ func TestCompletionUsesTheLogin(t *testing.T) {
 	if _, out := w.run("ctl __complete flush ''", ""); !strings.HasPrefix(out, "shop\n") {
 		t.Errorf("completions:\n%s", out)
 	}
+}
+
+func TestUnknownLocalNodeOfSelectedClusterWarns(t *testing.T) {
+	w := newWorld(t, "staging")
+	w.write("{clusters: {prod: {address: " + loginNode + "}}}")
+	for program, wantsWarning := range map[string]bool{"ctl": true, "nodetool": false} {
+		_, out := w.run(program+" --cluster prod -p 7199 flush", "")
+		if strings.Contains(out, "may not belong to cluster prod") != wantsWarning || len(w.changes) != 1 {
+			t.Errorf("%s has changed %q:\n%s", program, w.changes, out)
+		}
+	}
+}
+
+func TestShellInheritsTheCluster(t *testing.T) {
+	t.Setenv("CTL_CLUSTER", "")
+	w := newWorld(t, "lab")
+	w.store(loginNode, "ops")
+	w.store(thisMachine, "")
+	hook := cli.Module{Commands: func(c *cli.Context) []*cobra.Command {
+		return []*cobra.Command{{Use: "hook", RunE: func(cmd *cobra.Command, _ []string) error {
+			shell := c.Shell(cmd.Context(), `printf %s "$CTL_CLUSTER"`)
+			shell.Stdout = c.Out
+			return shell.Run()
+		}}}
+	}}
+	for line, want := range map[string]string{"hook": "", "--cluster lab hook": "lab"} {
+		if _, out := w.run("ctl "+line, "", hook); out != want {
+			t.Errorf("%s: the shell has the cluster %q, want %q", line, out, want)
+		}
+	}
+}
+
+func TestCommandsStartNoShellOfTheirOwn(t *testing.T) {
+	err := filepath.WalkDir(".", func(path string, _ fs.DirEntry, err error) error {
+		isExempt := strings.HasSuffix(path, "_test.go") || path == filepath.Join("cli", "followup.go")
+		if err != nil || isExempt || filepath.Ext(path) != ".go" {
+			return err
+		}
+
+		text, err := os.ReadFile(path)
+		if strings.Contains(string(text), `sh", "-c"`) {
+			t.Errorf("%s starts a shell that loses --cluster; use Context.Shell", path)
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestSuggestedCommandsKeepTheCluster(t *testing.T) {
+	w := newWorld(t, "lab")
+	w.store(loginNode, "ops")
+	w.store(thisMachine, "")
+	w.serve = func(_ string, s *operation.Spec) (any, error) {
+		switch s {
+		case operation.Version.Spec:
+			return report.Version{Release: "outdated; run ctl rolling upgrade"}, nil
+		case operation.Flush.Spec:
+			return nil, report.Errorf(report.Internal, "see ctl doctor")
+		case operation.Drain.Spec:
+			return nil, report.Errorf(report.Invalid, "refused") // which points only to ctl help
+		}
+		return nil, nil
+	}
+
+	for line, want := range map[string]int{
+		"ctl --cluster lab version":         1,
+		"ctl --cluster lab flush":           1,
+		"ctl --cluster lab flush --all":     1,
+		"ctl --cluster lab drain":           0,
+		"ctl --cluster lab version -o json": 0,
+		"ctl --cluster prod version":        0,
+		"ctl version":                       0,
+		"nodetool --cluster lab version":    0,
+	} {
+		if _, out := w.run(line, ""); strings.Count(out, "Note: add --cluster") != want {
+			t.Errorf("%s: want %d notes:\n%s", line, want, out)
+		}
+	}
+}
+
+func TestCQLUsesAMemberThatServes(t *testing.T) {
+	login := func(w *world) { w.store(loginNode, "ops") }
+	byHand := func(w *world) { w.write("{cluster: prod, clusters: {prod: {address: " + loginNode + "}}}") }
+	find := cli.Module{Commands: func(c *cli.Context) []*cobra.Command {
+		return []*cobra.Command{{Use: "find", RunE: func(cmd *cobra.Command, _ []string) error {
+			access, err := c.FindCQL(cmd.Context())
+			fmt.Fprint(c.Out, access.Address)
+			return err
+		}}}
+	}}
+	for _, tt := range []struct {
+		prepare    func(*world)
+		line, want string
+	}{
+		{login, "find", "CQL of " + thirdNode},
+		{byHand, "find", "CQL of " + thirdNode},
+		{login, "find -h " + loginNode, "node " + loginNode + ": the native transport is disabled"},
+	} {
+		w := newWorld(t, "")
+		tt.prepare(w)
+		w.stopped[secondNode] = true
+		w.serve = func(node string, s *operation.Spec) (any, error) {
+			if s != operation.Ready.Spec {
+				return nil, nil
+			}
+			if node == loginNode {
+				return nil, report.Errorf(report.Conflict, "the native transport is disabled")
+			}
+			return report.Ready{CQLAddress: "CQL of " + node}, nil
+		}
+
+		if _, out := w.run("ctl "+tt.line, "", find); !strings.Contains(out, tt.want) {
+			t.Errorf("%s: want %q:\n%s", tt.line, tt.want, out)
+		}
+	}
+}
+
+func TestRenamedLoginKeepsItsFiles(t *testing.T) {
+	w := newWorld(t, "")
+	logins := filepath.Join(filepath.Dir(w.configFile()), "logins")
+	wantFiles := func(after string, want ...string) {
+		t.Helper()
+		if got, _ := fs.Glob(os.DirFS(logins), "*/password"); !slices.Equal(got, want) {
+			t.Errorf("after %s: %q, want %q", after, got, want)
+		}
+	}
+	save := func(name, node string) error {
+		_, err := ctlconfig.Save(w.configFile(), name, ctlconfig.Login{Address: node, Username: "ops", Password: "x"})
+		return err
+	}
+
+	w.store(loginNode, "ops")
+	rename(t, w.configFile(), "prod", "old")
+	if save("prod", stranger) == nil {
+		t.Error("a new login has replaced the password of the renamed one")
+	}
+	if err := save("old", loginNode); err != nil {
+		t.Fatal(err)
+	}
+	wantFiles("another login", "old/password")
+
+	rename(t, w.configFile(), "old", "older")
+	w.run("ctl logout older", "")
+	wantFiles("a logout")
+
+	entry := "{password-file: " + filepath.Join(logins, "prod", "password") + "}"
+	w.store(loginNode, "ops")
+	w.write("clusters:\n  prod: " + entry + "\n  copy: " + entry + "\n")
+	w.run("ctl logout prod", "")
+	wantFiles("the logout of one of two entries", "prod/password")
 }
