@@ -428,11 +428,11 @@ func (t *table) flushInactiveLocked() error {
 }
 
 // UnflushableTables returns an error for each table that refuses writes because its rows cannot be stored in an
-// SSTable.
+// SSTable. It leaves out the tables that await their directories, which have a Loss and other remedies.
 func (s *Store) UnflushableTables() (errs []error) {
 	for _, t := range s.sortedTables() {
-		if err := t.health.unflushable.Load(); err != nil {
-			errs = append(errs, *err)
+		if err := t.health.checkWritable(); err != nil && t.health.checkDirs(t.dirs) == nil {
+			errs = append(errs, err)
 		}
 	}
 	return errs

@@ -95,7 +95,7 @@ func (x *lossTrial) start() {
 
 // endWaitForMount makes a table that has found none of its SSTables accept writes again, in one of the advised ways.
 func (x *lossTrial) endWaitForMount() {
-	for len(x.store.UnflushableTables()) > 0 && len(x.away) > 0 {
+	for x.store.table(x.def.ID).health.isUnflushable() && len(x.away) > 0 {
 		x.putBack()
 		missingRanges(x.t, x.store, x.def)
 	}

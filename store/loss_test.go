@@ -281,7 +281,6 @@ func (p *replicaPair) fetch(ranges []token.Range) {
 // its end.
 func (p *replicaPair) refetch(what string) {
 	ctx := p.t.Context()
-	must(p.t, p.store.StopAwaitingDirs(ctx, p.def.ID))
 	x, err := p.store.BeginRefetch(ctx, p.def.ID, wholeRing)
 	must(p.t, err)
 	defer x.Close()

@@ -310,7 +310,7 @@ func (t *table) awaitDirs(dirs []string) {
 }
 
 // StopAwaitingDirs lets a table write to its empty directories again, because an operator has decided that no volume
-// will be mounted there. A Refetch of the absent SSTables needs that. It lasts until the next start.
+// will be mounted there. BeginRefetch does that too. It lasts until the next start.
 func (s *Store) StopAwaitingDirs(ctx context.Context, id schema.TableID) error {
 	t := s.table(id)
 	if t == nil {

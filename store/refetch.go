@@ -73,6 +73,11 @@ func (s *Store) BeginRefetch(ctx context.Context, id schema.TableID, ranges []to
 		return nil, errRefetchingOf(t.def.Load())
 	}
 
+	// Only an operator asks for the ranges of absent SSTables, and so gives up the wait for their directory.
+	if intersects(ranges, t.health.currentLoss().Absent) {
+		t.stopAwaiting(t.dirs...)
+	}
+
 	// The memtables may hold old rows too, such as one that a repair has sent just before its deletion was lost.
 	if err := t.flushLocked(); err != nil {
 		return nil, err

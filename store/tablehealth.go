@@ -19,7 +19,7 @@ import (
 //
 //	state            extent       read, stream  flush      compact       purge          ends with
 //	absent SSTable   its ranges   no            yes        yes           no             its return, or a refetch
-//	awaited dir      a directory  yes           elsewhere  elsewhere     yes            a return, or StopAwaitingDirs
+//	awaited dir      a directory  yes           elsewhere  elsewhere     yes            a return, or a refetch
 //	corrupt SSTable  lost ranges  no            yes        the others    not over it    a clean reading, or a refetch
 //	stale            its ranges   only repair   yes        yes           yes            a repair
 //	refetching       its ranges   no            yes        not old ones  not over them  Refetch.Close

@@ -161,8 +161,8 @@ func (r *Recovery) recover(ctx context.Context, q report.RecoverRequest, acceptL
 	var fetched []*schema.Table
 	accepted := r.corruptExpendables()
 	for _, d := range r.survey(s, q.Keyspace) {
-		// This comes first, because a movement may wait to store something here, and the refetch for the movement.
-		if q.LoseWrites && !d.alone {
+		// A movement may wait to store something here, and a refetch would wait for the movement.
+		if q.LoseWrites && !d.alone && s.Movement != nil && slices.Contains(s.Movement.Waits, r.opts.Self) {
 			if err := r.opts.Store.StopAwaitingDirs(ctx, d.table.ID); err != nil {
 				return err
 			}
@@ -328,8 +328,9 @@ func (r *Recovery) remedy(all []damage) error {
 		advice = append(advice, text)
 	}
 	if len(alone) > 0 {
-		advice = append(advice, "data of "+names(alone)+" is lost and has no other replica: ctl recover --accept-loss "+
-			"serves what is left, which can lack rows and have deleted ones")
+		advice = append(advice, "data of "+names(alone)+" is lost and has no other replica: if you have intact copies "+
+			"of the same SSTables, put them back. Otherwise ctl recover --accept-loss serves what is left, which can "+
+			"lack rows and have deleted ones")
 	}
 	isAdvised := func(t *schema.Table) bool {
 		return slices.ContainsFunc(all, func(d damage) bool { return d.table.ID == t.ID })
@@ -375,13 +376,17 @@ func (r *Recovery) returnAdvice(all []damage) (advice []string) {
 // describeAbsence returns the best hint at what has happened to a table's absent SSTables.
 func describeAbsence(files []store.AbsentFile, emptyDirs []string) string {
 	if i := slices.IndexFunc(files, func(f store.AbsentFile) bool { return f.Obstacle != nil }); i >= 0 {
-		return fmt.Sprintf("there is a %s, but %v", files[i].Name, files[i].Obstacle)
+		text := fmt.Sprintf("there is a %s, but %v", files[i].Name, files[i].Obstacle)
+		if store.IsUnreadable(files[i].Obstacle) {
+			text += "; if that copy is complete, restart the node, so that only its unreadable partitions are lost"
+		}
+		return text
 	}
 	if len(emptyDirs) > 0 {
 		return emptyDirs[0] + " has no SSTable at all, so nothing is stored there before ctl recover --lose-writes " +
 			"or --accept-loss"
 	}
-	return "such as " + files[0].Name
+	return "such as " + files[0].Name + ", which a volume that was mounted late may also hide"
 }
 
 // outageAdvice returns what to do about the replicas that are down, or "" if all are up. For a lost datacenter it gives

@@ -403,6 +403,27 @@ func TestIOErrorsBesideDeadNode(t *testing.T) {
 	}
 }
 
+// A command that cannot begin its refetch leaves the table waiting for its volume.
+func TestFailedRecoveryStillAwaitsMount(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 3, Settings: roomyLog}, func(r *testCluster) {
+		victim, down := r.nodes[1], r.nodes[2]
+		r.define("CREATE TABLE ks.t (k text PRIMARY KEY, v int)")
+		r.insertKeys("ks.t", 5)
+		r.loseSSTables(victim, "t")
+		r.stop(down)
+
+		r.wantsAdvice(r.failingCtl(victim, "recover --lose-writes"), "run the command again")
+		if _, err := r.query(victim, helenus.Quorum, "INSERT INTO ks.t (k, v) VALUES ('k0', 1)"); err == nil {
+			r.Errorf("the node has accepted a write that it would flush into the empty directory")
+		}
+
+		r.restart(down)
+		r.mustCtl(victim, "recover --lose-writes")
+		r.insertKeys("ks.t", 6)
+		r.wantsOwnRows(victim, "ks.t", 6)
+	})
+}
+
 // I/O errors that last are healed like a bad block, but not before.
 func TestLastingIOErrorsHeal(t *testing.T) {
 	testenv.Slow(t)

@@ -363,6 +363,11 @@ func (c *combination) moveFilesAway() {
 	c.RunFor(20 * time.Second)
 	if c.hasLoss(n) {
 		c.wantsAdvice(c.failingCtl(n, "recover"), "put them back")
+		for _, f := range tryAdmin[report.Diagnosis](c.testCluster, n, "/doctor", "").Findings {
+			if strings.Contains(f.Fix, "TRUNCATE or DROP") {
+				c.Errorf("the doctor's advice destroys all replicas: %+v", f)
+			}
+		}
 	}
 
 	isStopped := c.draw("returns at a start", 2) == 0
