@@ -60,7 +60,9 @@ func TestBusyNodeUnderTheNameNodetool(t *testing.T) {
 		operation.Repair.By(func(context.Context, report.RepairRequest) (report.Job, error) { return running, nil }),
 		operation.Scrub.By(func(context.Context, report.ScrubRequest) (report.Job, error) { return running, nil }),
 		operation.Move.By(func(context.Context, report.MoveRequest) (report.Job, error) { return running, nil }),
-		operation.RemoveNode.By(func(context.Context, report.RemoveRequest) (report.Job, error) { return running, nil }),
+		operation.RemoveNode.By(func(context.Context, report.RemoveRequest) (report.Job, error) {
+			return running, nil
+		}),
 		operation.Job.By(func(context.Context, report.JobRequest) (report.Job, error) {
 			return report.Job{State: report.Done, Started: started, Ended: ptr(started.Add(7 * time.Second)),
 				Summary: "The summary."}, nil

@@ -67,7 +67,8 @@ func TestNodetoolMatchesCassandra(t *testing.T) {
 func TestEverySharedCommandIsCompared(t *testing.T) {
 	lines := readScripts(t, sharedScript)[0].nodetoolLines()
 	// Cassandra 5.0 lacks these, although some group or extend its commands.
-	own := []string{"bootstrap", "repair_admin", "diskusage", "recover", "enablethrift", "disablethrift", "statusthrift"}
+	own := []string{"bootstrap", "repair_admin", "diskusage", "recover", "enablethrift", "disablethrift",
+		"statusthrift"}
 	for _, f := range nodetoolFeatures() {
 		name := f.String()
 		if f.flag != nil || slices.Contains(own, name) || f.cmd.Parent().Name() == "repair" {
