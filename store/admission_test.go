@@ -1,6 +1,8 @@
 package store
 
 import (
+	"context"
+	"fmt"
 	"math"
 	"strings"
 	"sync/atomic"
@@ -8,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"helenus/internal/pause"
 	"helenus/internal/token"
 	"helenus/internal/vfs"
 	"helenus/internal/vfs/vfstest"
@@ -209,5 +212,69 @@ func TestWaitingStreamStartsReclaiming(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		must(x.t, x.CheckSpaceFor(bytes))
+	})
+}
+
+// TestDeletesKeepTheirShareBesideSlowCompactions deletes half of the rows while all workers are busy with steps that
+// began before the disk was full, or that reclaim the first deleted rows.
+func TestDeletesKeepTheirShareBesideSlowCompactions(t *testing.T) {
+	for _, bytesPerSecond := range []int64{16 << 10, 64 << 10, 256 << 10} {
+		for _, interval := range []time.Duration{0, 40 * time.Millisecond} {
+			t.Run(fmt.Sprint(bytesPerSecond, " B per s, every ", interval), func(t *testing.T) {
+				inGarbageLab(t, func(x *garbageLab) {
+					x.throttleCompactions(bytesPerSecond)
+					x.deleteHalf(x.fillDisk(0), interval)
+					x.wantWritable(time.Hour)
+				})
+			})
+		}
+	}
+}
+
+// throttleCompactions gives the store four workers, each with that rate.
+func (x *garbageLab) throttleCompactions(bytesPerSecond int64) {
+	throttle := func(ctx context.Context, bytes int64) error {
+		pause.For(ctx, time.Duration(bytes)*time.Second/time.Duration(bytesPerSecond))
+		return ctx.Err()
+	}
+	x.reopen(func(o *Options) {
+		o.Compactors = 4
+		o.ShardBytes = 128 << 10
+		o.CompactionThrottle, o.ReclaimThrottle = throttle, throttle
+	})
+}
+
+// deleteHalf deletes every second row. Inserts go on, and take any space that is freed.
+func (x *garbageLab) deleteHalf(rows int, interval time.Duration) {
+	refusals := 0
+	for n := 0; n < rows; n += 2 {
+		time.Sleep(interval)
+		if !x.offer(n, Deletes) {
+			refusals++
+		}
+		if n%16 == 0 {
+			x.offer(rows+n, AddsData)
+		}
+	}
+
+	if refusals > 0 {
+		x.t.Errorf("%d of %d deletes were refused", refusals, rows/2)
+	}
+}
+
+// TestExpiredSSTableIsDroppedBesidePostponedMerge has a merge that is chosen together with the drop, and cannot start.
+func TestExpiredSSTableIsDroppedBesidePostponedMerge(t *testing.T) {
+	inGarbageLab(t, func(x *garbageLab) {
+		x.Compactor.SetEnabled(x.def.ID, false)
+		x.put(0, labRows, math.MaxInt32, time.Minute)
+		time.Sleep(2 * labGrace)
+		for i := 1; i <= usualInputs; i++ {
+			x.put(i*labRows, (i+1)*labRows, math.MaxInt32, 0)
+		}
+
+		x.setFreeSpace(64 << 10)
+		x.Compactor.SetEnabled(x.def.ID, true)
+		time.Sleep(2 * time.Minute)
+		x.wantRows(usualInputs*labRows, usualInputs*labRows)
 	})
 }

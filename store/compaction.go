@@ -39,22 +39,23 @@ func shardBytesFor(tableBytes int64) int64 {
 
 // compaction is a compaction in progress.
 type compaction struct {
-	t          *table
-	id         [16]byte // a version 1 UUID
-	def        *schema.Table
-	task       *compact.Task
-	state      compact.State
-	gcBefore   token.Times // the tombstone purge horizon; see Cluster.GCBefore
-	options    compact.Options
-	files      []*sstable.Table // the inputs that were chosen; they may have been released
-	bytes      int64            // total size of the inputs
-	spaceBytes int64            // the disk space that is set aside for each step; see reserveSpace
-	written    int64            // total size of the outputs of the steps so far
-	borrowed   int              // idle workers that the current step uses besides its own; guarded by Compactor.mu
-	requested  bool             // an operator requested it and waits for it; other compactions are paused
-	keepRanges []token.Range    // set for a cleanup: partitions outside these ranges are dropped
-	keepRow    compact.KeepRow  // see RemoveRows
-	purgeKeys  [][]byte         // see Selection.PurgeKeys
+	t           *table
+	id          [16]byte // a version 1 UUID
+	def         *schema.Table
+	task        *compact.Task
+	state       compact.State
+	gcBefore    token.Times // the tombstone purge horizon; see Cluster.GCBefore
+	options     compact.Options
+	files       []*sstable.Table // the inputs that were chosen; they may have been released
+	bytes       int64            // total size of the inputs
+	mergedBytes int64            // the same without the expired ones, which are not read
+	spaceBytes  int64            // the disk space that is set aside for each step; see reserveSpace
+	written     int64            // total size of the outputs of the steps so far
+	borrowed    int              // idle workers that the current step uses besides its own; guarded by Compactor.mu
+	requested   bool             // an operator requested it and waits for it; other compactions are paused
+	keepRanges  []token.Range    // set for a cleanup: partitions outside these ranges are dropped
+	keepRow     compact.KeepRow  // see RemoveRows
+	purgeKeys   [][]byte         // see Selection.PurgeKeys
 	// onLost is set if the compaction is a scrub. It is called for each partition that cannot be read; see
 	// compact.Scrub.
 	onLost func(key []byte, err error) error
@@ -209,8 +210,12 @@ func (t *table) chooseCompaction(pick picker, requested bool) (*compaction, erro
 		if requested || (err == nil && t.store.Compactor.hasWorkerFor(c.bytes)) {
 			break
 		}
-		// Exclude the SSTables of this task and pick again, because a smaller task may fit.
-		markBusy(infos, c.task)
+		// Exclude the SSTables of this task and pick again, because a smaller task may fit. Expired SSTables do not wait
+		// for a merge that was chosen with them, because dropping them takes no space.
+		markBusy(infos, c.task.Inputs)
+		if len(c.task.Inputs) == 0 {
+			markBusy(infos, c.task.Expired)
+		}
 	}
 	if err := c.checkChoice(v.files); err != nil {
 		t.health.stopPurging()
@@ -250,11 +255,10 @@ func (v *view) compactionInfos(gcBefore token.Times, busy map[*sstable.Table]*co
 	return out
 }
 
-// markBusy marks the SSTables of a task, so that the next task does not choose them.
-func markBusy(infos []compact.Info, task *compact.Task) {
+// markBusy marks SSTables, so that the next task does not choose them.
+func markBusy(infos []compact.Info, taken []sstable.Descriptor) {
 	for i := range infos {
-		infos[i].Busy = infos[i].Busy || slices.Contains(task.Inputs, infos[i].ID) ||
-			slices.Contains(task.Expired, infos[i].ID)
+		infos[i].Busy = infos[i].Busy || slices.Contains(taken, infos[i].ID)
 	}
 }
 

@@ -132,6 +132,7 @@ func dataDirOf(dir string) string { return path.Dir(path.Dir(dir)) }
 // free.
 func (c *compaction) reserveSpace() (err error) {
 	inputs := filesNamed(c.files, c.task.Inputs)
+	c.mergedBytes = compact.Bytes(inputs)
 	if len(inputs) == 0 {
 		return nil
 	}
@@ -145,7 +146,57 @@ func (c *compaction) reserveSpace() (err error) {
 	if c.task.Reclaims {
 		output = min(output, c.task.Gain.Written+c.bytes/10)
 	}
-	return c.checkSpace(inputs, output)
+	if err := c.checkSpace(inputs, output); err != nil {
+		return err
+	}
+	return c.checkShare()
+}
+
+// checkShare returns an error if a background compaction must not begin because the node is full. The compactions then
+// have only their part of the headroom, and the rest of the free space belongs to the deletes that will end that state.
+func (c *compaction) checkShare() error {
+	if c.kind() != Background || c.task.Move || !c.t.store.admission.isFull() {
+		return nil
+	}
+
+	v, othersBytes, err := c.volume()
+	if err != nil {
+		return err
+	}
+
+	// A strategy's merge counts as a whole, because it keeps all its inputs from being reclaimed until its end. A step
+	// of reclaiming may be larger than the share if it is alone. It could otherwise never run.
+	needed := c.mergedBytes
+	if c.task.Reclaims {
+		needed = c.spaceBytes
+	}
+	if needed+othersBytes <= v.Headroom.CompactionBytes || (c.task.Reclaims && othersBytes == 0) {
+		return nil
+	}
+	return fmt.Errorf("store: compact %s: the disk of %s is full, and its remaining space is kept for deletes and "+
+		"for reclaiming garbage; ctl doctor lists the ways to free space", c.def.QualifiedName(), dataDirOf(c.dir))
+}
+
+// cancelLargeMerges cancels the strategies' merges that began before the node was full, and that checkShare would not
+// let begin now. Their completed steps remain.
+func (c *Compactor) cancelLargeMerges() {
+	space := c.store.admission.current.Load()
+	if !space.isFull {
+		return
+	}
+
+	c.mu.Lock()
+	running := slices.Clone(c.running)
+	c.mu.Unlock()
+
+	for _, one := range running {
+		isMerge := one.kind() == Background && !one.task.Reclaims
+		if isMerge && one.mergedBytes > space.best.Headroom.CompactionBytes {
+			one.t.mu.Lock()
+			one.cancelLocked()
+			one.t.mu.Unlock()
+		}
+	}
 }
 
 // shrinkSteps adapts the remaining steps to the space that is free now. A compaction that failed instead would leave the
@@ -405,6 +456,7 @@ func (c *Compactor) run(ctx context.Context) {
 		pause.For(ctx, compactionPause)
 		c.sampler.wake()
 
+		c.cancelLargeMerges()
 		c.reclaimer.survey()
 		for ctx.Err() == nil && s.health.allowsCompaction() && c.hasWorkerFor(0) {
 			one := c.next(&order)

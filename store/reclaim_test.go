@@ -307,6 +307,7 @@ func TestSlowMergesLeaveAWorkerForReclaiming(t *testing.T) {
 
 		o := x.opts
 		o.Compactors = 2
+		o.LogBytesMax = 1 << 20 // a larger headroom would make the node full, which postpones the merges
 		o.CompactionThrottle = func(ctx context.Context, _ int64) error {
 			<-ctx.Done()
 			return ctx.Err()

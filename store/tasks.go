@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"helenus/internal/cql/schema"
@@ -104,7 +105,7 @@ func (t *table) pendingCompactions(limit int) (running, waiting, inputs int) {
 			if task == nil {
 				break
 			}
-			markBusy(infos, task)
+			markBusy(infos, slices.Concat(task.Inputs, task.Expired))
 			inputs += len(task.Inputs)
 		}
 	})
