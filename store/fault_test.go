@@ -590,3 +590,41 @@ func TestCompactionsResumeAfterFullDisk(t *testing.T) {
 		}
 	})
 }
+
+// TestFlushOutlastsIOErrors fails all operations on new SSTables for a while, until after a background flush.
+func TestFlushOutlastsIOErrors(t *testing.T) {
+	for _, lasts := range []time.Duration{IOErrorWait / 2, 2 * IOErrorWait} {
+		inGarbageLab(t, func(x *garbageLab) {
+			var isFailing atomic.Bool
+			x.def.Options.MemtableFlushPeriodMillis = 1000
+			x.reopen(func(o *Options) {
+				o.FS = vfstest.NewFaulty(x.disk, func(op vfstest.Op) vfstest.Fault {
+					if isFailing.Load() && IsBulk(op.Name) {
+						return vfstest.Fault{Err: syscall.EIO}
+					}
+					return vfstest.Fault{}
+				})
+			})
+
+			isFailing.Store(true)
+			x.offer(0, AddsData)
+			time.Sleep(lasts)
+			mayPass := lasts < IOErrorWait
+			if f := x.WriteFailure(); f.Err == nil || f.Temporary != mayPass {
+				t.Fatalf("after %v of errors, the failure is %+v", lasts, f)
+			}
+
+			isFailing.Store(false)
+			time.Sleep(2 * flushBackoffMax)
+			if f := x.WriteFailure(); (f.Err == nil) != mayPass {
+				t.Fatalf("after %v of errors and their end, the failure is %+v", lasts, f)
+			}
+
+			_ = x.Close() // it repeats a permanent failure
+			var err error
+			x.Store, err = Open(x.opts, schemaOf(x.def), 3)
+			must(t, err)
+			x.wantRows(1, 1)
+		})
+	}
+}

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"path"
@@ -15,9 +16,10 @@ import (
 	"helenus/store/sstable"
 )
 
-// health tracks whether the store accepts writes. After a disk error it refuses them: until space is freed if the disk
-// is merely full, and otherwise until a restart. Reads continue in either case. The node's own writes stop earlier (see
-// admission), so a disk gets that full only if something else takes its headroom.
+// health tracks whether the store accepts writes. It refuses them while a flush or a new commit log segment fails and is
+// retried, and until a restart once it cannot tell what is durable, or I/O errors have outlasted IOErrorWait. Reads
+// continue in either case. The node's own writes stop earlier (see admission), so a disk gets that full only if
+// something else takes its headroom.
 type health struct {
 	opts    *Options
 	memory  *memtableMemory         // its waiting writers are released when writes are refused
@@ -27,22 +29,27 @@ type health struct {
 // failure is the reason why the store refuses writes.
 type failure struct {
 	err error
-	// full is set if the failure is temporary: the disk is full, or the commit log cannot create a segment.
+	// full is set if the disk is full, or the commit log cannot create a segment.
 	full bool
 	log  bool // the commit log has failed
-	// After each retry of a flush that finds the disk still full, the next one waits for backoff, until retryAt.
+	// ioErrorsSince is when flushes began to fail with I/O errors that may still pass, or zero.
+	ioErrorsSince time.Time
+	// After each retry of a flush that fails again, the next one waits for backoff, until retryAt.
 	backoff time.Duration
 	retryAt time.Time
 }
 
-// flushBackoffMax is the longest time between two retries of a flush on a full disk. They back off because each retry
-// fills the disk again for a moment.
+// isTemporary reports whether resumeWrites may end the failure.
+func (f *failure) isTemporary() bool { return f.full || !f.ioErrorsSince.IsZero() }
+
+// flushBackoffMax is the longest time between two retries of a flush. They back off because each retry fills a full
+// disk again for a moment.
 const flushBackoffMax = 8 * time.Second
 
 // WriteFailure says whether and why writes are refused.
 type WriteFailure struct {
 	Err       error // nil: writes are accepted
-	Temporary bool  // the store will accept writes again once there is space
+	Temporary bool  // the store retries, and will accept writes again once the disk has space and works
 	Log       bool  // the commit log failed
 }
 
@@ -56,7 +63,7 @@ func (s *Store) WriteFailure() WriteFailure {
 	if f == nil || errors.Is(f.err, errDrained) {
 		return WriteFailure{}
 	}
-	return WriteFailure{f.err, f.full, f.log}
+	return WriteFailure{f.err, f.isTemporary(), f.log}
 }
 
 // failLog refuses writes after a commit log error: temporarily if the log merely cannot create a segment, and otherwise
@@ -88,7 +95,7 @@ func (h *health) refuseUntilRestart(err error) {
 func (h *health) refuseForDrain() bool {
 	for {
 		old := h.failure.Load()
-		if old != nil && !old.full {
+		if old != nil && !old.isTemporary() {
 			return errors.Is(old.err, errDrained)
 		}
 		if h.failure.CompareAndSwap(old, &failure{err: errDrained}) {
@@ -98,7 +105,8 @@ func (h *health) refuseForDrain() bool {
 	}
 }
 
-// failFlush refuses writes after a flush has failed with an I/O error. If the disk was full, resumeWrites retries it.
+// failFlush refuses writes after a flush has failed with an I/O error, until resumeWrites has repeated it. That is safe
+// because a flush writes new files. One that leaves their state unknown has called refuseInDoubt, which takes precedence.
 func (h *health) failFlush(err error) {
 	if isUnflushable(err) {
 		return // only that table refuses writes
@@ -108,7 +116,8 @@ func (h *health) failFlush(err error) {
 		return
 	}
 	if !vfs.DiskFull(err) {
-		h.refuseUntilRestart(err)
+		h.refuseWrites(&failure{err: err, ioErrorsSince: time.Now()},
+			"flush failed, refusing writes until a retry succeeds; check the volume and the kernel log")
 		return
 	}
 	h.refuseWrites(&failure{err: err, full: true},
@@ -149,7 +158,7 @@ func (h *health) refillReserve() bool {
 func (h *health) refuseWrites(f *failure, what string) {
 	for {
 		old := h.failure.Load()
-		if old != nil && (!old.full || f.full) {
+		if old != nil && (!old.isTemporary() || f.isTemporary()) {
 			return
 		}
 		if h.failure.CompareAndSwap(old, f) {
@@ -180,13 +189,13 @@ func (h *health) allowsCompaction() bool {
 // refusal returns the error with which the write w is refused, or nil if it may proceed. A write that is marked
 // Essential is not refused for a temporary failure.
 func (h *health) refusal(w *PendingWrite) error {
-	if f := h.failure.Load(); f != nil && (!f.full || w.Priority != Essential) {
+	if f := h.failure.Load(); f != nil && (!f.isTemporary() || w.Priority != Essential) {
 		return f.err
 	}
 	return nil
 }
 
-// resumeWrites accepts writes again after a full disk, if there is space now and the failed flushes succeed.
+// resumeWrites accepts writes again after a temporary failure, if there is space and the failed flushes succeed.
 // flusher.run calls it every second.
 func (fl *flusher) resumeWrites(ctx context.Context) {
 	s := fl.store
@@ -194,7 +203,7 @@ func (fl *flusher) resumeWrites(ctx context.Context) {
 		return
 	}
 	f := s.health.failure.Load()
-	if f == nil || !f.full || s.log.Stalled() != nil {
+	if f == nil || !f.isTemporary() || s.log.Stalled() != nil {
 		return
 	}
 	for _, t := range s.sortedTables() {
@@ -218,8 +227,12 @@ func (fl *flusher) resumeWrites(ctx context.Context) {
 		s.memory.setStallDisabled(true)
 		return
 	}
-	if !s.admission.isFull() {
+	switch {
+	case s.admission.isFull():
+	case f.full:
 		s.opts.Log.Info("disk space is available, accepting writes again")
+	default:
+		s.opts.Log.Info("flushes succeed again, accepting writes")
 	}
 	s.health.opts.Listener.HealthChanged()
 	s.Compactor.wake()
@@ -246,18 +259,27 @@ func (t *table) retryDiscardLog(ctx context.Context) error {
 
 // handleResumeError handles an error that occurred while resumeWrites was trying to clear the failure f.
 func (h *health) handleResumeError(f *failure, err error) {
-	switch {
-	// The commit log still cannot create a segment. Nothing needs to be recorded, because resumeWrites checks
-	// Log.Stalled each time it runs.
-	case isStalled(err):
-	case vfs.DiskFull(err):
-		backoff := min(max(time.Second, 2*f.backoff), flushBackoffMax)
-		h.failure.CompareAndSwap(
-			f,
-			&failure{err: f.err, full: true, backoff: backoff, retryAt: time.Now().Add(backoff)},
-		)
-	case !errors.Is(err, context.Canceled):
-		h.refuseUntilRestart(err)
+	// A commit log that still cannot create a segment needs no record, because resumeWrites checks Log.Stalled each
+	// time it runs.
+	if isStalled(err) || errors.Is(err, context.Canceled) {
+		return
+	}
+
+	next := &failure{err: err, full: vfs.DiskFull(err), backoff: min(max(time.Second, 2*f.backoff), flushBackoffMax)}
+	next.retryAt = time.Now().Add(next.backoff)
+	if !next.full {
+		next.ioErrorsSince = cmp.Or(f.ioErrorsSince, time.Now())
+		if time.Since(next.ioErrorsSince) >= IOErrorWait {
+			h.refuseUntilRestart(err)
+			return
+		}
+	}
+
+	if next.full == f.full {
+		next.err = f.err // the node has advertised it
+	}
+	if h.failure.CompareAndSwap(f, next) && next.full != f.full {
+		h.opts.Listener.HealthChanged()
 	}
 }
 
