@@ -122,6 +122,7 @@ func (x *trial) combine() {
 	// The streams are slow, so that the fault comes before most of them.
 	c.throttle("1KiB/s")
 	c.actor = c.anyNode()
+	actorID := c.actor.HostID()
 	if c.operation.start != nil {
 		c.operation.start(c)
 	}
@@ -134,7 +135,7 @@ func (x *trial) combine() {
 	c.RunFor(max(c.faultsEnd-c.Elapsed(), 0) + time.Millisecond)
 	c.heal()
 	if c.operation.name == "decommission" { // the node may have left, and then never agrees with the others
-		c.decommission(c.actor)
+		c.finishDecommission(c.actor, actorID)
 	}
 	c.awaitRecovery()
 
@@ -230,9 +231,10 @@ func (c *combination) checkHealed() {
 	}
 	c.RunFor(8 * time.Second)
 
+	c.awaitPausedHealing()
 	c.eventually("the nodes have not healed", func() error {
 		if i := slices.IndexFunc(c.nodes, c.hasLoss); i >= 0 {
-			return errors.New(c.nodes[i].name + ": " + tail(c.nodes[i].Log()))
+			return errors.New(c.nodes[i].name + ": " + tail(quiet(c.nodes[i].Log())))
 		}
 		return nil
 	})
@@ -243,6 +245,20 @@ func (c *combination) checkHealed() {
 	c.awaitRecovery()
 	c.wantsKeys("ks.scanned", helenus.All, scannedRows)
 	c.wantsKeys("ks.scanned_by_value", helenus.All, scannedRows)
+}
+
+// awaitPausedHealing waits for the nodes that have found so many corrupt SSTables that they heal only every ten
+// minutes. The doctor must name their disks meanwhile.
+func (c *combination) awaitPausedHealing() {
+	for _, n := range c.nodes {
+		if !c.hasLoss(n) || !strings.Contains(n.Log(), "so healing pauses") {
+			continue
+		}
+
+		findings := tryAdmin[report.Diagnosis](c.testCluster, n, "/doctor", "").Findings
+		c.wantsAdvice(fmt.Sprint(findings), "were found corrupt within a day", "replace the disk")
+		c.RunUntil(11*time.Minute, func() bool { return !c.hasLoss(n) })
+	}
 }
 
 func (c *combination) startDecommission() { c.try(c.actor, "/decommission", "{}") }

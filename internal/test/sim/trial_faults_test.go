@@ -369,8 +369,10 @@ func (x *trial) decommissionNodes() {
 }
 
 // decommission repeats the command until the node has left, and then destroys the node.
-func (x *trial) decommission(n *Node) {
-	id := n.Agent().HostID()
+func (x *trial) decommission(n *Node) { x.finishDecommission(n, n.Agent().HostID()) }
+
+// finishDecommission is like decommission, for a node that may be down or have left already.
+func (x *trial) finishDecommission(n *Node, id helenus.HostID) {
 	gone := func() bool {
 		return slices.ContainsFunc(x.nodes, func(n *Node) bool { return n.Up() && n.State().Node(id) == nil })
 	}
