@@ -35,6 +35,7 @@ import (
 	"helenus/agent/movement"
 	"helenus/agent/network"
 	"helenus/agent/platform"
+	"helenus/agent/recovery/offline"
 	"helenus/agent/security"
 	"helenus/agent/security/ca"
 	"helenus/internal/adminapi/report"
@@ -64,7 +65,7 @@ func New(cfg config.Config, env platform.Env) (*Agent, error) {
 	}
 	a := &Agent{r: r}
 	if err := a.assemble(); err != nil {
-		return nil, errors.Join(fmt.Errorf("agent: %w", err), a.Close())
+		return nil, errors.Join(fmt.Errorf("agent: %w", withRemedyIfNeeded(err)), a.Close())
 	}
 	return a, nil
 }
@@ -125,7 +126,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	err = errors.Join(append(errs, <-hinted)...)
 	a.r.Events.Stopped(a.cluster.Node.Broadcast, err)
 	a.admin.SaveHistory()
-	return err
+	return withRemedyIfNeeded(err)
 }
 
 // tasks returns the node's background loops. Each runs until its context is done. The first runs the wire.
@@ -152,6 +153,10 @@ func (a *Agent) serve(ctx context.Context) error {
 	case <-ctx.Done():
 		return nil
 	}
+	if err := offline.NoteJoined(a.r); err != nil {
+		return fmt.Errorf("agent: end the rejoin: %w", err)
+	}
+
 	a.cluster.Members.AwaitPeers(ctx)
 	a.cluster.Clock.Compare(ctx)
 	pause.For(ctx, a.cluster.Clock.StartupWait())

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"net/http/httptest"
@@ -19,6 +20,7 @@ import (
 	"helenus"
 	"helenus/agent/config"
 	"helenus/agent/platform"
+	"helenus/agent/recovery/offline"
 	"helenus/agent/security/auth"
 	"helenus/internal/cql/client"
 	"helenus/internal/metrics"
@@ -221,8 +223,7 @@ func TestRestart(t *testing.T) {
 	}
 }
 
-// A confirmation of a restore counts for one start, which may end before the changefeeds have saved their cursors. The
-// next start must still scan the tables, so it must not find the cursors from the snapshot.
+// After a restore, the changefeeds must scan the tables, so they must not find the cursors from the snapshot.
 func TestConfirmedRestoreForgetsFeedCursors(t *testing.T) {
 	disk := vfstest.NewMem()
 	r := start(t, disk)
@@ -235,7 +236,12 @@ func TestConfirmedRestoreForgetsFeedCursors(t *testing.T) {
 	if _, err := disk.Stat(file); err != nil {
 		t.Fatalf("an ordinary start has removed the cursors: %v", err)
 	}
-	start(t, disk, "accept_stale_data=restored-"+time.Now().UTC().Format(time.RFC3339)).stop()
+
+	env := r.r.Env
+	env.FS = disk
+	if err := Recover(t.Context(), r.r.Config, env, offline.Request{Action: offline.Restored, Out: io.Discard}); err != nil {
+		t.Fatal(err)
+	}
 	if _, err := disk.CrashNone().Stat(file); err == nil {
 		t.Error("the cursors have survived the confirmation")
 	}

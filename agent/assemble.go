@@ -11,11 +11,11 @@ import (
 	"helenus/agent/cluster"
 	"helenus/agent/cluster/metalog"
 	"helenus/agent/config/liveconfig"
-	"helenus/agent/feed"
 	"helenus/agent/hint"
 	"helenus/agent/job"
 	"helenus/agent/network/wire"
 	"helenus/agent/platform"
+	"helenus/agent/recovery/offline"
 	"helenus/agent/replica"
 	"helenus/internal/adminapi/operation"
 	"helenus/store"
@@ -26,24 +26,29 @@ import (
 // Connect before the node runs.
 func (a *Agent) assemble() error {
 	r := a.r
+	if err := offline.Configure(r); err != nil {
+		return err
+	}
 	setup, err := configure(r)
 	if err != nil {
 		return err
 	}
+
+	// A node whose first directory is an empty mount point must not create an identity there, or found a cluster.
+	if !metalog.IsUsed(r.FS, r.MetadataDir()) {
+		if err := CheckDirectories(&r.Config, r.FS, r.Log); err != nil {
+			return err
+		}
+	}
+
 	member, err := cluster.Open(r, setup)
 	if err != nil {
 		return err
 	}
 	a.opened.member = member
-	s, err := openStorage(r, member, &a.opened)
+	s, err := openStorage(r, member, storeOptions(r, member), &a.opened)
 	if err != nil {
-		return err
-	}
-	// Connect uses up accept_stale_data. If the process died after that, the next one would trust the old cursors.
-	if member.Lineage.Forced() {
-		if err := feed.ForgetCursors(r.FS, feedCursorFile(r)); err != nil {
-			return err
-		}
+		return withRemedy(err)
 	}
 	if a.cluster, err = member.Connect(s.store); err != nil {
 		return err
@@ -90,7 +95,7 @@ func configure(r *platform.Resources) (cluster.Setup, error) {
 func (a *Agent) verbs() []wire.Verb {
 	d, m := a.data, a.maintenance
 	return slices.Concat(a.cluster.Verbs(), d.replica.Verbs(), d.paxos.Verbs(), d.coord.Verbs(), d.hints.Verbs(),
-		m.stream.Verbs(), m.repairs.Verbs(), m.restorer.Verbs(), m.feeds.Verbs())
+		m.stream.Verbs(), m.repairs.Verbs(), m.restorer.Verbs(), m.feeds.Verbs(), m.recovery.Verbs())
 }
 
 func (a *Agent) subsystems() admin.Subsystems {

@@ -80,6 +80,7 @@ func newMaintenance(r *platform.Resources, c *cluster.Cluster, d *dataPath, serv
 		Self:         c.ID(),
 		Metadata:     d.catalog,
 		Members:      c.Members,
+		Lineage:      c.Lineage,
 		Store:        d.store,
 		Mover:        m.mover,
 		Jobs:         d.jobs,

@@ -57,7 +57,7 @@ func (a *Agent) previewRestart(ctx context.Context, _ report.Empty) (out report.
 
 // needNoRestart lists the settings that ctl reloadseeds applies, or that operators remove after the start that has
 // needed them.
-var needNoRestart = []string{"seed_provider", "replace_address_first_boot", "accept_stale_data", "lost_directories"}
+var needNoRestart = []string{"seed_provider", "replace_address_first_boot"}
 
 // pendingSettings names the settings that differ between the configuration at the node's start and the one now. It
 // leaves out those that an operator has set at run time, as one does to apply a change without a restart.
@@ -136,6 +136,11 @@ func CheckDirectories(cfg *config.Config, fsys vfs.FS, log *slog.Logger) error {
 	if host == (helenus.HostID{}) && metalog.IsUsed(fsys, metadata) {
 		host = store.OwnerOf(fsys, cfg.CommitLogDirectory) // from which a start restores a corrupt host id
 	}
-	return store.CheckDirectories(store.Options{FS: fsys, Log: log, HostID: host, DataDir: cfg.DataDirectories[0],
-		MoreDataDirs: cfg.DataDirectories[1:], LogDir: cfg.CommitLogDirectory, LostDirectories: cfg.LostDirectories})
+
+	problems, err := store.SurveyDirectories(store.Options{FS: fsys, Log: log, HostID: host,
+		DataDir: cfg.DataDirectories[0], MoreDataDirs: cfg.DataDirectories[1:], LogDir: cfg.CommitLogDirectory})
+	if err != nil || len(problems) == 0 {
+		return err
+	}
+	return helenus.Misconfigured(withRemedy(problems[0]))
 }

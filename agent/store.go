@@ -47,7 +47,7 @@ type storage struct {
 func (s *storage) hasLostData() bool { return s.events.lostAtOpen.Load() || len(s.store.Losses()) > 0 }
 
 // openStorage opens the job journal and the store, and publishes the metadata that the store was opened with.
-func openStorage(r *platform.Resources, c *cluster.Member, opened *closers) (s storage, err error) {
+func openStorage(r *platform.Resources, c *cluster.Member, opts store.Options, opened *closers) (s storage, err error) {
 	dir := r.DataDir() + "/jobs"
 	if err = r.FS.MkdirAll(dir); err == nil {
 		err = r.FS.SyncDir(r.DataDir())
@@ -65,7 +65,7 @@ func openStorage(r *platform.Resources, c *cluster.Member, opened *closers) (s s
 		r.Loggers.For(liveconfig.LogCompaction))
 	s.events = &storeEvents{r: r, self: c.Node.Broadcast, jobs: s.jobs, compactions: s.compactions,
 		damage: recovery.NewSignal()}
-	opts, state := storeOptions(r, c), c.Log.State()
+	state := c.Log.State()
 	opts.Listener, opts.Cluster = s.events, &storeCluster{member: c, events: s.events}
 	if s.store, err = store.Open(opts, state.Schema, uint64(state.Epoch)); err != nil {
 		return s, err
@@ -88,8 +88,6 @@ func storeOptions(r *platform.Resources, c *cluster.Member) store.Options {
 		GroupWindow: cfg.CommitLogSyncGroupWindow,
 		Period:      cfg.CommitLogSyncPeriod,
 		Cork:        &r.SyncCork,
-		// Emptying the log, which is the remedy otherwise, would lose its writes on all replicas.
-		AcceptRollback: c.Lineage.AllRestored(),
 	}
 	// Recycle as many segments as the log may hold, so that in steady state none has to be created.
 	log.FreeSegmentsMax = max(1, int(cfg.CommitLogTotalBytes/max(1, cfg.CommitLogSegmentBytes)))
@@ -137,7 +135,6 @@ func storeOptions(r *platform.Resources, c *cluster.Member) store.Options {
 		Workers:            liveconfig.Workers(r.Cores),
 		Scheduler:          r.Scheduler,
 		Openers:            r.Cores,
-		LostDirectories:    cfg.LostDirectories,
 		SetAside:           cfg.CommitLogReplayErrors == config.ReplaySetAside,
 		Compactors:         cfg.ConcurrentCompactors,
 		FlushThreads:       cfg.FlushWriters,
@@ -230,12 +227,7 @@ func (c *storeCluster) GCBefore(t *schema.Table, now int64) token.Times {
 	if !c.events.wired.Load() { // the backup must learn of some purges
 		return token.Times{}
 	}
-	s := c.member.Applied.State()
-	policy := s.PurgePolicy(t)
-	if c.member.Log.PrecedesRollback(s) && policy.WaitsForRepair() {
-		return token.Times{}
-	}
-	return policy.Horizon(now)
+	return c.member.Applied.State().PurgePolicy(t).AfterRestore(c.member.Log.Restored()).Horizon(now)
 }
 
 // CheckGCBefore implements store.Cluster. It computes the horizon from the same State that it checks it against,
@@ -248,7 +240,7 @@ func (c *storeCluster) CheckGCBefore(t *schema.Table, now int64) error {
 // RowHorizon implements store.Cluster. Like GCBefore, it allows nothing while the metadata is not known to be as new as
 // the data.
 func (c *storeCluster) RowHorizon(t *schema.Table) compact.RowHorizon {
-	if !store.IsPaxos(t) || !c.events.wired.Load() || c.member.Log.PrecedesRollback(c.member.Applied.State()) {
+	if !store.IsPaxos(t) || !c.events.wired.Load() || c.member.Applied.State().PrecedesRollback(c.member.Log.Restored()) {
 		return nil
 	}
 	return paxos.RowHorizon(t, c.member.Applied)

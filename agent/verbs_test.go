@@ -11,7 +11,7 @@ import (
 func TestEveryVerbDeclaresItsAccess(t *testing.T) {
 	declared := map[string]wire.Access{}
 	for access, names := range map[wire.Access][]string{
-		wire.JoinAccess:    {"META_MEET", "META_PROPOSE", "META_PULL", "ALLOCATE"},
+		wire.JoinAccess:    {"META_MEET", "META_PROPOSE", "META_PULL", "ALLOCATE", "STANDING"},
 		wire.OperateAccess: {"OPERATE"},
 		wire.MemberAccess: {"META_RAFT", "CHECKPOINT", "CLOCK", "GOSSIP_SYN", "GOSSIP_ACK2", "MUTATION", "CONFIRM",
 			"READ", "READ_LARGE", "PAXOS_PREPARE", "PAXOS_PROPOSAL", "PAXOS_RECORDS", "PAXOS_MARK", "MUTATION_ACK",

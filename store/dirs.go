@@ -12,6 +12,7 @@ import (
 
 	"helenus"
 	"helenus/internal/vfs"
+	"helenus/store/commitlog"
 	"helenus/store/snapshot"
 )
 
@@ -50,12 +51,55 @@ func (o *Options) moreDirs() []string {
 	return append(slices.Clip(o.MoreDataDirs), o.LogDir)
 }
 
-// CheckDirectories returns the error with which Open would refuse a missing or foreign directory. It takes no locks and
-// writes nothing, so the node may be running. It uses only FS, Log, HostID, LostDirectories and the directories of opts. HostID is zero
-// if the node has none yet.
-func CheckDirectories(opts Options) error {
-	_, _, err := (&directories{opts: &opts}).survey()
-	return err
+// DirectoryError reports a directory that is missing, or that belongs to another node.
+type DirectoryError struct {
+	Dir string
+	// Owner is the node whose marker the directory has. It is zero if the directory is missing.
+	Owner helenus.HostID
+	// MayForget is set if the store would notice what is gone with a missing directory; see ForgetDirectories.
+	MayForget bool
+
+	firstDir string
+}
+
+func (e *DirectoryError) Error() string {
+	if e.Owner == (helenus.HostID{}) {
+		return fmt.Sprintf("directory %s had data of this node, but is missing, empty or no longer configured: is its "+
+			"disk mounted?", e.Dir)
+	}
+	return fmt.Sprintf("directory %s belongs to the node with host id %s, but %s does not: are the right disks "+
+		"mounted, and listed in the right order?", e.Dir, e.Owner, e.firstDir)
+}
+
+// SurveyDirectories lists the directories because of which Open would fail. It takes no locks and writes nothing, so the
+// node may be running. It uses only FS, Log, HostID and the directories of opts. HostID is zero if the node has none yet.
+func SurveyDirectories(opts Options) ([]*DirectoryError, error) {
+	found, err := (&directories{opts: &opts}).survey()
+	return found.problems, err
+}
+
+// CheckCommitLog returns the error of commitlog.Check for the store with these options.
+func CheckCommitLog(opts Options) error {
+	opts.CommitLog.Witness = opts.DataDir + "/" + logWitnessName
+	return commitlog.Check(opts.FS, opts.LogDir, opts.CommitLog)
+}
+
+// ForgetDirectories lets a store that is not open start without some missing directories. That start records their
+// contents as lost, unless it finds them after all. A directory that takes the place of one gets a new marker.
+func ForgetDirectories(opts Options, dirs []string) error {
+	name := opts.DataDir + "/" + markerListName
+	list, err := vfs.ReadFile(opts.FS, name, markerEnvelope.MaxBytes)
+	if err != nil {
+		return err
+	}
+
+	var kept []byte
+	for line := range bytes.Lines(list) {
+		if m, ok := parseListed(line); ok && !slices.Contains(dirs, m.dir) {
+			kept = append(kept, line...)
+		}
+	}
+	return vfs.WriteFile(opts.FS, name, kept)
 }
 
 // claim locks the directories, checks that none is missing, and writes the markers that are new or corrupt.
@@ -67,12 +111,17 @@ func (d *directories) claim() error {
 		}
 		d.locks = append(d.locks, lock)
 	}
-	markers, list, err := d.survey()
+
+	found, err := d.survey()
 	if err != nil {
 		return err
 	}
+	if len(found.problems) > 0 {
+		return helenus.Misconfigured(found.problems[0])
+	}
+
 	var text []byte
-	for _, m := range markers {
+	for _, m := range found.markers {
 		if m.value == "" {
 			var random [8]byte
 			d.opts.Rand(random[:])
@@ -85,7 +134,7 @@ func (d *directories) claim() error {
 		}
 		text = append(text, markerEnvelope.Seal([]byte(m.value+"\t"+m.dir))...)
 	}
-	if !bytes.Equal(text, list) {
+	if !bytes.Equal(text, found.list) {
 		return vfs.WriteFile(d.opts.FS, d.opts.DataDir+"/"+markerListName, text)
 	}
 	return nil
@@ -98,132 +147,106 @@ type marker struct {
 	stored bool   // the directory has an intact marker file
 }
 
-// survey returns the markers of moreDirs and the content of the marker list. It fails if a directory is missing or
-// belongs to another node.
-func (d *directories) survey() (markers []marker, list []byte, err error) {
-	list, err = vfs.ReadFile(d.opts.FS, d.opts.DataDir+"/"+markerListName, markerEnvelope.MaxBytes)
-	there := !errors.Is(err, fs.ErrNotExist)
-	if err != nil && there {
-		return nil, nil, err
-	}
-	if d.drained, err = d.opts.wasDrained(); err != nil {
-		return nil, nil, err
-	}
-	where := map[string]string{} // maps each listed marker to the last known path of its directory
-	var marks []string
-	for _, line := range strings.Split(strings.TrimSuffix(string(list), "\n"), "\n") {
-		if entry, err := markerEnvelope.Unseal([]byte(line + "\n")); err == nil {
-			mark, dir, _ := strings.Cut(string(entry), "\t")
-			if d.drained && dir == d.opts.LogDir && !slices.Contains(d.opts.dataDirs(), dir) {
-				continue // the commit log of a drained node holds nothing, so its directory may have been emptied
-			}
-			if slices.Contains(d.opts.LostDirectories, codeOf(mark)) && d.detectsLossOf(dir) {
-				continue
-			}
-			where[mark] = dir
-			marks = append(marks, mark)
-		} else if there {
-			d.warnOfCorruptMarker(d.opts.DataDir + "/" + markerListName)
-		}
-	}
-	for _, dir := range d.opts.moreDirs() {
-		m, err := d.readMarker(dir, where)
-		if err != nil {
-			return nil, nil, err
-		}
-		delete(where, m.value)
-		markers = append(markers, m)
-	}
-	for _, mark := range marks {
-		if dir, missing := where[mark]; missing {
-			return nil, nil, helenus.Misconfigured(fmt.Errorf("the directory that was at %s is missing, and it holds "+
-				"SSTables or the commit log. List it in data_file_directories or commitlog_directory "+
-				"and check that its disk is mounted. %s", dir, d.adviceIfLost(dir, mark)))
-		}
-	}
-	return markers, list, nil
+// parseListed parses a line of the marker list.
+func parseListed(line []byte) (m marker, ok bool) {
+	entry, err := markerEnvelope.Unseal(line)
+	m.value, m.dir, _ = strings.Cut(string(entry), "\t")
+	return m, err == nil
 }
 
-// readMarker returns the marker of dir. The argument where is the marker list from DataDir, as a map from each marker
-// to its last known path. readMarker fails if the directory belongs to another node, or if the list shows that the
-// directory should have a marker and it has none.
-func (d *directories) readMarker(dir string, where map[string]string) (marker, error) {
+// surveyed is the result of survey.
+type surveyed struct {
+	markers  []marker // of moreDirs
+	list     []byte   // the content of the marker list
+	problems []*DirectoryError
+}
+
+// survey compares the markers of moreDirs with the marker list.
+func (d *directories) survey() (found surveyed, err error) {
+	found.list, err = vfs.ReadFile(d.opts.FS, d.opts.DataDir+"/"+markerListName, markerEnvelope.MaxBytes)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return found, err
+	}
+	if d.drained, err = d.opts.wasDrained(); err != nil {
+		return found, err
+	}
+
+	missing := d.neededIn(found.list)
+	for _, dir := range d.opts.moreDirs() {
+		m, err := d.readMarker(dir, missing)
+		if err != nil {
+			return found, err
+		}
+
+		if owner := m.owner(); m.stored && owner != d.opts.HostID {
+			found.problems = append(found.problems, &DirectoryError{Dir: dir, Owner: owner, firstDir: d.opts.DataDir})
+		}
+		missing = slices.DeleteFunc(missing, func(listed marker) bool { return listed.value == m.value })
+		found.markers = append(found.markers, m)
+	}
+
+	for _, m := range missing {
+		found.problems = append(found.problems, &DirectoryError{Dir: m.dir, MayForget: d.detectsLossOf(m.dir)})
+	}
+	return found, nil
+}
+
+// neededIn returns the markers of a list without which the store must not open, each with its last known path.
+func (d *directories) neededIn(list []byte) (needed []marker) {
+	for line := range bytes.Lines(list) {
+		m, ok := parseListed(line)
+		if !ok {
+			d.warnOfCorruptMarker(d.opts.DataDir + "/" + markerListName)
+			continue
+		}
+
+		// The commit log of a drained node holds nothing, so its directory may have been emptied.
+		if !d.drained || !d.hasOnlyLog(m.dir) {
+			needed = append(needed, m)
+		}
+	}
+	return needed
+}
+
+// readMarker returns the marker of dir. It restores a corrupt one from the listed markers.
+func (d *directories) readMarker(dir string, listed []marker) (marker, error) {
 	text, err := markerEnvelope.Read(d.opts.FS, dir+"/"+markerName)
-	corrupt := errors.Is(err, vfs.ErrCorrupt)
-	if err != nil && !corrupt && !errors.Is(err, fs.ErrNotExist) {
+	switch {
+	case err == nil:
+		return marker{dir: dir, value: string(text), stored: len(text) > 0}, nil
+	case errors.Is(err, fs.ErrNotExist):
+		return marker{dir: dir}, nil
+	case !errors.Is(err, vfs.ErrCorrupt):
 		return marker{}, err
 	}
-	if corrupt {
-		d.warnOfCorruptMarker(dir + "/" + markerName)
-	}
-	switch mark, host := string(text), hex.EncodeToString(d.opts.HostID[:]); {
-	case mark == "":
-	case strings.HasPrefix(mark, host):
-		return marker{dir: dir, value: mark, stored: true}, nil
-	case d.opts.HostID == helenus.HostID{}:
-		return marker{}, helenus.Misconfigured(fmt.Errorf("directory %s belongs to the node with host id %.32s, but "+
-			"%s has no host id: is its disk mounted, and is it the directory that was listed first? %s", dir, mark,
-			d.opts.DataDir, adviceIfFirstIsLost(mark)))
-	default:
-		return marker{}, helenus.Misconfigured(fmt.Errorf("directory %s belongs to another node, with host id %.32s, "+
-			"but this node is %s: is the disk of %s mounted? %s", dir, mark, host, d.opts.DataDir,
-			adviceIfFirstIsLost(mark)))
-	}
-	for known, at := range where {
-		if at == dir && corrupt { // restore it from the list
-			return marker{dir: dir, value: known}, nil
-		}
-		if at == dir {
-			return marker{}, helenus.Misconfigured(fmt.Errorf("directory %s had data of this node, but its marker "+
-				"file %s is missing: is its disk mounted? %s", dir, markerName, d.adviceIfLost(dir, known)))
-		}
+
+	d.warnOfCorruptMarker(dir + "/" + markerName)
+	if i := slices.IndexFunc(listed, func(m marker) bool { return m.dir == dir }); i >= 0 {
+		return listed[i], nil
 	}
 	return marker{dir: dir}, nil
 }
 
-// codeOf returns the code with which an operator confirms that a directory is lost: the random part of its marker. The
-// directory that takes its place gets another one, so a code that stays in the configuration confirms nothing later.
-func codeOf(mark string) string { return mark[max(0, len(mark)-16):] }
+// owner returns the host id with which the marker begins.
+func (m marker) owner() (host helenus.HostID) {
+	_, _ = hex.Decode(host[:], []byte(m.value[:min(len(m.value), 2*len(host))])) // claim has written it
+	return host
+}
+
+func (d *directories) hasOnlyLog(dir string) bool {
+	return dir == d.opts.LogDir && !slices.Contains(d.opts.dataDirs(), dir)
+}
 
 // detectsLossOf reports whether the store would notice what is gone with a listed directory. Without manifests, it would
 // serve the remaining SSTables as if they were all.
 func (d *directories) detectsLossOf(dir string) bool {
-	onlyLog := dir == d.opts.LogDir && !slices.Contains(d.opts.dataDirs(), dir)
-	return onlyLog || d.opts.hasManifests()
-}
-
-// adviceIfLost tells the operator what to do about a listed directory that cannot be brought back.
-func (d *directories) adviceIfLost(dir, mark string) string {
-	if d.detectsLossOf(dir) {
-		return fmt.Sprintf(
-			"If it is permanently lost, or its SSTables were moved to another data directory, start with "+
-				"lost_directories=%s and run ctl recover. The commit log may be emptied only after ctl drain",
-			codeOf(mark),
-		)
-	}
-	return fmt.Sprintf(
-		"If it is permanently lost, replace this node: empty its data, commit log and hints directories, "+
-			"and start it with replace_address_first_boot=%s and other members as seeds. Without its manifests, "+
-			"a node cannot tell which SSTables it lacks",
-		d.opts.HostID,
-	)
-}
-
-// adviceIfFirstIsLost tells the operator what to do if the first data directory that belongs to a marker is gone.
-func adviceIfFirstIsLost(mark string) string {
-	var owner helenus.HostID
-	_, _ = hex.Decode(owner[:], []byte(mark[:min(len(mark), 2*len(owner))])) // claim has written it
-	return fmt.Sprintf("If that disk is permanently lost, replace the node: empty its data, commit log and hints "+
-		"directories, and start it with replace_address_first_boot=%s and other members as seeds", owner)
+	return d.hasOnlyLog(dir) || d.opts.hasManifests()
 }
 
 // OwnerOf returns the host id in a directory's marker, or zero if there is no readable marker.
-func OwnerOf(fsys vfs.FS, dir string) (host helenus.HostID) {
-	if mark, err := markerEnvelope.Read(fsys, dir+"/"+markerName); err == nil && len(mark) >= 2*len(host) {
-		// This cannot fail: the checksum matched, so the marker is as claim wrote it.
-		_, _ = hex.Decode(host[:], mark[:2*len(host)])
-	}
-	return host
+func OwnerOf(fsys vfs.FS, dir string) helenus.HostID {
+	text, _ := markerEnvelope.Read(fsys, dir+"/"+markerName) // empty after an error
+	return marker{value: string(text)}.owner()
 }
 
 // warnOfCorruptMarker logs a corrupt marker or marker list. Each can be restored from the other.

@@ -95,12 +95,11 @@ func TestMissingDirectory(t *testing.T) {
 		got, want string
 	}{
 		{open(1, "data", "log", "c", "b"), ""}, // the order does not matter
-		{open(1, "data", "log", "b"), "the directory that was at c is missing"},
+		{open(1, "data", "log", "b"), "c had data of this node, but is missing"},
 		{open(1, "data", "log"), "is missing"},
-		{open(1, "data", "elsewhere", "b", "c"), "the directory that was at log is missing"},
-		{open(2, "other", "log2", "b"), "b belongs to another node"},
-		{open(2, "other", "log2", "b"), "permanently lost, replace the node"},
-		{open(2, "other", "log"), "log belongs to another node"}, // which would replay its writes and then forget them
+		{open(1, "data", "elsewhere", "b", "c"), "log had data of this node, but is missing"},
+		{open(2, "other", "log2", "b"), "b belongs to the node with host id 01"},
+		{open(2, "other", "log"), "log belongs to the node"}, // which would replay its writes and then forget them
 		{open(1, "data", "log", "b", "c", "d"), ""},
 	} {
 		if !strings.Contains(tt.got, tt.want) || (tt.want == "") != (tt.got == "") {
@@ -109,7 +108,7 @@ func TestMissingDirectory(t *testing.T) {
 	}
 	must(t, vfs.RemoveAll(mem, "c"))
 	if got := open(1, "data", "log", "b", "c", "d"); !strings.Contains(got,
-		"c had data of this node, but its marker file directory_id is missing: is its disk mounted?") {
+		"c had data of this node, but is missing, empty or no longer configured: is its disk mounted?") {
 		t.Errorf("an empty directory: %q", got)
 	}
 }

@@ -78,11 +78,12 @@ func (x *lossTrial) start() {
 			x.note("the start fails")
 			continue
 		}
-		if strings.Contains(fmt.Sprint(err), "empty the directory") {
-			x.note("empty the commit log directory as advised")
-			x.remove(slices.DeleteFunc(everyFile(x.t, x.mem, "log"), func(name string) bool {
-				return path.Base(name) == markerName
-			})...)
+		if errors.Is(err, commitlog.ErrRolledBack) {
+			x.note("discard the commit log, as helenus-agent recover does")
+			if err := CheckCommitLog(o); !errors.Is(err, commitlog.ErrRolledBack) {
+				x.t.Fatalf("the diagnosis finds: %v", err)
+			}
+			must(x.t, commitlog.Discard(x.mem, "log"))
 			continue
 		}
 		must(x.t, err)

@@ -7,7 +7,6 @@ import (
 	"maps"
 	"math/rand/v2"
 	"path"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -555,14 +554,19 @@ func TestLostDirectoryIsALoss(t *testing.T) {
 	o := tiny(mem, commitlog.Group, rand.New(rand.NewPCG(2, 2)))
 	o.MoreDataDirs = []string{"b"}
 	_, err := Open(o, schemaOf(def), 1)
-	o.LostDirectories = regexp.MustCompile(`lost_directories=(\w+)`).FindStringSubmatch(fmt.Sprint(err))[1:]
+	missing, _ := errors.AsType[*DirectoryError](err)
+	if missing == nil || !missing.MayForget {
+		t.Fatalf("the store opens with: %v", err)
+	}
+
+	must(t, ForgetDirectories(o, []string{missing.Dir}))
 	s, err = Open(o, schemaOf(def), 1)
 	must(t, err)
 	wantUnserved(t, s, def)
 	must(t, s.Close())
 	must(t, vfs.RemoveAll(mem, "b"))
-	if err := CheckDirectories(o); err == nil {
-		t.Error("the code of the first loss has confirmed a second one")
+	if problems, err := SurveyDirectories(o); len(problems) != 1 {
+		t.Errorf("after a second loss, the problems are %v, %v", problems, err)
 	}
 }
 

@@ -69,8 +69,6 @@ type Options struct {
 	Listener Listener // nil means NopListener
 	Cluster  Cluster  // nil means Standalone
 	Observer Observer // may be nil
-	// LostDirectories holds the codes of the directories without which the store may open. The error of Open names them.
-	LostDirectories []string
 	// SetAside lets the node start even if an update in the commit log cannot be decoded. The update is saved to a file
 	// next to the log. If SetAside is false, such an update makes Open fail.
 	SetAside bool

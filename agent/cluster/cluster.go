@@ -39,7 +39,7 @@ type Cluster struct {
 // send nothing before their tasks run. The caller must close Relay.
 func (m *Member) Connect(data *store.Store) (_ *Cluster, err error) {
 	c, r := &Cluster{Member: m, store: data}, m.r
-	if err := c.beginGeneration(); err != nil {
+	if err := c.Lineage.Begin(); err != nil {
 		return nil, err
 	}
 	if c.Generation, err = gossip.NextGeneration(r.FS, r.MetadataDir(), r.Now(), r.Log); err != nil {
@@ -82,24 +82,6 @@ func (m *Member) Connect(data *store.Store) (_ *Cluster, err error) {
 	c.allocator = newAllocator(c)
 	m.Log.UseTokenSource(c)
 	return c, nil
-}
-
-// beginGeneration makes this process the node's current generation. If an operator has accepted stale data, the node
-// first abandons its counter shard and its votes, because it may have lost later changes to them.
-func (c *Cluster) beginGeneration() error {
-	if c.Lineage.Forced() {
-		c.r.Log.Warn("starting with stale data as accept_stale_data allows; run a full " +
-			"repair, and expect deleted rows to return")
-		if err := errors.Join(c.store.RenewCounterID(), c.Log.Abstain()); err != nil {
-			return err
-		}
-	}
-	if c.Lineage.AllRestored() {
-		if err := c.Log.NoteRollback(); err != nil {
-			return err
-		}
-	}
-	return c.Lineage.Begin()
 }
 
 // prober returns the implementation with which gossip probes its peers, or nil to use memberlist. A node that has

@@ -146,50 +146,69 @@ func Open(r *platform.Resources, setup Setup) (_ *Member, err error) {
 	if m.Audit, err = security.OpenAudit(r, m.Node.Broadcast, m.Log); err != nil {
 		return nil, err
 	}
-	self := m.Node
-	self.HostID = m.ID()
-	m.Network = network.New(r,
-		network.Options{Self: self, Log: m.Log, Snitch: m.Snitch, Credentials: m.Credentials, Audit: m.Audit})
-	if err := m.openLineage(); err != nil {
+	m.Network = network.New(r, m.networkOptions())
+	if err := m.openLineage(false); err != nil {
 		return nil, err
 	}
 	if err := m.consultPeers(); err != nil {
 		return nil, err
 	}
-	if m.Clock, err = clock.Open(
-		r.PlainFS,
-		r.MetadataDir()+"/clock",
-		r.Now,
-		r.Loggers.For(liveconfig.LogRing),
-	); err != nil {
+	if err := m.openClock(); err != nil {
 		return nil, err
 	}
 	return m, r.Metrics.Register(m.Clock.Metrics()...)
 }
 
+func (m *Member) networkOptions() network.Options {
+	self := m.Node
+	self.HostID = m.ID()
+	return network.Options{Self: self, Log: m.Log, Snitch: m.Snitch, Credentials: m.Credentials, Audit: m.Audit}
+}
+
+func (m *Member) openClock() (err error) {
+	r := m.r
+	m.Clock, err = clock.Open(r.PlainFS, r.MetadataDir()+"/clock", r.Now, r.Loggers.For(liveconfig.LogRing))
+	return err
+}
+
 func (m *Member) openLog() error {
-	r, p := m.r, m.r.Partitioner
-	err := catalog.CheckDataDir(r.FS, r.DataDir(), r.MetadataDir())
-	if err != nil {
+	if err := catalog.CheckDataDir(m.r.FS, m.r.DataDir(), m.r.MetadataDir()); err != nil {
 		return helenus.Misconfigured(err)
 	}
-	if m.Node, err = DescribeNode(r, m.Snitch); err != nil {
+
+	options, err := m.logOptions()
+	if err != nil {
 		return err
 	}
+	if err := m.Credentials.ApplyTo(&options); err != nil {
+		return err
+	}
+	m.Log, err = metalog.Open(m.r.FS, options)
+	return err
+}
+
+// logOptions sets m.Node, and returns the configuration of the metadata log without the credentials.
+func (m *Member) logOptions() (none metalog.Config, err error) {
+	r, p := m.r, m.r.Partitioner
+	if m.Node, err = DescribeNode(r, m.Snitch); err != nil {
+		return none, err
+	}
+
 	var initial []token.Token
 	for _, text := range r.Config.InitialToken {
 		t, err := p.Parse(text)
 		if err != nil {
-			return helenus.Misconfigured(fmt.Errorf("initial_token: %w", err))
+			return none, helenus.Misconfigured(fmt.Errorf("initial_token: %w", err))
 		}
 		initial = append(initial, t)
 	}
 	local, install, err := system.Keyspaces()
 	if err != nil {
-		return err
+		return none, err
 	}
+
 	seeds, unresolved := m.Seeds.Current()
-	options := metalog.Config{
+	return metalog.Config{
 		Dir:             r.MetadataDir(),
 		ClusterName:     r.Config.ClusterName,
 		Partitioner:     p,
@@ -204,19 +223,13 @@ func (m *Member) openLog() error {
 		JoinWithoutData: !r.Config.AutoBootstrap,
 		Replaces:        r.Resolve.Replaced(&r.Config),
 		Now:             func() time.Time { return m.Clock.Now() }, // the clock is opened after the log
-		AcceptDiverged:  r.Config.AcceptStaleData,
 		MayJoin:         func(s *meta.State) error { return m.Snitch.Check(s.Topology.Nodes()) },
 		Seeds:           seeds,
 		UnresolvedSeeds: unresolved,
 		Allocate:        m.TokenAllocator(),
 		Rand:            reader(r.Rand),
 		Log:             r.Loggers.For(liveconfig.LogRing),
-	}
-	if err := m.Credentials.ApplyTo(&options); err != nil {
-		return err
-	}
-	m.Log, err = metalog.Open(r.FS, options)
-	return err
+	}, nil
 }
 
 // reader adapts Env.Rand to io.Reader.
@@ -252,20 +265,19 @@ func (m *Member) allocationFactor(s *meta.State, dc helenus.Datacenter) int {
 }
 
 // openLineage loads the record of the processes that have run on this node's directories.
-func (m *Member) openLineage() (err error) {
+func (m *Member) openLineage(isStopped bool) (err error) {
 	var started time.Time
 	if len(m.Log.State().Nodes) > 1 {
 		started = m.r.Now()
 	}
 	m.Lineage, err = lineage.Open(lineage.Options{
-		FS:          m.r.FS,
-		File:        m.r.MetadataDir() + "/lineage",
-		Self:        m.Log.Self(),
-		AcceptStale: m.r.Config.AcceptStaleData,
-		Now:         m.r.Now,
-		Started:     started,
-		Rand:        m.r.Rand,
-		Log:         m.r.Loggers.For(liveconfig.LogRing),
+		FS:      m.r.FS,
+		File:    m.r.MetadataDir() + "/lineage",
+		Self:    m.Log.Self(),
+		Stopped: isStopped,
+		Started: started,
+		Rand:    m.r.Rand,
+		Log:     m.r.Loggers.For(liveconfig.LogRing),
 		Member: func(id helenus.HostID) bool {
 			s := m.Log.State()
 			// A joining node trusts its seeds. A node that is alone may have been rolled back to before the others joined.

@@ -41,10 +41,6 @@ type Config struct {
 	// ReplaceAddress identifies the dead member that a new node replaces, by address, host name or host ID. It is
 	// ignored once the node is a member.
 	ReplaceAddress string
-	// AcceptStaleData is the confirmation that lets a node start although its data was rolled back.
-	AcceptStaleData string
-	// LostDirectories are the confirmation codes that let a node start without data or commit log directories.
-	LostDirectories []string
 
 	ListenAddress          string
 	BroadcastAddress       string // defaults to ListenAddress
@@ -329,8 +325,6 @@ func cluster(c *Config) []*setting {
 		seeds(&c.Seeds),
 		boolean("auto_bootstrap", &c.AutoBootstrap, "true"),
 		text("replace_address_first_boot", &c.ReplaceAddress, "").was("replace_address", ""),
-		text("accept_stale_data", &c.AcceptStaleData, ""),
-		commaList("lost_directories", &c.LostDirectories),
 		text("ec2_bucket", &c.EC2Bucket, ""),
 		text("ec2_bucket_region", &c.EC2BucketRegion, ""),
 		text("ec2_contact_name", &c.EC2ContactName, ""),

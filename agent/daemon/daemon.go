@@ -1,6 +1,6 @@
 // Package daemon runs an agent as an operating system process: it parses the command line, loads the
-// configuration, tunes the Go runtime and notifies systemd. It also implements "helenus-agent init", "join" and
-// "ring".
+// configuration, tunes the Go runtime and notifies systemd. It also implements "helenus-agent init", "join",
+// "recover" and "ring".
 //
 // cmd/helenus-agent calls Run, and so do the end-to-end tests that need an agent with another clock.
 package daemon
@@ -50,6 +50,7 @@ Usage:
   helenus-agent init [flags] [FILE]                  Create a cluster whose first node is this host
   helenus-agent join ADDRESS TOKEN [flags] [FILE]    Add this host to a cluster
   helenus-agent init --ec2 [flags] [FILE]            Create or join a cluster on EC2; see init --ec2 --help
+  helenus-agent recover [flags]                      Diagnose and repair a node that does not start
   helenus-agent ring URL [flags]                     Print the tokens and racks of a backup, for init and join
 
 Examples:
@@ -93,6 +94,9 @@ func (p Program) Run(ctx context.Context, args []string) error {
 	if len(args) > 0 && args[0] == "join" {
 		return newSetup(os.Stdout, p.Now).join(ctx, args[1:])
 	}
+	if len(args) > 0 && args[0] == "recover" {
+		return p.recoverNode(ctx, args[1:])
+	}
 	if len(args) > 0 && args[0] == "ring" {
 		return printRing(ctx, os.Stdout, args[1:])
 	}
@@ -134,15 +138,28 @@ func (p Program) Run(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	host := machine(&loaded.Config)
-	limitHeap(liveconfig.HeapLimitBytes(loaded.Config, host.MemoryBytes))
-	scheduler := newScheduler(host.Cores, liveconfig.BackgroundThreads(loaded.Config, host))
-	reload := func() (*config.Loaded, error) { return load(*file, set) }
-	dirs := slices.Concat(loaded.Config.DataDirectories, []string{loaded.Config.CommitLogDirectory})
-	aws, err := cloudOf(&loaded.Config)
+
+	env, err := p.environment(*file, loaded, log)
 	if err != nil {
 		return err
 	}
+	env.Reload = func() (*config.Loaded, error) { return load(*file, set) }
+	env.CheckRestart = restartCheck(args)
+	return runAgent(ctx, loaded.Config, env)
+}
+
+// environment tunes the Go runtime, and returns this machine as the surroundings of a node. file is its configuration.
+func (p Program) environment(file string, loaded *config.Loaded, log *slog.Logger) (platform.Env, error) {
+	host := machine(&loaded.Config)
+	limitHeap(liveconfig.HeapLimitBytes(loaded.Config, host.MemoryBytes))
+	scheduler := newScheduler(host.Cores, liveconfig.BackgroundThreads(loaded.Config, host))
+
+	aws, err := cloudOf(&loaded.Config)
+	if err != nil {
+		return platform.Env{}, err
+	}
+
+	dirs := slices.Concat(loaded.Config.DataDirectories, []string{loaded.Config.CommitLogDirectory})
 	env := platform.Env{
 		FS:           vfs.NewPaced(),
 		Net:          platform.RealNet(),
@@ -160,19 +177,14 @@ func (p Program) Run(ctx context.Context, args []string) error {
 		Scheduler:    scheduler,
 		Cores:        host.Cores,
 		ListenSocket: adminsocket.Listen,
-		ReadFile:     beside(*file),
-		CheckPrivate: func(name string) error { return checkPrivateFile(resolve(*file, name)) },
-		Reload:       reload,
-		CheckRestart: restartCheck(args),
+		ReadFile:     beside(file),
+		CheckPrivate: func(name string) error { return checkPrivateFile(resolve(file, name)) },
 		Cloud:        aws,
-		OpenBucket:   bucketOpener(*file),
+		OpenBucket:   bucketOpener(file),
 		Origins:      loaded.Origins,
 		Thresholds:   p.Thresholds,
 	}
-	if err := env.Metrics.Register(httpapi.HostMetrics(dirs)...); err != nil {
-		return err
-	}
-	return runAgent(ctx, loaded.Config, env)
+	return env, env.Metrics.Register(httpapi.HostMetrics(dirs)...)
 }
 
 // runAgent creates an agent, runs it until it stops, and closes it.

@@ -94,9 +94,8 @@ func asServiceUser(file string, dirs []string, work func() error) (err error) {
 	if os.Geteuid() != 0 || !isServiceConfig(file) || noUser != nil {
 		return work()
 	}
-	names, err1 := u.GroupIds()
-	own, err2 := syscall.Getgroups()
-	if err := errors.Join(err1, err2); err != nil {
+	names, err := u.GroupIds()
+	if err != nil {
 		return err
 	}
 	var ids []int
@@ -109,7 +108,6 @@ func asServiceUser(file string, dirs []string, work func() error) (err error) {
 	}
 	uid := ids[0]
 	gid := ids[1]
-	groups := ids[1:]
 	for _, dir := range dirs {
 		// The agent creates dir and its siblings, such as the hints directory, so it needs to own the parent. A parent
 		// that has other content, such as /mnt, is left alone; the error of work then says what is missing.
@@ -126,17 +124,27 @@ func asServiceUser(file string, dirs []string, work func() error) (err error) {
 			}
 		}
 	}
-	defer func() {
-		err = errors.Join(err, syscall.Seteuid(0), syscall.Setegid(os.Getgid()), syscall.Setgroups(own))
-	}()
-	if err := errors.Join(syscall.Setgroups(groups), syscall.Setegid(gid), syscall.Seteuid(uid)); err != nil {
-		return err
-	}
-	if err = work(); errors.Is(err, os.ErrPermission) {
+	if err = asUser(uid, ids[1:], work); errors.Is(err, os.ErrPermission) {
 		err = fmt.Errorf("%w. The service runs as user %s, who must be able to read its files and must own its "+
 			"directories", err, serviceName)
 	}
 	return err
+}
+
+// asUser calls work with other effective ids. The first of groups is the primary one. This process must be root.
+func asUser(uid int, groups []int, work func() error) (err error) {
+	own, err := syscall.Getgroups()
+	if err != nil {
+		return err
+	}
+
+	defer func() {
+		err = errors.Join(err, syscall.Seteuid(0), syscall.Setegid(os.Getgid()), syscall.Setgroups(own))
+	}()
+	if err := errors.Join(syscall.Setgroups(groups), syscall.Setegid(groups[0]), syscall.Seteuid(uid)); err != nil {
+		return err
+	}
+	return work()
 }
 
 // isUnused reports whether a directory is empty, or is the root of a new file system.

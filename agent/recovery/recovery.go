@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/cluster/lineage"
 	"helenus/agent/job"
 	"helenus/agent/movement"
 	"helenus/internal/adminapi/operation"
@@ -32,6 +33,7 @@ type Options struct {
 	Self     helenus.HostID
 	Metadata meta.Committer
 	Members  movement.Members
+	Lineage  *lineage.Lineage
 	Store    *store.Store
 	Mover    *movement.Mover
 	Jobs     *job.Runner
@@ -289,11 +291,9 @@ func (r *Recovery) remedy(all []damage) error {
 		case d.alone:
 			alone = append(alone, d.table)
 		case store.IsPaxos(d.table):
-			replace := fmt.Sprintf("this node has lost state of lightweight transactions, so it must be "+
-				"replaced: stop it, empty its data, commit log and hints directories, and start it with "+
-				"replace_address_first_boot=%s. If the other replicas have lost that state too, as when all nodes "+
-				"were restored, run ctl recover --accept-loss system instead, which can undo recent transactions",
-				r.opts.Self)
+			const replace = "this node has lost state of lightweight transactions, so it must be replaced: stop it, " +
+				"and run helenus-agent recover --rejoin. If the other replicas have lost that state too, as when all " +
+				"nodes were restored, run ctl recover --accept-loss system instead, which can undo recent transactions"
 			return report.Errorf(report.Conflict, "%s", strings.Join(append(advice, replace), "; "))
 		case d.heals:
 			healing = append(healing, d.table)

@@ -135,7 +135,7 @@ func (c *Credentials) checkNoCluster(self meta.Node, seeds []helenus.Endpoint) e
 		asked.Go(func() error {
 			if member, _ := ca.InCluster(context.Background(), c.r.Net.Dial, seed.String()); member {
 				return fmt.Errorf("seed %s already belongs to a cluster, so this node does not create a second "+
-					"one; empty its data directory, and add it with `helenus-agent join`", seed)
+					"one; run `helenus-agent recover --rejoin`, and add it with `helenus-agent join`", seed)
 			}
 			return nil
 		})

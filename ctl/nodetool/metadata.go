@@ -28,20 +28,26 @@ func metadataCmd(c *cli.Context) *cobra.Command {
 
 func metadataRecoverCmd(c *cli.Context) *cobra.Command {
 	var yes bool
-	cmd := call(c, operation.RecoverMetadata, func(args []string) (report.Empty, error) {
+	var request report.RecoverMetadataRequest
+	cmd := call(c, operation.RecoverMetadata, func(args []string) (report.RecoverMetadataRequest, error) {
 		if !yes {
-			return report.Empty{}, cli.Usagef("metadata recover discards changes that only the lost voters have; " +
+			return request, cli.Usagef("metadata recover discards changes that only the lost voters have; " +
 				"read ctl help metadata recover, then add --yes")
 		}
-		return report.Empty{}, cli.CheckMaxArgs(args, 0)
+		return request, cli.CheckMaxArgs(args, 0)
 	}, withContext(c, printMetadata))
 	cmd.Long = `Schema and topology changes that this node has not received are lost. Run the command on
 exactly one node: the live node with the highest epoch, according to "ctl metadata status"
 on each. New voters are then chosen automatically.
 
 Do not run it during a network partition. A node that has changes which this node lacks
-exits with code 5 when it learns of the recovery, and its error explains how to keep either
-history. If the voters were only unreachable, that can be most nodes.`
+exits with code 5 when it learns of the recovery, and "helenus-agent recover" explains how to
+keep either history. If the voters were only unreachable, that can be most nodes.
+
+After a restore of all nodes, run it on any one node. It then waits up to a minute for every
+member, because each may have the latest snapshot, unless --lost names that member.`
+	cmd.Flags().StringSliceVar(&request.Lost, "lost", nil,
+		"After a restore of all nodes, do not wait for the members with these `addresses` or host IDs")
 	cmd.Flags().BoolVar(&yes, "yes", false,
 		"Confirm that metadata changes known only to the lost voters may be discarded")
 	return cmd

@@ -160,7 +160,7 @@ var perNodeSettings = []string{
 
 	"num_tokens", "initial_token", "allocate_tokens_for_local_replication_factor", "auto_bootstrap",
 	"allocate_tokens_for_keyspace",
-	"replace_address_first_boot", "accept_stale_data", "lost_directories",
+	"replace_address_first_boot",
 }
 
 func settings(c *Cluster) (out []report.Finding) {

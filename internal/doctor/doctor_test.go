@@ -440,7 +440,7 @@ func TestRules(t *testing.T) {
 		{func(_ *Cluster, n *Node) { n.Settings = n.Settings[:1] }, "", ""},
 		{func(c *Cluster, _ *Node) {
 			for i := range c.Nodes {
-				c.Nodes[i].Settings[0] = report.Setting{Name: "lost_directories", Value: fmt.Sprint(i)}
+				c.Nodes[i].Settings[0] = report.Setting{Name: "replace_address_first_boot", Value: fmt.Sprint(i)}
 			}
 		}, "", ""},
 		{func(c *Cluster, _ *Node) {

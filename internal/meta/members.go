@@ -69,9 +69,8 @@ func (c Install) apply(s *State) (*State, error) {
 // withNode returns the State with one more member.
 func (s *State) withNode(node *Node) (*State, error) {
 	if s.Security.IsRevoked(node.HostID) || slices.Contains(s.Departing, node.HostID) {
-		return nil, fmt.Errorf("meta: node %s has left or was removed, and cannot join again; empty its "+
-			"directories first",
-			node.HostID)
+		return nil, fmt.Errorf("meta: node %s has left or was removed, and cannot join again; run "+
+			"`helenus-agent recover --rejoin` there", node.HostID)
 	}
 	if err := checkNode(s, node); err != nil {
 		return nil, err

@@ -28,14 +28,23 @@ type PurgePolicy struct {
 	s  *State
 	id schema.TableID
 	t  *schema.Table // nil if s does not have the table
+
+	restored Epoch // see AfterRestore
 }
 
 // PurgePolicy returns the policy of a table with the definition t.
-func (s *State) PurgePolicy(t *schema.Table) PurgePolicy { return PurgePolicy{s, t.ID, t} }
+func (s *State) PurgePolicy(t *schema.Table) PurgePolicy { return PurgePolicy{s: s, id: t.ID, t: t} }
 
 // PurgePolicyOf returns the policy of the table with an ID. A table that s does not have purges nothing.
 func (s *State) PurgePolicyOf(id schema.TableID) PurgePolicy {
-	return PurgePolicy{s, id, s.Schema.Table(id)}
+	return PurgePolicy{s: s, id: id, t: s.Schema.Table(id)}
+}
+
+// AfterRestore returns the policy for a node that has started with the given epoch after a restore of all nodes. Zero
+// means that there was none. Until the metadata records that restore, repairs release no tombstones.
+func (p PurgePolicy) AfterRestore(restored Epoch) PurgePolicy {
+	p.restored = restored
+	return p
 }
 
 // Mode returns the table's effective tombstone_gc mode.
@@ -93,6 +102,8 @@ func (p PurgePolicy) Horizon(now int64) token.Times {
 		return token.Times{Plus: min(now, loadCap)}
 	case mode == schema.GCTimeout:
 		return token.Times{Plus: min(now-p.grace(), loadCap)}
+	case p.s.PrecedesRollback(p.restored):
+		return token.Times{}
 	}
 	// A repair covers only the data that the replicas had. The grace period protects against old data that arrives
 	// later, from a restored file or a replayed write, for as long as it does in Cassandra.

@@ -98,9 +98,9 @@ func changesContent(s, next *State, c Change) bool {
 // Divergence describes what a node would lose by abandoning its own metadata history for the history of a recovery.
 type Divergence struct {
 	Recovery Recovery // the point at which the two histories fork; zero in the result of CompareWith
-	// Dropped names the tables and columns that only the node's history has.
+	// Dropped names the tables that only the node's history has, and the columns that both have added separately.
 	Dropped []string
-	// Conflicts names the columns and types whose data would be misread under the recovered schema.
+	// Conflicts names the columns and types whose data would be misread or unreadable under the recovered schema.
 	Conflicts []string
 	// RingDiffers reports that some token of a keyspace has other replicas in the recovered history.
 	RingDiffers bool
@@ -166,8 +166,10 @@ func (d *Divergence) compareColumns(t, other *schema.Table) {
 		name := "column " + t.QualifiedName() + "." + c.Name
 		byID, byName := other.ColumnByID(c.ID), other.Column(c.Name)
 		switch {
+		case byName == nil: // no SSTable with this column could be opened
+			d.Conflicts = append(d.Conflicts, name)
 		case c.ID >= other.NextColumnID, byID != nil && byID != byName,
-			byName != nil && (byName.Kind != c.Kind || !readsAs(c.Type, byName.Type)):
+			byName.Kind != c.Kind, !readsAs(c.Type, byName.Type):
 			d.Conflicts = append(d.Conflicts, name)
 		case byID == nil:
 			d.Dropped = append(d.Dropped, name)

@@ -16,6 +16,13 @@ type RecordRollback struct {
 	Now      int64 // the proposer's time, in seconds since 1970
 }
 
+// PrecedesRollback reports whether s lacks the record of a restore of all nodes, after which some node has started with
+// the epoch restored. Zero means that there was none. The repairs in such a State may have reached a replica only after
+// its snapshot.
+func (s *State) PrecedesRollback(restored Epoch) bool {
+	return restored != 0 && s.RollbackEpoch <= restored
+}
+
 // Kind implements Change.
 func (RecordRollback) Kind() string { return "record_rollback" }
 

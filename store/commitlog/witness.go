@@ -80,21 +80,66 @@ func (l *Log) checkReached(ends []uint32, stats *ReplayStats) error {
 	if len(ends) == 0 {
 		return nil
 	}
+	if err := l.checkNotRolledBack(); err != nil && !l.opts.AcceptRollback {
+		return err
+	}
+
 	newest, reached := l.found.live[len(ends)-1], l.witness.reached
 	end := Position{newest.id, ends[len(ends)-1]}
 	isReported := func(d Corruption) bool { return d.Segment == newest.id && d.To >= end.Offset && d.LosesWrites() }
-	switch {
-	case reached.Compare(end) < 0:
-	case reached.Segment > newest.id && l.catalog.exists && l.catalog.bad == 0 && !l.opts.AcceptRollback:
-		// The markers are gone too, so replay would bring back rows that have since been truncated or purged.
-		return &CorruptError{Segment: reached.Segment, Offset: reached.Offset, File: l.dir, Reason: fmt.Sprintf(
-			"the log ends in segment %d, so its directory is older than the data directories. Mount the current "+
-				"one. If all nodes were restored from snapshots, see accept_stale_data in "+
-				"docs/operations/recovery.md. Otherwise, if the current one is lost, empty the directory and start "+
-				"the node again", newest.id)}
-	case !slices.ContainsFunc(stats.Corruptions, isReported):
+	if reached.Compare(end) >= 0 && !slices.ContainsFunc(stats.Corruptions, isReported) {
 		stats.Corruptions = append(stats.Corruptions, Corruption{Segment: newest.id, From: end.Offset,
 			To: newest.segmentSize, Reason: fmt.Sprintf("the log ends before %s, which was durable", reached)})
+	}
+	return nil
+}
+
+// ErrRolledBack means that the log lacks whole segments that were durable, and cannot be replayed.
+var ErrRolledBack = errors.New("older than the data directories")
+
+// checkNotRolledBack returns an error with ErrRolledBack if the catalog is as old as the segments. Its markers are then
+// gone too, so replay would bring back rows that have since been truncated or purged.
+func (l *Log) checkNotRolledBack() error {
+	live, reached := l.found.live, l.witness.reached
+	if len(live) == 0 || reached.Segment <= live[len(live)-1].id || !l.catalog.exists || l.catalog.bad > 0 {
+		return nil
+	}
+	return fmt.Errorf("commitlog: %s ends in segment %d instead of %d, so it is %w", l.dir, live[len(live)-1].id,
+		reached.Segment, ErrRolledBack)
+}
+
+// Check returns the error with which Open would fail, or one with ErrRolledBack. It writes nothing, and succeeds if the
+// directory does not exist.
+func Check(fsys vfs.FS, dir string, opts Options) error {
+	if !vfs.IsDir(fsys, dir) {
+		return nil
+	}
+
+	l, err := Open(fsys, dir, opts) // it only reads, and starts nothing before Replay
+	if err != nil {
+		return err
+	}
+	return l.checkNotRolledBack()
+}
+
+// Discard removes the files of a log that is not open. The next Replay reports all its records as lost.
+func Discard(fsys vfs.FS, dir string) error {
+	names, err := fsys.List(dir)
+	if err != nil {
+		return err
+	}
+	segments := slices.DeleteFunc(names, func(name string) bool { return slotNamed(name) == nil })
+
+	// The catalog goes last. Segments without it would not look rolled back, and would be replayed.
+	for _, group := range [][]string{segments, {continuityName, catalogName}} {
+		for _, name := range group {
+			if err := fsys.Remove(vfs.Join(dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+				return err
+			}
+		}
+		if err := fsys.SyncDir(dir); err != nil {
+			return err
+		}
 	}
 	return nil
 }

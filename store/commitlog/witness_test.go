@@ -1,9 +1,8 @@
 package commitlog_test
 
 import (
-	"fmt"
+	"errors"
 	"math/rand/v2"
-	"strings"
 	"testing"
 
 	"helenus/internal/vfs"
@@ -107,7 +106,7 @@ func TestRolledBackLog(t *testing.T) {
 	}
 	must(t, l.Close())
 	m = rolledBack()
-	if _, _, _, err := replay(m, witnessed()); !strings.Contains(fmt.Sprint(err), "empty the directory") {
+	if _, _, _, err := replay(m, witnessed()); !errors.Is(err, commitlog.ErrRolledBack) {
 		t.Fatalf("the replay of a log without its later segments returns %v", err)
 	}
 	accepted, accepting := m.Kill(), witnessed()

@@ -4,7 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"path"
 	"regexp"
+	"slices"
 
 	"helenus/internal/vfs"
 )
@@ -21,17 +23,22 @@ func CheckDataDir(disk vfs.FS, dir, metadata string) error {
 			return nil // other errors are reported when the file is read
 		}
 	}
+
 	keyspaces, _ := disk.List(dir) // errors surface when the store opens
 	for _, ks := range keyspaces {
-		names, _ := disk.List(dir + "/" + ks) // fails for plain files
-		for _, name := range names {
-			if tableDir.MatchString(name) {
-				return fmt.Errorf("data_file_directories: %s contains tables (%s/%s), but no metadata of a "+
-					"Helenus node: it belongs to Cassandra, or the directory %s is lost; "+
-					"use an empty directory, restore the metadata, or replace the member using "+
-					"empty directories and replace_address_first_boot", dir, ks, name, metadata)
-			}
+		if HasTables(disk, dir+"/"+ks) {
+			return fmt.Errorf("data_file_directories: %s contains tables, but %w: it belongs to Cassandra and the node "+
+				"needs an empty one, or the directory %s is lost", dir, ErrNoMetadata, metadata)
 		}
 	}
 	return nil
+}
+
+// ErrNoMetadata marks the error of CheckDataDir.
+var ErrNoMetadata = errors.New("no metadata of a Helenus node")
+
+// HasTables reports whether dir is the directory of a table, or of a keyspace that has one.
+func HasTables(disk vfs.FS, dir string) bool {
+	names, _ := disk.List(dir) // fails for plain files
+	return slices.ContainsFunc(append(names, path.Base(dir)), tableDir.MatchString)
 }

@@ -36,11 +36,9 @@ type Options struct {
 	Self helenus.HostID
 	// Member reports whether a host belongs to this node's cluster.
 	Member func(helenus.HostID) bool
-	// AcceptStale is the setting accept_stale_data, with which an operator starts a node on stale data anyway. It takes
-	// effect only if it equals the confirmation code in the error of this node's last start, or confirms a restore of
-	// all nodes that this node's directories precede; see restoreConfirmation.
-	AcceptStale string
-	Now         func() time.Time
+	// Stopped is set by helenus-agent recover, which never calls Begin. The node may then be stale, and still
+	// reaches its peers.
+	Stopped bool
 	// Started is the time of this start if the node's metadata lists other members, and otherwise zero. It orders a new
 	// history after the lost ones, which those members may remember. A node that has never joined must not get ahead
 	// like that: it may be a copy from before a member's first start.
@@ -53,14 +51,7 @@ type Options struct {
 // wire.LineageCheck.
 type Lineage struct {
 	opts    Options
-	forced  bool          // an operator has accepted stale data for this start
 	stopped chan struct{} // closed when staleBy is set
-	// restoredAt is the first generation of all nodes after the restore that an operator has confirmed. It is 0 unless
-	// the confirmation is valid, and these directories have not used it yet.
-	restoredAt uint64
-	// expiredAt is the generation at the time of a confirmation that has expired, or 0. A new history begins above it,
-	// so that the node ignores the leftover setting whatever its clock shows later.
-	expiredAt uint64
 
 	saving  lock.Mutex // held while the file is written; taken before mu
 	changes uint64     // guarded by saving: the value of Node.Changes at the last checkpoint
@@ -80,6 +71,7 @@ type Lineage struct {
 type peer struct {
 	mark     mark      // the newest mark that the peer has announced
 	since    time.Time // when it was first seen
+	isHeard  bool      // mark was announced to this process, and not read from the file
 	notified uint64    // the last checkpoint of this process that the peer has acknowledged
 }
 
@@ -96,66 +88,53 @@ func Open(opts Options) (*Lineage, error) {
 	if err := l.load(); err != nil {
 		return nil, fmt.Errorf("lineage: %w", err)
 	}
-	if err := l.readConfirmation(); err != nil {
-		return nil, helenus.Misconfigured(err)
-	}
-	isAccepted := l.restoredAt != 0 || opts.AcceptStale == l.codeLocked()
-	if l.forced = len(l.own) > 0 && isAccepted; l.forced {
-		l.staleBy = helenus.HostID{}
-	}
-	if err := l.Err(); err != nil {
+	if err := l.Err(); err != nil && !opts.Stopped {
 		return nil, err
 	}
 	return l, nil
 }
 
-// codeLocked returns the value of accept_stale_data for the next start. It differs for each
-// generation, so a setting that stays in the configuration does not accept a later rollback.
-func (l *Lineage) codeLocked() string { return fmt.Sprintf("%016x", l.own.last().id) }
-
-// Forced reports whether an operator has accepted stale data for this start.
-func (l *Lineage) Forced() bool { return l.forced }
-
-// AllRestored reports whether the start is Forced because an operator has confirmed that all nodes were restored.
-func (l *Lineage) AllRestored() bool { return l.forced && l.restoredAt != 0 }
-
 // Begin makes this process the node's newest generation.
 func (l *Lineage) Begin() error {
-	var random [8]byte
-	l.opts.Rand(random[:])
-	id := binary.BigEndian.Uint64(random[:])
+	id := l.newID()
 	return l.save(func(own history) history {
 		l.begun = true // no handshake runs during Begin
-		if l.AllRestored() {
-			return history{firstMark(l.restoredAt, id)}
-		}
-		if l.forced || len(own) == 0 {
-			above := max(l.newest, own.last().generation, generationAt(l.opts.Started), l.restoredAt, l.expiredAt)
-			return resetHistory(above, id)
+		if len(own) == 0 {
+			return resetHistory(max(l.newest, generationAt(l.opts.Started)), id)
 		}
 		return own.next(id)
 	})
 }
 
+// Reset begins a new history, which the peers accept whatever data the node has lost. Nothing else records the
+// operator's consent: once the node has started from this history, the peers stop any other copy of it, and any
+// copy of the old one.
+func (l *Lineage) Reset(now time.Time) error {
+	id := l.newID()
+	return l.save(func(own history) history {
+		l.staleBy = helenus.HostID{}
+		return resetHistory(max(l.newest, own.last().generation, generationAt(now)), id)
+	})
+}
+
+func (l *Lineage) newID() uint64 {
+	var random [8]byte
+	l.opts.Rand(random[:])
+	return binary.BigEndian.Uint64(random[:])
+}
+
 // Stale returns a channel that is closed when this node turns out to be stale.
 func (l *Lineage) Stale() <-chan struct{} { return l.stopped }
 
-// Err returns nil, or an error with ErrStale that tells the operator what to do.
+// Err returns nil, or an error with ErrStale.
 func (l *Lineage) Err() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.staleBy == (helenus.HostID{}) {
 		return nil
 	}
-	return fmt.Errorf("%w: node %s has seen a newer state of this node (host id %s). "+
-		"Another process has run on a copy of its directories, or they were restored from a VM or disk snapshot. "+
-		"If you have restored all nodes of the cluster, keep the directories, set `accept_stale_data: %[4]s` on all "+
-		"nodes and restart them, as docs/operations/recovery.md describes. "+
-		"If another process serves as this node, keep that one and remove these directories. Otherwise "+
-		"empty the data, commit log and hints directories, list other members as seeds, and start with "+
-		"replace_address_first_boot=%[3]s, which rebuilds the node from its replicas. If there is no other copy of "+
-		"the data, start with accept_stale_data=%[5]s: acknowledged writes may be lost and deleted rows may return",
-		ErrStale, l.staleBy, l.opts.Self, restoreConfirmation(l.opts.Now()), l.codeLocked())
+	return fmt.Errorf("%w: node %s has seen a newer state of this node (host id %s), so its directories were restored "+
+		"from a snapshot, or another process has run on a copy of them", ErrStale, l.staleBy, l.opts.Self)
 }
 
 // Claim implements wire.LineageCheck. It returns what this node sends in a handshake: the last mark that it remembers
@@ -192,7 +171,7 @@ func (l *Lineage) Check(from helenus.HostID, claim []byte) (generation uint64, e
 	if member {
 		l.checkSelfLocked(from, ofSelf)
 	}
-	if l.staleBy != (helenus.HostID{}) {
+	if l.staleBy != (helenus.HostID{}) && !l.opts.Stopped {
 		return 0, fmt.Errorf("host %s is stale and is stopping", l.opts.Self)
 	}
 	return theirs.last().generation, nil
@@ -205,7 +184,7 @@ func (l *Lineage) acceptLocked(from helenus.HostID, theirs history) bool {
 	switch {
 	case p == nil && len(l.peers) >= peersMax:
 	case p == nil:
-		l.peers[from], l.dirty = &peer{mark: last, since: time.Now()}, true
+		l.peers[from], l.dirty = &peer{mark: last, since: time.Now(), isHeard: true}, true
 	case p.mark.sameProcess(last):
 		// This is the process that this node already knows. Accept it even if its checkpoint is lower, because the
 		// handshake may just have been slow. If the process really was rolled back, it finds out from the mark in this
@@ -213,6 +192,7 @@ func (l *Lineage) acceptLocked(from helenus.HostID, theirs history) bool {
 		l.advanceLocked(p, last)
 	case theirs.includes(p.mark):
 		p.mark = last
+		p.isHeard = true
 		p.notified = 0
 		l.dirty = true
 	default:
@@ -223,7 +203,9 @@ func (l *Lineage) acceptLocked(from helenus.HostID, theirs history) bool {
 
 func (l *Lineage) advanceLocked(p *peer, m mark) {
 	if p != nil && p.mark.sameProcess(m) && m.checkpoint > p.mark.checkpoint {
-		p.mark, l.dirty = m, true
+		p.mark = m
+		p.isHeard = true
+		l.dirty = true
 	}
 }
 
@@ -232,14 +214,6 @@ func (l *Lineage) checkSelfLocked(by helenus.HostID, m mark) {
 	l.newest = max(l.newest, m.generation)
 	if l.own.includes(m) || l.staleBy != (helenus.HostID{}) {
 		return
-	}
-	if l.forced && !l.begun {
-		if !l.AllRestored() || m.generation < l.restoredAt {
-			return
-		}
-		// The node has run since the restore, and was rolled back again. Use up the confirmation, or the next start
-		// would accept it while no peer is reachable.
-		l.own = history{firstMark(l.restoredAt, l.own.last().id)}
 	}
 	l.staleBy, l.dirty = by, true
 	close(l.stopped)
@@ -269,6 +243,18 @@ func (l *Lineage) Seen() []byte {
 	return out
 }
 
+// Heard is like Seen for one host, but is empty unless the host has announced its mark to this process. If the host
+// lacks that mark, it was rolled back while this node kept running, so the cluster was not restored as a whole.
+func (l *Lineage) Heard(host helenus.HostID) []byte {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	p := l.peers[host]
+	if p == nil || !p.isHeard {
+		return nil
+	}
+	return appendMark(host[:], p.mark)
+}
+
 // Includes reports whether this node's directories have the state that a peer's result of Seen names for this node.
 // It also returns true if seen names none, or cannot be decoded.
 func (l *Lineage) Includes(seen []byte) bool {
@@ -283,7 +269,12 @@ func (l *Lineage) Includes(seen []byte) bool {
 }
 
 // Close saves what this node has learned since the last checkpoint. Run must have returned.
-func (l *Lineage) Close() error { return l.save(nil) }
+func (l *Lineage) Close() error {
+	if l.opts.Stopped {
+		return nil // only Reset writes
+	}
+	return l.save(nil)
+}
 
 // nextCheckpoint returns a history whose last generation has one more checkpoint.
 func nextCheckpoint(own history) history {

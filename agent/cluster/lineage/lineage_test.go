@@ -3,10 +3,8 @@ package lineage
 import (
 	"crypto/rand"
 	"errors"
-	"fmt"
 	"log/slog"
 	"math"
-	"strings"
 	"testing"
 	"time"
 
@@ -28,7 +26,7 @@ func openAt(t testing.TB, host byte, disk vfs.FS, started time.Time) *Lineage {
 func options(host byte, disk vfs.FS, started time.Time) Options {
 	return Options{FS: disk, File: "/lineage", Self: helenus.HostID{host}, Log: slog.New(slog.DiscardHandler),
 		Member: func(id helenus.HostID) bool { return id[0] < 10 }, Rand: func(b []byte) { rand.Read(b) },
-		Started: started, Now: func() time.Time { return started }}
+		Started: started}
 }
 
 func begin(t testing.TB, opts Options) *Lineage {
@@ -149,46 +147,4 @@ func FuzzDecode(f *testing.F) {
 			t.Errorf("cannot read back the file: %v", err)
 		}
 	})
-}
-
-func TestRestoreConfirmation(t *testing.T) {
-	at := time.Date(2027, 1, 1, 12, 0, 0, 0, time.UTC)
-	snapshot := vfstest.NewMem()
-	openAt(t, 1, snapshot, at.Add(-24*time.Hour))
-	for _, tt := range []struct {
-		value    string
-		after    time.Duration
-		accepted bool
-		err      string
-	}{
-		{"restored-2027-01-01T12:00:00Z", 59 * time.Minute, true, ""},
-		{"restored-2027-01-01T13:00:00+01:00", -time.Minute, true, ""},
-		{"restored-2027-01-01T12:00:00Z", 61 * time.Minute, false, ""},
-		{"restored-2027-01-01T12:00:00Z", -time.Hour, false, "in the future"},
-		{"restored-now", 0, false, "restored-2027-01-01T12:00:00Z"},
-	} {
-		opts := options(1, snapshot.Kill(), at.Add(tt.after))
-		opts.AcceptStale = tt.value
-		l, err := Open(opts)
-		if (err != nil) != (tt.err != "") || !strings.Contains(fmt.Sprint(err), tt.err) {
-			t.Errorf("%+v: %v", tt, err)
-		}
-		if err == nil && l.AllRestored() != tt.accepted {
-			t.Errorf("%+v: accepted is %v", tt, l.AllRestored())
-		}
-	}
-}
-
-// A node joins a month after a restore, with the confirmation still in the shared configuration. Later it boots with a
-// clock that was set back.
-func TestLaterNodeIgnoresRestoreConfirmation(t *testing.T) {
-	at := time.Date(2027, 1, 1, 12, 0, 0, 0, time.UTC)
-	opts := options(1, vfstest.NewMem(), time.Time{})
-	opts.AcceptStale = restoreConfirmation(at)
-	for _, now := range []time.Time{at.AddDate(0, 1, 0), at.AddDate(-7, 0, 0), at} {
-		opts.Now = func() time.Time { return now }
-		if begin(t, opts).Forced() {
-			t.Errorf("at %v, the node accepts stale data", now)
-		}
-	}
 }

@@ -15,29 +15,38 @@ type modelProcess struct {
 	*Lineage
 	disk   *vfstest.Mem
 	events []int
-	lost   int // the event at which its disk last lost the file or was confirmed as restored, or 0
+	lost   int // the event at which its disk last lost the file or began a new history, or 0
 }
 
 // TestRandomHistories starts, copies and advances the directories of one host at random, and lets
 // its processes meet two peers. A handshake must succeed if and only if the process has gone through
 // everything that the peer has seen. So no healthy node is ever refused, and no stale one accepted. The exception
 // is a process whose file was lost: it is accepted unless the peer has seen a history that began later.
-// A confirmed restore counts as a loss at the time of the confirmation, which stays set for all later starts. So it
-// lets one copy of the directories past each peer, and no second one.
+// A Reset counts as such a loss. Its directories may be copied before their first start too, and each peer must accept
+// only one of those copies.
 func TestRandomHistories(t *testing.T) {
 	for seed := range uint64(2000) {
 		r, event := rand.New(rand.NewPCG(seed, 0)), 0
-		confirmed := 0 // the event of the last confirmation of a restore
 		timeOf := func(event int) time.Time { return time.Unix(int64(60*event), 0) }
 		start := func(from *modelProcess) *modelProcess {
 			event++
 			disk := from.disk.Kill()
 			opts := options(1, disk, timeOf(event))
-			if confirmed > 0 {
-				opts.AcceptStale = restoreConfirmation(timeOf(confirmed))
+			return &modelProcess{begin(t, opts), disk, append(slices.Clone(from.events), event), from.lost}
+		}
+		// reset returns a stopped copy of a process's directories, on which helenus-agent recover has kept the data.
+		reset := func(from *modelProcess) *modelProcess {
+			event++
+			opts := options(1, from.disk.Kill(), timeOf(event))
+			opts.Stopped = true
+			l, err := Open(opts)
+			if err == nil {
+				err = l.Reset(timeOf(event))
 			}
-			return &modelProcess{begin(t, opts), disk, append(slices.Clone(from.events), event),
-				max(from.lost, confirmed)}
+			if err != nil {
+				t.Fatal(err)
+			}
+			return &modelProcess{disk: opts.FS.(*vfstest.Mem), lost: event}
 		}
 		running := []*modelProcess{start(&modelProcess{disk: vfstest.NewMem()})}
 		peers := []*Lineage{open(t, 2, vfstest.NewMem()), open(t, 3, vfstest.NewMem())}
@@ -60,8 +69,8 @@ func TestRandomHistories(t *testing.T) {
 			case 3: // a restart without the file
 				running[i] = start(&modelProcess{disk: vfstest.NewMem(), lost: event + 1})
 			case 4:
-				event++
-				confirmed = event
+				stopped := reset(p)
+				running = append(running, start(stopped), start(stopped))
 			default:
 				k := r.IntN(len(peers))
 				current := seen[k] == 0 || slices.Contains(p.events, seen[k]) || p.lost > seenLost[k]

@@ -64,7 +64,7 @@ func (d *Directory) ErrNotMember() error {
 	if d.HasLeft() {
 		return report.Errorf(report.Conflict,
 			"this node has left the cluster: stop it. To add it again as a new node, "+
-				"empty its data, commit log and hints directories")
+				"run helenus-agent recover --rejoin")
 	}
 	return report.Errorf(report.Overloaded, "the node is not a member of a cluster yet")
 }

@@ -9,6 +9,7 @@ import (
 	"helenus/agent/security/creator"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
+	"helenus/internal/meta"
 )
 
 // Admin serves the admin operations on the metadata log.
@@ -63,8 +64,17 @@ func (a *Admin) reportMetadata(ctx context.Context) report.Metadata {
 	return out
 }
 
-func (a *Admin) recoverMetadata(ctx context.Context, _ report.Empty) (report.Metadata, error) {
-	if _, err := a.Log.Recover(ctx, a.Now()); err != nil {
+func (a *Admin) recoverMetadata(ctx context.Context, q report.RecoverMetadataRequest) (report.Metadata, error) {
+	var lost []helenus.HostID
+	for _, name := range q.Lost {
+		n := meta.FindNode(a.Log.State(), name)
+		if n == nil {
+			return report.Metadata{}, report.Errorf(report.Invalid, "%q is not a member; ctl status lists them", name)
+		}
+		lost = append(lost, n.HostID)
+	}
+
+	if _, err := a.Log.Recover(ctx, a.Now(), lost...); err != nil {
 		return report.Metadata{}, report.Errorf(report.Conflict, "%s", err.Error())
 	}
 	return a.reportMetadata(ctx), nil

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -418,7 +417,7 @@ func TestRefusals(t *testing.T) {
 			if id, err := l.identity(); err != nil || id != b.nodes[0].log.self {
 				panic("no such id")
 			}
-		}, "runs on a copy of its directory"},
+		}, "runs on a copy"},
 	} {
 		t.Run(what, func(t *testing.T) {
 			inBubble(t, 4, 7, func(b *bubble) {
@@ -678,13 +677,9 @@ func TestRecover(t *testing.T) {
 		}
 		b.net.set(nil)
 		pass(15 * time.Second)
-		err := b.nodes[ahead].stop()
-		code := regexp.MustCompile(`accept_stale_data=(\w+)`).FindStringSubmatch(fmt.Sprint(err))
-		if !errors.Is(err, ErrDiverged) || code == nil {
-			t.Fatalf("a node that knows more ends with %v", err)
+		if !b.acceptDivergence(ahead) {
+			t.Fatal("a node that knows more has not exited")
 		}
-		b.nodes[ahead].cfg.AcceptDiverged, b.nodes[voters[0]].cfg.AcceptDiverged = code[1], code[1]
-		b.start(ahead)
 		pass(15 * time.Second)
 		s := b.equal()
 		if s.Epoch.Incarnation() == 0 || len(s.Voters) != 1 || s.Schema.Keyspaces["ks1"] != nil {
@@ -692,6 +687,8 @@ func TestRecover(t *testing.T) {
 		}
 		b.commit(ahead, createKeyspace(2))
 		b.start(voters[0]) // not so gone after all
+		pass(15 * time.Second)
+		b.acceptDivergence(voters[0])
 		pass(15 * time.Second)
 		s = b.equal()
 		if s.Schema.Keyspaces["ks2"] == nil || len(s.Voters) != 3 {

@@ -54,13 +54,6 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 func crc(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
 
-// recoveryAdvice is appended to the error if corruption cannot be repaired from the second copy or from another member.
-const recoveryAdvice = ", and so is its second copy; restore the directories metadata and metadata_copy " +
-	"from a backup (all their files, not this one alone). Without a backup, run `ctl drain` with the build that " +
-	"wrote it, because only flushed data can be imported. Then move the data and commit log directories away, start " +
-	"this node with empty ones, create the tables again, and load the old SSTables with " +
-	"`ctl import KEYSPACE TABLE DIRECTORY`"
-
 // CheckSupported returns an error if the metadata in dir has a feature level below meta.MinLevel. It writes nothing.
 // Call it before any of the node's files is opened: they would look corrupt, and the node would try to repair them.
 func CheckSupported(fsys vfs.FS, dir string) error {
@@ -99,8 +92,8 @@ func storedLevel(fsys vfs.FS, dir string) (level meta.Level) {
 // logName returns the name of the log file whose entries begin with the given epoch.
 func logName(first meta.Epoch) string { return fmt.Sprintf("%s%020d", logPrefix, first) }
 
-// errCorrupt marks errors about files that are corrupt in both copies.
-var errCorrupt = errors.New("corrupt")
+// ErrCorrupt marks errors about files that are corrupt in both copies.
+var ErrCorrupt = errors.New("corrupt")
 
 // errUndecodable means that a bug has produced a State that cannot be read back. compact then changes no file, because
 // the node can restart only from the log.
@@ -164,7 +157,7 @@ func (l *Log) identity() (id helenus.HostID, err error) {
 		return id, fmt.Errorf("cluster: %w", err)
 	default:
 		if l.cfg.Owner == (helenus.HostID{}) {
-			return id, fmt.Errorf("cluster: %s is %w%s", name, errCorrupt, recoveryAdvice)
+			return id, fmt.Errorf("cluster: %s is %w, and so is its second copy", name, ErrCorrupt)
 		}
 		l.cfg.Log.Warn("both copies of the host id file are corrupt; restored it from the commit log directory",
 			"file", name, "host_id", l.cfg.Owner)
@@ -187,38 +180,21 @@ func (l *Log) saveIdentity(id helenus.HostID) error {
 
 // recover replays the snapshot and the log, publishes the resulting State and opens the log for appending.
 func (l *Log) recover() error {
-	s, h, err := l.readSnapshot()
+	r, err := l.load()
 	if err != nil {
-		return l.handleReplayError(s, h, err)
+		return l.handleReplayError(r.state, r.history, err)
 	}
-	names, err := l.logNames()
-	if err != nil {
-		return err
+
+	l.publish(r.state, r.history)
+	if r.name == "" {
+		return l.create(r.state.Epoch + 1)
 	}
-	if len(names) == 0 {
-		if err := l.checkReached(s); err != nil {
-			return l.handleReplayError(s, h, err)
-		}
-		l.publish(s, h)
-		return l.create(s.Epoch + 1)
-	}
-	name := names[0]
-	if err := l.checkNames(names, s); err != nil {
-		return l.handleReplayError(s, h, err)
-	}
-	s, h, rewrite, err := l.replay(name, s, h)
-	if err == nil {
-		err = l.checkReached(s)
-	}
-	if err != nil {
-		return l.handleReplayError(s, h, err)
-	}
-	l.publish(s, h)
-	if rewrite {
+	if r.isTorn {
 		// The file ends with a torn write. vfs cannot truncate files, so write a snapshot and start a new log.
-		return l.compact(s, h)
+		return l.compact(r.state, r.history)
 	}
-	if l.file, err = l.fs.OpenReadWrite(l.path(name)); err != nil {
+
+	if l.file, err = l.fs.OpenReadWrite(l.path(r.name)); err != nil {
 		return fmt.Errorf("cluster: %w", err)
 	}
 	// A crashed process may have left entries only in the page cache. Make them durable before relying on them.
@@ -226,6 +202,36 @@ func (l *Log) recover() error {
 		return fmt.Errorf("cluster: %w", err)
 	}
 	return nil
+}
+
+// replayed is the result of load.
+type replayed struct {
+	state   *meta.State
+	history history
+	name    string // of the log file, or "" if there is none
+	isTorn  bool   // that file ends with a torn write
+}
+
+// load replays the snapshot and the log, and writes nothing. With an error, it returns the part that was readable.
+func (l *Log) load() (r replayed, err error) {
+	if r.state, r.history, err = l.readSnapshot(); err != nil {
+		return r, err
+	}
+	names, err := l.logNames()
+	if err != nil {
+		return r, err
+	}
+
+	if len(names) > 0 {
+		if err := l.checkNames(names, r.state); err != nil {
+			return r, err
+		}
+		r.name = names[0]
+		if r.state, r.history, r.isTorn, err = l.replay(r.name, r.state, r.history); err != nil {
+			return r, err
+		}
+	}
+	return r, l.checkReached(r.state)
 }
 
 // readSnapshot reads the snapshot. It returns the empty State if there is no snapshot or if reading fails.
@@ -236,7 +242,7 @@ func (l *Log) readSnapshot() (*meta.State, history, error) {
 		return none, history{}, nil
 	}
 	if errors.Is(err, vfs.ErrCorrupt) || (err == nil && len(b) < hashSize) {
-		return none, history{}, fmt.Errorf("cluster: %s is %w: checksum or header mismatch", name, errCorrupt)
+		return none, history{}, fmt.Errorf("cluster: %s is %w: checksum or header mismatch", name, ErrCorrupt)
 	}
 	if err != nil {
 		return none, history{}, fmt.Errorf("cluster: %w", err)
@@ -246,7 +252,7 @@ func (l *Log) readSnapshot() (*meta.State, history, error) {
 		return none, history{}, fmt.Errorf("cluster: %s: %w", name, err)
 	}
 	if err != nil {
-		return none, history{}, fmt.Errorf("cluster: %s is %w: %w", name, errCorrupt, err)
+		return none, history{}, fmt.Errorf("cluster: %s is %w: %w", name, ErrCorrupt, err)
 	}
 	base := point{s.Epoch, [hashSize]byte(b)}
 	l.snapshotBytes.Store(int64(len(b)))
@@ -294,18 +300,18 @@ func (l *Log) logNames() ([]string, error) {
 // checkNames detects a missing snapshot or an extra log file. s is the snapshot's State.
 func (l *Log) checkNames(names []string, s *meta.State) error {
 	if len(names) > 1 {
-		return fmt.Errorf("cluster: %s is %w: found %d log files (%s), expected one", l.cfg.Dir, errCorrupt, len(names),
+		return fmt.Errorf("cluster: %s is %w: found %d log files (%s), expected one", l.cfg.Dir, ErrCorrupt, len(names),
 			strings.Join(names, ", "))
 	}
 	if first, _ := strconv.ParseUint(strings.TrimPrefix(names[0], logPrefix), 10, 64); first > uint64(s.Epoch)+1 {
-		return fmt.Errorf("cluster: %s is %w: no snapshot covers the changes before epoch %d", l.cfg.Dir, errCorrupt,
+		return fmt.Errorf("cluster: %s is %w: no snapshot covers the changes before epoch %d", l.cfg.Dir, ErrCorrupt,
 			first)
 	}
 	return nil
 }
 
 func (l *Log) corrupt(name string, at int, format string, args ...any) error {
-	return fmt.Errorf("cluster: %s is %w at byte %d: %s", l.path(name), errCorrupt, at, fmt.Sprintf(format, args...))
+	return fmt.Errorf("cluster: %s is %w at byte %d: %s", l.path(name), ErrCorrupt, at, fmt.Sprintf(format, args...))
 }
 
 // replay applies the entries of a log file to s, the snapshot's State. It skips entries that the snapshot already

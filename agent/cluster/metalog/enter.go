@@ -74,8 +74,7 @@ func (l *Log) wasRemoved() bool {
 
 // ErrRemoved means that this node is a former member and cannot take part in the cluster.
 var ErrRemoved = errors.New("this node is no longer a member: it was decommissioned, removed or replaced, or it was " +
-	"down for too long while it joined. To let it join again as a new node, remove its data, commit log and hints " +
-	"directories first")
+	"down for too long while it joined")
 
 func (l *Log) removed() error {
 	return fmt.Errorf("cluster: %s, host id %s: %w", l.State().ClusterName, l.self, ErrRemoved)
@@ -108,8 +107,8 @@ func (l *Log) found() error {
 		}
 		message := "creating a new cluster"
 		if l.cfg.Founding == nil {
-			message += ": this node has no data and no seed is in a cluster. If it lost its data, stop it, empty its " +
-				"directories, list other members as seeds, and start it with replace_address_first_boot"
+			message += ": this node has no data and no seed is in a cluster. If it lost its data, stop it and " +
+				"run `helenus-agent recover`"
 		}
 		l.cfg.Log.Info(message, "cluster", l.cfg.ClusterName)
 	}
@@ -426,7 +425,7 @@ func (l *Log) dropPromise() error {
 // must try again later, the result named why holds the reason.
 func (l *Log) joinBy(ctx context.Context, seed helenus.Endpoint) (why string, err error) {
 	// With outdated metadata, this node would look for former voters, and fail on conflicts that no longer exist.
-	found := l.search(ctx, []helenus.Endpoint{seed})
+	found := l.search(ctx, l.published.Load(), []helenus.Endpoint{seed})
 	if !found.hasMemberResponded() {
 		return "found no member through seed " + seed.String() + ": list members as seeds" + found.explain(), nil
 	}
@@ -476,16 +475,20 @@ func (l *Log) joinBy(ctx context.Context, seed helenus.Endpoint) (why string, er
 // user tables, the change is a Join, so that the node streams its data before it owns its tokens.
 func (l *Log) joining(ctx context.Context, s *meta.State) (meta.Change, error) {
 	if l.toReplace(s).given() && s.Node(l.self) == nil {
-		return l.replacing(ctx, s)
+		change, err := l.replacing(ctx, s, l.toReplace(s), l.cfg.Node)
+		if err == nil {
+			l.cfg.Log.Info("replacing a dead node", "replaces", change.Replaces, "address",
+				s.Node(change.Replaces).Broadcast)
+		}
+		return change, err
 	}
 	node, err := l.node(s)
 	if err != nil {
 		return nil, err
 	}
 	if have := s.Node(l.self); have != nil && have.Broadcast != node.Broadcast {
-		return nil, fmt.Errorf("cluster: host id %s belongs to the node at %s: this node runs on a copy of its "+
-			"directory %s; remove it",
-			l.self, have.Broadcast, l.cfg.Dir)
+		return nil, fmt.Errorf("cluster: host id %s belongs to the node at %s: %w", l.self, have.Broadcast,
+			ErrCloned)
 	}
 	if l.cfg.MayJoin != nil && s.Node(l.self) == nil {
 		if err := l.cfg.MayJoin(s); err != nil {
@@ -553,7 +556,7 @@ func (l *Log) Probe(ctx context.Context, w wire.Caller) error {
 		}
 	}
 	if have := s.Node(l.self); have != nil && l.answersAt(ctx, have) {
-		return fmt.Errorf("cluster: host id %s still responds at %s, and this node is at %s: %w; remove them",
+		return fmt.Errorf("cluster: host id %s still responds at %s, and this node is at %s: %w",
 			l.self, have.Broadcast, l.cfg.Node.Broadcast, ErrCloned)
 	}
 	for _, ch := range responses {

@@ -75,7 +75,7 @@ func (p *loop) followGroup() {
 		return
 	}
 	g, err := newGroup(p, s)
-	if errors.Is(err, errCorrupt) {
+	if errors.Is(err, ErrCorrupt) {
 		p.lostVotesIn = s.Group
 		p.l.cfg.Log.Error("both copies of a raft file are corrupt; not voting until the voters form a new raft group",
 			"file", p.l.path(raftName(s.Group)))

@@ -143,12 +143,11 @@ func (h history) points() []point {
 // and have committed changes before they learned of it.
 type fork struct {
 	shared meta.Epoch // the last epoch at which the histories are known to be equal, or 0
-	own    point      // the end of this node's history
 }
 
 // forkFrom compares h with the points of another history. It returns nil if they do not contradict each other.
 func (h history) forkFrom(other []point) *fork {
-	f := fork{own: h.end()}
+	var f fork
 	hashes := map[meta.Epoch][hashSize]byte{}
 	for _, at := range h.points() {
 		hashes[at.Epoch] = at.Hash

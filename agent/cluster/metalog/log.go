@@ -33,6 +33,7 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/lock"
 	"helenus/internal/meta"
+	"helenus/internal/pause"
 	"helenus/internal/token"
 	"helenus/internal/vfs"
 )
@@ -60,9 +61,6 @@ type Config struct {
 	JoinWithoutData bool
 	// Replaces is the dead member that a new node replaces, or zero. It is ignored once the node is a member.
 	Replaces Replacement
-	// AcceptDiverged is the confirmation code from an ErrDiverged error. Setting it makes this node adopt the recovered
-	// metadata, and give up its own changes that the recovered metadata lacks.
-	AcceptDiverged string
 	// MayJoin returns an error if this new node must not join a cluster. It may be nil.
 	MayJoin func(*meta.State) error
 	// Founding, if set, makes a new node found a cluster with these credentials, whatever its seeds are.
@@ -150,7 +148,7 @@ type Log struct {
 
 	published atomic.Pointer[publication]
 	unstored  atomic.Pointer[meta.State] // see Unstored
-	restored  atomic.Pointer[meta.Epoch] // the epoch at this start; nil unless NoteRollback was called
+	restored  atomic.Uint64              // see Restored
 	seeds     atomic.Pointer[seeds]
 	joined    chan struct{} // closed when this node is a member
 	join      sync.Once     // closes joined
@@ -457,19 +455,50 @@ func (l *Log) Close() error {
 // majority of the voters is permanently lost; changes that only they knew are lost with them. It must be run on one
 // node only, the one with the highest epoch. The others follow that node when they learn of it, or stop with
 // ErrDiverged if they would lose changes. now is the cluster's time.
-func (l *Log) Recover(ctx context.Context, now time.Time) (*meta.State, error) {
-	isWaiting := l.isWaitingSoleVoter()
-	if leader := l.Status().Leader; leader != (helenus.HostID{}) && !isWaiting {
+//
+// A node that has forgotten its votes, as after a restore of all nodes, first waits for every member that is not
+// among lost.
+func (l *Log) Recover(ctx context.Context, now time.Time, lost ...helenus.HostID) (*meta.State, error) {
+	if leader := l.Status().Leader; leader != (helenus.HostID{}) && !l.isWaitingSoleVoter() {
 		return nil, helenus.Invalid("the metadata has a leader, node %s: there is nothing to recover", leader)
 	}
+
 	// An old copy may name voters that have been replaced since, so a healthy majority would seem to be down.
-	if _, err := l.takeCensus(ctx); err != nil {
+	if err := l.checkNewest(ctx, lost); err != nil {
 		return nil, err
 	}
-	if !isWaiting && l.majorityDecides(ctx) {
+	if !l.isWaitingSoleVoter() && l.majorityDecides(ctx) {
 		return nil, helenus.Invalid("a majority of the voters is up: there is nothing to recover")
 	}
 	return l.becomeSoleVoter(ctx, now)
+}
+
+// membersWait is how long Recover waits for the members of a restored cluster to start.
+const membersWait = time.Minute
+
+// checkNewest returns an error if another member has newer metadata. After a restore, the newest snapshot may be on
+// any member, so this node catches up, and each member must respond or be among lost.
+func (l *Log) checkNewest(ctx context.Context, lost []helenus.HostID) error {
+	abstains, err := l.abstains()
+	if err != nil {
+		return err
+	}
+
+	deadline := time.Now().Add(membersWait)
+	for {
+		c, err := l.takeCensus(ctx, l.State())
+		if !abstains {
+			return err
+		}
+
+		if awaited := c.silentExcept(lost); err == nil && len(awaited) > 0 {
+			err = helenus.Invalid("these members do not respond, and may have newer metadata: %s; start them and "+
+				"run the command again, or name each with --lost if it is permanently lost", abridge(awaited))
+		}
+		if err == nil || time.Now().After(deadline) || !pause.For(ctx, entryPause) {
+			return err
+		}
+	}
 }
 
 // becomeSoleVoter is Recover without its checks.
@@ -498,46 +527,48 @@ func (l *Log) becomeSoleVoter(ctx context.Context, now time.Time) (*meta.State, 
 
 // census is what the other members have reported about their metadata.
 type census struct {
-	silent []string         // the addresses of the members that have not responded
-	voting []helenus.HostID // the members that have responded, and do not abstain
-	halted []helenus.HostID // the members that have responded that they cannot store changes
-	// recovering is set if another member is about to recover the metadata by itself.
-	recovering bool
+	silent []*meta.Node     // the members that have not responded
+	voting []helenus.HostID // the members that have responded, and neither abstain nor fail to store changes
 }
 
-// canVote reports whether another member has responded that it remembers its votes.
+// silentExcept returns the addresses of the members that have not responded, except some.
+func (c census) silentExcept(hosts []helenus.HostID) (addresses []string) {
+	for _, n := range c.silent {
+		if !slices.Contains(hosts, n.HostID) {
+			addresses = append(addresses, n.Broadcast.Addr().String())
+		}
+	}
+	return addresses
+}
+
+// canVote reports whether another member has responded that it can vote.
 func (c census) canVote(id helenus.HostID) bool { return slices.Contains(c.voting, id) }
 
-// takeCensus asks all other members. It returns an error if one responds with a later epoch than this node's, and
+// takeCensus asks all other members of s. It returns an error if one responds with a later epoch than that of s, and
 // starts to pull from it. It also asks the members that are considered down, because a node that has just started has
 // not heard from any.
-func (l *Log) takeCensus(ctx context.Context) (out census, err error) {
-	s := l.State()
+func (l *Log) takeCensus(ctx context.Context, s *meta.State) (out census, err error) {
 	// A member sends no entries to a node that claims to be ahead of it.
 	request := pullRequest{Have: point{Epoch: math.MaxUint64}}
 	others := slices.DeleteFunc(slices.Clone(s.Nodes), func(n *meta.Node) bool { return n.HostID == l.self })
 	var responses []<-chan response[pullResponse]
 	for _, n := range others {
-		responses = append(responses, begin[pullResponse](l, l.target(n.HostID), verbPull, &request))
+		responses = append(responses, begin[pullResponse](l, targetIn(s, n.HostID), verbPull, &request))
 	}
 	for i, n := range others {
 		a := await(ctx, responses[i])
 		if a.err != nil {
-			out.silent = append(out.silent, n.Broadcast.Addr().String())
+			out.silent = append(out.silent, n)
 			continue
 		}
 		if a.value.Epoch > s.Epoch {
-			l.NotifyEpoch(l.target(n.HostID), a.value.Epoch)
+			l.NotifyEpoch(targetIn(s, n.HostID), a.value.Epoch)
 			return out, helenus.Invalid("node %s has metadata epoch %d, and this node only %d: run the command there, "+
 				"or here again when this node has caught up", n.Broadcast.Addr(), a.value.Epoch, s.Epoch)
 		}
-		if !a.value.Abstains {
+		if !a.value.Abstains && !a.value.Halted {
 			out.voting = append(out.voting, n.HostID)
 		}
-		if a.value.Halted {
-			out.halted = append(out.halted, n.HostID)
-		}
-		out.recovering = out.recovering || a.value.Recovering
 	}
 	return out, ctx.Err()
 }

@@ -249,8 +249,8 @@ func TestEveryBitFlipIsDetected(t *testing.T) {
 			}
 			l, err := Open(fs, cfg)
 			if err != nil {
-				if !strings.Contains(err.Error(), name) || !strings.Contains(err.Error(), "backup") {
-					t.Fatalf("%s byte %d: no name and no way out: %v", name, at, err)
+				if !strings.Contains(err.Error(), name) || !errors.Is(err, ErrCorrupt) {
+					t.Fatalf("%s byte %d: the error lacks the name or the kind: %v", name, at, err)
 				}
 				checked++
 				continue

@@ -36,7 +36,6 @@ type loop struct {
 	// the raft group whose votes this node has lost and in which it must not vote; zero if none
 	lostVotesIn        meta.GroupID
 	abstains           bool // this node must not vote in any existing group; see abstainName
-	recovering         bool // see recoverIfMajorityAbstains
 	leadsNext          bool // this node proposed the next group, and starts an election in it at once
 	ticks              uint64
 	ticksWithoutLeader int    // see lacksLeader

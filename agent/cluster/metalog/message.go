@@ -85,8 +85,6 @@ type pullResponse struct {
 	Abstains bool `cbor:",omitzero"`
 	// Halted is set if the responder cannot store votes or changes; see Log.StorageError.
 	Halted bool `cbor:",omitzero"`
-	// Recovering is set while the responder is about to recover the metadata; see recoverIfMajorityAbstains.
-	Recovering bool `cbor:",omitzero"`
 
 	// If Total is not zero, the response carries a piece of a snapshot instead of entries.
 	Snapshot point

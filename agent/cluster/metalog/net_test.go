@@ -255,14 +255,19 @@ func (b *bubble) start(indices ...int) {
 	}
 }
 
+func (n *testNode) port(l *Log) *port {
+	p := &port{net: n.net, at: n.at, log: l, table: map[wire.VerbID]verb{}}
+	for _, v := range l.verbs() {
+		p.table[v.ID] = v
+	}
+	return p
+}
+
 func (n *testNode) start() (err error) {
 	if n.log, err = Open(n.fs, n.cfg); err != nil {
 		return err
 	}
-	p := &port{net: n.net, at: n.at, log: n.log, table: map[wire.VerbID]verb{}}
-	for _, v := range n.log.verbs() {
-		p.table[v.ID] = v
-	}
+	p := n.port(n.log)
 	if n.log.Corruption() != nil {
 		limited, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()

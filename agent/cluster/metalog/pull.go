@@ -160,7 +160,7 @@ func (u *puller) use(p *loop, req *pullRequest, a *pullResponse) error {
 	}
 	h := historyAt(a.Snapshot, a.Points)
 	f := pub.history.forkFrom(h.points())
-	if p.diverged = l.checkHistory(pub.state, whole, f); p.diverged != nil {
+	if p.diverged = checkHistory(pub.state, whole, f); p.diverged != nil {
 		return p.diverged
 	}
 	if f != nil {
@@ -239,10 +239,9 @@ type server struct {
 // standing returns a pull response without entries, which shows whether this node can vote. It runs on the loop.
 func (p *loop) standing(s *meta.State) *pullResponse {
 	return &pullResponse{
-		Epoch:      s.Epoch,
-		Abstains:   p.forgotVotes(),
-		Halted:     p.l.StorageError() != nil,
-		Recovering: p.recovering,
+		Epoch:    s.Epoch,
+		Abstains: p.forgotVotes(),
+		Halted:   p.l.StorageError() != nil,
 	}
 }
 

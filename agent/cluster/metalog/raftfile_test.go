@@ -167,7 +167,7 @@ func TestEveryRaftBitFlipIsDetected(t *testing.T) {
 		f.Close()
 		if got, err := readRaft(raftLog(fs)); err == nil && got != want {
 			t.Fatalf("byte %d: the flip was not noticed", at)
-		} else if err != nil && (!strings.Contains(err.Error(), name) || !errors.Is(err, errCorrupt)) {
+		} else if err != nil && (!strings.Contains(err.Error(), name) || !errors.Is(err, ErrCorrupt)) {
 			t.Fatalf("byte %d: want a corruption error that names the file, got %v", at, err)
 		} else if err == nil {
 			t.Fatalf("byte %d: nobody cared", at)

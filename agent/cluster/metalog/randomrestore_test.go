@@ -19,7 +19,7 @@ type restoreKind int
 
 const (
 	_ restoreKind = iota // nothing does
-	// One member never starts, so the operator has to run ctl metadata recover.
+	// One member never starts, so the operator has to name it as lost.
 	memberIsLost
 	// Nodes start before the operator has confirmed the restore on them, so the history may fork.
 	confirmedLate
@@ -32,6 +32,7 @@ type restoreTrial struct {
 	r         *rand.Rand
 	kind      restoreKind
 	survivors []int
+	lost      []helenus.HostID
 	confirmed map[int]bool
 	committed []int // the numbers of the keyspaces that the cluster must keep
 	accepted  bool  // the operator has given up the changes of a diverged node
@@ -56,12 +57,10 @@ func TestRandomRestores(t *testing.T) {
 					x.disturb(keyspace)
 				}
 				x.endFaults()
-				if x.kind == memberIsLost {
-					x.recoverByCommand()
-				}
 				for range 7 {
 					pass(10 * time.Second)
 					x.acceptDivergences()
+					x.recoverByCommand()
 				}
 				x.check()
 			})
@@ -85,6 +84,7 @@ func (x *restoreTrial) restore() {
 	x.rollBack(snapshots)
 	if x.kind == memberIsLost {
 		lost := x.r.IntN(count)
+		x.lost = append(x.lost, x.nodes[lost].self())
 		x.survivors = slices.Delete(x.survivors, lost, lost+1)
 	}
 	for _, i := range x.survivors {
@@ -100,7 +100,7 @@ func (x *restoreTrial) restore() {
 	}
 }
 
-// confirm does to a stopped node what its first start with accept_stale_data does.
+// confirm does to a stopped node what helenus-agent recover --restored does.
 func (x *restoreTrial) confirm(i int) {
 	if x.confirmed[i] {
 		return
@@ -131,6 +131,8 @@ func (x *restoreTrial) disturb(keyspace int) {
 		x.net.set(func(from, to helenus.Endpoint) bool { return from == n.at || to == n.at })
 	case choice == 3:
 		n.fs.SetCapacity(1)
+	case choice == 4: // the operator does not wait until all nodes are up
+		x.recoverIfAdvised([]int{i}, x.lost...)
 	case choice < 7:
 		x.net.set(nil)
 		n.fs.SetCapacity(1 << 30)
@@ -175,13 +177,13 @@ func (x *restoreTrial) endFaults() {
 	}
 }
 
-// recoverByCommand runs ctl metadata recover on a random node, which may crash soon after.
+// recoverByCommand runs ctl metadata recover on a random node, if that advises it. The node may crash soon after.
 func (x *restoreTrial) recoverByCommand() {
-	pass(time.Duration(10000+x.r.IntN(15000)) * time.Millisecond)
 	i := x.randomSurvivor()
-	x.recover(i)
+	x.recoverIfAdvised([]int{i}, x.lost...)
+
 	pass(time.Duration(x.r.IntN(3000)) * time.Millisecond)
-	if x.r.IntN(2) == 0 {
+	if x.r.IntN(4) == 0 && len(x.nodes[i].ended) == 0 {
 		x.nodes[i].crash(x.r)
 		x.start(i)
 	}
@@ -209,7 +211,7 @@ func (x *restoreTrial) check() {
 				x.t.Errorf("node %d still has the marker %s", i, marker)
 			}
 		}
-		if s.RollbackEpoch == 0 || l.PrecedesRollback(s) {
+		if s.RollbackEpoch == 0 || s.PrecedesRollback(l.Restored()) {
 			x.t.Errorf("node %d has not seen the restore recorded, so it purges no tombstones", i)
 		}
 		if problem := l.Status().Problem; problem != "" {

@@ -42,13 +42,14 @@ func (l *Log) reached() meta.Epoch {
 	return meta.Epoch(binary.BigEndian.Uint64(b))
 }
 
+// errOlder marks a log that is readable, but lacks changes that were durable.
+var errOlder = fmt.Errorf("an older copy, or %w", ErrCorrupt)
+
 // checkReached returns an error if s, the result of replay, lacks changes that were durable.
 func (l *Log) checkReached(s *meta.State) error {
 	if reached := l.reached(); s.Epoch < reached {
-		return fmt.Errorf("cluster: %s reports that this node had epoch %d, but the log ends at %d (if it is an older "+
-			"copy, put the current one back; if no member has the later changes, remove that file to start without "+
-			"them and without the unflushed rows of their tables): the log is %w", l.reachedPath(), reached, s.Epoch,
-			errCorrupt)
+		return fmt.Errorf("cluster: this node had epoch %d, but %s ends at %d, so it is %w", reached, l.cfg.Dir, s.Epoch,
+			errOlder)
 	}
 	return nil
 }

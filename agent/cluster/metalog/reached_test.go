@@ -34,7 +34,7 @@ func TestBothCopiesTruncated(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := Open(m, cfg); !errors.Is(err, errCorrupt) {
+		if _, err := Open(m, cfg); !errors.Is(err, ErrCorrupt) {
 			t.Fatalf("cut to %d bytes: %v", size, err)
 		}
 		if err := m.Remove(l.reachedPath()); err != nil {

@@ -87,19 +87,18 @@ func (l *Log) toReplace(s *meta.State) Replacement {
 	}
 }
 
-// replacing returns the change that makes this node the dead member's replacement, or a permanent error.
-func (l *Log) replacing(ctx context.Context, s *meta.State) (meta.Change, error) {
-	named := l.toReplace(s)
+// replacing returns the change that makes a new node the dead member's replacement, or a permanent error.
+func (l *Log) replacing(ctx context.Context, s *meta.State, named Replacement, node meta.Node) (meta.Join, error) {
 	dead, err := named.find(s)
 	if err != nil {
-		return nil, err
+		return meta.Join{}, err
 	}
 	want := l.cfg.NumTokens
 	if len(l.cfg.InitialTokens) > 0 {
 		want = len(l.cfg.InitialTokens)
 	}
 	if len(dead.Tokens) != want {
-		return nil, fmt.Errorf("cluster: %s has %d tokens, but this node, its replacement, would have %d: set "+
+		return meta.Join{}, fmt.Errorf("cluster: %s has %d tokens, but this node, its replacement, would have %d: set "+
 			"num_tokens to %[2]d", named, len(dead.Tokens), want)
 	}
 	for _, n := range s.Nodes {
@@ -108,19 +107,17 @@ func (l *Log) replacing(ctx context.Context, s *meta.State) (meta.Change, error)
 			continue
 		}
 		if s.Replaced(n) != nil {
-			return nil, fmt.Errorf("cluster: node %s is already replacing %s, and responds at %s; stop one of the two "+
+			return meta.Join{}, fmt.Errorf("cluster: node %s is already replacing %s, and responds at %s; stop one of the two "+
 				"new nodes permanently", n.HostID, n.Replaces, n.Broadcast)
 		}
-		return nil, fmt.Errorf("cluster: cannot replace a live node: %s responds at %s; stop it permanently, or "+
+		return meta.Join{}, fmt.Errorf("cluster: cannot replace a live node: %s responds at %s; stop it permanently, or "+
 			"decommission it (ctl decommission)", n.HostID, n.Broadcast)
 	}
-	node := l.cfg.Node
 	node.Tokens = dead.Tokens
 	change := meta.Join{Node: node, Replaces: dead.HostID}
 	if _, err := meta.Apply(s, change); err != nil {
-		return nil, fmt.Errorf("cluster: this node cannot join %s: %w", s.ClusterName, err)
+		return meta.Join{}, fmt.Errorf("cluster: this node cannot join %s: %w", s.ClusterName, err)
 	}
-	l.cfg.Log.Info("replacing a dead node", "replaces", dead.HostID, "address", dead.Broadcast)
 	return change, nil
 }
 

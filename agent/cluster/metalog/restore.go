@@ -40,12 +40,12 @@ func (l *Log) Corruption() error { return l.corruption }
 // another node to restore it from, it publishes s, the part that was readable, and returns nil. Open then succeeds, so
 // that Restore can run.
 func (l *Log) handleReplayError(s *meta.State, h history, cause error) error {
-	if !errors.Is(cause, errCorrupt) {
+	if !errors.Is(cause, ErrCorrupt) {
 		return cause
 	}
 	l.publish(s, h)
 	if l.isAlone() && len(s.Nodes) < 2 {
-		return fmt.Errorf("%w%s", cause, recoveryAdvice)
+		return fmt.Errorf("%w, and so is its second copy", cause)
 	}
 	l.corruption, l.broken = cause, cause
 	return nil
@@ -65,33 +65,38 @@ func (l *Log) Restore(ctx context.Context, w wire.Caller) error {
 		return fmt.Errorf("%w, and so is its second copy; %w", l.corruption, err)
 	}
 	// Check for divergence first. A node whose join was undone is not listed either, but must not discard its data.
-	if err := l.checkHistory(own.state, s, own.history.forkFrom(h.points())); err != nil {
+	if err := checkHistory(own.state, s, own.history.forkFrom(h.points())); err != nil {
 		return err
 	}
 	if s.Node(l.self) == nil {
-		err := fmt.Errorf("cluster: %s, host id %s: %w", s.ClusterName, l.self, ErrRemoved)
-		if s.Epoch.Incarnation() > had.Incarnation() { // the unreadable changes may have diverged
-			err = fmt.Errorf("%w. A recovery of the metadata may have undone its join, so it may hold the only copies "+
-				"of some rows: copy its SSTables elsewhere before that, and restore the copy with ctl load", err)
-		}
+		return fmt.Errorf("cluster: %s, host id %s: %w", s.ClusterName, l.self, ErrRemoved)
+	}
+	if err := l.replaceWith(ctx, s, h); err != nil {
 		return err
 	}
+	log.Warn("restored the metadata from other members; not voting until the voters form a new raft group",
+		"epoch", s.Epoch)
+	return l.begin()
+}
+
+// replaceWith discards this node's metadata for that of another member. The node abstains, because its votes belong to
+// what it discards.
+func (l *Log) replaceWith(ctx context.Context, s *meta.State, h history) error {
 	if err := l.Abstain(); err != nil {
 		return err
 	}
 	if err := l.lockWrites(ctx); err != nil {
 		return err
 	}
-	l.broken, l.entries = nil, 0
-	err = l.adopt(s, h)
-	l.unlockWrites()
-	if err != nil {
+	defer l.unlockWrites()
+
+	l.broken = nil
+	l.entries = 0
+	if err := l.adopt(s, h); err != nil {
 		return err
 	}
 	l.corruption = nil
-	log.Warn("restored the metadata from other members; not voting until the voters form a new raft group",
-		"epoch", s.Epoch)
-	return l.begin()
+	return nil
 }
 
 // newest searches for the latest metadata until the result is safe to adopt, or ctx ends. The argument had is the latest
@@ -100,7 +105,7 @@ func (l *Log) newest(ctx context.Context, had meta.Epoch) (*meta.State, history,
 	began := time.Now()
 	var problem error
 	for {
-		found := l.search(ctx, l.seeds.Load().addresses)
+		found := l.search(ctx, l.published.Load(), l.seeds.Load().addresses)
 		if ctx.Err() != nil { // the search is incomplete, so the previous one has the better reason
 			return nil, history{}, cmp.Or(problem, ctx.Err())
 		}
@@ -125,13 +130,8 @@ func (l *Log) checkFound(found *searchResult, had meta.Epoch, waited time.Durati
 	case s.Epoch < had:
 		// With older metadata, the node would discard the commit log records and hints of newer tables, and serve
 		// truncated ones. That s names it as the sole voter is no excuse: the missing changes may have added voters.
-		lastResort := "first run `ctl metadata recover` on a member with that epoch"
-		if s == l.State() {
-			lastResort = "remove " + l.reachedPath() + " to continue from the readable part of this node's own copy"
-		}
 		return fmt.Errorf("this node had epoch %d, and the newest copy found has only %d%s: restart it when the "+
-			"others are up. If no member has the later changes, %s; that loses those changes and the unflushed rows "+
-			"of their tables", had, s.Epoch, found.explain(), lastResort)
+			"others are up", had, s.Epoch, found.explain())
 	case isSoleVoter && slices.ContainsFunc(s.Nodes, func(n *meta.Node) bool { return isSilent(n.HostID) }):
 		return errors.New("this node was the only voter, so any member may have the newest copy: restart it when " +
 			"all are up, or first run `ctl metadata recover` on one if others are permanently lost" + found.explain())
@@ -183,11 +183,7 @@ func (l *Log) revote(ctx context.Context) {
 		if l.loop.do(ctx, func() {}) != nil || l.loop.do(ctx, look) != nil || !forgot {
 			return
 		}
-		recovered, err := l.recoverIfMajorityAbstains(ctx)
-		if !recovered && err == nil {
-			err = l.regroup(ctx)
-		}
-		if err != nil && ctx.Err() == nil {
+		if err := l.regroup(ctx); err != nil && ctx.Err() == nil {
 			cause := err.Error()
 			if l.State().IsVoter(l.self) { // a census by every member would be too costly in a large cluster
 				cause = cmp.Or(l.recoveryProblem(ctx), cause)
@@ -198,63 +194,24 @@ func (l *Log) revote(ctx context.Context) {
 	}
 }
 
-// recoverIfMajorityAbstains recovers the metadata if so many voters have forgotten their votes that their group can
-// never elect a leader again, as after a restore of the whole cluster. It reports whether it did. This node must be one
-// that has forgotten its votes.
-func (l *Log) recoverIfMajorityAbstains(ctx context.Context) (bool, error) {
-	s := l.State()
-	// A census is not atomic. A voter that it counts may be about to resume voting, and one that it does not count may
-	// be restarting, and then take itself for the first. Either shows in a second census.
-	if !l.mustRecover(ctx, s) || !pause.For(ctx, l.cfg.PollInterval) {
-		return false, nil
-	}
-	if err := l.checkWritable(ctx); err != nil {
-		return false, err // the next voter takes over
-	}
-	// The turn passes to another voter whenever a disk fills up or gets space. Each node announces its recovery before
-	// its last census, so of two that overlap, at least one sees the other. Otherwise there could be two leaders.
-	defer l.loop.post(func() { l.loop.recovering = false })
-	if l.loop.do(ctx, func() { l.loop.recovering = true }) != nil || !l.mustRecover(ctx, s) {
-		return false, nil
-	}
-	if _, err := l.becomeSoleVoter(ctx, l.cfg.Now()); err != nil {
-		// A restart may find the entry despite the error, so keep the turn until the files have been rewritten.
-		for l.unwritable.Load() != nil && ctx.Err() == nil {
-			pause.For(ctx, l.cfg.PollInterval)
-		}
-		return false, err
-	}
-	return true, nil
-}
-
-// mustRecover reports whether the voters of s that can still vote are no majority, and this node is the one to act.
-// That is the first voter that abstains and can write. It needs the latest epoch of all members, so that none diverges.
-func (l *Log) mustRecover(ctx context.Context, s *meta.State) bool {
-	if len(s.Voters) < 2 || !s.IsVoter(l.self) || l.StorageError() != nil {
-		return false
-	}
-	c, err := l.takeCensus(ctx)
-	if isBehind := err != nil || l.State() != s; isBehind || len(c.silent) > 0 || c.recovering {
-		return false
-	}
-	first := slices.IndexFunc(s.Voters, func(id helenus.HostID) bool {
-		return !c.canVote(id) && !slices.Contains(c.halted, id)
-	})
-	return s.Voters[first] == l.self && !s.HasLiveMajority(c.canVote)
-}
-
-// recoveryProblem returns why the automatic recovery is waiting, or "" if this node does not depend on one.
+// recoveryProblem returns why this node, which has forgotten its votes, depends on ctl metadata recover, or "".
 func (l *Log) recoveryProblem(ctx context.Context) string {
 	if abstains, err := l.abstains(); err != nil || !abstains || l.loop.transport.Load() == nil {
 		return ""
 	}
-	c, err := l.takeCensus(ctx)
-	if err != nil || len(c.silent) == 0 || l.State().HasLiveMajority(c.canVote) {
+
+	s := l.State()
+	c, err := l.takeCensus(ctx, s)
+	if err != nil || s.HasLiveMajority(c.canVote) || (l.isSoleVoter() && len(c.silent) == 0) {
 		return ""
 	}
-	return fmt.Sprintf("too few voters remember their votes, and the recovery of the metadata is waiting for %s, "+
-		"which may have a newer copy: start them, or run ctl metadata recover if they are permanently lost",
-		abridge(c.silent))
+
+	const problem = "too few voters remember their votes, as after a restore of all nodes: "
+	if len(c.silent) == 0 {
+		return problem + "run ctl metadata recover on one node"
+	}
+	return fmt.Sprintf(problem+"start %s, which may have a newer copy, and then run ctl metadata recover on one node",
+		abridge(c.silentExcept(nil)))
 }
 
 // isWaitingSoleVoter reports whether this node is the only voter, and abstains. It counts as the leader, but regroup
@@ -268,7 +225,7 @@ func (l *Log) isWaitingSoleVoter() bool {
 func (l *Log) regroup(ctx context.Context) error {
 	// A sole voter that was rolled back must not commit an epoch that another member already has.
 	if l.isSoleVoter() {
-		if c, err := l.takeCensus(ctx); err != nil || len(c.silent) > 0 {
+		if c, err := l.takeCensus(ctx, l.State()); err != nil || len(c.silent) > 0 {
 			return errors.New("another member may have newer metadata than this node, which is the only voter")
 		}
 	}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -195,13 +194,18 @@ func TestSoleVoterKeepsReadableChanges(t *testing.T) {
 		c.stop(voter)
 		voter.spoil(t, voter.logFile(t), spoilers["flipped"])
 		c.run(other)
-		marker := voter.cfg.Dir + ".epoch"
-		if err := voter.start(); err == nil || !strings.Contains(err.Error(), "remove "+marker) {
+		if err := voter.start(); !errors.Is(err, ErrCorrupt) {
 			t.Fatalf("the start ends with: %v", err)
 		}
-		if err := voter.fs.Remove(marker); err != nil {
+
+		inspected, survey := voter.survey(t)
+		if survey.CheckRestore() == nil {
+			t.Error("the diagnosis promises that the node will start")
+		}
+		if err := errors.Join(survey.CheckForgetReached(), inspected.ForgetReached()); err != nil {
 			t.Fatal(err)
 		}
+		voter.adopt(t, survey)
 		c.run(voter)
 		if s := b.equal(); s.Epoch <= behind {
 			t.Errorf("restored epoch %d, although the voter's snapshot is newer", s.Epoch)
@@ -335,10 +339,7 @@ func (c *changingCluster) growKeepingDisks() map[*testNode][]*vfstest.Mem {
 // TestLostMetadataAfterUndoneJoin: the metadata is recovered on a member that has missed a node's join. That node may
 // hold the only copies of some rows, whichever part of its metadata it can still read.
 func TestLostMetadataAfterUndoneJoin(t *testing.T) {
-	for file, advice := range map[string]string{
-		logPrefix:    "copy this node's SSTables",
-		snapshotName: "copy its SSTables",
-	} {
+	for file, want := range map[string]error{logPrefix: ErrDiverged, snapshotName: ErrRemoved} {
 		t.Run(file, func(t *testing.T) {
 			inBubble(t, 4, 1, func(b *bubble) {
 				c := &changingCluster{bubble: b, unused: b.nodes}
@@ -359,7 +360,7 @@ func TestLostMetadataAfterUndoneJoin(t *testing.T) {
 				n.spoil(t, file, spoilers["zeroed"])
 				c.run(stale)
 				b.recover(2)
-				if err := n.start(); err == nil || !strings.Contains(err.Error(), advice) {
+				if err := n.start(); !errors.Is(err, want) {
 					t.Errorf("the start ends with: %v", err)
 				}
 			})
@@ -455,7 +456,7 @@ func TestLostMetadataIsNotRolledBack(t *testing.T) {
 				if err == nil {
 					t.Fatalf("the node had epoch %d, and has started with %d", had, n.log.State().Epoch)
 				}
-				if !strings.Contains(err.Error(), advice) {
+				if !strings.Contains(err.Error(), "restart it when the others are up") {
 					t.Errorf("the error is: %v", err)
 				}
 				follow(b)
@@ -584,9 +585,9 @@ func TestRecoverBesideHaltedVoters(t *testing.T) {
 }
 
 // recover runs ctl metadata recover on a node.
-func (b *bubble) recover(i int) {
+func (b *bubble) recover(i int, lost ...helenus.HostID) {
 	b.t.Helper()
-	if _, err := b.nodes[i].log.Recover(context.Background(), time.Now()); err != nil {
+	if _, err := b.nodes[i].log.Recover(context.Background(), time.Now(), lost...); err != nil {
 		b.t.Fatalf("node %d: %v", i+1, err)
 	}
 }
@@ -641,23 +642,26 @@ func TestRestoredSoleVoterWithLostMember(t *testing.T) {
 		if !strings.Contains(problem, lost.at.Addr().String()) || !strings.Contains(problem, "metadata recover") {
 			t.Errorf("the status shows the problem %q", problem)
 		}
-		b.recover(voter)
+		if _, err := n.log.Recover(context.Background(), time.Now()); !strings.Contains(fmt.Sprint(err), "--lost") {
+			t.Fatalf("a recovery that does not name the lost member ends with: %v", err)
+		}
+		b.recover(voter, lost.self())
 		pass(20 * time.Second)
-		if n.log.PrecedesRollback(n.log.State()) {
+		if n.log.State().PrecedesRollback(n.log.Restored()) {
 			t.Error("the restore is not recorded, so no tombstone can be purged")
 		}
 		image := n.fs.CrashNone()
 		b.stopAll()
 		n.fs = image
 		b.start(voter)
-		if n.log.isWaitingSoleVoter() || n.log.PrecedesRollback(n.log.State()) {
+		if n.log.isWaitingSoleVoter() || n.log.State().PrecedesRollback(n.log.Restored()) {
 			t.Error("a power failure has brought back a marker")
 		}
 	})
 }
 
 // TestAllVotersAbstain restores all nodes from different times. Whichever has the latest metadata, and however late it
-// starts, the cluster must keep that metadata and get a leader without a command.
+// starts, the recovery must wait for it, and keep that metadata.
 func TestAllVotersAbstain(t *testing.T) {
 	for _, count := range []int{2, 4} {
 		for latest := range count {
@@ -674,7 +678,20 @@ func TestAllVotersAbstain(t *testing.T) {
 				b.abstainStopped(all(count)...)
 				b.start(slices.Delete(all(count), latest, latest+1)...)
 				pass(time.Minute)
+
+				recovering := b.nodes[(latest+1)%count].log
+				recovered := make(chan error, 1)
+				go func() {
+					_, err := recovering.Recover(context.Background(), time.Now())
+					recovered <- err
+				}()
+				pass(membersWait / 2)
 				b.start(latest)
+
+				// The only voter of two nodes needs no command once the other has responded.
+				if err := <-recovered; err != nil && count > 2 {
+					t.Fatal(err)
+				}
 				pass(time.Minute)
 				b.commit(0, createKeyspace(2))
 				pass(10 * time.Second)
@@ -714,6 +731,13 @@ func TestMajorityAbstains(t *testing.T) {
 			pass(20 * time.Second)
 			b.restartAbstaining(t, slices.Delete(all(3), first, first+1)...)
 			pass(time.Minute)
+			abstainer := &Admin{Log: b.nodes[(first+1)%3].log}
+			if problem := abstainer.reportMetadata(context.Background()).Waiting; !strings.Contains(problem, "metadata recover") {
+				t.Errorf("the status shows the problem %q", problem)
+			}
+
+			b.recover(first)
+			pass(30 * time.Second)
 			b.commit(first, createKeyspace(1))
 			pass(10 * time.Second)
 			if s := b.equal(); len(s.Recoveries) != 1 || len(s.Voters) != 3 {
@@ -744,85 +768,6 @@ func TestMinorityAbstains(t *testing.T) {
 			t.Error("the metadata was recovered")
 		}
 	})
-}
-
-// TestFirstAbstainerHasFullDisk: all voters abstain, and the one that would recover the metadata cannot write.
-func TestFirstAbstainerHasFullDisk(t *testing.T) {
-	inBubble(t, 3, 1, func(b *bubble) {
-		first, other := b.abstainAll()
-		b.nodes[first].fs.SetCapacity(1)
-		pass(time.Minute)
-		b.commit(other, createKeyspace(1))
-		b.nodes[first].fs.SetCapacity(1 << 30)
-		pass(30 * time.Second)
-		if s := b.equal(); len(s.Recoveries) != 1 || len(s.Voters) != 3 {
-			t.Errorf("%d recoveries, %d voters", len(s.Recoveries), len(s.Voters))
-		}
-	})
-}
-
-// TestFirstAbstainerGetsSpace: the first voter has space again while its substitute is slow to recover. If both
-// recovered the metadata, there would be two leaders.
-func TestFirstAbstainerGetsSpace(t *testing.T) {
-	inBubble(t, 3, 1, func(b *bubble) {
-		// A node reads the clock between its decision to recover and the write.
-		resume := make(chan struct{})
-		for _, n := range b.nodes {
-			n.cfg.Now = func() time.Time {
-				if n.log.self == n.log.State().Voters[1] {
-					<-resume
-				}
-				return time.Now()
-			}
-		}
-		first, second := b.abstainAll()
-		b.nodes[first].fs.SetCapacity(1)
-		pass(time.Minute)
-		if b.nodes[second].log.State().Epoch.Incarnation() != 0 {
-			t.Fatal("the second voter was not held up")
-		}
-		b.nodes[first].fs.SetCapacity(1 << 30)
-		pass(time.Minute)
-		if s := b.nodes[first].log.State(); len(s.Recoveries) != 0 {
-			t.Error("two nodes recover the metadata")
-		}
-		close(resume)
-		pass(30 * time.Second)
-		if s := b.equal(); len(s.Recoveries) != 1 || len(s.Voters) != 3 {
-			t.Errorf("%d recoveries, %d voters", len(s.Recoveries), len(s.Voters))
-		}
-	})
-}
-
-// TestRecoveryFailsHalfway: the disk of the first voter fills up while it writes its recovery. A restart might find
-// that entry, so no other node may take over.
-func TestRecoveryFailsHalfway(t *testing.T) {
-	inBubble(t, 3, 1, func(b *bubble) {
-		var once sync.Once
-		for _, n := range b.nodes {
-			n.cfg.Now = func() time.Time {
-				once.Do(func() { n.fs.SetCapacity(1) })
-				return time.Now()
-			}
-		}
-		first, second := b.abstainAll()
-		pass(time.Minute)
-		if s := b.nodes[second].log.State(); len(s.Recoveries) != 0 {
-			t.Error("another node has recovered the metadata")
-		}
-		b.nodes[first].fs.SetCapacity(1 << 30)
-		pass(30 * time.Second)
-		b.commit(second, createKeyspace(1))
-	})
-}
-
-// abstainAll starts three nodes, and restarts them so that all abstain. It returns the first two voters.
-func (b *bubble) abstainAll() (first, second int) {
-	b.start(all(3)...)
-	pass(20 * time.Second)
-	b.restartAbstaining(b.t, all(3)...)
-	voters := b.equal().Voters
-	return b.indexOf(voters[0]), b.indexOf(voters[1])
 }
 
 func (b *bubble) indexOf(id helenus.HostID) int {
@@ -952,13 +897,53 @@ func (b *bubble) acceptDivergence(i int) bool {
 		return false
 	}
 	err := n.stop()
-	code := regexp.MustCompile(`accept_stale_data=(\w+)`).FindStringSubmatch(fmt.Sprint(err))
-	if !errors.Is(err, ErrDiverged) || code == nil {
+	if !errors.Is(err, ErrDiverged) {
 		b.t.Fatalf("node %d exits with %v", i, err)
 	}
-	n.cfg.AcceptDiverged = code[1]
+
+	// The other branch may have become unreachable. The node then exits again later.
+	_, survey := n.survey(b.t)
+	isAccepted := survey.Diverged != nil && survey.Diverged.MayKeepData()
+	if isAccepted {
+		n.adopt(b.t, survey)
+	}
 	b.start(i)
-	return true
+	return isAccepted
+}
+
+// survey does to a stopped node what helenus-agent recover does without an action.
+func (n *testNode) survey(t testing.TB) (*Log, *Survey) {
+	l, err := Inspect(n.fs, n.cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return l, l.Survey(context.Background(), n.port(l))
+}
+
+// adopt does to a stopped node's metadata what helenus-agent recover --keep-data does.
+func (n *testNode) adopt(t testing.TB, survey *Survey) {
+	l, err := Open(n.fs, n.cfg)
+	if err == nil {
+		err = errors.Join(l.Adopt(context.Background(), survey), l.Close())
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// recoverIfAdvised runs ctl metadata recover on one of some nodes if its status names that command.
+func (b *bubble) recoverIfAdvised(indices []int, lost ...helenus.HostID) {
+	for _, i := range indices {
+		l := b.nodes[i].log
+		if len(b.nodes[i].ended) > 0 || l.recoveryProblem(context.Background()) == "" {
+			continue
+		}
+
+		// Another node may be unable to catch up before it has accepted a divergence.
+		if _, err := l.Recover(context.Background(), time.Now(), lost...); err == nil {
+			return
+		}
+	}
 }
 
 // fork leaves all nodes stopped. The node latest has created some keyspaces, and the others have committed a change
@@ -994,6 +979,7 @@ func (b *bubble) wantsOneHistory(createdBoth bool) {
 				accepted = true
 			}
 		}
+		b.recoverIfAdvised(all(len(b.nodes)))
 	}
 	b.commit(0, createKeyspace(9))
 	pass(10 * time.Second)

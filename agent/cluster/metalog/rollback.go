@@ -36,29 +36,26 @@ func (l *Log) loadRollback() error {
 	if err != nil {
 		return fmt.Errorf("cluster: %w", err)
 	}
-	l.restored.Store(new(l.State().Epoch))
+	l.restored.Store(uint64(l.State().Epoch))
 	return nil
 }
 
-// PrecedesRollback reports whether s is from before the record of a restore of all nodes that this node knows of. The
-// repairs in such a State may have reached some replica only after its snapshot, so they must release no tombstones.
-func (l *Log) PrecedesRollback(s *meta.State) bool {
-	restored := l.restored.Load()
-	return restored != nil && s.RollbackEpoch <= *restored
-}
+// Restored returns the epoch with which this node has started if its metadata then lacked the record of a restore of
+// all nodes, and otherwise 0. See meta.PurgePolicy.AfterRestore.
+func (l *Log) Restored() meta.Epoch { return meta.Epoch(l.restored.Load()) }
 
 // recordRollback commits the change that NoteRollback has announced, if any. It retries until ctx ends.
 func (l *Log) recordRollback(ctx context.Context) {
-	restored := l.restored.Load()
-	if restored == nil {
+	restored := l.Restored()
+	if restored == 0 {
 		return
 	}
-	for l.PrecedesRollback(l.State()) {
-		_, err := l.Commit(ctx, meta.RecordRollback{Restored: *restored, Now: l.cfg.Now().Unix()})
+	for l.State().PrecedesRollback(restored) {
+		_, err := l.Commit(ctx, meta.RecordRollback{Restored: restored, Now: l.cfg.Now().Unix()})
 		if ctx.Err() != nil || l.wasRemoved() {
 			return
 		}
-		if l.PrecedesRollback(l.State()) {
+		if l.State().PrecedesRollback(restored) {
 			l.cfg.Log.Warn("cannot record the restore in the metadata yet; keeping all tombstones", "error", err)
 			pause.For(ctx, l.cfg.PollInterval)
 		}

@@ -28,19 +28,13 @@ type searchResult struct {
 // search finds the newest metadata for a node that joins, or whose own copy is corrupt. It stores nothing.
 //
 // No single node can be trusted to be current: it may be cut off, or have left the cluster long ago. So search starts
-// with what this node can still read, and asks the given seeds and all members. Whenever it finds newer metadata, it
+// with some metadata, such as what this node can still read, and asks the given seeds and all members. Whenever it finds newer metadata, it
 // also asks the members listed there.
-func (l *Log) search(ctx context.Context, seeds []helenus.Endpoint) *searchResult {
-	own := l.published.Load()
-	r := &searchResult{state: own.state, history: own.history, responded: map[helenus.HostID]bool{}}
+func (l *Log) search(ctx context.Context, from *publication, seeds []helenus.Endpoint) *searchResult {
+	r := &searchResult{state: from.state, history: from.history, responded: map[helenus.HostID]bool{}}
 	asked := map[helenus.Endpoint]bool{}
 	for ctx.Err() == nil {
-		addresses := slices.Clone(seeds)
-		for _, n := range r.state.Nodes {
-			if n.HostID != l.self {
-				addresses = append(addresses, n.Broadcast)
-			}
-		}
+		addresses := slices.Concat(seeds, l.otherAddresses(r.state))
 		addresses = slices.DeleteFunc(seedList(addresses), func(at helenus.Endpoint) bool { return asked[at] })
 		if len(addresses) == 0 {
 			break
@@ -57,6 +51,16 @@ func (l *Log) search(ctx context.Context, seeds []helenus.Endpoint) *searchResul
 		}
 	}
 	return r
+}
+
+// otherAddresses returns the addresses of the other members of s.
+func (l *Log) otherAddresses(s *meta.State) (addresses []helenus.Endpoint) {
+	for _, n := range s.Nodes {
+		if n.HostID != l.self {
+			addresses = append(addresses, n.Broadcast)
+		}
+	}
+	return addresses
 }
 
 // consult adds the metadata of one node to r, if it is newer. The error completes a sentence about that node.

@@ -128,8 +128,8 @@ func (m *Keeper) enroll(ctx context.Context, nc net.Conn, from wire.Peer, r *joi
 var (
 	errUnknownToken = errors.New("the join token is unknown: it is mistyped, was revoked, or expired more than a day " +
 		"ago; create a new one with `ctl join-token create`")
-	errRemoved = errors.New("it was removed from the cluster and cannot come back with its old data; empty its data, " +
-		"commit log and hints directories, then join again")
+	errRemoved = errors.New("it was removed from the cluster and cannot come back with its old data; run " +
+		"`helenus-agent recover --rejoin`, then join again")
 )
 
 // tokenKey returns the public key of the ordinary or standing token with a hash, or nil. s may be nil.
@@ -200,14 +200,14 @@ func (m *Keeper) checkApplicant(state *meta.State, s *meta.Security, r *joinRequ
 	case s.IsRevoked(r.Host) || slices.Contains(state.Departing, r.Host):
 		return errRemoved
 	case r.Used && s.Node(r.Host) == nil && !member:
-		return errors.New("it has the data of a node that is not a member of this cluster; empty its " +
-			"data, commit log and hints directories, then join again")
+		return errors.New("it has the data of a node that is not a member of this cluster; see " +
+			"`helenus-agent recover`, or give another --data")
 	case skew.Abs() > skewMax:
 		return fmt.Errorf("its clock is %s, and this member's is %s; synchronize the clocks with NTP, then run the "+
 			"same command again", formatTime(time.Unix(r.Now, 0)), formatTime(now))
 	case member && m.opts.Members.Alive(r.Host):
 		return fmt.Errorf("its data belongs to member %s, which is running; stop that node first if this is it, or "+
-			"empty this copy of its directories", r.Host)
+			"give another --data", r.Host)
 	case !member && occupant >= 0 && r.Replace == "":
 		return fmt.Errorf("its address belongs to member %[1]s; add --replace %[1]s if that node has lost its data, "+
 			"or use another --address", state.Nodes[occupant].HostID)
@@ -239,7 +239,7 @@ func (m *Keeper) checkApplicant(state *meta.State, s *meta.Security, r *joinRequ
 // register adds a node's key to s, or replaces the key that the node had.
 func register(s *meta.Security, key meta.NodeKey, secrets *secrets) error {
 	if slices.ContainsFunc(s.Nodes, func(k meta.NodeKey) bool { return k.TLS == key.TLS && k.Host != key.Host }) {
-		return errors.New("its private key belongs to another host id; empty its data directory, then join again")
+		return errors.New("its private key belongs to another host id; see `helenus-agent recover`, or give another --data")
 	}
 	if secrets != nil {
 		if err := share(&key, secrets.dataKey); err != nil {

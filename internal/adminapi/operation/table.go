@@ -21,6 +21,7 @@ const (
 	loadDeadline    = 12 * time.Hour   // the client may throttle its upload
 	abortDeadline   = 12 * time.Hour   // data may have to be streamed back first
 	balanceDeadline = 5 * time.Minute  // planning a large ring is slow
+	membersDeadline = 2 * time.Minute  // a recovery of the metadata waits for restored members
 )
 
 // A node and its cluster.
@@ -253,8 +254,10 @@ var (
 		"Reload the TLS certificates for new connections.")
 	Metadata = query[report.Empty, report.Metadata](View, "metadata", "/metadata",
 		"Show the epoch, leader and voters of the cluster metadata.")
-	RecoverMetadata = change[report.Empty, report.Metadata](Administer, ClusterWide, "recover_metadata",
-		"/metadata/recover", "Make this node the only voter after the quorum is permanently lost.", aboutNode)
+	RecoverMetadata = change[report.RecoverMetadataRequest, report.Metadata](Administer, ClusterWide,
+		"recover_metadata", "/metadata/recover",
+		"Make this node the only voter after the quorum is permanently lost, or all nodes were restored.", aboutNode,
+		within(membersDeadline))
 	StatusBinary = query[report.Empty, report.Service](View, "statusbinary", "/native/status",
 		"Check whether the native transport is running.")
 	SwitchBinary = change[report.Switch, report.Service](Operate, Disruptive, "switchbinary", "/native/switch",

@@ -28,3 +28,10 @@ type Metadata struct {
 	// Orphans are the changefeeds, client certificates and backup destinations whose creator has been dropped.
 	Orphans []Creation `json:"orphans,omitempty"`
 }
+
+// RecoverMetadataRequest asks a node to become the only voter.
+type RecoverMetadataRequest struct {
+	// Lost has the addresses or host IDs of members that are permanently lost. After a restore of all nodes, the
+	// recovery waits for all others.
+	Lost []string `json:"lost,omitempty"`
+}

@@ -382,11 +382,11 @@ func (s *realSize) loseDisk() {
 	m.Run("find " + secondDisk + " -mindepth 1 -delete")
 	refusal := m.Fail("setpriv --reuid=helenus --regid=helenus --clear-groups helenus-agent --set " +
 		strings.Join(m.Settings, " --set "))
-	remedy := regexp.MustCompile(`lost_directories=\w+`).FindString(refusal)
-	if remedy == "" {
+	if !strings.Contains(refusal, "helenus-agent recover") {
 		s.t.Fatalf("the error has no remedy: %s", refusal)
 	}
-	m.Settings = append(m.Settings, remedy)
+	remedy := regexp.MustCompile(`helenus-agent recover --keep-data.*`).FindString(m.Run("helenus-agent recover"))
+	m.Run(remedy + " --yes")
 	m.StartAgent()
 	s.awaitRing(s.members...)
 	m.Run("ctl recover --lose-writes")

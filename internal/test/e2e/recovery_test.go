@@ -74,13 +74,31 @@ func TestRecoveryUnderLoad(t *testing.T) {
 		t.Fatal(err)
 	}
 	out, _ := exec.Command(victim.binary, "--config", victim.config()).CombinedOutput() // it must fail
-	code := regexp.MustCompile(`lost_directories=(\w+)`).FindSubmatch(out)
-	if code == nil {
+	if !strings.Contains(string(out), "helenus-agent recover") {
 		t.Fatalf("no remedy in:\n%s", out)
 	}
-	victim.editConfig("endpoint_snitch:", fmt.Sprintf("lost_directories: %s\nendpoint_snitch:", code[1]))
+	victim.followAdvice("--keep-data")
 	victim.start()
 	heal()
+}
+
+// followAdvice runs helenus-agent recover, and then the command that it prints for an action.
+func (p *process) followAdvice(action string) {
+	run := func(args ...string) string {
+		out, err := exec.Command(p.binary, args...).CombinedOutput()
+		if err != nil {
+			p.t.Fatalf("%v: %v\n%s", args, err, out)
+		}
+		p.t.Logf("%s", out)
+		return string(out)
+	}
+
+	diagnosis := run("recover", "--config", p.config())
+	command := regexp.MustCompile(`(?m)^ +helenus-agent (recover .*` + action + `.*)$`).FindStringSubmatch(diagnosis)
+	if command == nil {
+		p.t.Fatalf("%s is not advised", action)
+	}
+	run(append(strings.Fields(command[1]), "--yes")...)
 }
 
 // editConfig replaces some text in the node's configuration file.

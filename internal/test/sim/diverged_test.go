@@ -10,6 +10,7 @@ import (
 	"helenus/internal/test/testenv"
 
 	"helenus"
+	"helenus/agent/recovery/offline"
 )
 
 // diverge runs a metadata recovery on a node that is merely partitioned, executes statements on both sides, and heals
@@ -30,6 +31,7 @@ func (r *testCluster) diverge(onMajority, onRecovered []string) (recovered *Node
 	r.RunFor(convicted)
 	r.operate(recovered, "/metadata/recover", "{}")
 	r.must(others[0], helenus.Quorum, withKey(onMajority)...)
+	r.flush(others[:2]...) // at least one replica has the new columns in an SSTable
 	r.must(recovered, helenus.One, withKey(onRecovered)...)
 	r.RunFor(5 * time.Second)
 	r.cutOff(recovered, false)
@@ -62,24 +64,30 @@ func TestRecoveryOnPartitionedNode(t *testing.T) {
 	testenv.NeedLong(t)
 	t.Run("keep the recovered history", func(t *testing.T) {
 		inCluster(t, 1, Layout{Nodes: 4, Racks: 3}, func(r *testCluster) {
-			recovered, others, key := r.diverge(addsText, addsInt)
-			read := fmt.Sprintf("SELECT b FROM ks.r WHERE k = '%s'", key)
-			if got, _ := r.query(recovered, helenus.One, read); got != "" {
-				t.Errorf("column b was never written, and reads as %q", got)
-			}
-			code := r.wantsStale(r.stopsDiverged(others, "table ks.kept", "column ks.r.a"))
+			_, others, key := r.diverge(addsText, slices.Concat(addsInt, addsText[:1]))
+			r.wantsStale(r.stopsDiverged(others, "table ks.kept", "column ks.r.a"))
 			for _, n := range others {
-				r.set(n, "accept_stale_data", code)
+				r.followAdvice(n, offline.KeepData)
 			}
+
+			r.Ledger.Import() // SSTables name their columns, so the flushed values of column a get its new ID
 			r.restart(others...)
-			r.RunFor(30 * time.Second) // hints with column a arrive, too
-			r.wants(others[0], helenus.All, strings.Replace(read, "b", "v, b", 1), "1 null")
+			r.RunFor(30 * time.Second) // hints with the other history's column a arrive, too
+			r.wants(others[0], helenus.All, fmt.Sprintf("SELECT v, b FROM ks.r WHERE k = '%s'", key), "1 null")
 		})
 	})
 	t.Run("keep the original history", func(t *testing.T) {
 		inCluster(t, 1, Layout{Nodes: 4, Racks: 3}, func(r *testCluster) {
 			recovered, others, key := r.diverge(addsText, addsInt)
-			r.stopsDiverged(others)
+			read := fmt.Sprintf("SELECT b FROM ks.r WHERE k = '%s'", key)
+			if got, _ := r.query(recovered, helenus.One, read); got != "" {
+				t.Errorf("column b was never written, and reads as %q", got)
+			}
+
+			// Under the recovered metadata, a node could not open its SSTables that have column a.
+			r.stopsDiverged(others, "disagree about column ks.r.a")
+			r.wantsObstacle(others[0], "--keep-data", "misread")
+
 			r.lose(recovered)
 			r.restart(others...)
 			r.RunFor(convicted)
@@ -93,9 +101,8 @@ func TestRecoveryOnPartitionedNode(t *testing.T) {
 		inCluster(t, 1, Layout{Nodes: 4, Racks: 3}, func(r *testCluster) {
 			r.define("CREATE TYPE ks.u (x int)")
 			_, others, _ := r.diverge([]string{"ALTER TYPE ks.u ADD a text"}, []string{"ALTER TYPE ks.u ADD b int"})
-			if err := r.stopsDiverged(others, "type ks.u"); strings.Contains(err.Error(), "accept_stale_data") {
-				t.Errorf("the error offers accept_stale_data although field b would read the bytes of field a: %v", err)
-			}
+			r.stopsDiverged(others, "type ks.u")
+			r.wantsObstacle(others[0], "--keep-data", "misread") // field b would read the bytes of field a
 		})
 	})
 	t.Run("nodes that lose nothing follow", func(t *testing.T) {

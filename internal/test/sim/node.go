@@ -27,6 +27,7 @@ import (
 	"helenus/agent/cluster/gossip"
 	"helenus/agent/config"
 	"helenus/agent/platform"
+	"helenus/agent/recovery/offline"
 	"helenus/internal/cql/client"
 	"helenus/internal/cql/proto"
 	"helenus/internal/meta"
@@ -260,24 +261,64 @@ var ErrCrashed = errors.New("sim: the power was cut")
 // scheduler runs them, so Start must be called from an actor and not from the test's goroutine. This does not apply to
 // an unscheduled node.
 func (n *Node) Start() error {
+	ctx, l, env := n.beginProcess()
+	a, err := agent.New(n.cfg.Config, env)
+	if err == nil && l.dead.Load() {
+		err = errors.Join(ErrCrashed, a.Close())
+	}
+	if err != nil {
+		l.cancel()
+		close(l.gone)
+		return err
+	}
+	l.mu.Lock()
+	l.agent = a
+	l.mu.Unlock()
+	go func() { l.ended <- a.Run(ctx) }()
+	return nil
+}
+
+// Recover runs helenus-agent recover on the node, and returns its output. Call it from an actor. Unless the node is
+// running, the command is a process of its own, which a crash can interrupt.
+func (n *Node) Recover(q offline.Request) (string, error) {
+	var out strings.Builder
+	q.Out = &out
+	q.Command = "helenus-agent recover"
+	if n.alive() {
+		return "", agent.Recover(context.Background(), n.cfg.Config, platform.Env{FS: n.disk}, q)
+	}
+	if q.Action != "" {
+		n.Tamper()
+	}
+
+	ctx, l, env := n.beginProcess()
+	err := agent.Recover(ctx, n.cfg.Config, env, q)
+	l.cancel()
+	close(l.gone)
+	return out.String(), err
+}
+
+// beginProcess creates the node's next incarnation, and returns its context and its surroundings.
+func (n *Node) beginProcess() (context.Context, *incarnation, platform.Env) {
 	n.forgetStoppedAgents()
-	l := &incarnation{node: n, ended: make(chan error, 1), gone: make(chan struct{}), metrics: metrics.New()}
+	ctx, cancel := context.WithCancel(context.Background())
+	l := &incarnation{node: n, ended: make(chan error, 1), gone: make(chan struct{}), metrics: metrics.New(),
+		cancel: cancel}
 	n.life = l
 	n.lives = append(n.lives, l)
-	port := n.host.begin()
-	ctx, cancel := context.WithCancel(context.Background())
-	l.cancel = cancel
+
 	thresholds := n.options.Thresholds
 	thresholds.StreamUnitBytes = cmp.Or(thresholds.StreamUnitBytes, streamUnitBytes)
 	var observer platform.Observer
 	if !n.unscheduled {
 		observer = l
 	}
-	a, err := agent.New(n.cfg.Config, platform.Env{
+
+	return ctx, l, platform.Env{
 		Origins:      n.cfg.origins,
 		Reload:       n.reload,
 		FS:           l.files.watch(l.fs(n.disk)),
-		Net:          port,
+		Net:          n.host.begin(),
 		Now:          n.Now,
 		Rand:         n.rand.fill,
 		FeatureLevel: n.options.FeatureLevel,
@@ -291,20 +332,7 @@ func (n *Node) Start() error {
 		ReadFile:     n.readFile,
 		Resolve:      n.sim.resolve,
 		Members:      gossip.NewProbes(n.sim.newRand(fmt.Sprintf("members %s %d", n.name, len(n.lives))).Uint64()),
-	})
-	if err == nil && l.dead.Load() {
-		err = errors.Join(ErrCrashed, a.Close())
 	}
-	if err != nil {
-		cancel()
-		close(l.gone)
-		return err
-	}
-	l.mu.Lock()
-	l.agent = a
-	l.mu.Unlock()
-	go func() { l.ended <- a.Run(ctx) }()
-	return nil
 }
 
 // forgetStoppedAgents lets the memory of earlier incarnations be collected, which matters after a hundred restarts.

@@ -3,13 +3,13 @@ package sim
 import (
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"helenus"
+	"helenus/agent/recovery/offline"
 	"helenus/internal/test/testenv"
 )
 
@@ -25,9 +25,8 @@ func (r *testCluster) flushedFiles(n *Node, table string) []string {
 
 // startWithoutDirectory starts a node that lacks a directory, as its error advises.
 func (r *testCluster) startWithoutDirectory(n *Node) {
-	message := r.startFails(n).Error()
-	r.wantsAdvice(message, "lost_directories=", "ctl recover")
-	r.set(n, "lost_directories", regexp.MustCompile(`lost_directories=(\w+)`).FindStringSubmatch(message)[1])
+	r.wantsRemedy(r.startFails(n))
+	r.wantsAdvice(r.followAdvice(n, offline.KeepData), "ctl recover")
 	r.restart(n)
 }
 
@@ -260,10 +259,9 @@ func TestLostPaxosStateNeedsReplacement(t *testing.T) {
 		r.restart(victim)
 		r.must(victim, helenus.Quorum, "UPDATE ks.r SET v = 2 WHERE k = 'a' IF v = 1")
 		message := r.failingCtl(victim, "recover --lose-writes --accept-loss")
-		r.wipeAndReplace(
-			victim,
-			regexp.MustCompile(`replace_address_first_boot=([\w-]+)`).FindStringSubmatch(message)[1],
-		)
+		r.wantsAdvice(message, "helenus-agent recover --rejoin")
+		r.stop(victim)
+		r.rejoin(victim)
 		r.wants(r.nodes[0], helenus.Serial, "SELECT v FROM ks.r WHERE k = 'a'", "2")
 	})
 }

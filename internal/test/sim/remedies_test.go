@@ -1,9 +1,7 @@
 package sim
 
 import (
-	"encoding/hex"
 	"fmt"
-	"strings"
 	"testing"
 	"time"
 
@@ -68,7 +66,6 @@ func TestRecoveredHistoryWithAnotherRingIsRefused(t *testing.T) {
 		r.cutOff(recovered, true)
 		r.RunFor(convicted)
 		r.operate(recovered, "/metadata/recover", "{}")
-		group := recovered.State().Group
 		r.forget(recovered)
 		r.nodes = append(r.nodes, joined)
 		r.restart(joined)
@@ -76,16 +73,10 @@ func TestRecoveredHistoryWithAnotherRingIsRefused(t *testing.T) {
 		r.cutOff(recovered, false)
 
 		for _, n := range r.nodes {
-			message := r.stopsDiverged([]*Node{n}).Error()
-			if strings.Contains(message, "accept_stale_data=") {
-				t.Fatalf("%s offers to follow another ring: %s", n.name, message)
-			}
-			r.wantsAdvice(message, "different rings", "stop all nodes that run with the recovered one")
+			r.stopsDiverged([]*Node{n}, "different rings")
+			r.wantsAdvice(r.diagnose(n), "stop all nodes that run with the other one")
+			r.wantsObstacle(n, "--keep-data", "misread")
 		}
-		first := r.nodes[0]
-		r.set(first, "accept_stale_data", hex.EncodeToString(group[:4]))
-		r.Restart(first)
-		r.stopsDiverged([]*Node{first}, "different rings")
 
 		id := recovered.HostID()
 		r.kill(recovered)

@@ -3,7 +3,6 @@ package sim
 import (
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -11,6 +10,7 @@ import (
 
 	"helenus"
 	"helenus/agent"
+	"helenus/agent/recovery/offline"
 	"helenus/internal/test/testenv"
 	"helenus/internal/vfs"
 	"helenus/internal/vfs/vfstest"
@@ -46,13 +46,12 @@ func (r *testCluster) wantsCounter(key string, want int) {
 	}
 }
 
-// wantsStale checks that err is that of a stale node, and returns the code for accept_stale_data.
-func (r *testCluster) wantsStale(err error) string {
-	code := regexp.MustCompile(`accept_stale_data=(\w+)`).FindStringSubmatch(fmt.Sprint(err))
-	if !agent.IsStale(err) || code == nil {
+// wantsStale checks that err is that of a stale node.
+func (r *testCluster) wantsStale(err error) {
+	if !agent.IsStale(err) {
 		r.t.Fatalf("got %v, want the error of a stale node", err)
 	}
-	return code[1]
+	r.wantsRemedy(err)
 }
 
 // TestCloneSupersedesStoppedOriginal: a copy of a stopped node takes its place, and the original
@@ -167,14 +166,15 @@ func TestRollbackBehindPartition(t *testing.T) {
 	})
 }
 
-// TestAcceptStaleData: an operator can start a rolled-back node anyway. It takes a new counter shard
-// and votes again, and the setting does not cover a second rollback.
-func TestAcceptStaleData(t *testing.T) {
+// TestKeepStaleData: an operator can start a rolled-back node anyway. It takes a new counter shard
+// and votes again, and the command does not cover a second rollback.
+func TestKeepStaleData(t *testing.T) {
 	inFiveNodes(t, func(r *testCluster, key string, nodes []*Node) {
 		s := nodes[0].State()
 		n := nodes[slices.IndexFunc(nodes[:3], func(n *Node) bool { return s.IsVoter(n.HostID()) })]
 		r.rollBack(n, key)
-		r.set(n, "accept_stale_data", r.wantsStale(r.startFails(n)))
+		r.wantsStale(r.startFails(n))
+		r.mustRecover(n, "--keep-data")
 		r.restart(n)
 		r.RunFor(10 * time.Second)
 		r.increment(n, key, 10)
@@ -285,11 +285,24 @@ func TestOlderMetadataIsRefused(t *testing.T) {
 
 			putBack(older)
 			for _, n := range r.nodes {
-				r.wantsAdvice(r.startFails(n).Error(), "older copy", "put the current")
+				r.wantsRemedy(r.startFails(n))
+				r.wantsAdvice(r.diagnose(n), "older copy", "put the current")
 			}
 			putBack(current)
 			r.restart(r.nodes...)
 			r.wants(r.nodes[0], helenus.Quorum, "SELECT k FROM ks.newer", "1")
+
+			// If the current copies are lost, the operator gives up the newer table.
+			r.insertKeys("ks.r", 3)
+			r.die(r.nodes...)
+			putBack(older)
+			r.forgetEpochs()
+			for _, n := range r.nodes {
+				r.followAdvice(n, offline.KeepData)
+			}
+			r.restart(r.nodes...)
+			r.wantsKeys("ks.r", helenus.All, 3)
+			r.define("CREATE TABLE ks.newer (k int PRIMARY KEY)")
 		})
 	}
 }

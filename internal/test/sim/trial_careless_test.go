@@ -12,6 +12,7 @@ import (
 
 	"helenus"
 	"helenus/agent"
+	"helenus/agent/recovery/offline"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/test/testenv"
 	"helenus/internal/vfs/vfstest"
@@ -358,28 +359,55 @@ func (o *carelessOperator) start() {
 func (o *carelessOperator) followStartError(err error) {
 	n := o.node
 	o.t.Logf("%v", err)
-	code := regexp.MustCompile(`lost_directories=(\w+)`).FindStringSubmatch(err.Error())
 	broken := regexp.MustCompile(`but (\S+) is incomplete or corrupt.*or remove them`).FindStringSubmatch(err.Error())
 	switch {
 	case o.undoSetting != nil:
 		o.undoSetting()
 		o.undoSetting = nil
-	case code != nil:
-		o.set(n, "lost_directories", code[1])
 	case broken != nil:
 		o.removeFiles(n, o.components(broken[1])...)
-	case strings.Contains(err.Error(), "empty the directory and start the node again"):
-		o.removeFiles(n, n.cfg.CommitLogDirectory)
-	case n.tampered.Load() && (agent.IsStale(err) || strings.Contains(err.Error(), "replace")):
-		o.replaceIt()
+	case n.tampered.Load() && strings.Contains(err.Error(), "helenus-agent recover"):
+		o.followDiagnosis(err)
 	default:
 		o.t.Fatalf("%s does not start, and gives no advice: %v", n.name, err)
 	}
 }
 
+// followDiagnosis keeps the data if a directory is missing or the commit log is old, and otherwise replaces the node.
+func (o *carelessOperator) followDiagnosis(err error) {
+	o.wantsRemedy(err)
+	diagnosis := o.diagnose(o.node)
+	o.t.Logf("%s", diagnosis)
+
+	if flags := advisedFlags(diagnosis, offline.KeepData); flags != "" && !agent.IsStale(err) {
+		o.mustRecover(o.node, flags)
+		return
+	}
+	o.replaceIt()
+}
+
+// replaceIt lets the node rejoin. If that is refused, the operator gives up its machine.
 func (o *carelessOperator) replaceIt() {
-	o.replace(o.node)
-	o.node = o.nodes[len(o.nodes)-1]
+	n := o.node
+	if n.Up() {
+		o.kill(n)
+	}
+
+	flags := advisedFlags(o.diagnose(n), offline.Rejoin)
+	if flags == "" {
+		o.replace(n)
+		o.node = o.nodes[len(o.nodes)-1]
+		return
+	}
+
+	o.noteLostDisk()
+	out := o.mustRecover(n, flags)
+	o.wantsEmptied(n)
+	o.epochs.RolledBack(n.name)
+	delete(o.conns, n)
+	o.followJoin(n, out)
+	o.Restart(n)
+	o.awaitMovement(n)
 }
 
 func (o *carelessOperator) ctl(line string) (string, error) { return o.ctlOn(o.node, line) }
@@ -420,7 +448,7 @@ func (o *carelessOperator) followAdvice() {
 		switch {
 		case attempt == attemptsMax:
 			o.Errorf("%s has not recovered: %s\n%s", o.node.name, advice, quiet(o.node.Log()))
-		case strings.Contains(advice, "replace_address_first_boot="):
+		case strings.Contains(advice, "helenus-agent recover --rejoin"):
 			o.abortMovement()
 			o.replaceIt()
 			return

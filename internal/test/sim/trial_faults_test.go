@@ -342,12 +342,16 @@ func (x *trial) replace(n *Node) { x.awaitMovement(x.destroyAndSupply(n)) }
 
 // destroyAndSupply loses a machine, and starts an empty one as its replacement.
 func (x *trial) destroyAndSupply(n *Node) *Node {
-	x.events = append(x.events, x.now().Unix())
-	lost := x.now()
+	x.noteLostDisk()
 	x.lose(n)
-	x.lostDisks = true
-	x.timeline.LoseDisk(lost)
 	return x.addReplacement(n)
+}
+
+// noteLostDisk excuses the writes that only one node had.
+func (x *trial) noteLostDisk() {
+	x.events = append(x.events, x.now().Unix())
+	x.lostDisks = true
+	x.timeline.LoseDisk(x.now())
 }
 
 // decommissionNodes decommissions a node that has the only copies of some writes. Sometimes a second node follows,

@@ -2,12 +2,12 @@ package sim
 
 import (
 	"fmt"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
 
 	"helenus"
+	"helenus/agent/recovery/offline"
 	"helenus/internal/test/testenv"
 	"helenus/internal/token"
 	"helenus/internal/vfs"
@@ -85,22 +85,27 @@ func (r *testCluster) restoreDisks(disks map[*Node]*vfstest.Mem) {
 	r.forgetEpochs()
 }
 
-// confirmationAt returns the value of accept_stale_data that the documentation prescribes.
-func confirmationAt(now time.Time) string { return "restored-" + now.UTC().Format(time.RFC3339) }
-
-// startConfirmed starts some nodes with a value of accept_stale_data.
-func (r *testCluster) startConfirmed(confirmation string, nodes ...*Node) {
+// startConfirmed confirms a restore on some nodes, and starts them.
+func (r *testCluster) startConfirmed(nodes ...*Node) {
 	for _, n := range nodes {
 		if n.Up() {
 			r.stop(n)
 		}
-		r.set(n, "accept_stale_data", confirmation)
+	}
+	for _, n := range nodes {
+		r.followAdvice(n, offline.Restored)
 	}
 	r.restart(nodes...)
 }
 
-// restoreVolumes restores and starts all nodes, and returns the confirmation. Some node must refuse to serve.
-func (r *testCluster) restoreVolumes(from volumeSnapshots) (confirmation string) {
+// recoverAfterRestore runs the command that follows a confirmed restore.
+func (r *testCluster) recoverAfterRestore() {
+	r.mustCtl(r.nodes[0], "metadata recover --yes")
+	r.RunFor(30 * time.Second)
+}
+
+// restoreVolumes restores and starts all nodes. Some node must refuse to serve.
+func (r *testCluster) restoreVolumes(from volumeSnapshots) {
 	r.restoreDisks(from.disks)
 	errs := map[*Node]error{}
 	for _, n := range r.nodes {
@@ -111,7 +116,6 @@ func (r *testCluster) restoreVolumes(from volumeSnapshots) (confirmation string)
 	}
 	r.RunFor(10 * time.Second)
 	stopped := false
-	confirmation = confirmationAt(time.Now())
 	for _, n := range r.nodes {
 		err := errs[n]
 		if n.Exited() {
@@ -121,26 +125,20 @@ func (r *testCluster) restoreVolumes(from volumeSnapshots) (confirmation string)
 			continue
 		}
 		stopped = true
-		if strings.Contains(err.Error(), "older than the data directories") {
-			r.wantsAdvice(err.Error(), "accept_stale_data")
-			continue
-		}
-		r.wantsStale(err)
-		advice, _, _ := strings.Cut(err.Error(), "empty the")
-		confirmation = regexp.MustCompile(`restored-[0-9T:-]+Z`).FindString(advice)
+		r.wantsRemedy(err)
 	}
 	if !stopped {
 		r.t.Fatal("no node has stopped")
 	}
-	return confirmation
 }
 
 // confirmRestore follows "Restore all nodes from volume snapshots" in docs/operations/recovery.md, and checks the
 // result.
-func (r *testCluster) confirmRestore(from volumeSnapshots, confirmation, newTable string) {
-	r.startConfirmed(confirmation, r.nodes...)
+func (r *testCluster) confirmRestore(from volumeSnapshots, newTable string) {
+	r.startConfirmed(r.nodes...)
 	restored := r.nodes[0].State().Epoch.Incarnation() // the snapshots may be from after an earlier recovery
 	r.wantsRestoredKeys(from, helenus.Quorum)
+	r.recoverAfterRestore()
 	hasVoters := func() bool {
 		s := r.nodes[0].State()
 		return s.Epoch.Incarnation() > restored && len(s.Voters) >= 3 && r.agreed()
@@ -179,12 +177,13 @@ func TestRestoreAllVolumes(t *testing.T) {
 		inCluster(t, seed, Layout{Nodes: 3 + int(seed/2%3)}, func(r *testCluster) {
 			r.define("CREATE TABLE ks.v (k int PRIMARY KEY)")
 			snapshots := r.snapshotVolumes("during", seed%2 == 0)
-			r.confirmRestore(snapshots, r.restoreVolumes(snapshots), "later")
+			r.restoreVolumes(snapshots)
+			r.confirmRestore(snapshots, "later")
 		})
 	}
 }
 
-// TestRestoreIsConfirmedOnce leaves the confirmation in the configuration. It must accept no other rollback.
+// TestRestoreIsConfirmedOnce checks that a confirmation accepts no other rollback.
 func TestRestoreIsConfirmedOnce(t *testing.T) {
 	for name, rollBack := range map[string]func(*testCluster, volumeSnapshots){
 		"one node to the same snapshot": func(r *testCluster, first volumeSnapshots) {
@@ -197,12 +196,12 @@ func TestRestoreIsConfirmedOnce(t *testing.T) {
 		},
 		"all nodes to later snapshots": func(r *testCluster, _ volumeSnapshots) {
 			later := r.snapshotVolumes("again", false)
-			r.confirmRestore(later, r.restoreVolumes(later), "last")
+			r.restoreVolumes(later)
+			r.confirmRestore(later, "last")
 		},
 		"all nodes to the same snapshots": func(r *testCluster, first volumeSnapshots) {
-			r.die(r.nodes...)
-			r.RunFor(time.Hour)
-			r.confirmRestore(first, r.restoreVolumes(first), "last")
+			r.restoreVolumes(first)
+			r.confirmRestore(first, "last")
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -212,7 +211,8 @@ func TestRestoreIsConfirmedOnce(t *testing.T) {
 			inCluster(t, 1, Layout{Nodes: 3}, func(r *testCluster) {
 				r.define("CREATE TABLE ks.v (k int PRIMARY KEY)")
 				first := r.snapshotVolumes("during", false)
-				r.confirmRestore(first, r.restoreVolumes(first), "later")
+				r.restoreVolumes(first)
+				r.confirmRestore(first, "later")
 				rollBack(r, first)
 			})
 		})
@@ -236,8 +236,8 @@ func TestRestoreKeepsEarlierLoss(t *testing.T) {
 		r.RunFor(15 * time.Second)
 		disks[b] = b.Disk().CrashNone()
 		r.restoreDisks(disks)
-		r.startConfirmed(confirmationAt(time.Now()), r.nodes...)
-		r.RunFor(time.Minute)
+		r.startConfirmed(r.nodes...)
+		r.recoverAfterRestore()
 		r.die(b)
 		if out, err := r.query(a, helenus.Quorum, "INSERT INTO ks.r (k, v) VALUES ('a', 2) IF NOT EXISTS"); err == nil {
 			t.Errorf("two replicas without the row have made a quorum: %v", out)
@@ -261,13 +261,12 @@ func TestRestoreIsConfirmedInTwoWaves(t *testing.T) {
 		r.writeKeys(&next, 15)
 		disks[b], disks[c] = b.Disk().CrashNone(), c.Disk().CrashNone()
 		r.restoreDisks(disks)
-		confirmation := confirmationAt(time.Now())
 		r.restart(b, c)
 		r.wantsStale(r.startFails(a))
-		r.startConfirmed(confirmation, a)
+		r.startConfirmed(a)
 		r.RunFor(10 * time.Second)
-		r.startConfirmed(confirmation, b, c)
-		r.RunFor(time.Minute)
+		r.startConfirmed(b, c)
+		r.recoverAfterRestore()
 		r.define("CREATE TABLE ks.later (k int PRIMARY KEY)")
 	})
 }
@@ -282,7 +281,7 @@ func TestRestoreAtNewAddresses(t *testing.T) {
 		if err := r.Readdress(r.nodes, to, to[1:2]); err != nil {
 			t.Fatal(err)
 		}
-		r.confirmRestore(snapshots, confirmationAt(time.Now()), "later")
+		r.confirmRestore(snapshots, "later")
 	})
 }
 
@@ -308,14 +307,14 @@ func TestRepairBetweenSnapshots(t *testing.T) {
 		disks[b], disks[c] = b.Disk().CrashNone(), c.Disk().CrashNone()
 		r.restoreDisks(disks)
 		r.setClocks(11 * day)
-		confirmation := confirmationAt(time.Now().Add(11 * day))
 		// The metadata cannot change until a is up, and a restart must not end the wait.
-		r.startConfirmed(confirmation, b, c)
-		r.startConfirmed(confirmation, c)
+		r.startConfirmed(b, c)
+		r.stop(c)
+		r.restart(c)
 		r.mustCtl(b, "compact ks t")
 		r.mustCtl(c, "compact ks t")
-		r.startConfirmed(confirmation, a)
-		r.RunFor(time.Minute)
+		r.startConfirmed(a)
+		r.recoverAfterRestore()
 		r.repairAfterRestore()
 		r.wants(b, helenus.All, "SELECT count(*) FROM ks.t WHERE k = 1", "0")
 		r.RunFor(15 * time.Second)

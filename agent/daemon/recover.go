@@ -1,0 +1,196 @@
+package daemon
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"log/slog"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"helenus/agent"
+	"helenus/agent/config"
+	"helenus/agent/recovery/offline"
+	"helenus/internal/escape"
+)
+
+const recoverUsage = `Diagnose and repair a node that does not start.
+
+Without an action, the command changes nothing. It reads the node's directories, asks the other members, and prints
+what is wrong and what to do. An action says what it loses, and asks first. The node must be stopped; for a running
+node, use "ctl recover".
+
+Usage:
+  helenus-agent recover [--rejoin | --keep-data | --restored] [flags]
+
+Examples:
+  sudo helenus-agent recover
+  sudo helenus-agent recover --rejoin
+  sudo helenus-agent recover --keep-data --lost /mnt/disk2/data
+  sudo helenus-agent recover --restored --yes
+
+Flags:
+`
+
+// recoverFlags is a command line of helenus-agent recover.
+type recoverFlags struct {
+	file    string
+	set     overrides
+	yes     bool
+	request offline.Request
+}
+
+func parseRecoverFlags(args []string) (*recoverFlags, error) {
+	x := &recoverFlags{set: overrides{}}
+	f := flag.NewFlagSet("helenus-agent recover", flag.ContinueOnError)
+	f.StringVar(&x.file, "config", "", "Read the configuration from this `file` (default "+defaultConfigPath+")")
+	f.Var(x.set, "set", "Override a setting, as `name=value` (repeatable)")
+	f.BoolVar(&x.yes, "yes", false, "Carry out the action without asking")
+	f.Func("lost", "Confirm that this missing `directory` is permanently lost, and not just unmounted (repeatable)",
+		func(dir string) error {
+			x.request.Lost = append(x.request.Lost, filepath.Clean(dir))
+			return nil
+		})
+
+	actions := map[offline.Action]*bool{}
+	for action, help := range map[offline.Action]string{
+		offline.Rejoin:   "Discard this node's data, and replace the node with data from the other replicas",
+		offline.KeepData: "Accept a lost directory, a rollback or diverged metadata, and keep the remaining data",
+		offline.Restored: "Confirm that all nodes were restored from volume snapshots; run it on each",
+	} {
+		actions[action] = f.Bool(string(action), false, help)
+	}
+
+	f.Usage = func() {
+		fmt.Fprint(f.Output(), recoverUsage)
+		f.PrintDefaults()
+	}
+	if err := f.Parse(args); err != nil {
+		return nil, err
+	}
+
+	maps.DeleteFunc(actions, func(_ offline.Action, isGiven *bool) bool { return !*isGiven })
+	switch {
+	case f.NArg() > 0:
+		return nil, fmt.Errorf("unexpected argument %q; see helenus-agent recover --help", f.Arg(0))
+	case len(actions) > 1:
+		return nil, errors.New("choose one of --rejoin, --keep-data and --restored")
+	case len(actions) == 0 && (x.yes || len(x.request.Lost) > 0):
+		return nil, errors.New("--yes and --lost need an action: --rejoin, --keep-data or --restored")
+	}
+	for action := range actions {
+		x.request.Action = action
+	}
+	return x, nil
+}
+
+// command returns the command line that selects the same node.
+func (x *recoverFlags) command() string {
+	command := "helenus-agent recover"
+	if x.file != "" {
+		command += " --config " + quoteIfNeeded(x.file)
+	}
+	for _, name := range slices.Sorted(maps.Keys(x.set)) {
+		command += " --set " + quoteIfNeeded(name+"="+x.set[name])
+	}
+	return command
+}
+
+func quoteIfNeeded(word string) string {
+	if strings.ContainsAny(word, " \t\"'[]{}") {
+		return strconv.Quote(word)
+	}
+	return word
+}
+
+// recoverNode implements "helenus-agent recover".
+func (p Program) recoverNode(ctx context.Context, args []string) error {
+	x, err := parseRecoverFlags(args)
+	if err != nil {
+		return err
+	}
+
+	file := findConfig(x.file)
+	loaded, err := load(file, x.set)
+	if err != nil {
+		return err
+	}
+	if err := requireConfig(file, loaded); err != nil {
+		return err
+	}
+
+	q := x.request
+	q.Out = escape.NewWriter(os.Stdout) // it quotes other nodes
+	q.Command = x.command()
+	q.ConfigFile = quoteIfNeeded(x.file)
+	q.Keep = configuredPaths(file, loaded)
+	if !x.yes {
+		q.Confirm = func() error { return confirm(ctx) }
+	}
+
+	// The command prints its findings itself, and a node's warnings would only repeat them.
+	quiet := loaded.Config
+	quiet.LogLevel = slog.LevelError.String()
+	env, err := p.environment(file, loaded, slog.New(logHandler(os.Stderr, quiet)))
+	if err != nil {
+		return err
+	}
+	return asOwner(file, directories(&loaded.Config), func() error { return agent.Recover(ctx, loaded.Config, env, q) })
+}
+
+// configuredPaths returns the configuration's files, and whatever a setting would name if it were a path.
+func configuredPaths(file string, loaded *config.Loaded) (paths []string) {
+	names := []string{filepath.Base(file), locationName, "cassandra-topology.properties", "feeds"}
+	for _, o := range loaded.Origins {
+		names = append(names, o.Value)
+	}
+
+	for _, name := range names {
+		if path, err := filepath.Abs(resolve(file, name)); err == nil && name != "" {
+			paths = append(paths, path, resolve(file, name))
+		}
+	}
+	return paths
+}
+
+// confirm asks whether to go on.
+func confirm(ctx context.Context) error {
+	fmt.Print("\nGo on? [y/N] ")
+	answers := make(chan string, 1)
+	go func() {
+		line, _ := bufio.NewReader(os.Stdin).ReadString('\n') // an error is no yes
+		answers <- strings.ToLower(strings.TrimSpace(line))
+	}()
+
+	select {
+	case answer := <-answers:
+		if answer == "y" || answer == "yes" {
+			return nil
+		}
+	case <-ctx.Done():
+	}
+	return errors.New("nothing was changed, because the answer was not yes; in a script, add --yes")
+}
+
+// asOwner is like asServiceUser, but for any other configuration, root acts as the owner of the first directory that
+// exists and is not root's. The node could not use the files that root writes there.
+func asOwner(file string, dirs []string, work func() error) error {
+	if os.Geteuid() != 0 || isServiceConfig(file) {
+		return asServiceUser(file, nil, work)
+	}
+
+	for _, dir := range dirs {
+		var info syscall.Stat_t
+		if syscall.Stat(dir, &info) == nil && info.Uid != 0 {
+			return asUser(int(info.Uid), []int{int(info.Gid)}, work)
+		}
+	}
+	return work()
+}

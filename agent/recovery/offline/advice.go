@@ -1,0 +1,229 @@
+package offline
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"helenus"
+	"helenus/agent/cluster/metalog"
+	"helenus/store/commitlog"
+)
+
+func bullets(lines []string) (text string) {
+	for _, line := range lines {
+		text += "  - " + line + "\n"
+	}
+	return text
+}
+
+// sentence turns an error into a sentence, without the name of its package.
+func sentence(err error) string {
+	text := err.Error()
+	for _, prefix := range []string{"cluster: ", "commitlog: "} {
+		text = strings.TrimPrefix(text, prefix)
+	}
+	if !strings.HasSuffix(text, "?") {
+		text += "."
+	}
+	return strings.ToUpper(text[:1]) + text[1:]
+}
+
+func (r *recovery) printFindings(f *findings) {
+	if f.host != (helenus.HostID{}) {
+		r.printf("Node %s of cluster %q is stopped.\n\n", f.host, r.cfg.ClusterName)
+	}
+
+	problems := f.problems()
+	if len(problems) == 0 {
+		problems = []string{"Nothing that this command can see."}
+	}
+	r.printf("What is wrong:\n%s", bullets(problems))
+
+	if f.rejoin == nil {
+		r.printf("\nWhat is intact:\n%s", bullets(r.intact(f)))
+	}
+}
+
+func (f *findings) problems() (problems []string) {
+	add := func(err error) {
+		if err != nil {
+			problems = append(problems, sentence(err))
+		}
+	}
+
+	if f.rejoin != nil {
+		if !f.rejoin.IsEmptied {
+			add(ErrInterrupted)
+		}
+		return problems
+	}
+
+	if f.isServed {
+		add(errors.New("another process serves as this node, so these directories are a copy"))
+	}
+	switch {
+	case f.isRemoved:
+		add(metalog.ErrRemoved)
+	case f.lostFirstDir != "":
+		problems = append(problems, "The first data directory, "+f.lostFirstDir+", lacks this node's metadata: is its "+
+			"disk mounted?")
+	default:
+		add(f.unauthenticated)
+	}
+
+	for _, p := range append(f.foreign, f.missing...) {
+		add(p)
+	}
+	add(f.member.Log.Corruption())
+	add(f.member.Lineage.Err())
+	if d := f.diverged(); d != nil {
+		add(d)
+	}
+	add(f.commitLog)
+	return problems
+}
+
+func (r *recovery) intact(f *findings) []string {
+	intact := []string{r.describeFiles(f)}
+	if !f.isNew() && f.member.Log.Corruption() == nil {
+		intact = append(intact, fmt.Sprintf("This node's metadata, up to epoch %d.", f.member.Log.State().Epoch))
+	}
+
+	s := f.cluster()
+	if s == nil {
+		if f.survey != nil {
+			intact = append(intact, "No other member responds"+f.survey.Failures()+".")
+		}
+		return intact
+	}
+
+	intact = append(intact, fmt.Sprintf("%d other members, whose metadata is at epoch %d%s.", len(f.standings), s.Epoch,
+		f.survey.Failures()))
+	if s.Node(f.host) != nil && f.checkReplicas() == nil {
+		intact = append(intact, "Every write that a quorum has acknowledged in this node's ranges, on the other replicas.")
+	}
+	return intact
+}
+
+// choice is a step that the operator may take: an Action under some condition, or something else if action is empty.
+type choice struct {
+	text   string
+	action Action
+}
+
+func (r *recovery) printAdvice(f *findings) {
+	r.printf("\nWhat to do:\n")
+	for _, c := range r.choices(f) {
+		r.printf("\n%s\n", c.text)
+		if c.action == "" {
+			continue
+		}
+
+		p := r.plan(f, c.action)
+		if p.obstacle != nil {
+			r.printf("  --%s is not possible now, because %v.\n", c.action, p.obstacle)
+			continue
+		}
+
+		command := r.Command + " --" + string(c.action)
+		for _, dir := range f.missingDirs() {
+			command += " --lost " + dir
+		}
+		r.printf("    %s\n%s", command, bullets(p.effects))
+	}
+}
+
+// choices returns the steps for the node's worst problem. Those that lose least come first.
+func (r *recovery) choices(f *findings) (choices []choice) {
+	switch {
+	case f.rejoin != nil && f.rejoin.IsEmptied:
+		return []choice{{text: "This node has been emptied to rejoin.\n" + bullets(r.stepsAfterRejoin(f.rejoin))}}
+	case f.rejoin != nil:
+		return []choice{{"Finish the rejoin:", Rejoin}}
+	case f.isServed:
+		return []choice{{text: "Keep the process that serves, and do not start this copy. To use this machine for a " +
+			"further node, give that other directories."}}
+	case len(f.foreign) > 0:
+		return []choice{{text: "Mount this node's own disks, or correct its directories in the configuration."}}
+	case f.isRemoved:
+		return []choice{{"To let this machine join again as a new node:", Rejoin}}
+	case len(f.missingDirs()) > 0:
+		return r.choicesForMissingDirs(f)
+	case f.diverged() != nil:
+		return choicesForDivergence(f.diverged())
+	case f.member.Log.Corruption() != nil:
+		return r.choicesForMetadata(f)
+	case f.member.Lineage.Err() != nil:
+		return r.choicesForRollback(f)
+	case errors.Is(f.commitLog, commitlog.ErrRolledBack):
+		return []choice{
+			{text: "Mount the current volume of the commit log, and start the node."},
+			{ifAllRestored, Restored},
+			{"If only this volume was rolled back, and the current one is lost:", KeepData},
+		}
+	}
+
+	return []choice{
+		{text: "Start the node. Once it runs, ctl recover deals with lost SSTables and commit log records."},
+		{ifAllRestored, Restored},
+		{"If its error names no other remedy, or ctl recover has told you to replace it:", Rejoin},
+	}
+}
+
+const ifAllRestored = "If you have restored ALL nodes from volume snapshots, run this on each of them:"
+
+func (r *recovery) choicesForMissingDirs(f *findings) []choice {
+	action := KeepData
+	if r.plan(f, KeepData).obstacle != nil || f.member.Lineage.Err() != nil {
+		action = Rejoin
+	}
+
+	return []choice{
+		{text: "Mount the disk of " + strings.Join(f.missingDirs(), " and ") + ", and start the node. Nothing is lost."},
+		{"Only if it is permanently lost, mount an empty disk or remove it from the configuration, and run:", action},
+	}
+}
+
+func choicesForDivergence(d *metalog.DivergedError) []choice {
+	choices := []choice{
+		{text: "To keep this node's history, stop all nodes that run with the other one, and start this node. Then " +
+			"run helenus-agent recover --rejoin on each of the stopped nodes."},
+		{"To keep the cluster's history, and replace this node:", Rejoin},
+	}
+	if d.MayKeepData() {
+		choices = append(choices, choice{"To keep the cluster's history, and this node's data:", KeepData})
+	}
+	return choices
+}
+
+func (r *recovery) choicesForMetadata(f *findings) []choice {
+	if f.survey != nil && f.survey.CheckRestore() == nil {
+		if f.member.Lineage.Err() != nil {
+			return r.choicesForRollback(f)
+		}
+		return []choice{{text: "Start the node. It fetches the metadata from the other members, and nothing is lost."}}
+	}
+
+	metadata := r.Resources.MetadataDir()
+	return []choice{
+		{text: fmt.Sprintf("Start the other members, from which the node fetches the metadata. Or put the current "+
+			"%s and %[1]s_copy back, with all their files. Then start the node.", metadata)},
+		{"If no member has the later changes:", KeepData},
+		{text: "If the node is alone and has no readable metadata, start a new node with other directories. Create the " +
+			"tables there, and load the old SSTables with ctl import. Unflushed rows are lost."},
+	}
+}
+
+func (r *recovery) choicesForRollback(f *findings) []choice {
+	choices := []choice{{"The other members have kept running, so only this node was rolled back. Replace it:", Rejoin}}
+	if !f.isOnlyRollback() {
+		choices = []choice{{ifAllRestored, Restored}, {"If only this node was rolled back, replace it:", Rejoin}}
+	}
+
+	if r.plan(f, Rejoin).obstacle != nil {
+		choices = append(choices, choice{"Only if that cannot be fixed, and this node has the only copy of some data:",
+			KeepData})
+	}
+	return choices
+}
