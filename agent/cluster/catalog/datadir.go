@@ -27,8 +27,8 @@ func CheckDataDir(disk vfs.FS, dir, metadata string) error {
 	keyspaces, _ := disk.List(dir) // errors surface when the store opens
 	for _, ks := range keyspaces {
 		if HasTables(disk, dir+"/"+ks) {
-			return fmt.Errorf("data_file_directories: %s contains tables, but %w: it belongs to Cassandra and the node "+
-				"needs an empty one, or the directory %s is lost", dir, ErrNoMetadata, metadata)
+			return fmt.Errorf("data_file_directories: %s contains tables, but %w: it belongs to Cassandra and the "+
+				"node needs an empty one, or the directory %s is lost", dir, ErrNoMetadata, metadata)
 		}
 	}
 	return nil

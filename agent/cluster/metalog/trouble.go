@@ -1,7 +1,6 @@
 package metalog
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -69,23 +68,6 @@ func (l *Log) writable() error {
 	l.cfg.Log.Info("disk space is available again; accepting metadata changes")
 	l.cfg.OnStorageError()
 	return nil
-}
-
-// checkWritable finds out whether the disk takes writes, by compacting the log. Unlike a failed append, a failure here
-// leaves no doubt about what the files hold.
-func (l *Log) checkWritable(ctx context.Context) error {
-	if err := l.lockWrites(ctx); err != nil {
-		return err
-	}
-	defer l.unlockWrites()
-	if l.broken != nil {
-		return l.writable()
-	}
-	pub := l.published.Load()
-	if err := l.compact(pub.state, pub.history); err != nil && !errors.Is(err, errUndecodable) {
-		l.fail("a snapshot failed", err)
-	}
-	return l.broken
 }
 
 func (l *Log) reportHalt(err error) {

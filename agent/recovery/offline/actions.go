@@ -139,7 +139,8 @@ func (k *keeping) addMetadata() error {
 		}
 
 		k.adopted = f.survey
-		k.effects = append(k.effects, "Follow the cluster's metadata, and lose this node's own changes of schema and roles.")
+		k.effects = append(k.effects,
+			"Follow the cluster's metadata, and lose this node's own changes of schema and roles.")
 		for _, name := range d.Dropped {
 			k.effects = append(k.effects, "Drop "+name+".")
 		}

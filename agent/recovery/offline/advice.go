@@ -101,7 +101,8 @@ func (r *recovery) intact(f *findings) []string {
 	intact = append(intact, fmt.Sprintf("%d other members, whose metadata is at epoch %d%s.", len(f.standings), s.Epoch,
 		f.survey.Failures()))
 	if s.Node(f.host) != nil && f.checkReplicas() == nil {
-		intact = append(intact, "Every write that a quorum has acknowledged in this node's ranges, on the other replicas.")
+		intact = append(intact,
+			"Every write that a quorum has acknowledged in this node's ranges, on the other replicas.")
 	}
 	return intact
 }

@@ -63,7 +63,7 @@ func (r *recovery) inspect(ctx context.Context) (f *findings, err error) {
 	own := f.member.Log.State()
 	f.isRemoved = f.member.Log.Corruption() == nil && len(own.Nodes) > 0 && own.Node(f.host) == nil
 	if f.unauthenticated != nil || f.isRemoved {
-		return f, nil
+		return f, nil //nolint:nilerr // both are findings, and leave nothing to ask the peers
 	}
 
 	ask := func(w *wire.Wire) error {
