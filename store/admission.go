@@ -104,6 +104,17 @@ func (s *Store) IsShortOfSpace() bool {
 	return now.isFull || now.best.SpareBytes()-now.takenBytes.Load() < now.best.Headroom.Bytes()
 }
 
+// isOnLogVolume reports whether a table's directory is known to be on the volume of the commit log. It does no I/O.
+func (s *Store) isOnLogVolume(tableDir string) bool {
+	now := s.admission.current.Load()
+	if now == nil {
+		return false
+	}
+
+	dataDir := dataDirOf(tableDir)
+	return slices.ContainsFunc(now.volumes, func(v VolumeSpace) bool { return v.hasLog && v.has(dataDir) })
+}
+
 // HeadroomOn returns the recent headroom of a vfs.Usage.Volume, or 0 if it has no data directory. It does no I/O.
 func (s *Store) HeadroomOn(volume uint64) int64 {
 	for _, v := range s.admission.current.Load().volumes {

@@ -52,7 +52,7 @@ func (d *deferredFile) Key() row.Key { return d.key }
 // Deletion implements row.Partition. An SSTable with a known extent has none.
 func (d *deferredFile) Deletion() row.Deletion { return row.Live() }
 
-// StaticRow implements row.Partition. An SSTable with a known extent has none.
+// StaticRow implements row.Partition. An SSTable with a known extent has none, or the filter skips it.
 func (d *deferredFile) StaticRow() *row.Row { return nil }
 
 // Bound implements row.Deferred.
@@ -67,7 +67,7 @@ func (d *deferredFile) SeekTo(order []byte) (row.Deletion, error) {
 		return d.p.(row.Seeker).SeekTo(order)
 	}
 
-	extent := d.file.Extent()
+	extent := d.file.ExtentFor(&d.r.filter)
 	isSkipped := bytes.Compare(extent.End, order) < 0
 	if d.r.filter.Reversed {
 		isSkipped = bytes.Compare(extent.Start, order) > 0

@@ -70,6 +70,8 @@ func (h *timeSeries) writeWindow(window int) {
 			h.apply("partition %d\nrange * <%s%s %s", partition, inclusive(), prefix(at()), deletion)
 		case n == 3:
 			h.apply("partition %d\nrange >%s%s * %s", partition, inclusive(), prefix(at()), deletion)
+		case n < 7:
+			h.apply("partition %d\nstatic s=%d@%d", partition, window, timestamp)
 		case n < 25:
 			first := at() - 3
 			h.apply("partition %d\nrange >%s%s <%s%s %s", partition, inclusive(), prefix(first), inclusive(),
@@ -153,6 +155,10 @@ func (h *timeSeries) randomReads(windows int) map[string]*row.Command {
 		Filter: row.Filter{Slices: h.randomSlices(windows), Reversed: h.r.IntN(2) == 0},
 	}
 	scan.Limits.Rows = []int{0, 1, 3}[h.r.IntN(3)]
+	if h.r.IntN(4) > 0 {
+		scan.Filter.SkipStatic = true
+		scan.Filter.Statics, _ = row.NoColumns(h.def)
+	}
 	if laterPage := h.r.IntN(3) == 0; laterPage {
 		_, last := row.AppendClustering(
 			nil,
@@ -195,6 +201,62 @@ func TestSkippingByClusteringChangesNoResponse(t *testing.T) {
 	for name, count := range opened {
 		if count > present[name]*3/4 {
 			t.Errorf("%s: opened %d of %d SSTables", name, count, present[name])
+		}
+	}
+}
+
+// TestStaticRowsAreSkippedInEverySource reads the same static row from small and large memtable records, an SSTable,
+// and nowhere. All must give one digest, because replicas differ in where they have it.
+func TestStaticRowsAreSkippedInEverySource(t *testing.T) {
+	digests := map[string]bool{}
+	for _, place := range []string{"nowhere", "small", "large", "SSTable"} {
+		h := newTimeSeries(t, "k int | t int | s int static, v int", 1)
+		static := "static s=1@1\n"
+		if place == "nowhere" {
+			static = ""
+		}
+		h.apply("partition 1\n%srow 1 live=1 v=1@1", static)
+		if place == "large" {
+			for i := range 1000 {
+				h.apply("partition 1\nrow %d live=1 v=1@1", 2+i)
+			}
+		}
+		if place == "SSTable" {
+			must(t, h.s.Flush(t.Context(), h.def.ID))
+		}
+
+		c := &row.Command{Table: h.def, Now: storeSecond, Limits: row.Limits{Rows: 1},
+			Keys: []row.Key{{Prefix: murmur.Prefix(intValue(1)), Bytes: intValue(1)}}}
+		_, end := row.AppendBound(nil, h.def, [][]byte{intValue(1)}, true)
+		c.Filter = row.Filter{Slices: []row.Slice{{End: end.Order}}, SkipStatic: true}
+		c.Filter.Statics, _ = row.NoColumns(h.def)
+
+		// A replica gets the command over the wire.
+		find := func(schema.TableID) *schema.Table { return h.def }
+		c, err := new(row.CommandReader).Read(row.AppendCommand(nil, c), find, murmur)
+		must(t, err)
+		response, _ := h.respond(c)
+		if digests[fmt.Sprint(response.Digest)] = true; len(digests) > 1 {
+			t.Fatalf("%s: another digest, of %x", place, response.Data)
+		}
+	}
+}
+
+func TestStaticValuesDoNotPreventSkipping(t *testing.T) {
+	const windows = 8
+	h := newTimeSeries(t, "k int | t int | s int static, v int", 1)
+	for window := range windows {
+		h.apply("partition 1\nstatic s=%d@%[1]d\nrow %d live=1 v=1@1", window, window*windowLength)
+		must(t, h.s.Flush(t.Context(), h.def.ID))
+	}
+
+	_, from := row.AppendBound(nil, h.def, [][]byte{intValue((windows - 1) * windowLength)}, false)
+	for skipStatic, want := range map[bool]int{true: 1, false: windows} {
+		c := &row.Command{Table: h.def, Now: storeSecond,
+			Keys:   []row.Key{{Prefix: murmur.Prefix(intValue(1)), Bytes: intValue(1)}},
+			Filter: row.Filter{Slices: []row.Slice{{Start: from.Order}}, SkipStatic: skipStatic}}
+		if _, sources := h.respond(c); sources.SSTables != want {
+			t.Errorf("SkipStatic %v: %s, want %d SSTables", skipStatic, &sources, want)
 		}
 	}
 }

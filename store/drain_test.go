@@ -157,7 +157,7 @@ func TestOfflineRestore(t *testing.T) {
 		o.completeRestore(image)
 	}
 	o.remove("log", "")
-	o.wantRefusal("only after ctl drain") // a drain counts for one start
+	o.wantRefusal("log had data of this node") // a drain counts for one start
 }
 
 func TestOfflineRestoreOfCassandraFiles(t *testing.T) {
@@ -184,7 +184,7 @@ func TestRestoredPaxosStateIsLostForAllKeys(t *testing.T) {
 func TestOfflineRestoreNeedsDrain(t *testing.T) {
 	o := newOffline(t, false)
 	o.restore()
-	o.wantRefusal("only after ctl drain")
+	o.wantRefusal("log had data of this node")
 }
 
 func TestDrainWithoutRestore(t *testing.T) {

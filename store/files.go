@@ -281,6 +281,14 @@ func (t *table) openOptions(dir string, d sstable.Descriptor, created time.Time)
 		OnCorruption:     t.onCorruption,
 		Closed:           t.fileClosed,
 		Limits:           s.opts.limits,
+		NoteRead:         func(took time.Duration) { s.noteRead(dir, took) },
+	}
+}
+
+// noteRead reports a read from a table's directory to the scheduler, if it competes with the commit log for a volume.
+func (s *Store) noteRead(dir string, took time.Duration) {
+	if s.isOnLogVolume(dir) {
+		s.opts.Scheduler.NoteRead(took)
 	}
 }
 

@@ -97,7 +97,7 @@ func (s *Store) LeadingPredicate(c *row.Command, mode ReadMode) (int, error) {
 	if v == nil {
 		return 0, errDropped(c.Table.ID)
 	}
-	defer v.release()
+	defer v.releaseAfter(mode)
 	r := readState{t: t, c: c, v: v, mode: mode, pages: pagesMax}
 	r.startMeter()
 	return t.indexes.Leading(r.source())
@@ -132,7 +132,7 @@ func (r *readState) source() index.Source {
 // mode.
 func (t *table) readNearest(c *row.Command, v *view, mode ReadMode) (row.Partitions, error) {
 	if mode == NonBlocking {
-		v.release()
+		v.releaseAfter(mode)
 		return nil, ErrWouldBlock
 	}
 	r := &indexRead{readState: readState{t: t, c: c, v: v, mode: mode, pages: pagesMax}}
@@ -181,6 +181,6 @@ func (r *indexRead) Close() error {
 	}
 	err = errors.Join(err, r.cursor.Close())
 	r.noteLength()
-	r.v.release()
+	r.v.releaseAfter(r.mode)
 	return err
 }

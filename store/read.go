@@ -59,7 +59,7 @@ func (s *Store) Read(c *row.Command, mode ReadMode) (row.Partitions, error) {
 		return nil, errDropped(c.Table.ID)
 	}
 	if readsAny(c, v.loss.Missing) {
-		v.release()
+		v.releaseAfter(mode)
 		return nil, &LossError{c.Table}
 	}
 	s.stats.Reads.Add(1)
@@ -298,7 +298,7 @@ func (r *readState) getFromFiles(k row.Key) error {
 	r.deferred = r.deferred[:0]
 	looked, upTo := 0, int64(math.MinInt64)
 	for _, file := range r.files {
-		extent := file.Extent()
+		extent := file.ExtentFor(&r.filter)
 		if extent.Misses(r.filter.Slices) {
 			continue
 		}
@@ -389,7 +389,7 @@ func (r *readState) merge(lower row.Bound, files *sstable.Runs) row.Partitions {
 	if s := r.c.Sources; s != nil {
 		s.Memtables += len(from)
 		for _, file := range slices.Concat(files.Between(lower, r.c.End)...) {
-			if file.Extent().Misses(filter.Slices) {
+			if file.ExtentFor(filter).Misses(filter.Slices) {
 				s.Skipped++
 			} else {
 				s.SSTables++
@@ -454,7 +454,7 @@ func (r *keyRead) Close() error {
 	r.noteLength()
 	// The view is released after the partition has been closed. It may hold the last references to the SSTables that
 	// the partition reads.
-	r.v.release()
+	r.v.releaseAfter(r.mode)
 	if r.gathering {
 		return r.abandon(err) // A panic has left the read in an unknown state, so do not return it to the pool.
 	}
@@ -512,6 +512,6 @@ func (r *rangeRead) Close() error {
 		err = e
 	}
 	r.noteLength()
-	r.v.release()
+	r.v.releaseAfter(r.mode)
 	return err
 }

@@ -58,21 +58,26 @@ func cachedRowsMax(def *schema.Table) int64 {
 	}
 }
 
-func (c *rowCache) stripeOf(t *table, key []byte) (cache.Key, *writeStripe) {
-	hash := sstable.HashKey(key).Sum()
-	return cache.Key{File: t.rowCacheID, Block: hash}, &c.stripes[hash%writeStripes]
+func (c *rowCache) stripeOf(hash uint64) *writeStripe { return &c.stripes[hash%writeStripes] }
+
+// rowCacheKey returns the key under which the partition with the given hash is cached now.
+func (t *table) rowCacheKey(hash uint64) cache.Key {
+	return cache.Key{File: t.rowCacheID.Load(), Block: hash}
 }
 
 // applyWrite removes a partition from the cache and applies a write to it.
 func (c *rowCache) applyWrite(t *table, key []byte, apply func() error) error {
-	at, gate := c.stripeOf(t, key)
+	hash := sstable.HashKey(key).Sum()
+	gate := c.stripeOf(hash)
 	gate.mu.Lock()
 	// Eviction alone is not enough, because a reader could cache the old partition again. begun stops the readers that
 	// started before this write, and writing stops those that start before it is applied.
 	gate.writing++
 	gate.begun++
-	c.cache.Drop(at, isRecord)
+	// The key is computed under the lock. One from before a clear would miss a record that has been cached since.
+	c.cache.Drop(t.rowCacheKey(hash), isRecord)
 	gate.mu.Unlock()
+
 	defer func() {
 		gate.mu.Lock()
 		gate.writing--
@@ -81,20 +86,12 @@ func (c *rowCache) applyWrite(t *table, key []byte, apply func() error) error {
 	return apply()
 }
 
-// clear evicts all partitions of a table, and keeps reads in progress from inserting theirs. c may be nil.
+// clear makes later reads miss all cached partitions of a table, and those that reads in progress insert. It gives the
+// table new keys, and leaves the old records to eviction. c may be nil.
 func (c *rowCache) clear(t *table) {
-	if c == nil {
-		return
+	if c != nil {
+		t.rowCacheID.Store(c.cache.NextFile())
 	}
-	for i := range c.stripes {
-		gate := &c.stripes[i]
-		gate.mu.Lock()
-		gate.begun++
-		gate.mu.Unlock()
-	}
-	// The counters are raised first. In the other order, a read in progress could insert its stale partition just after
-	// the eviction.
-	c.cache.DropFile(t.rowCacheID)
 }
 
 // isRecord distinguishes a cached partition from the one-byte marker for a partition that is too large. Writes do not
@@ -117,10 +114,10 @@ func (p *cachedPartition) Close() error {
 // it without the cache.
 func (r *readState) getCached(k row.Key) (p row.Partition, known bool, err error) {
 	c := r.t.store.Caches.rows
-	at, gate := c.stripeOf(r.t, k.Bytes)
+	at := r.t.rowCacheKey(sstable.HashKey(k.Bytes).Sum())
 	h, hit := c.cache.Get(at)
 	if !hit {
-		return r.readAndCache(k, at, gate)
+		return r.readAndCache(k, at, c.stripeOf(at.Block))
 	}
 	record := h.Bytes()
 	// The cache is keyed by a hash, so the record may belong to another partition.

@@ -44,6 +44,7 @@ type TableInfo struct {
 	MemtableBytes int64
 	Files         int
 	FileBytes     int64
+	FilterBytes   int64 // the part of FileBytes that is Bloom filters
 	Partitions    int64 // an estimate: a partition counts once per SSTable
 }
 
@@ -59,6 +60,7 @@ func (s *Store) Tables() []TableInfo {
 			Partitions: int64(v.active.memtable.Partitions())}
 		for _, f := range v.files {
 			info.FileBytes += f.Bytes()
+			info.FilterBytes += f.FilterFileBytes()
 			info.Partitions += f.Keys()
 		}
 		v.release()

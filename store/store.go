@@ -327,6 +327,7 @@ func (s *Store) openAll() error {
 	lo := s.opts.CommitLog
 	lo.Refusals = s.opts.Refusals
 	lo.NoteSync = s.opts.Scheduler.NoteSync
+	lo.SyncInterval = s.opts.Scheduler.SyncInterval
 	lo.OnCorruption = s.onLogCorruption
 	lo.OnSynced, lo.Witness = s.appliers.synced, s.opts.DataDir+"/"+logWitnessName
 	lo.ArchiveBytes, lo.Second = max(s.opts.ArchiveBytes, s.opts.FeedBytes), s.opts.Second

@@ -77,8 +77,8 @@ type table struct {
 	// enabledDespite holds the compaction options that Compactor.OverrideDisabled has overridden, or nil.
 	enabledDespite atomic.Pointer[map[string]string]
 
-	rowCacheID uint64       // identifies the table in the keys of the row cache
-	updates    checked.Pool // *timedUpdate
+	rowCacheID atomic.Uint64 // identifies the table in the keys of the row cache
+	updates    checked.Pool  // *timedUpdate
 
 	waitsForSpace bool // a background compaction is postponed for lack of disk space
 
@@ -154,7 +154,7 @@ func newTable(s *Store, def *schema.Table) *table {
 	t.def.Store(def)
 	t.indexes = s.indexes.NewSet(def, t.dirs, t.newTxnID)
 	if s.Caches.rows != nil {
-		t.rowCacheID = s.Caches.rows.cache.NextFile()
+		t.rowCacheID.Store(s.Caches.rows.cache.NextFile())
 	}
 	v := &view{t: t, active: t.newReplayMemtable(), runs: sstable.NewRuns(nil)}
 	v.refs.Store(1)
@@ -226,10 +226,23 @@ func (v *view) fileBytes() (n int64) {
 	return n
 }
 
-func (v *view) release() {
+func (v *view) release() { v.releaseAfter(Blocking) }
+
+// releaseAfter releases the reference of a read. The last reference deletes the SSTables that a compaction has
+// replaced, which is device I/O that a NonBlocking read must leave to another goroutine.
+func (v *view) releaseAfter(mode ReadMode) {
 	if v.refs.Add(-1) != 0 {
 		return
 	}
+
+	if mode == NonBlocking {
+		go v.free()
+		return
+	}
+	v.free()
+}
+
+func (v *view) free() {
 	v.active.unref()
 	for _, g := range v.flushing {
 		g.unref()

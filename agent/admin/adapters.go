@@ -114,6 +114,14 @@ func (d *diagnosed) Mode() report.Mode { return d.s.Service.Mode() }
 // DiskFaults implements diagnose.Subsystems.
 func (d *diagnosed) DiskFaults() map[string]int { return d.s.Store.DiskFaults() }
 
+// FilterBytes implements diagnose.Subsystems.
+func (d *diagnosed) FilterBytes() (bytes int64) {
+	for _, t := range d.s.Store.Tables() {
+		bytes += t.FilterBytes
+	}
+	return bytes
+}
+
 // UnflushableTables implements diagnose.Subsystems.
 func (d *diagnosed) UnflushableTables() []error { return d.s.Store.UnflushableTables() }
 

@@ -35,6 +35,8 @@ type selectPlan struct {
 	// table.
 	wantStatics, wantRegulars []bool
 	collections               bool // some of those columns have a cell for each element
+	// skipsStatic is set if the table has static rows, and the result cannot depend on them.
+	skipsStatic bool
 	// staticRow is set if a partition that has only a static row counts as one result row.
 	staticRow     bool
 	leadingFilter int          // index of the most selective filter in where.filters
@@ -465,6 +467,7 @@ func (c *compiler) finishSelect(p *selectPlan) {
 			p.wantRegulars[col.Position] = true
 		}
 	}
+	p.skipsStatic = len(p.wantStatics) > 0 && !p.staticRow && !slices.Contains(p.wantStatics, true)
 	p.leadingFilter = p.where.leading()
 	p.hasKeyIn = slices.ContainsFunc(p.where.key, func(ch choice) bool { return ch.in })
 }

@@ -133,6 +133,7 @@ func (r *selectRun) prepare(x *execution, p *selectPlan) error {
 	f := &r.command.Filter
 	f.Reversed = p.reversed
 	f.Statics = p.wantStatics
+	f.SkipStatic = p.skipsStatic
 	f.Regulars = p.wantRegulars
 	f.Elements = nil
 	if p.collections {

@@ -104,13 +104,23 @@ func TestOverloadedDiskKeepsGoodput(t *testing.T) {
 	}
 }
 
-// enqueueRead queues a read that occupies the disk for the time takes, and then calls performed. Like a servedRead, it
-// skips the disk if it has expired in the queue.
+func TestReadThatExpiresInTheQueueDoesNotRun(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := New(Options{States: fixed{meta.New(nil)}, Readers: 1, QueueMax: 10})
+		defer r.Close()
+
+		enqueueRead(r, expiry(time.Now().Add(time.Minute)), 2*time.Second, func() {})
+		enqueueRead(r, expiry(time.Now().Add(time.Second)), 0, func() { t.Error("the expired read has run") })
+		time.Sleep(3 * time.Second)
+		if r.Waiting() > 0 {
+			t.Error("the expired read is still queued")
+		}
+	})
+}
+
+// enqueueRead queues a read that occupies the disk for the time takes, and then calls performed.
 func enqueueRead(r *Replica, deadline expiry, takes time.Duration, performed func()) {
 	read := func(store.ReadMode) error {
-		if err := deadline.Canceled(); err != nil {
-			return err
-		}
 		time.Sleep(takes)
 		performed()
 		return nil

@@ -274,6 +274,14 @@ func (r *Replica) readLoop(ctx context.Context, q *readQueue) {
 
 func (r *Replica) readWaiting(q *readQueue, p queuedRead, task *elastic.Task) {
 	defer r.opts.Panics.Contain("replica")
+
+	// Nobody waits for this result any more, and its I/O would delay the reads that can still succeed.
+	if err := p.canceled(); err != nil {
+		r.barrier.leave(p.counter)
+		p.finish(err)
+		return
+	}
+
 	r.stats.Active.Add(1)
 	began := time.Now()
 	var err error
@@ -292,6 +300,13 @@ func (r *Replica) readWaiting(q *readQueue, p queuedRead, task *elastic.Task) {
 	q.meanNanos.Store(before + (int64(time.Since(began))-before)/16)
 	r.barrier.leave(p.counter)
 	p.finish(err)
+}
+
+func (p *queuedRead) canceled() error {
+	if p.command == nil || p.command.Cancel == nil {
+		return nil
+	}
+	return p.command.Cancel.Canceled()
 }
 
 func (p *queuedRead) finish(err error) {

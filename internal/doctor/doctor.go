@@ -121,6 +121,7 @@ func rules() []rule {
 		{name: "root-reserve", check: eachNode(rootReserve), production: true},
 		{name: "limits", check: eachNode(limits)},
 		{name: "memory", check: eachNode(memory)},
+		{name: "bloom-filters", check: eachNode(bloomFilters)},
 		{name: "swap", check: eachNode(swap), production: true},
 		{name: "time-sync", check: eachNode(timeSync), production: true},
 		{name: "clock-skew", check: eachNode(clockSkew)},

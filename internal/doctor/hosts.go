@@ -327,6 +327,26 @@ func memory(n *Node) []report.Finding {
 	}}
 }
 
+func bloomFilters(n *Node) []report.Finding {
+	h := &n.Host
+	if h.FilterBytes <= h.BlockCacheBytes {
+		return nil
+	}
+
+	f := report.Finding{
+		Severity: report.Warning,
+		Problem: fmt.Sprintf("The Bloom filters take %s, but the block cache has only %s.",
+			bytesize.Format(h.FilterBytes), bytesize.Format(h.BlockCacheBytes)),
+		Why: "Reads by key copy parts of the filters from the page cache again and again, which costs CPU time.",
+		Fix: "Raise file_cache_size or memory_limit, or add nodes. For a table that is rarely read by key, raise " +
+			"bloom_filter_fp_chance and run ctl upgradesstables -a. ctl tablestats shows the size of its filters.",
+	}
+	if h.MemoryBytes > 0 && h.FilterBytes > h.MemoryBytes/2 {
+		f.Why = "They take most of the host's memory, so a read by key may need a device read for each SSTable."
+	}
+	return []report.Finding{f}
+}
+
 func swap(n *Node) []report.Finding {
 	f := report.Finding{
 		Severity: report.Warning,

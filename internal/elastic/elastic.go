@@ -59,6 +59,7 @@ type Scheduler struct {
 	threads      Threads
 	cores, procs int
 	disk         diskPacer
+	slowRead     slowRead
 
 	mu      checked.Mutex
 	workers map[*worker]struct{}

@@ -148,6 +148,9 @@ func toCQL(t *types.Type, v any) (b []byte) {
 			items = append(items, []any{e.key, e.value}[:len(t.Elems)]...)
 		}
 		b = collectionToCQL(t, items)
+	case float32, float64:
+		b, err = types.Encode(t, v)
+		b = t.Canonical(b) // the bits of a NaN depend on the processor
 	default:
 		b, err = types.Encode(t, v)
 	}

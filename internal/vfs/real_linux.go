@@ -34,17 +34,6 @@ func (f *realFile) writeDurablyAt(b []byte, offset int64) (int, error) {
 	return 0, pathError("pwritev2", f.Name(), err)
 }
 
-var _ CachedReaderAt = (*realFile)(nil)
-
-// ReadCachedAt implements CachedReaderAt. It must not run concurrently with Close.
-func (f *realFile) ReadCachedAt(b []byte, offset int64) error {
-	n, err := unix.Preadv2(int(f.Fd()), [][]byte{b}, offset, unix.RWF_NOWAIT)
-	if err != nil || n != len(b) {
-		return ErrNotCached
-	}
-	return nil
-}
-
 var _ Prefetcher = (*realFile)(nil)
 
 // DisableReadahead implements Prefetcher.

@@ -2,7 +2,6 @@ package vfs
 
 import (
 	"errors"
-	"os"
 	"strconv"
 	"sync"
 	"unsafe"
@@ -30,7 +29,7 @@ var _ UncachedReaderAt = (*realFile)(nil)
 
 // ReadUncachedAt implements UncachedReaderAt. It must not run concurrently with Close.
 func (f *realFile) ReadUncachedAt(b []byte, offset int64) error {
-	if f.isCached(offset, len(b)) {
+	if f.IsCached(offset, len(b)) {
 		return ErrNotUncached
 	}
 	// O_DIRECT applies to the open file description, which other readers share, so reopen the file.
@@ -52,13 +51,6 @@ func (f *realFile) ReadUncachedAt(b []byte, offset int64) error {
 		b, offset = b[n:], offset+int64(n)
 	}
 	return nil
-}
-
-// isCached reports whether the whole range is in the page cache. Before Linux 6.5 it always returns false.
-func (f *realFile) isCached(offset int64, n int) bool {
-	var stat unix.Cachestat_t
-	err := unix.Cachestat(uint(f.Fd()), &unix.CachestatRange{Off: uint64(offset), Len: uint64(n)}, &stat, 0)
-	return err == nil && stat.Cache*uint64(os.Getpagesize()) >= uint64(n)
 }
 
 func (f *realFile) uncached() Appender {

@@ -53,7 +53,7 @@ func checkUncachedReads(t *testing.T, r *rand.Rand, name string, want []byte) {
 	for i := 0; i < 20 && len(want) > least; i++ {
 		from := r.IntN(len(want) - least)
 		got := make([]byte, len(want)-from-i%2*r.IntN(len(want)-from-least))
-		if file.isCached(int64(from), len(got)) { // the end of the file, or a file system in memory
+		if file.IsCached(int64(from), len(got)) { // the end of the file, or a file system in memory
 			continue
 		}
 		err := file.ReadUncachedAt(got, int64(from))

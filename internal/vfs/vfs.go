@@ -87,9 +87,12 @@ type durableWriter interface {
 	writeDurablyAt(b []byte, offset int64) (n int, err error)
 }
 
-// CachedReaderAt is a File that can be read without blocking. ReadCachedAt is like ReadAt, but fails if the data is not
-// in the page cache. Only a real File on Linux implements it.
+// CachedReaderAt is a File that can be read without device I/O. Only a real File on Linux implements it. Its methods
+// must not run concurrently with Close.
 type CachedReaderAt interface {
+	// IsCached reports whether a range of bytes is entirely in the page cache.
+	IsCached(offset int64, size int) bool
+	// ReadCachedAt is like ReadAt, but fails if the data is not in the page cache, and then starts no read.
 	ReadCachedAt(b []byte, offset int64) error
 }
 

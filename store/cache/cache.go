@@ -92,6 +92,16 @@ func (c *Cache) Get(k Key) (Handle, bool) {
 	return h, true
 }
 
+// Contains reports whether the block for k is cached. It does not count as a use of the block.
+func (c *Cache) Contains(k Key) bool {
+	s := &c.shards[c.shardOf(k)]
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	_, ok := s.entries[k]
+	return ok
+}
+
 // Reserve allocates a pinned block of size bytes that is not yet visible to Get. It always succeeds: if the cache has
 // no space, it returns heap memory that Insert will not cache.
 func (c *Cache) Reserve(k Key, size int) Handle {
@@ -129,6 +139,7 @@ func (c *Cache) Insert(k Key, h Handle) Handle {
 	slot.cached = true
 	slot.recent = true
 	s.entries[k] = h.slot
+	s.usedBytes += int64(slot.size)
 	s.inserts++
 	s.insertedBytes += uint64(slot.size)
 	return h
@@ -145,20 +156,15 @@ func (c *Cache) Drop(k Key, which func(block []byte) bool) {
 	}
 }
 
-// DropFile removes all blocks of a file. Pinned blocks are freed when they are released.
-func (c *Cache) DropFile(file uint64) { c.drop(func(k Key) bool { return k.File == file }) }
-
-// Clear removes all blocks. Pinned blocks are freed when they are released.
-func (c *Cache) Clear() { c.drop(func(Key) bool { return true }) }
-
-func (c *Cache) drop(which func(Key) bool) {
+// Clear removes all blocks. Pinned blocks are freed when they are released. It visits every entry under its shard's
+// lock, so it is only for an operator's command. The blocks of a deleted file need no removal: nothing reads them
+// again, so the CLOCK hand evicts them in its second round.
+func (c *Cache) Clear() {
 	for i := range c.shards {
 		s := &c.shards[i]
 		s.mu.Lock()
-		for k, slot := range s.entries {
-			if which(k) {
-				s.dropLocked(slot)
-			}
+		for _, slot := range s.entries {
+			s.dropLocked(slot)
 		}
 		s.mu.Unlock()
 	}
@@ -177,9 +183,7 @@ func (c *Cache) Stats() Stats {
 		st.InsertedBytes += s.insertedBytes
 		st.Entries += len(s.entries)
 		st.BytesMapped += int64(len(s.slabs)) * int64(c.slabSize)
-		for _, slot := range s.entries {
-			st.BytesUsed += int64(s.slots[slot].size)
-		}
+		st.BytesUsed += s.usedBytes
 		s.mu.Unlock()
 	}
 	return st

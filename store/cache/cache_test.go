@@ -69,7 +69,7 @@ func TestRandomOperations(t *testing.T) {
 					held = held[:len(held)-1]
 				}
 				if r.IntN(2000) == 0 {
-					c.DropFile(r.Uint64N(3))
+					c.Clear()
 				}
 			}
 			for i := range held {
@@ -186,7 +186,7 @@ func TestFreedBlocksArePoisoned(t *testing.T) {
 	k := Key{1, 1}
 	h := load(c, k)
 	stale := h.Bytes()
-	c.DropFile(1)
+	c.Clear()
 	check(t, &h, k)
 	h.Release()
 	if stale[0] != checked.PoisonByte {
@@ -204,5 +204,59 @@ func TestHitDoesNotAllocate(t *testing.T) {
 		h.Release()
 	}); n != 0 {
 		t.Fatalf("%v allocations", n)
+	}
+}
+
+// TestStatsVisitsNoEntry replaces the entries' slots, so that any visit would fail or give a wrong sum.
+func TestStatsVisitsNoEntry(t *testing.T) {
+	c := New(budget.New("cache", 4<<20))
+	for block := range uint64(1000) {
+		h := load(c, Key{1, block})
+		h.Release()
+	}
+
+	var want int64
+	for block := range uint64(1000) {
+		if k := (Key{1, block}); c.Contains(k) {
+			want += int64(sizeOf(k))
+		}
+	}
+	for i := range c.shards {
+		c.shards[i].slots = nil
+	}
+	if got := c.Stats(); got.BytesUsed != want || got.Evictions == 0 {
+		t.Errorf("got %+v, want %d bytes and some evictions", got, want)
+	}
+}
+
+// TestBlocksOfDeletedFilesAreEvicted fills the cache with frequently read blocks that are then never read again. The
+// blocks of the next file have the same or another size class.
+func TestBlocksOfDeletedFilesAreEvicted(t *testing.T) {
+	const cacheBytes = 8 << 20
+	for _, deletedBytes := range []int{2 << 10, 16 << 10, 64 << 10} {
+		c := New(budget.New("cache", cacheBytes))
+		readAll := func(file uint64, blockBytes, totalBytes int) (misses int) {
+			for block := range uint64(totalBytes / blockBytes) {
+				k := Key{file, block}
+				h, hit := c.Get(k)
+				if !hit {
+					h = c.Insert(k, c.Reserve(k, blockBytes))
+					misses++
+				}
+				h.Release()
+			}
+			return misses
+		}
+		for range 20 {
+			readAll(1, deletedBytes, cacheBytes)
+		}
+
+		const rounds = 12
+		for range rounds {
+			readAll(2, 16<<10, cacheBytes*3/4)
+		}
+		if misses := readAll(2, 16<<10, cacheBytes*3/4); misses > 0 {
+			t.Errorf("deleted blocks of %d bytes: %d misses after %d rounds", deletedBytes, misses, rounds)
+		}
 	}
 }

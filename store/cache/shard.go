@@ -26,6 +26,7 @@ type shard struct {
 	nextVictim int // the last slab considered for reassignment
 	use        [slabClasses]classUsage
 	views      map[int32]*view // by slot, for the blocks that have a Shortcut
+	usedBytes  int64           // the size of the blocks in entries
 
 	hits, misses, evictions uint64
 	inserts, insertedBytes  uint64
@@ -69,6 +70,7 @@ type hand struct {
 func (s *shard) init(c *Cache) {
 	s.cache = c
 	s.entries, s.views = make(map[Key]int32), make(map[int32]*view)
+	s.usedBytes = 0
 	s.slots = nil
 	s.unused = nil
 	s.slabs = nil
@@ -195,6 +197,7 @@ func (s *shard) evictLocked(class int) bool {
 func (s *shard) dropLocked(i int32) {
 	at := &s.slots[i]
 	delete(s.entries, at.key)
+	s.usedBytes -= int64(at.size)
 	at.cached = false
 	if at.linked {
 		s.unlinkLocked(i)

@@ -127,6 +127,9 @@ type Options struct {
 
 	// NoteSync, if set, is called by the syncer with the duration of each small sync for which a record was waiting.
 	NoteSync func(took time.Duration)
+	// SyncInterval, if set, returns the least time between the starts of two syncs, which leaves the disk to other
+	// work. It does not hold back a full group, or a call of Sync. It is called with the log's mutex held.
+	SyncInterval func() time.Duration
 
 	// Refusals counts the segments that were about to be recycled although a table needs them. It may be nil.
 	Refusals *assert.Refusals

@@ -57,8 +57,9 @@ type Log struct {
 	prepared  chan struct{} // closed when the preparer has returned
 
 	// The following fields are used only by the syncer goroutine.
-	active      *slot    // the file of the segment being written
-	begun       *segment // the segment being written, once it is fully initialized
+	active      *slot     // the file of the segment being written
+	begun       *segment  // the segment being written, once it is fully initialized
+	lastSync    time.Time // when the last write of a group began
 	catalogFile vfs.File
 	covered     map[TableID]Position // per table, the position of its latest durable marker
 

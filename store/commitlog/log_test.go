@@ -12,6 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"helenus/internal/elastic"
+
 	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 )
@@ -77,6 +79,46 @@ func TestWaitersAreBatched(t *testing.T) {
 			t.Fatalf("waiters per OnSynced call = %v, want [3 1 50]", calls)
 		}
 	})
+}
+
+// TestSyncsGiveWayToReads appends a record per millisecond for a second, beside reads of different durations.
+func TestSyncsGiveWayToReads(t *testing.T) {
+	for read, want := range map[time.Duration]uint64{
+		100 * time.Microsecond: 1000,
+		2 * time.Millisecond:   500,
+		50 * time.Millisecond:  333,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			scheduler := elastic.New(nil, 1, 1)
+			l := open(t, vfstest.NewMem(), commitlog.Options{SyncInterval: scheduler.SyncInterval})
+			countSyncs := func(noteReads bool) uint64 {
+				before := l.Stats().Syncs
+				for range 1000 {
+					if noteReads {
+						scheduler.NoteRead(read)
+					}
+					_, err := l.Append([]commitlog.TableID{table(1)}, newWaiter(), []byte("x"))
+					must(t, err)
+					time.Sleep(time.Millisecond)
+					synctest.Wait()
+
+					if waiting := l.Stats().Waiting; waiting > 3 {
+						t.Fatalf("the records of %d ms are waiting", waiting)
+					}
+				}
+				return l.Stats().Syncs - before
+			}
+
+			if got := countSyncs(true); got < want-2 || got > want+2 {
+				t.Errorf("%d syncs beside reads of %v, want %d", got, read, want)
+			}
+			time.Sleep(time.Second)
+			if got := countSyncs(false); got != 1000 {
+				t.Errorf("%d syncs on an idle disk, want one for each record", got)
+			}
+			must(t, l.Close())
+		})
+	}
 }
 
 func TestCallbackMayAppend(t *testing.T) {

@@ -52,10 +52,7 @@ func (l *Log) nextGroup() (g *group, wait time.Duration, stop bool) {
 		}
 	}
 	if f := l.filling; f != nil && f.wanted && len(l.queue) == 0 {
-		if delay := l.opts.delay(); delay > 0 && !f.urgent {
-			wait = delay - time.Since(f.first)
-		}
-		if wait <= 0 {
+		if wait = l.timeUntilDue(f); wait <= 0 {
 			l.sealLocked()
 		}
 	}
@@ -68,9 +65,25 @@ func (l *Log) nextGroup() (g *group, wait time.Duration, stop bool) {
 	return nil, wait, l.drained
 }
 
+// timeUntilDue returns how long the filling group still waits for more records.
+func (l *Log) timeUntilDue(g *group) (wait time.Duration) {
+	if g.urgent {
+		return 0
+	}
+
+	if delay := l.opts.delay(); delay > 0 {
+		wait = delay - time.Since(g.first)
+	}
+	if l.opts.SyncInterval != nil {
+		wait = max(wait, l.opts.SyncInterval()-time.Since(l.lastSync))
+	}
+	return wait
+}
+
 // write makes a group durable.
 func (l *Log) write(g *group) error {
 	started := time.Now()
+	l.lastSync = started
 	if l.begun != g.seg {
 		if err := l.openSegment(g.seg); err != nil {
 			return fmt.Errorf("commitlog: start segment %d: %w", g.seg.id, err)

@@ -25,7 +25,7 @@ func (t *Set) Narrow(choices Choices, from Source, k row.Key, filter *row.Filter
 	hash := sstable.HashKey(k.Bytes)
 	from.Options.Hash = &hash
 	files := slices.DeleteFunc(from.Files.At(nil, k), func(file *sstable.Table) bool {
-		return file.Extent().Misses(filter.Slices) || !file.MayHave(hash)
+		return file.ExtentFor(filter).Misses(filter.Slices) || !file.MayHave(hash)
 	})
 	// Finding candidates without entries would scan far ahead of the page, and past the limit on scanned rows.
 	choices = slices.DeleteFunc(slices.Clone(choices), func(c choice) bool { return !t.hasEntries(files, c.x) })

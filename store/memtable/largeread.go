@@ -55,6 +55,7 @@ func (r *largeReader) snapshot(a *arena, record []byte, t *schema.Table, prefix 
 	r.deletion = getDeletion(record[largeDeletion:])
 	r.rows = list{a, ref(i64(record, largeRows))}
 	r.marks = list{a, ref(i64(record, largeMarkers))}
+	r.static = nil
 	r.meter = f.Meter
 	r.piece = f.PieceBytes
 	r.slices = f.Slices

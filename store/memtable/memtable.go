@@ -202,6 +202,10 @@ func (rd *reader) open(s *shard, t *schema.Table, prefix uint64, r ref, f row.Fi
 	// deletion of one update with the sequence number of another.
 	static := rd.large.snapshot(&s.arena, record, t, prefix, f)
 	s.mu.RUnlock()
+
+	if f.SkipStatic {
+		return &rd.large, nil
+	}
 	return &rd.large, rd.large.readStatic(static)
 }
 

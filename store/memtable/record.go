@@ -173,7 +173,7 @@ func (s *smallReader) reset(record []byte, t *schema.Table, prefix uint64, f row
 		}
 		s.body = rest
 		// The static row is empty if all of its columns have been dropped.
-		if len(u.Row.Cells)+len(u.Row.Complex) > 0 {
+		if len(u.Row.Cells)+len(u.Row.Complex) > 0 && !f.SkipStatic {
 			s.static = u.Row
 		}
 	}

@@ -39,6 +39,9 @@ const (
 	boundInclusive = 0x04
 )
 
+// skipStaticCount stands for Filter.SkipStatic in place of the number of selected static columns.
+const skipStaticCount = 1 << 16
+
 // predicateElement is set in the operator byte of a predicate on a map element.
 const predicateElement = 0x80
 
@@ -61,7 +64,7 @@ func AppendCommand(dst []byte, c *Command) []byte {
 	}
 	set(commandKeys, c.Keys != nil)
 	set(commandReversed, c.Filter.Reversed)
-	set(commandStatics, c.Filter.Statics != nil)
+	set(commandStatics, c.Filter.Statics != nil || c.Filter.SkipStatic)
 	set(commandRegulars, c.Filter.Regulars != nil)
 	set(commandAfter, c.After != nil)
 	set(commandLimits, c.Limits != Limits{})
@@ -83,7 +86,11 @@ func AppendCommand(dst []byte, c *Command) []byte {
 		dst = appendEdge(dst, s.Start, s.StartValues, s.StartSize)
 		dst = appendEdge(dst, s.End, s.EndValues, s.EndSize)
 	}
-	dst = appendMask(dst, c.Table.Statics, c.Filter.Statics)
+	if c.Filter.SkipStatic {
+		dst = types.AppendUnsignedVInt(dst, skipStaticCount)
+	} else {
+		dst = appendMask(dst, c.Table.Statics, c.Filter.Statics)
+	}
 	dst = appendMask(dst, c.Table.Regulars, c.Filter.Regulars)
 	if c.After != nil {
 		dst = field.AppendBlock(field.AppendBlock(dst, c.After), c.AfterValues)
@@ -228,10 +235,15 @@ func (r *CommandReader) Read(b []byte, find func(schema.TableID) *schema.Table, 
 	r.readSlices(&c, t)
 	out.Filter.Reversed = flags&commandReversed != 0
 	if flags&commandStatics != 0 {
-		out.Filter.Statics = r.readMask(&c, t, t.Statics)
+		count := c.Uvint()
+		if count == skipStaticCount {
+			out.Filter.SkipStatic = true
+			count = 0
+		}
+		out.Filter.Statics = r.readMask(&c, t, t.Statics, count)
 	}
 	if flags&commandRegulars != 0 {
-		out.Filter.Regulars = r.readMask(&c, t, t.Regulars)
+		out.Filter.Regulars = r.readMask(&c, t, t.Regulars, c.Uvint())
 	}
 	if flags&commandAfter != 0 {
 		readAfter(&c, out)
@@ -362,13 +374,13 @@ func readAfter(c *field.Reader, out *Command) {
 }
 
 // readMask reads a list of column IDs as a mask. Columns that this node does not have are ignored.
-func (r *CommandReader) readMask(c *field.Reader, t *schema.Table, columns []*schema.Column) []bool {
+// readMask reads the IDs of n selected columns.
+func (r *CommandReader) readMask(c *field.Reader, t *schema.Table, columns []*schema.Column, n uint64) []bool {
 	from := len(r.masks)
 	for range columns {
 		r.masks = append(r.masks, false)
 	}
 	mask := r.masks[from:len(r.masks):len(r.masks)]
-	n := c.Uvint()
 	for i := uint64(0); i < n && c.OK(); i++ {
 		id := c.Uvint()
 		if id > math.MaxUint16 {

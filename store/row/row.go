@@ -238,6 +238,9 @@ type Filter struct {
 	// markers and deletions. View needs these to decide whether a row is live, and then drops them.
 	Statics  []bool
 	Regulars []bool
+	// SkipStatic makes memtables and SSTables leave out static rows, so that the read need not open an SSTable only for
+	// its static row. Statics must then select no column.
+	SkipStatic bool
 	// Elements, for the selected columns that it names, limits the selection to some elements. A Collector treats the
 	// others like those of an unselected column, but View does not drop them.
 	Elements []ElementRange

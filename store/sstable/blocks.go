@@ -7,6 +7,7 @@ import (
 	"hash/crc32"
 	"io"
 	"slices"
+	"time"
 
 	"helenus/internal/checked"
 	"helenus/internal/compress"
@@ -39,11 +40,16 @@ type blockFile struct {
 	raw          checked.Pool // *[]byte, for stored chunks
 	bookmarks    bookmarks    // only for Data
 
-	valueBytesMax int64       // see Limits.ValueBytes
-	onError       func(error) // called with each read error; may be nil
+	valueBytesMax int64                    // see Limits.ValueBytes
+	onError       func(error)              // called with each read error; may be nil
+	noteRead      func(took time.Duration) // see OpenOptions.NoteRead
 }
 
 func (f *blockFile) blockLen(i int64) int { return int(min(f.blockSize, f.size-i*f.blockSize)) }
+
+func (f *blockFile) blockKey(i int64) cache.Key {
+	return cache.Key{File: f.key.File, Block: f.key.Block + uint64(i)}
+}
 
 // storedBlock describes a block on disk.
 type storedBlock struct {
@@ -87,7 +93,7 @@ func (f *blockFile) get(i int64, o *ReadOptions) (cache.Handle, error) {
 	if f.resident != nil {
 		return cache.Uncached(f.resident[i*f.blockSize:][:f.blockLen(i)]), nil
 	}
-	k := cache.Key{File: f.key.File, Block: f.key.Block + uint64(i)}
+	k := f.blockKey(i)
 	if h, ok := f.cache.Get(k); ok {
 		return h, nil
 	}
@@ -98,6 +104,9 @@ func (f *blockFile) get(i int64, o *ReadOptions) (cache.Handle, error) {
 		*o.Pages--
 	}
 	h := f.cache.Reserve(k, f.blockLen(i))
+	if f.noteRead != nil && !o.NonBlocking {
+		defer func(began time.Time) { f.noteRead(time.Since(began)) }(time.Now())
+	}
 	if err := f.load(i, h.Bytes(), o.NonBlocking); err != nil {
 		h.Release()
 		return cache.Handle{}, err

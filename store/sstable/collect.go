@@ -22,7 +22,8 @@ type collector struct {
 	lastCellBucket int
 	first          bool
 	unbounded      bool // a partition deletion makes the clustering range unbounded
-	// beyondRange is set if a static row or an unclosed range tombstone applies outside the clustering range.
+	hasStatic      bool
+	// beyondRange is set if an unclosed range tombstone applies outside the clustering range.
 	beyondRange bool
 	rangeOpen   bool   // a range tombstone of the current partition has not been closed yet
 	minOrder    []byte // Order of the smallest and largest clusterings
@@ -97,7 +98,7 @@ func (c *collector) row(r *row.Row) {
 	c.rowCells(r, r.Cells)
 	c.meta.Rows++
 	if r.Static {
-		c.beyondRange = true
+		c.hasStatic = true
 		return
 	}
 	c.cover(&r.Clustering, -1)
@@ -155,7 +156,9 @@ func (c *collector) finish(t *schema.Table, l layout) *Meta {
 	m.sketch = c.keys.bytes()
 	m.MinClustering = c.covered(t, m.MinClustering, c.minSize)
 	m.MaxClustering = c.covered(t, m.MaxClustering, c.maxSize)
-	m.bounded = len(t.Clustering) > 0 && !c.unbounded && !c.beyondRange
+	if len(t.Clustering) > 0 && !c.unbounded && !c.beyondRange {
+		m.coverage = knownCoverage(c.hasStatic)
+	}
 	return m
 }
 
@@ -188,7 +191,7 @@ func (m *Meta) inherit(from *Meta) {
 	m.MinLocalTime, m.MaxLocalTime = from.MinLocalTime, from.MaxLocalTime
 	m.MinTTL, m.MaxTTL = from.MinTTL, from.MaxTTL
 	m.MinClustering, m.MaxClustering = from.MinClustering, from.MaxClustering
-	m.bounded = from.bounded
+	m.coverage = from.coverage
 	m.HasPartitionDeletions, m.legacyShards = from.HasPartitionDeletions, from.legacyShards
 	m.Level = from.Level
 	m.RepairedAt = from.RepairedAt

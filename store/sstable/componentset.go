@@ -30,8 +30,7 @@ type componentSet struct {
 
 func (cs *componentSet) path(c Component) string { return path(cs.o.Dir, cs.o.Descriptor, c) }
 
-// newCacheKey returns the cache key of the first of up to 2^48 blocks. All keys of an SSTable have the same File, so
-// that one pass over the cache removes them.
+// newCacheKey returns the cache key of the first of up to 2^48 blocks.
 func (cs *componentSet) newCacheKey() cache.Key {
 	cs.lastCacheKey.Block += 1 << 48
 	return cs.lastCacheKey
@@ -150,8 +149,9 @@ func (cs *componentSet) openFile(c Component) (*blockFile, error) {
 	}
 	f := cs.newFile(c, 0)
 	f.file = file
+	f.noteRead = cs.o.NoteRead
 	f.cachedReader, _ = file.(vfs.CachedReaderAt)
-	if p, ok := file.(vfs.Prefetcher); ok && c == Data {
+	if p, ok := file.(vfs.Prefetcher); ok {
 		p.DisableReadahead()
 		f.prefetcher = p
 	}
@@ -173,6 +173,7 @@ func (cs *componentSet) openFile(c Component) (*blockFile, error) {
 }
 
 func (cs *componentSet) countBytes() {
+	cs.bytes = 0
 	for _, c := range slices.Sorted(maps.Keys(cs.sums)) { // sorted to keep simulations deterministic
 		if info, err := cs.o.FS.Stat(cs.path(c)); err == nil {
 			cs.bytes += info.Size
@@ -320,7 +321,6 @@ func (cs *componentSet) statistics() ([]byte, error) {
 }
 
 func (cs *componentSet) close() (err error) {
-	cs.o.Cache.DropFile(cs.lastCacheKey.File)
 	for _, f := range cs.opened {
 		if open, ok := f.file.(io.Closer); ok {
 			err = errors.Join(err, open.Close())

@@ -242,7 +242,7 @@ func (e *Excerpt) begin(kind byte, body []byte) {
 // initPartial sets up a partial excerpt of the blocks that overlap the spans.
 func (e *Excerpt) initPartial(spans []span) error {
 	t, f := e.t, e.t.data
-	stats, err := t.files.statistics()
+	stats, err := t.currentStatistics()
 	if err != nil {
 		return err
 	}

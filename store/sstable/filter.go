@@ -172,8 +172,8 @@ func (f *bloomFilter) append(dst []byte) []byte {
 // filterFile is the Filter.db of an open SSTable.
 //
 // A key's bits are spread over the whole file. Reading them from disk would cost more than the index lookup that the
-// filter is meant to save, so a probe looks only at the blocks that are cached. A block is loaded after a lookup that
-// it might have saved.
+// filter is meant to save, so a probe looks only at the blocks that are in the block cache or the page cache. A block
+// is read from the disk after a lookup that it might have saved.
 type filterFile struct {
 	filterHashing
 	file   *blockFile
@@ -219,6 +219,20 @@ func (f *filterFile) probe(h KeyHash) (absent bool, missing int64) {
 		h.base += h.inc
 	}
 	return false, missing
+}
+
+// probePageCache continues a probe that has found a block missing. It loads such blocks as long as the page cache has
+// them. It may wait for the file to be opened.
+func (f *filterFile) probePageCache(h KeyHash, missing int64) (absent bool, stillMissing int64) {
+	for range f.hashes { // a small cache may evict one block for the next
+		if !f.file.isInPageCache(missing) || f.load(missing) != nil {
+			break
+		}
+		if absent, missing = f.probe(h); missing == noBlock {
+			break
+		}
+	}
+	return absent, missing
 }
 
 // load makes a block available to probe.

@@ -73,9 +73,14 @@ func TestGoldenTablesOfCassandra(t *testing.T) {
 			if tab.files.sums[Checksums].bytes != 0 || len(tab.files.sums) < 7 {
 				t.Fatalf("checksums of %v", tab.files.sums)
 			}
-			if tab.Extent().Known() {
-				t.Fatal("the clustering range that Cassandra has stored is trusted")
+			ours := w.options(d.Version)
+			ours.Descriptor.ID = "99"
+			written, err := Write(ours, tab.Scan(allRows(), ReadOptions{}))
+			w.must(err)
+			if got := w.open(d).meta.coverage; got != written.coverage {
+				t.Errorf("the coverage is %d, and %d if Helenus writes the same rows", got, written.coverage)
 			}
+
 			// The second open uses the Checksums.db that the first one created.
 			if err := w.open(d).Verify(true); err != nil {
 				t.Fatal(err)

@@ -58,7 +58,7 @@ func (t loader) decodableBytes(h *header) (n int64) {
 	}
 	t.view.Store(&schemaView{table: def, mapping: m})
 	_ = t.eachPartition(func(p *partition) error { // an error only ends the count
-		err := p.drain()
+		err := p.drain(nil)
 		n = p.w.pos + 1
 		return err
 	})

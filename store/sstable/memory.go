@@ -9,10 +9,7 @@ type Memory struct {
 func (t *Table) Memory() Memory {
 	var m Memory
 	if s := t.summary; s.file != nil {
-		m.Summary = int64(len(s.file.resident) + 16*len(s.pages))
-		if s.file.resident != nil {
-			m.Summary += 16 * int64(s.count)
-		}
+		m.Summary = int64(len(s.file.resident)) + s.heapBytes() + s.chunks.heapBytes()
 	}
 	if f := t.filter; f != nil {
 		m.Filter = int64(len(f.file.resident) + 8*len(f.blocks))

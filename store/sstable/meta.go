@@ -58,15 +58,14 @@ type Meta struct {
 	HasPartitionDeletions bool
 	FirstKey, LastKey     []byte
 
-	// bounded is set if Helenus has computed the range of clusterings, and nothing in the SSTable applies outside it:
-	// there is no partition deletion and no static row. See boundedMark.
-	bounded bool
+	coverage coverage
 
 	legacyShards bool
 	sketch       []byte
 	header       header
-	// labels holds the offsets of the Label fields within the STATS component, for Relabel to overwrite them.
-	labels struct{ level, pending, transient int }
+	// labels holds the offsets of the Label fields within the STATS component, for Relabel to overwrite them, and
+	// that of the mark for coverage.
+	labels struct{ level, pending, transient, coverage int }
 }
 
 // Partitions returns the number of partitions.
@@ -166,11 +165,6 @@ func appendPosition(dst []byte, p Position) []byte {
 
 func (d *decoder) position() Position { return Position{d.i64(), d.i32()} }
 
-// boundedMark records Meta.bounded in Statistics.db, so that it stays with every copy and excerpt of the SSTable. It
-// takes the place of the commit log's lower bound, which Cassandra has ignored since version mc added the intervals.
-// Cassandra's own segment IDs are times in milliseconds, and its tools replace the mark if they rewrite the file.
-var boundedMark = Position{Segment: 0x48656c656e757342} // "HelenusB"
-
 func (m *Meta) appendStats(dst []byte, l layout, clustering []*types.Type) []byte {
 	dst = m.PartitionSizes.append(dst)
 	dst = m.PartitionCells.append(dst)
@@ -195,10 +189,7 @@ func (m *Meta) appendStats(dst []byte, l layout, clustering []*types.Type) []byt
 	dst = m.appendCovered(dst, l, clustering)
 	dst = appendBool(dst, m.legacyShards)
 	dst = appendU64(appendU64(dst, uint64(m.Columns)), uint64(m.Rows))
-	if m.bounded {
-		lower = boundedMark
-	}
-	dst = appendPosition(dst, lower)
+	dst = appendPosition(dst, m.coverage.mark(lower))
 	dst = appendU32(dst, uint32(len(m.Intervals)))
 	for _, in := range m.Intervals {
 		dst = appendPosition(appendPosition(dst, in.Start), in.End)
@@ -371,7 +362,8 @@ func (m *Meta) decodeStats(b []byte, l layout) error {
 // decodeOrigin decodes the fields that say which commit log and which repair the data comes from.
 func (m *Meta) decodeOrigin(d *decoder, l layout) {
 	if !l.noLowerBound {
-		m.bounded = d.position() == boundedMark // otherwise the commit log's lower bound
+		m.labels.coverage = d.at
+		m.coverage = coverageOf(d.position())
 	}
 	if !l.noIntervals {
 		for range d.count(uint64(d.u32()), 24) {

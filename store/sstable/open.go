@@ -235,9 +235,17 @@ func (t loader) readLookup() error {
 			missing = append(missing, c)
 		}
 	}
+	t.rebuilt = missing
+
+	// Cassandra's summary has no chunk index.
+	isAdopted := t.foreign && !t.o.ReadOnly
+	if isAdopted && !slices.Contains(missing, Summary) && t.summary.chunks.count == 0 && t.data.size > t.data.blockSize {
+		missing = append(slices.Clip(missing), Summary)
+	}
 	if len(missing) == 0 {
 		return nil
 	}
+
 	if !t.foreign {
 		if _, err := t.files.readChecksums(); err != nil {
 			return err
@@ -252,8 +260,9 @@ func (t loader) readLookup() error {
 			return err
 		}
 		files = nil
+		t.files.countBytes()
 	}
-	t.rebuilt = missing
+
 	for _, c := range missing {
 		if _, err := t.openLookup(c, files[c]); err != nil {
 			return err
@@ -285,11 +294,11 @@ func (t loader) rebuildLookup(wanted []Component) (map[Component][]byte, error) 
 		chance := t.meta.FilterChance
 		keys.f = newFilter(min(t.meta.Partitions(), t.o.Limits.filterKeys(chance)), chance)
 	}
-	s := &summaryBuilder{}
+	s := &summaryBuilder{chunks: chunkIndexBuilder{chunkBytes: t.data.blockSize}}
 	n := int64(0)
 	interval := intervalOf(t.o.Table)
-	err := t.eachEntry(func(at int64, e *indexEntry, _ uint64) error {
-		s.sample(n, interval, t.o.Limits, e.key, at)
+	err := t.eachEntry(func(at int64, e *indexEntry, prefix uint64) error {
+		s.sample(n, interval, t.o.Limits, row.Key{Prefix: prefix, Bytes: e.key}, at, e.dataPos)
 		keys.add(e.key)
 		s.last = append(s.last[:0], e.key...)
 		n++

@@ -30,6 +30,23 @@ func (r reopenedFile) ReadAt(b []byte, offset int64) (int, error) {
 	return f.ReadAt(b, offset)
 }
 
+// isInPageCache reports whether a block of a paged component can be loaded without reading it from the device.
+func (f *blockFile) isInPageCache(block int64) bool {
+	r, ok := f.file.(reopenedFile)
+	if !ok {
+		return true // it is resident
+	}
+
+	file, err := r.fs.OpenRead(r.name)
+	if err != nil {
+		return false
+	}
+	defer file.Close()
+
+	cached, ok := file.(vfs.CachedReaderAt)
+	return ok && cached.IsCached(block*f.blockSize, f.blockLen(block))
+}
+
 // copyAt fills dst with the bytes at an offset, through the cache.
 func (f *blockFile) copyAt(dst []byte, offset int64, nonBlocking bool) error {
 	if offset < 0 || int64(len(dst)) > f.size-offset {

@@ -1,6 +1,7 @@
 package sstable
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"math/bits"
@@ -58,10 +59,18 @@ const segmentReadBytes = 32 << 10
 
 // segment returns the segment of the given summary entry, pinned in the cache. It builds the segment on a miss.
 func (t *Table) segment(at int, nonBlocking bool) (cache.Handle, error) {
-	k := cache.Key{File: t.segmentCacheID, Block: uint64(at)}
-	if h, ok := t.o.Keys.Get(k); ok {
+	if h, ok := t.o.Keys.Get(t.segmentKey(at)); ok {
 		return h, nil
 	}
+	return t.buildSegment(at, nonBlocking)
+}
+
+func (t *Table) segmentKey(at int) cache.Key {
+	return cache.Key{File: t.segmentCacheID, Block: uint64(at)}
+}
+
+// buildSegment is segment after a miss.
+func (t *Table) buildSegment(at int, nonBlocking bool) (cache.Handle, error) {
 	if nonBlocking {
 		return cache.Handle{}, ErrWouldBlock
 	}
@@ -73,6 +82,7 @@ func (t *Table) segment(at int, nonBlocking bool) (cache.Handle, error) {
 	if err := m.read(t, at); err != nil {
 		return cache.Handle{}, err
 	}
+	k := t.segmentKey(at)
 	h := t.o.Keys.Reserve(k, len(m.prefixes)*segmentEntrySize)
 	m.encode(h.Bytes())
 	return t.o.Keys.Insert(k, h), nil
@@ -235,14 +245,10 @@ func (m *segmentBuilder) encode(dst indexSegment) {
 	}
 }
 
-// lookUp searches one index segment for a token prefix. The argument at is the index of the segment's summary entry. If
-// exactly one entry has the prefix, it fills in e and returns found; the caller must still compare the key. If several
-// entries have it, lookUp returns many, and the caller must compare their keys in Index.db with walk.
-func (t *Table) lookUp(p *partition, at int, prefix uint64, e *indexEntry) (found, many bool, err error) {
-	h, err := t.segment(at, p.w.o.NonBlocking)
-	if err != nil {
-		return false, false, err
-	}
+// lookUp searches an index segment for a token prefix, and releases the segment. If exactly one entry has the prefix,
+// it fills in e and returns found; the caller must still compare the key. If several entries have it, lookUp returns
+// many, and the caller must compare their keys in Index.db with walk.
+func (t *Table) lookUp(p *partition, h cache.Handle, prefix uint64, e *indexEntry) (found, many bool, err error) {
 	defer h.Release()
 	all := indexSegment(h.Bytes())
 	i := all.find(prefix)
@@ -265,12 +271,26 @@ func (t *Table) lookUp(p *partition, at int, prefix uint64, e *indexEntry) (foun
 // exists, it opens the partition in p and returns true. The caller has chosen the segment with the summary, so the key
 // cannot be in any other.
 func (t *Table) find(p *partition, at int, want pointLookup) (bool, error) {
+	h, isCached := t.o.Keys.Get(t.segmentKey(at))
+	if !isCached {
+		found, err := t.findInChunk(p, at, want)
+		if !errors.Is(err, errUseIndex) {
+			return found, err
+		}
+		if h, err = t.buildSegment(at, p.w.o.NonBlocking); err != nil {
+			return false, err
+		}
+	}
+
 	var e indexEntry
-	found, many, err := t.lookUp(p, at, want.key.Prefix, &e)
+	found, many, err := t.lookUp(p, h, want.key.Prefix, &e)
 	if err != nil || (!found && !many) {
 		return false, err
 	}
-	if found {
+
+	// The entry of a partition with a promoted index has been read from Index.db, with its key. It must be compared
+	// here, because openAt may not read the one in Data.
+	if found && (e.size == 0 || bytes.Equal(e.key, want.key.Bytes)) {
 		e.key, p.guessed = want.key.Bytes, true
 		// The segment holds no keys, so openAt compares the key with the one in Data. A mismatch means that another key
 		// has the same token prefix or, more rarely, that the SSTable is corrupt. Searching Index.db tells which.

@@ -82,10 +82,7 @@ const scanKeepBytes = 2 << 20
 
 // openAt positions p at the partition of index entry e. If e has no key, the key is read from Data.
 func (p *partition) openAt(v *schemaView, e *indexEntry, prefix uint64, filter *row.Filter) error {
-	p.d.mapping = v.mapping
-	p.d.table = v.table
-	p.statics.mapping = v.mapping
-	p.statics.table = v.table
+	p.setView(v)
 	p.d.statics, p.d.regulars = filter.Statics, filter.Regulars
 	p.statics.statics, p.statics.regulars = filter.Statics, filter.Regulars
 	p.filter = filter
@@ -104,9 +101,15 @@ func (p *partition) openAt(v *schemaView, e *indexEntry, prefix uint64, filter *
 	if err := filter.Meter.Spend(1); err != nil {
 		return err
 	}
-	if err := p.readHeader(); err != nil {
+
+	readHeader := p.readHeader
+	if p.skipsFirstChunk() {
+		readHeader = p.readHeaderFromIndex
+	}
+	if err := readHeader(); err != nil {
 		return err
 	}
+
 	if filter.Reversed {
 		p.slice = len(filter.Slices) - 1
 		return p.index.parse(p.t.layout)
@@ -114,27 +117,82 @@ func (p *partition) openAt(v *schemaView, e *indexEntry, prefix uint64, filter *
 	return p.seekSlice()
 }
 
+func (p *partition) setView(v *schemaView) {
+	p.d.mapping = v.mapping
+	p.d.table = v.table
+	p.statics.mapping = v.mapping
+	p.statics.table = v.table
+}
+
+// skipsFirstChunk reports whether a read may seek past the start of its partition, and needs nothing from there that
+// the promoted index lacks. A sequential read always reads the start, so that it detects a difference between the two.
+func (p *partition) skipsFirstChunk() bool {
+	f := p.filter
+	if p.index.count == 0 || p.anyKey || p.w.o.Sequential || len(f.Slices) == 0 {
+		return false
+	}
+
+	needsStatic := len(p.statics.mapping.statics) > 0 && !f.SkipStatic
+	return !needsStatic && (f.Reversed || len(f.Slices[0].Start) > 0)
+}
+
+// readHeaderFromIndex is readHeader without reading Data.
+func (p *partition) readHeaderFromIndex() error {
+	if err := p.index.parse(p.t.layout); err != nil {
+		return err
+	}
+	if p.index.headerBytes >= uint64(p.w.f.size-p.start) {
+		return p.index.w.f.corrupt(p.index.entry.promoted, errPromoted)
+	}
+
+	p.deletion = p.index.deletion
+	p.hasStatic = false
+	p.w.seek(p.start + int64(p.index.headerBytes))
+	return nil
+}
+
 // readHeader reads key, deletion and static row.
 func (p *partition) readHeader() error {
-	w := &p.w
-	w.seek(p.start)
-	b, err := w.peek(2)
+	p.w.seek(p.start)
+	key, err := p.readKey()
 	if err != nil {
 		return err
 	}
-	n := 2 + int(b[0])<<8 + int(b[1])
-	if b, err = w.peek(n); err != nil {
-		return err
-	}
+
 	if p.anyKey {
-		p.key = append(p.key[:0], b[2:n]...)
-	} else if !bytes.Equal(b[2:n], p.key) {
+		p.key = append(p.key[:0], key...)
+	} else if !bytes.Equal(key, p.key) {
 		if p.guessed {
 			return errKey
 		}
+		p.w.seek(p.start)
 		return p.corrupt(errKey)
 	}
-	w.skip(n)
+
+	if err := p.readDeletion(); err != nil {
+		return err
+	}
+	return p.readStatic()
+}
+
+// readKey reads the key at the start of a partition. It is valid until the window moves on.
+func (p *partition) readKey() ([]byte, error) {
+	b, err := p.w.peek(2)
+	if err != nil {
+		return nil, err
+	}
+
+	n := 2 + int(b[0])<<8 + int(b[1])
+	if b, err = p.w.peek(n); err != nil {
+		return nil, err
+	}
+	p.w.skip(n)
+	return b[2:n], nil
+}
+
+// readDeletion reads the partition deletion, which follows the key.
+func (p *partition) readDeletion() (err error) {
+	w := &p.w
 	size := 0
 	for more := true; size == 0; {
 		if p.deletion, size, err = p.t.layout.deletion(w.buf); err != nil {
@@ -150,10 +208,17 @@ func (p *partition) readHeader() error {
 		}
 	}
 	w.skip(size)
+	return nil
+}
+
+// readStatic reads the static row, which follows the deletion if the SSTable has static columns.
+func (p *partition) readStatic() error {
 	p.hasStatic = false
 	if len(p.statics.mapping.statics) == 0 {
 		return nil
 	}
+
+	w := &p.w
 	var h head
 	if err := p.peekHead(&p.statics, &h, p.wholeBytesMax()); err != nil {
 		return err
@@ -161,6 +226,11 @@ func (p *partition) readHeader() error {
 	if !h.static {
 		return p.corrupt(errFlags)
 	}
+	if p.filter.SkipStatic {
+		w.seek(w.pos + int64(h.total))
+		return nil
+	}
+
 	if p.isLarge(&h) {
 		u, err := p.takeLarge(&p.largeStatic, &p.statics, &h)
 		p.hasStatic = u != nil

@@ -3,8 +3,8 @@ package sstable
 import "io"
 
 // Linux takes a read for sequential if the page before it is cached. In a partly cached file it therefore reads ahead
-// for many reads by key, which multiplies their I/O and evicts useful pages. So Data has the kernel's readahead off,
-// and each window prefetches once it has read several consecutive blocks.
+// for many reads by key, which multiplies their I/O and evicts useful pages. So Data and Index have the kernel's
+// readahead off, and each window prefetches once it has read several consecutive blocks.
 
 const (
 	runBlocksMin     = 4

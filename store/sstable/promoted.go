@@ -56,9 +56,13 @@ func readEntry(w *window, e *indexEntry, dataSize int64) error {
 // index can be large, so a search reads only the entries that it needs from Index.db. Cassandra calls an entry an
 // IndexInfo.
 type promotedIndex struct {
-	w       window // over Index
-	entry   indexEntry
-	count   int
+	w     window // over Index
+	entry indexEntry
+	count int
+	// These repeat the start of the partition in Data: the size of its key, deletion and static row, and the deletion.
+	headerBytes uint64
+	deletion    row.Deletion
+
 	infos   int64 // Index offset of the first IndexInfo
 	offsets int64 // Index offset of the offset table
 	order   []byte
@@ -99,10 +103,10 @@ func (x *promotedIndex) parse(l layout) error {
 		return err
 	}
 	c := byteCursor{b: b}
-	c.uvint()
+	x.headerBytes = c.uvint()
 	if !c.bad {
-		_, n, err := l.deletion(b[c.at:])
-		if err != nil || n == 0 {
+		var n int
+		if x.deletion, n, err = l.deletion(b[c.at:]); err != nil || n == 0 {
 			return x.w.f.corrupt(x.entry.promoted, errPromoted)
 		}
 		c.at += n

@@ -40,12 +40,12 @@ func TestNonBlockingReadsOnlyWhatIsCached(t *testing.T) {
 	} else {
 		p.Close()
 	}
-	// A partition may be only partly cached.
-	if err := tab.Unref(); err != nil {
-		t.Fatal(err)
-	}
-	if n := w.cache.Stats().Entries; n != 0 {
-		t.Fatalf("%d blocks of a closed table are kept", n)
+
+	// Finding the blocks of a closed SSTable would take a visit to every entry of the cache.
+	before := w.cache.Stats()
+	w.must(tab.Unref())
+	if after := w.cache.Stats(); after != before {
+		t.Errorf("closing the SSTable has changed the cache from %+v to %+v", before, after)
 	}
 }
 

@@ -148,7 +148,7 @@ func (r *Runs) Between(start, end row.Bound) [][]*Table {
 // Range returns one iterator for each run that overlaps the bounds. It skips the SSTables whose Extent misses the
 // filter's slices, and so may omit partitions that have nothing for the filter.
 func (r *Runs) Range(start, end row.Bound, filter *row.Filter, o ReadOptions) (out []row.Partitions) {
-	misses := func(e runEntry) bool { return e.t.Extent().Misses(filter.Slices) }
+	misses := func(e runEntry) bool { return e.t.ExtentFor(filter).Misses(filter.Slices) }
 	for _, run := range r.runs {
 		run = between(run, start, end)
 		if slices.ContainsFunc(run, misses) {

@@ -124,7 +124,7 @@ func (s *salvage) Next() (row.Partition, error) {
 func (s *salvage) verify(key []byte) error {
 	err := s.open(key)
 	if err == nil {
-		err = s.p.drain()
+		err = s.p.drain(nil)
 	}
 	if err == nil && s.last != nil && s.compare(s.last, s.p.key) >= 0 {
 		err = s.p.corrupt(fmt.Errorf("%w: %#x", errIndexOrder, s.p.key))

@@ -35,6 +35,8 @@ type tableRange struct {
 	handle  cache.Handle
 	builder *segmentBuilder // set for sequential reads, which bypass the cache
 	bytes   []byte
+
+	indexRun blockRun // see prefetchIndex
 }
 
 // Scan reads all partitions.
@@ -92,6 +94,7 @@ func (r *tableRange) nextSegment() (bool, error) {
 		return false, nil
 	}
 	if r.builder == nil {
+		r.prefetchIndex()
 		h, err := r.t.segment(r.at+1, r.p.w.o.NonBlocking)
 		if err != nil {
 			return false, err
@@ -118,6 +121,23 @@ func (r *tableRange) nextSegment() (bool, error) {
 	r.at++
 	r.i = 0
 	return true, nil
+}
+
+// prefetchIndex reads ahead in Index.db, once a scan has read several consecutive segments.
+func (r *tableRange) prefetchIndex() {
+	index := r.t.index
+	if index.prefetcher == nil || r.p.w.o.NonBlocking {
+		return
+	}
+
+	// A large segment consists mostly of promoted indexes, which the scan skips. An error is left to its read.
+	from, end, err := r.t.summary.segment(r.at+1, false)
+	if err != nil || end-from > segmentReadBytes {
+		return
+	}
+	for block := from / index.blockSize; block*index.blockSize < end; block++ {
+		index.prefetch(r.indexRun.visit(block, index.blockSize))
+	}
 }
 
 var errIndexOrder = errors.New("keys out of order")

@@ -8,6 +8,7 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
+	"helenus/store/row"
 )
 
 // fullSampling is Cassandra's sampling level for a summary that has not been downsampled.
@@ -36,18 +37,23 @@ type summaryBuilder struct {
 	first     []byte
 	last      []byte
 	doublings int // how often sample has doubled the interval
+	chunks    chunkIndexBuilder
 }
 
 // sample is called for each partition, with n counting from 0, and adds one partition per interval to the summary.
-// Whenever the summary would exceed the limit, it drops every second entry and doubles the interval.
-func (s *summaryBuilder) sample(n, interval int64, limits Limits, key []byte, offset int64) {
+// Whenever the summary would exceed the limit, it drops every second entry and doubles the interval. The chunk index
+// is then dropped too.
+func (s *summaryBuilder) sample(n, interval int64, limits Limits, key row.Key, indexOffset, dataOffset int64) {
 	if n == 0 {
-		s.first = bytes.Clone(key)
+		s.first = bytes.Clone(key.Bytes)
 	}
-	if n%(interval<<s.doublings) != 0 {
-		return
+	if n%(interval<<s.doublings) == 0 {
+		s.add(key.Bytes, indexOffset)
 	}
-	s.add(key, offset)
+	if s.doublings == 0 {
+		s.chunks.add(key.Prefix, dataOffset)
+	}
+
 	const firstAndLast = 2 * (4 + math.MaxUint16)
 	for s.encodedBytes()+firstAndLast > limits.writer() && len(s.offsets) > 1 {
 		half := summaryBuilder{first: s.first, doublings: s.doublings + 1}
@@ -60,7 +66,7 @@ func (s *summaryBuilder) sample(n, interval int64, limits Limits, key []byte, of
 
 // encodedBytes returns the size of Summary.db without the first and the last key.
 func (s *summaryBuilder) encodedBytes() int64 {
-	return int64(summaryHeadBytes + 12*len(s.offsets) + len(s.keys))
+	return int64(summaryHeadBytes + 12*len(s.offsets) + len(s.keys) + len(s.chunks.encoded()))
 }
 
 func (s *summaryBuilder) add(key []byte, offset int64) {
@@ -97,7 +103,8 @@ func (s *summaryBuilder) encode(t *schema.Table) []byte {
 		dst = append(dst, s.key(i)...)
 		dst = binary.LittleEndian.AppendUint64(dst, uint64(s.offsets[i]))
 	}
-	return appendBlock32(appendBlock32(dst, s.first), s.last)
+	dst = appendBlock32(appendBlock32(dst, s.first), s.last)
+	return append(dst, s.chunks.encoded()...)
 }
 
 // compareKeys orders partition keys: by the prefixes of their tokens, then by

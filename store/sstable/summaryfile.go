@@ -14,20 +14,45 @@ import (
 	"helenus/store/row"
 )
 
-// summary is the Summary.db of an open SSTable: a sample of Index.db that narrows a lookup down to one index segment.
-//
-// The cache holds it in pages of consecutive samples, not in its file format. A page consists of the samples' token
-// prefixes, their offsets in Index, and the offset at which its last segment ends; each takes 8 bytes. A lookup
-// compares token prefixes, and reads the sampled keys from the file only if two prefixes are equal.
+// summary is the Summary.db of an open SSTable: a sample of Index.db that narrows a lookup down to one index segment. A
+// lookup compares token prefixes, and reads the sampled keys from the file only if two prefixes are equal.
 type summary struct {
-	file        *blockFile
+	samples             // their offsets are in Index
+	chunks      samples // their offsets are in Data; there may be none. See chunkindex.go.
 	partitioner token.Partitioner
-	key         cache.Key // of page 0
-	count       int       // samples
-	tableBytes  int64     // the size of the samples and of their offsets in the file
+	tableBytes  int64 // the size of the samples and of their offsets in the file
 	indexBytes  int64
 	first, last []byte // keys of the SSTable
-	pages       []summaryPage
+}
+
+// samples is an ascending list of token prefixes, each with the offset at which a segment of some file begins.
+//
+// The cache holds it in pages of consecutive samples, not in its file format. A page consists of the samples' token
+// prefixes, their offsets, and the offset at which its last segment ends; each takes 8 bytes.
+type samples struct {
+	file   *blockFile
+	key    cache.Key // of page 0
+	count  int
+	pages  []summaryPage
+	decode func(page int, dst []byte) error // builds a page from the file
+}
+
+func (t loader) newSamples(file *blockFile, count int, decode func(page int, dst []byte) error) samples {
+	return samples{
+		file:   file,
+		key:    t.files.newCacheKey(),
+		count:  count,
+		pages:  make([]summaryPage, (count+pageSamples-1)/pageSamples),
+		decode: decode,
+	}
+}
+
+// heapBytes returns the memory that the samples use outside the block cache.
+func (s *samples) heapBytes() int64 {
+	if s.count > 0 && s.file.resident != nil {
+		return 16 * int64(len(s.pages)+s.count)
+	}
+	return 16 * int64(len(s.pages))
 }
 
 type summaryPage struct {
@@ -42,33 +67,44 @@ const (
 	pageSamples      = 2047 // just under 32 KiB
 )
 
-// openSummary reads the header of a summary, the keys at its end, and its first page.
+// openSummary reads the header of a summary, the keys after its samples, and its first page.
 func (t loader) openSummary(file *blockFile) (*summary, error) {
-	s := &summary{file: file, partitioner: t.o.Partitioner, key: t.files.newCacheKey(), indexBytes: t.index.size}
+	s := &summary{partitioner: t.o.Partitioner, indexBytes: t.index.size}
+
 	d := file.decoderAt(0, summaryHeadBytes)
 	// Skip the sampling interval. Lookups work with any interval, and with any sampling level.
 	d.u32()
-	s.count, s.tableBytes = int(d.u32()), d.i64()
-	keyBytes := file.size - summaryHeadBytes - s.tableBytes
-	if s.count < 1 || s.tableBytes < int64(s.count)*12 || keyBytes < 0 || keyBytes > 2*(4+math.MaxUint16) {
-		d.failf("invalid summary: %d entries in %d bytes", s.count, s.tableBytes)
+	count := int(d.u32())
+	s.tableBytes = d.i64()
+	if count < 1 || s.tableBytes < int64(count)*12 || s.tableBytes > file.size-summaryHeadBytes {
+		d.failf("invalid summary: %d entries in %d bytes", count, s.tableBytes)
 	}
 	if d.err != nil {
 		return nil, file.invalid(0, d.err)
 	}
-	d = file.decoderAt(file.size-keyBytes, keyBytes)
-	s.first, s.last = d.block32(), d.block32()
-	d.end()
-	if d.err != nil {
-		return nil, file.invalid(file.size-keyBytes, d.err)
+	s.samples = t.newSamples(file, count, s.decodePage)
+
+	at := summaryHeadBytes + s.tableBytes
+	for _, key := range []*[]byte{&s.first, &s.last} {
+		size := min(int64(file.decoderAt(at, 4).u32()), math.MaxUint16)
+		d = file.decoderAt(at, 4+size)
+		*key = d.block32()
+		if d.err != nil {
+			return nil, file.invalid(at, d.err)
+		}
+		at += 4 + size
 	}
-	s.pages = make([]summaryPage, (s.count+pageSamples-1)/pageSamples)
+
+	var err error
+	if s.chunks, err = t.openChunkIndex(file, at); err != nil {
+		return nil, err
+	}
 	return s, s.read(0, false, func(cache.Words) {})
 }
 
 // floor returns the last sample whose token prefix is at most prefix, and that sample's prefix. at is -1 if there is
 // none.
-func (s *summary) floor(prefix uint64, nonBlocking bool) (at int, found uint64, err error) {
+func (s *samples) floor(prefix uint64, nonBlocking bool) (at int, found uint64, err error) {
 	page := sort.Search(len(s.pages)-1, func(i int) bool {
 		fence := &s.pages[i+1].fence
 		if fence.Load() == 0 && err == nil {
@@ -88,7 +124,7 @@ func (s *summary) floor(prefix uint64, nonBlocking bool) (at int, found uint64, 
 }
 
 // before returns the last sample whose token prefix is less than prefix, or -1 if there is none.
-func (s *summary) before(prefix uint64, nonBlocking bool) (int, error) {
+func (s *samples) before(prefix uint64, nonBlocking bool) (int, error) {
 	if prefix == 0 {
 		return -1, nil
 	}
@@ -115,13 +151,13 @@ func (s *summary) find(k row.Key, nonBlocking bool) (int, error) {
 }
 
 // prefix returns the token prefix of a sample.
-func (s *summary) prefix(at int) (prefix uint64, err error) {
+func (s *samples) prefix(at int) (prefix uint64, err error) {
 	err = s.read(at/pageSamples, false, func(w cache.Words) { prefix = w.At(at % pageSamples) })
 	return prefix, err
 }
 
-// segment returns the offsets in Index.db between which the segment of a sample lies.
-func (s *summary) segment(at int, nonBlocking bool) (from, end int64, err error) {
+// segment returns the offsets between which the segment of a sample lies.
+func (s *samples) segment(at int, nonBlocking bool) (from, end int64, err error) {
 	err = s.read(at/pageSamples, nonBlocking, func(w cache.Words) {
 		i := len(w)/2 + at%pageSamples
 		from, end = int64(w.At(i)), int64(w.At(i+1))
@@ -130,7 +166,7 @@ func (s *summary) segment(at int, nonBlocking bool) (from, end int64, err error)
 }
 
 // read calls fn with a page. If the page is evicted during the call, fn sees arbitrary words and is called again.
-func (s *summary) read(page int, nonBlocking bool, fn func(cache.Words)) error {
+func (s *samples) read(page int, nonBlocking bool, fn func(cache.Words)) error {
 	p := &s.pages[page]
 	if p.cached.Read(fn) {
 		return nil
@@ -161,8 +197,8 @@ func (s *summary) read(page int, nonBlocking bool, fn func(cache.Words)) error {
 	return nil
 }
 
-// decode builds a page from the file, and checks that its samples and the next one are in order.
-func (s *summary) decode(page int, dst []byte) error {
+// decodePage builds a page from the file, and checks that its samples and the next one are in order.
+func (s *summary) decodePage(page int, dst []byte) error {
 	r := s.reader(ReadOptions{Sequential: true})
 	defer r.close()
 	first, n := page*pageSamples, len(dst)/16

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"sync/atomic"
+	"time"
 
 	"helenus/internal/assert"
 	"helenus/internal/checked"
@@ -42,6 +43,9 @@ type OpenOptions struct {
 	OnCorruption func(t *Table, isFirst bool)
 	// Closed, if set, is called after the last Unref has closed the files and before an obsolete SSTable is removed.
 	Closed func(t *Table, obsolete bool)
+	// NoteRead, if set, is called with the time that it took to load a block of Data or Index for a read that may wait
+	// for the disk. Sequential reads are not reported.
+	NoteRead func(took time.Duration)
 }
 
 // Table is an open SSTable. It is reference counted and starts with one reference, held by the caller of Open. The last
@@ -80,7 +84,8 @@ type Table struct {
 	largest        atomic.Pointer[largestPartitions]
 	summed         atomic.Pointer[totals] // nil until computed
 	falsePositives atomic.Uint64
-	labelMutex     lock.Mutex // serializes changes to level, repaired and pending; held during I/O
+	rescans        atomic.Int32 // see isRescannedOften
+	labelMutex     lock.Mutex   // serializes changes to level, repaired and pending; held during I/O
 	level          atomic.Int32
 	repaired       atomic.Int64
 	pending        atomic.Bool // see PendingRepair
@@ -177,9 +182,6 @@ func (t *Table) Unref() error {
 		return nil
 	}
 	err := errors.Join(t.files.close(), t.fs.closeHeld())
-	if t.unreadable == nil {
-		t.o.Keys.DropFile(t.segmentCacheID)
-	}
 	remove := t.obsolete.Load()
 	if t.o.Closed != nil {
 		t.o.Closed(t, remove != nil)
@@ -340,6 +342,9 @@ func (t *Table) Get(key row.Key, filter *row.Filter, o ReadOptions) (row.Partiti
 		hash = HashKey(key.Bytes)
 	}
 	absent, missing := t.filter.probe(hash)
+	if missing != noBlock && !o.NonBlocking {
+		absent, missing = t.filter.probePageCache(hash, missing)
+	}
 	if absent {
 		return nil, nil
 	}

@@ -62,7 +62,7 @@ func (t *Table) checkData() error {
 	for n := int64(0); ; n++ {
 		p, err := r.Next()
 		if p != nil {
-			err = p.(*partition).drain()
+			err = p.(*partition).drain(nil)
 		} else if want := t.meta.Partitions(); err == nil && n != want {
 			err = t.files.corrupt(Data, -1, fmt.Errorf("found %d partitions, expected %d", n, want))
 		}

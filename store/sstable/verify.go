@@ -20,25 +20,41 @@ var cassandraComponents = [...]Component{Data, Index, Filter, Summary, Statistic
 	partitionTrie, rowTrie}
 
 // checkForeign verifies an SSTable that has no Checksums.db, by checking Cassandra's own checksums and reading every
-// row.
-func (t *Table) checkForeign() error {
+// row. It returns what the rows have shown about the clustering range.
+func (t *Table) checkForeign() (coverage, error) {
 	if err := t.checkCRC(); err != nil {
-		return err
+		return coverageUnknown, err
 	}
-	if err := t.checkRows(); err != nil {
-		return err
+
+	found, err := t.checkRows()
+	if err != nil {
+		return coverageUnknown, err
 	}
-	return t.checkDigest() // last, because it cannot say where the corruption is
+	return found, t.checkDigest() // last, because it cannot say where the corruption is
 }
 
-// adopt verifies a foreign SSTable and writes Checksums.db, so that later calls of Open need not verify it again.
-func (t loader) adopt() error {
-	if err := t.checkForeign(); err != nil || t.o.ReadOnly {
+// adopt verifies a foreign SSTable, and records its coverage and its checksums, so that later calls of Open need not
+// read it again.
+func (t loader) adopt() (err error) {
+	stored := t.meta.coverage
+	if t.meta.coverage, err = t.checkForeign(); err != nil || t.o.ReadOnly {
 		return err
+	}
+
+	// Checksums.db comes last. After a crash before it, the SSTable is foreign again.
+	if t.meta.coverage != stored {
+		statistics, err := t.currentStatistics()
+		if err != nil {
+			return err
+		}
+		if err := t.replaceFiles(map[Component][]byte{Statistics: statistics}); err != nil {
+			return err
+		}
 	}
 	if err := t.writeChecksums(); err != nil {
 		return err
 	}
+
 	toc, err := t.files.readTOC()
 	if err != nil || len(toc) == 0 {
 		return err
@@ -50,7 +66,8 @@ func (t loader) adopt() error {
 // agrees with Index and Filter.
 func (t *Table) Verify(full bool) error {
 	if t.foreign && t.o.Unverified { // There are only Cassandra's checksums, so do what Open has skipped.
-		return t.checkForeign()
+		_, err := t.checkForeign()
+		return err
 	}
 	if err := t.VerifyMetadata(); err != nil {
 		return err
@@ -66,7 +83,8 @@ func (t *Table) Verify(full bool) error {
 	if err := t.checkCRC(); err != nil {
 		return err
 	}
-	return t.checkRows()
+	_, err := t.checkRows()
+	return err
 }
 
 // CheckValues returns an error if a row exceeds Limits.ValueBytes. Open reads the rows only of an SSTable without
@@ -75,7 +93,8 @@ func (t *Table) CheckValues() error {
 	if (t.foreign && !t.o.Unverified) || t.data.checkValue(0, t.data.size) == nil {
 		return nil
 	}
-	return t.checkRows()
+	_, err := t.checkRows()
+	return err
 }
 
 // VerifyMetadata checks every component except Data against its checksums. The SSTable must not be Unverified.
@@ -240,11 +259,33 @@ func (t loader) useCRC() (err error) {
 }
 
 // checkRows reads every row and verifies that Index lists exactly the partitions in Data, and that the summary and the
-// filter agree with Index.
-func (t *Table) checkRows() error {
+// filter agree with Index. It returns what the rows have shown about the clustering range.
+func (t *Table) checkRows() (coverage, error) {
 	if t.layout.trie {
-		return t.checkData()
+		return coverageUnknown, t.checkData()
 	}
+
+	view := t.view.Load()
+	rows, chunks := coverageChecker{stored: view.extent}, chunkIndexChecker{t: t}
+	err := t.checkPartitions(func(p *partition) error {
+		if err := p.drain(rows.visitItem); err != nil {
+			return err
+		}
+		rows.visitPartition(p)
+		return chunks.visit(p.prefix, p.start)
+	})
+	if err != nil {
+		return coverageUnknown, err
+	}
+
+	if err := chunks.finish(); err != nil {
+		return coverageUnknown, err
+	}
+	return rows.finish(view.table), t.checkFilter()
+}
+
+// checkPartitions compares Index with Data and the summary. It opens each partition, which drain must read to its end.
+func (t *Table) checkPartitions(drain func(p *partition) error) error {
 	p := t.newPartition()
 	o := ReadOptions{Sequential: true}
 	p.w.open(t.data, o)
@@ -275,7 +316,7 @@ func (t *Table) checkRows() error {
 		if err := p.openAt(t.view.Load(), e, prefix, allRows()); err != nil {
 			return err
 		}
-		if err := p.drain(); err != nil {
+		if err := drain(p); err != nil {
 			return err
 		}
 		// The next partition starts one byte later, because the end-of-partition flag has been peeked but not consumed.
@@ -292,15 +333,12 @@ func (t *Table) checkRows() error {
 	if want := t.meta.Partitions(); err == nil && n != want {
 		err = t.files.corrupt(Statistics, -1, fmt.Errorf("expected %d partitions, found %d", want, n))
 	}
-	if err != nil {
-		return err
-	}
-	return t.checkFilter()
+	return err
 }
 
 // drain reads to the end of the partition and verifies that the rows ascend. Cassandra 3 may repeat a position; see
-// tidyPartition.
-func (p *partition) drain() error {
+// tidyPartition. visit, if not nil, is called with the Order of each row and marker.
+func (p *partition) drain(visit func(order []byte)) error {
 	if err := drainPieces(p.StaticRow()); err != nil {
 		return err
 	}
@@ -318,6 +356,9 @@ func (p *partition) drain() error {
 			return p.corrupt(errors.New("rows out of order"))
 		}
 		last = append(last[:0], order...)
+		if visit != nil {
+			visit(order)
+		}
 	}
 }
 

@@ -1,6 +1,7 @@
 package sstable
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -132,6 +133,7 @@ func NewWriter(o WriterOptions) (*Writer, error) {
 		w.index.close()
 		return nil, err
 	}
+	w.summary.chunks.chunkBytes = cmp.Or(int64(w.data.info.ChunkBytes), checksumBlock(Data))
 	return w, nil
 }
 
@@ -285,7 +287,7 @@ func (w *Writer) encodeRow(r *row.Row, previous int64) (err error) {
 
 // writeEntry adds the partition to Index, and to the summary and filter.
 func (w *Writer) writeEntry(key row.Key, start int64, deletion row.Deletion) {
-	w.summary.sample(w.partitions, intervalOf(w.o.Table), w.o.Limits, key.Bytes, w.index.size)
+	w.summary.sample(w.partitions, intervalOf(w.o.Table), w.o.Limits, key, w.index.size, start)
 	w.filter.add(key.Bytes)
 	w.partitions++
 	w.entry = appendBlock16(w.entry[:0], key.Bytes)

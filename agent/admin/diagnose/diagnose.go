@@ -37,6 +37,7 @@ type Subsystems interface {
 	FlushErrors() []error       // see store.Store.FlushErrors
 	DiskFaults() map[string]int // see store.Store.DiskFaults
 	UnflushableTables() []error // see store.Store.UnflushableTables
+	FilterBytes() int64         // the size of the Bloom filters of all SSTables
 	LargestSSTable() (table string, bytes int64)
 	Certificates() []report.HostCertificate
 	AWS() *report.AWS                                  // nil unless the node runs the automation for EC2
@@ -131,6 +132,8 @@ func (a *Admin) host(ctx context.Context, _ report.Empty) (report.Host, error) {
 		AWS:           a.opts.Subsystems.AWS(),
 		UptimeSeconds: int64(a.opts.Now().Sub(a.started) / time.Second),
 	}
+	out.BlockCacheBytes = a.opts.Config.FileCacheBytes
+	out.FilterBytes = a.opts.Subsystems.FilterBytes()
 	out.DiskFaults = a.opts.Subsystems.DiskFaults()
 	for _, err := range a.opts.Subsystems.UnflushableTables() {
 		out.UnflushableTables = append(out.UnflushableTables, err.Error())

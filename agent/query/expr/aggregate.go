@@ -220,9 +220,7 @@ func wrapped(t *types.Type, n *big.Int) []byte {
 
 func encodeFloat(t *types.Type, f float64) []byte {
 	if t.Kind == types.Float {
-		b, _ := types.Encode(t, float32(f))
-		return b
+		return types.ComputedFloat(float32(f))
 	}
-	b, _ := types.Encode(t, f)
-	return b
+	return types.ComputedDouble(f)
 }

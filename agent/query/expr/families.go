@@ -179,7 +179,7 @@ func similarity(
 			if name == "similarity_cosine" && (isZero(a) || isZero(b)) {
 				return nil, helenus.Invalid("Function %s doesn't support all-zero vectors.", FunctionText(name))
 			}
-			return types.AppendFloat(nil, f(a, b)), nil
+			return types.ComputedFloat(f(a, b)), nil
 		}}, nil
 	}
 }

@@ -33,14 +33,16 @@ type Diagnosis struct {
 
 // Host describes the machine of a node, and what the node exposes on it.
 type Host struct {
-	System       *System           `json:"system"`       // null if the node cannot inspect its operating system
-	MemoryBytes  int64             `json:"memory_bytes"` // of the machine or container; 0 if unknown
-	MemoryLimit  int64             `json:"memory_limit_bytes"`
-	Volumes      []Volume          `json:"volumes"`
-	Data         DataSpace         `json:"data"`
-	Shortage     *Shortage         `json:"shortage,omitempty"` // set while the data volumes are full
-	Listeners    []Listener        `json:"listeners"`
-	Certificates []HostCertificate `json:"certificates"`
+	System          *System           `json:"system"`       // null if the node cannot inspect its operating system
+	MemoryBytes     int64             `json:"memory_bytes"` // of the machine or container; 0 if unknown
+	MemoryLimit     int64             `json:"memory_limit_bytes"`
+	FilterBytes     int64             `json:"filter_bytes"` // of the Bloom filters of all SSTables
+	BlockCacheBytes int64             `json:"block_cache_bytes"`
+	Volumes         []Volume          `json:"volumes"`
+	Data            DataSpace         `json:"data"`
+	Shortage        *Shortage         `json:"shortage,omitempty"` // set while the data volumes are full
+	Listeners       []Listener        `json:"listeners"`
+	Certificates    []HostCertificate `json:"certificates"`
 	// Blocked has the host IDs of members that count as up, but did not respond to a probe from this node.
 	Blocked []string `json:"blocked,omitempty"`
 	Mode    Mode     `json:"mode"`

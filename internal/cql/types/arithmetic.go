@@ -89,23 +89,44 @@ func calculateWhole(op byte, x, y int64) (int64, error) {
 // calculateFloat evaluates `x op y`. It also serves for float32 operands: for these operations, computing in float64
 // and then rounding gives the same result as computing in float32.
 func calculateFloat(op byte, x, y float64) float64 {
+	// The bits of a NaN decide its token if it is a partition key. They are those of Cassandra on amd64, where the
+	// first NaN among the operands is the result.
+	if math.IsNaN(x) {
+		return x
+	}
+	if math.IsNaN(y) {
+		return y
+	}
+
+	var result float64
 	switch op {
 	case '+':
-		return x + y
+		result = x + y
 	case '-':
-		return x - y
+		result = x - y
 	case '*':
-		return x * y
+		result = x * y
 	case '/':
-		return x / y
+		result = x / y
+	default:
+		result = math.Mod(x, y)
 	}
-	if rest := math.Mod(x, y); !math.IsNaN(rest) {
-		return rest
+
+	if math.IsNaN(result) {
+		return math.Float64frombits(invalidOperationNaN)
 	}
-	// Have the processor produce the NaN, as Java does. math.NaN has a different bit pattern, and would therefore have
-	// a different token if it were used as a partition key.
-	return (x - x) / (y - y) //nolint:staticcheck // the processor's NaN, as in Java: Go's has other bits, and so another token
+	return result
 }
+
+// invalidOperationNaN is the result of an operation such as 0/0 on amd64. On arm64 it lacks the sign bit.
+const invalidOperationNaN = 0xfff8 << 48
+
+// ComputedFloat encodes the result of a function. Processors differ in the bits of the NaN that they produce, and
+// those would decide the token of a key. So every NaN becomes that of the CQL constant.
+func ComputedFloat(v float32) []byte { return canonicalNaN(AppendFloat(nil, v)) }
+
+// ComputedDouble is like ComputedFloat.
+func ComputedDouble(v float64) []byte { return canonicalNaN(AppendDouble(nil, v)) }
 
 func calculateBig(op byte, x, y *big.Int) (*big.Int, error) {
 	n := new(big.Int)

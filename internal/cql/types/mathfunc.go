@@ -39,9 +39,9 @@ func (f Function) Apply(t *Type, v []byte) ([]byte, error) {
 		if f == Round {
 			return AppendFloat(nil, float32(Saturated(halfUp(n.f), math.MinInt32, math.MaxInt32))), nil
 		}
-		return AppendFloat(nil, float32(f.float(n.f))), nil
+		return ComputedFloat(float32(f.float(n.f))), nil
 	case Double:
-		return AppendDouble(nil, f.float(n.f)), nil
+		return ComputedDouble(f.float(n.f)), nil
 	case VarInt:
 		return f.big(n.big)
 	case Decimal:
