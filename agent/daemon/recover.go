@@ -145,16 +145,26 @@ func (p Program) recoverNode(ctx context.Context, args []string) error {
 	return asOwner(file, directories(&loaded.Config), func() error { return agent.Recover(ctx, loaded.Config, env, q) })
 }
 
-// configuredPaths returns the configuration's files, and whatever a setting would name if it were a path.
+// configuredPaths returns the configuration's files, and whatever a setting would name if it were a path. For a
+// symbolic link, it also returns the target.
 func configuredPaths(file string, loaded *config.Loaded) (paths []string) {
 	names := []string{filepath.Base(file), locationName, "cassandra-topology.properties", "feeds"}
 	for _, o := range loaded.Origins {
 		names = append(names, o.Value)
 	}
+	for _, tls := range []*config.TLS{&loaded.Config.ClientTLS.TLS, &loaded.Config.NodeTLS.TLS} {
+		names = append(names, tls.KeyFile, tls.TrustFile, tls.KeyPassword.File, tls.TrustPassword.File)
+	}
 
 	for _, name := range names {
-		if path, err := filepath.Abs(resolve(file, name)); err == nil && name != "" {
-			paths = append(paths, path, resolve(file, name))
+		path, err := filepath.Abs(resolve(file, name))
+		if err != nil || name == "" {
+			continue
+		}
+
+		paths = append(paths, path, resolve(file, name))
+		if target, err := filepath.EvalSymlinks(path); err == nil {
+			paths = append(paths, target)
 		}
 	}
 	return paths

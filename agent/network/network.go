@@ -152,9 +152,9 @@ func (n *Network) checkMistaken(expected helenus.HostID) error {
 		return nil
 	}
 	return fmt.Errorf("address %[1]s belongs to node %[2]s of a running cluster, and this "+
-		"node has founded an empty one. If it is that node and has lost its data, run `helenus-agent recover "+
-		"--rejoin`, name other members as seeds, and start it with replace_address_first_boot=%[2]s. Otherwise give it "+
-		"another address, or remove that node there (ctl removenode %[2]s)", s.Nodes[0].Broadcast, expected)
+		"node has founded an empty one. If it is that node, mount its disks, or name other members as seeds and run "+
+		"`helenus-agent recover`. Otherwise give it another address, or remove that node there (ctl removenode %[2]s)",
+		s.Nodes[0].Broadcast, expected)
 }
 
 // WithOutboundWire runs use with a wire that accepts no connections, for the steps of startup that need other members.

@@ -34,7 +34,13 @@ func metadataRecoverCmd(c *cli.Context) *cobra.Command {
 			return request, cli.Usagef("metadata recover discards changes that only the lost voters have; " +
 				"read ctl help metadata recover, then add --yes")
 		}
-		return request, cli.CheckMaxArgs(args, 0)
+		if err := cli.CheckMaxArgs(args, 0); err != nil {
+			return request, err
+		}
+
+		fmt.Fprintln(c.Err, "After a restore of all nodes, this waits up to a minute for each member that --lost does "+
+			"not name.")
+		return request, nil
 	}, withContext(c, printMetadata))
 	cmd.Long = `Schema and topology changes that this node has not received are lost. Run the command on
 exactly one node: the live node with the highest epoch, according to "ctl metadata status"

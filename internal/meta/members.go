@@ -167,7 +167,8 @@ func checkNode(s *State, n *Node) error {
 		}
 		if other.Broadcast == n.Broadcast && !mayMove {
 			return fmt.Errorf("meta: address %s belongs to node %s%s", n.Broadcast, other.HostID,
-				cmp.Or(joiningAdvice(other), "; to replace that node, set replace_address_first_boot"))
+				cmp.Or(joiningAdvice(other), "; if this is that node, run `helenus-agent recover`, and to replace "+
+					"it with another machine, set replace_address_first_boot"))
 		}
 		for _, t := range n.Tokens {
 			if claimsTokens && slices.Contains(other.Tokens, t) {

@@ -37,6 +37,9 @@ func CheckDataDir(disk vfs.FS, dir, metadata string) error {
 // ErrNoMetadata marks the error of CheckDataDir.
 var ErrNoMetadata = errors.New("no metadata of a Helenus node")
 
+// IsTableDir reports whether a name is that of a table's directory.
+func IsTableDir(name string) bool { return tableDir.MatchString(name) }
+
 // HasTables reports whether dir is the directory of a table, or of a keyspace that has one.
 func HasTables(disk vfs.FS, dir string) bool {
 	names, _ := disk.List(dir) // fails for plain files

@@ -55,8 +55,8 @@ func (r Replacement) find(s *meta.State) (*meta.Node, error) {
 	}
 	switch len(found) {
 	case 0:
-		return nil, fmt.Errorf("cluster: cannot replace %s, which is not a member of %s; members are %s", r,
-			s.ClusterName, strings.Join(all, ", "))
+		return nil, fmt.Errorf("cluster: cannot replace %s, which is not a member of %s; members are %s; if this "+
+			"node was rolled back, run `helenus-agent recover`", r, s.ClusterName, strings.Join(all, ", "))
 	case 1:
 		return found[0], nil
 	}

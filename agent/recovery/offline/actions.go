@@ -40,7 +40,7 @@ func (r *recovery) plan(f *findings, action Action) plan {
 		return r.planRejoin(f)
 	case f.isRemoved:
 		return refuse("this node is no longer a member; use --rejoin")
-	case f.isNew():
+	case f.isNew() || f.lostFirstDir != "":
 		return refuse("%s has no metadata of a member", r.cfg.DataDirectories[0])
 	}
 

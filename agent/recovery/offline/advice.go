@@ -163,6 +163,11 @@ func (r *recovery) choices(f *findings) (choices []choice) {
 			{ifAllRestored, Restored},
 			{"If only this volume was rolled back, and the current one is lost:", KeepData},
 		}
+	case f.hasNoData() && f.cluster() == nil:
+		return []choice{
+			{text: "This node has no tables. If it should have some, mount its disks. Then start the node."},
+			{"If they are permanently lost, or the node has founded a cluster by mistake:", Rejoin},
+		}
 	}
 
 	return []choice{
@@ -208,8 +213,9 @@ func (r *recovery) choicesForMetadata(f *findings) []choice {
 
 	metadata := r.Resources.MetadataDir()
 	return []choice{
-		{text: fmt.Sprintf("Start the other members, from which the node fetches the metadata. Or put the current "+
-			"%s and %[1]s_copy back, with all their files. Then start the node.", metadata)},
+		{text: fmt.Sprintf("Start the other members, from which the node fetches the metadata, and list some as its "+
+			"seeds. Or put the current %s and %[1]s_copy back, with all their files. Then start the node.",
+			metadata)},
 		{"If no member has the later changes:", KeepData},
 		{text: "If the node is alone and has no readable metadata, start a new node with other directories. Create the " +
 			"tables there, and load the old SSTables with ctl import. Unflushed rows are lost."},

@@ -44,12 +44,17 @@ func (w *walk) below(dir, root string) error {
 		return err
 	}
 
+	resolved, err := w.fs.Resolve(dir)
+	if err != nil {
+		return err
+	}
+
 	for _, name := range names {
-		isKept := name == "lost+found" || strings.HasPrefix(name, setAsidePrefix)
-		if name = vfs.Join(dir, name); isKept || slices.Contains(w.kept, name) {
+		isKept := slices.Contains(w.kept, vfs.Join(dir, name)) || slices.Contains(w.kept, vfs.Join(resolved.Path, name))
+		if isKept || name == "lost+found" || strings.HasPrefix(name, setAsidePrefix) {
 			continue
 		}
-		if err := w.entry(name, root); err != nil {
+		if err := w.entry(vfs.Join(dir, name), root); err != nil {
 			return err
 		}
 	}
@@ -103,23 +108,32 @@ func (r *recovery) measure() (bytes int64, err error) {
 	return bytes, err
 }
 
-// discard durably deletes the node's files, or sets them aside.
+// discard durably sets the node's files aside. If it must make space, it first deletes those that hold its data. Any
+// other file may be the operator's, and is never deleted.
 func (r *recovery) discard(state *rejoinState) error {
 	w := walk{fs: r.fs, kept: r.keptPaths(state.KeepsKey), dir: r.removeIfEmpty}
-	w.file = func(name, _ string, _ int64) error { return r.fs.Remove(name) }
+	if state.DeletesData {
+		w.file = func(name, _ string, _ int64) error {
+			if !r.holdsData(name) {
+				return nil
+			}
+			return r.fs.Remove(name)
+		}
+		if err := w.all(directories(r.cfg)); err != nil {
+			return err
+		}
+	}
 
 	var targets []string
-	if state.SetAside != "" {
-		w.file = func(name, root string, _ int64) error {
-			target := vfs.Join(vfs.Join(root, state.SetAside), strings.TrimPrefix(name, root))
-			if dir := path.Dir(target); !slices.Contains(targets, dir) {
-				targets = append(targets, dir)
-				if err := r.fs.MkdirAll(dir); err != nil {
-					return err
-				}
+	w.file = func(name, root string, _ int64) error {
+		target := vfs.Join(vfs.Join(root, state.SetAside), strings.TrimPrefix(name, root))
+		if dir := path.Dir(target); !slices.Contains(targets, dir) {
+			targets = append(targets, dir)
+			if err := r.fs.MkdirAll(dir); err != nil {
+				return err
 			}
-			return r.fs.Rename(name, target)
 		}
+		return r.fs.Rename(name, target)
 	}
 	if err := w.all(directories(r.cfg)); err != nil {
 		return err
@@ -131,6 +145,24 @@ func (r *recovery) discard(state *rejoinState) error {
 		}
 	}
 	return nil
+}
+
+// holdsData reports whether a file belongs to a table, the commit log or the hints, or only reserves space.
+func (r *recovery) holdsData(name string) bool {
+	for _, dir := range r.cfg.DataDirectories {
+		relative, isBelow := strings.CutPrefix(name, path.Clean(dir)+"/")
+		if parts := strings.Split(relative, "/"); isBelow && len(parts) > 2 && catalog.IsTableDir(parts[1]) {
+			return true
+		}
+	}
+
+	switch dir := path.Dir(name); {
+	case dir == path.Clean(r.cfg.CommitLogDirectory) && path.Ext(name) == ".log":
+		return true
+	case dir == path.Clean(r.cfg.HintsDir()) && path.Ext(name) == ".hints":
+		return true
+	}
+	return path.Base(name) == vfs.ReserveName
 }
 
 // removeIfEmpty makes the removal of a directory's files durable, and removes the directory unless it is still needed.

@@ -27,12 +27,12 @@ import (
 // findings is what an inspection has found out about a stopped node.
 type findings struct {
 	member *cluster.Member
-	// host is the member that the data belongs to, or zero if that is unknown. It differs from the host id of member if
-	// the node has lost its metadata.
+	// host is the member that the directories should belong to, or zero if that is unknown. It differs from the host id
+	// of member if the node has lost its metadata.
 	host helenus.HostID
 
 	rejoin *rejoinState // of an earlier Rejoin, or nil
-	// lostFirstDir is the first data directory if the node has data, but no metadata there. Otherwise it is "".
+	// lostFirstDir is the first data directory if it lacks the metadata of host. Otherwise it is "".
 	lostFirstDir     string
 	missing, foreign []*store.DirectoryError
 	commitLog        error // see store.CheckCommitLog
@@ -53,8 +53,11 @@ func (r *recovery) inspect(ctx context.Context) (f *findings, err error) {
 	if f.member, f.unauthenticated, err = cluster.Inspect(r.Resources, r.Setup); err != nil {
 		return nil, err
 	}
-	if f.rejoin, err = readRejoin(r.Resources); err != nil || f.rejoin != nil {
-		return f, err
+	if f.rejoin, err = readRejoin(r.Resources); err != nil {
+		return nil, err
+	}
+	if f.rejoin != nil && !(f.rejoin.IsEmptied && f.isNew()) {
+		return f, nil // its emptying or its join is in progress
 	}
 	if err := r.inspectDirectories(f); err != nil {
 		return nil, err
@@ -67,7 +70,7 @@ func (r *recovery) inspect(ctx context.Context) (f *findings, err error) {
 	}
 
 	ask := func(w *wire.Wire) error {
-		f.askPeers(ctx, w)
+		f.askPeers(ctx, w, r.cfg.DataDirectories[0])
 		return ctx.Err()
 	}
 	if err := f.member.Network.WithOutboundWire(ctx, f.member.Lineage, ask, running.StandingVerb()); err != nil {
@@ -164,13 +167,11 @@ const (
 	standingPause  = 2 * time.Second
 )
 
-func (f *findings) askPeers(ctx context.Context, w wire.Caller) {
+func (f *findings) askPeers(ctx context.Context, w wire.Caller, firstDir string) {
 	f.survey = f.member.Log.Survey(ctx, w)
 	s := f.cluster()
-	if s != nil && f.lostFirstDir != "" && f.host == (helenus.HostID{}) {
-		if n := meta.FindNode(s, f.member.Node.Broadcast.String()); n != nil {
-			f.host = n.HostID
-		}
+	if s != nil && s.Node(f.host) == nil {
+		f.identifyByAddress(firstDir)
 	}
 
 	f.isServed = f.survey.Responds(ctx, f.host)
@@ -178,7 +179,8 @@ func (f *findings) askPeers(ctx context.Context, w wire.Caller) {
 		return
 	}
 	isNewer := s.Epoch > f.member.Log.State().Epoch && f.diverged() == nil
-	f.isRemoved = isNewer && f.host != (helenus.HostID{}) && s.Node(f.host) == nil
+	wasMember := f.host != (helenus.HostID{}) && (!f.isNew() || f.lostFirstDir != "")
+	f.isRemoved = isNewer && wasMember && s.Node(f.host) == nil
 
 	// A copy of this node may serve where only the peers reach it.
 	deadline := time.Now().Add(convictionWait)
@@ -186,6 +188,20 @@ func (f *findings) askPeers(ctx context.Context, w wire.Caller) {
 		f.isServed = time.Now().After(deadline) || !pause.For(ctx, standingPause)
 	}
 	f.admission = f.survey.CheckRejoin(ctx, f.host)
+}
+
+// identifyByAddress is called if the directories are not those of a member. They may be empty mount points, or a
+// snapshot of a node that has since been replaced. If the cluster has a member at this address, its own directories are
+// missing, and no other node could join in its place.
+func (f *findings) identifyByAddress(firstDir string) {
+	n := meta.FindNode(f.cluster(), f.member.Node.Broadcast.String())
+	if n == nil || (f.rejoin != nil && f.rejoin.Replace == n.HostID.String()) {
+		return
+	}
+
+	f.host = n.HostID
+	f.lostFirstDir = firstDir
+	f.rejoin = nil // it is from a snapshot, and has been completed since
 }
 
 // askStandings asks all other members, and reports whether one takes this node for alive.
@@ -227,7 +243,9 @@ func (f *findings) checkReplicas() error {
 
 		fetches, uncovered := ring.FetchesToRefetch(s.Placement(ks.Name), f.host)
 		if len(uncovered) > 0 {
-			return fmt.Errorf("keyspace %s has too few replicas, so some of its writes may be only on this node", ks.Name)
+			return fmt.Errorf("keyspace %s has too few replicas, so some of its writes may be only on this node; to give "+
+				"them up, drop the keyspace or run `ctl assassinate %s` on another member, and then run this command again",
+				ks.Name, f.host)
 		}
 		for _, fetch := range fetches {
 			for _, group := range fetch.From {

@@ -172,7 +172,7 @@ func Lock(fsys vfs.FS, cfg *config.Config) (*LockedFS, error) {
 		lock, err := fsys.Lock(name)
 		if errors.Is(err, vfs.ErrLocked) {
 			err = fmt.Errorf("this node is running, because %s is locked; use `ctl recover` for a running node, or "+
-				"stop it first", name)
+				"stop it first, as well as any other helenus-agent recover", name)
 		}
 		if err != nil {
 			return nil, errors.Join(err, l.Close())

@@ -30,8 +30,10 @@ var rejoinEnvelope = vfs.Envelope{Kind: "rejoin", Version: 1, MaxBytes: 64 << 10
 type rejoinState struct {
 	Replace string   // the host id of the member to replace, or "" to join as a further node
 	Seeds   []string // members that were up
-	// SetAside is the name of the subdirectories that get the old files. If it is empty, they are deleted.
+	// SetAside is the name of the subdirectories that get the old files.
 	SetAside string
+	// DeletesData is set if tables, commit log and hints are deleted instead, for lack of space.
+	DeletesData bool
 	// KeepsKey is set if the node already has a new host id and key.
 	KeepsKey  bool
 	IsEmptied bool
@@ -93,9 +95,10 @@ const seedsMax = 5
 
 // planRejoin checks that the cluster would admit the replacement, and that no acknowledged write depends on this node.
 func (r *recovery) planRejoin(f *findings) plan {
-	state := &rejoinState{KeepsKey: f.isNew() && f.unauthenticated == nil && f.lostFirstDir != ""}
-	if r.fitsBeside(f) || f.mayHaveOnlyCopies() {
-		state.SetAside = setAsidePrefix + r.Resources.Now().UTC().Format("20060102T150405")
+	state := &rejoinState{
+		SetAside:    setAsidePrefix + r.Resources.Now().UTC().Format("20060102T150405"),
+		DeletesData: !r.fitsBeside(f) && !f.mayHaveOnlyCopies(),
+		KeepsKey:    f.isNew() && f.unauthenticated == nil && f.lostFirstDir != "",
 	}
 
 	s := f.cluster()
@@ -141,11 +144,13 @@ func (r *recovery) fitsBeside(f *findings) bool {
 		}
 	}
 
-	var total float64
-	for _, bytes := range free {
-		total += float64(bytes)
+	// Each volume gets a part of the data, and a start must write to all of them.
+	for _, freeBytes := range free {
+		if float64(freeBytes) < 1.5*float64(bytes)/float64(len(free)) {
+			return false
+		}
 	}
-	return total >= 1.5*float64(bytes)
+	return true
 }
 
 // mayHaveOnlyCopies reports whether the node has served ranges under a ring that the cluster's history lacks. The
@@ -164,15 +169,17 @@ func (f *findings) mayHaveOnlyCopies() bool {
 // planEmptying returns the plan of a Rejoin whose checks have passed, now or in an earlier run.
 func (r *recovery) planEmptying(state *rejoinState) plan {
 	dirs := strings.Join(directories(r.cfg), ", ")
-	effects := []string{"Delete this node's files in " + dirs + ", with their snapshots."}
-	if state.SetAside != "" {
-		effects[0] = "Move this node's files in " + dirs + " into subdirectories named " + setAsidePrefix + "TIME."
+	effects := []string{"Move this node's files in " + dirs + " into subdirectories named " + setAsidePrefix + "TIME."}
+	if state.DeletesData {
+		effects[0] = "Delete this node's tables, snapshots, commit log and hints in " + dirs + ". Move its other files " +
+			"into subdirectories named " + setAsidePrefix + "TIME."
 	}
+
 	if state.Replace == "" {
 		effects = append(effects, "Start again as a new node, without any of the old data.")
 	} else {
-		effects = append(effects, "Replace node "+state.Replace+" with data from the other replicas. The writes that "+
-			"only this node has, such as those at ONE, are lost.")
+		effects = append(effects, "Replace node "+state.Replace+" with data from the other replicas, under a new host "+
+			"id. The writes that only this node has, such as those at ONE, are lost.")
 	}
 
 	return plan{effects: effects, apply: func(context.Context) ([]string, error) {
@@ -218,11 +225,7 @@ func (r *recovery) stepsAfterRejoin(state *rejoinState) (next []string) {
 		next = append(next, startNode)
 	}
 
-	if state.SetAside != "" {
-		next = append(next, fmt.Sprintf("Once ctl status shows it as UN, you may remove the directories named %s. "+
-			"Until then, ctl load can restore their SSTables.", state.SetAside))
-	}
-	return next
+	return append(next, "Once ctl status shows it as UN, you may remove the directories named "+state.SetAside+".")
 }
 
 func (r *recovery) joinCommand(member, replace string) string {

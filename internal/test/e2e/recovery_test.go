@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"helenus"
 	"helenus/internal/cql/client"
@@ -80,6 +81,43 @@ func TestRecoveryUnderLoad(t *testing.T) {
 	victim.followAdvice("--keep-data")
 	victim.start()
 	heal()
+}
+
+// TestOnlySeedLosesItsDisks starts a node that is its own only seed with empty directories, so that it founds a second
+// cluster, and follows the messages from there.
+func TestOnlySeedLosesItsDisks(t *testing.T) {
+	testenv.NeedLong(t)
+	l := &lab{t: t, more: faultTimeouts}
+	l.begin(racks("dc1", 3)...)
+	seed, other := l.nodes[0], l.nodes[1]
+	c := other.session()
+	defer c.Close()
+	other.query(c, "CREATE KEYSPACE k WITH replication = {'class': 'NetworkTopologyStrategy', 'dc1': 3}")
+	other.query(c, "CREATE TABLE k.t (key int PRIMARY KEY, v int)")
+	l.awaitSchema()
+
+	seed.kill()
+	for _, dir := range []string{"data", "commitlog", "hints"} {
+		if err := os.RemoveAll(filepath.Join(seed.dir, dir)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	startFails := func() {
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+		defer cancel()
+		out, _ := exec.CommandContext(ctx, seed.binary, "--config", seed.config()).CombinedOutput()
+		if !strings.Contains(string(out), "helenus-agent recover") {
+			t.Fatalf("no remedy in:\n%s", out)
+		}
+	}
+	startFails()
+
+	seed.editConfig(seed.storage(), other.storage())
+	seed.followAdvice("--rejoin")
+	startFails()
+	seed.followAdvice("--rejoin --lost")
+	seed.start()
+	awaitLiveness(t, l.nodes, l.nodes, true)
 }
 
 // followAdvice runs helenus-agent recover, and then the command that it prints for an action.

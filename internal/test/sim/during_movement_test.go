@@ -255,7 +255,8 @@ func TestSeedThatLostItsData(t *testing.T) {
 		r.RunFor(30 * time.Second)
 		r.do("operator", func(*Actor) error {
 			if err := n.Stop(); err == nil ||
-				!strings.Contains(err.Error(), "replace_address_first_boot="+was.String()) ||
+				!strings.Contains(err.Error(), was.String()) ||
+				!strings.Contains(err.Error(), "helenus-agent recover") ||
 				!helenus.IsMisconfigured(err) {
 				return fmt.Errorf("the node should have exited with instructions for replacing it: %w", err)
 			}

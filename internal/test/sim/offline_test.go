@@ -333,6 +333,75 @@ func TestRejoinNamesItsObstacle(t *testing.T) {
 	})
 }
 
+// TestAdviceLeadsToMembership follows only what is printed, from directories that are not those of the member at the
+// node's address. They may be unmounted, so the operator must name them as lost.
+func TestAdviceLeadsToMembership(t *testing.T) {
+	for name, breakNode := range map[string]func(r *testCluster, n *Node){
+		"all directories are empty": func(r *testCluster, n *Node) {
+			r.stop(n)
+			r.restore(n, vfstest.NewMem())
+		},
+		"snapshot of a replaced node": func(r *testCluster, n *Node) {
+			snapshot := r.rollBackRows(n)
+			r.rejoin(n)
+			r.stop(n)
+			r.restore(n, snapshot)
+		},
+		"snapshot of an emptied node": func(r *testCluster, n *Node) {
+			r.rollBackRows(n)
+			out := r.followAdvice(n, offline.Rejoin)
+			snapshot := n.Disk().Kill()
+			r.startRejoined(n, out)
+			r.stop(n)
+			r.restore(n, snapshot)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inCluster(t, 1, Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
+				n := r.nodes[2]
+				r.insertKeys("ks.r", offlineRows)
+				breakNode(r, n)
+
+				var err error
+				r.do("operator", func(*Actor) error {
+					err = n.Start()
+					return nil
+				})
+				if err == nil { // it fails only when it tries to join
+					err = r.exits(n)
+				}
+				r.wantsRemedy(err)
+
+				r.wantsAdvice(r.diagnose(n), "is its disk mounted?")
+				r.wantsObstacle(n, "--rejoin", "--lost /data")
+				r.wantsObstacle(n, "--keep-data --lost /data", "no metadata of a member")
+				r.rejoin(n)
+				r.wantsOwnRows(n, "ks.r", offlineRows)
+			})
+		})
+	}
+}
+
+func TestLostOnlyReplicaCanBeGivenUp(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 4, Racks: 1}, func(r *testCluster) {
+		n := r.nodes[3]
+		r.define("CREATE KEYSPACE single WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}",
+			"CREATE TABLE single.t (k int PRIMARY KEY)")
+		r.insertKeys("ks.r", offlineRows)
+		id := n.HostID()
+		r.die(n)
+		r.removeFiles(n, "/data")
+
+		remedy := "assassinate " + id.String()
+		r.wantsObstacle(n, "--rejoin --lost /data", "ctl "+remedy)
+		r.forget(n)
+		r.mustCtl(r.nodes[0], remedy+" --yes")
+		r.nodes = append(r.nodes, n)
+		r.rejoin(n)
+		r.wantsKeys("ks.r", helenus.All, offlineRows)
+	})
+}
+
 // TestRejoinChecksAgainAfterItsQuestion loses a replica, and not the majority, while the operator thinks.
 func TestRejoinChecksAgainAfterItsQuestion(t *testing.T) {
 	inFiveNodes(t, func(r *testCluster, key string, nodes []*Node) {
@@ -360,6 +429,13 @@ func TestRejoinSetsDataAsideIfItFits(t *testing.T) {
 			r.rollBackRows(n)
 			r.set(n, "seed_provider", n.options.Address)
 
+			const foreign = "/data/notes/todo.txt"
+			n.Tamper()
+			if err := n.Disk().MkdirAll(path.Dir(foreign)); err != nil {
+				t.Fatal(err)
+			}
+			r.putFiles(n, map[string][]byte{foreign: []byte("the operator's")})
+
 			release := func() {}
 			if !fits {
 				release = n.limitFreeSpace(100 << 10)
@@ -370,6 +446,9 @@ func TestRejoinSetsDataAsideIfItFits(t *testing.T) {
 			isOldSSTable := regexp.MustCompile(`/set-aside\..*/ks/r-.*Data.db$`).MatchString
 			if hasOld := slices.ContainsFunc(slices.Collect(maps.Keys(r.contents(n))), isOldSSTable); hasOld != fits {
 				t.Errorf("the old data was kept: %v\n%s", hasOld, out)
+			}
+			if !slices.Contains(slices.Collect(maps.Values(r.contents(n))), "the operator's") {
+				t.Errorf("%s was deleted", foreign)
 			}
 			r.startRejoined(n, out)
 			r.wantsOwnRows(n, "ks.r", offlineRows)
