@@ -125,6 +125,7 @@ func understood(program string, args []string, whole bool) error {
 		for _, a := range args {
 			name, isFlag := strings.CutPrefix(a, "--")
 			files, _ := filepath.Glob("../agent/daemon/*.go")
+			files = append(files, "../agent/recovery/offline/offline.go") // names the actions of recover
 			if isFlag && !slices.ContainsFunc(files, func(f string) bool { return contains(f, `"`+name+`"`) == nil }) {
 				return fmt.Errorf("helenus-agent has no flag %s", a)
 			}

@@ -236,7 +236,8 @@ func TestStaticRowsAreSkippedInEverySource(t *testing.T) {
 		c, err := new(row.CommandReader).Read(row.AppendCommand(nil, c), find, murmur)
 		must(t, err)
 		response, _ := h.respond(c)
-		if digests[fmt.Sprint(response.Digest)] = true; len(digests) > 1 {
+		digests[fmt.Sprint(response.Digest)] = true
+		if len(digests) > 1 {
 			t.Fatalf("%s: another digest, of %x", place, response.Data)
 		}
 	}

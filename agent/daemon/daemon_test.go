@@ -283,8 +283,8 @@ func TestUsedDirectories(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for want, data := range map[string][]string{"": {"a", "b", "new"}, "/b is missing": {"a"},
-		"listed first": {"b", "a"}} {
+	for want, data := range map[string][]string{"": {"a", "b", "new"}, "/b had data of this node": {"a"},
+		"in the right order": {"b", "a"}} {
 		err := testProgram.Run(t.Context(), append(args(data...), "--check-host"))
 		if (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("%v: %v, want %q", data, err, want)
@@ -294,7 +294,7 @@ func TestUsedDirectories(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := testProgram.Run(t.Context(), args("a")); !helenus.IsMisconfigured(err) ||
-		!strings.Contains(err.Error(), "/b is missing") {
+		!strings.Contains(err.Error(), "/b had data of this node") {
 		t.Errorf("start: %v", err)
 	}
 }

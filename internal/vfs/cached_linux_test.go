@@ -5,7 +5,6 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-	"time"
 )
 
 func TestReadCachedAtStartsNoRead(t *testing.T) {
@@ -32,9 +31,8 @@ func TestReadCachedAtStartsNoRead(t *testing.T) {
 	if err := f.ReadCachedAt(b, at); !errors.Is(err, ErrNotCached) {
 		t.Fatalf("the read of evicted pages returned %v", err)
 	}
-	time.Sleep(20 * time.Millisecond) // lets a read complete, if one was started
 	if f.IsCached(at, 1) || f.isResident(at-1, 1) {
-		t.Fatal("the failed read has loaded its page")
+		t.Fatal("the failed read has started to load its page") // cachestat counts pages in flight too
 	}
 
 	// Both ways to ask the kernel must notice a range of which only the first page is cached.

@@ -186,7 +186,8 @@ func TestForeignSSTableGetsChunkIndex(t *testing.T) {
 	want[len(want)-1] ^= 1
 	w.must(vfs.WriteFile(w.fs, path(dir, d, Summary), want))
 	w.must(w.fs.Remove(path(dir, d, Checksums)))
-	if w.open(d); string(w.read(d, Summary)) == string(want) {
+	w.open(d)
+	if string(w.read(d, Summary)) == string(want) {
 		t.Error("a wrong chunk index was adopted")
 	}
 }

@@ -95,10 +95,11 @@ const seedsMax = 5
 
 // planRejoin checks that the cluster would admit the replacement, and that no acknowledged write depends on this node.
 func (r *recovery) planRejoin(f *findings) plan {
+	hasKey := r.cfg.Certificates == config.CertificatesManaged && f.unauthenticated == nil
 	state := &rejoinState{
 		SetAside:    setAsidePrefix + r.Resources.Now().UTC().Format("20060102T150405"),
 		DeletesData: !r.fitsBeside(f) && !f.mayHaveOnlyCopies(),
-		KeepsKey:    f.isNew() && f.unauthenticated == nil && f.lostFirstDir != "",
+		KeepsKey:    hasKey && f.isNew() && f.lostFirstDir != "",
 	}
 
 	s := f.cluster()

@@ -48,7 +48,7 @@ func TestUnusableDirectories(t *testing.T) {
 	if err := os.MkdirAll(cassandra, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	p.fails(data+" contains tables (system/local-7ad54392bcdd35a684174e047860b377)", "use an empty directory")
+	p.fails(data+" contains tables", "needs an empty one")
 	if _, err := os.Stat(cassandra); err != nil {
 		t.Error(err)
 	}

@@ -90,13 +90,14 @@ func TestOnlySeedLosesItsDisks(t *testing.T) {
 	l := &lab{t: t, more: faultTimeouts}
 	l.begin(racks("dc1", 3)...)
 	seed, other := l.nodes[0], l.nodes[1]
-	c := other.session()
+	c := seed.session()
 	defer c.Close()
-	other.query(c, "CREATE KEYSPACE k WITH replication = {'class': 'NetworkTopologyStrategy', 'dc1': 3}")
-	other.query(c, "CREATE TABLE k.t (key int PRIMARY KEY, v int)")
+	seed.query(c, "CREATE KEYSPACE k WITH replication = {'class': 'NetworkTopologyStrategy', 'dc1': 3}")
+	seed.query(c, "CREATE TABLE k.t (key int PRIMARY KEY, v int)")
 	l.awaitSchema()
 
 	seed.kill()
+	seed.editConfig(strings.Join(l.seeds, ","), seed.storage())
 	for _, dir := range []string{"data", "commitlog", "hints"} {
 		if err := os.RemoveAll(filepath.Join(seed.dir, dir)); err != nil {
 			t.Fatal(err)
@@ -112,7 +113,7 @@ func TestOnlySeedLosesItsDisks(t *testing.T) {
 	}
 	startFails()
 
-	seed.editConfig(seed.storage(), other.storage())
+	seed.editConfig(`"`+seed.storage(), `"`+other.storage())
 	seed.followAdvice("--rejoin")
 	startFails()
 	seed.followAdvice("--rejoin --lost")

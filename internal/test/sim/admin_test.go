@@ -67,7 +67,7 @@ func TestNodeWithoutGossipIsOutOfTouch(t *testing.T) {
 // TestAdminAPIBeforeJoining checks that no admin request panics on a node that has not found a cluster.
 func TestAdminAPIBeforeJoining(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 1}, func(r *testCluster) {
-		if !strings.Contains(r.nodes[0].Log(), "replace_address_first_boot") {
+		if !strings.Contains(r.nodes[0].Log(), "helenus-agent recover") {
 			r.Errorf("the founding node did not log how to replace a member that lost its data")
 		}
 		n, err := r.NewNode(Options{Name: "alone", Address: address(7), Seeds: []string{address(8)}})

@@ -359,6 +359,11 @@ func TestRestoreOfBackdatedWrite(t *testing.T) {
 			t.Helper()
 			r.wantRestored(report.RestoreRequest{Time: r.point()}, r.lines(allRows))
 		}
+
+		// A background compaction could purge the tombstones first, which causes no base backup.
+		for _, n := range r.nodes {
+			r.mustCtl(n, "disableautocompaction ks t")
+		}
 		r.must(r.nodes[0], helenus.All, "DELETE FROM ks.t USING TIMESTAMP 20 WHERE k IN (-1, -2)")
 		r.runJob(r.nodes[0], "/backup/now", "{}", "")
 		r.must(r.nodes[0], helenus.All, fmt.Sprintf(backdated, -1))

@@ -209,6 +209,7 @@ func TestBaseBackupReleasesUploadedSSTables(t *testing.T) {
 		inRestoring(t, Layout{Nodes: 3}, "", func(r restoring) {
 			n := r.nodes[0]
 			r.mustCtl(n, "disableautocompaction")
+			r.runJob(n, "/backup/now", "{}", "") // so that the bucket lacks only the following SSTables
 			for k := range count {
 				r.must(n, helenus.All, fmt.Sprintf("INSERT INTO ks.t (k, v) VALUES (%d, 0)", 100+k))
 				r.mustCtl(n, "flush ks t")

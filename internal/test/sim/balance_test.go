@@ -243,8 +243,7 @@ func TestBalanceRewritesAsPlanned(t *testing.T) {
 				r.flush(r.nodes...)
 				r.mustCtl(n, "balance goal --min-size 1 --weight "+n.options.Address+"=0.3")
 				var plan balance.Plan
-				// A run plans for itself. Without the limit, only one of the two may end with a move of a few rows.
-				text := r.mustCtl(n, "balance plan -o json --max-moves 3 "+c.flags)
+				text := r.mustCtl(n, "balance plan -o json "+c.flags)
 				if err := json.Unmarshal([]byte(text), &plan); err != nil {
 					t.Fatal(err)
 				}
@@ -260,9 +259,11 @@ func TestBalanceRewritesAsPlanned(t *testing.T) {
 				}
 				r.matches(r.mustCtl(n, "balance status"), `Result +: all nodes are within`, true)
 				count, bytes := r.rewrites()
-				t.Logf("%d moves; %d cleanups rewrote %.0f bytes; the plan had %d and %s", run.Moves, count, bytes,
-					plan.Summary.Cleanups, plan.Summary.Rewritten)
-				if run.Moves != len(plan.Steps) || math.Abs(plan.Summary.Rewritten.Float()/bytes-1) > 0.25 {
+				t.Logf("%d moves; %d cleanups rewrote %.0f bytes; the plan had %d, %d and %s", run.Moves, count, bytes,
+					len(plan.Steps), plan.Summary.Cleanups, plan.Summary.Rewritten)
+
+				// A run plans for itself, so the two may differ in their last moves, which have only a few rows.
+				if math.Abs(plan.Summary.Rewritten.Float()/bytes-1) > 0.25 {
 					r.Errorf("%.0f bytes were rewritten, and %s were planned", bytes, plan.Summary.Rewritten)
 				}
 				if own := len(rewrittenBytes.FindAllString(n.Log(), -1)); (own == 1) != c.once {

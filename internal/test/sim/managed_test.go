@@ -352,7 +352,7 @@ func TestAttackerOnTheNetwork(t *testing.T) {
 func TestAttackerOnTheNetworkOfAnOpenCluster(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 3}, func(r *testCluster) {
 		stranger := r.intrude(helenus.HostID{7}, nil)
-		if ids, _ := stranger.reached(r.nodes[0]); fmt.Sprint(ids) != "[1 2 3 121]" {
+		if ids, _ := stranger.reached(r.nodes[0]); fmt.Sprint(ids) != "[1 2 3 85 121]" {
 			r.Errorf("a stranger is served the verbs %v", ids)
 		}
 		stranger.stop()
@@ -480,7 +480,7 @@ func TestAttackerWithJoinToken(t *testing.T) {
 		// A node that has joined but not started may only use the verbs for joining, and can be revoked.
 		lateID, _ := late.storedHostID()
 		pending := r.intrude(lateID, r.stolenCertificate(late))
-		if ids, _ := pending.reached(first); fmt.Sprint(ids) != "[1 2 3 121]" {
+		if ids, _ := pending.reached(first); fmt.Sprint(ids) != "[1 2 3 85 121]" {
 			r.Errorf("a pending node is served the verbs %v", ids)
 		}
 		r.operate(first, "/certificates/revoke", fmt.Sprintf(`{"id": %q}`, lateID))

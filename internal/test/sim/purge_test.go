@@ -2,6 +2,7 @@ package sim
 
 import (
 	"context"
+	"encoding/binary"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -15,7 +16,6 @@ import (
 	"helenus/internal/cql/client"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
-	"helenus/internal/ring"
 	"helenus/internal/test/testenv"
 	"helenus/internal/token"
 )
@@ -159,21 +159,19 @@ func TestTimeWindowsExpireWhileNodeIsDown(t *testing.T) {
 			if got := r.tableAt(n, "ks", "early").SSTables; got > 0 {
 				r.Errorf("%s keeps %d SSTables of expired rows that were repaired", n.name, got)
 			}
-			sharesRanges := slices.ContainsFunc(n.State().Placement("ks").Ranges(), func(arc ring.RangeReplicas) bool {
-				return replicates(n.HostID(), arc) && replicates(downID, arc)
-			})
-			if got := r.tableAt(n, "ks", "late").SSTables; (got > 0) != sharesRanges {
-				r.Errorf("%s keeps %d SSTables from the outage; want any: %t", n.name, got, sharesRanges)
+
+			s, sharesRows := n.State(), false
+			for k := range uint32(120) {
+				at := s.Partitioner.Token(binary.BigEndian.AppendUint32(nil, k))
+				if placement := s.Placement("ks"); placement.Replicates(n.HostID(), at) && placement.Replicates(downID, at) {
+					sharesRows = true
+				}
+			}
+			if got := r.tableAt(n, "ks", "late").SSTables; (got > 0) != sharesRows {
+				r.Errorf("%s keeps %d SSTables from the outage; want any: %t", n.name, got, sharesRows)
 			}
 		}
 	})
-}
-
-func replicates(id helenus.HostID, arc ring.RangeReplicas) bool {
-	return slices.ContainsFunc(
-		arc.Replicas,
-		func(in *ring.Node) bool { return in.HostID == id },
-	)
 }
 
 // TestSingleNodePurges has a replication factor of 3 but only one node, to which a second one is added later.
