@@ -7,7 +7,8 @@
 // never changes; only its Label (level and repair state) can.
 //
 // A point read checks the bloom filter, finds a segment of Index.db through the in-memory summary, and reads the
-// partition from Data.db. In a large partition, the promoted index locates the wanted rows.
+// partition from Data.db. If that segment is in no cache, the chunk index finds a small partition without it. In a
+// large partition, the promoted index locates the wanted rows.
 //
 // Helenus adds one component, Checksums.db, which covers every block of the others and holds copies of the small ones
 // that Data.db depends on. An SSTable without it is called foreign. Open verifies a foreign SSTable in full and then
