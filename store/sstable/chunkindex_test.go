@@ -1,6 +1,7 @@
 package sstable
 
 import (
+	"bytes"
 	"fmt"
 	"math/rand/v2"
 	"strings"
@@ -269,6 +270,49 @@ func TestSliceOfLargePartitionSkipsItsFirstChunk(t *testing.T) {
 			if got := w.get(tab, other, filter, ReadOptions{}); got != "" {
 				t.Errorf("%+v: another key with the same token has %s", filter, got)
 			}
+		}
+	}
+}
+
+// TestForeignPromotedIndexIsCheckedAgainstRows flips each bit of an Index.db that has no checksum.
+func TestForeignPromotedIndexIsCheckedAgainstRows(t *testing.T) {
+	w := newWorld(t, "k int | c int | v text")
+	w.index = 100
+	var text strings.Builder
+	text.WriteString("partition 1 del=1/1")
+	for i := range 8 {
+		if i == 3 {
+			text.WriteString("\nrange >2 <6 del=2/2")
+		}
+		fmt.Fprintf(&text, "\nrow %d v=%040d@3", i, i)
+	}
+	rows := w.parse(text.String())
+	d := w.write(NB, rows)
+
+	slices := func() (all string) {
+		tab := w.open(d)
+		defer tab.Unref()
+		for _, u := range rows[0].Rows {
+			if u.Row == nil {
+				continue
+			}
+			for _, reversed := range []bool{false, true} {
+				filter := &row.Filter{Slices: []row.Slice{row.RowSlice(w.table, u.Row.Clustering)}, Reversed: reversed}
+				all += w.get(tab, rows[0].PartitionKey, filter, ReadOptions{})
+			}
+		}
+		return all
+	}
+	want, intact := slices(), w.read(d, Index)
+
+	for bit := range 8 * len(intact) {
+		damaged := bytes.Clone(intact)
+		damaged[bit/8] ^= 1 << (bit % 8)
+		w.must(vfs.WriteFile(w.fs, path(dir, d, Index), damaged))
+		w.must(w.fs.Remove(path(dir, d, Checksums)))
+
+		if got := slices(); got != want {
+			t.Fatalf("with bit %d of byte %d flipped: got\n%s\nwant\n%s", bit%8, bit/8, got, want)
 		}
 	}
 }

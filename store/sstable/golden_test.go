@@ -73,6 +73,10 @@ func TestGoldenTablesOfCassandra(t *testing.T) {
 			if tab.files.sums[Checksums].bytes != 0 || len(tab.files.sums) < 7 {
 				t.Fatalf("checksums of %v", tab.files.sums)
 			}
+			if len(tab.rebuilt) > 0 {
+				t.Errorf("%v were taken for corrupt", tab.rebuilt)
+			}
+
 			ours := w.options(d.Version)
 			ours.Descriptor.ID = "99"
 			written, err := Write(ours, tab.Scan(allRows(), ReadOptions{}))

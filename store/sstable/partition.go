@@ -125,7 +125,7 @@ func (p *partition) setView(v *schemaView) {
 }
 
 // skipsFirstChunk reports whether a read may seek past the start of its partition, and needs nothing from there that
-// the promoted index lacks. A sequential read always reads the start, so that it detects a difference between the two.
+// the promoted index lacks. A sequential read always reads the start, so that a check can compare the two.
 func (p *partition) skipsFirstChunk() bool {
 	f := p.filter
 	if p.index.count == 0 || p.anyKey || p.w.o.Sequential || len(f.Slices) == 0 {

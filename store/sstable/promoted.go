@@ -214,6 +214,20 @@ func (x *promotedIndex) info(p *partition, i int) (blockInfo, error) {
 	return out, nil
 }
 
+// firstClustering returns the Order of the first row or marker of block i. It is valid until the index is read again.
+func (x *promotedIndex) firstClustering(p *partition, i int) ([]byte, error) {
+	b, err := x.at(i)
+	if err != nil {
+		return nil, err
+	}
+
+	first, err := x.prefix(&byteCursor{b: b}, p)
+	if err != nil {
+		return nil, x.w.f.corrupt(x.w.pos, err)
+	}
+	return first, nil
+}
+
 // blockFor returns the last block whose first clustering is at or before bound, or 0 if there is none.
 func (x *promotedIndex) blockFor(p *partition, bound []byte) (int, error) {
 	if err := x.parse(p.t.layout); err != nil {
@@ -225,14 +239,9 @@ func (x *promotedIndex) blockFor(p *partition, bound []byte) (int, error) {
 		if failed != nil {
 			return true
 		}
-		b, err := x.at(i)
+		first, err := x.firstClustering(p, i)
 		if err != nil {
 			failed = err
-			return true
-		}
-		first, err := x.prefix(&byteCursor{b: b}, p)
-		if err != nil {
-			failed = x.w.f.corrupt(x.w.pos, err)
 			return true
 		}
 		isAfter := bytes.Compare(first, bound) > 0
@@ -258,4 +267,71 @@ func (x *promotedIndex) blockStart(p *partition, n int) (int64, row.Deletion, er
 	}
 	before, err := x.info(p, n-1)
 	return info.offset, before.open, err
+}
+
+// promotedChecker compares a promoted index with the rows of its partition. Reads take deletions and positions from
+// the index without seeing the rows, and Cassandra has no checksum for it.
+type promotedChecker struct {
+	p       *partition
+	blocks  int       // how many the index has
+	entered int       // how many the rows have reached
+	current blockInfo // before the first block, the partition's header
+}
+
+var errPromotedDiffers = errors.New("the promoted index does not match the rows")
+
+// start is called when the partition's header has been read from Data.
+func (c *promotedChecker) start() error {
+	p, x := c.p, &c.p.index
+	if x.count == 0 || p.t.layout.cassandra3 { // the files of Cassandra 3 are only scanned
+		return nil
+	}
+	if err := x.parse(p.t.layout); err != nil {
+		return err
+	}
+
+	c.blocks = x.count
+	c.current = blockInfo{width: c.offset(), open: row.Live()}
+	return c.require(x.deletion == p.deletion && x.headerBytes == uint64(c.offset()))
+}
+
+// visit is called before each row or marker is read.
+func (c *promotedChecker) visit(order []byte) error {
+	p, x := c.p, &c.p.index
+	if c.blocks == 0 || c.offset() < c.end() {
+		return nil
+	}
+	if err := c.require(c.offset() == c.end() && c.current.open == p.open && c.entered < c.blocks); err != nil {
+		return err
+	}
+
+	first, err := x.firstClustering(p, c.entered)
+	if err != nil {
+		return err
+	}
+	isFirst := bytes.Equal(first, order)
+
+	if c.current, err = x.info(p, c.entered); err != nil {
+		return err
+	}
+	c.entered++
+	return c.require(isFirst && c.current.offset == c.offset())
+}
+
+// finish is called at the end-of-partition flag, which the last block may include.
+func (c *promotedChecker) finish() error {
+	isAtEnd := c.end() == c.offset() || c.end() == c.offset()+1
+	return c.require(c.blocks == 0 || (c.entered == c.blocks && isAtEnd && c.current.open.IsLive()))
+}
+
+func (c *promotedChecker) offset() int64 { return c.p.w.pos - c.p.start }
+
+func (c *promotedChecker) end() int64 { return c.current.offset + c.current.width }
+
+func (c *promotedChecker) require(isMatch bool) error {
+	if isMatch {
+		return nil
+	}
+	x := &c.p.index
+	return x.w.f.corrupt(x.entry.promoted, errPromotedDiffers)
 }

@@ -336,22 +336,28 @@ func (t *Table) checkPartitions(drain func(p *partition) error) error {
 	return err
 }
 
-// drain reads to the end of the partition and verifies that the rows ascend. Cassandra 3 may repeat a position; see
-// tidyPartition. visit, if not nil, is called with the Order of each row and marker.
+// drain reads to the end of the partition. It verifies that the rows ascend, and that the promoted index describes
+// them. Cassandra 3 may repeat a position; see tidyPartition. visit, if not nil, is called with the Order of each row
+// and marker.
 func (p *partition) drain(visit func(order []byte)) error {
+	blocks := promotedChecker{p: p}
+	if err := blocks.start(); err != nil {
+		return err
+	}
 	if err := drainPieces(p.StaticRow()); err != nil {
 		return err
 	}
+
 	var last []byte
 	for first := true; ; first = false {
-		u, err := p.Next()
-		if err != nil || u == nil {
+		if err := p.peek(); err != nil {
 			return err
 		}
-		if err := drainPieces(u.Row); err != nil {
-			return err
+		if p.head.end {
+			break
 		}
-		order := orderOf(u)
+
+		order := p.head.clustering.Order
 		if c := bytes.Compare(order, last); !first && (c < 0 || (c == 0 && !p.t.layout.cassandra3)) {
 			return p.corrupt(errors.New("rows out of order"))
 		}
@@ -359,7 +365,28 @@ func (p *partition) drain(visit func(order []byte)) error {
 		if visit != nil {
 			visit(order)
 		}
+		if err := blocks.visit(order); err != nil {
+			return err
+		}
+
+		if err := p.drainItem(); err != nil {
+			return err
+		}
 	}
+
+	if !p.open.IsLive() {
+		return p.corrupt(errDeletion)
+	}
+	return blocks.finish()
+}
+
+// drainItem decodes the peeked row or marker.
+func (p *partition) drainItem() error {
+	u, err := p.take()
+	if err != nil || u == nil {
+		return err
+	}
+	return drainPieces(u.Row)
 }
 
 // drainPieces decodes the cells of a large row. r may be nil.
