@@ -139,7 +139,8 @@ func (a *Agent) tasks(ports network.Ports) []func(context.Context) error {
 	tasks := append(a.cluster.Tasks(ports),
 		func(ctx context.Context) error { return d.jobs.Run(ctx, controllers...) },
 		d.replica.Run, d.coord.Run, d.catalog.Run, d.tracer.Run,
-		m.stream.Run, m.health.WatchDisks, m.health.WatchReadiness, a.discardFutureRepairs, a.tick)
+		m.stream.Run, m.health.WatchDisks, m.health.WatchReadiness, m.health.WatchSpeed,
+		a.discardFutureRepairs, a.tick)
 	if d.dynamic != nil {
 		tasks = append(tasks, d.dynamic.Run)
 	}

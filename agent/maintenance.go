@@ -5,6 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"helenus/agent/lifecycle/slowness"
+
 	"helenus/agent/backup"
 	"helenus/agent/backup/chain"
 	"helenus/agent/backup/restore"
@@ -104,7 +106,15 @@ func newMaintenance(r *platform.Resources, c *cluster.Cluster, d *dataPath, serv
 		Coord:    d.coord,
 		Stream:   m.stream,
 		Mover:    m.mover,
-		Log:      r.Log,
+		Slowness: slowness.New(slowness.Options{
+			Self:   c.Node.HostID,
+			States: d.catalog,
+			Gossip: c.Gossip,
+			Wire:   c.Wire,
+			Store:  d.store,
+			Host:   r.Pressure,
+		}),
+		Log: r.Log,
 	})
 	r.Settings.Subscribe(func(*config.Config) { m.health.Advertise() }) // the disk usage thresholds may have changed
 	m.leases = lease.New(lease.Options{

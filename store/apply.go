@@ -42,9 +42,10 @@ type PendingWrite struct {
 	Err      error
 
 	store   *Store
-	skipped error // set if an update was left out; see SkipDropped
-	durable bool  // Plain is not set, or a table has alwaysDurable
-	shard   int   // the memtable shard of the first update; set only if the store has workers
+	began   time.Duration // from Store.now
+	skipped error         // set if an update was left out; see SkipDropped
+	durable bool          // Plain is not set, or a table has alwaysDurable
+	shard   int           // the memtable shard of the first update; set only if the store has workers
 	targets []writeTarget
 	ids     []commitlog.TableID
 }
@@ -68,6 +69,7 @@ func (w *PendingWrite) AppendDeadline() time.Time { return w.Deadline }
 // full, and at most until w.Deadline.
 func (s *Store) Apply(w *PendingWrite) {
 	w.store = s
+	w.began = s.now()
 	w.durable = !w.Plain
 	w.Err = nil
 	w.targets, w.ids = w.targets[:0], w.ids[:0]
@@ -275,7 +277,7 @@ func (w *PendingWrite) applyToMemtables() (err error) {
 	s := w.store
 	for i := range w.targets {
 		x := &w.targets[i]
-		if err := x.t.applyUpdate(x.memtable, x.update); err != nil {
+		if err := x.t.applyUpdate(x.memtable, x.update, w.began); err != nil {
 			// The record is in the log and will be replayed after a restart. Until then reads miss it, so the write
 			// must not be acknowledged.
 			return fmt.Errorf("store: apply to %s: %w", x.t.def.Load().QualifiedName(), err)

@@ -285,13 +285,6 @@ func (t *table) openOptions(dir string, d sstable.Descriptor, created time.Time)
 	}
 }
 
-// noteRead reports a read from a table's directory to the scheduler, if it competes with the commit log for a volume.
-func (s *Store) noteRead(dir string, took time.Duration) {
-	if s.isOnLogVolume(dir) {
-		s.opts.Scheduler.NoteRead(took)
-	}
-}
-
 // created returns a file's modification time, or the current time if the file system does not record it.
 func (o *Options) created(name string) time.Time {
 	if times, ok := o.FS.(interface {

@@ -66,7 +66,7 @@ func (s *Store) Load(update []byte) (err error) {
 		return errDropped(id)
 	}
 	defer g.writers.Done()
-	if err := t.applyUpdate(g, update); err != nil {
+	if err := t.applyUpdate(g, update, t.store.now()); err != nil {
 		return fmt.Errorf("%w: %w", ErrInvalidUpdate, err)
 	}
 	return nil

@@ -1,7 +1,11 @@
 package store
 
 import (
+	"time"
+
 	"sync/atomic"
+
+	"helenus/internal/metrics"
 
 	"helenus/internal/cql/schema"
 	"helenus/store/commitlog"
@@ -21,6 +25,28 @@ type Stats struct {
 	// RebuiltSSTables and Refetches count the healings of each Remedy.
 	RebuiltSSTables, Refetches atomic.Uint64
 	ScannedBytes               atomic.Uint64 // see VerifyDue
+
+	// SyncMicros has the syncs of the commit log for which a write has waited, and DeviceReadMicros the blocks that
+	// reads by clients have loaded from a device.
+	SyncMicros, DeviceReadMicros metrics.Histogram
+}
+
+// smallSyncBytes is the size up to which the duration of a sync shows how busy the disk is with other work.
+const smallSyncBytes = 256 << 10
+
+func (s *Store) noteSync(took time.Duration, bytes int) {
+	s.stats.SyncMicros.Record(took.Microseconds())
+	if bytes <= smallSyncBytes {
+		s.opts.Scheduler.NoteSync(took)
+	}
+}
+
+// noteRead records a device read from a table's directory, which may compete with the commit log for its volume.
+func (s *Store) noteRead(dir string, took time.Duration) {
+	s.stats.DeviceReadMicros.Record(took.Microseconds())
+	if s.isOnLogVolume(dir) {
+		s.opts.Scheduler.NoteRead(took)
+	}
 }
 
 // Stats returns the live counters.

@@ -326,7 +326,7 @@ func (s *Store) openAll() error {
 	s.tables.Load().warnOfOrphanDirs(&s.opts)
 	lo := s.opts.CommitLog
 	lo.Refusals = s.opts.Refusals
-	lo.NoteSync = s.opts.Scheduler.NoteSync
+	lo.NoteSync = s.noteSync
 	lo.SyncInterval = s.opts.Scheduler.SyncInterval
 	lo.OnCorruption = s.onLogCorruption
 	lo.OnSynced, lo.Witness = s.appliers.synced, s.opts.DataDir+"/"+logWitnessName

@@ -78,7 +78,7 @@ type table struct {
 	enabledDespite atomic.Pointer[map[string]string]
 
 	rowCacheID atomic.Uint64 // identifies the table in the keys of the row cache
-	updates    checked.Pool  // *timedUpdate
+	updates    checked.Pool  // *row.Update
 
 	waitsForSpace bool // a background compaction is postponed for lack of disk space
 
@@ -148,7 +148,7 @@ func newTable(s *Store, def *schema.Table) *table {
 	t := &table{store: s, id: def.ID, dirs: s.opts.tableDirs(def), directory: s.tableDirectories.of(def),
 		alwaysDurable: def.Keyspace == systemKeyspace || def.View != nil}
 	t.manifest.t = t
-	t.updates.New = func() any { return new(timedUpdate) }
+	t.updates.New = func() any { return new(row.Update) }
 	t.transactionIDs.init(t, 0)
 	t.compactionIDs.init(t, 1)
 	t.def.Store(def)
@@ -293,25 +293,12 @@ func (t *table) pinMemtable() *tableMemtable {
 	return g
 }
 
-// timedUpdate is a reusable decoder of updates. It carries its own sampledTimer, so that concurrent writes need not
-// share one.
-type timedUpdate struct {
-	row.Update
-	timer sampledTimer
-}
+// applyUpdate decodes an update by the table's current definition and merges it into a memtable. began is the Store.now
+// at which the write has arrived, so that its latency includes the wait for the commit log.
+func (t *table) applyUpdate(g *tableMemtable, update []byte, began time.Duration) error {
+	u := t.updates.Get().(*row.Update)
+	defer t.updates.Put(u)
 
-// applyUpdate decodes an update by the table's current definition and merges it into a
-// memtable.
-func (t *table) applyUpdate(g *tableMemtable, update []byte) error {
-	pooled := t.updates.Get().(*timedUpdate)
-	defer t.updates.Put(pooled)
-	u := &pooled.Update
-	timer := &pooled.timer
-	began := time.Duration(0)
-	timed := timer.shouldTime()
-	if timed {
-		began = t.store.now()
-	}
 	if err := u.Reset(update, t.def.Load().WithDropped(), t.store.opts.Partitioner); err != nil {
 		return err
 	}
@@ -328,10 +315,8 @@ func (t *table) applyUpdate(g *tableMemtable, update []byte) error {
 	if err == nil {
 		err = t.indexes.Add(&g.entries, u)
 	}
-	if timed {
-		timer.took = int64(t.store.now() - began)
-	}
-	t.counters.Writes.Record(timer.took)
+
+	t.counters.Writes.Record(int64(t.store.now() - began))
 	t.store.LoadMeter.noteRequest(t, u.Key().Bytes)
 	if p := t.store.profile.Load(); p != nil {
 		p.wrote(t.id, u.Key(), len(update))

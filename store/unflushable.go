@@ -224,7 +224,7 @@ func (w *logRewriter) TakeDiff() error {
 			return err
 		}
 		for _, update := range updates {
-			if err := w.t.applyUpdate(w.to, update); err != nil {
+			if err := w.t.applyUpdate(w.to, update, w.t.store.now()); err != nil {
 				return err
 			}
 		}

@@ -171,6 +171,7 @@ func (p Program) environment(file string, loaded *config.Loaded, log *slog.Logge
 		Build:        p.Version,
 		PID:          os.Getpid(),
 		MemoryBytes:  host.MemoryBytes,
+		Pressure:     httpapi.MeasurePressure,
 		Host:         func(address netip.Addr) history.Host { return httpapi.MeasureHost(dirs, address) },
 		OpenFilesMax: openFilesMax(),
 		System:       diagnose.NewLinux(),

@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"time"
 
+	"helenus/agent/lifecycle/slowness"
+
 	"helenus/agent/admin/diagnose"
 	"helenus/agent/admin/history"
 	"helenus/agent/cluster/ec2"
@@ -74,6 +76,8 @@ type Env struct {
 	// Host measures the machine and the process, for the console. It gets the node's address. nil means that nothing
 	// is known about them.
 	Host func(address netip.Addr) history.Host
+	// Pressure measures what the machine withholds from the node. It may be nil.
+	Pressure func() slowness.HostCounters
 	// OpenFilesMax is the process's limit on file descriptors, or 0 if unknown.
 	OpenFilesMax int
 	// System inspects the operating system for ctl doctor. nil skips the checks that need it.

@@ -203,6 +203,10 @@ func printStatus(c *cli.Context, w io.Writer, ring report.Ring) {
 			if m.Notice != "" {
 				fmt.Fprintf(w, "Notice for %s: %s\n", c.Endpoint(m.Address, m.Port), m.Notice)
 			}
+			for _, slow := range m.Slow {
+				fmt.Fprintf(w, "Notice for %s: its %s is slow: %s; see ctl doctor\n", c.Endpoint(m.Address, m.Port),
+					slow.Resource, slow.Evidence)
+			}
 			if skew := m.ClockSkew(); skew != "" {
 				fmt.Fprintf(w, "Clock skew at %s: %s; check its time synchronization\n", c.Endpoint(m.Address, m.Port),
 					skew)

@@ -133,6 +133,7 @@ func subcommand(c *cli.Context, a action) (*cobra.Command, *rolling) {
 	f.BoolVar(&r.wholeRacks, "whole-racks", false, "Take all selected nodes of a rack at once")
 	f.BoolVar(&r.skipCheck, "skip-check", false, "Do not check the installed binary and configuration of each node")
 	f.BoolVar(&r.startOver, "start-over", false, "Also take the nodes that an interrupted run has finished")
+	f.BoolVar(&r.yes, "yes", false, "Do not ask, even if a quorum will depend on a slow node")
 	return cmd, r
 }
 

@@ -25,6 +25,7 @@ type leaser struct {
 
 	printing sync.Mutex
 	warning  sync.Once
+	lastSlow string // the last warning about a slow node; guarded by printing
 }
 
 // pollInterval is longer than cli.PollInterval, because each check asks all members.
@@ -137,7 +138,19 @@ func (l *leaser) check(ctx context.Context, members []report.Member) error {
 	if verdict.Warning != "" {
 		l.warning.Do(func() { fmt.Fprintf(l.c.Err, "Warning: %s\n", verdict.Warning) })
 	}
+	l.warnOfSlowNode(verdict.Slow)
 	return err
+}
+
+// warnOfSlowNode prints a report.MaintenanceVerdict.Slow, unless it is empty or has just been printed.
+func (l *leaser) warnOfSlowNode(text string) {
+	l.printing.Lock()
+	defer l.printing.Unlock()
+
+	if text != "" && text != l.lastSlow {
+		l.lastSlow = text
+		fmt.Fprintf(l.c.Err, "Warning: %s\n", text)
+	}
 }
 
 // begin takes the leases of members; see report.LeaseRequest for restarts. Callers poll with check, because each

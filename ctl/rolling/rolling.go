@@ -30,7 +30,7 @@ type rolling struct {
 	build string // from --to
 	delay time.Duration
 
-	wholeRacks, skipCheck, startOver bool
+	wholeRacks, skipCheck, startOver, yes bool
 
 	journal  *journal
 	total    int             // the selected nodes
@@ -64,6 +64,9 @@ func (r *rolling) run(ctx context.Context) error {
 	if r.dryRun {
 		return r.preview(ctx, groups)
 	}
+	if err := r.confirmSlowNodes(ctx, groups); err != nil {
+		return err
+	}
 	if err := r.takeAll(ctx, groups); err != nil {
 		return err
 	}
@@ -78,6 +81,31 @@ func (r *rolling) run(ctx context.Context) error {
 		return nil // its leases remain, so a repeated command must have the same owner
 	}
 	return r.journal.remove()
+}
+
+// confirmSlowNodes asks the operator, if there is one, before a run that would make a quorum depend on a slow node. It
+// checks all groups now, because nobody may be watching when their turn comes.
+func (r *rolling) confirmSlowNodes(ctx context.Context, groups [][]report.Member) error {
+	if r.yes || r.force || !r.c.IsAttended() {
+		return nil
+	}
+	ring, err := operation.Status.Ask(ctx, r.node, report.KeyspaceRequest{})
+	if err != nil || !slices.ContainsFunc(ring.Members, func(m report.Member) bool { return len(m.Slow) > 0 }) {
+		return err
+	}
+
+	for _, group := range groups {
+		verdict, err := operation.CheckMaintenance.Ask(ctx, r.node, r.request(group))
+		if err != nil {
+			return err
+		}
+		if verdict.Slow != "" {
+			r.warnOfSlowNode(verdict.Slow)
+			fmt.Fprint(r.c.Err, "Go on? [y/N] ")
+			return r.c.Confirm(ctx, "no node was stopped")
+		}
+	}
+	return nil
 }
 
 // plan checks the nodes that remain to be done, and returns them in groups that stop together, in order.

@@ -31,6 +31,7 @@ type racks struct {
 	installed string     // the build that is installed on all nodes; if set, systemd runs them
 	level     meta.Level // that of the cluster; 0 means the current one
 	noLeader  bool
+	slow      string // the node on which all quorums depend
 
 	mu       sync.Mutex // guards all fields during an operation
 	restarts map[string]int64
@@ -95,7 +96,11 @@ func (r *racks) serveCluster(s *operation.Spec, request any) (any, error) {
 	case operation.Status.Spec:
 		var out report.Ring
 		for id, rack := range rackOf {
-			out.Members = append(out.Members, report.Member{Address: "fd00::" + id, HostID: id, Rack: rack})
+			m := report.Member{Address: "fd00::" + id, HostID: id, Rack: rack}
+			if id == r.slow {
+				m.Slow = []report.Slowness{{Resource: report.SlowCPU}}
+			}
+			out.Members = append(out.Members, m)
 		}
 		return out, nil
 	case operation.Metadata.Spec:
@@ -141,6 +146,8 @@ func (r *racks) verdict(q report.MaintenanceRequest) report.MaintenanceVerdict {
 	case r.hints > 0:
 		r.hints--
 		return report.MaintenanceVerdict{Obstacle: "a has hints", Outlook: report.OutlookWait}
+	case r.slow != "" && !slices.Contains(q.Members, r.slow):
+		return report.MaintenanceVerdict{Slow: r.slow + " is slow"}
 	}
 	return report.MaintenanceVerdict{}
 }
@@ -149,6 +156,7 @@ func (r *racks) verdict(q report.MaintenanceRequest) report.MaintenanceVerdict {
 type step struct {
 	line   string // an underscore is a space within an argument
 	before func(*racks)
+	types  string // if not empty, the input is a terminal
 	code   int
 	did    string // the leases taken and the drains, in order
 	// restarted has a letter for each restart so far, and leased one for each node that is leased afterwards.
@@ -168,7 +176,11 @@ func (r *racks) play(t *testing.T, home string, s step) {
 	var out bytes.Buffer
 	env := cli.Env{Args: args, Out: &out, Err: &out, Dial: func(string) operation.Node { return r },
 		Getenv: func(name string) string { return map[string]string{"XDG_STATE_HOME": home}[name] }}
+	if s.types != "" {
+		env.Terminal, env.In = true, strings.NewReader(s.types+"\n")
+	}
 	code := cli.Run(t.Context(), env, Module())
+
 	var restarted string
 	for _, id := range slices.Sorted(maps.Keys(r.restarts)) {
 		restarted += strings.Repeat(id, int(r.restarts[id]))
@@ -196,6 +208,14 @@ func TestRolling(t *testing.T) {
 				prints: "a has hints"},
 			{line: "rolling restart --rack r1 --timeout 5m", before: func(r *racks) { r.hints = 1e6 }, code: 1,
 				restarted: "b", prints: "waited 5m0s for the lease"},
+		},
+		"slow node": {
+			{line: "rolling restart --all", before: func(r *racks) { r.slow = "b" }, types: "n", code: 1,
+				prints: "Warning: b is slow\nGo on? [y/N]"},
+			{line: "rolling restart --rack r2", types: "n", did: "lease b", restarted: "b"},
+			{line: "rolling restart --all", types: "y", did: all, restarted: "abbcd"},
+			{line: "rolling restart --all --yes", types: "n", did: all, restarted: "aabbbccdd", prints: "b is slow"},
+			{line: "rolling restart --rack r1", did: "lease a", restarted: "aaabbbccdd", prints: "b is slow"},
 		},
 		"invalid configuration": {
 			{line: "rolling restart --all", before: func(r *racks) { r.broken = "d" }, code: 1,

@@ -293,6 +293,7 @@ func nodeColumns() []nodeColumn {
 	return []nodeColumn{
 		{"NODE", 0, func(n *overview.Node) string { return n.Name() }},
 		{"STATE", 0, func(n *overview.Node) string { return overview.State(&n.Member) }},
+		{"SLOW", 1, func(n *overview.Node) string { return overview.SlowResources(&n.Member) }},
 		{"DC", 6, func(n *overview.Node) string { return n.Datacenter }},
 		{"RACK", 6, func(n *overview.Node) string { return n.Rack }},
 		{"LOAD", 3, func(n *overview.Node) string {
@@ -340,7 +341,7 @@ func nodeRows(nodes []overview.Node, width int, s style) []string {
 
 // healthRank is 0 for a node that needs attention, and 1 otherwise.
 func healthRank(n *overview.Node) int {
-	if overview.State(&n.Member) != "up" || n.Trouble != "" || n.FetchError != "" {
+	if overview.State(&n.Member) != "up" || n.Trouble != "" || n.FetchError != "" || len(n.Slow) > 0 {
 		return 0
 	}
 	return 1

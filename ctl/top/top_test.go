@@ -87,12 +87,13 @@ func TestNodeColumns(t *testing.T) {
 	c.Nodes[0].Series = report.Series{Reads: []float32{0}, Writes: []float32{0}, ReplicaReads: []float32{1200},
 		ReplicaWrites: []float32{30}, CPU: []float32{0.37}, DiskUsed: []float32{0.5}, Memory: []float32{3 << 30},
 		Received: []float32{7 << 20}, Sent: []float32{0}}
+	c.Nodes[0].Slow = []report.Slowness{{Resource: report.SlowCPU}}
 	for width, want := range map[int][]string{
-		160: {"NODE STATE DC RACK LOAD DISK CPU MEMORY NET IN NET OUT CLIENT R/W REPLICA R/W READ P99 WRITE P99",
-			"10.0.0.a up dc1 r1 – 50% 37% 3 GiB 7 MiB/s 0 bytes/s 0/0 1,200/30 – –",
-			"10.9.9.9 down dc1 r1 – – – – – – –/– –/– – –"},
-		60: {"NODE STATE DISK CPU CLIENT R/W REPLICA R/W", "10.0.0.a up 50% 37% 0/0 1,200/30",
-			"10.9.9.9 down – – –/– –/–"},
+		160: {"NODE STATE SLOW DC RACK LOAD DISK CPU MEMORY NET IN NET OUT CLIENT R/W REPLICA R/W READ P99 WRITE P99",
+			"10.0.0.a up CPU dc1 r1 – 50% 37% 3 GiB 7 MiB/s 0 bytes/s 0/0 1,200/30 – –",
+			"10.9.9.9 down – dc1 r1 – – – – – – –/– –/– – –"},
+		60: {"NODE STATE SLOW DISK CPU CLIENT R/W REPLICA R/W", "10.0.0.a up CPU 50% 37% 0/0 1,200/30",
+			"10.9.9.9 down – – – –/– –/–"},
 	} {
 		for i, line := range nodeRows(c.Nodes, width, style{}) {
 			if got := strings.Join(strings.Fields(line), " "); got != want[i] {

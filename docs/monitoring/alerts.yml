@@ -118,6 +118,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is overloaded and is rejecting requests"
           do: Look for hot partitions in the console. If the load is even, add nodes.
+      - alert: HelenusSlowNode
+        expr: helenus_slow_node > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The {{ $labels.resource }} of {{ $labels.instance }} is much slower than that of its peers
+          do: ctl doctor has the figures and the remedy. Fix the node before you stop another one.
       - alert: HelenusSlowReads
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(helenus_read_latency_seconds_bucket[5m]))) > 0.1
         for: 10m

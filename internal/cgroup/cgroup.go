@@ -12,9 +12,10 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 )
 
-// Group is a control group of this process that may have the memory controller.
+// Group is a control group of this process that may have a certain controller.
 type Group struct {
 	Mount string // where its hierarchy is mounted
 	Dir   string // Mount, or a directory below it
@@ -23,10 +24,14 @@ type Group struct {
 
 // Memory returns the groups of this process: the one in the unified hierarchy (v2), and the one in the v1 hierarchy of
 // the memory controller, as far as they are mounted. root is the root directory, and paths are relative to it.
-func Memory(root fs.FS) (groups []Group) {
+func Memory(root fs.FS) []Group { return groupsOf(root, "memory") }
+
+func groupsOf(root fs.FS, controller string) (groups []Group) {
+	hasController := func(list string) bool { return slices.Contains(strings.Split(list, ","), controller) }
+
 	own := map[bool]string{} // by V1
 	for line := range lines(root, "proc/self/cgroup") {
-		if f := strings.SplitN(strings.TrimSpace(line), ":", 3); len(f) == 3 && (f[1] == "" || hasMemory(f[1])) {
+		if f := strings.SplitN(strings.TrimSpace(line), ":", 3); len(f) == 3 && (f[1] == "" || hasController(f[1])) {
 			own[f[1] != ""] = f[2]
 		}
 	}
@@ -36,7 +41,7 @@ func Memory(root fs.FS) (groups []Group) {
 		if len(mount) < 5 || len(source) < 3 {
 			continue
 		}
-		v1 := source[0] == "cgroup" && hasMemory(source[2])
+		v1 := source[0] == "cgroup" && hasController(source[2])
 		name, ok := own[v1]
 		if !ok || (!v1 && source[0] != "cgroup2") {
 			continue
@@ -52,10 +57,6 @@ func Memory(root fs.FS) (groups []Group) {
 		groups = append(groups, g)
 	}
 	return groups
-}
-
-func hasMemory(controllers string) bool {
-	return slices.Contains(strings.Split(controllers, ","), "memory")
 }
 
 func lines(root fs.FS, name string) iter.Seq[string] {
@@ -100,4 +101,23 @@ func (g Group) least(root fs.FS, file string, most int64) int64 {
 			return most
 		}
 	}
+}
+
+// Throttled returns for how long CPU quotas have suspended this process's groups and their ancestors. The kernel adds
+// up the time of all CPUs.
+func Throttled(root fs.FS) (total time.Duration) {
+	units := map[string]time.Duration{"throttled_time": time.Nanosecond, "throttled_usec": time.Microsecond}
+	for _, g := range groupsOf(root, "cpu") {
+		for dir := g.Dir; ; dir = path.Dir(dir) {
+			for line := range lines(root, path.Join(dir, "cpu.stat")) {
+				name, value, _ := strings.Cut(strings.TrimSpace(line), " ")
+				n, _ := strconv.ParseInt(value, 10, 64) // anything else counts as 0
+				total += time.Duration(n) * units[name]
+			}
+			if dir == g.Mount {
+				break
+			}
+		}
+	}
+	return total
 }

@@ -100,6 +100,7 @@ func rules() []rule {
 		{name: "disk-full", check: diskFull},
 		{name: "node-trouble", check: eachNode(nodeTrouble)},
 		{name: "failing-disk", check: eachNode(failingDisk)},
+		{name: "slow-node", check: eachNode(slowNode)},
 		{name: "stale-ranges", check: staleRanges},
 		{name: "node-drained", check: eachNode(nodeDrained)},
 		{name: "old-lease", check: oldLeases},

@@ -368,6 +368,9 @@ func TestRules(t *testing.T) {
 		{func(_ *Cluster, n *Node) { n.Host.System.MemoryMaps = 60_000 },
 			"critical limits [10.0.0.2]", "vm.max_map_count"},
 		{func(_ *Cluster, n *Node) { n.Host.MemoryBytes = 16 * gib }, "warning memory [10.0.0.2]", "only 16 GiB"},
+		{func(_ *Cluster, n *Node) {
+			n.Slow = []report.Slowness{{Resource: report.SlowNetwork, Evidence: "a round trip takes 40ms"}}
+		}, "warning slow-node [10.0.0.2]", "network is slow: a round trip takes 40ms"},
 		{func(_ *Cluster, n *Node) { n.Host.FilterBytes, n.Host.BlockCacheBytes = 8*gib, 8*gib }, "", ""},
 		{func(_ *Cluster, n *Node) { n.Host.FilterBytes, n.Host.BlockCacheBytes = 9*gib, 8*gib },
 			"warning bloom-filters [10.0.0.2]", "take 9 GiB"},

@@ -89,6 +89,35 @@ func failingDisk(n *Node) (out []report.Finding) {
 	return out
 }
 
+// slowNodeFixes has the first steps for each resource.
+var slowNodeFixes = map[report.Resource]string{
+	report.SlowCommitLog: "On the node: iostat -x 5, and dmesg. Look for a failing disk, another program that uses " +
+		"it, and a volume that has reached its IOPS, throughput or burst credits.",
+	report.SlowDataDisk: "On the node: iostat -x 5, dmesg, and smartctl -a. Look for a failing disk, another program " +
+		"that uses it, and a volume that has reached its IOPS, throughput or burst credits.",
+	report.SlowNetwork: "On the node: ping another node, ip -s link, and ethtool -S. Look for a faulty link, and an " +
+		"instance that has reached its bandwidth or packet allowance.",
+	report.SlowCPU: "On the node: systemctl show helenus -p CPUQuotaPerSecUSec, the container's CPU limit, and the " +
+		"column st of top. Raise the limit, or use a host without CPU steal or burst credits.",
+}
+
+func slowNode(n *Node) (out []report.Finding) {
+	for _, slow := range n.Slow {
+		fix, isKnown := slowNodeFixes[slow.Resource]
+		if !isKnown {
+			continue
+		}
+
+		out = append(out, report.Finding{
+			Severity: report.Warning,
+			Problem:  fmt.Sprintf("Its %s is slow: %s.", slow.Resource, slow.Evidence),
+			Why:      "Quorums go around this node now, but must wait for it as soon as another replica is down.",
+			Fix:      fix + " If that does not help, replace the node.",
+		})
+	}
+	return out
+}
+
 func nodeDrained(n *Node) []report.Finding {
 	if !n.drained() {
 		return nil

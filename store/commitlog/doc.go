@@ -125,8 +125,8 @@ type Options struct {
 	// Cork holds back the request for a sync while a batch of appends is in progress. It may be nil.
 	Cork *workers.Cork
 
-	// NoteSync, if set, is called by the syncer with the duration of each small sync for which a record was waiting.
-	NoteSync func(took time.Duration)
+	// NoteSync, if set, is called by the syncer with the duration and size of each sync for which a record was waiting.
+	NoteSync func(took time.Duration, bytes int)
 	// SyncInterval, if set, returns the least time between the starts of two syncs, which leaves the disk to other
 	// work. It does not hold back a full group, or a call of Sync. It is called with the log's mutex held.
 	SyncInterval func() time.Duration

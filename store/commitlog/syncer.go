@@ -104,14 +104,11 @@ func (l *Log) write(g *group) error {
 	l.stats.SyncTime += took
 	awaited := len(g.waiters) > 0
 	l.mu.Unlock()
-	if l.opts.NoteSync != nil && awaited && len(g.buf) <= smallGroupBytes {
-		l.opts.NoteSync(writeTook)
+	if l.opts.NoteSync != nil && awaited {
+		l.opts.NoteSync(writeTook, len(g.buf))
 	}
 	return nil
 }
-
-// smallGroupBytes is the size up to which the duration of a sync shows how busy the disk is with other work.
-const smallGroupBytes = 256 << 10
 
 // finish hands the waiters of a group to the completer.
 func (l *Log) finish(g *group, err error) {

@@ -104,7 +104,7 @@ func (f *blockFile) get(i int64, o *ReadOptions) (cache.Handle, error) {
 		*o.Pages--
 	}
 	h := f.cache.Reserve(k, f.blockLen(i))
-	if f.noteRead != nil && !o.NonBlocking {
+	if f.noteRead != nil && !o.NonBlocking && f.needsDevice(i) {
 		defer func(began time.Time) { f.noteRead(time.Since(began)) }(time.Now())
 	}
 	if err := f.load(i, h.Bytes(), o.NonBlocking); err != nil {
@@ -112,6 +112,15 @@ func (f *blockFile) get(i int64, o *ReadOptions) (cache.Handle, error) {
 		return cache.Handle{}, err
 	}
 	return f.cache.Insert(k, h), nil
+}
+
+// needsDevice reports whether a block is known not to be in the page cache, or there is none.
+func (f *blockFile) needsDevice(i int64) bool {
+	if f.cachedReader == nil {
+		return true
+	}
+	at, err := f.locate(i, false)
+	return err == nil && !f.cachedReader.IsCached(at.offset, int(at.size))
 }
 
 // load reads a block into dst.

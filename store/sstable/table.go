@@ -43,8 +43,8 @@ type OpenOptions struct {
 	OnCorruption func(t *Table, isFirst bool)
 	// Closed, if set, is called after the last Unref has closed the files and before an obsolete SSTable is removed.
 	Closed func(t *Table, obsolete bool)
-	// NoteRead, if set, is called with the time that it took to load a block of Data or Index for a read that may wait
-	// for the disk. Sequential reads are not reported.
+	// NoteRead, if set, is called with the time that it took to load a block of Data or Index from the device.
+	// Sequential reads are not reported.
 	NoteRead func(took time.Duration)
 }
 

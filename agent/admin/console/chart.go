@@ -59,26 +59,28 @@ func tableCharts(c *overview.Cluster) []template.HTML {
 	}, latencyCharts(c)...)
 }
 
-func latencyCharts(c *overview.Cluster) []template.HTML {
-	// A step without requests has the latency 0, which must leave a gap instead of looking fast.
-	measured := func(values []float32) []float32 {
-		values = slices.Clone(values)
-		for i, v := range values {
-			if v == 0 {
-				values[i] = -1
-			}
+// withGaps returns a copy of latencies. A step without requests has the latency 0, which must leave a gap instead of
+// looking fast.
+func withGaps(values []float32) []float32 {
+	values = slices.Clone(values)
+	for i, v := range values {
+		if v == 0 {
+			values[i] = -1
 		}
-		return values
 	}
+	return values
+}
+
+func latencyCharts(c *overview.Cluster) []template.HTML {
 	s, where := &c.Series, ""
 	if len(c.Nodes) > 1 {
 		where = " <small>slowest node</small>"
 	}
 	return []template.HTML{
 		plot(c, "Read latency"+where, micros,
-			line{"p50", "s", measured(s.ReadP50)}, line{"p99", "a", measured(s.ReadP99)}),
+			line{"p50", "s", withGaps(s.ReadP50)}, line{"p99", "a", withGaps(s.ReadP99)}),
 		plot(c, "Write latency"+where, micros,
-			line{"p50", "s", measured(s.WriteP50)}, line{"p99", "b", measured(s.WriteP99)}),
+			line{"p50", "s", withGaps(s.WriteP50)}, line{"p99", "b", withGaps(s.WriteP99)}),
 	}
 }
 

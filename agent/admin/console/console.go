@@ -97,7 +97,7 @@ var templates = sync.OnceValues(func() (map[string]*template.Template, error) {
 	pages := map[string]*template.Template{}
 	frame, err := template.New("frame.html").Funcs(functions()).ParseFS(files, "frame.html", "parts.html")
 	for _, name := range []string{"overview", "node", "tables", "table", "hot", "statements", "events", "log",
-		"balance", "doctor", "settings", "problem", "login"} {
+		"balance", "latency", "doctor", "settings", "problem", "login"} {
 		if err == nil {
 			pages[name], err = frame.Clone()
 		}
@@ -116,6 +116,7 @@ func (c *Console) Pages() map[string]http.Handler {
 		"/tables":     c.page("tables", c.tables),
 		"/table":      c.page("table", c.table),
 		"/balance":    c.page("balance", c.balance),
+		"/latency":    c.page("latency", c.latency),
 		"/hot":        c.page("hot", c.hotPartitions),
 		"/statements": c.page("statements", c.statements),
 		"/events":     c.page("events", c.events),

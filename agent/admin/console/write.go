@@ -23,6 +23,7 @@ func functions() template.FuncMap {
 		"last":   overview.Last,
 		"plural": plural,
 		"state":  func(m report.Member) string { return overview.State(&m) },
+		"slow":   func(m report.Member) string { return overview.SlowResources(&m) },
 		"sizeOf": func(n *int64) string {
 			if n == nil {
 				return "–"

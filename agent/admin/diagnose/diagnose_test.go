@@ -112,6 +112,7 @@ func (failingFlushes) DiskFaults() map[string]int                        { retur
 func (failingFlushes) UnflushableTables() []error                        { return []error{errors.New("bad row")} }
 func (failingFlushes) FlushErrors() []error                              { return []error{errors.New("denied")} }
 func (failingFlushes) Certificates() []report.HostCertificate            { return nil }
+func (failingFlushes) FilterBytes() int64                                { return 0 }
 func (failingFlushes) AWS() *report.AWS                                  { return nil }
 func (failingFlushes) Blocked(context.Context) ([]helenus.HostID, error) { return nil, nil }
 

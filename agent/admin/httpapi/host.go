@@ -9,6 +9,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/shirou/gopsutil/v3/cpu"
 	"github.com/shirou/gopsutil/v3/disk"
@@ -18,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"helenus/agent/admin/history"
+	"helenus/agent/lifecycle/slowness"
 	"helenus/internal/cgroup"
 	"helenus/internal/metrics"
 )
@@ -60,6 +62,15 @@ func HostMetrics(dirs []string) []metrics.Metric {
 			processors(busySeconds)),
 		busy("host_processors_stolen", "CPU time stolen by the hypervisor, summed over all CPUs.",
 			processors(func(t cpu.TimesStat) float64 { return t.Steal })),
+		busy("host_processors_throttled", "Time for which a cgroup's CPU quota has suspended the node, summed over all CPUs.",
+			func(emit func(metrics.Value)) { emit(metrics.Value{Number: cgroup.Throttled(os.DirFS("/")).Seconds()}) }),
+		{Name: "host_tcp_segments", Help: "TCP segments that the machine has sent for the first time, and again.",
+			Kind: metrics.CounterKind, Labels: []string{"kind"}, Read: func(emit func(metrics.Value)) {
+				if sent, retransmitted, ok := tcpSegments(); ok {
+					emit(metrics.Value{Labels: []string{"sent"}, Number: float64(sent)})
+					emit(metrics.Value{Labels: []string{"retransmitted"}, Number: float64(retransmitted)})
+				}
+			}},
 		busy("host_disk_busy", "Time during which the disk of a directory was serving requests.",
 			func(emit func(metrics.Value)) {
 				for _, dir := range dirs {
@@ -162,6 +173,29 @@ func MeasureHost(dirs []string, address netip.Addr) history.Host {
 		}
 	}
 	return h
+}
+
+// MeasurePressure reads the counters that show whether the machine holds the node back. It touches no disk.
+func MeasurePressure() slowness.HostCounters {
+	c := slowness.HostCounters{Lost: cgroup.Throttled(os.DirFS("/"))}
+	if all, err := cpu.Times(true); err == nil {
+		for _, one := range all {
+			c.Lost += time.Duration(one.Steal / float64(len(all)) * float64(time.Second))
+		}
+	}
+	if u := new(unix.Rusage); unix.Getrusage(unix.RUSAGE_SELF, u) == nil {
+		c.Used = time.Duration(u.Utime.Nano() + u.Stime.Nano())
+	}
+	c.Segments, c.Retransmitted, _ = tcpSegments() // both are 0 if they are unknown
+	return c
+}
+
+func tcpSegments() (sent, retransmitted int64, ok bool) {
+	all, err := psnet.ProtoCounters([]string{"tcp"})
+	if err != nil || len(all) != 1 {
+		return 0, 0, false
+	}
+	return all[0].Stats["OutSegs"], all[0].Stats["RetransSegs"], true
 }
 
 func busySeconds(t cpu.TimesStat) float64 { return t.User + t.System + t.Nice + t.Irq + t.Softirq }

@@ -98,6 +98,9 @@ func (a *Admin) Handlers() operation.Handlers {
 		operation.Status.By(a.status),
 		operation.Ring.By(a.ring),
 		operation.Info.By(a.info),
+		operation.PeerLatencies.By(func(context.Context, report.Empty) (report.PeerLatencies, error) {
+			return a.opts.Health.Slowness().PeerLatencies(), nil
+		}),
 		operation.DescribeCluster.By(a.describeCluster),
 		operation.DescribeRing.By(a.ranges),
 		operation.Version.By(a.version),

@@ -105,6 +105,7 @@ func (a *Admin) ring(_ context.Context, r report.KeyspaceRequest) (report.Ring, 
 	}
 	out := report.Ring{Keyspace: r.Keyspace, Effective: owns.effective, Note: owns.note, Members: []report.Member{}}
 	skews := a.opts.Clock.Skews(a.opts.Members.Self())
+	speeds := a.opts.Health.Slowness().Judge()
 	for _, n := range state.Nodes {
 		m := report.Member{
 			Address:    n.Broadcast.Addr().String(),
@@ -126,6 +127,7 @@ func (a *Admin) ring(_ context.Context, r report.KeyspaceRequest) (report.Ring, 
 		m.Disk = a.opts.Health.DiskFillOf(n.HostID)
 		m.Trouble = a.opts.Health.TroubleOf(n.HostID)
 		m.Notice = a.opts.Health.NoticeOf(n.HostID)
+		m.Slow, m.Vitals = speeds[n.HostID].Slow, speeds[n.HostID].Vitals
 		// Do not report a skew below a second, which may just be network delay.
 		if skew := skews[n.HostID]; skew.Abs() >= time.Second && m.Liveness == report.Up {
 			m.ClockSkewMillis = skew.Milliseconds()

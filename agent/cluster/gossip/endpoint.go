@@ -36,6 +36,7 @@ const (
 	KeyNotice
 	KeyImpaired
 	KeyDiskFill
+	KeyVitals
 )
 
 // String returns the name that nodetool gossipinfo prints.
@@ -59,6 +60,7 @@ func (k Key) String() string {
 		KeyNotice:     "NOTICE",
 		KeyImpaired:   "IMPAIRED",
 		KeyDiskFill:   "DISK_FILL",
+		KeyVitals:     "VITALS",
 	}
 	if k == 0 || int(k) >= len(names) {
 		return fmt.Sprintf("KEY_%d", uint8(k))
@@ -112,6 +114,7 @@ type LocalState struct {
 	Applied    meta.Epoch // the metadata that its store has applied
 	Notice     string     // advice for operators that is no reason to avoid the node, or NoTrouble
 	DiskFill   *DiskFill
+	Vitals     string // see package slowness
 }
 
 // texts returns the non-empty fields as gossip values, sorted by key.
@@ -140,6 +143,7 @@ func (o *LocalState) texts() []value {
 	if o.DiskFill != nil {
 		list = append(list, value{key: KeyDiskFill, text: o.DiskFill.text()})
 	}
+	list = append(list, value{key: KeyVitals, text: o.Vitals})
 	return slices.DeleteFunc(list, func(v value) bool { return v.text == "" })
 }
 

@@ -19,6 +19,7 @@ import (
 	"helenus/agent/coord"
 	"helenus/agent/job"
 	"helenus/agent/lifecycle"
+	"helenus/agent/lifecycle/slowness"
 	"helenus/agent/movement"
 	"helenus/agent/movement/stream"
 	"helenus/agent/network/wire"
@@ -26,6 +27,7 @@ import (
 	"helenus/internal/lock"
 	"helenus/internal/meta"
 	"helenus/internal/metrics"
+	"helenus/internal/pause"
 	"helenus/internal/ring"
 	"helenus/internal/vfs"
 	"helenus/store"
@@ -67,6 +69,7 @@ type Options struct {
 	Coord    *coord.Coordinator
 	Stream   *stream.Stream
 	Mover    *movement.Mover
+	Slowness *slowness.Watcher
 	Log      *slog.Logger
 }
 
@@ -124,12 +127,26 @@ func (m *Monitor) Advertise() {
 		DiskUsage:  m.measureDisk(),
 		DiskFill:   m.advertisedFill(),
 		Applied:    state.Epoch,
+		Vitals:     m.opts.Slowness.Text(),
 	}
 	if n := state.Node(m.opts.Cluster.Self()); n != nil {
 		own.Status = gossipStatus(n.State) + "," + state.Partitioner.Format(n.Tokens[0])
 	}
 	m.opts.Gossip.Set(own)
 }
+
+// WatchSpeed measures the node and advertises the result, until ctx is done. It is not part of the Advertiser, which
+// waits for the disks.
+func (m *Monitor) WatchSpeed(ctx context.Context) error {
+	for pause.For(ctx, slowness.Window) {
+		m.opts.Slowness.Sample()
+		m.Advertise()
+	}
+	return nil
+}
+
+// Slowness returns the Watcher of the node.
+func (m *Monitor) Slowness() *slowness.Watcher { return m.opts.Slowness }
 
 // Announce implements lifecycle.Advertiser.
 func (m *Monitor) Announce() {

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"helenus"
+	"helenus/agent/lifecycle/slowness"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
@@ -17,6 +18,7 @@ type decision struct {
 	state      *meta.State
 	leases     []lease
 	conditions map[helenus.HostID]*report.Condition // of the members that have responded
+	speeds     map[helenus.HostID]slowness.Verdict
 	owner      string
 	stopping   []helenus.HostID
 	level      helenus.Consistency
@@ -57,7 +59,30 @@ func (d *decision) verdict() report.MaintenanceVerdict {
 	if v := worst(found); v.Obstacle != "" {
 		return v
 	}
-	return report.MaintenanceVerdict{Warning: d.warning(ranges, checked)}
+	return report.MaintenanceVerdict{Warning: d.warning(ranges, checked), Slow: d.slowWarning(ranges, checked, replicas)}
+}
+
+// slowWarning names a slow replica without which some range would not meet the level once the nodes have stopped.
+func (d *decision) slowWarning(ranges []keyspaceRange, checked []helenus.HostID, absent absences) string {
+	for _, r := range ranges {
+		for _, n := range r.Replicas {
+			if !slices.Contains(checked, n.HostID) {
+				continue
+			}
+
+			counted, need := d.demand(r, n)
+			remaining := slices.DeleteFunc(counted, func(id helenus.HostID) bool { return absent[id] != absence{} })
+			slow := slices.DeleteFunc(slices.Clone(remaining), func(id helenus.HostID) bool {
+				return len(d.speeds[id].Slow) == 0
+			})
+			if len(slow) > 0 && len(remaining) >= need && len(remaining)-len(slow) < need {
+				why := d.speeds[slow[0]].Slow[0]
+				return fmt.Sprintf("while %s is stopped, requests at %s in keyspace %s must wait for %s, whose %s is slow: %s",
+					d.address(n.HostID), d.level, r.keyspace, d.address(slow[0]), why.Resource, why.Evidence)
+			}
+		}
+	}
+	return ""
 }
 
 // warnedKeyspacesMax limits the names in a warning.

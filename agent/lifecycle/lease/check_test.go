@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"helenus/agent/lifecycle/slowness"
+
 	"helenus"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/schema"
@@ -209,6 +211,28 @@ func TestVerdict(t *testing.T) {
 		}
 		if got := w.verdict(); got.Outlook != tt.outlook || !strings.Contains(got.Obstacle, tt.obstacle) {
 			t.Errorf("%s: got %+v, want %s %q", tt.name, got, cmp.Or(tt.outlook, "no obstacle"), tt.obstacle)
+		}
+	}
+}
+
+func TestWarningAboutSlowNode(t *testing.T) {
+	for _, tt := range []struct {
+		slow  int
+		level helenus.Consistency
+		want  bool
+	}{
+		{5, helenus.LocalQuorum, true},
+		{5, helenus.LocalOne, false},
+		{6, helenus.LocalQuorum, false}, // it shares no range
+		{3, helenus.LocalQuorum, false}, // it stops itself
+	} {
+		w := newWorld(t)
+		w.stopping, w.level = hosts(3), tt.level
+		w.speeds = map[helenus.HostID]slowness.Verdict{host(tt.slow): {Slow: []report.Slowness{{Resource: report.SlowCPU}}}}
+
+		v := w.verdict()
+		if v.Obstacle != "" || strings.Contains(v.Slow, "10.0.0.5, whose CPU is slow") != tt.want || (v.Slow != "") != tt.want {
+			t.Errorf("%+v: got %+v", tt, v)
 		}
 	}
 }

@@ -218,6 +218,7 @@ func (a *Arbiter) check(ctx context.Context, r report.MaintenanceRequest) (repor
 		return report.MaintenanceVerdict{}, err
 	}
 	d.conditions = a.survey(ctx, d.state)
+	d.speeds = a.opts.Health.Slowness().Judge()
 	return d.verdict(), nil
 }
 

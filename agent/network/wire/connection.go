@@ -329,6 +329,11 @@ func (l *link) removeCall(h *header) (endedCall, error) {
 	case s.verb.ID != h.verb:
 		return endedCall{}, garbagef("response to %s has verb %d", s.verb.Name, h.verb)
 	}
+
+	// A failure does not say how long the peer has taken.
+	if h.kind == kindResponse {
+		l.noteResponseLocked(s, time.Duration(h.arg)*time.Microsecond)
+	}
 	o := endedCall{s.call, s.verb}
 	l.calls.remove(h.id)
 	return o, nil

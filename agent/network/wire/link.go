@@ -149,7 +149,8 @@ type link struct {
 	lastPing      time.Duration
 
 	calls     callSlots
-	out       []byte // frames to be written
+	latency   Latency // since TakeLatencies
+	out       []byte  // frames to be written
 	outSince  time.Duration
 	unwritten int // bytes taken from l.out but not yet written
 	spare     []byte
@@ -247,6 +248,8 @@ func (l *link) connectLocked() bool {
 
 func (l *link) enqueueLocked(v *verb, c *Call, e *encoder, now, timeout time.Duration) {
 	id := l.calls.put(c, v, now+timeout)
+	slot, _ := l.calls.get(id)
+	slot.sent = now
 	l.publishLoadLocked()
 	if len(l.out) == 0 {
 		l.outSince = now
@@ -352,6 +355,7 @@ func (l *link) tick(now time.Duration) time.Duration {
 		}
 		s, _ := l.calls.get(id)
 		over = append(over, endedCall{s.call, s.verb})
+		l.latency.Timeouts++
 		l.calls.remove(id)
 	}
 	next, _ := l.calls.first()

@@ -13,6 +13,7 @@ type callSlots struct {
 type callSlot struct {
 	call     *Call
 	verb     *verb
+	sent     time.Duration
 	deadline time.Duration
 	gen      uint32
 	at       uint32 // its index in the heap

@@ -415,6 +415,8 @@ func PprofKinds() []string { return []string{"cpu", "heap", "mutex", "block", "g
 var (
 	Doctor = query[report.Empty, report.Diagnosis](View, "doctor", "/doctor",
 		"Check the cluster and all its hosts, and list the problems found.", aboutCluster)
+	PeerLatencies = query[report.Empty, report.PeerLatencies](View, "peer_latencies", "/peers/latencies",
+		"Report the latency and the timeouts of this node's requests to each other node.")
 	Host = query[report.Empty, report.Host](View, "host", "/host",
 		"Show the limits, volumes, ports and certificates of this node.")
 	DiskUsage = query[report.Empty, report.Volumes](View, "diskusage", "/volumes",

@@ -61,6 +61,7 @@ type Node struct {
 	Series      report.Series          `json:"series"`
 	MemoryBytes int64                  `json:"memory_bytes,omitempty"` // of the machine or container
 	Host        *report.Host           `json:"-"`                      // nil unless requested
+	Peers       []report.PeerLatency   `json:"-"`                      // nil unless requested
 	Events      []report.Event         `json:"-"`
 	Log         []report.LogRecord     `json:"-"`
 	Activity    []report.TableActivity `json:"activity"`
@@ -102,6 +103,8 @@ type Request struct {
 	Tables bool
 	// Hosts also collects the volumes and certificates of each node.
 	Hosts bool
+	// Peers also collects the latencies from each node to all others.
+	Peers bool
 	// Events is the most events of each kind, and Log the most warnings and errors, that each node returns.
 	Events, Log int
 	// Statements is how many statements to list.
@@ -208,6 +211,11 @@ func (n *Node) ask(ctx context.Context, at operation.Node, q Request, moving boo
 	if q.Hosts {
 		if host, err := operation.Host.Ask(ctx, at, report.Empty{}); err == nil {
 			n.Host = &host
+		}
+	}
+	if q.Peers {
+		if latencies, err := operation.PeerLatencies.Ask(ctx, at, report.Empty{}); err == nil {
+			n.Peers = latencies.Peers
 		}
 	}
 	if q.Events > 0 {

@@ -26,6 +26,19 @@ type Remark struct {
 	Do     string `json:"do,omitempty"`
 }
 
+// SlowResources names the resources in which a member is slow, or returns a dash.
+func SlowResources(m *report.Member) string {
+	if len(m.Slow) == 0 {
+		return "–"
+	}
+
+	var names []string
+	for _, slow := range m.Slow {
+		names = append(names, string(slow.Resource))
+	}
+	return strings.Join(names, ", ")
+}
+
 // Summary describes in one line how many nodes are up.
 func (c *Cluster) Summary() string {
 	down, total := 0, len(c.Nodes)

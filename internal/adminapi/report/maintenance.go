@@ -51,6 +51,8 @@ type MaintenanceVerdict struct {
 	Outlook  Outlook `json:"outlook,omitempty"`
 	// Warning names the keyspaces that have too few replicas to keep their quorums, if the nodes may stop.
 	Warning string `json:"warning,omitempty"`
+	// Slow names a slow node on which a quorum would depend, if the nodes may stop.
+	Slow string `json:"slow,omitempty"`
 }
 
 // Lease is the maintenance lease of one node.

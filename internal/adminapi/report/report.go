@@ -54,6 +54,10 @@ type Member struct {
 	Owns       *float64 `json:"owns"`              // the fraction of the data that the node owns; null if unknown
 	Trouble    string   `json:"trouble,omitempty"` // the problems that the node reports about itself
 	Notice     string   `json:"notice,omitempty"`  // its advice about missing or unlisted SSTables
+	// Slow lists the resources in which the node is much slower than its peers. That is no reason to avoid it.
+	Slow []Slowness `json:"slow,omitempty"`
+	// Vitals are as old as the node's last gossip about them, and omitted if the node is down or has just started.
+	Vitals *Vitals `json:"vitals,omitempty"`
 	// SharesAddress is set if another member has the same address and another port.
 	SharesAddress bool `json:"shares_address,omitempty"`
 	// Disk is as old as the node's last gossip about it, usually less than a minute. It is omitted if unknown.

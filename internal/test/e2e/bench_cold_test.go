@@ -258,20 +258,7 @@ func TestBenchColdNeighbors(t *testing.T) {
 	first.query(c, "CREATE KEYSPACE k WITH replication = {'class': 'NetworkTopologyStrategy', 'dc1': 2}")
 	first.query(c, "CREATE TABLE k.t (key int PRIMARY KEY, v text)")
 	l.awaitSchema()
-
-	var writers sync.WaitGroup
-	for writer := range 64 {
-		writers.Go(func() {
-			for key := writer; key < rows; key += 64 {
-				text := fmt.Sprintf("INSERT INTO k.t (key, v) VALUES (%d, '%0*d')", key, 4*coldRowBytes, key)
-				if err := queryAt(t.Context(), c, helenus.All, text); err != nil {
-					t.Error(err)
-					return
-				}
-			}
-		})
-	}
-	writers.Wait()
+	fillRows(t, c, rows)
 	c.Close()
 
 	disks := map[*process]*disk{}
@@ -338,4 +325,21 @@ func queryAt(ctx context.Context, c *client.Conn, level helenus.Consistency, tex
 	request.Params.Consistency = level
 	_, err := c.Do(ctx, request)
 	return err
+}
+
+// fillRows writes rows of 2 KiB to all replicas of k.t.
+func fillRows(t *testing.T, c *client.Conn, rows int) {
+	var writers sync.WaitGroup
+	for writer := range 64 {
+		writers.Go(func() {
+			for key := writer; key < rows; key += 64 {
+				text := fmt.Sprintf("INSERT INTO k.t (key, v) VALUES (%d, '%0*d')", key, 4*coldRowBytes, key)
+				if err := queryAt(t.Context(), c, helenus.All, text); err != nil {
+					t.Error(err)
+					return
+				}
+			}
+		})
+	}
+	writers.Wait()
 }

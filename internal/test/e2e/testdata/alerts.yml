@@ -21,6 +21,7 @@ tests:
       - {series: 'helenus_disk_unreclaimable_ratio{instance="a", directory="/d"}', values: '0.7x60 0.85x90'}
       - {series: 'helenus_host_disk_total_bytes{instance="a", directory="/d"}', values: '100x150'}
       - {series: 'helenus_corrupt_sstable{instance="a", keyspace="k", table="t", file="f"}', values: '_x61 1x90'}
+      - {series: 'helenus_slow_node{instance="a", resource="network"}', values: '_x61 1x90'}
       - {series: 'helenus_lost_data{instance="a", keyspace="k", table="t"}', values: '_x61 1x90'}
       - {series: 'helenus_repair_time_left_seconds{instance="a", keyspace="k", table="t"}', values: '200000x60 80000x90'}
       - {series: 'helenus_hints_refused_total{instance="a"}', values: '0x60 0+1x90'}
@@ -63,6 +64,7 @@ tests:
           - {labels: '{alertname="HelenusRepairLate"}', value: 1}
           - {labels: '{alertname="HelenusHintsRefused"}', value: 1}
           - {labels: '{alertname="HelenusOverloaded"}', value: 1}
+          - {labels: '{alertname="HelenusSlowNode"}', value: 1}
           - {labels: '{alertname="HelenusSlowReads"}', value: 1}
           - {labels: '{alertname="HelenusPanic"}', value: 1}
           - {labels: '{alertname="HelenusClockSkew"}', value: 1}

@@ -1,0 +1,137 @@
+package slowness
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"helenus"
+	"helenus/internal/adminapi/report"
+)
+
+const (
+	// ratioMin is how many times its peers' value a slow node has.
+	ratioMin = 5
+	// A node with more than loadRatioMax times the load of its peers is busy, and not slow.
+	loadRatioMax = 2
+
+	// Below these values, a difference does not matter to clients.
+	syncFloorMicros      = 20_000
+	readFloorMicros      = 20_000
+	roundTripFloorMicros = 5_000 // above the distance between the zones of a region
+	cpuLostFloor         = 0.2
+	retransmittedFloor   = 0.01
+
+	// witnessesMin is how many peers must find the same node the slowest. One could be at the other end of a bad link.
+	witnessesMin = 2
+)
+
+// datacenter has the vitals of the live members of one datacenter.
+type datacenter struct {
+	members map[helenus.HostID]*vitals
+	levels  [quantities][]float64        // the used levels of all members, sorted
+	reports map[helenus.HostID][]float64 // the slowestMicros of the members that name a host, sorted
+}
+
+func newDatacenter(members map[helenus.HostID]*vitals) *datacenter {
+	d := &datacenter{members: members, reports: map[helenus.HostID][]float64{}}
+	for _, v := range members {
+		for q, s := range v.of {
+			if s.level() >= 0 {
+				d.levels[q] = append(d.levels[q], s.level())
+			}
+		}
+		if v.slowestMicros > 0 {
+			d.reports[v.slowestPeer] = append(d.reports[v.slowestPeer], v.slowestMicros)
+		}
+	}
+
+	for _, values := range d.levels {
+		slices.Sort(values)
+	}
+	for _, values := range d.reports {
+		slices.Sort(values)
+	}
+	return d
+}
+
+// usual returns the median of a quantity among the peers of a member, or the higher one of two in the middle. It
+// returns unused if no peer uses the resource.
+func (d *datacenter) usual(q quantity, own *vitals) float64 {
+	all := d.levels[q]
+	peers, ownAt := len(all), len(all)
+	if level := own.of[q].level(); level >= 0 {
+		ownAt, _ = slices.BinarySearch(all, level)
+		peers--
+	}
+	if peers == 0 {
+		return unused
+	}
+
+	middle := peers / 2
+	if middle >= ownAt {
+		middle++
+	}
+	return all[middle]
+}
+
+// standsOut reports whether a member's value is high, both by itself and beside its peers' values of a quantity.
+func (d *datacenter) standsOut(value float64, q quantity, own *vitals, floor float64) bool {
+	usual := d.usual(q, own)
+	return usual >= 0 && value >= floor && value >= ratioMin*usual
+}
+
+// isOutlier reports whether a member's sustained value stands out, and a higher load does not explain that.
+func (d *datacenter) isOutlier(own *vitals, q, load quantity, floor float64) bool {
+	return d.standsOut(own.of[q].sustained, q, own, floor) && own.of[load].mean <= loadRatioMax*d.usual(load, own)
+}
+
+// judge returns the resources in which a member is slow.
+func (d *datacenter) judge(id helenus.HostID) (found []report.Slowness) {
+	v := d.members[id]
+	add := func(resource report.Resource, format string, args ...any) {
+		found = append(found, report.Slowness{Resource: resource, Evidence: fmt.Sprintf(format, args...)})
+	}
+
+	// A node that is suspended finds all its other resources slow too.
+	if d.isOutlier(v, cpuLost, cpuUsed, cpuLostFloor) {
+		add(report.SlowCPU, "it loses %.0f%% of the time to a CPU quota or the hypervisor, and its peers %.0f%%",
+			100*v.of[cpuLost].sustained, 100*d.usual(cpuLost, v))
+		return found
+	}
+	if d.standsOut(v.of[cpuLost].sustained, cpuLost, v, cpuLostFloor) {
+		return nil
+	}
+
+	if d.isOutlier(v, syncMicros, logBytes, syncFloorMicros) {
+		add(report.SlowCommitLog, "a sync takes %v, and %v on its peers", duration(v.of[syncMicros].sustained),
+			duration(d.usual(syncMicros, v)))
+	}
+	if d.isOutlier(v, deviceReadMicros, deviceReads, readFloorMicros) {
+		add(report.SlowDataDisk, "a read takes %v, and %v on its peers", duration(v.of[deviceReadMicros].sustained),
+			duration(d.usual(deviceReadMicros, v)))
+	}
+
+	roundTrip := v.of[roundTripMicros].sustained
+	if reports := d.reports[id]; len(reports) >= witnessesMin {
+		roundTrip = max(roundTrip, reports[len(reports)-witnessesMin])
+	}
+	if !d.standsOut(roundTrip, roundTripMicros, v, roundTripFloorMicros) {
+		return found
+	}
+
+	// Messages also wait for a node that is busy, as with a hot partition. That neither delays the fastest of them, nor
+	// makes TCP send them again.
+	const symptom = "a round trip takes %v, and %v between its peers"
+	own, usual := duration(roundTrip), duration(d.usual(roundTripMicros, v))
+	if lost := v.of[retransmitted].sustained; lost >= retransmittedFloor {
+		add(report.SlowNetwork, symptom+"; it retransmits %.1f%% of its TCP segments", own, usual, 100*lost)
+	} else if d.standsOut(v.of[fastestMicros].sustained, fastestMicros, v, roundTripFloorMicros) {
+		add(report.SlowNetwork, symptom, own, usual)
+	}
+	return found
+}
+
+func duration(micros float64) time.Duration {
+	return time.Duration(micros) * time.Microsecond
+}

@@ -1,0 +1,177 @@
+package slowness
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"helenus"
+	"helenus/agent/network/wire"
+)
+
+// node is what a node measures in each window.
+type node struct {
+	values [quantities]float64
+	// network and fastest are the mean and the least network time to each peer.
+	network, fastest []time.Duration
+}
+
+func healthyNodes(count int) []node {
+	nodes := make([]node, count)
+	for i := range nodes {
+		nodes[i] = node{
+			values: [quantities]float64{syncMicros: 900, deviceReadMicros: 700, logBytes: 5000, deviceReads: 10,
+				cpuUsed: 0.1},
+			network: slices.Repeat([]time.Duration{400 * time.Microsecond}, count),
+			fastest: slices.Repeat([]time.Duration{200 * time.Microsecond}, count),
+		}
+	}
+	return nodes
+}
+
+// setLinks sets the network times between node 0 and the nodes from 1 to last.
+func setLinks(nodes []node, last int, mean, fastest time.Duration) {
+	for i := 1; i <= last; i++ {
+		nodes[0].network[i], nodes[i].network[0] = mean, mean
+		nodes[0].fastest[i], nodes[i].fastest[0] = fastest, fastest
+	}
+}
+
+// findings applies the rule to healthy nodes that a fault has changed in the last faultyWindows.
+func findings(count, faultyWindows int, fault func([]node)) string {
+	id := func(i int) helenus.HostID { return helenus.HostID{byte(i), 1} }
+	recent := make([][]window, count)
+	neighbors := make([][]helenus.HostID, count)
+	for w := range windows {
+		nodes := healthyNodes(count)
+		if w >= windows-faultyWindows {
+			fault(nodes)
+		}
+
+		for i, n := range nodes {
+			next := window{values: n.values, peers: map[helenus.HostID]wire.Latency{}}
+			neighbors[i] = nil
+			for peer := range nodes {
+				if peer != i {
+					neighbors[i] = append(neighbors[i], id(peer))
+					next.peers[id(peer)] = wire.Latency{Responses: 10, Network: 10 * n.network[peer], Fastest: n.fastest[peer]}
+				}
+			}
+			next.values[roundTripMicros], next.values[fastestMicros] = networkTimes(next.peers, neighbors[i])
+			recent[i] = append(recent[i], next)
+		}
+	}
+
+	members := map[helenus.HostID]*vitals{}
+	for i := range count {
+		members[id(i)] = parseVitals(vitalsOf(recent[i], neighbors[i]).text())
+	}
+	d, found := newDatacenter(members), ""
+	for i := range count {
+		for _, slow := range d.judge(id(i)) {
+			found += fmt.Sprintf("[%d %s]", i, slow.Resource)
+		}
+	}
+	return found
+}
+
+func TestRule(t *testing.T) {
+	const ms = time.Millisecond
+	everywhere := func(q quantity, value float64) func([]node) {
+		return func(nodes []node) {
+			for i := range nodes {
+				nodes[i].values[q] = value
+			}
+		}
+	}
+
+	for name, c := range map[string]struct {
+		fault func(n []node)
+		want  string
+	}{
+		"slow syncs": {func(n []node) { n[0].values[syncMicros] = 160_000 }, "[0 commit log disk]"},
+		"slow reads": {func(n []node) { n[1].values[deviceReadMicros] = 50_000 }, "[1 data disk]"},
+		"delay":      {func(n []node) { setLinks(n, len(n)-1, 40*ms, 39*ms) }, "[0 network]"},
+		"packet loss": {func(n []node) {
+			setLinks(n, len(n)-1, 20*ms, ms/5)
+			everywhere(retransmitted, 0.02)(n)
+		}, "[0 network]"},
+		"a CPU quota": {func(n []node) {
+			n[0].values[cpuLost], n[0].values[syncMicros] = 0.8, 90_000
+			setLinks(n, len(n)-1, 50*ms, ms/5)
+		}, "[0 CPU]"},
+		"delay that only the peers notice": {func(n []node) {
+			setLinks(n, len(n)-1, 40*ms, 39*ms)
+			n[0].network = healthyNodes(len(n))[0].network
+		}, "[0 network]"},
+
+		"below the floor":    {func(n []node) { n[0].values[syncMicros] = 15_000 }, ""},
+		"all disks are slow": {everywhere(syncMicros, 100_000), ""},
+		"below the ratio": {func(n []node) {
+			everywhere(syncMicros, 30_000)(n)
+			n[0].values[syncMicros] = 120_000
+		}, ""},
+		"the peers read nothing": {func(n []node) {
+			everywhere(deviceReadMicros, unused)(n)
+			everywhere(deviceReads, 0)(n)
+			n[0].values[deviceReadMicros], n[0].values[deviceReads] = 50_000, 10
+		}, ""},
+		"one bad link": {func(n []node) {
+			setLinks(n, 1, 40*ms, 39*ms)
+			everywhere(retransmitted, 0.02)(n)
+		}, ""},
+		"a hot partition": {func(n []node) {
+			n[0].values[cpuUsed] = 4
+			setLinks(n, len(n)-1, 30*ms, ms/5)
+		}, ""},
+		"a hot partition under equal quotas": {func(n []node) {
+			n[0].values[cpuUsed], n[0].values[cpuLost] = 2, 0.5
+			n[0].values[syncMicros] = 50_000
+		}, ""},
+		"many more reads": {func(n []node) { n[0].values[deviceReadMicros], n[0].values[deviceReads] = 50_000, 3000 }, ""},
+	} {
+		for _, count := range []int{3, 60} {
+			if got := findings(count, sustainedWindows, c.fault); got != c.want {
+				t.Errorf("%s, %d nodes: got %q, want %q", name, count, got, c.want)
+			}
+			if got := findings(count, sustainedWindows-1, c.fault); got != "" {
+				t.Errorf("%s, %d nodes: got %q after half a minute", name, count, got)
+			}
+		}
+	}
+}
+
+func TestUsualIsMedianOfPeers(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 1))
+	for range 500 {
+		members := map[helenus.HostID]*vitals{}
+		for i := range 1 + r.IntN(6) {
+			members[helenus.HostID{byte(i)}] = &vitals{of: [quantities]summary{{unused, float64(r.IntN(5) - 1)}}}
+		}
+
+		d := newDatacenter(members)
+		for _, own := range members {
+			var peers []float64
+			for _, v := range members {
+				if v != own && v.of[0].mean >= 0 {
+					peers = append(peers, v.of[0].mean)
+				}
+			}
+			slices.Sort(peers)
+			if got, want := d.usual(0, own), append(peers, unused)[len(peers)/2]; got != want {
+				t.Fatalf("the median of %v is %v, want %v", peers, got, want)
+			}
+		}
+	}
+}
+
+func TestInvalidVitalsAreIgnored(t *testing.T) {
+	valid := new(vitals).text()
+	for _, text := range []string{"", "1,2", valid + ",1", valid + ",1,ab", "NaN" + valid[1:], "1e99" + valid[1:]} {
+		if parseVitals(text) != nil {
+			t.Errorf("%q is accepted", text)
+		}
+	}
+}
