@@ -29,19 +29,26 @@ func metadataCmd(c *cli.Context) *cobra.Command {
 func metadataRecoverCmd(c *cli.Context) *cobra.Command {
 	var yes bool
 	var request report.RecoverMetadataRequest
-	cmd := call(c, operation.RecoverMetadata, func(args []string) (report.RecoverMetadataRequest, error) {
+	ask := call(c, operation.RecoverMetadata, func([]string) (report.RecoverMetadataRequest, error) {
+		return request, nil
+	}, withContext(c, printMetadata))
+
+	cmd := &cobra.Command{RunE: func(cmd *cobra.Command, args []string) error {
 		if !yes {
-			return request, cli.Usagef("metadata recover discards changes that only the lost voters have; " +
+			return cli.Usagef("metadata recover discards changes that only the lost voters have; " +
 				"read ctl help metadata recover, then add --yes")
 		}
 		if err := cli.CheckMaxArgs(args, 0); err != nil {
-			return request, err
+			return err
+		}
+		if err := c.CheckTarget(cmd.Context()); err != nil {
+			return err
 		}
 
 		fmt.Fprintln(c.Err, "After a restore of all nodes, this waits up to a minute for each member that --lost does "+
 			"not name.")
-		return request, nil
-	}, withContext(c, printMetadata))
+		return ask.RunE(cmd, args)
+	}}
 	cmd.Long = `Schema and topology changes that this node has not received are lost. Run the command on
 exactly one node: the live node with the highest epoch, according to "ctl metadata status"
 on each. New voters are then chosen automatically.
