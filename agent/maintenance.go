@@ -107,7 +107,7 @@ func newMaintenance(r *platform.Resources, c *cluster.Cluster, d *dataPath, serv
 		Stream:   m.stream,
 		Mover:    m.mover,
 		Slowness: slowness.New(slowness.Options{
-			Self:   c.Node.HostID,
+			Self:   c.ID(),
 			States: d.catalog,
 			Gossip: c.Gossip,
 			Wire:   c.Wire,

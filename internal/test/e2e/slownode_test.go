@@ -82,7 +82,9 @@ func (l *slowLab) fillTable() {
 
 	fillRows(l.t, c, slowLabRows)
 	for _, p := range l.nodes {
-		p.ctl("flush")
+		if err := p.call("/flush", report.TablesRequest{Keyspace: "k"}, new(any)); err != nil {
+			l.t.Fatal(err)
+		}
 	}
 }
 

@@ -53,7 +53,7 @@ func TestSlowNodeIsNamed(t *testing.T) {
 
 				found := r.slowNodes()
 				if !strings.HasPrefix(found, "["+slow+"] Its "+string(resource)+" is slow") || strings.Count(found, "\n") > 1 {
-					t.Fatalf("the doctor reports: %s", found)
+					t.Fatalf("the doctor reports: %s\n%s", found, jsonOf(admin[report.Ring](r, first, "/status", "")))
 				}
 				r.ctlPrints(first, "status", "Notice for "+slow, string(resource)+" is slow")
 				r.ctlPrints(first, "rolling restart --all --dry-run --skip-check", "must wait for "+slow, "safe to stop")
@@ -79,7 +79,15 @@ func TestDistantDatacenterIsNotSlow(t *testing.T) {
 		if found := r.slowNodes(); found != "" {
 			t.Errorf("the doctor reports: %s", found)
 		}
-		for _, peer := range admin[report.PeerLatencies](r, r.nodes[0], "/peers/latencies", "").Peers {
+		if v := admin[report.Ring](r, r.nodes[0], "/status", "").Members[0].Vitals; v == nil || v.NetworkMicros <= 0 {
+			t.Errorf("no round trip was measured: %+v", v)
+		}
+
+		peers := admin[report.PeerLatencies](r, r.nodes[0], "/peers/latencies", "").Peers
+		if len(peers) != len(r.nodes)-1 {
+			t.Errorf("the latencies are %+v", peers)
+		}
+		for _, peer := range peers {
 			isFar := peer.HostID == far[0].HostID().String() || peer.HostID == far[1].HostID().String()
 			if (peer.NetworkMicros >= 80_000) != isFar || peer.NetworkMicros > 90_000 {
 				t.Errorf("%+v, far: %v", peer, isFar)
