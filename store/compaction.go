@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/diskbudget"
 	"helenus/internal/elastic"
 	"helenus/internal/token"
 	"helenus/store/compact"
@@ -17,25 +18,8 @@ import (
 	"helenus/store/sstable"
 )
 
-// A shard is the largest SSTable that a compaction aims to write. Smaller ones free disk space sooner, spread over more
-// cores, and leave less to rewrite when a range moves. But each takes memory and file descriptors.
-const (
-	shardBytesMin  = 128 << 20
-	shardBytesMax  = 1 << 30
-	shardsPerTable = 256
-)
-
 // shardStretchMax limits by how much a shard may exceed its size if an estimate of garbage is too high.
 const shardStretchMax = 4
-
-// shardBytesFor returns the shard size for a table of some size. It is a power of two, so that it changes seldom.
-func shardBytesFor(tableBytes int64) int64 {
-	size := int64(shardBytesMin)
-	for size < shardBytesMax && size*shardsPerTable < tableBytes {
-		size *= 2
-	}
-	return size
-}
 
 // compaction is a compaction in progress.
 type compaction struct {
@@ -581,7 +565,7 @@ func (t *table) isTaken(id sstable.ID) bool {
 func (o *Options) compactionOptions(def *schema.Table) (compact.Options, error) {
 	parsed, err := compact.ParseOptions(def.Options.Compaction)
 	if parsed.Strategy != compact.UnifiedStrategy { // which has its own options for that
-		parsed.ShardBytes = cmp.Or(o.ShardBytes, shardBytesMax)
+		parsed.ShardBytes = cmp.Or(o.ShardBytes, diskbudget.ShardMax)
 		parsed.PartBytes = parsed.ShardBytes / 512
 	}
 	if o.TableBytes > 0 {
@@ -597,7 +581,7 @@ func (t *table) compactionOptions(def *schema.Table) (compact.Options, error) {
 	// The other strategies have options for the size of an SSTable, and an index query searches each one separately.
 	scales := (o.Strategy == compact.SizeTiered || o.Strategy == compact.TimeWindow) && len(def.Indexes) == 0
 	if v := t.view.Load(); scales && v != nil {
-		o.ShardBytes = cmp.Or(t.store.opts.ShardBytes, shardBytesFor(compact.Bytes(v.files)))
+		o.ShardBytes = cmp.Or(t.store.opts.ShardBytes, diskbudget.Shard(compact.Bytes(v.files)))
 	}
 	// Index reads can cause many small flushes. If all SSTables below min_sstable_size were one tier, every few of
 	// those flushes would rewrite that many bytes.

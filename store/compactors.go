@@ -13,6 +13,7 @@ import (
 	"helenus/internal/bytesize"
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
+	"helenus/internal/diskbudget"
 	"helenus/internal/elastic"
 	"helenus/internal/pause"
 	"helenus/store/compact"
@@ -218,7 +219,7 @@ func (c *compaction) shrinkSteps(rest []*sstable.Table) error {
 // splitting the inputs that span many others. The rest is for flushes and other compactions meanwhile.
 func (c *compaction) stepBytes(inputs []*sstable.Table) (int64, error) {
 	s, all := c.t.store, compact.Bytes(inputs)
-	shard := cmp.Or(c.options.ShardBytes, s.opts.ShardBytes, shardBytesMax)
+	shard := cmp.Or(c.options.ShardBytes, s.opts.ShardBytes, diskbudget.ShardMax)
 	if all <= 2*shard {
 		return all, nil
 	}

@@ -7,6 +7,7 @@ import (
 
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
+	"helenus/internal/diskbudget"
 	"helenus/store/compact"
 	"helenus/store/sstable"
 )
@@ -32,7 +33,9 @@ func (f *Footprint) add(other Footprint) {
 }
 
 // isOverBudget reports whether the garbage of a table exceeds its needed data.
-func (f Footprint) isOverBudget() bool { return f.GarbageBytes > f.NeededBytes() }
+func (f Footprint) isOverBudget() bool {
+	return f.GarbageBytes > diskbudget.TableGarbageMax(f.NeededBytes())
+}
 
 // TableGarbage describes the garbage of one table on this node.
 type TableGarbage struct {
@@ -124,7 +127,8 @@ type Volume struct {
 // OverBudget reports whether the garbage takes more than half of the space that everything else leaves free. Below
 // twice the headroom, any garbage is too much.
 func (v *Volume) OverBudget() bool {
-	return v.GarbageBytes > v.FreeBytes || (v.GarbageBytes > 0 && v.isTight())
+	return v.GarbageBytes > diskbudget.VolumeGarbageMax(v.GarbageBytes+v.FreeBytes) ||
+		(v.GarbageBytes > 0 && v.isTight())
 }
 
 // Volumes describes the volumes of the data directories. It reads no SSTable, and fails if a volume's size cannot be

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"helenus/internal/bytesize"
+	"helenus/internal/diskbudget"
 	"helenus/store/compact"
 )
 
@@ -14,11 +15,6 @@ import (
 // docs/design/space.md.
 
 const (
-	// headroomShards is the number of shards for whose compaction a volume keeps space.
-	headroomShards = 4
-	// dataPerDeleteShare is the node's data per byte of Headroom.DeleteBytes. Deleting a row of 1 KiB writes about a
-	// twentieth of it.
-	dataPerDeleteShare = 20
 	// sstableOverheadBytes is about the size of an SSTable with one small row.
 	sstableOverheadBytes = 16 << 10
 	// freeBytesMax avoids overflows, because some file systems report unlimited space.
@@ -73,7 +69,9 @@ func (v *VolumeSpace) has(dataDir string) bool {
 }
 
 // isTight reports whether less than twice the headroom is free.
-func (v *VolumeSpace) isTight() bool { return v.SpareBytes() < v.Headroom.Bytes() }
+func (v *VolumeSpace) isTight() bool {
+	return v.SpareBytes() < (diskbudget.TightHeadrooms-1)*v.Headroom.Bytes()
+}
 
 // spaceNeeds is what the tables of a node need of its volumes.
 type spaceNeeds struct {
@@ -110,7 +108,7 @@ func (n *spaceNeeds) add(v *view) {
 	// The shard size comes from the options and not from the SSTables. Otherwise a compaction on a full disk could
 	// raise the headroom, and take the space for deletes.
 	if tableBytes > n.compactionBytes {
-		n.compactionBytes = max(n.compactionBytes, min(headroomShards*v.t.shardBytes(), tableBytes))
+		n.compactionBytes = max(n.compactionBytes, diskbudget.CompactionShare(tableBytes, v.t.shardBytes()))
 	}
 }
 
@@ -120,11 +118,11 @@ func (t *table) shardBytes() int64 {
 	if o.Strategy == compact.Leveled {
 		return min(o.TableBytes, o.ShardBytes)
 	}
-	return cmp.Or(o.ShardBytes, int64(min(o.Unified.TargetBytes, shardBytesMax)))
+	return cmp.Or(o.ShardBytes, int64(min(o.Unified.TargetBytes, diskbudget.ShardMax)))
 }
 
 // ShardBytes returns about the size of a shard of the largest table.
-func (s *Store) ShardBytes() int64 { return cmp.Or(s.opts.ShardBytes, shardBytesFor(s.LoadBytes())) }
+func (s *Store) ShardBytes() int64 { return cmp.Or(s.opts.ShardBytes, diskbudget.Shard(s.LoadBytes())) }
 
 // measureSpace returns the budgets of the data volumes, that of Options.DataDir first.
 func (s *Store) measureSpace(needs spaceNeeds) ([]VolumeSpace, error) {
@@ -150,7 +148,7 @@ func (s *Store) measureSpace(needs spaceNeeds) ([]VolumeSpace, error) {
 		h := &volumes[i].Headroom
 		h.FlushBytes = max(0, needs.flushBytes-s.opts.Reserve.ExtraBytes())
 		h.CompactionBytes = needs.compactionBytes
-		h.DeleteBytes = cmp.Or(s.opts.DeleteBytes, DeleteShareOf(dataBytes)/int64(len(volumes)))
+		h.DeleteBytes = cmp.Or(s.opts.DeleteBytes, diskbudget.DeleteShare(dataBytes)/int64(len(volumes)))
 		if volumes[i].hasLog {
 			h.LogBytes = s.log.GrowthBytes(min(s.opts.LogBytesMax, dataBytes))
 		}
@@ -189,7 +187,7 @@ func (s *Store) CheckSpaceFor(bytes int64) error {
 		return err
 	}
 
-	if needed := bytes + headroom + DeleteShareOf(max(bytes, 0)); needed > free {
+	if needed := bytes + headroom + diskbudget.DeleteShare(max(bytes, 0)); needed > free {
 		s.Compactor.reclaimer.noteDemand()
 		return &NoSpaceError{Needed: needed, Free: free}
 	}
@@ -208,14 +206,14 @@ func (s *Store) RefetchCredit() int64 {
 	return h.CompactionBytes + h.DeleteBytes/2
 }
 
-// DeleteShareOf returns the part of the headroom that a node keeps for deletes from that many bytes of SSTables.
-func DeleteShareOf(bytes int64) int64 { return bytes / dataPerDeleteShare }
-
 // HeadroomFor estimates the headroom of an idle node with this one's settings and dataBytes of SSTables in one table.
 // Plans use it for nodes that are still empty, and so have next to no headroom yet.
 func (s *Store) HeadroomFor(dataBytes int64) int64 {
-	shard := cmp.Or(s.opts.ShardBytes, shardBytesFor(dataBytes))
-	h := Headroom{CompactionBytes: min(headroomShards*shard, dataBytes), DeleteBytes: DeleteShareOf(dataBytes)}
+	shard := cmp.Or(s.opts.ShardBytes, diskbudget.Shard(dataBytes))
+	h := Headroom{
+		CompactionBytes: diskbudget.CompactionShare(dataBytes, shard),
+		DeleteBytes:     diskbudget.DeleteShare(dataBytes),
+	}
 
 	if slices.ContainsFunc(s.admission.current.Load().volumes, func(v VolumeSpace) bool { return v.hasLog }) {
 		h.LogBytes = s.log.GrowthBytes(min(s.opts.LogBytesMax, dataBytes))

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/diskbudget"
 	"helenus/internal/test/testenv"
 	"helenus/internal/token"
 	"helenus/internal/vfs"
@@ -257,7 +258,7 @@ func TestUnitsEndOnShardBorders(t *testing.T) {
 func TestShardsGrowWithTable(t *testing.T) {
 	shards := map[int64]int64{0: 128 << 20, 32 << 30: 128 << 20, 100 << 30: 512 << 20, 2 << 40: 1 << 30}
 	for table, want := range shards {
-		if got := shardBytesFor(table); got != want {
+		if got := diskbudget.Shard(table); got != want {
 			t.Errorf("a table of %d bytes has shards of %d, want %d", table, got, want)
 		}
 	}

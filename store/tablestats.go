@@ -30,6 +30,7 @@ type TableStats struct {
 	PendingBytes    int64 // on disk, in pending incremental repairs
 	Memory          sstable.Memory
 	FilterFileBytes int64
+	IndexBytes      int64 // the entries of secondary indexes, which FileBytes leaves out
 	FalsePositives  uint64
 	Sizes, Cells    []SizeBucket // histograms of bytes and cells per partition
 	Partitions      int64        // an estimate: a partition counts once per SSTable and memtable
@@ -100,6 +101,7 @@ func (t *table) stats(v *view) TableStats {
 		}
 		out.LargestFile = max(out.LargestFile, f.Bytes())
 		out.FileBytes += f.Bytes()
+		out.IndexBytes += t.indexes.EntryBytes(f)
 		out.DataBytes += f.DataBytes()
 		out.StoredBytes += f.StoredBytes()
 		if f.RepairedAt() != 0 {

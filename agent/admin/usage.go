@@ -60,6 +60,7 @@ func (u *usage) read(_ context.Context, q report.KeyspaceRequest) (report.Usage,
 	for _, s := range u.Store.TableStats() {
 		if s.Table.Keyspace == q.Keyspace {
 			out.SSTableBytes += s.FileBytes
+			out.IndexBytes += s.IndexBytes
 			out.DataBytes += s.StoredBytes
 			out.UncompressedBytes += s.DataBytes
 		}

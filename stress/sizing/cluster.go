@@ -137,24 +137,12 @@ func (c *Cluster) flush(ctx context.Context, keyspace string) error {
 	return tellAll(ctx, c, operation.Flush.Ask, report.TablesRequest{Keyspace: keyspace})
 }
 
-// cacheLevel selects a cache and those in front of it.
-type cacheLevel int
-
-const (
-	noCache cacheLevel = iota
-	blockCache
-	pageCache
-)
-
-// invalidate empties the nodes' caches. The page cache keeps the files of other keyspaces.
-func (c *Cluster) invalidate(ctx context.Context, keyspace string, level cacheLevel) error {
-	requests := []report.CacheRequest{{}, {Name: "page", Keyspace: keyspace}}
-	for _, q := range requests[:level] {
-		if err := tellAll(ctx, c, operation.InvalidateCache.Ask, q); err != nil {
-			return err
-		}
+// emptyCaches empties the nodes' block caches, and removes the files of a keyspace from their page caches.
+func (c *Cluster) emptyCaches(ctx context.Context, keyspace string) error {
+	if err := tellAll(ctx, c, operation.InvalidateCache.Ask, report.CacheRequest{}); err != nil {
+		return err
 	}
-	return nil
+	return tellAll(ctx, c, operation.InvalidateCache.Ask, report.CacheRequest{Name: "page", Keyspace: keyspace})
 }
 
 // awaitCompactions waits until no compaction of the keyspace is running or due.
@@ -252,5 +240,6 @@ func (s *spent) add(a, b *report.Usage) {
 		s.diskReads += float64(b.DeviceReads-a.DeviceReads) * float64(read) / float64(all)
 	}
 	s.SSTableBytes += b.SSTableBytes
+	s.IndexBytes += b.IndexBytes
 	s.UncompressedBytes += b.UncompressedBytes
 }

@@ -20,9 +20,14 @@ type Figure struct {
 	Origin string `json:"origin,omitempty"` // of an input: measured or assumed
 }
 
-// number formats x with three significant digits, which is more than any prediction has.
-func number(x float64) string {
-	rounded, _ := strconv.ParseFloat(strconv.FormatFloat(x, 'g', 3, 64), 64) // cannot fail
+// number formats an input or a step of the arithmetic.
+func number(x float64) string { return withDigits(x, 3) }
+
+// estimate formats a result, which the method knows to about a quarter.
+func estimate(x float64) string { return withDigits(x, 2) }
+
+func withDigits(x float64, significant int) string {
+	rounded, _ := strconv.ParseFloat(strconv.FormatFloat(x, 'g', significant, 64), 64) // cannot fail
 	if math.Abs(rounded) >= 100 {
 		return report.Grouped(rounded, 0)
 	}
@@ -81,7 +86,8 @@ func (p *Plan) addMeasured(m *Measurement, warmup Warmup) {
 		steps = append(steps, sentence("%v µs at %v op/s", s.CPUMicros, s.Rate))
 	}
 	add("CPU per operation", "%v, which saturated the nodes", strings.Join(steps, ", "))
-	add("Row on disk", "%v bytes after compaction", m.RowBytes)
+	add("Row on disk", "%v bytes after compaction, %v more in indexes, and %v as a tombstone", m.RowBytes, m.IndexBytes,
+		m.TombstoneBytes)
 	add("Write amplification", "%v for the commit log and the flush", m.WriteAmplification)
 	add("Compaction", "%v rewrites of %v flushes, at %v ns of CPU per byte, with %v", m.Rewrites, flushesPerSample,
 		m.CompactionNanos, m.Compaction)
@@ -104,7 +110,6 @@ func (p *Plan) addMeasured(m *Measurement, warmup Warmup) {
 	if len(misses) > 0 {
 		add("Disk reads per op", "%v", strings.Join(slices.Compact(misses), ", "))
 	}
-	add("Cache miss", "%v µs of CPU per block, and %v µs more per disk read", m.BlockMicros, m.DiskReadMicros)
 }
 
 func (p *Plan) addAssumptions(need *Need, catalog *Catalog, loads []*load) {
@@ -114,6 +119,9 @@ func (p *Plan) addAssumptions(need *Need, catalog *Catalog, loads []*load) {
 	add("CPU speed", "%v times that of a measured core (--cpu-speed), and linear in the cores", need.CPUSpeed)
 	add("Cache", "%v of the memory; disks are chosen for one that is %v smaller", percent(cacheShare),
 		percent(cacheUncertainty))
+	add("Cache miss", "%v µs of CPU per block, and %v µs more per disk read", blockLoadMicros, deviceReadMicros)
+	add("Disk space", "needed data takes at most %v of a disk, or %v if it only grows or expires by time window",
+		percent(changingFillMax), percent(fillMax))
 	add("Rewrites", "grow with the logarithm of the data, from a flush of %v of the memory", percent(flushShare))
 	add("Imbalance", "%v, unless every node has all data", imbalance)
 	add(
@@ -146,6 +154,10 @@ func (p *Plan) addNotes(c *Catalog, loads []*load) {
 			add("%v writes %v per day. What exceeds --growth is assumed to replace existing rows.", l.Profile,
 				size(l.dailyWrites()))
 		}
+		if advice := l.graceAdvice(); advice != "" {
+			add("%v", advice)
+		}
+
 		remote = remote || l.sites > 1
 		staysLocal := strings.HasPrefix(l.Consistency, "LOCAL_") || l.Consistency == "ONE" || l.Consistency == "ANY"
 		if l.sites > 1 && !staysLocal {
@@ -162,6 +174,18 @@ func (p *Plan) addNotes(c *Catalog, loads []*load) {
 	add("Machines: %v", c.Source)
 }
 
+// graceAdvice returns a sentence if a lower gc_grace_seconds would save much space, and otherwise "".
+func (l *load) graceAdvice() string {
+	const lower, worthwhile = day, 0.2
+	needed := l.footprint(1).needed()
+	saved := l.tombstoneBytes(l.grace()) - l.tombstoneBytes(lower)
+	if saved < worthwhile*needed {
+		return ""
+	}
+	return sentence("With gc_grace_seconds = %v, %v would need %v less space, and be repaired more often. A tombstone "+
+		"is kept until a repair in any case.", int(lower.Seconds()), l.Profile, percent(saved/needed))
+}
+
 // arithmetic shows how the prediction follows from the figures.
 func (n *node) arithmetic() (all []Figure) {
 	add := func(name, format string, args ...any) {
@@ -175,13 +199,15 @@ func (n *node) arithmetic() (all []Figure) {
 	for i := range n.parts {
 		all = append(all, n.parts[i].arithmetic()...)
 	}
-	add("Disk space", "%v ÷ %v to leave space for compaction + %v for logs ≤ %v GiB", size(n.bytes()),
-		percent(fillMax), size(reservedBytes), report.Grouped(n.disk.GiB, 0))
+	add("Disk space", "%v needed + %v of garbage + %v for compactions, logs and hashes = %v of %v GiB; inserts stop "+
+		"with %v free", size(n.neededBytes()), size(total((*part).storedBytes)-n.neededBytes()),
+		size(n.usedBytes()-total((*part).storedBytes)), size(n.usedBytes()), report.Grouped(n.disk.GiB, 0),
+		size(n.headroomBytes()))
 	add("Cores", "(%v vCPUs - %v) × speed %v, less an idle node's, = %v", n.machine.VCPUs, n.catalog.Overhead.VCPUs,
 		n.coreSpeed(), n.cores())
 	add("CPU", "%v for requests + %v for cache misses + %v for compaction = %v",
 		total(func(p *part) float64 { return p.requestCores }), total(func(p *part) float64 { return p.missCores }),
-		total(func(p *part) float64 { return p.compactCores }), use(0))
+		total((*part).compactCores), use(0))
 	reads := total(func(p *part) float64 { return p.misses.DiskReads })
 	add("Disk IOPS", "%v reads (%v with a smaller cache) + %v sequential = %v, after %v for commit log syncs", reads,
 		reads+n.resources[1].risk, n.sequentialBytes()/sequentialIOBytes, use(1), n.syncs)
@@ -192,10 +218,10 @@ func (n *node) arithmetic() (all []Figure) {
 		add(
 			"Per operation",
 			"%v µs of CPU, %v disk reads, %v bytes written and %v bytes of network traffic, on all nodes",
-			each.CPUMicros,
-			each.DiskReads,
-			each.DiskWriteBytes,
-			each.NetworkBytes,
+			estimate(each.CPUMicros),
+			estimate(each.DiskReads),
+			estimate(each.DiskWriteBytes),
+			estimate(each.NetworkBytes),
 		)
 	}
 	addFailure := func(name string, f Failure) {
@@ -206,8 +232,8 @@ func (n *node) arithmetic() (all []Figure) {
 		addFailure("Node down", NodeFailure)
 	}
 	addFailure("Zone down", ZoneFailure)
-	add("Replace a node", "%v ÷ %v MiB/s of streaming = %v", size(n.bytes()), n.streamBytesPerSec/mib,
-		duration(n.replaceSeconds()))
+	add("Replace a node", "%v ÷ %v MiB/s of streaming = %v", size(total((*part).storedBytes)),
+		n.streamBytesPerSec/mib, duration(n.replaceSeconds()))
 	if !n.catalog.priced() {
 		return all
 	}
@@ -218,7 +244,7 @@ func (n *node) arithmetic() (all []Figure) {
 	}
 	add("Monthly cost", "%v machines + %v node overhead + %v volumes + %v for %v across zones%v + %v for %v of "+
 		"backups = %v %v", c.Machines, c.Overhead, c.Volumes, c.CrossZone, size(n.crossZoneBytes()), regions, c.Backups,
-		size(n.backupBytes()), c.Total, n.catalog.Currency)
+		size(n.backupBytes()), estimate(c.Total), n.catalog.Currency)
 	return all
 }
 
@@ -228,12 +254,17 @@ func (p *part) arithmetic() (all []Figure) {
 	}
 	expiry := ""
 	if ttl := p.ttl(); ttl > 0 {
-		expiry = sentence(", each kept for %v × the TTL of %v days", expiryLag, days(ttl))
+		expiry = sentence(", each kept for the TTL of %v days", days(ttl))
 	}
 	add("Data", "%v: %v + %v per day for %v days%v = at most %v", p.Profile, size(p.Data.bytes(p.Measurement)),
 		size(p.dailyGrowth()), days(p.need.Horizon), expiry, size(p.dataBytes()))
 	add("  Busiest node", "%v%% of the load and of %v replicas = %v op/s and %v", 100*p.share, p.replicas,
 		p.rate*p.share, size(p.bytes))
+	if s := p.space; s.needed() > s.rows {
+		add("  Also needed", "%v of indexes, %v of tombstones for %v days, and %v of Paxos rounds", size(s.indexes),
+			size(s.tombstones), days(p.retention(p.grace())), size(s.rounds))
+	}
+
 	remote := ""
 	if p.remote() > 0 {
 		remote = sentence(", and %v of that for %v op/s of other datacenters", percent(p.WriteCPUShare),
@@ -246,7 +277,8 @@ func (p *part) arithmetic() (all []Figure) {
 			p.misses.DiskReads, size(p.misses.DiskBytes), p.missCores)
 	}
 	if p.flushed > 0 {
-		add("  Compaction", "%v MiB/s of rows × %v rewrites = %v cores", p.flushed/mib, p.rewrites, p.compactCores)
+		add("  Compaction", "%v MiB/s of rows × (%v rewrites + %v to reclaim garbage) = %v cores", p.flushed/mib,
+			p.merges, p.reclaims, p.compactCores())
 	}
 	return all
 }

@@ -1,6 +1,7 @@
 package sizing
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
@@ -16,6 +17,7 @@ import (
 
 	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/client"
+	"helenus/internal/cql/parse"
 	"helenus/internal/cql/types"
 	"helenus/internal/escape"
 	"helenus/internal/pause"
@@ -76,6 +78,7 @@ type experiment struct {
 	cores    int // per node
 
 	partitions    int64
+	filledBytes   float64 // the sample on all nodes, uncompressed
 	reads, writes string  // the parts of Mix
 	writeShare    float64 // of the operations
 
@@ -110,7 +113,8 @@ func newExperiment(c *Cluster, x Experiment, w Workload, keyspace string) (*expe
 	}
 	e.result = Measurement{Version: measurementVersion, Time: e.began.UTC().Truncate(time.Second),
 		Profile: w.Profile.File, ProfileText: string(w.Text), Fingerprint: fingerprint, Mix: w.Mix,
-		Consistency: w.Consistency, Distribution: w.Distribution.String(), Nodes: len(c.nodes), Replicas: w.Replicas}
+		Consistency: w.Consistency, Distribution: w.Distribution.String(), Nodes: len(c.nodes), Replicas: w.Replicas,
+		BlockMicros: blockLoadMicros, DiskReadMicros: deviceReadMicros}
 	return e, nil
 }
 
@@ -206,31 +210,35 @@ func (e *experiment) run(ctx context.Context) error {
 		return err
 	}
 	m.SampleRows = float64(rows) // until the duplicates are known
+	e.filledBytes = float64(filled.UncompressedBytes)
+
+	// The counts come before the trials, whose writes depend on the speed of the machines.
 	if m.Warmup, err = e.warmUp(ctx); err != nil {
 		return err
 	}
-	if err := e.timeMisses(ctx); err != nil {
+	if m.OverwrittenWarmup, err = e.warmUpOverwritten(ctx); err != nil {
 		return err
 	}
 	if err := e.runTrials(ctx); err != nil {
 		return err
 	}
-	if e.writes != "" {
-		if m.OverwrittenWarmup, err = e.warmUp(ctx); err != nil {
-			return err
-		}
-	}
+
 	e.progress("Compacting the sample")
 	stored, err := e.cluster.meter(ctx, e.keyspace, func() error { return e.cluster.compact(ctx, e.keyspace) })
 	if err != nil {
 		return err
 	}
 	distinct, err := e.distinctKeys(ctx)
+	if err != nil {
+		return err
+	}
 	if distinct < 0.5 {
 		m.warn(sentence("The key columns of %v have only about %v different values, so the measured partitions were "+
 			"hotter than real ones; increase their population.", m.Profile, distinct*float64(e.partitions)))
 	}
+
 	m.SampleRows = math.Round(m.SampleRows * distinct)
+	m.IndexBytes = float64(stored.IndexBytes) / (m.SampleRows * float64(m.Replicas))
 	m.RowBytes = float64(stored.SSTableBytes) / (m.SampleRows * float64(m.Replicas))
 	m.WriteAmplification = float64(filled.CommitLogBytes+filled.FlushedBytes) * distinct / float64(stored.SSTableBytes)
 	m.Rewrites = float64(filled.CompactedBytes) / float64(max(filled.FlushedBytes, 1))
@@ -238,6 +246,43 @@ func (e *experiment) run(ctx context.Context) error {
 		float64(max(filled.CompactedBytes+stored.CompactedBytes, 1))
 	m.Warmup = m.finishWarmup(m.Warmup, &stored)
 	m.OverwrittenWarmup = m.finishWarmup(m.OverwrittenWarmup, &stored)
+
+	return e.measureTombstones(ctx)
+}
+
+// measureTombstones replaces the sample with rows that expire at once, and measures what they leave.
+func (e *experiment) measureTombstones(ctx context.Context) error {
+	m := &e.result
+	for _, table := range e.Profile.TableNames() {
+		name := e.keyspace + "." + types.QuoteName(table)
+		_, err := e.query(ctx, "ALTER TABLE %s WITH default_time_to_live = 1 AND gc_grace_seconds = 3600 AND "+
+			"allow_auto_snapshot = false", name)
+		if err != nil {
+			m.TombstoneBytes = m.RowBytes // counters cannot expire, and are about as small as their tombstones
+			return ctx.Err()
+		}
+		if _, err := e.query(ctx, "TRUNCATE %s", name); err != nil {
+			return err
+		}
+	}
+
+	e.progress("Measuring expired rows")
+	c, err := e.start(ctx, classic.Workload{Mix: "insert=1", First: 1, Last: max(e.partitions/8, 1), Visits: 1})
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	written, _, err := c.Probe(ctx, campaign.Probe{InFlight: warmupInFlight * m.Nodes})
+	if err != nil {
+		return err
+	}
+
+	pause.For(ctx, 2*time.Second)
+	if err := e.quiesce(ctx); err != nil {
+		return err
+	}
+	stored, err := e.cluster.meter(ctx, e.keyspace, func() error { return e.cluster.compact(ctx, e.keyspace) })
+	m.TombstoneBytes = min(float64(stored.SSTableBytes)/float64(max(written.Rows, 1)*int64(m.Replicas)), m.RowBytes)
 	return err
 }
 
@@ -386,15 +431,26 @@ func (e *experiment) define(ctx context.Context) error {
 		if slices.Contains(e.Profile.TableNames(), t.Text("table_name")) {
 			m.Compaction = class
 			m.TTLSeconds, _ = t["default_time_to_live"].(int)
+			m.GraceSeconds, _ = t["gc_grace_seconds"].(int)
+			if class == timeWindowStrategy {
+				m.WindowSeconds = windowSeconds(options)
+			}
 		}
 		return shrinkCompaction(class, options)
 	})
 }
 
+// windowSeconds returns the time window of compaction options that a node has accepted.
+func windowSeconds(options map[string]string) int {
+	unit := map[string]time.Duration{"MINUTES": time.Minute, "HOURS": time.Hour}[options["compaction_window_unit"]]
+	count, _ := strconv.Atoi(options["compaction_window_size"]) // 0 if it is absent
+	return min(max(count, 1)*int(cmp.Or(unit, day).Seconds()), math.MaxInt32)
+}
+
 // splitMix divides the mix into the operations that read and those that write.
 func (e *experiment) splitMix(mix []classic.Weight) {
 	var reads, writes []string
-	var written, all float64
+	var written, deletes, transactions, all float64
 	for _, w := range mix {
 		text := weightText(w.Name, w.Share)
 		all += w.Share
@@ -405,11 +461,39 @@ func (e *experiment) splitMix(mix []classic.Weight) {
 		default:
 			writes = append(writes, text)
 			written += w.Share
+			isDelete, isTransaction := e.classify(w.Name)
+			if isDelete {
+				deletes += w.Share
+			}
+			if isTransaction {
+				transactions += w.Share
+			}
 		}
 	}
+
+	e.result.Deletes, e.result.Transactions = deletes/all, transactions/all
 	e.reads = strings.Join(reads, ",")
 	e.writes = strings.Join(writes, ",")
 	e.writeShare = written / all
+}
+
+// classify reports whether an operation of the profile is a DELETE, and whether it is a lightweight transaction.
+func (e *experiment) classify(operation string) (isDelete, isTransaction bool) {
+	at := slices.IndexFunc(e.Profile.Queries, func(q profile.Query) bool { return q.Name == operation })
+	if at < 0 {
+		return false, false
+	}
+
+	statement, _ := parse.Parse(e.Profile.Queries[at].CQL) // the nodes have prepared it
+	switch s := statement.(type) {
+	case *parse.Insert:
+		return false, s.IfNotExists
+	case *parse.Update:
+		return false, s.IfExists || len(s.Conditions) > 0
+	case *parse.Delete:
+		return true, s.IfExists || len(s.Conditions) > 0
+	}
+	return false, false
 }
 
 func weightText(operation string, weight float64) string {
@@ -460,10 +544,9 @@ func (e *experiment) fill(ctx context.Context) (rows int64, err error) {
 		return 0, err
 	}
 	defer c.Close()
-	piece := campaign.Probe{InFlight: 64 * e.result.Nodes,
-		Partitions: int64(math.Ceil(float64(e.partitions) * e.result.Visits / flushesPerSample))}
+
 	for flushes := 1; ; flushes++ {
-		res, _, err := c.Probe(ctx, piece)
+		res, _, err := c.Probe(ctx, e.flushPiece())
 		if err != nil {
 			return 0, err
 		}
@@ -478,6 +561,14 @@ func (e *experiment) fill(ctx context.Context) (rows int64, err error) {
 		if flushes%(flushesPerSample/4) == 0 && flushes < flushesPerSample {
 			e.progress("  %s rows", number(float64(rows)))
 		}
+	}
+}
+
+// flushPiece returns the writes between two flushes of the sample.
+func (e *experiment) flushPiece() campaign.Probe {
+	return campaign.Probe{
+		InFlight:   64 * e.result.Nodes,
+		Partitions: int64(math.Ceil(float64(e.partitions) * e.result.Visits / flushesPerSample)),
 	}
 }
 

@@ -21,6 +21,8 @@ import (
 
 const measurementVersion = 3
 
+const timeWindowStrategy = "TimeWindowCompactionStrategy"
+
 // Measurement is the cost of a profile's operations and rows. Figures per operation are summed over all nodes, and
 // figures per row are for one replica. docs/format/measurement.md describes the fields.
 type Measurement struct {
@@ -38,18 +40,24 @@ type Measurement struct {
 	OneMachine   bool                 `json:"one_machine"`
 	Warnings     []string             `json:"warnings,omitempty"`
 
-	Compaction string `json:"compaction"`
-	TTLSeconds int    `json:"ttl_seconds"`
+	Compaction    string `json:"compaction"`
+	TTLSeconds    int    `json:"ttl_seconds"`
+	GraceSeconds  int    `json:"gc_grace_seconds"`
+	WindowSeconds int    `json:"time_window_seconds"` // 0 for other compaction strategies
 
 	SampleRows         float64 `json:"sample_rows"`
 	PartitionRows      float64 `json:"rows_per_partition"`
 	Visits             float64 `json:"inserts_per_partition"`
 	RowBytes           float64 `json:"row_bytes"`
+	IndexBytes         float64 `json:"index_bytes_per_row"`
+	TombstoneBytes     float64 `json:"tombstone_bytes"` // of a deleted or expired row
 	WriteAmplification float64 `json:"write_amplification"`
 	Rewrites           float64 `json:"rewrites"` // with flushesPerSample flushes of data
 	CompactionNanos    float64 `json:"compaction_cpu_ns_per_byte"`
 
 	RowsWritten         float64 `json:"rows_written_per_operation"`
+	Deletes             float64 `json:"deletes_per_operation"`
+	Transactions        float64 `json:"transactions_per_operation"`
 	InternodeBytes      float64 `json:"internode_bytes_per_operation"`
 	ClientBytes         float64 `json:"client_bytes_per_operation"`
 	WriteCPUShare       float64 `json:"write_cpu_share"`
@@ -59,11 +67,13 @@ type Measurement struct {
 	Steps     []Step  `json:"steps"` // by ascending Rate; the last one saturated the nodes
 
 	// Warmup is measured while the sample has one version of each row, and OverwrittenWarmup after the mix has written
-	// its rows again. Both are empty if the mix has no SELECT, and the second also if it has nothing else.
-	Warmup            Warmup  `json:"warmup"`
-	OverwrittenWarmup Warmup  `json:"overwritten_warmup"`
-	BlockMicros       float64 `json:"block_load_cpu_us"`
-	DiskReadMicros    float64 `json:"disk_read_cpu_us"`
+	// half of its rows again. Both are empty if the mix has no SELECT, and the second also if it has nothing else.
+	Warmup            Warmup `json:"warmup"`
+	OverwrittenWarmup Warmup `json:"overwritten_warmup"`
+
+	// These are no longer measured. They repeat the model's constants, for the readers of this version.
+	BlockMicros    float64 `json:"block_load_cpu_us"`
+	DiskReadMicros float64 `json:"disk_read_cpu_us"`
 }
 
 // Step is the cost of an operation at one rate.
@@ -75,10 +85,16 @@ type Step struct {
 
 // ParseMeasurement reads a saved Measurement.
 func ParseMeasurement(data []byte) (*Measurement, error) {
-	m := new(Measurement)
+	// The first measurements of this version lack the defaults below, and the time window.
+	m := &Measurement{GraceSeconds: int(10 * day / time.Second), TombstoneBytes: 60}
 	if err := json.Unmarshal(data, m); err != nil {
 		return nil, err
 	}
+	m.BlockMicros, m.DiskReadMicros = blockLoadMicros, deviceReadMicros
+	if m.Compaction == timeWindowStrategy && m.WindowSeconds == 0 {
+		m.WindowSeconds = int(day / time.Second)
+	}
+
 	if m.Version != measurementVersion {
 		return nil, fmt.Errorf("its version is %d instead of %d; give the profile instead, to measure again", m.Version,
 			measurementVersion)
@@ -90,8 +106,14 @@ func (m *Measurement) check() error {
 	positive := []float64{float64(m.Nodes), float64(m.Replicas), float64(len(m.Steps)), m.SampleRows, m.RowBytes,
 		m.PartitionRows}
 	others := []float64{m.Visits, m.WriteAmplification, m.Rewrites, m.CompactionNanos, m.RowsWritten,
-		m.InternodeBytes, m.ClientBytes, m.WriteCPUShare, m.WriteInternodeBytes, m.IdleCores, m.BlockMicros,
-		m.DiskReadMicros, float64(m.TTLSeconds)}
+		m.InternodeBytes, m.ClientBytes, m.WriteCPUShare, m.WriteInternodeBytes, m.IdleCores, m.IndexBytes,
+		m.TombstoneBytes, m.Deletes, m.Transactions}
+	for _, seconds := range []int{m.TTLSeconds, m.GraceSeconds, m.WindowSeconds} {
+		if seconds < 0 || seconds > math.MaxInt32 {
+			return errors.New("one of its durations is out of range")
+		}
+	}
+
 	previous := 0.0
 	for _, s := range m.Steps {
 		positive = append(positive, s.Rate-previous, s.CPUMicros)

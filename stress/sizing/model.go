@@ -17,8 +17,11 @@ const (
 	sequentialIOBytes = 256 << 10
 	volumeLatency     = time.Millisecond
 	imbalance         = 1.05 // of the fullest node, unless every node has all data
-	expiryLag         = 1.25 // an expired row stays on disk until it is compacted
-	reservedBytes     = 10 * gib
+
+	// The CPU time to load a block from the page cache, and the further time of a device read. Timing them on the
+	// sample gave figures that differed tenfold between runs.
+	blockLoadMicros  = 10
+	deviceReadMicros = 25
 )
 
 // demandError is how far the real demand for CPU, disk operations and network may be from the predicted one. It gives
@@ -127,18 +130,25 @@ type node struct {
 // part is what a table demands of the node. Rates are per second.
 type part struct {
 	local
-	share    float64 // of the datacenter's operations and data
-	bytes    float64 // at the largest
-	flushed  float64
-	rewrites float64 // how often compaction rewrites a byte
+	share   float64 // of the datacenter's operations and data
+	bytes   float64 // of the live rows, at the largest
+	space   footprint
+	garbage float64 // within the budget
+	flushed float64
+	// merges and reclaims are how often a flushed byte is rewritten by the strategy, and to reclaim garbage.
+	merges, reclaims float64
 	// misses has the block loads and the disk reads, and risk has the latter with a smaller cache.
 	misses, risk WarmupPoint
 	// batching is the fraction of the measured saturated rate at which the measured nodes had as many messages for each
 	// peer as this node has when it is saturated.
 	batching float64
-	// The cores for the requests themselves, for their cache misses, and for compaction.
-	requestCores, missCores, compactCores float64
+	// The cores for the requests themselves, and for their cache misses.
+	requestCores, missCores float64
 }
+
+func (p *part) rewrites() float64 { return p.merges + p.reclaims }
+
+func (p *part) compactCores() float64 { return p.flushed * p.rewrites() * p.CompactionNanos / 1e9 }
 
 func (m *model) predict(machine *Machine, perZone int) *node {
 	n := &node{model: m, machine: machine, nodes: float64(perZone * zones)}
@@ -148,7 +158,7 @@ func (m *model) predict(machine *Machine, perZone int) *node {
 			share *= imbalance
 		}
 		n.parts = append(n.parts, part{local: t, share: share, bytes: t.dataBytes() * t.replicas * share,
-			flushed: t.total * t.RowsWritten * t.RowBytes * t.replicas * share})
+			space: t.footprint(t.replicas * share), flushed: t.total * t.RowsWritten * t.RowBytes * t.replicas * share})
 	}
 	n.predictWrites()
 	n.predictReads()
@@ -156,10 +166,38 @@ func (m *model) predict(machine *Machine, perZone int) *node {
 		n.predictRequests(&n.parts[i])
 	}
 
-	iops, throughput := n.predictDisk()
+	if machine.hasLocalDisk() {
+		return n.withDisk(machine.Disk.GiB)
+	}
+	return n.withCheapestVolume()
+}
+
+// withCheapestVolume chooses the size of the volume. A larger one can be cheaper than the rewriting that it saves.
+func (n *node) withCheapestVolume() *node {
+	best := n.withDisk(n.requiredGiB())
+	if sum(best.parts, func(p *part) float64 { return p.reclaims }) == 0 {
+		return best
+	}
+
+	for _, factor := range diskFactors[1:] {
+		larger := n.withDisk(n.requiredGiB() * factor)
+		if larger.check() == nil && (best.check() != nil || larger.compare(best) < 0) {
+			best = larger
+		}
+	}
+	return best
+}
+
+// withDisk returns a copy of the node with all that depends on the size of its disk.
+func (n *node) withDisk(sizeGiB float64) *node {
+	n = new(*n)
+	n.parts = slices.Clone(n.parts)
+	n.predictGarbage(sizeGiB)
+
+	iops, throughput := n.predictDisk(sizeGiB)
 	cpu := Resource{Name: CPU, Unit: "cores", Capacity: n.cores(),
-		Demand: sum(n.parts, func(p *part) float64 { return p.requestCores + p.missCores + p.compactCores })}
-	network := Resource{Name: Network, Unit: "MiB/s", Capacity: machine.NetworkGbps * 1e9 / 8 / mib,
+		Demand: sum(n.parts, func(p *part) float64 { return p.requestCores + p.missCores + p.compactCores() })}
+	network := Resource{Name: Network, Unit: "MiB/s", Capacity: n.machine.NetworkGbps * 1e9 / 8 / mib,
 		Demand: sum(n.parts, func(p *part) float64 { return p.networkBytes() * p.share / mib })}
 	n.resources = []Resource{cpu, iops, throughput, network}
 	n.streamBytesPerSec = min(network.Capacity/2, throughput.Capacity/2) * mib
@@ -172,11 +210,11 @@ func (n *node) memory() float64  { return (n.machine.MemoryGiB - n.catalog.Overh
 
 // sequentialBytes returns the bytes per second of the commit log, flushes, and the reads and writes of compactions.
 func (n *node) sequentialBytes() float64 {
-	return sum(n.parts, func(p *part) float64 { return p.flushed * (max(p.WriteAmplification, 1) + 2*p.rewrites) })
+	return sum(n.parts, func(p *part) float64 { return p.flushed * (max(p.WriteAmplification, 1) + 2*p.rewrites()) })
 }
 
 // predictDisk chooses the disk.
-func (n *node) predictDisk() (iops, throughput Resource) {
+func (n *node) predictDisk(sizeGiB float64) (iops, throughput Resource) {
 	var misses, risk WarmupPoint
 	for _, p := range n.parts {
 		misses = misses.plus(1, p.misses)
@@ -189,7 +227,7 @@ func (n *node) predictDisk() (iops, throughput Resource) {
 		risk: risk.DiskBytes / mib}
 	n.disk = n.machine.Disk
 	if !n.machine.hasLocalDisk() {
-		n.disk = n.catalog.Volume.provision(Disk{n.requiredGiB(), n.required(iops) + n.syncs, n.required(throughput)})
+		n.disk = n.catalog.Volume.provision(Disk{sizeGiB, n.required(iops) + n.syncs, n.required(throughput)})
 	}
 	iops.Capacity = min(n.disk.IOPS, n.machine.Disk.IOPS) - n.syncs
 	throughput.Capacity = min(n.disk.MiBps, n.machine.Disk.MiBps)
@@ -200,10 +238,6 @@ func (n *node) predictDisk() (iops, throughput Resource) {
 // cache multiplies the disk reads, which no margin on the expected demand would cover.
 func (n *node) required(r Resource) float64 {
 	return max(r.Demand/n.need.Utilization, r.Demand+r.risk) * n.need.Survive.surge(n.nodes) * n.demandFactor
-}
-
-func (n *node) requiredGiB() float64 {
-	return (n.bytes()/fillMax + reservedBytes) / gib
 }
 
 // coreSpeed returns the speed of a vCPU, in measured cores.
@@ -224,12 +258,14 @@ func (n *node) predictWrites() {
 		if p.flushed == 0 {
 			continue
 		}
-		flushes := p.bytes / (n.memory() * flushShare * p.flushed / flushed)
-		if p.Compaction == "TimeWindowCompactionStrategy" {
-			flushes /= 30 // the usual number of windows, which are compacted separately
+
+		// Time windows are compacted separately.
+		merged := p.bytes
+		if window := time.Duration(p.WindowSeconds) * time.Second; window > 0 {
+			merged = min(merged, p.flushed*p.meanOver(window)*window.Seconds())
 		}
-		p.rewrites = p.Rewrites * math.Log(max(flushes, 4)) / math.Log(flushesPerSample)
-		p.compactCores = p.flushed * p.rewrites * p.CompactionNanos / 1e9
+		flushes := merged / (n.memory() * flushShare * p.flushed / flushed)
+		p.merges = p.Rewrites * math.Log(max(flushes, 4)) / math.Log(flushesPerSample)
 	}
 	if flushed > 0 && !n.machine.hasLocalDisk() {
 		// One sync at a time serves all waiting writes, so their number does not grow with the rate.
@@ -253,7 +289,7 @@ func (n *node) predictReads() {
 		p.risk = p.missesWith(max(inFewerPages, inBlocks))
 		// The cost of a request already includes the blocks that it loaded during the measurement.
 		loads := max(p.misses.BlockLoads-p.readRate()*p.saturated().BlockLoads, 0)
-		p.missCores = (loads*p.BlockMicros + p.misses.DiskReads*p.DiskReadMicros) / 1e6
+		p.missCores = (loads*blockLoadMicros + p.misses.DiskReads*deviceReadMicros) / 1e6
 	}
 }
 
@@ -326,9 +362,9 @@ func (n *node) perOperation() *PerOperation {
 		measuredRate := p.saturated().Rate / float64(p.Nodes)
 		batching := min(p.batching*cpu.Used(), p.operations()/measuredRate)
 		requestCores := p.operations() * p.cpuMicrosAt(batching) / 1e6
-		all.CPUMicros += each * (requestCores + p.missCores + p.compactCores) * 1e6 / n.coreSpeed()
+		all.CPUMicros += each * (requestCores + p.missCores + p.compactCores()) * 1e6 / n.coreSpeed()
 		all.DiskReads += each * p.misses.DiskReads
-		all.DiskWriteBytes += each * p.flushed * (max(p.WriteAmplification, 1) + p.rewrites)
+		all.DiskWriteBytes += each * p.flushed * (max(p.WriteAmplification, 1) + p.rewrites())
 		all.NetworkBytes += each * p.networkBytes() * p.share
 	}
 	return all
@@ -350,7 +386,9 @@ func (n *node) busiest() Resource {
 	return slices.MaxFunc(n.resources, func(a, b Resource) int { return cmp.Compare(a.Used(), b.Used()) })
 }
 
-func (n *node) replaceSeconds() float64 { return n.bytes() / n.streamBytesPerSec }
+func (n *node) replaceSeconds() float64 {
+	return sum(n.parts, (*part).storedBytes) / n.streamBytesPerSec
+}
 
 // shortage is the error for a cluster that has too little of a resource.
 type shortage string
@@ -398,15 +436,15 @@ func (m *model) crossZoneBytes() float64 {
 
 func (m *model) crossRegionBytes() float64 { return m.monthlyBytes((*local).sentBytes) }
 
-// backupBytes returns the size of the bucket. It has every replica, and for each day of the retention the commit log
-// and the new SSTables.
-func (m *model) backupBytes() float64 {
-	if m.need.Retention == 0 {
+// backupBytes returns the size of the bucket. It has the SSTables of every node, and for each day of the retention the
+// commit log and the SSTables that are new since the day before, including those that were only rewritten.
+func (n *node) backupBytes() float64 {
+	if n.need.Retention == 0 {
 		return 0
 	}
-	return sum(m.tables, func(t *local) float64 {
-		written := t.dailyWrites()
-		return t.replicas * (t.dataBytes() + days(m.need.Retention)*(written+min(2*written, t.dataBytes())))
+	return sum(n.parts, func(p *part) float64 {
+		stored, written := p.storedBytes()/p.share, p.dailyWrites()*p.replicas
+		return stored + days(n.need.Retention)*(written+min(written*(1+p.rewrites()), stored))
 	})
 }
 

@@ -5,7 +5,10 @@ import (
 	"math"
 	"math/rand/v2"
 	"os"
+	"slices"
+	"strings"
 	"testing"
+	"time"
 )
 
 func savedMeasurement(t *testing.T) *Measurement {
@@ -185,5 +188,67 @@ func TestNodeOverheadPrefersFewerNodes(t *testing.T) {
 	}
 	if a := p.Answers[0]; a.node.machine.VCPUs <= 2 || a.Cost.Overhead == 0 {
 		t.Errorf("4 TB get %s, with an overhead of %v", a.Title(), a.Cost.Overhead)
+	}
+}
+
+func TestSpaceOfTableThatChanges(t *testing.T) {
+	predict := func(change func(*Table)) *node {
+		table := tableOf(savedMeasurement(t), 1e4, 1e10) // 2,000 writes per second, of 500 bytes
+		change(table)
+		return predictThree(t, needOf(table), 32)[0]
+	}
+	const dailyRows = 2000 * 86400.0
+
+	growing := predict(func(t *Table) { t.Growth.Rows = dailyRows })
+	checkNear(t, "the disk of a table that grows", growing.requiredGiB()*gib, 5e12/0.8, 0.01)
+	checkNear(t, "its reclaiming", growing.parts[0].reclaims, 0, 0)
+
+	overwritten := predict(func(t *Table) { t.IndexBytes = 100 })
+	checkNear(t, "the disk of an overwritten table with an index", overwritten.requiredGiB()*gib, 6e12/0.7, 0.01)
+	checkNear(t, "its reclaiming on the smallest disk", overwritten.withDisk(0).parts[0].reclaims, 2.4, 0.05)
+
+	sessions := predict(func(t *Table) {
+		t.Data.Rows, t.Growth.Rows = dailyRows, dailyRows
+		t.TTL = new(day)
+		t.Transactions = 0.001
+	})
+	space := sessions.parts[0].space
+	checkNear(t, "the rows of one day", space.rows, dailyRows*500, 1e-9)
+	checkNear(t, "the tombstones of nine more", space.tombstones, 9*dailyRows*60, 1e-9)
+	checkNear(t, "the rounds of five days", space.rounds, 5*10*86400*(500+paxosRoundBytes), 1e-9)
+	if advice := sessions.parts[0].graceAdvice(); !strings.Contains(advice, "gc_grace_seconds = 86400") {
+		t.Errorf("the advice is %q", advice)
+	}
+}
+
+func TestLargerVolumeIsProposedIfItIsCheaper(t *testing.T) {
+	catalog, err := ParseCatalog([]byte(BuiltInMachines))
+	if err != nil {
+		t.Fatal(err)
+	}
+	catalog.Machines = slices.DeleteFunc(catalog.Machines, func(m Machine) bool { return m.hasLocalDisk() })
+
+	for rate, isLarger := range map[float64]bool{1e3: false, 3e5: true} {
+		m := savedMeasurement(t)
+		m.RowsWritten, m.Warmup = 1, nil
+		p, err := Solve(needOf(tableOf(m, rate, 1e9)), catalog, Choice{Count: 1})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if a := p.Answers[0]; (a.Disk.GiB > 1.1*a.node.requiredGiB()) != isLarger {
+			t.Errorf("%v writes per second get %v GiB, and need %.0f", rate, a.Disk.GiB, a.node.requiredGiB())
+		}
+	}
+}
+
+func TestTimeWindowsAreCompactedSeparately(t *testing.T) {
+	merges := func(window time.Duration) float64 {
+		table := tableOf(savedMeasurement(t), 1e4, 1e10)
+		table.WindowSeconds = int(window.Seconds())
+		return predictThree(t, needOf(table), 32)[0].parts[0].merges
+	}
+
+	if merges(time.Hour) >= merges(day) || merges(day) >= merges(0) || merges(365*day) != merges(0) {
+		t.Errorf("the rewrites are %v, %v, %v and %v", merges(time.Hour), merges(day), merges(365*day), merges(0))
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"time"
 
@@ -194,14 +195,28 @@ func (l *load) warmup() Warmup {
 	return l.Warmup
 }
 
-// bytesAt returns the size of one replica after some time. Under a TTL, the initial rows expire evenly.
+// meanOver returns the highest mean rate during some time, as a fraction of the peak. Each day's operations are assumed
+// to come at the peak rate, one after the other.
+func (l *load) meanOver(d time.Duration) float64 {
+	if d <= 0 {
+		return 1
+	}
+	whole, rest := math.Modf(days(d))
+	return (whole*l.need.Average + min(rest, l.need.Average)) / days(d)
+}
+
+// operationsIn returns the most operations that all datacenters get during some time.
+func (l *load) operationsIn(d time.Duration) float64 { return l.total * l.meanOver(d) * d.Seconds() }
+
+// bytesAt returns the size of one replica's live rows after some time. Under a TTL, the initial rows expire evenly.
 func (l *load) bytesAt(after time.Duration) float64 {
 	initial := l.Data.bytes(l.Measurement)
 	growth := l.dailyGrowth()
 	elapsed := days(after)
-	if life := days(l.ttl()) * expiryLag; life > 0 && growth > 0 {
+	if life := days(l.ttl()); life > 0 && growth > 0 {
 		elapsed = min(elapsed, life)
 		initial *= 1 - elapsed/life
+		growth *= l.meanOver(l.ttl()) / l.need.Average
 	}
 	return initial + growth*elapsed
 }

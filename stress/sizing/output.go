@@ -50,9 +50,9 @@ func (p *Plan) Table() [][]string {
 
 // costText returns the monthly cost, with its range if that is not the same.
 func (a *Answer) costText() string {
-	text := number(a.Cost.Total)
-	least := number(min(a.CostRange[0], a.Cost.Total))
-	most := number(max(a.CostRange[1], a.Cost.Total))
+	text := estimate(a.Cost.Total)
+	least := estimate(min(a.CostRange[0], a.Cost.Total))
+	most := estimate(max(a.CostRange[1], a.Cost.Total))
 	switch {
 	case a.NodesRange[1] == 0:
 		return text + " (or more)"
@@ -85,8 +85,8 @@ func (p *Plan) Total() string {
 	if len(best) == 1 || p.Currency == "" {
 		return ""
 	}
-	return sentence("In all: %v %v per month for %v", sum(best, func(a *Answer) float64 { return a.Cost.Total }),
-		p.Currency, p.Title())
+	total := sum(best, func(a *Answer) float64 { return a.Cost.Total })
+	return sentence("In all: %v %v per month for %v", estimate(total), p.Currency, p.Title())
 }
 
 // verifyAdvice introduces Plan.Verify.
@@ -177,7 +177,7 @@ func (p *Plan) charts() []*chart {
 	cost := &chart{Title: "Monthly cost, " + p.Currency, Legend: []string{"nodes", "volumes", "traffic", "backups"}}
 	for _, a := range p.Answers {
 		if c := a.Cost; c != nil {
-			cost.add(a.Title(), number(c.Total), c.Machines+c.Overhead, c.Volumes, c.CrossZone+c.CrossRegion, c.Backups)
+			cost.add(a.Title(), estimate(c.Total), c.Machines+c.Overhead, c.Volumes, c.CrossZone+c.CrossRegion, c.Backups)
 		}
 	}
 	all := []*chart{cost}
@@ -198,12 +198,14 @@ func (a *Answer) utilizationChart() *chart {
 }
 
 func (a *Answer) diskChart() *chart {
-	disk := &chart{Title: "Data on a disk of " + size(a.Disk.GiB*gib) + inDatacenter(a.Datacenter),
-		Full: a.Disk.GiB * gib, Limit: a.Disk.GiB * gib * fillMax}
+	disk := &chart{Title: "Use of a disk of " + size(a.Disk.GiB*gib) + inDatacenter(a.Datacenter),
+		Legend: []string{"rows", "garbage and all else, at most"}, Full: a.Disk.GiB * gib,
+		Limit: a.Disk.GiB*gib - a.node.headroomBytes()}
+	other := a.UsedBytes - a.DataBytes
 	for quarter := range 5 {
 		after := a.node.need.Horizon / 4 * time.Duration(quarter)
-		bytes := sum(a.node.parts, func(p *part) float64 { return p.bytesAt(after) * p.replicas * p.share })
-		disk.add(fmt.Sprintf("day %.0f", days(after)), size(bytes), bytes)
+		rows := sum(a.node.parts, func(p *part) float64 { return p.bytesAt(after) * p.replicas * p.share })
+		disk.add(fmt.Sprintf("day %.0f", days(after)), size(rows+other), rows, other)
 	}
 	return disk
 }

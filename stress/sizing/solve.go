@@ -36,10 +36,12 @@ type Answer struct {
 	Arch         string `json:"arch,omitempty"`
 	NodesPerZone int    `json:"nodes_per_zone"`
 	// NodesRange is the nodes per zone if the demands are off by demandError; 0 if no number is enough.
-	NodesRange     [2]int        `json:"nodes_per_zone_range"`
-	Volume         string        `json:"volume_type,omitempty"` // empty for a local disk
-	Disk           Disk          `json:"disk"`
-	DataBytes      float64       `json:"data_bytes_per_node"`
+	NodesRange [2]int  `json:"nodes_per_zone_range"`
+	Volume     string  `json:"volume_type,omitempty"` // empty for a local disk
+	Disk       Disk    `json:"disk"`
+	DataBytes  float64 `json:"data_bytes_per_node"`
+	// UsedBytes is the highest use of the disk, with garbage, compactions and the commit log.
+	UsedBytes      float64       `json:"peak_disk_bytes_per_node"`
 	LimitedBy      string        `json:"limited_by"`
 	PerOperation   *PerOperation `json:"per_operation"` // nil without clients
 	Resources      []Resource    `json:"resources"`
@@ -151,6 +153,7 @@ func (n *node) answer() Answer {
 		NodesPerZone:   int(n.nodes) / zones,
 		Disk:           n.disk,
 		DataBytes:      n.bytes(),
+		UsedBytes:      n.usedBytes(),
 		LimitedBy:      n.busiest().Name,
 		PerOperation:   n.perOperation(),
 		Resources:      n.resources,

@@ -20,8 +20,8 @@ type Verdict string
 const (
 	Pass Verdict = "pass"
 	Fail Verdict = "fail"
-	// Inconclusive means that the load generator, other load, the disk limit, missing data or a lasting backlog of
-	// compactions kept the nodes from being judged.
+	// Inconclusive means that the load generator, other load, other machines, the disk limit, missing data or a lasting
+	// backlog of compactions kept the nodes from being judged.
 	Inconclusive Verdict = "inconclusive"
 )
 
@@ -60,7 +60,7 @@ type Phase struct {
 	Missed    []string `json:"missed,omitempty"` // empty if the objectives were met
 }
 
-// loadedMin is the part of the data that was asked for below which the nodes cannot pass.
+// loadedMin is the part of the candidate's data below which the nodes cannot pass.
 const loadedMin = 0.5
 
 // conclude sets the verdict and the correction, from the last phase that ran and from the search for the margin.
@@ -72,9 +72,18 @@ func (v *verifier) conclude(last *outcome, m margin) {
 	r.Verdict, r.Reason = judge(last, m)
 	if loaded := v.missingData(); r.Verdict == Pass && loaded != "" {
 		r.Verdict = Inconclusive
-		r.Reason = "the objectives were met with " + loaded + "; the disks are too small, the population of the " +
-			"profile's partition key is too small, or the rows have expired"
+		r.Reason = "the objectives were met with " + loaded + "; --density or the disks are too small, the population " +
+			"of the profile's partition key is too small, or the rows have expired"
 	}
+
+	const sameMachines = "; verify on the candidate's type"
+	if r.Verdict == Pass && v.otherMachine != "" {
+		r.Verdict, r.Reason = Inconclusive, "the objectives were met, but "+v.otherMachine+sameMachines
+	}
+	if r.Verdict == Fail && v.isSmaller {
+		r.Verdict, r.Reason = Inconclusive, r.Reason+", but "+v.otherMachine+sameMachines
+	}
+
 	// A shortened verification can end during one compaction, and says that it has not shown a steady state.
 	if r.Verdict == Pass && v.Duration >= DurationFull && v.trend.neverCaughtUp() {
 		r.Verdict = Inconclusive
@@ -101,13 +110,13 @@ func (v *verifier) conclude(last *outcome, m margin) {
 
 // missingData says how much was loaded if that is too little for a pass, and otherwise returns "".
 func (v *verifier) missingData() string {
-	if asked := v.Density * v.result.PlannedBytes; v.result.LoadedBytes < loadedMin*asked {
+	if asked := v.result.PlannedBytes; v.result.LoadedBytes < loadedMin*asked {
 		return sentence("only %v of %v per node", size(v.result.LoadedBytes), size(asked))
 	}
 	// A large table must not hide that a busy one is nearly empty. A table that fits into the block cache is served
 	// from memory either way.
 	for _, t := range v.tables {
-		asked := v.Density * t.part.bytes
+		asked := t.part.bytes
 		if t.loadedBytes < loadedMin*asked && asked > v.candidate.memory()*blockCacheShare {
 			return sentence("only %v of %v per node for %v", size(t.loadedBytes), size(asked), t.Profile.File)
 		}

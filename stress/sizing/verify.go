@@ -97,8 +97,11 @@ type verifier struct {
 	candidate *node
 	tables    []*verifiedTable // the busiest first
 	trend     compactionTrend  // of the phase with all nodes up
-	began     time.Time
-	result    Verification
+	// otherMachine describes a node that differs from the candidate's machine, and isSmaller is set if one has less.
+	otherMachine string
+	isSmaller    bool
+	began        time.Time
+	result       Verification
 }
 
 // Verify gives each node of a cluster the data and the replica work of a candidate's busiest node, and reports whether
@@ -120,6 +123,11 @@ func Verify(ctx context.Context, c *Cluster, x Experiment, candidate *Answer, ex
 	} else if err != nil {
 		return nil, fmt.Errorf("%w; the same command resumes the load, which is kept in %s", cmp.Or(ctx.Err(), err),
 			strings.Join(v.keyspaces(), ", "))
+	}
+
+	if !v.trend.hasLeveledOff() {
+		v.result.NotShown = append(v.result.NotShown, sentence("The disk use had not leveled off, so its predicted "+
+			"peak of %v per node, and the cost of reclaiming garbage, were not shown.", size(candidate.UsedBytes)))
 	}
 	v.result.NotShown = append(v.result.NotShown, sentence("Hints, and a larger ring than these %v nodes, were not "+
 		"tried.", len(c.nodes)))
@@ -464,6 +472,7 @@ func (v *verifier) noteFailedConditions(l *replicaLoad, o *outcome) {
 type compactionState struct {
 	flushes int64 // of the table that has had the most
 	pending int
+	bytes   int64 // of the SSTables
 }
 
 func (v *verifier) readCompaction(ctx context.Context) ([]compactionState, error) {
@@ -476,6 +485,7 @@ func (v *verifier) readCompaction(ctx context.Context) ([]compactionState, error
 		for _, t := range tables.Tables {
 			if slices.Contains(keyspaces, t.Keyspace) {
 				s.flushes = max(s.flushes, int64(t.Flushes))
+				s.bytes += t.LiveBytes
 			}
 		}
 		compactions, err := operation.CompactionStats.Ask(ctx, n, adminreport.Empty{})
@@ -490,20 +500,33 @@ func (v *verifier) readCompaction(ctx context.Context) ([]compactionState, error
 
 // compactionTrend is how compaction has kept up during a phase.
 type compactionTrend struct {
-	writes   bool  // the load has any
-	flushes  int64 // since the start, on the node with the fewest
-	backlogs []int // after each window, on the node with the most
+	writes   bool    // the load has any
+	flushes  int64   // since the start, on the node with the fewest
+	backlogs []int   // after each window, on the node with the most
+	bytes    []int64 // after each window, on all nodes
 }
 
 func (t *compactionTrend) add(start, now []compactionState) {
 	var flushes []int64
+	var bytes int64
 	backlog := 0
 	for i := range now {
+		bytes += now[i].bytes
 		flushes = append(flushes, now[i].flushes-start[i].flushes)
 		backlog = max(backlog, now[i].pending)
 	}
 	t.flushes = slices.Min(flushes)
 	t.backlogs = append(t.backlogs, backlog)
+	t.bytes = append(t.bytes, bytes)
+}
+
+// hasLeveledOff reports whether the disk use has stayed below its earlier peak for the last trendWindows windows.
+func (t *compactionTrend) hasLeveledOff() bool {
+	if !t.writes {
+		return true
+	}
+	earlier := len(t.bytes) - trendWindows
+	return earlier > 0 && slices.Max(t.bytes[earlier:]) <= slices.Max(t.bytes[:earlier])
 }
 
 // lowestBacklog returns the minimum of trendWindows windows, after which some more have passed.

@@ -80,7 +80,7 @@ func TestVerdicts(t *testing.T) {
 		"too large":                  {outcome{}, sustains(4), 1e9, false, Pass, 4},
 		"small lower bound":          {outcome{}, atLeast(1.1), 1e9, false, Pass, 0},
 		"large lower bound":          {outcome{}, atLeast(4), 1e9, false, Pass, 4},
-		"too large but for the data": {outcome{}, sustains(4), 12e9, false, Pass, 8},
+		"too large but for the data": {outcome{}, sustains(4), 12e9, false, Pass, 9},
 		"too large when shortened":   {outcome{}, sustains(4), 1e9, true, Pass, 10},
 		"pass that does not repeat":  {outcome{}, sustains(0.8), 1e9, false, Inconclusive, 0},
 		"too small":                  {outcome{reasons: missed}, sustains(0.5), 1e9, false, Fail, 29},
@@ -116,14 +116,14 @@ func TestCompactionTrend(t *testing.T) {
 		trend          compactionTrend
 		steady, behind bool
 	}{
-		{compactionTrend{true, flushesMin, []int{0, 9, 0, 5}}, true, false},
-		{compactionTrend{true, flushesMin, []int{0, 0, 0}}, false, false},
-		{compactionTrend{true, 30, []int{1, 2, 2, 2}}, false, false},
-		{compactionTrend{true, 30, []int{0, 2, 10, 20}}, false, false},
-		{compactionTrend{true, flushesMin - 1, []int{0, 0, 0, 0, 0, 0}}, false, false},
-		{compactionTrend{false, 0, []int{0, 0, 0, 0}}, true, false},
-		{compactionTrend{true, 50, []int{1, 3, 4, 6, 5, 8, 9}}, false, true},
-		{compactionTrend{true, 50, []int{9, 9, 8, 6, 5, 4}}, false, false},
+		{compactionTrend{true, flushesMin, []int{0, 9, 0, 5}, nil}, true, false},
+		{compactionTrend{true, flushesMin, []int{0, 0, 0}, nil}, false, false},
+		{compactionTrend{true, 30, []int{1, 2, 2, 2}, nil}, false, false},
+		{compactionTrend{true, 30, []int{0, 2, 10, 20}, nil}, false, false},
+		{compactionTrend{true, flushesMin - 1, []int{0, 0, 0, 0, 0, 0}, nil}, false, false},
+		{compactionTrend{false, 0, []int{0, 0, 0, 0}, nil}, true, false},
+		{compactionTrend{true, 50, []int{1, 3, 4, 6, 5, 8, 9}, nil}, false, true},
+		{compactionTrend{true, 50, []int{9, 9, 8, 6, 5, 4}, nil}, false, false},
 	} {
 		if c.trend.steady() != c.steady || c.trend.fallsBehind() != c.behind {
 			t.Errorf("%+v: steady %t, falls behind %t", c, c.trend.steady(), c.trend.fallsBehind())
@@ -295,13 +295,48 @@ func TestObjectiveIsOutOfReachOnlyAfterWholeSearch(t *testing.T) {
 }
 
 func TestNoPassWithMostDataMissing(t *testing.T) {
-	for density, want := range map[float64]Verdict{1: Inconclusive, 0.1: Pass} {
+	for density, want := range map[float64]Verdict{0.6: Pass, 0.1: Inconclusive} {
 		v := verifierOf(t, tableOf(savedMeasurement(t), 1e5, 1e9), 10)
 		v.Density = density
-		v.result = Verification{PlannedBytes: 1000, LoadedBytes: 100}
+		v.result = Verification{PlannedBytes: 1000, LoadedBytes: 1000 * density}
 		v.conclude(&outcome{}, margin{load: 100, Estimate: capacity.Estimate{Rate: 200, High: 210}})
 		if v.result.Verdict != want {
-			t.Errorf("a tenth of the data with --density %s: %s", percent(density), v.result.Verdict)
+			t.Errorf("with --density %s: %s", percent(density), v.result.Verdict)
+		}
+	}
+}
+
+func TestVerdictOnOtherMachines(t *testing.T) {
+	for _, c := range []struct {
+		cores, memoryGiB int // the candidate has 8 and 32
+		met, missed      Verdict
+	}{
+		{8, 31, Pass, Fail},
+		{16, 32, Inconclusive, Fail},
+		{8, 64, Inconclusive, Fail},
+		{2, 32, Inconclusive, Inconclusive},
+		{16, 16, Inconclusive, Inconclusive},
+	} {
+		for last, want := range map[*outcome]Verdict{{}: c.met, {reasons: []string{"too slow"}}: c.missed} {
+			v := verifierOf(t, tableOf(savedMeasurement(t), 1e5, 1e9), 10)
+			v.compareMachines([]host{{report.Host{MemoryBytes: int64(c.memoryGiB) * gib}, report.Usage{Cores: c.cores}}})
+			v.conclude(last, margin{load: 100, Estimate: capacity.Estimate{Rate: 200, High: 210}})
+			if v.result.Verdict != want {
+				t.Errorf("%+v, missed %q: %s", c, last.reasons, v.result.Verdict)
+			}
+		}
+	}
+}
+
+func TestGrowingDiskUseHasNotLeveledOff(t *testing.T) {
+	for want, series := range map[bool][][]int64{
+		true:  {{5, 9, 7, 8, 9}},
+		false: {{5, 6, 7, 8, 9}, {9, 8, 7}, nil},
+	} {
+		for _, bytes := range series {
+			if trend := (compactionTrend{writes: true, bytes: bytes}); trend.hasLeveledOff() != want {
+				t.Errorf("%v has leveled off: %v", bytes, !want)
+			}
 		}
 	}
 }

@@ -364,23 +364,23 @@ func (v *verifier) readHosts(ctx context.Context) ([]host, error) {
 	})
 }
 
-// compareMachines notes if the nodes do not have the candidate's size. The verdict is about the nodes as they are.
+// compareMachines notes if the nodes do not have the candidate's size, which limits the verdict.
 func (v *verifier) compareMachines(hosts []host) {
 	m := v.candidate.machine
 	for _, h := range hosts {
-		memory := float64(h.MemoryBytes) / gib
-		if float64(h.usage.Cores) != math.Ceil(m.VCPUs) || math.Abs(memory/m.MemoryGiB-1) > sameWithin {
-			v.shorten(
-				"The type %v was not tried: a node has %v vCPUs and %v GiB of memory, instead of %v and %v.",
-				m.Name,
-				h.usage.Cores,
-				memory,
-				m.VCPUs,
-				m.MemoryGiB,
-			)
-			v.progress("WARNING: %v", v.result.NotShown[len(v.result.NotShown)-1])
-			return
+		cores, memory := float64(h.usage.Cores), float64(h.MemoryBytes)/gib
+		if cores == math.Ceil(m.VCPUs) && math.Abs(memory/m.MemoryGiB-1) <= sameWithin {
+			continue
 		}
+
+		v.isSmaller = v.isSmaller || cores < m.VCPUs || memory < (1-sameWithin)*m.MemoryGiB
+		v.otherMachine = sentence("a node has %v vCPUs and %v GiB of memory, and %v has %v and %v", cores, memory, m.Name,
+			m.VCPUs, m.MemoryGiB)
+	}
+
+	if v.otherMachine != "" {
+		v.shorten("The candidate's type was not tried: %v.", v.otherMachine)
+		v.progress("WARNING: the candidate cannot pass, because %v", v.otherMachine)
 	}
 }
 

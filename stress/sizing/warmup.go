@@ -5,7 +5,6 @@ import (
 	"math"
 
 	"helenus/stress/campaign"
-	"helenus/stress/classic"
 )
 
 // Warmup is how empty caches fill under a profile's reads, by ascending Operations.
@@ -77,6 +76,8 @@ const (
 	warmupInFlight = 4   // per node
 	// A warm-up is complete when its misses have fallen to this fraction of those at its start.
 	warmupComplete = 0.01
+	// With a heavy tail that takes too long, so it also ends after one read for so many bytes of the sample.
+	warmupBytesPerRead = 4 << 10
 )
 
 // warmUp empties the caches and measures how they fill. Only the reads run, because the reads of compactions would be
@@ -94,14 +95,14 @@ func (e *experiment) warmUp(ctx context.Context) (w Warmup, _ error) {
 	if err := e.quiesce(ctx); err != nil {
 		return nil, err
 	}
-	if err := e.cluster.invalidate(ctx, e.keyspace, pageCache); err != nil {
+	if err := e.cluster.emptyCaches(ctx, e.keyspace); err != nil {
 		return nil, err
 	}
-	deadline := e.Env.Now().Add(2 * e.Trial)
+
 	var total WarmupPoint
-	for done := 0.0; !w.complete(e.Env.Now().After(deadline)); {
+	for done := 0.0; !w.complete(done*warmupBytesPerRead > e.filledBytes); {
 		count := math.Ceil(max(done*(warmupGrowth-1), warmupFirst))
-		t, err := e.try(ctx, c, campaign.Probe{InFlight: warmupInFlight * e.result.Nodes, Partitions: int64(count)})
+		t, err := e.try(ctx, c, e.warmupProbe(int64(count)))
 		if err != nil {
 			return nil, err
 		}
@@ -113,12 +114,12 @@ func (e *experiment) warmUp(ctx context.Context) (w Warmup, _ error) {
 }
 
 // complete reports whether a warm-up has enough points.
-func (w Warmup) complete(late bool) bool {
+func (w Warmup) complete(isLong bool) bool {
 	if len(w) < 2 {
 		return false
 	}
 	step := w[len(w)-1].plus(-1, w[len(w)-2])
-	return late || step.BlockLoads/step.Operations <= warmupComplete*w[0].BlockLoads/w[0].Operations
+	return isLong || step.BlockLoads/step.Operations <= warmupComplete*w[0].BlockLoads/w[0].Operations
 }
 
 // missesOf returns what a trial of the reads alone has read.
@@ -152,39 +153,74 @@ func (m *Measurement) finishWarmup(w Warmup, stored *spent) Warmup {
 	return w.extend(m.sampleBytes())
 }
 
-// timeMisses measures the CPU time of a miss. It reads the same partitions from the disk, from the page cache and from
-// the block cache.
-func (e *experiment) timeMisses(ctx context.Context) error {
-	if e.reads == "" {
-		return nil
+const (
+	// overwrittenFlushes is in how many flushes rows are overwritten, which makes half of the sample. The misses are
+	// averaged over the last averagedFlushes, in which size-tiered compaction goes through two tiers.
+	overwrittenFlushes = flushesPerSample / 2
+	averagedFlushes    = 16
+	coldProbeReads     = 500
+)
+
+// warmUpOverwritten overwrites a fixed share of the sample, and returns the Warmup for the mean number of SSTables that
+// a read then meets. The result is empty unless the mix both reads and writes.
+func (e *experiment) warmUpOverwritten(ctx context.Context) (Warmup, error) {
+	if e.reads == "" || e.writes == "" {
+		return nil, nil
 	}
-	e.progress("Measuring the CPU time of cache misses")
-	count := min(e.partitions, 2000)
-	c, err := e.start(ctx, classic.Workload{Mix: e.reads, Alternates: true, First: 1, Last: count})
+	e.progress("Overwriting half of the sample")
+	loads, err := e.overwrite(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	defer c.Close()
-	var seconds [pageCache + 1]float64
-	var misses [pageCache + 1]WarmupPoint
-	for began := e.Env.Now(); seconds[noCache] == 0 || e.Env.Now().Sub(began) < e.Trial; {
-		for _, emptied := range []cacheLevel{pageCache, blockCache, noCache} {
-			if err := e.cluster.invalidate(ctx, e.keyspace, emptied); err != nil {
-				return err
-			}
-			t, err := e.try(ctx, c, campaign.Probe{InFlight: e.inFlightMax() * e.result.Nodes, Partitions: count})
-			if err != nil {
-				return err
-			}
-			seconds[emptied] += t.used.ProcessSeconds
-			misses[emptied] = misses[emptied].plus(1, e.missesOf(&t))
+	w, err := e.warmUp(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	// Reads that load more blocks each fill a cache in fewer operations.
+	mean, last := sum(loads, func(x *float64) float64 { return *x })/float64(len(loads)), loads[len(loads)-1]
+	for i := range w {
+		w[i].Operations *= max(last, 1) / max(mean, 1)
+	}
+	return w, nil
+}
+
+// overwrite runs the mix's writes. It returns the blocks that some cold reads have loaded after each of the last flushes.
+func (e *experiment) overwrite(ctx context.Context) (loads []float64, _ error) {
+	writer, err := e.startMix(ctx, e.writes)
+	if err != nil {
+		return nil, err
+	}
+	defer writer.Close()
+	reader, err := e.startMix(ctx, e.reads)
+	if err != nil {
+		return nil, err
+	}
+	defer reader.Close()
+
+	for left := overwrittenFlushes; left > 0; left-- {
+		if _, _, err := writer.Probe(ctx, e.flushPiece()); err != nil {
+			return nil, err
 		}
+		if err := e.quiesce(ctx); err != nil {
+			return nil, err
+		}
+		if left > averagedFlushes {
+			continue
+		}
+
+		if err := e.cluster.emptyCaches(ctx, e.keyspace); err != nil {
+			return nil, err
+		}
+		t, err := e.try(ctx, reader, e.warmupProbe(coldProbeReads))
+		if err != nil {
+			return nil, err
+		}
+		loads = append(loads, float64(t.used.BlockLoads))
 	}
-	m := &e.result
-	loaded := misses[blockCache].plus(-1, misses[noCache])
-	m.BlockMicros = max(seconds[blockCache]-seconds[noCache], 0) * 1e6 / max(loaded.BlockLoads, 1)
-	if read := misses[pageCache].plus(-1, misses[blockCache]); read.DiskReads >= 1 {
-		m.DiskReadMicros = max(seconds[pageCache]-seconds[blockCache], 0) * 1e6 / read.DiskReads
-	}
-	return nil
+	return loads, nil
+}
+
+func (e *experiment) warmupProbe(reads int64) campaign.Probe {
+	return campaign.Probe{InFlight: warmupInFlight * e.result.Nodes, Partitions: reads}
 }

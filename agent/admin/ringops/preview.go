@@ -11,8 +11,8 @@ import (
 	"helenus/agent/job"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
+	"helenus/internal/diskbudget"
 	"helenus/internal/meta"
-	"helenus/store"
 )
 
 // preview is the dry run of decommission, removenode, assassinate and move.
@@ -65,7 +65,7 @@ func (a *Admin) receivers(ctx context.Context, copies []meta.KeyspaceCopies) rep
 		r := &out.Receivers[i]
 		if stats, err := members.Query(ctx, a.opts.Members, r.HostID, operation.Metrics); err == nil {
 			r.FreeBytes, r.ReserveBytes = stats.FreeDisk()
-			r.ReserveBytes = max(r.ReserveBytes+store.DeleteShareOf(r.Bytes), a.opts.Store.HeadroomFor(r.Bytes))
+			r.ReserveBytes = max(r.ReserveBytes+diskbudget.DeleteShare(r.Bytes), a.opts.Store.HeadroomFor(r.Bytes))
 		}
 		if !r.Fits() {
 			out.Seconds, out.AssumedBytesPerSec = 0, 0

@@ -19,10 +19,10 @@ import (
 	"helenus/balance/live"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
+	"helenus/internal/diskbudget"
 	"helenus/internal/meta"
 	"helenus/internal/ring"
 	"helenus/internal/token"
-	"helenus/store"
 )
 
 const (
@@ -123,7 +123,7 @@ func (b *Rebalancer) measureNode(ctx context.Context, q report.NodeLoadRequest) 
 
 	// The headroom grows with what the node receives. A move that took all of the spare space would wait for ever.
 	spare := free - reserve
-	machine.FreeBytes = spare - store.DeleteShareOf(max(spare, 0))
+	machine.FreeBytes = spare - diskbudget.DeleteShare(max(spare, 0))
 
 	var actual report.ActualLoad
 	groups := slices.DeleteFunc(groupsOf(s), func(g *group) bool { return !g.includes(me.Datacenter) })

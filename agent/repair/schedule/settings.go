@@ -18,13 +18,8 @@ import (
 // defaults.
 const Kind = "repair"
 
-// Bounds of the default repair interval, which is half of gc_grace_seconds.
-const (
-	intervalMax = 7 * 24 * time.Hour
-	intervalMin = 24 * time.Hour
-	// intervalLeast is the shortest interval that an operator may set.
-	intervalLeast = time.Minute
-)
+// intervalLeast is the shortest interval that an operator may set.
+const intervalLeast = time.Minute
 
 // record holds the schedule as the request of a cluster job. It needs no cursor: the metadata has the running repairs
 // and the time of each range's last repair.
@@ -56,10 +51,7 @@ func intervalOf(r *report.RepairSchedule, t *schema.Table) time.Duration {
 	if r.IntervalSeconds > 0 {
 		return time.Duration(r.IntervalSeconds) * time.Second
 	}
-	if grace := time.Duration(t.Options.GCGraceSeconds) * time.Second; grace > 0 {
-		return min(max(grace/2, intervalMin), intervalMax)
-	}
-	return intervalMax
+	return report.DefaultRepairInterval(time.Duration(t.Options.GCGraceSeconds) * time.Second)
 }
 
 // settings returns the current schedule.

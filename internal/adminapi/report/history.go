@@ -86,6 +86,7 @@ type Usage struct {
 	SSTableBytes      int64 `json:"sstable_bytes"`
 	DataBytes         int64 `json:"data_bytes"` // the part of it that is in Data.db
 	UncompressedBytes int64 `json:"uncompressed_bytes"`
+	IndexBytes        int64 `json:"index_bytes"` // of secondary indexes, besides SSTableBytes
 }
 
 // TableActivity is the current load of one table on one node. A negative value means unknown.

@@ -108,3 +108,13 @@ type RepairMissed struct {
 	// that reports itself has lost acknowledged writes.
 	Dropped bool `json:"dropped,omitempty"`
 }
+
+// DefaultRepairInterval returns the longest time between repairs of a table with some gc_grace_seconds, unless the
+// RepairSchedule sets another. It is half of them, and between a day and a week.
+func DefaultRepairInterval(grace time.Duration) time.Duration {
+	const day = 24 * time.Hour
+	if grace <= 0 {
+		return 7 * day
+	}
+	return min(max(grace/2, day), 7*day)
+}

@@ -159,7 +159,10 @@ func compareVerdicts(t *testing.T, dir string, load sizedLoad, m sizedMachine, n
 		}
 		t.Logf("| %s | %d | %.0f | %v | %s | %+.0f%% | %s", load.name, nodes, capacity, factor, v.Verdict, 100*margin,
 			v.Reason)
-		if factor > 1 && nodes == 3 && v.Verdict == sizing.Pass {
+
+		// The limits of a cgroup do not make the machine the candidate's type, so the verdict may be inconclusive.
+		hasMetAll := !slices.ContainsFunc(v.Phases, func(p sizing.Phase) bool { return len(p.Missed) > 0 })
+		if factor > 1 && nodes == 3 && hasMetAll {
 			t.Errorf("the verification passed at %v times the capacity", factor)
 		}
 	}

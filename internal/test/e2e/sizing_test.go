@@ -161,8 +161,9 @@ func TestSizeVerify(t *testing.T) {
 	}
 	l := newSizedLab(t, buildPrograms(t), 3)
 	l.run(`ctl stress example timeseries >p.yaml
-		echo '{source: test, machines: [{name: small, vcpus: 2, memory_gib: 4, network_gbps: 1, disk_gib: 50,
-			iops: 9000, mibps: 200}]}' >machines.yaml`)
+		memory=$(awk '/^MemTotal/ {print $2 / 1048576}' /proc/meminfo)
+		echo "{source: test, machines: [{name: this, vcpus: $(nproc), memory_gib: $memory, network_gbps: 1, disk_gib: 50,
+			iops: 9000, mibps: 200}]}" >machines.yaml`)
 	printed := l.run("ctl size $ADMIN p.yaml --rate 20 --data 20MiB --slo 'p99<1m' --machines machines.yaml " +
 		"--sample 2MiB --trial 1s --allow-busy")
 	command := regexp.MustCompile(`(?m)^    ctl size .* --verify$`).FindString(printed)

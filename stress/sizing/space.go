@@ -1,0 +1,187 @@
+package sizing
+
+import (
+	"time"
+
+	"helenus/internal/adminapi/report"
+	"helenus/internal/diskbudget"
+)
+
+// This file predicts disk space by the node's own rules, which are in internal/diskbudget.
+
+const (
+	// changingFillMax is how much of a disk the needed data of tables with garbage may take. Other tables, and those
+	// that expire by time window, may take fillMax.
+	changingFillMax = 0.7
+	// reservedBytes is for the commit log and the node's small files, and hashShare of the data for repair's hashes.
+	reservedBytes = 10 * gib
+	hashShare     = 0.02
+
+	// A node notices expired rows within noticeDelay, and overwrites when they reach noticeShare of a table.
+	noticeDelay = time.Hour
+	noticeShare = 1.0 / 16
+
+	// paxosRoundBytes is what a round in system.paxos takes besides its row. An early repair purges the rounds of a
+	// table once they exceed both the table and a shard, and they may grow to paxosGrowth times that until it ends.
+	paxosRoundBytes = 150
+	paxosGrowth     = 2
+)
+
+// diskFactors are the volumes to try, as multiples of the smallest one. More garbage fits on a larger volume, so less is
+// rewritten. With the last one, each table reaches its own limit first.
+var diskFactors = []float64{1, 1.15, 1.4, 1.7, 2.1}
+
+// footprint is what one replica of a table needs on disk, at its largest.
+type footprint struct {
+	rows, indexes, tombstones, rounds float64
+}
+
+func (f footprint) needed() float64 { return f.rows + f.indexes + f.tombstones + f.rounds }
+
+func (f footprint) times(factor float64) footprint {
+	return footprint{f.rows * factor, f.indexes * factor, f.tombstones * factor, f.rounds * factor}
+}
+
+func (l *load) grace() time.Duration { return time.Duration(l.GraceSeconds) * time.Second }
+
+// retention returns for how long after its write a tombstone or an expired row is kept, with some gc_grace_seconds. On
+// several replicas, it must also wait for the next repair; see docs/design/tombstones.md.
+func (l *load) retention(grace time.Duration) time.Duration {
+	if grace == 0 || l.copies == 1 {
+		return grace
+	}
+	return max(grace, report.DefaultRepairInterval(grace)+time.Hour)
+}
+
+// tombstoneBytes returns the size of the deleted and expired rows that one replica must keep.
+func (l *load) tombstoneBytes(grace time.Duration) float64 {
+	kept := l.retention(grace)
+	rows := l.operationsIn(kept) * l.Deletes
+	if ttl := l.ttl(); ttl > 0 && kept > ttl {
+		rows += l.operationsIn(kept-ttl) * (l.RowsWritten - l.Deletes)
+	}
+	return rows * l.TombstoneBytes
+}
+
+// footprint returns what a node needs that has some replicas of the table, usually a fraction of one.
+func (l *load) footprint(replicas float64) footprint {
+	rows := l.dataBytes()
+	f := footprint{rows: rows, indexes: rows * l.IndexBytes / l.RowBytes, tombstones: l.tombstoneBytes(l.grace())}
+	f = f.times(replicas)
+
+	rounds := l.operationsIn(report.DefaultRepairInterval(l.grace())) * l.Transactions * replicas
+	limit := paxosGrowth * max(f.needed(), float64(diskbudget.Shard(int64(f.needed()))))
+	f.rounds = min(rounds*(l.RowBytes+paxosRoundBytes), limit)
+	return f
+}
+
+// expiresByWindow reports whether all garbage is in time windows whose rows have expired.
+func (l *load) expiresByWindow() bool {
+	return l.WindowSeconds > 0 && l.ttl() > 0 && !l.overwrites() && l.Deletes == 0
+}
+
+// garbageShare returns the fraction of the written bytes that become garbage.
+func (l *load) garbageShare() float64 {
+	if l.dailyWrites() == 0 {
+		return 0
+	}
+	if l.ttl() > 0 {
+		return 1
+	}
+	return max(1-l.dailyGrowth()/l.dailyWrites(), 0)
+}
+
+func tableBudget(needed float64) float64 { return float64(diskbudget.TableGarbageMax(int64(needed))) }
+
+// garbageMax returns how much garbage the table keeps within its budget, on a disk that has space for it.
+func (p *part) garbageMax() float64 {
+	if p.expiresByWindow() || p.garbageShare() == 0 {
+		return tableBudget(p.space.rounds)
+	}
+	return tableBudget(p.space.needed())
+}
+
+// lingeringGarbage returns the garbage that is in addition to the budget. The node has not measured it yet, or it is in
+// a time window that has not expired as a whole.
+func (p *part) lingeringGarbage() float64 {
+	garbageOf := func(d time.Duration) float64 { return p.flushed * p.garbageShare() * p.meanOver(d) * d.Seconds() }
+
+	switch {
+	case p.expiresByWindow():
+		window := time.Duration(p.WindowSeconds) * time.Second
+		return min(garbageOf(window), tableBudget(p.space.needed())) + garbageOf(noticeDelay)
+	case p.ttl() > 0:
+		return garbageOf(noticeDelay)
+	default:
+		return min(garbageOf(noticeDelay), noticeShare*p.space.needed())
+	}
+}
+
+// fillMax returns how much of a disk the table's needed data may take.
+func (p *part) fillMax() float64 {
+	if p.expiresByWindow() || p.garbageShare() == 0 {
+		return fillMax
+	}
+	return changingFillMax
+}
+
+func (n *node) neededBytes() float64 {
+	return sum(n.parts, func(p *part) float64 { return p.space.needed() })
+}
+
+// compactionBytes returns the temporary output of compactions for which the node keeps space.
+func (n *node) compactionBytes() (most float64) {
+	for _, p := range n.parts {
+		table := int64(p.space.needed() + p.garbageMax())
+		most = max(most, float64(diskbudget.CompactionShare(table, diskbudget.Shard(table))))
+	}
+	return most
+}
+
+// headroomBytes returns the free space below which the node refuses inserts. The commit log is in reservedBytes.
+func (n *node) headroomBytes() float64 {
+	return n.memory()*flushShare + n.compactionBytes() + float64(diskbudget.DeleteShare(int64(n.neededBytes())))
+}
+
+// fixedBytes returns all that the disk holds besides garbage.
+func (n *node) fixedBytes() float64 { return n.neededBytes()*(1+hashShare) + reservedBytes }
+
+// requiredGiB returns the smallest disk on which the node neither refuses writes nor has to reclaim all the time.
+func (n *node) requiredGiB() float64 {
+	byFill := sum(n.parts, func(p *part) float64 { return p.space.needed() / p.fillMax() }) + reservedBytes
+	byHeadroom := n.fixedBytes() + sum(n.parts, (*part).lingeringGarbage) + diskbudget.TightHeadrooms*n.headroomBytes()
+	return max(byFill, byHeadroom) / gib
+}
+
+// predictGarbage divides the garbage that a disk of some size keeps among the tables, and finds what reclaiming it
+// rewrites.
+func (n *node) predictGarbage(diskGiB float64) {
+	unneeded := max(diskGiB, n.requiredGiB())*gib - n.fixedBytes()
+	budget := min(float64(diskbudget.VolumeGarbageMax(int64(unneeded))),
+		unneeded-sum(n.parts, (*part).lingeringGarbage)-diskbudget.TightHeadrooms*n.headroomBytes())
+	wanted := sum(n.parts, (*part).garbageMax)
+
+	for i := range n.parts {
+		p := &n.parts[i]
+		p.garbage, p.reclaims = 0, 0
+		if p.garbageMax() == 0 {
+			continue
+		}
+		p.garbage = p.garbageMax() * min(max(budget, 0)/wanted, 1)
+
+		// Shards are rewritten in turn, so the one that is due has twice their mean garbage. An expired window has
+		// next to nothing to rewrite.
+		if !p.expiresByWindow() {
+			p.reclaims = p.garbageShare() * p.space.needed() / (2 * (p.garbage + p.lingeringGarbage()))
+		}
+	}
+}
+
+// storedBytes returns the size of a table's SSTables at their largest.
+func (p *part) storedBytes() float64 { return p.space.needed() + p.garbage + p.lingeringGarbage() }
+
+// usedBytes returns the highest use of the disk.
+func (n *node) usedBytes() float64 {
+	garbage := sum(n.parts, (*part).storedBytes) - n.neededBytes()
+	return n.fixedBytes() + garbage + n.compactionBytes()
+}
