@@ -205,7 +205,7 @@ func TestSpaceOfTableThatChanges(t *testing.T) {
 
 	overwritten := predict(func(t *Table) { t.IndexBytes = 100 })
 	checkNear(t, "the disk of an overwritten table with an index", overwritten.requiredGiB()*gib, 6e12/0.7, 0.01)
-	checkNear(t, "its reclaiming on the smallest disk", overwritten.withDisk(0).parts[0].reclaims, 2.4, 0.05)
+	checkNear(t, "its reclaiming on the smallest disk", overwritten.withDisk(0).parts[0].reclaims, 4.8, 0.05)
 
 	sessions := predict(func(t *Table) {
 		t.Data.Rows, t.Growth.Rows = dailyRows, dailyRows

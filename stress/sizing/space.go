@@ -17,6 +17,9 @@ const (
 	reservedBytes = 10 * gib
 	hashShare     = 0.02
 
+	// mergedFlushes is the default min_threshold of compaction.
+	mergedFlushes = 4
+
 	// A node notices expired rows within noticeDelay, and overwrites when they reach noticeShare of a table.
 	noticeDelay = time.Hour
 	noticeShare = 1.0 / 16
@@ -138,6 +141,15 @@ func (n *node) compactionBytes() (most float64) {
 	return most
 }
 
+// temporaryBytes returns the most that compactions write before they delete their inputs. A flush is not divided into
+// shards, so the first merge of some flushes cannot run in steps.
+func (n *node) temporaryBytes() float64 {
+	if n.flushed() == 0 {
+		return n.compactionBytes()
+	}
+	return max(n.compactionBytes(), min(mergedFlushes*n.memory()*flushShare, n.neededBytes()))
+}
+
 // headroomBytes returns the free space below which the node refuses inserts. The commit log is in reservedBytes.
 func (n *node) headroomBytes() float64 {
 	return n.memory()*flushShare + n.compactionBytes() + float64(diskbudget.DeleteShare(int64(n.neededBytes())))
@@ -149,16 +161,20 @@ func (n *node) fixedBytes() float64 { return n.neededBytes()*(1+hashShare) + res
 // requiredGiB returns the smallest disk on which the node neither refuses writes nor has to reclaim all the time.
 func (n *node) requiredGiB() float64 {
 	byFill := sum(n.parts, func(p *part) float64 { return p.space.needed() / p.fillMax() }) + reservedBytes
-	byHeadroom := n.fixedBytes() + sum(n.parts, (*part).lingeringGarbage) + diskbudget.TightHeadrooms*n.headroomBytes()
-	return max(byFill, byHeadroom) / gib
+	return max(byFill, n.fixedBytes()+n.slackBytes()) / gib
+}
+
+// slackBytes returns the space that the budgets for garbage must leave.
+func (n *node) slackBytes() float64 {
+	free := max(diskbudget.TightHeadrooms*n.headroomBytes(), n.headroomBytes()+n.temporaryBytes())
+	return sum(n.parts, (*part).lingeringGarbage) + free
 }
 
 // predictGarbage divides the garbage that a disk of some size keeps among the tables, and finds what reclaiming it
 // rewrites.
 func (n *node) predictGarbage(diskGiB float64) {
 	unneeded := max(diskGiB, n.requiredGiB())*gib - n.fixedBytes()
-	budget := min(float64(diskbudget.VolumeGarbageMax(int64(unneeded))),
-		unneeded-sum(n.parts, (*part).lingeringGarbage)-diskbudget.TightHeadrooms*n.headroomBytes())
+	budget := min(float64(diskbudget.VolumeGarbageMax(int64(unneeded))), unneeded-n.slackBytes())
 	wanted := sum(n.parts, (*part).garbageMax)
 
 	for i := range n.parts {
@@ -169,10 +185,9 @@ func (n *node) predictGarbage(diskGiB float64) {
 		}
 		p.garbage = p.garbageMax() * min(max(budget, 0)/wanted, 1)
 
-		// Shards are rewritten in turn, so the one that is due has twice their mean garbage. An expired window has
-		// next to nothing to rewrite.
+		// A rewrite frees about the table's share of garbage. An expired window has next to nothing to rewrite.
 		if !p.expiresByWindow() {
-			p.reclaims = p.garbageShare() * p.space.needed() / (2 * (p.garbage + p.lingeringGarbage()))
+			p.reclaims = p.garbageShare() * p.space.needed() / (p.garbage + p.lingeringGarbage())
 		}
 	}
 }
@@ -183,5 +198,5 @@ func (p *part) storedBytes() float64 { return p.space.needed() + p.garbage + p.l
 // usedBytes returns the highest use of the disk.
 func (n *node) usedBytes() float64 {
 	garbage := sum(n.parts, (*part).storedBytes) - n.neededBytes()
-	return n.fixedBytes() + garbage + n.compactionBytes()
+	return n.fixedBytes() + garbage + n.temporaryBytes()
 }

@@ -133,9 +133,13 @@ func (table sizedTable) predict(t *testing.T, model *steadyModel) (diskBytes, us
 		Average: average, Horizon: sizedDays * day, Survive: sizing.NoFailure, Utilization: 1, ReplaceMax: day, CPUSpeed: 1,
 	}
 
+	// Each step is flushed at once, which takes the machine that flushes so much.
+	const flushShare = 0.03
+	memoryGiB := factor * float64(table.rowsPerStep) * m.RowBytes * (1 + m.Transactions) / flushShare / (1 << 30)
+
 	ample := sizing.Disk{GiB: math.MaxInt32, IOPS: math.MaxInt32, MiBps: math.MaxInt32}
 	catalog := &sizing.Catalog{
-		Machines: []sizing.Machine{{VCPUs: 64, Speed: 1, MemoryGiB: 64, NetworkGbps: 100,
+		Machines: []sizing.Machine{{VCPUs: 64, Speed: 1, MemoryGiB: memoryGiB, NetworkGbps: 100,
 			Disk: sizing.Disk{IOPS: ample.IOPS, MiBps: ample.MiBps}}},
 		Volume: sizing.Volume{Max: ample},
 	}
@@ -145,6 +149,5 @@ func (table sizedTable) predict(t *testing.T, model *steadyModel) (diskBytes, us
 	}
 
 	answer := plan.Answers[0]
-	t.Log(answer.Arithmetic)
 	return int64(answer.Disk.GiB * (1 << 30) / factor), int64(answer.UsedBytes / factor)
 }
