@@ -17,7 +17,7 @@ GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.10.0
 PKG         ?= ./internal/test/sim ./...
 FUZZTIME    ?= 30s
 
-.PHONY: help up down demo site build test test-long test-hosts test-image test-memory test-real-size test-overwrites test-year test-steady test-concurrency soak fmt vet check lint vuln bench bench-all bench-store bench-peer bench-backup charts clients sim fuzz freeze pgo dist packages image
+.PHONY: help up down demo site build test test-changed test-long test-hosts test-image test-memory test-real-size test-overwrites test-year test-steady test-concurrency soak fmt vet check lint vuln bench bench-all bench-store bench-peer bench-backup charts clients sim fuzz freeze pgo dist packages image
 
 # With its default GOGC, the compiler spends a fifth of its time collecting garbage.
 build fmt vet lint: export GOGC ?= 400
@@ -51,6 +51,10 @@ build:
 # Run the everyday tests; CI=true adds the slow ones. The output ends with the skipped tests and the reasons.
 test:
 	@.ci/test -short $(PKG)
+
+# Run those of the everyday tests that the differences from the upstream branch, or from BASE=, can reach.
+test-changed:
+	@packages=$$(.ci/changed $(BASE)) && if [ -n "$$packages" ]; then .ci/test -short $$packages; else echo 'Nothing has changed.'; fi
 
 # Also run the long tests: more seeds, larger data, and real processes that are killed.
 test-long:
